@@ -23,7 +23,9 @@ type slot struct {
 type member struct {
 	pool   ledger.PoolID
 	slot   *slot // that it holds; nil: none
-	heldMs int64 // in the tenures that have ended
+	heldMs int64 // in the tenures that have ended, and in overtime
+
+	overtime ledger.OvertimeGranted // the last grant
 }
 
 func newPoolBooks() poolBooks {
@@ -70,6 +72,9 @@ func (b *books) poolFact(e *ledger.Entry) bool {
 		if s := p.slots[f.Slot]; s == nil || s.holder != f.Lease || s.epoch != f.Epoch || f.Why == ledger.MoveUnsaid {
 			b.find(CheckSlots, e, "slot %d is said to have moved to lease %d under epoch %d", f.Slot, f.Lease, f.Epoch)
 		}
+	case *ledger.OvertimeGranted:
+		b.r.checked(CheckSlots)
+		b.overtime(e, f)
 	default:
 		return false
 	}
@@ -92,6 +97,23 @@ func (b *books) taken(e *ledger.Entry, f *ledger.SlotTaken) {
 	p.epochs[f.Pool] = f.Epoch
 	s.holder, s.epoch, s.from = f.Lease, f.Epoch, e.Time
 	m.slot = s
+}
+
+// overtime checks that overtime goes to a member without a slot, for a bounded time, and
+// under an epoch that is new or that of its last overtime (rule S4).
+func (b *books) overtime(e *ledger.Entry, f *ledger.OvertimeGranted) {
+	p := &b.pools
+	m := p.members[f.Lease]
+	if m == nil || m.slot != nil || f.Until <= e.Time || f.Until > e.Time+ledger.OvertimeMsMax || f.Epoch != m.overtime.Epoch && f.Epoch <= p.epochs[m.pool] {
+		b.find(CheckSlots, e, "lease %d gets overtime under epoch %d until %d", f.Lease, f.Epoch, f.Until)
+		return
+	}
+	from := m.overtime.Until
+	if f.Epoch != m.overtime.Epoch {
+		from, p.epochs[m.pool] = e.Time, f.Epoch
+	}
+	m.heldMs += int64(f.Until - from)
+	m.overtime = *f
 }
 
 // slotTime checks that a member's active time is within what it held (rules S2,

@@ -73,6 +73,10 @@ func fullScript() *world {
 	slot, _ := w.l.Slot(1)
 	w.do(&ledger.SizePool{Pool: slot.Pool}, &ledger.FreeSlot{Slot: 1, Epoch: slot.Epoch}).must(10)
 	w.do(&ledger.SizePool{Pool: slot.Pool, Slots: 1}, &ledger.ActivateSlot{Slot: 1, After: slot.Epoch, Lease: slot.Holder, Why: ledger.MoveNeeded}).must(10)
+	// It moves to another host, and its old holder runs on for a while. A job has a pool before its first task.
+	slot, _ = w.l.Slot(1)
+	w.do(&ledger.ActivateSlot{Slot: 1, After: slot.Epoch, Lease: w.l.MemberLease(2), Why: ledger.MoveSpread}, &ledger.GrantOvertime{Lease: slot.Holder, Ms: 1000},
+		&ledger.GrantOvertime{Lease: slot.Holder, Ms: 2000}, &ledger.OpenPool{Namespace: "acme", Job: "sleeps", Group: "web"}).must(10)
 
 	// The guard of the rate: doubtful, overridden, stale, good again.
 	w.do(&ledger.SetRateGuard{RateGuard: ledger.RateGuard{MaxAgeMs: 2 * minute, DeviationPPM: 15_000, WindowMs: 20_000}},

@@ -60,8 +60,11 @@ const (
 	KindSizePool          CommandKind = 44
 	KindFreeSlot          CommandKind = 45
 	KindCompactBatch      CommandKind = 46 // a UsageBatch with compact records
+	KindGrantOvertime     CommandKind = 47
+	KindOpenPool          CommandKind = 48
+	KindRebalanceSlot     CommandKind = 49 // an ActivateSlot for MoveStarting or MoveSpread
 
-	KindLast = KindCompactBatch // that this version knows
+	KindLast = KindRebalanceSlot // that this version knows
 )
 
 // OfUsage says whether commands of the kind are usage batches.
@@ -137,6 +140,9 @@ func init() {
 		KindSizePool:          keyed((*Ledger).sizePool),
 		KindFreeSlot:          keyed((*Ledger).freeSlot),
 		KindCompactBatch:      keyless((*Ledger).usageBatch).from(func() Command { return &UsageBatch{Records: []Record{{Compact: true}}} }),
+		KindGrantOvertime:     keyed((*Ledger).grantOvertime),
+		KindOpenPool:          keyed((*Ledger).openPool),
+		KindRebalanceSlot:     keyed((*Ledger).activateSlot).from(func() Command { return &ActivateSlot{Why: MoveSpread} }),
 	}
 }
 

@@ -44,6 +44,8 @@ const (
 	EntryDevices         EntryKind = 35
 	EntrySlotMoved       EntryKind = 36
 	EntryPoolSized       EntryKind = 37
+	EntryOvertime        EntryKind = 38
+	EntryPoolOpened      EntryKind = 39
 )
 
 // Reason is why a transfer was made. Replicated: append only.
@@ -168,6 +170,8 @@ var facts = [...]func() Fact{
 	EntryDevices:         factOf[DevicesTaken],
 	EntrySlotMoved:       factOf[SlotMoved],
 	EntryPoolSized:       factOf[PoolSized],
+	EntryOvertime:        factOf[OvertimeGranted],
+	EntryPoolOpened:      factOf[PoolOpened],
 }
 
 func factOf[F any, P interface {

@@ -8,24 +8,26 @@ const (
 	MoveUnsaid     MoveReason = 0
 	MoveHostSilent MoveReason = 1 // a majority of the servers didn't hear the holder's host any more
 	MoveTaskEnded  MoveReason = 2
-	MoveNotReady   MoveReason = 3 // its readiness probe failed, or hadn't passed yet while another's had
+	MoveNotReady   MoveReason = 3 // its readiness probe failed, or hadn't passed in time
 	MoveLeaving    MoveReason = 4 // its host or Nomad was about to stop it
 	MovePromoted   MoveReason = 5 // somebody asked for it
 	MoveDrill      MoveReason = 6
-	MoveReturned   MoveReason = 7 // the holder was silent, and came back before another had the slot
-	MoveNeeded     MoveReason = 8 // nobody held it: the pool has more to do
+	MoveReturned   MoveReason = 7  // the holder was silent, and came back before another had the slot
+	MoveNeeded     MoveReason = 8  // nobody held it: the pool has more to do
+	MoveStarting   MoveReason = 9  // its holder was still starting when another member was ready
+	MoveSpread     MoveReason = 10 // its holder shared a host or a supplier with another holder
 )
 
 // String returns the reason in plain words.
 func (r MoveReason) String() string {
-	return nameOf(r, "host silent", "task ended", "not ready", "leaving", "promoted", "drill", "returned", "needed")
+	return nameOf(r, "host silent", "task ended", "not ready", "leaving", "promoted", "drill", "returned", "needed", "starting", "spread")
 }
 
 // given says that the holder itself has given the slot up: it runs no more, and nothing has
 // to be waited for.
 func (r MoveReason) given() bool {
 	switch r {
-	case MoveTaskEnded, MoveNotReady, MoveLeaving, MovePromoted, MoveDrill:
+	case MoveTaskEnded, MoveNotReady, MoveLeaving, MovePromoted, MoveDrill, MoveStarting, MoveSpread:
 		return true
 	}
 	return false

@@ -65,8 +65,8 @@ func (s *Slot) Fields(f *Fields) {
 type Tenure struct {
 	Lease  LeaseID
 	From   Time
-	Until  Time // once it has ended: as far as it is paid
-	Slot   SlotID
+	Until  Time   // once it has ended: as far as it is paid
+	Slot   SlotID // 0: it is overtime
 	Epoch  uint32
 	Before TenureID // the lease's tenure before it; 0: none
 	Ended  bool
@@ -132,10 +132,13 @@ type ActivateSlot struct {
 }
 
 func (c *ActivateSlot) Kind() CommandKind {
-	if c.Why != MoveUnsaid {
-		return KindMoveSlot
+	switch c.Why {
+	case MoveUnsaid:
+		return KindActivateSlot
+	case MoveStarting, MoveSpread:
+		return KindRebalanceSlot
 	}
-	return KindActivateSlot
+	return KindMoveSlot
 }
 
 func (c *ActivateSlot) Fields(f *Fields) {
@@ -144,10 +147,10 @@ func (c *ActivateSlot) Fields(f *Fields) {
 	Num(f, "after", &c.After)
 	Num(f, "lease", &c.Lease)
 	Num(f, "until", &c.Until)
-	if kind == KindMoveSlot {
+	if kind != KindActivateSlot {
 		at := f.offset()
 		if Num(f, "why", &c.Why); c.Kind() != kind {
-			f.fail("why", at, "must not be 0")
+			f.fail("why", at, "must not be 0, nor a reason of another kind of command")
 		}
 	}
 }
@@ -356,8 +359,8 @@ func (l *Ledger) suspendSlot(c *SuspendSlot) Result {
 // activateSlot checks in this order: the reason; the slot; the epoch; whether the
 // slot may change hands; the lease; the moment.
 func (l *Ledger) activateSlot(c *ActivateSlot) Result {
-	if c.Why > MoveNeeded {
-		return refuse(CodeInvalid, "why must be at most %d, got %d", MoveNeeded, c.Why)
+	if c.Why > MoveSpread {
+		return refuse(CodeInvalid, "why must be at most %d, got %d", MoveSpread, c.Why)
 	}
 	s, ok := rowOf(&l.slots, c.Slot)
 	switch {

@@ -25,10 +25,22 @@ func FromState(st *State) (*Ledger, error) {
 	if err := restoreTable("job", &st.Jobs, l.restoreJob); err != nil {
 		return nil, err
 	}
-	jobs := uint32(0) // that a lease was seen of
+	// Jobs are numbered in the order of their first leases, but for those that a pool has made.
+	pooled := map[uint32]bool{}
+	for _, p := range st.Pools {
+		pooled[p.Job] = true
+	}
+	jobs := uint32(0) // that a lease or a pool was seen of
+	skipPooled := func() {
+		for pooled[jobs+1] {
+			jobs++
+		}
+	}
+	skipPooled()
 	if err := restoreTable("lease", &st.Leases, func(id int, le *LeaseState) error {
 		if le.Row.Job == jobs+1 {
 			jobs++
+			skipPooled()
 		}
 		if le.Row.Job == 0 || le.Row.Job > jobs || uint64(le.Key) > st.Keys.Count {
 			return fmt.Errorf("job %d after %d, key %d of %d", le.Row.Job, jobs, le.Key, st.Keys.Count)

@@ -42,7 +42,8 @@ func (l *Ledger) restorePools(st *State) error {
 	for i, t := range st.Tenures {
 		before, ok := rowOf(&l.tenures, t.Before)
 		slot, known := rowOf(&l.slots, t.Slot)
-		if t.Before != 0 && (!ok || before.Lease != t.Lease || before.Epoch >= t.Epoch || !before.Ended) || !known || t.Epoch == 0 || t.Epoch > slot.Epoch ||
+		fits := known && t.Epoch <= slot.Epoch || t.isOvertime() && t.Ended
+		if t.Before != 0 && (!ok || before.Lease != t.Lease || before.Epoch >= t.Epoch || !before.Ended) || !fits || t.Epoch == 0 ||
 			t.Lease == 0 || t.Lease > l.LeaseCount() || t.From < 0 || t.From > l.now || t.Ended && t.Until < t.From || !t.Ended && (slot.Holder != t.Lease || slot.Epoch != t.Epoch) {
 			return fmt.Errorf("restore tenure %d: %+v", i+1, t)
 		}
@@ -69,7 +70,8 @@ func (l *Ledger) restoreMember(id int, m *Member) error {
 		return bad()
 	}
 	for _, t := range [...]TenureID{m.Last, m.Reported} {
-		if row, ok := rowOf(&l.tenures, t); t != 0 && (!ok || row.Lease != m.Lease || l.slots.get(int(row.Slot)).Pool != m.Pool) {
+		if row, ok := rowOf(&l.tenures, t); t != 0 && (!ok || row.Lease != m.Lease || row.Epoch > l.pools.get(int(m.Pool)).epoch ||
+			!row.isOvertime() && l.slots.get(int(row.Slot)).Pool != m.Pool) {
 			return bad()
 		}
 	}

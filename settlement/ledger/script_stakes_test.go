@@ -69,6 +69,10 @@ func (s *script) office(verb string, a args) ledger.Command {
 		return &ledger.SizePool{Pool: ledger.PoolID(id()), Slots: uint16(a.num("slots", 0))}
 	case "free":
 		return &ledger.FreeSlot{Slot: ledger.SlotID(id()), Epoch: uint32(a.num("epoch", 0)), Until: ledger.Time(a.num("until", 0))}
+	case "overtime":
+		return &ledger.GrantOvertime{Lease: ledger.LeaseID(id()), Ms: uint64(a.num("ms", 0))}
+	case "pool":
+		return &ledger.OpenPool{Namespace: a.at(0), Job: a.str("job", ""), Group: a.str("group", ""), Slots: uint16(a.num("slots", 0))}
 	case "unbond":
 		return &ledger.Unbond{Supplier: a.at(0), Amount: ledger.NJ(decimal(s.t, a.at(1)))}
 	case "schedule":

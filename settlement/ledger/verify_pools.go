@@ -7,6 +7,9 @@ import "fmt"
 func (l *Ledger) verifyPools() error {
 	end := make([]Time, l.slots.len()+1) // of the slot's tenures so far
 	for i, t := range l.tenures.all() {
+		if t.isOvertime() {
+			continue
+		}
 		s := l.slots.get(int(t.Slot))
 		if t.From < end[t.Slot] || t.Ended && t.Until < t.From || !t.Ended && (s.Holder != t.Lease || s.Epoch != t.Epoch) {
 			return fmt.Errorf("verify tenure %d: %+v of slot %+v, the one before it ends at %d", i, *t, *s, end[t.Slot])

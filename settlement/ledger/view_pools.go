@@ -6,7 +6,7 @@ type Place struct {
 	Pool      PoolID // 0: it is of none
 	Slot      SlotID // that it holds; 0: it stands by
 	Epoch     uint32 // under which it holds it
-	Last      uint32 // epoch of its last tenure; 0: it never held a slot
+	Last      uint32 // epoch of its last tenure; 0: it has had none
 	Suspended bool   // its slot's term is not to be renewed
 	Closed    bool
 }

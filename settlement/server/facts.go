@@ -128,6 +128,10 @@ func (n names) fact(out *joulev1.JournalEntry, fact ledger.Fact) {
 		say("slot moved", "%s, fault: %s", f.Why, f.Why.Side())
 	case *ledger.PoolSized:
 		say("pool sized", "%d slots of pool %d are to be held", f.Slots, f.Pool)
+	case *ledger.PoolOpened:
+		say("pool opened", "pool %d of %s, job %q, group %q: %d slots", f.Pool, n.customer(f.Customer), f.Job, f.Group, f.Slots)
+	case *ledger.OvertimeGranted:
+		say("overtime granted", "it runs without a slot, at the host's prices: epoch %d, until %s at most", f.Epoch, toTheMs(f.Until))
 	case *ledger.RecoveryNoted:
 		say("recovery", "server %s went on from block %d without the lost majority, at %s", f.Server, f.Block, instant(f.At))
 	case *ledger.UnbondingStarted:
