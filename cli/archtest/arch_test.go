@@ -60,6 +60,7 @@ var table = map[string]rule{
 	"settlement/gateway/daemon": {ours: append([]string{"settlement/access", "settlement/client", "settlement/gateway", "settlement/textfile", "settlement/tlsca", "settlement/tunnel"}, apis[:1]...),
 		theirs: []string{"github.com/hashicorp/hcl/v2", "github.com/prometheus/client_golang", "golang.org/x/crypto/acme"}},
 	"settlement/capacity":  {ours: []string{"settlement/ledger", "settlement/nomad", "settlement/services", "settlement/witness"}},
+	"settlement/rollout":   {ours: []string{"settlement/ledger", "settlement/nomad", "settlement/witness"}},
 	"settlement/witness":   {ours: []string{"settlement/ledger"}},
 	"settlement/failover":  {ours: []string{"settlement/ledger", "settlement/silence", "settlement/witness"}},
 	"settlement/silence":   {},
@@ -80,7 +81,7 @@ var table = map[string]rule{
 		theirs: []string{"connectrpc.com/connect"}},
 	"settlement/daemon": {
 		ours: []string{"raftstore", "settlement/access", "settlement/capacity", "settlement/cluster", "settlement/enforce", "settlement/evict", "settlement/failover", "settlement/journal", "settlement/metrics", "settlement/silence", "settlement/tlsca", "settlement/ledger", "settlement/money", "settlement/node", "settlement/nomad",
-			"settlement/rate", "settlement/rate/feed", "settlement/server", "settlement/services", "settlement/textfile", "settlement/witness"},
+			"settlement/rate", "settlement/rate/feed", "settlement/rollout", "settlement/server", "settlement/services", "settlement/textfile", "settlement/witness"},
 		theirs: []string{"github.com/hashicorp/hcl/v2"}},
 
 	"settlement/bench": {ours: []string{"settlement/bench/alone", "settlement/bench/cluster", "settlement/bench/growth", "settlement/bench/postgres",

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"net/url"
 	"os"
+	"strconv"
 	"syscall"
 	"time"
 
@@ -35,6 +36,8 @@ func (p *process) Probe(req *hostapi.StartRequest, from LogMarks) Probe {
 		return func(context.Context) error { return seekFile(k.ReadyFile, p.Pid) }
 	case k.ReadyLog != "":
 		return newLogProbe(req, from).ask
+	case req.Service != nil:
+		return func(ctx context.Context) error { return askPort(ctx, req.Service.Port, p.Pid) }
 	}
 	return func(context.Context) error { return nil }
 }
@@ -51,6 +54,20 @@ func checkProbe(req *hostapi.StartRequest, f oci.Found) error {
 		return errors.New("pool.ready_log: the task has no log: leave out disabled = true in its logs block, and logging")
 	}
 	return nil
+}
+
+// askPort asks whether the process with that pid listens on a port of its loopback.
+func askPort(ctx context.Context, port int, pid func() (int, error)) (first error) {
+	for _, ip := range []string{"127.0.0.1", "::1"} {
+		conn, err := tasknet.Dial(ctx, pid, net.JoinHostPort(ip, strconv.Itoa(port)))
+		if err == nil {
+			return conn.Close()
+		}
+		if first == nil {
+			first = fewWords(err)
+		}
+	}
+	return first
 }
 
 // askHTTP asks a URL of the loopback in the network of the process with that pid.

@@ -165,6 +165,8 @@ type TaskStatus struct {
 	GPU *GPUStatus `json:"gpu,omitempty"` // nil: the task has none
 
 	Pool *PoolStatus `json:"pool,omitempty"` // nil: its lease is of none
+	// Pending: Nomad must not hear of the task's start, since it has never been ready.
+	Pending bool `json:"pending,omitempty"`
 
 	Users *UserTraffic `json:"users,omitempty"` // nil: it has no service
 }

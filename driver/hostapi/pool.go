@@ -9,18 +9,39 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+	"time"
 )
 
 // Pool has a task be a member of its group's pool, as its job says: as many of the
 // group's allocations run as there are slots, and the others stand by.
 type Pool struct {
 	Active int `json:"active"` // slots
-	// How the task says that it is ready; at most one. Without any it is once it runs.
+	// How the task says that it is ready; at most one. Without any it is once it runs, and
+	// listens on its service's port.
 	ReadyHTTP string `json:"ready_http,omitempty"` // answers 200, in the task's own network
 	ReadyFile string `json:"ready_file,omitempty"` // is there, in the task
 	ReadyLog  string `json:"ready_log,omitempty"`  // a regexp that a line of its log matches
 	Fence     string `json:"fence,omitempty"`      // "" is FenceContinue
 	OnPromote string `json:"on_promote,omitempty"` // a signal that it gets once it has been thawed; "": none
+
+	RestartAfter string `json:"restart_after,omitempty"` // see UnreadyLimit
+}
+
+// UnreadyLimit is how long a task that was ready may be unready before it is restarted; 0: for
+// ever.
+func (p *Pool) UnreadyLimit() (time.Duration, error) {
+	text := strings.ToLower(strings.TrimSpace(p.RestartAfter))
+	switch text {
+	case "":
+		return 30 * time.Second, nil
+	case "never":
+		return 0, nil
+	}
+	d, err := time.ParseDuration(text)
+	if err != nil || d <= 0 {
+		return 0, fmt.Errorf(`pool.restart_after: must be a time such as "2m", or "never" (got %q)`, p.RestartAfter)
+	}
+	return d, nil
 }
 
 // What becomes of a task whose term lapses.
@@ -33,6 +54,8 @@ const (
 type PoolStatus struct {
 	Epoch uint32 `json:"epoch,omitempty"` // of the slot that it is active in; 0: it stands by
 	Ready bool   `json:"ready"`
+	// Stopping: it is to be stopped, and waits for a successor or finishes its requests.
+	Stopping bool `json:"stopping,omitempty"`
 }
 
 // Role is the status in a word.
@@ -80,7 +103,8 @@ func (p *Pool) Validate() error {
 	default:
 		bad("fence: must be %q or %q (got %q)", FenceContinue, FenceStrict, p.Fence)
 	}
-	return errors.Join(faults...)
+	_, err := p.UnreadyLimit()
+	return errors.Join(append(faults, err)...)
 }
 
 // ownURL says whether a URL leads to the loopback of whoever asks for it.

@@ -12,6 +12,8 @@ type RelayWord struct {
 	Heard   uint64 `json:"heard"` // the number of the news that it acts on; 0: none
 	Leaving bool   `json:"leaving,omitempty"`
 	Streams int    `json:"streams"` // users' connections
+	// Busy are the leases of draining tasks that have some of those.
+	Busy []uint64 `json:"busy,omitempty"`
 	// Gateways are those that it connects to.
 	Gateways []GatewayState `json:"gateways"`
 }
@@ -58,6 +60,8 @@ type ServedTask struct {
 	Port   int    `json:"port"`
 	Dir    string `json:"dir"`              // its shim's files
 	Strict bool   `json:"strict,omitempty"` // it may be reached within its term only
+	// Draining: it gets no new connections, and keeps those that it has, also without a slot.
+	Draining bool `json:"draining,omitempty"`
 }
 
 // UserTraffic is what went between a task and its users, in bytes.

@@ -86,11 +86,15 @@ type surroundings struct {
 	probeEvery  time.Duration // between questions whether a task is ready
 	unreadyFrom time.Duration // that its customer is told that it isn't
 
+	overtimeAfter  time.Duration // without a slot, before a member costs the host's prices
+	uncollectedFor time.Duration // before a member is stopped whose start Nomad never heard of
+
 	reached func(from, to stage) // is told of every task; nil: nobody
 }
 
 func system() surroundings {
-	return surroundings{openWait: openWait, now: time.Now, allocEvery: allocEvery, slotWait: slotWait, probeEvery: probeEvery, unreadyFrom: unreadyFrom}
+	return surroundings{openWait: openWait, now: time.Now, allocEvery: allocEvery, slotWait: slotWait, probeEvery: probeEvery, unreadyFrom: unreadyFrom,
+		overtimeAfter: overtimeAfter, uncollectedFor: uncollectedFor}
 }
 
 func run(ctx context.Context, cfg Config, r runner, around surroundings, log *slog.Logger) (err error) {

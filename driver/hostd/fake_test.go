@@ -369,6 +369,8 @@ func (p *fakeProc) Spec() *shim.Spec {
 
 // rig is a hostd, what it runs on, and a settlement server.
 type rig struct {
+	free, uncollected time.Duration // see surroundings
+
 	t        *testing.T
 	cfg      Config
 	runner   *fakeRunner
@@ -420,7 +422,7 @@ func shortDir(t testing.TB) string {
 
 func newRig(t *testing.T) *rig {
 	t.Helper()
-	r := &rig{t: t, runner: newFakeRunner(), openWait: openWait, looks: allocEvery, slotWait: slotWait, probes: 20 * time.Millisecond, unready: unreadyFrom, srv: sessiontest.New(t), logs: &lockedBuffer{}}
+	r := &rig{t: t, runner: newFakeRunner(), openWait: openWait, looks: allocEvery, slotWait: slotWait, probes: 20 * time.Millisecond, unready: unreadyFrom, free: overtimeAfter, uncollected: uncollectedFor, srv: sessiontest.New(t), logs: &lockedBuffer{}}
 	r.cfg = Default()
 	r.cfg.DataDir = filepath.Join(shortDir(t), "data")
 	r.cfg.Host = "h1"
@@ -443,7 +445,7 @@ func (r *rig) start() *rig {
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan error, 1)
 	log := slog.New(slog.NewTextHandler(r.logs, &slog.HandlerOptions{Level: slog.LevelDebug}))
-	around := surroundings{openWait: r.openWait, now: r.clock.now, allocEvery: r.looks, slotWait: r.slotWait, probeEvery: r.probes, unreadyFrom: r.unready, reached: func(from, to stage) {
+	around := surroundings{openWait: r.openWait, now: r.clock.now, allocEvery: r.looks, slotWait: r.slotWait, probeEvery: r.probes, unreadyFrom: r.unready, overtimeAfter: r.free, uncollectedFor: r.uncollected, reached: func(from, to stage) {
 		if !slices.Contains(life[from].next, to) {
 			r.t.Errorf("a task went from %q to %q", from, to)
 		}

@@ -14,7 +14,7 @@ import (
 // The caller holds meterMu.
 func (t *task) stoppedByShim() int64 {
 	m := t.member.Load()
-	if m == nil || m.term == nil || t.meter.State != meter.Active {
+	if m == nil || m.term == nil || t.meter.State != meter.Active || m.active.Load() == 0 {
 		return 0
 	}
 	return m.term.StoppedAt()

@@ -84,6 +84,10 @@ type record struct {
 	// WasReady: it has been ready, and isn't any more unless Ready is set.
 	WasReady bool               `json:"was_ready,omitempty"`
 	LogFrom  container.LogMarks `json:"log_from,omitempty"` // where its own log begins
+
+	Collected  bool  `json:"collected,omitempty"`   // Nomad knows of a start that was held back
+	Stopping   bool  `json:"stopping,omitempty"`    // Nomad has asked for its stop
+	DrainUntil int64 `json:"drain_until,omitempty"` // ns of CLOCK_BOOTTIME; 0: it doesn't drain
 }
 
 const recordVersion = 1

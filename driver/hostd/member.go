@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -35,8 +36,16 @@ type member struct {
 
 	free chan struct{} // closed once it may end: nobody waits for its slot
 
-	claims uint32    // what follow saw last
-	since  time.Time // it claims that
+	unwanted   atomic.Bool  // Nomad is to stop its allocation
+	trialUntil atomic.Int64 // ns of CLOCK_BOOTTIME
+	drainUntil atomic.Int64 // the same; 0: it doesn't drain
+	drainMu    sync.Mutex   // keeps a move from ending the drain of a stop
+	stopping   atomic.Bool  // Nomad has asked for its stop
+	makesWay   atomic.Bool  // makeWay is at work
+
+	slotless slotless
+	claims   uint32    // what follow saw last
+	since    time.Time // it claims that
 }
 
 func newMember() *member {
@@ -61,16 +70,18 @@ func (t *task) enroll(p container.Proc) error {
 	}
 	m := newMember()
 	m.past.Store(rec.GivenUp)
-	said := standby.Member{Lease: rec.Grant.Lease, Epoch: rec.Grant.Epoch, GivenUp: rec.GivenUp, Ready: rec.Ready}
+	said := standby.Member{Lease: rec.Grant.Lease, Epoch: rec.Grant.Epoch, GivenUp: rec.GivenUp, Ready: rec.Ready,
+		Starting: !rec.Ready && !rec.WasReady, Draining: rec.DrainUntil != 0, DrainsFirst: t.strict && t.service != nil}
+	m.drainUntil.Store(rec.DrainUntil)
+	m.stopping.Store(rec.Stopping)
 	t.meterMu.Lock()
 	if t.meter.State != meter.Idle {
 		said.Epoch = t.meter.Epoch
 	}
-	if t.meter.State == meter.Active {
+	if t.meter.State == meter.Active && t.meter.Epoch > rec.GivenUp { // else it is overtime
 		m.active.Store(t.meter.Epoch)
 	}
-	// Only one that was on its way out has given its slot up and runs on though it is ready.
-	said.Leaving = t.meter.State == meter.Standby && t.meter.Epoch != 0 && !t.stands() && rec.Ready
+	said.Leaving = rec.Stopping && (!t.strict || m.active.Load() == 0)
 	t.meterMu.Unlock()
 	if said.Epoch <= said.GivenUp {
 		said.Epoch = 0
@@ -97,6 +108,13 @@ func (t *task) enroll(p container.Proc) error {
 	t.d.terms.join(m, said, until)
 	t.d.sessions.Beat()
 	return nil
+}
+
+// report changes what heartbeats say of the task, and sends one if that is news.
+func (t *task) report(change func(*standby.Member)) {
+	if t.d.terms.say(t.lease(), change) {
+		t.d.sessions.Beat()
+	}
 }
 
 // extend lets the shim know how long the task may run.
@@ -131,8 +149,8 @@ func (t *task) awaitSlot(ctx context.Context) error {
 	defer cancel()
 	for {
 		st := t.d.terms.state(t.lease())
-		if st.Quit != 0 {
-			if err := t.renounce(st.Quit); err != nil {
+		if epoch := max(st.Quit, st.Asked); epoch != 0 {
+			if err := t.renounce(epoch); err != nil {
 				return err
 			}
 			continue
@@ -172,18 +190,16 @@ func (t *task) follow(p container.Proc) {
 	if epoch := m.active.Load(); epoch != 0 {
 		t.tellSlot(epoch)
 	}
-	ended := p.Ended()
+	ended, began := p.Ended(), machine.Boot()
 	for {
-		timer := time.NewTimer(t.place(p, m))
+		timer := time.NewTimer(min(t.tendStart(m, began), t.tendDrain(m), t.place(p, m), t.tendOvertime(p, m)))
 		select {
 		case <-m.news:
 		case <-timer.C:
 		case <-ended:
 			timer.Stop()
 			// Another can have its slot before what it used is settled.
-			if t.d.terms.say(t.lease(), func(m *standby.Member) { m.Ready, m.Ended = false, true }) {
-				t.d.sessions.Beat()
-			}
+			t.report(func(m *standby.Member) { m.Ready, m.Ended = false, true })
 			return
 		case <-t.d.ctx.Done():
 			timer.Stop()
@@ -215,7 +231,7 @@ func (t *task) place(p container.Proc, m *member) time.Duration {
 			return 0
 		}
 	case st.Epoch == 0:
-		if !st.Ready || st.Leaving || t.stands() {
+		if !st.Ready || st.Leaving || st.Trial || st.Draining || t.stands() {
 			return placeIdle
 		}
 		if err = t.standStill(p); err == nil {

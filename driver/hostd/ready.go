@@ -86,7 +86,10 @@ func (w *readiness) heard(err error) {
 	if w.fails++; w.fails == 1 {
 		w.since = time.Now()
 	}
+	limit, _ := w.pool.UnreadyLimit() // checked at the start
 	switch {
+	case !w.ready && limit > 0 && time.Since(w.since) >= limit && w.t.record().WasReady && !w.t.record().Stopping:
+		w.t.stopSoon(fmt.Sprintf("stopped, for Nomad to restart it (pool.restart_after): %s", w.unready(limit, err)))
 	case w.ready && w.fails >= failsMax:
 		w.set(false)
 		w.t.tell(fmt.Sprintf("pool.ready_http: %s doesn't answer 200 any more: %v: the task isn't ready", w.pool.ReadyHTTP, err))
@@ -100,15 +103,15 @@ func (w *readiness) heard(err error) {
 // set says it to the servers, once it is on disk.
 func (w *readiness) set(ready bool) {
 	t := w.t
+	first := !t.record().WasReady
 	if err := t.saveBy(func(r *record) { r.Ready, r.WasReady = ready, r.WasReady || ready }, statefile.Put); err != nil {
 		t.log.Error("whether the task is ready can't be stored", "error", err)
 		return
 	}
 	w.ready = ready
 	t.log.Info("task's readiness has changed", "ready", ready)
-	if t.d.terms.say(t.lease(), func(m *standby.Member) { m.Ready = ready }) {
-		t.d.sessions.Beat()
-	}
+	trial := first && t.beginTrial(t.member.Load())
+	t.report(func(m *standby.Member) { m.Ready, m.Starting, m.Trial = ready, false, m.Trial || trial })
 	t.member.Load().nudge()
 }
 
@@ -119,6 +122,8 @@ func (w *readiness) unready(d time.Duration, cause error) string {
 		return fmt.Sprintf("pool.ready_http: %s hasn't answered 200 for %v: %v", k.ReadyHTTP, d, cause)
 	case k.ReadyFile != "":
 		return fmt.Sprintf("pool.ready_file: %s hasn't been there for %v: %v", k.ReadyFile, d, cause)
+	case k.ReadyLog == "" && w.t.service != nil:
+		return fmt.Sprintf("service.port: nothing has listened on port %d for %v: %v", w.t.service.Port, d, cause)
 	default:
 		return fmt.Sprintf("pool.ready_log: nothing has matched %q for %v: %v", k.ReadyLog, d, cause)
 	}

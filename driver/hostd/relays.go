@@ -24,6 +24,8 @@ const (
 // relays are the processes that carry users' connections to this host's tasks. They ask for
 // news; none is told anything else.
 type relays struct {
+	began time.Time
+
 	mu       sync.Mutex
 	number   uint64 // of the news; no other hostd since the machine's start used the same
 	tasks    map[wire.LeaseID]hostapi.ServedTask
@@ -45,7 +47,7 @@ type relaySeen struct {
 }
 
 func newRelays() *relays {
-	return &relays{number: uint64(machine.Boot()), tasks: map[wire.LeaseID]hostapi.ServedTask{},
+	return &relays{began: time.Now(), number: uint64(machine.Boot()), tasks: map[wire.LeaseID]hostapi.ServedTask{},
 		gateways: map[string][]hostapi.Gateway{}, known: map[relayID]*relaySeen{}, changed: make(chan struct{})}
 }
 
@@ -94,7 +96,7 @@ func (t *task) showService() {
 func (t *task) served(lease wire.LeaseID) hostapi.ServedTask {
 	s := hostapi.ServedTask{Lease: uint64(lease), Runs: stage(t.stage.Load()) == running, Port: t.service.Port, Dir: t.dir, Strict: t.strict}
 	if m := t.member.Load(); m != nil {
-		s.Past = m.past.Load()
+		s.Past, s.Draining = m.past.Load(), m.drainUntil.Load() != 0
 		if epoch := m.active.Load(); epoch > s.Past {
 			s.Epoch = epoch
 		}
@@ -193,6 +195,16 @@ func (r *relays) words() []hostapi.RelayWord {
 	}
 	slices.SortFunc(out, func(a, b hostapi.RelayWord) int { return cmp.Compare(b.Began, a.Began) })
 	return out
+}
+
+// idle says whether no relay has a connection to a draining task any more.
+func (r *relays) idle(lease wire.LeaseID) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if time.Since(r.began) < relayGone {
+		return false // the relays of the last hostd may not have found this one yet
+	}
+	return !slices.ContainsFunc(r.words(), func(w hostapi.RelayWord) bool { return w.Heard != r.number || slices.Contains(w.Busy, uint64(lease)) })
 }
 
 // usersFault says in plain words why no user reaches this host's services; "": they may, or

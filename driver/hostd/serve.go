@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/joulecloud/joule/driver/hostapi"
+	"github.com/joulecloud/joule/driver/machine"
 )
 
 const (
@@ -125,6 +126,7 @@ func (d *daemon) handler() http.Handler {
 		if err != nil {
 			return nil, err
 		}
+		t.asked.Store(machine.Boot())
 		return t.status(), nil
 	})
 	handle("GET /v1/tasks/{id}/wait", func(r *http.Request) (any, error) {
@@ -132,6 +134,7 @@ func (d *daemon) handler() http.Handler {
 		if err != nil {
 			return nil, err
 		}
+		t.collect()
 		if told := r.URL.Query().Get("told"); told != "" {
 			n, err := strconv.Atoi(told)
 			if err != nil {

@@ -104,10 +104,14 @@ func (t *task) endEpoch() error {
 }
 
 // leaveSlot has the task give an epoch up for good. It stands still from then on, unless
-// it is to be stopped anyhow, or isn't ready: it could never become so.
+// it is to be stopped anyhow, has requests to finish, or isn't ready: it could never become so.
 func (t *task) leaveSlot(p container.Proc, m *member, st *standby.State) error {
 	// A fenced one that was ready may touch what is its successor's now. It begins anew.
 	ends := m.term != nil && !st.Ready && t.record().WasReady
+	drains := t.service != nil && m.term == nil && m.active.Load() != 0 && st.Ready && st.Asked == st.Quit
+	if drains && !st.Draining {
+		t.beginDrain(m, t.moveLimit(st))
+	}
 	m.past.Store(max(m.past.Load(), st.Quit))
 	t.showService()                     // no user comes to a task that is about to stand still
 	err := container.TellSlot(t.dir, 0) // before another may have it
@@ -115,7 +119,7 @@ func (t *task) leaveSlot(p container.Proc, m *member, st *standby.State) error {
 	case err != nil:
 	case m.active.Load() == 0:
 		err = t.renounce(st.Quit)
-	case st.Leaving, !st.Ready && !ends:
+	case st.Leaving && m.term == nil, drains, !st.Ready && !ends:
 		err = t.standByRunning(p, st.Quit)
 	default:
 		err = t.freezeFor(t.d.ctx, st.Quit)
@@ -151,8 +155,8 @@ func (t *task) gaveUp(epoch uint32) {
 	t.d.sessions.Beat()
 }
 
-// standByRunning has a task be billed as standing by, though it runs: it is about to end, or
-// to become ready.
+// standByRunning has a task be billed as standing by, though it runs: it is about to end, to
+// finish its requests, or to become ready.
 func (t *task) standByRunning(p container.Proc, givenUp uint32) error {
 	t.meterMu.Lock()
 	defer t.meterMu.Unlock()
@@ -162,8 +166,11 @@ func (t *task) standByRunning(p container.Proc, givenUp uint32) error {
 	return t.turned(t.meter.Freeze(t.readingAt(p, machine.Mono())))
 }
 
-// standStill freezes a standby that is ready. Until then it was billed as standing by, too.
+// standStill freezes a standby that is ready. Unless it was in overtime, its bill doesn't change.
 func (t *task) standStill(p container.Proc) error {
+	if err := t.freeze(t.d.ctx); err != nil || t.stands() {
+		return err
+	}
 	t.meterMu.Lock()
 	defer t.meterMu.Unlock()
 	if t.meter.State != meter.Standby {

@@ -100,6 +100,13 @@ func (t *task) stopFor(reason string, grace time.Duration) {
 	t.stopOnce(grace)
 }
 
+// stopSoon is stopFor without waiting for the end.
+func (t *task) stopSoon(reason string) {
+	if !t.ending.Load() {
+		t.d.wg.Go(func() { t.stopFor(reason, stopGrace) })
+	}
+}
+
 // stopOnce carries a stop of our own out, once.
 func (t *task) stopOnce(grace time.Duration) {
 	if t.ending.CompareAndSwap(false, true) {
@@ -122,10 +129,17 @@ func (d *daemon) stopTask(ctx context.Context, id string, req *hostapi.StopReque
 		sig = container.StopSignal(d.taskDir(id))
 	}
 	timeout := time.Duration(min(max(req.TimeoutMs, 0), stopMax.Milliseconds())) * time.Millisecond
-	d.wg.Go(func() {
-		t.makeWay()
-		t.stop(sig, timeout)
-	})
+	if m := t.member.Load(); m == nil || m.makesWay.CompareAndSwap(false, true) { // else the first request goes on
+		d.wg.Go(func() {
+			left := t.makeWay(timeout)
+			if m != nil {
+				m.makesWay.Store(false)
+			}
+			if d.ctx.Err() == nil { // else the plugin asks the next hostd
+				t.stop(sig, left)
+			}
+		})
+	}
 	return t.wait(ctx)
 }
 

@@ -68,6 +68,7 @@ type task struct {
 
 	running atomic.Pointer[container.Running] // nil before it runs
 	member  atomic.Pointer[member]            // nil: its lease is of no pool, or isn't open yet
+	asked   atomic.Int64                      // when its status was last asked for, see tendStart
 
 	notices   notices
 	refusals  container.Refusals // watchNotices' own
@@ -159,9 +160,9 @@ func (t *task) status() *hostapi.TaskStatus {
 		spec := t.proc.Spec()
 		st.Runtime, st.RuntimeRoot, st.Bundle = spec.Runtime, spec.RuntimeRoot, spec.Bundle
 	}
-	st.Standby, st.Users = t.stands(), t.users()
+	st.Standby, st.Users, st.Pending = t.stands(), t.users(), t.pending()
 	if m := t.member.Load(); m != nil && t.exit == nil {
-		st.Pool = &hostapi.PoolStatus{Epoch: m.active.Load(), Ready: t.rec.Ready}
+		st.Pool = &hostapi.PoolStatus{Epoch: m.active.Load(), Ready: t.rec.Ready, Stopping: t.rec.Stopping}
 	}
 	if t.started != nil {
 		st.State, st.Pid = hostapi.StateRunning, t.started.Pid
@@ -277,7 +278,7 @@ func (t *task) showSlot() {
 	defer t.showService()
 	if m := t.member.Load(); m != nil {
 		epoch := uint32(0)
-		if t.meter.State == meter.Active {
+		if t.meter.State == meter.Active && t.meter.Epoch > t.record().GivenUp { // else it is overtime
 			epoch = t.meter.Epoch
 		}
 		m.active.Store(epoch)

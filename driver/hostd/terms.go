@@ -103,6 +103,12 @@ func (t *terms) say(lease wire.LeaseID, change func(*standby.Member)) (changed b
 	return t.terms.Say(m)
 }
 
+func (t *terms) letGo(lease wire.LeaseID) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.terms.LetGo(lease)
+}
+
 func (t *terms) gaveUp(lease wire.LeaseID, epoch uint32) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

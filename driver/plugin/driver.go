@@ -173,6 +173,11 @@ func (d *Driver) StartTask(cfg *nomadpb.TaskConfig) (*nomadpb.TaskHandle, error)
 		d.emit(cfg, hint, nil)
 	}
 	d.emit(cfg, fmt.Sprintf("Lease %d opened", st.LeaseID), map[string]string{"lease_id": strconv.FormatUint(st.LeaseID, 10)})
+	if err := d.awaitReady(cfg, st); err != nil {
+		d.told.forget(cfg.Id)
+		d.abandon(cfg.Id)
+		return nil, &nomadplugin.StartError{Err: err, MayPass: true}
+	}
 	return &nomadpb.TaskHandle{Version: handleVersion, Config: cfg, State: nomadpb.TaskState_RUNNING, DriverState: state}, nil
 }
 
@@ -306,7 +311,7 @@ func exitResult(st *hostapi.TaskStatus) *nomadplugin.ExitResult {
 // stopped.
 func (d *Driver) StopTask(id string, timeout time.Duration, signal string) error {
 	deadline, attempts := time.Now().Add(timeout), 0
-	return d.ask(timeout+stopGrace, func(ctx context.Context, c *hostapi.Client) error {
+	err := d.ask(timeout+stopGrace, func(ctx context.Context, c *hostapi.Client) error {
 		left := timeout
 		if attempts++; attempts > 1 {
 			// Repeated because hostd was restarted; the timeout is not.
@@ -315,6 +320,13 @@ func (d *Driver) StopTask(id string, timeout time.Duration, signal string) error
 		_, err := c.Stop(ctx, id, &hostapi.StopRequest{Signal: signal, TimeoutMs: left.Milliseconds()})
 		return err
 	})
+	if err != nil && time.Since(deadline) >= stopGrace {
+		// A pool's member may be waiting for its successor. Its timeout begins after that.
+		if st, _ := d.status(id); st != nil && st.Pool != nil && st.Pool.Stopping {
+			return d.StopTask(id, timeout, signal)
+		}
+	}
+	return err
 }
 
 // DestroyTask has hostd forget an exited task; a running one only with force,

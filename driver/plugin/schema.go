@@ -17,9 +17,9 @@ func taskConfigSpec() *nomadpb.Spec {
 			"memory": nomadplugin.Attr("memory", "string"),
 		})),
 		"pool": nomadplugin.Block("pool", attrsOf(map[string][]string{
-			"number": {"active"}, "string": {"ready_http", "ready_file", "ready_log", "fence", "on_promote"}})),
+			"number": {"active"}, "string": {"ready_http", "ready_file", "ready_log", "fence", "on_promote", "restart_after"}})),
 		"service": nomadplugin.Block("service", attrsOf(map[string][]string{
-			"number": {"port", "max_concurrency"}, "list(string)": {"names"}, "string": {"retry"}, "bool": {"affinity"}})),
+			"number": {"port", "max_concurrency", "max_websockets"}, "list(string)": {"names"}, "string": {"retry", "wait"}, "bool": {"affinity"}})),
 		"auth": nomadplugin.Block("auth", attrsOf(map[string][]string{
 			"string": {"username", "password", "email", "server_address"}, "bool": {"tls_verify"}})),
 		"healthchecks": nomadplugin.Block("healthchecks", attrsOf(map[string][]string{"bool": {"disable"}})),

@@ -58,6 +58,8 @@ type PoolKey struct {
 	ReadyLog  string `codec:"ready_log"`
 	Fence     string `codec:"fence"`
 	OnPromote string `codec:"on_promote"`
+
+	RestartAfter string `codec:"restart_after"`
 }
 
 // ServiceKey is a hostapi.Service. What else a job says there is settlement's alone, which

@@ -21,7 +21,7 @@ func (r *relay) hear(ctx context.Context, end context.CancelCauseFunc) {
 	since, pause, told := time.Now(), hearPauseMin, false
 	for ctx.Err() == nil {
 		news, err := r.ask(ctx, &hostapi.RelayWord{Pid: os.Getpid(), Began: r.began, Version: r.cfg.Version, Heard: heard, Leaving: leaving,
-			Streams: r.uplink.streams(), Gateways: r.uplink.states()})
+			Streams: r.uplink.streams(), Busy: r.tasks.busy(), Gateways: r.uplink.states()})
 		switch {
 		case errors.Is(err, context.Canceled): // there is more to say
 		case err != nil:
@@ -52,10 +52,15 @@ func (r *relay) hear(ctx context.Context, end context.CancelCauseFunc) {
 // ask is broken off where the relay has something new to tell.
 func (r *relay) ask(ctx context.Context, word *hostapi.RelayWord) (*hostapi.RelayNews, error) {
 	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
+	// The watcher ends before the next word is made: else it could swallow news that the word lacks.
+	watched := make(chan struct{})
+	defer func() { cancel(); <-watched }()
 	go func() {
+		defer close(watched)
 		select {
 		case <-r.said:
+			cancel()
+		case <-r.tasks.drained:
 			cancel()
 		case <-ctx.Done():
 		}

@@ -65,6 +65,8 @@ func (ts *tasks) holder(req tunnel.Request) (*task, *tunnel.Refused) {
 			return nil, &tunnel.Refused{Reason: tunnel.NotRunning}
 		case t.Past >= req.Epoch, t.Epoch > req.Epoch, t.Epoch == req.Epoch && t.lapsed():
 			return nil, &tunnel.Refused{Reason: tunnel.NotHolder}
+		case t.Epoch == req.Epoch && t.Draining:
+			return nil, &tunnel.Refused{Reason: tunnel.ShuttingDown, Message: "the task only finishes what it has"}
 		case t.Epoch == req.Epoch:
 			return t, nil
 		}

@@ -19,7 +19,8 @@ const lapsedEvery = 100 * time.Millisecond
 
 // tasks are those of this host that have a service, with their users' connections.
 type tasks struct {
-	log *slog.Logger
+	log     *slog.Logger
+	drained chan struct{} // has one element after a draining task's last stream has ended
 
 	mu      sync.Mutex
 	all     map[uint64]*task // by lease
@@ -40,11 +41,11 @@ type task struct {
 type stream struct{ user, task net.Conn }
 
 func newTasks(log *slog.Logger) *tasks {
-	return &tasks{log: log, all: map[uint64]*task{}, changed: make(chan struct{})}
+	return &tasks{log: log, drained: make(chan struct{}, 1), all: map[uint64]*task{}, changed: make(chan struct{})}
 }
 
 // replace takes in which tasks may be served from now on. The streams of those that lost
-// their slot, stand still or are gone are closed at once.
+// their slot, stand still or are gone are closed at once, unless they drain.
 func (ts *tasks) replace(now []hostapi.ServedTask) {
 	ts.mu.Lock()
 	defer ts.mu.Unlock()
@@ -61,6 +62,10 @@ func (ts *tasks) replace(now []hostapi.ServedTask) {
 	}
 	for _, t := range before {
 		close(t.gone)
+		if next := ts.all[t.Lease]; next != nil && next.inherits(t) {
+			next.streams = t.streams
+			continue
+		}
 		t.cut()
 	}
 	close(ts.changed)
@@ -85,6 +90,24 @@ func (ts *tasks) begin(s hostapi.ServedTask) *task {
 		go ts.watch(t)
 	}
 	return t
+}
+
+// inherits says whether a task keeps its streams through a change: while it drains, and when it
+// gets a slot again meanwhile. A fenced task has none without a slot.
+func (t *task) inherits(old *task) bool {
+	return t.holds() && (t.Draining || old.Draining) || t.Runs && t.Draining && !t.Strict
+}
+
+// busy returns the leases of draining tasks that have streams.
+func (ts *tasks) busy() (leases []uint64) {
+	ts.mu.Lock()
+	defer ts.mu.Unlock()
+	for lease, t := range ts.all {
+		if t.Draining && len(t.streams) > 0 {
+			leases = append(leases, lease)
+		}
+	}
+	return leases
 }
 
 // holds says whether the task runs in a slot.
@@ -147,6 +170,12 @@ func (ts *tasks) remove(t *task, s *stream) {
 	ts.mu.Lock()
 	defer ts.mu.Unlock()
 	delete(t.streams, s)
+	if now := ts.all[t.Lease]; now != nil && now.Draining && len(now.streams) == 0 {
+		select {
+		case ts.drained <- struct{}{}:
+		default:
+		}
+	}
 }
 
 // find returns the task that a stream is for, and what tells of the next change.

@@ -13,7 +13,8 @@ func wireMembers(members []standby.Member) []*joulev1.Member {
 	members = members[:min(len(members), wire.HeartbeatLeasesMax)]
 	out := make([]*joulev1.Member, len(members))
 	for i, m := range members {
-		out[i] = &joulev1.Member{LeaseId: uint64(m.Lease), Epoch: m.Epoch, Ready: m.Ready, GivenUp: m.GivenUp, Leaving: m.Leaving, Ended: m.Ended}
+		out[i] = &joulev1.Member{LeaseId: uint64(m.Lease), Epoch: m.Epoch, Ready: m.Ready, GivenUp: m.GivenUp, Leaving: m.Leaving, Ended: m.Ended,
+			Starting: m.Starting, Trial: m.Trial, Draining: m.Draining, Overtime: m.Overtime}
 	}
 	return out
 }
@@ -22,7 +23,8 @@ func places(said []*joulev1.Place) []standby.Place {
 	out := make([]standby.Place, len(said))
 	for i, p := range said {
 		out[i] = standby.Place{Lease: wire.LeaseID(p.GetLeaseId()), Epoch: p.GetEpoch(),
-			Renewed: p.GetRenewed(), GiveUp: p.GetGiveUp(), Taken: p.GetTaken(), Alone: p.GetAlone()}
+			Renewed: p.GetRenewed(), GiveUp: p.GetGiveUp(), Taken: p.GetTaken(), Alone: p.GetAlone(),
+			Stay: p.GetStay(), Unhurried: p.GetUnhurried(), Unwanted: p.GetUnwanted(), OvertimeEpoch: p.GetOvertimeEpoch()}
 	}
 	return out
 }

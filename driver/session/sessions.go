@@ -87,7 +87,8 @@ type Grant struct {
 	Prices    wire.Prices    `json:"prices"`
 	Hold      int64          `json:"hold"` // nUSD, or nJ for customers who pay in JOULE
 	Resources wire.Resources `json:"resources"`
-	Notes     []string       `json:"-"` // for the customer, in plain words
+	Notes     []string       `json:"-"`                 // for the customer, in plain words
+	Rollout   *Rollout       `json:"rollout,omitempty"` // nil: of no pool, or from a server that says none
 }
 
 // Sessions are a host's sessions to all its servers. All methods are safe for
@@ -310,7 +311,7 @@ func (s *Sessions) OpenLease(ctx context.Context, allocID, task, invocation stri
 			Resources: wire.Resources{
 				MilliCores: r.GetMilliCores(), MemoryMiB: r.GetMemoryMib(), GPUs: r.GetGpus(),
 			},
-			Notes: resp.GetNotes(),
+			Notes: resp.GetNotes(), Rollout: rollout(resp.GetRollout()),
 		}
 		setPrices(&grant.Prices, p)
 		return nil

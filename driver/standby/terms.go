@@ -15,6 +15,22 @@ type Member struct {
 	Ready   bool
 	Leaving bool // its task is about to be stopped
 	Ended   bool // it never runs again
+
+	Starting bool // it has never been ready, and its time for that isn't over
+	Trial    bool // it is of a new version that Nomad hasn't found healthy yet
+	Draining bool // it takes no new requests, and finishes those that it has
+	Overtime bool // it runs without a slot, and has used up its free time for that
+	// DrainsFirst: when its slot is asked for, its term goes on until LetGo. Heartbeats don't say this.
+	DrainsFirst bool
+}
+
+// Told is what the leader has told a member besides its epoch.
+type Told struct {
+	Asked         uint32 // an epoch that it is asked to give up, and hasn't yet
+	Unhurried     bool   // nobody waits for its requests to end then
+	Stays         uint64 // how often it was told to go on though it is leaving
+	Unwanted      bool   // Nomad is to stop its allocation
+	OvertimeEpoch uint32 // the last that it was granted
 }
 
 // Beat is a heartbeat about to be sent.
@@ -49,6 +65,7 @@ type member struct {
 	kept int64            // the end of a term under an epoch before that
 	quit uint32           // see State
 	free bool             // see State
+	told Told
 }
 
 // acks are how long each server of a list has granted an epoch.
@@ -82,14 +99,16 @@ func (t *Terms) Leave(lease wire.LeaseID) {
 	t.said = nil
 }
 
-// Say changes what heartbeats say of a member's task: whether it is ready, leaving or has
-// ended.
+// Say changes what heartbeats say of a member's task. Its epochs stay as they are.
 func (t *Terms) Say(said Member) (changed bool) {
 	m := t.members[said.Lease]
-	if m == nil || m.Ready == said.Ready && m.Leaving == said.Leaving && m.Ended == said.Ended {
+	if m == nil {
 		return false
 	}
-	m.Ready, m.Leaving, m.Ended = said.Ready, said.Leaving, said.Ended
+	if said.Epoch, said.GivenUp = m.Epoch, m.GivenUp; said == m.Member {
+		return false
+	}
+	m.Member = said
 	t.said = nil
 	return true
 }
@@ -193,6 +212,7 @@ func (m *member) until() int64 {
 // State is how a member stands.
 type State struct {
 	Member
+	Told
 	// Until is the end of its term under the epoch that it claims; 0: it has had none.
 	Until int64
 	// MayRun is the same, or the end of a term that it has under an earlier epoch.
@@ -210,5 +230,5 @@ func (t *Terms) State(lease wire.LeaseID) State {
 		return State{}
 	}
 	until := m.until()
-	return State{Member: m.Member, Until: until, MayRun: max(until, m.kept), Quit: m.quit, Free: m.free}
+	return State{Member: m.Member, Told: m.told, Until: until, MayRun: max(until, m.kept), Quit: m.quit, Free: m.free}
 }

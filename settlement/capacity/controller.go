@@ -28,7 +28,8 @@ type Jobs interface {
 // Demand is what users ask of a pool's service.
 type Demand struct {
 	Load
-	Leases map[ledger.LeaseID]uint32 // requests in flight with each
+	WebSockets float64                   // open now; Load leaves them out
+	Leases     map[ledger.LeaseID]uint32 // requests in flight with each
 }
 
 // Deps are what a controller works with.
@@ -174,11 +175,15 @@ func (c *Controller) size(ctx context.Context, p *pool, s *services.Service, now
 		return
 	}
 	p.unknown = false
+	if s.MaxWebSockets > 0 { // a task with all its WebSockets counts as one with all its requests
+		sockets := d.WebSockets * float64(s.MaxConcurrency) / float64(s.MaxWebSockets)
+		d.Now, d.Mean = d.Now+sockets, d.Mean+sockets
+	}
 	active := int(row.Slots)
 	if p.judged {
 		active = p.size.Active // without those that only take over
 	}
-	p.size = p.trend.Size(now, &Pool{Policy: *s.Scaling, Active: active, Share: share(members), Risk: c.record.risk(members, p.refill())}, d.Load)
+	p.size = p.trend.Size(now, &Pool{Policy: *s.Scaling, Active: active, Empty: len(members) == 0, Share: share(members), Risk: c.record.risk(members, p.refill())}, d.Load)
 	p.judged = true
 	c.give(ctx, p, s, &row, members, d.Leases, now)
 	c.count(ctx, p, s, members, now)

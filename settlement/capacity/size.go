@@ -31,8 +31,9 @@ type Load struct {
 // Pool is what there is to know of a pool besides.
 type Pool struct {
 	Policy nomad.Scaling
-	Active int // slots that it has now
-	Share  int // the most slots that one supplier's hosts hold
+	Active int  // slots that it has now
+	Empty  bool // it has no task
+	Share  int  // the most slots that one supplier's hosts hold
 	Risk   Risk
 }
 
@@ -75,6 +76,8 @@ func (t *Trend) Size(now time.Time, p *Pool, load Load) Size {
 		t.at, t.mean = now, load.Mean
 		if p.Active > 0 {
 			t.busy = now
+		} else if p.Empty { // it sleeps already, and no task is started before a request comes
+			t.zero = now.Add(-sleepAfter * p.Policy.Idle)
 		}
 		t.needs.add(now, p.Active, p.Policy.Idle)
 	}

@@ -25,7 +25,7 @@ func startCapacity(ctx context.Context, n *node.Node, agent *cluster.Agent, srv 
 		},
 		Demand: func(id ledger.PoolID) (capacity.Demand, bool) {
 			asked, known := srv.Demand(id)
-			return capacity.Demand{Load: capacity.Load{Now: asked.Requests, Mean: asked.Mean}, Leases: asked.Leases}, known
+			return capacity.Demand{Load: capacity.Load{Now: asked.Requests, Mean: asked.Mean}, WebSockets: asked.WebSockets, Leases: asked.Leases}, known
 		},
 		Demands: srv.Demands(), DemandedPools: srv.DemandedPools,
 		Spare: d.Rest, Rest: moves.c.Rest,

@@ -103,6 +103,8 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 	defer pools.stop()
 	stopCapacity := startCapacity(ctx, n, agent, srv, sc.Witness, directory, pools, allocs, log)
 	defer stopCapacity()
+	stopRollout := startRollout(ctx, n, srv, sc.Witness, allocs, log)
+	defer stopRollout()
 	agent.Witness(srv.Silent)
 	watch := silence.NewWatch(fines.Rules.MassPPM)
 	stopEvictor := startEvictor(ctx, failover, watch, n, agent, srv, sc.Witness, allocs, log)

@@ -58,10 +58,11 @@ type Controller struct {
 
 // pool is one with open members.
 type pool struct {
-	members []ledger.LeaseID
-	due     time.Time // it needs no look before, unless something is heard of it
-	size    uint16    // that it had when Rest was called
-	spared  []ledger.LeaseID
+	members  []ledger.LeaseID
+	due      time.Time // it needs no look before, unless something is heard of it
+	size     uint16    // that it had when Rest was called
+	spared   []ledger.LeaseID
+	spreadAt time.Time // when its spread is looked at next
 }
 
 // again is after how long a pool is looked at again that lacks something, and otherwise
@@ -73,8 +74,9 @@ type slot struct {
 	epoch  uint32 // of which the rest is
 	busy   bool   // a command is on its way
 	why    ledger.MoveReason
-	want   ledger.MoveReason // ledger.MovePromoted or ledger.MoveDrill: somebody asked for a move
+	want   ledger.MoveReason // of a move that was asked for: ledger.MovePromoted, MoveDrill or MoveSpread
 	to     ledger.LeaseID    // who is to have it; 0: the best
+	pinned bool              // somebody has promoted its holder, so it isn't moved for the spread
 	rests  bool              // its holder isn't needed, as long as its pool has more than it is to have
 	asked  time.Time         // since when the holder is asked to give it up; zero: it isn't
 	spared time.Time         // until when it isn't asked again

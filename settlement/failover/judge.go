@@ -36,7 +36,8 @@ const giveUpWait = 2 * time.Second
 // judge says what the slots of a pool need, and notes when it needs the next look.
 func (c *Controller) judge(l *ledger.Ledger, id ledger.PoolID, p *pool, f *facts, now time.Time) (steps []step, questions []witness.Question) {
 	var free []witness.Heard
-	counted := false
+	var occupied *occupancy
+	c.spread(l, id, p, now)
 	sized, surplus := surplusOf(l, id)
 	p.due = now.Add(time.Hour)
 	for _, at := range l.SlotsOf(id, nil) {
@@ -50,9 +51,15 @@ func (c *Controller) judge(l *ledger.Ledger, id ledger.PoolID, p *pool, f *facts
 		if s.busy {
 			continue
 		}
-		if !counted {
-			free, counted = c.standbys(l, id, now), true
+		if occupied == nil {
+			free, occupied = c.standbys(l, id, now), occupancyOf(l, p)
 		}
+		// The holder's own slot doesn't count against a successor of the same supplier. Its host
+		// does: whatever makes the slot move may hit its neighbours, too.
+		holder, _ := l.Place(row.Holder)
+		occupied.addToSupplier(holder.Host, -1)
+		c.rank(free, p, occupied, now)
+		occupied.addToSupplier(holder.Host, 1)
 		j := judgement{c: c, l: l, row: &row, s: s, f: f, now: now, sized: sized, surplus: surplus > 0}
 		st, ask := j.slot(free)
 		if ask {
@@ -72,6 +79,7 @@ func (c *Controller) judge(l *ledger.Ledger, id ledger.PoolID, p *pool, f *facts
 		for i, m := range free {
 			if m.Lease == st.to {
 				free = append(free[:i:i], free[i+1:]...)
+				occupied.add(m.Host, 1)
 				break
 			}
 		}
@@ -86,7 +94,8 @@ func (c *Controller) slotAt(at ledger.SlotID, epoch uint32, now time.Time) *slot
 		return old
 	}
 	s := &slot{epoch: epoch, seen: now}
-	if old != nil && !old.busy { // else this epoch is what was wanted
+	s.pinned = old != nil && old.why == ledger.MovePromoted
+	if old != nil && !old.busy && old.want != ledger.MoveSpread { // else this epoch is what was wanted
 		s.want, s.to = old.want, old.to
 	}
 	c.slots[at] = s
@@ -126,6 +135,9 @@ func (j *judgement) slot(free []witness.Heard) (_ *step, ask bool) {
 		s.terms, s.voters = nil, 0 // they may be of another list of servers
 	}
 	next := pick(free, s.to)
+	if s.want == ledger.MoveSpread && (next == nil || row.Suspended) { // it must not hold up a failover
+		s.want, s.to, next = ledger.MoveUnsaid, 0, pick(free, 0)
+	}
 	give := func(why ledger.MoveReason, until ledger.Time) (*step, bool) {
 		from, _ := j.l.Place(row.Holder)
 		switch {
@@ -212,37 +224,37 @@ func (j *judgement) persuade(h *witness.Heard, next *witness.Heard) {
 	case why != ledger.MoveUnsaid:
 	case h.Leaving:
 		why = ledger.MoveLeaving
+	case h.Starting:
+		why = ledger.MoveStarting
 	case !h.Ready:
 		why = ledger.MoveNotReady
 	}
 	switch {
 	case why == ledger.MoveUnsaid, next == nil && !rests:
 		if h.Leaving {
-			c.tell(row, h, witness.Place{Alone: true})
+			stay := h.Ready && c.anyMember(c.pools[row.Pool], now, func(m *witness.Heard) bool { return m.Starting && !m.Leaving })
+			c.tell(row, h, witness.Place{Stay: stay, Alone: !stay})
+			s.asked = time.Time{}
 		} else if !s.asked.IsZero() {
-			c.d.Witness.AskFor(row.Holder, 0, 0)
+			c.d.Witness.AskFor(witness.Place{Lease: row.Holder})
 			s.asked = time.Time{}
 		}
 	case now.Before(s.spared):
 	case s.asked.IsZero():
 		s.asked, s.why, s.move.Suspected = now, why, now
-		c.tell(row, h, witness.Place{GiveUp: true})
+		c.tell(row, h, witness.Place{GiveUp: true, Unhurried: why == ledger.MoveSpread})
+	case h.Draining: // a fenced task finishes its requests before it gives the slot up
+		s.asked = now
 	case now.Sub(s.asked) > giveUpWait:
-		c.d.Witness.AskFor(row.Holder, 0, 0)
+		c.d.Witness.AskFor(witness.Place{Lease: row.Holder})
 		s.want, s.to, s.asked, s.spared = ledger.MoveUnsaid, 0, time.Time{}, now.Add(5*giveUpWait)
 	}
 }
 
 // tell has a holder hear at once, and with each heartbeat, what is wanted of it.
 func (c *Controller) tell(row *ledger.Slot, h *witness.Heard, p witness.Place) {
-	giveUp, alone := uint32(0), uint32(0)
-	if p.GiveUp {
-		giveUp = row.Epoch
-	} else {
-		alone = row.Epoch
-	}
 	p.Lease, p.Epoch = row.Holder, row.Epoch
-	c.d.Witness.AskFor(row.Holder, giveUp, alone)
+	c.d.Witness.AskFor(p)
 	c.d.Tell(h.Host, p)
 }
 

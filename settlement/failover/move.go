@@ -112,6 +112,12 @@ func (c *Controller) carryOut(ctx context.Context, st step, s *slot) {
 	inTime, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	res, err := c.d.Node.Submit(inTime, ledger.Envelope{Key: rand.Text(), Command: cmd})
+	if err != nil && cmd.Kind() == ledger.KindRebalanceSlot {
+		// During an upgrade, older servers don't know this reason. The slot is given up, and must move.
+		st.why = ledger.MovePromoted
+		c.carryOut(ctx, st, s)
+		return
+	}
 	level := slog.LevelWarn
 	if err == nil {
 		// The ledger knows more by now, as that the lease has ended.

@@ -23,15 +23,15 @@ var (
 	ErrNotTaken = errors.New("the standby didn't take over")
 )
 
-// moveWait bounds how long a move on request may take.
+// moveWait bounds how long a move on request may take, beside the time in which a fenced holder
+// finishes its requests.
 const moveWait = 10 * time.Second
 
 // Request has a slot of a pool, by its number, given to a standby, or to the best one, and
 // returns how that went once it runs. why is ledger.MovePromoted or ledger.MoveDrill. A
 // standby that fails a drill is worth nothing to its customer: its lease ends.
 func (c *Controller) Request(ctx context.Context, id ledger.PoolID, number uint16, to ledger.LeaseID, why ledger.MoveReason) (Move, error) {
-	ctx, cancel := context.WithTimeout(ctx, moveWait)
-	defer cancel()
+	deadline := time.Now().Add(moveWait)
 	at, epoch, err := c.want(id, number, to, why)
 	if err != nil {
 		return Move{}, err
@@ -50,11 +50,26 @@ func (c *Controller) Request(ctx context.Context, id ledger.PoolID, number uint1
 		case <-ctx.Done():
 			over = true
 		}
-		if over {
+		if c.holderDrains(at, epoch) {
+			if ctx.Err() != nil {
+				c.takeBack(at)
+				return Move{}, fmt.Errorf("slot %d: %w yet: one will once the holder has finished its requests", number, ErrNotTaken)
+			}
+			deadline = time.Now().Add(moveWait)
+		}
+		if over || time.Now().After(deadline) {
 			c.takeBack(at)
 			return Move{}, fmt.Errorf("slot %d: %w within %s%s", number, ErrNotTaken, moveWait, c.dismiss(moves))
 		}
 	}
+}
+
+// holderDrains says whether the holder of a slot's epoch is finishing its requests.
+func (c *Controller) holderDrains(at ledger.SlotID, epoch uint32) bool {
+	var row ledger.Slot
+	_ = c.d.Node.ReadHere(func(l *ledger.Ledger) { row, _ = l.Slot(at) })
+	h, _ := c.d.Witness.Heard(row.Holder)
+	return row.Epoch == epoch && h.Draining && !h.Silent(time.Now())
 }
 
 // dismiss ends the lease of the standby that failed a drill, and says so.

@@ -9,18 +9,10 @@ import (
 	"github.com/joulecloud/joule/settlement/witness"
 )
 
-// standbys are the members of a pool that can take a slot now, the best first: one that
-// is to stay, on a host that hasn't failed lately, then one that runs none of the pool's slots, then of a
-// supplier that runs none, then one that is steady and needs no long term, then the one that
-// is ready for longest.
-func (c *Controller) standbys(l *ledger.Ledger, id ledger.PoolID, now time.Time) []witness.Heard {
-	hosts, suppliers := map[ledger.HostID]bool{}, map[ledger.SupplierID]bool{}
-	var free []witness.Heard
+// standbys are the members of a pool that can take a slot now.
+func (c *Controller) standbys(l *ledger.Ledger, id ledger.PoolID, now time.Time) (free []witness.Heard) {
 	for _, m := range c.pools[id].members {
-		at, _ := l.Place(m)
-		if at.Slot != 0 {
-			h, _ := l.HostByID(at.Host)
-			hosts[at.Host], suppliers[h.Supplier] = true, true
+		if at, _ := l.Place(m); at.Slot != 0 {
 			continue
 		}
 		h, ok := c.d.Witness.Heard(m)
@@ -28,20 +20,33 @@ func (c *Controller) standbys(l *ledger.Ledger, id ledger.PoolID, now time.Time)
 			free = append(free, h)
 		}
 	}
-	rank := func(h *witness.Heard) int {
-		row, _ := l.HostByID(h.Host)
-		n := 0
-		for weight, bad := range map[int]bool{8: slices.Contains(c.pools[id].spared, h.Lease), 4: now.Before(c.cool[h.Host]), 2: hosts[h.Host], 1: suppliers[row.Supplier]} {
-			if bad {
-				n += weight
+	return free
+}
+
+// rank puts the best standby first: one whose version isn't on trial, that is to stay, on a
+// host that hasn't failed lately; then by the slots that its host and its supplier hold; then
+// one that is steady and needs no long term; then the one that is ready for longest.
+func (c *Controller) rank(free []witness.Heard, p *pool, o *occupancy, now time.Time) {
+	flaws := func(h *witness.Heard) (n int) {
+		for _, flaw := range [...]bool{h.Trial, slices.Contains(p.spared, h.Lease), now.Before(c.cool[h.Host])} {
+			if n *= 2; flaw {
+				n++
 			}
 		}
 		return n
 	}
 	slices.SortFunc(free, func(a, b witness.Heard) int {
-		return cmp.Or(cmp.Compare(rank(&a), rank(&b)), cmp.Compare(a.Term/time.Second, b.Term/time.Second), a.Since.Compare(b.Since), cmp.Compare(a.Lease, b.Lease))
+		return cmp.Or(cmp.Compare(flaws(&a), flaws(&b)), cmp.Compare(o.crowding(a.Host), o.crowding(b.Host)),
+			cmp.Compare(a.Term/time.Second, b.Term/time.Second), a.Since.Compare(b.Since), cmp.Compare(a.Lease, b.Lease))
 	})
-	return free
+}
+
+// anyMember says whether a pool has a member that is heard and matches.
+func (c *Controller) anyMember(p *pool, now time.Time, match func(*witness.Heard) bool) bool {
+	return slices.ContainsFunc(p.members, func(m ledger.LeaseID) bool {
+		h, ok := c.d.Witness.Heard(m)
+		return ok && !h.Ended && !h.Silent(now) && match(&h)
+	})
 }
 
 // pick is the one that is wanted, or the best; nil: there is none.

@@ -57,7 +57,8 @@ type Task struct {
 	Slots uint16 // that the group's pool is to have; 0: the job asks for none
 	Count int    // of the group
 	// Scaled: the pool's size follows what it has to do, Slots is only what it begins with.
-	Scaled bool
+	Scaled  bool
+	Rollout Rollout // of a pool's task
 }
 
 // Client asks a Nomad API. It is safe for concurrent use.
@@ -98,7 +99,11 @@ func (c *Client) Task(ctx context.Context, allocID, task string) (*Task, error) 
 	if err != nil {
 		return nil, lookupError(err, "node", alloc.NodeID)
 	}
-	return describe(alloc, node, task)
+	t, err := describe(alloc, node, task)
+	if err == nil && t.Scaled && t.Rollout.AwaitReady && c.placedByScaling(ctx, alloc) {
+		t.Rollout.AwaitReady, t.Rollout.Trial = false, false
+	}
+	return t, err
 }
 
 // wanted says whether Nomad wants a task of an allocation to run. A poststop task
@@ -193,6 +198,9 @@ func describe(alloc *api.Allocation, node *api.Node, task string) (*Task, error)
 		return nil, fmt.Errorf("%w: job %q task %q: %w", ErrBadTerms, alloc.JobID, task, err)
 	}
 	t.Scaled = serves != nil && serves.Scaling != nil
+	if t.Slots > 0 {
+		t.Rollout = rolloutOf(alloc, spec)
+	}
 	if err := t.readTerms(spec.Config); err != nil {
 		return nil, fmt.Errorf("%w: job %q task %q: %w", ErrBadTerms, alloc.JobID, task, err)
 	}

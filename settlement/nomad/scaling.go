@@ -138,7 +138,7 @@ func (g *Group) Ending(n int) []string {
 	return last[:min(max(n, 0), len(last))]
 }
 
-// Group looks a task group up; nil: its job was stopped, or has no such group.
+// Group looks a task group up; nil: its job has ended, or has no such group.
 func (c *Client) Group(ctx context.Context, namespace, job, group string) (*Group, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.timeout)
 	defer cancel()
@@ -150,19 +150,9 @@ func (c *Client) Group(ctx context.Context, namespace, job, group string) (*Grou
 	if err != nil {
 		return nil, callError(err, "job "+job)
 	}
-	g := groupOf(j, group)
-	if g == nil || g.Count == nil || j.JobModifyIndex == nil || j.Stop != nil && *j.Stop {
-		return nil, nil
-	}
-	out := &Group{Count: *g.Count, Index: *j.JobModifyIndex, Numbers: map[string]int{}}
-	for _, t := range g.Tasks {
-		if t.Driver != "joule" || t.Config["service"] == nil {
-			continue
-		}
-		if out.Serves, err = serviceOf(g, t); err != nil {
-			return nil, fmt.Errorf("%w: job %q task %q: %w", ErrBadTerms, job, t.Name, err)
-		}
-		out.Serves.Namespace, out.Serves.Job = namespace, job
+	out, err := readGroup(j, groupOf(j, group), jobName{namespace, job})
+	if out == nil {
+		return nil, err
 	}
 	allocs, _, err := c.api.Jobs().Allocations(job, false, opts)
 	if err != nil {
@@ -171,6 +161,28 @@ func (c *Client) Group(ctx context.Context, namespace, job, group string) (*Grou
 	for _, a := range allocs {
 		if a.TaskGroup == group && a.DesiredStatus == api.AllocDesiredStatusRun {
 			out.Numbers[a.ID] = allocIndex(a.Name)
+		}
+	}
+	return out, nil
+}
+
+// readGroup reads a job's group, without its Numbers; nil: the job has ended, or has no such group.
+func readGroup(j *api.Job, g *api.TaskGroup, name jobName) (_ *Group, err error) {
+	// Nomad calls a service job dead whose count is 0, too.
+	finished := valueOr(j.Status, "") == "dead" && valueOr(j.Type, "") != api.JobTypeService && g != nil && g.Scaling == nil
+	if g == nil || g.Count == nil || j.JobModifyIndex == nil || valueOr(j.Stop, false) || finished {
+		return nil, nil
+	}
+	out := &Group{Count: *g.Count, Index: *j.JobModifyIndex, Numbers: map[string]int{}}
+	for _, t := range g.Tasks {
+		if t.Driver != "joule" || t.Config["service"] == nil {
+			continue
+		}
+		if out.Serves, err = serviceOf(g, t); err != nil {
+			return nil, fmt.Errorf("%w: job %q task %q: %w", ErrBadTerms, name.id, t.Name, err)
+		}
+		if out.Serves != nil {
+			out.Serves.Namespace, out.Serves.Job = name.namespace, name.id
 		}
 	}
 	return out, nil

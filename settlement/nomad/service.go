@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/hashicorp/nomad/api"
 )
@@ -13,13 +14,17 @@ import (
 type Service struct {
 	Namespace, Job, Group string
 
-	Port           uint16   // in the task's own network
-	Names          []string // the customer's own, in lower case
-	MaxConcurrency uint32   // requests that one task has at once
-	RetryAll       bool     // any request may be repeated on another task
-	Affinity       bool     // a browser stays with one task while that lasts
-	Active         uint16   // tasks that answer at the same time, unless Scaling says otherwise
-	Scaling        *Scaling // nil: its pool has the size that the job says
+	Port           uint16        // in the task's own network
+	Names          []string      // the customer's own, in lower case
+	MaxConcurrency uint32        // requests that one task has at once
+	MaxWebSockets  uint32        // that one task has at once, beside its requests
+	Wait           time.Duration // of a request for a task; 0: the job doesn't say
+	Start          time.Duration // that a task may take to get ready
+	RetryNever     bool          // no request that has reached a task is repeated
+	RetryAll       bool          // any request may be repeated on another task
+	Affinity       bool          // a browser stays with one task while that lasts
+	Active         uint16        // tasks that answer at the same time, unless Scaling says otherwise
+	Scaling        *Scaling      // nil: its pool has the size that the job says
 }
 
 // Bounds on what a job may ask for.
@@ -27,6 +32,8 @@ const (
 	serviceNamesMax       = 16
 	maxConcurrencyMost    = 10_000
 	maxConcurrencyDefault = 32
+	maxWebSocketsDefault  = 1000
+	waitLeast, waitMost   = time.Millisecond, time.Hour
 )
 
 // Service looks up what the task of an allocation serves; nil: nothing. Its errors are those
@@ -68,7 +75,7 @@ func serviceOf(g *api.TaskGroup, t *api.Task) (*Service, error) {
 	}
 	active, _ := wholeNumber(pool["active"])
 	s.Active, s.Scaling = uint16(min(max(active, 0), slotsMax)), scaling
-	s.Group = *g.Name
+	s.Group, s.Start = *g.Name, min(startTime(g), waitMost)
 	return s, nil
 }
 
@@ -88,20 +95,27 @@ func readService(config map[string]any) (*Service, error) {
 	if !ok || port < 1 || port > 65535 {
 		return nil, fmt.Errorf("service.port: must be a number from 1 to 65535, got %v", block["port"])
 	}
-	s := &Service{Port: uint16(port), MaxConcurrency: maxConcurrencyDefault}
-	if v := block["max_concurrency"]; v != nil {
-		n, ok := wholeNumber(v)
-		if !ok || n < 1 || n > maxConcurrencyMost {
-			return nil, fmt.Errorf("service.max_concurrency: must be a number from 1 to %d, got %v", maxConcurrencyMost, v)
+	s := &Service{Port: uint16(port)}
+	if s.MaxConcurrency, err = readLimit(block, "max_concurrency", maxConcurrencyDefault); err != nil {
+		return nil, err
+	}
+	if s.MaxWebSockets, err = readLimit(block, "max_websockets", max(maxWebSocketsDefault, s.MaxConcurrency)); err != nil {
+		return nil, err
+	}
+	if v := block["wait"]; v != nil {
+		text, _ := v.(string)
+		if s.Wait, err = time.ParseDuration(strings.TrimSpace(text)); err != nil || s.Wait < waitLeast || s.Wait > waitMost {
+			return nil, fmt.Errorf(`service.wait: must be a time from %s to %s such as "2m", got %v`, waitLeast, waitMost, v)
 		}
-		s.MaxConcurrency = uint32(n)
 	}
 	switch v := block["retry"]; v {
 	case nil, "", "safe":
 	case "all":
 		s.RetryAll = true
+	case "never":
+		s.RetryNever = true
 	default:
-		return nil, fmt.Errorf(`service.retry: must be "safe" or "all", got %v`, v)
+		return nil, fmt.Errorf(`service.retry: must be "safe", "all" or "never", got %v`, v)
 	}
 	switch v := block["affinity"]; v {
 	case nil, false, "false":
@@ -112,6 +126,19 @@ func readService(config map[string]any) (*Service, error) {
 	}
 	s.Names, err = readNames(block["names"])
 	return s, err
+}
+
+// readLimit reads how many of something one task has at once.
+func readLimit(block map[string]any, key string, missing uint32) (uint32, error) {
+	v := block[key]
+	if v == nil {
+		return missing, nil
+	}
+	n, ok := wholeNumber(v)
+	if !ok || n < 1 || n > maxConcurrencyMost {
+		return 0, fmt.Errorf("service.%s: must be a number from 1 to %d, got %v", key, maxConcurrencyMost, v)
+	}
+	return uint32(n), nil
 }
 
 func readNames(v any) ([]string, error) {

@@ -11,9 +11,10 @@ import (
 
 // Demand is what users ask of a pool's service, as the gateways say.
 type Demand struct {
-	Requests float64                   // in flight and waiting now
-	Mean     float64                   // the same, on average since the gateways' last word but one
-	Leases   map[ledger.LeaseID]uint32 // in flight with each
+	Requests   float64                   // in flight and waiting now
+	Mean       float64                   // the same, on average since the gateways' last word but one
+	WebSockets float64                   // open now
+	Leases     map[ledger.LeaseID]uint32 // in flight with each
 }
 
 // gatherMin is the shortest time that an average is taken of: a gateway may say something
@@ -63,6 +64,7 @@ func (s *Server) Demand(pool ledger.PoolID) (Demand, bool) {
 			continue
 		}
 		d.Requests += float64(l.InFlight + l.Waiting)
+		d.WebSockets += float64(l.Websockets)
 		if a := g.means[l.Pool]; now.Sub(a.at) < saidLong {
 			d.Mean += a.mean
 		}

@@ -163,9 +163,21 @@ var slotStates = map[services.State]joulev1.SlotState{
 	services.Late:    joulev1.SlotState_SLOT_STATE_LATE,
 }
 
+var memberStates = map[services.MemberState]joulev1.MemberState{
+	services.Silent:   joulev1.MemberState_MEMBER_STATE_UNSPECIFIED,
+	services.Starting: joulev1.MemberState_MEMBER_STATE_STARTING,
+	services.Ready:    joulev1.MemberState_MEMBER_STATE_READY,
+	services.Draining: joulev1.MemberState_MEMBER_STATE_DRAINING,
+	services.Failed:   joulev1.MemberState_MEMBER_STATE_FAILED,
+}
+
 func apiService(v *services.Service) *joulev1.Service {
 	out := &joulev1.Service{Pool: uint32(v.Pool), Customer: v.Customer, Namespace: v.Namespace, Job: v.Job, Group: v.Group, Address: v.Address, FlatAddress: v.Flat,
-		Names: v.Names, MaxConcurrency: v.MaxConcurrency, RetryAll: v.RetryAll, Affinity: v.Affinity}
+		Names: v.Names, MaxConcurrency: v.MaxConcurrency, RetryAll: v.RetryAll, Affinity: v.Affinity,
+		MaxWebsockets: v.MaxWebSockets, RetryNever: v.RetryNever, WaitMs: uint32(v.Wait.Milliseconds()), StartMs: uint32(v.Start.Milliseconds())}
+	for i, state := range v.States {
+		out.Members = append(out.Members, &joulev1.ServiceMember{LeaseId: uint64(v.Members[i]), State: memberStates[state]})
+	}
 	for i := range v.Keys {
 		out.HostKeys = append(out.HostKeys, v.Keys[i][:])
 	}

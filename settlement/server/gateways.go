@@ -143,6 +143,7 @@ func (gs *gateways) load(pool uint32) *joulev1.ServiceLoad {
 			continue
 		}
 		sum.InFlight += l.InFlight
+		sum.Websockets += l.Websockets
 		sum.Waiting += l.Waiting
 		sum.Requests += l.Requests
 		sum.Repeats += l.Repeats

@@ -107,8 +107,15 @@ func (s *Server) OpenLease(ctx context.Context, r *joulev1.OpenLeaseRequest) (*j
 		LeaseId: uint64(res.Lease.Lease), Epoch: res.Lease.Epoch, HostId: uint32(host.ID),
 		Prices: apiPrices(res.Lease.Prices), Hold: res.Lease.Hold, Resources: apiResources(cmd.Resources),
 	}
-	if note := task.PoolNote(); note != "" {
-		out.Notes = append(out.Notes, note)
+	if r := task.Rollout; task.Slots > 0 {
+		ms := func(d time.Duration) uint64 { return uint64(max(d.Milliseconds(), 0)) }
+		out.Rollout = &joulev1.Rollout{AwaitReady: r.AwaitReady, MinHealthyMs: ms(r.MinHealthy), Trial: r.Trial, StartMs: ms(r.Start),
+			KillTimeoutMs: ms(r.KillTimeout), OvertimeMs: ms(r.Overtime)}
+	}
+	for _, note := range []string{task.PoolNote(), task.Rollout.Note} {
+		if note != "" {
+			out.Notes = append(out.Notes, note)
+		}
 	}
 	return out, nil
 }

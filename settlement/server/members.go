@@ -28,7 +28,8 @@ func (s *Server) hearMembers(ctx context.Context, sess *session, beat *joulev1.H
 	}
 	heard := make([]witness.Member, len(beat.Members))
 	for i, m := range beat.Members {
-		heard[i] = witness.Member{Lease: ledger.LeaseID(m.LeaseId), Epoch: m.Epoch, Ready: m.Ready, GivenUp: m.GivenUp, Leaving: m.Leaving, Ended: m.Ended}
+		heard[i] = witness.Member{Lease: ledger.LeaseID(m.LeaseId), Epoch: m.Epoch, Ready: m.Ready, GivenUp: m.GivenUp, Leaving: m.Leaving, Ended: m.Ended,
+			Starting: m.Starting, Trial: m.Trial, Draining: m.Draining, Overtime: m.Overtime}
 	}
 	ack := &joulev1.HeartbeatAck{Number: beat.Number}
 	var strange ledger.LeaseID
@@ -65,7 +66,8 @@ func (s *Server) hearMembers(ctx context.Context, sess *session, beat *joulev1.H
 }
 
 func apiPlace(p witness.Place) *joulev1.Place {
-	return &joulev1.Place{LeaseId: uint64(p.Lease), Epoch: p.Epoch, Renewed: p.Renewed, GiveUp: p.GiveUp, Taken: p.Taken, Alone: p.Alone}
+	return &joulev1.Place{LeaseId: uint64(p.Lease), Epoch: p.Epoch, Renewed: p.Renewed, GiveUp: p.GiveUp, Taken: p.Taken, Alone: p.Alone,
+		Stay: p.Stay, Unhurried: p.Unhurried, Unwanted: p.Unwanted, OvertimeEpoch: p.Overtime}
 }
 
 // Tell sends a host word of a member's place, if it has a session here. A lost one is made

@@ -59,6 +59,8 @@ func memberState(at ledger.Place, h *witness.Heard) string {
 		return "late"
 	case h.Leaving, h.Ended:
 		return "leaving"
+	case h.Draining:
+		return "finishing"
 	case !h.Ready:
 		return "getting ready"
 	case at.Slot != 0:
@@ -124,7 +126,8 @@ func (s *Server) GetPool(ctx context.Context, r *joulev1.GetPoolRequest) (*joule
 	if err := s.node.Read(ctx, func(l *ledger.Ledger) error {
 		out.Members = names{l}.members(ledger.PoolID(p.Id), s.members(l)[ledger.PoolID(p.Id)])
 		for _, m := range out.Members {
-			active, standby := perHour(l, ledger.LeaseID(m.LeaseId))
+			h, _ := s.cfg.Witness.Heard(ledger.LeaseID(m.LeaseId))
+			active, standby := perHour(l, ledger.LeaseID(m.LeaseId), h.Overtime)
 			out.PriceNusdPerHour += active + standby
 			out.StandbyPriceNusdPerHour += standby
 		}
@@ -143,7 +146,7 @@ func (s *Server) GetPool(ctx context.Context, r *joulev1.GetPoolRequest) (*joule
 }
 
 // perHour is what a member costs at most, as it is now.
-func perHour(l *ledger.Ledger, id ledger.LeaseID) (active, standby int64) {
+func perHour(l *ledger.Ledger, id ledger.LeaseID, overtime bool) (active, standby int64) {
 	const hour = 3_600_000
 	le, _ := l.Lease(id)
 	if le.SliceMs == 0 {
@@ -151,7 +154,7 @@ func perHour(l *ledger.Ledger, id ledger.LeaseID) (active, standby int64) {
 	}
 	slice, ms := int64(le.SliceNUSD), int64(le.SliceMs)
 	n := slice/ms*hour + slice%ms*hour/ms
-	if le.Slot == 0 {
+	if le.Slot == 0 && !overtime {
 		return 0, n * int64(le.StandbyPercent) / 100
 	}
 	return n, 0

@@ -51,6 +51,7 @@ type Directory struct {
 	witness *witness.Witness
 	ear     *witness.Ear
 	jobs    Jobs
+	source  *JobSource // nil: see FollowJobs
 	log     *slog.Logger
 
 	// Run's alone.
@@ -60,6 +61,10 @@ type Directory struct {
 	all     bool
 	asking  int
 	answers chan answer
+	lists   chan []nomad.Group
+	groups  []nomad.Group // the last list
+	listed  bool          // one has come, or failed to
+	matched ledger.PoolID // how many pools there were when it was last looked at
 
 	mu       sync.Mutex
 	services map[ledger.PoolID]*Service
@@ -69,13 +74,14 @@ type Directory struct {
 	rest     map[ledger.PoolID][]ledger.LeaseID // see Rest
 }
 
-// pool is one with open members, or one that may have no more until there is a request.
+// pool is one with open members, or one whose job has a service.
 type pool struct {
 	members []ledger.LeaseID
 	serves  *nomad.Service
 	asked   ledger.LeaseID // the newest member that Nomad was asked about; 0: its job
 	due     time.Time      // when it is to be asked again; zero: it isn't
 	known   bool           // it answered once
+	index   uint64         // of its job's last change, as listed; 0: it isn't
 }
 
 type answer struct {
@@ -88,7 +94,7 @@ type answer struct {
 // New returns a directory that is empty until Run.
 func New(l Ledger, w *witness.Witness, jobs Jobs, log *slog.Logger) *Directory {
 	return &Directory{ledger: l, witness: w, ear: w.Listen(), jobs: jobs, log: log, next: 1, all: true, pools: map[ledger.PoolID]*pool{},
-		stale: map[ledger.PoolID]struct{}{}, answers: make(chan answer), services: map[ledger.PoolID]*Service{},
+		stale: map[ledger.PoolID]struct{}{}, answers: make(chan answer), lists: make(chan []nomad.Group), services: map[ledger.PoolID]*Service{},
 		changed: make(chan struct{}), rest: map[ledger.PoolID][]ledger.LeaseID{}}
 }
 
@@ -122,8 +128,13 @@ func (d *Directory) Run(ctx context.Context) {
 	defer asks.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+	if d.listed = d.source == nil; !d.listed {
+		asks.Go(func() { d.listJobs(ctx) })
+	}
 	for {
 		select {
+		case d.groups = <-d.lists:
+			d.listed, d.matched = true, 0
 		case <-d.ledger.PoolNews():
 		case <-d.ear.Changed():
 		case <-tick.C:
@@ -148,6 +159,7 @@ func (d *Directory) look(now time.Time) {
 	next := map[ledger.PoolID]*Service{}
 	err := d.ledger.ReadHere(func(l *ledger.Ledger) {
 		d.follow(l)
+		d.matchJobs(l, now)
 		if d.all {
 			for id := range d.pools {
 				d.stale[id] = struct{}{}
@@ -184,7 +196,8 @@ func (d *Directory) follow(l *ledger.Ledger) {
 	}
 }
 
-// read returns a pool's service; nil: it has none. A pool without members is forgotten.
+// read returns a pool's service; nil: it has none. A pool without members keeps it until Nomad
+// says that its job has ended.
 func (d *Directory) read(l *ledger.Ledger, id ledger.PoolID, now time.Time) *Service {
 	p := d.pools[id]
 	if p == nil {
@@ -196,7 +209,7 @@ func (d *Directory) read(l *ledger.Ledger, id ledger.PoolID, now time.Time) *Ser
 	})
 	row, _ := l.Pool(id)
 	if len(p.members) == 0 {
-		if !row.Sized {
+		if !row.Sized && p.serves == nil && p.index == 0 {
 			delete(d.pools, id)
 			return nil
 		}
@@ -254,7 +267,7 @@ func (d *Directory) complete() bool {
 			return false
 		}
 	}
-	return true
+	return d.listed
 }
 
 // ask has Nomad say what pools serve that have a new member: their job may be another.
@@ -312,8 +325,8 @@ func (d *Directory) take(ctx context.Context, a answer) {
 	if p.serves != nil && p.serves.Scaling != nil {
 		p.due = time.Now().Add(policyStill)
 	}
-	if a.lease == 0 && a.err == nil {
-		if p.due = time.Now().Add(sleepsStill); a.serves == nil && len(p.members) == 0 {
+	if a.lease == 0 {
+		if p.due = time.Now().Add(sleepsStill); p.serves == nil && len(p.members) == 0 {
 			delete(d.pools, a.pool)
 		}
 	}
@@ -331,7 +344,7 @@ func (d *Directory) sleeper(ctx context.Context, id ledger.PoolID) (*nomad.Servi
 		return nil, err
 	}
 	g, err := d.jobs.Group(ctx, namespace, job, group)
-	if err != nil || g == nil || g.Serves == nil || g.Serves.Scaling == nil {
+	if err != nil || g == nil {
 		return nil, err
 	}
 	return g.Serves, nil

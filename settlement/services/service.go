@@ -19,6 +19,7 @@ type Service struct {
 	Slots    []Slot     // those that somebody holds
 	Keys     [][32]byte // of all hosts with a member, standbys too
 	Members  []ledger.LeaseID
+	States   []MemberState // of Members
 }
 
 // Slot is one that a lease holds, as this server has it.
@@ -49,7 +50,7 @@ func stateOf(w *witness.Witness, lease ledger.LeaseID, epoch uint32, now time.Ti
 	switch {
 	case !ok:
 		return Unheard
-	case h.Epoch != epoch || !h.Ready || h.Leaving || h.Ended:
+	case h.Epoch != epoch || !h.Ready || h.Draining || h.Ended:
 		return Waiting
 	case h.Late(now):
 		return Late
@@ -73,7 +74,7 @@ func slots(l *ledger.Ledger, w *witness.Witness, id ledger.PoolID, now time.Time
 	return out
 }
 
-// again returns the service with its holders' present states; itself where none changed.
+// again returns the service with its members' present states; itself where none changed.
 func (s *Service) again(w *witness.Witness, now time.Time) *Service {
 	next := s
 	for i := range s.Slots {
@@ -85,6 +86,16 @@ func (s *Service) again(w *witness.Witness, now time.Time) *Service {
 			}
 			next.Slots[i].State = st
 		}
+	}
+	var buf [16]MemberState
+	states := buf[:0]
+	for _, m := range s.Members {
+		states = append(states, s.memberState(w, m, now))
+	}
+	if !slices.Equal(states, s.States) {
+		c := *next
+		c.States = append([]MemberState(nil), states...)
+		next = &c
 	}
 	return next
 }

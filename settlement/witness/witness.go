@@ -38,6 +38,11 @@ type Member struct {
 	GivenUp uint32 // the last epoch that it will never run under again
 	Leaving bool   // it is about to end
 	Ended   bool   // it never runs again
+
+	Starting bool // it has never been ready, and its time for that isn't over
+	Trial    bool // it is of a new version that Nomad hasn't found healthy yet
+	Draining bool // it takes no new requests, and finishes those that it has
+	Overtime bool // it runs without a slot, and has used up its free time for that
 }
 
 // Place is what a host hears of a member.
@@ -49,6 +54,11 @@ type Place struct {
 	Taken   bool   // it has lost the slot that it runs
 	Alone   bool   // nobody can take its slot
 	Strange bool   // the lease is another host's, or of no pool: that is for this server to know
+
+	Stay      bool   // it is leaving, and is to go on until a starting member is ready
+	Unhurried bool   // beside GiveUp: nobody waits for its requests to end
+	Unwanted  bool   // Nomad is to stop its allocation
+	Overtime  uint32 // the epoch under which it is paid for running without a slot; 0: it isn't
 }
 
 // Heard is a member as this server heard it last.
@@ -66,6 +76,9 @@ func (h *Heard) Late(now time.Time) bool {
 	return now.Sub(h.At) > max(lateAfter, h.Term*3/10)
 }
 
+// Silent says whether the member wasn't heard for two of its terms.
+func (h *Heard) Silent(now time.Time) bool { return now.Sub(h.At) > 2*max(h.Term, TermDefault) }
+
 // lateAfter is one and a half heartbeats of a host with members.
 const lateAfter = 150 * time.Millisecond
 
@@ -78,8 +91,8 @@ type Witness struct {
 	slots   map[ledger.SlotID]term
 	members map[ledger.LeaseID]Heard
 	hosts   map[ledger.HostID]time.Time // until when each is within the longest term that it asked for
-	asked   map[ledger.LeaseID]wish
-	changed chan struct{} // has one element after a member changed
+	asked   map[ledger.LeaseID]Place    // see AskFor
+	changed chan struct{}               // has one element after a member changed
 	news    map[ledger.LeaseID]struct{}
 	ears    []*Ear
 	swept   time.Time
@@ -92,16 +105,10 @@ type term struct {
 	until time.Time
 }
 
-// wish is what this server, as the leader, wants of a member.
-type wish struct {
-	epoch uint32 // that it is to give up
-	alone uint32 // for which there is nobody else
-}
-
 // New returns a witness that acknowledges nothing before Open.
 func New() *Witness {
 	return &Witness{began: time.Now(), slots: map[ledger.SlotID]term{}, members: map[ledger.LeaseID]Heard{},
-		hosts: map[ledger.HostID]time.Time{}, asked: map[ledger.LeaseID]wish{}, changed: make(chan struct{}, 1), news: map[ledger.LeaseID]struct{}{}}
+		hosts: map[ledger.HostID]time.Time{}, asked: map[ledger.LeaseID]Place{}, changed: make(chan struct{}, 1), news: map[ledger.LeaseID]struct{}{}}
 }
 
 // Open lets it acknowledge: this server has applied all that was committed before its
@@ -153,8 +160,12 @@ func (w *Witness) Hear(l *ledger.Ledger, host ledger.HostID, members []Member, a
 			continue
 		}
 		p := Place{Lease: m.Lease, Epoch: at.Epoch, Taken: m.Epoch != 0 && at.Epoch == 0 && at.Last >= m.Epoch}
-		if wish := w.asked[m.Lease]; at.Epoch != 0 {
-			p.GiveUp, p.Alone = wish.epoch == at.Epoch, wish.alone == at.Epoch
+		if wish := w.asked[m.Lease]; wish.Epoch == at.Epoch {
+			p.GiveUp, p.Unhurried, p.Alone = wish.GiveUp, wish.Unhurried, wish.Alone
+		}
+		if m.Overtime {
+			t, _ := l.Overtime(m.Lease)
+			p.Overtime = t.Epoch
 		}
 		t := w.slots[at.Slot]
 		if w.open && !m.Ended && m.Epoch != 0 && m.Epoch == at.Epoch && m.Epoch > m.GivenUp && !at.Suspended && !w.lingers(l, t, m.Lease, now) {
@@ -222,16 +233,16 @@ func (w *Witness) Known() []Heard {
 	return slices.Collect(maps.Values(w.members))
 }
 
-// AskFor has a member hear that it is to give its epoch up, or that nobody could take its
-// slot (alone); 0 takes that back. It is the leader's to say.
-func (w *Witness) AskFor(id ledger.LeaseID, giveUp, alone uint32) {
+// AskFor has a member hear with each heartbeat that it is to give the place's epoch up, or
+// that it is alone. A place without an epoch takes that back. It is the leader's to say.
+func (w *Witness) AskFor(p Place) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if giveUp == 0 && alone == 0 {
-		delete(w.asked, id)
+	if p.Epoch == 0 {
+		delete(w.asked, p.Lease)
 		return
 	}
-	w.asked[id] = wish{giveUp, alone}
+	w.asked[p.Lease] = p
 }
 
 // forgetAfter is after how long a silent member, or an acknowledgement that has run out,

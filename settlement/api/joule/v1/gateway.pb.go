@@ -21,6 +21,62 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// MemberState is what a member's host says of it. Where servers differ, the higher number counts.
+type MemberState int32
+
+const (
+	MemberState_MEMBER_STATE_UNSPECIFIED MemberState = 0 // this server doesn't hear its host
+	MemberState_MEMBER_STATE_STARTING    MemberState = 1
+	MemberState_MEMBER_STATE_READY       MemberState = 2
+	MemberState_MEMBER_STATE_DRAINING    MemberState = 3 // it finishes its requests, also without a slot
+	MemberState_MEMBER_STATE_FAILED      MemberState = 4 // it has ended, or isn't ready any more
+)
+
+// Enum value maps for MemberState.
+var (
+	MemberState_name = map[int32]string{
+		0: "MEMBER_STATE_UNSPECIFIED",
+		1: "MEMBER_STATE_STARTING",
+		2: "MEMBER_STATE_READY",
+		3: "MEMBER_STATE_DRAINING",
+		4: "MEMBER_STATE_FAILED",
+	}
+	MemberState_value = map[string]int32{
+		"MEMBER_STATE_UNSPECIFIED": 0,
+		"MEMBER_STATE_STARTING":    1,
+		"MEMBER_STATE_READY":       2,
+		"MEMBER_STATE_DRAINING":    3,
+		"MEMBER_STATE_FAILED":      4,
+	}
+)
+
+func (x MemberState) Enum() *MemberState {
+	p := new(MemberState)
+	*p = x
+	return p
+}
+
+func (x MemberState) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (MemberState) Descriptor() protoreflect.EnumDescriptor {
+	return file_joule_v1_gateway_proto_enumTypes[0].Descriptor()
+}
+
+func (MemberState) Type() protoreflect.EnumType {
+	return &file_joule_v1_gateway_proto_enumTypes[0]
+}
+
+func (x MemberState) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use MemberState.Descriptor instead.
+func (MemberState) EnumDescriptor() ([]byte, []int) {
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{0}
+}
+
 type SlotState int32
 
 const (
@@ -57,11 +113,11 @@ func (x SlotState) String() string {
 }
 
 func (SlotState) Descriptor() protoreflect.EnumDescriptor {
-	return file_joule_v1_gateway_proto_enumTypes[0].Descriptor()
+	return file_joule_v1_gateway_proto_enumTypes[1].Descriptor()
 }
 
 func (SlotState) Type() protoreflect.EnumType {
-	return &file_joule_v1_gateway_proto_enumTypes[0]
+	return &file_joule_v1_gateway_proto_enumTypes[1]
 }
 
 func (x SlotState) Number() protoreflect.EnumNumber {
@@ -70,7 +126,7 @@ func (x SlotState) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use SlotState.Descriptor instead.
 func (SlotState) EnumDescriptor() ([]byte, []int) {
-	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{0}
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{1}
 }
 
 type FollowRequest struct {
@@ -276,6 +332,7 @@ type ServiceLoad struct {
 	OutBytes      uint64                 `protobuf:"varint,8,opt,name=out_bytes,json=outBytes,proto3" json:"out_bytes,omitempty"` // to them
 	Slots         []*SlotLoad            `protobuf:"bytes,9,rep,name=slots,proto3" json:"slots,omitempty"`
 	BusyMs        uint64                 `protobuf:"varint,10,opt,name=busy_ms,json=busyMs,proto3" json:"busy_ms,omitempty"` // for how long requests were in flight or waiting, all together
+	Websockets    uint32                 `protobuf:"varint,11,opt,name=websockets,proto3" json:"websockets,omitempty"`       // open now; in_flight and busy_ms leave them out, slots count them
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -376,6 +433,13 @@ func (x *ServiceLoad) GetSlots() []*SlotLoad {
 func (x *ServiceLoad) GetBusyMs() uint64 {
 	if x != nil {
 		return x.BusyMs
+	}
+	return 0
+}
+
+func (x *ServiceLoad) GetWebsockets() uint32 {
+	if x != nil {
+		return x.Websockets
 	}
 	return 0
 }
@@ -511,8 +575,13 @@ type Service struct {
 	RetryAll       bool                   `protobuf:"varint,9,opt,name=retry_all,json=retryAll,proto3" json:"retry_all,omitempty"`                   // any request may be repeated; else those that are safe
 	Affinity       bool                   `protobuf:"varint,10,opt,name=affinity,proto3" json:"affinity,omitempty"`                                  // a browser stays with one task
 	Slots          []*ServiceSlot         `protobuf:"bytes,11,rep,name=slots,proto3" json:"slots,omitempty"`
-	HostKeys       [][]byte               `protobuf:"bytes,12,rep,name=host_keys,json=hostKeys,proto3" json:"host_keys,omitempty"`          // of all hosts with a member of the pool, standbys too: those that may connect
-	FlatAddress    string                 `protobuf:"bytes,13,opt,name=flat_address,json=flatAddress,proto3" json:"flat_address,omitempty"` // another one, of a single label: one certificate for *.DOMAIN serves all
+	HostKeys       [][]byte               `protobuf:"bytes,12,rep,name=host_keys,json=hostKeys,proto3" json:"host_keys,omitempty"`                 // of all hosts with a member of the pool, standbys too: those that may connect
+	FlatAddress    string                 `protobuf:"bytes,13,opt,name=flat_address,json=flatAddress,proto3" json:"flat_address,omitempty"`        // another one, of a single label: one certificate for *.DOMAIN serves all
+	Members        []*ServiceMember       `protobuf:"bytes,14,rep,name=members,proto3" json:"members,omitempty"`                                   // every open lease of the pool, holders too
+	WaitMs         uint32                 `protobuf:"varint,15,opt,name=wait_ms,json=waitMs,proto3" json:"wait_ms,omitempty"`                      // for which a request waits for a task; 0: the job doesn't say
+	StartMs        uint32                 `protobuf:"varint,16,opt,name=start_ms,json=startMs,proto3" json:"start_ms,omitempty"`                   // that a task may take to get ready
+	MaxWebsockets  uint32                 `protobuf:"varint,17,opt,name=max_websockets,json=maxWebsockets,proto3" json:"max_websockets,omitempty"` // that a task has at once
+	RetryNever     bool                   `protobuf:"varint,18,opt,name=retry_never,json=retryNever,proto3" json:"retry_never,omitempty"`          // no request that has reached a task is repeated
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -638,6 +707,93 @@ func (x *Service) GetFlatAddress() string {
 	return ""
 }
 
+func (x *Service) GetMembers() []*ServiceMember {
+	if x != nil {
+		return x.Members
+	}
+	return nil
+}
+
+func (x *Service) GetWaitMs() uint32 {
+	if x != nil {
+		return x.WaitMs
+	}
+	return 0
+}
+
+func (x *Service) GetStartMs() uint32 {
+	if x != nil {
+		return x.StartMs
+	}
+	return 0
+}
+
+func (x *Service) GetMaxWebsockets() uint32 {
+	if x != nil {
+		return x.MaxWebsockets
+	}
+	return 0
+}
+
+func (x *Service) GetRetryNever() bool {
+	if x != nil {
+		return x.RetryNever
+	}
+	return false
+}
+
+type ServiceMember struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	LeaseId       uint64                 `protobuf:"varint,1,opt,name=lease_id,json=leaseId,proto3" json:"lease_id,omitempty"`
+	State         MemberState            `protobuf:"varint,2,opt,name=state,proto3,enum=joule.v1.MemberState" json:"state,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ServiceMember) Reset() {
+	*x = ServiceMember{}
+	mi := &file_joule_v1_gateway_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ServiceMember) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ServiceMember) ProtoMessage() {}
+
+func (x *ServiceMember) ProtoReflect() protoreflect.Message {
+	mi := &file_joule_v1_gateway_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ServiceMember.ProtoReflect.Descriptor instead.
+func (*ServiceMember) Descriptor() ([]byte, []int) {
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *ServiceMember) GetLeaseId() uint64 {
+	if x != nil {
+		return x.LeaseId
+	}
+	return 0
+}
+
+func (x *ServiceMember) GetState() MemberState {
+	if x != nil {
+		return x.State
+	}
+	return MemberState_MEMBER_STATE_UNSPECIFIED
+}
+
 type ServiceSlot struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Slot          uint32                 `protobuf:"varint,1,opt,name=slot,proto3" json:"slot,omitempty"` // its number in the pool
@@ -653,7 +809,7 @@ type ServiceSlot struct {
 
 func (x *ServiceSlot) Reset() {
 	*x = ServiceSlot{}
-	mi := &file_joule_v1_gateway_proto_msgTypes[7]
+	mi := &file_joule_v1_gateway_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -665,7 +821,7 @@ func (x *ServiceSlot) String() string {
 func (*ServiceSlot) ProtoMessage() {}
 
 func (x *ServiceSlot) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_gateway_proto_msgTypes[7]
+	mi := &file_joule_v1_gateway_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -678,7 +834,7 @@ func (x *ServiceSlot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceSlot.ProtoReflect.Descriptor instead.
 func (*ServiceSlot) Descriptor() ([]byte, []int) {
-	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{7}
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ServiceSlot) GetSlot() uint32 {
@@ -739,7 +895,7 @@ type ListServicesRequest struct {
 
 func (x *ListServicesRequest) Reset() {
 	*x = ListServicesRequest{}
-	mi := &file_joule_v1_gateway_proto_msgTypes[8]
+	mi := &file_joule_v1_gateway_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -751,7 +907,7 @@ func (x *ListServicesRequest) String() string {
 func (*ListServicesRequest) ProtoMessage() {}
 
 func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_gateway_proto_msgTypes[8]
+	mi := &file_joule_v1_gateway_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -764,7 +920,7 @@ func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesRequest.ProtoReflect.Descriptor instead.
 func (*ListServicesRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{8}
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ListServicesRequest) GetCustomer() string {
@@ -784,7 +940,7 @@ type ListServicesResponse struct {
 
 func (x *ListServicesResponse) Reset() {
 	*x = ListServicesResponse{}
-	mi := &file_joule_v1_gateway_proto_msgTypes[9]
+	mi := &file_joule_v1_gateway_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -796,7 +952,7 @@ func (x *ListServicesResponse) String() string {
 func (*ListServicesResponse) ProtoMessage() {}
 
 func (x *ListServicesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_gateway_proto_msgTypes[9]
+	mi := &file_joule_v1_gateway_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -809,7 +965,7 @@ func (x *ListServicesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesResponse.ProtoReflect.Descriptor instead.
 func (*ListServicesResponse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{9}
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ListServicesResponse) GetServices() []*ServiceStatus {
@@ -837,7 +993,7 @@ type ServiceStatus struct {
 
 func (x *ServiceStatus) Reset() {
 	*x = ServiceStatus{}
-	mi := &file_joule_v1_gateway_proto_msgTypes[10]
+	mi := &file_joule_v1_gateway_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -849,7 +1005,7 @@ func (x *ServiceStatus) String() string {
 func (*ServiceStatus) ProtoMessage() {}
 
 func (x *ServiceStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_gateway_proto_msgTypes[10]
+	mi := &file_joule_v1_gateway_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -862,7 +1018,7 @@ func (x *ServiceStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceStatus.ProtoReflect.Descriptor instead.
 func (*ServiceStatus) Descriptor() ([]byte, []int) {
-	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{10}
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ServiceStatus) GetService() *Service {
@@ -893,7 +1049,7 @@ const file_joule_v1_gateway_proto_rawDesc = "" +
 	"\x06domain\x18\x02 \x01(\tR\x06domain\x12\x18\n" +
 	"\aversion\x18\x03 \x01(\tR\aversion\";\n" +
 	"\fGatewayLoads\x12+\n" +
-	"\x05loads\x18\x01 \x03(\v2\x15.joule.v1.ServiceLoadR\x05loads\"\xa5\x02\n" +
+	"\x05loads\x18\x01 \x03(\v2\x15.joule.v1.ServiceLoadR\x05loads\"\xc5\x02\n" +
 	"\vServiceLoad\x12\x12\n" +
 	"\x04pool\x18\x01 \x01(\rR\x04pool\x12\x1b\n" +
 	"\tin_flight\x18\x02 \x01(\rR\binFlight\x12\x18\n" +
@@ -905,14 +1061,17 @@ const file_joule_v1_gateway_proto_rawDesc = "" +
 	"\tout_bytes\x18\b \x01(\x04R\boutBytes\x12(\n" +
 	"\x05slots\x18\t \x03(\v2\x12.joule.v1.SlotLoadR\x05slots\x12\x17\n" +
 	"\abusy_ms\x18\n" +
-	" \x01(\x04R\x06busyMs\"B\n" +
+	" \x01(\x04R\x06busyMs\x12\x1e\n" +
+	"\n" +
+	"websockets\x18\v \x01(\rR\n" +
+	"websockets\"B\n" +
 	"\bSlotLoad\x12\x19\n" +
 	"\blease_id\x18\x01 \x01(\x04R\aleaseId\x12\x1b\n" +
 	"\tin_flight\x18\x02 \x01(\rR\binFlight\"i\n" +
 	"\x0eFollowResponse\x12-\n" +
 	"\bservices\x18\x01 \x03(\v2\x11.joule.v1.ServiceR\bservices\x12\x12\n" +
 	"\x04gone\x18\x02 \x03(\rR\x04gone\x12\x14\n" +
-	"\x05whole\x18\x03 \x01(\bR\x05whole\"\xfe\x02\n" +
+	"\x05whole\x18\x03 \x01(\bR\x05whole\"\xad\x04\n" +
 	"\aService\x12\x12\n" +
 	"\x04pool\x18\x01 \x01(\rR\x04pool\x12\x1a\n" +
 	"\bcustomer\x18\x02 \x01(\tR\bcustomer\x12\x1c\n" +
@@ -927,7 +1086,16 @@ const file_joule_v1_gateway_proto_rawDesc = "" +
 	" \x01(\bR\baffinity\x12+\n" +
 	"\x05slots\x18\v \x03(\v2\x15.joule.v1.ServiceSlotR\x05slots\x12\x1b\n" +
 	"\thost_keys\x18\f \x03(\fR\bhostKeys\x12!\n" +
-	"\fflat_address\x18\r \x01(\tR\vflatAddress\"\xc6\x01\n" +
+	"\fflat_address\x18\r \x01(\tR\vflatAddress\x121\n" +
+	"\amembers\x18\x0e \x03(\v2\x17.joule.v1.ServiceMemberR\amembers\x12\x17\n" +
+	"\await_ms\x18\x0f \x01(\rR\x06waitMs\x12\x19\n" +
+	"\bstart_ms\x18\x10 \x01(\rR\astartMs\x12%\n" +
+	"\x0emax_websockets\x18\x11 \x01(\rR\rmaxWebsockets\x12\x1f\n" +
+	"\vretry_never\x18\x12 \x01(\bR\n" +
+	"retryNever\"W\n" +
+	"\rServiceMember\x12\x19\n" +
+	"\blease_id\x18\x01 \x01(\x04R\aleaseId\x12+\n" +
+	"\x05state\x18\x02 \x01(\x0e2\x15.joule.v1.MemberStateR\x05state\"\xc6\x01\n" +
 	"\vServiceSlot\x12\x12\n" +
 	"\x04slot\x18\x01 \x01(\rR\x04slot\x12\x19\n" +
 	"\blease_id\x18\x02 \x01(\x04R\aleaseId\x12\x14\n" +
@@ -943,7 +1111,13 @@ const file_joule_v1_gateway_proto_rawDesc = "" +
 	"\adomains\x18\x02 \x03(\tR\adomains\"g\n" +
 	"\rServiceStatus\x12+\n" +
 	"\aservice\x18\x01 \x01(\v2\x11.joule.v1.ServiceR\aservice\x12)\n" +
-	"\x04load\x18\x02 \x01(\v2\x15.joule.v1.ServiceLoadR\x04load*l\n" +
+	"\x04load\x18\x02 \x01(\v2\x15.joule.v1.ServiceLoadR\x04load*\x92\x01\n" +
+	"\vMemberState\x12\x1c\n" +
+	"\x18MEMBER_STATE_UNSPECIFIED\x10\x00\x12\x19\n" +
+	"\x15MEMBER_STATE_STARTING\x10\x01\x12\x16\n" +
+	"\x12MEMBER_STATE_READY\x10\x02\x12\x19\n" +
+	"\x15MEMBER_STATE_DRAINING\x10\x03\x12\x17\n" +
+	"\x13MEMBER_STATE_FAILED\x10\x04*l\n" +
 	"\tSlotState\x12\x1a\n" +
 	"\x16SLOT_STATE_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12SLOT_STATE_WAITING\x10\x01\x12\x16\n" +
@@ -964,42 +1138,46 @@ func file_joule_v1_gateway_proto_rawDescGZIP() []byte {
 	return file_joule_v1_gateway_proto_rawDescData
 }
 
-var file_joule_v1_gateway_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_joule_v1_gateway_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
+var file_joule_v1_gateway_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
+var file_joule_v1_gateway_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
 var file_joule_v1_gateway_proto_goTypes = []any{
-	(SlotState)(0),               // 0: joule.v1.SlotState
-	(*FollowRequest)(nil),        // 1: joule.v1.FollowRequest
-	(*GatewayHello)(nil),         // 2: joule.v1.GatewayHello
-	(*GatewayLoads)(nil),         // 3: joule.v1.GatewayLoads
-	(*ServiceLoad)(nil),          // 4: joule.v1.ServiceLoad
-	(*SlotLoad)(nil),             // 5: joule.v1.SlotLoad
-	(*FollowResponse)(nil),       // 6: joule.v1.FollowResponse
-	(*Service)(nil),              // 7: joule.v1.Service
-	(*ServiceSlot)(nil),          // 8: joule.v1.ServiceSlot
-	(*ListServicesRequest)(nil),  // 9: joule.v1.ListServicesRequest
-	(*ListServicesResponse)(nil), // 10: joule.v1.ListServicesResponse
-	(*ServiceStatus)(nil),        // 11: joule.v1.ServiceStatus
-	(*Gateway)(nil),              // 12: joule.v1.Gateway
+	(MemberState)(0),             // 0: joule.v1.MemberState
+	(SlotState)(0),               // 1: joule.v1.SlotState
+	(*FollowRequest)(nil),        // 2: joule.v1.FollowRequest
+	(*GatewayHello)(nil),         // 3: joule.v1.GatewayHello
+	(*GatewayLoads)(nil),         // 4: joule.v1.GatewayLoads
+	(*ServiceLoad)(nil),          // 5: joule.v1.ServiceLoad
+	(*SlotLoad)(nil),             // 6: joule.v1.SlotLoad
+	(*FollowResponse)(nil),       // 7: joule.v1.FollowResponse
+	(*Service)(nil),              // 8: joule.v1.Service
+	(*ServiceMember)(nil),        // 9: joule.v1.ServiceMember
+	(*ServiceSlot)(nil),          // 10: joule.v1.ServiceSlot
+	(*ListServicesRequest)(nil),  // 11: joule.v1.ListServicesRequest
+	(*ListServicesResponse)(nil), // 12: joule.v1.ListServicesResponse
+	(*ServiceStatus)(nil),        // 13: joule.v1.ServiceStatus
+	(*Gateway)(nil),              // 14: joule.v1.Gateway
 }
 var file_joule_v1_gateway_proto_depIdxs = []int32{
-	2,  // 0: joule.v1.FollowRequest.hello:type_name -> joule.v1.GatewayHello
-	3,  // 1: joule.v1.FollowRequest.loads:type_name -> joule.v1.GatewayLoads
-	12, // 2: joule.v1.GatewayHello.gateway:type_name -> joule.v1.Gateway
-	4,  // 3: joule.v1.GatewayLoads.loads:type_name -> joule.v1.ServiceLoad
-	5,  // 4: joule.v1.ServiceLoad.slots:type_name -> joule.v1.SlotLoad
-	7,  // 5: joule.v1.FollowResponse.services:type_name -> joule.v1.Service
-	8,  // 6: joule.v1.Service.slots:type_name -> joule.v1.ServiceSlot
-	0,  // 7: joule.v1.ServiceSlot.state:type_name -> joule.v1.SlotState
-	11, // 8: joule.v1.ListServicesResponse.services:type_name -> joule.v1.ServiceStatus
-	7,  // 9: joule.v1.ServiceStatus.service:type_name -> joule.v1.Service
-	4,  // 10: joule.v1.ServiceStatus.load:type_name -> joule.v1.ServiceLoad
-	1,  // 11: joule.v1.GatewayService.Follow:input_type -> joule.v1.FollowRequest
-	6,  // 12: joule.v1.GatewayService.Follow:output_type -> joule.v1.FollowResponse
-	12, // [12:13] is the sub-list for method output_type
-	11, // [11:12] is the sub-list for method input_type
-	11, // [11:11] is the sub-list for extension type_name
-	11, // [11:11] is the sub-list for extension extendee
-	0,  // [0:11] is the sub-list for field type_name
+	3,  // 0: joule.v1.FollowRequest.hello:type_name -> joule.v1.GatewayHello
+	4,  // 1: joule.v1.FollowRequest.loads:type_name -> joule.v1.GatewayLoads
+	14, // 2: joule.v1.GatewayHello.gateway:type_name -> joule.v1.Gateway
+	5,  // 3: joule.v1.GatewayLoads.loads:type_name -> joule.v1.ServiceLoad
+	6,  // 4: joule.v1.ServiceLoad.slots:type_name -> joule.v1.SlotLoad
+	8,  // 5: joule.v1.FollowResponse.services:type_name -> joule.v1.Service
+	10, // 6: joule.v1.Service.slots:type_name -> joule.v1.ServiceSlot
+	9,  // 7: joule.v1.Service.members:type_name -> joule.v1.ServiceMember
+	0,  // 8: joule.v1.ServiceMember.state:type_name -> joule.v1.MemberState
+	1,  // 9: joule.v1.ServiceSlot.state:type_name -> joule.v1.SlotState
+	13, // 10: joule.v1.ListServicesResponse.services:type_name -> joule.v1.ServiceStatus
+	8,  // 11: joule.v1.ServiceStatus.service:type_name -> joule.v1.Service
+	5,  // 12: joule.v1.ServiceStatus.load:type_name -> joule.v1.ServiceLoad
+	2,  // 13: joule.v1.GatewayService.Follow:input_type -> joule.v1.FollowRequest
+	7,  // 14: joule.v1.GatewayService.Follow:output_type -> joule.v1.FollowResponse
+	14, // [14:15] is the sub-list for method output_type
+	13, // [13:14] is the sub-list for method input_type
+	13, // [13:13] is the sub-list for extension type_name
+	13, // [13:13] is the sub-list for extension extendee
+	0,  // [0:13] is the sub-list for field type_name
 }
 
 func init() { file_joule_v1_gateway_proto_init() }
@@ -1017,8 +1195,8 @@ func file_joule_v1_gateway_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_joule_v1_gateway_proto_rawDesc), len(file_joule_v1_gateway_proto_rawDesc)),
-			NumEnums:      1,
-			NumMessages:   11,
+			NumEnums:      2,
+			NumMessages:   12,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -410,6 +410,7 @@ type OpenLeaseResponse struct {
 	Hold          int64                  `protobuf:"varint,5,opt,name=hold,proto3" json:"hold,omitempty"`          // nUSD, or nJ for customers who pay in JOULE
 	Resources     *Resources             `protobuf:"bytes,6,opt,name=resources,proto3" json:"resources,omitempty"` // what usage is bounded by
 	Notes         []string               `protobuf:"bytes,7,rep,name=notes,proto3" json:"notes,omitempty"`         // what the customer should know, in plain words
+	Rollout       *Rollout               `protobuf:"bytes,8,opt,name=rollout,proto3" json:"rollout,omitempty"`     // of a pool's member
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -493,6 +494,101 @@ func (x *OpenLeaseResponse) GetNotes() []string {
 	return nil
 }
 
+func (x *OpenLeaseResponse) GetRollout() *Rollout {
+	if x != nil {
+		return x.Rollout
+	}
+	return nil
+}
+
+// Rollout is what a job says about starting and stopping a pool's member, and Nomad doesn't
+// tell its driver.
+type Rollout struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Nomad takes a started task for a healthy one, so the driver reports the start only once the
+	// task is ready, has ended, or is unwanted (see Place).
+	AwaitReady    bool   `protobuf:"varint,1,opt,name=await_ready,json=awaitReady,proto3" json:"await_ready,omitempty"`
+	MinHealthyMs  uint64 `protobuf:"varint,2,opt,name=min_healthy_ms,json=minHealthyMs,proto3" json:"min_healthy_ms,omitempty"` // for which Nomad must see it run after that
+	Trial         bool   `protobuf:"varint,3,opt,name=trial,proto3" json:"trial,omitempty"`                                     // it isn't frozen in that time, so that a crash shows
+	StartMs       uint64 `protobuf:"varint,4,opt,name=start_ms,json=startMs,proto3" json:"start_ms,omitempty"`                  // that it may take to get ready
+	KillTimeoutMs uint64 `protobuf:"varint,5,opt,name=kill_timeout_ms,json=killTimeoutMs,proto3" json:"kill_timeout_ms,omitempty"`
+	OvertimeMs    uint64 `protobuf:"varint,6,opt,name=overtime_ms,json=overtimeMs,proto3" json:"overtime_ms,omitempty"` // that it may run without a slot, in one stretch
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Rollout) Reset() {
+	*x = Rollout{}
+	mi := &file_joule_v1_host_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Rollout) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Rollout) ProtoMessage() {}
+
+func (x *Rollout) ProtoReflect() protoreflect.Message {
+	mi := &file_joule_v1_host_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Rollout.ProtoReflect.Descriptor instead.
+func (*Rollout) Descriptor() ([]byte, []int) {
+	return file_joule_v1_host_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *Rollout) GetAwaitReady() bool {
+	if x != nil {
+		return x.AwaitReady
+	}
+	return false
+}
+
+func (x *Rollout) GetMinHealthyMs() uint64 {
+	if x != nil {
+		return x.MinHealthyMs
+	}
+	return 0
+}
+
+func (x *Rollout) GetTrial() bool {
+	if x != nil {
+		return x.Trial
+	}
+	return false
+}
+
+func (x *Rollout) GetStartMs() uint64 {
+	if x != nil {
+		return x.StartMs
+	}
+	return 0
+}
+
+func (x *Rollout) GetKillTimeoutMs() uint64 {
+	if x != nil {
+		return x.KillTimeoutMs
+	}
+	return 0
+}
+
+func (x *Rollout) GetOvertimeMs() uint64 {
+	if x != nil {
+		return x.OvertimeMs
+	}
+	return 0
+}
+
 type HostCloseLeaseRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Auth    *HostAuth              `protobuf:"bytes,1,opt,name=auth,proto3" json:"auth,omitempty"`
@@ -508,7 +604,7 @@ type HostCloseLeaseRequest struct {
 
 func (x *HostCloseLeaseRequest) Reset() {
 	*x = HostCloseLeaseRequest{}
-	mi := &file_joule_v1_host_proto_msgTypes[3]
+	mi := &file_joule_v1_host_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -520,7 +616,7 @@ func (x *HostCloseLeaseRequest) String() string {
 func (*HostCloseLeaseRequest) ProtoMessage() {}
 
 func (x *HostCloseLeaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_host_proto_msgTypes[3]
+	mi := &file_joule_v1_host_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -533,7 +629,7 @@ func (x *HostCloseLeaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostCloseLeaseRequest.ProtoReflect.Descriptor instead.
 func (*HostCloseLeaseRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_host_proto_rawDescGZIP(), []int{3}
+	return file_joule_v1_host_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *HostCloseLeaseRequest) GetAuth() *HostAuth {
@@ -579,7 +675,7 @@ type HostCloseLeaseResponse struct {
 
 func (x *HostCloseLeaseResponse) Reset() {
 	*x = HostCloseLeaseResponse{}
-	mi := &file_joule_v1_host_proto_msgTypes[4]
+	mi := &file_joule_v1_host_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -591,7 +687,7 @@ func (x *HostCloseLeaseResponse) String() string {
 func (*HostCloseLeaseResponse) ProtoMessage() {}
 
 func (x *HostCloseLeaseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_host_proto_msgTypes[4]
+	mi := &file_joule_v1_host_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -604,7 +700,7 @@ func (x *HostCloseLeaseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostCloseLeaseResponse.ProtoReflect.Descriptor instead.
 func (*HostCloseLeaseResponse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_host_proto_rawDescGZIP(), []int{4}
+	return file_joule_v1_host_proto_rawDescGZIP(), []int{5}
 }
 
 // Prices are nUSD per hour of each dimension.
@@ -620,7 +716,7 @@ type Prices struct {
 
 func (x *Prices) Reset() {
 	*x = Prices{}
-	mi := &file_joule_v1_host_proto_msgTypes[5]
+	mi := &file_joule_v1_host_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -632,7 +728,7 @@ func (x *Prices) String() string {
 func (*Prices) ProtoMessage() {}
 
 func (x *Prices) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_host_proto_msgTypes[5]
+	mi := &file_joule_v1_host_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -645,7 +741,7 @@ func (x *Prices) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Prices.ProtoReflect.Descriptor instead.
 func (*Prices) Descriptor() ([]byte, []int) {
-	return file_joule_v1_host_proto_rawDescGZIP(), []int{5}
+	return file_joule_v1_host_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Prices) GetBaseNusdPerHour() int64 {
@@ -688,7 +784,7 @@ type Resources struct {
 
 func (x *Resources) Reset() {
 	*x = Resources{}
-	mi := &file_joule_v1_host_proto_msgTypes[6]
+	mi := &file_joule_v1_host_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -700,7 +796,7 @@ func (x *Resources) String() string {
 func (*Resources) ProtoMessage() {}
 
 func (x *Resources) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_host_proto_msgTypes[6]
+	mi := &file_joule_v1_host_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -713,7 +809,7 @@ func (x *Resources) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Resources.ProtoReflect.Descriptor instead.
 func (*Resources) Descriptor() ([]byte, []int) {
-	return file_joule_v1_host_proto_rawDescGZIP(), []int{6}
+	return file_joule_v1_host_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Resources) GetMilliCores() uint32 {
@@ -752,7 +848,7 @@ type SessionUp struct {
 
 func (x *SessionUp) Reset() {
 	*x = SessionUp{}
-	mi := &file_joule_v1_host_proto_msgTypes[7]
+	mi := &file_joule_v1_host_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -764,7 +860,7 @@ func (x *SessionUp) String() string {
 func (*SessionUp) ProtoMessage() {}
 
 func (x *SessionUp) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_host_proto_msgTypes[7]
+	mi := &file_joule_v1_host_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -777,7 +873,7 @@ func (x *SessionUp) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionUp.ProtoReflect.Descriptor instead.
 func (*SessionUp) Descriptor() ([]byte, []int) {
-	return file_joule_v1_host_proto_rawDescGZIP(), []int{7}
+	return file_joule_v1_host_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *SessionUp) GetMessage() isSessionUp_Message {
@@ -869,7 +965,7 @@ type SessionDown struct {
 
 func (x *SessionDown) Reset() {
 	*x = SessionDown{}
-	mi := &file_joule_v1_host_proto_msgTypes[8]
+	mi := &file_joule_v1_host_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -881,7 +977,7 @@ func (x *SessionDown) String() string {
 func (*SessionDown) ProtoMessage() {}
 
 func (x *SessionDown) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_host_proto_msgTypes[8]
+	mi := &file_joule_v1_host_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -894,7 +990,7 @@ func (x *SessionDown) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionDown.ProtoReflect.Descriptor instead.
 func (*SessionDown) Descriptor() ([]byte, []int) {
-	return file_joule_v1_host_proto_rawDescGZIP(), []int{8}
+	return file_joule_v1_host_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *SessionDown) GetMessage() isSessionDown_Message {
@@ -1026,7 +1122,7 @@ type Hello struct {
 
 func (x *Hello) Reset() {
 	*x = Hello{}
-	mi := &file_joule_v1_host_proto_msgTypes[9]
+	mi := &file_joule_v1_host_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1038,7 +1134,7 @@ func (x *Hello) String() string {
 func (*Hello) ProtoMessage() {}
 
 func (x *Hello) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_host_proto_msgTypes[9]
+	mi := &file_joule_v1_host_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1051,7 +1147,7 @@ func (x *Hello) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Hello.ProtoReflect.Descriptor instead.
 func (*Hello) Descriptor() ([]byte, []int) {
-	return file_joule_v1_host_proto_rawDescGZIP(), []int{9}
+	return file_joule_v1_host_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Hello) GetHost() string {
@@ -1098,7 +1194,7 @@ type Challenge struct {
 
 func (x *Challenge) Reset() {
 	*x = Challenge{}
-	mi := &file_joule_v1_host_proto_msgTypes[10]
+	mi := &file_joule_v1_host_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1110,7 +1206,7 @@ func (x *Challenge) String() string {
 func (*Challenge) ProtoMessage() {}
 
 func (x *Challenge) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_host_proto_msgTypes[10]
+	mi := &file_joule_v1_host_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1123,7 +1219,7 @@ func (x *Challenge) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Challenge.ProtoReflect.Descriptor instead.
 func (*Challenge) Descriptor() ([]byte, []int) {
-	return file_joule_v1_host_proto_rawDescGZIP(), []int{10}
+	return file_joule_v1_host_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Challenge) GetNonce() []byte {
@@ -1143,7 +1239,7 @@ type Proof struct {
 
 func (x *Proof) Reset() {
 	*x = Proof{}
-	mi := &file_joule_v1_host_proto_msgTypes[11]
+	mi := &file_joule_v1_host_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1155,7 +1251,7 @@ func (x *Proof) String() string {
 func (*Proof) ProtoMessage() {}
 
 func (x *Proof) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_host_proto_msgTypes[11]
+	mi := &file_joule_v1_host_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1168,7 +1264,7 @@ func (x *Proof) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Proof.ProtoReflect.Descriptor instead.
 func (*Proof) Descriptor() ([]byte, []int) {
-	return file_joule_v1_host_proto_rawDescGZIP(), []int{11}
+	return file_joule_v1_host_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Proof) GetSignature() []byte {
@@ -1194,7 +1290,7 @@ type Welcome struct {
 
 func (x *Welcome) Reset() {
 	*x = Welcome{}
-	mi := &file_joule_v1_host_proto_msgTypes[12]
+	mi := &file_joule_v1_host_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1206,7 +1302,7 @@ func (x *Welcome) String() string {
 func (*Welcome) ProtoMessage() {}
 
 func (x *Welcome) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_host_proto_msgTypes[12]
+	mi := &file_joule_v1_host_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1219,7 +1315,7 @@ func (x *Welcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Welcome.ProtoReflect.Descriptor instead.
 func (*Welcome) Descriptor() ([]byte, []int) {
-	return file_joule_v1_host_proto_rawDescGZIP(), []int{12}
+	return file_joule_v1_host_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Welcome) GetServer() string {
@@ -1281,7 +1377,7 @@ type Heartbeat struct {
 
 func (x *Heartbeat) Reset() {
 	*x = Heartbeat{}
-	mi := &file_joule_v1_host_proto_msgTypes[13]
+	mi := &file_joule_v1_host_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1293,7 +1389,7 @@ func (x *Heartbeat) String() string {
 func (*Heartbeat) ProtoMessage() {}
 
 func (x *Heartbeat) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_host_proto_msgTypes[13]
+	mi := &file_joule_v1_host_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1306,7 +1402,7 @@ func (x *Heartbeat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Heartbeat.ProtoReflect.Descriptor instead.
 func (*Heartbeat) Descriptor() ([]byte, []int) {
-	return file_joule_v1_host_proto_rawDescGZIP(), []int{13}
+	return file_joule_v1_host_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Heartbeat) GetNumber() uint64 {
@@ -1351,14 +1447,18 @@ type Member struct {
 	// Its task is about to be stopped. It runs on for a moment, until it is told to give
 	// its slot up, or that it is alone.
 	Leaving       bool `protobuf:"varint,5,opt,name=leaving,proto3" json:"leaving,omitempty"`
-	Ended         bool `protobuf:"varint,6,opt,name=ended,proto3" json:"ended,omitempty"` // its task has ended: it never runs again
+	Ended         bool `protobuf:"varint,6,opt,name=ended,proto3" json:"ended,omitempty"`        // its task has ended: it never runs again
+	Starting      bool `protobuf:"varint,7,opt,name=starting,proto3" json:"starting,omitempty"`  // it has never been ready, and its time for that isn't over
+	Trial         bool `protobuf:"varint,8,opt,name=trial,proto3" json:"trial,omitempty"`        // it is of a new version that Nomad hasn't found healthy yet
+	Draining      bool `protobuf:"varint,9,opt,name=draining,proto3" json:"draining,omitempty"`  // it takes no new requests, and finishes those that it has
+	Overtime      bool `protobuf:"varint,10,opt,name=overtime,proto3" json:"overtime,omitempty"` // it runs without a slot, and has used up its free time for that
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_joule_v1_host_proto_msgTypes[14]
+	mi := &file_joule_v1_host_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1370,7 +1470,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_host_proto_msgTypes[14]
+	mi := &file_joule_v1_host_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1383,7 +1483,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_joule_v1_host_proto_rawDescGZIP(), []int{14}
+	return file_joule_v1_host_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Member) GetLeaseId() uint64 {
@@ -1428,6 +1528,34 @@ func (x *Member) GetEnded() bool {
 	return false
 }
 
+func (x *Member) GetStarting() bool {
+	if x != nil {
+		return x.Starting
+	}
+	return false
+}
+
+func (x *Member) GetTrial() bool {
+	if x != nil {
+		return x.Trial
+	}
+	return false
+}
+
+func (x *Member) GetDraining() bool {
+	if x != nil {
+		return x.Draining
+	}
+	return false
+}
+
+func (x *Member) GetOvertime() bool {
+	if x != nil {
+		return x.Overtime
+	}
+	return false
+}
+
 type HeartbeatAck struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Number   uint64                 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
@@ -1443,7 +1571,7 @@ type HeartbeatAck struct {
 
 func (x *HeartbeatAck) Reset() {
 	*x = HeartbeatAck{}
-	mi := &file_joule_v1_host_proto_msgTypes[15]
+	mi := &file_joule_v1_host_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1455,7 +1583,7 @@ func (x *HeartbeatAck) String() string {
 func (*HeartbeatAck) ProtoMessage() {}
 
 func (x *HeartbeatAck) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_host_proto_msgTypes[15]
+	mi := &file_joule_v1_host_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1468,7 +1596,7 @@ func (x *HeartbeatAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatAck.ProtoReflect.Descriptor instead.
 func (*HeartbeatAck) Descriptor() ([]byte, []int) {
-	return file_joule_v1_host_proto_rawDescGZIP(), []int{15}
+	return file_joule_v1_host_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *HeartbeatAck) GetNumber() uint64 {
@@ -1517,15 +1645,20 @@ type Place struct {
 	GiveUp  bool `protobuf:"varint,4,opt,name=give_up,json=giveUp,proto3" json:"give_up,omitempty"` // another member is to have its slot: it freezes and says so
 	// Another lease has had the slot since the epoch that the heartbeat names. A server that
 	// doesn't know that epoch yet can't say so.
-	Taken         bool `protobuf:"varint,5,opt,name=taken,proto3" json:"taken,omitempty"`
-	Alone         bool `protobuf:"varint,6,opt,name=alone,proto3" json:"alone,omitempty"` // no other member can take its slot
+	Taken bool `protobuf:"varint,5,opt,name=taken,proto3" json:"taken,omitempty"`
+	Alone bool `protobuf:"varint,6,opt,name=alone,proto3" json:"alone,omitempty"` // no other member can take its slot
+	// It is leaving, but no other member could do its work yet, and one is starting: it goes on.
+	Stay          bool   `protobuf:"varint,7,opt,name=stay,proto3" json:"stay,omitempty"`
+	Unhurried     bool   `protobuf:"varint,8,opt,name=unhurried,proto3" json:"unhurried,omitempty"`                               // beside give_up: nobody waits for its requests to end
+	Unwanted      bool   `protobuf:"varint,9,opt,name=unwanted,proto3" json:"unwanted,omitempty"`                                 // Nomad is to stop its allocation, and can't before the start is reported
+	OvertimeEpoch uint32 `protobuf:"varint,10,opt,name=overtime_epoch,json=overtimeEpoch,proto3" json:"overtime_epoch,omitempty"` // under which it is paid for running without a slot; 0: it isn't
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Place) Reset() {
 	*x = Place{}
-	mi := &file_joule_v1_host_proto_msgTypes[16]
+	mi := &file_joule_v1_host_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1537,7 +1670,7 @@ func (x *Place) String() string {
 func (*Place) ProtoMessage() {}
 
 func (x *Place) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_host_proto_msgTypes[16]
+	mi := &file_joule_v1_host_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1550,7 +1683,7 @@ func (x *Place) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Place.ProtoReflect.Descriptor instead.
 func (*Place) Descriptor() ([]byte, []int) {
-	return file_joule_v1_host_proto_rawDescGZIP(), []int{16}
+	return file_joule_v1_host_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Place) GetLeaseId() uint64 {
@@ -1595,6 +1728,34 @@ func (x *Place) GetAlone() bool {
 	return false
 }
 
+func (x *Place) GetStay() bool {
+	if x != nil {
+		return x.Stay
+	}
+	return false
+}
+
+func (x *Place) GetUnhurried() bool {
+	if x != nil {
+		return x.Unhurried
+	}
+	return false
+}
+
+func (x *Place) GetUnwanted() bool {
+	if x != nil {
+		return x.Unwanted
+	}
+	return false
+}
+
+func (x *Place) GetOvertimeEpoch() uint32 {
+	if x != nil {
+		return x.OvertimeEpoch
+	}
+	return 0
+}
+
 // Places are sent out of turn when they change; they renew nothing.
 type Places struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1605,7 +1766,7 @@ type Places struct {
 
 func (x *Places) Reset() {
 	*x = Places{}
-	mi := &file_joule_v1_host_proto_msgTypes[17]
+	mi := &file_joule_v1_host_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1617,7 +1778,7 @@ func (x *Places) String() string {
 func (*Places) ProtoMessage() {}
 
 func (x *Places) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_host_proto_msgTypes[17]
+	mi := &file_joule_v1_host_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1630,7 +1791,7 @@ func (x *Places) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Places.ProtoReflect.Descriptor instead.
 func (*Places) Descriptor() ([]byte, []int) {
-	return file_joule_v1_host_proto_rawDescGZIP(), []int{17}
+	return file_joule_v1_host_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Places) GetPlaces() []*Place {
@@ -1654,7 +1815,7 @@ type Gateways struct {
 
 func (x *Gateways) Reset() {
 	*x = Gateways{}
-	mi := &file_joule_v1_host_proto_msgTypes[18]
+	mi := &file_joule_v1_host_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1666,7 +1827,7 @@ func (x *Gateways) String() string {
 func (*Gateways) ProtoMessage() {}
 
 func (x *Gateways) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_host_proto_msgTypes[18]
+	mi := &file_joule_v1_host_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1679,7 +1840,7 @@ func (x *Gateways) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gateways.ProtoReflect.Descriptor instead.
 func (*Gateways) Descriptor() ([]byte, []int) {
-	return file_joule_v1_host_proto_rawDescGZIP(), []int{18}
+	return file_joule_v1_host_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Gateways) GetGateways() []*Gateway {
@@ -1700,7 +1861,7 @@ type Gateway struct {
 
 func (x *Gateway) Reset() {
 	*x = Gateway{}
-	mi := &file_joule_v1_host_proto_msgTypes[19]
+	mi := &file_joule_v1_host_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1712,7 +1873,7 @@ func (x *Gateway) String() string {
 func (*Gateway) ProtoMessage() {}
 
 func (x *Gateway) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_host_proto_msgTypes[19]
+	mi := &file_joule_v1_host_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1725,7 +1886,7 @@ func (x *Gateway) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gateway.ProtoReflect.Descriptor instead.
 func (*Gateway) Descriptor() ([]byte, []int) {
-	return file_joule_v1_host_proto_rawDescGZIP(), []int{19}
+	return file_joule_v1_host_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Gateway) GetAddress() string {
@@ -1762,7 +1923,7 @@ type UsageBatch struct {
 
 func (x *UsageBatch) Reset() {
 	*x = UsageBatch{}
-	mi := &file_joule_v1_host_proto_msgTypes[20]
+	mi := &file_joule_v1_host_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1774,7 +1935,7 @@ func (x *UsageBatch) String() string {
 func (*UsageBatch) ProtoMessage() {}
 
 func (x *UsageBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_host_proto_msgTypes[20]
+	mi := &file_joule_v1_host_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1787,7 +1948,7 @@ func (x *UsageBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageBatch.ProtoReflect.Descriptor instead.
 func (*UsageBatch) Descriptor() ([]byte, []int) {
-	return file_joule_v1_host_proto_rawDescGZIP(), []int{20}
+	return file_joule_v1_host_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *UsageBatch) GetNumber() uint64 {
@@ -1826,7 +1987,7 @@ type BatchAck struct {
 
 func (x *BatchAck) Reset() {
 	*x = BatchAck{}
-	mi := &file_joule_v1_host_proto_msgTypes[21]
+	mi := &file_joule_v1_host_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1838,7 +1999,7 @@ func (x *BatchAck) String() string {
 func (*BatchAck) ProtoMessage() {}
 
 func (x *BatchAck) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_host_proto_msgTypes[21]
+	mi := &file_joule_v1_host_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1851,7 +2012,7 @@ func (x *BatchAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchAck.ProtoReflect.Descriptor instead.
 func (*BatchAck) Descriptor() ([]byte, []int) {
-	return file_joule_v1_host_proto_rawDescGZIP(), []int{21}
+	return file_joule_v1_host_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *BatchAck) GetNumber() uint64 {
@@ -1886,7 +2047,7 @@ type LeaseCommand struct {
 
 func (x *LeaseCommand) Reset() {
 	*x = LeaseCommand{}
-	mi := &file_joule_v1_host_proto_msgTypes[22]
+	mi := &file_joule_v1_host_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1898,7 +2059,7 @@ func (x *LeaseCommand) String() string {
 func (*LeaseCommand) ProtoMessage() {}
 
 func (x *LeaseCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_host_proto_msgTypes[22]
+	mi := &file_joule_v1_host_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1911,7 +2072,7 @@ func (x *LeaseCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseCommand.ProtoReflect.Descriptor instead.
 func (*LeaseCommand) Descriptor() ([]byte, []int) {
-	return file_joule_v1_host_proto_rawDescGZIP(), []int{22}
+	return file_joule_v1_host_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *LeaseCommand) GetLeaseId() uint64 {
@@ -1943,7 +2104,7 @@ type Standing struct {
 
 func (x *Standing) Reset() {
 	*x = Standing{}
-	mi := &file_joule_v1_host_proto_msgTypes[23]
+	mi := &file_joule_v1_host_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1955,7 +2116,7 @@ func (x *Standing) String() string {
 func (*Standing) ProtoMessage() {}
 
 func (x *Standing) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_host_proto_msgTypes[23]
+	mi := &file_joule_v1_host_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1968,7 +2129,7 @@ func (x *Standing) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Standing.ProtoReflect.Descriptor instead.
 func (*Standing) Descriptor() ([]byte, []int) {
-	return file_joule_v1_host_proto_rawDescGZIP(), []int{23}
+	return file_joule_v1_host_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Standing) GetOffer() *Prices {
@@ -2012,7 +2173,7 @@ type Error struct {
 
 func (x *Error) Reset() {
 	*x = Error{}
-	mi := &file_joule_v1_host_proto_msgTypes[24]
+	mi := &file_joule_v1_host_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2024,7 +2185,7 @@ func (x *Error) String() string {
 func (*Error) ProtoMessage() {}
 
 func (x *Error) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_host_proto_msgTypes[24]
+	mi := &file_joule_v1_host_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2037,7 +2198,7 @@ func (x *Error) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Error.ProtoReflect.Descriptor instead.
 func (*Error) Descriptor() ([]byte, []int) {
-	return file_joule_v1_host_proto_rawDescGZIP(), []int{24}
+	return file_joule_v1_host_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Error) GetReason() ErrorReason {
@@ -2076,7 +2237,7 @@ const file_joule_v1_host_proto_rawDesc = "" +
 	"\x04task\x18\x03 \x01(\tR\x04task\x12\x1e\n" +
 	"\n" +
 	"invocation\x18\x04 \x01(\tR\n" +
-	"invocation\"\xe4\x01\n" +
+	"invocation\"\x91\x02\n" +
 	"\x11OpenLeaseResponse\x12\x19\n" +
 	"\blease_id\x18\x01 \x01(\x04R\aleaseId\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\rR\x05epoch\x12\x17\n" +
@@ -2084,7 +2245,17 @@ const file_joule_v1_host_proto_rawDesc = "" +
 	"\x06prices\x18\x04 \x01(\v2\x10.joule.v1.PricesR\x06prices\x12\x12\n" +
 	"\x04hold\x18\x05 \x01(\x03R\x04hold\x121\n" +
 	"\tresources\x18\x06 \x01(\v2\x13.joule.v1.ResourcesR\tresources\x12\x14\n" +
-	"\x05notes\x18\a \x03(\tR\x05notes\"\xa9\x01\n" +
+	"\x05notes\x18\a \x03(\tR\x05notes\x12+\n" +
+	"\arollout\x18\b \x01(\v2\x11.joule.v1.RolloutR\arollout\"\xca\x01\n" +
+	"\aRollout\x12\x1f\n" +
+	"\vawait_ready\x18\x01 \x01(\bR\n" +
+	"awaitReady\x12$\n" +
+	"\x0emin_healthy_ms\x18\x02 \x01(\x04R\fminHealthyMs\x12\x14\n" +
+	"\x05trial\x18\x03 \x01(\bR\x05trial\x12\x19\n" +
+	"\bstart_ms\x18\x04 \x01(\x04R\astartMs\x12&\n" +
+	"\x0fkill_timeout_ms\x18\x05 \x01(\x04R\rkillTimeoutMs\x12\x1f\n" +
+	"\vovertime_ms\x18\x06 \x01(\x04R\n" +
+	"overtimeMs\"\xa9\x01\n" +
 	"\x15HostCloseLeaseRequest\x12&\n" +
 	"\x04auth\x18\x01 \x01(\v2\x12.joule.v1.HostAuthR\x04auth\x12\x19\n" +
 	"\blease_id\x18\x02 \x01(\x04R\aleaseId\x12\x19\n" +
@@ -2142,28 +2313,38 @@ const file_joule_v1_host_proto_rawDesc = "" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x1b\n" +
 	"\tlease_ids\x18\x03 \x03(\x04R\bleaseIds\x12*\n" +
 	"\amembers\x18\x04 \x03(\v2\x10.joule.v1.MemberR\amembers\x12\x17\n" +
-	"\aterm_ms\x18\x05 \x01(\rR\x06termMsJ\x04\b\x02\x10\x03\"\x9a\x01\n" +
+	"\aterm_ms\x18\x05 \x01(\rR\x06termMsJ\x04\b\x02\x10\x03\"\x84\x02\n" +
 	"\x06Member\x12\x19\n" +
 	"\blease_id\x18\x01 \x01(\x04R\aleaseId\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\rR\x05epoch\x12\x14\n" +
 	"\x05ready\x18\x03 \x01(\bR\x05ready\x12\x19\n" +
 	"\bgiven_up\x18\x04 \x01(\rR\agivenUp\x12\x18\n" +
 	"\aleaving\x18\x05 \x01(\bR\aleaving\x12\x14\n" +
-	"\x05ended\x18\x06 \x01(\bR\x05ended\"\xba\x01\n" +
+	"\x05ended\x18\x06 \x01(\bR\x05ended\x12\x1a\n" +
+	"\bstarting\x18\a \x01(\bR\bstarting\x12\x14\n" +
+	"\x05trial\x18\b \x01(\bR\x05trial\x12\x1a\n" +
+	"\bdraining\x18\t \x01(\bR\bdraining\x12\x1a\n" +
+	"\bovertime\x18\n" +
+	" \x01(\bR\bovertime\"\xba\x01\n" +
 	"\fHeartbeatAck\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12.\n" +
 	"\bstanding\x18\x02 \x01(\v2\x12.joule.v1.StandingR\bstanding\x12'\n" +
 	"\x06places\x18\x03 \x03(\v2\x0f.joule.v1.PlaceR\x06places\x12\x1f\n" +
 	"\vserver_list\x18\x04 \x01(\x06R\n" +
 	"serverList\x12\x18\n" +
-	"\aservers\x18\x05 \x01(\rR\aservers\"\x97\x01\n" +
+	"\aservers\x18\x05 \x01(\rR\aservers\"\x8c\x02\n" +
 	"\x05Place\x12\x19\n" +
 	"\blease_id\x18\x01 \x01(\x04R\aleaseId\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\rR\x05epoch\x12\x18\n" +
 	"\arenewed\x18\x03 \x01(\bR\arenewed\x12\x17\n" +
 	"\agive_up\x18\x04 \x01(\bR\x06giveUp\x12\x14\n" +
 	"\x05taken\x18\x05 \x01(\bR\x05taken\x12\x14\n" +
-	"\x05alone\x18\x06 \x01(\bR\x05alone\"1\n" +
+	"\x05alone\x18\x06 \x01(\bR\x05alone\x12\x12\n" +
+	"\x04stay\x18\a \x01(\bR\x04stay\x12\x1c\n" +
+	"\tunhurried\x18\b \x01(\bR\tunhurried\x12\x1a\n" +
+	"\bunwanted\x18\t \x01(\bR\bunwanted\x12%\n" +
+	"\x0eovertime_epoch\x18\n" +
+	" \x01(\rR\rovertimeEpoch\"1\n" +
 	"\x06Places\x12'\n" +
 	"\x06places\x18\x01 \x03(\v2\x0f.joule.v1.PlaceR\x06places\"9\n" +
 	"\bGateways\x12-\n" +
@@ -2258,7 +2439,7 @@ func file_joule_v1_host_proto_rawDescGZIP() []byte {
 }
 
 var file_joule_v1_host_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_joule_v1_host_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
+var file_joule_v1_host_proto_msgTypes = make([]protoimpl.MessageInfo, 26)
 var file_joule_v1_host_proto_goTypes = []any{
 	(RecordStatus)(0),              // 0: joule.v1.RecordStatus
 	(StopReason)(0),                // 1: joule.v1.StopReason
@@ -2266,66 +2447,68 @@ var file_joule_v1_host_proto_goTypes = []any{
 	(*HostAuth)(nil),               // 3: joule.v1.HostAuth
 	(*OpenLeaseRequest)(nil),       // 4: joule.v1.OpenLeaseRequest
 	(*OpenLeaseResponse)(nil),      // 5: joule.v1.OpenLeaseResponse
-	(*HostCloseLeaseRequest)(nil),  // 6: joule.v1.HostCloseLeaseRequest
-	(*HostCloseLeaseResponse)(nil), // 7: joule.v1.HostCloseLeaseResponse
-	(*Prices)(nil),                 // 8: joule.v1.Prices
-	(*Resources)(nil),              // 9: joule.v1.Resources
-	(*SessionUp)(nil),              // 10: joule.v1.SessionUp
-	(*SessionDown)(nil),            // 11: joule.v1.SessionDown
-	(*Hello)(nil),                  // 12: joule.v1.Hello
-	(*Challenge)(nil),              // 13: joule.v1.Challenge
-	(*Proof)(nil),                  // 14: joule.v1.Proof
-	(*Welcome)(nil),                // 15: joule.v1.Welcome
-	(*Heartbeat)(nil),              // 16: joule.v1.Heartbeat
-	(*Member)(nil),                 // 17: joule.v1.Member
-	(*HeartbeatAck)(nil),           // 18: joule.v1.HeartbeatAck
-	(*Place)(nil),                  // 19: joule.v1.Place
-	(*Places)(nil),                 // 20: joule.v1.Places
-	(*Gateways)(nil),               // 21: joule.v1.Gateways
-	(*Gateway)(nil),                // 22: joule.v1.Gateway
-	(*UsageBatch)(nil),             // 23: joule.v1.UsageBatch
-	(*BatchAck)(nil),               // 24: joule.v1.BatchAck
-	(*LeaseCommand)(nil),           // 25: joule.v1.LeaseCommand
-	(*Standing)(nil),               // 26: joule.v1.Standing
-	(*Error)(nil),                  // 27: joule.v1.Error
+	(*Rollout)(nil),                // 6: joule.v1.Rollout
+	(*HostCloseLeaseRequest)(nil),  // 7: joule.v1.HostCloseLeaseRequest
+	(*HostCloseLeaseResponse)(nil), // 8: joule.v1.HostCloseLeaseResponse
+	(*Prices)(nil),                 // 9: joule.v1.Prices
+	(*Resources)(nil),              // 10: joule.v1.Resources
+	(*SessionUp)(nil),              // 11: joule.v1.SessionUp
+	(*SessionDown)(nil),            // 12: joule.v1.SessionDown
+	(*Hello)(nil),                  // 13: joule.v1.Hello
+	(*Challenge)(nil),              // 14: joule.v1.Challenge
+	(*Proof)(nil),                  // 15: joule.v1.Proof
+	(*Welcome)(nil),                // 16: joule.v1.Welcome
+	(*Heartbeat)(nil),              // 17: joule.v1.Heartbeat
+	(*Member)(nil),                 // 18: joule.v1.Member
+	(*HeartbeatAck)(nil),           // 19: joule.v1.HeartbeatAck
+	(*Place)(nil),                  // 20: joule.v1.Place
+	(*Places)(nil),                 // 21: joule.v1.Places
+	(*Gateways)(nil),               // 22: joule.v1.Gateways
+	(*Gateway)(nil),                // 23: joule.v1.Gateway
+	(*UsageBatch)(nil),             // 24: joule.v1.UsageBatch
+	(*BatchAck)(nil),               // 25: joule.v1.BatchAck
+	(*LeaseCommand)(nil),           // 26: joule.v1.LeaseCommand
+	(*Standing)(nil),               // 27: joule.v1.Standing
+	(*Error)(nil),                  // 28: joule.v1.Error
 }
 var file_joule_v1_host_proto_depIdxs = []int32{
 	3,  // 0: joule.v1.OpenLeaseRequest.auth:type_name -> joule.v1.HostAuth
-	8,  // 1: joule.v1.OpenLeaseResponse.prices:type_name -> joule.v1.Prices
-	9,  // 2: joule.v1.OpenLeaseResponse.resources:type_name -> joule.v1.Resources
-	3,  // 3: joule.v1.HostCloseLeaseRequest.auth:type_name -> joule.v1.HostAuth
-	12, // 4: joule.v1.SessionUp.hello:type_name -> joule.v1.Hello
-	14, // 5: joule.v1.SessionUp.proof:type_name -> joule.v1.Proof
-	16, // 6: joule.v1.SessionUp.heartbeat:type_name -> joule.v1.Heartbeat
-	23, // 7: joule.v1.SessionUp.usage_batch:type_name -> joule.v1.UsageBatch
-	13, // 8: joule.v1.SessionDown.challenge:type_name -> joule.v1.Challenge
-	15, // 9: joule.v1.SessionDown.welcome:type_name -> joule.v1.Welcome
-	18, // 10: joule.v1.SessionDown.heartbeat_ack:type_name -> joule.v1.HeartbeatAck
-	24, // 11: joule.v1.SessionDown.batch_ack:type_name -> joule.v1.BatchAck
-	25, // 12: joule.v1.SessionDown.lease_command:type_name -> joule.v1.LeaseCommand
-	20, // 13: joule.v1.SessionDown.places:type_name -> joule.v1.Places
-	21, // 14: joule.v1.SessionDown.gateways:type_name -> joule.v1.Gateways
-	17, // 15: joule.v1.Heartbeat.members:type_name -> joule.v1.Member
-	26, // 16: joule.v1.HeartbeatAck.standing:type_name -> joule.v1.Standing
-	19, // 17: joule.v1.HeartbeatAck.places:type_name -> joule.v1.Place
-	19, // 18: joule.v1.Places.places:type_name -> joule.v1.Place
-	22, // 19: joule.v1.Gateways.gateways:type_name -> joule.v1.Gateway
-	27, // 20: joule.v1.BatchAck.error:type_name -> joule.v1.Error
-	0,  // 21: joule.v1.BatchAck.statuses:type_name -> joule.v1.RecordStatus
-	1,  // 22: joule.v1.LeaseCommand.stop:type_name -> joule.v1.StopReason
-	8,  // 23: joule.v1.Standing.offer:type_name -> joule.v1.Prices
-	2,  // 24: joule.v1.Error.reason:type_name -> joule.v1.ErrorReason
-	4,  // 25: joule.v1.HostService.OpenLease:input_type -> joule.v1.OpenLeaseRequest
-	6,  // 26: joule.v1.HostService.CloseLease:input_type -> joule.v1.HostCloseLeaseRequest
-	10, // 27: joule.v1.HostService.Session:input_type -> joule.v1.SessionUp
-	5,  // 28: joule.v1.HostService.OpenLease:output_type -> joule.v1.OpenLeaseResponse
-	7,  // 29: joule.v1.HostService.CloseLease:output_type -> joule.v1.HostCloseLeaseResponse
-	11, // 30: joule.v1.HostService.Session:output_type -> joule.v1.SessionDown
-	28, // [28:31] is the sub-list for method output_type
-	25, // [25:28] is the sub-list for method input_type
-	25, // [25:25] is the sub-list for extension type_name
-	25, // [25:25] is the sub-list for extension extendee
-	0,  // [0:25] is the sub-list for field type_name
+	9,  // 1: joule.v1.OpenLeaseResponse.prices:type_name -> joule.v1.Prices
+	10, // 2: joule.v1.OpenLeaseResponse.resources:type_name -> joule.v1.Resources
+	6,  // 3: joule.v1.OpenLeaseResponse.rollout:type_name -> joule.v1.Rollout
+	3,  // 4: joule.v1.HostCloseLeaseRequest.auth:type_name -> joule.v1.HostAuth
+	13, // 5: joule.v1.SessionUp.hello:type_name -> joule.v1.Hello
+	15, // 6: joule.v1.SessionUp.proof:type_name -> joule.v1.Proof
+	17, // 7: joule.v1.SessionUp.heartbeat:type_name -> joule.v1.Heartbeat
+	24, // 8: joule.v1.SessionUp.usage_batch:type_name -> joule.v1.UsageBatch
+	14, // 9: joule.v1.SessionDown.challenge:type_name -> joule.v1.Challenge
+	16, // 10: joule.v1.SessionDown.welcome:type_name -> joule.v1.Welcome
+	19, // 11: joule.v1.SessionDown.heartbeat_ack:type_name -> joule.v1.HeartbeatAck
+	25, // 12: joule.v1.SessionDown.batch_ack:type_name -> joule.v1.BatchAck
+	26, // 13: joule.v1.SessionDown.lease_command:type_name -> joule.v1.LeaseCommand
+	21, // 14: joule.v1.SessionDown.places:type_name -> joule.v1.Places
+	22, // 15: joule.v1.SessionDown.gateways:type_name -> joule.v1.Gateways
+	18, // 16: joule.v1.Heartbeat.members:type_name -> joule.v1.Member
+	27, // 17: joule.v1.HeartbeatAck.standing:type_name -> joule.v1.Standing
+	20, // 18: joule.v1.HeartbeatAck.places:type_name -> joule.v1.Place
+	20, // 19: joule.v1.Places.places:type_name -> joule.v1.Place
+	23, // 20: joule.v1.Gateways.gateways:type_name -> joule.v1.Gateway
+	28, // 21: joule.v1.BatchAck.error:type_name -> joule.v1.Error
+	0,  // 22: joule.v1.BatchAck.statuses:type_name -> joule.v1.RecordStatus
+	1,  // 23: joule.v1.LeaseCommand.stop:type_name -> joule.v1.StopReason
+	9,  // 24: joule.v1.Standing.offer:type_name -> joule.v1.Prices
+	2,  // 25: joule.v1.Error.reason:type_name -> joule.v1.ErrorReason
+	4,  // 26: joule.v1.HostService.OpenLease:input_type -> joule.v1.OpenLeaseRequest
+	7,  // 27: joule.v1.HostService.CloseLease:input_type -> joule.v1.HostCloseLeaseRequest
+	11, // 28: joule.v1.HostService.Session:input_type -> joule.v1.SessionUp
+	5,  // 29: joule.v1.HostService.OpenLease:output_type -> joule.v1.OpenLeaseResponse
+	8,  // 30: joule.v1.HostService.CloseLease:output_type -> joule.v1.HostCloseLeaseResponse
+	12, // 31: joule.v1.HostService.Session:output_type -> joule.v1.SessionDown
+	29, // [29:32] is the sub-list for method output_type
+	26, // [26:29] is the sub-list for method input_type
+	26, // [26:26] is the sub-list for extension type_name
+	26, // [26:26] is the sub-list for extension extendee
+	0,  // [0:26] is the sub-list for field type_name
 }
 
 func init() { file_joule_v1_host_proto_init() }
@@ -2333,13 +2516,13 @@ func file_joule_v1_host_proto_init() {
 	if File_joule_v1_host_proto != nil {
 		return
 	}
-	file_joule_v1_host_proto_msgTypes[7].OneofWrappers = []any{
+	file_joule_v1_host_proto_msgTypes[8].OneofWrappers = []any{
 		(*SessionUp_Hello)(nil),
 		(*SessionUp_Proof)(nil),
 		(*SessionUp_Heartbeat)(nil),
 		(*SessionUp_UsageBatch)(nil),
 	}
-	file_joule_v1_host_proto_msgTypes[8].OneofWrappers = []any{
+	file_joule_v1_host_proto_msgTypes[9].OneofWrappers = []any{
 		(*SessionDown_Challenge)(nil),
 		(*SessionDown_Welcome)(nil),
 		(*SessionDown_HeartbeatAck)(nil),
@@ -2354,7 +2537,7 @@ func file_joule_v1_host_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_joule_v1_host_proto_rawDesc), len(file_joule_v1_host_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   25,
+			NumMessages:   26,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -4037,7 +4037,7 @@ type SlotMove struct {
 	Epoch         uint32                 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`                          // the new one
 	FromLease     uint64                 `protobuf:"varint,3,opt,name=from_lease,json=fromLease,proto3" json:"from_lease,omitempty"` // 0: nobody held it
 	ToLease       uint64                 `protobuf:"varint,4,opt,name=to_lease,json=toLease,proto3" json:"to_lease,omitempty"`
-	Why           string                 `protobuf:"bytes,5,opt,name=why,proto3" json:"why,omitempty"`     // "host silent", "task ended", "not ready", "leaving", "promoted", "drill", "returned"
+	Why           string                 `protobuf:"bytes,5,opt,name=why,proto3" json:"why,omitempty"`     // "host silent", "task ended", "not ready", "leaving", "promoted", "drill", "returned", "needed", "starting", "spread"
 	Fault         string                 `protobuf:"bytes,6,opt,name=fault,proto3" json:"fault,omitempty"` // "supplier", "workload", "none"
 	LastBeatUs    int64                  `protobuf:"varint,7,opt,name=last_beat_us,json=lastBeatUs,proto3" json:"last_beat_us,omitempty"`
 	SuspectedUs   int64                  `protobuf:"varint,8,opt,name=suspected_us,json=suspectedUs,proto3" json:"suspected_us,omitempty"`

@@ -1,0 +1,83 @@
+package hostd
+
+import (
+	"time"
+
+	"github.com/joulecloud/joule/driver/machine"
+	"github.com/joulecloud/joule/driver/session"
+	"github.com/joulecloud/joule/driver/standby"
+	"github.com/joulecloud/joule/driver/statefile"
+)
+
+// Nomad takes a started task for a healthy one. So in deployments and drains the plugin reports
+// a member's start only once hostd says that it isn't pending any more (rule D1).
+
+const (
+	// uncollectedFor is how long nobody may ask about a task whose start Nomad hasn't heard of.
+	uncollectedFor = time.Minute
+	// exitShows is the least min_healthy_time within which Nomad surely notices a task's end.
+	exitShows = time.Second
+)
+
+// rollout is what the job says about starting and stopping the task. Servers of earlier
+// versions say nothing: then Nomad's defaults hold.
+func (t *task) rollout() session.Rollout {
+	if g := t.record().Grant; g != nil && g.Rollout != nil {
+		return *g.Rollout
+	}
+	return session.Rollout{Start: 5 * time.Minute, KillTimeout: 5 * time.Second, Overtime: 24 * time.Hour}
+}
+
+// pending says whether Nomad must not hear of the task's start. The caller holds mu.
+func (t *task) pending() bool {
+	m := t.member.Load()
+	if m == nil || t.rec.WasReady || m.unwanted.Load() {
+		return false
+	}
+	// A task that has ended is reported as started where that is safe: only then does Nomad show its logs.
+	r := t.rec.Grant.Rollout
+	return r != nil && r.AwaitReady && (t.exit == nil || r.MinHealthy < exitShows)
+}
+
+// collect notes that Nomad waits for the task's end, and so knows of its start.
+func (t *task) collect() {
+	if !t.rollout().AwaitReady || t.record().Collected {
+		return
+	}
+	if err := t.saveBy(func(r *record) { r.Collected = true }, statefile.Put); err != nil {
+		t.log.Error("that Nomad knows the task can't be stored", "error", err)
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		t.rec.Collected = true
+	}
+}
+
+// beginTrial lets a new version of a service run unfrozen while Nomad judges its health: a
+// frozen task can't show that it crashes. It says whether there is a trial.
+func (t *task) beginTrial(m *member) bool {
+	r := t.rollout()
+	if !r.Trial || t.service == nil || t.strict {
+		return false
+	}
+	m.trialUntil.Store(machine.Boot() + int64(r.MinHealthy))
+	return true
+}
+
+// tendStart ends a member's start and its trial when their time is over, and returns when to
+// look again. began is when follow did.
+func (t *task) tendStart(m *member, began int64) time.Duration {
+	st, r, now := t.d.terms.state(t.lease()), t.rollout(), machine.Boot()
+	m.unwanted.Store(st.Unwanted)
+	uncollected := r.AwaitReady && !t.record().Collected
+	if uncollected && now > max(began, t.asked.Load())+int64(t.d.around.uncollectedFor) {
+		t.stopSoon("stopped: Nomad's client went away before it had heard of the task's start")
+	}
+	if !st.Starting && !st.Trial && !uncollected {
+		return placeIdle
+	}
+	t.report(func(s *standby.Member) {
+		s.Starting = s.Starting && now < began+int64(r.Start)
+		s.Trial = s.Trial && now < m.trialUntil.Load()
+	})
+	return tendEvery
+}

@@ -1,0 +1,53 @@
+package plugin
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/joulecloud/joule/driver/hostapi"
+	"github.com/joulecloud/joule/driver/machine"
+	"github.com/joulecloud/joule/driver/nomadplugin"
+	"github.com/joulecloud/joule/driver/nomadplugin/nomadpb"
+)
+
+const (
+	pendingPauseMin = 10 * time.Millisecond
+	pendingPauseMax = 250 * time.Millisecond
+	// pendingTellAfter is after how long the customer is told why Nomad shows the task as pending.
+	pendingTellAfter = 3 * time.Second
+)
+
+// awaitReady holds a task's start back for as long as hostd says that it is pending, and passes
+// its notices on meanwhile. Nomad would take a started task for a healthy one, and stop the
+// next task of the old version (rule D1).
+func (d *Driver) awaitReady(cfg *nomadpb.TaskConfig, st *hostapi.TaskStatus) error {
+	began := time.Now()
+	for pause := pendingPauseMin; st.Pending; pause = min(2*pause, pendingPauseMax) {
+		if st.State == hostapi.StateExited {
+			r := exitResult(st)
+			return errors.Join(fmt.Errorf("the task ended with exit code %d before it was ready; %s", r.ExitCode, logsHint(cfg)), r.Err)
+		}
+		if time.Since(began) > pendingTellAfter {
+			d.notice(cfg.Id, "It runs, and is shown as pending until it is ready; "+logsHint(cfg))
+		}
+		for _, text := range st.Notices {
+			d.notice(cfg.Id, text)
+		}
+		if !machine.Sleep(d.ctx, pause) {
+			return d.ctx.Err()
+		}
+		switch next, err := d.status(cfg.Id); {
+		case errors.Is(err, nomadplugin.ErrTaskNotFound):
+			return err
+		case err == nil: // else hostd is being restarted, and the task runs on
+			st = next
+		}
+	}
+	return nil
+}
+
+// logsHint says how to read the logs of a task for which "nomad alloc logs" has none yet.
+func logsHint(cfg *nomadpb.TaskConfig) string {
+	return fmt.Sprintf("its log: nomad alloc fs %.8s alloc/logs/%s.stderr.0", cfg.AllocId, cfg.Name)
+}
