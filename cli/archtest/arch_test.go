@@ -56,7 +56,7 @@ var table = map[string]rule{
 		ours:   append([]string{"settlement/access", "settlement/ledger", "settlement/wire", "settlement/bill", "settlement/journal", "settlement/backup", "settlement/cluster", "settlement/failover", "settlement/node", "settlement/nomad", "settlement/refusal", "settlement/services", "settlement/witness"}, apis...),
 		theirs: []string{"connectrpc.com/connect"}},
 	"settlement/services": {ours: []string{"settlement/ledger", "settlement/nomad", "settlement/witness"}},
-	"settlement/gateway":  {ours: append([]string{"settlement/client", "settlement/tunnel"}, apis...), theirs: []string{"google.golang.org/protobuf"}},
+	"settlement/gateway":  {ours: append([]string{"settlement/client", "settlement/tunnel"}, apis...), theirs: []string{"github.com/miekg/dns", "golang.org/x/net/http/httpguts", "google.golang.org/protobuf"}},
 	"settlement/gateway/daemon": {ours: append([]string{"settlement/access", "settlement/client", "settlement/gateway", "settlement/textfile", "settlement/tlsca", "settlement/tunnel"}, apis[:1]...),
 		theirs: []string{"github.com/hashicorp/hcl/v2", "github.com/prometheus/client_golang", "golang.org/x/crypto/acme"}},
 	"settlement/capacity":  {ours: []string{"settlement/ledger", "settlement/nomad", "settlement/services", "settlement/witness"}},

@@ -10,9 +10,10 @@ import (
 // kept. It is read by a goroutine of its own: a client may take its time for the next part,
 // and a try that has failed meanwhile must not wait for him.
 type keptBody struct {
-	src   io.Reader
-	owner *customer
-	most  int
+	src    io.Reader
+	owner  *customer
+	most   int
+	panics *panics
 
 	mu      sync.Mutex
 	moved   sync.Cond // something below has changed
@@ -52,6 +53,19 @@ func (b *keptBody) whole() bool {
 	return !b.gone || b.read == 0
 }
 
+// failed returns the error that reading from the client ended with, if any.
+func (b *keptBody) failed() error {
+	if b == nil {
+		return nil
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if errors.Is(b.err, io.EOF) {
+		return nil
+	}
+	return b.err
+}
+
 // settle says that the body won't be sent again. What is kept goes once it has been read.
 func (b *keptBody) settle() {
 	if b == nil {
@@ -80,8 +94,19 @@ func (b *keptBody) forget() {
 	b.kept, b.gone = nil, true
 }
 
-// readOn reads the next part of src.
+// readOn is the goroutine that reads from src. After a panic the body ends with an error.
 func (b *keptBody) readOn() {
+	if err := b.readPart(); err != nil {
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		b.err = err
+		b.moved.Broadcast()
+	}
+}
+
+// readPart reads the next part of src.
+func (b *keptBody) readPart() (panicked error) {
+	defer b.panics.catch(&panicked)
 	if b.buf == nil {
 		b.buf = bodyBuffers.Get()
 	}
@@ -108,6 +133,7 @@ func (b *keptBody) readOn() {
 		b.forget()
 		b.next = b.buf[:n]
 	}
+	return nil
 }
 
 var bodyBuffers buffers
@@ -133,8 +159,9 @@ func (t *bodyTurn) Close() error {
 	return nil
 }
 
-func (t *bodyTurn) Read(p []byte) (int, error) {
+func (t *bodyTurn) Read(p []byte) (_ int, err error) {
 	b := t.b
+	defer b.panics.catch(&err)
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for {

@@ -77,14 +77,16 @@ func (u *upload) whole() bool {
 	return u.ended
 }
 
-// leave ends a body that the task didn't want to the end. Closing it reads some of the rest;
-// that doesn't go on for ever.
+// leave must be called before the handler returns. A read may still be under way then, and
+// must not use control any more: the server reuses what is behind it for other requests.
 func (u *upload) leave() {
 	u.mu.Lock()
-	if u.left = true; !u.ended {
+	u.left = true
+	ended := u.ended
+	u.mu.Unlock()
+	if !ended && !u.alone { // over HTTP/1, Close reads some of the rest
 		_ = u.control.SetReadDeadline(time.Now().Add(leaveWait))
 	}
-	u.mu.Unlock()
 	_ = u.Close()
 }
 
@@ -95,11 +97,14 @@ const leaveWait = 200 * time.Millisecond
 // likes.
 type download struct {
 	http.ResponseWriter
-	svc     *service
-	control *http.ResponseController
-	stall   time.Duration
-	up      *upload // of the same request; nil: it has no body
-	began   bool
+	svc      *service
+	control  *http.ResponseController
+	stall    time.Duration
+	up       *upload // of the same request; nil: it has no body
+	panics   *panics
+	began    bool
+	empty    bool // the answer has no body
+	hijacked bool
 
 	multiplexed bool      // the connection has other answers, too
 	until       time.Time // the deadline of writes; zero: none that is known
@@ -108,6 +113,11 @@ type download struct {
 // WriteHeader has the connection end with an answer that comes before the request's end:
 // what the client still sends must never be taken for its next request.
 func (d *download) WriteHeader(status int) {
+	if status < http.StatusOK {
+		defer d.panics.catch(nil) // interim answers come from the transport's goroutine
+	} else if _, ok := d.Header()["Content-Type"]; !ok {
+		d.Header()["Content-Type"] = nil // keeps net/http from guessing one
+	}
 	if d.up != nil && !d.up.alone && !d.up.whole() && status >= http.StatusOK {
 		d.Header().Set("Connection", "close")
 	}
@@ -143,11 +153,30 @@ func (d *download) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// FlushError is what http.ResponseController calls.
-func (d *download) FlushError() error {
+// FlushError is what http.ResponseController calls. It leaves an empty answer to the end of
+// the handler, because a gRPC status in the headers counts only if they also end the stream.
+func (d *download) FlushError() (err error) {
+	defer d.panics.catch(&err)
+	if d.empty && d.multiplexed {
+		return nil
+	}
 	d.hurry()
 	defer d.rest()
 	return d.control.Flush()
+}
+
+// finish ends the request's use of the client's connection.
+func (d *download) finish() {
+	if d.up != nil {
+		defer d.up.leave()
+	}
+	if d.multiplexed || d.hijacked {
+		return
+	}
+	if d.began && d.up != nil && !d.up.whole() {
+		_ = d.FlushError() // the answer doesn't wait for the rest of the request
+	}
+	d.hurry() // for what is still to be sent
 }
 
 // Hijack is for protocols such as WebSocket.
@@ -156,23 +185,27 @@ func (d *download) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	return &hijacked{c, d.svc}, rw, nil
+	d.hijacked = true
+	return &hijacked{c, d.svc, d.panics}, rw, nil
 }
 
 // hijacked counts. It has no CloseWrite: when the task's end closes, the client's does, too,
 // and doesn't wait for the client to say so.
 type hijacked struct {
 	net.Conn
-	svc *service
+	svc    *service
+	panics *panics
 }
 
-func (c *hijacked) Read(p []byte) (int, error) {
+func (c *hijacked) Read(p []byte) (_ int, err error) {
+	defer c.panics.catch(&err)
 	n, err := c.Conn.Read(p)
 	c.svc.counts.in.Add(uint64(n))
 	return n, err
 }
 
-func (c *hijacked) Write(p []byte) (int, error) {
+func (c *hijacked) Write(p []byte) (_ int, err error) {
+	defer c.panics.catch(&err)
 	n, err := c.Conn.Write(p)
 	c.svc.counts.out.Add(uint64(n))
 	return n, err

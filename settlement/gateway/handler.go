@@ -10,7 +10,6 @@ import (
 	"net/http"
 	"net/http/httputil"
 	"net/netip"
-	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -19,11 +18,13 @@ import (
 
 // Handler leads users to services.
 type Handler struct {
-	limits Limits
-	table  *Table
-	proxy  *httputil.ReverseProxy
-	log    *slog.Logger
-	spare  []byte // see spareBytes
+	limits  Limits
+	table   *Table
+	proxy   *httputil.ReverseProxy
+	log     *slog.Logger
+	panics  *panics
+	proxies TrustedProxies
+	spare   []byte // see spareBytes
 
 	mu      sync.Mutex
 	clients map[netip.Prefix]int // requests in flight by address
@@ -38,21 +39,32 @@ const spareBytes = 16 << 20
 
 // NewHandler returns a handler for the services of a table.
 func NewHandler(limits Limits, table *Table, log *slog.Logger) *Handler {
-	h := &Handler{limits: limits, table: table, log: log, spare: make([]byte, spareBytes), clients: map[netip.Prefix]int{}}
+	h := &Handler{limits: limits, table: table, log: log, panics: &panics{log: log}, spare: make([]byte, spareBytes), clients: map[netip.Prefix]int{}}
 	h.proxy = &httputil.ReverseProxy{Transport: transport{}, Rewrite: rewrite, ModifyResponse: h.tell, ErrorHandler: h.fail, BufferPool: &buffers{},
-		ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelDebug)}
+		FlushInterval: flushDelay, ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelDebug)}
 	return h
 }
 
-// rewrite makes a user's request one to a task. Its Host stays: the app may go by it.
-func rewrite(r *httputil.ProxyRequest) {
-	r.Out.URL.Scheme, r.Out.URL.Host = "http", "task"
-	r.Out.URL.RawQuery = r.In.URL.RawQuery // as the user wrote it
-	r.SetXForwarded()
-}
+// flushDelay is how long a part of an answer with a known length may wait for the next one,
+// so that a small answer leaves in one write. Answers without a length never wait.
+const flushDelay = time.Millisecond
+
+// Trust makes the handler believe what these proxies say about users. Call it before the first request.
+func (h *Handler) Trust(proxies TrustedProxies) { h.proxies = proxies }
+
+// Panics is how many panics requests have caused.
+func (h *Handler) Panics() uint64 { return h.panics.count.Load() }
 
 // ServeHTTP implements http.Handler.
 func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	defer func() {
+		if v := recover(); v != nil {
+			if v != http.ErrAbortHandler {
+				h.panics.report(v)
+			}
+			panic(http.ErrAbortHandler) // the server breaks this answer off
+		}
+	}()
 	name := r.Host
 	if host, _, err := net.SplitHostPort(name); err == nil {
 		name = host
@@ -63,7 +75,8 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	defer h.begin()()
-	end, ok := h.admit(r)
+	client := h.proxies.client(r)
+	end, ok := h.admit(client.addr)
 	if !ok {
 		w.Header().Set("Retry-After", "1")
 		refuse(w, r, &failure{http.StatusTooManyRequests, "too-many-requests", fmt.Errorf("this address has %d requests under way already", h.limits.ClientRequests)})
@@ -79,19 +92,14 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.Body != nil && r.Body != http.NoBody {
 		up = &upload{ReadCloser: r.Body, svc: svc, control: control, stall: h.limits.Stall, timed: r.ContentLength > 0, alone: r.ProtoMajor != 1}
 	}
-	down := &download{ResponseWriter: w, svc: svc, control: control, stall: h.limits.Stall, up: up, multiplexed: r.ProtoMajor != 1}
-	if !down.multiplexed {
-		defer down.hurry() // for what is still to be sent
-	}
-	if up != nil && !up.alone {
-		defer func() {
-			if down.began && !up.whole() {
-				_ = down.FlushError() // the answer doesn't wait for the rest of the request
-			}
-			up.leave()
-		}()
-	}
-	x := &exchange{svc: svc, limits: &h.limits, prefer: preferred(r), upload: up}
+	down := &download{ResponseWriter: w, svc: svc, control: control, stall: h.limits.Stall, up: up, panics: h.panics, multiplexed: r.ProtoMajor != 1}
+	defer down.finish()
+	x := &exchange{svc: svc, limits: &h.limits, prefer: preferred(r), upload: up, download: down, client: client, panics: h.panics, trailers: &r.Trailer}
+	defer func() {
+		if x.answer != nil {
+			_ = x.answer.Close() // ReverseProxy doesn't after a panic or a failed upgrade
+		}
+	}()
 	// A request of its own: by r's body the server knows whether the connection can go on.
 	r = r.WithContext(context.WithValue(r.Context(), exchangeKey{}, x))
 	if up != nil {
@@ -135,16 +143,11 @@ func (h *Handler) Drain(most time.Duration) {
 
 // admit bounds what one address has under way. Of IPv6 it is a network of 64 bits, which
 // one client has for itself.
-func (h *Handler) admit(r *http.Request) (end func(), ok bool) {
-	at, err := netip.ParseAddrPort(r.RemoteAddr)
-	if err != nil {
+func (h *Handler) admit(addr netip.Addr) (end func(), ok bool) {
+	if !addr.IsValid() {
 		return func() {}, true
 	}
-	bits := 32
-	if at.Addr().Unmap().Is6() {
-		bits = 64
-	}
-	from, _ := at.Addr().Unmap().WithZone("").Prefix(bits)
+	from, _ := addr.Prefix(min(addr.BitLen(), 64))
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.clients[from] >= h.limits.ClientRequests {
@@ -160,24 +163,10 @@ func (h *Handler) admit(r *http.Request) (end func(), ok bool) {
 	}, true
 }
 
-// affinityCookie names the task that a browser stays with.
-const affinityCookie = "joule-task"
-
-func preferred(r *http.Request) uint64 {
-	if !slices.ContainsFunc(r.Header["Cookie"], func(c string) bool { return strings.Contains(c, affinityCookie) }) {
-		return 0 // it isn't worth taking them all apart
-	}
-	c, err := r.Cookie(affinityCookie)
-	if err != nil {
-		return 0
-	}
-	lease, _ := strconv.ParseUint(c.Value, 10, 64)
-	return lease
-}
-
 // tell says in an answer what became of its request on the way.
 func (h *Handler) tell(resp *http.Response) error {
-	x := resp.Request.Context().Value(exchangeKey{}).(*exchange)
+	x := exchangeOf(resp.Request.Context())
+	x.download.empty = resp.ContentLength == 0
 	resp.Header.Del("Joule-Error") // it is this gateway's word
 	resp.Header.Set("Joule-Instance", "L"+strconv.FormatUint(x.by.lease, 10))
 	resp.Header.Set("Joule-Tries", strconv.Itoa(x.tries))
@@ -186,15 +175,14 @@ func (h *Handler) tell(resp *http.Response) error {
 	stays := x.svc.rules.Affinity
 	x.svc.mu.Unlock()
 	if stays && x.prefer != x.by.lease {
-		c := &http.Cookie{Name: affinityCookie, Value: strconv.FormatUint(x.by.lease, 10), Path: "/", HttpOnly: true, SameSite: http.SameSiteLaxMode}
-		resp.Header.Add("Set-Cookie", c.String())
+		resp.Header.Add("Set-Cookie", stickyCookie(x.by.lease, x.client.https).String())
 	}
 	return nil
 }
 
 // fail answers a request that no task has answered.
 func (h *Handler) fail(w http.ResponseWriter, r *http.Request, err error) {
-	x := r.Context().Value(exchangeKey{}).(*exchange)
+	x := exchangeOf(r.Context())
 	var f *failure
 	switch {
 	case x.upload.stalled():
@@ -202,6 +190,8 @@ func (h *Handler) fail(w http.ResponseWriter, r *http.Request, err error) {
 		w.Header().Set("Connection", "close")
 	case r.Context().Err() != nil:
 		panic(http.ErrAbortHandler) // the client has gone: what it may still hear is no answer
+	case errors.Is(err, errPanic):
+		f = &failure{http.StatusInternalServerError, "internal-error", errPanic}
 	case !errors.As(err, &f):
 		f = &failure{http.StatusBadGateway, "bad-request", err}
 	}
@@ -217,16 +207,16 @@ func (h *Handler) fail(w http.ResponseWriter, r *http.Request, err error) {
 }
 
 // refuse says why there is no answer: to people, to programs by the header Joule-Error, and
-// to gRPC in its own way.
+// to gRPC and gRPC-Web by a status in the headers.
 func refuse(w http.ResponseWriter, r *http.Request, f *failure) {
 	w.Header().Set("Joule-Error", f.reason)
-	if isGRPC(r.Header) {
+	if t := baseMediaType(r.Header); t == mediaGRPC || t == mediaGRPCWeb || t == mediaGRPCWebText {
 		const unknown, unimplemented, unavailable = 2, 12, 14
 		code := map[int]int{http.StatusNotFound: unimplemented, http.StatusServiceUnavailable: unavailable, http.StatusTooManyRequests: unavailable}[f.status]
 		if code == 0 {
 			code = unknown
 		}
-		w.Header().Set("Content-Type", "application/grpc")
+		w.Header().Set("Content-Type", r.Header.Get("Content-Type"))
 		w.Header().Set("Grpc-Status", strconv.Itoa(code))
 		w.Header().Set("Grpc-Message", strings.Map(func(c rune) rune {
 			if c < ' ' || c > '~' || c == '%' {

@@ -34,8 +34,11 @@ type instance struct {
 
 	over context.Context // ends when it has lost its slot
 	lose context.CancelCauseFunc
-	http *http.Transport // HTTP/1.1
-	grpc *http.Transport // HTTP/2 without TLS
+
+	pooled *http.Transport // HTTP/1.1, which reuses connections
+	fresh  *http.Transport // HTTP/1.1, with a new connection for each request
+	http2  *http.Transport // without TLS
+	probe  http2Probe
 
 	// Of its service's lock.
 	late     context.Context // ends when its host is late and another task could do the work
@@ -63,53 +66,65 @@ func newInstance(t Tunnels, s *joulev1.ServiceSlot) *instance {
 	in := &instance{lease: s.LeaseId, epoch: s.Epoch, slot: s.Slot, state: s.State, spared: s.Resting}
 	in.over, in.lose = context.WithCancelCause(context.Background())
 	in.late, in.doubt = context.WithCancelCause(in.over)
-	dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
+	dial := func(ctx context.Context, _, _ string) (_ net.Conn, err error) {
+		panics := exchangeOf(ctx).panics
+		defer panics.catch(&err)
 		ctx, cancel := context.WithTimeout(ctx, openWait)
 		defer cancel()
 		c, err := t.Open(ctx, s.HostKey, s.LeaseId, s.Epoch)
 		if err != nil {
-			return nil, &openError{err}
+			return nil, err
 		}
-		return &countedConn{Conn: c}, nil
+		return &countedConn{Conn: c, panics: panics}, nil
 	}
 	transport := func() *http.Transport {
 		return &http.Transport{DialContext: dial, Protocols: new(http.Protocols), DisableCompression: true, MaxIdleConnsPerHost: 1 << 16,
 			IdleConnTimeout: idleConnection, ExpectContinueTimeout: time.Second, MaxResponseHeaderBytes: 1 << 20}
 	}
-	in.http, in.grpc = transport(), transport()
-	in.http.Protocols.SetHTTP1(true)
-	in.grpc.Protocols.SetUnencryptedHTTP2(true)
+	in.pooled, in.fresh, in.http2 = transport(), transport(), transport()
+	in.pooled.Protocols.SetHTTP1(true)
+	in.fresh.Protocols.SetHTTP1(true)
+	in.fresh.MaxIdleConnsPerHost = -1 // unlike DisableKeepAlives, this adds no header to requests
+	in.http2.Protocols.SetUnencryptedHTTP2(true)
+	in.probe.lock = make(chan struct{}, 1)
 	return in
 }
 
 // end cancels what it does.
 func (in *instance) end() {
 	in.lose(errMoved)
-	in.http.CloseIdleConnections()
-	in.grpc.CloseIdleConnections()
+	in.pooled.CloseIdleConnections()
+	in.http2.CloseIdleConnections()
 }
 
-// openError says that a task heard nothing of a request.
-type openError struct{ err error }
-
-func (e *openError) Error() string { return e.err.Error() }
-func (e *openError) Unwrap() error { return e.err }
-
-// countedConn says whether anything was sent.
+// countedConn is a connection to a task. It counts the bytes that may have been sent.
 type countedConn struct {
 	net.Conn
-	sent atomic.Int64
+	panics *panics
+	sent   atomic.Int64
 }
 
 // rest gives back the memory that a connection needs only while it is in use.
 func (c *countedConn) rest() {
+	defer c.panics.catch(nil)
 	if s, ok := c.Conn.(interface{ Shrink() }); ok {
 		s.Shrink()
 	}
 }
 
-func (c *countedConn) Write(b []byte) (int, error) {
-	n, err := c.Conn.Write(b)
-	c.sent.Add(int64(n))
-	return n, err
+func (c *countedConn) Read(b []byte) (_ int, err error) {
+	defer c.panics.catch(&err)
+	return c.Conn.Read(b)
+}
+
+// Write counts first, because the task may get bytes of a write that fails or hasn't returned yet.
+func (c *countedConn) Write(b []byte) (_ int, err error) {
+	defer c.panics.catch(&err)
+	c.sent.Add(int64(len(b)))
+	return c.Conn.Write(b)
+}
+
+func (c *countedConn) Close() (err error) {
+	defer c.panics.catch(&err)
+	return c.Conn.Close()
 }

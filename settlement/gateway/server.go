@@ -1,7 +1,10 @@
 package gateway
 
 import (
+	"context"
+	"crypto/tls"
 	"log/slog"
+	"net"
 	"net/http"
 	"time"
 )
@@ -9,10 +12,22 @@ import (
 // NewServer returns the server that users come to. Give it listeners, or TLS.
 func NewServer(l Limits, h http.Handler, log *slog.Logger) *http.Server {
 	s := &http.Server{Handler: h, Protocols: new(http.Protocols), MaxHeaderBytes: l.HeaderBytes, ReadHeaderTimeout: l.HeaderTime, IdleTimeout: l.Idle,
-		HTTP2:    &http.HTTP2Config{SendPingTimeout: 15 * time.Second, PingTimeout: 10 * time.Second}, // clients that are gone without a word
-		ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelDebug)}                                   // what goes wrong with clients is their affair
+		HTTP2: &http.HTTP2Config{WriteByteTimeout: l.Stall}, ConnContext: probeByTCP,
+		ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelDebug)} // what goes wrong with clients is their affair
 	s.Protocols.SetHTTP1(true)
 	s.Protocols.SetHTTP2(true)
 	s.Protocols.SetUnencryptedHTTP2(true)
 	return s
+}
+
+// probeByTCP has the kernel notice within 30 seconds that a silent client is gone. HTTP/2's
+// pings can't be used for that: a program that waits for a pipe or a disk doesn't answer them.
+func probeByTCP(ctx context.Context, c net.Conn) context.Context {
+	if secure, ok := c.(*tls.Conn); ok {
+		c = secure.NetConn()
+	}
+	if tcp, ok := c.(*net.TCPConn); ok {
+		_ = tcp.SetKeepAliveConfig(net.KeepAliveConfig{Enable: true, Idle: 15 * time.Second, Interval: 5 * time.Second, Count: 3})
+	}
+	return ctx
 }

@@ -1,30 +1,36 @@
 package gateway
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
-	"net/http/httptrace"
-	"strings"
 	"sync"
 	"time"
 )
 
 // exchange is a user's request on its way to an answer.
 type exchange struct {
-	svc    *service
-	limits *Limits
-	prefer uint64 // the lease that answered this browser before; 0: any
-	upload *upload
+	svc      *service
+	limits   *Limits
+	prefer   uint64 // the lease that answered this browser before; 0: any
+	upload   *upload
+	download *download
+	client   clientInfo
+	panics   *panics
+	trailers *http.Header // of the user's request; complete once its body has ended
 
 	waited time.Duration
 	tries  int       // tasks that were sent something
 	by     *instance // who answers
+	answer io.Closer // closing it gives that task back
 }
 
 type exchangeKey struct{}
+
+func exchangeOf(ctx context.Context) *exchange { return ctx.Value(exchangeKey{}).(*exchange) }
 
 // transport is what http.Transport would be if a request had several places to go.
 type transport struct{}
@@ -42,10 +48,11 @@ func (f *failure) Unwrap() error { return f.err }
 // RoundTrip sends a request to a task of its service, and to another one where that fails
 // and a repeat is safe.
 func (transport) RoundTrip(req *http.Request) (*http.Response, error) {
-	x := req.Context().Value(exchangeKey{}).(*exchange)
+	x := exchangeOf(req.Context())
 	var body *keptBody
 	if req.Body != nil && req.Body != http.NoBody {
 		body = keep(req.Body, x.svc.customer, x.limits.KeepBytes)
+		body.panics = x.panics
 	}
 	for {
 		began := time.Now()
@@ -57,16 +64,19 @@ func (transport) RoundTrip(req *http.Request) (*http.Response, error) {
 		}
 		resp, sent, err := x.try(req, in, body)
 		if err == nil {
+			x.answer = resp.Body
 			return resp, nil
 		}
-		clientGone := req.Context().Err() != nil
-		x.svc.release(in, clientGone)
+		bodyErr := body.failed()
+		// If the client or the gateway is at fault, another task would fare no better.
+		blameless := req.Context().Err() != nil || bodyErr != nil || errors.Is(err, errPanic)
+		x.svc.release(in, blameless)
 		if sent {
 			x.tries++
 		}
-		if clientGone {
+		if blameless {
 			body.drop()
-			return nil, err
+			return nil, cmp.Or(bodyErr, err)
 		}
 		if why := x.final(req, body, sent); why != "" {
 			body.drop()
@@ -114,9 +124,6 @@ func (x *exchange) safe(req *http.Request) bool {
 	return req.Header.Get("Idempotency-Key") != "" || x.svc.rules.RetryAll
 }
 
-// isGRPC says whether a task speaks HTTP/2 with this client, as gRPC needs it.
-func isGRPC(h http.Header) bool { return strings.HasPrefix(h.Get("Content-Type"), "application/grpc") }
-
 // try sends a request to one task. sent says whether that may have heard of it, where it
 // failed.
 func (x *exchange) try(req *http.Request, in *instance, body *keptBody) (_ *http.Response, sent bool, _ error) {
@@ -127,49 +134,14 @@ func (x *exchange) try(req *http.Request, in *instance, body *keptBody) (_ *http
 		unlate = context.AfterFunc(x.svc.lateness(in), func() { cancel(errLate) })
 	}
 	stop := func() { unmove(); unlate() }
-	var mu sync.Mutex // the callback comes from another goroutine, even after the end
-	var conn *countedConn
-	var before int64
-	got := false
-	out := req.WithContext(httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
-		GotConn: func(info httptrace.GotConnInfo) {
-			mu.Lock()
-			defer mu.Unlock()
-			got = true
-			if conn, _ = info.Conn.(*countedConn); conn != nil {
-				before = conn.sent.Load()
-			}
-		},
-		PutIdleConn: func(error) {
-			mu.Lock()
-			defer mu.Unlock()
-			if conn != nil {
-				conn.rest()
-			}
-		},
-	}))
-	if body != nil {
-		turn := body.again()
-		out.Body, out.GetBody = turn, nil
-		// HTTP/2 doesn't look at the context while it waits for more of a body, and HTTP/1.1
-		// waits for the body before it says that it has failed.
-		context.AfterFunc(ctx, func() { _ = turn.Close() })
-	}
-	tr := in.http
-	if isGRPC(req.Header) {
-		tr = in.grpc
-	}
-	resp, err := tr.RoundTrip(out)
+	resp, sent, err := x.send(ctx, req, in, body)
 	if err != nil {
 		stop()
 		if why := context.Cause(ctx); errors.Is(why, errMoved) || errors.Is(why, errLate) {
 			err = why
 		}
 		cancel(nil)
-		mu.Lock()
-		defer mu.Unlock()
-		var unopened *openError
-		return nil, got && !errors.As(err, &unopened) && (conn == nil || conn.sent.Load() > before), err
+		return nil, sent, err
 	}
 	unlate() // an answer that has begun isn't given up for that
 	x.tries++
