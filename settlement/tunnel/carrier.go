@@ -21,11 +21,14 @@ const (
 	// for deadAfter more is cleaned away. Neither decides where requests go: slots do.
 	aliveEvery = 10 * time.Second
 	deadAfter  = 30 * time.Second
-	// closeWait is how long the other end may leave a closed stream open.
-	closeWait = 30 * time.Second
+	// gatewayCloseWait is how long a gateway waits for the host to close its side of a stream,
+	// before it resets the stream. A host waits much longer: a reset discards the end of an
+	// answer that a slow user hasn't read yet, and a gateway may let users pause for an hour.
+	gatewayCloseWait = 30 * time.Second
+	hostCloseWait    = 2 * time.Hour
 )
 
-func carrierConfig() *yamux.Config {
+func carrierConfig(closeWait time.Duration) *yamux.Config {
 	return &yamux.Config{AcceptBacklog: backlog, EnableKeepAlive: true, KeepAliveInterval: aliveEvery, ConnectionWriteTimeout: deadAfter,
 		MaxStreamWindowSize: 2 * windowMax, // above what window grants: the carrier counts in halves
 		StreamCloseTimeout:  closeWait,
@@ -39,6 +42,7 @@ type conn struct {
 	session *yamux.Session
 	wire    *framed
 	heard   sync.Once // that the other end aborted it
+	closed  sync.Once
 	window  window
 }
 
@@ -49,6 +53,9 @@ func newConn(s *yamux.Stream, session *yamux.Session, wire *framed) *conn {
 // Close implements net.Conn.
 func (c *conn) Close() error {
 	c.window.close(c.wire.room)
+	// If the other end has aborted the stream, the carrier's Close sends nothing. A read sends
+	// the acknowledgement that the other end waits for, and returns once that end has closed.
+	defer c.closed.Do(func() { go func() { _, _ = c.Read(nil) }() })
 	return c.Stream.Close()
 }
 

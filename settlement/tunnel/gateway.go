@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"runtime/debug"
 	"slices"
 	"sync"
 	"time"
@@ -109,7 +110,7 @@ func (g *Gateway) welcome(c *tls.Conn) (*uplink, ed25519.PublicKey, error) {
 	}
 	_ = c.SetDeadline(time.Time{})
 	wire := &framed{Conn: c, room: newRoom(connectionRoom, g.windows)}
-	session, err := yamux.Client(wire, carrierConfig())
+	session, err := yamux.Client(wire, carrierConfig(gatewayCloseWait))
 	if err != nil {
 		return nil, nil, err
 	}
@@ -220,8 +221,9 @@ type uplink struct {
 }
 
 type opened struct {
-	c   *conn
-	err error
+	c        *conn
+	err      error
+	panicked string // the value and stack of a panic
 }
 
 // open waits no longer than ctx, though the carrier would. What it leaves behind at a host
@@ -236,18 +238,21 @@ func (u *uplink) open(ctx context.Context, lease uint64, epoch uint32) (net.Conn
 	}
 	done := make(chan opened)
 	go func() {
-		c, err := u.begin(lease, epoch)
+		o := u.beginOrRecover(lease, epoch)
 		<-u.opening
 		select {
-		case done <- opened{c, err}:
+		case done <- o:
 		case <-ctx.Done():
-			if c != nil {
-				_ = c.Close()
+			if o.c != nil {
+				_ = o.c.Close()
 			}
 		}
 	}()
 	select {
 	case o := <-done:
+		if o.panicked != "" {
+			panic(o.panicked) // here the caller can recover it
+		}
 		if o.err != nil {
 			return nil, o.err
 		}
@@ -255,6 +260,16 @@ func (u *uplink) open(ctx context.Context, lease uint64, epoch uint32) (net.Conn
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
+}
+
+func (u *uplink) beginOrRecover(lease uint64, epoch uint32) (o opened) {
+	defer func() {
+		if v := recover(); v != nil {
+			o.panicked = fmt.Sprintf("%v\n%s", v, debug.Stack())
+		}
+	}()
+	o.c, o.err = u.begin(lease, epoch)
+	return o
 }
 
 func (u *uplink) begin(lease uint64, epoch uint32) (*conn, error) {

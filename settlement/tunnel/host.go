@@ -82,7 +82,7 @@ func Dial(ctx context.Context, addr string, gateway ed25519.PublicKey, host ed25
 		return fail(err)
 	}
 	wire := &framed{Conn: c, room: newRoom(connectionRoom, nil)}
-	session, err := yamux.Server(wire, carrierConfig()) // it is the gateway that opens streams
+	session, err := yamux.Server(wire, carrierConfig(hostCloseWait)) // it is the gateway that opens streams
 	if err != nil {
 		_ = c.Close()
 		return fail(err)
