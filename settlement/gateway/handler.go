@@ -42,6 +42,9 @@ func NewHandler(limits Limits, table *Table, log *slog.Logger) *Handler {
 	h := &Handler{limits: limits, table: table, log: log, panics: &panics{log: log}, spare: make([]byte, spareBytes), clients: map[netip.Prefix]int{}}
 	h.proxy = &httputil.ReverseProxy{Transport: transport{}, Rewrite: rewrite, ModifyResponse: h.tell, ErrorHandler: h.fail, BufferPool: &buffers{},
 		FlushInterval: flushDelay, ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelDebug)}
+	if table.proofs != nil {
+		table.proofs.panics = h.panics // requests start its look-ups
+	}
 	return h
 }
 

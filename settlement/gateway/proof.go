@@ -10,19 +10,17 @@ import (
 	"time"
 )
 
-// Resolver asks DNS, as *net.Resolver does.
-type Resolver interface {
-	LookupCNAME(ctx context.Context, name string) (string, error)
-	LookupTXT(ctx context.Context, name string) ([]string, error)
-}
-
 const (
 	// proofLasts is how long DNS isn't asked again for a name that leads somewhere, and
 	// noProofLasts for one that doesn't.
 	proofLasts   = 10 * time.Minute
 	noProofLasts = 5 * time.Second
-	// proofWait is how long DNS may take.
+	// proofWait is how long DNS may take for one record; a chain of aliases gets twice that.
 	proofWait = 3 * time.Second
+	// aliasesMax is how far a chain of aliases is followed.
+	aliasesMax = 16
+	// leadsMax bounds what is remembered of one name.
+	leadsMax = 64
 	// proofRecord is where a name says in text whose it is, if it can't be an alias.
 	proofRecord = "_joule."
 )
@@ -31,13 +29,14 @@ const (
 // says by its records to which service it belongs. It is safe for concurrent use.
 type proofs struct {
 	resolver Resolver
+	panics   *panics
 
 	mu    sync.Mutex
 	names map[string]*proof // that some service asks for
 }
 
 type proof struct {
-	leads []string // addresses of services
+	leads []string // names that may be addresses of services, the nearest first
 	until time.Time
 	asked chan struct{} // closed with the answer; nil: DNS isn't being asked
 }
@@ -67,14 +66,12 @@ func (p *proofs) of(name string) []string {
 }
 
 func (p *proofs) ask(name string, r *proof) {
-	ctx, cancel := context.WithTimeout(context.Background(), proofWait)
-	defer cancel()
-	var leads []string
-	alias, aliasErr := p.resolver.LookupCNAME(ctx, name+".")
-	if aliasErr == nil && alias != "" {
-		leads = append(leads, plainName(alias))
-	}
-	texts, textErr := p.resolver.LookupTXT(ctx, proofRecord+name+".")
+	var texts []string
+	var textErr error
+	var asking sync.WaitGroup
+	asking.Go(func() { texts, textErr = p.texts(name) })
+	leads, aliasErr := p.aliases(name)
+	asking.Wait()
 	for _, t := range texts {
 		leads = append(leads, plainName(t))
 	}
@@ -82,14 +79,39 @@ func (p *proofs) ask(name string, r *proof) {
 	defer p.mu.Unlock()
 	close(r.asked)
 	r.asked = nil
-	if unanswered(aliasErr) || unanswered(textErr) {
-		leads = append(leads, r.leads...)
+	incomplete := unanswered(aliasErr) || unanswered(textErr)
+	for _, known := range r.leads {
+		if incomplete && !slices.Contains(leads, known) {
+			leads = append(leads, known)
+		}
 	}
-	r.leads = slices.DeleteFunc(leads, func(l string) bool { return l == name }) // it is no alias
-	r.until = time.Now().Add(proofLasts)
-	if len(r.leads) == 0 {
+	r.leads, r.until = leads[:min(len(leads), leadsMax)], time.Now().Add(proofLasts)
+	if len(leads) == 0 || incomplete {
 		r.until = time.Now().Add(noProofLasts)
 	}
+}
+
+// aliases returns every name in the chain of CNAME records that begins at name. The service's
+// address may be anywhere in it: customers have aliases before it, and operators after it.
+func (p *proofs) aliases(name string) (chain []string, err error) {
+	defer p.panics.catch(&err)
+	ctx, cancel := context.WithTimeout(context.Background(), 2*proofWait)
+	defer cancel()
+	for next := name; len(chain) < aliasesMax; {
+		next, err = p.resolver.LookupCNAME(ctx, next+".")
+		if next = plainName(next); err != nil || next == "" || next == name || slices.Contains(chain, next) {
+			break
+		}
+		chain = append(chain, next)
+	}
+	return chain, err
+}
+
+func (p *proofs) texts(name string) (_ []string, err error) {
+	defer p.panics.catch(&err)
+	ctx, cancel := context.WithTimeout(context.Background(), proofWait)
+	defer cancel()
+	return p.resolver.LookupTXT(ctx, proofRecord+name+".")
 }
 
 // unanswered tells "there is none" from "could not ask".

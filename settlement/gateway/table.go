@@ -42,40 +42,6 @@ func NewTable(domain string, limits Limits, tunnels Tunnels) *Table {
 		names: map[string][]uint32{}, customers: map[string]*customer{}, hosts: map[string]int{}}
 }
 
-// Prove has customers' own names lead to a service only where DNS says so. Call it before
-// anything else; without it the oldest pool that asks for a name has it.
-func (t *Table) Prove(r Resolver) { t.proofs = &proofs{resolver: r, names: map[string]*proof{}} }
-
-// lookup finds a service by the host name of a request; nil: there is none.
-func (t *Table) lookup(name string) *service {
-	name = strings.ToLower(strings.TrimSuffix(name, "."))
-	t.mu.RLock()
-	claims := make([]*service, 0, 1)
-	for _, id := range t.names[name] {
-		claims = append(claims, t.services[id])
-	}
-	t.mu.RUnlock()
-	if len(claims) == 0 {
-		return nil
-	}
-	if t.proofs == nil || strings.HasSuffix(name, t.domain) {
-		return claims[0]
-	}
-	leads := t.proofs.of(name)
-	for _, s := range claims {
-		s.mu.Lock()
-		own := []string{s.rules.Address + t.domain, s.rules.FlatAddress + t.domain}
-		s.mu.Unlock()
-		if slices.ContainsFunc(own, func(a string) bool { return slices.Contains(leads, a) }) {
-			return s
-		}
-	}
-	return nil
-}
-
-// Serves says whether a service has that name, for who makes certificates.
-func (t *Table) Serves(name string) bool { return t.lookup(name) != nil }
-
 // add makes room for what one more server says.
 func (t *Table) add() *view {
 	t.mu.Lock()

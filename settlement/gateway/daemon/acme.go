@@ -57,6 +57,18 @@ func (c *ACMEConfig) roots() (*x509.CertPool, error) {
 	return pool, nil
 }
 
+// policy says which names get a certificate: those that are wanted, and other names of
+// services that have one in storage already, since their users rely on it.
+func (c *ACMEConfig) policy(wanted, served func(string) bool) func(string) bool {
+	stored := func(key string) bool {
+		_, err := autocert.DirCache(c.Storage).Get(context.Background(), key)
+		return err == nil
+	}
+	return func(name string) bool {
+		return wanted(name) || served(name) && (stored(name) || stored(name+"+rsa"))
+	}
+}
+
 // authority gets certificates from one.
 type authority struct {
 	manager *autocert.Manager
@@ -89,7 +101,7 @@ func newAuthority(c *ACMEConfig, serves func(string) bool, log *slog.Logger) (*a
 		Client: &acme.Client{DirectoryURL: directory, HTTPClient: &http.Client{Transport: &orders{next: tr}, Timeout: authorityWait}, UserAgent: "joule-gateway"}}}, nil
 }
 
-var errUnknownName = errors.New("no service is called")
+var errUnknownName = errors.New("no certificate is made for")
 
 // certificate returns the one for a name, which is made if there is none yet.
 func (a *authority) certificate(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {

@@ -72,7 +72,8 @@ func TestACME(t *testing.T) {
 	}
 	directory, caFile, roots := testAuthority(t, ln.Addr().(*net.TCPAddr).Port)
 	serves := func(name string) bool { return name == "chat.example.com" }
-	a, err := newAuthority(&ACMEConfig{Directory: directory, Storage: t.TempDir(), CAFile: caFile}, serves, slog.New(slog.NewTextHandler(t.Output(), nil)))
+	cfg := &ACMEConfig{Directory: directory, Storage: t.TempDir(), CAFile: caFile}
+	a, err := newAuthority(cfg, serves, slog.New(slog.NewTextHandler(t.Output(), nil)))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -93,5 +94,9 @@ func TestACME(t *testing.T) {
 	if c, err := tls.Dial("tcp", ln.Addr().String(), &tls.Config{RootCAs: roots, ServerName: "other.example.com"}); err == nil {
 		_ = c.Close()
 		t.Error("got a certificate for a name that serves nothing")
+	}
+	all, none := func(string) bool { return true }, func(string) bool { return false }
+	if p := cfg.policy(none, all); !p("chat.example.com") || p("other.example.com") || cfg.policy(none, none)("chat.example.com") {
+		t.Error("want a stored certificate to be kept for as long as its name is served, and no new one")
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"io"
 	"log/slog"
 	"net"
+	"net/netip"
 	"net/url"
 	"os"
 	"strings"
@@ -39,6 +40,8 @@ type Config struct {
 
 	// TrustNames has a service get any name that it asks for; else DNS must lead there.
 	TrustNames bool `hcl:"trust_names,optional"`
+	// TrustedProxies are addresses and networks whose X-Forwarded-* headers are believed.
+	TrustedProxies []string `hcl:"trusted_proxies,optional"`
 
 	Certificates []CertificateConfig `hcl:"certificate,block"`
 	ACME         *ACMEConfig         `hcl:"acme,block"`
@@ -122,7 +125,28 @@ func (c *Config) Validate() error {
 		errs = append(errs, err)
 	}
 	_, err := c.Limits.limits()
-	return textfile.Join(append(errs, err, c.ACME.validate())...)
+	_, proxiesErr := c.proxies()
+	return textfile.Join(append(errs, err, proxiesErr, c.ACME.validate())...)
+}
+
+// proxies returns the trusted proxies, or every fault of the list.
+func (c *Config) proxies() (gateway.TrustedProxies, error) {
+	var out gateway.TrustedProxies
+	var errs []error
+	for i, s := range c.TrustedProxies {
+		network, _ := netip.ParsePrefix(s)
+		if a, err := netip.ParseAddr(s); err == nil {
+			network = netip.PrefixFrom(a, a.BitLen())
+		}
+		if a := network.Addr(); a.Is4In6() { // the gateway compares such peers as IPv4
+			network = netip.PrefixFrom(a.Unmap(), network.Bits()-96)
+		}
+		if !network.IsValid() {
+			errs = append(errs, fmt.Errorf("trusted_proxies[%d]: want an address or a network such as 10.0.0.0/8, got %q", i, s))
+		}
+		out = append(out, network)
+	}
+	return out, textfile.Join(errs...)
 }
 
 func isDomain(s string) bool {

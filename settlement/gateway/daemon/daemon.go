@@ -39,6 +39,10 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 	if err != nil {
 		return err
 	}
+	proxies, err := cfg.proxies()
+	if err != nil {
+		return err
+	}
 	// A new key at each start: hosts hear of it from the servers, and there is nothing to keep.
 	public, key, err := ed25519.GenerateKey(nil)
 	if err != nil {
@@ -54,6 +58,7 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 		table.Prove(net.DefaultResolver)
 	}
 	handler := gateway.NewHandler(limits, table, log)
+	handler.Trust(proxies)
 
 	ports := &ports{log: log, failed: make(chan error, 4)}
 	defer func() { err = errors.Join(err, ports.close()) }()
@@ -74,7 +79,7 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 		}
 		certs := &certificates{pairs: pairs}
 		if cfg.ACME != nil {
-			if certs.acme, err = newAuthority(cfg.ACME, table.Serves, log); err != nil {
+			if certs.acme, err = newAuthority(cfg.ACME, cfg.ACME.policy(table.Certifies, table.Serves), log); err != nil {
 				return err
 			}
 		}
@@ -87,7 +92,7 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 		}
 		ports.users = append(ports.users, s)
 		ports.serve(func() error { return s.ServeTLS(ln, "", "") })
-		plain.Handler = certs.acme.answers(toHTTPS(at.HTTPS))
+		plain.Handler = certs.acme.answers(toHTTPS(at.HTTPS, proxies, handler))
 	}
 	if cfg.HTTP != "" {
 		ln, err := ports.listen("http", cfg.HTTP, &at.HTTP)
@@ -102,7 +107,7 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 		if err != nil {
 			return err
 		}
-		s := gateway.NewServer(limits, metrics(table, tunnels), log)
+		s := gateway.NewServer(limits, metrics(table, tunnels, handler), log)
 		ports.users = append(ports.users, s)
 		ports.serve(func() error { return s.Serve(ln) })
 	}
@@ -138,10 +143,15 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 	return err
 }
 
-// toHTTPS leads users to the port that has TLS.
-func toHTTPS(addr string) http.Handler {
+// toHTTPS leads users to the port that has TLS. Those whose TLS a trusted proxy has ended go
+// to next, since a redirect would bring them back here for ever.
+func toHTTPS(addr string, proxies gateway.TrustedProxies, next http.Handler) http.Handler {
 	_, port, _ := net.SplitHostPort(addr)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if proxies.HTTPS(r) {
+			next.ServeHTTP(w, r)
+			return
+		}
 		host := r.Host
 		if h, _, err := net.SplitHostPort(host); err == nil {
 			host = h

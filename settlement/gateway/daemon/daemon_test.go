@@ -61,10 +61,12 @@ advertise = "g1"
 https = "443"
 servers = ["s1:7433"]
 log_level = "loud"
+trusted_proxies = ["::1", "cdn.example", "10.0.0.0/33"]
 limits {
   wait = "soon"
   keep_bytes = -1
-}`, []string{`domain`, `"*.x"`, `advertise`, `"g1"`, `https: want`, `"443"`, `servers[0]`, `"s1:7433"`, `log_level`, `"loud"`, `limits: wait`, `"soon"`, `keep_bytes`, `-1`, `needs a certificate`}},
+}`, []string{`domain`, `"*.x"`, `advertise`, `"g1"`, `https: want`, `"443"`, `servers[0]`, `"s1:7433"`, `log_level`, `"loud"`, `limits: wait`, `"soon"`, `keep_bytes`, `-1`, `needs a certificate`,
+			`trusted_proxies[1]`, `"cdn.example"`, `trusted_proxies[2]`, `"10.0.0.0/33"`}},
 		{`domain = "x.y"
 advertise = "g1:1"
 servers = []`, []string{"where users come", "servers: want"}},
@@ -147,6 +149,7 @@ http = "127.0.0.1:0"
 metrics = "127.0.0.1:0"
 servers = [%q]
 token_file = %q
+trusted_proxies = ["127.0.0.1"]
 certificate {
   cert_file = %q
   key_file = %q
@@ -174,10 +177,11 @@ certificate {
 	tr := &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots, ServerName: "a--b--c.run.example"}, ForceAttemptHTTP2: true}
 	defer tr.CloseIdleConnections()
 	c := &http.Client{Transport: tr, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
+	header := http.Header{}
 	get := func(url, host string) (int, string, http.Header) {
 		t.Helper()
 		r, _ := http.NewRequest("GET", url, nil)
-		r.Host = host
+		r.Host, r.Header = host, header
 		resp, err := c.Do(r)
 		if err != nil {
 			t.Fatal(err)
@@ -200,7 +204,11 @@ certificate {
 	if status, _, h := get("http://"+at.HTTP+"/x?y", "a.run.example"); status != 308 || h.Get("Location") != "https://a.run.example"+at.HTTPS[strings.LastIndexByte(at.HTTPS, ':'):]+"/x?y" {
 		t.Errorf("got %d %v", status, h)
 	}
-	if _, body, _ := get("http://"+at.Metrics+"/metrics", ""); !strings.Contains(body, "joule_gateway_servers 1") || !strings.Contains(body, "joule_gateway_hosts 0") {
+	header.Set("X-Forwarded-Proto", "https")
+	if status, _, h := get("http://"+at.HTTP, "a.run.example"); h.Get("Joule-Error") != "unknown-service" {
+		t.Errorf("behind a proxy that ends TLS: got %d %v, want no redirect", status, h)
+	}
+	if _, body, _ := get("http://"+at.Metrics+"/metrics", ""); !strings.Contains(body, "joule_gateway_servers 1") || !strings.Contains(body, "joule_gateway_hosts 0") || !strings.Contains(body, "joule_gateway_panics_total 0") {
 		t.Errorf("got metrics %s", body)
 	}
 	api, err := client.Dial(url, "", client.WithToken(readToken(t, token)))

@@ -15,6 +15,7 @@ ca_file    = "/etc/joule/api-ca.pem"       # the authority of the servers' certi
 token_file = "/etc/joule/gateway.token"    # mode 0600; joule token create g1 --role gateway
 metrics    = "127.0.0.1:7437"              # /metrics and /healthz, to whoever reaches it; default: none
 trust_names = false                        # true: a service gets any name that its job asks for; else DNS must say whose it is
+trusted_proxies = ["10.0.0.0/8"]           # CDNs and load balancers whose X-Forwarded-* headers are believed; default: none
 log_level  = "info"                        # debug, info, warn, error
 log_format = "text"                        # or json
 
@@ -24,7 +25,7 @@ certificate {
   key_file  = "/etc/joule/run.example.com-key.pem"
 }
 
-# Certificates for the names of services that no file is for, each made when it is first asked for.
+# Certificates for customers' own names and for one address of each service, unless a file has one. Each is made when it is first asked for.
 # Who writes this block agrees to the authority's terms.
 acme {
   directory = "https://acme-v02.api.letsencrypt.org/directory"   # default: this one

@@ -15,6 +15,7 @@ import (
 type collector struct {
 	table   *gateway.Table
 	tunnels *tunnel.Gateway
+	handler *gateway.Handler
 }
 
 func desc(name, help string, labels ...string) *prometheus.Desc {
@@ -24,6 +25,7 @@ func desc(name, help string, labels ...string) *prometheus.Desc {
 var (
 	descHosts    = desc("hosts", "Hosts that are connected.")
 	descServers  = desc("servers", "Settlement servers that are heard.")
+	descPanics   = desc("panics_total", "Internal errors that cost a request; the log has the stack of each.")
 	descRequests = desc("requests_total", "Requests of a service's users.", "customer", "service")
 	descRepeats  = desc("repeats_total", "Tries of requests after the first one.", "customer", "service")
 	descFailures = desc("failures_total", "Requests that no task answered.", "customer", "service")
@@ -34,7 +36,7 @@ var (
 )
 
 func (*collector) Describe(to chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{descHosts, descServers, descRequests, descRepeats, descFailures, descInFlight, descWaiting, descWaits, descBytes} {
+	for _, d := range []*prometheus.Desc{descHosts, descServers, descPanics, descRequests, descRepeats, descFailures, descInFlight, descWaiting, descWaits, descBytes} {
 		to <- d
 	}
 }
@@ -45,6 +47,7 @@ func (c *collector) Collect(to chan<- prometheus.Metric) {
 	}
 	show(descHosts, prometheus.GaugeValue, float64(c.tunnels.Hosts()))
 	show(descServers, prometheus.GaugeValue, float64(c.table.Heard()))
+	show(descPanics, prometheus.CounterValue, float64(c.handler.Panics()))
 	for _, l := range c.table.Loads() {
 		who := []string{l.Customer, l.Address}
 		show(descRequests, prometheus.CounterValue, float64(l.Requests), who...)
@@ -59,9 +62,9 @@ func (c *collector) Collect(to chan<- prometheus.Metric) {
 }
 
 // metrics serves /metrics, and /healthz: 200 once the gateway knows the services.
-func metrics(table *gateway.Table, tunnels *tunnel.Gateway) http.Handler {
+func metrics(table *gateway.Table, tunnels *tunnel.Gateway, handler *gateway.Handler) http.Handler {
 	r := prometheus.NewRegistry()
-	r.MustRegister(&collector{table, tunnels}, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	r.MustRegister(&collector{table, tunnels, handler}, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	mux := http.NewServeMux()
 	mux.Handle("GET /metrics", promhttp.HandlerFor(r, promhttp.HandlerOpts{}))
 	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) {

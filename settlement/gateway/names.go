@@ -1,0 +1,75 @@
+package gateway
+
+import (
+	"log/slog"
+	"net"
+	"slices"
+	"strings"
+)
+
+// Prove has customers' own names lead to a service only where DNS says so. Call it before
+// anything else; without it the oldest pool that asks for a name has it.
+func (t *Table) Prove(r Resolver) {
+	if system, ok := r.(*net.Resolver); ok {
+		r = stepResolver{system}
+	}
+	t.proofs = &proofs{resolver: r, panics: &panics{log: slog.Default()}, names: map[string]*proof{}}
+}
+
+// lookup finds a service by the host name of a request; nil: there is none.
+func (t *Table) lookup(name string) *service {
+	name = strings.ToLower(strings.TrimSuffix(name, "."))
+	t.mu.RLock()
+	claims := make([]*service, 0, 1)
+	for _, id := range t.names[name] {
+		claims = append(claims, t.services[id])
+	}
+	t.mu.RUnlock()
+	if len(claims) == 0 {
+		return nil
+	}
+	if t.proofs == nil || strings.HasSuffix(name, t.domain) {
+		return claims[0]
+	}
+	for _, lead := range t.proofs.of(name) {
+		address, ours := strings.CutSuffix(lead, t.domain)
+		for _, s := range claims {
+			if ours && slices.Contains(s.addresses(), address) {
+				return s
+			}
+		}
+	}
+	return nil
+}
+
+// Serves says whether a service has that name.
+func (t *Table) Serves(name string) bool { return t.lookup(name) != nil }
+
+// Certifies says whether a name is worth a certificate of its own. Authorities limit the
+// certificates below one domain, so only one of a service's two addresses is.
+func (t *Table) Certifies(name string) bool {
+	name = plainName(name)
+	s := t.lookup(name)
+	if s == nil || !strings.HasSuffix(name, t.domain) {
+		return s != nil
+	}
+	for _, address := range s.addresses() {
+		if !slices.ContainsFunc(strings.Split(address, "."), reservedLabel) {
+			return name == address+t.domain
+		}
+	}
+	return false
+}
+
+// reservedLabel says whether a label has -- as its third and fourth characters without being an
+// internationalized one. RFC 5890 reserves these, and authorities refuse them.
+func reservedLabel(label string) bool {
+	return len(label) >= 4 && label[2:4] == "--" && label[:2] != "xn"
+}
+
+// addresses are the service's names below the gateways' domain, without that domain.
+func (s *service) addresses() []string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return []string{s.rules.Address, s.rules.FlatAddress}
+}
