@@ -110,9 +110,15 @@ func writeService(w io.Writer, v *joulev1.ServiceStatus, domains []string) error
 	repeated := "those that are safe to repeat"
 	if s.GetRetryAll() {
 		repeated = "all"
+	} else if s.GetRetryNever() {
+		repeated = "none"
 	}
-	if _, err := fmt.Fprintf(w, "%s of %s: %s\n%s, %s; %d in flight, %d waiting; repeated elsewhere: %s\n\n", output.Clean(s.GetJob()+"."+s.GetGroup()), output.Clean(s.GetCustomer()),
-		output.Clean(strings.Join(addresses(s, domains), ", ")), count(l.GetRequests(), "request"), count(l.GetRepeats(), "repeat"), l.GetInFlight(), l.GetWaiting(), repeated); err != nil {
+	sockets := ""
+	if n := l.GetWebsockets(); n > 0 {
+		sockets = ", " + count(uint64(n), "WebSocket")
+	}
+	if _, err := fmt.Fprintf(w, "%s of %s: %s\n%s, %s; %d in flight, %d waiting%s; repeated elsewhere: %s\n\n", output.Clean(s.GetJob()+"."+s.GetGroup()), output.Clean(s.GetCustomer()),
+		output.Clean(strings.Join(addresses(s, domains), ", ")), count(l.GetRequests(), "request"), count(l.GetRepeats(), "repeat"), l.GetInFlight(), l.GetWaiting(), sockets, repeated); err != nil {
 		return err
 	}
 	t := output.NewTable(output.Column{Title: "SLOT", Align: output.Right}, output.Column{Title: "LEASE"}, output.Column{Title: "HOST"}, output.Column{Title: "STATE"},

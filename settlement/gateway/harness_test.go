@@ -200,7 +200,8 @@ func (f *fixture) rules(change func(*joulev1.Service)) {
 func (f *fixture) say() {
 	f.mu.Lock()
 	s := &joulev1.Service{Pool: 1, Customer: f.service.Customer, Address: f.service.Address, Names: f.service.Names, MaxConcurrency: f.service.MaxConcurrency,
-		RetryAll: f.service.RetryAll, Affinity: f.service.Affinity, Slots: f.service.Slots, HostKeys: f.service.HostKeys}
+		RetryAll: f.service.RetryAll, Affinity: f.service.Affinity, Slots: f.service.Slots, HostKeys: f.service.HostKeys,
+		Members: f.service.Members, WaitMs: f.service.WaitMs, StartMs: f.service.StartMs, MaxWebsockets: f.service.MaxWebsockets, RetryNever: f.service.RetryNever}
 	f.mu.Unlock()
 	f.server.hear(&joulev1.FollowResponse{Services: []*joulev1.Service{s}, Whole: true})
 }

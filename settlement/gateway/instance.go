@@ -45,7 +45,10 @@ type instance struct {
 	doubt    context.CancelCauseFunc
 	state    joulev1.SlotState
 	spared   bool // it gets nothing new: it is about to stand by
+	drains   bool // it gets nothing new, and may finish without its slot
 	inFlight int
+	upgrades int       // WebSockets, open or asked for
+	sockets  int       // those that are open; inFlight has the others
 	failed   int       // times in a row that it gave no answer
 	rests    time.Time // until when it is left alone for that
 }
@@ -93,6 +96,10 @@ func newInstance(t Tunnels, s *joulev1.ServiceSlot) *instance {
 // end cancels what it does.
 func (in *instance) end() {
 	in.lose(errMoved)
+	in.closeIdle()
+}
+
+func (in *instance) closeIdle() {
 	in.pooled.CloseIdleConnections()
 	in.http2.CloseIdleConnections()
 }

@@ -3,7 +3,6 @@ package gateway
 import (
 	"cmp"
 	"context"
-	"errors"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -21,8 +20,12 @@ type service struct {
 
 	mu        sync.Mutex
 	rules     *joulev1.Service // as the servers said it last
-	instances []*instance
-	turn      int // where the search among equals begins
+	changed   chan struct{}    // closed and replaced when they say something
+	instances []*instance      // that hold slots
+	draining  []*instance      // that finish requests without one
+	runsSince time.Time        // a holder has been running; zero: none is
+	drainedAt time.Time        // when a member was last known to drain
+	turn      int              // where the search among equals begins
 	waiting   []*waiter
 	rested    *time.Timer // when one that rests may be tried again
 	gone      bool
@@ -56,24 +59,18 @@ type counts struct {
 	requests, repeats, failures, in, out atomic.Uint64
 }
 
-// waiter is a request that no task can take now.
-type waiter struct {
-	given  chan *instance // has room for one; closed: the service is gone
-	prefer uint64
-}
-
-// Why a request gets no task.
-var (
-	errGone = errors.New("the service has ended")
-	errFull = errors.New("too many requests wait for this customer's services")
-	errWait = errors.New("no task of the service could take the request in time")
-)
-
-// update takes what the servers say now. Whoever has lost a slot is cancelled.
+// update takes what the servers say now. Whoever has lost a slot is cancelled, unless it drains.
 func (s *service) update(t Tunnels, rules *joulev1.Service) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.rules = rules
+	now := time.Now()
+	if s.rules != nil {
+		close(s.changed)
+		if s.countMembers(memberDraining) > 0 {
+			s.drainedAt = now
+		}
+	}
+	s.rules, s.changed = rules, make(chan struct{})
 	var next []*instance
 	for _, slot := range rules.Slots {
 		i := slices.IndexFunc(s.instances, func(in *instance) bool { return in.lease == slot.LeaseId && in.epoch == slot.Epoch })
@@ -90,20 +87,26 @@ func (s *service) update(t Tunnels, rules *joulev1.Service) {
 	}
 	old := s.instances
 	s.instances = next
-	for _, in := range old {
-		if !slices.Contains(next, in) {
-			in.end()
-		}
+	s.followDrains(old)
+	if !s.runs() {
+		s.runsSince = time.Time{}
+	} else if s.runsSince.IsZero() {
+		s.runsSince = now
 	}
 	s.doubt()
-	s.give(time.Now())
+	s.give(now)
+}
+
+// runs says whether a holder of a slot is running; mu is held.
+func (s *service) runs() bool {
+	return slices.ContainsFunc(s.instances, func(in *instance) bool { return in.state == joulev1.SlotState_SLOT_STATE_RUNNING })
 }
 
 // doubt has others do what a task was asked whose host is late, where they can: it is lost
 // half a second before its slot moves. Nothing is said of it that can't be taken back. mu is
 // held.
 func (s *service) doubt() {
-	others := slices.ContainsFunc(s.instances, func(in *instance) bool { return in.state == joulev1.SlotState_SLOT_STATE_RUNNING })
+	others := s.runs()
 	for _, in := range s.instances {
 		switch late := in.state == joulev1.SlotState_SLOT_STATE_LATE; {
 		case late && others:
@@ -126,149 +129,16 @@ func (s *service) end() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.gone = true
+	close(s.changed)
 	for _, in := range s.instances {
-		in.end()
+		if !in.drains { // else a slow client may still be reading a whole answer
+			in.end()
+		}
 	}
 	for _, w := range s.waiting {
-		close(w.given)
+		close(w.done)
 	}
 	s.instances, s.waiting = nil, nil
-}
-
-// pick returns the task with the fewest requests that can take one more; nil: none can. One
-// that is preferred comes first. mu is held.
-func (s *service) pick(now time.Time, prefer uint64) *instance {
-	var best *instance
-	s.turn++
-	for i := range s.instances {
-		in := s.instances[(i+s.turn)%len(s.instances)]
-		if in.state != joulev1.SlotState_SLOT_STATE_RUNNING || in.spared || in.inFlight >= int(s.rules.MaxConcurrency) || in.rests.After(now) {
-			continue
-		}
-		if in.lease == prefer {
-			return in
-		}
-		if best == nil || in.inFlight < best.inFlight {
-			best = in
-		}
-	}
-	return best
-}
-
-// take finds a task for a request, and waits for one no longer than patience. Give it back
-// with release.
-func (s *service) take(ctx context.Context, prefer uint64, patience time.Duration) (*instance, error) {
-	s.mu.Lock()
-	if s.gone {
-		s.mu.Unlock()
-		return nil, errGone
-	}
-	now := time.Now()
-	s.change(1, now)
-	if len(s.waiting) == 0 {
-		if in := s.pick(now, prefer); in != nil {
-			in.inFlight++
-			s.mu.Unlock()
-			return in, nil
-		}
-	}
-	if patience <= 0 {
-		s.change(-1, now)
-		s.mu.Unlock()
-		return nil, errWait
-	}
-	if !s.customer.wait() {
-		s.change(-1, now)
-		s.mu.Unlock()
-		return nil, errFull
-	}
-	defer s.customer.waited()
-	w := &waiter{given: make(chan *instance, 1), prefer: prefer}
-	s.waiting = append(s.waiting, w)
-	s.alarm(now)
-	s.mu.Unlock()
-
-	late := time.NewTimer(patience)
-	defer late.Stop()
-	var why error
-	select {
-	case in, ok := <-w.given:
-		if !ok {
-			return nil, errGone
-		}
-		s.waits.add(time.Since(now))
-		return in, nil
-	case <-late.C:
-		why = errWait
-	case <-ctx.Done():
-		why = context.Cause(ctx)
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.change(-1, time.Now())
-	s.waiting = slices.DeleteFunc(s.waiting, func(o *waiter) bool { return o == w })
-	select {
-	case in, ok := <-w.given: // it came at the last moment
-		if ok {
-			in.inFlight--
-			s.give(time.Now())
-		}
-	default:
-	}
-	return nil, why
-}
-
-// release gives a task back. One that gave no answer, though its client waited for one, is
-// left alone for a moment, longer each time.
-func (s *service) release(in *instance, ok bool) {
-	const restMin, restMax = 20 * time.Millisecond, time.Second
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	in.inFlight--
-	now := time.Now()
-	s.change(-1, now)
-	if ok {
-		in.failed = 0
-	} else {
-		in.rests = now.Add(min(restMin<<min(in.failed, 10), restMax))
-		in.failed++
-	}
-	s.give(now)
-}
-
-// give has those who wait take what is free, the first one first; mu is held.
-func (s *service) give(now time.Time) {
-	for len(s.waiting) > 0 {
-		in := s.pick(now, s.waiting[0].prefer)
-		if in == nil {
-			s.alarm(now)
-			return
-		}
-		in.inFlight++
-		s.waiting[0].given <- in
-		s.waiting = s.waiting[1:]
-	}
-}
-
-// alarm has those who wait looked after when the next task has rested; mu is held.
-func (s *service) alarm(now time.Time) {
-	var next time.Time
-	for _, in := range s.instances {
-		if in.rests.After(now) && (next.IsZero() || in.rests.Before(next)) {
-			next = in.rests
-		}
-	}
-	if next.IsZero() || len(s.waiting) == 0 {
-		return
-	}
-	if s.rested != nil {
-		s.rested.Stop()
-	}
-	s.rested = time.AfterFunc(next.Sub(now), func() {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		s.give(time.Now())
-	})
 }
 
 // load is what the servers hear of it; false: nothing has happened since the last one.
@@ -279,10 +149,11 @@ func (s *service) load(last *joulev1.ServiceLoad) (*joulev1.ServiceLoad, bool) {
 	s.work.said = s.work.n
 	l := &joulev1.ServiceLoad{BusyMs: uint64(s.work.done.Milliseconds()), Pool: s.pool, Waiting: uint32(len(s.waiting)), Requests: s.counts.requests.Load(), Repeats: s.counts.repeats.Load(),
 		Failures: s.counts.failures.Load(), InBytes: s.counts.in.Load(), OutBytes: s.counts.out.Load()}
-	for _, in := range s.instances {
-		if in.inFlight > 0 {
+	for _, in := range slices.Concat(s.instances, s.draining) {
+		if in.inFlight+in.sockets > 0 {
+			l.Websockets += uint32(in.sockets)
 			l.InFlight += uint32(in.inFlight)
-			l.Slots = append(l.Slots, &joulev1.SlotLoad{LeaseId: in.lease, InFlight: uint32(in.inFlight)})
+			l.Slots = append(l.Slots, &joulev1.SlotLoad{LeaseId: in.lease, InFlight: uint32(in.inFlight + in.sockets)})
 		}
 	}
 	slices.SortFunc(l.Slots, func(a, b *joulev1.SlotLoad) int { return cmp.Compare(a.LeaseId, b.LeaseId) })
@@ -290,6 +161,6 @@ func (s *service) load(last *joulev1.ServiceLoad) (*joulev1.ServiceLoad, bool) {
 		last = &joulev1.ServiceLoad{}
 	}
 	same := l.InFlight == last.InFlight && l.Waiting == last.Waiting && l.BusyMs == last.BusyMs && l.Requests == last.Requests && l.Failures == last.Failures &&
-		l.InBytes == last.InBytes && l.OutBytes == last.OutBytes
+		l.InBytes == last.InBytes && l.OutBytes == last.OutBytes && l.Websockets == last.Websockets
 	return l, !same
 }

@@ -22,6 +22,8 @@ type exchange struct {
 	panics   *panics
 	trailers *http.Header // of the user's request; complete once its body has ended
 
+	claim  claim
+	tried  []uint64 // the leases of tasks that were sent something and gave no answer
 	waited time.Duration
 	tries  int       // tasks that were sent something
 	by     *instance // who answers
@@ -49,6 +51,7 @@ func (f *failure) Unwrap() error { return f.err }
 // and a repeat is safe.
 func (transport) RoundTrip(req *http.Request) (*http.Response, error) {
 	x := exchangeOf(req.Context())
+	x.claim = claim{prefer: x.prefer, upgrade: req.Header.Get("Upgrade") != ""}
 	var body *keptBody
 	if req.Body != nil && req.Body != http.NoBody {
 		body = keep(req.Body, x.svc.customer, x.limits.KeepBytes)
@@ -56,7 +59,7 @@ func (transport) RoundTrip(req *http.Request) (*http.Response, error) {
 	}
 	for {
 		began := time.Now()
-		in, err := x.svc.take(req.Context(), x.prefer, x.limits.Wait-x.waited)
+		in, err := x.svc.take(req.Context(), x.claim, x.waited)
 		x.waited += time.Since(began)
 		if err != nil {
 			body.drop()
@@ -70,7 +73,7 @@ func (transport) RoundTrip(req *http.Request) (*http.Response, error) {
 		bodyErr := body.failed()
 		// If the client or the gateway is at fault, another task would fare no better.
 		blameless := req.Context().Err() != nil || bodyErr != nil || errors.Is(err, errPanic)
-		x.svc.release(in, blameless)
+		x.svc.release(in, x.claim, blameless)
 		if sent {
 			x.tries++
 		}
@@ -78,7 +81,13 @@ func (transport) RoundTrip(req *http.Request) (*http.Response, error) {
 			body.drop()
 			return nil, cmp.Or(bodyErr, err)
 		}
-		if why := x.final(req, body, sent); why != "" {
+		why := x.final(req, body, sent)
+		if why == "" && sent {
+			x.tried, began = append(x.tried, in.lease), time.Now()
+			why = x.svc.awaitRepeat(req.Context(), x.tried, !errors.Is(err, errLate) && !errors.Is(err, errMoved), x.waited)
+			x.waited += time.Since(began)
+		}
+		if why != "" {
 			body.drop()
 			return nil, &failure{http.StatusBadGateway, "not-repeated", fmt.Errorf("the task that had the request is gone (%w), and %s", err, why)}
 		}
@@ -105,6 +114,8 @@ func (x *exchange) final(req *http.Request, body *keptBody, sent bool) string {
 		return fmt.Sprintf("its body is longer than the %d bytes that are kept for a repeat", x.limits.KeepBytes)
 	case !sent:
 		return ""
+	case x.svc.retryNever():
+		return `it may have been carried out, and the job says retry = "never"`
 	case !x.safe(req):
 		return `it may have been carried out: such a request is repeated if it has an Idempotency-Key, or if the job says retry = "all"`
 	case x.tries >= triesMax:
@@ -115,6 +126,9 @@ func (x *exchange) final(req *http.Request, body *keptBody, sent bool) string {
 
 // safe says whether a request may be carried out twice.
 func (x *exchange) safe(req *http.Request) bool {
+	if x.svc.retryNever() {
+		return false
+	}
 	switch req.Method {
 	case http.MethodGet, http.MethodHead, http.MethodOptions, http.MethodTrace:
 		return true
@@ -122,6 +136,12 @@ func (x *exchange) safe(req *http.Request) bool {
 	x.svc.mu.Lock()
 	defer x.svc.mu.Unlock()
 	return req.Header.Get("Idempotency-Key") != "" || x.svc.rules.RetryAll
+}
+
+func (s *service) retryNever() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.rules.RetryNever
 }
 
 // try sends a request to one task. sent says whether that may have heard of it, where it
@@ -147,10 +167,14 @@ func (x *exchange) try(req *http.Request, in *instance, body *keptBody) (_ *http
 	x.tries++
 	x.by = in
 	body.settle()
+	release := func() { x.svc.release(in, x.claim, true) }
+	if x.claim.upgrade && resp.StatusCode == http.StatusSwitchingProtocols {
+		release = x.svc.openSocket(in)
+	}
 	end := sync.OnceFunc(func() {
 		stop()
 		cancel(nil)
-		x.svc.release(in, true)
+		release()
 		body.drop()
 	})
 	if rw, ok := resp.Body.(io.ReadWriteCloser); ok && resp.StatusCode == http.StatusSwitchingProtocols {

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 )
@@ -15,9 +16,10 @@ func TestService(t *testing.T) {
 		want    *Service
 	}{
 		"none":      {nil, nil},
-		"port only": {map[string]any{"port": 8080}, &Service{Namespace: "acme", Job: "job", Group: "group", Port: 8080, MaxConcurrency: 32, Active: 1}},
-		"all": {[]any{map[string]any{"port": "80", "names": []any{"Chat.Example.com"}, "max_concurrency": 4, "retry": "all", "affinity": true}},
-			&Service{Namespace: "acme", Job: "job", Group: "group", Port: 80, Names: []string{"chat.example.com"}, MaxConcurrency: 4, RetryAll: true, Affinity: true, Active: 1}},
+		"port only": {map[string]any{"port": 8080}, &Service{Namespace: "acme", Job: "job", Group: "group", Port: 8080, MaxConcurrency: 32, MaxWebSockets: 1000, Start: 5 * time.Minute, Active: 1}},
+		"all": {[]any{map[string]any{"port": "80", "names": []any{"Chat.Example.com"}, "max_concurrency": 4, "retry": "all", "affinity": true, "wait": " 2m", "max_websockets": 7}},
+			&Service{Namespace: "acme", Job: "job", Group: "group", Port: 80, Names: []string{"chat.example.com"}, MaxConcurrency: 4, MaxWebSockets: 7,
+				Wait: 2 * time.Minute, Start: 5 * time.Minute, RetryAll: true, Affinity: true, Active: 1}},
 	} {
 		alloc, node := placed(map[string]any{"pool": pool, "service": tc.service})
 		c := fakeNomad(t, alloc, node)
@@ -44,7 +46,10 @@ func TestBadServices(t *testing.T) {
 		"service.port: must be":         {"pool": pool, "service": map[string]any{"port": 65536}},
 		"from 1 to 65535, got <nil>":    {"pool": pool, "service": map[string]any{}},
 		"service.max_concurrency":       {"pool": pool, "service": map[string]any{"port": 80, "max_concurrency": 0}},
-		`must be "safe" or "all"`:       {"pool": pool, "service": map[string]any{"port": 80, "retry": "never"}},
+		"service.max_websockets":        {"pool": pool, "service": map[string]any{"port": 80, "max_websockets": -1}},
+		`such as "2m", got 120`:         {"pool": pool, "service": map[string]any{"port": 80, "wait": 120}},
+		`such as "2m", got 2h`:          {"pool": pool, "service": map[string]any{"port": 80, "wait": "2h"}},
+		`"all" or "never", got often`:   {"pool": pool, "service": map[string]any{"port": 80, "retry": "often"}},
 		"must be true or false":         {"pool": pool, "service": map[string]any{"port": 80, "affinity": "cookie"}},
 		"must be a list":                {"pool": pool, "service": map[string]any{"port": 80, "names": "a.example"}},
 		"got 10.0.0.7":                  {"pool": pool, "service": map[string]any{"port": 80, "names": []any{"10.0.0.7"}}},

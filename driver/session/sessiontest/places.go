@@ -14,6 +14,7 @@ type Place struct {
 	GiveUp    bool   // until the member has given it up
 	Taken     uint32 // the epoch under which another has had its slot; 0: nobody has
 	Alone     bool
+	Overtime  uint32 // the epoch of its overtime
 }
 
 // Put has the server know a lease's place from now on, and tells its host out of turn.
@@ -42,7 +43,7 @@ func (s *Server) Member(lease wire.LeaseID) *joulev1.Member {
 func (p Place) wire(m *joulev1.Member) *joulev1.Place {
 	claims := m.GetEpoch()
 	return &joulev1.Place{
-		LeaseId: m.GetLeaseId(), Epoch: p.Epoch, Alone: p.Alone,
+		LeaseId: m.GetLeaseId(), Epoch: p.Epoch, Alone: p.Alone, OvertimeEpoch: p.Overtime,
 		Renewed: claims != 0 && claims == p.Epoch && !p.Suspended,
 		GiveUp:  p.GiveUp && m.GetGivenUp() < p.Epoch,
 		Taken:   claims != 0 && claims < p.Taken,

@@ -80,8 +80,9 @@ type Hooks struct {
 	List              uint64 // of servers, by which it acknowledges epochs; 0: 1
 	Servers           uint32 // on it; 0: 1
 	// Slot is the epoch that a lease is opened under where its job has a pool; nil: 1.
-	Slot  func(*joulev1.OpenLeaseRequest) uint32
-	Notes []string // told when a lease is opened
+	Slot    func(*joulev1.OpenLeaseRequest) uint32
+	Notes   []string         // told when a lease is opened
+	Rollout *joulev1.Rollout // the same
 }
 
 // Lease is what the server knows of a lease.

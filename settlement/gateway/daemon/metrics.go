@@ -30,13 +30,14 @@ var (
 	descRepeats  = desc("repeats_total", "Tries of requests after the first one.", "customer", "service")
 	descFailures = desc("failures_total", "Requests that no task answered.", "customer", "service")
 	descInFlight = desc("in_flight", "Requests that tasks work on.", "customer", "service")
+	descSockets  = desc("websockets", "WebSockets and other upgraded connections that are open.", "customer", "service")
 	descWaiting  = desc("waiting", "Requests that wait for a task.", "customer", "service")
 	descWaits    = desc("wait_seconds", "How long requests waited until a task could take them, or one was woken or started.", "customer", "service")
 	descBytes    = desc("bytes_total", "Bytes from users (in) and to them (out).", "customer", "service", "way")
 )
 
 func (*collector) Describe(to chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{descHosts, descServers, descPanics, descRequests, descRepeats, descFailures, descInFlight, descWaiting, descWaits, descBytes} {
+	for _, d := range []*prometheus.Desc{descHosts, descServers, descPanics, descRequests, descRepeats, descFailures, descInFlight, descSockets, descWaiting, descWaits, descBytes} {
 		to <- d
 	}
 }
@@ -54,6 +55,7 @@ func (c *collector) Collect(to chan<- prometheus.Metric) {
 		show(descRepeats, prometheus.CounterValue, float64(l.Repeats), who...)
 		show(descFailures, prometheus.CounterValue, float64(l.Failures), who...)
 		show(descInFlight, prometheus.GaugeValue, float64(l.InFlight), who...)
+		show(descSockets, prometheus.GaugeValue, float64(l.Websockets), who...)
 		show(descWaiting, prometheus.GaugeValue, float64(l.Waiting), who...)
 		to <- prometheus.MustNewConstHistogram(descWaits, l.Waits.Count, l.Waits.Seconds, l.Waits.Within, who...)
 		show(descBytes, prometheus.CounterValue, float64(l.InBytes), append(who, "in")...)

@@ -1,0 +1,232 @@
+package gateway
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+)
+
+// claim is what a request needs of a task.
+type claim struct {
+	prefer  uint64 // the lease that answered this browser before; 0: any
+	upgrade bool   // it asks for a WebSocket or the like, and needs room for that, too
+}
+
+// waiter is a request that no task can take now.
+type waiter struct {
+	claim
+	given *instance     // under its service's lock
+	done  chan struct{} // closed once it is given one, or the service is gone
+}
+
+// Why a request gets no task.
+var (
+	errGone = errors.New("the service has ended")
+	errFull = errors.New("too many requests wait for this customer's services")
+	errWait = errors.New("no task of the service could take the request in time")
+)
+
+const (
+	// placeWait is how long a request waits while its service has no task at all. It covers
+	// Nomad's placement and its default delay before a restart.
+	placeWait = 30 * time.Second
+	// recheckEvery is how often a waiting request's deadline is worked out anew.
+	recheckEvery = time.Second
+)
+
+// deadline is until when a request may wait that has done so since began (rule W5). Unless the
+// job says how long, that depends on what it waits for. mu is held.
+func (s *service) deadline(began time.Time) time.Time {
+	if ms := s.rules.WaitMs; ms != 0 {
+		return began.Add(time.Duration(ms) * time.Millisecond)
+	}
+	busy, start := s.customer.limits.Wait, time.Duration(s.rules.StartMs)*time.Millisecond
+	switch {
+	case !s.runsSince.IsZero(): // what has queued up during a start gets its turn
+		return began.Add(min(max(s.runsSince.Sub(began), 0), start) + busy)
+	case s.countMembers(memberStarting, memberReady, memberDraining) > 0:
+		return began.Add(max(busy, start))
+	}
+	return began.Add(max(busy, min(start, max(s.drainedAt.Sub(began), 0)+placeWait)))
+}
+
+// pick returns the least busy task that has room for a claim; nil: none has. One that is
+// preferred comes first. mu is held.
+func (s *service) pick(now time.Time, c claim) *instance {
+	busy := func(in *instance) int {
+		if c.upgrade {
+			return in.upgrades
+		}
+		return in.inFlight
+	}
+	var best *instance
+	s.turn++
+	for i := range s.instances {
+		in := s.instances[(i+s.turn)%len(s.instances)]
+		if in.state != joulev1.SlotState_SLOT_STATE_RUNNING || in.spared || in.drains || in.inFlight >= int(s.rules.MaxConcurrency) || in.rests.After(now) {
+			continue
+		}
+		if c.upgrade && s.rules.MaxWebsockets != 0 && in.upgrades >= int(s.rules.MaxWebsockets) {
+			continue
+		}
+		if in.lease == c.prefer {
+			return in
+		}
+		if best == nil || busy(in) < busy(best) {
+			best = in
+		}
+	}
+	return best
+}
+
+// count adds n requests with a claim to a task's; mu of its service is held.
+func (in *instance) count(c claim, n int) {
+	if in.inFlight += n; c.upgrade {
+		in.upgrades += n
+	}
+}
+
+// take finds a task for a request that has waited for so long already. Give it back with release.
+func (s *service) take(ctx context.Context, c claim, waited time.Duration) (*instance, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.gone {
+		return nil, errGone
+	}
+	now := time.Now()
+	s.give(now) // those who wait come first
+	s.change(1, now)
+	if in := s.pick(now, c); in != nil {
+		in.count(c, 1)
+		return in, nil
+	}
+	in, err := s.queue(ctx, c, now.Add(-waited))
+	if err != nil {
+		s.change(-1, time.Now())
+		return nil, err
+	}
+	s.waits.add(time.Since(now))
+	return in, nil
+}
+
+// queue waits for a task. mu is held, but not during the wait.
+func (s *service) queue(ctx context.Context, c claim, began time.Time) (*instance, error) {
+	if !s.customer.wait() {
+		return nil, errFull
+	}
+	defer s.customer.waited()
+	w := &waiter{claim: c, done: make(chan struct{})}
+	s.waiting = append(s.waiting, w)
+	s.alarm(time.Now())
+	for w.given == nil {
+		left := time.Until(s.deadline(began))
+		if s.gone {
+			return nil, errGone
+		}
+		if left <= 0 || ctx.Err() != nil {
+			s.waiting = slices.DeleteFunc(s.waiting, func(o *waiter) bool { return o == w })
+			return nil, cmp.Or(context.Cause(ctx), errWait)
+		}
+		s.sleep(ctx, w.done, min(left, recheckEvery))
+	}
+	return w.given, nil
+}
+
+// sleep lets go of mu until wake is closed, ctx ends, or most has passed.
+func (s *service) sleep(ctx context.Context, wake <-chan struct{}, most time.Duration) {
+	s.mu.Unlock()
+	defer s.mu.Lock()
+	select {
+	case <-wake:
+	case <-ctx.Done():
+	case <-time.After(most):
+	}
+}
+
+// release gives a task back. One that gave no answer, though its client waited for one, is
+// left alone for a moment, longer each time.
+func (s *service) release(in *instance, c claim, ok bool) {
+	const restMin, restMax = 20 * time.Millisecond, time.Second
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	in.count(c, -1)
+	now := time.Now()
+	s.change(-1, now)
+	if ok {
+		in.failed = 0
+	} else {
+		in.rests = now.Add(min(restMin<<min(in.failed, 10), restMax))
+		in.failed++
+	}
+	s.finishDrain(in)
+	s.give(now)
+}
+
+// openSocket turns a request that a task has upgraded into a WebSocket, which doesn't count
+// against max_concurrency. The function that it returns takes the place of release.
+func (s *service) openSocket(in *instance) (closed func()) {
+	s.mu.Lock()
+	in.sockets++
+	s.mu.Unlock()
+	s.release(in, claim{}, true)
+	return func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		in.sockets--
+		in.upgrades--
+		s.finishDrain(in)
+		s.give(time.Now())
+	}
+}
+
+// give has those who wait take what is free, the first one first. Plain requests pass
+// WebSockets for which there is no room. mu is held.
+func (s *service) give(now time.Time) {
+	socketsFull := false
+	for i := 0; i < len(s.waiting); {
+		w := s.waiting[i]
+		if w.upgrade && socketsFull {
+			i++
+			continue
+		}
+		if w.given = s.pick(now, w.claim); w.given == nil {
+			if socketsFull = w.upgrade; !socketsFull {
+				break
+			}
+			continue
+		}
+		w.given.count(w.claim, 1)
+		close(w.done)
+		copy(s.waiting[1:], s.waiting[:i])
+		s.waiting = s.waiting[1:]
+	}
+	s.alarm(now)
+}
+
+// alarm has those who wait looked after when the next task has rested; mu is held.
+func (s *service) alarm(now time.Time) {
+	if len(s.waiting) == 0 {
+		return
+	}
+	var next time.Time
+	for _, in := range s.instances {
+		if in.rests.After(now) && (next.IsZero() || in.rests.Before(next)) {
+			next = in.rests
+		}
+	}
+	if next.IsZero() {
+		return
+	}
+	if s.rested != nil {
+		s.rested.Stop()
+	}
+	s.rested = time.AfterFunc(next.Sub(now), func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.give(time.Now())
+	})
+}
