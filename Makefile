@@ -120,6 +120,10 @@ demo-failover: build $(CLUSTER_TOOLS) ## let a service's hosts fall silent and i
 demo-gateway: build $(CLUSTER_TOOLS) $(if $(wildcard /usr/sbin/nginx),,demo-nginx) ## have users come through a gateway while hosts are lost: build/demo/gateway.json (TIME=60s)
 	bin/joule demo $(DEMO_PROGRAMS) -gateway $(or $(TIME),60s)
 
+.PHONY: demo-deploy
+demo-deploy: build $(CLUSTER_TOOLS) $(if $(wildcard /usr/sbin/haproxy),,bench-proxies) ## deploy good and bad versions of a service in use, beside Nomad with HAProxy: build/demo/deploy.json (DEPLOYS=10)
+	bin/joule demo $(DEMO_PROGRAMS) -deploys $(or $(DEPLOYS),10)
+
 .PHONY: demo-capacity
 demo-capacity: build $(CLUSTER_TOOLS) ## make a service's users ten times as many, fewer, and none: build/demo/capacity.json and capacity.svg
 	bin/joule demo $(DEMO_PROGRAMS) -capacity

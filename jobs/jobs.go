@@ -18,6 +18,8 @@ const (
 	ServiceFile      = "service.nomad.hcl"       // a service with a standby
 	GatewayFile      = "gateway.nomad.hcl"       // services behind a gateway
 	CapacityFile     = "capacity.nomad.hcl"      // a service whose pool follows its users
+	DeployFile       = "deploy.nomad.hcl"        // a service that gets good and bad versions
+	DeployPlainFile  = "deploy-plain.nomad.hcl"  // the same without Joule
 )
 
 // Write writes a file into dir and returns its path.

@@ -10,49 +10,54 @@ import (
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 )
 
-// books returns how many failovers there were beyond those that were made, and for how many
+// tenure is the time for which a lease held a slot, as the journal has it.
+type tenure struct {
+	lease       *joulev1.Lease
+	epoch       int
+	from, until int64
+	why         string // the slot moved to it; "": it was opened with the slot
+}
+
+// books returns the moves of slots beyond those that were made, and for how many
 // ms a slot's time was paid to two leases at once, by the journal's own entries.
-func (m *many) books(ctx context.Context) (wrong int, paidTwice int64, err error) {
+func (m *many) books(ctx context.Context) (others []OtherMove, paidTwice int64, err error) {
 	r, err := m.cluster.API.ListLeases(ctx, &joulev1.ListLeasesRequest{Customer: "acme"})
 	if err != nil {
-		return 0, 0, err
+		return nil, 0, err
 	}
-	type tenure struct{ from, until int64 }
 	slots := map[int][]tenure{}
-	moved := 0
 	for _, l := range r.Leases {
 		e, err := m.cluster.API.ExplainLease(ctx, &joulev1.ExplainLeaseRequest{LeaseId: l.Id, PageSize: 10_000})
 		if err != nil {
-			return 0, 0, err
+			return nil, 0, err
 		}
 		var slot, pool, epoch int
 		for _, entry := range e.Entries {
 			switch entry.Kind {
 			case "slot taken":
 				if _, err := fmt.Sscanf(entry.Text, "slot %d of pool %d, epoch %d", &slot, &pool, &epoch); err != nil {
-					return 0, 0, fmt.Errorf("entry %d: %q: %w", entry.Seq, entry.Text, err)
+					return nil, 0, fmt.Errorf("entry %d: %q: %w", entry.Seq, entry.Text, err)
 				}
-				slots[slot] = append(slots[slot], tenure{from: entry.UnixMs})
+				slots[slot] = append(slots[slot], tenure{lease: l, epoch: epoch, from: entry.UnixMs})
 			case "slot left":
 				until, err := paidUntil(entry.Text)
 				if err != nil {
-					return 0, 0, fmt.Errorf("entry %d: %w", entry.Seq, err)
+					return nil, 0, fmt.Errorf("entry %d: %w", entry.Seq, err)
 				}
 				slots[slot][len(slots[slot])-1].until = until
 			case "slot moved":
-				if entry.Text != "returned, fault: none" {
-					moved++
-				}
+				slots[slot][len(slots[slot])-1].why = entry.Text
 			}
 		}
 	}
 	for _, tenures := range slots {
-		slices.SortFunc(tenures, func(a, b tenure) int { return int(a.from - b.from) })
+		slices.SortFunc(tenures, func(a, b tenure) int { return a.epoch - b.epoch })
 		for i := 1; i < len(tenures); i++ {
 			paidTwice += max(tenures[i-1].until-tenures[i].from, 0)
 		}
 	}
-	return moved - m.moves, paidTwice, nil
+	pool, err := m.cluster.API.GetPool(ctx, &joulev1.GetPoolRequest{Job: "service"})
+	return otherMoves(slots, m.faults, pool.GetMoves()), paidTwice, err
 }
 
 // paidUntil reads the moment of a "slot left".

@@ -59,26 +59,10 @@ const (
 
 // runCapacity has the users of a service become ten times as many, fewer again, none, and
 // come back.
-func runCapacity(ctx context.Context, o Options, out io.Writer) (err error) {
-	dir, err := os.MkdirTemp("", "joule-demo-")
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	program, stop, err := offer(o.Programs.Joule)
-	if err != nil {
-		return err
-	}
-	defer stop()
-	cluster, err := devcluster.StartServers(ctx, devcluster.Config{Reachable: []string{program}, GatewayDomain: gatewayDomain,
-		Dir: dir, LogDir: filepath.Join(o.Out, "logs"), Programs: o.Programs, Servers: 3, Hosts: cuttable(""), Out: out})
-	if err != nil {
-		return err
-	}
-	o.Job = filepath.Join(dir, "job")
-	c := &scaled{demo: &demo{Options: o, out: out, cluster: cluster, up: time.Now()}}
-	err = c.run(ctx, dir, program)
-	return errors.Join(err, cluster.Stop())
+func runCapacity(ctx context.Context, o Options, out io.Writer) error {
+	return onCuttable(ctx, o, out, devcluster.Config{GatewayDomain: gatewayDomain, Hosts: cuttable("")}, func(d *demo, dir, program string) error {
+		return (&scaled{demo: d}).run(ctx, dir, program)
+	})
 }
 
 // scaled is a run with a pool that follows its users.

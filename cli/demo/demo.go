@@ -38,6 +38,7 @@ type Options struct {
 	Gateway    time.Duration // have users come through a gateway for so long, in place of the demo
 	Capacity   bool          // have the users of a service become more and fewer, in place of the demo
 	Failovers  int           // run so many of them in place of the demo
+	Deploys    int           // deploy so many versions of a service in use, in place of the demo
 	Serve      string        // be the demo's service at this address, and nothing else
 	Programs   devcluster.Programs
 }
@@ -65,6 +66,7 @@ func ParseOptions(args []string, errOut io.Writer) (Options, error) {
 	fs.IntVar(&o.Failovers, "failovers", 0, "have so many hosts and tasks of a service fail, and measure that, in place of the demo")
 	fs.DurationVar(&o.Gateway, "gateway", 0, "have users come through a gateway for so long while hosts are lost, in place of the demo")
 	fs.BoolVar(&o.Capacity, "capacity", false, "have the users of a service become ten times as many, fewer, and none, in place of the demo")
+	fs.IntVar(&o.Deploys, "deploys", 0, "deploy so many good and bad versions of a service while users come, in place of the demo")
 	o.Programs.Flags(fs)
 	if err := fs.Parse(args); err != nil {
 		return o, err
@@ -87,6 +89,9 @@ func (o *Options) validate(rest []string) error {
 	}
 	if o.Failovers < 0 || o.Failovers > failoversMax {
 		errs = append(errs, fmt.Errorf("-failovers: want 0 to %d, got %d", failoversMax, o.Failovers))
+	}
+	if o.Deploys < 0 || o.Deploys > repeatMax {
+		errs = append(errs, fmt.Errorf("-deploys: want 0 to %d, got %d", repeatMax, o.Deploys))
 	}
 	if len(rest) > 0 {
 		errs = append(errs, fmt.Errorf("surplus arguments: %q", rest))
@@ -127,6 +132,9 @@ func Run(ctx context.Context, o Options, out io.Writer) (err error) {
 	}
 	if o.Gateway > 0 {
 		return runGateway(ctx, o, out)
+	}
+	if o.Deploys > 0 {
+		return runDeploys(ctx, o, out)
 	}
 	if o.Capacity {
 		return runCapacity(ctx, o, out)

@@ -7,9 +7,7 @@ import (
 	"io"
 	"math/rand/v2"
 	"net/http"
-	"os"
 	"path/filepath"
-	"strings"
 	"time"
 
 	"github.com/joulecloud/joule/cli/devcluster"
@@ -42,27 +40,10 @@ const (
 
 // runGateway has users use two services for o.Gateway, whose hosts have no open port, while
 // these hosts are lost in turn.
-func runGateway(ctx context.Context, o Options, out io.Writer) (err error) {
-	dir, err := os.MkdirTemp("", "joule-demo-")
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	hosts := cuttable("")
-	program, stop, err := offer(o.Programs.Joule)
-	if err != nil {
-		return err
-	}
-	defer stop()
-	cluster, err := devcluster.StartServers(ctx, devcluster.Config{Reachable: []string{program}, GatewayDomain: gatewayDomain,
-		Dir: dir, LogDir: filepath.Join(o.Out, "logs"), Programs: o.Programs, Servers: 3, Hosts: hosts, Out: out})
-	if err != nil {
-		return err
-	}
-	o.Job = filepath.Join(dir, "job")
-	g := &behind{demo: &demo{Options: o, out: out, cluster: cluster, up: time.Now()}}
-	err = g.run(ctx, dir, program)
-	return errors.Join(err, cluster.Stop())
+func runGateway(ctx context.Context, o Options, out io.Writer) error {
+	return onCuttable(ctx, o, out, devcluster.Config{GatewayDomain: gatewayDomain, Hosts: cuttable("")}, func(d *demo, dir, program string) error {
+		return (&behind{d}).run(ctx, dir, program)
+	})
 }
 
 // behind is a run with a gateway.
@@ -173,15 +154,6 @@ func (g *behind) loseHosts(ctx context.Context) (n int) {
 
 // kinds are the requests that users make.
 func kinds(domain string) []use {
-	request := func(method, url, body string, headers ...string) func(context.Context) (*http.Request, error) {
-		return func(ctx context.Context) (*http.Request, error) {
-			req, err := http.NewRequestWithContext(ctx, method, url, strings.NewReader(body))
-			for i := 0; err == nil && i < len(headers); i += 2 {
-				req.Header.Set(headers[i], headers[i+1])
-			}
-			return req, err
-		}
-	}
 	model := "http://model.shop.acme." + domain
 	return []use{
 		{name: "GET of nginx's page", safe: true, new: request(http.MethodGet, "http://web.shop.acme."+domain+"/", "")},

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/joulecloud/joule/cli/devcluster"
 	"github.com/joulecloud/joule/settlement/loopback"
 )
 
@@ -37,50 +38,87 @@ frontend users
 backend web
   balance leastconn
   option httpchk GET /
-  default-server check inter 100ms fall 1 rise 1 on-marked-down shutdown-sessions
+  default-server check inter 100ms fall 1 rise 1 %s
 %s`
+
+// backend is a port in the network of a process on a host.
+type backend struct {
+	host      *devcluster.Host
+	pid, port int
+}
+
+// hasHAProxy says whether there is one, and tells the user if not.
+func (d *demo) hasHAProxy() bool {
+	_, err := os.Stat(haproxyPath)
+	if err != nil {
+		say(d.out, "%s isn't there: nothing is shown beside the gateway (apt-get install haproxy)\n", haproxyPath)
+	}
+	return err == nil
+}
+
+// startHAProxy runs it before backends, with more options for them, and returns once it answers.
+func startHAProxy(ctx context.Context, dir string, backends []backend, options string) (addr string, _ func(), err error) {
+	var stops []func()
+	stop := func() {
+		for _, f := range stops {
+			f()
+		}
+	}
+	defer func() {
+		if err != nil {
+			stop()
+		}
+	}()
+	var servers strings.Builder
+	for _, b := range backends {
+		addr, stop, err := b.host.Expose(b.pid, b.port)
+		if err != nil {
+			return "", nil, err
+		}
+		stops = append(stops, stop)
+		_, _ = fmt.Fprintf(&servers, "  server %s %s\n", b.host.Name, addr)
+	}
+	if addr, err = loopback.Reserve(); err != nil {
+		return "", nil, err
+	}
+	file := filepath.Join(dir, "haproxy.cfg")
+	if err := os.WriteFile(file, fmt.Appendf(nil, haproxyConfig, addr, options, servers.String()), 0o644); err != nil {
+		return "", nil, err
+	}
+	cmd := exec.CommandContext(ctx, haproxyPath, "-db", "-f", file)
+	if err := cmd.Start(); err != nil {
+		return "", nil, err
+	}
+	stops = append(stops, func() { _, _ = cmd.Process.Kill(), cmd.Wait() })
+	if err := answersSoon(ctx, "http://"+addr); err != nil {
+		return "", nil, fmt.Errorf("HAProxy: %w", err)
+	}
+	return addr, stop, nil
+}
 
 // beside uses the same web servers for as long through HAProxy, at direct addresses, while
 // hosts are lost in the same way.
 func (g *behind) beside(ctx context.Context, dir string) (map[string]*Requests, error) {
-	if _, err := os.Stat(haproxyPath); err != nil {
-		say(g.out, "%s isn't there: nothing is shown beside the gateway (apt-get install haproxy)\n", haproxyPath)
+	if !g.hasHAProxy() {
 		return nil, nil
 	}
-	var servers strings.Builder
+	var backends []backend
 	for _, h := range g.cluster.Hosts {
 		tasks, err := h.Hostd().Tasks(ctx)
 		if err != nil {
 			return nil, err
 		}
 		for _, t := range tasks {
-			if t.Pid == 0 || t.Exit != nil || !strings.Contains(t.ID, "/nginx/") {
-				continue
+			if t.Pid != 0 && t.Exit == nil && strings.Contains(t.ID, "/nginx/") {
+				backends = append(backends, backend{h, t.Pid, webPort})
 			}
-			addr, stop, err := h.Expose(t.Pid, webPort)
-			if err != nil {
-				return nil, err
-			}
-			defer stop()
-			_, _ = fmt.Fprintf(&servers, "  server %s %s\n", h.Name, addr)
 		}
 	}
-	addr, err := loopback.Reserve()
+	addr, stop, err := startHAProxy(ctx, dir, backends, "on-marked-down shutdown-sessions")
 	if err != nil {
 		return nil, err
 	}
-	file := filepath.Join(dir, "haproxy.cfg")
-	if err := os.WriteFile(file, fmt.Appendf(nil, haproxyConfig, addr, servers.String()), 0o644); err != nil {
-		return nil, err
-	}
-	cmd := exec.CommandContext(ctx, haproxyPath, "-db", "-f", file)
-	if err := cmd.Start(); err != nil {
-		return nil, err
-	}
-	defer func() { _, _ = cmd.Process.Kill(), cmd.Wait() }()
-	if err := answersSoon(ctx, "http://"+addr); err != nil {
-		return nil, fmt.Errorf("HAProxy: %w", err)
-	}
+	defer stop()
 	uses := kinds(gatewayDomain)[:3]
 	for i := range uses { // its one backend answers them all
 		uses[i].new = atPath(uses[i].new, addr)

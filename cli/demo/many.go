@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/joulecloud/joule/cli/devcluster"
+	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 )
 
 // Failovers is failover.json: how a service of two slots and two standbys went on while
@@ -25,6 +26,8 @@ type Failovers struct {
 	PlainNomad Gaps  `json:"plain_nomad"` // default heartbeats, silent hosts
 	Wrong      int   `json:"wrong_failovers"`
 	PaidTwice  int64 `json:"paid_twice_ms"`
+
+	OtherMoves []OtherMove `json:"other_moves"` // the wrong ones, and planned ones
 }
 
 // Gaps are for how long nobody answered in a slot's place, in ms, as a user outside saw it.
@@ -49,35 +52,21 @@ type many struct {
 	*demo
 	program string // where it is offered
 	p       *prober
-	moves   int // that there should be
+	faults  []fault
 	silent  []float64
 	ended   []float64
 }
 
 // runMany runs o.Failovers failovers and reports them.
-func runMany(ctx context.Context, o Options, out io.Writer) (err error) {
-	dir, err := os.MkdirTemp("", "joule-demo-")
-	if err != nil {
-		return err
+func runMany(ctx context.Context, o Options, out io.Writer) error {
+	hosts := cuttable(rawExec)
+	for i := range hosts { // with a supplier each, no slot moves for the spread while a gap is measured
+		hosts[i].Supplier = "owner-of-" + hosts[i].Name
 	}
-	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	hosts := cuttable("plugin \"raw_exec\" {\n  config {\n    enabled = true\n  }\n}\n")
-	addr, stop, err := offer(o.Programs.Joule)
-	if err != nil {
-		return err
-	}
-	defer stop()
-	cluster, err := devcluster.StartServers(ctx, devcluster.Config{Reachable: []string{addr},
-		Dir: dir, LogDir: filepath.Join(o.Out, "logs"), Programs: o.Programs, Servers: 3,
-		// What Nomad does by itself is shown beside it.
-		ServerExtra: "failover {\n  purge = false\n}\n", Hosts: hosts, Out: out})
-	if err != nil {
-		return err
-	}
-	o.Job = filepath.Join(dir, "job")
-	m := &many{demo: &demo{Options: o, out: out, cluster: cluster, up: time.Now()}, program: addr}
-	err = m.run(ctx)
-	return errors.Join(err, cluster.Stop())
+	// No node is purged: what Nomad does by itself is shown beside it.
+	return onCuttable(ctx, o, out, devcluster.Config{ServerExtra: "failover {\n  purge = false\n}\n", Hosts: hosts}, func(d *demo, _, program string) error {
+		return (&many{demo: d, program: program}).run(ctx)
+	})
 }
 
 func (m *many) run(ctx context.Context) error {
@@ -106,8 +95,13 @@ func (m *many) run(ctx context.Context) error {
 	}
 	m.p.stop()
 	f := Failovers{SilentHost: gapsOf(m.silent), EndedTask: gapsOf(m.ended)}
-	if f.Wrong, f.PaidTwice, err = m.books(ctx); err != nil {
+	if f.OtherMoves, f.PaidTwice, err = m.books(ctx); err != nil {
 		return err
+	}
+	for _, move := range f.OtherMoves {
+		if say(m.out, "%s\n", move); move.Wrong {
+			f.Wrong++
+		}
 	}
 	if err := m.command(ctx, "nomad", "job", "stop", "-detach", "-purge", "-namespace", "acme", "service"); err != nil {
 		return err
@@ -203,12 +197,12 @@ func (m *many) one(ctx context.Context, i int) error {
 		return err
 	}
 	gap := ms(first.Sub(last))
-	steps, err := m.steps(ctx, last, failed)
+	move, err := m.lastMove(ctx)
 	if err != nil {
 		return err
 	}
-	say(m.out, "%3d  %s serves, and %s: %.0f ms (%s)\n", i+1, host.Name, what, gap, steps)
-	m.moves++
+	say(m.out, "%3d  %s serves, and %s: %.0f ms (%s)\n", i+1, host.Name, what, gap, stepsOf(move, last, failed.UnixMicro()))
+	m.faults = append(m.faults, fault{victim, host.Name + ": " + what, failed, time.Now()})
 	if i%4 == 3 {
 		m.ended = append(m.ended, gap)
 	} else {
@@ -218,22 +212,18 @@ func (m *many) one(ctx context.Context, i int) error {
 	return nil
 }
 
-// steps says when the slot's last move came how far, in ms from a moment on.
-func (m *many) steps(ctx context.Context, from, failed time.Time) (string, error) {
-	move, err := m.lastMove(ctx)
-	if err != nil {
-		return "", err
-	}
+// stepsOf says when a move came how far, in ms from a moment on. failedUs is 0 where nothing failed.
+func stepsOf(move *joulev1.SlotMove, from time.Time, failedUs int64) string {
 	var b strings.Builder
 	for _, s := range []struct {
 		name string
 		us   int64
-	}{{"last beat", move.LastBeatUs}, {"failed", failed.UnixMicro()}, {"suspected", move.SuspectedUs}, {"suspended", move.SuspendedUs}, {"silent", move.SilentUs}, {"moved", move.ActivatedUs}, {"runs", move.RunsUs}} {
+	}{{"last beat", move.LastBeatUs}, {"failed", failedUs}, {"suspected", move.SuspectedUs}, {"suspended", move.SuspendedUs}, {"silent", move.SilentUs}, {"moved", move.ActivatedUs}, {"runs", move.RunsUs}} {
 		if s.us != 0 {
 			fmt.Fprintf(&b, "%s %.0f, ", s.name, ms(time.UnixMicro(s.us).Sub(from)))
 		}
 	}
-	return strings.TrimSuffix(b.String(), ", "), nil
+	return strings.TrimSuffix(b.String(), ", ")
 }
 
 // endTask kills the task's first process, as a crash would.

@@ -3,8 +3,8 @@ package demo
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"os"
 	"sync"
@@ -41,9 +41,10 @@ func (p *pulse) beat() time.Time {
 
 // serve runs the service until ctx ends.
 func serve(ctx context.Context, addr string) error {
+	v := version(os.Getenv(versionVariable))
 	var p pulse
 	go func() {
-		for ctx.Err() == nil {
+		for v == "" && ctx.Err() == nil { // deployments don't ask when it woke
 			p.beat()
 			pause(ctx, time.Millisecond)
 		}
@@ -55,12 +56,11 @@ func serve(ctx context.Context, addr string) error {
 		// Who asked may be gone.
 		_ = json.NewEncoder(w).Encode(Answer{AllocID: os.Getenv("NOMAD_ALLOC_ID"), WokeUs: p.beat().UnixMicro()})
 	})
-	s := &http.Server{Addr: addr, ReadHeaderTimeout: time.Second, Handler: mux}
-	context.AfterFunc(ctx, func() { _ = s.Close() })
-	if err := s.ListenAndServe(); !errors.Is(err, http.ErrServerClosed) {
-		return err
-	}
-	return nil
+	mux.HandleFunc("/upload", func(w http.ResponseWriter, r *http.Request) {
+		n, _ := io.Copy(io.Discard, r.Body) // the count tells of an error
+		_, _ = fmt.Fprint(w, n)
+	})
+	return v.serve(ctx, &http.Server{Addr: addr, ReadHeaderTimeout: time.Second, Handler: mux})
 }
 
 // workFor is how long one request to /work takes, however many there are.

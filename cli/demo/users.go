@@ -27,6 +27,8 @@ type use struct {
 	safe bool // that it is repeated does no harm, so that it must never fail
 	new  func(ctx context.Context) (*http.Request, error)
 	each func(*http.Response) error // looks at an answer; nil: it is read
+
+	header func(http.Header) // looks at the header of any answer; may be nil
 }
 
 const (
@@ -35,13 +37,28 @@ const (
 	errorsKept = 5
 )
 
-// users make requests to a gateway or a balancer until ctx ends. Both are reached at addr,
-// whatever the name in the URL.
-func users(ctx context.Context, addr string, uses []use) map[string]*Requests {
-	client := &http.Client{Timeout: 30 * time.Second, Transport: &http.Transport{MaxIdleConnsPerHost: 100,
+// request makes requests with a body and headers, which are names and values in turn.
+func request(method, url, body string, headers ...string) func(context.Context) (*http.Request, error) {
+	return func(ctx context.Context) (*http.Request, error) {
+		req, err := http.NewRequestWithContext(ctx, method, url, strings.NewReader(body))
+		for i := 0; err == nil && i < len(headers); i += 2 {
+			req.Header.Set(headers[i], headers[i+1])
+		}
+		return req, err
+	}
+}
+
+// clientAt reaches a gateway or a balancer at addr, whatever the name in the URL.
+func clientAt(addr string) *http.Client {
+	return &http.Client{Timeout: 30 * time.Second, Transport: &http.Transport{MaxIdleConnsPerHost: 100,
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			return (&net.Dialer{}).DialContext(ctx, "tcp", addr)
 		}}}
+}
+
+// users make requests to addr until ctx ends.
+func users(ctx context.Context, addr string, uses []use) map[string]*Requests {
+	client := clientAt(addr)
 	defer client.CloseIdleConnections()
 	out := map[string]*Requests{}
 	var mu sync.Mutex
@@ -83,6 +100,9 @@ func (u *use) once(client *http.Client) error {
 		return err
 	}
 	defer func() { _ = resp.Body.Close() }()
+	if u.header != nil {
+		u.header(resp.Header)
+	}
 	if resp.StatusCode != http.StatusOK {
 		text, _ := io.ReadAll(io.LimitReader(resp.Body, 200))
 		return fmt.Errorf("%s: %s", resp.Status, strings.TrimSpace(string(text)))

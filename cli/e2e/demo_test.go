@@ -18,16 +18,7 @@ import (
 // runDemo runs `joule demo` as make does and returns what it printed and left.
 func runDemo(t *testing.T, args ...string) (output string, bill demo.Bill) {
 	t.Helper()
-	if testing.Short() {
-		t.Skip("needs a whole cluster: not with -short")
-	}
-	p, missing, err := programs()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if missing != "" {
-		t.Skip(missing)
-	}
+	p := programsOrSkip(t)
 	root, err := moduleRoot()
 	if err != nil {
 		t.Fatal(err)

@@ -120,6 +120,22 @@ func programs() (p devcluster.Programs, missing string, err error) {
 	return p, "", p.Resolve()
 }
 
+// programsOrSkip is programs for a test that starts a cluster of its own.
+func programsOrSkip(t *testing.T) devcluster.Programs {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("needs a whole cluster: not with -short")
+	}
+	p, missing, err := programs()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if missing != "" {
+		t.Skip(missing)
+	}
+	return p
+}
+
 // nomad is PATH's, where that can be used, or the one that make builds.
 func nomad(root string) string {
 	if path, err := exec.LookPath("nomad"); err == nil {

@@ -1,0 +1,240 @@
+package demo
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"path/filepath"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/nomad/api"
+
+	"github.com/joulecloud/joule/cli/devcluster"
+	"github.com/joulecloud/joule/jobs"
+	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+)
+
+// Deploys is deploy.json: what users saw while a service was deployed again and again, and its
+// hosts were drained and lost.
+type Deploys struct {
+	Served
+	HostsDrained int `json:"hosts_drained"`
+	HostsLost    int `json:"hosts_lost"`
+	// Plain is the same service on the same hosts at the same time, with Nomad's own health
+	// checks behind HAProxy; absent where there is no HAProxy.
+	Plain *Served `json:"plain_nomad_haproxy,omitempty"`
+}
+
+// Deployment is how one version fared in Nomad.
+type Deployment struct {
+	Version string  `json:"version"`
+	Status  string  `json:"status"`
+	Seconds float64 `json:"seconds"` // with the revert of one that failed
+}
+
+// rounds are the versions that are deployed, over and over, and what befalls a host meanwhile.
+var rounds = []struct {
+	kind        string
+	drain, lose bool
+}{
+	{kind: "slow", lose: true}, {kind: "crashing"}, {kind: "good", drain: true}, {kind: "broken"}, {kind: "good"},
+	{kind: "slow", drain: true}, {kind: "broken", lose: true}, {kind: "good", lose: true}, {kind: "crashing"}, {kind: "good"},
+}
+
+const (
+	roundMax  = 3 * time.Minute
+	plainPort = 8000 // in its job
+)
+
+// contender is one of the two ways to run the service.
+type contender struct {
+	name, job, file string
+	program         string // its job's variable
+	addr            string // where its users come
+	tally           *tally
+}
+
+// deploys is a run of deployments.
+type deploys struct {
+	*demo
+	contenders []*contender
+	report     Deploys
+}
+
+// runDeploys deploys o.Deploys versions of a service that is in use.
+func runDeploys(ctx context.Context, o Options, out io.Writer) error {
+	return onCuttable(ctx, o, out, devcluster.Config{GatewayDomain: gatewayDomain, Hosts: cuttable(rawExec)}, func(d *demo, dir, program string) error {
+		return (&deploys{demo: d}).run(ctx, dir, program)
+	})
+}
+
+func (d *deploys) run(ctx context.Context, dir, program string) error {
+	if err := d.open(ctx); err != nil {
+		return err
+	}
+	d.contenders = []*contender{{name: "Joule", job: "app", file: jobs.DeployFile, program: archiveAt(program), addr: d.cluster.Gateway.Addr, tally: newTally(&d.report.Served)}}
+	if d.hasHAProxy() {
+		d.report.Plain = &Served{}
+		d.contenders = append(d.contenders, &contender{name: "Nomad, HAProxy", job: "plain", file: jobs.DeployPlainFile, program: d.Programs.Joule, tally: newTally(d.report.Plain)})
+	}
+	if err := d.deploy(ctx, dir, "0-good", nil); err != nil {
+		return err
+	}
+	if d.report.Plain != nil {
+		var backends []backend
+		for _, h := range d.cluster.Hosts {
+			backends = append(backends, backend{h, h.Agent.Pid(), plainPort})
+		}
+		// Sessions of a server that is down stay: it may be finishing its requests.
+		addr, stop, err := startHAProxy(ctx, dir, backends, "")
+		if err != nil {
+			return err
+		}
+		defer stop()
+		d.contenders[1].addr = addr
+	}
+	pause(ctx, time.Until(d.up.Add(settled)))
+	using, leave := context.WithCancel(ctx)
+	var users sync.WaitGroup
+	for _, c := range d.contenders {
+		c.tally.Deployments = nil // the first had no users
+		users.Go(func() { c.tally.use(using, c.addr) })
+	}
+	var err error
+	for i := 0; i < d.Deploys && err == nil; i++ {
+		err = d.round(ctx, dir, i)
+	}
+	leave()
+	users.Wait()
+	return errors.Join(err, d.finish())
+}
+
+// round deploys one version, and drains or loses a host that holds a slot meanwhile.
+func (d *deploys) round(ctx context.Context, dir string, i int) error {
+	r := rounds[i%len(rounds)]
+	return d.deploy(ctx, dir, version(fmt.Sprintf("%d-%s", i+1, r.kind)), func(ctx context.Context) error {
+		if !r.drain && !r.lose {
+			return nil
+		}
+		pause(ctx, 4*time.Second)
+		pool, err := d.cluster.API.GetPool(ctx, &joulev1.GetPoolRequest{Job: "app"})
+		if err != nil || len(pool.Members) == 0 {
+			return errors.Join(err, errors.New("no holder of a slot is known"))
+		}
+		host, err := d.hostNamed(pool.Members[0].Host)
+		if err != nil {
+			return err
+		}
+		if r.drain {
+			return d.drain(ctx, host)
+		}
+		say(d.out, "$ # %s is lost for %s\n\n", host.Name, lostFor)
+		for _, c := range d.contenders {
+			c.tally.hostLost()
+		}
+		d.report.HostsLost++
+		host.Link.Set(false, false)
+		pause(ctx, lostFor)
+		host.Link.Set(true, true)
+		return nil
+	})
+}
+
+func (d *deploys) hostNamed(name string) (*devcluster.Host, error) {
+	i := slices.IndexFunc(d.cluster.Hosts, func(h *devcluster.Host) bool { return h.Name == name })
+	if i < 0 {
+		return nil, fmt.Errorf("no host is called %q", name)
+	}
+	return d.cluster.Hosts[i], nil
+}
+
+// drain empties a host, and then lets it take work again.
+func (d *deploys) drain(ctx context.Context, h *devcluster.Host) error {
+	say(d.out, "$ # %s is drained\n\n", h.Name)
+	if _, err := d.cluster.API.DrainHost(ctx, &joulev1.DrainHostRequest{Host: h.Name}); err != nil {
+		return err
+	}
+	for draining := true; draining; {
+		pause(ctx, 200*time.Millisecond)
+		nodes, _, err := d.cluster.NomadAPI.Nodes().List((&api.QueryOptions{}).WithContext(ctx))
+		if err != nil {
+			return fmt.Errorf("drain of %s: %w", h.Name, err)
+		}
+		draining = slices.ContainsFunc(nodes, func(n *api.NodeListStub) bool { return n.Drain })
+	}
+	d.report.HostsDrained++
+	_, err := d.cluster.API.DrainHost(ctx, &joulev1.DrainHostRequest{Host: h.Name, Cancel: true})
+	return err
+}
+
+// deploy gives a version to all contenders, and returns once Nomad is done with it.
+func (d *deploys) deploy(ctx context.Context, dir string, v version, meanwhile func(context.Context) error) error {
+	ctx, cancel := context.WithTimeout(ctx, roundMax)
+	defer cancel()
+	var wg sync.WaitGroup
+	errs := make([]error, len(d.contenders)+1)
+	for i, c := range d.contenders {
+		var job *api.Job
+		file, err := jobs.Write(c.file, dir)
+		if err == nil {
+			err = d.command(ctx, "nomad", "job", "run", "-detach", "-var", "program="+c.program, "-var", "version="+string(v), file)
+		}
+		if err == nil {
+			job, _, err = d.cluster.NomadAPI.Jobs().Info(c.job, (&api.QueryOptions{Namespace: "acme"}).WithContext(ctx))
+		}
+		if errs[i] = err; err == nil {
+			wg.Go(func() { errs[i] = d.follow(ctx, c, v, *job.Version) })
+		}
+	}
+	if meanwhile != nil {
+		errs[len(d.contenders)] = meanwhile(ctx)
+	}
+	wg.Wait()
+	if err := errors.Join(errs...); err != nil {
+		return fmt.Errorf("version %s: %w", v, err)
+	}
+	for _, c := range d.contenders {
+		last := c.tally.Deployments[len(c.tally.Deployments)-1]
+		say(d.out, "%s: version %s: %s, over after %.0f s\n", c.name, v, last.Status, last.Seconds)
+	}
+	say(d.out, "\n")
+	return nil
+}
+
+// follow waits until the deployment of a job's version has succeeded, or that of its revert.
+func (d *deploys) follow(ctx context.Context, c *contender, v version, number uint64) error {
+	for began := time.Now(); ; pause(ctx, 200*time.Millisecond) {
+		all, _, err := d.cluster.NomadAPI.Jobs().Deployments(c.job, false, (&api.QueryOptions{Namespace: "acme"}).WithContext(ctx))
+		if err != nil {
+			return fmt.Errorf("job %s: %w", c.job, err)
+		}
+		own := slices.IndexFunc(all, func(a *api.Deployment) bool { return a.JobVersion == number })
+		if own >= 0 && all[0].Status == api.DeploymentStatusSuccessful { // the newest comes first
+			c.tally.Deployments = append(c.tally.Deployments, Deployment{string(v), all[own].Status, time.Since(began).Seconds()})
+			return nil
+		}
+	}
+}
+
+// finish prints and writes the report. It fails where Joule has broken a promise.
+func (d *deploys) finish() error {
+	const row = "%-15s %9v %12v %14v %5v %15v %16v %13v\n"
+	say(d.out, row, "", "REQUESTS", "FAILED SAFE", "FAILED UNSAFE", "CUT", "LOST WITH HOST", "LONGEST WAIT MS", "BAD VERSIONS")
+	for _, c := range d.contenders {
+		s := c.tally.Served
+		say(d.out, row, c.name, s.Requests, s.FailedSafe, s.FailedUnsafe, s.Cut, s.LostWithHost, int(s.LongestWaitMs), s.BadVersions)
+	}
+	file := filepath.Join(d.Out, "deploy.json")
+	if err := writeJSON(file, d.report); err != nil {
+		return err
+	}
+	s := d.report.Served
+	misjudged := slices.ContainsFunc(s.Deployments, func(a Deployment) bool { return version(a.Version).bad() != (a.Status == api.DeploymentStatusFailed) })
+	if misjudged || s.FailedSafe+s.FailedUnsafe+s.Cut+s.BadVersions > 0 {
+		return fmt.Errorf("a deployment has cost users something, or a version was misjudged; see %s", file)
+	}
+	return nil
+}
