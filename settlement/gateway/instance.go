@@ -38,7 +38,8 @@ type instance struct {
 	pooled *http.Transport // HTTP/1.1, which reuses connections
 	fresh  *http.Transport // HTTP/1.1, with a new connection for each request
 	http2  *http.Transport // without TLS
-	probe  http2Probe
+
+	versions taskVersions
 
 	// Of its service's lock.
 	late     context.Context // ends when its host is late and another task could do the work
@@ -86,7 +87,7 @@ func newInstance(t Tunnels, s *joulev1.ServiceSlot) *instance {
 	in.fresh.Protocols.SetHTTP1(true)
 	in.fresh.MaxIdleConnsPerHost = -1 // unlike DisableKeepAlives, this adds no header to requests
 	in.http2.Protocols.SetUnencryptedHTTP2(true)
-	in.probe.lock = make(chan struct{}, 1)
+	in.versions.http1, in.versions.http2 = newVersionProbe(greetHTTP1), newVersionProbe(greetHTTP2)
 	return in
 }
 

@@ -30,9 +30,14 @@ func (x *exchange) send(ctx context.Context, req *http.Request, in *instance, bo
 	}
 	resp, use, err := x.sendBy(ctx, first, req, body)
 	if err == nil {
+		if !http2 {
+			in.versions.answeredHTTP1.Store(true)
+		}
 		return resp, true, nil
 	}
-	sent = use.sent()
+	if sent = use.sent(); sent && !http2 && ctx.Err() == nil {
+		in.versions.failedHTTP1.Store(true)
+	}
 	closedWhileIdle := use.reusedWithoutAnswer() && x.safe(req)
 	if http2 && unprocessed(err) {
 		sent, closedWhileIdle = false, true

@@ -7,6 +7,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -148,6 +149,25 @@ func TestVersionSpokenToTask(t *testing.T) {
 		r.Header.Set("Content-Type", tc.mediaType)
 		if got := do(c, r); got.header.Get("Spoken") != tc.want {
 			t.Errorf("%d, %s: got %+v, want %s", i, tc.mediaType, got, tc.want)
+		}
+	}
+}
+
+// A task that speaks only HTTP/2 answers from the first call on.
+func TestTaskWithoutHTTP1(t *testing.T) {
+	app := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { _, _ = io.WriteString(w, r.Proto) }))
+	app.Config.Protocols = new(http.Protocols)
+	app.Config.Protocols.SetUnencryptedHTTP2(true)
+	app.Start()
+	t.Cleanup(app.Close)
+	for _, h := range []http.Header{{"Content-Type": {mediaGRPCWeb}}, {"Connect-Protocol-Version": {"1"}}} {
+		f := start(t, DefaultLimits())
+		f.slot(1, f.host(7, 1, app.Listener.Addr().String()), 7, 1, running)
+		c, base := f.clientOf("HTTP/1.1")
+		r := request(t.Context(), "POST", base, "/", strings.NewReader("x"))
+		r.Header = h
+		if got := do(c, r); got.body != "HTTP/2.0" {
+			t.Errorf("%v: got %+v", h, got)
 		}
 	}
 }
