@@ -148,6 +148,17 @@ test-short: ## run the quick tests only
 test-long: build tools ## run what is too long for every day: 500 tasks that must leak nothing, settlement away for minutes
 	$(GO) test -v -count=1 -timeout 60m -run 'TestTasksLeakNothing|TestCrashMatrix/settlement' ./cli/e2e -args -leak-tasks 500 -outage $(or $(OUTAGE),3m)
 
+INTEROP := build/interop
+
+$(INTEROP)/connectconformance: tools/interop/go.mod tools/interop/go.sum
+	@echo "building the test suites of gRPC and Connect: once, 2 minutes"
+	cd tools/interop && CGO_ENABLED=0 $(GO) build -v $(GOFLAGS_BUILD) -o ../../$(INTEROP)/ tool 2>&1 | $(PROGRESS)
+	@touch $@
+
+.PHONY: test-interop
+test-interop: build $(INTEROP)/connectconformance ## run the test suites of gRPC and Connect through a gateway and a relay; needs root
+	$(GO) test -v -count=1 -timeout 10m -run TestInterop ./cli/proxybench -args -suites $(CURDIR)/$(INTEROP)
+
 .PHONY: terraform-provider
 terraform-provider: ## build the Terraform provider: bin/terraform-provider-joule
 	cd terraform/provider && CGO_ENABLED=0 $(GO) build $(GOFLAGS_BUILD) -ldflags '-X main.version=$(VERSION)' -o $(abspath $(BIN))/terraform-provider-joule .
@@ -333,7 +344,7 @@ compat: build ## try the programs and data of the released format 1 on this joul
 	@if [ -x $(COMPAT) ]; then $(COMPAT) $(BIN)/joule; else echo "no $(COMPAT): the kept data in the tests alone speaks for old releases"; fi
 
 .PHONY: ci
-ci: fmt-check vet arch lint check-terraform check-generate race compat test test-terraform sim ## everything that must pass
+ci: fmt-check vet arch lint check-terraform check-generate race compat test test-interop test-terraform sim ## everything that must pass
 
 .PHONY: clean
 clean: ## remove what was built, but for the tools

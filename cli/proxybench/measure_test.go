@@ -1,5 +1,6 @@
 // Package proxybench measures a user's way through joule's gateway and relay beside other
-// proxies: all are real processes on this machine, in front of the same task.
+// proxies: all are real processes on this machine, in front of the same task. It also runs
+// the test suites of gRPC and Connect along that way.
 package proxybench
 
 import (

@@ -40,10 +40,11 @@ const (
 	roleHandler = "proxybench-handler" // the gateway's handler, which dials the task itself
 	roleGateway = "proxybench-gateway" // joule gateway and joule relay with a profile
 	roleRelay   = "proxybench-relay"
+	roleForeign = "proxybench-foreign" // a test suite's server as the task
 )
 
 func TestMain(m *testing.M) {
-	role, ok := map[string]func([]string) error{roleTask: task, roleServer: server, roleProxy: proxy, roleHandler: handler, roleGateway: profiledGateway, roleRelay: profiledRelay}[os.Args[0]]
+	role, ok := map[string]func([]string) error{roleTask: task, roleForeign: foreignTask, roleServer: server, roleProxy: proxy, roleHandler: handler, roleGateway: profiledGateway, roleRelay: profiledRelay}[os.Args[0]]
 	if !ok {
 		os.Exit(m.Run())
 	}

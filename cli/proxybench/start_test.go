@@ -77,7 +77,7 @@ func start(t *testing.T) []way {
 		cmd, addr := b.own(nil, own.args...)
 		ways = append(ways, way{name: own.name, addr: addr, pids: []int{cmd.Process.Pid}})
 	}
-	ways = append(ways, b.gateway(settlement, pid))
+	ways = append(ways, b.gateway(b.reserve(), settlement, pid))
 	kept := ways[:2]
 	for _, w := range ways[2:] {
 		if strings.Contains(w.name, *only) {
@@ -95,6 +95,7 @@ type bench struct {
 	dir   string
 	joule string
 	key   ed25519.PublicKey // the host's
+	names []string          // the service's own
 
 	mu    sync.Mutex
 	gates []hostapi.Gateway
@@ -271,13 +272,13 @@ func (b *bench) haproxy(at string) way {
 }
 
 // gateway starts `joule gateway`, and `joule relay` on what it takes for a host.
-func (b *bench) gateway(settlement string, task int) way {
-	addr, hosts := b.reserve(), b.reserve()
+func (b *bench) gateway(addr, settlement string, task int) way {
+	hosts := b.reserve()
 	data := filepath.Join(b.dir, "data")
 	b.hostd(data, task)
 	// The relay is first, so that it ends last: it would wait for the gateway's connections.
 	r := b.run(b.command("relay", roleRelay, b.write("hostd.hcl", "data_dir = %q\nhost = \"h1\"\nservers = [%q]\n", data, settlement)))
-	g := b.run(b.command("gateway", roleGateway, b.write("gateway.hcl", "domain = %q\nhttp = %q\nhosts = %q\nadvertise = %[3]q\nservers = [%[4]q]\n", domain, addr, hosts, settlement)))
+	g := b.run(b.command("gateway", roleGateway, b.write("gateway.hcl", "domain = %q\ntrust_names = true\nhttp = %q\nhosts = %q\nadvertise = %[3]q\nservers = [%[4]q]\n", domain, addr, hosts, settlement)))
 	return way{name: "joule gateway and relay", addr: addr, pids: []int{g.Process.Pid}, relay: []int{r.Process.Pid}}
 }
 
@@ -330,7 +331,7 @@ func (b *bench) Follow(ctx context.Context, st *connect.BidiStream[joulev1.Follo
 			_, err = st.Receive()
 		}
 	}()
-	if err := st.Send(&joulev1.FollowResponse{Whole: true, Services: []*joulev1.Service{{Pool: 1, Customer: "acme", Address: address, MaxConcurrency: 1000, HostKeys: [][]byte{b.key},
+	if err := st.Send(&joulev1.FollowResponse{Whole: true, Services: []*joulev1.Service{{Pool: 1, Customer: "acme", Address: address, Names: b.names, MaxConcurrency: 1000, HostKeys: [][]byte{b.key},
 		Slots: []*joulev1.ServiceSlot{{Slot: 1, LeaseId: lease, Epoch: epoch, Host: "h1", HostKey: b.key, State: joulev1.SlotState_SLOT_STATE_RUNNING}}}}}); err != nil {
 		return err
 	}
