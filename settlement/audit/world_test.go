@@ -72,11 +72,11 @@ func fullScript() *world {
 	// It is needed no more, and then again.
 	slot, _ := w.l.Slot(1)
 	w.do(&ledger.SizePool{Pool: slot.Pool}, &ledger.FreeSlot{Slot: 1, Epoch: slot.Epoch}).must(10)
+	w.do(&ledger.GrantOvertime{Lease: slot.Holder, Ms: 1000}, &ledger.GrantOvertime{Lease: slot.Holder, Ms: 2000}).must(10)
 	w.do(&ledger.SizePool{Pool: slot.Pool, Slots: 1}, &ledger.ActivateSlot{Slot: 1, After: slot.Epoch, Lease: slot.Holder, Why: ledger.MoveNeeded}).must(10)
-	// It moves to another host, and its old holder runs on for a while. A job has a pool before its first task.
+	// It moves for the spread, and a job has a pool before its first task.
 	slot, _ = w.l.Slot(1)
-	w.do(&ledger.ActivateSlot{Slot: 1, After: slot.Epoch, Lease: w.l.MemberLease(2), Why: ledger.MoveSpread}, &ledger.GrantOvertime{Lease: slot.Holder, Ms: 1000},
-		&ledger.GrantOvertime{Lease: slot.Holder, Ms: 2000}, &ledger.OpenPool{Namespace: "acme", Job: "sleeps", Group: "web"}).must(10)
+	w.do(&ledger.ActivateSlot{Slot: 1, After: slot.Epoch, Lease: slot.Holder, Why: ledger.MoveSpread}, &ledger.OpenPool{Namespace: "acme", Job: "sleeps", Group: "web"}).must(10)
 
 	// The guard of the rate: doubtful, overridden, stale, good again.
 	w.do(&ledger.SetRateGuard{RateGuard: ledger.RateGuard{MaxAgeMs: 2 * minute, DeviationPPM: 15_000, WindowMs: 20_000}},

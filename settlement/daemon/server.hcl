@@ -61,7 +61,7 @@ rate {
 }
 
 # When a host is gone, and what the leader does then. Its token for Nomad needs
-# the ACL policy  node { policy = "write" }  beside that of reading allocations. For
+# the ACL policy  node { policy = "write" }  beside  read-job  and  list-jobs . For
 # pools that follow their users (docs/capacity.md) it needs, in each customer's
 # namespace, the capability  scale-job , too.
 failover {

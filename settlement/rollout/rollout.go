@@ -85,9 +85,10 @@ func (c *Controller) leases(now time.Time, match func(*witness.Heard) bool) (out
 }
 
 // grantOvertime begins or extends the overtime of members whose hosts ask for it, up to the
-// job's limit: a host can't earn for ever by saying that a task is still starting.
+// job's limit: a host can't earn for ever by saying that a task is still starting, nor at all
+// while the customer sees it as standing by.
 func (c *Controller) grantOvertime(ctx context.Context, now time.Time) {
-	for _, le := range c.leases(now, func(h *witness.Heard) bool { return h.Overtime }) {
+	for _, le := range c.leases(now, func(h *witness.Heard) bool { return h.Overtime && (!h.Ready || h.Trial || h.Draining || h.Leaving) }) {
 		if le.Slot != 0 || !c.overtimeDue(ctx, &le) {
 			continue
 		}

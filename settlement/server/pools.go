@@ -42,7 +42,7 @@ func (n names) pool(id ledger.PoolID, heard []witness.Heard) *joulev1.Pool {
 	for i := range heard {
 		if at, _ := n.l.Place(heard[i].Lease); at.Slot == 0 {
 			v.Standbys++
-			if memberState(at, &heard[i]) == "standing by" {
+			if state := memberState(at, &heard[i]); state == "standing by" || state == "on trial" {
 				v.Ready++
 			}
 		}
@@ -65,6 +65,8 @@ func memberState(at ledger.Place, h *witness.Heard) string {
 		return "getting ready"
 	case at.Slot != 0:
 		return "active"
+	case h.Trial:
+		return "on trial"
 	}
 	return "standing by"
 }

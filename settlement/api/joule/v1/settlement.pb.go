@@ -3920,7 +3920,7 @@ type PoolMember struct {
 	Host          string                 `protobuf:"bytes,2,opt,name=host,proto3" json:"host,omitempty"`
 	Supplier      string                 `protobuf:"bytes,3,opt,name=supplier,proto3" json:"supplier,omitempty"`
 	Allocation    string                 `protobuf:"bytes,4,opt,name=allocation,proto3" json:"allocation,omitempty"`
-	State         string                 `protobuf:"bytes,5,opt,name=state,proto3" json:"state,omitempty"` // "active", "standing by", "getting ready", "finishing", "leaving", "late", "silent"
+	State         string                 `protobuf:"bytes,5,opt,name=state,proto3" json:"state,omitempty"` // "active", "standing by", "getting ready", "on trial", "finishing", "leaving", "late", "silent"
 	Slot          uint32                 `protobuf:"varint,6,opt,name=slot,proto3" json:"slot,omitempty"`  // 0: none
 	Epoch         uint32                 `protobuf:"varint,7,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	Suspended     bool                   `protobuf:"varint,8,opt,name=suspended,proto3" json:"suspended,omitempty"`            // its slot is about to change hands
