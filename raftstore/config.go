@@ -90,7 +90,8 @@ type Config struct {
 	TrailingLogs uint64
 
 	// TLS, if set, is used for both directions and must ask for and verify the
-	// other side's certificate.
+	// other side's certificate. Its GetConfigForClient, if set, is also asked before
+	// each outgoing connection, so that the authorities can change.
 	TLS *tls.Config
 
 	// Fatal is called once, with the first write error or a failed restore, on

@@ -106,6 +106,20 @@ func (m *Mux) Close() error {
 	return err
 }
 
+func (m *Mux) dialTLS(ctx context.Context, addr string) (net.Conn, error) {
+	d := tls.Dialer{Config: m.tls}
+	if m.tls.GetConfigForClient != nil {
+		current, err := m.tls.GetConfigForClient(new(tls.ClientHelloInfo))
+		if err != nil {
+			return nil, err
+		}
+		if current != nil {
+			d.Config = current
+		}
+	}
+	return d.DialContext(ctx, "tcp", addr)
+}
+
 func (m *Mux) dial(ctx context.Context, addr string, kind byte) (net.Conn, error) {
 	var conn net.Conn
 	var err error
@@ -113,8 +127,7 @@ func (m *Mux) dial(ctx context.Context, addr string, kind byte) (net.Conn, error
 		var d net.Dialer
 		conn, err = d.DialContext(ctx, "tcp", addr)
 	} else {
-		d := tls.Dialer{Config: m.tls}
-		conn, err = d.DialContext(ctx, "tcp", addr)
+		conn, err = m.dialTLS(ctx, addr)
 	}
 	if err != nil {
 		return nil, err

@@ -44,10 +44,11 @@ var table = map[string]rule{
 	"settlement/bill":                        {pure: true, ours: []string{"settlement/ledger"}},
 	"settlement/money":                       {pure: true},
 	"settlement/textfile":                    {},
+	"settlement/reload":                      {ours: []string{"settlement/textfile"}},
 	"settlement/journal":                     {ours: []string{"settlement/ledger", "settlement/wire"}, theirs: []string{"golang.org/x/sys/unix"}},
 	"settlement/audit":                       {ours: []string{"settlement/ledger", "settlement/wire", "settlement/journal"}},
 	"settlement/node":                        {ours: []string{"raftstore", "settlement/backup", "settlement/ledger", "settlement/wire", "settlement/journal"}},
-	"settlement/nomad":                       {ours: []string{"settlement/money"}, theirs: []string{"github.com/hashicorp/nomad/api"}},
+	"settlement/nomad":                       {ours: []string{"settlement/money", "settlement/reload", "settlement/tlsca"}, theirs: []string{"github.com/hashicorp/nomad/api"}},
 	"settlement/api/joule/v1":                {theirs: []string{"google.golang.org/protobuf"}},
 	"settlement/api/joule/v1/joulev1connect": {ours: apis[:1], theirs: []string{"connectrpc.com/connect"}},
 	"settlement/refusal":                     {ours: []string{"settlement/ledger", "settlement/api/joule/v1"}, theirs: []string{"connectrpc.com/connect", "google.golang.org/protobuf"}},
@@ -67,12 +68,12 @@ var table = map[string]rule{
 	"settlement/enforce":   {ours: []string{"settlement/ledger", "settlement/nomad", "settlement/silence"}},
 	"settlement/rate":      {pure: true},
 	"settlement/rate/feed": {ours: []string{"settlement/rate"}},
-	"settlement/client":    {ours: append([]string{"settlement/textfile"}, apis...), theirs: []string{"connectrpc.com/connect"}},
+	"settlement/client":    {ours: append([]string{"settlement/reload", "settlement/textfile"}, apis...), theirs: []string{"connectrpc.com/connect"}},
 	"settlement/backup":    {ours: []string{"settlement/ledger", "settlement/wire"}, theirs: []string{"github.com/klauspost/compress"}},
 	"settlement/metrics": {
 		ours:   []string{"raftstore", "settlement/cluster", "settlement/failover", "settlement/ledger", "settlement/node"},
 		theirs: []string{"github.com/prometheus/client_golang"}},
-	"settlement/tlsca":    {ours: []string{"settlement/textfile"}},
+	"settlement/tlsca":    {ours: []string{"settlement/reload", "settlement/textfile"}},
 	"settlement/loopback": {theirs: []string{"golang.org/x/sys/unix"}},
 	"settlement/tunnel":   {theirs: []string{"github.com/hashicorp/yamux"}},
 	"settlement/cluster": {
@@ -80,7 +81,7 @@ var table = map[string]rule{
 		theirs: []string{"connectrpc.com/connect"}},
 	"settlement/daemon": {
 		ours: []string{"raftstore", "settlement/access", "settlement/capacity", "settlement/cluster", "settlement/enforce", "settlement/evict", "settlement/failover", "settlement/journal", "settlement/metrics", "settlement/silence", "settlement/tlsca", "settlement/ledger", "settlement/money", "settlement/node", "settlement/nomad",
-			"settlement/rate", "settlement/rate/feed", "settlement/server", "settlement/services", "settlement/textfile", "settlement/witness"},
+			"settlement/rate", "settlement/rate/feed", "settlement/reload", "settlement/server", "settlement/services", "settlement/textfile", "settlement/witness"},
 		theirs: []string{"github.com/hashicorp/hcl/v2"}},
 
 	"settlement/bench": {ours: []string{"settlement/bench/alone", "settlement/bench/cluster", "settlement/bench/growth", "settlement/bench/postgres",
@@ -248,7 +249,7 @@ func TestImports(t *testing.T) {
 // driver and settlement share only the API, the wire format, the client, the money
 // format, how people's files are read, and the way from gateways to hosts.
 func TestDriverAndSettlementAreApart(t *testing.T) {
-	shared := append([]string{"settlement/wire", "settlement/client", "settlement/money", "settlement/textfile", "settlement/tunnel"}, apis...)
+	shared := append([]string{"settlement/wire", "settlement/client", "settlement/money", "settlement/reload", "settlement/textfile", "settlement/tunnel"}, apis...)
 	for name, r := range table {
 		for _, imp := range r.ours {
 			if strings.HasPrefix(name, "driver/") && strings.HasPrefix(imp, "settlement/") && !slices.Contains(shared, imp) {

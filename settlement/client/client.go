@@ -17,6 +17,7 @@ import (
 
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/api/joule/v1/joulev1connect"
+	"github.com/joulecloud/joule/settlement/reload"
 	"github.com/joulecloud/joule/settlement/textfile"
 )
 
@@ -47,8 +48,17 @@ func (e *UnreachableError) Unwrap() error { return e.Cause }
 
 // HTTPClient returns an HTTP client for a server's URL that speaks HTTP/2
 // always: without TLS for http:// (h2c), with TLS for https://, trusting the
-// certificates in caFile, or the system's when caFile is "".
+// certificates in caFile, or the system's when caFile is "". It reads caFile again
+// when that changes.
 func HTTPClient(addr, caFile string) (*http.Client, error) {
+	tr, err := reload.NewTransport(func() (*http.Transport, error) { return newTransport(addr, caFile) }, caFile)
+	if err != nil {
+		return nil, err
+	}
+	return &http.Client{Transport: tr}, nil
+}
+
+func newTransport(addr, caFile string) (*http.Transport, error) {
 	u, err := url.Parse(addr)
 	if err != nil || u.Host == "" {
 		return nil, fmt.Errorf("server address: want http://host:port or https://host:port, got %q", addr)
@@ -66,7 +76,7 @@ func HTTPClient(addr, caFile string) (*http.Client, error) {
 	default:
 		return nil, fmt.Errorf("server address: want http:// or https://, got %q", addr)
 	}
-	return &http.Client{Transport: tr}, nil
+	return tr, nil
 }
 
 func tlsConfig(caFile string) (*tls.Config, error) {
@@ -91,11 +101,16 @@ type Option func(*options)
 type options struct{ headers headers }
 
 // WithToken sends a bearer's token with each call; "": none.
-func WithToken(secret string) Option {
+func WithToken(secret string) Option { return WithTokenFrom(func() string { return secret }) }
+
+// WithTokenFrom is WithToken for a token that can change: each call asks current.
+func WithTokenFrom(current func() string) Option {
 	return func(o *options) {
-		if secret != "" {
-			o.headers = append(o.headers, [2]string{"Authorization", "Bearer " + secret})
-		}
+		o.headers = append(o.headers, func(h http.Header) {
+			if secret := current(); secret != "" {
+				h.Set("Authorization", "Bearer "+secret)
+			}
+		})
 	}
 }
 
@@ -103,7 +118,7 @@ func WithToken(secret string) Option {
 // has now, "default" what the leader has, "consistent" what it has after asking a
 // majority whether it still leads.
 func WithConsistency(c string) Option {
-	return func(o *options) { o.headers = append(o.headers, [2]string{"Joule-Consistency", c}) }
+	return func(o *options) { o.headers = append(o.headers, func(h http.Header) { h.Set("Joule-Consistency", c) }) }
 }
 
 // Dial returns a client of the settlement service at addr. It connects on the
@@ -132,12 +147,12 @@ func connection(addr, caFile string, opts []Option, outer ...connect.Interceptor
 	return hc, connect.WithInterceptors(append(outer, Errors(addr), o.headers)...), nil
 }
 
-// headers are names and values that go with all calls and streams.
-type headers [][2]string
+// headers set what goes with all calls and streams.
+type headers []func(http.Header)
 
 func (hs headers) set(to http.Header) {
-	for _, h := range hs {
-		to.Set(h[0], h[1])
+	for _, set := range hs {
+		set(to)
 	}
 }
 

@@ -3,7 +3,6 @@
 package daemon
 
 import (
-	"errors"
 	"fmt"
 	"net"
 	"net/url"
@@ -13,7 +12,6 @@ import (
 
 	"github.com/hashicorp/hcl/v2/hclsimple"
 
-	"github.com/joulecloud/joule/settlement/access"
 	"github.com/joulecloud/joule/settlement/enforce"
 	"github.com/joulecloud/joule/settlement/textfile"
 )
@@ -33,6 +31,12 @@ type Config struct {
 	LogFormat      string `hcl:"log_format,optional"`     // text or json
 	MetricsPublic  bool   `hcl:"metrics_public,optional"` // /metrics without an operator's token
 	TrustClock     bool   `hcl:"trust_clock,optional"`    // this machine's clock is right, however far ahead of the ledger's time
+
+	// TLS towards a Nomad that has an authority of its own.
+	NomadCAFile        string `hcl:"nomad_ca_file,optional"`
+	NomadCertFile      string `hcl:"nomad_cert_file,optional"`       // for a Nomad with verify_https_client
+	NomadKeyFile       string `hcl:"nomad_key_file,optional"`        // mode 0600
+	NomadTLSServerName string `hcl:"nomad_tls_server_name,optional"` // such as server.global.nomad
 
 	// Several servers are one cluster. Without these a server is alone.
 	BootstrapExpect int      `hcl:"bootstrap_expect,optional"`  // servers that begin a new cluster together; 0 with retry_join: join one
@@ -105,6 +109,11 @@ func (c *Config) Validate() error {
 	c.validateCluster(fault, checkAddr("raft_addr", c.RaftAddr))
 	if u, err := url.Parse(c.Nomad); err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
 		fault("nomad: want http://host:port or https://host:port, got %q", c.Nomad)
+	} else if u.Scheme == "http" && c.NomadCAFile+c.NomadCertFile+c.NomadTLSServerName != "" {
+		fault("nomad: want https:// with nomad_ca_file, nomad_cert_file or nomad_tls_server_name, got %q", c.Nomad)
+	}
+	if (c.NomadCertFile == "") != (c.NomadKeyFile == "") {
+		fault("nomad_cert_file, nomad_key_file: set both or neither, got %q and %q", c.NomadCertFile, c.NomadKeyFile)
 	}
 	if (c.CertFile == "") != (c.KeyFile == "") {
 		fault("cert_file, key_file: set both or neither, got %q and %q", c.CertFile, c.KeyFile)
@@ -133,38 +142,4 @@ func isLoopback(host string) bool {
 	}
 	ip := net.ParseIP(host)
 	return ip != nil && ip.IsLoopback()
-}
-
-// token reads the Nomad token; "" when none is configured.
-func (c *Config) token() (string, error) {
-	if c.NomadTokenFile == "" {
-		return "", nil
-	}
-	info, err := os.Stat(c.NomadTokenFile)
-	if err != nil {
-		return "", fmt.Errorf("nomad_token_file: %w", err)
-	}
-	if info.Mode().Perm()&0o077 != 0 {
-		return "", fmt.Errorf("nomad_token_file: %s is readable by others (mode %04o): chmod 600 it", c.NomadTokenFile, info.Mode().Perm())
-	}
-	b, err := textfile.Read(c.NomadTokenFile)
-	if err != nil {
-		return "", fmt.Errorf("nomad_token_file: %w", err)
-	}
-	return textfile.Trim(string(b)), nil
-}
-
-// CheckFiles reads every file that the configuration names, as a start does, and
-// reports every fault at once.
-func (c *Config) CheckFiles() error {
-	_, tokenErr := c.token()
-	_, peerErr := c.peerTLS()
-	_, apiErr := c.apiTLS()
-	errs := []error{tokenErr, peerErr, apiErr}
-	if c.TokensFile != "" {
-		if _, err := access.Load(c.TokensFile); err != nil {
-			errs = append(errs, fmt.Errorf("tokens_file: %w", err))
-		}
-	}
-	return errors.Join(errs...)
 }

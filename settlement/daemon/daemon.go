@@ -11,7 +11,6 @@ import (
 
 	"github.com/joulecloud/joule/settlement/access"
 	"github.com/joulecloud/joule/settlement/metrics"
-	"github.com/joulecloud/joule/settlement/nomad"
 	"github.com/joulecloud/joule/settlement/server"
 	"github.com/joulecloud/joule/settlement/silence"
 	"github.com/joulecloud/joule/settlement/witness"
@@ -45,14 +44,11 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
 
-	token, err := cfg.token()
+	allocs, err := cfg.nomadClient()
 	if err != nil {
 		return err
 	}
-	allocs, err := nomad.NewClient(cfg.Nomad, token)
-	if err != nil {
-		return err
-	}
+	defer startFileCheck(ctx, cfg, checkFilesEvery, log)()
 	sc := server.Default()
 	sc.Name, sc.Version, sc.MetricsPublic, sc.Drainer, sc.Inventory = cfg.Name, version, cfg.MetricsPublic, allocs, allocs
 	if sc.Limits, err = cfg.Limits.limits(); err != nil {

@@ -28,6 +28,12 @@ key_file         = "/etc/joule/api-key.pem"
 tokens_file      = "/etc/joule/tokens.hcl"       # mode 0600; joule token create. None: this machine alone is answered
 api_advertise    = "https://s1.example:7433"     # where clients reach this server
 
+# A Nomad at https:// with an authority of its own (nomad tls ca create).
+# nomad_ca_file         = "/etc/joule/nomad-agent-ca.pem"
+# nomad_cert_file       = "/etc/joule/global-cli-nomad.pem"       # if it has verify_https_client
+# nomad_key_file        = "/etc/joule/global-cli-nomad-key.pem"   # mode 0600
+# nomad_tls_server_name = "server.global.nomad"                   # if its certificate lacks its address
+
 # Several servers are one cluster.
 bootstrap_expect  = 3                            # the same on the servers that begin together
 retry_join        = ["10.0.0.1:7434", "10.0.0.2:7434", "10.0.0.3:7434"]

@@ -66,21 +66,6 @@ type Client struct {
 	timeout time.Duration
 }
 
-// NewClient returns a client of the Nomad API at address ("http://host:4646"),
-// with the ACL token read from tokenFile unless that is "". It dials nothing.
-func NewClient(address, token string) (*Client, error) {
-	cfg := api.DefaultConfig()
-	cfg.Address = address
-	if token != "" {
-		cfg.SecretID = token
-	}
-	c, err := api.NewClient(cfg)
-	if err != nil {
-		return nil, fmt.Errorf("nomad address %q: %w", address, err)
-	}
-	return &Client{api: c, timeout: 5 * time.Second}, nil
-}
-
 // Task looks one task of an allocation up. Its errors wrap one of the
 // sentinels above and name the allocation.
 func (c *Client) Task(ctx context.Context, allocID, task string) (*Task, error) {

@@ -6,10 +6,11 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
-	"github.com/joulecloud/joule/settlement/textfile"
 	"os"
-	"sync"
 	"time"
+
+	"github.com/joulecloud/joule/settlement/reload"
+	"github.com/joulecloud/joule/settlement/textfile"
 )
 
 // Files are a certificate, its key and the authority that the other side's
@@ -20,17 +21,14 @@ type Files struct {
 
 // PeerConfig returns the configuration of connections between servers, good
 // for both directions: each side shows a certificate of the authority with the
-// name ServerRole. Certificate and key are read again when their files change,
-// so that they can be renewed under a running server. prefix names the fields
-// in errors, such as "raft_".
+// name ServerRole. All three files are read again when they change, so that they
+// can be renewed under a running server: GetConfigForClient returns the
+// configuration with the current authorities. prefix names the fields in errors,
+// such as "raft_".
 func PeerConfig(prefix string, f Files) (*tls.Config, error) {
-	certs, err := readCerts(prefix+"ca_file", f.CA)
+	pool, err := reload.New(func() (*x509.CertPool, error) { return ReadPool(prefix+"ca_file", f.CA) }, f.CA)
 	if err != nil {
 		return nil, err
-	}
-	pool := x509.NewCertPool()
-	for _, c := range certs {
-		pool.AddCert(c)
 	}
 	pair, err := LoadPair(prefix, f.Cert, f.Key)
 	if err != nil {
@@ -40,9 +38,15 @@ func PeerConfig(prefix string, f Files) (*tls.Config, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := checkLeaf(leaf, pool); err != nil {
+	if err := checkLeaf(leaf, pool.Get()); err != nil {
 		return nil, fmt.Errorf("%scert_file: %s: %w", prefix, f.Cert, err)
 	}
+	cfg := peerConfig(pool.Get(), pair)
+	cfg.GetConfigForClient = func(*tls.ClientHelloInfo) (*tls.Config, error) { return peerConfig(pool.Get(), pair), nil }
+	return cfg, nil
+}
+
+func peerConfig(pool *x509.CertPool, pair *Pair) *tls.Config {
 	return &tls.Config{
 		MinVersion: tls.VersionTLS13,
 		RootCAs:    pool,
@@ -61,7 +65,7 @@ func PeerConfig(prefix string, f Files) (*tls.Config, error) {
 			}
 			return cs.PeerCertificates[0].VerifyHostname(ServerRole)
 		},
-	}, nil
+	}
 }
 
 // checkLeaf says why the other servers would refuse this server's certificate:
@@ -92,38 +96,22 @@ func checkLeaf(leaf *x509.Certificate, pool *x509.CertPool) error {
 // Pair is a certificate with its key, read again when a file changes. It is
 // safe for concurrent use.
 type Pair struct {
-	prefix            string
-	certFile, keyFile string
-
-	mu     sync.Mutex
-	cert   *tls.Certificate
-	stamps [2]stamp
-}
-
-type stamp struct {
-	mod  time.Time
-	size int64
+	cert *reload.Value[*tls.Certificate]
 }
 
 // LoadPair reads a certificate and its key, which must be private to its owner.
 func LoadPair(prefix, certFile, keyFile string) (*Pair, error) {
-	p := &Pair{prefix: prefix, certFile: certFile, keyFile: keyFile}
-	stamps, err := p.stat()
+	cert, err := reload.New(func() (*tls.Certificate, error) { return ReadPair(prefix, certFile, keyFile) }, certFile, keyFile)
 	if err != nil {
 		return nil, err
 	}
-	return p, p.load(stamps)
+	return &Pair{cert}, nil
 }
 
 // GetCertificate is for tls.Config. While new files can't be read, the old
 // certificate serves on.
 func (p *Pair) GetCertificate(*tls.ClientHelloInfo) (*tls.Certificate, error) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if stamps, err := p.stat(); err == nil && stamps != p.stamps {
-		_ = p.load(stamps) // half-written files: the next handshake tries again
-	}
-	return p.cert, nil
+	return p.cert.Get(), nil
 }
 
 // NotAfter is when the certificate in use ends.
@@ -143,35 +131,24 @@ func (p *Pair) leaf() (*x509.Certificate, error) {
 	return x509.ParseCertificate(c.Certificate[0])
 }
 
-func (p *Pair) stat() (out [2]stamp, err error) {
-	for i, f := range []struct{ field, path string }{{"cert_file", p.certFile}, {"key_file", p.keyFile}} {
-		info, err := os.Stat(f.path)
-		if err != nil {
-			return out, fmt.Errorf("%s%s: %w", p.prefix, f.field, err)
-		}
-		out[i] = stamp{info.ModTime(), info.Size()}
-	}
-	return out, nil
-}
-
-func (p *Pair) load(stamps [2]stamp) error {
-	if err := checkPrivate(p.prefix+"key_file", p.keyFile); err != nil {
-		return err
-	}
-	certText, err := textfile.Read(p.certFile)
+// ReadPair is LoadPair for a caller who watches the files itself.
+func ReadPair(prefix, certFile, keyFile string) (*tls.Certificate, error) {
+	certText, err := textfile.Read(certFile)
 	if err != nil {
-		return fmt.Errorf("%scert_file: %w", p.prefix, err)
+		return nil, fmt.Errorf("%scert_file: %w", prefix, err)
 	}
-	keyText, err := textfile.Read(p.keyFile)
+	if err := checkPrivate(prefix+"key_file", keyFile); err != nil {
+		return nil, err
+	}
+	keyText, err := textfile.Read(keyFile)
 	if err != nil {
-		return fmt.Errorf("%skey_file: %w", p.prefix, err)
+		return nil, fmt.Errorf("%skey_file: %w", prefix, err)
 	}
 	cert, err := tls.X509KeyPair(certText, keyText)
 	if err != nil {
-		return fmt.Errorf("%scert_file, %skey_file: %w", p.prefix, p.prefix, err)
+		return nil, fmt.Errorf("%scert_file, %skey_file: %w", prefix, prefix, err)
 	}
-	p.cert, p.stamps = &cert, stamps
-	return nil
+	return &cert, nil
 }
 
 // checkPrivate refuses a secret that others can read.
@@ -184,6 +161,20 @@ func checkPrivate(field, path string) error {
 		return fmt.Errorf("%s: %s is readable by others (mode %04o): chmod 600 it", field, path, info.Mode().Perm())
 	}
 	return nil
+}
+
+// ReadPool reads the certificates of one or more authorities. field names the file
+// in errors.
+func ReadPool(field, path string) (*x509.CertPool, error) {
+	certs, err := readCerts(field, path)
+	if err != nil {
+		return nil, err
+	}
+	pool := x509.NewCertPool()
+	for _, c := range certs {
+		pool.AddCert(c)
+	}
+	return pool, nil
 }
 
 func readCerts(field, path string) ([]*x509.Certificate, error) {

@@ -9,6 +9,7 @@ import (
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"encoding/pem"
+	"errors"
 	"io"
 	"math/big"
 	"net"
@@ -240,5 +241,49 @@ func TestRenewal(t *testing.T) {
 	}
 	if got, err := pair.GetCertificate(nil); err != nil || got == first {
 		t.Errorf("after the renewal: got the old certificate or %v", err)
+	}
+}
+
+// A running server moves to another authority, and then reaches its servers and is
+// reached by them.
+func TestAuthorityIsRotated(t *testing.T) {
+	t.Parallel()
+	listen := func(f tlsca.Files) *raftstore.Mux {
+		conf, err := tlsca.PeerConfig("raft_", f)
+		if err != nil {
+			t.Fatal(err)
+		}
+		m, err := raftstore.ListenMux("127.0.0.1:0", "", conf)
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { _ = m.Close() })
+		go func() {
+			for c, err := m.Peer().Accept(); err == nil; c, err = m.Peer().Accept() {
+				_, _ = c.Write([]byte{1})
+			}
+		}()
+		return m
+	}
+	reach := func(from, to *raftstore.Mux) error {
+		c, err := from.DialPeer(t.Context(), to.Addr())
+		if err != nil {
+			return err
+		}
+		defer func() { _ = c.Close() }()
+		_, err = c.Read(make([]byte, 1))
+		return err
+	}
+	next := newAuthority(t)
+	old, renewed := newAuthority(t).server(t, "s1"), next.server(t, "s1")
+	s1, s2 := listen(old), listen(next.server(t, "s2"))
+	if reach(s1, s2) == nil {
+		t.Fatal("a server of another authority is reached")
+	}
+	if err := errors.Join(os.Rename(renewed.CA, old.CA), os.Rename(renewed.Cert, old.Cert), os.Rename(renewed.Key, old.Key)); err != nil {
+		t.Fatal(err)
+	}
+	if err := errors.Join(reach(s1, s2), reach(s2, s1)); err != nil {
+		t.Error(err)
 	}
 }

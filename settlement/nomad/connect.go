@@ -1,0 +1,107 @@
+package nomad
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"time"
+
+	"github.com/hashicorp/nomad/api"
+
+	"github.com/joulecloud/joule/settlement/reload"
+	"github.com/joulecloud/joule/settlement/tlsca"
+)
+
+// Config says how Nomad's API is reached. What is left empty comes from Nomad's own
+// environment variables, such as NOMAD_TOKEN and NOMAD_CACERT.
+type Config struct {
+	Address    string        // such as https://host:4646
+	Token      func() string // returns the current ACL token
+	TLS        tlsca.Files   // Nomad's authority and our certificate; read again when they change
+	ServerName string        // in Nomad's certificate, if that lacks the address's host
+}
+
+// NewClient is Connect with a fixed token and no TLS files.
+func NewClient(address, token string) (*Client, error) {
+	return Connect(Config{Address: address, Token: func() string { return token }})
+}
+
+// Connect returns a client. It reads the TLS files and dials nothing yet.
+func Connect(c Config) (*Client, error) {
+	cfg := api.DefaultConfig()
+	env := *cfg.TLSConfig
+	next, err := reload.NewTransport(func() (*http.Transport, error) { return c.newTransport(env) },
+		c.TLS.CA, c.TLS.Cert, c.TLS.Key, env.CACert, env.ClientCert, env.ClientKey)
+	if err != nil {
+		return nil, err
+	}
+	cfg.Address, cfg.HttpClient = c.Address, &http.Client{Transport: transport{next, c.Token}}
+	client, err := api.NewClient(cfg)
+	if err != nil {
+		return nil, fmt.Errorf("nomad address %q: %w", c.Address, err)
+	}
+	return &Client{api: client, timeout: 5 * time.Second}, nil
+}
+
+// newTransport reads the TLS files: first the environment's, then those of c.
+func (c *Config) newTransport(env api.TLSConfig) (*http.Transport, error) {
+	conf := &tls.Config{MinVersion: tls.VersionTLS12}
+	tr := &http.Transport{Proxy: http.ProxyFromEnvironment, DialContext: (&net.Dialer{Timeout: 30 * time.Second}).DialContext,
+		TLSClientConfig: conf, TLSHandshakeTimeout: 10 * time.Second, MaxIdleConnsPerHost: 16, IdleConnTimeout: 90 * time.Second}
+	err := api.ConfigureTLS(&http.Client{Transport: tr}, &env)
+	if err != nil {
+		return nil, fmt.Errorf("NOMAD_CACERT, NOMAD_CAPATH, NOMAD_CLIENT_CERT or NOMAD_CLIENT_KEY: %w", err)
+	}
+	if c.ServerName != "" {
+		conf.ServerName = c.ServerName
+	}
+	if c.TLS.CA != "" {
+		conf.InsecureSkipVerify = false
+		if conf.RootCAs, err = tlsca.ReadPool("nomad_ca_file", c.TLS.CA); err != nil {
+			return nil, err
+		}
+	}
+	if c.TLS.Cert != "" {
+		cert, err := tlsca.ReadPair("nomad_", c.TLS.Cert, c.TLS.Key)
+		if err != nil {
+			return nil, err
+		}
+		conf.Certificates = []tls.Certificate{*cert}
+	}
+	return tr, nil
+}
+
+// transport adds the current token to each request, and advice to TLS errors.
+type transport struct {
+	*reload.Transport
+	token func() string // may be nil
+}
+
+// RoundTrip implements http.RoundTripper.
+func (t transport) RoundTrip(r *http.Request) (*http.Response, error) {
+	if t.token != nil {
+		if token := t.token(); token != "" {
+			r = r.Clone(r.Context())
+			r.Header.Set("X-Nomad-Token", token)
+		}
+	}
+	resp, err := t.Transport.RoundTrip(r)
+	return resp, withAdvice(err)
+}
+
+// withAdvice names the key of server.hcl that mends a failed handshake.
+func withAdvice(err error) error {
+	var alert *net.OpError
+	switch {
+	case errors.As(err, new(x509.UnknownAuthorityError)):
+		return fmt.Errorf("%w: set nomad_ca_file to the certificate of Nomad's authority", err)
+	case errors.As(err, new(x509.HostnameError)):
+		return fmt.Errorf("%w: set nomad_tls_server_name to a name in Nomad's certificate, such as server.global.nomad", err)
+	case errors.As(err, &alert) && alert.Op == "remote error":
+		return fmt.Errorf("%w: if Nomad has verify_https_client, set nomad_cert_file and nomad_key_file to a certificate of its authority", err)
+	}
+	return err
+}
