@@ -58,7 +58,7 @@ var table = map[string]rule{
 		theirs: []string{"connectrpc.com/connect"}},
 	"settlement/services": {ours: []string{"settlement/ledger", "settlement/nomad", "settlement/witness"}},
 	"settlement/gateway":  {ours: append([]string{"settlement/client", "settlement/tunnel"}, apis...), theirs: []string{"google.golang.org/protobuf"}},
-	"settlement/gateway/daemon": {ours: append([]string{"settlement/access", "settlement/client", "settlement/gateway", "settlement/textfile", "settlement/tlsca", "settlement/tunnel"}, apis[:1]...),
+	"settlement/gateway/daemon": {ours: append([]string{"settlement/access", "settlement/client", "settlement/gateway", "settlement/reload", "settlement/textfile", "settlement/tlsca", "settlement/tunnel"}, apis[:1]...),
 		theirs: []string{"github.com/hashicorp/hcl/v2", "github.com/prometheus/client_golang", "golang.org/x/crypto/acme"}},
 	"settlement/capacity":  {ours: []string{"settlement/ledger", "settlement/nomad", "settlement/services", "settlement/witness"}},
 	"settlement/witness":   {ours: []string{"settlement/ledger"}},
@@ -122,7 +122,7 @@ var table = map[string]rule{
 		ours:   []string{"driver/cgroup", "driver/machine", "driver/nofollow", "driver/procevent", "driver/oci", "driver/shared", "driver/statefile"},
 		theirs: []string{"golang.org/x/sys/unix", "github.com/containerd/go-runc"}},
 	"driver/spool":   {ours: []string{"driver/statefile", "settlement/wire"}, theirs: []string{"golang.org/x/sys"}},
-	"driver/session": {ours: append([]string{"driver/hostapi", "driver/machine", "driver/standby", "settlement/wire", "settlement/client", "settlement/textfile"}, apis...), theirs: []string{"connectrpc.com/connect", "golang.org/x/sys/unix"}},
+	"driver/session": {ours: append([]string{"driver/hostapi", "driver/machine", "driver/standby", "settlement/wire", "settlement/client", "settlement/reload", "settlement/textfile"}, apis...), theirs: []string{"connectrpc.com/connect", "golang.org/x/sys/unix"}},
 	"driver/machine": {theirs: []string{"golang.org/x/sys/unix"}},
 	"driver/container": {
 		ours: []string{"driver/hostapi", "driver/cdi", "driver/cgroup", "driver/diskuse", "driver/gpu", "driver/image", "driver/machine", "driver/nofollow", "driver/oci",

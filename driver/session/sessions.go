@@ -18,6 +18,7 @@ import (
 	"github.com/joulecloud/joule/driver/standby"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/api/joule/v1/joulev1connect"
+	"github.com/joulecloud/joule/settlement/reload"
 	"github.com/joulecloud/joule/settlement/wire"
 )
 
@@ -96,7 +97,7 @@ type Sessions struct {
 	cfg       Config
 	host      Host
 	log       *slog.Logger
-	transport *http.Transport
+	transport *reload.Transport
 	servers   []*server
 
 	// sending is held by the one session that has a batch under way.
@@ -132,7 +133,7 @@ func New(cfg Config, host Host, log *slog.Logger) (*Sessions, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
-	transport, err := newTransport(cfg.CAFile)
+	transport, err := reload.NewTransport(func() (*http.Transport, error) { return newTransport(cfg.CAFile) }, cfg.CAFile)
 	if err != nil {
 		return nil, err
 	}

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/crypto/acme"
 	"golang.org/x/crypto/acme/autocert"
 
+	"github.com/joulecloud/joule/settlement/reload"
 	"github.com/joulecloud/joule/settlement/textfile"
 )
 
@@ -69,7 +70,12 @@ const authorityWait = 30 * time.Second
 // newAuthority makes certificates for names that serve, alone: strangers could use up what
 // the authority allows us otherwise.
 func newAuthority(c *ACMEConfig, serves func(string) bool, log *slog.Logger) (*authority, error) {
-	roots, err := c.roots()
+	tr, err := reload.NewTransport(func() (*http.Transport, error) {
+		roots, err := c.roots()
+		tr := http.DefaultTransport.(*http.Transport).Clone()
+		tr.TLSClientConfig = &tls.Config{RootCAs: roots, MinVersion: tls.VersionTLS12}
+		return tr, err
+	}, c.CAFile)
 	if err != nil {
 		return nil, err
 	}
@@ -77,8 +83,6 @@ func newAuthority(c *ACMEConfig, serves func(string) bool, log *slog.Logger) (*a
 	if directory == "" {
 		directory = autocert.DefaultACMEDirectory
 	}
-	tr := http.DefaultTransport.(*http.Transport).Clone()
-	tr.TLSClientConfig = &tls.Config{RootCAs: roots, MinVersion: tls.VersionTLS12}
 	return &authority{log: log, manager: &autocert.Manager{Prompt: autocert.AcceptTOS, Cache: autocert.DirCache(c.Storage), Email: c.Email,
 		HostPolicy: func(_ context.Context, name string) error {
 			if !serves(name) {

@@ -15,6 +15,7 @@ import (
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/client"
 	"github.com/joulecloud/joule/settlement/gateway"
+	"github.com/joulecloud/joule/settlement/reload"
 	"github.com/joulecloud/joule/settlement/tunnel"
 )
 
@@ -27,7 +28,7 @@ type Addresses struct{ HTTPS, HTTP, Hosts, Metrics string }
 // Run runs a gateway until ctx ends or it fails; everything it started has stopped when it
 // returns. cfg must have passed Validate. ready, unless nil, is called once it listens.
 func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, ready func(Addresses)) (err error) {
-	token, err := cfg.token()
+	token, err := reload.New(cfg.token, cfg.TokenFile)
 	if err != nil {
 		return err
 	}
@@ -111,7 +112,7 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 	var followers sync.WaitGroup
 	defer func() { stop(); followers.Wait() }()
 	for _, addr := range cfg.Servers {
-		api, err := client.DialGateway(addr, cfg.CAFile, client.WithToken(token))
+		api, err := client.DialGateway(addr, cfg.CAFile, client.WithTokenFrom(token.Get))
 		if err != nil {
 			return err
 		}
