@@ -134,12 +134,14 @@ type host struct {
 	lost   time.Duration // the silence after which one of its class is gone
 }
 
-// hosts lists them, but for those that may be silent, and shows them to the watch.
+// hosts lists them, but for those that are silent within a term, and shows them to the watch.
 func (e *Evictor) hosts(ctx context.Context) (hosts []host, err error) {
 	err = e.d.Ledger.Read(node.WithConsistency(ctx, node.Stale), func(l *ledger.Ledger) error {
 		for id := ledger.HostID(1); id <= l.HostCount(); id++ {
 			silent, ever := e.d.Heard(uint32(id))
-			if !ever || e.d.Within != nil && e.d.Within(uint32(id)) > 0 {
+			// A host with pools is always within a term, and still counts as heard.
+			inTerm := e.d.Within != nil && e.d.Within(uint32(id)) > 0
+			if !ever || inTerm && silent >= min(silence.Quiet, e.cfg.Datacenter, e.cfg.Crowd) {
 				continue
 			}
 			h, _ := l.HostByID(id)

@@ -318,3 +318,15 @@ func TestNomadFails(t *testing.T) {
 		t.Errorf("the log says %d times that Nomad is unreachable:\n%s", n, &w.log)
 	}
 }
+
+// Hosts with pools show that this server hears well, and count among all hosts when
+// it judges whether too many fell silent at once.
+func TestHostsWithPoolsCountAsHeard(t *testing.T) {
+	w := newWorld(t, 12)
+	for h := uint32(3); h <= 12; h++ {
+		w.within[h] = true
+	}
+	w.die(1, 2)
+	w.want(5*time.Second, nil, "h1")
+	w.want(5*time.Second, []string{"h1"}, "h2")
+}
