@@ -397,5 +397,10 @@ func (s *Store) Restore(ctx context.Context, r io.Reader, size int64) (index uin
 	if err != nil {
 		return 0, s.opError("restore", err)
 	}
+	// Raft ends a restore with an entry that the state machine never sees, and reads
+	// would wait for it. A barrier gets them past it; if this one fails, the next read
+	// makes another.
+	s.readTerm.Store(0)
+	_ = s.firstRead(ctx)
 	return index, nil
 }

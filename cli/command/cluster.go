@@ -230,11 +230,7 @@ func saveSnapshot(in *invocation) (err error) {
 	if err := errors.Join(tmp.Sync(), tmp.Close()); err != nil {
 		return err
 	}
-	// A link fails where the name was taken meanwhile; a rename would replace it.
-	if err := os.Link(tmp.Name(), path); err != nil {
-		return err
-	}
-	if err := os.Remove(tmp.Name()); err != nil {
+	if err := renameNew(tmp.Name(), path, os.Link); err != nil {
 		return err
 	}
 	return in.value(struct {

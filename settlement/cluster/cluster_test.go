@@ -431,9 +431,17 @@ func TestBackupAndRestore(t *testing.T) {
 	to := newBoxes(t, 3, func(_ *cluster.Config, n *node.Config) {
 		n.Raft.HeartbeatTimeout, n.Raft.ElectionTimeout, n.Raft.LeaderLeaseTimeout = 0, 0, 0
 	})
+	if to.has(to.leader(), "kept-19") == nil { // a leader that has answered a read makes no barrier for the next
+		t.Fatal("the new cluster is not empty")
+	}
 	// A follower hands it to the leader.
 	if _, err := to.all[(to.leader()+1)%3].agent.Restore(t.Context(), path); err != nil {
 		t.Fatal(err)
+	}
+	for i := range 3 {
+		if err := to.has(i, "kept-19"); err != nil {
+			t.Errorf("read before anything else is written: %v", err)
+		}
 	}
 	if _, err := to.all[(to.leader()+1)%3].agent.Restore(t.Context(), path); !errors.Is(err, node.ErrHistory) {
 		t.Errorf("restore again: got %v, want %v", err, node.ErrHistory)

@@ -84,7 +84,7 @@ func (c *clock) next(now time.Time) ledger.Time {
 // believed is how far the wall clock is followed; c.mu is held.
 func (c *clock) believed(now time.Time, next, wall ledger.Time) ledger.Time {
 	ahead := time.Duration(wall-next) * time.Millisecond
-	steady := wall-c.told <= ledger.Time((now.Sub(c.toldAt) + driftMax).Milliseconds())
+	steady := c.isSteady(now, wall)
 	if ahead > driftMax && !c.trusted {
 		majority, others := c.others()
 		switch {
@@ -108,6 +108,11 @@ func (c *clock) believed(now time.Time, next, wall ledger.Time) ledger.Time {
 	return wall
 }
 
+// isSteady says that the wall clock has not jumped ahead since it was last believed.
+func (c *clock) isSteady(now time.Time, wall ledger.Time) bool {
+	return wall-c.told <= ledger.Time((now.Sub(c.toldAt) + driftMax).Milliseconds())
+}
+
 // doubt says once that the wall clock is not followed.
 func (c *clock) doubt(now time.Time, ahead time.Duration) {
 	if c.jumped.IsZero() {
@@ -118,12 +123,25 @@ func (c *clock) doubt(now time.Time, ahead time.Duration) {
 	}
 }
 
-// ahead is how far the wall clock is ahead of ledger time, negative: behind.
+// ahead is how far the wall clock is ahead of ledger time, negative: behind. It
+// leaves out what the next stamp would catch up with: a restarted server knows only
+// the time of the last entry, and the idle time since then is no fault of its clock.
 func (c *clock) ahead(now time.Time) time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if !c.synced || c.known == 0 {
 		return 0
 	}
-	return time.Duration(ledger.Time(c.wall().UnixMilli())-c.next(now)) * time.Millisecond
+	wall := ledger.Time(c.wall().UnixMilli())
+	ahead := time.Duration(wall-c.next(now)) * time.Millisecond
+	if ahead <= driftMax {
+		return ahead
+	}
+	if majority, others := c.others(); others && !majority.IsZero() {
+		return min(ahead, max(0, time.UnixMilli(int64(wall)).Sub(majority)))
+	}
+	if c.trusted || c.isSteady(now, wall) && ahead <= offMax {
+		return 0
+	}
+	return ahead
 }

@@ -158,3 +158,29 @@ func TestClockOfANewLedger(t *testing.T) {
 		t.Errorf("got %d", got)
 	}
 }
+
+// A server restarts an hour after the ledger's last entry.
+func TestIdleTimeIsNoWrongClock(t *testing.T) {
+	const right = 1_000_000 + 3_600_000
+	for _, tt := range []struct {
+		name                    string
+		atStart, wall, majority int64
+		others                  bool
+		want                    time.Duration
+	}{
+		{"others agree", right, right, right, true, 0},
+		{"others not heard yet", right, right, 0, true, 0},
+		{"alone", right, right, 0, false, 0},
+		{"ahead of the others", right + 60_000, right + 60_000, right, true, time.Minute},
+		{"alone, and its clock has jumped", 1_000_000, right, 0, false, time.Hour},
+		{"behind the ledger", 940_000, 940_000, right, true, -time.Minute},
+	} {
+		c := judged(tt.majority, tt.others)
+		c.setWall(tt.atStart)
+		c.start(t0)
+		c.setWall(tt.wall)
+		if got := c.ahead(t0); got != tt.want {
+			t.Errorf("%s: got %v, want %v", tt.name, got, tt.want)
+		}
+	}
+}

@@ -294,13 +294,13 @@ func (n *Node) stamp() ledger.Time {
 // Status answers from this server alone, leader or not.
 func (n *Node) Status() Status {
 	_, addr := n.store.Leader()
-	contact := n.store.LastContact()
+	contact, ahead := n.store.LastContact(), n.clock.ahead(time.Now())
 	m := n.machine
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	st := Status{
 		Leader: n.store.IsLeader(), LeaderAddr: addr, AppliedIndex: n.store.AppliedIndex(), LastContact: contact,
-		Block: m.block, Unread: m.unread(), Entries: m.ledger.EntryCount(), Digest: m.digest, LedgerTime: m.ledger.Now(), ClockAhead: n.clock.ahead(time.Now()), Policy: m.ledger.Policy(),
+		Block: m.block, Unread: m.unread(), Entries: m.ledger.EntryCount(), Digest: m.digest, LedgerTime: m.ledger.Now(), ClockAhead: ahead, Policy: m.ledger.Policy(),
 		Offences: m.ledger.OffenceCount(), Fines: uint32(m.ledger.FineCount()),
 	}
 	st.Rates, _ = m.ledger.RateState()

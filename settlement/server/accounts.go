@@ -48,6 +48,9 @@ func (s *Server) ListAccounts(ctx context.Context, r *joulev1.ListAccountsReques
 			return nil, invalid("page_size: at most %d with at_unix_ms, got %d", accountsAtMax, r.PageSize)
 		}
 		limit = min(limit, accountsAtMax)
+		if err := s.checkMoment(ctx, "at_unix_ms", ledger.Time(r.AtUnixMs)); err != nil {
+			return nil, err
+		}
 	}
 	var page []ledger.Account
 	var more bool
@@ -62,7 +65,7 @@ func (s *Server) ListAccounts(ctx context.Context, r *joulev1.ListAccountsReques
 			if len(page) == 0 {
 				return notFound("account %q", r.Name)
 			}
-			return checkMoment(l, "at_unix_ms", r.AtUnixMs)
+			return nil
 		})
 	default:
 		page, more, err = s.accounts(ctx, r, limit)
@@ -90,14 +93,18 @@ func (s *Server) ListAccounts(ctx context.Context, r *joulev1.ListAccountsReques
 	return out, nil
 }
 
-// checkMoment refuses a moment that the ledger has not reached: what it will
-// hold then is not known.
-func checkMoment(l *ledger.Ledger, field string, unixMs int64) error {
-	if unixMs < 0 {
-		return invalid("%s: must not be negative, got %d", field, unixMs)
+// checkMoment refuses a moment in the future, whose balances are not known yet.
+func (s *Server) checkMoment(ctx context.Context, field string, at ledger.Time) error {
+	if at < 0 {
+		return invalid("%s: must not be negative, got %d", field, at)
 	}
-	if ledger.Time(unixMs) > l.Now() {
-		return invalid("%s: the ledger's last entry is of %s, %s is later", field, toTheMs(l.Now()), toTheMs(ledger.Time(unixMs)))
+	var last ledger.Time
+	if err := s.part(ctx, func(l *ledger.Ledger) error { last = l.Now(); return nil }); err != nil || at <= last {
+		return err
+	}
+	ahead := s.node.Status().ClockAhead
+	if now := ledger.Time(s.now().Add(-ahead).UnixMilli()); at > now {
+		return invalid("%s: %s is in the future, it is %s now", field, toTheMs(at), toTheMs(now))
 	}
 	return nil
 }
@@ -111,9 +118,6 @@ func (s *Server) accounts(ctx context.Context, r *joulev1.ListAccountsRequest, l
 	after := ledger.AccountID(r.AfterId)
 	for done := false; !done && err == nil; {
 		err = s.part(ctx, func(l *ledger.Ledger) error {
-			if err := checkMoment(l, "at_unix_ms", r.AtUnixMs); err != nil {
-				return err
-			}
 			last := l.AccountCount()
 			for n := 0; n < accountsPerRead && after < last; n++ {
 				after++

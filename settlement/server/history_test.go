@@ -189,3 +189,20 @@ func TestExplainShowsGPUUse(t *testing.T) {
 		t.Errorf("got %v, want what the last record says", got)
 	}
 }
+
+func TestBalanceAfterTheLastEntry(t *testing.T) {
+	f := start(t)
+	f.world()
+	at := f.node.Status().LedgerTime + 1
+	for f.node.Now() < at {
+		time.Sleep(time.Millisecond)
+	}
+	for _, req := range []*joulev1.ListAccountsRequest{{Name: "customer/acme"}, {Prefix: "customer/"}} {
+		req.AtUnixMs = int64(at)
+		r, err := f.api.ListAccounts(t.Context(), req)
+		f.ok(err)
+		if len(r.Accounts) != 2 || r.Accounts[0].Balance != 5_000_000_000 {
+			t.Errorf("%v: got %v", req, r)
+		}
+	}
+}
