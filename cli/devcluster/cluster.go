@@ -51,6 +51,8 @@ type Config struct {
 	GatewayDomain  string   // below which a gateway has the services' addresses; "": there is none
 	Reachable      []string // more addresses that hosts with networks of their own reach
 	Tokens         bool     // settlement answers nobody without one
+	TLS            bool     // its servers have certificates
+	NoACLs         bool     // Nomad answers everybody
 	SettlementAddr string   // host:port; "" takes a free port
 	NomadAddr      string   // of the Nomad server's API; "" takes a free port
 	Hosts          []HostSpec
@@ -79,6 +81,8 @@ type Cluster struct {
 	Gateway  *Gateway                               // nil: see Config.GatewayDomain
 	API      joulev1connect.SettlementServiceClient // of the first server
 	NomadAPI *api.Client
+
+	NomadToken string // a management token; "": see Config.NoACLs
 }
 
 const tmpDir = "tmp" // has a directory for each process, below Config.Dir
@@ -140,15 +144,18 @@ func StartServers(ctx context.Context, cfg Config) (c *Cluster, err error) {
 	if err := c.makePluginDir(); err != nil {
 		return c, err
 	}
-	// The settlement servers and the Nomad server start side by side.
+	// Nomad comes first: the settlement servers need a token of its.
+	say(cfg.Out, "starting Nomad server       %s", c.NomadURL())
+	if err := c.startNomad(); err != nil {
+		return c, err
+	}
+	if err := c.bootstrapACLs(ctx); err != nil {
+		return c, err
+	}
 	for _, s := range c.Servers {
 		say(cfg.Out, "starting settlement server  %s", s.URL)
 	}
 	if err := c.startServers(ctx); err != nil {
-		return c, err
-	}
-	say(cfg.Out, "starting Nomad server       %s", c.NomadURL())
-	if err := c.startNomad(); err != nil {
 		return c, err
 	}
 	if err := c.waitServers(ctx); err != nil {
@@ -244,7 +251,7 @@ func (c *Cluster) enrol(ctx context.Context, spec HostSpec) error {
 	err := writeFile(h.ConfigFile(), "host            = %q\nclass           = %q\ndata_dir        = %q\nservers         = [%s]\n"+
 		"runtimes        = [%q]\nallow_host_root = true\nallow_host_network = true\nshim            = %q\n"+
 		"isolation {\n  user_namespace = \"auto\"\n  seccomp        = \"auto\" # a runc that make built may have none\n}\n%s",
-		spec.Name, spec.Class, h.DataDir(), quoted(c.serverURLs()), c.cfg.Runtime, c.cfg.Shim, spec.HostdExtra)
+		spec.Name, spec.Class, h.DataDir(), quoted(c.serverURLs()), c.cfg.Runtime, c.cfg.Shim, fileKey("ca_file", c.CAFile())+spec.HostdExtra)
 	if err == nil && c.cfg.Registries != nil {
 		err = appendFile(h.ConfigFile(), "images {\n  registries = [%s]\n}\n", quoted(c.cfg.Registries))
 	}

@@ -34,6 +34,7 @@ func Dev(ctx context.Context, args []string, out, errOut io.Writer) (err error) 
 	nomad := fs.String("nomad-listen", devNomadAddr, "address of the Nomad API")
 	servers := fs.Int("servers", 1, "settlement servers: 1, 3 or 5, as one cluster")
 	tokens := fs.Bool("tokens", false, "let nobody call the settlement API without a token")
+	acls := fs.Bool("acls", false, "turn Nomad's ACLs on")
 	var registries []string
 	fs.Func("registry", "`address` of a registry that jobs may use beside the public ones, as 127.0.0.1:5000; more than once for more", func(addr string) error {
 		registries = append(registries, addr)
@@ -70,7 +71,7 @@ func Dev(ctx context.Context, args []string, out, errOut io.Writer) (err error) 
 		registries = append(registries, "*")
 	}
 	c, err := Start(startCtx, Config{Dir: dir, LogDir: filepath.Join(dir, "logs"), Programs: p, Hosts: hosts, Registries: registries,
-		Servers: *servers, Tokens: *tokens, SettlementAddr: *settlement, NomadAddr: *nomad, Out: out})
+		Servers: *servers, Tokens: *tokens, NoACLs: !*acls, SettlementAddr: *settlement, NomadAddr: *nomad, Out: out})
 	if err != nil {
 		return err
 	}
@@ -90,6 +91,9 @@ func Dev(ctx context.Context, args []string, out, errOut io.Writer) (err error) 
 	nomadEnv := ""
 	if *nomad != devNomadAddr {
 		nomadEnv = "NOMAD_ADDR=" + c.NomadURL() + " "
+	}
+	if *acls {
+		nomadEnv += "NOMAD_TOKEN=" + c.NomadToken + " "
 	}
 	job := filepath.Join("jobs", jobs.TwoSuppliersFile)
 	if _, err := os.Stat(job); err != nil { // not in a checkout

@@ -4,7 +4,6 @@ import (
 	"context"
 	"net"
 	"path/filepath"
-	"strconv"
 
 	"github.com/joulecloud/joule/settlement/loopback"
 )
@@ -41,11 +40,7 @@ func (c *Cluster) startGateway(ctx context.Context) error {
 	}
 	say(c.cfg.Out, "starting gateway            http://%s", g.Addr)
 	file := filepath.Join(c.cfg.Dir, "gateway.hcl")
-	text := "domain    = %q\nhttp      = %q\nhosts     = %q\nadvertise = %q\nservers   = [%s]\n"
-	if c.cfg.Tokens {
-		text += "token_file = " + strconv.Quote(c.TokenFile()) + "\n"
-	}
-	if err := writeFile(file, text, g.Domain, g.Addr, g.hosts, g.hosts, quoted(c.serverURLs())); err != nil {
+	if err := writeFile(file, "domain    = %q\nhttp      = %q\nhosts     = %q\nadvertise = %q\n%s", g.Domain, g.Addr, g.hosts, g.hosts, c.GatewayAccess()); err != nil {
 		return err
 	}
 	g.Process = c.process("gateway", c.cfg.Joule, "gateway", "-config", file)

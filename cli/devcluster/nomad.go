@@ -40,12 +40,15 @@ func (c *Cluster) startNomad() error {
 	if err != nil {
 		return err
 	}
-	_, httpPort, _ := net.SplitHostPort(c.nomadHTTP)
+	httpHost, httpPort, _ := net.SplitHostPort(c.nomadHTTP)
 	_, rpcPort, _ := net.SplitHostPort(c.nomadRPC)
 	file := filepath.Join(dir, "agent.hcl")
-	err = writeFile(file, agentCommon+`
+	err = writeFile(file, agentCommon+c.aclBlock()+`
 name     = "nomad-server"
 data_dir = %q
+addresses {
+  http = %q
+}
 ports {
   http = %s
   rpc  = %s
@@ -56,7 +59,7 @@ server {
   bootstrap_expect = 1
   raft_multiplier  = 1
 }
-`, filepath.Join(dir, "data"), httpPort, rpcPort, serf)
+`, filepath.Join(dir, "data"), httpHost, httpPort, rpcPort, serf)
 	if err != nil {
 		return err
 	}
@@ -107,7 +110,7 @@ func (c *Cluster) configureClient(h *Host) error {
 	}
 	h.http = fmt.Sprintf("127.0.0.1:%s", httpPort)
 	file := filepath.Join(h.dir, "agent.hcl")
-	err = writeFile(file, agentCommon+`
+	err = writeFile(file, agentCommon+c.aclBlock()+`
 name       = %q
 data_dir   = %q
 plugin_dir = %q

@@ -50,6 +50,9 @@ func (c *Cluster) takeServerPorts() error {
 			return err
 		}
 		s.URL, s.DataDir = "http://"+s.listen, filepath.Join(c.cfg.Dir, s.name, "data")
+		if c.cfg.TLS {
+			s.URL = "https://" + s.listen
+		}
 		c.Servers = append(c.Servers, s)
 	}
 	return nil
@@ -69,13 +72,16 @@ func (c *Cluster) startServers(ctx context.Context) error {
 		if err := os.MkdirAll(dir, 0o755); err != nil {
 			return err
 		}
-		file := filepath.Join(dir, "server.hcl")
-		if err := writeFile(file, "name      = %q\ndata_dir  = %q\nlisten    = %q\nraft_addr = %q\nnomad     = %q\n%s",
-			s.name, s.DataDir, s.listen, s.raft, c.NomadURL(), c.together()); err != nil {
+		certificate, err := c.certify(ctx, s)
+		if err != nil {
 			return err
 		}
-		var err error
-		if s.API, err = client.Dial(s.URL, "", client.WithToken(secret)); err != nil {
+		file := filepath.Join(dir, "server.hcl")
+		if err := writeFile(file, "name      = %q\ndata_dir  = %q\nlisten    = %q\nraft_addr = %q\nnomad     = %q\n%s",
+			s.name, s.DataDir, s.listen, s.raft, c.NomadURL(), certificate+c.together()); err != nil {
+			return err
+		}
+		if s.API, err = client.Dial(s.URL, c.CAFile(), client.WithToken(secret)); err != nil {
 			return err
 		}
 		log := "settlement"
@@ -121,6 +127,9 @@ func (c *Cluster) together() string {
 	}
 	if c.cfg.Tokens {
 		fmt.Fprintf(&b, "tokens_file = %q\n", filepath.Join(c.cfg.Dir, "tokens.hcl"))
+	}
+	if !c.cfg.NoACLs {
+		b.WriteString(fileKey("nomad_token_file", c.nomadTokenFile()))
 	}
 	b.WriteString(c.cfg.ServerExtra)
 	return b.String()

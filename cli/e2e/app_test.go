@@ -22,9 +22,8 @@ import (
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 )
 
-// gatewayCluster starts a cluster of the test's own with a gateway, and returns the image of
-// testdata/app.
-func gatewayCluster(t *testing.T) (f *fixture, image string) {
+// ownCluster starts a cluster of the test's own, set up as the docs recommend.
+func ownCluster(t *testing.T, cfg devcluster.Config) (f *fixture) {
 	t.Helper()
 	p := programsOrSkip(t)
 	dir, err := os.MkdirTemp("", "joule-e2e-")
@@ -40,25 +39,31 @@ func gatewayCluster(t *testing.T) (f *fixture, image string) {
 			t.Error(err)
 		}
 	})
-	hosts := devcluster.TwoHosts()
-	for i := range hosts {
-		hosts[i].Offer = &joulev1.Prices{BaseNusdPerHour: 360_000_000}
+	for i := range cfg.Hosts {
+		cfg.Hosts[i].Offer = &joulev1.Prices{BaseNusdPerHour: 360_000_000}
 	}
-	f.cluster, err = devcluster.Start(t.Context(), devcluster.Config{Dir: dir, LogDir: filepath.Join(dir, "logs"), Out: io.Discard, Hosts: hosts, Tokens: true,
-		Programs: p, GatewayDomain: gatewayDomain, Registries: []string{f.registry.Listener.Addr().String()}})
+	cfg.Dir, cfg.LogDir, cfg.Out, cfg.Programs, cfg.Registries = dir, filepath.Join(dir, "logs"), io.Discard, p, []string{f.registry.Listener.Addr().String()}
+	cfg.TLS, cfg.Tokens, cfg.ServerExtra = true, true, finesOn
+	f.cluster, err = devcluster.Start(t.Context(), cfg)
 	if err == nil {
 		err = f.cluster.Seed(t.Context())
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
+	return f
+}
+
+// appImage pushes the image of testdata/app.
+func (f *fixture) appImage(t *testing.T) string {
+	t.Helper()
 	program := filepath.Join(t.TempDir(), "app")
 	build := exec.Command("go", "build", "-trimpath", "-ldflags=-s -w", "-o", program, "./testdata/app")
 	build.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("build the app: %v\n%s", err, out)
 	}
-	return f, f.pushFiles(t, "app:1", map[string]string{"app": program})
+	return f.pushFiles(t, "app:1", map[string]string{"app": program})
 }
 
 // app is a job with a service, as its customer and its users see it.

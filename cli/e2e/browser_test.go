@@ -169,8 +169,8 @@ func (f *fixture) secureGateway(t *testing.T) (addr, key string) {
 	}
 	sum := sha256.Sum256(leaf.RawSubjectPublicKeyInfo)
 	file := filepath.Join(dir, "gateway.hcl")
-	config := fmt.Sprintf("domain = %q\nhttps = %q\nadvertise = %[2]q\nservers = [%[3]q]\ncertificate {\n  cert_file = %[4]q\n  key_file = %[5]q\n}\n",
-		gatewayDomain, addr, f.cluster.SettlementURL(), cert.CertFile, cert.KeyFile)
+	config := fmt.Sprintf("domain = %q\nhttps = %q\nadvertise = %[2]q\n%[3]scertificate {\n  cert_file = %[4]q\n  key_file = %[5]q\n}\n",
+		gatewayDomain, addr, f.cluster.GatewayAccess(), cert.CertFile, cert.KeyFile)
 	if err := os.WriteFile(file, []byte(config), 0o644); err != nil {
 		t.Fatal(err)
 	}

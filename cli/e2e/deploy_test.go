@@ -14,6 +14,7 @@ import (
 	"github.com/hashicorp/nomad/api"
 
 	"github.com/joulecloud/joule/cli/demo"
+	"github.com/joulecloud/joule/cli/devcluster"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 )
 
@@ -22,7 +23,9 @@ const successful, failed = api.DeploymentStatusSuccessful, api.DeploymentStatusF
 // D1, D2, D3, S4, S5, W5, W9: services in use, with real Nomad, hosts and gateway. The cases
 // mostly wait, so they run side by side.
 func TestServicesInDailyLife(t *testing.T) {
-	f, image := gatewayCluster(t)
+	t.Parallel()
+	f := ownCluster(t, devcluster.Config{Hosts: devcluster.TwoHosts(), GatewayDomain: gatewayDomain})
+	image := f.appImage(t)
 	var wg sync.WaitGroup
 	for name, test := range map[string]func(*app){
 		"never ready":            neverReady,

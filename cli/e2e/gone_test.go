@@ -117,3 +117,27 @@ func (f *fixture) eligible(t *testing.T, h *devcluster.Host, want string) {
 		return errors.New("there is none")
 	})
 }
+
+// A host's line is down until its node is purged. Though Nomad has ACLs, the node comes back by
+// itself, and the task that was replaced meanwhile ends.
+func TestPurgedHostReturns(t *testing.T) {
+	t.Parallel() // it only waits
+	hosts := devcluster.TwoHosts()
+	hosts[1].OwnNetwork = true
+	f := ownCluster(t, devcluster.Config{Hosts: hosts})
+	h := f.cluster.Hosts[1]
+	job, first := f.submit(t, task{kind: "service", command: "/bin/sleep", args: []string{"600"}, mutate: func(j *api.Job) {
+		j.Constraints = nil
+		j.Affinities = []*api.Affinity{api.NewAffinity("${attr.driver.joule.host}", "=", h.Name, 100)}
+	}})
+	f.running(t, first)
+	time.Sleep(16 * time.Second) // the registrations of its start are over: they would bring it back, too
+	h.Link.Set(false, false)
+	f.replacement(t, job, first)
+	h.Link.Set(true, true)
+	back := time.Now()
+	f.takesWork(t, h)
+	t.Logf("it takes work %s after its line came back", time.Since(back).Round(time.Second))
+	f.closed(t, first)
+	t.Logf("its old task has ended after %s", time.Since(back).Round(time.Second))
+}

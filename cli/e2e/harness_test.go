@@ -31,6 +31,9 @@ import (
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 )
 
+// finesOn is for server.hcl. With TLS, tokens and Nomad's ACLs it is what the docs recommend.
+const finesOn = "fines {\n  mode = \"on\"\n}\n"
+
 // keep leaves the state of a failed run behind, to be looked at.
 var keep = flag.Bool("keep", false, "keep the cluster's state directory")
 
@@ -206,7 +209,7 @@ func startFixture() (f *fixture, skip string, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 90*time.Second)
 	defer cancel()
 	f.cluster, err = devcluster.Start(ctx, devcluster.Config{
-		Dir: f.dir, LogDir: filepath.Join(f.dir, "logs"), Out: os.Stderr, Hosts: hosts,
+		Dir: f.dir, LogDir: filepath.Join(f.dir, "logs"), Out: os.Stderr, Hosts: hosts, TLS: true, Tokens: true, ServerExtra: finesOn,
 		Programs: p, Registries: []string{f.registry.Listener.Addr().String()},
 	})
 	if err != nil {
@@ -519,7 +522,7 @@ func (f *fixture) spoolEmpty(t *testing.T, h *devcluster.Host) {
 func (f *fixture) nomad(t *testing.T, args ...string) string {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), f.programs.Nomad, args...)
-	cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "HOME=" + os.Getenv("HOME"), "NOMAD_ADDR=" + f.cluster.NomadURL(), "NOMAD_NAMESPACE=acme"}
+	cmd.Env = append(f.cluster.Env(), "NOMAD_NAMESPACE=acme")
 	out, err := cmd.CombinedOutput()
 	if err != nil {
 		t.Fatalf("nomad %s: %v\n%s", strings.Join(args, " "), err, out)

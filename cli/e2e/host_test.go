@@ -48,7 +48,7 @@ func TestHostCannotInventWork(t *testing.T) {
 	}()
 
 	key := hostKey(t, filepath.Join(f.cluster.Hosts[0].DataDir(), "host.key"))
-	hc, err := client.HTTPClient(f.cluster.SettlementURL(), "")
+	hc, err := client.HTTPClient(f.cluster.SettlementURL(), f.cluster.CAFile())
 	if err != nil {
 		t.Fatal(err)
 	}

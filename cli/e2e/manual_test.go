@@ -38,11 +38,12 @@ func dev(t *testing.T) (env []string) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	nomad = strings.Replace(nomad, "127.0.0.1", "127.0.0.2", 1) // -nomad-listen honours the host
 	log, err := os.Create(filepath.Join(t.TempDir(), "dev.log"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	cmd := exec.Command(p.Joule, "dev", "-listen", settlement, "-nomad-listen", nomad, "-nomad", p.Nomad, "-runc", p.Runtime)
+	cmd := exec.Command(p.Joule, "dev", "-acls", "-listen", settlement, "-nomad-listen", nomad, "-nomad", p.Nomad, "-runc", p.Runtime)
 	cmd.Stdout, cmd.Stderr = log, log
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
@@ -54,15 +55,17 @@ func dev(t *testing.T) (env []string) {
 		}
 		_ = log.Close()
 	})
+	token := ""
 	eventually(t, 2*time.Minute, "development cluster", func() error {
 		out, err := os.ReadFile(log.Name())
+		token = string(regexp.MustCompile(`NOMAD_TOKEN=\S+`).Find(out))
 		if err == nil && !bytes.Contains(out, []byte("Ctrl-C stops everything")) {
 			err = fmt.Errorf("it has said: %s", out)
 		}
 		return err
 	})
 	path := filepath.Dir(p.Joule) + ":" + filepath.Dir(p.Nomad) + ":" + os.Getenv("PATH")
-	return []string{"PATH=" + path, "HOME=" + t.TempDir(), "JOULE_ADDR=http://" + settlement, "NOMAD_ADDR=http://" + nomad}
+	return []string{"PATH=" + path, "HOME=" + t.TempDir(), "JOULE_ADDR=http://" + settlement, "NOMAD_ADDR=http://" + nomad, token}
 }
 
 // A page's files and commands: "<!-- file: NAME -->" before a block of code, and blocks of

@@ -228,6 +228,9 @@ const StandInName = "joule-stand-in"
 
 // HostInfo is what the plugin publishes in its fingerprint.
 type HostInfo struct {
+	// OnlineSince is since when settlement servers answer without a break; zero: none has yet.
+	OnlineSince time.Time `json:"online_since,omitzero"`
+
 	ProtocolVersion int               `json:"protocol_version"`
 	Version         string            `json:"version"`
 	Host            string            `json:"host"`

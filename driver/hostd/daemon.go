@@ -27,6 +27,8 @@ import (
 
 // daemon is a running hostd.
 type daemon struct {
+	online online
+
 	cfg      Config
 	log      *slog.Logger
 	runner   runner
@@ -365,6 +367,7 @@ func (d *daemon) CheckpointEvery(every time.Duration) {
 
 // Standing implements session.Host.
 func (d *daemon) Standing(st session.Standing) {
+	d.online.answered(machine.Boot(), time.Now())
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if st.Refused != d.standing.Refused {

@@ -89,6 +89,7 @@ func (d *daemon) info(ctx context.Context) *hostapi.HostInfo {
 	r := d.runner.Info(ctx)
 	d.broken(&r)
 	info := &hostapi.HostInfo{
+		OnlineSince:     d.online.began(),
 		ProtocolVersion: hostapi.Version,
 		Version:         release.Version(),
 		Host:            d.cfg.Host,

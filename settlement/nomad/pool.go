@@ -20,6 +20,9 @@ func (t *Task) readPool(config map[string]any, alloc *api.Allocation) error {
 	if block == nil {
 		return nil
 	}
+	if onEveryNode(alloc.Job) {
+		return fmt.Errorf(`pool: a job of type %q has no count that a pool could follow: write type = "service" or "batch", with constraint { distinct_hosts = true }`, *alloc.Job.Type)
+	}
 	active, ok := wholeNumber(block["active"])
 	if !ok || active < 1 || active > slotsMax {
 		return fmt.Errorf("pool.active: must be a number from 1 to %d, got %v", slotsMax, block["active"])
@@ -39,6 +42,13 @@ func (t *Task) readPool(config map[string]any, alloc *api.Allocation) error {
 		}
 	}
 	return nil
+}
+
+// onEveryNode says whether a job is of type system or sysbatch. Such a job must never be scaled:
+// from 1.9.7 on, a scaling event without a count for it ends Nomad's leader.
+func onEveryNode(j *api.Job) bool {
+	kind := valueOr(j.Type, "")
+	return kind == api.JobTypeSystem || kind == api.JobTypeSysbatch
 }
 
 // wholeNumber reads a number as people write it in a job, in quotes or without.

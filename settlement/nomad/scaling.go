@@ -170,7 +170,7 @@ func (c *Client) Group(ctx context.Context, namespace, job, group string) (*Grou
 func readGroup(j *api.Job, g *api.TaskGroup, name jobName) (_ *Group, err error) {
 	// Nomad calls a service job dead whose count is 0, too.
 	finished := valueOr(j.Status, "") == "dead" && valueOr(j.Type, "") != api.JobTypeService && g != nil && g.Scaling == nil
-	if g == nil || g.Count == nil || j.JobModifyIndex == nil || valueOr(j.Stop, false) || finished {
+	if g == nil || g.Count == nil || j.JobModifyIndex == nil || valueOr(j.Stop, false) || finished || onEveryNode(j) {
 		return nil, nil
 	}
 	out := &Group{Count: *g.Count, Index: *j.JobModifyIndex, Numbers: map[string]int{}}
@@ -214,10 +214,11 @@ func (c *Client) Scale(ctx context.Context, namespace, job, group string, count 
 		req.Count = &n
 	}
 	_, _, err := c.api.Jobs().ScaleWithRequest(job, req, (&api.WriteOptions{Namespace: namespace}).WithContext(ctx))
-	switch statusOf(err) {
-	case http.StatusForbidden:
+	switch status := statusOf(err); {
+	case status == http.StatusForbidden:
 		return fmt.Errorf("%w: job %s", ErrMayNotScale, job)
-	case http.StatusBadRequest, http.StatusConflict:
+	case status == http.StatusBadRequest, status == http.StatusConflict,
+		status == http.StatusInternalServerError && strings.Contains(err.Error(), api.RegisterEnforceIndexErrPrefix): // the job has changed
 		return fmt.Errorf("%w: job %s: %v", ErrBusy, job, err)
 	}
 	return callError(err, "scale job "+job)

@@ -55,6 +55,9 @@ func (c *Client) Service(ctx context.Context, allocID, task string) (*Service, e
 	}
 	if s != nil {
 		s.Namespace, s.Job = alloc.Namespace, alloc.JobID
+		if onEveryNode(alloc.Job) { // its lease is from before such pools were refused
+			s.Scaling = nil
+		}
 	}
 	return s, nil
 }

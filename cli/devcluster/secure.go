@@ -1,0 +1,106 @@
+package devcluster
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"os"
+	"path/filepath"
+
+	"github.com/hashicorp/nomad/api"
+)
+
+// settlementPolicy is what docs/operator.md asks for the settlement servers' token, and no more.
+const settlementPolicy = `node {
+  policy = "write"
+}
+namespace "*" {
+  capabilities = ["read-job", "list-jobs", "scale-job"]
+}
+`
+
+// aclBlock is for the configuration of every Nomad agent.
+func (c *Cluster) aclBlock() string {
+	return fmt.Sprintf("acl {\n  enabled = %t\n}\n", !c.cfg.NoACLs)
+}
+
+// bootstrapACLs makes Nomad's management token, and the settlement servers' own.
+func (c *Cluster) bootstrapACLs(ctx context.Context) error {
+	if c.cfg.NoACLs {
+		return nil
+	}
+	err := c.Nomad.until(ctx, "Nomad's ACLs", func(ctx context.Context) error {
+		token, _, err := c.NomadAPI.ACLTokens().Bootstrap((&api.WriteOptions{}).WithContext(ctx))
+		if err == nil {
+			c.NomadToken = token.SecretID
+			c.NomadAPI.SetSecretID(token.SecretID)
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	secret, err := c.NewNomadToken(ctx, "settlement", settlementPolicy)
+	if err != nil {
+		return err
+	}
+	return os.WriteFile(c.nomadTokenFile(), []byte(secret+"\n"), 0o600)
+}
+
+// NewNomadToken makes a policy with these rules, and returns a token that has it.
+func (c *Cluster) NewNomadToken(ctx context.Context, name, rules string) (string, error) {
+	opts := (&api.WriteOptions{}).WithContext(ctx)
+	if _, err := c.NomadAPI.ACLPolicies().Upsert(&api.ACLPolicy{Name: name, Rules: rules}, opts); err != nil {
+		return "", fmt.Errorf("make Nomad's policy %q: %w", name, err)
+	}
+	token, _, err := c.NomadAPI.ACLTokens().Create(&api.ACLToken{Name: name, Type: "client", Policies: []string{name}}, opts)
+	if err != nil {
+		return "", fmt.Errorf("make Nomad's token %q: %w", name, err)
+	}
+	return token.SecretID, nil
+}
+
+func (c *Cluster) nomadTokenFile() string { return filepath.Join(c.cfg.Dir, "nomad.token") }
+
+// CAFile is the authority of the settlement servers' certificates; "": they have none.
+func (c *Cluster) CAFile() string {
+	if !c.cfg.TLS {
+		return ""
+	}
+	return filepath.Join(c.cfg.Dir, "joule-ca.pem")
+}
+
+// certify makes a server's certificate as an operator does, and returns its lines of server.hcl.
+func (c *Cluster) certify(ctx context.Context, s *Server) (string, error) {
+	if !c.cfg.TLS {
+		return "", nil
+	}
+	if s == c.Servers[0] {
+		if _, err := run(ctx, nil, c.cfg.Joule, "tls", "ca", "create", "--dir", c.cfg.Dir); err != nil {
+			return "", err
+		}
+	}
+	ip, _, _ := net.SplitHostPort(s.listen)
+	_, err := run(ctx, nil, c.cfg.Joule, "tls", "cert", "create", "--dir", c.cfg.Dir, "--ca", c.CAFile(), "--ca-key", filepath.Join(c.cfg.Dir, "joule-ca-key.pem"), "--ip", ip, s.name)
+	return fmt.Sprintf("cert_file = %[1]q\nkey_file = %[2]q\nraft_cert_file = %[1]q\nraft_key_file = %[2]q\nraft_ca_file = %[3]q\n",
+		filepath.Join(c.cfg.Dir, s.name+".pem"), filepath.Join(c.cfg.Dir, s.name+"-key.pem"), c.CAFile()), err
+}
+
+// fileKey is a line of a configuration that names a file; "" where there is no file.
+func fileKey(key, path string) string {
+	if path == "" {
+		return ""
+	}
+	return fmt.Sprintf("%s = %q\n", key, path)
+}
+
+// GatewayAccess are the lines of gateway.hcl by which a gateway reaches the settlement servers.
+func (c *Cluster) GatewayAccess() string {
+	return fmt.Sprintf("servers = [%s]\n", quoted(c.serverURLs())) + fileKey("token_file", c.TokenFile()) + fileKey("ca_file", c.CAFile())
+}
+
+// Env is the environment in which the joule and nomad commands act as the cluster's operator.
+func (c *Cluster) Env() []string {
+	return append(environment(), "JOULE_ADDR="+c.SettlementURL(), "JOULE_CA_FILE="+c.CAFile(), "JOULE_TOKEN_FILE="+c.TokenFile(),
+		"NOMAD_ADDR="+c.NomadURL(), "NOMAD_TOKEN="+c.NomadToken)
+}
