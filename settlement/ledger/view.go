@@ -176,6 +176,15 @@ func (l *Ledger) Customer(name string) (Customer, bool) {
 	return l.CustomerByID(id)
 }
 
+// CustomerOfNamespace returns the customer who pays for a namespace's jobs.
+func (l *Ledger) CustomerOfNamespace(namespace string) (Customer, bool) {
+	id, ok := customerOf(l, namespace)
+	if !ok {
+		return Customer{}, false
+	}
+	return l.CustomerByID(id)
+}
+
 // CustomerByID returns a customer.
 func (l *Ledger) CustomerByID(id CustomerID) (Customer, bool) {
 	c, ok := rowOf(&l.customers, id)

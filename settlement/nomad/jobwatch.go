@@ -2,6 +2,7 @@ package nomad
 
 import (
 	"context"
+	"errors"
 	"net/http"
 	"time"
 
@@ -36,7 +37,9 @@ func (w *JobWatch) Next(ctx context.Context) ([]Group, error) {
 	opts := &api.QueryOptions{Namespace: api.AllNamespacesNamespace, Filter: `Type == "service"`, WaitIndex: w.index, WaitTime: watchWait}
 	stubs, meta, err := w.c.api.Jobs().List(opts.WithContext(listCtx))
 	if err != nil {
-		w.index = 0
+		if w.index = 0; statusOf(err) == http.StatusForbidden {
+			return nil, errors.New(`nomad refuses: the token's ACL policy must have the capability "list-jobs" in the customers' namespaces`)
+		}
 		return nil, callError(err, "list jobs")
 	}
 	var all []Group

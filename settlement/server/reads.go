@@ -78,6 +78,11 @@ func (s *Server) GetCustomer(ctx context.Context, r *joulev1.GetCustomerRequest)
 	out := &joulev1.GetCustomerResponse{}
 	err := s.node.Read(ctx, func(l *ledger.Ledger) error {
 		c, ok := l.Customer(r.Customer)
+		if r.Customer == "" && r.Namespace != "" {
+			if c, ok = l.CustomerOfNamespace(r.Namespace); !ok {
+				return notFound("customer of namespace %q", r.Namespace)
+			}
+		}
 		if !ok {
 			return notFound("customer %q", r.Customer)
 		}

@@ -39,7 +39,7 @@ func (d *Directory) listJobs(ctx context.Context) {
 			groups, pause = next, listPause+time.Duration(len(next))*listPausePerJob
 			d.openPools(ctx, groups)
 		} else if !failing && ctx.Err() == nil {
-			d.log.LogAttrs(ctx, slog.LevelWarn, "Nomad doesn't list its jobs (the token needs the capability list-jobs): a new service is known only from its first task on", slog.Any("error", err))
+			d.log.LogAttrs(ctx, slog.LevelWarn, "Nomad doesn't list its jobs: meanwhile a new service is known only from its first task on", slog.Any("error", err))
 		}
 		failing = err != nil
 		select {

@@ -2,6 +2,8 @@ package e2e
 
 import (
 	"os"
+	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -45,7 +47,9 @@ func withoutClouds(t *testing.T, name string) string {
 				}
 			}
 			for _, inner := range b.Body().Blocks() {
-				b.Body().RemoveBlock(inner)
+				if inner.Type() != "lifecycle" {
+					b.Body().RemoveBlock(inner)
+				}
 			}
 			b.Body().SetAttributeRaw("input", hclwrite.TokensForIdentifier(input))
 		}
@@ -63,7 +67,9 @@ func object(b *hclwrite.Body, skip string) string {
 		}
 	}
 	for _, inner := range b.Blocks() {
-		s.WriteString(inner.Type() + " = " + object(inner.Body(), skip) + "\n")
+		if inner.Type() != "lifecycle" {
+			s.WriteString(inner.Type() + " = " + object(inner.Body(), skip) + "\n")
+		}
 	}
 	s.WriteString("}")
 	return s.String()
@@ -78,14 +84,14 @@ func TestExamples(t *testing.T) {
 		kind      string // of the machines
 		userData  string // what holds it
 	}{
-		"aws":    {nomad + joulePackage + "subnet_id = \"subnet-1\"\nami = \"ami-1\"\n", 3, "aws_instance", "user_data"},
+		"aws":    {nomad + joulePackage + "subnet_id = \"subnet-1\"\nami = \"ami-1\"\navailability_zone = \"eu-west-1a\"\nkey_name = \"ops\"\n", 3, "aws_instance", "user_data"},
 		"azure":  {nomad + joulePackage + "resource_group = \"joule\"\nlocation = \"westeurope\"\nsubnet_id = \"subnet-1\"\nssh_public_key = \"ssh-ed25519 AAAA\"\n", 3, "azurerm_linux_virtual_machine", "custom_data"},
 		"google": {joulePackage + "hosts = [\"dc-1\", \"dc-2\"]\nsubnetwork = \"default\"\nimage = \"debian-nomad\"\nsupplier = \"west-dc\"\nservers = [\"https://s1.example:7433\"]\n", 2, "google_compute_instance", "metadata"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := newWorkspace(t, map[string]string{
 				"main.tf":          withoutClouds(t, name),
-				"terraform.tfvars": c.variables,
+				"terraform.tfvars": c.variables + "ssh = \"sh -c 'sh -n && echo $0 >>logins'\"\n", // it only reads the scripts
 				"machines.tf":      "output \"machines\" { value = [for m in terraform_data." + c.kind + "_" + map[bool]string{true: "host", false: "server"}[name == "google"] + " : m.output] }\n",
 			})
 			w.apply()
@@ -98,6 +104,17 @@ func TestExamples(t *testing.T) {
 				if m[c.userData] == nil || m[c.userData] == "" {
 					t.Errorf("a machine has no %s: %v", c.userData, m)
 				}
+			}
+			// A new package reaches every machine, and replaces or changes none.
+			w.write(filepath.Join(w.dir, "logins"), "")
+			w.write(filepath.Join(w.dir, "new.auto.tfvars"), strings.Replace(joulePackage, "joule.deb", "joule-2.deb", 1))
+			_, out := w.run("apply", "-no-color", "-auto-approve")
+			logins, _ := os.ReadFile(filepath.Join(w.dir, "logins"))
+			if !strings.Contains(out, "1 added, 0 changed, 1 destroyed") || len(slices.Compact(strings.Fields(string(logins)))) != c.machines {
+				t.Errorf("it logged in to %q: %s", logins, out)
+			}
+			if name != "google" {
+				w.refuses("destroy -no-color -auto-approve", "prevent_destroy")
 			}
 		})
 	}

@@ -170,6 +170,7 @@ output "told" {
 	if !s.host(t).Retired {
 		t.Error("the destroyed host isn't retired")
 	}
+	w.must("import", "-no-color", "joule_supplier.west", "west-dc")
 	code, out = w.run("apply", "-no-color", "-auto-approve")
 	if code == 0 || !strings.Contains(out, "was retired, which is for good") {
 		t.Errorf("a retired host came back: %d %s", code, out)
@@ -192,23 +193,7 @@ func TestImport(t *testing.T) {
 	}
 }
 
-// An apply whose result never reached the state is repeated.
-func TestRepeatedApplyMakesNothingTwice(t *testing.T) {
-	s := startServer(t)
-	w := newWorkspace(t, map[string]string{"provider.tf": s.provider("operator"), "main.tf": everything})
-	w.apply()
-	accounts, hosts := s.count(t)
-	if err := os.Remove(filepath.Join(w.dir, "terraform.tfstate")); err != nil {
-		t.Fatal(err)
-	}
-	w.apply()
-	if a, h := s.count(t); a != accounts || h != hosts {
-		t.Errorf("after a repeated apply there are %d accounts and %d hosts, want %d and %d", a, h, accounts, hosts)
-	}
-}
-
-// The server makes something, and its answer is lost: the apply fails, and the next
-// one takes up what is there.
+// The server makes something, and its answer is lost: the provider asks again.
 func TestLostAnswer(t *testing.T) {
 	s := startServer(t)
 	to, err := url.Parse(s.url)
@@ -234,17 +219,9 @@ func TestLostAnswer(t *testing.T) {
 	defer front.Close()
 
 	w := newWorkspace(t, map[string]string{"provider.tf": strings.Replace(s.provider("operator"), s.url, front.URL, 1), "main.tf": everything})
-	w.must("init", "-no-color")
-	code, out := w.run("apply", "-no-color", "-auto-approve")
-	if code != 1 || !strings.Contains(out, "Apply again: nothing is made twice") {
-		t.Fatalf("exit code %d, want 1 and what to do: %s", code, out)
-	}
-	if lost.Load() != 1 || s.host(t).Name != "dc-1" {
-		t.Fatalf("the host wasn't made before its answer was lost, or was asked for %d times", lost.Load())
-	}
 	w.apply()
-	if h := s.host(t); h.Offer == nil {
-		t.Errorf("the second apply left the host without its offer: %v", h)
+	if h := s.host(t); lost.Load() != 2 || h.Offer == nil {
+		t.Errorf("the host was asked for %d times, and is %v", lost.Load(), h)
 	}
 }
 

@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/ed25519"
 	"errors"
-	"fmt"
 
 	"github.com/hashicorp/terraform-plugin-framework-validators/stringvalidator"
 	"github.com/hashicorp/terraform-plugin-framework/resource"
@@ -36,7 +35,7 @@ func newCustomer() resource.Resource {
 	payIn := named("Currency of the balance that leases are paid from: usd or joule. Default: usd.", stringvalidator.OneOf("usd", "joule"))
 	payIn.Required, payIn.Optional, payIn.Computed, payIn.Default = false, true, true, stringdefault.StaticString("usd")
 	return &kind[customerModel]{
-		name: "customer",
+		name: "customer", obstacle: customerObstacle,
 		schema: schema.Schema{Description: "A customer: a Nomad namespace with a balance.", Attributes: map[string]schema.Attribute{
 			"name":      named("Its name in the ledger."),
 			"namespace": named("The Nomad namespace whose jobs it pays for."),
@@ -45,10 +44,10 @@ func newCustomer() resource.Resource {
 		stays: "The ledger never forgets a customer. It stays there with its balance, and can still run jobs; Terraform only stops to manage it.",
 		create: func(ctx context.Context, c api, m *customerModel) error {
 			name, namespace, payIn := m.Name.ValueString(), m.Namespace.ValueString(), m.PayIn.ValueString()
-			return once(func(key string) error {
+			return once(ctx, func(key string) error {
 				_, err := c.CreateCustomer(ctx, &joulev1.CreateCustomerRequest{Key: key, Name: name, Namespace: namespace, PayIn: currencies[payIn]})
 				return err
-			}, "customer", name, namespace, payIn)
+			})
 		},
 		read: func(ctx context.Context, c api, m *customerModel) (bool, error) {
 			is, err := c.GetCustomer(ctx, &joulev1.GetCustomerRequest{Customer: m.Name.ValueString()})
@@ -86,17 +85,17 @@ type supplierModel struct {
 
 func newSupplier() resource.Resource {
 	return &kind[supplierModel]{
-		name: "supplier",
+		name: "supplier", obstacle: supplierObstacle,
 		schema: schema.Schema{Description: "A supplier: who owns hosts.", Attributes: map[string]schema.Attribute{
 			"name": named("Its name in the ledger."),
 		}},
 		stays: "The ledger never forgets a supplier. It stays there with its balance and stake; Terraform only stops to manage it.",
 		create: func(ctx context.Context, c api, m *supplierModel) error {
 			name := m.Name.ValueString()
-			return once(func(key string) error {
+			return once(ctx, func(key string) error {
 				_, err := c.CreateSupplier(ctx, &joulev1.CreateSupplierRequest{Key: key, Name: name})
 				return err
-			}, "supplier", name)
+			})
 		},
 		read: func(ctx context.Context, c api, m *supplierModel) (bool, error) {
 			return hasAccount(ctx, c, "supplier/"+m.Name.ValueString())
@@ -115,7 +114,7 @@ type hostModel struct {
 
 func newHost() resource.Resource {
 	return &kind[hostModel]{
-		name: "host",
+		name: "host", obstacle: hostObstacle, host: "name",
 		schema: schema.Schema{Description: "A supplier's machine. Destroying it retires it.", Attributes: map[string]schema.Attribute{
 			"name":     named("The name that it is enrolled under."),
 			"supplier": named("The supplier who owns it."),
@@ -126,22 +125,14 @@ func newHost() resource.Resource {
 		stays: "The host is retired for good: it gets no more leases, and its name stays taken. Leases that it has go on to their ends.",
 		create: func(ctx context.Context, c api, m *hostModel) error {
 			name, supplier, class, public := m.Name.ValueString(), m.Supplier.ValueString(), m.Class.ValueString(), hostKey.value(m.PublicKey)
-			err := once(func(key string) error {
+			return once(ctx, func(key string) error {
 				_, err := c.EnrollHost(ctx, &joulev1.EnrollHostRequest{Key: key, Name: name, Supplier: supplier, Class: class, PublicKey: public[:]})
 				return err
-			}, "host", name, supplier, class, string(public[:]))
-			if err != nil {
-				return err
-			}
-			// The answer may be that of an earlier apply.
-			if h, err := hostNamed(ctx, c, name); err != nil || h != nil && !h.Retired {
-				return err
-			}
-			return fmt.Errorf("host %q was retired, which is for good: enrol the machine under another name, with a new key", name)
+			})
 		},
 		read: func(ctx context.Context, c api, m *hostModel) (bool, error) {
 			h, err := hostNamed(ctx, c, m.Name.ValueString())
-			if err != nil || h == nil || h.Retired {
+			if err != nil || h == nil {
 				return false, err
 			}
 			m.Supplier, m.Class = types.StringValue(h.Supplier), types.StringValue(h.Class)

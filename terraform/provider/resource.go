@@ -3,10 +3,7 @@ package main
 import (
 	"context"
 	"crypto/rand"
-	"crypto/sha256"
-	"encoding/hex"
 	"errors"
-	"fmt"
 	"strings"
 	"time"
 
@@ -35,6 +32,10 @@ type kind[M any] struct {
 	read    func(ctx context.Context, c api, m *M) (found bool, err error)
 	update  func(ctx context.Context, c api, m *M) error // nil: nothing of it can change
 	destroy func(ctx context.Context, c api, m *M) error // nil: it is only forgotten
+	// obstacle looks for what stands in the way of create; nil: nothing can.
+	obstacle func(ctx context.Context, c api, m *M) (*obstacle, error)
+	// host names the attribute with the host that it is of; "": it is of none.
+	host string
 	// imported is what read needs, from the id that somebody gave.
 	imported func(id string) (M, error)
 	// blames names the attribute that a refusal is about.
@@ -55,15 +56,49 @@ func (k *kind[M]) Configure(_ context.Context, req resource.ConfigureRequest, _ 
 	k.api, _ = req.ProviderData.(api) // nil while Terraform only validates
 }
 
-func (k *kind[M]) ModifyPlan(_ context.Context, req resource.ModifyPlanRequest, resp *resource.ModifyPlanResponse) {
+func (k *kind[M]) ModifyPlan(ctx context.Context, req resource.ModifyPlanRequest, resp *resource.ModifyPlanResponse) {
 	if req.Plan.Raw.IsNull() && k.stays != "" {
 		resp.Diagnostics.AddWarning("Destroying joule_"+k.name+" leaves something", k.stays)
+	}
+	var m M
+	if req.Plan.Raw.IsNull() || k.api == nil || k.obstacle == nil || req.Plan.Get(ctx, &m).HasError() {
+		return
+	}
+	// What can't be asked now is asked again by Create.
+	ctx, cancel := context.WithTimeout(ctx, planPatience)
+	defer cancel()
+	if req.State.Raw.IsNull() {
+		if o, err := k.obstacle(ctx, k.api, &m); err == nil && o != nil {
+			o.report(&resp.Diagnostics)
+		}
+		return
+	}
+	// A host that was retired elsewhere stays in the state: it can't be made again.
+	var name string
+	if k.host == "" || req.State.GetAttribute(ctx, path.Root(k.host), &name).HasError() {
+		return
+	}
+	if h, _ := hostNamed(ctx, k.api, name); h.GetRetired() {
+		if o := retired(k.host, name); resp.Plan.Raw.Equal(req.State.Raw) {
+			resp.Diagnostics.AddAttributeWarning(path.Root(o.attribute), o.summary, o.detail)
+		} else {
+			o.report(&resp.Diagnostics)
+		}
 	}
 }
 
 func (k *kind[M]) Create(ctx context.Context, req resource.CreateRequest, resp *resource.CreateResponse) {
 	var m M
 	resp.Diagnostics.Append(req.Plan.Get(ctx, &m)...)
+	if !resp.Diagnostics.HasError() && k.obstacle != nil {
+		k.try(ctx, &resp.Diagnostics, func(ctx context.Context) error {
+			o, err := k.obstacle(ctx, k.api, &m)
+			if err == nil && o != nil {
+				o.report(&resp.Diagnostics)
+			}
+			return err
+		})
+	}
 	if !resp.Diagnostics.HasError() && k.try(ctx, &resp.Diagnostics, func(ctx context.Context) error { return k.create(ctx, k.api, &m) }) {
 		resp.Diagnostics.Append(resp.State.Set(ctx, &m)...)
 	}
@@ -148,10 +183,8 @@ func (k *kind[M]) try(ctx context.Context, diags *diag.Diagnostics, call func(co
 
 // explain says what went wrong, and what to do.
 func explain(err error) (summary, detail string) {
-	var unreachable *client.UnreachableError
-	var cut *connect.Error // while the answer was on its way
-	if errors.As(err, &unreachable) || errors.As(err, &cut) {
-		return "No settlement server answers", err.Error() + "\n\nWhether it happened is not known. Apply again: nothing is made twice."
+	if unanswered(err) {
+		return "No settlement server answers", err.Error() + "\n\nWhether it happened is not known. Apply again: nothing is made twice, and the plan names what has to be imported."
 	}
 	var refused *client.Error
 	if errors.As(err, &refused) {
@@ -166,25 +199,26 @@ func explain(err error) (summary, detail string) {
 	return "The call failed", err.Error()
 }
 
-// creationKey is the idempotency key of what is made once. Terraform doesn't tell
-// a provider the resource's address, so it comes from what is the address in the
-// ledger, type and name, and from the planned values: an apply that broke off and
-// is repeated has the same key and gets the first one's answer.
-func creationKey(values ...string) string {
-	sum := sha256.Sum256(fmt.Appendf(nil, "%q", values))
-	return "terraform-" + hex.EncodeToString(sum[:16])
+func unanswered(err error) bool {
+	var unreachable *client.UnreachableError
+	var cut *connect.Error // while the answer was on its way
+	return errors.As(err, &unreachable) || errors.As(err, &cut)
 }
 
-// once makes what these values describe, however often it is called. The ledger
-// keeps a refusal under its key, too, and its cause may have gone since: then a
-// fresh key asks again.
-func once(make func(key string) error, values ...string) error {
-	err := make(creationKey(values...))
-	var refused *client.Error
-	if errors.As(err, &refused) {
-		err = make(settingKey())
+// once makes something, and repeats the call under the same key while its answer is lost. The
+// key is random: one made of the values would give a second state the first one's answer.
+func once(ctx context.Context, call func(key string) error) error {
+	for key := settingKey(); ; {
+		err := call(key)
+		if !unanswered(err) {
+			return err
+		}
+		select {
+		case <-time.After(time.Second):
+		case <-ctx.Done():
+			return err
+		}
 	}
-	return err
 }
 
 // settingKey is that of a value that is set. Setting it twice does no harm, but a

@@ -40,12 +40,14 @@ func newOffer() resource.Resource {
 		return a
 	}
 	set := func(ctx context.Context, c api, m *offerModel) error {
-		_, err := c.SetOffer(ctx, &joulev1.SetOfferRequest{Key: settingKey(), Host: m.Host.ValueString(), StandbyPercent: uint32(m.Standby.ValueInt64()),
-			Prices: &joulev1.Prices{BaseNusdPerHour: usd.value(m.Base), CpuNusdPerHour: usd.value(m.CPU), GpuNusdPerHour: usd.value(m.GPU), MemoryNusdPerHour: usd.value(m.Memory)}})
-		return err
+		return once(ctx, func(key string) error {
+			_, err := c.SetOffer(ctx, &joulev1.SetOfferRequest{Key: key, Host: m.Host.ValueString(), StandbyPercent: uint32(m.Standby.ValueInt64()),
+				Prices: &joulev1.Prices{BaseNusdPerHour: usd.value(m.Base), CpuNusdPerHour: usd.value(m.CPU), GpuNusdPerHour: usd.value(m.GPU), MemoryNusdPerHour: usd.value(m.Memory)}})
+			return err
+		})
 	}
 	return &kind[offerModel]{
-		name: "offer",
+		name: "offer", obstacle: offerObstacle, host: "host",
 		schema: schema.Schema{Description: "What a host asks for. New leases take it as it is then.", Attributes: map[string]schema.Attribute{
 			"host":   named("The host's name."),
 			"base":   price("for a task"),
@@ -59,7 +61,7 @@ func newOffer() resource.Resource {
 		create: set, update: set,
 		read: func(ctx context.Context, c api, m *offerModel) (bool, error) {
 			h, err := hostNamed(ctx, c, m.Host.ValueString())
-			if err != nil || h == nil || h.Retired || h.Offer == nil {
+			if err != nil || h == nil || h.Offer == nil {
 				return false, err
 			}
 			m.Base, m.CPU = usd.keep(m.Base, h.Offer.BaseNusdPerHour), usd.keep(m.CPU, h.Offer.CpuNusdPerHour)

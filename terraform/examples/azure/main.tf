@@ -43,13 +43,19 @@ variable "package" {
   type        = object({ url = string, sha256 = string })
 }
 
+variable "ssh" {
+  description = "The command that logs in to the machines' private addresses, such as \"ssh -J bastion\"."
+  type        = string
+  default     = null
+}
+
 locals {
   addresses = { for i in range(3) : "s${i + 1}" => cidrhost(var.subnet_cidr, 11 + i) }
 }
 
 module "settlement" {
   source  = "../../modules/settlement"
-  servers = { for name, address in local.addresses : name => { address = address } }
+  servers = { for name, address in local.addresses : name => { address = address, data_disk = "/dev/disk/azure/scsi1/lun0" } }
   nomad   = var.nomad
   package = var.package
 }
@@ -92,6 +98,42 @@ resource "azurerm_linux_virtual_machine" "server" {
     sku       = "12-gen2"
     version   = "latest"
   }
+
+  # Terraform would restart or replace all machines at once. Settings come by the module update;
+  # for anything else, replace one machine after the other with -replace.
+  lifecycle {
+    ignore_changes = all
+  }
+}
+
+resource "azurerm_managed_disk" "ledger" {
+  for_each             = local.addresses
+  name                 = "joule-${each.key}-ledger"
+  resource_group_name  = var.resource_group
+  location             = var.location
+  storage_account_type = "Premium_LRS"
+  create_option        = "Empty"
+  disk_size_gb         = 256
+
+  lifecycle {
+    prevent_destroy = true
+  }
+}
+
+resource "azurerm_virtual_machine_data_disk_attachment" "ledger" {
+  for_each           = local.addresses
+  managed_disk_id    = azurerm_managed_disk.ledger[each.key].id
+  virtual_machine_id = azurerm_linux_virtual_machine.server[each.key].id
+  lun                = 0
+  caching            = "None"
+}
+
+module "update" {
+  source     = "../../modules/update"
+  scripts    = module.settlement.update
+  logins     = { for name, address in local.addresses : name => "joule@${address}" }
+  ssh        = var.ssh
+  depends_on = [azurerm_virtual_machine_data_disk_attachment.ledger]
 }
 
 # Make these, and bring them and tokens.hcl to /etc/joule: the servers wait for them.

@@ -40,6 +40,12 @@ variable "package" {
   type        = object({ url = string, sha256 = string })
 }
 
+variable "ssh" {
+  description = "The command that logs in to a machine by its name, such as \"ssh -J bastion\"."
+  type        = string
+  default     = null
+}
+
 module "supplier" {
   source   = "../../modules/supplier"
   hosts    = { for name in var.hosts : name => { class = "datacenter" } }
@@ -64,6 +70,19 @@ resource "google_compute_instance" "host" {
   network_interface {
     subnetwork = var.subnetwork
   }
+
+  # A machine that is replaced loses its host key. Settings come by the module update.
+  lifecycle {
+    ignore_changes = all
+  }
+}
+
+module "update" {
+  source     = "../../modules/update"
+  scripts    = module.supplier.update
+  logins     = { for name in var.hosts : name => name }
+  ssh        = var.ssh
+  depends_on = [google_compute_instance.host]
 }
 
 # joule host key prints a machine's key, on the machine.

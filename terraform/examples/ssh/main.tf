@@ -23,7 +23,7 @@ module "settlement" {
 
 resource "terraform_data" "server" {
   for_each         = var.servers
-  triggers_replace = module.settlement.files[each.key]
+  triggers_replace = each.value
 
   connection {
     host = each.value
@@ -51,12 +51,15 @@ resource "terraform_data" "server" {
     destination = "/etc/joule/tokens.hcl"
   }
   provisioner "remote-exec" {
-    inline = concat(
-      ["set -e", "chmod 600 /etc/joule/${each.key}-key.pem /etc/joule/tokens.hcl"],
-      [for path, content in module.settlement.files[each.key] : "echo '${base64encode(content)}' | base64 -d >'${path}'"],
-      ["systemctl daemon-reload", "systemctl enable joule-server", "systemctl restart joule-server"],
-    )
+    inline = ["chmod 600 /etc/joule/${each.key}-key.pem /etc/joule/tokens.hcl"]
   }
+}
+
+module "update" {
+  source     = "../../modules/update"
+  scripts    = module.settlement.update
+  logins     = { for name, address in var.servers : name => "root@${address}" }
+  depends_on = [terraform_data.server]
 }
 
 output "certificates" {

@@ -47,6 +47,7 @@ locals {
     "/etc/systemd/system/joule-server.service" = templatefile("${path.module}/joule-server.service.tftpl", {
       config   = "${var.config_dir}/server.hcl"
       data_dir = s.data_dir
+      own_disk = s.data_disk != null
     })
   } }
 
@@ -59,9 +60,29 @@ locals {
     "DEBIAN_FRONTEND=noninteractive apt-get install -y -q --no-install-recommends -o Dpkg::Options::=--force-confold /var/cache/joule.deb",
   ]
 
+  mount = { for name, s in var.servers : name => [for disk in compact([s.data_disk]) :
+    "echo '${base64encode(templatefile("${path.module}/disk.sh.tftpl", { disk = disk, dir = s.data_dir }))}' | base64 -d | sh"
+  ] }
+
+  # Servers reach each other by their addresses, whatever clients call them.
+  inner_urls = { for name, s in var.servers : name => "${local.tls ? "https" : "http"}://${local.hosts[name]}:${s.api_port}" }
+
+  update = { for name in keys(var.servers) : name => templatefile("${path.module}/update.sh.tftpl", {
+    name          = name
+    config_dir    = var.config_dir
+    files         = local.files[name]
+    install       = local.install
+    mount         = local.mount[name]
+    digest        = sha256(jsonencode([local.files[name], local.install, local.mount[name]]))
+    url           = local.inner_urls[name]
+    others        = [for other, url in local.inner_urls : url if other != name]
+    curl_options  = local.tls ? "--cacert '${local.certificates[name].ca}'" : ""
+    ready_timeout = var.ready_timeout
+  }) }
+
   cloud_init = { for name in keys(var.servers) : name => join("\n", ["#cloud-config", yamlencode({
     write_files = [for path, content in local.files[name] : { path = path, content = content, permissions = "0644" }]
     # One command: what follows a step that failed must not run.
-    runcmd = [join(" && ", concat(local.install, ["systemctl daemon-reload", "systemctl enable --now joule-server.service"]))]
+    runcmd = [join(" && ", concat(local.install, local.mount[name], ["systemctl daemon-reload", "systemctl enable --now joule-server.service"]))]
   })]) }
 }

@@ -8,6 +8,11 @@ output "cloud_init" {
   value       = local.cloud_init
 }
 
+output "update" {
+  description = "Each server's script for the module update, which brings a changed setting or package to machines that run."
+  value       = local.update
+}
+
 output "urls" {
   description = "Where clients and hosts reach each server."
   value       = local.urls

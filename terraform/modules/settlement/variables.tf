@@ -1,11 +1,12 @@
 variable "servers" {
-  description = "The servers of the cluster by name. address: the IP address that each listens on and the others dial. public_name: the name or address by which clients reach it, if that is another. data_dir: where it keeps the ledger."
+  description = "The servers of the cluster by name. address: the IP address that each listens on and the others dial. public_name: the name or address by which clients reach it, if that is another. data_dir: where it keeps the ledger. data_disk: the device that is mounted there."
   type = map(object({
     address     = string
     public_name = optional(string)
     api_port    = optional(number, 7433)
     raft_port   = optional(number, 7434)
     data_dir    = optional(string, "/var/lib/joule-server")
+    data_disk   = optional(string)
   }))
   nullable = false
 
@@ -32,6 +33,10 @@ variable "servers" {
   validation {
     condition     = alltrue([for s in values(var.servers) : can(regex("^/[A-Za-z0-9._/-]+$", s.data_dir))])
     error_message = "servers: data_dir must be an absolute path of letters, digits, dots, underscores and dashes."
+  }
+  validation {
+    condition     = alltrue([for s in values(var.servers) : s.data_disk == null || can(regex("^/[A-Za-z0-9._:/-]+$", s.data_disk))])
+    error_message = "servers: data_disk must be the path of a device, such as /dev/disk/by-id/NAME."
   }
   validation {
     condition     = length(distinct(flatten([for s in values(var.servers) : ["${s.address} ${s.api_port}", "${s.address} ${s.raft_port}"]]))) == 2 * length(var.servers)
@@ -96,5 +101,17 @@ variable "package" {
   validation {
     condition     = var.package == null || can(regex("^[0-9a-f]{64}$", var.package.sha256))
     error_message = "package: sha256 must be 64 hexadecimal digits in lower case, as sha256sum prints them."
+  }
+}
+
+variable "ready_timeout" {
+  description = "Seconds that an update waits for a server to be ready."
+  type        = number
+  default     = 300
+  nullable    = false
+
+  validation {
+    condition     = var.ready_timeout >= 1 && floor(var.ready_timeout) == var.ready_timeout
+    error_message = "ready_timeout: want a whole number of seconds, 1 or more."
   }
 }

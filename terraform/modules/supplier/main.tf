@@ -31,14 +31,24 @@ locals {
     "DEBIAN_FRONTEND=noninteractive apt-get install -y -q -o Dpkg::Options::=--force-confold /var/cache/joule.deb",
   ]
 
+  # A Nomad client that runs already sees its new plugin only when it starts again.
+  start = [
+    "systemctl enable joule-hostd.service",
+    "systemctl restart joule-hostd.service",
+    "{ systemctl try-restart nomad.service || true; }",
+  ]
+
+  digests = { for name, files in local.files : name => sha256(jsonencode([files, local.install])) }
+
+  update = { for name, files in local.files : name => join("\n", concat(
+    ["set -eu", "if grep -qsx ${local.digests[name]} '${var.config_dir}/.applied'; then exit 0; fi", "rm -f '${var.config_dir}/.applied'"],
+    [for path, content in files : "mkdir -p '${dirname(path)}'; echo '${base64encode(content)}' | base64 -d >'${path}'"],
+    local.install, local.start, ["echo ${local.digests[name]} >'${var.config_dir}/.applied'"],
+  )) }
+
   cloud_init = { for name in keys(var.hosts) : name => join("\n", ["#cloud-config", yamlencode({
     write_files = [for path, content in local.files[name] : { path = path, content = content, permissions = "0644" }]
-    # One command: what follows a step that failed must not run. A Nomad client that
-    # runs already sees its new plugin only when it starts again.
-    runcmd = [join(" && ", concat(local.install, [
-      "systemctl enable joule-hostd.service",
-      "systemctl restart joule-hostd.service",
-      "{ systemctl try-restart nomad.service || true; }",
-    ]))]
+    # One command: what follows a step that failed must not run.
+    runcmd = [join(" && ", concat(local.install, local.start))]
   })]) }
 }

@@ -8,6 +8,11 @@ output "cloud_init" {
   value       = local.cloud_init
 }
 
+output "update" {
+  description = "Each host's script for the module update, which brings a changed setting or package to machines that run."
+  value       = local.update
+}
+
 output "enroll" {
   description = "The command with which an operator takes each host in. HOST.pub is what joule host key prints on the machine."
   value = { for name, h in var.hosts : name =>

@@ -4294,6 +4294,7 @@ func (x *MoveSlotResponse) GetMove() *SlotMove {
 type GetCustomerRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Customer      string                 `protobuf:"bytes,1,opt,name=customer,proto3" json:"customer,omitempty"`
+	Namespace     string                 `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"` // in place of customer: the one who has this namespace
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4331,6 +4332,13 @@ func (*GetCustomerRequest) Descriptor() ([]byte, []int) {
 func (x *GetCustomerRequest) GetCustomer() string {
 	if x != nil {
 		return x.Customer
+	}
+	return ""
+}
+
+func (x *GetCustomerRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
 	}
 	return ""
 }
@@ -5216,9 +5224,10 @@ const file_joule_v1_settlement_proto_rawDesc = "" +
 	"\bto_lease\x18\x05 \x01(\x04R\atoLease\x12\x14\n" +
 	"\x05drill\x18\x06 \x01(\bR\x05drill\":\n" +
 	"\x10MoveSlotResponse\x12&\n" +
-	"\x04move\x18\x01 \x01(\v2\x12.joule.v1.SlotMoveR\x04move\"0\n" +
+	"\x04move\x18\x01 \x01(\v2\x12.joule.v1.SlotMoveR\x04move\"N\n" +
 	"\x12GetCustomerRequest\x12\x1a\n" +
-	"\bcustomer\x18\x01 \x01(\tR\bcustomer\"r\n" +
+	"\bcustomer\x18\x01 \x01(\tR\bcustomer\x12\x1c\n" +
+	"\tnamespace\x18\x02 \x01(\tR\tnamespace\"r\n" +
 	"\x13GetCustomerResponse\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12)\n" +
