@@ -135,7 +135,7 @@ func (b *builder) commands() []*cli.Command {
 	cmds := []*cli.Command{
 		b.customer(), b.deposit(), b.withdraw(), b.bill(), b.balance(), b.statement(),
 		b.supplier(), b.host(), b.offer(), b.lease(), b.pool(), b.service(), b.capacity(),
-		b.rate(), b.mint(), b.policy(), b.stake(), b.fine(), b.correction(), b.refund(), b.budget(), b.token(), b.status(), b.errors(),
+		b.rate(), b.mint(), b.policy(), b.stake(), b.fine(), b.correction(), b.refund(), b.debt(), b.budget(), b.token(), b.status(), b.errors(),
 	}
 	if b.deps.RunAudit != nil {
 		cmds = append(cmds, b.audit())

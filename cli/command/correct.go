@@ -39,13 +39,15 @@ func (b *builder) correction() *cli.Command {
 		b.command(leaf{
 			name: "deposit", usage: "move a deposit to the customer whose it is, or back out", args: []string{"CUSTOMER"}, changing: true,
 			description: "CUSTOMER is who got it. What was too little is a deposit of its own, with a reference such as pay_123/2. " +
+				"For a chargeback give --out and --amount: USD that the customer has spent becomes its debt. " +
 				"Example: joule correction deposit acme --entry 4711 --to solar --why 'typed the wrong name' --yes",
 			flags: []cli.Flag{entryFlag("statement CUSTOMER"),
 				&cli.StringFlag{Name: "to", Usage: "the customer whose it is: `NAME`"},
 				&cli.BoolFlag{Name: "out", Usage: "back out, for it was too much", DisableDefaultText: true},
 				&cli.StringFlag{Name: "amount", Usage: "only this `AMOUNT` of it, in its currency; default all that the customer still has of it"},
 				whyFlag(), yesFlag("really move it (required)")},
-			notFound: "`joule customer list` lists the customers", insufficient: hintAccounts, run: correctDeposit,
+			notFound: "`joule customer list` lists the customers", run: correctDeposit,
+			insufficient: hintAccounts + "; with --out and --amount, USD that was spent becomes the customer's debt",
 		}),
 		b.command(leaf{
 			name: "list", usage: "list corrections, oldest first", args: []string{"[LEASE]"}, flags: pageFlags("corrections"), notFound: hintLeases, run: listCorrections,
@@ -105,7 +107,7 @@ func correctDeposit(in *invocation) error {
 		return err
 	}
 	c := resp.GetCorrection()
-	return in.done(c, 0, "correction %d of entry %d: %s", c.GetId(), c.GetEntry(), movedWords(c))
+	return in.done(c, 0, "correction %d of entry %d: %s%s", c.GetId(), c.GetEntry(), movedWords(c), debtWords(in.arg(0), resp.GetDebtNusd()))
 }
 
 // movedWords say what a correction moved.

@@ -112,8 +112,8 @@ func deposit(in *invocation) error {
 	if err != nil {
 		return err
 	}
-	return in.done(resp, currency, "deposited %s for %s: balance %s",
-		amount(currency, n), in.arg(0), amount(currency, resp.GetBalance()))
+	return in.done(resp, currency, "deposited %s for %s: balance %s%s",
+		amount(currency, n), in.arg(0), amount(currency, resp.GetBalance()), debtWords(in.arg(0), resp.GetDebtNusd()))
 }
 
 func accountTable(accounts []*joulev1.Account, prefix string) *output.Table {

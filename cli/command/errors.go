@@ -209,6 +209,8 @@ func (in *invocation) refusalHints(reason joulev1.ErrorReason) []string {
 		return one(in.leaf.notFound)
 	case joulev1.ErrorReason_ERROR_REASON_INSUFFICIENT:
 		return one(in.leaf.insufficient)
+	case joulev1.ErrorReason_ERROR_REASON_EXISTS:
+		return one(in.leaf.exists)
 	case joulev1.ErrorReason_ERROR_REASON_CONFLICT:
 		return one("a key belongs to one command and its values: leave --key out for a fresh one")
 	case joulev1.ErrorReason_ERROR_REASON_NO_RATE:

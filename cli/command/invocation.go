@@ -45,6 +45,7 @@ type leaf struct {
 	changing                 bool   // has --key
 	notFound                 string // hint for an unknown thing
 	insufficient             string // hint for a lack of funds
+	exists                   string // hint for what is there already
 	run                      func(*invocation) error
 }
 

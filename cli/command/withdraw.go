@@ -1,6 +1,7 @@
 package command
 
 import (
+	"fmt"
 	"io"
 	"math"
 
@@ -11,7 +12,10 @@ import (
 	"github.com/joulecloud/joule/settlement/money"
 )
 
-const hintWithdrawals = "`joule withdraw list` lists the withdrawals"
+const (
+	hintWithdrawals = "`joule withdraw list` lists the withdrawals"
+	hintBatch       = "if one payment paid several withdrawals, name them all, the confirmed ones too: joule withdraw confirm-batch NUMBER NUMBER… --ref REFERENCE"
+)
 
 // partyFlags say whose balance money comes from.
 func partyFlags() []cli.Flag {
@@ -36,7 +40,7 @@ func (b *builder) withdraw() *cli.Command {
 			name: "confirm", usage: "say that a requested withdrawal was paid out", args: []string{"NUMBER"}, changing: true,
 			description: "Example: joule withdraw confirm 3 --ref wire_3",
 			flags:       []cli.Flag{&cli.StringFlag{Name: "ref", Usage: "outside `REFERENCE` of the payment, which is booked once (required)"}},
-			notFound:    hintWithdrawals,
+			notFound:    hintWithdrawals, exists: hintBatch,
 			run: func(in *invocation) error {
 				id, err := in.number(0)
 				if err != nil {
@@ -52,6 +56,13 @@ func (b *builder) withdraw() *cli.Command {
 				}
 				return in.withdrawalDone(resp.GetWithdrawal())
 			},
+		}),
+		b.command(leaf{
+			name: "confirm-batch", usage: "say that one payment paid several requested withdrawals", args: []string{"NUMBER", "[NUMBER…]"}, changing: true,
+			description: "All are confirmed or none. To add some to a payment that is booked, also name one that was confirmed with it. " +
+				"Example: joule withdraw confirm-batch 3 4 7 --ref 0xfeed",
+			flags:    []cli.Flag{&cli.StringFlag{Name: "ref", Usage: "outside `REFERENCE` of the payment, which is booked once (required)"}},
+			notFound: hintWithdrawals, exists: hintBatch, run: confirmBatch,
 		}),
 		b.command(leaf{
 			name: "fail", usage: "say that a requested withdrawal could not be paid out, and give it back", args: []string{"NUMBER"}, changing: true,
@@ -86,6 +97,7 @@ func (b *builder) withdraw() *cli.Command {
 			description: "Example: joule withdraw record 12.5 --supplier west-dc --currency joule --ref wire_1",
 			flags:       append(partyFlags(), &cli.StringFlag{Name: "ref", Usage: "outside `REFERENCE` of the payment, which is booked once (required)"}),
 			notFound:    hintAccounts, insufficient: hintAccounts, run: recordWithdrawal,
+			exists: "if one payment paid several parties, give each part a reference of its own, such as REFERENCE/2",
 		}))
 }
 
@@ -166,9 +178,40 @@ func requestWithdrawal(in *invocation) error {
 	return in.withdrawalDone(resp.GetWithdrawal())
 }
 
+func confirmBatch(in *invocation) error {
+	ref, err := in.reference()
+	if err != nil {
+		return err
+	}
+	req := &joulev1.ConfirmBatchRequest{Ref: ref}
+	for _, text := range in.c.Args().Slice() {
+		id, err := parseUint("NUMBER", text, 1, uint32Max)
+		if err != nil {
+			return err
+		}
+		req.WithdrawalIds = append(req.WithdrawalIds, uint32(id))
+	}
+	req.Key = in.idempotencyKey()
+	resp, err := call(in, Client.ConfirmBatch, req)
+	if err != nil {
+		return err
+	}
+	return in.result(resp, 0, func(w io.Writer) error {
+		for _, v := range resp.GetWithdrawals() {
+			if _, err := fmt.Fprintln(w, output.Clean(withdrawalWords(v))); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
 func (in *invocation) withdrawalDone(w *joulev1.Withdrawal) error {
-	return in.done(w, 0, "withdrawal %d of %s from %s to %s: %s", w.GetId(), amount(w.GetCurrency(), w.GetAmount()),
-		w.GetAccount(), w.GetTo(), w.GetState())
+	return in.done(w, 0, "%s", withdrawalWords(w))
+}
+
+func withdrawalWords(w *joulev1.Withdrawal) string {
+	return fmt.Sprintf("withdrawal %d of %s from %s to %s: %s", w.GetId(), amount(w.GetCurrency(), w.GetAmount()), w.GetAccount(), w.GetTo(), w.GetState())
 }
 
 func listWithdrawals(in *invocation) error {

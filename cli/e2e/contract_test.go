@@ -74,7 +74,7 @@ func TestNoFunds(t *testing.T) {
 // Funds that run out midway stop the task before the hold is overdrawn.
 func TestFundsRunOut(t *testing.T) {
 	f := cluster(t)
-	// The first slice of a task here is 60 s of base, of every core, and of
+	// The smallest hold of a task here is 10 s of base, of every core, and of
 	// 64 MiB; this is enough for it and a few seconds more.
 	r, err := f.cluster.API.ListLeases(t.Context(), &joulev1.ListLeasesRequest{Customer: "acme", Host: "crowd-1"})
 	if err != nil {
@@ -87,7 +87,7 @@ func TestFundsRunOut(t *testing.T) {
 	l := r.Leases[0]
 	perHour := l.Prices.BaseNusdPerHour + int64(l.Resources.MilliCores)*l.Prices.CpuNusdPerHour/1000 +
 		int64(l.Resources.MemoryMib)*l.Prices.MemoryNusdPerHour/1024
-	if err := f.customer(t.Context(), "frugal", perHour/60+l.Prices.BaseNusdPerHour*4/3600); err != nil {
+	if err := f.customer(t.Context(), "frugal", perHour/360+l.Prices.BaseNusdPerHour*4/3600); err != nil {
 		t.Fatal(err)
 	}
 	spec := sleepFor(50 * time.Second)

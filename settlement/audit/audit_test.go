@@ -250,7 +250,7 @@ func TestAuditOfARightJournal(t *testing.T) {
 			kinds[e.Kind], reasons[e.Transfer.Reason] = true, true
 		}
 	}
-	for r := ledger.ReasonDeposit; r <= ledger.ReasonBuyStake; r++ {
+	for r := ledger.ReasonDeposit; r <= ledger.ReasonWriteOff; r++ {
 		if !reasons[r] {
 			t.Errorf("the script has no transfer for reason %d", r)
 		}
@@ -295,6 +295,9 @@ func TestAuditOfRandomJournals(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		w := newWorld().setUp()
 		w.do(&ledger.SetPolicy{FeePPM: rapid.Uint32Range(0, 500_000).Draw(rt, "fee"), SliceMs: rapid.Uint32Range(1, 5000).Draw(rt, "slice")})
+		if rapid.Bool().Draw(rt, "revised") {
+			w.do(&ledger.ReviseRules{}, &ledger.SetPolicy{FeePPM: 30_000, SliceMs: rapid.Uint32Range(5000, 600*minute).Draw(rt, "long slice")})
+		}
 		for range rapid.IntRange(5, 40).Draw(rt, "steps") {
 			lease := ledger.LeaseID(rapid.Uint64Range(1, max(1, uint64(w.l.LeaseCount()))).Draw(rt, "lease"))
 			amount := rapid.Int64Range(1, 2*usd).Draw(rt, "amount")

@@ -107,6 +107,8 @@ func (b *books) entry(e *ledger.Entry) {
 		b.opened(e, f)
 	case *ledger.LeaseClosed:
 		b.closed(e, f)
+	case *ledger.DebtWrittenOff:
+		b.writtenOff(e, f)
 	case *ledger.RecoveryNoted:
 		b.r.note("server %s went on from block %d after the loss of a majority: what only the lost servers had is not here", f.Server, f.Block)
 	default:
@@ -144,15 +146,21 @@ func (b *books) transfer(e *ledger.Entry, announced bool) {
 	if from.Name == "issuance" && from.balance < -int64(ledger.JouleSupplyMax) {
 		b.find(CheckBalances, e, "%d nJ are minted, the cap is %d", -from.balance, int64(ledger.JouleSupplyMax))
 	}
+	if to.balance > 0 && strings.HasPrefix(to.Name, "owed/") {
+		b.find(CheckBalances, e, "account %q gets %d more than was owed", to.Name, to.balance)
+	}
 	if !announced {
 		b.route(e, from, to)
 	}
 }
 
-// mayOverdraw: only the outside and the mint carry the negative side, and of
+// mayOverdraw: only the outside, the mint, debts and losses carry the negative side, and of
 // JOULE the outside has no more than was withdrawn.
 func (a *account) mayOverdraw() bool {
-	return a.Name == "external" && a.Currency == ledger.USD || a.Name == "issuance" && a.Currency == ledger.JOULE
+	if a.Currency == ledger.JOULE {
+		return a.Name == "issuance"
+	}
+	return a.Name == "external" || a.Name == "losses" || strings.HasPrefix(a.Name, "owed/")
 }
 
 // parties are the account names that a lease's transfers may go between.
@@ -193,6 +201,11 @@ func (b *books) route(e *ledger.Entry, from, to *account) {
 	case ledger.ReasonBond:
 		name, ok := strings.CutPrefix(to.Name, "stake/")
 		if !ok || from.Name != "external" && from.Name != "supplier/"+name || t.Lease != 0 || t.Currency != ledger.JOULE {
+			wrong()
+		}
+		return
+	case ledger.ReasonDebt, ledger.ReasonRepay:
+		if !b.isDebtRoute(t, from, to) {
 			wrong()
 		}
 		return

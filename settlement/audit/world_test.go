@@ -115,7 +115,7 @@ func fullScript() *world {
 	w.do(&ledger.Correct{Lease: 1, Entry: w.charge(1), Operator: "ann", Why: "clock", Legs: []ledger.CorrectionLeg{
 		{From: ledger.PartyTreasury, To: ledger.PartyCustomer, Currency: ledger.USD, Amount: int64(le.ChargedNUSD)},
 		{From: ledger.PartySupplier, To: ledger.PartyTreasury, Currency: ledger.JOULE, Amount: 5}}}).must(10)
-	return w.booked()
+	return w.booked().revised()
 }
 
 // booked goes on with what is booked once, a retired host, a recovery and forgotten refusals.
@@ -144,6 +144,24 @@ func (w *world) booked() *world {
 		w.do(openLease("h1", "acme", "n2")).commit(10)
 	}
 	return w
+}
+
+// revised goes on under the revised rules: a batch of payouts, shared holds, a debt.
+func (w *world) revised() *world {
+	w.do(&ledger.ReviseRules{}, &ledger.CreateCustomer{Name: "late", Namespace: "late", PayIn: ledger.USD},
+		&ledger.SetStakePolicy{StakePolicy: ledger.StakePolicy{UnbondMs: 90 * minute}},
+		&ledger.SetPolicy{SliceMs: minute}, &ledger.SetOffer{Host: "h2", Prices: ledger.Prices{Base: 60 * usd / 100}},
+		&ledger.Deposit{Customer: "late", Currency: ledger.USD, Amount: 3*usd + usd/100, Ref: "card"}).must(10)
+	deposit, last := w.l.EntryCount(), w.l.WithdrawalCount()
+	request := &ledger.RequestWithdrawal{Party: ledger.PartyCustomer, Name: "late", Currency: ledger.USD, Amount: usd, To: "iban"}
+	w.do(request, request, &ledger.ConfirmBatch{Withdrawals: []ledger.WithdrawalID{last + 1, last + 2}, Ref: "batch"},
+		&ledger.BookOnce{Command: &ledger.Withdraw{Party: ledger.PartyCustomer, Name: "late", Currency: ledger.USD, Amount: usd, Ref: "out2"}},
+		openLease("h2", "late", "s1"), openLease("h2", "late", "s2")).must(10)
+	lease := w.l.LeaseCount()
+	w.use("h2", false, 900, 700, lease-1, lease).must(1000)
+	w.do(&ledger.CorrectDeposit{Entry: deposit, Customer: "late", Currency: ledger.USD, Deposited: 3*usd + usd/100, Amount: 3 * usd, Operator: "ann", Why: "charged back"}).must(10)
+	w.use("h2", true, 900, 700, lease).must(1000)
+	return w.do(&ledger.WriteOff{Customer: "late", Amount: usd, Operator: "ann", Why: "gone"}).must(10)
 }
 
 // charge is the sequence of the first charge of a lease.
@@ -180,7 +198,7 @@ func (w *world) office(rt *rapid.T, lease ledger.LeaseID, amount int64) {
 	withdrawal := ledger.WithdrawalID(rapid.Uint32Range(1, max(1, uint32(w.l.WithdrawalCount()))).Draw(rt, "withdrawal"))
 	operator := rapid.SampledFrom([]string{"ann", "bob"}).Draw(rt, "operator")
 	reason := rapid.SampledFrom([]ledger.FineReason{ledger.FineEquivocation, ledger.FineHostLost, ledger.FineBreach}).Draw(rt, "fine reason")
-	switch rapid.IntRange(0, 18).Draw(rt, "office") {
+	switch rapid.IntRange(0, 20).Draw(rt, "office") {
 	case 0, 1:
 		w.do(&ledger.ProposeRate{NUSDPerJoule: ledger.NUSD(rapid.Int64Range(50_000_000, 52_000_000).Draw(rt, "rate"))})
 	case 2:
@@ -225,6 +243,10 @@ func (w *world) office(rt *rapid.T, lease ledger.LeaseID, amount int64) {
 		w.do(&ledger.ApproveFine{Fine: fine, Operator: operator}, &ledger.AppealFine{Fine: fine, Supplier: party, Why: "w"})
 	case 17:
 		w.do(&ledger.VoidFine{Fine: fine, Operator: operator, Why: "w"})
+	case 19:
+		w.do(&ledger.WriteOff{Customer: "acme", Amount: ledger.NUSD(amount / 10), Operator: operator, Why: "w"})
+	case 20:
+		w.do(&ledger.ConfirmBatch{Withdrawals: []ledger.WithdrawalID{withdrawal, withdrawal + 1}, Ref: "r"})
 	case 18:
 		w.correctDeposit(rapid.SampledFrom([]string{"", "acme", "jou"}).Draw(rt, "to"), operator, amount)
 	}

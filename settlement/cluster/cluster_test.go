@@ -286,8 +286,11 @@ func TestNothingNewBeforeAllAreUpgraded(t *testing.T) {
 		return nil
 	})
 	b.eventually("forget refusals", func() error {
+		if _, err := b.all[0].node.Submit(t.Context(), mint); err != nil {
+			return err
+		}
 		return b.all[old].node.Read(t.Context(), func(l *ledger.Ledger) error {
-			if !l.RefusalsForgotten() {
+			if !l.Revised() {
 				return errors.New("they are all there")
 			}
 			return nil

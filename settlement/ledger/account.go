@@ -28,12 +28,15 @@ const (
 	accountSupplier
 	accountStake
 	accountUnbonding
+	accountOwed   // a customer's debt (rule M9)
+	accountLosses // debts that were written off
 )
 
 // accountPrefixes begin the names of the kinds; the party's name follows.
 var accountPrefixes = [...]string{accountWithdrawing: "withdrawing", accountEscrow: "escrow", accountCustomer: "customer/",
 
-	accountHold: "hold/", accountSupplier: "supplier/", accountStake: "stake/", accountUnbonding: "unbonding/"}
+	accountHold: "hold/", accountSupplier: "supplier/", accountStake: "stake/", accountUnbonding: "unbonding/",
+	accountOwed: "owed/", accountLosses: "losses"}
 
 // The accounts that every ledger has, opened in this order.
 const (
@@ -59,7 +62,7 @@ var systemAccounts = [...]AccountOpened{
 // AccountOpened names a new account.
 type AccountOpened struct {
 	ID       AccountID
-	Name     string // "customer/acme", "hold/acme", "supplier/west-dc", "treasury", "fees", "accrued", "external", "issuance", "withdrawing", "stake/west-dc", "unbonding/west-dc", "escrow"
+	Name     string // "customer/acme", "hold/acme", "supplier/west-dc", "treasury", "fees", "accrued", "external", "issuance", "withdrawing", "stake/west-dc", "unbonding/west-dc", "escrow", "owed/acme", "losses"
 	Currency Currency
 }
 
@@ -73,7 +76,9 @@ func (a *AccountOpened) Fields(f *Fields) {
 
 // mayOverdraw says which accounts carry the negative side (rule M2). JOULE
 // comes in by issuance alone, so external has JOULE only of what was withdrawn.
-func mayOverdraw(id AccountID) bool { return id == externalUSD || id == issuance }
+func (a *account) mayOverdraw(id AccountID) bool {
+	return id == externalUSD || id == issuance || a.kind == accountOwed || a.kind == accountLosses
+}
 
 // claim says whose an account is.
 type claim struct {
@@ -93,12 +98,15 @@ func (l *Ledger) claims() iter.Seq[claim] {
 			}
 		}
 		for _, c := range []claim{{l.withdrawing[0], accountWithdrawing, 0, USD}, {l.withdrawing[1], accountWithdrawing, 0, JOULE},
-			{l.escrow, accountEscrow, 0, JOULE}} {
+			{l.escrow, accountEscrow, 0, JOULE}, {l.losses, accountLosses, 0, USD}} {
 			if c.id != 0 && !yield(c) {
 				return
 			}
 		}
 		for i, c := range l.customers.all() {
+			if c.owed != 0 && !yield(claim{c.owed, accountOwed, uint32(i), USD}) {
+				return
+			}
 			for n, a := range customerAccounts {
 				if !yield(claim{c.first + AccountID(n), a.kind, uint32(i), a.currency}) {
 					return
@@ -150,7 +158,7 @@ func (l *Ledger) accountName(id AccountID) string {
 	switch a := l.accounts.get(int(id)); a.kind {
 	case accountSystem:
 		return systemAccounts[id-1].Name
-	case accountCustomer, accountHold:
+	case accountCustomer, accountHold, accountOwed:
 		return accountPrefixes[a.kind] + l.customerName(CustomerID(a.party))
 	case accountSupplier, accountStake, accountUnbonding:
 		return accountPrefixes[a.kind] + l.supplierName(SupplierID(a.party))
@@ -172,6 +180,8 @@ func (l *Ledger) AccountByName(name string, cur Currency) (Account, bool) {
 		id = l.withdrawing[cur-1]
 	} else if name == accountPrefixes[accountEscrow] && cur == JOULE {
 		id = l.escrow
+	} else if name == accountPrefixes[accountLosses] && cur == USD {
+		id = l.losses
 	} else {
 		for _, a := range systemAccounts {
 			if a.Name == name && a.Currency == cur {
@@ -185,6 +195,10 @@ func (l *Ledger) AccountByName(name string, cur Currency) (Account, bool) {
 // partyAccount is the account of a customer or supplier; 0: there is none.
 func (l *Ledger) partyAccount(prefix, name string, cur Currency) AccountID {
 	switch prefix {
+	case accountPrefixes[accountOwed]:
+		if c, ok := customerNamed(l, name); ok && cur == USD {
+			return l.customers.get(int(c)).owed
+		}
 	case accountPrefixes[accountCustomer], accountPrefixes[accountHold]:
 		c, ok := customerNamed(l, name)
 		switch {
@@ -219,7 +233,7 @@ func (l *Ledger) transfer(t *Transfer) {
 	from, to := l.accounts.edit(int(t.Debit)), l.accounts.edit(int(t.Credit))
 	t.Currency = from.currency
 	low := int64(0)
-	if mayOverdraw(t.Debit) {
+	if from.mayOverdraw(t.Debit) {
 		low = -math.MaxInt64
 	}
 	// from.balance ≥ low, so the difference below cannot wrap.
@@ -228,5 +242,8 @@ func (l *Ledger) transfer(t *Transfer) {
 	}
 	from.balance -= t.Amount
 	to.balance += t.Amount
+	if l.lent > 0 && to.kind == accountCustomer && to.currency == USD {
+		l.credited = append(l.credited, CustomerID(to.party))
+	}
 	l.emit(EntryTransfer).Transfer = *t
 }

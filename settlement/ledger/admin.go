@@ -328,9 +328,7 @@ func (l *Ledger) deposit(c *Deposit) Result {
 			return refuse(CodeInsufficient, "amount is %s, but only %s that was withdrawn can come back",
 				money(c.Amount, JOULE), money(out, JOULE))
 		}
-	} else if l.balance(externalUSD) < -math.MaxInt64+c.Amount {
-		// All other USD balances together are what external is short of, so
-		// this one check keeps every one of them within int64.
+	} else if !l.hasRoomForUSD(c.Amount) {
 		return refuse(CodeOverflow, "amount %s would take all deposits beyond %s",
 			money(c.Amount, USD), money(math.MaxInt64, USD))
 	}

@@ -54,7 +54,7 @@ func (l *Ledger) buyStake(c *BuyStake) Result {
 		return refuse(CodeNoRate, "no rate was ever set")
 	case l.pause != PauseNone:
 		return refuse(CodeNoRate, "the rate is %s, and nothing converts until there is another", nameOf(l.pause, "stale", "doubtful"))
-	case l.balance(externalUSD) < -math.MaxInt64+int64(c.Paid):
+	case !l.hasRoomForUSD(int64(c.Paid)):
 		return refuse(CodeOverflow, "paid %s would take all deposits beyond %s", money(int64(c.Paid), USD), money(math.MaxInt64, USD))
 	}
 	rate := l.rate()

@@ -17,7 +17,7 @@ type Capture struct{ frozen Ledger }
 // is all that has to be kept.
 func (l *Ledger) Capture() *Capture {
 	return &Capture{frozen: Ledger{
-		now: l.now, policy: l.policy, entryCount: l.entryCount,
+		now: l.now, policy: l.policy, entryCount: l.entryCount, revised: l.revised,
 		rates:       slices.Clip(l.rates),
 		inForce:     l.inForce,
 		pause:       l.pause,
@@ -28,6 +28,7 @@ func (l *Ledger) Capture() *Capture {
 		accounts:    l.accounts.capture(),
 		withdrawing: l.withdrawing,
 		escrow:      l.escrow,
+		losses:      l.losses,
 		customers:   l.customers.capture(),
 		suppliers:   l.suppliers.capture(),
 		hosts:       l.hosts.capture(),

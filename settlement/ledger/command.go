@@ -60,17 +60,20 @@ const (
 	KindSizePool          CommandKind = 44
 	KindFreeSlot          CommandKind = 45
 	KindCompactBatch      CommandKind = 46 // a UsageBatch with compact records
+	KindReviseRules       CommandKind = 47
+	KindWriteOff          CommandKind = 48
+	KindConfirmBatch      CommandKind = 49
 
-	KindLast = KindCompactBatch // that this version knows
+	KindLast = KindConfirmBatch // that this version knows
 )
 
 // OfUsage says whether commands of the kind are usage batches.
 func (k CommandKind) OfUsage() bool { return k == KindUsageBatch || k == KindCompactBatch }
 
 // Envelope is a command with its idempotency key (rule M7). The key is 1 to
-// KeyBytesMax bytes for every command but three that have none: UsageBatch, whose
-// records carry their own sequence, and Tick and ForgetRefusals, which do at any
-// time only what is due then.
+// KeyBytesMax bytes for every command but four that have none: UsageBatch, whose
+// records carry their own sequence, and Tick, ForgetRefusals and ReviseRules, which
+// do at any time only what is due then.
 type Envelope struct {
 	Key     string
 	Command Command
@@ -137,6 +140,9 @@ func init() {
 		KindSizePool:          keyed((*Ledger).sizePool),
 		KindFreeSlot:          keyed((*Ledger).freeSlot),
 		KindCompactBatch:      keyless((*Ledger).usageBatch).from(func() Command { return &UsageBatch{Records: []Record{{Compact: true}}} }),
+		KindReviseRules:       keyless((*Ledger).reviseRules),
+		KindWriteOff:          keyed((*Ledger).writeOff),
+		KindConfirmBatch:      keyed((*Ledger).confirmBatch),
 	}
 }
 

@@ -11,6 +11,9 @@ import (
 // brought, over all its corrections, and no more than its customer still has. A
 // deposit that came to a customer by such a correction is corrected like any
 // other. Result.ID is the correction's id.
+//
+// After ReviseRules, an Amount of USD goes back out even if the customer has spent it,
+// as with a chargeback. What the customer lacks becomes its debt (rule M9).
 type CorrectDeposit struct {
 	Entry    uint64 // sequence of the deposit's transfer
 	Customer string // that it went to
@@ -83,7 +86,11 @@ func (l *Ledger) correctDeposit(c *CorrectDeposit) Result {
 	}
 	outside := external(c.Currency)
 	to := outside
-	from, res := l.payer(PartyCustomer, c.Customer, c.Currency, c.Amount)
+	mustHave := c.Amount
+	if l.revised && c.Currency == USD && c.To == "" {
+		mustHave = 0
+	}
+	from, res := l.payer(PartyCustomer, c.Customer, c.Currency, mustHave)
 	if res.Code == CodeOK && c.To != "" {
 		to, res = l.payer(PartyCustomer, c.To, c.Currency, 0)
 	}
@@ -97,6 +104,9 @@ func (l *Ledger) correctDeposit(c *CorrectDeposit) Result {
 	if amount <= 0 || amount > left {
 		return refuse(CodeInsufficient, "entry %d: of the deposit of %s, %s are left to move, and customer %q has %s",
 			c.Entry, money(c.Deposited, c.Currency), money(left, c.Currency), c.Customer, money(l.balance(from), c.Currency))
+	}
+	if res, ok := l.lend(from, amount, ref("correction", l.CorrectionCount()+1)); !ok {
+		return res
 	}
 	i, row := l.corrections.add()
 	id := CorrectionID(i)

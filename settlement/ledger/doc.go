@@ -10,7 +10,7 @@
 // but where in memory a row's number stands. A Ledger is not safe for
 // concurrent use; what only reads may run beside what only reads.
 //
-// Rules M1 to M8, U2 to U4, U6, S1 to S3, F1 to F5 and T4 (docs/rules.md) are
+// Rules M1 to M9, U2 to U4, U6, S1 to S3, F1 to F5 and T4 (docs/rules.md) are
 // implemented here and nowhere else; each has a test that names it.
 //
 // # Pools
@@ -47,8 +47,7 @@
 //
 // Nothing happens by the passing of time alone. NextDue says when a Tick has
 // something to do, and the leader proposes one; a command before it finds the
-// window over all the same. So it is with refusals, which are forgotten after an
-// hour or two: see ForgetRefusals.
+// window over all the same.
 //
 // Input never panics: it is answered by a Result with a Code. A panic means
 // that an invariant is broken and the server must stop.

@@ -44,6 +44,7 @@ const (
 	EntryDevices         EntryKind = 35
 	EntrySlotMoved       EntryKind = 36
 	EntryPoolSized       EntryKind = 37
+	EntryWriteOff        EntryKind = 38
 )
 
 // Reason is why a transfer was made. Replicated: append only.
@@ -73,6 +74,9 @@ const (
 	ReasonRemedy          Reason = 19 // escrow → customer
 	ReasonForfeit         Reason = 20 // escrow → treasury
 	ReasonBuyStake        Reason = 21 // external → treasury (USD), then treasury → stake (JOULE)
+	ReasonDebt            Reason = 22 // owed → customer: what it lacks of a deposit that is taken back
+	ReasonRepay           Reason = 23 // customer → owed
+	ReasonWriteOff        Reason = 24 // losses → owed
 )
 
 // Entry is one line of the journal. Seq is dense from 1 over the whole ledger.
@@ -168,6 +172,7 @@ var facts = [...]func() Fact{
 	EntryDevices:         factOf[DevicesTaken],
 	EntrySlotMoved:       factOf[SlotMoved],
 	EntryPoolSized:       factOf[PoolSized],
+	EntryWriteOff:        factOf[DebtWrittenOff],
 }
 
 func factOf[F any, P interface {

@@ -373,9 +373,9 @@ func TestRestoreRefusesWhatNoLedgerCanBe(t *testing.T) {
 // the ledger says here what becomes of it.
 func TestCaptureKnowsEveryField(t *testing.T) {
 	followsFromTheRest := []string{"seed", "customerNames", "namespaces", "supplierNames", "hostNames", "hostKeys",
-		"jobs", "jobIndex", "leaseIndex", "pending", "deferred", "lists", "refusals", "entries", "usages", "records", "taken", "touched", "scratch", "input",
+		"jobs", "jobIndex", "leaseIndex", "pending", "deferred", "lists", "running", "payouts", "lent", "credited", "refusals", "entries", "usages", "records", "taken", "touched", "scratch", "input",
 		"corrected", "depositsMoved", "poolIndex", "deviceIndex", "takenFrom", "offenceIndex", "evidenceUsed", "unbondingsOf", "finesOf", "due"}
-	captured := []string{"now", "policy", "rates", "texts", "accounts", "withdrawing", "escrow", "customers", "suppliers", "hosts",
+	captured := []string{"now", "revised", "losses", "policy", "rates", "texts", "accounts", "withdrawing", "escrow", "customers", "suppliers", "hosts",
 		"jobNames", "leases", "leaseTerms", "keys", "turned", "refused", "entryCount", "inForce", "pause", "pauseSince", "override", "convertNext",
 		"pools", "slots", "tenures", "members", "devices", "handovers", "withdrawals", "corrections", "unbondings", "fines", "offences", "marks"}
 	typ := reflect.TypeFor[Ledger]()
@@ -391,7 +391,7 @@ func TestCaptureKnowsEveryField(t *testing.T) {
 // look at them, and fill cache lines as they were laid out to.
 func TestRowsAreLaidOut(t *testing.T) {
 	for typ, size := range map[reflect.Type]uintptr{
-		reflect.TypeFor[account](): 16, reflect.TypeFor[customer](): 16, reflect.TypeFor[supplier](): 32, reflect.TypeFor[host](): 88,
+		reflect.TypeFor[account](): 16, reflect.TypeFor[customer](): 24, reflect.TypeFor[supplier](): 32, reflect.TypeFor[host](): 88,
 		reflect.TypeFor[job](): 16, reflect.TypeFor[jobName](): 16, reflect.TypeFor[LeaseRow](): 5 * 64, reflect.TypeFor[leaseTerms](): 32,
 		reflect.TypeFor[keyRow](): 64,
 	} {

@@ -24,10 +24,9 @@ func (f *Fields) hash(cmd Command) InputHash {
 	return sum
 }
 
-// applyKeyed applies a command at most once per key (rule M7). Every outcome is
-// kept: a success for ever; a refusal for an hour at least, in which a repeat of
-// the call may be under way. After that the key is as good as new, and the same
-// call is tried anew. Only a malformed key leaves no trace.
+// applyKeyed carries a command out at most once per key (rule M7). A success is
+// remembered for ever. A refusal has changed nothing, so it leaves the key unused;
+// only before ReviseRules is it remembered too (see ForgetRefusals).
 func (l *Ledger) applyKeyed(env *Envelope) Result {
 	if n := len(env.Key); n == 0 || n > KeyBytesMax {
 		return refuse(CodeInvalid, "key must be 1 to %d bytes, got %d", KeyBytesMax, n)
@@ -41,12 +40,14 @@ func (l *Ledger) applyKeyed(env *Envelope) Result {
 		return res
 	}
 	res := c.keyed(l, env.Command)
-	l.remember(env.Key, &input, &res)
+	if res.Code == CodeOK || !l.revised {
+		l.remember(env.Key, &input, &res)
+	}
 	return res
 }
 
 // RefusalKeptMs is for how long a refusal is remembered at least under its key
-// (rule M7). No repeat of a call is under way for longer.
+// before ReviseRules. No repeat of a call is under way for longer.
 const RefusalKeptMs = 3_600_000
 
 // refusalsFew is how many refusals a ledger keeps for good before it begins to
@@ -86,9 +87,15 @@ type keyTable struct {
 
 func (t *keyTable) capture() keyTable { return keyTable{rows: t.rows.view(), texts: t.texts.view()} }
 
-// keyNamed finds a key's row in a table.
+// keyNamed finds a key's row in a table. After ReviseRules it passes over the old
+// refusals. Their rows stay, because leases refer to other rows by number.
 func keyNamed[T string | []byte](l *Ledger, t *keyTable, key T) (*keyRow, bool) {
-	i, ok := lookUp(l, &t.index, key, func(row int) []byte { return t.texts.from(t.rows.get(row).texts) })
+	i, ok := lookUp(l, &t.index, key, func(row int) []byte {
+		if k := t.rows.get(row); k.code == CodeOK || !l.revised {
+			return t.texts.from(k.texts)
+		}
+		return nil
+	})
 	if !ok {
 		return nil, false
 	}
@@ -164,7 +171,7 @@ func (l *Ledger) forgetRefusals(key string, _ *ForgetRefusals) Result {
 // there is nothing to forget.
 func (l *Ledger) RefusalsDue() (Time, bool) {
 	if l.turned == 0 {
-		return l.now, l.refusals >= refusalsFew
+		return l.now, l.refusals >= refusalsFew && !l.revised
 	}
 	return later(l.turned, RefusalKeptMs), l.refused[0].rows.len()+l.refused[1].rows.len() > 0
 }

@@ -289,7 +289,7 @@ func (l *Ledger) openLease(c *OpenLease) Result {
 	if c.Slots > 0 {
 		l.join(id, le, c.Group, c.Slots)
 	}
-	l.raise(id, le, slice)
+	l.refill(id, le, 0, slice)
 	l.leaseTerms.edit(int(id)).firstHold = le.Hold
 	return l.granted(id, le.Hold)
 }
@@ -323,21 +323,27 @@ func (l *Ledger) Lacks(id LeaseID) string {
 	return res.Msg
 }
 
-// checkFirstSlice says whether budget and balance allow the first hold.
+// checkFirstSlice says whether budget and balance allow the smallest first hold of a
+// new lease on the terms of le.
 func (l *Ledger) checkFirstSlice(le *LeaseRow, name string) (Result, bool) {
+	if res, ok := l.checkNoDebt(le.Customer); !ok {
+		return res, false
+	}
+	fresh := LeaseRow{Customer: le.Customer, PayIn: le.PayIn, Budget: le.Budget}
 	var sums job
 	if i, ok := jobNamed(l, le.Customer, name); ok {
-		sums = *l.jobs.get(i)
+		fresh.Job, sums = uint32(i), *l.jobs.get(i)
 	}
-	if room := sums.room(le.Budget); room < le.Slice {
+	ms := l.minimumMs(l.policy.SliceMs)
+	need := le.mostFor(ms)
+	switch _, left := l.findSurplus(0, &fresh, need); {
+	case left.budget > 0:
 		return refuse(CodeInsufficient, "job %q has %s left of its budget of %s, the first %s slice of this task needs %s",
-			name, money(int64(room), USD), money(int64(le.Budget), USD), span(l.policy.SliceMs), money(int64(le.Slice), USD)), false
-	}
-	cust := l.customers.get(int(le.Customer))
-	have, need := l.balance(cust.account(le.PayIn)), l.inPayIn(le, le.Slice)
-	if have < need {
+			name, money(int64(sums.room(le.Budget)), USD), money(int64(le.Budget), USD), span(ms), money(int64(need), USD)), false
+	case left.funds > 0:
+		have := l.balance(l.customers.get(int(le.Customer)).account(le.PayIn))
 		return refuse(CodeInsufficient, "customer %q has %s, the first %s slice of this task needs %s",
-			l.customerName(le.Customer), money(have, le.PayIn), span(l.policy.SliceMs), money(need, le.PayIn)), false
+			l.customerName(le.Customer), money(have, le.PayIn), span(ms), money(l.inPayIn(&fresh, need), le.PayIn)), false
 	}
 	return Result{}, true
 }
@@ -355,6 +361,7 @@ func addLease[T string | []byte](l *Ledger, row *LeaseRow, terms *leaseTerms, al
 	t.texts = l.texts.add(record)
 	l.leaseIndex.add(l.hash(record[:key]), i)
 	l.lists.addLease(le.Job, le.Reason == CloseNone)
+	l.running.addLease(le.Customer, le.Reason == CloseNone)
 
 	id := LeaseID(i)
 	cust := l.customers.get(int(le.Customer))
@@ -463,7 +470,7 @@ func (l *Ledger) closeLease(c *CloseLease) Result {
 	default:
 		return refuse(CodeClosed, "lease %d has ended", c.Lease)
 	}
-	l.raise(c.Lease, le, le.owed())
+	l.coverOwed(c.Lease, le)
 	l.charge(c.Lease, le)
 	l.end(c.Lease, le, c.Reason)
 	return Result{}
@@ -482,6 +489,7 @@ func (l *Ledger) end(id LeaseID, le *LeaseRow, reason CloseReason) {
 	le.Reason = reason
 	l.leaseTerms.edit(int(id)).closed = l.now
 	l.lists.closeLease(id, le.Job)
+	l.running.closeLease(le.Customer, id)
 	h := l.hosts.edit(int(le.Host))
 	h.openLeases--
 	value, _ := hourly(le.Resources, &le.Prices)

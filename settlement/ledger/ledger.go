@@ -8,6 +8,8 @@ type Ledger struct {
 	policy Policy
 	rates  []Rate // rates[i] has ID i+1
 
+	revised bool // see ReviseRules
+
 	inForce     RateID // the newest that ever was free to convert; 0: no rate yet
 	pause       PauseReason
 	pauseSince  Time
@@ -20,6 +22,9 @@ type Ledger struct {
 	accounts    narrow[account]
 	withdrawing [2]AccountID // by currency; 0: not opened yet
 	escrow      AccountID    // 0: not opened yet
+	losses      AccountID    // 0: not opened yet
+	lent        int64        // all debts and losses, in nUSD
+	credited    []CustomerID // who got USD in this command, for collectDebts
 
 	customers     narrow[customer]
 	customerNames index
@@ -40,6 +45,7 @@ type Ledger struct {
 	pending    idSet // leases with Unconverted > 0 or Deferred
 	deferred   int   // of them, leases with Deferred
 	lists      leaseLists
+	running    runningLeases
 
 	pools     narrow[pool]
 	poolIndex index
@@ -53,6 +59,7 @@ type Ledger struct {
 	takenFrom   map[LeaseID][]Time // of them, those of open leases; never ranged over
 
 	withdrawals wide[Withdrawal]
+	payouts     narrow[Payout] // follows from keys, so no snapshot has it
 	corrections wide[Correction]
 	corrected   map[LeaseID]corrected // what corrections sum up to
 
@@ -89,6 +96,7 @@ type Ledger struct {
 type customer struct {
 	texts textRef // name, namespace
 	first AccountID
+	owed  AccountID // 0: never in debt
 	payIn Currency
 }
 
@@ -166,10 +174,14 @@ func empty() *Ledger {
 // after TakeEntries; everything else in the result is the caller's.
 func (l *Ledger) Apply(now Time, env *Envelope) Result {
 	l.begin(now)
+	var res Result
 	if c := typeOf(env.Command); c.keyless != nil {
-		return c.keyless(l, env.Key, env.Command)
+		res = c.keyless(l, env.Key, env.Command)
+	} else {
+		res = l.applyKeyed(env)
 	}
-	return l.applyKeyed(env)
+	l.collectDebts()
+	return res
 }
 
 // begin moves the ledger's time on and starts the entries anew.

@@ -101,6 +101,7 @@ func addCustomer[T string | []byte](l *Ledger, row customer, name, namespace T) 
 	row.texts = l.texts.add(record)
 	i, c := l.customers.add()
 	*c = row
+	l.running.ends.add()
 	l.customerNames.add(l.hash(record[:n]), i)
 	l.namespaces.add(l.hash(record[n:]), i)
 	return CustomerID(i)

@@ -1,9 +1,6 @@
 package ledger
 
-import (
-	"bytes"
-	"crypto/sha256"
-)
+import "crypto/sha256"
 
 // BookOnce is a command that names what happened outside, a payment or a
 // decision, and is refused if that was booked before, by whatever command and
@@ -69,9 +66,9 @@ func (l *Ledger) reference(cmd Command) (what, ref string) {
 	case *Mint:
 		return "decision", c.Ref
 	case *Withdraw:
-		return "payout", c.Ref
+		return payout, c.Ref
 	case *ConfirmWithdrawal:
-		return "payout", c.Ref
+		return payout, c.Ref
 	case *Correct:
 		same := *c
 		same.Operator = ""
@@ -86,7 +83,17 @@ func (l *Ledger) reference(cmd Command) (what, ref string) {
 	return "", ""
 }
 
-const correction = "correction"
+const (
+	correction = "correction"
+	payout     = "payout"
+
+	referencePrefix = "\xff"
+)
+
+func referenceKey(what, ref string) string {
+	sum := sha256.Sum256([]byte(ref))
+	return referencePrefix + what + string(sum[:])
+}
 
 // bookOnce keeps references as keys that no caller can use, for they aren't
 // UTF-8. What was refused may be tried again.
@@ -98,37 +105,27 @@ func (l *Ledger) bookOnce(c *BookOnce) Result {
 	if l.confirmed(c.Command) {
 		return typeOf(c.Command).keyed(l, c.Command) // says again what is so, and changes nothing
 	}
-	sum := sha256.Sum256([]byte(ref))
-	key := "\xff" + what + string(sum[:])
+	key := referenceKey(what, ref)
 	if k, ok := keyNamed(l, &l.keys, key); ok {
 		if what == correction {
 			return refuse(CodeExists, "why: the same correction was made before, as entry %d: if it is meant once more, say so here", k.id)
 		}
-		return refuse(CodeExists, "ref: %s %s was booked before, as entry %d", what, quote(ref), k.id)
+		return bookedBefore(what, ref, k)
 	}
 	first := l.entryCount + 1
 	res := typeOf(c.Command).keyed(l, c.Command)
 	if res.Code == CodeOK && ref != "" {
-		addKey(l, &l.keys, &keyRow{id: first}, key, "")
+		row := keyRow{id: first}
+		if w, ok := c.Command.(*Withdraw); ok {
+			l.addPayout(w, &row)
+		}
+		addKey(l, &l.keys, &row, key, "")
 	}
 	return res
 }
 
-// Payouts returns the first entries of what was booked as a payout, among the
-// references from a place on, and the place to go on from; 0: there are no more. It
-// looks at no more than limit of them, since commands wait meanwhile.
-func (l *Ledger) Payouts(from, limit int) (entries []uint64, next int) {
-	last := min(l.keys.rows.len(), from+limit)
-	for i := from + 1; i <= last; i++ {
-		row := l.keys.rows.get(i)
-		if bytes.HasPrefix(l.keys.texts.text(row.texts, 0), []byte("\xffpayout")) {
-			entries = append(entries, row.id)
-		}
-	}
-	if last == l.keys.rows.len() {
-		last = 0
-	}
-	return entries, last
+func bookedBefore(what, ref string, k *keyRow) Result {
+	return refuse(CodeExists, "ref: %s %s was booked before, as entry %d", what, quote(ref), k.id)
 }
 
 // confirmed says whether cmd confirms a withdrawal that it was confirmed as.

@@ -9,7 +9,7 @@ import (
 // what every later step relies on is checked here, the money by Verify.
 func FromState(st *State) (*Ledger, error) {
 	l := empty()
-	l.now, l.entryCount, l.policy = st.Now, st.EntryCount, st.Policy
+	l.now, l.entryCount, l.policy, l.revised = st.Now, st.EntryCount, st.Policy, st.Revised
 	if st.Now < 0 {
 		return nil, fmt.Errorf("restore ledger: now is %d", st.Now)
 	}
@@ -49,6 +49,7 @@ func FromState(st *State) (*Ledger, error) {
 	if err := l.restoreKeys(st); err != nil {
 		return nil, err
 	}
+	l.restorePayouts()
 	for id, t := range l.leaseTerms.all() {
 		if t.key == 0 || l.keys.rows.get(int(t.key)).id != uint64(id) || !l.keys.rows.get(int(t.key)).granted {
 			return nil, fmt.Errorf("restore lease %d: it was not opened under key %d", id, t.key)
@@ -75,8 +76,8 @@ func restoreTable[T any](what string, t *Table[T], restore func(id int, row *T) 
 
 // restoreParties restores accounts and whose they are.
 func (l *Ledger) restoreParties(st *State) error {
-	if err := restoreTable("account", &st.Balances, func(id int, balance *int64) error {
-		if *balance < 0 && !mayOverdraw(AccountID(id)) || *balance == math.MinInt64 {
+	if err := restoreTable("account", &st.Balances, func(_ int, balance *int64) error {
+		if *balance == math.MinInt64 {
 			return fmt.Errorf("balance %d", *balance)
 		}
 		l.accounts.edit(int(l.addAccount(accountNone, 0, 0))).balance = *balance
@@ -84,7 +85,7 @@ func (l *Ledger) restoreParties(st *State) error {
 	}); err != nil {
 		return err
 	}
-	l.withdrawing, l.escrow = st.Withdrawing, st.Escrow
+	l.withdrawing, l.escrow, l.losses = st.Withdrawing, st.Escrow, st.Losses
 	if err := restoreTable("customer", &st.Customers, l.restoreCustomer); err != nil {
 		return err
 	}
@@ -98,10 +99,17 @@ func (l *Ledger) restoreParties(st *State) error {
 		}
 		a := l.accounts.edit(int(c.id))
 		a.kind, a.party, a.currency = c.kind, c.party, c.currency
+		if a.balance < 0 && !a.mayOverdraw(c.id) {
+			return fmt.Errorf("restore account %d: balance %d", c.id, a.balance)
+		}
 		claimed++
 	}
 	if n := l.accounts.len(); claimed != n {
 		return fmt.Errorf("restore accounts: %d of %d are nobody's", n-claimed, n)
+	}
+	var err error
+	if l.lent, err = l.sumLent(); err != nil {
+		return fmt.Errorf("restore %w", err)
 	}
 	return restoreTable("host", &st.Hosts, l.restoreHost)
 }
@@ -114,7 +122,7 @@ func (l *Ledger) restoreCustomer(_ int, c *CustomerState) error {
 	if dup || other || !within(c.Name, NameBytesMax) || !within(c.Namespace, NomadNameBytesMax) || c.PayIn != USD && c.PayIn != JOULE {
 		return fmt.Errorf("name %.99q, namespace %.300q, pays in %d: out of range or there twice", c.Name, c.Namespace, c.PayIn)
 	}
-	addCustomer(l, customer{payIn: c.PayIn, first: c.First}, c.Name, c.Namespace)
+	addCustomer(l, customer{payIn: c.PayIn, first: c.First, owed: c.Owed}, c.Name, c.Namespace)
 	return nil
 }
 
@@ -193,7 +201,7 @@ func (p *Prices) valid() bool {
 }
 
 func (l *Ledger) restoreKeys(st *State) error {
-	if st.Turned < 0 || st.Turned > st.Now || st.Turned == 0 && st.Refused[0].Count+st.Refused[1].Count > 0 {
+	if st.Turned < 0 || st.Turned > st.Now || (st.Turned == 0 || st.Revised) && st.Refused[0].Count+st.Refused[1].Count > 0 {
 		return fmt.Errorf("restore refusals: %d and %d, last forgotten at %d", st.Refused[0].Count, st.Refused[1].Count, st.Turned)
 	}
 	l.turned = st.Turned

@@ -11,7 +11,7 @@ import (
 func (l *Ledger) stateOfTables(st *State) {
 	st.InForce, st.Paused, st.PausedSince = l.inForce, l.pause, l.pauseSince
 	st.OverrideRate, st.OverrideUntil, st.ConvertNext = l.override.rate, l.override.until, l.convertNext
-	st.Withdrawing, st.Escrow = l.withdrawing, l.escrow
+	st.Withdrawing, st.Escrow, st.Losses = l.withdrawing, l.escrow, l.losses
 	st.Withdrawals, st.Corrections = rowsOf(&l.withdrawals), rowsOf(&l.corrections)
 	st.Unbondings, st.Fines, st.Offences = rowsOf(&l.unbondings), rowsOf(&l.fines), rowsOf(&l.offences)
 	st.Marks = slices.Clone(l.marks)

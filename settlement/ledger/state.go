@@ -13,6 +13,7 @@ type State struct {
 	EntryCount uint64
 	Policy     Policy
 	Rates      []Rate
+	Revised    bool // see ReviseRules
 
 	InForce       RateID
 	Paused        PauseReason
@@ -22,6 +23,7 @@ type State struct {
 	ConvertNext   LeaseID      // where a Tick goes on converting; 0: nowhere
 	Withdrawing   [2]AccountID // of USD and JOULE that are being withdrawn; 0: not opened yet
 	Escrow        AccountID    // 0: not opened yet
+	Losses        AccountID    // 0: not opened yet
 	Withdrawals   []Withdrawal
 	Corrections   []Correction
 	Unbondings    []Unbonding
@@ -79,6 +81,7 @@ type CustomerState struct {
 	Name, Namespace []byte
 	PayIn           Currency
 	First           AccountID
+	Owed            AccountID // of its debt; 0: not opened yet
 }
 
 func (c *CustomerState) Fields(f *Fields) {
@@ -230,11 +233,11 @@ func (k *KeyState) Fields(f *Fields) {
 // State returns the ledger's state. Its tables read the ledger while they are
 // iterated, so it may not change until then.
 func (l *Ledger) State() *State {
-	st := &State{Now: l.now, EntryCount: l.entryCount, Policy: l.policy, Rates: append([]Rate(nil), l.rates...)}
+	st := &State{Now: l.now, EntryCount: l.entryCount, Policy: l.policy, Revised: l.revised, Rates: append([]Rate(nil), l.rates...)}
 	l.stateOfTables(st)
 	st.Balances = tableOf(&l.accounts, func(_ int, a *account, balance *int64) { *balance = a.balance })
 	st.Customers = tableOf(&l.customers, func(_ int, c *customer, out *CustomerState) {
-		*out = CustomerState{Name: l.texts.text(c.texts, 0), Namespace: l.texts.text(c.texts, 1), PayIn: c.payIn, First: c.first}
+		*out = CustomerState{Name: l.texts.text(c.texts, 0), Namespace: l.texts.text(c.texts, 1), PayIn: c.payIn, First: c.first, Owed: c.owed}
 	})
 	st.Suppliers = tableOf(&l.suppliers, func(_ int, s *supplier, out *SupplierState) {
 		*out = SupplierState{Name: l.texts.text(s.texts, 0), Joule: s.joule, Stake: s.stake, Unbonding: s.unbonding}

@@ -116,6 +116,9 @@ func (l *Ledger) usageBatch(key string, b *UsageBatch) Result {
 			l.touch(b.Records[i:min(i+touchAhead, len(b.Records))])
 		}
 		l.records = append(l.records, l.record(b.Host, &b.Records[i]))
+		if len(l.credited) > 0 {
+			l.collectDebts() // before the next lease holds what this one released
+		}
 	}
 	return Result{Records: l.records[first:len(l.records):len(l.records)]}
 }
@@ -249,9 +252,9 @@ func (l *Ledger) accept(r *Record, le *LeaseRow) (charged NUSD) {
 	owed := le.owed()
 	if r.Final || le.Stop != CloseNone {
 		// Nothing is set aside for a task that is not to run on.
-		l.raise(id, le, owed)
+		l.coverOwed(id, le)
 	} else if !l.covers(le, addSat(int64(owed), int64(le.Slice))) {
-		l.raise(id, le, NUSD(addSat(int64(owed), addSat(int64(le.Slice), int64(le.Slice)))))
+		l.refill(id, le, owed, plus(le.Slice, le.Slice))
 	}
 	charged = l.charge(id, le)
 	switch {
@@ -261,17 +264,19 @@ func (l *Ledger) accept(r *Record, le *LeaseRow) (charged NUSD) {
 			reason = le.Stop
 		}
 		l.end(id, le, reason)
-	case !l.goesOn(le):
+	case !l.goesOn(id, le):
 		le.Stop = CloseFunds // a stop once asked for stands, whatever comes in later
 	}
 	return charged
 }
 
 // goesOn says whether the task may run on: what it used is charged, or can be
-// once there is a rate again, and the next slice is covered.
-func (l *Ledger) goesOn(le *LeaseRow) bool {
+// once there is a rate again, and its hold has the minimum. A whole slice is tried
+// first, because that needs nothing but the row.
+func (l *Ledger) goesOn(id LeaseID, le *LeaseRow) bool {
 	owed := le.owed()
-	return (owed == 0 || le.Deferred) && l.covers(le, addSat(int64(owed), int64(le.Slice)))
+	return (owed == 0 || le.Deferred) &&
+		(l.covers(le, int64(plus(owed, le.Slice))) || l.covers(le, int64(plus(owed, l.minimum(id, le)))))
 }
 
 // covers says whether the hold is good for an amount of USD.

@@ -100,7 +100,7 @@ func (l *Ledger) Verify() error {
 func (l *Ledger) verifyAccounts() error {
 	var usd, joule [2]uint64 // two's complement in 128 bits
 	for i, a := range l.accounts.all() {
-		if a.balance < 0 && !mayOverdraw(AccountID(i)) {
+		if a.balance < 0 && !a.mayOverdraw(AccountID(i)) {
 			return fmt.Errorf("verify account %q: balance %d", l.accountName(AccountID(i)), a.balance)
 		}
 		sum := &usd
@@ -113,6 +113,11 @@ func (l *Ledger) verifyAccounts() error {
 	}
 	if usd != [2]uint64{} || joule != [2]uint64{} {
 		return fmt.Errorf("verify sums: USD %x, JOULE %x, want 0", usd, joule)
+	}
+	if lent, err := l.sumLent(); err != nil {
+		return fmt.Errorf("verify %w", err)
+	} else if lent != l.lent {
+		return fmt.Errorf("verify debts and losses: %d, counted were %d", lent, l.lent)
 	}
 	if minted := -l.balance(issuance); minted < 0 || minted > int64(JouleSupplyMax) {
 		return fmt.Errorf("verify issuance: %d nJ minted, cap %d", minted, JouleSupplyMax)
@@ -231,6 +236,10 @@ func (l *Ledger) verifyKeys() error {
 			return fmt.Errorf("verify keys %d: %d are found of %d", n, t.index.n, t.rows.len())
 		}
 		for i, k := range t.rows.all() {
+			if l.revised && k.code != CodeOK { // no key finds it any more
+				refusals++
+				continue
+			}
 			key := t.texts.text(k.texts, 0)
 			for _, other := range l.keyTables() {
 				if got, ok := keyNamed(l, other, key); ok != (other == t) || ok && got != k {

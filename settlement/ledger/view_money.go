@@ -239,11 +239,11 @@ func (l *Ledger) NextOwed(after LeaseID) (Owed, bool) {
 }
 
 // OutOfBudget says whether a lease's job has too little left of its budget for
-// another slice: then that is why it stops, not its customer's funds.
+// another hold: then that is why it stops, not its customer's funds.
 func (l *Ledger) OutOfBudget(id LeaseID) bool {
 	if id == 0 || id > l.LeaseCount() {
 		return false
 	}
 	le := l.leases.get(int(id))
-	return le.Budget > 0 && l.jobs.get(int(le.Job)).room(le.Budget) < le.Slice
+	return le.Budget > 0 && l.jobs.get(int(le.Job)).room(le.Budget) < l.minimum(id, le)
 }

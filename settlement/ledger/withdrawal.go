@@ -206,6 +206,11 @@ func (l *Ledger) requestWithdrawal(c *RequestWithdrawal) Result {
 	if res.Code != CodeOK {
 		return res
 	}
+	if c.Party == PartyCustomer { // a debtor has no USD, but may have JOULE
+		if res, ok := l.checkNoDebt(CustomerID(l.accounts.get(int(from)).party)); !ok {
+			return res
+		}
+	}
 	to := l.withdrawingAccount(c.Currency)
 	i, row := l.withdrawals.add()
 	id := WithdrawalID(i)

@@ -193,6 +193,14 @@ func (n *Node) proposeHere(ctx context.Context, encoded []byte, commands int) ([
 	if n.restoring.Load() {
 		return nil, ErrRestoring
 	}
+	if err := n.reviseRules(ctx); err != nil {
+		return nil, err
+	}
+	return n.commit(ctx, encoded, commands)
+}
+
+// commit stamps a batch, puts it into the log and waits for its results.
+func (n *Node) commit(ctx context.Context, encoded []byte, commands int) ([]ledger.Result, error) {
 	if err := wire.StampCommandBatch(encoded, n.stamp()); err != nil {
 		return nil, err
 	}

@@ -23,12 +23,18 @@ func open(t *testing.T, dir string) (*Node, chan error) {
 
 func openOn(t *testing.T, dir string, fs journal.FS) (*Node, chan error) {
 	t.Helper()
+	return openWith(t, Config{DataDir: dir, JournalFS: fs})
+}
+
+func openWith(t *testing.T, cfg Config) (*Node, chan error) {
+	t.Helper()
 	fatal := make(chan error, 8)
 	rc := raftstore.Default()
 	rc.ID, rc.BindAddr = "s1", "127.0.0.1:0"
 	rc.Bootstrap = []raftstore.Peer{{ID: "s1"}}
 	rc.Fatal = func(err error) { fatal <- err }
-	n, err := Open(Config{Raft: rc, DataDir: dir, JournalFS: fs}, slog.New(slog.DiscardHandler))
+	cfg.Raft = rc
+	n, err := Open(cfg, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -217,6 +217,8 @@ func size(env *ledger.Envelope) int {
 	switch b := env.Command.(type) {
 	case *ledger.UsageBatch:
 		return fixed + len(b.Records)*wire.RecordSizeMax
+	case *ledger.ConfirmBatch:
+		return fixed + 4*len(b.Withdrawals)
 	case *wire.SignedBatch:
 		return fixed + len(b.Batch)
 	}

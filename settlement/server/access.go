@@ -248,7 +248,7 @@ func ownFine(ctx context.Context, s *Server, req any, subject string) error {
 func ownedPrefixes(r access.Role) []string {
 	switch r {
 	case access.Customer:
-		return []string{"customer/", "hold/"}
+		return []string{"customer/", "hold/", "owed/"}
 	case access.Supplier:
 		return []string{"supplier/", "stake/", "unbonding/"}
 	}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/joulecloud/joule/settlement/access"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/journal"
 	"github.com/joulecloud/joule/settlement/ledger"
@@ -28,7 +29,10 @@ func accountsNamed(ctx context.Context, l *ledger.Ledger, name string, cur ledge
 			}
 		}
 	}
-	add(name)
+	// A customer or supplier may be called "losses" or "treasury"; those accounts aren't its own.
+	if role := callerOf(ctx).id.Role; strings.Contains(name, "/") || role != access.Customer && role != access.Supplier {
+		add(name)
+	}
 	if !strings.Contains(name, "/") {
 		for _, prefix := range ownedPrefixes(callerOf(ctx).id.Role) {
 			add(prefix + name)

@@ -46,6 +46,7 @@ func (f *fixture) good() []goodRequest {
 		{"Withdraw", &joulev1.WithdrawRequest{Key: "g10", Party: supplier, Name: "lab", Currency: joule, Amount: 1, Ref: "w"}, ""},
 		{"RequestWithdrawal", &joulev1.RequestWithdrawalRequest{Key: "g11", Party: supplier, Name: "lab", Currency: joule, Amount: 1, To: "bank"}, "customer supplier"},
 		{"ConfirmWithdrawal", &joulev1.ConfirmWithdrawalRequest{Key: "g12", WithdrawalId: 1, Ref: "w2"}, ""},
+		{"ConfirmBatch", &joulev1.ConfirmBatchRequest{Key: "g40", WithdrawalIds: []uint32{1}, Ref: "w2"}, ""},
 		{"RequestWithdrawal", &joulev1.RequestWithdrawalRequest{Key: "g13", Party: supplier, Name: "lab", Currency: joule, Amount: 1, To: "bank"}, "customer supplier"},
 		{"FailWithdrawal", &joulev1.FailWithdrawalRequest{Key: "g14", WithdrawalId: 2, Why: "closed"}, ""},
 		{"SetRateGuard", &joulev1.SetRateGuardRequest{Key: "g15", Guard: &joulev1.RateGuard{MaxAgeMs: 360_000, DeviationPpm: 15_000, WindowMs: 1_080_000}}, ""},
@@ -54,6 +55,7 @@ func (f *fixture) good() []goodRequest {
 		{"CorrectLease", &joulev1.CorrectLeaseRequest{Key: "g17", LeaseId: 1, Entry: f.chargeEntry, Why: "slow disk", Legs: []*joulev1.CorrectionLeg{
 			{From: joulev1.Party_PARTY_TREASURY, To: joulev1.Party_PARTY_CUSTOMER, Currency: usd, Amount: 1}}}, ""},
 		{"CorrectDeposit", &joulev1.CorrectDepositRequest{Key: "g30", Customer: "acme", Entry: f.depositEntry, ToCustomer: "globex", Amount: 1, Why: "typed"}, ""},
+		{"WriteOffDebt", &joulev1.WriteOffDebtRequest{Key: "g41", Customer: "debtor", AmountNusd: 1, Why: "gone"}, ""},
 		{"SetStakePolicy", &joulev1.SetStakePolicyRequest{Key: "g18", Policy: &joulev1.StakePolicy{BasePerHostNj: 1000, FactorPpm: 1_000_000, UnbondMs: 86_400_000}}, ""},
 		{"Bond", &joulev1.BondRequest{Key: "g19", Supplier: "lab", AmountNj: 100, From: "earnings"}, "supplier"},
 		{"BuyStake", &joulev1.BuyStakeRequest{Key: "g28", Supplier: "lab", PaidNusd: 1_000_000, Ref: "pay"}, ""},
@@ -163,6 +165,7 @@ func typed(err error) bool {
 func TestBadInputToEveryProcedure(t *testing.T) {
 	f := start(t)
 	f.evidenced()
+	f.indebt()
 	tokens := f.withTokens()
 	f.srv.NoLimitOnRate()
 	good := f.good()

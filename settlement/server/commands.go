@@ -104,8 +104,15 @@ func (s *Server) Deposit(ctx context.Context, r *joulev1.DepositRequest) (*joule
 	if _, err := s.submit(ctx, r.Key, &ledger.BookOnce{Command: &ledger.Deposit{Customer: r.Customer, Currency: cur, Amount: r.Amount, Ref: r.Ref}}); err != nil {
 		return nil, err
 	}
-	balance, err := s.balance(ctx, "customer/"+r.Customer, cur)
-	return &joulev1.DepositResponse{Balance: balance}, err
+	out := &joulev1.DepositResponse{}
+	return out, s.node.Read(ctx, func(l *ledger.Ledger) error {
+		a, ok := l.AccountByName("customer/"+r.Customer, cur)
+		if !ok {
+			return notFound("customer %q", r.Customer)
+		}
+		out.Balance, out.DebtNusd = a.Balance, names{l}.debt(r.Customer)
+		return nil
+	})
 }
 
 // Mint implements SettlementServiceHandler.

@@ -310,3 +310,18 @@ func TestCorrectDeposit(t *testing.T) {
 		t.Errorf("got %v, want %v", list.Corrections, c)
 	}
 }
+
+func TestRefusedPaymentIsTriedAnew(t *testing.T) {
+	f := start(t)
+	pay := &joulev1.DepositRequest{Key: "evt_1", Customer: "acme", Currency: joulev1.Currency_CURRENCY_USD, Amount: 10, Ref: "pay_1"}
+	if _, err := f.api.Deposit(t.Context(), pay); reason(err) != joulev1.ErrorReason_ERROR_REASON_NOT_FOUND {
+		t.Fatalf("before its customer is there: got %v", err)
+	}
+	_, err := f.api.CreateCustomer(t.Context(), &joulev1.CreateCustomerRequest{Key: "c", Name: "acme", Namespace: "acme"})
+	f.ok(err)
+	for range 2 {
+		if r, err := f.api.Deposit(t.Context(), pay); err != nil || r.Balance != 10 {
+			t.Errorf("got %v, %v, want it booked once", r, err)
+		}
+	}
+}

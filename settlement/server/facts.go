@@ -105,6 +105,8 @@ func (n names) fact(out *joulev1.JournalEntry, fact ledger.Fact) {
 		}
 	case *ledger.CorrectionMade:
 		say("correction", "correction %d of entry %d by %s: %s", f.ID, f.Corrects, f.Operator, f.Why)
+	case *ledger.DebtWrittenOff:
+		say("debt written off", "%d nUSD of %s by %s: %s", f.Amount, n.customer(f.Customer), f.Operator, f.Why)
 	case *ledger.StakePolicySet:
 		say("stake policy set", "base %s per host, factor %d ppm, unbonding %d ms", nj(f.BasePerHost), f.FactorPPM, f.UnbondMs)
 	case *ledger.StakeBought:

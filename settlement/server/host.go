@@ -92,8 +92,7 @@ func (s *Server) OpenLease(ctx context.Context, r *joulev1.OpenLeaseRequest) (*j
 		Budget: ledger.NUSD(task.BudgetNUSD), Devices: task.Devices, Slots: task.Slots,
 	}
 	// The lease's natural key (allocation, task, invocation) makes a repeat
-	// harmless. A key derived from it would keep a refusal, such as a lack of
-	// funds, for an hour or more.
+	// harmless.
 	res, err := s.submit(ctx, rand.Text(), cmd)
 	if err != nil {
 		return nil, err

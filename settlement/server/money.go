@@ -85,6 +85,27 @@ func (s *Server) ConfirmWithdrawal(ctx context.Context, r *joulev1.ConfirmWithdr
 	return &joulev1.ConfirmWithdrawalResponse{Withdrawal: w}, err
 }
 
+// ConfirmBatch implements SettlementServiceHandler.
+func (s *Server) ConfirmBatch(ctx context.Context, r *joulev1.ConfirmBatchRequest) (*joulev1.ConfirmBatchResponse, error) {
+	if n := len(r.WithdrawalIds); n == 0 || n > ledger.BatchWithdrawalsMax {
+		return nil, invalid("withdrawal_ids: want 1 to %d, got %d", ledger.BatchWithdrawalsMax, n)
+	}
+	cmd := &ledger.ConfirmBatch{Ref: r.Ref}
+	for _, id := range r.WithdrawalIds {
+		cmd.Withdrawals = append(cmd.Withdrawals, ledger.WithdrawalID(id))
+	}
+	if _, err := s.submit(ctx, r.Key, cmd); err != nil {
+		return nil, err
+	}
+	return show(ctx, s, func(n names) *joulev1.ConfirmBatchResponse {
+		out := &joulev1.ConfirmBatchResponse{}
+		for _, id := range cmd.Withdrawals {
+			out.Withdrawals = append(out.Withdrawals, n.withdrawal(id))
+		}
+		return out
+	})
+}
+
 // FailWithdrawal implements SettlementServiceHandler.
 func (s *Server) FailWithdrawal(ctx context.Context, r *joulev1.FailWithdrawalRequest) (*joulev1.FailWithdrawalResponse, error) {
 	id := ledger.WithdrawalID(r.WithdrawalId)
@@ -136,66 +157,6 @@ func (s *Server) ListWithdrawals(ctx context.Context, r *joulev1.ListWithdrawals
 		out.Recorded, out.MoreRecorded, err = s.recorded(ctx, r, of)
 	}
 	return out, err
-}
-
-// keysPerRead bounds how many references are looked at while commands wait.
-const keysPerRead = 1 << 16
-
-// recorded returns a page of the payments that had left when they were booked. The
-// ledger keeps their references alone; the journal has the rest.
-func (s *Server) recorded(ctx context.Context, r *joulev1.ListWithdrawalsRequest, of []ledger.Account) (page []*joulev1.RecordedPayment, more bool, err error) {
-	limit, err := pageSize(r.PageSize)
-	if err != nil {
-		return nil, false, err
-	}
-	var outside, requested []ledger.AccountID
-	if err := s.node.Read(ctx, func(l *ledger.Ledger) error {
-		for _, cur := range currencies {
-			for name, ids := range map[string]*[]ledger.AccountID{"external": &outside, "withdrawing": &requested} {
-				if a, ok := l.AccountByName(name, cur); ok {
-					*ids = append(*ids, a.ID)
-				}
-			}
-		}
-		return nil
-	}); err != nil {
-		return nil, false, err
-	}
-	var found []*ledger.Entry
-	for place, done := 0, false; !done && len(found) <= limit; {
-		var booked []uint64
-		if err := s.part(ctx, func(l *ledger.Ledger) error {
-			booked, place = l.Payouts(place, keysPerRead)
-			done = place == 0
-			return nil
-		}); err != nil {
-			return nil, false, err
-		}
-		for _, entry := range booked {
-			if entry <= r.AfterEntry || len(found) > limit {
-				continue
-			}
-			entries, err := s.history.EntriesOfAccounts(ctx, outside, journal.Range{After: entry - 1, Limit: 1})
-			if err != nil {
-				return nil, false, fmt.Errorf("read the journal of what went outside: %w", err)
-			}
-			// One that was requested first has its own row in the list.
-			if len(entries) == 1 && !slices.Contains(requested, entries[0].Transfer.Debit) &&
-				(r.Account == "" || slices.ContainsFunc(of, func(a ledger.Account) bool { return a.ID == entries[0].Transfer.Debit })) {
-				found = append(found, &entries[0])
-			}
-		}
-	}
-	if more = len(found) > limit; more {
-		found = found[:limit]
-	}
-	return page, more, s.node.Read(ctx, func(l *ledger.Ledger) error {
-		for _, e := range found {
-			page = append(page, &joulev1.RecordedPayment{Entry: e.Seq, Account: names{l}.account(e.Transfer.Debit),
-				Currency: joulev1.Currency(e.Transfer.Currency), Amount: e.Transfer.Amount, Ref: e.Transfer.Ref, UnixMs: int64(e.Time)})
-		}
-		return nil
-	})
 }
 
 // CorrectLease implements SettlementServiceHandler.
@@ -269,8 +230,9 @@ func (s *Server) CorrectDeposit(ctx context.Context, r *joulev1.CorrectDepositRe
 	if err != nil {
 		return nil, err
 	}
-	c, err := show(ctx, s, func(n names) *joulev1.Correction { return n.correction(ledger.CorrectionID(res.ID)) })
-	return &joulev1.CorrectDepositResponse{Correction: c}, err
+	return show(ctx, s, func(n names) *joulev1.CorrectDepositResponse {
+		return &joulev1.CorrectDepositResponse{Correction: n.correction(ledger.CorrectionID(res.ID)), DebtNusd: n.debt(r.Customer)}
+	})
 }
 
 // depositOf looks a customer's deposit up in the journal, which the ledger does

@@ -99,7 +99,7 @@ func TestRunsOfOneJob(t *testing.T) {
 		alloc := fmt.Sprint("run-", n)
 		f.allocs.mu.Lock()
 		f.allocs.tasks[alloc] = &nomad.Task{Namespace: "acme", Job: fmt.Sprintf("etl/dispatch-%d-x", n), Parent: "etl", Group: "g", Name: "main",
-			Host: "h1", MilliCores: 2000, MemoryMiB: 64, BudgetNUSD: 15_000_000} // of 6,000,000 for each first minute
+			Host: "h1", MilliCores: 2000, MemoryMiB: 64, BudgetNUSD: 2_500_000} // of at least 1,000,000 for each run
 		f.allocs.mu.Unlock()
 		return f.hosts().OpenLease(t.Context(), &joulev1.OpenLeaseRequest{
 			Auth:    signed(f.key, "h1", "OpenLease", wire.OpenLeaseBody(alloc, "main", "i"), time.Now()),
@@ -127,7 +127,7 @@ func TestRunsOfOneJob(t *testing.T) {
 	for _, job := range []string{"etl", "etl/dispatch-1-x"} {
 		b, err := f.api.GetBudget(t.Context(), &joulev1.GetBudgetRequest{Customer: "acme", Job: job})
 		f.ok(err)
-		if b.Job != "etl" || b.Leases != 2 || b.HeldNusd != 12_000_000 || b.LeftNusd != 3_000_000 {
+		if b.Job != "etl" || b.Leases != 2 || b.HeldNusd < 2_000_000 || b.HeldNusd+b.LeftNusd != 2_500_000 {
 			t.Errorf("budget of %s: got %v", job, b)
 		}
 	}
@@ -202,10 +202,10 @@ func TestUnknownFieldsAreRefused(t *testing.T) {
 // customer's funds.
 func TestStopForTheBudget(t *testing.T) {
 	for _, tt := range []struct {
-		budget int64 // the first minute costs 6,000,000
+		budget int64 // the smallest hold is 1,000,000
 		left   int64 // of the customer's balance
 		want   joulev1.StopReason
-	}{{6_000_000, 1_000_000_000, joulev1.StopReason_STOP_REASON_BUDGET}, {0, 6_000_000, joulev1.StopReason_STOP_REASON_FUNDS}} {
+	}{{1_000_000, 1_000_000_000, joulev1.StopReason_STOP_REASON_BUDGET}, {0, 1_000_000, joulev1.StopReason_STOP_REASON_FUNDS}} {
 		f := start(t)
 		f.world()
 		_, err := f.api.Withdraw(t.Context(), &joulev1.WithdrawRequest{Key: "w", Party: joulev1.Party_PARTY_CUSTOMER, Name: "acme",

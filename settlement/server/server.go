@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net/http"
+	"sync"
 	"time"
 
 	"connectrpc.com/connect"
@@ -103,6 +104,7 @@ type Server struct {
 	sessions *sessions
 	away     turnedAway
 	gateways gateways
+	payers   sync.Map // entry → ledger.AccountID, of the payouts whose account only the journal knows
 	closing  chan struct{}
 	now      func() time.Time
 	log      *slog.Logger

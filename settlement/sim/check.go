@@ -39,6 +39,7 @@ func (c *cluster) check(h *history) {
 		return
 	}
 	byKey, byRecord, byDigest := map[string]done{}, map[recordKey]done{}, map[ledger.Digest]int{{}: 0}
+	refusals := map[string][]done{} // by key: a refusal leaves it unused, so there can be several
 	var index uint64
 	for i, b := range blocks {
 		byDigest[b.Digest] = i + 1
@@ -54,6 +55,8 @@ func (c *cluster) check(h *history) {
 					if d.result.Code != ledger.CodeConflict && !reflect.DeepEqual(d.result, first.result) {
 						c.tb.Errorf("key %q: got %+v in block %d, %+v in block %d", env.Key, first.result, first.block, d.result, d.block)
 					}
+				} else if d.result.Code != ledger.CodeOK {
+					refusals[env.Key] = append(refusals[env.Key], d)
 				} else {
 					byKey[env.Key] = d
 				}
@@ -101,6 +104,11 @@ func (c *cluster) check(h *history) {
 		if batch, isUsage := o.env.Command.(*ledger.UsageBatch); isUsage {
 			r := &batch.Records[0]
 			d, ok = byRecord[recordKey{r.Lease, r.Seq, r.Hash}]
+		} else if o.result.Code != ledger.CodeOK {
+			tries := refusals[o.env.Key]
+			if i := slices.IndexFunc(tries, func(d done) bool { return reflect.DeepEqual(d.result, o.result) }); i >= 0 {
+				d, ok = tries[i], true
+			}
 		} else {
 			d, ok = byKey[o.env.Key]
 		}

@@ -96,7 +96,6 @@ const (
 
 // world sets up who takes part.
 func (cl *client) world(ctx context.Context, keys []ed25519.PrivateKey) {
-	cl.forget(ctx)
 	cl.must(ctx, &ledger.CreateCustomer{Name: "acme", Namespace: "acme", PayIn: ledger.USD})
 	cl.must(ctx, &ledger.CreateCustomer{Name: "joulers", Namespace: "joulers", PayIn: ledger.JOULE})
 	cl.must(ctx, &ledger.SetRate{NUSDPerJoule: 50_000_001})
@@ -111,14 +110,6 @@ func (cl *client) world(ctx context.Context, keys []ed25519.PrivateKey) {
 		copy(host.PublicKey[:], k.Public().(ed25519.PublicKey))
 		cl.must(ctx, host)
 		cl.must(ctx, &ledger.SetOffer{Host: name, Prices: ledger.Prices{Base: 3 * dollar, CPU: 7 * dollar, Memory: dollar / 3}})
-	}
-}
-
-// forget makes the ledger one that forgets refusals, so that snapshots and the
-// servers' hashes have them.
-func (cl *client) forget(ctx context.Context) {
-	for done := false; !done && cl.c.pause(ctx, 10*time.Millisecond, 300*time.Millisecond); {
-		_, done = cl.try(ctx, ledger.Envelope{Command: &ledger.ForgetRefusals{}})
 	}
 }
 

@@ -103,53 +103,70 @@ func (l *load) client(ctx context.Context, stop <-chan struct{}, account string,
 		default:
 		}
 		key := fmt.Sprintf("%s-c%d-%d", account, id, n)
-		in, out := input{kind: "ddwrr"[r.IntN(5)], amount: 1 + r.Int64N(1000)}, output{}
-		called := l.clock.Add(1)
-		ok := l.call(ctx, r, key, func(ctx context.Context, api joulev1connect.SettlementServiceClient, key string) error {
-			switch in.kind {
-			case 'd':
-				_, err := api.Deposit(ctx, &joulev1.DepositRequest{Key: key, Customer: account, Currency: joulev1.Currency_CURRENCY_USD, Amount: in.amount, Ref: key})
-				return err
-			case 'w':
-				_, err := api.Withdraw(ctx, &joulev1.WithdrawRequest{Key: key, Party: joulev1.Party_PARTY_CUSTOMER, Name: account,
-					Currency: joulev1.Currency_CURRENCY_USD, Amount: in.amount, Ref: key})
-				if reasonOf(err) == joulev1.ErrorReason_ERROR_REASON_INSUFFICIENT {
-					out.refused, err = true, nil
-				}
-				return err
-			default:
-				resp, err := api.ListAccounts(ctx, &joulev1.ListAccountsRequest{Prefix: "customer/" + account})
-				if err != nil {
-					return err
-				}
-				for _, a := range resp.Accounts {
-					if a.Name == "customer/"+account && a.Currency == joulev1.Currency_CURRENCY_USD {
-						out.balance = a.Balance
-						return nil
-					}
-				}
-				l.fault("account %s, which was acknowledged, is not there", account)
-				return nil
-			}
-		})
-		if !ok {
-			l.fault("%s: never answered", key)
+		if !l.operate(ctx, r, account, id, key, input{kind: "ddwrr"[r.IntN(5)], amount: 1 + r.Int64N(1000)}) {
 			return
 		}
-		l.mu.Lock()
-		l.calls++
-		l.history[account] = append(l.history[account], porcupine.Operation{ClientId: id, Input: in, Call: called, Output: out, Return: l.clock.Add(1)})
-		if in.kind != 'r' {
-			l.acked[key] = !out.refused
-		}
-		switch {
-		case in.kind == 'd':
-			l.sum[account] += in.amount
-		case in.kind == 'w' && !out.refused:
-			l.sum[account] -= in.amount
-		}
-		l.mu.Unlock()
 	}
+}
+
+// operate makes one operation of a client and adds it to the history. It reports whether
+// a server answered.
+func (l *load) operate(ctx context.Context, r *rand.Rand, account string, id int, key string, in input) bool {
+	out, tries := output{}, 0
+	called := l.clock.Add(1)
+	try := func(ctx context.Context, api joulev1connect.SettlementServiceClient, key string) error {
+		tries++
+		switch in.kind {
+		case 'd':
+			_, err := api.Deposit(ctx, &joulev1.DepositRequest{Key: key, Customer: account, Currency: joulev1.Currency_CURRENCY_USD, Amount: in.amount, Ref: key})
+			return err
+		case 'w':
+			_, err := api.Withdraw(ctx, &joulev1.WithdrawRequest{Key: key, Party: joulev1.Party_PARTY_CUSTOMER, Name: account,
+				Currency: joulev1.Currency_CURRENCY_USD, Amount: in.amount, Ref: key})
+			if reasonOf(err) == joulev1.ErrorReason_ERROR_REASON_INSUFFICIENT {
+				out.refused, err = true, nil
+			}
+			return err
+		default:
+			resp, err := api.ListAccounts(ctx, &joulev1.ListAccountsRequest{Prefix: "customer/" + account})
+			if err != nil {
+				return err
+			}
+			for _, a := range resp.Accounts {
+				if a.Name == "customer/"+account && a.Currency == joulev1.Currency_CURRENCY_USD {
+					out.balance = a.Balance
+					return nil
+				}
+			}
+			l.fault("account %s, which was acknowledged, is not there", account)
+			return nil
+		}
+	}
+	ok := l.call(ctx, r, key, try)
+	// A refusal leaves the key unused, so an earlier try that got no answer could still
+	// succeed later. The client ends that doubt: it brings the money and repeats.
+	for ok && out.refused && tries > 1 {
+		out.refused = false
+		ok = l.operate(ctx, r, account, id, fmt.Sprint(key, "-funds-", tries), input{kind: 'd', amount: in.amount}) && l.call(ctx, r, key, try)
+	}
+	if !ok {
+		l.fault("%s: never answered", key)
+		return false
+	}
+	l.mu.Lock()
+	l.calls++
+	l.history[account] = append(l.history[account], porcupine.Operation{ClientId: id, Input: in, Call: called, Output: out, Return: l.clock.Add(1)})
+	if in.kind != 'r' {
+		l.acked[key] = !out.refused
+	}
+	switch {
+	case in.kind == 'd':
+		l.sum[account] += in.amount
+	case in.kind == 'w' && !out.refused:
+		l.sum[account] -= in.amount
+	}
+	l.mu.Unlock()
+	return true
 }
 
 // call is one request to one server, under a key.

@@ -145,13 +145,17 @@ func TestForms(t *testing.T) {
 		ledgertest.Fill(e.Fact)
 		f.entry("full", &e)
 	}
-	var b bytes.Buffer
-	if err := wire.WriteState(&b, fullState(), nil); err != nil {
-		t.Fatal(err)
-	}
-	f.text.WriteString("state\n")
-	for _, frame := range framesOf(b.Bytes()) {
-		fmt.Fprintf(&f.text, "  %x\n", frame)
+	for _, name := range []string{"state", "state under the revised rules"} {
+		st := fullState()
+		st.Revised = name != "state"
+		var b bytes.Buffer
+		if err := wire.WriteState(&b, st, nil); err != nil {
+			t.Fatal(err)
+		}
+		f.text.WriteString(name + "\n")
+		for _, frame := range framesOf(b.Bytes()) {
+			fmt.Fprintf(&f.text, "  %x\n", frame)
+		}
 	}
 	f.snapshot("with pools", snapshotOf(t, poolLedger(t), nil))
 	f.snapshot("with refusals", snapshotOf(t, forgettingLedger(t), []byte("extra")))

@@ -26,7 +26,8 @@ import (
 //
 // Version 4 has pools and devices as well: how many rows they have follows the
 // head, and their tables the marks. Version 5 has refusals that are forgotten, behind
-// the keys, and corrections of deposits, version 6 whether a pool is sized. Each is written only where there are any, so that servers of all
+// the keys, and corrections of deposits, version 6 whether a pool is sized, version 7
+// the revised rules and debts. Each is written only where there are any, so that servers of all
 // versions make the same snapshots, and hashes over them, until then.
 const (
 	snapshotMagic   = "JOULESNP"
@@ -37,6 +38,7 @@ const (
 	snapshotPools    = 4
 	snapshotRefusals = 5
 	snapshotSized    = 6
+	snapshotRevised  = 7
 )
 
 // ErrSnapshotDigest is returned for a snapshot whose bytes are not those that
@@ -184,9 +186,9 @@ func (s *snapshotReader) read() (*ledger.Ledger, []byte, error) {
 		return nil, nil, fmt.Errorf("magic is %q, want %q", magic[:len(snapshotMagic)], snapshotMagic)
 	}
 	version := magic[len(snapshotMagic)]
-	if version < snapshotVersion || version > snapshotSized {
+	if version < snapshotVersion || version > snapshotRevised {
 		return nil, nil, &DecodeError{What: "snapshot", Field: "version", Offset: len(snapshotMagic),
-			Reason: fmt.Sprintf("got %d, want %d to %d", version, snapshotVersion, snapshotSized), err: ErrUnknownVersion}
+			Reason: fmt.Sprintf("got %d, want %d to %d", version, snapshotVersion, snapshotRevised), err: ErrUnknownVersion}
 	}
 	st := new(ledger.State)
 	c := contentsOf(st, version)

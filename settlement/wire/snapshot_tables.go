@@ -10,6 +10,8 @@ import (
 // versionOf is the version that a state needs.
 func versionOf(st *ledger.State) byte {
 	switch {
+	case st.Revised:
+		return snapshotRevised
 	case slices.ContainsFunc(st.Pools, func(p ledger.Pool) bool { return p.Sized }):
 		return snapshotSized
 	case st.Turned != 0, slices.ContainsFunc(st.Corrections, func(c ledger.Correction) bool { return c.Lease == 0 }):
@@ -47,6 +49,13 @@ func contentsOf(st *ledger.State, version byte) *contents {
 			f.Bool("sized", &p.Sized)
 		}
 	}
+	customer := (*ledger.CustomerState).Fields
+	if version >= snapshotRevised {
+		customer = func(c *ledger.CustomerState, f *ledger.Fields) {
+			c.Fields(f)
+			ledger.Num(f, "owed", &c.Owed)
+		}
+	}
 	balance := func(b *int64, f *ledger.Fields) { ledger.Num(f, "balance", b) }
 	return &contents{st: st, version: version,
 		lists: []table{
@@ -69,7 +78,7 @@ func contentsOf(st *ledger.State, version byte) *contents {
 		},
 		streams: []table{
 			stream("accounts", &st.Balances, new(int64), balance),
-			stream("customers", &st.Customers, new(ledger.CustomerState), (*ledger.CustomerState).Fields),
+			stream("customers", &st.Customers, new(ledger.CustomerState), customer),
 			stream("suppliers", &st.Suppliers, new(ledger.SupplierState), (*ledger.SupplierState).Fields),
 			stream("hosts", &st.Hosts, new(ledger.HostState), (*ledger.HostState).Fields),
 			stream("jobs", &st.Jobs, new(ledger.JobState), (*ledger.JobState).Fields),
@@ -105,6 +114,10 @@ func (h secondHead) Fields(f *ledger.Fields) {
 		ledger.Num(f, "turned", &h.st.Turned)
 		ledger.Num(f, "refused", h.refused[0].count)
 		ledger.Num(f, "refused before", h.refused[1].count)
+	}
+	if h.version >= snapshotRevised {
+		f.Bool("revised", &h.st.Revised)
+		ledger.Num(f, "losses", &h.st.Losses)
 	}
 }
 

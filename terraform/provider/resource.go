@@ -175,7 +175,7 @@ func creationKey(values ...string) string {
 	return "terraform-" + hex.EncodeToString(sum[:16])
 }
 
-// once makes what these values describe, however often it is called. The ledger
+// once makes what these values describe, however often it is called. An older server
 // keeps a refusal under its key, too, and its cause may have gone since: then a
 // fresh key asks again.
 func once(make func(key string) error, values ...string) error {

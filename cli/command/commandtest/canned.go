@@ -62,6 +62,24 @@ func (s *Server) ConfirmWithdrawal(ctx context.Context, req *joulev1.ConfirmWith
 	})
 }
 
+// ConfirmBatch implements the API.
+func (s *Server) ConfirmBatch(ctx context.Context, req *joulev1.ConfirmBatchRequest) (*joulev1.ConfirmBatchResponse, error) {
+	return answer(ctx, s, "ConfirmBatch", req, func() *joulev1.ConfirmBatchResponse {
+		out := &joulev1.ConfirmBatchResponse{}
+		for _, id := range req.WithdrawalIds {
+			out.Withdrawals = append(out.Withdrawals, withdrawal(id, "confirmed", joule, 2_000_000, "account 4711"))
+		}
+		return out
+	})
+}
+
+// WriteOffDebt implements the API.
+func (s *Server) WriteOffDebt(ctx context.Context, req *joulev1.WriteOffDebtRequest) (*joulev1.WriteOffDebtResponse, error) {
+	return answer(ctx, s, "WriteOffDebt", req, func() *joulev1.WriteOffDebtResponse {
+		return &joulev1.WriteOffDebtResponse{WrittenOffNusd: req.AmountNusd, DebtNusd: 60_000_000_000}
+	})
+}
+
 // FailWithdrawal implements the API.
 func (s *Server) FailWithdrawal(ctx context.Context, req *joulev1.FailWithdrawalRequest) (*joulev1.FailWithdrawalResponse, error) {
 	return answer(ctx, s, "FailWithdrawal", req, func() *joulev1.FailWithdrawalResponse {

@@ -473,6 +473,112 @@ func (x *ConfirmWithdrawalResponse) GetWithdrawal() *Withdrawal {
 	return nil
 }
 
+// ConfirmBatchRequest confirms withdrawals that one payment paid, all or none. To add
+// some to a payment that is booked, also name one that was confirmed with it.
+type ConfirmBatchRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Key           string                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	WithdrawalIds []uint32               `protobuf:"varint,2,rep,packed,name=withdrawal_ids,json=withdrawalIds,proto3" json:"withdrawal_ids,omitempty"` // 1 to 1000
+	Ref           string                 `protobuf:"bytes,3,opt,name=ref,proto3" json:"ref,omitempty"`                                                  // the payment's outside reference; required
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ConfirmBatchRequest) Reset() {
+	*x = ConfirmBatchRequest{}
+	mi := &file_joule_v1_money_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ConfirmBatchRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ConfirmBatchRequest) ProtoMessage() {}
+
+func (x *ConfirmBatchRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_joule_v1_money_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ConfirmBatchRequest.ProtoReflect.Descriptor instead.
+func (*ConfirmBatchRequest) Descriptor() ([]byte, []int) {
+	return file_joule_v1_money_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *ConfirmBatchRequest) GetKey() string {
+	if x != nil {
+		return x.Key
+	}
+	return ""
+}
+
+func (x *ConfirmBatchRequest) GetWithdrawalIds() []uint32 {
+	if x != nil {
+		return x.WithdrawalIds
+	}
+	return nil
+}
+
+func (x *ConfirmBatchRequest) GetRef() string {
+	if x != nil {
+		return x.Ref
+	}
+	return ""
+}
+
+type ConfirmBatchResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Withdrawals   []*Withdrawal          `protobuf:"bytes,1,rep,name=withdrawals,proto3" json:"withdrawals,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ConfirmBatchResponse) Reset() {
+	*x = ConfirmBatchResponse{}
+	mi := &file_joule_v1_money_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ConfirmBatchResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ConfirmBatchResponse) ProtoMessage() {}
+
+func (x *ConfirmBatchResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_joule_v1_money_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ConfirmBatchResponse.ProtoReflect.Descriptor instead.
+func (*ConfirmBatchResponse) Descriptor() ([]byte, []int) {
+	return file_joule_v1_money_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *ConfirmBatchResponse) GetWithdrawals() []*Withdrawal {
+	if x != nil {
+		return x.Withdrawals
+	}
+	return nil
+}
+
 type FailWithdrawalRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Key           string                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
@@ -484,7 +590,7 @@ type FailWithdrawalRequest struct {
 
 func (x *FailWithdrawalRequest) Reset() {
 	*x = FailWithdrawalRequest{}
-	mi := &file_joule_v1_money_proto_msgTypes[5]
+	mi := &file_joule_v1_money_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -496,7 +602,7 @@ func (x *FailWithdrawalRequest) String() string {
 func (*FailWithdrawalRequest) ProtoMessage() {}
 
 func (x *FailWithdrawalRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_money_proto_msgTypes[5]
+	mi := &file_joule_v1_money_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -509,7 +615,7 @@ func (x *FailWithdrawalRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailWithdrawalRequest.ProtoReflect.Descriptor instead.
 func (*FailWithdrawalRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_money_proto_rawDescGZIP(), []int{5}
+	return file_joule_v1_money_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *FailWithdrawalRequest) GetKey() string {
@@ -542,7 +648,7 @@ type FailWithdrawalResponse struct {
 
 func (x *FailWithdrawalResponse) Reset() {
 	*x = FailWithdrawalResponse{}
-	mi := &file_joule_v1_money_proto_msgTypes[6]
+	mi := &file_joule_v1_money_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -554,7 +660,7 @@ func (x *FailWithdrawalResponse) String() string {
 func (*FailWithdrawalResponse) ProtoMessage() {}
 
 func (x *FailWithdrawalResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_money_proto_msgTypes[6]
+	mi := &file_joule_v1_money_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -567,7 +673,7 @@ func (x *FailWithdrawalResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailWithdrawalResponse.ProtoReflect.Descriptor instead.
 func (*FailWithdrawalResponse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_money_proto_rawDescGZIP(), []int{6}
+	return file_joule_v1_money_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *FailWithdrawalResponse) GetWithdrawal() *Withdrawal {
@@ -590,7 +696,7 @@ type ListWithdrawalsRequest struct {
 
 func (x *ListWithdrawalsRequest) Reset() {
 	*x = ListWithdrawalsRequest{}
-	mi := &file_joule_v1_money_proto_msgTypes[7]
+	mi := &file_joule_v1_money_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -602,7 +708,7 @@ func (x *ListWithdrawalsRequest) String() string {
 func (*ListWithdrawalsRequest) ProtoMessage() {}
 
 func (x *ListWithdrawalsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_money_proto_msgTypes[7]
+	mi := &file_joule_v1_money_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -615,7 +721,7 @@ func (x *ListWithdrawalsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListWithdrawalsRequest.ProtoReflect.Descriptor instead.
 func (*ListWithdrawalsRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_money_proto_rawDescGZIP(), []int{7}
+	return file_joule_v1_money_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ListWithdrawalsRequest) GetAccount() string {
@@ -667,7 +773,7 @@ type ListWithdrawalsResponse struct {
 
 func (x *ListWithdrawalsResponse) Reset() {
 	*x = ListWithdrawalsResponse{}
-	mi := &file_joule_v1_money_proto_msgTypes[8]
+	mi := &file_joule_v1_money_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -679,7 +785,7 @@ func (x *ListWithdrawalsResponse) String() string {
 func (*ListWithdrawalsResponse) ProtoMessage() {}
 
 func (x *ListWithdrawalsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_money_proto_msgTypes[8]
+	mi := &file_joule_v1_money_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -692,7 +798,7 @@ func (x *ListWithdrawalsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListWithdrawalsResponse.ProtoReflect.Descriptor instead.
 func (*ListWithdrawalsResponse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_money_proto_rawDescGZIP(), []int{8}
+	return file_joule_v1_money_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ListWithdrawalsResponse) GetWithdrawals() []*Withdrawal {
@@ -738,7 +844,7 @@ type RecordedPayment struct {
 
 func (x *RecordedPayment) Reset() {
 	*x = RecordedPayment{}
-	mi := &file_joule_v1_money_proto_msgTypes[9]
+	mi := &file_joule_v1_money_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -750,7 +856,7 @@ func (x *RecordedPayment) String() string {
 func (*RecordedPayment) ProtoMessage() {}
 
 func (x *RecordedPayment) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_money_proto_msgTypes[9]
+	mi := &file_joule_v1_money_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -763,7 +869,7 @@ func (x *RecordedPayment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordedPayment.ProtoReflect.Descriptor instead.
 func (*RecordedPayment) Descriptor() ([]byte, []int) {
-	return file_joule_v1_money_proto_rawDescGZIP(), []int{9}
+	return file_joule_v1_money_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *RecordedPayment) GetEntry() uint64 {
@@ -823,7 +929,7 @@ type Rate struct {
 
 func (x *Rate) Reset() {
 	*x = Rate{}
-	mi := &file_joule_v1_money_proto_msgTypes[10]
+	mi := &file_joule_v1_money_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -835,7 +941,7 @@ func (x *Rate) String() string {
 func (*Rate) ProtoMessage() {}
 
 func (x *Rate) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_money_proto_msgTypes[10]
+	mi := &file_joule_v1_money_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -848,7 +954,7 @@ func (x *Rate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rate.ProtoReflect.Descriptor instead.
 func (*Rate) Descriptor() ([]byte, []int) {
-	return file_joule_v1_money_proto_rawDescGZIP(), []int{10}
+	return file_joule_v1_money_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Rate) GetId() uint32 {
@@ -908,7 +1014,7 @@ type RateState struct {
 
 func (x *RateState) Reset() {
 	*x = RateState{}
-	mi := &file_joule_v1_money_proto_msgTypes[11]
+	mi := &file_joule_v1_money_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -920,7 +1026,7 @@ func (x *RateState) String() string {
 func (*RateState) ProtoMessage() {}
 
 func (x *RateState) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_money_proto_msgTypes[11]
+	mi := &file_joule_v1_money_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -933,7 +1039,7 @@ func (x *RateState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RateState.ProtoReflect.Descriptor instead.
 func (*RateState) Descriptor() ([]byte, []int) {
-	return file_joule_v1_money_proto_rawDescGZIP(), []int{11}
+	return file_joule_v1_money_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *RateState) GetNewest() *Rate {
@@ -989,7 +1095,7 @@ type ConversionState struct {
 
 func (x *ConversionState) Reset() {
 	*x = ConversionState{}
-	mi := &file_joule_v1_money_proto_msgTypes[12]
+	mi := &file_joule_v1_money_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1001,7 +1107,7 @@ func (x *ConversionState) String() string {
 func (*ConversionState) ProtoMessage() {}
 
 func (x *ConversionState) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_money_proto_msgTypes[12]
+	mi := &file_joule_v1_money_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1014,7 +1120,7 @@ func (x *ConversionState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConversionState.ProtoReflect.Descriptor instead.
 func (*ConversionState) Descriptor() ([]byte, []int) {
-	return file_joule_v1_money_proto_rawDescGZIP(), []int{12}
+	return file_joule_v1_money_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ConversionState) GetAccruedNusd() int64 {
@@ -1041,7 +1147,7 @@ type ListRatesRequest struct {
 
 func (x *ListRatesRequest) Reset() {
 	*x = ListRatesRequest{}
-	mi := &file_joule_v1_money_proto_msgTypes[13]
+	mi := &file_joule_v1_money_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1053,7 +1159,7 @@ func (x *ListRatesRequest) String() string {
 func (*ListRatesRequest) ProtoMessage() {}
 
 func (x *ListRatesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_money_proto_msgTypes[13]
+	mi := &file_joule_v1_money_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1066,7 +1172,7 @@ func (x *ListRatesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRatesRequest.ProtoReflect.Descriptor instead.
 func (*ListRatesRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_money_proto_rawDescGZIP(), []int{13}
+	return file_joule_v1_money_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ListRatesRequest) GetPageSize() uint32 {
@@ -1094,7 +1200,7 @@ type ListRatesResponse struct {
 
 func (x *ListRatesResponse) Reset() {
 	*x = ListRatesResponse{}
-	mi := &file_joule_v1_money_proto_msgTypes[14]
+	mi := &file_joule_v1_money_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1106,7 +1212,7 @@ func (x *ListRatesResponse) String() string {
 func (*ListRatesResponse) ProtoMessage() {}
 
 func (x *ListRatesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_money_proto_msgTypes[14]
+	mi := &file_joule_v1_money_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1119,7 +1225,7 @@ func (x *ListRatesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRatesResponse.ProtoReflect.Descriptor instead.
 func (*ListRatesResponse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_money_proto_rawDescGZIP(), []int{14}
+	return file_joule_v1_money_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ListRatesResponse) GetState() *RateState {
@@ -1157,7 +1263,7 @@ type OverrideRateRequest struct {
 
 func (x *OverrideRateRequest) Reset() {
 	*x = OverrideRateRequest{}
-	mi := &file_joule_v1_money_proto_msgTypes[15]
+	mi := &file_joule_v1_money_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1169,7 +1275,7 @@ func (x *OverrideRateRequest) String() string {
 func (*OverrideRateRequest) ProtoMessage() {}
 
 func (x *OverrideRateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_money_proto_msgTypes[15]
+	mi := &file_joule_v1_money_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1182,7 +1288,7 @@ func (x *OverrideRateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OverrideRateRequest.ProtoReflect.Descriptor instead.
 func (*OverrideRateRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_money_proto_rawDescGZIP(), []int{15}
+	return file_joule_v1_money_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *OverrideRateRequest) GetKey() string {
@@ -1222,7 +1328,7 @@ type OverrideRateResponse struct {
 
 func (x *OverrideRateResponse) Reset() {
 	*x = OverrideRateResponse{}
-	mi := &file_joule_v1_money_proto_msgTypes[16]
+	mi := &file_joule_v1_money_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1234,7 +1340,7 @@ func (x *OverrideRateResponse) String() string {
 func (*OverrideRateResponse) ProtoMessage() {}
 
 func (x *OverrideRateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_money_proto_msgTypes[16]
+	mi := &file_joule_v1_money_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1247,7 +1353,7 @@ func (x *OverrideRateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OverrideRateResponse.ProtoReflect.Descriptor instead.
 func (*OverrideRateResponse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_money_proto_rawDescGZIP(), []int{16}
+	return file_joule_v1_money_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *OverrideRateResponse) GetUntilUnixMs() int64 {
@@ -1269,7 +1375,7 @@ type RateGuard struct {
 
 func (x *RateGuard) Reset() {
 	*x = RateGuard{}
-	mi := &file_joule_v1_money_proto_msgTypes[17]
+	mi := &file_joule_v1_money_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1281,7 +1387,7 @@ func (x *RateGuard) String() string {
 func (*RateGuard) ProtoMessage() {}
 
 func (x *RateGuard) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_money_proto_msgTypes[17]
+	mi := &file_joule_v1_money_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1294,7 +1400,7 @@ func (x *RateGuard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RateGuard.ProtoReflect.Descriptor instead.
 func (*RateGuard) Descriptor() ([]byte, []int) {
-	return file_joule_v1_money_proto_rawDescGZIP(), []int{17}
+	return file_joule_v1_money_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *RateGuard) GetMaxAgeMs() uint64 {
@@ -1328,7 +1434,7 @@ type SetRateGuardRequest struct {
 
 func (x *SetRateGuardRequest) Reset() {
 	*x = SetRateGuardRequest{}
-	mi := &file_joule_v1_money_proto_msgTypes[18]
+	mi := &file_joule_v1_money_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1340,7 +1446,7 @@ func (x *SetRateGuardRequest) String() string {
 func (*SetRateGuardRequest) ProtoMessage() {}
 
 func (x *SetRateGuardRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_money_proto_msgTypes[18]
+	mi := &file_joule_v1_money_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1353,7 +1459,7 @@ func (x *SetRateGuardRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRateGuardRequest.ProtoReflect.Descriptor instead.
 func (*SetRateGuardRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_money_proto_rawDescGZIP(), []int{18}
+	return file_joule_v1_money_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *SetRateGuardRequest) GetKey() string {
@@ -1378,7 +1484,7 @@ type SetRateGuardResponse struct {
 
 func (x *SetRateGuardResponse) Reset() {
 	*x = SetRateGuardResponse{}
-	mi := &file_joule_v1_money_proto_msgTypes[19]
+	mi := &file_joule_v1_money_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1390,7 +1496,7 @@ func (x *SetRateGuardResponse) String() string {
 func (*SetRateGuardResponse) ProtoMessage() {}
 
 func (x *SetRateGuardResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_money_proto_msgTypes[19]
+	mi := &file_joule_v1_money_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1403,7 +1509,7 @@ func (x *SetRateGuardResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRateGuardResponse.ProtoReflect.Descriptor instead.
 func (*SetRateGuardResponse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_money_proto_rawDescGZIP(), []int{19}
+	return file_joule_v1_money_proto_rawDescGZIP(), []int{21}
 }
 
 // CorrectLeaseRequest puts right what a lease was charged or paid, by new
@@ -1421,7 +1527,7 @@ type CorrectLeaseRequest struct {
 
 func (x *CorrectLeaseRequest) Reset() {
 	*x = CorrectLeaseRequest{}
-	mi := &file_joule_v1_money_proto_msgTypes[20]
+	mi := &file_joule_v1_money_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1433,7 +1539,7 @@ func (x *CorrectLeaseRequest) String() string {
 func (*CorrectLeaseRequest) ProtoMessage() {}
 
 func (x *CorrectLeaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_money_proto_msgTypes[20]
+	mi := &file_joule_v1_money_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1446,7 +1552,7 @@ func (x *CorrectLeaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CorrectLeaseRequest.ProtoReflect.Descriptor instead.
 func (*CorrectLeaseRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_money_proto_rawDescGZIP(), []int{20}
+	return file_joule_v1_money_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *CorrectLeaseRequest) GetKey() string {
@@ -1493,7 +1599,7 @@ type CorrectLeaseResponse struct {
 
 func (x *CorrectLeaseResponse) Reset() {
 	*x = CorrectLeaseResponse{}
-	mi := &file_joule_v1_money_proto_msgTypes[21]
+	mi := &file_joule_v1_money_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1505,7 +1611,7 @@ func (x *CorrectLeaseResponse) String() string {
 func (*CorrectLeaseResponse) ProtoMessage() {}
 
 func (x *CorrectLeaseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_money_proto_msgTypes[21]
+	mi := &file_joule_v1_money_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1518,7 +1624,7 @@ func (x *CorrectLeaseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CorrectLeaseResponse.ProtoReflect.Descriptor instead.
 func (*CorrectLeaseResponse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_money_proto_rawDescGZIP(), []int{21}
+	return file_joule_v1_money_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *CorrectLeaseResponse) GetCorrection() *Correction {
@@ -1540,7 +1646,7 @@ type CorrectionLeg struct {
 
 func (x *CorrectionLeg) Reset() {
 	*x = CorrectionLeg{}
-	mi := &file_joule_v1_money_proto_msgTypes[22]
+	mi := &file_joule_v1_money_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1552,7 +1658,7 @@ func (x *CorrectionLeg) String() string {
 func (*CorrectionLeg) ProtoMessage() {}
 
 func (x *CorrectionLeg) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_money_proto_msgTypes[22]
+	mi := &file_joule_v1_money_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1565,7 +1671,7 @@ func (x *CorrectionLeg) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CorrectionLeg.ProtoReflect.Descriptor instead.
 func (*CorrectionLeg) Descriptor() ([]byte, []int) {
-	return file_joule_v1_money_proto_rawDescGZIP(), []int{22}
+	return file_joule_v1_money_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *CorrectionLeg) GetFrom() Party {
@@ -1613,7 +1719,7 @@ type CorrectDepositRequest struct {
 
 func (x *CorrectDepositRequest) Reset() {
 	*x = CorrectDepositRequest{}
-	mi := &file_joule_v1_money_proto_msgTypes[23]
+	mi := &file_joule_v1_money_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1625,7 +1731,7 @@ func (x *CorrectDepositRequest) String() string {
 func (*CorrectDepositRequest) ProtoMessage() {}
 
 func (x *CorrectDepositRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_money_proto_msgTypes[23]
+	mi := &file_joule_v1_money_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1638,7 +1744,7 @@ func (x *CorrectDepositRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CorrectDepositRequest.ProtoReflect.Descriptor instead.
 func (*CorrectDepositRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_money_proto_rawDescGZIP(), []int{23}
+	return file_joule_v1_money_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *CorrectDepositRequest) GetKey() string {
@@ -1684,15 +1790,18 @@ func (x *CorrectDepositRequest) GetWhy() string {
 }
 
 type CorrectDepositResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Correction    *Correction            `protobuf:"bytes,1,opt,name=correction,proto3" json:"correction,omitempty"`
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	Correction *Correction            `protobuf:"bytes,1,opt,name=correction,proto3" json:"correction,omitempty"`
+	// What the customer owes now. An amount of USD goes back out even if the customer
+	// has spent it; what it lacks becomes its debt.
+	DebtNusd      int64 `protobuf:"varint,2,opt,name=debt_nusd,json=debtNusd,proto3" json:"debt_nusd,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CorrectDepositResponse) Reset() {
 	*x = CorrectDepositResponse{}
-	mi := &file_joule_v1_money_proto_msgTypes[24]
+	mi := &file_joule_v1_money_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1704,7 +1813,7 @@ func (x *CorrectDepositResponse) String() string {
 func (*CorrectDepositResponse) ProtoMessage() {}
 
 func (x *CorrectDepositResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_money_proto_msgTypes[24]
+	mi := &file_joule_v1_money_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1717,7 +1826,7 @@ func (x *CorrectDepositResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CorrectDepositResponse.ProtoReflect.Descriptor instead.
 func (*CorrectDepositResponse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_money_proto_rawDescGZIP(), []int{24}
+	return file_joule_v1_money_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *CorrectDepositResponse) GetCorrection() *Correction {
@@ -1725,6 +1834,134 @@ func (x *CorrectDepositResponse) GetCorrection() *Correction {
 		return x.Correction
 	}
 	return nil
+}
+
+func (x *CorrectDepositResponse) GetDebtNusd() int64 {
+	if x != nil {
+		return x.DebtNusd
+	}
+	return 0
+}
+
+// WriteOffDebtRequest gives a customer's debt up as a loss.
+type WriteOffDebtRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Key           string                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	Customer      string                 `protobuf:"bytes,2,opt,name=customer,proto3" json:"customer,omitempty"`
+	AmountNusd    int64                  `protobuf:"varint,3,opt,name=amount_nusd,json=amountNusd,proto3" json:"amount_nusd,omitempty"` // 0: the whole debt
+	Why           string                 `protobuf:"bytes,4,opt,name=why,proto3" json:"why,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WriteOffDebtRequest) Reset() {
+	*x = WriteOffDebtRequest{}
+	mi := &file_joule_v1_money_proto_msgTypes[27]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WriteOffDebtRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WriteOffDebtRequest) ProtoMessage() {}
+
+func (x *WriteOffDebtRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_joule_v1_money_proto_msgTypes[27]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WriteOffDebtRequest.ProtoReflect.Descriptor instead.
+func (*WriteOffDebtRequest) Descriptor() ([]byte, []int) {
+	return file_joule_v1_money_proto_rawDescGZIP(), []int{27}
+}
+
+func (x *WriteOffDebtRequest) GetKey() string {
+	if x != nil {
+		return x.Key
+	}
+	return ""
+}
+
+func (x *WriteOffDebtRequest) GetCustomer() string {
+	if x != nil {
+		return x.Customer
+	}
+	return ""
+}
+
+func (x *WriteOffDebtRequest) GetAmountNusd() int64 {
+	if x != nil {
+		return x.AmountNusd
+	}
+	return 0
+}
+
+func (x *WriteOffDebtRequest) GetWhy() string {
+	if x != nil {
+		return x.Why
+	}
+	return ""
+}
+
+type WriteOffDebtResponse struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	WrittenOffNusd int64                  `protobuf:"varint,1,opt,name=written_off_nusd,json=writtenOffNusd,proto3" json:"written_off_nusd,omitempty"`
+	DebtNusd       int64                  `protobuf:"varint,2,opt,name=debt_nusd,json=debtNusd,proto3" json:"debt_nusd,omitempty"` // that is left
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *WriteOffDebtResponse) Reset() {
+	*x = WriteOffDebtResponse{}
+	mi := &file_joule_v1_money_proto_msgTypes[28]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WriteOffDebtResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WriteOffDebtResponse) ProtoMessage() {}
+
+func (x *WriteOffDebtResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_joule_v1_money_proto_msgTypes[28]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WriteOffDebtResponse.ProtoReflect.Descriptor instead.
+func (*WriteOffDebtResponse) Descriptor() ([]byte, []int) {
+	return file_joule_v1_money_proto_rawDescGZIP(), []int{28}
+}
+
+func (x *WriteOffDebtResponse) GetWrittenOffNusd() int64 {
+	if x != nil {
+		return x.WrittenOffNusd
+	}
+	return 0
+}
+
+func (x *WriteOffDebtResponse) GetDebtNusd() int64 {
+	if x != nil {
+		return x.DebtNusd
+	}
+	return 0
 }
 
 // MovedDeposit is what a correction moved of a deposit.
@@ -1740,7 +1977,7 @@ type MovedDeposit struct {
 
 func (x *MovedDeposit) Reset() {
 	*x = MovedDeposit{}
-	mi := &file_joule_v1_money_proto_msgTypes[25]
+	mi := &file_joule_v1_money_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1752,7 +1989,7 @@ func (x *MovedDeposit) String() string {
 func (*MovedDeposit) ProtoMessage() {}
 
 func (x *MovedDeposit) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_money_proto_msgTypes[25]
+	mi := &file_joule_v1_money_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1765,7 +2002,7 @@ func (x *MovedDeposit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MovedDeposit.ProtoReflect.Descriptor instead.
 func (*MovedDeposit) Descriptor() ([]byte, []int) {
-	return file_joule_v1_money_proto_rawDescGZIP(), []int{25}
+	return file_joule_v1_money_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *MovedDeposit) GetFromCustomer() string {
@@ -1812,7 +2049,7 @@ type Correction struct {
 
 func (x *Correction) Reset() {
 	*x = Correction{}
-	mi := &file_joule_v1_money_proto_msgTypes[26]
+	mi := &file_joule_v1_money_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1824,7 +2061,7 @@ func (x *Correction) String() string {
 func (*Correction) ProtoMessage() {}
 
 func (x *Correction) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_money_proto_msgTypes[26]
+	mi := &file_joule_v1_money_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1837,7 +2074,7 @@ func (x *Correction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Correction.ProtoReflect.Descriptor instead.
 func (*Correction) Descriptor() ([]byte, []int) {
-	return file_joule_v1_money_proto_rawDescGZIP(), []int{26}
+	return file_joule_v1_money_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Correction) GetId() uint32 {
@@ -1907,7 +2144,7 @@ type ListCorrectionsRequest struct {
 
 func (x *ListCorrectionsRequest) Reset() {
 	*x = ListCorrectionsRequest{}
-	mi := &file_joule_v1_money_proto_msgTypes[27]
+	mi := &file_joule_v1_money_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1919,7 +2156,7 @@ func (x *ListCorrectionsRequest) String() string {
 func (*ListCorrectionsRequest) ProtoMessage() {}
 
 func (x *ListCorrectionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_money_proto_msgTypes[27]
+	mi := &file_joule_v1_money_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1932,7 +2169,7 @@ func (x *ListCorrectionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCorrectionsRequest.ProtoReflect.Descriptor instead.
 func (*ListCorrectionsRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_money_proto_rawDescGZIP(), []int{27}
+	return file_joule_v1_money_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ListCorrectionsRequest) GetLeaseId() uint64 {
@@ -1966,7 +2203,7 @@ type ListCorrectionsResponse struct {
 
 func (x *ListCorrectionsResponse) Reset() {
 	*x = ListCorrectionsResponse{}
-	mi := &file_joule_v1_money_proto_msgTypes[28]
+	mi := &file_joule_v1_money_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1978,7 +2215,7 @@ func (x *ListCorrectionsResponse) String() string {
 func (*ListCorrectionsResponse) ProtoMessage() {}
 
 func (x *ListCorrectionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_money_proto_msgTypes[28]
+	mi := &file_joule_v1_money_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1991,7 +2228,7 @@ func (x *ListCorrectionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCorrectionsResponse.ProtoReflect.Descriptor instead.
 func (*ListCorrectionsResponse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_money_proto_rawDescGZIP(), []int{28}
+	return file_joule_v1_money_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ListCorrectionsResponse) GetCorrections() []*Correction {
@@ -2018,7 +2255,7 @@ type GetBudgetRequest struct {
 
 func (x *GetBudgetRequest) Reset() {
 	*x = GetBudgetRequest{}
-	mi := &file_joule_v1_money_proto_msgTypes[29]
+	mi := &file_joule_v1_money_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2030,7 +2267,7 @@ func (x *GetBudgetRequest) String() string {
 func (*GetBudgetRequest) ProtoMessage() {}
 
 func (x *GetBudgetRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_money_proto_msgTypes[29]
+	mi := &file_joule_v1_money_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2043,7 +2280,7 @@ func (x *GetBudgetRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetBudgetRequest.ProtoReflect.Descriptor instead.
 func (*GetBudgetRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_money_proto_rawDescGZIP(), []int{29}
+	return file_joule_v1_money_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *GetBudgetRequest) GetCustomer() string {
@@ -2078,7 +2315,7 @@ type GetBudgetResponse struct {
 
 func (x *GetBudgetResponse) Reset() {
 	*x = GetBudgetResponse{}
-	mi := &file_joule_v1_money_proto_msgTypes[30]
+	mi := &file_joule_v1_money_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2090,7 +2327,7 @@ func (x *GetBudgetResponse) String() string {
 func (*GetBudgetResponse) ProtoMessage() {}
 
 func (x *GetBudgetResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_money_proto_msgTypes[30]
+	mi := &file_joule_v1_money_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2103,7 +2340,7 @@ func (x *GetBudgetResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetBudgetResponse.ProtoReflect.Descriptor instead.
 func (*GetBudgetResponse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_money_proto_rawDescGZIP(), []int{30}
+	return file_joule_v1_money_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *GetBudgetResponse) GetCustomer() string {
@@ -2199,6 +2436,12 @@ const file_joule_v1_money_proto_rawDesc = "" +
 	"\n" +
 	"withdrawal\x18\x01 \x01(\v2\x14.joule.v1.WithdrawalR\n" +
 	"withdrawal\"`\n" +
+	"\x13ConfirmBatchRequest\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12%\n" +
+	"\x0ewithdrawal_ids\x18\x02 \x03(\rR\rwithdrawalIds\x12\x10\n" +
+	"\x03ref\x18\x03 \x01(\tR\x03ref\"N\n" +
+	"\x14ConfirmBatchResponse\x126\n" +
+	"\vwithdrawals\x18\x01 \x03(\v2\x14.joule.v1.WithdrawalR\vwithdrawals\"`\n" +
 	"\x15FailWithdrawalRequest\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12#\n" +
 	"\rwithdrawal_id\x18\x02 \x01(\rR\fwithdrawalId\x12\x10\n" +
@@ -2291,11 +2534,21 @@ const file_joule_v1_money_proto_rawDesc = "" +
 	"\vto_customer\x18\x04 \x01(\tR\n" +
 	"toCustomer\x12\x16\n" +
 	"\x06amount\x18\x05 \x01(\x03R\x06amount\x12\x10\n" +
-	"\x03why\x18\x06 \x01(\tR\x03why\"N\n" +
+	"\x03why\x18\x06 \x01(\tR\x03why\"k\n" +
 	"\x16CorrectDepositResponse\x124\n" +
 	"\n" +
 	"correction\x18\x01 \x01(\v2\x14.joule.v1.CorrectionR\n" +
-	"correction\"\x9c\x01\n" +
+	"correction\x12\x1b\n" +
+	"\tdebt_nusd\x18\x02 \x01(\x03R\bdebtNusd\"v\n" +
+	"\x13WriteOffDebtRequest\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x1a\n" +
+	"\bcustomer\x18\x02 \x01(\tR\bcustomer\x12\x1f\n" +
+	"\vamount_nusd\x18\x03 \x01(\x03R\n" +
+	"amountNusd\x12\x10\n" +
+	"\x03why\x18\x04 \x01(\tR\x03why\"]\n" +
+	"\x14WriteOffDebtResponse\x12(\n" +
+	"\x10written_off_nusd\x18\x01 \x01(\x03R\x0ewrittenOffNusd\x12\x1b\n" +
+	"\tdebt_nusd\x18\x02 \x01(\x03R\bdebtNusd\"\x9c\x01\n" +
 	"\fMovedDeposit\x12#\n" +
 	"\rfrom_customer\x18\x01 \x01(\tR\ffromCustomer\x12\x1f\n" +
 	"\vto_customer\x18\x02 \x01(\tR\n" +
@@ -2356,7 +2609,7 @@ func file_joule_v1_money_proto_rawDescGZIP() []byte {
 }
 
 var file_joule_v1_money_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_joule_v1_money_proto_msgTypes = make([]protoimpl.MessageInfo, 31)
+var file_joule_v1_money_proto_msgTypes = make([]protoimpl.MessageInfo, 35)
 var file_joule_v1_money_proto_goTypes = []any{
 	(Currency)(0),                     // 0: joule.v1.Currency
 	(Party)(0),                        // 1: joule.v1.Party
@@ -2365,32 +2618,36 @@ var file_joule_v1_money_proto_goTypes = []any{
 	(*RequestWithdrawalResponse)(nil), // 4: joule.v1.RequestWithdrawalResponse
 	(*ConfirmWithdrawalRequest)(nil),  // 5: joule.v1.ConfirmWithdrawalRequest
 	(*ConfirmWithdrawalResponse)(nil), // 6: joule.v1.ConfirmWithdrawalResponse
-	(*FailWithdrawalRequest)(nil),     // 7: joule.v1.FailWithdrawalRequest
-	(*FailWithdrawalResponse)(nil),    // 8: joule.v1.FailWithdrawalResponse
-	(*ListWithdrawalsRequest)(nil),    // 9: joule.v1.ListWithdrawalsRequest
-	(*ListWithdrawalsResponse)(nil),   // 10: joule.v1.ListWithdrawalsResponse
-	(*RecordedPayment)(nil),           // 11: joule.v1.RecordedPayment
-	(*Rate)(nil),                      // 12: joule.v1.Rate
-	(*RateState)(nil),                 // 13: joule.v1.RateState
-	(*ConversionState)(nil),           // 14: joule.v1.ConversionState
-	(*ListRatesRequest)(nil),          // 15: joule.v1.ListRatesRequest
-	(*ListRatesResponse)(nil),         // 16: joule.v1.ListRatesResponse
-	(*OverrideRateRequest)(nil),       // 17: joule.v1.OverrideRateRequest
-	(*OverrideRateResponse)(nil),      // 18: joule.v1.OverrideRateResponse
-	(*RateGuard)(nil),                 // 19: joule.v1.RateGuard
-	(*SetRateGuardRequest)(nil),       // 20: joule.v1.SetRateGuardRequest
-	(*SetRateGuardResponse)(nil),      // 21: joule.v1.SetRateGuardResponse
-	(*CorrectLeaseRequest)(nil),       // 22: joule.v1.CorrectLeaseRequest
-	(*CorrectLeaseResponse)(nil),      // 23: joule.v1.CorrectLeaseResponse
-	(*CorrectionLeg)(nil),             // 24: joule.v1.CorrectionLeg
-	(*CorrectDepositRequest)(nil),     // 25: joule.v1.CorrectDepositRequest
-	(*CorrectDepositResponse)(nil),    // 26: joule.v1.CorrectDepositResponse
-	(*MovedDeposit)(nil),              // 27: joule.v1.MovedDeposit
-	(*Correction)(nil),                // 28: joule.v1.Correction
-	(*ListCorrectionsRequest)(nil),    // 29: joule.v1.ListCorrectionsRequest
-	(*ListCorrectionsResponse)(nil),   // 30: joule.v1.ListCorrectionsResponse
-	(*GetBudgetRequest)(nil),          // 31: joule.v1.GetBudgetRequest
-	(*GetBudgetResponse)(nil),         // 32: joule.v1.GetBudgetResponse
+	(*ConfirmBatchRequest)(nil),       // 7: joule.v1.ConfirmBatchRequest
+	(*ConfirmBatchResponse)(nil),      // 8: joule.v1.ConfirmBatchResponse
+	(*FailWithdrawalRequest)(nil),     // 9: joule.v1.FailWithdrawalRequest
+	(*FailWithdrawalResponse)(nil),    // 10: joule.v1.FailWithdrawalResponse
+	(*ListWithdrawalsRequest)(nil),    // 11: joule.v1.ListWithdrawalsRequest
+	(*ListWithdrawalsResponse)(nil),   // 12: joule.v1.ListWithdrawalsResponse
+	(*RecordedPayment)(nil),           // 13: joule.v1.RecordedPayment
+	(*Rate)(nil),                      // 14: joule.v1.Rate
+	(*RateState)(nil),                 // 15: joule.v1.RateState
+	(*ConversionState)(nil),           // 16: joule.v1.ConversionState
+	(*ListRatesRequest)(nil),          // 17: joule.v1.ListRatesRequest
+	(*ListRatesResponse)(nil),         // 18: joule.v1.ListRatesResponse
+	(*OverrideRateRequest)(nil),       // 19: joule.v1.OverrideRateRequest
+	(*OverrideRateResponse)(nil),      // 20: joule.v1.OverrideRateResponse
+	(*RateGuard)(nil),                 // 21: joule.v1.RateGuard
+	(*SetRateGuardRequest)(nil),       // 22: joule.v1.SetRateGuardRequest
+	(*SetRateGuardResponse)(nil),      // 23: joule.v1.SetRateGuardResponse
+	(*CorrectLeaseRequest)(nil),       // 24: joule.v1.CorrectLeaseRequest
+	(*CorrectLeaseResponse)(nil),      // 25: joule.v1.CorrectLeaseResponse
+	(*CorrectionLeg)(nil),             // 26: joule.v1.CorrectionLeg
+	(*CorrectDepositRequest)(nil),     // 27: joule.v1.CorrectDepositRequest
+	(*CorrectDepositResponse)(nil),    // 28: joule.v1.CorrectDepositResponse
+	(*WriteOffDebtRequest)(nil),       // 29: joule.v1.WriteOffDebtRequest
+	(*WriteOffDebtResponse)(nil),      // 30: joule.v1.WriteOffDebtResponse
+	(*MovedDeposit)(nil),              // 31: joule.v1.MovedDeposit
+	(*Correction)(nil),                // 32: joule.v1.Correction
+	(*ListCorrectionsRequest)(nil),    // 33: joule.v1.ListCorrectionsRequest
+	(*ListCorrectionsResponse)(nil),   // 34: joule.v1.ListCorrectionsResponse
+	(*GetBudgetRequest)(nil),          // 35: joule.v1.GetBudgetRequest
+	(*GetBudgetResponse)(nil),         // 36: joule.v1.GetBudgetResponse
 }
 var file_joule_v1_money_proto_depIdxs = []int32{
 	0,  // 0: joule.v1.Withdrawal.currency:type_name -> joule.v1.Currency
@@ -2398,31 +2655,32 @@ var file_joule_v1_money_proto_depIdxs = []int32{
 	0,  // 2: joule.v1.RequestWithdrawalRequest.currency:type_name -> joule.v1.Currency
 	2,  // 3: joule.v1.RequestWithdrawalResponse.withdrawal:type_name -> joule.v1.Withdrawal
 	2,  // 4: joule.v1.ConfirmWithdrawalResponse.withdrawal:type_name -> joule.v1.Withdrawal
-	2,  // 5: joule.v1.FailWithdrawalResponse.withdrawal:type_name -> joule.v1.Withdrawal
-	2,  // 6: joule.v1.ListWithdrawalsResponse.withdrawals:type_name -> joule.v1.Withdrawal
-	11, // 7: joule.v1.ListWithdrawalsResponse.recorded:type_name -> joule.v1.RecordedPayment
-	0,  // 8: joule.v1.RecordedPayment.currency:type_name -> joule.v1.Currency
-	12, // 9: joule.v1.RateState.newest:type_name -> joule.v1.Rate
-	12, // 10: joule.v1.RateState.in_force:type_name -> joule.v1.Rate
-	14, // 11: joule.v1.RateState.conversion:type_name -> joule.v1.ConversionState
-	13, // 12: joule.v1.ListRatesResponse.state:type_name -> joule.v1.RateState
-	12, // 13: joule.v1.ListRatesResponse.rates:type_name -> joule.v1.Rate
-	19, // 14: joule.v1.SetRateGuardRequest.guard:type_name -> joule.v1.RateGuard
-	24, // 15: joule.v1.CorrectLeaseRequest.legs:type_name -> joule.v1.CorrectionLeg
-	28, // 16: joule.v1.CorrectLeaseResponse.correction:type_name -> joule.v1.Correction
-	1,  // 17: joule.v1.CorrectionLeg.from:type_name -> joule.v1.Party
-	1,  // 18: joule.v1.CorrectionLeg.to:type_name -> joule.v1.Party
-	0,  // 19: joule.v1.CorrectionLeg.currency:type_name -> joule.v1.Currency
-	28, // 20: joule.v1.CorrectDepositResponse.correction:type_name -> joule.v1.Correction
-	0,  // 21: joule.v1.MovedDeposit.currency:type_name -> joule.v1.Currency
-	24, // 22: joule.v1.Correction.legs:type_name -> joule.v1.CorrectionLeg
-	27, // 23: joule.v1.Correction.deposit:type_name -> joule.v1.MovedDeposit
-	28, // 24: joule.v1.ListCorrectionsResponse.corrections:type_name -> joule.v1.Correction
-	25, // [25:25] is the sub-list for method output_type
-	25, // [25:25] is the sub-list for method input_type
-	25, // [25:25] is the sub-list for extension type_name
-	25, // [25:25] is the sub-list for extension extendee
-	0,  // [0:25] is the sub-list for field type_name
+	2,  // 5: joule.v1.ConfirmBatchResponse.withdrawals:type_name -> joule.v1.Withdrawal
+	2,  // 6: joule.v1.FailWithdrawalResponse.withdrawal:type_name -> joule.v1.Withdrawal
+	2,  // 7: joule.v1.ListWithdrawalsResponse.withdrawals:type_name -> joule.v1.Withdrawal
+	13, // 8: joule.v1.ListWithdrawalsResponse.recorded:type_name -> joule.v1.RecordedPayment
+	0,  // 9: joule.v1.RecordedPayment.currency:type_name -> joule.v1.Currency
+	14, // 10: joule.v1.RateState.newest:type_name -> joule.v1.Rate
+	14, // 11: joule.v1.RateState.in_force:type_name -> joule.v1.Rate
+	16, // 12: joule.v1.RateState.conversion:type_name -> joule.v1.ConversionState
+	15, // 13: joule.v1.ListRatesResponse.state:type_name -> joule.v1.RateState
+	14, // 14: joule.v1.ListRatesResponse.rates:type_name -> joule.v1.Rate
+	21, // 15: joule.v1.SetRateGuardRequest.guard:type_name -> joule.v1.RateGuard
+	26, // 16: joule.v1.CorrectLeaseRequest.legs:type_name -> joule.v1.CorrectionLeg
+	32, // 17: joule.v1.CorrectLeaseResponse.correction:type_name -> joule.v1.Correction
+	1,  // 18: joule.v1.CorrectionLeg.from:type_name -> joule.v1.Party
+	1,  // 19: joule.v1.CorrectionLeg.to:type_name -> joule.v1.Party
+	0,  // 20: joule.v1.CorrectionLeg.currency:type_name -> joule.v1.Currency
+	32, // 21: joule.v1.CorrectDepositResponse.correction:type_name -> joule.v1.Correction
+	0,  // 22: joule.v1.MovedDeposit.currency:type_name -> joule.v1.Currency
+	26, // 23: joule.v1.Correction.legs:type_name -> joule.v1.CorrectionLeg
+	31, // 24: joule.v1.Correction.deposit:type_name -> joule.v1.MovedDeposit
+	32, // 25: joule.v1.ListCorrectionsResponse.corrections:type_name -> joule.v1.Correction
+	26, // [26:26] is the sub-list for method output_type
+	26, // [26:26] is the sub-list for method input_type
+	26, // [26:26] is the sub-list for extension type_name
+	26, // [26:26] is the sub-list for extension extendee
+	0,  // [0:26] is the sub-list for field type_name
 }
 
 func init() { file_joule_v1_money_proto_init() }
@@ -2436,7 +2694,7 @@ func file_joule_v1_money_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_joule_v1_money_proto_rawDesc), len(file_joule_v1_money_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   31,
+			NumMessages:   35,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -724,6 +724,7 @@ func (x *DepositRequest) GetRef() string {
 type DepositResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Balance       int64                  `protobuf:"varint,1,opt,name=balance,proto3" json:"balance,omitempty"`
+	DebtNusd      int64                  `protobuf:"varint,2,opt,name=debt_nusd,json=debtNusd,proto3" json:"debt_nusd,omitempty"` // that the customer still owes; a deposit in USD covers a debt first
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -761,6 +762,13 @@ func (*DepositResponse) Descriptor() ([]byte, []int) {
 func (x *DepositResponse) GetBalance() int64 {
 	if x != nil {
 		return x.Balance
+	}
+	return 0
+}
+
+func (x *DepositResponse) GetDebtNusd() int64 {
+	if x != nil {
+		return x.DebtNusd
 	}
 	return 0
 }
@@ -4891,9 +4899,10 @@ const file_joule_v1_settlement_proto_rawDesc = "" +
 	"\bcustomer\x18\x02 \x01(\tR\bcustomer\x12.\n" +
 	"\bcurrency\x18\x03 \x01(\x0e2\x12.joule.v1.CurrencyR\bcurrency\x12\x16\n" +
 	"\x06amount\x18\x04 \x01(\x03R\x06amount\x12\x10\n" +
-	"\x03ref\x18\x05 \x01(\tR\x03ref\"+\n" +
+	"\x03ref\x18\x05 \x01(\tR\x03ref\"H\n" +
 	"\x0fDepositResponse\x12\x18\n" +
-	"\abalance\x18\x01 \x01(\x03R\abalance\"N\n" +
+	"\abalance\x18\x01 \x01(\x03R\abalance\x12\x1b\n" +
+	"\tdebt_nusd\x18\x02 \x01(\x03R\bdebtNusd\"N\n" +
 	"\vMintRequest\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x1b\n" +
 	"\tamount_nj\x18\x02 \x01(\x03R\bamountNj\x12\x10\n" +
@@ -5249,7 +5258,7 @@ const file_joule_v1_settlement_proto_rawDesc = "" +
 	"\x06cancel\x18\x03 \x01(\bR\x06cancel\"4\n" +
 	"\x11DrainHostResponse\x12\x1f\n" +
 	"\vopen_leases\x18\x01 \x01(\rR\n" +
-	"openLeases2\xef\x1e\n" +
+	"openLeases2\x8d \n" +
 	"\x11SettlementService\x12S\n" +
 	"\x0eCreateCustomer\x12\x1f.joule.v1.CreateCustomerRequest\x1a .joule.v1.CreateCustomerResponse\x12S\n" +
 	"\x0eCreateSupplier\x12\x1f.joule.v1.CreateSupplierRequest\x1a .joule.v1.CreateSupplierResponse\x12G\n" +
@@ -5266,12 +5275,14 @@ const file_joule_v1_settlement_proto_rawDesc = "" +
 	"\n" +
 	"CloseLease\x12\x1b.joule.v1.CloseLeaseRequest\x1a\x1c.joule.v1.CloseLeaseResponse\x12\\\n" +
 	"\x11RequestWithdrawal\x12\".joule.v1.RequestWithdrawalRequest\x1a#.joule.v1.RequestWithdrawalResponse\x12\\\n" +
-	"\x11ConfirmWithdrawal\x12\".joule.v1.ConfirmWithdrawalRequest\x1a#.joule.v1.ConfirmWithdrawalResponse\x12S\n" +
+	"\x11ConfirmWithdrawal\x12\".joule.v1.ConfirmWithdrawalRequest\x1a#.joule.v1.ConfirmWithdrawalResponse\x12M\n" +
+	"\fConfirmBatch\x12\x1d.joule.v1.ConfirmBatchRequest\x1a\x1e.joule.v1.ConfirmBatchResponse\x12S\n" +
 	"\x0eFailWithdrawal\x12\x1f.joule.v1.FailWithdrawalRequest\x1a .joule.v1.FailWithdrawalResponse\x12M\n" +
 	"\fOverrideRate\x12\x1d.joule.v1.OverrideRateRequest\x1a\x1e.joule.v1.OverrideRateResponse\x12M\n" +
 	"\fSetRateGuard\x12\x1d.joule.v1.SetRateGuardRequest\x1a\x1e.joule.v1.SetRateGuardResponse\x12M\n" +
 	"\fCorrectLease\x12\x1d.joule.v1.CorrectLeaseRequest\x1a\x1e.joule.v1.CorrectLeaseResponse\x12S\n" +
-	"\x0eCorrectDeposit\x12\x1f.joule.v1.CorrectDepositRequest\x1a .joule.v1.CorrectDepositResponse\x12S\n" +
+	"\x0eCorrectDeposit\x12\x1f.joule.v1.CorrectDepositRequest\x1a .joule.v1.CorrectDepositResponse\x12M\n" +
+	"\fWriteOffDebt\x12\x1d.joule.v1.WriteOffDebtRequest\x1a\x1e.joule.v1.WriteOffDebtResponse\x12S\n" +
 	"\x0eSetStakePolicy\x12\x1f.joule.v1.SetStakePolicyRequest\x1a .joule.v1.SetStakePolicyResponse\x125\n" +
 	"\x04Bond\x12\x15.joule.v1.BondRequest\x1a\x16.joule.v1.BondResponse\x12;\n" +
 	"\x06Unbond\x12\x17.joule.v1.UnbondRequest\x1a\x18.joule.v1.UnbondResponse\x12A\n" +
@@ -5401,60 +5412,64 @@ var file_joule_v1_settlement_proto_goTypes = []any{
 	(*FineSchedule)(nil),              // 73: joule.v1.FineSchedule
 	(*RequestWithdrawalRequest)(nil),  // 74: joule.v1.RequestWithdrawalRequest
 	(*ConfirmWithdrawalRequest)(nil),  // 75: joule.v1.ConfirmWithdrawalRequest
-	(*FailWithdrawalRequest)(nil),     // 76: joule.v1.FailWithdrawalRequest
-	(*OverrideRateRequest)(nil),       // 77: joule.v1.OverrideRateRequest
-	(*SetRateGuardRequest)(nil),       // 78: joule.v1.SetRateGuardRequest
-	(*CorrectLeaseRequest)(nil),       // 79: joule.v1.CorrectLeaseRequest
-	(*CorrectDepositRequest)(nil),     // 80: joule.v1.CorrectDepositRequest
-	(*SetStakePolicyRequest)(nil),     // 81: joule.v1.SetStakePolicyRequest
-	(*BondRequest)(nil),               // 82: joule.v1.BondRequest
-	(*UnbondRequest)(nil),             // 83: joule.v1.UnbondRequest
-	(*BuyStakeRequest)(nil),           // 84: joule.v1.BuyStakeRequest
-	(*RetireHostRequest)(nil),         // 85: joule.v1.RetireHostRequest
-	(*SetFineScheduleRequest)(nil),    // 86: joule.v1.SetFineScheduleRequest
-	(*IssueFineRequest)(nil),          // 87: joule.v1.IssueFineRequest
-	(*ProposeFineRequest)(nil),        // 88: joule.v1.ProposeFineRequest
-	(*ApproveFineRequest)(nil),        // 89: joule.v1.ApproveFineRequest
-	(*AppealFineRequest)(nil),         // 90: joule.v1.AppealFineRequest
-	(*VoidFineRequest)(nil),           // 91: joule.v1.VoidFineRequest
-	(*ListRatesRequest)(nil),          // 92: joule.v1.ListRatesRequest
-	(*ListWithdrawalsRequest)(nil),    // 93: joule.v1.ListWithdrawalsRequest
-	(*ListCorrectionsRequest)(nil),    // 94: joule.v1.ListCorrectionsRequest
-	(*GetBudgetRequest)(nil),          // 95: joule.v1.GetBudgetRequest
-	(*GetSupplierRequest)(nil),        // 96: joule.v1.GetSupplierRequest
-	(*SimulateFineRequest)(nil),       // 97: joule.v1.SimulateFineRequest
-	(*GetFineRequest)(nil),            // 98: joule.v1.GetFineRequest
-	(*ListFinesRequest)(nil),          // 99: joule.v1.ListFinesRequest
-	(*ListOffencesRequest)(nil),       // 100: joule.v1.ListOffencesRequest
-	(*ListServicesRequest)(nil),       // 101: joule.v1.ListServicesRequest
-	(*RequestWithdrawalResponse)(nil), // 102: joule.v1.RequestWithdrawalResponse
-	(*ConfirmWithdrawalResponse)(nil), // 103: joule.v1.ConfirmWithdrawalResponse
-	(*FailWithdrawalResponse)(nil),    // 104: joule.v1.FailWithdrawalResponse
-	(*OverrideRateResponse)(nil),      // 105: joule.v1.OverrideRateResponse
-	(*SetRateGuardResponse)(nil),      // 106: joule.v1.SetRateGuardResponse
-	(*CorrectLeaseResponse)(nil),      // 107: joule.v1.CorrectLeaseResponse
-	(*CorrectDepositResponse)(nil),    // 108: joule.v1.CorrectDepositResponse
-	(*SetStakePolicyResponse)(nil),    // 109: joule.v1.SetStakePolicyResponse
-	(*BondResponse)(nil),              // 110: joule.v1.BondResponse
-	(*UnbondResponse)(nil),            // 111: joule.v1.UnbondResponse
-	(*BuyStakeResponse)(nil),          // 112: joule.v1.BuyStakeResponse
-	(*RetireHostResponse)(nil),        // 113: joule.v1.RetireHostResponse
-	(*SetFineScheduleResponse)(nil),   // 114: joule.v1.SetFineScheduleResponse
-	(*IssueFineResponse)(nil),         // 115: joule.v1.IssueFineResponse
-	(*ProposeFineResponse)(nil),       // 116: joule.v1.ProposeFineResponse
-	(*ApproveFineResponse)(nil),       // 117: joule.v1.ApproveFineResponse
-	(*AppealFineResponse)(nil),        // 118: joule.v1.AppealFineResponse
-	(*VoidFineResponse)(nil),          // 119: joule.v1.VoidFineResponse
-	(*ListRatesResponse)(nil),         // 120: joule.v1.ListRatesResponse
-	(*ListWithdrawalsResponse)(nil),   // 121: joule.v1.ListWithdrawalsResponse
-	(*ListCorrectionsResponse)(nil),   // 122: joule.v1.ListCorrectionsResponse
-	(*GetBudgetResponse)(nil),         // 123: joule.v1.GetBudgetResponse
-	(*GetSupplierResponse)(nil),       // 124: joule.v1.GetSupplierResponse
-	(*SimulateFineResponse)(nil),      // 125: joule.v1.SimulateFineResponse
-	(*GetFineResponse)(nil),           // 126: joule.v1.GetFineResponse
-	(*ListFinesResponse)(nil),         // 127: joule.v1.ListFinesResponse
-	(*ListOffencesResponse)(nil),      // 128: joule.v1.ListOffencesResponse
-	(*ListServicesResponse)(nil),      // 129: joule.v1.ListServicesResponse
+	(*ConfirmBatchRequest)(nil),       // 76: joule.v1.ConfirmBatchRequest
+	(*FailWithdrawalRequest)(nil),     // 77: joule.v1.FailWithdrawalRequest
+	(*OverrideRateRequest)(nil),       // 78: joule.v1.OverrideRateRequest
+	(*SetRateGuardRequest)(nil),       // 79: joule.v1.SetRateGuardRequest
+	(*CorrectLeaseRequest)(nil),       // 80: joule.v1.CorrectLeaseRequest
+	(*CorrectDepositRequest)(nil),     // 81: joule.v1.CorrectDepositRequest
+	(*WriteOffDebtRequest)(nil),       // 82: joule.v1.WriteOffDebtRequest
+	(*SetStakePolicyRequest)(nil),     // 83: joule.v1.SetStakePolicyRequest
+	(*BondRequest)(nil),               // 84: joule.v1.BondRequest
+	(*UnbondRequest)(nil),             // 85: joule.v1.UnbondRequest
+	(*BuyStakeRequest)(nil),           // 86: joule.v1.BuyStakeRequest
+	(*RetireHostRequest)(nil),         // 87: joule.v1.RetireHostRequest
+	(*SetFineScheduleRequest)(nil),    // 88: joule.v1.SetFineScheduleRequest
+	(*IssueFineRequest)(nil),          // 89: joule.v1.IssueFineRequest
+	(*ProposeFineRequest)(nil),        // 90: joule.v1.ProposeFineRequest
+	(*ApproveFineRequest)(nil),        // 91: joule.v1.ApproveFineRequest
+	(*AppealFineRequest)(nil),         // 92: joule.v1.AppealFineRequest
+	(*VoidFineRequest)(nil),           // 93: joule.v1.VoidFineRequest
+	(*ListRatesRequest)(nil),          // 94: joule.v1.ListRatesRequest
+	(*ListWithdrawalsRequest)(nil),    // 95: joule.v1.ListWithdrawalsRequest
+	(*ListCorrectionsRequest)(nil),    // 96: joule.v1.ListCorrectionsRequest
+	(*GetBudgetRequest)(nil),          // 97: joule.v1.GetBudgetRequest
+	(*GetSupplierRequest)(nil),        // 98: joule.v1.GetSupplierRequest
+	(*SimulateFineRequest)(nil),       // 99: joule.v1.SimulateFineRequest
+	(*GetFineRequest)(nil),            // 100: joule.v1.GetFineRequest
+	(*ListFinesRequest)(nil),          // 101: joule.v1.ListFinesRequest
+	(*ListOffencesRequest)(nil),       // 102: joule.v1.ListOffencesRequest
+	(*ListServicesRequest)(nil),       // 103: joule.v1.ListServicesRequest
+	(*RequestWithdrawalResponse)(nil), // 104: joule.v1.RequestWithdrawalResponse
+	(*ConfirmWithdrawalResponse)(nil), // 105: joule.v1.ConfirmWithdrawalResponse
+	(*ConfirmBatchResponse)(nil),      // 106: joule.v1.ConfirmBatchResponse
+	(*FailWithdrawalResponse)(nil),    // 107: joule.v1.FailWithdrawalResponse
+	(*OverrideRateResponse)(nil),      // 108: joule.v1.OverrideRateResponse
+	(*SetRateGuardResponse)(nil),      // 109: joule.v1.SetRateGuardResponse
+	(*CorrectLeaseResponse)(nil),      // 110: joule.v1.CorrectLeaseResponse
+	(*CorrectDepositResponse)(nil),    // 111: joule.v1.CorrectDepositResponse
+	(*WriteOffDebtResponse)(nil),      // 112: joule.v1.WriteOffDebtResponse
+	(*SetStakePolicyResponse)(nil),    // 113: joule.v1.SetStakePolicyResponse
+	(*BondResponse)(nil),              // 114: joule.v1.BondResponse
+	(*UnbondResponse)(nil),            // 115: joule.v1.UnbondResponse
+	(*BuyStakeResponse)(nil),          // 116: joule.v1.BuyStakeResponse
+	(*RetireHostResponse)(nil),        // 117: joule.v1.RetireHostResponse
+	(*SetFineScheduleResponse)(nil),   // 118: joule.v1.SetFineScheduleResponse
+	(*IssueFineResponse)(nil),         // 119: joule.v1.IssueFineResponse
+	(*ProposeFineResponse)(nil),       // 120: joule.v1.ProposeFineResponse
+	(*ApproveFineResponse)(nil),       // 121: joule.v1.ApproveFineResponse
+	(*AppealFineResponse)(nil),        // 122: joule.v1.AppealFineResponse
+	(*VoidFineResponse)(nil),          // 123: joule.v1.VoidFineResponse
+	(*ListRatesResponse)(nil),         // 124: joule.v1.ListRatesResponse
+	(*ListWithdrawalsResponse)(nil),   // 125: joule.v1.ListWithdrawalsResponse
+	(*ListCorrectionsResponse)(nil),   // 126: joule.v1.ListCorrectionsResponse
+	(*GetBudgetResponse)(nil),         // 127: joule.v1.GetBudgetResponse
+	(*GetSupplierResponse)(nil),       // 128: joule.v1.GetSupplierResponse
+	(*SimulateFineResponse)(nil),      // 129: joule.v1.SimulateFineResponse
+	(*GetFineResponse)(nil),           // 130: joule.v1.GetFineResponse
+	(*ListFinesResponse)(nil),         // 131: joule.v1.ListFinesResponse
+	(*ListOffencesResponse)(nil),      // 132: joule.v1.ListOffencesResponse
+	(*ListServicesResponse)(nil),      // 133: joule.v1.ListServicesResponse
 }
 var file_joule_v1_settlement_proto_depIdxs = []int32{
 	67,  // 0: joule.v1.CreateCustomerRequest.pay_in:type_name -> joule.v1.Currency
@@ -5514,101 +5529,105 @@ var file_joule_v1_settlement_proto_depIdxs = []int32{
 	20,  // 54: joule.v1.SettlementService.CloseLease:input_type -> joule.v1.CloseLeaseRequest
 	74,  // 55: joule.v1.SettlementService.RequestWithdrawal:input_type -> joule.v1.RequestWithdrawalRequest
 	75,  // 56: joule.v1.SettlementService.ConfirmWithdrawal:input_type -> joule.v1.ConfirmWithdrawalRequest
-	76,  // 57: joule.v1.SettlementService.FailWithdrawal:input_type -> joule.v1.FailWithdrawalRequest
-	77,  // 58: joule.v1.SettlementService.OverrideRate:input_type -> joule.v1.OverrideRateRequest
-	78,  // 59: joule.v1.SettlementService.SetRateGuard:input_type -> joule.v1.SetRateGuardRequest
-	79,  // 60: joule.v1.SettlementService.CorrectLease:input_type -> joule.v1.CorrectLeaseRequest
-	80,  // 61: joule.v1.SettlementService.CorrectDeposit:input_type -> joule.v1.CorrectDepositRequest
-	81,  // 62: joule.v1.SettlementService.SetStakePolicy:input_type -> joule.v1.SetStakePolicyRequest
-	82,  // 63: joule.v1.SettlementService.Bond:input_type -> joule.v1.BondRequest
-	83,  // 64: joule.v1.SettlementService.Unbond:input_type -> joule.v1.UnbondRequest
-	84,  // 65: joule.v1.SettlementService.BuyStake:input_type -> joule.v1.BuyStakeRequest
-	85,  // 66: joule.v1.SettlementService.RetireHost:input_type -> joule.v1.RetireHostRequest
-	86,  // 67: joule.v1.SettlementService.SetFineSchedule:input_type -> joule.v1.SetFineScheduleRequest
-	87,  // 68: joule.v1.SettlementService.IssueFine:input_type -> joule.v1.IssueFineRequest
-	88,  // 69: joule.v1.SettlementService.ProposeFine:input_type -> joule.v1.ProposeFineRequest
-	89,  // 70: joule.v1.SettlementService.ApproveFine:input_type -> joule.v1.ApproveFineRequest
-	90,  // 71: joule.v1.SettlementService.AppealFine:input_type -> joule.v1.AppealFineRequest
-	91,  // 72: joule.v1.SettlementService.VoidFine:input_type -> joule.v1.VoidFineRequest
-	22,  // 73: joule.v1.SettlementService.ListAccounts:input_type -> joule.v1.ListAccountsRequest
-	25,  // 74: joule.v1.SettlementService.ListHosts:input_type -> joule.v1.ListHostsRequest
-	28,  // 75: joule.v1.SettlementService.ListLeases:input_type -> joule.v1.ListLeasesRequest
-	32,  // 76: joule.v1.SettlementService.ExplainLease:input_type -> joule.v1.ExplainLeaseRequest
-	38,  // 77: joule.v1.SettlementService.GetBill:input_type -> joule.v1.GetBillRequest
-	41,  // 78: joule.v1.SettlementService.GetStatement:input_type -> joule.v1.GetStatementRequest
-	44,  // 79: joule.v1.SettlementService.GetStatus:input_type -> joule.v1.GetStatusRequest
-	46,  // 80: joule.v1.SettlementService.GetPolicy:input_type -> joule.v1.GetPolicyRequest
-	92,  // 81: joule.v1.SettlementService.ListRates:input_type -> joule.v1.ListRatesRequest
-	93,  // 82: joule.v1.SettlementService.ListWithdrawals:input_type -> joule.v1.ListWithdrawalsRequest
-	94,  // 83: joule.v1.SettlementService.ListCorrections:input_type -> joule.v1.ListCorrectionsRequest
-	95,  // 84: joule.v1.SettlementService.GetBudget:input_type -> joule.v1.GetBudgetRequest
-	96,  // 85: joule.v1.SettlementService.GetSupplier:input_type -> joule.v1.GetSupplierRequest
-	97,  // 86: joule.v1.SettlementService.SimulateFine:input_type -> joule.v1.SimulateFineRequest
-	98,  // 87: joule.v1.SettlementService.GetFine:input_type -> joule.v1.GetFineRequest
-	99,  // 88: joule.v1.SettlementService.ListFines:input_type -> joule.v1.ListFinesRequest
-	100, // 89: joule.v1.SettlementService.ListOffences:input_type -> joule.v1.ListOffencesRequest
-	48,  // 90: joule.v1.SettlementService.ListPools:input_type -> joule.v1.ListPoolsRequest
-	51,  // 91: joule.v1.SettlementService.GetPool:input_type -> joule.v1.GetPoolRequest
-	56,  // 92: joule.v1.SettlementService.MoveSlot:input_type -> joule.v1.MoveSlotRequest
-	101, // 93: joule.v1.SettlementService.ListServices:input_type -> joule.v1.ListServicesRequest
-	64,  // 94: joule.v1.SettlementService.DrainHost:input_type -> joule.v1.DrainHostRequest
-	58,  // 95: joule.v1.SettlementService.GetCustomer:input_type -> joule.v1.GetCustomerRequest
-	60,  // 96: joule.v1.SettlementService.GetCapacity:input_type -> joule.v1.GetCapacityRequest
-	1,   // 97: joule.v1.SettlementService.CreateCustomer:output_type -> joule.v1.CreateCustomerResponse
-	3,   // 98: joule.v1.SettlementService.CreateSupplier:output_type -> joule.v1.CreateSupplierResponse
-	5,   // 99: joule.v1.SettlementService.EnrollHost:output_type -> joule.v1.EnrollHostResponse
-	7,   // 100: joule.v1.SettlementService.SetOffer:output_type -> joule.v1.SetOfferResponse
-	9,   // 101: joule.v1.SettlementService.SetRate:output_type -> joule.v1.SetRateResponse
-	11,  // 102: joule.v1.SettlementService.SetPolicy:output_type -> joule.v1.SetPolicyResponse
-	13,  // 103: joule.v1.SettlementService.Deposit:output_type -> joule.v1.DepositResponse
-	15,  // 104: joule.v1.SettlementService.Mint:output_type -> joule.v1.MintResponse
-	17,  // 105: joule.v1.SettlementService.Withdraw:output_type -> joule.v1.WithdrawResponse
-	19,  // 106: joule.v1.SettlementService.TopUpLease:output_type -> joule.v1.TopUpLeaseResponse
-	21,  // 107: joule.v1.SettlementService.CloseLease:output_type -> joule.v1.CloseLeaseResponse
-	102, // 108: joule.v1.SettlementService.RequestWithdrawal:output_type -> joule.v1.RequestWithdrawalResponse
-	103, // 109: joule.v1.SettlementService.ConfirmWithdrawal:output_type -> joule.v1.ConfirmWithdrawalResponse
-	104, // 110: joule.v1.SettlementService.FailWithdrawal:output_type -> joule.v1.FailWithdrawalResponse
-	105, // 111: joule.v1.SettlementService.OverrideRate:output_type -> joule.v1.OverrideRateResponse
-	106, // 112: joule.v1.SettlementService.SetRateGuard:output_type -> joule.v1.SetRateGuardResponse
-	107, // 113: joule.v1.SettlementService.CorrectLease:output_type -> joule.v1.CorrectLeaseResponse
-	108, // 114: joule.v1.SettlementService.CorrectDeposit:output_type -> joule.v1.CorrectDepositResponse
-	109, // 115: joule.v1.SettlementService.SetStakePolicy:output_type -> joule.v1.SetStakePolicyResponse
-	110, // 116: joule.v1.SettlementService.Bond:output_type -> joule.v1.BondResponse
-	111, // 117: joule.v1.SettlementService.Unbond:output_type -> joule.v1.UnbondResponse
-	112, // 118: joule.v1.SettlementService.BuyStake:output_type -> joule.v1.BuyStakeResponse
-	113, // 119: joule.v1.SettlementService.RetireHost:output_type -> joule.v1.RetireHostResponse
-	114, // 120: joule.v1.SettlementService.SetFineSchedule:output_type -> joule.v1.SetFineScheduleResponse
-	115, // 121: joule.v1.SettlementService.IssueFine:output_type -> joule.v1.IssueFineResponse
-	116, // 122: joule.v1.SettlementService.ProposeFine:output_type -> joule.v1.ProposeFineResponse
-	117, // 123: joule.v1.SettlementService.ApproveFine:output_type -> joule.v1.ApproveFineResponse
-	118, // 124: joule.v1.SettlementService.AppealFine:output_type -> joule.v1.AppealFineResponse
-	119, // 125: joule.v1.SettlementService.VoidFine:output_type -> joule.v1.VoidFineResponse
-	23,  // 126: joule.v1.SettlementService.ListAccounts:output_type -> joule.v1.ListAccountsResponse
-	26,  // 127: joule.v1.SettlementService.ListHosts:output_type -> joule.v1.ListHostsResponse
-	29,  // 128: joule.v1.SettlementService.ListLeases:output_type -> joule.v1.ListLeasesResponse
-	33,  // 129: joule.v1.SettlementService.ExplainLease:output_type -> joule.v1.ExplainLeaseResponse
-	39,  // 130: joule.v1.SettlementService.GetBill:output_type -> joule.v1.GetBillResponse
-	42,  // 131: joule.v1.SettlementService.GetStatement:output_type -> joule.v1.GetStatementResponse
-	45,  // 132: joule.v1.SettlementService.GetStatus:output_type -> joule.v1.GetStatusResponse
-	47,  // 133: joule.v1.SettlementService.GetPolicy:output_type -> joule.v1.GetPolicyResponse
-	120, // 134: joule.v1.SettlementService.ListRates:output_type -> joule.v1.ListRatesResponse
-	121, // 135: joule.v1.SettlementService.ListWithdrawals:output_type -> joule.v1.ListWithdrawalsResponse
-	122, // 136: joule.v1.SettlementService.ListCorrections:output_type -> joule.v1.ListCorrectionsResponse
-	123, // 137: joule.v1.SettlementService.GetBudget:output_type -> joule.v1.GetBudgetResponse
-	124, // 138: joule.v1.SettlementService.GetSupplier:output_type -> joule.v1.GetSupplierResponse
-	125, // 139: joule.v1.SettlementService.SimulateFine:output_type -> joule.v1.SimulateFineResponse
-	126, // 140: joule.v1.SettlementService.GetFine:output_type -> joule.v1.GetFineResponse
-	127, // 141: joule.v1.SettlementService.ListFines:output_type -> joule.v1.ListFinesResponse
-	128, // 142: joule.v1.SettlementService.ListOffences:output_type -> joule.v1.ListOffencesResponse
-	49,  // 143: joule.v1.SettlementService.ListPools:output_type -> joule.v1.ListPoolsResponse
-	52,  // 144: joule.v1.SettlementService.GetPool:output_type -> joule.v1.GetPoolResponse
-	57,  // 145: joule.v1.SettlementService.MoveSlot:output_type -> joule.v1.MoveSlotResponse
-	129, // 146: joule.v1.SettlementService.ListServices:output_type -> joule.v1.ListServicesResponse
-	65,  // 147: joule.v1.SettlementService.DrainHost:output_type -> joule.v1.DrainHostResponse
-	59,  // 148: joule.v1.SettlementService.GetCustomer:output_type -> joule.v1.GetCustomerResponse
-	61,  // 149: joule.v1.SettlementService.GetCapacity:output_type -> joule.v1.GetCapacityResponse
-	97,  // [97:150] is the sub-list for method output_type
-	44,  // [44:97] is the sub-list for method input_type
+	76,  // 57: joule.v1.SettlementService.ConfirmBatch:input_type -> joule.v1.ConfirmBatchRequest
+	77,  // 58: joule.v1.SettlementService.FailWithdrawal:input_type -> joule.v1.FailWithdrawalRequest
+	78,  // 59: joule.v1.SettlementService.OverrideRate:input_type -> joule.v1.OverrideRateRequest
+	79,  // 60: joule.v1.SettlementService.SetRateGuard:input_type -> joule.v1.SetRateGuardRequest
+	80,  // 61: joule.v1.SettlementService.CorrectLease:input_type -> joule.v1.CorrectLeaseRequest
+	81,  // 62: joule.v1.SettlementService.CorrectDeposit:input_type -> joule.v1.CorrectDepositRequest
+	82,  // 63: joule.v1.SettlementService.WriteOffDebt:input_type -> joule.v1.WriteOffDebtRequest
+	83,  // 64: joule.v1.SettlementService.SetStakePolicy:input_type -> joule.v1.SetStakePolicyRequest
+	84,  // 65: joule.v1.SettlementService.Bond:input_type -> joule.v1.BondRequest
+	85,  // 66: joule.v1.SettlementService.Unbond:input_type -> joule.v1.UnbondRequest
+	86,  // 67: joule.v1.SettlementService.BuyStake:input_type -> joule.v1.BuyStakeRequest
+	87,  // 68: joule.v1.SettlementService.RetireHost:input_type -> joule.v1.RetireHostRequest
+	88,  // 69: joule.v1.SettlementService.SetFineSchedule:input_type -> joule.v1.SetFineScheduleRequest
+	89,  // 70: joule.v1.SettlementService.IssueFine:input_type -> joule.v1.IssueFineRequest
+	90,  // 71: joule.v1.SettlementService.ProposeFine:input_type -> joule.v1.ProposeFineRequest
+	91,  // 72: joule.v1.SettlementService.ApproveFine:input_type -> joule.v1.ApproveFineRequest
+	92,  // 73: joule.v1.SettlementService.AppealFine:input_type -> joule.v1.AppealFineRequest
+	93,  // 74: joule.v1.SettlementService.VoidFine:input_type -> joule.v1.VoidFineRequest
+	22,  // 75: joule.v1.SettlementService.ListAccounts:input_type -> joule.v1.ListAccountsRequest
+	25,  // 76: joule.v1.SettlementService.ListHosts:input_type -> joule.v1.ListHostsRequest
+	28,  // 77: joule.v1.SettlementService.ListLeases:input_type -> joule.v1.ListLeasesRequest
+	32,  // 78: joule.v1.SettlementService.ExplainLease:input_type -> joule.v1.ExplainLeaseRequest
+	38,  // 79: joule.v1.SettlementService.GetBill:input_type -> joule.v1.GetBillRequest
+	41,  // 80: joule.v1.SettlementService.GetStatement:input_type -> joule.v1.GetStatementRequest
+	44,  // 81: joule.v1.SettlementService.GetStatus:input_type -> joule.v1.GetStatusRequest
+	46,  // 82: joule.v1.SettlementService.GetPolicy:input_type -> joule.v1.GetPolicyRequest
+	94,  // 83: joule.v1.SettlementService.ListRates:input_type -> joule.v1.ListRatesRequest
+	95,  // 84: joule.v1.SettlementService.ListWithdrawals:input_type -> joule.v1.ListWithdrawalsRequest
+	96,  // 85: joule.v1.SettlementService.ListCorrections:input_type -> joule.v1.ListCorrectionsRequest
+	97,  // 86: joule.v1.SettlementService.GetBudget:input_type -> joule.v1.GetBudgetRequest
+	98,  // 87: joule.v1.SettlementService.GetSupplier:input_type -> joule.v1.GetSupplierRequest
+	99,  // 88: joule.v1.SettlementService.SimulateFine:input_type -> joule.v1.SimulateFineRequest
+	100, // 89: joule.v1.SettlementService.GetFine:input_type -> joule.v1.GetFineRequest
+	101, // 90: joule.v1.SettlementService.ListFines:input_type -> joule.v1.ListFinesRequest
+	102, // 91: joule.v1.SettlementService.ListOffences:input_type -> joule.v1.ListOffencesRequest
+	48,  // 92: joule.v1.SettlementService.ListPools:input_type -> joule.v1.ListPoolsRequest
+	51,  // 93: joule.v1.SettlementService.GetPool:input_type -> joule.v1.GetPoolRequest
+	56,  // 94: joule.v1.SettlementService.MoveSlot:input_type -> joule.v1.MoveSlotRequest
+	103, // 95: joule.v1.SettlementService.ListServices:input_type -> joule.v1.ListServicesRequest
+	64,  // 96: joule.v1.SettlementService.DrainHost:input_type -> joule.v1.DrainHostRequest
+	58,  // 97: joule.v1.SettlementService.GetCustomer:input_type -> joule.v1.GetCustomerRequest
+	60,  // 98: joule.v1.SettlementService.GetCapacity:input_type -> joule.v1.GetCapacityRequest
+	1,   // 99: joule.v1.SettlementService.CreateCustomer:output_type -> joule.v1.CreateCustomerResponse
+	3,   // 100: joule.v1.SettlementService.CreateSupplier:output_type -> joule.v1.CreateSupplierResponse
+	5,   // 101: joule.v1.SettlementService.EnrollHost:output_type -> joule.v1.EnrollHostResponse
+	7,   // 102: joule.v1.SettlementService.SetOffer:output_type -> joule.v1.SetOfferResponse
+	9,   // 103: joule.v1.SettlementService.SetRate:output_type -> joule.v1.SetRateResponse
+	11,  // 104: joule.v1.SettlementService.SetPolicy:output_type -> joule.v1.SetPolicyResponse
+	13,  // 105: joule.v1.SettlementService.Deposit:output_type -> joule.v1.DepositResponse
+	15,  // 106: joule.v1.SettlementService.Mint:output_type -> joule.v1.MintResponse
+	17,  // 107: joule.v1.SettlementService.Withdraw:output_type -> joule.v1.WithdrawResponse
+	19,  // 108: joule.v1.SettlementService.TopUpLease:output_type -> joule.v1.TopUpLeaseResponse
+	21,  // 109: joule.v1.SettlementService.CloseLease:output_type -> joule.v1.CloseLeaseResponse
+	104, // 110: joule.v1.SettlementService.RequestWithdrawal:output_type -> joule.v1.RequestWithdrawalResponse
+	105, // 111: joule.v1.SettlementService.ConfirmWithdrawal:output_type -> joule.v1.ConfirmWithdrawalResponse
+	106, // 112: joule.v1.SettlementService.ConfirmBatch:output_type -> joule.v1.ConfirmBatchResponse
+	107, // 113: joule.v1.SettlementService.FailWithdrawal:output_type -> joule.v1.FailWithdrawalResponse
+	108, // 114: joule.v1.SettlementService.OverrideRate:output_type -> joule.v1.OverrideRateResponse
+	109, // 115: joule.v1.SettlementService.SetRateGuard:output_type -> joule.v1.SetRateGuardResponse
+	110, // 116: joule.v1.SettlementService.CorrectLease:output_type -> joule.v1.CorrectLeaseResponse
+	111, // 117: joule.v1.SettlementService.CorrectDeposit:output_type -> joule.v1.CorrectDepositResponse
+	112, // 118: joule.v1.SettlementService.WriteOffDebt:output_type -> joule.v1.WriteOffDebtResponse
+	113, // 119: joule.v1.SettlementService.SetStakePolicy:output_type -> joule.v1.SetStakePolicyResponse
+	114, // 120: joule.v1.SettlementService.Bond:output_type -> joule.v1.BondResponse
+	115, // 121: joule.v1.SettlementService.Unbond:output_type -> joule.v1.UnbondResponse
+	116, // 122: joule.v1.SettlementService.BuyStake:output_type -> joule.v1.BuyStakeResponse
+	117, // 123: joule.v1.SettlementService.RetireHost:output_type -> joule.v1.RetireHostResponse
+	118, // 124: joule.v1.SettlementService.SetFineSchedule:output_type -> joule.v1.SetFineScheduleResponse
+	119, // 125: joule.v1.SettlementService.IssueFine:output_type -> joule.v1.IssueFineResponse
+	120, // 126: joule.v1.SettlementService.ProposeFine:output_type -> joule.v1.ProposeFineResponse
+	121, // 127: joule.v1.SettlementService.ApproveFine:output_type -> joule.v1.ApproveFineResponse
+	122, // 128: joule.v1.SettlementService.AppealFine:output_type -> joule.v1.AppealFineResponse
+	123, // 129: joule.v1.SettlementService.VoidFine:output_type -> joule.v1.VoidFineResponse
+	23,  // 130: joule.v1.SettlementService.ListAccounts:output_type -> joule.v1.ListAccountsResponse
+	26,  // 131: joule.v1.SettlementService.ListHosts:output_type -> joule.v1.ListHostsResponse
+	29,  // 132: joule.v1.SettlementService.ListLeases:output_type -> joule.v1.ListLeasesResponse
+	33,  // 133: joule.v1.SettlementService.ExplainLease:output_type -> joule.v1.ExplainLeaseResponse
+	39,  // 134: joule.v1.SettlementService.GetBill:output_type -> joule.v1.GetBillResponse
+	42,  // 135: joule.v1.SettlementService.GetStatement:output_type -> joule.v1.GetStatementResponse
+	45,  // 136: joule.v1.SettlementService.GetStatus:output_type -> joule.v1.GetStatusResponse
+	47,  // 137: joule.v1.SettlementService.GetPolicy:output_type -> joule.v1.GetPolicyResponse
+	124, // 138: joule.v1.SettlementService.ListRates:output_type -> joule.v1.ListRatesResponse
+	125, // 139: joule.v1.SettlementService.ListWithdrawals:output_type -> joule.v1.ListWithdrawalsResponse
+	126, // 140: joule.v1.SettlementService.ListCorrections:output_type -> joule.v1.ListCorrectionsResponse
+	127, // 141: joule.v1.SettlementService.GetBudget:output_type -> joule.v1.GetBudgetResponse
+	128, // 142: joule.v1.SettlementService.GetSupplier:output_type -> joule.v1.GetSupplierResponse
+	129, // 143: joule.v1.SettlementService.SimulateFine:output_type -> joule.v1.SimulateFineResponse
+	130, // 144: joule.v1.SettlementService.GetFine:output_type -> joule.v1.GetFineResponse
+	131, // 145: joule.v1.SettlementService.ListFines:output_type -> joule.v1.ListFinesResponse
+	132, // 146: joule.v1.SettlementService.ListOffences:output_type -> joule.v1.ListOffencesResponse
+	49,  // 147: joule.v1.SettlementService.ListPools:output_type -> joule.v1.ListPoolsResponse
+	52,  // 148: joule.v1.SettlementService.GetPool:output_type -> joule.v1.GetPoolResponse
+	57,  // 149: joule.v1.SettlementService.MoveSlot:output_type -> joule.v1.MoveSlotResponse
+	133, // 150: joule.v1.SettlementService.ListServices:output_type -> joule.v1.ListServicesResponse
+	65,  // 151: joule.v1.SettlementService.DrainHost:output_type -> joule.v1.DrainHostResponse
+	59,  // 152: joule.v1.SettlementService.GetCustomer:output_type -> joule.v1.GetCustomerResponse
+	61,  // 153: joule.v1.SettlementService.GetCapacity:output_type -> joule.v1.GetCapacityResponse
+	99,  // [99:154] is the sub-list for method output_type
+	44,  // [44:99] is the sub-list for method input_type
 	44,  // [44:44] is the sub-list for extension type_name
 	44,  // [44:44] is the sub-list for extension extendee
 	0,   // [0:44] is the sub-list for field type_name

@@ -71,6 +71,9 @@ const (
 	// SettlementServiceConfirmWithdrawalProcedure is the fully-qualified name of the
 	// SettlementService's ConfirmWithdrawal RPC.
 	SettlementServiceConfirmWithdrawalProcedure = "/joule.v1.SettlementService/ConfirmWithdrawal"
+	// SettlementServiceConfirmBatchProcedure is the fully-qualified name of the SettlementService's
+	// ConfirmBatch RPC.
+	SettlementServiceConfirmBatchProcedure = "/joule.v1.SettlementService/ConfirmBatch"
 	// SettlementServiceFailWithdrawalProcedure is the fully-qualified name of the SettlementService's
 	// FailWithdrawal RPC.
 	SettlementServiceFailWithdrawalProcedure = "/joule.v1.SettlementService/FailWithdrawal"
@@ -86,6 +89,9 @@ const (
 	// SettlementServiceCorrectDepositProcedure is the fully-qualified name of the SettlementService's
 	// CorrectDeposit RPC.
 	SettlementServiceCorrectDepositProcedure = "/joule.v1.SettlementService/CorrectDeposit"
+	// SettlementServiceWriteOffDebtProcedure is the fully-qualified name of the SettlementService's
+	// WriteOffDebt RPC.
+	SettlementServiceWriteOffDebtProcedure = "/joule.v1.SettlementService/WriteOffDebt"
 	// SettlementServiceSetStakePolicyProcedure is the fully-qualified name of the SettlementService's
 	// SetStakePolicy RPC.
 	SettlementServiceSetStakePolicyProcedure = "/joule.v1.SettlementService/SetStakePolicy"
@@ -207,11 +213,13 @@ type SettlementServiceClient interface {
 	CloseLease(context.Context, *v1.CloseLeaseRequest) (*v1.CloseLeaseResponse, error)
 	RequestWithdrawal(context.Context, *v1.RequestWithdrawalRequest) (*v1.RequestWithdrawalResponse, error)
 	ConfirmWithdrawal(context.Context, *v1.ConfirmWithdrawalRequest) (*v1.ConfirmWithdrawalResponse, error)
+	ConfirmBatch(context.Context, *v1.ConfirmBatchRequest) (*v1.ConfirmBatchResponse, error)
 	FailWithdrawal(context.Context, *v1.FailWithdrawalRequest) (*v1.FailWithdrawalResponse, error)
 	OverrideRate(context.Context, *v1.OverrideRateRequest) (*v1.OverrideRateResponse, error)
 	SetRateGuard(context.Context, *v1.SetRateGuardRequest) (*v1.SetRateGuardResponse, error)
 	CorrectLease(context.Context, *v1.CorrectLeaseRequest) (*v1.CorrectLeaseResponse, error)
 	CorrectDeposit(context.Context, *v1.CorrectDepositRequest) (*v1.CorrectDepositResponse, error)
+	WriteOffDebt(context.Context, *v1.WriteOffDebtRequest) (*v1.WriteOffDebtResponse, error)
 	SetStakePolicy(context.Context, *v1.SetStakePolicyRequest) (*v1.SetStakePolicyResponse, error)
 	Bond(context.Context, *v1.BondRequest) (*v1.BondResponse, error)
 	Unbond(context.Context, *v1.UnbondRequest) (*v1.UnbondResponse, error)
@@ -346,6 +354,12 @@ func NewSettlementServiceClient(httpClient connect.HTTPClient, baseURL string, o
 			connect.WithSchema(settlementServiceMethods.ByName("ConfirmWithdrawal")),
 			connect.WithClientOptions(opts...),
 		),
+		confirmBatch: connect.NewClient[v1.ConfirmBatchRequest, v1.ConfirmBatchResponse](
+			httpClient,
+			baseURL+SettlementServiceConfirmBatchProcedure,
+			connect.WithSchema(settlementServiceMethods.ByName("ConfirmBatch")),
+			connect.WithClientOptions(opts...),
+		),
 		failWithdrawal: connect.NewClient[v1.FailWithdrawalRequest, v1.FailWithdrawalResponse](
 			httpClient,
 			baseURL+SettlementServiceFailWithdrawalProcedure,
@@ -374,6 +388,12 @@ func NewSettlementServiceClient(httpClient connect.HTTPClient, baseURL string, o
 			httpClient,
 			baseURL+SettlementServiceCorrectDepositProcedure,
 			connect.WithSchema(settlementServiceMethods.ByName("CorrectDeposit")),
+			connect.WithClientOptions(opts...),
+		),
+		writeOffDebt: connect.NewClient[v1.WriteOffDebtRequest, v1.WriteOffDebtResponse](
+			httpClient,
+			baseURL+SettlementServiceWriteOffDebtProcedure,
+			connect.WithSchema(settlementServiceMethods.ByName("WriteOffDebt")),
 			connect.WithClientOptions(opts...),
 		),
 		setStakePolicy: connect.NewClient[v1.SetStakePolicyRequest, v1.SetStakePolicyResponse](
@@ -604,11 +624,13 @@ type settlementServiceClient struct {
 	closeLease        *connect.Client[v1.CloseLeaseRequest, v1.CloseLeaseResponse]
 	requestWithdrawal *connect.Client[v1.RequestWithdrawalRequest, v1.RequestWithdrawalResponse]
 	confirmWithdrawal *connect.Client[v1.ConfirmWithdrawalRequest, v1.ConfirmWithdrawalResponse]
+	confirmBatch      *connect.Client[v1.ConfirmBatchRequest, v1.ConfirmBatchResponse]
 	failWithdrawal    *connect.Client[v1.FailWithdrawalRequest, v1.FailWithdrawalResponse]
 	overrideRate      *connect.Client[v1.OverrideRateRequest, v1.OverrideRateResponse]
 	setRateGuard      *connect.Client[v1.SetRateGuardRequest, v1.SetRateGuardResponse]
 	correctLease      *connect.Client[v1.CorrectLeaseRequest, v1.CorrectLeaseResponse]
 	correctDeposit    *connect.Client[v1.CorrectDepositRequest, v1.CorrectDepositResponse]
+	writeOffDebt      *connect.Client[v1.WriteOffDebtRequest, v1.WriteOffDebtResponse]
 	setStakePolicy    *connect.Client[v1.SetStakePolicyRequest, v1.SetStakePolicyResponse]
 	bond              *connect.Client[v1.BondRequest, v1.BondResponse]
 	unbond            *connect.Client[v1.UnbondRequest, v1.UnbondResponse]
@@ -763,6 +785,15 @@ func (c *settlementServiceClient) ConfirmWithdrawal(ctx context.Context, req *v1
 	return nil, err
 }
 
+// ConfirmBatch calls joule.v1.SettlementService.ConfirmBatch.
+func (c *settlementServiceClient) ConfirmBatch(ctx context.Context, req *v1.ConfirmBatchRequest) (*v1.ConfirmBatchResponse, error) {
+	response, err := c.confirmBatch.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
 // FailWithdrawal calls joule.v1.SettlementService.FailWithdrawal.
 func (c *settlementServiceClient) FailWithdrawal(ctx context.Context, req *v1.FailWithdrawalRequest) (*v1.FailWithdrawalResponse, error) {
 	response, err := c.failWithdrawal.CallUnary(ctx, connect.NewRequest(req))
@@ -802,6 +833,15 @@ func (c *settlementServiceClient) CorrectLease(ctx context.Context, req *v1.Corr
 // CorrectDeposit calls joule.v1.SettlementService.CorrectDeposit.
 func (c *settlementServiceClient) CorrectDeposit(ctx context.Context, req *v1.CorrectDepositRequest) (*v1.CorrectDepositResponse, error) {
 	response, err := c.correctDeposit.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// WriteOffDebt calls joule.v1.SettlementService.WriteOffDebt.
+func (c *settlementServiceClient) WriteOffDebt(ctx context.Context, req *v1.WriteOffDebtRequest) (*v1.WriteOffDebtResponse, error) {
+	response, err := c.writeOffDebt.CallUnary(ctx, connect.NewRequest(req))
 	if response != nil {
 		return response.Msg, err
 	}
@@ -1138,11 +1178,13 @@ type SettlementServiceHandler interface {
 	CloseLease(context.Context, *v1.CloseLeaseRequest) (*v1.CloseLeaseResponse, error)
 	RequestWithdrawal(context.Context, *v1.RequestWithdrawalRequest) (*v1.RequestWithdrawalResponse, error)
 	ConfirmWithdrawal(context.Context, *v1.ConfirmWithdrawalRequest) (*v1.ConfirmWithdrawalResponse, error)
+	ConfirmBatch(context.Context, *v1.ConfirmBatchRequest) (*v1.ConfirmBatchResponse, error)
 	FailWithdrawal(context.Context, *v1.FailWithdrawalRequest) (*v1.FailWithdrawalResponse, error)
 	OverrideRate(context.Context, *v1.OverrideRateRequest) (*v1.OverrideRateResponse, error)
 	SetRateGuard(context.Context, *v1.SetRateGuardRequest) (*v1.SetRateGuardResponse, error)
 	CorrectLease(context.Context, *v1.CorrectLeaseRequest) (*v1.CorrectLeaseResponse, error)
 	CorrectDeposit(context.Context, *v1.CorrectDepositRequest) (*v1.CorrectDepositResponse, error)
+	WriteOffDebt(context.Context, *v1.WriteOffDebtRequest) (*v1.WriteOffDebtResponse, error)
 	SetStakePolicy(context.Context, *v1.SetStakePolicyRequest) (*v1.SetStakePolicyResponse, error)
 	Bond(context.Context, *v1.BondRequest) (*v1.BondResponse, error)
 	Unbond(context.Context, *v1.UnbondRequest) (*v1.UnbondResponse, error)
@@ -1273,6 +1315,12 @@ func NewSettlementServiceHandler(svc SettlementServiceHandler, opts ...connect.H
 		connect.WithSchema(settlementServiceMethods.ByName("ConfirmWithdrawal")),
 		connect.WithHandlerOptions(opts...),
 	)
+	settlementServiceConfirmBatchHandler := connect.NewUnaryHandlerSimple(
+		SettlementServiceConfirmBatchProcedure,
+		svc.ConfirmBatch,
+		connect.WithSchema(settlementServiceMethods.ByName("ConfirmBatch")),
+		connect.WithHandlerOptions(opts...),
+	)
 	settlementServiceFailWithdrawalHandler := connect.NewUnaryHandlerSimple(
 		SettlementServiceFailWithdrawalProcedure,
 		svc.FailWithdrawal,
@@ -1301,6 +1349,12 @@ func NewSettlementServiceHandler(svc SettlementServiceHandler, opts ...connect.H
 		SettlementServiceCorrectDepositProcedure,
 		svc.CorrectDeposit,
 		connect.WithSchema(settlementServiceMethods.ByName("CorrectDeposit")),
+		connect.WithHandlerOptions(opts...),
+	)
+	settlementServiceWriteOffDebtHandler := connect.NewUnaryHandlerSimple(
+		SettlementServiceWriteOffDebtProcedure,
+		svc.WriteOffDebt,
+		connect.WithSchema(settlementServiceMethods.ByName("WriteOffDebt")),
 		connect.WithHandlerOptions(opts...),
 	)
 	settlementServiceSetStakePolicyHandler := connect.NewUnaryHandlerSimple(
@@ -1541,6 +1595,8 @@ func NewSettlementServiceHandler(svc SettlementServiceHandler, opts ...connect.H
 			settlementServiceRequestWithdrawalHandler.ServeHTTP(w, r)
 		case SettlementServiceConfirmWithdrawalProcedure:
 			settlementServiceConfirmWithdrawalHandler.ServeHTTP(w, r)
+		case SettlementServiceConfirmBatchProcedure:
+			settlementServiceConfirmBatchHandler.ServeHTTP(w, r)
 		case SettlementServiceFailWithdrawalProcedure:
 			settlementServiceFailWithdrawalHandler.ServeHTTP(w, r)
 		case SettlementServiceOverrideRateProcedure:
@@ -1551,6 +1607,8 @@ func NewSettlementServiceHandler(svc SettlementServiceHandler, opts ...connect.H
 			settlementServiceCorrectLeaseHandler.ServeHTTP(w, r)
 		case SettlementServiceCorrectDepositProcedure:
 			settlementServiceCorrectDepositHandler.ServeHTTP(w, r)
+		case SettlementServiceWriteOffDebtProcedure:
+			settlementServiceWriteOffDebtHandler.ServeHTTP(w, r)
 		case SettlementServiceSetStakePolicyProcedure:
 			settlementServiceSetStakePolicyHandler.ServeHTTP(w, r)
 		case SettlementServiceBondProcedure:
@@ -1682,6 +1740,10 @@ func (UnimplementedSettlementServiceHandler) ConfirmWithdrawal(context.Context, 
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.ConfirmWithdrawal is not implemented"))
 }
 
+func (UnimplementedSettlementServiceHandler) ConfirmBatch(context.Context, *v1.ConfirmBatchRequest) (*v1.ConfirmBatchResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.ConfirmBatch is not implemented"))
+}
+
 func (UnimplementedSettlementServiceHandler) FailWithdrawal(context.Context, *v1.FailWithdrawalRequest) (*v1.FailWithdrawalResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.FailWithdrawal is not implemented"))
 }
@@ -1700,6 +1762,10 @@ func (UnimplementedSettlementServiceHandler) CorrectLease(context.Context, *v1.C
 
 func (UnimplementedSettlementServiceHandler) CorrectDeposit(context.Context, *v1.CorrectDepositRequest) (*v1.CorrectDepositResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.CorrectDeposit is not implemented"))
+}
+
+func (UnimplementedSettlementServiceHandler) WriteOffDebt(context.Context, *v1.WriteOffDebtRequest) (*v1.WriteOffDebtResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.WriteOffDebt is not implemented"))
 }
 
 func (UnimplementedSettlementServiceHandler) SetStakePolicy(context.Context, *v1.SetStakePolicyRequest) (*v1.SetStakePolicyResponse, error) {

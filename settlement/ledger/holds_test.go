@@ -1,0 +1,108 @@
+package ledger_test
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/joulecloud/joule/settlement/ledger"
+)
+
+// perSecond is what a task costs on the host of sharedBench: 0.90 USD an hour.
+const perSecond = 250_000
+
+// sharedBench has the revised rules, and a customer with funds worth so many nUSD.
+func sharedBench(t fataler, payIn ledger.Currency, funds int64) *bench {
+	b := newBench(t, payIn, ledger.Prices{Base: 3600 * perSecond})
+	b.must(&ledger.ReviseRules{})
+	b.must(&ledger.Mint{Amount: 100_000 * joule, Ref: "m"})
+	if payIn == ledger.JOULE {
+		funds *= 20
+		b.must(&ledger.Withdraw{Party: ledger.PartyTreasury, Currency: payIn, Amount: funds, Ref: "w"})
+	}
+	b.must(&ledger.Deposit{Customer: "acme", Currency: payIn, Amount: funds, Ref: "d"})
+	return b
+}
+
+// Tasks of 15 s all start and finish, though the money is far from a slice for each.
+func TestM5_AnArrayRunsOnLittleMoney(t *testing.T) {
+	for _, payIn := range []ledger.Currency{ledger.USD, ledger.JOULE} {
+		for _, tt := range []struct {
+			tasks         ledger.LeaseID
+			funds, budget int64
+		}{{24, 100 * usd, usd / 2}, {24, usd / 2, 0}, {200, 100 * usd, 200 * 25 * perSecond}, {200, 200 * 25 * perSecond, 0}} {
+			b := sharedBench(t, payIn, tt.funds)
+			for i := range tt.tasks {
+				b.open(fmt.Sprint(i), func(c *ledger.OpenLease) { c.Budget = ledger.NUSD(tt.budget) })
+			}
+			for ms := uint64(1000); ms <= 15_000; ms += 2000 {
+				for i := range tt.tasks {
+					if r := b.wall(i+1, ms, ms == 15_000); r.Stop != ledger.CloseNone {
+						t.Fatalf("%+v in currency %d: lease %d is stopped after %d ms", tt, payIn, i+1, ms)
+					}
+				}
+				b.l = throughSnapshot(t, b.l)
+			}
+		}
+	}
+}
+
+// Tasks that never end use most of the money, and are paid until they have stopped.
+func TestM5_SharedMoneyIsUsedAndNotOverdrawn(t *testing.T) {
+	const tasks, funds = 24, usd / 2
+	b := sharedBench(t, ledger.USD, funds)
+	for i := range tasks {
+		b.open(fmt.Sprint(i))
+	}
+	stopped := map[ledger.LeaseID]uint64{}
+	for ms := uint64(2000); ms < 300_000; ms += 2000 {
+		for id := ledger.LeaseID(1); id <= tasks; id++ {
+			if b.lease(id).Reason != ledger.CloseNone {
+				continue
+			}
+			at, told := stopped[id]
+			if r := b.wall(id, ms, told && ms >= at+6000); r.Stop != ledger.CloseNone && !told {
+				stopped[id] = ms
+			}
+		}
+	}
+	for id := ledger.LeaseID(1); id <= tasks; id++ {
+		// The money is enough for 83 s of each.
+		if le := b.lease(id); le.Reason != ledger.CloseFunds || le.ChargedNUSD != le.CostNUSD || stopped[id] < 70_000 {
+			t.Errorf("stopped after %d ms: %+v", stopped[id], le)
+		}
+	}
+}
+
+func TestM5_WhatOtherLeasesCannotTake(t *testing.T) {
+	t.Run("the time that a silent host has run", func(t *testing.T) {
+		b := sharedBench(t, ledger.USD, 60*perSecond)
+		silent := b.open("silent")
+		b.now += 35_000
+		b.open("second")
+		b.refused(openCommand("third"), ledger.CodeInsufficient)
+		if got := b.lease(silent).Hold; got != 45*perSecond {
+			t.Errorf("it holds %d, want the price of 35 s and 10 s", got)
+		}
+	})
+	t.Run("a top-up", func(t *testing.T) {
+		b := sharedBench(t, ledger.USD, 300*perSecond)
+		b.must(&ledger.TopUpLease{Lease: b.open("first"), Slices: 5})
+		b.refused(openCommand("second"), ledger.CodeInsufficient)
+	})
+}
+
+// BenchmarkRefusedAmongManyLeases is the dearest look for a surplus: through 10,000
+// leases that have none.
+func BenchmarkRefusedAmongManyLeases(b *testing.B) {
+	const leases = 10_000
+	w := sharedBench(b, ledger.USD, leases*10*perSecond)
+	for i := range leases {
+		if res := w.l.Apply(w.now, &ledger.Envelope{Key: fmt.Sprint(i), Command: openCommand(fmt.Sprint(i))}); res.Code != ledger.CodeOK {
+			b.Fatal(res.Msg)
+		}
+	}
+	env := &ledger.Envelope{Key: "one more", Command: openCommand("one more")}
+	for b.Loop() {
+		w.l.Apply(w.now, env)
+	}
+}

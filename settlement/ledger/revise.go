@@ -1,0 +1,28 @@
+package ledger
+
+// ReviseRules switches the ledger to the rules that older servers don't have:
+//
+//   - a refusal is not remembered under its key (rule M7);
+//   - holds shrink when leases share little money (rule M5);
+//   - a deposit that was spent can be taken back, as a debt (rule M9);
+//   - the reference of a recorded payout remembers who was paid.
+//
+// These change what existing commands do. So the leader proposes ReviseRules only
+// once every server knows it, and the commands before it in a journal replay under
+// the old rules. It has no key and makes no entry; a second one changes nothing.
+type ReviseRules struct{}
+
+func (*ReviseRules) Kind() CommandKind { return KindReviseRules }
+
+func (*ReviseRules) Fields(*Fields) {}
+
+func (l *Ledger) reviseRules(key string, _ *ReviseRules) Result {
+	if key != "" {
+		return refuse(CodeInvalid, "key must be empty for a revision of the rules, got %s", quote(key))
+	}
+	l.revised, l.refused = true, [2]keyTable{}
+	return Result{}
+}
+
+// Revised says whether a ReviseRules was applied.
+func (l *Ledger) Revised() bool { return l.revised }
