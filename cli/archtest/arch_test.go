@@ -54,7 +54,7 @@ var table = map[string]rule{
 	"settlement/refusal":                     {ours: []string{"settlement/ledger", "settlement/api/joule/v1"}, theirs: []string{"connectrpc.com/connect", "google.golang.org/protobuf"}},
 	"settlement/access":                      {ours: []string{"settlement/textfile"}, theirs: []string{"github.com/hashicorp/hcl/v2"}},
 	"settlement/server": {
-		ours:   append([]string{"settlement/access", "settlement/ledger", "settlement/wire", "settlement/bill", "settlement/journal", "settlement/backup", "settlement/cluster", "settlement/failover", "settlement/node", "settlement/nomad", "settlement/refusal", "settlement/services", "settlement/witness"}, apis...),
+		ours:   append([]string{"settlement/access", "settlement/ledger", "settlement/wire", "settlement/bill", "settlement/journal", "settlement/backup", "settlement/cluster", "settlement/failover", "settlement/node", "settlement/nomad", "settlement/refusal", "settlement/services", "settlement/textfile", "settlement/witness"}, apis...),
 		theirs: []string{"connectrpc.com/connect"}},
 	"settlement/services": {ours: []string{"settlement/ledger", "settlement/nomad", "settlement/witness"}},
 	"settlement/gateway":  {ours: append([]string{"settlement/client", "settlement/tunnel"}, apis...), theirs: []string{"google.golang.org/protobuf"}},

@@ -132,7 +132,7 @@ func statement(in *invocation) error {
 	err = in.result(resp, 0, func(w io.Writer) error { return writeStatement(w, resp) })
 	if err == nil && resp.GetMore() && len(resp.GetEntries()) > 0 {
 		last := resp.GetEntries()[len(resp.GetEntries())-1]
-		in.hint("there are more entries: --after %d shows them", last.GetSeq())
+		err = in.cut("there are more entries: --after %d shows them", last.GetSeq())
 	}
 	return err
 }

@@ -49,7 +49,9 @@ func bill(in *invocation) error {
 		return err
 	}
 	if resp.GetMore() && len(resp.GetLeases()) > 0 {
-		in.hint("there are more leases: --after %d shows them", resp.GetLeases()[len(resp.GetLeases())-1].GetId())
+		if err := in.cut("there are more leases: --after %d shows them; the sums are those of this page", resp.GetLeases()[len(resp.GetLeases())-1].GetId()); err != nil {
+			return err
+		}
 	}
 	return checkProof(resp)
 }

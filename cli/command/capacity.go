@@ -24,7 +24,7 @@ func showCapacity(in *invocation) error {
 	if err != nil {
 		return err
 	}
-	return in.result(resp, 0, func(w io.Writer) error {
+	err = in.result(resp, 0, func(w io.Writer) error {
 		t := output.NewTable(output.Column{Title: "CLASS"}, output.Column{Title: "SUPPLIER"}, output.Column{Title: "HOSTS", Align: output.Right}, output.Column{Title: "CLOSED", Align: output.Right},
 			output.Column{Title: "OF"}, output.Column{Title: "TOTAL", Align: output.Right}, output.Column{Title: "USED", Align: output.Right},
 			output.Column{Title: "STANDBY", Align: output.Right}, output.Column{Title: "FREE", Align: output.Right})
@@ -59,4 +59,8 @@ func showCapacity(in *invocation) error {
 		}
 		return t.Write(w)
 	})
+	if err == nil && resp.GetMore() {
+		err = in.cut("more work waits for a host: `nomad eval list -namespace '*' -status blocked` shows all")
+	}
+	return err
 }

@@ -219,7 +219,7 @@ func listCorrections(in *invocation) error {
 		return t.Write(w)
 	})
 	if err == nil && resp.GetMore() && len(list) > 0 {
-		in.hint("there are more corrections: --after %d shows them", list[len(list)-1].GetId())
+		err = in.cut("there are more corrections: --after %d shows them", list[len(list)-1].GetId())
 	}
 	return err
 }

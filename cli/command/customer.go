@@ -103,7 +103,7 @@ func deposit(in *invocation) error {
 	if err != nil {
 		return err
 	}
-	ref, err := in.reference()
+	ref, err := in.required("ref")
 	if err != nil {
 		return err
 	}

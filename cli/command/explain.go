@@ -33,7 +33,9 @@ func explainLease(in *invocation) error {
 		return err
 	}
 	if resp.GetMore() && len(resp.GetEntries()) > 0 {
-		in.hint("there are more journal entries: --after %d shows them", resp.GetEntries()[len(resp.GetEntries())-1].GetSeq())
+		if err := in.cut("there are more journal entries: --after %d shows them", resp.GetEntries()[len(resp.GetEntries())-1].GetSeq()); err != nil {
+			return err
+		}
 	}
 	if verdict, ok := chargeVerdict(resp); !ok {
 		return failed(exitInternal, "", "charge of %s: %s", leaseName(id), verdict)

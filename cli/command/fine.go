@@ -272,7 +272,7 @@ func listFines(in *invocation) error {
 		return t.Write(w)
 	})
 	if err == nil && resp.GetMore() && len(resp.GetFines()) > 0 {
-		in.hint("there are more fines: --after %d shows them", resp.GetFines()[len(resp.GetFines())-1].GetId())
+		err = in.cut("there are more fines: --after %d shows them", resp.GetFines()[len(resp.GetFines())-1].GetId())
 	}
 	return err
 }
@@ -299,7 +299,7 @@ func listOffences(in *invocation) error {
 		return t.Write(w)
 	})
 	if err == nil && resp.GetMore() && len(resp.GetOffences()) > 0 {
-		in.hint("there are more offences: --after %d shows them", resp.GetOffences()[len(resp.GetOffences())-1].GetId())
+		err = in.cut("there are more offences: --after %d shows them", resp.GetOffences()[len(resp.GetOffences())-1].GetId())
 	}
 	return err
 }

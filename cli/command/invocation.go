@@ -63,7 +63,7 @@ func (b *builder) command(l leaf) *cli.Command {
 		CustomHelpTemplate: leafHelp + globalHelp,
 		Action: func(c *cli.Context) error {
 			in := &invocation{deps: b.deps, c: c, leaf: l}
-			if err := errors.Join(in.checkArgs(), in.checkGlobals()); err != nil {
+			if err := errors.Join(in.checkArgs(), in.checkGlobals(), in.checkPasted()); err != nil {
 				return flatten(err)
 			}
 			return in.leaf.run(in)
@@ -182,14 +182,17 @@ func (in *invocation) required(flag string) (string, error) {
 	return "", invalid(in.c.Command.HelpName+" --help", "--%s: missing", flag)
 }
 
-// reference returns --ref, by which a payment is known: with a character in it that
-// nobody sees it would be another one's.
-func (in *invocation) reference() (string, error) {
-	ref, err := in.required("ref")
-	if hidden := textfile.Hidden(ref); err == nil && hidden != "" {
-		return "", invalid("", "--ref: has the invisible character %s in it (got %+q): type it anew", hidden, short(ref))
+// pastedFlags take an address, a reference or a name, in whichever command they are.
+var pastedFlags = []string{"ref", "to", "namespace", "subject", "name", "job", "customer", "supplier", "host"}
+
+// checkPasted refuses such a flag with a character in it that nobody sees.
+func (in *invocation) checkPasted() error {
+	for _, flag := range pastedFlags {
+		if err := textfile.CheckPasted("--"+flag, in.c.String(flag)); err != nil {
+			return Invalid(err)
+		}
 	}
-	return ref, err
+	return nil
 }
 
 // parseUint reads a whole number between least and most.
@@ -314,6 +317,18 @@ func (in *invocation) print(write func(io.Writer) error) error {
 // hint tells the person something beside a result.
 func (in *invocation) hint(format string, args ...any) {
 	fmt.Fprintf(in.deps.Err, "joule: hint: %s\n", output.Clean(fmt.Sprintf(format, args...)))
+}
+
+// cut says that the result just printed is only a part, and how to get the rest. Text says
+// so on standard output too, since that is what a file keeps; JSON has its field more.
+func (in *invocation) cut(format string, args ...any) error {
+	if !in.json {
+		if _, err := fmt.Fprintf(in.deps.Out, "INCOMPLETE: %s\n", output.Clean(fmt.Sprintf(format, args...))); err != nil {
+			return fmt.Errorf("print result: %w", err)
+		}
+	}
+	in.hint(format, args...)
+	return nil
 }
 
 // uint32Max is the most of a 32-bit field.

@@ -65,7 +65,7 @@ func listLeases(in *invocation) error {
 	}
 	err = in.result(resp, 0, func(w io.Writer) error { return leaseTable(resp.GetLeases()).Write(w) })
 	if err == nil && resp.GetMore() && len(resp.GetLeases()) > 0 {
-		in.hint("there are more leases: --after %d shows them", resp.GetLeases()[len(resp.GetLeases())-1].GetId())
+		err = in.cut("there are more leases: --after %d shows them", resp.GetLeases()[len(resp.GetLeases())-1].GetId())
 	}
 	return err
 }

@@ -23,7 +23,7 @@ func (b *builder) mint() *cli.Command {
 			if err != nil {
 				return err
 			}
-			ref, err := in.reference()
+			ref, err := in.required("ref")
 			if err != nil {
 				return err
 			}

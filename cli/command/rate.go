@@ -125,7 +125,7 @@ func listRates(in *invocation) error {
 		return t.Write(w)
 	})
 	if err == nil && resp.GetMore() && len(resp.GetRates()) > 0 {
-		in.hint("there are older rates: --before %d shows them", resp.GetRates()[len(resp.GetRates())-1].GetId())
+		err = in.cut("there are older rates: --before %d shows them", resp.GetRates()[len(resp.GetRates())-1].GetId())
 	}
 	return err
 }

@@ -67,7 +67,7 @@ func buyStake(in *invocation) error {
 	if err != nil {
 		return err
 	}
-	ref, err := in.reference()
+	ref, err := in.required("ref")
 	if err != nil {
 		return err
 	}

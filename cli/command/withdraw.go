@@ -46,7 +46,7 @@ func (b *builder) withdraw() *cli.Command {
 				if err != nil {
 					return err
 				}
-				ref, err := in.reference()
+				ref, err := in.required("ref")
 				if err != nil {
 					return err
 				}
@@ -146,7 +146,7 @@ func recordWithdrawal(in *invocation) error {
 	if err != nil {
 		return err
 	}
-	ref, err := in.reference()
+	ref, err := in.required("ref")
 	if err != nil {
 		return err
 	}
@@ -179,7 +179,7 @@ func requestWithdrawal(in *invocation) error {
 }
 
 func confirmBatch(in *invocation) error {
-	ref, err := in.reference()
+	ref, err := in.required("ref")
 	if err != nil {
 		return err
 	}
@@ -245,10 +245,10 @@ func listWithdrawals(in *invocation) error {
 		return t.Write(w)
 	})
 	if err == nil && resp.GetMore() && len(list) > 0 {
-		in.hint("there are more withdrawals: --after %d shows them", list[len(list)-1].GetId())
+		err = in.cut("there are more withdrawals: --after %d shows them", list[len(list)-1].GetId())
 	}
 	if recorded := resp.GetRecorded(); err == nil && resp.GetMoreRecorded() && len(recorded) > 0 {
-		in.hint("there are more recorded payments: --after-entry %d shows them", recorded[len(recorded)-1].GetEntry())
+		err = in.cut("there are more recorded payments: --after-entry %d shows them", recorded[len(recorded)-1].GetEntry())
 	}
 	return err
 }

@@ -59,6 +59,9 @@ func HTTPClient(addr, caFile string) (*http.Client, error) {
 }
 
 func newTransport(addr, caFile string) (*http.Transport, error) {
+	if err := textfile.CheckPasted("server address", addr); err != nil {
+		return nil, err
+	}
 	u, err := url.Parse(addr)
 	if err != nil || u.Host == "" {
 		return nil, fmt.Errorf("server address: want http://host:port or https://host:port, got %q", addr)

@@ -105,6 +105,13 @@ func (c *Config) Validate() error {
 		}
 		return host
 	}
+	for _, f := range [][2]string{{"listen", c.Listen}, {"raft_addr", c.RaftAddr}, {"raft_advertise", c.RaftAdvertise},
+		{"api_advertise", c.API}, {"nomad", c.Nomad}, {"nomad_tls_server_name", c.NomadTLSServerName}} {
+		errs = append(errs, textfile.CheckPasted(f[0], f[1]))
+	}
+	for i, addr := range c.RetryJoin {
+		errs = append(errs, textfile.CheckPasted(fmt.Sprintf("retry_join[%d]", i), addr))
+	}
 	host := checkAddr("listen", c.Listen)
 	c.validateCluster(fault, checkAddr("raft_addr", c.RaftAddr))
 	if u, err := url.Parse(c.Nomad); err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {

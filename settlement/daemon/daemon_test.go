@@ -134,3 +134,12 @@ func freeAddr(t *testing.T) string {
 	}
 	return addr
 }
+
+func TestPastedAddressesAreChecked(t *testing.T) {
+	_, err := load(t, "data_dir = \"/x\"\nnomad = \"http://nomad\u200b:4646\"\nretry_join = [\"\u00a010.0.0.2:7434\"]")
+	for _, want := range []string{`nomad: has the invisible character \u200b`, `retry_join[0]: has the invisible character \u00a0`} {
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %s", err, want)
+		}
+	}
+}

@@ -40,6 +40,10 @@ func TestGetCapacity(t *testing.T) {
 	if !proto.Equal(r, want) {
 		t.Errorf("got %v, want %v", r, want)
 	}
+	f.inventory.waits = make([]nomad.Unplaced, 1001)
+	if r, err = f.api.GetCapacity(t.Context(), &joulev1.GetCapacityRequest{}); err != nil || !r.More {
+		t.Errorf("a list that is cut: got more %v, %v", r.GetMore(), err)
+	}
 	f.inventory.err = nomad.ErrForbidden
 	if _, err := f.api.GetCapacity(t.Context(), &joulev1.GetCapacityRequest{}); err == nil {
 		t.Error("a refusal of Nomad's: got an answer")

@@ -9,6 +9,9 @@ import (
 
 // submit runs one command of a person or program.
 func (s *Server) submit(ctx context.Context, key string, cmd ledger.Command) (ledger.Result, error) {
+	if err := checkPasted(cmd); err != nil {
+		return ledger.Result{}, err
+	}
 	res, err := s.node.Submit(ctx, ledger.Envelope{Key: key, Command: cmd})
 	if err != nil {
 		return res, err

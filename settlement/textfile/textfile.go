@@ -129,11 +129,23 @@ func Trim(s string) string {
 // is none. An ordinary blank is seen.
 func Hidden(s string) string {
 	for _, r := range s {
-		if r != ' ' && (hidden(r) || unicode.IsSpace(r)) {
+		if r != ' ' && (hidden(r) || unicode.IsSpace(r) || unicode.In(r, unicode.Variation_Selector, unicode.Other_Default_Ignorable_Code_Point)) {
 			return strings.Trim(strconv.QuoteRuneToASCII(r), "'")
 		}
 	}
 	return ""
+}
+
+// CheckPasted refuses an address, reference or name that isn't what it looks like: one
+// with an invisible character, or a blank at an end. Its error names the field and the value.
+func CheckPasted(field, value string) error {
+	if c := Hidden(value); c != "" {
+		return fmt.Errorf("%s: has the invisible character %s in it (got %+.80q): type it anew", field, c, value)
+	}
+	if strings.TrimSpace(value) != value {
+		return fmt.Errorf("%s: begins or ends with a blank (got %+.80q)", field, value)
+	}
+	return nil
 }
 
 func hidden(r rune) bool { return !unicode.IsGraphic(r) || unicode.Is(unicode.Cf, r) }

@@ -91,9 +91,12 @@ func (o *CertOptions) Validate() error {
 	if o.Name == "" || strings.ContainsAny(o.Name, " \t\n/\\") || strings.HasPrefix(o.Name, ".") {
 		errs = append(errs, fmt.Errorf("name: want a word without spaces and slashes (got %q)", o.Name))
 	}
+	errs = append(errs, textfile.CheckPasted("name", o.Name))
 	for i, d := range o.DNS {
 		if d == "" || strings.ContainsAny(d, " \t\n/:@") {
 			errs = append(errs, fmt.Errorf("dns[%d]: want a host name (got %q)", i, d))
+		} else {
+			errs = append(errs, textfile.CheckPasted(fmt.Sprintf("dns[%d]", i), d))
 		}
 	}
 	for i, ip := range o.IPs {

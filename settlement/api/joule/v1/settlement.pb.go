@@ -4443,6 +4443,7 @@ type GetCapacityResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Hosts         []*CapacityOfHosts     `protobuf:"bytes,1,rep,name=hosts,proto3" json:"hosts,omitempty"`       // by class and supplier
 	Unplaced      []*UnplacedWork        `protobuf:"bytes,2,rep,name=unplaced,proto3" json:"unplaced,omitempty"` // what waits in Nomad for a host
+	More          bool                   `protobuf:"varint,3,opt,name=more,proto3" json:"more,omitempty"`        // more than those 1000 wait
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4489,6 +4490,13 @@ func (x *GetCapacityResponse) GetUnplaced() []*UnplacedWork {
 		return x.Unplaced
 	}
 	return nil
+}
+
+func (x *GetCapacityResponse) GetMore() bool {
+	if x != nil {
+		return x.More
+	}
+	return false
 }
 
 // CapacityOfHosts is what one supplier's hosts of a class have that Nomad takes to be up.
@@ -5232,10 +5240,11 @@ const file_joule_v1_settlement_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12)\n" +
 	"\x06pay_in\x18\x03 \x01(\x0e2\x12.joule.v1.CurrencyR\x05payIn\"\x14\n" +
-	"\x12GetCapacityRequest\"z\n" +
+	"\x12GetCapacityRequest\"\x8e\x01\n" +
 	"\x13GetCapacityResponse\x12/\n" +
 	"\x05hosts\x18\x01 \x03(\v2\x19.joule.v1.CapacityOfHostsR\x05hosts\x122\n" +
-	"\bunplaced\x18\x02 \x03(\v2\x16.joule.v1.UnplacedWorkR\bunplaced\"\x9d\x02\n" +
+	"\bunplaced\x18\x02 \x03(\v2\x16.joule.v1.UnplacedWorkR\bunplaced\x12\x12\n" +
+	"\x04more\x18\x03 \x01(\bR\x04more\"\x9d\x02\n" +
 	"\x0fCapacityOfHosts\x12\x14\n" +
 	"\x05class\x18\x01 \x01(\tR\x05class\x12\x1a\n" +
 	"\bsupplier\x18\x02 \x01(\tR\bsupplier\x12\x14\n" +
