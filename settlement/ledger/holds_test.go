@@ -1,8 +1,11 @@
 package ledger_test
 
 import (
+	"bytes"
 	"fmt"
 	"testing"
+
+	"pgregory.net/rapid"
 
 	"github.com/joulecloud/joule/settlement/ledger"
 )
@@ -105,4 +108,42 @@ func BenchmarkRefusedAmongManyLeases(b *testing.B) {
 	for b.Loop() {
 		w.l.Apply(w.now, env)
 	}
+}
+
+// Whatever happens to leases that share little money, the ledger's invariants hold, and a
+// ledger that is restored from a snapshot at every step does the same as one that isn't.
+func TestM5_SharedHoldsAtRandom(t *testing.T) {
+	rapid.Check(t, func(rt *rapid.T) {
+		payIn := rapid.SampledFrom([]ledger.Currency{ledger.USD, ledger.JOULE}).Draw(rt, "pay in")
+		funds := rapid.Int64Range(10*perSecond, 200*perSecond).Draw(rt, "funds")
+		live, restored := sharedBench(rt, payIn, funds), sharedBench(rt, payIn, funds)
+		deposit := live.l.EntryCount()
+		for step := range 60 {
+			live.now += ledger.Time(rapid.IntRange(0, 3000).Draw(rt, "ms"))
+			id := ledger.LeaseID(rapid.Uint64Range(1, max(1, uint64(live.l.LeaseCount()))).Draw(rt, "lease"))
+			n := rapid.Int64Range(0, 100).Draw(rt, "n")
+			le, _ := live.l.Lease(id)
+			usage := &ledger.UsageBatch{Host: 1, Records: []ledger.Record{live.record(id, ledger.Totals{WallMs: uint64(live.now - le.Opened)}, n > 90)}}
+			open := openCommand(fmt.Sprint(step), func(c *ledger.OpenLease) { c.Job, c.Budget = fmt.Sprint(n%2), ledger.NUSD(n%4*30*perSecond) })
+			cmd := rapid.SampledFrom([]ledger.Command{open, usage, open, usage, usage,
+				&ledger.CloseLease{Lease: id, Reason: ledger.CloseOperator},
+				&ledger.ProposeRate{NUSDPerJoule: ledger.NUSD(49_000_001 + n*20_000)},
+				&ledger.CorrectDeposit{Entry: deposit, Customer: "acme", Currency: payIn, Deposited: funds, Amount: n * perSecond, Operator: "ann", Why: "w"},
+				&ledger.Deposit{Customer: "acme", Currency: payIn, Amount: n * perSecond, Ref: "d"},
+			}).Draw(rt, "command")
+			before := live.balances()
+			res := live.apply(cmd)
+			if res.Code != ledger.CodeOK && !bytes.Equal(before, live.balances()) {
+				rt.Fatalf("refused, but balances moved: %s", res.Msg)
+			}
+			if res.Lease != nil && payIn == ledger.USD && res.Lease.Hold < 10*perSecond {
+				rt.Fatalf("a lease was opened with a hold of %d", res.Lease.Hold)
+			}
+			restored.l, restored.now = throughSnapshot(rt, restored.l), live.now
+			restored.apply(cmd)
+		}
+		if !bytes.Equal(snapshotBytes(rt, live.l), snapshotBytes(rt, restored.l)) {
+			rt.Fatal("the two ledgers differ")
+		}
+	})
 }
