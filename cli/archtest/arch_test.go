@@ -57,10 +57,11 @@ var table = map[string]rule{
 		ours:   append([]string{"settlement/access", "settlement/ledger", "settlement/wire", "settlement/bill", "settlement/journal", "settlement/backup", "settlement/cluster", "settlement/failover", "settlement/node", "settlement/nomad", "settlement/refusal", "settlement/services", "settlement/textfile", "settlement/witness"}, apis...),
 		theirs: []string{"connectrpc.com/connect"}},
 	"settlement/services": {ours: []string{"settlement/ledger", "settlement/nomad", "settlement/witness"}},
-	"settlement/gateway":  {ours: append([]string{"settlement/client", "settlement/tunnel"}, apis...), theirs: []string{"google.golang.org/protobuf"}},
+	"settlement/gateway":  {ours: append([]string{"settlement/client", "settlement/tunnel"}, apis...), theirs: []string{"github.com/miekg/dns", "golang.org/x/net/http/httpguts", "google.golang.org/protobuf"}},
 	"settlement/gateway/daemon": {ours: append([]string{"settlement/access", "settlement/client", "settlement/gateway", "settlement/reload", "settlement/textfile", "settlement/tlsca", "settlement/tunnel"}, apis[:1]...),
 		theirs: []string{"github.com/hashicorp/hcl/v2", "github.com/prometheus/client_golang", "golang.org/x/crypto/acme"}},
 	"settlement/capacity":  {ours: []string{"settlement/ledger", "settlement/nomad", "settlement/services", "settlement/witness"}},
+	"settlement/rollout":   {ours: []string{"settlement/ledger", "settlement/nomad", "settlement/witness"}},
 	"settlement/witness":   {ours: []string{"settlement/ledger"}},
 	"settlement/failover":  {ours: []string{"settlement/ledger", "settlement/silence", "settlement/witness"}},
 	"settlement/silence":   {},
@@ -81,7 +82,7 @@ var table = map[string]rule{
 		theirs: []string{"connectrpc.com/connect"}},
 	"settlement/daemon": {
 		ours: []string{"raftstore", "settlement/access", "settlement/capacity", "settlement/cluster", "settlement/enforce", "settlement/evict", "settlement/failover", "settlement/journal", "settlement/metrics", "settlement/silence", "settlement/tlsca", "settlement/ledger", "settlement/money", "settlement/node", "settlement/nomad",
-			"settlement/rate", "settlement/rate/feed", "settlement/reload", "settlement/server", "settlement/services", "settlement/textfile", "settlement/witness"},
+			"settlement/rate", "settlement/rate/feed", "settlement/reload", "settlement/rollout", "settlement/server", "settlement/services", "settlement/textfile", "settlement/witness"},
 		theirs: []string{"github.com/hashicorp/hcl/v2"}},
 
 	"settlement/bench": {ours: []string{"settlement/bench/alone", "settlement/bench/cluster", "settlement/bench/growth", "settlement/bench/postgres",

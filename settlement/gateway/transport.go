@@ -1,30 +1,38 @@
 package gateway
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
-	"net/http/httptrace"
-	"strings"
 	"sync"
 	"time"
 )
 
 // exchange is a user's request on its way to an answer.
 type exchange struct {
-	svc    *service
-	limits *Limits
-	prefer uint64 // the lease that answered this browser before; 0: any
-	upload *upload
+	svc      *service
+	limits   *Limits
+	prefer   uint64 // the lease that answered this browser before; 0: any
+	upload   *upload
+	download *download
+	client   clientInfo
+	panics   *panics
+	trailers *http.Header // of the user's request; complete once its body has ended
 
+	claim  claim
+	tried  []uint64 // the leases of tasks that were sent something and gave no answer
 	waited time.Duration
 	tries  int       // tasks that were sent something
 	by     *instance // who answers
+	answer io.Closer // closing it gives that task back
 }
 
 type exchangeKey struct{}
+
+func exchangeOf(ctx context.Context) *exchange { return ctx.Value(exchangeKey{}).(*exchange) }
 
 // transport is what http.Transport would be if a request had several places to go.
 type transport struct{}
@@ -42,14 +50,16 @@ func (f *failure) Unwrap() error { return f.err }
 // RoundTrip sends a request to a task of its service, and to another one where that fails
 // and a repeat is safe.
 func (transport) RoundTrip(req *http.Request) (*http.Response, error) {
-	x := req.Context().Value(exchangeKey{}).(*exchange)
+	x := exchangeOf(req.Context())
+	x.claim = claim{prefer: x.prefer, upgrade: req.Header.Get("Upgrade") != ""}
 	var body *keptBody
 	if req.Body != nil && req.Body != http.NoBody {
 		body = keep(req.Body, x.svc.customer, x.limits.KeepBytes)
+		body.panics = x.panics
 	}
 	for {
 		began := time.Now()
-		in, err := x.svc.take(req.Context(), x.prefer, x.limits.Wait-x.waited)
+		in, err := x.svc.take(req.Context(), x.claim, x.waited)
 		x.waited += time.Since(began)
 		if err != nil {
 			body.drop()
@@ -57,18 +67,27 @@ func (transport) RoundTrip(req *http.Request) (*http.Response, error) {
 		}
 		resp, sent, err := x.try(req, in, body)
 		if err == nil {
+			x.answer = resp.Body
 			return resp, nil
 		}
-		clientGone := req.Context().Err() != nil
-		x.svc.release(in, clientGone)
+		bodyErr := body.failed()
+		// If the client or the gateway is at fault, another task would fare no better.
+		blameless := req.Context().Err() != nil || bodyErr != nil || errors.Is(err, errPanic)
+		x.svc.release(in, x.claim, blameless)
 		if sent {
 			x.tries++
 		}
-		if clientGone {
+		if blameless {
 			body.drop()
-			return nil, err
+			return nil, cmp.Or(bodyErr, err)
 		}
-		if why := x.final(req, body, sent); why != "" {
+		why := x.final(req, body, sent)
+		if why == "" && sent {
+			x.tried, began = append(x.tried, in.lease), time.Now()
+			why = x.svc.awaitRepeat(req.Context(), x.tried, !errors.Is(err, errLate) && !errors.Is(err, errMoved), x.waited)
+			x.waited += time.Since(began)
+		}
+		if why != "" {
 			body.drop()
 			return nil, &failure{http.StatusBadGateway, "not-repeated", fmt.Errorf("the task that had the request is gone (%w), and %s", err, why)}
 		}
@@ -95,6 +114,8 @@ func (x *exchange) final(req *http.Request, body *keptBody, sent bool) string {
 		return fmt.Sprintf("its body is longer than the %d bytes that are kept for a repeat", x.limits.KeepBytes)
 	case !sent:
 		return ""
+	case x.svc.retryNever():
+		return `it may have been carried out, and the job says retry = "never"`
 	case !x.safe(req):
 		return `it may have been carried out: such a request is repeated if it has an Idempotency-Key, or if the job says retry = "all"`
 	case x.tries >= triesMax:
@@ -105,6 +126,9 @@ func (x *exchange) final(req *http.Request, body *keptBody, sent bool) string {
 
 // safe says whether a request may be carried out twice.
 func (x *exchange) safe(req *http.Request) bool {
+	if x.svc.retryNever() {
+		return false
+	}
 	switch req.Method {
 	case http.MethodGet, http.MethodHead, http.MethodOptions, http.MethodTrace:
 		return true
@@ -114,8 +138,11 @@ func (x *exchange) safe(req *http.Request) bool {
 	return req.Header.Get("Idempotency-Key") != "" || x.svc.rules.RetryAll
 }
 
-// isGRPC says whether a task speaks HTTP/2 with this client, as gRPC needs it.
-func isGRPC(h http.Header) bool { return strings.HasPrefix(h.Get("Content-Type"), "application/grpc") }
+func (s *service) retryNever() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.rules.RetryNever
+}
 
 // try sends a request to one task. sent says whether that may have heard of it, where it
 // failed.
@@ -127,58 +154,27 @@ func (x *exchange) try(req *http.Request, in *instance, body *keptBody) (_ *http
 		unlate = context.AfterFunc(x.svc.lateness(in), func() { cancel(errLate) })
 	}
 	stop := func() { unmove(); unlate() }
-	var mu sync.Mutex // the callback comes from another goroutine, even after the end
-	var conn *countedConn
-	var before int64
-	got := false
-	out := req.WithContext(httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
-		GotConn: func(info httptrace.GotConnInfo) {
-			mu.Lock()
-			defer mu.Unlock()
-			got = true
-			if conn, _ = info.Conn.(*countedConn); conn != nil {
-				before = conn.sent.Load()
-			}
-		},
-		PutIdleConn: func(error) {
-			mu.Lock()
-			defer mu.Unlock()
-			if conn != nil {
-				conn.rest()
-			}
-		},
-	}))
-	if body != nil {
-		turn := body.again()
-		out.Body, out.GetBody = turn, nil
-		// HTTP/2 doesn't look at the context while it waits for more of a body, and HTTP/1.1
-		// waits for the body before it says that it has failed.
-		context.AfterFunc(ctx, func() { _ = turn.Close() })
-	}
-	tr := in.http
-	if isGRPC(req.Header) {
-		tr = in.grpc
-	}
-	resp, err := tr.RoundTrip(out)
+	resp, sent, err := x.send(ctx, req, in, body)
 	if err != nil {
 		stop()
 		if why := context.Cause(ctx); errors.Is(why, errMoved) || errors.Is(why, errLate) {
 			err = why
 		}
 		cancel(nil)
-		mu.Lock()
-		defer mu.Unlock()
-		var unopened *openError
-		return nil, got && !errors.As(err, &unopened) && (conn == nil || conn.sent.Load() > before), err
+		return nil, sent, err
 	}
 	unlate() // an answer that has begun isn't given up for that
 	x.tries++
 	x.by = in
 	body.settle()
+	release := func() { x.svc.release(in, x.claim, true) }
+	if x.claim.upgrade && resp.StatusCode == http.StatusSwitchingProtocols {
+		release = x.svc.openSocket(in)
+	}
 	end := sync.OnceFunc(func() {
 		stop()
 		cancel(nil)
-		x.svc.release(in, true)
+		release()
 		body.drop()
 	})
 	if rw, ok := resp.Body.(io.ReadWriteCloser); ok && resp.StatusCode == http.StatusSwitchingProtocols {

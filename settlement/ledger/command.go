@@ -60,9 +60,12 @@ const (
 	KindSizePool          CommandKind = 44
 	KindFreeSlot          CommandKind = 45
 	KindCompactBatch      CommandKind = 46 // a UsageBatch with compact records
-	KindReviseRules       CommandKind = 47
-	KindWriteOff          CommandKind = 48
-	KindConfirmBatch      CommandKind = 49
+	KindGrantOvertime     CommandKind = 47
+	KindOpenPool          CommandKind = 48
+	KindRebalanceSlot     CommandKind = 49 // an ActivateSlot for MoveStarting or MoveSpread
+	KindReviseRules       CommandKind = 50
+	KindWriteOff          CommandKind = 51
+	KindConfirmBatch      CommandKind = 52
 
 	KindLast = KindConfirmBatch // that this version knows
 )
@@ -140,6 +143,9 @@ func init() {
 		KindSizePool:          keyed((*Ledger).sizePool),
 		KindFreeSlot:          keyed((*Ledger).freeSlot),
 		KindCompactBatch:      keyless((*Ledger).usageBatch).from(func() Command { return &UsageBatch{Records: []Record{{Compact: true}}} }),
+		KindGrantOvertime:     keyed((*Ledger).grantOvertime),
+		KindOpenPool:          keyed((*Ledger).openPool),
+		KindRebalanceSlot:     keyed((*Ledger).activateSlot).from(func() Command { return &ActivateSlot{Why: MoveSpread} }),
 		KindReviseRules:       keyless((*Ledger).reviseRules),
 		KindWriteOff:          keyed((*Ledger).writeOff),
 		KindConfirmBatch:      keyed((*Ledger).confirmBatch),

@@ -44,7 +44,9 @@ const (
 	EntryDevices         EntryKind = 35
 	EntrySlotMoved       EntryKind = 36
 	EntryPoolSized       EntryKind = 37
-	EntryWriteOff        EntryKind = 38
+	EntryOvertime        EntryKind = 38
+	EntryPoolOpened      EntryKind = 39
+	EntryWriteOff        EntryKind = 40
 )
 
 // Reason is why a transfer was made. Replicated: append only.
@@ -172,6 +174,8 @@ var facts = [...]func() Fact{
 	EntryDevices:         factOf[DevicesTaken],
 	EntrySlotMoved:       factOf[SlotMoved],
 	EntryPoolSized:       factOf[PoolSized],
+	EntryOvertime:        factOf[OvertimeGranted],
+	EntryPoolOpened:      factOf[PoolOpened],
 	EntryWriteOff:        factOf[DebtWrittenOff],
 }
 

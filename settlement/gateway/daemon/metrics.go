@@ -15,6 +15,7 @@ import (
 type collector struct {
 	table   *gateway.Table
 	tunnels *tunnel.Gateway
+	handler *gateway.Handler
 }
 
 func desc(name, help string, labels ...string) *prometheus.Desc {
@@ -24,17 +25,19 @@ func desc(name, help string, labels ...string) *prometheus.Desc {
 var (
 	descHosts    = desc("hosts", "Hosts that are connected.")
 	descServers  = desc("servers", "Settlement servers that are heard.")
+	descPanics   = desc("panics_total", "Internal errors that cost a request; the log has the stack of each.")
 	descRequests = desc("requests_total", "Requests of a service's users.", "customer", "service")
 	descRepeats  = desc("repeats_total", "Tries of requests after the first one.", "customer", "service")
 	descFailures = desc("failures_total", "Requests that no task answered.", "customer", "service")
 	descInFlight = desc("in_flight", "Requests that tasks work on.", "customer", "service")
+	descSockets  = desc("websockets", "WebSockets and other upgraded connections that are open.", "customer", "service")
 	descWaiting  = desc("waiting", "Requests that wait for a task.", "customer", "service")
 	descWaits    = desc("wait_seconds", "How long requests waited until a task could take them, or one was woken or started.", "customer", "service")
 	descBytes    = desc("bytes_total", "Bytes from users (in) and to them (out).", "customer", "service", "way")
 )
 
 func (*collector) Describe(to chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{descHosts, descServers, descRequests, descRepeats, descFailures, descInFlight, descWaiting, descWaits, descBytes} {
+	for _, d := range []*prometheus.Desc{descHosts, descServers, descPanics, descRequests, descRepeats, descFailures, descInFlight, descSockets, descWaiting, descWaits, descBytes} {
 		to <- d
 	}
 }
@@ -45,12 +48,14 @@ func (c *collector) Collect(to chan<- prometheus.Metric) {
 	}
 	show(descHosts, prometheus.GaugeValue, float64(c.tunnels.Hosts()))
 	show(descServers, prometheus.GaugeValue, float64(c.table.Heard()))
+	show(descPanics, prometheus.CounterValue, float64(c.handler.Panics()))
 	for _, l := range c.table.Loads() {
 		who := []string{l.Customer, l.Address}
 		show(descRequests, prometheus.CounterValue, float64(l.Requests), who...)
 		show(descRepeats, prometheus.CounterValue, float64(l.Repeats), who...)
 		show(descFailures, prometheus.CounterValue, float64(l.Failures), who...)
 		show(descInFlight, prometheus.GaugeValue, float64(l.InFlight), who...)
+		show(descSockets, prometheus.GaugeValue, float64(l.Websockets), who...)
 		show(descWaiting, prometheus.GaugeValue, float64(l.Waiting), who...)
 		to <- prometheus.MustNewConstHistogram(descWaits, l.Waits.Count, l.Waits.Seconds, l.Waits.Within, who...)
 		show(descBytes, prometheus.CounterValue, float64(l.InBytes), append(who, "in")...)
@@ -59,9 +64,9 @@ func (c *collector) Collect(to chan<- prometheus.Metric) {
 }
 
 // metrics serves /metrics, and /healthz: 200 once the gateway knows the services.
-func metrics(table *gateway.Table, tunnels *tunnel.Gateway) http.Handler {
+func metrics(table *gateway.Table, tunnels *tunnel.Gateway, handler *gateway.Handler) http.Handler {
 	r := prometheus.NewRegistry()
-	r.MustRegister(&collector{table, tunnels}, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	r.MustRegister(&collector{table, tunnels, handler}, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	mux := http.NewServeMux()
 	mux.Handle("GET /metrics", promhttp.HandlerFor(r, promhttp.HandlerOpts{}))
 	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) {

@@ -3928,7 +3928,7 @@ type PoolMember struct {
 	Host          string                 `protobuf:"bytes,2,opt,name=host,proto3" json:"host,omitempty"`
 	Supplier      string                 `protobuf:"bytes,3,opt,name=supplier,proto3" json:"supplier,omitempty"`
 	Allocation    string                 `protobuf:"bytes,4,opt,name=allocation,proto3" json:"allocation,omitempty"`
-	State         string                 `protobuf:"bytes,5,opt,name=state,proto3" json:"state,omitempty"` // "active", "standing by", "getting ready", "leaving", "late", "silent"
+	State         string                 `protobuf:"bytes,5,opt,name=state,proto3" json:"state,omitempty"` // "active", "standing by", "getting ready", "on trial", "finishing", "leaving", "late", "silent"
 	Slot          uint32                 `protobuf:"varint,6,opt,name=slot,proto3" json:"slot,omitempty"`  // 0: none
 	Epoch         uint32                 `protobuf:"varint,7,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	Suspended     bool                   `protobuf:"varint,8,opt,name=suspended,proto3" json:"suspended,omitempty"`            // its slot is about to change hands
@@ -4045,7 +4045,7 @@ type SlotMove struct {
 	Epoch         uint32                 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`                          // the new one
 	FromLease     uint64                 `protobuf:"varint,3,opt,name=from_lease,json=fromLease,proto3" json:"from_lease,omitempty"` // 0: nobody held it
 	ToLease       uint64                 `protobuf:"varint,4,opt,name=to_lease,json=toLease,proto3" json:"to_lease,omitempty"`
-	Why           string                 `protobuf:"bytes,5,opt,name=why,proto3" json:"why,omitempty"`     // "host silent", "task ended", "not ready", "leaving", "promoted", "drill", "returned"
+	Why           string                 `protobuf:"bytes,5,opt,name=why,proto3" json:"why,omitempty"`     // "host silent", "task ended", "not ready", "leaving", "promoted", "drill", "returned", "needed", "starting", "spread"
 	Fault         string                 `protobuf:"bytes,6,opt,name=fault,proto3" json:"fault,omitempty"` // "supplier", "workload", "none"
 	LastBeatUs    int64                  `protobuf:"varint,7,opt,name=last_beat_us,json=lastBeatUs,proto3" json:"last_beat_us,omitempty"`
 	SuspectedUs   int64                  `protobuf:"varint,8,opt,name=suspected_us,json=suspectedUs,proto3" json:"suspected_us,omitempty"`
