@@ -61,7 +61,7 @@ func listPools(in *invocation) error {
 	if err != nil {
 		return err
 	}
-	return in.result(resp, 0, func(w io.Writer) error {
+	err = in.result(resp, 0, func(w io.Writer) error {
 		t := output.NewTable(output.Column{Title: "POOL"}, output.Column{Title: "CUSTOMER"}, output.Column{Title: "SLOTS", Align: output.Right},
 			output.Column{Title: "HELD", Align: output.Right}, output.Column{Title: "STANDBYS", Align: output.Right}, output.Column{Title: "READY", Align: output.Right})
 		for _, p := range resp.GetPools() {
@@ -69,6 +69,10 @@ func listPools(in *invocation) error {
 		}
 		return t.Write(w)
 	})
+	if err == nil && resp.GetMore() {
+		err = in.cut("there are more pools: --customer NAME shows those of one customer")
+	}
+	return err
 }
 
 func poolStatus(in *invocation) error {

@@ -73,13 +73,13 @@ func memberState(at ledger.Place, h *witness.Heard) string {
 
 // ListPools implements SettlementServiceHandler.
 func (s *Server) ListPools(ctx context.Context, r *joulev1.ListPoolsRequest) (*joulev1.ListPoolsResponse, error) {
-	pools, err := s.pools(ctx, func(p *joulev1.Pool) bool { return r.Customer == "" || p.Customer == r.Customer })
-	return &joulev1.ListPoolsResponse{Pools: pools}, err
+	pools, more, err := s.pools(ctx, func(p *joulev1.Pool) bool { return r.Customer == "" || p.Customer == r.Customer })
+	return &joulev1.ListPoolsResponse{Pools: pools, More: more}, err
 }
 
-func (s *Server) pools(ctx context.Context, want func(*joulev1.Pool) bool) ([]*joulev1.Pool, error) {
+func (s *Server) pools(ctx context.Context, want func(*joulev1.Pool) bool) (_ []*joulev1.Pool, more bool, _ error) {
 	var heard map[ledger.PoolID][]witness.Heard
-	pools, _, err := list(ctx, s, 0, pageSizeMax, func(l *ledger.Ledger) (uint32, error) {
+	return list(ctx, s, 0, pageSizeMax, func(l *ledger.Ledger) (uint32, error) {
 		if heard == nil {
 			heard = s.members(l)
 		}
@@ -92,7 +92,6 @@ func (s *Server) pools(ctx context.Context, want func(*joulev1.Pool) bool) ([]*j
 		}
 		return p
 	})
-	return pools, err
 }
 
 // poolNamed finds the one pool that a request names.
@@ -100,7 +99,7 @@ func (s *Server) poolNamed(ctx context.Context, customer, job, group string) (*j
 	if job == "" {
 		return nil, invalid("job: must not be empty")
 	}
-	pools, err := s.pools(ctx, func(p *joulev1.Pool) bool {
+	pools, _, err := s.pools(ctx, func(p *joulev1.Pool) bool {
 		return (customer == "" || p.Customer == customer) && p.Job == job && (group == "" || p.Group == group)
 	})
 	switch {

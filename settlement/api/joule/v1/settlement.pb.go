@@ -3566,7 +3566,8 @@ func (x *ListPoolsRequest) GetCustomer() string {
 
 type ListPoolsResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Pools         []*Pool                `protobuf:"bytes,1,rep,name=pools,proto3" json:"pools,omitempty"`
+	Pools         []*Pool                `protobuf:"bytes,1,rep,name=pools,proto3" json:"pools,omitempty"` // at most 10000
+	More          bool                   `protobuf:"varint,2,opt,name=more,proto3" json:"more,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3606,6 +3607,13 @@ func (x *ListPoolsResponse) GetPools() []*Pool {
 		return x.Pools
 	}
 	return nil
+}
+
+func (x *ListPoolsResponse) GetMore() bool {
+	if x != nil {
+		return x.More
+	}
+	return false
 }
 
 // Pool is a job's task group whose members can replace each other.
@@ -5166,9 +5174,10 @@ const file_joule_v1_settlement_proto_rawDesc = "" +
 	"\x05stake\x18\x04 \x01(\v2\x15.joule.v1.StakePolicyR\x05stake\x12,\n" +
 	"\x05fines\x18\x05 \x01(\v2\x16.joule.v1.FineScheduleR\x05fines\".\n" +
 	"\x10ListPoolsRequest\x12\x1a\n" +
-	"\bcustomer\x18\x01 \x01(\tR\bcustomer\"9\n" +
+	"\bcustomer\x18\x01 \x01(\tR\bcustomer\"M\n" +
 	"\x11ListPoolsResponse\x12$\n" +
-	"\x05pools\x18\x01 \x03(\v2\x0e.joule.v1.PoolR\x05pools\"\xb6\x01\n" +
+	"\x05pools\x18\x01 \x03(\v2\x0e.joule.v1.PoolR\x05pools\x12\x12\n" +
+	"\x04more\x18\x02 \x01(\bR\x04more\"\xb6\x01\n" +
 	"\x04Pool\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x1a\n" +
 	"\bcustomer\x18\x02 \x01(\tR\bcustomer\x12\x10\n" +
