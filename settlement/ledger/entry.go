@@ -46,6 +46,7 @@ const (
 	EntryPoolSized       EntryKind = 37
 	EntryOvertime        EntryKind = 38
 	EntryPoolOpened      EntryKind = 39
+	EntryWriteOff        EntryKind = 40
 )
 
 // Reason is why a transfer was made. Replicated: append only.
@@ -75,6 +76,9 @@ const (
 	ReasonRemedy          Reason = 19 // escrow → customer
 	ReasonForfeit         Reason = 20 // escrow → treasury
 	ReasonBuyStake        Reason = 21 // external → treasury (USD), then treasury → stake (JOULE)
+	ReasonDebt            Reason = 22 // owed → customer: what it lacks of a deposit that is taken back
+	ReasonRepay           Reason = 23 // customer → owed
+	ReasonWriteOff        Reason = 24 // losses → owed
 )
 
 // Entry is one line of the journal. Seq is dense from 1 over the whole ledger.
@@ -172,6 +176,7 @@ var facts = [...]func() Fact{
 	EntryPoolSized:       factOf[PoolSized],
 	EntryOvertime:        factOf[OvertimeGranted],
 	EntryPoolOpened:      factOf[PoolOpened],
+	EntryWriteOff:        factOf[DebtWrittenOff],
 }
 
 func factOf[F any, P interface {

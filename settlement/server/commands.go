@@ -9,6 +9,9 @@ import (
 
 // submit runs one command of a person or program.
 func (s *Server) submit(ctx context.Context, key string, cmd ledger.Command) (ledger.Result, error) {
+	if err := checkPasted(cmd); err != nil {
+		return ledger.Result{}, err
+	}
 	res, err := s.node.Submit(ctx, ledger.Envelope{Key: key, Command: cmd})
 	if err != nil {
 		return res, err
@@ -104,8 +107,15 @@ func (s *Server) Deposit(ctx context.Context, r *joulev1.DepositRequest) (*joule
 	if _, err := s.submit(ctx, r.Key, &ledger.BookOnce{Command: &ledger.Deposit{Customer: r.Customer, Currency: cur, Amount: r.Amount, Ref: r.Ref}}); err != nil {
 		return nil, err
 	}
-	balance, err := s.balance(ctx, "customer/"+r.Customer, cur)
-	return &joulev1.DepositResponse{Balance: balance}, err
+	out := &joulev1.DepositResponse{}
+	return out, s.node.Read(ctx, func(l *ledger.Ledger) error {
+		a, ok := l.AccountByName("customer/"+r.Customer, cur)
+		if !ok {
+			return notFound("customer %q", r.Customer)
+		}
+		out.Balance, out.DebtNusd = a.Balance, names{l}.debt(r.Customer)
+		return nil
+	})
 }
 
 // Mint implements SettlementServiceHandler.
