@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -45,6 +46,7 @@ func TestServicesInDailyLife(t *testing.T) {
 		time.Sleep(time.Second) // so that two cores keep up
 	}
 	wg.Wait()
+	t.Run("daemons end in the middle", func(t *testing.T) { daemonsEnd(f.newApp(t, image)) })
 	if out, err := exec.Command(f.programs.Joule, "audit", f.cluster.ServerDataDir()).CombinedOutput(); err != nil {
 		t.Errorf("audit: %v\n%s", err, out)
 	}
@@ -231,6 +233,29 @@ func longStartIsBilled(a *app) {
 	if l.ChargedNusd != int64(l.Billed.WallMs)*100 || l.Refused.GetWallMs() != 0 {
 		a.Errorf("got %v, want its overtime charged whole at 0.36 USD an hour", l)
 	}
+}
+
+// hostd is restarted while an old task drains, and Nomad's client is killed while a new one loads.
+func daemonsEnd(a *app) {
+	h := a.f.cluster.Hosts[0]
+	a.job.Constraints = []*api.Constraint{api.NewConstraint("${attr.driver.joule.host}", "=", h.Name)}
+	a.group.Count = new(1)
+	a.run("1", 0)
+	a.deployed(successful)
+	defer a.user("GET", "1", "2")()
+	slow := a.begin("POST", "/?takes=6s")
+	a.run("2", 5*time.Second)
+	a.members("leaving")
+	kill(a.T, hostdPid(a.T, h), syscall.SIGTERM)
+	if got := slow(); got != "200 1" {
+		a.Errorf("the running request got %q", got)
+	}
+	a.members("getting ready")
+	kill(a.T, h.Agent.Pid(), syscall.SIGKILL)
+	<-h.Agent.Done()
+	a.must(h.Agent.Start())
+	a.deployed(successful, successful)
+	a.members("active")
 }
 
 // D1, D2: `make demo-deploy` with a slow, a crashing and a good version, a lost and a drained host.

@@ -125,7 +125,8 @@ func (t *terms) termLength() time.Duration {
 // partWait is how long hostd's end waits for the servers.
 const partWait = 200 * time.Millisecond
 
-// part asks for long terms, so that the time until the next hostd is no failover.
+// part asks for long terms, so that the time until the next hostd is no failover, and cuts no
+// drain short.
 func (d *daemon) part() {
 	d.terms.mu.Lock()
 	d.terms.parting = true
@@ -135,7 +136,7 @@ func (d *daemon) part() {
 		d.terms.mu.Lock()
 		defer d.terms.mu.Unlock()
 		for lease := range d.terms.members {
-			if st := d.terms.terms.State(lease); st.Epoch != 0 && st.Until < until {
+			if st := d.terms.terms.State(lease); st.Draining || st.Epoch != 0 && st.Until < until {
 				return false
 			}
 		}
