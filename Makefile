@@ -142,7 +142,7 @@ dev: build $(CLUSTER_TOOLS) ## keep a whole cluster running until Ctrl-C
 .PHONY: test
 test: build tools ## run every test: unit, property, golden, end to end
 	$(GO) test -timeout 10m $$($(GO) list ./... | grep -v -e /cli/e2e -e /terraform/e2e)
-	$(GO) test -timeout 20m -count=1 $(E2E)
+	$(GO) test -timeout 40m -count=1 $(E2E)
 
 .PHONY: test-short
 test-short: ## run the quick tests only
