@@ -176,7 +176,7 @@ var table = map[string]rule{
 
 // testSupport are packages that only tests import.
 var testSupport = []string{"cli/archtest", "cli/e2e", "cli/manual", "cli/proxybench", "cli/torture", "cli/torture/beat", "cli/torture/beater", "driver/bench", "driver/vm", "cli/command/commandtest", "driver/session/sessiontest",
-	"driver/container/nettest", "driver/gpu/nvmlstub", "driver/nomadplugin/agenttest", "driver/nomadplugin/devicepb",
+	"driver/container/nettest", "driver/machine/machinetest", "driver/gpu/nvmlstub", "driver/nomadplugin/agenttest", "driver/nomadplugin/devicepb",
 	"driver/procevent/tracetest", "raftstore/faultfs", "settlement/sim", "settlement/torture", "settlement/ledger/ledgertest", "terraform/e2e"}
 
 type goPackage struct {

@@ -23,6 +23,7 @@ import (
 	"github.com/joulecloud/joule/driver/gpu/probe"
 	"github.com/joulecloud/joule/driver/hostapi"
 	"github.com/joulecloud/joule/driver/machine"
+	"github.com/joulecloud/joule/driver/machine/machinetest"
 	"github.com/joulecloud/joule/driver/session/sessiontest"
 	"github.com/joulecloud/joule/driver/shim"
 	"github.com/joulecloud/joule/settlement/wire"
@@ -56,7 +57,7 @@ func TestMain(m *testing.M) {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
 	}
-	os.Exit(m.Run())
+	os.Exit(machinetest.Run(m))
 }
 
 // clockOf is the wall clock, off by the time that a file beside the

@@ -9,7 +9,9 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/opencontainers/runtime-spec/specs-go"
 	"golang.org/x/sys/unix"
@@ -42,6 +44,7 @@ func (r *Runc) OwnKernel() bool { return ownKernel(r.path) }
 func (r *Runc) ExecCommand(id string, opt ExecOptions) (*Exec, error) {
 	pidFile := filepath.Join(opt.Dir, execPidFile)
 	cmd := &Exec{Cmd: exec.Command(r.path, "--root", r.root, "exec")}
+	cmd.Stdin = strings.NewReader("") // nil would be the host's /dev/null: see nullStreams
 	switch {
 	case r.OwnKernel():
 		// The pid in the container: the other file has that of the runtime's own
@@ -69,8 +72,24 @@ func (r *Runc) ExecCommand(id string, opt ExecOptions) (*Exec, error) {
 			cmd.Args = append(cmd.Args, "--tty")
 		}
 	}
+	for _, v := range opt.addedEnv() {
+		cmd.Args = append(cmd.Args, "--env", v)
+	}
 	cmd.Args = append(append(cmd.Args, id), opt.Args...)
 	return cmd, nil
+}
+
+// addedEnv gives a command with a terminal TERM, unless the task has it. Nomad doesn't pass
+// the user's on, and editors and pagers need one.
+func (opt ExecOptions) addedEnv() []string {
+	if !opt.TTY {
+		return nil
+	}
+	spec, err := configOf[specs.Spec](opt.Bundle)
+	if err != nil || spec.Process == nil || slices.ContainsFunc(spec.Process.Env, func(v string) bool { return strings.HasPrefix(v, "TERM=") }) {
+		return nil
+	}
+	return []string{"TERM=xterm"}
 }
 
 // processFile is a file of what a command's process is: the task's own, but for
@@ -85,6 +104,7 @@ func processFile(opt ExecOptions) (*os.File, error) {
 		return nil, fmt.Errorf("%s has no process", configFile)
 	}
 	spec.Process.Args, spec.Process.Terminal = opt.Args, opt.TTY
+	spec.Process.Env = append(spec.Process.Env, opt.addedEnv()...)
 	b, err := json.Marshal(spec.Process)
 	if err != nil {
 		return nil, err
@@ -113,8 +133,8 @@ func (r *Runc) KillExec(ctx context.Context, id, dir string, by int) error {
 		return fmt.Errorf("kill command in container: %w", err)
 	}
 	if r.OwnKernel() {
-		if out, err := exec.CommandContext(ctx, r.path, "--root", r.root, "kill", "--pid", strconv.Itoa(pid), id, "KILL").CombinedOutput(); err != nil {
-			return fmt.Errorf("kill command in container: %w: %s", err, bytes.TrimSpace(out))
+		if _, err := r.run(ctx, "kill", "--pid", strconv.Itoa(pid), id, "KILL"); err != nil {
+			return fmt.Errorf("kill command in container: %w", err)
 		}
 		return nil
 	}

@@ -1,10 +1,12 @@
 package oci
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"os/exec"
@@ -20,6 +22,7 @@ type Exec struct {
 
 // Start starts it. What else starts a Cmd leaves the network out.
 func (e *Exec) Start() error {
+	e.Stdout, e.Stderr = cmp.Or(e.Stdout, io.Discard), cmp.Or(e.Stderr, io.Discard) // see nullStreams
 	if e.network == "" {
 		return e.Cmd.Start()
 	}

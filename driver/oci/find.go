@@ -65,7 +65,7 @@ func (f *Found) look(ctx context.Context, name string, probe *Probe) error {
 	}
 	vctx, cancel := context.WithTimeout(ctx, versionTimeout)
 	defer cancel()
-	out, err := exec.CommandContext(vctx, f.Path, "--version").Output()
+	out, err := output(vctx, f.Path, "--version")
 	if err != nil {
 		return fmt.Errorf("ask %s for its version: %w", f.Path, err)
 	}
@@ -75,7 +75,7 @@ func (f *Found) look(ctx context.Context, name string, probe *Probe) error {
 	f.OwnKernel = ownKernel(f.Path)
 	f.Seccomp = f.OwnKernel || saysSeccomp(string(out))
 	// crun and runc before 1.1 say it in their version, later runc has a command for it.
-	if out, err := exec.CommandContext(vctx, f.Path, "features").Output(); err == nil {
+	if out, err := output(vctx, f.Path, "features"); err == nil {
 		var feat features.Features
 		if json.Unmarshal(out, &feat) == nil && feat.Linux != nil && feat.Linux.Seccomp != nil && feat.Linux.Seccomp.Enabled != nil {
 			f.Seccomp = *feat.Linux.Seccomp.Enabled

@@ -263,8 +263,8 @@ func TestExecCommand(t *testing.T) {
 	opt := ExecOptions{Args: []string{"/bin/sh", "-c", "x"}, TTY: true, Bundle: bundle, Dir: dir}
 	var files []*os.File
 	for runtime, want := range map[string]string{
-		"/usr/bin/runc":  "/usr/bin/runc --root /run/r exec --pid-file DIR/pid --tty c /bin/sh -c x",
-		"/usr/bin/runsc": "/usr/bin/runsc --root /run/r exec --internal-pid-file DIR/pid c /bin/sh -c x", // it knows no --tty
+		"/usr/bin/runc":  "/usr/bin/runc --root /run/r exec --pid-file DIR/pid --tty --env TERM=xterm c /bin/sh -c x",
+		"/usr/bin/runsc": "/usr/bin/runsc --root /run/r exec --internal-pid-file DIR/pid --env TERM=xterm c /bin/sh -c x", // it knows no --tty
 		"/usr/bin/crun":  "/usr/bin/crun --root /run/r exec --pid-file DIR/pid --process /proc/self/fd/3 c",
 	} {
 		cmd, err := NewRunc(runtime, "/run/r").ExecCommand("c", opt)
@@ -289,7 +289,7 @@ func TestExecCommand(t *testing.T) {
 	if err := json.Unmarshal(b, &p); err != nil {
 		t.Fatal(err)
 	}
-	if !slices.Equal(p.Args, opt.Args) || !p.Terminal || p.User.UID != 1001 || !p.NoNewPrivileges || !slices.Contains(p.Env, "A=1") || p.Capabilities == nil {
+	if !slices.Equal(p.Args, opt.Args) || !p.Terminal || p.User.UID != 1001 || !p.NoNewPrivileges || !slices.Contains(p.Env, "A=1") || !slices.Contains(p.Env, "TERM=xterm") || p.Capabilities == nil {
 		t.Errorf("for crun: got %s", b)
 	}
 }

@@ -3,6 +3,7 @@ package oci
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -11,6 +12,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -56,7 +58,7 @@ type CreateOptions struct {
 	Bundle  string
 	PidFile string // written by the runtime: the first process's pid
 	LogFile string // the runtime's own messages
-	// The container's stdio; nil is /dev/null.
+	// The container's stdio; nil is empty, or discards.
 	Stdin, Stdout, Stderr *os.File
 	// Terminal is given the other side of the terminal that the container's process has
 	// instead; nil: it has none.
@@ -85,6 +87,26 @@ func (r *Runc) client(logFile string) *runc.Runc {
 	return c
 }
 
+// output runs the runtime at path and returns what it prints. All three streams are pipes,
+// since os/exec would open the host's /dev/null for a missing one: see nullStreams.
+func output(ctx context.Context, path string, args ...string) ([]byte, error) {
+	var stderr bytes.Buffer
+	cmd := exec.CommandContext(ctx, path, args...)
+	cmd.Stdin, cmd.Stderr = strings.NewReader(""), &stderr
+	// With systemd's NOTIFY_SOCKET, runc would wait for the container to report that it is ready.
+	cmd.Env = slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "NOTIFY_SOCKET=") })
+	out, err := cmd.Output()
+	if err != nil && stderr.Len() > 0 {
+		err = fmt.Errorf("%w: %s", err, bytes.TrimSpace(stderr.Bytes()))
+	}
+	return out, err
+}
+
+// run runs one of the runtime's commands on our containers.
+func (r *Runc) run(ctx context.Context, args ...string) ([]byte, error) {
+	return output(ctx, r.path, append([]string{"--root", r.root}, args...)...)
+}
+
 // stdio hands files to the runtime, which gives them to the container.
 type stdio struct{ in, out, err *os.File }
 
@@ -93,33 +115,18 @@ func (s stdio) Stdin() io.WriteCloser { return nil }
 func (s stdio) Stdout() io.ReadCloser { return nil }
 func (s stdio) Stderr() io.ReadCloser { return nil }
 func (s stdio) Set(cmd *exec.Cmd) {
-	// A nil *os.File in an interface is not nil.
-	if s.in != nil {
-		cmd.Stdin = s.in
-	}
-	if s.out != nil {
-		cmd.Stdout = s.out
-	}
-	if s.err != nil {
-		cmd.Stderr = s.err
-	}
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = s.in, s.out, s.err
 }
 
 // Create implements Runtime. Its error holds the runtime's own message.
 func (r *Runc) Create(ctx context.Context, opt CreateOptions) error {
-	// Were both nil, go-runc would read from a pipe that the container keeps open.
-	null, err := os.OpenFile(os.DevNull, os.O_RDWR, 0)
+	in, out, err := nullStreams(opt.Bundle)
 	if err != nil {
 		return fmt.Errorf("create container: %w", err)
 	}
-	defer null.Close()
-	if opt.Stdout == nil {
-		opt.Stdout = null
-	}
-	if opt.Stderr == nil {
-		opt.Stderr = null
-	}
-	how := &runc.CreateOpts{IO: stdio{opt.Stdin, opt.Stdout, opt.Stderr}, PidFile: opt.PidFile}
+	defer in.Close()
+	defer out.Close()
+	how := &runc.CreateOpts{IO: stdio{cmp.Or(opt.Stdin, in), cmp.Or(opt.Stdout, out), cmp.Or(opt.Stderr, out)}, PidFile: opt.PidFile}
 	create := func() error { return r.client(opt.LogFile).Create(ctx, opt.ID, opt.Bundle, how) }
 	if opt.Terminal != nil {
 		err = withTerminal(ctx, how, create, opt.Terminal)
@@ -170,7 +177,7 @@ func plain(msg string) string {
 
 // Start implements Runtime.
 func (r *Runc) Start(ctx context.Context, id string) error {
-	if err := r.client("").Start(ctx, id); err != nil {
+	if _, err := r.run(ctx, "start", id); err != nil {
 		return fmt.Errorf("start container: %w", err)
 	}
 	return nil
@@ -178,7 +185,7 @@ func (r *Runc) Start(ctx context.Context, id string) error {
 
 // Kill implements Runtime.
 func (r *Runc) Kill(ctx context.Context, id string, sig unix.Signal) error {
-	if err := r.client("").Kill(ctx, id, int(sig), nil); err != nil {
+	if _, err := r.run(ctx, "kill", id, strconv.Itoa(int(sig))); err != nil {
 		return fmt.Errorf("signal container: %w", err)
 	}
 	return nil
@@ -189,7 +196,11 @@ func (r *Runc) Delete(ctx context.Context, id string, force bool) error {
 	if _, err := os.Stat(filepath.Join(r.root, id)); force && errors.Is(err, os.ErrNotExist) {
 		return nil
 	}
-	if err := r.client("").Delete(ctx, id, &runc.DeleteOpts{Force: force}); err != nil {
+	args := []string{"delete", id}
+	if force {
+		args = []string{"delete", "--force", id}
+	}
+	if _, err := r.run(ctx, args...); err != nil {
 		return fmt.Errorf("delete container: %w", err)
 	}
 	return nil
@@ -197,16 +208,20 @@ func (r *Runc) Delete(ctx context.Context, id string, force bool) error {
 
 // State implements Runtime.
 func (r *Runc) State(ctx context.Context, id string) (*State, error) {
-	c, err := r.client("").State(ctx, id)
+	var state State
+	out, err := r.run(ctx, "state", id)
+	if err == nil {
+		err = json.Unmarshal(out, &state)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("read container's state: %w", err)
 	}
-	return &State{Status: c.Status, Pid: c.Pid}, nil
+	return &state, nil
 }
 
 // Version implements Runtime.
 func (r *Runc) Version(ctx context.Context) (string, error) {
-	out, err := exec.CommandContext(ctx, r.path, "--version").Output()
+	out, err := output(ctx, r.path, "--version")
 	if err != nil {
 		return "", fmt.Errorf("ask %s for its version: %w", r.path, err)
 	}

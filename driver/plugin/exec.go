@@ -87,6 +87,10 @@ func (d *Driver) newExec(id string, command []string, tty bool) (*execCommand, e
 	if st.State != hostapi.StateRunning {
 		return nil, fmt.Errorf("exec in task %q: it is not running (%s)", taskName(id), st.State)
 	}
+	if st.Standby { // the command would freeze too, as soon as it joined the task's cgroup
+		return nil, fmt.Errorf("exec in task %q: it is frozen, as a standby of its pool or by its host: "+
+			"choose an allocation that holds a slot (joule pool status), or wait until this one is thawed", taskName(id))
+	}
 	if st.Runtime == "" || st.ContainerID == "" {
 		return nil, fmt.Errorf("exec in task %q: hostd does not say how to reach its container", taskName(id))
 	}

@@ -64,6 +64,11 @@ func testExec(t *testing.T, r *rig, id string) {
 			t.Errorf("got %d %q %q", code, out, stderr)
 		}
 	})
+	t.Run("a terminal has a type", func(t *testing.T) {
+		if _, out, _ := r.Shell(t, id, "echo $TERM $GREETING", true, ""); !strings.Contains(out, "xterm hello") {
+			t.Errorf("got %q", out)
+		}
+	})
 	t.Run("output opened by name", func(t *testing.T) {
 		code, out, stderr := r.Shell(t, id, "echo out >/dev/stdout && echo err >/dev/stderr", false, "")
 		if code != 0 || out != "out\n" || stderr != "err\n" {
@@ -290,7 +295,7 @@ func runContainer(t *testing.T, r *rig, runtime string) (taskID string) {
 	}
 	config := `{"ociVersion":"1.0.2","root":{"path":"rootfs"},"hostname":"x",
 	"process":{"terminal":false,"user":{"uid":0,"gid":0},"args":["/bin/sleep","120"],"cwd":"/tmp","noNewPrivileges":true,
-	"env":["PATH=/usr/bin:/bin","GREETING=hello","TERM=xterm"]},
+	"env":["PATH=/usr/bin:/bin","GREETING=hello"]},
 	"mounts":[` + strings.Join(mounts, ",") + `],
 	"linux":{"cgroupsPath":"/` + name + `","namespaces":[{"type":"pid"},{"type":"mount"},{"type":"ipc"},{"type":"uts"}]}}`
 	if err := os.WriteFile(filepath.Join(bundle, "config.json"), []byte(config), 0o600); err != nil {
@@ -303,7 +308,7 @@ func runContainer(t *testing.T, r *rig, runtime string) (taskID string) {
 		t.Fatal(err)
 	}
 	defer out.Close()
-	create.Stdout, create.Stderr = out, out
+	create.Stdin, create.Stdout, create.Stderr = strings.NewReader(""), out, out
 	if err := create.Run(); err != nil {
 		b, _ := os.ReadFile(out.Name())
 		t.Skipf("needs a working %s: %v: %s", runtime, err, b)
@@ -321,4 +326,28 @@ func runContainer(t *testing.T, r *rig, runtime string) (taskID string) {
 		}}
 	})
 	return id
+}
+
+func TestExecInFrozenTask(t *testing.T) {
+	r, cfg := execRig(t)
+	r.fake.set(func() { r.fake.tasks[cfg.Id].st.Standby = true })
+	if _, err := r.ExecTask(cfg.Id, []string{"true"}, time.Minute); err == nil || !strings.Contains(err.Error(), "it is frozen") {
+		t.Errorf("got %v, want a refusal", err)
+	}
+}
+
+func TestExecSaysThatItsTaskFroze(t *testing.T) {
+	r, cfg := execRig(t)
+	started := filepath.Join(t.TempDir(), "started")
+	go func() {
+		for ; t.Context().Err() == nil; time.Sleep(5 * time.Millisecond) {
+			if _, err := os.Stat(started); err == nil {
+				r.fake.set(func() { r.fake.tasks[cfg.Id].st.Standby = true })
+				return
+			}
+		}
+	}()
+	if _, _, stderr := r.Shell(t, cfg.Id, ": >"+started+"; sleep 1.5", false, ""); stderr != frozenNotice {
+		t.Errorf("got %q, want the notice once", stderr)
+	}
 }

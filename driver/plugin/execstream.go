@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/joulecloud/joule/driver/machine"
 	"github.com/joulecloud/joule/driver/nomadplugin"
 	"github.com/joulecloud/joule/driver/nomadplugin/nomadpb"
 )
@@ -58,7 +59,9 @@ func (d *Driver) ExecTaskStreaming(ctx context.Context, id string, command []str
 	if tty {
 		run = x.runTTY
 	}
+	stop := d.reportFreezes(ctx, id, out)
 	code, err := run(ctx, stream, out)
+	stop()
 	if err != nil {
 		return err
 	}
@@ -72,6 +75,34 @@ func (d *Driver) ExecTaskStreaming(ctx context.Context, id string, command []str
 		}
 	}
 	return nil
+}
+
+const (
+	frozenEvery  = 500 * time.Millisecond
+	frozenNotice = "\r\njoule: the task was frozen, and this command with it. It goes on when the task is thawed.\r\n"
+)
+
+// reportFreezes tells the user each time the task is frozen, since their command then hangs.
+func (d *Driver) reportFreezes(ctx context.Context, id string, out *sender) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		l, err := d.hostd()
+		if err != nil {
+			return
+		}
+		for frozen := false; machine.Sleep(ctx, frozenEvery); {
+			st, err := l.client.Task(ctx, id)
+			if err != nil {
+				continue // hostd may be restarting
+			}
+			if st.Standby && !frozen {
+				_, _ = out.stderr([]byte(frozenNotice)) // fails only if the user has left
+			}
+			frozen = st.Standby
+		}
+	})
+	return func() { cancel(); wg.Wait() }
 }
 
 func (x *execCommand) runPipes(ctx context.Context, stream nomadplugin.ExecStream, out *sender) (int, error) {

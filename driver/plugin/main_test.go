@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/joulecloud/joule/driver/machine/machinetest"
 	"github.com/joulecloud/joule/driver/nomadplugin"
 	"github.com/joulecloud/joule/driver/nomadplugin/agenttest"
 	"github.com/joulecloud/joule/driver/nomadplugin/nomadpb"
@@ -34,7 +35,7 @@ func TestMain(m *testing.M) {
 		os.Exit(1)
 	}
 	os.Setenv("TMPDIR", tmp)
-	code := m.Run()
+	code := machinetest.Run(m)
 	os.RemoveAll(tmp)
 	os.Exit(code)
 }

@@ -18,6 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/joulecloud/joule/driver/cgroup"
+	"github.com/joulecloud/joule/driver/machine/machinetest"
 	"github.com/joulecloud/joule/driver/oci"
 	"github.com/joulecloud/joule/driver/statefile"
 )
@@ -40,7 +41,7 @@ func TestMain(m *testing.M) {
 	case "cpuprobe":
 		os.Exit(cpuProbe(os.Args[1]))
 	}
-	os.Exit(m.Run())
+	os.Exit(machinetest.Run(m))
 }
 
 var counter atomic.Int64
