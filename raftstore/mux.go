@@ -1,6 +1,7 @@
 package raftstore
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -106,29 +107,16 @@ func (m *Mux) Close() error {
 	return err
 }
 
-func (m *Mux) dialTLS(ctx context.Context, addr string) (net.Conn, error) {
-	d := tls.Dialer{Config: m.tls}
-	if m.tls.GetConfigForClient != nil {
-		current, err := m.tls.GetConfigForClient(new(tls.ClientHelloInfo))
+func (m *Mux) dial(ctx context.Context, addr string, kind byte) (net.Conn, error) {
+	conf := m.tls
+	if conf != nil && conf.GetConfigForClient != nil {
+		current, err := conf.GetConfigForClient(new(tls.ClientHelloInfo))
 		if err != nil {
 			return nil, err
 		}
-		if current != nil {
-			d.Config = current
-		}
+		conf = cmp.Or(current, conf)
 	}
-	return d.DialContext(ctx, "tcp", addr)
-}
-
-func (m *Mux) dial(ctx context.Context, addr string, kind byte) (net.Conn, error) {
-	var conn net.Conn
-	var err error
-	if m.tls == nil {
-		var d net.Dialer
-		conn, err = d.DialContext(ctx, "tcp", addr)
-	} else {
-		conn, err = m.dialTLS(ctx, addr)
-	}
+	conn, err := dialPeer(ctx, addr, conf)
 	if err != nil {
 		return nil, err
 	}

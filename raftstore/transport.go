@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/joulecloud/joule/keepalive"
 )
 
 // safeTransport keeps the library from handling heartbeats beside its main
@@ -54,12 +56,16 @@ func (s *stream) Addr() net.Addr { return s.advertise }
 func (s *stream) Dial(address raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
-	if s.tls == nil {
-		var d net.Dialer
-		return d.DialContext(ctx, "tcp", string(address))
+	return dialPeer(ctx, string(address), s.tls)
+}
+
+// dialPeer connects to another server, with TLS unless conf is nil.
+func dialPeer(ctx context.Context, addr string, conf *tls.Config) (net.Conn, error) {
+	if conf == nil {
+		return keepalive.Dialer().DialContext(ctx, "tcp", addr)
 	}
-	d := tls.Dialer{Config: s.tls} // takes the server's name from the address where the config has none
-	return d.DialContext(ctx, "tcp", string(address))
+	d := tls.Dialer{NetDialer: keepalive.Dialer(), Config: conf} // takes the server's name from the address where the config has none
+	return d.DialContext(ctx, "tcp", addr)
 }
 
 // Accept implements net.Listener.

@@ -48,7 +48,7 @@ var table = map[string]rule{
 	"settlement/journal":                     {ours: []string{"settlement/ledger", "settlement/wire"}, theirs: []string{"golang.org/x/sys/unix"}},
 	"settlement/audit":                       {ours: []string{"settlement/ledger", "settlement/wire", "settlement/journal"}},
 	"settlement/node":                        {ours: []string{"raftstore", "settlement/backup", "settlement/ledger", "settlement/wire", "settlement/journal"}},
-	"settlement/nomad":                       {ours: []string{"settlement/money", "settlement/reload", "settlement/tlsca"}, theirs: []string{"github.com/hashicorp/nomad/api"}},
+	"settlement/nomad":                       {ours: []string{"keepalive", "settlement/money", "settlement/reload", "settlement/tlsca"}, theirs: []string{"github.com/hashicorp/nomad/api"}},
 	"settlement/api/joule/v1":                {theirs: []string{"google.golang.org/protobuf"}},
 	"settlement/api/joule/v1/joulev1connect": {ours: apis[:1], theirs: []string{"connectrpc.com/connect"}},
 	"settlement/refusal":                     {ours: []string{"settlement/ledger", "settlement/api/joule/v1"}, theirs: []string{"connectrpc.com/connect", "google.golang.org/protobuf"}},
@@ -58,7 +58,7 @@ var table = map[string]rule{
 		theirs: []string{"connectrpc.com/connect"}},
 	"settlement/services": {ours: []string{"settlement/ledger", "settlement/nomad", "settlement/witness"}},
 	"settlement/gateway":  {ours: append([]string{"settlement/client", "settlement/tunnel"}, apis...), theirs: []string{"github.com/miekg/dns", "golang.org/x/net/http/httpguts", "google.golang.org/protobuf"}},
-	"settlement/gateway/daemon": {ours: append([]string{"settlement/access", "settlement/client", "settlement/gateway", "settlement/reload", "settlement/textfile", "settlement/tlsca", "settlement/tunnel"}, apis[:1]...),
+	"settlement/gateway/daemon": {ours: append([]string{"keepalive", "settlement/access", "settlement/client", "settlement/gateway", "settlement/reload", "settlement/textfile", "settlement/tlsca", "settlement/tunnel"}, apis[:1]...),
 		theirs: []string{"github.com/hashicorp/hcl/v2", "github.com/prometheus/client_golang", "golang.org/x/crypto/acme"}},
 	"settlement/capacity":  {ours: []string{"settlement/ledger", "settlement/nomad", "settlement/services", "settlement/witness"}},
 	"settlement/rollout":   {ours: []string{"settlement/ledger", "settlement/nomad", "settlement/witness"}},
@@ -68,15 +68,15 @@ var table = map[string]rule{
 	"settlement/evict":     {ours: []string{"settlement/ledger", "settlement/node", "settlement/nomad", "settlement/silence"}},
 	"settlement/enforce":   {ours: []string{"settlement/ledger", "settlement/nomad", "settlement/silence"}},
 	"settlement/rate":      {pure: true},
-	"settlement/rate/feed": {ours: []string{"settlement/rate"}},
-	"settlement/client":    {ours: append([]string{"settlement/reload", "settlement/textfile"}, apis...), theirs: []string{"connectrpc.com/connect"}},
+	"settlement/rate/feed": {ours: []string{"keepalive", "settlement/rate"}},
+	"settlement/client":    {ours: append([]string{"keepalive", "settlement/reload", "settlement/textfile"}, apis...), theirs: []string{"connectrpc.com/connect"}},
 	"settlement/backup":    {ours: []string{"settlement/ledger", "settlement/wire"}, theirs: []string{"github.com/klauspost/compress"}},
 	"settlement/metrics": {
 		ours:   []string{"raftstore", "settlement/cluster", "settlement/failover", "settlement/ledger", "settlement/node"},
 		theirs: []string{"github.com/prometheus/client_golang"}},
 	"settlement/tlsca":    {ours: []string{"settlement/reload", "settlement/textfile"}},
 	"settlement/loopback": {theirs: []string{"golang.org/x/sys/unix"}},
-	"settlement/tunnel":   {theirs: []string{"github.com/hashicorp/yamux"}},
+	"settlement/tunnel":   {ours: []string{"keepalive"}, theirs: []string{"github.com/hashicorp/yamux"}},
 	"settlement/cluster": {
 		ours:   append([]string{"raftstore", "settlement/backup", "settlement/capacity", "settlement/failover", "settlement/journal", "settlement/ledger", "settlement/node", "settlement/refusal", "settlement/witness"}, apis...),
 		theirs: []string{"connectrpc.com/connect"}},
@@ -99,7 +99,8 @@ var table = map[string]rule{
 			"settlement/ledger", "settlement/loopback", "settlement/node", "settlement/nomad", "settlement/server", "settlement/wire"}, apis...),
 		theirs: []string{"connectrpc.com/connect"}},
 
-	"raftstore": {theirs: []string{"github.com/hashicorp/raft", "github.com/hashicorp/go-hclog", "golang.org/x/sys/unix"}},
+	"keepalive": {theirs: []string{"golang.org/x/sys/unix"}},
+	"raftstore": {ours: []string{"keepalive"}, theirs: []string{"github.com/hashicorp/raft", "github.com/hashicorp/go-hclog", "golang.org/x/sys/unix"}},
 
 	"driver/hostapi":   {},
 	"driver/release":   {},
@@ -118,12 +119,12 @@ var table = map[string]rule{
 	"driver/standby":   {pure: true, ours: []string{"settlement/wire"}},
 	"driver/oci": {ours: []string{"driver/unmount"}, theirs: []string{"github.com/containerd/go-runc", "github.com/moby/profiles/seccomp",
 		"github.com/opencontainers/runtime-spec", "golang.org/x/sys/unix"}},
-	"driver/image": {ours: []string{"driver/machine", "driver/nofollow", "driver/statefile", "driver/unmount", "settlement/textfile"}, theirs: []string{"github.com/google/go-containerregistry", "github.com/klauspost/compress", "golang.org/x/sys/unix"}},
+	"driver/image": {ours: []string{"keepalive", "driver/machine", "driver/nofollow", "driver/statefile", "driver/unmount", "settlement/textfile"}, theirs: []string{"github.com/google/go-containerregistry", "github.com/klauspost/compress", "golang.org/x/sys/unix"}},
 	"driver/shim": {
 		ours:   []string{"driver/cgroup", "driver/machine", "driver/nofollow", "driver/procevent", "driver/oci", "driver/shared", "driver/statefile"},
 		theirs: []string{"golang.org/x/sys/unix", "github.com/containerd/go-runc"}},
 	"driver/spool":   {ours: []string{"driver/statefile", "settlement/wire"}, theirs: []string{"golang.org/x/sys"}},
-	"driver/session": {ours: append([]string{"driver/hostapi", "driver/machine", "driver/standby", "settlement/wire", "settlement/client", "settlement/reload", "settlement/textfile"}, apis...), theirs: []string{"connectrpc.com/connect", "golang.org/x/sys/unix"}},
+	"driver/session": {ours: append([]string{"keepalive", "driver/hostapi", "driver/machine", "driver/standby", "settlement/wire", "settlement/client", "settlement/reload", "settlement/textfile"}, apis...), theirs: []string{"connectrpc.com/connect", "golang.org/x/sys/unix"}},
 	"driver/machine": {theirs: []string{"golang.org/x/sys/unix"}},
 	"driver/container": {
 		ours: []string{"driver/hostapi", "driver/cdi", "driver/cgroup", "driver/diskuse", "driver/gpu", "driver/image", "driver/machine", "driver/nofollow", "driver/oci",
@@ -178,7 +179,7 @@ var table = map[string]rule{
 // testSupport are packages that only tests import.
 var testSupport = []string{"cli/archtest", "cli/e2e", "cli/manual", "cli/proxybench", "cli/torture", "cli/torture/beat", "cli/torture/beater", "driver/bench", "driver/vm", "cli/command/commandtest", "driver/session/sessiontest",
 	"driver/container/nettest", "driver/machine/machinetest", "driver/gpu/nvmlstub", "driver/nomadplugin/agenttest", "driver/nomadplugin/devicepb",
-	"driver/procevent/tracetest", "raftstore/faultfs", "settlement/sim", "settlement/torture", "settlement/ledger/ledgertest", "terraform/e2e"}
+	"driver/procevent/tracetest", "keepalive/keepalivetest", "raftstore/faultfs", "settlement/sim", "settlement/torture", "settlement/ledger/ledgertest", "terraform/e2e"}
 
 type goPackage struct {
 	ImportPath string

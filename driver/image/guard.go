@@ -8,6 +8,8 @@ import (
 	"net/netip"
 	"syscall"
 	"time"
+
+	"github.com/joulecloud/joule/keepalive"
 )
 
 // A guard carries the requests to one registry, and to where that leads: to other
@@ -31,6 +33,7 @@ func newGuard(c *Config, registry string) *guard {
 func newTransport() *http.Transport {
 	t := http.DefaultTransport.(*http.Transport).Clone()
 	t.ResponseHeaderTimeout = 30 * time.Second
+	t.HTTP2 = keepalive.HTTP2(2 * keepalive.Limit) // a download fills the line, and nobody is fined for a slow one
 	t.IdleConnTimeout = 10 * time.Second
 	return t
 }

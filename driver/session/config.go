@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/joulecloud/joule/keepalive"
 	"github.com/joulecloud/joule/settlement/textfile"
 	"github.com/joulecloud/joule/settlement/wire"
 )
@@ -58,6 +59,10 @@ func Default() Config {
 		Now:            time.Now,
 	}
 }
+
+// pingedWithin is how long a dead connection to a server lasts at most. A host in a
+// datacenter loses its work after 5 seconds of silence, and must be back before.
+const pingedWithin = 3600 * time.Millisecond
 
 // Limits on one batch.
 const (
@@ -137,8 +142,8 @@ func validPort(p string) bool {
 }
 
 // newTransport returns an HTTP/2 transport: TLS for https://, prior knowledge
-// for http://.
-func newTransport(caFile string) (*http.Transport, error) {
+// for http://. It closes a connection that has been dead for silence.
+func newTransport(caFile string, silence time.Duration) (*http.Transport, error) {
 	var protocols http.Protocols
 	protocols.SetHTTP2(true)
 	protocols.SetUnencryptedHTTP2(true)
@@ -154,6 +159,7 @@ func newTransport(caFile string) (*http.Transport, error) {
 		}
 	}
 	return &http.Transport{
+		HTTP2:               keepalive.HTTP2(silence),
 		DialContext:         dial,
 		Protocols:           &protocols,
 		TLSClientConfig:     tlsConfig,

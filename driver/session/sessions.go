@@ -134,7 +134,7 @@ func New(cfg Config, host Host, log *slog.Logger) (*Sessions, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
-	transport, err := reload.NewTransport(func() (*http.Transport, error) { return newTransport(cfg.CAFile) }, cfg.CAFile)
+	transport, err := reload.NewTransport(func() (*http.Transport, error) { return newTransport(cfg.CAFile, min(cfg.Silence, pingedWithin)) }, cfg.CAFile)
 	if err != nil {
 		return nil, err
 	}

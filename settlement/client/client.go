@@ -15,6 +15,7 @@ import (
 
 	"connectrpc.com/connect"
 
+	"github.com/joulecloud/joule/keepalive"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/api/joule/v1/joulev1connect"
 	"github.com/joulecloud/joule/settlement/reload"
@@ -64,7 +65,7 @@ func newTransport(addr, caFile string) (*http.Transport, error) {
 		return nil, fmt.Errorf("server address: want http://host:port or https://host:port, got %q", addr)
 	}
 	protocols := new(http.Protocols)
-	tr := &http.Transport{Protocols: protocols}
+	tr := &http.Transport{Protocols: protocols, HTTP2: keepalive.HTTP2(keepalive.Limit), TLSHandshakeTimeout: keepalive.Limit}
 	switch u.Scheme {
 	case "http":
 		protocols.SetUnencryptedHTTP2(true)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/hashicorp/nomad/api"
 
+	"github.com/joulecloud/joule/keepalive"
 	"github.com/joulecloud/joule/settlement/reload"
 	"github.com/joulecloud/joule/settlement/tlsca"
 )
@@ -49,7 +50,7 @@ func Connect(c Config) (*Client, error) {
 // newTransport reads the TLS files: first the environment's, then those of c.
 func (c *Config) newTransport(env api.TLSConfig) (*http.Transport, error) {
 	conf := &tls.Config{MinVersion: tls.VersionTLS12}
-	tr := &http.Transport{Proxy: http.ProxyFromEnvironment, DialContext: (&net.Dialer{Timeout: 30 * time.Second}).DialContext,
+	tr := &http.Transport{Proxy: http.ProxyFromEnvironment, DialContext: keepalive.Dialer().DialContext,
 		TLSClientConfig: conf, TLSHandshakeTimeout: 10 * time.Second, MaxIdleConnsPerHost: 16, IdleConnTimeout: 90 * time.Second}
 	err := api.ConfigureTLS(&http.Client{Transport: tr}, &env)
 	if err != nil {

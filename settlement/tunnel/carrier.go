@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/yamux"
+
+	"github.com/joulecloud/joule/keepalive"
 )
 
 const (
@@ -17,10 +19,9 @@ const (
 	pieceBytes = 32<<10 - frameHeader
 	// backlog is how many streams may wait for the other end at once.
 	backlog = 256
-	// aliveEvery keeps routers' tables from forgetting a connection; one that says nothing
-	// for deadAfter more is cleaned away. Neither decides where requests go: slots do.
-	aliveEvery = 10 * time.Second
-	deadAfter  = 30 * time.Second
+	// writeWait bounds one write, and the answer to a ping, on a slow line. A dead line is
+	// noticed sooner: see framed.Read.
+	writeWait = 30 * time.Second
 	// gatewayCloseWait is how long a gateway waits for the host to close its side of a stream,
 	// before it resets the stream. A host waits much longer: a reset discards the end of an
 	// answer that a slow user hasn't read yet, and a gateway may let users pause for an hour.
@@ -29,7 +30,7 @@ const (
 )
 
 func carrierConfig(closeWait time.Duration) *yamux.Config {
-	return &yamux.Config{AcceptBacklog: backlog, EnableKeepAlive: true, KeepAliveInterval: aliveEvery, ConnectionWriteTimeout: deadAfter,
+	return &yamux.Config{AcceptBacklog: backlog, EnableKeepAlive: true, KeepAliveInterval: keepalive.Idle, ConnectionWriteTimeout: writeWait,
 		MaxStreamWindowSize: 2 * windowMax, // above what window grants: the carrier counts in halves
 		StreamCloseTimeout:  closeWait,
 		StreamOpenTimeout:   0,                          // it would close the connection, with every other stream

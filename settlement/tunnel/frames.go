@@ -4,6 +4,9 @@ import (
 	"encoding/binary"
 	"net"
 	"sync"
+	"time"
+
+	"github.com/joulecloud/joule/keepalive"
 )
 
 // framed sends a frame of the carrier in one piece. The carrier writes its header first and
@@ -39,6 +42,13 @@ func (f *framed) tell(flag byte, stream, bytes uint32) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	_, _ = f.Conn.Write(b) // else the whole connection is broken, which says the same
+}
+
+// Read fails once nothing has arrived for keepalive.Limit, which ends the connection. A
+// living one is never silent for so long, since the carrier pings.
+func (f *framed) Read(b []byte) (int, error) {
+	_ = f.SetReadDeadline(time.Now().Add(keepalive.Limit)) // fails only if the read does too
+	return f.Conn.Read(b)
 }
 
 func (f *framed) Write(b []byte) (int, error) {

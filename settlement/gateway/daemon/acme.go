@@ -15,6 +15,7 @@ import (
 	"golang.org/x/crypto/acme"
 	"golang.org/x/crypto/acme/autocert"
 
+	"github.com/joulecloud/joule/keepalive"
 	"github.com/joulecloud/joule/settlement/reload"
 	"github.com/joulecloud/joule/settlement/textfile"
 )
@@ -85,6 +86,7 @@ func newAuthority(c *ACMEConfig, serves func(string) bool, log *slog.Logger) (*a
 	tr, err := reload.NewTransport(func() (*http.Transport, error) {
 		roots, err := c.roots()
 		tr := http.DefaultTransport.(*http.Transport).Clone()
+		tr.DialContext = keepalive.Dialer().DialContext
 		tr.TLSClientConfig = &tls.Config{RootCAs: roots, MinVersion: tls.VersionTLS12}
 		return tr, err
 	}, c.CAFile)

@@ -14,6 +14,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/joulecloud/joule/keepalive"
 	"github.com/joulecloud/joule/settlement/rate"
 )
 
@@ -113,6 +114,7 @@ func New(cfg Config, l Ledger, log *slog.Logger) (*Feed, error) {
 	}
 	if cfg.HTTP == nil {
 		cfg.HTTP = &http.Transport{
+			DialContext:         keepalive.Dialer().DialContext,
 			Proxy:               http.ProxyFromEnvironment,
 			TLSHandshakeTimeout: timeoutDefault, IdleConnTimeout: time.Minute, MaxIdleConnsPerHost: 1,
 			MaxResponseHeaderBytes: 32 << 10, ForceAttemptHTTP2: true,
