@@ -36,6 +36,8 @@ type Deps struct {
 
 	// Version is printed by --version.
 	Version string
+	// CacheDir keeps the servers that commands learn of; "": they ask --addr alone.
+	CacheDir string
 	// NewKey makes a fresh idempotency key; nil: 16 random bytes in hex.
 	NewKey func() string
 	// NewToken makes an access token; nil: access.New.

@@ -43,6 +43,7 @@ type leaf struct {
 	args                     []string // names; "[NAME]" may be left out, and is the last; "[NAME…]" are any number
 	flags                    []cli.Flag
 	changing                 bool   // has --key
+	oneServer                bool   // asks about the server at --addr, for which no other can answer
 	notFound                 string // hint for an unknown thing
 	insufficient             string // hint for a lack of funds
 	run                      func(*invocation) error
@@ -255,7 +256,11 @@ func dial[C any](in *invocation, with func(addr, caFile string, opts ...client.O
 	if in.leaf.changing && fresh == "stale" {
 		fresh = "default" // what it reads first goes into what it changes
 	}
-	if c, err = with(in.c.String("addr"), in.c.String("ca-file"), client.WithToken(token), client.WithConsistency(fresh)); err != nil {
+	opts := []client.Option{client.WithToken(token), client.WithConsistency(fresh)}
+	if in.deps.CacheDir != "" && fresh != "stale" && !in.leaf.oneServer {
+		opts = append(opts, in.fallback(in.c.String("addr")))
+	}
+	if c, err = with(in.c.String("addr"), in.c.String("ca-file"), opts...); err != nil {
 		return c, &fault{code: exitInvalid, cause: err,
 			hints: []string{"--addr names the server, such as " + DefaultAddr + "; --ca-file the certificates to trust"}}
 	}

@@ -45,7 +45,7 @@ func (in *invocation) value(v any, text func(io.Writer) error) error {
 }
 
 func (b *builder) status() *cli.Command {
-	return b.command(leaf{name: "status", usage: "show a settlement server's state", run: showStatus})
+	return b.command(leaf{name: "status", usage: "show a settlement server's state", oneServer: true, run: showStatus})
 }
 
 func showStatus(in *invocation) error {

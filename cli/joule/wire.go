@@ -30,6 +30,7 @@ func deps() command.Deps {
 		Out:        os.Stdout,
 		Err:        os.Stderr,
 		Version:    release.Version(),
+		CacheDir:   cacheDir(),
 		RunServer:  runServer,
 		RunHostd:   runHostd,
 		RunRelay:   runRelay,
@@ -183,4 +184,13 @@ func runAudit(ctx context.Context, dir string) (*command.AuditReport, error) {
 		out.Findings = append(out.Findings, command.AuditFinding(f))
 	}
 	return out, nil
+}
+
+// cacheDir is ours in the user's cache; "": the user has none.
+func cacheDir() string {
+	dir, err := os.UserCacheDir()
+	if err != nil {
+		return ""
+	}
+	return filepath.Join(dir, "joule")
 }

@@ -148,6 +148,7 @@ func run(ctx context.Context, cfg Config, r runner, around surroundings, log *sl
 	sc := session.Default()
 	sc.Host, sc.Class, sc.Version, sc.Key = cfg.Host, cfg.Class, release.Version(), key
 	sc.BootID, sc.Servers, sc.CAFile, sc.Now = bootRaw, cfg.Servers, cfg.CAFile, around.now
+	sc.ServersFile = filepath.Join(cfg.DataDir, serversFile)
 	if _, err := rand.Read(sc.Incarnation[:]); err != nil {
 		return fmt.Errorf("make incarnation: %w", err)
 	}

@@ -23,12 +23,13 @@ import (
 
 // The files of a data directory.
 const (
-	lockFile   = "hostd.lock"
-	spoolFile  = "spool.db"
-	tasksDir   = "tasks"
-	damagedDir = "damaged" // tasks whose file can't be read
-	taskFile   = "task.json"
-	turnFile   = "turn.json" // beside it: a turn that may be under way
+	lockFile    = "hostd.lock"
+	serversFile = "servers.json"
+	spoolFile   = "spool.db"
+	tasksDir    = "tasks"
+	damagedDir  = "damaged" // tasks whose file can't be read
+	taskFile    = "task.json"
+	turnFile    = "turn.json" // beside it: a turn that may be under way
 )
 
 // ErrAlreadyRunning is returned by Run when another hostd holds the data

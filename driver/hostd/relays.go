@@ -143,9 +143,9 @@ func (d *daemon) askRelay(ctx context.Context, word *hostapi.RelayWord) (*hostap
 }
 
 func (d *daemon) servers() []string {
-	out := make([]string, len(d.cfg.Servers))
-	for i, s := range d.cfg.Servers {
-		out[i] = strings.TrimRight(s, "/")
+	var out []string
+	for _, s := range d.sessions.Status() {
+		out = append(out, s.URL)
 	}
 	return out
 }

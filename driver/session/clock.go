@@ -40,7 +40,7 @@ func (c serverClock) off(now time.Time) time.Duration {
 func (s *Sessions) ClockOff() time.Duration {
 	var least time.Duration
 	known := false
-	for _, srv := range s.servers {
+	for _, srv := range s.list() {
 		srv.mu.Lock()
 		c := srv.clock
 		srv.mu.Unlock()

@@ -29,6 +29,8 @@ type Config struct {
 
 	Servers []string // http:// (HTTP/2 without TLS) or https://
 	CAFile  string   // PEM; "": the system's certificate authorities
+	// ServersFile keeps the servers that the host has learned of, for its next start; "": none.
+	ServersFile string
 
 	BackoffMin time.Duration // first pause before connecting again
 	BackoffMax time.Duration // longest pause

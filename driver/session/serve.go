@@ -163,6 +163,9 @@ func (st *stream) take(m *joulev1.SessionDown) (useful bool, err error) {
 	switch m := m.GetMessage().(type) {
 	case *joulev1.SessionDown_HeartbeatAck:
 		st.takePlaces(m.HeartbeatAck)
+		if servers := m.HeartbeatAck.GetMembership(); servers != nil {
+			st.s.roster.Heard(st.srv.url, servers)
+		}
 		if said := m.HeartbeatAck.GetStanding(); said != nil { // else it is as before
 			now := Standing{Refused: said.GetRefused(), Supplier: said.GetSupplier(), Compact: said.GetCompactRecords()}
 			if p := said.GetOffer(); p != nil {

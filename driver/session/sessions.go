@@ -18,6 +18,7 @@ import (
 	"github.com/joulecloud/joule/driver/standby"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/api/joule/v1/joulev1connect"
+	"github.com/joulecloud/joule/settlement/client"
 	"github.com/joulecloud/joule/settlement/reload"
 	"github.com/joulecloud/joule/settlement/wire"
 )
@@ -99,7 +100,10 @@ type Sessions struct {
 	host      Host
 	log       *slog.Logger
 	transport *reload.Transport
-	servers   []*server
+	roster    *client.Roster
+
+	mu      sync.Mutex
+	servers []*server // see list
 
 	// sending is held by the one session that has a batch under way.
 	sending chan struct{}
@@ -139,16 +143,9 @@ func New(cfg Config, host Host, log *slog.Logger) (*Sessions, error) {
 		return nil, err
 	}
 	s := &Sessions{cfg: cfg, host: host, log: log, transport: transport, sending: make(chan struct{}, 1)}
-	client := &http.Client{Transport: transport}
+	s.roster = client.NewRoster(cfg.Servers, s.remembered())
 	for _, u := range cfg.Servers {
-		u = strings.TrimRight(u, "/")
-		s.servers = append(s.servers, &server{
-			url:    u,
-			client: joulev1connect.NewHostServiceClient(client, u),
-			wake:   make(chan struct{}, 1),
-			beat:   make(chan struct{}, 1),
-			status: Status{URL: u, Err: errors.New("not tried yet")},
-		})
+		s.add(u)
 	}
 	return s, nil
 }
@@ -157,16 +154,17 @@ func New(cfg Config, host Host, log *slog.Logger) (*Sessions, error) {
 // closed.
 func (s *Sessions) Run(ctx context.Context) {
 	var wg sync.WaitGroup
-	for _, srv := range s.servers {
+	for _, srv := range s.list() {
 		wg.Go(func() { s.keep(ctx, srv) })
 	}
+	s.roster.Run(ctx, s.keepLearned, s.remember)
 	wg.Wait()
 	s.transport.CloseIdleConnections()
 }
 
 // Wake says that there are new records to send. It doesn't block.
 func (s *Sessions) Wake() {
-	for _, srv := range s.servers {
+	for _, srv := range s.list() {
 		nudge(srv.wake)
 	}
 }
@@ -174,7 +172,7 @@ func (s *Sessions) Wake() {
 // Beat has each session send a heartbeat at once: the members have changed. It doesn't
 // block.
 func (s *Sessions) Beat() {
-	for _, srv := range s.servers {
+	for _, srv := range s.list() {
 		nudge(srv.beat)
 	}
 }
@@ -190,7 +188,7 @@ func nudge(c chan struct{}) {
 // pools haven't. Nobody acknowledges an epoch then.
 func (s *Sessions) WithoutPools() bool {
 	heard := false
-	for _, srv := range s.servers {
+	for _, srv := range s.list() {
 		srv.mu.Lock()
 		say := srv.say
 		srv.mu.Unlock()
@@ -203,10 +201,11 @@ func (s *Sessions) WithoutPools() bool {
 }
 
 // Status returns the state of each session, in the order of the
-// configuration.
+// configuration, and then those to servers that the host has learned of.
 func (s *Sessions) Status() []Status {
-	out := make([]Status, len(s.servers))
-	for i, srv := range s.servers {
+	servers := s.list()
+	out := make([]Status, len(servers))
+	for i, srv := range servers {
 		srv.mu.Lock()
 		out[i] = srv.status
 		srv.mu.Unlock()
@@ -228,6 +227,7 @@ func (s *Sessions) keep(ctx context.Context, srv *server) {
 			break
 		}
 		srv.set(false, err)
+		s.roster.Lost(srv.url)
 		limit := s.cfg.BackoffMax
 		switch {
 		case worked:
@@ -357,12 +357,12 @@ func (s *Sessions) closeLease(ctx context.Context, body string, req *joulev1.Hos
 // each calls one server after the other, those with a session first, round
 // after round, until one answers or refuses or ctx ends.
 func (s *Sessions) each(ctx context.Context, call func(context.Context, *server) error) error {
-	last := make(map[string]error, len(s.servers))
+	last := map[string]error{}
 	maybeDone := false
 	pause := s.cfg.BackoffMin
 	for {
 		for _, wantConnected := range []bool{true, false} {
-			for _, srv := range s.servers {
+			for _, srv := range s.list() {
 				if srv.connected() != wantConnected || ctx.Err() != nil {
 					continue
 				}
@@ -385,7 +385,7 @@ func (s *Sessions) each(ctx context.Context, call func(context.Context, *server)
 		pause = min(2*pause, s.cfg.BackoffMax)
 	}
 	var errs []string
-	for _, srv := range s.servers {
+	for _, srv := range s.list() {
 		if err := last[srv.url]; err != nil {
 			errs = append(errs, err.Error())
 		}

@@ -178,6 +178,7 @@ func (st *stream) greet(ctx context.Context) error {
 	}
 	st.hostID = wire.HostID(w.GetHostId())
 	st.server = cmp.Or(w.GetServerId(), w.GetServer())
+	st.s.roster.Heard(st.srv.url, &joulev1.Membership{SenderId: st.server})
 	st.pace = paceOf(w)
 	st.srv.hasSay(st.pace.members > 0)
 	st.limitSilence(false)

@@ -11,6 +11,7 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"strings"
 	"time"
 
 	"connectrpc.com/connect"
@@ -99,7 +100,10 @@ func tlsConfig(caFile string) (*tls.Config, error) {
 // Option changes how a client calls.
 type Option func(*options)
 
-type options struct{ headers headers }
+type options struct {
+	headers  headers
+	fallback *Fallback
+}
 
 // WithToken sends a bearer's token with each call; "": none.
 func WithToken(secret string) Option { return WithTokenFrom(func() string { return secret }) }
@@ -144,6 +148,9 @@ func connection(addr, caFile string, opts []Option, outer ...connect.Interceptor
 	hc, err := HTTPClient(addr, caFile)
 	if err != nil {
 		return nil, nil, err
+	}
+	if o.fallback != nil {
+		hc.Transport = &fallbackTransport{next: hc.Transport, addr: strings.TrimRight(addr, "/"), Fallback: *o.fallback}
 	}
 	return hc, connect.WithInterceptors(append(outer, Errors(addr), o.headers)...), nil
 }

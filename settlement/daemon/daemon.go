@@ -88,7 +88,7 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 		return metrics.Handler(metrics.Sources{Server: cfg.Name, Version: version, Node: n, Log: n.Store(), Cluster: agent,
 			Sessions: srv.Sessions, TurnedAway: srv.TurnedAway, Moves: pools.moved, CertNotAfter: cfg.certNotAfter})
 	}
-	sc.Witness, sc.ServerList = witness.New(), agent.ServerList
+	sc.Witness, sc.ServerList, sc.Membership = witness.New(), agent.ServerList, agent.Membership
 	directory, stopServices := startServices(ctx, n, sc.Witness, allocs, log)
 	defer stopServices()
 	sc.Services = directory

@@ -32,12 +32,14 @@ type Follower struct {
 	API    joulev1connect.GatewayServiceClient
 	Hello  *joulev1.GatewayHello
 	Table  *Table
+	Roster *client.Roster // hears which servers there are; may be nil
 	Log    *slog.Logger
 }
 
 // Run follows until ctx ends. A server that is away is tried again and again.
 func (f *Follower) Run(ctx context.Context) {
 	v := f.Table.add()
+	defer v.remove()
 	pause := pauseMin
 	said := "" // what is wrong is logged once
 	for {
@@ -45,6 +47,9 @@ func (f *Follower) Run(ctx context.Context) {
 		v.lost()
 		if ctx.Err() != nil {
 			return
+		}
+		if f.Roster != nil {
+			f.Roster.Lost(f.Server)
 		}
 		if heard {
 			pause, said = pauseMin, ""
@@ -108,6 +113,9 @@ func (f *Follower) follow(ctx context.Context, v *view) (heard bool, _ error) {
 					return st.Send(&joulev1.FollowRequest{Message: &joulev1.FollowRequest_Loads{Loads: &joulev1.GatewayLoads{Loads: l}}})
 				})
 			}()
+		}
+		if f.Roster != nil && m.Membership != nil {
+			f.Roster.Heard(f.Server, m.Membership)
 		}
 		v.hear(m)
 	}

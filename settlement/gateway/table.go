@@ -67,6 +67,18 @@ func (v *view) lost() {
 	v.t.merge(slices.Collect(maps.Keys(v.services)))
 }
 
+// remove forgets a lost server that isn't followed any more, provided that another has told all
+// services. Else its old word would count again whenever no server is heard.
+func (v *view) remove() {
+	t := v.t
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if slices.ContainsFunc(t.views, func(o *view) bool { return o != v && o.whole }) {
+		t.views = slices.DeleteFunc(t.views, func(o *view) bool { return o == v })
+		t.merge(slices.Collect(maps.Keys(v.services)))
+	}
+}
+
 // hear takes a server's message.
 func (v *view) hear(m *joulev1.FollowResponse) {
 	v.t.mu.Lock()

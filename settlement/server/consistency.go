@@ -78,6 +78,7 @@ func (i consistencyInterceptor) WrapUnary(next connect.UnaryFunc) connect.UnaryF
 		switch {
 		case err == nil:
 			i.answer(resp.Header())
+			i.s.listServers(req.Header(), resp.Header())
 		case connectErr(err, &ce):
 			i.answer(ce.Meta())
 		}

@@ -92,9 +92,11 @@ func (s *Server) lead(ctx context.Context, st *followStream, g *gateway, said <-
 	alive := time.NewTicker(aliveEvery)
 	defer alive.Stop()
 	sent := sentServices{}
+	var servers sentMembership
 	for {
 		list, whole, changed := s.cfg.Services.Services()
 		for _, m := range sent.news(list, whole) {
+			m.Membership = servers.ifChanged(s.cfg.Membership())
 			if err := st.Send(m); err != nil {
 				return err
 			}
@@ -109,7 +111,7 @@ func (s *Server) lead(ctx context.Context, st *followStream, g *gateway, said <-
 				}
 				s.gateways.took(g, m.GetLoads().GetLoads())
 			case <-alive.C:
-				if err := st.Send(&joulev1.FollowResponse{}); err != nil {
+				if err := st.Send(&joulev1.FollowResponse{Membership: servers.ifChanged(s.cfg.Membership())}); err != nil {
 					return err
 				}
 			case <-s.closing:

@@ -12,6 +12,7 @@ import (
 
 	"connectrpc.com/connect"
 
+	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/api/joule/v1/joulev1connect"
 	"github.com/joulecloud/joule/settlement/journal"
 	"github.com/joulecloud/joule/settlement/ledger"
@@ -71,6 +72,7 @@ type Config struct {
 	MemberHeartbeat time.Duration
 	Witness         *witness.Witness                 // hears members of pools
 	ServerList      func() (hash uint64, voters int) // see cluster.Agent.ServerList
+	Membership      func() *joulev1.Membership       // see cluster.Agent.Membership
 	Services        Services                         // nil: it tells gateways nothing
 	Drainer         Drainer
 	Inventory       Inventory
@@ -89,7 +91,7 @@ type Config struct {
 // Default returns the values for a server that is alone.
 func Default() Config {
 	return Config{Heartbeat: time.Second, Checkpoint: 2 * time.Second, MemberHeartbeat: 100 * time.Millisecond, Limits: defaultLimits(),
-		Witness: witness.New(), ServerList: func() (uint64, int) { return 0, 1 }}
+		Witness: witness.New(), ServerList: func() (uint64, int) { return 0, 1 }, Membership: func() *joulev1.Membership { return nil }}
 }
 
 // Server serves the services for people, hosts and operators. It is safe for concurrent use.
@@ -147,7 +149,7 @@ func (s *Server) Handler() http.Handler {
 	if s.cfg.Metrics != nil {
 		outer.Handle("GET /metrics", probe(s.forMetrics(s.cfg.Metrics(s))))
 	}
-	outer.Handle("/", s.limited(refusal.Handler(mux)))
+	outer.Handle("/", s.onlyIfMeant(s.limited(refusal.Handler(mux))))
 	return outer
 }
 

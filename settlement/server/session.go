@@ -29,6 +29,7 @@ type session struct {
 	cancel  context.CancelFunc
 	pace    pace
 	members members
+	servers sentMembership
 
 	sendMu sync.Mutex // stream.Send is not safe for concurrent use
 	stream *stream
@@ -415,7 +416,7 @@ func (s *Server) apply(ctx context.Context, sess *session, b *joulev1.UsageBatch
 
 // stand answers a heartbeat with how the host stands, and repeats what it is told to stop.
 func (s *Server) stand(ctx context.Context, sess *session, beat *joulev1.Heartbeat) error {
-	ack := &joulev1.HeartbeatAck{Number: beat.Number}
+	ack := &joulev1.HeartbeatAck{Number: beat.Number, Membership: sess.servers.ifChanged(s.cfg.Membership())}
 	stops, err := s.stands(ctx, sess, beat, ack)
 	if err != nil {
 		s.log.LogAttrs(ctx, slog.LevelWarn, "cannot tell a host how it stands",

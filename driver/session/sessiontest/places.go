@@ -63,7 +63,7 @@ func (s *Server) hear(hb *joulev1.Heartbeat) {
 
 // answer is the acknowledgement of a heartbeat. The caller holds mu.
 func (s *Server) answer(hb *joulev1.Heartbeat) *joulev1.HeartbeatAck {
-	ack := &joulev1.HeartbeatAck{Number: hb.GetNumber(), Standing: s.hooks.Standing}
+	ack := &joulev1.HeartbeatAck{Number: hb.GetNumber(), Standing: s.hooks.Standing, Membership: s.hooks.Membership}
 	if s.hooks.MemberHeartbeatMs == 0 {
 		return ack
 	}

@@ -73,7 +73,8 @@ type Hooks struct {
 	Batch func(n int, b *wire.UsageBatch) Action
 	Beat  func(*joulev1.Heartbeat) (ack bool)
 
-	Standing *joulev1.Standing // said with each heartbeat
+	Standing   *joulev1.Standing   // said with each heartbeat
+	Membership *joulev1.Membership // the same
 
 	// What makes it a server with a say in pools.
 	MemberHeartbeatMs int64  // 0: it is older than they are

@@ -13,7 +13,6 @@ import (
 	"time"
 
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
-	"github.com/joulecloud/joule/settlement/client"
 	"github.com/joulecloud/joule/settlement/gateway"
 	"github.com/joulecloud/joule/settlement/reload"
 	"github.com/joulecloud/joule/settlement/tunnel"
@@ -113,18 +112,12 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 		ports.serve(func() error { return s.Serve(ln) })
 	}
 
-	following, stop := context.WithCancel(context.WithoutCancel(ctx)) // slots move while it stops, too
-	var followers sync.WaitGroup
-	defer func() { stop(); followers.Wait() }()
-	for _, addr := range cfg.Servers {
-		api, err := client.DialGateway(addr, cfg.CAFile, client.WithTokenFrom(token.Get))
-		if err != nil {
-			return err
-		}
-		f := &gateway.Follower{Server: addr, API: api, Table: table, Log: log, Hello: &joulev1.GatewayHello{Domain: cfg.Domain, Version: version,
-			Gateway: &joulev1.Gateway{Name: cfg.Name, Address: cfg.Advertise, PublicKey: public}}}
-		followers.Go(func() { f.Run(following) })
+	hello := &joulev1.GatewayHello{Domain: cfg.Domain, Version: version, Gateway: &joulev1.Gateway{Name: cfg.Name, Address: cfg.Advertise, PublicKey: public}}
+	stop, err := followServers(context.WithoutCancel(ctx), &cfg, token.Get, gateway.Follower{Table: table, Log: log, Hello: hello}) // slots move while it stops, too
+	if err != nil {
+		return err
 	}
+	defer stop()
 	log.LogAttrs(ctx, slog.LevelInfo, "gateway listens", slog.String("https", at.HTTPS), slog.String("http", at.HTTP), slog.String("hosts", at.Hosts), slog.String("domain", cfg.Domain))
 	if ready != nil {
 		ready(at)

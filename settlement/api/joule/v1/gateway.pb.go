@@ -505,7 +505,8 @@ type FollowResponse struct {
 	Gone     []uint32               `protobuf:"varint,2,rep,packed,name=gone,proto3" json:"gone,omitempty"` // pools that serve no more
 	// All services have been said: what the gateway has of earlier days and wasn't named is
 	// gone, as far as this server knows.
-	Whole         bool `protobuf:"varint,3,opt,name=whole,proto3" json:"whole,omitempty"`
+	Whole         bool        `protobuf:"varint,3,opt,name=whole,proto3" json:"whole,omitempty"`
+	Membership    *Membership `protobuf:"bytes,4,opt,name=membership,proto3" json:"membership,omitempty"` // absent: as before
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -559,6 +560,13 @@ func (x *FollowResponse) GetWhole() bool {
 		return x.Whole
 	}
 	return false
+}
+
+func (x *FollowResponse) GetMembership() *Membership {
+	if x != nil {
+		return x.Membership
+	}
+	return nil
 }
 
 // Service is a pool whose tasks answer users.
@@ -1067,11 +1075,14 @@ const file_joule_v1_gateway_proto_rawDesc = "" +
 	"websockets\"B\n" +
 	"\bSlotLoad\x12\x19\n" +
 	"\blease_id\x18\x01 \x01(\x04R\aleaseId\x12\x1b\n" +
-	"\tin_flight\x18\x02 \x01(\rR\binFlight\"i\n" +
+	"\tin_flight\x18\x02 \x01(\rR\binFlight\"\x9f\x01\n" +
 	"\x0eFollowResponse\x12-\n" +
 	"\bservices\x18\x01 \x03(\v2\x11.joule.v1.ServiceR\bservices\x12\x12\n" +
 	"\x04gone\x18\x02 \x03(\rR\x04gone\x12\x14\n" +
-	"\x05whole\x18\x03 \x01(\bR\x05whole\"\xad\x04\n" +
+	"\x05whole\x18\x03 \x01(\bR\x05whole\x124\n" +
+	"\n" +
+	"membership\x18\x04 \x01(\v2\x14.joule.v1.MembershipR\n" +
+	"membership\"\xad\x04\n" +
 	"\aService\x12\x12\n" +
 	"\x04pool\x18\x01 \x01(\rR\x04pool\x12\x1a\n" +
 	"\bcustomer\x18\x02 \x01(\tR\bcustomer\x12\x1c\n" +
@@ -1156,6 +1167,7 @@ var file_joule_v1_gateway_proto_goTypes = []any{
 	(*ListServicesResponse)(nil), // 12: joule.v1.ListServicesResponse
 	(*ServiceStatus)(nil),        // 13: joule.v1.ServiceStatus
 	(*Gateway)(nil),              // 14: joule.v1.Gateway
+	(*Membership)(nil),           // 15: joule.v1.Membership
 }
 var file_joule_v1_gateway_proto_depIdxs = []int32{
 	3,  // 0: joule.v1.FollowRequest.hello:type_name -> joule.v1.GatewayHello
@@ -1164,20 +1176,21 @@ var file_joule_v1_gateway_proto_depIdxs = []int32{
 	5,  // 3: joule.v1.GatewayLoads.loads:type_name -> joule.v1.ServiceLoad
 	6,  // 4: joule.v1.ServiceLoad.slots:type_name -> joule.v1.SlotLoad
 	8,  // 5: joule.v1.FollowResponse.services:type_name -> joule.v1.Service
-	10, // 6: joule.v1.Service.slots:type_name -> joule.v1.ServiceSlot
-	9,  // 7: joule.v1.Service.members:type_name -> joule.v1.ServiceMember
-	0,  // 8: joule.v1.ServiceMember.state:type_name -> joule.v1.MemberState
-	1,  // 9: joule.v1.ServiceSlot.state:type_name -> joule.v1.SlotState
-	13, // 10: joule.v1.ListServicesResponse.services:type_name -> joule.v1.ServiceStatus
-	8,  // 11: joule.v1.ServiceStatus.service:type_name -> joule.v1.Service
-	5,  // 12: joule.v1.ServiceStatus.load:type_name -> joule.v1.ServiceLoad
-	2,  // 13: joule.v1.GatewayService.Follow:input_type -> joule.v1.FollowRequest
-	7,  // 14: joule.v1.GatewayService.Follow:output_type -> joule.v1.FollowResponse
-	14, // [14:15] is the sub-list for method output_type
-	13, // [13:14] is the sub-list for method input_type
-	13, // [13:13] is the sub-list for extension type_name
-	13, // [13:13] is the sub-list for extension extendee
-	0,  // [0:13] is the sub-list for field type_name
+	15, // 6: joule.v1.FollowResponse.membership:type_name -> joule.v1.Membership
+	10, // 7: joule.v1.Service.slots:type_name -> joule.v1.ServiceSlot
+	9,  // 8: joule.v1.Service.members:type_name -> joule.v1.ServiceMember
+	0,  // 9: joule.v1.ServiceMember.state:type_name -> joule.v1.MemberState
+	1,  // 10: joule.v1.ServiceSlot.state:type_name -> joule.v1.SlotState
+	13, // 11: joule.v1.ListServicesResponse.services:type_name -> joule.v1.ServiceStatus
+	8,  // 12: joule.v1.ServiceStatus.service:type_name -> joule.v1.Service
+	5,  // 13: joule.v1.ServiceStatus.load:type_name -> joule.v1.ServiceLoad
+	2,  // 14: joule.v1.GatewayService.Follow:input_type -> joule.v1.FollowRequest
+	7,  // 15: joule.v1.GatewayService.Follow:output_type -> joule.v1.FollowResponse
+	15, // [15:16] is the sub-list for method output_type
+	14, // [14:15] is the sub-list for method input_type
+	14, // [14:14] is the sub-list for extension type_name
+	14, // [14:14] is the sub-list for extension extendee
+	0,  // [0:14] is the sub-list for field type_name
 }
 
 func init() { file_joule_v1_gateway_proto_init() }

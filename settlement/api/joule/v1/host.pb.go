@@ -1563,8 +1563,9 @@ type HeartbeatAck struct {
 	Places   []*Place               `protobuf:"bytes,3,rep,name=places,proto3" json:"places,omitempty"`     // one for each of the heartbeat's members
 	// The list of servers by which this one acknowledges epochs, and how many they are. A
 	// term holds by the acknowledgements of a majority of one list.
-	ServerList    uint64 `protobuf:"fixed64,4,opt,name=server_list,json=serverList,proto3" json:"server_list,omitempty"`
-	Servers       uint32 `protobuf:"varint,5,opt,name=servers,proto3" json:"servers,omitempty"` // 0: this one's acknowledgements don't count
+	ServerList    uint64      `protobuf:"fixed64,4,opt,name=server_list,json=serverList,proto3" json:"server_list,omitempty"`
+	Servers       uint32      `protobuf:"varint,5,opt,name=servers,proto3" json:"servers,omitempty"`      // 0: this one's acknowledgements don't count
+	Membership    *Membership `protobuf:"bytes,6,opt,name=membership,proto3" json:"membership,omitempty"` // absent: as before
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1634,6 +1635,118 @@ func (x *HeartbeatAck) GetServers() uint32 {
 	return 0
 }
 
+func (x *HeartbeatAck) GetMembership() *Membership {
+	if x != nil {
+		return x.Membership
+	}
+	return nil
+}
+
+// Membership lists the cluster's servers, so that clients find those that joined later.
+type Membership struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	SenderId      string                 `protobuf:"bytes,1,opt,name=sender_id,json=senderId,proto3" json:"sender_id,omitempty"` // of the server that says so
+	Servers       []*ServerAddress       `protobuf:"bytes,2,rep,name=servers,proto3" json:"servers,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Membership) Reset() {
+	*x = Membership{}
+	mi := &file_joule_v1_host_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Membership) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Membership) ProtoMessage() {}
+
+func (x *Membership) ProtoReflect() protoreflect.Message {
+	mi := &file_joule_v1_host_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Membership.ProtoReflect.Descriptor instead.
+func (*Membership) Descriptor() ([]byte, []int) {
+	return file_joule_v1_host_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *Membership) GetSenderId() string {
+	if x != nil {
+		return x.SenderId
+	}
+	return ""
+}
+
+func (x *Membership) GetServers() []*ServerAddress {
+	if x != nil {
+		return x.Servers
+	}
+	return nil
+}
+
+type ServerAddress struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Url           string                 `protobuf:"bytes,2,opt,name=url,proto3" json:"url,omitempty"` // of its API; empty: the sender hasn't heard it since it started
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ServerAddress) Reset() {
+	*x = ServerAddress{}
+	mi := &file_joule_v1_host_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ServerAddress) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ServerAddress) ProtoMessage() {}
+
+func (x *ServerAddress) ProtoReflect() protoreflect.Message {
+	mi := &file_joule_v1_host_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ServerAddress.ProtoReflect.Descriptor instead.
+func (*ServerAddress) Descriptor() ([]byte, []int) {
+	return file_joule_v1_host_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *ServerAddress) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *ServerAddress) GetUrl() string {
+	if x != nil {
+		return x.Url
+	}
+	return ""
+}
+
 // Place is what a server knows of a lease of a pool.
 type Place struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
@@ -1658,7 +1771,7 @@ type Place struct {
 
 func (x *Place) Reset() {
 	*x = Place{}
-	mi := &file_joule_v1_host_proto_msgTypes[17]
+	mi := &file_joule_v1_host_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1670,7 +1783,7 @@ func (x *Place) String() string {
 func (*Place) ProtoMessage() {}
 
 func (x *Place) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_host_proto_msgTypes[17]
+	mi := &file_joule_v1_host_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1683,7 +1796,7 @@ func (x *Place) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Place.ProtoReflect.Descriptor instead.
 func (*Place) Descriptor() ([]byte, []int) {
-	return file_joule_v1_host_proto_rawDescGZIP(), []int{17}
+	return file_joule_v1_host_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Place) GetLeaseId() uint64 {
@@ -1766,7 +1879,7 @@ type Places struct {
 
 func (x *Places) Reset() {
 	*x = Places{}
-	mi := &file_joule_v1_host_proto_msgTypes[18]
+	mi := &file_joule_v1_host_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1778,7 +1891,7 @@ func (x *Places) String() string {
 func (*Places) ProtoMessage() {}
 
 func (x *Places) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_host_proto_msgTypes[18]
+	mi := &file_joule_v1_host_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1791,7 +1904,7 @@ func (x *Places) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Places.ProtoReflect.Descriptor instead.
 func (*Places) Descriptor() ([]byte, []int) {
-	return file_joule_v1_host_proto_rawDescGZIP(), []int{18}
+	return file_joule_v1_host_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Places) GetPlaces() []*Place {
@@ -1815,7 +1928,7 @@ type Gateways struct {
 
 func (x *Gateways) Reset() {
 	*x = Gateways{}
-	mi := &file_joule_v1_host_proto_msgTypes[19]
+	mi := &file_joule_v1_host_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1827,7 +1940,7 @@ func (x *Gateways) String() string {
 func (*Gateways) ProtoMessage() {}
 
 func (x *Gateways) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_host_proto_msgTypes[19]
+	mi := &file_joule_v1_host_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1840,7 +1953,7 @@ func (x *Gateways) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gateways.ProtoReflect.Descriptor instead.
 func (*Gateways) Descriptor() ([]byte, []int) {
-	return file_joule_v1_host_proto_rawDescGZIP(), []int{19}
+	return file_joule_v1_host_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Gateways) GetGateways() []*Gateway {
@@ -1861,7 +1974,7 @@ type Gateway struct {
 
 func (x *Gateway) Reset() {
 	*x = Gateway{}
-	mi := &file_joule_v1_host_proto_msgTypes[20]
+	mi := &file_joule_v1_host_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1873,7 +1986,7 @@ func (x *Gateway) String() string {
 func (*Gateway) ProtoMessage() {}
 
 func (x *Gateway) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_host_proto_msgTypes[20]
+	mi := &file_joule_v1_host_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1886,7 +1999,7 @@ func (x *Gateway) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gateway.ProtoReflect.Descriptor instead.
 func (*Gateway) Descriptor() ([]byte, []int) {
-	return file_joule_v1_host_proto_rawDescGZIP(), []int{20}
+	return file_joule_v1_host_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Gateway) GetAddress() string {
@@ -1923,7 +2036,7 @@ type UsageBatch struct {
 
 func (x *UsageBatch) Reset() {
 	*x = UsageBatch{}
-	mi := &file_joule_v1_host_proto_msgTypes[21]
+	mi := &file_joule_v1_host_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1935,7 +2048,7 @@ func (x *UsageBatch) String() string {
 func (*UsageBatch) ProtoMessage() {}
 
 func (x *UsageBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_host_proto_msgTypes[21]
+	mi := &file_joule_v1_host_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1948,7 +2061,7 @@ func (x *UsageBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageBatch.ProtoReflect.Descriptor instead.
 func (*UsageBatch) Descriptor() ([]byte, []int) {
-	return file_joule_v1_host_proto_rawDescGZIP(), []int{21}
+	return file_joule_v1_host_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *UsageBatch) GetNumber() uint64 {
@@ -1987,7 +2100,7 @@ type BatchAck struct {
 
 func (x *BatchAck) Reset() {
 	*x = BatchAck{}
-	mi := &file_joule_v1_host_proto_msgTypes[22]
+	mi := &file_joule_v1_host_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1999,7 +2112,7 @@ func (x *BatchAck) String() string {
 func (*BatchAck) ProtoMessage() {}
 
 func (x *BatchAck) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_host_proto_msgTypes[22]
+	mi := &file_joule_v1_host_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2012,7 +2125,7 @@ func (x *BatchAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchAck.ProtoReflect.Descriptor instead.
 func (*BatchAck) Descriptor() ([]byte, []int) {
-	return file_joule_v1_host_proto_rawDescGZIP(), []int{22}
+	return file_joule_v1_host_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *BatchAck) GetNumber() uint64 {
@@ -2047,7 +2160,7 @@ type LeaseCommand struct {
 
 func (x *LeaseCommand) Reset() {
 	*x = LeaseCommand{}
-	mi := &file_joule_v1_host_proto_msgTypes[23]
+	mi := &file_joule_v1_host_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2059,7 +2172,7 @@ func (x *LeaseCommand) String() string {
 func (*LeaseCommand) ProtoMessage() {}
 
 func (x *LeaseCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_host_proto_msgTypes[23]
+	mi := &file_joule_v1_host_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2072,7 +2185,7 @@ func (x *LeaseCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseCommand.ProtoReflect.Descriptor instead.
 func (*LeaseCommand) Descriptor() ([]byte, []int) {
-	return file_joule_v1_host_proto_rawDescGZIP(), []int{23}
+	return file_joule_v1_host_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *LeaseCommand) GetLeaseId() uint64 {
@@ -2104,7 +2217,7 @@ type Standing struct {
 
 func (x *Standing) Reset() {
 	*x = Standing{}
-	mi := &file_joule_v1_host_proto_msgTypes[24]
+	mi := &file_joule_v1_host_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2116,7 +2229,7 @@ func (x *Standing) String() string {
 func (*Standing) ProtoMessage() {}
 
 func (x *Standing) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_host_proto_msgTypes[24]
+	mi := &file_joule_v1_host_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2129,7 +2242,7 @@ func (x *Standing) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Standing.ProtoReflect.Descriptor instead.
 func (*Standing) Descriptor() ([]byte, []int) {
-	return file_joule_v1_host_proto_rawDescGZIP(), []int{24}
+	return file_joule_v1_host_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Standing) GetOffer() *Prices {
@@ -2173,7 +2286,7 @@ type Error struct {
 
 func (x *Error) Reset() {
 	*x = Error{}
-	mi := &file_joule_v1_host_proto_msgTypes[25]
+	mi := &file_joule_v1_host_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2185,7 +2298,7 @@ func (x *Error) String() string {
 func (*Error) ProtoMessage() {}
 
 func (x *Error) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_host_proto_msgTypes[25]
+	mi := &file_joule_v1_host_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2198,7 +2311,7 @@ func (x *Error) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Error.ProtoReflect.Descriptor instead.
 func (*Error) Descriptor() ([]byte, []int) {
-	return file_joule_v1_host_proto_rawDescGZIP(), []int{25}
+	return file_joule_v1_host_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Error) GetReason() ErrorReason {
@@ -2325,14 +2438,24 @@ const file_joule_v1_host_proto_rawDesc = "" +
 	"\x05trial\x18\b \x01(\bR\x05trial\x12\x1a\n" +
 	"\bdraining\x18\t \x01(\bR\bdraining\x12\x1a\n" +
 	"\bovertime\x18\n" +
-	" \x01(\bR\bovertime\"\xba\x01\n" +
+	" \x01(\bR\bovertime\"\xf0\x01\n" +
 	"\fHeartbeatAck\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12.\n" +
 	"\bstanding\x18\x02 \x01(\v2\x12.joule.v1.StandingR\bstanding\x12'\n" +
 	"\x06places\x18\x03 \x03(\v2\x0f.joule.v1.PlaceR\x06places\x12\x1f\n" +
 	"\vserver_list\x18\x04 \x01(\x06R\n" +
 	"serverList\x12\x18\n" +
-	"\aservers\x18\x05 \x01(\rR\aservers\"\x8c\x02\n" +
+	"\aservers\x18\x05 \x01(\rR\aservers\x124\n" +
+	"\n" +
+	"membership\x18\x06 \x01(\v2\x14.joule.v1.MembershipR\n" +
+	"membership\"\\\n" +
+	"\n" +
+	"Membership\x12\x1b\n" +
+	"\tsender_id\x18\x01 \x01(\tR\bsenderId\x121\n" +
+	"\aservers\x18\x02 \x03(\v2\x17.joule.v1.ServerAddressR\aservers\"1\n" +
+	"\rServerAddress\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x10\n" +
+	"\x03url\x18\x02 \x01(\tR\x03url\"\x8c\x02\n" +
 	"\x05Place\x12\x19\n" +
 	"\blease_id\x18\x01 \x01(\x04R\aleaseId\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\rR\x05epoch\x12\x18\n" +
@@ -2439,7 +2562,7 @@ func file_joule_v1_host_proto_rawDescGZIP() []byte {
 }
 
 var file_joule_v1_host_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_joule_v1_host_proto_msgTypes = make([]protoimpl.MessageInfo, 26)
+var file_joule_v1_host_proto_msgTypes = make([]protoimpl.MessageInfo, 28)
 var file_joule_v1_host_proto_goTypes = []any{
 	(RecordStatus)(0),              // 0: joule.v1.RecordStatus
 	(StopReason)(0),                // 1: joule.v1.StopReason
@@ -2461,15 +2584,17 @@ var file_joule_v1_host_proto_goTypes = []any{
 	(*Heartbeat)(nil),              // 17: joule.v1.Heartbeat
 	(*Member)(nil),                 // 18: joule.v1.Member
 	(*HeartbeatAck)(nil),           // 19: joule.v1.HeartbeatAck
-	(*Place)(nil),                  // 20: joule.v1.Place
-	(*Places)(nil),                 // 21: joule.v1.Places
-	(*Gateways)(nil),               // 22: joule.v1.Gateways
-	(*Gateway)(nil),                // 23: joule.v1.Gateway
-	(*UsageBatch)(nil),             // 24: joule.v1.UsageBatch
-	(*BatchAck)(nil),               // 25: joule.v1.BatchAck
-	(*LeaseCommand)(nil),           // 26: joule.v1.LeaseCommand
-	(*Standing)(nil),               // 27: joule.v1.Standing
-	(*Error)(nil),                  // 28: joule.v1.Error
+	(*Membership)(nil),             // 20: joule.v1.Membership
+	(*ServerAddress)(nil),          // 21: joule.v1.ServerAddress
+	(*Place)(nil),                  // 22: joule.v1.Place
+	(*Places)(nil),                 // 23: joule.v1.Places
+	(*Gateways)(nil),               // 24: joule.v1.Gateways
+	(*Gateway)(nil),                // 25: joule.v1.Gateway
+	(*UsageBatch)(nil),             // 26: joule.v1.UsageBatch
+	(*BatchAck)(nil),               // 27: joule.v1.BatchAck
+	(*LeaseCommand)(nil),           // 28: joule.v1.LeaseCommand
+	(*Standing)(nil),               // 29: joule.v1.Standing
+	(*Error)(nil),                  // 30: joule.v1.Error
 }
 var file_joule_v1_host_proto_depIdxs = []int32{
 	3,  // 0: joule.v1.OpenLeaseRequest.auth:type_name -> joule.v1.HostAuth
@@ -2480,35 +2605,37 @@ var file_joule_v1_host_proto_depIdxs = []int32{
 	13, // 5: joule.v1.SessionUp.hello:type_name -> joule.v1.Hello
 	15, // 6: joule.v1.SessionUp.proof:type_name -> joule.v1.Proof
 	17, // 7: joule.v1.SessionUp.heartbeat:type_name -> joule.v1.Heartbeat
-	24, // 8: joule.v1.SessionUp.usage_batch:type_name -> joule.v1.UsageBatch
+	26, // 8: joule.v1.SessionUp.usage_batch:type_name -> joule.v1.UsageBatch
 	14, // 9: joule.v1.SessionDown.challenge:type_name -> joule.v1.Challenge
 	16, // 10: joule.v1.SessionDown.welcome:type_name -> joule.v1.Welcome
 	19, // 11: joule.v1.SessionDown.heartbeat_ack:type_name -> joule.v1.HeartbeatAck
-	25, // 12: joule.v1.SessionDown.batch_ack:type_name -> joule.v1.BatchAck
-	26, // 13: joule.v1.SessionDown.lease_command:type_name -> joule.v1.LeaseCommand
-	21, // 14: joule.v1.SessionDown.places:type_name -> joule.v1.Places
-	22, // 15: joule.v1.SessionDown.gateways:type_name -> joule.v1.Gateways
+	27, // 12: joule.v1.SessionDown.batch_ack:type_name -> joule.v1.BatchAck
+	28, // 13: joule.v1.SessionDown.lease_command:type_name -> joule.v1.LeaseCommand
+	23, // 14: joule.v1.SessionDown.places:type_name -> joule.v1.Places
+	24, // 15: joule.v1.SessionDown.gateways:type_name -> joule.v1.Gateways
 	18, // 16: joule.v1.Heartbeat.members:type_name -> joule.v1.Member
-	27, // 17: joule.v1.HeartbeatAck.standing:type_name -> joule.v1.Standing
-	20, // 18: joule.v1.HeartbeatAck.places:type_name -> joule.v1.Place
-	20, // 19: joule.v1.Places.places:type_name -> joule.v1.Place
-	23, // 20: joule.v1.Gateways.gateways:type_name -> joule.v1.Gateway
-	28, // 21: joule.v1.BatchAck.error:type_name -> joule.v1.Error
-	0,  // 22: joule.v1.BatchAck.statuses:type_name -> joule.v1.RecordStatus
-	1,  // 23: joule.v1.LeaseCommand.stop:type_name -> joule.v1.StopReason
-	9,  // 24: joule.v1.Standing.offer:type_name -> joule.v1.Prices
-	2,  // 25: joule.v1.Error.reason:type_name -> joule.v1.ErrorReason
-	4,  // 26: joule.v1.HostService.OpenLease:input_type -> joule.v1.OpenLeaseRequest
-	7,  // 27: joule.v1.HostService.CloseLease:input_type -> joule.v1.HostCloseLeaseRequest
-	11, // 28: joule.v1.HostService.Session:input_type -> joule.v1.SessionUp
-	5,  // 29: joule.v1.HostService.OpenLease:output_type -> joule.v1.OpenLeaseResponse
-	8,  // 30: joule.v1.HostService.CloseLease:output_type -> joule.v1.HostCloseLeaseResponse
-	12, // 31: joule.v1.HostService.Session:output_type -> joule.v1.SessionDown
-	29, // [29:32] is the sub-list for method output_type
-	26, // [26:29] is the sub-list for method input_type
-	26, // [26:26] is the sub-list for extension type_name
-	26, // [26:26] is the sub-list for extension extendee
-	0,  // [0:26] is the sub-list for field type_name
+	29, // 17: joule.v1.HeartbeatAck.standing:type_name -> joule.v1.Standing
+	22, // 18: joule.v1.HeartbeatAck.places:type_name -> joule.v1.Place
+	20, // 19: joule.v1.HeartbeatAck.membership:type_name -> joule.v1.Membership
+	21, // 20: joule.v1.Membership.servers:type_name -> joule.v1.ServerAddress
+	22, // 21: joule.v1.Places.places:type_name -> joule.v1.Place
+	25, // 22: joule.v1.Gateways.gateways:type_name -> joule.v1.Gateway
+	30, // 23: joule.v1.BatchAck.error:type_name -> joule.v1.Error
+	0,  // 24: joule.v1.BatchAck.statuses:type_name -> joule.v1.RecordStatus
+	1,  // 25: joule.v1.LeaseCommand.stop:type_name -> joule.v1.StopReason
+	9,  // 26: joule.v1.Standing.offer:type_name -> joule.v1.Prices
+	2,  // 27: joule.v1.Error.reason:type_name -> joule.v1.ErrorReason
+	4,  // 28: joule.v1.HostService.OpenLease:input_type -> joule.v1.OpenLeaseRequest
+	7,  // 29: joule.v1.HostService.CloseLease:input_type -> joule.v1.HostCloseLeaseRequest
+	11, // 30: joule.v1.HostService.Session:input_type -> joule.v1.SessionUp
+	5,  // 31: joule.v1.HostService.OpenLease:output_type -> joule.v1.OpenLeaseResponse
+	8,  // 32: joule.v1.HostService.CloseLease:output_type -> joule.v1.HostCloseLeaseResponse
+	12, // 33: joule.v1.HostService.Session:output_type -> joule.v1.SessionDown
+	31, // [31:34] is the sub-list for method output_type
+	28, // [28:31] is the sub-list for method input_type
+	28, // [28:28] is the sub-list for extension type_name
+	28, // [28:28] is the sub-list for extension extendee
+	0,  // [0:28] is the sub-list for field type_name
 }
 
 func init() { file_joule_v1_host_proto_init() }
@@ -2537,7 +2664,7 @@ func file_joule_v1_host_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_joule_v1_host_proto_rawDesc), len(file_joule_v1_host_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   26,
+			NumMessages:   28,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -1,0 +1,59 @@
+package daemon
+
+import (
+	"context"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/joulecloud/joule/settlement/client"
+	"github.com/joulecloud/joule/settlement/gateway"
+)
+
+// redialEvery is how often a learned server is tried whose client can't be made, as with a
+// ca_file that is half written.
+const redialEvery = 5 * time.Second
+
+// followServers runs a copy of like for each configured server and each that they name.
+func followServers(ctx context.Context, cfg *Config, token func() string, like gateway.Follower) (stop func(), _ error) {
+	like.Roster = client.NewRoster(cfg.Servers, nil)
+	follower := func(url string) (f gateway.Follower, err error) {
+		f = like
+		f.Server = url
+		f.API, err = client.DialGateway(url, cfg.CAFile, client.WithTokenFrom(token))
+		return f, err
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	var wg sync.WaitGroup
+	stop = func() { cancel(); wg.Wait() }
+	for _, url := range cfg.Servers {
+		f, err := follower(url)
+		if err != nil {
+			stop()
+			return nil, err
+		}
+		wg.Go(func() { f.Run(ctx) })
+	}
+	followLearned := func(ctx context.Context, url string) {
+		for ctx.Err() == nil {
+			f, err := follower(url)
+			if err == nil {
+				f.Run(ctx)
+				return
+			}
+			like.Log.LogAttrs(ctx, slog.LevelError, "a settlement server can't be followed", slog.String("server", url), slog.Any("error", err))
+			select {
+			case <-time.After(redialEvery):
+			case <-ctx.Done():
+			}
+		}
+	}
+	wg.Go(func() {
+		like.Roster.Run(ctx, followLearned, func(s client.Servers) {
+			like.Log.LogAttrs(ctx, slog.LevelInfo, "the cluster's servers have changed", slog.Any("beside_the_configured", slices.Sorted(maps.Values(s))))
+		})
+	})
+	return stop, nil
+}
