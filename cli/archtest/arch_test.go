@@ -123,11 +123,12 @@ var table = map[string]rule{
 	"driver/shim": {
 		ours:   []string{"driver/cgroup", "driver/machine", "driver/nofollow", "driver/procevent", "driver/oci", "driver/shared", "driver/statefile"},
 		theirs: []string{"golang.org/x/sys/unix", "github.com/containerd/go-runc"}},
-	"driver/spool":   {ours: []string{"driver/statefile", "settlement/wire"}, theirs: []string{"golang.org/x/sys"}},
-	"driver/session": {ours: append([]string{"driver/statefile", "keepalive", "driver/hostapi", "driver/machine", "driver/standby", "settlement/wire", "settlement/client", "settlement/reload", "settlement/textfile"}, apis...), theirs: []string{"connectrpc.com/connect", "golang.org/x/sys/unix"}},
-	"driver/machine": {theirs: []string{"golang.org/x/sys/unix"}},
+	"driver/spool":    {ours: []string{"driver/statefile", "settlement/wire"}, theirs: []string{"golang.org/x/sys"}},
+	"driver/session":  {ours: append([]string{"driver/statefile", "keepalive", "driver/hostapi", "driver/machine", "driver/standby", "settlement/wire", "settlement/client", "settlement/reload", "settlement/textfile"}, apis...), theirs: []string{"connectrpc.com/connect", "golang.org/x/sys/unix"}},
+	"driver/netwatch": {ours: []string{"driver/machine", "driver/oci", "driver/statefile"}, theirs: []string{"github.com/miekg/dns", "golang.org/x/net/netutil"}},
+	"driver/machine":  {theirs: []string{"golang.org/x/sys/unix"}},
 	"driver/container": {
-		ours: []string{"driver/hostapi", "driver/cdi", "driver/cgroup", "driver/diskuse", "driver/gpu", "driver/image", "driver/machine", "driver/nofollow", "driver/oci",
+		ours: []string{"driver/netwatch", "driver/hostapi", "driver/cdi", "driver/cgroup", "driver/diskuse", "driver/gpu", "driver/image", "driver/machine", "driver/nofollow", "driver/oci",
 			"driver/procevent", "driver/shim", "driver/tasknet"},
 		theirs: []string{"github.com/google/go-containerregistry/pkg/v1", "golang.org/x/sys/unix"}},
 	"driver/hostd": {

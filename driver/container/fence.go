@@ -97,6 +97,9 @@ func (c *Isolation) fence() (*fence, error) {
 	return f, nil
 }
 
+// hostPart is what the fence has of the host's network, for comparing.
+func (f *fence) hostPart() string { return fmt.Sprint(f.closed, f.dns) }
+
 // rules is the fence in the words of iptables-restore, or of ip6tables-restore.
 // They replace those that were there in one step.
 func (f *fence) rules(v6 bool) string {

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net"
 	"net/netip"
+	"path/filepath"
 	"slices"
 	"sync"
 	"time"
@@ -30,6 +31,8 @@ type netGroup struct {
 	setting sync.Mutex // one at a time changes its fence; guards:
 	before  bool       // an earlier hostd may have made mappings
 	led     [2]bool    // packets come by its mappings, IPv4's and IPv6's
+
+	host string // the host's part of its fence, as it was last set; guarded by netGroups.mu
 }
 
 // netGroups are those whose tasks run here. Each customer's reach the ports that the
@@ -37,6 +40,8 @@ type netGroup struct {
 type netGroups struct {
 	log   func() *slog.Logger
 	fence func() (*fence, error) // this host's, without groups
+	// formerDNS are the servers that a group was given earlier, by its path.
+	formerDNS func(string) []netip.Addr
 
 	mu   sync.Mutex
 	all  map[string]*netGroup // by path
@@ -99,6 +104,18 @@ func (n *netGroups) tellOthers(g *netGroup) {
 	n.putUp(func(o *netGroup) bool { return o != g && o.customer == g.customer })
 }
 
+// followHost sets the fences again that were made for other addresses or DNS servers than the
+// host has now.
+func (n *netGroups) followHost() {
+	f, err := n.fence()
+	if err != nil {
+		n.log().Warn("the host's network can't be looked at", "error", err)
+		return
+	}
+	now := f.hostPart()
+	n.putUp(func(g *netGroup) bool { return g.host != "" && g.host != now })
+}
+
 // putUp sets the fences of the groups that which picks, and returns once they are up.
 func (n *netGroups) putUp(which func(*netGroup) bool) {
 	n.mu.Lock()
@@ -139,6 +156,14 @@ func (n *netGroups) set(ctx context.Context, g *netGroup) error {
 	f, err := n.fence()
 	if err != nil {
 		return err
+	}
+	n.mu.Lock()
+	g.host = f.hostPart()
+	n.mu.Unlock()
+	for _, a := range n.formerDNS(g.path) {
+		if !slices.Contains(f.dns, a) {
+			f.dns = append(f.dns, a)
+		}
 	}
 	own := n.reach(g, f)
 	return oci.InNetwork(g.path, func() error {
@@ -214,11 +239,17 @@ func addressesIn(namespace string) (out []netip.Addr, err error) {
 }
 
 // rejoin takes in the group of a task that an earlier hostd started, if it still runs.
-func (r *Runner) rejoin(containerID string, req *hostapi.StartRequest, p *shim.Proc) {
-	if _, err := p.Exit(); !errors.Is(err, shim.ErrRunning) || !r.fenced(&oci.Task{NetworkPath: req.NetworkPath}) {
+func (r *Runner) rejoin(dir string, req *hostapi.StartRequest, p *shim.Proc) {
+	if _, err := p.Exit(); !errors.Is(err, shim.ErrRunning) {
 		return
 	}
-	g, err := r.groups.join(containerID, req)
+	if err := r.watchNetwork(dir, req, oci.NewRunc(p.Spec().Runtime, "").OwnKernel()); err != nil {
+		r.logger().Error("a task's network can't be watched", "network", req.NetworkPath, "error", err)
+	}
+	if !r.fenced(&oci.Task{NetworkPath: req.NetworkPath}) {
+		return
+	}
+	g, err := r.groups.join(filepath.Base(dir), req)
 	if err != nil {
 		r.logger().Error("a group's network can't be looked at", "network", req.NetworkPath, "error", err)
 		return

@@ -179,6 +179,9 @@ func (s *imageStart) prepare(ctx context.Context, im *image.Image, t *oci.Task, 
 		return err
 	}
 	t.Mounts = append(t.Mounts, files...)
+	if err := s.r.mountResolvConf(ctx, s.id, s.req, t); err != nil {
+		return err
+	}
 	if err := s.r.makeRoot(ctx, s.store, im, s.id, s.req, t, mapIDs); err != nil || !mapIDs {
 		return err
 	}

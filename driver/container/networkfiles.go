@@ -6,7 +6,6 @@ import (
 	"path"
 	"path/filepath"
 
-	"github.com/joulecloud/joule/driver/machine"
 	"github.com/joulecloud/joule/driver/oci"
 )
 
@@ -55,13 +54,9 @@ func networkFiles(dir string, t *oci.Task) ([]oci.Mount, error) {
 			return nil, err
 		}
 		add("/etc/hosts", path)
-		return out, nil
 	case t.NetworkPath == "":
 		add("/etc/hosts", "/etc/hosts")
-		add(machine.ResolvConf, machine.ResolvConf)
-		return out, nil
 	}
-	add(machine.ResolvConf, machine.ReachableConf(machine.ResolvConfs...))
 	return out, nil
 }
 

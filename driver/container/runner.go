@@ -18,6 +18,7 @@ import (
 	"github.com/joulecloud/joule/driver/diskuse"
 	"github.com/joulecloud/joule/driver/hostapi"
 	"github.com/joulecloud/joule/driver/image"
+	"github.com/joulecloud/joule/driver/netwatch"
 	"github.com/joulecloud/joule/driver/oci"
 	"github.com/joulecloud/joule/driver/procevent"
 	"github.com/joulecloud/joule/driver/shim"
@@ -30,6 +31,7 @@ type Info struct {
 	Faults   map[string]string // runtimes that don't work: name → why
 	Problems []string          // why no task can run
 	Images   string            // why tasks with images can't run where others can; "": they can
+	Network  string            // see hostapi.HostInfo.NetworkFault
 	Metering string            // see hostapi.HostInfo
 	hostapi.Isolation
 }
@@ -72,12 +74,13 @@ const InfoMaxAge = 15 * time.Second
 
 // Runner runs tasks with joule-shim and an OCI runtime.
 type Runner struct {
-	cfg    Config
-	log    *slog.Logger
-	cache  atomic.Pointer[cache]
-	sweeps sync.WaitGroup // see retryCache
-	stamps bool           // the kernel stamps exec and exit
-	groups *netGroups
+	cfg      Config
+	log      *slog.Logger
+	cache    atomic.Pointer[cache]
+	sweeps   sync.WaitGroup // see retryCache
+	stamps   bool           // the kernel stamps exec and exit
+	groups   *netGroups
+	networks *netwatch.Watcher
 
 	evicting atomic.Bool // see keepRoom
 
@@ -95,6 +98,8 @@ func New(cfg Config) *Runner {
 	r := &Runner{cfg: cfg, tried: map[string]trial{}, has: func(string) bool { return true }}
 	r.cache.Store(notOpen())
 	r.groups = &netGroups{log: r.logger, fence: cfg.Isolation.fence, all: map[string]*netGroup{}}
+	r.networks = netwatch.New(netwatch.Config{Log: r.logger, Refence: r.groups.followHost})
+	r.groups.formerDNS = r.networks.Servers
 	return r
 }
 
@@ -149,6 +154,7 @@ func (r *Runner) Info(ctx context.Context) Info {
 	if time.Since(r.at) > InfoMaxAge {
 		r.look(ctx)
 	}
+	r.info.Network = r.networks.Fault()
 	return r.info
 }
 
@@ -255,6 +261,9 @@ func (r *Runner) Launch(ctx context.Context, dir, containerID string, req *hosta
 	if err := r.fenceGroup(ctx, containerID, req, t, runtime); err != nil {
 		return nil, err
 	}
+	if err := r.watchNetwork(dir, req, runtime.OwnKernel); err != nil {
+		return nil, err
+	}
 	if err := setSysctls(t, req.Sysctls); err != nil {
 		return nil, err
 	}
@@ -320,13 +329,16 @@ func (r *Runner) Attach(dir string, req *hostapi.StartRequest) (Proc, error) {
 		return nil, err
 	}
 	if req != nil {
-		r.rejoin(filepath.Base(dir), req, p)
+		r.rejoin(dir, req, p)
 	}
 	return &process{p, r, filepath.Base(dir)}, nil
 }
 
 // Leave is told of a task's end before anybody else.
-func (r *Runner) Leave(containerID string) { r.groups.leave(containerID) }
+func (r *Runner) Leave(containerID string) {
+	r.networks.Leave(containerID)
+	r.groups.leave(containerID)
+}
 
 // Discard removes what a launch left that got no further than its bundle.
 func (r *Runner) Discard(dir string) error {

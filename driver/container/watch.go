@@ -13,6 +13,7 @@ type Running struct {
 	Request *hostapi.StartRequest
 	Log     *slog.Logger
 	Stop    func(reason string) // ends the task, without waiting for it
+	Tell    func(text string)   // adds to its events
 
 	cores string // as they were last set; the cores' watcher's own
 	disk  diskHeld

@@ -44,6 +44,10 @@ func checkRunning(ctx context.Context, e *examination) {
 	} else {
 		e.ok("isolation", "%s", iso.Tier())
 	}
+	if info.NetworkFault != "" {
+		e.fail("network", "let this machine's firewall forward what comes from Nomad's bridge, and the answers; this line goes once a task's network works, or after 10 minutes without one",
+			"tasks are cut off, and are stopped for it: %s", info.NetworkFault)
+	}
 	e.sessions(info)
 	e.users(info)
 }

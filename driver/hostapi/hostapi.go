@@ -128,6 +128,15 @@ type Mount struct {
 	HostPath string `json:"host_path"`
 	TaskPath string `json:"task_path"`
 	ReadOnly bool   `json:"read_only"`
+	// HostDNS marks a resolv.conf with the host's servers. hostd mounts one of its own instead,
+	// which follows them.
+	HostDNS *HostDNS `json:"host_dns,omitempty"`
+}
+
+// HostDNS is what a job sets of DNS that leaves the servers to its host.
+type HostDNS struct {
+	Searches []string `json:"searches,omitempty"`
+	Options  []string `json:"options,omitempty"`
 }
 
 // TaskState is where a task is in its life.
@@ -260,6 +269,8 @@ type HostInfo struct {
 	// UsersFault is why users don't reach this host's services, in plain words; "": they
 	// do, or there are none.
 	UsersFault string `json:"users_fault,omitempty"`
+	// NetworkFault is why tasks with a network of their own reach nothing, or lately didn't.
+	NetworkFault string `json:"network_fault,omitempty"`
 }
 
 // Prices are nUSD per hour of each dimension.

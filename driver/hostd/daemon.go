@@ -179,6 +179,7 @@ func run(ctx context.Context, cfg Config, r runner, around surroundings, log *sl
 	d.wg.Go(d.checkpoints)
 	limits := container.Limits{DiskMax: cfg.Isolation.DiskMax, CacheDir: cfg.Images.CacheDir}
 	d.wg.Go(func() { limits.Watch(d.ctx, d.running) })
+	d.wg.Go(func() { r.WatchNetworks(d.ctx, d.running) })
 	d.wg.Go(d.watchAllocs)
 	d.wg.Go(d.watchNotices)
 	d.wg.Go(d.keepRelay)

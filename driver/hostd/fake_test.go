@@ -546,3 +546,5 @@ func (r *rig) emptySpool() {
 		return err == nil && info.SpoolRecords == 0
 	})
 }
+
+func (*fakeRunner) WatchNetworks(context.Context, func() []*container.Running) {}

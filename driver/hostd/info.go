@@ -114,6 +114,7 @@ func (d *daemon) info(ctx context.Context) *hostapi.HostInfo {
 		GPU:             d.gpus.info(),
 		TermMs:          d.terms.termLength().Milliseconds(),
 		Relays:          d.relays.list(),
+		NetworkFault:    r.Network,
 		UsersFault:      d.relays.usersFault(),
 	}
 	if info.GPU != nil && d.cfg.GPU.Required {

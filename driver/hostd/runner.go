@@ -28,6 +28,8 @@ type runner interface {
 	Leave(containerID string)
 	// Discard removes what a launch left that got no further than its bundle.
 	Discard(dir string) error
+	// WatchNetworks keeps the networks of tasks working, until ctx ends.
+	WatchNetworks(ctx context.Context, running func() []*container.Running)
 	// Info says what works here and what doesn't.
 	Info(ctx context.Context) container.Info
 }

@@ -216,7 +216,7 @@ func (t *task) hold(ctx context.Context, p container.Proc) {
 	t.started = started
 	t.mu.Unlock()
 	req := t.record().Request
-	t.running.Store(&container.Running{Proc: p, Request: &req, Log: t.log, Stop: func(reason string) {
+	t.running.Store(&container.Running{Proc: p, Request: &req, Log: t.log, Tell: t.tell, Stop: func(reason string) {
 		t.d.wg.Go(func() { t.stopFor(reason, stopGrace) })
 	}})
 	close(t.ready)

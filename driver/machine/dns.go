@@ -66,3 +66,32 @@ func ReachableConf(paths ...string) string {
 	}
 	return paths[0]
 }
+
+// With returns d with each part replaced that job sets.
+func (d DNS) With(job DNS) DNS {
+	if len(job.Servers) > 0 {
+		d.Servers = job.Servers
+	}
+	if len(job.Searches) > 0 {
+		d.Searches = job.Searches
+	}
+	if len(job.Options) > 0 {
+		d.Options = job.Options
+	}
+	return d
+}
+
+// String is d as a resolv.conf.
+func (d DNS) String() string {
+	var b strings.Builder
+	if len(d.Searches) > 0 {
+		fmt.Fprintf(&b, "search %s\n", strings.Join(d.Searches, " "))
+	}
+	for _, s := range d.Servers {
+		fmt.Fprintf(&b, "nameserver %s\n", s)
+	}
+	if len(d.Options) > 0 {
+		fmt.Fprintf(&b, "options %s\n", strings.Join(d.Options, " "))
+	}
+	return b.String()
+}

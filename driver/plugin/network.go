@@ -92,7 +92,11 @@ func networkFiles(cfg *nomadpb.TaskConfig, none bool) ([]hostapi.Mount, error) {
 	if err := os.WriteFile(path, []byte(resolvConf(host, dns)), 0o644); err != nil {
 		return nil, fmt.Errorf("write the task's DNS settings: %w", err)
 	}
-	return append(mounts, hostapi.Mount{HostPath: path, TaskPath: machine.ResolvConf, ReadOnly: true}), nil
+	m := hostapi.Mount{HostPath: path, TaskPath: machine.ResolvConf, ReadOnly: true}
+	if len(dns.Servers) == 0 {
+		m.HostDNS = &hostapi.HostDNS{Searches: dns.Searches, Options: dns.Options}
+	}
+	return append(mounts, m), nil
 }
 
 const hostHosts = "/etc/hosts"
@@ -184,24 +188,5 @@ func notLinked(cfg *nomadpb.TaskConfig, name string) error {
 // resolvConf is the job's DNS block as a resolv.conf; what the block leaves out
 // comes from the host's.
 func resolvConf(host machine.DNS, dns *nomadpb.DNSConfig) string {
-	if len(dns.Servers) > 0 {
-		host.Servers = dns.Servers
-	}
-	if len(dns.Searches) > 0 {
-		host.Searches = dns.Searches
-	}
-	if len(dns.Options) > 0 {
-		host.Options = dns.Options
-	}
-	var b strings.Builder
-	if len(host.Searches) > 0 {
-		fmt.Fprintf(&b, "search %s\n", strings.Join(host.Searches, " "))
-	}
-	for _, s := range host.Servers {
-		fmt.Fprintf(&b, "nameserver %s\n", s)
-	}
-	if len(host.Options) > 0 {
-		fmt.Fprintf(&b, "options %s\n", strings.Join(host.Options, " "))
-	}
-	return b.String()
+	return host.With(machine.DNS{Servers: dns.Servers, Searches: dns.Searches, Options: dns.Options}).String()
 }
