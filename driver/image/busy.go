@@ -67,9 +67,10 @@ func MayPass(err error) bool {
 
 // askRegistry is fromRegistry, again and again while the registry is busy or broken
 // and the pull has time. Where there is an image to fall back on, it is asked once.
-func (s *Store) askRegistry(ctx context.Context, f *flight, ref Ref, fallback bool) (*manifest, error) {
+func (s *Store) askRegistry(ctx context.Context, f *flight, ref Ref, known string) (*manifest, error) {
+	fallback := known != ""
 	for try, wait := 1, s.retry; ; try++ {
-		m, err := s.cfg.fromRegistry(ctx, ref)
+		m, err := s.cfg.fromRegistry(ctx, ref, known)
 		if err == nil || fallback || ctx.Err() != nil || !MayPass(err) {
 			return m, s.cfg.withoutPassword(ref.registry.Context(), err)
 		}

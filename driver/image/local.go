@@ -196,45 +196,30 @@ func fromLayout(in files, tag string, platform v1.Platform) (*manifest, error) {
 			return nil, fmt.Errorf("the OCI layout has no image with tag %q", tag)
 		}
 	}
-	// An index of indexes is as deep as builders make it.
-	for range 3 {
-		d, err := pickPlatform(ds, platform)
-		if err != nil {
-			return nil, err
-		}
-		b, err := layoutBlob(in, d, manifestBytesMax)
-		if err != nil {
-			return nil, err
-		}
-		if d.MediaType.IsIndex() {
-			if idx, err = v1.ParseIndexManifest(bytes.NewReader(b)); err != nil {
-				return nil, fmt.Errorf("read OCI layout: index %s: %w", d.Digest, err)
-			}
-			ds = idx.Manifests
-			continue
-		}
-		m, err := v1.ParseManifest(bytes.NewReader(b))
-		if err != nil {
-			return nil, fmt.Errorf("read OCI layout: manifest %s: %w", d.Digest, err)
-		}
-		cfg, err := layoutBlob(in, m.Config, configBytesMax)
-		if err != nil {
-			return nil, err
-		}
-		var layers []layerSource
-		for i, l := range m.Layers {
-			if err := checkLayer(l); err != nil {
-				return nil, fmt.Errorf("read OCI layout: layer %d: %w", i, err)
-			}
-			layers = append(layers, layerSource{digest: l.Digest.Hex, size: l.Size,
-				open: func(context.Context, int64) (io.ReadCloser, error) {
-					r, _, err := in.open(blobName(l.Digest))
-					return r, err
-				}})
-		}
-		return newManifest(d.Digest.Hex, cfg, layers, platform)
+	d, b, err := findManifest(ds, platform, func(d v1.Descriptor) ([]byte, error) { return layoutBlob(in, d, manifestBytesMax) })
+	if err != nil {
+		return nil, err
 	}
-	return nil, errors.New("the OCI layout's indexes lead to no image")
+	m, err := v1.ParseManifest(bytes.NewReader(b))
+	if err != nil {
+		return nil, fmt.Errorf("read OCI layout: manifest %s: %w", d.Digest, err)
+	}
+	cfg, err := layoutBlob(in, m.Config, configBytesMax)
+	if err != nil {
+		return nil, err
+	}
+	var layers []layerSource
+	for i, l := range m.Layers {
+		if err := checkLayer(l); err != nil {
+			return nil, fmt.Errorf("read OCI layout: layer %d: %w", i, err)
+		}
+		layers = append(layers, layerSource{digest: l.Digest.Hex, size: l.Size,
+			open: func(context.Context, int64) (io.ReadCloser, error) {
+				r, _, err := in.open(blobName(l.Digest))
+				return r, err
+			}})
+	}
+	return newManifest(d.Digest.Hex, cfg, layers, platform)
 }
 
 func blobName(h v1.Hash) string { return path.Join("blobs", h.Algorithm, h.Hex) }

@@ -240,7 +240,13 @@ func (s *Store) pull(ctx context.Context, f *flight, req Request) (*Image, error
 	fileCtx, closeFiles := context.WithCancel(ctx)
 	defer closeFiles()
 	if req.Ref.registry != nil {
-		m, err = s.askRegistry(ctx, f, req.Ref, s.has(key))
+		have, digest := s.cachedWithDigest(key, req.Ref)
+		if m, err = s.askRegistry(ctx, f, req.Ref, digest); errors.Is(err, errUnchanged) {
+			return have, nil
+		}
+		if have != nil {
+			s.Release(have)
+		}
 	} else {
 		m, err = s.fromFile(fileCtx, req.Ref, req.TaskDir)
 	}

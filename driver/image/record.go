@@ -1,6 +1,7 @@
 package image
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"time"
@@ -24,7 +25,12 @@ type imageRecord struct {
 	Layers  []string             `json:"layers"` // diff ids, bottom first
 	Config  v1.Config            `json:"config"`
 	Refs    map[string]time.Time `json:"refs"` // what it was last found under, and when
+	// Indexes has the hex digest of the index that led here, for those of Refs that had one.
+	Indexes map[string]string `json:"indexes,omitempty"`
 }
+
+// tagged is the hex digest that a registry had for one of Refs.
+func (r *imageRecord) tagged(key string) string { return cmp.Or(r.Indexes[key], r.ID) }
 
 // bytes is what a record takes, in memory and about so on the disk.
 func (r *imageRecord) bytes() int64 {
@@ -37,6 +43,9 @@ func (r *imageRecord) bytes() int64 {
 	}
 	for key := range r.Refs {
 		n += len(key) + 64
+	}
+	for key, digest := range r.Indexes {
+		n += len(key) + len(digest) + 16
 	}
 	return int64(n)
 }
@@ -51,6 +60,7 @@ func (r *imageRecord) forget() {
 			}
 		}
 		delete(r.Refs, oldest)
+		delete(r.Indexes, oldest)
 	}
 }
 
@@ -78,13 +88,19 @@ func ofUse(c *v1.Config) (v1.Config, error) {
 // cached returns the image that was last found under a reference, pinned; nil
 // where there is none.
 func (s *Store) cached(key string, ref Ref) *Image {
+	im, _ := s.cachedWithDigest(key, ref)
+	return im
+}
+
+// cachedWithDigest is cached, with the hex digest that the registry had for the reference.
+func (s *Store) cachedWithDigest(key string, ref Ref) (*Image, string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	found := s.latest(key)
 	if found == nil {
-		return nil
+		return nil, ""
 	}
-	return s.pin(found, ref)
+	return s.pin(found, ref), found.rec.tagged(key)
 }
 
 // Latest is the image that a reference meant when it was last pulled, which its registry may
@@ -101,13 +117,6 @@ func (s *Store) Latest(ref Ref) *Image {
 	return im
 }
 
-// has says whether there is an image that cached would give.
-func (s *Store) has(key string) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.latest(key) != nil
-}
-
 // pin hands an image out. The caller holds mu.
 func (s *Store) pin(im *imageState, ref Ref) *Image {
 	im.pins++
@@ -121,16 +130,20 @@ func (s *Store) keep(key string, ref Ref, m *manifest, p Progress) (*Image, erro
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	st := s.images[m.id]
-	if st == nil || ref.registry != nil && s.latest(key) != st {
-		rec := imageRecord{Version: imageVersion, ID: m.id, Config: m.config, Refs: map[string]time.Time{}}
+	if st == nil || ref.registry != nil && (s.latest(key) != st || st.rec.tagged(key) != m.tagged) {
+		rec := imageRecord{Version: imageVersion, ID: m.id, Config: m.config, Refs: map[string]time.Time{}, Indexes: map[string]string{}}
 		for _, l := range m.layers {
 			rec.Layers = append(rec.Layers, l.diffID)
 		}
 		if st != nil {
 			maps.Copy(rec.Refs, st.rec.Refs)
+			maps.Copy(rec.Indexes, st.rec.Indexes)
 		}
 		if ref.registry != nil { // what lies in a file now says nothing about later
 			rec.Refs[key] = time.Now()
+			if delete(rec.Indexes, key); m.tagged != m.id {
+				rec.Indexes[key] = m.tagged
+			}
 			rec.forget()
 		}
 		var err error

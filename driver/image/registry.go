@@ -22,6 +22,9 @@ import (
 // errNoRange is returned when a registry can only send a layer from its start.
 var errNoRange = errors.New("the registry broke off, and doesn't send the rest of the layer")
 
+// errUnchanged says that a reference still means the image in the cache.
+var errUnchanged = errors.New("the image is unchanged")
+
 // deniedError is a registry's answer that asking again doesn't change.
 type deniedError struct{ err error }
 
@@ -58,8 +61,9 @@ func public(host string) bool {
 		!strings.HasSuffix(host, ".internal") && !strings.HasSuffix(host, ".localhost")
 }
 
-// fromRegistry asks a registry what an image is made of.
-func (c *Config) fromRegistry(ctx context.Context, ref Ref) (*manifest, error) {
+// fromRegistry asks a registry what an image is made of. It returns errUnchanged if the
+// reference still has the hex digest known, which may be "".
+func (c *Config) fromRegistry(ctx context.Context, ref Ref, known string) (*manifest, error) {
 	opts := []name.Option{}
 	for _, r := range c.Insecure {
 		if r == ref.registry.Context().RegistryStr() {
@@ -81,27 +85,19 @@ func (c *Config) fromRegistry(ctx context.Context, ref Ref) (*manifest, error) {
 	if err != nil {
 		return nil, classify(noImage(r, err))
 	}
-	desc, err := describe(r, remote.WithContext(ctx), remote.WithTransport(tr))
+	how := []remote.Option{remote.WithContext(ctx), remote.WithTransport(tr)}
+	if err := checkChanged(r, known, how); err != nil {
+		return nil, err
+	}
+	desc, err := describe(r, how...)
 	if err != nil {
 		return nil, err
 	}
-	if desc.MediaType.IsIndex() {
-		idx, err := v1.ParseIndexManifest(bytes.NewReader(desc.Manifest))
-		if err != nil {
-			return nil, &deniedError{fmt.Errorf("read index: %w", err)}
-		}
-		child, err := pickPlatform(idx.Manifests, c.Platform)
-		if err == nil {
-			err = checkHash(child.Digest)
-		}
-		if err != nil {
-			return nil, &deniedError{err}
-		}
-		if desc, err = describe(r.Context().Digest(child.Digest.String()), remote.WithContext(ctx), remote.WithTransport(tr)); err != nil {
-			return nil, err
-		}
+	own, raw, err := c.ownManifest(r.Context(), desc, how)
+	if err != nil {
+		return nil, err
 	}
-	m, err := v1.ParseManifest(bytes.NewReader(desc.Manifest))
+	m, err := v1.ParseManifest(bytes.NewReader(raw))
 	if err != nil {
 		return nil, &deniedError{fmt.Errorf("read manifest: %w", err)}
 	}
@@ -114,11 +110,49 @@ func (c *Config) fromRegistry(ctx context.Context, ref Ref) (*manifest, error) {
 	if err != nil {
 		return nil, err
 	}
-	out, err := newManifest(desc.Digest.Hex, cfg, layers, c.Platform)
+	out, err := newManifest(own.Digest.Hex, cfg, layers, c.Platform)
 	if err != nil {
 		return nil, &deniedError{err}
 	}
+	out.tagged = desc.Digest.Hex
 	return out, nil
+}
+
+// checkChanged asks by HEAD, since Docker Hub counts each GET of a manifest as a pull. nil means
+// that GET has to tell: some registries don't answer HEAD properly, and a refusal has no words.
+func checkChanged(ref name.Reference, known string, how []remote.Option) error {
+	if known == "" {
+		return nil
+	}
+	head, err := remote.Head(ref, how...)
+	switch {
+	case err == nil && head.Digest == v1.Hash{Algorithm: "sha256", Hex: known}:
+		return errUnchanged
+	case errors.As(err, new(*busyError)), errors.As(err, new(net.Error)):
+		return classify(err)
+	}
+	return nil
+}
+
+// ownManifest returns desc, or if that is an index the manifest in it for this host.
+func (c *Config) ownManifest(repo name.Repository, desc *remote.Descriptor, how []remote.Option) (v1.Descriptor, []byte, error) {
+	if !desc.MediaType.IsIndex() {
+		return desc.Descriptor, desc.Manifest, nil
+	}
+	idx, err := v1.ParseIndexManifest(bytes.NewReader(desc.Manifest))
+	if err != nil {
+		return v1.Descriptor{}, nil, &deniedError{fmt.Errorf("read index: %w", err)}
+	}
+	return findManifest(idx.Manifests, c.Platform, func(d v1.Descriptor) ([]byte, error) {
+		if err := checkHash(d.Digest); err != nil {
+			return nil, &deniedError{err}
+		}
+		entry, err := describe(repo.Digest(d.Digest.String()), how...)
+		if err != nil {
+			return nil, err
+		}
+		return entry.Manifest, nil
+	})
 }
 
 // describe asks for a manifest or an index. Its digest is that of its bytes,

@@ -7,7 +7,6 @@ import (
 	"io"
 	"path"
 	"path/filepath"
-	"slices"
 	"strings"
 
 	"github.com/google/go-containerregistry/pkg/name"
@@ -96,6 +95,8 @@ type manifest struct {
 	id     string        // hex SHA-256 of the manifest, of a docker archive that of its configuration
 	config v1.Config     // see ofUse
 	layers []layerSource // bottom first
+	// tagged is the hex digest that a registry has for the reference: id, or that of an index.
+	tagged string
 }
 
 // layerSource is a layer that is not here yet.
@@ -151,28 +152,4 @@ func checkHash(h v1.Hash) error {
 		return fmt.Errorf("digest %q is not a SHA-256", h.String())
 	}
 	return nil
-}
-
-// pickPlatform finds the one manifest of an index that this host can run.
-func pickPlatform(ds []v1.Descriptor, want v1.Platform) (v1.Descriptor, error) {
-	var fits []v1.Descriptor
-	var have []string
-	for _, d := range ds {
-		switch {
-		case d.Platform == nil:
-			fits = append(fits, d) // its configuration says more
-		case d.Platform.Satisfies(want):
-			// The best of several: without a variant, or the first.
-			return d, nil
-		case !slices.Contains(have, d.Platform.String()):
-			have = append(have, d.Platform.String())
-		}
-	}
-	switch {
-	case len(fits) == 1:
-		return fits[0], nil
-	case len(fits) > 1:
-		return v1.Descriptor{}, fmt.Errorf("it holds %d images: name one by its tag", len(fits))
-	}
-	return v1.Descriptor{}, fmt.Errorf("it is for %s, this host is %s", strings.Join(have, ", "), want.String())
 }
