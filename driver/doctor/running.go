@@ -96,7 +96,7 @@ func (e *examination) problems(info *hostapi.HostInfo) {
 		return
 	}
 	status := Warn // tasks without a GPU run
-	if len(info.GPU.Devices) == 0 {
+	if !slices.ContainsFunc(info.GPU.Devices, func(d hostapi.GPUDevice) bool { return d.Withheld == "" }) {
 		status = Fail
 	}
 	for _, p := range info.GPU.Problems {
@@ -123,7 +123,7 @@ func (e *examination) told(problem string) bool {
 // gpuAdvice tells a problem from what to do about it, which is in its own words where
 // hostd knows it.
 func gpuAdvice(p string) (problem, advice string) {
-	for _, mark := range []string{": reboot", ": run "} {
+	for _, mark := range []string{": reboot", ": run ", ": reset it", ": replace it"} {
 		if at := strings.Index(p, mark); at >= 0 {
 			return p[:at], p[at+2:]
 		}

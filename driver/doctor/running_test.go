@@ -29,6 +29,9 @@ func TestHostdsProblems(t *testing.T) {
 			"GPU 1 can't be asked: GPU is lost", "GPU GPU-b (RTX) is gone: reboot; if it doesn't come back, see the card's power and slot"}}},
 			"warn hostd / GPUs: GPU 1 can't be asked: GPU is lost\n    reboot; if it comes again, see the card's power and slot\n" +
 				"warn hostd / GPUs: GPU GPU-b (RTX) is gone\n    reboot; if it doesn't come back, see the card's power and slot\n"},
+		{"the only card is faulty", hostapi.HostInfo{GPU: &hostapi.GPUInfo{Devices: []hostapi.GPUDevice{{Withheld: "faulty"}},
+			Problems: []string{"GPU GPU-a has 7 uncorrectable memory errors: reset it, or replace it"}}},
+			"fail hostd / GPUs: GPU GPU-a has 7 uncorrectable memory errors\n    reset it, or replace it\n"},
 		{"no card can be sold", hostapi.HostInfo{GPU: &hostapi.GPUInfo{Problems: []string{"the GPUs are not known: Driver/library version mismatch"}}},
 			"fail hostd / GPUs: the GPUs are not known: Driver/library version mismatch\n    reboot: NVIDIA's driver was upgraded, and the old one is still loaded\n"},
 	} {

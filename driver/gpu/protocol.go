@@ -55,6 +55,8 @@ type Device struct {
 	Accounting *bool `json:"accounting,omitempty"`
 	Samples    bool  `json:"samples"` // utilisation samples can be read
 	Energy     bool  `json:"energy"`  // the energy counter can be read
+	// Fault is why tasks would fail on it, as the rest of a sentence about it: "has …: reset it".
+	Fault string `json:"fault,omitempty"`
 }
 
 // MIGSlices is the size of a MIG device, in slices of its GPU.

@@ -304,6 +304,8 @@ type GPUDevice struct {
 	MemoryMiB *uint64 `json:"memory_mib,omitempty"`
 	MIG       *bool   `json:"mig,omitempty"`    // divided into MIG devices
 	Parent    string  `json:"parent,omitempty"` // of a MIG device: its GPU
+	// Withheld is why no task gets it; "": it is for sale.
+	Withheld string `json:"withheld,omitempty"`
 }
 
 // Isolation is what keeps tasks with an image from the host, with the runtime

@@ -2,8 +2,10 @@ package hostd
 
 import (
 	"path/filepath"
+	"strings"
 
 	"github.com/joulecloud/joule/driver/cdi"
+	"github.com/joulecloud/joule/driver/gpu"
 )
 
 // GPUConfig is the block about the host's GPUs. A host without one looks for
@@ -15,6 +17,7 @@ type GPUConfig struct {
 	CDIDirs      []string // of the CDI spec files; absolute
 	Required     bool     // the host takes no task at all while its GPUs have a problem
 	AllowDevices bool     // jobs may name GPUs themselves, past Nomad's device plugin
+	Exclude      []string // UUIDs of devices that aren't sold
 }
 
 // gpuFile is its HCL form.
@@ -24,6 +27,7 @@ type gpuFile struct {
 	CDIDirs      []string `hcl:"cdi_dirs,optional"`
 	Required     bool     `hcl:"required,optional"`
 	AllowDevices bool     `hcl:"allow_devices,optional"`
+	Exclude      []string `hcl:"exclude,optional"`
 }
 
 func defaultGPU() GPUConfig { return GPUConfig{CDIDirs: cdi.DefaultDirs()} }
@@ -33,6 +37,7 @@ func (c *GPUConfig) read(f *gpuFile) {
 		return
 	}
 	c.Set, c.Probe, c.Library, c.Required, c.AllowDevices = true, f.Probe, f.Library, f.Required, f.AllowDevices
+	c.Exclude = append(c.Exclude, f.Exclude...)
 	if f.CDIDirs != nil {
 		c.CDIDirs = f.CDIDirs
 	}
@@ -41,6 +46,11 @@ func (c *GPUConfig) read(f *gpuFile) {
 func (c *GPUConfig) validate(bad func(string, ...any)) {
 	if c.Probe != "" && !filepath.IsAbs(c.Probe) {
 		bad("gpu.probe: must be an absolute path (got %q)", c.Probe)
+	}
+	if err := gpu.CheckUUIDs("gpu.exclude", c.Exclude); err != nil {
+		for fault := range strings.SplitSeq(err.Error(), "\n") {
+			bad("%s", fault)
+		}
 	}
 	if len(c.CDIDirs) == 0 {
 		bad("gpu.cdi_dirs: must name at least one directory")

@@ -125,7 +125,7 @@ func (g *gpus) note(inv *gpu.Inventory, err error) {
 	if inv != nil {
 		var names []string
 		for _, d := range inv.Devices {
-			if usable(&d) {
+			if usable(&d) && !g.excluded(&d) {
 				names = append(names, gpu.CDIName(d.UUID))
 			}
 		}
@@ -166,6 +166,12 @@ func (g *gpus) devices() []gpu.Device {
 func (g *gpus) refuse(uuid string) error {
 	devices := g.devices()
 	if devices == nil {
+		g.mu.Lock()
+		last := g.seen[uuid]
+		g.mu.Unlock()
+		if last.UUID = uuid; g.withheld(&last) != "" {
+			return errors.New(g.withheld(&last))
+		}
 		return nil // nothing is known; the CDI specs have the word
 	}
 	i := slices.IndexFunc(devices, func(d gpu.Device) bool { return d.UUID == uuid })
@@ -174,6 +180,8 @@ func (g *gpus) refuse(uuid string) error {
 		return fmt.Errorf("GPU %s of this host is gone", uuid)
 	case i < 0:
 		return fmt.Errorf("this host has no GPU %s", uuid)
+	case g.withheld(&devices[i]) != "":
+		return errors.New(g.withheld(&devices[i]))
 	case !usable(&devices[i]):
 		return fmt.Errorf("GPU %s is divided into MIG devices: a task can only be given one of those", uuid)
 	}
@@ -219,10 +227,10 @@ func (g *gpus) info() *hostapi.GPUInfo {
 		return info
 	}
 	info.DriverVersion = g.inv.DriverVersion
-	info.Problems = append(info.Problems, g.inv.Problems...)
+	info.Problems = slices.Concat(g.inv.Problems, g.faults(g.inv.Devices))
 	accounting, sampled, n := true, true, 0
 	for _, d := range g.inv.Devices {
-		info.Devices = append(info.Devices, hostapi.GPUDevice{UUID: d.UUID, Model: d.Model, MemoryMiB: d.MemoryMiB, MIG: d.MIG, Parent: d.Parent})
+		info.Devices = append(info.Devices, hostapi.GPUDevice{UUID: d.UUID, Model: d.Model, MemoryMiB: d.MemoryMiB, MIG: d.MIG, Parent: d.Parent, Withheld: g.withheld(&d)})
 		if !usable(&d) {
 			continue
 		}

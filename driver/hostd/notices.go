@@ -61,6 +61,7 @@ func (d *daemon) watchNotices() {
 			if st := t.status(); st.Pid != 0 && st.Exit == nil {
 				t.seekRefusal(st.Pid)
 				t.seekKills(t.process())
+				t.seekGPUFault()
 			}
 		}
 	}

@@ -73,6 +73,7 @@ type task struct {
 	notices   notices
 	refusals  container.Refusals // watchNotices' own
 	killsTold atomic.Bool        // see seekKills
+	gpuTold   atomic.Bool        // see seekGPUFault
 
 	allocGone int // looks in a row that didn't find its allocation, see watchAllocs
 

@@ -72,6 +72,9 @@ func gpuAttributes(info *hostapi.GPUInfo, set func(name string, a *nomadpb.Attri
 	var least *uint64 // memory
 	whole, parts, mig := 0, 0, false
 	for _, d := range info.Devices {
+		if d.Withheld != "" {
+			continue
+		}
 		if d.Parent != "" {
 			parts++
 			continue

@@ -24,7 +24,7 @@
 package nvmlstub
 
 import (
-	_ "embed"
+	"embed"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -33,8 +33,8 @@ import (
 	"testing"
 )
 
-//go:embed testdata/stub.c
-var source []byte
+//go:embed testdata/*.c
+var sources embed.FS
 
 const (
 	library = "libnvidia-ml.so.1"
@@ -53,6 +53,27 @@ type Stub struct {
 // compiler.
 func Build(tb testing.TB, old bool) *Stub {
 	tb.Helper()
+	return newStub(tb, variant{"stub.c", old})
+}
+
+// BuildWithHealth is Build for a library that knows these lines too:
+//
+//	ecc UUID UNCORRECTED OTHER     volatile uncorrected errors, and every other count
+//	remap UUID PENDING FAILED      of rows, each 0 or 1
+//	retiring UUID 0|1              pages wait to be retired
+//	computemode UUID MODE          2: prohibited
+func BuildWithHealth(tb testing.TB) *Stub {
+	tb.Helper()
+	return newStub(tb, variant{source: "health.c"})
+}
+
+type variant struct {
+	source string
+	old    bool
+}
+
+func newStub(tb testing.TB, v variant) *Stub {
+	tb.Helper()
 	gcc, err := exec.LookPath("gcc")
 	if err != nil {
 		tb.Skip("needs gcc to build the stub of NVIDIA's library")
@@ -61,12 +82,12 @@ func Build(tb testing.TB, old bool) *Stub {
 	s := &Stub{tb: tb, dir: dir, Path: filepath.Join(dir, library)}
 	builds.Lock()
 	defer builds.Unlock()
-	if builds.done[old] == nil {
-		build(tb, gcc, s.Path, old)
-		if builds.done[old], err = os.ReadFile(s.Path); err != nil {
+	if builds.done[v] == nil {
+		build(tb, gcc, s.Path, v)
+		if builds.done[v], err = os.ReadFile(s.Path); err != nil {
 			tb.Fatal(err)
 		}
-	} else if err := os.WriteFile(s.Path, builds.done[old], 0o755); err != nil {
+	} else if err := os.WriteFile(s.Path, builds.done[v], 0o755); err != nil {
 		tb.Fatal(err)
 	}
 	s.Set()
@@ -76,13 +97,13 @@ func Build(tb testing.TB, old bool) *Stub {
 // builds are the libraries that this process has built.
 var builds = struct {
 	sync.Mutex
-	done map[bool][]byte
-}{done: map[bool][]byte{}}
+	done map[variant][]byte
+}{done: map[variant][]byte{}}
 
-func build(tb testing.TB, gcc, path string, old bool) {
+func build(tb testing.TB, gcc, path string, v variant) {
 	tb.Helper()
-	src := filepath.Join(filepath.Dir(path), "stub.c")
-	if err := os.WriteFile(src, source, 0o600); err != nil {
+	src := filepath.Join(filepath.Dir(path), "testdata", v.source)
+	if err := os.CopyFS(filepath.Dir(path), sources); err != nil {
 		tb.Fatal(err)
 	}
 	list, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}", "github.com/NVIDIA/go-nvml").Output()
@@ -91,7 +112,7 @@ func build(tb testing.TB, gcc, path string, old bool) {
 	}
 	args := []string{"-shared", "-fPIC", "-O1", "-Wall", "-DNVML_NO_UNVERSIONED_FUNC_DEFS=1",
 		"-I", filepath.Join(strings.TrimSpace(string(list)), "pkg", "nvml"), "-Wl,-soname," + library, "-o", path, src}
-	if old {
+	if v.old {
 		args = append([]string{"-DOLD"}, args...)
 	}
 	if out, err := exec.Command(gcc, append(args, "-ldl", "-lpthread")...).CombinedOutput(); err != nil {

@@ -35,6 +35,7 @@ func (l *Library) inventory() (*gpu.Inventory, error) {
 			inv.Problems = append(inv.Problems, fmt.Sprintf("GPU %d can't be asked: %s", i, l.words(ret)))
 			continue
 		}
+		d.Fault = l.fault(dev)
 		inv.Devices = append(inv.Devices, d)
 		if d.MIG != nil && *d.MIG {
 			inv.Devices = append(inv.Devices, l.migDevices(dev, &d)...)
@@ -102,7 +103,7 @@ func (l *Library) migDevices(dev nvml.Device, whole *gpu.Device) []gpu.Device {
 		if ret != nvml.SUCCESS {
 			continue
 		}
-		d.Parent, d.MIG = whole.UUID, nil
+		d.Parent, d.MIG, d.Fault = whole.UUID, nil, whole.Fault
 		if d.Model == "" {
 			d.Model = whole.Model
 		}

@@ -77,4 +77,5 @@ isolation {
 #   cdi_dirs      = ["/etc/cdi", "/var/run/cdi"] # where nvidia-ctk cdi generate writes its specs
 #   required      = false                      # true: no task at all while the GPUs have a problem
 #   allow_devices = false                      # true: jobs may name GPUs themselves, past Nomad's device plugin
+#   exclude       = []                         # UUIDs of cards that you don't sell, as nvidia-smi -L prints them
 # }

@@ -1,0 +1,43 @@
+// The stand-in for libnvidia-ml.so.1, with the functions that tell a card's health.
+#include "stub.c"
+
+struct pair {
+	int found;
+	unsigned a, b;
+};
+
+static void put_pair(void *arg, const char *line) {
+	struct pair *p = arg;
+	p->found = sscanf(line, "%*s %*s %u %u", &p->a, &p->b) > 0;
+}
+
+// BEGIN_PAIR reads the numbers of the device's line that begins with the word into p.
+#define BEGIN_PAIR(h, word) \
+	struct pair p = {0}; \
+	BEGIN_DEVICE(h) \
+	if (!ret) lines(word, d, put_pair, &p); \
+	if (!ret && !p.found) ret = NVML_ERROR_NOT_SUPPORTED;
+
+EXPORT nvmlReturn_t nvmlDeviceGetTotalEccErrors(nvmlDevice_t h, nvmlMemoryErrorType_t type, nvmlEccCounterType_t counter, unsigned long long *n) {
+	BEGIN_PAIR(h, "ecc")
+	*n = type == NVML_MEMORY_ERROR_TYPE_UNCORRECTED && counter == NVML_VOLATILE_ECC ? p.a : p.b;
+	END
+}
+
+EXPORT nvmlReturn_t nvmlDeviceGetRemappedRows(nvmlDevice_t h, unsigned *corrected, unsigned *uncorrected, unsigned *pending, unsigned *failed) {
+	BEGIN_PAIR(h, "remap")
+	*corrected = *uncorrected = 1, *pending = p.a, *failed = p.b;
+	END
+}
+
+EXPORT nvmlReturn_t nvmlDeviceGetRetiredPagesPendingStatus(nvmlDevice_t h, nvmlEnableState_t *pending) {
+	BEGIN_PAIR(h, "retiring")
+	*pending = (nvmlEnableState_t)p.a;
+	END
+}
+
+EXPORT nvmlReturn_t nvmlDeviceGetComputeMode(nvmlDevice_t h, nvmlComputeMode_t *mode) {
+	BEGIN_PAIR(h, "computemode")
+	*mode = (nvmlComputeMode_t)p.a;
+	END
+}

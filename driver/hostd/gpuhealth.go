@@ -1,0 +1,57 @@
+package hostd
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/joulecloud/joule/driver/gpu"
+)
+
+// excluded says whether the supplier keeps a device, or the GPU that it is part of.
+func (g *gpus) excluded(d *gpu.Device) bool {
+	return slices.Contains(g.cfg.Exclude, d.UUID) || slices.Contains(g.cfg.Exclude, d.Parent)
+}
+
+// withheld says why no task gets a device; "": it is for sale.
+func (g *gpus) withheld(d *gpu.Device) string {
+	if g.excluded(d) {
+		return aboutGPU(d, "isn't for sale (gpu.exclude)")
+	}
+	if d.Fault != "" {
+		return aboutGPU(d, d.Fault)
+	}
+	return ""
+}
+
+func aboutGPU(d *gpu.Device, rest string) string {
+	if d.Model == "" {
+		return fmt.Sprintf("GPU %s %s", d.UUID, rest)
+	}
+	return fmt.Sprintf("GPU %s (%s) %s", d.UUID, d.Model, rest)
+}
+
+// faults names the faulty cards that are meant to be sold, and entries of gpu.exclude that match
+// no device: a mistyped one would let the card be sold.
+func (g *gpus) faults(devices []gpu.Device) (problems []string) {
+	for _, d := range devices {
+		if d.Fault != "" && d.Parent == "" && !g.excluded(&d) {
+			problems = append(problems, aboutGPU(&d, d.Fault))
+		}
+	}
+	for i, uuid := range g.cfg.Exclude {
+		if !slices.ContainsFunc(devices, func(d gpu.Device) bool { return d.UUID == uuid }) {
+			problems = append(problems, fmt.Sprintf("gpu.exclude[%d] is no GPU of this host (got %q): run nvidia-smi -L for their UUIDs", i, uuid))
+		}
+	}
+	return problems
+}
+
+// seekGPUFault tells a task's customer once that one of its GPUs has gone bad. The task runs on,
+// since the fault may lie in memory that it doesn't use.
+func (t *task) seekGPUFault() {
+	for _, d := range t.d.gpus.devices() {
+		if d.Fault != "" && slices.Contains(t.devices, d.UUID) && t.gpuTold.CompareAndSwap(false, true) {
+			t.tell("A GPU of the task is faulty, so check the task's results. The supplier is told: " + aboutGPU(&d, d.Fault))
+		}
+	}
+}
