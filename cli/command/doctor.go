@@ -19,6 +19,8 @@ type DoctorReport struct {
 	Host     string          `json:"host"` // "" where the configuration can't be read
 	Findings []DoctorFinding `json:"findings"`
 	Steps    []string        `json:"steps,omitempty"` // what is left to do before the host earns, in order
+	// Unknown is why the host may not be ready, even without a failure.
+	Unknown string `json:"unknown,omitempty"`
 }
 
 // DoctorFinding is what one check found.
@@ -92,6 +94,9 @@ func printDoctor(w io.Writer, r doctorShown) error {
 		}
 	}
 	verdict := "this host is ready"
+	if r.Unknown != "" {
+		verdict = "whether this host gets work isn't known (" + r.Unknown + ")"
+	}
 	var parts []string
 	if r.Failures > 0 {
 		verdict = "this host is not ready"

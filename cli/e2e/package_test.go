@@ -138,6 +138,9 @@ func TestPackage(t *testing.T) {
 	if to, err := os.Readlink(d.path(link)); err != nil || to != "/usr/bin/nomad-driver-joule" {
 		t.Errorf("plugin's link: got %q, %v", to, err)
 	}
+	if text, err := os.ReadFile(d.path("etc/nomad.d/joule-drivers.hcl")); !strings.Contains(string(text), `"driver.allowlist" = "joule"`) {
+		t.Errorf("Nomad's drivers: got %q, %v", text, err)
+	}
 	if info, err := os.Stat(d.path("var/lib/joule")); err != nil || info.Mode().Perm() != 0o700 {
 		t.Errorf("data directory: got %v, %v, want mode 0700", info, err)
 	}
@@ -227,7 +230,7 @@ func TestPackage(t *testing.T) {
 
 	// A removal takes programs and link; configuration, key and hostd stay.
 	d.dpkg("--remove", "joule")
-	for name, want := range map[string]bool{"usr/bin/joule": false, link: false, "etc/joule/hostd.hcl": true, "var/lib/joule/host.key": true, "usr/lib/systemd/system/joule-hostd.service": false} {
+	for name, want := range map[string]bool{"usr/bin/joule": false, link: false, "etc/nomad.d/joule-drivers.hcl": false, "etc/joule/hostd.hcl": true, "var/lib/joule/host.key": true, "usr/lib/systemd/system/joule-hostd.service": false} {
 		if d.exists(name) != want {
 			t.Errorf("after the removal: %s is there: %v, want %v", name, !want, want)
 		}

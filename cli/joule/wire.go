@@ -124,7 +124,7 @@ func runDoctor(ctx context.Context, configPath string, timeout time.Duration) (*
 	if err != nil {
 		return nil, err
 	}
-	out := &command.DoctorReport{Config: r.Config, Host: r.Host, Findings: []command.DoctorFinding{}, Steps: r.Steps}
+	out := &command.DoctorReport{Config: r.Config, Host: r.Host, Findings: []command.DoctorFinding{}, Steps: r.Steps, Unknown: r.Unknown}
 	for _, f := range r.Findings {
 		out.Findings = append(out.Findings, command.DoctorFinding{Area: f.Area, Check: f.Check, Status: string(f.Status), Found: f.Found, Advice: f.Advice})
 	}

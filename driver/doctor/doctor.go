@@ -49,6 +49,7 @@ type Report struct {
 	Host     string // the host's name; "" where the configuration can't be read
 	Findings []Finding
 	Steps    []string // what is left to do before the host earns, in order
+	Unknown  string   // why the host may not be ready, even without a failure
 }
 
 // Options say what to examine.
@@ -77,6 +78,7 @@ type System struct {
 	Stamps        func() error                                        // which of the kernel's stamps are missing, and why
 	Trial         func(ctx context.Context, runtimePath string) error // run a container
 	PluginVersion func(ctx context.Context, path string) (string, error)
+	Unit          func(ctx context.Context, name string) Unit
 	Executable    func() (string, error) // of this program
 }
 
@@ -85,7 +87,7 @@ func Machine(version string) *System {
 	return &System{
 		Arch: runtime.GOARCH, UID: os.Geteuid(), Version: version,
 		Release: release, Clock: adjtimex, Space: diskuse.Statfs, SyncFile: syncFile, Overlay: image.TryOverlay, MapIDs: image.TryMappedOverlay, MakeCgroup: makeCgroup,
-		UserNamespace: userNamespace, Stamps: stamps, Trial: trial, PluginVersion: pluginVersion, Executable: os.Executable,
+		UserNamespace: userNamespace, Stamps: stamps, Trial: trial, PluginVersion: pluginVersion, Unit: systemdUnit, Executable: os.Executable,
 	}
 }
 

@@ -152,6 +152,7 @@ func machine(t *testing.T, root, script string) (*System, Options) {
 		Stamps:        func() error { return says("stamps") },
 		Trial:         func(context.Context, string) error { return says("trial") },
 		PluginVersion: func(context.Context, string) (string, error) { return answers["plugin"], nil },
+		Unit:          func(context.Context, string) Unit { return Unit{} },
 		Executable:    func() (string, error) { return "/usr/bin/joule", nil },
 	}
 	opt := Options{Config: "/etc/joule/hostd.hcl", NomadAddr: "http://127.0.0.1:1", Timeout: 5 * time.Second}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"io"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -40,15 +41,6 @@ type agentSelf struct {
 
 type agentPlugin struct{ Name string }
 
-// node is what is used of /v1/node/ID.
-type node struct {
-	Drivers map[string]struct {
-		Detected, Healthy bool
-		HealthDescription string
-	}
-	Attributes map[string]string
-}
-
 func checkNomad(ctx context.Context, e *examination) {
 	ctx, cancel := context.WithTimeout(ctx, e.opt.Timeout)
 	defer cancel()
@@ -57,12 +49,13 @@ func checkNomad(ctx context.Context, e *examination) {
 	switch {
 	case status == http.StatusForbidden:
 		e.warn("agent", "set NOMAD_TOKEN to a token with agent:read and node:read", "%s asks for a token", e.opt.NomadAddr)
+		e.nodeUnknown()
 		if !e.guessPlugin(ctx) {
 			e.none("plugin", "not found in %s; whether the agent has another plugin_dir isn't known", strings.Join(pluginDirs, ", "))
 		}
 		return
 	case err != nil:
-		e.fail("agent", e.startNomad(), "no Nomad agent: %v", err)
+		e.noAgent(ctx, err)
 		if !e.guessPlugin(ctx) {
 			e.fail("plugin", e.link("PLUGIN_DIR")+"; "+e.configurePlugin(), "not found in %s", strings.Join(pluginDirs, ", "))
 		}
@@ -78,7 +71,13 @@ func checkNomad(ctx context.Context, e *examination) {
 		return
 	}
 	e.checkPlugin(ctx, self.Config.PluginDir)
-	e.checkDriver(ctx, self.Stats.Client.NodeID, slices.ContainsFunc(self.Config.Plugins, func(p agentPlugin) bool { return p.Name == pluginName }))
+	n := e.getNode(ctx, self.Stats.Client.NodeID)
+	if n == nil {
+		return
+	}
+	e.checkDriver(n, e.checkScheduling(n), slices.ContainsFunc(self.Config.Plugins, func(p agentPlugin) bool { return p.Name == pluginName }))
+	e.checkOtherDrivers(n)
+	e.checkOfferedGPUs(n)
 }
 
 func (e *examination) getNomad(ctx context.Context, path string, into any) (status int, err error) {
@@ -95,7 +94,8 @@ func (e *examination) getNomad(ctx context.Context, path string, into any) (stat
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {
-		return resp.StatusCode, fmt.Errorf("%s answers %s", e.opt.NomadAddr, resp.Status)
+		why, _ := io.ReadAll(io.LimitReader(resp.Body, 200))
+		return resp.StatusCode, fmt.Errorf("%s answers %s", e.opt.NomadAddr, strings.TrimSuffix(resp.Status+": "+strings.Join(strings.Fields(string(why)), " "), ": "))
 	}
 	if err := json.NewDecoder(resp.Body).Decode(into); err != nil {
 		return resp.StatusCode, fmt.Errorf("%s%s: %w", e.opt.NomadAddr, path, err)
@@ -128,14 +128,6 @@ func older(a, b string) bool {
 		return x < y
 	}
 	return number(a, 1) < number(b, 1)
-}
-
-// startNomad is how an agent is started on this machine.
-func (e *examination) startNomad() string {
-	if e.sys.exists("/run/systemd/system") && (e.sys.exists("/usr/lib/systemd/system/nomad.service") || e.sys.exists("/etc/systemd/system/nomad.service")) {
-		return "systemctl enable --now nomad  # NOMAD_ADDR names an agent that listens elsewhere"
-	}
-	return "install Nomad " + nomadNewest + " and start its agent as a client; NOMAD_ADDR names one that listens elsewhere"
 }
 
 // link is the command that puts the plugin where the agent looks for it.
@@ -203,13 +195,8 @@ func (e *examination) checkPlugin(ctx context.Context, dir string) {
 }
 
 // checkDriver asks what the agent's node says of the driver.
-// configured: its configuration has a block for the plugin.
-func (e *examination) checkDriver(ctx context.Context, nodeID string, configured bool) {
-	var n node
-	if _, err := e.getNomad(ctx, "/v1/node/"+nodeID, &n); err != nil {
-		e.warn("driver", "set NOMAD_TOKEN to a token with node:read", "can't be asked: %v", err)
-		return
-	}
+// open: Nomad schedules on the node. configured: its configuration has a block for the plugin.
+func (e *examination) checkDriver(n *node, open, configured bool) {
 	d, ok := n.Drivers["joule"]
 	switch {
 	case (!ok || !d.Detected) && !configured:
@@ -218,6 +205,11 @@ func (e *examination) checkDriver(ctx context.Context, nodeID string, configured
 		e.fail("driver", "restart the Nomad client; its log says why it didn't load "+pluginName, "the node has no driver joule")
 	case !d.Healthy:
 		e.fail("driver", seeAbove+"about this machine, hostd and the servers", "unhealthy: %s", d.HealthDescription)
+	case e.have && n.Attributes[hostAttribute] != "" && n.Attributes[hostAttribute] != e.cfg.Host:
+		e.fail("driver", "set NOMAD_ADDR to this machine's Nomad client, and hostd_config in its plugin block to "+e.configFile(),
+			"the agent's driver is that of host %s, not of %s", n.Attributes[hostAttribute], e.cfg.Host)
+	case !open:
+		e.ok("driver", "healthy")
 	default:
 		e.ok("driver", "healthy: Nomad places tasks on this host")
 	}

@@ -11,6 +11,7 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -22,6 +23,7 @@ import (
 	"github.com/joulecloud/joule/settlement/client"
 	"github.com/joulecloud/joule/settlement/wire"
 
+	"github.com/joulecloud/joule/driver/hostapi"
 	"github.com/joulecloud/joule/driver/hostd"
 	"github.com/joulecloud/joule/driver/session"
 	"github.com/joulecloud/joule/settlement/textfile"
@@ -109,6 +111,10 @@ func (e *examination) unreachable(addr string, err error) {
 	var dns *net.DNSError
 	if errors.As(err, &dns) {
 		advice = "correct servers in " + e.opt.Config + ", or this host's name service"
+	}
+	if e.running != nil && slices.ContainsFunc(e.running.Servers[min(len(e.cfg.Servers), len(e.running.Servers)):], func(s hostapi.ServerInfo) bool { return s.Connected }) {
+		e.warn(addr, "if the operator has replaced it, correct servers in "+e.opt.Config, "not reachable, but hostd has found other servers: %v", err)
+		return
 	}
 	e.fail(addr, advice, "not reachable: %v", err)
 }

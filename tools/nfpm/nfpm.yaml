@@ -38,6 +38,10 @@ contents:
     dst: /etc/joule/hostd.hcl
     type: config|noreplace
     file_info: {mode: 0644}
+  - src: tools/nfpm/files/nomad.hcl
+    dst: /etc/joule/nomad.hcl
+    type: config|noreplace
+    file_info: {mode: 0644}
   - src: tools/nfpm/files/joule-hostd.service
     dst: /usr/lib/systemd/system/joule-hostd.service
     file_info: {mode: 0644}

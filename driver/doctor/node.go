@@ -1,0 +1,126 @@
+package doctor
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"net/http"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+const (
+	hostAttribute = "driver.joule.host"
+	onlyJoule     = `write client { options { "driver.allowlist" = "joule" } } into the agent's configuration, then restart the Nomad client`
+	seeServers    = "see whether servers in the agent's client block can be reached from here, then restart the Nomad client"
+)
+
+// node is what is used of /v1/node/ID.
+type node struct {
+	Status, SchedulingEligibility string
+	DrainStrategy                 *struct{}
+	Drivers                       map[string]struct {
+		Detected, Healthy bool
+		HealthDescription string
+	}
+	Attributes    map[string]string
+	NodeResources struct {
+		Devices []struct{ Instances []deviceInstance }
+	}
+}
+
+type deviceInstance struct {
+	ID      string
+	Healthy bool
+}
+
+// getNode asks Nomad's servers, through the agent, for its node. nil: it has reported why not.
+func (e *examination) getNode(ctx context.Context, id string) *node {
+	var n node
+	switch status, err := e.getNomad(ctx, "/v1/node/"+id, &n); {
+	case err == nil:
+		return &n
+	case status == http.StatusForbidden:
+		e.warn("driver", "set NOMAD_TOKEN to a token with node:read", "can't be asked: %v", err)
+		e.nodeUnknown()
+	case status == http.StatusNotFound:
+		e.fail("node", "restart the Nomad client", "Nomad doesn't know this node")
+	default:
+		e.fail("node", seeServers, "the client gets no answer from Nomad's servers: %v", err)
+	}
+	return nil
+}
+
+var allowlist = regexp.MustCompile(`(?m)^[^#/\n]*"driver\.(?:allow|white)list"\s*[=:]\s*"([^"]*)"`)
+
+// nodeUnknown is for an agent that wants a token. Its files still tell which drivers it may run.
+func (e *examination) nodeUnknown() {
+	e.report.Unknown = "Nomad wants a token to say whether it places tasks here"
+	files, _ := filepath.Glob(e.sys.path("/etc/nomad.d/*")) // sorted, as Nomad reads them
+	files = slices.DeleteFunc(files, func(f string) bool { return filepath.Ext(f) != ".hcl" && filepath.Ext(f) != ".json" })
+	allowed := ""
+	for _, f := range files {
+		text, err := os.ReadFile(f)
+		if err != nil {
+			return
+		}
+		if m := allowlist.FindSubmatch(text); m != nil {
+			allowed = strings.TrimSpace(string(m[1]))
+		}
+	}
+	if len(files) > 0 && allowed != "joule" {
+		e.fail("other drivers", onlyJoule, "jobs with other drivers than joule can run here, unpaid: driver.allowlist in /etc/nomad.d is %q", allowed)
+	}
+}
+
+// checkScheduling says whether Nomad places tasks on the node.
+func (e *examination) checkScheduling(n *node) bool {
+	reopen := fmt.Sprintf("joule host drain %s --cancel  # once it is to work again", cmp.Or(e.cfg.Host, "NAME"))
+	switch {
+	case n.Status == "initializing":
+		e.fail("node", "ask again in half a minute", "the client is still registering with Nomad")
+	case n.Status != "" && n.Status != "ready":
+		e.fail("node", seeServers, "Nomad has this node as %s, and places no task here", n.Status)
+	case n.DrainStrategy != nil:
+		e.fail("node", reopen, "it is being drained: Nomad places no task here")
+	case n.SchedulingEligibility == "ineligible":
+		e.fail("node", reopen, "it is drained, or was made ineligible: Nomad places no task here")
+	default:
+		return true
+	}
+	return false
+}
+
+// checkOtherDrivers fails where a customer's job could run without a lease.
+func (e *examination) checkOtherDrivers(n *node) {
+	others := slices.DeleteFunc(slices.Sorted(maps.Keys(n.Drivers)), func(name string) bool {
+		return name == "joule" || !n.Drivers[name].Healthy
+	})
+	if len(others) > 0 {
+		e.fail("other drivers", onlyJoule, "jobs can run here unpaid, and outside Joule's isolation, with: %s", strings.Join(others, ", "))
+	}
+}
+
+// checkOfferedGPUs compares the GPUs that Nomad hands out with those that hostd gives to tasks.
+func (e *examination) checkOfferedGPUs(n *node) {
+	if e.running == nil || e.running.GPU == nil {
+		return
+	}
+	var offered []deviceInstance
+	for _, group := range n.NodeResources.Devices {
+		offered = append(offered, group.Instances...)
+	}
+	for _, d := range e.running.GPU.Devices {
+		divided := d.MIG != nil && *d.MIG
+		switch handsOut := slices.Contains(offered, deviceInstance{d.UUID, true}); {
+		case handsOut && d.Withheld != "":
+			e.warn(d.UUID, "add it to ignored_gpu_ids of Nomad's NVIDIA device plugin, then restart the Nomad client", "Nomad hands it out, and those tasks are refused: %s", d.Withheld)
+		case !handsOut && d.Withheld == "" && !divided && !e.cfg.GPU.AllowDevices:
+			e.warn(d.UUID, "install and configure Nomad's NVIDIA device plugin, or name the card in gpu.exclude", "Nomad doesn't hand it out, so it earns nothing")
+		}
+	}
+}

@@ -1,0 +1,73 @@
+package doctor
+
+import (
+	"context"
+	"os/exec"
+	"regexp"
+	"strings"
+)
+
+// Unit is what systemd knows of a service.
+type Unit struct {
+	State string // "active/running", "activating/auto-restart", "failed/failed", ...; "": unknown
+	Log   string // the end of its journal
+}
+
+func systemdUnit(ctx context.Context, name string) (u Unit) {
+	out, err := exec.CommandContext(ctx, "systemctl", "show", name, "--property=ActiveState,SubState").Output()
+	if err != nil {
+		return u
+	}
+	props := map[string]string{}
+	for line := range strings.FieldsSeq(string(out)) {
+		key, value, _ := strings.Cut(line, "=")
+		props[key] = value
+	}
+	// The journal may not be readable, and the state says much by itself.
+	log, _ := exec.CommandContext(ctx, "journalctl", "--unit", name, "--boot", "--lines=40", "--output=cat", "--no-pager").Output()
+	return Unit{props["ActiveState"] + "/" + props["SubState"], string(log)}
+}
+
+// noAgent says why no Nomad agent answers, as far as systemd knows.
+func (e *examination) noAgent(ctx context.Context, err error) {
+	const elsewhere = "  # NOMAD_ADDR names an agent that listens elsewhere"
+	installed := e.sys.exists("/usr/lib/systemd/system/nomad.service") || e.sys.exists("/etc/systemd/system/nomad.service")
+	if !installed || !e.sys.exists("/run/systemd/system") {
+		e.fail("agent", "install Nomad "+nomadNewest+" and start its agent as a client; NOMAD_ADDR names one that listens elsewhere", "no Nomad agent: %v", err)
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), e.opt.Timeout) // an agent that hangs has used up ctx
+	defer cancel()
+	unit := e.sys.Unit(ctx, "nomad.service")
+	last := lastError(unit.Log)
+	if last != "" {
+		last = "; its last error: " + last
+	}
+	switch state, sub, _ := strings.Cut(unit.State, "/"); {
+	case state == "failed", strings.HasPrefix(sub, "auto-restart"):
+		e.fail("agent", "correct what journalctl -u nomad names, then systemctl restart nomad", "the Nomad client has failed%s", last)
+	case state == "active", state == "activating":
+		e.fail("agent", "ask again in half a minute, then see journalctl -u nomad"+elsewhere, "the Nomad client is still starting, or doesn't answer: %v%s", err, last)
+	default:
+		e.fail("agent", "systemctl enable --now nomad"+elsewhere, "no Nomad agent: %v", err)
+	}
+}
+
+// Nomad marks its own messages with "==>", errors and progress alike, and its log's with a level.
+var (
+	nomadError    = regexp.MustCompile(`^==> |\[ERROR\]|^panic: `)
+	nomadProgress = regexp.MustCompile(`^==> (WARNING|Loaded |No configuration|Starting |Nomad agent |Caught |Gracefully |Newer |Reloading )`)
+)
+
+// lastError finds the last error in a Nomad agent's output; "": there is none.
+func lastError(log string) (last string) {
+	for line := range strings.Lines(log) {
+		switch line = strings.TrimSpace(line); {
+		case nomadError.MatchString(line) && !nomadProgress.MatchString(line):
+			last = strings.TrimPrefix(line, "==> ")
+		case strings.HasPrefix(line, "* ") && last != "": // one of a list of errors
+			last += " " + line
+		}
+	}
+	return last
+}
