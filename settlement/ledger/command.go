@@ -63,17 +63,20 @@ const (
 	KindGrantOvertime     CommandKind = 47
 	KindOpenPool          CommandKind = 48
 	KindRebalanceSlot     CommandKind = 49 // an ActivateSlot for MoveStarting or MoveSpread
+	KindReviseRules       CommandKind = 50
+	KindWriteOff          CommandKind = 51
+	KindConfirmBatch      CommandKind = 52
 
-	KindLast = KindRebalanceSlot // that this version knows
+	KindLast = KindConfirmBatch // that this version knows
 )
 
 // OfUsage says whether commands of the kind are usage batches.
 func (k CommandKind) OfUsage() bool { return k == KindUsageBatch || k == KindCompactBatch }
 
 // Envelope is a command with its idempotency key (rule M7). The key is 1 to
-// KeyBytesMax bytes for every command but three that have none: UsageBatch, whose
-// records carry their own sequence, and Tick and ForgetRefusals, which do at any
-// time only what is due then.
+// KeyBytesMax bytes for every command but four that have none: UsageBatch, whose
+// records carry their own sequence, and Tick, ForgetRefusals and ReviseRules, which
+// do at any time only what is due then.
 type Envelope struct {
 	Key     string
 	Command Command
@@ -143,6 +146,9 @@ func init() {
 		KindGrantOvertime:     keyed((*Ledger).grantOvertime),
 		KindOpenPool:          keyed((*Ledger).openPool),
 		KindRebalanceSlot:     keyed((*Ledger).activateSlot).from(func() Command { return &ActivateSlot{Why: MoveSpread} }),
+		KindReviseRules:       keyless((*Ledger).reviseRules),
+		KindWriteOff:          keyed((*Ledger).writeOff),
+		KindConfirmBatch:      keyed((*Ledger).confirmBatch),
 	}
 }
 
