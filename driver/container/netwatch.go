@@ -6,6 +6,7 @@ import (
 	"path"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/joulecloud/joule/driver/hostapi"
 	"github.com/joulecloud/joule/driver/machine"
@@ -31,6 +32,9 @@ func (r *Runner) watchNetwork(dir string, req *hostapi.StartRequest, ownKernel b
 		return nil
 	}
 	t := netwatch.Task{ID: filepath.Base(dir), Dir: dir, Network: req.NetworkPath, OwnKernel: ownKernel, DNS: hostDNS(req)}
+	t.NetAdmin = slices.ContainsFunc(req.CapAdd, func(c string) bool {
+		return strings.EqualFold(c, "all") || strings.HasSuffix(strings.ToUpper(c), "NET_ADMIN")
+	})
 	if t.Network != "" {
 		if t.Addrs, err = addressesIn(t.Network); err != nil {
 			return fmt.Errorf("network: %w", err)

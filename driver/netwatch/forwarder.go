@@ -105,11 +105,11 @@ func forward(network string, query *dns.Msg) *dns.Msg {
 type pacedReader struct{ dns.Reader }
 
 func (r pacedReader) ReadTCP(c net.Conn, wait time.Duration) ([]byte, error) {
-	time.Sleep(queryPause)
+	machine.Sleep(context.Background(), queryPause)
 	return r.Reader.ReadTCP(c, wait)
 }
 
 func (r pacedReader) ReadUDP(c *net.UDPConn, wait time.Duration) ([]byte, *dns.SessionUDP, error) {
-	time.Sleep(queryPause)
+	machine.Sleep(context.Background(), queryPause)
 	return r.Reader.ReadUDP(c, wait)
 }

@@ -26,7 +26,7 @@ type group struct {
 	tasks     map[string]*task
 	unsaved   bool
 	forwarder *forwarder // nil: it hasn't needed one
-	unprobed  bool       // gVisor has taken its addresses
+	unprobed  bool       // a failed probe wouldn't be the host's fault: see Task
 
 	restoreErr error // of this round
 	probed     time.Time
@@ -42,6 +42,11 @@ func (g *group) addrsOf(f family) (addrs []netip.Addr) {
 		}
 	}
 	return addrs
+}
+
+// remade says that Nomad has made another namespace at the group's path, with these addresses.
+func (g *group) remade(addrs []netip.Addr) bool {
+	return len(g.tasks) == 0 && slices.ContainsFunc(addrs, func(a netip.Addr) bool { _, had := g.Rules[a]; return !had })
 }
 
 // routes says whether CNI has set the host up to lead the group's packets to addr's family.

@@ -38,6 +38,7 @@ type Task struct {
 	Network   string       // path of its group's namespace; "": it has the host's
 	Addrs     []netip.Addr // in that namespace
 	OwnKernel bool         // gVisor runs it
+	NetAdmin  bool         // it may change its group's routes and firewall, as a VPN does
 	// DNS is what its job sets beside the host's servers; nil: it doesn't get them from us.
 	DNS *machine.DNS
 }
@@ -84,14 +85,14 @@ func (w *Watcher) Join(joining Task) error {
 	t := &task{Task: joining}
 	if t.Network != "" {
 		g := w.groups[t.Network]
-		if g == nil {
+		if g == nil || g.remade(t.Addrs) {
 			g = newGroup(&joining)
 			w.groups[g.path] = g
 		}
 		if g.stops(t) {
 			return errors.New(cutOff + g.cutBy)
 		}
-		g.tasks[t.ID], g.unsaved, g.unprobed = t, true, g.unprobed || t.OwnKernel
+		g.tasks[t.ID], g.unsaved, g.unprobed = t, true, g.unprobed || t.OwnKernel || t.NetAdmin
 		g.addServers(readHostDNS().reachable)
 		select {
 		case w.joined <- struct{}{}: // its rules are noted before a reload can drop them

@@ -125,3 +125,16 @@ func TestRealResolverOnLoopback(t *testing.T) {
 	r.rounds(1, "")
 	ask("udp", dns.TypeA, dns.RcodeSuccess)
 }
+
+func TestRealTaskMayCutItselfOff(t *testing.T) {
+	if !nettest.Isolate(t) {
+		return
+	}
+	r := newRig(t)
+	r.wire()
+	vpn := r.start("a", 2)
+	vpn.NetAdmin = true
+	r.restart(vpn)
+	r.net.Run(vpn.Network, "ip route del default")
+	r.rounds(tellRounds, "")
+}
