@@ -17,13 +17,13 @@ func TestForgottenConnectionsEnd(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer l.Close()
+	defer func() { _ = l.Close() }()
 	conns := map[string]net.Conn{}
 	for _, name := range []string{"idle", "busy"} {
 		if conns[name], err = dialPeer(t.Context(), l.Addr().String(), nil); err != nil {
 			t.Fatal(err)
 		}
-		defer conns[name].Close()
+		defer func() { _ = conns[name].Close() }()
 	}
 	keepalivetest.Forget(t, l.Addr().String())
 	if _, err := conns["busy"].Write([]byte("?")); err != nil {

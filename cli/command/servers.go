@@ -35,7 +35,7 @@ func cacheServers(path string, s client.Servers) error {
 	if err != nil {
 		return err
 	}
-	defer os.Remove(f.Name())
+	defer func() { _ = os.Remove(f.Name()) }()
 	if err := errors.Join(json.NewEncoder(f).Encode(s), f.Close()); err != nil {
 		return err
 	}

@@ -48,7 +48,7 @@ func TestNodesThatEarnNothing(t *testing.T) {
 	} {
 		agent := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if r.URL.Path == "/v1/agent/self" {
-				fmt.Fprint(w, `{"config":{"PluginDir":"/p","Client":{"Enabled":true}}}`)
+				_, _ = fmt.Fprint(w, `{"config":{"PluginDir":"/p","Client":{"Enabled":true}}}`)
 				return
 			}
 			http.Error(w, tt.node, tt.status)

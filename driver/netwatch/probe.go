@@ -121,7 +121,7 @@ func (w *Watcher) answers(server netip.Addr) bool {
 	if err != nil {
 		return false
 	}
-	defer c.Close()
+	defer func() { _ = c.Close() }()
 	if errors.Join(c.SetDeadline(time.Now().Add(w.probeWait)), (&dns.Conn{Conn: c}).WriteMsg(new(dns.Msg).SetQuestion("localhost.", dns.TypeA))) != nil {
 		return false
 	}

@@ -22,7 +22,7 @@ func TestTasksFollowTheHostsDNS(t *testing.T) {
 	r.must(err)
 	mounted, err := os.Open(path)
 	r.must(err)
-	defer mounted.Close()
+	defer func() { _ = mounted.Close() }()
 	r.rounds(1, "")
 	r.setDNS("search home\nnameserver 192.0.2.1\n")
 	r.rounds(1, "DNS settings have changed")

@@ -27,7 +27,7 @@ func privateNull(dir string) (*os.File, error) {
 	if err := unix.Mknod(path, unix.S_IFCHR, int(unix.Mkdev(1, 3))); err != nil {
 		return nil, err
 	}
-	defer os.Remove(path)
+	defer func() { _ = os.Remove(path) }()
 	if err := os.Chmod(path, 0o666); err != nil {
 		return nil, err
 	}
@@ -46,7 +46,7 @@ func nullPipes() (in, out *os.File, err error) {
 		return nil, nil, errors.Join(err, in.Close())
 	}
 	go func() {
-		defer reader.Close()
+		defer func() { _ = reader.Close() }()
 		_, _ = io.Copy(io.Discard, reader)
 	}()
 	return in, out, nil

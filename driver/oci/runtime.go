@@ -124,8 +124,8 @@ func (r *Runc) Create(ctx context.Context, opt CreateOptions) error {
 	if err != nil {
 		return fmt.Errorf("create container: %w", err)
 	}
-	defer in.Close()
-	defer out.Close()
+	defer func() { _ = in.Close() }()
+	defer func() { _ = out.Close() }()
 	how := &runc.CreateOpts{IO: stdio{cmp.Or(opt.Stdin, in), cmp.Or(opt.Stdout, out), cmp.Or(opt.Stderr, out)}, PidFile: opt.PidFile}
 	create := func() error { return r.client(opt.LogFile).Create(ctx, opt.ID, opt.Bundle, how) }
 	if opt.Terminal != nil {

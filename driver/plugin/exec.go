@@ -23,9 +23,14 @@ const (
 	execKillWait = 5 * time.Second
 	// notExecuted is a shell's exit code for a command that isn't there.
 	notExecuted = 127
+	// cannotExecute is a shell's exit code for a command that is there and can't be run.
+	cannotExecute = 126
 	// execOutputMost is how much of a script check's output is kept, its end.
 	execOutputMost = 64 << 10
 )
+
+var errFrozen = errors.New("it is frozen, as a standby of its pool or by its host: " +
+	"choose an allocation that holds a slot (joule pool status), or wait until this one is thawed")
 
 // execCommand is the runtime's own exec: same namespaces, user, environment and
 // cgroup as the task.
@@ -88,8 +93,7 @@ func (d *Driver) newExec(id string, command []string, tty bool) (*execCommand, e
 		return nil, fmt.Errorf("exec in task %q: it is not running (%s)", taskName(id), st.State)
 	}
 	if st.Standby { // the command would freeze too, as soon as it joined the task's cgroup
-		return nil, fmt.Errorf("exec in task %q: it is frozen, as a standby of its pool or by its host: "+
-			"choose an allocation that holds a slot (joule pool status), or wait until this one is thawed", taskName(id))
+		return nil, fmt.Errorf("exec in task %q: %w", taskName(id), errFrozen)
 	}
 	if st.Runtime == "" || st.ContainerID == "" {
 		return nil, fmt.Errorf("exec in task %q: hostd does not say how to reach its container", taskName(id))

@@ -334,6 +334,9 @@ func TestExecInFrozenTask(t *testing.T) {
 	if _, err := r.ExecTask(cfg.Id, []string{"true"}, time.Minute); err == nil || !strings.Contains(err.Error(), "it is frozen") {
 		t.Errorf("got %v, want a refusal", err)
 	}
+	if code, _, stderr := r.Shell(t, cfg.Id, "true", false, ""); code != cannotExecute || !strings.Contains(stderr, "it is frozen") {
+		t.Errorf("alloc exec: got %d, %q", code, stderr)
+	}
 }
 
 func TestExecSaysThatItsTaskFroze(t *testing.T) {

@@ -50,11 +50,17 @@ func (d *Driver) ExecTask(id string, command []string, timeout time.Duration) (*
 // of stream ("nomad alloc exec"). Its input is read
 // until the command ends.
 func (d *Driver) ExecTaskStreaming(ctx context.Context, id string, command []string, tty bool, stream nomadplugin.ExecStream) error {
+	out := &sender{stream: stream}
 	x, err := d.newExec(id, command, tty)
+	if errors.Is(err, errFrozen) {
+		// Nomad puts an error into a WebSocket's close frame. Of one that is too long for that,
+		// the user sees only "unexpected EOF".
+		_, err = out.stderr(fmt.Appendf(nil, "joule: %v\r\n", err))
+		return errors.Join(err, out.exited(cannotExecute))
+	}
 	if err != nil {
 		return err
 	}
-	out := &sender{stream: stream}
 	run := x.runPipes
 	if tty {
 		run = x.runTTY
@@ -65,12 +71,17 @@ func (d *Driver) ExecTaskStreaming(ctx context.Context, id string, command []str
 	if err != nil {
 		return err
 	}
+	return out.exited(code)
+}
+
+// exited ends the stream with an exit code.
+func (s *sender) exited(code int) error {
 	for _, end := range []*nomadpb.ExecTaskStreamingResponse{
 		{Stdout: &nomadpb.ExecTaskStreamingIOOperation{Close: true}},
 		{Stderr: &nomadpb.ExecTaskStreamingIOOperation{Close: true}},
 		{Exited: true, Result: &nomadpb.ExitResult{ExitCode: int32(code)}},
 	} {
-		if err := out.send(end); err != nil {
+		if err := s.send(end); err != nil {
 			return err
 		}
 	}
