@@ -102,5 +102,5 @@ func (c *Cluster) GatewayAccess() string {
 // Env is the environment in which the joule and nomad commands act as the cluster's operator.
 func (c *Cluster) Env() []string {
 	return append(environment(), "JOULE_ADDR="+c.SettlementURL(), "JOULE_CA_FILE="+c.CAFile(), "JOULE_TOKEN_FILE="+c.TokenFile(),
-		"NOMAD_ADDR="+c.NomadURL(), "NOMAD_TOKEN="+c.NomadToken)
+		"NOMAD_ADDR="+c.NomadURL(), "NOMAD_TOKEN="+c.NomadToken, "XDG_CACHE_HOME="+filepath.Join(c.cfg.Dir, tmpDir))
 }

@@ -80,7 +80,7 @@ func TestThreeServersWithTokens(t *testing.T) {
 	}
 	joule := func(s *devcluster.Server, token string, args ...string) (string, error) {
 		cmd := exec.CommandContext(t.Context(), p.Joule, args...)
-		cmd.Env = []string{"HOME=" + os.Getenv("HOME"), "JOULE_ADDR=" + s.URL, "JOULE_TOKEN_FILE=" + token}
+		cmd.Env = []string{"HOME=" + t.TempDir(), "JOULE_ADDR=" + s.URL, "JOULE_TOKEN_FILE=" + token}
 		out, err := cmd.CombinedOutput()
 		return string(out), err
 	}

@@ -95,6 +95,7 @@ func (s *servers) joule(i int, args ...string) (string, error) {
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "joule", append([]string{"--addr", "http://" + s.api[i], "--timeout", "20s"}, args...)...)
 	cmd.Dir = s.dir
+	cmd.Env = append(os.Environ(), "HOME=", "XDG_CACHE_HOME=") // without a cache it asks no other server
 	out, err := cmd.CombinedOutput()
 	if err != nil {
 		err = fmt.Errorf("joule %s: %w: %s", strings.Join(args, " "), err, out)

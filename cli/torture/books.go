@@ -63,7 +63,7 @@ func (r *run) books(ctx context.Context) error {
 // joule keeps what a command prints as JSON.
 func (r *run) joule(ctx context.Context, to string, args ...string) ([]byte, error) {
 	cmd := exec.CommandContext(ctx, r.Programs.Joule, append(args, "--output", "json")...)
-	cmd.Env = []string{"HOME=" + os.Getenv("HOME"), "JOULE_ADDR=" + r.cluster.SettlementURL()}
+	cmd.Env = []string{"JOULE_ADDR=" + r.cluster.SettlementURL()}
 	b, err := cmd.Output()
 	if err != nil {
 		var exit *exec.ExitError
