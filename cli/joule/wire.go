@@ -30,6 +30,7 @@ func deps() command.Deps {
 		Out:        os.Stdout,
 		Err:        os.Stderr,
 		Version:    release.Version(),
+		CacheDir:   cacheDir(),
 		RunServer:  runServer,
 		RunHostd:   runHostd,
 		RunRelay:   runRelay,
@@ -123,7 +124,7 @@ func runDoctor(ctx context.Context, configPath string, timeout time.Duration) (*
 	if err != nil {
 		return nil, err
 	}
-	out := &command.DoctorReport{Config: r.Config, Host: r.Host, Findings: []command.DoctorFinding{}, Steps: r.Steps}
+	out := &command.DoctorReport{Config: r.Config, Host: r.Host, Findings: []command.DoctorFinding{}, Steps: r.Steps, Unknown: r.Unknown}
 	for _, f := range r.Findings {
 		out.Findings = append(out.Findings, command.DoctorFinding{Area: f.Area, Check: f.Check, Status: string(f.Status), Found: f.Found, Advice: f.Advice})
 	}
@@ -183,4 +184,13 @@ func runAudit(ctx context.Context, dir string) (*command.AuditReport, error) {
 		out.Findings = append(out.Findings, command.AuditFinding(f))
 	}
 	return out, nil
+}
+
+// cacheDir is ours in the user's cache; "": the user has none.
+func cacheDir() string {
+	dir, err := os.UserCacheDir()
+	if err != nil {
+		return ""
+	}
+	return filepath.Join(dir, "joule")
 }

@@ -44,6 +44,10 @@ func checkRunning(ctx context.Context, e *examination) {
 	} else {
 		e.ok("isolation", "%s", iso.Tier())
 	}
+	if info.NetworkFault != "" {
+		e.fail("network", "let this machine's firewall forward what comes from Nomad's bridge, and the answers; this line goes once a task's network works, or after 10 minutes without one",
+			"tasks are cut off, and are stopped for it: %s", info.NetworkFault)
+	}
 	e.sessions(info)
 	e.users(info)
 }
@@ -92,7 +96,7 @@ func (e *examination) problems(info *hostapi.HostInfo) {
 		return
 	}
 	status := Warn // tasks without a GPU run
-	if len(info.GPU.Devices) == 0 {
+	if !slices.ContainsFunc(info.GPU.Devices, func(d hostapi.GPUDevice) bool { return d.Withheld == "" }) {
 		status = Fail
 	}
 	for _, p := range info.GPU.Problems {
@@ -119,7 +123,7 @@ func (e *examination) told(problem string) bool {
 // gpuAdvice tells a problem from what to do about it, which is in its own words where
 // hostd knows it.
 func gpuAdvice(p string) (problem, advice string) {
-	for _, mark := range []string{": reboot", ": run "} {
+	for _, mark := range []string{": reboot", ": run ", ": reset it", ": replace it"} {
 		if at := strings.Index(p, mark); at >= 0 {
 			return p[:at], p[at+2:]
 		}

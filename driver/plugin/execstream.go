@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/joulecloud/joule/driver/machine"
 	"github.com/joulecloud/joule/driver/nomadplugin"
 	"github.com/joulecloud/joule/driver/nomadplugin/nomadpb"
 )
@@ -49,29 +50,70 @@ func (d *Driver) ExecTask(id string, command []string, timeout time.Duration) (*
 // of stream ("nomad alloc exec"). Its input is read
 // until the command ends.
 func (d *Driver) ExecTaskStreaming(ctx context.Context, id string, command []string, tty bool, stream nomadplugin.ExecStream) error {
+	out := &sender{stream: stream}
 	x, err := d.newExec(id, command, tty)
+	if errors.Is(err, errFrozen) {
+		// Nomad puts an error into a WebSocket's close frame. Of one that is too long for that,
+		// the user sees only "unexpected EOF".
+		_, err = out.stderr(fmt.Appendf(nil, "joule: %v\r\n", err))
+		return errors.Join(err, out.exited(cannotExecute))
+	}
 	if err != nil {
 		return err
 	}
-	out := &sender{stream: stream}
 	run := x.runPipes
 	if tty {
 		run = x.runTTY
 	}
+	stop := d.reportFreezes(ctx, id, out)
 	code, err := run(ctx, stream, out)
+	stop()
 	if err != nil {
 		return err
 	}
+	return out.exited(code)
+}
+
+// exited ends the stream with an exit code.
+func (s *sender) exited(code int) error {
 	for _, end := range []*nomadpb.ExecTaskStreamingResponse{
 		{Stdout: &nomadpb.ExecTaskStreamingIOOperation{Close: true}},
 		{Stderr: &nomadpb.ExecTaskStreamingIOOperation{Close: true}},
 		{Exited: true, Result: &nomadpb.ExitResult{ExitCode: int32(code)}},
 	} {
-		if err := out.send(end); err != nil {
+		if err := s.send(end); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+const (
+	frozenEvery  = 500 * time.Millisecond
+	frozenNotice = "\r\njoule: the task was frozen, and this command with it. It goes on when the task is thawed.\r\n"
+)
+
+// reportFreezes tells the user each time the task is frozen, since their command then hangs.
+func (d *Driver) reportFreezes(ctx context.Context, id string, out *sender) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		l, err := d.hostd()
+		if err != nil {
+			return
+		}
+		for frozen := false; machine.Sleep(ctx, frozenEvery); {
+			st, err := l.client.Task(ctx, id)
+			if err != nil {
+				continue // hostd may be restarting
+			}
+			if st.Standby && !frozen {
+				_, _ = out.stderr([]byte(frozenNotice)) // fails only if the user has left
+			}
+			frozen = st.Standby
+		}
+	})
+	return func() { cancel(); wg.Wait() }
 }
 
 func (x *execCommand) runPipes(ctx context.Context, stream nomadplugin.ExecStream, out *sender) (int, error) {

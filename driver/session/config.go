@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/joulecloud/joule/keepalive"
 	"github.com/joulecloud/joule/settlement/textfile"
 	"github.com/joulecloud/joule/settlement/wire"
 )
@@ -28,6 +29,8 @@ type Config struct {
 
 	Servers []string // http:// (HTTP/2 without TLS) or https://
 	CAFile  string   // PEM; "": the system's certificate authorities
+	// ServersFile keeps the servers that the host has learned of, for its next start; "": none.
+	ServersFile string
 
 	BackoffMin time.Duration // first pause before connecting again
 	BackoffMax time.Duration // longest pause
@@ -58,6 +61,10 @@ func Default() Config {
 		Now:            time.Now,
 	}
 }
+
+// pingedWithin is how long a dead connection to a server lasts at most. A host in a
+// datacenter loses its work after 5 seconds of silence, and must be back before.
+const pingedWithin = 3600 * time.Millisecond
 
 // Limits on one batch.
 const (
@@ -137,8 +144,8 @@ func validPort(p string) bool {
 }
 
 // newTransport returns an HTTP/2 transport: TLS for https://, prior knowledge
-// for http://.
-func newTransport(caFile string) (*http.Transport, error) {
+// for http://. It closes a connection that has been dead for silence.
+func newTransport(caFile string, silence time.Duration) (*http.Transport, error) {
 	var protocols http.Protocols
 	protocols.SetHTTP2(true)
 	protocols.SetUnencryptedHTTP2(true)
@@ -154,6 +161,7 @@ func newTransport(caFile string) (*http.Transport, error) {
 		}
 	}
 	return &http.Transport{
+		HTTP2:               keepalive.HTTP2(silence),
 		DialContext:         dial,
 		Protocols:           &protocols,
 		TLSClientConfig:     tlsConfig,
