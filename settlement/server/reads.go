@@ -8,6 +8,7 @@ import (
 	"github.com/joulecloud/joule/settlement/access"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/ledger"
+	"github.com/joulecloud/joule/settlement/textfile"
 )
 
 // Page sizes of the listing calls.
@@ -75,6 +76,9 @@ func (s *Server) ListHosts(ctx context.Context, r *joulev1.ListHostsRequest) (*j
 
 // GetCustomer implements SettlementServiceHandler.
 func (s *Server) GetCustomer(ctx context.Context, r *joulev1.GetCustomerRequest) (*joulev1.GetCustomerResponse, error) {
+	if err := textfile.CheckPasted("namespace", r.Namespace); err != nil {
+		return nil, invalid("%v", err)
+	}
 	out := &joulev1.GetCustomerResponse{}
 	err := s.node.Read(ctx, func(l *ledger.Ledger) error {
 		c, ok := l.Customer(r.Customer)
