@@ -138,7 +138,7 @@ var table = map[string]rule{
 			"settlement/client", "settlement/textfile", "settlement/wire"}, apis...),
 		theirs: []string{"connectrpc.com/connect", "golang.org/x/sys/unix"}},
 	"driver/plugin": {
-		ours: []string{"driver/hostapi", "driver/gpu", "driver/machine", "driver/nofollow", "driver/nomadplugin", "driver/nomadplugin/nomadpb", "driver/oci", "driver/release",
+		ours: []string{"driver/batchinit", "driver/hostapi", "driver/gpu", "driver/machine", "driver/nofollow", "driver/nomadplugin", "driver/nomadplugin/nomadpb", "driver/oci", "driver/release",
 			"settlement/money", "settlement/textfile"},
 		theirs: []string{"github.com/containerd/console", "github.com/hashicorp/go-hclog", "github.com/hashicorp/hcl/v2", "golang.org/x/sys/unix", "google.golang.org/protobuf"}},
 	"driver/nomadplugin": {
@@ -154,7 +154,9 @@ var table = map[string]rule{
 	"driver/joule-gpu-kit":      {ours: []string{"driver/gpukit"}},
 	"driver/joule-gpu-probe":    {ours: []string{"driver/gpu/probe"}},
 	"driver/nomad-driver-joule": {ours: []string{"driver/plugin", "driver/release"}},
-	"driver/joule-shim":         {ours: []string{"driver/shim"}},
+	"driver/joule-shim":         {ours: []string{"driver/batchinit", "driver/shim"}},
+	"driver/batchinit":          {ours: []string{"driver/dirstream"}, theirs: []string{"golang.org/x/sys/unix"}},
+	"driver/dirstream":          {},
 
 	"cli/output":  {},
 	"cli/outside": {theirs: []string{"golang.org/x/sys/unix"}},
@@ -162,7 +164,7 @@ var table = map[string]rule{
 		ours:   append([]string{"cli/output", "driver/hostapi", "settlement/access", "settlement/money", "settlement/client", "settlement/refusal", "settlement/textfile"}, apis...),
 		theirs: []string{"github.com/urfave/cli/v2", "connectrpc.com/connect", "google.golang.org/protobuf"}},
 	"jobs":      {},
-	"cli/batch": {ours: []string{"settlement/nomad"}, theirs: []string{"github.com/hashicorp/nomad/api"}},
+	"cli/batch": {ours: []string{"cli/output", "driver/batchinit", "driver/dirstream", "settlement/nomad"}, theirs: []string{"github.com/hashicorp/nomad/api"}},
 	"cli/devcluster": {
 		ours:   append([]string{"jobs", "driver/hostapi", "driver/oci", "settlement/client", "settlement/loopback"}, apis...),
 		theirs: []string{"github.com/hashicorp/nomad/api", "golang.org/x/sys/unix"}},

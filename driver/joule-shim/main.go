@@ -5,12 +5,13 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/joulecloud/joule/driver/batchinit"
 	"github.com/joulecloud/joule/driver/shim"
 )
 
 func main() {
 	if filepath.Base(os.Args[0]) == shim.InitName {
-		os.Exit(shim.Init(os.Args[1:]))
+		os.Exit(batchinit.Main(os.Args[1:], shim.Init))
 	}
 	os.Exit(shim.Run(os.Args[1:]))
 }

@@ -11,6 +11,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/joulecloud/joule/driver/batchinit"
 	"github.com/joulecloud/joule/driver/hostapi"
 	"github.com/joulecloud/joule/driver/nomadplugin/nomadpb"
 	"github.com/joulecloud/joule/settlement/money"
@@ -135,6 +136,7 @@ func describe(info *hostapi.HostInfo, err error, last *nomadpb.FingerprintRespon
 		set(".images.fault", info.ImagesFault)
 	}
 	flag := func(name string, v bool) { fp.Attributes[attrPrefix+name] = boolAttr(v) }
+	fp.Attributes[attrPrefix+".batch_init"] = intAttr(batchinit.Version)
 	flag(".host_root", info.HostRoot)
 	flag(".host_network", info.HostNetwork)
 	flag(".isolation.user_namespace", info.Isolation.UserNamespace)

@@ -1,0 +1,46 @@
+// Package batchinit is the side of `joule run` inside a task. It is part of the task's init, so
+// it needs nothing from the image and has no more rights than the command.
+//
+// The init holds the command back until its files are there, ends it at its time limit, and
+// keeps the task alive until the results are fetched. `joule run` makes its requests by starting
+// the same program once more, through Nomad's exec: Program Flag VERB [DIRECTORY].
+package batchinit
+
+import "time"
+
+const (
+	// Version counts the additions to this contract. Hosts publish it as driver.joule.batch_init.
+	Version = 1
+	// Program is where a task with `init = true` has its init.
+	Program = "/sbin/joule-init"
+	// Flag is the first argument of a request.
+	Flag = "--batch-request"
+	// ConfigVariable is the environment variable that holds a Config as JSON.
+	ConfigVariable = "JOULE_BATCH_INIT"
+	// EndedFile appears in the task's local directory when the command has ended and results wait.
+	EndedFile = ".joule-ended"
+)
+
+// The verbs of requests. All but Stdin may be repeated.
+const (
+	Put         = "put"         // unpack standard input into the directory
+	Get         = "get"         // pack the directory to standard output, then wait for standard input to end
+	Fingerprint = "fingerprint" // print the directory's fingerprint
+	Start       = "start"       // start the command
+	Stdin       = "stdin"       // pass standard input, a gzip stream, to the command
+	Release     = "release"     // end the task: its results are fetched
+)
+
+// The init's own exit codes.
+const (
+	ExitTimeLimit = 124 // as timeout(1) has it
+	ExitAbandoned = 125 // `joule run` never asked for the start
+)
+
+// Config tells the init what to do besides running the command.
+type Config struct {
+	AwaitStart   bool          `json:"await_start,omitempty"`
+	AwaitRelease bool          `json:"await_release,omitempty"`
+	Stdin        bool          `json:"stdin,omitempty"`
+	TimeLimit    time.Duration `json:"time_limit_ns,omitempty"`
+}

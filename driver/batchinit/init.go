@@ -1,0 +1,111 @@
+package batchinit
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// killGrace is the time from SIGTERM to SIGKILL at the time limit.
+const killGrace = 10 * time.Second
+
+// Main is the init's program, and returns its exit code. run runs a command to its end and passes
+// signals on to it. In a task without ConfigVariable, Main only calls run.
+func Main(args []string, run func(args []string) int) (exit int) {
+	var err error
+	switch config := os.Getenv(ConfigVariable); {
+	case config == "":
+		return run(args)
+	case len(args) > 1 && args[0] == Flag:
+		if err = serve(args[1], filepath.Join(args[2:]...)); err != nil {
+			exit = 1
+		}
+	default:
+		exit, err = supervise(config, func() int { return run(args) })
+	}
+	if err != nil {
+		fmt.Fprintln(os.Stderr, "joule-init:", err)
+	}
+	return exit
+}
+
+func supervise(config string, run func() int) (exit int, err error) {
+	var c Config
+	if err := errors.Join(json.Unmarshal([]byte(config), &c), os.Unsetenv(ConfigVariable)); err != nil {
+		return ExitAbandoned, fmt.Errorf("%s: %w", ConfigVariable, err)
+	}
+	endStdin := func() {}
+	if c.Stdin {
+		if endStdin, err = replaceStdin(); err != nil {
+			return ExitAbandoned, fmt.Errorf("make standard input: %w", err)
+		}
+	}
+	heard, err := listen(controlPipe, endStdin)
+	if err != nil {
+		return ExitAbandoned, err
+	}
+	if c.AwaitStart && !heard.await(heard.start, patience) {
+		return ExitAbandoned, fmt.Errorf("joule run sent nothing for %v: the command was not started", patience)
+	}
+	exit, err = runWithin(c.TimeLimit, run)
+	if !c.AwaitRelease {
+		return exit, err
+	}
+	killOthers() // leftover children would go on changing the results
+	if werr := os.WriteFile(filepath.Join(os.Getenv("NOMAD_TASK_DIR"), EndedFile), nil, 0o644); werr != nil {
+		return exit, errors.Join(err, werr)
+	}
+	if !heard.await(heard.release, patience) {
+		err = errors.Join(err, fmt.Errorf("joule run fetched nothing for %v", patience))
+	}
+	return exit, err
+}
+
+// replaceStdin makes stdinPipe the standard input that the command inherits. The init keeps a
+// writer open until end is called, so that a broken connection never looks like the input's end.
+func replaceStdin() (end func(), err error) {
+	writer, err := openPipe(stdinPipe, os.O_RDWR)
+	if err != nil {
+		return nil, err
+	}
+	reader, err := unix.Open(stdinPipe, unix.O_RDONLY|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return nil, err
+	}
+	// Opening a named pipe blocks once its writers are gone, so a command that opens /dev/stdin
+	// late would hang. The command gets an anonymous pipe instead.
+	theirs, ours, err := os.Pipe()
+	if err != nil {
+		return nil, err
+	}
+	go func() {
+		_, _ = ours.ReadFrom(os.NewFile(uintptr(reader), stdinPipe)) // can't fail: the init holds all ends
+		_ = ours.Close()
+	}()
+	return func() { _ = writer.Close() }, errors.Join(unix.Dup3(int(theirs.Fd()), 0, 0), theirs.Close())
+}
+
+func runWithin(limit time.Duration, run func() int) (int, error) {
+	if limit <= 0 {
+		return run(), nil
+	}
+	term := time.AfterFunc(limit, func() { _ = unix.Kill(os.Getpid(), unix.SIGTERM) }) // run passes it on
+	defer time.AfterFunc(limit+killGrace, killOthers).Stop()
+	if exit := run(); term.Stop() {
+		return exit, nil
+	}
+	return ExitTimeLimit, fmt.Errorf("the command was stopped at its time limit of %v", limit)
+}
+
+// killOthers kills the task's other processes. Only a container's first process may do so:
+// anywhere else the signal would reach processes outside the task.
+func killOthers() {
+	if os.Getpid() == 1 {
+		_ = unix.Kill(-1, unix.SIGKILL) // there may be none
+	}
+}

@@ -1,0 +1,73 @@
+package batchinit
+
+import (
+	"compress/gzip"
+	"fmt"
+	"io"
+	"os"
+	"time"
+
+	"github.com/joulecloud/joule/driver/dirstream"
+)
+
+// serve carries out one request, in a process beside the init.
+func serve(verb, dir string) error {
+	control, err := openPipe(controlPipe, os.O_WRONLY)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = control.Close() }()
+	moving := &progressReporter{control: control}
+	switch verb {
+	case Start, Release:
+		_, err = fmt.Fprintln(control, verb)
+	case Put:
+		_, err = dirstream.Unpack(io.TeeReader(os.Stdin, moving), dir, dirstream.AllLinks)
+	case Get:
+		if err = dirstream.Pack(io.MultiWriter(os.Stdout, moving), dir); err == nil {
+			// The driver drops unsent output soon after a process ends, so wait for the receiver.
+			_, err = io.Copy(io.Discard, os.Stdin)
+		}
+	case Fingerprint:
+		var sum string
+		if sum, err = dirstream.Fingerprint(dir); err == nil {
+			_, err = io.WriteString(os.Stdout, sum)
+		}
+	case Stdin:
+		if err = copyStdin(); err == nil {
+			_, err = fmt.Fprintln(control, stdinEnded)
+		}
+	default:
+		err = fmt.Errorf("unknown request %q", verb)
+	}
+	return err
+}
+
+func copyStdin() error {
+	pipe, err := openPipe(stdinPipe, os.O_WRONLY)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = pipe.Close() }()
+	zipped, err := gzip.NewReader(os.Stdin)
+	if err != nil {
+		return err
+	}
+	zipped.Multistream(false)
+	_, err = io.Copy(pipe, zipped)
+	return err
+}
+
+// progressReporter tells the init, at most once a second, that bytes are passing.
+type progressReporter struct {
+	control io.Writer
+	last    time.Time
+}
+
+func (r *progressReporter) Write(p []byte) (n int, err error) {
+	if time.Since(r.last) > time.Second {
+		r.last = time.Now()
+		_, err = fmt.Fprintln(r.control, progress)
+	}
+	return len(p), err
+}
