@@ -164,7 +164,7 @@ var table = map[string]rule{
 		ours:   append([]string{"cli/output", "driver/hostapi", "settlement/access", "settlement/money", "settlement/client", "settlement/refusal", "settlement/textfile"}, apis...),
 		theirs: []string{"github.com/urfave/cli/v2", "connectrpc.com/connect", "google.golang.org/protobuf"}},
 	"jobs":      {},
-	"cli/batch": {ours: []string{"cli/output", "driver/batchinit", "driver/dirstream", "settlement/nomad"}, theirs: []string{"github.com/hashicorp/nomad/api"}},
+	"cli/batch": {ours: []string{"cli/output", "settlement/refusal", "driver/batchinit", "driver/dirstream", "settlement/nomad"}, theirs: []string{"github.com/hashicorp/nomad/api"}},
 	"cli/devcluster": {
 		ours:   append([]string{"jobs", "driver/hostapi", "driver/oci", "settlement/client", "settlement/loopback"}, apis...),
 		theirs: []string{"github.com/hashicorp/nomad/api", "golang.org/x/sys/unix"}},

@@ -3,11 +3,17 @@
 package batch
 
 import (
+	"cmp"
 	"crypto/rand"
+	"encoding/json"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/hashicorp/nomad/api"
+
+	"github.com/joulecloud/joule/driver/batchinit"
+	"github.com/joulecloud/joule/settlement/nomad"
 )
 
 // Spec is what is to run.
@@ -24,27 +30,55 @@ type Spec struct {
 	MaxPrice       map[string]string // USD per hour, by what the price is of
 	Budget         string            // USD; "": none
 	Cheapest       []string          // hosts, those that ask the least first
+
+	Label               string // bills it with the other runs that have this label
+	Network             string // "none", "bridge" or "host"; "": what the host gives
+	LogBufferMiB        int    // of each stream that the host keeps
+	Stdin               bool
+	In, Out, Checkpoint string // directories of this machine; "": none
+	CheckpointEvery     time.Duration
+	TimeLimit, MaxWait  time.Duration // 0: none
 }
+
+// fetches reports whether files come back from the task.
+func (s *Spec) fetches() bool { return s.Out != "" || s.Checkpoint != "" }
+
+// transfers reports whether the run makes requests of the task's init.
+func (s *Spec) transfers() bool { return s.Stdin || s.In != "" || s.fetches() }
 
 const (
 	taskName = "main"
 	// preferred is how many hosts are named to Nomad as cheaper than the others.
 	preferred = 100
+	// runMeta is the key of the job's metadata that tells runs of one name apart. Without it Nomad
+	// would take a repeated command for the job that it has completed already.
+	runMeta = "joule_run"
+	// killTimeout gives a stopped task time to hand its files over. Nomad's clients allow no more by default.
+	killTimeout = 30 * time.Second
 )
 
 // job makes Nomad's job of it. It waits in Nomad's own queue until a host has room for it and
 // asks no more than it may cost.
 func (s *Spec) job() *api.Job {
-	name := s.Name
-	if name == "" {
-		name = "run-" + strings.ToLower(rand.Text()[:8])
+	id := strings.ToLower(rand.Text()[:8])
+	name := cmp.Or(s.Name, "run-"+id)
+	if s.Label != "" {
+		name = nomad.LabelledJob(s.Label, cmp.Or(s.Name, id))
 	}
 	task := api.NewTask(taskName, "joule")
 	task.Config = map[string]any{"image": s.Image}
 	if len(s.Command) > 0 {
-		task.Config["command"], task.Config["args"] = s.Command[0], s.Command[1:]
+		words := make([]string, len(s.Command))
+		for i, word := range s.Command {
+			words[i] = literalArg(word)
+		}
+		task.Config["command"], task.Config["args"] = words[0], words[1:]
 	}
-	task.Env = s.Env
+	task.Env = map[string]string{}
+	for name, value := range s.Env {
+		task.Env[name] = literalEnv(value)
+	}
+	s.addInit(task)
 	task.Resources = &api.Resources{CPU: &s.CPU, MemoryMB: &s.MemoryMiB}
 	if s.GPUs > 0 {
 		n := uint64(s.GPUs)
@@ -58,9 +92,15 @@ func (s *Spec) job() *api.Job {
 	group := api.NewTaskGroup("run", 1).AddTask(task)
 	group.RestartPolicy = &api.RestartPolicy{Attempts: &zero, Mode: &fail}
 	group.ReschedulePolicy = &api.ReschedulePolicy{Attempts: &zero, Unlimited: new(bool)}
+	// One more file is the one being written. Nomad wants more disk reserved than a log may take.
+	files := (s.LogBufferMiB+logFileMiB-1)/logFileMiB + 1
+	task.LogConfig = &api.LogConfig{MaxFiles: &files, MaxFileSizeMB: new(logFileMiB)}
+	group.EphemeralDisk = &api.EphemeralDisk{SizeMB: new((files + 1) * logFileMiB)}
+	s.addNetwork(group, task)
 
 	j := api.NewBatchJob(name, name, "global", 50)
 	j.Namespace, j.Datacenters = &s.Namespace, []string{"*"}
+	j.Meta = map[string]string{runMeta: id, dollarMeta: "$"}
 	if len(s.MaxPrice) > 0 {
 		task.Config["max_price"] = []map[string]any{{}}
 	}
@@ -79,4 +119,35 @@ func (s *Spec) job() *api.Job {
 		}
 	}
 	return j.AddTaskGroup(group)
+}
+
+func (s *Spec) addNetwork(group *api.TaskGroup, task *api.Task) {
+	switch s.Network {
+	case "bridge":
+		group.Networks = []*api.NetworkResource{{Mode: "bridge"}}
+	case "host":
+		task.Config["network_mode"] = "host"
+		task.Constrain(api.NewConstraint("${attr.driver.joule.host_network}", "=", "true"))
+	case "none":
+		task.Config["network_mode"] = "none"
+	}
+}
+
+// addInit puts the driver's init before the command, where the run needs it. Other runs work on
+// hosts of every version.
+func (s *Spec) addInit(task *api.Task) {
+	if !s.transfers() && s.TimeLimit == 0 {
+		return
+	}
+	config, _ := json.Marshal(batchinit.Config{AwaitStart: s.transfers(), AwaitRelease: s.fetches(), Stdin: s.Stdin, TimeLimit: s.TimeLimit}) // plain fields can't fail
+	task.Env[batchinit.ConfigVariable] = string(config)
+	task.Constrain(api.NewConstraint("${attr.driver.joule.batch_init}", ">=", fmt.Sprint(batchinit.Version)))
+	volumes := []string{}
+	for _, d := range s.dirs() {
+		volumes = append(volumes, "local/"+d.name+":"+d.remote())
+	}
+	task.Config["init"], task.Config["volumes"] = true, volumes
+	if s.fetches() {
+		task.KillTimeout = new(killTimeout)
+	}
 }

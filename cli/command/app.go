@@ -95,7 +95,7 @@ func Main(ctx context.Context, deps Deps, args []string) int {
 func Run(ctx context.Context, deps Deps, args []string) error {
 	app := App(deps)
 	app.Setup()
-	return app.RunContext(ctx, arrange(app, plainArgs(args)))
+	return app.RunContext(ctx, arrange(app, args))
 }
 
 // App returns the command tree. Its own Run takes flags before arguments only;

@@ -48,22 +48,31 @@ type arranger struct {
 
 func (a *arranger) read(words []string) {
 	for len(words) > 0 {
-		word := words[0]
+		given, word := words[0], plainArg(words[0])
 		words = words[1:]
 		switch {
+		case word == "--" && a.isRun() && len(words) > 0:
+			a.rest = append([]string{plainArg(words[0])}, words[1:]...)
+			return
 		case word == "--":
-			a.rest = append(a.rest, words...)
+			a.rest = append(a.rest, plainArgs(words)...)
 			return
 		case isFlag(word):
-			words = a.flag(word, words)
+			words = a.flag(given, words)
 		default:
 			if a.word(word); a.raw {
-				a.rest = words
+				a.rest = plainArgs(words)
+				return
+			}
+			if a.isRun() && len(a.rest) > 0 {
+				a.afterImage(words)
 				return
 			}
 		}
 	}
 }
+
+func (a *arranger) isRun() bool { return slices.Equal(a.path, []string{"run"}) }
 
 // word takes the next command of the path or an argument.
 func (a *arranger) word(word string) {
@@ -90,7 +99,8 @@ func (a *arranger) word(word string) {
 
 // flag takes a flag and, where it has one, its value from words; it returns the
 // words after it.
-func (a *arranger) flag(word string, words []string) []string {
+func (a *arranger) flag(given string, words []string) []string {
+	word := plainArg(given)
 	name, _, joined := strings.Cut(strings.TrimLeft(word, "-"), "=")
 	if name == "help" || name == "h" {
 		a.help = true
@@ -102,6 +112,10 @@ func (a *arranger) flag(word string, words []string) []string {
 			into = &a.globals
 		}
 	}
+	_, asGiven := f.(*cli.GenericFlag) // see verbatim
+	if _, value, _ := strings.Cut(given, "="); asGiven && joined {
+		word = "--" + name + "=" + value
+	}
 	*into = append(*into, word)
 	if value, ok := f.(cli.DocGenerationFlag); !ok || joined || !value.TakesValue() {
 		return words
@@ -110,7 +124,11 @@ func (a *arranger) flag(word string, words []string) []string {
 		a.open = into
 		return nil
 	}
-	*into = append(*into, words[0])
+	value := words[0]
+	if !asGiven {
+		value = plainArg(value)
+	}
+	*into = append(*into, value)
 	return words[1:]
 }
 
@@ -137,10 +155,15 @@ func isFlag(word string) bool {
 func plainArgs(args []string) []string {
 	out := make([]string, len(args))
 	for i, arg := range args {
-		out[i] = textfile.Trim(arg)
-		if name, value, ok := strings.Cut(out[i], "="); ok && isFlag(out[i]) {
-			out[i] = name + "=" + textfile.Trim(value)
-		}
+		out[i] = plainArg(arg)
 	}
 	return out
+}
+
+func plainArg(arg string) string {
+	arg = textfile.Trim(arg)
+	if name, value, ok := strings.Cut(arg, "="); ok && isFlag(arg) {
+		return name + "=" + textfile.Trim(value)
+	}
+	return arg
 }

@@ -1,6 +1,7 @@
 package command
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"math"
@@ -17,7 +18,7 @@ func (b *builder) bill() *cli.Command {
 		description: "With --from and --to it is what was charged in that period, and stays so once it is over. " + periodHelp +
 			"Example: joule bill acme --job two-suppliers --from 2026-11-01 --to 2026-11-30",
 		flags: []cli.Flag{
-			&cli.StringFlag{Name: "job", Usage: "only leases of this job, with its dispatched and periodic runs: `NAME`"},
+			&cli.StringFlag{Name: "job", Usage: "only leases of this job with its dispatched and periodic runs, or of the runs with this label: `NAME`"},
 			fromFlag("what was charged"), toFlag(),
 			&cli.StringFlag{Name: "after", Value: "0", Usage: "only leases with a larger `NUMBER`"},
 			&cli.StringFlag{Name: "limit", Value: "10000", Usage: "at most this `NUMBER` of leases, up to 10000; sums and proof are of those shown"},
@@ -119,6 +120,9 @@ func WriteBill(w io.Writer, b *joulev1.GetBillResponse) error {
 			return err
 		}
 	}
+	if err := writeReruns(w, b.GetLeases()); err != nil {
+		return err
+	}
 	if open > 0 {
 		if _, err := fmt.Fprintf(w, "still open: %s, charged up to the last record\n", count(open, "lease")); err != nil {
 			return err
@@ -130,6 +134,22 @@ func WriteBill(w io.Writer, b *joulev1.GetBillResponse) error {
 		}
 	}
 	return writeProof(w, b)
+}
+
+// writeReruns names the leases of batch tasks that had begun before.
+func writeReruns(w io.Writer, leases []*joulev1.Lease) error {
+	type task struct{ alloc, name string }
+	seen := map[task]string{}
+	for _, l := range leases {
+		seen[task{l.GetAllocId(), l.GetTask()}] = leaseName(l.GetId())
+		if alloc := l.GetRerunOfAllocId(); alloc != "" {
+			earlier := cmp.Or(seen[task{alloc, l.GetTask()}], "allocation "+alloc)
+			if _, err := fmt.Fprintln(w, output.Clean(fmt.Sprintf("ran again: %s repeats %s (%s)", leaseName(l.GetId()), earlier, l.GetJob()))); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }
 
 // refunded is what a lease's customer got back by corrections, "" for nothing.

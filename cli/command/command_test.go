@@ -113,7 +113,7 @@ func TestEveryCommand(t *testing.T) {
 				{"with an unknown flag", slices.Concat([]string{"joule"}, words, []string{"--no-such-flag"}), 2},
 				{"with an unknown format", slices.Concat([]string{"joule"}, words, []string{"--output", "xml"}), 2},
 			} {
-				if name == "run" && tt.name == "with an argument too many" {
+				if name == "run" && (tt.name == "with an argument too many" || tt.name == "with an unknown flag") {
 					continue // they are its command's
 				}
 				s := newScript(t)

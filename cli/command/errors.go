@@ -121,6 +121,9 @@ func Conflict(err error) error {
 	return &fault{code: exitConflict, cause: err}
 }
 
+// WithExitCode gives err an exit code of the caller's choice.
+func WithExitCode(code int, err error) error { return &fault{code: code, cause: err} }
+
 func invalid(hint, format string, args ...any) error {
 	return failed(exitInvalid, hint, format, args...)
 }

@@ -77,6 +77,9 @@ func leaseFields(l *joulev1.Lease) *output.Fields {
 	f.Add("customer", "%s, pays in %s", l.GetCustomer(), strings.TrimPrefix(payIn(l).String(), "CURRENCY_"))
 	f.Add("supplier", "%s, host %s, class %s", l.GetSupplier(), l.GetHost(), l.GetClass())
 	f.Add("task", "%s, allocation %s, invocation %s", taskName(l), l.GetAllocId(), l.GetInvocation())
+	if earlier := l.GetRerunOfAllocId(); earlier != "" {
+		f.Add("ran again", "it began before in allocation %s", earlier)
+	}
 	f.Add("opened", "%s", moment(l.GetOpenedUnixMs()))
 	f.Add("closed", "%s", moment(l.GetClosedUnixMs()))
 	f.Add("resources", "%s cores, %d MiB, %d GPUs", cores(l.GetResources().GetMilliCores()),

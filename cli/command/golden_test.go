@@ -233,7 +233,7 @@ func (s *script) deps(out, errs io.Writer) command.Deps {
 		RunJob: func(_ context.Context, o command.JobOptions) (string, int, error) {
 			var err error
 			if !o.Detach {
-				_, err = fmt.Fprintf(errs, "%+v\n", o)
+				_, err = fmt.Fprintf(errs, "%+v\n", o.JobSpec)
 			}
 			exit := 0
 			if len(o.Command) > 0 && o.Command[0] == "false" {

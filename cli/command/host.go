@@ -41,7 +41,7 @@ func (b *builder) host() *cli.Command {
 		}),
 		b.command(leaf{
 			name: "drain", usage: "move a host's work to others, before you stop it", args: []string{"NAME"},
-			description: "Slots of pools go to their standbys first, and nobody is fined. Example: joule host drain dc-1 --deadline 30m",
+			description: "Slots of pools go to their standbys first, and nobody is fined. Batch tasks have until the deadline to end; those that it cuts off begin anew elsewhere. Example: joule host drain dc-1 --deadline 30m",
 			flags: []cli.Flag{
 				&cli.StringFlag{Name: "deadline", Value: "1h", Usage: "the `TIME` after which what still runs there is stopped"},
 				&cli.BoolFlag{Name: "cancel", Usage: "end that: the host takes work again"},

@@ -4,18 +4,28 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
+	"time"
+	"unicode/utf8"
 
 	"github.com/urfave/cli/v2"
 
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/money"
+	"github.com/joulecloud/joule/settlement/textfile"
 )
 
 // JobOptions are what `joule run` runs.
 type JobOptions struct {
+	JobSpec
+	Detach bool
+}
+
+// JobSpec has the fields of batch.Spec, so that this package needn't import Nomad's API.
+type JobSpec struct {
 	Image          string
 	Command        []string
 	Name           string // "": made up
@@ -27,14 +37,22 @@ type JobOptions struct {
 	MaxPrice       map[string]string // USD per hour, by base, cpu, gpu and memory
 	Budget         string
 	Cheapest       []string // hosts, those that ask the least first
-	Detach         bool
+
+	Label               string // bills it with the other runs that have this label
+	Network             string // "none", "bridge" or "host"; "": what the host gives
+	LogBufferMiB        int    // of each stream that the host keeps
+	Stdin               bool
+	In, Out, Checkpoint string // directories of this machine; "": none
+	CheckpointEvery     time.Duration
+	TimeLimit, MaxWait  time.Duration // 0: none
 }
 
 func (b *builder) run() *cli.Command {
 	return b.command(leaf{
 		name: "run", usage: "run a command of an image on the cheapest host that has room", args: []string{"IMAGE", "[COMMAND…]"},
 		description: "It is a batch job of Nomad's, which NOMAD_ADDR, NOMAD_TOKEN and NOMAD_NAMESPACE name as for nomad itself. While no host fits, it waits and says what is missing. " +
-			"Ctrl-C stops it; the exit code is the command's. Example: joule run --memory 2048 --gpus 1 python:3.13 -- python -c 'print(1)'",
+			"From COMMAND on, flags are the command's. Ctrl-C, a closed pipe and a closed terminal stop it. The exit code is the command's, or 123 if output or files are incomplete, " +
+			"124 at a time limit, 125 if something else stopped it. Example: joule run --memory 2048 --gpus 1 python:3.13 -- python -c 'print(1)'",
 		flags: []cli.Flag{
 			&cli.StringFlag{Name: "name", Usage: "of the job: a `NAME`; made up if unset"},
 			&cli.StringFlag{Name: "namespace", Usage: "the customer's `NAMESPACE` in Nomad; NOMAD_NAMESPACE if unset"},
@@ -42,9 +60,19 @@ func (b *builder) run() *cli.Command {
 			&cli.StringFlag{Name: "memory", Value: "300", Usage: "`MIB` that it may use"},
 			&cli.StringFlag{Name: "gpus", Value: "0", Usage: "`NUMBER` of GPUs"},
 			&cli.StringFlag{Name: "gpu-model", Usage: "`PATTERN` that the GPUs' model matches, such as H100"},
-			&cli.StringSliceFlag{Name: "env", Usage: "an environment variable, `NAME=VALUE`"},
+			&cli.GenericFlag{Name: "env", Value: &verbatim{}, Usage: "an environment variable, `NAME=VALUE`; may be repeated"},
 			&cli.StringFlag{Name: "max-price", Usage: "the dearest `PRICES` that it takes, in USD per hour: base=0.36,cpu=0.04,gpu=2.5,memory=0.01"},
 			&cli.StringFlag{Name: "budget", Usage: "the most that it may cost, an `AMOUNT` in USD"},
+			&cli.StringFlag{Name: "label", Usage: "a `LABEL` for several runs: joule bill --job LABEL bills them together"},
+			&cli.StringFlag{Name: "network", Usage: "`MODE`: bridge (the internet), host or none; if unset, the host's where its supplier shares it, else none"},
+			&cli.BoolFlag{Name: "stdin", Aliases: []string{"i"}, Usage: "pass standard input to the command"},
+			&cli.StringFlag{Name: "in", Usage: "a `DIR` that is copied to /in before the command begins"},
+			&cli.StringFlag{Name: "out", Usage: "a `DIR` to which /out is copied when the command has ended"},
+			&cli.StringFlag{Name: "checkpoint", Usage: "a `DIR` that keeps a copy of /checkpoint, from which the command goes on after a lost host"},
+			&cli.StringFlag{Name: "checkpoint-every", Value: "30s", Usage: "the `TIME` between copies of /checkpoint"},
+			&cli.StringFlag{Name: "time-limit", Usage: "the `TIME` after which the command is stopped, such as 2h"},
+			&cli.StringFlag{Name: "max-wait", Usage: "the longest `TIME` to wait for the command to begin"},
+			&cli.StringFlag{Name: "log-buffer", Value: "280", Usage: "`MIB` of output that the host keeps until it is fetched"},
 			&cli.BoolFlag{Name: "detach", Usage: "return once it is submitted"},
 		},
 		run: runJob,
@@ -60,13 +88,13 @@ func runJob(in *invocation) error {
 	if in.json && !in.c.Bool("detach") {
 		return invalid("", "--output json: needs --detach, else the output is the command's")
 	}
-	o := JobOptions{Image: in.arg(0), Command: in.c.Args().Tail(), Name: in.c.String("name"), Namespace: in.c.String("namespace"),
-		GPUModel: in.c.String("gpu-model"), Env: map[string]string{}, MaxPrice: map[string]string{}, Detach: in.c.Bool("detach")}
+	o := JobOptions{JobSpec: JobSpec{Image: in.arg(0), Command: in.c.Args().Tail(), Name: in.c.String("name"), Namespace: in.c.String("namespace"),
+		GPUModel: in.c.String("gpu-model"), Env: map[string]string{}, MaxPrice: map[string]string{}}, Detach: in.c.Bool("detach")}
 	for _, n := range []struct {
 		flag  string
 		least uint64
 		into  *int
-	}{{"cpu", 1, &o.CPU}, {"memory", 10, &o.MemoryMiB}, {"gpus", 0, &o.GPUs}} {
+	}{{"cpu", 1, &o.CPU}, {"memory", 10, &o.MemoryMiB}, {"gpus", 0, &o.GPUs}, {"log-buffer", 10, &o.LogBufferMiB}} {
 		v, err := parseUint("--"+n.flag, in.c.String(n.flag), n.least, 1<<30)
 		if err != nil {
 			return err
@@ -76,12 +104,8 @@ func runJob(in *invocation) error {
 	if o.GPUModel != "" && o.GPUs == 0 {
 		return invalid("", "--gpu-model: needs --gpus")
 	}
-	for _, e := range in.c.StringSlice("env") {
-		name, value, ok := strings.Cut(e, "=")
-		if !ok || name == "" {
-			return invalid("", "--env: want NAME=VALUE, got %q", short(e))
-		}
-		o.Env[name] = value
+	if err := cmp.Or(in.readJobText(&o), in.readJobTimes(&o), in.readJobTransfers(&o)); err != nil {
+		return err
 	}
 	var err error
 	if o.Budget = in.c.String("budget"); o.Budget != "" {
@@ -106,6 +130,72 @@ func runJob(in *invocation) error {
 		})
 	case exit != 0:
 		return &commandEnded{exit}
+	}
+	return nil
+}
+
+var labelPattern = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$`)
+
+// readJobText reads the variables, the label and the network. It refuses bytes that aren't
+// UTF-8, which Nomad's JSON would replace.
+func (in *invocation) readJobText(o *JobOptions) error {
+	for _, word := range o.Command {
+		if !utf8.ValidString(word) {
+			return invalid("", "COMMAND: must be UTF-8 (got %q)", short(word))
+		}
+	}
+	for _, e := range *in.c.Generic("env").(*verbatim) {
+		name, value, ok := strings.Cut(e, "=")
+		if name = strings.TrimSpace(textfile.Trim(name)); !ok || name == "" {
+			return invalid("", "--env: want NAME=VALUE, got %q", short(e))
+		}
+		if !utf8.ValidString(e) {
+			return invalid("", "--env: must be UTF-8 (got %q)", short(e))
+		}
+		o.Env[name] = value
+	}
+	if o.Label = in.c.String("label"); in.c.IsSet("label") && !labelPattern.MatchString(o.Label) {
+		return invalid("", "--label: must be 1 to 64 letters, digits, dots, dashes and underscores, a letter or digit first (got %q)", short(o.Label))
+	}
+	if o.Network = in.c.String("network"); in.c.IsSet("network") && !slices.Contains([]string{"bridge", "host", "none"}, o.Network) {
+		return invalid("", "--network: must be bridge, host or none (got %q)", short(o.Network))
+	}
+	return nil
+}
+
+func (in *invocation) readJobTimes(o *JobOptions) error {
+	const most = 365 * 24 * time.Hour
+	read := func(flag string, into *time.Duration) (err error) {
+		text := in.c.String(flag)
+		if text == "" && !in.c.IsSet(flag) {
+			return nil
+		}
+		if *into, err = time.ParseDuration(text); err != nil || *into < time.Second || *into > most {
+			return invalid("", "--%s: must be a time from 1s to 8760h, such as 30m (got %q)", flag, short(text))
+		}
+		return nil
+	}
+	return cmp.Or(read("time-limit", &o.TimeLimit), read("max-wait", &o.MaxWait), read("checkpoint-every", &o.CheckpointEvery))
+}
+
+// readJobTransfers reads the flags that need `joule run` to stay.
+func (in *invocation) readJobTransfers(o *JobOptions) error {
+	// The init and its requests count as the task's memory.
+	const leastMemoryMiB = 32
+	o.Stdin, o.In, o.Out, o.Checkpoint = in.c.Bool("stdin"), in.c.String("in"), in.c.String("out"), in.c.String("checkpoint")
+	for _, flag := range []string{"stdin", "in", "out", "checkpoint", "max-wait"} {
+		switch {
+		case !in.c.IsSet(flag), flag == "stdin" && !o.Stdin:
+		case in.c.String(flag) == "":
+			return invalid("", "--%s: must not be empty", flag)
+		case o.Detach:
+			return invalid("", "--%s: can't go with --detach, since joule run must stay for it", flag)
+		case flag != "max-wait" && o.MemoryMiB < leastMemoryMiB:
+			return invalid("", "--memory: must be at least %d with --%s (got %d)", leastMemoryMiB, flag, o.MemoryMiB)
+		}
+	}
+	if in.c.IsSet("checkpoint-every") && o.Checkpoint == "" {
+		return invalid("", "--checkpoint-every: needs --checkpoint")
 	}
 	return nil
 }

@@ -34,19 +34,26 @@ func (f *fixture) asleep(t *testing.T, d time.Duration) task {
 // own program, and a sleep.
 func (f *fixture) pushImage(t *testing.T, tag string) string {
 	t.Helper()
+	programs := imagePrograms(t, "../../driver/hostd/testdata/escape", "./testdata/sleep")
+	return f.pushFiles(t, tag, map[string]string{"escape": filepath.Join(programs, "escape"), "sleep": filepath.Join(programs, "sleep")})
+}
+
+// imagePrograms builds static programs, and returns their directory.
+func imagePrograms(t *testing.T, packages ...string) string {
+	t.Helper()
 	programs, err := filepath.Abs("programs") // where the machine has no Go (driver/vm)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if !exists(programs) {
 		programs = t.TempDir()
-		cmd := exec.Command("go", "build", "-trimpath", "-ldflags=-s -w", "-o", programs, "../../driver/hostd/testdata/escape", "./testdata/sleep")
+		cmd := exec.Command("go", append([]string{"build", "-trimpath", "-ldflags=-s -w", "-o", programs}, packages...)...)
 		cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
 		if out, err := cmd.CombinedOutput(); err != nil {
 			t.Fatalf("build the image's programs: %v\n%s", err, out)
 		}
 	}
-	return f.pushFiles(t, tag, map[string]string{"escape": filepath.Join(programs, "escape"), "sleep": filepath.Join(programs, "sleep")})
+	return programs
 }
 
 // pushFiles puts an image into the cluster's registry whose /bin has what is named:

@@ -183,7 +183,7 @@ func testDisk(t *testing.T) (path string) {
 		fmt.Fprintf(script, "echo '%s%s'\ncd /tests/%s && ./tests -test.v=test2json -test.timeout=8m '-test.run=%s' \"$skip\" %s\necho '%s'\n", begin, s.pkg, s.pkg, pattern, s.args, end)
 	}
 	run("env", "CGO_ENABLED=0", "go", "build", "-trimpath", "-ldflags=-s -w", "-o", filepath.Join(dir, "cli/e2e/programs")+"/",
-		"./driver/hostd/testdata/escape", "./cli/e2e/testdata/sleep")
+		"./driver/hostd/testdata/escape", "./cli/e2e/testdata/sleep", "./cli/e2e/testdata/steps")
 	run("cp", "-r", "bin", "jobs", dir)
 	run("mkdir", "-p", filepath.Join(dir, "build"))
 	run("cp", "-r", "build/bin", filepath.Join(dir, "build"))

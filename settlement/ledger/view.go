@@ -296,3 +296,12 @@ func CostNUSD(t Totals, p Prices) NUSD {
 	}
 	return cost(&t, &p)
 }
+
+// LeaseOfInvocation returns the lease of one start of an allocation's task.
+func (l *Ledger) LeaseOfInvocation(alloc, task, invocation string) (Lease, bool) {
+	id, ok := leaseKeyed(l, alloc, task, invocation)
+	if !ok {
+		return Lease{}, false
+	}
+	return l.Lease(id)
+}

@@ -46,6 +46,10 @@ func lack(why string) string {
 		return "without such a GPU"
 	case strings.HasPrefix(why, "devices"):
 		return "whose GPUs are in use"
+	case why == "missing network", strings.HasPrefix(why, "${attr.driver.joule.host_network}"), strings.HasPrefix(why, "${attr.plugins.cni."):
+		return "without such a network"
+	case strings.HasPrefix(why, "${attr.driver.joule.batch_init}"):
+		return "whose joule is too old for files, standard input and time limits"
 	case why == "memory":
 		return "without so much free memory"
 	case why == "cpu", why == "cores":

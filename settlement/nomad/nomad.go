@@ -44,6 +44,7 @@ type Task struct {
 	Parent    string // the job that Job is a dispatched or periodic run of; "": none
 	Group     string
 	Name      string
+	RerunOf   string // the allocation in which this batch task began before; "": none
 	NodeID    string
 	Host      string // the node's HostAttribute; "" when it publishes none
 	// What Nomad granted.
@@ -87,6 +88,11 @@ func (c *Client) Task(ctx context.Context, allocID, task string) (*Task, error) 
 	t, err := describe(alloc, node, task)
 	if err == nil && t.Scaled && t.Rollout.AwaitReady && c.placedByScaling(ctx, alloc) {
 		t.Rollout.AwaitReady, t.Rollout.Trial = false, false
+	}
+	if err == nil && t.Slots == 0 {
+		if t.RerunOf, err = c.earlierRun(ctx, alloc, task); err != nil {
+			return nil, err
+		}
 	}
 	return t, err
 }

@@ -173,10 +173,11 @@ func (n names) host(id ledger.HostID) string {
 
 func (n names) lease(v *ledger.Lease) *joulev1.Lease {
 	job, group := jobOf(v.Job, v.Group)
+	group, rerunOf := cutRerun(group)
 	out := &joulev1.Lease{
 		Id: uint64(v.ID), Customer: n.customer(v.Customer), Supplier: n.supplier(v.Supplier),
 		Host: n.host(v.Host), Class: className(v.Class),
-		Job: job, Group: group, Task: v.Task, AllocId: v.Alloc, Invocation: v.Invocation,
+		Job: job, Group: group, Task: v.Task, AllocId: v.Alloc, Invocation: v.Invocation, RerunOfAllocId: rerunOf,
 		State: "open", Reason: closeReasonName(v.Reason),
 		OpenedUnixMs: int64(v.Opened), ClosedUnixMs: int64(v.Closed),
 		Prices: apiPrices(v.Prices), Resources: apiResources(v.Resources),

@@ -57,7 +57,8 @@ func (n names) fact(out *joulev1.JournalEntry, fact ledger.Fact) {
 	say := func(kind, format string, args ...any) { out.Kind, out.Text = kind, fmt.Sprintf(format, args...) }
 	switch f := fact.(type) {
 	case *ledger.LeaseOpened:
-		say("lease opened", "%s/%s/%s on %s for %s", f.Job, f.Group, f.Task, n.host(f.Host), n.customer(f.Customer))
+		group, rerunOf := cutRerun(f.Group)
+		say("lease opened", "%s/%s/%s on %s for %s%s", f.Job, group, f.Task, n.host(f.Host), n.customer(f.Customer), markRerun("", rerunOf))
 	case *ledger.LeaseClosed:
 		say("lease closed", "%s", closeReasonName(f.Reason))
 	case *ledger.RecordRefused:

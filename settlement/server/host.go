@@ -84,16 +84,14 @@ func (s *Server) OpenLease(ctx context.Context, r *joulev1.OpenLeaseRequest) (*j
 	}
 	job, group := terms(task)
 	cmd := &ledger.OpenLease{
-		Host: host.Name, Namespace: task.Namespace, Job: job, Group: group, Task: task.Name,
+		Host: host.Name, Namespace: task.Namespace, Job: job, Group: markRerun(group, task.RerunOf), Task: task.Name,
 		Alloc: r.AllocId, Invocation: r.Invocation,
 		Resources: ledger.Resources{MilliCores: task.MilliCores, MemoryMiB: task.MemoryMiB, GPUs: uint32(len(task.Devices))},
 		MaxPrices: ledger.Prices{Base: ledger.NUSD(task.MaxBase), CPU: ledger.NUSD(task.MaxCPU),
 			GPU: ledger.NUSD(task.MaxGPU), Memory: ledger.NUSD(task.MaxMemory)},
 		Budget: ledger.NUSD(task.BudgetNUSD), Devices: task.Devices, Slots: task.Slots,
 	}
-	// The lease's natural key (allocation, task, invocation) makes a repeat
-	// harmless.
-	res, err := s.submit(ctx, rand.Text(), cmd)
+	res, err := s.submitOpen(ctx, cmd)
 	if err != nil {
 		return nil, err
 	}

@@ -7,6 +7,7 @@ import (
 
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/ledger"
+	"github.com/joulecloud/joule/settlement/nomad"
 )
 
 // leasesPerRead bounds how many leases are looked at while commands wait.
@@ -179,7 +180,7 @@ func ofJobs(customer ledger.CustomerID, job string) leaseList {
 			jobs = append(jobs, parent)
 		}
 		for _, name := range l.JobsUnder(customer, job) {
-			if parentOf(name) == job {
+			if parentOf(name) == job || nomad.HasLabel(name, job) {
 				jobs = append(jobs, name)
 			}
 		}

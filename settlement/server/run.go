@@ -42,9 +42,9 @@ func isRun(s string) bool {
 	return strings.HasPrefix(s, "dispatch-") || strings.HasPrefix(s, "periodic-")
 }
 
-// ofJob reports whether a lease is of a job, or of one of its runs; "" is any job.
+// ofJob reports whether a lease is of a job, of one of its runs, or has it as its label; "" is any job.
 func ofJob(want string, v *ledger.Lease) bool {
-	if want == "" || want == v.Job {
+	if want == "" || want == v.Job || nomad.HasLabel(v.Job, want) {
 		return true
 	}
 	job, _ := jobOf(v.Job, v.Group)

@@ -1891,7 +1891,8 @@ type Lease struct {
 	PayIn            Currency               `protobuf:"varint,29,opt,name=pay_in,json=payIn,proto3,enum=joule.v1.Currency" json:"pay_in,omitempty"`
 	LastSeq          uint64                 `protobuf:"varint,30,opt,name=last_seq,json=lastSeq,proto3" json:"last_seq,omitempty"`
 	BudgetNusd       int64                  `protobuf:"varint,31,opt,name=budget_nusd,json=budgetNusd,proto3" json:"budget_nusd,omitempty"`
-	Refunded         int64                  `protobuf:"varint,32,opt,name=refunded,proto3" json:"refunded,omitempty"` // by corrections, in pay_in's currency; in a bill and where a lease is explained
+	Refunded         int64                  `protobuf:"varint,32,opt,name=refunded,proto3" json:"refunded,omitempty"`                                      // by corrections, in pay_in's currency; in a bill and where a lease is explained
+	RerunOfAllocId   string                 `protobuf:"bytes,33,opt,name=rerun_of_alloc_id,json=rerunOfAllocId,proto3" json:"rerun_of_alloc_id,omitempty"` // the allocation in which this batch task began before, as on a drained or lost host
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -2148,6 +2149,13 @@ func (x *Lease) GetRefunded() int64 {
 		return x.Refunded
 	}
 	return 0
+}
+
+func (x *Lease) GetRerunOfAllocId() string {
+	if x != nil {
+		return x.RerunOfAllocId
+	}
+	return ""
 }
 
 type ExplainLeaseRequest struct {
@@ -5009,7 +5017,7 @@ const file_joule_v1_settlement_proto_rawDesc = "" +
 	"\awall_ms\x18\x01 \x01(\x04R\x06wallMs\x12\x15\n" +
 	"\x06cpu_ms\x18\x02 \x01(\x04R\x05cpuMs\x12\x15\n" +
 	"\x06gpu_ms\x18\x03 \x01(\x04R\x05gpuMs\x12\"\n" +
-	"\rmemory_mib_ms\x18\x04 \x01(\x04R\vmemoryMibMs\"\xc5\a\n" +
+	"\rmemory_mib_ms\x18\x04 \x01(\x04R\vmemoryMibMs\"\xf0\a\n" +
 	"\x05Lease\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1a\n" +
 	"\bcustomer\x18\x02 \x01(\tR\bcustomer\x12\x1a\n" +
@@ -5046,7 +5054,8 @@ const file_joule_v1_settlement_proto_rawDesc = "" +
 	"\blast_seq\x18\x1e \x01(\x04R\alastSeq\x12\x1f\n" +
 	"\vbudget_nusd\x18\x1f \x01(\x03R\n" +
 	"budgetNusd\x12\x1a\n" +
-	"\brefunded\x18  \x01(\x03R\brefunded\"j\n" +
+	"\brefunded\x18  \x01(\x03R\brefunded\x12)\n" +
+	"\x11rerun_of_alloc_id\x18! \x01(\tR\x0ererunOfAllocId\"j\n" +
 	"\x13ExplainLeaseRequest\x12\x19\n" +
 	"\blease_id\x18\x01 \x01(\x04R\aleaseId\x12\x1b\n" +
 	"\tafter_seq\x18\x02 \x01(\x04R\bafterSeq\x12\x1b\n" +

@@ -1,0 +1,47 @@
+package batch
+
+import (
+	"context"
+	"errors"
+	"sync"
+)
+
+// attempt moves the input, output and files of one allocation. A run has another attempt when
+// its host is lost.
+type attempt struct {
+	*follower
+	alloc     string
+	running   context.Context // ends with the task
+	taskEnded context.CancelFunc
+	cancel    context.CancelFunc
+	workers   sync.WaitGroup
+
+	// The workers set these.
+	wroteStdout       bool
+	logsErr, filesErr error
+}
+
+func (f *follower) begin(ctx context.Context, alloc string) *attempt {
+	a := &attempt{follower: f, alloc: alloc}
+	ctx, a.cancel = context.WithCancel(ctx)
+	a.running, a.taskEnded = context.WithCancel(ctx)
+	a.workers.Go(func() { a.logsErr = a.copyLogs(ctx) })
+	if f.spec.transfers() {
+		a.workers.Go(func() { a.filesErr = a.transfer(a.running) })
+	}
+	return a
+}
+
+// finish waits for the rest of an ended task's output, and returns what didn't arrive. If the
+// task is not known to have ended, its host is gone and finish doesn't wait.
+func (a *attempt) finish() error {
+	defer a.cancel()
+	if a.running.Err() == nil {
+		a.cancel()
+	}
+	a.workers.Wait()
+	if err := errors.Join(a.logsErr, a.filesErr); err != nil {
+		return &Error{exitIncomplete, err}
+	}
+	return nil
+}

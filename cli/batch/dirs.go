@@ -1,0 +1,124 @@
+package batch
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"slices"
+	"syscall"
+
+	"github.com/joulecloud/joule/driver/batchinit"
+	"github.com/joulecloud/joule/driver/dirstream"
+)
+
+// dir is a directory of this machine that the task has too.
+type dir struct {
+	name          string // of its flag, and of the directory in the task's root
+	local         string
+	sent, fetched bool
+}
+
+func (d dir) remote() string { return "/" + d.name }
+
+func (d dir) fault(err error) error {
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("--%s %q: %w", d.name, d.local, err)
+}
+
+func (s *Spec) checkpointDir() dir {
+	return dir{name: "checkpoint", local: s.Checkpoint, sent: true, fetched: true}
+}
+
+// dirs lists the checkpoint before the results, since a stopped task has little time for both.
+func (s *Spec) dirs() []dir {
+	all := []dir{{name: "in", local: s.In, sent: true}, s.checkpointDir(), {name: "out", local: s.Out, fetched: true}}
+	return slices.DeleteFunc(all, func(d dir) bool { return d.local == "" })
+}
+
+// prepareDirs refuses directories that can't be used before anything is paid for, and then makes
+// those that are to receive files.
+func (s *Spec) prepareDirs() error {
+	for _, d := range s.dirs() {
+		_, err := os.Stat(d.local + "/")
+		if err == nil && d.sent {
+			_, err = dirstream.Fingerprint(d.local)
+		}
+		if err != nil && (!d.fetched || !errors.Is(err, fs.ErrNotExist)) {
+			return d.fault(err)
+		}
+	}
+	for _, d := range s.dirs() {
+		if d.fetched {
+			if err := makeWritable(d.local); err != nil {
+				return d.fault(err)
+			}
+		}
+	}
+	return nil
+}
+
+func makeWritable(path string) error {
+	if err := os.MkdirAll(path, 0o777); err != nil {
+		return err
+	}
+	const writeAndSearch = 0o3
+	return syscall.Access(path, writeAndSearch)
+}
+
+// isLocal reports whether a transfer failed at this machine's files, where repeating won't help.
+func isLocal(err error) bool {
+	_, path := errors.AsType[*fs.PathError](err)
+	_, rename := errors.AsType[*os.LinkError](err)
+	return path || rename || errors.Is(err, dirstream.ErrTooLarge)
+}
+
+func (a *attempt) send(ctx context.Context, d dir) error {
+	r, w := io.Pipe()
+	defer func() { _ = r.Close() }()
+	go func() { w.CloseWithError(dirstream.Pack(w, d.local)) }()
+	return a.request(ctx, r, io.Discard, batchinit.Put, d.remote())
+}
+
+// fetch copies the task's directory here, and returns the names that it refused to make.
+func (a *attempt) fetch(ctx context.Context, d dir) (refused []string, err error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	r, w := io.Pipe()
+	input, received := io.Pipe() // the request lasts until its input ends
+	over := make(chan struct{})
+	go func() {
+		defer close(over)
+		w.CloseWithError(a.request(ctx, input, w, batchinit.Get, d.remote()))
+	}()
+	got, err := dirstream.Unpack(r, d.local, dirstream.InnerLinks)
+	if err := errors.Join(err, r.Close(), received.Close()); err != nil {
+		return nil, err
+	}
+	<-over
+	if d == a.spec.checkpointDir() {
+		err = prune(d.local, a.checkpoint, got.Names)
+		a.checkpoint = got.Names
+	}
+	return got.Refused, err
+}
+
+// prune removes what the previous checkpoint had and the current one lacks, so that old ones
+// don't pile up. Files that never came from the task stay.
+func prune(path string, previous, current []string) error {
+	root, err := os.OpenRoot(path)
+	if err != nil {
+		return err
+	}
+	current = slices.Sorted(slices.Values(current))
+	for _, name := range slices.Backward(previous) { // files before their directory
+		if _, kept := slices.BinarySearch(current, name); !kept {
+			_ = root.Remove(name) // it is gone, or the user has put something into it
+		}
+	}
+	return root.Close()
+}

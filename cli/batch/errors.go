@@ -1,0 +1,62 @@
+package batch
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+	"strings"
+	"syscall"
+
+	"github.com/hashicorp/nomad/api"
+
+	"github.com/joulecloud/joule/driver/batchinit"
+	"github.com/joulecloud/joule/settlement/refusal"
+)
+
+// The exit codes of a run that didn't end with its command's own.
+const (
+	exitCantBegin  = refusal.ExitInternal
+	exitInvalid    = refusal.ExitInvalid
+	exitBudget     = refusal.ExitInsufficient
+	exitIncomplete = 123 // input, output or files didn't arrive whole
+	exitTimeout    = batchinit.ExitTimeLimit
+	exitStopped    = 125
+	exitSignal     = 128 // plus the signal's number
+)
+
+// Error is why a run failed, with the exit code for that.
+type Error struct {
+	Exit  int
+	Cause error
+}
+
+func (e *Error) Error() string { return e.Cause.Error() }
+
+func failure(exit int, format string, args ...any) error {
+	return &Error{exit, fmt.Errorf(format, args...)}
+}
+
+// Interrupted is the cause with which to cancel a run's context when a signal arrives.
+func Interrupted(sig syscall.Signal) error {
+	return failure(exitSignal+int(sig), "stopped by a signal: %v", sig)
+}
+
+func writeError(stream string, err error) error {
+	if errors.Is(err, syscall.EPIPE) {
+		return failure(exitSignal+int(syscall.SIGPIPE), "stopped: %s was closed", stream)
+	}
+	return failure(exitIncomplete, "stopped: %s: %w", stream, err)
+}
+
+// status is the HTTP status of one of Nomad's errors; 0: it has none.
+func status(err error) int {
+	if e, ok := errors.AsType[api.UnexpectedResponseError](err); ok {
+		return e.StatusCode()
+	}
+	return 0
+}
+
+// forbidden reports whether Nomad refuses the token. Its streams say so only in words.
+func forbidden(err error) bool {
+	return err != nil && (status(err) == http.StatusForbidden || strings.Contains(err.Error(), api.PermissionDeniedErrorContent))
+}

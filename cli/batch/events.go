@@ -1,0 +1,53 @@
+package batch
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"syscall"
+
+	"github.com/hashicorp/nomad/api"
+)
+
+// taskState is the state of an allocation's task; an empty one until its host has reported any.
+func taskState(a *api.AllocationListStub) *api.TaskState {
+	return cmp.Or(a.TaskStates[taskName], &api.TaskState{})
+}
+
+func hasEnded(a *api.AllocationListStub) bool {
+	return taskState(a).State == "dead" || a.ClientStatus == api.AllocClientStatusFailed
+}
+
+// outcome reads a termination. The driver gives it a message where the host stopped the task.
+func outcome(name string, e *api.TaskEvent) (exit int, err error) {
+	switch {
+	case e.Details["oom_killed"] == "true":
+		return 0, failure(exitSignal+int(syscall.SIGKILL), "%s was stopped: it used more memory than --memory allows", name)
+	case e.Message != "":
+		return 0, failure(exitStopped, "%s was stopped: %s", name, e.Message)
+	case e.Signal != 0:
+		return 0, failure(exitSignal+e.Signal, "%s was stopped by a signal: %v", name, syscall.Signal(e.Signal))
+	}
+	return e.ExitCode, nil
+}
+
+// whyFailed says why a task didn't begin, or why its Nomad client killed it.
+func whyFailed(a *api.AllocationListStub) string {
+	for _, e := range taskState(a).Events {
+		if e.FailsTask || slices.Contains([]string{api.TaskDriverFailure, api.TaskSetupFailure, api.TaskFailedValidation, api.TaskKilling}, e.Type) {
+			if _, text, ok := strings.Cut(e.DisplayMessage, " desc = "); ok { // gRPC's wrapping
+				return text
+			}
+			return e.DisplayMessage
+		}
+	}
+	return cmp.Or(a.ClientDescription, "Nomad doesn't say why")
+}
+
+// lacksBudget recognizes the ledger's refusal of a job whose budget is too small.
+func lacksBudget(why string) bool { return strings.Contains(why, " left of its budget of ") }
+
+// lacksFunds recognizes the ledger's refusals that a deposit ends.
+func lacksFunds(why string) bool {
+	return !lacksBudget(why) && (strings.Contains(why, "slice of this task needs") || strings.Contains(why, `" owes `))
+}

@@ -1,0 +1,103 @@
+package batch
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/nomad/api"
+
+	"github.com/joulecloud/joule/driver/batchinit"
+)
+
+const (
+	// stallMax is how long a request may move no byte. It is less than the init's patience.
+	stallMax = time.Minute
+	// retries is how often a failed request is repeated, after pauses that double: 25 s in all.
+	retries = 7
+)
+
+// request makes one request of the task's init, through Nomad's exec.
+func (a *attempt) request(ctx context.Context, in io.Reader, out io.Writer, verb string, args ...string) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	if verb != batchinit.Stdin { // which may rest for any time
+		dog := watchdog{time.AfterFunc(stallMax, func() { cancel(fmt.Errorf("nothing moved for %v", stallMax)) })}
+		defer dog.Stop()
+		in, out = io.TeeReader(in, dog), io.MultiWriter(out, dog)
+	}
+	done := make(chan error, 1)
+	go func() { // Exec ignores ctx while it connects
+		var said shortText
+		// Without a node's id, Exec goes through NOMAD_ADDR and doesn't dial the host.
+		exit, err := a.nomad.Allocations().Exec(ctx, &api.Allocation{ID: a.alloc}, taskName, false,
+			append([]string{batchinit.Program, batchinit.Flag, verb}, args...), in, out, &said, nil, a.query(ctx))
+		if err == nil && exit != 0 {
+			err = fmt.Errorf("on the host: %s", cmp.Or(said.String(), fmt.Sprint("exit code ", exit)))
+		}
+		done <- err
+	}()
+	select {
+	case err := <-done:
+		return err
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
+
+// ask makes a request without input, and returns its answer.
+func (a *attempt) ask(ctx context.Context, verb string, args ...string) (string, error) {
+	var answer shortText
+	err := a.request(ctx, strings.NewReader(""), &answer, verb, args...)
+	return answer.String(), err
+}
+
+// tell makes a request without input or answer, and repeats it if it fails.
+func (a *attempt) tell(ctx context.Context, verb string) error {
+	return retry(ctx, func() error {
+		_, err := a.ask(ctx, verb)
+		return err
+	})
+}
+
+// retry repeats do while it fails for a reason that may pass.
+func retry(ctx context.Context, do func() error) error {
+	for n := 0; ; n++ {
+		err := do()
+		if err == nil || forbidden(err) || isLocal(err) || n == retries || !pause(ctx, lookEvery<<n) {
+			return err
+		}
+	}
+}
+
+// watchdog puts its timer back whenever bytes pass.
+type watchdog struct{ *time.Timer }
+
+func (w watchdog) Write(p []byte) (int, error) {
+	w.Reset(stallMax)
+	return len(p), nil
+}
+
+// shortText keeps the beginning of what a host says. Exec may still write to it after returning.
+type shortText struct {
+	mu   sync.Mutex
+	text []byte
+}
+
+func (s *shortText) Write(p []byte) (int, error) {
+	const most = 1024
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.text = append(s.text, p[:min(len(p), most-len(s.text))]...)
+	return len(p), nil
+}
+
+func (s *shortText) String() string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return strings.TrimSpace(string(s.text))
+}

@@ -1,0 +1,136 @@
+package batch
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"path"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/nomad/api"
+)
+
+// fakeNomad plays one job, for what a real Nomad does only by a race or a fault.
+type fakeNomad struct {
+	allocs   [][]api.AllocationListStub // one list for each look; the last one stays
+	logs     map[string]string
+	brokenAt string // the first read of this log breaks off
+	denied   string // part of the paths that the token may not use
+
+	mu  sync.Mutex
+	job *api.Job
+}
+
+func (n *fakeNomad) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for _, header := range []string{"X-Nomad-Index", "X-Nomad-LastContact"} {
+		w.Header().Set(header, "1")
+	}
+	var answer any = struct{}{}
+	switch p, file := r.URL.Path, path.Base(r.FormValue("path")); {
+	case n.denied != "" && strings.Contains(p, n.denied):
+		w.WriteHeader(http.StatusForbidden)
+	case p == "/v1/jobs":
+		var req api.JobRegisterRequest
+		_ = json.NewDecoder(r.Body).Decode(&req)
+		n.job = req.Job
+		n.job.Stop, n.job.Status = new(false), new("dead")
+	case n.job == nil:
+		w.WriteHeader(http.StatusNotFound)
+	case r.Method == http.MethodDelete:
+		n.job.Stop = new(true)
+	case p == "/v1/job/j":
+		answer = n.job
+	case strings.HasSuffix(p, "/allocations"):
+		answer, n.allocs = n.allocs[0], n.allocs[min(1, len(n.allocs)-1):]
+	case strings.HasPrefix(p, "/v1/allocation/"):
+		answer = api.Allocation{Job: n.job}
+	case strings.Contains(p, "/fs/ls/"):
+		files := []api.AllocFileInfo{{Name: "main.stderr.0"}}
+		for name, text := range n.logs {
+			files = append(files, api.AllocFileInfo{Name: name, Size: int64(len(text))})
+		}
+		answer = files
+	case file == n.brokenAt:
+		n.brokenAt, answer = "", "connection to the node lost"
+	default:
+		_, _ = io.WriteString(w, n.logs[file])
+		return
+	}
+	_ = json.NewEncoder(w).Encode(answer)
+}
+
+// deadAlloc is an allocation whose task began if its last event is a termination.
+func deadAlloc(index uint64, desired string, events ...*api.TaskEvent) api.AllocationListStub {
+	state := &api.TaskState{State: "dead", Events: events}
+	if events[len(events)-1].Type == api.TaskTerminated {
+		state.StartedAt = time.Now()
+	}
+	return api.AllocationListStub{ID: strings.Repeat("a", int(index)), CreateIndex: index, DesiredStatus: desired, TaskStates: map[string]*api.TaskState{taskName: state}}
+}
+
+func TestRunNeverHidesAFault(t *testing.T) {
+	type looks = [][]api.AllocationListStub
+	exited, killing := &api.TaskEvent{Type: api.TaskTerminated}, &api.TaskEvent{Type: api.TaskKilling}
+	owes := &api.TaskEvent{Type: api.TaskDriverFailure, DisplayMessage: `rpc error: desc = customer "x" owes 5.00 USD for a payment that was taken back`}
+	done, cutOff := looks{{deadAlloc(1, "run", exited)}}, deadAlloc(1, "stop", killing, exited)
+	whole := map[string]string{"main.stdout.0": "a", "main.stdout.1": "b"}
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	for name, c := range map[string]struct {
+		nomad     *fakeNomad
+		exit      int
+		out, said string
+	}{
+		"broken read":        {&fakeNomad{allocs: done, logs: whole, brokenAt: "main.stdout.1"}, 0, "ab", ""},
+		"first log deleted":  {&fakeNomad{allocs: done, logs: map[string]string{"main.stdout.1": "b"}}, 123, "b", "part of stdout is missing"},
+		"middle log deleted": {&fakeNomad{allocs: done, logs: map[string]string{"main.stdout.0": "a", "main.stdout.10": "c"}}, 123, "ac", "--log-buffer"},
+		"logs forbidden":     {&fakeNomad{allocs: done, denied: "/fs/"}, 123, "", "read-fs"},
+		"token revoked":      {&fakeNomad{denied: "/allocations"}, 125, "", "can't be followed"},
+		"debt":               {&fakeNomad{allocs: looks{{deadAlloc(1, "run", owes)}, {deadAlloc(2, "run", exited)}}, logs: whole}, 0, "ab", `waits: customer "x" owes`},
+		"never replaced":     {&fakeNomad{allocs: looks{{deadAlloc(1, "stop", killing)}}}, 125, "", "doesn't start it again"},
+		"began twice":        {&fakeNomad{allocs: looks{{cutOff}, {cutOff, deadAlloc(2, "run", exited)}}, logs: whole}, 123, "abab", "more than once"},
+		"drained when done":  {&fakeNomad{allocs: looks{{deadAlloc(1, "stop", exited), deadAlloc(2, "run", killing)}}, logs: whole}, 0, "ab", ""},
+	} {
+		srv := httptest.NewServer(c.nomad)
+		t.Cleanup(srv.Close)
+		client, err := api.NewClient(&api.Config{Address: srv.URL})
+		if err != nil {
+			t.Fatal(err)
+		}
+		wg.Go(func() {
+			var out, said bytes.Buffer
+			exit, err := (&Runner{nomad: client, out: &out, err: &said}).Run(t.Context(), &Spec{Name: "j"})
+			if failed, ok := errors.AsType[*Error](err); ok {
+				exit = failed.Exit
+				said.WriteString(err.Error())
+			}
+			if exit != c.exit || out.String() != c.out || !strings.Contains(said.String(), c.said) || err != nil && !*c.nomad.job.Stop {
+				t.Errorf("%s: got %d, %q, %q, %v; want %d, %q, %q, and a failed run's job stopped", name, exit, &out, &said, err, c.exit, c.out, c.said)
+			}
+		})
+	}
+}
+
+func TestSpoolTakesOutputThatNobodyReadsYet(t *testing.T) {
+	r, w := io.Pipe()
+	s := newSpool(t.Context(), w, func(err error) { t.Error(err) })
+	var want []byte
+	for i := range 4 * spoolInMemory {
+		data := bytes.Repeat([]byte{byte(i)}, smallChunk+i%2)
+		want = append(want, data...)
+		s.add(data)
+	}
+	got := make([]byte, len(want))
+	if _, err := io.ReadFull(r, got); err != nil || !bytes.Equal(got, want) {
+		t.Errorf("got other bytes, %v", err)
+	}
+	s.close()
+}
