@@ -129,7 +129,7 @@ func (f *follower) look(run context.Context) (*api.TaskEvent, error) {
 	case wanted && began:
 		return nil, failure(exitStopped, "%s was stopped: %s", f.name, whyFailed(last))
 	case wanted:
-		err = f.refused(ctx, whyFailed(last))
+		err = f.refused(ctx, job, whyFailed(last))
 	case began && f.spec.Stdin:
 		return nil, f.inputSpent()
 	case *job.Status == "dead":
@@ -235,7 +235,7 @@ func (f *follower) sayMissing(ctx context.Context) error {
 
 // refused handles a command that didn't begin. Where a deposit would help, it has Nomad try
 // again from time to time.
-func (f *follower) refused(ctx context.Context, why string) error {
+func (f *follower) refused(ctx context.Context, job *api.Job, why string) error {
 	switch {
 	case lacksBudget(why):
 		return failure(exitBudget, "%s can't begin: --budget is too small: %s", f.name, why)
@@ -251,6 +251,11 @@ func (f *follower) refused(ctx context.Context, why string) error {
 		return nil
 	}
 	f.againAt = time.Time{}
-	_, _, err := f.nomad.Jobs().EvaluateWithOpts(f.name, api.EvalOptions{ForceReschedule: true}, f.write(ctx))
+	// Nomad ignores a forced reschedule where a job allows no attempts, but it places a new version.
+	job.Meta[retryMeta] = fmt.Sprint(*job.Version + 1)
+	resp, _, err := f.nomad.Jobs().EnforceRegister(job, *job.JobModifyIndex, f.write(ctx))
+	if err == nil {
+		f.index = resp.JobModifyIndex
+	}
 	return err
 }

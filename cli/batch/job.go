@@ -53,6 +53,8 @@ const (
 	// runMeta is the key of the job's metadata that tells runs of one name apart. Without it Nomad
 	// would take a repeated command for the job that it has completed already.
 	runMeta = "joule_run"
+	// retryMeta is the key that changes each time a run that lacked funds is tried again.
+	retryMeta = "joule_retry"
 	// killTimeout gives a stopped task time to hand its files over. Nomad's clients allow no more by default.
 	killTimeout = 30 * time.Second
 )

@@ -142,9 +142,20 @@ func TestRunSaysWhatStoppedIt(t *testing.T) {
 			u.command(t, "--budget", fmt.Sprintf("%.5f", tenSecondsUSD()), "tick").ends(125, "was stopped")
 		},
 		"budget too small": func(t *testing.T) { u.command(t, "--budget", "0.0001").ends(6, "--budget is too small") },
-		"memory":           func(t *testing.T) { u.command(t, "eat=256").ends(137, "--memory") },
-		"time limit":       func(t *testing.T) { u.command(t, "--time-limit", "1s", "tick").ends(124, "time limit of 1s") },
-		"longest wait":     func(t *testing.T) { u.command(t, "--gpus", "1", "--max-wait", "1s").ends(124, "--max-wait") },
+		"funds that come late": func(t *testing.T) {
+			poor := fmt.Sprint("poor-", u.jobs.Add(1))
+			succeed(t, u.customer(t.Context(), poor, 1))
+			r := u.command(t, "--namespace", poor, "say=paid")
+			r.Env = u.cluster.Env()
+			r.until("waits: customer")
+			deposit := exec.CommandContext(t.Context(), u.programs.Joule, "deposit", poor, "1", "--ref", "late-"+poor)
+			deposit.Env = r.Env
+			succeed(t, deposit.Run())
+			r.prints("paid\n")
+		},
+		"memory":       func(t *testing.T) { u.command(t, "eat=256").ends(137, "--memory") },
+		"time limit":   func(t *testing.T) { u.command(t, "--time-limit", "1s", "tick").ends(124, "time limit of 1s") },
+		"longest wait": func(t *testing.T) { u.command(t, "--gpus", "1", "--max-wait", "1s").ends(124, "--max-wait") },
 	}
 	for _, sig := range []syscall.Signal{syscall.SIGINT, syscall.SIGHUP} {
 		cases[sig.String()] = func(t *testing.T) {

@@ -38,8 +38,7 @@ func (c *Client) earlierRun(ctx context.Context, alloc *api.Allocation, task str
 			earlier = a
 		}
 	}
-	// An allocation with a tracker was rescheduled, which in such a job only a person can ask for.
-	if earlier.DesiredDescription == migrated && alloc.RescheduleTracker == nil && runsOnce(group) && finished(earlier, group) {
+	if earlier.DesiredDescription == migrated && runsOnce(group) && finished(earlier, group) {
 		return "", fmt.Errorf("%w: its work ended in allocation %s before that was drained, and the job allows no second attempt", ErrNotWanted, earlier.ID)
 	}
 	return earlier.ID, nil
