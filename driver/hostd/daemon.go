@@ -150,6 +150,7 @@ func run(ctx context.Context, cfg Config, r runner, around surroundings, log *sl
 	sc := session.Default()
 	sc.Host, sc.Class, sc.Version, sc.Key = cfg.Host, cfg.Class, release.Version(), key
 	sc.BootID, sc.Servers, sc.CAFile, sc.Now = bootRaw, cfg.Servers, cfg.CAFile, around.now
+	sc.ServersFile = filepath.Join(cfg.DataDir, serversFile)
 	if _, err := rand.Read(sc.Incarnation[:]); err != nil {
 		return fmt.Errorf("make incarnation: %w", err)
 	}
@@ -180,6 +181,7 @@ func run(ctx context.Context, cfg Config, r runner, around surroundings, log *sl
 	d.wg.Go(d.checkpoints)
 	limits := container.Limits{DiskMax: cfg.Isolation.DiskMax, CacheDir: cfg.Images.CacheDir}
 	d.wg.Go(func() { limits.Watch(d.ctx, d.running) })
+	d.wg.Go(func() { r.WatchNetworks(d.ctx, d.running) })
 	d.wg.Go(d.watchAllocs)
 	d.wg.Go(d.watchNotices)
 	d.wg.Go(d.keepRelay)

@@ -11,10 +11,12 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"strings"
 	"time"
 
 	"connectrpc.com/connect"
 
+	"github.com/joulecloud/joule/keepalive"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/api/joule/v1/joulev1connect"
 	"github.com/joulecloud/joule/settlement/reload"
@@ -67,7 +69,7 @@ func newTransport(addr, caFile string) (*http.Transport, error) {
 		return nil, fmt.Errorf("server address: want http://host:port or https://host:port, got %q", addr)
 	}
 	protocols := new(http.Protocols)
-	tr := &http.Transport{Protocols: protocols}
+	tr := &http.Transport{Protocols: protocols, HTTP2: keepalive.HTTP2(keepalive.Limit), TLSHandshakeTimeout: keepalive.Limit}
 	switch u.Scheme {
 	case "http":
 		protocols.SetUnencryptedHTTP2(true)
@@ -101,7 +103,10 @@ func tlsConfig(caFile string) (*tls.Config, error) {
 // Option changes how a client calls.
 type Option func(*options)
 
-type options struct{ headers headers }
+type options struct {
+	headers  headers
+	fallback *Fallback
+}
 
 // WithToken sends a bearer's token with each call; "": none.
 func WithToken(secret string) Option { return WithTokenFrom(func() string { return secret }) }
@@ -146,6 +151,9 @@ func connection(addr, caFile string, opts []Option, outer ...connect.Interceptor
 	hc, err := HTTPClient(addr, caFile)
 	if err != nil {
 		return nil, nil, err
+	}
+	if o.fallback != nil {
+		hc.Transport = &fallbackTransport{next: hc.Transport, addr: strings.TrimRight(addr, "/"), Fallback: *o.fallback}
 	}
 	return hc, connect.WithInterceptors(append(outer, Errors(addr), o.headers)...), nil
 }
