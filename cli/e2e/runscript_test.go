@@ -244,6 +244,22 @@ func TestRunCarriesEveryByte(t *testing.T) {
 	})
 }
 
+// With --network bridge the command has an interface beside its loopback.
+func TestRunInABridgeNetwork(t *testing.T) {
+	u := newBatchUser(t)
+	if u.network.missing != "" {
+		t.Skip(u.network.missing)
+	}
+	without := u.cluster.Hosts[1] // CNI's plugins
+	_, err := u.cluster.API.DrainHost(t.Context(), &joulev1.DrainHostRequest{Host: without.Name})
+	succeed(t, err)
+	defer func() {
+		_, err := u.cluster.API.DrainHost(t.Context(), &joulev1.DrainHostRequest{Host: without.Name, Cancel: true})
+		succeed(t, err)
+	}()
+	u.command(t, "--network", "bridge", "interfaces").prints("2\n")
+}
+
 // A drain leaves a batch task alone until its deadline. One that is cut off then goes on from its
 // checkpoint on the other host, and the bill says that it ran again.
 func TestRunOnADrainedHost(t *testing.T) {

@@ -183,6 +183,9 @@ func (j *judgement) slot(free []witness.Heard) (_ *step, ask bool) {
 		if row.Suspended && s.want == ledger.MoveUnsaid {
 			return &step{to: row.Holder, host: h.Host, until: f.now, why: ledger.MoveReturned}, false
 		}
+		if s.asked.IsZero() && next != nil && len(free) <= c.promised(j.l, row.Pool) {
+			return nil, false // other holders are giving their slots up to these standbys
+		}
 		j.persuade(&h, next)
 		return nil, false
 	case next == nil && !j.surplus, !c.mayMove(j.l, f, silence, now):
@@ -202,6 +205,17 @@ func (j *judgement) slot(free []witness.Heard) (_ *step, ask bool) {
 		return &step{why: ledger.MoveHostSilent}, false
 	}
 	return nil, true
+}
+
+// promised counts the slots of a pool whose holders were asked to hand them to a standby.
+func (c *Controller) promised(l *ledger.Ledger, id ledger.PoolID) (n int) {
+	for _, at := range l.SlotsOf(id, nil) {
+		row, _ := l.Slot(at)
+		if s := c.slots[at]; s != nil && s.epoch == row.Epoch && !s.asked.IsZero() && !s.rests {
+			n++
+		}
+	}
+	return n
 }
 
 // reason is why the slot moves, or why where nothing is known.

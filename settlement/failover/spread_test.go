@@ -42,6 +42,7 @@ func TestPlannedMoves(t *testing.T) {
 		{slots: 2, members: "a1 a1 b1:starting"},
 		{slots: 2, members: "a1 b1 b1", promote: true, want: "L1>L3 promoted, none;L2>L1 spread, none;"},
 		{slots: 1, members: "a1:starting b1", want: "L1>L2 starting, none;"},
+		{slots: 2, members: "a1:starting a2:starting b1", want: "L1>L3 starting, none;"},
 		{slots: 1, members: "a1:starting b1", old: true, want: "L1>L2 promoted, none;"},
 		{slots: 1, members: "a1:unready b1:trial a1", want: "L1>L3 not ready, workload;"},
 	} {
@@ -82,6 +83,13 @@ func TestPlannedMoves(t *testing.T) {
 			for _, m := range c.Moves(1) {
 				got += fmt.Sprintf("L%d>L%d %s, %s;", m.From, m.To, m.Why, m.Why.Side())
 			}
+			_ = s.ReadHere(func(l *ledger.Ledger) {
+				for _, m := range members {
+					if at, _ := l.Place(m.Lease); at.Suspended {
+						got += fmt.Sprintf("L%d gave up for nobody;", m.Lease)
+					}
+				}
+			})
 			if got != tc.want {
 				t.Errorf("%+v: got %q", tc, got)
 			}
