@@ -219,9 +219,21 @@ func TestExecTerminal(t *testing.T) {
 	}
 }
 
+// ownGoroutines counts those of the driver and of its commands. gRPC and HTTP start theirs when
+// they like.
+func ownGoroutines() (n int) {
+	buf := make([]byte, 4<<20)
+	for stack := range strings.SplitSeq(string(buf[:runtime.Stack(buf, true)]), "\n\n") {
+		if strings.Contains(stack, "joule/driver/") || strings.Contains(stack, "os/exec.") {
+			n++
+		}
+	}
+	return n
+}
+
 func TestExecEndsWithItsContext(t *testing.T) {
 	r, cfg := execRig(t)
-	before := runtime.NumGoroutine()
+	before := ownGoroutines()
 	for _, tty := range []bool{false, true} {
 		ctx, cancel := context.WithCancel(t.Context())
 		s := &chanStream{ctx: ctx, in: make(chan *nomadpb.ExecTaskStreamingRequest)}
@@ -238,7 +250,7 @@ func TestExecEndsWithItsContext(t *testing.T) {
 			t.Errorf("tty %t: the command runs on", tty)
 		}
 	}
-	eventually(t, "no goroutine is left", func() bool { return runtime.NumGoroutine() <= before })
+	eventually(t, "no goroutine is left", func() bool { return ownGoroutines() <= before })
 }
 
 func anyCommandLine(t *testing.T, want string) bool {
