@@ -31,6 +31,7 @@ func newWorkspace(t *testing.T, files map[string]string) *workspace {
 	if err != nil {
 		t.Skip("needs tofu or terraform: make test-terraform")
 	}
+	t.Setenv("XDG_CACHE_HOME", t.TempDir()) // the joule command remembers servers there
 	w := &workspace{t: t, dir: t.TempDir(), program: program, rc: filepath.Join(t.TempDir(), "tofurc")}
 	// Whatever the user has configured, no test asks a registry.
 	mirror := filepath.Join(filepath.Dir(w.rc), "mirror")
