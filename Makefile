@@ -161,7 +161,7 @@ $(INTEROP)/connectconformance: tools/interop/go.mod tools/interop/go.sum
 
 .PHONY: test-interop
 test-interop: build $(INTEROP)/connectconformance ## run the test suites of gRPC and Connect through a gateway and a relay; needs root
-	$(GO) test -v -count=1 -timeout 10m -run TestInterop ./cli/proxybench -args -suites $(CURDIR)/$(INTEROP)
+	$(GO) test -v -count=1 -timeout 10m -run TestInterop ./tools/proxybench -args -suites $(CURDIR)/$(INTEROP)
 
 .PHONY: terraform-provider
 terraform-provider: ## build the Terraform provider: bin/terraform-provider-joule
@@ -196,7 +196,7 @@ $(VM)/debian.ext4:
 test-v2: ## run the driver's tests in a Debian whose cgroups are v2 alone (qemu; 10 minutes where it emulates)
 test-v1: ## the same with v1 alone
 test-v2 test-v1: test-%: build tools $(VM)/debian.ext4
-	$(GO) test -v -count=1 -timeout 40m -run TestMachine ./driver/vm -args -cgroups $* -disk $(CURDIR)/$(VM) $(ARGS)
+	$(GO) test -v -count=1 -timeout 40m -run TestMachine ./tools/vm -args -cgroups $* -disk $(CURDIR)/$(VM) $(ARGS)
 
 .PHONY: test-skips
 test-skips: build tools ## list the tests that skip here, and what each is missing
@@ -208,20 +208,20 @@ race: ## run the tests of what has goroutines under the race detector
 
 .PHONY: sim
 sim: ## run simulated clusters on broken networks and disks (SIM_TIME=1m, SIM_SEED=n for one again)
-	SIM_TIME=$(or $(SIM_TIME),1m) SIM_SEED=$(SIM_SEED) $(GO) test -v -count=1 -timeout 0 -run TestSimulation ./settlement/sim | grep -v -e '--- PASS: TestSimulation/' -e '=== RUN'
+	SIM_TIME=$(or $(SIM_TIME),1m) SIM_SEED=$(SIM_SEED) $(GO) test -v -count=1 -timeout 0 -run TestSimulation ./tools/sim | grep -v -e '--- PASS: TestSimulation/' -e '=== RUN'
 
 .PHONY: sim-failover
 sim-failover: ## run pools of hosts in virtual time, on broken networks (HOSTS=10000 MINUTES=1 takes minutes, HOSTS=18 MINUTES=60 half of one; SEEDS=1, SEED=n for one again)
 	SIM_HOSTS=$(or $(HOSTS),10000) SIM_MINUTES=$(or $(MINUTES),1) SIM_SEEDS=$(or $(SEEDS),1) SIM_SEED=$(SEED) \
-		$(GO) test -v -count=1 -timeout 0 -run TestS1 ./settlement/failover
+		$(GO) test -v -count=1 -timeout 0 -run TestS1 ./settlement/leader/failover
 
 .PHONY: sim-capacity
 sim-capacity: ## simulate a day of many pools that follow their users (POOLS=10000)
-	$(GO) test -v -count=1 -timeout 0 -run TestADay ./settlement/capacity -pools $(or $(POOLS),10000)
+	$(GO) test -v -count=1 -timeout 0 -run TestADay ./settlement/leader/capacity -pools $(or $(POOLS),10000)
 
 .PHONY: torture
 torture: ## break three real servers under load (ROUNDS=200, TORTURE_SEED=n); needs root
-	ROUNDS=$(or $(ROUNDS),200) TORTURE_SEED=$(TORTURE_SEED) $(GO) test -v -count=1 -timeout 0 -run TestTorture ./settlement/torture
+	ROUNDS=$(or $(ROUNDS),200) TORTURE_SEED=$(TORTURE_SEED) $(GO) test -v -count=1 -timeout 0 -run TestTorture ./tools/servertorture
 
 .PHONY: torture-failover
 torture-failover: build tools ## break hosts, networks and servers under pools of tasks (N=1000, SEED=n); needs root
@@ -230,7 +230,7 @@ torture-failover: build tools ## break hosts, networks and servers under pools o
 
 .PHONY: mutants
 mutants: ## plant faults in the code one by one; each must be noticed by a test (ARGS="-run regexp")
-	$(GO) run ./cli/mutants $(ARGS)
+	$(GO) run ./tools/mutants $(ARGS)
 
 .PHONY: fuzz
 fuzz: ## fuzz every target for a while (FUZZ_TIME=30s)
@@ -243,7 +243,7 @@ fuzz: ## fuzz every target for a while (FUZZ_TIME=30s)
 
 .PHONY: model
 model: $(if $(shell command -v spin),,model-spin) ## check the models of terms and failover: 4 minutes (ARGS=quick: half a minute)
-	settlement/failover/model/check.sh $(ARGS)
+	settlement/leader/failover/model/check.sh $(ARGS)
 
 .PHONY: model-spin
 model-spin:
@@ -256,7 +256,7 @@ PG15 := /usr/lib/postgresql/15/bin/postgres
 
 .PHONY: bench
 bench: $(if $(wildcard $(PG15)),,bench-postgres) ## measure settlement beside PostgreSQL 15: a table and build/bench.json (ARGS="-quick", "-no-postgres", ...)
-	CGO_ENABLED=0 $(GO) build $(GOFLAGS_BUILD) -o bin/ ./settlement/bench/joule-bench
+	CGO_ENABLED=0 $(GO) build $(GOFLAGS_BUILD) -o bin/ ./tools/bench/joule-bench
 	bin/joule-bench $(ARGS)
 
 .PHONY: bench-postgres
@@ -271,17 +271,17 @@ bench-postgres:
 
 .PHONY: bench-sessions
 bench-sessions: ## measure how many hosts three servers hear: a table and build/bench-sessions.json (ARGS="-hosts 2000 -each 10s")
-	CGO_ENABLED=0 $(GO) build $(GOFLAGS_BUILD) -o bin/ ./settlement/bench/joule-bench
+	CGO_ENABLED=0 $(GO) build $(GOFLAGS_BUILD) -o bin/ ./tools/bench/joule-bench
 	bin/joule-bench sessions $(ARGS)
 
 .PHONY: bench-growth
 bench-growth: ## measure reads while the history grows and their answers don't: a table and build/bench-growth.json (ARGS="-leases 5000 -segment 200000")
-	CGO_ENABLED=0 $(GO) build $(GOFLAGS_BUILD) -o bin/ ./settlement/bench/joule-bench
+	CGO_ENABLED=0 $(GO) build $(GOFLAGS_BUILD) -o bin/ ./tools/bench/joule-bench
 	bin/joule-bench growth $(ARGS)
 
 .PHONY: bench-driver
 bench-driver: $(if $(shell command -v podman),,bench-podman) build tools ## measure the driver: a table and build/bench-driver.json (ARGS="-starts 100 -tasks 200 -window 60s")
-	$(GO) test ./driver/bench -run TestMeasure -v -count=1 -timeout 20m -args -out $(CURDIR)/build/bench-driver.json $(ARGS)
+	$(GO) test ./tools/driverbench -run TestMeasure -v -count=1 -timeout 20m -args -out $(CURDIR)/build/bench-driver.json $(ARGS)
 
 .PHONY: bench-podman
 bench-podman:
@@ -292,7 +292,7 @@ bench-podman:
 
 .PHONY: bench-gateway
 bench-gateway: $(if $(and $(wildcard /usr/sbin/nginx),$(wildcard /usr/sbin/haproxy)),,bench-proxies) build ## measure the gateway beside nginx and HAProxy: a table and build/bench/gateway.json (ARGS="-rounds 9 -profile build/bench")
-	@$(GO) test ./cli/proxybench -run TestMeasure -v -count=1 -timeout 10m -args -out $(CURDIR)/build/bench/gateway.json $(ARGS)
+	@$(GO) test ./tools/proxybench -run TestMeasure -v -count=1 -timeout 10m -args -out $(CURDIR)/build/bench/gateway.json $(ARGS)
 
 .PHONY: bench-proxies
 bench-proxies:

@@ -54,48 +54,48 @@ var table = map[string]rule{
 	"settlement/refusal":                     {ours: []string{"settlement/ledger", "settlement/api/joule/v1"}, theirs: []string{"connectrpc.com/connect", "google.golang.org/protobuf"}},
 	"settlement/access":                      {ours: []string{"settlement/textfile"}, theirs: []string{"github.com/hashicorp/hcl/v2"}},
 	"settlement/server": {
-		ours:   append([]string{"settlement/access", "settlement/ledger", "settlement/wire", "settlement/bill", "settlement/journal", "settlement/backup", "settlement/cluster", "settlement/failover", "settlement/node", "settlement/nomad", "settlement/refusal", "settlement/services", "settlement/textfile", "settlement/witness"}, apis...),
+		ours:   append([]string{"settlement/access", "settlement/ledger", "settlement/wire", "settlement/bill", "settlement/journal", "settlement/backup", "settlement/cluster", "settlement/leader/failover", "settlement/node", "settlement/nomad", "settlement/refusal", "settlement/services", "settlement/textfile", "settlement/witness"}, apis...),
 		theirs: []string{"connectrpc.com/connect"}},
 	"settlement/services": {ours: []string{"settlement/ledger", "settlement/nomad", "settlement/witness"}},
 	"settlement/gateway":  {ours: append([]string{"settlement/client", "settlement/tunnel"}, apis...), theirs: []string{"github.com/miekg/dns", "golang.org/x/net/http/httpguts", "google.golang.org/protobuf"}},
 	"settlement/gateway/daemon": {ours: append([]string{"keepalive", "settlement/access", "settlement/client", "settlement/gateway", "settlement/reload", "settlement/textfile", "settlement/tlsca", "settlement/tunnel"}, apis[:1]...),
 		theirs: []string{"github.com/hashicorp/hcl/v2", "github.com/prometheus/client_golang", "golang.org/x/crypto/acme"}},
-	"settlement/capacity":  {ours: []string{"settlement/ledger", "settlement/nomad", "settlement/services", "settlement/witness"}},
-	"settlement/rollout":   {ours: []string{"settlement/ledger", "settlement/nomad", "settlement/witness"}},
-	"settlement/witness":   {ours: []string{"settlement/ledger"}},
-	"settlement/failover":  {ours: []string{"settlement/ledger", "settlement/silence", "settlement/witness"}},
-	"settlement/silence":   {},
-	"settlement/evict":     {ours: []string{"settlement/ledger", "settlement/node", "settlement/nomad", "settlement/silence"}},
-	"settlement/enforce":   {ours: []string{"settlement/ledger", "settlement/nomad", "settlement/silence"}},
-	"settlement/rate":      {pure: true},
-	"settlement/rate/feed": {ours: []string{"keepalive", "settlement/rate"}},
-	"settlement/client":    {ours: append([]string{"keepalive", "settlement/reload", "settlement/textfile"}, apis...), theirs: []string{"connectrpc.com/connect"}},
-	"settlement/backup":    {ours: []string{"settlement/ledger", "settlement/wire"}, theirs: []string{"github.com/klauspost/compress"}},
+	"settlement/leader/capacity":  {ours: []string{"settlement/ledger", "settlement/nomad", "settlement/services", "settlement/witness"}},
+	"settlement/leader/rollout":   {ours: []string{"settlement/ledger", "settlement/nomad", "settlement/witness"}},
+	"settlement/witness":          {ours: []string{"settlement/ledger"}},
+	"settlement/leader/failover":  {ours: []string{"settlement/ledger", "settlement/leader/silence", "settlement/witness"}},
+	"settlement/leader/silence":   {},
+	"settlement/leader/evict":     {ours: []string{"settlement/ledger", "settlement/node", "settlement/nomad", "settlement/leader/silence"}},
+	"settlement/leader/enforce":   {ours: []string{"settlement/ledger", "settlement/nomad", "settlement/leader/silence"}},
+	"settlement/leader/rate":      {pure: true},
+	"settlement/leader/rate/feed": {ours: []string{"keepalive", "settlement/leader/rate"}},
+	"settlement/client":           {ours: append([]string{"keepalive", "settlement/reload", "settlement/textfile"}, apis...), theirs: []string{"connectrpc.com/connect"}},
+	"settlement/backup":           {ours: []string{"settlement/ledger", "settlement/wire"}, theirs: []string{"github.com/klauspost/compress"}},
 	"settlement/metrics": {
-		ours:   []string{"raftstore", "settlement/cluster", "settlement/failover", "settlement/ledger", "settlement/node"},
+		ours:   []string{"raftstore", "settlement/cluster", "settlement/leader/failover", "settlement/ledger", "settlement/node"},
 		theirs: []string{"github.com/prometheus/client_golang"}},
 	"settlement/tlsca":    {ours: []string{"settlement/reload", "settlement/textfile"}},
 	"settlement/loopback": {theirs: []string{"golang.org/x/sys/unix"}},
 	"settlement/tunnel":   {ours: []string{"keepalive"}, theirs: []string{"github.com/hashicorp/yamux"}},
 	"settlement/cluster": {
-		ours:   append([]string{"raftstore", "settlement/backup", "settlement/capacity", "settlement/failover", "settlement/journal", "settlement/ledger", "settlement/node", "settlement/refusal", "settlement/witness"}, apis...),
+		ours:   append([]string{"raftstore", "settlement/backup", "settlement/leader/capacity", "settlement/leader/failover", "settlement/journal", "settlement/ledger", "settlement/node", "settlement/refusal", "settlement/witness"}, apis...),
 		theirs: []string{"connectrpc.com/connect"}},
 	"settlement/daemon": {
-		ours: []string{"raftstore", "settlement/access", "settlement/capacity", "settlement/cluster", "settlement/enforce", "settlement/evict", "settlement/failover", "settlement/journal", "settlement/metrics", "settlement/silence", "settlement/tlsca", "settlement/ledger", "settlement/money", "settlement/node", "settlement/nomad",
-			"settlement/rate", "settlement/rate/feed", "settlement/reload", "settlement/rollout", "settlement/server", "settlement/services", "settlement/textfile", "settlement/witness"},
+		ours: []string{"raftstore", "settlement/access", "settlement/leader/capacity", "settlement/cluster", "settlement/leader/enforce", "settlement/leader/evict", "settlement/leader/failover", "settlement/journal", "settlement/metrics", "settlement/leader/silence", "settlement/tlsca", "settlement/ledger", "settlement/money", "settlement/node", "settlement/nomad",
+			"settlement/leader/rate", "settlement/leader/rate/feed", "settlement/reload", "settlement/leader/rollout", "settlement/server", "settlement/services", "settlement/textfile", "settlement/witness"},
 		theirs: []string{"github.com/hashicorp/hcl/v2"}},
 
-	"settlement/bench": {ours: []string{"settlement/bench/alone", "settlement/bench/cluster", "settlement/bench/growth", "settlement/bench/postgres",
-		"settlement/bench/workload"}, theirs: []string{"golang.org/x/sys/unix"}},
-	"settlement/bench/joule-bench": {ours: []string{"settlement/bench"}},
-	"settlement/bench/workload":    {ours: []string{"settlement/ledger"}},
-	"settlement/bench/proc":        {theirs: []string{"golang.org/x/sys/unix"}},
-	"settlement/bench/alone":       {ours: []string{"settlement/bench/proc", "settlement/bench/workload", "settlement/ledger", "settlement/wire"}},
-	"settlement/bench/growth":      {ours: []string{"settlement/api/joule/v1", "settlement/journal", "settlement/ledger", "settlement/server", "settlement/wire"}},
-	"settlement/bench/postgres": {ours: []string{"settlement/bench/proc", "settlement/bench/workload", "settlement/ledger"},
+	"tools/bench": {ours: []string{"tools/bench/alone", "tools/bench/cluster", "tools/bench/growth", "tools/bench/postgres",
+		"tools/bench/workload"}, theirs: []string{"golang.org/x/sys/unix"}},
+	"tools/bench/joule-bench": {ours: []string{"tools/bench"}},
+	"tools/bench/workload":    {ours: []string{"settlement/ledger"}},
+	"tools/bench/proc":        {theirs: []string{"golang.org/x/sys/unix"}},
+	"tools/bench/alone":       {ours: []string{"tools/bench/proc", "tools/bench/workload", "settlement/ledger", "settlement/wire"}},
+	"tools/bench/growth":      {ours: []string{"settlement/api/joule/v1", "settlement/journal", "settlement/ledger", "settlement/server", "settlement/wire"}},
+	"tools/bench/postgres": {ours: []string{"tools/bench/proc", "tools/bench/workload", "settlement/ledger"},
 		theirs: []string{"github.com/jackc/pgx/v5"}},
-	"settlement/bench/cluster": {
-		ours: append([]string{"raftstore", "settlement/bench/proc", "settlement/bench/workload", "settlement/client", "settlement/cluster",
+	"tools/bench/cluster": {
+		ours: append([]string{"raftstore", "tools/bench/proc", "tools/bench/workload", "settlement/client", "settlement/cluster",
 			"settlement/ledger", "settlement/loopback", "settlement/node", "settlement/nomad", "settlement/server", "settlement/wire"}, apis...),
 		theirs: []string{"connectrpc.com/connect"}},
 
@@ -173,16 +173,16 @@ var table = map[string]rule{
 	"cli/demo": {
 		ours:   append([]string{"jobs", "cli/devcluster", "cli/outside", "driver/hostapi", "settlement/loopback"}, apis...),
 		theirs: []string{"github.com/hashicorp/nomad/api"}},
-	"cli/mutants": {},
+	"tools/mutants": {},
 	// It judges the driver and the servers, and shares nothing with them.
-	"cli/torture/check": {},
-	"cli/joule":         {ours: []string{"cli/batch", "cli/command", "cli/demo", "cli/devcluster", "settlement/money", "settlement/daemon", "settlement/gateway/daemon", "settlement/client", "settlement/audit", "settlement/backup", "settlement/tlsca", "driver/doctor", "driver/hostapi", "driver/hostd", "driver/relay", "driver/release"}},
+	"tools/pooltorture/check": {},
+	"cli/joule":               {ours: []string{"cli/batch", "cli/command", "cli/demo", "cli/devcluster", "settlement/money", "settlement/daemon", "settlement/gateway/daemon", "settlement/client", "settlement/audit", "settlement/backup", "settlement/tlsca", "driver/doctor", "driver/hostapi", "driver/hostd", "driver/relay", "driver/release"}},
 }
 
 // testSupport are packages that only tests import.
-var testSupport = []string{"cli/archtest", "cli/e2e", "cli/manual", "cli/proxybench", "cli/torture", "cli/torture/beat", "cli/torture/beater", "driver/bench", "driver/vm", "cli/command/commandtest", "driver/session/sessiontest",
+var testSupport = []string{"cli/archtest", "cli/e2e", "cli/manual", "tools/proxybench", "tools/pooltorture", "tools/pooltorture/beat", "tools/pooltorture/beater", "tools/driverbench", "tools/vm", "cli/command/commandtest", "driver/session/sessiontest",
 	"driver/container/nettest", "driver/machine/machinetest", "driver/gpu/nvmlstub", "driver/nomadplugin/agenttest", "driver/nomadplugin/devicepb",
-	"driver/procevent/tracetest", "keepalive/keepalivetest", "raftstore/faultfs", "settlement/sim", "settlement/torture", "settlement/ledger/ledgertest", "terraform/e2e"}
+	"driver/procevent/tracetest", "keepalive/keepalivetest", "raftstore/faultfs", "tools/sim", "tools/servertorture", "settlement/ledger/ledgertest", "terraform/e2e"}
 
 type goPackage struct {
 	ImportPath string

@@ -20,7 +20,7 @@ import (
 var outage = flag.Duration("outage", 10*time.Second, "how long settlement is unreachable in TestCrashMatrix")
 
 // stepClock has the tests set the machine's clock, which must be theirs alone:
-// see driver/vm.
+// see tools/vm.
 var stepClock = flag.Bool("step-clock", false, "set the clock of this machine in TestCrashMatrix")
 
 // A fault hits a host, or the whole cluster, in the middle of its tasks.

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/joulecloud/joule/cli/torture"
+	"github.com/joulecloud/joule/tools/pooltorture"
 )
 
 var (
@@ -31,7 +31,7 @@ func TestTortureFailover(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	o := torture.Options{Faults: *faultCount, Seed: *faultsSeed, Only: *faultsOnly, Out: *faultsOut, Programs: p, Log: t.Output(), Beater: filepath.Join(t.TempDir(), "beater")}
+	o := pooltorture.Options{Faults: *faultCount, Seed: *faultsSeed, Only: *faultsOnly, Out: *faultsOut, Programs: p, Log: t.Output(), Beater: filepath.Join(t.TempDir(), "beater")}
 	if o.Seed == 0 {
 		o.Seed = uint64(time.Now().UnixNano()) % 1_000_000
 	}
@@ -46,13 +46,13 @@ func TestTortureFailover(t *testing.T) {
 			}
 		})
 	}
-	build := exec.CommandContext(t.Context(), "go", "build", "-o", o.Beater, "github.com/joulecloud/joule/cli/torture/beater")
+	build := exec.CommandContext(t.Context(), "go", "build", "-o", o.Beater, "github.com/joulecloud/joule/tools/pooltorture/beater")
 	build.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("build the tasks' program: %v\n%s", err, out)
 	}
 	t.Logf("SEED=%d", o.Seed)
-	report, err := torture.Run(t.Context(), o)
+	report, err := pooltorture.Run(t.Context(), o)
 	if err != nil {
 		t.Error(err)
 	}

@@ -41,7 +41,7 @@ func (f *fixture) pushImage(t *testing.T, tag string) string {
 // imagePrograms builds static programs, and returns their directory.
 func imagePrograms(t *testing.T, packages ...string) string {
 	t.Helper()
-	programs, err := filepath.Abs("programs") // where the machine has no Go (driver/vm)
+	programs, err := filepath.Abs("programs") // where the machine has no Go (tools/vm)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -156,7 +156,7 @@ func (m *member) thaw(t *testing.T, h *devcluster.Host) {
 	})
 }
 
-// precision is how exact a bill must be. An emulated processor (driver/vm) is
+// precision is how exact a bill must be. An emulated processor (tools/vm) is
 // late for the observer.
 var precision = func() time.Duration {
 	if os.Getenv("EMULATED") != "" {

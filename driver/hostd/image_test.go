@@ -53,7 +53,7 @@ func newImageRig(t *testing.T, extra string) *imageRig {
 }
 
 // escapeProgram is testdata/escape, built. A machine without Go has it on PATH
-// (see driver/vm).
+// (see tools/vm).
 func escapeProgram(t *testing.T) string {
 	t.Helper()
 	if _, err := exec.LookPath("go"); err != nil {

@@ -10,8 +10,8 @@ import (
 
 	"github.com/joulecloud/joule/raftstore"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
-	"github.com/joulecloud/joule/settlement/capacity"
-	"github.com/joulecloud/joule/settlement/failover"
+	"github.com/joulecloud/joule/settlement/leader/capacity"
+	"github.com/joulecloud/joule/settlement/leader/failover"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/node"
 	"github.com/joulecloud/joule/settlement/witness"

@@ -5,8 +5,8 @@ import (
 	"log/slog"
 	"sync"
 
-	"github.com/joulecloud/joule/settlement/capacity"
 	"github.com/joulecloud/joule/settlement/cluster"
+	"github.com/joulecloud/joule/settlement/leader/capacity"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/node"
 	"github.com/joulecloud/joule/settlement/nomad"

@@ -12,7 +12,7 @@ import (
 
 	"github.com/hashicorp/hcl/v2/hclsimple"
 
-	"github.com/joulecloud/joule/settlement/enforce"
+	"github.com/joulecloud/joule/settlement/leader/enforce"
 	"github.com/joulecloud/joule/settlement/textfile"
 )
 

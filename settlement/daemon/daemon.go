@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"github.com/joulecloud/joule/settlement/access"
+	"github.com/joulecloud/joule/settlement/leader/silence"
 	"github.com/joulecloud/joule/settlement/metrics"
 	"github.com/joulecloud/joule/settlement/server"
-	"github.com/joulecloud/joule/settlement/silence"
 	"github.com/joulecloud/joule/settlement/witness"
 )
 

@@ -8,12 +8,12 @@ import (
 	"time"
 
 	"github.com/joulecloud/joule/settlement/cluster"
-	"github.com/joulecloud/joule/settlement/evict"
+	"github.com/joulecloud/joule/settlement/leader/evict"
+	"github.com/joulecloud/joule/settlement/leader/silence"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/node"
 	"github.com/joulecloud/joule/settlement/nomad"
 	"github.com/joulecloud/joule/settlement/server"
-	"github.com/joulecloud/joule/settlement/silence"
 	"github.com/joulecloud/joule/settlement/witness"
 )
 

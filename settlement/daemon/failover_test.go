@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/joulecloud/joule/settlement/evict"
+	"github.com/joulecloud/joule/settlement/leader/evict"
 )
 
 func TestFailoverBlock(t *testing.T) {

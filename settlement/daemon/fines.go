@@ -9,12 +9,12 @@ import (
 	"time"
 
 	"github.com/joulecloud/joule/settlement/cluster"
-	"github.com/joulecloud/joule/settlement/enforce"
+	"github.com/joulecloud/joule/settlement/leader/enforce"
+	"github.com/joulecloud/joule/settlement/leader/silence"
 	"github.com/joulecloud/joule/settlement/money"
 	"github.com/joulecloud/joule/settlement/node"
 	"github.com/joulecloud/joule/settlement/nomad"
 	"github.com/joulecloud/joule/settlement/server"
-	"github.com/joulecloud/joule/settlement/silence"
 )
 
 // FinesConfig is the fines block of server.hcl: what the leader does about

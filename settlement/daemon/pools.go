@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/joulecloud/joule/settlement/cluster"
-	"github.com/joulecloud/joule/settlement/failover"
+	"github.com/joulecloud/joule/settlement/leader/failover"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/node"
 	"github.com/joulecloud/joule/settlement/server"

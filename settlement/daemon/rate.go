@@ -9,11 +9,11 @@ import (
 	"sync"
 	"time"
 
+	"github.com/joulecloud/joule/settlement/leader/rate"
+	"github.com/joulecloud/joule/settlement/leader/rate/feed"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/money"
 	"github.com/joulecloud/joule/settlement/node"
-	"github.com/joulecloud/joule/settlement/rate"
-	"github.com/joulecloud/joule/settlement/rate/feed"
 )
 
 // RateConfig is the rate block of server.hcl. Without one, rates are set by

@@ -9,8 +9,8 @@ import (
 	"github.com/joulecloud/joule/raftstore/faultfs"
 	"github.com/joulecloud/joule/settlement/journal"
 	"github.com/joulecloud/joule/settlement/ledger"
-	"github.com/joulecloud/joule/settlement/sim"
 	"github.com/joulecloud/joule/settlement/wire"
+	"github.com/joulecloud/joule/tools/sim"
 )
 
 const (

@@ -13,7 +13,7 @@ import (
 
 	"github.com/joulecloud/joule/raftstore"
 	"github.com/joulecloud/joule/settlement/cluster"
-	"github.com/joulecloud/joule/settlement/failover"
+	"github.com/joulecloud/joule/settlement/leader/failover"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/node"
 )

@@ -10,10 +10,10 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/joulecloud/joule/settlement/bench/workload"
 	"github.com/joulecloud/joule/settlement/journal"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/wire"
+	"github.com/joulecloud/joule/tools/bench/workload"
 )
 
 // What a server pays for a usage record once its log entry is committed:

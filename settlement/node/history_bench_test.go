@@ -12,9 +12,9 @@ import (
 
 	"github.com/joulecloud/joule/settlement/audit"
 	"github.com/joulecloud/joule/settlement/backup"
-	"github.com/joulecloud/joule/settlement/bench/workload"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/wire"
+	"github.com/joulecloud/joule/tools/bench/workload"
 )
 
 // What goes through the whole history, for each lease in it: a backup, checking that,

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
-	"github.com/joulecloud/joule/settlement/failover"
+	"github.com/joulecloud/joule/settlement/leader/failover"
 	"github.com/joulecloud/joule/settlement/nomad"
 	"github.com/joulecloud/joule/settlement/server"
 	"github.com/joulecloud/joule/settlement/services"

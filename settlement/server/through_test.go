@@ -16,8 +16,8 @@ import (
 
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/client"
-	"github.com/joulecloud/joule/settlement/failover"
 	"github.com/joulecloud/joule/settlement/gateway"
+	"github.com/joulecloud/joule/settlement/leader/failover"
 	"github.com/joulecloud/joule/settlement/tunnel"
 	"github.com/joulecloud/joule/settlement/witness"
 )

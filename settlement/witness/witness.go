@@ -6,7 +6,7 @@
 // servers acknowledged (package standby of the driver). Whoever wants to give the slot to
 // another suspends it first, and asks the servers when their last acknowledgement runs
 // out; what follows from that is in package failover. The rules here were checked with
-// the models in settlement/failover/model:
+// the models in settlement/leader/failover/model:
 //
 //   - Whether an epoch is good is looked up, and its acknowledgement written down, while
 //     the ledger holds still; the same goes for an answer.

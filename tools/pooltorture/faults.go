@@ -1,0 +1,289 @@
+package pooltorture
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/joulecloud/joule/driver/hostapi"
+	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+	"github.com/joulecloud/joule/tools/pooltorture/beat"
+	"github.com/joulecloud/joule/tools/pooltorture/check"
+)
+
+// kind is one way to break something.
+type kind struct {
+	name    string
+	weight  int
+	servers bool // it hits servers, not hosts
+	many    int  // targets
+	parts   []part
+	most    time.Duration // it takes from 0.1 s on, short ones more often
+	// apart: what is broken has no say in terms, so that nothing may come of it but what a
+	// task's end brings.
+	apart bool
+	do    func(ctx context.Context, r *run, p *plan, t []*target) error
+	// after waits until the targets can be broken again.
+	after func(ctx context.Context, t *target) error
+}
+
+const (
+	briefly = 8 * time.Second
+	longly  = 30 * time.Second
+)
+
+var kinds = []kind{
+	{name: "power", weight: 2, many: 1, parts: []part{hostd, agent}, most: longly, do: power, after: back},
+	{name: "network", weight: 5, many: 1, parts: []part{link}, most: 15 * time.Second, do: cut},
+	{name: "slow network", weight: 1, many: 1, parts: []part{link}, most: briefly, do: delay},
+	{name: "hostd hangs", weight: 4, many: 1, parts: []part{hostd}, most: longly, do: hang},
+	{name: "hostd starves", weight: 1, many: 1, parts: []part{hostd}, most: briefly, do: starve},
+	{name: "hostd killed", weight: 3, many: 1, parts: []part{hostd}, do: killHostd},
+	{name: "agent killed", weight: 1, many: 1, parts: []part{agent}, most: briefly, apart: true, do: killAgent},
+	{name: "plugin killed", weight: 2, many: 1, parts: []part{agent}, apart: true, do: killPlugin},
+	{name: "task ends", weight: 3, many: 1, parts: []part{hostd}, apart: true, do: endTask},
+	{name: "task isn't ready", weight: 1, many: 1, parts: []part{hostd}, most: briefly, apart: true, do: unready},
+	{name: "most hosts gone", weight: 1, many: 4, parts: []part{link}, most: briefly, do: cut},
+	{name: "server cut off", weight: 3, servers: true, many: 1, parts: []part{link}, most: 15 * time.Second, do: cut},
+	{name: "server killed", weight: 2, servers: true, many: 1, parts: []part{process}, most: briefly, do: killServers},
+	{name: "server pauses", weight: 3, servers: true, many: 1, parts: []part{process}, most: longly, do: stopServer},
+	{name: leaderKilled, weight: 2, servers: true, many: 1, parts: []part{process}, most: briefly, do: killServers},
+	{name: "all servers killed", weight: 1, servers: true, many: 3, parts: []part{process}, most: time.Second, do: killServers},
+}
+
+const leaderKilled = "leader killed"
+
+// plan is a fault, as the seed has it.
+type plan struct {
+	n            int
+	kind         *kind
+	host, server int
+	span         time.Duration
+	way          int           // which direction is cut, which task ends
+	after        time.Duration // to the next fault
+}
+
+func newPlan(rng *rand.Rand, n int, kinds []kind) plan {
+	sum := 0
+	for _, k := range kinds {
+		sum += k.weight
+	}
+	p := plan{n: n, host: rng.IntN(hostCount), server: rng.IntN(3), way: rng.IntN(3), after: time.Duration(rng.Int64N(int64(betweenMax)))}
+	share, at := rng.Float64(), rng.IntN(sum)
+	for i := range kinds {
+		if at -= kinds[i].weight; at < 0 {
+			p.kind = &kinds[i]
+			break
+		}
+	}
+	if most := p.kind.most.Seconds(); most > 0 {
+		p.span = time.Duration(0.1 * math.Pow(most/0.1, share) * float64(time.Second)).Round(time.Millisecond)
+	}
+	return p
+}
+
+// one makes a fault, and says what it was.
+func (r *run) one(ctx context.Context, p *plan, hit []*target) string {
+	from := clock()
+	err := p.kind.do(ctx, r, p, hit)
+	until := clock()
+	var names []string
+	r.mu.Lock()
+	for _, t := range hit {
+		names = append(names, t.name)
+		f := check.Fault{What: p.kind.name, From: from, Until: until}
+		switch {
+		case p.kind.servers:
+			f.Server = t.name
+		case !p.kind.apart:
+			f.Host = t.name
+		}
+		r.faults = append(r.faults, f)
+	}
+	r.counts[p.kind.name]++
+	r.mu.Unlock()
+	for _, t := range hit {
+		if p.kind.after != nil {
+			err = errors.Join(err, p.kind.after(ctx, t))
+		}
+	}
+	what := fmt.Sprintf("%4d  %s: %s for %.1f s", p.n, strings.Join(names, ", "), p.how(), (until - from).Seconds())
+	if err != nil {
+		what += " (" + strings.ReplaceAll(err.Error(), "\n", ": ") + ")"
+	}
+	return what
+}
+
+// how is what happened, with the direction of a cut.
+func (p *plan) how() string {
+	if p.kind.parts[0] != link || p.kind.name == "slow network" {
+		return p.kind.name
+	}
+	return p.kind.name + [...]string{"", ", unheard", ", deaf"}[p.way]
+}
+
+func power(ctx context.Context, _ *run, p *plan, hit []*target) error {
+	h := hit[0].host
+	if err := h.PowerOff(); err != nil {
+		return err
+	}
+	pause(ctx, p.span)
+	return h.Agent.Start()
+}
+
+func back(ctx context.Context, t *target) error { return t.awaitHostd(ctx, 0) }
+
+// cut has links let nothing through, or nothing in one direction.
+func cut(ctx context.Context, _ *run, p *plan, hit []*target) error {
+	for _, t := range hit {
+		t.link().Set(p.way == 2, p.way == 1)
+	}
+	pause(ctx, p.span)
+	for _, t := range hit {
+		t.link().Set(true, true)
+	}
+	return nil
+}
+
+func delay(ctx context.Context, _ *run, p *plan, hit []*target) error {
+	hit[0].link().Delay(time.Duration(20+100*p.way) * time.Millisecond)
+	pause(ctx, p.span)
+	hit[0].link().Delay(0)
+	return nil
+}
+
+func hang(ctx context.Context, _ *run, p *plan, hit []*target) error {
+	pid, err := hit[0].hostdPid(ctx)
+	if err != nil {
+		return err
+	}
+	if err := kill(pid, syscall.SIGSTOP); err != nil {
+		return err
+	}
+	pause(ctx, p.span)
+	return kill(pid, syscall.SIGCONT)
+}
+
+// starve gives hostd a fifth of the time.
+func starve(ctx context.Context, _ *run, p *plan, hit []*target) error {
+	pid, err := hit[0].hostdPid(ctx)
+	for end := clock() + p.span; err == nil && clock() < end; {
+		err = kill(pid, syscall.SIGSTOP)
+		pause(ctx, 80*time.Millisecond)
+		err = errors.Join(err, kill(pid, syscall.SIGCONT))
+		pause(ctx, 20*time.Millisecond)
+	}
+	return err
+}
+
+func killHostd(ctx context.Context, _ *run, _ *plan, hit []*target) error {
+	pid, err := hit[0].hostdPid(ctx)
+	if err == nil {
+		err = kill(pid, syscall.SIGKILL)
+	}
+	if err != nil {
+		return err
+	}
+	return hit[0].awaitHostd(ctx, pid)
+}
+
+func killAgent(ctx context.Context, _ *run, p *plan, hit []*target) error {
+	if err := hit[0].host.Agent.Kill(); err != nil {
+		return err
+	}
+	pause(ctx, p.span)
+	return hit[0].host.Agent.Start()
+}
+
+func killPlugin(_ context.Context, _ *run, _ *plan, hit []*target) error {
+	pid, err := hit[0].pluginPid()
+	if err != nil {
+		return err
+	}
+	return kill(pid, syscall.SIGKILL)
+}
+
+// task is one of a host's, one that runs if there is any.
+func (t *target) task(ctx context.Context, way int) (*hostapi.TaskStatus, error) {
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+	defer cancel()
+	tasks, err := t.host.Hostd().Tasks(ctx)
+	if err != nil {
+		return nil, err
+	}
+	var best *hostapi.TaskStatus
+	for i := range tasks {
+		s := &tasks[(i+way)%len(tasks)]
+		if s.Exit == nil && s.Pid > 0 && (best == nil || best.Standby && !s.Standby) {
+			best = s
+		}
+	}
+	if best == nil {
+		return nil, errors.New("it has no task")
+	}
+	return best, nil
+}
+
+func endTask(ctx context.Context, _ *run, p *plan, hit []*target) error {
+	s, err := hit[0].task(ctx, p.way)
+	if err != nil {
+		return err
+	}
+	return kill(s.Pid, syscall.SIGKILL)
+}
+
+// unreadyAfter is how long a task must say that it isn't ready until that counts.
+const unreadyAfter = 4 * time.Second
+
+func unready(ctx context.Context, r *run, p *plan, hit []*target) error {
+	s, err := hit[0].task(ctx, p.way)
+	if err != nil {
+		return err
+	}
+	alloc, _, _ := strings.Cut(s.ID, "/")
+	path := beat.UnreadyFile(filepath.Join(r.Out, RecordDir, check.BeatsDir), alloc)
+	if err := os.WriteFile(path, nil, 0o644); err != nil {
+		return err
+	}
+	pause(ctx, unreadyAfter+p.span)
+	return os.Remove(path)
+}
+
+func killServers(ctx context.Context, _ *run, p *plan, hit []*target) (err error) {
+	for _, t := range hit {
+		err = errors.Join(err, t.server.Kill())
+	}
+	pause(ctx, p.span)
+	for _, t := range hit {
+		err = errors.Join(err, t.server.Start())
+	}
+	return err
+}
+
+func stopServer(ctx context.Context, _ *run, p *plan, hit []*target) error {
+	if err := hit[0].server.Signal(syscall.SIGSTOP); err != nil {
+		return err
+	}
+	pause(ctx, p.span)
+	return hit[0].server.Signal(syscall.SIGCONT)
+}
+
+// leader is the number of the server that leads, or that of another.
+func (r *run) leader(ctx context.Context, otherwise int) int {
+	for i, s := range r.cluster.Servers {
+		ctx, cancel := context.WithTimeout(ctx, 300*time.Millisecond)
+		st, err := s.API.GetStatus(ctx, &joulev1.GetStatusRequest{})
+		cancel()
+		if err == nil && st.Leader {
+			return i
+		}
+	}
+	return otherwise
+}

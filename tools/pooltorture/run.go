@@ -1,0 +1,257 @@
+package pooltorture
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/joulecloud/joule/cli/devcluster"
+	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+	"github.com/joulecloud/joule/tools/pooltorture/check"
+)
+
+// Options say what to break.
+type Options struct {
+	Faults   int
+	Seed     uint64
+	Only     string // faults of this kind alone, one at a time; "": of all
+	Out      string // directory for the report, the record and the processes' logs; it is made anew
+	Beater   string // the program that the tasks run
+	Programs devcluster.Programs
+	Log      io.Writer
+}
+
+// ReportFile and RecordDir are in Out.
+const (
+	ReportFile = "report.json"
+	RecordDir  = "record"
+)
+
+// Report is what a run has shown.
+type Report struct {
+	Seed    uint64         `json:"seed"`
+	Seconds float64        `json:"seconds"`
+	Faults  map[string]int `json:"faults"`
+	// Stuck is how often a Nomad client hung and an operator had to step in: see stuck.go.
+	Stuck int `json:"stuck"`
+	*check.Result
+}
+
+const (
+	hostCount    = 5
+	startMax     = 3 * time.Minute
+	overlapMin   = 2  // faults at once, which grow
+	overlapMax   = 5  // to that, and begin anew
+	calmEvery    = 25 // faults, after which everything must come back
+	betweenMax   = 1200 * time.Millisecond
+	wholeMax     = 3 * time.Minute // for that
+	stuckAfter   = 45 * time.Second
+	alone        = 6 * time.Second // between faults that come one at a time
+	wholeStopMax = time.Minute     // for the leases to close in the end
+)
+
+type run struct {
+	Options
+	cluster *devcluster.Cluster
+	hosts   []*target
+	servers []*target
+	began   time.Duration
+
+	mu     sync.Mutex
+	faults []check.Fault
+	counts map[string]int
+	told   map[string]bool // moves
+	stuck  int             // Nomad clients that had to be helped
+}
+
+// Run breaks a cluster of its own and judges what came of it.
+func Run(ctx context.Context, o Options) (rep *Report, err error) {
+	if o.Out, err = filepath.Abs(o.Out); err != nil {
+		return nil, err
+	}
+	if err := errors.Join(os.RemoveAll(o.Out), os.MkdirAll(filepath.Join(o.Out, RecordDir), 0o755)); err != nil {
+		return nil, err
+	}
+	dir, err := os.MkdirTemp("", "joule-torture-") // short, for unix sockets go below it
+	if err != nil {
+		return nil, err
+	}
+	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+	r := &run{Options: o, counts: map[string]int{}, told: map[string]bool{}}
+	startCtx, cancel := context.WithTimeout(ctx, startMax)
+	defer cancel()
+	if err := r.start(startCtx, dir); err != nil {
+		return nil, err
+	}
+	defer func() { err = errors.Join(err, r.cluster.Stop()) }()
+	if err := r.whole(startCtx); err != nil {
+		return nil, err
+	}
+	made := check.Run{Pools: pools, From: clock()}
+	r.began = made.From
+	broken := r.breakAll(ctx)
+	made.Until = clock()
+	made.Faults, made.Ahead = r.faults, time.Duration(time.Now().UnixNano())-clock()
+	if err := errors.Join(writeJSON(filepath.Join(o.Out, RecordDir, check.RunFile), made), r.books(ctx)); err != nil {
+		return nil, errors.Join(broken, err)
+	}
+	record, err := check.Read(filepath.Join(o.Out, RecordDir))
+	if err != nil {
+		return nil, errors.Join(broken, err)
+	}
+	rep = &Report{Seed: o.Seed, Seconds: (made.Until - made.From).Seconds(), Faults: r.counts, Stuck: r.stuck, Result: check.Check(record)}
+	_, _ = fmt.Fprint(o.Log, rep) // it is in a file, too
+	return rep, errors.Join(broken, writeJSON(filepath.Join(o.Out, ReportFile), rep))
+}
+
+// start starts the cluster and its pools.
+func (r *run) start(ctx context.Context, dir string) (err error) {
+	beats := filepath.Join(r.Out, RecordDir, check.BeatsDir)
+	if err := errors.Join(os.Mkdir(beats, 0o777), os.Chmod(beats, 0o777), copyProgram(r.Beater, filepath.Join(beats, beaterName))); err != nil {
+		return err
+	}
+	var hosts []devcluster.HostSpec
+	for i := range hostCount {
+		hosts = append(hosts, devcluster.HostSpec{Name: fmt.Sprint("h", i+1), Supplier: fmt.Sprint("lab", i%3+1), Class: "crowd", OwnNetwork: true,
+			Offer:       &joulev1.Prices{BaseNusdPerHour: 360_000_000},
+			ClientExtra: fmt.Sprintf("  host_volume %q {\n    path = %q\n  }\n", volume, beats)})
+	}
+	r.cluster, err = devcluster.Start(ctx, devcluster.Config{Dir: dir, LogDir: filepath.Join(r.Out, "logs"), Programs: r.Programs,
+		Servers: 3, ServerNetworks: true, ServerExtra: "fines {\n  mode    = \"on\"\n  silence = \"1m\"\n}\n", Hosts: hosts, Out: r.Log})
+	if err != nil {
+		return err
+	}
+	defer func() {
+		if err != nil {
+			err = errors.Join(err, r.cluster.Stop())
+		}
+	}()
+	for _, h := range r.cluster.Hosts {
+		r.hosts = append(r.hosts, &target{name: h.Name, host: h, busy: map[part]bool{}})
+	}
+	for i, s := range r.cluster.Servers {
+		r.servers = append(r.servers, &target{name: fmt.Sprint("s", i+1), server: s, busy: map[part]bool{}})
+	}
+	if err := r.cluster.Seed(ctx); err != nil {
+		return err
+	}
+	for _, p := range pools {
+		if err := r.submit(ctx, p); err != nil {
+			return fmt.Errorf("submit job %s: %w", p.Name, err)
+		}
+	}
+	return nil
+}
+
+// breakAll makes the faults, and has everything come back now and then.
+func (r *run) breakAll(ctx context.Context) error {
+	rng, some, every := rand.New(rand.NewPCG(r.Seed, 0)), kinds, calmEvery
+	if r.Only != "" {
+		every = 1
+		if some = slices.DeleteFunc(slices.Clone(kinds), func(k kind) bool { return k.name != r.Only }); len(some) == 0 {
+			return fmt.Errorf("no fault is called %q", r.Only)
+		}
+	}
+	// With several hosts silent at once settlement moves no slot for a while (T3), so that
+	// few faults at once try more failovers, and many their hardest moments.
+	overlap := overlapMin
+	room := make(chan struct{}, overlap)
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	for n := range r.Faults {
+		p := newPlan(rng, n+1, some)
+		select {
+		case room <- struct{}{}:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+		hit, err := r.take(ctx, &p)
+		if err != nil {
+			return err
+		}
+		taken := room
+		wg.Go(func() {
+			what := r.one(ctx, &p, hit)
+			r.release(hit, &p)
+			<-taken
+			r.say("%s; %s", what, r.moves(ctx))
+		})
+		pause(ctx, p.after)
+		if (n+1)%every == 0 || n+1 == r.Faults {
+			wg.Wait()
+			if err := r.calm(ctx); err != nil {
+				return err
+			}
+			if overlap++; overlap > overlapMax {
+				overlap = overlapMin
+			}
+			room = make(chan struct{}, overlap)
+		}
+	}
+	return nil
+}
+
+// calm waits until every slot is held and every standby is ready again.
+func (r *run) calm(ctx context.Context) error {
+	began := time.Now()
+	ctx, cancel := context.WithTimeout(ctx, wholeMax)
+	defer cancel()
+	err := r.wholeWithin(ctx, stuckAfter)
+	if err != nil {
+		if helpErr := r.helpStuck(ctx); helpErr != nil {
+			return errors.Join(err, helpErr)
+		}
+		err = r.whole(ctx)
+	}
+	if err != nil {
+		return fmt.Errorf("everything was mended %v ago: %w", time.Since(began).Round(time.Second), err)
+	}
+	r.say("everything is back after %.1f s", time.Since(began).Seconds())
+	if r.Only != "" {
+		pause(ctx, alone) // a server that was killed reads up
+	}
+	return nil
+}
+
+func (r *run) say(format string, args ...any) {
+	_, _ = fmt.Fprintf(r.Log, "%8.1f s  %s\n", (clock() - r.began).Seconds(), fmt.Sprintf(format, args...))
+}
+
+func clock() time.Duration {
+	var t unix.Timespec
+	_ = unix.ClockGettime(unix.CLOCK_MONOTONIC, &t) // there is one
+	return time.Duration(t.Nano())
+}
+
+func pause(ctx context.Context, d time.Duration) {
+	select {
+	case <-ctx.Done():
+	case <-time.After(d):
+	}
+}
+
+func writeJSON(path string, v any) error {
+	b, err := json.MarshalIndent(v, "", "  ")
+	if err != nil {
+		return err
+	}
+	return os.WriteFile(path, append(b, '\n'), 0o644)
+}
+
+func copyProgram(from, to string) error {
+	b, err := os.ReadFile(from)
+	if err != nil {
+		return err
+	}
+	return errors.Join(os.WriteFile(to, b, 0o755), os.Chmod(to, 0o755))
+}
