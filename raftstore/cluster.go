@@ -51,10 +51,14 @@ func (l *leadership) next() <-chan struct{} {
 // then read, then wait.
 func (s *Store) LeadershipChanged() <-chan struct{} { return s.leadership.next() }
 
-// LeaderCh delivers the newest of "became the leader" (true) and "stopped
-// being it" (false) to one reader; a value that was not read is replaced by
-// the next.
-func (s *Store) LeaderCh() <-chan bool { return s.raft.LeaderCh() }
+// LeaderTerm returns the Raft term in which this server takes itself for the
+// leader, or 0 if it doesn't.
+func (s *Store) LeaderTerm() uint64 {
+	if term := s.raft.CurrentTerm(); s.IsLeader() {
+		return term
+	}
+	return 0
+}
 
 // IsLeader reports whether this server takes itself for the leader. It may
 // have been superseded: see VerifyRead.

@@ -64,6 +64,7 @@ var table = map[string]rule{
 	"settlement/leader/rollout":   {ours: []string{"settlement/ledger", "settlement/nomad", "settlement/witness"}},
 	"settlement/witness":          {ours: []string{"settlement/ledger"}},
 	"settlement/leader/failover":  {ours: []string{"settlement/ledger", "settlement/leader/silence", "settlement/witness"}},
+	"settlement/leader":           {},
 	"settlement/leader/silence":   {},
 	"settlement/leader/evict":     {ours: []string{"settlement/ledger", "settlement/node", "settlement/nomad", "settlement/leader/silence"}},
 	"settlement/leader/enforce":   {ours: []string{"settlement/ledger", "settlement/nomad", "settlement/leader/silence"}},
@@ -81,7 +82,7 @@ var table = map[string]rule{
 		ours:   append([]string{"raftstore", "settlement/backup", "settlement/leader/capacity", "settlement/leader/failover", "settlement/journal", "settlement/ledger", "settlement/node", "settlement/refusal", "settlement/witness"}, apis...),
 		theirs: []string{"connectrpc.com/connect"}},
 	"settlement/daemon": {
-		ours: []string{"raftstore", "settlement/access", "settlement/leader/capacity", "settlement/cluster", "settlement/leader/enforce", "settlement/leader/evict", "settlement/leader/failover", "settlement/journal", "settlement/metrics", "settlement/leader/silence", "settlement/tlsca", "settlement/ledger", "settlement/money", "settlement/node", "settlement/nomad",
+		ours: []string{"raftstore", "settlement/access", "settlement/leader", "settlement/leader/capacity", "settlement/cluster", "settlement/leader/enforce", "settlement/leader/evict", "settlement/leader/failover", "settlement/journal", "settlement/metrics", "settlement/leader/silence", "settlement/tlsca", "settlement/ledger", "settlement/money", "settlement/node", "settlement/nomad",
 			"settlement/leader/rate", "settlement/leader/rate/feed", "settlement/reload", "settlement/leader/rollout", "settlement/server", "settlement/services", "settlement/textfile", "settlement/witness"},
 		theirs: []string{"github.com/hashicorp/hcl/v2"}},
 

@@ -7,12 +7,14 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"sync"
 	"time"
 
 	"github.com/joulecloud/joule/settlement/access"
-	"github.com/joulecloud/joule/settlement/leader/silence"
+	"github.com/joulecloud/joule/settlement/leader/failover"
 	"github.com/joulecloud/joule/settlement/metrics"
 	"github.com/joulecloud/joule/settlement/server"
+	"github.com/joulecloud/joule/settlement/services"
 	"github.com/joulecloud/joule/settlement/witness"
 )
 
@@ -23,8 +25,9 @@ const shutdownTimeout = 5 * time.Second
 // answers must not keep a server that has failed from ending.
 const stopTimeout = time.Minute
 
-// within returns what fn does, or after the time that it is not done.
-func within(limit time.Duration, fn func() error) error {
+// closeWithTimeout returns fn's error, or a timeout error if fn takes longer than
+// limit. fn then goes on in the background.
+func closeWithTimeout(limit time.Duration, fn func() error) error {
 	done := make(chan error, 1)
 	go func() { done <- fn() }()
 	t := time.NewTimer(limit)
@@ -54,17 +57,6 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 	if sc.Limits, err = cfg.Limits.limits(); err != nil {
 		return err
 	}
-	fines, err := cfg.Fines.enforcer()
-	if err != nil {
-		return err
-	}
-	if cfg.enforce != nil {
-		fines = *cfg.enforce
-	}
-	failover, err := cfg.Failover.evictor()
-	if err != nil {
-		return err
-	}
 	if cfg.TokensFile != "" {
 		if sc.Tokens, err = access.Load(cfg.TokensFile); err != nil {
 			return fmt.Errorf("tokens_file: %w", err)
@@ -74,46 +66,34 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, within(stopTimeout, stopCluster)) }()
+	defer func() { err = errors.Join(err, closeWithTimeout(stopTimeout, stopCluster)) }()
 
-	stopRate, err := startRate(ctx, cfg.Rate, n, log)
+	sc.ID, sc.Cluster, sc.TempDir = agent.ID(), agent, cfg.DataDir
+	p := &parts{node: n, agent: agent, witness: witness.New(), nomad: allocs, log: log}
+	p.directory = services.New(n, p.witness, allocs, log)
+	sc.Metrics = func(srv *server.Server) http.Handler {
+		return metrics.Handler(metrics.Sources{Server: cfg.Name, Version: version, Node: n, Log: n.Store(), Cluster: agent,
+			Sessions: srv.Sessions, TurnedAway: srv.TurnedAway, CertNotAfter: cfg.certNotAfter,
+			Moves: func() map[string]failover.Moved { return p.failover.Counts() }})
+	}
+	sc.Witness, sc.Services, sc.ServerList, sc.Membership = p.witness, p.directory, agent.ServerList, agent.Membership
+	p.server = server.New(sc, n, n.Journal(), allocs, log)
+	loops, err := p.background(&cfg)
 	if err != nil {
 		return err
 	}
-	defer stopRate()
-
-	sc.ID, sc.Cluster, sc.TempDir = agent.ID(), agent, cfg.DataDir
-	pools := &slots{}
-	sc.Metrics = func(srv *server.Server) http.Handler {
-		return metrics.Handler(metrics.Sources{Server: cfg.Name, Version: version, Node: n, Log: n.Store(), Cluster: agent,
-			Sessions: srv.Sessions, TurnedAway: srv.TurnedAway, Moves: pools.moved, CertNotAfter: cfg.certNotAfter})
+	var running sync.WaitGroup
+	defer func() { fail(nil); running.Wait() }()
+	for _, loop := range loops {
+		running.Go(func() { loop(ctx) })
 	}
-	sc.Witness, sc.ServerList, sc.Membership = witness.New(), agent.ServerList, agent.Membership
-	directory, stopServices := startServices(ctx, n, sc.Witness, allocs, log)
-	defer stopServices()
-	sc.Services = directory
-	srv := server.New(sc, n, n.Journal(), allocs, log)
-	if err := pools.start(ctx, n, agent, srv, sc.Witness, log); err != nil {
-		return err
-	}
-	defer pools.stop()
-	stopCapacity := startCapacity(ctx, n, agent, srv, sc.Witness, directory, pools, allocs, log)
-	defer stopCapacity()
-	stopRollout := startRollout(ctx, n, srv, sc.Witness, allocs, log)
-	defer stopRollout()
-	agent.Witness(srv.Silent)
-	watch := silence.NewWatch(fines.Rules.MassPPM)
-	stopEvictor := startEvictor(ctx, failover, watch, n, agent, srv, sc.Witness, allocs, log)
-	defer stopEvictor()
-	stopFines := startFines(ctx, fines, watch, n, agent, srv, allocs, log)
-	defer stopFines()
 
 	ln, err := net.Listen("tcp", cfg.Listen)
 	if err != nil {
 		return fmt.Errorf("listen: %w", err)
 	}
 	hs := &http.Server{
-		Handler:           srv.Handler(),
+		Handler:           p.server.Handler(),
 		Protocols:         new(http.Protocols),
 		ReadHeaderTimeout: 10 * time.Second,
 		IdleTimeout:       2 * time.Minute,
@@ -143,7 +123,7 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 	case <-ctx.Done():
 	case err = <-served:
 	}
-	srv.Close()
+	p.server.Close()
 	stopCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), shutdownTimeout)
 	defer cancel()
 	if serr := hs.Shutdown(stopCtx); serr != nil {

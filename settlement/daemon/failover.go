@@ -1,20 +1,11 @@
 package daemon
 
 import (
-	"context"
 	"fmt"
-	"log/slog"
-	"sync"
 	"time"
 
-	"github.com/joulecloud/joule/settlement/cluster"
 	"github.com/joulecloud/joule/settlement/leader/evict"
 	"github.com/joulecloud/joule/settlement/leader/silence"
-	"github.com/joulecloud/joule/settlement/ledger"
-	"github.com/joulecloud/joule/settlement/node"
-	"github.com/joulecloud/joule/settlement/nomad"
-	"github.com/joulecloud/joule/settlement/server"
-	"github.com/joulecloud/joule/settlement/witness"
 )
 
 // FailoverConfig is the failover block of server.hcl: when a host is gone, and what
@@ -44,16 +35,4 @@ func (c *FailoverConfig) evictor() (evict.Config, error) {
 		cfg.Purge = *c.Purge
 	}
 	return cfg, nil
-}
-
-// startEvictor lets the leader have Nomad replace the work of hosts that are gone;
-// stop ends it and waits.
-func startEvictor(ctx context.Context, cfg evict.Config, watch *silence.Watch, n *node.Node, agent *cluster.Agent, srv *server.Server,
-	w *witness.Witness, allocs *nomad.Client, log *slog.Logger) (stop func()) {
-	e := evict.New(cfg, evict.Deps{Ledger: n, Witnesses: agent, Watch: watch, Nomad: allocs, Leads: n.Store().IsLeader, Heard: srv.Heard,
-		Within: func(host uint32) time.Duration { return w.Within(ledger.HostID(host)) }}, log)
-	ctx, cancel := context.WithCancel(ctx)
-	var wg sync.WaitGroup
-	wg.Go(func() { e.Run(ctx) })
-	return func() { cancel(); wg.Wait() }
 }

@@ -1,20 +1,12 @@
 package daemon
 
 import (
-	"context"
 	"errors"
 	"fmt"
-	"log/slog"
-	"sync"
 	"time"
 
-	"github.com/joulecloud/joule/settlement/cluster"
 	"github.com/joulecloud/joule/settlement/leader/enforce"
-	"github.com/joulecloud/joule/settlement/leader/silence"
 	"github.com/joulecloud/joule/settlement/money"
-	"github.com/joulecloud/joule/settlement/node"
-	"github.com/joulecloud/joule/settlement/nomad"
-	"github.com/joulecloud/joule/settlement/server"
 )
 
 // FinesConfig is the fines block of server.hcl: what the leader does about
@@ -61,16 +53,4 @@ func (c *FinesConfig) enforcer() (enforce.Config, error) {
 		return cfg, fmt.Errorf("fines: %w", err)
 	}
 	return cfg, nil
-}
-
-// startFines lets the leader close the leases of lost hosts, and fine; stop ends it
-// and waits.
-func startFines(ctx context.Context, cfg enforce.Config, watch *silence.Watch, n *node.Node, agent *cluster.Agent, srv *server.Server,
-	allocs *nomad.Client, log *slog.Logger) (stop func()) {
-	e := enforce.New(cfg, enforce.Deps{Node: n, History: n.Journal(), Witnesses: agent, Nomad: allocs, Leads: n.Store().IsLeader,
-		Heard: srv.Silent, Together: watch.Together}, log)
-	ctx, cancel := context.WithCancel(ctx)
-	var wg sync.WaitGroup
-	wg.Go(func() { e.Run(ctx) })
-	return func() { cancel(); wg.Wait() }
 }

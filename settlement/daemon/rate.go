@@ -5,8 +5,6 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
-	"log/slog"
-	"sync"
 	"time"
 
 	"github.com/joulecloud/joule/settlement/leader/rate"
@@ -97,27 +95,7 @@ func (c *RateConfig) validate() error {
 	return nil
 }
 
-// startRate runs the feed if one is configured; stop ends it and waits.
-func startRate(ctx context.Context, c *RateConfig, n *node.Node, log *slog.Logger) (stop func(), err error) {
-	if c == nil {
-		return func() {}, nil
-	}
-	cfg, err := c.feed()
-	if err != nil {
-		return nil, fmt.Errorf("rate: %w", err)
-	}
-	f, err := feed.New(cfg, rates{n}, log)
-	if err != nil {
-		return nil, fmt.Errorf("rate: %w", err)
-	}
-	ctx, cancel := context.WithCancel(ctx)
-	var wg sync.WaitGroup
-	wg.Go(func() { f.Run(ctx) })
-	return func() { cancel(); wg.Wait() }, nil
-}
-
-// rates is the ledger as a feed sees it. A server that does not lead has
-// nothing to propose.
+// rates is the ledger as a feed sees it.
 type rates struct{ node *node.Node }
 
 // rateTimeout bounds one question to the ledger.
@@ -125,9 +103,6 @@ const rateTimeout = 10 * time.Second
 
 // InForce implements feed.Ledger.
 func (r rates) InForce(ctx context.Context) (*rate.Rate, int64, error) {
-	if !r.node.Store().IsLeader() {
-		return nil, 0, feed.ErrNotLeading
-	}
 	ctx, cancel := context.WithTimeout(ctx, rateTimeout)
 	defer cancel()
 	var inForce *rate.Rate

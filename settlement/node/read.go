@@ -76,6 +76,14 @@ func (n *Node) ReadHere(fn func(*ledger.Ledger)) error {
 	return n.Read(WithConsistency(context.Background(), Stale), func(l *ledger.Ledger) error { fn(l); return nil })
 }
 
+// LeaderTerm returns the Raft term in which this server leads, or 0. It waits for the
+// ledger's lock as a host's heartbeat does, so that package leader sees a stall as a pause.
+func (n *Node) LeaderTerm() uint64 {
+	n.machine.mu.RLock()
+	defer n.machine.mu.RUnlock()
+	return n.store.LeaderTerm()
+}
+
 // Follows says whether this server leads, or has heard the leader within d: then what it
 // has is at most about as old.
 func (n *Node) Follows(d time.Duration) bool {

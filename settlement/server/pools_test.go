@@ -12,6 +12,7 @@ import (
 	"time"
 
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+	"github.com/joulecloud/joule/settlement/leader"
 	"github.com/joulecloud/joule/settlement/leader/failover"
 	"github.com/joulecloud/joule/settlement/nomad"
 	"github.com/joulecloud/joule/settlement/server"
@@ -26,7 +27,8 @@ func (f *fixture) movePools(cfg *server.Config, log *slog.Logger) {
 	w.Open()
 	cfg.Witness, cfg.ServerList = w, agent.ServerList
 	agent.Acknowledges(w)
-	c, err := failover.New(failover.Default(), failover.Deps{Node: f.node, Witness: w, Leads: f.node.Store().IsLeader, Steady: func() time.Duration { return time.Hour },
+	loop := leader.New(f.node.LeaderTerm)
+	c, err := failover.New(failover.Default(), failover.Deps{Node: f.node, Witness: w, LeaderSince: loop.Since, Steady: func() time.Duration { return time.Hour },
 		Ask: func(ctx context.Context, q []witness.Question) ([][]witness.Answer, int) {
 			return agent.Terms(ctx, w, q)
 		},
@@ -38,7 +40,7 @@ func (f *fixture) movePools(cfg *server.Config, log *slog.Logger) {
 	directory := services.New(f.node, w, f.allocs, log)
 	cfg.Services = directory
 	wg.Go(func() { directory.Run(ctx) })
-	wg.Go(func() { c.Run(ctx) })
+	wg.Go(func() { loop.Run(ctx, c.Run) })
 	f.stopPools = func() { cancel(); wg.Wait() }
 }
 

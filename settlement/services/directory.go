@@ -49,9 +49,10 @@ const (
 type Directory struct {
 	ledger  Ledger
 	witness *witness.Witness
-	ear     *witness.Ear
+	changes *witness.Subscription
 	jobs    Jobs
-	source  *JobSource // nil: see FollowJobs
+	source  *JobSource         // nil: see FollowJobs
+	toOpen  chan []nomad.Group // the newest list of jobs that OpenPools hasn't seen
 	log     *slog.Logger
 
 	// Run's alone.
@@ -93,9 +94,9 @@ type answer struct {
 
 // New returns a directory that is empty until Run.
 func New(l Ledger, w *witness.Witness, jobs Jobs, log *slog.Logger) *Directory {
-	return &Directory{ledger: l, witness: w, ear: w.Listen(), jobs: jobs, log: log, next: 1, all: true, pools: map[ledger.PoolID]*pool{},
-		stale: map[ledger.PoolID]struct{}{}, answers: make(chan answer), lists: make(chan []nomad.Group), services: map[ledger.PoolID]*Service{},
-		changed: make(chan struct{}), rest: map[ledger.PoolID][]ledger.LeaseID{}}
+	return &Directory{ledger: l, witness: w, changes: w.Subscribe(), jobs: jobs, log: log, next: 1, all: true, pools: map[ledger.PoolID]*pool{},
+		stale: map[ledger.PoolID]struct{}{}, answers: make(chan answer), lists: make(chan []nomad.Group), toOpen: make(chan []nomad.Group, 1),
+		services: map[ledger.PoolID]*Service{}, changed: make(chan struct{}), rest: map[ledger.PoolID][]ledger.LeaseID{}}
 }
 
 // Services returns all of them by pool, whether that is the whole list, which it isn't until
@@ -136,7 +137,7 @@ func (d *Directory) Run(ctx context.Context) {
 		case d.groups = <-d.lists:
 			d.listed, d.matched = true, 0
 		case <-d.ledger.PoolNews():
-		case <-d.ear.Changed():
+		case <-d.changes.Changed():
 		case <-tick.C:
 		case a := <-d.answers:
 			d.take(ctx, a)
@@ -155,7 +156,7 @@ func (d *Directory) look(now time.Time) {
 	for _, id := range changed {
 		d.stale[id] = struct{}{}
 	}
-	d.ear.News() // whoever it is about: all states are looked at
+	d.changes.Drain() // whoever it is about: all states are looked at
 	next := map[ledger.PoolID]*Service{}
 	err := d.ledger.ReadHere(func(l *ledger.Ledger) {
 		d.follow(l)

@@ -14,7 +14,6 @@ import (
 type JobSource struct {
 	// Next waits until a job may have changed, and returns all groups with a service.
 	Next   func(context.Context) ([]nomad.Group, error)
-	Leads  func() bool
 	Submit func(context.Context, ledger.Envelope) (ledger.Result, error)
 }
 
@@ -37,7 +36,11 @@ func (d *Directory) listJobs(ctx context.Context) {
 		next, err := d.source.Next(ctx)
 		if err == nil {
 			groups, pause = next, listPause+time.Duration(len(next))*listPausePerJob
-			d.openPools(ctx, groups)
+			select {
+			case <-d.toOpen: // outdated
+			default:
+			}
+			d.toOpen <- groups
 		} else if !failing && ctx.Err() == nil {
 			d.log.LogAttrs(ctx, slog.LevelWarn, "Nomad doesn't list its jobs: meanwhile a new service is known only from its first task on", slog.Any("error", err))
 		}
@@ -55,12 +58,20 @@ func (d *Directory) listJobs(ctx context.Context) {
 	}
 }
 
-// openPools has the leader open a pool for each customer's service that has none. What fails
-// is tried again with the next list.
-func (d *Directory) openPools(ctx context.Context, groups []nomad.Group) {
-	if !d.source.Leads() {
-		return
+// OpenPools is a duty of the leader: it opens a pool in the ledger for each listed service that
+// has none, so that a request can wake a job without tasks. Failures are retried with the next list.
+func (d *Directory) OpenPools(ctx context.Context) {
+	for {
+		select {
+		case groups := <-d.toOpen:
+			d.openMissing(ctx, groups)
+		case <-ctx.Done():
+			return
+		}
 	}
+}
+
+func (d *Directory) openMissing(ctx context.Context, groups []nomad.Group) {
 	var missing []*ledger.OpenPool
 	_ = d.ledger.ReadHere(func(l *ledger.Ledger) {
 		for _, g := range groups {

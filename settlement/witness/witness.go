@@ -92,10 +92,9 @@ type Witness struct {
 	members map[ledger.LeaseID]Heard
 	hosts   map[ledger.HostID]time.Time // until when each is within the longest term that it asked for
 	asked   map[ledger.LeaseID]Place    // see AskFor
-	changed chan struct{}               // has one element after a member changed
-	news    map[ledger.LeaseID]struct{}
-	ears    []*Ear
 	swept   time.Time
+
+	subscriptions []*Subscription
 }
 
 // term is the longest that was acknowledged to a slot's last holder, under any epoch: its
@@ -108,7 +107,7 @@ type term struct {
 // New returns a witness that acknowledges nothing before Open.
 func New() *Witness {
 	return &Witness{began: time.Now(), slots: map[ledger.SlotID]term{}, members: map[ledger.LeaseID]Heard{},
-		hosts: map[ledger.HostID]time.Time{}, asked: map[ledger.LeaseID]Place{}, changed: make(chan struct{}, 1), news: map[ledger.LeaseID]struct{}{}}
+		hosts: map[ledger.HostID]time.Time{}, asked: map[ledger.LeaseID]Place{}}
 }
 
 // Open lets it acknowledge: this server has applied all that was committed before its
@@ -117,25 +116,6 @@ func (w *Witness) Open() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.open = true
-}
-
-// Changed says that a member may need something.
-func (w *Witness) Changed() <-chan struct{} { return w.changed }
-
-// News returns the members that say something else than when it was asked last.
-func (w *Witness) News() []ledger.LeaseID {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	news := slices.Collect(maps.Keys(w.news))
-	clear(w.news)
-	return news
-}
-
-func (w *Witness) wake() {
-	select {
-	case w.changed <- struct{}{}:
-	default:
-	}
 }
 
 // Hear takes a host's members and returns the place of each. The ledger must hold still.
@@ -212,9 +192,7 @@ func (w *Witness) note(host ledger.HostID, m Member, asks time.Duration, now tim
 	}
 	w.members[m.Lease] = Heard{Member: m, Host: host, At: now, Since: since, Term: asks}
 	if !known || old.Member != m {
-		w.news[m.Lease] = struct{}{}
-		w.wake()
-		w.tell(m.Lease)
+		w.notify(m.Lease)
 	}
 }
 
@@ -259,6 +237,9 @@ func (w *Witness) sweep(now time.Time) {
 		if now.Sub(h.At) > forgetAfter {
 			delete(w.members, id)
 			delete(w.asked, id)
+			for _, s := range w.subscriptions {
+				delete(s.pending, id)
+			}
 		}
 	}
 	for id, until := range w.hosts {

@@ -37,7 +37,6 @@ type Deps struct {
 	Node     Node
 	Witness  *witness.Witness
 	Jobs     Jobs
-	Leads    func() bool
 	Services func() []*services.Service
 	// Demand says what is asked of a pool; false: nobody knows.
 	Demand func(ledger.PoolID) (Demand, bool)
@@ -52,8 +51,7 @@ type Deps struct {
 // every is how often all pools are looked at.
 const every = time.Second
 
-// Controller gives pools their size. Run it on every server: those that don't lead do
-// nothing.
+// Controller gives pools their size.
 type Controller struct {
 	d     Deps
 	log   *slog.Logger
@@ -73,10 +71,11 @@ func New(d Deps, log *slog.Logger) *Controller {
 	return &Controller{d: d, log: log, pools: map[ledger.PoolID]*pool{}, record: newRecord(), settled: make(chan ledger.PoolID, 100)}
 }
 
-// Run looks after the pools until ctx ends.
+// Run is a duty of the leader: it sizes the pools until ctx ends.
 func (c *Controller) Run(ctx context.Context) {
 	tick := time.NewTicker(every)
 	defer tick.Stop()
+	defer c.reset()
 	defer c.doing.Wait()
 	for {
 		var some map[ledger.PoolID]bool // nil: all
@@ -96,15 +95,19 @@ func (c *Controller) Run(ctx context.Context) {
 	}
 }
 
+// reset drops all state, and lets gateways use the surplus members again: the next leader
+// chooses its own.
+func (c *Controller) reset() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.forget(nil)
+	c.record = newRecord()
+}
+
 // look gives pools the size that they need now.
 func (c *Controller) look(ctx context.Context, now time.Time, some map[ledger.PoolID]bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if !c.d.Leads() {
-		c.forget(nil) // the next leader says who is spared
-		c.record = newRecord()
-		return
-	}
 	all := c.sized(c.d.Services())
 	if some == nil {
 		c.forget(all)

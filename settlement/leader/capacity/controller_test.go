@@ -23,16 +23,15 @@ type world struct {
 	w   *witness.Witness
 	now time.Time
 
-	mu      sync.Mutex
-	l       *ledger.Ledger
-	n       int
-	follows bool // another one leads
-	spared  []ledger.LeaseID
-	asks    float64
-	known   bool
-	busy    map[ledger.LeaseID]uint32
-	policy  *nomad.Scaling
-	rests   []ledger.LeaseID
+	mu     sync.Mutex
+	l      *ledger.Ledger
+	n      int
+	spared []ledger.LeaseID
+	asks   float64
+	known  bool
+	busy   map[ledger.LeaseID]uint32
+	policy *nomad.Scaling
+	rests  []ledger.LeaseID
 
 	count   int
 	index   uint64
@@ -128,7 +127,7 @@ func newWorld(t *testing.T, policy nomad.Scaling, count int) *world {
 		w.do(&ledger.SetOffer{Host: host, Prices: ledger.Prices{Base: 1000}})
 	}
 	w.run(count)
-	w.c = New(Deps{Node: w, Witness: w.w, Jobs: w, Leads: func() bool { return !w.follows }, Services: w.services,
+	w.c = New(Deps{Node: w, Witness: w.w, Jobs: w, Services: w.services,
 		Spare: func(_ ledger.PoolID, leases []ledger.LeaseID) { w.spared = leases },
 		Demand: func(ledger.PoolID) (Demand, bool) {
 			w.mu.Lock()
@@ -235,11 +234,11 @@ func TestPoolFollowsDemand(t *testing.T) {
 	if !slices.Contains(w.spared, last.ID) {
 		t.Errorf("gateways spare %v, want %d among them", w.spared, last.ID)
 	}
-	w.follows = true
-	if w.pass(1); len(w.spared) > 0 {
+	deposed, depose := context.WithCancel(t.Context())
+	depose()
+	if w.c.Run(deposed); len(w.spared) > 0 {
 		t.Errorf("who doesn't lead any more has gateways spare %v", w.spared)
 	}
-	w.follows = false
 	w.busy = nil
 	w.pass(10).want("a0", 2)
 	w.asks = 0

@@ -27,7 +27,7 @@ const (
 type Rules struct {
 	Silence   time.Duration // for which a majority of the servers has not heard it
 	MassPPM   uint32        // where more than this share of the hosts is silent at once, it is nobody's fault (rule T3)
-	LeaderAge time.Duration // before which a leader judges nobody
+	LeaderAge time.Duration // for which this server must have led without a pause
 }
 
 // Config holds the enforcer's values.
@@ -66,29 +66,27 @@ type Deps struct {
 	History   History
 	Witnesses silence.Witnesses
 	Nomad     Allocations
-	Leads     func() bool                     // whether this server leads
 	Heard     func(host uint32) time.Duration // for how long this server has not heard a host
 	Together  func(host uint32) bool          // whether it fell silent together with too many others
+	// LeaderSince returns from when this server has led without a longer pause.
+	LeaderSince func(pauseMax time.Duration) time.Time
 }
 
-// Enforcer looks for what is to be fined. Run it on every server: those that
-// do not lead do nothing.
+// Enforcer looks for what is to be fined.
 type Enforcer struct {
 	cfg  Config
 	d    Deps
 	log  *slog.Logger
-	now  func() time.Time
-	led  time.Time       // since when this server leads; zero: it doesn't
 	said map[string]bool // what was logged already
 	next uint32          // the first offence that may still be open
 }
 
 // New returns an enforcer; Run makes it work.
 func New(cfg Config, d Deps, log *slog.Logger) *Enforcer {
-	return &Enforcer{cfg: cfg, d: d, log: log, now: time.Now, said: map[string]bool{}, next: 1}
+	return &Enforcer{cfg: cfg, d: d, log: log, said: map[string]bool{}, next: 1}
 }
 
-// Run looks again and again until ctx ends.
+// Run is a duty of the leader: it closes lost leases and issues fines until ctx ends.
 func (e *Enforcer) Run(ctx context.Context) {
 	tick := time.NewTicker(e.cfg.Interval)
 	defer tick.Stop()
@@ -106,13 +104,6 @@ func (e *Enforcer) Run(ctx context.Context) {
 
 // look does one round.
 func (e *Enforcer) look(ctx context.Context) error {
-	if !e.d.Leads() {
-		e.led = time.Time{}
-		return nil
-	}
-	if e.led.IsZero() {
-		e.led = e.now()
-	}
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 	err := e.lostHosts(ctx)
@@ -176,7 +167,7 @@ func (e *Enforcer) lostHosts(ctx context.Context) error {
 	if !ok {
 		why = "no majority of the servers has answered"
 	}
-	if e.now().Sub(e.led) < e.cfg.Rules.LeaderAge {
+	if time.Since(e.d.LeaderSince(silence.Quiet)) < e.cfg.Rules.LeaderAge {
 		why = "this server leads for too short a time"
 	}
 	if why != "" {

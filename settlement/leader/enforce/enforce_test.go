@@ -27,13 +27,12 @@ type world struct {
 	answers map[string][]time.Duration // of the other witnesses, by name: hosts 1 and 2
 	lost    map[string]error           // allocations that Nomad has lost: nil
 	flock   bool                       // hosts fell silent together
-	leads   bool
-	clock   time.Time
+	ledFor  time.Duration              // without a pause
 }
 
 func newWorld(t *testing.T) *world {
 	t.Helper()
-	w := &world{t: t, silent: map[uint32]time.Duration{}, answers: map[string][]time.Duration{}, lost: map[string]error{}, leads: true, clock: time.Unix(1000, 0)}
+	w := &world{t: t, silent: map[uint32]time.Duration{}, answers: map[string][]time.Duration{}, lost: map[string]error{}, ledFor: time.Hour}
 	rc := raftstore.Default()
 	rc.ID, rc.BindAddr, rc.Bootstrap = "s1", "127.0.0.1:0", []raftstore.Peer{{ID: "s1"}}
 	rc.Fatal = func(err error) { t.Error(err) }
@@ -107,19 +106,8 @@ func (w *world) Lost(_ context.Context, alloc string) (bool, error) {
 func (w *world) enforcer(mode Mode) *Enforcer {
 	cfg := Default()
 	cfg.Mode, cfg.Rules.MassPPM = mode, 500_000
-	e := New(cfg, Deps{Node: w.node, History: w.node.Journal(), Witnesses: w, Nomad: w, Leads: func() bool { return w.leads },
+	return New(cfg, Deps{Node: w.node, History: w.node.Journal(), Witnesses: w, Nomad: w, LeaderSince: func(time.Duration) time.Time { return time.Now().Add(-w.ledFor) },
 		Heard: func(h uint32) time.Duration { return w.silent[h] }, Together: func(uint32) bool { return w.flock }}, slog.New(slog.NewTextHandler(&w.log, nil)))
-	e.now = func() time.Time { return w.clock }
-	return e
-}
-
-// ripe lets the enforcer lead for long enough.
-func (w *world) ripe(mode Mode) *Enforcer {
-	w.t.Helper()
-	e := w.enforcer(mode)
-	_ = e.look(w.t.Context())
-	w.clock = w.clock.Add(e.cfg.Rules.LeaderAge)
-	return e
 }
 
 // dead makes host 1 lost to every observer.
@@ -143,7 +131,7 @@ func TestLostHostIsFined(t *testing.T) {
 	w := newWorld(t)
 	w.dead()
 	for range 3 {
-		if err := w.ripe(On).look(t.Context()); err != nil {
+		if err := w.enforcer(On).look(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -232,11 +220,11 @@ func TestLostLeaseIsClosedWithoutFine(t *testing.T) {
 		w := newWorld(t)
 		w.dead()
 		for range 3 {
-			if err := w.ripe(mode).look(t.Context()); err != nil {
+			if err := w.enforcer(mode).look(t.Context()); err != nil {
 				t.Fatal(err)
 			}
 		}
-		if err := w.ripe(On).look(t.Context()); err != nil {
+		if err := w.enforcer(On).look(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		w.closedWithoutFine()
@@ -270,7 +258,7 @@ func TestForgottenAllocation(t *testing.T) {
 		w.dead()
 		w.flock, w.lost["a1"] = flock, fmt.Errorf("%w: a1", nomad.ErrNoAllocation)
 		for range 2 {
-			if err := w.ripe(On).look(t.Context()); err != nil {
+			if err := w.enforcer(On).look(t.Context()); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -282,7 +270,7 @@ func TestForgottenAllocation(t *testing.T) {
 // what it would come to.
 func TestSimulation(t *testing.T) {
 	w := newWorld(t)
-	e := w.ripe(Simulate)
+	e := w.enforcer(Simulate)
 	w.do("c", &ledger.CloseLease{Lease: 1, Reason: ledger.CloseHostLost})
 	before := w.entries()
 	for range 3 {
@@ -297,25 +285,23 @@ func TestSimulation(t *testing.T) {
 
 // Rule T3: what may be the observers' own fault fines nobody.
 func TestObserversFaultsFineNobody(t *testing.T) {
-	for name, spoil := range map[string]func(*world, *Enforcer){
-		"it does not lead":              func(w *world, _ *Enforcer) { w.leads = false },
-		"it leads only now":             func(w *world, e *Enforcer) { e.led = w.clock },
-		"one of three servers is there": func(w *world, _ *Enforcer) { clear(w.answers) },
-		"another server hears the host": func(w *world, _ *Enforcer) { w.answers["s3"] = []time.Duration{time.Second, 0} },
-		"every host is silent": func(w *world, _ *Enforcer) {
+	for name, spoil := range map[string]func(*world){
+		"it was elected or paused lately": func(w *world) { w.ledFor = 9 * time.Minute },
+		"one of three servers is there":   func(w *world) { clear(w.answers) },
+		"another server hears the host":   func(w *world) { w.answers["s3"] = []time.Duration{time.Second, 0} },
+		"every host is silent": func(w *world) {
 			w.silent[2] = time.Hour
 		},
-		"Nomad has not given it up": func(w *world, _ *Enforcer) { delete(w.lost, "a1") },
-		"it fell silent with many":  func(w *world, _ *Enforcer) { w.flock = true },
-		"Nomad does not answer":     func(w *world, _ *Enforcer) { w.lost["a1"] = fmt.Errorf("%w: refused", nomad.ErrUnreachable) },
+		"Nomad has not given it up": func(w *world) { delete(w.lost, "a1") },
+		"it fell silent with many":  func(w *world) { w.flock = true },
+		"Nomad does not answer":     func(w *world) { w.lost["a1"] = fmt.Errorf("%w: refused", nomad.ErrUnreachable) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			w := newWorld(t)
 			w.dead()
 			e := w.enforcer(On)
-			e.led = w.clock.Add(-time.Hour)
-			spoil(w, e)
+			spoil(w)
 			before := w.entries()
 			for range 2 {
 				if err := e.look(t.Context()); err != nil && !errors.Is(err, nomad.ErrUnreachable) {

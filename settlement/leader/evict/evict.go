@@ -68,9 +68,10 @@ type Nodes interface {
 type Deps struct {
 	Ledger    Ledger
 	Witnesses silence.Witnesses
-	Watch     *silence.Watch // fed by the evictor on every server
+	Watch     *silence.Watch // fed by Observe on every server
 	Nomad     Nodes
-	Leads     func() bool // whether this server leads
+	// LeaderSince returns from when this server has led without a longer pause.
+	LeaderSince func(pauseMax time.Duration) time.Time
 	// Heard returns for how long this server has not heard a host, and whether it
 	// ever has since it began.
 	Heard func(host uint32) (silent time.Duration, ever bool)
@@ -80,15 +81,12 @@ type Deps struct {
 	Within func(host uint32) time.Duration
 }
 
-// Evictor looks for hosts that are gone. Run it on every server: those that do not
-// lead only watch.
+// Evictor looks for hosts that are gone.
 type Evictor struct {
-	cfg  Config
-	d    Deps
-	log  *slog.Logger
-	now  func() time.Time
-	led  time.Time // since when this server leads, and wasn't stopped; zero: it doesn't
-	done time.Time // when the last look was
+	cfg Config
+	d   Deps
+	log *slog.Logger
+	now func() time.Time
 
 	past    map[uint32]*past // of hosts that were gone here
 	readmit time.Time        // when nodes that are set aside are looked at next
@@ -112,14 +110,20 @@ func New(cfg Config, d Deps, log *slog.Logger) *Evictor {
 	return &Evictor{cfg: cfg, d: d, log: log, now: time.Now, past: map[uint32]*past{}}
 }
 
-// Run looks again and again until ctx ends.
-func (e *Evictor) Run(ctx context.Context) {
+// Run is a duty of the leader: it evicts lost hosts until ctx ends.
+func (e *Evictor) Run(ctx context.Context) { e.repeat(ctx, func() { e.look(ctx) }) }
+
+// Observe records which hosts fall silent together, until ctx ends. Every server runs it,
+// so that a new leader knows of a mass failure from before its election.
+func (e *Evictor) Observe(ctx context.Context) { e.repeat(ctx, func() { _, _ = e.hosts(ctx) }) }
+
+func (e *Evictor) repeat(ctx context.Context, round func()) {
 	tick := time.NewTicker(e.cfg.Interval)
 	defer tick.Stop()
 	for {
 		select {
 		case <-tick.C:
-			e.look(ctx)
+			round()
 		case <-ctx.Done():
 			return
 		}
@@ -167,16 +171,8 @@ func (e *Evictor) hosts(ctx context.Context) (hosts []host, err error) {
 // look does one round.
 func (e *Evictor) look(ctx context.Context) {
 	began := e.now()
-	switch {
-	case !e.d.Leads():
-		e.led = time.Time{}
-	case e.led.IsZero(), began.Sub(e.done) > 2*e.cfg.Interval:
-		// A process that was stopped finds every host silent.
-		e.led = began
-	}
-	defer func() { e.done = e.now() }()
 	hosts, err := e.hosts(ctx)
-	if err != nil || e.led.IsZero() || began.Before(e.rest) {
+	if err != nil || began.Before(e.rest) {
 		return // a server that can't read has said so itself
 	}
 	work := e.returned(hosts)
@@ -217,7 +213,7 @@ func (e *Evictor) returned(hosts []host) (work []job) {
 
 // gone judges the hosts, and has those that are gone evicted.
 func (e *Evictor) gone(ctx context.Context, hosts []host) (work []job) {
-	began := e.now()
+	began, since := e.now(), e.d.LeaderSince(e.cfg.Interval)
 	var suspects []host
 	var ids []uint32
 	heard := 0
@@ -228,7 +224,7 @@ func (e *Evictor) gone(ctx context.Context, hosts []host) (work []job) {
 		if p := e.past[h.id]; p != nil && (p.gone || began.Before(p.next)) {
 			continue
 		}
-		if h.silent >= e.patience(h) && began.Sub(e.led) >= h.lost && len(suspects) < suspectsMax {
+		if h.silent >= e.patience(h) && began.Sub(since) >= h.lost && len(suspects) < suspectsMax {
 			suspects = append(suspects, h)
 			ids = append(ids, h.id)
 		}
@@ -242,9 +238,8 @@ func (e *Evictor) gone(ctx context.Context, hosts []host) (work []job) {
 		return nil
 	}
 	ages, ok := silence.ToAll(ctx, e.d.Witnesses, ids)
-	if now := e.now(); now.Sub(began) > staleAfter {
-		e.led = now // it was stopped in between
-		return nil
+	if e.now().Sub(began) > staleAfter {
+		return nil // this server was paused meanwhile
 	}
 	if !ok {
 		e.hold(ctx, "no majority of the servers has answered", len(suspects))

@@ -30,7 +30,7 @@ type world struct {
 	within  map[uint32]bool
 	others  []func(host uint32) time.Duration // what the other two servers answer
 	slow    time.Duration                     // that they take to
-	leads   bool
+	since   time.Time                         // of the election, or the last pause
 
 	mu      sync.Mutex
 	nomad   map[string]*fakeNode // by host
@@ -44,7 +44,7 @@ type fakeNode struct {
 
 func newWorld(t *testing.T, hosts int) *world {
 	t.Helper()
-	w := &world{t: t, ledger: ledger.New(), clock: time.Unix(1000, 0), leads: true, nomad: map[string]*fakeNode{},
+	w := &world{t: t, ledger: ledger.New(), clock: time.Unix(1000, 0), nomad: map[string]*fakeNode{},
 		died: map[uint32]time.Time{}, unknown: map[uint32]bool{}, within: map[uint32]bool{}}
 	w.do(&ledger.CreateSupplier{Name: "lab"})
 	for i := range hosts {
@@ -57,7 +57,7 @@ func newWorld(t *testing.T, hosts int) *world {
 		w.nomad[name] = &fakeNode{}
 	}
 	w.others = []func(uint32) time.Duration{w.silent, w.silent}
-	w.e = New(Default(), Deps{Ledger: w, Witnesses: w, Watch: silence.NewWatch(200_000), Nomad: w, Leads: func() bool { return w.leads },
+	w.e = New(Default(), Deps{Ledger: w, Witnesses: w, Watch: silence.NewWatch(200_000), Nomad: w, LeaderSince: func(time.Duration) time.Time { return w.since },
 		Heard:  func(h uint32) (time.Duration, bool) { return w.silent(h), !w.unknown[h] },
 		Within: func(h uint32) time.Duration { return map[bool]time.Duration{true: time.Second}[w.within[h]] }},
 		slog.New(slog.NewTextHandler(&w.log, nil)))
@@ -196,7 +196,6 @@ func TestDeadHostIsReplaced(t *testing.T) {
 // Rule T3: what may be the observers' own fault replaces nothing.
 func TestObserversFaultsReplaceNothing(t *testing.T) {
 	for name, spoil := range map[string]func(*world){
-		"it does not lead":              func(w *world) { w.leads = false },
 		"one of three servers is there": func(w *world) { w.others = nil },
 		"another server hears the host": func(w *world) { w.others[1] = func(uint32) time.Duration { return time.Second } },
 		"no host is heard":              func(w *world) { w.die(2, 3, 4) },
@@ -222,15 +221,15 @@ func TestObserversFaultsReplaceNothing(t *testing.T) {
 // that was stopped begins anew.
 func TestYoungLeader(t *testing.T) {
 	w := newWorld(t, 4)
-	w.leads = false
 	w.die(1)
-	w.run(time.Minute)
-	w.leads = true
-	w.want(6*time.Second, nil, "h1") // its first look is a second after the election
+	w.clock = w.clock.Add(time.Minute)
+	w.since = w.clock
+	w.want(5*time.Second, nil, "h1")
 	w.die(2)
 	w.run(9 * time.Second)
 	w.clock = w.clock.Add(3 * time.Second)
-	w.want(11*time.Second, []string{"h1"}, "h2")
+	w.since = w.clock
+	w.want(10*time.Second, []string{"h1"}, "h2")
 }
 
 // Hosts that fall silent together have 30 seconds more, and are replaced only where

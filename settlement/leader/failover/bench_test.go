@@ -49,7 +49,7 @@ func manyPools(b *testing.B, n int) *Controller {
 	}
 	cfg := Default()
 	cfg.Suspect = time.Hour
-	c, err := New(cfg, Deps{Node: still{l}, Witness: w, Leads: func() bool { return true }, Steady: func() time.Duration { return time.Hour }}, slog.New(slog.DiscardHandler))
+	c, err := New(cfg, Deps{Node: still{l}, Witness: w, LeaderSince: func(time.Duration) time.Time { return time.Unix(0, 0) }, Steady: func() time.Duration { return time.Hour }}, slog.New(slog.DiscardHandler))
 	if err != nil {
 		b.Fatal(err)
 	}

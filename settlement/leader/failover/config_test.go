@@ -15,7 +15,7 @@ func TestT1_MarginIsLongEnough(t *testing.T) {
 	for margin, ok := range map[time.Duration]bool{Default().Margin: true, marginMin: true, marginMin - 1: false, 0: false} {
 		cfg := Default()
 		cfg.Margin = margin
-		c, err := New(cfg, Deps{}, nil)
+		c, err := New(cfg, Deps{Witness: witness.New()}, nil)
 		if ok != (err == nil) || ok != (c != nil) {
 			t.Errorf("a margin of %s: got %v", margin, err)
 		}

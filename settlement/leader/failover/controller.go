@@ -25,28 +25,29 @@ type Deps struct {
 	Node    Node
 	Witness *witness.Witness
 	// Ask asks every server with a vote, this one too. answers has those that came.
-	Ask   func(ctx context.Context, questions []witness.Question) (answers [][]witness.Answer, voters int)
-	Leads func() bool
+	Ask func(ctx context.Context, questions []witness.Question) (answers [][]witness.Answer, voters int)
+	// LeaderSince returns from when this server has led without a longer pause.
+	LeaderSince func(pauseMax time.Duration) time.Time
 	// Steady is for how long the list of servers with a vote has been the same.
 	Steady func() time.Duration
 	// Tell sends a host word of a member's new place, as far as this server can.
 	Tell func(host ledger.HostID, p witness.Place)
 }
 
-// Controller moves slots. Run it on every server: those that don't lead do nothing.
+// Controller moves slots.
 type Controller struct {
-	cfg   Config
-	d     Deps
-	log   *slog.Logger
-	woken chan struct{}
-	doing sync.WaitGroup
+	cfg     Config
+	d       Deps
+	log     *slog.Logger
+	woken   chan struct{}
+	changes *witness.Subscription
+	doing   sync.WaitGroup
 
 	mu    sync.Mutex
 	next  uint32 // number of the first member that it doesn't know
 	pools map[ledger.PoolID]*pool
 	slots map[ledger.SlotID]*slot
 	since time.Time // from which on it watches without a break; zero: it doesn't lead
-	last  time.Time // of its last look
 	cool  map[ledger.HostID]time.Time
 	crowd crowd
 	asks  bool // a round of questions is on its way
@@ -92,32 +93,35 @@ func New(cfg Config, d Deps, log *slog.Logger) (*Controller, error) {
 	if err := cfg.check(); err != nil {
 		return nil, fmt.Errorf("failover of slots: %w", err)
 	}
-	c := &Controller{cfg: cfg, d: d, log: log, woken: make(chan struct{}, 1), counts: map[ledger.MoveReason]Moved{}}
-	c.forget()
+	c := &Controller{cfg: cfg, d: d, log: log, changes: d.Witness.Subscribe(), woken: make(chan struct{}, 1), counts: map[ledger.MoveReason]Moved{}}
+	c.reset()
 	return c, nil
 }
 
-// forget begins anew; mu is held, or nobody else knows c.
-func (c *Controller) forget() {
+// reset drops the state of a leadership. The history of moves stays.
+func (c *Controller) reset() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	c.next, c.since = 1, time.Time{}
 	c.pools, c.slots, c.cool = map[ledger.PoolID]*pool{}, map[ledger.SlotID]*slot{}, map[ledger.HostID]time.Time{}
 	c.crowd, c.taken = crowd{}, map[ledger.LeaseID]*Move{}
 }
 
-// Run looks again and again until ctx ends.
+// Run is a duty of the leader: it moves slots until ctx ends.
 func (c *Controller) Run(ctx context.Context) {
 	tick := time.NewTicker(c.cfg.Tick)
 	defer tick.Stop()
+	defer c.reset()
 	defer c.doing.Wait()
 	for {
+		c.look(ctx)
 		select {
 		case <-tick.C:
-		case <-c.d.Witness.Changed():
+		case <-c.changes.Changed():
 		case <-c.woken:
 		case <-ctx.Done():
 			return
 		}
-		c.look(ctx)
 	}
 }
 
@@ -136,27 +140,16 @@ func (c *Controller) stir(l *ledger.Ledger, at ledger.SlotID) {
 	c.wake()
 }
 
-// paused is how late a look may come before what was heard meanwhile is taken to be
-// waiting in this server's own queues.
-const paused = 150 * time.Millisecond
+// pauseMax is the longest pause of this server after which a host's silence still counts.
+const pauseMax = 150 * time.Millisecond
 
 // look does what there is to do.
 func (c *Controller) look(ctx context.Context) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	now := time.Now()
-	late := now.Sub(c.last) > c.cfg.Tick+paused
-	c.last = now
-	news := c.d.Witness.News()
-	if !c.d.Leads() {
-		if !c.since.IsZero() {
-			c.forget()
-		}
-		return
-	}
-	if c.since.IsZero() || late {
-		c.since = now
-	}
+	c.since = c.d.LeaderSince(pauseMax)
+	news := c.changes.Drain()
 	var steps []step
 	var questions []witness.Question
 	f := facts{watching: now.Sub(c.since), now: c.d.Node.Now(), steady: c.d.Steady()}

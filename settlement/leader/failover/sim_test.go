@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/joulecloud/joule/driver/standby"
+	"github.com/joulecloud/joule/settlement/leader"
 	"github.com/joulecloud/joule/settlement/leader/failover"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/witness"
@@ -148,10 +149,13 @@ func (s *server) apply() (last ledger.Result) {
 	return last
 }
 
-func (s *server) leads() bool {
+func (s *server) leaderTerm() uint64 {
 	s.w.mu.Lock()
 	defer s.w.mu.Unlock()
-	return s.w.leader == s.id && s.paused.left() <= 0
+	if s.w.leader == s.id && s.paused.left() <= 0 {
+		return 1
+	}
+	return 0
 }
 
 // Submit implements failover.Node: a command is committed by a majority after a while.
@@ -181,14 +185,15 @@ func (s *server) start() {
 	ctx, cancel := context.WithCancel(context.Background())
 	wit := witness.New()
 	s.witness.Store(wit)
-	c, err := failover.New(failover.Default(), failover.Deps{Node: s, Witness: wit, Leads: s.leads, Ask: s.w.ask,
+	loop := leader.New(s.leaderTerm)
+	c, err := failover.New(failover.Default(), failover.Deps{Node: s, Witness: wit, LeaderSince: loop.Since, Ask: s.w.ask,
 		Steady: func() time.Duration { return time.Hour },
 		Tell:   func(h ledger.HostID, p witness.Place) { go s.w.hosts[h-1].hear(s.id, nil, []witness.Place{p}) }}, slog.New(slog.DiscardHandler))
 	if err != nil {
 		panic(err)
 	}
 	var wg sync.WaitGroup
-	wg.Go(func() { c.Run(ctx) })
+	wg.Go(func() { loop.Run(ctx, c.Run) })
 	wg.Go(func() {
 		time.Sleep(100 * time.Millisecond)
 		s.apply() // it reads up before it acknowledges anything

@@ -63,7 +63,7 @@ func TestPlannedMoves(t *testing.T) {
 				}
 				members = append(members, witness.Member{Lease: ledger.LeaseID(i + 1), Ready: state == "" || state == "trial", Trial: state == "trial", Starting: state == "starting"})
 			}
-			deps := failover.Deps{Node: s, Witness: wit, Leads: s.leads, Ask: w.ask, Steady: func() time.Duration { return time.Hour }, Tell: func(ledger.HostID, witness.Place) {}}
+			deps := failover.Deps{Node: s, Witness: wit, LeaderSince: func(time.Duration) time.Time { return time.Unix(0, 0) }, Ask: w.ask, Steady: func() time.Duration { return time.Hour }, Tell: func(ledger.HostID, witness.Place) {}}
 			if tc.old {
 				deps.Node = upgrading{s}
 			}

@@ -27,12 +27,11 @@ type Nomad interface {
 	Member(ctx context.Context, alloc, task string) (_ nomad.Rollout, wanted bool, _ error)
 }
 
-// Controller does that work. Run it on every server: those that don't lead do nothing.
+// Controller does that work.
 type Controller struct {
 	Node    Node
 	Nomad   Nomad
 	Witness *witness.Witness
-	Leads   func() bool
 	Tell    func(ledger.HostID, witness.Place)
 	Log     *slog.Logger
 
@@ -49,7 +48,7 @@ const (
 	overtimeSlice = time.Minute
 )
 
-// Run works until ctx ends. Each duty has a goroutine, so that a slow Nomad delays no bill.
+// Run is a duty of the leader. Each of its two tasks has a goroutine, so that a slow Nomad delays no bill.
 func (c *Controller) Run(ctx context.Context) {
 	var wg sync.WaitGroup
 	for _, duty := range []func(context.Context, time.Time){c.grantOvertime, c.releaseUnwanted} {
@@ -57,9 +56,7 @@ func (c *Controller) Run(ctx context.Context) {
 			for {
 				select {
 				case now := <-time.After(every):
-					if c.Leads() {
-						duty(ctx, now)
-					}
+					duty(ctx, now)
 				case <-ctx.Done():
 					return
 				}

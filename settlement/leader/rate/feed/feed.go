@@ -18,9 +18,6 @@ import (
 	"github.com/joulecloud/joule/settlement/leader/rate"
 )
 
-// ErrNotLeading is what Ledger.InForce returns on a server that does not lead.
-var ErrNotLeading = errors.New("this server does not lead")
-
 // Ledger is where rates are proposed.
 type Ledger interface {
 	// InForce returns the rate in force, nil if none was ever set, and the
@@ -128,13 +125,13 @@ func New(cfg Config, l Ledger, log *slog.Logger) (*Feed, error) {
 	return f, nil
 }
 
-// Run makes a round at every interval until ctx ends.
+// Run is a duty of the leader: it makes a round at every interval until ctx ends.
 func (f *Feed) Run(ctx context.Context) {
 	defer f.http.CloseIdleConnections()
 	tick := time.NewTicker(f.cfg.Interval)
 	defer tick.Stop()
 	for {
-		if _, err := f.Step(ctx); err != nil && ctx.Err() == nil && !errors.Is(err, ErrNotLeading) {
+		if _, err := f.Step(ctx); err != nil && ctx.Err() == nil {
 			f.log.LogAttrs(ctx, slog.LevelWarn, "no rate could be proposed", slog.Any("error", err))
 		}
 		select {
@@ -146,14 +143,10 @@ func (f *Feed) Run(ctx context.Context) {
 }
 
 // Step makes one round: it asks every source at once, decides and proposes.
-// On a server that does not lead it asks nobody. It is not for concurrent use.
+// It is not for concurrent use.
 func (f *Feed) Step(ctx context.Context) (rate.Decision, error) {
-	if _, _, err := f.ledger.InForce(ctx); err != nil {
-		return rate.Decision{}, err
-	}
 	f.ask(ctx)
-	// Asked again after the sources have answered: somebody may have set a rate
-	// meanwhile, and this server may lead no more.
+	// Read after the sources have answered: somebody may have set a rate meanwhile.
 	inForce, ledgerNow, err := f.ledger.InForce(ctx)
 	if err != nil {
 		return rate.Decision{}, err

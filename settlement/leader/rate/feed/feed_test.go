@@ -317,15 +317,12 @@ func TestWeights(t *testing.T) {
 	}
 }
 
-// A server that does not lead asks nobody; it begins when it leads.
-func TestOnlyTheLeaderAsks(t *testing.T) {
-	f, m, s := setup(t, 2, nil)
-	m.err = ErrNotLeading
-	if _, err := f.Step(t.Context()); !errors.Is(err, ErrNotLeading) {
-		t.Errorf("got %v", err)
-	}
-	if n := s[0].count(); n != 0 {
-		t.Errorf("got %d requests, want none", n)
+// While the ledger can't be read, nothing is proposed.
+func TestLedgerAway(t *testing.T) {
+	f, m, _ := setup(t, 2, nil)
+	m.err = errors.New("no majority")
+	if d, err := f.Step(t.Context()); !errors.Is(err, m.err) || d.Propose {
+		t.Errorf("got %+v, %v", d, err)
 	}
 	m.err = nil
 	if d := step(t, f); !d.Propose {

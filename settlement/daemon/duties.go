@@ -1,0 +1,122 @@
+package daemon
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"time"
+
+	"github.com/joulecloud/joule/settlement/cluster"
+	"github.com/joulecloud/joule/settlement/leader"
+	"github.com/joulecloud/joule/settlement/leader/capacity"
+	"github.com/joulecloud/joule/settlement/leader/enforce"
+	"github.com/joulecloud/joule/settlement/leader/evict"
+	"github.com/joulecloud/joule/settlement/leader/failover"
+	"github.com/joulecloud/joule/settlement/leader/rate/feed"
+	"github.com/joulecloud/joule/settlement/leader/rollout"
+	"github.com/joulecloud/joule/settlement/leader/silence"
+	"github.com/joulecloud/joule/settlement/ledger"
+	"github.com/joulecloud/joule/settlement/node"
+	"github.com/joulecloud/joule/settlement/nomad"
+	"github.com/joulecloud/joule/settlement/server"
+	"github.com/joulecloud/joule/settlement/services"
+	"github.com/joulecloud/joule/settlement/witness"
+)
+
+// parts are the components of a server that its background work connects.
+type parts struct {
+	node      *node.Node
+	agent     *cluster.Agent
+	server    *server.Server
+	witness   *witness.Witness
+	directory *services.Directory
+	nomad     *nomad.Client
+	failover  *failover.Controller // set by background
+	log       *slog.Logger
+}
+
+// background returns the loops that every server runs beside its API. One of them runs
+// the leader's duties.
+func (p *parts) background(cfg *Config) ([]func(context.Context), error) {
+	fines, err := cfg.Fines.enforcer()
+	if err != nil {
+		return nil, err
+	}
+	if cfg.enforce != nil {
+		fines = *cfg.enforce
+	}
+	evictions, err := cfg.Failover.evictor()
+	if err != nil {
+		return nil, err
+	}
+	loop := leader.New(p.node.LeaderTerm)
+	p.failover, err = failover.New(failover.Default(), failover.Deps{
+		Node: p.node, Witness: p.witness, LeaderSince: loop.Since, Steady: p.agent.Steady, Tell: p.server.Tell,
+		Ask: func(ctx context.Context, q []witness.Question) ([][]witness.Answer, int) {
+			return p.agent.Terms(ctx, p.witness, q)
+		},
+	}, p.log)
+	if err != nil {
+		return nil, err
+	}
+	scaler := p.capacity()
+	watch := silence.NewWatch(fines.Rules.MassPPM)
+	evictor := evict.New(evictions, evict.Deps{Ledger: p.node, Witnesses: p.agent, Watch: watch, Nomad: p.nomad, LeaderSince: loop.Since,
+		Heard: p.server.Heard, Within: func(host uint32) time.Duration { return p.witness.Within(ledger.HostID(host)) }}, p.log)
+	enforcer := enforce.New(fines, enforce.Deps{Node: p.node, History: p.node.Journal(), Witnesses: p.agent, Nomad: p.nomad, LeaderSince: loop.Since,
+		Heard: p.server.Silent, Together: watch.Together}, p.log)
+	rollouts := &rollout.Controller{Node: p.node, Nomad: p.nomad, Witness: p.witness, Tell: p.server.Tell, Log: p.log}
+	p.directory.FollowJobs(&services.JobSource{Next: p.nomad.WatchJobs().Next, Submit: p.node.Submit})
+
+	duties := []leader.Duty{p.failover.Run, scaler.Run, evictor.Run, enforcer.Run, rollouts.Run, p.directory.OpenPools}
+	if cfg.Rate != nil {
+		prices, err := p.rateFeed(cfg.Rate)
+		if err != nil {
+			return nil, fmt.Errorf("rate: %w", err)
+		}
+		duties = append(duties, prices.Run)
+	}
+
+	p.agent.Acknowledges(p.witness)
+	p.agent.Witness(p.server.Silent)
+	p.agent.SetController(p.failover)
+	p.agent.SetSizes(scaler.Sized)
+	return []func(context.Context){p.openWitness, p.directory.Run, evictor.Observe, func(ctx context.Context) { loop.Run(ctx, duties...) }}, nil
+}
+
+func (p *parts) capacity() *capacity.Controller {
+	return capacity.New(capacity.Deps{
+		Node: p.node, Witness: p.witness, Jobs: p.nomad,
+		Services: func() []*services.Service {
+			list, _, _ := p.directory.Services()
+			return list
+		},
+		Demand: func(id ledger.PoolID) (capacity.Demand, bool) {
+			d, known := p.server.Demand(id)
+			return capacity.Demand{Load: capacity.Load{Now: d.Requests, Mean: d.Mean}, WebSockets: d.WebSockets, Leases: d.Leases}, known
+		},
+		Demands: p.server.Demands(), DemandedPools: p.server.DemandedPools,
+		Spare: p.directory.Rest, Rest: p.failover.Rest,
+	}, p.log)
+}
+
+func (p *parts) rateFeed(c *RateConfig) (*feed.Feed, error) {
+	cfg, err := c.feed()
+	if err != nil {
+		return nil, err
+	}
+	return feed.New(cfg, rates{p.node}, p.log)
+}
+
+// openWitness lets this server acknowledge terms once it has caught up with the leader's
+// log. Before that, it could miss that an epoch was suspended.
+func (p *parts) openWitness(ctx context.Context) {
+	for p.node.Read(ctx, func(*ledger.Ledger) error { return nil }) != nil {
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(100 * time.Millisecond):
+		}
+	}
+	p.witness.Open()
+}
