@@ -23,6 +23,22 @@ func (r MoveReason) String() string {
 	return nameOf(r, "host silent", "task ended", "not ready", "leaving", "promoted", "drill", "returned", "needed", "starting", "spread")
 }
 
+// since returns the version that introduced the reason (see Requires). An unknown reason
+// needs the present version, because its refusal names the last known one.
+func (r MoveReason) since() CommandKind {
+	switch {
+	case r == MoveUnsaid:
+		return KindActivateSlot
+	case r <= MoveReturned:
+		return KindMoveSlot
+	case r == MoveNeeded:
+		return KindSizePool
+	case r <= MoveSpread:
+		return KindRebalanceSlot
+	}
+	return KindLast
+}
+
 // given says that the holder itself has given the slot up: it runs no more, and nothing has
 // to be waited for.
 func (r MoveReason) given() bool {

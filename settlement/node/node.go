@@ -192,7 +192,7 @@ func (n *Node) Submit(ctx context.Context, env ledger.Envelope) (ledger.Result, 
 			Msg: fmt.Sprintf("command: %d bytes, at most %d", s.bytes, batchBytesMax)}, nil
 	}
 	if n.peers != nil {
-		if old := n.peers.Stopped(uint32(env.Command.Kind())); old != "" {
+		if old := n.peers.Stopped(uint32(ledger.Requires(env.Command))); old != "" {
 			return ledger.Result{}, fmt.Errorf("%w: %s is not", ErrOldServer, old)
 		}
 	}
