@@ -14,13 +14,12 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// The library knows servers by their ids but calls whoever answers at an
-// address. After a disk was replaced, or all servers have got new addresses, that
-// may be another server: its vote, and its word that it has an entry, would count
-// as those of the one that was called, and what a majority had acknowledged could
-// be lost. So a call names the server that it is for, and no other one takes it.
+// hashicorp/raft identifies servers by id but calls whoever answers at an address. After a
+// disk is replaced or addresses change, that may be another server. Its votes and
+// acknowledgements would count for the wrong one, and committed entries could be lost. So
+// each connection names the server that it is for, and any other server refuses it.
 
-// What a named connection is answered.
+// The answers to a named connection.
 const (
 	muxTaken   byte = 'y'
 	muxRefused byte = 'n' // another server is here
@@ -34,22 +33,24 @@ type named struct {
 	Transport
 
 	mu    sync.Mutex
-	moved map[place]raft.ServerAddress // where servers are that the configuration has elsewhere
+	moved map[configuredServer]raft.ServerAddress // present addresses of servers whose configured ones are outdated
 }
 
-// place is a server as the configuration has it.
-type place struct {
+// configuredServer is a server as Raft's configuration lists it.
+type configuredServer struct {
 	id   raft.ServerID
 	addr raft.ServerAddress
 }
 
-func newNamed(t Transport) *named { return &named{Transport: t, moved: map[place]raft.ServerAddress{}} }
+func newNamed(t Transport) *named {
+	return &named{Transport: t, moved: map[configuredServer]raft.ServerAddress{}}
+}
 
-// to is the address of a server with its id in front, as muxStream.Dial takes it.
-func (t *named) to(id raft.ServerID, addr raft.ServerAddress) raft.ServerAddress {
+// target returns "id@address", the form that muxStream.Dial takes.
+func (t *named) target(id raft.ServerID, addr raft.ServerAddress) raft.ServerAddress {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if a, ok := t.moved[place{id, addr}]; ok {
+	if a, ok := t.moved[configuredServer{id, addr}]; ok {
 		addr = a
 	}
 	return raft.ServerAddress(id) + "@" + addr
@@ -61,44 +62,44 @@ func splitNamed(to string) (id, addr string) {
 }
 
 func (t *named) AppendEntriesPipeline(id raft.ServerID, target raft.ServerAddress) (raft.AppendPipeline, error) {
-	return t.Transport.AppendEntriesPipeline(id, t.to(id, target))
+	return t.Transport.AppendEntriesPipeline(id, t.target(id, target))
 }
 
 func (t *named) AppendEntries(id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
-	return t.Transport.AppendEntries(id, t.to(id, target), args, resp)
+	return t.Transport.AppendEntries(id, t.target(id, target), args, resp)
 }
 
 func (t *named) RequestVote(id raft.ServerID, target raft.ServerAddress, args *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
-	return t.Transport.RequestVote(id, t.to(id, target), args, resp)
+	return t.Transport.RequestVote(id, t.target(id, target), args, resp)
 }
 
 func (t *named) RequestPreVote(id raft.ServerID, target raft.ServerAddress, args *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
-	return t.Transport.RequestPreVote(id, t.to(id, target), args, resp)
+	return t.Transport.RequestPreVote(id, t.target(id, target), args, resp)
 }
 
 func (t *named) InstallSnapshot(id raft.ServerID, target raft.ServerAddress, args *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
-	return t.Transport.InstallSnapshot(id, t.to(id, target), args, resp, data)
+	return t.Transport.InstallSnapshot(id, t.target(id, target), args, resp, data)
 }
 
 func (t *named) TimeoutNow(id raft.ServerID, target raft.ServerAddress, args *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse) error {
-	return t.Transport.TimeoutNow(id, t.to(id, target), args, resp)
+	return t.Transport.TimeoutNow(id, t.target(id, target), args, resp)
 }
 
-// Moved tells the store that a server which the configuration has at one address
-// is at another: after a power cut that may be so for all of them, and without a
-// leader the configuration can't follow.
+// Moved redirects calls for a server from its configured address to a new one. After a
+// power cut all addresses may have changed, and the configuration can't be updated without
+// a leader.
 func (s *Store) Moved(id, from, to string) {
 	if s.named == nil {
 		return
 	}
 	s.named.mu.Lock()
 	defer s.named.mu.Unlock()
-	s.named.moved[place{raft.ServerID(id), raft.ServerAddress(from)}] = raft.ServerAddress(to)
+	s.named.moved[configuredServer{raft.ServerID(id), raft.ServerAddress(from)}] = raft.ServerAddress(to)
 }
 
-// Admitted tells the store that the leader has taken this server into the
-// cluster. Until then calls that don't say whom they are for, as servers before
-// version 0.2 make them, are meant for another one that was here.
+// Admitted records that the leader has added this server. Before that, it refuses the
+// unnamed connections of servers older than 0.2, which must be meant for a predecessor at
+// this address.
 func (s *Store) Admitted() { s.admitted.Store(true) }
 
 // dialRaft connects to the Raft side of the server id, and of no other one that

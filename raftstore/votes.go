@@ -4,15 +4,14 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Who may be voted for is a matter of terms and logs alone in Raft. The library also
-// refuses a candidate that has no vote in the voter's own configuration, and that
-// one may be old: a server that was away while another was replaced would refuse
-// the new one, which alone has the whole log, and the two would never have a
-// leader. So the library is told that the candidate is one of the voters it knows.
-// A server that was removed gains nothing by that: as long as there is a leader
-// nobody else is voted for, and afterwards its log is too old.
+// In Raft, a vote depends only on terms and logs. hashicorp/raft also refuses a candidate
+// that isn't a voter in the local configuration, which may be outdated. A server that was
+// away while another was replaced would refuse the replacement, and the two would never
+// elect a leader. So requests for votes are relabelled as coming from a known voter. A
+// removed server gains nothing: nobody votes while there is a leader, and later its log is
+// too old.
 
-// votes is a transport whose requests for votes the library judges by Raft's rules.
+// votes is a transport that relabels requests for votes.
 type votes struct {
 	Transport
 	calls chan raft.RPC
@@ -40,8 +39,8 @@ func (v *votes) pass(r *raft.Raft, down <-chan struct{}) {
 	}
 }
 
-// fromVoter returns a command, and a request for a vote as one of a server that has
-// a vote in r's configuration. It is a copy: a transport in memory shares the command.
+// fromVoter returns a copy of a request for a vote with its sender replaced by voterID, and
+// other commands unchanged. It copies because in-memory transports share the command.
 func fromVoter(command any, r *raft.Raft) any {
 	switch c := command.(type) {
 	case *raft.RequestVoteRequest:
@@ -56,7 +55,7 @@ func fromVoter(command any, r *raft.Raft) any {
 	return command
 }
 
-// voterID is id if that has a vote, else another one that has.
+// voterID returns id if that server is a voter, else the id of any voter.
 func voterID(id []byte, r *raft.Raft) []byte {
 	voter := id
 	for _, s := range r.GetConfiguration().Configuration().Servers {

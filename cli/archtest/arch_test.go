@@ -172,18 +172,22 @@ var table = map[string]rule{
 		ours:   append([]string{"jobs", "driver/hostapi", "driver/oci", "settlement/client", "settlement/loopback"}, apis...),
 		theirs: []string{"github.com/hashicorp/nomad/api", "golang.org/x/sys/unix"}},
 	"cli/demo": {
-		ours:   append([]string{"jobs", "cli/devcluster", "cli/outside", "driver/hostapi", "settlement/loopback"}, apis...),
+		ours:   append([]string{"jobs", "cli/devcluster", "cli/outside", "driver/hostapi"}, apis...),
+		theirs: []string{"github.com/hashicorp/nomad/api"}},
+	"cli/demo/measure": {
+		ours:   append([]string{"jobs", "cli/demo", "cli/devcluster", "settlement/loopback"}, apis...),
 		theirs: []string{"github.com/hashicorp/nomad/api"}},
 	"tools/mutants": {},
 	// It judges the driver and the servers, and shares nothing with them.
 	"tools/pooltorture/check": {},
-	"cli/joule":               {ours: []string{"cli/batch", "cli/command", "cli/demo", "cli/devcluster", "settlement/money", "settlement/daemon", "settlement/gateway/daemon", "settlement/client", "settlement/audit", "settlement/backup", "settlement/tlsca", "driver/doctor", "driver/hostapi", "driver/hostd", "driver/relay", "driver/release"}},
+	"cli/joule":               {ours: []string{"cli/batch", "cli/command", "cli/demo", "cli/demo/measure", "cli/devcluster", "settlement/money", "settlement/daemon", "settlement/gateway/daemon", "settlement/client", "settlement/audit", "settlement/backup", "settlement/tlsca", "driver/doctor", "driver/hostapi", "driver/hostd", "driver/relay", "driver/release"}},
 }
 
 // testSupport are packages that only tests import.
 var testSupport = []string{"cli/archtest", "cli/e2e", "cli/manual", "tools/proxybench", "tools/pooltorture", "tools/pooltorture/beat", "tools/pooltorture/beater", "tools/driverbench", "tools/vm", "cli/command/commandtest", "driver/session/sessiontest",
 	"driver/container/nettest", "driver/machine/machinetest", "driver/gpu/nvmlstub", "driver/nomadplugin/agenttest", "driver/nomadplugin/devicepb",
-	"driver/procevent/tracetest", "keepalive/keepalivetest", "raftstore/faultfs", "tools/sim", "tools/servertorture", "settlement/ledger/ledgertest", "terraform/e2e"}
+	"driver/procevent/tracetest", "keepalive/keepalivetest", "raftstore/faultfs", "tools/sim", "tools/servertorture", "settlement/ledger/ledgertest", "terraform/e2e",
+	"tools/upgrade", "tools/upgrade/replay"}
 
 type goPackage struct {
 	ImportPath string

@@ -9,9 +9,9 @@ import (
 	"time"
 )
 
-// offer serves the joule program as an archive, which Nomad unpacks for the service's
+// ServeProgram serves the joule program as an archive, which Nomad unpacks for the service's
 // tasks. It returns its address.
-func offer(program string) (addr string, stop func(), err error) {
+func ServeProgram(program string) (addr string, stop func(), err error) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		return "", nil, err
@@ -28,8 +28,8 @@ func offer(program string) (addr string, stop func(), err error) {
 	return ln.Addr().String(), func() { _ = s.Close() }, nil
 }
 
-// archiveAt is the archive's URL.
-func archiveAt(addr string) string { return "http://" + addr + "/joule.tar" }
+// ProgramURL is the URL of the archive that ServeProgram serves at addr.
+func ProgramURL(addr string) string { return "http://" + addr + "/joule.tar" }
 
 func archive(w io.Writer, program string) error {
 	f, err := os.Open(program)

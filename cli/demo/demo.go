@@ -99,20 +99,17 @@ func (o *Options) validate(rest []string) error {
 	return errors.Join(errs...)
 }
 
-// demo is one run.
-type demo struct {
+// Scenario is one run of a demo: its cluster, and the steps that all demos share.
+type Scenario struct {
 	Options
-	out     io.Writer
-	cluster *devcluster.Cluster
-	up      time.Time // since when its servers run
-	leases  int       // how many the job makes
+	Stdout         io.Writer
+	Cluster        *devcluster.Cluster
+	ServersStarted time.Time
+	leases         int // how many the job makes
 }
 
-// Run runs the demo and stops everything that it started.
-func Run(ctx context.Context, o Options, out io.Writer) (err error) {
-	if o.Serve != "" {
-		return serve(ctx, o.Serve)
-	}
+// Prepare finds the programs and the job file, and empties the output directory.
+func (o *Options) Prepare() (err error) {
 	if err := o.Programs.Resolve(); err != nil {
 		return err
 	}
@@ -124,20 +121,16 @@ func Run(ctx context.Context, o Options, out io.Writer) (err error) {
 			return fmt.Errorf("-job: %w", err)
 		}
 	}
-	if err := os.RemoveAll(o.Out); err != nil {
+	return os.RemoveAll(o.Out)
+}
+
+// Run runs the demo and stops everything that it started.
+func Run(ctx context.Context, o Options, out io.Writer) (err error) {
+	if o.Serve != "" {
+		return serve(ctx, o.Serve)
+	}
+	if err := o.Prepare(); err != nil {
 		return err
-	}
-	if o.Failovers > 0 {
-		return runMany(ctx, o, out)
-	}
-	if o.Gateway > 0 {
-		return runGateway(ctx, o, out)
-	}
-	if o.Deploys > 0 {
-		return runDeploys(ctx, o, out)
-	}
-	if o.Capacity {
-		return runCapacity(ctx, o, out)
 	}
 	// Short, for unix sockets go below it.
 	dir, err := os.MkdirTemp("", "joule-demo-")
@@ -150,19 +143,19 @@ func Run(ctx context.Context, o Options, out io.Writer) (err error) {
 			return err
 		}
 	}
-	d := &demo{Options: o, out: out, leases: 2 * o.Repeat}
+	d := &Scenario{Options: o, Stdout: out, leases: 2 * o.Repeat}
 	started := time.Now()
-	d.cluster, err = devcluster.StartServers(ctx, devcluster.Config{
+	d.Cluster, err = devcluster.StartServers(ctx, devcluster.Config{
 		Dir: dir, LogDir: filepath.Join(o.Out, "logs"), Programs: o.Programs, Hosts: devcluster.TwoHosts(), Out: out,
 	})
 	if err != nil {
 		return err
 	}
-	d.up = time.Now()
+	d.ServersStarted = time.Now()
 	runErr := d.run(ctx, started)
 	journal := filepath.Join(o.Out, "journal")
-	stopErr := d.cluster.Stop()
-	copyErr := os.CopyFS(journal, os.DirFS(filepath.Join(d.cluster.ServerDataDir(), "journal")))
+	stopErr := d.Cluster.Stop()
+	copyErr := os.CopyFS(journal, os.DirFS(filepath.Join(d.Cluster.ServerDataDir(), "journal")))
 	if err := errors.Join(runErr, stopErr, copyErr); err != nil {
 		return err
 	}
@@ -176,8 +169,8 @@ func Run(ctx context.Context, o Options, out io.Writer) (err error) {
 
 // run is what customer, suppliers and operator type. Nomad places nothing on a
 // host without an offer, so these come first.
-func (d *demo) run(ctx context.Context, started time.Time) error {
-	fmt.Fprintln(d.out)
+func (d *Scenario) run(ctx context.Context, started time.Time) error {
+	Printf(d.Stdout, "\n")
 	for _, step := range [][]string{
 		{"nomad", "namespace", "apply", "-description", "the customer acme", "acme"},
 		{"joule", "customer", "create", "--namespace", "acme", "acme"},
@@ -188,14 +181,14 @@ func (d *demo) run(ctx context.Context, started time.Time) error {
 		{"joule", "offer", "set", "--base", "0.36", "--cpu", "0.04", "--memory", "0.005", "--standby", "30%", "crowd-1"},
 		{"joule", "offer", "set", "--base", "0.90", "--cpu", "0.09", "--memory", "0.01", "--standby", "30%", "dc-1"},
 	} {
-		if err := d.command(ctx, step[0], step[1:]...); err != nil {
+		if err := d.Command(ctx, step[0], step[1:]...); err != nil {
 			return err
 		}
 	}
-	if err := d.cluster.StartHosts(ctx); err != nil {
+	if err := d.Cluster.StartHosts(ctx); err != nil {
 		return err
 	}
-	fmt.Fprintf(d.out, "cluster is up after %.1f s\n\n", time.Since(started).Seconds())
+	Printf(d.Stdout, "cluster is up after %.1f s\n\n", time.Since(started).Seconds())
 	observer, err := outside.Start()
 	if err != nil {
 		return fmt.Errorf("outside observer: %w", err)
@@ -214,12 +207,12 @@ func (d *demo) run(ctx context.Context, started time.Time) error {
 	if bill.Failover, err = d.failover(ctx); err != nil {
 		return err
 	}
-	return writeJSON(filepath.Join(d.Out, "bill.json"), bill)
+	return WriteJSON(filepath.Join(d.Out, "bill.json"), bill)
 }
 
 // runJob submits the job and waits until every lease is closed; it returns
 // what the observer saw, which it stops.
-func (d *demo) runJob(ctx context.Context, observer *outside.Observer) (runs []outside.Run, err error) {
+func (d *Scenario) runJob(ctx context.Context, observer *outside.Observer) (runs []outside.Run, err error) {
 	stopped := false
 	defer func() {
 		if !stopped {
@@ -233,7 +226,7 @@ func (d *demo) runJob(ctx context.Context, observer *outside.Observer) (runs []o
 		}
 		defer func() { err = errors.Join(err, stop()) }()
 	}
-	err = d.command(ctx, "nomad", "job", "run", "-detach",
+	err = d.Command(ctx, "nomad", "job", "run", "-detach",
 		"-var", fmt.Sprintf("crowd=%g", d.Crowd.Seconds()),
 		"-var", fmt.Sprintf("datacenter=%g", d.Datacenter.Seconds()),
 		"-var", fmt.Sprintf("repeat=%d", d.Repeat), d.Job)
@@ -255,11 +248,11 @@ func (d *demo) runJob(ctx context.Context, observer *outside.Observer) (runs []o
 }
 
 // waitClosed returns when the job's leases are all there and closed.
-func (d *demo) waitClosed(ctx context.Context) error {
+func (d *Scenario) waitClosed(ctx context.Context) error {
 	tick := time.NewTicker(100 * time.Millisecond)
 	defer tick.Stop()
 	for {
-		r, err := d.cluster.API.ListLeases(ctx, &joulev1.ListLeasesRequest{Customer: "acme"})
+		r, err := d.Cluster.API.ListLeases(ctx, &joulev1.ListLeasesRequest{Customer: "acme"})
 		if err != nil {
 			return err
 		}
@@ -284,9 +277,9 @@ func (d *demo) waitClosed(ctx context.Context) error {
 }
 
 // failedAllocation reports the first allocation that failed, in Nomad's words.
-func (d *demo) failedAllocation(ctx context.Context) error {
+func (d *Scenario) failedAllocation(ctx context.Context) error {
 	q := (&api.QueryOptions{Namespace: "acme"}).WithContext(ctx)
-	allocs, _, err := d.cluster.NomadAPI.Allocations().List(q)
+	allocs, _, err := d.Cluster.NomadAPI.Allocations().List(q)
 	if err != nil {
 		return err
 	}
@@ -305,12 +298,12 @@ func (d *demo) failedAllocation(ctx context.Context) error {
 	return nil
 }
 
-func (d *demo) joule(ctx context.Context, args ...string) error {
-	return d.command(ctx, "joule", args...)
+func (d *Scenario) joule(ctx context.Context, args ...string) error {
+	return d.Command(ctx, "joule", args...)
 }
 
-// command shows a command as a person would type it and runs it.
-func (d *demo) command(ctx context.Context, name string, args ...string) error {
+// Command shows a command as a person would type it and runs it.
+func (d *Scenario) Command(ctx context.Context, name string, args ...string) error {
 	shown := append([]string{name}, args...)
 	for i, a := range shown {
 		if strings.Contains(a, " ") {
@@ -320,17 +313,17 @@ func (d *demo) command(ctx context.Context, name string, args ...string) error {
 			shown[i] = filepath.Join("jobs", filepath.Base(a))
 		}
 	}
-	fmt.Fprintf(d.out, "$ %s\n", strings.Join(shown, " "))
+	Printf(d.Stdout, "$ %s\n", strings.Join(shown, " "))
 	path := d.Programs.Joule
 	if name == "nomad" {
 		path = d.Programs.Nomad
 	}
 	cmd := exec.CommandContext(ctx, path, args...)
-	cmd.Env = append(d.cluster.Env(), "NOMAD_CLI_NO_COLOR=1", "NOMAD_CLI_SHOW_HINTS=false")
-	cmd.Stdout, cmd.Stderr = d.out, d.out
+	cmd.Env = append(d.Cluster.Env(), "NOMAD_CLI_NO_COLOR=1", "NOMAD_CLI_SHOW_HINTS=false")
+	cmd.Stdout, cmd.Stderr = d.Stdout, d.Stdout
 	if err := cmd.Run(); err != nil {
 		return fmt.Errorf("%s: %w", strings.Join(shown, " "), err)
 	}
-	fmt.Fprintln(d.out)
+	Printf(d.Stdout, "\n")
 	return nil
 }

@@ -11,42 +11,43 @@ import (
 	"time"
 )
 
-// prober asks each instance of the service again and again, as a user outside would.
-type prober struct {
-	stop func()
+// Prober polls each task of the service as a user would, and records the answers.
+type Prober struct {
+	Stop func()
 
 	mu      sync.Mutex
-	answers []answered // in the order in which they came
+	answers []timedAnswer // in the order in which they came
 }
 
-type answered struct {
+type timedAnswer struct {
 	Answer
 	at time.Time
 }
 
 const (
 	probeEvery = 2 * time.Millisecond
-	// A task that is frozen takes connections, and answers once it is thawed. Were they given
-	// up quickly, it would find a queue of dead ones then.
+	// A frozen task accepts connections and answers once it is thawed. With a short timeout, it
+	// would find a backlog of dead connections then.
 	probeWait = 2 * time.Second
 	justNow   = 50 * time.Millisecond
 )
 
-type dialer = func(ctx context.Context, network, addr string) (net.Conn, error)
+// Dialer connects to one task.
+type Dialer = func(ctx context.Context, network, addr string) (net.Conn, error)
 
-// probe begins to ask the instances, by their addresses.
-func probe(ctx context.Context, addrs []string) *prober {
-	targets := map[string]dialer{}
+// probe starts to poll the tasks at the given addresses.
+func probe(ctx context.Context, addrs []string) *Prober {
+	targets := map[string]Dialer{}
 	for _, addr := range addrs {
 		targets[addr] = (&net.Dialer{}).DialContext
 	}
-	return probeBy(ctx, targets)
+	return StartProber(ctx, targets)
 }
 
-// probeBy asks instances that are reached in ways of their own.
-func probeBy(ctx context.Context, targets map[string]dialer) *prober {
+// StartProber starts to poll tasks, each through its own dialer.
+func StartProber(ctx context.Context, targets map[string]Dialer) *Prober {
 	ctx, cancel := context.WithCancel(ctx)
-	p := &prober{}
+	p := &Prober{}
 	var wg sync.WaitGroup
 	for addr, dial := range targets {
 		wg.Go(func() {
@@ -54,14 +55,14 @@ func probeBy(ctx context.Context, targets map[string]dialer) *prober {
 			for ctx.Err() == nil {
 				if a, ok := ask(ctx, client, addr); ok {
 					p.mu.Lock()
-					p.answers = append(p.answers, answered{a, time.Now()})
+					p.answers = append(p.answers, timedAnswer{a, time.Now()})
 					p.mu.Unlock()
 				}
-				pause(ctx, probeEvery)
+				Sleep(ctx, probeEvery)
 			}
 		})
 	}
-	p.stop = func() { cancel(); wg.Wait() }
+	p.Stop = func() { cancel(); wg.Wait() }
 	return p
 }
 
@@ -79,17 +80,17 @@ func ask(ctx context.Context, client *http.Client, addr string) (a Answer, ok bo
 }
 
 // last is the newest answer; the zero value: there was none.
-func (p *prober) last() answered {
+func (p *Prober) last() timedAnswer {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if len(p.answers) == 0 {
-		return answered{}
+		return timedAnswer{}
 	}
 	return p.answers[len(p.answers)-1]
 }
 
-// serving are the instances that have answered just now.
-func (p *prober) serving() (allocs []string) {
+// Serving returns the allocations that have answered within the last moment.
+func (p *Prober) Serving() (allocs []string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, a := range slices.Backward(p.answers) {
@@ -103,9 +104,9 @@ func (p *prober) serving() (allocs []string) {
 	return allocs
 }
 
-// takenOver waits for an answer of an instance that didn't serve before, and returns when
-// the lost one gave its last answer, and when that one gave its first.
-func (p *prober) takenOver(ctx context.Context, lost string, served []string) (last, first time.Time, err error) {
+// WaitForTakeover waits until an allocation that isn't in served answers. It returns the
+// times of the lost allocation's last answer and of its successor's first.
+func (p *Prober) WaitForTakeover(ctx context.Context, lost string, served []string) (last, first time.Time, err error) {
 	p.mu.Lock()
 	from := len(p.answers)
 	p.mu.Unlock()
@@ -126,15 +127,15 @@ func (p *prober) takenOver(ctx context.Context, lost string, served []string) (l
 			}
 		}
 		p.mu.Unlock()
-		if pause(ctx, 5*time.Millisecond); ctx.Err() != nil {
+		if Sleep(ctx, 5*time.Millisecond); ctx.Err() != nil {
 			return last, first, fmt.Errorf("nobody answers in its place: %w", ctx.Err())
 		}
 	}
 }
 
-// gap returns the last answer of an instance and the first one after it of another; false:
-// there is none yet.
-func (p *prober) gap(alloc string) (before, after answered, ok bool) {
+// gap returns an allocation's last answer and the first later answer of another. ok is
+// false until there is one.
+func (p *Prober) gap(alloc string) (before, after timedAnswer, ok bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, a := range p.answers {
@@ -148,8 +149,9 @@ func (p *prober) gap(alloc string) (before, after answered, ok bool) {
 	return before, after, false
 }
 
-// firstOther is the first answer of an instance that isn't one of these.
-func (p *prober) firstOther(known []string) (at time.Time, ok bool) {
+// FirstAnswerExcept returns the time of the first answer from an allocation that isn't in
+// known.
+func (p *Prober) FirstAnswerExcept(known []string) (at time.Time, ok bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, a := range p.answers {

@@ -56,12 +56,12 @@ type BillAccount struct {
 
 // report puts the outside run times beside the bill, writes bill.json and
 // checks the promise.
-func (d *demo) report(ctx context.Context, runs []outside.Run) (*Bill, error) {
-	r, err := d.cluster.API.GetBill(ctx, &joulev1.GetBillRequest{Customer: "acme"})
+func (d *Scenario) report(ctx context.Context, runs []outside.Run) (*Bill, error) {
+	r, err := d.Cluster.API.GetBill(ctx, &joulev1.GetBillRequest{Customer: "acme"})
 	if err != nil {
 		return nil, err
 	}
-	accounts, err := d.cluster.API.ListAccounts(ctx, &joulev1.ListAccountsRequest{})
+	accounts, err := d.Cluster.API.ListAccounts(ctx, &joulev1.ListAccountsRequest{})
 	if err != nil {
 		return nil, err
 	}
@@ -77,8 +77,8 @@ func (d *demo) report(ctx context.Context, runs []outside.Run) (*Bill, error) {
 	for _, run := range runs {
 		byContainer[run.Container] = run
 	}
-	fmt.Fprintf(d.out, "measured from outside (tracefs sched_process_exec to sched_process_exit):\n")
-	fmt.Fprintf(d.out, "  %-6s %-8s %12s %12s %14s\n", "lease", "host", "billed ms", "outside ms", "difference ms")
+	Printf(d.Stdout, "measured from outside (tracefs sched_process_exec to sched_process_exit):\n")
+	Printf(d.Stdout, "  %-6s %-8s %12s %12s %14s\n", "lease", "host", "billed ms", "outside ms", "difference ms")
 	var errs []error
 	var worst float64
 	for _, l := range r.Leases {
@@ -92,7 +92,7 @@ func (d *demo) report(ctx context.Context, runs []outside.Run) (*Bill, error) {
 		if math.Abs(difference) > math.Abs(worst) {
 			worst = difference
 		}
-		fmt.Fprintf(d.out, "  %-6s %-8s %12d %12.3f %+14.3f\n", fmt.Sprintf("L%d", l.Id), l.Host, l.Billed.WallMs, outsideMs, difference)
+		Printf(d.Stdout, "  %-6s %-8s %12d %12.3f %+14.3f\n", fmt.Sprintf("L%d", l.Id), l.Host, l.Billed.WallMs, outsideMs, difference)
 		bill.Leases = append(bill.Leases, BillLease{
 			LeaseID: l.Id, AllocID: l.AllocId, Host: l.Host, Supplier: l.Supplier, Class: l.Class,
 			WallMs: l.Billed.WallMs, CPUMs: l.Billed.CpuMs, GPUMs: l.Billed.GpuMs, MemoryMiBMs: l.Billed.MemoryMibMs,
@@ -103,7 +103,7 @@ func (d *demo) report(ctx context.Context, runs []outside.Run) (*Bill, error) {
 			RateID: l.RateId, RateNUSDPerJoule: l.RateNusdPerJoule,
 		})
 	}
-	fmt.Fprintf(d.out, "largest difference: %+.3f ms (at most %d is promised)\n\n", worst, DifferenceMax/time.Millisecond)
+	Printf(d.Stdout, "largest difference: %+.3f ms (at most %d is promised)\n\n", worst, DifferenceMax/time.Millisecond)
 	if limit := float64(DifferenceMax) / float64(time.Millisecond); math.Abs(worst) > limit {
 		errs = append(errs, fmt.Errorf("a billed run time is %+.3f ms from the outside one, more than %g ms", worst, limit))
 	}
@@ -111,10 +111,11 @@ func (d *demo) report(ctx context.Context, runs []outside.Run) (*Bill, error) {
 		errs = append(errs, fmt.Errorf("the proof fails: charged %d nUSD, recomputed %d nUSD, sums %d nUSD and %d nJ",
 			r.ChargedNusd, r.Proof.RecomputedNusd, r.Proof.UsdSum, r.Proof.JouleSum))
 	}
-	return &bill, errors.Join(append(errs, writeJSON(filepath.Join(d.Out, "bill.json"), bill))...)
+	return &bill, errors.Join(append(errs, WriteJSON(filepath.Join(d.Out, "bill.json"), bill))...)
 }
 
-func writeJSON(path string, v any) error {
+// WriteJSON writes a report to a file.
+func WriteJSON(path string, v any) error {
 	b, err := json.MarshalIndent(v, "", "  ")
 	if err != nil {
 		return err
@@ -127,5 +128,5 @@ func containerID(l *joulev1.Lease) string {
 	return hostapi.ContainerID(l.AllocId + "/" + l.Task + "/" + l.Invocation)
 }
 
-// say prints. Who reads it may be gone: the demo goes on.
-func say(out io.Writer, format string, args ...any) { _, _ = fmt.Fprintf(out, format, args...) }
+// Printf prints and ignores errors, so that a closed pipe doesn't stop a demo half way.
+func Printf(out io.Writer, format string, args ...any) { _, _ = fmt.Fprintf(out, format, args...) }

@@ -18,17 +18,19 @@ type Answer struct {
 	WokeUs int64 `json:"woke_us"`
 }
 
-// pauseMin is what the service takes for a pause of its own, and not of the scheduler.
+// pauseMin is the shortest gap that the service takes for a freeze rather than for
+// scheduling.
 const pauseMin = 100 * time.Millisecond
 
-// pulse knows when the service ran last, and when it woke from its last pause.
-type pulse struct {
+// thawDetector finds the moment at which the service was last thawed, by gaps in its own
+// activity.
+type thawDetector struct {
 	mu         sync.Mutex
 	last, woke time.Time
 }
 
-// beat is called whenever something runs. It returns when the service woke.
-func (p *pulse) beat() time.Time {
+// beat records activity, and returns the time of the last thaw.
+func (p *thawDetector) beat() time.Time {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	now := time.Now()
@@ -41,19 +43,19 @@ func (p *pulse) beat() time.Time {
 
 // serve runs the service until ctx ends.
 func serve(ctx context.Context, addr string) error {
-	v := version(os.Getenv(versionVariable))
-	var p pulse
+	v := Version(os.Getenv(versionVariable))
+	var p thawDetector
 	go func() {
 		for v == "" && ctx.Err() == nil { // deployments don't ask when it woke
 			p.beat()
-			pause(ctx, time.Millisecond)
+			Sleep(ctx, time.Millisecond)
 		}
 	}()
 	mux := http.NewServeMux()
-	mux.HandleFunc("/words", speak)
-	mux.HandleFunc("/work", func(_ http.ResponseWriter, r *http.Request) { pause(r.Context(), workFor) })
+	mux.HandleFunc("/words", streamWords)
+	mux.HandleFunc("/work", func(_ http.ResponseWriter, r *http.Request) { Sleep(r.Context(), workFor) })
 	mux.HandleFunc("/", func(w http.ResponseWriter, _ *http.Request) {
-		// Who asked may be gone.
+		// The client may have hung up.
 		_ = json.NewEncoder(w).Encode(Answer{AllocID: os.Getenv("NOMAD_ALLOC_ID"), WokeUs: p.beat().UnixMicro()})
 	})
 	mux.HandleFunc("/upload", func(w http.ResponseWriter, r *http.Request) {
@@ -67,19 +69,19 @@ func serve(ctx context.Context, addr string) error {
 const workFor = 100 * time.Millisecond
 
 const (
-	words     = 20 // in an answer
-	wordEvery = 50 * time.Millisecond
+	StreamWords = 20 // in an answer of /words
+	wordEvery   = 50 * time.Millisecond
 )
 
-// speak answers word by word, as a language model does.
-func speak(w http.ResponseWriter, r *http.Request) {
+// streamWords answers word by word, as a language model does.
+func streamWords(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "text/event-stream")
-	for i := range words {
-		if pause(r.Context(), wordEvery); r.Context().Err() != nil {
+	for i := range StreamWords {
+		if Sleep(r.Context(), wordEvery); r.Context().Err() != nil {
 			return
 		}
 		if _, err := fmt.Fprintf(w, "data: word %d\n\n", i+1); err != nil || http.NewResponseController(w).Flush() != nil {
-			return // who asked is gone
+			return // the client has hung up
 		}
 	}
 }

@@ -8,12 +8,13 @@ import (
 	"time"
 )
 
-// version is one of the demo's service, such as "3-slow": a number and how it behaves.
-type version string
+// Version names a release of the demo's service, such as "3-slow": a number and a
+// behaviour.
+type Version string
 
 const (
 	versionVariable = "DEMO_VERSION"
-	versionHeader   = "Demo-Version"
+	VersionHeader   = "Demo-Version"
 
 	slowStart  = 5 * time.Second
 	crashAfter = time.Second
@@ -21,16 +22,16 @@ const (
 
 var errCrash = errors.New("this version of the service crashes")
 
-func (v version) is(kind string) bool { return strings.HasSuffix(string(v), "-"+kind) }
+func (v Version) is(kind string) bool { return strings.HasSuffix(string(v), "-"+kind) }
 
-// bad says whether the version's deployment must fail.
-func (v version) bad() bool { return v.is("broken") || v.is("crashing") }
+// Bad says whether the version's deployment must fail.
+func (v Version) Bad() bool { return v.is("broken") || v.is("crashing") }
 
 // serve runs the server as the version does. When ctx ends it finishes its requests.
-func (v version) serve(ctx context.Context, s *http.Server) error {
+func (v Version) serve(ctx context.Context, s *http.Server) error {
 	good := s.Handler
 	s.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		w.Header().Set(versionHeader, string(v))
+		w.Header().Set(VersionHeader, string(v))
 		if v.is("broken") {
 			http.Error(w, "this version is broken", http.StatusInternalServerError)
 			return
@@ -38,7 +39,7 @@ func (v version) serve(ctx context.Context, s *http.Server) error {
 		good.ServeHTTP(w, r)
 	})
 	if v.is("slow") {
-		pause(ctx, slowStart)
+		Sleep(ctx, slowStart)
 	}
 	ended := make(chan error, 2)
 	go func() { ended <- s.ListenAndServe() }()

@@ -14,7 +14,7 @@ import (
 
 	"github.com/hashicorp/nomad/api"
 
-	"github.com/joulecloud/joule/cli/demo"
+	"github.com/joulecloud/joule/cli/demo/measure"
 	"github.com/joulecloud/joule/cli/devcluster"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 )
@@ -263,7 +263,7 @@ func TestDemoDeploy(t *testing.T) {
 	p, out := programsOrSkip(t), t.TempDir()
 	printed, err := exec.CommandContext(t.Context(), p.Joule, "demo", "-nomad", p.Nomad, "-runc", p.Runtime, "-out", out, "-deploys", "3").CombinedOutput()
 	text, _ := os.ReadFile(filepath.Join(out, "deploy.json"))
-	var r demo.Deploys
+	var r measure.Deploys
 	if err != nil || json.Unmarshal(text, &r) != nil || r.Requests < 500 || len(r.Deployments) != 3 || r.HostsLost != 1 || r.HostsDrained != 1 {
 		t.Fatalf("%v\n%s\n%s", err, printed, text)
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/joulecloud/joule/cli/command"
 	"github.com/joulecloud/joule/cli/demo"
+	"github.com/joulecloud/joule/cli/demo/measure"
 	"github.com/joulecloud/joule/cli/devcluster"
 	"github.com/joulecloud/joule/driver/doctor"
 	"github.com/joulecloud/joule/driver/hostapi"
@@ -151,6 +152,9 @@ func runDemo(ctx context.Context, args []string) error {
 	o, err := demo.ParseOptions(args, os.Stderr)
 	if err != nil {
 		return command.Invalid(err)
+	}
+	if run := measure.Selected(o); run != nil {
+		return run(ctx, o, os.Stdout)
 	}
 	return demo.Run(ctx, o, os.Stdout)
 }

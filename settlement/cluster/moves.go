@@ -12,21 +12,21 @@ import (
 	"github.com/joulecloud/joule/settlement/node"
 )
 
-// SetController has a controller answer for this server while it leads.
+// SetController sets the controller that serves Move and Moves while this server leads.
 func (a *Agent) SetController(c *failover.Controller) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.controller = c
 }
 
-// SetSizes has sizes say how pools are sized, while this server leads; false: one isn't.
+// SetSizes sets the function that explains a pool's size in Moves.
 func (a *Agent) SetSizes(sizes func(ledger.PoolID) (capacity.Size, string, bool)) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.sizes = sizes
 }
 
-func (a *Agent) moving() (*failover.Controller, error) {
+func (a *Agent) failoverController() (*failover.Controller, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.controller == nil {
@@ -57,7 +57,7 @@ func (a *Agent) Moves(ctx context.Context, pool ledger.PoolID) (out *joulev1.Mov
 }
 
 func (a *Agent) movesHere(n *node.Node, pool ledger.PoolID) (*joulev1.MovesResponse, error) {
-	c, err := a.moving()
+	c, err := a.failoverController()
 	if err != nil {
 		return nil, err
 	}
@@ -79,7 +79,7 @@ func (a *Agent) movesHere(n *node.Node, pool ledger.PoolID) (*joulev1.MovesRespo
 	return out, nil
 }
 
-// Move has a slot given to a standby, on the leader. See failover.Controller.Request.
+// Move asks the leader to give a slot to a standby. See failover.Controller.Request.
 func (a *Agent) Move(ctx context.Context, r *joulev1.MoveRequest) (move *joulev1.SlotMove, err error) {
 	n := a.attached()
 	if n == nil {
@@ -100,7 +100,7 @@ func (a *Agent) Move(ctx context.Context, r *joulev1.MoveRequest) (move *joulev1
 }
 
 func (a *Agent) moveHere(ctx context.Context, r *joulev1.MoveRequest) (*joulev1.SlotMove, error) {
-	c, err := a.moving()
+	c, err := a.failoverController()
 	if err != nil {
 		return nil, err
 	}

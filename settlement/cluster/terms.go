@@ -42,7 +42,7 @@ func (a *Agent) Terms(ctx context.Context, w *witness.Witness, questions []witne
 		}
 		go func() { came <- a.termsAt(ctx, m.Addr, req) }()
 	}
-	// A server that is away must not hold up the others' word.
+	// Don't wait long for a server that is away.
 	var enough <-chan time.Time
 	for range voters {
 		select {
@@ -51,7 +51,7 @@ func (a *Agent) Terms(ctx context.Context, w *witness.Witness, questions []witne
 				answers = append(answers, got)
 			}
 			if enough == nil && 2*len(answers) > voters {
-				enough = time.After(stragglers)
+				enough = time.After(stragglerWait)
 			}
 		case <-enough:
 			return answers, voters
@@ -62,8 +62,8 @@ func (a *Agent) Terms(ctx context.Context, w *witness.Witness, questions []witne
 	return answers, voters
 }
 
-// stragglers is how long the last servers may take once a majority has answered.
-const stragglers = 10 * time.Millisecond
+// stragglerWait is how long the last servers may take once a majority has answered.
+const stragglerWait = 10 * time.Millisecond
 
 // termsAt asks one server; nil: it didn't answer.
 func (a *Agent) termsAt(ctx context.Context, addr string, req *joulev1.TermsRequest) []witness.Answer {
@@ -109,35 +109,35 @@ func (s *service) Terms(_ context.Context, r *joulev1.TermsRequest) (*joulev1.Te
 	return out, err
 }
 
-// Acknowledges makes a witness answer the other servers.
-func (a *Agent) Acknowledges(w *witness.Witness) {
+// SetTermWitness sets the witness that answers the leader's Terms queries on this server.
+func (a *Agent) SetTermWitness(w *witness.Witness) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.witness = w
 }
 
-// listFor is how old the list of servers may be that acknowledgements name.
-const listFor = 100 * time.Millisecond
+// listTTL is how long the list of voters is cached.
+const listTTL = 100 * time.Millisecond
 
 // serverList is the list of servers that have a vote.
 type serverList struct {
 	mu     sync.Mutex
 	at     time.Time
 	hash   uint64
-	voters int       // 0: this server has none
+	voters int       // 0: this server isn't a voter
 	since  time.Time // since when it is known to be committed; zero: it isn't
 }
 
-// ServerList names the list of servers with a vote by which this one acknowledges epochs,
-// and says how many they are; 0: it is none of them.
+// ServerList returns a hash of the voting servers and their number, by which hosts count a
+// majority. voters is 0 if this server isn't one of them.
 func (a *Agent) ServerList() (hash uint64, voters int) {
 	hash, voters, _ = a.serverList()
 	return hash, voters
 }
 
-// Steady is for how long the list of servers with a vote has been committed and the same,
-// as far as this server knows.
-func (a *Agent) Steady() time.Duration {
+// VotersStableFor returns how long the list of voting servers has been committed and
+// unchanged, as far as this server knows.
+func (a *Agent) VotersStableFor() time.Duration {
 	if _, _, since := a.serverList(); !since.IsZero() {
 		return time.Since(since)
 	}
@@ -152,7 +152,7 @@ func (a *Agent) serverList() (hash uint64, voters int, since time.Time) {
 	l := &a.list
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if now := time.Now(); l.at.IsZero() || now.Sub(l.at) > listFor {
+	if now := time.Now(); l.at.IsZero() || now.Sub(l.at) > listTTL {
 		old := l.hash
 		l.hash, l.voters = listOf(n.Store().Peers(), a.cfg.ID)
 		l.at = now

@@ -51,7 +51,7 @@ func (p *parts) background(cfg *Config) ([]func(context.Context), error) {
 	}
 	loop := leader.New(p.node.LeaderTerm)
 	p.failover, err = failover.New(failover.Default(), failover.Deps{
-		Node: p.node, Witness: p.witness, LeaderSince: loop.Since, Steady: p.agent.Steady, Tell: p.server.Tell,
+		Node: p.node, Witness: p.witness, LeaderSince: loop.Since, VotersStableFor: p.agent.VotersStableFor, Notify: p.server.Tell,
 		Ask: func(ctx context.Context, q []witness.Question) ([][]witness.Answer, int) {
 			return p.agent.Terms(ctx, p.witness, q)
 		},
@@ -62,9 +62,9 @@ func (p *parts) background(cfg *Config) ([]func(context.Context), error) {
 	scaler := p.capacity()
 	watch := silence.NewWatch(fines.Rules.MassPPM)
 	evictor := evict.New(evictions, evict.Deps{Ledger: p.node, Witnesses: p.agent, Watch: watch, Nomad: p.nomad, LeaderSince: loop.Since,
-		Heard: p.server.Heard, Within: func(host uint32) time.Duration { return p.witness.Within(ledger.HostID(host)) }}, p.log)
+		Heard: p.server.Heard, TermLeft: func(host uint32) time.Duration { return p.witness.TermLeft(ledger.HostID(host)) }}, p.log)
 	enforcer := enforce.New(fines, enforce.Deps{Node: p.node, History: p.node.Journal(), Witnesses: p.agent, Nomad: p.nomad, LeaderSince: loop.Since,
-		Heard: p.server.Silent, Together: watch.Together}, p.log)
+		Heard: p.server.Silent, InMassFailure: watch.InMassFailure}, p.log)
 	rollouts := &rollout.Controller{Node: p.node, Nomad: p.nomad, Witness: p.witness, Tell: p.server.Tell, Log: p.log}
 	p.directory.FollowJobs(&services.JobSource{Next: p.nomad.WatchJobs().Next, Submit: p.node.Submit})
 
@@ -77,7 +77,7 @@ func (p *parts) background(cfg *Config) ([]func(context.Context), error) {
 		duties = append(duties, prices.Run)
 	}
 
-	p.agent.Acknowledges(p.witness)
+	p.agent.SetTermWitness(p.witness)
 	p.agent.Witness(p.server.Silent)
 	p.agent.SetController(p.failover)
 	p.agent.SetSizes(scaler.Sized)
@@ -95,8 +95,8 @@ func (p *parts) capacity() *capacity.Controller {
 			d, known := p.server.Demand(id)
 			return capacity.Demand{Load: capacity.Load{Now: d.Requests, Mean: d.Mean}, WebSockets: d.WebSockets, Leases: d.Leases}, known
 		},
-		Demands: p.server.Demands(), DemandedPools: p.server.DemandedPools,
-		Spare: p.directory.Rest, Rest: p.failover.Rest,
+		DemandChanged: p.server.Demands(), DemandedPools: p.server.DemandedPools,
+		Drain: p.directory.SetSurplus, Release: p.failover.SetSurplus,
 	}, p.log)
 }
 

@@ -15,7 +15,7 @@ type FailoverConfig struct {
 	Purge     *bool  `hcl:"purge,optional"`      // its node is purged, so that Nomad replaces its work at once; true
 }
 
-// lostAfterMin is long enough to tell a host that is silent from many at once.
+// lostAfterMin leaves time to detect a mass failure before the first eviction.
 const lostAfterMin = silence.Quiet + 2*time.Second
 
 // evictor returns the configuration of the evictor, or what is wrong with the block.

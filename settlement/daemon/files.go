@@ -80,7 +80,7 @@ func startFileCheck(ctx context.Context, c Config, every time.Duration, log *slo
 	go func() {
 		tick := time.NewTicker(every)
 		defer tick.Stop()
-		said := ""
+		logged := ""
 		for {
 			select {
 			case <-ctx.Done():
@@ -88,9 +88,9 @@ func startFileCheck(ctx context.Context, c Config, every time.Duration, log *slo
 			case <-tick.C:
 			}
 			if err := c.CheckFiles(); err == nil {
-				said = ""
-			} else if err.Error() != said && ctx.Err() == nil {
-				said = err.Error()
+				logged = ""
+			} else if err.Error() != logged && ctx.Err() == nil {
+				logged = err.Error()
 				log.LogAttrs(ctx, slog.LevelWarn, "a file of the configuration can't be used", slog.Any("error", err))
 			}
 		}

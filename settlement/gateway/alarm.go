@@ -6,33 +6,33 @@ import (
 	"sync"
 )
 
-// alarms have everybody who speaks with a server hear at once of services that have much
-// more to do than the servers know: standbys can help within milliseconds.
-type alarms struct {
-	mu   sync.Mutex
-	ears []*ear
+// surgeNotifier tells every Follower at once when a service's load has jumped, so that the
+// leader can activate standbys before the next periodic report.
+type surgeNotifier struct {
+	mu          sync.Mutex
+	subscribers []*surgeSubscription
 }
 
-// ear is one that hears alarms.
-type ear struct {
-	of       *alarms
-	changed  chan struct{} // has one element after an alarm
+// surgeSubscription collects the services whose load has jumped, for one Follower.
+type surgeSubscription struct {
+	notifier *surgeNotifier
+	changed  chan struct{} // receives a value after a surge
 	services map[*service]struct{}
 }
 
-func (a *alarms) listen() *ear {
+func (a *surgeNotifier) subscribe() *surgeSubscription {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	e := &ear{of: a, changed: make(chan struct{}, 1), services: map[*service]struct{}{}}
-	a.ears = append(a.ears, e)
+	e := &surgeSubscription{notifier: a, changed: make(chan struct{}, 1), services: map[*service]struct{}{}}
+	a.subscribers = append(a.subscribers, e)
 	return e
 }
 
-// ring may be called under a service's lock.
-func (a *alarms) ring(s *service) {
+// notify adds a service to every subscription. It may be called under the service's lock.
+func (a *surgeNotifier) notify(s *service) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	for _, e := range a.ears {
+	for _, e := range a.subscribers {
 		e.services[s] = struct{}{}
 		select {
 		case e.changed <- struct{}{}:
@@ -41,17 +41,17 @@ func (a *alarms) ring(s *service) {
 	}
 }
 
-// heard returns the services that there were alarms for.
-func (e *ear) heard() []*service {
-	e.of.mu.Lock()
-	defer e.of.mu.Unlock()
+// drain returns the services that have surged since the last call.
+func (e *surgeSubscription) drain() []*service {
+	e.notifier.mu.Lock()
+	defer e.notifier.mu.Unlock()
 	out := slices.Collect(maps.Keys(e.services))
 	clear(e.services)
 	return out
 }
 
-func (e *ear) stop() {
-	e.of.mu.Lock()
-	defer e.of.mu.Unlock()
-	e.of.ears = slices.DeleteFunc(e.of.ears, func(o *ear) bool { return o == e })
+func (e *surgeSubscription) unsubscribe() {
+	e.notifier.mu.Lock()
+	defer e.notifier.mu.Unlock()
+	e.notifier.subscribers = slices.DeleteFunc(e.notifier.subscribers, func(o *surgeSubscription) bool { return o == e })
 }

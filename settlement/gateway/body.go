@@ -6,55 +6,56 @@ import (
 	"sync"
 )
 
-// keptBody is a request's body that can be sent again as long as what was read of it is
-// kept. It is read by a goroutine of its own: a client may take its time for the next part,
-// and a try that has failed meanwhile must not wait for him.
-type keptBody struct {
+// replayBody buffers a request's body so that a retry can send it again. A separate
+// goroutine reads from the client, so that a failed attempt needn't wait for a slow
+// client's next part.
+type replayBody struct {
 	src    io.Reader
 	owner  *customer
-	most   int
+	limit  int
 	panics *panics
 
-	mu      sync.Mutex
-	moved   sync.Cond // something below has changed
-	reading bool
-	read    int    // bytes of src
-	kept    []byte // all of them, unless gone
-	next    []byte // the last of them, which aren't kept, until they are taken
-	buf     []byte
-	gone    bool
-	settled bool // it won't be sent again
-	err     error
-	turn    *bodyTurn // who reads it
+	mu        sync.Mutex
+	changed   sync.Cond // signals any change of the fields below
+	reading   bool
+	read      int    // bytes read from src
+	kept      []byte // all of those bytes, unless discarded
+	next      []byte // bytes read but not buffered, until the current reader takes them
+	buf       []byte
+	discarded bool
+	committed bool // there will be no retry
+	err       error
+	reader    *attemptReader // of the current attempt
 }
 
-func keep(src io.Reader, owner *customer, most int) *keptBody {
-	b := &keptBody{src: src, owner: owner, most: most}
-	b.moved.L = &b.mu
+func newReplayBody(src io.Reader, owner *customer, most int) *replayBody {
+	b := &replayBody{src: src, owner: owner, limit: most}
+	b.changed.L = &b.mu
 	return b
 }
 
-// again returns a reader of the whole body, and ends the turn of the one before.
-func (b *keptBody) again() *bodyTurn {
+// newReader returns a reader that starts at the first byte, and invalidates the previous
+// attempt's.
+func (b *replayBody) newReader() *attemptReader {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.turn = &bodyTurn{b: b}
-	b.moved.Broadcast()
-	return b.turn
+	b.reader = &attemptReader{b: b}
+	b.changed.Broadcast()
+	return b.reader
 }
 
-// whole says whether the body can be sent from its beginning.
-func (b *keptBody) whole() bool {
+// replayable reports whether the body can still be sent from its first byte.
+func (b *replayBody) replayable() bool {
 	if b == nil {
 		return true
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return !b.gone || b.read == 0
+	return !b.discarded || b.read == 0
 }
 
-// failed returns the error that reading from the client ended with, if any.
-func (b *keptBody) failed() error {
+// readError returns the error that reading from the client ended with, if any.
+func (b *replayBody) readError() error {
 	if b == nil {
 		return nil
 	}
@@ -66,46 +67,47 @@ func (b *keptBody) failed() error {
 	return b.err
 }
 
-// settle says that the body won't be sent again. What is kept goes once it has been read.
-func (b *keptBody) settle() {
+// commit rules out a retry. The buffer is freed once the current attempt has read it.
+func (b *replayBody) commit() {
 	if b == nil {
 		return
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.settled = true; b.turn == nil || b.turn.at == b.read {
-		b.forget()
+	if b.committed = true; b.reader == nil || b.reader.at == b.read {
+		b.freeBuffer()
 	}
 }
 
-// drop gives back what is kept, read or not.
-func (b *keptBody) drop() {
+// drop frees the buffer at once, read or not.
+func (b *replayBody) drop() {
 	if b == nil {
 		return
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.settled = true
-	b.forget()
+	b.committed = true
+	b.freeBuffer()
 }
 
-func (b *keptBody) forget() {
-	b.owner.keep(-len(b.kept))
-	b.kept, b.gone = nil, true
+func (b *replayBody) freeBuffer() {
+	b.owner.reserveBytes(-len(b.kept))
+	b.kept, b.discarded = nil, true
 }
 
-// readOn is the goroutine that reads from src. After a panic the body ends with an error.
-func (b *keptBody) readOn() {
+// fill reads one part from the client, in its own goroutine. A panic becomes the body's
+// error.
+func (b *replayBody) fill() {
 	if err := b.readPart(); err != nil {
 		b.mu.Lock()
 		defer b.mu.Unlock()
 		b.err = err
-		b.moved.Broadcast()
+		b.changed.Broadcast()
 	}
 }
 
 // readPart reads the next part of src.
-func (b *keptBody) readPart() (panicked error) {
+func (b *replayBody) readPart() (panicked error) {
 	defer b.panics.catch(&panicked)
 	if b.buf == nil {
 		b.buf = bodyBuffers.Get()
@@ -114,8 +116,8 @@ func (b *keptBody) readPart() (panicked error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.reading = false
-	b.moved.Broadcast()
-	behind := b.turn.at < b.read // a new try that has not sent yet what the last one had
+	b.changed.Broadcast()
+	behind := b.reader.at < b.read // a retry that hasn't caught up yet
 	b.read += n
 	if b.err = err; err != nil {
 		defer func() { // it was the last part
@@ -127,10 +129,10 @@ func (b *keptBody) readPart() (panicked error) {
 	}
 	switch {
 	case n == 0:
-	case !b.gone && (behind || len(b.kept)+n <= b.most && !b.settled) && b.owner.keep(n):
+	case !b.discarded && (behind || len(b.kept)+n <= b.limit && !b.committed) && b.owner.reserveBytes(n):
 		b.kept = append(b.kept, b.buf[:n]...)
 	default:
-		b.forget()
+		b.freeBuffer()
 		b.next = b.buf[:n]
 	}
 	return nil
@@ -138,40 +140,40 @@ func (b *keptBody) readPart() (panicked error) {
 
 var bodyBuffers buffers
 
-// bodyTurn is the body as one try reads it.
-type bodyTurn struct {
-	b    *keptBody
-	at   int
-	over bool
+// attemptReader is one attempt's position in a replayBody.
+type attemptReader struct {
+	b      *replayBody
+	at     int
+	closed bool
 }
 
 var (
-	errTurnOver = errors.New("the request is sent to another task")
-	errBodyGone = errors.New("the request's body is too long to be sent again")
+	errAttemptOver = errors.New("the request is sent to another task")
+	errBodyGone    = errors.New("the request's body is too long to be sent again")
 )
 
-// Close ends the turn. The body itself is the server's to close.
-func (t *bodyTurn) Close() error {
+// Close ends the attempt's reads. The HTTP server closes the client's body itself.
+func (t *attemptReader) Close() error {
 	t.b.mu.Lock()
 	defer t.b.mu.Unlock()
-	t.over = true
-	t.b.moved.Broadcast()
+	t.closed = true
+	t.b.changed.Broadcast()
 	return nil
 }
 
-func (t *bodyTurn) Read(p []byte) (_ int, err error) {
+func (t *attemptReader) Read(p []byte) (_ int, err error) {
 	b := t.b
 	defer b.panics.catch(&err)
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for {
 		switch {
-		case t.over || t != b.turn:
-			return 0, errTurnOver
+		case t.closed || t != b.reader:
+			return 0, errAttemptOver
 		case t.at < len(b.kept):
 			n := copy(p, b.kept[t.at:])
-			if t.at += n; b.settled && t.at == b.read {
-				b.forget()
+			if t.at += n; b.committed && t.at == b.read {
+				b.freeBuffer()
 			}
 			return n, nil
 		case t.at < b.read-len(b.next):
@@ -185,8 +187,8 @@ func (t *bodyTurn) Read(p []byte) (_ int, err error) {
 			return 0, b.err
 		case !b.reading:
 			b.reading = true
-			go b.readOn()
+			go b.fill()
 		}
-		b.moved.Wait()
+		b.changed.Wait()
 	}
 }

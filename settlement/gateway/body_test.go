@@ -23,11 +23,11 @@ func TestKeptBody(t *testing.T) {
 		}
 		l := Limits{KeptBytes: int64(rapid.IntRange(0, 2*most).Draw(t, "budget"))}
 		owner := &customer{limits: &l}
-		b := keep(&pieces{text, rapid.IntRange(1, most).Draw(t, "piece")}, owner, most)
+		b := newReplayBody(&pieces{text, rapid.IntRange(1, most).Draw(t, "piece")}, owner, most)
 		read := 0
 		for range rapid.IntRange(0, 4).Draw(t, "tries") {
-			whole := b.whole()
-			r := b.again()
+			whole := b.replayable()
+			r := b.newReader()
 			n := rapid.IntRange(0, len(text)).Draw(t, "sent")
 			got := make([]byte, n)
 			_, err := io.ReadFull(r, got)
@@ -37,14 +37,14 @@ func TestKeptBody(t *testing.T) {
 			if !whole && n > 0 && !errors.Is(err, errBodyGone) {
 				t.Fatalf("after %d bytes were read of a body that isn't kept: got %v", read, err)
 			}
-			if whole && n <= int(min(most, l.KeptBytes)) && read <= n && b.read <= int(min(most, l.KeptBytes)) && !b.whole() {
+			if whole && n <= int(min(most, l.KeptBytes)) && read <= n && b.read <= int(min(most, l.KeptBytes)) && !b.replayable() {
 				t.Fatalf("%d bytes aren't kept", n)
 			}
 			read = max(read, n)
 		}
-		if b.whole() {
-			r := b.again()
-			b.settle()
+		if b.replayable() {
+			r := b.newReader()
+			b.commit()
 			if got, err := io.ReadAll(r); err != nil || !bytes.Equal(got, text) {
 				t.Fatalf("the last try: got %d bytes and %v, want %d", len(got), err, len(text))
 			}
@@ -75,8 +75,8 @@ func (p *pieces) Read(b []byte) (int, error) {
 func TestBodyOfSlowClient(t *testing.T) {
 	r, w := io.Pipe()
 	l := DefaultLimits()
-	b := keep(r, &customer{limits: &l}, l.KeepBytes)
-	first := b.again()
+	b := newReplayBody(r, &customer{limits: &l}, l.KeepBytes)
+	first := b.newReader()
 	ended := make(chan error)
 	go func() {
 		_, err := first.Read(make([]byte, 10))
@@ -84,10 +84,10 @@ func TestBodyOfSlowClient(t *testing.T) {
 	}()
 	time.Sleep(10 * time.Millisecond)
 	_ = first.Close()
-	if err := <-ended; !errors.Is(err, errTurnOver) {
+	if err := <-ended; !errors.Is(err, errAttemptOver) {
 		t.Errorf("got %v", err)
 	}
-	second := b.again()
+	second := b.newReader()
 	go func() { _, _ = io.Copy(w, strings.NewReader("hello")); _ = w.Close() }()
 	if got, err := io.ReadAll(second); err != nil || string(got) != "hello" {
 		t.Errorf("got %q, %v", got, err)

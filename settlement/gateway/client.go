@@ -10,21 +10,22 @@ import (
 	"time"
 )
 
-// upload is a request's body. It counts, and cuts off a client that says how much it sends
-// and then doesn't. One that doesn't say may speak when it likes, as gRPC's streams do.
+// upload wraps a request's body. It counts bytes, and times out a client that stalls in a
+// body of declared length. Bodies without a length may pause for any time, as gRPC streams
+// do.
 type upload struct {
 	io.ReadCloser
-	svc     *service
-	control *http.ResponseController
-	stall   time.Duration
-	timed   bool
-	alone   bool // what is left of it can't be taken for the next request
+	svc         *service
+	control     *http.ResponseController
+	stall       time.Duration
+	timed       bool
+	multiplexed bool // HTTP/2: an unread rest can't be mistaken for the next request
 
-	mu    sync.Mutex
-	since time.Time // when the read that goes on began; zero: none does
-	late  bool      // the client was cut off
-	ended bool
-	left  bool // nobody wants the rest
+	mu        sync.Mutex
+	since     time.Time // when the pending read began; zero: there is none
+	timedOut  bool
+	ended     bool
+	abandoned bool // the handler has returned
 }
 
 func (u *upload) Read(p []byte) (int, error) {
@@ -35,10 +36,10 @@ func (u *upload) Read(p []byte) (int, error) {
 	u.svc.counts.in.Add(uint64(n))
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	u.late = u.stalls()
+	u.timedOut = u.readOverdue()
 	u.since = time.Time{}
 	u.ended = u.ended || errors.Is(err, io.EOF)
-	if u.timed && !u.left {
+	if u.timed && !u.abandoned {
 		_ = u.control.SetReadDeadline(time.Time{})
 	}
 	return n, err
@@ -47,7 +48,7 @@ func (u *upload) Read(p []byte) (int, error) {
 func (u *upload) begin() bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if u.left {
+	if u.abandoned {
 		return false
 	}
 	u.since = time.Now()
@@ -57,44 +58,46 @@ func (u *upload) begin() bool {
 	return true
 }
 
-// stalls says whether the client is too late; mu is held.
-func (u *upload) stalls() bool { return u.timed && !u.since.IsZero() && time.Since(u.since) >= u.stall }
+// readOverdue reports whether the pending read has passed the stall limit; mu is held.
+func (u *upload) readOverdue() bool {
+	return u.timed && !u.since.IsZero() && time.Since(u.since) >= u.stall
+}
 
-// stalled says whether the client was cut off, or is just being.
+// stalled reports whether the client has timed out, or is about to.
 func (u *upload) stalled() bool {
 	if u == nil {
 		return false
 	}
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	return u.late || u.stalls()
+	return u.timedOut || u.readOverdue()
 }
 
-// whole says whether all of it has come.
-func (u *upload) whole() bool {
+// complete reports whether the whole body has arrived.
+func (u *upload) complete() bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	return u.ended
 }
 
-// leave must be called before the handler returns. A read may still be under way then, and
-// must not use control any more: the server reuses what is behind it for other requests.
-func (u *upload) leave() {
+// abandon ends the upload, and must be called before the handler returns. A read that is
+// still pending must not touch control afterwards, because the server reuses it for other
+// requests.
+func (u *upload) abandon() {
 	u.mu.Lock()
-	u.left = true
+	u.abandoned = true
 	ended := u.ended
 	u.mu.Unlock()
-	if !ended && !u.alone { // over HTTP/1, Close reads some of the rest
-		_ = u.control.SetReadDeadline(time.Now().Add(leaveWait))
+	if !ended && !u.multiplexed { // over HTTP/1, Close reads some of the rest
+		_ = u.control.SetReadDeadline(time.Now().Add(abandonWait))
 	}
 	_ = u.Close()
 }
 
-const leaveWait = 200 * time.Millisecond
+const abandonWait = 200 * time.Millisecond
 
-// download is where an answer goes. It counts, and cuts off a client that takes nothing.
-// The time runs only while something is being sent: a task may think for as long as it
-// likes.
+// download wraps the response writer. It counts bytes, and times out a client that stops
+// reading. The timeout runs only during writes, so a task may take any time to answer.
 type download struct {
 	http.ResponseWriter
 	svc      *service
@@ -107,18 +110,19 @@ type download struct {
 	hijacked bool
 
 	multiplexed bool      // the connection has other answers, too
-	until       time.Time // the deadline of writes; zero: none that is known
+	until       time.Time // the write deadline; zero: not set
 }
 
-// WriteHeader has the connection end with an answer that comes before the request's end:
-// what the client still sends must never be taken for its next request.
+// WriteHeader marks an HTTP/1 connection for closing if the response begins before the
+// request's body has ended. Otherwise the rest of the body could be parsed as the next
+// request.
 func (d *download) WriteHeader(status int) {
 	if status < http.StatusOK {
 		defer d.panics.catch(nil) // interim answers come from the transport's goroutine
 	} else if _, ok := d.Header()["Content-Type"]; !ok {
 		d.Header()["Content-Type"] = nil // keeps net/http from guessing one
 	}
-	if d.up != nil && !d.up.alone && !d.up.whole() && status >= http.StatusOK {
+	if d.up != nil && !d.up.multiplexed && !d.up.complete() && status >= http.StatusOK {
 		d.Header().Set("Connection", "close")
 	}
 	d.began = d.began || status >= http.StatusOK
@@ -128,17 +132,17 @@ func (d *download) WriteHeader(status int) {
 // Unwrap lets http.ResponseController find what is below.
 func (d *download) Unwrap() http.ResponseWriter { return d.ResponseWriter }
 
-// hurry gives the client until a stall from now to take something.
-func (d *download) hurry() {
+// extendDeadline sets the write deadline to one stall limit from now.
+func (d *download) extendDeadline() {
 	if now := time.Now(); d.until.Sub(now) < d.stall-d.stall/8 { // setting it costs more than looking at the clock
 		d.until = now.Add(d.stall)
 		_ = d.control.SetWriteDeadline(d.until)
 	}
 }
 
-// rest ends the hurry. HTTP/2 breaks a stream off at its deadline, written to or not; a
-// connection of HTTP/1 doesn't care before the next write, which has a new one.
-func (d *download) rest() {
+// clearDeadline removes an HTTP/2 stream's write deadline, which would reset the stream
+// even between writes. In HTTP/1 it matters only to the next write, which sets a new one.
+func (d *download) clearDeadline() {
 	if d.multiplexed {
 		d.until = time.Time{}
 		_ = d.control.SetWriteDeadline(d.until)
@@ -146,8 +150,8 @@ func (d *download) rest() {
 }
 
 func (d *download) Write(p []byte) (int, error) {
-	d.hurry()
-	defer d.rest()
+	d.extendDeadline()
+	defer d.clearDeadline()
 	n, err := d.ResponseWriter.Write(p)
 	d.svc.counts.out.Add(uint64(n))
 	return n, err
@@ -160,23 +164,23 @@ func (d *download) FlushError() (err error) {
 	if d.empty && d.multiplexed {
 		return nil
 	}
-	d.hurry()
-	defer d.rest()
+	d.extendDeadline()
+	defer d.clearDeadline()
 	return d.control.Flush()
 }
 
 // finish ends the request's use of the client's connection.
 func (d *download) finish() {
 	if d.up != nil {
-		defer d.up.leave()
+		defer d.up.abandon()
 	}
 	if d.multiplexed || d.hijacked {
 		return
 	}
-	if d.began && d.up != nil && !d.up.whole() {
+	if d.began && d.up != nil && !d.up.complete() {
 		_ = d.FlushError() // the answer doesn't wait for the rest of the request
 	}
-	d.hurry() // for what is still to be sent
+	d.extendDeadline() // for what is still to be sent
 }
 
 // Hijack is for protocols such as WebSocket.
@@ -189,8 +193,8 @@ func (d *download) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	return &hijacked{c, d.svc, d.panics}, rw, nil
 }
 
-// hijacked counts. It has no CloseWrite: when the task's end closes, the client's does, too,
-// and doesn't wait for the client to say so.
+// hijacked counts the bytes of an upgraded connection. It has no CloseWrite, so the
+// client's side closes fully when the task's side does.
 type hijacked struct {
 	net.Conn
 	svc    *service

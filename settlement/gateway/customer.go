@@ -2,7 +2,7 @@ package gateway
 
 import "sync"
 
-// customer is what one customer's services hold here together.
+// customer holds the quotas that one customer's services share on this gateway.
 type customer struct {
 	limits *Limits
 
@@ -11,8 +11,8 @@ type customer struct {
 	kept    int64 // bytes of bodies
 }
 
-// wait takes room for a request that waits; false: there is none.
-func (c *customer) wait() bool {
+// acquireQueueSlot reserves a place for a waiting request; false if the quota is used up.
+func (c *customer) acquireQueueSlot() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.waiting >= c.limits.Waiting {
@@ -22,14 +22,15 @@ func (c *customer) wait() bool {
 	return true
 }
 
-func (c *customer) waited() {
+func (c *customer) releaseQueueSlot() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.waiting--
 }
 
-// keep takes room for n bytes of a body, or gives it back where n is below 0.
-func (c *customer) keep(n int) bool {
+// reserveBytes reserves n bytes for buffered bodies, or releases them if n is negative;
+// false if the quota is used up.
+func (c *customer) reserveBytes(n int) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if n > 0 && c.kept+int64(n) > c.limits.KeptBytes {

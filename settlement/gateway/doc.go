@@ -1,10 +1,9 @@
-// Package gateway leads users to services that run on several strangers' hosts and move
-// when one dies.
+// Package gateway is the reverse proxy in front of services that run on suppliers' hosts.
 //
-// What it knows comes from the settlement servers (Follower → table): which services there
-// are, under which names, and who holds their slots now. A request is given to the holder
-// with the fewest in flight, or waits for one; it is sent through the tunnel that the
-// holder's host has dialled (package tunnel). When a slot moves, what its old holder was
-// doing is cancelled, and done again by the new one where that is safe. A gateway keeps
-// nothing on disk, and one that the servers have lost goes on with what it last knew.
+// It learns from the settlement servers which services exist, under which names, and who
+// holds their slots (Follower, Table). It sends each request to the holder with the fewest
+// in flight, through the tunnel that the holder's host has dialled (package tunnel), or
+// queues it. When a slot moves, it cancels the old holder's requests and retries them on
+// the new one where that is safe. It keeps nothing on disk. Without a server it goes on
+// with its last table.
 package gateway

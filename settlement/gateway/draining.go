@@ -9,13 +9,13 @@ import (
 // moved (rule W3). Its host cuts them off when their time is over, so the gateway cancels them
 // only if that host falls silent.
 
-// idleAgain is after how long a drained task's idle connections are closed once more: an
-// HTTP/2 connection counts as idle only a moment after its last answer.
-const idleAgain = 100 * time.Millisecond
+// recloseDelay is when a drained task's idle connections are closed a second time. An
+// HTTP/2 connection becomes idle only a moment after its last response.
+const recloseDelay = 100 * time.Millisecond
 
-// followDrains notes which tasks drain, and ends the others that have lost their slots. before
-// are the holders until now. mu is held.
-func (s *service) followDrains(before []*instance) {
+// updateDraining moves former holders that are draining to s.draining, and cancels the
+// requests of the other former holders. before are the previous holders; mu is held.
+func (s *service) updateDraining(before []*instance) {
 	known := slices.Concat(s.instances, s.draining)
 	for _, in := range before {
 		if !slices.Contains(s.instances, in) {
@@ -25,13 +25,13 @@ func (s *service) followDrains(before []*instance) {
 	s.draining = nil
 	for _, in := range known {
 		state, holds := s.memberState(in.lease), slices.Contains(s.instances, in)
-		in.drains = state == memberDraining || in.drains && (!holds || state != memberReady)
+		in.draining = state == memberDraining || in.draining && (!holds || state != memberReady)
 		switch {
 		case holds:
-		case in.drains && state != memberSilent:
+		case in.draining && state != memberSilent:
 			s.draining = append(s.draining, in)
 		default:
-			in.end()
+			in.abort()
 			continue
 		}
 		s.finishDrain(in)
@@ -41,10 +41,10 @@ func (s *service) followDrains(before []*instance) {
 // finishDrain closes the connections to a draining task once it has no requests left. By that
 // its host knows that it may go on with the stop. mu is held.
 func (s *service) finishDrain(in *instance) {
-	if !in.drains || in.inFlight+in.sockets > 0 {
+	if !in.draining || in.inFlight+in.sockets > 0 {
 		return
 	}
 	go in.closeIdle() // which may wait for the host
-	time.AfterFunc(idleAgain, in.closeIdle)
+	time.AfterFunc(recloseDelay, in.closeIdle)
 	s.draining = slices.DeleteFunc(s.draining, func(o *instance) bool { return o == in })
 }

@@ -15,10 +15,10 @@ import (
 )
 
 const (
-	// silentAfter is after how long without a word a server's stream is made anew: each says
-	// something every second.
+	// silentAfter is how long a server's stream may be silent before it is reopened. Servers
+	// send every second.
 	silentAfter = 3 * time.Second
-	// loadsEvery is how often servers hear what the services have to do.
+	// loadsEvery is how often the services' load is reported to the servers.
 	loadsEvery = 2 * time.Second
 	// loadBytes bounds one message of loads: a server takes 64 KiB.
 	loadBytes = 48 << 10
@@ -26,22 +26,23 @@ const (
 	pauseMin, pauseMax = 50 * time.Millisecond, time.Second
 )
 
-// Follower hears one settlement server, and tells it what the services have to do.
+// Follower keeps a stream to one settlement server. It feeds the server's services into the
+// Table, and reports their load back.
 type Follower struct {
 	Server string // its URL
 	API    joulev1connect.GatewayServiceClient
 	Hello  *joulev1.GatewayHello
 	Table  *Table
-	Roster *client.Roster // hears which servers there are; may be nil
+	Roster *client.Roster // is told the list of servers; may be nil
 	Log    *slog.Logger
 }
 
-// Run follows until ctx ends. A server that is away is tried again and again.
+// Run keeps the stream open until ctx ends, reconnecting with backoff.
 func (f *Follower) Run(ctx context.Context) {
-	v := f.Table.add()
+	v := f.Table.addView()
 	defer v.remove()
 	pause := pauseMin
-	said := "" // what is wrong is logged once
+	logged := "" // what is wrong is logged once
 	for {
 		heard, err := f.follow(ctx, v)
 		v.lost()
@@ -52,10 +53,10 @@ func (f *Follower) Run(ctx context.Context) {
 			f.Roster.Lost(f.Server)
 		}
 		if heard {
-			pause, said = pauseMin, ""
+			pause, logged = pauseMin, ""
 		}
-		if err.Error() != said {
-			said = err.Error()
+		if err.Error() != logged {
+			logged = err.Error()
 			f.Log.LogAttrs(ctx, slog.LevelWarn, "a settlement server isn't heard: what it said last, or the others say, goes on to count",
 				slog.String("server", f.Server), slog.Any("error", err))
 		}
@@ -72,7 +73,7 @@ func (f *Follower) Run(ctx context.Context) {
 
 var errSilent = errors.New("it says nothing any more")
 
-// follow keeps one stream until it ends; heard says that the server had something to say.
+// follow runs one stream until it fails. heard reports whether any message arrived.
 func (f *Follower) follow(ctx context.Context, v *view) (heard bool, _ error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -91,7 +92,7 @@ func (f *Follower) follow(ctx context.Context, v *view) (heard bool, _ error) {
 	defer func() { _ = st.CloseResponse() }()
 	if err := st.Send(&joulev1.FollowRequest{Message: &joulev1.FollowRequest_Hello{Hello: f.Hello}}); err != nil {
 		if _, rerr := st.Receive(); rerr != nil {
-			err = rerr // it has said why
+			err = rerr // the server's reason
 		}
 		return false, why(err)
 	}
@@ -109,7 +110,7 @@ func (f *Follower) follow(ctx context.Context, v *view) (heard bool, _ error) {
 			defer func() { cancel(nil); <-done }()
 			go func() {
 				defer close(done)
-				f.tell(ctx, func(l []*joulev1.ServiceLoad) error {
+				f.reportLoads(ctx, func(l []*joulev1.ServiceLoad) error {
 					return st.Send(&joulev1.FollowRequest{Message: &joulev1.FollowRequest_Loads{Loads: &joulev1.GatewayLoads{Loads: l}}})
 				})
 			}()
@@ -117,16 +118,17 @@ func (f *Follower) follow(ctx context.Context, v *view) (heard bool, _ error) {
 		if f.Roster != nil && m.Membership != nil {
 			f.Roster.Heard(f.Server, m.Membership)
 		}
-		v.hear(m)
+		v.apply(m)
 	}
 }
 
-// tell has the server hear of services that have something to do, until ctx ends.
-func (f *Follower) tell(ctx context.Context, send func([]*joulev1.ServiceLoad) error) {
+// reportLoads sends the server the loads that have changed, periodically and at each surge,
+// until ctx ends.
+func (f *Follower) reportLoads(ctx context.Context, send func([]*joulev1.ServiceLoad) error) {
 	tick := time.NewTicker(loadsEvery)
 	defer tick.Stop()
-	ear := f.Table.alarms.listen()
-	defer ear.stop()
+	surges := f.Table.surges.subscribe()
+	defer surges.unsubscribe()
 	last := map[uint32]*joulev1.ServiceLoad{}
 	services := f.Table.all()
 	for {
@@ -140,7 +142,7 @@ func (f *Follower) tell(ctx context.Context, send func([]*joulev1.ServiceLoad) e
 			last[s.pool] = l
 			if size += proto.Size(l) + 4; size > loadBytes && len(loads) > 0 {
 				if send(loads) != nil {
-					return // the receiving end says why
+					return // Receive returns the cause
 				}
 				loads, size = nil, proto.Size(l)+4
 			}
@@ -150,8 +152,8 @@ func (f *Follower) tell(ctx context.Context, send func([]*joulev1.ServiceLoad) e
 			return
 		}
 		select {
-		case <-ear.changed:
-			services = ear.heard()
+		case <-surges.changed:
+			services = surges.drain()
 		case <-tick.C:
 			services = f.Table.all()
 			kept := make(map[uint32]*joulev1.ServiceLoad, len(services))

@@ -16,7 +16,7 @@ import (
 	"time"
 )
 
-// Handler leads users to services.
+// Handler proxies users' requests to services.
 type Handler struct {
 	limits  Limits
 	table   *Table
@@ -24,23 +24,23 @@ type Handler struct {
 	log     *slog.Logger
 	panics  *panics
 	proxies TrustedProxies
-	spare   []byte // see spareBytes
+	ballast []byte // see ballastBytes
 
 	mu      sync.Mutex
 	clients map[netip.Prefix]int // requests in flight by address
 	busy    int                  // requests in flight
-	drains  chan struct{}        // closed once there are none; nil: it doesn't stop
+	drained chan struct{}        // closed when busy reaches 0; nil unless Drain waits
 }
 
-// spareBytes are never touched, so they take no memory. But they count for the garbage
-// collector, which runs when the heap has doubled: with the little that a gateway keeps, it
-// took a tenth of all processor time.
-const spareBytes = 16 << 20
+// ballastBytes are allocated and never touched, so they take no memory but make the garbage
+// collector run less often. With a gateway's small heap, it would take a tenth of all
+// processor time.
+const ballastBytes = 16 << 20
 
 // NewHandler returns a handler for the services of a table.
 func NewHandler(limits Limits, table *Table, log *slog.Logger) *Handler {
-	h := &Handler{limits: limits, table: table, log: log, panics: &panics{log: log}, spare: make([]byte, spareBytes), clients: map[netip.Prefix]int{}}
-	h.proxy = &httputil.ReverseProxy{Transport: transport{}, Rewrite: rewrite, ModifyResponse: h.tell, ErrorHandler: h.fail, BufferPool: &buffers{},
+	h := &Handler{limits: limits, table: table, log: log, panics: &panics{log: log}, ballast: make([]byte, ballastBytes), clients: map[netip.Prefix]int{}}
+	h.proxy = &httputil.ReverseProxy{Transport: transport{}, Rewrite: rewrite, ModifyResponse: h.annotateResponse, ErrorHandler: h.fail, BufferPool: &buffers{},
 		FlushInterval: flushDelay, ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelDebug)}
 	if table.proofs != nil {
 		table.proofs.panics = h.panics // requests start its look-ups
@@ -93,7 +93,7 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		_ = control.EnableFullDuplex() // a task may answer before it has read all
 	}
 	if r.Body != nil && r.Body != http.NoBody {
-		up = &upload{ReadCloser: r.Body, svc: svc, control: control, stall: h.limits.Stall, timed: r.ContentLength > 0, alone: r.ProtoMajor != 1}
+		up = &upload{ReadCloser: r.Body, svc: svc, control: control, stall: h.limits.Stall, timed: r.ContentLength > 0, multiplexed: r.ProtoMajor != 1}
 	}
 	down := &download{ResponseWriter: w, svc: svc, control: control, stall: h.limits.Stall, up: up, panics: h.panics, multiplexed: r.ProtoMajor != 1}
 	defer down.finish()
@@ -103,7 +103,8 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			_ = x.answer.Close() // ReverseProxy doesn't after a panic or a failed upgrade
 		}
 	}()
-	// A request of its own: by r's body the server knows whether the connection can go on.
+	// Copy the request: the server checks the original's body to decide whether to keep the
+	// connection.
 	r = r.WithContext(context.WithValue(r.Context(), exchangeKey{}, x))
 	if up != nil {
 		r.Body = up
@@ -119,14 +120,15 @@ func (h *Handler) begin() (end func()) {
 	return func() {
 		h.mu.Lock()
 		defer h.mu.Unlock()
-		if h.busy--; h.busy == 0 && h.drains != nil {
-			close(h.drains)
-			h.drains = nil
+		if h.busy--; h.busy == 0 && h.drained != nil {
+			close(h.drained)
+			h.drained = nil
 		}
 	}
 }
 
-// Drain waits until no request is under way, no longer than most. Stop new ones before.
+// Drain waits until no request is in flight, or most has passed. Stop accepting requests
+// first.
 func (h *Handler) Drain(most time.Duration) {
 	h.mu.Lock()
 	if h.busy == 0 {
@@ -134,7 +136,7 @@ func (h *Handler) Drain(most time.Duration) {
 		return
 	}
 	done := make(chan struct{})
-	h.drains = done
+	h.drained = done
 	h.mu.Unlock()
 	late := time.NewTimer(most)
 	defer late.Stop()
@@ -144,8 +146,8 @@ func (h *Handler) Drain(most time.Duration) {
 	}
 }
 
-// admit bounds what one address has under way. Of IPv6 it is a network of 64 bits, which
-// one client has for itself.
+// admit counts a request against its client address's limit; ok is false above it. IPv6
+// addresses count by /64, since one client has such a network to itself.
 func (h *Handler) admit(addr netip.Addr) (end func(), ok bool) {
 	if !addr.IsValid() {
 		return func() {}, true
@@ -166,16 +168,17 @@ func (h *Handler) admit(addr netip.Addr) (end func(), ok bool) {
 	}, true
 }
 
-// tell says in an answer what became of its request on the way.
-func (h *Handler) tell(resp *http.Response) error {
+// annotateResponse adds the gateway's headers to a task's response: which task answered,
+// after how many tries and how long a wait, and the affinity cookie.
+func (h *Handler) annotateResponse(resp *http.Response) error {
 	x := exchangeOf(resp.Request.Context())
 	x.download.empty = resp.ContentLength == 0
-	resp.Header.Del("Joule-Error") // it is this gateway's word
+	resp.Header.Del("Joule-Error") // only the gateway may set it
 	resp.Header.Set("Joule-Instance", "L"+strconv.FormatUint(x.by.lease, 10))
 	resp.Header.Set("Joule-Tries", strconv.Itoa(x.tries))
 	resp.Header.Set("Joule-Waited-Ms", strconv.FormatInt(x.waited.Milliseconds(), 10))
 	x.svc.mu.Lock()
-	stays := x.svc.rules.Affinity
+	stays := x.svc.spec.Affinity
 	x.svc.mu.Unlock()
 	if stays && x.prefer != x.by.lease {
 		resp.Header.Add("Set-Cookie", stickyCookie(x.by.lease, x.client.https).String())
@@ -192,7 +195,7 @@ func (h *Handler) fail(w http.ResponseWriter, r *http.Request, err error) {
 		f = &failure{http.StatusRequestTimeout, "client-stalled", fmt.Errorf("nothing more of the request's body came for %s", h.limits.Stall)}
 		w.Header().Set("Connection", "close")
 	case r.Context().Err() != nil:
-		panic(http.ErrAbortHandler) // the client has gone: what it may still hear is no answer
+		panic(http.ErrAbortHandler) // the client has hung up
 	case errors.Is(err, errPanic):
 		f = &failure{http.StatusInternalServerError, "internal-error", errPanic}
 	case !errors.As(err, &f):
@@ -209,8 +212,8 @@ func (h *Handler) fail(w http.ResponseWriter, r *http.Request, err error) {
 	refuse(w, r, f)
 }
 
-// refuse says why there is no answer: to people, to programs by the header Joule-Error, and
-// to gRPC and gRPC-Web by a status in the headers.
+// refuse writes an error response: text for people, the header Joule-Error for programs,
+// and a status for gRPC and gRPC-Web.
 func refuse(w http.ResponseWriter, r *http.Request, f *failure) {
 	w.Header().Set("Joule-Error", f.reason)
 	if t := baseMediaType(r.Header); t == mediaGRPC || t == mediaGRPCWeb || t == mediaGRPCWebText {

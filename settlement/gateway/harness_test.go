@@ -78,7 +78,7 @@ func start(t testing.TB, limits Limits) *fixture {
 		_ = ln.Close()
 		f.tunnels.Close()
 	})
-	f.server = f.table.add()
+	f.server = f.table.addView()
 	f.server.connected()
 	return f
 }
@@ -203,7 +203,7 @@ func (f *fixture) say() {
 		RetryAll: f.service.RetryAll, Affinity: f.service.Affinity, Slots: f.service.Slots, HostKeys: f.service.HostKeys,
 		Members: f.service.Members, WaitMs: f.service.WaitMs, StartMs: f.service.StartMs, MaxWebsockets: f.service.MaxWebsockets, RetryNever: f.service.RetryNever}
 	f.mu.Unlock()
-	f.server.hear(&joulev1.FollowResponse{Services: []*joulev1.Service{s}, Whole: true})
+	f.server.apply(&joulev1.FollowResponse{Services: []*joulev1.Service{s}, Whole: true})
 }
 
 // app is a task that answers as fn does; its name is in the answer's header.

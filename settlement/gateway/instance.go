@@ -13,7 +13,7 @@ import (
 	"github.com/joulecloud/joule/settlement/tunnel"
 )
 
-// Tunnels lead to hosts.
+// Tunnels opens connections to tasks on hosts.
 type Tunnels interface {
 	Open(ctx context.Context, host ed25519.PublicKey, lease uint64, epoch uint32) (net.Conn, error)
 }
@@ -32,8 +32,8 @@ type instance struct {
 	epoch uint32
 	slot  uint32
 
-	over context.Context // ends when it has lost its slot
-	lose context.CancelCauseFunc
+	slotCtx    context.Context // cancelled when it loses its slot
+	cancelSlot context.CancelCauseFunc
 
 	pooled *http.Transport // HTTP/1.1, which reuses connections
 	fresh  *http.Transport // HTTP/1.1, with a new connection for each request
@@ -41,21 +41,22 @@ type instance struct {
 
 	versions taskVersions
 
-	// Of its service's lock.
-	late     context.Context // ends when its host is late and another task could do the work
-	doubt    context.CancelCauseFunc
-	state    joulev1.SlotState
-	spared   bool // it gets nothing new: it is about to stand by
-	drains   bool // it gets nothing new, and may finish without its slot
-	inFlight int
-	upgrades int       // WebSockets, open or asked for
-	sockets  int       // those that are open; inFlight has the others
-	failed   int       // times in a row that it gave no answer
-	rests    time.Time // until when it is left alone for that
+	// The service's lock guards the rest. suspectCtx is cancelled when the host's heartbeat is
+	// overdue and another task is running.
+	suspectCtx   context.Context
+	suspect      context.CancelCauseFunc
+	state        joulev1.SlotState
+	surplus      bool // gets no new requests: it is about to stand by
+	draining     bool // gets no new requests, and may finish its own without a slot
+	inFlight     int
+	upgrades     int       // WebSockets, open or asked for
+	sockets      int       // those that are open; inFlight has the others
+	failures     int       // in a row
+	backoffUntil time.Time // gets no requests before, because of those failures
 }
 
 const (
-	// openWait is how long a host may take to say whether it takes a request.
+	// openWait is how long a host may take to accept or refuse a stream.
 	openWait = 2 * time.Second
 	// idleConnection is how long a connection to a task may wait for the next request.
 	idleConnection = 90 * time.Second
@@ -67,9 +68,9 @@ var (
 )
 
 func newInstance(t Tunnels, s *joulev1.ServiceSlot) *instance {
-	in := &instance{lease: s.LeaseId, epoch: s.Epoch, slot: s.Slot, state: s.State, spared: s.Resting}
-	in.over, in.lose = context.WithCancelCause(context.Background())
-	in.late, in.doubt = context.WithCancelCause(in.over)
+	in := &instance{lease: s.LeaseId, epoch: s.Epoch, slot: s.Slot, state: s.State, surplus: s.Resting}
+	in.slotCtx, in.cancelSlot = context.WithCancelCause(context.Background())
+	in.suspectCtx, in.suspect = context.WithCancelCause(in.slotCtx)
 	dial := func(ctx context.Context, _, _ string) (_ net.Conn, err error) {
 		panics := exchangeOf(ctx).panics
 		defer panics.catch(&err)
@@ -94,9 +95,9 @@ func newInstance(t Tunnels, s *joulev1.ServiceSlot) *instance {
 	return in
 }
 
-// end cancels what it does.
-func (in *instance) end() {
-	in.lose(errMoved)
+// abort cancels the task's requests and closes its connections.
+func (in *instance) abort() {
+	in.cancelSlot(errMoved)
 	in.closeIdle()
 }
 
@@ -112,8 +113,8 @@ type countedConn struct {
 	sent   atomic.Int64
 }
 
-// rest gives back the memory that a connection needs only while it is in use.
-func (c *countedConn) rest() {
+// shrink frees the buffers of an idle connection.
+func (c *countedConn) shrink() {
 	defer c.panics.catch(nil)
 	if s, ok := c.Conn.(interface{ Shrink() }); ok {
 		s.Shrink()

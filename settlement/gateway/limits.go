@@ -2,17 +2,17 @@ package gateway
 
 import "time"
 
-// Limits bound what users can have a gateway keep, and for how long.
+// Limits bound the memory and time that users' requests may take of a gateway.
 type Limits struct {
-	Wait           time.Duration // a request waits for a task, in all its tries together
-	Waiting        int           // requests of one customer's services that wait
-	ClientRequests int           // requests of one address at once
-	KeepBytes      int           // of a request's body are kept, so that it can be sent again
-	KeptBytes      int64         // of such bodies, all of one customer's together
+	Wait           time.Duration // how long a request may queue, over all its tries
+	Waiting        int           // queued requests per customer
+	ClientRequests int           // concurrent requests per client address
+	KeepBytes      int           // how much of a body is buffered for a retry
+	KeptBytes      int64         // buffered bytes per customer
 	HeaderBytes    int           // of a request
-	HeaderTime     time.Duration // a client may take to send them
-	Stall          time.Duration // a client may take for the next part of an upload, or to take the next part of an answer
-	Idle           time.Duration // a client's connection may do nothing
+	HeaderTime     time.Duration // how long a client may take to send its headers
+	Stall          time.Duration // how long a client may stall an upload or a download
+	Idle           time.Duration // how long a client's connection may be idle
 }
 
 // DefaultLimits suit a gateway with 1 GiB of memory.
@@ -21,6 +21,6 @@ func DefaultLimits() Limits {
 		HeaderBytes: 64 << 10, HeaderTime: 10 * time.Second, Stall: time.Minute, Idle: 2 * time.Minute}
 }
 
-// triesMax is how many tasks a request is sent to at most: one that ends them all must come
-// to an end, too.
+// triesMax bounds how many tasks get one request, so that a request which crashes tasks
+// can't crash them all.
 const triesMax = 3

@@ -16,9 +16,9 @@ const (
 )
 
 // mergeMembers makes one list of what several servers say of a service's members.
-func mergeMembers(said []*joulev1.Service) (out []*joulev1.ServiceMember) {
+func mergeMembers(reports []*joulev1.Service) (out []*joulev1.ServiceMember) {
 	states := map[uint64]joulev1.MemberState{}
-	for _, s := range said {
+	for _, s := range reports {
 		for _, m := range s.Members {
 			states[m.LeaseId] = max(states[m.LeaseId], m.State)
 		}
@@ -31,7 +31,7 @@ func mergeMembers(said []*joulev1.Service) (out []*joulev1.ServiceMember) {
 
 // memberState is what the servers say of a lease. One that they don't list has ended. mu is held.
 func (s *service) memberState(lease uint64) joulev1.MemberState {
-	for _, m := range s.rules.Members {
+	for _, m := range s.spec.Members {
 		if m.LeaseId == lease {
 			return m.State
 		}
@@ -41,7 +41,7 @@ func (s *service) memberState(lease uint64) joulev1.MemberState {
 
 // countMembers counts the members that are in one of the states; mu is held.
 func (s *service) countMembers(states ...joulev1.MemberState) (n int) {
-	for _, m := range s.rules.Members {
+	for _, m := range s.spec.Members {
 		if slices.Contains(states, m.State) {
 			n++
 		}

@@ -90,13 +90,13 @@ func TestHowLongARequestWaits(t *testing.T) {
 		"the servers are old": {&joulev1.Service{}, nil, 10 * time.Second},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			s := &service{customer: &customer{limits: new(DefaultLimits())}, alarms: &alarms{}}
+			s := &service{customer: &customer{limits: new(DefaultLimits())}, surges: &surgeNotifier{}}
 			s.update(nil, tc.first)
 			if tc.afterAMinute != nil {
 				time.AfterFunc(time.Minute, func() { s.update(nil, tc.afterAMinute) })
 			}
 			began := time.Now()
-			if _, err := s.take(t.Context(), claim{}, 0); err != errWait || time.Since(began) != tc.want {
+			if _, err := s.acquire(t.Context(), claim{}, 0); err != errWait || time.Since(began) != tc.want {
 				t.Errorf("%s: got %v after %s, want %s", name, err, time.Since(began), tc.want)
 			}
 		})

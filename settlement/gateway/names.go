@@ -7,9 +7,10 @@ import (
 	"strings"
 )
 
-// Prove has customers' own names lead to a service only where DNS says so. Call it before
-// anything else; without it the oldest pool that asks for a name has it.
-func (t *Table) Prove(r Resolver) {
+// RequireDNSProof routes a customer's own domain to a service only if its DNS records name
+// that service. Without it, the oldest pool that claims a domain gets it. Call it before
+// any other method.
+func (t *Table) RequireDNSProof(r Resolver) {
 	if system, ok := r.(*net.Resolver); ok {
 		r = stepResolver{system}
 	}
@@ -31,7 +32,7 @@ func (t *Table) lookup(name string) *service {
 	if t.proofs == nil || strings.HasSuffix(name, t.domain) {
 		return claims[0]
 	}
-	for _, lead := range t.proofs.of(name) {
+	for _, lead := range t.proofs.targets(name) {
 		address, ours := strings.CutSuffix(lead, t.domain)
 		for _, s := range claims {
 			if ours && slices.Contains(s.addresses(), address) {
@@ -71,5 +72,5 @@ func reservedLabel(label string) bool {
 func (s *service) addresses() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return []string{s.rules.Address, s.rules.FlatAddress}
+	return []string{s.spec.Address, s.spec.FlatAddress}
 }

@@ -76,7 +76,7 @@ func TestPlantedPanicsAreContained(t *testing.T) {
 		f := start(t, DefaultLimits())
 		f.service.MaxConcurrency = 1
 		f.table.tunnels = wiredTunnels{f.table.tunnels, wire}
-		f.table.Prove(wiredResolver{wire})
+		f.table.RequireDNSProof(wiredResolver{wire})
 		var log bytes.Buffer
 		h := NewHandler(DefaultLimits(), f.table, slog.New(slog.NewTextHandler(&log, nil)))
 		f.slot(1, f.host(7, 1, f.app("one", func(w http.ResponseWriter, r *http.Request) {

@@ -18,12 +18,12 @@ const verdictWait = 300 * time.Millisecond
 func (s *service) awaitRepeat(ctx context.Context, tried []uint64, broke bool, waited time.Duration) (refusal string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.rules.StartMs == 0 {
+	if s.spec.StartMs == 0 {
 		return "" // servers of earlier versions list no members
 	}
 	began := time.Now()
 	for ctx.Err() == nil && !s.gone {
-		crashed, spares := s.fates(tried)
+		crashed, spares := s.countOutcomes(tried)
 		left := time.Until(began.Add(verdictWait))
 		unclear := broke && left > 0 && s.memberState(tried[len(tried)-1]) == memberReady
 		switch {
@@ -42,9 +42,9 @@ func (s *service) awaitRepeat(ctx context.Context, tried []uint64, broke bool, w
 	return ""
 }
 
-// fates counts how many of the tried leases have ended or hang, and how many others are ready.
+// countOutcomes counts how many of the tried leases have ended or hang, and how many others are ready.
 // mu is held.
-func (s *service) fates(tried []uint64) (crashed, spares int) {
+func (s *service) countOutcomes(tried []uint64) (crashed, spares int) {
 	spares = s.countMembers(memberReady)
 	for _, lease := range slices.Compact(slices.Sorted(slices.Values(tried))) {
 		switch s.memberState(lease) {
@@ -59,7 +59,7 @@ func (s *service) fates(tried []uint64) (crashed, spares int) {
 
 // restartWait is how long a request waits for Nomad to restart a crashed task; mu is held.
 func (s *service) restartWait() time.Duration {
-	if ms := s.rules.WaitMs; ms != 0 {
+	if ms := s.spec.WaitMs; ms != 0 {
 		return time.Duration(ms) * time.Millisecond
 	}
 	return placeWait

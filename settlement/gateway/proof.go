@@ -11,22 +11,22 @@ import (
 )
 
 const (
-	// proofLasts is how long DNS isn't asked again for a name that leads somewhere, and
-	// noProofLasts for one that doesn't.
-	proofLasts   = 10 * time.Minute
-	noProofLasts = 5 * time.Second
+	// proofTTL is how long a name's DNS proof is cached, and noProofTTL how long its absence
+	// is.
+	proofTTL   = 10 * time.Minute
+	noProofTTL = 5 * time.Second
 	// proofWait is how long DNS may take for one record; a chain of aliases gets twice that.
 	proofWait = 3 * time.Second
 	// aliasesMax is how far a chain of aliases is followed.
 	aliasesMax = 16
-	// leadsMax bounds what is remembered of one name.
-	leadsMax = 64
-	// proofRecord is where a name says in text whose it is, if it can't be an alias.
+	// targetsMax bounds what is remembered of one name.
+	targetsMax = 64
+	// proofRecord prefixes the TXT record for names that can't have a CNAME.
 	proofRecord = "_joule."
 )
 
-// proofs are what DNS says of customers' own names: any job can ask for one, and who owns it
-// says by its records to which service it belongs. It is safe for concurrent use.
+// proofs caches the DNS records of customers' own domains. Any job can claim a domain; its
+// owner's records decide which service gets it. It is safe for concurrent use.
 type proofs struct {
 	resolver Resolver
 	panics   *panics
@@ -36,58 +36,58 @@ type proofs struct {
 }
 
 type proof struct {
-	leads []string // names that may be addresses of services, the nearest first
-	until time.Time
-	asked chan struct{} // closed with the answer; nil: DNS isn't being asked
+	targets   []string // the names that its records point to, the nearest first
+	until     time.Time
+	resolving chan struct{} // closed when the running look-up ends; nil: none runs
 }
 
-// of returns the addresses that a name leads to. What was known lasts while DNS is asked
-// again, and for as long as it doesn't answer.
-func (p *proofs) of(name string) []string {
+// targets returns the names that a domain's CNAME and TXT records point to. It serves
+// cached ones during a refresh and while DNS is down.
+func (p *proofs) targets(name string) []string {
 	p.mu.Lock()
 	r := p.names[name]
 	if r == nil {
 		r = &proof{}
 		p.names[name] = r
 	}
-	if time.Now().After(r.until) && r.asked == nil {
-		r.asked = make(chan struct{})
-		go p.ask(name, r)
+	if time.Now().After(r.until) && r.resolving == nil {
+		r.resolving = make(chan struct{})
+		go p.refresh(name, r)
 	}
-	leads, asked := r.leads, r.asked
+	targets, asked := r.targets, r.resolving
 	p.mu.Unlock()
-	if len(leads) > 0 || asked == nil {
-		return leads
+	if len(targets) > 0 || asked == nil {
+		return targets
 	}
 	<-asked
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return r.leads
+	return r.targets
 }
 
-func (p *proofs) ask(name string, r *proof) {
+func (p *proofs) refresh(name string, r *proof) {
 	var texts []string
 	var textErr error
 	var asking sync.WaitGroup
 	asking.Go(func() { texts, textErr = p.texts(name) })
-	leads, aliasErr := p.aliases(name)
+	targets, aliasErr := p.aliases(name)
 	asking.Wait()
 	for _, t := range texts {
-		leads = append(leads, plainName(t))
+		targets = append(targets, plainName(t))
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	close(r.asked)
-	r.asked = nil
-	incomplete := unanswered(aliasErr) || unanswered(textErr)
-	for _, known := range r.leads {
-		if incomplete && !slices.Contains(leads, known) {
-			leads = append(leads, known)
+	close(r.resolving)
+	r.resolving = nil
+	incomplete := isLookupFailure(aliasErr) || isLookupFailure(textErr)
+	for _, known := range r.targets {
+		if incomplete && !slices.Contains(targets, known) {
+			targets = append(targets, known)
 		}
 	}
-	r.leads, r.until = leads[:min(len(leads), leadsMax)], time.Now().Add(proofLasts)
-	if len(leads) == 0 || incomplete {
-		r.until = time.Now().Add(noProofLasts)
+	r.targets, r.until = targets[:min(len(targets), targetsMax)], time.Now().Add(proofTTL)
+	if len(targets) == 0 || incomplete {
+		r.until = time.Now().Add(noProofTTL)
 	}
 }
 
@@ -114,10 +114,10 @@ func (p *proofs) texts(name string) (_ []string, err error) {
 	return p.resolver.LookupTXT(ctx, proofRecord+name+".")
 }
 
-// unanswered tells "there is none" from "could not ask".
-func unanswered(err error) bool {
-	var said *net.DNSError
-	return err != nil && (!errors.As(err, &said) || !said.IsNotFound)
+// isLookupFailure reports whether a DNS error is something other than "no such record".
+func isLookupFailure(err error) bool {
+	var dnsErr *net.DNSError
+	return err != nil && (!errors.As(err, &dnsErr) || !dnsErr.IsNotFound)
 }
 
 // forget drops a name that no service asks for any more.

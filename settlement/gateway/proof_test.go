@@ -72,13 +72,13 @@ func TestNamesAreProven(t *testing.T) {
 	go func() { _ = s.ActivateAndServe() }()
 	t.Cleanup(func() { _ = s.Shutdown() })
 	table := NewTable("run.example", DefaultLimits(), nowhere{})
-	table.Prove(&net.Resolver{PreferGo: true, Dial: func(ctx context.Context, _, _ string) (net.Conn, error) {
+	table.RequireDNSProof(&net.Resolver{PreferGo: true, Dial: func(ctx context.Context, _, _ string) (net.Conn, error) {
 		return (&net.Dialer{}).DialContext(ctx, "tcp", ln.Addr().String())
 	}})
-	v := table.add()
+	v := table.addView()
 	v.connected()
 	names := []string{"chat.example.com", "example.com", "other.example.com"}
-	v.hear(whole(said(3, 8, 1, running, names...), said(5, 7, 1, running, names...)))
+	v.apply(whole(said(3, 8, 1, running, names...), said(5, 7, 1, running, names...)))
 	who := func(name string) uint32 {
 		if s := table.lookup(name); s != nil {
 			return s.pool
@@ -101,7 +101,7 @@ func TestNamesAreProven(t *testing.T) {
 	table.proofs.mu.Lock()
 	r := table.proofs.names["chat.example.com"]
 	table.proofs.mu.Unlock()
-	table.proofs.ask("chat.example.com", func() *proof { r.asked = make(chan struct{}); return r }())
+	table.proofs.refresh("chat.example.com", func() *proof { r.resolving = make(chan struct{}); return r }())
 	if got := who("chat.example.com"); got != 5 {
 		t.Errorf("while DNS is down: got pool %d", got)
 	}

@@ -16,11 +16,11 @@ type claim struct {
 	upgrade bool   // it asks for a WebSocket or the like, and needs room for that, too
 }
 
-// waiter is a request that no task can take now.
+// waiter is a queued request.
 type waiter struct {
 	claim
-	given *instance     // under its service's lock
-	done  chan struct{} // closed once it is given one, or the service is gone
+	assigned *instance     // under its service's lock
+	done     chan struct{} // closed once it is given one, or the service is gone
 }
 
 // Why a request gets no task.
@@ -38,13 +38,13 @@ const (
 	recheckEvery = time.Second
 )
 
-// deadline is until when a request may wait that has done so since began (rule W5). Unless the
-// job says how long, that depends on what it waits for. mu is held.
+// deadline returns when a request that has queued since began times out (rule W5). Unless
+// the job sets a wait, it is longer while tasks are being placed or started. mu is held.
 func (s *service) deadline(began time.Time) time.Time {
-	if ms := s.rules.WaitMs; ms != 0 {
+	if ms := s.spec.WaitMs; ms != 0 {
 		return began.Add(time.Duration(ms) * time.Millisecond)
 	}
-	busy, start := s.customer.limits.Wait, time.Duration(s.rules.StartMs)*time.Millisecond
+	busy, start := s.customer.limits.Wait, time.Duration(s.spec.StartMs)*time.Millisecond
 	switch {
 	case !s.runsSince.IsZero(): // what has queued up during a start gets its turn
 		return began.Add(min(max(s.runsSince.Sub(began), 0), start) + busy)
@@ -64,13 +64,13 @@ func (s *service) pick(now time.Time, c claim) *instance {
 		return in.inFlight
 	}
 	var best *instance
-	s.turn++
+	s.roundRobin++
 	for i := range s.instances {
-		in := s.instances[(i+s.turn)%len(s.instances)]
-		if in.state != joulev1.SlotState_SLOT_STATE_RUNNING || in.spared || in.drains || in.inFlight >= int(s.rules.MaxConcurrency) || in.rests.After(now) {
+		in := s.instances[(i+s.roundRobin)%len(s.instances)]
+		if in.state != joulev1.SlotState_SLOT_STATE_RUNNING || in.surplus || in.draining || in.inFlight >= int(s.spec.MaxConcurrency) || in.backoffUntil.After(now) {
 			continue
 		}
-		if c.upgrade && s.rules.MaxWebsockets != 0 && in.upgrades >= int(s.rules.MaxWebsockets) {
+		if c.upgrade && s.spec.MaxWebsockets != 0 && in.upgrades >= int(s.spec.MaxWebsockets) {
 			continue
 		}
 		if in.lease == c.prefer {
@@ -90,23 +90,24 @@ func (in *instance) count(c claim, n int) {
 	}
 }
 
-// take finds a task for a request that has waited for so long already. Give it back with release.
-func (s *service) take(ctx context.Context, c claim, waited time.Duration) (*instance, error) {
+// acquire reserves room on a task for a request, queueing if there is none. waited is the
+// request's time in queues so far. Call release afterwards.
+func (s *service) acquire(ctx context.Context, c claim, waited time.Duration) (*instance, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.gone {
 		return nil, errGone
 	}
 	now := time.Now()
-	s.give(now) // those who wait come first
-	s.change(1, now)
+	s.dispatch(now) // queued requests go first
+	s.addDemand(1, now)
 	if in := s.pick(now, c); in != nil {
 		in.count(c, 1)
 		return in, nil
 	}
 	in, err := s.queue(ctx, c, now.Add(-waited))
 	if err != nil {
-		s.change(-1, time.Now())
+		s.addDemand(-1, time.Now())
 		return nil, err
 	}
 	s.waits.add(time.Since(now))
@@ -115,14 +116,14 @@ func (s *service) take(ctx context.Context, c claim, waited time.Duration) (*ins
 
 // queue waits for a task. mu is held, but not during the wait.
 func (s *service) queue(ctx context.Context, c claim, began time.Time) (*instance, error) {
-	if !s.customer.wait() {
+	if !s.customer.acquireQueueSlot() {
 		return nil, errFull
 	}
-	defer s.customer.waited()
+	defer s.customer.releaseQueueSlot()
 	w := &waiter{claim: c, done: make(chan struct{})}
 	s.waiting = append(s.waiting, w)
-	s.alarm(time.Now())
-	for w.given == nil {
+	s.scheduleDispatch(time.Now())
+	for w.assigned == nil {
 		left := time.Until(s.deadline(began))
 		if s.gone {
 			return nil, errGone
@@ -133,7 +134,7 @@ func (s *service) queue(ctx context.Context, c claim, began time.Time) (*instanc
 		}
 		s.sleep(ctx, w.done, min(left, recheckEvery))
 	}
-	return w.given, nil
+	return w.assigned, nil
 }
 
 // sleep lets go of mu until wake is closed, ctx ends, or most has passed.
@@ -147,23 +148,23 @@ func (s *service) sleep(ctx context.Context, wake <-chan struct{}, most time.Dur
 	}
 }
 
-// release gives a task back. One that gave no answer, though its client waited for one, is
-// left alone for a moment, longer each time.
+// release frees a request's room on a task. If the task failed to answer (!ok), it gets no
+// requests for a backoff that doubles with each failure.
 func (s *service) release(in *instance, c claim, ok bool) {
 	const restMin, restMax = 20 * time.Millisecond, time.Second
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	in.count(c, -1)
 	now := time.Now()
-	s.change(-1, now)
+	s.addDemand(-1, now)
 	if ok {
-		in.failed = 0
+		in.failures = 0
 	} else {
-		in.rests = now.Add(min(restMin<<min(in.failed, 10), restMax))
-		in.failed++
+		in.backoffUntil = now.Add(min(restMin<<min(in.failures, 10), restMax))
+		in.failures++
 	}
 	s.finishDrain(in)
-	s.give(now)
+	s.dispatch(now)
 }
 
 // openSocket turns a request that a task has upgraded into a WebSocket, which doesn't count
@@ -179,13 +180,13 @@ func (s *service) openSocket(in *instance) (closed func()) {
 		in.sockets--
 		in.upgrades--
 		s.finishDrain(in)
-		s.give(time.Now())
+		s.dispatch(time.Now())
 	}
 }
 
-// give has those who wait take what is free, the first one first. Plain requests pass
-// WebSockets for which there is no room. mu is held.
-func (s *service) give(now time.Time) {
+// dispatch assigns queued requests to tasks with room, oldest first. Plain requests may
+// overtake WebSockets for which there is no room. mu is held.
+func (s *service) dispatch(now time.Time) {
 	socketsFull := false
 	for i := 0; i < len(s.waiting); {
 		w := s.waiting[i]
@@ -193,40 +194,41 @@ func (s *service) give(now time.Time) {
 			i++
 			continue
 		}
-		if w.given = s.pick(now, w.claim); w.given == nil {
+		if w.assigned = s.pick(now, w.claim); w.assigned == nil {
 			if socketsFull = w.upgrade; !socketsFull {
 				break
 			}
 			continue
 		}
-		w.given.count(w.claim, 1)
+		w.assigned.count(w.claim, 1)
 		close(w.done)
 		copy(s.waiting[1:], s.waiting[:i])
 		s.waiting = s.waiting[1:]
 	}
-	s.alarm(now)
+	s.scheduleDispatch(now)
 }
 
-// alarm has those who wait looked after when the next task has rested; mu is held.
-func (s *service) alarm(now time.Time) {
+// scheduleDispatch sets a timer to dispatch queued requests when the next backoff ends; mu
+// is held.
+func (s *service) scheduleDispatch(now time.Time) {
 	if len(s.waiting) == 0 {
 		return
 	}
 	var next time.Time
 	for _, in := range s.instances {
-		if in.rests.After(now) && (next.IsZero() || in.rests.Before(next)) {
-			next = in.rests
+		if in.backoffUntil.After(now) && (next.IsZero() || in.backoffUntil.Before(next)) {
+			next = in.backoffUntil
 		}
 	}
 	if next.IsZero() {
 		return
 	}
-	if s.rested != nil {
-		s.rested.Stop()
+	if s.backoffTimer != nil {
+		s.backoffTimer.Stop()
 	}
-	s.rested = time.AfterFunc(next.Sub(now), func() {
+	s.backoffTimer = time.AfterFunc(next.Sub(now), func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		s.give(time.Now())
+		s.dispatch(time.Now())
 	})
 }

@@ -23,12 +23,12 @@ func TestAddressAnywhereAmongAliases(t *testing.T) {
 	go func() { _ = s.ActivateAndServe() }()
 	for name, want := range map[string]uint32{"near.example": 5, "far.example": 5, "beside.example": 0, "loop.example": 0} {
 		table := NewTable("run.example", DefaultLimits(), nowhere{})
-		table.Prove(&net.Resolver{PreferGo: true, Dial: func(context.Context, string, string) (net.Conn, error) {
+		table.RequireDNSProof(&net.Resolver{PreferGo: true, Dial: func(context.Context, string, string) (net.Conn, error) {
 			return net.Dial("udp", socket.LocalAddr().String())
 		}})
-		v := table.add()
+		v := table.addView()
 		v.connected()
-		v.hear(whole(said(3, 8, 1, running, name), said(5, 7, 1, running, name)))
+		v.apply(whole(said(3, 8, 1, running, name), said(5, 7, 1, running, name)))
 		var got uint32
 		if s := table.lookup(name); s != nil {
 			got = s.pool

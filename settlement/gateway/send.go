@@ -15,7 +15,7 @@ import (
 // A task may close an idle connection while a request is on its way. Over HTTP/1.1 that looks
 // the same as a task that read the request and then died. So only requests that can be sent
 // again use idle connections, and all others get a new one.
-func (x *exchange) send(ctx context.Context, req *http.Request, in *instance, body *keptBody) (_ *http.Response, sent bool, err error) {
+func (x *exchange) send(ctx context.Context, req *http.Request, in *instance, body *replayBody) (_ *http.Response, sent bool, err error) {
 	defer x.panics.catch(&err)
 	http2, err := in.needsHTTP2(ctx, req)
 	if err != nil {
@@ -25,7 +25,7 @@ func (x *exchange) send(ctx context.Context, req *http.Request, in *instance, bo
 	switch {
 	case http2:
 		first, second = in.http2, in.http2
-	case x.safe(req) && req.ContentLength >= 0 && req.ContentLength <= int64(x.limits.KeepBytes):
+	case x.idempotent(req) && req.ContentLength >= 0 && req.ContentLength <= int64(x.limits.KeepBytes):
 		first = in.pooled
 	}
 	resp, use, err := x.sendBy(ctx, first, req, body)
@@ -38,11 +38,11 @@ func (x *exchange) send(ctx context.Context, req *http.Request, in *instance, bo
 	if sent = use.sent(); sent && !http2 && ctx.Err() == nil {
 		in.versions.failedHTTP1.Store(true)
 	}
-	closedWhileIdle := use.reusedWithoutAnswer() && x.safe(req)
+	closedWhileIdle := use.reusedWithoutAnswer() && x.idempotent(req)
 	if http2 && unprocessed(err) {
 		sent, closedWhileIdle = false, true
 	}
-	if !closedWhileIdle || ctx.Err() != nil || !body.whole() || body.failed() != nil || errors.Is(err, errPanic) {
+	if !closedWhileIdle || ctx.Err() != nil || !body.replayable() || body.readError() != nil || errors.Is(err, errPanic) {
 		return nil, sent, err
 	}
 	resp, use, err = x.sendBy(ctx, second, req, body)
@@ -61,11 +61,11 @@ func unprocessed(err error) bool {
 	return ok && (strings.Contains(why, "graceful shutdown GOAWAY") || strings.Contains(why, "REFUSED_STREAM"))
 }
 
-func (x *exchange) sendBy(ctx context.Context, tr *http.Transport, req *http.Request, body *keptBody) (*http.Response, *connUse, error) {
+func (x *exchange) sendBy(ctx context.Context, tr *http.Transport, req *http.Request, body *replayBody) (*http.Response, *connUse, error) {
 	use := &connUse{}
 	out := req.WithContext(httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: use.gotConn, GotFirstResponseByte: use.gotAnswer, PutIdleConn: use.putIdle}))
 	if body != nil {
-		turn := body.again()
+		turn := body.newReader()
 		out.Body, out.GetBody = turn, nil
 		forwardTrailers(out, x.trailers)
 		// HTTP/2 doesn't look at the context while it waits for more of a body, and HTTP/1.1
@@ -107,7 +107,7 @@ func (u *connUse) putIdle(error) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if u.conn != nil {
-		u.conn.rest()
+		u.conn.shrink()
 	}
 }
 

@@ -13,7 +13,7 @@ import (
 func NewServer(l Limits, h http.Handler, log *slog.Logger) *http.Server {
 	s := &http.Server{Handler: h, Protocols: new(http.Protocols), MaxHeaderBytes: l.HeaderBytes, ReadHeaderTimeout: l.HeaderTime, IdleTimeout: l.Idle,
 		HTTP2: &http.HTTP2Config{WriteByteTimeout: l.Stall}, ConnContext: probeByTCP,
-		ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelDebug)} // what goes wrong with clients is their affair
+		ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelDebug)} // clients' errors aren't the operator's
 	s.Protocols.SetHTTP1(true)
 	s.Protocols.SetHTTP2(true)
 	s.Protocols.SetUnencryptedHTTP2(true)

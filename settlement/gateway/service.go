@@ -11,66 +11,68 @@ import (
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 )
 
-// service is one that users can reach, with the tasks that answer them now.
+// service is one service's routing state: its tasks and its queue.
 type service struct {
 	pool     uint32
 	customer *customer
 	counts   counts
 	waits    waits
 
-	mu        sync.Mutex
-	rules     *joulev1.Service // as the servers said it last
-	changed   chan struct{}    // closed and replaced when they say something
-	instances []*instance      // that hold slots
-	draining  []*instance      // that finish requests without one
-	runsSince time.Time        // a holder has been running; zero: none is
-	drainedAt time.Time        // when a member was last known to drain
-	turn      int              // where the search among equals begins
-	waiting   []*waiter
-	rested    *time.Timer // when one that rests may be tried again
-	gone      bool
-	work      work
-	alarms    *alarms
+	mu           sync.Mutex
+	spec         *joulev1.Service // the servers' latest description
+	changed      chan struct{}    // closed and replaced at each update
+	instances    []*instance      // that hold slots
+	draining     []*instance      // that finish requests without one
+	runsSince    time.Time        // since when some holder has been running; zero: none is
+	drainedAt    time.Time        // when a member was last known to drain
+	roundRobin   int              // where pick starts, to rotate among equally busy tasks
+	waiting      []*waiter
+	backoffTimer *time.Timer // see scheduleDispatch
+	gone         bool
+	demand       demand
+	surges       *surgeNotifier
 }
 
-// work is how many requests a service has, waiting or with a task.
-type work struct {
-	n    int
-	said int // as the servers know it
-	at   time.Time
-	done time.Duration // for how long there were requests until then, all together
+// demand counts a service's requests, queued and in flight.
+type demand struct {
+	n            int
+	lastReported int // to the servers
+	at           time.Time
+	busy         time.Duration // the integral of n over time, up to at
 }
 
-// change counts one more or one less; mu of the service is held.
-func (s *service) change(n int, now time.Time) {
-	w := &s.work
+// addDemand adds n requests to the demand, and signals a surge if it is a quarter above the
+// last report; mu is held.
+func (s *service) addDemand(n int, now time.Time) {
+	w := &s.demand
 	if w.n > 0 {
-		w.done += time.Duration(w.n) * now.Sub(w.at)
+		w.busy += time.Duration(w.n) * now.Sub(w.at)
 	}
 	w.n, w.at = w.n+n, now
-	if w.n > w.said+w.said/4 {
-		w.said = w.n
-		s.alarms.ring(s)
+	if w.n > w.lastReported+w.lastReported/4 {
+		w.lastReported = w.n
+		s.surges.notify(s)
 	}
 }
 
-// counts go on from the gateway's start.
+// counts are totals since the gateway's start.
 type counts struct {
 	requests, repeats, failures, in, out atomic.Uint64
 }
 
-// update takes what the servers say now. Whoever has lost a slot is cancelled, unless it drains.
+// update applies the servers' latest description. It cancels the requests of tasks that
+// have lost their slots, unless they drain.
 func (s *service) update(t Tunnels, rules *joulev1.Service) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := time.Now()
-	if s.rules != nil {
+	if s.spec != nil {
 		close(s.changed)
 		if s.countMembers(memberDraining) > 0 {
 			s.drainedAt = now
 		}
 	}
-	s.rules, s.changed = rules, make(chan struct{})
+	s.spec, s.changed = rules, make(chan struct{})
 	var next []*instance
 	for _, slot := range rules.Slots {
 		i := slices.IndexFunc(s.instances, func(in *instance) bool { return in.lease == slot.LeaseId && in.epoch == slot.Epoch })
@@ -80,59 +82,59 @@ func (s *service) update(t Tunnels, rules *joulev1.Service) {
 		}
 		in := s.instances[i]
 		if in.state != slot.State && slot.State == joulev1.SlotState_SLOT_STATE_RUNNING {
-			in.rests, in.failed = time.Time{}, 0
+			in.backoffUntil, in.failures = time.Time{}, 0
 		}
-		in.state, in.spared = slot.State, slot.Resting
+		in.state, in.surplus = slot.State, slot.Resting
 		next = append(next, in)
 	}
 	old := s.instances
 	s.instances = next
-	s.followDrains(old)
-	if !s.runs() {
+	s.updateDraining(old)
+	if !s.anyRunning() {
 		s.runsSince = time.Time{}
 	} else if s.runsSince.IsZero() {
 		s.runsSince = now
 	}
-	s.doubt()
-	s.give(now)
+	s.suspectLateHosts()
+	s.dispatch(now)
 }
 
-// runs says whether a holder of a slot is running; mu is held.
-func (s *service) runs() bool {
+// anyRunning says whether a holder of a slot is running; mu is held.
+func (s *service) anyRunning() bool {
 	return slices.ContainsFunc(s.instances, func(in *instance) bool { return in.state == joulev1.SlotState_SLOT_STATE_RUNNING })
 }
 
-// doubt has others do what a task was asked whose host is late, where they can: it is lost
-// half a second before its slot moves. Nothing is said of it that can't be taken back. mu is
-// held.
-func (s *service) doubt() {
-	others := s.runs()
+// suspectLateHosts cancels the retryable requests of tasks whose host's heartbeat is
+// overdue, if another task is running. They are retried there without waiting half a second
+// for the slot to move. The suspicion is lifted when the host is heard again. mu is held.
+func (s *service) suspectLateHosts() {
+	others := s.anyRunning()
 	for _, in := range s.instances {
 		switch late := in.state == joulev1.SlotState_SLOT_STATE_LATE; {
 		case late && others:
-			in.doubt(errLate)
-		case !late && in.late.Err() != nil:
-			in.late, in.doubt = context.WithCancelCause(in.over)
+			in.suspect(errLate)
+		case !late && in.suspectCtx.Err() != nil:
+			in.suspectCtx, in.suspect = context.WithCancelCause(in.slotCtx)
 		}
 	}
 }
 
-// lateness ends when a task's host is late.
-func (s *service) lateness(in *instance) context.Context {
+// suspicion returns a context that is cancelled when the task's host is suspected.
+func (s *service) suspicion(in *instance) context.Context {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return in.late
+	return in.suspectCtx
 }
 
-// end turns everybody away.
-func (s *service) end() {
+// shutDown fails the queued and running requests of a service that no longer exists.
+func (s *service) shutDown() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.gone = true
 	close(s.changed)
 	for _, in := range s.instances {
-		if !in.drains { // else a slow client may still be reading a whole answer
-			in.end()
+		if !in.draining { // else a slow client may still be reading a whole answer
+			in.abort()
 		}
 	}
 	for _, w := range s.waiting {
@@ -141,13 +143,13 @@ func (s *service) end() {
 	s.instances, s.waiting = nil, nil
 }
 
-// load is what the servers hear of it; false: nothing has happened since the last one.
+// load returns the service's load report, and whether it differs from last.
 func (s *service) load(last *joulev1.ServiceLoad) (*joulev1.ServiceLoad, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.change(0, time.Now())
-	s.work.said = s.work.n
-	l := &joulev1.ServiceLoad{BusyMs: uint64(s.work.done.Milliseconds()), Pool: s.pool, Waiting: uint32(len(s.waiting)), Requests: s.counts.requests.Load(), Repeats: s.counts.repeats.Load(),
+	s.addDemand(0, time.Now())
+	s.demand.lastReported = s.demand.n
+	l := &joulev1.ServiceLoad{BusyMs: uint64(s.demand.busy.Milliseconds()), Pool: s.pool, Waiting: uint32(len(s.waiting)), Requests: s.counts.requests.Load(), Repeats: s.counts.repeats.Load(),
 		Failures: s.counts.failures.Load(), InBytes: s.counts.in.Load(), OutBytes: s.counts.out.Load()}
 	for _, in := range slices.Concat(s.instances, s.draining) {
 		if in.inFlight+in.sockets > 0 {

@@ -10,30 +10,30 @@ import (
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 )
 
-// Table has the services as the settlement servers tell of them, each by itself. It is safe
-// for concurrent use.
+// Table is the routing table. It merges what each settlement server reports of the
+// services. It is safe for concurrent use.
 type Table struct {
 	tunnels Tunnels
 	limits  *Limits
 	domain  string // with a dot in front
 	proofs  *proofs
-	alarms  alarms
+	surges  surgeNotifier
 
 	mu        sync.RWMutex
 	views     []*view
 	services  map[uint32]*service
 	names     map[string][]uint32 // pools that want a name, the oldest first
 	customers map[string]*customer
-	hosts     map[string]int // keys of hosts, with how many services each has a part in
+	hosts     map[string]int // by host key, how many services have a member there
 }
 
-// view is what one server says.
+// view is one server's report of the services.
 type view struct {
 	t        *Table
 	live     bool
-	whole    bool
+	synced   bool
 	services map[uint32]*joulev1.Service
-	said     map[uint32]bool // since it was connected; nil: it has said all
+	resent   map[uint32]bool // the pools reported since a reconnect; nil once the list is complete
 }
 
 // NewTable returns a table without services, whose addresses are below domain.
@@ -42,8 +42,8 @@ func NewTable(domain string, limits Limits, tunnels Tunnels) *Table {
 		names: map[string][]uint32{}, customers: map[string]*customer{}, hosts: map[string]int{}}
 }
 
-// add makes room for what one more server says.
-func (t *Table) add() *view {
+// addView returns an empty view for one more server.
+func (t *Table) addView() *view {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	v := &view{t: t, services: map[uint32]*joulev1.Service{}}
@@ -51,15 +51,16 @@ func (t *Table) add() *view {
 	return v
 }
 
-// connected begins a new account of a server's. What it said before stays until it has said
-// all, or for as long as no server is heard.
+// connected starts a resynchronisation. The old entries stay until the server has sent its
+// whole list.
 func (v *view) connected() {
 	v.t.mu.Lock()
 	defer v.t.mu.Unlock()
-	v.live, v.said = true, map[uint32]bool{}
+	v.live, v.resent = true, map[uint32]bool{}
 }
 
-// lost says that the server isn't heard any more: the others' word counts.
+// lost marks the server as disconnected, so that its entries count only while no server is
+// connected.
 func (v *view) lost() {
 	v.t.mu.Lock()
 	defer v.t.mu.Unlock()
@@ -67,27 +68,27 @@ func (v *view) lost() {
 	v.t.merge(slices.Collect(maps.Keys(v.services)))
 }
 
-// remove forgets a lost server that isn't followed any more, provided that another has told all
-// services. Else its old word would count again whenever no server is heard.
+// remove drops the view of a server that has left the cluster, unless no other view is
+// complete. Its stale entries would otherwise return whenever no server is connected.
 func (v *view) remove() {
 	t := v.t
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if slices.ContainsFunc(t.views, func(o *view) bool { return o != v && o.whole }) {
+	if slices.ContainsFunc(t.views, func(o *view) bool { return o != v && o.synced }) {
 		t.views = slices.DeleteFunc(t.views, func(o *view) bool { return o == v })
 		t.merge(slices.Collect(maps.Keys(v.services)))
 	}
 }
 
-// hear takes a server's message.
-func (v *view) hear(m *joulev1.FollowResponse) {
+// apply applies a server's message to its view and to the table.
+func (v *view) apply(m *joulev1.FollowResponse) {
 	v.t.mu.Lock()
 	defer v.t.mu.Unlock()
 	var changed []uint32
 	for _, s := range m.Services {
 		v.services[s.Pool] = s
-		if v.said != nil {
-			v.said[s.Pool] = true
+		if v.resent != nil {
+			v.resent[s.Pool] = true
 		}
 		changed = append(changed, s.Pool)
 	}
@@ -95,45 +96,45 @@ func (v *view) hear(m *joulev1.FollowResponse) {
 		delete(v.services, id)
 		changed = append(changed, id)
 	}
-	if m.Whole && v.said != nil {
+	if m.Whole && v.resent != nil {
 		for id := range v.services {
-			if !v.said[id] {
+			if !v.resent[id] {
 				delete(v.services, id)
 				changed = append(changed, id)
 			}
 		}
-		v.said, v.whole = nil, true
+		v.resent, v.synced = nil, true
 	}
 	v.t.merge(changed)
 }
 
-// merge puts together what the servers say of pools; mu is held.
+// merge recomputes the given pools' services from all views; mu is held.
 func (t *Table) merge(pools []uint32) {
 	for _, id := range pools {
-		knows := func(v *view) bool { return v.live && (v.said == nil || v.said[id]) }
+		knows := func(v *view) bool { return v.live && (v.resent == nil || v.resent[id]) }
 		anyKnows := slices.ContainsFunc(t.views, knows)
-		var said []*joulev1.Service
+		var reports []*joulev1.Service
 		for _, v := range t.views {
 			if s := v.services[id]; s != nil && (!anyKnows || knows(v)) {
-				said = append(said, s)
+				reports = append(reports, s)
 			}
 		}
-		t.put(id, together(said, anyKnows))
+		t.put(id, mergeReports(reports, anyKnows))
 	}
 }
 
-// put makes a service what it is now; nil: it is gone. mu is held.
+// put creates or updates a service and its names, or removes it if now is nil; mu is held.
 func (t *Table) put(id uint32, now *joulev1.Service) {
 	old := t.services[id]
 	var was, is []string
 	if old != nil {
-		was = t.namesOf(old.rules)
+		was = t.namesOf(old.spec)
 	}
 	if now != nil {
 		is = t.namesOf(now)
 	}
 	if old != nil {
-		for _, k := range old.rules.HostKeys {
+		for _, k := range old.spec.HostKeys {
 			if t.hosts[string(k)]--; t.hosts[string(k)] == 0 {
 				delete(t.hosts, string(k))
 			}
@@ -159,12 +160,12 @@ func (t *Table) put(id uint32, now *joulev1.Service) {
 	switch {
 	case now == nil && old != nil:
 		delete(t.services, id)
-		old.end()
+		old.shutDown()
 	case now != nil && old == nil:
 		if t.customers[now.Customer] == nil {
 			t.customers[now.Customer] = &customer{limits: t.limits}
 		}
-		old = &service{pool: id, customer: t.customers[now.Customer], alarms: &t.alarms}
+		old = &service{pool: id, customer: t.customers[now.Customer], surges: &t.surges}
 		t.services[id] = old
 		fallthrough
 	case now != nil:
@@ -172,8 +173,8 @@ func (t *Table) put(id uint32, now *joulev1.Service) {
 	}
 }
 
-// namesOf are the host names that a service is reached by. Those of its customer's choice
-// can't be below the gateway's domain, where they might be another service's address.
+// namesOf returns a service's host names. It ignores custom names below the gateway's
+// domain, which could be another service's address.
 func (t *Table) namesOf(s *joulev1.Service) []string {
 	names := []string{s.Address + t.domain}
 	if s.FlatAddress != "" {
@@ -188,17 +189,18 @@ func (t *Table) namesOf(s *joulev1.Service) []string {
 	return slices.Compact(names)
 }
 
-// together makes one of what several servers say of a service. A slot's holder is the one
-// with the latest epoch. It is late when more servers miss it than hear it: one of them may
-// have lost its own connection. Without a server that is heard, nobody is late.
-func together(said []*joulev1.Service, live bool) *joulev1.Service {
-	if len(said) == 0 {
+// mergeReports combines several servers' reports of a service. A slot's holder is the one
+// with the highest epoch. It counts as late only if more servers miss it than hear it,
+// since one server may have lost its own connection, and never while no server is connected
+// (!live).
+func mergeReports(reports []*joulev1.Service, live bool) *joulev1.Service {
+	if len(reports) == 0 {
 		return nil
 	}
-	newest := said[0]
+	newest := reports[0]
 	holders := map[uint32]*joulev1.ServiceSlot{}
 	runs, late, resting := map[uint32]int{}, map[uint32]int{}, map[uint32]bool{}
-	for _, s := range said {
+	for _, s := range reports {
 		for _, slot := range s.Slots {
 			at := holders[slot.Slot]
 			if at == nil || slot.Epoch > at.Epoch {
@@ -220,9 +222,9 @@ func together(said []*joulev1.Service, live bool) *joulev1.Service {
 	}
 	out := &joulev1.Service{Pool: newest.Pool, Customer: newest.Customer, Namespace: newest.Namespace, Job: newest.Job, Group: newest.Group, Address: newest.Address, FlatAddress: newest.FlatAddress,
 		Names: newest.Names, MaxConcurrency: newest.MaxConcurrency, RetryAll: newest.RetryAll, Affinity: newest.Affinity,
-		MaxWebsockets: newest.MaxWebsockets, RetryNever: newest.RetryNever, WaitMs: newest.WaitMs, StartMs: newest.StartMs, Members: mergeMembers(said)}
+		MaxWebsockets: newest.MaxWebsockets, RetryNever: newest.RetryNever, WaitMs: newest.WaitMs, StartMs: newest.StartMs, Members: mergeMembers(reports)}
 	keys := map[string]bool{}
-	for _, s := range said {
+	for _, s := range reports {
 		for _, k := range s.HostKeys {
 			if !keys[string(k)] {
 				keys[string(k)] = true
@@ -244,15 +246,15 @@ func together(said []*joulev1.Service, live bool) *joulev1.Service {
 	return out
 }
 
-// Known says whether a key is that of a host with a part in a service.
+// Known reports whether the host with this key has a member of any service.
 func (t *Table) Known(key ed25519.PublicKey) bool {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	return t.hosts[string(key)] > 0
 }
 
-// Heard is how many settlement servers are heard.
-func (t *Table) Heard() (n int) {
+// ConnectedServers counts the settlement servers whose stream is open.
+func (t *Table) ConnectedServers() (n int) {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	for _, v := range t.views {
@@ -263,28 +265,28 @@ func (t *Table) Heard() (n int) {
 	return n
 }
 
-// Ready says whether a server has told all services once.
+// Ready reports whether some server has sent the whole list of services.
 func (t *Table) Ready() bool {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
-	return slices.ContainsFunc(t.views, func(v *view) bool { return v.whole })
+	return slices.ContainsFunc(t.views, func(v *view) bool { return v.synced })
 }
 
-// Load is what a service has to do, for who shows it.
+// Load is one service's load, for metrics.
 type Load struct {
 	Customer, Address string
 	*joulev1.ServiceLoad
 	Waits Waits
 }
 
-// Loads returns what all services have to do.
+// Loads returns the load of every service.
 func (t *Table) Loads() []Load {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	out := make([]Load, 0, len(t.services))
 	for _, s := range t.services {
 		l, _ := s.load(nil)
-		out = append(out, Load{s.rules.Customer, s.rules.Address, l, s.waits.sum()})
+		out = append(out, Load{s.spec.Customer, s.spec.Address, l, s.waits.sum()})
 	}
 	return out
 }

@@ -50,10 +50,10 @@ func holder(t *Table, pool uint32) string {
 // has lost its hosts makes nobody late; and without any, what was last known goes on.
 func TestWhatServersSay(t *testing.T) {
 	table := NewTable("run.example", DefaultLimits(), nowhere{})
-	views := []*view{table.add(), table.add(), table.add()}
+	views := []*view{table.addView(), table.addView(), table.addView()}
 	for _, v := range views {
 		v.connected()
-		v.hear(whole(said(1, 7, 1, running)))
+		v.apply(whole(said(1, 7, 1, running)))
 	}
 	step := func(what, want string, do func()) {
 		t.Helper()
@@ -63,26 +63,26 @@ func TestWhatServersSay(t *testing.T) {
 		}
 	}
 	step("all agree", "L7/1 running", func() {})
-	step("one misses the host", "L7/1 running", func() { views[0].hear(whole(said(1, 7, 1, late))) })
-	step("most do", "L7/1 late", func() { views[1].hear(whole(said(1, 7, 1, late))) })
-	step("one knows the next holder", "L8/2 waiting", func() { views[1].hear(whole(said(1, 8, 2, waiting))) })
-	step("it runs", "L8/2 running", func() { views[2].hear(whole(said(1, 8, 2, running))) })
-	step("a server that is behind", "L8/2 running", func() { views[0].hear(whole(said(1, 7, 1, running))) })
-	step("one is lost", "L8/2 late", func() { views[2].hear(whole(said(1, 8, 2, late))); views[0].lost() })
+	step("one misses the host", "L7/1 running", func() { views[0].apply(whole(said(1, 7, 1, late))) })
+	step("most do", "L7/1 late", func() { views[1].apply(whole(said(1, 7, 1, late))) })
+	step("one knows the next holder", "L8/2 waiting", func() { views[1].apply(whole(said(1, 8, 2, waiting))) })
+	step("it runs", "L8/2 running", func() { views[2].apply(whole(said(1, 8, 2, running))) })
+	step("a server that is behind", "L8/2 running", func() { views[0].apply(whole(said(1, 7, 1, running))) })
+	step("one is lost", "L8/2 late", func() { views[2].apply(whole(said(1, 8, 2, late))); views[0].lost() })
 	step("all are", "L8/2 running", func() { views[1].lost(); views[2].lost() })
-	step("one is back, and hasn't said all", "L8/2 running", func() { views[0].connected(); views[0].hear(&joulev1.FollowResponse{}) })
-	step("it has, and knows no such service", "none", func() { views[0].hear(whole()) })
-	if !table.Ready() || table.Heard() != 1 {
-		t.Errorf("ready %v, heard %d", table.Ready(), table.Heard())
+	step("one is back, and hasn't said all", "L8/2 running", func() { views[0].connected(); views[0].apply(&joulev1.FollowResponse{}) })
+	step("it has, and knows no such service", "none", func() { views[0].apply(whole()) })
+	if !table.Ready() || table.ConnectedServers() != 1 {
+		t.Errorf("ready %v, heard %d", table.Ready(), table.ConnectedServers())
 	}
 }
 
 // Two services can want one name: the older one has it. Nobody takes another's address.
 func TestNames(t *testing.T) {
 	table := NewTable("run.example", DefaultLimits(), nowhere{})
-	v := table.add()
+	v := table.addView()
 	v.connected()
-	v.hear(whole(said(5, 7, 1, running, "chat.example.com", "g.j3.acme.run.example", "run.example"), said(3, 8, 1, running, "chat.example.com")))
+	v.apply(whole(said(5, 7, 1, running, "chat.example.com", "g.j3.acme.run.example", "run.example"), said(3, 8, 1, running, "chat.example.com")))
 	who := func(name string) uint32 {
 		if s := table.lookup(name); s != nil {
 			return s.pool
@@ -97,7 +97,7 @@ func TestNames(t *testing.T) {
 	if !table.Known([]byte{8}) || table.Known([]byte{9}) {
 		t.Error("the hosts of its services are known, and no others")
 	}
-	v.hear(&joulev1.FollowResponse{Gone: []uint32{3}})
+	v.apply(&joulev1.FollowResponse{Gone: []uint32{3}})
 	if who("chat.example.com") != 5 || who("g.j3.acme.run.example") != 0 || table.Known([]byte{8}) {
 		t.Error("a service that is gone keeps its names or hosts")
 	}
@@ -106,14 +106,14 @@ func TestNames(t *testing.T) {
 // Thousands of services cost a change no more than a few do.
 func BenchmarkHear(b *testing.B) {
 	table := NewTable("run.example", DefaultLimits(), nowhere{})
-	v := table.add()
+	v := table.addView()
 	v.connected()
 	for i := range uint32(5000) {
-		v.hear(whole(said(i+1, uint64(i+1), 1, running)))
+		v.apply(whole(said(i+1, uint64(i+1), 1, running)))
 	}
 	epoch := uint32(1)
 	for b.Loop() {
 		epoch++
-		v.hear(&joulev1.FollowResponse{Services: []*joulev1.Service{said(7, uint64(epoch), epoch, running)}})
+		v.apply(&joulev1.FollowResponse{Services: []*joulev1.Service{said(7, uint64(epoch), epoch, running)}})
 	}
 }

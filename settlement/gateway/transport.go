@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// exchange is a user's request on its way to an answer.
+// exchange is the state of one user's request across its tries.
 type exchange struct {
 	svc      *service
 	limits   *Limits
@@ -26,21 +26,21 @@ type exchange struct {
 	tried  []uint64 // the leases of tasks that were sent something and gave no answer
 	waited time.Duration
 	tries  int       // tasks that were sent something
-	by     *instance // who answers
-	answer io.Closer // closing it gives that task back
+	by     *instance // the task that answered
+	answer io.Closer // closing it releases that task
 }
 
 type exchangeKey struct{}
 
 func exchangeOf(ctx context.Context) *exchange { return ctx.Value(exchangeKey{}).(*exchange) }
 
-// transport is what http.Transport would be if a request had several places to go.
+// transport is an http.RoundTripper that picks a task for each request, and retries.
 type transport struct{}
 
-// failure is why a request has no answer, for its client.
+// failure is an error that the gateway answers itself.
 type failure struct {
 	status int
-	reason string // a word for programs
+	reason string // the value of Joule-Error
 	err    error
 }
 
@@ -52,14 +52,14 @@ func (f *failure) Unwrap() error { return f.err }
 func (transport) RoundTrip(req *http.Request) (*http.Response, error) {
 	x := exchangeOf(req.Context())
 	x.claim = claim{prefer: x.prefer, upgrade: req.Header.Get("Upgrade") != ""}
-	var body *keptBody
+	var body *replayBody
 	if req.Body != nil && req.Body != http.NoBody {
-		body = keep(req.Body, x.svc.customer, x.limits.KeepBytes)
+		body = newReplayBody(req.Body, x.svc.customer, x.limits.KeepBytes)
 		body.panics = x.panics
 	}
 	for {
 		began := time.Now()
-		in, err := x.svc.take(req.Context(), x.claim, x.waited)
+		in, err := x.svc.acquire(req.Context(), x.claim, x.waited)
 		x.waited += time.Since(began)
 		if err != nil {
 			body.drop()
@@ -70,7 +70,7 @@ func (transport) RoundTrip(req *http.Request) (*http.Response, error) {
 			x.answer = resp.Body
 			return resp, nil
 		}
-		bodyErr := body.failed()
+		bodyErr := body.readError()
 		// If the client or the gateway is at fault, another task would fare no better.
 		blameless := req.Context().Err() != nil || bodyErr != nil || errors.Is(err, errPanic)
 		x.svc.release(in, x.claim, blameless)
@@ -81,7 +81,7 @@ func (transport) RoundTrip(req *http.Request) (*http.Response, error) {
 			body.drop()
 			return nil, cmp.Or(bodyErr, err)
 		}
-		why := x.final(req, body, sent)
+		why := x.whyNoRetry(req, body, sent)
 		if why == "" && sent {
 			x.tried, began = append(x.tried, in.lease), time.Now()
 			why = x.svc.awaitRepeat(req.Context(), x.tried, !errors.Is(err, errLate) && !errors.Is(err, errMoved), x.waited)
@@ -107,16 +107,16 @@ func noTask(err error) error {
 	return err
 }
 
-// final says why a request isn't tried again; "": it is.
-func (x *exchange) final(req *http.Request, body *keptBody, sent bool) string {
+// whyNoRetry returns the reason why a failed request may not be retried, or "" if it may.
+func (x *exchange) whyNoRetry(req *http.Request, body *replayBody, sent bool) string {
 	switch {
-	case !body.whole():
+	case !body.replayable():
 		return fmt.Sprintf("its body is longer than the %d bytes that are kept for a repeat", x.limits.KeepBytes)
 	case !sent:
 		return ""
 	case x.svc.retryNever():
 		return `it may have been carried out, and the job says retry = "never"`
-	case !x.safe(req):
+	case !x.idempotent(req):
 		return `it may have been carried out: such a request is repeated if it has an Idempotency-Key, or if the job says retry = "all"`
 	case x.tries >= triesMax:
 		return fmt.Sprintf("so are %d others that had it", triesMax-1)
@@ -124,8 +124,8 @@ func (x *exchange) final(req *http.Request, body *keptBody, sent bool) string {
 	return ""
 }
 
-// safe says whether a request may be carried out twice.
-func (x *exchange) safe(req *http.Request) bool {
+// idempotent says whether a request may be carried out twice.
+func (x *exchange) idempotent(req *http.Request) bool {
 	if x.svc.retryNever() {
 		return false
 	}
@@ -135,25 +135,25 @@ func (x *exchange) safe(req *http.Request) bool {
 	}
 	x.svc.mu.Lock()
 	defer x.svc.mu.Unlock()
-	return req.Header.Get("Idempotency-Key") != "" || x.svc.rules.RetryAll
+	return req.Header.Get("Idempotency-Key") != "" || x.svc.spec.RetryAll
 }
 
 func (s *service) retryNever() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.rules.RetryNever
+	return s.spec.RetryNever
 }
 
-// try sends a request to one task. sent says whether that may have heard of it, where it
-// failed.
-func (x *exchange) try(req *http.Request, in *instance, body *keptBody) (_ *http.Response, sent bool, _ error) {
+// try sends a request to one task. After an error, sent reports whether the task may have
+// received it.
+func (x *exchange) try(req *http.Request, in *instance, body *replayBody) (_ *http.Response, sent bool, _ error) {
 	ctx, cancel := context.WithCancelCause(req.Context())
-	unmove := context.AfterFunc(in.over, func() { cancel(errMoved) })
-	unlate := func() bool { return true }
-	if x.safe(req) && body.whole() && x.tries < triesMax-1 {
-		unlate = context.AfterFunc(x.svc.lateness(in), func() { cancel(errLate) })
+	stopOnMove := context.AfterFunc(in.slotCtx, func() { cancel(errMoved) })
+	stopOnSuspect := func() bool { return true }
+	if x.idempotent(req) && body.replayable() && x.tries < triesMax-1 {
+		stopOnSuspect = context.AfterFunc(x.svc.suspicion(in), func() { cancel(errLate) })
 	}
-	stop := func() { unmove(); unlate() }
+	stop := func() { stopOnMove(); stopOnSuspect() }
 	resp, sent, err := x.send(ctx, req, in, body)
 	if err != nil {
 		stop()
@@ -163,10 +163,10 @@ func (x *exchange) try(req *http.Request, in *instance, body *keptBody) (_ *http
 		cancel(nil)
 		return nil, sent, err
 	}
-	unlate() // an answer that has begun isn't given up for that
+	stopOnSuspect() // suspicion doesn't cancel a response that has begun
 	x.tries++
 	x.by = in
-	body.settle()
+	body.commit()
 	release := func() { x.svc.release(in, x.claim, true) }
 	if x.claim.upgrade && resp.StatusCode == http.StatusSwitchingProtocols {
 		release = x.svc.openSocket(in)
@@ -178,22 +178,22 @@ func (x *exchange) try(req *http.Request, in *instance, body *keptBody) (_ *http
 		body.drop()
 	})
 	if rw, ok := resp.Body.(io.ReadWriteCloser); ok && resp.StatusCode == http.StatusSwitchingProtocols {
-		// The request's context has no say in a connection that was handed over.
-		unlink := context.AfterFunc(in.over, func() { _ = rw.Close() })
+		// Cancelling the request's context doesn't close an upgraded connection.
+		unlink := context.AfterFunc(in.slotCtx, func() { _ = rw.Close() })
 		resp.Body = &upgraded{rw, func() { unlink(); end() }}
 		return resp, true, nil
 	}
-	resp.Body = &answer{resp.Body, end}
+	resp.Body = &responseBody{resp.Body, end}
 	return resp, true, nil
 }
 
-// answer is a task's answer, which gives the task back at its end.
-type answer struct {
+// responseBody releases its task when it is closed.
+type responseBody struct {
 	io.ReadCloser
 	end func()
 }
 
-func (a *answer) Close() error {
+func (a *responseBody) Close() error {
 	defer a.end()
 	return a.ReadCloser.Close()
 }

@@ -5,16 +5,16 @@ import (
 	"time"
 )
 
-// WaitBounds are the times, in seconds, by which Waits counts. One that wakes a task on
-// standby takes tens of milliseconds, one that has a task started takes seconds.
+// WaitBounds are the histogram's buckets, in seconds. Waking a standby takes tens of
+// milliseconds, starting a task takes seconds.
 var WaitBounds = [...]float64{0.01, 0.03, 0.1, 0.3, 1, 3, 10}
 
-// Waits are how long requests waited for a task that they then got, since the gateway's
-// start. Those that found one at once aren't among them.
+// Waits is a histogram of how long requests queued before they got a task. Requests that
+// didn't queue aren't counted.
 type Waits struct {
 	Count   uint64
 	Seconds float64            // all together
-	Within  map[float64]uint64 // of them, those that took no longer than each of WaitBounds
+	Within  map[float64]uint64 // cumulative counts by bucket
 }
 
 type waits struct {

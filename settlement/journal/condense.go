@@ -25,8 +25,8 @@ func (j *Journal) Condense(ctx context.Context, ids []ledger.LeaseID, before led
 	return j.condense(ctx, ids, before, false)
 }
 
-// Sums is Condense with transfers at different rates added up too; the last rate
-// stands for them. It costs little however long a lease has run.
+// Sums is Condense, but also merges transfers at different rates, under the last rate. Its
+// cost doesn't grow with the age of a lease.
 func (j *Journal) Sums(ctx context.Context, ids []ledger.LeaseID, before ledger.Time) (*Condensed, error) {
 	return j.condense(ctx, ids, before, true)
 }
@@ -42,8 +42,7 @@ func (j *Journal) condense(ctx context.Context, ids []ledger.LeaseID, before led
 	for i := range c.leases {
 		keys[i], all[i] = uint64(c.leases[i].id), i
 	}
-	// The last segment grows: it is asked first, at once, and what came
-	// before it is settled.
+	// Read the growing last segment under the lock. Earlier segments don't change.
 	j.mu.RLock()
 	s, err := j.shapeNow()
 	var tail pieces
@@ -122,7 +121,7 @@ func (j *Journal) upTo(ctx context.Context, block uint64) (entries uint64, diges
 	return s.segs[i].before + uint64(ref.before) + uint64(len(b.Entries)), b.Digest, err
 }
 
-// condensing is a Condense under way.
+// condensing is the state of one call of Condense.
 type condensing struct {
 	j      *Journal
 	leases []condensedLease // by id
@@ -134,8 +133,8 @@ type condensedLease struct {
 	sum leaseSum
 }
 
-// pieces is what a segment has about some of the leases: blocks that are to be
-// read, and the rest condensed.
+// pieces is what one segment holds of some leases: blocks still to be read, and sums from
+// its index.
 type pieces struct {
 	blocks []piece
 	sums   []pieceSum
@@ -151,8 +150,8 @@ type pieceSum struct {
 	entries []ledger.Entry
 }
 
-// find asks a segment's index for leases. Where the segment is cut behind a block (0:
-// it isn't), all up to there is to be read, since the index condenses the whole.
+// find looks leases up in a segment's index. If cut isn't 0, only blocks up to it count;
+// they must then all be read, since the index's sums cover the whole segment.
 func (c *condensing) find(s *shape, segment int, p index, which []int, cut uint64) (out pieces, err error) {
 	var blocks []uint32
 	for _, k := range which {

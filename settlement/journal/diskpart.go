@@ -9,16 +9,16 @@ import (
 	"github.com/joulecloud/joule/settlement/wire"
 )
 
-// diskPart is an index file. It keeps no more in memory than the fences, and no
-// descriptor: a journal may have thousands of them.
+// diskPart is a segment's index on disk. It keeps only the fences in memory and no file
+// open, because a journal may have thousands.
 type diskPart struct {
 	keyFile
 	meta  indexMeta
 	began ledger.Time // when its first block was made
 }
 
-// openIndex opens a segment's index file, which may be absent, torn or of an
-// earlier state of the segment: an *indexError.
+// openIndex opens a segment's index file. It returns an *indexError if the file is missing
+// or torn.
 func openIndex(fs FS, path string) (*diskPart, error) {
 	d := &diskPart{keyFile: keyFile{fs: fs, path: path, sections: make([]section, sections)}}
 	r := d.reader()
@@ -51,7 +51,7 @@ func openIndex(fs FS, path string) (*diskPart, error) {
 	return d, nil
 }
 
-// ask keeps the file open for as long as the questions take.
+// ask opens the index file, runs the queries, and closes it.
 func (d *diskPart) ask(questions func(index) error) error {
 	r := d.reader()
 	defer r.close()

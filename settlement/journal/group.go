@@ -14,18 +14,16 @@ import (
 // groupOf is how many segments, or smaller groups, a group has: its members.
 const groupOf = 16
 
-// group is the index of several segments in a row: it says of a lease, an account,
-// a customer or a host which members have something about it, and by how much an
-// account's balance changes in all of them. So a read goes to the segments that
-// matter, however many there are.
+// group is an index over consecutive segments. For each lease, account, customer and host
+// it has a bitmap of the members that mention it, and for each account the net change of
+// its balance. Reads use it to skip segments.
 //
-// It is the file journal-<first block>.jx1 where the members are segments, .jx2
-// where they are such groups, and so on: sections as in a segment's index, then
-// their fences, and a last page that says what the group is of. The words are bits,
-// one for each member, and sums.
+// Its file is journal-<first block>.jx1 if its members are segments, .jx2 if they are such
+// groups, and so on. The file has sections as a segment's index has, then their fences,
+// then a page with the groupID.
 type group struct {
 	keyFile
-	damaged atomic.Bool // not to be asked any more, but made again
+	damaged atomic.Bool // reads skip it until it is rebuilt
 }
 
 // The sections of a group are those of a segment's index, and two more.
@@ -42,7 +40,8 @@ const (
 
 func groupPath(segment string, level int) string { return fmt.Sprint(indexPath(segment), level) }
 
-// groupID says which segments a group is of. It changes with each of their blocks.
+// groupID identifies the exact content of a group's segments. ok is false if one has no
+// index on disk yet.
 func groupID(members []segment) (id ledger.Digest, ok bool) {
 	h := sha256.New()
 	for i := range members {
@@ -55,8 +54,8 @@ func groupID(members []segment) (id ledger.Digest, ok bool) {
 	return ledger.Digest(h.Sum(nil)), true
 }
 
-// openGroup opens a group's file, which may be absent, torn or of other segments: an
-// *indexError.
+// openGroup opens a group's file. It returns an *indexError if the file is missing, torn,
+// or doesn't match id.
 func openGroup(fs FS, path string, id ledger.Digest) (*group, error) {
 	g := &group{keyFile: keyFile{fs: fs, path: path, sections: make([]section, groupSections)}}
 	r := g.reader()
@@ -89,17 +88,16 @@ func openGroup(fs FS, path string, id ledger.Digest) (*group, error) {
 	return g, nil
 }
 
-// ask keeps the file open for as long as the questions take.
+// ask opens the group's file, runs the queries, and closes it.
 func (g *group) ask(questions func(*keyReader) error) error {
 	r := g.reader()
 	defer r.close()
 	return questions(r)
 }
 
-// encodeGroup writes the content of a group's file: its members' keys, merged, and the
-// sums of leases; nil: these are still to be made. rest is called now and then, and may
-// end it.
-func encodeGroup(w *pageWriter, id ledger.Digest, members []*keyFile, runs *rowList, rest func() error) error {
+// encodeGroup writes a group's file: the members' merged keys and, unless runs is nil, the
+// sums of long leases. It calls throttle now and then, and stops at its error.
+func encodeGroup(w *pageWriter, id ledger.Digest, members []*keyFile, runs *rowList, throttle func() error) error {
 	le := binary.LittleEndian
 	var list []byte
 	var marks [][]byte
@@ -110,7 +108,7 @@ func encodeGroup(w *pageWriter, id ledger.Digest, members []*keyFile, runs *rowL
 	}
 	for which := range sectionRuns {
 		begin := w.offset()
-		n, fences, err := mergeKeys(w, which, members, rest)
+		n, fences, err := mergeKeys(w, which, members, throttle)
 		if err != nil {
 			return err
 		}
@@ -142,7 +140,7 @@ func encodeGroup(w *pageWriter, id ledger.Digest, members []*keyFile, runs *rowL
 }
 
 // mergeKeys writes one section, and returns how many keys it has and its fences.
-func mergeKeys(w *pageWriter, which int, members []*keyFile, rest func() error) (n int, marks []byte, err error) {
+func mergeKeys(w *pageWriter, which int, members []*keyFile, throttle func() error) (n int, marks []byte, err error) {
 	le := binary.LittleEndian
 	streams := make([]*keyStream, len(members))
 	defer func() {
@@ -194,7 +192,7 @@ func mergeKeys(w *pageWriter, which int, members []*keyFile, rest func() error) 
 			w.write(rows)
 			rows = rows[:0]
 			marks = le.AppendUint64(marks, least)
-			if err := rest(); err != nil {
+			if err := throttle(); err != nil {
 				return 0, nil, err
 			}
 		}
@@ -204,10 +202,10 @@ func mergeKeys(w *pageWriter, which int, members []*keyFile, rest func() error) 
 	return n, marks, nil
 }
 
-// keyStream goes through a section of a group's member.
+// keyStream iterates over one section of a group's member.
 type keyStream struct {
 	keys     *keyReader
-	sums     *keyReader // where the words are to be sums and the member is a segment: its rows, which begin with them
+	sums     *keyReader // reads net changes from a segment's account rows; nil otherwise
 	at       int64
 	left     int
 	keysRead []byte

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// groups has every group that there is, by level, from 1, and by number; nil: it is
-// still to be made. It is replaced as a whole.
+// groups holds the groups by level-1 and number; nil for one that isn't built yet. It is
+// copied on write.
 type groups [][]*group
 
 // extent is how many segments a group of a level has.
@@ -58,24 +58,24 @@ func (j *Journal) loadGroups() {
 	}
 }
 
-// making is a group that is to be made, or to be given the sums of leases.
-type making struct {
+// groupBuild names a group to build or, with runs, to add the sums of long leases to.
+type groupBuild struct {
 	level, number int
 	runs          bool
 }
 
-// group makes the groups that are missing in the background. mu is held.
+// group starts to build the missing groups in the background; mu is held.
 func (j *Journal) group() {
-	if _, ok := j.missing(nil); !ok || j.grouping || j.err != nil {
+	if _, ok := j.nextGroupBuild(nil); !ok || j.grouping || j.err != nil {
 		return
 	}
 	j.grouping = true
 	j.sealing.Go(func() {
-		tries := map[making]int{}
-		slow := pace{began: time.Now(), closing: j.closing}
+		tries := map[groupBuild]int{}
+		slow := throttler{began: time.Now(), closing: j.closing}
 		for {
 			j.mu.Lock()
-			m, ok := j.missing(tries)
+			m, ok := j.nextGroupBuild(tries)
 			if !ok {
 				j.grouping = false
 				j.mu.Unlock()
@@ -83,25 +83,25 @@ func (j *Journal) group() {
 			}
 			j.mu.Unlock()
 			tries[m]++
-			if errors.Is(j.makeGroup(m, slow.rest), errClosing) {
+			if errors.Is(j.makeGroup(m, slow.throttle), errClosing) {
 				return
 			}
 		}
 	})
 }
 
-// triesMax is how often a group is tried before a segment is full again: a damaged
-// member is made again meanwhile.
+// triesMax is how often a build is tried per sealed segment. The first failure rebuilds a
+// damaged member.
 const triesMax = 2
 
-// missing returns a group that can be made: its members are full and have their
-// indexes on disk. Sums come last, since they take longer. mu is held.
-func (j *Journal) missing(tries map[making]int) (making, bool) {
+// nextGroupBuild returns a missing group whose members are all indexed on disk. Builds with
+// sums take longer and come last. mu is held.
+func (j *Journal) nextGroupBuild(tries map[groupBuild]int) (groupBuild, bool) {
 	full := len(j.segs) - 1
 	for _, runs := range []bool{false, true} {
 		for level := 1; extent(level) <= full; level++ {
 			for n := range full / extent(level) {
-				m, g := making{level, n, runs}, j.groups.at(level, n*extent(level))
+				m, g := groupBuild{level, n, runs}, j.groups.at(level, n*extent(level))
 				if runs && (g == nil || g.sections[sectionRuns].keys != 0 || !j.filledSlowly(m)) || !runs && g != nil {
 					continue
 				}
@@ -111,12 +111,12 @@ func (j *Journal) missing(tries map[making]int) (making, bool) {
 			}
 		}
 	}
-	return making{}, false
+	return groupBuild{}, false
 }
 
-// filledSlowly reports whether there was time to read a group's segments again. mu is
-// held.
-func (j *Journal) filledSlowly(m making) bool {
+// filledSlowly reports whether a group's segments took long enough to fill that rereading
+// them for sums is affordable; mu is held.
+func (j *Journal) filledSlowly(m groupBuild) bool {
 	size := extent(m.level)
 	first := m.number * size
 	next := j.segs[first+size].part.begun()
@@ -145,7 +145,7 @@ func (j *Journal) members(level, number int) []*keyFile {
 	return out
 }
 
-func (j *Journal) makeGroup(m making, rest func() error) error {
+func (j *Journal) makeGroup(m groupBuild, throttle func() error) error {
 	level, number := m.level, m.number
 	size := extent(level)
 	first := number * size
@@ -163,15 +163,15 @@ func (j *Journal) makeGroup(m making, rest func() error) error {
 	switch {
 	case !m.runs || old == nil:
 	case level == 1:
-		runs, err = j.readRuns(segs, old, rest)
+		runs, err = j.readRuns(segs, old, throttle)
 	default:
-		runs, err = mergeRuns(members, rest)
+		runs, err = mergeRuns(members, throttle)
 	}
 	if err == nil {
-		err = writeIndex(j.fs, j.dir, path, func(w *pageWriter) error { return encodeGroup(w, id, members, runs, rest) })
+		err = writeIndex(j.fs, j.dir, path, func(w *pageWriter) error { return encodeGroup(w, id, members, runs, throttle) })
 	}
 	if err != nil {
-		j.mend(level, first, members, err)
+		j.rebuildDamagedMember(level, first, members, err)
 		return err
 	}
 	g, err := openGroup(j.fs, path, id)
@@ -184,8 +184,9 @@ func (j *Journal) makeGroup(m making, rest func() error) error {
 	return nil
 }
 
-// mend has a member made again that was found damaged.
-func (j *Journal) mend(level, first int, members []*keyFile, err error) {
+// rebuildDamagedMember rebuilds the member that err names, or marks it for a rebuild if it
+// is a group.
+func (j *Journal) rebuildDamagedMember(level, first int, members []*keyFile, err error) {
 	var bad *indexError
 	if !errors.As(err, &bad) {
 		return
@@ -204,7 +205,7 @@ func (j *Journal) mend(level, first int, members []*keyFile, err error) {
 			}
 			return
 		}
-		_ = j.rebuild(at, p) // whoever asks this segment next is told why it can't be
+		_ = j.rebuild(at, p) // the next read of the segment reports a failure
 	}
 }
 
@@ -214,14 +215,15 @@ var errClosing = errors.New("the journal closes")
 // paceSlice is how long work in the background goes on without a pause.
 const paceSlice = 2 * time.Millisecond
 
-// pace keeps such work to a quarter of one processor's time, and of a disk's.
-type pace struct {
+// throttler limits background work to a quarter of the time.
+type throttler struct {
 	began   time.Time
 	closing <-chan struct{}
 }
 
-// rest is called often, and pauses now and then.
-func (p *pace) rest() error {
+// throttle sleeps three times as long as the caller has worked, after each paceSlice. It
+// returns errClosing when the journal closes.
+func (p *throttler) throttle() error {
 	worked := time.Since(p.began)
 	if worked < paceSlice {
 		return nil

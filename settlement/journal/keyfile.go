@@ -29,8 +29,8 @@ type keyFile struct {
 	sections []section
 }
 
-// keyReader looks keys up in a file. It keeps the keys around the last one:
-// lookups come in order, and then each page is read once.
+// keyReader looks keys up in a file. It caches the keys between two fences, so lookups in
+// order read each page once.
 type keyReader struct {
 	*pages
 	*keyFile
@@ -66,7 +66,7 @@ func (r *keyReader) section(keys int64, n int, at int64) (section, error) {
 	return s, nil
 }
 
-// found is a key's word, and that of the key behind it.
+// found holds the value of a key and of the next key.
 type found struct {
 	word, next uint64
 	last       bool // there is no next

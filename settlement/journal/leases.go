@@ -60,8 +60,8 @@ func (j *Journal) leases(ctx context.Context, t table, keys []uint64, after ledg
 	return out, nil
 }
 
-// firstWith is the first segment that has anything about a lease, which none above
-// it was opened before; 0 where there is none.
+// firstWith returns the first segment that mentions a lease, or 0. No later lease was
+// opened before that segment.
 func (j *Journal) firstWith(ctx context.Context, s shape, id ledger.LeaseID) (first int, err error) {
 	w := walk{j: j, s: s, of: sectionLeases, keys: []uint64{uint64(id)}, visit: func(i int, _ []int) (bool, error) {
 		var there *leasePart
@@ -74,9 +74,9 @@ func (j *Journal) firstWith(ctx context.Context, s shape, id ledger.LeaseID) (fi
 	return first, w.segments(ctx, 0, len(s.segs))
 }
 
-// LeasesActive returns the ids above after and below a bound of leases that something
-// was booked for between from and to, in order, at most limit of them; and maybe
-// some that it was booked for shortly before or after.
+// LeasesActive returns, in order, up to limit ids between after and below of leases with
+// entries between from and to. It may include leases with entries shortly outside that
+// period.
 func (j *Journal) LeasesActive(ctx context.Context, from, to ledger.Time, after, below ledger.LeaseID, limit int) ([]ledger.LeaseID, error) {
 	s, err := j.shape()
 	if err != nil || s.seq == 0 {

@@ -9,27 +9,27 @@ import (
 	"github.com/joulecloud/joule/settlement/wire"
 )
 
-// A lease that runs for months is in each file. So that its sums don't take a look
-// into all of them, a group has the sums of those that are in half of its members or
-// more.
+// A lease that runs for months is in every segment. To spare reading them all, a group
+// stores the sums of each lease that is in at least runMembersMin of its members.
 const runMembersMin = groupOf / 2
 
-// runsMax bounds of how many, the first ones: each takes a kilobyte of memory meanwhile.
+// runsMax bounds the leases with sums in one group. Each takes a kilobyte of memory during
+// the build.
 const runsMax = 1 << 15
 
-// patienceMs is in how much time sixteen segments must have filled for their blocks to
-// be read again, which takes some seconds. Where they fill more quickly, it would cost
-// too much.
+// patienceMs is the least time in which a group's segments must have filled to get sums.
+// Computing them rereads the segments for some seconds, too much for a journal that grows
+// faster.
 const patienceMs = 10 * 60_000
 
-// addRun ends the next row of a section: a lease's sums.
+// addRun appends a row with a lease's sums.
 func (l *rowList) addRun(id uint64, s *leaseSum) {
 	l.begin(id)
 	l.data = append(s.encode(l.data), 0)
 }
 
 // readRuns sums up the leases that are in many of a group's segments, from their blocks.
-func (j *Journal) readRuns(segs []segment, g *group, rest func() error) (*rowList, error) {
+func (j *Journal) readRuns(segs []segment, g *group, throttle func() error) (*rowList, error) {
 	in, err := streamKeys(&g.keyFile, sectionLeases, make([]byte, runPages*pageSize))
 	if err != nil {
 		return nil, err
@@ -51,7 +51,7 @@ func (j *Journal) readRuns(segs []segment, g *group, rest func() error) (*rowLis
 		return out, nil
 	}
 	for i := range segs {
-		if err := j.addSegment(segs[i], sums, rest); err != nil {
+		if err := j.addSegment(segs[i], sums, throttle); err != nil {
 			return nil, err
 		}
 	}
@@ -61,7 +61,7 @@ func (j *Journal) readRuns(segs []segment, g *group, rest func() error) (*rowLis
 	return out, nil
 }
 
-func (j *Journal) addSegment(seg segment, sums map[ledger.LeaseID]*leaseSum, rest func() error) error {
+func (j *Journal) addSegment(seg segment, sums map[ledger.LeaseID]*leaseSum, throttle func() error) error {
 	r, err := openSegment(j.fs, seg)
 	if r != nil {
 		defer r.close()
@@ -80,7 +80,7 @@ func (j *Journal) addSegment(seg segment, sums map[ledger.LeaseID]*leaseSum, res
 				s.add(&b.Entries[i])
 			}
 		}
-		err = rest()
+		err = throttle()
 	}
 	if errors.Is(err, io.EOF) {
 		return nil
@@ -88,8 +88,8 @@ func (j *Journal) addSegment(seg segment, sums map[ledger.LeaseID]*leaseSum, res
 	return err
 }
 
-// mergeRuns sums up the leases that each of some groups has sums of.
-func mergeRuns(members []*keyFile, rest func() error) (*rowList, error) {
+// mergeRuns adds up the sums of the leases for which every member group has sums.
+func mergeRuns(members []*keyFile, throttle func() error) (*rowList, error) {
 	readers := make([]*keyReader, len(members))
 	for i, m := range members {
 		readers[i] = m.reader()
@@ -116,7 +116,7 @@ func mergeRuns(members []*keyFile, rest func() error) (*rowList, error) {
 		if all {
 			out.addRun(first.key, &sum)
 		}
-		if err := rest(); err != nil {
+		if err := throttle(); err != nil {
 			return nil, err
 		}
 		if err := first.next(); err != nil {

@@ -7,23 +7,23 @@ import (
 	"github.com/joulecloud/joule/settlement/ledger"
 )
 
-// walk goes to the segments that have something about some keys of a section. Where
-// groups are missing it goes to more, and finds nothing there.
+// walk visits the segments that mention some keys. Where a group is missing, it visits all
+// of that group's segments.
 type walk struct {
 	j    *Journal
 	s    shape
 	of   int      // the section
 	keys []uint64 // sorted
-	// visit is called for one segment after the other, with which of the keys may be
-	// in it. It ends the walk by false.
+	// visit is called for each segment in order, with the indexes of the keys that may be in
+	// it. It returns false to stop.
 	visit func(segment int, which []int) (more bool, err error)
-	// take is called for a lease that a group has the sums of, if the group ends before
-	// the segment until; then no segment of the group is visited for it. nil: never.
+	// take, unless nil, gets a lease's sums from each group that has them and ends before the
+	// segment until. Those groups' segments aren't visited for the lease.
 	take  func(key int, sums []ledger.Entry)
 	until int
 }
 
-// run is what take gets.
+// run is a lease's sums from one group.
 type run struct {
 	key  int
 	sums []ledger.Entry
@@ -39,7 +39,7 @@ func (w *walk) segments(ctx context.Context, from, to int) error {
 	return err
 }
 
-// within walks by groups up to a level.
+// within walks the segments from..to, using groups up to level top.
 func (w *walk) within(ctx context.Context, from, to, top int, which []int) (more bool, err error) {
 	for at := from; at < to; {
 		if err := ctx.Err(); err != nil {
@@ -63,7 +63,7 @@ func (w *walk) within(ctx context.Context, from, to, top int, which []int) (more
 		size := extent(level)
 		begin := at / size * size
 		members, runs, err := w.members(g, which, begin+size <= w.until)
-		if w.j.spoilt(g, err) {
+		if w.j.markIfDamaged(g, err) {
 			continue
 		}
 		if err != nil {
@@ -87,8 +87,8 @@ func (w *walk) within(ctx context.Context, from, to, top int, which []int) (more
 	return true, nil
 }
 
-// members says which keys each of a group's members has, without those whose sums it
-// found, if these are wanted.
+// members returns which keys each member of a group mentions. With sums, keys for which the
+// group has sums are returned as runs instead.
 func (w *walk) members(g *group, which []int, sums bool) (out [groupOf][]int, runs []run, err error) {
 	err = g.ask(func(r *keyReader) error {
 		rest := which
@@ -122,9 +122,9 @@ func (w *walk) members(g *group, which []int, sums bool) (out [groupOf][]int, ru
 	return out, runs, err
 }
 
-// spoilt says whether a group is damaged by what an answer from it ended with; then
-// it is made again, and isn't asked any more until then.
-func (j *Journal) spoilt(g *group, err error) bool {
+// markIfDamaged reports whether err shows a group's file to be damaged. If so, reads skip
+// the group until it is rebuilt.
+func (j *Journal) markIfDamaged(g *group, err error) bool {
 	var bad *indexError
 	if !errors.As(err, &bad) {
 		return false
@@ -136,9 +136,9 @@ func (j *Journal) spoilt(g *group, err error) bool {
 	return true
 }
 
-// cover goes through the segments from one up to another by as few files as there
-// can be: whole groups, and single segments where there are none. Each answer is
-// taken once; ofGroup and ofSegment may have to begin it anew.
+// cover reads the segments from..to through the fewest files: whole groups where possible,
+// else single segments. It calls take once after each successful read; ofGroup and
+// ofSegment may be retried before that.
 func (j *Journal) cover(ctx context.Context, s shape, from, to int, ofGroup func(*keyReader) error, ofSegment func(index) error, take func()) error {
 	for at := from; at < to; {
 		if err := ctx.Err(); err != nil {
@@ -154,7 +154,7 @@ func (j *Journal) cover(ctx context.Context, s shape, from, to int, ofGroup func
 			}
 		} else if g := s.groups.at(level, at); g == nil {
 			continue // found damaged just now
-		} else if err := g.ask(ofGroup); j.spoilt(g, err) {
+		} else if err := g.ask(ofGroup); j.markIfDamaged(g, err) {
 			continue
 		} else if err != nil {
 			return err

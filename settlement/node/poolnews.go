@@ -8,8 +8,8 @@ import (
 	"github.com/joulecloud/joule/settlement/ledger"
 )
 
-// poolNews has the pools whose members or slots changed since they were asked for, so that
-// whoever shows them needn't look at all of them after each command.
+// poolNews collects the pools whose members or slots have changed, so that the directory of
+// services needn't scan all pools after each command.
 type poolNews struct {
 	mu    sync.Mutex
 	all   bool // a snapshot has replaced the ledger
@@ -17,7 +17,8 @@ type poolNews struct {
 	woken chan struct{}
 }
 
-// PoolNews says that ChangedPools has some. It is for one reader.
+// PoolNews receives a value when ChangedPools has something to return. It is for one
+// reader.
 func (n *Node) PoolNews() <-chan struct{} { return n.machine.pools.woken }
 
 // ChangedPools returns the pools that changed since the last call; all: any may have.
@@ -35,7 +36,7 @@ func newPoolNews() poolNews {
 	return poolNews{all: true, pools: map[ledger.PoolID]struct{}{}, woken: make(chan struct{}, 1)}
 }
 
-// note takes what a block says of pools. The ledger holds still.
+// note adds the pools that a block's entries change. The caller holds the ledger's lock.
 func (p *poolNews) note(l *ledger.Ledger, entries []ledger.Entry) {
 	for i := range entries {
 		switch entries[i].Kind {

@@ -6,7 +6,7 @@ import (
 	"github.com/hashicorp/nomad/api"
 )
 
-// Amount is an amount of a machine.
+// Amount is a quantity of a machine's resources.
 type Amount struct {
 	MilliCores, MemoryMiB, GPUs int64
 }
@@ -16,7 +16,7 @@ func (a *Amount) Add(b Amount) {
 	a.MilliCores, a.MemoryMiB, a.GPUs = a.MilliCores+b.MilliCores, a.MemoryMiB+b.MemoryMiB, a.GPUs+b.GPUs
 }
 
-// Node is one that is up and has the driver.
+// Node is a ready Nomad node that has the joule driver.
 type Node struct {
 	Host   string
 	Open   bool // it takes work

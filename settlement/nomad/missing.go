@@ -9,7 +9,8 @@ import (
 	"github.com/hashicorp/nomad/api"
 )
 
-// Missing says in plain words why Nomad finds no host for a job's groups; "": it does.
+// Missing explains to a customer why Nomad found no host for a job's groups; "" if nothing
+// failed.
 func Missing(failed map[string]*api.AllocationMetric) string {
 	var out []string
 	for _, group := range slices.Sorted(maps.Keys(failed)) {
@@ -20,7 +21,7 @@ func Missing(failed map[string]*api.AllocationMetric) string {
 		}
 		for _, of := range [...]map[string]int{m.ConstraintFiltered, m.DimensionExhausted} {
 			for _, why := range slices.Sorted(maps.Keys(of)) {
-				out = append(out, fmt.Sprintf("%s %s", hosts(of[why]), lack(why)))
+				out = append(out, fmt.Sprintf("%s %s", hosts(of[why]), describeExclusion(why)))
 			}
 		}
 		if len(m.QuotaExhausted) > 0 {
@@ -37,8 +38,8 @@ func hosts(n int) string {
 	return fmt.Sprintf("%d hosts", n)
 }
 
-// lack is what Nomad says that a host lacks.
-func lack(why string) string {
+// describeExclusion translates Nomad's reason for ruling a host out.
+func describeExclusion(why string) string {
 	switch {
 	case why == "missing drivers":
 		return "can't take work of joule's now (joule host list says why)"

@@ -14,22 +14,19 @@ import (
 // ErrForbidden is returned when Nomad refuses a call to this client's token.
 var ErrForbidden = errors.New(`nomad refuses: the token's ACL policy must have node { policy = "write" }`)
 
-// asideKey is where a node that was set aside has the name of its host, in the
-// metadata of its last drain: whoever leads next finds it there.
+// asideKey marks a node that SetAside has drained. It holds the host's name in the drain's
+// metadata, where the next leader finds it.
 const asideKey = "joule_silent_host"
 
-// Aside is a node that was set aside.
+// Aside is a node that SetAside has made ineligible.
 type Aside struct{ Node, Host string }
 
-// Evict has Nomad forget the nodes of a host that it takes to be up, so that it
-// replaces their allocations at once and not after its own timers. (Stopping or
-// draining them would not do on a dead machine: the new allocations would wait for
-// the old ones to end.) It returns how many it removed.
+// Evict purges a host's nodes that Nomad still takes to be up, and returns how many. Nomad
+// then reschedules their allocations at once. A stop or a drain would wait for the dead
+// machine to end the old allocations.
 //
-// Where the machine lives after all, its client registers again within seconds and
-// stops what it ran: SetAside is for such a node. Eligibility isn't touched here. A
-// node that is gone needs none, one that comes back has it anew, and one that was
-// marked and then not removed would stay marked.
+// If the machine is alive, its client registers again and stops what it ran; use SetAside
+// then. Evict leaves eligibility alone, so that a failed purge leaves no node marked.
 func (c *Client) Evict(ctx context.Context, host string) (nodes int, err error) {
 	err = c.eachNode(ctx, host, func(ctx context.Context, n *api.NodeListStub) error {
 		if isAside(n) {
@@ -47,9 +44,8 @@ func (c *Client) Evict(ctx context.Context, host string) (nodes int, err error) 
 	return nodes, err
 }
 
-// SetAside keeps Nomad from placing anything on the nodes of a host, and moves away
-// what it has placed already, until Readmit. It is for machines that live. It returns
-// how many nodes it did that to: one that an operator has closed is left as it is.
+// SetAside drains a live host's nodes at once and keeps them ineligible until Readmit. It
+// returns how many. It skips nodes that an operator has made ineligible.
 func (c *Client) SetAside(ctx context.Context, host string) (nodes int, err error) {
 	err = c.eachNode(ctx, host, func(ctx context.Context, n *api.NodeListStub) error {
 		if n.SchedulingEligibility == api.NodeSchedulingIneligible {
@@ -91,15 +87,14 @@ func (c *Client) Readmit(ctx context.Context, node string) error {
 	return callError(err, "readmit node "+node)
 }
 
-// Drain has Nomad place nothing on the nodes of a host, and move away what is there, for
-// which it has until deadline. The machine must live (see Evict). It returns how many nodes
-// it did that to.
+// Drain starts a drain of a host's nodes with a deadline, and returns how many. The machine
+// must be alive (see Evict).
 func (c *Client) Drain(ctx context.Context, host string, deadline time.Duration) (nodes int, err error) {
 	return c.drain(ctx, host, &api.DrainOptions{DrainSpec: &api.DrainSpec{Deadline: deadline},
 		Meta: map[string]string{"message": "joule host drain"}})
 }
 
-// Undrain ends that: the nodes take work again.
+// Undrain cancels the drain of a host's nodes and makes them eligible.
 func (c *Client) Undrain(ctx context.Context, host string) (nodes int, err error) {
 	return c.drain(ctx, host, &api.DrainOptions{MarkEligible: true})
 }
@@ -118,8 +113,8 @@ func (c *Client) drain(ctx context.Context, host string, opts *api.DrainOptions)
 // reachTimeout bounds how long a client may take to answer through its server.
 const reachTimeout = 2 * time.Second
 
-// Reaches reports whether Nomad can speak with a client on the host now. It is
-// another way to the machine than settlement's own.
+// Reaches reports whether Nomad can call the host's client now. That route is independent
+// of settlement's heartbeats.
 func (c *Client) Reaches(ctx context.Context, host string) (bool, error) {
 	reached := false
 	err := c.eachNode(ctx, host, func(ctx context.Context, n *api.NodeListStub) error {
@@ -160,7 +155,7 @@ func (c *Client) nodes(ctx context.Context, filter string) ([]*api.NodeListStub,
 	return nodes, callError(err, "list nodes")
 }
 
-// callError tells "may not" from "could not ask".
+// callError wraps an error of Nomad's API as ErrForbidden or ErrUnreachable.
 func callError(err error, what string) error {
 	switch {
 	case err == nil:

@@ -70,7 +70,7 @@ func wholeNumber(v any) (int64, bool) {
 	return 0, false
 }
 
-// PoolNote is what a customer should know of a pool that can't do what it is for; "": it can.
+// PoolNote returns a warning for the customer if the pool has no standby, else "".
 func (t *Task) PoolNote() string {
 	if t.Slots == 0 || t.Scaled || t.Count > int(t.Slots) {
 		return ""

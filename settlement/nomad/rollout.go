@@ -14,11 +14,11 @@ import (
 // none of it to a driver, so the host gets it with the lease.
 type Rollout struct {
 	AwaitReady  bool          // Nomad judges the allocation's health, and must not see the task start before it is ready
-	MinHealthy  time.Duration // for which Nomad must see it run after that
+	MinHealthy  time.Duration // how long Nomad must then see it run
 	Trial       bool          // it is of a new version, which runs unfrozen for that time
-	Start       time.Duration // that it may take to get ready
+	Start       time.Duration // how long it may take to get ready
 	KillTimeout time.Duration
-	Overtime    time.Duration // that it may run without a slot, in one stretch
+	Overtime    time.Duration // how long it may run without a slot, in one stretch
 	Note        string        // why the job's deployments aren't safe; "": they are
 }
 

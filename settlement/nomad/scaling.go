@@ -14,17 +14,17 @@ import (
 	"github.com/hashicorp/nomad/api"
 )
 
-// Scaling is how the size of a pool follows what its service has to do: the group's block
-// "scaling" with keys of ours in its policy.
+// Scaling is a pool's autoscaling policy: the group's scaling block, with Joule's keys in
+// its policy.
 type Scaling struct {
 	Min, Max int           // of the group's count, standbys included
 	Target   uint32        // requests that one task should have at once
-	Idle     time.Duration // without that much to do, before a task is taken off
-	Standby  int           // tasks that stand by at least
+	Idle     time.Duration // how long the load must stay low before the pool shrinks
+	Standby  int           // the least number of standbys
 	Supplier bool          // all slots survive the loss of any one supplier
 }
 
-// The policy's keys, and what they are where they are missing.
+// scalingKeys are the keys of a policy that Joule reads.
 var scalingKeys = []string{"target", "idle", "standby", "survive"}
 
 const (
@@ -33,8 +33,8 @@ const (
 	idleMost    = 24 * time.Hour
 )
 
-// readScaling reads a group's policy; nil: it has none of ours, as a policy for people or
-// for another autoscaler.
+// readScaling parses a group's scaling policy. It returns nil if the policy has none of
+// Joule's keys, as when it is another autoscaler's.
 func readScaling(g *api.TaskGroup, s *Service) (*Scaling, error) {
 	if g == nil || g.Scaling == nil || g.Scaling.Enabled != nil && !*g.Scaling.Enabled {
 		return nil, nil
@@ -126,11 +126,11 @@ type Group struct {
 	Count   int
 	Index   uint64 // of the job's last change
 	Serves  *Service
-	Numbers map[string]int // of each allocation that is to run
+	Numbers map[string]int // the index of each allocation that is to run, by id
 }
 
-// Ending are the allocations that Nomad ends when the count falls by n: those with the
-// highest numbers.
+// Ending returns the allocations that Nomad stops when the count falls by n: those with the
+// highest indexes.
 func (g *Group) Ending(n int) []string {
 	last := slices.SortedFunc(maps.Keys(g.Numbers), func(a, b string) int {
 		return cmp.Or(cmp.Compare(g.Numbers[b], g.Numbers[a]), strings.Compare(a, b))
@@ -196,15 +196,15 @@ func allocIndex(name string) (n int) {
 	return n
 }
 
-// ErrBusy is returned while Nomad scales no job: a deployment is on its way, or the job has
-// changed meanwhile.
+// ErrBusy means that Nomad won't scale the job now: a deployment is running, or the job has
+// changed.
 var ErrBusy = errors.New("nomad scales the job later")
 
 // ErrMayNotScale is returned when Nomad refuses to scale a job for this client's token.
 var ErrMayNotScale = errors.New(`nomad refuses: the token's ACL policy must have the capability "scale-job" in the job's namespace`)
 
-// Scale has Nomad run so many tasks of a group, unless the job has changed since index. Why
-// is in the job's scaling events. Without a count there is only the event.
+// Scale sets a group's count, unless the job has changed since index. why appears in the
+// job's scaling events. With a nil count it only records an error event.
 func (c *Client) Scale(ctx context.Context, namespace, job, group string, count *int, index uint64, why string) error {
 	ctx, cancel := context.WithTimeout(ctx, c.timeout)
 	defer cancel()

@@ -82,7 +82,7 @@ func serviceOf(g *api.TaskGroup, t *api.Task) (*Service, error) {
 	return s, nil
 }
 
-// readService reads the block, which has no sense without a pool.
+// readService parses the service block, which needs a pool block; nil if there is none.
 func readService(config map[string]any) (*Service, error) {
 	block, err := singleBlock(config["service"])
 	if err != nil {
@@ -131,7 +131,7 @@ func readService(config map[string]any) (*Service, error) {
 	return s, err
 }
 
-// readLimit reads how many of something one task has at once.
+// readLimit parses a per-task limit such as max_concurrency, with a default.
 func readLimit(block map[string]any, key string, missing uint32) (uint32, error) {
 	v := block[key]
 	if v == nil {
@@ -165,7 +165,7 @@ func readNames(v any) ([]string, error) {
 	return names, nil
 }
 
-// isHostName takes what a browser sends as one: two labels or more, the last one no number.
+// isHostName reports whether s is a DNS name of two or more labels, and not an IP address.
 func isHostName(s string) bool {
 	labels := strings.Split(s, ".")
 	if len(s) > 253 || len(labels) < 2 || strings.Trim(labels[len(labels)-1], "0123456789") == "" {

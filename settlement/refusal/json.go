@@ -9,12 +9,12 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// strictJSON is Connect's JSON, but that it refuses a field that a request does not
-// have: a misspelt period would else be answered with everything there is.
+// strictJSON is Connect's JSON codec, except that it refuses unknown fields. A misspelt
+// filter would otherwise return everything.
 type strictJSON string // its name
 
-// StrictJSON has a handler refuse fields that it doesn't know, under both names by
-// which Connect looks for JSON.
+// StrictJSON makes a handler refuse unknown JSON fields. It registers the codec under both
+// names that Connect uses.
 func StrictJSON() connect.HandlerOption {
 	return connect.WithHandlerOptions(connect.WithCodec(strictJSON("json")), connect.WithCodec(strictJSON("json; charset=utf-8")))
 }

@@ -64,7 +64,7 @@ func (s *Server) GetCapacity(ctx context.Context, _ *joulev1.GetCapacityRequest)
 func (s *Server) sum(l *ledger.Ledger, nodes []nomad.Node) []*capacityOf {
 	var all []*capacityOf
 	standsBy := map[string]bool{} // by allocation
-	for _, h := range s.cfg.Witness.Known() {
+	for _, h := range s.cfg.Witness.Reports() {
 		if at, _ := l.Place(h.Lease); at.Slot == 0 && !at.Closed {
 			le, _ := l.Lease(h.Lease)
 			standsBy[le.Alloc] = true

@@ -186,7 +186,7 @@ func apiService(v *services.Service) *joulev1.Service {
 	for i := range v.Slots {
 		at := &v.Slots[i]
 		out.Slots = append(out.Slots, &joulev1.ServiceSlot{Slot: uint32(at.Number), LeaseId: uint64(at.Lease), Epoch: at.Epoch, Host: at.Host,
-			HostKey: at.Key[:], State: slotStates[at.State], Resting: at.Rests})
+			HostKey: at.Key[:], State: slotStates[at.State], Resting: at.Surplus})
 	}
 	return out
 }

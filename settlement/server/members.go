@@ -34,10 +34,10 @@ func (s *Server) hearMembers(ctx context.Context, sess *session, beat *joulev1.H
 	ack := &joulev1.HeartbeatAck{Number: beat.Number}
 	var strange ledger.LeaseID
 	err := s.node.ReadHere(func(l *ledger.Ledger) {
-		places, counts := s.cfg.Witness.Hear(l, sess.host.ID, heard, time.Duration(beat.TermMs)*time.Millisecond)
+		places, counts := s.cfg.Witness.Heartbeat(l, sess.host.ID, heard, time.Duration(beat.TermMs)*time.Millisecond)
 		for _, p := range places {
 			ack.Places = append(ack.Places, apiPlace(p))
-			if p.Strange {
+			if p.Foreign {
 				strange = p.Lease
 			}
 		}

@@ -17,7 +17,7 @@ const silentAfter = 2 * time.Second
 // members is what this server heard of each pool's members lately.
 func (s *Server) members(l *ledger.Ledger) map[ledger.PoolID][]witness.Heard {
 	out := map[ledger.PoolID][]witness.Heard{}
-	for _, h := range s.cfg.Witness.Known() {
+	for _, h := range s.cfg.Witness.Reports() {
 		if at, ok := l.Place(h.Lease); ok && !at.Closed {
 			out[at.Pool] = append(out[at.Pool], h)
 		}
@@ -127,7 +127,7 @@ func (s *Server) GetPool(ctx context.Context, r *joulev1.GetPoolRequest) (*joule
 	if err := s.node.Read(ctx, func(l *ledger.Ledger) error {
 		out.Members = names{l}.members(ledger.PoolID(p.Id), s.members(l)[ledger.PoolID(p.Id)])
 		for _, m := range out.Members {
-			h, _ := s.cfg.Witness.Heard(ledger.LeaseID(m.LeaseId))
+			h, _ := s.cfg.Witness.LastReport(ledger.LeaseID(m.LeaseId))
 			active, standby := perHour(l, ledger.LeaseID(m.LeaseId), h.Overtime)
 			out.PriceNusdPerHour += active + standby
 			out.StandbyPriceNusdPerHour += standby

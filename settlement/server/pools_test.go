@@ -26,13 +26,13 @@ func (f *fixture) movePools(cfg *server.Config, log *slog.Logger) {
 	w, agent := witness.New(), f.agent
 	w.Open()
 	cfg.Witness, cfg.ServerList = w, agent.ServerList
-	agent.Acknowledges(w)
+	agent.SetTermWitness(w)
 	loop := leader.New(f.node.LeaderTerm)
-	c, err := failover.New(failover.Default(), failover.Deps{Node: f.node, Witness: w, LeaderSince: loop.Since, Steady: func() time.Duration { return time.Hour },
+	c, err := failover.New(failover.Default(), failover.Deps{Node: f.node, Witness: w, LeaderSince: loop.Since, VotersStableFor: func() time.Duration { return time.Hour },
 		Ask: func(ctx context.Context, q []witness.Question) ([][]witness.Answer, int) {
 			return agent.Terms(ctx, w, q)
 		},
-		Tell: func(h wire.HostID, p witness.Place) { f.srv.Tell(h, p) }}, log)
+		Notify: func(h wire.HostID, p witness.Place) { f.srv.Tell(h, p) }}, log)
 	f.ok(err)
 	agent.SetController(c)
 	ctx, cancel := context.WithCancel(context.Background())

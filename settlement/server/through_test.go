@@ -169,7 +169,7 @@ func TestUsersThroughFailovers(t *testing.T) {
 
 	// Cut off from all servers the gateway goes on with what it last knew.
 	f.close()
-	for table.Heard() > 0 {
+	for table.ConnectedServers() > 0 {
 		time.Sleep(time.Millisecond)
 	}
 	r, err := http.NewRequest("GET", users.URL, nil)

@@ -6,14 +6,14 @@ import (
 	"strings"
 )
 
-// Address is where a service is reached, below the gateways' domain: GROUP.JOB.NAMESPACE,
-// each as a label of DNS.
+// Address returns a service's name below the gateways' domain: GROUP.JOB.NAMESPACE, each as
+// a DNS label.
 func Address(group, job, namespace string) string {
 	return label(group) + "." + label(job) + "." + label(namespace)
 }
 
-// FlatAddress is another one of a single label, GROUP--JOB--NAMESPACE, so that one
-// certificate for *.DOMAIN serves all.
+// FlatAddress returns a service's name as one label, GROUP--JOB--NAMESPACE, which a
+// certificate for *.DOMAIN covers.
 func FlatAddress(group, job, namespace string) string {
 	parts := []string{label(group), label(job), label(namespace)}
 	for _, p := range parts {
@@ -24,9 +24,9 @@ func FlatAddress(group, job, namespace string) string {
 	return label(strings.Join(parts, "--"))
 }
 
-// label keeps a name that DNS can have: up to 63 of a–z, 0–9 and -, the latter not at an
-// end. In another one what doesn't fit becomes -, and 8 digits of its SHA-256 follow, so
-// that names which then look alike stay apart.
+// label turns a name into a DNS label. A valid label stays as it is. Otherwise invalid
+// characters become hyphens, and 8 hex digits of the name's SHA-256 keep similar names
+// apart.
 func label(name string) string {
 	const most, digits = 63, 8
 	fits := strings.Map(func(r rune) rune {

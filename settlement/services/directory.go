@@ -1,7 +1,7 @@
-// Package services knows which pools serve users, at which address, and who holds their
-// slots now. What a pool serves is in its job, which Nomad keeps; the rest follows the
-// ledger and the hosts' heartbeats as this server has them, so every server can tell
-// gateways, whether it leads or not. Nothing of it is kept on disk.
+// Package services tracks which pools serve users, at which address, and who holds their
+// slots. It reads a pool's service from its Nomad job, and the rest from this server's
+// ledger and heartbeats, so followers can inform gateways as well as the leader. It keeps
+// nothing on disk.
 package services
 
 import (
@@ -18,34 +18,33 @@ import (
 	"github.com/joulecloud/joule/settlement/witness"
 )
 
-// Ledger is this server's.
+// Ledger is this server's copy of the ledger.
 type Ledger interface {
 	ReadHere(fn func(*ledger.Ledger)) error
 	PoolNews() <-chan struct{}
 	ChangedPools() (changed []ledger.PoolID, all bool)
 }
 
-// Jobs says what a task serves.
+// Jobs reads the definitions of services from Nomad.
 type Jobs interface {
 	Service(ctx context.Context, alloc, task string) (*nomad.Service, error)
 	Group(ctx context.Context, namespace, job, group string) (*nomad.Group, error)
 }
 
 const (
-	// lateEvery is how often it is looked whose heartbeat is overdue: a third of what makes
-	// one late.
+	// lateEvery is how often heartbeats are checked for being overdue.
 	lateEvery = 50 * time.Millisecond
-	// askAgain is after how long Nomad is asked again that didn't answer.
-	askAgain = time.Second
-	// asksMax is how many questions Nomad has at once.
-	asksMax = 8
-	// sleepsStill is how often Nomad is asked whether a job without tasks is there still,
-	// policyStill whether one has the same policy for its size: that changes without a new task.
-	sleepsStill = 10 * time.Second
-	policyStill = time.Minute
+	// retryAfter is the wait before a failed query to Nomad is retried.
+	retryAfter = time.Second
+	// queriesMax bounds the concurrent queries to Nomad.
+	queriesMax = 8
+	// emptyPollEvery is how often Nomad is asked whether a job without tasks still exists.
+	// policyPollEvery is the same for scaling policies, which change without a new task.
+	emptyPollEvery  = 10 * time.Second
+	policyPollEvery = time.Minute
 )
 
-// Directory has the services. It is safe for concurrent use.
+// Directory is the list of services. It is safe for concurrent use.
 type Directory struct {
 	ledger  Ledger
 	witness *witness.Witness
@@ -55,33 +54,33 @@ type Directory struct {
 	toOpen  chan []nomad.Group // the newest list of jobs that OpenPools hasn't seen
 	log     *slog.Logger
 
-	// Run's alone.
-	next    uint32 // number of the first member that it doesn't know
-	pools   map[ledger.PoolID]*pool
-	stale   map[ledger.PoolID]struct{} // to be read again
-	all     bool
-	asking  int
-	answers chan answer
-	lists   chan []nomad.Group
-	groups  []nomad.Group // the last list
-	listed  bool          // one has come, or failed to
-	matched ledger.PoolID // how many pools there were when it was last looked at
+	// Only Run's goroutine uses these.
+	nextMember uint32 // the first member of the ledger that isn't tracked yet
+	pools      map[ledger.PoolID]*pool
+	stale      map[ledger.PoolID]struct{} // to be read again
+	all        bool
+	asking     int
+	answers    chan answer
+	lists      chan []nomad.Group
+	groups     []nomad.Group // the last list
+	listed     bool          // the first listing has ended, well or not
+	matched    ledger.PoolID // the ledger's number of pools at the last matchJobs
 
 	mu       sync.Mutex
 	services map[ledger.PoolID]*Service
-	list     []*Service // of services; nil: to be made
+	list     []*Service // services, sorted; nil: to be rebuilt
 	whole    bool
 	changed  chan struct{}
-	rest     map[ledger.PoolID][]ledger.LeaseID // see Rest
+	surplus  map[ledger.PoolID][]ledger.LeaseID // see SetSurplus
 }
 
-// pool is one with open members, or one whose job has a service.
+// pool tracks a pool that has open members, or whose job has a service.
 type pool struct {
 	members []ledger.LeaseID
 	serves  *nomad.Service
 	asked   ledger.LeaseID // the newest member that Nomad was asked about; 0: its job
-	due     time.Time      // when it is to be asked again; zero: it isn't
-	known   bool           // it answered once
+	due     time.Time      // when to query Nomad again; zero: not scheduled
+	known   bool           // Nomad has answered at least once
 	index   uint64         // of its job's last change, as listed; 0: it isn't
 }
 
@@ -94,14 +93,13 @@ type answer struct {
 
 // New returns a directory that is empty until Run.
 func New(l Ledger, w *witness.Witness, jobs Jobs, log *slog.Logger) *Directory {
-	return &Directory{ledger: l, witness: w, changes: w.Subscribe(), jobs: jobs, log: log, next: 1, all: true, pools: map[ledger.PoolID]*pool{},
+	return &Directory{ledger: l, witness: w, changes: w.Subscribe(), jobs: jobs, log: log, nextMember: 1, all: true, pools: map[ledger.PoolID]*pool{},
 		stale: map[ledger.PoolID]struct{}{}, answers: make(chan answer), lists: make(chan []nomad.Group), toOpen: make(chan []nomad.Group, 1),
-		services: map[ledger.PoolID]*Service{}, changed: make(chan struct{}), rest: map[ledger.PoolID][]ledger.LeaseID{}}
+		services: map[ledger.PoolID]*Service{}, changed: make(chan struct{}), surplus: map[ledger.PoolID][]ledger.LeaseID{}}
 }
 
-// Services returns all of them by pool, whether that is the whole list, which it isn't until
-// Nomad has said what each pool serves, and what is closed at the next change. The list is
-// not to be changed.
+// Services returns the services in the order of their pools; don't modify the list. whole
+// is false until Nomad has answered for every pool. changed is closed at the next change.
 func (d *Directory) Services() (list []*Service, whole bool, changed <-chan struct{}) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -140,26 +138,26 @@ func (d *Directory) Run(ctx context.Context) {
 		case <-d.changes.Changed():
 		case <-tick.C:
 		case a := <-d.answers:
-			d.take(ctx, a)
+			d.applyAnswer(ctx, a)
 		case <-ctx.Done():
 			return
 		}
-		d.look(time.Now())
-		d.ask(ctx, &asks, time.Now())
+		d.refresh(time.Now())
+		d.queryNomad(ctx, &asks, time.Now())
 	}
 }
 
-// look reads what changed.
-func (d *Directory) look(now time.Time) {
+// refresh rereads the pools that have changed in the ledger, and publishes the result.
+func (d *Directory) refresh(now time.Time) {
 	changed, all := d.ledger.ChangedPools()
 	d.all = d.all || all
 	for _, id := range changed {
 		d.stale[id] = struct{}{}
 	}
-	d.changes.Drain() // whoever it is about: all states are looked at
+	d.changes.Drain() // publish rechecks every member anyway
 	next := map[ledger.PoolID]*Service{}
 	err := d.ledger.ReadHere(func(l *ledger.Ledger) {
-		d.follow(l)
+		d.trackNewMembers(l)
 		d.matchJobs(l, now)
 		if d.all {
 			for id := range d.pools {
@@ -171,17 +169,17 @@ func (d *Directory) look(now time.Time) {
 		}
 	})
 	if err != nil {
-		return // it hasn't read its data yet, or is about to end: later
+		return // the node is starting or stopping
 	}
 	d.all = false
 	clear(d.stale)
 	d.publish(next, now)
 }
 
-// follow takes note of leases that were opened in pools.
-func (d *Directory) follow(l *ledger.Ledger) {
-	for ; d.next <= l.MemberCount(); d.next++ {
-		id := l.MemberLease(d.next)
+// trackNewMembers adds the leases that have joined pools since the last call.
+func (d *Directory) trackNewMembers(l *ledger.Ledger) {
+	for ; d.nextMember <= l.MemberCount(); d.nextMember++ {
+		id := l.MemberLease(d.nextMember)
 		if p, ok := l.Place(id); ok && !p.Closed {
 			if d.pools[p.Pool] == nil {
 				d.pools[p.Pool] = &pool{}
@@ -233,7 +231,8 @@ func (d *Directory) read(l *ledger.Ledger, id ledger.PoolID, now time.Time) *Ser
 		Address: Address(p.serves.Group, p.serves.Job, p.serves.Namespace), Flat: FlatAddress(p.serves.Group, p.serves.Job, p.serves.Namespace)}
 }
 
-// publish gives out what was read, and looks anew at what the holders of all slots do.
+// publish stores the reread services, updates every member's state from the heartbeats, and
+// wakes watchers if anything has changed.
 func (d *Directory) publish(next map[ledger.PoolID]*Service, now time.Time) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -246,10 +245,10 @@ func (d *Directory) publish(next map[ledger.PoolID]*Service, now time.Time) {
 			delete(d.services, id)
 			continue
 		}
-		d.services[id] = s.resting(d.rest[id])
+		d.services[id] = s.withSurplus(d.surplus[id])
 	}
 	for id, s := range d.services {
-		if again := s.again(d.witness, now); again != s {
+		if again := s.withCurrentStates(d.witness, now); again != s {
 			d.services[id], news = again, true
 		}
 	}
@@ -257,7 +256,7 @@ func (d *Directory) publish(next map[ledger.PoolID]*Service, now time.Time) {
 		d.whole, news = true, true
 	}
 	if news {
-		d.told()
+		d.notifyChanged()
 	}
 }
 
@@ -271,14 +270,15 @@ func (d *Directory) complete() bool {
 	return d.listed
 }
 
-// ask has Nomad say what pools serve that have a new member: their job may be another.
-func (d *Directory) ask(ctx context.Context, asks *sync.WaitGroup, now time.Time) {
+// queryNomad starts a query for the service of each pool that is due or has a new member,
+// whose job may be a new version.
+func (d *Directory) queryNomad(ctx context.Context, asks *sync.WaitGroup, now time.Time) {
 	for id, p := range d.pools {
 		var newest ledger.LeaseID
 		if len(p.members) > 0 {
 			newest = p.members[len(p.members)-1]
 		}
-		if d.asking >= asksMax {
+		if d.asking >= queriesMax {
 			return
 		}
 		if p.asked == newest && (p.due.IsZero() || now.Before(p.due)) {
@@ -289,7 +289,7 @@ func (d *Directory) ask(ctx context.Context, asks *sync.WaitGroup, now time.Time
 		asks.Go(func() {
 			a := answer{pool: id, lease: newest}
 			if newest == 0 {
-				a.serves, a.err = d.sleeper(ctx, id)
+				a.serves, a.err = d.serviceOfEmptyPool(ctx, id)
 			} else {
 				var le ledger.Lease
 				if a.err = d.ledger.ReadHere(func(l *ledger.Ledger) { le, _ = l.Lease(newest) }); a.err == nil {
@@ -304,8 +304,8 @@ func (d *Directory) ask(ctx context.Context, asks *sync.WaitGroup, now time.Time
 	}
 }
 
-// take takes Nomad's answer.
-func (d *Directory) take(ctx context.Context, a answer) {
+// applyAnswer stores Nomad's answer about a pool, and schedules the next query.
+func (d *Directory) applyAnswer(ctx context.Context, a answer) {
 	d.asking--
 	p := d.pools[a.pool]
 	if p == nil || p.asked != a.lease {
@@ -315,26 +315,27 @@ func (d *Directory) take(ctx context.Context, a answer) {
 	case a.err == nil:
 		p.serves = a.serves
 	case errors.Is(a.err, nomad.ErrNoAllocation), errors.Is(a.err, nomad.ErrBadTerms):
-		// Another member will come. What the pool served before, its others go on serving.
+		// Keep the previous definition: the other members still serve it.
 	default:
-		p.due = time.Now().Add(askAgain)
+		p.due = time.Now().Add(retryAfter)
 		d.log.LogAttrs(ctx, slog.LevelDebug, "what a pool serves isn't known yet", slog.Uint64("pool", uint64(a.pool)), slog.Any("error", a.err))
 		return
 	}
 	p.known = true
 	d.stale[a.pool] = struct{}{}
 	if p.serves != nil && p.serves.Scaling != nil {
-		p.due = time.Now().Add(policyStill)
+		p.due = time.Now().Add(policyPollEvery)
 	}
 	if a.lease == 0 {
-		if p.due = time.Now().Add(sleepsStill); p.serves == nil && len(p.members) == 0 {
+		if p.due = time.Now().Add(emptyPollEvery); p.serves == nil && len(p.members) == 0 {
 			delete(d.pools, a.pool)
 		}
 	}
 }
 
-// sleeper says what a pool without members serves once it has some; nil: its job has ended.
-func (d *Directory) sleeper(ctx context.Context, id ledger.PoolID) (*nomad.Service, error) {
+// serviceOfEmptyPool reads the service of a pool without members from its job; nil if the
+// job has ended.
+func (d *Directory) serviceOfEmptyPool(ctx context.Context, id ledger.PoolID) (*nomad.Service, error) {
 	var namespace, job, group string
 	if err := d.ledger.ReadHere(func(l *ledger.Ledger) {
 		p, _ := l.Pool(id)
@@ -351,25 +352,25 @@ func (d *Directory) sleeper(ctx context.Context, id ledger.PoolID) (*nomad.Servi
 	return g.Serves, nil
 }
 
-// Rest says which members of a pool get nothing new to do, since they are about to give
-// their slots up. It is the leader's to say.
-func (d *Directory) Rest(id ledger.PoolID, leases []ledger.LeaseID) {
+// SetSurplus marks the members that are about to give up their slots, so that gateways send
+// them no new requests. Only the leader calls it.
+func (d *Directory) SetSurplus(id ledger.PoolID, leases []ledger.LeaseID) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if slices.Equal(d.rest[id], leases) {
+	if slices.Equal(d.surplus[id], leases) {
 		return
 	}
-	if d.rest[id] = leases; len(leases) == 0 {
-		delete(d.rest, id)
+	if d.surplus[id] = leases; len(leases) == 0 {
+		delete(d.surplus, id)
 	}
 	if s := d.services[id]; s != nil {
-		d.services[id] = s.resting(leases)
-		d.told()
+		d.services[id] = s.withSurplus(leases)
+		d.notifyChanged()
 	}
 }
 
-// told says that the services have changed; mu is held.
-func (d *Directory) told() {
+// notifyChanged wakes the watchers of Services; mu is held.
+func (d *Directory) notifyChanged() {
 	d.list = nil
 	close(d.changed)
 	d.changed = make(chan struct{})

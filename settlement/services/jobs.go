@@ -24,15 +24,15 @@ const (
 	listPausePerJob = time.Millisecond
 )
 
-// FollowJobs has the directory know each service for as long as its job exists. Call it before
-// Run.
+// FollowJobs makes the directory list each service for as long as its job exists, even
+// without tasks. Call it before Run.
 func (d *Directory) FollowJobs(src *JobSource) { d.source = src }
 
 // listJobs hands each list of jobs to Run, until ctx ends.
 func (d *Directory) listJobs(ctx context.Context) {
 	var groups []nomad.Group
 	for failing := false; ; {
-		pause := askAgain
+		pause := retryAfter
 		next, err := d.source.Next(ctx)
 		if err == nil {
 			groups, pause = next, listPause+time.Duration(len(next))*listPausePerJob

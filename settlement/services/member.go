@@ -21,7 +21,7 @@ const (
 )
 
 func (s *Service) memberState(w *witness.Witness, lease ledger.LeaseID, now time.Time) MemberState {
-	h, heard := w.Heard(lease)
+	h, heard := w.LastReport(lease)
 	switch {
 	case !heard:
 		return Silent

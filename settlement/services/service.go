@@ -9,31 +9,31 @@ import (
 	"github.com/joulecloud/joule/settlement/witness"
 )
 
-// Service is a pool whose tasks serve users. It is not changed once it is given away.
+// Service is a pool whose tasks serve users. It is immutable once published.
 type Service struct {
 	nomad.Service
 	Pool     ledger.PoolID
 	Customer string
 	Address  string     // below the gateways' domain
-	Flat     string     // another one, of a single label
+	Flat     string     // a second address, of a single label
 	Slots    []Slot     // those that somebody holds
 	Keys     [][32]byte // of all hosts with a member, standbys too
 	Members  []ledger.LeaseID
 	States   []MemberState // of Members
 }
 
-// Slot is one that a lease holds, as this server has it.
+// Slot is a held slot, as this server sees it.
 type Slot struct {
-	Number uint16
-	Lease  ledger.LeaseID
-	Epoch  uint32
-	Host   string
-	Key    [32]byte // the host's
-	State  State
-	Rests  bool // it gets nothing new to do (see Directory.Rest)
+	Number  uint16
+	Lease   ledger.LeaseID
+	Epoch   uint32
+	Host    string
+	Key     [32]byte // the host's
+	State   State
+	Surplus bool // it gets no new requests (see Directory.SetSurplus)
 }
 
-// State is what the slot's holder does, by its own last word.
+// State is what a slot's holder last reported.
 type State uint8
 
 // The states.
@@ -44,9 +44,9 @@ const (
 	Late // it ran, and its heartbeat is overdue
 )
 
-// stateOf judges by the witness and the clock alone.
+// stateOf derives a holder's state from its last heartbeat.
 func stateOf(w *witness.Witness, lease ledger.LeaseID, epoch uint32, now time.Time) State {
-	h, ok := w.Heard(lease)
+	h, ok := w.LastReport(lease)
 	switch {
 	case !ok:
 		return Unheard
@@ -74,8 +74,9 @@ func slots(l *ledger.Ledger, w *witness.Witness, id ledger.PoolID, now time.Time
 	return out
 }
 
-// again returns the service with its members' present states; itself where none changed.
-func (s *Service) again(w *witness.Witness, now time.Time) *Service {
+// withCurrentStates returns a copy with the members' present states, or s if none has
+// changed.
+func (s *Service) withCurrentStates(w *witness.Witness, now time.Time) *Service {
 	next := s
 	for i := range s.Slots {
 		if st := stateOf(w, s.Slots[i].Lease, s.Slots[i].Epoch, now); st != s.Slots[i].State {
@@ -100,18 +101,18 @@ func (s *Service) again(w *witness.Witness, now time.Time) *Service {
 	return next
 }
 
-// resting returns the service with those leases, and no others, getting nothing new to do;
-// itself where that is so.
-func (s *Service) resting(leases []ledger.LeaseID) *Service {
+// withSurplus returns a copy in which exactly these leases are surplus, or s if they
+// already are.
+func (s *Service) withSurplus(leases []ledger.LeaseID) *Service {
 	next := s
 	for i := range s.Slots {
-		if rests := slices.Contains(leases, s.Slots[i].Lease); rests != s.Slots[i].Rests {
+		if rests := slices.Contains(leases, s.Slots[i].Lease); rests != s.Slots[i].Surplus {
 			if next == s {
 				c := *s
 				c.Slots = slices.Clone(s.Slots)
 				next = &c
 			}
-			next.Slots[i].Rests = rests
+			next.Slots[i].Surplus = rests
 		}
 	}
 	return next

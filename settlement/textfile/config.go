@@ -5,28 +5,29 @@ import (
 	"fmt"
 )
 
-// What an HCL file may have: whoever decodes it takes a stack for the one, and the square of
-// the other.
+// Limits on an HCL file. The decoder recurses once per level of nesting, and takes
+// quadratic time in the length of a list.
 const (
 	nestingMax = 100  // brackets within one another
 	listMax    = 1000 // values of a list
 )
 
-// ReadConfig is Read for an HCL file with so many bytes at the most.
-func ReadConfig(path string, most int64) ([]byte, error) {
-	b, err := read(path, most)
+// ReadConfig is Read for an HCL file of at most bytesMax bytes. It also checks nestingMax and
+// listMax.
+func ReadConfig(path string, bytesMax int64) ([]byte, error) {
+	b, err := read(path, bytesMax)
 	if err != nil {
 		return nil, err
 	}
-	if line, fault := shape(b); fault != "" {
+	if line, fault := checkNesting(b); fault != "" {
 		return nil, fmt.Errorf("%s:%d: %s", path, line, fault)
 	}
 	return b, nil
 }
 
-// shape finds where a file has more than it may; "": nowhere. Strings and comments are left
-// out, but for those of several lines.
-func shape(b []byte) (line int, fault string) {
+// checkNesting returns the first line at which a file exceeds nestingMax or listMax, and a
+// message; "" if there is none. It skips single-line strings and comments.
+func checkNesting(b []byte) (line int, fault string) {
 	var values []int // of each bracket that is open
 	for text := range bytes.Lines(b) {
 		line++

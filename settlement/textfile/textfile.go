@@ -17,8 +17,8 @@ import (
 	"unicode/utf8"
 )
 
-// How large a file may be: a program's configuration; what that names, as tokens, keys,
-// certificates and logins.
+// Size limits: ConfigMax for a configuration file, BytesMax for the files that it names,
+// such as tokens and certificates.
 const (
 	ConfigMax = 1 << 20
 	BytesMax  = 16 << 20
@@ -72,7 +72,7 @@ func Decode(b []byte) ([]byte, error) {
 	case len(b) >= 4 && b[0] == 0 && b[1] != 0 && b[2] == 0 && b[3] != 0:
 		return fromUTF16(b, binary.BigEndian)
 	}
-	if at := invalid(b); at >= 0 {
+	if at := firstInvalid(b); at >= 0 {
 		line := 1 + bytes.Count(b[:at], []byte{'\n'})
 		if b[at] == 0 {
 			return nil, fmt.Errorf("line %d: has a NUL byte, so this is no text", line)
@@ -82,8 +82,8 @@ func Decode(b []byte) ([]byte, error) {
 	return plainLines(b), nil
 }
 
-// invalid is where the first byte that is no text stands; -1: nowhere.
-func invalid(b []byte) int {
+// firstInvalid returns the offset of the first NUL or invalid UTF-8, or -1.
+func firstInvalid(b []byte) int {
 	nul := bytes.IndexByte(b, 0)
 	if utf8.Valid(b) {
 		return nul
@@ -119,14 +119,14 @@ func plainLines(b []byte) []byte {
 	return bytes.ReplaceAll(bytes.ReplaceAll(b, []byte("\r\n"), []byte("\n")), []byte("\r"), []byte("\n"))
 }
 
-// Trim takes blanks and characters that nobody sees off both ends of a word, as
-// copying from a page or a chat adds them.
+// Trim removes white space and invisible characters from both ends, as copying from a page
+// or a chat adds them.
 func Trim(s string) string {
 	return strings.TrimFunc(s, func(r rune) bool { return unicode.IsSpace(r) || hidden(r) })
 }
 
-// Hidden names the first character of s that nobody sees, as "\u200b"; "" where there
-// is none. An ordinary blank is seen.
+// Hidden returns the first invisible character of s as an escape such as \u200b, or "". An
+// ordinary space counts as visible.
 func Hidden(s string) string {
 	for _, r := range s {
 		if r != ' ' && (hidden(r) || unicode.IsSpace(r) || unicode.In(r, unicode.Variation_Selector, unicode.Other_Default_Ignorable_Code_Point)) {

@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	// pieceBytes is what one stream sends before another has its turn: with its header two
-	// records of TLS.
+	// pieceBytes is the most that a stream sends before another gets a turn. With its header it
+	// fills two TLS records.
 	pieceBytes = 32<<10 - frameHeader
 	// backlog is how many streams may wait for the other end at once.
 	backlog = 256
@@ -37,14 +37,14 @@ func carrierConfig(closeWait time.Duration) *yamux.Config {
 		Logger:              log.New(io.Discard, "", 0)} // what goes wrong is returned as well
 }
 
-// conn is a stream.
+// conn is a yamux stream with aborts and an adaptive receive window.
 type conn struct {
 	*yamux.Stream
-	session *yamux.Session
-	wire    *framed
-	heard   sync.Once // that the other end aborted it
-	closed  sync.Once
-	window  window
+	session  *yamux.Session
+	wire     *framed
+	ackReset sync.Once // acknowledges the other end's abort once
+	closed   sync.Once
+	window   window
 }
 
 func newConn(s *yamux.Stream, session *yamux.Session, wire *framed) *conn {
@@ -53,15 +53,15 @@ func newConn(s *yamux.Stream, session *yamux.Session, wire *framed) *conn {
 
 // Close implements net.Conn.
 func (c *conn) Close() error {
-	c.window.close(c.wire.room)
+	c.window.close(c.wire.budget)
 	// If the other end has aborted the stream, the carrier's Close sends nothing. A read sends
 	// the acknowledgement that the other end waits for, and returns once that end has closed.
 	defer c.closed.Do(func() { go func() { _, _ = c.Read(nil) }() })
 	return c.Stream.Close()
 }
 
-// Abort ends a stream so that the other end doesn't take what it has read for the whole. A
-// connection that is none of this package's is closed.
+// Abort resets a stream, so that the other end reads an error instead of a clean end. Other
+// kinds of connection are just closed.
 func Abort(c net.Conn) {
 	if s, ok := c.(*conn); ok {
 		s.wire.reset(s.StreamID())
@@ -69,8 +69,8 @@ func Abort(c net.Conn) {
 	_ = c.Close()
 }
 
-// Read says io.EOF only where the other end closed the stream. The carrier says so of a
-// connection that broke, too, and then half an answer would look like a whole one.
+// Read returns io.EOF only if the other end has closed the stream. yamux also returns it
+// for a broken connection, which would make a truncated answer look complete.
 func (c *conn) Read(b []byte) (int, error) {
 	began := time.Now()
 	n, err := c.Stream.Read(b)
@@ -78,20 +78,19 @@ func (c *conn) Read(b []byte) (int, error) {
 		err = io.ErrUnexpectedEOF
 	}
 	if errors.Is(err, yamux.ErrConnectionReset) {
-		c.heard.Do(func() { c.wire.reset(c.StreamID()) }) // the other end waits for a last word before it forgets the stream
+		c.ackReset.Do(func() { c.wire.reset(c.StreamID()) }) // the other end keeps the stream until this arrives
 	}
 	if n > 0 {
-		if more := c.window.took(n, time.Since(began), n < len(b), c.wire.room); more > 0 {
+		if more := c.window.consume(n, time.Since(began), n < len(b), c.wire.budget); more > 0 {
 			c.wire.grant(c.StreamID(), more)
 		}
 	}
 	return n, err
 }
 
-// Shrink gives back the memory that a connection needs only while it is in use. Call it
-// between two uses; a small buffer is worth keeping.
+// Shrink frees an idle stream's receive buffer, if that may have grown.
 func (c *conn) Shrink() {
-	if c.window.loose() {
+	if c.window.shouldShrink() {
 		c.Stream.Shrink()
 	}
 }

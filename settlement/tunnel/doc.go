@@ -1,9 +1,9 @@
-// Package tunnel carries users' connections from gateways to hosts that have no open
-// port. A host dials out to each gateway, TLS 1.3 with a key on either side that the
-// settlement servers vouch for, and many streams share that connection. Each stream
-// begins with the lease and the epoch that it is for; the host takes it or refuses it
-// before the task hears a byte, so whatever fails until then may be tried again.
+// Package tunnel carries users' connections from gateways to hosts that have no open port.
+// A host dials each gateway over TLS 1.3; both ends know each other's key from the
+// settlement servers. Many streams share that connection. Each stream begins with a lease
+// and an epoch, and the host accepts or refuses it before the task gets a byte, so a
+// failure up to then is safe to retry.
 //
-// The gateway's end is Gateway, the host's is Uplink. What carries the streams (yamux)
-// shows in neither, so that another carrier can take its place.
+// Gateway is the gateway's end, Uplink the host's. Neither exposes the multiplexer (yamux,
+// the "carrier").
 package tunnel

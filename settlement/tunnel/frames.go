@@ -9,15 +9,15 @@ import (
 	"github.com/joulecloud/joule/keepalive"
 )
 
-// framed sends a frame of the carrier in one piece. The carrier writes its header first and
-// then what is in it: two records of TLS and two calls of the kernel for each. Of windows it
-// has its own word.
+// framed sits between yamux and TLS. It joins a frame's header and payload, which yamux
+// writes separately, into one write. It also replaces yamux's window updates with those of
+// window.
 type framed struct {
 	net.Conn
-	room *room // for the windows of its streams
-	mu   sync.Mutex
-	held bool // the frame's header, in buf
-	buf  []byte
+	budget *budget // for the windows of its streams
+	mu     sync.Mutex
+	held   bool // buf has a header that waits for its payload
+	buf    []byte
 }
 
 // The carrier's header: version, type, flags, stream, length.
@@ -28,20 +28,20 @@ const (
 	flagReset     = 8
 )
 
-// reset has the other end hear that a stream is broken, for which the carrier has no call.
-func (f *framed) reset(stream uint32) { f.tell(flagReset, stream, 0) }
+// reset sends a stream reset, for which yamux has no method.
+func (f *framed) reset(stream uint32) { f.writeControl(flagReset, stream, 0) }
 
-// grant lets the other end send more.
-func (f *framed) grant(stream, bytes uint32) { f.tell(0, stream, bytes) }
+// grant sends a window update.
+func (f *framed) grant(stream, bytes uint32) { f.writeControl(0, stream, bytes) }
 
-func (f *framed) tell(flag byte, stream, bytes uint32) {
+func (f *framed) writeControl(flag byte, stream, bytes uint32) {
 	b := make([]byte, frameHeader)
 	b[1], b[3] = frameOfWindow, flag
 	binary.BigEndian.PutUint32(b[4:], stream)
 	binary.BigEndian.PutUint32(b[8:], bytes)
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	_, _ = f.Conn.Write(b) // else the whole connection is broken, which says the same
+	_, _ = f.Conn.Write(b) // a failed write breaks every stream anyway
 }
 
 // Read fails once nothing has arrived for keepalive.Limit, which ends the connection. A
@@ -60,7 +60,7 @@ func (f *framed) Write(b []byte) (int, error) {
 			return len(b), nil
 		}
 		if len(b) == frameHeader && b[1] == frameOfWindow {
-			return f.flags(b)
+			return f.writeFlagsOnly(b)
 		}
 		return f.Conn.Write(b)
 	}
@@ -70,8 +70,9 @@ func (f *framed) Write(b []byte) (int, error) {
 	return max(n-frameHeader, 0), err
 }
 
-// flags sends a frame that tells of a stream's beginning or end without the window in it.
-func (f *framed) flags(b []byte) (int, error) {
+// writeFlagsOnly forwards a yamux window frame with its increment cleared, for the sake of
+// its flags (SYN, FIN). It drops one without flags.
+func (f *framed) writeFlagsOnly(b []byte) (int, error) {
 	if binary.BigEndian.Uint16(b[2:]) == 0 {
 		return len(b), nil
 	}

@@ -16,32 +16,32 @@ import (
 	"github.com/hashicorp/yamux"
 )
 
-// uplinksMax is how many connections one host may have: two of each of its relays, of which
-// every one that has handed over lives on with its last download, and some that a router has
-// forgotten.
+// uplinksMax bounds one host's connections. Each relay has two, a replaced relay lives on
+// until its last download ends, and dead connections take time to be noticed.
 const uplinksMax = 32
 
 // answerWait is how long a host may take to say whether it takes a stream.
 const answerWait = 5 * time.Second
 
-// strangersMax bounds connections that haven't shown their key yet.
-const strangersMax = 1024
+// handshakesMax bounds the connections that aren't authenticated yet.
+const handshakesMax = 1024
 
 // ErrNotConnected is returned for a host that has no connection to this gateway.
 var ErrNotConnected = errors.New("the host isn't connected to this gateway")
 
-// Gateway is the end of the tunnels that users come to. It is safe for concurrent use.
+// Gateway accepts hosts' tunnels and opens streams through them. It is safe for concurrent
+// use.
 type Gateway struct {
-	tls       *tls.Config
-	known     func(ed25519.PublicKey) bool
-	strangers chan struct{}
-	windows   *room // for those of all streams
+	tls        *tls.Config
+	known      func(ed25519.PublicKey) bool
+	handshakes chan struct{}
+	windows    *budget // shared by all streams
 
 	mu      sync.Mutex
 	hosts   map[[ed25519.PublicKeySize]byte][]*uplink
 	changed chan struct{}
 	closed  bool
-	doing   sync.WaitGroup
+	serving sync.WaitGroup
 }
 
 // NewGateway returns a gateway with that key; known says whether a key is an enrolled host's.
@@ -50,41 +50,42 @@ func NewGateway(key ed25519.PrivateKey, known func(ed25519.PublicKey) bool) (*Ga
 	if err != nil {
 		return nil, err
 	}
-	return &Gateway{tls: cfg, known: known, strangers: make(chan struct{}, strangersMax), windows: newRoom(gatewayRoom, nil), changed: make(chan struct{}),
+	return &Gateway{tls: cfg, known: known, handshakes: make(chan struct{}, handshakesMax), windows: newBudget(gatewayBudget, nil), changed: make(chan struct{}),
 		hosts: map[[ed25519.PublicKeySize]byte][]*uplink{}}, nil
 }
 
-// TLS is what a listener that users share with hosts needs for a client that asks for
-// Protocol. Its connections go to Take.
+// TLS returns the configuration for clients that ask for Protocol on a port shared with
+// users. Pass their connections to Take.
 func (g *Gateway) TLS() *tls.Config { return g.tls }
 
-// Serve takes hosts from a listener of their own until that is closed.
+// Serve accepts hosts on a listener of their own until it is closed.
 func (g *Gateway) Serve(ln net.Listener) error {
 	for {
 		c, err := ln.Accept()
 		if err != nil {
 			return err
 		}
-		g.doing.Go(func() { g.Take(tls.Server(c, g.tls)) })
+		g.serving.Go(func() { g.Take(tls.Server(c, g.tls)) })
 	}
 }
 
 // Take serves a host's connection until it ends, and closes it.
 func (g *Gateway) Take(c *tls.Conn) {
-	u, key, err := g.welcome(c)
+	u, key, err := g.handshake(c)
 	if err != nil {
-		_ = c.Close() // a stranger's fault, which he has heard
+		_ = c.Close() // the caller has been told why
 		return
 	}
 	<-u.session.CloseChan()
 	g.remove(key, u)
 }
 
-// welcome finds out who calls, and says whether he is taken.
-func (g *Gateway) welcome(c *tls.Conn) (*uplink, ed25519.PublicKey, error) {
+// handshake authenticates a host by its key, tells it whether it is accepted, and registers
+// its connection.
+func (g *Gateway) handshake(c *tls.Conn) (*uplink, ed25519.PublicKey, error) {
 	select {
-	case g.strangers <- struct{}{}:
-		defer func() { <-g.strangers }()
+	case g.handshakes <- struct{}{}:
+		defer func() { <-g.handshakes }()
 	default:
 		return nil, nil, errors.New("too many connections at once")
 	}
@@ -97,19 +98,19 @@ func (g *Gateway) welcome(c *tls.Conn) (*uplink, ed25519.PublicKey, error) {
 		return nil, nil, err
 	}
 	refuse := func(r *Refused) (*uplink, ed25519.PublicKey, error) {
-		return nil, nil, errors.Join(r, answer(c, r.Reason, r.Message))
+		return nil, nil, errors.Join(r, writeAnswer(c, r.Reason, r.Message))
 	}
 	if !g.known(key) {
 		return refuse(&Refused{UnknownHost, "the settlement servers have told this gateway of no host with this key: a new one is known within seconds"})
 	}
-	if r := g.room(key); r != nil {
+	if r := g.checkCapacity(key); r != nil {
 		return refuse(r)
 	}
-	if err := answer(c, taken, ""); err != nil {
+	if err := writeAnswer(c, accepted, ""); err != nil {
 		return nil, nil, err
 	}
 	_ = c.SetDeadline(time.Time{})
-	wire := &framed{Conn: c, room: newRoom(connectionRoom, g.windows)}
+	wire := &framed{Conn: c, budget: newBudget(connectionBudget, g.windows)}
 	session, err := yamux.Client(wire, carrierConfig(gatewayCloseWait))
 	if err != nil {
 		return nil, nil, err
@@ -122,8 +123,8 @@ func (g *Gateway) welcome(c *tls.Conn) (*uplink, ed25519.PublicKey, error) {
 	return u, key, g.add(key, u)
 }
 
-// room says why one more connection of a host isn't taken.
-func (g *Gateway) room(key ed25519.PublicKey) *Refused {
+// checkCapacity returns why one more connection of a host is refused, or nil.
+func (g *Gateway) checkCapacity(key ed25519.PublicKey) *Refused {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	switch {
@@ -186,18 +187,17 @@ func (g *Gateway) uplinks(host ed25519.PublicKey) []*uplink {
 	return all
 }
 
-// To gives the way to a host.
+// To returns a dialer for the tasks of a host.
 func (g *Gateway) To(host ed25519.PublicKey) Host { return Host{g, host} }
 
-// Host is the way to one.
+// Host opens streams to one host.
 type Host struct {
 	g   *Gateway
 	key ed25519.PublicKey
 }
 
-// Open connects to the task of a lease that holds its slot under epoch. Whatever the error
-// is, the task has heard nothing: *Refused where the host said no, ErrNotConnected, that of
-// ctx, or what became of the connection.
+// Open connects to the task of a lease that holds its slot under epoch. After any error,
+// the task has received nothing. The error is *Refused if the host declined.
 func (h Host) Open(ctx context.Context, lease uint64, epoch uint32) (net.Conn, error) {
 	err := ErrNotConnected
 	for _, u := range h.g.uplinks(h.key) {
@@ -213,11 +213,11 @@ func (h Host) Open(ctx context.Context, lease uint64, epoch uint32) (net.Conn, e
 	return nil, err
 }
 
-// uplink is a host's connection, as its gateway has it.
+// uplink is the gateway's end of one connection from a host.
 type uplink struct {
 	session *yamux.Session
 	wire    *framed
-	opening chan struct{} // as many as may wait for the host's answer
+	opening chan struct{} // bounds the streams that wait for the host's answer
 }
 
 type opened struct {
@@ -226,8 +226,8 @@ type opened struct {
 	panicked string // the value and stack of a panic
 }
 
-// open waits no longer than ctx, though the carrier would. What it leaves behind at a host
-// that doesn't answer is bounded.
+// open opens a stream, and returns when ctx ends although yamux can't be cancelled. At most
+// backlog such abandoned opens stay behind.
 func (u *uplink) open(ctx context.Context, lease uint64, epoch uint32) (net.Conn, error) {
 	select {
 	case u.opening <- struct{}{}:
@@ -302,5 +302,5 @@ func (g *Gateway) Close() {
 	for _, u := range all {
 		_ = u.session.Close()
 	}
-	g.doing.Wait()
+	g.serving.Wait()
 }

@@ -23,10 +23,10 @@ const (
 
 // Uplink is a host's connection to a gateway. It is safe for concurrent use.
 type Uplink struct {
-	session *yamux.Session
-	wire    *framed
-	asked   chan asked
-	done    sync.WaitGroup
+	session  *yamux.Session
+	wire     *framed
+	incoming chan incoming
+	done     sync.WaitGroup
 }
 
 // Request says what a stream is for. Answer it with Take or Refuse, once, before anything
@@ -37,21 +37,21 @@ type Request struct {
 	conn  net.Conn
 }
 
-type asked struct {
+type incoming struct {
 	Request
 	conn net.Conn
 }
 
-// Take has the gateway send what the user says.
-func (r Request) Take() error { return answer(r.conn, taken, "") }
+// Take accepts the stream; the gateway then sends the user's bytes.
+func (r Request) Take() error { return writeAnswer(r.conn, accepted, "") }
 
 // Refuse ends the stream; the gateway tries another host. message is for the log of the
 // gateway and tells no secrets.
 func (r Request) Refuse(why Reason, message string) error {
-	if why == taken {
+	if why == accepted {
 		why = NotRunning
 	}
-	err := answer(r.conn, why, message)
+	err := writeAnswer(r.conn, why, message)
 	if cerr := r.conn.Close(); err == nil {
 		err = cerr
 	}
@@ -71,7 +71,7 @@ func Dial(ctx context.Context, addr string, gateway ed25519.PublicKey, host ed25
 	if err != nil {
 		return fail(err)
 	}
-	// The gateway's first word is whether it takes us.
+	// The gateway first answers whether it accepts this host.
 	stop := context.AfterFunc(ctx, func() { _ = c.SetDeadline(time.Unix(1, 0)) })
 	err = readAnswer(c)
 	if !stop() && err == nil {
@@ -81,13 +81,13 @@ func Dial(ctx context.Context, addr string, gateway ed25519.PublicKey, host ed25
 		_ = c.Close()
 		return fail(err)
 	}
-	wire := &framed{Conn: c, room: newRoom(connectionRoom, nil)}
+	wire := &framed{Conn: c, budget: newBudget(connectionBudget, nil)}
 	session, err := yamux.Server(wire, carrierConfig(hostCloseWait)) // it is the gateway that opens streams
 	if err != nil {
 		_ = c.Close()
 		return fail(err)
 	}
-	u := &Uplink{session: session, wire: wire, asked: make(chan asked)}
+	u := &Uplink{session: session, wire: wire, incoming: make(chan incoming)}
 	u.done.Go(u.serve)
 	return u, nil
 }
@@ -99,11 +99,12 @@ func (u *Uplink) serve() {
 		if err != nil {
 			return
 		}
-		u.done.Go(func() { u.greet(newConn(s, u.session, u.wire)) })
+		u.done.Go(func() { u.readRequest(newConn(s, u.session, u.wire)) })
 	}
 }
 
-func (u *Uplink) greet(c *conn) {
+// readRequest reads a new stream's header and hands the stream to Accept.
+func (u *Uplink) readRequest(c *conn) {
 	r := Request{conn: c}
 	if u.session.NumStreams() > streamsMax {
 		_ = r.Refuse(TooMany, fmt.Sprintf("at most %d streams", streamsMax))
@@ -117,7 +118,7 @@ func (u *Uplink) greet(c *conn) {
 	}
 	_ = c.SetReadDeadline(time.Time{})
 	select {
-	case u.asked <- asked{r, c}:
+	case u.incoming <- incoming{r, c}:
 	case <-u.session.CloseChan():
 	}
 }
@@ -129,7 +130,7 @@ func (u *Uplink) greet(c *conn) {
 // connection at once, so that it stops working for nobody.
 func (u *Uplink) Accept() (Request, net.Conn, error) {
 	select {
-	case a := <-u.asked:
+	case a := <-u.incoming:
 		return a.Request, a.conn, nil
 	case <-u.session.CloseChan():
 		return Request{}, nil, fmt.Errorf("connection to the gateway: %w", net.ErrClosed)

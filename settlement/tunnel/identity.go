@@ -16,9 +16,9 @@ import (
 // have users and hosts on one port.
 const Protocol = "joule-tunnel/1"
 
-// certificate wraps a key in the form that TLS wants. It signs itself: who a key belongs
-// to is known from the settlement servers, and the dates mean nothing, for clocks of
-// strangers' hosts are wrong at times.
+// certificate wraps a key in a self-signed certificate. Only the key matters, and the
+// settlement servers vouch for it. The dates allow any time, since hosts' clocks may be
+// wrong.
 func certificate(key ed25519.PrivateKey) (tls.Certificate, error) {
 	if len(key) != ed25519.PrivateKeySize {
 		return tls.Certificate{}, fmt.Errorf("key: want an Ed25519 private key of %d bytes, got %d", ed25519.PrivateKeySize, len(key))
@@ -47,15 +47,15 @@ func peerKey(cs tls.ConnectionState) (ed25519.PublicKey, error) {
 	return key, nil
 }
 
-// gatewayTLS takes any key: the gateway looks at it afterwards, when it can still say why
-// it refuses one.
+// gatewayTLS accepts any client key. The gateway checks the key after the handshake, when
+// it can send the reason for a refusal.
 func gatewayTLS(key ed25519.PrivateKey) (*tls.Config, error) {
 	cert, err := certificate(key)
 	return &tls.Config{Certificates: []tls.Certificate{cert}, MinVersion: tls.VersionTLS13, NextProtos: []string{Protocol}, DynamicRecordSizingDisabled: true,
 		ClientAuth: tls.RequireAnyClientCert, SessionTicketsDisabled: true}, err
 }
 
-// hostTLS takes no gateway but the one with that key.
+// hostTLS accepts only the gateway with the given key.
 func hostTLS(key ed25519.PrivateKey, gateway ed25519.PublicKey) (*tls.Config, error) {
 	cert, err := certificate(key)
 	return &tls.Config{Certificates: []tls.Certificate{cert}, MinVersion: tls.VersionTLS13, NextProtos: []string{Protocol}, DynamicRecordSizingDisabled: true,

@@ -12,7 +12,7 @@ import (
 type Reason byte
 
 const (
-	taken Reason = iota // no refusal
+	accepted Reason = iota // no refusal
 
 	UnknownHost  // a gateway's: no enrolled host has this key, as far as it knows
 	TooMany      // connections of one host, or streams of one connection
@@ -50,10 +50,10 @@ func (r *Refused) Error() string {
 // messageMax is what the length of a message, one byte, can say.
 const messageMax = 255
 
-// answer is a single zero byte, or a reason, a length and a message.
-func answer(w io.Writer, r Reason, message string) error {
+// writeAnswer writes a zero byte to accept, or a reason, a length and a message to refuse.
+func writeAnswer(w io.Writer, r Reason, message string) error {
 	b := []byte{byte(r)}
-	if r != taken {
+	if r != accepted {
 		message = message[:min(len(message), messageMax)]
 		b = append(append(b, byte(len(message))), message...)
 	}
@@ -68,7 +68,7 @@ func readAnswer(r io.Reader) error {
 		return err
 	}
 	reason := Reason(b[0])
-	if reason == taken {
+	if reason == accepted {
 		return nil
 	}
 	if _, err := io.ReadFull(r, b[:1]); err != nil {

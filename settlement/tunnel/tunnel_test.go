@@ -473,7 +473,7 @@ func TestAbsurdHeaders(t *testing.T) {
 		"short":              {"\x03abc", BadHeader},
 		"no lease":           {"\x0c\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x01", BadHeader},
 		"no epoch":           {"\x0c\x00\x00\x00\x00\x00\x00\x00\x01\x00\x00\x00\x00", BadHeader},
-		"of a later version": {"\x0e\x00\x00\x00\x00\x00\x00\x00\x01\x00\x00\x00\x01xy", taken},
+		"of a later version": {"\x0e\x00\x00\x00\x00\x00\x00\x00\x01\x00\x00\x00\x01xy", accepted},
 	} {
 		s, err := session.OpenStream()
 		if err != nil {
@@ -482,7 +482,7 @@ func TestAbsurdHeaders(t *testing.T) {
 		if _, err := s.Write([]byte(tc.header)); err != nil {
 			t.Fatal(err)
 		}
-		got := taken
+		got := accepted
 		var refused *Refused
 		if err := readAnswer(s); errors.As(err, &refused) {
 			got = refused.Reason
@@ -509,7 +509,7 @@ func TestAnswers(t *testing.T) {
 		}
 	}
 	var b bytes.Buffer
-	_ = answer(&b, NoListener, strings.Repeat("x", 1000))
+	_ = writeAnswer(&b, NoListener, strings.Repeat("x", 1000))
 	if err := readAnswer(&b); err == nil || b.Len() != 0 {
 		t.Errorf("a long message: got %v, %d bytes are left", err, b.Len())
 	}

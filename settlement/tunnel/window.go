@@ -6,69 +6,67 @@ import (
 	"time"
 )
 
-// A stream's window is what the other end may send before this one has read it: what a
-// reader who stalls keeps in memory here, and the most that a stream carries in a round trip.
-// So it grows where its reader has to wait for more, and shrinks where he lags behind. A
-// small one is also the quickest, for it stays in the processor's cache.
+// A stream's receive window bounds both the memory that a stalled reader holds and the
+// bytes per round trip. So it grows while the reader waits for data, and shrinks while the
+// reader lags. Small windows also stay in the processor's cache.
 const (
 	windowMin   = 64 << 10
 	windowFirst = 256 << 10 // the carrier's
 	windowMax   = 4 << 20   // 80 MB/s at 50 ms
-	// What is above windowFirst has to find room: in that of its connection, and in that of
-	// all of a gateway's.
-	connectionRoom = 32 << 20
-	gatewayRoom    = 128 << 20
-	// waitPerByte of the window is a wait that a larger one may spare: below it, it carries
-	// 125 MB/s.
+	// Growth above windowFirst is charged to the connection's budget and to the gateway's.
+	connectionBudget = 32 << 20
+	gatewayBudget    = 128 << 20
+	// A reader that waits longer than waitPerByte times the window gets less than 125 MB/s, and
+	// may gain from a larger one.
 	waitPerByte = 8 * time.Nanosecond
 )
 
-// room is memory that windows may grow into.
-type room struct {
-	left atomic.Int64
-	of   *room // that it is a part of; nil: of none
+// budget is memory that receive windows may grow into.
+type budget struct {
+	left   atomic.Int64
+	parent *budget // is charged too; may be nil
 }
 
-func newRoom(bytes int64, of *room) *room {
-	r := &room{of: of}
+func newBudget(bytes int64, of *budget) *budget {
+	r := &budget{parent: of}
 	r.left.Store(bytes)
 	return r
 }
 
-func (r *room) take(n int64) bool {
+func (r *budget) reserve(n int64) bool {
 	if n == 0 {
 		return true
 	}
-	if r.left.Add(-n) >= 0 && (r.of == nil || r.of.take(n)) {
+	if r.left.Add(-n) >= 0 && (r.parent == nil || r.parent.reserve(n)) {
 		return true
 	}
 	r.left.Add(n)
 	return false
 }
 
-func (r *room) give(n int64) {
-	for ; r != nil; r = r.of {
+func (r *budget) release(n int64) {
+	for ; r != nil; r = r.parent {
 		r.left.Add(n)
 	}
 }
 
-// window is that of one stream. The carrier's own updates don't leave this end (framed).
+// window is one stream's receive window. framed suppresses yamux's own updates.
 type window struct {
 	mu      sync.Mutex
 	size    int64
 	read    int64 // all that was read
 	granted int64 // all that the other end may send
-	shrunk  int64 // read when the buffer was given back last
+	shrunk  int64 // the value of read when the buffer was last freed
 	closed  bool
 
 	// Since more was granted:
 	waited bool // the reader had to wait
-	keptUp bool // he had everything once
+	keptUp bool // the reader has emptied the buffer at least once
 }
 
-// took notes that n bytes were read, after how long, and whether those were all there were.
-// It says how many more the other end may send now.
-func (w *window) took(n int, after time.Duration, all bool, r *room) (grant uint32) {
+// consume records a read of n bytes that took after; all says that it emptied the buffer.
+// It resizes the window and returns how many more bytes to grant the sender.
+func (w *window) consume(n int, after time.Duration, all bool, r *budget) (grant uint32) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.read += int64(n)
@@ -78,10 +76,10 @@ func (w *window) took(n int, after time.Duration, all bool, r *room) (grant uint
 		return 0
 	}
 	switch {
-	case w.waited && w.size < windowMax && r.take(extra(2*w.size)-extra(w.size)):
+	case w.waited && w.size < windowMax && r.reserve(extra(2*w.size)-extra(w.size)):
 		w.size *= 2
 	case !w.waited && !w.keptUp && w.size > windowMin:
-		r.give(extra(w.size) - extra(w.size/2))
+		r.release(extra(w.size) - extra(w.size/2))
 		w.size /= 2
 	}
 	w.waited, w.keptUp = false, false
@@ -90,9 +88,9 @@ func (w *window) took(n int, after time.Duration, all bool, r *room) (grant uint
 	return uint32(more)
 }
 
-// loose says whether the buffer may have grown since it was given back last, and takes it
-// for given back then.
-func (w *window) loose() bool {
+// shouldShrink reports whether enough was read since its last yes for the buffer to have
+// grown.
+func (w *window) shouldShrink() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.read-w.shrunk < windowMin {
@@ -102,15 +100,15 @@ func (w *window) loose() bool {
 	return true
 }
 
-// extra is what a window takes of the room.
+// extra returns the part of a window that counts against the budget.
 func extra(size int64) int64 { return max(size-windowFirst, 0) }
 
-// close gives back what the window had of the room.
-func (w *window) close(r *room) {
+// close returns the window's share to the budget.
+func (w *window) close(r *budget) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if !w.closed {
 		w.closed = true
-		r.give(extra(w.size))
+		r.release(extra(w.size))
 	}
 }

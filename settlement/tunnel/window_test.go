@@ -79,29 +79,29 @@ func TestSlowReaders(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	if p.g.windows.left.Load() == gatewayRoom {
+	if p.g.windows.left.Load() == gatewayBudget {
 		t.Error("no window has grown, though quick readers had to wait")
 	}
-	if held := settles(t, &sent) - read.Load(); held > readers*windowFirst+connectionRoom {
-		t.Errorf("%d readers who were quick once keep %d bytes here, want at most %d", readers, held, readers*windowFirst+connectionRoom)
+	if held := settles(t, &sent) - read.Load(); held > readers*windowFirst+connectionBudget {
+		t.Errorf("%d readers who were quick once keep %d bytes here, want at most %d", readers, held, readers*windowFirst+connectionBudget)
 	}
 	for _, c := range conns {
 		_ = c.Close()
 	}
-	if left := p.g.windows.left.Load(); left != gatewayRoom {
-		t.Errorf("%d bytes are left for windows once all are closed, want %d", left, gatewayRoom)
+	if left := p.g.windows.left.Load(); left != gatewayBudget {
+		t.Errorf("%d bytes are left for windows once all are closed, want %d", left, gatewayBudget)
 	}
 }
 
 // A window follows its reader.
 func TestWindow(t *testing.T) {
-	all := newRoom(3*windowFirst, nil)
-	r := newRoom(8*windowFirst, all)
+	all := newBudget(3*windowFirst, nil)
+	r := newBudget(8*windowFirst, all)
 	w := window{size: windowFirst, granted: windowFirst}
 	const quick, slow = 0, windowMax * waitPerByte
 	read := func(n int, after time.Duration, all bool, want uint32) {
 		t.Helper()
-		if got := w.took(n, after, all, r); got != want {
+		if got := w.consume(n, after, all, r); got != want {
 			t.Errorf("%d more may be sent, want %d", got, want)
 		}
 	}

@@ -1,18 +1,19 @@
-// Package witness is a settlement server in its part of hearing members of pools: it
-// acknowledges the epochs under which hosts run slots, and says afterwards for how long
-// one may still be within its term. All of it is in memory. It knows no money.
+// Package witness records the heartbeats of pools' members on one server. It renews the
+// terms of slots' holders, and later tells the leader when its last renewal expires. It
+// keeps everything in memory.
 //
-// A host may run a slot for a term from when it sent a heartbeat that a majority of the
-// servers acknowledged (package standby of the driver). Whoever wants to give the slot to
-// another suspends it first, and asks the servers when their last acknowledgement runs
-// out; what follows from that is in package failover. The rules here were checked with
-// the models in settlement/leader/failover/model:
+// A host may run a slot for one term from the sending of a heartbeat that a majority
+// acknowledged (driver/standby). To move the slot, the leader suspends it and waits for the
+// renewals to expire (leader/failover). The models in leader/failover/model rely on three
+// rules here.
 //
-//   - Whether an epoch is good is looked up, and its acknowledgement written down, while
-//     the ledger holds still; the same goes for an answer.
-//   - A server that doesn't know of an acknowledgement may have given it before it was
-//     started anew: it counts the longest term from its start.
-//   - After its start a server acknowledges nothing until it has read up (Open).
+// An epoch is checked and its renewal recorded under one read lock of the ledger, and so is
+// an answer to the leader.
+//
+// A restarted server has forgotten its renewals, so it assumes the longest term from its
+// start.
+//
+// A server renews nothing until it has caught up with the log (Open).
 package witness
 
 import (
@@ -30,12 +31,12 @@ const (
 	TermMax     = 10 * time.Second
 )
 
-// Member is a lease of a pool as its host has it.
+// Member is the state of a pool's lease, as its host reports it.
 type Member struct {
 	Lease   ledger.LeaseID
 	Epoch   uint32 // that it runs under; 0: it stands by
 	Ready   bool
-	GivenUp uint32 // the last epoch that it will never run under again
+	GivenUp uint32 // the latest epoch that it has released for good
 	Leaving bool   // it is about to end
 	Ended   bool   // it never runs again
 
@@ -45,7 +46,7 @@ type Member struct {
 	Overtime bool // it runs without a slot, and has used up its free time for that
 }
 
-// Place is what a host hears of a member.
+// Place is a server's answer to a host about one member.
 type Place struct {
 	Lease   ledger.LeaseID
 	Epoch   uint32 // under which it holds a slot; 0: none
@@ -53,25 +54,25 @@ type Place struct {
 	GiveUp  bool   // it is to give its slot up
 	Taken   bool   // it has lost the slot that it runs
 	Alone   bool   // nobody can take its slot
-	Strange bool   // the lease is another host's, or of no pool: that is for this server to know
+	Foreign bool   // the lease is another host's, or in no pool; not sent to the host
 
 	Stay      bool   // it is leaving, and is to go on until a starting member is ready
-	Unhurried bool   // beside GiveUp: nobody waits for its requests to end
+	Unhurried bool   // with GiveUp: it may finish its requests first
 	Unwanted  bool   // Nomad is to stop its allocation
 	Overtime  uint32 // the epoch under which it is paid for running without a slot; 0: it isn't
 }
 
-// Heard is a member as this server heard it last.
+// Heard is a member's last report to this server.
 type Heard struct {
 	Member
 	Host  ledger.HostID
 	At    time.Time
-	Since time.Time     // from which on it is ready without a break
+	Since time.Time     // since when it has been ready
 	Term  time.Duration // that its host asked for
 }
 
-// Late says whether the member's heartbeat is overdue: its host may be lost, or only slow.
-// Nothing has happened yet.
+// Late reports whether the member's heartbeat is overdue. Its host may be lost, or only
+// slow.
 func (h *Heard) Late(now time.Time) bool {
 	return now.Sub(h.At) > max(lateAfter, h.Term*3/10)
 }
@@ -82,23 +83,23 @@ func (h *Heard) Silent(now time.Time) bool { return now.Sub(h.At) > 2*max(h.Term
 // lateAfter is one and a half heartbeats of a host with members.
 const lateAfter = 150 * time.Millisecond
 
-// Witness is one server's. It is safe for concurrent use.
+// Witness holds one server's renewals and reports. It is safe for concurrent use.
 type Witness struct {
 	began time.Time
 
-	mu      sync.Mutex
-	open    bool
-	slots   map[ledger.SlotID]term
-	members map[ledger.LeaseID]Heard
-	hosts   map[ledger.HostID]time.Time // until when each is within the longest term that it asked for
-	asked   map[ledger.LeaseID]Place    // see AskFor
-	swept   time.Time
+	mu           sync.Mutex
+	open         bool
+	slots        map[ledger.SlotID]term
+	members      map[ledger.LeaseID]Heard
+	hosts        map[ledger.HostID]time.Time // when the term that each host last asked for ends
+	instructions map[ledger.LeaseID]Place    // see SetInstruction
+	swept        time.Time
 
 	subscriptions []*Subscription
 }
 
-// term is the longest that was acknowledged to a slot's last holder, under any epoch: its
-// task may run on until then.
+// term is the latest-ending renewal of a slot's last holder, under any epoch. Its task may
+// run until then.
 type term struct {
 	lease ledger.LeaseID
 	until time.Time
@@ -107,20 +108,21 @@ type term struct {
 // New returns a witness that acknowledges nothing before Open.
 func New() *Witness {
 	return &Witness{began: time.Now(), slots: map[ledger.SlotID]term{}, members: map[ledger.LeaseID]Heard{},
-		hosts: map[ledger.HostID]time.Time{}, asked: map[ledger.LeaseID]Place{}}
+		hosts: map[ledger.HostID]time.Time{}, instructions: map[ledger.LeaseID]Place{}}
 }
 
-// Open lets it acknowledge: this server has applied all that was committed before its
-// start.
+// Open allows renewals. Call it once this server has applied everything committed before
+// its start.
 func (w *Witness) Open() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.open = true
 }
 
-// Hear takes a host's members and returns the place of each. The ledger must hold still.
-// counts says whether the acknowledgements are good.
-func (w *Witness) Hear(l *ledger.Ledger, host ledger.HostID, members []Member, asks time.Duration) (places []Place, counts bool) {
+// Heartbeat records a host's report of its members, renews the terms of valid holders, and
+// returns each member's place. counts is false before Open. The caller holds the ledger's
+// read lock.
+func (w *Witness) Heartbeat(l *ledger.Ledger, host ledger.HostID, members []Member, asks time.Duration) (places []Place, counts bool) {
 	if asks <= 0 {
 		asks = TermDefault
 	}
@@ -132,15 +134,15 @@ func (w *Witness) Hear(l *ledger.Ledger, host ledger.HostID, members []Member, a
 	for _, m := range members {
 		at, ok := l.Place(m.Lease)
 		if !ok || at.Host != host || at.Pool == 0 {
-			places = append(places, Place{Lease: m.Lease, Strange: ok}) // one that isn't known may be new
+			places = append(places, Place{Lease: m.Lease, Foreign: ok}) // one that isn't known may be new
 			continue
 		}
-		if w.note(host, m, asks, now); at.Closed {
+		if w.record(host, m, asks, now); at.Closed {
 			places = append(places, Place{Lease: m.Lease})
 			continue
 		}
 		p := Place{Lease: m.Lease, Epoch: at.Epoch, Taken: m.Epoch != 0 && at.Epoch == 0 && at.Last >= m.Epoch}
-		if wish := w.asked[m.Lease]; wish.Epoch == at.Epoch {
+		if wish := w.instructions[m.Lease]; wish.Epoch == at.Epoch {
 			p.GiveUp, p.Unhurried, p.Alone = wish.GiveUp, wish.Unhurried, wish.Alone
 		}
 		if m.Overtime {
@@ -148,7 +150,7 @@ func (w *Witness) Hear(l *ledger.Ledger, host ledger.HostID, members []Member, a
 			p.Overtime = t.Epoch
 		}
 		t := w.slots[at.Slot]
-		if w.open && !m.Ended && m.Epoch != 0 && m.Epoch == at.Epoch && m.Epoch > m.GivenUp && !at.Suspended && !w.lingers(l, t, m.Lease, now) {
+		if w.open && !m.Ended && m.Epoch != 0 && m.Epoch == at.Epoch && m.Epoch > m.GivenUp && !at.Suspended && !w.predecessorMayRun(l, t, m.Lease, now) {
 			p.Renewed = true
 			if until := now.Add(asks); t.lease != m.Lease || until.After(t.until) {
 				w.slots[at.Slot] = term{m.Lease, until}
@@ -161,10 +163,10 @@ func (w *Witness) Hear(l *ledger.Ledger, host ledger.HostID, members []Member, a
 	return places, w.open
 }
 
-// lingers says whether the slot's holder before may run still: settlement has ended its
-// lease, and its host needn't know. (Whoever lost the slot otherwise was proven to be gone,
-// or has said so.) mu is held.
-func (w *Witness) lingers(l *ledger.Ledger, t term, next ledger.LeaseID, now time.Time) bool {
+// predecessorMayRun reports whether a slot's previous holder may still be running:
+// settlement closed its lease, and its host may not know yet. In all other moves the old
+// holder has released the slot or its term has expired. mu is held.
+func (w *Witness) predecessorMayRun(l *ledger.Ledger, t term, next ledger.LeaseID, now time.Time) bool {
 	if t.lease == 0 || t.lease == next || now.Sub(t.until) > lingerMax || w.members[t.lease].Ended {
 		return false
 	}
@@ -175,16 +177,16 @@ func (w *Witness) lingers(l *ledger.Ledger, t term, next ledger.LeaseID, now tim
 // lingerMax is how long a task may run on after its term, by this server's clock.
 const lingerMax = 50 * time.Millisecond
 
-// Within returns for how long a host that has members may still be within the term that it
-// asked for last, which is a long one before it is restarted.
-func (w *Witness) Within(host ledger.HostID) time.Duration {
+// TermLeft returns the rest of the term that a host last asked for. hostd asks for a long
+// one before it restarts.
+func (w *Witness) TermLeft(host ledger.HostID) time.Duration {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return max(time.Until(w.hosts[host]), 0)
 }
 
-// note remembers a member; mu is held.
-func (w *Witness) note(host ledger.HostID, m Member, asks time.Duration, now time.Time) {
+// record stores a member's report, and notifies subscribers if it has changed; mu is held.
+func (w *Witness) record(host ledger.HostID, m Member, asks time.Duration, now time.Time) {
 	old, known := w.members[m.Lease]
 	since := now
 	if known && old.Ready && m.Ready {
@@ -196,38 +198,37 @@ func (w *Witness) note(host ledger.HostID, m Member, asks time.Duration, now tim
 	}
 }
 
-// Heard returns a member as it was heard last; false: it never was, or long ago.
-func (w *Witness) Heard(id ledger.LeaseID) (Heard, bool) {
+// LastReport returns a member's last report; false if there was none within forgetAfter.
+func (w *Witness) LastReport(id ledger.LeaseID) (Heard, bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	h, ok := w.members[id]
 	return h, ok
 }
 
-// Known returns every member that was heard lately, in no order.
-func (w *Witness) Known() []Heard {
+// Reports returns the last report of every member heard within forgetAfter, in no order.
+func (w *Witness) Reports() []Heard {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return slices.Collect(maps.Values(w.members))
 }
 
-// AskFor has a member hear with each heartbeat that it is to give the place's epoch up, or
-// that it is alone. A place without an epoch takes that back. It is the leader's to say.
-func (w *Witness) AskFor(p Place) {
+// SetInstruction adds the leader's instruction (GiveUp, Alone) to the answer to each of a
+// member's heartbeats. A place with epoch 0 withdraws it.
+func (w *Witness) SetInstruction(p Place) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if p.Epoch == 0 {
-		delete(w.asked, p.Lease)
+		delete(w.instructions, p.Lease)
 		return
 	}
-	w.asked[p.Lease] = p
+	w.instructions[p.Lease] = p
 }
 
-// forgetAfter is after how long a silent member, or an acknowledgement that has run out,
-// is forgotten.
+// forgetAfter is how long silent members and expired renewals are kept.
 const forgetAfter = 10 * time.Minute
 
-// sweep forgets what is old; mu is held.
+// sweep drops what is older than forgetAfter, about once a minute; mu is held.
 func (w *Witness) sweep(now time.Time) {
 	if now.Sub(w.swept) < forgetAfter/10 {
 		return
@@ -236,7 +237,7 @@ func (w *Witness) sweep(now time.Time) {
 	for id, h := range w.members {
 		if now.Sub(h.At) > forgetAfter {
 			delete(w.members, id)
-			delete(w.asked, id)
+			delete(w.instructions, id)
 			for _, s := range w.subscriptions {
 				delete(s.pending, id)
 			}

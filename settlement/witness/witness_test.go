@@ -45,7 +45,7 @@ func TestWhoIsAcknowledged(t *testing.T) {
 	w := New()
 	hear := func(host ledger.HostID, m Member) Place {
 		t.Helper()
-		places, _ := w.Hear(l, host, []Member{m}, 0)
+		places, _ := w.Heartbeat(l, host, []Member{m}, 0)
 		return places[0]
 	}
 	holder := Member{Lease: 1, Epoch: 1}
@@ -61,11 +61,11 @@ func TestWhoIsAcknowledged(t *testing.T) {
 		"the holder":                    {1, holder, Place{Lease: 1, Epoch: 1, Renewed: true}},
 		"a standby":                     {2, Member{Lease: 2}, Place{Lease: 2}},
 		"a standby with an epoch":       {2, Member{Lease: 2, Epoch: 1}, Place{Lease: 2}},
-		"another host's lease":          {2, holder, Place{Lease: 1, Strange: true}},
+		"another host's lease":          {2, holder, Place{Lease: 1, Foreign: true}},
 		"an epoch that isn't yet":       {1, Member{Lease: 1, Epoch: 2}, Place{Lease: 1, Epoch: 1}},
 		"an epoch that was given up":    {1, Member{Lease: 1, Epoch: 1, GivenUp: 1}, Place{Lease: 1, Epoch: 1}},
 		"one whose task has ended":      {1, Member{Lease: 1, Epoch: 1, Ended: true}, Place{Lease: 1, Epoch: 1}},
-		"a lease of no pool":            {1, Member{Lease: 3, Epoch: 1}, Place{Lease: 3, Strange: true}},
+		"a lease of no pool":            {1, Member{Lease: 3, Epoch: 1}, Place{Lease: 3, Foreign: true}},
 		"a lease that doesn't exist":    {1, Member{Lease: 1 << 60, Epoch: 1}, Place{Lease: 1 << 60}},
 		"an epoch that nobody ever had": {2, Member{Lease: 2, Epoch: 1<<32 - 1}, Place{Lease: 2}},
 	} {
@@ -113,12 +113,12 @@ func TestWhenATermHasRunOut(t *testing.T) {
 		if a := ask(w); a != (Answer{Left: TermMax, Silent: Unheard}) {
 			t.Errorf("a server that has just begun: got %+v", a)
 		}
-		time.Sleep(settled + time.Second)
-		if a := ask(w); a.Silent != settled+time.Second || a.Left > -settled+TermMax {
+		time.Sleep(reconnectGrace + time.Second)
+		if a := ask(w); a.Silent != reconnectGrace+time.Second || a.Left > -reconnectGrace+TermMax {
 			t.Errorf("a host that never came: got %+v", a)
 		}
 		for asked, want := range map[time.Duration]time.Duration{0: TermDefault, 2 * time.Second: 2 * time.Second, time.Hour: TermMax} {
-			w.Hear(l, 1, []Member{{Lease: 1, Epoch: 1}}, asked)
+			w.Heartbeat(l, 1, []Member{{Lease: 1, Epoch: 1}}, asked)
 			time.Sleep(100 * time.Millisecond)
 			if a := ask(w); a != (Answer{Left: want - 100*time.Millisecond, Silent: 100 * time.Millisecond}) {
 				t.Errorf("asked for %s: got %+v", asked, a)
@@ -145,21 +145,21 @@ func TestLongTermsAreRemembered(t *testing.T) {
 		}
 		w := New()
 		w.Open()
-		w.Hear(l, 1, []Member{{Lease: 1, Epoch: 1}}, 0)
+		w.Heartbeat(l, 1, []Member{{Lease: 1, Epoch: 1}}, 0)
 		if got := left(w, 1); got != TermMax {
 			t.Errorf("a server that may have granted more before its start: got %s, want %s", got, TermMax)
 		}
 		time.Sleep(TermMax)
-		w.Hear(l, 1, []Member{{Lease: 1, Epoch: 1}}, 5*time.Second)
+		w.Heartbeat(l, 1, []Member{{Lease: 1, Epoch: 1}}, 5*time.Second)
 		do(&ledger.SuspendSlot{Slot: 1, Epoch: 1})
 		do(&ledger.ActivateSlot{Slot: 1, After: 1, Lease: 1, Until: l.Now()})
-		w.Hear(l, 1, []Member{{Lease: 1, Epoch: 2}}, 0)
+		w.Heartbeat(l, 1, []Member{{Lease: 1, Epoch: 2}}, 0)
 		if got := left(w, 2); got != 5*time.Second {
 			t.Errorf("the slot is its holder's again: got %s, want 5s", got)
 		}
 		do(&ledger.SuspendSlot{Slot: 1, Epoch: 2})
 		do(&ledger.ActivateSlot{Slot: 1, After: 2, Lease: 2, Until: l.Now()})
-		w.Hear(l, 2, []Member{{Lease: 2, Epoch: 3}}, 0)
+		w.Heartbeat(l, 2, []Member{{Lease: 2, Epoch: 3}}, 0)
 		if got := left(w, 3); got != TermDefault {
 			t.Errorf("another lease has it: got %s, want %s", got, TermDefault)
 		}
@@ -175,14 +175,14 @@ func TestT1_ALeaseThatSettlementEnds(t *testing.T) {
 				l, do := pool(t)
 				w := New()
 				w.Open()
-				w.Hear(l, 1, []Member{{Lease: 1, Epoch: 1}}, 2*time.Second)
+				w.Heartbeat(l, 1, []Member{{Lease: 1, Epoch: 1}}, 2*time.Second)
 				do(&ledger.CloseLease{Lease: 1, Reason: ledger.CloseOperator})
-				if w.Hear(l, 1, []Member{last}, 0); last.Ended {
+				if w.Heartbeat(l, 1, []Member{last}, 0); last.Ended {
 					last.Lease = 0
 				}
 				do(&ledger.ActivateSlot{Slot: 1, After: 1, Lease: 2})
 				for began := time.Now(); time.Since(began) < 3*time.Second; time.Sleep(100 * time.Millisecond) {
-					places, _ := w.Hear(l, 2, []Member{{Lease: 2, Epoch: 2}}, 0)
+					places, _ := w.Heartbeat(l, 2, []Member{{Lease: 2, Epoch: 2}}, 0)
 					if want := last.Lease == 0 || time.Since(began) > 2*time.Second+lingerMax; places[0].Renewed != want {
 						t.Fatalf("after %s: acknowledged %t, want %t", time.Since(began), places[0].Renewed, want)
 					}

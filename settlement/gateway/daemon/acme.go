@@ -20,11 +20,11 @@ import (
 	"github.com/joulecloud/joule/settlement/textfile"
 )
 
-// ACMEConfig has a certificate authority make certificates, each when its name is first
-// asked for.
+// ACMEConfig is the acme block. The gateway orders a name's certificate at the first
+// request for it.
 type ACMEConfig struct {
 	Directory string `hcl:"directory,optional"` // of the authority; Let's Encrypt's unless it is set
-	Email     string `hcl:"email,optional"`     // where it writes to
+	Email     string `hcl:"email,optional"`     // the account's contact address
 	Storage   string `hcl:"storage"`            // directory for keys and certificates
 	CAFile    string `hcl:"ca_file,optional"`   // of the directory's own certificate; the system's unless it is set
 }
@@ -43,7 +43,8 @@ func (c *ACMEConfig) validate() error {
 	return errors.Join(errs...)
 }
 
-// roots are by whom the authority's own server is trusted; nil: the system's.
+// roots returns the CAs that the ACME server's own certificate is checked against; nil
+// means the system's.
 func (c *ACMEConfig) roots() (*x509.CertPool, error) {
 	if c == nil || c.CAFile == "" {
 		return nil, nil
@@ -71,8 +72,8 @@ func (c *ACMEConfig) policy(wanted, served func(string) bool) func(string) bool 
 	}
 }
 
-// authority gets certificates from one.
-type authority struct {
+// acmeIssuer gets certificates from an ACME authority.
+type acmeIssuer struct {
 	manager *autocert.Manager
 	log     *slog.Logger
 }
@@ -80,9 +81,9 @@ type authority struct {
 // authorityWait bounds one request to the authority.
 const authorityWait = 30 * time.Second
 
-// newAuthority makes certificates for names that serve, alone: strangers could use up what
-// the authority allows us otherwise.
-func newAuthority(c *ACMEConfig, serves func(string) bool, log *slog.Logger) (*authority, error) {
+// newACMEIssuer returns an issuer that orders certificates only for names that serves
+// accepts, so that strangers can't exhaust the authority's rate limits.
+func newACMEIssuer(c *ACMEConfig, serves func(string) bool, log *slog.Logger) (*acmeIssuer, error) {
 	tr, err := reload.NewTransport(func() (*http.Transport, error) {
 		roots, err := c.roots()
 		tr := http.DefaultTransport.(*http.Transport).Clone()
@@ -97,20 +98,21 @@ func newAuthority(c *ACMEConfig, serves func(string) bool, log *slog.Logger) (*a
 	if directory == "" {
 		directory = autocert.DefaultACMEDirectory
 	}
-	return &authority{log: log, manager: &autocert.Manager{Prompt: autocert.AcceptTOS, Cache: autocert.DirCache(c.Storage), Email: c.Email,
+	return &acmeIssuer{log: log, manager: &autocert.Manager{Prompt: autocert.AcceptTOS, Cache: autocert.DirCache(c.Storage), Email: c.Email,
 		HostPolicy: func(_ context.Context, name string) error {
 			if !serves(name) {
 				return fmt.Errorf("%w %q", errUnknownName, name)
 			}
 			return nil
 		},
-		Client: &acme.Client{DirectoryURL: directory, HTTPClient: &http.Client{Transport: &orders{next: tr}, Timeout: authorityWait}, UserAgent: "joule-gateway"}}}, nil
+		Client: &acme.Client{DirectoryURL: directory, HTTPClient: &http.Client{Transport: &orderLocator{next: tr}, Timeout: authorityWait}, UserAgent: "joule-gateway"}}}, nil
 }
 
 var errUnknownName = errors.New("no certificate is made for")
 
-// certificate returns the one for a name, which is made if there is none yet.
-func (a *authority) certificate(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
+// certificate returns the certificate for the client's server name, ordering it if there is
+// none.
+func (a *acmeIssuer) certificate(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
 	cert, err := a.manager.GetCertificate(hello)
 	if err != nil && hello.ServerName != "" && !errors.Is(err, errUnknownName) {
 		a.log.LogAttrs(hello.Context(), slog.LevelWarn, "no certificate", slog.String("name", hello.ServerName), slog.Any("error", err))
@@ -118,8 +120,8 @@ func (a *authority) certificate(hello *tls.ClientHelloInfo) (*tls.Certificate, e
 	return cert, err
 }
 
-// answers lets the authority check names on the port of HTTP, too.
-func (a *authority) answers(next http.Handler) http.Handler {
+// withHTTPChallenge wraps the plain HTTP handler so that it answers http-01 challenges.
+func (a *acmeIssuer) withHTTPChallenge(next http.Handler) http.Handler {
 	if a == nil {
 		return next
 	}

@@ -73,7 +73,7 @@ func TestACME(t *testing.T) {
 	directory, caFile, roots := testAuthority(t, ln.Addr().(*net.TCPAddr).Port)
 	serves := func(name string) bool { return name == "chat.example.com" }
 	cfg := &ACMEConfig{Directory: directory, Storage: t.TempDir(), CAFile: caFile}
-	a, err := newAuthority(cfg, serves, slog.New(slog.NewTextHandler(t.Output(), nil)))
+	a, err := newACMEIssuer(cfg, serves, slog.New(slog.NewTextHandler(t.Output(), nil)))
 	if err != nil {
 		t.Fatal(err)
 	}

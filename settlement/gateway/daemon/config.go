@@ -26,9 +26,9 @@ type Config struct {
 	Name   string `hcl:"name,optional"` // the machine's, unless it is set
 	Domain string `hcl:"domain"`        // below which services have their addresses
 
-	HTTPS     string `hcl:"https,optional"`     // where users come; needs a certificate or acme
-	HTTP      string `hcl:"http,optional"`      // where they come without TLS: led to https where that is
-	Hosts     string `hcl:"hosts,optional"`     // where hosts come; the port of https, unless it is set
+	HTTPS     string `hcl:"https,optional"`     // listen address for users; needs a certificate or acme
+	HTTP      string `hcl:"http,optional"`      // the same without TLS; redirects to https if that is set
+	Hosts     string `hcl:"hosts,optional"`     // listen address for hosts' tunnels; by default that of https
 	Advertise string `hcl:"advertise"`          // host:port of that, as hosts dial it
 	Metrics   string `hcl:"metrics,optional"`   // for Prometheus, to whoever reaches it; none unless it is set
 	LogLevel  string `hcl:"log_level,optional"` // debug, info, warn, error
@@ -38,7 +38,7 @@ type Config struct {
 	CAFile    string   `hcl:"ca_file,optional"`
 	TokenFile string   `hcl:"token_file,optional"` // of role gateway; needed where the servers have tokens
 
-	// TrustNames has a service get any name that it asks for; else DNS must lead there.
+	// TrustNames gives a service any domain that it claims, without a proof in DNS.
 	TrustNames bool `hcl:"trust_names,optional"`
 	// TrustedProxies are addresses and networks whose X-Forwarded-* headers are believed.
 	TrustedProxies []string `hcl:"trusted_proxies,optional"`
@@ -54,7 +54,8 @@ type CertificateConfig struct {
 	KeyFile  string `hcl:"key_file"`
 }
 
-// LimitsConfig is what users can have a gateway keep. What is left out keeps its default.
+// LimitsConfig is the limits block (see gateway.Limits). Keys that are left out keep their
+// defaults.
 type LimitsConfig struct {
 	Wait           string `hcl:"wait,optional"`
 	Waiting        *int   `hcl:"waiting,optional"`
@@ -84,8 +85,8 @@ func Load(path string) (Config, error) {
 	return cfg, nil
 }
 
-// secure says whether it can serve HTTPS.
-func (c *Config) secure() bool { return len(c.Certificates) > 0 || c.ACME != nil }
+// hasCertificates reports whether the gateway can serve HTTPS.
+func (c *Config) hasCertificates() bool { return len(c.Certificates) > 0 || c.ACME != nil }
 
 // Validate reports every fault at once, each naming the field and the value.
 func (c *Config) Validate() error {
@@ -108,7 +109,7 @@ func (c *Config) Validate() error {
 	switch {
 	case c.HTTPS == "" && c.HTTP == "":
 		fault("https, http: want one of them at the least: it is where users come")
-	case c.HTTPS != "" && !c.secure():
+	case c.HTTPS != "" && !c.hasCertificates():
 		fault("https: needs a certificate or an acme block")
 	case c.HTTPS == "" && c.Hosts == "":
 		fault("hosts: required where there is no https, whose port hosts could share")

@@ -21,7 +21,7 @@ import (
 // stopWait is how long requests may take to end once the gateway is to stop.
 const stopWait = 10 * time.Second
 
-// Addresses are where a gateway listens; "": not there.
+// Addresses are the addresses that a gateway listens on; "" for a listener that is off.
 type Addresses struct{ HTTPS, HTTP, Hosts, Metrics string }
 
 // Run runs a gateway until ctx ends or it fails; everything it started has stopped when it
@@ -55,7 +55,7 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 	}
 	table = gateway.NewTable(cfg.Domain, limits, gateway.Hosts{Gateway: tunnels})
 	if !cfg.TrustNames {
-		table.Prove(net.DefaultResolver)
+		table.RequireDNSProof(net.DefaultResolver)
 	}
 	handler := gateway.NewHandler(limits, table, log)
 	handler.Trust(proxies)
@@ -79,7 +79,7 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 		}
 		certs := &certificates{pairs: pairs}
 		if cfg.ACME != nil {
-			if certs.acme, err = newAuthority(cfg.ACME, cfg.ACME.policy(table.Certifies, table.Serves), log); err != nil {
+			if certs.acme, err = newACMEIssuer(cfg.ACME, cfg.ACME.policy(table.Certifies, table.Serves), log); err != nil {
 				return err
 			}
 		}
@@ -92,7 +92,7 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 		}
 		ports.users = append(ports.users, s)
 		ports.serve(func() error { return s.ServeTLS(ln, "", "") })
-		plain.Handler = certs.acme.answers(toHTTPS(at.HTTPS, proxies, handler))
+		plain.Handler = certs.acme.withHTTPChallenge(toHTTPS(at.HTTPS, proxies, handler))
 	}
 	if cfg.HTTP != "" {
 		ln, err := ports.listen("http", cfg.HTTP, &at.HTTP)
@@ -129,7 +129,7 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 	leaving, stopLeaving := context.WithCancel(context.Background())
 	var left sync.WaitGroup
 	for _, s := range ports.users {
-		left.Go(func() { _ = s.Shutdown(leaving) }) // takes nobody new, and tells HTTP/2 so
+		left.Go(func() { _ = s.Shutdown(leaving) }) // stops accepting, and sends GOAWAY
 	}
 	handler.Drain(stopWait)
 	stopLeaving()

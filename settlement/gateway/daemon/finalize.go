@@ -9,14 +9,14 @@ import (
 	"sync"
 )
 
-// orders tells x/crypto/acme where an order is when it finalizes one. RFC 8555 has clients
-// remember that from the order's beginning, and not every authority says it again; the
-// library reads it from the answer's header alone.
-type orders struct {
+// orderLocator adds the order's URL to the response to a finalize request. x/crypto/acme
+// expects it in Location, but RFC 8555 doesn't require that, and some authorities leave it
+// out.
+type orderLocator struct {
 	next http.RoundTripper
 
 	mu sync.Mutex
-	at map[string]string // an order's URL by that which finalizes it
+	at map[string]string // order URLs by finalize URL
 }
 
 // ordersMax bounds what is remembered, answerMax an answer of the authority.
@@ -25,7 +25,7 @@ const (
 	answerMax = 1 << 20
 )
 
-func (o *orders) RoundTrip(req *http.Request) (*http.Response, error) {
+func (o *orderLocator) RoundTrip(req *http.Request) (*http.Response, error) {
 	resp, err := o.next.RoundTrip(req)
 	if err != nil {
 		return nil, err

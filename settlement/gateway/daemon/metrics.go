@@ -11,7 +11,7 @@ import (
 	"github.com/joulecloud/joule/settlement/tunnel"
 )
 
-// collector shows a gateway to Prometheus. What is read is read when it is asked for.
+// collector reads a gateway's metrics at each scrape.
 type collector struct {
 	table   *gateway.Table
 	tunnels *tunnel.Gateway
@@ -47,7 +47,7 @@ func (c *collector) Collect(to chan<- prometheus.Metric) {
 		to <- prometheus.MustNewConstMetric(d, kind, v, labels...)
 	}
 	show(descHosts, prometheus.GaugeValue, float64(c.tunnels.Hosts()))
-	show(descServers, prometheus.GaugeValue, float64(c.table.Heard()))
+	show(descServers, prometheus.GaugeValue, float64(c.table.ConnectedServers()))
 	show(descPanics, prometheus.CounterValue, float64(c.handler.Panics()))
 	for _, l := range c.table.Loads() {
 		who := []string{l.Customer, l.Address}

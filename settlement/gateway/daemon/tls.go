@@ -10,14 +10,14 @@ import (
 	"github.com/joulecloud/joule/settlement/tunnel"
 )
 
-// certificates picks one for the name that a client asks for.
+// certificates selects the certificate for a TLS handshake.
 type certificates struct {
 	pairs []*tlsca.Pair
-	acme  *authority // nil: none are made
+	acme  *acmeIssuer // nil: none are made
 }
 
-// GetCertificate is for tls.Config. Files come first, then what an authority makes. A name
-// that no certificate is for gets the first one, and its client says what is wrong.
+// GetCertificate prefers a certificate from a file, then one from ACME. If none matches it
+// returns the first file's, so that the client reports a name mismatch.
 func (c *certificates) GetCertificate(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
 	if c.acme != nil && slices.Contains(hello.SupportedProtos, acme.ALPNProto) {
 		return c.acme.certificate(hello)
@@ -44,8 +44,8 @@ func (c *certificates) GetCertificate(hello *tls.ClientHelloInfo) (*tls.Certific
 	return first, nil
 }
 
-// usersTLS is for the port that users come to. Where hosts share it, they say so by the
-// protocol that they ask for.
+// usersTLS returns the TLS configuration of the users' port. Hosts that share the port are
+// told apart by ALPN.
 func usersTLS(c *certificates, hosts *tls.Config) *tls.Config {
 	cfg := &tls.Config{MinVersion: tls.VersionTLS12, GetCertificate: c.GetCertificate, NextProtos: []string{"h2", "http/1.1"},
 		GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) {

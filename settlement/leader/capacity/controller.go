@@ -19,7 +19,7 @@ type Node interface {
 	Submit(ctx context.Context, env ledger.Envelope) (ledger.Result, error)
 }
 
-// Jobs is Nomad, as far as the counts of groups go.
+// Jobs reads and sets the counts of Nomad's task groups.
 type Jobs interface {
 	Group(ctx context.Context, namespace, job, group string) (*nomad.Group, error)
 	Scale(ctx context.Context, namespace, job, group string, count *int, index uint64, why string) error
@@ -29,7 +29,7 @@ type Jobs interface {
 type Demand struct {
 	Load
 	WebSockets float64                   // open now; Load leaves them out
-	Leases     map[ledger.LeaseID]uint32 // requests in flight with each
+	Leases     map[ledger.LeaseID]uint32 // requests in flight, by member
 }
 
 // Deps are what a controller works with.
@@ -38,52 +38,52 @@ type Deps struct {
 	Witness  *witness.Witness
 	Jobs     Jobs
 	Services func() []*services.Service
-	// Demand says what is asked of a pool; false: nobody knows.
+	// Demand returns a pool's load; false if no gateway reports it.
 	Demand func(ledger.PoolID) (Demand, bool)
-	// Demands says that there is more to do for some pools, which DemandedPools returns.
-	Demands       <-chan struct{}
+	// DemandChanged receives a value when DemandedPools has pools with a new load to return.
+	DemandChanged <-chan struct{}
 	DemandedPools func() []ledger.PoolID
-	// Spare has gateways give those members nothing new; Rest has them give up their slots,
-	// as long as there are more than the pool is to have.
-	Spare, Rest func(ledger.PoolID, []ledger.LeaseID)
+	// Drain stops gateways from sending new requests to the members. Release lets the members
+	// give up their slots while the pool has too many holders.
+	Drain, Release func(ledger.PoolID, []ledger.LeaseID)
 }
 
-// every is how often all pools are looked at.
-const every = time.Second
+// interval is how often all pools are reconciled.
+const interval = time.Second
 
 // Controller gives pools their size.
 type Controller struct {
-	d     Deps
-	log   *slog.Logger
-	doing sync.WaitGroup
+	d        Deps
+	log      *slog.Logger
+	inFlight sync.WaitGroup
 
-	settled chan ledger.PoolID // whose count may be given to Nomad now
+	debounced chan ledger.PoolID // pools whose new count may go to Nomad now
 
-	mu      sync.Mutex
-	pools   map[ledger.PoolID]*pool
-	record  record
-	refused bool   // Nomad refuses to scale, which was said
-	trouble string // why a pool can't be sized, which was said
+	mu            sync.Mutex
+	pools         map[ledger.PoolID]*pool
+	failures      failureStats
+	refusalLogged bool   // that Nomad forbids scaling
+	lastError     string // the last logged failure to resize a pool
 }
 
 // New returns a controller; Run makes it work.
 func New(d Deps, log *slog.Logger) *Controller {
-	return &Controller{d: d, log: log, pools: map[ledger.PoolID]*pool{}, record: newRecord(), settled: make(chan ledger.PoolID, 100)}
+	return &Controller{d: d, log: log, pools: map[ledger.PoolID]*pool{}, failures: newFailureStats(), debounced: make(chan ledger.PoolID, 100)}
 }
 
 // Run is a duty of the leader: it sizes the pools until ctx ends.
 func (c *Controller) Run(ctx context.Context) {
-	tick := time.NewTicker(every)
+	tick := time.NewTicker(interval)
 	defer tick.Stop()
 	defer c.reset()
-	defer c.doing.Wait()
+	defer c.inFlight.Wait()
 	for {
 		var some map[ledger.PoolID]bool // nil: all
 		select {
 		case <-tick.C:
-		case id := <-c.settled:
+		case id := <-c.debounced:
 			some = map[ledger.PoolID]bool{id: true}
-		case <-c.d.Demands:
+		case <-c.d.DemandChanged:
 			some = map[ledger.PoolID]bool{}
 			for _, id := range c.d.DemandedPools() {
 				some[id] = true
@@ -91,7 +91,7 @@ func (c *Controller) Run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		c.look(ctx, time.Now(), some)
+		c.reconcile(ctx, time.Now(), some)
 	}
 }
 
@@ -100,18 +100,18 @@ func (c *Controller) Run(ctx context.Context) {
 func (c *Controller) reset() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.forget(nil)
-	c.record = newRecord()
+	c.dropPoolsExcept(nil)
+	c.failures = newFailureStats()
 }
 
-// look gives pools the size that they need now.
-func (c *Controller) look(ctx context.Context, now time.Time, some map[ledger.PoolID]bool) {
+// reconcile resizes the pools in some, or all pools if some is nil.
+func (c *Controller) reconcile(ctx context.Context, now time.Time, some map[ledger.PoolID]bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	all := c.sized(c.d.Services())
+	all := c.autoscaled(c.d.Services())
 	if some == nil {
-		c.forget(all)
-		_ = c.d.Node.ReadHere(func(l *ledger.Ledger) { c.record.look(l, c.d.Witness.Known(), now) })
+		c.dropPoolsExcept(all)
+		_ = c.d.Node.ReadHere(func(l *ledger.Ledger) { c.failures.observe(l, c.d.Witness.Reports(), now) })
 	}
 	for _, s := range all {
 		if some != nil && !some[s.Pool] {
@@ -122,12 +122,12 @@ func (c *Controller) look(ctx context.Context, now time.Time, some map[ledger.Po
 			p = &pool{}
 			c.pools[s.Pool] = p
 		}
-		c.size(ctx, p, s, now)
+		c.resizePool(ctx, p, s, now)
 	}
 }
 
-// sized leaves those out whose pools have the size that their jobs say, and always had.
-func (c *Controller) sized(all []*services.Service) (out []*services.Service) {
+// autoscaled returns the services that have a scaling policy, or once had one.
+func (c *Controller) autoscaled(all []*services.Service) (out []*services.Service) {
 	_ = c.d.Node.ReadHere(func(l *ledger.Ledger) {
 		for _, s := range all {
 			if p, _ := l.Pool(s.Pool); s.Scaling != nil || p.Sized {
@@ -138,23 +138,25 @@ func (c *Controller) sized(all []*services.Service) (out []*services.Service) {
 	return out
 }
 
-// forget drops the pools of services that are gone.
-func (c *Controller) forget(all []*services.Service) {
+// dropPoolsExcept forgets the pools that aren't listed, and ends the draining of their
+// members.
+func (c *Controller) dropPoolsExcept(all []*services.Service) {
 	kept := make(map[ledger.PoolID]bool, len(all))
 	for _, s := range all {
 		kept[s.Pool] = true
 	}
 	for id := range c.pools {
 		if !kept[id] {
-			c.d.Spare(id, nil)
-			c.d.Rest(id, nil)
+			c.d.Drain(id, nil)
+			c.d.Release(id, nil)
 			delete(c.pools, id)
 		}
 	}
 }
 
-// size has a pool get the size that it needs; mu is held.
-func (c *Controller) size(ctx context.Context, p *pool, s *services.Service, now time.Time) {
+// resizePool computes a pool's size from its load, and applies it to the ledger and to
+// Nomad; mu is held.
+func (c *Controller) resizePool(ctx context.Context, p *pool, s *services.Service, now time.Time) {
 	var row ledger.Pool
 	var members []member
 	if c.d.Node.ReadHere(func(l *ledger.Ledger) {
@@ -163,15 +165,15 @@ func (c *Controller) size(ctx context.Context, p *pool, s *services.Service, now
 	}) != nil {
 		return // this server is about to end
 	}
-	p.ready(members, now)
+	p.recordStartupTimes(members, now)
 	d, known := c.d.Demand(s.Pool)
 	if s.Scaling == nil { // it had a policy once
-		p.size, p.judged, p.unknown = Size{Active: int(s.Active)}, false, false
-		c.give(ctx, p, s, &row, members, d.Leases, now)
+		p.size, p.computed, p.unknown = Size{Active: int(s.Active)}, false, false
+		c.applySlots(ctx, p, s, &row, members, d.Leases, now)
 		return
 	}
 	if !known {
-		if !p.judged {
+		if !p.computed {
 			p.size = Size{Active: int(row.Slots), Count: len(members)}
 		}
 		p.unknown, p.trend = true, Trend{}
@@ -183,56 +185,56 @@ func (c *Controller) size(ctx context.Context, p *pool, s *services.Service, now
 		d.Now, d.Mean = d.Now+sockets, d.Mean+sockets
 	}
 	active := int(row.Slots)
-	if p.judged {
-		active = p.size.Active // without those that only take over
+	if p.computed {
+		active = p.size.Active // without the temporary slots for handovers
 	}
-	p.size = p.trend.Size(now, &Pool{Policy: *s.Scaling, Active: active, Empty: len(members) == 0, Share: share(members), Risk: c.record.risk(members, p.refill())}, d.Load)
-	p.judged = true
-	c.give(ctx, p, s, &row, members, d.Leases, now)
-	c.count(ctx, p, s, members, now)
+	p.size = p.trend.Size(now, &Pool{Policy: *s.Scaling, Active: active, Empty: len(members) == 0, Share: largestSupplierShare(members), Risk: c.failures.risk(members, p.replacementTime())}, d.Load)
+	p.computed = true
+	c.applySlots(ctx, p, s, &row, members, d.Leases, now)
+	c.applyCount(ctx, p, s, members, now)
 }
 
-// give has as many members hold slots as the pool is to have.
-func (c *Controller) give(ctx context.Context, p *pool, s *services.Service, row *ledger.Pool, members []member, busy map[ledger.LeaseID]uint32, now time.Time) {
-	slots := p.spare(members, busy, now)
+// applySlots writes a pool's number of slots to the ledger, and drains its surplus members.
+func (c *Controller) applySlots(ctx context.Context, p *pool, s *services.Service, row *ledger.Pool, members []member, busy map[ledger.LeaseID]uint32, now time.Time) {
+	slots := p.chooseSurplus(members, busy, now)
 	if !row.Sized || slots != int(row.Slots) {
 		c.submit(ctx, s, slots)
 	}
-	c.d.Spare(s.Pool, p.leases(false, now))
-	c.d.Rest(s.Pool, p.leases(true, now))
+	c.d.Drain(s.Pool, p.drainingLeases(false, now))
+	c.d.Release(s.Pool, p.drainingLeases(true, now))
 }
 
-// submit has the ledger know how many slots a pool is to have. What fails is tried again.
+// submit commits a pool's number of slots. The next reconciliation retries a failure.
 func (c *Controller) submit(ctx context.Context, s *services.Service, slots int) {
-	inTime, cancel := context.WithTimeout(ctx, every)
+	inTime, cancel := context.WithTimeout(ctx, interval)
 	defer cancel()
 	res, err := c.d.Node.Submit(inTime, ledger.Envelope{Key: rand.Text(), Command: &ledger.SizePool{Pool: s.Pool, Slots: uint16(slots)}})
 	if err == nil {
 		err = res.Err()
 	}
 	if err == nil {
-		c.trouble = ""
-	} else if c.trouble != err.Error() {
-		c.trouble = err.Error()
+		c.lastError = ""
+	} else if c.lastError != err.Error() {
+		c.lastError = err.Error()
 		c.log.LogAttrs(ctx, slog.LevelWarn, "a pool can't be sized, this is tried again", slog.Uint64("pool", uint64(s.Pool)), slog.Any("error", err))
 	}
 }
 
-// Sized returns how a pool is sized, and why; false: it has no policy, or this server doesn't
-// lead.
+// Sized returns a pool's size and the reason for it. ok is false if the pool has no policy,
+// or this server doesn't lead.
 func (c *Controller) Sized(id ledger.PoolID) (size Size, why string, ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	p := c.pools[id]
-	if p == nil || !p.judged && !p.unknown {
+	if p == nil || !p.computed && !p.unknown {
 		return Size{}, "", false
 	}
 	why = p.size.Why()
 	if p.unknown {
 		why = "no gateway says what its service has to do: it stays as it is"
 	}
-	if p.trouble != "" {
-		why += "; " + p.trouble
+	if p.scaleError != "" {
+		why += "; " + p.scaleError
 	}
 	return p.size, why, true
 }

@@ -128,13 +128,13 @@ func newWorld(t *testing.T, policy nomad.Scaling, count int) *world {
 	}
 	w.run(count)
 	w.c = New(Deps{Node: w, Witness: w.w, Jobs: w, Services: w.services,
-		Spare: func(_ ledger.PoolID, leases []ledger.LeaseID) { w.spared = leases },
+		Drain: func(_ ledger.PoolID, leases []ledger.LeaseID) { w.spared = leases },
 		Demand: func(ledger.PoolID) (Demand, bool) {
 			w.mu.Lock()
 			defer w.mu.Unlock()
 			return Demand{Load: Load{w.asks, w.asks}, Leases: w.busy}, w.known
 		},
-		Rest: func(_ ledger.PoolID, leases []ledger.LeaseID) {
+		Release: func(_ ledger.PoolID, leases []ledger.LeaseID) {
 			w.mu.Lock()
 			defer w.mu.Unlock()
 			w.rests = leases
@@ -149,7 +149,7 @@ func (w *world) services() []*services.Service {
 	for id := range w.l.LeaseCount() {
 		if le, _ := w.l.Lease(id + 1); le.Reason == ledger.CloseNone {
 			s.Members = append(s.Members, le.ID)
-			w.w.Hear(w.l, le.Host, []witness.Member{{Lease: le.ID, Epoch: le.Epoch, Ready: true}}, 0)
+			w.w.Heartbeat(w.l, le.Host, []witness.Member{{Lease: le.ID, Epoch: le.Epoch, Ready: true}}, 0)
 		}
 	}
 	return []*services.Service{s}
@@ -159,8 +159,8 @@ func (w *world) services() []*services.Service {
 func (w *world) pass(seconds int) *world {
 	for range seconds {
 		w.now = w.now.Add(time.Second)
-		w.c.look(w.t.Context(), w.now, nil)
-		w.c.doing.Wait()
+		w.c.reconcile(w.t.Context(), w.now, nil)
+		w.c.inFlight.Wait()
 		w.mu.Lock()
 		w.move()
 		w.mu.Unlock()

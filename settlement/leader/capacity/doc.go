@@ -1,12 +1,11 @@
-// Package capacity gives each pool whose job has a policy the size that its service needs:
-// how many slots are held, and how many tasks stand by for them.
+// Package capacity is the leader's duty of autoscaling pools: it sets how many slots are
+// held and how many tasks stand by.
 //
-// Two gears do that. A slot is given to a standby within milliseconds (package failover); a
-// standby is made by Nomad, which takes seconds, by the count of the job's group. So a pool
-// grows into its standbys at once, and the count follows.
+// Scaling has two speeds. Package failover gives a slot to a standby within milliseconds.
+// Nomad needs seconds to start a new standby. So a pool grows into its standbys at once,
+// and the count of the job's group follows.
 //
-// Trend.Size is the whole judgement, without a clock or any I/O; the Controller, on the
-// leader, feeds it and has it carried out. Nothing of it is kept: the next leader begins
-// with what the pools have, and takes nothing off until it has watched for a policy's idle
-// time.
+// Trend.Size makes the decision, without a clock or I/O, and the Controller carries it out.
+// Nothing is stored: a new leader starts from the pools' present sizes, and shrinks none
+// until it has watched for the policy's idle time.
 package capacity

@@ -11,35 +11,35 @@ import (
 )
 
 const (
-	// quiet is how long a member without requests was given nothing new before it stands by:
-	// a gateway may be behind with what it says, and with what it hears.
-	quiet = 3 * time.Second
-	// busyMost is how long requests are waited for. They may be connections without an end.
-	busyMost = 10 * time.Minute
+	// drainedAfter is how long a draining member must be idle before it stands by, since
+	// gateways' reports lag.
+	drainedAfter = 3 * time.Second
+	// drainTimeout bounds the wait for a draining member's requests, which may never end.
+	drainTimeout = 10 * time.Minute
 )
 
-// pool is one that follows what there is to do.
+// pool is the controller's state for an autoscaled pool.
 type pool struct {
-	trend   Trend
-	size    Size
-	judged  bool   // size is more than what it had at first
-	unknown bool   // nobody says what there is to do
-	trouble string // why Nomad doesn't run as many tasks
+	trend      Trend
+	size       Size
+	computed   bool   // size comes from the trend, not from the ledger
+	unknown    bool   // no gateway reports the load
+	scaleError string // why Nomad doesn't run the wanted count
 
-	spared map[ledger.LeaseID]*spared
-	extra  int // slots that it has for a while, until others have taken over
+	draining map[ledger.LeaseID]*drainState
+	extra    int // temporary slots, for the successors of members that Nomad will stop
 
-	since    map[ledger.LeaseID]time.Time // when members that aren't ready yet were first seen
-	readyFor []time.Duration              // the last ones took to become ready
+	since        map[ledger.LeaseID]time.Time // when members that aren't ready yet were first seen
+	startupTimes []time.Duration              // of the latest members
 
-	scale scale
+	scale countState
 }
 
-// spared is a member that a pool can do without.
-type spared struct {
-	since time.Time // it gets nothing new
-	free  time.Time // since when it has nothing to do; zero: it has
-	holds bool      // a slot
+// drainState follows a surplus member until it may stand by.
+type drainState struct {
+	since     time.Time // when it stopped getting new requests
+	idleSince time.Time // zero: it has requests
+	holds     bool      // it holds a slot
 }
 
 // member is an open lease of a pool.
@@ -59,7 +59,7 @@ func membersOf(l *ledger.Ledger, w *witness.Witness, s *services.Service) []memb
 		if le.Reason != ledger.CloseNone {
 			continue
 		}
-		h, heard := w.Heard(id)
+		h, heard := w.LastReport(id)
 		if h.Leaving || h.Ended {
 			continue
 		}
@@ -68,8 +68,8 @@ func membersOf(l *ledger.Ledger, w *witness.Witness, s *services.Service) []memb
 	return out
 }
 
-// share is the most slots that one supplier's hosts hold.
-func share(members []member) (most int) {
+// largestSupplierShare returns the most slots that one supplier's hosts hold.
+func largestSupplierShare(members []member) (most int) {
 	held := map[ledger.SupplierID]int{}
 	for _, m := range members {
 		if m.holds {
@@ -80,10 +80,10 @@ func share(members []member) (most int) {
 	return most
 }
 
-// spare chooses who is to stand by, and returns how many slots the pool is to have now. Those
-// that Nomad will end come first; they hold slots until others do.
-func (p *pool) spare(members []member, busy map[ledger.LeaseID]uint32, now time.Time) (slots int) {
-	doomed := p.scale.doomed(members)
+// chooseSurplus picks the members to drain, and returns how many slots the pool needs now.
+// It prefers members that Nomad will stop; these keep their slots until successors run.
+func (p *pool) chooseSurplus(members []member, busy map[ledger.LeaseID]uint32, now time.Time) (slots int) {
+	doomed := p.scale.toBeStopped(members)
 	held, stay := 0, 0
 	for _, m := range members {
 		if m.holds {
@@ -106,7 +106,7 @@ func (p *pool) spare(members []member, busy map[ledger.LeaseID]uint32, now time.
 	}
 	rank := func(m member) int {
 		n := int(busy[m.lease])
-		if p.spared[m.lease] == nil {
+		if p.draining[m.lease] == nil {
 			n += 1 << 20
 		}
 		if !doomed[m.lease] {
@@ -115,7 +115,7 @@ func (p *pool) spare(members []member, busy map[ledger.LeaseID]uint32, now time.
 		return n
 	}
 	slices.SortFunc(chosen, func(a, b member) int { return cmp.Or(cmp.Compare(rank(a), rank(b)), cmp.Compare(b.lease, a.lease)) })
-	next := map[ledger.LeaseID]*spared{}
+	next := map[ledger.LeaseID]*drainState{}
 	for _, m := range chosen {
 		if m.holds {
 			if held <= slots {
@@ -123,26 +123,27 @@ func (p *pool) spare(members []member, busy map[ledger.LeaseID]uint32, now time.
 			}
 			held--
 		}
-		s := p.spared[m.lease]
+		s := p.draining[m.lease]
 		if s == nil {
-			s = &spared{since: now}
+			s = &drainState{since: now}
 		}
 		if s.holds = m.holds; busy[m.lease] > 0 {
-			s.free = time.Time{}
-		} else if s.free.IsZero() {
-			s.free = now
+			s.idleSince = time.Time{}
+		} else if s.idleSince.IsZero() {
+			s.idleSince = now
 		}
 		next[m.lease] = s
 	}
-	p.spared = next
+	p.draining = next
 	return slots
 }
 
-// leases returns those that are spared, or of them those that may stand by now.
-func (p *pool) leases(may bool, now time.Time) []ledger.LeaseID {
+// drainingLeases returns the members being drained. If drainedOnly is set, it returns those
+// that may stand by now.
+func (p *pool) drainingLeases(drainedOnly bool, now time.Time) []ledger.LeaseID {
 	var out []ledger.LeaseID
-	for id, s := range p.spared {
-		if !may || !s.holds || !s.free.IsZero() && now.Sub(s.free) >= quiet || now.Sub(s.since) >= busyMost {
+	for id, s := range p.draining {
+		if !drainedOnly || !s.holds || !s.idleSince.IsZero() && now.Sub(s.idleSince) >= drainedAfter || now.Sub(s.since) >= drainTimeout {
 			out = append(out, id)
 		}
 	}
@@ -150,8 +151,8 @@ func (p *pool) leases(may bool, now time.Time) []ledger.LeaseID {
 	return out
 }
 
-// ready notes how long members take until they are ready.
-func (p *pool) ready(members []member, now time.Time) {
+// recordStartupTimes measures how long new members take to become ready.
+func (p *pool) recordStartupTimes(members []member, now time.Time) {
 	const kept = 20
 	next := map[ledger.LeaseID]time.Time{}
 	for _, m := range members {
@@ -162,21 +163,21 @@ func (p *pool) ready(members []member, now time.Time) {
 		case !m.ready:
 			next[m.lease] = since
 		case seen:
-			p.readyFor = append(p.readyFor, now.Sub(since))
-			p.readyFor = p.readyFor[max(len(p.readyFor)-kept, 0):]
+			p.startupTimes = append(p.startupTimes, now.Sub(since))
+			p.startupTimes = p.startupTimes[max(len(p.startupTimes)-kept, 0):]
 		}
 	}
 	p.since = next
 }
 
-// refill is how long it takes nearly always until there is another standby.
-func (p *pool) refill() time.Duration {
+// replacementTime estimates, pessimistically, how long it takes to replace a lost standby.
+func (p *pool) replacementTime() time.Duration {
 	const (
 		unknown = 2 * time.Minute
-		noticed = 20 * time.Second // that a host is lost, and by Nomad
+		noticed = 20 * time.Second // until Nomad knows that a host is lost
 	)
-	if len(p.readyFor) == 0 {
+	if len(p.startupTimes) == 0 {
 		return unknown
 	}
-	return noticed + slices.Max(p.readyFor)
+	return noticed + slices.Max(p.startupTimes)
 }

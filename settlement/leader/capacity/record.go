@@ -7,45 +7,46 @@ import (
 	"github.com/joulecloud/joule/settlement/witness"
 )
 
-// record is how often hosts have failed since this server began to lead, by class. Until
-// that says much, what is usual for the class counts.
-type record struct {
+// failureStats counts hosts' failures by class since this server's election. With few
+// observations, the class's prior dominates.
+type failureStats struct {
 	at     time.Time
 	lost   map[ledger.HostID]bool
-	watch  map[ledger.Class]time.Duration // of all hosts together
+	uptime map[ledger.Class]time.Duration // summed over all hosts
 	losses map[ledger.Class]int
 }
 
 const (
-	// silentFor is after which silence a host has failed.
-	silentFor = 5 * time.Second
-	// usualLosses is how many failures the usual rate weighs as much as.
-	usualLosses = 3
-	// manyAt is which part of the hosts fails by the observers' fault if at once.
-	manyAt = 5
+	// failedAfter is the silence that counts as a host's failure.
+	failedAfter = 5 * time.Second
+	// priorWeight is the weight of the prior, in observed failures.
+	priorWeight = 3
+	// If more than 1/massDivisor of the hosts fail at once, the network is blamed.
+	massDivisor = 5
 )
 
-// usual is how long a host of a class runs between two failures.
-func usual(c ledger.Class) time.Duration {
+// priorMTBF is the assumed mean time between failures of a host of the class.
+func priorMTBF(c ledger.Class) time.Duration {
 	if c == ledger.ClassDatacenter {
 		return 84 * 24 * time.Hour
 	}
 	return 24 * time.Hour
 }
 
-func newRecord() record {
-	return record{lost: map[ledger.HostID]bool{}, watch: map[ledger.Class]time.Duration{}, losses: map[ledger.Class]int{}}
+func newFailureStats() failureStats {
+	return failureStats{lost: map[ledger.HostID]bool{}, uptime: map[ledger.Class]time.Duration{}, losses: map[ledger.Class]int{}}
 }
 
-// look takes in who is heard now.
-func (r *record) look(l *ledger.Ledger, heard []witness.Heard, now time.Time) {
+// observe adds the uptime of the hosts that are heard, and counts those that have just
+// failed.
+func (r *failureStats) observe(l *ledger.Ledger, heard []witness.Heard, now time.Time) {
 	last := map[ledger.HostID]time.Time{}
 	for i := range heard {
 		if h := &heard[i]; h.At.After(last[h.Host]) {
 			last[h.Host] = h.At
 		}
 	}
-	since := min(now.Sub(r.at), 2*every)
+	since := min(now.Sub(r.at), 2*interval)
 	if r.at.IsZero() {
 		since = 0
 	}
@@ -53,16 +54,16 @@ func (r *record) look(l *ledger.Ledger, heard []witness.Heard, now time.Time) {
 	var fell []ledger.Class
 	for id, at := range last {
 		host, _ := l.HostByID(id)
-		silent := now.Sub(at) > silentFor
+		silent := now.Sub(at) > failedAfter
 		if !silent {
-			r.watch[host.Class] += since
+			r.uptime[host.Class] += since
 			delete(r.lost, id)
 		} else if !r.lost[id] {
 			r.lost[id] = true
 			fell = append(fell, host.Class)
 		}
 	}
-	if len(fell) > 1 && len(fell)*manyAt > len(last) {
+	if len(fell) > 1 && len(fell)*massDivisor > len(last) {
 		return // the network's fault, or the servers'
 	}
 	for _, c := range fell {
@@ -70,13 +71,13 @@ func (r *record) look(l *ledger.Ledger, heard []witness.Heard, now time.Time) {
 	}
 }
 
-// risk is that of a pool with those members.
-func (r *record) risk(members []member, refill time.Duration) Risk {
+// risk returns the mean failure rate of the hosts that hold a pool's slots.
+func (r *failureStats) risk(members []member, refill time.Duration) Risk {
 	perHour, n := 0.0, 0
 	for _, m := range members {
 		if m.holds {
-			watched := usualLosses*usual(m.class) + r.watch[m.class]
-			perHour += float64(usualLosses+r.losses[m.class]) / watched.Hours()
+			watched := priorWeight*priorMTBF(m.class) + r.uptime[m.class]
+			perHour += float64(priorWeight+r.losses[m.class]) / watched.Hours()
 			n++
 		}
 	}

@@ -14,29 +14,29 @@ import (
 )
 
 const (
-	// checkEvery is how often it is looked whether a group still has the count that it was
-	// given, if nothing hints at another one before.
+	// checkEvery is how often a group's count is read from Nomad when nothing suggests a
+	// change.
 	checkEvery = time.Minute
-	// settle is how long a new count must be the right one. Nomad scales a job again only once
-	// the tasks that it started are healthy, and a burst grows for a moment.
-	settle = 200 * time.Millisecond
+	// debounce is how long a new count must hold before it goes to Nomad. A burst grows for a
+	// moment, and Nomad accepts the next count only once the new tasks are healthy.
+	debounce = 200 * time.Millisecond
 	// refusedPause is how long Nomad is left alone after it has refused.
 	refusedPause = time.Minute
 )
 
-// scale is what is going on with a group's count.
-type scale struct {
+// countState follows the count of a pool's group in Nomad.
+type countState struct {
 	busy    bool
 	due     time.Time
-	group   *nomad.Group // as it was looked up last
-	given   int          // the count that it was given last; -1: none
-	fewer   int          // how many tasks Nomad is to end once they hold no slot
-	members int          // as of the last look
+	group   *nomad.Group // as last read from Nomad
+	lastSet int          // the count that this server last set; 0: none
+	fewer   int          // how many tasks Nomad will stop once they hold no slot
+	members int          // at the last reconciliation
 	want    int
 }
 
-// doomed are the members that Nomad ends first.
-func (s *scale) doomed(members []member) map[ledger.LeaseID]bool {
+// toBeStopped returns the members that Nomad will stop when the count is lowered.
+func (s *countState) toBeStopped(members []member) map[ledger.LeaseID]bool {
 	if s.fewer <= 0 || s.group == nil {
 		return nil
 	}
@@ -49,15 +49,15 @@ func (s *scale) doomed(members []member) map[ledger.LeaseID]bool {
 	return out
 }
 
-// count has Nomad run as many tasks as the pool needs; mu is held.
-func (c *Controller) count(ctx context.Context, p *pool, s *services.Service, members []member, now time.Time) {
+// applyCount starts a call that sets the group's count in Nomad, if one is due; mu is held.
+func (c *Controller) applyCount(ctx context.Context, p *pool, s *services.Service, members []member, now time.Time) {
 	k := &p.scale
 	switch {
 	case p.size.Count != k.want && len(members) > 0:
-		k.due = now.Add(settle)
-		time.AfterFunc(settle, func() {
+		k.due = now.Add(debounce)
+		time.AfterFunc(debounce, func() {
 			select {
-			case c.settled <- s.Pool:
+			case c.debounced <- s.Pool:
 			default: // all are looked at every second
 			}
 		})
@@ -80,54 +80,54 @@ func (c *Controller) count(ctx context.Context, p *pool, s *services.Service, me
 	if want < len(members) && holders > p.size.Active {
 		return // they stand by first
 	}
-	if lack := c.lacks(members); want > len(members) && lack != "" {
-		if p.trouble != lack {
-			p.trouble = lack
-			c.doing.Go(func() {
+	if lack := c.scaleUpObstacle(members); want > len(members) && lack != "" {
+		if p.scaleError != lack {
+			p.scaleError = lack
+			c.inFlight.Go(func() {
 				_ = c.d.Jobs.Scale(ctx, s.Namespace, s.Job, s.Group, nil, 0, fmt.Sprintf("not scaled to %d: %s", want, lack))
 			})
 		}
-		k.due = now.Add(every)
+		k.due = now.Add(interval)
 		return
 	}
 	k.busy = true
-	why, given := p.size.Why(), k.given
-	c.doing.Go(func() {
-		g, fewer, err := c.scale(ctx, s, want, given, held, why)
+	why, given := p.size.Why(), k.lastSet
+	c.inFlight.Go(func() {
+		g, fewer, err := c.setCount(ctx, s, want, given, held, why)
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		k.busy, k.group, k.fewer = false, g, fewer
 		k.due = time.Now().Add(checkEvery)
-		p.trouble = ""
+		p.scaleError = ""
 		switch {
 		case errors.Is(err, nomad.ErrMayNotScale):
-			k.due, p.trouble = time.Now().Add(refusedPause), err.Error()
-			if !c.refused {
-				c.refused = true
+			k.due, p.scaleError = time.Now().Add(refusedPause), err.Error()
+			if !c.refusalLogged {
+				c.refusalLogged = true
 				c.log.LogAttrs(ctx, slog.LevelWarn, "pools can't grow beyond the tasks that they have", slog.Any("error", err))
 			}
 		case err != nil:
-			k.due, p.trouble = time.Now().Add(every), err.Error()
+			k.due, p.scaleError = time.Now().Add(interval), err.Error()
 		case fewer > 0:
-			k.due = time.Now().Add(every)
+			k.due = time.Now().Add(interval)
 		case g != nil:
-			k.given = want
+			k.lastSet = want
 		}
 	})
 }
 
-// lacks says what is missing for one more task; "": nothing that the ledger knows of. Where
-// no host has room, Nomad says so of the job.
-func (c *Controller) lacks(members []member) (why string) {
+// scaleUpObstacle returns why the ledger would refuse one more lease, such as a spent
+// budget, or "". A lack of hosts is for Nomad to report.
+func (c *Controller) scaleUpObstacle(members []member) (why string) {
 	if len(members) > 0 {
 		_ = c.d.Node.ReadHere(func(l *ledger.Ledger) { why = l.Lacks(members[len(members)-1].lease) })
 	}
 	return why
 }
 
-// scale gives a group its count. It isn't lowered as long as one of those that would end
-// holds a slot: fewer says how many they are.
-func (c *Controller) scale(ctx context.Context, s *services.Service, want, given int, held map[string]bool, why string) (g *nomad.Group, fewer int, err error) {
+// setCount sets a group's count in Nomad. While a task that would be stopped holds a slot,
+// it changes nothing and returns how many tasks are to go.
+func (c *Controller) setCount(ctx context.Context, s *services.Service, want, given int, held map[string]bool, why string) (g *nomad.Group, fewer int, err error) {
 	g, err = c.d.Jobs.Group(ctx, s.Namespace, s.Job, s.Group)
 	if err != nil || g == nil || g.Count == want {
 		return g, 0, err

@@ -10,25 +10,22 @@ import (
 )
 
 const (
-	// aim is the share of its target that a task should have to do, so that there is room
-	// until another one answers. A pool grows once its tasks have more than tight to do: at
-	// one limit it would go up and down with each user.
-	aim, tight = 0.7, 0.8
-	// smooth is over how long requests are averaged: those in flight at one moment are too
-	// many or too few by chance.
-	smooth = 6 * time.Second
-	// sleepAfter is after how many idle times a pool that stands by altogether has no tasks
-	// at all any more.
+	// A pool is sized for aimUtilization, which leaves room until another task answers. It
+	// grows only above growUtilization; with one threshold it would flap.
+	aimUtilization, growUtilization = 0.7, 0.8
+	// smoothing is the time constant of the moving average of requests.
+	smoothing = 6 * time.Second
+	// sleepAfter is the number of idle times after which an unused pool scales to zero tasks.
 	sleepAfter = 10
 )
 
-// Load is what a pool's service has to do: requests in flight and waiting.
+// Load counts a service's requests, in flight and waiting.
 type Load struct {
 	Now  float64 // at this moment
-	Mean float64 // since the last one
+	Mean float64 // since the previous Load
 }
 
-// Pool is what there is to know of a pool besides.
+// Pool is the input of Trend.Size beside the load.
 type Pool struct {
 	Policy nomad.Scaling
 	Active int  // slots that it has now
@@ -45,34 +42,35 @@ type Size struct {
 
 	mean   float64 // requests at once
 	target uint32
-	warm   warmth
+	reason standbyReason
 	risk   Risk
 }
 
-// warmth is why so many tasks stand by.
-type warmth uint8
+// standbyReason explains the number of standbys.
+type standbyReason uint8
 
 const (
-	asAsked   warmth = iota // by the job
-	forHosts                // that fail meanwhile
-	forOthers               // that a supplier takes along
-	oneWaits                // nobody is there, who comes finds one
-	noneWaits               // nobody is there, for long
+	byJob           standbyReason = iota // the job asks for it
+	byHostFailures                       // enough for the hosts that may fail during a refill
+	bySupplierShare                      // enough to lose the largest supplier
+	whileIdle                            // no users: one standby waits for the next
+	whileAsleep                          // no users for long: no task at all
 )
 
-// Trend is what a pool's service had to do lately. The zero value knows nothing.
+// Trend is the recent history of a pool's load. The zero value is an empty history.
 type Trend struct {
-	mean  float64 // over smooth
+	mean  float64 // moving average of requests
 	at    time.Time
-	busy  time.Time // when there was something to do last
-	zero  time.Time // since when no slot is needed; zero: one is
-	needs peak      // tasks that had enough to do
-	sizes peak      // that the pool had
+	busy  time.Time  // when there last was a request
+	zero  time.Time  // since when no slot is needed; zero: one is
+	needs slidingMax // of the slots needed
+	sizes slidingMax // of the slots that the pool had
 }
 
-// Size judges at a moment that isn't before the last one's.
+// Size adds a load sample and returns the size that the pool should have. now must not go
+// back.
 func (t *Trend) Size(now time.Time, p *Pool, load Load) Size {
-	if t.at.IsZero() { // nothing falls before it was watched for a while
+	if t.at.IsZero() { // a new trend shrinks nothing for one idle time
 		t.at, t.mean = now, load.Mean
 		if p.Active > 0 {
 			t.busy = now
@@ -81,7 +79,7 @@ func (t *Trend) Size(now time.Time, p *Pool, load Load) Size {
 		}
 		t.needs.add(now, p.Active, p.Policy.Idle)
 	}
-	keep := math.Exp(-now.Sub(t.at).Seconds() / smooth.Seconds())
+	keep := math.Exp(-now.Sub(t.at).Seconds() / smoothing.Seconds())
 	t.mean = t.mean*keep + load.Mean*(1-keep)
 	t.at = now
 	if load.Now > 0 || load.Mean > 0 {
@@ -89,19 +87,20 @@ func (t *Trend) Size(now time.Time, p *Pool, load Load) Size {
 	}
 
 	target := float64(p.Policy.Target)
-	n := tasks(t.mean, aim*target)
-	if n > p.Active && t.mean <= tight*target*float64(p.Active) {
+	n := tasksFor(t.mean, aimUtilization*target)
+	if n > p.Active && t.mean <= growUtilization*target*float64(p.Active) {
 		n = p.Active
 	}
-	if load.Now > float64(p.Active)*target { // they have their hands full
-		n = max(n, tasks(load.Now, aim*target))
+	if load.Now > float64(p.Active)*target { // saturated: don't wait for the average
+		n = max(n, tasksFor(load.Now, aimUtilization*target))
 	}
 	if now.Sub(t.busy) < p.Policy.Idle {
 		n = max(n, 1)
 	} else {
 		n = 0
 	}
-	// It grows at once, and falls to what the idle time needed, by no more than half in each.
+	// Grow at once. Shrink to the peak need of the last idle time, by at most half per idle
+	// time.
 	needed, had := t.needs.add(now, n, p.Policy.Idle), t.sizes.add(now, p.Active, p.Policy.Idle)
 	size := Size{Active: max(n, min(max(needed, had/2), p.Active))}
 	least, most := 0, max(p.Policy.Max-p.Policy.Standby, 1)
@@ -110,32 +109,31 @@ func (t *Trend) Size(now time.Time, p *Pool, load Load) Size {
 	}
 	size.Active = min(max(size.Active, least), most)
 	size.mean, size.target, size.risk = t.mean, p.Policy.Target, p.Risk
-	size.Standby, size.warm = standbys(p, size.Active)
-	t.count(now, p, &size)
+	size.Standby, size.reason = standbys(p, size.Active)
+	t.setCount(now, p, &size)
 	return size
 }
 
-// tasks is how many it takes for so many requests, each of which does some.
-func tasks(requests, each float64) int {
-	return int(math.Ceil(requests/each - 1e-6))
+// tasksFor returns how many tasks the requests need at perTask requests each.
+func tasksFor(requests, perTask float64) int {
+	return int(math.Ceil(requests/perTask - 1e-6))
 }
 
-// peak is the greatest of the numbers of some time, each with when it was there last. They
-// fall from the first to the last.
-type peak []number
+// slidingMax is the maximum over a window of time. It keeps samples in falling order.
+type slidingMax []sample
 
-type number struct {
+type sample struct {
 	at time.Time
 	n  int
 }
 
-// add notes one more number, and returns the greatest within a time.
-func (p *peak) add(now time.Time, n int, within time.Duration) int {
+// add adds a sample and returns the maximum of the window.
+func (p *slidingMax) add(now time.Time, n int, within time.Duration) int {
 	all := *p
 	for len(all) > 0 && all[len(all)-1].n <= n {
 		all = all[:len(all)-1]
 	}
-	all = append(all, number{now, n})
+	all = append(all, sample{now, n})
 	for now.Sub(all[0].at) >= within {
 		all = all[1:]
 	}
@@ -143,8 +141,8 @@ func (p *peak) add(now time.Time, n int, within time.Duration) int {
 	return all[0].n
 }
 
-// count is how many tasks Nomad is to run.
-func (t *Trend) count(now time.Time, p *Pool, size *Size) {
+// setCount fills in how many tasks Nomad should run, within the job's bounds.
+func (t *Trend) setCount(now time.Time, p *Pool, size *Size) {
 	size.Count = size.Active + size.Standby
 	if size.Active > 0 {
 		t.zero = time.Time{}
@@ -153,41 +151,41 @@ func (t *Trend) count(now time.Time, p *Pool, size *Size) {
 			t.zero = now
 		}
 		size.Standby, size.Count = 1, 1 // which answers in a moment
-		size.warm = oneWaits
+		size.reason = whileIdle
 		if now.Sub(t.zero) >= sleepAfter*p.Policy.Idle {
 			size.Standby, size.Count = 0, 0
-			size.warm = noneWaits
+			size.reason = whileAsleep
 		}
 	}
 	size.Count = min(max(size.Count, p.Policy.Min), p.Policy.Max)
 	size.Standby = max(size.Count-size.Active, 0)
 }
 
-// standbys is how many tasks stand by, and why not fewer.
-func standbys(p *Pool, active int) (n int, why warmth) {
+// standbys returns how many standbys a pool needs, and the deciding reason.
+func standbys(p *Pool, active int) (n int, why standbyReason) {
 	n = p.Policy.Standby
 	if r := p.Risk.Standbys(active); r > n {
-		n, why = r, forHosts
+		n, why = r, byHostFailures
 	}
 	if p.Policy.Supplier && p.Share > n {
-		n, why = p.Share, forOthers
+		n, why = p.Share, bySupplierShare
 	}
 	return n, why
 }
 
-// Why says it in plain words.
+// Why explains the size to the customer.
 func (s *Size) Why() string {
 	warm := fmt.Sprintf("%d on standby: ", s.Standby)
-	switch s.warm {
-	case asAsked:
+	switch s.reason {
+	case byJob:
 		warm += "as the job says"
-	case forHosts:
-		warm += fmt.Sprintf("a host fails every %s, and another is ready after %s", round(s.risk.Every), round(s.risk.Refill))
-	case forOthers:
+	case byHostFailures:
+		warm += fmt.Sprintf("a host fails every %s, and another is ready after %s", roughDuration(s.risk.Every), roughDuration(s.risk.Refill))
+	case bySupplierShare:
 		warm += "so many are one supplier's"
-	case oneWaits:
+	case whileIdle:
 		warm += "the next request wakes one"
-	case noneWaits:
+	case whileAsleep:
 		warm += "the next request starts one"
 	}
 	return fmt.Sprintf("%s at once, %d for each task: %d active; %s", amount(s.mean), s.target, s.Active, warm)
@@ -200,8 +198,8 @@ func amount(requests float64) string {
 	return strings.TrimSuffix(fmt.Sprintf("%.1f", requests), ".0") + " requests"
 }
 
-// round makes a time as short as people say it.
-func round(d time.Duration) string {
+// roughDuration formats a duration in one unit, such as "3 days".
+func roughDuration(d time.Duration) string {
 	switch {
 	case d >= 48*time.Hour:
 		return fmt.Sprintf("%.0f days", d.Hours()/24)

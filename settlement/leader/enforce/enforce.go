@@ -62,28 +62,28 @@ type Allocations interface {
 
 // Deps are what an enforcer works with.
 type Deps struct {
-	Node      Node
-	History   History
-	Witnesses silence.Witnesses
-	Nomad     Allocations
-	Heard     func(host uint32) time.Duration // for how long this server has not heard a host
-	Together  func(host uint32) bool          // whether it fell silent together with too many others
+	Node          Node
+	History       History
+	Witnesses     silence.Witnesses
+	Nomad         Allocations
+	Heard         func(host uint32) time.Duration // for how long this server has not heard a host
+	InMassFailure func(host uint32) bool          // whether it fell silent together with too many others
 	// LeaderSince returns from when this server has led without a longer pause.
 	LeaderSince func(pauseMax time.Duration) time.Time
 }
 
 // Enforcer looks for what is to be fined.
 type Enforcer struct {
-	cfg  Config
-	d    Deps
-	log  *slog.Logger
-	said map[string]bool // what was logged already
-	next uint32          // the first offence that may still be open
+	cfg    Config
+	d      Deps
+	log    *slog.Logger
+	logged map[string]bool
+	next   uint32 // the first offence that may still be open
 }
 
 // New returns an enforcer; Run makes it work.
 func New(cfg Config, d Deps, log *slog.Logger) *Enforcer {
-	return &Enforcer{cfg: cfg, d: d, log: log, said: map[string]bool{}, next: 1}
+	return &Enforcer{cfg: cfg, d: d, log: log, logged: map[string]bool{}, next: 1}
 }
 
 // Run is a duty of the leader: it closes lost leases and issues fines until ctx ends.
@@ -96,14 +96,15 @@ func (e *Enforcer) Run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		if err := e.look(ctx); err != nil && ctx.Err() == nil {
+		if err := e.reconcile(ctx); err != nil && ctx.Err() == nil {
 			e.log.LogAttrs(ctx, slog.LevelWarn, "offences wait", slog.Any("error", err))
 		}
 	}
 }
 
-// look does one round.
-func (e *Enforcer) look(ctx context.Context) error {
+// reconcile does one round: it closes the leases of lost hosts, then issues the fines that
+// are due.
+func (e *Enforcer) reconcile(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 	err := e.lostHosts(ctx)
@@ -116,16 +117,16 @@ func (e *Enforcer) look(ctx context.Context) error {
 // once logs what was not logged before.
 func (e *Enforcer) once(ctx context.Context, level slog.Level, msg string, attrs ...slog.Attr) {
 	key := fmt.Sprint(msg, attrs)
-	if len(e.said) > saidMax {
-		clear(e.said)
+	if len(e.logged) > loggedMax {
+		clear(e.logged)
 	}
-	if !e.said[key] {
-		e.said[key] = true
+	if !e.logged[key] {
+		e.logged[key] = true
 		e.log.LogAttrs(ctx, level, msg, attrs...)
 	}
 }
 
-const saidMax = 10_000
+const loggedMax = 10_000
 
 // suspect is a host that this server does not hear.
 type suspect struct {
@@ -163,7 +164,7 @@ func (e *Enforcer) lostHosts(ctx context.Context) error {
 		return err
 	}
 	why := ""
-	ages, ok := silence.ToAll(ctx, e.d.Witnesses, ids)
+	ages, ok := silence.AcrossServers(ctx, e.d.Witnesses, ids)
 	if !ok {
 		why = "no majority of the servers has answered"
 	}
@@ -179,7 +180,7 @@ func (e *Enforcer) lostHosts(ctx context.Context) error {
 	var errs []error
 	for i, s := range suspects {
 		if ages[i] >= e.cfg.Rules.Silence {
-			s.alone = !many && !e.d.Together(ids[i])
+			s.alone = !many && !e.d.InMassFailure(ids[i])
 			errs = append(errs, e.lost(ctx, s))
 		}
 	}

@@ -107,7 +107,7 @@ func (w *world) enforcer(mode Mode) *Enforcer {
 	cfg := Default()
 	cfg.Mode, cfg.Rules.MassPPM = mode, 500_000
 	return New(cfg, Deps{Node: w.node, History: w.node.Journal(), Witnesses: w, Nomad: w, LeaderSince: func(time.Duration) time.Time { return time.Now().Add(-w.ledFor) },
-		Heard: func(h uint32) time.Duration { return w.silent[h] }, Together: func(uint32) bool { return w.flock }}, slog.New(slog.NewTextHandler(&w.log, nil)))
+		Heard: func(h uint32) time.Duration { return w.silent[h] }, InMassFailure: func(uint32) bool { return w.flock }}, slog.New(slog.NewTextHandler(&w.log, nil)))
 }
 
 // dead makes host 1 lost to every observer.
@@ -131,7 +131,7 @@ func TestLostHostIsFined(t *testing.T) {
 	w := newWorld(t)
 	w.dead()
 	for range 3 {
-		if err := w.enforcer(On).look(t.Context()); err != nil {
+		if err := w.enforcer(On).reconcile(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -165,7 +165,7 @@ func TestEquivocationIsFined(t *testing.T) {
 	}
 	e := w.enforcer(On)
 	for range 2 {
-		if err := e.look(t.Context()); err != nil {
+		if err := e.reconcile(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -190,7 +190,7 @@ func TestOffencesWaitForAStakePolicy(t *testing.T) {
 	before := w.entries()
 	simulated, e := w.enforcer(Simulate), w.enforcer(On)
 	for _, e := range []*Enforcer{simulated, e, e} {
-		if err := e.look(t.Context()); err != nil {
+		if err := e.reconcile(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -201,7 +201,7 @@ func TestOffencesWaitForAStakePolicy(t *testing.T) {
 		t.Errorf("got the log\n%s\nwant what to do, once from each enforcer", log)
 	}
 	w.do("some", &ledger.SetStakePolicy{StakePolicy: ledger.StakePolicy{BasePerHost: 1e6, UnbondMs: 86_400_000}})
-	if err := e.look(t.Context()); err != nil {
+	if err := e.reconcile(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	w.read(func(l *ledger.Ledger) {
@@ -220,11 +220,11 @@ func TestLostLeaseIsClosedWithoutFine(t *testing.T) {
 		w := newWorld(t)
 		w.dead()
 		for range 3 {
-			if err := w.enforcer(mode).look(t.Context()); err != nil {
+			if err := w.enforcer(mode).reconcile(t.Context()); err != nil {
 				t.Fatal(err)
 			}
 		}
-		if err := w.enforcer(On).look(t.Context()); err != nil {
+		if err := w.enforcer(On).reconcile(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		w.closedWithoutFine()
@@ -258,7 +258,7 @@ func TestForgottenAllocation(t *testing.T) {
 		w.dead()
 		w.flock, w.lost["a1"] = flock, fmt.Errorf("%w: a1", nomad.ErrNoAllocation)
 		for range 2 {
-			if err := w.enforcer(On).look(t.Context()); err != nil {
+			if err := w.enforcer(On).reconcile(t.Context()); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -274,7 +274,7 @@ func TestSimulation(t *testing.T) {
 	w.do("c", &ledger.CloseLease{Lease: 1, Reason: ledger.CloseHostLost})
 	before := w.entries()
 	for range 3 {
-		if err := e.look(t.Context()); err != nil {
+		if err := e.reconcile(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -304,7 +304,7 @@ func TestObserversFaultsFineNobody(t *testing.T) {
 			spoil(w)
 			before := w.entries()
 			for range 2 {
-				if err := e.look(t.Context()); err != nil && !errors.Is(err, nomad.ErrUnreachable) {
+				if err := e.reconcile(t.Context()); err != nil && !errors.Is(err, nomad.ErrUnreachable) {
 					t.Fatal(err)
 				}
 			}

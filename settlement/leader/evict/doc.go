@@ -1,22 +1,16 @@
-// Package evict has Nomad replace the work of hosts that are gone. It runs on the
-// leader.
+// Package evict is the leader's duty of purging lost hosts from Nomad, which then
+// reschedules their allocations at once.
 //
-// Nomad gives a machine up after 20 seconds and more. The servers know earlier, for
-// every host speaks to each of them once a second. A host that no server has heard for
-// a few seconds is taken out of Nomad, which then starts its allocations elsewhere at
-// once.
+// Nomad itself needs 20 seconds or more. The servers know sooner, because every host sends
+// each of them a heartbeat every second.
 //
-// What may be the observers' own fault replaces nothing (rule T3): a leader that is
-// young or was stopped for a moment, a minority of servers, or none that hears any
-// host. Hosts that fell silent together with many others are left to Nomad's own timers
-// first. They are taken out later, and only where Nomad doesn't reach them either: else
-// a certificate that has run out, or a broken route to the servers, would stop the work
-// of every host.
+// Nothing is purged while the servers may be at fault (rule T3): the leader is new or was
+// paused, no majority answers, or no host is heard at all. Hosts that fell silent in a mass
+// failure are purged later, and only if Nomad can't reach them either. Otherwise an expired
+// certificate or a broken route would stop the work of every host.
 //
-// A machine may live and yet be silent: its hostd is dead, or cut off from settlement.
-// That alone is long enough to count, for nobody meters such a host, and it can't hold
-// the term of a slot. Its Nomad client then registers again and stops what it ran,
-// while the replacements start elsewhere. From then on the node is set aside, so that
-// nothing new is placed on it, until the host is heard. A host that falls silent
-// again and again is given more time each time.
+// A silent machine may be alive, with its hostd dead or cut off. It is purged too, since
+// nobody meters it and it can't renew a term. When its Nomad client registers again, the
+// node is made ineligible until the host is heard. A host that is purged repeatedly gets
+// more time each time.
 package evict

@@ -19,7 +19,7 @@ type Config struct {
 	Purge bool // false: hosts are watched, and Nomad's own timers decide
 	// The silence after which a host is gone, by its class.
 	Datacenter, Crowd time.Duration
-	Interval          time.Duration // between two looks
+	Interval          time.Duration // between two rounds
 }
 
 // Default returns the values that suit a host that beats once a second.
@@ -28,25 +28,25 @@ func Default() Config {
 }
 
 const (
-	// longer is how much more time hosts have that fell silent together.
-	longer = 30 * time.Second
-	// An eviction doubles the time that a host has the next time, up to patienceMax,
-	// until it has been heard for remembered.
-	patienceMax = 10 * time.Minute
-	remembered  = time.Hour
-	// returnMax is the longest pause between two looks for a node that has come back.
-	returnMax = time.Minute
+	// massGrace is the extra time for hosts that fell silent in a mass failure.
+	massGrace = 30 * time.Second
+	// Each eviction doubles a host's timeout, up to timeoutMax. The timeout is reset
+	// forgetAfter after the last one.
+	timeoutMax  = 10 * time.Minute
+	forgetAfter = time.Hour
+	// recheckMax is the longest wait between two checks whether a purged node has registered
+	// again.
+	recheckMax = time.Minute
 	// readmitEvery is how often nodes that are set aside are looked at.
 	readmitEvery = 10 * time.Second
 	// refusedPause is how long Nomad is left alone after it has refused.
 	refusedPause = time.Minute
-	// staleAfter is how old what the servers have answered may be.
+	// staleAfter is the age at which the servers' answers are discarded.
 	staleAfter = 3 * time.Second
-	// nomadTimeout bounds what is asked of Nomad in one look, callsMax how much of it
-	// at once.
+	// nomadTimeout bounds one round's calls to Nomad; callsMax of them run at once.
 	nomadTimeout = 5 * time.Second
 	callsMax     = 16
-	// suspectsMax is how many hosts are judged in one look.
+	// suspectsMax is how many hosts are judged in one round.
 	suspectsMax = 1000
 )
 
@@ -55,7 +55,7 @@ type Ledger interface {
 	Read(ctx context.Context, fn func(*ledger.Ledger) error) error
 }
 
-// Nodes is Nomad, as far as its nodes go.
+// Nodes purges Nomad's nodes and sets their eligibility.
 type Nodes interface {
 	Evict(ctx context.Context, host string) (nodes int, err error)
 	Reaches(ctx context.Context, host string) (bool, error)
@@ -72,13 +72,12 @@ type Deps struct {
 	Nomad     Nodes
 	// LeaderSince returns from when this server has led without a longer pause.
 	LeaderSince func(pauseMax time.Duration) time.Time
-	// Heard returns for how long this server has not heard a host, and whether it
-	// ever has since it began.
+	// Heard returns how long ago this server heard a host, and whether it has at all since its
+	// start.
 	Heard func(host uint32) (silent time.Duration, ever bool)
-	// Within returns for how long a host may still be within a term, as after a
-	// goodbye for which it was granted a long one. It is not gone meanwhile. Nil: none
-	// ever is.
-	Within func(host uint32) time.Duration
+	// TermLeft returns how long a host's term still runs. A hostd that restarts asks for a long
+	// term first, and isn't evicted during it. It may be nil.
+	TermLeft func(host uint32) time.Duration
 }
 
 // Evictor looks for hosts that are gone.
@@ -88,34 +87,34 @@ type Evictor struct {
 	log *slog.Logger
 	now func() time.Time
 
-	past    map[uint32]*past // of hosts that were gone here
-	readmit time.Time        // when nodes that are set aside are looked at next
-	rest    time.Time        // until when Nomad is left alone
-	trouble error            // with Nomad, of the last look
-	held    string           // why hosts that are silent are not taken to be gone
+	histories      map[uint32]*history // of the hosts that this server has found lost
+	readmit        time.Time           // when nodes that are set aside are looked at next
+	backoffUntil   time.Time           // after Nomad has refused a call
+	lastError      error               // of the last round's calls to Nomad
+	lastHoldReason string              // see logHold
 }
 
-// past is what a host has been through.
-type past struct {
-	evictions int       // that count still
-	last      time.Time // of them
+// history records a host's recent evictions.
+type history struct {
+	evictions int       // within forgetAfter of each other
+	last      time.Time // of the latest eviction
 	gone      bool      // it was evicted, and is silent since
-	next      time.Time // before which nothing is done about it
+	next      time.Time // no call to Nomad about the host before this
 	pause     time.Duration
 	reached   bool // it was logged that Nomad reaches it
 }
 
 // New returns an evictor; Run makes it work.
 func New(cfg Config, d Deps, log *slog.Logger) *Evictor {
-	return &Evictor{cfg: cfg, d: d, log: log, now: time.Now, past: map[uint32]*past{}}
+	return &Evictor{cfg: cfg, d: d, log: log, now: time.Now, histories: map[uint32]*history{}}
 }
 
 // Run is a duty of the leader: it evicts lost hosts until ctx ends.
-func (e *Evictor) Run(ctx context.Context) { e.repeat(ctx, func() { e.look(ctx) }) }
+func (e *Evictor) Run(ctx context.Context) { e.repeat(ctx, func() { e.reconcile(ctx) }) }
 
 // Observe records which hosts fall silent together, until ctx ends. Every server runs it,
 // so that a new leader knows of a mass failure from before its election.
-func (e *Evictor) Observe(ctx context.Context) { e.repeat(ctx, func() { _, _ = e.hosts(ctx) }) }
+func (e *Evictor) Observe(ctx context.Context) { e.repeat(ctx, func() { _, _ = e.observeHosts(ctx) }) }
 
 func (e *Evictor) repeat(ctx context.Context, round func()) {
 	tick := time.NewTicker(e.cfg.Interval)
@@ -130,21 +129,22 @@ func (e *Evictor) repeat(ctx context.Context, round func()) {
 	}
 }
 
-// host is one that this server has heard since it began.
+// host is a host that this server has heard since its start.
 type host struct {
 	id     uint32
 	name   string
 	silent time.Duration
-	lost   time.Duration // the silence after which one of its class is gone
+	lost   time.Duration // the timeout of its class
 }
 
-// hosts lists them, but for those that are silent within a term, and shows them to the watch.
-func (e *Evictor) hosts(ctx context.Context) (hosts []host, err error) {
+// observeHosts returns the hosts with their silences, and reports them to the watch for
+// mass failures. It leaves out retired hosts, and silent ones whose term still runs.
+func (e *Evictor) observeHosts(ctx context.Context) (hosts []host, err error) {
 	err = e.d.Ledger.Read(node.WithConsistency(ctx, node.Stale), func(l *ledger.Ledger) error {
 		for id := ledger.HostID(1); id <= l.HostCount(); id++ {
 			silent, ever := e.d.Heard(uint32(id))
 			// A host with pools is always within a term, and still counts as heard.
-			inTerm := e.d.Within != nil && e.d.Within(uint32(id)) > 0
+			inTerm := e.d.TermLeft != nil && e.d.TermLeft(uint32(id)) > 0
 			if !ever || inTerm && silent >= min(silence.Quiet, e.cfg.Datacenter, e.cfg.Crowd) {
 				continue
 			}
@@ -164,55 +164,56 @@ func (e *Evictor) hosts(ctx context.Context) (hosts []host, err error) {
 	for _, h := range hosts {
 		ages[h.id] = h.silent
 	}
-	e.d.Watch.Look(ages)
+	e.d.Watch.Observe(ages)
 	return hosts, err
 }
 
-// look does one round.
-func (e *Evictor) look(ctx context.Context) {
+// reconcile does one round: it evicts lost hosts, and readmits those that are heard again.
+func (e *Evictor) reconcile(ctx context.Context) {
 	began := e.now()
-	hosts, err := e.hosts(ctx)
-	if err != nil || began.Before(e.rest) {
-		return // a server that can't read has said so itself
+	hosts, err := e.observeHosts(ctx)
+	if err != nil || began.Before(e.backoffUntil) {
+		return // the node logs its own read errors
 	}
-	work := e.returned(hosts)
+	work := e.planRechecks(hosts)
 	if e.cfg.Purge {
-		work = append(work, e.gone(ctx, hosts)...)
+		work = append(work, e.planEvictions(ctx, hosts)...)
 	}
 	if !began.Before(e.readmit) {
 		e.readmit = began.Add(readmitEvery)
 		work = append(work, func(ctx context.Context) error { return e.readmitHeard(ctx, hosts) })
 	}
-	e.ask(ctx, work)
+	e.callNomad(ctx, work)
 }
 
-// job is one thing to ask of Nomad. Those of one look run side by side.
-type job func(context.Context) error
+// nomadCall is one request to Nomad. Those of a round run concurrently.
+type nomadCall func(context.Context) error
 
-// returned notes which evicted hosts are heard again, and has the nodes of the others
-// set aside where they have come back.
-func (e *Evictor) returned(hosts []host) (work []job) {
+// planRechecks clears the mark of evicted hosts that are heard again. For those still
+// silent, it returns calls that make their nodes ineligible if they have registered again.
+func (e *Evictor) planRechecks(hosts []host) (work []nomadCall) {
 	now := e.now()
 	for _, h := range hosts {
-		p := e.past[h.id]
+		p := e.histories[h.id]
 		switch {
 		case p == nil:
 		case h.silent < silence.Quiet:
 			p.gone, p.reached, p.next = false, false, time.Time{}
-			if now.Sub(p.last) > remembered {
-				delete(e.past, h.id)
+			if now.Sub(p.last) > forgetAfter {
+				delete(e.histories, h.id)
 			}
 		case p.gone && !now.Before(p.next):
 			p.next = now.Add(p.pause)
-			p.pause = min(2*p.pause, returnMax)
+			p.pause = min(2*p.pause, recheckMax)
 			work = append(work, func(ctx context.Context) error { return e.setAside(ctx, h) })
 		}
 	}
 	return work
 }
 
-// gone judges the hosts, and has those that are gone evicted.
-func (e *Evictor) gone(ctx context.Context, hosts []host) (work []job) {
+// planEvictions returns a call to evict each host that a majority of the servers, and every
+// server that answers, has not heard within its timeout.
+func (e *Evictor) planEvictions(ctx context.Context, hosts []host) (work []nomadCall) {
 	began, since := e.now(), e.d.LeaderSince(e.cfg.Interval)
 	var suspects []host
 	var ids []uint32
@@ -221,71 +222,72 @@ func (e *Evictor) gone(ctx context.Context, hosts []host) (work []job) {
 		if h.silent < silence.Quiet {
 			heard++
 		}
-		if p := e.past[h.id]; p != nil && (p.gone || began.Before(p.next)) {
+		if p := e.histories[h.id]; p != nil && (p.gone || began.Before(p.next)) {
 			continue
 		}
-		if h.silent >= e.patience(h) && began.Sub(since) >= h.lost && len(suspects) < suspectsMax {
+		if h.silent >= e.timeout(h) && began.Sub(since) >= h.lost && len(suspects) < suspectsMax {
 			suspects = append(suspects, h)
 			ids = append(ids, h.id)
 		}
 	}
 	if len(suspects) == 0 {
-		e.hold(ctx, "", 0)
+		e.logHold(ctx, "", 0)
 		return nil
 	}
 	if heard == 0 { // nor is there another host that could take over
-		e.hold(ctx, "this server hears no host at all", len(suspects))
+		e.logHold(ctx, "this server hears no host at all", len(suspects))
 		return nil
 	}
-	ages, ok := silence.ToAll(ctx, e.d.Witnesses, ids)
+	ages, ok := silence.AcrossServers(ctx, e.d.Witnesses, ids)
 	if e.now().Sub(began) > staleAfter {
 		return nil // this server was paused meanwhile
 	}
 	if !ok {
-		e.hold(ctx, "no majority of the servers has answered", len(suspects))
+		e.logHold(ctx, "no majority of the servers has answered", len(suspects))
 		return nil
 	}
-	e.hold(ctx, "", 0)
+	e.logHold(ctx, "", 0)
 	for i, h := range suspects {
-		if ages[i] < e.patience(h) {
+		if ages[i] < e.timeout(h) {
 			continue
 		}
-		p := e.past[h.id]
+		p := e.histories[h.id]
 		if p == nil {
-			p = &past{}
-			e.past[h.id] = p
+			p = &history{}
+			e.histories[h.id] = p
 		}
 		work = append(work, func(ctx context.Context) error { return e.evict(ctx, h, p) })
 	}
 	return work
 }
 
-// hold logs, once, why silent hosts are left as they are.
-func (e *Evictor) hold(ctx context.Context, why string, silent int) {
-	if why != e.held && why != "" {
+// logHold logs why silent hosts aren't evicted, when the reason changes.
+func (e *Evictor) logHold(ctx context.Context, why string, silent int) {
+	if why != e.lastHoldReason && why != "" {
 		e.log.LogAttrs(ctx, slog.LevelWarn, "hosts are silent, and none is taken to be gone", slog.String("why", why), slog.Int("silent", silent))
 	}
-	e.held = why
+	e.lastHoldReason = why
 }
 
-// patience is for how long a host must be silent to be gone.
-func (e *Evictor) patience(h host) time.Duration {
+// timeout returns how long a host must be silent to be evicted.
+func (e *Evictor) timeout(h host) time.Duration {
 	d := h.lost
-	if p := e.past[h.id]; p != nil {
+	if p := e.histories[h.id]; p != nil {
 		for range p.evictions {
-			d = min(2*d, max(patienceMax, h.lost))
+			d = min(2*d, max(timeoutMax, h.lost))
 		}
 	}
-	if e.d.Watch.Together(h.id) {
-		d += longer
+	if e.d.Watch.InMassFailure(h.id) {
+		d += massGrace
 	}
 	return d
 }
 
-// evict has Nomad replace the work of a host that is gone.
-func (e *Evictor) evict(ctx context.Context, h host, p *past) error {
+// evict purges a host's node, unless it fell silent in a mass failure and Nomad still
+// reaches it.
+func (e *Evictor) evict(ctx context.Context, h host, p *history) error {
 	attrs := []slog.Attr{slog.String("host", h.name), slog.Duration("silent", h.silent.Round(time.Millisecond))}
-	if e.d.Watch.Together(h.id) {
+	if e.d.Watch.InMassFailure(h.id) {
 		reached, err := e.d.Nomad.Reaches(ctx, h.name)
 		if err != nil {
 			return err
@@ -294,7 +296,7 @@ func (e *Evictor) evict(ctx context.Context, h host, p *past) error {
 			if !p.reached {
 				e.log.LogAttrs(ctx, slog.LevelWarn, "a host fell silent together with many others, but Nomad reaches its machine: its work goes on", attrs...)
 			}
-			p.reached, p.next = true, e.now().Add(longer)
+			p.reached, p.next = true, e.now().Add(massGrace)
 			return nil
 		}
 	}
@@ -321,8 +323,8 @@ func (e *Evictor) setAside(ctx context.Context, h host) error {
 	return err
 }
 
-// readmitHeard opens the nodes again whose hosts are heard, whichever server has set
-// them aside.
+// readmitHeard makes nodes eligible again whose hosts are heard, whichever server set them
+// aside.
 func (e *Evictor) readmitHeard(ctx context.Context, hosts []host) error {
 	asides, err := e.d.Nomad.SetAsides(ctx)
 	errs := []error{err}
@@ -335,8 +337,8 @@ func (e *Evictor) readmitHeard(ctx context.Context, hosts []host) error {
 	return errors.Join(errs...)
 }
 
-// ask does what there is to do in Nomad. What fails is tried again at a later look.
-func (e *Evictor) ask(ctx context.Context, work []job) {
+// callNomad runs a round's calls concurrently. A later round retries those that fail.
+func (e *Evictor) callNomad(ctx context.Context, work []nomadCall) {
 	if len(work) == 0 {
 		return
 	}
@@ -354,11 +356,11 @@ func (e *Evictor) ask(ctx context.Context, work []job) {
 	}
 	wg.Wait()
 	if err := worst(errs); !errors.Is(ctx.Err(), context.Canceled) {
-		e.note(ctx, err)
+		e.recordError(ctx, err)
 	}
 }
 
-// worst is a refusal if there is one, else any error.
+// worst returns a permission error if there is one, else any error.
 func worst(errs []error) (err error) {
 	for _, one := range errs {
 		if err == nil || errors.Is(one, nomad.ErrForbidden) {
@@ -368,15 +370,15 @@ func worst(errs []error) (err error) {
 	return err
 }
 
-// note logs what is wrong with Nomad when it begins, and leaves it alone for a while
-// where it has refused.
-func (e *Evictor) note(ctx context.Context, err error) {
+// recordError logs the first of a series of Nomad's errors, and backs off after a
+// permission error.
+func (e *Evictor) recordError(ctx context.Context, err error) {
 	refused := errors.Is(err, nomad.ErrForbidden)
 	if refused {
-		e.rest = e.now().Add(refusedPause)
+		e.backoffUntil = e.now().Add(refusedPause)
 	}
-	if err != nil && (e.trouble == nil || refused != errors.Is(e.trouble, nomad.ErrForbidden)) {
+	if err != nil && (e.lastError == nil || refused != errors.Is(e.lastError, nomad.ErrForbidden)) {
 		e.log.LogAttrs(ctx, slog.LevelWarn, "Nomad can't be had to replace the work of hosts that are gone", slog.Any("error", err))
 	}
-	e.trouble = err
+	e.lastError = err
 }

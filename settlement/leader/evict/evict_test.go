@@ -58,8 +58,8 @@ func newWorld(t *testing.T, hosts int) *world {
 	}
 	w.others = []func(uint32) time.Duration{w.silent, w.silent}
 	w.e = New(Default(), Deps{Ledger: w, Witnesses: w, Watch: silence.NewWatch(200_000), Nomad: w, LeaderSince: func(time.Duration) time.Time { return w.since },
-		Heard:  func(h uint32) (time.Duration, bool) { return w.silent(h), !w.unknown[h] },
-		Within: func(h uint32) time.Duration { return map[bool]time.Duration{true: time.Second}[w.within[h]] }},
+		Heard:    func(h uint32) (time.Duration, bool) { return w.silent(h), !w.unknown[h] },
+		TermLeft: func(h uint32) time.Duration { return map[bool]time.Duration{true: time.Second}[w.within[h]] }},
 		slog.New(slog.NewTextHandler(&w.log, nil)))
 	w.e.now = func() time.Time { return w.clock }
 	w.run(time.Minute)
@@ -91,7 +91,7 @@ func (w *world) die(hosts ...uint32) {
 func (w *world) run(d time.Duration) {
 	for range d / time.Second {
 		w.clock = w.clock.Add(time.Second)
-		w.e.look(w.t.Context())
+		w.e.reconcile(w.t.Context())
 	}
 }
 

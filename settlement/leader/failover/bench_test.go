@@ -45,15 +45,15 @@ func manyPools(b *testing.B, n int) *Controller {
 		do(&ledger.OpenLease{Host: host, Namespace: "acme", Job: fmt.Sprint("j", i/2), Group: "g", Task: "main", Alloc: host, Invocation: "i",
 			Resources: ledger.Resources{MilliCores: 1000}, Slots: 1})
 		at, _ := l.Place(ledger.LeaseID(i + 1))
-		w.Hear(l, ledger.HostID(i+1), []witness.Member{{Lease: ledger.LeaseID(i + 1), Epoch: at.Epoch, Ready: true}}, 0)
+		w.Heartbeat(l, ledger.HostID(i+1), []witness.Member{{Lease: ledger.LeaseID(i + 1), Epoch: at.Epoch, Ready: true}}, 0)
 	}
 	cfg := Default()
 	cfg.Suspect = time.Hour
-	c, err := New(cfg, Deps{Node: still{l}, Witness: w, LeaderSince: func(time.Duration) time.Time { return time.Unix(0, 0) }, Steady: func() time.Duration { return time.Hour }}, slog.New(slog.DiscardHandler))
+	c, err := New(cfg, Deps{Node: still{l}, Witness: w, LeaderSince: func(time.Duration) time.Time { return time.Unix(0, 0) }, VotersStableFor: func() time.Duration { return time.Hour }}, slog.New(slog.DiscardHandler))
 	if err != nil {
 		b.Fatal(err)
 	}
-	c.look(b.Context())
+	c.reconcile(b.Context())
 	return c
 }
 
@@ -64,7 +64,7 @@ func BenchmarkLook(b *testing.B) {
 		b.Run(fmt.Sprintf("pools=%d", n), func(b *testing.B) {
 			c := manyPools(b, n)
 			for b.Loop() {
-				c.look(b.Context())
+				c.reconcile(b.Context())
 			}
 			b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N)/float64(n), "ns/pool")
 		})

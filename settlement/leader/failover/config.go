@@ -9,10 +9,11 @@ import (
 
 // Config holds a controller's times.
 type Config struct {
-	Tick time.Duration // between two looks
-	// Suspect is after which silence of a holder the servers are asked about it.
+	Tick time.Duration // between two reconciliations
+	// Suspect is how long a holder may be silent before the leader asks the other servers about
+	// it.
 	Suspect time.Duration
-	// Margin is what is waited beyond a term: at least marginMin.
+	// Margin is how long the leader waits after a term has expired; at least marginMin.
 	Margin time.Duration
 	// CoolOff is how long a host that fell silent gets no slot while others can have it.
 	CoolOff time.Duration
@@ -21,11 +22,11 @@ type Config struct {
 
 // What the margin has to cover; model/README.md says why, and where the figures are from.
 const (
-	freezeMax = 25 * time.Millisecond // for which a host's task may run on after its term
-	// By which a host's clock may be slower than a server's: chronyd puts them right by no
-	// more. A host counts a tenth less of each term for that.
+	freezeMax = 25 * time.Millisecond // how long a task may run on after its term
+	// How much slower a host's clock may run than a server's: chronyd's greatest slew. Hosts
+	// shorten each term by a tenth to allow for it.
 	driftPPM  = 83_333
-	marginMin = freezeMax*1e6/(1e6-driftPPM) + 1 // so long does the freeze take at most by a server's clock
+	marginMin = freezeMax*1e6/(1e6-driftPPM) + 1 // freezeMax on a server's clock
 )
 
 // check returns what is wrong with the times.

@@ -24,68 +24,67 @@ type Node interface {
 type Deps struct {
 	Node    Node
 	Witness *witness.Witness
-	// Ask asks every server with a vote, this one too. answers has those that came.
+	// Ask queries every voting server, including this one, and returns the answers that came.
 	Ask func(ctx context.Context, questions []witness.Question) (answers [][]witness.Answer, voters int)
 	// LeaderSince returns from when this server has led without a longer pause.
 	LeaderSince func(pauseMax time.Duration) time.Time
-	// Steady is for how long the list of servers with a vote has been the same.
-	Steady func() time.Duration
-	// Tell sends a host word of a member's new place, as far as this server can.
-	Tell func(host ledger.HostID, p witness.Place)
+	// VotersStableFor returns how long the list of voting servers has been unchanged.
+	VotersStableFor func() time.Duration
+	// Notify sends a member's new place to its host, if the host is connected to this server.
+	Notify func(host ledger.HostID, p witness.Place)
 }
 
 // Controller moves slots.
 type Controller struct {
-	cfg     Config
-	d       Deps
-	log     *slog.Logger
-	woken   chan struct{}
-	changes *witness.Subscription
-	doing   sync.WaitGroup
+	cfg      Config
+	d        Deps
+	log      *slog.Logger
+	woken    chan struct{}
+	changes  *witness.Subscription
+	inFlight sync.WaitGroup
 
-	mu    sync.Mutex
-	next  uint32 // number of the first member that it doesn't know
-	pools map[ledger.PoolID]*pool
-	slots map[ledger.SlotID]*slot
-	since time.Time // from which on it watches without a break; zero: it doesn't lead
-	cool  map[ledger.HostID]time.Time
-	crowd crowd
-	asks  bool // a round of questions is on its way
-	moves history
-	taken map[ledger.LeaseID]*Move // of whom it isn't known yet that they run
+	mu           sync.Mutex
+	nextMember   uint32 // the first member of the ledger that isn't tracked yet
+	pools        map[ledger.PoolID]*pool
+	slots        map[ledger.SlotID]*slot
+	leaderSince  time.Time // without a pause; zero: this server doesn't lead
+	coolOffUntil map[ledger.HostID]time.Time
+	silences     silences
+	querying     bool // a query to the servers is in flight
+	moves        history
+	unconfirmed  map[ledger.LeaseID]*Move // moves whose new holder hasn't been heard running yet
 
 	counts map[ledger.MoveReason]Moved
 }
 
-// pool is one with open members.
+// pool is the controller's state for a pool with open members.
 type pool struct {
 	members  []ledger.LeaseID
-	due      time.Time // it needs no look before, unless something is heard of it
-	size     uint16    // that it had when Rest was called
-	spared   []ledger.LeaseID
+	due      time.Time // when to reconcile it next, unless a member changes first
+	size     uint16    // its number of slots at the last SetSurplus
+	surplus  []ledger.LeaseID
 	spreadAt time.Time // when its spread is looked at next
 }
 
-// again is after how long a pool is looked at again that lacks something, and otherwise
-// waits for news.
-const again = 50 * time.Millisecond
+// retryInterval is how often a pool is reconciled while one of its slots needs attention.
+const retryInterval = 50 * time.Millisecond
 
-// slot is what is going on with one.
+// slot is the controller's state for one epoch of a slot.
 type slot struct {
-	epoch  uint32 // of which the rest is
-	busy   bool   // a command is on its way
-	why    ledger.MoveReason
-	want   ledger.MoveReason // of a move that was asked for: ledger.MovePromoted, MoveDrill or MoveSpread
-	to     ledger.LeaseID    // who is to have it; 0: the best
-	pinned bool              // somebody has promoted its holder, so it isn't moved for the spread
-	rests  bool              // its holder isn't needed, as long as its pool has more than it is to have
-	asked  time.Time         // since when the holder is asked to give it up; zero: it isn't
-	spared time.Time         // until when it isn't asked again
-	seen   time.Time         // when its holder was first looked at
-	move   Move
-	terms  []witness.Answer // of the servers, as of got
-	voters int
-	got    time.Time
+	epoch        uint32
+	busy         bool // a command is being committed
+	why          ledger.MoveReason
+	requested    ledger.MoveReason // the reason of a requested move: MovePromoted, MoveDrill or MoveSpread
+	to           ledger.LeaseID    // the requested successor; 0: the best standby
+	pinned       bool              // somebody has promoted its holder, so it isn't moved for the spread
+	surplus      bool              // the holder releases it if the pool has too many holders
+	releaseAsked time.Time         // when the holder was asked to release it; zero: it wasn't
+	backoffUntil time.Time         // the holder isn't asked again before
+	seen         time.Time         // when this epoch was first seen
+	move         Move
+	answers      []witness.Answer // the servers' answers about the holder
+	voters       int
+	answeredAt   time.Time
 }
 
 // New returns a controller; Run makes it work. It refuses times that aren't safe.
@@ -102,9 +101,9 @@ func New(cfg Config, d Deps, log *slog.Logger) (*Controller, error) {
 func (c *Controller) reset() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.next, c.since = 1, time.Time{}
-	c.pools, c.slots, c.cool = map[ledger.PoolID]*pool{}, map[ledger.SlotID]*slot{}, map[ledger.HostID]time.Time{}
-	c.crowd, c.taken = crowd{}, map[ledger.LeaseID]*Move{}
+	c.nextMember, c.leaderSince = 1, time.Time{}
+	c.pools, c.slots, c.coolOffUntil = map[ledger.PoolID]*pool{}, map[ledger.SlotID]*slot{}, map[ledger.HostID]time.Time{}
+	c.silences, c.unconfirmed = silences{}, map[ledger.LeaseID]*Move{}
 }
 
 // Run is a duty of the leader: it moves slots until ctx ends.
@@ -112,9 +111,9 @@ func (c *Controller) Run(ctx context.Context) {
 	tick := time.NewTicker(c.cfg.Tick)
 	defer tick.Stop()
 	defer c.reset()
-	defer c.doing.Wait()
+	defer c.inFlight.Wait()
 	for {
-		c.look(ctx)
+		c.reconcile(ctx)
 		select {
 		case <-tick.C:
 		case <-c.changes.Changed():
@@ -132,8 +131,8 @@ func (c *Controller) wake() {
 	}
 }
 
-// stir has a slot's pool looked at now; mu is held.
-func (c *Controller) stir(l *ledger.Ledger, at ledger.SlotID) {
+// requeue schedules a slot's pool for reconciliation at once; mu is held.
+func (c *Controller) requeue(l *ledger.Ledger, at ledger.SlotID) {
 	if row, ok := l.Slot(at); ok && c.pools[row.Pool] != nil {
 		c.pools[row.Pool].due = time.Time{}
 	}
@@ -143,29 +142,30 @@ func (c *Controller) stir(l *ledger.Ledger, at ledger.SlotID) {
 // pauseMax is the longest pause of this server after which a host's silence still counts.
 const pauseMax = 150 * time.Millisecond
 
-// look does what there is to do.
-func (c *Controller) look(ctx context.Context) {
+// reconcile plans the steps of every pool that is due, and starts their commands and
+// queries in the background.
+func (c *Controller) reconcile(ctx context.Context) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	now := time.Now()
-	c.since = c.d.LeaderSince(pauseMax)
+	c.leaderSince = c.d.LeaderSince(pauseMax)
 	news := c.changes.Drain()
 	var steps []step
 	var questions []witness.Question
-	f := facts{watching: now.Sub(c.since), now: c.d.Node.Now(), steady: c.d.Steady()}
+	f := round{ledFor: now.Sub(c.leaderSince), now: c.d.Node.Now(), votersStable: c.d.VotersStableFor()}
 	err := c.d.Node.ReadHere(func(l *ledger.Ledger) {
-		c.follow(l)
+		c.trackNewMembers(l)
 		for _, m := range news {
-			c.runs(m)
+			c.confirmMove(m)
 			if at, ok := l.Place(m); ok && c.pools[at.Pool] != nil {
 				c.pools[at.Pool].due = time.Time{}
 			}
 		}
 		for id, p := range c.pools {
-			if now.Before(p.due) || !c.alive(l, id, p) {
+			if now.Before(p.due) || !c.pruneMembers(l, id, p) {
 				continue
 			}
-			s, q := c.judge(l, id, p, &f, now)
+			s, q := c.planPool(l, id, p, &f, now)
 			steps, questions = append(steps, s...), append(questions, q...)
 		}
 	})
@@ -173,18 +173,18 @@ func (c *Controller) look(ctx context.Context) {
 		return // this server is about to end
 	}
 	for _, s := range steps {
-		c.start(ctx, s)
+		c.startStep(ctx, s)
 	}
-	if len(questions) > 0 && !c.asks {
-		c.asks = true
-		c.doing.Go(func() { c.ask(ctx, questions) })
+	if len(questions) > 0 && !c.querying {
+		c.querying = true
+		c.inFlight.Go(func() { c.queryServers(ctx, questions) })
 	}
 }
 
-// follow takes note of leases that were opened in pools.
-func (c *Controller) follow(l *ledger.Ledger) {
-	for ; c.next <= l.MemberCount(); c.next++ {
-		id := l.MemberLease(c.next)
+// trackNewMembers adds the leases that have joined pools since the last call.
+func (c *Controller) trackNewMembers(l *ledger.Ledger) {
+	for ; c.nextMember <= l.MemberCount(); c.nextMember++ {
+		id := l.MemberLease(c.nextMember)
 		if p, ok := l.Place(id); ok && !p.Closed {
 			if c.pools[p.Pool] == nil {
 				c.pools[p.Pool] = &pool{}
@@ -195,12 +195,13 @@ func (c *Controller) follow(l *ledger.Ledger) {
 	}
 }
 
-// alive forgets a pool's members that have ended, and the pool with the last one.
-func (c *Controller) alive(l *ledger.Ledger, id ledger.PoolID, p *pool) bool {
+// pruneMembers drops a pool's closed leases, and the pool with its last one. It reports
+// whether any member is left.
+func (c *Controller) pruneMembers(l *ledger.Ledger, id ledger.PoolID, p *pool) bool {
 	p.members = slices.DeleteFunc(p.members, func(m ledger.LeaseID) bool {
 		at, _ := l.Place(m)
 		if at.Closed {
-			delete(c.taken, m)
+			delete(c.unconfirmed, m)
 		}
 		return at.Closed
 	})
@@ -214,17 +215,20 @@ func (c *Controller) alive(l *ledger.Ledger, id ledger.PoolID, p *pool) bool {
 	return false
 }
 
-// silent says whether a member was not heard for longer than its heartbeats should take.
+// silent reports whether a member's heartbeat is overdue enough to suspect it.
 func (c *Controller) silent(h *witness.Heard, now time.Time) bool {
-	return now.Sub(h.At) > c.patience(h)
+	return now.Sub(h.At) > c.suspectAfter(h)
 }
 
-// patience is for how long a member may say nothing: longer where its host asks for longer
-// terms, since its own heartbeats are irregular.
-func (c *Controller) patience(h *witness.Heard) time.Duration { return max(c.cfg.Suspect, h.Term/2) }
+// suspectAfter returns how long a member may be silent. Hosts with irregular heartbeats ask
+// for longer terms, and get longer.
+func (c *Controller) suspectAfter(h *witness.Heard) time.Duration {
+	return max(c.cfg.Suspect, h.Term/2)
+}
 
-// ask has every server say what it knows of holders.
-func (c *Controller) ask(ctx context.Context, questions []witness.Question) {
+// queryServers asks every server when it last heard the suspected holders and when their
+// terms expire. It stores the answers and requeues the slots.
+func (c *Controller) queryServers(ctx context.Context, questions []witness.Question) {
 	const questionsMax = 1000
 	questions = questions[:min(len(questions), questionsMax)]
 	ctx, cancel := context.WithTimeout(ctx, max(c.cfg.Suspect, 100*time.Millisecond))
@@ -232,7 +236,7 @@ func (c *Controller) ask(ctx context.Context, questions []witness.Question) {
 	answers, voters := c.d.Ask(ctx, questions)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.asks = false
+	c.querying = false
 	now := time.Now()
 	_ = c.d.Node.ReadHere(func(l *ledger.Ledger) {
 		for i, q := range questions {
@@ -240,11 +244,11 @@ func (c *Controller) ask(ctx context.Context, questions []witness.Question) {
 			if s == nil || s.epoch != q.Epoch {
 				continue
 			}
-			s.terms, s.voters, s.got = nil, voters, now
+			s.answers, s.voters, s.answeredAt = nil, voters, now
 			for _, a := range answers {
-				s.terms = append(s.terms, a[i])
+				s.answers = append(s.answers, a[i])
 			}
-			c.stir(l, q.Slot)
+			c.requeue(l, q.Slot)
 		}
 	})
 }

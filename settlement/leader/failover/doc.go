@@ -1,14 +1,13 @@
-// Package failover gives the slots of pools to members that can run them, on the leader:
-// when a holder's host falls silent, its task ends or isn't ready any more, when it
-// leaves, or where somebody asks for it.
+// Package failover is the leader's duty of assigning the slots of pools. It moves a slot
+// when the holder's host falls silent, when its task ends, isn't ready or is being stopped,
+// and on request.
 //
-// A holder that answers is asked to give its slot up, and says so once that is on its
-// disk. For a silent one the slot is suspended first, so that no server acknowledges its
-// epoch any more; the slot changes hands once a majority of the servers has answered that
-// what they had acknowledged has run out (package witness). Whoever gets it runs only when
-// a majority acknowledges the new epoch. So however late a message, a process or a whole
-// server is, no two members are within a term of one slot (rule S1); the models in model/
-// hold that to the test.
+// A reachable holder is asked to release its slot, and confirms once that is on its disk. A
+// silent holder's slot is first suspended, so that no server renews its term. The slot
+// moves when a majority of the servers reports that their last renewal has expired (package
+// witness). The new holder runs only once a majority acknowledges its epoch. So two members
+// never hold a term for one slot, however late a message, a process or a server is (rule
+// S1). The models in model/ check this.
 //
-// What may be the observers' own fault moves nothing (rule T3): see guard.go.
+// No slot moves while the servers themselves may be at fault (rule T3, guard.go).
 package failover

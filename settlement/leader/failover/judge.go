@@ -11,30 +11,30 @@ import (
 type step struct {
 	slot  ledger.SlotID
 	epoch uint32
-	to    ledger.LeaseID // who gets it; 0: it is suspended
-	free  bool           // nobody gets it: the pool has enough
-	host  ledger.HostID  // of to
-	from  ledger.HostID  // of the holder before; 0: there is none
-	until ledger.Time    // as far as its holder is paid
+	to    ledger.LeaseID // the new holder; 0: suspend the slot
+	free  bool           // leave the slot empty: the pool has enough holders
+	host  ledger.HostID  // the new holder's
+	from  ledger.HostID  // the old holder's host; 0: there is none
+	until ledger.Time    // the old holder is paid up to here
 	why   ledger.MoveReason
 }
 
-// listLag is how long a server may name a list of servers that has changed.
+// listLag is how long a server may go on using an outdated list of servers.
 const listLag = 100 * time.Millisecond
 
-// askedMax is more than the servers may take to answer.
-const askedMax = time.Second
+// queryTimeMax bounds how long a query to the servers takes.
+const queryTimeMax = time.Second
 
-// takeWait is how long a member may take to claim the epoch of a slot that it was given,
-// before another is to have it.
-const takeWait = 2 * time.Second
+// claimTimeout is how long a new holder has to report its epoch before it loses the slot.
+const claimTimeout = 2 * time.Second
 
-// giveUpWait is how long a holder that answers may take to give its slot up, before it is
-// left alone again.
-const giveUpWait = 2 * time.Second
+// releaseTimeout is how long the leader waits for a holder to release its slot before it
+// withdraws the request.
+const releaseTimeout = 2 * time.Second
 
-// judge says what the slots of a pool need, and notes when it needs the next look.
-func (c *Controller) judge(l *ledger.Ledger, id ledger.PoolID, p *pool, f *facts, now time.Time) (steps []step, questions []witness.Question) {
+// planPool returns the commands and queries that a pool's slots need now, and sets when the
+// pool is due again.
+func (c *Controller) planPool(l *ledger.Ledger, id ledger.PoolID, p *pool, f *round, now time.Time) (steps []step, questions []witness.Question) {
 	var free []witness.Heard
 	var occupied *occupancy
 	c.spread(l, id, p, now)
@@ -42,12 +42,12 @@ func (c *Controller) judge(l *ledger.Ledger, id ledger.PoolID, p *pool, f *facts
 	p.due = now.Add(time.Hour)
 	for _, at := range l.SlotsOf(id, nil) {
 		row, _ := l.Slot(at)
-		s := c.slotAt(at, row.Epoch, now)
-		if until := c.restful(&row, s, now); until.After(now) {
+		s := c.slotState(at, row.Epoch, now)
+		if until := c.healthyUntil(&row, s, now); until.After(now) {
 			p.due = earlier(p.due, until)
 			continue
 		}
-		p.due = earlier(p.due, now.Add(again))
+		p.due = earlier(p.due, now.Add(retryInterval))
 		if s.busy {
 			continue
 		}
@@ -60,12 +60,12 @@ func (c *Controller) judge(l *ledger.Ledger, id ledger.PoolID, p *pool, f *facts
 		occupied.addToSupplier(holder.Host, -1)
 		c.rank(free, p, occupied, now)
 		occupied.addToSupplier(holder.Host, 1)
-		j := judgement{c: c, l: l, row: &row, s: s, f: f, now: now, sized: sized, surplus: surplus > 0}
-		st, ask := j.slot(free)
+		j := slotPlanner{c: c, l: l, row: &row, s: s, f: f, now: now, sized: sized, surplus: surplus > 0}
+		st, ask := j.nextStep(free)
 		if ask {
 			questions = append(questions, witness.Question{Slot: at, Epoch: row.Epoch})
 		}
-		if ask || !s.asked.IsZero() {
+		if ask || !s.releaseAsked.IsZero() {
 			p.due = now
 		}
 		if st == nil {
@@ -87,56 +87,58 @@ func (c *Controller) judge(l *ledger.Ledger, id ledger.PoolID, p *pool, f *facts
 	return steps, questions
 }
 
-// slotAt is what is going on with a slot.
-func (c *Controller) slotAt(at ledger.SlotID, epoch uint32, now time.Time) *slot {
+// slotState returns the controller's state for a slot, starting a fresh one when the epoch
+// has changed.
+func (c *Controller) slotState(at ledger.SlotID, epoch uint32, now time.Time) *slot {
 	old := c.slots[at]
 	if old != nil && old.epoch == epoch {
 		return old
 	}
 	s := &slot{epoch: epoch, seen: now}
 	s.pinned = old != nil && old.why == ledger.MovePromoted
-	if old != nil && !old.busy && old.want != ledger.MoveSpread { // else this epoch is what was wanted
-		s.want, s.to = old.want, old.to
+	if old != nil && !old.busy && old.requested != ledger.MoveSpread { // else this epoch is what was wanted
+		s.requested, s.to = old.requested, old.to
 	}
 	c.slots[at] = s
 	return s
 }
 
-// restful returns until when a slot needs nothing as long as its holder doesn't say
-// otherwise: then that would be silent. A time that is over: it may need something now.
-func (c *Controller) restful(row *ledger.Slot, s *slot, now time.Time) time.Time {
-	if row.Holder == 0 || row.Suspended || s.busy || s.want != ledger.MoveUnsaid || s.rests || !s.asked.IsZero() {
+// healthyUntil returns when a healthy slot's holder becomes suspect unless it is heard
+// again. It returns now for a slot that may need attention.
+func (c *Controller) healthyUntil(row *ledger.Slot, s *slot, now time.Time) time.Time {
+	if row.Holder == 0 || row.Suspended || s.busy || s.requested != ledger.MoveUnsaid || s.surplus || !s.releaseAsked.IsZero() {
 		return now
 	}
-	h, heard := c.d.Witness.Heard(row.Holder)
+	h, heard := c.d.Witness.LastReport(row.Holder)
 	if !heard || !h.Ready || h.Leaving || h.Ended || h.Epoch != row.Epoch || h.GivenUp >= row.Epoch {
 		return now
 	}
-	return h.At.Add(c.patience(&h))
+	return h.At.Add(c.suspectAfter(&h))
 }
 
-// judgement is a look at one slot.
-type judgement struct {
+// slotPlanner decides the next step for one slot.
+type slotPlanner struct {
 	c   *Controller
 	l   *ledger.Ledger
 	row *ledger.Slot
 	s   *slot
-	f   *facts
+	f   *round
 	now time.Time
 
-	sized   bool // its pool's size follows what there is to do
-	surplus bool // that has more holders than it needs
+	sized   bool // the pool is autoscaled
+	surplus bool // the pool has too many holders
 }
 
-// slot says what it needs: a command, or the other servers' word.
-func (j *judgement) slot(free []witness.Heard) (_ *step, ask bool) {
+// nextStep returns the command that the slot needs, if any, or whether the servers must be
+// queried first.
+func (j *slotPlanner) nextStep(free []witness.Heard) (_ *step, ask bool) {
 	c, row, s, f, now := j.c, j.row, j.s, j.f, j.now
-	if now.Sub(s.got)+askedMax >= f.steady {
-		s.terms, s.voters = nil, 0 // they may be of another list of servers
+	if now.Sub(s.answeredAt)+queryTimeMax >= f.votersStable {
+		s.answers, s.voters = nil, 0 // they may be of another list of servers
 	}
 	next := pick(free, s.to)
-	if s.want == ledger.MoveSpread && (next == nil || row.Suspended) { // it must not hold up a failover
-		s.want, s.to, next = ledger.MoveUnsaid, 0, pick(free, 0)
+	if s.requested == ledger.MoveSpread && (next == nil || row.Suspended) { // it must not hold up a failover
+		s.requested, s.to, next = ledger.MoveUnsaid, 0, pick(free, 0)
 	}
 	give := func(why ledger.MoveReason, until ledger.Time) (*step, bool) {
 		from, _ := j.l.Place(row.Holder)
@@ -155,13 +157,13 @@ func (j *judgement) slot(free []witness.Heard) (_ *step, ask bool) {
 		}
 		return give(s.reason(why), 0)
 	}
-	h, heard := c.d.Witness.Heard(row.Holder)
+	h, heard := c.d.Witness.LastReport(row.Holder)
 	if !heard {
-		h.At, h.Term = later(s.seen, c.since), witness.TermDefault
+		h.At, h.Term = later(s.seen, c.leaderSince), witness.TermDefault
 	}
 	silence := now.Sub(h.At)
-	// Its host speaks, and doesn't run it.
-	idle := heard && h.Epoch != row.Epoch && now.Sub(later(s.seen, c.since)) > takeWait
+	// The host sends heartbeats but hasn't claimed the epoch.
+	idle := heard && h.Epoch != row.Epoch && now.Sub(later(s.seen, c.leaderSince)) > claimTimeout
 	s.move.From, s.move.LastBeat = row.Holder, h.At
 	switch {
 	case heard && h.Ended:
@@ -180,45 +182,45 @@ func (j *judgement) slot(free []witness.Heard) (_ *step, ask bool) {
 		if !heard {
 			return nil, false // it may be heard yet
 		}
-		if row.Suspended && s.want == ledger.MoveUnsaid {
+		if row.Suspended && s.requested == ledger.MoveUnsaid {
 			return &step{to: row.Holder, host: h.Host, until: f.now, why: ledger.MoveReturned}, false
 		}
-		if s.asked.IsZero() && next != nil && len(free) <= c.promised(j.l, row.Pool) {
+		if s.releaseAsked.IsZero() && next != nil && len(free) <= c.pendingHandovers(j.l, row.Pool) {
 			return nil, false // other holders are giving their slots up to these standbys
 		}
-		j.persuade(&h, next)
+		j.requestRelease(&h, next)
 		return nil, false
 	case next == nil && !j.surplus, !c.mayMove(j.l, f, silence, now):
 		return nil, false
-	case f.steady < witness.TermMax+c.cfg.Margin+listLag:
-		// Its term may rest on the word of servers of two lists ago, which need not have
-		// one in common with a majority of today's.
+	case f.votersStable < witness.TermMax+c.cfg.Margin+listLag:
+		// Servers of an earlier list may have renewed the term, and today's majority need not
+		// include any of them.
 		return nil, false
 	case row.Suspended:
-		if last, ok := c.gone(s, now); ok {
+		if last, ok := c.termExpired(s, now); ok {
 			return give(s.reason(ledger.MoveHostSilent), before(f.now, last))
 		}
 		return nil, true
 	case idle:
 		return &step{why: ledger.MoveNotReady}, false
-	case c.agreed(s, c.patience(&h), now):
+	case c.majoritySuspects(s, c.suspectAfter(&h), now):
 		return &step{why: ledger.MoveHostSilent}, false
 	}
 	return nil, true
 }
 
-// promised counts the slots of a pool whose holders were asked to hand them to a standby.
-func (c *Controller) promised(l *ledger.Ledger, id ledger.PoolID) (n int) {
+// pendingHandovers counts the slots of a pool whose holders were asked to hand them to a standby.
+func (c *Controller) pendingHandovers(l *ledger.Ledger, id ledger.PoolID) (n int) {
 	for _, at := range l.SlotsOf(id, nil) {
 		row, _ := l.Slot(at)
-		if s := c.slots[at]; s != nil && s.epoch == row.Epoch && !s.asked.IsZero() && !s.rests {
+		if s := c.slots[at]; s != nil && s.epoch == row.Epoch && !s.releaseAsked.IsZero() && !s.surplus {
 			n++
 		}
 	}
 	return n
 }
 
-// reason is why the slot moves, or why where nothing is known.
+// reason returns the recorded reason for the move, or why if there is none.
 func (s *slot) reason(why ledger.MoveReason) ledger.MoveReason {
 	if s.why != ledger.MoveUnsaid {
 		return s.why
@@ -226,12 +228,13 @@ func (s *slot) reason(why ledger.MoveReason) ledger.MoveReason {
 	return why
 }
 
-// persuade asks a holder that answers to give its slot up where there is a reason and
-// somebody who can have it, or nobody needs it.
-func (j *judgement) persuade(h *witness.Heard, next *witness.Heard) {
+// requestRelease asks a reachable holder to release its slot, if there is a reason to move
+// and a successor, or if the slot is surplus. It withdraws the request when that no longer
+// holds, or after releaseTimeout.
+func (j *slotPlanner) requestRelease(h *witness.Heard, next *witness.Heard) {
 	c, row, s, now := j.c, j.row, j.s, j.now
-	why := s.want
-	rests := s.rests && j.surplus
+	why := s.requested
+	rests := s.surplus && j.surplus
 	switch {
 	case rests:
 		why = ledger.MoveNeeded
@@ -247,50 +250,51 @@ func (j *judgement) persuade(h *witness.Heard, next *witness.Heard) {
 	case why == ledger.MoveUnsaid, next == nil && !rests:
 		if h.Leaving {
 			stay := h.Ready && c.anyMember(c.pools[row.Pool], now, func(m *witness.Heard) bool { return m.Starting && !m.Leaving })
-			c.tell(row, h, witness.Place{Stay: stay, Alone: !stay})
-			s.asked = time.Time{}
-		} else if !s.asked.IsZero() {
-			c.d.Witness.AskFor(witness.Place{Lease: row.Holder})
-			s.asked = time.Time{}
+			c.instruct(row, h, witness.Place{Stay: stay, Alone: !stay})
+			s.releaseAsked = time.Time{}
+		} else if !s.releaseAsked.IsZero() {
+			c.d.Witness.SetInstruction(witness.Place{Lease: row.Holder})
+			s.releaseAsked = time.Time{}
 		}
-	case now.Before(s.spared):
-	case s.asked.IsZero():
-		s.asked, s.why, s.move.Suspected = now, why, now
-		c.tell(row, h, witness.Place{GiveUp: true, Unhurried: why == ledger.MoveSpread})
+	case now.Before(s.backoffUntil):
+	case s.releaseAsked.IsZero():
+		s.releaseAsked, s.why, s.move.Suspected = now, why, now
+		c.instruct(row, h, witness.Place{GiveUp: true, Unhurried: why == ledger.MoveSpread})
 	case h.Draining: // a fenced task finishes its requests before it gives the slot up
-		s.asked = now
-	case now.Sub(s.asked) > giveUpWait:
-		c.d.Witness.AskFor(witness.Place{Lease: row.Holder})
-		s.want, s.to, s.asked, s.spared = ledger.MoveUnsaid, 0, time.Time{}, now.Add(5*giveUpWait)
+		s.releaseAsked = now
+	case now.Sub(s.releaseAsked) > releaseTimeout:
+		c.d.Witness.SetInstruction(witness.Place{Lease: row.Holder})
+		s.requested, s.to, s.releaseAsked, s.backoffUntil = ledger.MoveUnsaid, 0, time.Time{}, now.Add(5*releaseTimeout)
 	}
 }
 
-// tell has a holder hear at once, and with each heartbeat, what is wanted of it.
-func (c *Controller) tell(row *ledger.Slot, h *witness.Heard, p witness.Place) {
+// instruct sends an instruction to a holder now, and repeats it in the answer to each
+// heartbeat.
+func (c *Controller) instruct(row *ledger.Slot, h *witness.Heard, p witness.Place) {
 	p.Lease, p.Epoch = row.Holder, row.Epoch
-	c.d.Witness.AskFor(p)
-	c.d.Tell(h.Host, p)
+	c.d.Witness.SetInstruction(p)
+	c.d.Notify(h.Host, p)
 }
 
-// agreed says whether a majority of the servers has not heard the holder for so long.
-func (c *Controller) agreed(s *slot, patience time.Duration, now time.Time) bool {
+// majoritySuspects reports whether a majority of the servers has not heard the holder for
+// longer than patience.
+func (c *Controller) majoritySuspects(s *slot, patience time.Duration, now time.Time) bool {
 	n := 0
-	for _, a := range s.terms {
-		if a.Silent != witness.Unheard && a.Silent+now.Sub(s.got) > patience {
+	for _, a := range s.answers {
+		if a.Silent != witness.Unheard && a.Silent+now.Sub(s.answeredAt) > patience {
 			n++
 		}
 	}
 	return 2*n > s.voters && s.voters > 0
 }
 
-// gone says whether the holder can't be within its term any more, and for how long it was
-// not heard: a majority of the servers acknowledges it no longer, and whatever they did has
-// run out.
-func (c *Controller) gone(s *slot, now time.Time) (last time.Duration, ok bool) {
+// termExpired reports whether a majority of the servers has applied the suspension and seen
+// its last renewal expire. last is how long ago any server heard the holder.
+func (c *Controller) termExpired(s *slot, now time.Time) (last time.Duration, ok bool) {
 	n := 0
 	last = time.Hour
-	for _, a := range s.terms {
-		since := now.Sub(s.got)
+	for _, a := range s.answers {
+		since := now.Sub(s.answeredAt)
 		if a.Silent != witness.Unheard {
 			last = min(last, a.Silent+since)
 		}
@@ -301,7 +305,7 @@ func (c *Controller) gone(s *slot, now time.Time) (last time.Duration, ok bool) 
 	return last, 2*n > s.voters && s.voters > 0
 }
 
-// before is a ledger's time so much earlier.
+// before subtracts d from a ledger time.
 func before(t ledger.Time, d time.Duration) ledger.Time {
 	return max(t-ledger.Time(d.Milliseconds()), 1)
 }

@@ -19,21 +19,21 @@ type Move struct {
 	Why      ledger.MoveReason
 
 	LastBeat  time.Time // of the old holder
-	Suspected time.Time // or asked to give it up
-	Suspended time.Time // that was committed
-	Silent    time.Time // it can't run any more
-	Activated time.Time // that was committed
+	Suspected time.Time // the holder was suspected, or asked to release the slot
+	Suspended time.Time // the suspension was committed
+	Silent    time.Time // the old holder could no longer run
+	Activated time.Time // the activation was committed
 	Runs      time.Time // the new holder's epoch was first acknowledged here
 }
 
-// Moved is how often slots changed hands for a reason, and for how long nobody held them
-// then, all together.
+// Moved counts the moves for one reason, and sums the time for which their slots had no
+// holder.
 type Moved struct {
 	Times uint64
 	Gap   time.Duration
 }
 
-// Counts returns what this server moved since it began, by why.
+// Counts returns this server's moves since its start, by reason.
 func (c *Controller) Counts() map[string]Moved {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -71,20 +71,20 @@ func (c *Controller) Moves(id ledger.PoolID) []Move {
 	return out
 }
 
-// runs notes when a slot's new holder was first heard under its epoch; mu is held.
-func (c *Controller) runs(id ledger.LeaseID) {
-	m := c.taken[id]
+// confirmMove notes when a slot's new holder was first heard under its epoch; mu is held.
+func (c *Controller) confirmMove(id ledger.LeaseID) {
+	m := c.unconfirmed[id]
 	if m == nil {
 		return
 	}
-	if h, ok := c.d.Witness.Heard(id); ok && h.Epoch == m.Epoch {
+	if h, ok := c.d.Witness.LastReport(id); ok && h.Epoch == m.Epoch {
 		m.Runs = h.At
-		delete(c.taken, id)
+		delete(c.unconfirmed, id)
 	}
 }
 
-// start has a step carried out; mu is held.
-func (c *Controller) start(ctx context.Context, st step) {
+// startStep marks the slot busy and commits the step in the background; mu is held.
+func (c *Controller) startStep(ctx context.Context, st step) {
 	s := c.slots[st.slot]
 	s.busy = true
 	now := time.Now()
@@ -98,11 +98,12 @@ func (c *Controller) start(ctx context.Context, st step) {
 	} else {
 		s.move.Silent = now
 	}
-	c.doing.Go(func() { c.carryOut(ctx, st, s) })
+	c.inFlight.Go(func() { c.commitStep(ctx, st, s) })
 }
 
-// carryOut submits a step's command. Its epoch makes one that comes late change nothing.
-func (c *Controller) carryOut(ctx context.Context, st step, s *slot) {
+// commitStep submits a step's command and records the outcome. The command names its epoch,
+// so the ledger refuses it if it comes late.
+func (c *Controller) commitStep(ctx context.Context, st step, s *slot) {
 	var cmd ledger.Command = &ledger.SuspendSlot{Slot: st.slot, Epoch: st.epoch}
 	if st.free {
 		cmd = &ledger.FreeSlot{Slot: st.slot, Epoch: st.epoch, Until: st.until}
@@ -115,51 +116,52 @@ func (c *Controller) carryOut(ctx context.Context, st step, s *slot) {
 	if err != nil && cmd.Kind() == ledger.KindRebalanceSlot {
 		// During an upgrade, older servers don't know this reason. The slot is given up, and must move.
 		st.why = ledger.MovePromoted
-		c.carryOut(ctx, st, s)
+		c.commitStep(ctx, st, s)
 		return
 	}
 	level := slog.LevelWarn
 	if err == nil {
-		// The ledger knows more by now, as that the lease has ended.
+		// A refusal is no fault: the lease may have ended meanwhile.
 		err, level = res.Err(), slog.LevelInfo
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	defer func() { _ = c.d.Node.ReadHere(func(l *ledger.Ledger) { c.stir(l, st.slot) }) }()
+	defer func() { _ = c.d.Node.ReadHere(func(l *ledger.Ledger) { c.requeue(l, st.slot) }) }()
 	s.busy = false
 	switch {
 	case err != nil:
 		c.log.LogAttrs(ctx, level, "a slot can't be moved, this is tried again", slog.Uint64("slot", uint64(st.slot)),
 			slog.Uint64("epoch", uint64(st.epoch)), slog.Any("error", err))
 	case st.free:
-		s.asked, s.rests, s.move = time.Time{}, false, Move{}
+		s.releaseAsked, s.surplus, s.move = time.Time{}, false, Move{}
 		c.log.LogAttrs(ctx, slog.LevelInfo, "a slot isn't needed: its holder stands by", slog.Uint64("slot", uint64(st.slot)), slog.Uint64("epoch", uint64(st.epoch)))
 	case st.to == 0:
 		s.move.Suspended = time.Now()
 	default:
-		c.moved(ctx, st, s, uint32(res.ID))
+		c.recordMove(ctx, st, s, uint32(res.ID))
 	}
 }
 
-// moved takes note of a slot's new holder, and tells it; mu is held.
-func (c *Controller) moved(ctx context.Context, st step, s *slot, epoch uint32) {
+// recordMove notifies a slot's new holder and adds the move to the history and the
+// counters; mu is held.
+func (c *Controller) recordMove(ctx context.Context, st step, s *slot, epoch uint32) {
 	m := s.move
 	m.Activated, m.Epoch, m.To, m.Why = time.Now(), epoch, st.to, st.why
 	_ = c.d.Node.ReadHere(func(l *ledger.Ledger) {
 		row, _ := l.Slot(st.slot)
 		m.Pool, m.Slot = row.Pool, row.Number
 	})
-	s.want, s.to = ledger.MoveUnsaid, 0
+	s.requested, s.to = ledger.MoveUnsaid, 0
 	if st.why == ledger.MoveHostSilent {
-		c.cool[st.from] = m.Activated.Add(c.cfg.CoolOff)
+		c.coolOffUntil[st.from] = m.Activated.Add(c.cfg.CoolOff)
 	}
-	// A follower hears what is committed with the next command, or a good while later; the
-	// new holder waits for a majority of them.
-	c.doing.Go(func() { _, _ = c.d.Node.Submit(ctx, ledger.Envelope{Command: &ledger.Tick{}}) })
-	c.d.Tell(st.host, witness.Place{Lease: st.to, Epoch: epoch})
+	// Followers learn of a commit with the next log entry, and the new holder waits for a
+	// majority of them. A Tick is that entry.
+	c.inFlight.Go(func() { _, _ = c.d.Node.Submit(ctx, ledger.Envelope{Command: &ledger.Tick{}}) })
+	c.d.Notify(st.host, witness.Place{Lease: st.to, Epoch: epoch})
 	c.moves.add(&m)
-	c.taken[m.To] = &m
-	c.runs(m.To)
+	c.unconfirmed[m.To] = &m
+	c.confirmMove(m.To)
 	n := c.counts[m.Why]
 	n.Times++
 	if !m.LastBeat.IsZero() {

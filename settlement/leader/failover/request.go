@@ -23,16 +23,15 @@ var (
 	ErrNotTaken = errors.New("the standby didn't take over")
 )
 
-// moveWait bounds how long a move on request may take, beside the time in which a fenced holder
-// finishes its requests.
+// moveWait bounds a requested move, not counting the time in which a fenced holder drains.
 const moveWait = 10 * time.Second
 
-// Request has a slot of a pool, by its number, given to a standby, or to the best one, and
-// returns how that went once it runs. why is ledger.MovePromoted or ledger.MoveDrill. A
-// standby that fails a drill is worth nothing to its customer: its lease ends.
+// Request moves a pool's slot to the standby to, or to the best one if to is 0, and waits
+// until the new holder runs. why is ledger.MovePromoted or ledger.MoveDrill. A standby that
+// fails a drill is useless to its customer, so its lease is closed.
 func (c *Controller) Request(ctx context.Context, id ledger.PoolID, number uint16, to ledger.LeaseID, why ledger.MoveReason) (Move, error) {
 	deadline := time.Now().Add(moveWait)
-	at, epoch, err := c.want(id, number, to, why)
+	at, epoch, err := c.requestMove(id, number, to, why)
 	if err != nil {
 		return Move{}, err
 	}
@@ -41,7 +40,7 @@ func (c *Controller) Request(ctx context.Context, id ledger.PoolID, number uint1
 	defer tick.Stop()
 	for {
 		moves := slices.DeleteFunc(c.Moves(id), func(m Move) bool { return m.Slot != number || m.Epoch <= epoch })
-		over := len(moves) > 1 // another had it after the one that was to
+		over := len(moves) > 1 // the slot has moved on again
 		if len(moves) > 0 && !moves[0].Runs.IsZero() {
 			return moves[0], nil
 		}
@@ -52,14 +51,14 @@ func (c *Controller) Request(ctx context.Context, id ledger.PoolID, number uint1
 		}
 		if c.holderDrains(at, epoch) {
 			if ctx.Err() != nil {
-				c.takeBack(at)
+				c.cancelRequest(at)
 				return Move{}, fmt.Errorf("slot %d: %w yet: one will once the holder has finished its requests", number, ErrNotTaken)
 			}
 			deadline = time.Now().Add(moveWait)
 		}
 		if over || time.Now().After(deadline) {
-			c.takeBack(at)
-			return Move{}, fmt.Errorf("slot %d: %w within %s%s", number, ErrNotTaken, moveWait, c.dismiss(moves))
+			c.cancelRequest(at)
+			return Move{}, fmt.Errorf("slot %d: %w within %s%s", number, ErrNotTaken, moveWait, c.closeFailedDrill(moves))
 		}
 	}
 }
@@ -68,12 +67,13 @@ func (c *Controller) Request(ctx context.Context, id ledger.PoolID, number uint1
 func (c *Controller) holderDrains(at ledger.SlotID, epoch uint32) bool {
 	var row ledger.Slot
 	_ = c.d.Node.ReadHere(func(l *ledger.Ledger) { row, _ = l.Slot(at) })
-	h, _ := c.d.Witness.Heard(row.Holder)
+	h, _ := c.d.Witness.LastReport(row.Holder)
 	return row.Epoch == epoch && h.Draining && !h.Silent(time.Now())
 }
 
-// dismiss ends the lease of the standby that failed a drill, and says so.
-func (c *Controller) dismiss(moves []Move) string {
+// closeFailedDrill closes the lease of a standby that failed a drill. It returns a suffix
+// for the error message.
+func (c *Controller) closeFailedDrill(moves []Move) string {
 	if len(moves) == 0 || moves[0].Why != ledger.MoveDrill {
 		return ""
 	}
@@ -86,11 +86,12 @@ func (c *Controller) dismiss(moves []Move) string {
 	return fmt.Sprintf("; its lease L%d has ended", to)
 }
 
-// want notes that a slot is to move.
-func (c *Controller) want(id ledger.PoolID, number uint16, to ledger.LeaseID, why ledger.MoveReason) (at ledger.SlotID, epoch uint32, err error) {
+// requestMove checks that a standby can take the slot, and marks the slot for the next
+// reconciliation.
+func (c *Controller) requestMove(id ledger.PoolID, number uint16, to ledger.LeaseID, why ledger.MoveReason) (at ledger.SlotID, epoch uint32, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.since.IsZero() {
+	if c.leaderSince.IsZero() {
 		return 0, 0, ErrNotLeader
 	}
 	now := time.Now()
@@ -109,20 +110,20 @@ func (c *Controller) want(id ledger.PoolID, number uint16, to ledger.LeaseID, wh
 				err = fmt.Errorf("%w: lease L%d isn't a ready standby of this pool", ErrNoStandby, to)
 			}
 		default:
-			c.stir(l, at)
+			c.requeue(l, at)
 		}
 	})
 	if err = errors.Join(rerr, err); err == nil {
 		s := c.slots[at]
-		s.want, s.to, s.spared = why, to, time.Time{}
+		s.requested, s.to, s.backoffUntil = why, to, time.Time{}
 	}
 	return at, epoch, err
 }
 
-func (c *Controller) takeBack(at ledger.SlotID) {
+func (c *Controller) cancelRequest(at ledger.SlotID) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if s := c.slots[at]; s != nil {
-		s.want, s.to = ledger.MoveUnsaid, 0
+		s.requested, s.to = ledger.MoveUnsaid, 0
 	}
 }

@@ -187,8 +187,8 @@ func (s *server) start() {
 	s.witness.Store(wit)
 	loop := leader.New(s.leaderTerm)
 	c, err := failover.New(failover.Default(), failover.Deps{Node: s, Witness: wit, LeaderSince: loop.Since, Ask: s.w.ask,
-		Steady: func() time.Duration { return time.Hour },
-		Tell:   func(h ledger.HostID, p witness.Place) { go s.w.hosts[h-1].hear(s.id, nil, []witness.Place{p}) }}, slog.New(slog.DiscardHandler))
+		VotersStableFor: func() time.Duration { return time.Hour },
+		Notify:          func(h ledger.HostID, p witness.Place) { go s.w.hosts[h-1].hear(s.id, nil, []witness.Place{p}) }}, slog.New(slog.DiscardHandler))
 	if err != nil {
 		panic(err)
 	}
@@ -272,7 +272,7 @@ func (h *host) exchange(to int, b standby.Beat, members []witness.Member) {
 	var places []witness.Place
 	counts := false
 	_ = s.ReadHere(func(l *ledger.Ledger) {
-		places, counts = s.witness.Load().Hear(l, ledger.HostID(h.id+1), members, time.Duration(b.Term))
+		places, counts = s.witness.Load().Heartbeat(l, ledger.HostID(h.id+1), members, time.Duration(b.Term))
 	})
 	ack := &standby.Ack{Session: b.Session, Number: b.Number, Server: serverNames[to], List: 1}
 	if counts {

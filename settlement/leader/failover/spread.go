@@ -57,11 +57,11 @@ func (c *Controller) spread(l *ledger.Ledger, id ledger.PoolID, p *pool, now tim
 	}
 	p.spreadAt = now.Add(spreadEvery)
 	slots := l.SlotsOf(id, nil)
-	if len(slots) < 2 || len(p.spared) > 0 || c.anyMember(p, now, func(h *witness.Heard) bool { return h.Trial || h.Leaving }) {
+	if len(slots) < 2 || len(p.surplus) > 0 || c.anyMember(p, now, func(h *witness.Heard) bool { return h.Trial || h.Leaving }) {
 		return
 	}
 	free := slices.DeleteFunc(c.standbys(l, id, now), func(h witness.Heard) bool {
-		return now.Before(c.cool[h.Host]) || now.Sub(h.Since) < spreadAfter || h.Late(now) || h.Draining
+		return now.Before(c.coolOffUntil[h.Host]) || now.Sub(h.Since) < spreadAfter || h.Late(now) || h.Draining
 	})
 	o := occupancyOf(l, p)
 	var from *slot
@@ -69,11 +69,11 @@ func (c *Controller) spread(l *ledger.Ledger, id ledger.PoolID, p *pool, now tim
 	best := 0
 	for _, at := range slots {
 		row, _ := l.Slot(at)
-		s := c.slotAt(at, row.Epoch, now)
-		if !c.restful(&row, s, now).After(now) {
+		s := c.slotState(at, row.Epoch, now)
+		if !c.healthyUntil(&row, s, now).After(now) {
 			return
 		}
-		if s.pinned || now.Before(s.spared) {
+		if s.pinned || now.Before(s.backoffUntil) {
 			continue
 		}
 		holder, _ := l.Place(row.Holder)
@@ -86,6 +86,6 @@ func (c *Controller) spread(l *ledger.Ledger, id ledger.PoolID, p *pool, now tim
 		o.add(holder.Host, 1)
 	}
 	if from != nil {
-		from.want, from.to = ledger.MoveSpread, to
+		from.requested, from.to = ledger.MoveSpread, to
 	}
 }

@@ -63,7 +63,7 @@ func TestPlannedMoves(t *testing.T) {
 				}
 				members = append(members, witness.Member{Lease: ledger.LeaseID(i + 1), Ready: state == "" || state == "trial", Trial: state == "trial", Starting: state == "starting"})
 			}
-			deps := failover.Deps{Node: s, Witness: wit, LeaderSince: func(time.Duration) time.Time { return time.Unix(0, 0) }, Ask: w.ask, Steady: func() time.Duration { return time.Hour }, Tell: func(ledger.HostID, witness.Place) {}}
+			deps := failover.Deps{Node: s, Witness: wit, LeaderSince: func(time.Duration) time.Time { return time.Unix(0, 0) }, Ask: w.ask, VotersStableFor: func() time.Duration { return time.Hour }, Notify: func(ledger.HostID, witness.Place) {}}
 			if tc.old {
 				deps.Node = upgrading{s}
 			}
@@ -102,7 +102,7 @@ func beatAll(l *ledger.Ledger, w *witness.Witness, members []witness.Member) {
 	for i := range members {
 		m := &members[i]
 		at, _ := l.Place(m.Lease)
-		switch places, _ := w.Hear(l, at.Host, []witness.Member{*m}, 0); {
+		switch places, _ := w.Heartbeat(l, at.Host, []witness.Member{*m}, 0); {
 		case places[0].GiveUp:
 			m.Epoch, m.GivenUp = 0, places[0].Epoch
 		case places[0].Epoch > m.GivenUp:

@@ -15,7 +15,7 @@ func (c *Controller) standbys(l *ledger.Ledger, id ledger.PoolID, now time.Time)
 		if at, _ := l.Place(m); at.Slot != 0 {
 			continue
 		}
-		h, ok := c.d.Witness.Heard(m)
+		h, ok := c.d.Witness.LastReport(m)
 		if ok && h.Ready && !h.Leaving && !h.Ended && h.Epoch == 0 && !c.silent(&h, now) {
 			free = append(free, h)
 		}
@@ -23,12 +23,12 @@ func (c *Controller) standbys(l *ledger.Ledger, id ledger.PoolID, now time.Time)
 	return free
 }
 
-// rank puts the best standby first: one whose version isn't on trial, that is to stay, on a
-// host that hasn't failed lately; then by the slots that its host and its supplier hold; then
-// one that is steady and needs no long term; then the one that is ready for longest.
+// rank sorts standbys, best first. It avoids, in this order: versions on trial, surplus
+// members, hosts that failed lately, hosts and suppliers that hold many slots, and
+// irregular heartbeats. Ties go to the one that has been ready longest.
 func (c *Controller) rank(free []witness.Heard, p *pool, o *occupancy, now time.Time) {
 	flaws := func(h *witness.Heard) (n int) {
-		for _, flaw := range [...]bool{h.Trial, slices.Contains(p.spared, h.Lease), now.Before(c.cool[h.Host])} {
+		for _, flaw := range [...]bool{h.Trial, slices.Contains(p.surplus, h.Lease), now.Before(c.coolOffUntil[h.Host])} {
 			if n *= 2; flaw {
 				n++
 			}
@@ -44,12 +44,12 @@ func (c *Controller) rank(free []witness.Heard, p *pool, o *occupancy, now time.
 // anyMember says whether a pool has a member that is heard and matches.
 func (c *Controller) anyMember(p *pool, now time.Time, match func(*witness.Heard) bool) bool {
 	return slices.ContainsFunc(p.members, func(m ledger.LeaseID) bool {
-		h, ok := c.d.Witness.Heard(m)
+		h, ok := c.d.Witness.LastReport(m)
 		return ok && !h.Ended && !h.Silent(now) && match(&h)
 	})
 }
 
-// pick is the one that is wanted, or the best; nil: there is none.
+// pick returns the standby want, or the first if want is 0; nil if there is none.
 func pick(free []witness.Heard, want ledger.LeaseID) *witness.Heard {
 	for i := range free {
 		if want == 0 || free[i].Lease == want {

@@ -7,8 +7,8 @@ import (
 	"github.com/joulecloud/joule/settlement/ledger"
 )
 
-// surplusOf says whether a pool's size follows what there is to do, and how many holders it
-// has above that.
+// surplusOf reports whether a pool is autoscaled, and by how many its holders exceed its
+// size.
 func surplusOf(l *ledger.Ledger, id ledger.PoolID) (sized bool, surplus int) {
 	p, _ := l.Pool(id)
 	if !p.Sized {
@@ -22,16 +22,17 @@ func surplusOf(l *ledger.Ledger, id ledger.PoolID) (sized bool, surplus int) {
 	return true, surplus - int(p.Slots)
 }
 
-// Rest says which leases of a pool it can do without. They give their slots up, as long as
-// more are held than are to be, and are the last to get one. Call it after a pool was sized.
-func (c *Controller) Rest(id ledger.PoolID, leases []ledger.LeaseID) {
+// SetSurplus names the members that a pool can do without. They release their slots while
+// the pool has too many holders, and are the last to get one. Call it after resizing a
+// pool.
+func (c *Controller) SetSurplus(id ledger.PoolID, leases []ledger.LeaseID) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	p := c.pools[id]
 	if p == nil {
 		return // it has no members
 	}
-	p.spared = leases
+	p.surplus = leases
 	_ = c.d.Node.ReadHere(func(l *ledger.Ledger) {
 		if row, _ := l.Pool(id); row.Slots != p.size {
 			p.size, p.due = row.Slots, time.Time{}
@@ -43,9 +44,9 @@ func (c *Controller) Rest(id ledger.PoolID, leases []ledger.LeaseID) {
 			if s == nil || s.epoch != row.Epoch {
 				continue
 			}
-			if rests := slices.Contains(leases, row.Holder); rests != s.rests {
-				s.rests = rests
-				c.stir(l, at)
+			if rests := slices.Contains(leases, row.Holder); rests != s.surplus {
+				s.surplus = rests
+				c.requeue(l, at)
 			}
 		}
 	})

@@ -68,7 +68,7 @@ func (c *Controller) Run(ctx context.Context) {
 
 // leases returns the open leases of those members that are heard and match.
 func (c *Controller) leases(now time.Time, match func(*witness.Heard) bool) (out []ledger.Lease) {
-	known := c.Witness.Known()
+	known := c.Witness.Reports()
 	_ = c.Node.ReadHere(func(l *ledger.Ledger) { // it fails only while the server ends
 		for i := range known {
 			if h := &known[i]; !h.Ended && !h.Silent(now) && match(h) {

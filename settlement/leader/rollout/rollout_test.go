@@ -50,7 +50,7 @@ func TestMemberThatStartsForEver(t *testing.T) {
 		c := &Controller{Node: w, Nomad: w, Witness: witness.New(), Log: slog.New(slog.DiscardHandler), Tell: func(_ ledger.HostID, p witness.Place) { told = append(told, p) }}
 		pass := func(d time.Duration) (paid time.Duration) {
 			for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(every) {
-				c.Witness.Hear(w.l, 1, []witness.Member{{Lease: 2, Overtime: true}, {Lease: 3, Ready: true, Overtime: true}}, 0)
+				c.Witness.Heartbeat(w.l, 1, []witness.Member{{Lease: 2, Overtime: true}, {Lease: 3, Ready: true, Overtime: true}}, 0)
 				c.grantOvertime(t.Context(), time.Now())
 				c.releaseUnwanted(t.Context(), time.Now())
 				if o, _ := w.l.Overtime(2); o.Until > w.Now() {

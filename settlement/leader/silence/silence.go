@@ -1,7 +1,6 @@
-// Package silence tells hosts that have fallen silent from observers that are deaf
-// (rule T3): who was heard by a majority of the servers, and who fell silent together
-// with many others. What is done about a silent host is for others: package evict
-// replaces its work, package enforce ends its leases and fines its supplier.
+// Package silence tells a host's failure from one of the servers or the network (rule T3).
+// It finds out how long no server has heard a host, and whether the host fell silent in a
+// mass failure. Packages evict and enforce act on that.
 package silence
 
 import (
@@ -10,23 +9,22 @@ import (
 	"time"
 )
 
-// TooMany says whether so many hosts are silent at once that the fault is more
-// likely the network's, or the servers'. One alone never is too many: else a
-// cluster of few hosts could lose none.
+// TooMany reports whether so many hosts are silent at once that the network or the servers
+// are the likelier cause. One host is never too many, or a small cluster could lose none.
 func TooMany(silent, hosts int, sharePPM uint32) bool {
 	return silent > 1 && uint64(silent)*1_000_000 > uint64(sharePPM)*uint64(hosts)
 }
 
-// Witnesses are the servers as those who hear hosts.
+// Witnesses asks the servers when they last heard hosts.
 type Witnesses interface {
 	// Heard returns for how long each server that answers has not heard each of
 	// the hosts, and how many servers have a vote.
 	Heard(ctx context.Context, hosts []uint32) (answers [][]time.Duration, voters int)
 }
 
-// ToAll asks the servers for how long none of them has heard each of the hosts.
-// ok is false where less than a majority has answered: then nothing is known.
-func ToAll(ctx context.Context, w Witnesses, hosts []uint32) (ages []time.Duration, ok bool) {
+// AcrossServers returns, for each host, how long ago any server heard it. ok is false if no
+// majority has answered.
+func AcrossServers(ctx context.Context, w Witnesses, hosts []uint32) (ages []time.Duration, ok bool) {
 	answers, voters := w.Heard(ctx, hosts)
 	if len(answers) == 0 || 2*len(answers) <= voters {
 		return nil, false
@@ -41,31 +39,30 @@ func ToAll(ctx context.Context, w Witnesses, hosts []uint32) (ages []time.Durati
 }
 
 const (
-	// Quiet is the silence that counts: three heartbeats.
+	// Quiet is the time after which a host counts as silent: three heartbeats.
 	Quiet = 3 * time.Second
-	// atOnce is how far apart hosts may fall silent and still do it together.
-	atOnce = 12 * time.Second
+	// massWindow is how close in time hosts must fall silent to count as one failure.
+	massWindow = 12 * time.Second
 )
 
-// Watch follows which hosts fall silent together. Every server keeps one, so that
-// the next leader knows as well. It is safe for concurrent use.
+// Watch detects mass failures. Every server keeps one, so that the next leader knows of
+// them. It is safe for concurrent use.
 type Watch struct {
 	sharePPM uint32
 
-	mu    sync.Mutex
-	flock map[uint32]bool // silent hosts that fell so together with too many others
+	mu            sync.Mutex
+	inMassFailure map[uint32]bool
 }
 
-// NewWatch returns a watch that has seen nothing. Where more than the share of the
-// hosts falls silent at once, they do so together.
+// NewWatch returns a watch for which a mass failure is one of more than sharePPM of the
+// hosts.
 func NewWatch(sharePPM uint32) *Watch {
-	return &Watch{sharePPM: sharePPM, flock: map[uint32]bool{}}
+	return &Watch{sharePPM: sharePPM, inMassFailure: map[uint32]bool{}}
 }
 
-// Look takes for how long each host is silent; call it every second. Hosts that
-// this server has never heard don't belong in it: they would all seem to have
-// fallen silent when it began.
-func (w *Watch) Look(ages map[uint32]time.Duration) {
+// Observe takes each host's silence; call it every second. Leave out hosts that this server
+// has never heard: they would all seem to have failed at its start.
+func (w *Watch) Observe(ages map[uint32]time.Duration) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	var fresh []uint32
@@ -74,23 +71,23 @@ func (w *Watch) Look(ages map[uint32]time.Duration) {
 		switch {
 		case age < Quiet:
 			hosts++
-			delete(w.flock, id)
-		case age < Quiet+atOnce:
+			delete(w.inMassFailure, id)
+		case age < Quiet+massWindow:
 			hosts++
 			fresh = append(fresh, id)
 		}
 	}
 	if TooMany(len(fresh), hosts, w.sharePPM) {
 		for _, id := range fresh {
-			w.flock[id] = true
+			w.inMassFailure[id] = true
 		}
 	}
 }
 
-// Together says whether a host that is silent fell so together with too many
-// others. It stays so until the host is heard again, whoever else is.
-func (w *Watch) Together(host uint32) bool {
+// InMassFailure reports whether a host fell silent together with too many others. That
+// holds until this host is heard again.
+func (w *Watch) InMassFailure(host uint32) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.flock[host]
+	return w.inMassFailure[host]
 }

@@ -43,7 +43,7 @@ func TestToAll(t *testing.T) {
 		for i := range tt.ages {
 			tt.ages[i] = slices.Clone(tt.ages[i])
 		}
-		got, ok := ToAll(t.Context(), tt.answers, []uint32{1, 2})
+		got, ok := AcrossServers(t.Context(), tt.answers, []uint32{1, 2})
 		if ok != (tt.want != nil) || !slices.Equal(got, tt.want) {
 			t.Errorf("%v: got %v, %v, want %v", tt.answers, got, ok, tt.want)
 		}
@@ -63,10 +63,10 @@ func TestWatch(t *testing.T) {
 		for id := range ages {
 			ages[id] = silent[id]
 		}
-		w.Look(ages)
+		w.Observe(ages)
 		var got []uint32
 		for id := range uint32(10) {
-			if w.Together(id) {
+			if w.InMassFailure(id) {
 				got = append(got, id)
 			}
 		}

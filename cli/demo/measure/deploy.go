@@ -1,4 +1,4 @@
-package demo
+package measure
 
 import (
 	"context"
@@ -12,6 +12,7 @@ import (
 
 	"github.com/hashicorp/nomad/api"
 
+	"github.com/joulecloud/joule/cli/demo"
 	"github.com/joulecloud/joule/cli/devcluster"
 	"github.com/joulecloud/joule/jobs"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
@@ -59,23 +60,23 @@ type contender struct {
 
 // deploys is a run of deployments.
 type deploys struct {
-	*demo
+	*scenario
 	contenders []*contender
 	report     Deploys
 }
 
 // runDeploys deploys o.Deploys versions of a service that is in use.
-func runDeploys(ctx context.Context, o Options, out io.Writer) error {
-	return onCuttable(ctx, o, out, devcluster.Config{GatewayDomain: gatewayDomain, Hosts: cuttable(rawExec)}, func(d *demo, dir, program string) error {
-		return (&deploys{demo: d}).run(ctx, dir, program)
+func runDeploys(ctx context.Context, o demo.Options, out io.Writer) error {
+	return withCluster(ctx, o, out, devcluster.Config{GatewayDomain: gatewayDomain, Hosts: cuttableHosts(rawExec)}, func(d *scenario, dir, program string) error {
+		return (&deploys{scenario: d}).run(ctx, dir, program)
 	})
 }
 
 func (d *deploys) run(ctx context.Context, dir, program string) error {
-	if err := d.open(ctx); err != nil {
+	if err := d.setUp(ctx); err != nil {
 		return err
 	}
-	d.contenders = []*contender{{name: "Joule", job: "app", file: jobs.DeployFile, program: archiveAt(program), addr: d.cluster.Gateway.Addr, tally: newTally(&d.report.Served)}}
+	d.contenders = []*contender{{name: "Joule", job: "app", file: jobs.DeployFile, program: demo.ProgramURL(program), addr: d.Cluster.Gateway.Addr, tally: newTally(&d.report.Served)}}
 	if d.hasHAProxy() {
 		d.report.Plain = &Served{}
 		d.contenders = append(d.contenders, &contender{name: "Nomad, HAProxy", job: "plain", file: jobs.DeployPlainFile, program: d.Programs.Joule, tally: newTally(d.report.Plain)})
@@ -85,7 +86,7 @@ func (d *deploys) run(ctx context.Context, dir, program string) error {
 	}
 	if d.report.Plain != nil {
 		var backends []backend
-		for _, h := range d.cluster.Hosts {
+		for _, h := range d.Cluster.Hosts {
 			backends = append(backends, backend{h, h.Agent.Pid(), plainPort})
 		}
 		// Sessions of a server that is down stay: it may be finishing its requests.
@@ -96,7 +97,7 @@ func (d *deploys) run(ctx context.Context, dir, program string) error {
 		defer stop()
 		d.contenders[1].addr = addr
 	}
-	pause(ctx, time.Until(d.up.Add(settled)))
+	demo.Sleep(ctx, time.Until(d.ServersStarted.Add(demo.ServerWarmUp)))
 	using, leave := context.WithCancel(ctx)
 	var users sync.WaitGroup
 	for _, c := range d.contenders {
@@ -115,12 +116,12 @@ func (d *deploys) run(ctx context.Context, dir, program string) error {
 // round deploys one version, and drains or loses a host that holds a slot meanwhile.
 func (d *deploys) round(ctx context.Context, dir string, i int) error {
 	r := rounds[i%len(rounds)]
-	return d.deploy(ctx, dir, version(fmt.Sprintf("%d-%s", i+1, r.kind)), func(ctx context.Context) error {
+	return d.deploy(ctx, dir, demo.Version(fmt.Sprintf("%d-%s", i+1, r.kind)), func(ctx context.Context) error {
 		if !r.drain && !r.lose {
 			return nil
 		}
-		pause(ctx, 4*time.Second)
-		pool, err := d.cluster.API.GetPool(ctx, &joulev1.GetPoolRequest{Job: "app"})
+		demo.Sleep(ctx, 4*time.Second)
+		pool, err := d.Cluster.API.GetPool(ctx, &joulev1.GetPoolRequest{Job: "app"})
 		if err != nil || len(pool.Members) == 0 {
 			return errors.Join(err, errors.New("no holder of a slot is known"))
 		}
@@ -131,47 +132,47 @@ func (d *deploys) round(ctx context.Context, dir string, i int) error {
 		if r.drain {
 			return d.drain(ctx, host)
 		}
-		say(d.out, "$ # %s is lost for %s\n\n", host.Name, lostFor)
+		demo.Printf(d.Stdout, "$ # %s is lost for %s\n\n", host.Name, lostFor)
 		for _, c := range d.contenders {
 			c.tally.hostLost()
 		}
 		d.report.HostsLost++
 		host.Link.Set(false, false)
-		pause(ctx, lostFor)
+		demo.Sleep(ctx, lostFor)
 		host.Link.Set(true, true)
 		return nil
 	})
 }
 
 func (d *deploys) hostNamed(name string) (*devcluster.Host, error) {
-	i := slices.IndexFunc(d.cluster.Hosts, func(h *devcluster.Host) bool { return h.Name == name })
+	i := slices.IndexFunc(d.Cluster.Hosts, func(h *devcluster.Host) bool { return h.Name == name })
 	if i < 0 {
 		return nil, fmt.Errorf("no host is called %q", name)
 	}
-	return d.cluster.Hosts[i], nil
+	return d.Cluster.Hosts[i], nil
 }
 
 // drain empties a host, and then lets it take work again.
 func (d *deploys) drain(ctx context.Context, h *devcluster.Host) error {
-	say(d.out, "$ # %s is drained\n\n", h.Name)
-	if _, err := d.cluster.API.DrainHost(ctx, &joulev1.DrainHostRequest{Host: h.Name}); err != nil {
+	demo.Printf(d.Stdout, "$ # %s is drained\n\n", h.Name)
+	if _, err := d.Cluster.API.DrainHost(ctx, &joulev1.DrainHostRequest{Host: h.Name}); err != nil {
 		return err
 	}
 	for draining := true; draining; {
-		pause(ctx, 200*time.Millisecond)
-		nodes, _, err := d.cluster.NomadAPI.Nodes().List((&api.QueryOptions{}).WithContext(ctx))
+		demo.Sleep(ctx, 200*time.Millisecond)
+		nodes, _, err := d.Cluster.NomadAPI.Nodes().List((&api.QueryOptions{}).WithContext(ctx))
 		if err != nil {
 			return fmt.Errorf("drain of %s: %w", h.Name, err)
 		}
 		draining = slices.ContainsFunc(nodes, func(n *api.NodeListStub) bool { return n.Drain })
 	}
 	d.report.HostsDrained++
-	_, err := d.cluster.API.DrainHost(ctx, &joulev1.DrainHostRequest{Host: h.Name, Cancel: true})
+	_, err := d.Cluster.API.DrainHost(ctx, &joulev1.DrainHostRequest{Host: h.Name, Cancel: true})
 	return err
 }
 
 // deploy gives a version to all contenders, and returns once Nomad is done with it.
-func (d *deploys) deploy(ctx context.Context, dir string, v version, meanwhile func(context.Context) error) error {
+func (d *deploys) deploy(ctx context.Context, dir string, v demo.Version, meanwhile func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, roundMax)
 	defer cancel()
 	var wg sync.WaitGroup
@@ -180,10 +181,10 @@ func (d *deploys) deploy(ctx context.Context, dir string, v version, meanwhile f
 		var job *api.Job
 		file, err := jobs.Write(c.file, dir)
 		if err == nil {
-			err = d.command(ctx, "nomad", "job", "run", "-detach", "-var", "program="+c.program, "-var", "version="+string(v), file)
+			err = d.Command(ctx, "nomad", "job", "run", "-detach", "-var", "program="+c.program, "-var", "version="+string(v), file)
 		}
 		if err == nil {
-			job, _, err = d.cluster.NomadAPI.Jobs().Info(c.job, (&api.QueryOptions{Namespace: "acme"}).WithContext(ctx))
+			job, _, err = d.Cluster.NomadAPI.Jobs().Info(c.job, (&api.QueryOptions{Namespace: "acme"}).WithContext(ctx))
 		}
 		if errs[i] = err; err == nil {
 			wg.Go(func() { errs[i] = d.follow(ctx, c, v, *job.Version) })
@@ -198,16 +199,16 @@ func (d *deploys) deploy(ctx context.Context, dir string, v version, meanwhile f
 	}
 	for _, c := range d.contenders {
 		last := c.tally.Deployments[len(c.tally.Deployments)-1]
-		say(d.out, "%s: version %s: %s, over after %.0f s\n", c.name, v, last.Status, last.Seconds)
+		demo.Printf(d.Stdout, "%s: version %s: %s, over after %.0f s\n", c.name, v, last.Status, last.Seconds)
 	}
-	say(d.out, "\n")
+	demo.Printf(d.Stdout, "\n")
 	return nil
 }
 
 // follow waits until the deployment of a job's version has succeeded, or that of its revert.
-func (d *deploys) follow(ctx context.Context, c *contender, v version, number uint64) error {
-	for began := time.Now(); ; pause(ctx, 200*time.Millisecond) {
-		all, _, err := d.cluster.NomadAPI.Jobs().Deployments(c.job, false, (&api.QueryOptions{Namespace: "acme"}).WithContext(ctx))
+func (d *deploys) follow(ctx context.Context, c *contender, v demo.Version, number uint64) error {
+	for began := time.Now(); ; demo.Sleep(ctx, 200*time.Millisecond) {
+		all, _, err := d.Cluster.NomadAPI.Jobs().Deployments(c.job, false, (&api.QueryOptions{Namespace: "acme"}).WithContext(ctx))
 		if err != nil {
 			return fmt.Errorf("job %s: %w", c.job, err)
 		}
@@ -222,17 +223,19 @@ func (d *deploys) follow(ctx context.Context, c *contender, v version, number ui
 // finish prints and writes the report. It fails where Joule has broken a promise.
 func (d *deploys) finish() error {
 	const row = "%-15s %9v %12v %14v %5v %15v %16v %13v\n"
-	say(d.out, row, "", "REQUESTS", "FAILED SAFE", "FAILED UNSAFE", "CUT", "LOST WITH HOST", "LONGEST WAIT MS", "BAD VERSIONS")
+	demo.Printf(d.Stdout, row, "", "REQUESTS", "FAILED SAFE", "FAILED UNSAFE", "CUT", "LOST WITH HOST", "LONGEST WAIT MS", "BAD VERSIONS")
 	for _, c := range d.contenders {
 		s := c.tally.Served
-		say(d.out, row, c.name, s.Requests, s.FailedSafe, s.FailedUnsafe, s.Cut, s.LostWithHost, int(s.LongestWaitMs), s.BadVersions)
+		demo.Printf(d.Stdout, row, c.name, s.Requests, s.FailedSafe, s.FailedUnsafe, s.Cut, s.LostWithHost, int(s.LongestWaitMs), s.BadVersions)
 	}
 	file := filepath.Join(d.Out, "deploy.json")
-	if err := writeJSON(file, d.report); err != nil {
+	if err := demo.WriteJSON(file, d.report); err != nil {
 		return err
 	}
 	s := d.report.Served
-	misjudged := slices.ContainsFunc(s.Deployments, func(a Deployment) bool { return version(a.Version).bad() != (a.Status == api.DeploymentStatusFailed) })
+	misjudged := slices.ContainsFunc(s.Deployments, func(a Deployment) bool {
+		return demo.Version(a.Version).Bad() != (a.Status == api.DeploymentStatusFailed)
+	})
 	if misjudged || s.FailedSafe+s.FailedUnsafe+s.Cut+s.BadVersions > 0 {
 		return fmt.Errorf("a deployment has cost users something, or a version was misjudged; see %s", file)
 	}

@@ -1,4 +1,4 @@
-package demo
+package measure
 
 import (
 	"encoding/xml"

@@ -1,4 +1,4 @@
-package demo
+package measure
 
 import (
 	"context"
@@ -13,6 +13,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/joulecloud/joule/cli/demo"
 	"github.com/joulecloud/joule/cli/devcluster"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 )
@@ -30,7 +31,7 @@ type Failovers struct {
 	OtherMoves []OtherMove `json:"other_moves"` // the wrong ones, and planned ones
 }
 
-// Gaps are for how long nobody answered in a slot's place, in ms, as a user outside saw it.
+// Gaps are the outages of a slot as a user saw them, in ms.
 type Gaps struct {
 	P50 float64   `json:"p50_ms"`
 	P99 float64   `json:"p99_ms"`
@@ -47,77 +48,77 @@ func gapsOf(all []float64) Gaps {
 	return Gaps{P50: at(0.5), P99: at(0.99), Max: sorted[len(sorted)-1], All: all}
 }
 
-// many is a run of many failovers.
-type many struct {
-	*demo
-	program string // where it is offered
-	p       *prober
+// failoverRun measures many failovers of one service.
+type failoverRun struct {
+	*scenario
+	program string // the address from which hosts fetch the program
+	p       *demo.Prober
 	faults  []fault
 	silent  []float64
 	ended   []float64
 }
 
-// runMany runs o.Failovers failovers and reports them.
-func runMany(ctx context.Context, o Options, out io.Writer) error {
-	hosts := cuttable(rawExec)
+// runFailovers runs o.Failovers failovers and reports them.
+func runFailovers(ctx context.Context, o demo.Options, out io.Writer) error {
+	hosts := cuttableHosts(rawExec)
 	for i := range hosts { // with a supplier each, no slot moves for the spread while a gap is measured
 		hosts[i].Supplier = "owner-of-" + hosts[i].Name
 	}
 	// No node is purged: what Nomad does by itself is shown beside it.
-	return onCuttable(ctx, o, out, devcluster.Config{ServerExtra: "failover {\n  purge = false\n}\n", Hosts: hosts}, func(d *demo, _, program string) error {
-		return (&many{demo: d, program: program}).run(ctx)
+	return withCluster(ctx, o, out, devcluster.Config{ServerExtra: "failover {\n  purge = false\n}\n", Hosts: hosts}, func(d *scenario, _, program string) error {
+		return (&failoverRun{scenario: d, program: program}).run(ctx)
 	})
 }
 
-func (m *many) run(ctx context.Context) error {
-	if err := m.open(ctx); err != nil {
+func (m *failoverRun) run(ctx context.Context) error {
+	if err := m.setUp(ctx); err != nil {
 		return err
 	}
-	if err := m.runService(ctx, m.program, "count=4", "active=2"); err != nil {
+	if err := m.RunService(ctx, m.program, "count=4", "active=2"); err != nil {
 		return err
 	}
-	if err := m.whole(ctx); err != nil {
+	if err := m.waitForFullPool(ctx); err != nil {
 		return err
 	}
-	pause(ctx, time.Until(m.up.Add(settled)))
+	demo.Sleep(ctx, time.Until(m.ServersStarted.Add(demo.ServerWarmUp)))
 	var err error
 	if m.p, err = m.probeAll(ctx); err != nil {
 		return err
 	}
 	for i := range m.Failovers {
-		pause(ctx, rand.N(time.Second)) // at any moment
-		if err := m.one(ctx, i); err != nil {
+		demo.Sleep(ctx, rand.N(time.Second)) // at any moment
+		if err := m.injectFault(ctx, i); err != nil {
 			return fmt.Errorf("failover %d: %w", i+1, err)
 		}
-		if err := m.whole(ctx); err != nil {
+		if err := m.waitForFullPool(ctx); err != nil {
 			return fmt.Errorf("after failover %d: %w", i+1, err)
 		}
 	}
-	m.p.stop()
+	m.p.Stop()
 	f := Failovers{SilentHost: gapsOf(m.silent), EndedTask: gapsOf(m.ended)}
-	if f.OtherMoves, f.PaidTwice, err = m.books(ctx); err != nil {
+	if f.OtherMoves, f.PaidTwice, err = m.checkJournal(ctx); err != nil {
 		return err
 	}
 	for _, move := range f.OtherMoves {
-		if say(m.out, "%s\n", move); move.Wrong {
+		if demo.Printf(m.Stdout, "%s\n", move); move.Wrong {
 			f.Wrong++
 		}
 	}
-	if err := m.command(ctx, "nomad", "job", "stop", "-detach", "-purge", "-namespace", "acme", "service"); err != nil {
+	if err := m.Command(ctx, "nomad", "job", "stop", "-detach", "-purge", "-namespace", "acme", "service"); err != nil {
 		return err
 	}
-	if f.PlainNomad, err = m.plain(ctx); err != nil {
+	if f.PlainNomad, err = m.measurePlainNomad(ctx); err != nil {
 		return err
 	}
-	say(m.out, "%-28s %8s %8s %8s %6s\n", "without an answer, in ms", "p50", "p99", "max", "runs")
+	demo.Printf(m.Stdout, "%-28s %8s %8s %8s %6s\n", "without an answer, in ms", "p50", "p99", "max", "runs")
 	for _, row := range []struct {
 		name string
 		g    Gaps
 	}{{"silent host", f.SilentHost}, {"ended task", f.EndedTask}, {"silent host, Nomad alone", f.PlainNomad}} {
-		say(m.out, "%-28s %8.0f %8.0f %8.0f %6d\n", row.name, row.g.P50, row.g.P99, row.g.Max, len(row.g.All))
+		demo.Printf(m.Stdout, "%-28s %8.0f %8.0f %8.0f %6d\n", row.name, row.g.P50, row.g.P99, row.g.Max, len(row.g.All))
 	}
-	say(m.out, "wrong failovers: %d; slot time paid twice: %d ms\n", f.Wrong, f.PaidTwice)
-	if err := writeJSON(filepath.Join(m.Out, "failover.json"), f); err != nil {
+	demo.Printf(m.Stdout, "wrong failovers: %d; slot time paid twice: %d ms\n", f.Wrong, f.PaidTwice)
+	if err := demo.WriteJSON(filepath.Join(m.Out, "failover.json"), f); err != nil {
 		return err
 	}
 	if f.Wrong != 0 || f.PaidTwice != 0 {
@@ -126,22 +127,22 @@ func (m *many) run(ctx context.Context) error {
 	return nil
 }
 
-// whole waits until both slots are held, and two standbys are ready.
-func (m *many) whole(ctx context.Context) error {
+// waitForFullPool waits until both slots are held, and two standbys are ready.
+func (m *failoverRun) waitForFullPool(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	return m.poolReady(ctx, 2, 2)
+	return m.WaitForPool(ctx, 2, 2)
 }
 
 // probeAll asks every instance through its host's link.
-func (m *many) probeAll(ctx context.Context) (*prober, error) {
-	allocs, err := m.allocations(ctx)
+func (m *failoverRun) probeAll(ctx context.Context) (*demo.Prober, error) {
+	allocs, err := m.Allocations(ctx)
 	if err != nil {
 		return nil, err
 	}
-	targets := map[string]dialer{}
+	targets := map[string]demo.Dialer{}
 	for _, a := range allocs {
-		for _, h := range m.cluster.Hosts {
+		for _, h := range m.Cluster.Hosts {
 			for _, p := range a.AllocatedResources.Shared.Ports {
 				if a.NodeName == h.Name {
 					targets[h.Name+"/"+fmt.Sprint(p.Value)] = func(ctx context.Context, network, _ string) (net.Conn, error) {
@@ -151,33 +152,33 @@ func (m *many) probeAll(ctx context.Context) (*prober, error) {
 			}
 		}
 	}
-	return probeBy(ctx, targets), nil
+	return demo.StartProber(ctx, targets), nil
 }
 
-// two returns the instances that answer once they are two: one whose host was silent may
-// run on until it hears that another has its slot.
-func (m *many) two(ctx context.Context) (serving []string, err error) {
+// waitForTwoServing returns the allocations that answer, once they are exactly two. A task
+// whose host was cut off runs on until it learns that it has lost its slot.
+func (m *failoverRun) waitForTwoServing(ctx context.Context) (serving []string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	for {
-		if serving = m.p.serving(); len(serving) == 2 {
+		if serving = m.p.Serving(); len(serving) == 2 {
 			return serving, nil
 		}
-		if pause(ctx, 10*time.Millisecond); ctx.Err() != nil {
+		if demo.Sleep(ctx, 10*time.Millisecond); ctx.Err() != nil {
 			return nil, fmt.Errorf("%d instances answer, want 2", len(serving))
 		}
 	}
 }
 
-// one has a host that runs a slot fall silent for a while, or its task end, and waits until
-// another answers in its place.
-func (m *many) one(ctx context.Context, i int) error {
-	serving, err := m.two(ctx)
+// injectFault cuts off the host of a slot's holder, or kills its task, and measures the
+// time until a standby answers.
+func (m *failoverRun) injectFault(ctx context.Context, i int) error {
+	serving, err := m.waitForTwoServing(ctx)
 	if err != nil {
 		return err
 	}
 	victim := serving[rand.IntN(2)]
-	host, err := m.hostOf(ctx, victim)
+	host, err := m.HostOf(ctx, victim)
 	if err != nil {
 		return err
 	}
@@ -192,42 +193,43 @@ func (m *many) one(ctx context.Context, i int) error {
 	if err != nil {
 		return err
 	}
-	last, first, err := m.p.takenOver(ctx, victim, serving)
+	last, first, err := m.p.WaitForTakeover(ctx, victim, serving)
 	if err != nil {
 		return err
 	}
-	gap := ms(first.Sub(last))
-	move, err := m.lastMove(ctx)
+	gap := demo.Ms(first.Sub(last))
+	move, err := m.LastMove(ctx)
 	if err != nil {
 		return err
 	}
-	say(m.out, "%3d  %s serves, and %s: %.0f ms (%s)\n", i+1, host.Name, what, gap, stepsOf(move, last, failed.UnixMicro()))
+	demo.Printf(m.Stdout, "%3d  %s serves, and %s: %.0f ms (%s)\n", i+1, host.Name, what, gap, formatSteps(move, last, failed.UnixMicro()))
 	m.faults = append(m.faults, fault{victim, host.Name + ": " + what, failed, time.Now()})
 	if i%4 == 3 {
 		m.ended = append(m.ended, gap)
 	} else {
 		m.silent = append(m.silent, gap)
-		pause(ctx, rand.N(3*time.Second)) // it comes back soon, or late
+		demo.Sleep(ctx, rand.N(3*time.Second)) // it comes back soon, or late
 	}
 	return nil
 }
 
-// stepsOf says when a move came how far, in ms from a moment on. failedUs is 0 where nothing failed.
-func stepsOf(move *joulev1.SlotMove, from time.Time, failedUs int64) string {
+// formatSteps lists the steps of a move with their times, in ms after from. failedUs is 0
+// if no fault was injected.
+func formatSteps(move *joulev1.SlotMove, from time.Time, failedUs int64) string {
 	var b strings.Builder
 	for _, s := range []struct {
 		name string
 		us   int64
 	}{{"last beat", move.LastBeatUs}, {"failed", failedUs}, {"suspected", move.SuspectedUs}, {"suspended", move.SuspendedUs}, {"silent", move.SilentUs}, {"moved", move.ActivatedUs}, {"runs", move.RunsUs}} {
 		if s.us != 0 {
-			fmt.Fprintf(&b, "%s %.0f, ", s.name, ms(time.UnixMicro(s.us).Sub(from)))
+			fmt.Fprintf(&b, "%s %.0f, ", s.name, demo.Ms(time.UnixMicro(s.us).Sub(from)))
 		}
 	}
 	return strings.TrimSuffix(b.String(), ", ")
 }
 
 // endTask kills the task's first process, as a crash would.
-func (m *many) endTask(ctx context.Context, h *devcluster.Host) error {
+func (m *failoverRun) endTask(ctx context.Context, h *devcluster.Host) error {
 	tasks, err := h.Hostd().Tasks(ctx)
 	if err != nil {
 		return err

@@ -1,4 +1,4 @@
-package demo
+package measure
 
 import (
 	"context"
@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/joulecloud/joule/cli/demo"
 	"github.com/joulecloud/joule/cli/devcluster"
 	"github.com/joulecloud/joule/jobs"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
@@ -38,26 +39,26 @@ const (
 	webPort       = 8080 // of nginx, in the job
 )
 
-// runGateway has users use two services for o.Gateway, whose hosts have no open port, while
-// these hosts are lost in turn.
-func runGateway(ctx context.Context, o Options, out io.Writer) error {
-	return onCuttable(ctx, o, out, devcluster.Config{GatewayDomain: gatewayDomain, Hosts: cuttable("")}, func(d *demo, dir, program string) error {
-		return (&behind{d}).run(ctx, dir, program)
+// runGateway sends requests to two services for o.Gateway, while their hosts are cut off in
+// turn. The hosts have no open port.
+func runGateway(ctx context.Context, o demo.Options, out io.Writer) error {
+	return withCluster(ctx, o, out, devcluster.Config{GatewayDomain: gatewayDomain, Hosts: cuttableHosts("")}, func(d *scenario, dir, program string) error {
+		return (&gatewayRun{d}).run(ctx, dir, program)
 	})
 }
 
-// behind is a run with a gateway.
-type behind struct{ *demo }
+// gatewayRun measures what users of a gateway see while hosts are lost.
+type gatewayRun struct{ *scenario }
 
-func (g *behind) run(ctx context.Context, dir, program string) error {
-	if err := g.open(ctx); err != nil {
+func (g *gatewayRun) run(ctx context.Context, dir, program string) error {
+	if err := g.setUp(ctx); err != nil {
 		return err
 	}
 	job, err := jobs.Write(jobs.GatewayFile, dir)
 	if err != nil {
 		return err
 	}
-	if err := g.command(ctx, "nomad", "job", "run", "-detach", "-var", "program="+archiveAt(program), job); err != nil {
+	if err := g.Command(ctx, "nomad", "job", "run", "-detach", "-var", "program="+demo.ProgramURL(program), job); err != nil {
 		return err
 	}
 	for _, group := range []string{"web", "model"} {
@@ -65,45 +66,45 @@ func (g *behind) run(ctx context.Context, dir, program string) error {
 			return err
 		}
 	}
-	if err := g.command(ctx, "joule", "service", "list"); err != nil {
+	if err := g.Command(ctx, "joule", "service", "list"); err != nil {
 		return err
 	}
-	pause(ctx, time.Until(g.up.Add(settled)))
-	return g.use(ctx, dir)
+	demo.Sleep(ctx, time.Until(g.ServersStarted.Add(demo.ServerWarmUp)))
+	return g.measure(ctx, dir)
 }
 
 // groupReady waits until a group's pool has both slots held and a standby.
-func (g *behind) groupReady(ctx context.Context, group string) error {
+func (g *gatewayRun) groupReady(ctx context.Context, group string) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 	for {
-		r, err := g.cluster.API.GetPool(ctx, &joulev1.GetPoolRequest{Job: "shop", Group: group})
+		r, err := g.Cluster.API.GetPool(ctx, &joulev1.GetPoolRequest{Job: "shop", Group: group})
 		if err == nil && r.Pool.Held == 2 && r.Pool.Ready > 0 {
 			return nil
 		}
 		if ctx.Err() != nil {
 			return fmt.Errorf("the pool of group %s isn't ready: %w; it is %v", group, errors.Join(ctx.Err(), err), r.GetPool())
 		}
-		pause(ctx, 50*time.Millisecond)
+		demo.Sleep(ctx, 50*time.Millisecond)
 	}
 }
 
-// use makes the load and the faults, and reports what users saw.
-func (g *behind) use(ctx context.Context, dir string) error {
-	say(g.out, "$ # users come for %s, while hosts are lost for %s each\n", g.Gateway, lostFor)
+// measure sends requests while it cuts hosts off, and reports what users saw.
+func (g *gatewayRun) measure(ctx context.Context, dir string) error {
+	demo.Printf(g.Stdout, "$ # users come for %s, while hosts are lost for %s each\n", g.Gateway, lostFor)
 	loadCtx, cancel := context.WithTimeout(ctx, g.Gateway)
 	defer cancel()
 	lost := make(chan int, 1)
 	go func() { lost <- g.loseHosts(loadCtx) }()
 	began := time.Now()
-	uses := kinds(gatewayDomain)
-	got := users(loadCtx, g.cluster.Gateway.Addr, uses)
+	uses := requestKinds(gatewayDomain)
+	got := runUsers(loadCtx, g.Cluster.Gateway.Addr, uses)
 	out := Gateway{Seconds: time.Since(began).Seconds(), Hosts: <-lost, ByKind: got}
 	table := func(title string, got map[string]*Requests) {
-		say(g.out, "%-34s %9s %7s %11s\n", title, "MADE", "FAILED", "LONGEST MS")
+		demo.Printf(g.Stdout, "%-34s %9s %7s %11s\n", title, "MADE", "FAILED", "LONGEST MS")
 		for _, u := range uses {
 			if r := got[u.name]; r != nil {
-				say(g.out, "%-34s %9d %7d %11.0f\n", u.name, r.Sent, r.Failed, r.LongestMs)
+				demo.Printf(g.Stdout, "%-34s %9d %7d %11.0f\n", u.name, r.Sent, r.Failed, r.LongestMs)
 			}
 		}
 	}
@@ -112,7 +113,7 @@ func (g *behind) use(ctx context.Context, dir string) error {
 		r := got[u.name]
 		out.Requests += r.Sent
 		switch {
-		case u.each != nil:
+		case u.check != nil:
 			out.Broken += r.Failed
 		case u.safe:
 			out.FailedSafe += r.Failed
@@ -121,15 +122,15 @@ func (g *behind) use(ctx context.Context, dir string) error {
 			out.FailedUnsafe += r.Failed
 		}
 	}
-	say(g.out, "%d hosts were lost meanwhile\n\n", out.Hosts)
+	demo.Printf(g.Stdout, "%d hosts were lost meanwhile\n\n", out.Hosts)
 	var err error
-	if out.HAProxy, err = g.beside(ctx, dir); err != nil {
+	if out.HAProxy, err = g.measureHAProxy(ctx, dir); err != nil {
 		return err
 	}
 	if out.HAProxy != nil {
 		table("THE SAME BEHIND HAPROXY", out.HAProxy)
 	}
-	if err := writeJSON(filepath.Join(g.Out, "gateway.json"), out); err != nil {
+	if err := demo.WriteJSON(filepath.Join(g.Out, "gateway.json"), out); err != nil {
 		return err
 	}
 	if out.FailedSafe > 0 {
@@ -139,26 +140,26 @@ func (g *behind) use(ctx context.Context, dir string) error {
 }
 
 // loseHosts cuts one host after the other off for a while, and returns how many.
-func (g *behind) loseHosts(ctx context.Context) (n int) {
+func (g *gatewayRun) loseHosts(ctx context.Context) (n int) {
 	for {
-		if pause(ctx, lostEvery/2+rand.N(lostEvery)); ctx.Err() != nil {
+		if demo.Sleep(ctx, lostEvery/2+rand.N(lostEvery)); ctx.Err() != nil {
 			return n
 		}
-		h := g.cluster.Hosts[rand.IntN(len(g.cluster.Hosts))]
+		h := g.Cluster.Hosts[rand.IntN(len(g.Cluster.Hosts))]
 		h.Link.Set(false, false)
-		pause(ctx, lostFor)
+		demo.Sleep(ctx, lostFor)
 		h.Link.Set(true, true)
 		n++
 	}
 }
 
-// kinds are the requests that users make.
-func kinds(domain string) []use {
+// requestKinds returns the requests that users make.
+func requestKinds(domain string) []requestKind {
 	model := "http://model.shop.acme." + domain
-	return []use{
+	return []requestKind{
 		{name: "GET of nginx's page", safe: true, new: request(http.MethodGet, "http://web.shop.acme."+domain+"/", "")},
 		{name: "POST with an Idempotency-Key", safe: true, new: request(http.MethodPost, model+"/", "hello", "Idempotency-Key", "one")},
 		{name: "POST without", new: request(http.MethodPost, model+"/", "hello")},
-		{name: "answer of 20 words in a second", new: request(http.MethodGet, model+"/words", ""), each: wholeStream},
+		{name: "answer of 20 words in a second", new: request(http.MethodGet, model+"/words", ""), check: checkStream},
 	}
 }

@@ -1,4 +1,4 @@
-package demo
+package measure
 
 import (
 	"context"
@@ -8,6 +8,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/joulecloud/joule/cli/demo"
 )
 
 // Served is what a service's users saw during its deployments.
@@ -30,7 +32,7 @@ type tally struct {
 	*Served
 	mu     sync.Mutex
 	losses []time.Time
-	bad    map[version]bool
+	bad    map[demo.Version]bool
 }
 
 const (
@@ -40,7 +42,7 @@ const (
 	uploadPart = 64 << 10
 )
 
-func newTally(s *Served) *tally { return &tally{Served: s, bad: map[version]bool{}} }
+func newTally(s *Served) *tally { return &tally{Served: s, bad: map[demo.Version]bool{}} }
 
 func (t *tally) hostLost() {
 	t.mu.Lock()
@@ -54,18 +56,18 @@ func (t *tally) use(ctx context.Context, addr string) {
 	defer client.CloseIdleConnections()
 	base := "http://web.app.acme." + gatewayDomain
 	var wg sync.WaitGroup
-	for _, u := range slices.Repeat([]use{
+	for _, u := range slices.Repeat([]requestKind{
 		{name: "GET", safe: true, new: request(http.MethodGet, base+"/", "")},
 		{name: "POST with an Idempotency-Key", safe: true, new: request(http.MethodPost, base+"/work", "hello", "Idempotency-Key", "one")},
 		{name: "POST", new: request(http.MethodPost, base+"/work", "hello")},
-		{name: "stream", new: request(http.MethodGet, base+"/words", ""), each: wholeStream},
-		{name: "upload", new: slowUpload(base + "/upload"), each: wholeUpload},
+		{name: "stream", new: request(http.MethodGet, base+"/words", ""), check: checkStream},
+		{name: "upload", new: slowUpload(base + "/upload"), check: checkUpload},
 	}, 2) {
 		u.header = t.sawHeader
 		wg.Go(func() {
-			for ; ctx.Err() == nil; pause(ctx, userPause) {
+			for ; ctx.Err() == nil; demo.Sleep(ctx, userPause) {
 				began := time.Now()
-				t.count(&u, began, u.once(client))
+				t.count(&u, began, u.send(client))
 			}
 		})
 	}
@@ -73,7 +75,7 @@ func (t *tally) use(ctx context.Context, addr string) {
 }
 
 func (t *tally) sawHeader(h http.Header) {
-	if v := version(h.Get(versionHeader)); v.bad() {
+	if v := demo.Version(h.Get(demo.VersionHeader)); v.Bad() {
 		t.mu.Lock()
 		defer t.mu.Unlock()
 		t.bad[v] = true
@@ -82,13 +84,13 @@ func (t *tally) sawHeader(h http.Header) {
 }
 
 // count takes a request that has just ended.
-func (t *tally) count(u *use, began time.Time, err error) {
+func (t *tally) count(u *requestKind, began time.Time, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.Requests++
-	long := u.each != nil
+	long := u.check != nil
 	if !long {
-		t.LongestWaitMs = max(t.LongestWaitMs, ms(time.Since(began)))
+		t.LongestWaitMs = max(t.LongestWaitMs, demo.Ms(time.Since(began)))
 	}
 	switch {
 	case err == nil:
@@ -108,6 +110,8 @@ func (t *tally) count(u *use, began time.Time, err error) {
 	}
 }
 
+const uploadParts = 20
+
 // slowUpload makes requests whose bodies take a second.
 func slowUpload(url string) func(context.Context) (*http.Request, error) {
 	return func(ctx context.Context) (*http.Request, error) {
@@ -116,12 +120,12 @@ func slowUpload(url string) func(context.Context) (*http.Request, error) {
 		if err != nil {
 			return nil, err
 		}
-		req.ContentLength = words * uploadPart
+		req.ContentLength = uploadParts * uploadPart
 		go func() {
 			defer func() { _ = w.Close() }()
 			part := make([]byte, uploadPart)
-			for range words {
-				pause(ctx, wordEvery)
+			for range uploadParts {
+				demo.Sleep(ctx, time.Second/uploadParts)
 				if _, err := w.Write(part); err != nil {
 					return
 				}
@@ -131,10 +135,10 @@ func slowUpload(url string) func(context.Context) (*http.Request, error) {
 	}
 }
 
-// wholeUpload checks that the service has got every byte.
-func wholeUpload(resp *http.Response) error {
+// checkUpload checks that the service has got every byte.
+func checkUpload(resp *http.Response) error {
 	got, err := io.ReadAll(resp.Body)
-	if want := fmt.Sprint(words * uploadPart); err == nil && string(got) != want {
+	if want := fmt.Sprint(uploadParts * uploadPart); err == nil && string(got) != want {
 		return fmt.Errorf("the service got %s of %s bytes", got, want)
 	}
 	return err

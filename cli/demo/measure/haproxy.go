@@ -1,4 +1,4 @@
-package demo
+package measure
 
 import (
 	"context"
@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/joulecloud/joule/cli/demo"
 	"github.com/joulecloud/joule/cli/devcluster"
 	"github.com/joulecloud/joule/settlement/loopback"
 )
@@ -18,8 +19,7 @@ import (
 // haproxyPath is where Debian's package has it.
 const haproxyPath = "/usr/sbin/haproxy"
 
-// haproxyConfig is how people put it before servers with health checks today: the quickest
-// ones, and every repeat that it knows.
+// haproxyConfig gives HAProxy its best chance: the fastest health checks, and retries.
 const haproxyConfig = `global
   maxconn 1000
 defaults
@@ -47,16 +47,17 @@ type backend struct {
 	pid, port int
 }
 
-// hasHAProxy says whether there is one, and tells the user if not.
-func (d *demo) hasHAProxy() bool {
+// hasHAProxy reports whether HAProxy is installed, and tells the user if not.
+func (d *scenario) hasHAProxy() bool {
 	_, err := os.Stat(haproxyPath)
 	if err != nil {
-		say(d.out, "%s isn't there: nothing is shown beside the gateway (apt-get install haproxy)\n", haproxyPath)
+		demo.Printf(d.Stdout, "%s isn't there: nothing is shown beside the gateway (apt-get install haproxy)\n", haproxyPath)
 	}
 	return err == nil
 }
 
-// startHAProxy runs it before backends, with more options for them, and returns once it answers.
+// startHAProxy runs HAProxy in front of the backends and returns once it answers. options
+// are added to each server's.
 func startHAProxy(ctx context.Context, dir string, backends []backend, options string) (addr string, _ func(), err error) {
 	var stops []func()
 	stop := func() {
@@ -90,20 +91,19 @@ func startHAProxy(ctx context.Context, dir string, backends []backend, options s
 		return "", nil, err
 	}
 	stops = append(stops, func() { _, _ = cmd.Process.Kill(), cmd.Wait() })
-	if err := answersSoon(ctx, "http://"+addr); err != nil {
+	if err := waitForOK(ctx, "http://"+addr); err != nil {
 		return "", nil, fmt.Errorf("HAProxy: %w", err)
 	}
 	return addr, stop, nil
 }
 
-// beside uses the same web servers for as long through HAProxy, at direct addresses, while
-// hosts are lost in the same way.
-func (g *behind) beside(ctx context.Context, dir string) (map[string]*Requests, error) {
+// measureHAProxy repeats the measurement with HAProxy in front of the same web servers.
+func (g *gatewayRun) measureHAProxy(ctx context.Context, dir string) (map[string]*Requests, error) {
 	if !g.hasHAProxy() {
 		return nil, nil
 	}
 	var backends []backend
-	for _, h := range g.cluster.Hosts {
+	for _, h := range g.Cluster.Hosts {
 		tasks, err := h.Hostd().Tasks(ctx)
 		if err != nil {
 			return nil, err
@@ -119,21 +119,21 @@ func (g *behind) beside(ctx context.Context, dir string) (map[string]*Requests, 
 		return nil, err
 	}
 	defer stop()
-	uses := kinds(gatewayDomain)[:3]
+	uses := requestKinds(gatewayDomain)[:3]
 	for i := range uses { // its one backend answers them all
-		uses[i].new = atPath(uses[i].new, addr)
+		uses[i].new = toRootOf(uses[i].new, addr)
 	}
 	ctx, cancel := context.WithTimeout(ctx, g.Gateway)
 	defer cancel()
 	lost := make(chan int, 1)
 	go func() { lost <- g.loseHosts(ctx) }()
-	got := users(ctx, addr, uses)
+	got := runUsers(ctx, addr, uses)
 	<-lost
 	return got, nil
 }
 
-// atPath has a request go to a server's first page.
-func atPath(request func(context.Context) (*http.Request, error), addr string) func(context.Context) (*http.Request, error) {
+// toRootOf redirects requests to the path / at addr.
+func toRootOf(request func(context.Context) (*http.Request, error), addr string) func(context.Context) (*http.Request, error) {
 	return func(ctx context.Context) (*http.Request, error) {
 		req, err := request(ctx)
 		if err == nil {
@@ -143,8 +143,8 @@ func atPath(request func(context.Context) (*http.Request, error), addr string) f
 	}
 }
 
-// answersSoon waits for a first answer.
-func answersSoon(ctx context.Context, url string) error {
+// waitForOK polls a URL until it answers with status 200.
+func waitForOK(ctx context.Context, url string) error {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 	for {
@@ -159,7 +159,7 @@ func answersSoon(ctx context.Context, url string) error {
 			}
 			err = errors.New(resp.Status)
 		}
-		if pause(ctx, 50*time.Millisecond); ctx.Err() != nil {
+		if demo.Sleep(ctx, 50*time.Millisecond); ctx.Err() != nil {
 			return err
 		}
 	}

@@ -1,4 +1,4 @@
-package demo
+package measure
 
 import (
 	"bytes"
@@ -75,7 +75,7 @@ func field(b *bytes.Buffer, top float64, samples []Sample, lines []line) {
 	}
 }
 
-// roundTick is the next number that people count in: 1, 2 or 5, or ten times as much.
+// roundTick rounds an axis step up to 1, 2 or 5 times a power of ten.
 func roundTick(v float64) float64 {
 	ten := math.Pow(10, math.Floor(math.Log10(v)))
 	for _, n := range []float64{1, 2, 5} {

@@ -1,4 +1,4 @@
-package demo
+package measure
 
 import (
 	"fmt"
@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/joulecloud/joule/cli/demo"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 )
 
@@ -21,7 +22,7 @@ type OtherMove struct {
 	Wrong    bool      `json:"wrong"` // somebody is blamed for it
 }
 
-// fault is one that the demo has made.
+// fault is a failure that the demo has injected.
 type fault struct {
 	alloc       string // whose slot is to move
 	what        string
@@ -46,12 +47,12 @@ func otherMoves(slots map[int][]tenure, faults []fault, seen []*joulev1.SlotMove
 			evidence := "before the first fault"
 			for n, f := range faults {
 				if f.from.Before(at) {
-					evidence = fmt.Sprintf("%.0f ms after fault %d (%s)", ms(at.Sub(f.from)), n+1, f.what)
+					evidence = fmt.Sprintf("%.0f ms after fault %d (%s)", demo.Ms(at.Sub(f.from)), n+1, f.what)
 				}
 			}
 			evidence += fmt.Sprintf("; its holder had had it for %d ms", t.from-tenures[i-1].from)
 			if j := slices.IndexFunc(seen, func(m *joulev1.SlotMove) bool { return int(m.Epoch) == t.epoch }); j >= 0 {
-				evidence += "; the leader's steps in ms: " + stepsOf(seen[j], at, 0)
+				evidence += "; the leader's steps in ms: " + formatSteps(seen[j], at, 0)
 			}
 			out = append(out, OtherMove{at, slot, t.epoch, name(old), name(t.lease), t.why, evidence, !strings.HasSuffix(t.why, "fault: none")})
 		}

@@ -1,4 +1,4 @@
-package demo
+package measure
 
 import (
 	"bufio"
@@ -10,9 +10,11 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/joulecloud/joule/cli/demo"
 )
 
-// Requests is what users' requests of one kind came to.
+// Requests counts the outcomes of one kind of request.
 type Requests struct {
 	Sent      int     `json:"requests"`
 	Failed    int     `json:"failed"`
@@ -21,14 +23,14 @@ type Requests struct {
 	Errors []string `json:"errors,omitempty"`
 }
 
-// use is a kind of request, made over and over.
-type use struct {
-	name string
-	safe bool // that it is repeated does no harm, so that it must never fail
-	new  func(ctx context.Context) (*http.Request, error)
-	each func(*http.Response) error // looks at an answer; nil: it is read
+// requestKind is a kind of request, made over and over.
+type requestKind struct {
+	name  string
+	safe  bool // it may be retried, so it must never fail
+	new   func(ctx context.Context) (*http.Request, error)
+	check func(*http.Response) error // checks a response; nil: its body is discarded
 
-	header func(http.Header) // looks at the header of any answer; may be nil
+	header func(http.Header) // sees the header of every response; may be nil
 }
 
 const (
@@ -56,8 +58,8 @@ func clientAt(addr string) *http.Client {
 		}}}
 }
 
-// users make requests to addr until ctx ends.
-func users(ctx context.Context, addr string, uses []use) map[string]*Requests {
+// runUsers sends each kind of request to addr from several users, until ctx ends.
+func runUsers(ctx context.Context, addr string, uses []requestKind) map[string]*Requests {
 	client := clientAt(addr)
 	defer client.CloseIdleConnections()
 	out := map[string]*Requests{}
@@ -68,10 +70,10 @@ func users(ctx context.Context, addr string, uses []use) map[string]*Requests {
 		out[u.name] = r
 		for range usersEach {
 			wg.Go(func() {
-				for ; ctx.Err() == nil; pause(ctx, userPause) {
+				for ; ctx.Err() == nil; demo.Sleep(ctx, userPause) {
 					began := time.Now()
-					err := u.once(client)
-					took := ms(time.Since(began))
+					err := u.send(client)
+					took := demo.Ms(time.Since(began))
 					mu.Lock()
 					r.Sent++
 					r.LongestMs = max(r.LongestMs, took)
@@ -89,8 +91,8 @@ func users(ctx context.Context, addr string, uses []use) map[string]*Requests {
 	return out
 }
 
-// once makes one request, which goes on to its end.
-func (u *use) once(client *http.Client) error {
+// send makes one request. It is never cancelled, so the end of a run counts no failure.
+func (u *requestKind) send(client *http.Client) error {
 	req, err := u.new(context.Background())
 	if err != nil {
 		return err
@@ -107,15 +109,15 @@ func (u *use) once(client *http.Client) error {
 		text, _ := io.ReadAll(io.LimitReader(resp.Body, 200))
 		return fmt.Errorf("%s: %s", resp.Status, strings.TrimSpace(string(text)))
 	}
-	if u.each != nil {
-		return u.each(resp)
+	if u.check != nil {
+		return u.check(resp)
 	}
 	_, err = io.Copy(io.Discard, resp.Body)
 	return err
 }
 
-// wholeStream checks that an answer has every word, once and in order.
-func wholeStream(resp *http.Response) error {
+// checkStream checks that an answer has every word, once and in order.
+func checkStream(resp *http.Response) error {
 	n := 0
 	for s := bufio.NewScanner(resp.Body); s.Scan(); {
 		if text, ok := strings.CutPrefix(s.Text(), "data: "); ok {
@@ -124,8 +126,8 @@ func wholeStream(resp *http.Response) error {
 			}
 		}
 	}
-	if n != words {
-		return fmt.Errorf("the answer broke off after %d of %d words", n, words)
+	if n != demo.StreamWords {
+		return fmt.Errorf("the answer broke off after %d of %d words", n, demo.StreamWords)
 	}
 	return nil
 }

@@ -1,4 +1,4 @@
-package demo
+package measure
 
 import (
 	"context"
@@ -6,15 +6,17 @@ import (
 	"time"
 
 	"github.com/hashicorp/nomad/api"
+
+	"github.com/joulecloud/joule/cli/demo"
 )
 
-// plainRuns is how often the service is looked at on Nomad alone: each takes half a minute.
+// plainRuns is how many outages are measured on plain Nomad. Each takes half a minute.
 const plainRuns = 3
 
-// plain runs the same service as an ordinary Nomad job without any pool, and has its hosts
-// fall silent, too.
-func (m *many) plain(ctx context.Context) (Gaps, error) {
-	program := archiveAt(m.program)
+// measurePlainNomad runs the same service as a Nomad job without a pool, cuts its hosts
+// off, and measures the outages.
+func (m *failoverRun) measurePlainNomad(ctx context.Context) (Gaps, error) {
+	program := demo.ProgramURL(m.program)
 	task := api.NewTask("serve", "raw_exec").SetConfig("command", "local/joule").SetConfig("args", []string{"demo", "-serve", "127.0.0.1:${NOMAD_PORT_http}"}).
 		Require(&api.Resources{CPU: new(100), MemoryMB: new(64)})
 	task.Artifacts = []*api.TaskArtifact{{GetterSource: &program, RelativeDest: new("local")}}
@@ -22,25 +24,25 @@ func (m *many) plain(ctx context.Context) (Gaps, error) {
 	group.Networks = []*api.NetworkResource{{DynamicPorts: []api.Port{{Label: "http"}}}}
 	job := api.NewServiceJob("service", "service", "global", 50).AddTaskGroup(group)
 	job.Namespace = new("acme")
-	if _, _, err := m.cluster.NomadAPI.Jobs().Register(job, (&api.WriteOptions{Namespace: "acme"}).WithContext(ctx)); err != nil {
+	if _, _, err := m.Cluster.NomadAPI.Jobs().Register(job, (&api.WriteOptions{Namespace: "acme"}).WithContext(ctx)); err != nil {
 		return Gaps{}, err
 	}
 	var gaps []float64
 	for i := range plainRuns {
-		gap, err := m.plainOne(ctx)
+		gap, err := m.measurePlainOutage(ctx)
 		if err != nil {
 			return Gaps{}, fmt.Errorf("on Nomad alone, %d: %w", i+1, err)
 		}
-		say(m.out, "on Nomad alone, its host falls silent: %.0f ms\n", gap)
+		demo.Printf(m.Stdout, "on Nomad alone, its host falls silent: %.0f ms\n", gap)
 		gaps = append(gaps, gap)
 	}
 	return gapsOf(gaps), nil
 }
 
-func (m *many) plainOne(ctx context.Context) (gap float64, err error) {
+func (m *failoverRun) measurePlainOutage(ctx context.Context) (gap float64, err error) {
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Minute)
 	defer cancel()
-	// Where the replacement will be isn't known: every host's next instance is looked for.
+	// The replacement may start on any host, so all are probed anew in each round.
 	var serving []string
 	for len(serving) != 2 {
 		if ctx.Err() != nil {
@@ -49,11 +51,11 @@ func (m *many) plainOne(ctx context.Context) (gap float64, err error) {
 		if m.p, err = m.probeAll(ctx); err != nil {
 			return 0, err
 		}
-		pause(ctx, time.Second)
-		m.p.stop()
-		serving = m.p.serving()
+		demo.Sleep(ctx, time.Second)
+		m.p.Stop()
+		serving = m.p.Serving()
 	}
-	host, err := m.hostOf(ctx, serving[0])
+	host, err := m.HostOf(ctx, serving[0])
 	if err != nil {
 		return 0, err
 	}
@@ -64,10 +66,10 @@ func (m *many) plainOne(ctx context.Context) (gap float64, err error) {
 		if m.p, err = m.probeAll(ctx); err != nil {
 			return 0, err
 		}
-		pause(ctx, 100*time.Millisecond)
-		m.p.stop()
-		if first, ok := m.p.firstOther(serving); ok {
-			return ms(first.Sub(silent)), nil
+		demo.Sleep(ctx, 100*time.Millisecond)
+		m.p.Stop()
+		if first, ok := m.p.FirstAnswerExcept(serving); ok {
+			return demo.Ms(first.Sub(silent)), nil
 		}
 		if ctx.Err() != nil {
 			return 0, ctx.Err()

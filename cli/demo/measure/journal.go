@@ -1,4 +1,4 @@
-package demo
+package measure
 
 import (
 	"context"
@@ -15,19 +15,19 @@ type tenure struct {
 	lease       *joulev1.Lease
 	epoch       int
 	from, until int64
-	why         string // the slot moved to it; "": it was opened with the slot
+	why         string // the reason of the move; "": the lease was opened with the slot
 }
 
-// books returns the moves of slots beyond those that were made, and for how many
-// ms a slot's time was paid to two leases at once, by the journal's own entries.
-func (m *many) books(ctx context.Context) (others []OtherMove, paidTwice int64, err error) {
-	r, err := m.cluster.API.ListLeases(ctx, &joulev1.ListLeasesRequest{Customer: "acme"})
+// checkJournal reads the slots' history from the journal. It returns the moves that no
+// injected fault explains, and for how many ms two leases were paid for one slot.
+func (m *failoverRun) checkJournal(ctx context.Context) (others []OtherMove, paidTwice int64, err error) {
+	r, err := m.Cluster.API.ListLeases(ctx, &joulev1.ListLeasesRequest{Customer: "acme"})
 	if err != nil {
 		return nil, 0, err
 	}
 	slots := map[int][]tenure{}
 	for _, l := range r.Leases {
-		e, err := m.cluster.API.ExplainLease(ctx, &joulev1.ExplainLeaseRequest{LeaseId: l.Id, PageSize: 10_000})
+		e, err := m.Cluster.API.ExplainLease(ctx, &joulev1.ExplainLeaseRequest{LeaseId: l.Id, PageSize: 10_000})
 		if err != nil {
 			return nil, 0, err
 		}
@@ -56,11 +56,11 @@ func (m *many) books(ctx context.Context) (others []OtherMove, paidTwice int64, 
 			paidTwice += max(tenures[i-1].until-tenures[i].from, 0)
 		}
 	}
-	pool, err := m.cluster.API.GetPool(ctx, &joulev1.GetPoolRequest{Job: "service"})
+	pool, err := m.Cluster.API.GetPool(ctx, &joulev1.GetPoolRequest{Job: "service"})
 	return otherMoves(slots, m.faults, pool.GetMoves()), paidTwice, err
 }
 
-// paidUntil reads the moment of a "slot left".
+// paidUntil parses the time in a "slot left" entry.
 func paidUntil(text string) (int64, error) {
 	_, at, _ := strings.Cut(text, "paid until ")
 	t, err := time.Parse(time.RFC3339, at)

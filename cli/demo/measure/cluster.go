@@ -1,4 +1,4 @@
-package demo
+package measure
 
 import (
 	"context"
@@ -9,13 +9,17 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/joulecloud/joule/cli/demo"
 	"github.com/joulecloud/joule/cli/devcluster"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 )
 
-// cuttable are four hosts of two suppliers, each behind a link that can be cut. agent is
-// for the configuration of their Nomad clients.
-func cuttable(agent string) (hosts []devcluster.HostSpec) {
+// scenario adds the steps that all measurements share.
+type scenario struct{ demo.Scenario }
+
+// cuttableHosts returns four hosts of two suppliers, each behind a link that can be cut.
+// agent is added to their Nomad clients' configuration.
+func cuttableHosts(agent string) (hosts []devcluster.HostSpec) {
 	for i, supplier := range []string{"home-lab", "west-dc", "home-lab", "west-dc"} {
 		hosts = append(hosts, devcluster.HostSpec{Name: fmt.Sprint("h", i+1), Supplier: supplier, Class: "crowd", OwnNetwork: true,
 			Offer: &joulev1.Prices{BaseNusdPerHour: 360_000_000}, AgentExtra: agent})
@@ -26,15 +30,18 @@ func cuttable(agent string) (hosts []devcluster.HostSpec) {
 // rawExec lets a Nomad client run tasks without Joule, for comparison.
 const rawExec = "plugin \"raw_exec\" {\n  config {\n    enabled = true\n  }\n}\n"
 
-// onCuttable runs a demo on three servers and the hosts of cfg, which can fetch the joule
+// withCluster runs a demo on three servers and the hosts of cfg, which can fetch the joule
 // program from the address program. It stops everything afterwards.
-func onCuttable(ctx context.Context, o Options, out io.Writer, cfg devcluster.Config, run func(d *demo, dir, program string) error) (err error) {
+func withCluster(ctx context.Context, o demo.Options, out io.Writer, cfg devcluster.Config, run func(d *scenario, dir, program string) error) (err error) {
+	if err := o.Prepare(); err != nil {
+		return err
+	}
 	dir, err := os.MkdirTemp("", "joule-demo-")
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	program, stop, err := offer(o.Programs.Joule)
+	program, stop, err := demo.ServeProgram(o.Programs.Joule)
 	if err != nil {
 		return err
 	}
@@ -45,12 +52,12 @@ func onCuttable(ctx context.Context, o Options, out io.Writer, cfg devcluster.Co
 		return err
 	}
 	o.Job = filepath.Join(dir, "job")
-	err = run(&demo{Options: o, out: out, cluster: cluster, up: time.Now()}, dir, program)
+	err = run(&scenario{demo.Scenario{Options: o, Stdout: out, Cluster: cluster, ServersStarted: time.Now()}}, dir, program)
 	return errors.Join(err, cluster.Stop())
 }
 
-// open makes a customer with money, and starts the hosts.
-func (d *demo) open(ctx context.Context) error {
+// setUp creates a customer with money, and starts the hosts.
+func (d *scenario) setUp(ctx context.Context) error {
 	for _, step := range [][]string{
 		{"nomad", "namespace", "apply", "acme"},
 		{"joule", "customer", "create", "--namespace", "acme", "acme"},
@@ -58,9 +65,9 @@ func (d *demo) open(ctx context.Context) error {
 		{"joule", "mint", "--ref", "genesis", "1000"},
 		{"joule", "rate", "set", "0.05"},
 	} {
-		if err := d.command(ctx, step[0], step[1:]...); err != nil {
+		if err := d.Command(ctx, step[0], step[1:]...); err != nil {
 			return err
 		}
 	}
-	return d.cluster.StartHosts(ctx)
+	return d.Cluster.StartHosts(ctx)
 }
