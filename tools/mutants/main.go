@@ -126,10 +126,11 @@ func (m *mutant) try(ctx context.Context, root, dir string) (string, error) {
 		return "", err
 	}
 	for _, t := range m.tests {
-		args := append([]string{"test", "-overlay", overlayPath, "-count=1", "-failfast", "-timeout=300s"}, t...)
+		args := append([]string{"test", "-count=1", "-failfast", "-timeout=300s"}, t...)
 		cmd := exec.CommandContext(ctx, "go", args...)
 		cmd.Dir = root
-		cmd.Env = append(os.Environ(), "SIM_TIME=40s", "SIM_SEED=1")
+		// By GOFLAGS, the fault is also in the programs that a test builds.
+		cmd.Env = append(os.Environ(), "GOFLAGS="+os.Getenv("GOFLAGS")+" -overlay="+overlayPath, "SIM_TIME=40s", "SIM_SEED=1")
 		b, err := cmd.CombinedOutput()
 		if err == nil {
 			continue
