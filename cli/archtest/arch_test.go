@@ -35,6 +35,9 @@ type rule struct {
 var outward = []string{"os", "io/fs", "net", "time", "math/rand", "math/rand/v2", "crypto/rand", "sync",
 	"runtime", "syscall", "log", "log/slog", "context", "path/filepath", "unsafe"}
 
+// vocabulary is the table of dimensions, which every package may import.
+const vocabulary = "settlement/dimension"
+
 var apis = []string{"settlement/api/joule/v1", "settlement/api/joule/v1/joulev1connect"}
 
 // table has every package. One that is not here fails the test.
@@ -42,6 +45,7 @@ var table = map[string]rule{
 	"settlement/ledger":                      {pure: true},
 	"settlement/wire":                        {pure: true, ours: []string{"settlement/ledger"}, theirs: []string{"lukechampine.com/blake3"}},
 	"settlement/bill":                        {pure: true, ours: []string{"settlement/ledger"}},
+	"settlement/dimension":                   {pure: true},
 	"settlement/money":                       {pure: true},
 	"settlement/textfile":                    {},
 	"settlement/reload":                      {ours: []string{"settlement/textfile"}},
@@ -237,7 +241,7 @@ func TestImports(t *testing.T) {
 			ours, isOurs := strings.CutPrefix(imp, module)
 			switch {
 			case isOurs:
-				if !slices.Contains(r.ours, ours) {
+				if !slices.Contains(r.ours, ours) && ours != vocabulary {
 					t.Errorf("%s may not import %s", name, ours)
 				}
 			case isStandard(imp):

@@ -9,6 +9,7 @@ import (
 
 	"github.com/joulecloud/joule/cli/output"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+	"github.com/joulecloud/joule/settlement/dimension"
 	"github.com/joulecloud/joule/settlement/money"
 )
 
@@ -85,9 +86,9 @@ func leaseFields(l *joulev1.Lease) *output.Fields {
 	f.Add("resources", "%s cores, %d MiB, %d GPUs", cores(l.GetResources().GetMilliCores()),
 		l.GetResources().GetMemoryMib(), l.GetResources().GetGpus())
 	f.Add("prices", "%s (USD per hour)", prices(l.GetPrices()))
-	f.Add("usage", "%s", totals(l.GetBilled()))
-	if refused := l.GetRefused(); nonZero(refused) {
-		f.Add("refused", "%s, beyond the bounds: %s", totals(refused), strings.Join(l.GetBounds(), ", "))
+	f.Add("usage", "%s", l.GetBilled().Vector())
+	if refused := l.GetRefused().Vector(); refused != (dimension.Totals{}) {
+		f.Add("refused", "%s, beyond the bounds: %s", refused, strings.Join(l.GetBounds(), ", "))
 	} else {
 		f.Add("refused", "nothing")
 	}
@@ -110,15 +111,6 @@ func leaseFields(l *joulev1.Lease) *output.Fields {
 
 func cores(milli uint32) string {
 	return strings.TrimSuffix(strings.TrimRight(fmt.Sprintf("%d.%03d", milli/1000, milli%1000), "0"), ".")
-}
-
-func totals(t *joulev1.Totals) string {
-	return fmt.Sprintf("wall %d ms, cpu %d ms, gpu %d ms, memory %d MiB·ms",
-		t.GetWallMs(), t.GetCpuMs(), t.GetGpuMs(), t.GetMemoryMibMs())
-}
-
-func nonZero(t *joulev1.Totals) bool {
-	return t.GetWallMs() != 0 || t.GetCpuMs() != 0 || t.GetGpuMs() != 0 || t.GetMemoryMibMs() != 0
 }
 
 func writeCost(w io.Writer, e *joulev1.ExplainLeaseResponse) error {

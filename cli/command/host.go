@@ -13,6 +13,7 @@ import (
 
 	"github.com/joulecloud/joule/cli/output"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+	"github.com/joulecloud/joule/settlement/dimension"
 	"github.com/joulecloud/joule/settlement/money"
 	"github.com/joulecloud/joule/settlement/textfile"
 )
@@ -217,8 +218,8 @@ func listHosts(in *invocation) error {
 
 func (b *builder) offer() *cli.Command {
 	var flags []cli.Flag
-	for _, d := range dimensions(nil) {
-		flags = append(flags, &cli.StringFlag{Name: d.name, Usage: "`USD` per hour and " + d.per})
+	for _, d := range dimension.Table {
+		flags = append(flags, &cli.StringFlag{Name: d.Name, Usage: "`USD` per hour and " + d.Item})
 	}
 	flags = append(flags, &cli.StringFlag{Name: "standby", Usage: "`PERCENT` of these prices for time on standby, whole, up to 100%"})
 	return group("offer", "what a host asks",
@@ -232,16 +233,16 @@ func (b *builder) offer() *cli.Command {
 func setOffer(in *invocation) error {
 	set := &joulev1.Prices{}
 	given := 0
-	for _, d := range dimensions(nil) {
-		if !in.c.IsSet(d.name) {
+	for i, d := range dimension.Table {
+		if !in.c.IsSet(d.Name) {
 			continue
 		}
 		given++
-		n, err := money.Parse(money.USD, "--"+d.name, in.c.String(d.name))
+		n, err := money.Parse(money.USD, "--"+d.Name, in.c.String(d.Name))
 		if err != nil {
 			return err
 		}
-		setPrice(set, d.name, n)
+		set.Set(i, n)
 	}
 	req := &joulev1.SetOfferRequest{Key: in.idempotencyKey(), Host: in.arg(0), Prices: set}
 	if in.c.IsSet("standby") {
@@ -253,15 +254,15 @@ func setOffer(in *invocation) error {
 	}
 	switch {
 	case given == 0:
-		return invalid("joule offer set --help", "offer set: needs a price: --base, --cpu, --gpu, --memory or --standby")
-	case given < len(dimensions(set))+1:
+		return invalid("joule offer set --help", "offer set: needs a price: --%s or --standby", strings.Join(dimension.Names(), ", --"))
+	case given < dimension.Count+1:
 		old, err := in.hostNamed(in.arg(0))
 		if err != nil {
 			return err
 		}
-		for _, d := range dimensions(old.GetOffer()) {
-			if !in.c.IsSet(d.name) {
-				setPrice(set, d.name, d.nusd)
+		for i, nusd := range old.GetOffer().Vector() {
+			if !in.c.IsSet(dimension.Table[i].Name) {
+				set.Set(i, nusd)
 			}
 		}
 		if !in.c.IsSet("standby") {
@@ -273,8 +274,8 @@ func setOffer(in *invocation) error {
 		return err
 	}
 	var parts []string
-	for _, d := range dimensions(set) {
-		parts = append(parts, d.name+" "+usdNumber(d.nusd))
+	for i, nusd := range set.Vector() {
+		parts = append(parts, dimension.Table[i].Name+" "+usdNumber(nusd))
 	}
 	standby := ""
 	if req.StandbyPercent > 0 {
@@ -306,17 +307,4 @@ func (in *invocation) hostNamed(name string) (*joulev1.Host, error) {
 		}
 	}
 	return nil, failed(exitNotFound, hintHosts, "no host %q", name)
-}
-
-func setPrice(p *joulev1.Prices, dimension string, nusd int64) {
-	switch dimension {
-	case "base":
-		p.BaseNusdPerHour = nusd
-	case "cpu":
-		p.CpuNusdPerHour = nusd
-	case "gpu":
-		p.GpuNusdPerHour = nusd
-	case "memory":
-		p.MemoryNusdPerHour = nusd
-	}
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+	"github.com/joulecloud/joule/settlement/dimension"
 	"github.com/joulecloud/joule/settlement/money"
 	"github.com/joulecloud/joule/settlement/textfile"
 )
@@ -212,8 +213,9 @@ func usdText(flag, text string) (string, error) {
 func readPrices(text string, into map[string]string) error {
 	for _, part := range strings.FieldsFunc(text, func(r rune) bool { return r == ',' || r == ' ' }) {
 		of, amount, ok := strings.Cut(part, "=")
-		if !ok || !slices.Contains([]string{"base", "cpu", "gpu", "memory"}, of) {
-			return invalid("", "--max-price: want base=, cpu=, gpu= or memory= with an amount, got %q", short(part))
+		if names := dimension.Names(); !ok || !slices.Contains(names, of) {
+			last := len(names) - 1
+			return invalid("", "--max-price: want %s= or %s= with an amount, got %q", strings.Join(names[:last], "=, "), names[last], short(part))
 		}
 		var err error
 		if into[of], err = usdText("--max-price", amount); err != nil {
@@ -231,10 +233,13 @@ func (in *invocation) cheapest(o *JobOptions) ([]string, error) {
 		return nil, err
 	}
 	hosts := slices.DeleteFunc(resp.GetHosts(), func(h *joulev1.Host) bool { return h.GetOffer() == nil || h.GetRetired() || h.GetRefused() != "" })
-	cost := func(h *joulev1.Host) int64 {
-		const mhzOfCore, mibOfGiB = 2000, 1024
-		p := h.GetOffer()
-		return p.GetBaseNusdPerHour() + p.GetCpuNusdPerHour()*int64(o.CPU)/mhzOfCore + p.GetGpuNusdPerHour()*int64(o.GPUs) + p.GetMemoryNusdPerHour()*int64(o.MemoryMiB)/mibOfGiB
+	cost := func(h *joulev1.Host) (sum int64) {
+		const mhzOfCore = 2000
+		prices := h.GetOffer().Vector()
+		for i, granted := range dimension.Granted(int64(o.CPU)*1000/mhzOfCore, int64(o.MemoryMiB), int64(o.GPUs)) {
+			sum += prices[i] * granted / dimension.Table[i].Grain
+		}
+		return sum
 	}
 	slices.SortFunc(hosts, func(a, b *joulev1.Host) int {
 		return cmp.Or(cmp.Compare(cost(a), cost(b)), strings.Compare(a.GetName(), b.GetName()))

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+	"github.com/joulecloud/joule/settlement/dimension"
 	"github.com/joulecloud/joule/settlement/money"
 )
 
@@ -111,27 +112,13 @@ func prices(p *joulev1.Prices) string {
 		return "-"
 	}
 	var parts []string
-	for _, d := range dimensions(p) {
-		if d.nusd != 0 {
-			parts = append(parts, d.name+" "+usdNumber(d.nusd))
+	for i, nusd := range p.Vector() {
+		if nusd != 0 {
+			parts = append(parts, dimension.Table[i].Name+" "+usdNumber(nusd))
 		}
 	}
 	if len(parts) == 0 {
 		return "free"
 	}
 	return strings.Join(parts, ", ")
-}
-
-type dimension struct {
-	name, per string
-	nusd      int64
-}
-
-func dimensions(p *joulev1.Prices) []dimension {
-	return []dimension{
-		{"base", "task", p.GetBaseNusdPerHour()},
-		{"cpu", "core used", p.GetCpuNusdPerHour()},
-		{"gpu", "device held", p.GetGpuNusdPerHour()},
-		{"memory", "GiB reserved", p.GetMemoryNusdPerHour()},
-	}
 }

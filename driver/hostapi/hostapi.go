@@ -19,7 +19,11 @@
 // a matching HTTP status.
 package hostapi
 
-import "time"
+import (
+	"time"
+
+	"github.com/joulecloud/joule/settlement/dimension"
+)
 
 // Version is the version of this protocol; hostd answers it in HostInfo.
 const Version = 1
@@ -283,6 +287,14 @@ type Prices struct {
 	GPU    int64 `json:"gpu_nusd_per_hour"`
 	Memory int64 `json:"memory_nusd_per_hour"`
 }
+
+// NewPrices is the inverse of Vector.
+func NewPrices(v dimension.Prices) *Prices {
+	return &Prices{Base: v[dimension.Base], CPU: v[dimension.CPU], GPU: v[dimension.GPU], Memory: v[dimension.Memory]}
+}
+
+// Vector returns the prices by dimension.
+func (p *Prices) Vector() dimension.Prices { return dimension.Prices{p.Base, p.CPU, p.GPU, p.Memory} }
 
 // Where the moments come from that a bill is made of.
 const (

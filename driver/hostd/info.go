@@ -74,7 +74,7 @@ func (d *daemon) offer() *hostapi.Prices {
 	if p == nil {
 		return nil
 	}
-	return &hostapi.Prices{Base: int64(p.Base), CPU: int64(p.CPU), GPU: int64(p.GPU), Memory: int64(p.Memory)}
+	return hostapi.NewPrices(p.Vector())
 }
 
 // supplier is whose host this is, as settlement has it; "": not known yet.

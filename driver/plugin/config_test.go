@@ -129,8 +129,8 @@ func TestTaskConfigDecodesFromHCL(t *testing.T) {
 			cpu = 0.04
 		}`, &got)
 	want := TaskConfig{Command: "/bin/serve", Args: []string{"-p", "80"}, WorkDir: "/local/w", Budget: "25.00",
-		MaxPrice: &MaxPrice{GPU: "2.50", CPU: "0.04"}}
-	if diff := cmp.Diff(want, got, cmpopts.EquateEmpty()); diff != "" {
+		MaxPrice: MaxPrice{"gpu": "2.50", "cpu": "0.04"}}
+	if diff := cmp.Diff(want, got, cmpopts.EquateEmpty(), cmpopts.IgnoreMapEntries(func(_, v string) bool { return v == "" })); diff != "" {
 		t.Errorf("task config (-want +got):\n%s", diff)
 	}
 	got = TaskConfig{}

@@ -14,6 +14,7 @@ import (
 	"github.com/joulecloud/joule/driver/batchinit"
 	"github.com/joulecloud/joule/driver/hostapi"
 	"github.com/joulecloud/joule/driver/nomadplugin/nomadpb"
+	"github.com/joulecloud/joule/settlement/dimension"
 	"github.com/joulecloud/joule/settlement/money"
 )
 
@@ -156,8 +157,8 @@ func describe(info *hostapi.HostInfo, err error, last *nomadpb.FingerprintRespon
 		fp.Attributes[attrPrefix+".disk_max_mib"] = intAttr(info.DiskMax)
 	}
 	if p := info.Offer; p != nil {
-		for name, nusd := range map[string]int64{"base": p.Base, "cpu": p.CPU, "gpu": p.GPU, "memory": p.Memory} {
-			set(".price."+name, money.Number(money.USD, nusd)) // USD per hour
+		for i, nusd := range p.Vector() {
+			set(".price."+dimension.Table[i].Name, money.Number(money.USD, nusd))
 		}
 	}
 	gpuAttributes(info.GPU, func(name string, a *nomadpb.Attribute) { fp.Attributes[attrPrefix+name] = a })

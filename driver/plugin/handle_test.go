@@ -44,7 +44,7 @@ func TestHandleOfAnEarlierPlugin(t *testing.T) {
 	if err := nomadplugin.Decode(h.Config.MsgpackDriverConfig, &tc); err != nil {
 		t.Fatal(err)
 	}
-	if diff := cmp.Diff(TaskConfig{Command: "/bin/sleep", Args: []string{"60"}, Budget: "25.00", PidsLimit: 100, MaxPrice: &MaxPrice{CPU: "0.04"},
+	if diff := cmp.Diff(TaskConfig{Command: "/bin/sleep", Args: []string{"60"}, Budget: "25.00", PidsLimit: 100, MaxPrice: MaxPrice{"base": "", "cpu": "0.04", "gpu": "", "memory": ""},
 		PeerKeys: PeerKeys{PortMap: blocks[int]{{"db": 6379}}, Labels: blocks[string]{{"app": "web"}}, Sysctl: blocks[string]{{"a": "1"}}}},
 		tc, cmpopts.EquateEmpty()); diff != "" {
 		t.Errorf("config (-want +got):\n%s", diff)

@@ -3,19 +3,15 @@ package plugin
 import (
 	"github.com/joulecloud/joule/driver/nomadplugin"
 	"github.com/joulecloud/joule/driver/nomadplugin/nomadpb"
+	"github.com/joulecloud/joule/settlement/dimension"
 )
 
 // taskConfigSpec is the config block of a customer's task: our own keys, and those of
 // Nomad's docker and podman drivers in the forms that they take there.
 func taskConfigSpec() *nomadpb.Spec {
 	keys := map[string]*nomadpb.Spec{
-		"ulimit": nomadplugin.Map("ulimit", "string"),
-		"max_price": nomadplugin.Block("max_price", nomadplugin.Fields(map[string]*nomadpb.Spec{
-			"base":   nomadplugin.Attr("base", "string"),
-			"cpu":    nomadplugin.Attr("cpu", "string"),
-			"gpu":    nomadplugin.Attr("gpu", "string"),
-			"memory": nomadplugin.Attr("memory", "string"),
-		})),
+		"ulimit":    nomadplugin.Map("ulimit", "string"),
+		"max_price": nomadplugin.Block("max_price", attrsOf(map[string][]string{"string": dimension.Names()})),
 		"pool": nomadplugin.Block("pool", attrsOf(map[string][]string{
 			"number": {"active"}, "string": {"ready_http", "ready_file", "ready_log", "fence", "on_promote", "restart_after"}})),
 		"service": nomadplugin.Block("service", attrsOf(map[string][]string{

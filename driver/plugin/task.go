@@ -14,6 +14,7 @@ import (
 	"github.com/joulecloud/joule/driver/hostapi"
 	"github.com/joulecloud/joule/driver/nomadplugin"
 	"github.com/joulecloud/joule/driver/nomadplugin/nomadpb"
+	"github.com/joulecloud/joule/settlement/dimension"
 	"github.com/joulecloud/joule/settlement/money"
 )
 
@@ -36,13 +37,13 @@ type TaskConfig struct {
 	DiskLimit    int64             `codec:"disk_limit"` // MiB
 	CPUHardLimit bool              `codec:"cpu_hard_limit"`
 
-	Command  string    `codec:"command"`
-	Args     []string  `codec:"args"`
-	WorkDir  string    `codec:"work_dir"`
-	Budget   string    `codec:"budget"` // USD for the whole job; "": no limit
-	MaxPrice *MaxPrice `codec:"max_price"`
-	Devices  any       `codec:"devices"` // see words; UUIDs of GPUs, where the supplier lets jobs name them
-	Pool     *PoolKey  `codec:"pool"`    // nil: the task runs for itself
+	Command  string   `codec:"command"`
+	Args     []string `codec:"args"`
+	WorkDir  string   `codec:"work_dir"`
+	Budget   string   `codec:"budget"` // USD for the whole job; "": no limit
+	MaxPrice MaxPrice `codec:"max_price"`
+	Devices  any      `codec:"devices"` // see words; UUIDs of GPUs, where the supplier lets jobs name them
+	Pool     *PoolKey `codec:"pool"`    // nil: the task runs for itself
 
 	Service *ServiceKey `codec:"service"` // nil: no user reaches it by a gateway
 
@@ -68,14 +69,9 @@ type ServiceKey struct {
 	Port int `codec:"port"`
 }
 
-// MaxPrice is the dearest offer that a customer takes: USD per hour of each
-// dimension; "": no limit there.
-type MaxPrice struct {
-	Base   string `codec:"base"`
-	CPU    string `codec:"cpu"`
-	GPU    string `codec:"gpu"`
-	Memory string `codec:"memory"`
-}
+// MaxPrice is the highest price in USD that a customer accepts, by the name of the
+// dimension; "": not given.
+type MaxPrice map[string]string
 
 // Validate reports every fault at once, naming field and value.
 func (c *TaskConfig) Validate() error {
@@ -141,11 +137,8 @@ func (c *TaskConfig) Validate() error {
 		}
 	}
 	amount("budget", c.Budget)
-	if p := c.MaxPrice; p != nil {
-		amount("max_price.base", p.Base)
-		amount("max_price.cpu", p.CPU)
-		amount("max_price.gpu", p.GPU)
-		amount("max_price.memory", p.Memory)
+	for _, name := range dimension.Names() {
+		amount("max_price."+name, c.MaxPrice[name])
 	}
 	if p := (*hostapi.Pool)(c.Pool); p != nil {
 		faults = append(faults, p.Validate())

@@ -18,7 +18,7 @@ import (
 // Every form of an amount that settlement reads is taken; money's tests have the rest.
 func TestTaskConfigAmounts(t *testing.T) {
 	for _, good := range []string{"", "0", "0.00", "2.50", "9223372036.854775807", "007", "1_000.25", "0.000_001"} {
-		tc := TaskConfig{Command: "true", Budget: good, MaxPrice: &MaxPrice{CPU: good}}
+		tc := TaskConfig{Command: "true", Budget: good, MaxPrice: MaxPrice{"cpu": good}}
 		if err := tc.Validate(); err != nil {
 			t.Errorf("%q: got %v, want none", good, err)
 		}
@@ -28,7 +28,7 @@ func TestTaskConfigAmounts(t *testing.T) {
 func TestTaskConfigFaultsAreReportedTogether(t *testing.T) {
 	tc := TaskConfig{
 		Command: " ", Args: []string{"ok", "a\x00b"}, WorkDir: "here", Budget: "-5",
-		MaxPrice: &MaxPrice{Base: "x", CPU: "0.04", GPU: "1e9", Memory: "1.0000000001"},
+		MaxPrice: MaxPrice{"base": "x", "cpu": "0.04", "gpu": "1e9", "memory": "1.0000000001"},
 	}
 	got := tc.Validate().Error()
 	want := `command: must not be empty (got " ")

@@ -169,8 +169,7 @@ func (st *stream) take(m *joulev1.SessionDown) (useful bool, err error) {
 		if said := m.HeartbeatAck.GetStanding(); said != nil { // else it is as before
 			now := Standing{Refused: said.GetRefused(), Supplier: said.GetSupplier(), Compact: said.GetCompactRecords()}
 			if p := said.GetOffer(); p != nil {
-				now.Offer = &wire.Prices{}
-				setPrices(now.Offer, p)
+				now.Offer = new(wire.PricesOf(p.Vector()))
 			}
 			st.s.host.Standing(now)
 		}

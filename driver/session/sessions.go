@@ -314,21 +314,11 @@ func (s *Sessions) OpenLease(ctx context.Context, allocID, task, invocation stri
 			},
 			Notes: resp.GetNotes(), Rollout: rollout(resp.GetRollout()),
 		}
-		setPrices(&grant.Prices, p)
+		grant.Prices = wire.PricesOf(p.Vector())
 		return nil
 	})
 	return grant, err
 }
-
-func setPrices(dst *wire.Prices, p *joulev1.Prices) {
-	price(&dst.Base, p.GetBaseNusdPerHour())
-	price(&dst.CPU, p.GetCpuNusdPerHour())
-	price(&dst.GPU, p.GetGpuNusdPerHour())
-	price(&dst.Memory, p.GetMemoryNusdPerHour())
-}
-
-// price converts to the ledger's amount, whose type the driver can't name.
-func price[T ~int64](dst *T, v int64) { *dst = T(v) }
 
 // CloseLease ends a lease whose task never ran. Errors as those of OpenLease.
 // It is idempotent.

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 
+	"github.com/joulecloud/joule/settlement/dimension"
 	"github.com/joulecloud/joule/settlement/wire"
 )
 
@@ -143,11 +144,16 @@ func (l *lease) includesNewest(e *entry) bool {
 // earlier record before it (rules U3, U4). Active totals are those of an epoch.
 func includes(r, earlier *wire.Record) bool {
 	return !earlier.Final && r.Epoch == earlier.Epoch && r.Known == earlier.Known && earlier.Quality&^r.Quality == 0 &&
-		atLeast(&r.Active, &earlier.Active) && atLeast(&r.Standby, &earlier.Standby)
+		atLeast(r.Active.Vector(), earlier.Active.Vector()) && atLeast(r.Standby.Vector(), earlier.Standby.Vector())
 }
 
-func atLeast(t, u *wire.Totals) bool {
-	return t.WallMs >= u.WallMs && t.CPUMs >= u.CPUMs && t.GPUMs >= u.GPUMs && t.MemoryMiBMs >= u.MemoryMiBMs
+func atLeast(t, u dimension.Totals) bool {
+	for i := range t {
+		if t[i] < u[i] {
+			return false
+		}
+	}
+	return true
 }
 
 // dropOldest drops the oldest record that a later one includes; false: there is

@@ -3,6 +3,7 @@ package audit
 import (
 	"math/big"
 
+	"github.com/joulecloud/joule/settlement/dimension"
 	"github.com/joulecloud/joule/settlement/ledger"
 )
 
@@ -43,35 +44,33 @@ type lease struct {
 }
 
 var (
-	nano = big.NewInt(1_000_000_000)
-	// Rule M3: prices are per hour, memory's per GiB where usage counts MiB.
-	costDenominator = big.NewInt(3_600_000 * 1024)
+	nano            = big.NewInt(1_000_000_000)
+	costDenominator = big.NewInt(dimension.PerPriceMultiple)
 	million         = big.NewInt(1_000_000)
 )
 
-// costOf is ⌊Σ milliseconds × price⌋ in nUSD. Standby time has its share of each
+// costOf is ⌊Σ usage × price⌋ in nUSD. Standby time has its share of each
 // price, in whole nUSD per hour (rule S3).
 func (l *lease) costOf(u *ledger.Usage) *big.Int {
-	part := func(v ledger.NUSD) ledger.NUSD { return v * ledger.NUSD(l.standbyPercent) / 100 }
-	p := &l.Prices
-	standby := ledger.Prices{Base: part(p.Base), CPU: part(p.CPU), GPU: part(p.GPU), Memory: part(p.Memory)}
-	sum := new(big.Int).Add(terms(&u.Billed, p), terms(&u.Standby, &standby))
+	prices := l.Prices.Vector()
+	sum := terms(u.Billed.Vector(), prices)
+	for i := range prices {
+		prices[i] = prices[i] * int64(l.standbyPercent) / 100
+	}
+	sum.Add(sum, terms(u.Standby.Vector(), prices))
 	return sum.Quo(sum, costDenominator)
 }
 
-// terms is Σ milliseconds × price, in units of 1/costDenominator nUSD.
-func terms(t *ledger.Totals, p *ledger.Prices) *big.Int {
+// terms is Σ usage × price, in units of 1/costDenominator nUSD.
+func terms(t dimension.Totals, p dimension.Prices) *big.Int {
 	sum, term := new(big.Int), new(big.Int)
-	for _, d := range []struct {
-		ms    uint64
-		price ledger.NUSD
-		unit  int64 // of costDenominator
-	}{
-		{t.WallMs, p.Base, 1024}, {t.CPUMs, p.CPU, 1024}, {t.GPUMs, p.GPU, 1024}, {t.MemoryMiBMs, p.Memory, 1},
-	} {
-		term.SetUint64(d.ms)
-		term.Mul(term, big.NewInt(int64(d.price)))
-		sum.Add(sum, term.Mul(term, big.NewInt(d.unit)))
+	for i, price := range p {
+		if price == 0 {
+			continue
+		}
+		term.SetUint64(t[i])
+		term.Mul(term, big.NewInt(price))
+		sum.Add(sum, term.Mul(term, big.NewInt(int64(dimension.PerPriceMultiple/dimension.Table[i].Unit.PerPrice))))
 	}
 	return sum
 }
@@ -115,17 +114,7 @@ func (b *books) usage(e *ledger.Entry) {
 	case u.Seq <= l.usageSeq:
 		b.find(CheckCharges, e, "usage of lease %d: record %d follows record %d", u.Lease, u.Seq, l.usageSeq)
 	}
-	for _, t := range []struct {
-		name     string
-		old, new uint64
-	}{
-		{"wall", l.billed.WallMs, u.Billed.WallMs}, {"cpu", l.billed.CPUMs, u.Billed.CPUMs},
-		{"gpu", l.billed.GPUMs, u.Billed.GPUMs}, {"memory", l.billed.MemoryMiBMs, u.Billed.MemoryMiBMs},
-	} {
-		if t.new < t.old {
-			b.find(CheckCharges, e, "usage of lease %d: billed %s goes back from %d to %d", u.Lease, t.name, t.old, t.new)
-		}
-	}
+	b.checkGrowth(e, l.billed.Vector(), u.Billed.Vector())
 	l.usageSeq, l.billed = u.Seq, u.Billed
 	l.cost = sumOf(l.costOf(u))
 	b.slotTime(e, u)
@@ -134,6 +123,15 @@ func (b *books) usage(e *ledger.Entry) {
 		l.lastRate = max(l.lastRate, b.rates.all[b.rates.inForce])
 	}
 	b.touch(l)
+}
+
+// checkGrowth checks that no billed total of a lease decreases.
+func (b *books) checkGrowth(e *ledger.Entry, before, after dimension.Totals) {
+	for i := range after {
+		if after[i] < before[i] {
+			b.find(CheckCharges, e, "usage of lease %d: billed %s goes back from %d to %d", e.LeaseID(), dimension.Table[i].Total, before[i], after[i])
+		}
+	}
 }
 
 func (b *books) closed(e *ledger.Entry, f *ledger.LeaseClosed) {

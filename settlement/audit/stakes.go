@@ -5,6 +5,7 @@ import (
 	"math/big"
 	"slices"
 
+	"github.com/joulecloud/joule/settlement/dimension"
 	"github.com/joulecloud/joule/settlement/ledger"
 )
 
@@ -49,17 +50,12 @@ func (b *books) supplierOf(l *agreed) *staker {
 
 // hourly is what a lease can cost in an hour, rounded up.
 func hourly(l *agreed) *big.Int {
-	r, p := &l.Resources, &l.Prices
-	sum := new(big.Int)
-	for _, d := range []struct {
-		quantity uint32
-		price    ledger.NUSD
-		per      int64 // of the quantity, 1,024,000 to a unit
-	}{{1, p.Base, 1_024_000}, {r.MilliCores, p.CPU, 1024}, {r.GPUs, p.GPU, 1_024_000}, {r.MemoryMiB, p.Memory, 1000}} {
-		term := new(big.Int).Mul(big.NewInt(int64(d.quantity)), big.NewInt(int64(d.price)))
-		sum.Add(sum, term.Mul(term, big.NewInt(d.per)))
+	prices, sum := l.Prices.Vector(), new(big.Int)
+	for i, granted := range l.Resources.Vector() {
+		term := new(big.Int).Mul(big.NewInt(granted), big.NewInt(prices[i]))
+		sum.Add(sum, term.Mul(term, big.NewInt(dimension.GrainMultiple/dimension.Table[i].Grain)))
 	}
-	return ceilDiv(sum, big.NewInt(1_024_000))
+	return ceilDiv(sum, big.NewInt(dimension.GrainMultiple))
 }
 
 func ceilDiv(n, d *big.Int) *big.Int {

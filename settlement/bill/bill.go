@@ -9,6 +9,7 @@ import (
 	"math/big"
 	"slices"
 
+	"github.com/joulecloud/joule/settlement/dimension"
 	"github.com/joulecloud/joule/settlement/ledger"
 )
 
@@ -146,27 +147,26 @@ func (l *Lease) at(rate ledger.RateID) *Conversion {
 
 // Line is one dimension of a lease's cost (rule M3).
 type Line struct {
-	Dimension  string // "base", "cpu", "gpu", "memory"
+	Dimension  string // its name in dimension.Table
 	Quantity   uint64
-	Unit       string // of Quantity: "ms" or "MiB·ms"
+	Unit       string // of Quantity
 	Price      ledger.NUSD
 	NUSD       *big.Rat // exact
 	Arithmetic string   // the line spelled out
 }
 
-// msPerHour turns milliseconds × price per hour into money.
-const msPerHour = 3_600_000
-
 // Lines spells the cost of the lease's usage out: what it used, and what it was on
 // standby for, where that has a price (rule S3).
 func (l *Lease) Lines() []Line {
-	lines := Lines(l.Opened.Prices, l.Usage.Billed)
+	prices := l.Opened.Prices.Vector()
+	lines := Lines(prices, l.Usage.Billed.Vector())
 	if l.Member == nil || l.Member.StandbyPercent == 0 {
 		return lines
 	}
-	part := func(v ledger.NUSD) ledger.NUSD { return v * ledger.NUSD(l.Member.StandbyPercent) / 100 }
-	p := l.Opened.Prices
-	standby := Lines(ledger.Prices{Base: part(p.Base), CPU: part(p.CPU), GPU: part(p.GPU), Memory: part(p.Memory)}, l.Usage.Standby)
+	for i := range prices {
+		prices[i] = prices[i] * int64(l.Member.StandbyPercent) / 100
+	}
+	standby := Lines(prices, l.Usage.Standby.Vector())
 	for i := range standby {
 		standby[i].Dimension = "standby " + standby[i].Dimension
 	}
@@ -174,22 +174,20 @@ func (l *Lease) Lines() []Line {
 }
 
 // Lines spells the cost of the totals at the prices out, one line a dimension.
-func Lines(p ledger.Prices, t ledger.Totals) []Line {
-	const mibPerGiB = 1024
-	return []Line{
-		line("base", t.WallMs, "ms", p.Base, msPerHour, "3600000 ms/h"),
-		line("cpu", t.CPUMs, "ms", p.CPU, msPerHour, "3600000 ms/h"),
-		line("gpu", t.GPUMs, "ms", p.GPU, msPerHour, "3600000 ms/h"),
-		line("memory", t.MemoryMiBMs, "MiB·ms", p.Memory, msPerHour*mibPerGiB, "3600000 ms/h ÷ 1024 MiB/GiB"),
+func Lines(p dimension.Prices, t dimension.Totals) []Line {
+	var lines []Line
+	for i := range dimension.Table {
+		lines = append(lines, line(&dimension.Table[i], t[i], p[i]))
 	}
+	return lines
 }
 
-func line(dimension string, quantity uint64, unit string, price ledger.NUSD, per int64, divisor string) Line {
-	n := new(big.Int).Mul(new(big.Int).SetUint64(quantity), big.NewInt(int64(price)))
-	cost := new(big.Rat).SetFrac(n, big.NewInt(per))
+func line(d *dimension.Dimension, quantity uint64, price int64) Line {
+	n := new(big.Int).Mul(new(big.Int).SetUint64(quantity), big.NewInt(price))
+	cost := new(big.Rat).SetFrac(n, new(big.Int).SetUint64(d.Unit.PerPrice))
 	return Line{
-		Dimension: dimension, Quantity: quantity, Unit: unit, Price: price, NUSD: cost,
-		Arithmetic: fmt.Sprintf("%d %s × %d nUSD/h ÷ %s = %s nUSD", quantity, unit, price, divisor, Decimal(cost)),
+		Dimension: d.Name, Quantity: quantity, Unit: d.Unit.Symbol, Price: ledger.NUSD(price), NUSD: cost,
+		Arithmetic: fmt.Sprintf("%d %s × %d nUSD/h ÷ %s = %s nUSD", quantity, d.Unit.Symbol, price, d.Unit.Divisor, Decimal(cost)),
 	}
 }
 

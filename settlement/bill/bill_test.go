@@ -29,7 +29,7 @@ func TestCost(t *testing.T) {
 			"1000000000000000000", 1_000_000_000_000_000_000},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			cost := Cost(Lines(tc.prices, tc.totals))
+			cost := Cost(Lines(tc.prices.Vector(), tc.totals.Vector()))
 			if got := cost.RatString(); got != tc.exact {
 				t.Errorf("got exact %s, want %s", got, tc.exact)
 			}
@@ -41,7 +41,7 @@ func TestCost(t *testing.T) {
 }
 
 func TestArithmeticIsSpelledOut(t *testing.T) {
-	got := Lines(ledger.Prices{Base: 360_000_000}, ledger.Totals{WallMs: 2320})[0].Arithmetic
+	got := Lines(ledger.Prices{Base: 360_000_000}.Vector(), ledger.Totals{WallMs: 2320}.Vector())[0].Arithmetic
 	want := "2320 ms × 360000000 nUSD/h ÷ 3600000 ms/h = 232000 nUSD"
 	if got != want {
 		t.Errorf("got %q, want %q", got, want)

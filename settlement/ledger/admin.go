@@ -275,7 +275,7 @@ func (l *Ledger) enrollHost(c *EnrollHost) Result {
 func (l *Ledger) setOffer(c *SetOffer) Result {
 	var ck check
 	ck.name("host", c.Host)
-	ck.prices("prices", &c.Prices)
+	ck.prices("prices", c.Prices.Vector())
 	ck.within("standby_percent", uint64(c.StandbyPercent), 0, 100)
 	if res, ok := ck.result(); !ok {
 		return res

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"unicode"
 	"unicode/utf8"
+
+	"github.com/joulecloud/joule/settlement/dimension"
 )
 
 func refuse(code Code, format string, args ...any) Result {
@@ -77,21 +79,12 @@ func (c *check) currency(field string, v Currency) {
 	}
 }
 
-func (c *check) prices(field string, p *Prices) {
-	for _, d := range p.dimensions() {
-		if d.price < 0 || d.price > PriceMax {
-			c.failf("%s.%s must be 0 to %d nUSD per hour, got %d", field, d.name, PriceMax, d.price)
+func (c *check) prices(field string, p dimension.Prices) {
+	for i, price := range p {
+		if d := &dimension.Table[i]; price < 0 || NUSD(price) > PriceMax {
+			c.failf("%s.%s must be 0 to %d nUSD per hour, got %d", field, d.Name, PriceMax, price)
 		}
 	}
-}
-
-type dimension struct {
-	name  string
-	price NUSD
-}
-
-func (p *Prices) dimensions() [4]dimension {
-	return [4]dimension{{"base", p.Base}, {"cpu", p.CPU}, {"gpu", p.GPU}, {"memory", p.Memory}}
 }
 
 func (c *check) resources(r *Resources) {

@@ -1,6 +1,10 @@
 package ledger
 
-import "math"
+import (
+	"math"
+
+	"github.com/joulecloud/joule/settlement/dimension"
+)
 
 // LeaseRow is a lease's terms and running values: what every usage record
 // touches, and little else. It is five cache lines, without a pointer. Exported
@@ -247,12 +251,8 @@ func (l *Ledger) openLease(c *OpenLease) Result {
 	if res, ok := l.checkDevices(hostID, c.Devices); !ok {
 		return res
 	}
-	limits := c.MaxPrices.dimensions()
-	for i, d := range h.offer.dimensions() {
-		if limit := limits[i].price; limit != 0 && d.price > limit {
-			return refuse(CodeTooDear, "host %q asks %s per hour of %s, the job's max_price is %s",
-				c.Host, money(int64(d.price), USD), d.name, money(int64(limit), USD))
-		}
+	if res, ok := checkMaxPrices(c.Host, h.offer.Vector(), c.MaxPrices.Vector()); !ok {
+		return res
 	}
 	slice, ok := sliceCost(l.policy.SliceMs, c.Resources, &h.offer)
 	if !ok {
@@ -294,6 +294,18 @@ func (l *Ledger) openLease(c *OpenLease) Result {
 	return l.granted(id, le.Hold)
 }
 
+// checkMaxPrices refuses an offer that is above the job's max_price.
+func checkMaxPrices(host string, offer, limits dimension.Prices) (Result, bool) {
+	for i, price := range offer {
+		d, limit := &dimension.Table[i], limits[i]
+		if limit != 0 && price > limit {
+			return refuse(CodeTooDear, "host %q asks %s per hour of %s, the job's max_price is %s",
+				host, money(price, USD), d.Name, money(limit, USD)), false
+		}
+	}
+	return Result{}, true
+}
+
 func (c *OpenLease) validate() (Result, bool) {
 	var ck check
 	ck.name("host", c.Host)
@@ -304,7 +316,7 @@ func (c *OpenLease) validate() (Result, bool) {
 		ck.text(f.field, f.value, NomadNameBytesMax)
 	}
 	ck.resources(&c.Resources)
-	ck.prices("max_prices", &c.MaxPrices)
+	ck.prices("max_prices", c.MaxPrices.Vector())
 	if c.Budget < 0 {
 		ck.failf("budget must be 0 (none) or above, got %d", c.Budget)
 	}

@@ -149,7 +149,7 @@ func (l *Ledger) restoreSupplier(_ int, s *SupplierState) error {
 func (l *Ledger) restoreHost(_ int, h *HostState) error {
 	_, dup := hostNamed(l, h.Name)
 	_, known := l.hostOf(&h.PublicKey)
-	if dup || known || !within(h.Name, NameBytesMax) || h.Supplier == 0 || h.Supplier > l.SupplierCount() || !h.Offer.valid() {
+	if dup || known || !within(h.Name, NameBytesMax) || h.Supplier == 0 || h.Supplier > l.SupplierCount() || !validPrices(h.Offer.Vector()) {
 		return fmt.Errorf("name %.99q of supplier %d with offer %+v: out of range or there twice", h.Name, h.Supplier, h.Offer)
 	}
 	addHost(l, host{supplier: h.Supplier, class: h.Class, publicKey: h.PublicKey, offer: h.Offer, hasOffer: h.HasOffer, retired: h.Retired}, h.Name)
@@ -182,7 +182,7 @@ func (l *Ledger) restoreLease(s *LeaseState) error {
 		return fmt.Errorf("rate %d: not there", le.LastRate)
 	case le.PayIn != USD && le.PayIn != JOULE, le.Deferred && le.PayIn != JOULE:
 		return fmt.Errorf("currency %d", le.PayIn)
-	case !le.Prices.valid() || le.Resources.MilliCores > LeaseMilliCoresMax || le.Resources.MemoryMiB > LeaseMemoryMiBMax ||
+	case !validPrices(le.Prices.Vector()) || le.Resources.MilliCores > LeaseMilliCoresMax || le.Resources.MemoryMiB > LeaseMemoryMiBMax ||
 		le.Resources.GPUs > LeaseGPUsMax || s.SliceMs == 0 || s.SliceMs > SliceMsMax || le.FeePPM > FeePPMMax || le.Budget < 0:
 		return fmt.Errorf("terms %+v out of range", *le)
 	case le.Opened < 0 || le.Opened > l.now || s.Closed < 0 || s.Closed > l.now:
@@ -206,10 +206,6 @@ func (l *Ledger) restoreLease(s *LeaseState) error {
 	le.Slice = slice
 	addLease(l, le, &leaseTerms{closed: s.Closed, firstHold: s.FirstHold, sliceMs: s.SliceMs, key: s.Key}, s.Alloc, s.Task, s.Invocation, s.Group)
 	return nil
-}
-
-func (p *Prices) valid() bool {
-	return min(p.Base, p.CPU, p.GPU, p.Memory) >= 0 && max(p.Base, p.CPU, p.GPU, p.Memory) <= PriceMax
 }
 
 func (l *Ledger) restoreKeys(st *State) error {

@@ -291,7 +291,7 @@ func (l *Ledger) EntryCount() uint64 { return l.entryCount }
 // CostNUSD is what totals cost at prices, rounded down (rule M3); MaxInt64 if
 // that is less.
 func CostNUSD(t Totals, p Prices) NUSD {
-	if min(p.Base, p.CPU, p.GPU, p.Memory) < 0 || max(p.Base, p.CPU, p.GPU, p.Memory) > PriceMax {
+	if !validPrices(p.Vector()) {
 		return math.MaxInt64
 	}
 	return cost(&t, &p)

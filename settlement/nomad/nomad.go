@@ -10,11 +10,13 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/hashicorp/nomad/api"
+	"github.com/joulecloud/joule/settlement/dimension"
 	"github.com/joulecloud/joule/settlement/money"
 )
 
@@ -51,9 +53,9 @@ type Task struct {
 	MilliCores uint32 // every core of the node: Nomad's cpu shares are a weight, not a limit
 	MemoryMiB  uint32
 	Devices    []string // UUIDs of the GPUs
-	// What the customer's job allows, in nUSD per hour; 0 is no limit.
-	MaxBase, MaxCPU, MaxGPU, MaxMemory int64
-	BudgetNUSD                         int64
+	// What the customer's job allows, in nUSD; 0 is no limit.
+	MaxPrices  dimension.Prices
+	BudgetNUSD int64
 
 	Slots uint16 // that the group's pool is to have; 0: the job asks for none
 	Count int    // of the group
@@ -250,17 +252,16 @@ func findTask(alloc *api.Allocation, task string) *api.Task {
 // readTerms reads max_price and budget from the task's config block as Nomad
 // keeps it.
 func (t *Task) readTerms(config map[string]any) error {
-	prices := map[string]*int64{"base": &t.MaxBase, "cpu": &t.MaxCPU, "gpu": &t.MaxGPU, "memory": &t.MaxMemory}
 	block, err := singleBlock(config["max_price"])
 	if err != nil {
 		return fmt.Errorf("max_price: %w", err)
 	}
 	for name, value := range block {
-		into, ok := prices[name]
-		if !ok {
+		i := slices.Index(dimension.Names(), name)
+		if i < 0 {
 			return fmt.Errorf("max_price.%s: unknown dimension", name)
 		}
-		if *into, err = parseUSD("max_price."+name, value); err != nil {
+		if t.MaxPrices[i], err = parseUSD("max_price."+name, value); err != nil {
 			return err
 		}
 	}

@@ -11,6 +11,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/hashicorp/nomad/api"
+
+	"github.com/joulecloud/joule/settlement/dimension"
 )
 
 // fakeNomad answers the two reads that a lookup makes, as Nomad v1.11.2 does.
@@ -66,7 +68,7 @@ func TestTask(t *testing.T) {
 		t.Fatal(err)
 	}
 	want := &Task{Namespace: "acme", Job: "job", Group: "group", Name: "main", NodeID: "n1", Host: "h1",
-		MilliCores: 8000, MemoryMiB: 512, Devices: []string{"x", "y"}, MaxGPU: 2_500_000_000, MaxCPU: 40_000_000, BudgetNUSD: 25_000_000_000}
+		MilliCores: 8000, MemoryMiB: 512, Devices: []string{"x", "y"}, MaxPrices: dimension.Prices{dimension.GPU: 2_500_000_000, dimension.CPU: 40_000_000}, BudgetNUSD: 25_000_000_000}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("(-want +got)\n%s", diff)
 	}

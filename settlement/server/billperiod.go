@@ -136,16 +136,17 @@ func (n names) period(v *ledger.Lease, before, after *bill.Lease, ended bool) (*
 	out.PaidNj -= was.PaidNj
 	out.FeeNj -= was.FeeNj
 	out.Refunded -= was.Refunded
-	subtract(out.Billed, was.Billed)
-	subtract(out.Refused, was.Refused)
+	out.Billed = subtract(out.Billed, was.Billed)
+	out.Refused = subtract(out.Refused, was.Refused)
 	return out, nil
 }
 
-func subtract(t, was *joulev1.Totals) {
-	t.WallMs -= was.WallMs
-	t.CpuMs -= was.CpuMs
-	t.GpuMs -= was.GpuMs
-	t.MemoryMibMs -= was.MemoryMibMs
+func subtract(t, earlier *joulev1.Totals) *joulev1.Totals {
+	v := t.Vector()
+	for i, n := range earlier.Vector() {
+		v[i] -= n
+	}
+	return joulev1.NewTotals(v)
 }
 
 func addLease(out *joulev1.GetBillResponse, sums map[string]*joulev1.SupplierSum, lease *billedLease) {

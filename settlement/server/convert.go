@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+	"github.com/joulecloud/joule/settlement/dimension"
 	"github.com/joulecloud/joule/settlement/ledger"
 )
 
@@ -70,26 +71,8 @@ func currencyName(c ledger.Currency) string {
 	return fmt.Sprintf("currency %d", c)
 }
 
-func ledgerPrices(p *joulev1.Prices) ledger.Prices {
-	return ledger.Prices{
-		Base: ledger.NUSD(p.BaseNusdPerHour), CPU: ledger.NUSD(p.CpuNusdPerHour),
-		GPU: ledger.NUSD(p.GpuNusdPerHour), Memory: ledger.NUSD(p.MemoryNusdPerHour),
-	}
-}
-
-func apiPrices(p ledger.Prices) *joulev1.Prices {
-	return &joulev1.Prices{
-		BaseNusdPerHour: int64(p.Base), CpuNusdPerHour: int64(p.CPU),
-		GpuNusdPerHour: int64(p.GPU), MemoryNusdPerHour: int64(p.Memory),
-	}
-}
-
 func apiResources(r ledger.Resources) *joulev1.Resources {
 	return &joulev1.Resources{MilliCores: r.MilliCores, MemoryMib: r.MemoryMiB, Gpus: r.GPUs}
-}
-
-func apiTotals(t ledger.Totals) *joulev1.Totals {
-	return &joulev1.Totals{WallMs: t.WallMs, CpuMs: t.CPUMs, GpuMs: t.GPUMs, MemoryMibMs: t.MemoryMiBMs}
 }
 
 // flagNames lists the names of the bits that are set, unknown ones as "bit N".
@@ -109,7 +92,11 @@ func flagNames(bits uint32, names ...string) []string {
 }
 
 func boundNames(b ledger.Bound) []string {
-	return flagNames(uint32(b), "witnessed", "cores", "gpus", "memory")
+	var names [dimension.Count]string
+	for i := range names {
+		names[i] = dimension.Table[i].Bound
+	}
+	return flagNames(uint32(b), names[:]...)
 }
 
 func qualityNames(q ledger.Quality) []string {
@@ -180,8 +167,8 @@ func (n names) lease(v *ledger.Lease) *joulev1.Lease {
 		Job: job, Group: group, Task: v.Task, AllocId: v.Alloc, Invocation: v.Invocation, RerunOfAllocId: rerunOf,
 		State: "open", Reason: closeReasonName(v.Reason),
 		OpenedUnixMs: int64(v.Opened), ClosedUnixMs: int64(v.Closed),
-		Prices: apiPrices(v.Prices), Resources: apiResources(v.Resources),
-		Billed: apiTotals(v.Billed), Refused: apiTotals(v.Refused),
+		Prices: joulev1.NewPrices(v.Prices.Vector()), Resources: apiResources(v.Resources),
+		Billed: joulev1.NewTotals(v.Billed.Vector()), Refused: joulev1.NewTotals(v.Refused.Vector()),
 		Bounds: boundNames(v.Bounds), Quality: qualityNames(v.Quality),
 		Hold: v.Hold, ChargedNusd: int64(v.ChargedNUSD), PaidNj: int64(v.PaidNJ), FeeNj: int64(v.FeeNJ),
 		UnconvertedNusd: int64(v.UnconvertedNUSD), FeePpm: v.FeePPM, RateId: uint32(v.LastRate),

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+	"github.com/joulecloud/joule/settlement/dimension"
 	"github.com/joulecloud/joule/settlement/ledger"
 )
 
@@ -34,14 +35,12 @@ func (n names) entry(e *ledger.Entry) *joulev1.JournalEntry {
 	case ledger.EntryUsage:
 		u := e.Usage
 		out.Kind = "usage"
-		out.Text = fmt.Sprintf("record %d: wall %d ms, cpu %d ms, gpu %d ms, memory %d MiB·ms",
-			u.Seq, u.Billed.WallMs, u.Billed.CPUMs, u.Billed.GPUMs, u.Billed.MemoryMiBMs)
+		out.Text = fmt.Sprintf("record %d: %s", u.Seq, u.Billed.Vector())
 		if s := &u.Standby; *s != (ledger.Totals{}) {
-			out.Text += fmt.Sprintf("; on standby wall %d ms, cpu %d ms, gpu %d ms, memory %d MiB·ms", s.WallMs, s.CPUMs, s.GPUMs, s.MemoryMiBMs)
+			out.Text += fmt.Sprintf("; on standby %s", s.Vector())
 		}
 		if u.Bounds != 0 {
-			out.Text += fmt.Sprintf("; refused wall %d ms, cpu %d ms, gpu %d ms, memory %d MiB·ms (%s)",
-				u.Refused.WallMs, u.Refused.CPUMs, u.Refused.GPUMs, u.Refused.MemoryMiBMs, strings.Join(boundNames(u.Bounds), ", "))
+			out.Text += fmt.Sprintf("; refused %s (%s)", u.Refused.Vector(), strings.Join(boundNames(u.Bounds), ", "))
 		}
 		if u.Final {
 			out.Text += "; final"
@@ -75,7 +74,12 @@ func (n names) fact(out *joulev1.JournalEntry, fact ledger.Fact) {
 	case *ledger.HostEnrolled:
 		say("host enrolled", "%s of %s, class %s", f.Name, n.supplier(f.Supplier), className(f.Class))
 	case *ledger.OfferSet:
-		say("offer set", "%s: nUSD per hour base %d, cpu %d, gpu %d, memory %d", n.host(f.Host), f.Prices.Base, f.Prices.CPU, f.Prices.GPU, f.Prices.Memory)
+		var parts []string
+		prices := f.Prices.Vector()
+		for i, d := range dimension.Table[:dimension.Core] {
+			parts = append(parts, fmt.Sprint(d.Name, " ", prices[i]))
+		}
+		say("offer set", "%s: nUSD per hour %s", n.host(f.Host), strings.Join(parts, ", "))
 	case *ledger.PolicySet:
 		say("policy set", "fee %d ppm, slice %d ms", f.FeePPM, f.SliceMs)
 	case *ledger.RateProposed:

@@ -87,9 +87,8 @@ func (s *Server) OpenLease(ctx context.Context, r *joulev1.OpenLeaseRequest) (*j
 		Host: host.Name, Namespace: task.Namespace, Job: job, Group: markRerun(group, task.RerunOf), Task: task.Name,
 		Alloc: r.AllocId, Invocation: r.Invocation,
 		Resources: ledger.Resources{MilliCores: task.MilliCores, MemoryMiB: task.MemoryMiB, GPUs: uint32(len(task.Devices))},
-		MaxPrices: ledger.Prices{Base: ledger.NUSD(task.MaxBase), CPU: ledger.NUSD(task.MaxCPU),
-			GPU: ledger.NUSD(task.MaxGPU), Memory: ledger.NUSD(task.MaxMemory)},
-		Budget: ledger.NUSD(task.BudgetNUSD), Devices: task.Devices, Slots: task.Slots,
+		MaxPrices: ledger.PricesOf(task.MaxPrices),
+		Budget:    ledger.NUSD(task.BudgetNUSD), Devices: task.Devices, Slots: task.Slots,
 	}
 	res, err := s.submitOpen(ctx, cmd)
 	if err != nil {
@@ -102,7 +101,7 @@ func (s *Server) OpenLease(ctx context.Context, r *joulev1.OpenLeaseRequest) (*j
 	}
 	out := &joulev1.OpenLeaseResponse{
 		LeaseId: uint64(res.Lease.Lease), Epoch: res.Lease.Epoch, HostId: uint32(host.ID),
-		Prices: apiPrices(res.Lease.Prices), Hold: res.Lease.Hold, Resources: apiResources(cmd.Resources),
+		Prices: joulev1.NewPrices(res.Lease.Prices.Vector()), Hold: res.Lease.Hold, Resources: apiResources(cmd.Resources),
 	}
 	if r := task.Rollout; task.Slots > 0 {
 		ms := func(d time.Duration) uint64 { return uint64(max(d.Milliseconds(), 0)) }

@@ -1,6 +1,9 @@
 package wire
 
-import "github.com/joulecloud/joule/settlement/ledger"
+import (
+	"github.com/joulecloud/joule/settlement/dimension"
+	"github.com/joulecloud/joule/settlement/ledger"
+)
 
 // The ledger's types that a host shares with the settlement cluster, for the
 // driver, which imports this package and not the ledger.
@@ -44,3 +47,6 @@ const (
 
 // BatchRecordsMax is how many records a batch may carry.
 const BatchRecordsMax = ledger.BatchRecordsMax
+
+// PricesOf returns the prices of the core dimensions.
+func PricesOf(v dimension.Prices) Prices { return ledger.PricesOf(v) }

@@ -6,6 +6,7 @@ import (
 
 	"lukechampine.com/blake3"
 
+	"github.com/joulecloud/joule/settlement/dimension"
 	"github.com/joulecloud/joule/settlement/ledger"
 )
 
@@ -252,13 +253,17 @@ func (d *decoder) grant() *ledger.LeaseGrant {
 }
 
 func appendPrices(dst []byte, p *ledger.Prices) []byte {
-	dst = appendI64(dst, int64(p.Base))
-	dst = appendI64(dst, int64(p.CPU))
-	dst = appendI64(dst, int64(p.GPU))
-	return appendI64(dst, int64(p.Memory))
+	v := p.Vector()
+	for _, price := range v[:dimension.Core] {
+		dst = appendI64(dst, price)
+	}
+	return dst
 }
 
 func (d *decoder) prices(field string) ledger.Prices {
-	return ledger.Prices{Base: ledger.NUSD(d.i64(field)), CPU: ledger.NUSD(d.i64(field)),
-		GPU: ledger.NUSD(d.i64(field)), Memory: ledger.NUSD(d.i64(field))}
+	var v dimension.Prices
+	for i := range dimension.Core {
+		v[i] = d.i64(field)
+	}
+	return ledger.PricesOf(v)
 }

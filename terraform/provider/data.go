@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/terraform-plugin-framework/types"
 
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+	"github.com/joulecloud/joule/settlement/dimension"
 	"github.com/joulecloud/joule/settlement/money"
 	"github.com/joulecloud/joule/settlement/textfile"
 )
@@ -59,13 +60,6 @@ func (s *source[M]) Read(ctx context.Context, req datasource.ReadRequest, resp *
 	}
 }
 
-type pricesModel struct {
-	Base   types.String `tfsdk:"base"`
-	CPU    types.String `tfsdk:"cpu"`
-	GPU    types.String `tfsdk:"gpu"`
-	Memory types.String `tfsdk:"memory"`
-}
-
 type hostRow struct {
 	Name       types.String `tfsdk:"name"`
 	Supplier   types.String `tfsdk:"supplier"`
@@ -84,14 +78,17 @@ type hostsModel struct {
 
 func newHosts() datasource.DataSource {
 	told := func(d string) schema.StringAttribute { return schema.StringAttribute{Computed: true, Description: d} }
+	prices := map[string]schema.Attribute{}
+	for i, f := range new(pricesModel).fields() {
+		prices[dimension.Table[i].Name] = told(f.inHosts)
+	}
 	return &source[hostsModel]{
 		name: "hosts", asks: "supplier",
 		schema: schema.Schema{Description: "Hosts as they are now.", Attributes: map[string]schema.Attribute{
 			"supplier": schema.StringAttribute{Optional: true, Description: "Only this supplier's. Default: everybody's."},
 			"hosts": schema.ListNestedAttribute{Computed: true, NestedObject: schema.NestedAttributeObject{Attributes: map[string]schema.Attribute{
 				"name": told("Its name."), "supplier": told("Who owns it."), "class": told("crowd or datacenter."),
-				"offer": schema.SingleNestedAttribute{Computed: true, Description: "What it asks, in USD an hour; null: it has no offer.", Attributes: map[string]schema.Attribute{
-					"base": told("For a task."), "cpu": told("For a core."), "gpu": told("For a GPU."), "memory": told("For a GiB.")}},
+				"offer":       schema.SingleNestedAttribute{Computed: true, Description: "What it asks, in USD an hour; null: it has no offer.", Attributes: prices},
 				"connected":   schema.BoolAttribute{Computed: true, Description: "It has a session with the server that was asked."},
 				"open_leases": schema.Int64Attribute{Computed: true, Description: "How many leases it has."},
 				"retired":     schema.BoolAttribute{Computed: true, Description: "It gets no more leases."},
@@ -105,7 +102,10 @@ func newHosts() datasource.DataSource {
 				row := hostRow{Name: types.StringValue(h.Name), Supplier: types.StringValue(h.Supplier), Class: types.StringValue(h.Class), Connected: types.BoolValue(h.Connected),
 					OpenLeases: types.Int64Value(int64(h.OpenLeases)), Retired: types.BoolValue(h.Retired), Refused: types.StringValue(h.Refused)}
 				if o := h.Offer; o != nil {
-					row.Offer = &pricesModel{Base: dollars(o.BaseNusdPerHour), CPU: dollars(o.CpuNusdPerHour), GPU: dollars(o.GpuNusdPerHour), Memory: dollars(o.MemoryNusdPerHour)}
+					row.Offer = new(pricesModel)
+					for i, nusd := range o.Vector() {
+						*row.Offer.fields()[i].value = dollars(nusd)
+					}
 				}
 				m.Hosts = append(m.Hosts, row)
 			}
@@ -221,11 +221,10 @@ func newHostKey() datasource.DataSource {
 // perHour is an offer's price for a task in nUSD, rounded up. The numbers can be
 // larger together than an int64.
 func perHour(p *joulev1.Prices, milliCores, memoryMiB, gpus int64) *big.Int {
-	const parts = 1000 * 1024 // of which cores and memory are whole numbers
-	sum := big.NewInt(parts - 1)
-	for _, term := range [][2]int64{{p.BaseNusdPerHour, parts}, {p.CpuNusdPerHour, milliCores * (parts / 1000)},
-		{p.MemoryNusdPerHour, memoryMiB * (parts / 1024)}, {p.GpuNusdPerHour, gpus * parts}} {
-		sum.Add(sum, new(big.Int).Mul(big.NewInt(term[0]), big.NewInt(term[1])))
+	const parts = dimension.GrainMultiple
+	prices, sum := p.Vector(), big.NewInt(parts-1)
+	for i, granted := range dimension.Granted(milliCores, memoryMiB, gpus) {
+		sum.Add(sum, new(big.Int).Mul(big.NewInt(prices[i]), big.NewInt(granted*(parts/dimension.Table[i].Grain))))
 	}
 	return sum.Div(sum, big.NewInt(parts))
 }

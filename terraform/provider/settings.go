@@ -16,6 +16,7 @@ import (
 	"github.com/hashicorp/terraform-plugin-framework/types"
 
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+	"github.com/joulecloud/joule/settlement/dimension"
 )
 
 // text is a required attribute of that form.
@@ -25,38 +26,35 @@ func text[T comparable](f form[T], description string) schema.StringAttribute {
 }
 
 type offerModel struct {
+	pricesModel
 	Host    types.String `tfsdk:"host"`
-	Base    types.String `tfsdk:"base"`
-	CPU     types.String `tfsdk:"cpu"`
-	GPU     types.String `tfsdk:"gpu"`
-	Memory  types.String `tfsdk:"memory"`
 	Standby types.Int64  `tfsdk:"standby_percent"`
 }
 
 func newOffer() resource.Resource {
-	price := func(of string) schema.StringAttribute {
-		a := text(usd, "USD an hour "+of+". Default: 0.")
+	attributes := map[string]schema.Attribute{
+		"host": named("The host's name."),
+		"standby_percent": schema.Int64Attribute{Optional: true, Computed: true, Default: int64default.StaticInt64(0),
+			Description: "The share of these prices that time on standby costs, in per cent. Default: 0.", Validators: []validator.Int64{int64validator.Between(0, 100)}},
+	}
+	for i, f := range new(pricesModel).fields() {
+		a := text(usd, f.inOffer+" Default: 0.")
 		a.Required, a.Optional, a.Computed, a.Default = false, true, true, stringdefault.StaticString("0")
-		return a
+		attributes[dimension.Table[i].Name] = a
 	}
 	set := func(ctx context.Context, c api, m *offerModel) error {
+		prices := new(joulev1.Prices)
+		for i, f := range m.fields() {
+			prices.Set(i, usd.value(*f.value))
+		}
 		return once(ctx, func(key string) error {
-			_, err := c.SetOffer(ctx, &joulev1.SetOfferRequest{Key: key, Host: m.Host.ValueString(), StandbyPercent: uint32(m.Standby.ValueInt64()),
-				Prices: &joulev1.Prices{BaseNusdPerHour: usd.value(m.Base), CpuNusdPerHour: usd.value(m.CPU), GpuNusdPerHour: usd.value(m.GPU), MemoryNusdPerHour: usd.value(m.Memory)}})
+			_, err := c.SetOffer(ctx, &joulev1.SetOfferRequest{Key: key, Host: m.Host.ValueString(), StandbyPercent: uint32(m.Standby.ValueInt64()), Prices: prices})
 			return err
 		})
 	}
 	return &kind[offerModel]{
 		name: "offer", obstacle: offerObstacle, host: "host",
-		schema: schema.Schema{Description: "What a host asks for. New leases take it as it is then.", Attributes: map[string]schema.Attribute{
-			"host":   named("The host's name."),
-			"base":   price("for a task"),
-			"cpu":    price("for a core, as used"),
-			"gpu":    price("for a GPU, as held"),
-			"memory": price("for a GiB, as reserved"),
-			"standby_percent": schema.Int64Attribute{Optional: true, Computed: true, Default: int64default.StaticInt64(0),
-				Description: "The share of these prices that time on standby costs, in per cent. Default: 0.", Validators: []validator.Int64{int64validator.Between(0, 100)}},
-		}},
+		schema: schema.Schema{Description: "What a host asks for. New leases take it as it is then.", Attributes: attributes},
 		stays:  "An offer can't be taken back: it stays in force until the host has another, or is retired.",
 		create: set, update: set,
 		read: func(ctx context.Context, c api, m *offerModel) (bool, error) {
@@ -64,8 +62,10 @@ func newOffer() resource.Resource {
 			if err != nil || h == nil || h.Offer == nil {
 				return false, err
 			}
-			m.Base, m.CPU = usd.keep(m.Base, h.Offer.BaseNusdPerHour), usd.keep(m.CPU, h.Offer.CpuNusdPerHour)
-			m.GPU, m.Memory = usd.keep(m.GPU, h.Offer.GpuNusdPerHour), usd.keep(m.Memory, h.Offer.MemoryNusdPerHour)
+			prices := h.Offer.Vector()
+			for i, f := range m.fields() {
+				*f.value = usd.keep(*f.value, prices[i])
+			}
 			m.Standby = types.Int64Value(int64(h.StandbyPercent))
 			return true, nil
 		},

@@ -1,0 +1,24 @@
+package dimension
+
+// The indexes of Table. Stored data and the API's field numbers follow this order: append only.
+const (
+	Base = iota
+	CPU
+	GPU
+	Memory
+
+	Count // how many dimensions there are
+)
+
+// Table describes every dimension.
+var Table = [Count]Dimension{
+	Base:   {Name: "base", Item: "task", Total: "wall", Unit: millis, Bound: "witnessed", Grain: 1},
+	CPU:    {Name: "cpu", Item: "core used", Total: "cpu", Unit: millis, Bound: "cores", Grain: 1000},
+	GPU:    {Name: "gpu", Item: "device held", Total: "gpu", Unit: millis, Bound: "gpus", Grain: 1},
+	Memory: {Name: "memory", Item: "GiB reserved", Total: "memory", Unit: mibMillis, Bound: "memory", Grain: 1024},
+}
+
+var (
+	millis    = Unit{Symbol: "ms", PerPrice: 3_600_000, Divisor: "3600000 ms/h"}
+	mibMillis = Unit{Symbol: "MiB·ms", PerPrice: 3_600_000 * 1024, Divisor: "3600000 ms/h ÷ 1024 MiB/GiB"}
+)
