@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/nomad/api"
 
 	"github.com/joulecloud/joule/driver/batchinit"
+	"github.com/joulecloud/joule/settlement/dimension"
 	"github.com/joulecloud/joule/settlement/nomad"
 )
 
@@ -105,6 +106,12 @@ func (s *Spec) job() *api.Job {
 	j.Meta = map[string]string{runMeta: id, dollarMeta: "$"}
 	if len(s.MaxPrice) > 0 {
 		task.Config["max_price"] = []map[string]any{{}}
+		// The ledger refuses a host that charges for an extra dimension which max_price doesn't name.
+		for _, name := range dimension.Names()[dimension.Core:] {
+			if s.MaxPrice[name] == "" {
+				j.Constrain(api.NewConstraint(fmt.Sprintf("${attr.driver.joule.charges.%s}", name), "!=", "true"))
+			}
+		}
 	}
 	for of, most := range s.MaxPrice {
 		task.Config["max_price"].([]map[string]any)[0][of] = most

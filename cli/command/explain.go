@@ -118,7 +118,13 @@ func writeCost(w io.Writer, e *joulev1.ExplainLeaseResponse) error {
 		output.Column{Title: "UNIT"}, output.Column{Title: "PRICE NUSD/H", Align: output.Right},
 		output.Column{Title: "COST NUSD", Align: output.Point}, output.Column{Title: "ARITHMETIC"})
 	for _, c := range e.GetCost() {
-		t.Row(c.GetDimension(), fmt.Sprint(c.GetQuantity()), c.GetUnit(), fmt.Sprint(c.GetPriceNusdPerHour()),
+		price := fmt.Sprint(c.GetPriceNusdPerHour())
+		for _, d := range dimension.Table {
+			if d.Unit.Counter && d.Name == strings.TrimPrefix(c.GetDimension(), "standby ") {
+				price += "/" + d.Item
+			}
+		}
+		t.Row(c.GetDimension(), fmt.Sprint(c.GetQuantity()), c.GetUnit(), price,
 			c.GetNusd(), c.GetArithmetic())
 	}
 	if err := t.Write(w); err != nil {

@@ -219,7 +219,11 @@ func listHosts(in *invocation) error {
 func (b *builder) offer() *cli.Command {
 	var flags []cli.Flag
 	for _, d := range dimension.Table {
-		flags = append(flags, &cli.StringFlag{Name: d.Name, Usage: "`USD` per hour and " + d.Item})
+		usage := "`USD` per hour and " + d.Item
+		if d.Unit.Counter {
+			usage = "`USD` per " + d.Item + " of " + d.Name
+		}
+		flags = append(flags, &cli.StringFlag{Name: d.Name, Usage: usage})
 	}
 	flags = append(flags, &cli.StringFlag{Name: "standby", Usage: "`PERCENT` of these prices for time on standby, whole, up to 100%"})
 	return group("offer", "what a host asks",
@@ -252,36 +256,69 @@ func setOffer(in *invocation) error {
 			return err
 		}
 	}
-	switch {
-	case given == 0:
+	if given == 0 {
 		return invalid("joule offer set --help", "offer set: needs a price: --%s or --standby", strings.Join(dimension.Names(), ", --"))
-	case given < dimension.Count+1:
-		old, err := in.hostNamed(in.arg(0))
-		if err != nil {
-			return err
-		}
-		for i, nusd := range old.GetOffer().Vector() {
-			if !in.c.IsSet(dimension.Table[i].Name) {
-				set.Set(i, nusd)
-			}
-		}
-		if !in.c.IsSet("standby") {
-			req.StandbyPercent = old.GetStandbyPercent()
-		}
+	}
+	offer, err := completeOffer(in, req)
+	if err != nil {
+		return err
 	}
 	resp, err := call(in, Client.SetOffer, req)
 	if err != nil {
 		return err
 	}
+	if err := checkExtraPrices(in, req); err != nil {
+		return err
+	}
 	var parts []string
-	for i, nusd := range set.Vector() {
-		parts = append(parts, dimension.Table[i].Name+" "+usdNumber(nusd))
+	for i, nusd := range offer {
+		if i < dimension.Core || nusd != 0 || set.Has(i) {
+			parts = append(parts, priceText(i, nusd))
+		}
 	}
 	standby := ""
 	if req.StandbyPercent > 0 {
 		standby = fmt.Sprintf("; on standby %d%% of it", req.StandbyPercent)
 	}
 	return in.done(resp, 0, "offer of %s set: %s (USD per hour)%s", in.arg(0), strings.Join(parts, ", "), standby)
+}
+
+// completeOffer fills in what the command line leaves out from the host's current offer, and
+// returns all prices of the new one. Extra prices stay out of the request: the server keeps them.
+func completeOffer(in *invocation, req *joulev1.SetOfferRequest) (dimension.Prices, error) {
+	offer := req.GetPrices().Vector()
+	old, err := in.hostNamed(req.GetHost())
+	if err != nil {
+		return offer, err
+	}
+	for i, nusd := range old.GetOffer().Vector() {
+		if in.c.IsSet(dimension.Table[i].Name) {
+			continue
+		}
+		if offer[i] = nusd; i < dimension.Core {
+			req.Prices.Set(i, nusd)
+		}
+	}
+	if !in.c.IsSet("standby") {
+		req.StandbyPercent = old.GetStandbyPercent()
+	}
+	return offer, nil
+}
+
+// checkExtraPrices reads an offer with extra prices back, because an older server ignores
+// them without an error.
+func checkExtraPrices(in *invocation, req *joulev1.SetOfferRequest) error {
+	if req.GetPrices().FirstMissingIn(nil) == "" {
+		return nil
+	}
+	host, err := in.hostNamed(req.GetHost())
+	if err != nil {
+		return err
+	}
+	if name := req.GetPrices().FirstMissingIn(host.GetOffer()); name != "" {
+		return invalid("", "--%s: the server is too old for this price and has set the offer without it: upgrade the servers", name)
+	}
+	return nil
 }
 
 // percent reads a whole percentage up to 100.

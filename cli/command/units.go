@@ -114,11 +114,20 @@ func prices(p *joulev1.Prices) string {
 	var parts []string
 	for i, nusd := range p.Vector() {
 		if nusd != 0 {
-			parts = append(parts, dimension.Table[i].Name+" "+usdNumber(nusd))
+			parts = append(parts, priceText(i, nusd))
 		}
 	}
 	if len(parts) == 0 {
 		return "free"
 	}
 	return strings.Join(parts, ", ")
+}
+
+// priceText prints the price of dimension i, with its unit if that isn't the hour.
+func priceText(i int, nusd int64) string {
+	d := &dimension.Table[i]
+	if d.Unit.Counter {
+		return d.Name + " " + usdNumber(nusd) + "/" + d.Item
+	}
+	return d.Name + " " + usdNumber(nusd)
 }

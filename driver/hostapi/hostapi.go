@@ -286,15 +286,22 @@ type Prices struct {
 	CPU    int64 `json:"cpu_nusd_per_hour"`
 	GPU    int64 `json:"gpu_nusd_per_hour"`
 	Memory int64 `json:"memory_nusd_per_hour"`
+
+	Extra [dimension.Extras]int64 `json:"extra_nusd,omitzero"` // in the order and units of dimension.Table
 }
 
 // NewPrices is the inverse of Vector.
 func NewPrices(v dimension.Prices) *Prices {
-	return &Prices{Base: v[dimension.Base], CPU: v[dimension.CPU], GPU: v[dimension.GPU], Memory: v[dimension.Memory]}
+	return &Prices{Base: v[dimension.Base], CPU: v[dimension.CPU], GPU: v[dimension.GPU], Memory: v[dimension.Memory],
+		Extra: [dimension.Extras]int64(v[dimension.Core:])}
 }
 
 // Vector returns the prices by dimension.
-func (p *Prices) Vector() dimension.Prices { return dimension.Prices{p.Base, p.CPU, p.GPU, p.Memory} }
+func (p *Prices) Vector() dimension.Prices {
+	v := dimension.Prices{p.Base, p.CPU, p.GPU, p.Memory}
+	copy(v[dimension.Core:], p.Extra[:])
+	return v
+}
 
 // Where the moments come from that a bill is made of.
 const (

@@ -165,6 +165,9 @@ func (t *task) beginChain(grant *session.Grant, req *hostapi.StartRequest) error
 // permit lets a launched task's command run, unless its start was given up. The
 // lease is on disk.
 func (t *task) permit(ctx context.Context, p container.Proc) error {
+	t.meterMu.Lock()
+	t.openProbes()
+	t.meterMu.Unlock()
 	err := givenUp(ctx)
 	if err == nil {
 		err = t.awaitSlot(ctx)

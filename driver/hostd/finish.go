@@ -83,7 +83,7 @@ func (t *task) meterEnd(p container.Proc) (end outcome, told bool, err error) {
 		t.resumeTurn(p, exit)
 		t.stopAtShims(exit)
 		r := reading(shim.Sample{MonoNs: exit.ExitMonoNs, CPUUsec: exit.CPUUsec})
-		r.GPU = t.gpuEnd(exit)
+		r.GPU, r.Extra = t.gpuEnd(exit), t.readProbes()
 		return end, true, t.meter.Stop(r)
 	}
 
@@ -108,7 +108,7 @@ func (t *task) meterEnd(p container.Proc) (end outcome, told bool, err error) {
 		// The task may have outlived its shim: then this moment is known, too.
 		if s, sampleErr := p.Sample(); sampleErr == nil && t.meter.State != meter.Ended {
 			r := reading(s)
-			r.GPU = t.gpuReading()
+			r.GPU, r.Extra = t.gpuReading(), t.readProbes()
 			err = t.meter.Checkpoint(r)
 		}
 		if killErr := p.Kill(); killErr != nil {
@@ -257,7 +257,7 @@ func (t *task) checkpoint() (spool.Update, bool) {
 		return spool.Update{}, false
 	}
 	r := reading(s)
-	r.GPU = t.gpuReading()
+	r.GPU, r.Extra = t.gpuReading(), t.readProbes()
 	if at := t.stoppedByShim(); at != 0 {
 		r.MonoNs = min(r.MonoNs, at) // the turn is still to be counted
 	}

@@ -180,7 +180,7 @@ func (t *task) readingAt(p container.Proc, at int64) meter.Reading {
 	if s, err := p.Sample(); err == nil {
 		r = reading(s)
 	}
-	r.MonoNs, r.GPU = at, t.gpuReading()
+	r.MonoNs, r.GPU, r.Extra = at, t.gpuReading(), t.readProbes()
 	return r
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/joulecloud/joule/driver/hostapi"
 	"github.com/joulecloud/joule/driver/release"
 	"github.com/joulecloud/joule/driver/session"
+	"github.com/joulecloud/joule/settlement/dimension"
 )
 
 // broken adds what is broken on the machine to what the runner says of itself.
@@ -74,7 +75,9 @@ func (d *daemon) offer() *hostapi.Prices {
 	if p == nil {
 		return nil
 	}
-	return hostapi.NewPrices(p.Vector())
+	prices := p.Vector()
+	copy(prices[dimension.Core:], d.standing.ExtraOffer[:])
+	return hostapi.NewPrices(prices)
 }
 
 // supplier is whose host this is, as settlement has it; "": not known yet.

@@ -16,6 +16,7 @@ import (
 	"github.com/joulecloud/joule/driver/shim"
 	"github.com/joulecloud/joule/driver/spool"
 	"github.com/joulecloud/joule/driver/statefile"
+	"github.com/joulecloud/joule/settlement/dimension"
 	"github.com/joulecloud/joule/settlement/wire"
 )
 
@@ -62,6 +63,8 @@ type task struct {
 	meter   *meter.Meter
 	final   bool   // the final record is spooled
 	base    uint64 // see spool.Update.Base
+
+	probes [dimension.Extras]readProbe // nil: not metered, or not opened yet. Guarded by meterMu.
 
 	// behind: not all that it used under its epoch is in the spool. Guarded by meterMu.
 	behind bool
@@ -226,6 +229,7 @@ func (t *task) update(final bool) (spool.Update, error) {
 			Active:  u.Active,
 			Standby: u.Standby,
 			Quality: u.Quality,
+			Extra:   t.meter.ExtraUsage(),
 
 			GPUBusyMs:   g.BusyMs,
 			GPUEnergyMJ: g.EnergyMJ,

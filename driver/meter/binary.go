@@ -3,34 +3,44 @@ package meter
 import (
 	"encoding/binary"
 	"errors"
+
+	"github.com/joulecloud/joule/settlement/dimension"
 )
 
 // AppendBinary appends the meter's whole state, as its JSON form holds it, in a
 // fraction of the time. It implements encoding.BinaryAppender.
 func (m *Meter) AppendBinary(b []byte) ([]byte, error) {
-	c := coder{b: append(b, binaryVersion)}
-	m.code(&c)
+	extras := len(m.Extra)
+	for extras > 0 && m.Extra[extras-1] == (Extra{}) {
+		extras--
+	}
+	c := coder{b: append(b, binaryVersion+byte(extras))}
+	m.code(&c, extras)
 	return c.b, nil
 }
 
 // UnmarshalBinary is the inverse of AppendBinary.
 func (m *Meter) UnmarshalBinary(b []byte) error {
-	if len(b) == 0 || b[0] != binaryVersion {
+	if len(b) == 0 || b[0] < binaryVersion || b[0] > binaryVersion+dimension.Extras {
 		return errors.New("decode meter: unknown version: upgrade hostd")
 	}
 	c := coder{b: b[1:], reading: true}
 	*m = Meter{}
-	if m.code(&c); c.bad || len(c.b) > 0 {
+	if m.code(&c, int(b[0]-binaryVersion)); c.bad || len(c.b) > 0 {
 		return errors.New("decode meter: the bytes don't fit")
 	}
 	return nil
 }
 
+// The first byte is binaryVersion plus the number of extra dimensions that follow. An older
+// hostd so still reads the meters of leases that have none.
 const binaryVersion = 1
 
-// code is the form of version 1. Its order and its fields are on disk: others
-// take a new version.
-func (m *Meter) code(c *coder) {
+// code writes or reads the fields. Their order is on disk: a change takes a new version.
+func (m *Meter) code(c *coder, extras int) {
+	for i := range extras {
+		m.Extra[i].code(c)
+	}
 	num(c, &m.Held.GPUs)
 	num(c, &m.Held.MemoryMiB)
 	num(c, &m.State)
@@ -57,6 +67,15 @@ func (m *Meter) code(c *coder) {
 			m.Devices = append(m.Devices, Device{})
 		}
 		m.Devices[i].code(c)
+	}
+}
+
+func (x *Extra) code(c *coder) {
+	flag(c, &x.Seen)
+	num(c, &x.Last)
+	for _, s := range []*ExtraSum{&x.Active, &x.Standby} {
+		num(c, &s.Total)
+		num(c, &s.PendingNs)
 	}
 }
 

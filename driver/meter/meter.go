@@ -22,6 +22,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/joulecloud/joule/settlement/dimension"
 	"github.com/joulecloud/joule/settlement/wire"
 )
 
@@ -31,6 +32,7 @@ type Reading struct {
 	CPUUsec  uint64      // cumulative, of the task's cgroup
 	CPUKnown bool        // false: the counter could not be read, CPUUsec means nothing
 	GPU      *GPUReading // nil: nothing new is known of its GPUs
+	Extra    ExtraReading
 }
 
 // State is what a task is doing, as far as its price goes. The numbers are on
@@ -99,6 +101,8 @@ type Meter struct {
 	Devices   []Device `json:"devices,omitempty"`
 	GPUFromUs uint64   `json:"gpu_from_us,omitempty"`
 	GPUUnread bool     `json:"gpu_unread,omitempty"`
+
+	Extra [dimension.Extras]Extra `json:"extra,omitzero"`
 }
 
 // New returns a meter of a task that holds h.
@@ -199,6 +203,7 @@ func (m *Meter) sum() *Sum {
 func (m *Meter) count(r Reading) {
 	s := m.sum()
 	m.takeGPUs(r.GPU, max(r.MonoNs-m.LastNs, 0), m.LastNs)
+	m.countExtra(r.Extra, uint64(max(r.MonoNs-m.LastNs, 0)))
 	if r.MonoNs >= m.LastNs {
 		s.WallNs += r.MonoNs - m.LastNs
 		m.LastNs = r.MonoNs

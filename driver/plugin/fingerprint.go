@@ -159,6 +159,10 @@ func describe(info *hostapi.HostInfo, err error, last *nomadpb.FingerprintRespon
 	if p := info.Offer; p != nil {
 		for i, nusd := range p.Vector() {
 			set(".price."+dimension.Table[i].Name, money.Number(money.USD, nusd))
+			if i >= dimension.Core {
+				// A constraint `!= true` on this also admits older hosts, which publish neither attribute.
+				flag(".charges."+dimension.Table[i].Name, nusd != 0)
+			}
 		}
 	}
 	gpuAttributes(info.GPU, func(name string, a *nomadpb.Attribute) { fp.Attributes[attrPrefix+name] = a })

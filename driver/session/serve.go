@@ -8,6 +8,7 @@ import (
 
 	"github.com/joulecloud/joule/driver/machine"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+	"github.com/joulecloud/joule/settlement/dimension"
 	"github.com/joulecloud/joule/settlement/wire"
 )
 
@@ -169,7 +170,9 @@ func (st *stream) take(m *joulev1.SessionDown) (useful bool, err error) {
 		if said := m.HeartbeatAck.GetStanding(); said != nil { // else it is as before
 			now := Standing{Refused: said.GetRefused(), Supplier: said.GetSupplier(), Compact: said.GetCompactRecords()}
 			if p := said.GetOffer(); p != nil {
-				now.Offer = new(wire.PricesOf(p.Vector()))
+				prices := p.Vector()
+				now.Offer = new(wire.PricesOf(prices))
+				copy(now.ExtraOffer[:], prices[dimension.Core:])
 			}
 			st.s.host.Standing(now)
 		}

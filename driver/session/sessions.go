@@ -19,6 +19,7 @@ import (
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/api/joule/v1/joulev1connect"
 	"github.com/joulecloud/joule/settlement/client"
+	"github.com/joulecloud/joule/settlement/dimension"
 	"github.com/joulecloud/joule/settlement/reload"
 	"github.com/joulecloud/joule/settlement/wire"
 )
@@ -65,6 +66,8 @@ type Standing struct {
 	Supplier string       // whose host it is; "": a server from before that was told
 	Refused  string       // why it gets no new lease, in plain words; "": it does
 	Compact  bool         // the servers can read compact records
+
+	ExtraOffer [dimension.Extras]int64 // the prices of the extra dimensions, in nUSD
 }
 
 // Outcome is what became of one record. It is final.
@@ -91,6 +94,10 @@ type Grant struct {
 	Resources wire.Resources `json:"resources"`
 	Notes     []string       `json:"-"`                 // for the customer, in plain words
 	Rollout   *Rollout       `json:"rollout,omitempty"` // nil: of no pool, or from a server that says none
+
+	// Metered names the extra dimensions that the lease has a price for. The host reports no
+	// others, so it never sends a server a dimension that the server doesn't know.
+	Metered []string `json:"metered,omitempty"`
 }
 
 // Sessions are a host's sessions to all its servers. All methods are safe for
@@ -315,6 +322,11 @@ func (s *Sessions) OpenLease(ctx context.Context, allocID, task, invocation stri
 			Notes: resp.GetNotes(), Rollout: rollout(resp.GetRollout()),
 		}
 		grant.Prices = wire.PricesOf(p.Vector())
+		for i, nusd := range p.Vector() {
+			if i >= dimension.Core && nusd != 0 {
+				grant.Metered = append(grant.Metered, dimension.Table[i].Name)
+			}
+		}
 		return nil
 	})
 	return grant, err

@@ -165,7 +165,7 @@ func (s *Spool) Put(updates ...Update) error {
 			}
 			if u.Record != nil {
 				r := *u.Record
-				r.Lease, r.Seq, r.Prev, r.Compact = u.Lease, chain.Seq+1, chain.Hash, s.compact.Load()
+				r.Lease, r.Seq, r.Prev, r.Compact = u.Lease, chain.Seq+1, chain.Hash, s.compact.Load() || r.Extra.Known != 0
 				record := wire.AppendRecord(raw[:0], &r)
 				r.Hash = wire.HashRecord(record)
 				chain.Seq, chain.Hash = r.Seq, r.Hash

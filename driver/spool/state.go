@@ -144,7 +144,9 @@ func (l *lease) includesNewest(e *entry) bool {
 // earlier record before it (rules U3, U4). Active totals are those of an epoch.
 func includes(r, earlier *wire.Record) bool {
 	return !earlier.Final && r.Epoch == earlier.Epoch && r.Known == earlier.Known && earlier.Quality&^r.Quality == 0 &&
-		atLeast(r.Active.Vector(), earlier.Active.Vector()) && atLeast(r.Standby.Vector(), earlier.Standby.Vector())
+		earlier.Extra.Known&^r.Extra.Known == 0 &&
+		atLeast(r.Active.With(r.Extra.Active), earlier.Active.With(earlier.Extra.Active)) &&
+		atLeast(r.Standby.With(r.Extra.Standby), earlier.Standby.With(earlier.Extra.Standby))
 }
 
 func atLeast(t, u dimension.Totals) bool {

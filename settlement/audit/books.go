@@ -105,6 +105,10 @@ func (b *books) entry(e *ledger.Entry) {
 		}
 	case *ledger.LeaseOpened:
 		b.opened(e, f)
+	case *ledger.ExtraAgreed:
+		b.extraAgreed(e, f)
+	case *ledger.ExtraUsage:
+		b.extraUsage(e, f)
 	case *ledger.LeaseClosed:
 		b.closed(e, f)
 	case *ledger.DebtWrittenOff:

@@ -27,6 +27,7 @@ type lease struct {
 	billed   ledger.Totals // by it
 	closed   bool
 	touched  bool
+	extra    *extraBooks // nil: it has no price for an extra dimension
 
 	standbyPercent uint8 // of the prices; 0 without a pool
 	// It ended with a charge in JOULE that waits for a rate.
@@ -52,12 +53,16 @@ var (
 // costOf is ⌊Σ usage × price⌋ in nUSD. Standby time has its share of each
 // price, in whole nUSD per hour (rule S3).
 func (l *lease) costOf(u *ledger.Usage) *big.Int {
-	prices := l.Prices.Vector()
-	sum := terms(u.Billed.Vector(), prices)
+	var x extraBooks
+	if l.extra != nil {
+		x = *l.extra
+	}
+	prices := l.Prices.With(x.agreed.Prices)
+	sum := terms(u.Billed.With(x.usage.Billed), prices)
 	for i := range prices {
 		prices[i] = prices[i] * int64(l.standbyPercent) / 100
 	}
-	sum.Add(sum, terms(u.Standby.Vector(), prices))
+	sum.Add(sum, terms(u.Standby.With(x.usage.Standby), prices))
 	return sum.Quo(sum, costDenominator)
 }
 
@@ -118,6 +123,7 @@ func (b *books) usage(e *ledger.Entry) {
 	l.usageSeq, l.billed = u.Seq, u.Billed
 	l.cost = sumOf(l.costOf(u))
 	b.slotTime(e, u)
+	b.checkExtraBounds(e, l.extra)
 	if l.PayIn == ledger.JOULE {
 		// A charge below 1 nJ leaves no transfer, only a remainder.
 		l.lastRate = max(l.lastRate, b.rates.all[b.rates.inForce])

@@ -28,6 +28,9 @@ type Lease struct {
 	FeeNJ       ledger.NJ
 	Conversions []Conversion // by rate, in the order of their first use
 
+	ExtraPrices ledger.ExtraPrices
+	ExtraUsage  ledger.ExtraUsage // the last one
+
 	// What came after the charges, and is in none of the sums above.
 	Corrections []*ledger.CorrectionMade
 	Refunded    int64     // by corrections to the customer less what they took from it, in the payer's currency
@@ -60,6 +63,10 @@ func Fold(entries []ledger.Entry) (*Lease, error) {
 			l.Closed, l.ClosedAt = e.Fact.(*ledger.LeaseClosed), e.Time
 		case ledger.EntryUsage:
 			l.Usage = *e.Usage
+		case ledger.EntryExtraAgreed:
+			l.ExtraPrices = e.Fact.(*ledger.ExtraAgreed).Prices
+		case ledger.EntryExtraUsage:
+			l.ExtraUsage = *e.Fact.(*ledger.ExtraUsage)
 		case ledger.EntryCorrection:
 			l.Corrections = append(l.Corrections, e.Fact.(*ledger.CorrectionMade))
 		case ledger.EntryTransfer:
@@ -158,26 +165,39 @@ type Line struct {
 // Lines spells the cost of the lease's usage out: what it used, and what it was on
 // standby for, where that has a price (rule S3).
 func (l *Lease) Lines() []Line {
-	prices := l.Opened.Prices.Vector()
-	lines := Lines(prices, l.Usage.Billed.Vector())
+	prices := l.Opened.Prices.With(l.ExtraPrices)
+	lines := l.markUnreported(Lines(prices, l.Usage.Billed.With(l.ExtraUsage.Billed)))
 	if l.Member == nil || l.Member.StandbyPercent == 0 {
 		return lines
 	}
 	for i := range prices {
 		prices[i] = prices[i] * int64(l.Member.StandbyPercent) / 100
 	}
-	standby := Lines(prices, l.Usage.Standby.Vector())
+	standby := l.markUnreported(Lines(prices, l.Usage.Standby.With(l.ExtraUsage.Standby)))
 	for i := range standby {
 		standby[i].Dimension = "standby " + standby[i].Dimension
 	}
 	return append(lines, standby...)
 }
 
-// Lines spells the cost of the totals at the prices out, one line a dimension.
+// markUnreported rewrites the lines of extra dimensions that the host never reported, so
+// that they aren't read as measured zeros (rule U4).
+func (l *Lease) markUnreported(lines []Line) []Line {
+	for i := dimension.Core; i < len(lines); i++ {
+		if !l.ExtraUsage.Known.Has(slices.Index(dimension.Names(), lines[i].Dimension) - dimension.Core) {
+			lines[i].Arithmetic = "not reported by the host, so not billed"
+		}
+	}
+	return lines
+}
+
+// Lines returns a line for each core dimension, and for each extra one that has a price.
 func Lines(p dimension.Prices, t dimension.Totals) []Line {
 	var lines []Line
 	for i := range dimension.Table {
-		lines = append(lines, line(&dimension.Table[i], t[i], p[i]))
+		if i < dimension.Core || p[i] != 0 {
+			lines = append(lines, line(&dimension.Table[i], t[i], p[i]))
+		}
 	}
 	return lines
 }
@@ -185,9 +205,13 @@ func Lines(p dimension.Prices, t dimension.Totals) []Line {
 func line(d *dimension.Dimension, quantity uint64, price int64) Line {
 	n := new(big.Int).Mul(new(big.Int).SetUint64(quantity), big.NewInt(price))
 	cost := new(big.Rat).SetFrac(n, new(big.Int).SetUint64(d.Unit.PerPrice))
+	per := "h"
+	if d.Unit.Counter {
+		per = d.Item
+	}
 	return Line{
 		Dimension: d.Name, Quantity: quantity, Unit: d.Unit.Symbol, Price: ledger.NUSD(price), NUSD: cost,
-		Arithmetic: fmt.Sprintf("%d %s × %d nUSD/h ÷ %s = %s nUSD", quantity, d.Unit.Symbol, price, d.Unit.Divisor, Decimal(cost)),
+		Arithmetic: fmt.Sprintf("%d %s × %d nUSD/%s ÷ %s = %s nUSD", quantity, d.Unit.Symbol, price, per, d.Unit.Divisor, Decimal(cost)),
 	}
 }
 

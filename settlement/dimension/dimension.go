@@ -12,6 +12,16 @@ import (
 // places in records, commands and snapshots.
 const Core = Memory + 1
 
+// Extras is how many dimensions follow the core ones. An extra dimension is metered and
+// stored only for leases whose offer has a price for it.
+//
+// A new one needs its row, a field in the API's Prices and Totals, a probe in
+// driver/hostd/probes.go, and a field in terraform/provider/prices.go.
+const Extras = Count - Core
+
+// Extra returns the row of extra dimension i, counted from 0.
+func Extra(i int) *Dimension { return &Table[Core+i] }
+
 // Dimension is one thing that has a price.
 type Dimension struct {
 	Name  string // in flags, max_price, Nomad's attributes and bills
@@ -21,7 +31,30 @@ type Dimension struct {
 	Bound string // the name of the bound on a host's claims (rule U6)
 
 	// Grain is how many units of the granted resource make one Item, such as 1000 millicores.
+	// Only core dimensions have it.
 	Grain int64
+
+	// The rest is for extra dimensions. The ledger's results depend on these numbers, so they
+	// never change after a release.
+
+	Kinds     Kinds
+	MaxPerMs  uint64 // the most usage that is billed per millisecond of billed time (rule U6)
+	HoldPerMs uint64 // the usage per millisecond that a hold provides for (rule M5)
+	LimitKey  string // the key of a task's config that lowers MaxPerMs; "": none
+}
+
+// Kinds are the kinds of the ledger's commands whose last extra dimension is this one. They
+// are new numbers, so such commands are refused until every server knows the dimension.
+type Kinds struct {
+	Offer, Lease, Batch uint16
+}
+
+// PriceUnit completes "USD per": "hour", or the Item of a counter.
+func (d *Dimension) PriceUnit() string {
+	if d.Unit.Counter {
+		return d.Item
+	}
+	return "hour"
 }
 
 // Unit is what usage is counted in.
@@ -29,6 +62,7 @@ type Unit struct {
 	Symbol   string
 	PerPrice uint64 // how much usage costs exactly the price
 	Divisor  string // PerPrice as a bill spells it out
+	Counter  bool   // usage is an amount, priced per Item; otherwise a level times time, priced per hour
 }
 
 // PerPriceMultiple is a multiple of every PerPrice: a denominator for exact sums of costs.
@@ -57,11 +91,13 @@ type Prices [Count]int64
 // Totals holds usage for each dimension, in its Unit.
 type Totals [Count]uint64
 
-// String lists the totals: "wall 5 ms, cpu 3 ms, ...".
+// String lists the totals: "wall 5 ms, cpu 3 ms, ...". It omits extra dimensions without usage.
 func (t Totals) String() string {
 	var parts []string
 	for i, d := range Table {
-		parts = append(parts, fmt.Sprintf("%s %d %s", d.Total, t[i], d.Unit.Symbol))
+		if i < Core || t[i] != 0 {
+			parts = append(parts, fmt.Sprintf("%s %d %s", d.Total, t[i], d.Unit.Symbol))
+		}
 	}
 	return strings.Join(parts, ", ")
 }

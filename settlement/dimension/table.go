@@ -10,6 +10,9 @@ const (
 	Count // how many dimensions there are
 )
 
+// LastKind is the highest command kind that a row of Table takes.
+const LastKind = 0
+
 // Table describes every dimension.
 var Table = [Count]Dimension{
 	Base:   {Name: "base", Item: "task", Total: "wall", Unit: millis, Bound: "witnessed", Grain: 1},

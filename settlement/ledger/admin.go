@@ -1,6 +1,10 @@
 package ledger
 
-import "math"
+import (
+	"math"
+
+	"github.com/joulecloud/joule/settlement/dimension"
+)
 
 // Each command checks in this order: its fields as they are declared, then
 // what they refer to, then whether a name is taken, then money. Nothing is
@@ -52,9 +56,13 @@ type SetOffer struct {
 	Host           string
 	Prices         Prices
 	StandbyPercent uint8 // of the prices, for time on standby (rule S3)
+	Extra          ExtraChanges
 }
 
 func (c *SetOffer) Kind() CommandKind {
+	if n := width(c.Extra[:]); n > 0 {
+		return CommandKind(dimension.Extra(n - 1).Kinds.Offer)
+	}
 	if c.StandbyPercent > 0 {
 		return KindSetStandbyOffer
 	}
@@ -65,6 +73,17 @@ func (c *SetOffer) Fields(f *Fields) {
 	kind := c.Kind() // before the field that decides it is read
 	f.Text("host", &c.Host)
 	f.Prices("prices", &c.Prices)
+	if n := width(c.Extra[:]); n > 0 {
+		Num(f, "standby_percent", &c.StandbyPercent)
+		at := f.offset()
+		for i := range n {
+			f.Bool("extra.set", &c.Extra[i].Set)
+			Num(f, "extra.price", &c.Extra[i].Price)
+		}
+		if c.Kind() != kind {
+			f.fail("extra", at, "lacks the dimension of its kind")
+		}
+	}
 	if kind == KindSetStandbyOffer {
 		at := f.offset()
 		if Num(f, "standby_percent", &c.StandbyPercent); c.StandbyPercent == 0 {
@@ -275,7 +294,7 @@ func (l *Ledger) enrollHost(c *EnrollHost) Result {
 func (l *Ledger) setOffer(c *SetOffer) Result {
 	var ck check
 	ck.name("host", c.Host)
-	ck.prices("prices", c.Prices.Vector())
+	ck.prices("prices", c.Prices.With(c.Extra.applyTo(ExtraPrices{})))
 	ck.within("standby_percent", uint64(c.StandbyPercent), 0, 100)
 	if res, ok := ck.result(); !ok {
 		return res
@@ -292,6 +311,9 @@ func (l *Ledger) setOffer(c *SetOffer) Result {
 	l.note(&OfferSet{Host: id, Prices: c.Prices})
 	if c.StandbyPercent > 0 {
 		l.note(&StandbyOffered{Host: id, Percent: c.StandbyPercent})
+	}
+	if h.extraOffer = c.Extra.applyTo(h.extraOffer); h.extraOffer != (ExtraPrices{}) {
+		l.note(&ExtraOffered{Host: id, Prices: h.extraOffer})
 	}
 	return Result{}
 }

@@ -35,6 +35,7 @@ func (l *Ledger) Capture() *Capture {
 		jobNames:    l.jobNames.capture(),
 		leases:      l.leases.capture(),
 		leaseTerms:  l.leaseTerms.capture(),
+		extras:      l.extras.capture(),
 		pools:       l.pools.capture(),
 		slots:       l.slots.capture(),
 		tenures:     l.tenures.capture(),
@@ -62,6 +63,7 @@ func (l *Ledger) Release(*Capture) {
 	l.jobNames.release()
 	l.leases.release()
 	l.leaseTerms.release()
+	l.extras.release()
 	l.pools.release()
 	l.slots.release()
 	l.tenures.release()

@@ -82,9 +82,27 @@ func (c *check) currency(field string, v Currency) {
 func (c *check) prices(field string, p dimension.Prices) {
 	for i, price := range p {
 		if d := &dimension.Table[i]; price < 0 || NUSD(price) > PriceMax {
-			c.failf("%s.%s must be 0 to %d nUSD per hour, got %d", field, d.Name, PriceMax, price)
+			c.failf("%s.%s must be 0 to %d nUSD per %s, got %d", field, d.Name, PriceMax, d.PriceUnit(), price)
 		}
 	}
+}
+
+// checkMaxPrices refuses an offer that is above the job's max_price. A job that limits any
+// price pays only for the extra dimensions that it names: otherwise a host could get around
+// its limits with a dimension that didn't exist when the job was written.
+func checkMaxPrices(host string, offer, limits dimension.Prices) (Result, bool) {
+	for i, price := range offer {
+		d, limit := &dimension.Table[i], limits[i]
+		if limit != 0 && price > limit {
+			return refuse(CodeTooDear, "host %q asks %s per %s of %s, the job's max_price is %s",
+				host, money(price, USD), d.PriceUnit(), d.Name, money(limit, USD)), false
+		}
+		if i >= dimension.Core && price != 0 && limit == 0 && limits != (dimension.Prices{}) {
+			return refuse(CodeTooDear, "host %q asks %s per %s of %s, which the job's max_price doesn't name: add %[4]s to it",
+				host, money(price, USD), d.PriceUnit(), d.Name), false
+		}
+	}
+	return Result{}, true
 }
 
 func (c *check) resources(r *Resources) {

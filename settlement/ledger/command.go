@@ -1,5 +1,7 @@
 package ledger
 
+import "github.com/joulecloud/joule/settlement/dimension"
+
 // Command is one of the types in the table below. The numbers given by Kind are
 // replicated: append only, never reuse; an unknown one stops the server
 // ("upgrade this node").
@@ -67,11 +69,20 @@ const (
 	KindWriteOff          CommandKind = 51
 	KindConfirmBatch      CommandKind = 52
 
-	KindLast = KindConfirmBatch // that this version knows
+	// KindLast is the highest kind that this version knows; a new command takes the next.
+	// Each extra dimension has three kinds, which dimension.Table names.
+	KindLast = max(KindConfirmBatch, dimension.LastKind)
 )
 
 // OfUsage says whether commands of the kind are usage batches.
-func (k CommandKind) OfUsage() bool { return k == KindUsageBatch || k == KindCompactBatch }
+func (k CommandKind) OfUsage() bool {
+	for i := range dimension.Extras {
+		if k == CommandKind(dimension.Extra(i).Kinds.Batch) {
+			return true
+		}
+	}
+	return k == KindUsageBatch || k == KindCompactBatch
+}
 
 // Envelope is a command with its idempotency key (rule M7). The key is 1 to
 // KeyBytesMax bytes for every command but four that have none: UsageBatch, whose
@@ -95,7 +106,7 @@ type commandType struct {
 var commands [KindLast + 1]commandType
 
 func init() {
-	commands = [...]commandType{
+	commands = [KindLast + 1]commandType{
 		KindCreateCustomer: keyed((*Ledger).createCustomer),
 		KindCreateSupplier: keyed((*Ledger).createSupplier),
 		KindEnrollHost:     keyed((*Ledger).enrollHost),
@@ -150,6 +161,7 @@ func init() {
 		KindWriteOff:          keyed((*Ledger).writeOff),
 		KindConfirmBatch:      keyed((*Ledger).confirmBatch),
 	}
+	registerExtraCommands()
 }
 
 // keyed is a command that do carries out, once per key (rule M7).
@@ -187,10 +199,12 @@ func (t commandType) from(create func() Command) commandType {
 
 // typeOf returns what there is to know of a command; nothing of none.
 func typeOf(cmd Command) *commandType {
-	if cmd == nil || cmd.Kind() > KindLast {
-		return &commands[0]
+	if cmd != nil {
+		if kind := cmd.Kind(); kind <= KindLast {
+			return &commands[kind]
+		}
 	}
-	return &commands[cmd.Kind()]
+	return &commands[0]
 }
 
 // NewCommand returns the least command of a kind, to read one into; nil if this

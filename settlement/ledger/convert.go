@@ -9,7 +9,7 @@ const convertMax = 4096
 // charge moves what the lease owes out of its hold, as far as the hold goes,
 // and converts it (rules M3, M4). What the hold does not cover stays owed.
 func (l *Ledger) charge(id LeaseID, le *LeaseRow) (charged NUSD) {
-	amount := min(le.owed(), le.HeldNUSD)
+	amount := min(l.owed(id, le), le.HeldNUSD)
 	if le.PayIn == JOULE {
 		if l.pause != PauseNone {
 			l.deferCharge(id, le, amount)
@@ -177,7 +177,7 @@ func (l *Ledger) convertWaiting(id LeaseID, le *LeaseRow, have int64) {
 
 // settle makes up for a charge that was deferred.
 func (l *Ledger) settle(id LeaseID, le *LeaseRow) {
-	l.raise(id, le, le.owed())
+	l.raise(id, le, l.owed(id, le))
 	l.charge(id, le)
 	if le.Reason != CloseNone {
 		l.release(id, le)

@@ -47,6 +47,9 @@ const (
 	EntryOvertime        EntryKind = 38
 	EntryPoolOpened      EntryKind = 39
 	EntryWriteOff        EntryKind = 40
+	EntryExtraOffer      EntryKind = 41
+	EntryExtraAgreed     EntryKind = 42
+	EntryExtraUsage      EntryKind = 43
 )
 
 // Reason is why a transfer was made. Replicated: append only.
@@ -177,6 +180,9 @@ var facts = [...]func() Fact{
 	EntryOvertime:        factOf[OvertimeGranted],
 	EntryPoolOpened:      factOf[PoolOpened],
 	EntryWriteOff:        factOf[DebtWrittenOff],
+	EntryExtraOffer:      factOf[ExtraOffered],
+	EntryExtraAgreed:     factOf[ExtraAgreed],
+	EntryExtraUsage:      factOf[ExtraUsage],
 }
 
 func factOf[F any, P interface {

@@ -23,13 +23,14 @@ func (l *Ledger) minimumMs(sliceMs uint32) uint32 {
 
 // minimum is what a lease must hold to run on, beyond what it owes.
 func (l *Ledger) minimum(id LeaseID, le *LeaseRow) NUSD {
-	return le.mostFor(l.minimumMs(l.leaseTerms.get(int(id)).sliceMs))
+	return le.mostFor(l.extraOf(id), l.minimumMs(l.leaseTerms.get(int(id)).sliceMs))
 }
 
-// mostFor is the most that the lease can cost in a time.
-func (le *LeaseRow) mostFor(ms uint32) NUSD {
+// mostFor is what a hold sets aside for a time: the most that the core dimensions can
+// cost, and a provision for the extra ones.
+func (le *LeaseRow) mostFor(extra *ExtraLease, ms uint32) NUSD {
 	if most, ok := sliceCost(ms, le.Resources, &le.Prices); ok {
-		return most
+		return plus(most, extra.holdFor(ms))
 	}
 	return math.MaxInt64
 }
@@ -50,7 +51,7 @@ func (l *Ledger) refill(id LeaseID, le *LeaseRow, owed, ahead NUSD) {
 
 // coverOwed raises a hold to what its lease owes, and no further.
 func (l *Ledger) coverOwed(id LeaseID, le *LeaseRow) {
-	owed := le.owed()
+	owed := l.owed(id, le)
 	l.reclaim(id, le, owed)
 	l.raise(id, le, owed)
 }
@@ -104,13 +105,13 @@ func (l *Ledger) surplusOf(id LeaseID, le *LeaseRow) (surplus, bool) {
 	if le.HeldNUSD <= minimum {
 		return surplus{}, false
 	}
-	owed := le.owed()
+	owed := l.owed(id, le)
 	if owed > 0 && !le.Deferred || le.HeldNUSD-owed > plus(le.Slice, le.Slice) {
 		return surplus{}, false
 	}
 	age := uint64(l.now - le.Opened)
 	unreported := age - min(age, le.Billed.WallMs+le.Standby.WallMs)
-	keep := plus(plus(owed, minimum), le.mostFor(uint32(min(unreported, SliceMsMax))))
+	keep := plus(plus(owed, minimum), le.mostFor(l.extraOf(id), uint32(min(unreported, SliceMsMax))))
 	s := surplus{lease: id, nusd: le.HeldNUSD - keep, funds: le.Hold - l.inPayIn(le, keep)}
 	return s, s.nusd > 0 && s.funds > 0
 }

@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	"github.com/joulecloud/joule/settlement/dimension"
 )
 
 func TestIDSetIsAnOrderedSet(t *testing.T) {
@@ -374,10 +376,10 @@ func TestRestoreRefusesWhatNoLedgerCanBe(t *testing.T) {
 func TestCaptureKnowsEveryField(t *testing.T) {
 	followsFromTheRest := []string{"seed", "customerNames", "namespaces", "supplierNames", "hostNames", "hostKeys",
 		"jobs", "jobIndex", "leaseIndex", "pending", "deferred", "lists", "running", "payouts", "lent", "credited", "refusals", "entries", "usages", "records", "taken", "touched", "scratch", "input",
-		"corrected", "depositsMoved", "poolIndex", "deviceIndex", "takenFrom", "offenceIndex", "evidenceUsed", "unbondingsOf", "finesOf", "due"}
+		"corrected", "depositsMoved", "poolIndex", "deviceIndex", "takenFrom", "offenceIndex", "evidenceUsed", "unbondingsOf", "finesOf", "due", "extraRows", "hasExtra"}
 	captured := []string{"now", "revised", "losses", "policy", "rates", "texts", "accounts", "withdrawing", "escrow", "customers", "suppliers", "hosts",
 		"jobNames", "leases", "leaseTerms", "keys", "turned", "refused", "entryCount", "inForce", "pause", "pauseSince", "override", "convertNext",
-		"pools", "slots", "tenures", "members", "devices", "handovers", "withdrawals", "corrections", "unbondings", "fines", "offences", "marks"}
+		"pools", "slots", "tenures", "members", "devices", "handovers", "withdrawals", "corrections", "unbondings", "fines", "offences", "marks", "extras"}
 	typ := reflect.TypeFor[Ledger]()
 	for i := range typ.NumField() {
 		name := typ.Field(i).Name
@@ -391,7 +393,7 @@ func TestCaptureKnowsEveryField(t *testing.T) {
 // look at them, and fill cache lines as they were laid out to.
 func TestRowsAreLaidOut(t *testing.T) {
 	for typ, size := range map[reflect.Type]uintptr{
-		reflect.TypeFor[account](): 16, reflect.TypeFor[customer](): 24, reflect.TypeFor[supplier](): 32, reflect.TypeFor[host](): 88,
+		reflect.TypeFor[account](): 16, reflect.TypeFor[customer](): 24, reflect.TypeFor[supplier](): 32, reflect.TypeFor[host](): 88 + 8*dimension.Extras,
 		reflect.TypeFor[job](): 16, reflect.TypeFor[jobName](): 16, reflect.TypeFor[LeaseRow](): 5 * 64, reflect.TypeFor[leaseTerms](): 32,
 		reflect.TypeFor[keyRow](): 64,
 	} {

@@ -10,6 +10,15 @@ func (l *Ledger) inputOf(cmd Command) InputHash {
 	if c, ok := cmd.(*BookOnce); ok && c.Kind() == KindBookCorrection {
 		cmd = c.Command // under whose key it may have been made by an older version
 	}
+	if c, ok := cmd.(*OpenLease); ok && c.Extra != (ExtraLimits{}) {
+		// Servers pass MaxPerMs only while the offer prices the dimension. A repeat must match
+		// the first request even if the offer has changed in between.
+		same := *c
+		for i := range same.Extra {
+			same.Extra[i].MaxPerMs = 0
+		}
+		cmd = &same
+	}
 	l.input.hashed = true
 	return l.input.hash(cmd)
 }

@@ -91,9 +91,13 @@ type OpenLease struct {
 	Budget     NUSD     // for the whole job; 0: none
 	Slots      uint16   // that the group's pool is to have; 0: no pool, the lease is its own slot
 	Devices    []string // UUIDs of the GPUs, or parts of them, that the task gets, as far as they are known
+	Extra      ExtraLimits
 }
 
 func (c *OpenLease) Kind() CommandKind {
+	if n := width(c.Extra[:]); n > 0 {
+		return CommandKind(dimension.Extra(n - 1).Kinds.Lease)
+	}
 	if c.Slots > 0 || len(c.Devices) > 0 {
 		return KindOpenLeaseMore
 	}
@@ -112,6 +116,18 @@ func (c *OpenLease) Fields(f *Fields) {
 	f.Resources("resources", &c.Resources)
 	f.Prices("max_prices", &c.MaxPrices)
 	Num(f, "budget", &c.Budget)
+	if n := width(c.Extra[:]); n > 0 {
+		Num(f, "slots", &c.Slots)
+		f.Texts("devices", &c.Devices)
+		at := f.offset()
+		for i := range n {
+			Num(f, "extra.max_price", &c.Extra[i].MaxPrice)
+			Num(f, "extra.max_per_ms", &c.Extra[i].MaxPerMs)
+		}
+		if c.Kind() != kind {
+			f.fail("extra", at, "lacks the dimension of its kind")
+		}
+	}
 	if kind == KindOpenLeaseMore {
 		at := f.offset()
 		Num(f, "slots", &c.Slots)
@@ -251,7 +267,7 @@ func (l *Ledger) openLease(c *OpenLease) Result {
 	if res, ok := l.checkDevices(hostID, c.Devices); !ok {
 		return res
 	}
-	if res, ok := checkMaxPrices(c.Host, h.offer.Vector(), c.MaxPrices.Vector()); !ok {
+	if res, ok := checkMaxPrices(c.Host, h.offer.With(h.extraOffer), c.MaxPrices.With(c.Extra.maxPrices())); !ok {
 		return res
 	}
 	slice, ok := sliceCost(l.policy.SliceMs, c.Resources, &h.offer)
@@ -266,9 +282,11 @@ func (l *Ledger) openLease(c *OpenLease) Result {
 	if res, ok := l.staked(h.supplier, value); !ok {
 		return res
 	}
+	extra := newExtra(h.extraOffer, c.Extra)
+	slice = plus(slice, extra.holdFor(l.policy.SliceMs))
 	row := LeaseRow{Host: hostID, Customer: cust, Opened: l.now, Prices: h.offer, Resources: c.Resources,
 		FeePPM: l.policy.FeePPM, Slice: slice, Budget: c.Budget, PayIn: l.customers.get(int(cust)).payIn}
-	if res, ok := l.checkFirstSlice(&row, c.Job); !ok {
+	if res, ok := l.checkFirstSlice(&row, extra, c.Job); !ok {
 		return res
 	}
 
@@ -283,6 +301,11 @@ func (l *Ledger) openLease(c *OpenLease) Result {
 	l.note(&LeaseOpened{ID: id, Customer: cust, Host: hostID,
 		Job: c.Job, Group: c.Group, Task: c.Task, Alloc: c.Alloc, Invocation: c.Invocation,
 		Prices: le.Prices, Resources: le.Resources, FeePPM: le.FeePPM, SliceMs: terms.sliceMs, PayIn: le.PayIn, Budget: le.Budget})
+	if extra != nil {
+		extra.Lease = id
+		l.addExtra(extra)
+		l.note(&extra.ExtraAgreed)
+	}
 	if len(c.Devices) > 0 {
 		l.takeDevices(id, c.Devices)
 	}
@@ -292,18 +315,6 @@ func (l *Ledger) openLease(c *OpenLease) Result {
 	l.refill(id, le, 0, slice)
 	l.leaseTerms.edit(int(id)).firstHold = le.Hold
 	return l.granted(id, le.Hold)
-}
-
-// checkMaxPrices refuses an offer that is above the job's max_price.
-func checkMaxPrices(host string, offer, limits dimension.Prices) (Result, bool) {
-	for i, price := range offer {
-		d, limit := &dimension.Table[i], limits[i]
-		if limit != 0 && price > limit {
-			return refuse(CodeTooDear, "host %q asks %s per hour of %s, the job's max_price is %s",
-				host, money(price, USD), d.Name, money(limit, USD)), false
-		}
-	}
-	return Result{}, true
 }
 
 func (c *OpenLease) validate() (Result, bool) {
@@ -316,7 +327,7 @@ func (c *OpenLease) validate() (Result, bool) {
 		ck.text(f.field, f.value, NomadNameBytesMax)
 	}
 	ck.resources(&c.Resources)
-	ck.prices("max_prices", c.MaxPrices.Vector())
+	ck.prices("max_prices", c.MaxPrices.With(c.Extra.maxPrices()))
 	if c.Budget < 0 {
 		ck.failf("budget must be 0 (none) or above, got %d", c.Budget)
 	}
@@ -331,13 +342,13 @@ func (l *Ledger) Lacks(id LeaseID) string {
 	if !ok {
 		return ""
 	}
-	res, _ := l.checkFirstSlice(le, l.jobName(le.Job))
+	res, _ := l.checkFirstSlice(le, l.extraOf(id), l.jobName(le.Job))
 	return res.Msg
 }
 
 // checkFirstSlice says whether budget and balance allow the smallest first hold of a
 // new lease on the terms of le.
-func (l *Ledger) checkFirstSlice(le *LeaseRow, name string) (Result, bool) {
+func (l *Ledger) checkFirstSlice(le *LeaseRow, extra *ExtraLease, name string) (Result, bool) {
 	if res, ok := l.checkNoDebt(le.Customer); !ok {
 		return res, false
 	}
@@ -347,7 +358,7 @@ func (l *Ledger) checkFirstSlice(le *LeaseRow, name string) (Result, bool) {
 		fresh.Job, sums = uint32(i), *l.jobs.get(i)
 	}
 	ms := l.minimumMs(l.policy.SliceMs)
-	need := le.mostFor(ms)
+	need := le.mostFor(extra, ms)
 	switch _, left := l.findSurplus(0, &fresh, need); {
 	case left.budget > 0:
 		return refuse(CodeInsufficient, "job %q has %s left of its budget of %s, the first %s slice of this task needs %s",
@@ -439,7 +450,7 @@ func (l *Ledger) topUpLease(c *TopUpLease) Result {
 	if le.Reason != CloseNone {
 		return refuse(CodeClosed, "lease %d has ended", c.Lease)
 	}
-	want, _, ok := u128{lo: uint64(le.owed())}.addMul(uint64(le.Slice), uint64(c.Slices)).div(1)
+	want, _, ok := u128{lo: uint64(l.owed(c.Lease, le))}.addMul(uint64(le.Slice), uint64(c.Slices)).div(1)
 	if !ok {
 		return refuse(CodeOverflow, "%d slices of lease %d cost more than %s", c.Slices, c.Lease, money(math.MaxInt64, USD))
 	}
@@ -534,8 +545,11 @@ func (j *job) room(budget NUSD) NUSD {
 	return max(0, budget-j.charged-j.held)
 }
 
-// cost is the exact cost so far, rounded down (rules M3, S3).
-func (le *LeaseRow) cost() NUSD {
+// costOf is a lease's exact cost so far, rounded down (rules M3, S3).
+func (l *Ledger) costOf(id LeaseID, le *LeaseRow) NUSD {
+	if l.hasExtra.has(uint64(id)) {
+		return l.extraOf(id).cost(le)
+	}
 	if le.StandbyPercent == 0 {
 		return cost(&le.Billed, &le.Prices)
 	}
@@ -544,7 +558,7 @@ func (le *LeaseRow) cost() NUSD {
 }
 
 // owed is the cost that has not been charged yet.
-func (le *LeaseRow) owed() NUSD { return le.cost() - le.Charged }
+func (l *Ledger) owed(id LeaseID, le *LeaseRow) NUSD { return l.costOf(id, le) - le.Charged }
 
 // inPayIn is what covers a charge of an amount of USD in the customer's
 // currency, at the rate in force.

@@ -47,6 +47,10 @@ type Ledger struct {
 	lists      leaseLists
 	running    runningLeases
 
+	extras    wide[ExtraLease]
+	extraRows map[LeaseID]uint32 // rows of extras; never ranged over
+	hasExtra  idSet              // the keys of extraRows, faster to test for every record
+
 	pools     narrow[pool]
 	poolIndex index
 	slots     narrow[Slot]
@@ -112,6 +116,7 @@ type supplier struct {
 type host struct {
 	texts      textRef // name
 	offer      Prices
+	extraOffer ExtraPrices
 	publicKey  [32]byte
 	supplier   SupplierID
 	openLeases uint32
@@ -159,6 +164,7 @@ func empty() *Ledger {
 		seed:      maphash.MakeSeed(),
 		corrected: make(map[LeaseID]corrected),
 
+		extraRows:     make(map[LeaseID]uint32),
 		depositsMoved: make(map[uint64]int64),
 		takenFrom:     make(map[LeaseID][]Time),
 		unbondingsOf:  make(map[SupplierID][]UnbondingID),

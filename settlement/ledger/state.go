@@ -50,6 +50,9 @@ type State struct {
 
 	Turned  Time               // when refusals were last forgotten; 0: never
 	Refused [2]Table[KeyState] // refused since then, and before; without those among Keys
+
+	ExtraOffers []ExtraOffered
+	ExtraLeases Table[ExtraLease]
 }
 
 // Fields lists all that is not in a table.
@@ -235,6 +238,7 @@ func (k *KeyState) Fields(f *Fields) {
 func (l *Ledger) State() *State {
 	st := &State{Now: l.now, EntryCount: l.entryCount, Policy: l.policy, Revised: l.revised, Rates: append([]Rate(nil), l.rates...)}
 	l.stateOfTables(st)
+	l.stateOfExtras(st)
 	st.Balances = tableOf(&l.accounts, func(_ int, a *account, balance *int64) { *balance = a.balance })
 	st.Customers = tableOf(&l.customers, func(_ int, c *customer, out *CustomerState) {
 		*out = CustomerState{Name: l.texts.text(c.texts, 0), Namespace: l.texts.text(c.texts, 1), PayIn: c.payIn, First: c.first, Owed: c.owed}

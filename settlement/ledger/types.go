@@ -72,7 +72,7 @@ const (
 )
 
 // Prices are what a host asks (an offer) or a lease pays: nUSD per hour of
-// each dimension (rule M3).
+// each core dimension (rule M3).
 type Prices struct {
 	Base   NUSD // per task
 	CPU    NUSD // per core, as used
@@ -156,4 +156,6 @@ type Record struct {
 	Quality     Quality
 
 	Compact bool // how it was written, and so what Hash is: see package wire
+
+	Extra ExtraClaim // a record that knows any extra dimension is compact
 }

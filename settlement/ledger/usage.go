@@ -1,5 +1,7 @@
 package ledger
 
+import "github.com/joulecloud/joule/settlement/dimension"
+
 // Bounds on claims (rule U6) allow for what an honest host may be ahead of the
 // ledger:
 //
@@ -27,15 +29,38 @@ type UsageBatch struct {
 	Signature [64]byte
 }
 
-// Kind implements Command. Servers of earlier versions can't read compact records, so
-// that batches which have any are of a kind of their own.
-func (b *UsageBatch) Kind() CommandKind {
-	for i := range b.Records {
-		if b.Records[i].Compact {
-			return KindCompactBatch
-		}
+// Kind implements Command. It depends on the newest form among the records, because older
+// servers can't read newer forms.
+func (b *UsageBatch) Kind() CommandKind { return BatchKind(b.Compact(), b.ExtraWidth()) }
+
+// BatchKind is the kind of a batch with these results of Compact and ExtraWidth.
+func BatchKind(compact bool, extraWidth int) CommandKind {
+	switch {
+	case extraWidth > 0:
+		return CommandKind(dimension.Extra(extraWidth - 1).Kinds.Batch)
+	case compact:
+		return KindCompactBatch
 	}
 	return KindUsageBatch
+}
+
+// Compact reports whether any record is compact.
+func (b *UsageBatch) Compact() bool {
+	for i := range b.Records {
+		if b.Records[i].Compact {
+			return true
+		}
+	}
+	return false
+}
+
+// ExtraWidth is the number of extra dimensions up to the last one that any record knows.
+func (b *UsageBatch) ExtraWidth() int {
+	var known ExtraKnown
+	for i := range b.Records {
+		known |= b.Records[i].Extra.Known
+	}
+	return min(known.Width(), dimension.Extras)
 }
 
 // Fields lists nothing: a batch travels as its host signed it, see package wire.
@@ -72,7 +97,7 @@ func (u *Usage) Fields(f *Fields) {
 // Bound names a bound of rule U6 that cut a claim. Replicated bits.
 type Bound uint8
 
-// The bounds.
+// The bounds of the core dimensions. Bit i belongs to row i of dimension.Table.
 const (
 	BoundWitnessed Bound = 1 << 0 // wall ≤ ledger time since the lease opened
 	BoundCores     Bound = 1 << 1 // cpu ≤ cores × wall
@@ -245,11 +270,14 @@ func (l *Ledger) accept(r *Record, le *LeaseRow) (charged NUSD) {
 	if le.Resources.GPUs > 0 && len(l.takenFrom) > 0 {
 		l.cutDevices(id, le)
 	}
+	if l.hasExtra.has(uint64(id)) {
+		l.acceptExtra(r, le)
+	}
 
 	*l.emitUsage() = Usage{Lease: id, Seq: r.Seq, Billed: le.Billed, Standby: le.Standby,
 		Refused: le.refused(), Bounds: le.Bounds, Known: r.Known, Quality: le.Quality, Final: r.Final}
 
-	owed := le.owed()
+	owed := l.owed(id, le)
 	if r.Final || le.Stop != CloseNone {
 		// Nothing is set aside for a task that is not to run on.
 		l.coverOwed(id, le)
@@ -274,7 +302,7 @@ func (l *Ledger) accept(r *Record, le *LeaseRow) (charged NUSD) {
 // once there is a rate again, and its hold has the minimum. A whole slice is tried
 // first, because that needs nothing but the row.
 func (l *Ledger) goesOn(id LeaseID, le *LeaseRow) bool {
-	owed := le.owed()
+	owed := l.owed(id, le)
 	return (owed == 0 || le.Deferred) &&
 		(l.covers(le, int64(plus(owed, le.Slice))) || l.covers(le, int64(plus(owed, l.minimum(id, le)))))
 }

@@ -15,6 +15,15 @@ func (p Prices) Vector() dimension.Prices {
 	return dimension.Prices{int64(p.Base), int64(p.CPU), int64(p.GPU), int64(p.Memory)}
 }
 
+// With returns the core and the extra prices by dimension.
+func (p Prices) With(extra ExtraPrices) dimension.Prices {
+	v := p.Vector()
+	for i, price := range extra {
+		v[dimension.Core+i] = int64(price)
+	}
+	return v
+}
+
 // PricesOf returns the prices of the core dimensions.
 func PricesOf(v dimension.Prices) Prices {
 	return Prices{NUSD(v[dimension.Base]), NUSD(v[dimension.CPU]), NUSD(v[dimension.GPU]), NUSD(v[dimension.Memory])}
@@ -23,6 +32,13 @@ func PricesOf(v dimension.Prices) Prices {
 // Vector returns the totals by dimension.
 func (t Totals) Vector() dimension.Totals {
 	return dimension.Totals{t.WallMs, t.CPUMs, t.GPUMs, t.MemoryMiBMs}
+}
+
+// With returns the core and the extra totals by dimension.
+func (t Totals) With(extra ExtraTotals) dimension.Totals {
+	v := t.Vector()
+	copy(v[dimension.Core:], extra[:])
+	return v
 }
 
 // Vector returns the resources by core dimension, as dimension.Granted does.

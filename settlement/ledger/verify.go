@@ -126,7 +126,7 @@ func (l *Ledger) verifyAccounts() error {
 }
 
 func (l *Ledger) verifyLease(id LeaseID, le *LeaseRow) error {
-	full := le.cost()
+	full := l.costOf(id, le)
 	switch {
 	case le.Charged > full:
 		return fmt.Errorf("charged %d of a cost of %d", le.Charged, full)

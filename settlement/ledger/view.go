@@ -67,6 +67,7 @@ type Host struct {
 	Class      Class
 	PublicKey  [32]byte
 	Offer      Prices
+	ExtraOffer ExtraPrices
 	HasOffer   bool
 	OpenLeases uint32
 	Retired    bool
@@ -132,6 +133,9 @@ type Lease struct {
 	Bounds   Bound
 	Known    Known // of the last record
 	Quality  Quality
+
+	ExtraPrices ExtraPrices
+	ExtraUsage  ExtraUsage
 
 	Hold            int64  // in PayIn
 	CostNUSD        NUSD   // ⌊exact cost⌋ of Billed; above ChargedNUSD where funds lacked
@@ -227,7 +231,7 @@ func (l *Ledger) HostByID(id HostID) (Host, bool) {
 		return Host{}, false
 	}
 	return Host{ID: id, Name: l.hostName(id), Supplier: h.supplier, Class: h.class, PublicKey: h.publicKey,
-		Offer: h.offer, HasOffer: h.hasOffer, OpenLeases: h.openLeases, Retired: h.retired,
+		Offer: h.offer, ExtraOffer: h.extraOffer, HasOffer: h.hasOffer, OpenLeases: h.openLeases, Retired: h.retired,
 		StandbyPercent: h.standbyPercent}, true
 }
 
@@ -258,6 +262,10 @@ func (l *Ledger) Lease(id LeaseID) (Lease, bool) {
 	terms, h := l.leaseTerms.get(int(id)), l.hosts.get(int(le.Host))
 	text := func(i int) string { return string(l.texts.text(terms.texts, i)) }
 	place := l.placeOf(le)
+	var extra ExtraLease
+	if x := l.extraOf(id); x != nil {
+		extra = *x
+	}
 	return Lease{
 		ID: id, Customer: le.Customer, Supplier: h.supplier, Host: le.Host, Class: h.class,
 		Job: l.jobName(le.Job), Group: text(leaseGroup), Task: text(leaseTask), Alloc: text(leaseAlloc), Invocation: text(leaseInvocation),
@@ -266,8 +274,8 @@ func (l *Ledger) Lease(id LeaseID) (Lease, bool) {
 		Epoch: place.epoch, Pool: place.pool, Slot: place.slot, StandbyPercent: le.StandbyPercent,
 		Opened: le.Opened, Closed: terms.closed, Reason: le.Reason, StopAsked: le.Stop,
 		LastSeq: le.LastSeq, LastHash: le.LastHash, Billed: le.Billed, Standby: le.Standby, Refused: le.refused(),
-		Bounds: le.Bounds, Known: le.Known, Quality: le.Quality,
-		Hold: le.Hold, CostNUSD: le.cost(), ChargedNUSD: le.Charged, UnconvertedNUSD: le.Unconverted,
+		Bounds: le.Bounds, Known: le.Known, Quality: le.Quality, ExtraPrices: extra.Prices, ExtraUsage: extra.usage(le),
+		Hold: le.Hold, CostNUSD: l.costOf(id, le), ChargedNUSD: le.Charged, UnconvertedNUSD: le.Unconverted,
 		Carry: le.Carry, PaidNJ: le.Paid, FeeNJ: le.Fee, LastRate: le.LastRate,
 	}, true
 }

@@ -233,7 +233,7 @@ func (l *Ledger) NextOwed(after LeaseID) (Owed, bool) {
 	le := l.leases.get(int(id))
 	o := Owed{Lease: LeaseID(id), Supplier: le.supplier, NUSD: le.Unconverted}
 	if le.Deferred {
-		o.NUSD += min(le.owed(), le.HeldNUSD)
+		o.NUSD += min(l.owed(o.Lease, le), le.HeldNUSD)
 	}
 	return o, true
 }

@@ -58,6 +58,9 @@ func lack(why string) string {
 		return "without so much free disk"
 	case strings.HasPrefix(why, "${attr.driver.joule.price."):
 		return "dearer than --max-price"
+	case strings.HasPrefix(why, "${attr.driver.joule.charges."):
+		name, _, _ := strings.Cut(strings.TrimPrefix(why, "${attr.driver.joule.charges."), "}")
+		return "with a price for " + name + ", which --max-price doesn't name"
 	}
 	return "ruled out by " + why
 }

@@ -56,6 +56,8 @@ type Task struct {
 	// What the customer's job allows, in nUSD; 0 is no limit.
 	MaxPrices  dimension.Prices
 	BudgetNUSD int64
+	// MaxPerMs holds the value of each extra dimension's LimitKey; 0: not given.
+	MaxPerMs [dimension.Extras]uint64
 
 	Slots uint16 // that the group's pool is to have; 0: the job asks for none
 	Count int    // of the group
@@ -249,7 +251,7 @@ func findTask(alloc *api.Allocation, task string) *api.Task {
 	return nil
 }
 
-// readTerms reads max_price and budget from the task's config block as Nomad
+// readTerms reads max_price, budget and usage limits from the task's config block as Nomad
 // keeps it.
 func (t *Task) readTerms(config map[string]any) error {
 	block, err := singleBlock(config["max_price"])
@@ -263,6 +265,15 @@ func (t *Task) readTerms(config map[string]any) error {
 		}
 		if t.MaxPrices[i], err = parseUSD("max_price."+name, value); err != nil {
 			return err
+		}
+		if i >= dimension.Core {
+			t.MaxPrices[i] = max(t.MaxPrices[i], 1) // the job means "free", but to the ledger 0 is "not given"
+		}
+	}
+	for i := range t.MaxPerMs {
+		// The driver validates the value, which Nomad keeps as a number or as text.
+		if limit, err := strconv.ParseFloat(fmt.Sprint(config[dimension.Extra(i).LimitKey]), 64); err == nil && limit >= 1 {
+			t.MaxPerMs[i] = uint64(min(limit, float64(dimension.Extra(i).MaxPerMs)))
 		}
 	}
 	if v, ok := config["budget"]; ok && v != nil {

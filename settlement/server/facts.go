@@ -80,6 +80,12 @@ func (n names) fact(out *joulev1.JournalEntry, fact ledger.Fact) {
 			parts = append(parts, fmt.Sprint(d.Name, " ", prices[i]))
 		}
 		say("offer set", "%s: nUSD per hour %s", n.host(f.Host), strings.Join(parts, ", "))
+	case *ledger.ExtraOffered:
+		say("extra prices offered", "%s: %s", n.host(f.Host), extraPricesText(f.Prices))
+	case *ledger.ExtraAgreed:
+		say("extra prices", "%s", extraPricesText(f.Prices))
+	case *ledger.ExtraUsage:
+		say("extra usage", "%s", extraUsageText(f))
 	case *ledger.PolicySet:
 		say("policy set", "fee %d ppm, slice %d ms", f.FeePPM, f.SliceMs)
 	case *ledger.RateProposed:

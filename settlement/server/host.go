@@ -88,7 +88,7 @@ func (s *Server) OpenLease(ctx context.Context, r *joulev1.OpenLeaseRequest) (*j
 		Alloc: r.AllocId, Invocation: r.Invocation,
 		Resources: ledger.Resources{MilliCores: task.MilliCores, MemoryMiB: task.MemoryMiB, GPUs: uint32(len(task.Devices))},
 		MaxPrices: ledger.PricesOf(task.MaxPrices),
-		Budget:    ledger.NUSD(task.BudgetNUSD), Devices: task.Devices, Slots: task.Slots,
+		Budget:    ledger.NUSD(task.BudgetNUSD), Devices: task.Devices, Slots: task.Slots, Extra: extraLimits(task, host.ExtraOffer),
 	}
 	res, err := s.submitOpen(ctx, cmd)
 	if err != nil {
@@ -99,9 +99,13 @@ func (s *Server) OpenLease(ctx context.Context, r *joulev1.OpenLeaseRequest) (*j
 			return nil, err
 		}
 	}
+	prices, err := s.leasePrices(ctx, res.Lease.Lease)
+	if err != nil {
+		return nil, err
+	}
 	out := &joulev1.OpenLeaseResponse{
 		LeaseId: uint64(res.Lease.Lease), Epoch: res.Lease.Epoch, HostId: uint32(host.ID),
-		Prices: joulev1.NewPrices(res.Lease.Prices.Vector()), Hold: res.Lease.Hold, Resources: apiResources(cmd.Resources),
+		Prices: joulev1.NewPrices(prices), Hold: res.Lease.Hold, Resources: apiResources(cmd.Resources),
 	}
 	if r := task.Rollout; task.Slots > 0 {
 		ms := func(d time.Duration) uint64 { return uint64(max(d.Milliseconds(), 0)) }

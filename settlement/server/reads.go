@@ -56,7 +56,7 @@ func (s *Server) ListHosts(ctx context.Context, r *joulev1.ListHostsRequest) (*j
 		v := &joulev1.Host{Id: id, Name: h.Name, Supplier: n.supplier(h.Supplier), Class: className(h.Class), OpenLeases: h.OpenLeases, Retired: h.Retired,
 			Refused: n.l.Refused(h.ID), StandbyPercent: uint32(h.StandbyPercent), PublicKey: h.PublicKey[:]}
 		if h.HasOffer {
-			v.Offer = joulev1.NewPrices(h.Offer.Vector())
+			v.Offer = joulev1.NewPrices(h.Offer.With(h.ExtraOffer))
 		}
 		connected, last := s.sessions.heard(h.ID)
 		v.Connected = connected

@@ -439,7 +439,7 @@ func (s *Server) stands(ctx context.Context, sess *session, beat *joulev1.Heartb
 		if h, ok := l.HostByID(sess.host.ID); ok {
 			ack.Standing.Supplier = names{l}.supplier(h.Supplier)
 			if h.HasOffer {
-				ack.Standing.Offer = joulev1.NewPrices(h.Offer.Vector())
+				ack.Standing.Offer = joulev1.NewPrices(h.Offer.With(h.ExtraOffer))
 			}
 		}
 		for _, id := range beat.LeaseIds {

@@ -18,6 +18,7 @@ type (
 	UsageBatch = ledger.UsageBatch
 	Prices     = ledger.Prices
 	Resources  = ledger.Resources
+	ExtraClaim = ledger.ExtraClaim
 )
 
 // The bits of Known.

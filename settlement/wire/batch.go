@@ -3,13 +3,16 @@ package wire
 import (
 	"encoding/binary"
 
+	"github.com/joulecloud/joule/settlement/dimension"
 	"github.com/joulecloud/joule/settlement/ledger"
 )
 
-// A batch of version 2 has a compact record at least.
+// A batch of version 2 has at least one compact record. Each extra dimension adds a version,
+// for the batches in which it is the last one, so the first byte tells a batch's command kind.
 const (
 	batchVersion        = 1
 	compactBatchVersion = 2
+	lastBatchVersion    = compactBatchVersion + dimension.Extras
 
 	batchHead = 1 + 4 + 16 + 4
 )
@@ -28,8 +31,8 @@ func AppendBatch(dst []byte, host HostID, boot [16]byte, records []Record) []byt
 }
 
 func batchVersionOf(b *UsageBatch) byte {
-	if b.Kind() == ledger.KindCompactBatch {
-		return compactBatchVersion
+	if b.Compact() {
+		return compactBatchVersion + byte(b.ExtraWidth())
 	}
 	return batchVersion
 }
@@ -61,7 +64,7 @@ type SignedBatch struct {
 // Kind implements ledger.Command.
 func (b *SignedBatch) Kind() ledger.CommandKind {
 	if isCompact(b.Batch) {
-		return ledger.KindCompactBatch
+		return ledger.BatchKind(true, int(b.Batch[0]-compactBatchVersion))
 	}
 	return ledger.KindUsageBatch
 }
@@ -72,15 +75,20 @@ func (*SignedBatch) Fields(*ledger.Fields) {}
 // CheckBatch says whether DecodeBatch accepts b, and whose batch of how many
 // records it is, at a small part of the cost. Errors are those of DecodeBatch.
 func CheckBatch(b []byte) (host HostID, records int, err error) {
-	if len(b) >= batchHead && (b[0] == batchVersion || b[0] == compactBatchVersion) {
+	if len(b) >= batchHead && b[0] >= batchVersion && b[0] <= lastBatchVersion {
 		records = int(binary.LittleEndian.Uint32(b[1+4+16:]))
 		rest, version, ok := b[batchHead:], byte(batchVersion), records <= BatchRecordsMax
 		for i := 0; ok && i < records; i++ {
 			n := recordLen(rest)
-			if n > 0 && rest[0] == compactVersion {
-				version = compactBatchVersion
+			switch ok = n > 0; {
+			case ok && rest[0] == compactVersion:
+				version = max(version, compactBatchVersion)
+			case ok && rest[0] == extraVersion:
+				extra, size := readExtra(rest[n:])
+				version = max(version, compactBatchVersion+byte(extra.Known.Width()))
+				n, ok = n+size, size > 0
 			}
-			rest, ok = rest[n:], n > 0
+			rest = rest[n:]
 		}
 		ok = ok && len(rest) == 0 && b[0] == version
 		if ok {
@@ -94,8 +102,8 @@ func CheckBatch(b []byte) (host HostID, records int, err error) {
 
 func (d *decoder) batch(into *ledger.UsageBatch) {
 	version := byte(batchVersion)
-	if d.left() > 0 && d.b[d.off] == compactBatchVersion {
-		version = compactBatchVersion
+	if isCompact(d.b[d.off:]) {
+		version = d.b[d.off]
 	}
 	d.version("version", version)
 	into.Host = ledger.HostID(d.u32("host"))

@@ -73,7 +73,7 @@ func appendDigest(dst []byte, start int, prev ledger.Digest, b *Block) []byte {
 
 func blockVersionOf(b *Block) byte {
 	for i := range b.Envelopes {
-		if batch, ok := b.Envelopes[i].Command.(*ledger.UsageBatch); ok && batch.Kind() == ledger.KindCompactBatch {
+		if batch, ok := b.Envelopes[i].Command.(*ledger.UsageBatch); ok && batch.Compact() {
 			return compactBlockVersion
 		}
 	}

@@ -54,6 +54,10 @@ func appendCompactRecord(dst []byte, r *Record) []byte {
 		lengths |= 1 << compactFinal
 	}
 	binary.LittleEndian.PutUint64(dst[start+compactLengths:], lengths)
+	if r.Extra.Known != 0 {
+		dst[start] = extraVersion
+		dst = appendExtra(dst, &r.Extra)
+	}
 	return dst
 }
 
@@ -94,19 +98,22 @@ func (d *decoder) compactRecord(r *ledger.Record) {
 		b = b[n:]
 	}
 	d.off = len(d.b) - len(b)
-	*r = ledger.Record{
-		Compact: true, Prev: Hash(head[compactPrev:]), Hash: HashRecord(d.b[at:d.off]), Final: lengths>>compactFinal == 1,
-		Lease: ledger.LeaseID(v[0]), Seq: v[1], Epoch: uint32(v[2]), Known: Known(v[3]),
-		Active:    Totals{WallMs: v[4], CPUMs: v[5], GPUMs: v[6], MemoryMiBMs: v[7]},
-		Standby:   Totals{WallMs: v[8], CPUMs: v[9], GPUMs: v[10], MemoryMiBMs: v[11]},
-		GPUBusyMs: v[12], GPUEnergyMJ: v[13], Quality: Quality(v[14]),
+	if r.Extra = (ExtraClaim{}); head[0] == extraVersion {
+		r.Extra = d.extra()
 	}
+	// Field by field: a composite literal would be built on the stack and copied.
+	r.Compact, r.Final = true, lengths>>compactFinal == 1
+	r.Prev, r.Hash = Hash(head[compactPrev:]), HashRecord(d.b[at:d.off])
+	r.Lease, r.Seq, r.Epoch, r.Known = ledger.LeaseID(v[0]), v[1], uint32(v[2]), Known(v[3])
+	r.Active = Totals{WallMs: v[4], CPUMs: v[5], GPUMs: v[6], MemoryMiBMs: v[7]}
+	r.Standby = Totals{WallMs: v[8], CPUMs: v[9], GPUMs: v[10], MemoryMiBMs: v[11]}
+	r.GPUBusyMs, r.GPUEnergyMJ, r.Quality = v[12], v[13], Quality(v[14])
 }
 
-// recordLen is how many bytes of b the record takes that b begins with; 0: it begins
-// with none.
+// recordLen returns the length of the record at the start of b, without its extra
+// dimensions, or 0 if there is no valid one.
 func recordLen(b []byte) int {
-	if len(b) < compactHead || b[0] != compactVersion {
+	if len(b) < compactHead || !isCompactRecord(b[0]) {
 		if len(b) < RecordSize || b[recVersion] != recordVersion || b[recFinal] > 1 {
 			return 0
 		}

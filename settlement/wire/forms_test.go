@@ -145,9 +145,14 @@ func TestForms(t *testing.T) {
 		ledgertest.Fill(e.Fact)
 		f.entry("full", &e)
 	}
-	for _, name := range []string{"state", "state under the revised rules"} {
+	for _, name := range []string{"state", "state under the revised rules", "state with extra dimensions"} {
 		st := fullState()
 		st.Revised = name != "state"
+		if strings.Contains(name, "extra") {
+			st.ExtraLeases = fullTable[ledger.ExtraLease]()
+		} else {
+			st.ExtraOffers = nil
+		}
 		var b bytes.Buffer
 		if err := wire.WriteState(&b, st, nil); err != nil {
 			t.Fatal(err)

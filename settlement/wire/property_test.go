@@ -32,6 +32,12 @@ func genRecord(t *rapid.T) ledger.Record {
 		Final: rapid.Bool().Draw(t, "final"), Active: genTotals(t), Standby: genTotals(t),
 		GPUBusyMs: rapid.Uint64().Draw(t, "busy"), GPUEnergyMJ: rapid.Uint64().Draw(t, "energy"),
 		Quality: ledger.Quality(rapid.Uint32().Draw(t, "quality")), Compact: rapid.Bool().Draw(t, "compact")}
+	for i := range r.Extra.Active {
+		if r.Compact && rapid.Bool().Draw(t, "extra") {
+			r.Extra.Known |= 1 << i
+			r.Extra.Active[i], r.Extra.Standby[i] = rapid.Uint64().Draw(t, "active"), rapid.Uint64().Draw(t, "standby")
+		}
+	}
 	r.Hash = wire.HashRecord(wire.AppendRecord(nil, &r))
 	return r
 }

@@ -13,7 +13,7 @@ import (
 // has a third of it, and at most RecordSizeMax.
 const (
 	RecordSize    = 123
-	RecordSizeMax = compactHead + 8*len(recordNumbers)
+	RecordSizeMax = compactHead + 8*len(recordNumbers) + extraSizeMax
 )
 
 const recordVersion = 1
@@ -58,7 +58,7 @@ func AppendRecord(dst []byte, r *Record) []byte {
 // HashRecord is the identity of a record: the hash of its bytes.
 func HashRecord(record []byte) Hash {
 	var sum [32]byte
-	if len(record) > 0 && record[0] == compactVersion {
+	if len(record) > 0 && isCompactRecord(record[0]) {
 		sum = blake3.Sum256(record)
 	} else {
 		sum = sha256.Sum256(record)
@@ -78,7 +78,7 @@ func DecodeRecord(b []byte) (Record, error) {
 // length once instead of field by field.
 func (d *decoder) record(r *ledger.Record) {
 	at := d.off
-	if d.err == nil && d.left() > 0 && d.b[at] == compactVersion {
+	if d.err == nil && d.left() > 0 && isCompactRecord(d.b[at]) {
 		d.compactRecord(r)
 		return
 	}
@@ -114,7 +114,7 @@ func (d *decoder) record(r *ledger.Record) {
 	r.GPUBusyMs = binary.LittleEndian.Uint64(b[recBusy:])
 	r.GPUEnergyMJ = binary.LittleEndian.Uint64(b[recEnergy:])
 	r.Quality = Quality(binary.LittleEndian.Uint32(b[recQuality:]))
-	r.Compact = false
+	r.Compact, r.Extra = false, ExtraClaim{}
 }
 
 func appendTotals(dst []byte, t *Totals) []byte {

@@ -33,7 +33,9 @@ func BatchSigningBytes(batch []byte) []byte {
 	return append(b, sum[:]...)
 }
 
-func isCompact(batch []byte) bool { return len(batch) > 0 && batch[0] == compactBatchVersion }
+func isCompact(batch []byte) bool {
+	return len(batch) > 0 && batch[0] >= compactBatchVersion && batch[0] <= lastBatchVersion
+}
 
 // VerifyBatch reports whether the signature of an encoded batch is the key's.
 // One over the batch itself counts too, for one without compact records: journals

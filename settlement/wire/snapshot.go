@@ -21,24 +21,21 @@ import (
 // before it. All but the first and the last of these are in frames: a length
 // (uint32) and as many bytes. A table's rows stand one behind the other in
 // frames of its own, each of which ends with the first row that brings it to
-// frameBytes. (Versions 1 and 2, of before the first release, had fewer tables,
-// and a frame for each row.)
+// frameBytes.
 //
-// Version 4 has pools and devices as well: how many rows they have follows the
-// head, and their tables the marks. Version 5 has refusals that are forgotten, behind
-// the keys, and corrections of deposits, version 6 whether a pool is sized, version 7
-// the revised rules and debts. Each is written only where there are any, so that servers of all
-// versions make the same snapshots, and hashes over them, until then.
+// A snapshot is written in the lowest version that can hold the state. Servers of different
+// releases so make the same snapshots and hashes until a new feature is used.
 const (
 	snapshotMagic   = "JOULESNP"
 	snapshotVersion = 3
 	frameBytes      = 64 << 10
 	frameMax        = 1 << 20
 
-	snapshotPools    = 4
-	snapshotRefusals = 5
-	snapshotSized    = 6
-	snapshotRevised  = 7
+	snapshotPools    = 4 // adds a second head, pools and devices
+	snapshotRefusals = 5 // adds refusals that expire, and corrections of deposits
+	snapshotSized    = 6 // adds whether a pool is sized
+	snapshotRevised  = 7 // adds the revised rules and debts
+	snapshotExtras   = 8 // adds the extra dimensions of offers and leases
 )
 
 // ErrSnapshotDigest is returned for a snapshot whose bytes are not those that
@@ -84,7 +81,7 @@ func writeState(w io.Writer, st *ledger.State, extra []byte) error {
 	if version >= snapshotPools {
 		s.frame(appendFields(nil, secondHead{c}))
 	}
-	for _, t := range slices.Concat(c.lists, c.pools, c.streams, c.refused) {
+	for _, t := range slices.Concat(c.lists, c.pools, c.streams, c.refused, c.last) {
 		t.write(s)
 	}
 	for len(extra) > 0 {
@@ -186,9 +183,9 @@ func (s *snapshotReader) read() (*ledger.Ledger, []byte, error) {
 		return nil, nil, fmt.Errorf("magic is %q, want %q", magic[:len(snapshotMagic)], snapshotMagic)
 	}
 	version := magic[len(snapshotMagic)]
-	if version < snapshotVersion || version > snapshotRevised {
+	if version < snapshotVersion || version > snapshotExtras {
 		return nil, nil, &DecodeError{What: "snapshot", Field: "version", Offset: len(snapshotMagic),
-			Reason: fmt.Sprintf("got %d, want %d to %d", version, snapshotVersion, snapshotRevised), err: ErrUnknownVersion}
+			Reason: fmt.Sprintf("got %d, want %d to %d", version, snapshotVersion, snapshotExtras), err: ErrUnknownVersion}
 	}
 	st := new(ledger.State)
 	c := contentsOf(st, version)
@@ -206,7 +203,7 @@ func (s *snapshotReader) read() (*ledger.Ledger, []byte, error) {
 		return nil, nil, &DecodeError{What: "snapshot", Field: "version", Offset: len(snapshotMagic),
 			Reason: fmt.Sprintf("got %d for a state that needs %d", version, least)}
 	}
-	for _, t := range slices.Concat(c.streams, c.refused) {
+	for _, t := range slices.Concat(c.streams, c.refused, c.last) {
 		t.read(s)
 	}
 	l, err := ledger.FromState(st)

@@ -10,6 +10,8 @@ import (
 // versionOf is the version that a state needs.
 func versionOf(st *ledger.State) byte {
 	switch {
+	case len(st.ExtraOffers) > 0, st.ExtraLeases.Count > 0:
+		return snapshotExtras
 	case st.Revised:
 		return snapshotRevised
 	case slices.ContainsFunc(st.Pools, func(p ledger.Pool) bool { return p.Sized }):
@@ -31,6 +33,7 @@ type contents struct {
 	pools   []table // from snapshotPools on
 	streams []table // read while the ledger is made of them
 	refused []table // from snapshotRefusals on
+	last    []table // from snapshotExtras on
 	extra   uint64  // bytes
 }
 
@@ -57,7 +60,7 @@ func contentsOf(st *ledger.State, version byte) *contents {
 		}
 	}
 	balance := func(b *int64, f *ledger.Fields) { ledger.Num(f, "balance", b) }
-	return &contents{st: st, version: version,
+	c := &contents{st: st, version: version,
 		lists: []table{
 			list("rates", &st.Rates, (*ledger.Rate).Fields),
 			list("withdrawals", &st.Withdrawals, (*ledger.Withdrawal).Fields),
@@ -90,6 +93,11 @@ func contentsOf(st *ledger.State, version byte) *contents {
 			stream("refused", &st.Refused[1], new(ledger.KeyState), (*ledger.KeyState).Fields),
 		},
 	}
+	if version >= snapshotExtras {
+		c.pools = append(c.pools, list("extra offers", &st.ExtraOffers, (*ledger.ExtraOffered).Fields))
+		c.last = []table{stream("extra leases", &st.ExtraLeases, new(ledger.ExtraLease), (*ledger.ExtraLease).Fields)}
+	}
+	return c
 }
 
 // Fields lists the head: what is in no table, and how many rows the tables have
@@ -107,7 +115,7 @@ type secondHead struct{ *contents }
 
 // Fields implements ledger.Lister.
 func (h secondHead) Fields(f *ledger.Fields) {
-	for _, t := range h.pools {
+	for _, t := range slices.Concat(h.pools, h.last) {
 		ledger.Num(f, t.name, t.count)
 	}
 	if h.version >= snapshotRefusals {

@@ -88,7 +88,7 @@ func newHosts() datasource.DataSource {
 			"supplier": schema.StringAttribute{Optional: true, Description: "Only this supplier's. Default: everybody's."},
 			"hosts": schema.ListNestedAttribute{Computed: true, NestedObject: schema.NestedAttributeObject{Attributes: map[string]schema.Attribute{
 				"name": told("Its name."), "supplier": told("Who owns it."), "class": told("crowd or datacenter."),
-				"offer":       schema.SingleNestedAttribute{Computed: true, Description: "What it asks, in USD an hour; null: it has no offer.", Attributes: prices},
+				"offer":       schema.SingleNestedAttribute{Computed: true, Description: "What it asks, in USD an hour unless noted; null: it has no offer.", Attributes: prices},
 				"connected":   schema.BoolAttribute{Computed: true, Description: "It has a session with the server that was asked."},
 				"open_leases": schema.Int64Attribute{Computed: true, Description: "How many leases it has."},
 				"retired":     schema.BoolAttribute{Computed: true, Description: "It gets no more leases."},

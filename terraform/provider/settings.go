@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"errors"
+	"fmt"
 
 	"github.com/hashicorp/terraform-plugin-framework-validators/int64validator"
 	"github.com/hashicorp/terraform-plugin-framework-validators/mapvalidator"
@@ -42,21 +43,11 @@ func newOffer() resource.Resource {
 		a.Required, a.Optional, a.Computed, a.Default = false, true, true, stringdefault.StaticString("0")
 		attributes[dimension.Table[i].Name] = a
 	}
-	set := func(ctx context.Context, c api, m *offerModel) error {
-		prices := new(joulev1.Prices)
-		for i, f := range m.fields() {
-			prices.Set(i, usd.value(*f.value))
-		}
-		return once(ctx, func(key string) error {
-			_, err := c.SetOffer(ctx, &joulev1.SetOfferRequest{Key: key, Host: m.Host.ValueString(), StandbyPercent: uint32(m.Standby.ValueInt64()), Prices: prices})
-			return err
-		})
-	}
 	return &kind[offerModel]{
 		name: "offer", obstacle: offerObstacle, host: "host",
 		schema: schema.Schema{Description: "What a host asks for. New leases take it as it is then.", Attributes: attributes},
 		stays:  "An offer can't be taken back: it stays in force until the host has another, or is retired.",
-		create: set, update: set,
+		create: setOffer, update: setOffer,
 		read: func(ctx context.Context, c api, m *offerModel) (bool, error) {
 			h, err := hostNamed(ctx, c, m.Host.ValueString())
 			if err != nil || h == nil || h.Offer == nil {
@@ -72,6 +63,36 @@ func newOffer() resource.Resource {
 		imported: func(id string) (offerModel, error) { return offerModel{Host: types.StringValue(id)}, nil },
 		blames:   map[joulev1.ErrorReason]string{joulev1.ErrorReason_ERROR_REASON_NOT_FOUND: "host", joulev1.ErrorReason_ERROR_REASON_CLOSED: "host"},
 	}
+}
+
+func setOffer(ctx context.Context, c api, m *offerModel) error {
+	name := m.Host.ValueString()
+	host, err := hostNamed(ctx, c, name)
+	if err != nil {
+		return err
+	}
+	prices, before := new(joulev1.Prices), host.GetOffer().Vector()
+	for i, f := range m.fields() {
+		// An extra price that stays 0 is left out, so that the request passes during a rolling upgrade.
+		if nusd := usd.value(*f.value); i < dimension.Core || nusd != 0 || before[i] != 0 {
+			prices.Set(i, nusd)
+		}
+	}
+	err = once(ctx, func(key string) error {
+		_, err := c.SetOffer(ctx, &joulev1.SetOfferRequest{Key: key, Host: name, StandbyPercent: uint32(m.Standby.ValueInt64()), Prices: prices})
+		return err
+	})
+	if err != nil || prices.FirstMissingIn(host.GetOffer()) == "" {
+		return err
+	}
+	// An older server ignores prices that it doesn't know, so the offer is read back.
+	if host, err = hostNamed(ctx, c, name); err != nil {
+		return err
+	}
+	if missing := prices.FirstMissingIn(host.GetOffer()); missing != "" {
+		return fmt.Errorf("%s: the server is too old for this price and has set the offer without it: upgrade the servers", missing)
+	}
+	return nil
 }
 
 // policyStays is what a destroy does to a policy.

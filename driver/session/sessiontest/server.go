@@ -62,7 +62,8 @@ type Server struct {
 // behaviour.
 type Hooks struct {
 	HeartbeatMs, CheckpointMs int64
-	GPUs                      uint32 // granted to each lease
+	GPUs                      uint32          // granted to each lease
+	Prices                    *joulev1.Prices // of each lease; nil: a base price alone
 
 	Open  func(*joulev1.OpenLeaseRequest) error
 	Close func(lease wire.LeaseID) error

@@ -98,11 +98,15 @@ func (f *filler) fill(v reflect.Value) {
 			f.elements(v)
 		}
 	case reflect.Array:
+		// Of the extra dimensions only the first is filled, so that a new one changes no pinned form.
+		if strings.HasPrefix(v.Type().Name(), "Extra") && v.Len() > 0 {
+			v = v.Slice(0, 1)
+		}
 		f.elements(v)
 	case reflect.Struct:
 		for i := range v.NumField() {
 			// A record's form is no value of its own.
-			if field := v.Type().Field(i); field.IsExported() && field.Name != "Compact" {
+			if field := v.Type().Field(i); field.IsExported() && field.Name != "Compact" && (field.Name != "Extra" || v.Type() != reflect.TypeFor[ledger.Record]()) {
 				f.fill(v.Field(i))
 			}
 		}

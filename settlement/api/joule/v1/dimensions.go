@@ -26,6 +26,24 @@ func (x *Prices) Set(i int, nusd int64) {
 	m.Set(dimensionField(m, i), protoreflect.ValueOfInt64(nusd))
 }
 
+// Has reports whether the price of extra dimension i is present. Clients and servers that
+// don't know the dimension leave it out.
+func (x *Prices) Has(i int) bool {
+	m := x.ProtoReflect()
+	return m.Has(dimensionField(m, i))
+}
+
+// FirstMissingIn names the first extra dimension that costs something in x and is absent
+// from other; "": none.
+func (x *Prices) FirstMissingIn(other *Prices) string {
+	for i, nusd := range x.Vector() {
+		if i >= dimension.Core && nusd != 0 && !other.Has(i) {
+			return dimension.Table[i].Name
+		}
+	}
+	return ""
+}
+
 // Vector returns the prices by dimension. x may be nil.
 func (x *Prices) Vector() (v dimension.Prices) {
 	m := x.ProtoReflect()

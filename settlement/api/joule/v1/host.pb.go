@@ -703,7 +703,7 @@ func (*HostCloseLeaseResponse) Descriptor() ([]byte, []int) {
 	return file_joule_v1_host_proto_rawDescGZIP(), []int{5}
 }
 
-// Prices are nUSD per hour of each dimension.
+// Prices are nUSD for each dimension. Field n is row n of the table in settlement/dimension.
 type Prices struct {
 	state             protoimpl.MessageState `protogen:"open.v1"`
 	BaseNusdPerHour   int64                  `protobuf:"varint,1,opt,name=base_nusd_per_hour,json=baseNusdPerHour,proto3" json:"base_nusd_per_hour,omitempty"`       // per task

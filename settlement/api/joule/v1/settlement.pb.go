@@ -353,7 +353,7 @@ type SetOfferRequest struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	Key            string                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
 	Host           string                 `protobuf:"bytes,2,opt,name=host,proto3" json:"host,omitempty"`
-	Prices         *Prices                `protobuf:"bytes,3,opt,name=prices,proto3" json:"prices,omitempty"`
+	Prices         *Prices                `protobuf:"bytes,3,opt,name=prices,proto3" json:"prices,omitempty"`                                        // an optional price that is absent stays as it is
 	StandbyPercent uint32                 `protobuf:"varint,4,opt,name=standby_percent,json=standbyPercent,proto3" json:"standby_percent,omitempty"` // of these prices, for time on standby; 0: it is not paid
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -1790,6 +1790,7 @@ func (x *ListLeasesResponse) GetMore() bool {
 	return false
 }
 
+// Totals are usage. Field n is row n of the table in settlement/dimension.
 type Totals struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	WallMs        uint64                 `protobuf:"varint,1,opt,name=wall_ms,json=wallMs,proto3" json:"wall_ms,omitempty"`
@@ -2375,12 +2376,12 @@ func (x *GPUUse) GetEnergyMj() uint64 {
 // CostLine is one dimension of a lease's cost.
 type CostLine struct {
 	state            protoimpl.MessageState `protogen:"open.v1"`
-	Dimension        string                 `protobuf:"bytes,1,opt,name=dimension,proto3" json:"dimension,omitempty"` // "base", "cpu", "gpu", "memory"
-	Quantity         uint64                 `protobuf:"varint,2,opt,name=quantity,proto3" json:"quantity,omitempty"`  // ms, or MiB·ms for memory
+	Dimension        string                 `protobuf:"bytes,1,opt,name=dimension,proto3" json:"dimension,omitempty"` // such as "cpu" or "standby cpu"
+	Quantity         uint64                 `protobuf:"varint,2,opt,name=quantity,proto3" json:"quantity,omitempty"`  // in the unit
 	Unit             string                 `protobuf:"bytes,3,opt,name=unit,proto3" json:"unit,omitempty"`
-	PriceNusdPerHour int64                  `protobuf:"varint,4,opt,name=price_nusd_per_hour,json=priceNusdPerHour,proto3" json:"price_nusd_per_hour,omitempty"`
-	Arithmetic       string                 `protobuf:"bytes,5,opt,name=arithmetic,proto3" json:"arithmetic,omitempty"` // spelled out: "2320 ms × 360000000 nUSD/h ÷ 3600000 ms/h = 232000 nUSD"
-	Nusd             string                 `protobuf:"bytes,6,opt,name=nusd,proto3" json:"nusd,omitempty"`             // exact, decimal where it terminates, else "numerator/denominator"
+	PriceNusdPerHour int64                  `protobuf:"varint,4,opt,name=price_nusd_per_hour,json=priceNusdPerHour,proto3" json:"price_nusd_per_hour,omitempty"` // per GiB where the unit is "bytes"
+	Arithmetic       string                 `protobuf:"bytes,5,opt,name=arithmetic,proto3" json:"arithmetic,omitempty"`                                          // spelled out: "2320 ms × 360000000 nUSD/h ÷ 3600000 ms/h = 232000 nUSD"
+	Nusd             string                 `protobuf:"bytes,6,opt,name=nusd,proto3" json:"nusd,omitempty"`                                                      // exact, decimal where it terminates, else "numerator/denominator"
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
