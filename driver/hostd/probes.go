@@ -3,7 +3,10 @@ package hostd
 import (
 	"slices"
 
+	"github.com/joulecloud/joule/driver/container"
 	"github.com/joulecloud/joule/driver/meter"
+	"github.com/joulecloud/joule/driver/oci"
+	"github.com/joulecloud/joule/driver/traffic"
 	"github.com/joulecloud/joule/settlement/dimension"
 )
 
@@ -13,7 +16,9 @@ type readProbe func() (value uint64, known bool)
 
 // probeOpeners has the function that starts measuring each extra dimension. It is called
 // before the task runs, and again after a restart of hostd.
-var probeOpeners = [dimension.Count]func(*task) readProbe{}
+var probeOpeners = [dimension.Count]func(*task) readProbe{
+	dimension.Traffic: (*task).openTraffic,
+}
 
 // openProbes starts measuring the extra dimensions that the lease has a price for, unless
 // that is done. The caller holds meterMu.
@@ -35,4 +40,36 @@ func (t *task) readProbes() (r meter.ExtraReading) {
 		}
 	}
 	return r
+}
+
+// openTraffic meters the bytes of the task's users, which the relay counts, and those between
+// its group's network and the internet, which the kernel counts.
+func (t *task) openTraffic() readProbe {
+	counter, err := traffic.Open(t.dir)
+	if err != nil {
+		t.log.Error("traffic can't be counted and isn't billed", "error", err)
+		return func() (uint64, bool) { return 0, false }
+	}
+	// The host's network carries others' packets too, and gVisor's packets bypass netfilter.
+	req := t.record().Request
+	counting := req.NetworkPath != "" && !req.NetworkNone && !oci.NewRunc(t.process().Spec().Runtime, "").OwnKernel()
+	if counting {
+		if err := container.CountTraffic(t.d.ctx, req.NetworkPath); err != nil {
+			t.log.Error("the kernel can't count the task's traffic: only its users' bytes are billed", "error", err)
+			counting = false
+		}
+	}
+	return func() (uint64, bool) {
+		if counting {
+			bytes, err := container.TakeTraffic(req.NetworkPath)
+			if err == nil && bytes > 0 {
+				err = counter.Direct(bytes)
+			}
+			if err != nil {
+				t.log.Warn("the task's traffic can't be read", "error", err)
+			}
+		}
+		total := counter.Total()
+		return total, counting || total > 0
+	}
 }

@@ -1,5 +1,5 @@
-// Package traffic counts the bytes between a task and its users, in a file of the task's: so
-// no relay that ends or is killed takes any with it, and two may count at once.
+// Package traffic keeps a task's byte counts in a file in its directory. Relays and hostd add
+// to them at the same time, and the counts survive when these processes end.
 package traffic
 
 import (
@@ -19,6 +19,7 @@ const file = "traffic" // in the task's directory
 const (
 	fromUsers = iota
 	toUsers
+	direct
 )
 
 // Counter is a task's. It is safe for concurrent use.
@@ -38,6 +39,14 @@ func (c *Counter) FromUsers(bytes int) error { return c.n.Add(fromUsers, int64(b
 
 // ToUsers counts what users were sent.
 func (c *Counter) ToUsers(bytes int) error { return c.n.Add(toUsers, int64(bytes)) }
+
+// Direct counts bytes that the task exchanged with the internet without the relay.
+func (c *Counter) Direct(bytes uint64) error { return c.n.Add(direct, int64(bytes)) }
+
+// Total returns all bytes counted, in both directions.
+func (c *Counter) Total() uint64 {
+	return uint64(c.n.Get(fromUsers) + c.n.Get(toUsers) + c.n.Get(direct))
+}
 
 // Read returns what was counted of the task in dir: nothing where no user has come yet.
 func Read(dir string) (from, to uint64, err error) {

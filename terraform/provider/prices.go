@@ -9,10 +9,11 @@ import (
 // pricesModel has a field for each row of dimension.Table, because the framework maps
 // attributes to struct fields.
 type pricesModel struct {
-	Base   types.String `tfsdk:"base"`
-	CPU    types.String `tfsdk:"cpu"`
-	GPU    types.String `tfsdk:"gpu"`
-	Memory types.String `tfsdk:"memory"`
+	Base    types.String `tfsdk:"base"`
+	CPU     types.String `tfsdk:"cpu"`
+	GPU     types.String `tfsdk:"gpu"`
+	Memory  types.String `tfsdk:"memory"`
+	Traffic types.String `tfsdk:"traffic"`
 }
 
 // priceField is a field of pricesModel, with its descriptions in joule_offer and joule_hosts.
@@ -28,5 +29,6 @@ func (m *pricesModel) fields() [dimension.Count]priceField {
 		{&m.CPU, "USD an hour for a core, as used.", "For a core."},
 		{&m.GPU, "USD an hour for a GPU, as held.", "For a GPU."},
 		{&m.Memory, "USD an hour for a GiB, as reserved.", "For a GiB."},
+		{&m.Traffic, "USD for a GiB to or from the internet.", "For a GiB to or from the internet, not by the hour."},
 	}
 }

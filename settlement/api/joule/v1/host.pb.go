@@ -706,10 +706,11 @@ func (*HostCloseLeaseResponse) Descriptor() ([]byte, []int) {
 // Prices are nUSD for each dimension. Field n is row n of the table in settlement/dimension.
 type Prices struct {
 	state             protoimpl.MessageState `protogen:"open.v1"`
-	BaseNusdPerHour   int64                  `protobuf:"varint,1,opt,name=base_nusd_per_hour,json=baseNusdPerHour,proto3" json:"base_nusd_per_hour,omitempty"`       // per task
-	CpuNusdPerHour    int64                  `protobuf:"varint,2,opt,name=cpu_nusd_per_hour,json=cpuNusdPerHour,proto3" json:"cpu_nusd_per_hour,omitempty"`          // per core, as used
-	GpuNusdPerHour    int64                  `protobuf:"varint,3,opt,name=gpu_nusd_per_hour,json=gpuNusdPerHour,proto3" json:"gpu_nusd_per_hour,omitempty"`          // per device, as held
-	MemoryNusdPerHour int64                  `protobuf:"varint,4,opt,name=memory_nusd_per_hour,json=memoryNusdPerHour,proto3" json:"memory_nusd_per_hour,omitempty"` // per GiB, as reserved
+	BaseNusdPerHour   int64                  `protobuf:"varint,1,opt,name=base_nusd_per_hour,json=baseNusdPerHour,proto3" json:"base_nusd_per_hour,omitempty"`             // per task
+	CpuNusdPerHour    int64                  `protobuf:"varint,2,opt,name=cpu_nusd_per_hour,json=cpuNusdPerHour,proto3" json:"cpu_nusd_per_hour,omitempty"`                // per core, as used
+	GpuNusdPerHour    int64                  `protobuf:"varint,3,opt,name=gpu_nusd_per_hour,json=gpuNusdPerHour,proto3" json:"gpu_nusd_per_hour,omitempty"`                // per device, as held
+	MemoryNusdPerHour int64                  `protobuf:"varint,4,opt,name=memory_nusd_per_hour,json=memoryNusdPerHour,proto3" json:"memory_nusd_per_hour,omitempty"`       // per GiB, as reserved
+	TrafficNusdPerGib *int64                 `protobuf:"varint,5,opt,name=traffic_nusd_per_gib,json=trafficNusdPerGib,proto3,oneof" json:"traffic_nusd_per_gib,omitempty"` // to and from the internet
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -768,6 +769,13 @@ func (x *Prices) GetGpuNusdPerHour() int64 {
 func (x *Prices) GetMemoryNusdPerHour() int64 {
 	if x != nil {
 		return x.MemoryNusdPerHour
+	}
+	return 0
+}
+
+func (x *Prices) GetTrafficNusdPerGib() int64 {
+	if x != nil && x.TrafficNusdPerGib != nil {
+		return *x.TrafficNusdPerGib
 	}
 	return 0
 }
@@ -2377,12 +2385,14 @@ const file_joule_v1_host_proto_rawDesc = "" +
 	"\n" +
 	"invocation\x18\x05 \x01(\tR\n" +
 	"invocation\"\x18\n" +
-	"\x16HostCloseLeaseResponse\"\xbc\x01\n" +
+	"\x16HostCloseLeaseResponse\"\x8b\x02\n" +
 	"\x06Prices\x12+\n" +
 	"\x12base_nusd_per_hour\x18\x01 \x01(\x03R\x0fbaseNusdPerHour\x12)\n" +
 	"\x11cpu_nusd_per_hour\x18\x02 \x01(\x03R\x0ecpuNusdPerHour\x12)\n" +
 	"\x11gpu_nusd_per_hour\x18\x03 \x01(\x03R\x0egpuNusdPerHour\x12/\n" +
-	"\x14memory_nusd_per_hour\x18\x04 \x01(\x03R\x11memoryNusdPerHour\"_\n" +
+	"\x14memory_nusd_per_hour\x18\x04 \x01(\x03R\x11memoryNusdPerHour\x124\n" +
+	"\x14traffic_nusd_per_gib\x18\x05 \x01(\x03H\x00R\x11trafficNusdPerGib\x88\x01\x01B\x17\n" +
+	"\x15_traffic_nusd_per_gib\"_\n" +
 	"\tResources\x12\x1f\n" +
 	"\vmilli_cores\x18\x01 \x01(\rR\n" +
 	"milliCores\x12\x1d\n" +
@@ -2643,6 +2653,7 @@ func file_joule_v1_host_proto_init() {
 	if File_joule_v1_host_proto != nil {
 		return
 	}
+	file_joule_v1_host_proto_msgTypes[6].OneofWrappers = []any{}
 	file_joule_v1_host_proto_msgTypes[8].OneofWrappers = []any{
 		(*SessionUp_Hello)(nil),
 		(*SessionUp_Proof)(nil),
