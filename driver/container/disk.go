@@ -27,6 +27,10 @@ const (
 	// could fill the disk.
 	diskShare = 50
 	diskPause = time.Minute
+	// A task that pays for its files is also measured whenever the disk's use has changed
+	// by billedStep bytes, and after billedAnew at the latest.
+	billedStep = 1 << 20
+	billedAnew = time.Minute
 )
 
 // diskHeld is what a task held of the disk when it was last measured.
@@ -38,6 +42,31 @@ type diskHeld struct {
 	next  time.Time // it isn't measured before
 	bytes int64
 	used  int64 // what was in use then on the file systems that it writes to
+
+	// These two may be used while it is busy.
+	billed   atomic.Bool           // see BilledDisk
+	billable atomic.Pointer[int64] // the bytes that the task pays for; nil: unknown
+}
+
+// BilledDisk returns the bytes of disk that the task pays for, as last measured. From the
+// first call on, Watch measures the task often enough for billing.
+func (t *Running) BilledDisk() (bytes int64, known bool) {
+	t.disk.billed.Store(true)
+	if n := t.disk.billable.Load(); n != nil {
+		return *n, true
+	}
+	return 0, false
+}
+
+// sharedPayers picks the one task that pays for each directory which a group's tasks share.
+func sharedPayers(tasks []*Running) map[string]*Running {
+	payers := map[string]*Running{}
+	for _, t := range tasks {
+		if other := payers[t.Request.AllocDir]; !t.ended() && (other == nil || t.Request.ID < other.Request.ID) {
+			payers[t.Request.AllocDir] = t
+		}
+	}
+	return payers
 }
 
 // watchDisk stops tasks that hold more of the disk than they may, until ctx ends.
@@ -54,7 +83,9 @@ func (l Limits) watchDisk(ctx context.Context, running func() []*Running) {
 			}
 			return n
 		}
-		for _, t := range running() {
+		tasks := running()
+		payers := sharedPayers(tasks)
+		for _, t := range tasks {
 			now, due := l.due(t, inUse)
 			if !due {
 				continue
@@ -64,7 +95,7 @@ func (l Limits) watchDisk(ctx context.Context, running func() []*Running) {
 			measuring.Go(func() {
 				defer close(measured)
 				defer t.disk.busy.Store(false)
-				t.measureDisk(ctx, now)
+				t.measureDisk(ctx, now, payers[t.Request.AllocDir] == t)
 			})
 			// One after the other, but who has so many files that it takes long keeps
 			// nobody else from being looked at.
@@ -76,8 +107,8 @@ func (l Limits) watchDisk(ctx context.Context, running func() []*Running) {
 	}
 }
 
-// due says whether a task may hold too much by now, and how much is in use of the
-// file systems that it writes to.
+// due reports whether a task must be measured, for its limit or its bill, and how much is
+// in use on the file systems that it writes to.
 func (l Limits) due(t *Running, inUse func(dir string) int64) (used int64, due bool) {
 	h := &t.disk
 	if t.ended() || h.busy.Load() || time.Now().Before(h.next) {
@@ -90,15 +121,24 @@ func (l Limits) due(t *Running, inUse func(dir string) int64) (used int64, due b
 		}
 	}
 	used = inUse(l.CacheDir) + inUse(h.nomad)
+	if h.billed.Load() && (h.billable.Load() == nil || max(used-h.used, h.used-used) >= billedStep || time.Since(h.at) >= billedAnew) {
+		return used, true
+	}
 	return used, h.at.IsZero() || used-h.used >= h.limit-h.bytes || time.Since(h.at) >= diskAnew
 }
 
 // measureDisk measures what the task holds, and stops it if that is too much.
-func (t *Running) measureDisk(ctx context.Context, used int64) {
+func (t *Running) measureDisk(ctx context.Context, used int64, paysShared bool) {
 	h, began := &t.disk, time.Now()
 	n, err := t.Proc.Disk(ctx, ownDirs(t.Request)...)
 	if ctx.Err() != nil {
 		return
+	}
+	var shared diskuse.Meter
+	if err == nil && (paysShared || h.billed.Load() && shared.Tree(ctx, t.Request.AllocDir) == nil) {
+		h.billable.Store(new(max(n-shared.Bytes, 0)))
+	} else {
+		h.billable.Store(nil)
 	}
 	h.at, h.bytes, h.used = time.Now(), n, used
 	h.next = h.at.Add(min(diskShare*h.at.Sub(began), diskPause))

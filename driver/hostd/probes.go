@@ -18,6 +18,7 @@ type readProbe func() (value uint64, known bool)
 // before the task runs, and again after a restart of hostd.
 var probeOpeners = [dimension.Count]func(*task) readProbe{
 	dimension.Traffic: (*task).openTraffic,
+	dimension.Disk:    (*task).openDisk,
 }
 
 // openProbes starts measuring the extra dimensions that the lease has a price for, unless
@@ -71,5 +72,17 @@ func (t *task) openTraffic() readProbe {
 		}
 		total := counter.Total()
 		return total, counting || total > 0
+	}
+}
+
+// openDisk meters the whole MiB that the task holds on the host's disk.
+func (t *task) openDisk() readProbe {
+	return func() (uint64, bool) {
+		running := t.running.Load()
+		if running == nil {
+			return 0, false
+		}
+		bytes, known := running.BilledDisk()
+		return uint64(bytes >> 20), known
 	}
 }

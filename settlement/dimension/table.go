@@ -7,12 +7,13 @@ const (
 	GPU
 	Memory
 	Traffic
+	Disk
 
 	Count // how many dimensions there are
 )
 
 // LastKind is the highest command kind that a row of Table takes.
-const LastKind = 55
+const LastKind = 58
 
 // Table describes every dimension.
 var Table = [Count]Dimension{
@@ -25,6 +26,13 @@ var Table = [Count]Dimension{
 		Kinds:     Kinds{Offer: 53, Lease: 54, Batch: 55},
 		MaxPerMs:  125_000, // 1 Gbit/s
 		HoldPerMs: 12_500,  // 100 Mbit/s
+	},
+	Disk: {
+		Name: "disk", Item: "GiB held on disk", Total: "disk", Unit: mibMillis, Bound: "disk",
+		Kinds:     Kinds{Offer: 56, Lease: 57, Batch: 58},
+		MaxPerMs:  1 << 20,  // 1 TiB
+		HoldPerMs: 10 << 10, // 10 GiB
+		LimitKey:  "disk_limit",
 	},
 }
 

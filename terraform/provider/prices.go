@@ -14,6 +14,7 @@ type pricesModel struct {
 	GPU     types.String `tfsdk:"gpu"`
 	Memory  types.String `tfsdk:"memory"`
 	Traffic types.String `tfsdk:"traffic"`
+	Disk    types.String `tfsdk:"disk"`
 }
 
 // priceField is a field of pricesModel, with its descriptions in joule_offer and joule_hosts.
@@ -30,5 +31,6 @@ func (m *pricesModel) fields() [dimension.Count]priceField {
 		{&m.GPU, "USD an hour for a GPU, as held.", "For a GPU."},
 		{&m.Memory, "USD an hour for a GiB, as reserved.", "For a GiB."},
 		{&m.Traffic, "USD for a GiB to or from the internet.", "For a GiB to or from the internet, not by the hour."},
+		{&m.Disk, "USD an hour for a GiB of disk, as held.", "For a GiB of disk."},
 	}
 }

@@ -711,6 +711,7 @@ type Prices struct {
 	GpuNusdPerHour    int64                  `protobuf:"varint,3,opt,name=gpu_nusd_per_hour,json=gpuNusdPerHour,proto3" json:"gpu_nusd_per_hour,omitempty"`                // per device, as held
 	MemoryNusdPerHour int64                  `protobuf:"varint,4,opt,name=memory_nusd_per_hour,json=memoryNusdPerHour,proto3" json:"memory_nusd_per_hour,omitempty"`       // per GiB, as reserved
 	TrafficNusdPerGib *int64                 `protobuf:"varint,5,opt,name=traffic_nusd_per_gib,json=trafficNusdPerGib,proto3,oneof" json:"traffic_nusd_per_gib,omitempty"` // to and from the internet
+	DiskNusdPerHour   *int64                 `protobuf:"varint,6,opt,name=disk_nusd_per_hour,json=diskNusdPerHour,proto3,oneof" json:"disk_nusd_per_hour,omitempty"`       // per GiB, as held
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -776,6 +777,13 @@ func (x *Prices) GetMemoryNusdPerHour() int64 {
 func (x *Prices) GetTrafficNusdPerGib() int64 {
 	if x != nil && x.TrafficNusdPerGib != nil {
 		return *x.TrafficNusdPerGib
+	}
+	return 0
+}
+
+func (x *Prices) GetDiskNusdPerHour() int64 {
+	if x != nil && x.DiskNusdPerHour != nil {
+		return *x.DiskNusdPerHour
 	}
 	return 0
 }
@@ -2385,14 +2393,16 @@ const file_joule_v1_host_proto_rawDesc = "" +
 	"\n" +
 	"invocation\x18\x05 \x01(\tR\n" +
 	"invocation\"\x18\n" +
-	"\x16HostCloseLeaseResponse\"\x8b\x02\n" +
+	"\x16HostCloseLeaseResponse\"\xd4\x02\n" +
 	"\x06Prices\x12+\n" +
 	"\x12base_nusd_per_hour\x18\x01 \x01(\x03R\x0fbaseNusdPerHour\x12)\n" +
 	"\x11cpu_nusd_per_hour\x18\x02 \x01(\x03R\x0ecpuNusdPerHour\x12)\n" +
 	"\x11gpu_nusd_per_hour\x18\x03 \x01(\x03R\x0egpuNusdPerHour\x12/\n" +
 	"\x14memory_nusd_per_hour\x18\x04 \x01(\x03R\x11memoryNusdPerHour\x124\n" +
-	"\x14traffic_nusd_per_gib\x18\x05 \x01(\x03H\x00R\x11trafficNusdPerGib\x88\x01\x01B\x17\n" +
-	"\x15_traffic_nusd_per_gib\"_\n" +
+	"\x14traffic_nusd_per_gib\x18\x05 \x01(\x03H\x00R\x11trafficNusdPerGib\x88\x01\x01\x120\n" +
+	"\x12disk_nusd_per_hour\x18\x06 \x01(\x03H\x01R\x0fdiskNusdPerHour\x88\x01\x01B\x17\n" +
+	"\x15_traffic_nusd_per_gibB\x15\n" +
+	"\x13_disk_nusd_per_hour\"_\n" +
 	"\tResources\x12\x1f\n" +
 	"\vmilli_cores\x18\x01 \x01(\rR\n" +
 	"milliCores\x12\x1d\n" +

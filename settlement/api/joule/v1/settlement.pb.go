@@ -1798,6 +1798,7 @@ type Totals struct {
 	GpuMs         uint64                 `protobuf:"varint,3,opt,name=gpu_ms,json=gpuMs,proto3" json:"gpu_ms,omitempty"`
 	MemoryMibMs   uint64                 `protobuf:"varint,4,opt,name=memory_mib_ms,json=memoryMibMs,proto3" json:"memory_mib_ms,omitempty"`
 	TrafficBytes  uint64                 `protobuf:"varint,5,opt,name=traffic_bytes,json=trafficBytes,proto3" json:"traffic_bytes,omitempty"`
+	DiskMibMs     uint64                 `protobuf:"varint,6,opt,name=disk_mib_ms,json=diskMibMs,proto3" json:"disk_mib_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1863,6 +1864,13 @@ func (x *Totals) GetMemoryMibMs() uint64 {
 func (x *Totals) GetTrafficBytes() uint64 {
 	if x != nil {
 		return x.TrafficBytes
+	}
+	return 0
+}
+
+func (x *Totals) GetDiskMibMs() uint64 {
+	if x != nil {
+		return x.DiskMibMs
 	}
 	return 0
 }
@@ -5021,13 +5029,14 @@ const file_joule_v1_settlement_proto_rawDesc = "" +
 	"\bafter_id\x18\x06 \x01(\x04R\aafterId\"Q\n" +
 	"\x12ListLeasesResponse\x12'\n" +
 	"\x06leases\x18\x01 \x03(\v2\x0f.joule.v1.LeaseR\x06leases\x12\x12\n" +
-	"\x04more\x18\x02 \x01(\bR\x04more\"\x98\x01\n" +
+	"\x04more\x18\x02 \x01(\bR\x04more\"\xb8\x01\n" +
 	"\x06Totals\x12\x17\n" +
 	"\awall_ms\x18\x01 \x01(\x04R\x06wallMs\x12\x15\n" +
 	"\x06cpu_ms\x18\x02 \x01(\x04R\x05cpuMs\x12\x15\n" +
 	"\x06gpu_ms\x18\x03 \x01(\x04R\x05gpuMs\x12\"\n" +
 	"\rmemory_mib_ms\x18\x04 \x01(\x04R\vmemoryMibMs\x12#\n" +
-	"\rtraffic_bytes\x18\x05 \x01(\x04R\ftrafficBytes\"\xf0\a\n" +
+	"\rtraffic_bytes\x18\x05 \x01(\x04R\ftrafficBytes\x12\x1e\n" +
+	"\vdisk_mib_ms\x18\x06 \x01(\x04R\tdiskMibMs\"\xf0\a\n" +
 	"\x05Lease\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1a\n" +
 	"\bcustomer\x18\x02 \x01(\tR\bcustomer\x12\x1a\n" +
