@@ -62,7 +62,7 @@ func (b *builder) run() *cli.Command {
 			&cli.StringFlag{Name: "gpus", Value: "0", Usage: "`NUMBER` of GPUs"},
 			&cli.StringFlag{Name: "gpu-model", Usage: "`PATTERN` that the GPUs' model matches, such as H100"},
 			&cli.GenericFlag{Name: "env", Value: &verbatim{}, Usage: "an environment variable, `NAME=VALUE`; may be repeated"},
-			&cli.StringFlag{Name: "max-price", Usage: "the dearest `PRICES` that it takes, in USD per hour: base=0.36,cpu=0.04,gpu=2.5,memory=0.01"},
+			&cli.StringFlag{Name: "max-price", Usage: "the dearest `PRICES` that it takes, in USD per hour: base=0.36,cpu=0.04,gpu=2.5,memory=0.01; hosts that charge for anything else, such as traffic (per GiB), are used only if it is named"},
 			&cli.StringFlag{Name: "budget", Usage: "the most that it may cost, an `AMOUNT` in USD"},
 			&cli.StringFlag{Name: "label", Usage: "a `LABEL` for several runs: joule bill --job LABEL bills them together"},
 			&cli.StringFlag{Name: "network", Usage: "`MODE`: bridge (the internet), host or none; if unset, the host's where its supplier shares it, else none"},
