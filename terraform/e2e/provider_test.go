@@ -39,6 +39,9 @@ resource "joule_offer" "dc1" {
   base   = "0.90"
   cpu    = "0.0900"
   memory = "1_0"
+
+  traffic = "0.02"
+  disk    = "0.0002"
 }
 resource "joule_stake_policy" "this" {
   base_per_host = "100.0"
@@ -118,6 +121,7 @@ output "told" {
   value = {
     host    = data.joule_hosts.west.hosts[0].name
     cpu     = data.joule_hosts.west.hosts[0].offer.cpu
+    traffic = data.joule_hosts.west.hosts[0].offer.traffic
     balance = data.joule_balance.acme.usd
     refused = data.joule_hosts.west.hosts[0].refused
     price   = data.joule_price_estimate.task.usd_per_hour
@@ -128,7 +132,7 @@ output "told" {
 	var told map[string]any
 	w.output("told", &told)
 	// A host without its supplier's stake gets no leases, so there is no estimate.
-	if told["host"] != "dc-1" || told["cpu"] != "0.09" || told["balance"] != "0.00" || told["refused"] == "" || told["price"] != nil {
+	if told["host"] != "dc-1" || told["cpu"] != "0.09" || told["traffic"] != "0.02" || told["balance"] != "0.00" || told["refused"] == "" || told["price"] != nil {
 		t.Errorf("the data sources tell %v", told)
 	}
 	p, err := s.api.GetPolicy(context.Background(), &joulev1.GetPolicyRequest{})
@@ -140,10 +144,13 @@ output "told" {
 	}
 
 	// Without a stake that is asked for, the host gets leases, at its price.
-	free := strings.NewReplacer(`"100.0"`, `"0"`, `"150.0%"`, `"0%"`).Replace(everything)
+	free := strings.NewReplacer(`"100.0"`, `"0"`, `"150.0%"`, `"0%"`, `traffic = "0.02"`, "").Replace(everything)
 	w.write(filepath.Join(w.dir, "main.tf"), free)
 	w.must("apply", "-no-color", "-auto-approve")
 	w.output("told", &told)
+	if told["traffic"] != "0.00" {
+		t.Errorf("a price that was removed is %v, want 0.00", told["traffic"])
+	}
 	if told["price"] != "5.945" { // 0.90 + 0.09/2 + 10/2
 		t.Errorf("the estimate is %v, want 5.945", told["price"])
 	}
