@@ -13,6 +13,7 @@ import (
 
 	"github.com/joulecloud/joule/cli/output"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+	"github.com/joulecloud/joule/settlement/dimension"
 	"github.com/joulecloud/joule/settlement/money"
 	"github.com/joulecloud/joule/settlement/textfile"
 )
@@ -217,8 +218,12 @@ func listHosts(in *invocation) error {
 
 func (b *builder) offer() *cli.Command {
 	var flags []cli.Flag
-	for _, d := range dimensions(nil) {
-		flags = append(flags, &cli.StringFlag{Name: d.name, Usage: "`USD` per hour and " + d.per})
+	for _, d := range dimension.Table {
+		usage := "`USD` per hour and " + d.Item
+		if d.Unit.Counter {
+			usage = "`USD` per " + d.Item + " of " + d.Name
+		}
+		flags = append(flags, &cli.StringFlag{Name: d.Name, Usage: usage})
 	}
 	flags = append(flags, &cli.StringFlag{Name: "standby", Usage: "`PERCENT` of these prices for time on standby, whole, up to 100%"})
 	return group("offer", "what a host asks",
@@ -232,16 +237,16 @@ func (b *builder) offer() *cli.Command {
 func setOffer(in *invocation) error {
 	set := &joulev1.Prices{}
 	given := 0
-	for _, d := range dimensions(nil) {
-		if !in.c.IsSet(d.name) {
+	for i, d := range dimension.Table {
+		if !in.c.IsSet(d.Name) {
 			continue
 		}
 		given++
-		n, err := money.Parse(money.USD, "--"+d.name, in.c.String(d.name))
+		n, err := money.Parse(money.USD, "--"+d.Name, in.c.String(d.Name))
 		if err != nil {
 			return err
 		}
-		setPrice(set, d.name, n)
+		set.Set(i, n)
 	}
 	req := &joulev1.SetOfferRequest{Key: in.idempotencyKey(), Host: in.arg(0), Prices: set}
 	if in.c.IsSet("standby") {
@@ -251,36 +256,69 @@ func setOffer(in *invocation) error {
 			return err
 		}
 	}
-	switch {
-	case given == 0:
-		return invalid("joule offer set --help", "offer set: needs a price: --base, --cpu, --gpu, --memory or --standby")
-	case given < len(dimensions(set))+1:
-		old, err := in.hostNamed(in.arg(0))
-		if err != nil {
-			return err
-		}
-		for _, d := range dimensions(old.GetOffer()) {
-			if !in.c.IsSet(d.name) {
-				setPrice(set, d.name, d.nusd)
-			}
-		}
-		if !in.c.IsSet("standby") {
-			req.StandbyPercent = old.GetStandbyPercent()
-		}
+	if given == 0 {
+		return invalid("joule offer set --help", "offer set: needs a price: --%s or --standby", strings.Join(dimension.Names(), ", --"))
+	}
+	offer, err := completeOffer(in, req)
+	if err != nil {
+		return err
 	}
 	resp, err := call(in, Client.SetOffer, req)
 	if err != nil {
 		return err
 	}
+	if err := checkExtraPrices(in, req); err != nil {
+		return err
+	}
 	var parts []string
-	for _, d := range dimensions(set) {
-		parts = append(parts, d.name+" "+usdNumber(d.nusd))
+	for i, nusd := range offer {
+		if i < dimension.Core || nusd != 0 || set.Has(i) {
+			parts = append(parts, priceText(i, nusd))
+		}
 	}
 	standby := ""
 	if req.StandbyPercent > 0 {
 		standby = fmt.Sprintf("; on standby %d%% of it", req.StandbyPercent)
 	}
 	return in.done(resp, 0, "offer of %s set: %s (USD per hour)%s", in.arg(0), strings.Join(parts, ", "), standby)
+}
+
+// completeOffer fills in what the command line leaves out from the host's current offer, and
+// returns all prices of the new one. Extra prices stay out of the request: the server keeps them.
+func completeOffer(in *invocation, req *joulev1.SetOfferRequest) (dimension.Prices, error) {
+	offer := req.GetPrices().Vector()
+	old, err := in.hostNamed(req.GetHost())
+	if err != nil {
+		return offer, err
+	}
+	for i, nusd := range old.GetOffer().Vector() {
+		if in.c.IsSet(dimension.Table[i].Name) {
+			continue
+		}
+		if offer[i] = nusd; i < dimension.Core {
+			req.Prices.Set(i, nusd)
+		}
+	}
+	if !in.c.IsSet("standby") {
+		req.StandbyPercent = old.GetStandbyPercent()
+	}
+	return offer, nil
+}
+
+// checkExtraPrices reads an offer with extra prices back, because an older server ignores
+// them without an error.
+func checkExtraPrices(in *invocation, req *joulev1.SetOfferRequest) error {
+	if req.GetPrices().FirstMissingIn(nil) == "" {
+		return nil
+	}
+	host, err := in.hostNamed(req.GetHost())
+	if err != nil {
+		return err
+	}
+	if name := req.GetPrices().FirstMissingIn(host.GetOffer()); name != "" {
+		return invalid("", "--%s: the server is too old for this price and has set the offer without it: upgrade the servers", name)
+	}
+	return nil
 }
 
 // percent reads a whole percentage up to 100.
@@ -306,17 +344,4 @@ func (in *invocation) hostNamed(name string) (*joulev1.Host, error) {
 		}
 	}
 	return nil, failed(exitNotFound, hintHosts, "no host %q", name)
-}
-
-func setPrice(p *joulev1.Prices, dimension string, nusd int64) {
-	switch dimension {
-	case "base":
-		p.BaseNusdPerHour = nusd
-	case "cpu":
-		p.CpuNusdPerHour = nusd
-	case "gpu":
-		p.GpuNusdPerHour = nusd
-	case "memory":
-		p.MemoryNusdPerHour = nusd
-	}
 }

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"unicode"
 	"unicode/utf8"
+
+	"github.com/joulecloud/joule/settlement/dimension"
 )
 
 func refuse(code Code, format string, args ...any) Result {
@@ -77,21 +79,30 @@ func (c *check) currency(field string, v Currency) {
 	}
 }
 
-func (c *check) prices(field string, p *Prices) {
-	for _, d := range p.dimensions() {
-		if d.price < 0 || d.price > PriceMax {
-			c.failf("%s.%s must be 0 to %d nUSD per hour, got %d", field, d.name, PriceMax, d.price)
+func (c *check) prices(field string, p dimension.Prices) {
+	for i, price := range p {
+		if d := &dimension.Table[i]; price < 0 || NUSD(price) > PriceMax {
+			c.failf("%s.%s must be 0 to %d nUSD per %s, got %d", field, d.Name, PriceMax, d.PriceUnit(), price)
 		}
 	}
 }
 
-type dimension struct {
-	name  string
-	price NUSD
-}
-
-func (p *Prices) dimensions() [4]dimension {
-	return [4]dimension{{"base", p.Base}, {"cpu", p.CPU}, {"gpu", p.GPU}, {"memory", p.Memory}}
+// checkMaxPrices refuses an offer that is above the job's max_price. A job that limits any
+// price pays only for the extra dimensions that it names: otherwise a host could get around
+// its limits with a dimension that didn't exist when the job was written.
+func checkMaxPrices(host string, offer, limits dimension.Prices) (Result, bool) {
+	for i, price := range offer {
+		d, limit := &dimension.Table[i], limits[i]
+		if limit != 0 && price > limit {
+			return refuse(CodeTooDear, "host %q asks %s per %s of %s, the job's max_price is %s",
+				host, money(price, USD), d.PriceUnit(), d.Name, money(limit, USD)), false
+		}
+		if i >= dimension.Core && price != 0 && limit == 0 && limits != (dimension.Prices{}) {
+			return refuse(CodeTooDear, "host %q asks %s per %s of %s, which the job's max_price doesn't name: add %[4]s to it",
+				host, money(price, USD), d.PriceUnit(), d.Name), false
+		}
+	}
+	return Result{}, true
 }
 
 func (c *check) resources(r *Resources) {

@@ -11,6 +11,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/hashicorp/nomad/api"
+
+	"github.com/joulecloud/joule/settlement/dimension"
 )
 
 // fakeNomad answers the two reads that a lookup makes, as Nomad v1.11.2 does.
@@ -66,7 +68,7 @@ func TestTask(t *testing.T) {
 		t.Fatal(err)
 	}
 	want := &Task{Namespace: "acme", Job: "job", Group: "group", Name: "main", NodeID: "n1", Host: "h1",
-		MilliCores: 8000, MemoryMiB: 512, Devices: []string{"x", "y"}, MaxGPU: 2_500_000_000, MaxCPU: 40_000_000, BudgetNUSD: 25_000_000_000}
+		MilliCores: 8000, MemoryMiB: 512, Devices: []string{"x", "y"}, MaxPrices: dimension.Prices{dimension.GPU: 2_500_000_000, dimension.CPU: 40_000_000}, BudgetNUSD: 25_000_000_000}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("(-want +got)\n%s", diff)
 	}
@@ -133,8 +135,8 @@ func TestTaskRefusals(t *testing.T) {
 			change: func(a *api.Allocation, _ *api.Node) { a.Job.TaskGroups[1].Tasks[0].KillSignal = "SIGNULL" }},
 		{name: "a price that is no amount", alloc: "a1", task: "main", want: ErrBadTerms, words: "max_price.cpu",
 			config: map[string]any{"max_price": map[string]any{"cpu": "cheap"}}},
-		{name: "a price of an unknown dimension", alloc: "a1", task: "main", want: ErrBadTerms, words: "max_price.disk",
-			config: map[string]any{"max_price": map[string]any{"disk": "1"}}},
+		{name: "a price of an unknown dimension", alloc: "a1", task: "main", want: ErrBadTerms, words: "max_price.heat",
+			config: map[string]any{"max_price": map[string]any{"heat": "1"}}},
 		{name: "a negative budget", alloc: "a1", task: "main", want: ErrBadTerms, words: "budget",
 			config: map[string]any{"budget": "-1"}},
 		{name: "GPUs named beside Nomad's", alloc: "a1", task: "main", want: ErrBadTerms, words: "devices: ",

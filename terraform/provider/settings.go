@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"errors"
+	"fmt"
 
 	"github.com/hashicorp/terraform-plugin-framework-validators/int64validator"
 	"github.com/hashicorp/terraform-plugin-framework-validators/mapvalidator"
@@ -16,6 +17,7 @@ import (
 	"github.com/hashicorp/terraform-plugin-framework/types"
 
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+	"github.com/joulecloud/joule/settlement/dimension"
 )
 
 // text is a required attribute of that form.
@@ -25,53 +27,72 @@ func text[T comparable](f form[T], description string) schema.StringAttribute {
 }
 
 type offerModel struct {
+	pricesModel
 	Host    types.String `tfsdk:"host"`
-	Base    types.String `tfsdk:"base"`
-	CPU     types.String `tfsdk:"cpu"`
-	GPU     types.String `tfsdk:"gpu"`
-	Memory  types.String `tfsdk:"memory"`
 	Standby types.Int64  `tfsdk:"standby_percent"`
 }
 
 func newOffer() resource.Resource {
-	price := func(of string) schema.StringAttribute {
-		a := text(usd, "USD an hour "+of+". Default: 0.")
-		a.Required, a.Optional, a.Computed, a.Default = false, true, true, stringdefault.StaticString("0")
-		return a
+	attributes := map[string]schema.Attribute{
+		"host": named("The host's name."),
+		"standby_percent": schema.Int64Attribute{Optional: true, Computed: true, Default: int64default.StaticInt64(0),
+			Description: "The share of these prices that time on standby costs, in per cent. Default: 0.", Validators: []validator.Int64{int64validator.Between(0, 100)}},
 	}
-	set := func(ctx context.Context, c api, m *offerModel) error {
-		return once(ctx, func(key string) error {
-			_, err := c.SetOffer(ctx, &joulev1.SetOfferRequest{Key: key, Host: m.Host.ValueString(), StandbyPercent: uint32(m.Standby.ValueInt64()),
-				Prices: &joulev1.Prices{BaseNusdPerHour: usd.value(m.Base), CpuNusdPerHour: usd.value(m.CPU), GpuNusdPerHour: usd.value(m.GPU), MemoryNusdPerHour: usd.value(m.Memory)}})
-			return err
-		})
+	for i, f := range new(pricesModel).fields() {
+		a := text(usd, f.inOffer+" Default: 0.")
+		a.Required, a.Optional, a.Computed, a.Default = false, true, true, stringdefault.StaticString("0")
+		attributes[dimension.Table[i].Name] = a
 	}
 	return &kind[offerModel]{
 		name: "offer", obstacle: offerObstacle, host: "host",
-		schema: schema.Schema{Description: "What a host asks for. New leases take it as it is then.", Attributes: map[string]schema.Attribute{
-			"host":   named("The host's name."),
-			"base":   price("for a task"),
-			"cpu":    price("for a core, as used"),
-			"gpu":    price("for a GPU, as held"),
-			"memory": price("for a GiB, as reserved"),
-			"standby_percent": schema.Int64Attribute{Optional: true, Computed: true, Default: int64default.StaticInt64(0),
-				Description: "The share of these prices that time on standby costs, in per cent. Default: 0.", Validators: []validator.Int64{int64validator.Between(0, 100)}},
-		}},
+		schema: schema.Schema{Description: "What a host asks for. New leases take it as it is then.", Attributes: attributes},
 		stays:  "An offer can't be taken back: it stays in force until the host has another, or is retired.",
-		create: set, update: set,
+		create: setOffer, update: setOffer,
 		read: func(ctx context.Context, c api, m *offerModel) (bool, error) {
 			h, err := hostNamed(ctx, c, m.Host.ValueString())
 			if err != nil || h == nil || h.Offer == nil {
 				return false, err
 			}
-			m.Base, m.CPU = usd.keep(m.Base, h.Offer.BaseNusdPerHour), usd.keep(m.CPU, h.Offer.CpuNusdPerHour)
-			m.GPU, m.Memory = usd.keep(m.GPU, h.Offer.GpuNusdPerHour), usd.keep(m.Memory, h.Offer.MemoryNusdPerHour)
+			prices := h.Offer.Vector()
+			for i, f := range m.fields() {
+				*f.value = usd.keep(*f.value, prices[i])
+			}
 			m.Standby = types.Int64Value(int64(h.StandbyPercent))
 			return true, nil
 		},
 		imported: func(id string) (offerModel, error) { return offerModel{Host: types.StringValue(id)}, nil },
 		blames:   map[joulev1.ErrorReason]string{joulev1.ErrorReason_ERROR_REASON_NOT_FOUND: "host", joulev1.ErrorReason_ERROR_REASON_CLOSED: "host"},
 	}
+}
+
+func setOffer(ctx context.Context, c api, m *offerModel) error {
+	name := m.Host.ValueString()
+	host, err := hostNamed(ctx, c, name)
+	if err != nil {
+		return err
+	}
+	prices, before := new(joulev1.Prices), host.GetOffer().Vector()
+	for i, f := range m.fields() {
+		// An extra price that stays 0 is left out, so that the request passes during a rolling upgrade.
+		if nusd := usd.value(*f.value); i < dimension.Core || nusd != 0 || before[i] != 0 {
+			prices.Set(i, nusd)
+		}
+	}
+	err = once(ctx, func(key string) error {
+		_, err := c.SetOffer(ctx, &joulev1.SetOfferRequest{Key: key, Host: name, StandbyPercent: uint32(m.Standby.ValueInt64()), Prices: prices})
+		return err
+	})
+	if err != nil || prices.FirstMissingIn(host.GetOffer()) == "" {
+		return err
+	}
+	// An older server ignores prices that it doesn't know, so the offer is read back.
+	if host, err = hostNamed(ctx, c, name); err != nil {
+		return err
+	}
+	if missing := prices.FirstMissingIn(host.GetOffer()); missing != "" {
+		return fmt.Errorf("%s: the server is too old for this price and has set the offer without it: upgrade the servers", missing)
+	}
+	return nil
 }
 
 // policyStays is what a destroy does to a policy.

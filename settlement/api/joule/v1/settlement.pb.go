@@ -353,7 +353,7 @@ type SetOfferRequest struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	Key            string                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
 	Host           string                 `protobuf:"bytes,2,opt,name=host,proto3" json:"host,omitempty"`
-	Prices         *Prices                `protobuf:"bytes,3,opt,name=prices,proto3" json:"prices,omitempty"`
+	Prices         *Prices                `protobuf:"bytes,3,opt,name=prices,proto3" json:"prices,omitempty"`                                        // an optional price that is absent stays as it is
 	StandbyPercent uint32                 `protobuf:"varint,4,opt,name=standby_percent,json=standbyPercent,proto3" json:"standby_percent,omitempty"` // of these prices, for time on standby; 0: it is not paid
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -1790,12 +1790,15 @@ func (x *ListLeasesResponse) GetMore() bool {
 	return false
 }
 
+// Totals are usage. Field n is row n of the table in settlement/dimension.
 type Totals struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	WallMs        uint64                 `protobuf:"varint,1,opt,name=wall_ms,json=wallMs,proto3" json:"wall_ms,omitempty"`
 	CpuMs         uint64                 `protobuf:"varint,2,opt,name=cpu_ms,json=cpuMs,proto3" json:"cpu_ms,omitempty"`
 	GpuMs         uint64                 `protobuf:"varint,3,opt,name=gpu_ms,json=gpuMs,proto3" json:"gpu_ms,omitempty"`
 	MemoryMibMs   uint64                 `protobuf:"varint,4,opt,name=memory_mib_ms,json=memoryMibMs,proto3" json:"memory_mib_ms,omitempty"`
+	TrafficBytes  uint64                 `protobuf:"varint,5,opt,name=traffic_bytes,json=trafficBytes,proto3" json:"traffic_bytes,omitempty"`
+	DiskMibMs     uint64                 `protobuf:"varint,6,opt,name=disk_mib_ms,json=diskMibMs,proto3" json:"disk_mib_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1854,6 +1857,20 @@ func (x *Totals) GetGpuMs() uint64 {
 func (x *Totals) GetMemoryMibMs() uint64 {
 	if x != nil {
 		return x.MemoryMibMs
+	}
+	return 0
+}
+
+func (x *Totals) GetTrafficBytes() uint64 {
+	if x != nil {
+		return x.TrafficBytes
+	}
+	return 0
+}
+
+func (x *Totals) GetDiskMibMs() uint64 {
+	if x != nil {
+		return x.DiskMibMs
 	}
 	return 0
 }
@@ -2375,12 +2392,12 @@ func (x *GPUUse) GetEnergyMj() uint64 {
 // CostLine is one dimension of a lease's cost.
 type CostLine struct {
 	state            protoimpl.MessageState `protogen:"open.v1"`
-	Dimension        string                 `protobuf:"bytes,1,opt,name=dimension,proto3" json:"dimension,omitempty"` // "base", "cpu", "gpu", "memory"
-	Quantity         uint64                 `protobuf:"varint,2,opt,name=quantity,proto3" json:"quantity,omitempty"`  // ms, or MiB·ms for memory
+	Dimension        string                 `protobuf:"bytes,1,opt,name=dimension,proto3" json:"dimension,omitempty"` // such as "cpu" or "standby cpu"
+	Quantity         uint64                 `protobuf:"varint,2,opt,name=quantity,proto3" json:"quantity,omitempty"`  // in the unit
 	Unit             string                 `protobuf:"bytes,3,opt,name=unit,proto3" json:"unit,omitempty"`
-	PriceNusdPerHour int64                  `protobuf:"varint,4,opt,name=price_nusd_per_hour,json=priceNusdPerHour,proto3" json:"price_nusd_per_hour,omitempty"`
-	Arithmetic       string                 `protobuf:"bytes,5,opt,name=arithmetic,proto3" json:"arithmetic,omitempty"` // spelled out: "2320 ms × 360000000 nUSD/h ÷ 3600000 ms/h = 232000 nUSD"
-	Nusd             string                 `protobuf:"bytes,6,opt,name=nusd,proto3" json:"nusd,omitempty"`             // exact, decimal where it terminates, else "numerator/denominator"
+	PriceNusdPerHour int64                  `protobuf:"varint,4,opt,name=price_nusd_per_hour,json=priceNusdPerHour,proto3" json:"price_nusd_per_hour,omitempty"` // per GiB where the unit is "bytes"
+	Arithmetic       string                 `protobuf:"bytes,5,opt,name=arithmetic,proto3" json:"arithmetic,omitempty"`                                          // spelled out: "2320 ms × 360000000 nUSD/h ÷ 3600000 ms/h = 232000 nUSD"
+	Nusd             string                 `protobuf:"bytes,6,opt,name=nusd,proto3" json:"nusd,omitempty"`                                                      // exact, decimal where it terminates, else "numerator/denominator"
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -5012,12 +5029,14 @@ const file_joule_v1_settlement_proto_rawDesc = "" +
 	"\bafter_id\x18\x06 \x01(\x04R\aafterId\"Q\n" +
 	"\x12ListLeasesResponse\x12'\n" +
 	"\x06leases\x18\x01 \x03(\v2\x0f.joule.v1.LeaseR\x06leases\x12\x12\n" +
-	"\x04more\x18\x02 \x01(\bR\x04more\"s\n" +
+	"\x04more\x18\x02 \x01(\bR\x04more\"\xb8\x01\n" +
 	"\x06Totals\x12\x17\n" +
 	"\awall_ms\x18\x01 \x01(\x04R\x06wallMs\x12\x15\n" +
 	"\x06cpu_ms\x18\x02 \x01(\x04R\x05cpuMs\x12\x15\n" +
 	"\x06gpu_ms\x18\x03 \x01(\x04R\x05gpuMs\x12\"\n" +
-	"\rmemory_mib_ms\x18\x04 \x01(\x04R\vmemoryMibMs\"\xf0\a\n" +
+	"\rmemory_mib_ms\x18\x04 \x01(\x04R\vmemoryMibMs\x12#\n" +
+	"\rtraffic_bytes\x18\x05 \x01(\x04R\ftrafficBytes\x12\x1e\n" +
+	"\vdisk_mib_ms\x18\x06 \x01(\x04R\tdiskMibMs\"\xf0\a\n" +
 	"\x05Lease\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1a\n" +
 	"\bcustomer\x18\x02 \x01(\tR\bcustomer\x12\x1a\n" +
