@@ -50,15 +50,16 @@ var table = map[string]rule{
 	"settlement/textfile":                    {},
 	"settlement/reload":                      {ours: []string{"settlement/textfile"}},
 	"settlement/journal":                     {ours: []string{"settlement/ledger", "settlement/wire"}, theirs: []string{"golang.org/x/sys/unix"}},
-	"settlement/audit":                       {ours: []string{"settlement/ledger", "settlement/wire", "settlement/journal"}},
+	"settlement/audit":                       {ours: []string{"settlement/order", "settlement/ledger", "settlement/wire", "settlement/journal"}},
 	"settlement/node":                        {ours: []string{"raftstore", "settlement/backup", "settlement/ledger", "settlement/wire", "settlement/journal"}},
 	"settlement/nomad":                       {ours: []string{"keepalive", "settlement/money", "settlement/reload", "settlement/tlsca"}, theirs: []string{"github.com/hashicorp/nomad/api"}},
 	"settlement/api/joule/v1":                {theirs: []string{"google.golang.org/protobuf"}},
 	"settlement/api/joule/v1/joulev1connect": {ours: apis[:1], theirs: []string{"connectrpc.com/connect"}},
 	"settlement/refusal":                     {ours: []string{"settlement/ledger", "settlement/api/joule/v1"}, theirs: []string{"connectrpc.com/connect", "google.golang.org/protobuf"}},
-	"settlement/access":                      {ours: []string{"settlement/textfile"}, theirs: []string{"github.com/hashicorp/hcl/v2"}},
+	"settlement/access":                      {ours: []string{"settlement/ledger", "settlement/textfile"}, theirs: []string{"github.com/hashicorp/hcl/v2"}},
+	"settlement/order":                       {ours: []string{"settlement/api/joule/v1", "settlement/dimension", "settlement/ledger", "settlement/money", "settlement/wire"}, theirs: []string{"golang.org/x/crypto/ssh", "google.golang.org/protobuf"}},
 	"settlement/server": {
-		ours:   append([]string{"settlement/access", "settlement/ledger", "settlement/wire", "settlement/bill", "settlement/journal", "settlement/backup", "settlement/cluster", "settlement/leader/failover", "settlement/node", "settlement/nomad", "settlement/refusal", "settlement/services", "settlement/textfile", "settlement/witness"}, apis...),
+		ours:   append([]string{"settlement/order", "settlement/access", "settlement/ledger", "settlement/wire", "settlement/bill", "settlement/journal", "settlement/backup", "settlement/cluster", "settlement/leader/failover", "settlement/node", "settlement/nomad", "settlement/refusal", "settlement/services", "settlement/textfile", "settlement/witness"}, apis...),
 		theirs: []string{"connectrpc.com/connect"}},
 	"settlement/services": {ours: []string{"settlement/ledger", "settlement/nomad", "settlement/witness"}},
 	"settlement/gateway":  {ours: append([]string{"settlement/client", "settlement/tunnel"}, apis...), theirs: []string{"github.com/miekg/dns", "golang.org/x/net/http/httpguts", "google.golang.org/protobuf"}},
@@ -165,10 +166,12 @@ var table = map[string]rule{
 	"driver/batchinit":          {ours: []string{"driver/dirstream"}, theirs: []string{"golang.org/x/sys/unix"}},
 	"driver/dirstream":          {},
 
-	"cli/output":  {},
-	"cli/outside": {theirs: []string{"golang.org/x/sys/unix"}},
+	"cli/output":   {},
+	"cli/outside":  {theirs: []string{"golang.org/x/sys/unix"}},
+	"cli/contexts": {ours: []string{"settlement/textfile"}},
+	"cli/sshkey":   {ours: []string{"settlement/order", "settlement/textfile"}, theirs: []string{"golang.org/x/crypto/ssh"}},
 	"cli/command": {
-		ours:   append([]string{"cli/output", "driver/hostapi", "settlement/access", "settlement/money", "settlement/client", "settlement/refusal", "settlement/textfile"}, apis...),
+		ours:   append([]string{"cli/contexts", "cli/sshkey", "settlement/ledger", "settlement/order", "settlement/wire", "cli/output", "driver/hostapi", "settlement/access", "settlement/money", "settlement/client", "settlement/refusal", "settlement/textfile"}, apis...),
 		theirs: []string{"github.com/urfave/cli/v2", "connectrpc.com/connect", "google.golang.org/protobuf"}},
 	"jobs":      {},
 	"cli/batch": {ours: []string{"cli/output", "settlement/refusal", "driver/batchinit", "driver/dirstream", "settlement/nomad"}, theirs: []string{"github.com/hashicorp/nomad/api"}},
@@ -184,7 +187,7 @@ var table = map[string]rule{
 	"tools/mutants": {},
 	// It judges the driver and the servers, and shares nothing with them.
 	"tools/pooltorture/check": {},
-	"cli/joule":               {ours: []string{"cli/batch", "cli/command", "cli/demo", "cli/demo/measure", "cli/devcluster", "settlement/money", "settlement/daemon", "settlement/gateway/daemon", "settlement/client", "settlement/audit", "settlement/backup", "settlement/tlsca", "driver/doctor", "driver/hostapi", "driver/hostd", "driver/relay", "driver/release"}},
+	"cli/joule":               {ours: []string{"cli/batch", "cli/command", "cli/demo", "cli/demo/measure", "cli/devcluster", "settlement/money", "settlement/daemon", "settlement/gateway/daemon", "settlement/client", "settlement/audit", "settlement/backup", "settlement/tlsca", "driver/doctor", "driver/hostapi", "driver/hostd", "driver/relay", "driver/release"}, theirs: []string{"golang.org/x/term"}},
 }
 
 // testSupport are packages that only tests import.

@@ -38,6 +38,12 @@ type Deps struct {
 	Version string
 	// CacheDir keeps the servers that commands learn of; "": they ask --addr alone.
 	CacheDir string
+	// ConfigDir keeps the contexts of login; "": there are none.
+	ConfigDir string
+	// Ask and AskSecret read a line from the person at the terminal, the latter without
+	// echo; nil: nobody is there.
+	Ask, AskSecret func(ctx context.Context, prompt string) (string, error)
+
 	// NewKey makes a fresh idempotency key; nil: 16 random bytes in hex.
 	NewKey func() string
 	// NewToken makes an access token; nil: access.New.
@@ -137,7 +143,8 @@ func (b *builder) commands() []*cli.Command {
 	cmds := []*cli.Command{
 		b.customer(), b.deposit(), b.withdraw(), b.bill(), b.balance(), b.statement(),
 		b.supplier(), b.host(), b.offer(), b.lease(), b.pool(), b.service(), b.capacity(),
-		b.rate(), b.mint(), b.policy(), b.stake(), b.fine(), b.correction(), b.refund(), b.debt(), b.budget(), b.token(), b.status(), b.errors(),
+		b.rate(), b.mint(), b.policy(), b.stake(), b.fine(), b.correction(), b.refund(), b.debt(), b.budget(),
+		b.approve(), b.log(), b.access(), b.token(), b.login(), b.logout(), b.status(), b.errors(),
 	}
 	if b.deps.RunAudit != nil {
 		cmds = append(cmds, b.audit())
@@ -168,7 +175,7 @@ func (b *builder) commands() []*cli.Command {
 		cmds = append(cmds, b.doctor())
 	}
 	if b.deps.RunDev != nil {
-		cmds = append(cmds, b.passThrough("dev", "run everything on this machine until Ctrl-C", b.deps.RunDev))
+		cmds = append(cmds, b.passThrough("dev", "run everything on this machine until Ctrl-C", b.runDev))
 	}
 	if b.deps.RunDemo != nil {
 		cmds = append(cmds, b.passThrough("demo", "run two suppliers, one job and its bill, and check them", b.deps.RunDemo))
@@ -184,6 +191,8 @@ func globalFlags() []cli.Flag {
 			Usage: "`FILE` with the certificates to trust, PEM; the system's if unset"},
 		&cli.StringFlag{Name: "token-file", EnvVars: variable("JOULE_TOKEN_FILE"),
 			Usage: "`FILE` with the token that says who you are; none is needed on the machine of a server without tokens"},
+		&cli.StringFlag{Name: "context", EnvVars: variable("JOULE_CONTEXT"), Usage: "take those three from the login saved as `NAME`; default: the current one, unless an address is given"},
+		&cli.StringFlag{Name: "ssh-key", EnvVars: variable("JOULE_SSH_KEY"), Usage: "`FILE` with the key that signs orders, if ssh-agent lacks it; default ~/.ssh/id_ed25519"},
 		&cli.StringFlag{Name: "consistency", Value: "default", EnvVars: variable("JOULE_CONSISTENCY"),
 			Usage: "how fresh what is read must be, a `WORD`: stale (what this server has, even alone), default (what the leader has) or consistent (and a majority says that it leads)"},
 		&cli.StringFlag{Name: "output", Value: "text", EnvVars: variable("JOULE_OUTPUT"),

@@ -30,6 +30,27 @@ type AuditReport struct {
 	Checks       []AuditCheck   `json:"checks"`
 	Accounts     []AuditAccount `json:"accounts"`
 	Findings     []AuditFinding `json:"findings"`
+
+	Orders    uint64         `json:"orders"`
+	Signers   []AuditSigner  `json:"signers"`
+	Forged    uint64         `json:"forged"`
+	Forgeries []AuditForgery `json:"forgeries"` // the first 100
+}
+
+// AuditSigner is an SSH key with the number of orders and approvals that it signed.
+type AuditSigner struct {
+	Name      string `json:"name"`
+	Key       string `json:"key"`
+	Orders    uint64 `json:"orders"`
+	Approvals uint64 `json:"approvals"`
+}
+
+// AuditForgery is a command that the ledger refused for lack of a valid signature.
+type AuditForgery struct {
+	BlockSeq uint64 `json:"block_seq"`
+	By       string `json:"by"`
+	Text     string `json:"text"`
+	Refusal  string `json:"refusal"`
 }
 
 // AuditCheck is one rule, on how many things it was checked, and how many of
@@ -115,6 +136,15 @@ func writeAudit(w io.Writer, r *AuditReport) error {
 	for _, f := range r.Findings {
 		findings.Row(f.Check, seqOrNone(f.BlockSeq), seqOrNone(f.EntrySeq), f.Text)
 	}
+	signers := output.NewTable(output.Column{Title: "SIGNER"}, output.Column{Title: "ORDERS", Align: output.Right},
+		output.Column{Title: "APPROVALS", Align: output.Right}, output.Column{Title: "SSH KEY"})
+	for _, s := range r.Signers {
+		signers.Row(s.Name, fmt.Sprint(s.Orders), fmt.Sprint(s.Approvals), s.Key)
+	}
+	forgeries := output.NewTable(output.Column{Title: "BLOCK", Align: output.Right}, output.Column{Title: "REFUSED AS FORGED"})
+	for _, f := range r.Forgeries {
+		forgeries.Row(fmt.Sprint(f.BlockSeq), f.Text+" ("+f.Refusal+")")
+	}
 	var totals output.Fields
 	totals.Add("journal", "%d blocks, %d commands, %d entries (%d transfers), %d leases, %d usage records",
 		r.Blocks, r.Commands, r.Entries, r.Transfers, r.Leases, r.Records)
@@ -124,12 +154,15 @@ func writeAudit(w io.Writer, r *AuditReport) error {
 	if r.Note != "" {
 		totals.Add("note", "%s", r.Note)
 	}
+	if r.Forged > 0 {
+		totals.Add("WARNING", "%s reached the log without a valid signature and changed nothing: a server may be in an attacker's hands", count(r.Forged, "command"))
+	}
 	verdict := "every check passed"
 	if r.err() != nil {
 		verdict = "NOT every check passed"
 	}
 	totals.Add("verdict", "%s", verdict)
-	for _, part := range []*output.Table{accounts, checks, findings} {
+	for _, part := range []*output.Table{accounts, checks, signers, forgeries, findings} {
 		if part.Empty() {
 			continue
 		}

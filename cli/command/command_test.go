@@ -84,6 +84,10 @@ func scripted(t *testing.T, command []string) []string {
 // an unknown flag and an unreachable server before anything happens.
 func TestEveryCommand(t *testing.T) {
 	s, good := newScript(t), map[string][]string{}
+	onRealServer, err := os.ReadFile("../joule/testdata/approvals.txt") // commands that need a ledger's state
+	if err != nil {
+		t.Fatal(err)
+	}
 	var names []string
 	leaves(command.App(s.deps(io.Discard, io.Discard)), func(words []string, c *cli.Command) {
 		if !c.SkipFlagParsing {
@@ -95,6 +99,9 @@ func TestEveryCommand(t *testing.T) {
 		words := good[name]
 		if line, ok := valid[name]; ok {
 			words = strings.Fields(name + " " + line)
+		}
+		if words == nil && strings.Contains(string(onRealServer), "joule "+name) {
+			continue
 		}
 		if words == nil {
 			t.Errorf("joule %s: no script in testdata has it go well", name)
@@ -299,7 +306,7 @@ func TestExitCodes(t *testing.T) {
 		"UNSPECIFIED": 1, "INVALID": 2, "NOT_FOUND": 3, "EXISTS": 5, "CONFLICT": 5, "INSUFFICIENT": 6, "FORBIDDEN": 4,
 		"TOO_DEAR": 6, "NO_OFFER": 6, "NO_RATE": 6, "CLOSED": 6, "OVERFLOW": 2, "UNAUTHENTICATED": 4, "BAD_SIGNATURE": 4,
 		"MALFORMED": 2, "NO_ALLOCATION": 3, "WRONG_NODE": 4, "ALLOCATION_STOPPED": 6, "NOT_LEADER": 7, "UNAVAILABLE": 7,
-		"STAKE": 6, "NOT_FINABLE": 6, "EVIDENCE": 6, "SAME_OPERATOR": 4, "OVERLOADED": 7,
+		"STAKE": 6, "NOT_FINABLE": 6, "EVIDENCE": 6, "SAME_OPERATOR": 4, "OVERLOADED": 7, "WAITING": 8, "SIGNATURE": 4,
 	}
 	got := map[string]int{}
 	for number, name := range joulev1.ErrorReason_name {

@@ -30,6 +30,7 @@ const (
 	exitConflict     = refusal.ExitConflict
 	exitInsufficient = refusal.ExitInsufficient
 	exitUnavailable  = refusal.ExitUnavailable
+	exitWaiting      = refusal.ExitWaiting
 )
 
 // exit is one row of the table of exit codes.
@@ -49,6 +50,7 @@ func exits() []exit {
 		{exitConflict, "exists already, or the key was used with other values"},
 		{exitInsufficient, "insufficient funds or stake, too dear, no offer, no rate, or closed"},
 		{exitUnavailable, "server unreachable, without a leader, overloaded or too slow"},
+		{exitWaiting, "the order waits for approval"},
 	}
 }
 
@@ -221,7 +223,7 @@ func (in *invocation) refusalHints(reason joulev1.ErrorReason) []string {
 	case joulev1.ErrorReason_ERROR_REASON_NO_OFFER:
 		return one("joule offer set HOST --base USD --cpu USD --gpu USD --memory USD")
 	case joulev1.ErrorReason_ERROR_REASON_UNAUTHENTICATED:
-		return one("--token-file FILE, or JOULE_TOKEN_FILE, says who you are; an operator makes tokens with `joule token create`")
+		return one("`joule login`, --token-file FILE or JOULE_TOKEN_FILE says who you are; an operator makes tokens with `joule access create`")
 	case joulev1.ErrorReason_ERROR_REASON_STAKE:
 		return one("`joule supplier show SUPPLIER` shows stake and what is required; joule stake add SUPPLIER AMOUNT")
 	case joulev1.ErrorReason_ERROR_REASON_OVERLOADED:

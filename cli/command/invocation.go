@@ -15,11 +15,13 @@ import (
 	"github.com/urfave/cli/v2"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/joulecloud/joule/cli/contexts"
 	"github.com/joulecloud/joule/cli/output"
 	"github.com/joulecloud/joule/settlement/access"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/client"
 	"github.com/joulecloud/joule/settlement/money"
+	"github.com/joulecloud/joule/settlement/order"
 	"github.com/joulecloud/joule/settlement/textfile"
 )
 
@@ -67,7 +69,7 @@ func (b *builder) command(l leaf) *cli.Command {
 			if err := errors.Join(in.checkArgs(), in.checkGlobals(), in.checkPasted()); err != nil {
 				return flatten(err)
 			}
-			return in.leaf.run(in)
+			return in.reportWaiting(in.leaf.run(in))
 		},
 	}
 }
@@ -101,6 +103,9 @@ type invocation struct {
 	key     string // the idempotency key, once asked for
 	client  Client // once dialled
 	moved   func() // a transfer goes on: see progressing
+
+	login  *contexts.Context // that the global flags were filled from; may be nil
+	secret string            // the token, where no file has it yet
 }
 
 func (in *invocation) arg(i int) string { return in.c.Args().Get(i) }
@@ -237,8 +242,8 @@ func (in *invocation) idempotencyKey() string {
 // token reads the file that --token-file names; "" where there is none.
 func (in *invocation) token() (string, error) {
 	path := in.c.String("token-file")
-	if path == "" {
-		return "", nil
+	if path == "" || in.secret != "" {
+		return in.secret, nil
 	}
 	token, err := access.ReadToken(path)
 	if err != nil {
@@ -249,6 +254,9 @@ func (in *invocation) token() (string, error) {
 
 // dial makes a client of a service by the global flags.
 func dial[C any](in *invocation, with func(addr, caFile string, opts ...client.Option) (C, error)) (c C, err error) {
+	if err := in.applyContext(); err != nil {
+		return c, err
+	}
 	token, err := in.token()
 	if err != nil {
 		return c, err
@@ -271,7 +279,8 @@ func dial[C any](in *invocation, with func(addr, caFile string, opts ...client.O
 	return c, nil
 }
 
-// call makes one call of the settlement service within --timeout. Its errors
+// call makes one call of the settlement service within --timeout, and repeats it
+// signed if the server asks for that. Its errors
 // have hints.
 func call[Req, Resp any](in *invocation, method func(Client, context.Context, *Req) (*Resp, error), req *Req) (*Resp, error) {
 	if in.client == nil {
@@ -281,9 +290,19 @@ func call[Req, Resp any](in *invocation, method func(Client, context.Context, *R
 		}
 		in.client = c
 	}
-	ctx, cancel := context.WithTimeout(in.c.Context, in.timeout)
-	defer cancel()
-	resp, err := method(in.client, ctx, req)
+	send := func(ctx context.Context) (*Resp, error) {
+		ctx, cancel := context.WithTimeout(ctx, in.timeout)
+		defer cancel()
+		return method(in.client, ctx, req)
+	}
+	resp, err := send(in.c.Context)
+	if keyed, ok := any(req).(order.Request); ok && signatureDemand(err) != nil {
+		signed, signErr := in.sign(keyed, signatureDemand(err))
+		if signErr != nil {
+			return nil, signErr
+		}
+		resp, err = send(signed)
+	}
 	if err != nil {
 		return nil, in.explain(err)
 	}

@@ -17,10 +17,14 @@ func (b *builder) rate() *cli.Command {
 	return group("rate", "the price of one JOULE",
 		b.command(leaf{
 			name: "set", usage: "set the rate", args: []string{"USD_PER_JOULE"}, changing: true,
-			description: "A rate set by hand is in force at once, and is not judged. Example: joule rate set 0.05",
+			description: "A rate set by hand is in force at once. At a terminal, one that looks mistyped is asked about first. Example: joule rate set 0.05",
+			flags:       []cli.Flag{yesFlag("don't ask")},
 			run: func(in *invocation) error {
 				n, err := money.ParsePositive(money.USD, "USD_PER_JOULE", in.arg(0))
 				if err != nil {
+					return err
+				}
+				if err := in.confirmSlips(&joulev1.CheckSlipsRequest{NusdPerJoule: n}); err != nil {
 					return err
 				}
 				resp, err := call(in, Client.SetRate, &joulev1.SetRateRequest{Key: in.idempotencyKey(), NusdPerJoule: n})
@@ -181,9 +185,11 @@ func (b *builder) policy() *cli.Command {
 				&cli.StringFlag{Name: "base", Usage: "JOULE for each enrolled host: `AMOUNT` (required)"},
 				&cli.StringFlag{Name: "factor", Usage: "and this `SHARE` of the hourly value of the open leases; 100%: an hour's value (required)"},
 				&cli.StringFlag{Name: "unbond", Usage: "`DURATION` of an unbonding, in which the stake can still be fined (required)"},
+				yesFlag("don't ask, even if suppliers would be short of stake"),
 			},
 			run: setStakePolicy,
 		}),
+		b.policyApprovals(), b.policyBounds(),
 		b.command(leaf{name: "show", usage: "show the parameters in force", run: showPolicy}))
 }
 
@@ -267,6 +273,9 @@ func setStakePolicy(in *invocation) error {
 	if p.UnbondMs, err = in.requiredMs("unbond", time.Millisecond); err != nil {
 		return err
 	}
+	if err := in.confirmSlips(&joulev1.CheckSlipsRequest{Stake: p}); err != nil {
+		return err
+	}
 	resp, err := call(in, Client.SetStakePolicy, &joulev1.SetStakePolicyRequest{Key: in.idempotencyKey(), Policy: p})
 	if err != nil {
 		return err
@@ -291,6 +300,8 @@ func showPolicy(in *invocation) error {
 		f.Add("rate guard", "%s", guardWords(p.GetGuard()))
 		f.Add("stake", "%s", stakeWords(p.GetStake()))
 		f.Add("fines", "%s; `joule fine schedule show` shows them", count(len(p.GetFines().GetRules()), "rule"))
+		f.Add("approvals", "%s", approvalWords(p.GetApprovals()))
+		f.Add("bounds", "%s", boundsWords(p.GetBounds()))
 		return f.Write(w)
 	})
 }

@@ -12,13 +12,13 @@ import (
 )
 
 func (b *builder) token() *cli.Command {
-	return group("token", "who may call a settlement server",
+	return group("token", "entries for the servers' tokens_file; see also access",
 		b.command(leaf{
 			name: "create", usage: "make a token, print it once, and the entry for the servers' tokens_file", args: []string{"NAME"},
 			description: "NAME is the person or program who gets it; an operator's acts under it. The token itself is kept nowhere. " +
 				"Servers read a changed tokens_file by themselves. Example: joule token create acme-ci --role customer --subject acme --file /etc/joule/tokens.hcl",
 			flags: []cli.Flag{
-				&cli.StringFlag{Name: "role", Usage: "`ROLE`: operator (everything), customer or supplier (what is their own), or gateway (where services run) (required)"},
+				roleFlag(),
 				&cli.StringFlag{Name: "subject", Usage: "the customer's or supplier's `NAME`"},
 				&cli.StringFlag{Name: "file", Usage: "append the entry to this tokens `FILE`, made with mode 0600 if needed"},
 			},
@@ -37,13 +37,9 @@ type tokenMade struct {
 }
 
 func createToken(in *invocation) error {
-	roleText, err := in.required("role")
+	role, err := in.role()
 	if err != nil {
 		return err
-	}
-	role, err := access.ParseRole(roleText)
-	if err != nil {
-		return invalid("", "--role: must be operator, customer, supplier or gateway (got %q)", short(roleText))
 	}
 	secret, t, err := in.deps.NewToken(in.arg(0), role, in.c.String("subject"))
 	if err != nil {

@@ -44,7 +44,7 @@ func units(asked joulev1.Currency) namer {
 }
 
 // inCurrency are the fields that hold an amount of the currency beside them.
-var inCurrency = []string{"amount", "balance", "opening", "closing"}
+var inCurrency = []string{"amount", "balance", "opening", "closing", "before", "after"}
 
 // withUnit appends the unit to a name; without a currency there is no amount.
 func withUnit(name string, c joulev1.Currency) string {

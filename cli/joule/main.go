@@ -14,5 +14,5 @@ import (
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	context.AfterFunc(ctx, stop) // a second signal ends the process at once
-	os.Exit(command.Main(ctx, deps(), os.Args))
+	os.Exit(command.Main(ctx, withTerminal(deps()), os.Args))
 }

@@ -31,7 +31,8 @@ func deps() command.Deps {
 		Out:        os.Stdout,
 		Err:        os.Stderr,
 		Version:    release.Version(),
-		CacheDir:   cacheDir(),
+		CacheDir:   userDir(os.UserCacheDir),
+		ConfigDir:  userDir(os.UserConfigDir),
 		RunServer:  runServer,
 		RunHostd:   runHostd,
 		RunRelay:   runRelay,
@@ -177,6 +178,13 @@ func runAudit(ctx context.Context, dir string) (*command.AuditReport, error) {
 		Leases: r.Leases, Records: r.Records, FromUnixMs: int64(r.From), ToUnixMs: int64(r.To),
 		Digest: hex.EncodeToString(r.Digest[:]), SHA256Blocks: r.Blocks - r.ByBLAKE3, BLAKE3Blocks: r.ByBLAKE3, Note: r.Note,
 		Checks: []command.AuditCheck{}, Accounts: []command.AuditAccount{}, Findings: []command.AuditFinding{},
+		Orders: r.Orders, Forged: r.Forged, Signers: []command.AuditSigner{}, Forgeries: []command.AuditForgery{},
+	}
+	for _, s := range r.Signers {
+		out.Signers = append(out.Signers, command.AuditSigner(s))
+	}
+	for _, f := range r.Forgeries {
+		out.Forgeries = append(out.Forgeries, command.AuditForgery(f))
 	}
 	for _, v := range r.Verdicts {
 		out.Checks = append(out.Checks, command.AuditCheck{Name: v.Check, Checked: v.Checked, Findings: v.Findings, Stopped: v.Stopped})
@@ -190,9 +198,9 @@ func runAudit(ctx context.Context, dir string) (*command.AuditReport, error) {
 	return out, nil
 }
 
-// cacheDir is ours in the user's cache; "": the user has none.
-func cacheDir() string {
-	dir, err := os.UserCacheDir()
+// userDir returns our directory in the user's cache or configuration; "": the user has none.
+func userDir(parent func() (string, error)) string {
+	dir, err := parent()
 	if err != nil {
 		return ""
 	}

@@ -12,8 +12,10 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -21,33 +23,26 @@ import (
 	"github.com/hashicorp/hcl/v2/gohcl"
 	"github.com/hashicorp/hcl/v2/hclsimple"
 	"github.com/hashicorp/hcl/v2/hclwrite"
+	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/textfile"
 )
 
 // Role says what a token's bearer may do.
-type Role uint8
+type Role = ledger.Role
 
-// The roles. Tests walk them up to rolesEnd.
+// The roles.
 const (
-	Nobody   Role = iota // no token, or one that is not known
-	Operator             // everything
-	Customer             // what concerns its own accounts, leases and jobs
-	Supplier             // what concerns its own accounts, hosts, leases and fines
-	Gateway              // to hear which services there are and who runs them
-	rolesEnd
+	Nobody   = ledger.RoleNone // no token, or one that is not known
+	Operator = ledger.RoleOperator
+	Customer = ledger.RoleCustomer
+	Supplier = ledger.RoleSupplier
+	Gateway  = ledger.RoleGateway
+	Auditor  = ledger.RoleAuditor
+	Cashier  = ledger.RoleCashier
 )
 
 // Roles are the roles that a token can have.
-func Roles() []Role { return []Role{Operator, Customer, Supplier, Gateway} }
-
-// String returns the role's name.
-func (r Role) String() string {
-	names := [...]string{"nobody", "operator", "customer", "supplier", "gateway"}
-	if r < rolesEnd {
-		return names[r]
-	}
-	return fmt.Sprintf("role %d", r)
-}
+func Roles() []Role { return []Role{Operator, Customer, Supplier, Gateway, Auditor, Cashier} }
 
 // ParseRole reads a role that a token can have.
 func ParseRole(s string) (Role, error) {
@@ -56,14 +51,14 @@ func ParseRole(s string) (Role, error) {
 			return r, nil
 		}
 	}
-	return Nobody, fmt.Errorf("role: want operator, customer, supplier or gateway, got %q", s)
+	return Nobody, fmt.Errorf("role: want operator, auditor, cashier, customer, supplier or gateway, got %q", s)
 }
 
 // Identity is who asks.
 type Identity struct {
 	Name    string // of the token: an operator's name in fines and corrections
 	Role    Role
-	Subject string // the customer or supplier; "" for operators and gateways
+	Subject string // the customer or supplier; "" for other roles
 }
 
 // Token is one entry of the file.
@@ -116,7 +111,7 @@ func (t Token) identity() (Identity, error) {
 	if err != nil {
 		return fault("%w", err)
 	}
-	if (t.Subject == "") != (role == Operator || role == Gateway) {
+	if (t.Subject != "") != role.HasSubject() {
 		return fault("subject: a customer's or supplier's token names one, others none, got %q", t.Subject)
 	}
 	if b, err := hex.DecodeString(t.SHA256); err != nil || len(b) != sha256.Size {
@@ -207,6 +202,13 @@ func (t *Tokens) Identify(secret string) (id Identity, ok bool, err error) {
 	}
 	id, ok = t.byHash[key]
 	return id, ok, err
+}
+
+// Identities returns whose tokens the file has, by name.
+func (t *Tokens) Identities() []Identity {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return slices.SortedFunc(maps.Values(t.byHash), func(a, b Identity) int { return strings.Compare(a.Name, b.Name) })
 }
 
 // Reload looks at the file at once.

@@ -22,7 +22,7 @@ func Run(ctx context.Context, dir string) (*Report, error) {
 	if _, err := os.Stat(dir); err != nil {
 		return nil, fmt.Errorf("audit journal: %w", err)
 	}
-	a := &auditor{r: newReport(dir), replay: ledger.New()}
+	a := &auditor{r: newReport(dir), replay: ledger.New(), signers: map[Signer]int{}}
 	a.books.init(a.r)
 	last := ""
 	for f, err := range journal.Scan(dir) {
@@ -69,6 +69,9 @@ type auditor struct {
 	time    ledger.Time
 	digest  ledger.Digest
 	buf     []byte
+
+	lastOrder ledger.OrderID
+	signers   map[Signer]int // where each name and key is in r.Signers
 }
 
 func (a *auditor) block(f journal.Frame) {
@@ -96,6 +99,7 @@ func (a *auditor) block(f journal.Frame) {
 	}
 	a.books.endBlock()
 	a.signatures(b)
+	a.orders(b)
 }
 
 // chain checks the block's place. After a fault it goes on from what the block

@@ -107,6 +107,9 @@ func replay(t *testing.T, dir string) (*ledger.Ledger, map[ledger.CommandKind]bo
 		for i := range f.Block.Envelopes {
 			if l.Apply(f.Block.Time, &f.Block.Envelopes[i]).Code == ledger.CodeOK {
 				done[f.Block.Envelopes[i].Command.Kind()] = true
+				if o, ok := f.Block.Envelopes[i].Command.(*ledger.Order); ok {
+					done[o.Command.Kind()] = true
+				}
 			}
 		}
 		l.TakeEntries()

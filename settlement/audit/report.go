@@ -47,10 +47,15 @@ type Report struct {
 	Records   uint64
 	From, To  ledger.Time   // of the first and the last block; 0 without blocks
 	Digest    ledger.Digest // of the last block, recomputed
-	Accounts  []Balance     // by id
-	Sums      []Sum         // per currency
-	Verdicts  []Verdict     // one per check
-	Findings  []Finding     // in the order in which they were met
+	Orders    uint64
+	Signers   []Signer
+	Forged    uint64
+	Forgeries []Forgery // the first FindingsMax of them
+
+	Accounts []Balance // by id
+	Sums     []Sum     // per currency
+	Verdicts []Verdict // one per check
+	Findings []Finding // in the order in which they were met
 	// Note is about something that is no fault, such as an unfinished block at
 	// the end of a journal that is being written; "" if there is nothing.
 	Note string

@@ -28,6 +28,9 @@ type Error struct {
 	Reason     joulev1.ErrorReason
 	Message    string
 	RetryAfter time.Duration // of an overloaded server: not before; nothing has happened
+
+	Order uint32                   // that waits for approval
+	Sign  *joulev1.SignatureDemand // to answer before the call is repeated; may be nil
 }
 
 // Error implements error.
@@ -242,7 +245,7 @@ func Rebuild(addr string, err error) error {
 	for _, d := range ce.Details() {
 		if v, verr := d.Value(); verr == nil {
 			if e, ok := v.(*joulev1.Error); ok {
-				return &Error{Reason: e.Reason, Message: e.Message, RetryAfter: time.Duration(e.RetryAfterMs) * time.Millisecond}
+				return &Error{Reason: e.Reason, Message: e.Message, RetryAfter: time.Duration(e.RetryAfterMs) * time.Millisecond, Order: e.OrderId, Sign: e.Sign}
 			}
 		}
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/hcl/v2/hclsimple"
 
 	"github.com/joulecloud/joule/settlement/leader/enforce"
+	"github.com/joulecloud/joule/settlement/node"
 	"github.com/joulecloud/joule/settlement/textfile"
 )
 
@@ -53,7 +54,8 @@ type Config struct {
 	Fines    *FinesConfig    `hcl:"fines,block"`
 	Failover *FailoverConfig `hcl:"failover,block"`
 
-	enforce *enforce.Config // of tests, instead of Fines
+	enforce *enforce.Config  // of tests, instead of Fines
+	opened  func(*node.Node) // of tests, which write to the log past the API
 }
 
 // Default returns every default in one place.

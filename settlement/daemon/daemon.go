@@ -67,6 +67,9 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 		return err
 	}
 	defer func() { err = errors.Join(err, closeWithTimeout(stopTimeout, stopCluster)) }()
+	if cfg.opened != nil {
+		cfg.opened(n)
+	}
 
 	sc.ID, sc.Cluster, sc.TempDir = agent.ID(), agent, cfg.DataDir
 	p := &parts{node: n, agent: agent, witness: witness.New(), nomad: allocs, log: log}

@@ -47,6 +47,9 @@ func (l *Ledger) Capture() *Capture {
 		unbondings:  l.unbondings.capture(),
 		fines:       l.fines.capture(),
 		offences:    l.offences.capture(),
+		controls:    l.controls,
+		people:      people{rows: l.people.rows.capture()},
+		orders:      orders{rows: l.orders.rows.capture()},
 		marks:       slices.Clip(l.marks),
 		keys:        l.keys.capture(),
 		turned:      l.turned,
@@ -75,6 +78,8 @@ func (l *Ledger) Release(*Capture) {
 	l.unbondings.release()
 	l.fines.release()
 	l.offences.release()
+	l.people.rows.release()
+	l.orders.rows.release()
 }
 
 // State returns the state that was captured.

@@ -69,9 +69,18 @@ const (
 	KindWriteOff          CommandKind = 51
 	KindConfirmBatch      CommandKind = 52
 
+	KindOrder        CommandKind = 59
+	KindGrantAccess  CommandKind = 60
+	KindRotateAccess CommandKind = 61
+	KindRevokeAccess CommandKind = 62
+	KindSetApprovals CommandKind = 63
+	KindSetBounds    CommandKind = 64
+	KindApprove      CommandKind = 65
+	KindRefuseOrder  CommandKind = 66
+
 	// KindLast is the highest kind that this version knows; a new command takes the next.
 	// Each extra dimension has three kinds, which dimension.Table names.
-	KindLast = max(KindConfirmBatch, dimension.LastKind)
+	KindLast = max(KindRefuseOrder, dimension.LastKind)
 )
 
 // OfUsage says whether commands of the kind are usage batches.
@@ -160,6 +169,15 @@ func init() {
 		KindReviseRules:       keyless((*Ledger).reviseRules),
 		KindWriteOff:          keyed((*Ledger).writeOff),
 		KindConfirmBatch:      keyed((*Ledger).confirmBatch),
+
+		KindOrder:        {create: func() Command { return &Order{Command: new(Mint)} }}, // applyKeyed unwraps it
+		KindGrantAccess:  keyed((*Ledger).grantAccess),
+		KindRotateAccess: keyed((*Ledger).rotateAccess),
+		KindRevokeAccess: keyed((*Ledger).revokeAccess),
+		KindSetApprovals: keyed((*Ledger).setApprovals),
+		KindSetBounds:    keyed((*Ledger).setBounds),
+		KindApprove:      keyed((*Ledger).approveNothing),
+		KindRefuseOrder:  keyed((*Ledger).refuseOrder),
 	}
 	registerExtraCommands()
 }

@@ -32,6 +32,7 @@ type Source interface {
 	Pop()                                             // the list ends
 	Offset() int                                      // of what comes next
 	Fail(field string, at int, f string, args ...any) // the field there is wrong
+	FailUnknown(field string, at int, got uint64)     // the field there is of a later version
 }
 
 // Lister is what lists its fields.

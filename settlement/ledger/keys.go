@@ -40,16 +40,25 @@ func (l *Ledger) applyKeyed(env *Envelope) Result {
 	if n := len(env.Key); n == 0 || n > KeyBytesMax {
 		return refuse(CodeInvalid, "key must be 1 to %d bytes, got %d", KeyBytesMax, n)
 	}
-	c := typeOf(env.Command)
-	if b, ok := env.Command.(*BookOnce); c.keyed == nil || ok && typeOf(b.Command).once == 0 {
-		return refuse(CodeInvalid, "command: unknown type %T", env.Command)
+	cmd := env.Command
+	order, named := cmd.(*Order)
+	if named {
+		cmd = order.Command
 	}
-	input := l.inputOf(env.Command)
-	if res, ok := l.remembered(env.Key, &input); ok {
+	if b, ok := cmd.(*BookOnce); typeOf(cmd).keyed == nil || ok && typeOf(b.Command).once == 0 {
+		return refuse(CodeInvalid, "command: unknown type %T", cmd)
+	}
+	input := l.inputOf(cmd)
+	res, ok := l.remembered(env.Key, &input)
+	switch {
+	case ok:
 		return res
+	case named:
+		res = l.applyOrder(env.Key, order)
+	default:
+		res = l.applyUnnamed(env.Key, cmd)
 	}
-	res := c.keyed(l, env.Command)
-	if res.Code == CodeOK || !l.revised {
+	if res.Code == CodeOK || !l.revised && res.Code != CodeWaiting {
 		l.remember(env.Key, &input, &res)
 	}
 	return res
@@ -158,6 +167,12 @@ func (l *Ledger) remembered(key string, input *InputHash) (_ Result, ok bool) {
 			return l.granted(LeaseID(k.id), k.hold), true
 		}
 		return Result{Code: k.code, Msg: string(t.texts.text(k.texts, 1)), ID: k.id}, true
+	}
+	if id := l.orders.byKey[key]; id != 0 {
+		if l.inputOf(l.orders.rows.get(int(id)).Command) != *input {
+			return refuse(CodeConflict, "key %q was used before with another input", key), true
+		}
+		return l.waitingResult(id), true
 	}
 	return Result{}, false
 }

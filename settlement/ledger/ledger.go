@@ -76,8 +76,12 @@ type Ledger struct {
 	offences     wide[Offence]
 	offenceIndex map[offenceKey]int
 	evidenceUsed map[uint64]FineID // by entry
-	due          dueHeap
-	marks        []Mark
+	controls     Controls
+	people       people
+	orders       orders
+
+	due   dueHeap
+	marks []Mark
 
 	keys     keyTable
 	turned   Time        // when refusals were last forgotten; 0: never
@@ -161,6 +165,8 @@ func New() *Ledger {
 func empty() *Ledger {
 	return &Ledger{
 		policy:    policyDefault,
+		people:    newPeople(),
+		orders:    newOrders(),
 		seed:      maphash.MakeSeed(),
 		corrected: make(map[LeaseID]corrected),
 

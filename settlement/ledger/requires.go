@@ -11,6 +11,10 @@ package ledger
 func Requires(cmd Command) CommandKind {
 	version := cmd.Kind()
 	switch c := cmd.(type) {
+	case *Order:
+		if c.Command != nil {
+			version = max(version, Requires(c.Command))
+		}
 	case *BookOnce:
 		if c.Command != nil {
 			version = max(version, Requires(c.Command))

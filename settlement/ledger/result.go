@@ -23,7 +23,9 @@ const (
 	CodeStake        Code = 12 // the supplier's stake is below what its leases ask (rule F1)
 	CodeNotFinable   Code = 13 // the fault is not the supplier's, or the schedule has no fine for it (rules T4, F3)
 	CodeEvidence     Code = 14 // missing, not the ledger's own, too old, or used before (rules F2, F3)
-	CodeSameOperator Code = 15 // a manual fine needs two different operators (rule F3)
+	CodeSameOperator Code = 15 // an approval needs another operator (rules F3, O2)
+	CodeWaiting      Code = 16 // the order is queued for approval; Result.ID is its id (rule O2)
+	CodeSignature    Code = 17 // the order lacks a valid signature (rule O3)
 )
 
 // Error is a refused command.
@@ -91,7 +93,7 @@ type RecordResult struct {
 func (c Code) String() string {
 	names := [...]string{"ok", "invalid", "not found", "exists", "conflict", "insufficient",
 		"forbidden", "too dear", "no offer", "no rate", "closed", "overflow",
-		"stake", "not finable", "evidence", "same operator"}
+		"stake", "not finable", "evidence", "same operator", "waiting", "signature"}
 	if int(c) < len(names) {
 		return names[c]
 	}

@@ -113,13 +113,17 @@ func hourly(r Resources, p *Prices) (NUSD, bool) { return sliceCost(hourMs, r, p
 // required is the stake that hosts and an exposure ask (rule F1), MaxInt64 if
 // that is less. There is a rate wherever there is an exposure.
 func (l *Ledger) required(hosts uint32, exposure NUSD) NJ {
-	p := &l.policy.Stake
+	rate, _ := l.Rate()
+	return l.policy.Stake.required(hosts, exposure, rate.NUSDPerJoule)
+}
+
+func (p *StakePolicy) required(hosts uint32, exposure, rate NUSD) NJ {
 	base := u128{}.addMul(uint64(p.BasePerHost), uint64(hosts)).divSat(1)
 	if p.FactorPPM == 0 || exposure == 0 {
 		return NJ(base)
 	}
 	value := u128{}.addMul(uint64(exposure), uint64(p.FactorPPM)).add(1_000_000 - 1).divSat(1_000_000)
-	return NJ(addSat(base, jouleFor(NUSD(value), 0, l.rate().NUSDPerJoule)))
+	return NJ(addSat(base, jouleFor(NUSD(value), 0, rate)))
 }
 
 // staked says whether the supplier may take on a lease of this hourly value

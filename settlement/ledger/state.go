@@ -53,6 +53,10 @@ type State struct {
 
 	ExtraOffers []ExtraOffered
 	ExtraLeases Table[ExtraLease]
+
+	Controls Controls
+	People   Table[Person]
+	Orders   Table[OrderRecord]
 }
 
 // Fields lists all that is not in a table.
@@ -239,6 +243,7 @@ func (l *Ledger) State() *State {
 	st := &State{Now: l.now, EntryCount: l.entryCount, Policy: l.policy, Revised: l.revised, Rates: append([]Rate(nil), l.rates...)}
 	l.stateOfTables(st)
 	l.stateOfExtras(st)
+	l.stateOfOrders(st)
 	st.Balances = tableOf(&l.accounts, func(_ int, a *account, balance *int64) { *balance = a.balance })
 	st.Customers = tableOf(&l.customers, func(_ int, c *customer, out *CustomerState) {
 		*out = CustomerState{Name: l.texts.text(c.texts, 0), Namespace: l.texts.text(c.texts, 1), PayIn: c.payIn, First: c.first, Owed: c.owed}

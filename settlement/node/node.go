@@ -97,6 +97,7 @@ type Node struct {
 	restoring atomic.Bool // no command is proposed
 	compact   atomic.Bool // every server can read compact records
 	counters  counters
+	copying   sync.Mutex // see WithCopy
 	sums      sums
 
 	leaderReads   rounds
@@ -214,7 +215,7 @@ func (n *Node) Submit(ctx context.Context, env ledger.Envelope) (ledger.Result, 
 // size is an upper estimate of a command's bytes in the log.
 func size(env *ledger.Envelope) int {
 	const fixed = 2 << 10 // every field of every other command, at its limit
-	switch b := env.Command.(type) {
+	switch b := ledger.Unwrap(env.Command).(type) {
 	case *ledger.UsageBatch:
 		return fixed + len(b.Records)*wire.RecordSizeMax
 	case *ledger.ConfirmBatch:

@@ -70,6 +70,15 @@ func (n *Node) ReadCompact() bool {
 	return n.compact.Load()
 }
 
+// AllTakeOrders reports whether every server knows ledger.Order. Until then commands go
+// without their giver's name, since an old server would stop at one.
+func (n *Node) AllTakeOrders() bool {
+	n.machine.mu.RLock()
+	began := n.machine.ledger.OrderCount() > 0
+	n.machine.mu.RUnlock()
+	return began || n.peers == nil || n.peers.AllApply(uint32(ledger.KindOrder))
+}
+
 // tick proposes a command that has no key and says whether it was applied.
 func (n *Node) tick(ctx context.Context, cmd ledger.Command) bool {
 	res, err := n.Submit(ctx, ledger.Envelope{Command: cmd})

@@ -23,6 +23,7 @@ const (
 	ExitConflict     = 5
 	ExitInsufficient = 6
 	ExitUnavailable  = 7
+	ExitWaiting      = 8
 )
 
 // Row is one kind of refusal.
@@ -85,7 +86,7 @@ func Table() []Row {
 		{ledger.CodeNoRate, joulev1.ErrorReason_ERROR_REASON_NO_RATE, connect.CodeFailedPrecondition, ExitInsufficient,
 			"no rate was ever set"},
 		{ledger.CodeClosed, joulev1.ErrorReason_ERROR_REASON_CLOSED, connect.CodeFailedPrecondition, ExitInsufficient,
-			"the lease, withdrawal or fine has ended"},
+			"the lease, withdrawal, fine or order has ended"},
 		{ledger.CodeOverflow, joulev1.ErrorReason_ERROR_REASON_OVERFLOW, connect.CodeOutOfRange, ExitInvalid,
 			"the amount would leave 64 bits"},
 		{ledger.CodeStake, joulev1.ErrorReason_ERROR_REASON_STAKE, connect.CodeFailedPrecondition, ExitInsufficient,
@@ -95,7 +96,9 @@ func Table() []Row {
 		{ledger.CodeEvidence, joulev1.ErrorReason_ERROR_REASON_EVIDENCE, connect.CodeFailedPrecondition, ExitInsufficient,
 			"the evidence is missing, not the ledger's own, too old, or was used before"},
 		{ledger.CodeSameOperator, joulev1.ErrorReason_ERROR_REASON_SAME_OPERATOR, connect.CodePermissionDenied, ExitForbidden,
-			"a manual fine needs a second operator"},
+			"an approval needs another operator"},
+		{ledger.CodeWaiting, joulev1.ErrorReason_ERROR_REASON_WAITING, connect.CodeFailedPrecondition, ExitWaiting, "the order waits for approval; afterwards the same key returns its result"},
+		{ledger.CodeSignature, joulev1.ErrorReason_ERROR_REASON_SIGNATURE, connect.CodePermissionDenied, ExitForbidden, "the order lacks a valid signature"},
 		{ledger.CodeOK, joulev1.ErrorReason_ERROR_REASON_UNAUTHENTICATED, connect.CodeUnauthenticated, ExitForbidden,
 			"no token, host or signature that this server knows"},
 		{ledger.CodeOK, joulev1.ErrorReason_ERROR_REASON_BAD_SIGNATURE, connect.CodeUnauthenticated, ExitForbidden,

@@ -21,7 +21,7 @@ func TestTableIsWhole(t *testing.T) {
 	for i, r := range Table() {
 		byCode[r.Ledger]++
 		reasons[r.Reason]++
-		if r.Exit <= ExitInternal || r.Exit > ExitUnavailable || r.Meaning == "" || r.HTTP() == 0 {
+		if r.Exit <= ExitInternal || r.Exit > ExitWaiting || r.Meaning == "" || r.HTTP() == 0 {
 			t.Errorf("%s: exit code %d, HTTP status %d, meaning %q", r.Name(), r.Exit, r.HTTP(), r.Meaning)
 		}
 		if i > 0 && Table()[i-1].Reason >= r.Reason {

@@ -1,10 +1,8 @@
 package server
 
 import (
+	"cmp"
 	"context"
-	"net"
-	"net/http"
-	"net/netip"
 	"strings"
 
 	"connectrpc.com/connect"
@@ -15,83 +13,17 @@ import (
 	"github.com/joulecloud/joule/settlement/ledger"
 )
 
-// Tokens says whose token a secret is.
-type Tokens interface {
-	Identify(secret string) (id access.Identity, ok bool, err error)
-}
-
-// local is who asks on loopback of a server without tokens: whoever has an
-// account on the machine, as with `joule dev`.
-var local = access.Identity{Name: "local", Role: access.Operator}
-
-// caller is who made a request, as the HTTP handler found out.
-type caller struct {
-	id      access.Identity // Nobody: see refused
-	refused string          // why nobody
-	key     string          // whose share of the server it uses
-	exempt  bool            // from the limit on its rate
-
-	control *http.ResponseController // of a host's session
-}
-
-type callerKey struct{}
-
-// callerOf returns who asks. Without one (a handler called past Handler) it is
-// nobody.
-func callerOf(ctx context.Context) caller {
-	c, _ := ctx.Value(callerKey{}).(caller)
-	return c
-}
-
-// operator is the name under which an operator acts.
-func operator(ctx context.Context) string { return callerOf(ctx).id.Name }
-
-// identify finds out who makes a request, by its bearer token or, on a server
-// without tokens, by its address.
-func (s *Server) identify(r *http.Request) caller {
-	host, _, err := net.SplitHostPort(r.RemoteAddr)
-	if err != nil {
-		host = r.RemoteAddr
-	}
-	c := caller{key: "address " + host}
-	if s.tokens == nil {
-		addr, err := netip.ParseAddr(host)
-		if err == nil && addr.Unmap().IsLoopback() {
-			c.id, c.exempt = local, true
-		} else {
-			c.refused = "this server has no tokens and answers on its own machine alone: set tokens_file"
-		}
-		return c
-	}
-	header := r.Header.Get("Authorization")
-	secret, bearer := strings.CutPrefix(header, "Bearer ")
-	switch {
-	case header == "":
-		c.refused = "a token is needed: --token-file, or the header \"Authorization: Bearer TOKEN\""
-	case !bearer:
-		c.refused = "authorization: want \"Bearer TOKEN\""
-	default:
-		id, ok, err := s.tokens.Identify(secret)
-		if err != nil {
-			s.log.WarnContext(r.Context(), "the tokens stay as they were", "error", err)
-		}
-		if !ok {
-			c.refused = "the token is not known to this server"
-			break
-		}
-		c.id, c.key = id, "token "+id.Name
-	}
-	return c
-}
-
 // scope checks a request against its caller's subject (a customer's or a
 // supplier's name), and fills the subject in where the request leaves it open.
 type scope func(ctx context.Context, s *Server, req any, subject string) error
 
-// rule says who may call a procedure. Operators may call every one.
+// rule says who may call a procedure. Operators may call every one, and auditors
+// those that read.
 type rule struct {
 	customer scope // nil: not for customers
 	supplier scope // nil: not for suppliers
+	cashier  scope // nil: not for cashiers
+	all      bool  // for every role
 	reads    bool  // changes nothing, and may take a while
 	gateway  bool  // for gateways, too
 	host     bool  // for hosts, who sign their requests: no token is asked for
@@ -109,28 +41,42 @@ var rules = map[string]rule{
 	settlementPrefix + "DrainHost":         {supplier: ownHost(func(r *joulev1.DrainHostRequest) string { return r.Host })},
 	settlementPrefix + "TopUpLease":        {customer: ownLease(func(r *joulev1.TopUpLeaseRequest) uint64 { return r.LeaseId })},
 	settlementPrefix + "RequestWithdrawal": {customer: ownParty(joulev1.Party_PARTY_CUSTOMER), supplier: ownParty(joulev1.Party_PARTY_SUPPLIER)},
-	settlementPrefix + "Bond":              {supplier: ownBond},
+	settlementPrefix + "Bond":              {supplier: ownBond, cashier: depositedBond},
 	settlementPrefix + "Unbond":            {supplier: own(func(r *joulev1.UnbondRequest) *string { return &r.Supplier })},
 	settlementPrefix + "AppealFine":        {supplier: own(func(r *joulev1.AppealFineRequest) *string { return &r.Supplier })},
 
-	settlementPrefix + "ListAccounts": {reads: true, customer: ownAccounts, supplier: ownAccounts},
+	settlementPrefix + "Deposit":           {cashier: anyone},
+	settlementPrefix + "BuyStake":          {cashier: anyone},
+	settlementPrefix + "Withdraw":          {cashier: anyone},
+	settlementPrefix + "ConfirmWithdrawal": {cashier: anyone},
+	settlementPrefix + "ConfirmBatch":      {cashier: anyone},
+	settlementPrefix + "FailWithdrawal":    {cashier: anyone},
+
+	settlementPrefix + "RotateAccess": {all: true}, // the handler keeps others than operators to their own token
+	settlementPrefix + "WhoAmI":       {reads: true, all: true},
+	settlementPrefix + "ListAccess":   {reads: true},
+	settlementPrefix + "ListOrders":   {reads: true, cashier: ownOrders},
+	settlementPrefix + "GetOrder":     {reads: true},
+	settlementPrefix + "CheckSlips":   {reads: true},
+
+	settlementPrefix + "ListAccounts": {reads: true, cashier: anyone, customer: ownAccounts, supplier: ownAccounts},
 	settlementPrefix + "GetCapacity":  {reads: true},
-	settlementPrefix + "GetCustomer":  {reads: true, customer: own(func(r *joulev1.GetCustomerRequest) *string { return &r.Customer })},
+	settlementPrefix + "GetCustomer":  {reads: true, cashier: anyone, customer: own(func(r *joulev1.GetCustomerRequest) *string { return &r.Customer })},
 	settlementPrefix + "ListHosts":    {reads: true, customer: anyone, supplier: own(func(r *joulev1.ListHostsRequest) *string { return &r.Supplier })},
 	settlementPrefix + "ListLeases": {reads: true, customer: own(func(r *joulev1.ListLeasesRequest) *string { return &r.Customer }),
 		supplier: own(func(r *joulev1.ListLeasesRequest) *string { return &r.Supplier })},
 	settlementPrefix + "ExplainLease": {reads: true, customer: ownLease(func(r *joulev1.ExplainLeaseRequest) uint64 { return r.LeaseId }),
 		supplier: ownSuppliersLease(func(r *joulev1.ExplainLeaseRequest) uint64 { return r.LeaseId })},
 	settlementPrefix + "GetBill":         {reads: true, customer: own(func(r *joulev1.GetBillRequest) *string { return &r.Customer })},
-	settlementPrefix + "GetStatement":    {reads: true, customer: ownStatement, supplier: ownStatement},
-	settlementPrefix + "GetStatus":       {reads: true, customer: anyone, supplier: anyone},
-	settlementPrefix + "GetPolicy":       {reads: true, customer: anyone, supplier: anyone},
-	settlementPrefix + "ListRates":       {reads: true, customer: anyone, supplier: anyone},
-	settlementPrefix + "ListWithdrawals": {reads: true, customer: ownWithdrawals, supplier: ownWithdrawals},
+	settlementPrefix + "GetStatement":    {reads: true, cashier: anyone, customer: ownStatement, supplier: ownStatement},
+	settlementPrefix + "GetStatus":       {reads: true, cashier: anyone, customer: anyone, supplier: anyone},
+	settlementPrefix + "GetPolicy":       {reads: true, cashier: anyone, customer: anyone, supplier: anyone},
+	settlementPrefix + "ListRates":       {reads: true, cashier: anyone, customer: anyone, supplier: anyone},
+	settlementPrefix + "ListWithdrawals": {reads: true, cashier: anyone, customer: ownWithdrawals, supplier: ownWithdrawals},
 	settlementPrefix + "ListCorrections": {reads: true, customer: ownLease(func(r *joulev1.ListCorrectionsRequest) uint64 { return r.LeaseId }),
 		supplier: ownSuppliersLease(func(r *joulev1.ListCorrectionsRequest) uint64 { return r.LeaseId })},
 	settlementPrefix + "GetBudget":    {reads: true, customer: own(func(r *joulev1.GetBudgetRequest) *string { return &r.Customer })},
-	settlementPrefix + "GetSupplier":  {reads: true, supplier: own(func(r *joulev1.GetSupplierRequest) *string { return &r.Supplier })},
+	settlementPrefix + "GetSupplier":  {reads: true, cashier: anyone, supplier: own(func(r *joulev1.GetSupplierRequest) *string { return &r.Supplier })},
 	settlementPrefix + "SimulateFine": {reads: true},
 	settlementPrefix + "GetFine":      {reads: true, supplier: ownFine},
 	settlementPrefix + "ListFines":    {reads: true, supplier: own(func(r *joulev1.ListFinesRequest) *string { return &r.Supplier })},
@@ -195,6 +141,19 @@ func ownBond(_ context.Context, _ *Server, req any, subject string) error {
 		return forbidden("from: this token bonds earnings alone; an operator books deposits")
 	}
 	return restrict(&r.Supplier, subject)
+}
+
+// depositedBond lets a cashier book stake that came from outside.
+func depositedBond(_ context.Context, _ *Server, req any, _ string) error {
+	if req.(*joulev1.BondRequest).From != "deposit" {
+		return forbidden("from: a cashier books deposits alone")
+	}
+	return nil
+}
+
+// ownOrders restricts a list of orders to those that the caller gave.
+func ownOrders(ctx context.Context, _ *Server, req any, _ string) error {
+	return restrict(&req.(*joulev1.ListOrdersRequest).By, callerOf(ctx).id.Name)
 }
 
 // ownHost restricts a request to the calling supplier's hosts.
@@ -318,19 +277,25 @@ func (i accessInterceptor) WrapStreamingHandler(next connect.StreamingHandlerFun
 // allow checks a request against the rules; it may fill in whose it is.
 func (s *Server) allow(ctx context.Context, procedure string, req any) error {
 	c, r := callerOf(ctx), rules[procedure]
-	if r.host {
+	if r.host || r.all && c.id.Role != access.Nobody {
 		return nil
 	}
 	var sc scope
 	switch c.id.Role {
 	case access.Nobody:
-		return unauthenticated("%s", c.refused)
+		return cmp.Or(c.refused, unauthenticated("a token is needed"))
 	case access.Operator:
 		return nil
 	case access.Gateway:
 		if r.gateway {
 			return nil
 		}
+	case access.Auditor:
+		if r.reads {
+			return nil
+		}
+	case access.Cashier:
+		sc = r.cashier
 	case access.Customer:
 		sc = r.customer
 	case access.Supplier:

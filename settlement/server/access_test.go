@@ -92,7 +92,7 @@ func (f *fixture) withTokens() map[string]string {
 	out := map[string]string{}
 	for _, id := range []access.Identity{{Name: "alice", Role: access.Operator}, {Name: "bob", Role: access.Operator},
 		{Name: "c1", Role: access.Customer, Subject: "acme"}, {Name: "c2", Role: access.Customer, Subject: "globex"},
-		{Name: "s1", Role: access.Supplier, Subject: "lab"}, {Name: "s2", Role: access.Supplier, Subject: "other-lab"}, {Name: "g1", Role: access.Gateway}} {
+		{Name: "s1", Role: access.Supplier, Subject: "lab"}, {Name: "s2", Role: access.Supplier, Subject: "other-lab"}, {Name: "g1", Role: access.Gateway}, {Name: "a1", Role: access.Auditor}, {Name: "t1", Role: access.Cashier}} {
 		secret, tok, err := access.New(id.Name, id.Role, id.Subject)
 		f.ok(err)
 		f.ok(access.Append(path, tok))
@@ -112,7 +112,7 @@ func TestEveryProcedureAndRole(t *testing.T) {
 	f := start(t)
 	f.world()
 	tokens := f.withTokens()
-	who := map[string]string{"RemovePeer": "", "MoveSlot": "customer"} // see unlisted
+	who := map[string]string{"RemovePeer": "", "MoveSlot": "customer", "ApproveOrder": "", "RefuseOrder": ""} // see unlisted
 	for _, g := range f.good() {
 		who[g.name[strings.IndexByte(g.name, '/')+1:]] = g.who
 	}
@@ -122,6 +122,9 @@ func TestEveryProcedureAndRole(t *testing.T) {
 			continue // hosts sign their requests: see TestHostsNeedNoToken
 		}
 		if m.IsStreamingClient() || m.IsStreamingServer() {
+			if name != "SaveSnapshot" && name != "RestoreSnapshot" && name != "Follow" {
+				t.Errorf("%s: a stream without a test of who may open it", procedure)
+			}
 			continue // see TestBadOperatorStreams
 		}
 		who, ok := who[name]
@@ -130,7 +133,7 @@ func TestEveryProcedureAndRole(t *testing.T) {
 			continue
 		}
 		for _, c := range []struct{ role, token string }{{"nobody", ""}, {"nobody", "joule-wrong"}, {"operator", tokens["alice"]},
-			{"customer", tokens["c1"]}, {"supplier", tokens["s1"]}, {"gateway", tokens["g1"]}} {
+			{"customer", tokens["c1"]}, {"supplier", tokens["s1"]}, {"gateway", tokens["g1"]}, {"auditor", tokens["a1"]}, {"cashier", tokens["t1"]}} {
 			_, err := f.call(procedure, m, newMessage(t, m.Input()), c.token)
 			forbidden := reason(err) == joulev1.ErrorReason_ERROR_REASON_FORBIDDEN && strings.Contains(err.Error(), name+" is not for")
 			switch {
@@ -140,7 +143,7 @@ func TestEveryProcedureAndRole(t *testing.T) {
 				t.Errorf("%s as %s: got %v, want to be known", name, c.role, err)
 			case c.role == "operator" && reason(err) == joulev1.ErrorReason_ERROR_REASON_FORBIDDEN:
 				t.Errorf("%s as operator: got %v", name, err)
-			case (c.role == "customer" || c.role == "supplier" || c.role == "gateway") && forbidden == strings.Contains(who, c.role):
+			case c.role != "nobody" && c.role != "operator" && forbidden == strings.Contains(who, c.role):
 				t.Errorf("%s as %s: got %v, want it let in: %v", name, c.role, err, strings.Contains(who, c.role))
 			}
 		}

@@ -38,17 +38,17 @@ func (f *fixture) good() []goodRequest {
 		{"EnrollHost", &joulev1.EnrollHostRequest{Key: "g3", Name: "h3", Supplier: "other-lab", Class: "crowd", PublicKey: bytes.Repeat([]byte{7}, 32)}, "supplier"},
 		{"SetOffer", &joulev1.SetOfferRequest{Key: "g4", Host: "h1", Prices: &joulev1.Prices{BaseNusdPerHour: 360_000_000}}, "supplier"},
 		{"SetPolicy", &joulev1.SetPolicyRequest{Key: "g6", FeePpm: 10_000, SliceMs: 60_000}, ""},
-		{"Deposit", &joulev1.DepositRequest{Key: "g7", Customer: "acme", Currency: usd, Amount: 5_000_000_000, Ref: "p"}, ""},
+		{"Deposit", &joulev1.DepositRequest{Key: "g7", Customer: "acme", Currency: usd, Amount: 5_000_000_000, Ref: "p"}, "cashier"},
 		{"Mint", &joulev1.MintRequest{Key: "g8", AmountNj: 1_000, Ref: "m"}, ""},
 		{"HostService/OpenLease", &joulev1.OpenLeaseRequest{Auth: signed(f.key, "h1", "OpenLease", wire.OpenLeaseBody("a1", "main", "g"), time.Now()),
 			AllocId: "a1", Task: "main", Invocation: "g"}, ""},
 		{"TopUpLease", &joulev1.TopUpLeaseRequest{Key: "g9", LeaseId: 1, Slices: 2}, "customer"},
-		{"Withdraw", &joulev1.WithdrawRequest{Key: "g10", Party: supplier, Name: "lab", Currency: joule, Amount: 1, Ref: "w"}, ""},
+		{"Withdraw", &joulev1.WithdrawRequest{Key: "g10", Party: supplier, Name: "lab", Currency: joule, Amount: 1, Ref: "w"}, "cashier"},
 		{"RequestWithdrawal", &joulev1.RequestWithdrawalRequest{Key: "g11", Party: supplier, Name: "lab", Currency: joule, Amount: 1, To: "bank"}, "customer supplier"},
-		{"ConfirmWithdrawal", &joulev1.ConfirmWithdrawalRequest{Key: "g12", WithdrawalId: 1, Ref: "w2"}, ""},
-		{"ConfirmBatch", &joulev1.ConfirmBatchRequest{Key: "g40", WithdrawalIds: []uint32{1}, Ref: "w2"}, ""},
+		{"ConfirmWithdrawal", &joulev1.ConfirmWithdrawalRequest{Key: "g12", WithdrawalId: 1, Ref: "w2"}, "cashier"},
+		{"ConfirmBatch", &joulev1.ConfirmBatchRequest{Key: "g40", WithdrawalIds: []uint32{1}, Ref: "w2"}, "cashier"},
 		{"RequestWithdrawal", &joulev1.RequestWithdrawalRequest{Key: "g13", Party: supplier, Name: "lab", Currency: joule, Amount: 1, To: "bank"}, "customer supplier"},
-		{"FailWithdrawal", &joulev1.FailWithdrawalRequest{Key: "g14", WithdrawalId: 2, Why: "closed"}, ""},
+		{"FailWithdrawal", &joulev1.FailWithdrawalRequest{Key: "g14", WithdrawalId: 2, Why: "closed"}, "cashier"},
 		{"SetRateGuard", &joulev1.SetRateGuardRequest{Key: "g15", Guard: &joulev1.RateGuard{MaxAgeMs: 360_000, DeviationPpm: 15_000, WindowMs: 1_080_000}}, ""},
 		{"OverrideRate", &joulev1.OverrideRateRequest{Key: "g16", RateId: 2, ForMs: 1000, Why: "checked"}, ""},
 		{"SetRate", &joulev1.SetRateRequest{Key: "g5", NusdPerJoule: 50_000_000}, ""},
@@ -57,27 +57,51 @@ func (f *fixture) good() []goodRequest {
 		{"CorrectDeposit", &joulev1.CorrectDepositRequest{Key: "g30", Customer: "acme", Entry: f.depositEntry, ToCustomer: "globex", Amount: 1, Why: "typed"}, ""},
 		{"WriteOffDebt", &joulev1.WriteOffDebtRequest{Key: "g41", Customer: "debtor", AmountNusd: 1, Why: "gone"}, ""},
 		{"SetStakePolicy", &joulev1.SetStakePolicyRequest{Key: "g18", Policy: &joulev1.StakePolicy{BasePerHostNj: 1000, FactorPpm: 1_000_000, UnbondMs: 86_400_000}}, ""},
-		{"Bond", &joulev1.BondRequest{Key: "g19", Supplier: "lab", AmountNj: 100, From: "earnings"}, "supplier"},
-		{"BuyStake", &joulev1.BuyStakeRequest{Key: "g28", Supplier: "lab", PaidNusd: 1_000_000, Ref: "pay"}, ""},
+		{"Bond", &joulev1.BondRequest{Key: "g19", Supplier: "lab", AmountNj: 100, From: "earnings"}, "cashier supplier"},
+		{"BuyStake", &joulev1.BuyStakeRequest{Key: "g28", Supplier: "lab", PaidNusd: 1_000_000, Ref: "pay"}, "cashier"},
 		{"RetireHost", &joulev1.RetireHostRequest{Key: "g29", Host: "h3"}, "supplier"},
 		{"Unbond", &joulev1.UnbondRequest{Key: "g20", Supplier: "lab", AmountNj: 10}, "supplier"},
 		{"SetFineSchedule", &joulev1.SetFineScheduleRequest{Key: "g21", Schedule: &joulev1.FineSchedule{AppealMs: 3_600_000, RepeatMs: 3_600_000, DayCapPpm: 1_000_000,
 			Rules: []*joulev1.FineRule{{Reason: "breach", SharePpm: 10_000, RepeatPpm: 1_000_000}, {Reason: "equivocation", SharePpm: 10_000, RepeatPpm: 1_000_000}}}}, ""},
 		{"IssueFine", &joulev1.IssueFineRequest{Key: "g22", Case: &joulev1.FineCase{LeaseId: 1, Reason: "equivocation", Evidence: []*joulev1.Evidence{f.offence}}}, ""},
-		{"SimulateFine", &joulev1.SimulateFineRequest{Case: breach, Manual: true}, ""},
+		{"SimulateFine", &joulev1.SimulateFineRequest{Case: breach, Manual: true}, "auditor"},
 		{"ProposeFine", &joulev1.ProposeFineRequest{Key: "g23", Case: breach, Why: "sold the disks"}, ""},
 		{"ApproveFine", &joulev1.ApproveFineRequest{Key: "g24", FineId: 2}, ""},
 		{"AppealFine", &joulev1.AppealFineRequest{Key: "g25", FineId: 2, Supplier: "lab", Why: "we did not"}, "supplier"},
 		{"VoidFine", &joulev1.VoidFineRequest{Key: "g26", FineId: 2, Why: "true"}, ""},
-		{"ListAccounts", &joulev1.ListAccountsRequest{}, "customer supplier"}, {"ListHosts", &joulev1.ListHostsRequest{}, "customer supplier"}, {"GetCapacity", &joulev1.GetCapacityRequest{}, ""}, {"GetCustomer", &joulev1.GetCustomerRequest{Customer: "acme"}, "customer"}, {"ListLeases", &joulev1.ListLeasesRequest{}, "customer supplier"},
-		{"ExplainLease", &joulev1.ExplainLeaseRequest{LeaseId: 1}, "customer supplier"}, {"GetBill", &joulev1.GetBillRequest{Customer: "acme"}, "customer"},
-		{"GetStatement", &joulev1.GetStatementRequest{Account: "acme"}, "customer supplier"}, {"GetStatus", &joulev1.GetStatusRequest{}, "customer supplier"}, {"GetPolicy", &joulev1.GetPolicyRequest{}, "customer supplier"},
-		{"ListRates", &joulev1.ListRatesRequest{}, "customer supplier"}, {"ListWithdrawals", &joulev1.ListWithdrawalsRequest{}, "customer supplier"}, {"ListCorrections", &joulev1.ListCorrectionsRequest{}, "customer supplier"},
-		{"GetBudget", &joulev1.GetBudgetRequest{Customer: "acme", Job: "job"}, "customer"}, {"GetSupplier", &joulev1.GetSupplierRequest{Supplier: "lab"}, "supplier"},
-		{"GetFine", &joulev1.GetFineRequest{FineId: 2}, "supplier"}, {"ListFines", &joulev1.ListFinesRequest{}, "supplier"}, {"ListOffences", &joulev1.ListOffencesRequest{}, ""},
+		{"ListAccounts", &joulev1.ListAccountsRequest{}, "auditor cashier customer supplier"},
+		{"ListHosts", &joulev1.ListHostsRequest{}, "auditor customer supplier"},
+		{"GetCapacity", &joulev1.GetCapacityRequest{}, "auditor"},
+		{"GetCustomer", &joulev1.GetCustomerRequest{Customer: "acme"}, "auditor cashier customer"},
+		{"ListLeases", &joulev1.ListLeasesRequest{}, "auditor customer supplier"},
+		{"ExplainLease", &joulev1.ExplainLeaseRequest{LeaseId: 1}, "auditor customer supplier"},
+		{"GetBill", &joulev1.GetBillRequest{Customer: "acme"}, "auditor customer"},
+		{"GetStatement", &joulev1.GetStatementRequest{Account: "acme"}, "auditor cashier customer supplier"},
+		{"GetStatus", &joulev1.GetStatusRequest{}, "auditor cashier customer supplier"},
+		{"GetPolicy", &joulev1.GetPolicyRequest{}, "auditor cashier customer supplier"},
+		{"ListRates", &joulev1.ListRatesRequest{}, "auditor cashier customer supplier"},
+		{"ListWithdrawals", &joulev1.ListWithdrawalsRequest{}, "auditor cashier customer supplier"},
+		{"ListCorrections", &joulev1.ListCorrectionsRequest{}, "auditor customer supplier"},
+		{"GetBudget", &joulev1.GetBudgetRequest{Customer: "acme", Job: "job"}, "auditor customer"},
+		{"GetSupplier", &joulev1.GetSupplierRequest{Supplier: "lab"}, "auditor cashier supplier"},
+		{"GetFine", &joulev1.GetFineRequest{FineId: 2}, "auditor supplier"},
+		{"ListFines", &joulev1.ListFinesRequest{}, "auditor supplier"},
+		{"ListOffences", &joulev1.ListOffencesRequest{}, "auditor"},
 		{"DrainHost", &joulev1.DrainHostRequest{Host: "h1"}, "supplier"},
-		{"ListPools", &joulev1.ListPoolsRequest{}, "customer"}, {"ListServices", &joulev1.ListServicesRequest{}, "customer"}, {"GetPool", &joulev1.GetPoolRequest{Job: "service"}, "customer"},
-		{"OperatorService/ListPeers", &joulev1.ListPeersRequest{}, ""},
+		{"ListPools", &joulev1.ListPoolsRequest{}, "auditor customer"},
+		{"ListServices", &joulev1.ListServicesRequest{}, "auditor customer"},
+		{"GetPool", &joulev1.GetPoolRequest{Job: "service"}, "auditor customer"},
+		{"GrantAccess", &joulev1.GrantAccessRequest{Key: "g50", Name: "eve", Role: "auditor", Credentials: &joulev1.Credentials{TokenSha256: bytes.Repeat([]byte{1}, 32)}}, ""},
+		{"RotateAccess", &joulev1.RotateAccessRequest{Key: "g51", Name: "eve", Credentials: &joulev1.Credentials{TokenSha256: bytes.Repeat([]byte{2}, 32)}}, "auditor cashier customer supplier gateway"},
+		{"RevokeAccess", &joulev1.RevokeAccessRequest{Key: "g52", Name: "eve"}, ""},
+		{"SetBounds", &joulev1.SetBoundsRequest{Key: "g53", Bounds: &joulev1.Bounds{RatePpm: 250_000}}, ""},
+		{"SetApprovals", &joulev1.SetApprovalsRequest{Key: "g54", Policy: &joulev1.ApprovalPolicy{Operators: 1}}, ""},
+		{"ListAccess", &joulev1.ListAccessRequest{}, "auditor"},
+		{"WhoAmI", &joulev1.WhoAmIRequest{}, "auditor cashier customer supplier gateway"},
+		{"ListOrders", &joulev1.ListOrdersRequest{}, "auditor cashier"},
+		{"GetOrder", &joulev1.GetOrderRequest{OrderId: 1}, "auditor"},
+		{"CheckSlips", &joulev1.CheckSlipsRequest{NusdPerJoule: 1, Stake: &joulev1.StakePolicy{BasePerHostNj: 1}}, "auditor"},
+		{"OperatorService/ListPeers", &joulev1.ListPeersRequest{}, "auditor"},
 		{"CloseLease", &joulev1.CloseLeaseRequest{Key: "g27", LeaseId: 1}, ""},
 		{"HostService/CloseLease", &joulev1.HostCloseLeaseRequest{Auth: signed(f.key, "h1", "CloseLease", wire.CloseLeaseBody(3), time.Now()), LeaseId: 3}, ""},
 		{"HostService/CloseLease", &joulev1.HostCloseLeaseRequest{Auth: signed(f.key, "h1", "CloseLease", wire.OpenLeaseBody("a1", "main", "g"), time.Now()),
@@ -88,7 +112,7 @@ func (f *fixture) good() []goodRequest {
 type goodRequest struct {
 	name string // of the procedure; SettlementService's unless it says of which
 	req  proto.Message
-	who  string // "customer", "supplier": may call it, too, for their own; operators may call all but the hosts' procedures
+	who  string // the roles that may call it, too; operators may call all but the hosts' procedures
 }
 
 func (g goodRequest) procedure() string {
@@ -143,7 +167,9 @@ func (f *fixture) state(entriesAlone bool) string {
 	f.ok(f.node.Read(f.t.Context(), func(*ledger.Ledger) error { return nil })) // everything is applied
 	st := f.node.Status()
 	if entriesAlone {
-		return fmt.Sprint("entries ", st.Entries)
+		orders := ledger.OrderID(0)
+		f.ok(f.node.ReadHere(func(l *ledger.Ledger) { orders = l.OrderCount() }))
+		return fmt.Sprint("entries ", st.Entries, ", orders ", orders)
 	}
 	return fmt.Sprintf("entries %d, index %d, digest %x", st.Entries, st.AppliedIndex, st.Digest)
 }
@@ -243,11 +269,13 @@ func TestBadInputToEveryProcedure(t *testing.T) {
 }
 
 // unlisted are procedures without a good request: no test should remove a server, and
-// moving a slot takes hosts that run (see TestPools).
-var unlisted = []string{"RemovePeer", "MoveSlot"}
+// moving a slot takes hosts that run (see TestPools). Decisions need an order that waits.
+var unlisted = []string{"RemovePeer", "MoveSlot", "ApproveOrder", "RefuseOrder"}
 
 // harmless are fields that may well have the value that hostile gives them.
-var harmless = []string{"SetRate nusd_per_joule 9223372036854775807", "SetStakePolicy policy.factor_ppm max", `CorrectDeposit to_customer "" of 0 bytes`,
+var harmless = []string{`GrantAccess subject "" of 0 bytes`, "GrantAccess credentials.expires_unix_ms 9223372036854775807", "RotateAccess credentials.expires_unix_ms 9223372036854775807",
+	"SetBounds bounds.rate_ppm max", "SetApprovals policy.above_nusd 9223372036854775807",
+	"SetRate nusd_per_joule 9223372036854775807", "SetStakePolicy policy.factor_ppm max", `CorrectDeposit to_customer "" of 0 bytes`,
 	`Bond ref "" of 0 bytes`, `IssueFine case.supplier "" of 0 bytes`,
 	`HostService/CloseLease alloc_id "" of 0 bytes`, `HostService/CloseLease task "" of 0 bytes`, `HostService/CloseLease invocation "" of 0 bytes`}
 

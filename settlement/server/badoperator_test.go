@@ -85,11 +85,15 @@ func TestBadOperatorStreams(t *testing.T) {
 		_, err = s.CloseAndReceive()
 		return client.Rebuild(f.url, err)
 	}
+	if n, err := save(tokens["a1"]); n == 0 || err != nil || reason(restore(tokens["a1"])) != joulev1.ErrorReason_ERROR_REASON_FORBIDDEN {
+		t.Errorf("an auditor must save and not restore: got %d bytes, %v", n, err)
+	}
 	for _, tc := range []struct {
 		token string
 		want  joulev1.ErrorReason
 	}{
 		{"", joulev1.ErrorReason_ERROR_REASON_UNAUTHENTICATED}, {"joule-wrong", joulev1.ErrorReason_ERROR_REASON_UNAUTHENTICATED},
+		{tokens["t1"], joulev1.ErrorReason_ERROR_REASON_FORBIDDEN}, {tokens["g1"], joulev1.ErrorReason_ERROR_REASON_FORBIDDEN},
 		{tokens["c1"], joulev1.ErrorReason_ERROR_REASON_FORBIDDEN}, {tokens["s1"], joulev1.ErrorReason_ERROR_REASON_FORBIDDEN},
 	} {
 		if n, err := save(tc.token); n != 0 || reason(err) != tc.want {

@@ -7,21 +7,6 @@ import (
 	"github.com/joulecloud/joule/settlement/ledger"
 )
 
-// submit runs one command of a person or program.
-func (s *Server) submit(ctx context.Context, key string, cmd ledger.Command) (ledger.Result, error) {
-	if err := checkPasted(cmd); err != nil {
-		return ledger.Result{}, err
-	}
-	res, err := s.node.Submit(ctx, ledger.Envelope{Key: key, Command: cmd})
-	if err != nil {
-		return res, err
-	}
-	if res.Code != ledger.CodeOK {
-		s.limiter.refused(callerOf(ctx))
-	}
-	return res, res.Err()
-}
-
 // CreateCustomer implements SettlementServiceHandler.
 func (s *Server) CreateCustomer(ctx context.Context, r *joulev1.CreateCustomerRequest) (*joulev1.CreateCustomerResponse, error) {
 	payIn := ledger.USD

@@ -21,7 +21,9 @@ import (
 type refused struct {
 	reason     joulev1.ErrorReason
 	msg        string
-	retryAfter time.Duration // with OVERLOADED
+	retryAfter time.Duration            // with OVERLOADED
+	order      uint32                   // with WAITING
+	sign       *joulev1.SignatureDemand // with SIGNATURE
 }
 
 func refuse(reason joulev1.ErrorReason, format string, args ...any) error {
@@ -82,7 +84,7 @@ func apiError(err error) *joulev1.Error {
 func detailOf(reason joulev1.ErrorReason, err error) *joulev1.Error {
 	out := &joulev1.Error{Reason: reason, Message: err.Error()}
 	if ref := (*refused)(nil); errors.As(err, &ref) {
-		out.RetryAfterMs = ref.retryAfter.Milliseconds()
+		out.RetryAfterMs, out.OrderId, out.Sign = ref.retryAfter.Milliseconds(), ref.order, ref.sign
 	} else if errors.Is(err, node.ErrBusy) {
 		out.RetryAfterMs = retryBatch.Milliseconds()
 	}

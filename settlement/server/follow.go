@@ -111,6 +111,11 @@ func (s *Server) lead(ctx context.Context, st *followStream, g *gateway, said <-
 				}
 				s.gateways.took(g, m.GetLoads().GetLoads())
 			case <-alive.C:
+				if c := callerOf(ctx); c.byLedger {
+					if err := s.resolve(c).refused; err != nil { // its access has ended since it connected
+						return err
+					}
+				}
 				if err := st.Send(&joulev1.FollowResponse{Membership: servers.ifChanged(s.cfg.Membership())}); err != nil {
 					return err
 				}

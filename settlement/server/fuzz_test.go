@@ -69,6 +69,20 @@ func (n *plainNode) Follows(time.Duration) bool { return true }
 
 func (n *plainNode) ReadCompact() bool { return true }
 
+func (n *plainNode) AllTakeOrders() bool { return true }
+
+func (n *plainNode) Now() ledger.Time { return n.Status().LedgerTime }
+
+func (n *plainNode) WithCopy(ctx context.Context, fn func(*ledger.Ledger)) error {
+	return n.Read(ctx, func(l *ledger.Ledger) error {
+		l, err := ledger.FromState(l.State())
+		if err == nil {
+			fn(l)
+		}
+		return err
+	})
+}
+
 func (n *plainNode) ReadHere(fn func(*ledger.Ledger)) error {
 	return n.Read(context.Background(), func(l *ledger.Ledger) error { fn(l); return nil })
 }

@@ -38,13 +38,13 @@ func (s *Server) forMetrics(next http.Handler) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if !s.cfg.MetricsPublic {
 			switch c := s.identify(r); c.id.Role {
-			case access.Operator:
+			case access.Operator, access.Auditor:
 			case access.Nobody:
 				w.Header().Set("WWW-Authenticate", "Bearer")
-				http.Error(w, c.refused, http.StatusUnauthorized)
+				http.Error(w, c.refused.Error(), http.StatusUnauthorized)
 				return
 			default:
-				http.Error(w, "/metrics is for operators: set metrics_public to open it", http.StatusForbidden)
+				http.Error(w, "/metrics is for operators and auditors: set metrics_public to open it", http.StatusForbidden)
 				return
 			}
 		}

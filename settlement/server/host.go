@@ -131,7 +131,7 @@ func (s *Server) unscale(ctx context.Context, id ledger.LeaseID, slots uint16) e
 	}); err != nil || !p.Sized || p.Slots == slots {
 		return err
 	}
-	_, err := s.submit(ctx, rand.Text(), &ledger.SizePool{Pool: p.ID, Slots: slots})
+	_, err := s.propose(ctx, rand.Text(), &ledger.SizePool{Pool: p.ID, Slots: slots})
 	return err
 }
 
@@ -155,7 +155,7 @@ func (h hostService) CloseLease(ctx context.Context, r *joulev1.HostCloseLeaseRe
 			return nil, err
 		}
 	}
-	_, err = h.submit(ctx, derivedKey("close", host.Name, fmt.Sprint(id)),
+	_, err = h.propose(ctx, derivedKey("close", host.Name, fmt.Sprint(id)),
 		&ledger.CloseLease{Lease: id, Reason: ledger.CloseNotRun, Host: host.ID})
 	if err != nil {
 		return nil, err

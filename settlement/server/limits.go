@@ -234,6 +234,9 @@ func (s *Server) limited(next http.Handler) http.Handler {
 			return
 		}
 		defer done()
+		if r.Header.Get(headerConsistency) != "stale" || !rules[r.URL.Path].reads {
+			c = s.reidentify(r.Context(), c)
+		}
 		next.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), callerKey{}, c)))
 	})
 }

@@ -210,7 +210,7 @@ func TestCallers(t *testing.T) {
 		"10.0.0.1:80": false, "[2001:db8::1]:80": false, "": false, "localhost:80": false} {
 		r := httptest.NewRequest(http.MethodPost, "/", nil)
 		r.RemoteAddr = addr
-		if c := s.identify(r); (c.refused == "") != operator {
+		if c := s.identify(r); (c.refused == nil) != operator {
 			t.Errorf("from %q without tokens: got %+v, want it let in: %v", addr, c, operator)
 		}
 	}

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/joulecloud/joule/settlement/access"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/ledger"
 )
@@ -15,7 +14,9 @@ import (
 func (s *Server) GetPolicy(ctx context.Context, _ *joulev1.GetPolicyRequest) (*joulev1.GetPolicyResponse, error) {
 	out := &joulev1.GetPolicyResponse{}
 	return out, s.node.Read(ctx, func(l *ledger.Ledger) error {
-		p := l.Policy()
+		p, c := l.Policy(), l.Controls()
+		out.Approvals = &joulev1.ApprovalPolicy{Operators: uint32(c.Approvals.Quorum()), AboveNusd: int64(c.Approvals.Above), Signed: c.Approvals.Signed}
+		out.Bounds = &joulev1.Bounds{RatePpm: c.Bounds.RatePPM, KeepSuppliers: c.Bounds.KeepSuppliers}
 		out.FeePpm, out.SliceMs = p.FeePPM, p.SliceMs
 		out.Guard = &joulev1.RateGuard{MaxAgeMs: p.Guard.MaxAgeMs, DeviationPpm: p.Guard.DeviationPPM, WindowMs: p.Guard.WindowMs}
 		out.Stake = &joulev1.StakePolicy{BasePerHostNj: int64(p.Stake.BasePerHost), FactorPpm: p.Stake.FactorPPM, UnbondMs: p.Stake.UnbondMs}
@@ -101,7 +102,7 @@ func (s *Server) ListRates(ctx context.Context, r *joulev1.ListRatesRequest) (*j
 		if state, ok := l.RateState(); ok {
 			out.State = &joulev1.RateState{Newest: apiRate(&state.Newest), Paused: pauseName(state.Paused),
 				SinceUnixMs: int64(state.Since), OverrideUntilUnixMs: int64(state.OverrideUntil)}
-			if callerOf(ctx).id.Role == access.Operator { // the treasury is nobody else's
+			if !callerOf(ctx).id.Role.HasSubject() { // the treasury is nobody else's
 				out.State.Conversion = &joulev1.ConversionState{AccruedNusd: int64(state.Accrued), TreasuryNj: int64(state.Treasury)}
 			}
 			if state.InForce.ID != 0 {

@@ -30,7 +30,7 @@ func (s *Server) submitOpen(ctx context.Context, cmd *ledger.OpenLease) (ledger.
 	// The lease's natural key (allocation, task, invocation) makes a repeat
 	// harmless. A key derived from it would keep a refusal, such as a lack of
 	// funds, for an hour or more.
-	res, err := s.submit(ctx, rand.Text(), cmd)
+	res, err := s.propose(ctx, rand.Text(), cmd)
 	if err == nil {
 		return res, nil
 	}
@@ -44,5 +44,5 @@ func (s *Server) submitOpen(ctx context.Context, cmd *ledger.OpenLease) (ledger.
 	if readErr != nil || repeat.Group == cmd.Group {
 		return res, err
 	}
-	return s.submit(ctx, rand.Text(), &repeat)
+	return s.propose(ctx, rand.Text(), &repeat)
 }

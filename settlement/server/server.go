@@ -39,6 +39,12 @@ type Node interface {
 	Status() node.Status
 	// ReadCompact says whether every server can read compact usage records.
 	ReadCompact() bool
+	// AllTakeOrders says whether every server knows commands with their giver's name.
+	AllTakeOrders() bool
+	// WithCopy runs fn on a copy of the ledger, which fn may change.
+	WithCopy(ctx context.Context, fn func(*ledger.Ledger)) error
+	// Now is the time that a command would get. It takes the ledger's lock: don't call it within a read.
+	Now() ledger.Time
 	// Sums adds up all balances of each currency, off the ledger's lock.
 	Sums() (usd, joule int64)
 }
@@ -78,7 +84,7 @@ type Config struct {
 	Drainer         Drainer
 	Inventory       Inventory
 	Limits          Limits
-	Tokens          Tokens // nil: there are none, and loopback alone is answered
+	Tokens          Tokens // of the tokens_file; nil: loopback needs no token
 
 	// Metrics makes what is served at /metrics; nil: nothing. It is for
 	// operators, or where MetricsPublic is set for everybody.

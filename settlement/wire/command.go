@@ -112,6 +112,13 @@ func AppendCommand(dst []byte, cmd ledger.Command) []byte {
 	return appendFields(dst, cmd)
 }
 
+// DecodeCommand is the inverse of AppendCommand.
+func DecodeCommand(b []byte) (ledger.Command, error) {
+	d := decoder{what: "command", b: b}
+	cmd := d.command(nil)
+	return cmd, d.end()
+}
+
 // command decodes one command; old, if not nil, is reused for a usage batch.
 func (d *decoder) command(old *ledger.UsageBatch) ledger.Command {
 	at := d.off

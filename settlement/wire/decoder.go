@@ -266,3 +266,8 @@ func appendBool(dst []byte, v bool) []byte {
 func appendStr(dst []byte, s string) []byte {
 	return append(binary.LittleEndian.AppendUint32(dst, uint32(len(s))), s...)
 }
+
+// FailUnknown implements ledger.Source.
+func (d *decoder) FailUnknown(field string, at int, got uint64) {
+	d.fail(field, at, ErrUnknownVersion, "got %d", got)
+}

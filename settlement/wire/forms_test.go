@@ -112,6 +112,9 @@ func fullState() *ledger.State {
 func fullTable[T any]() ledger.Table[T] {
 	return ledger.Table[T]{Count: 2, Rows: func(yield func(*T) bool) {
 		row := new(T)
+		if order, ok := any(row).(*ledger.OrderRecord); ok {
+			order.Command = new(ledger.Mint)
+		}
 		ledgertest.Fill(row)
 		if yield(row) {
 			yield(row)
@@ -145,13 +148,18 @@ func TestForms(t *testing.T) {
 		ledgertest.Fill(e.Fact)
 		f.entry("full", &e)
 	}
-	for _, name := range []string{"state", "state under the revised rules", "state with extra dimensions"} {
+	for _, name := range []string{"state", "state under the revised rules", "state with extra dimensions", "state with extra dimensions and orders"} {
 		st := fullState()
 		st.Revised = name != "state"
 		if strings.Contains(name, "extra") {
 			st.ExtraLeases = fullTable[ledger.ExtraLease]()
 		} else {
 			st.ExtraOffers = nil
+		}
+		if strings.Contains(name, "orders") {
+			st.People, st.Orders = fullTable[ledger.Person](), fullTable[ledger.OrderRecord]()
+		} else {
+			st.Controls = ledger.Controls{}
 		}
 		var b bytes.Buffer
 		if err := wire.WriteState(&b, st, nil); err != nil {

@@ -36,6 +36,7 @@ const (
 	snapshotSized    = 6 // adds whether a pool is sized
 	snapshotRevised  = 7 // adds the revised rules and debts
 	snapshotExtras   = 8 // adds the extra dimensions of offers and leases
+	snapshotOrders   = 9 // adds people, orders and the rules for them
 )
 
 // ErrSnapshotDigest is returned for a snapshot whose bytes are not those that
@@ -183,9 +184,9 @@ func (s *snapshotReader) read() (*ledger.Ledger, []byte, error) {
 		return nil, nil, fmt.Errorf("magic is %q, want %q", magic[:len(snapshotMagic)], snapshotMagic)
 	}
 	version := magic[len(snapshotMagic)]
-	if version < snapshotVersion || version > snapshotExtras {
+	if version < snapshotVersion || version > snapshotOrders {
 		return nil, nil, &DecodeError{What: "snapshot", Field: "version", Offset: len(snapshotMagic),
-			Reason: fmt.Sprintf("got %d, want %d to %d", version, snapshotVersion, snapshotExtras), err: ErrUnknownVersion}
+			Reason: fmt.Sprintf("got %d, want %d to %d", version, snapshotVersion, snapshotOrders), err: ErrUnknownVersion}
 	}
 	st := new(ledger.State)
 	c := contentsOf(st, version)

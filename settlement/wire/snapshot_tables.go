@@ -10,6 +10,8 @@ import (
 // versionOf is the version that a state needs.
 func versionOf(st *ledger.State) byte {
 	switch {
+	case st.HasOrders():
+		return snapshotOrders
 	case len(st.ExtraOffers) > 0, st.ExtraLeases.Count > 0:
 		return snapshotExtras
 	case st.Revised:
@@ -97,6 +99,10 @@ func contentsOf(st *ledger.State, version byte) *contents {
 		c.pools = append(c.pools, list("extra offers", &st.ExtraOffers, (*ledger.ExtraOffered).Fields))
 		c.last = []table{stream("extra leases", &st.ExtraLeases, new(ledger.ExtraLease), (*ledger.ExtraLease).Fields)}
 	}
+	if version >= snapshotOrders {
+		c.last = append(c.last, stream("people", &st.People, new(ledger.Person), (*ledger.Person).Fields),
+			stream("orders", &st.Orders, new(ledger.OrderRecord), (*ledger.OrderRecord).Fields))
+	}
 	return c
 }
 
@@ -126,6 +132,9 @@ func (h secondHead) Fields(f *ledger.Fields) {
 	if h.version >= snapshotRevised {
 		f.Bool("revised", &h.st.Revised)
 		ledger.Num(f, "losses", &h.st.Losses)
+	}
+	if h.version >= snapshotOrders {
+		h.st.Controls.Fields(f)
 	}
 }
 

@@ -165,7 +165,9 @@ const (
 	ErrorReason_ERROR_REASON_STAKE              ErrorReason = 12 // the supplier's stake is below what its leases ask
 	ErrorReason_ERROR_REASON_NOT_FINABLE        ErrorReason = 13 // the fault is not the supplier's, the schedule has no fine for it, or no stake is required
 	ErrorReason_ERROR_REASON_EVIDENCE           ErrorReason = 14 // missing, not the ledger's own, too old, or used before
-	ErrorReason_ERROR_REASON_SAME_OPERATOR      ErrorReason = 15 // a manual fine needs two different operators
+	ErrorReason_ERROR_REASON_SAME_OPERATOR      ErrorReason = 15 // an approval needs another operator
+	ErrorReason_ERROR_REASON_WAITING            ErrorReason = 16 // the order is queued for approval; afterwards the same key returns its result
+	ErrorReason_ERROR_REASON_SIGNATURE          ErrorReason = 17 // the order lacks a valid signature
 	ErrorReason_ERROR_REASON_UNAUTHENTICATED    ErrorReason = 20 // unknown host, bad signature, stale time
 	ErrorReason_ERROR_REASON_BAD_SIGNATURE      ErrorReason = 21 // of a usage batch
 	ErrorReason_ERROR_REASON_MALFORMED          ErrorReason = 22 // a usage batch that does not decode
@@ -196,6 +198,8 @@ var (
 		13: "ERROR_REASON_NOT_FINABLE",
 		14: "ERROR_REASON_EVIDENCE",
 		15: "ERROR_REASON_SAME_OPERATOR",
+		16: "ERROR_REASON_WAITING",
+		17: "ERROR_REASON_SIGNATURE",
 		20: "ERROR_REASON_UNAUTHENTICATED",
 		21: "ERROR_REASON_BAD_SIGNATURE",
 		22: "ERROR_REASON_MALFORMED",
@@ -223,6 +227,8 @@ var (
 		"ERROR_REASON_NOT_FINABLE":        13,
 		"ERROR_REASON_EVIDENCE":           14,
 		"ERROR_REASON_SAME_OPERATOR":      15,
+		"ERROR_REASON_WAITING":            16,
+		"ERROR_REASON_SIGNATURE":          17,
 		"ERROR_REASON_UNAUTHENTICATED":    20,
 		"ERROR_REASON_BAD_SIGNATURE":      21,
 		"ERROR_REASON_MALFORMED":          22,
@@ -2296,6 +2302,8 @@ type Error struct {
 	Reason        ErrorReason            `protobuf:"varint,1,opt,name=reason,proto3,enum=joule.v1.ErrorReason" json:"reason,omitempty"`
 	Message       string                 `protobuf:"bytes,2,opt,name=message,proto3" json:"message,omitempty"`
 	RetryAfterMs  int64                  `protobuf:"varint,3,opt,name=retry_after_ms,json=retryAfterMs,proto3" json:"retry_after_ms,omitempty"` // with ERROR_REASON_OVERLOADED: not before; nothing has happened
+	OrderId       uint32                 `protobuf:"varint,4,opt,name=order_id,json=orderId,proto3" json:"order_id,omitempty"`                  // with ERROR_REASON_WAITING
+	Sign          *SignatureDemand       `protobuf:"bytes,5,opt,name=sign,proto3" json:"sign,omitempty"`                                        // with ERROR_REASON_SIGNATURE, if the caller has a key and sent no signature
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2347,6 +2355,97 @@ func (x *Error) GetMessage() string {
 func (x *Error) GetRetryAfterMs() int64 {
 	if x != nil {
 		return x.RetryAfterMs
+	}
+	return 0
+}
+
+func (x *Error) GetOrderId() uint32 {
+	if x != nil {
+		return x.OrderId
+	}
+	return 0
+}
+
+func (x *Error) GetSign() *SignatureDemand {
+	if x != nil {
+		return x.Sign
+	}
+	return nil
+}
+
+// SignatureDemand is what a caller must sign before it repeats its request.
+type SignatureDemand struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	ClusterId     []byte                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	By            string                 `protobuf:"bytes,2,opt,name=by,proto3" json:"by,omitempty"`
+	PublicKey     []byte                 `protobuf:"bytes,3,opt,name=public_key,json=publicKey,proto3" json:"public_key,omitempty"`
+	Command       []byte                 `protobuf:"bytes,4,opt,name=command,proto3" json:"command,omitempty"`
+	UnixMs        int64                  `protobuf:"varint,5,opt,name=unix_ms,json=unixMs,proto3" json:"unix_ms,omitempty"` // the ledger's time
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SignatureDemand) Reset() {
+	*x = SignatureDemand{}
+	mi := &file_joule_v1_host_proto_msgTypes[28]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SignatureDemand) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SignatureDemand) ProtoMessage() {}
+
+func (x *SignatureDemand) ProtoReflect() protoreflect.Message {
+	mi := &file_joule_v1_host_proto_msgTypes[28]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SignatureDemand.ProtoReflect.Descriptor instead.
+func (*SignatureDemand) Descriptor() ([]byte, []int) {
+	return file_joule_v1_host_proto_rawDescGZIP(), []int{28}
+}
+
+func (x *SignatureDemand) GetClusterId() []byte {
+	if x != nil {
+		return x.ClusterId
+	}
+	return nil
+}
+
+func (x *SignatureDemand) GetBy() string {
+	if x != nil {
+		return x.By
+	}
+	return ""
+}
+
+func (x *SignatureDemand) GetPublicKey() []byte {
+	if x != nil {
+		return x.PublicKey
+	}
+	return nil
+}
+
+func (x *SignatureDemand) GetCommand() []byte {
+	if x != nil {
+		return x.Command
+	}
+	return nil
+}
+
+func (x *SignatureDemand) GetUnixMs() int64 {
+	if x != nil {
+		return x.UnixMs
 	}
 	return 0
 }
@@ -2513,11 +2612,21 @@ const file_joule_v1_host_proto_rawDesc = "" +
 	"\x05offer\x18\x01 \x01(\v2\x10.joule.v1.PricesR\x05offer\x12\x18\n" +
 	"\arefused\x18\x02 \x01(\tR\arefused\x12\x1a\n" +
 	"\bsupplier\x18\x03 \x01(\tR\bsupplier\x12'\n" +
-	"\x0fcompact_records\x18\x04 \x01(\bR\x0ecompactRecords\"v\n" +
+	"\x0fcompact_records\x18\x04 \x01(\bR\x0ecompactRecords\"\xc0\x01\n" +
 	"\x05Error\x12-\n" +
 	"\x06reason\x18\x01 \x01(\x0e2\x15.joule.v1.ErrorReasonR\x06reason\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x12$\n" +
-	"\x0eretry_after_ms\x18\x03 \x01(\x03R\fretryAfterMs*\xb2\x02\n" +
+	"\x0eretry_after_ms\x18\x03 \x01(\x03R\fretryAfterMs\x12\x19\n" +
+	"\border_id\x18\x04 \x01(\rR\aorderId\x12-\n" +
+	"\x04sign\x18\x05 \x01(\v2\x19.joule.v1.SignatureDemandR\x04sign\"\x92\x01\n" +
+	"\x0fSignatureDemand\x12\x1d\n" +
+	"\n" +
+	"cluster_id\x18\x01 \x01(\fR\tclusterId\x12\x0e\n" +
+	"\x02by\x18\x02 \x01(\tR\x02by\x12\x1d\n" +
+	"\n" +
+	"public_key\x18\x03 \x01(\fR\tpublicKey\x12\x18\n" +
+	"\acommand\x18\x04 \x01(\fR\acommand\x12\x17\n" +
+	"\aunix_ms\x18\x05 \x01(\x03R\x06unixMs*\xb2\x02\n" +
 	"\fRecordStatus\x12\x1d\n" +
 	"\x19RECORD_STATUS_UNSPECIFIED\x10\x00\x12\x1a\n" +
 	"\x16RECORD_STATUS_ACCEPTED\x10\x01\x12\x18\n" +
@@ -2535,7 +2644,7 @@ const file_joule_v1_host_proto_rawDesc = "" +
 	"\x11STOP_REASON_FUNDS\x10\x01\x12\x18\n" +
 	"\x14STOP_REASON_OPERATOR\x10\x02\x12\x1d\n" +
 	"\x19STOP_REASON_UNKNOWN_LEASE\x10\x03\x12\x16\n" +
-	"\x12STOP_REASON_BUDGET\x10\x04*\xdd\x05\n" +
+	"\x12STOP_REASON_BUDGET\x10\x04*\x93\x06\n" +
 	"\vErrorReason\x12\x1c\n" +
 	"\x18ERROR_REASON_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14ERROR_REASON_INVALID\x10\x01\x12\x1a\n" +
@@ -2553,7 +2662,9 @@ const file_joule_v1_host_proto_rawDesc = "" +
 	"\x12ERROR_REASON_STAKE\x10\f\x12\x1c\n" +
 	"\x18ERROR_REASON_NOT_FINABLE\x10\r\x12\x19\n" +
 	"\x15ERROR_REASON_EVIDENCE\x10\x0e\x12\x1e\n" +
-	"\x1aERROR_REASON_SAME_OPERATOR\x10\x0f\x12 \n" +
+	"\x1aERROR_REASON_SAME_OPERATOR\x10\x0f\x12\x18\n" +
+	"\x14ERROR_REASON_WAITING\x10\x10\x12\x1a\n" +
+	"\x16ERROR_REASON_SIGNATURE\x10\x11\x12 \n" +
 	"\x1cERROR_REASON_UNAUTHENTICATED\x10\x14\x12\x1e\n" +
 	"\x1aERROR_REASON_BAD_SIGNATURE\x10\x15\x12\x1a\n" +
 	"\x16ERROR_REASON_MALFORMED\x10\x16\x12\x1e\n" +
@@ -2582,7 +2693,7 @@ func file_joule_v1_host_proto_rawDescGZIP() []byte {
 }
 
 var file_joule_v1_host_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_joule_v1_host_proto_msgTypes = make([]protoimpl.MessageInfo, 28)
+var file_joule_v1_host_proto_msgTypes = make([]protoimpl.MessageInfo, 29)
 var file_joule_v1_host_proto_goTypes = []any{
 	(RecordStatus)(0),              // 0: joule.v1.RecordStatus
 	(StopReason)(0),                // 1: joule.v1.StopReason
@@ -2615,6 +2726,7 @@ var file_joule_v1_host_proto_goTypes = []any{
 	(*LeaseCommand)(nil),           // 28: joule.v1.LeaseCommand
 	(*Standing)(nil),               // 29: joule.v1.Standing
 	(*Error)(nil),                  // 30: joule.v1.Error
+	(*SignatureDemand)(nil),        // 31: joule.v1.SignatureDemand
 }
 var file_joule_v1_host_proto_depIdxs = []int32{
 	3,  // 0: joule.v1.OpenLeaseRequest.auth:type_name -> joule.v1.HostAuth
@@ -2645,17 +2757,18 @@ var file_joule_v1_host_proto_depIdxs = []int32{
 	1,  // 25: joule.v1.LeaseCommand.stop:type_name -> joule.v1.StopReason
 	9,  // 26: joule.v1.Standing.offer:type_name -> joule.v1.Prices
 	2,  // 27: joule.v1.Error.reason:type_name -> joule.v1.ErrorReason
-	4,  // 28: joule.v1.HostService.OpenLease:input_type -> joule.v1.OpenLeaseRequest
-	7,  // 29: joule.v1.HostService.CloseLease:input_type -> joule.v1.HostCloseLeaseRequest
-	11, // 30: joule.v1.HostService.Session:input_type -> joule.v1.SessionUp
-	5,  // 31: joule.v1.HostService.OpenLease:output_type -> joule.v1.OpenLeaseResponse
-	8,  // 32: joule.v1.HostService.CloseLease:output_type -> joule.v1.HostCloseLeaseResponse
-	12, // 33: joule.v1.HostService.Session:output_type -> joule.v1.SessionDown
-	31, // [31:34] is the sub-list for method output_type
-	28, // [28:31] is the sub-list for method input_type
-	28, // [28:28] is the sub-list for extension type_name
-	28, // [28:28] is the sub-list for extension extendee
-	0,  // [0:28] is the sub-list for field type_name
+	31, // 28: joule.v1.Error.sign:type_name -> joule.v1.SignatureDemand
+	4,  // 29: joule.v1.HostService.OpenLease:input_type -> joule.v1.OpenLeaseRequest
+	7,  // 30: joule.v1.HostService.CloseLease:input_type -> joule.v1.HostCloseLeaseRequest
+	11, // 31: joule.v1.HostService.Session:input_type -> joule.v1.SessionUp
+	5,  // 32: joule.v1.HostService.OpenLease:output_type -> joule.v1.OpenLeaseResponse
+	8,  // 33: joule.v1.HostService.CloseLease:output_type -> joule.v1.HostCloseLeaseResponse
+	12, // 34: joule.v1.HostService.Session:output_type -> joule.v1.SessionDown
+	32, // [32:35] is the sub-list for method output_type
+	29, // [29:32] is the sub-list for method input_type
+	29, // [29:29] is the sub-list for extension type_name
+	29, // [29:29] is the sub-list for extension extendee
+	0,  // [0:29] is the sub-list for field type_name
 }
 
 func init() { file_joule_v1_host_proto_init() }
@@ -2685,7 +2798,7 @@ func file_joule_v1_host_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_joule_v1_host_proto_rawDesc), len(file_joule_v1_host_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   28,
+			NumMessages:   29,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

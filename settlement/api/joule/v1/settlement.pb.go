@@ -3476,6 +3476,8 @@ type GetPolicyResponse struct {
 	Guard         *RateGuard             `protobuf:"bytes,3,opt,name=guard,proto3" json:"guard,omitempty"`
 	Stake         *StakePolicy           `protobuf:"bytes,4,opt,name=stake,proto3" json:"stake,omitempty"`
 	Fines         *FineSchedule          `protobuf:"bytes,5,opt,name=fines,proto3" json:"fines,omitempty"`
+	Approvals     *ApprovalPolicy        `protobuf:"bytes,6,opt,name=approvals,proto3" json:"approvals,omitempty"`
+	Bounds        *Bounds                `protobuf:"bytes,7,opt,name=bounds,proto3" json:"bounds,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3541,6 +3543,20 @@ func (x *GetPolicyResponse) GetStake() *StakePolicy {
 func (x *GetPolicyResponse) GetFines() *FineSchedule {
 	if x != nil {
 		return x.Fines
+	}
+	return nil
+}
+
+func (x *GetPolicyResponse) GetApprovals() *ApprovalPolicy {
+	if x != nil {
+		return x.Approvals
+	}
+	return nil
+}
+
+func (x *GetPolicyResponse) GetBounds() *Bounds {
+	if x != nil {
+		return x.Bounds
 	}
 	return nil
 }
@@ -4073,19 +4089,21 @@ func (x *PoolMember) GetTermMs() int64 {
 
 // SlotMove is how a slot changed hands. Times are in Unix µs; 0: that step wasn't needed.
 type SlotMove struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Slot          uint32                 `protobuf:"varint,1,opt,name=slot,proto3" json:"slot,omitempty"`
-	Epoch         uint32                 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`                          // the new one
-	FromLease     uint64                 `protobuf:"varint,3,opt,name=from_lease,json=fromLease,proto3" json:"from_lease,omitempty"` // 0: nobody held it
-	ToLease       uint64                 `protobuf:"varint,4,opt,name=to_lease,json=toLease,proto3" json:"to_lease,omitempty"`
-	Why           string                 `protobuf:"bytes,5,opt,name=why,proto3" json:"why,omitempty"`     // "host silent", "task ended", "not ready", "leaving", "promoted", "drill", "returned", "needed", "starting", "spread"
-	Fault         string                 `protobuf:"bytes,6,opt,name=fault,proto3" json:"fault,omitempty"` // "supplier", "workload", "none"
-	LastBeatUs    int64                  `protobuf:"varint,7,opt,name=last_beat_us,json=lastBeatUs,proto3" json:"last_beat_us,omitempty"`
-	SuspectedUs   int64                  `protobuf:"varint,8,opt,name=suspected_us,json=suspectedUs,proto3" json:"suspected_us,omitempty"`
-	SuspendedUs   int64                  `protobuf:"varint,9,opt,name=suspended_us,json=suspendedUs,proto3" json:"suspended_us,omitempty"`  // committed
-	SilentUs      int64                  `protobuf:"varint,10,opt,name=silent_us,json=silentUs,proto3" json:"silent_us,omitempty"`          // the old holder can't run any more
-	ActivatedUs   int64                  `protobuf:"varint,11,opt,name=activated_us,json=activatedUs,proto3" json:"activated_us,omitempty"` // committed
-	RunsUs        int64                  `protobuf:"varint,12,opt,name=runs_us,json=runsUs,proto3" json:"runs_us,omitempty"`                // the new holder was heard under its epoch
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Slot      uint32                 `protobuf:"varint,1,opt,name=slot,proto3" json:"slot,omitempty"`
+	Epoch     uint32                 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`                          // the new one
+	FromLease uint64                 `protobuf:"varint,3,opt,name=from_lease,json=fromLease,proto3" json:"from_lease,omitempty"` // 0: nobody held it
+	ToLease   uint64                 `protobuf:"varint,4,opt,name=to_lease,json=toLease,proto3" json:"to_lease,omitempty"`
+	// The reason for the move: "host silent", "task ended", "not ready", "leaving", "promoted",
+	// "drill", "returned", "needed", "starting" or "spread". Later versions may add others.
+	Why           string `protobuf:"bytes,5,opt,name=why,proto3" json:"why,omitempty"`
+	Fault         string `protobuf:"bytes,6,opt,name=fault,proto3" json:"fault,omitempty"` // "supplier", "workload", "none"
+	LastBeatUs    int64  `protobuf:"varint,7,opt,name=last_beat_us,json=lastBeatUs,proto3" json:"last_beat_us,omitempty"`
+	SuspectedUs   int64  `protobuf:"varint,8,opt,name=suspected_us,json=suspectedUs,proto3" json:"suspected_us,omitempty"`
+	SuspendedUs   int64  `protobuf:"varint,9,opt,name=suspended_us,json=suspendedUs,proto3" json:"suspended_us,omitempty"`  // committed
+	SilentUs      int64  `protobuf:"varint,10,opt,name=silent_us,json=silentUs,proto3" json:"silent_us,omitempty"`          // the old holder can't run any more
+	ActivatedUs   int64  `protobuf:"varint,11,opt,name=activated_us,json=activatedUs,proto3" json:"activated_us,omitempty"` // committed
+	RunsUs        int64  `protobuf:"varint,12,opt,name=runs_us,json=runsUs,proto3" json:"runs_us,omitempty"`                // the new holder was heard under its epoch
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4903,7 +4921,7 @@ var File_joule_v1_settlement_proto protoreflect.FileDescriptor
 
 const file_joule_v1_settlement_proto_rawDesc = "" +
 	"\n" +
-	"\x19joule/v1/settlement.proto\x12\bjoule.v1\x1a\x16joule/v1/gateway.proto\x1a\x13joule/v1/host.proto\x1a\x14joule/v1/money.proto\x1a\x14joule/v1/stake.proto\"\x86\x01\n" +
+	"\x19joule/v1/settlement.proto\x12\bjoule.v1\x1a\x16joule/v1/gateway.proto\x1a\x13joule/v1/host.proto\x1a\x14joule/v1/money.proto\x1a\x15joule/v1/orders.proto\x1a\x14joule/v1/stake.proto\"\x86\x01\n" +
 	"\x15CreateCustomerRequest\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1c\n" +
@@ -5202,13 +5220,15 @@ const file_joule_v1_settlement_proto_rawDesc = "" +
 	"\bsessions\x18\x0f \x01(\rR\bsessions\x12$\n" +
 	"\x0eclock_ahead_ms\x18\x10 \x01(\x03R\fclockAheadMs\x12#\n" +
 	"\runread_blocks\x18\x11 \x01(\x04R\funreadBlocks\"\x12\n" +
-	"\x10GetPolicyRequest\"\xcd\x01\n" +
+	"\x10GetPolicyRequest\"\xaf\x02\n" +
 	"\x11GetPolicyResponse\x12\x17\n" +
 	"\afee_ppm\x18\x01 \x01(\rR\x06feePpm\x12\x19\n" +
 	"\bslice_ms\x18\x02 \x01(\rR\asliceMs\x12)\n" +
 	"\x05guard\x18\x03 \x01(\v2\x13.joule.v1.RateGuardR\x05guard\x12+\n" +
 	"\x05stake\x18\x04 \x01(\v2\x15.joule.v1.StakePolicyR\x05stake\x12,\n" +
-	"\x05fines\x18\x05 \x01(\v2\x16.joule.v1.FineScheduleR\x05fines\".\n" +
+	"\x05fines\x18\x05 \x01(\v2\x16.joule.v1.FineScheduleR\x05fines\x126\n" +
+	"\tapprovals\x18\x06 \x01(\v2\x18.joule.v1.ApprovalPolicyR\tapprovals\x12(\n" +
+	"\x06bounds\x18\a \x01(\v2\x10.joule.v1.BoundsR\x06bounds\".\n" +
 	"\x10ListPoolsRequest\x12\x1a\n" +
 	"\bcustomer\x18\x01 \x01(\tR\bcustomer\"M\n" +
 	"\x11ListPoolsResponse\x12$\n" +
@@ -5313,7 +5333,7 @@ const file_joule_v1_settlement_proto_rawDesc = "" +
 	"\x06cancel\x18\x03 \x01(\bR\x06cancel\"4\n" +
 	"\x11DrainHostResponse\x12\x1f\n" +
 	"\vopen_leases\x18\x01 \x01(\rR\n" +
-	"openLeases2\x8d \n" +
+	"openLeases2\xe4&\n" +
 	"\x11SettlementService\x12S\n" +
 	"\x0eCreateCustomer\x12\x1f.joule.v1.CreateCustomerRequest\x1a .joule.v1.CreateCustomerResponse\x12S\n" +
 	"\x0eCreateSupplier\x12\x1f.joule.v1.CreateSupplierRequest\x1a .joule.v1.CreateSupplierResponse\x12G\n" +
@@ -5375,7 +5395,22 @@ const file_joule_v1_settlement_proto_rawDesc = "" +
 	"\fListServices\x12\x1d.joule.v1.ListServicesRequest\x1a\x1e.joule.v1.ListServicesResponse\x12D\n" +
 	"\tDrainHost\x12\x1a.joule.v1.DrainHostRequest\x1a\x1b.joule.v1.DrainHostResponse\x12J\n" +
 	"\vGetCustomer\x12\x1c.joule.v1.GetCustomerRequest\x1a\x1d.joule.v1.GetCustomerResponse\x12J\n" +
-	"\vGetCapacity\x12\x1c.joule.v1.GetCapacityRequest\x1a\x1d.joule.v1.GetCapacityResponseB=Z;github.com/joulecloud/joule/settlement/api/joule/v1;joulev1b\x06proto3"
+	"\vGetCapacity\x12\x1c.joule.v1.GetCapacityRequest\x1a\x1d.joule.v1.GetCapacityResponse\x12E\n" +
+	"\vGrantAccess\x12\x1c.joule.v1.GrantAccessRequest\x1a\x18.joule.v1.AccessResponse\x12G\n" +
+	"\fRotateAccess\x12\x1d.joule.v1.RotateAccessRequest\x1a\x18.joule.v1.AccessResponse\x12G\n" +
+	"\fRevokeAccess\x12\x1d.joule.v1.RevokeAccessRequest\x1a\x18.joule.v1.AccessResponse\x12G\n" +
+	"\n" +
+	"ListAccess\x12\x1b.joule.v1.ListAccessRequest\x1a\x1c.joule.v1.ListAccessResponse\x12;\n" +
+	"\x06WhoAmI\x12\x17.joule.v1.WhoAmIRequest\x1a\x18.joule.v1.WhoAmIResponse\x12M\n" +
+	"\fSetApprovals\x12\x1d.joule.v1.SetApprovalsRequest\x1a\x1e.joule.v1.SetApprovalsResponse\x12D\n" +
+	"\tSetBounds\x12\x1a.joule.v1.SetBoundsRequest\x1a\x1b.joule.v1.SetBoundsResponse\x12F\n" +
+	"\fApproveOrder\x12\x1d.joule.v1.ApproveOrderRequest\x1a\x17.joule.v1.OrderResponse\x12D\n" +
+	"\vRefuseOrder\x12\x1c.joule.v1.RefuseOrderRequest\x1a\x17.joule.v1.OrderResponse\x12A\n" +
+	"\bGetOrder\x12\x19.joule.v1.GetOrderRequest\x1a\x1a.joule.v1.GetOrderResponse\x12G\n" +
+	"\n" +
+	"ListOrders\x12\x1b.joule.v1.ListOrdersRequest\x1a\x1c.joule.v1.ListOrdersResponse\x12G\n" +
+	"\n" +
+	"CheckSlips\x12\x1b.joule.v1.CheckSlipsRequest\x1a\x1c.joule.v1.CheckSlipsResponseB=Z;github.com/joulecloud/joule/settlement/api/joule/v1;joulev1b\x06proto3"
 
 var (
 	file_joule_v1_settlement_proto_rawDescOnce sync.Once
@@ -5465,66 +5500,89 @@ var file_joule_v1_settlement_proto_goTypes = []any{
 	(*RateGuard)(nil),                 // 71: joule.v1.RateGuard
 	(*StakePolicy)(nil),               // 72: joule.v1.StakePolicy
 	(*FineSchedule)(nil),              // 73: joule.v1.FineSchedule
-	(*RequestWithdrawalRequest)(nil),  // 74: joule.v1.RequestWithdrawalRequest
-	(*ConfirmWithdrawalRequest)(nil),  // 75: joule.v1.ConfirmWithdrawalRequest
-	(*ConfirmBatchRequest)(nil),       // 76: joule.v1.ConfirmBatchRequest
-	(*FailWithdrawalRequest)(nil),     // 77: joule.v1.FailWithdrawalRequest
-	(*OverrideRateRequest)(nil),       // 78: joule.v1.OverrideRateRequest
-	(*SetRateGuardRequest)(nil),       // 79: joule.v1.SetRateGuardRequest
-	(*CorrectLeaseRequest)(nil),       // 80: joule.v1.CorrectLeaseRequest
-	(*CorrectDepositRequest)(nil),     // 81: joule.v1.CorrectDepositRequest
-	(*WriteOffDebtRequest)(nil),       // 82: joule.v1.WriteOffDebtRequest
-	(*SetStakePolicyRequest)(nil),     // 83: joule.v1.SetStakePolicyRequest
-	(*BondRequest)(nil),               // 84: joule.v1.BondRequest
-	(*UnbondRequest)(nil),             // 85: joule.v1.UnbondRequest
-	(*BuyStakeRequest)(nil),           // 86: joule.v1.BuyStakeRequest
-	(*RetireHostRequest)(nil),         // 87: joule.v1.RetireHostRequest
-	(*SetFineScheduleRequest)(nil),    // 88: joule.v1.SetFineScheduleRequest
-	(*IssueFineRequest)(nil),          // 89: joule.v1.IssueFineRequest
-	(*ProposeFineRequest)(nil),        // 90: joule.v1.ProposeFineRequest
-	(*ApproveFineRequest)(nil),        // 91: joule.v1.ApproveFineRequest
-	(*AppealFineRequest)(nil),         // 92: joule.v1.AppealFineRequest
-	(*VoidFineRequest)(nil),           // 93: joule.v1.VoidFineRequest
-	(*ListRatesRequest)(nil),          // 94: joule.v1.ListRatesRequest
-	(*ListWithdrawalsRequest)(nil),    // 95: joule.v1.ListWithdrawalsRequest
-	(*ListCorrectionsRequest)(nil),    // 96: joule.v1.ListCorrectionsRequest
-	(*GetBudgetRequest)(nil),          // 97: joule.v1.GetBudgetRequest
-	(*GetSupplierRequest)(nil),        // 98: joule.v1.GetSupplierRequest
-	(*SimulateFineRequest)(nil),       // 99: joule.v1.SimulateFineRequest
-	(*GetFineRequest)(nil),            // 100: joule.v1.GetFineRequest
-	(*ListFinesRequest)(nil),          // 101: joule.v1.ListFinesRequest
-	(*ListOffencesRequest)(nil),       // 102: joule.v1.ListOffencesRequest
-	(*ListServicesRequest)(nil),       // 103: joule.v1.ListServicesRequest
-	(*RequestWithdrawalResponse)(nil), // 104: joule.v1.RequestWithdrawalResponse
-	(*ConfirmWithdrawalResponse)(nil), // 105: joule.v1.ConfirmWithdrawalResponse
-	(*ConfirmBatchResponse)(nil),      // 106: joule.v1.ConfirmBatchResponse
-	(*FailWithdrawalResponse)(nil),    // 107: joule.v1.FailWithdrawalResponse
-	(*OverrideRateResponse)(nil),      // 108: joule.v1.OverrideRateResponse
-	(*SetRateGuardResponse)(nil),      // 109: joule.v1.SetRateGuardResponse
-	(*CorrectLeaseResponse)(nil),      // 110: joule.v1.CorrectLeaseResponse
-	(*CorrectDepositResponse)(nil),    // 111: joule.v1.CorrectDepositResponse
-	(*WriteOffDebtResponse)(nil),      // 112: joule.v1.WriteOffDebtResponse
-	(*SetStakePolicyResponse)(nil),    // 113: joule.v1.SetStakePolicyResponse
-	(*BondResponse)(nil),              // 114: joule.v1.BondResponse
-	(*UnbondResponse)(nil),            // 115: joule.v1.UnbondResponse
-	(*BuyStakeResponse)(nil),          // 116: joule.v1.BuyStakeResponse
-	(*RetireHostResponse)(nil),        // 117: joule.v1.RetireHostResponse
-	(*SetFineScheduleResponse)(nil),   // 118: joule.v1.SetFineScheduleResponse
-	(*IssueFineResponse)(nil),         // 119: joule.v1.IssueFineResponse
-	(*ProposeFineResponse)(nil),       // 120: joule.v1.ProposeFineResponse
-	(*ApproveFineResponse)(nil),       // 121: joule.v1.ApproveFineResponse
-	(*AppealFineResponse)(nil),        // 122: joule.v1.AppealFineResponse
-	(*VoidFineResponse)(nil),          // 123: joule.v1.VoidFineResponse
-	(*ListRatesResponse)(nil),         // 124: joule.v1.ListRatesResponse
-	(*ListWithdrawalsResponse)(nil),   // 125: joule.v1.ListWithdrawalsResponse
-	(*ListCorrectionsResponse)(nil),   // 126: joule.v1.ListCorrectionsResponse
-	(*GetBudgetResponse)(nil),         // 127: joule.v1.GetBudgetResponse
-	(*GetSupplierResponse)(nil),       // 128: joule.v1.GetSupplierResponse
-	(*SimulateFineResponse)(nil),      // 129: joule.v1.SimulateFineResponse
-	(*GetFineResponse)(nil),           // 130: joule.v1.GetFineResponse
-	(*ListFinesResponse)(nil),         // 131: joule.v1.ListFinesResponse
-	(*ListOffencesResponse)(nil),      // 132: joule.v1.ListOffencesResponse
-	(*ListServicesResponse)(nil),      // 133: joule.v1.ListServicesResponse
+	(*ApprovalPolicy)(nil),            // 74: joule.v1.ApprovalPolicy
+	(*Bounds)(nil),                    // 75: joule.v1.Bounds
+	(*RequestWithdrawalRequest)(nil),  // 76: joule.v1.RequestWithdrawalRequest
+	(*ConfirmWithdrawalRequest)(nil),  // 77: joule.v1.ConfirmWithdrawalRequest
+	(*ConfirmBatchRequest)(nil),       // 78: joule.v1.ConfirmBatchRequest
+	(*FailWithdrawalRequest)(nil),     // 79: joule.v1.FailWithdrawalRequest
+	(*OverrideRateRequest)(nil),       // 80: joule.v1.OverrideRateRequest
+	(*SetRateGuardRequest)(nil),       // 81: joule.v1.SetRateGuardRequest
+	(*CorrectLeaseRequest)(nil),       // 82: joule.v1.CorrectLeaseRequest
+	(*CorrectDepositRequest)(nil),     // 83: joule.v1.CorrectDepositRequest
+	(*WriteOffDebtRequest)(nil),       // 84: joule.v1.WriteOffDebtRequest
+	(*SetStakePolicyRequest)(nil),     // 85: joule.v1.SetStakePolicyRequest
+	(*BondRequest)(nil),               // 86: joule.v1.BondRequest
+	(*UnbondRequest)(nil),             // 87: joule.v1.UnbondRequest
+	(*BuyStakeRequest)(nil),           // 88: joule.v1.BuyStakeRequest
+	(*RetireHostRequest)(nil),         // 89: joule.v1.RetireHostRequest
+	(*SetFineScheduleRequest)(nil),    // 90: joule.v1.SetFineScheduleRequest
+	(*IssueFineRequest)(nil),          // 91: joule.v1.IssueFineRequest
+	(*ProposeFineRequest)(nil),        // 92: joule.v1.ProposeFineRequest
+	(*ApproveFineRequest)(nil),        // 93: joule.v1.ApproveFineRequest
+	(*AppealFineRequest)(nil),         // 94: joule.v1.AppealFineRequest
+	(*VoidFineRequest)(nil),           // 95: joule.v1.VoidFineRequest
+	(*ListRatesRequest)(nil),          // 96: joule.v1.ListRatesRequest
+	(*ListWithdrawalsRequest)(nil),    // 97: joule.v1.ListWithdrawalsRequest
+	(*ListCorrectionsRequest)(nil),    // 98: joule.v1.ListCorrectionsRequest
+	(*GetBudgetRequest)(nil),          // 99: joule.v1.GetBudgetRequest
+	(*GetSupplierRequest)(nil),        // 100: joule.v1.GetSupplierRequest
+	(*SimulateFineRequest)(nil),       // 101: joule.v1.SimulateFineRequest
+	(*GetFineRequest)(nil),            // 102: joule.v1.GetFineRequest
+	(*ListFinesRequest)(nil),          // 103: joule.v1.ListFinesRequest
+	(*ListOffencesRequest)(nil),       // 104: joule.v1.ListOffencesRequest
+	(*ListServicesRequest)(nil),       // 105: joule.v1.ListServicesRequest
+	(*GrantAccessRequest)(nil),        // 106: joule.v1.GrantAccessRequest
+	(*RotateAccessRequest)(nil),       // 107: joule.v1.RotateAccessRequest
+	(*RevokeAccessRequest)(nil),       // 108: joule.v1.RevokeAccessRequest
+	(*ListAccessRequest)(nil),         // 109: joule.v1.ListAccessRequest
+	(*WhoAmIRequest)(nil),             // 110: joule.v1.WhoAmIRequest
+	(*SetApprovalsRequest)(nil),       // 111: joule.v1.SetApprovalsRequest
+	(*SetBoundsRequest)(nil),          // 112: joule.v1.SetBoundsRequest
+	(*ApproveOrderRequest)(nil),       // 113: joule.v1.ApproveOrderRequest
+	(*RefuseOrderRequest)(nil),        // 114: joule.v1.RefuseOrderRequest
+	(*GetOrderRequest)(nil),           // 115: joule.v1.GetOrderRequest
+	(*ListOrdersRequest)(nil),         // 116: joule.v1.ListOrdersRequest
+	(*CheckSlipsRequest)(nil),         // 117: joule.v1.CheckSlipsRequest
+	(*RequestWithdrawalResponse)(nil), // 118: joule.v1.RequestWithdrawalResponse
+	(*ConfirmWithdrawalResponse)(nil), // 119: joule.v1.ConfirmWithdrawalResponse
+	(*ConfirmBatchResponse)(nil),      // 120: joule.v1.ConfirmBatchResponse
+	(*FailWithdrawalResponse)(nil),    // 121: joule.v1.FailWithdrawalResponse
+	(*OverrideRateResponse)(nil),      // 122: joule.v1.OverrideRateResponse
+	(*SetRateGuardResponse)(nil),      // 123: joule.v1.SetRateGuardResponse
+	(*CorrectLeaseResponse)(nil),      // 124: joule.v1.CorrectLeaseResponse
+	(*CorrectDepositResponse)(nil),    // 125: joule.v1.CorrectDepositResponse
+	(*WriteOffDebtResponse)(nil),      // 126: joule.v1.WriteOffDebtResponse
+	(*SetStakePolicyResponse)(nil),    // 127: joule.v1.SetStakePolicyResponse
+	(*BondResponse)(nil),              // 128: joule.v1.BondResponse
+	(*UnbondResponse)(nil),            // 129: joule.v1.UnbondResponse
+	(*BuyStakeResponse)(nil),          // 130: joule.v1.BuyStakeResponse
+	(*RetireHostResponse)(nil),        // 131: joule.v1.RetireHostResponse
+	(*SetFineScheduleResponse)(nil),   // 132: joule.v1.SetFineScheduleResponse
+	(*IssueFineResponse)(nil),         // 133: joule.v1.IssueFineResponse
+	(*ProposeFineResponse)(nil),       // 134: joule.v1.ProposeFineResponse
+	(*ApproveFineResponse)(nil),       // 135: joule.v1.ApproveFineResponse
+	(*AppealFineResponse)(nil),        // 136: joule.v1.AppealFineResponse
+	(*VoidFineResponse)(nil),          // 137: joule.v1.VoidFineResponse
+	(*ListRatesResponse)(nil),         // 138: joule.v1.ListRatesResponse
+	(*ListWithdrawalsResponse)(nil),   // 139: joule.v1.ListWithdrawalsResponse
+	(*ListCorrectionsResponse)(nil),   // 140: joule.v1.ListCorrectionsResponse
+	(*GetBudgetResponse)(nil),         // 141: joule.v1.GetBudgetResponse
+	(*GetSupplierResponse)(nil),       // 142: joule.v1.GetSupplierResponse
+	(*SimulateFineResponse)(nil),      // 143: joule.v1.SimulateFineResponse
+	(*GetFineResponse)(nil),           // 144: joule.v1.GetFineResponse
+	(*ListFinesResponse)(nil),         // 145: joule.v1.ListFinesResponse
+	(*ListOffencesResponse)(nil),      // 146: joule.v1.ListOffencesResponse
+	(*ListServicesResponse)(nil),      // 147: joule.v1.ListServicesResponse
+	(*AccessResponse)(nil),            // 148: joule.v1.AccessResponse
+	(*ListAccessResponse)(nil),        // 149: joule.v1.ListAccessResponse
+	(*WhoAmIResponse)(nil),            // 150: joule.v1.WhoAmIResponse
+	(*SetApprovalsResponse)(nil),      // 151: joule.v1.SetApprovalsResponse
+	(*SetBoundsResponse)(nil),         // 152: joule.v1.SetBoundsResponse
+	(*OrderResponse)(nil),             // 153: joule.v1.OrderResponse
+	(*GetOrderResponse)(nil),          // 154: joule.v1.GetOrderResponse
+	(*ListOrdersResponse)(nil),        // 155: joule.v1.ListOrdersResponse
+	(*CheckSlipsResponse)(nil),        // 156: joule.v1.CheckSlipsResponse
 }
 var file_joule_v1_settlement_proto_depIdxs = []int32{
 	67,  // 0: joule.v1.CreateCustomerRequest.pay_in:type_name -> joule.v1.Currency
@@ -5558,134 +5616,160 @@ var file_joule_v1_settlement_proto_depIdxs = []int32{
 	71,  // 28: joule.v1.GetPolicyResponse.guard:type_name -> joule.v1.RateGuard
 	72,  // 29: joule.v1.GetPolicyResponse.stake:type_name -> joule.v1.StakePolicy
 	73,  // 30: joule.v1.GetPolicyResponse.fines:type_name -> joule.v1.FineSchedule
-	50,  // 31: joule.v1.ListPoolsResponse.pools:type_name -> joule.v1.Pool
-	50,  // 32: joule.v1.GetPoolResponse.pool:type_name -> joule.v1.Pool
-	54,  // 33: joule.v1.GetPoolResponse.members:type_name -> joule.v1.PoolMember
-	55,  // 34: joule.v1.GetPoolResponse.moves:type_name -> joule.v1.SlotMove
-	53,  // 35: joule.v1.GetPoolResponse.size:type_name -> joule.v1.PoolSize
-	55,  // 36: joule.v1.MoveSlotResponse.move:type_name -> joule.v1.SlotMove
-	67,  // 37: joule.v1.GetCustomerResponse.pay_in:type_name -> joule.v1.Currency
-	62,  // 38: joule.v1.GetCapacityResponse.hosts:type_name -> joule.v1.CapacityOfHosts
-	63,  // 39: joule.v1.GetCapacityResponse.unplaced:type_name -> joule.v1.UnplacedWork
-	70,  // 40: joule.v1.CapacityOfHosts.total:type_name -> joule.v1.Resources
-	70,  // 41: joule.v1.CapacityOfHosts.used:type_name -> joule.v1.Resources
-	70,  // 42: joule.v1.CapacityOfHosts.standby:type_name -> joule.v1.Resources
-	70,  // 43: joule.v1.CapacityOfHosts.free:type_name -> joule.v1.Resources
-	0,   // 44: joule.v1.SettlementService.CreateCustomer:input_type -> joule.v1.CreateCustomerRequest
-	2,   // 45: joule.v1.SettlementService.CreateSupplier:input_type -> joule.v1.CreateSupplierRequest
-	4,   // 46: joule.v1.SettlementService.EnrollHost:input_type -> joule.v1.EnrollHostRequest
-	6,   // 47: joule.v1.SettlementService.SetOffer:input_type -> joule.v1.SetOfferRequest
-	8,   // 48: joule.v1.SettlementService.SetRate:input_type -> joule.v1.SetRateRequest
-	10,  // 49: joule.v1.SettlementService.SetPolicy:input_type -> joule.v1.SetPolicyRequest
-	12,  // 50: joule.v1.SettlementService.Deposit:input_type -> joule.v1.DepositRequest
-	14,  // 51: joule.v1.SettlementService.Mint:input_type -> joule.v1.MintRequest
-	16,  // 52: joule.v1.SettlementService.Withdraw:input_type -> joule.v1.WithdrawRequest
-	18,  // 53: joule.v1.SettlementService.TopUpLease:input_type -> joule.v1.TopUpLeaseRequest
-	20,  // 54: joule.v1.SettlementService.CloseLease:input_type -> joule.v1.CloseLeaseRequest
-	74,  // 55: joule.v1.SettlementService.RequestWithdrawal:input_type -> joule.v1.RequestWithdrawalRequest
-	75,  // 56: joule.v1.SettlementService.ConfirmWithdrawal:input_type -> joule.v1.ConfirmWithdrawalRequest
-	76,  // 57: joule.v1.SettlementService.ConfirmBatch:input_type -> joule.v1.ConfirmBatchRequest
-	77,  // 58: joule.v1.SettlementService.FailWithdrawal:input_type -> joule.v1.FailWithdrawalRequest
-	78,  // 59: joule.v1.SettlementService.OverrideRate:input_type -> joule.v1.OverrideRateRequest
-	79,  // 60: joule.v1.SettlementService.SetRateGuard:input_type -> joule.v1.SetRateGuardRequest
-	80,  // 61: joule.v1.SettlementService.CorrectLease:input_type -> joule.v1.CorrectLeaseRequest
-	81,  // 62: joule.v1.SettlementService.CorrectDeposit:input_type -> joule.v1.CorrectDepositRequest
-	82,  // 63: joule.v1.SettlementService.WriteOffDebt:input_type -> joule.v1.WriteOffDebtRequest
-	83,  // 64: joule.v1.SettlementService.SetStakePolicy:input_type -> joule.v1.SetStakePolicyRequest
-	84,  // 65: joule.v1.SettlementService.Bond:input_type -> joule.v1.BondRequest
-	85,  // 66: joule.v1.SettlementService.Unbond:input_type -> joule.v1.UnbondRequest
-	86,  // 67: joule.v1.SettlementService.BuyStake:input_type -> joule.v1.BuyStakeRequest
-	87,  // 68: joule.v1.SettlementService.RetireHost:input_type -> joule.v1.RetireHostRequest
-	88,  // 69: joule.v1.SettlementService.SetFineSchedule:input_type -> joule.v1.SetFineScheduleRequest
-	89,  // 70: joule.v1.SettlementService.IssueFine:input_type -> joule.v1.IssueFineRequest
-	90,  // 71: joule.v1.SettlementService.ProposeFine:input_type -> joule.v1.ProposeFineRequest
-	91,  // 72: joule.v1.SettlementService.ApproveFine:input_type -> joule.v1.ApproveFineRequest
-	92,  // 73: joule.v1.SettlementService.AppealFine:input_type -> joule.v1.AppealFineRequest
-	93,  // 74: joule.v1.SettlementService.VoidFine:input_type -> joule.v1.VoidFineRequest
-	22,  // 75: joule.v1.SettlementService.ListAccounts:input_type -> joule.v1.ListAccountsRequest
-	25,  // 76: joule.v1.SettlementService.ListHosts:input_type -> joule.v1.ListHostsRequest
-	28,  // 77: joule.v1.SettlementService.ListLeases:input_type -> joule.v1.ListLeasesRequest
-	32,  // 78: joule.v1.SettlementService.ExplainLease:input_type -> joule.v1.ExplainLeaseRequest
-	38,  // 79: joule.v1.SettlementService.GetBill:input_type -> joule.v1.GetBillRequest
-	41,  // 80: joule.v1.SettlementService.GetStatement:input_type -> joule.v1.GetStatementRequest
-	44,  // 81: joule.v1.SettlementService.GetStatus:input_type -> joule.v1.GetStatusRequest
-	46,  // 82: joule.v1.SettlementService.GetPolicy:input_type -> joule.v1.GetPolicyRequest
-	94,  // 83: joule.v1.SettlementService.ListRates:input_type -> joule.v1.ListRatesRequest
-	95,  // 84: joule.v1.SettlementService.ListWithdrawals:input_type -> joule.v1.ListWithdrawalsRequest
-	96,  // 85: joule.v1.SettlementService.ListCorrections:input_type -> joule.v1.ListCorrectionsRequest
-	97,  // 86: joule.v1.SettlementService.GetBudget:input_type -> joule.v1.GetBudgetRequest
-	98,  // 87: joule.v1.SettlementService.GetSupplier:input_type -> joule.v1.GetSupplierRequest
-	99,  // 88: joule.v1.SettlementService.SimulateFine:input_type -> joule.v1.SimulateFineRequest
-	100, // 89: joule.v1.SettlementService.GetFine:input_type -> joule.v1.GetFineRequest
-	101, // 90: joule.v1.SettlementService.ListFines:input_type -> joule.v1.ListFinesRequest
-	102, // 91: joule.v1.SettlementService.ListOffences:input_type -> joule.v1.ListOffencesRequest
-	48,  // 92: joule.v1.SettlementService.ListPools:input_type -> joule.v1.ListPoolsRequest
-	51,  // 93: joule.v1.SettlementService.GetPool:input_type -> joule.v1.GetPoolRequest
-	56,  // 94: joule.v1.SettlementService.MoveSlot:input_type -> joule.v1.MoveSlotRequest
-	103, // 95: joule.v1.SettlementService.ListServices:input_type -> joule.v1.ListServicesRequest
-	64,  // 96: joule.v1.SettlementService.DrainHost:input_type -> joule.v1.DrainHostRequest
-	58,  // 97: joule.v1.SettlementService.GetCustomer:input_type -> joule.v1.GetCustomerRequest
-	60,  // 98: joule.v1.SettlementService.GetCapacity:input_type -> joule.v1.GetCapacityRequest
-	1,   // 99: joule.v1.SettlementService.CreateCustomer:output_type -> joule.v1.CreateCustomerResponse
-	3,   // 100: joule.v1.SettlementService.CreateSupplier:output_type -> joule.v1.CreateSupplierResponse
-	5,   // 101: joule.v1.SettlementService.EnrollHost:output_type -> joule.v1.EnrollHostResponse
-	7,   // 102: joule.v1.SettlementService.SetOffer:output_type -> joule.v1.SetOfferResponse
-	9,   // 103: joule.v1.SettlementService.SetRate:output_type -> joule.v1.SetRateResponse
-	11,  // 104: joule.v1.SettlementService.SetPolicy:output_type -> joule.v1.SetPolicyResponse
-	13,  // 105: joule.v1.SettlementService.Deposit:output_type -> joule.v1.DepositResponse
-	15,  // 106: joule.v1.SettlementService.Mint:output_type -> joule.v1.MintResponse
-	17,  // 107: joule.v1.SettlementService.Withdraw:output_type -> joule.v1.WithdrawResponse
-	19,  // 108: joule.v1.SettlementService.TopUpLease:output_type -> joule.v1.TopUpLeaseResponse
-	21,  // 109: joule.v1.SettlementService.CloseLease:output_type -> joule.v1.CloseLeaseResponse
-	104, // 110: joule.v1.SettlementService.RequestWithdrawal:output_type -> joule.v1.RequestWithdrawalResponse
-	105, // 111: joule.v1.SettlementService.ConfirmWithdrawal:output_type -> joule.v1.ConfirmWithdrawalResponse
-	106, // 112: joule.v1.SettlementService.ConfirmBatch:output_type -> joule.v1.ConfirmBatchResponse
-	107, // 113: joule.v1.SettlementService.FailWithdrawal:output_type -> joule.v1.FailWithdrawalResponse
-	108, // 114: joule.v1.SettlementService.OverrideRate:output_type -> joule.v1.OverrideRateResponse
-	109, // 115: joule.v1.SettlementService.SetRateGuard:output_type -> joule.v1.SetRateGuardResponse
-	110, // 116: joule.v1.SettlementService.CorrectLease:output_type -> joule.v1.CorrectLeaseResponse
-	111, // 117: joule.v1.SettlementService.CorrectDeposit:output_type -> joule.v1.CorrectDepositResponse
-	112, // 118: joule.v1.SettlementService.WriteOffDebt:output_type -> joule.v1.WriteOffDebtResponse
-	113, // 119: joule.v1.SettlementService.SetStakePolicy:output_type -> joule.v1.SetStakePolicyResponse
-	114, // 120: joule.v1.SettlementService.Bond:output_type -> joule.v1.BondResponse
-	115, // 121: joule.v1.SettlementService.Unbond:output_type -> joule.v1.UnbondResponse
-	116, // 122: joule.v1.SettlementService.BuyStake:output_type -> joule.v1.BuyStakeResponse
-	117, // 123: joule.v1.SettlementService.RetireHost:output_type -> joule.v1.RetireHostResponse
-	118, // 124: joule.v1.SettlementService.SetFineSchedule:output_type -> joule.v1.SetFineScheduleResponse
-	119, // 125: joule.v1.SettlementService.IssueFine:output_type -> joule.v1.IssueFineResponse
-	120, // 126: joule.v1.SettlementService.ProposeFine:output_type -> joule.v1.ProposeFineResponse
-	121, // 127: joule.v1.SettlementService.ApproveFine:output_type -> joule.v1.ApproveFineResponse
-	122, // 128: joule.v1.SettlementService.AppealFine:output_type -> joule.v1.AppealFineResponse
-	123, // 129: joule.v1.SettlementService.VoidFine:output_type -> joule.v1.VoidFineResponse
-	23,  // 130: joule.v1.SettlementService.ListAccounts:output_type -> joule.v1.ListAccountsResponse
-	26,  // 131: joule.v1.SettlementService.ListHosts:output_type -> joule.v1.ListHostsResponse
-	29,  // 132: joule.v1.SettlementService.ListLeases:output_type -> joule.v1.ListLeasesResponse
-	33,  // 133: joule.v1.SettlementService.ExplainLease:output_type -> joule.v1.ExplainLeaseResponse
-	39,  // 134: joule.v1.SettlementService.GetBill:output_type -> joule.v1.GetBillResponse
-	42,  // 135: joule.v1.SettlementService.GetStatement:output_type -> joule.v1.GetStatementResponse
-	45,  // 136: joule.v1.SettlementService.GetStatus:output_type -> joule.v1.GetStatusResponse
-	47,  // 137: joule.v1.SettlementService.GetPolicy:output_type -> joule.v1.GetPolicyResponse
-	124, // 138: joule.v1.SettlementService.ListRates:output_type -> joule.v1.ListRatesResponse
-	125, // 139: joule.v1.SettlementService.ListWithdrawals:output_type -> joule.v1.ListWithdrawalsResponse
-	126, // 140: joule.v1.SettlementService.ListCorrections:output_type -> joule.v1.ListCorrectionsResponse
-	127, // 141: joule.v1.SettlementService.GetBudget:output_type -> joule.v1.GetBudgetResponse
-	128, // 142: joule.v1.SettlementService.GetSupplier:output_type -> joule.v1.GetSupplierResponse
-	129, // 143: joule.v1.SettlementService.SimulateFine:output_type -> joule.v1.SimulateFineResponse
-	130, // 144: joule.v1.SettlementService.GetFine:output_type -> joule.v1.GetFineResponse
-	131, // 145: joule.v1.SettlementService.ListFines:output_type -> joule.v1.ListFinesResponse
-	132, // 146: joule.v1.SettlementService.ListOffences:output_type -> joule.v1.ListOffencesResponse
-	49,  // 147: joule.v1.SettlementService.ListPools:output_type -> joule.v1.ListPoolsResponse
-	52,  // 148: joule.v1.SettlementService.GetPool:output_type -> joule.v1.GetPoolResponse
-	57,  // 149: joule.v1.SettlementService.MoveSlot:output_type -> joule.v1.MoveSlotResponse
-	133, // 150: joule.v1.SettlementService.ListServices:output_type -> joule.v1.ListServicesResponse
-	65,  // 151: joule.v1.SettlementService.DrainHost:output_type -> joule.v1.DrainHostResponse
-	59,  // 152: joule.v1.SettlementService.GetCustomer:output_type -> joule.v1.GetCustomerResponse
-	61,  // 153: joule.v1.SettlementService.GetCapacity:output_type -> joule.v1.GetCapacityResponse
-	99,  // [99:154] is the sub-list for method output_type
-	44,  // [44:99] is the sub-list for method input_type
-	44,  // [44:44] is the sub-list for extension type_name
-	44,  // [44:44] is the sub-list for extension extendee
-	0,   // [0:44] is the sub-list for field type_name
+	74,  // 31: joule.v1.GetPolicyResponse.approvals:type_name -> joule.v1.ApprovalPolicy
+	75,  // 32: joule.v1.GetPolicyResponse.bounds:type_name -> joule.v1.Bounds
+	50,  // 33: joule.v1.ListPoolsResponse.pools:type_name -> joule.v1.Pool
+	50,  // 34: joule.v1.GetPoolResponse.pool:type_name -> joule.v1.Pool
+	54,  // 35: joule.v1.GetPoolResponse.members:type_name -> joule.v1.PoolMember
+	55,  // 36: joule.v1.GetPoolResponse.moves:type_name -> joule.v1.SlotMove
+	53,  // 37: joule.v1.GetPoolResponse.size:type_name -> joule.v1.PoolSize
+	55,  // 38: joule.v1.MoveSlotResponse.move:type_name -> joule.v1.SlotMove
+	67,  // 39: joule.v1.GetCustomerResponse.pay_in:type_name -> joule.v1.Currency
+	62,  // 40: joule.v1.GetCapacityResponse.hosts:type_name -> joule.v1.CapacityOfHosts
+	63,  // 41: joule.v1.GetCapacityResponse.unplaced:type_name -> joule.v1.UnplacedWork
+	70,  // 42: joule.v1.CapacityOfHosts.total:type_name -> joule.v1.Resources
+	70,  // 43: joule.v1.CapacityOfHosts.used:type_name -> joule.v1.Resources
+	70,  // 44: joule.v1.CapacityOfHosts.standby:type_name -> joule.v1.Resources
+	70,  // 45: joule.v1.CapacityOfHosts.free:type_name -> joule.v1.Resources
+	0,   // 46: joule.v1.SettlementService.CreateCustomer:input_type -> joule.v1.CreateCustomerRequest
+	2,   // 47: joule.v1.SettlementService.CreateSupplier:input_type -> joule.v1.CreateSupplierRequest
+	4,   // 48: joule.v1.SettlementService.EnrollHost:input_type -> joule.v1.EnrollHostRequest
+	6,   // 49: joule.v1.SettlementService.SetOffer:input_type -> joule.v1.SetOfferRequest
+	8,   // 50: joule.v1.SettlementService.SetRate:input_type -> joule.v1.SetRateRequest
+	10,  // 51: joule.v1.SettlementService.SetPolicy:input_type -> joule.v1.SetPolicyRequest
+	12,  // 52: joule.v1.SettlementService.Deposit:input_type -> joule.v1.DepositRequest
+	14,  // 53: joule.v1.SettlementService.Mint:input_type -> joule.v1.MintRequest
+	16,  // 54: joule.v1.SettlementService.Withdraw:input_type -> joule.v1.WithdrawRequest
+	18,  // 55: joule.v1.SettlementService.TopUpLease:input_type -> joule.v1.TopUpLeaseRequest
+	20,  // 56: joule.v1.SettlementService.CloseLease:input_type -> joule.v1.CloseLeaseRequest
+	76,  // 57: joule.v1.SettlementService.RequestWithdrawal:input_type -> joule.v1.RequestWithdrawalRequest
+	77,  // 58: joule.v1.SettlementService.ConfirmWithdrawal:input_type -> joule.v1.ConfirmWithdrawalRequest
+	78,  // 59: joule.v1.SettlementService.ConfirmBatch:input_type -> joule.v1.ConfirmBatchRequest
+	79,  // 60: joule.v1.SettlementService.FailWithdrawal:input_type -> joule.v1.FailWithdrawalRequest
+	80,  // 61: joule.v1.SettlementService.OverrideRate:input_type -> joule.v1.OverrideRateRequest
+	81,  // 62: joule.v1.SettlementService.SetRateGuard:input_type -> joule.v1.SetRateGuardRequest
+	82,  // 63: joule.v1.SettlementService.CorrectLease:input_type -> joule.v1.CorrectLeaseRequest
+	83,  // 64: joule.v1.SettlementService.CorrectDeposit:input_type -> joule.v1.CorrectDepositRequest
+	84,  // 65: joule.v1.SettlementService.WriteOffDebt:input_type -> joule.v1.WriteOffDebtRequest
+	85,  // 66: joule.v1.SettlementService.SetStakePolicy:input_type -> joule.v1.SetStakePolicyRequest
+	86,  // 67: joule.v1.SettlementService.Bond:input_type -> joule.v1.BondRequest
+	87,  // 68: joule.v1.SettlementService.Unbond:input_type -> joule.v1.UnbondRequest
+	88,  // 69: joule.v1.SettlementService.BuyStake:input_type -> joule.v1.BuyStakeRequest
+	89,  // 70: joule.v1.SettlementService.RetireHost:input_type -> joule.v1.RetireHostRequest
+	90,  // 71: joule.v1.SettlementService.SetFineSchedule:input_type -> joule.v1.SetFineScheduleRequest
+	91,  // 72: joule.v1.SettlementService.IssueFine:input_type -> joule.v1.IssueFineRequest
+	92,  // 73: joule.v1.SettlementService.ProposeFine:input_type -> joule.v1.ProposeFineRequest
+	93,  // 74: joule.v1.SettlementService.ApproveFine:input_type -> joule.v1.ApproveFineRequest
+	94,  // 75: joule.v1.SettlementService.AppealFine:input_type -> joule.v1.AppealFineRequest
+	95,  // 76: joule.v1.SettlementService.VoidFine:input_type -> joule.v1.VoidFineRequest
+	22,  // 77: joule.v1.SettlementService.ListAccounts:input_type -> joule.v1.ListAccountsRequest
+	25,  // 78: joule.v1.SettlementService.ListHosts:input_type -> joule.v1.ListHostsRequest
+	28,  // 79: joule.v1.SettlementService.ListLeases:input_type -> joule.v1.ListLeasesRequest
+	32,  // 80: joule.v1.SettlementService.ExplainLease:input_type -> joule.v1.ExplainLeaseRequest
+	38,  // 81: joule.v1.SettlementService.GetBill:input_type -> joule.v1.GetBillRequest
+	41,  // 82: joule.v1.SettlementService.GetStatement:input_type -> joule.v1.GetStatementRequest
+	44,  // 83: joule.v1.SettlementService.GetStatus:input_type -> joule.v1.GetStatusRequest
+	46,  // 84: joule.v1.SettlementService.GetPolicy:input_type -> joule.v1.GetPolicyRequest
+	96,  // 85: joule.v1.SettlementService.ListRates:input_type -> joule.v1.ListRatesRequest
+	97,  // 86: joule.v1.SettlementService.ListWithdrawals:input_type -> joule.v1.ListWithdrawalsRequest
+	98,  // 87: joule.v1.SettlementService.ListCorrections:input_type -> joule.v1.ListCorrectionsRequest
+	99,  // 88: joule.v1.SettlementService.GetBudget:input_type -> joule.v1.GetBudgetRequest
+	100, // 89: joule.v1.SettlementService.GetSupplier:input_type -> joule.v1.GetSupplierRequest
+	101, // 90: joule.v1.SettlementService.SimulateFine:input_type -> joule.v1.SimulateFineRequest
+	102, // 91: joule.v1.SettlementService.GetFine:input_type -> joule.v1.GetFineRequest
+	103, // 92: joule.v1.SettlementService.ListFines:input_type -> joule.v1.ListFinesRequest
+	104, // 93: joule.v1.SettlementService.ListOffences:input_type -> joule.v1.ListOffencesRequest
+	48,  // 94: joule.v1.SettlementService.ListPools:input_type -> joule.v1.ListPoolsRequest
+	51,  // 95: joule.v1.SettlementService.GetPool:input_type -> joule.v1.GetPoolRequest
+	56,  // 96: joule.v1.SettlementService.MoveSlot:input_type -> joule.v1.MoveSlotRequest
+	105, // 97: joule.v1.SettlementService.ListServices:input_type -> joule.v1.ListServicesRequest
+	64,  // 98: joule.v1.SettlementService.DrainHost:input_type -> joule.v1.DrainHostRequest
+	58,  // 99: joule.v1.SettlementService.GetCustomer:input_type -> joule.v1.GetCustomerRequest
+	60,  // 100: joule.v1.SettlementService.GetCapacity:input_type -> joule.v1.GetCapacityRequest
+	106, // 101: joule.v1.SettlementService.GrantAccess:input_type -> joule.v1.GrantAccessRequest
+	107, // 102: joule.v1.SettlementService.RotateAccess:input_type -> joule.v1.RotateAccessRequest
+	108, // 103: joule.v1.SettlementService.RevokeAccess:input_type -> joule.v1.RevokeAccessRequest
+	109, // 104: joule.v1.SettlementService.ListAccess:input_type -> joule.v1.ListAccessRequest
+	110, // 105: joule.v1.SettlementService.WhoAmI:input_type -> joule.v1.WhoAmIRequest
+	111, // 106: joule.v1.SettlementService.SetApprovals:input_type -> joule.v1.SetApprovalsRequest
+	112, // 107: joule.v1.SettlementService.SetBounds:input_type -> joule.v1.SetBoundsRequest
+	113, // 108: joule.v1.SettlementService.ApproveOrder:input_type -> joule.v1.ApproveOrderRequest
+	114, // 109: joule.v1.SettlementService.RefuseOrder:input_type -> joule.v1.RefuseOrderRequest
+	115, // 110: joule.v1.SettlementService.GetOrder:input_type -> joule.v1.GetOrderRequest
+	116, // 111: joule.v1.SettlementService.ListOrders:input_type -> joule.v1.ListOrdersRequest
+	117, // 112: joule.v1.SettlementService.CheckSlips:input_type -> joule.v1.CheckSlipsRequest
+	1,   // 113: joule.v1.SettlementService.CreateCustomer:output_type -> joule.v1.CreateCustomerResponse
+	3,   // 114: joule.v1.SettlementService.CreateSupplier:output_type -> joule.v1.CreateSupplierResponse
+	5,   // 115: joule.v1.SettlementService.EnrollHost:output_type -> joule.v1.EnrollHostResponse
+	7,   // 116: joule.v1.SettlementService.SetOffer:output_type -> joule.v1.SetOfferResponse
+	9,   // 117: joule.v1.SettlementService.SetRate:output_type -> joule.v1.SetRateResponse
+	11,  // 118: joule.v1.SettlementService.SetPolicy:output_type -> joule.v1.SetPolicyResponse
+	13,  // 119: joule.v1.SettlementService.Deposit:output_type -> joule.v1.DepositResponse
+	15,  // 120: joule.v1.SettlementService.Mint:output_type -> joule.v1.MintResponse
+	17,  // 121: joule.v1.SettlementService.Withdraw:output_type -> joule.v1.WithdrawResponse
+	19,  // 122: joule.v1.SettlementService.TopUpLease:output_type -> joule.v1.TopUpLeaseResponse
+	21,  // 123: joule.v1.SettlementService.CloseLease:output_type -> joule.v1.CloseLeaseResponse
+	118, // 124: joule.v1.SettlementService.RequestWithdrawal:output_type -> joule.v1.RequestWithdrawalResponse
+	119, // 125: joule.v1.SettlementService.ConfirmWithdrawal:output_type -> joule.v1.ConfirmWithdrawalResponse
+	120, // 126: joule.v1.SettlementService.ConfirmBatch:output_type -> joule.v1.ConfirmBatchResponse
+	121, // 127: joule.v1.SettlementService.FailWithdrawal:output_type -> joule.v1.FailWithdrawalResponse
+	122, // 128: joule.v1.SettlementService.OverrideRate:output_type -> joule.v1.OverrideRateResponse
+	123, // 129: joule.v1.SettlementService.SetRateGuard:output_type -> joule.v1.SetRateGuardResponse
+	124, // 130: joule.v1.SettlementService.CorrectLease:output_type -> joule.v1.CorrectLeaseResponse
+	125, // 131: joule.v1.SettlementService.CorrectDeposit:output_type -> joule.v1.CorrectDepositResponse
+	126, // 132: joule.v1.SettlementService.WriteOffDebt:output_type -> joule.v1.WriteOffDebtResponse
+	127, // 133: joule.v1.SettlementService.SetStakePolicy:output_type -> joule.v1.SetStakePolicyResponse
+	128, // 134: joule.v1.SettlementService.Bond:output_type -> joule.v1.BondResponse
+	129, // 135: joule.v1.SettlementService.Unbond:output_type -> joule.v1.UnbondResponse
+	130, // 136: joule.v1.SettlementService.BuyStake:output_type -> joule.v1.BuyStakeResponse
+	131, // 137: joule.v1.SettlementService.RetireHost:output_type -> joule.v1.RetireHostResponse
+	132, // 138: joule.v1.SettlementService.SetFineSchedule:output_type -> joule.v1.SetFineScheduleResponse
+	133, // 139: joule.v1.SettlementService.IssueFine:output_type -> joule.v1.IssueFineResponse
+	134, // 140: joule.v1.SettlementService.ProposeFine:output_type -> joule.v1.ProposeFineResponse
+	135, // 141: joule.v1.SettlementService.ApproveFine:output_type -> joule.v1.ApproveFineResponse
+	136, // 142: joule.v1.SettlementService.AppealFine:output_type -> joule.v1.AppealFineResponse
+	137, // 143: joule.v1.SettlementService.VoidFine:output_type -> joule.v1.VoidFineResponse
+	23,  // 144: joule.v1.SettlementService.ListAccounts:output_type -> joule.v1.ListAccountsResponse
+	26,  // 145: joule.v1.SettlementService.ListHosts:output_type -> joule.v1.ListHostsResponse
+	29,  // 146: joule.v1.SettlementService.ListLeases:output_type -> joule.v1.ListLeasesResponse
+	33,  // 147: joule.v1.SettlementService.ExplainLease:output_type -> joule.v1.ExplainLeaseResponse
+	39,  // 148: joule.v1.SettlementService.GetBill:output_type -> joule.v1.GetBillResponse
+	42,  // 149: joule.v1.SettlementService.GetStatement:output_type -> joule.v1.GetStatementResponse
+	45,  // 150: joule.v1.SettlementService.GetStatus:output_type -> joule.v1.GetStatusResponse
+	47,  // 151: joule.v1.SettlementService.GetPolicy:output_type -> joule.v1.GetPolicyResponse
+	138, // 152: joule.v1.SettlementService.ListRates:output_type -> joule.v1.ListRatesResponse
+	139, // 153: joule.v1.SettlementService.ListWithdrawals:output_type -> joule.v1.ListWithdrawalsResponse
+	140, // 154: joule.v1.SettlementService.ListCorrections:output_type -> joule.v1.ListCorrectionsResponse
+	141, // 155: joule.v1.SettlementService.GetBudget:output_type -> joule.v1.GetBudgetResponse
+	142, // 156: joule.v1.SettlementService.GetSupplier:output_type -> joule.v1.GetSupplierResponse
+	143, // 157: joule.v1.SettlementService.SimulateFine:output_type -> joule.v1.SimulateFineResponse
+	144, // 158: joule.v1.SettlementService.GetFine:output_type -> joule.v1.GetFineResponse
+	145, // 159: joule.v1.SettlementService.ListFines:output_type -> joule.v1.ListFinesResponse
+	146, // 160: joule.v1.SettlementService.ListOffences:output_type -> joule.v1.ListOffencesResponse
+	49,  // 161: joule.v1.SettlementService.ListPools:output_type -> joule.v1.ListPoolsResponse
+	52,  // 162: joule.v1.SettlementService.GetPool:output_type -> joule.v1.GetPoolResponse
+	57,  // 163: joule.v1.SettlementService.MoveSlot:output_type -> joule.v1.MoveSlotResponse
+	147, // 164: joule.v1.SettlementService.ListServices:output_type -> joule.v1.ListServicesResponse
+	65,  // 165: joule.v1.SettlementService.DrainHost:output_type -> joule.v1.DrainHostResponse
+	59,  // 166: joule.v1.SettlementService.GetCustomer:output_type -> joule.v1.GetCustomerResponse
+	61,  // 167: joule.v1.SettlementService.GetCapacity:output_type -> joule.v1.GetCapacityResponse
+	148, // 168: joule.v1.SettlementService.GrantAccess:output_type -> joule.v1.AccessResponse
+	148, // 169: joule.v1.SettlementService.RotateAccess:output_type -> joule.v1.AccessResponse
+	148, // 170: joule.v1.SettlementService.RevokeAccess:output_type -> joule.v1.AccessResponse
+	149, // 171: joule.v1.SettlementService.ListAccess:output_type -> joule.v1.ListAccessResponse
+	150, // 172: joule.v1.SettlementService.WhoAmI:output_type -> joule.v1.WhoAmIResponse
+	151, // 173: joule.v1.SettlementService.SetApprovals:output_type -> joule.v1.SetApprovalsResponse
+	152, // 174: joule.v1.SettlementService.SetBounds:output_type -> joule.v1.SetBoundsResponse
+	153, // 175: joule.v1.SettlementService.ApproveOrder:output_type -> joule.v1.OrderResponse
+	153, // 176: joule.v1.SettlementService.RefuseOrder:output_type -> joule.v1.OrderResponse
+	154, // 177: joule.v1.SettlementService.GetOrder:output_type -> joule.v1.GetOrderResponse
+	155, // 178: joule.v1.SettlementService.ListOrders:output_type -> joule.v1.ListOrdersResponse
+	156, // 179: joule.v1.SettlementService.CheckSlips:output_type -> joule.v1.CheckSlipsResponse
+	113, // [113:180] is the sub-list for method output_type
+	46,  // [46:113] is the sub-list for method input_type
+	46,  // [46:46] is the sub-list for extension type_name
+	46,  // [46:46] is the sub-list for extension extendee
+	0,   // [0:46] is the sub-list for field type_name
 }
 
 func init() { file_joule_v1_settlement_proto_init() }
@@ -5696,6 +5780,7 @@ func file_joule_v1_settlement_proto_init() {
 	file_joule_v1_gateway_proto_init()
 	file_joule_v1_host_proto_init()
 	file_joule_v1_money_proto_init()
+	file_joule_v1_orders_proto_init()
 	file_joule_v1_stake_proto_init()
 	file_joule_v1_settlement_proto_msgTypes[27].OneofWrappers = []any{}
 	type x struct{}

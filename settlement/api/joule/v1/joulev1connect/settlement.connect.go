@@ -196,6 +196,42 @@ const (
 	// SettlementServiceGetCapacityProcedure is the fully-qualified name of the SettlementService's
 	// GetCapacity RPC.
 	SettlementServiceGetCapacityProcedure = "/joule.v1.SettlementService/GetCapacity"
+	// SettlementServiceGrantAccessProcedure is the fully-qualified name of the SettlementService's
+	// GrantAccess RPC.
+	SettlementServiceGrantAccessProcedure = "/joule.v1.SettlementService/GrantAccess"
+	// SettlementServiceRotateAccessProcedure is the fully-qualified name of the SettlementService's
+	// RotateAccess RPC.
+	SettlementServiceRotateAccessProcedure = "/joule.v1.SettlementService/RotateAccess"
+	// SettlementServiceRevokeAccessProcedure is the fully-qualified name of the SettlementService's
+	// RevokeAccess RPC.
+	SettlementServiceRevokeAccessProcedure = "/joule.v1.SettlementService/RevokeAccess"
+	// SettlementServiceListAccessProcedure is the fully-qualified name of the SettlementService's
+	// ListAccess RPC.
+	SettlementServiceListAccessProcedure = "/joule.v1.SettlementService/ListAccess"
+	// SettlementServiceWhoAmIProcedure is the fully-qualified name of the SettlementService's WhoAmI
+	// RPC.
+	SettlementServiceWhoAmIProcedure = "/joule.v1.SettlementService/WhoAmI"
+	// SettlementServiceSetApprovalsProcedure is the fully-qualified name of the SettlementService's
+	// SetApprovals RPC.
+	SettlementServiceSetApprovalsProcedure = "/joule.v1.SettlementService/SetApprovals"
+	// SettlementServiceSetBoundsProcedure is the fully-qualified name of the SettlementService's
+	// SetBounds RPC.
+	SettlementServiceSetBoundsProcedure = "/joule.v1.SettlementService/SetBounds"
+	// SettlementServiceApproveOrderProcedure is the fully-qualified name of the SettlementService's
+	// ApproveOrder RPC.
+	SettlementServiceApproveOrderProcedure = "/joule.v1.SettlementService/ApproveOrder"
+	// SettlementServiceRefuseOrderProcedure is the fully-qualified name of the SettlementService's
+	// RefuseOrder RPC.
+	SettlementServiceRefuseOrderProcedure = "/joule.v1.SettlementService/RefuseOrder"
+	// SettlementServiceGetOrderProcedure is the fully-qualified name of the SettlementService's
+	// GetOrder RPC.
+	SettlementServiceGetOrderProcedure = "/joule.v1.SettlementService/GetOrder"
+	// SettlementServiceListOrdersProcedure is the fully-qualified name of the SettlementService's
+	// ListOrders RPC.
+	SettlementServiceListOrdersProcedure = "/joule.v1.SettlementService/ListOrders"
+	// SettlementServiceCheckSlipsProcedure is the fully-qualified name of the SettlementService's
+	// CheckSlips RPC.
+	SettlementServiceCheckSlipsProcedure = "/joule.v1.SettlementService/CheckSlips"
 )
 
 // SettlementServiceClient is a client for the joule.v1.SettlementService service.
@@ -263,6 +299,21 @@ type SettlementServiceClient interface {
 	GetCustomer(context.Context, *v1.GetCustomerRequest) (*v1.GetCustomerResponse, error)
 	// GetCapacity sums up what the hosts have, and lists what was asked for and not found.
 	GetCapacity(context.Context, *v1.GetCapacityRequest) (*v1.GetCapacityResponse, error)
+	// People in the ledger. Anybody may rotate their own token.
+	GrantAccess(context.Context, *v1.GrantAccessRequest) (*v1.AccessResponse, error)
+	RotateAccess(context.Context, *v1.RotateAccessRequest) (*v1.AccessResponse, error)
+	RevokeAccess(context.Context, *v1.RevokeAccessRequest) (*v1.AccessResponse, error)
+	ListAccess(context.Context, *v1.ListAccessRequest) (*v1.ListAccessResponse, error)
+	WhoAmI(context.Context, *v1.WhoAmIRequest) (*v1.WhoAmIResponse, error)
+	// Orders and their approval. Under an approval policy, any call that changes money or a rule
+	// may fail with ERROR_REASON_SIGNATURE or ERROR_REASON_WAITING: see docs/approvals.md.
+	SetApprovals(context.Context, *v1.SetApprovalsRequest) (*v1.SetApprovalsResponse, error)
+	SetBounds(context.Context, *v1.SetBoundsRequest) (*v1.SetBoundsResponse, error)
+	ApproveOrder(context.Context, *v1.ApproveOrderRequest) (*v1.OrderResponse, error)
+	RefuseOrder(context.Context, *v1.RefuseOrderRequest) (*v1.OrderResponse, error)
+	GetOrder(context.Context, *v1.GetOrderRequest) (*v1.GetOrderResponse, error)
+	ListOrders(context.Context, *v1.ListOrdersRequest) (*v1.ListOrdersResponse, error)
+	CheckSlips(context.Context, *v1.CheckSlipsRequest) (*v1.CheckSlipsResponse, error)
 }
 
 // NewSettlementServiceClient constructs a client for the joule.v1.SettlementService service. By
@@ -606,6 +657,78 @@ func NewSettlementServiceClient(httpClient connect.HTTPClient, baseURL string, o
 			connect.WithSchema(settlementServiceMethods.ByName("GetCapacity")),
 			connect.WithClientOptions(opts...),
 		),
+		grantAccess: connect.NewClient[v1.GrantAccessRequest, v1.AccessResponse](
+			httpClient,
+			baseURL+SettlementServiceGrantAccessProcedure,
+			connect.WithSchema(settlementServiceMethods.ByName("GrantAccess")),
+			connect.WithClientOptions(opts...),
+		),
+		rotateAccess: connect.NewClient[v1.RotateAccessRequest, v1.AccessResponse](
+			httpClient,
+			baseURL+SettlementServiceRotateAccessProcedure,
+			connect.WithSchema(settlementServiceMethods.ByName("RotateAccess")),
+			connect.WithClientOptions(opts...),
+		),
+		revokeAccess: connect.NewClient[v1.RevokeAccessRequest, v1.AccessResponse](
+			httpClient,
+			baseURL+SettlementServiceRevokeAccessProcedure,
+			connect.WithSchema(settlementServiceMethods.ByName("RevokeAccess")),
+			connect.WithClientOptions(opts...),
+		),
+		listAccess: connect.NewClient[v1.ListAccessRequest, v1.ListAccessResponse](
+			httpClient,
+			baseURL+SettlementServiceListAccessProcedure,
+			connect.WithSchema(settlementServiceMethods.ByName("ListAccess")),
+			connect.WithClientOptions(opts...),
+		),
+		whoAmI: connect.NewClient[v1.WhoAmIRequest, v1.WhoAmIResponse](
+			httpClient,
+			baseURL+SettlementServiceWhoAmIProcedure,
+			connect.WithSchema(settlementServiceMethods.ByName("WhoAmI")),
+			connect.WithClientOptions(opts...),
+		),
+		setApprovals: connect.NewClient[v1.SetApprovalsRequest, v1.SetApprovalsResponse](
+			httpClient,
+			baseURL+SettlementServiceSetApprovalsProcedure,
+			connect.WithSchema(settlementServiceMethods.ByName("SetApprovals")),
+			connect.WithClientOptions(opts...),
+		),
+		setBounds: connect.NewClient[v1.SetBoundsRequest, v1.SetBoundsResponse](
+			httpClient,
+			baseURL+SettlementServiceSetBoundsProcedure,
+			connect.WithSchema(settlementServiceMethods.ByName("SetBounds")),
+			connect.WithClientOptions(opts...),
+		),
+		approveOrder: connect.NewClient[v1.ApproveOrderRequest, v1.OrderResponse](
+			httpClient,
+			baseURL+SettlementServiceApproveOrderProcedure,
+			connect.WithSchema(settlementServiceMethods.ByName("ApproveOrder")),
+			connect.WithClientOptions(opts...),
+		),
+		refuseOrder: connect.NewClient[v1.RefuseOrderRequest, v1.OrderResponse](
+			httpClient,
+			baseURL+SettlementServiceRefuseOrderProcedure,
+			connect.WithSchema(settlementServiceMethods.ByName("RefuseOrder")),
+			connect.WithClientOptions(opts...),
+		),
+		getOrder: connect.NewClient[v1.GetOrderRequest, v1.GetOrderResponse](
+			httpClient,
+			baseURL+SettlementServiceGetOrderProcedure,
+			connect.WithSchema(settlementServiceMethods.ByName("GetOrder")),
+			connect.WithClientOptions(opts...),
+		),
+		listOrders: connect.NewClient[v1.ListOrdersRequest, v1.ListOrdersResponse](
+			httpClient,
+			baseURL+SettlementServiceListOrdersProcedure,
+			connect.WithSchema(settlementServiceMethods.ByName("ListOrders")),
+			connect.WithClientOptions(opts...),
+		),
+		checkSlips: connect.NewClient[v1.CheckSlipsRequest, v1.CheckSlipsResponse](
+			httpClient,
+			baseURL+SettlementServiceCheckSlipsProcedure,
+			connect.WithSchema(settlementServiceMethods.ByName("CheckSlips")),
+			connect.WithClientOptions(opts...),
+		),
 	}
 }
 
@@ -666,6 +789,18 @@ type settlementServiceClient struct {
 	drainHost         *connect.Client[v1.DrainHostRequest, v1.DrainHostResponse]
 	getCustomer       *connect.Client[v1.GetCustomerRequest, v1.GetCustomerResponse]
 	getCapacity       *connect.Client[v1.GetCapacityRequest, v1.GetCapacityResponse]
+	grantAccess       *connect.Client[v1.GrantAccessRequest, v1.AccessResponse]
+	rotateAccess      *connect.Client[v1.RotateAccessRequest, v1.AccessResponse]
+	revokeAccess      *connect.Client[v1.RevokeAccessRequest, v1.AccessResponse]
+	listAccess        *connect.Client[v1.ListAccessRequest, v1.ListAccessResponse]
+	whoAmI            *connect.Client[v1.WhoAmIRequest, v1.WhoAmIResponse]
+	setApprovals      *connect.Client[v1.SetApprovalsRequest, v1.SetApprovalsResponse]
+	setBounds         *connect.Client[v1.SetBoundsRequest, v1.SetBoundsResponse]
+	approveOrder      *connect.Client[v1.ApproveOrderRequest, v1.OrderResponse]
+	refuseOrder       *connect.Client[v1.RefuseOrderRequest, v1.OrderResponse]
+	getOrder          *connect.Client[v1.GetOrderRequest, v1.GetOrderResponse]
+	listOrders        *connect.Client[v1.ListOrdersRequest, v1.ListOrdersResponse]
+	checkSlips        *connect.Client[v1.CheckSlipsRequest, v1.CheckSlipsResponse]
 }
 
 // CreateCustomer calls joule.v1.SettlementService.CreateCustomer.
@@ -1163,6 +1298,114 @@ func (c *settlementServiceClient) GetCapacity(ctx context.Context, req *v1.GetCa
 	return nil, err
 }
 
+// GrantAccess calls joule.v1.SettlementService.GrantAccess.
+func (c *settlementServiceClient) GrantAccess(ctx context.Context, req *v1.GrantAccessRequest) (*v1.AccessResponse, error) {
+	response, err := c.grantAccess.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// RotateAccess calls joule.v1.SettlementService.RotateAccess.
+func (c *settlementServiceClient) RotateAccess(ctx context.Context, req *v1.RotateAccessRequest) (*v1.AccessResponse, error) {
+	response, err := c.rotateAccess.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// RevokeAccess calls joule.v1.SettlementService.RevokeAccess.
+func (c *settlementServiceClient) RevokeAccess(ctx context.Context, req *v1.RevokeAccessRequest) (*v1.AccessResponse, error) {
+	response, err := c.revokeAccess.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// ListAccess calls joule.v1.SettlementService.ListAccess.
+func (c *settlementServiceClient) ListAccess(ctx context.Context, req *v1.ListAccessRequest) (*v1.ListAccessResponse, error) {
+	response, err := c.listAccess.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// WhoAmI calls joule.v1.SettlementService.WhoAmI.
+func (c *settlementServiceClient) WhoAmI(ctx context.Context, req *v1.WhoAmIRequest) (*v1.WhoAmIResponse, error) {
+	response, err := c.whoAmI.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// SetApprovals calls joule.v1.SettlementService.SetApprovals.
+func (c *settlementServiceClient) SetApprovals(ctx context.Context, req *v1.SetApprovalsRequest) (*v1.SetApprovalsResponse, error) {
+	response, err := c.setApprovals.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// SetBounds calls joule.v1.SettlementService.SetBounds.
+func (c *settlementServiceClient) SetBounds(ctx context.Context, req *v1.SetBoundsRequest) (*v1.SetBoundsResponse, error) {
+	response, err := c.setBounds.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// ApproveOrder calls joule.v1.SettlementService.ApproveOrder.
+func (c *settlementServiceClient) ApproveOrder(ctx context.Context, req *v1.ApproveOrderRequest) (*v1.OrderResponse, error) {
+	response, err := c.approveOrder.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// RefuseOrder calls joule.v1.SettlementService.RefuseOrder.
+func (c *settlementServiceClient) RefuseOrder(ctx context.Context, req *v1.RefuseOrderRequest) (*v1.OrderResponse, error) {
+	response, err := c.refuseOrder.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// GetOrder calls joule.v1.SettlementService.GetOrder.
+func (c *settlementServiceClient) GetOrder(ctx context.Context, req *v1.GetOrderRequest) (*v1.GetOrderResponse, error) {
+	response, err := c.getOrder.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// ListOrders calls joule.v1.SettlementService.ListOrders.
+func (c *settlementServiceClient) ListOrders(ctx context.Context, req *v1.ListOrdersRequest) (*v1.ListOrdersResponse, error) {
+	response, err := c.listOrders.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// CheckSlips calls joule.v1.SettlementService.CheckSlips.
+func (c *settlementServiceClient) CheckSlips(ctx context.Context, req *v1.CheckSlipsRequest) (*v1.CheckSlipsResponse, error) {
+	response, err := c.checkSlips.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
 // SettlementServiceHandler is an implementation of the joule.v1.SettlementService service.
 type SettlementServiceHandler interface {
 	CreateCustomer(context.Context, *v1.CreateCustomerRequest) (*v1.CreateCustomerResponse, error)
@@ -1228,6 +1471,21 @@ type SettlementServiceHandler interface {
 	GetCustomer(context.Context, *v1.GetCustomerRequest) (*v1.GetCustomerResponse, error)
 	// GetCapacity sums up what the hosts have, and lists what was asked for and not found.
 	GetCapacity(context.Context, *v1.GetCapacityRequest) (*v1.GetCapacityResponse, error)
+	// People in the ledger. Anybody may rotate their own token.
+	GrantAccess(context.Context, *v1.GrantAccessRequest) (*v1.AccessResponse, error)
+	RotateAccess(context.Context, *v1.RotateAccessRequest) (*v1.AccessResponse, error)
+	RevokeAccess(context.Context, *v1.RevokeAccessRequest) (*v1.AccessResponse, error)
+	ListAccess(context.Context, *v1.ListAccessRequest) (*v1.ListAccessResponse, error)
+	WhoAmI(context.Context, *v1.WhoAmIRequest) (*v1.WhoAmIResponse, error)
+	// Orders and their approval. Under an approval policy, any call that changes money or a rule
+	// may fail with ERROR_REASON_SIGNATURE or ERROR_REASON_WAITING: see docs/approvals.md.
+	SetApprovals(context.Context, *v1.SetApprovalsRequest) (*v1.SetApprovalsResponse, error)
+	SetBounds(context.Context, *v1.SetBoundsRequest) (*v1.SetBoundsResponse, error)
+	ApproveOrder(context.Context, *v1.ApproveOrderRequest) (*v1.OrderResponse, error)
+	RefuseOrder(context.Context, *v1.RefuseOrderRequest) (*v1.OrderResponse, error)
+	GetOrder(context.Context, *v1.GetOrderRequest) (*v1.GetOrderResponse, error)
+	ListOrders(context.Context, *v1.ListOrdersRequest) (*v1.ListOrdersResponse, error)
+	CheckSlips(context.Context, *v1.CheckSlipsRequest) (*v1.CheckSlipsResponse, error)
 }
 
 // NewSettlementServiceHandler builds an HTTP handler from the service implementation. It returns
@@ -1567,6 +1825,78 @@ func NewSettlementServiceHandler(svc SettlementServiceHandler, opts ...connect.H
 		connect.WithSchema(settlementServiceMethods.ByName("GetCapacity")),
 		connect.WithHandlerOptions(opts...),
 	)
+	settlementServiceGrantAccessHandler := connect.NewUnaryHandlerSimple(
+		SettlementServiceGrantAccessProcedure,
+		svc.GrantAccess,
+		connect.WithSchema(settlementServiceMethods.ByName("GrantAccess")),
+		connect.WithHandlerOptions(opts...),
+	)
+	settlementServiceRotateAccessHandler := connect.NewUnaryHandlerSimple(
+		SettlementServiceRotateAccessProcedure,
+		svc.RotateAccess,
+		connect.WithSchema(settlementServiceMethods.ByName("RotateAccess")),
+		connect.WithHandlerOptions(opts...),
+	)
+	settlementServiceRevokeAccessHandler := connect.NewUnaryHandlerSimple(
+		SettlementServiceRevokeAccessProcedure,
+		svc.RevokeAccess,
+		connect.WithSchema(settlementServiceMethods.ByName("RevokeAccess")),
+		connect.WithHandlerOptions(opts...),
+	)
+	settlementServiceListAccessHandler := connect.NewUnaryHandlerSimple(
+		SettlementServiceListAccessProcedure,
+		svc.ListAccess,
+		connect.WithSchema(settlementServiceMethods.ByName("ListAccess")),
+		connect.WithHandlerOptions(opts...),
+	)
+	settlementServiceWhoAmIHandler := connect.NewUnaryHandlerSimple(
+		SettlementServiceWhoAmIProcedure,
+		svc.WhoAmI,
+		connect.WithSchema(settlementServiceMethods.ByName("WhoAmI")),
+		connect.WithHandlerOptions(opts...),
+	)
+	settlementServiceSetApprovalsHandler := connect.NewUnaryHandlerSimple(
+		SettlementServiceSetApprovalsProcedure,
+		svc.SetApprovals,
+		connect.WithSchema(settlementServiceMethods.ByName("SetApprovals")),
+		connect.WithHandlerOptions(opts...),
+	)
+	settlementServiceSetBoundsHandler := connect.NewUnaryHandlerSimple(
+		SettlementServiceSetBoundsProcedure,
+		svc.SetBounds,
+		connect.WithSchema(settlementServiceMethods.ByName("SetBounds")),
+		connect.WithHandlerOptions(opts...),
+	)
+	settlementServiceApproveOrderHandler := connect.NewUnaryHandlerSimple(
+		SettlementServiceApproveOrderProcedure,
+		svc.ApproveOrder,
+		connect.WithSchema(settlementServiceMethods.ByName("ApproveOrder")),
+		connect.WithHandlerOptions(opts...),
+	)
+	settlementServiceRefuseOrderHandler := connect.NewUnaryHandlerSimple(
+		SettlementServiceRefuseOrderProcedure,
+		svc.RefuseOrder,
+		connect.WithSchema(settlementServiceMethods.ByName("RefuseOrder")),
+		connect.WithHandlerOptions(opts...),
+	)
+	settlementServiceGetOrderHandler := connect.NewUnaryHandlerSimple(
+		SettlementServiceGetOrderProcedure,
+		svc.GetOrder,
+		connect.WithSchema(settlementServiceMethods.ByName("GetOrder")),
+		connect.WithHandlerOptions(opts...),
+	)
+	settlementServiceListOrdersHandler := connect.NewUnaryHandlerSimple(
+		SettlementServiceListOrdersProcedure,
+		svc.ListOrders,
+		connect.WithSchema(settlementServiceMethods.ByName("ListOrders")),
+		connect.WithHandlerOptions(opts...),
+	)
+	settlementServiceCheckSlipsHandler := connect.NewUnaryHandlerSimple(
+		SettlementServiceCheckSlipsProcedure,
+		svc.CheckSlips,
+		connect.WithSchema(settlementServiceMethods.ByName("CheckSlips")),
+		connect.WithHandlerOptions(opts...),
+	)
 	return "/joule.v1.SettlementService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
 		case SettlementServiceCreateCustomerProcedure:
@@ -1679,6 +2009,30 @@ func NewSettlementServiceHandler(svc SettlementServiceHandler, opts ...connect.H
 			settlementServiceGetCustomerHandler.ServeHTTP(w, r)
 		case SettlementServiceGetCapacityProcedure:
 			settlementServiceGetCapacityHandler.ServeHTTP(w, r)
+		case SettlementServiceGrantAccessProcedure:
+			settlementServiceGrantAccessHandler.ServeHTTP(w, r)
+		case SettlementServiceRotateAccessProcedure:
+			settlementServiceRotateAccessHandler.ServeHTTP(w, r)
+		case SettlementServiceRevokeAccessProcedure:
+			settlementServiceRevokeAccessHandler.ServeHTTP(w, r)
+		case SettlementServiceListAccessProcedure:
+			settlementServiceListAccessHandler.ServeHTTP(w, r)
+		case SettlementServiceWhoAmIProcedure:
+			settlementServiceWhoAmIHandler.ServeHTTP(w, r)
+		case SettlementServiceSetApprovalsProcedure:
+			settlementServiceSetApprovalsHandler.ServeHTTP(w, r)
+		case SettlementServiceSetBoundsProcedure:
+			settlementServiceSetBoundsHandler.ServeHTTP(w, r)
+		case SettlementServiceApproveOrderProcedure:
+			settlementServiceApproveOrderHandler.ServeHTTP(w, r)
+		case SettlementServiceRefuseOrderProcedure:
+			settlementServiceRefuseOrderHandler.ServeHTTP(w, r)
+		case SettlementServiceGetOrderProcedure:
+			settlementServiceGetOrderHandler.ServeHTTP(w, r)
+		case SettlementServiceListOrdersProcedure:
+			settlementServiceListOrdersHandler.ServeHTTP(w, r)
+		case SettlementServiceCheckSlipsProcedure:
+			settlementServiceCheckSlipsHandler.ServeHTTP(w, r)
 		default:
 			http.NotFound(w, r)
 		}
@@ -1906,4 +2260,52 @@ func (UnimplementedSettlementServiceHandler) GetCustomer(context.Context, *v1.Ge
 
 func (UnimplementedSettlementServiceHandler) GetCapacity(context.Context, *v1.GetCapacityRequest) (*v1.GetCapacityResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.GetCapacity is not implemented"))
+}
+
+func (UnimplementedSettlementServiceHandler) GrantAccess(context.Context, *v1.GrantAccessRequest) (*v1.AccessResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.GrantAccess is not implemented"))
+}
+
+func (UnimplementedSettlementServiceHandler) RotateAccess(context.Context, *v1.RotateAccessRequest) (*v1.AccessResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.RotateAccess is not implemented"))
+}
+
+func (UnimplementedSettlementServiceHandler) RevokeAccess(context.Context, *v1.RevokeAccessRequest) (*v1.AccessResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.RevokeAccess is not implemented"))
+}
+
+func (UnimplementedSettlementServiceHandler) ListAccess(context.Context, *v1.ListAccessRequest) (*v1.ListAccessResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.ListAccess is not implemented"))
+}
+
+func (UnimplementedSettlementServiceHandler) WhoAmI(context.Context, *v1.WhoAmIRequest) (*v1.WhoAmIResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.WhoAmI is not implemented"))
+}
+
+func (UnimplementedSettlementServiceHandler) SetApprovals(context.Context, *v1.SetApprovalsRequest) (*v1.SetApprovalsResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.SetApprovals is not implemented"))
+}
+
+func (UnimplementedSettlementServiceHandler) SetBounds(context.Context, *v1.SetBoundsRequest) (*v1.SetBoundsResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.SetBounds is not implemented"))
+}
+
+func (UnimplementedSettlementServiceHandler) ApproveOrder(context.Context, *v1.ApproveOrderRequest) (*v1.OrderResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.ApproveOrder is not implemented"))
+}
+
+func (UnimplementedSettlementServiceHandler) RefuseOrder(context.Context, *v1.RefuseOrderRequest) (*v1.OrderResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.RefuseOrder is not implemented"))
+}
+
+func (UnimplementedSettlementServiceHandler) GetOrder(context.Context, *v1.GetOrderRequest) (*v1.GetOrderResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.GetOrder is not implemented"))
+}
+
+func (UnimplementedSettlementServiceHandler) ListOrders(context.Context, *v1.ListOrdersRequest) (*v1.ListOrdersResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.ListOrders is not implemented"))
+}
+
+func (UnimplementedSettlementServiceHandler) CheckSlips(context.Context, *v1.CheckSlipsRequest) (*v1.CheckSlipsResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.CheckSlips is not implemented"))
 }

@@ -1,0 +1,25 @@
+package audit
+
+import (
+	"fmt"
+
+	"github.com/joulecloud/joule/settlement/ledger"
+	"github.com/joulecloud/joule/settlement/ledger/ledgertest"
+)
+
+// orders goes on with people and signed orders: one approved, one refused, one left waiting.
+func (w *world) orders() *world {
+	w.do(ledgertest.Grant("ann", ledger.RoleOperator, ""), ledgertest.Grant("bob", ledger.RoleOperator, ""), ledgertest.Grant("ci", ledger.RoleCustomer, "late"),
+		&ledger.RotateAccess{Name: "ci", Credentials: ledger.Credentials{Expires: w.l.Now() + 90*minute}}, &ledger.RevokeAccess{Name: "ci"},
+		&ledger.SetBounds{Bounds: ledger.Bounds{RatePPM: 250_000, KeepSuppliers: true}},
+		&ledger.SetApprovals{ApprovalPolicy: ledger.ApprovalPolicy{Operators: 2, Above: usd, Signed: true}}).must(10)
+	sign := func(by string, cmd ledger.Command) *world {
+		return w.do(ledgertest.Signed(w.l.Controls().Cluster, w.l.Now(), fmt.Sprint("key-", w.keys+1), by, cmd))
+	}
+	deposit := &ledger.BookOnce{Command: &ledger.Deposit{Customer: "late", Currency: ledger.USD, Amount: 5 * usd, Ref: "approved"}}
+	for range 3 {
+		sign("ann", deposit).commit(10)
+	}
+	sign("bob", &ledger.Approve{Order: 1, Hash: ledger.CommandHash(deposit)}).must(10)
+	return sign("bob", &ledger.RefuseOrder{Order: 2, Operator: "bob", Why: "twice"}).must(10)
+}
