@@ -51,7 +51,7 @@ func (p *parts) background(cfg *Config) ([]func(context.Context), error) {
 	}
 	loop := leader.New(p.node.LeaderTerm)
 	p.failover, err = failover.New(failover.Default(), failover.Deps{
-		Node: p.node, Witness: p.witness, LeaderSince: loop.Since, VotersStableFor: p.agent.VotersStableFor, Notify: p.server.Tell,
+		Node: p.node, Witness: p.witness, LeaderSince: loop.Since, VotersStableFor: p.agent.VotersStableFor, Notify: p.server.SendPlace,
 		Ask: func(ctx context.Context, q []witness.Question) ([][]witness.Answer, int) {
 			return p.agent.Terms(ctx, p.witness, q)
 		},
@@ -65,7 +65,7 @@ func (p *parts) background(cfg *Config) ([]func(context.Context), error) {
 		Heard: p.server.Heard, TermLeft: func(host uint32) time.Duration { return p.witness.TermLeft(ledger.HostID(host)) }}, p.log)
 	enforcer := enforce.New(fines, enforce.Deps{Node: p.node, History: p.node.Journal(), Witnesses: p.agent, Nomad: p.nomad, LeaderSince: loop.Since,
 		Heard: p.server.Silent, InMassFailure: watch.InMassFailure}, p.log)
-	rollouts := &rollout.Controller{Node: p.node, Nomad: p.nomad, Witness: p.witness, Tell: p.server.Tell, Log: p.log}
+	rollouts := &rollout.Controller{Node: p.node, Nomad: p.nomad, Witness: p.witness, Tell: p.server.SendPlace, Log: p.log}
 	p.directory.FollowJobs(&services.JobSource{Next: p.nomad.WatchJobs().Next, Submit: p.node.Submit})
 
 	duties := []leader.Duty{p.failover.Run, scaler.Run, evictor.Run, enforcer.Run, rollouts.Run, p.directory.OpenPools}

@@ -6,14 +6,13 @@ import (
 	"slices"
 )
 
-// Fields goes through the fields of a command, a fact or a row of a State. Each
-// type lists its own once, in its method Fields, in the order in which they stand
-// on the wire and by the names that errors call them. What becomes of them is for
-// whoever made the Fields: they are appended to Out, read from In, or appended as
-// the hash of a key's input has them (rule M7).
+// Fields visits the fields of a command, a fact or a row of a State. Each type lists its
+// fields once, in its method Fields, in wire order and with the names that errors use. The
+// same method writes them to Out, reads them from In, or writes them for the hash of a
+// key's input (rule M7).
 //
-// A number is as wide as its type, in a hash 8 bytes; so is the length of a text
-// or a list, which is a uint32 elsewhere.
+// A number is as wide as its type, and the length of a text or a list is a uint32. In a
+// hash both take 8 bytes.
 type Fields struct {
 	Out []byte
 	In  Source // nil: the fields are written
@@ -21,11 +20,12 @@ type Fields struct {
 	hashed bool
 }
 
-// Source is what fields are read from. After the first error it gives nothing.
+// Source is the decoder that fields are read from. After its first error it returns zero
+// values.
 type Source interface {
 	Take(field string, n int) []byte                  // the next n bytes
 	Text(field string) string                         // a text
-	Bytes(field string) []byte                        // a text, where it is
+	Bytes(field string) []byte                        // a text, without copying it
 	Count(field string, size int) int                 // of a list, each of whose elements has at least size bytes
 	Push(list string)                                 // what follows is in that list
 	At(i int)                                         // and there in element i
@@ -35,7 +35,7 @@ type Source interface {
 	FailUnknown(field string, at int, got uint64)     // the field there is of a later version
 }
 
-// Lister is what lists its fields.
+// Lister is a type that lists its fields.
 type Lister interface{ Fields(f *Fields) }
 
 type number interface {
@@ -52,8 +52,8 @@ func Num[T number](f *Fields, name string, v *T) {
 	f.put(uint64(*v), size)
 }
 
-// put appends a number. It stores no pointer unless Out grows: a collector at work
-// would look at each.
+// put appends a number. It changes only Out's length unless Out must grow, which avoids the
+// garbage collector's write barrier.
 func (f *Fields) put(v uint64, size int) {
 	if f.hashed {
 		size = 8
@@ -91,8 +91,7 @@ func (f *Fields) number(name string, size int) uint64 {
 	return 0
 }
 
-// offset and fail are those of what is read; there is nothing wrong with what is
-// written.
+// offset and fail act only while reading.
 func (f *Fields) offset() int {
 	if f.In == nil {
 		return 0

@@ -6,14 +6,13 @@ import (
 	"sort"
 )
 
-// leaseLists find leases without a look at all that there ever were. They follow
-// from the leases, so no snapshot has them.
+// leaseLists index the leases by job and by being open. They are rebuilt from the leases,
+// so no snapshot has them.
 type leaseLists struct {
 	open  idSet
 	ofJob narrow[jobLeases] // by job
 	next  narrow[uint32]    // by lease: the next of its job; 0: none
-	// under are the jobs with a slash in their names: earlier releases had one for each
-	// run of a job, PARENT/dispatch-….
+	// under are the jobs with a slash in their names, such as PARENT/dispatch-….
 	under []uint32
 }
 
@@ -59,7 +58,7 @@ func (l *Ledger) LeasesBefore(t Time) LeaseID {
 	return LeaseID(sort.Search(l.leases.len(), func(i int) bool { return l.leases.get(i+1).Opened >= t }))
 }
 
-// CustomerOf returns whose a lease is; 0: there is no such lease.
+// CustomerOf returns a lease's customer, or 0 if there is no such lease.
 func (l *Ledger) CustomerOf(id LeaseID) CustomerID {
 	if le, ok := l.leaseRow(id); ok {
 		return le.Customer

@@ -39,8 +39,8 @@ func (r MoveReason) since() CommandKind {
 	return KindLast
 }
 
-// given says that the holder itself has given the slot up: it runs no more, and nothing has
-// to be waited for.
+// given reports whether the holder has released the slot itself, so that no term has to
+// expire first.
 func (r MoveReason) given() bool {
 	switch r {
 	case MoveTaskEnded, MoveNotReady, MoveLeaving, MovePromoted, MoveDrill, MoveStarting, MoveSpread:

@@ -1,11 +1,10 @@
 package ledger
 
-// The slots of a pool are as many as its job says, until a SizePool says how many of them
-// are to be held at once. From then on that alone counts, whatever later members say, and
-// any of the slots may be the free ones: who is needed least stands by.
+// A pool has as many slots as its job says, until the first SizePool. From then on SizePool
+// alone sets how many are held at once, and any of the slots may be the free ones.
 
-// SizePool has so many slots of a pool be held from now on. Those that are held above that
-// stay so until FreeSlot.
+// SizePool sets how many of a pool's slots are to be held. Surplus holders keep theirs
+// until FreeSlot.
 type SizePool struct {
 	Pool  PoolID
 	Slots uint16 // 0: all members stand by
@@ -18,7 +17,8 @@ func (c *SizePool) Fields(f *Fields) {
 	Num(f, "slots", &c.Slots)
 }
 
-// FreeSlot has nobody hold a slot any more. Its holder has given it up, or is gone.
+// FreeSlot leaves a slot without a holder. The holder has released it, or its term has
+// expired.
 type FreeSlot struct {
 	Slot  SlotID
 	Epoch uint32
@@ -94,8 +94,7 @@ func (l *Ledger) held(p *pool) (n uint16) {
 	return n
 }
 
-// wanted says whether one more holder of a pool's slots is wanted in a slot that is free, or
-// about to be so.
+// wanted reports whether the pool's size allows the slot to get a new holder.
 func (l *Ledger) wanted(p *pool, s *Slot) bool {
 	if !p.sized {
 		return s.Number <= p.slots

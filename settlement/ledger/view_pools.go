@@ -1,6 +1,6 @@
 package ledger
 
-// Place is where a lease of a pool stands.
+// Place is a lease's position in its pool.
 type Place struct {
 	Host      HostID
 	Pool      PoolID // 0: it is of none
@@ -11,7 +11,7 @@ type Place struct {
 	Closed    bool
 }
 
-// Place returns where a lease stands, and costs less than Lease.
+// Place returns a lease's position in its pool. It is cheaper than Lease.
 func (l *Ledger) Place(id LeaseID) (Place, bool) {
 	le, ok := l.leaseRow(id)
 	if !ok {
@@ -56,14 +56,13 @@ func (l *Ledger) Pool(id PoolID) (Pool, bool) {
 	return Pool{ID: id, Job: p.job, Group: string(l.texts.text(p.texts, 0)), Epoch: p.epoch, Slots: p.slots, Sized: p.sized}, true
 }
 
-// PoolJob returns whose job a pool is of, and its name.
+// PoolJob returns the customer and the name of a pool's job.
 func (l *Ledger) PoolJob(p *Pool) (CustomerID, string) {
 	return l.jobNames.get(int(p.Job)).customer, l.jobName(p.Job)
 }
 
-// SlotsOf appends the ids of a pool's slots that it is to have, the first one
-// first. A sized pool's are those that are held, and as many free ones as are to
-// be.
+// SlotsOf appends, in order, the ids of the slots that a pool is to have. For an autoscaled
+// pool these are the held slots, and enough free ones to reach its size.
 func (l *Ledger) SlotsOf(id PoolID, to []SlotID) []SlotID {
 	p, ok := rowOf(&l.pools, id)
 	if !ok {
@@ -73,7 +72,7 @@ func (l *Ledger) SlotsOf(id PoolID, to []SlotID) []SlotID {
 	if p.sized {
 		last, _ := rowOf(&l.slots, p.last)
 		held := int(l.held(&p))
-		free = int(last.Number) - held - max(int(p.slots)-held, 0) // those to pass by, the last ones
+		free = int(last.Number) - held - max(int(p.slots)-held, 0) // free slots to skip, from the end
 	}
 	for at := p.last; at != 0; {
 		s := l.slots.get(int(at))

@@ -12,10 +12,9 @@ import (
 	"github.com/joulecloud/joule/settlement/ledger"
 )
 
-// GetBill implements SettlementServiceHandler. Every amount comes from the
-// journal as of one moment, or two: what a period's bill has is the difference
-// between its end and its beginning, so it stays as it is once the period is over.
-// The proof says what it was checked against.
+// GetBill implements SettlementServiceHandler. A period's amounts are the difference
+// between the journal at its end and at its beginning, so the bill never changes once the
+// period is over.
 func (s *Server) GetBill(ctx context.Context, r *joulev1.GetBillRequest) (*joulev1.GetBillResponse, error) {
 	limit, err := pageSize(r.PageSize)
 	if err != nil {
@@ -25,10 +24,10 @@ func (s *Server) GetBill(ctx context.Context, r *joulev1.GetBillRequest) (*joule
 	if from < 0 || to < 0 || to != 0 && to <= from {
 		return nil, invalid("from_unix_ms, to_unix_ms: want a time and a later one, got %d and %d", from, to)
 	}
-	// Leases that turn out to have nothing in the period are left out; a page of
-	// such alone would look like the end.
+	// Skip pages whose leases all have nothing in the period: an empty page would look like the
+	// end.
 	for after := ledger.LeaseID(r.AfterId); ; {
-		views, more, err := s.billed(ctx, r, after, limit)
+		views, more, err := s.leasesToBill(ctx, r, after, limit)
 		if err != nil {
 			return nil, err
 		}
@@ -67,9 +66,9 @@ func (s *Server) bill(ctx context.Context, r *joulev1.GetBillRequest, views []le
 	return out, s.node.Read(ctx, func(l *ledger.Ledger) error {
 		for i := range views {
 			if folded[i].Opened == nil {
-				continue // after the period, by a clock that another server had
+				continue // opened after the period
 			}
-			p, err := names{l}.period(&views[i], before[i], folded[i], to != 0)
+			p, err := names{l}.billLine(&views[i], before[i], folded[i], to != 0)
 			if err != nil {
 				return err
 			}
@@ -85,17 +84,18 @@ func (s *Server) bill(ctx context.Context, r *joulev1.GetBillRequest, views []le
 // billedLease is a lease's line of a bill.
 type billedLease struct {
 	*joulev1.Lease
-	recomputed int64 // what it may have been charged, in nUSD
+	recomputed int64 // its cost by the bill's own arithmetic, in nUSD
 }
 
-// isEmpty says whether nothing of the lease concerns a period from a time on.
+// isEmpty reports whether the lease was opened before from and has no usage, charge or
+// refund since.
 func (p *billedLease) isEmpty(from ledger.Time) bool {
 	return p.OpenedUnixMs < int64(from) && p.ChargedNusd == 0 && p.PaidNj == 0 && p.Refunded == 0 && p.Billed.WallMs == 0
 }
 
-// period is a lease's line for what came after it was as before (nil, or without an
-// opening: all), up to how it was as after.
-func (n names) period(v *ledger.Lease, before, after *bill.Lease, ended bool) (*billedLease, error) {
+// billLine returns a lease's line for a period: its totals at the end (after) less those at
+// the beginning (before, nil if there is none). ended says that the period has an end.
+func (n names) billLine(v *ledger.Lease, before, after *bill.Lease, ended bool) (*billedLease, error) {
 	cost := func(f *bill.Lease) (int64, error) {
 		c := bill.Floor(bill.Cost(f.Lines()))
 		if !c.IsInt64() {
@@ -174,10 +174,10 @@ func addLease(out *joulev1.GetBillResponse, sums map[string]*joulev1.SupplierSum
 	sum.FeeNj += lease.FeeNj
 }
 
-// billed returns the leases of a page of a bill, and whether there are more: those
-// that ran in the period, or were corrected then. A charge in JOULE may wait beyond
-// its lease's end for a rate (rule M6), so such leases are looked at in any case.
-func (s *Server) billed(ctx context.Context, r *joulev1.GetBillRequest, after ledger.LeaseID, limit int) (page []ledger.Lease, more bool, err error) {
+// leasesToBill returns a page of the leases that ran or were corrected in the period, and
+// whether there are more. Leases paid in JOULE are always included, since their charge may
+// wait for a rate beyond their end (rule M6).
+func (s *Server) leasesToBill(ctx context.Context, r *joulev1.GetBillRequest, after ledger.LeaseID, limit int) (page []ledger.Lease, more bool, err error) {
 	from, to := ledger.Time(r.FromUnixMs), ledger.Time(r.ToUnixMs)
 	if to == 0 {
 		to = math.MaxInt64
@@ -201,7 +201,7 @@ func (s *Server) billed(ctx context.Context, r *joulev1.GetBillRequest, after le
 		case r.Job != "" && (from == 0 || job.Leases < leasesPerRead):
 			list = ofJobs(c.ID, r.Job)
 		default:
-			list = s.ofPeriod(c.ID, from, to, l.LeasesBefore(from), l.LeasesBefore(to))
+			list = s.periodCandidates(c.ID, from, to, l.LeasesBefore(from), l.LeasesBefore(to))
 		}
 		return nil
 	})
@@ -214,10 +214,9 @@ func (s *Server) billed(ctx context.Context, r *joulev1.GetBillRequest, after le
 	})
 }
 
-// ofPeriod lists the leases of a customer that a bill of a period can have: those up to
-// before that something was booked for in it, which may be anybody's, and those
-// behind it up to last, which were opened in it.
-func (s *Server) ofPeriod(c ledger.CustomerID, from, to ledger.Time, before, last ledger.LeaseID) leaseList {
+// periodCandidates lists the leases that may be on a customer's bill for a period: those up
+// to id before that have entries in it, then those up to id last, which were opened in it.
+func (s *Server) periodCandidates(c ledger.CustomerID, from, to ledger.Time, before, last ledger.LeaseID) leaseList {
 	return leaseList{of: c, history: func(ctx context.Context, after ledger.LeaseID) ([]ledger.LeaseID, error) {
 		if after < before {
 			ids, err := s.history.LeasesActive(ctx, from, to, after, before+1, leasesPerRead)

@@ -10,7 +10,7 @@ import (
 	"github.com/joulecloud/joule/settlement/nomad"
 )
 
-// Inventory is Nomad, as far as it knows what hosts have and what found none.
+// Inventory reads from Nomad the hosts' resources, and the jobs that found no host.
 type Inventory interface {
 	Nodes(ctx context.Context) ([]nomad.Node, error)
 	Unplaced(ctx context.Context) ([]nomad.Unplaced, error)
@@ -19,7 +19,7 @@ type Inventory interface {
 // unplacedMax bounds what is listed of work that waits.
 const unplacedMax = 1000
 
-// capacityOf are the hosts of one supplier and class.
+// capacityOf sums the hosts of one supplier and class.
 type capacityOf struct {
 	class                      ledger.Class
 	supplier                   ledger.SupplierID
@@ -42,7 +42,7 @@ func (s *Server) GetCapacity(ctx context.Context, _ *joulev1.GetCapacityRequest)
 	}
 	out := &joulev1.GetCapacityResponse{}
 	if err := s.node.Read(ctx, func(l *ledger.Ledger) error {
-		for _, c := range s.sum(l, nodes) {
+		for _, c := range s.sumCapacity(l, nodes) {
 			out.Hosts = append(out.Hosts, &joulev1.CapacityOfHosts{Class: className(c.class), Supplier: names{l}.supplier(c.supplier), Hosts: c.hosts, Closed: c.closed,
 				Total: apiAmount(c.total), Used: apiAmount(c.used), Standby: apiAmount(c.standby), Free: apiAmount(c.free)})
 		}
@@ -60,8 +60,8 @@ func (s *Server) GetCapacity(ctx context.Context, _ *joulev1.GetCapacityRequest)
 	return out, nil
 }
 
-// sum puts nodes together by class and supplier.
-func (s *Server) sum(l *ledger.Ledger, nodes []nomad.Node) []*capacityOf {
+// sumCapacity adds up nodes' resources by class and supplier.
+func (s *Server) sumCapacity(l *ledger.Ledger, nodes []nomad.Node) []*capacityOf {
 	var all []*capacityOf
 	standsBy := map[string]bool{} // by allocation
 	for _, h := range s.cfg.Witness.Reports() {

@@ -9,42 +9,43 @@ import (
 	"github.com/joulecloud/joule/settlement/ledger"
 )
 
-// Demand is what users ask of a pool's service, as the gateways say.
+// Demand is a pool's load, summed over the gateways' reports.
 type Demand struct {
 	Requests   float64                   // in flight and waiting now
-	Mean       float64                   // the same, on average since the gateways' last word but one
+	Mean       float64                   // the same, averaged between the last two reports
 	WebSockets float64                   // open now
-	Leases     map[ledger.LeaseID]uint32 // in flight with each
+	Leases     map[ledger.LeaseID]uint32 // requests in flight, by member
 }
 
-// gatherMin is the shortest time that an average is taken of: a gateway may say something
-// again at once.
-const gatherMin = 200 * time.Millisecond
+// averageMin is the shortest interval that is averaged. After a surge, reports may follow
+// each other at once.
+const averageMin = 200 * time.Millisecond
 
-// saidLong is how old a gateway's last word may be. One that has more to say says so every
-// 2 seconds.
-const saidLong = 3 * time.Second
+// reportTTL is how long a gateway's report counts. A busy service is reported every 2
+// seconds.
+const reportTTL = 3 * time.Second
 
-// average is how much a gateway had to do for a service.
+// average is the mean number of a service's requests on one gateway.
 type average struct {
-	at   time.Time // when busy was said
+	at   time.Time // when busy was reported
 	busy uint64    // ms, for all requests together
 	mean float64
 }
 
-// next takes what a gateway says at a moment.
+// next returns the average after one more report.
 func (a average) next(now time.Time, l *joulev1.ServiceLoad) average {
 	since := now.Sub(a.at)
 	switch {
-	case a.at.IsZero(), l.BusyMs < a.busy, l.BusyMs == 0, since > saidLong:
+	case a.at.IsZero(), l.BusyMs < a.busy, l.BusyMs == 0, since > reportTTL:
 		return average{now, l.BusyMs, float64(l.InFlight + l.Waiting)}
-	case since < gatherMin:
+	case since < averageMin:
 		return a
 	}
 	return average{now, l.BusyMs, float64(l.BusyMs-a.busy) / float64(since.Milliseconds())}
 }
 
-// Demand returns what is asked of a pool's service; false: a gateway that would say is away.
+// Demand returns a pool's load. It returns false if no gateway is connected, or one was
+// lost lately.
 func (s *Server) Demand(pool ledger.PoolID) (Demand, bool) {
 	gs, now := &s.gateways, time.Now()
 	gs.mu.Lock()
@@ -52,8 +53,8 @@ func (s *Server) Demand(pool ledger.PoolID) (Demand, bool) {
 	d := Demand{Leases: map[ledger.LeaseID]uint32{}}
 	follows := false
 	for _, g := range gs.known {
-		if !g.gone.IsZero() {
-			if now.Sub(g.gone) < missedFor {
+		if !g.disconnected.IsZero() {
+			if now.Sub(g.disconnected) < gatewayGrace {
 				return d, false
 			}
 			continue
@@ -65,7 +66,7 @@ func (s *Server) Demand(pool ledger.PoolID) (Demand, bool) {
 		}
 		d.Requests += float64(l.InFlight + l.Waiting)
 		d.WebSockets += float64(l.Websockets)
-		if a := g.means[l.Pool]; now.Sub(a.at) < saidLong {
+		if a := g.means[l.Pool]; now.Sub(a.at) < reportTTL {
 			d.Mean += a.mean
 		}
 		for _, at := range l.Slots {
@@ -75,15 +76,14 @@ func (s *Server) Demand(pool ledger.PoolID) (Demand, bool) {
 	return d, follows
 }
 
-// Demands says that a gateway has said something; DemandedPools returns what about. They are
-// for one reader.
+// Demands receives a value when gateways have reported loads. It is for one reader.
 func (s *Server) Demands() <-chan struct{} { return s.gateways.news }
 
-// DemandedPools returns the pools that gateways spoke of since the last call.
+// DemandedPools returns the pools with new reports since the last call.
 func (s *Server) DemandedPools() []ledger.PoolID {
 	s.gateways.mu.Lock()
 	defer s.gateways.mu.Unlock()
-	out := slices.Collect(maps.Keys(s.gateways.about))
-	clear(s.gateways.about)
+	out := slices.Collect(maps.Keys(s.gateways.changedPools))
+	clear(s.gateways.changedPools)
 	return out
 }

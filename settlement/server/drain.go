@@ -10,11 +10,11 @@ import (
 	"github.com/joulecloud/joule/settlement/nomad"
 )
 
-// Drainer is Nomad, as far as it empties hosts.
+// Drainer drains hosts in Nomad.
 type Drainer interface {
-	// Drain has the work of a host move away until deadline, and returns of how many nodes.
+	// Drain starts to drain a host's nodes, and returns how many.
 	Drain(ctx context.Context, host string, deadline time.Duration) (nodes int, err error)
-	// Undrain has it take work again.
+	// Undrain cancels that.
 	Undrain(ctx context.Context, host string) (nodes int, err error)
 }
 
@@ -60,7 +60,7 @@ func (s *Server) DrainHost(ctx context.Context, r *joulev1.DrainHostRequest) (*j
 	return out, nil
 }
 
-// fromNomad is what Nomad says, for who asked here.
+// fromNomad turns an error of Nomad's into a refusal for the caller.
 func fromNomad(err error) error {
 	if errors.Is(err, nomad.ErrForbidden) {
 		return refuse(joulev1.ErrorReason_ERROR_REASON_FORBIDDEN, "%v", err)

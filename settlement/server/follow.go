@@ -21,7 +21,7 @@ type Services interface {
 }
 
 const (
-	// aliveEvery is how often a gateway hears of a server that has nothing to say.
+	// aliveEvery is how often a gateway gets a message even if nothing has changed.
 	aliveEvery = time.Second
 	// servicesInMessage bounds one message to a gateway.
 	servicesInMessage = 200
@@ -36,7 +36,7 @@ func (s *Server) Follow(ctx context.Context, st *followStream) error {
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	said := make(chan *joulev1.FollowRequest)
+	received := make(chan *joulev1.FollowRequest)
 	go func() { // Receive can't be interrupted: the stream's end does it
 		for {
 			m, err := st.Receive()
@@ -45,13 +45,13 @@ func (s *Server) Follow(ctx context.Context, st *followStream) error {
 				return
 			}
 			select {
-			case said <- m:
+			case received <- m:
 			case <-ctx.Done():
 				return
 			}
 		}
 	}()
-	hello, err := first(ctx, said)
+	hello, err := awaitHello(ctx, received)
 	if err != nil {
 		return err
 	}
@@ -61,16 +61,16 @@ func (s *Server) Follow(ctx context.Context, st *followStream) error {
 	}
 	defer end()
 	s.log.LogAttrs(ctx, slog.LevelInfo, "gateway connected", slog.String("gateway", g.Name), slog.String("address", g.Address))
-	err = s.lead(ctx, st, g, said)
+	err = s.streamServices(ctx, st, g, received)
 	s.log.LogAttrs(ctx, slog.LevelInfo, "gateway disconnected", slog.String("gateway", g.Name), slog.Any("cause", err))
 	return err
 }
 
-func first(ctx context.Context, said <-chan *joulev1.FollowRequest) (*joulev1.GatewayHello, error) {
+func awaitHello(ctx context.Context, received <-chan *joulev1.FollowRequest) (*joulev1.GatewayHello, error) {
 	late := time.NewTimer(handshakeTimeout)
 	defer late.Stop()
 	select {
-	case m := <-said:
+	case m := <-received:
 		return m.GetHello(), checkHello(m.GetHello())
 	case <-late.C:
 		return nil, invalid("follow: no hello within %s", handshakeTimeout)
@@ -79,7 +79,7 @@ func first(ctx context.Context, said <-chan *joulev1.FollowRequest) (*joulev1.Ga
 	}
 }
 
-// ended is why a stream is over; nil: the gateway ended it.
+// ended returns why a stream has ended; nil if the gateway closed it.
 func ended(ctx context.Context) error {
 	if err := context.Cause(ctx); !errors.Is(err, io.EOF) {
 		return err
@@ -87,15 +87,16 @@ func ended(ctx context.Context) error {
 	return nil
 }
 
-// lead tells a gateway what changed, whenever something did.
-func (s *Server) lead(ctx context.Context, st *followStream, g *gateway, said <-chan *joulev1.FollowRequest) error {
+// streamServices sends a gateway every change of the services, and records its load
+// reports, until the stream ends.
+func (s *Server) streamServices(ctx context.Context, st *followStream, g *gateway, received <-chan *joulev1.FollowRequest) error {
 	alive := time.NewTicker(aliveEvery)
 	defer alive.Stop()
 	sent := sentServices{}
 	var servers sentMembership
 	for {
 		list, whole, changed := s.cfg.Services.Services()
-		for _, m := range sent.news(list, whole) {
+		for _, m := range sent.diff(list, whole) {
 			m.Membership = servers.ifChanged(s.cfg.Membership())
 			if err := st.Send(m); err != nil {
 				return err
@@ -105,11 +106,11 @@ func (s *Server) lead(ctx context.Context, st *followStream, g *gateway, said <-
 			select {
 			case <-changed:
 				waits = false
-			case m := <-said:
+			case m := <-received:
 				if m.GetLoads() == nil {
 					return invalid("follow: want loads after hello, got %T", m.GetMessage())
 				}
-				s.gateways.took(g, m.GetLoads().GetLoads())
+				s.gateways.recordLoads(g, m.GetLoads().GetLoads())
 			case <-alive.C:
 				if c := callerOf(ctx); c.byLedger {
 					if err := s.resolve(c).refused; err != nil { // its access has ended since it connected
@@ -134,8 +135,8 @@ type sentServices struct {
 	whole    bool
 }
 
-// news makes messages of what is not as it was said last.
-func (s *sentServices) news(list []*services.Service, whole bool) []*joulev1.FollowResponse {
+// diff returns messages with the services that have changed or ended since the last call.
+func (s *sentServices) diff(list []*services.Service, whole bool) []*joulev1.FollowResponse {
 	next := make(map[ledger.PoolID]*services.Service, len(list))
 	m := &joulev1.FollowResponse{}
 	var out []*joulev1.FollowResponse

@@ -17,39 +17,40 @@ import (
 const (
 	// gatewaysMax is how many may follow a server.
 	gatewaysMax = 64
-	// missedFor is for how long hosts keep their connections to a gateway that this server has
-	// lost touch with: it goes on with what it last knew, and needs them.
-	missedFor = 30 * time.Second
-	// gatherFor is how long a server that has just started waits for its gateways before it
-	// tells hosts of them: half a list would have them leave the others.
-	gatherFor = 2 * time.Second
+	// gatewayGrace is how long a disconnected gateway stays on the list that hosts get. It goes
+	// on serving with its last table, and needs their tunnels.
+	gatewayGrace = 30 * time.Second
+	// gatewayWarmUp is how long a newly started server waits before it sends hosts the list of
+	// gateways. An incomplete list would make them drop the others.
+	gatewayWarmUp = 2 * time.Second
 )
 
-// gateways are those that follow this server, or did so a moment ago.
+// gateways tracks the gateways that are connected to this server, or were within
+// gatewayGrace.
 type gateways struct {
-	mu      sync.Mutex
-	known   map[string]*gateway // by public key
-	version uint64              // of the list that hosts hear; 0: nothing to say yet
-	ready   time.Time           // when hosts are told at the earliest
-	about   map[ledger.PoolID]struct{}
-	news    chan struct{} // see Demands
+	mu           sync.Mutex
+	known        map[string]*gateway // by public key
+	version      uint64              // of the list for hosts; 0: there is none yet
+	ready        time.Time           // when hosts are told at the earliest
+	changedPools map[ledger.PoolID]struct{}
+	news         chan struct{} // see Demands
 }
 
-// gateway is one of them.
+// gateway is one gateway with its last reported loads.
 type gateway struct {
 	*joulev1.Gateway
-	domain string
-	loads  map[uint32]*joulev1.ServiceLoad // by pool
-	means  map[uint32]average
-	gone   time.Time // when its last word came; zero: it follows
+	domain       string
+	loads        map[uint32]*joulev1.ServiceLoad // by pool
+	means        map[uint32]average
+	disconnected time.Time // zero: it is connected
 }
 
 func newGateways() gateways {
-	return gateways{known: map[string]*gateway{}, ready: time.Now().Add(gatherFor),
-		about: map[ledger.PoolID]struct{}{}, news: make(chan struct{}, 1)}
+	return gateways{known: map[string]*gateway{}, ready: time.Now().Add(gatewayWarmUp),
+		changedPools: map[ledger.PoolID]struct{}{}, news: make(chan struct{}, 1)}
 }
 
-// checkHello says what is wrong with how a gateway introduces itself.
+// checkHello validates a gateway's first message.
 func checkHello(h *joulev1.GatewayHello) error {
 	const nameMax = 255
 	g := h.GetGateway()
@@ -68,14 +69,14 @@ func checkHello(h *joulev1.GatewayHello) error {
 	return nil
 }
 
-// add takes a gateway that follows from now on; end is called when it no longer does.
+// add registers a connected gateway. Call end when it disconnects.
 func (gs *gateways) add(h *joulev1.GatewayHello) (g *gateway, end func(), err error) {
 	gs.mu.Lock()
 	defer gs.mu.Unlock()
 	key := string(h.Gateway.PublicKey)
 	old := gs.known[key]
 	if old == nil && len(gs.known) >= gatewaysMax {
-		return nil, nil, overloaded(missedFor, "%d gateways follow this server", gatewaysMax)
+		return nil, nil, overloaded(gatewayGrace, "%d gateways follow this server", gatewaysMax)
 	}
 	g = &gateway{Gateway: h.Gateway, domain: strings.ToLower(h.Domain), loads: map[uint32]*joulev1.ServiceLoad{}, means: map[uint32]average{}}
 	gs.known[key] = g
@@ -85,16 +86,16 @@ func (gs *gateways) add(h *joulev1.GatewayHello) (g *gateway, end func(), err er
 	return g, func() {
 		gs.mu.Lock()
 		defer gs.mu.Unlock()
-		g.gone = time.Now() // where it follows anew already, another one stands for it
+		g.disconnected = time.Now() // if it has reconnected, known has a newer entry
 	}, nil
 }
 
-// list returns what hosts are to hear, and its version; 0: nothing yet.
+// list returns the list of gateways for hosts, and its version; 0 if there is none yet.
 func (gs *gateways) list(now time.Time) (uint64, []*joulev1.Gateway) {
 	gs.mu.Lock()
 	defer gs.mu.Unlock()
 	for key, g := range gs.known {
-		if !g.gone.IsZero() && now.Sub(g.gone) > missedFor {
+		if !g.disconnected.IsZero() && now.Sub(g.disconnected) > gatewayGrace {
 			delete(gs.known, key)
 			gs.version++
 		}
@@ -110,8 +111,8 @@ func (gs *gateways) list(now time.Time) (uint64, []*joulev1.Gateway) {
 	return gs.version, out
 }
 
-// took remembers what a gateway has to do.
-func (gs *gateways) took(g *gateway, loads []*joulev1.ServiceLoad) {
+// recordLoads stores a gateway's load reports and signals Demands.
+func (gs *gateways) recordLoads(g *gateway, loads []*joulev1.ServiceLoad) {
 	gs.mu.Lock()
 	defer gs.mu.Unlock()
 	now := time.Now()
@@ -119,7 +120,7 @@ func (gs *gateways) took(g *gateway, loads []*joulev1.ServiceLoad) {
 		if _, ok := g.loads[l.Pool]; ok || len(g.loads) < loadsMax {
 			g.loads[l.Pool] = l
 			g.means[l.Pool] = g.means[l.Pool].next(now, l)
-			gs.about[ledger.PoolID(l.Pool)] = struct{}{}
+			gs.changedPools[ledger.PoolID(l.Pool)] = struct{}{}
 		}
 	}
 	select {
@@ -131,7 +132,7 @@ func (gs *gateways) took(g *gateway, loads []*joulev1.ServiceLoad) {
 // loadsMax bounds the services of one gateway.
 const loadsMax = 1 << 17
 
-// load is what all gateways together do for a pool.
+// load sums a pool's load over the connected gateways.
 func (gs *gateways) load(pool uint32) *joulev1.ServiceLoad {
 	gs.mu.Lock()
 	defer gs.mu.Unlock()
@@ -139,7 +140,7 @@ func (gs *gateways) load(pool uint32) *joulev1.ServiceLoad {
 	slots := map[uint64]uint32{}
 	for _, g := range gs.known {
 		l := g.loads[pool]
-		if l == nil || !g.gone.IsZero() {
+		if l == nil || !g.disconnected.IsZero() {
 			continue
 		}
 		sum.InFlight += l.InFlight
@@ -166,7 +167,7 @@ func (gs *gateways) domains() []string {
 	defer gs.mu.Unlock()
 	var out []string
 	for _, g := range gs.known {
-		if g.gone.IsZero() && g.domain != "" {
+		if g.disconnected.IsZero() && g.domain != "" {
 			out = append(out, g.domain)
 		}
 	}
@@ -174,8 +175,8 @@ func (gs *gateways) domains() []string {
 	return slices.Compact(out)
 }
 
-// tellGateways has a host with a service hear where the gateways are, once for each list.
-func (s *Server) tellGateways(sess *session, members []*joulev1.Member) error {
+// sendGateways sends the list of gateways to a host that runs a service, if it has changed.
+func (s *Server) sendGateways(sess *session, members []*joulev1.Member) error {
 	if s.cfg.Services == nil {
 		return nil
 	}

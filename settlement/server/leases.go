@@ -13,16 +13,17 @@ import (
 // leasesPerRead bounds how many leases are looked at while commands wait.
 const leasesPerRead = 8192
 
-// leaseList lists leases above one, in order, a part at a time; none: there are no
-// more. Either function may be nil, and some of what they list need not be wanted.
+// leaseList yields candidate lease ids above a given one, in order and in batches; an empty
+// batch is the end. They come from the journal or from the ledger, whichever function is
+// set.
 type leaseList struct {
 	history func(ctx context.Context, after ledger.LeaseID) ([]ledger.LeaseID, error)
 	ledger  func(l *ledger.Ledger, after ledger.LeaseID) []ledger.LeaseID
 	of      ledger.CustomerID // 0: any
 }
 
-// leases returns the first leases of a list that are wanted, and whether there are
-// more. The ledger is read a part at a time.
+// leases returns the first leases of a list that want accepts, and whether there are more.
+// It releases the ledger's lock between batches.
 func (s *Server) leases(ctx context.Context, list leaseList, after ledger.LeaseID, limit int, want func(*ledger.Lease) bool) (page []ledger.Lease, more bool, err error) {
 	for {
 		var ids []ledger.LeaseID
@@ -135,7 +136,7 @@ func (f *leaseFilter) matches(v *ledger.Lease) bool {
 		(f.host == 0 || v.Host == f.host) && (!f.open || v.Reason == ledger.CloseNone)
 }
 
-// list is the narrowest one that there is.
+// list returns the index with the fewest candidates for the filter.
 func (f *leaseFilter) list(h History) leaseList {
 	switch {
 	case f.open:

@@ -13,16 +13,16 @@ import (
 
 // members is what a session keeps of a host with members of pools.
 type members struct {
-	stood time.Time   // when the host was last told how it stands
-	tells atomic.Bool // it is being told
+	standingSent time.Time   // when the host was last sent its standing
+	sending      atomic.Bool // that is under way
 
 	gateways uint64 // version of the list of gateways that the host has heard
 }
 
-// hearMembers acknowledges the epochs of a host's members at once, on this server's own
-// word: no leader is asked. How the host stands needs one, and is told beside it, as often
-// as hosts without members hear it.
-func (s *Server) hearMembers(ctx context.Context, sess *session, beat *joulev1.Heartbeat) error {
+// renewTerms acknowledges the epochs of a host's members at once, without asking the
+// leader. The host's standing may need the leader, so it is sent in the background, once
+// per ordinary heartbeat interval.
+func (s *Server) renewTerms(ctx context.Context, sess *session, beat *joulev1.Heartbeat) error {
 	if n, most := len(beat.Members), len(beat.LeaseIds); n > most {
 		return invalid("heartbeat: members: at most as many as lease_ids, %d, got %d", most, n)
 	}
@@ -52,17 +52,17 @@ func (s *Server) hearMembers(ctx context.Context, sess *session, beat *joulev1.H
 	if strange != 0 {
 		s.away.note(ctx, s.log, time.Now(), sess.host.Name, "strange lease", fmt.Errorf("lease L%d isn't this host's, or of no pool", strange))
 	}
-	if now := time.Now(); now.Sub(sess.members.stood) >= s.cfg.Heartbeat && sess.members.tells.CompareAndSwap(false, true) {
-		sess.members.stood = now
+	if now := time.Now(); now.Sub(sess.members.standingSent) >= s.cfg.Heartbeat && sess.members.sending.CompareAndSwap(false, true) {
+		sess.members.standingSent = now
 		go func() {
-			defer sess.members.tells.Store(false)
-			_ = s.stand(ctx, sess, beat) // a session that broke has ended for another reason, too
+			defer sess.members.sending.Store(false)
+			_ = s.acknowledgeHeartbeat(ctx, sess, beat) // the session's reader notices a broken stream
 		}()
 	}
 	if err := sess.send(&joulev1.SessionDown{Message: &joulev1.SessionDown_HeartbeatAck{HeartbeatAck: ack}}); err != nil {
 		return err
 	}
-	return s.tellGateways(sess, beat.Members)
+	return s.sendGateways(sess, beat.Members)
 }
 
 func apiPlace(p witness.Place) *joulev1.Place {
@@ -70,8 +70,8 @@ func apiPlace(p witness.Place) *joulev1.Place {
 		Stay: p.Stay, Unhurried: p.Unhurried, Unwanted: p.Unwanted, OvertimeEpoch: p.Overtime}
 }
 
-// Tell sends a host word of a member's place, if it has a session here. A lost one is made
-// up for by the next heartbeat's acknowledgement.
-func (s *Server) Tell(host ledger.HostID, p witness.Place) {
+// SendPlace sends a member's place to its host, if that has a session here. If the message
+// is lost, the next acknowledgement carries the same.
+func (s *Server) SendPlace(host ledger.HostID, p witness.Place) {
 	s.sessions.tell(host, &joulev1.SessionDown{Message: &joulev1.SessionDown_Places{Places: &joulev1.Places{Places: []*joulev1.Place{apiPlace(p)}}}})
 }

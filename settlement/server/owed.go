@@ -8,14 +8,14 @@ import (
 	"github.com/joulecloud/joule/settlement/ledger"
 )
 
-// owed is what suppliers have earned and not got yet, by their balance's account,
-// and what that waits for.
+// owed is what suppliers have earned but not been paid yet, by account, and what the
+// payment waits for.
 type owed struct {
 	nusd     map[ledger.AccountID]ledger.NUSD
 	waitsFor string // "treasury" or "rate"; "": nobody waits
 }
 
-// owedTo is owed where one of the accounts is a supplier's balance.
+// owedTo is owed, but skips the work if none of the accounts is a supplier's.
 func (s *Server) owedTo(ctx context.Context, accounts []ledger.Account) (*owed, error) {
 	if slices.ContainsFunc(accounts, func(a ledger.Account) bool { return strings.HasPrefix(a.Name, "supplier/") }) {
 		return s.owed(ctx)
@@ -23,7 +23,8 @@ func (s *Server) owedTo(ctx context.Context, accounts []ledger.Account) (*owed, 
 	return &owed{}, nil
 }
 
-// owed adds it up, a part at a time, since commands wait while the ledger is read.
+// owed sums the unconverted charges of all leases by supplier. It releases the ledger's
+// lock between batches.
 func (s *Server) owed(ctx context.Context) (*owed, error) {
 	out := &owed{nusd: map[ledger.AccountID]ledger.NUSD{}}
 	var last ledger.LeaseID

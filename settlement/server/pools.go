@@ -14,8 +14,8 @@ import (
 // silentAfter is after which silence a member is shown as silent.
 const silentAfter = 2 * time.Second
 
-// members is what this server heard of each pool's members lately.
-func (s *Server) members(l *ledger.Ledger) map[ledger.PoolID][]witness.Heard {
+// reportsByPool groups the last reports of open members by pool.
+func (s *Server) reportsByPool(l *ledger.Ledger) map[ledger.PoolID][]witness.Heard {
 	out := map[ledger.PoolID][]witness.Heard{}
 	for _, h := range s.cfg.Witness.Reports() {
 		if at, ok := l.Place(h.Lease); ok && !at.Closed {
@@ -25,7 +25,7 @@ func (s *Server) members(l *ledger.Ledger) map[ledger.PoolID][]witness.Heard {
 	return out
 }
 
-// pool shows a pool; nil: there is none of that id.
+// pool converts a pool for the API; nil if there is none of that id.
 func (n names) pool(id ledger.PoolID, heard []witness.Heard) *joulev1.Pool {
 	p, ok := n.l.Pool(id)
 	if !ok {
@@ -81,12 +81,12 @@ func (s *Server) pools(ctx context.Context, want func(*joulev1.Pool) bool) (_ []
 	var heard map[ledger.PoolID][]witness.Heard
 	return list(ctx, s, 0, pageSizeMax, func(l *ledger.Ledger) (uint32, error) {
 		if heard == nil {
-			heard = s.members(l)
+			heard = s.reportsByPool(l)
 		}
 		return uint32(l.PoolCount()), nil
 	}, func(n names, id uint32) *joulev1.Pool {
 		p := n.pool(ledger.PoolID(id), heard[ledger.PoolID(id)])
-		// One without members sleeps, or it is over.
+		// A pool without members is listed only while its service exists.
 		if p == nil || p.Held+p.Standbys == 0 && (s.cfg.Services == nil || !s.cfg.Services.Serves(ledger.PoolID(id))) || !want(p) {
 			return nil
 		}
@@ -125,7 +125,7 @@ func (s *Server) GetPool(ctx context.Context, r *joulev1.GetPoolRequest) (*joule
 	}
 	out := &joulev1.GetPoolResponse{Pool: p}
 	if err := s.node.Read(ctx, func(l *ledger.Ledger) error {
-		out.Members = names{l}.members(ledger.PoolID(p.Id), s.members(l)[ledger.PoolID(p.Id)])
+		out.Members = names{l}.members(ledger.PoolID(p.Id), s.reportsByPool(l)[ledger.PoolID(p.Id)])
 		for _, m := range out.Members {
 			h, _ := s.cfg.Witness.LastReport(ledger.LeaseID(m.LeaseId))
 			active, standby := perHour(l, ledger.LeaseID(m.LeaseId), h.Overtime)
@@ -146,7 +146,7 @@ func (s *Server) GetPool(ctx context.Context, r *joulev1.GetPoolRequest) (*joule
 	return out, nil
 }
 
-// perHour is what a member costs at most, as it is now.
+// perHour returns a member's greatest cost per hour, as active or as standby.
 func perHour(l *ledger.Ledger, id ledger.LeaseID, overtime bool) (active, standby int64) {
 	const hour = 3_600_000
 	le, _ := l.Lease(id)

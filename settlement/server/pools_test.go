@@ -32,7 +32,7 @@ func (f *fixture) movePools(cfg *server.Config, log *slog.Logger) {
 		Ask: func(ctx context.Context, q []witness.Question) ([][]witness.Answer, int) {
 			return agent.Terms(ctx, w, q)
 		},
-		Notify: func(h wire.HostID, p witness.Place) { f.srv.Tell(h, p) }}, log)
+		Notify: func(h wire.HostID, p witness.Place) { f.srv.SendPlace(h, p) }}, log)
 	f.ok(err)
 	agent.SetController(c)
 	ctx, cancel := context.WithCancel(context.Background())

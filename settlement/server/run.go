@@ -7,12 +7,12 @@ import (
 	"github.com/joulecloud/joule/settlement/nomad"
 )
 
-// Nomad runs each dispatch of a parameterized job, and each turn of a periodic one,
-// as a job of its own, PARENT/dispatch-… or PARENT/periodic-…. The ledger sums the
-// leases of a job for its budget, which is one for all its runs; so it has them
-// under the parent, and the run in front of the group's name.
+// Nomad runs each dispatch of a parameterized job, and each turn of a periodic one, as a
+// job of its own: PARENT/dispatch-… or PARENT/periodic-…. All runs share one budget,
+// which the ledger keeps per job. So leases are stored under the parent, with the run's
+// name in front of the group's.
 
-// terms returns the job and the group that the ledger has of a task.
+// terms returns the job and group names under which the ledger stores a task.
 func terms(t *nomad.Task) (job, group string) {
 	run, ok := strings.CutPrefix(t.Job, t.Parent+"/")
 	if t.Parent == "" || !ok || !isRun(run) {

@@ -343,9 +343,9 @@ func (s *Server) handle(ctx context.Context, sess *session, m *joulev1.SessionUp
 			return invalid("heartbeat: lease_ids: at most %d, got %d", wire.HeartbeatLeasesMax, n)
 		}
 		if len(m.Heartbeat.Members) == 0 {
-			return s.stand(ctx, sess, m.Heartbeat)
+			return s.acknowledgeHeartbeat(ctx, sess, m.Heartbeat)
 		}
-		return s.hearMembers(ctx, sess, m.Heartbeat)
+		return s.renewTerms(ctx, sess, m.Heartbeat)
 	}
 	return invalid("session: unexpected message %T", m.Message)
 }
@@ -414,10 +414,11 @@ func (s *Server) apply(ctx context.Context, sess *session, b *joulev1.UsageBatch
 	return res.Records, res.Err()
 }
 
-// stand answers a heartbeat with how the host stands, and repeats what it is told to stop.
-func (s *Server) stand(ctx context.Context, sess *session, beat *joulev1.Heartbeat) error {
+// acknowledgeHeartbeat sends a host its standing, after the stop commands that it may have
+// missed.
+func (s *Server) acknowledgeHeartbeat(ctx context.Context, sess *session, beat *joulev1.Heartbeat) error {
 	ack := &joulev1.HeartbeatAck{Number: beat.Number, Membership: sess.servers.ifChanged(s.cfg.Membership())}
-	stops, err := s.stands(ctx, sess, beat, ack)
+	stops, err := s.readStanding(ctx, sess, beat, ack)
 	if err != nil {
 		s.log.LogAttrs(ctx, slog.LevelWarn, "cannot tell a host how it stands",
 			slog.String("host", sess.host.Name), slog.Any("error", err))
@@ -430,10 +431,10 @@ func (s *Server) stand(ctx context.Context, sess *session, beat *joulev1.Heartbe
 	return sess.send(&joulev1.SessionDown{Message: &joulev1.SessionDown_HeartbeatAck{HeartbeatAck: ack}})
 }
 
-// stands puts into a heartbeat's acknowledgement how the host stands, and returns
-// what it is told again: to stop those of its leases that settlement has ended or
-// wants stopped, since the first command may have been lost.
-func (s *Server) stands(ctx context.Context, sess *session, beat *joulev1.Heartbeat, ack *joulev1.HeartbeatAck) (stops []*joulev1.LeaseCommand, err error) {
+// readStanding fills in a heartbeat's acknowledgement: the host's offer, and whether it
+// would get a lease. It returns a stop command for each of the host's leases that should no
+// longer run, since the first one may have been lost.
+func (s *Server) readStanding(ctx context.Context, sess *session, beat *joulev1.Heartbeat, ack *joulev1.HeartbeatAck) (stops []*joulev1.LeaseCommand, err error) {
 	look := func(l *ledger.Ledger) {
 		stops, ack.Standing = nil, &joulev1.Standing{Refused: l.Refused(sess.host.ID), CompactRecords: s.node.ReadCompact()}
 		if h, ok := l.HostByID(sess.host.ID); ok {

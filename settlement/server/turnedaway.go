@@ -11,44 +11,45 @@ import (
 )
 
 const (
-	// sayAgain is after how long a host that is turned away for the same reason is logged
-	// anew.
-	sayAgain = 10 * time.Minute
-	// saidMax bounds for how many hosts that is kept; beyond it they are only counted.
-	saidMax = 10_000
+	// logInterval is how often the same refusal of one host is logged.
+	logInterval = 10 * time.Minute
+	// loggedMax bounds the hosts for which that is remembered. Refusals of further hosts are
+	// only counted.
+	loggedMax = 10_000
 )
 
-// turnedAway counts sessions that were refused, and what hosts said of leases that aren't
-// theirs. Each host is logged once for each reason: it tries again and again.
+// turnedAway counts refused sessions, and heartbeats that name another host's lease. It
+// limits the log lines, since a refused host keeps trying.
 type turnedAway struct {
 	mu     sync.Mutex
 	counts map[string]uint64
-	said   map[[2]string]time.Time // of host and reason
+	logged map[[2]string]time.Time // by host and reason
 }
 
-// note counts why a host was turned away. host is what it calls itself.
+// note counts a refusal, and logs it unless it was logged lately. host is the name that the
+// caller claims.
 func (t *turnedAway) note(ctx context.Context, log *slog.Logger, now time.Time, host, reason string, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.counts == nil {
-		t.counts, t.said = map[string]uint64{}, map[[2]string]time.Time{}
+		t.counts, t.logged = map[string]uint64{}, map[[2]string]time.Time{}
 	}
 	t.counts[reason]++
 	key := [2]string{host[:min(len(host), hostNameShown)], reason}
-	if now.Sub(t.said[key]) < sayAgain {
+	if now.Sub(t.logged[key]) < logInterval {
 		return
 	}
-	if len(t.said) >= saidMax {
-		for k, at := range t.said {
-			if now.Sub(at) >= sayAgain {
-				delete(t.said, k)
+	if len(t.logged) >= loggedMax {
+		for k, at := range t.logged {
+			if now.Sub(at) >= logInterval {
+				delete(t.logged, k)
 			}
 		}
-		if len(t.said) >= saidMax {
+		if len(t.logged) >= loggedMax {
 			return
 		}
 	}
-	t.said[key] = now
+	t.logged[key] = now
 	log.LogAttrs(ctx, slog.LevelWarn, "host turned away", slog.String("host", key[0]), slog.String("reason", reason), slog.Any("error", err))
 }
 

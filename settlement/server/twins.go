@@ -14,11 +14,10 @@ type process struct{ incarnation, boot [16]byte }
 // outlivedMax bounds what is remembered of a host's earlier processes.
 const outlivedMax = 16
 
-// twin says that a host's new session is of another machine than the one that is
-// live: of a copied disk, as a rule, with the same name and key. A host that was
-// restarted leaves its old session silent, or comes from the same boot and never had
-// its place taken before. lively: the old one was heard a moment ago. The caller
-// holds mu.
+// twin reports whether a new session comes from a second machine with the same key, usually
+// a cloned disk. That is so if the old session was heard a moment ago (lively), and the new
+// one has another boot id or is a process that was already replaced once. The caller holds
+// mu.
 func (ss *sessions) twin(old, s *session, lively bool) bool {
 	switch {
 	case !lively || s.process.incarnation == old.process.incarnation:
@@ -29,7 +28,8 @@ func (ss *sessions) twin(old, s *session, lively bool) bool {
 	return slices.Contains(ss.outlived[s.host.ID], s.process.incarnation)
 }
 
-// outlive notes that a process has lost its place to s. The caller holds mu.
+// outlive records that the process of the old session was replaced, for twin. The caller
+// holds mu.
 func (ss *sessions) outlive(old, s *session) {
 	if s.process.incarnation == old.process.incarnation {
 		return
@@ -44,5 +44,5 @@ func errTwin(h ledger.Host) error {
 		"another machine speaks as host %s: make a key of its own for the copy (remove host.key from its data_dir, then enrol it under another name)", h.Name)
 }
 
-// livelyFor is for how long after its last word a session counts as lively.
+// livelyFor is how long after its last message a session counts as alive.
 func livelyFor(heartbeat time.Duration) time.Duration { return 3 * heartbeat }

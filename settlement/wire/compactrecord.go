@@ -7,10 +7,9 @@ import (
 	"github.com/joulecloud/joule/settlement/ledger"
 )
 
-// A compact record is the second version: a third of the first one's bytes, as a
-// record's numbers are small. It is its version; how many bytes each of its numbers
-// has, four bits for each, and in the four bits left whether it is final; the hash
-// of the record before; and the numbers, with no leading zeros.
+// A compact record (version 2) takes about a third of version 1's bytes. It has: the
+// version byte; eight bytes with each number's length in four bits, and the final flag; the
+// previous record's hash; and the numbers without leading zeros.
 const (
 	compactVersion = 2
 	compactLengths = 1

@@ -271,9 +271,8 @@ func (x *GatewayHello) GetVersion() string {
 	return ""
 }
 
-// GatewayLoads are the services that did something since the last ones, or do it. Those with
-// much more to do than was said last come at once, the others within 2 seconds. A message
-// has at most 64 KiB; the others come in the next one.
+// GatewayLoads reports the services whose load has changed: at once after a surge, otherwise
+// within 2 seconds. A message has at most 64 KiB.
 type GatewayLoads struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Loads         []*ServiceLoad         `protobuf:"bytes,1,rep,name=loads,proto3" json:"loads,omitempty"`
@@ -318,8 +317,8 @@ func (x *GatewayLoads) GetLoads() []*ServiceLoad {
 	return nil
 }
 
-// ServiceLoad is what a gateway has to do with a service. in_flight and waiting are of now,
-// the others count from the gateway's start.
+// ServiceLoad is a service's load on one gateway. in_flight and waiting are present values; the
+// counters run from the gateway's start.
 type ServiceLoad struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Pool          uint32                 `protobuf:"varint,1,opt,name=pool,proto3" json:"pool,omitempty"`
@@ -496,15 +495,13 @@ func (x *SlotLoad) GetInFlight() uint32 {
 	return 0
 }
 
-// FollowResponse has whole services, which take the place of what was said of them before.
-// The first ones come at once. One without anything in it says, once a second, that the
-// server lives.
+// FollowResponse has whole services, each replacing its earlier description. An empty message
+// once a second shows that the server is alive.
 type FollowResponse struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Services []*Service             `protobuf:"bytes,1,rep,name=services,proto3" json:"services,omitempty"` // at most 200
 	Gone     []uint32               `protobuf:"varint,2,rep,packed,name=gone,proto3" json:"gone,omitempty"` // pools that serve no more
-	// All services have been said: what the gateway has of earlier days and wasn't named is
-	// gone, as far as this server knows.
+	// The first list is complete: a service that this stream has not named no longer exists.
 	Whole         bool        `protobuf:"varint,3,opt,name=whole,proto3" json:"whole,omitempty"`
 	Membership    *Membership `protobuf:"bytes,4,opt,name=membership,proto3" json:"membership,omitempty"` // absent: as before
 	unknownFields protoimpl.UnknownFields

@@ -1936,11 +1936,9 @@ func (x *Places) GetPlaces() []*Place {
 	return nil
 }
 
-// Gateways are all those that this server knows, for a host that has a service: users
-// come to them, and the host connects to each (see package settlement/tunnel). Sent when
-// the host gets its first service, and when they change. Different servers may know
-// different ones, and one that the host has lost touch with still counts: a host connects
-// to all that any server named last.
+// Gateways lists the gateways that this server knows. It is sent to a host when that gets its
+// first service, and at each change. Servers may know different ones, so a host connects to every
+// gateway on the last list of any server, also of one that it has lost.
 type Gateways struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Gateways      []*Gateway             `protobuf:"bytes,1,rep,name=gateways,proto3" json:"gateways,omitempty"` // at most 64

@@ -3278,7 +3278,7 @@ type GetStatusResponse struct {
 	JouleSum         int64                  `protobuf:"varint,14,opt,name=joule_sum,json=jouleSum,proto3" json:"joule_sum,omitempty"`
 	Sessions         uint32                 `protobuf:"varint,15,opt,name=sessions,proto3" json:"sessions,omitempty"`
 	ClockAheadMs     int64                  `protobuf:"varint,16,opt,name=clock_ahead_ms,json=clockAheadMs,proto3" json:"clock_ahead_ms,omitempty"` // how far the machine's clock is ahead of the ledger's time; negative: behind
-	UnreadBlocks     uint64                 `protobuf:"varint,17,opt,name=unread_blocks,json=unreadBlocks,proto3" json:"unread_blocks,omitempty"`   // of the journal, that wait for a leader after a start: the ledger is not what it was yet
+	UnreadBlocks     uint64                 `protobuf:"varint,17,opt,name=unread_blocks,json=unreadBlocks,proto3" json:"unread_blocks,omitempty"`   // blocks of the journal that a restarted server applies only once there is a leader
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -3824,8 +3824,8 @@ type GetPoolResponse struct {
 	Members                 []*PoolMember          `protobuf:"bytes,2,rep,name=members,proto3" json:"members,omitempty"`
 	Moves                   []*SlotMove            `protobuf:"bytes,3,rep,name=moves,proto3" json:"moves,omitempty"`                                                                           // the last ones that the present leader made, the newest last
 	Size                    *PoolSize              `protobuf:"bytes,4,opt,name=size,proto3" json:"size,omitempty"`                                                                             // not set where the job has no policy
-	PriceNusdPerHour        int64                  `protobuf:"varint,5,opt,name=price_nusd_per_hour,json=priceNusdPerHour,proto3" json:"price_nusd_per_hour,omitempty"`                        // that its members cost at most, those on standby included
-	StandbyPriceNusdPerHour int64                  `protobuf:"varint,6,opt,name=standby_price_nusd_per_hour,json=standbyPriceNusdPerHour,proto3" json:"standby_price_nusd_per_hour,omitempty"` // of that, those on standby
+	PriceNusdPerHour        int64                  `protobuf:"varint,5,opt,name=price_nusd_per_hour,json=priceNusdPerHour,proto3" json:"price_nusd_per_hour,omitempty"`                        // the most that its members cost, standbys included
+	StandbyPriceNusdPerHour int64                  `protobuf:"varint,6,opt,name=standby_price_nusd_per_hour,json=standbyPriceNusdPerHour,proto3" json:"standby_price_nusd_per_hour,omitempty"` // the standbys' share of that
 	unknownFields           protoimpl.UnknownFields
 	sizeCache               protoimpl.SizeCache
 }
@@ -4558,7 +4558,7 @@ func (x *GetCapacityResponse) GetMore() bool {
 	return false
 }
 
-// CapacityOfHosts is what one supplier's hosts of a class have that Nomad takes to be up.
+// CapacityOfHosts sums the resources of one supplier's hosts of a class that are up in Nomad.
 type CapacityOfHosts struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Class         string                 `protobuf:"bytes,1,opt,name=class,proto3" json:"class,omitempty"`
@@ -4659,7 +4659,7 @@ func (x *CapacityOfHosts) GetFree() *Resources {
 	return nil
 }
 
-// UnplacedWork is a job's group that no host has room for, or none that its customer takes.
+// UnplacedWork is a job's group for which no acceptable host has room.
 type UnplacedWork struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Namespace     string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`

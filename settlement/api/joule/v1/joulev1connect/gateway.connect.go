@@ -39,8 +39,8 @@ const (
 
 // GatewayServiceClient is a client for the joule.v1.GatewayService service.
 type GatewayServiceClient interface {
-	// Follow tells a gateway which services there are and who runs them, and hosts where the
-	// gateway is, for as long as it lasts. The gateway says Hello first, and Loads at will.
+	// Follow streams the services and their slots' holders to a gateway. While the stream is open,
+	// the server tells hosts where the gateway is. The gateway sends hello first, then loads.
 	Follow(context.Context) (*connect.BidiStreamForClientSimple[v1.FollowRequest, v1.FollowResponse], error)
 }
 
@@ -76,8 +76,8 @@ func (c *gatewayServiceClient) Follow(ctx context.Context) (*connect.BidiStreamF
 
 // GatewayServiceHandler is an implementation of the joule.v1.GatewayService service.
 type GatewayServiceHandler interface {
-	// Follow tells a gateway which services there are and who runs them, and hosts where the
-	// gateway is, for as long as it lasts. The gateway says Hello first, and Loads at will.
+	// Follow streams the services and their slots' holders to a gateway. While the stream is open,
+	// the server tells hosts where the gateway is. The gateway sends hello first, then loads.
 	Follow(context.Context, *connect.BidiStream[v1.FollowRequest, v1.FollowResponse]) error
 }
 

@@ -292,8 +292,8 @@ type SettlementServiceClient interface {
 	MoveSlot(context.Context, *v1.MoveSlotRequest) (*v1.MoveSlotResponse, error)
 	// ListServices lists the pools that serve users, at which address, and how busy they are.
 	ListServices(context.Context, *v1.ListServicesRequest) (*v1.ListServicesResponse, error)
-	// DrainHost has a host's work move to others, and has Nomad place nothing on it,
-	// before its owner works on it; or has it take work again.
+	// DrainHost moves a host's tasks away and keeps new ones off it, as for maintenance, or
+	// cancels that.
 	DrainHost(context.Context, *v1.DrainHostRequest) (*v1.DrainHostResponse, error)
 	// GetCustomer tells what a customer was created with.
 	GetCustomer(context.Context, *v1.GetCustomerRequest) (*v1.GetCustomerResponse, error)
@@ -1464,8 +1464,8 @@ type SettlementServiceHandler interface {
 	MoveSlot(context.Context, *v1.MoveSlotRequest) (*v1.MoveSlotResponse, error)
 	// ListServices lists the pools that serve users, at which address, and how busy they are.
 	ListServices(context.Context, *v1.ListServicesRequest) (*v1.ListServicesResponse, error)
-	// DrainHost has a host's work move to others, and has Nomad place nothing on it,
-	// before its owner works on it; or has it take work again.
+	// DrainHost moves a host's tasks away and keeps new ones off it, as for maintenance, or
+	// cancels that.
 	DrainHost(context.Context, *v1.DrainHostRequest) (*v1.DrainHostResponse, error)
 	// GetCustomer tells what a customer was created with.
 	GetCustomer(context.Context, *v1.GetCustomerRequest) (*v1.GetCustomerResponse, error)
