@@ -8,8 +8,8 @@ import (
 	"github.com/joulecloud/joule/driver/oci"
 )
 
-// A Demand says whether tasks run without a means of isolation that this host
-// may not have.
+// A Demand says whether an isolation feature, which a host may lack, is required, optional
+// or off.
 type Demand string
 
 // The demands.
@@ -21,7 +21,7 @@ const (
 
 func (d Demand) valid() bool { return d == Auto || d == Required || d == Off }
 
-// Config is what tasks are run with, and kept from.
+// Config configures how tasks are run and isolated.
 type Config struct {
 	DataDir          string   // absolute
 	Runtimes         []string // OCI runtimes: names or absolute paths; the first that works is used
@@ -33,7 +33,7 @@ type Config struct {
 	Isolation        Isolation
 }
 
-// Images is where images may come from and what they may take of the disk.
+// Images configures the sources of images and their cache.
 type Images struct {
 	CacheDir   string
 	CacheLimit int64 // bytes
@@ -43,7 +43,7 @@ type Images struct {
 	LocalDirs  []string
 }
 
-// Isolation is what keeps tasks from the host and from each other.
+// Isolation configures how tasks are isolated from the host and from each other.
 type Isolation struct {
 	UserNamespace Demand
 	Seccomp       Demand
@@ -51,14 +51,15 @@ type Isolation struct {
 	PidsMax       int64
 	DiskMax       int64    // bytes: what a task may hold of the host's disk
 	CPUHardLimit  bool     // no task uses more CPU than it asked for
-	AllowNetworks []string // that a group with a network reaches beside the public ones; see fence
-	AllowPaths    []string // of this host, that jobs may mount by name, and what is below
+	AllowNetworks []string // non-public networks that groups may reach; see fence
+	AllowPaths    []string // host paths that jobs may mount, with everything below them
 }
 
-// DefaultImages are from everywhere.
+// DefaultImages returns the default settings, which allow every registry.
 func DefaultImages() Images { return Images{CacheLimit: 20 << 30, Registries: []string{"*"}} }
 
-// DefaultIsolation trusts no customer: who has a host without these says so.
+// DefaultIsolation returns settings that trust no customer. A supplier whose host lacks a
+// feature must opt out explicitly.
 func DefaultIsolation() Isolation {
 	return Isolation{UserNamespace: Required, Seccomp: Required, CapAllow: oci.DefaultCapabilities, PidsMax: 4096, DiskMax: 50 << 30}
 }
@@ -97,8 +98,8 @@ func (c *Config) Store() image.Config {
 	}
 }
 
-// RunDir is where task roots are mounted: the way there is open to every user,
-// as it must be for tasks in user namespaces, which data_dir is not.
+// RunDir returns where task roots are mounted. Unlike data_dir, every user can traverse its
+// path, which tasks in user namespaces need.
 func (c *Config) RunDir() string {
 	return filepath.Join("/run/joule", hostapi.ContainerID(c.DataDir)[:12])
 }

@@ -9,22 +9,23 @@ import (
 	"github.com/joulecloud/joule/driver/machine"
 )
 
-// Nomad sets cores aside for tasks that ask for them, whoever's driver they have.
-// What is left it keeps in a cgroup, and changes that as such tasks come and go:
-// our tasks without cores of their own follow.
+// Nomad reserves cores for tasks that ask for them, under any driver. It keeps the
+// remaining cores in a cgroup, which it updates as such tasks come and go. Our tasks
+// without reserved cores follow that cgroup.
 
-// coresEvery is how often that is looked at. Nomad's Docker driver takes as long.
+// coresEvery is how often the shared cores are read. Nomad's Docker driver uses the same
+// interval.
 const coresEvery = 3 * time.Second
 
-// coresOf are the cores that a task begins with; "": all.
-func coresOf(host *cgroup.Host, req *hostapi.StartRequest) (string, error) {
+// initialCores returns the cores that a task starts on; "" means all.
+func initialCores(host *cgroup.Host, req *hostapi.StartRequest) (string, error) {
 	if req.Cores != "" {
 		return req.Cores, host.CheckCores(req.Cores)
 	}
 	if req.SharedCores == "" {
 		return "", nil
 	}
-	// What can't be read, or used, is no reason to keep a task from running.
+	// Unreadable or unusable shared cores don't keep a task from running.
 	left, err := cgroup.Cores(req.SharedCores)
 	if err != nil || host.CheckCores(left) != nil {
 		return "", nil
@@ -32,26 +33,26 @@ func coresOf(host *cgroup.Host, req *hostapi.StartRequest) (string, error) {
 	return left, nil
 }
 
-// watchCores has tasks follow the cores that they share, until ctx ends.
+// watchCores keeps tasks without reserved cores on Nomad's shared cores, until ctx ends.
 func watchCores(ctx context.Context, running func() []*Running) {
 	for machine.Sleep(ctx, coresEvery) {
 		left := map[string]string{} // by cgroup: as a rule there is one
 		for _, t := range running() {
 			if t.Request.Cores != "" || t.Request.SharedCores == "" {
-				continue // it has its own, or nobody says
+				continue // it has reserved cores, or Nomad named no cgroup
 			}
 			cores, ok := left[t.Request.SharedCores]
 			if !ok {
 				cores, _ = cgroup.Cores(t.Request.SharedCores) // "": nothing changes
 				left[t.Request.SharedCores] = cores
 			}
-			t.followCores(cores)
+			t.updateCores(cores)
 		}
 	}
 }
 
-// followCores moves a task to the cores that are left to it by now.
-func (t *Running) followCores(left string) {
+// updateCores moves a task to the current shared cores if they have changed.
+func (t *Running) updateCores(left string) {
 	if left == "" || left == t.cores || t.ended() {
 		return
 	}

@@ -15,27 +15,27 @@ import (
 	"github.com/joulecloud/joule/driver/machine"
 )
 
-// A task's files are measured, not fenced in: quotas take a file system that was
-// made for them, which few hosts have, and would leave out what Nomad mounts
-// into the task. Measuring is dear, so it is only done where the disk has filled
-// by as much as a task had left, and every now and then.
+// Disk limits are enforced by measuring. Quotas need a file system set up for them, which
+// few hosts have, and wouldn't cover the directories that Nomad mounts into the task.
+// Measuring is expensive, so it happens only when the disk's use has grown by a task's
+// remaining allowance, or the last result is old.
 const (
-	diskEvery = 2 * time.Second
-	diskAnew  = 5 * time.Minute
-	// diskShare bounds what measuring a task costs: after it, that many times as
-	// long passes until the next, but never more than diskPause, in which the task
-	// could fill the disk.
-	diskShare = 50
-	diskPause = time.Minute
+	diskEvery  = 2 * time.Second
+	diskMaxAge = 5 * time.Minute
+	// diskPauseFactor bounds the cost of measuring: the pause after a measurement is this many
+	// times its duration. diskPause caps the pause, since the task could fill the disk
+	// meanwhile.
+	diskPauseFactor = 50
+	diskPause       = time.Minute
 	// A task that pays for its files is also measured whenever the disk's use has changed
-	// by billedStep bytes, and after billedAnew at the latest.
-	billedStep = 1 << 20
-	billedAnew = time.Minute
+	// by billedStep bytes, and after billedMaxAge at the latest.
+	billedStep   = 1 << 20
+	billedMaxAge = time.Minute
 )
 
-// diskHeld is what a task held of the disk when it was last measured.
-type diskHeld struct {
-	busy  atomic.Bool // it is being measured: nobody else touches the rest
+// diskUsage is the last measurement of a task's disk usage.
+type diskUsage struct {
+	busy  atomic.Bool // a measurement is running, and owns the other fields
 	limit int64       // 0: the task wasn't looked at yet
 	nomad string      // where its allocation's directories are
 	at    time.Time
@@ -97,8 +97,7 @@ func (l Limits) watchDisk(ctx context.Context, running func() []*Running) {
 				defer t.disk.busy.Store(false)
 				t.measureDisk(ctx, now, payers[t.Request.AllocDir] == t)
 			})
-			// One after the other, but who has so many files that it takes long keeps
-			// nobody else from being looked at.
+			// Measure one task at a time, but don't let a task with very many files delay the others.
 			select {
 			case <-measured:
 			case <-time.After(diskEvery):
@@ -121,10 +120,10 @@ func (l Limits) due(t *Running, inUse func(dir string) int64) (used int64, due b
 		}
 	}
 	used = inUse(l.CacheDir) + inUse(h.nomad)
-	if h.billed.Load() && (h.billable.Load() == nil || max(used-h.used, h.used-used) >= billedStep || time.Since(h.at) >= billedAnew) {
+	if h.billed.Load() && (h.billable.Load() == nil || max(used-h.used, h.used-used) >= billedStep || time.Since(h.at) >= billedMaxAge) {
 		return used, true
 	}
-	return used, h.at.IsZero() || used-h.used >= h.limit-h.bytes || time.Since(h.at) >= diskAnew
+	return used, h.at.IsZero() || used-h.used >= h.limit-h.bytes || time.Since(h.at) >= diskMaxAge
 }
 
 // measureDisk measures what the task holds, and stops it if that is too much.
@@ -141,7 +140,7 @@ func (t *Running) measureDisk(ctx context.Context, used int64, paysShared bool) 
 		h.billable.Store(nil)
 	}
 	h.at, h.bytes, h.used = time.Now(), n, used
-	h.next = h.at.Add(min(diskShare*h.at.Sub(began), diskPause))
+	h.next = h.at.Add(min(diskPauseFactor*h.at.Sub(began), diskPause))
 	switch {
 	case n > h.limit:
 		t.Stop(fmt.Sprintf("stopped: it held %s of the host's disk, its limit is %s (disk_limit, and disk_max of the supplier)", mib(n), mib(h.limit)))
@@ -152,8 +151,8 @@ func (t *Running) measureDisk(ctx context.Context, used int64, paysShared bool) 
 	}
 }
 
-// inUse is how much of a directory's file system is in use, by the measure of
-// diskuse; 0 where that can't be told, or there is none.
+// inUse returns the used bytes of dir's file system, counted as diskuse does, or 0 if
+// statfs fails.
 func inUse(dir string) int64 {
 	var s unix.Statfs_t
 	if err := unix.Statfs(dir, &s); err != nil {

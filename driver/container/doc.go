@@ -1,5 +1,5 @@
-// Package container runs tasks: it checks what a job asks for against what the host
-// gives, makes a root of the image, keeps the task from the host and from strangers'
-// networks, and has joule-shim and an OCI runtime run it. It knows nothing of leases,
-// money or settlement.
+// Package container runs tasks. It checks a job's request against the host's limits, builds
+// a root from the image, isolates the task from the host and from other customers'
+// networks, and starts it through joule-shim and an OCI runtime. It knows nothing of
+// leases, money or settlement.
 package container

@@ -46,23 +46,23 @@ func parseNetwork(s string) (netip.Prefix, error) {
 	return p.Masked(), nil
 }
 
-// A fence keeps the tasks of a group's network namespace from what isn't public:
-// nothing there begins to speak to this host, to the networks that it is on, or to
-// any other that a supplier may have. Answers are let through, so that a task's own
-// ports are open to whoever may reach them. The rules are in the namespace and go
-// with it. It belongs to the host's user namespace: no task can change them.
+// A fence is the firewall of a group's network namespace. It blocks outgoing connections to
+// this host, the host's networks, and any other non-public network that a supplier may
+// have. Replies pass, so a task's own ports stay reachable. The rules live in the namespace
+// and vanish with it. Tasks can't change them, since the host's user namespace owns the
+// namespace.
 type fence struct {
 	closed []netip.Prefix
-	open   []netip.Prefix // all the same
+	open   []netip.Prefix // exceptions to closed
 	dns    []netip.Addr   // open for DNS only
 
 	// Of the same customer's groups on this host:
-	friends  []netip.Addr // open
+	peers    []netip.Addr // open
 	mappings []mapping
 	past     []mapping // closed, as if nobody listened there
 }
 
-// fence is this host's, as it is now.
+// fence builds a fence from the host's current addresses and DNS servers.
 func (c *Isolation) fence() (*fence, error) {
 	f := &fence{}
 	for _, s := range notPublic {
@@ -97,11 +97,11 @@ func (c *Isolation) fence() (*fence, error) {
 	return f, nil
 }
 
-// hostPart is what the fence has of the host's network, for comparing.
-func (f *fence) hostPart() string { return fmt.Sprint(f.closed, f.dns) }
+// hostFingerprint returns a string that changes when the host's networks or DNS servers do.
+func (f *fence) hostFingerprint() string { return fmt.Sprint(f.closed, f.dns) }
 
-// rules is the fence in the words of iptables-restore, or of ip6tables-restore.
-// They replace those that were there in one step.
+// rules returns the fence as input for iptables-restore or ip6tables-restore, which
+// replaces the previous rules atomically.
 func (f *fence) rules(v6 bool) string {
 	reject := "icmp-admin-prohibited"
 	if v6 {
@@ -113,7 +113,7 @@ func (f *fence) rules(v6 bool) string {
 	rule("-o lo -j ACCEPT")
 	// Untracked is how IPv6 finds its neighbours.
 	rule("-m conntrack --ctstate RELATED,UNTRACKED -j ACCEPT")
-	// Answers alone: what is closed later on ends connections that were made before.
+	// Only replies, so that closing a network also ends existing connections to it.
 	rule("-m conntrack --ctstate ESTABLISHED --ctdir REPLY -j ACCEPT")
 	for _, a := range f.dns {
 		if a.Is6() == v6 {
@@ -126,14 +126,14 @@ func (f *fence) rules(v6 bool) string {
 			rule("-d %s -j ACCEPT", p)
 		}
 	}
-	for _, a := range f.friends {
+	for _, a := range f.peers {
 		if a.Is6() == v6 {
 			rule("-d %s -j ACCEPT", a)
 		}
 	}
 	for _, m := range f.past {
 		for _, to := range []netip.AddrPort{m.from, m.to} {
-			if to.Addr().Is6() == v6 && !slices.Contains(f.friends, to.Addr()) {
+			if to.Addr().Is6() == v6 && !slices.Contains(f.peers, to.Addr()) {
 				rule("-d %s -p tcp --dport %d -j REJECT --reject-with tcp-reset", to.Addr(), to.Port())
 			}
 		}
@@ -147,8 +147,8 @@ func (f *fence) rules(v6 bool) string {
 	return b.String()
 }
 
-// set puts the fence up in the calling thread's network namespace.
-func (f *fence) set(ctx context.Context) error {
+// install applies the fence to the calling thread's network namespace.
+func (f *fence) install(ctx context.Context) error {
 	v6, err := usesIPv6()
 	if err != nil {
 		return err
@@ -162,7 +162,7 @@ func (f *fence) set(ctx context.Context) error {
 // mapChain has a namespace's mappings.
 const mapChain = "JOULE-GROUPS"
 
-// mapRules are the mappings in the words of iptables-restore.
+// mapRules returns the port mappings as input for iptables-restore.
 func (f *fence) mapRules(v6 bool) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "*nat\n:%s - [0:0]\n", mapChain)
@@ -177,8 +177,8 @@ func (f *fence) mapRules(v6 bool) string {
 	return b.String()
 }
 
-// setMappings replaces the mappings of the calling thread's network namespace. With lead
-// it makes sure that packets come by them.
+// setMappings replaces the port mappings of the calling thread's network namespace. With
+// addJump it also makes sure that OUTPUT jumps to their chain.
 func (f *fence) setMappings(ctx context.Context, v6, lead bool) error {
 	program := "iptables"
 	if v6 {
@@ -207,9 +207,9 @@ func restore(ctx context.Context, program, rules string) error {
 	return nil
 }
 
-// usesIPv6 says whether the calling thread's network namespace has an address for
-// more than its link. Where it hasn't, IPv6 is switched off: it leads to this host
-// and nowhere else, and that saves a process.
+// usesIPv6 reports whether the calling thread's network namespace has an IPv6 address that
+// isn't link-local. If not, it disables IPv6 there, which could reach only this host; that
+// saves running ip6tables-restore.
 func usesIPv6() (bool, error) {
 	devices, err := net.Interfaces()
 	if err != nil {
@@ -250,12 +250,12 @@ func (r *Runner) fenceGroup(ctx context.Context, container string, req *hostapi.
 	}
 	g, err := r.groups.join(container, req)
 	if err == nil {
-		err = r.groups.set(ctx, g)
+		err = r.groups.install(ctx, g)
 	}
 	if err != nil {
 		return fmt.Errorf("network: the group can't be kept from this host's own networks (isolation.allow_networks): %w", err)
 	}
-	r.groups.tellOthers(g)
+	r.groups.updatePeers(g)
 	return nil
 }
 
@@ -263,8 +263,8 @@ func (r *Runner) fenced(t *oci.Task) bool {
 	return t.NetworkPath != "" && !slices.Contains(r.cfg.Isolation.AllowNetworks, everyNetwork)
 }
 
-// checkFence refuses a task that the fence wouldn't hold: one whose packets aren't
-// made by the host's kernel, or that may change the rules.
+// checkFence refuses a task that could bypass the fence, because its packets don't come
+// from the host's network stack or it may change the rules.
 func (r *Runner) checkFence(t *oci.Task, f oci.Found, image bool) error {
 	switch {
 	case !r.fenced(t):

@@ -180,7 +180,7 @@ func TestRealFence(t *testing.T) {
 	set := func() {
 		t.Helper()
 		for range 2 { // as for each task of the group
-			if err := oci.InNetwork(group, func() error { return f.set(context.Background()) }); err != nil {
+			if err := oci.InNetwork(group, func() error { return f.install(context.Background()) }); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -19,19 +19,20 @@ import (
 	"github.com/joulecloud/joule/driver/oci"
 )
 
-// unfilled is in a volume that isn't filled yet: a start may be cut off.
-const unfilled = ".joule-unfilled"
+// unfilledMarker is a file that marks a volume as incomplete, in case a start is
+// interrupted.
+const unfilledMarker = ".joule-unfilled"
 
-// filling copies what an image has at a place into the volume that covers it.
-type filling struct {
+// volumeCopier copies a directory of an image into the volume that is mounted over it.
+type volumeCopier struct {
 	ctx      context.Context
-	from, to *os.Root // nothing leads out of them: the image's maker and tasks put links there
+	from, to *os.Root // confined, since images and tasks may put symlinks there
 	root     *oci.Root
-	left     int64 // bytes that it may still have
+	left     int64 // bytes that may still be copied
 }
 
-// fillVolumes gives new volumes what the image has in their place, as Docker does. root
-// is the task's, mounted.
+// fillVolumes copies into each new volume the image's files at its mount point, as Docker
+// does. root is the task's mounted root.
 func fillVolumes(ctx context.Context, req *hostapi.StartRequest, c *Isolation, root *oci.Root) error {
 	most := c.DiskMax
 	if req.DiskLimit > 0 {
@@ -69,7 +70,7 @@ func fillVolume(ctx context.Context, root *oci.Root, target string, m oci.Mount,
 	}
 	defer func() { _ = dir.Close() }()
 	names, err := dir.Readdirnames(0)
-	if err != nil || len(names) > 0 && !slices.Contains(names, unfilled) {
+	if err != nil || len(names) > 0 && !slices.Contains(names, unfilledMarker) {
 		return err // it has something already
 	}
 	to, err := os.OpenRoot(fmt.Sprintf("/proc/self/fd/%d", dir.Fd()))
@@ -82,18 +83,18 @@ func fillVolume(ctx context.Context, root *oci.Root, target string, m oci.Mount,
 			return err
 		}
 	}
-	if err := to.WriteFile(unfilled, nil, 0o600); err != nil {
+	if err := to.WriteFile(unfilledMarker, nil, 0o600); err != nil {
 		return err
 	}
-	f := &filling{ctx: ctx, from: from, to: to, root: root, left: most}
+	f := &volumeCopier{ctx: ctx, from: from, to: to, root: root, left: most}
 	if err := fs.WalkDir(from.FS(), ".", f.entry); err != nil {
 		return err
 	}
-	return to.Remove(unfilled)
+	return to.Remove(unfilledMarker)
 }
 
 // entry copies one file, directory or link with its owner and mode.
-func (f *filling) entry(name string, d fs.DirEntry, err error) error {
+func (f *volumeCopier) entry(name string, d fs.DirEntry, err error) error {
 	if err = errors.Join(err, context.Cause(f.ctx)); err != nil {
 		return err
 	}
@@ -132,7 +133,7 @@ func (f *filling) entry(name string, d fs.DirEntry, err error) error {
 	return f.to.Chmod(name, info.Mode()&(fs.ModePerm|fs.ModeSticky))
 }
 
-func (f *filling) file(name string) error {
+func (f *volumeCopier) file(name string) error {
 	in, err := f.from.Open(name)
 	if err != nil {
 		return err

@@ -17,7 +17,7 @@ import (
 	"github.com/joulecloud/joule/driver/shim"
 )
 
-// fenceRetry is when a fence is tried again that couldn't be changed.
+// fenceRetry is the wait before a failed update of a fence is retried.
 const fenceRetry = 5 * time.Second
 
 // A netGroup is a group of Nomad's with a network namespace of its own.
@@ -28,15 +28,16 @@ type netGroup struct {
 	addrs    []netip.Addr
 	tasks    map[string]bool // by container; guarded by netGroups.mu
 
-	setting sync.Mutex // one at a time changes its fence; guards:
-	before  bool       // an earlier hostd may have made mappings
-	led     [2]bool    // packets come by its mappings, IPv4's and IPv6's
+	fenceMu   sync.Mutex // serializes changes of its fence, and guards:
+	inherited bool       // an earlier hostd may have made mappings
+	hasJump   [2]bool    // OUTPUT jumps to mapChain, for IPv4 and IPv6
 
-	host string // the host's part of its fence, as it was last set; guarded by netGroups.mu
+	host string // hostFingerprint of its last fence; guarded by netGroups.mu
 }
 
-// netGroups are those whose tasks run here. Each customer's reach the ports that the
-// others publish, by the addresses that Nomad's services have; strangers' don't.
+// netGroups tracks the groups with tasks on this host. Groups of one customer can reach
+// each other's published ports, at the addresses of Nomad's services. Other customers'
+// groups can't.
 type netGroups struct {
 	log   func() *slog.Logger
 	fence func() (*fence, error) // this host's, without groups
@@ -45,17 +46,17 @@ type netGroups struct {
 
 	mu   sync.Mutex
 	all  map[string]*netGroup // by path
-	past []*netGroup          // that ended lately: they may only restart
+	past []*netGroup          // recently ended groups, which may just be restarting
 }
 
-// pastMax bounds them.
+// pastMax bounds netGroups.past.
 const pastMax = 64
 
-// mapping leads packets for a port of this host to the group that publishes it. They
-// never see the host: once that group is gone, they lead nowhere.
+// mapping redirects a host port straight to the group that publishes it. The packets bypass
+// the host's port, so they reach nothing once that group is gone.
 type mapping struct{ from, to netip.AddrPort }
 
-// join takes a task's group in. The group's own fence is still to be put up.
+// join registers a task and its group. The caller must still install the group's fence.
 func (n *netGroups) join(container string, req *hostapi.StartRequest) (*netGroup, error) {
 	addrs, err := addressesIn(req.NetworkPath)
 	if err != nil {
@@ -74,8 +75,9 @@ func (n *netGroups) join(container string, req *hostapi.StartRequest) (*netGroup
 	return g, nil
 }
 
-// leave forgets a task that has ended. Its group's ports are closed to others before
-// anybody hears of the end: Nomad may give address and ports to a stranger then.
+// leave forgets a task that has ended. After a group's last task, it closes the group's
+// ports to other groups. That must precede the report of the exit, since Nomad may then
+// give the address and ports to another customer.
 func (n *netGroups) leave(container string) {
 	n.mu.Lock()
 	var gone *netGroup
@@ -92,32 +94,34 @@ func (n *netGroups) leave(container string) {
 	}
 	n.mu.Unlock()
 	if gone != nil {
-		n.tellOthers(gone)
+		n.updatePeers(gone)
 	}
 }
 
-// tellOthers has a customer's other groups know what a group that came or went publishes.
-func (n *netGroups) tellOthers(g *netGroup) {
+// updatePeers updates the fences of a customer's other groups after a group with published
+// ports has come or gone.
+func (n *netGroups) updatePeers(g *netGroup) {
 	if g.customer == "" || len(g.ports) == 0 {
 		return
 	}
-	n.putUp(func(o *netGroup) bool { return o != g && o.customer == g.customer })
+	n.installMatching(func(o *netGroup) bool { return o != g && o.customer == g.customer })
 }
 
-// followHost sets the fences again that were made for other addresses or DNS servers than the
-// host has now.
-func (n *netGroups) followHost() {
+// refreshStale reinstalls the fences that were built before the host's addresses or DNS
+// servers changed.
+func (n *netGroups) refreshStale() {
 	f, err := n.fence()
 	if err != nil {
 		n.log().Warn("the host's network can't be looked at", "error", err)
 		return
 	}
-	now := f.hostPart()
-	n.putUp(func(g *netGroup) bool { return g.host != "" && g.host != now })
+	now := f.hostFingerprint()
+	n.installMatching(func(g *netGroup) bool { return g.host != "" && g.host != now })
 }
 
-// putUp sets the fences of the groups that which picks, and returns once they are up.
-func (n *netGroups) putUp(which func(*netGroup) bool) {
+// installMatching installs the fences of the selected groups in parallel, and waits for the
+// first attempt of each.
+func (n *netGroups) installMatching(which func(*netGroup) bool) {
 	n.mu.Lock()
 	var picked []*netGroup
 	for _, g := range n.all {
@@ -128,13 +132,13 @@ func (n *netGroups) putUp(which func(*netGroup) bool) {
 	n.mu.Unlock()
 	var wg sync.WaitGroup
 	for _, g := range picked {
-		wg.Go(func() { n.setOrRetry(g) })
+		wg.Go(func() { n.installOrRetry(g) })
 	}
 	wg.Wait()
 }
 
-func (n *netGroups) setOrRetry(g *netGroup) {
-	err := n.set(context.Background(), g)
+func (n *netGroups) installOrRetry(g *netGroup) {
+	err := n.install(context.Background(), g)
 	if err == nil || errors.Is(err, fs.ErrNotExist) { // Nomad has removed it
 		return
 	}
@@ -144,59 +148,59 @@ func (n *netGroups) setOrRetry(g *netGroup) {
 		there := n.all[g.path] == g
 		n.mu.Unlock()
 		if there {
-			n.setOrRetry(g)
+			n.installOrRetry(g)
 		}
 	})
 }
 
-// set puts up a group's fence as it is to be now.
-func (n *netGroups) set(ctx context.Context, g *netGroup) error {
-	g.setting.Lock()
-	defer g.setting.Unlock()
+// install builds a group's fence and port mappings from the current state, and applies
+// them.
+func (n *netGroups) install(ctx context.Context, g *netGroup) error {
+	g.fenceMu.Lock()
+	defer g.fenceMu.Unlock()
 	f, err := n.fence()
 	if err != nil {
 		return err
 	}
 	n.mu.Lock()
-	g.host = f.hostPart()
+	g.host = f.hostFingerprint()
 	n.mu.Unlock()
 	for _, a := range n.formerDNS(g.path) {
 		if !slices.Contains(f.dns, a) {
 			f.dns = append(f.dns, a)
 		}
 	}
-	own := n.reach(g, f)
+	own := n.addPeers(g, f)
 	return oci.InNetwork(g.path, func() error {
-		if err := f.set(ctx); err != nil {
+		if err := f.install(ctx); err != nil {
 			return err
 		}
 		for i, v6 := range []bool{false, true} {
 			has := func(a netip.Addr) bool { return a.Is6() == v6 }
-			needed := g.before || g.led[i] || slices.ContainsFunc(f.mappings, func(m mapping) bool { return has(m.from.Addr()) })
+			needed := g.inherited || g.hasJump[i] || slices.ContainsFunc(f.mappings, func(m mapping) bool { return has(m.from.Addr()) })
 			if !needed || !slices.ContainsFunc(own, has) {
 				continue
 			}
-			if err := f.setMappings(ctx, v6, !g.led[i]); err != nil {
+			if err := f.setMappings(ctx, v6, !g.hasJump[i]); err != nil {
 				return err
 			}
-			g.led[i] = true
+			g.hasJump[i] = true
 		}
-		g.before = false
+		g.inherited = false
 		return nil
 	})
 }
 
-// reach adds to a group's fence what it may speak to of its customer's groups, itself
-// among them, and how their ports on this host lead there. It returns the group's own
-// addresses.
-func (n *netGroups) reach(g *netGroup, f *fence) []netip.Addr {
+// addPeers adds to f the addresses and port mappings of the customer's groups, including g.
+// It returns g's own addresses.
+func (n *netGroups) addPeers(g *netGroup, f *fence) []netip.Addr {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for _, o := range n.all {
 		if o != g && (g.customer == "" || o.customer != g.customer) || len(o.ports) == 0 {
 			continue
 		}
-		f.friends = append(f.friends, o.addrs...)
+		f.peers = append(f.peers, o.addrs...)
 		f.mappings = append(f.mappings, o.mappings()...)
 	}
 	for _, o := range n.past {
@@ -207,7 +211,7 @@ func (n *netGroups) reach(g *netGroup, f *fence) []netip.Addr {
 	return g.addrs
 }
 
-// mappings are how the group's ports on this host lead to it.
+// mappings returns the redirects from the group's host ports to its own addresses.
 func (g *netGroup) mappings() (out []mapping) {
 	for _, p := range g.ports {
 		host, err := netip.ParseAddr(p.HostIP)
@@ -224,7 +228,7 @@ func (g *netGroup) mappings() (out []mapping) {
 	return out
 }
 
-// addressesIn are those of a network namespace by which others reach it.
+// addressesIn returns a network namespace's addresses, except loopback and link-local ones.
 func addressesIn(namespace string) (out []netip.Addr, err error) {
 	err = oci.InNetwork(namespace, func() error {
 		all, err := net.InterfaceAddrs()
@@ -238,7 +242,8 @@ func addressesIn(namespace string) (out []netip.Addr, err error) {
 	return out, err
 }
 
-// rejoin takes in the group of a task that an earlier hostd started, if it still runs.
+// rejoin registers the network of a task that an earlier hostd started, if the task still
+// runs.
 func (r *Runner) rejoin(dir string, req *hostapi.StartRequest, p *shim.Proc) {
 	if _, err := p.Exit(); !errors.Is(err, shim.ErrRunning) {
 		return
@@ -254,7 +259,7 @@ func (r *Runner) rejoin(dir string, req *hostapi.StartRequest, p *shim.Proc) {
 		r.logger().Error("a group's network can't be looked at", "network", req.NetworkPath, "error", err)
 		return
 	}
-	g.setting.Lock()
-	defer g.setting.Unlock()
-	g.before = true
+	g.fenceMu.Lock()
+	defer g.fenceMu.Unlock()
+	g.inherited = true
 }

@@ -43,24 +43,24 @@ func TestRealGroupsMeet(t *testing.T) {
 	}
 	join(r, "web", "acme", hostapi.Port{HostIP: "198.51.100.1", Host: 25000, To: 80})
 	join(r, "stranger", "evil", hostapi.Port{HostIP: "198.51.100.1", Host: 25002, To: 80})
-	n.Hears("web", "10.77.0.3:6379", "")
+	n.ExpectServer("web", "10.77.0.3:6379", "")
 	db := []hostapi.Port{{HostIP: "198.51.100.1", Host: 25001, To: 6379}, {HostIP: "fd99::1", Host: 25001, To: 6379}}
 	join(r, "db", "acme", db...)
 
 	together := func() {
 		t.Helper()
 		for _, addr := range []string{"198.51.100.1:25001", "10.77.0.3:6379", "[fd99::1]:25001", "[fd77::3]:6379"} {
-			n.Hears("web", addr, "db")
-			n.Hears("stranger", addr, "")
+			n.ExpectServer("web", addr, "db")
+			n.ExpectServer("stranger", addr, "")
 		}
-		n.Hears("web", "198.51.100.1:25000", "web") // its own, as a service names it
-		n.Hears("db", "198.51.100.1:25000", "web")
+		n.ExpectServer("web", "198.51.100.1:25000", "web") // its own, as a service names it
+		n.ExpectServer("db", "198.51.100.1:25000", "web")
 		for _, from := range []string{"web", "db", "stranger"} {
-			n.Hears(from, "10.77.0.1:80", "")
-			n.Hears(from, "10.77.0.1:25001", "")
+			n.ExpectServer(from, "10.77.0.1:80", "")
+			n.ExpectServer(from, "10.77.0.1:25001", "")
 		}
-		n.Hears("web", "10.77.0.4:80", "")
-		n.Hears("web", "198.51.100.1:25002", "")
+		n.ExpectServer("web", "10.77.0.4:80", "")
+		n.ExpectServer("web", "198.51.100.1:25002", "")
 	}
 	together()
 
@@ -72,20 +72,20 @@ func TestRealGroupsMeet(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		g.before = true
+		g.inherited = true
 	}
-	r.groups.putUp(func(*netGroup) bool { return true })
+	r.groups.installMatching(func(*netGroup) bool { return true })
 	together()
 
 	// What is gone is closed, also to those who were connected: its address may be a
 	// stranger's next.
 	c, err := n.Dial("web", "198.51.100.1:25001")
-	if err != nil || nettest.Ask(c) != "db" {
+	if err != nil || nettest.ServerName(c) != "db" {
 		t.Fatalf("no connection: %v", err)
 	}
 	defer func() { _ = c.Close() }()
 	r.Leave("db")
-	if got := nettest.Ask(c); got != "" {
+	if got := nettest.ServerName(c); got != "" {
 		t.Errorf("%q still answers a connection from before", got)
 	}
 	// As with a program that restarts: nobody is told of closed networks.
@@ -100,5 +100,5 @@ func TestRealGroupsMeet(t *testing.T) {
 	join(r, "db", "acme", db...)
 	together()
 	r.Leave("db")
-	n.Hears("web", "198.51.100.1:25000", "web")
+	n.ExpectServer("web", "198.51.100.1:25000", "web")
 }

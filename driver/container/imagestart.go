@@ -15,7 +15,7 @@ import (
 	"github.com/joulecloud/joule/driver/shim"
 )
 
-// withdrawWait is how long a container may take to go that was made of the wrong image.
+// withdrawWait bounds the removal of a container that was created from the wrong image.
 const withdrawWait = 10 * time.Second
 
 // imageStart is the start of a task with an image.
@@ -24,14 +24,14 @@ type imageStart struct {
 	store   *image.Store
 	dir, id string // the task's directory, the container's id
 	req     *hostapi.StartRequest
-	task    *oci.Task // without what its image decides
+	task    *oci.Task // without the settings from its image
 	group   *cgroup.Group
 	runtime oci.Found
 }
 
-// launch makes the container of the image that the reference meant last time, while the
-// registry says what it means now and a settlement server opens the lease. Where it means
-// another image, that container is withdrawn.
+// launch creates the task's container. It speculatively uses the image that the reference
+// last resolved to, while the registry resolves it again and a settlement server opens the
+// lease. If the image has changed, it withdraws that container and creates another.
 func (s *imageStart) launch(ctx context.Context, paid <-chan struct{}, note func(string)) (Proc, error) {
 	s.store = s.r.images()
 	if guess := s.guess(); guess != nil {
@@ -59,11 +59,11 @@ func (s *imageStart) launch(ctx context.Context, paid <-chan struct{}, note func
 	}
 	defer s.store.Release(im)
 	s.noteNetwork(note)
-	return launched(s.launchOf(ctx, im, false))
+	return asProc(s.launchImage(ctx, im, false))
 }
 
-// guess is the image that the task will have as a rule; nil: it isn't here. A task with
-// volumes must not be made of another one, since they are given what the image has.
+// guess returns the cached image that the reference last resolved to, or nil. It never
+// guesses for a task with volumes, which could be filled from the wrong image.
 func (s *imageStart) guess() *image.Image {
 	ref, err := imageRef(s.req)
 	if err != nil || len(s.req.Volumes) > 0 || s.r.checkImage(s.req) != nil {
@@ -72,18 +72,19 @@ func (s *imageStart) guess() *image.Image {
 	return s.store.Latest(ref)
 }
 
-// launchGuess returns image.ErrNotCached where the task's image has to be fetched.
+// launchGuess launches the guessed image while it asks the registry, and relaunches if the
+// guess was wrong. It returns image.ErrNotCached if the right image must be downloaded.
 func (s *imageStart) launchGuess(ctx context.Context, guess *image.Image, paid <-chan struct{}, note func(string)) (Proc, error) {
 	var im *image.Image
 	var pullErr error
 	asked := make(chan struct{})
 	go func() {
 		defer close(asked)
-		askCtx, cancel := withinPaidTime(ctx, paid, timeoutOf(s.req))
+		askCtx, cancel := timeoutAfterPaid(ctx, paid, timeoutOf(s.req))
 		defer cancel()
 		im, pullErr = pull(askCtx, s.store, s.req, true, note)
 	}()
-	p, err := s.launchOf(ctx, guess, true)
+	p, err := s.launchImage(ctx, guess, true)
 	<-asked
 	if im != nil {
 		defer s.store.Release(im)
@@ -109,11 +110,11 @@ func (s *imageStart) launchGuess(ctx context.Context, guess *image.Image, paid <
 		return nil, err
 	}
 	s.noteNetwork(note)
-	return launched(s.launchOf(ctx, im, false))
+	return asProc(s.launchImage(ctx, im, false))
 }
 
-// withinPaidTime bounds what a customer's pull may take from when it is paid for.
-func withinPaidTime(ctx context.Context, paid <-chan struct{}, timeout time.Duration) (context.Context, func()) {
+// timeoutAfterPaid returns a context for a pull, whose timeout starts when paid is closed.
+func timeoutAfterPaid(ctx context.Context, paid <-chan struct{}, timeout time.Duration) (context.Context, func()) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	go func() {
 		select {
@@ -132,8 +133,9 @@ func withinPaidTime(ctx context.Context, paid <-chan struct{}, timeout time.Dura
 	return ctx, func() { cancel(nil) }
 }
 
-// launchOf launches the task's shim with a container of an image. What fails leaves no root.
-func (s *imageStart) launchOf(ctx context.Context, im *image.Image, guessed bool) (*process, error) {
+// launchImage launches the task's shim with a container of im. On failure it unmounts the
+// root.
+func (s *imageStart) launchImage(ctx context.Context, im *image.Image, guessed bool) (*process, error) {
 	t := *s.task
 	t.Mounts = slices.Clone(t.Mounts)
 	early := make(chan *shim.Early, 1)
@@ -150,9 +152,9 @@ func (s *imageStart) launchOf(ctx context.Context, im *image.Image, guessed bool
 	return nil, errors.Join(err, s.r.unmount(s.id))
 }
 
-// prepare makes the task's root of its image.
+// prepare applies the image's settings to t, and sets up its root and mounts.
 func (s *imageStart) prepare(ctx context.Context, im *image.Image, t *oci.Task, guessed bool) error {
-	mapIDs, err := s.r.givesIDs(s.runtime) // that may have been chosen while there was no cache
+	mapIDs, err := s.r.givesIDs(s.runtime) // the runtime may have been chosen while there was no cache
 	if err != nil {
 		return err
 	}
@@ -186,14 +188,15 @@ func (s *imageStart) prepare(ctx context.Context, im *image.Image, t *oci.Task, 
 		return err
 	}
 	if t.NetworkPath != "" {
-		// The namespace isn't the task's own, so no capability of its own counts
-		// there; as Docker has it, every port is open to it.
+		// The task doesn't own the namespace, so its capabilities don't apply there. Let it bind
+		// every port, as Docker does.
 		return openLowPorts(t.NetworkPath)
 	}
 	return nil
 }
 
-// noteNetwork tells a customer whose job names no network what the task has.
+// noteNetwork tells the customer if the task has no network although the job didn't ask for
+// that.
 func (s *imageStart) noteNetwork(note func(string)) {
 	switch {
 	case !s.task.NetworkNone || s.req.NetworkNone:
@@ -204,8 +207,7 @@ func (s *imageStart) noteNetwork(note func(string)) {
 	}
 }
 
-// withdraw removes a container whose image was guessed wrong, also where its start was given
-// up meanwhile.
+// withdraw removes a container whose image was guessed wrong, even if ctx is cancelled.
 func (r *Runner) withdraw(ctx context.Context, id string, p *shim.Proc) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), withdrawWait)
 	defer cancel()
@@ -215,7 +217,8 @@ func (r *Runner) withdraw(ctx context.Context, id string, p *shim.Proc) error {
 	return r.unmount(id)
 }
 
-// withdrawGuess does so for a hostd that was killed before the registry had answered.
+// withdrawGuess removes a container whose guessed image was never confirmed, because hostd
+// was killed first. It then returns shim.ErrNotLaunched.
 func (r *Runner) withdrawGuess(dir string, p *shim.Proc) error {
 	if f, err := readImageFile(dir); err != nil || !f.Guessed {
 		return nil // it has no image, or the right one

@@ -34,7 +34,7 @@ func (r *Runner) Check(req *hostapi.StartRequest, containerID string) error {
 	_, volumesErr := r.cfg.Isolation.checkVolumes(req)
 	errs = append(errs, volumesErr, checkJobKeys(&req.JobKeys, req.Image != ""))
 	for _, v := range req.Volumes {
-		t.Mounts = append(t.Mounts, oci.Mount{Source: "/", Target: v.TaskPath}) // for its place alone
+		t.Mounts = append(t.Mounts, oci.Mount{Source: "/", Target: v.TaskPath}) // only to validate the target
 	}
 	if req.Image != "" {
 		errs = append(errs, r.checkImage(req))
@@ -57,8 +57,8 @@ func (r *Runner) checkImage(req *hostapi.StartRequest) error {
 	return c.store.Check(ref)
 }
 
-// ociTask is the request in the words of package oci. What an image decides is
-// left to prepare.
+// ociTask converts a request to an oci.Task. prepare adds the settings from the image
+// later.
 func (r *Runner) ociTask(req *hostapi.StartRequest, containerID string) (*oci.Task, *cgroup.Group, error) {
 	host, err := cgroup.Detect(cgroup.DefaultRoot)
 	if err != nil {
@@ -119,9 +119,9 @@ func (r *Runner) ociTask(req *hostapi.StartRequest, containerID string) (*oci.Ta
 		}
 		t.Ulimits = append(t.Ulimits, u)
 	}
-	jobKeys(t, &req.JobKeys)
-	errs = append(errs, sysctls(t, req.Sysctls), checkPaths(req))
-	if t.Cores, err = coresOf(host, req); err != nil {
+	applyJobKeys(t, &req.JobKeys)
+	errs = append(errs, addSysctls(t, req.Sysctls), checkPaths(req))
+	if t.Cores, err = initialCores(host, req); err != nil {
 		errs = append(errs, fmt.Errorf("cores: %w", err))
 	}
 	if err := errors.Join(errs...); err != nil {
@@ -154,10 +154,10 @@ func isDir(path string) bool {
 	return err == nil && info.IsDir()
 }
 
-// checkPaths looks for links where the allocation's directories and files should
-// be. Nomad's agent unpacks a job's artifacts beside them as root, a git
-// repository may hold links, and what we mount of the allocation must be its own.
-// Nobody else writes there, so that it stays so until the task runs.
+// checkPaths refuses symlinks in the paths of the allocation that get mounted, since they
+// could lead outside it. Nomad's agent unpacks artifacts there as root, and a git
+// repository may contain symlinks. Nothing else writes there, so the result holds until the
+// task runs.
 func checkPaths(req *hostapi.StartRequest) error {
 	allocation := filepath.Dir(req.AllocDir)
 	var errs []error
@@ -179,7 +179,7 @@ func checkPaths(req *hostapi.StartRequest) error {
 	return errors.Join(errs...)
 }
 
-// chooseWait is how long a request is checked before it is known what works here.
+// chooseWait bounds how long Check waits to learn which runtimes work.
 const chooseWait = 10 * time.Second
 
 // fromImage fills in what the job leaves to the image.
@@ -212,13 +212,13 @@ func fromImage(t *oci.Task, req *hostapi.StartRequest, cfg *v1.Config) {
 	}
 }
 
-// imageFileName says in a task's directory what it was made of.
+// imageFileName is the file in a task's directory that records its image.
 const imageFileName = "image.json"
 
 type imageFile struct {
 	ID         string `json:"id"`
 	StopSignal string `json:"stop_signal,omitempty"`
-	// Guessed: the registry may say that the task's image is another one.
+	// Guessed is true until the registry has confirmed the image.
 	Guessed bool `json:"guessed,omitempty"`
 }
 
@@ -241,14 +241,14 @@ func readImageFile(dir string) (f imageFile, err error) {
 	return f, err
 }
 
-// StopSignal is the image's own, for a stop that names none, or SIGTERM.
+// StopSignal returns the default stop signal of the task in dir: its image's, or SIGTERM.
 func StopSignal(dir string) unix.Signal {
 	f, err := readImageFile(dir)
 	if err != nil {
 		return unix.SIGTERM
 	}
 	sig, err := ParseSignal(f.StopSignal)
-	if err != nil { // it was started by a version that didn't ask
+	if err != nil { // an older version started it without checking the signal
 		return unix.SIGTERM
 	}
 	return sig

@@ -13,15 +13,15 @@ import (
 // initPath is where a task finds its init.
 const initPath = "/sbin/" + shim.InitName
 
-// jobKeys gives a task what its job asks for besides.
-func jobKeys(t *oci.Task, k *hostapi.JobKeys) {
+// applyJobKeys copies a job's Docker and Podman options to t.
+func applyJobKeys(t *oci.Task, k *hostapi.JobKeys) {
 	t.ShmBytes, t.Groups, t.Labels, t.OOMScoreAdj, t.CPUPeriod, t.Terminal = k.ShmBytes, k.Groups, k.Labels, k.OOMScoreAdj, k.CPUPeriodUs, k.Terminal
 	for _, m := range k.Tmpfs {
 		t.Tmpfs = append(t.Tmpfs, oci.Tmpfs{Target: m.TaskPath, Bytes: m.Bytes, Mode: m.Mode})
 	}
 }
 
-// checkJobKeys says what is wrong with it.
+// checkJobKeys validates a job's Docker and Podman options.
 func checkJobKeys(k *hostapi.JobKeys, image bool) error {
 	var errs []error
 	for _, f := range []struct {
@@ -42,7 +42,7 @@ func checkJobKeys(k *hostapi.JobKeys, image bool) error {
 	return errors.Join(errs...)
 }
 
-// withInit has an init run the task's command.
+// withInit mounts the init into the task and prepends it to the command.
 func (r *Runner) withInit(t *oci.Task) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -50,7 +50,7 @@ func (r *Runner) withInit(t *oci.Task) {
 	t.Mounts = append(t.Mounts, oci.Mount{Source: r.shim, Target: initPath, ReadOnly: true})
 }
 
-// imageRef is the task's image, as its job's login opens it.
+// imageRef parses the task's image reference and attaches the job's login.
 func imageRef(req *hostapi.StartRequest) (image.Ref, error) {
 	ref, err := image.ParseRef(req.Image)
 	if l := req.Login; err == nil && l != nil {

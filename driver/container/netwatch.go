@@ -19,14 +19,14 @@ func (r *Runner) WatchNetworks(ctx context.Context, running func() []*Running) {
 	r.networks.Run(ctx, func(id string) *netwatch.Control {
 		for _, t := range running() {
 			if t.Proc.Spec().ContainerID == id {
-				return &netwatch.Control{Tell: t.Tell, Stop: t.Stop}
+				return &netwatch.Control{Notify: t.Notify, Stop: t.Stop}
 			}
 		}
 		return nil
 	})
 }
 
-// watchNetwork has the network of the task in dir watched, if it has one.
+// watchNetwork registers the task in dir with the network watcher, if it has a network.
 func (r *Runner) watchNetwork(dir string, req *hostapi.StartRequest, ownKernel bool) (err error) {
 	if req.NetworkNone {
 		return nil
@@ -43,8 +43,8 @@ func (r *Runner) watchNetwork(dir string, req *hostapi.StartRequest, ownKernel b
 	return r.networks.Join(t)
 }
 
-// hostDNS is what a job sets beside the host's DNS servers. nil: it has servers of its own, or
-// no image and so the host's /etc.
+// hostDNS returns the job's additions to the host's DNS settings. It returns nil if the
+// task has its own servers, or has no image and so uses the host's /etc.
 func hostDNS(req *hostapi.StartRequest) *machine.DNS {
 	i := slices.IndexFunc(req.Mounts, func(m hostapi.Mount) bool { return path.Clean(m.TaskPath) == machine.ResolvConf })
 	switch {

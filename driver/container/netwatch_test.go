@@ -27,10 +27,10 @@ func TestRealFenceFollowsDNS(t *testing.T) {
 	r, req := New(Config{}), &hostapi.StartRequest{NetworkPath: n.Path["web"], Image: "x"}
 	must(r.fenceGroup(t.Context(), "web", req, &oci.Task{NetworkPath: req.NetworkPath}, oci.Found{UserNamespace: true}))
 	must(r.watchNetwork(t.TempDir(), req, false))
-	n.Hears("web", "10.78.0.1:53", "")
+	n.ExpectServer("web", "10.78.0.1:53", "")
 
 	must(os.WriteFile(machine.ResolvConfs[0], []byte("nameserver 10.78.0.1\n"), 0o600))
-	r.groups.followHost()
-	n.Hears("web", "10.78.0.1:53", "dns")
-	n.Hears("web", "10.77.0.1:53", "dns")
+	r.groups.refreshStale()
+	n.ExpectServer("web", "10.78.0.1:53", "dns")
+	n.ExpectServer("web", "10.77.0.1:53", "dns")
 }

@@ -9,8 +9,8 @@ import (
 	"github.com/joulecloud/joule/driver/oci"
 )
 
-// hostname is what the task's machine is called: in /etc/hostname and $HOSTNAME, as
-// Docker has it, where an image would else show the name of who built it.
+// hostname returns the name for /etc/hostname and $HOSTNAME. As in Docker both are set, or
+// an image would show the name of the machine that built it.
 func hostname(t *oci.Task) string {
 	if t.Hostname != "" {
 		return t.Hostname
@@ -22,8 +22,9 @@ func hostname(t *oci.Task) string {
 	return name
 }
 
-// networkFiles are the host's own, for a task that Nomad made none for. One that
-// has a loopback only gets a hosts file in dir, and every task its name.
+// networkFiles returns mounts for /etc/hostname and /etc/hosts, unless Nomad has provided
+// them. A task on the host's network gets the host's hosts file; a task with only a
+// loopback gets one written to dir.
 func networkFiles(dir string, t *oci.Task) ([]oci.Mount, error) {
 	has := func(target string) bool {
 		for _, m := range t.Mounts {
@@ -43,14 +44,14 @@ func networkFiles(dir string, t *oci.Task) ([]oci.Mount, error) {
 		}
 	}
 	name := filepath.Join(dir, "hostname")
-	if err := writeForAll(name, hostname(t)+"\n"); err != nil {
+	if err := writeWorldReadable(name, hostname(t)+"\n"); err != nil {
 		return nil, err
 	}
 	add("/etc/hostname", name)
 	switch {
 	case t.NetworkNone:
 		path := filepath.Join(dir, "hosts")
-		if err := writeForAll(path, "127.0.0.1 localhost\n::1 localhost\n"); err != nil {
+		if err := writeWorldReadable(path, "127.0.0.1 localhost\n::1 localhost\n"); err != nil {
 			return nil, err
 		}
 		add("/etc/hosts", path)
@@ -60,8 +61,8 @@ func networkFiles(dir string, t *oci.Task) ([]oci.Mount, error) {
 	return out, nil
 }
 
-// writeForAll writes a file that every user of the task may read, whatever hostd's umask.
-func writeForAll(path, text string) error {
+// writeWorldReadable writes a file that every user of the task may read, whatever hostd's umask.
+func writeWorldReadable(path, text string) error {
 	return errors.Join(os.WriteFile(path, []byte(text), 0o644), os.Chmod(path, 0o644))
 }
 

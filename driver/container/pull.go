@@ -10,10 +10,10 @@ import (
 	"github.com/joulecloud/joule/driver/image"
 )
 
-// noteEvery is how often a customer hears of a pull that takes long.
-const noteEvery = 30 * time.Second
+// progressEvery is how often a long pull reports its progress to the customer.
+const progressEvery = 30 * time.Second
 
-// pullTimeout is why a pull ends that took longer.
+// pullTimeout is the error of a pull that exceeded this duration.
 type pullTimeout time.Duration
 
 func (t pullTimeout) Error() string {
@@ -31,7 +31,8 @@ func timeoutOf(req *hostapi.StartRequest) time.Duration {
 	return time.Duration(req.PullMs) * time.Millisecond
 }
 
-// pull gets the image, or with cached learns from the registry which one of the cache it is.
+// pull fetches the task's image and reports progress to note. With cached it downloads no
+// layers, and only asks the registry which cached image the reference means.
 func pull(ctx context.Context, images *image.Store, req *hostapi.StartRequest, cached bool, note func(string)) (*image.Image, error) {
 	ref, err := imageRef(req)
 	if err != nil {
@@ -52,7 +53,7 @@ func pull(ctx context.Context, images *image.Store, req *hostapi.StartRequest, c
 		if said.IsZero() {
 			note(fmt.Sprintf("Pulling image %s: %d layers, %s", ref, p.Layers, mib(p.Bytes)))
 			said = time.Now()
-		} else if time.Since(said) > noteEvery {
+		} else if time.Since(said) > progressEvery {
 			note(fmt.Sprintf("Pulling image %s: %d of %d layers, %s of %s", ref, p.LayersDone, p.Layers, mib(p.BytesDone), mib(p.Bytes)))
 			said = time.Now()
 		}

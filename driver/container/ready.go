@@ -20,29 +20,30 @@ import (
 	"github.com/joulecloud/joule/driver/tasknet"
 )
 
-// A Probe asks a task that runs whether it is ready; nil: it is. The error says in a few
-// words why not.
+// A Probe checks a running task's readiness. It returns nil if the task is ready, and a
+// short reason otherwise.
 type Probe func(ctx context.Context) error
 
 // probeWait bounds one answer.
 const probeWait = time.Second
 
-// Probe returns how the task of a pool says that it is ready. from is where its log begins.
+// Probe returns a pool member's readiness probe. from is where this run's log begins.
 func (p *process) Probe(req *hostapi.StartRequest, from LogMarks) Probe {
 	switch k := req.Pool; {
 	case k.ReadyHTTP != "":
-		return func(ctx context.Context) error { return askHTTP(ctx, k.ReadyHTTP, p.Pid) }
+		return func(ctx context.Context) error { return probeHTTP(ctx, k.ReadyHTTP, p.Pid) }
 	case k.ReadyFile != "":
-		return func(context.Context) error { return seekFile(k.ReadyFile, p.Pid) }
+		return func(context.Context) error { return probeFile(k.ReadyFile, p.Pid) }
 	case k.ReadyLog != "":
-		return newLogProbe(req, from).ask
+		return newLogProbe(req, from).probe
 	case req.Service != nil:
-		return func(ctx context.Context) error { return askPort(ctx, req.Service.Port, p.Pid) }
+		return func(ctx context.Context) error { return probePort(ctx, req.Service.Port, p.Pid) }
 	}
 	return func(context.Context) error { return nil }
 }
 
-// checkProbe refuses what can't be asked of a task from outside it.
+// checkProbe refuses a probe or service that can't work with the task's runtime or log
+// settings.
 func checkProbe(req *hostapi.StartRequest, f oci.Found) error {
 	switch k := req.Pool; {
 	case k == nil:
@@ -56,28 +57,28 @@ func checkProbe(req *hostapi.StartRequest, f oci.Found) error {
 	return nil
 }
 
-// askPort asks whether the process with that pid listens on a port of its loopback.
-func askPort(ctx context.Context, port int, pid func() (int, error)) (first error) {
+// probePort checks that a port accepts connections on the loopback of a process's network.
+func probePort(ctx context.Context, port int, pid func() (int, error)) (first error) {
 	for _, ip := range []string{"127.0.0.1", "::1"} {
 		conn, err := tasknet.Dial(ctx, pid, net.JoinHostPort(ip, strconv.Itoa(port)))
 		if err == nil {
 			return conn.Close()
 		}
 		if first == nil {
-			first = fewWords(err)
+			first = shortError(err)
 		}
 	}
 	return first
 }
 
-// askHTTP asks a URL of the loopback in the network of the process with that pid.
-func askHTTP(ctx context.Context, address string, pid func() (int, error)) error {
+// probeHTTP checks that a loopback URL answers 200 in a process's network.
+func probeHTTP(ctx context.Context, address string, pid func() (int, error)) error {
 	u, err := url.Parse(address)
 	if err != nil {
 		return err
 	}
 	hosts := []string{u.Hostname()}
-	if hosts[0] == "localhost" { // names are for those who may look them up: a dial does that elsewhere
+	if hosts[0] == "localhost" { // dialling a name would leave the thread that is in the namespace
 		hosts = []string{"127.0.0.1", "::1"}
 	}
 	client := &http.Client{
@@ -105,7 +106,7 @@ func askHTTP(ctx context.Context, address string, pid func() (int, error)) error
 	}
 	resp, err := client.Do(req)
 	if err != nil {
-		return fewWords(err)
+		return shortError(err)
 	}
 	_ = resp.Body.Close() // nobody reads it
 	if resp.StatusCode != http.StatusOK {
@@ -114,8 +115,8 @@ func askHTTP(ctx context.Context, address string, pid func() (int, error)) error
 	return nil
 }
 
-// fewWords leaves out where in the client an error arose.
-func fewWords(err error) error {
+// shortError reduces an error to its cause, without the client's wrapping.
+func shortError(err error) error {
 	var number syscall.Errno
 	var timeout interface{ Timeout() bool }
 	switch {
@@ -133,15 +134,15 @@ func fewWords(err error) error {
 	return err
 }
 
-// seekFile looks for a file in the root of the process with that pid.
-func seekFile(path string, pid func() (int, error)) error {
+// probeFile checks that a file exists in a process's root.
+func probeFile(path string, pid func() (int, error)) error {
 	n, err := pid()
 	if err != nil {
 		return err
 	}
 	f, err := nofollow.Within(fmt.Sprintf("/proc/%d/root", n), path, unix.O_PATH)
 	if err != nil {
-		return fewWords(err)
+		return shortError(err)
 	}
 	_ = f.Close() // it was only looked for
 	_, err = pid()

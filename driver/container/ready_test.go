@@ -71,7 +71,7 @@ func TestReadyHTTP(t *testing.T) {
 		"http://" + closed.Addr().String() + "/ok": "connection refused",
 	} {
 		got := ""
-		if err := askHTTP(t.Context(), address, self); err != nil {
+		if err := probeHTTP(t.Context(), address, self); err != nil {
 			got = err.Error()
 		}
 		if got != want {
@@ -79,7 +79,7 @@ func TestReadyHTTP(t *testing.T) {
 		}
 	}
 	gone := func() (int, error) { return 0, os.ErrProcessDone }
-	if err := askHTTP(t.Context(), base+"/ok", gone); !errors.Is(err, os.ErrProcessDone) {
+	if err := probeHTTP(t.Context(), base+"/ok", gone); !errors.Is(err, os.ErrProcessDone) {
 		t.Errorf("a task that is gone: got %v", err)
 	}
 }
@@ -101,10 +101,10 @@ func TestReadyHTTPInTheTasksNetwork(t *testing.T) {
 		t.Fatal(err)
 	}
 	address := serve(t, func() (net.Listener, error) { return l, nil }) + "/ok"
-	if err := askHTTP(t.Context(), address, func() (int, error) { return tid, nil }); err != nil {
+	if err := probeHTTP(t.Context(), address, func() (int, error) { return tid, nil }); err != nil {
 		t.Errorf("inside: got %v", err)
 	}
-	if err := askHTTP(t.Context(), address, self(t)); err == nil {
+	if err := probeHTTP(t.Context(), address, self(t)); err == nil {
 		t.Error("it answered from outside, too: this shows nothing")
 	}
 }
@@ -119,14 +119,14 @@ func TestReadyFile(t *testing.T) {
 	if err := errors.Join(os.Mkdir(filepath.Join(dir, "run"), 0o755), os.Symlink("run", filepath.Join(dir, "link"))); err != nil {
 		t.Fatal(err)
 	}
-	if err := seekFile(ready, self); err == nil || err.Error() != "no such file or directory" {
+	if err := probeFile(ready, self); err == nil || err.Error() != "no such file or directory" {
 		t.Errorf("got %v", err)
 	}
 	if err := os.WriteFile(ready, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	for _, path := range []string{ready, filepath.Join(dir, "link", "ready")} {
-		if err := seekFile(path, self); err != nil {
+		if err := probeFile(path, self); err != nil {
 			t.Errorf("%s: got %v", path, err)
 		}
 	}
@@ -167,7 +167,7 @@ func TestReadyLog(t *testing.T) {
 	for _, s := range steps {
 		write(s.name, s.text)
 		for range 2 { // of a flood, a part at a time is read
-			err := probe.ask(t.Context())
+			err := probe.probe(t.Context())
 			if s.ready && err == nil {
 				return
 			}

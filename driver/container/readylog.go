@@ -20,16 +20,16 @@ import (
 	"github.com/joulecloud/joule/driver/nofollow"
 )
 
-// LogMarks are how far Nomad's log files of a task go, by their names.
+// LogMarks maps the names of a task's Nomad log files to offsets in them.
 type LogMarks map[string]int64
 
 const (
-	logBytesMax  = 4 << 20  // that are read at a time
-	lineBytesMax = 64 << 10 // of a line that are looked at
+	logBytesMax  = 4 << 20  // read per probe
+	lineBytesMax = 64 << 10 // matched per line
 )
 
-// MarkLogs says how far the logs of a task go: what an earlier run of it has written there
-// isn't its own.
+// MarkLogs returns the current sizes of a task's logs, so that a probe skips the output of
+// earlier runs.
 func MarkLogs(req *hostapi.StartRequest) LogMarks {
 	marks := LogMarks{}
 	for _, name := range logNames(req) {
@@ -70,15 +70,15 @@ func logNumber(task, name string) (stream string, n int, ok bool) {
 
 // logProbe looks for a line in a task's log.
 type logProbe struct {
-	req   *hostapi.StartRequest
-	line  *regexp.Regexp
-	fault error
-	at    LogMarks          // how far each file has been read
-	rest  map[string][]byte // of each stream: the beginning of a line
+	req     *hostapi.StartRequest
+	line    *regexp.Regexp
+	fault   error
+	at      LogMarks          // how far each file has been read
+	partial map[string][]byte // each stream's unfinished last line
 }
 
 func newLogProbe(req *hostapi.StartRequest, from LogMarks) *logProbe {
-	p := &logProbe{req: req, at: LogMarks{}, rest: map[string][]byte{}}
+	p := &logProbe{req: req, at: LogMarks{}, partial: map[string][]byte{}}
 	p.line, p.fault = regexp.Compile(req.Pool.ReadyLog)
 	maps.Copy(p.at, from)
 	return p
@@ -86,8 +86,8 @@ func newLogProbe(req *hostapi.StartRequest, from LogMarks) *logProbe {
 
 var errNoLine = errors.New("its log has no such line")
 
-// ask reads what is new.
-func (p *logProbe) ask(ctx context.Context) error {
+// probe reads new log output, and returns nil if a line matches.
+func (p *logProbe) probe(ctx context.Context) error {
 	if p.fault != nil {
 		return p.fault
 	}
@@ -97,8 +97,8 @@ func (p *logProbe) ask(ctx context.Context) error {
 			break
 		}
 		b, err := p.read(name, budget)
-		if err != nil && !errors.Is(err, fs.ErrNotExist) { // Nomad has turned the log over
-			return fewWords(err)
+		if err != nil && !errors.Is(err, fs.ErrNotExist) { // Nomad may have rotated the log
+			return shortError(err)
 		}
 		budget -= int64(len(b))
 		p.at[name] += int64(len(b))
@@ -110,7 +110,7 @@ func (p *logProbe) ask(ctx context.Context) error {
 	return errNoLine
 }
 
-// read returns what the file has beyond what was read.
+// read returns the unread part of a log file, up to a limit.
 func (p *logProbe) read(name string, most int64) ([]byte, error) {
 	f, err := nofollow.Open(filepath.Dir(p.req.AllocDir), filepath.Join(p.req.AllocDir, "logs", name), unix.O_RDONLY|unix.O_NONBLOCK)
 	if err != nil {
@@ -120,12 +120,13 @@ func (p *logProbe) read(name string, most int64) ([]byte, error) {
 	return io.ReadAll(io.NewSectionReader(f, p.at[name], most))
 }
 
-// matches looks at the lines of a stream, the last one too, which may go on.
+// matches reports whether a line of a stream's new output matches, including an unfinished
+// last line.
 func (p *logProbe) matches(stream string, b []byte) bool {
 	if len(b) == 0 {
 		return false
 	}
-	b = append(p.rest[stream], b...)
+	b = append(p.partial[stream], b...)
 	for line := range bytes.Lines(b) {
 		whole := bytes.TrimRight(line, "\r\n")
 		if p.line.Match(whole[:min(len(whole), lineBytesMax)]) {
@@ -133,6 +134,6 @@ func (p *logProbe) matches(stream string, b []byte) bool {
 		}
 	}
 	last := b[bytes.LastIndexByte(b, '\n')+1:]
-	p.rest[stream] = bytes.Clone(last[:min(len(last), lineBytesMax)])
+	p.partial[stream] = bytes.Clone(last[:min(len(last), lineBytesMax)])
 	return false
 }

@@ -13,21 +13,22 @@ import (
 	"github.com/joulecloud/joule/driver/oci"
 )
 
-// private are those of notPublic that a customer may mean to reach. Others are asked by
-// libraries that look for a cloud's settings, or for whoever is there.
+// private lists the networks of notPublic that a customer may intend to reach. Libraries
+// contact the others by themselves, for cloud metadata or discovery.
 var private = []string{"10.0.0.0/8", "100.64.0.0/10", "172.16.0.0/12", "192.168.0.0/16", "fc00::/7"}
 
-// Refusals looks for private networks that a task tries in vain to reach. The zero
-// value is ready.
+// Refusals detects a task's blocked attempts to reach private networks. The zero value is
+// ready for use.
 type Refusals struct {
-	seen string // the kernel's counters when it was last looked
-	told bool
+	seen     string // the kernel's counters at the last check
+	notified bool
 }
 
-// Seek returns a word for the customer, once: the network of process pid, which is a
-// task of the group in the network namespace, was kept from one. "": it wasn't.
-func (r *Refusals) Seek(ctx context.Context, pid int, namespace string) (notice string, err error) {
-	if namespace == "" || r.told {
+// Check returns a notice for the customer the first time it finds that the namespace's
+// fence has blocked a private network, and "" otherwise. pid is a process in that
+// namespace.
+func (r *Refusals) Check(ctx context.Context, pid int, namespace string) (notice string, err error) {
+	if namespace == "" || r.notified {
 		return "", nil
 	}
 	sent := unreachables(pid)
@@ -41,7 +42,7 @@ func (r *Refusals) Seek(ctx context.Context, pid int, namespace string) (notice 
 	if r.seen = sent; to == "" {
 		return "", nil
 	}
-	r.told = true
+	r.notified = true
 	return closedNotice(to), nil
 }
 
@@ -50,8 +51,8 @@ func closedNotice(network string) string {
 		"Tasks in one group always reach each other, at 127.0.0.1; to have another machine's network opened, ask the host's supplier, who writes allow_networks = [%[1]q], or less, in isolation of hostd.hcl", network)
 }
 
-// unreachables is how many packets the network of a process has answered with "can't be
-// reached", as the kernel counts them: a refusal is one.
+// unreachables returns the kernel's counters of ICMP "destination unreachable" messages
+// sent in a process's network. Each packet that the fence rejects counts there.
 func unreachables(pid int) string {
 	var out []string
 	b, _ := os.ReadFile(fmt.Sprintf("/proc/%d/net/snmp", pid)) // gone with the process
@@ -75,8 +76,8 @@ func unreachables(pid int) string {
 	return strings.Join(out, " ")
 }
 
-// refusedNetwork is one that the fence of a namespace has kept somebody from; "": none
-// that a customer would ask for.
+// refusedNetwork returns a network to which the namespace's fence has rejected packets, or
+// "" if there is none that a customer would want opened.
 func refusedNetwork(ctx context.Context, namespace string) (network string, err error) {
 	err = oci.InNetwork(namespace, func() error {
 		for _, program := range []string{"iptables-save", "ip6tables-save"} {
@@ -96,7 +97,9 @@ func refusedNetwork(ctx context.Context, namespace string) (network string, err 
 	return network, err
 }
 
-// refusedBy reads a rule as iptables-save writes it: "[3:180] -A OUTPUT -d 10.0.0.0/8 -j REJECT …".
+// refusedBy returns the network of a REJECT rule that has matched packets, if a customer
+// may intend to reach it. The rule is in iptables-save's format: "[3:180] -A OUTPUT -d
+// 10.0.0.0/8 -j REJECT …".
 func refusedBy(rule string) string {
 	f := strings.Fields(rule)
 	if len(f) < 7 || strings.HasPrefix(f[0], "[0:") || f[2] != "OUTPUT" || f[3] != "-d" || f[6] != "REJECT" {

@@ -48,7 +48,7 @@ func TestRealRefusals(t *testing.T) {
 	if to, err := refusedNetwork(t.Context(), req.NetworkPath); to != "" || err != nil || strings.Trim(before, "0 ") != "" {
 		t.Errorf("before: got %q, %v, %q", to, err, before)
 	}
-	n.Hears("web", "10.77.0.1:80", "")
+	n.ExpectServer("web", "10.77.0.1:80", "")
 	if after := unreachables(inside.Process.Pid); after == before {
 		t.Errorf("the kernel has counted no refusal: %q", after)
 	}

@@ -24,7 +24,7 @@ import (
 	"github.com/joulecloud/joule/driver/shim"
 )
 
-// Info is what a host can run tasks with.
+// Info describes a host's runtimes, isolation features and faults.
 type Info struct {
 	Cgroup   string
 	Runtimes map[string]string // name → version
@@ -51,25 +51,25 @@ type Proc interface {
 	Frozen() (bool, error)
 	FrozenFor() *time.Duration
 	Cleanup(ctx context.Context) error
-	// Probe returns how a task of a pool says that it is ready.
+	// Probe returns a pool member's readiness probe.
 	Probe(req *hostapi.StartRequest, from LogMarks) Probe
-	// SetCores has the task run on no other cores: "0-2,5".
+	// SetCores restricts the task to a set of cores, such as "0-2,5".
 	SetCores(cores string) error
 	// OOMKills is how many of its processes were killed for want of memory; nil: unknown.
 	OOMKills() *uint64
 	// Stats reads the meters for display.
 	Stats() hostapi.Stats
-	// Disk measures what the task holds of the host's disk beside the directories
-	// that Nomad gives it, and in them, in bytes, unless ctx ends first.
+	// Disk measures the task's disk usage in bytes, including the given directories from Nomad.
+	// It stops early if ctx ends.
 	Disk(ctx context.Context, nomad ...string) (int64, error)
-	// Spec is what the shim was told.
+	// Spec returns the spec that the shim was launched with.
 	Spec() *shim.Spec
 }
 
 // runtimeDir is in the data directory: the OCI runtime's own state.
 const runtimeDir = "runtime"
 
-// InfoMaxAge is how long what a host offers is believed unasked.
+// InfoMaxAge is how long Info caches its result.
 const InfoMaxAge = 15 * time.Second
 
 // Runner runs tasks with joule-shim and an OCI runtime.
@@ -98,13 +98,13 @@ func New(cfg Config) *Runner {
 	r := &Runner{cfg: cfg, tried: map[string]trial{}, has: func(string) bool { return true }}
 	r.cache.Store(notOpen())
 	r.groups = &netGroups{log: r.logger, fence: cfg.Isolation.fence, all: map[string]*netGroup{}}
-	r.networks = netwatch.New(netwatch.Config{Log: r.logger, Refence: r.groups.followHost})
+	r.networks = netwatch.New(netwatch.Config{Log: r.logger, Refence: r.groups.refreshStale})
 	r.groups.formerDNS = r.networks.Servers
 	return r
 }
 
-// Open makes the runner ready, with the data directory locked. Without an image
-// cache, tasks without images run.
+// Open initializes the runner. The data directory must be locked. If the image cache can't
+// be opened, tasks without images can still run.
 func (r *Runner) Open(log *slog.Logger) error {
 	r.stamps = procevent.Stamps()
 	if err := image.MakeRunDir(r.cfg.RunDir()); err != nil {
@@ -122,20 +122,20 @@ func (r *Runner) logger() *slog.Logger {
 	return r.log
 }
 
-// Sweep removes what is left of tasks that has doesn't know. By now all tasks that run are known, so each group's fence can
-// be what it is to be.
+// Sweep removes the leftovers of containers for which has returns false. All running tasks
+// are known by now, so it also reinstalls every group's fence.
 func (r *Runner) Sweep(has func(string) bool) error {
 	r.mu.Lock()
 	r.has = has
 	r.mu.Unlock()
-	r.groups.putUp(func(*netGroup) bool { return true })
+	r.groups.installMatching(func(*netGroup) bool { return true })
 	if s := r.images(); s != nil {
 		return s.Sweep(has)
 	}
 	return nil
 }
 
-// Close waits for what is being removed.
+// Close waits for pending removals and closes the image cache.
 func (r *Runner) Close() error {
 	r.sweeps.Wait()
 	// Removed where no task's root is in it.
@@ -152,14 +152,15 @@ func (r *Runner) Info(ctx context.Context) Info {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if time.Since(r.at) > InfoMaxAge {
-		r.look(ctx)
+		r.detect(ctx)
 	}
 	r.info.Network = r.networks.Fault()
 	return r.info
 }
 
-// look finds out what works. The caller holds mu.
-func (r *Runner) look(ctx context.Context) {
+// detect checks cgroups, the shim, the image cache and the runtimes, and updates r.info.
+// The caller holds mu.
+func (r *Runner) detect(ctx context.Context) {
 	info := Info{Runtimes: map[string]string{}, Faults: map[string]string{}, Metering: hostapi.MeteringClock}
 	if r.stamps {
 		info.Metering = hostapi.MeteringStamped
@@ -235,9 +236,9 @@ func findShim(configured string) (string, error) {
 	return filepath.Abs(path)
 }
 
-// Launch gets the task's image, if it has one, and starts its shim in dir. The
-// task's command awaits a permit. What is worth it for a paid task only is done
-// once paid is closed: nothing is downloaded before. note is told what a customer wants to know.
+// Launch gets the task's image, if it has one, and starts its shim in dir. The task's
+// command awaits a permit. Costly work, such as any download, waits until paid is closed.
+// note receives messages for the customer.
 func (r *Runner) Launch(ctx context.Context, dir, containerID string, req *hostapi.StartRequest, paid <-chan struct{}, note func(string)) (Proc, error) {
 	runtime, err := r.choose(ctx, req.Runtime)
 	if err != nil {
@@ -268,7 +269,7 @@ func (r *Runner) Launch(ctx context.Context, dir, containerID string, req *hosta
 		return nil, err
 	}
 	if req.Image == "" {
-		return launched(r.launch(ctx, dir, containerID, req, t, group, runtime, nil))
+		return asProc(r.launch(ctx, dir, containerID, req, t, group, runtime, nil))
 	}
 	s := &imageStart{r: r, dir: dir, id: containerID, req: req, task: t, group: group, runtime: runtime}
 	return s.launch(ctx, paid, note)
@@ -280,8 +281,8 @@ func (r *Runner) shimPath() string {
 	return r.shim
 }
 
-// launched has an error come without a Proc.
-func launched(p *process, err error) (Proc, error) {
+// asProc converts p to a Proc, and returns a nil interface with an error.
+func asProc(p *process, err error) (Proc, error) {
 	if err != nil {
 		return nil, err
 	}
@@ -334,7 +335,8 @@ func (r *Runner) Attach(dir string, req *hostapi.StartRequest) (Proc, error) {
 	return &process{p, r, filepath.Base(dir)}, nil
 }
 
-// Leave is told of a task's end before anybody else.
+// Leave deregisters an ended task's network. Call it before reporting the exit to anything
+// else.
 func (r *Runner) Leave(containerID string) {
 	r.networks.Leave(containerID)
 	r.groups.leave(containerID)
@@ -346,7 +348,7 @@ func (r *Runner) Discard(dir string) error {
 	return errors.Join(oci.RemoveBundle(filepath.Join(dir, shim.BundleDir)), r.unmount(filepath.Base(dir)))
 }
 
-// process adds to a shim's process what is read past it, and its root.
+// process implements Proc. It adds direct cgroup access and the task's root to a shim.Proc.
 type process struct {
 	*shim.Proc
 	runner *Runner

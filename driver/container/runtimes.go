@@ -133,7 +133,7 @@ func (r *Runner) choose(ctx context.Context, name string) (oci.Found, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if len(r.found) == 0 || r.shim == "" {
-		r.look(ctx)
+		r.detect(ctx)
 	}
 	if len(r.found) == 0 || r.shim == "" {
 		return oci.Found{}, fmt.Errorf("this host can't run tasks: %v", r.info.Problems)

@@ -8,15 +8,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The signals for programs' own use, as signal(7) and Docker count them: C libraries
-// keep the two before for themselves.
+// The real-time signals, numbered as in signal(7) and Docker. C libraries reserve the two
+// below.
 const (
 	sigRTMin = 34
 	sigRTMax = 64
 )
 
-// otherNames are those of signals that have two.
-var otherNames = map[string]unix.Signal{
+// signalAliases are the signal names that unix.SignalNum doesn't know.
+var signalAliases = map[string]unix.Signal{
 	"SIGIOT": unix.SIGABRT, "SIGCLD": unix.SIGCHLD, "SIGPOLL": unix.SIGIO, "SIGUNUSED": unix.SIGSYS,
 	"SIGRTMIN": sigRTMin, "SIGRTMAX": sigRTMax,
 }
@@ -37,7 +37,7 @@ func ParseSignal(text string) (unix.Signal, error) {
 	if sig := unix.SignalNum(name); sig != 0 {
 		return sig, nil
 	}
-	if sig, ok := otherNames[name]; ok {
+	if sig, ok := signalAliases[name]; ok {
 		return sig, nil
 	}
 	for first, from := range map[string]int{"SIGRTMIN+": sigRTMin, "SIGRTMAX-": sigRTMax} {

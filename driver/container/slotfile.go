@@ -10,10 +10,10 @@ import (
 	"github.com/joulecloud/joule/driver/oci"
 )
 
-// A task of a pool reads in slotTarget under which epoch it has a slot, 0 while it stands
-// by. A standby runs until it is ready, and can't know by anything else that it isn't to
-// work yet; and what it writes elsewhere can carry the epoch, so that the work of one that
-// has lost its slot meanwhile is refused there.
+// A pool member reads its slot's epoch from slotTarget, or 0 while it stands by. A standby
+// runs until it is ready, and has no other way to know that it mustn't work yet. A task can
+// also attach the epoch to its writes as a fencing token, so that other systems refuse a
+// holder that has lost its slot.
 const (
 	slotName   = "slot" // in the task's directory
 	slotTarget = "/run/joule/slot"
@@ -22,15 +22,15 @@ const (
 // slotFile makes the file, and returns its mount.
 func slotFile(dir string) (oci.Mount, error) {
 	path := filepath.Join(dir, slotName)
-	if err := writeForAll(path, slotText(0)); err != nil {
+	if err := writeWorldReadable(path, slotText(0)); err != nil {
 		return oci.Mount{}, fmt.Errorf("tell the task its slot: %w", err)
 	}
 	return oci.Mount{Source: path, Target: slotTarget, ReadOnly: true}, nil
 }
 
-// TellSlot has the task in dir read an epoch from now on. One of before there was the file
-// isn't told.
-func TellSlot(dir string, epoch uint32) error {
+// WriteSlotFile writes epoch to the slot file of the task in dir. It does nothing for a
+// task that an older version started without the file.
+func WriteSlotFile(dir string, epoch uint32) error {
 	f, err := os.OpenFile(filepath.Join(dir, slotName), os.O_WRONLY, 0)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -46,5 +46,5 @@ func TellSlot(dir string, epoch uint32) error {
 	return nil
 }
 
-// slotText is always as long, so that nobody reads half of an old one.
+// slotText formats an epoch at a fixed width, so that no part of the old value remains.
 func slotText(epoch uint32) string { return fmt.Sprintf("%-10d\n", epoch) }

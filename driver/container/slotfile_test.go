@@ -9,7 +9,7 @@ import (
 // Whoever has the file open reads each epoch whole, and no trace of a longer one.
 func TestSlotFile(t *testing.T) {
 	dir := t.TempDir()
-	if err := TellSlot(dir, 1); err != nil {
+	if err := WriteSlotFile(dir, 1); err != nil {
 		t.Errorf("a task of before there was the file: %v", err)
 	}
 	m, err := slotFile(dir)
@@ -33,7 +33,7 @@ func TestSlotFile(t *testing.T) {
 		t.Errorf("before it is told: got %q", got)
 	}
 	for epoch, want := range map[uint32]string{1<<32 - 1: "4294967295", 7: "7", 0: "0"} {
-		if err := TellSlot(dir, epoch); err != nil {
+		if err := WriteSlotFile(dir, epoch); err != nil {
 			t.Fatal(err)
 		}
 		if got := read(); got != want {

@@ -11,8 +11,8 @@ import (
 	"github.com/joulecloud/joule/driver/oci"
 )
 
-// Kernel settings that are a task's own, by the namespace that has them; one that ends
-// with a dot or a line stands for all that begin so.
+// The sysctls that a task may set, by namespace. An entry that ends in a dot or underscore
+// is a prefix.
 var (
 	ipcSysctls = []string{"kernel.msgmax", "kernel.msgmnb", "kernel.msgmni", "kernel.sem", "kernel.shmall", "kernel.shmmax", "kernel.shmmni",
 		"kernel.shm_rmid_forced", "fs.mqueue."}
@@ -26,9 +26,10 @@ func listed(list []string, name string) bool {
 	})
 }
 
-// sysctls gives the task those settings that its runtime makes. Those of its group's
-// network, which belongs to the host's user namespace, are left to setSysctls.
-func sysctls(t *oci.Task, asked map[string]string) error {
+// addSysctls validates the job's sysctls, and adds to t those that the runtime can set.
+// setSysctls handles those of a group's network, which belongs to the host's user
+// namespace.
+func addSysctls(t *oci.Task, asked map[string]string) error {
 	for _, name := range slices.Sorted(maps.Keys(asked)) {
 		switch {
 		case strings.ContainsAny(name, "/\x00") || strings.Contains(name, ".."):
@@ -50,7 +51,7 @@ func sysctls(t *oci.Task, asked map[string]string) error {
 	return nil
 }
 
-// setSysctls sets those of the task's group.
+// setSysctls writes the remaining sysctls in the group's network namespace.
 func setSysctls(t *oci.Task, asked map[string]string) error {
 	if len(asked) == len(t.Sysctls) {
 		return nil

@@ -13,10 +13,10 @@ import (
 	"github.com/joulecloud/joule/driver/oci"
 )
 
-// makeRoot makes a task's root of its image, and with it the mounts that its runtime can't
-// make by itself: those whose ids are the task's, and those whose paths tasks may change.
+// makeRoot mounts a task's root from its image. It also makes the bind mounts that the
+// runtime can't: id-mapped ones, and those whose paths tasks could change.
 func (r *Runner) makeRoot(ctx context.Context, images *image.Store, im *image.Image, containerID string, req *hostapi.StartRequest, t *oci.Task, mapIDs bool) error {
-	opt := image.RootOptions{MapIDs: mapIDs, IDs: namedIDs(t)}
+	opt := image.RootOptions{MapIDs: mapIDs, IDs: numericIDs(t)}
 	var bound []int // their places in t.Mounts
 	for i, m := range t.Mounts {
 		if mapIDs || m.Below != "" {
@@ -47,8 +47,8 @@ func (r *Runner) makeRoot(ctx context.Context, images *image.Store, im *image.Im
 	return fillVolumes(ctx, req, &r.cfg.Isolation, t.Root)
 }
 
-// mountSys gives a task with a network of its own that network's sysfs, at at: in the
-// host's it would see the host's interfaces.
+// mountSys mounts the sysfs of the task's own network, if it has one. The host's sysfs
+// would show the host's interfaces.
 func mountSys(t *oci.Task, at string) error {
 	mount := func() error {
 		if err := unix.Mount("sysfs", at, "sysfs", 0, ""); err != nil {
@@ -65,9 +65,9 @@ func mountSys(t *oci.Task, at string) error {
 	return nil
 }
 
-// namedIDs are the ids that a task's user and groups are given by. Those behind names
-// are the image's.
-func namedIDs(t *oci.Task) (out []uint32) {
+// numericIDs returns the task's user and groups that are given as numbers. Names resolve to
+// ids of the image.
+func numericIDs(t *oci.Task) (out []uint32) {
 	for _, text := range append(strings.Split(t.User, ":"), t.Groups...) {
 		if id, err := strconv.ParseUint(text, 10, 32); err == nil {
 			out = append(out, uint32(id))

@@ -14,9 +14,9 @@ import (
 	"github.com/joulecloud/joule/driver/oci"
 )
 
-// taskOwn are the directories of a task's directory that its job may not name: Nomad
-// keeps there what the task doesn't see.
-var taskOwn = []string{"private", "hosts", "resolv.conf"}
+// nomadPrivate lists the entries of a task's directory that a job may not mount, since
+// Nomad hides their content from the task.
+var nomadPrivate = []string{"private", "hosts", "resolv.conf"}
 
 // below says whether path is dir, or lies in it.
 func below(dir, path string) bool {
@@ -24,9 +24,9 @@ func below(dir, path string) bool {
 	return dir != "" && err == nil && filepath.IsLocal(rel)
 }
 
-// volume is the mount of a path that the job names: of its allocation's shared
-// directory or its task's own, or where the supplier lets jobs. Tasks write there, and
-// could put a link in the path's place at any time, so none is followed.
+// volume converts a job's volume to a mount. The source must be in the allocation's shared
+// directory, the task's directory or the supplier's allow_paths. Tasks can replace such a
+// path with a symlink at any time, so the mount follows none.
 func (c *Isolation) volume(req *hostapi.StartRequest, v hostapi.Volume) (oci.Mount, error) {
 	m := oci.Mount{Source: filepath.Clean(v.HostPath), Target: v.TaskPath, ReadOnly: v.ReadOnly}
 	taskDir := filepath.Dir(req.LocalDir)
@@ -37,9 +37,9 @@ func (c *Isolation) volume(req *hostapi.StartRequest, v hostapi.Volume) (oci.Mou
 		m.ReadOnly = m.ReadOnly || below(filepath.Join(req.AllocDir, "logs"), m.Source)
 	case below(taskDir, m.Source):
 		m.Below = filepath.Dir(req.AllocDir)
-		rel, _ := filepath.Rel(taskDir, m.Source) // below has asked for it
-		if first, _, _ := strings.Cut(rel, "/"); first == "." || slices.Contains(taskOwn, first) {
-			return m, fmt.Errorf("volumes: of the task's directory, only what is in it can be mounted, and not %q (got %q)", taskOwn, rel)
+		rel, _ := filepath.Rel(taskDir, m.Source) // it has succeeded in below
+		if first, _, _ := strings.Cut(rel, "/"); first == "." || slices.Contains(nomadPrivate, first) {
+			return m, fmt.Errorf("volumes: of the task's directory, only what is in it can be mounted, and not %q (got %q)", nomadPrivate, rel)
 		}
 	default:
 		for _, dir := range c.AllowPaths {
@@ -54,8 +54,7 @@ func (c *Isolation) volume(req *hostapi.StartRequest, v hostapi.Volume) (oci.Mou
 	return m, nil
 }
 
-// checkVolumes says what is wrong with the volumes that a job names, before anything
-// is made.
+// checkVolumes validates a job's volumes and returns their mounts. It creates nothing.
 func (c *Isolation) checkVolumes(req *hostapi.StartRequest) ([]oci.Mount, error) {
 	var out []oci.Mount
 	var errs []error
@@ -81,8 +80,8 @@ func (c *Isolation) checkVolumes(req *hostapi.StartRequest) ([]oci.Mount, error)
 	return out, errors.Join(errs...)
 }
 
-// makeVolumes makes the directories that the job names and that aren't there, as Docker
-// does, and returns the mounts. What is mounted in another's place comes after it.
+// makeVolumes creates missing volume directories, as Docker does, and returns the mounts,
+// parents before nested ones.
 func (c *Isolation) makeVolumes(req *hostapi.StartRequest) ([]oci.Mount, error) {
 	for _, v := range req.Volumes {
 		m, err := c.volume(req, v)
@@ -100,8 +99,7 @@ func (c *Isolation) makeVolumes(req *hostapi.StartRequest) ([]oci.Mount, error) 
 	return mounts, err
 }
 
-// ownDirs are a task's directories on the host's disk, those that its job named among
-// them.
+// ownDirs returns a task's directories on the host's disk, including those of its volumes.
 func ownDirs(req *hostapi.StartRequest) []string {
 	dirs := []string{req.AllocDir, req.LocalDir}
 	taskDir := filepath.Dir(req.LocalDir)

@@ -7,16 +7,16 @@ import (
 	"github.com/joulecloud/joule/driver/hostapi"
 )
 
-// Running is a task that runs, as Watch looks at it.
+// Running is a running task that Watch monitors.
 type Running struct {
 	Proc    Proc
 	Request *hostapi.StartRequest
 	Log     *slog.Logger
 	Stop    func(reason string) // ends the task, without waiting for it
-	Tell    func(text string)   // adds to its events
+	Notify  func(text string)   // adds to its events
 
-	cores string // as they were last set; the cores' watcher's own
-	disk  diskHeld
+	cores string // as last set; only watchCores uses it
+	disk  diskUsage
 }
 
 func (t *Running) ended() bool {
@@ -28,14 +28,14 @@ func (t *Running) ended() bool {
 	}
 }
 
-// Limits is what a host's tasks are kept to while they run.
+// Limits configures the limits that Watch enforces.
 type Limits struct {
 	DiskMax  int64  // bytes: what a task may hold of the host's disk
 	CacheDir string // where the roots of tasks with images are
 }
 
-// Watch keeps the tasks that running lists to their cores and their share of the
-// disk, until ctx ends.
+// Watch enforces the cores and disk limits of the tasks returned by running, until ctx
+// ends.
 func (l Limits) Watch(ctx context.Context, running func() []*Running) {
 	cores := make(chan struct{})
 	go func() {

@@ -46,8 +46,8 @@ func TestHostdsProblems(t *testing.T) {
 // Where users reach no service, there is what to do about it.
 func TestUsersOfServices(t *testing.T) {
 	g := hostapi.GatewayState{Gateway: hostapi.Gateway{Address: "gw:443"}, Error: "gateway gw:443: no route to host"}
-	relay := func(all ...hostapi.GatewayState) []hostapi.RelayWord {
-		return []hostapi.RelayWord{{Streams: 3, Gateways: all}}
+	relay := func(all ...hostapi.GatewayState) []hostapi.RelayStatus {
+		return []hostapi.RelayStatus{{Streams: 3, Gateways: all}}
 	}
 	for want, info := range map[string]hostapi.HostInfo{
 		"": {},

@@ -104,8 +104,8 @@ func (c *Client) Host(ctx context.Context) (*HostInfo, error) {
 
 // Relay returns what a relay is to know, once it differs from what it has heard, or after a
 // while.
-func (c *Client) Relay(ctx context.Context, word *RelayWord) (*RelayNews, error) {
-	var news RelayNews
+func (c *Client) Relay(ctx context.Context, word *RelayStatus) (*RelayUpdate, error) {
+	var news RelayUpdate
 	return &news, c.do(ctx, http.MethodPost, "/v1/relay", word, &news)
 }
 

@@ -13,7 +13,7 @@
 //	GET    /v1/tasks/{id}/stats      → Stats
 //	DELETE /v1/tasks/{id}?force=true → forget an exited task (force: kill first)
 //	GET    /v1/host                  → HostInfo
-//	POST   /v1/relay                 RelayWord → RelayNews, once there are any (long poll)
+//	POST   /v1/relay                 RelayStatus → RelayUpdate, once there are any (long poll)
 //
 // Task ids contain slashes; they are path-escaped. Errors are a JSON Error with
 // a matching HTTP status.
@@ -272,7 +272,7 @@ type HostInfo struct {
 	// longer, by which a slot of its is taken over later.
 	TermMs int64 `json:"term_ms,omitempty"`
 
-	Relays []RelayWord `json:"relays,omitempty"` // that carry users' connections
+	Relays []RelayStatus `json:"relays,omitempty"` // that carry users' connections
 	// UsersFault is why users don't reach this host's services, in plain words; "": they
 	// do, or there are none.
 	UsersFault string `json:"users_fault,omitempty"`

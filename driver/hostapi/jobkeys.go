@@ -1,7 +1,6 @@
 package hostapi
 
-// JobKeys are what a job may ask for besides, as it would of Docker or Podman. The zero
-// value asks for nothing.
+// JobKeys are the Docker and Podman options that a job may set. The zero value sets none.
 type JobKeys struct {
 	Volumes     []Volume          `json:"volumes,omitempty"`
 	Tmpfs       []Tmpfs           `json:"tmpfs,omitempty"`
@@ -10,24 +9,24 @@ type JobKeys struct {
 	Labels      map[string]string `json:"labels,omitempty"`
 	Sysctls     map[string]string `json:"sysctls,omitempty"`
 	Init        bool              `json:"init,omitempty"`     // the command is the child of an init
-	Stdin       bool              `json:"stdin,omitempty"`    // it is open, and nothing ever comes
-	Terminal    bool              `json:"terminal,omitempty"` // stdin, stdout and stderr are one
+	Stdin       bool              `json:"stdin,omitempty"`    // keep stdin open; nothing is written to it
+	Terminal    bool              `json:"terminal,omitempty"` // attach stdin, stdout and stderr to a terminal
 	OOMScoreAdj int               `json:"oom_score_adj,omitempty"`
 	CPUPeriodUs int64             `json:"cpu_period_us,omitempty"` // of a hard limit; 0: 100,000
 
-	// Login is the job's own for its image's registry. hostd keeps it in memory alone.
+	// Login is the job's login for its image's registry. hostd never writes it to disk.
 	Login     *Login `json:"login,omitempty"`
 	ForcePull bool   `json:"force_pull,omitempty"` // the registry is asked, whatever is in the cache
 }
 
-// Volume is a directory or file that the job names to be mounted. What isn't its
-// allocation's must lie where the supplier lets jobs.
+// Volume is a directory or file that a job asks to mount. A path outside the allocation
+// must be one that the supplier allows.
 type Volume struct {
 	HostPath string `json:"host_path"`
 	TaskPath string `json:"task_path"`
 	ReadOnly bool   `json:"read_only,omitempty"`
-	Make     bool   `json:"make,omitempty"` // a directory, where nothing is
-	Fill     bool   `json:"fill,omitempty"` // an empty one is given what the image has at TaskPath
+	Make     bool   `json:"make,omitempty"` // create a directory if HostPath doesn't exist
+	Fill     bool   `json:"fill,omitempty"` // if it is empty, copy in the image's files at TaskPath
 }
 
 // Tmpfs is a file system in the task's memory.
@@ -41,6 +40,6 @@ type Tmpfs struct {
 type Login struct {
 	Username string `json:"username"`
 	Password string `json:"password"`
-	Server   string `json:"server,omitempty"`   // whose they are; "": the image's registry
-	Optional bool   `json:"optional,omitempty"` // where it is refused, the image is asked for without
+	Server   string `json:"server,omitempty"`   // the registry that they are for; "": the image's
+	Optional bool   `json:"optional,omitempty"` // if the login is refused, pull without it
 }

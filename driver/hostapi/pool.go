@@ -12,12 +12,12 @@ import (
 	"time"
 )
 
-// Pool has a task be a member of its group's pool, as its job says: as many of the
-// group's allocations run as there are slots, and the others stand by.
+// Pool is a job's pool block, which makes a task a member of its group's pool. One
+// allocation runs per slot, and the others stand by.
 type Pool struct {
 	Active int `json:"active"` // slots
-	// How the task says that it is ready; at most one. Without any it is once it runs, and
-	// listens on its service's port.
+	// The readiness probe; at most one may be set. Without one, a task is ready once it runs
+	// and listens on its service's port.
 	ReadyHTTP string `json:"ready_http,omitempty"` // answers 200, in the task's own network
 	ReadyFile string `json:"ready_file,omitempty"` // is there, in the task
 	ReadyLog  string `json:"ready_log,omitempty"`  // a regexp that a line of its log matches
@@ -47,10 +47,10 @@ func (p *Pool) UnreadyLimit() (time.Duration, error) {
 // What becomes of a task whose term lapses.
 const (
 	FenceContinue = "continue" // it runs on until another has its slot
-	FenceStrict   = "strict"   // it is frozen: never do two run in one slot
+	FenceStrict   = "strict"   // it is frozen, so that two tasks never run in one slot
 )
 
-// PoolStatus is what a task of a pool is at.
+// PoolStatus is the current state of a pool member.
 type PoolStatus struct {
 	Epoch uint32 `json:"epoch,omitempty"` // of the slot that it is active in; 0: it stands by
 	Ready bool   `json:"ready"`
@@ -58,7 +58,7 @@ type PoolStatus struct {
 	Stopping bool `json:"stopping,omitempty"`
 }
 
-// Role is the status in a word.
+// Role returns "active" or "standby".
 func (s PoolStatus) Role() string {
 	if s.Epoch == 0 {
 		return "standby"
@@ -72,8 +72,8 @@ const PoolSlotsMax = 256
 // Strict says whether the task may run within its term only.
 func (p *Pool) Strict() bool { return p != nil && p.Fence == FenceStrict }
 
-// Validate reports every fault, each with its key and value. Which signals there are it
-// doesn't know.
+// Validate reports every fault, each with its key and value. It doesn't check the signal's
+// name.
 func (p *Pool) Validate() error {
 	var faults []error
 	bad := func(format string, args ...any) { faults = append(faults, fmt.Errorf("pool."+format, args...)) }
@@ -89,7 +89,7 @@ func (p *Pool) Validate() error {
 	if len(probes) > 1 {
 		bad("%s: one of them says when the task is ready: leave out the others", strings.Join(probes, ", "))
 	}
-	if p.ReadyHTTP != "" && !ownURL(p.ReadyHTTP) {
+	if p.ReadyHTTP != "" && !isLoopbackURL(p.ReadyHTTP) {
 		bad("ready_http: must be an address of the task itself, such as \"http://127.0.0.1:8080/healthz\" (got %q)", p.ReadyHTTP)
 	}
 	if f := p.ReadyFile; f != "" && (!path.IsAbs(f) || path.Clean(f) != f || f == "/" || strings.ContainsRune(f, 0)) {
@@ -107,8 +107,8 @@ func (p *Pool) Validate() error {
 	return errors.Join(append(faults, err)...)
 }
 
-// ownURL says whether a URL leads to the loopback of whoever asks for it.
-func ownURL(text string) bool {
+// isLoopbackURL reports whether text is a plain HTTP URL of a loopback address.
+func isLoopbackURL(text string) bool {
 	u, err := url.Parse(text)
 	if err != nil || u.Scheme != "http" || u.User != nil {
 		return false

@@ -1,53 +1,56 @@
 package hostapi
 
-// Relays carry users' connections from gateways to this host's tasks. hostd knows which task
-// may be reached and where the gateways are; a relay asks for that (POST /v1/relay), and its
-// question says how it fares. It goes on with what it last heard while hostd is away.
+// Relays carry users' connections from gateways to this host's tasks. hostd knows which
+// tasks may be reached and where the gateways are. A relay long-polls for that (POST
+// /v1/relay) and sends its own status with each poll. While hostd is down, the relay uses
+// the last update.
 
-// RelayWord is what a relay says of itself.
-type RelayWord struct {
+// RelayStatus is the status that a relay sends with each poll.
+type RelayStatus struct {
 	Pid     int    `json:"pid"`
-	Began   int64  `json:"began"` // ns of CLOCK_BOOTTIME; the youngest is to stay
+	Began   int64  `json:"began"` // ns of CLOCK_BOOTTIME; the newest relay replaces the others
 	Version string `json:"version"`
-	Heard   uint64 `json:"heard"` // the number of the news that it acts on; 0: none
+	Applied uint64 `json:"heard"` // number of the last update applied; 0: none
 	Leaving bool   `json:"leaving,omitempty"`
 	Streams int    `json:"streams"` // users' connections
-	// Busy are the leases of draining tasks that have some of those.
+	// Busy lists the leases of draining tasks that still have streams.
 	Busy []uint64 `json:"busy,omitempty"`
-	// Gateways are those that it connects to.
+	// Gateways has the state of the relay's connections to each gateway.
 	Gateways []GatewayState `json:"gateways"`
 }
 
-// Gateway is where users come in.
+// Gateway identifies a gateway that relays connect to.
 type Gateway struct {
 	Address   string `json:"address"`    // host:port
 	PublicKey []byte `json:"public_key"` // Ed25519; it may be another after each start
 	Name      string `json:"name,omitempty"`
 }
 
-// GatewayState is how a relay stands with a gateway.
+// GatewayState is the state of a relay's connections to one gateway.
 type GatewayState struct {
 	Gateway
 	Connections int    `json:"connections"`
 	Error       string `json:"error,omitempty"` // why there is none
 }
 
-// RelayNews are answered once they differ from what the relay has heard, or after a while.
-type RelayNews struct {
+// RelayUpdate is hostd's answer to a poll. hostd sends it once it differs from the update
+// that the relay has applied, or when the poll times out.
+type RelayUpdate struct {
 	Number uint64 `json:"number"`
 	// Servers are all settlement servers with the gateways that each named last.
 	Servers []ServerGateways `json:"servers"`
 	Tasks   []ServedTask     `json:"tasks"`
-	// Leave has the relay take no more streams and end with its last one: another has its
-	// place.
+	// Leave tells the relay to accept no more streams and to exit after its last one, because
+	// another relay has replaced it.
 	Leave bool `json:"leave,omitempty"`
 }
 
 // ServerGateways are the gateways that a settlement server knows.
 type ServerGateways struct {
 	Server string `json:"server"`
-	// Heard: it has said so to this hostd. Until then what it told an earlier one holds.
-	Heard    bool      `json:"heard"`
+	// Reported is true once the server has sent its list to this hostd process. Until then the
+	// relay keeps the list that it got from an earlier hostd.
+	Reported bool      `json:"heard"`
 	Gateways []Gateway `json:"gateways,omitempty"`
 }
 

@@ -5,13 +5,13 @@ import (
 	"fmt"
 )
 
-// Service has users reach a task of a pool: whichever holds a slot is asked. The rest of the
-// job's block is for the settlement servers and gateways.
+// Service makes a pool reachable for users, whose requests go to the holders of its slots.
+// Only settlement servers and gateways read the rest of the job's service block.
 type Service struct {
 	Port int `json:"port"` // on the task's own loopback
 }
 
-// Validate names the key and its value.
+// Validate checks the port. The error names the key and its value.
 func (s *Service) Validate() error {
 	if s.Port < 1 || s.Port > 65535 {
 		return fmt.Errorf("service.port: must be from 1 to 65535, as the task listens (got %d)", s.Port)

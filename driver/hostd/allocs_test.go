@@ -71,8 +71,8 @@ func TestRealLeftNetwork(t *testing.T) {
 	r := newRig(t)
 	r.looks = 20 * time.Millisecond
 	r.start()
-	path := fmt.Sprintf("%sjoule-test-%d", networksIn, os.Getpid())
-	if err := errors.Join(os.MkdirAll(networksIn, 0o755), os.WriteFile(path, nil, 0o444)); err != nil {
+	path := fmt.Sprintf("%sjoule-test-%d", netnsDir, os.Getpid())
+	if err := errors.Join(os.MkdirAll(netnsDir, 0o755), os.WriteFile(path, nil, 0o444)); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {

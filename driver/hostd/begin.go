@@ -66,7 +66,7 @@ func (t *task) prepare(ctx context.Context) error {
 	if err := statefile.Put(filepath.Join(t.dir, taskFile), &rec); err != nil {
 		return t.removeAfter(apiError(hostapi.ErrInternal, "%v", err))
 	}
-	t.reach(asked)
+	t.setStage(requested)
 	t.d.todos.cancel(t.id)
 	t.d.replace(ctx, t)
 	if err := t.waitForDevices(ctx); err != nil {
@@ -110,7 +110,7 @@ func (t *task) open(ctx context.Context) error {
 		return apiError(hostapi.ErrInternal, "%v", err)
 	}
 	t.expected = true
-	t.reach(leased)
+	t.setStage(leased)
 	return nil
 }
 
@@ -176,7 +176,7 @@ func (t *task) permit(ctx context.Context, p container.Proc) error {
 		err = t.checkGrant(t.record().Grant.Resources.GPUs)
 	}
 	if err == nil {
-		err = container.TellSlot(t.dir, t.firstEpoch())
+		err = container.WriteSlotFile(t.dir, t.firstEpoch())
 	}
 	if err == nil {
 		err = p.Permit(true)

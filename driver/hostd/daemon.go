@@ -40,7 +40,7 @@ type daemon struct {
 	gpus     *gpus
 	relays   *relays
 	health   Health
-	networks leftNetworks
+	networks leakedNetworks
 	boot     string
 
 	ctx     context.Context // ends when hostd does
@@ -143,7 +143,7 @@ func run(ctx context.Context, cfg Config, r runner, around surroundings, log *sl
 	d.ctx, d.cancel = context.WithCancelCause(context.WithoutCancel(ctx))
 	defer d.cancel(nil)
 	defer context.AfterFunc(ctx, func() {
-		d.part()
+		d.requestLongTerms()
 		d.cancel(context.Cause(ctx))
 	})()
 
@@ -184,7 +184,7 @@ func run(ctx context.Context, cfg Config, r runner, around surroundings, log *sl
 	d.wg.Go(func() { r.WatchNetworks(d.ctx, d.running) })
 	d.wg.Go(d.watchAllocs)
 	d.wg.Go(d.watchNotices)
-	d.wg.Go(d.keepRelay)
+	d.wg.Go(d.superviseRelay)
 	d.wg.Go(func() { d.gpus.run(d.ctx) })
 	srv.serve()
 	log.Info("hostd runs", "host", cfg.Host, "class", cfg.Class, "data_dir", cfg.DataDir, "socket", cfg.Socket,

@@ -446,7 +446,7 @@ func (r *rig) start() *rig {
 	ended := make(chan error, 1)
 	log := slog.New(slog.NewTextHandler(r.logs, &slog.HandlerOptions{Level: slog.LevelDebug}))
 	around := surroundings{openWait: r.openWait, now: r.clock.now, allocEvery: r.looks, slotWait: r.slotWait, probeEvery: r.probes, unreadyFrom: r.unready, overtimeAfter: r.free, uncollectedFor: r.uncollected, reached: func(from, to stage) {
-		if !slices.Contains(life[from].next, to) {
+		if !slices.Contains(lifecycle[from].next, to) {
 			r.t.Errorf("a task went from %q to %q", from, to)
 		}
 	}}

@@ -108,7 +108,7 @@ func decodeHCL(path string, src []byte, into any) (faults Faults, parsed bool) {
 	for _, d := range gohcl.DecodeBody(body, nil, into) {
 		fault := Fault{Problem: fmt.Sprintf("%s: %s", place(d.Subject), words(d))}
 		if d.Summary == unsupported && d.Subject != nil {
-			fault.Problem += belongs(string(d.Subject.SliceBytes(src)))
+			fault.Problem += misplacedKeyHint(string(d.Subject.SliceBytes(src)))
 		}
 		if d.Subject != nil {
 			if attr := attributes[d.Subject.Start.Line]; attr != nil {

@@ -40,9 +40,9 @@ func (t *task) finish(p container.Proc) {
 		}
 	}
 	if !end.Exit.OOMKilled {
-		t.seekKills(p)
+		t.checkOOMKills(p)
 	}
-	t.reach(ended)
+	t.setStage(ended)
 	t.end(end)
 	t.log.Info("task ended", "lease", t.lease(), "code", end.Exit.Code, "signal", end.Exit.Signal,
 		"oom_killed", end.Exit.OOMKilled, "error", end.Exit.Error, "reason", end.Exit.Reason)
@@ -306,7 +306,7 @@ func (d *daemon) destroy(ctx context.Context, id string, force bool) error {
 	}
 	d.forget(t)
 	req := t.record().Request
-	d.networks.note(&req)
+	d.networks.track(&req)
 	// Last: a chain without its task is only some bytes, a task without its
 	// chain would look like a lost one.
 	if err := d.spool.Forget(t.lease()); err != nil {

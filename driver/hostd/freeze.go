@@ -192,7 +192,7 @@ func (t *task) turned(err error) error {
 	}
 	next := *t.record().Turn
 	t.showSlot()
-	t.showTurn(next.To == meter.Standby && !next.MeterOnly)
+	t.setFrozenStage(next.To == meter.Standby && !next.MeterOnly)
 	t.log.Info("task turned", "lease", t.lease(), "state", t.meter.State, "epoch", t.meter.Epoch)
 	// Beside the spool, which may be lost: where the segments before this one
 	// end is in no counter.

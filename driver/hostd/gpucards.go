@@ -16,16 +16,16 @@ import (
 // cardsFile has the GPUs that were ever in this machine.
 const cardsFile = "gpus.json"
 
-// cards are the GPUs that a host should have: each that was ever there, also
-// before a restart. Who takes one out for good removes the file.
+// cards records every GPU ever seen in this host, across restarts, so that a missing one is
+// noticed. A supplier who removes a GPU for good deletes the file.
 type cards struct {
-	file string // "": they are forgotten with hostd
+	file string // "": kept in memory only
 
 	mu     sync.Mutex
 	models map[string]string // by UUID
 }
 
-// load reads those of an earlier hostd.
+// load reads the GPUs that an earlier hostd recorded.
 func (c *cards) load(file string) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -53,9 +53,9 @@ func (c *cards) has(uuid string) bool {
 	return c.models[uuid] != ""
 }
 
-// note adds those that are there. MIG devices are none: they come and go as the
+// record adds the GPUs that are present. It skips MIG devices, which come and go as the
 // supplier divides a GPU.
-func (c *cards) note(devices []gpu.Device) error {
+func (c *cards) record(devices []gpu.Device) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.file != "" && c.models != nil {
@@ -84,8 +84,8 @@ func (c *cards) note(devices []gpu.Device) error {
 	return nil
 }
 
-// gone names those that are missing among the devices.
-func (c *cards) gone(devices []gpu.Device) []string {
+// missing returns a message for each recorded GPU that isn't among devices.
+func (c *cards) missing(devices []gpu.Device) []string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	var out []string

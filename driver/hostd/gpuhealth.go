@@ -7,7 +7,7 @@ import (
 	"github.com/joulecloud/joule/driver/gpu"
 )
 
-// excluded says whether the supplier keeps a device, or the GPU that it is part of.
+// excluded reports whether gpu.exclude lists a device or its parent GPU.
 func (g *gpus) excluded(d *gpu.Device) bool {
 	return slices.Contains(g.cfg.Exclude, d.UUID) || slices.Contains(g.cfg.Exclude, d.Parent)
 }
@@ -46,12 +46,12 @@ func (g *gpus) faults(devices []gpu.Device) (problems []string) {
 	return problems
 }
 
-// seekGPUFault tells a task's customer once that one of its GPUs has gone bad. The task runs on,
+// checkGPUFault tells a task's customer once that one of its GPUs has gone bad. The task runs on,
 // since the fault may lie in memory that it doesn't use.
-func (t *task) seekGPUFault() {
+func (t *task) checkGPUFault() {
 	for _, d := range t.d.gpus.devices() {
 		if d.Fault != "" && slices.Contains(t.devices, d.UUID) && t.gpuTold.CompareAndSwap(false, true) {
-			t.tell("A GPU of the task is faulty, so check the task's results. The supplier is told: " + aboutGPU(&d, d.Fault))
+			t.notify("A GPU of the task is faulty, so check the task's results. The supplier is told: " + aboutGPU(&d, d.Fault))
 		}
 	}
 }

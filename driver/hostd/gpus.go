@@ -130,7 +130,7 @@ func (g *gpus) note(inv *gpu.Inventory, err error) {
 			}
 		}
 		uncovered = cdi.Dirs(g.cfg.CDIDirs).Describe(names)
-		if err := g.cards.note(inv.Devices); err != nil {
+		if err := g.cards.record(inv.Devices); err != nil {
 			g.log.Warn("the host's GPUs can't be remembered", "error", err)
 		}
 	}
@@ -222,7 +222,7 @@ func (g *gpus) info() *hostapi.GPUInfo {
 		}
 		info.Problems = append(info.Problems, fmt.Sprintf("the GPUs are not known: %v", why))
 		if !driverLoaded() {
-			info.Problems = append(info.Problems, g.cards.gone(nil)...)
+			info.Problems = append(info.Problems, g.cards.missing(nil)...)
 		}
 		return info
 	}
@@ -246,7 +246,7 @@ func (g *gpus) info() *hostapi.GPUInfo {
 	case sampled:
 		info.Metering = meteringSampled
 	}
-	info.Problems = append(info.Problems, g.cards.gone(g.inv.Devices)...)
+	info.Problems = append(info.Problems, g.cards.missing(g.inv.Devices)...)
 	if g.uncovered != nil {
 		info.Problems = append(info.Problems, strings.ReplaceAll(g.uncovered.Error(), "\n", "; "))
 	}

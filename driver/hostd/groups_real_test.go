@@ -29,18 +29,18 @@ func TestRealGroupsAcrossKill9OfHostd(t *testing.T) {
 	}
 	start(1, "web")
 	db := start(2, "db", hostapi.Port{HostIP: "10.77.0.1", Host: 25001, To: 6379})
-	n.Hears("web", "10.77.0.1:25001", "db")
+	n.ExpectServer("web", "10.77.0.1:25001", "db")
 
 	r.kill()
-	n.Hears("web", "10.77.0.1:25001", "db")
+	n.ExpectServer("web", "10.77.0.1:25001", "db")
 	r.launch()
-	n.Hears("web", "10.77.0.1:25001", "db")
+	n.ExpectServer("web", "10.77.0.1:25001", "db")
 	start(3, "late", hostapi.Port{HostIP: "10.77.0.1", Host: 25002, To: 80})
-	n.Hears("web", "10.77.0.1:25002", "late")
+	n.ExpectServer("web", "10.77.0.1:25002", "late")
 	if _, err := r.client.Stop(t.Context(), db.ID, &hostapi.StopRequest{}); err != nil {
 		t.Fatal(err)
 	}
-	n.Hears("web", "10.77.0.1:25001", "")
-	n.Hears("web", "10.77.0.3:6379", "")
-	n.Hears("web", "10.77.0.1:25002", "late")
+	n.ExpectServer("web", "10.77.0.1:25001", "")
+	n.ExpectServer("web", "10.77.0.3:6379", "")
+	n.ExpectServer("web", "10.77.0.1:25002", "late")
 }

@@ -13,10 +13,9 @@ import (
 	"github.com/joulecloud/joule/driver/image"
 )
 
-// Health examines what a host needs that may break while it runs: room on its
-// disks, the file with registries' passwords, the CDI specs. hostd asks for Nomad,
-// `joule hostd --check` and `joule doctor` for people, so that all three say the
-// same. The zero value examines this machine.
+// Health checks the things that may break while a host runs: free disk space, the registry
+// auth file and the CDI specs. hostd (for Nomad), `joule hostd --check` and `joule doctor`
+// all use it, so that they agree. The zero value checks this machine.
 type Health struct {
 	Root  string                              // put before every path; "": the machine's own root
 	Space func(string) (diskuse.Space, error) // statfs(2) unless it is set
@@ -27,17 +26,17 @@ type Health struct {
 
 const authFileField = "images.auth_file"
 
-// Examine reports what is broken. It asks nobody but the machine.
+// Examine reports what is broken. It makes local checks only.
 func (h *Health) Examine(c *Config) Faults {
 	var faults Faults
 	for _, dir := range []struct{ field, path string }{{"data_dir", c.DataDir}, {"images.cache_dir", c.Images.CacheDir}} {
-		if fault := h.room(dir.field, dir.path); fault != nil {
+		if fault := h.checkSpace(dir.field, dir.path); fault != nil {
 			faults = append(faults, *fault)
 		}
 	}
 	if c.Images.AuthFile != "" {
 		if fault := image.CheckAuthFile(h.Root + c.Images.AuthFile); fault != nil {
-			faults = append(faults, Fault{authFileField, h.plain(fault.Problem), h.plain(fault.Advice)})
+			faults = append(faults, Fault{authFileField, h.stripRoot(fault.Problem), h.stripRoot(fault.Advice)})
 		}
 	}
 	if _, err := os.Stat(h.Root + nvidiaDriver); err != nil && !c.GPU.Set {
@@ -48,22 +47,23 @@ func (h *Health) Examine(c *Config) Faults {
 		dirs[i] = h.Root + d
 	}
 	if err := dirs.Stale(h.Root); err != nil {
-		problem, advice, _ := strings.Cut(strings.ReplaceAll(h.plain(err.Error()), "\n", "; "), ": ")
+		problem, advice, _ := strings.Cut(strings.ReplaceAll(h.stripRoot(err.Error()), "\n", "; "), ": ")
 		faults = append(faults, Fault{"gpu.cdi_dirs", problem, advice})
 	}
 	return faults
 }
 
-// plain is a text without the root, which people don't know of.
-func (h *Health) plain(text string) string {
+// stripRoot removes Root from the paths in a message, since users don't know it.
+func (h *Health) stripRoot(text string) string {
 	if h.Root == "" {
 		return text
 	}
 	return strings.ReplaceAll(text, h.Root, "")
 }
 
-// room looks at the disk of a directory, which may not be there yet.
-func (h *Health) room(field, dir string) *Fault {
+// checkSpace returns a fault if the disk of dir is full or can't be queried. dir need not
+// exist yet.
+func (h *Health) checkSpace(field, dir string) *Fault {
 	at := h.Root + dir
 	for at != "/" {
 		if _, err := os.Stat(at); !errors.Is(err, fs.ErrNotExist) {
@@ -77,7 +77,7 @@ func (h *Health) room(field, dir string) *Fault {
 	}
 	s, err := statfs(at)
 	if err != nil {
-		return &Fault{field, h.plain(err.Error()), "see whether its disk is there"}
+		return &Fault{field, h.stripRoot(err.Error()), "see whether its disk is there"}
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()

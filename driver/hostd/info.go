@@ -17,8 +17,8 @@ import (
 	"github.com/joulecloud/joule/settlement/dimension"
 )
 
-// broken adds what is broken on the machine to what the runner says of itself.
-func (d *daemon) broken(r *container.Info) {
+// addHealthFaults adds the faults that Health finds to the runner's report.
+func (d *daemon) addHealthFaults(r *container.Info) {
 	r.Problems = slices.Clone(r.Problems)
 	faults := d.health.Examine(&d.cfg)
 	for _, f := range faults {
@@ -35,7 +35,7 @@ func (d *daemon) broken(r *container.Info) {
 	}
 }
 
-// problems is why no task can be run, recorded or paid.
+// problems lists the reasons why this host can't run tasks, record their usage or be paid.
 func (d *daemon) problems(r container.Info) []string {
 	out := slices.Clone(r.Problems)
 	if off := d.clockFault(); off != "" {
@@ -46,7 +46,7 @@ func (d *daemon) problems(r container.Info) []string {
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	// A full disk is told of once, in the words that last.
+	// Report a full disk once, with the health check's message, which stays the same.
 	told := errors.Is(d.spoolErr, unix.ENOSPC) && slices.ContainsFunc(out, func(p string) bool { return strings.Contains(p, " is full") })
 	if d.spoolErr != nil && !told {
 		out = append(out, d.spoolErr.Error())
@@ -57,8 +57,8 @@ func (d *daemon) problems(r container.Info) []string {
 	return out
 }
 
-// clockFault says that the servers refuse this host's clock, and what to do; "": they
-// don't.
+// clockFault returns a message with advice if the host's clock is so far off that the
+// servers refuse it, and "" otherwise.
 func (d *daemon) clockFault() string {
 	off := session.ClockProblem(d.sessions.ClockOff())
 	if off == "" {
@@ -67,7 +67,8 @@ func (d *daemon) clockFault() string {
 	return off + ": " + session.ClockAdvice
 }
 
-// offer is what settlement has as this host's offer; nil: none, or not known yet.
+// offer returns this host's offer as settlement last reported it; nil if there is none or
+// it isn't known yet.
 func (d *daemon) offer() *hostapi.Prices {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -80,17 +81,18 @@ func (d *daemon) offer() *hostapi.Prices {
 	return hostapi.NewPrices(prices)
 }
 
-// supplier is whose host this is, as settlement has it; "": not known yet.
+// supplier returns this host's supplier as settlement last reported it; "" if it isn't
+// known yet.
 func (d *daemon) supplier() string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.standing.Supplier
 }
 
-// info is what hostd knows of itself.
+// info collects the host's capabilities, state and faults.
 func (d *daemon) info(ctx context.Context) *hostapi.HostInfo {
 	r := d.runner.Info(ctx)
-	d.broken(&r)
+	d.addHealthFaults(&r)
 	info := &hostapi.HostInfo{
 		OnlineSince:     d.online.began(),
 		ProtocolVersion: hostapi.Version,
@@ -113,7 +115,7 @@ func (d *daemon) info(ctx context.Context) *hostapi.HostInfo {
 		SpoolRecords:    d.spool.Count(),
 		Tasks:           len(d.list()),
 		Pid:             os.Getpid(),
-		StandIn:         standIn(),
+		StandIn:         startedByPlugin(),
 		Goroutines:      runtime.NumGoroutine(),
 		GPU:             d.gpus.info(),
 		TermMs:          d.terms.termLength().Milliseconds(),

@@ -9,16 +9,18 @@ import (
 )
 
 const (
-	// wayWait is how long a task that is to be stopped waits for another to take its slot.
-	wayWait = time.Second
-	// stayWait is how long the leader's word holds that it is to wait longer. It outlasts an election.
+	// successorWait is how long a task that is to be stopped waits for another to take its slot.
+	successorWait = time.Second
+	// stayWait is how long each Stay from the leader extends that wait. It outlasts an
+	// election.
 	stayWait = 3 * time.Second
 )
 
-// makeWay prepares the stop of a pool's member: another member takes its slot, and it finishes
-// its users' requests. The slot of a fenced task is free once that has ended. makeWay returns
-// how long the task may take after its signal: what is left of timeout, or a few seconds.
-func (t *task) makeWay(timeout time.Duration) time.Duration {
+// prepareStop hands a pool member's slot over and drains its requests before the task is
+// stopped. A fenced task keeps its slot until it has ended. prepareStop returns the time
+// that the task has after its stop signal: the rest of timeout, but at least min(timeout,
+// stopGrace).
+func (t *task) prepareStop(timeout time.Duration) time.Duration {
 	m := t.member.Load()
 	if m == nil || t.hasExited() || stage(t.stage.Load()) != running {
 		return timeout
@@ -46,11 +48,12 @@ func (t *task) makeWay(timeout time.Duration) time.Duration {
 	return max(timeout-time.Since(began), min(timeout, stopGrace))
 }
 
-// awaitSuccessor returns once another member has the task's slot, or none can take it. While
-// the leader says that one is starting, the task works on, for as long as a start may take.
+// awaitSuccessor waits until another member has the task's slot, or none can take it. While
+// the leader reports that a successor is starting, the task keeps working, up to the time
+// limit of a start.
 func (t *task) awaitSuccessor(m *member) {
 	last := time.Now().Add(t.rollout().Start)
-	for wait, stays := wayWait, uint64(0); ; wait = stayWait {
+	for wait, stays := successorWait, uint64(0); ; wait = stayWait {
 		select {
 		case <-time.After(wait):
 		case <-m.free:
@@ -65,7 +68,7 @@ func (t *task) awaitSuccessor(m *member) {
 			return
 		}
 		if stays == 0 {
-			t.tell("It keeps its slot until a task that is starting is ready")
+			t.notify("It keeps its slot until a task that is starting is ready")
 		}
 		stays = st.Stays
 	}

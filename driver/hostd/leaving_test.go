@@ -71,11 +71,11 @@ func TestStopWithoutAnotherInSight(t *testing.T) {
 		least time.Duration
 		most  time.Duration
 	}{
-		"alone":                 {3, hostapi.Pool{}, sessiontest.Place{Epoch: 3, Alone: true}, 0, wayWait / 2},
-		"nobody says anything":  {3, hostapi.Pool{}, sessiontest.Place{Epoch: 3}, wayWait, 10 * time.Second},
-		"its end frees a slot":  {3, hostapi.Pool{Fence: hostapi.FenceStrict}, sessiontest.Place{Epoch: 3}, 0, wayWait / 2},
-		"it stands by":          {0, hostapi.Pool{}, sessiontest.Place{}, 0, wayWait / 2},
-		"it gets ready at best": {0, hostapi.Pool{ReadyFile: "/x"}, sessiontest.Place{}, 0, wayWait / 2},
+		"alone":                 {3, hostapi.Pool{}, sessiontest.Place{Epoch: 3, Alone: true}, 0, successorWait / 2},
+		"nobody says anything":  {3, hostapi.Pool{}, sessiontest.Place{Epoch: 3}, successorWait, 10 * time.Second},
+		"its end frees a slot":  {3, hostapi.Pool{Fence: hostapi.FenceStrict}, sessiontest.Place{Epoch: 3}, 0, successorWait / 2},
+		"it stands by":          {0, hostapi.Pool{}, sessiontest.Place{}, 0, successorWait / 2},
+		"it gets ready at best": {0, hostapi.Pool{ReadyFile: "/x"}, sessiontest.Place{}, 0, successorWait / 2},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -12,25 +12,25 @@ import (
 	"github.com/joulecloud/joule/driver/hostapi"
 )
 
-// Nomad removes a group's network namespace after its tasks, and older versions (1.6.2
-// does it) try once and without patience: whoever copies the host's mounts at that moment,
-// as each new container does, makes the kernel refuse. What they leave is removed here once
-// the allocation's directory is gone, too: before that a task of it may be started again.
+// Nomad removes a group's network namespace after its tasks. Older versions (such as 1.6.2)
+// try only once, and the kernel refuses if a process is copying the host's mounts at that
+// moment, as each new container does. hostd removes such leaked namespaces once the
+// allocation's directory is gone too; until then one of its tasks may be restarted.
 
-// networksIn is where Nomad has them.
-const networksIn = "/run/netns/"
+// netnsDir is where Nomad mounts network namespaces.
+const netnsDir = "/run/netns/"
 
-// leftNetworks are the namespaces of allocations whose tasks were here, and the
-// directories that their tasks shared.
-type leftNetworks struct {
+// leakedNetworks tracks the namespaces that Nomad may leak. It maps each path to its
+// allocation's shared directory.
+type leakedNetworks struct {
 	mu  sync.Mutex
 	dir map[string]string
 }
 
-// note takes in the network of a task that Nomad gives up.
-func (l *leftNetworks) note(req *hostapi.StartRequest) {
+// track remembers the network namespace of a task that Nomad gives up.
+func (l *leakedNetworks) track(req *hostapi.StartRequest) {
 	path := strings.TrimPrefix(req.NetworkPath, "/var")
-	if !strings.HasPrefix(path, networksIn) || req.AllocDir == "" {
+	if !strings.HasPrefix(path, netnsDir) || req.AllocDir == "" {
 		return
 	}
 	l.mu.Lock()
@@ -41,8 +41,9 @@ func (l *leftNetworks) note(req *hostapi.StartRequest) {
 	l.dir[path] = req.AllocDir
 }
 
-// remove removes those that Nomad has left, and returns their paths.
-func (l *leftNetworks) remove() (removed []string, err error) {
+// remove deletes the namespaces that have outlived their allocation, and returns their
+// paths.
+func (l *leakedNetworks) remove() (removed []string, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for path, dir := range l.dir {

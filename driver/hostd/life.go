@@ -18,69 +18,70 @@ type stage uint32
 
 const (
 	unwritten stage = iota // nothing of it is on disk
-	asked                  // it is to run; a lease may be open for it
+	requested              // it is to run; a lease may be open for it
 	leased                 // its lease is open; its command waits for the permit
 	failed                 // its command never ran, and won't
 	running
-	standing // by: it is frozen
-	ended    // its command ran, and has ended
+	standingBy // it is frozen
+	ended      // its command ran, and has ended
 )
 
 func (s stage) String() string {
 	return [...]string{"unwritten", "asked", "leased", "failed", "running", "standing by", "ended"}[s]
 }
 
-// life is the way of a task. What a stage is known by is on disk before anything is done
-// that only belongs to it. So a hostd that was killed leaves each task in one of them, and
-// its successor does what resume has for it. A power failure ends the tasks themselves:
-// only what has a * here is waited for until it is on the disk. All files are in the task's
-// directory but for the spool.
-var life = [...]struct {
-	next   []stage // tests hold every task to it
-	resume func(*daemon, *task, remains) error
+// lifecycle is a task's state machine. The evidence of a stage, listed at each entry, is
+// written before any action that belongs only to that stage. So a killed hostd leaves each
+// task in a known stage, and the next hostd calls that stage's resume. A power failure ends
+// the tasks too, so only the writes marked * are fsynced. All files except the spool are in
+// the task's directory.
+var lifecycle = [...]struct {
+	next   []stage // allowed transitions, which tests enforce
+	resume func(*daemon, *task, recoveredShim) error
 }{
-	unwritten: {next: []stage{asked}},
+	unwritten: {next: []stage{requested}},
 	// task.json; before a server is asked for the lease, expect/TASK in the spool*.
-	asked: {[]stage{leased}, (*daemon).takeBack},
+	requested: {[]stage{leased}, (*daemon).rollBackStart},
 	// Its grant in task.json, and its chain in the spool*. A container whose image the registry
-	// hadn't confirmed counts as none, and is removed when it is looked for.
-	leased: {[]stage{running, failed}, (*daemon).startLate},
+	// hadn't confirmed counts as not launched, and Attach removes it.
+	leased: {[]stage{running, failed}, (*daemon).resumeStart},
 	// TASK in the spool*, so that the lease is closed; then its outcome in task.json*.
-	failed: {nil, (*daemon).stayFailed},
+	failed: {nil, (*daemon).restoreFailed},
 	// The shim's started.json. After a thaw: turn.json before, turned in task.json after it.
-	running: {[]stage{standing, ended}, (*daemon).goOn},
-	// turn.json before the freeze, turned in task.json after it. For a member of a pool that
-	// has had no slot yet the kernel's freezer alone, since its bill doesn't change.
-	standing: {[]stage{running, ended}, (*daemon).goOn},
+	running: {[]stage{standingBy, ended}, (*daemon).resumeStarted},
+	// turn.json before the freeze, turned in task.json after it. For a pool member that has had
+	// no slot yet, only the state of the kernel's freezer, since its bill doesn't change.
+	standingBy: {[]stage{running, ended}, (*daemon).resumeStarted},
 	// The shim's exit.json, or its outcome in task.json*; and the final record in the spool*,
 	// which is made again from these where it is missing.
-	ended: {nil, (*daemon).goOn},
+	ended: {nil, (*daemon).resumeStarted},
 }
 
-// reach notes that the task has come to a stage. What that is known by is on disk.
-func (t *task) reach(s stage) {
+// setStage moves the task to a stage. The stage's evidence must be on disk already.
+func (t *task) setStage(s stage) {
 	from := stage(t.stage.Swap(uint32(s)))
-	t.showService()
+	t.publishService()
 	if t.d.around.reached != nil {
 		t.d.around.reached(from, s)
 	}
 }
 
-// stands says whether the task is frozen.
-func (t *task) stands() bool { return stage(t.stage.Load()) == standing }
+// isFrozen reports whether the task's stage says that it is frozen.
+func (t *task) isFrozen() bool { return stage(t.stage.Load()) == standingBy }
 
-// showTurn has the stage follow a freeze or thaw.
-func (t *task) showTurn(frozen bool) {
+// setFrozenStage updates the stage after a freeze or thaw.
+func (t *task) setFrozenStage(frozen bool) {
 	switch now := stage(t.stage.Load()); {
 	case now == running && frozen:
-		t.reach(standing)
-	case now == standing && !frozen:
-		t.reach(running)
+		t.setStage(standingBy)
+	case now == standingBy && !frozen:
+		t.setStage(running)
 	}
 }
 
-// frozen says whether a task that was found stands still. The caller holds meterMu.
-func (t *task) frozen(p container.Proc) bool {
+// detectFrozen finds out whether a task recovered from an earlier hostd is frozen. The
+// caller holds meterMu.
+func (t *task) detectFrozen(p container.Proc) bool {
 	if !t.record().Member {
 		return t.meter.State == meter.Standby
 	}
@@ -89,59 +90,60 @@ func (t *task) frozen(p container.Proc) bool {
 	return frozen && err == nil
 }
 
-// remains are what an earlier hostd left of a task beside its task.json.
-type remains struct {
+// recoveredShim is the shim state that an earlier hostd left beside a task's task.json.
+type recoveredShim struct {
 	p       container.Proc // nil: no shim was launched
 	started *shim.Started  // nil: its command didn't run
 }
 
-// resume takes up a task of an earlier hostd.
+// resume recovers a task of an earlier hostd and continues it from its stage.
 func (d *daemon) resume(rec *record) error {
 	t := d.newTask(*rec)
-	s, left, err := t.found()
+	s, left, err := t.detectStage()
 	if err != nil {
 		return err
 	}
 	t.stage.Store(uint32(s))
 	t.proc = left.p
 	t.log.Info("task found", "stage", s)
-	return life[s].resume(d, t, left)
+	return lifecycle[s].resume(d, t, left)
 }
 
-// found is the stage that a task was left in. An error says that it can't be told: nobody
-// may take a task that runs for one that never did.
-func (t *task) found() (stage, remains, error) {
+// detectStage works out the stage in which an earlier hostd left the task. It returns an
+// error rather than guess, since a running task must never be mistaken for one that never
+// ran.
+func (t *task) detectStage() (stage, recoveredShim, error) {
 	p, err := t.attach()
 	if err != nil && t.rec.BootID != t.d.boot {
-		// The machine lost its power before the shim's first words were on disk.
+		// The machine lost power before the shim's first files reached the disk.
 		err = errors.Join(shim.ErrNotLaunched, err)
 	}
 	switch {
 	case err != nil && !errors.Is(err, shim.ErrNotLaunched):
-		return unwritten, remains{}, err
+		return unwritten, recoveredShim{}, err
 	case t.rec.Grant == nil:
-		return asked, remains{p: p}, nil
+		return requested, recoveredShim{p: p}, nil
 	case err != nil && t.rec.Outcome != nil:
-		return failed, remains{}, nil
+		return failed, recoveredShim{}, nil
 	case err != nil:
-		return leased, remains{}, nil
+		return leased, recoveredShim{}, nil
 	}
-	started, err := startOf(p)
+	started, err := readStarted(p)
 	switch {
 	case err != nil && t.rec.BootID == t.d.boot:
-		return unwritten, remains{}, err
+		return unwritten, recoveredShim{}, err
 	case started != nil:
-		return running, remains{p, started}, nil
+		return running, recoveredShim{p, started}, nil
 	case t.rec.Outcome != nil:
-		return failed, remains{p: p}, nil
+		return failed, recoveredShim{p: p}, nil
 	}
-	return leased, remains{p: p}, nil
+	return leased, recoveredShim{p: p}, nil
 }
 
-// takeBack undoes a start that was cut off before its lease was stored. That may be open
-// without our knowing. Whoever asked for the task has had no answer and may ask again;
-// until then it isn't one.
-func (d *daemon) takeBack(t *task, left remains) error {
+// rollBackStart undoes a start that was interrupted before its lease was stored. The lease
+// may be open all the same. The caller of the start got no answer and may retry; until then
+// the task doesn't exist.
+func (d *daemon) rollBackStart(t *task, left recoveredShim) error {
 	t.log.Warn("start of a task was cut off before its lease was stored")
 	t.orphaned(0)
 	if left.p != nil {
@@ -153,15 +155,16 @@ func (d *daemon) takeBack(t *task, left remains) error {
 	return t.removeDir()
 }
 
-// startLate goes on with a start whose lease is open. Without a shim it is taken back.
-func (d *daemon) startLate(t *task, left remains) error {
+// resumeStart continues a start whose lease is open, or rolls it back if no shim was
+// launched.
+func (d *daemon) resumeStart(t *task, left recoveredShim) error {
 	if left.p == nil {
 		t.log.Warn("start of a task was cut off before its shim was launched", "lease", t.lease())
 		t.orphaned(t.lease())
 		t.cleanUp()
 		return t.removeDir()
 	}
-	return t.takeUp(func(ctx context.Context) {
+	return t.adopt(func(ctx context.Context) {
 		if t.record().StopReason != "" {
 			t.giveUp()
 		}
@@ -173,8 +176,9 @@ func (d *daemon) startLate(t *task, left remains) error {
 	}, left)
 }
 
-// stayFailed lists a task whose failure is known, so that a repeated request doesn't run it.
-func (d *daemon) stayFailed(t *task, left remains) error {
+// restoreFailed registers a task whose start failed, so that a repeated request doesn't run
+// it.
+func (d *daemon) restoreFailed(t *task, left recoveredShim) error {
 	t.final = true // there is nothing to record
 	d.add(t)
 	t.end(*t.rec.Outcome)
@@ -187,13 +191,15 @@ func (d *daemon) stayFailed(t *task, left remains) error {
 	return nil
 }
 
-// goOn goes on with a task that ran, and may have ended meanwhile.
-func (d *daemon) goOn(t *task, left remains) error {
-	return t.takeUp(func(ctx context.Context) { t.hold(ctx, left.p) }, left)
+// resumeStarted resumes supervising a task whose command has started, and may have ended
+// meanwhile.
+func (d *daemon) resumeStarted(t *task, left recoveredShim) error {
+	return t.adopt(func(ctx context.Context) { t.hold(ctx, left.p) }, left)
 }
 
-// takeUp lists a task with its meter as it was, and has then go on with it.
-func (t *task) takeUp(then func(ctx context.Context), left remains) error {
+// adopt restores a recovered task's meter and pool membership, registers the task, and
+// calls then in a new goroutine.
+func (t *task) adopt(then func(ctx context.Context), left recoveredShim) error {
 	if err := t.loadMeter(); err != nil {
 		return err
 	}
@@ -204,7 +210,7 @@ func (t *task) takeUp(then func(ctx context.Context), left remains) error {
 		return err
 	}
 	t.d.add(t)
-	t.showService()
+	t.publishService()
 	t.log.Info("task taken up", "lease", t.lease())
 	ctx := t.startContext()
 	t.d.wg.Go(func() {
@@ -214,8 +220,8 @@ func (t *task) takeUp(then func(ctx context.Context), left remains) error {
 	return nil
 }
 
-// attach finds the task's shim. One that was told what to run but has not said
-// who it is may be about to: hostd was killed right after launching it.
+// attach attaches to the task's shim. If the spec exists but the shim hasn't recorded its
+// process yet, it retries for a second: hostd may have been killed right after the launch.
 func (t *task) attach() (container.Proc, error) {
 	for range 20 {
 		p, err := t.d.runner.Attach(t.dir, &t.rec.Request)
@@ -232,8 +238,7 @@ func (t *task) attach() (container.Proc, error) {
 	return t.d.runner.Attach(t.dir, &t.rec.Request)
 }
 
-// loadTurn takes up a turn that was cut off, before any checkpoint counts past
-// it.
+// loadTurn recovers an interrupted freeze or thaw, before any checkpoint meters past it.
 func (t *task) loadTurn(p container.Proc, started *shim.Started) error {
 	t.meterMu.Lock()
 	defer t.meterMu.Unlock()
@@ -244,14 +249,14 @@ func (t *task) loadTurn(p container.Proc, started *shim.Started) error {
 		t.resumeTurn(p, nil)
 	}
 	if started != nil {
-		t.showTurn(t.frozen(p))
+		t.setFrozenStage(t.detectFrozen(p))
 	}
 	return nil
 }
 
-// startOf is the mark that the shim left of a start; nil: there is none. An error
-// says that there is one, or may be, which can't be read.
-func startOf(p container.Proc) (*shim.Started, error) {
+// readStarted returns the shim's record of the command's start, or nil if there is none. An
+// error means that a record may exist but can't be read.
+func readStarted(p container.Proc) (*shim.Started, error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	started, err := p.Started(ctx)

@@ -13,7 +13,7 @@ import (
 // Nomad asks for the same task again where it had no answer, and in the end it has run
 // once, was billed by the kernel's stamps, and no other lease is left open.
 func TestRealKill9AtEveryStage(t *testing.T) {
-	for s := asked; s <= ended; s++ {
+	for s := requested; s <= ended; s++ {
 		t.Run(s.String(), func(t *testing.T) {
 			r := newRealRig(t)
 			die := r.config + ".die"
@@ -25,7 +25,7 @@ func TestRealKill9AtEveryStage(t *testing.T) {
 				req.Command = "/none"
 			}
 			_, err := r.client.Start(t.Context(), req)
-			if s == standing {
+			if s == standingBy {
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -57,7 +57,7 @@ func TestRealKill9AtEveryStage(t *testing.T) {
 			if _, err := r.client.Start(t.Context(), req); err != nil {
 				t.Fatalf("asked for again: %v", err)
 			}
-			if s == standing {
+			if s == standingBy {
 				if st, err := r.client.Task(t.Context(), req.ID); err != nil || !st.Standby {
 					t.Errorf("got %+v, %v, want it frozen", st, err)
 				}
@@ -81,7 +81,7 @@ func TestRealKill9AtEveryStage(t *testing.T) {
 			if b, err := os.ReadFile(filepath.Join(req.LocalDir, "runs")); string(b) != "run\n" {
 				t.Errorf("it ran %q, %v, want once", b, err)
 			}
-			if s != standing {
+			if s != standingBy {
 				r.wantStamped(req)
 				return
 			}

@@ -17,52 +17,53 @@ import (
 )
 
 const (
-	// An epoch that is new to a member is said every so often, until a majority has
-	// acknowledged it, but not for longer than a while.
-	hurryEvery = 10 * time.Millisecond
-	hurryFor   = 2 * time.Second
+	// A member claims a new epoch in an extra heartbeat every claimEvery, until a majority has
+	// acknowledged it or claimFor has passed.
+	claimEvery = 10 * time.Millisecond
+	claimFor   = 2 * time.Second
 
-	slotWait  = 30 * time.Second       // for a majority to let a fenced task run
-	placeSoon = 100 * time.Millisecond // to the next try of what couldn't be done
-	placeIdle = time.Hour              // without news
+	slotWait       = 30 * time.Second       // for a majority to let a fenced task run
+	reconcileRetry = 100 * time.Millisecond // wait after a failure
+	reconcileIdle  = time.Hour              // wait when there is nothing to do
 )
 
-// member is what a task of a pool has besides.
+// member is the additional state of a task that belongs to a pool.
 type member struct {
-	news   chan struct{} // its place may have changed, or the task
-	term   *shim.Term    // nil: the task may run past its term
-	active atomic.Uint32 // the epoch of the slot that it has; 0: it stands by
-	past   atomic.Uint32 // the last epoch that it gives up, or has given up
+	changed chan struct{} // signals that its place or the task may have changed
+	term    *shim.Term    // nil: the task may run past its term
+	active  atomic.Uint32 // the epoch of the slot that it has; 0: it stands by
+	past    atomic.Uint32 // the last epoch that it gives up, or has given up
 
 	free chan struct{} // closed once it may end: nobody waits for its slot
 
-	unwanted   atomic.Bool  // Nomad is to stop its allocation
-	trialUntil atomic.Int64 // ns of CLOCK_BOOTTIME
-	drainUntil atomic.Int64 // the same; 0: it doesn't drain
-	drainMu    sync.Mutex   // keeps a move from ending the drain of a stop
-	stopping   atomic.Bool  // Nomad has asked for its stop
-	makesWay   atomic.Bool  // makeWay is at work
+	unwanted      atomic.Bool  // Nomad is to stop its allocation
+	trialUntil    atomic.Int64 // ns of CLOCK_BOOTTIME
+	drainUntil    atomic.Int64 // the same; 0: it doesn't drain
+	drainMu       sync.Mutex   // keeps a move from ending the drain of a stop
+	stopping      atomic.Bool  // Nomad has asked for its stop
+	preparingStop atomic.Bool  // prepareStop is running
 
-	slotless slotless
-	claims   uint32    // what follow saw last
-	since    time.Time // it claims that
+	slotless  slotless
+	claimed   uint32    // the epoch that reconcileSlot saw last
+	claimedAt time.Time // when it first saw that epoch
 }
 
 func newMember() *member {
-	return &member{news: make(chan struct{}, 1), free: make(chan struct{})}
+	return &member{changed: make(chan struct{}, 1), free: make(chan struct{})}
 }
 
-func (m *member) nudge() {
+func (m *member) wake() {
 	if m == nil {
 		return
 	}
 	select {
-	case m.news <- struct{}{}:
+	case m.changed <- struct{}{}:
 	default:
 	}
 }
 
-// enroll has heartbeats name the task as a member. Its lease is on disk.
+// enroll registers the task as a pool member, so that heartbeats include it. Its lease must
+// be on disk.
 func (t *task) enroll(p container.Proc) error {
 	rec := t.record()
 	if !rec.Member {
@@ -110,21 +111,23 @@ func (t *task) enroll(p container.Proc) error {
 	return nil
 }
 
-// report changes what heartbeats say of the task, and sends one if that is news.
+// report updates the member's state for heartbeats, and sends one at once if it has
+// changed.
 func (t *task) report(change func(*standby.Member)) {
-	if t.d.terms.say(t.lease(), change) {
+	if t.d.terms.update(t.lease(), change) {
 		t.d.sessions.Beat()
 	}
 }
 
 // extend lets the shim know how long the task may run.
 func (m *member) extend(until int64) {
-	// Where it can't be stored the task is frozen before its time.
+	// If this fails, the task is frozen early.
 	_ = m.term.Set(until)
 }
 
-// errLapsed is why a fenced task wasn't thawed: what is written before took longer than its
-// term, or hostd stood still meanwhile. Another may have the slot by now.
+// errLapsed means that a fenced task wasn't thawed because its term ended first: the writes
+// before the thaw took too long, or hostd was paused. Another member may have the slot by
+// now.
 var errLapsed = errors.New("the task's term has ended")
 
 func (m *member) lapsed() bool {
@@ -135,7 +138,8 @@ func (m *member) lapsed() bool {
 	return until != 0 && until <= machine.Boot()
 }
 
-// errNoMajority is why a fenced task didn't start. Another try may find one.
+// errNoMajority means that a fenced task didn't start for lack of a majority. A retry may
+// succeed.
 var errNoMajority = errors.New("pool.fence is \"strict\", and no majority of the settlement servers has acknowledged the task's slot")
 
 // awaitSlot returns once the command of a fenced task may run: a majority has acknowledged
@@ -159,12 +163,12 @@ func (t *task) awaitSlot(ctx context.Context) error {
 			return m.term.Set(st.MayRun)
 		}
 		if t.d.sessions.WithoutPools() { // which wasn't known when it was enrolled
-			return t.withdraw(m)
+			return t.unenroll(m)
 		}
 		t.d.sessions.Beat()
 		select {
-		case <-m.news:
-		case <-time.After(hurryEvery):
+		case <-m.changed:
+		case <-time.After(claimEvery):
 		case <-ctx.Done():
 			if why := givenUp(ctx); why != nil {
 				return why
@@ -174,8 +178,8 @@ func (t *task) awaitSlot(ctx context.Context) error {
 	}
 }
 
-// withdraw has a task run for itself.
-func (t *task) withdraw(m *member) error {
+// unenroll ends the task's pool membership, so that it runs as an ordinary task.
+func (t *task) unenroll(m *member) error {
 	if err := t.saveBy(func(r *record) { r.Member = false }, statefile.Put); err != nil {
 		return err
 	}
@@ -184,21 +188,22 @@ func (t *task) withdraw(m *member) error {
 	return m.term.Set(0)
 }
 
-// follow has the task do what its place in the pool says, until it has ended.
-func (t *task) follow(p container.Proc) {
+// reconcileLoop keeps a member's task in step with its place in the pool, until the task or
+// hostd ends.
+func (t *task) reconcileLoop(p container.Proc) {
 	m := t.member.Load()
 	if epoch := m.active.Load(); epoch != 0 {
-		t.tellSlot(epoch)
+		t.notifyActive(epoch)
 	}
 	ended, began := p.Ended(), machine.Boot()
 	for {
-		timer := time.NewTimer(min(t.tendStart(m, began), t.tendDrain(m), t.place(p, m), t.tendOvertime(p, m)))
+		timer := time.NewTimer(min(t.reconcileStart(m, began), t.reconcileDrain(m), t.reconcileSlot(p, m), t.reconcileOvertime(p, m)))
 		select {
-		case <-m.news:
+		case <-m.changed:
 		case <-timer.C:
 		case <-ended:
 			timer.Stop()
-			// Another can have its slot before what it used is settled.
+			// Another member can take the slot before this one's usage is settled.
 			t.report(func(m *standby.Member) { m.Ready, m.Ended = false, true })
 			return
 		case <-t.d.ctx.Done():
@@ -209,12 +214,12 @@ func (t *task) follow(p container.Proc) {
 	}
 }
 
-// place does what the task's place asks for now, and returns when to look again where
-// nothing is heard until then.
-func (t *task) place(p container.Proc, m *member) time.Duration {
+// reconcileSlot takes or gives up a slot, and freezes or thaws the task, as its place in
+// the pool requires. It returns when to call it again if nothing changes.
+func (t *task) reconcileSlot(p container.Proc, m *member) time.Duration {
 	st, now := t.d.terms.state(t.lease()), machine.Boot()
-	if st.Epoch != m.claims {
-		m.claims, m.since = st.Epoch, time.Now()
+	if st.Epoch != m.claimed {
+		m.claimed, m.claimedAt = st.Epoch, time.Now()
 	}
 	if st.Free {
 		m.setFree()
@@ -231,19 +236,19 @@ func (t *task) place(p container.Proc, m *member) time.Duration {
 			return 0
 		}
 	case st.Epoch == 0:
-		if !st.Ready || st.Leaving || st.Trial || st.Draining || t.stands() {
-			return placeIdle
+		if !st.Ready || st.Leaving || st.Trial || st.Draining || t.isFrozen() {
+			return reconcileIdle
 		}
-		if err = t.standStill(p); err == nil {
-			t.tell("Standing by")
+		if err = t.freezeStandby(p); err == nil {
+			t.notify("Standing by")
 		}
 	case st.Until > now:
 		err = t.takeSlot(p, m, &st)
-	case m.active.Load() != st.Epoch && time.Since(m.since) < hurryFor:
+	case m.active.Load() != st.Epoch && time.Since(m.claimedAt) < claimFor:
 		t.d.sessions.Beat()
-		return hurryEvery
+		return claimEvery
 	}
-	if err == nil && m.term != nil && m.active.Load() != 0 && !t.stands() {
+	if err == nil && m.term != nil && m.active.Load() != 0 && !t.isFrozen() {
 		if left > 0 {
 			return left
 		}
@@ -255,12 +260,12 @@ func (t *task) place(p container.Proc, m *member) time.Duration {
 		return 0
 	case err != nil:
 		if t.hasExited() {
-			return placeIdle
+			return reconcileIdle
 		}
 		t.log.Error("task can't follow its place in the pool, will try again", "lease", t.lease(), "error", err)
-		return placeSoon
+		return reconcileRetry
 	}
-	return placeIdle
+	return reconcileIdle
 }
 
 func (m *member) setFree() {

@@ -7,17 +7,17 @@ import (
 	"github.com/hashicorp/hcl/v2/gohcl"
 )
 
-// belongs says where a key of the configuration stands that was written somewhere
-// else, as "; it belongs in images { }"; "" where there is no such key.
-func belongs(key string) string {
-	if place := places()[key]; place != "" {
+// misplacedKeyHint returns a hint for a configuration key in the wrong block, such as "; it
+// belongs in images { }", or "" for an unknown key.
+func misplacedKeyHint(key string) string {
+	if place := keyLocations()[key]; place != "" {
 		return fmt.Sprintf("; it belongs %s", place)
 	}
 	return ""
 }
 
-// places are where the keys belong.
-var places = sync.OnceValue(func() map[string]string {
+// keyLocations maps each configuration key to the block where it belongs.
+var keyLocations = sync.OnceValue(func() map[string]string {
 	out := map[string]string{}
 	for _, in := range []struct {
 		place string

@@ -9,15 +9,15 @@ import (
 	"github.com/joulecloud/joule/driver/machine"
 )
 
-// noticesEvery is how often running tasks are looked at for what their customers
-// should know.
+// noticesEvery is how often hostd checks running tasks for problems to report to their
+// customers.
 const noticesEvery = 3 * time.Second
 
-// notices are what the customer of a running task should know of it.
+// notices are the messages for a running task's customer.
 type notices struct {
 	mu    sync.Mutex
 	texts []string
-	added chan struct{} // closed with the next one; nil: nobody waits
+	added chan struct{} // closed when a notice is added; nil: nobody waits
 }
 
 func (n *notices) all() []string {
@@ -26,7 +26,7 @@ func (n *notices) all() []string {
 	return slices.Clone(n.texts)
 }
 
-// after returns a channel that is closed once there are more than the first seen.
+// after returns a channel that is closed once the number of notices exceeds seen.
 func (n *notices) after(seen int) <-chan struct{} {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -41,8 +41,8 @@ func (n *notices) after(seen int) <-chan struct{} {
 	return n.added
 }
 
-// tell adds a notice.
-func (t *task) tell(text string) {
+// notify logs a notice and adds it to those for the task's customer.
+func (t *task) notify(text string) {
 	t.log.Info("notice", "text", text)
 	n := &t.notices
 	n.mu.Lock()
@@ -54,36 +54,38 @@ func (t *task) tell(text string) {
 	}
 }
 
-// watchNotices looks for what customers should know of their tasks, until hostd ends.
+// watchNotices checks running tasks for blocked connections, OOM kills and GPU faults,
+// until hostd ends.
 func (d *daemon) watchNotices() {
 	for machine.Sleep(d.ctx, noticesEvery) {
 		for _, t := range d.list() {
 			if st := t.status(); st.Pid != 0 && st.Exit == nil {
-				t.seekRefusal(st.Pid)
-				t.seekKills(t.process())
-				t.seekGPUFault()
+				t.checkBlockedNetwork(st.Pid)
+				t.checkOOMKills(t.process())
+				t.checkGPUFault()
 			}
 		}
 	}
 }
 
-// seekRefusal tells once that private networks are closed to a task that has tried them.
-func (t *task) seekRefusal(pid int) {
-	notice, err := t.refusals.Seek(t.d.ctx, pid, t.record().Request.NetworkPath)
+// checkBlockedNetwork notifies the customer, once, if the task has tried to reach a closed
+// private network.
+func (t *task) checkBlockedNetwork(pid int) {
+	notice, err := t.refusals.Check(t.d.ctx, pid, t.record().Request.NetworkPath)
 	if err != nil { // the task may have ended
 		t.log.Debug("what its group's fence refused can't be read", "error", err)
 	}
 	if notice != "" {
-		t.tell(notice)
+		t.notify(notice)
 	}
 }
 
-// seekKills tells once of processes that the kernel killed for want of memory: the
-// task's first one may go on, or end well, without what they should have done.
-func (t *task) seekKills(p container.Proc) {
+// checkOOMKills notifies the customer, once, if the kernel has OOM-killed a process of the
+// task. The main process may continue, or even succeed, without that process's work.
+func (t *task) checkOOMKills(p container.Proc) {
 	n := p.OOMKills()
 	if n == nil || *n == 0 || !t.killsTold.CompareAndSwap(false, true) {
 		return
 	}
-	t.tell("The kernel has killed a process of the task for want of memory: memory, or memory_max, in the task's resources gives it more")
+	t.notify("The kernel has killed a process of the task for want of memory: memory, or memory_max, in the task's resources gives it more")
 }

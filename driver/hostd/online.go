@@ -5,8 +5,9 @@ import (
 	"time"
 )
 
-// offlineAfter is a silence of all settlement servers after which the leader may have purged
-// the host's node in Nomad. It is below the least that an operator can set.
+// offlineAfter is how long all settlement servers must have been silent before hostd
+// assumes that the leader may have purged the host's node in Nomad. It is below the
+// shortest time that an operator can set.
 const offlineAfter = 3 * time.Second
 
 // online knows since when the settlement servers hear this host without a break.

@@ -13,26 +13,26 @@ import (
 // under an epoch of its own and which costs the host's prices (rule S4).
 
 const (
-	overtimeAfter = 10 * time.Second // in the whole of a lease
-	tendEvery     = 100 * time.Millisecond
+	overtimeAfter  = 10 * time.Second // in the whole of a lease
+	reconcileEvery = 100 * time.Millisecond
 )
 
-// slotless is how long a member has run without a slot. It is follow's alone.
+// slotless tracks how long a member has run without a slot. Only reconcileLoop uses it.
 type slotless struct {
 	since  time.Time     // zero: it holds a slot, or is frozen
 	before time.Duration // in earlier stretches
 }
 
-// tendOvertime bills a member's time without a slot, stops one that runs so for too long, and
-// returns when to look again.
-func (t *task) tendOvertime(p container.Proc, m *member) time.Duration {
+// reconcileOvertime bills a member's time without a slot, and stops the task if that lasts
+// too long. It returns when to call it again.
+func (t *task) reconcileOvertime(p container.Proc, m *member) time.Duration {
 	s := &m.slotless
-	if m.active.Load() != 0 || t.stands() {
+	if m.active.Load() != 0 || t.isFrozen() {
 		if !s.since.IsZero() {
 			s.since, s.before = time.Time{}, s.before+time.Since(s.since)
 			t.report(func(s *standby.Member) { s.Overtime = false })
 		}
-		return placeIdle
+		return reconcileIdle
 	}
 	if s.since.IsZero() {
 		s.since = time.Now()
@@ -42,7 +42,7 @@ func (t *task) tendOvertime(p container.Proc, m *member) time.Duration {
 		t.stopSoon(fmt.Sprintf("stopped: it has run for %v without a slot; a longer healthy_deadline in the job's update block gives it more time to get ready", limit))
 	}
 	if s.before+ran < t.d.around.overtimeAfter {
-		return tendEvery
+		return reconcileEvery
 	}
 	t.report(func(s *standby.Member) { s.Overtime = true })
 	if st := t.d.terms.state(t.lease()); st.Epoch == 0 && st.OvertimeEpoch > t.lastEpoch() {
@@ -50,18 +50,18 @@ func (t *task) tendOvertime(p container.Proc, m *member) time.Duration {
 			t.log.Error("overtime can't be billed, will try again", "lease", t.lease(), "error", err)
 		}
 	}
-	return tendEvery
+	return reconcileEvery
 }
 
-// beginOvertime bills the task as active from now on. The epoch is stored as given up first,
-// so that no hostd ever takes it for a slot's.
+// beginOvertime bills the task as active from now on. It first stores the epoch as given
+// up, so that no hostd mistakes it for a slot's epoch.
 func (t *task) beginOvertime(p container.Proc, epoch uint32) error {
 	if err := t.renounce(epoch); err != nil {
 		return err
 	}
-	if err := t.runUnder(p, epoch); err != nil {
+	if err := t.meterAsActive(p, epoch); err != nil {
 		return err
 	}
-	t.tell(fmt.Sprintf("It has run for %v without a slot: until it is frozen it costs the host's prices", t.d.around.overtimeAfter))
+	t.notify(fmt.Sprintf("It has run for %v without a slot: until it is frozen it costs the host's prices", t.d.around.overtimeAfter))
 	return nil
 }

@@ -20,9 +20,8 @@ const (
 	failsMax    = 3 // in a row, of a task that was ready
 )
 
-// watchReady asks a task of a pool whether it is ready, until it has ended. What it has
-// said by a file or in its log stays so; it is asked on over HTTP, but not while it stands
-// still.
+// watchReady probes a pool member's readiness until the task ends. Only an HTTP probe is
+// repeated after its first success. A frozen task isn't probed.
 func (t *task) watchReady(p container.Proc) {
 	rec := t.record()
 	k := rec.Request.Pool
@@ -30,11 +29,11 @@ func (t *task) watchReady(p container.Proc) {
 		return
 	}
 	probe := p.Probe(&rec.Request, rec.LogFrom)
-	w := readiness{t: t, pool: k, ready: rec.Ready, since: time.Now(), tellAfter: t.d.around.unreadyFrom}
+	w := readiness{t: t, pool: k, ready: rec.Ready, since: time.Now(), notifyAfter: t.d.around.unreadyFrom}
 	for pause := probeFirst; ; pause = min(2*pause, t.d.around.probeEvery) {
-		if t.stands() {
+		if t.isFrozen() {
 			w.fails, w.since = 0, time.Now()
-		} else if w.heard(answer(t.d.ctx, probe)); w.ready && k.ReadyHTTP == "" {
+		} else if w.observe(runProbe(t.d.ctx, probe)); w.ready && k.ReadyHTTP == "" {
 			return
 		}
 		if w.ready {
@@ -50,8 +49,9 @@ func (t *task) watchReady(p container.Proc) {
 	}
 }
 
-// answer asks once. A file system that hangs holds up nobody but the question.
-func answer(ctx context.Context, probe container.Probe) error {
+// runProbe runs a probe once, with a timeout. It uses a goroutine, so that a hung file
+// system blocks only the probe.
+func runProbe(ctx context.Context, probe container.Probe) error {
 	ctx, cancel := context.WithTimeout(ctx, probeMax)
 	defer cancel()
 	said := make(chan error, 1)
@@ -64,18 +64,20 @@ func answer(ctx context.Context, probe container.Probe) error {
 	}
 }
 
-// readiness is what a task has said so far.
+// readiness tracks the results of a task's probes.
 type readiness struct {
 	t     *task
 	pool  *hostapi.Pool
 	ready bool
 	fails int       // in a row
-	since time.Time // of those
+	since time.Time // the first of those failures
 
-	tellAfter time.Duration // so long a time the customer is told that it isn't ready
+	notifyAfter time.Duration // how long the task is unready before the next notice
 }
 
-func (w *readiness) heard(err error) {
+// observe handles a probe's result: it updates the readiness, notifies the customer, and
+// stops a task that was ready and has been unready for too long.
+func (w *readiness) observe(err error) {
 	if err == nil {
 		if !w.ready {
 			w.set(true)
@@ -89,18 +91,18 @@ func (w *readiness) heard(err error) {
 	limit, _ := w.pool.UnreadyLimit() // checked at the start
 	switch {
 	case !w.ready && limit > 0 && time.Since(w.since) >= limit && w.t.record().WasReady && !w.t.record().Stopping:
-		w.t.stopSoon(fmt.Sprintf("stopped, for Nomad to restart it (pool.restart_after): %s", w.unready(limit, err)))
+		w.t.stopSoon(fmt.Sprintf("stopped, for Nomad to restart it (pool.restart_after): %s", w.unreadyMessage(limit, err)))
 	case w.ready && w.fails >= failsMax:
 		w.set(false)
-		w.t.tell(fmt.Sprintf("pool.ready_http: %s doesn't answer 200 any more: %v: the task isn't ready", w.pool.ReadyHTTP, err))
-		w.tellAfter = w.t.d.around.unreadyFrom
-	case !w.ready && time.Since(w.since) >= w.tellAfter:
-		w.t.tell(w.unready(w.tellAfter, err))
-		w.tellAfter *= 4
+		w.t.notify(fmt.Sprintf("pool.ready_http: %s doesn't answer 200 any more: %v: the task isn't ready", w.pool.ReadyHTTP, err))
+		w.notifyAfter = w.t.d.around.unreadyFrom
+	case !w.ready && time.Since(w.since) >= w.notifyAfter:
+		w.t.notify(w.unreadyMessage(w.notifyAfter, err))
+		w.notifyAfter *= 4
 	}
 }
 
-// set says it to the servers, once it is on disk.
+// set stores the readiness on disk, then reports it to the servers.
 func (w *readiness) set(ready bool) {
 	t := w.t
 	first := !t.record().WasReady
@@ -112,11 +114,11 @@ func (w *readiness) set(ready bool) {
 	t.log.Info("task's readiness has changed", "ready", ready)
 	trial := first && t.beginTrial(t.member.Load())
 	t.report(func(m *standby.Member) { m.Ready, m.Starting, m.Trial = ready, false, m.Trial || trial })
-	t.member.Load().nudge()
+	t.member.Load().wake()
 }
 
-// unready says in plain words for how long a task hasn't been ready, and why.
-func (w *readiness) unready(d time.Duration, cause error) string {
+// unreadyMessage says in plain words for how long a task hasn't been ready, and why.
+func (w *readiness) unreadyMessage(d time.Duration, cause error) string {
 	switch k := w.pool; {
 	case k.ReadyHTTP != "":
 		return fmt.Sprintf("pool.ready_http: %s hasn't answered 200 for %v: %v", k.ReadyHTTP, d, cause)

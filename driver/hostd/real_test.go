@@ -74,7 +74,7 @@ func clockOf(config string) func() time.Time {
 // configuration names.
 func dieAt(config string) func(from, to stage) {
 	return func(from, to stage) {
-		if !slices.Contains(life[from].next, to) {
+		if !slices.Contains(lifecycle[from].next, to) {
 			fmt.Fprintf(os.Stderr, "a task went from %q to %q\n", from, to)
 			os.Exit(1)
 		}

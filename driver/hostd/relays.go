@@ -17,21 +17,21 @@ import (
 )
 
 const (
-	newsWait  = 10 * time.Second // for news, until the relay asks again
-	relayGone = time.Second      // without a question
+	relayPollWait = 10 * time.Second // how long a poll waits for an update
+	relayGone     = time.Second      // a relay that hasn't polled for this long counts as gone
 )
 
-// relays are the processes that carry users' connections to this host's tasks. They ask for
-// news; none is told anything else.
+// relays tracks the processes that carry users' connections to this host's tasks. They
+// long-poll for updates; hostd never calls them.
 type relays struct {
 	began time.Time
 
 	mu       sync.Mutex
-	number   uint64 // of the news; no other hostd since the machine's start used the same
+	number   uint64 // of the current update; unique among all hostds since boot
 	tasks    map[wire.LeaseID]hostapi.ServedTask
 	gateways map[string][]hostapi.Gateway // by the server that has named them to this hostd
-	known    map[relayID]*relaySeen
-	changed  chan struct{} // closed and replaced when there may be news for somebody
+	known    map[relayID]*knownRelay
+	changed  chan struct{} // closed and replaced to wake waiting polls
 }
 
 // relayID is a relay's pid and start.
@@ -40,19 +40,19 @@ type relayID struct {
 	began int64
 }
 
-type relaySeen struct {
-	word  hostapi.RelayWord // its last
-	asks  int               // questions that wait
-	since time.Time         // of its last question's end
+type knownRelay struct {
+	status   hostapi.RelayStatus // last reported
+	polls    int                 // waiting now
+	lastPoll time.Time           // when its last poll ended
 }
 
 func newRelays() *relays {
 	return &relays{began: time.Now(), number: uint64(machine.Boot()), tasks: map[wire.LeaseID]hostapi.ServedTask{},
-		gateways: map[string][]hostapi.Gateway{}, known: map[relayID]*relaySeen{}, changed: make(chan struct{})}
+		gateways: map[string][]hostapi.Gateway{}, known: map[relayID]*knownRelay{}, changed: make(chan struct{})}
 }
 
-// stir has every question looked at again. The caller holds mu.
-func (r *relays) stir() {
+// wakePolls makes all waiting polls check for an update. The caller holds mu.
+func (r *relays) wakePolls() {
 	close(r.changed)
 	r.changed = make(chan struct{})
 }
@@ -64,11 +64,11 @@ func (d *daemon) Gateways(server string, gateways []hostapi.Gateway) {
 	defer r.mu.Unlock()
 	r.gateways[server] = gateways
 	r.number++
-	r.stir()
+	r.wakePolls()
 }
 
-// showService has relays know at once whether users may reach the task.
-func (t *task) showService() {
+// publishService tells the relays at once whether users may reach the task.
+func (t *task) publishService() {
 	if t.service == nil {
 		return
 	}
@@ -80,20 +80,20 @@ func (t *task) showService() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	before, had := r.tasks[lease]
-	// Looked up with mu held: whoever comes last has what is true by now.
+	// Read with mu held, so that the last caller stores the latest state.
 	if t.hasExited() {
 		delete(r.tasks, lease)
 	} else {
-		r.tasks[lease] = t.served(lease)
+		r.tasks[lease] = t.servedTask(lease)
 	}
 	if now, has := r.tasks[lease]; now != before || has != had {
 		r.number++
-		r.stir()
+		r.wakePolls()
 	}
 }
 
-// served is what relays are to know of a task.
-func (t *task) served(lease wire.LeaseID) hostapi.ServedTask {
+// servedTask describes the task for relays.
+func (t *task) servedTask(lease wire.LeaseID) hostapi.ServedTask {
 	s := hostapi.ServedTask{Lease: uint64(lease), Runs: stage(t.stage.Load()) == running, Port: t.service.Port, Dir: t.dir, Strict: t.strict}
 	if m := t.member.Load(); m != nil {
 		s.Past, s.Draining = m.past.Load(), m.drainUntil.Load() != 0
@@ -104,26 +104,27 @@ func (t *task) served(lease wire.LeaseID) hostapi.ServedTask {
 	return s
 }
 
-// askRelay answers a relay once there is something that it hasn't heard, or after a while.
-func (d *daemon) askRelay(ctx context.Context, word *hostapi.RelayWord) (*hostapi.RelayNews, error) {
+// handleRelayPoll records a relay's status, and answers once there is an update for it or
+// the poll times out.
+func (d *daemon) handleRelayPoll(ctx context.Context, word *hostapi.RelayStatus) (*hostapi.RelayUpdate, error) {
 	r, id := d.relays, relayID{word.Pid, word.Began}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	me := r.known[id]
 	if me == nil {
-		me = &relaySeen{}
+		me = &knownRelay{}
 		r.known[id] = me
 	}
-	me.word = *word
-	me.asks++
-	r.stir() // another may have to leave, now that this one is there
-	defer func() { me.asks, me.since = me.asks-1, time.Now() }()
-	wait := time.NewTimer(newsWait)
+	me.status = *word
+	me.polls++
+	r.wakePolls() // this relay may replace an older one
+	defer func() { me.polls, me.lastPoll = me.polls-1, time.Now() }()
+	wait := time.NewTimer(relayPollWait)
 	defer wait.Stop()
 	for {
 		leave := r.replaced(me)
-		if word.Heard != r.number || leave && !word.Leaving {
-			return r.news(d.servers(), leave), nil
+		if word.Applied != r.number || leave && !word.Leaving {
+			return r.currentUpdate(d.servers(), leave), nil
 		}
 		changed := r.changed
 		r.mu.Unlock()
@@ -137,7 +138,7 @@ func (d *daemon) askRelay(ctx context.Context, word *hostapi.RelayWord) (*hostap
 		}
 		r.mu.Lock()
 		if over {
-			return r.news(d.servers(), leave), nil
+			return r.currentUpdate(d.servers(), leave), nil
 		}
 	}
 }
@@ -150,50 +151,52 @@ func (d *daemon) servers() []string {
 	return out
 }
 
-// news are all there are. The caller holds mu.
-func (r *relays) news(servers []string, leave bool) *hostapi.RelayNews {
-	n := &hostapi.RelayNews{Number: r.number, Tasks: slices.Collect(maps.Values(r.tasks)), Leave: leave}
+// currentUpdate returns the complete state for a relay. The caller holds mu.
+func (r *relays) currentUpdate(servers []string, leave bool) *hostapi.RelayUpdate {
+	n := &hostapi.RelayUpdate{Number: r.number, Tasks: slices.Collect(maps.Values(r.tasks)), Leave: leave}
 	for _, s := range servers {
 		g, heard := r.gateways[s]
-		n.Servers = append(n.Servers, hostapi.ServerGateways{Server: s, Heard: heard, Gateways: g})
+		n.Servers = append(n.Servers, hostapi.ServerGateways{Server: s, Reported: heard, Gateways: g})
 	}
 	return n
 }
 
-// there says whether the relay lives, as far as is known.
-func (r *relaySeen) there() bool { return r.asks > 0 || time.Since(r.since) < relayGone }
+// alive reports whether the relay is polling or has polled recently.
+func (r *knownRelay) alive() bool { return r.polls > 0 || time.Since(r.lastPoll) < relayGone }
 
-// replaced says that a younger relay serves wherever this one does. The caller holds mu.
-func (r *relays) replaced(old *relaySeen) bool {
+// replaced reports whether a newer relay is up to date and connected to all of old's
+// gateways. The caller holds mu.
+func (r *relays) replaced(old *knownRelay) bool {
 	for _, next := range r.known {
-		if next.word.Began > old.word.Began && next.there() && !next.word.Leaving && next.word.Heard == r.number && next.reaches(old) {
+		if next.status.Began > old.status.Began && next.alive() && !next.status.Leaving && next.status.Applied == r.number && next.coversGateways(old) {
 			return true
 		}
 	}
 	return false
 }
 
-// reaches says whether the relay is connected to all gateways that another one is.
-func (r *relaySeen) reaches(other *relaySeen) bool {
+// coversGateways reports whether r is connected to every gateway that other is connected
+// to.
+func (r *knownRelay) coversGateways(other *knownRelay) bool {
 	connected := map[string]bool{}
-	for _, g := range r.word.Gateways {
+	for _, g := range r.status.Gateways {
 		connected[string(g.PublicKey)] = g.Connections > 0
 	}
-	return !slices.ContainsFunc(other.word.Gateways, func(g hostapi.GatewayState) bool { return g.Connections > 0 && !connected[string(g.PublicKey)] })
+	return !slices.ContainsFunc(other.status.Gateways, func(g hostapi.GatewayState) bool { return g.Connections > 0 && !connected[string(g.PublicKey)] })
 }
 
-// words are what the relays that are there said last, the youngest first. The caller holds
-// mu.
-func (r *relays) words() []hostapi.RelayWord {
-	var out []hostapi.RelayWord
+// liveStatuses returns the last status of each live relay, newest first, and forgets dead
+// relays. The caller holds mu.
+func (r *relays) liveStatuses() []hostapi.RelayStatus {
+	var out []hostapi.RelayStatus
 	for id, k := range r.known {
-		if !k.there() {
+		if !k.alive() {
 			delete(r.known, id)
 			continue
 		}
-		out = append(out, k.word)
+		out = append(out, k.status)
 	}
-	slices.SortFunc(out, func(a, b hostapi.RelayWord) int { return cmp.Compare(b.Began, a.Began) })
+	slices.SortFunc(out, func(a, b hostapi.RelayStatus) int { return cmp.Compare(b.Began, a.Began) })
 	return out
 }
 
@@ -204,18 +207,20 @@ func (r *relays) idle(lease wire.LeaseID) bool {
 	if time.Since(r.began) < relayGone {
 		return false // the relays of the last hostd may not have found this one yet
 	}
-	return !slices.ContainsFunc(r.words(), func(w hostapi.RelayWord) bool { return w.Heard != r.number || slices.Contains(w.Busy, uint64(lease)) })
+	return !slices.ContainsFunc(r.liveStatuses(), func(w hostapi.RelayStatus) bool {
+		return w.Applied != r.number || slices.Contains(w.Busy, uint64(lease))
+	})
 }
 
-// usersFault says in plain words why no user reaches this host's services; "": they may, or
-// there are none.
+// usersFault explains why users can't reach this host's services. It returns "" if they
+// can, or if there are no services.
 func (r *relays) usersFault() string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if len(r.tasks) == 0 {
 		return ""
 	}
-	words := r.words()
+	words := r.liveStatuses()
 	if len(words) == 0 {
 		return "no relay runs"
 	}
@@ -234,15 +239,16 @@ func (r *relays) usersFault() string {
 	return fmt.Sprintf("none of %d gateways can be reached: %s", len(faults), strings.Join(faults, "; "))
 }
 
-// list are the relays, for who asks how the host fares.
-func (r *relays) list() []hostapi.RelayWord {
+// list returns the status of each live relay, newest first.
+func (r *relays) list() []hostapi.RelayStatus {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.words()
+	return r.liveStatuses()
 }
 
-// users is what went between the task and its users; nil: it has no service.
-func (t *task) users() *hostapi.UserTraffic {
+// userTraffic returns the bytes exchanged between the task and its users; nil if it has no
+// service.
+func (t *task) userTraffic() *hostapi.UserTraffic {
 	if t.service == nil {
 		return nil
 	}

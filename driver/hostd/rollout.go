@@ -13,14 +13,15 @@ import (
 // a member's start only once hostd says that it isn't pending any more (rule D1).
 
 const (
-	// uncollectedFor is how long nobody may ask about a task whose start Nomad hasn't heard of.
+	// uncollectedFor is how long a task whose start Nomad doesn't know of may go without a
+	// status request before hostd stops it.
 	uncollectedFor = time.Minute
-	// exitShows is the least min_healthy_time within which Nomad surely notices a task's end.
-	exitShows = time.Second
+	// exitDetectionTime is the least min_healthy_time within which Nomad surely notices a task's end.
+	exitDetectionTime = time.Second
 )
 
-// rollout is what the job says about starting and stopping the task. Servers of earlier
-// versions say nothing: then Nomad's defaults hold.
+// rollout returns the job's settings for starting and stopping the task. Older servers send
+// none; then Nomad's defaults apply.
 func (t *task) rollout() session.Rollout {
 	if g := t.record().Grant; g != nil && g.Rollout != nil {
 		return *g.Rollout
@@ -28,7 +29,8 @@ func (t *task) rollout() session.Rollout {
 	return session.Rollout{Start: 5 * time.Minute, KillTimeout: 5 * time.Second, Overtime: 24 * time.Hour}
 }
 
-// pending says whether Nomad must not hear of the task's start. The caller holds mu.
+// pending reports whether the task's start must still be withheld from Nomad. The caller
+// holds mu.
 func (t *task) pending() bool {
 	m := t.member.Load()
 	if m == nil || t.rec.WasReady || m.unwanted.Load() {
@@ -36,11 +38,11 @@ func (t *task) pending() bool {
 	}
 	// A task that has ended is reported as started where that is safe: only then does Nomad show its logs.
 	r := t.rec.Grant.Rollout
-	return r != nil && r.AwaitReady && (t.exit == nil || r.MinHealthy < exitShows)
+	return r != nil && r.AwaitReady && (t.exit == nil || r.MinHealthy < exitDetectionTime)
 }
 
-// collect notes that Nomad waits for the task's end, and so knows of its start.
-func (t *task) collect() {
+// markCollected records that Nomad waits for the task's exit, and so knows of its start.
+func (t *task) markCollected() {
 	if !t.rollout().AwaitReady || t.record().Collected {
 		return
 	}
@@ -63,9 +65,10 @@ func (t *task) beginTrial(m *member) bool {
 	return true
 }
 
-// tendStart ends a member's start and its trial when their time is over, and returns when to
-// look again. began is when follow did.
-func (t *task) tendStart(m *member, began int64) time.Duration {
+// reconcileStart ends a member's starting and trial periods when they expire, and stops a
+// task whose start Nomad never collected. It returns when to call it again. began is when
+// reconcileLoop started.
+func (t *task) reconcileStart(m *member, began int64) time.Duration {
 	st, r, now := t.d.terms.state(t.lease()), t.rollout(), machine.Boot()
 	m.unwanted.Store(st.Unwanted)
 	uncollected := r.AwaitReady && !t.record().Collected
@@ -73,11 +76,11 @@ func (t *task) tendStart(m *member, began int64) time.Duration {
 		t.stopSoon("stopped: Nomad's client went away before it had heard of the task's start")
 	}
 	if !st.Starting && !st.Trial && !uncollected {
-		return placeIdle
+		return reconcileIdle
 	}
 	t.report(func(s *standby.Member) {
 		s.Starting = s.Starting && now < began+int64(r.Start)
 		s.Trial = s.Trial && now < m.trialUntil.Load()
 	})
-	return tendEvery
+	return reconcileEvery
 }

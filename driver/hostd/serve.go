@@ -134,7 +134,7 @@ func (d *daemon) handler() http.Handler {
 		if err != nil {
 			return nil, err
 		}
-		t.collect()
+		t.markCollected()
 		if told := r.URL.Query().Get("told"); told != "" {
 			n, err := strconv.Atoi(told)
 			if err != nil {
@@ -188,11 +188,11 @@ func (d *daemon) handler() http.Handler {
 		return struct{}{}, d.destroy(r.Context(), r.PathValue("id"), force)
 	})
 	handle("POST /v1/relay", func(r *http.Request) (any, error) {
-		word, err := decode[hostapi.RelayWord](r)
+		word, err := decode[hostapi.RelayStatus](r)
 		if err != nil {
 			return nil, err
 		}
-		return d.askRelay(r.Context(), word)
+		return d.handleRelayPoll(r.Context(), word)
 	})
 	handle("GET /v1/host", func(r *http.Request) (any, error) { return d.info(r.Context()), nil })
 	return mux

@@ -11,11 +11,11 @@ import (
 	"github.com/joulecloud/joule/driver/standby"
 )
 
-// takeSlot has the task run under the epoch that it claims, which a majority has
-// acknowledged. One that does is left alone.
+// takeSlot runs the task under its claimed epoch, which a majority has acknowledged, and
+// thaws it if necessary. It does nothing if the task already runs under that epoch.
 func (t *task) takeSlot(p container.Proc, m *member, st *standby.State) error {
 	before := m.active.Load()
-	if before == st.Epoch && !t.stands() {
+	if before == st.Epoch && !t.isFrozen() {
 		return nil
 	}
 	if m.term != nil {
@@ -23,27 +23,29 @@ func (t *task) takeSlot(p container.Proc, m *member, st *standby.State) error {
 			return err
 		}
 	}
-	if err := container.TellSlot(t.dir, st.Epoch); err != nil { // before it runs under it
+	if err := container.WriteSlotFile(t.dir, st.Epoch); err != nil { // before the task runs under the epoch
 		return err
 	}
 	again := t.lastEpoch() == st.Epoch // its term had lapsed
-	if t.stands() {
+	if t.isFrozen() {
 		if err := t.thaw(st.Epoch); err != nil {
 			return err
 		}
-		t.promoted(p)
-	} else if err := t.runUnder(p, st.Epoch); err != nil {
+		t.signalPromotion(p)
+	} else if err := t.meterAsActive(p, st.Epoch); err != nil {
 		return err
 	}
 	if again {
-		t.tell("Its term goes on: it runs again")
+		t.notify("Its term goes on: it runs again")
 	} else {
-		t.tellSlot(st.Epoch)
+		t.notifyActive(st.Epoch)
 	}
 	return nil
 }
 
-func (t *task) tellSlot(epoch uint32) { t.tell(fmt.Sprintf("Active: took slot under epoch %d", epoch)) }
+func (t *task) notifyActive(epoch uint32) {
+	t.notify(fmt.Sprintf("Active: took slot under epoch %d", epoch))
+}
 
 func (t *task) lastEpoch() uint32 {
 	t.meterMu.Lock()
@@ -51,8 +53,8 @@ func (t *task) lastEpoch() uint32 {
 	return t.meter.Epoch
 }
 
-// promoted sends the signal that a task wants once it was thawed.
-func (t *task) promoted(p container.Proc) {
+// signalPromotion sends the job's on_promote signal, if any, to a task that was thawed.
+func (t *task) signalPromotion(p container.Proc) {
 	name := t.record().Request.Pool.OnPromote
 	if name == "" {
 		return
@@ -66,9 +68,10 @@ func (t *task) promoted(p container.Proc) {
 	}
 }
 
-// runUnder has a task that runs be billed as active under an epoch from now on: it wasn't
-// ready when it got a slot, or has it under another epoch.
-func (t *task) runUnder(p container.Proc, epoch uint32) error {
+// meterAsActive bills a running task as active under epoch from now on. It is for tasks
+// that need no thaw, such as one that got a slot before it was ready, or whose epoch
+// changes.
+func (t *task) meterAsActive(p container.Proc, epoch uint32) error {
 	t.meterMu.Lock()
 	defer t.meterMu.Unlock()
 	r := t.readingAt(p, machine.Mono())
@@ -89,8 +92,8 @@ func (t *task) runUnder(p container.Proc, epoch uint32) error {
 	return t.turned(t.meter.Thaw(r, epoch))
 }
 
-// endEpoch has what the task used under its epoch in the spool: the records of the next
-// one don't include it. The caller holds meterMu.
+// endEpoch spools the usage of the current epoch, since the next epoch's records don't
+// include it. The caller holds meterMu.
 func (t *task) endEpoch() error {
 	if t.meter.State != meter.Active && !t.behind {
 		return nil
@@ -103,24 +106,26 @@ func (t *task) endEpoch() error {
 	return err
 }
 
-// leaveSlot has the task give an epoch up for good. It stands still from then on, unless
-// it is to be stopped anyhow, has requests to finish, or isn't ready: it could never become so.
+// leaveSlot gives up the task's epoch for good and freezes the task. The task keeps running
+// if it is about to be stopped, has requests to finish, or isn't ready: frozen, it could
+// never become ready.
 func (t *task) leaveSlot(p container.Proc, m *member, st *standby.State) error {
-	// A fenced one that was ready may touch what is its successor's now. It begins anew.
+	// A fenced task that is no longer ready could touch its successor's data, so it is
+	// restarted.
 	ends := m.term != nil && !st.Ready && t.record().WasReady
 	drains := t.service != nil && m.term == nil && m.active.Load() != 0 && st.Ready && st.Asked == st.Quit
 	if drains && !st.Draining {
-		t.beginDrain(m, t.moveLimit(st))
+		t.beginDrain(m, t.moveDrainLimit(st))
 	}
 	m.past.Store(max(m.past.Load(), st.Quit))
-	t.showService()                     // no user comes to a task that is about to stand still
-	err := container.TellSlot(t.dir, 0) // before another may have it
+	t.publishService()                       // keep users from a task that is about to be frozen
+	err := container.WriteSlotFile(t.dir, 0) // before another member can get the slot
 	switch {
 	case err != nil:
 	case m.active.Load() == 0:
 		err = t.renounce(st.Quit)
 	case st.Leaving && m.term == nil, drains, !st.Ready && !ends:
-		err = t.standByRunning(p, st.Quit)
+		err = t.meterAsStandby(p, st.Quit)
 	default:
 		err = t.freezeFor(t.d.ctx, st.Quit)
 	}
@@ -132,8 +137,8 @@ func (t *task) leaveSlot(p container.Proc, m *member, st *standby.State) error {
 			return err
 		}
 	}
-	t.gaveUp(st.Quit)
-	t.tell("Gave its slot up: it stands by")
+	t.reportGivenUp(st.Quit)
+	t.notify("Gave its slot up: it stands by")
 	if ends {
 		t.d.wg.Go(func() { t.stopFor("it wasn't ready any more, and another task has its slot", 0) })
 	}
@@ -145,19 +150,19 @@ func (t *task) renounce(epoch uint32) error {
 	if err := t.save(func(r *record) { r.GivenUp = max(r.GivenUp, epoch) }); err != nil {
 		return err
 	}
-	t.gaveUp(epoch)
+	t.reportGivenUp(epoch)
 	return nil
 }
 
-// gaveUp says so. It is on disk.
-func (t *task) gaveUp(epoch uint32) {
+// reportGivenUp tells the servers that an epoch is given up. That must be on disk already.
+func (t *task) reportGivenUp(epoch uint32) {
 	t.d.terms.gaveUp(t.lease(), epoch)
 	t.d.sessions.Beat()
 }
 
-// standByRunning has a task be billed as standing by, though it runs: it is about to end, to
-// finish its requests, or to become ready.
-func (t *task) standByRunning(p container.Proc, givenUp uint32) error {
+// meterAsStandby bills the task as a standby without freezing it, so that it can exit,
+// finish its requests or become ready.
+func (t *task) meterAsStandby(p container.Proc, givenUp uint32) error {
 	t.meterMu.Lock()
 	defer t.meterMu.Unlock()
 	if err := t.intend(&turn{To: meter.Standby, GivenUp: givenUp, MonoNs: machine.Mono(), MeterOnly: true}); err != nil {
@@ -166,9 +171,9 @@ func (t *task) standByRunning(p container.Proc, givenUp uint32) error {
 	return t.turned(t.meter.Freeze(t.readingAt(p, machine.Mono())))
 }
 
-// standStill freezes a standby that is ready. Unless it was in overtime, its bill doesn't change.
-func (t *task) standStill(p container.Proc) error {
-	if err := t.freeze(t.d.ctx); err != nil || t.stands() {
+// freezeStandby freezes a standby that is ready. Unless it was in overtime, its bill doesn't change.
+func (t *task) freezeStandby(p container.Proc) error {
+	if err := t.freeze(t.d.ctx); err != nil || t.isFrozen() {
 		return err
 	}
 	t.meterMu.Lock()
@@ -179,6 +184,6 @@ func (t *task) standStill(p container.Proc) error {
 	if _, err := t.halt(t.d.ctx, p); err != nil {
 		return err
 	}
-	t.showTurn(true)
+	t.setFrozenStage(true)
 	return nil
 }

@@ -206,17 +206,17 @@ func (t *task) hold(ctx context.Context, p container.Proc) {
 		t.log.Error("meter can't be started", "error", err)
 	}
 	if stage(t.stage.Load()) == leased {
-		t.reach(running)
+		t.setStage(running)
 	}
 	if t.member.Load() != nil {
-		t.d.wg.Go(func() { t.follow(p) })
+		t.d.wg.Go(func() { t.reconcileLoop(p) })
 		t.d.wg.Go(func() { t.watchReady(p) })
 	}
 	t.mu.Lock()
 	t.started = started
 	t.mu.Unlock()
 	req := t.record().Request
-	t.running.Store(&container.Running{Proc: p, Request: &req, Log: t.log, Tell: t.tell, Stop: func(reason string) {
+	t.running.Store(&container.Running{Proc: p, Request: &req, Log: t.log, Notify: t.notify, Stop: func(reason string) {
 		t.d.wg.Go(func() { t.stopFor(reason, stopGrace) })
 	}})
 	close(t.ready)
@@ -248,7 +248,7 @@ func (t *task) notStarted(cause error) {
 	if err := t.save(func(r *record) { r.Outcome = &end }); err != nil {
 		t.log.Error("end of the task can't be stored", "error", err)
 	}
-	t.reach(failed)
+	t.setStage(failed)
 	if t.expected {
 		t.outlast()
 	}
@@ -285,7 +285,7 @@ func (t *task) end(o outcome) {
 	t.exit, t.endedAt = &o.Exit, o.At
 	t.mu.Unlock()
 	close(t.exited)
-	t.showService()
+	t.publishService()
 }
 
 // replace kills older invocations of the same task: Nomad runs one at a time,

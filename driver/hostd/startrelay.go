@@ -14,48 +14,48 @@ import (
 )
 
 const (
-	relayEvery   = 250 * time.Millisecond // between looks whether there is a relay
-	relaySoon    = 500 * time.Millisecond // until one that an earlier hostd started has spoken
-	relayPatient = 2 * time.Second        // with one that was just started
-	relayPauses  = 30 * time.Second       // at most, between starts of one that ends at once
-	relayLog     = "relay.log"
+	relayEvery         = 250 * time.Millisecond // between checks for a running relay
+	relayReconnectWait = 500 * time.Millisecond // for an earlier hostd's relay to poll
+	relayStartWait     = 2 * time.Second        // for a newly started relay to poll
+	relayBackoffMax    = 30 * time.Second       // between starts of a relay that exits at once
+	relayLog           = "relay.log"
 )
 
-// keepRelay has a relay of this release run while there is a task for users, so that an
-// upgrade of hostd is one of the relay, too. Where systemd runs hostd, that has a unit of its
-// own.
-func (d *daemon) keepRelay() {
+// superviseRelay keeps a relay of this release running while any task has a service, so
+// that upgrading hostd upgrades the relay too. It does nothing under systemd, where the
+// relay has its own unit.
+func (d *daemon) superviseRelay() {
 	if d.cfg.File == "" || inUnit(os.Getpid()) {
 		return
 	}
-	last, pause := time.Now(), relaySoon
+	last, pause := time.Now(), relayReconnectWait
 	for machine.Sleep(d.ctx, relayEvery) {
-		if d.relays.served() {
-			last, pause = time.Now(), relaySoon
+		if d.relays.hasCurrent() {
+			last, pause = time.Now(), relayReconnectWait
 			continue
 		}
 		if time.Since(last) < pause || !d.relays.needed() {
 			continue
 		}
-		last, pause = time.Now(), min(max(2*pause, relayPatient), relayPauses)
+		last, pause = time.Now(), min(max(2*pause, relayStartWait), relayBackoffMax)
 		if err := d.startRelay(); err != nil {
 			d.log.Error("users don't reach this host's tasks: their relay can't be started", "error", err)
 		}
 	}
 }
 
-// needed says whether there is a task for users.
+// needed reports whether any task has a service.
 func (r *relays) needed() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return len(r.tasks) > 0
 }
 
-// served says whether a relay of this release is there to stay.
-func (r *relays) served() bool {
+// hasCurrent reports whether a relay of this release is alive and not leaving.
+func (r *relays) hasCurrent() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for _, w := range r.words() {
+	for _, w := range r.liveStatuses() {
 		if w.Version == release.Version() && !w.Leaving {
 			return true
 		}

@@ -46,7 +46,7 @@ func (t *task) stop(sig unix.Signal, timeout time.Duration) {
 		return
 	}
 	p := t.process()
-	if t.stands() {
+	if t.isFrozen() {
 		sig = unix.SIGKILL // it stands still, and may run only where it is told to
 	}
 	if sig != unix.SIGKILL {
@@ -129,11 +129,11 @@ func (d *daemon) stopTask(ctx context.Context, id string, req *hostapi.StopReque
 		sig = container.StopSignal(d.taskDir(id))
 	}
 	timeout := time.Duration(min(max(req.TimeoutMs, 0), stopMax.Milliseconds())) * time.Millisecond
-	if m := t.member.Load(); m == nil || m.makesWay.CompareAndSwap(false, true) { // else the first request goes on
+	if m := t.member.Load(); m == nil || m.preparingStop.CompareAndSwap(false, true) { // else the first request goes on
 		d.wg.Go(func() {
-			left := t.makeWay(timeout)
+			left := t.prepareStop(timeout)
 			if m != nil {
-				m.makesWay.Store(false)
+				m.preparingStop.Store(false)
 			}
 			if d.ctx.Err() == nil { // else the plugin asks the next hostd
 				t.stop(sig, left)

@@ -15,19 +15,19 @@ import (
 	"github.com/joulecloud/joule/driver/machine"
 )
 
-// takeOverWait bounds the wait for a hostd to leave its place.
+// takeOverWait bounds the wait for the other hostd to exit.
 const takeOverWait = 15 * time.Second
 
-// unitName is the package's, as it is in the names of its processes' cgroups.
+// unitName is hostd's systemd unit, as it appears in cgroup paths.
 const unitName = "joule-hostd.service"
 
-// takeOver has a hostd give way that the plugin started while nobody else's ran:
-// else whoever is to run it, systemd as a rule, could neither stop, restart nor
-// upgrade it. Its tasks run on. It returns the data directory's lock, or why it is
-// held by right.
+// takeOver locks the data directory. If a hostd that the plugin started holds the lock, it
+// terminates that hostd first; otherwise the supervisor, usually systemd, couldn't stop,
+// restart or upgrade hostd. Tasks keep running. It returns an error if the lock's holder is
+// entitled to it.
 func takeOver(ctx context.Context, cfg *Config, log *slog.Logger) (*os.File, error) {
 	held, err := lock(cfg.DataDir)
-	if !errors.Is(err, ErrAlreadyRunning) || standIn() {
+	if !errors.Is(err, ErrAlreadyRunning) || startedByPlugin() {
 		return held, err
 	}
 	askCtx, cancel := context.WithTimeout(ctx, takeOverWait)
@@ -46,10 +46,11 @@ func takeOver(ctx context.Context, cfg *Config, log *slog.Logger) (*os.File, err
 	return held, err
 }
 
-// standIn says that the plugin started this process, since no hostd answered.
-func standIn() bool { return os.Args[0] == hostapi.StandInName }
+// startedByPlugin reports whether the plugin started this process because no hostd
+// answered.
+func startedByPlugin() bool { return os.Args[0] == hostapi.StandInName }
 
-// inUnit says that systemd runs the process as the package's unit.
+// inUnit reports whether a process runs in hostd's systemd unit.
 func inUnit(pid int) bool {
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/cgroup", pid))
 	return err == nil && strings.Contains(string(b), "/"+unitName)

@@ -35,7 +35,7 @@ type task struct {
 	devices     []string                 // UUIDs of the GPUs it holds until it has exited
 	gpu         atomic.Pointer[gpuTrack] // nil: it has none, or isn't launched yet
 
-	stage atomic.Uint32 // see life
+	stage atomic.Uint32 // see lifecycle
 
 	// ready is closed when the start has come to an end: the task runs, or has
 	// exited, or start holds why there is no task.
@@ -71,12 +71,12 @@ type task struct {
 
 	running atomic.Pointer[container.Running] // nil before it runs
 	member  atomic.Pointer[member]            // nil: its lease is of no pool, or isn't open yet
-	asked   atomic.Int64                      // when its status was last asked for, see tendStart
+	asked   atomic.Int64                      // when its status was last asked for, see reconcileStart
 
 	notices   notices
 	refusals  container.Refusals // watchNotices' own
-	killsTold atomic.Bool        // see seekKills
-	gpuTold   atomic.Bool        // see seekGPUFault
+	killsTold atomic.Bool        // see checkOOMKills
+	gpuTold   atomic.Bool        // see checkGPUFault
 
 	allocGone int // looks in a row that didn't find its allocation, see watchAllocs
 
@@ -164,7 +164,7 @@ func (t *task) status() *hostapi.TaskStatus {
 		spec := t.proc.Spec()
 		st.Runtime, st.RuntimeRoot, st.Bundle = spec.Runtime, spec.RuntimeRoot, spec.Bundle
 	}
-	st.Standby, st.Users, st.Pending = t.stands(), t.users(), t.pending()
+	st.Standby, st.Users, st.Pending = t.isFrozen(), t.userTraffic(), t.pending()
 	if m := t.member.Load(); m != nil && t.exit == nil {
 		st.Pool = &hostapi.PoolStatus{Epoch: m.active.Load(), Ready: t.rec.Ready, Stopping: t.rec.Stopping}
 	}
@@ -280,7 +280,7 @@ func (t *task) firstEpoch() uint32 {
 
 // showSlot has others know whether the task is active. The caller holds meterMu.
 func (t *task) showSlot() {
-	defer t.showService()
+	defer t.publishService()
 	if m := t.member.Load(); m != nil {
 		epoch := uint32(0)
 		if t.meter.State == meter.Active && t.meter.Epoch > t.record().GivenUp { // else it is overtime

@@ -9,12 +9,13 @@ import (
 	"github.com/joulecloud/joule/settlement/wire"
 )
 
-// terms are those of this host's members of pools. It implements session.Members.
+// terms guards the terms of this host's pool members with a mutex, and wakes members on
+// changes. It implements session.Members.
 type terms struct {
-	mu      sync.Mutex
-	terms   *standby.Terms
-	members map[wire.LeaseID]*member
-	parting bool // hostd is about to end: its successor needs a while
+	mu           sync.Mutex
+	terms        *standby.Terms
+	members      map[wire.LeaseID]*member
+	shuttingDown bool // ask for long terms, since the next hostd needs a while
 }
 
 func newTerms() *terms {
@@ -26,12 +27,12 @@ func (t *terms) Beat(session, number uint64, at int64) ([]standby.Member, time.D
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	term := t.length()
-	return t.terms.Send(standby.Beat{Session: session, Number: number, At: at, Term: standby.Own(int64(term))}), term
+	return t.terms.Send(standby.Beat{Session: session, Number: number, At: at, Term: standby.LocalTerm(int64(term))}), term
 }
 
 // length is how long a term this host asks for, in whole ms. The caller holds mu.
 func (t *terms) length() time.Duration {
-	if t.parting {
+	if t.shuttingDown {
 		return standby.TermMax
 	}
 	return time.Duration(t.terms.Term()).Truncate(time.Millisecond)
@@ -41,24 +42,24 @@ func (t *terms) length() time.Duration {
 func (t *terms) Acknowledged(a standby.Ack) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.wake(t.terms.Take(a, machine.Boot()))
+	t.wake(t.terms.ApplyAck(a, machine.Boot()))
 	for _, p := range a.Places {
-		// A fenced task's term must be known to its shim as soon as it goes on; whether the
-		// shim was quicker is for the task to look at.
+		// The shim must learn of a renewed term at once. The task's loop checks whether the shim
+		// has frozen it already.
 		if m := t.members[p.Lease]; m != nil && m.term != nil {
 			if st := t.terms.State(p.Lease); st.Epoch != 0 && st.Quit == 0 && st.Until != 0 {
 				m.extend(st.MayRun)
 			}
-			m.nudge()
+			m.wake()
 		}
 	}
 }
 
-// Heed implements session.Members.
-func (t *terms) Heed(places []standby.Place) {
+// ApplyPlaces implements session.Members.
+func (t *terms) ApplyPlaces(places []standby.Place) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.wake(t.terms.Heed(places))
+	t.wake(t.terms.ApplyPlaces(places))
 }
 
 // Ended implements session.Members.
@@ -70,11 +71,11 @@ func (t *terms) Ended(session uint64) {
 
 func (t *terms) wake(changed []wire.LeaseID) {
 	for _, lease := range changed {
-		t.members[lease].nudge()
+		t.members[lease].wake()
 	}
 }
 
-// join takes a task in; until is the end of a term that an earlier hostd had for it.
+// join adds a member. until is the end of the term that an earlier hostd had for it.
 func (t *terms) join(m *member, said standby.Member, until int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -95,18 +96,18 @@ func (t *terms) state(lease wire.LeaseID) standby.State {
 	return t.terms.State(lease)
 }
 
-func (t *terms) say(lease wire.LeaseID, change func(*standby.Member)) (changed bool) {
+func (t *terms) update(lease wire.LeaseID, change func(*standby.Member)) (changed bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	m := t.terms.State(lease).Member
 	change(&m)
-	return t.terms.Say(m)
+	return t.terms.Update(m)
 }
 
-func (t *terms) letGo(lease wire.LeaseID) {
+func (t *terms) releaseSlot(lease wire.LeaseID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.terms.LetGo(lease)
+	t.terms.ReleaseSlot(lease)
 }
 
 func (t *terms) gaveUp(lease wire.LeaseID, epoch uint32) {
@@ -122,16 +123,16 @@ func (t *terms) termLength() time.Duration {
 	return t.length()
 }
 
-// partWait is how long hostd's end waits for the servers.
-const partWait = 200 * time.Millisecond
+// longTermsWait is how long hostd waits at shutdown for the servers to grant long terms.
+const longTermsWait = 200 * time.Millisecond
 
-// part asks for long terms, so that the time until the next hostd is no failover, and cuts no
-// drain short.
-func (d *daemon) part() {
+// requestLongTerms asks for the longest terms at shutdown, so that the gap until the next
+// hostd causes no failover and cuts no drain short.
+func (d *daemon) requestLongTerms() {
 	d.terms.mu.Lock()
-	d.terms.parting = true
+	d.terms.shuttingDown = true
 	d.terms.mu.Unlock()
-	until := machine.Boot() + standby.Own(standby.TermMax)
+	until := machine.Boot() + standby.LocalTerm(standby.TermMax)
 	granted := func() bool {
 		d.terms.mu.Lock()
 		defer d.terms.mu.Unlock()
@@ -146,7 +147,7 @@ func (d *daemon) part() {
 		return
 	}
 	d.sessions.Beat()
-	for end := time.Now().Add(partWait); !granted() && time.Now().Before(end); {
+	for end := time.Now().Add(longTermsWait); !granted() && time.Now().Before(end); {
 		<-time.After(time.Millisecond)
 	}
 }

@@ -96,7 +96,7 @@ func (td *todos) met(taskID string) {
 	}
 }
 
-// takeUp closes the leases that an earlier hostd expected for tasks that aren't
+// adopt closes the leases that an earlier hostd expected for tasks that aren't
 // there. outlast has the record of one that is there on disk.
 func (td *todos) takeUp(outlast func(taskID string) bool) {
 	for _, t := range td.expected {

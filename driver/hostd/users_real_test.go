@@ -142,7 +142,7 @@ func (r *usersRig) connected() {
 	r.await("the host to connect to the gateway", func() bool { return r.gateway.Connected(r.key) })
 }
 
-func (r *usersRig) relays() []hostapi.RelayWord {
+func (r *usersRig) relays() []hostapi.RelayStatus {
 	r.t.Helper()
 	info, err := r.client.Host(context.Background())
 	if err != nil {

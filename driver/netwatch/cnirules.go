@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// A rule is one of the host's firewall, as iptables-save prints it.
+// A rule is a rule of the host's firewall, as iptables-save prints it.
 type rule struct {
 	Table string `json:"table"`
 	Chain string `json:"chain"`
@@ -45,7 +45,7 @@ func cniChain(name string) bool { return strings.HasPrefix(name, "CNI-") || admi
 
 type chain struct{ table, name string }
 
-// ruleset is what a firewall has of CNI's chains and of rules that lead to them.
+// ruleset holds a firewall's CNI chains and the rules that jump to them.
 type ruleset struct {
 	rules  []rule
 	has    map[rule]bool
@@ -73,9 +73,9 @@ func parseRuleset(saved string) *ruleset {
 	return s
 }
 
-// of returns the rules that the group at addr needs: its own, and those that all groups
+// rulesFor returns the rules that the group at addr needs: its own, and those that all groups
 // share. nil: it has none of its own.
-func (s *ruleset) of(addr netip.Addr) (rules []rule) {
+func (s *ruleset) rulesFor(addr netip.Addr) (rules []rule) {
 	own := map[string]bool{}
 	for _, r := range s.rules {
 		if r.mentions(addr) {
@@ -103,8 +103,9 @@ func (s *ruleset) missing(rules []rule) []rule {
 	})
 }
 
-// script adds rules to the firewall by iptables-restore --noflush, where CNI would put them.
-// It makes chains by -N, which fails if CNI has just made them; a declaration would empty them.
+// script returns input for iptables-restore --noflush that adds rules where CNI would put
+// them. It creates chains with -N, which fails if CNI has just created them; a declaration
+// would empty them.
 func (s *ruleset) script(rules []rule) string {
 	var b strings.Builder
 	for _, table := range []string{"filter", "nat"} {

@@ -16,9 +16,9 @@ type family struct {
 
 var families = []family{{false, "iptables", "/proc/sys/net/ipv4/ip_forward"}, {true, "ip6tables", "/proc/sys/net/ipv6/conf/all/forwarding"}}
 
-// keepRules notes CNI's rules for new groups and puts back those that others have lost.
-// Nomad runs CNI only when an allocation begins, so nobody else would.
-func (w *Watcher) keepRules(ctx context.Context, f family, groups []*group) {
+// restoreRules records CNI's rules for new groups, and restores those that known groups
+// have lost. Nomad runs CNI only when an allocation begins, so nothing else would.
+func (w *Watcher) restoreRules(ctx context.Context, f family, groups []*group) {
 	if !slices.ContainsFunc(groups, func(g *group) bool { return len(g.addrsOf(f)) > 0 }) {
 		return
 	}
@@ -43,7 +43,7 @@ func (w *Watcher) keepRules(ctx context.Context, f family, groups []*group) {
 		if err != nil {
 			g.restoreErr = err
 		} else {
-			g.tell(restoredNotice)
+			g.notify(restoredNotice)
 		}
 	}
 }
@@ -58,7 +58,7 @@ func (w *Watcher) compare(now *ruleset, f family, groups []*group) (missing []ru
 		}
 		for _, addr := range g.addrsOf(f) {
 			if g.Rules[addr] == nil {
-				if g.Rules[addr] = now.of(addr); g.Rules[addr] != nil {
+				if g.Rules[addr] = now.rulesFor(addr); g.Rules[addr] != nil {
 					g.unsaved = true
 				}
 			}

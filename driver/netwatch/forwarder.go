@@ -47,7 +47,8 @@ func startForwarder(ctx context.Context, namespace string) (*forwarder, error) {
 	return f, nil
 }
 
-// listen takes any free ports and redirects port 53 to them, which leaves that to the tasks.
+// listen binds free ports and redirects port 53 to them, so that tasks can still bind port
+// 53.
 func (f *forwarder) listen(ctx context.Context) (err error) {
 	if f.udp, err = net.ListenPacket("udp4", forwarderAddr+":0"); err != nil {
 		return err

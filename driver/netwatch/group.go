@@ -12,7 +12,7 @@ import (
 // groupFile, in the directory of each of a group's tasks, has its groupState.
 const groupFile = "network.json"
 
-// groupState is what the next hostd can't find out by itself.
+// groupState is the saved state of a group, which the next hostd couldn't reconstruct.
 type groupState struct {
 	Rules   map[netip.Addr][]rule `json:"rules"`   // by each address of the group; nil: none found
 	Servers []netip.Addr          `json:"servers"` // of DNS, that the host has had while the group ran
@@ -44,12 +44,13 @@ func (g *group) addrsOf(f family) (addrs []netip.Addr) {
 	return addrs
 }
 
-// remade says that Nomad has made another namespace at the group's path, with these addresses.
-func (g *group) remade(addrs []netip.Addr) bool {
+// recreated reports whether addrs show that Nomad has created a new namespace at the
+// group's path.
+func (g *group) recreated(addrs []netip.Addr) bool {
 	return len(g.tasks) == 0 && slices.ContainsFunc(addrs, func(a netip.Addr) bool { _, had := g.Rules[a]; return !had })
 }
 
-// routes says whether CNI has set the host up to lead the group's packets to addr's family.
+// routes reports whether CNI has set up routing for the group in the address family of to.
 func (g *group) routes(to netip.Addr) bool {
 	return slices.ContainsFunc(g.addrsOf(family{v6: to.Is6()}), func(a netip.Addr) bool { return g.Rules[a] != nil })
 }

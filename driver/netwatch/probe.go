@@ -15,9 +15,10 @@ import (
 )
 
 const (
-	// A group that is cut off is told after tellRounds, and its tasks are stopped after stopRounds.
-	tellRounds = 3
-	stopRounds = 15
+	// The customer of a cut-off group is notified after notifyRounds, and its tasks are stopped
+	// after stopRounds.
+	notifyRounds = 3
+	stopRounds   = 15
 	// faultLasts is how long a fault is reported after its last task is gone. Nothing can be
 	// probed then, and the supplier should still find out why tasks were stopped.
 	faultLasts = 10 * time.Minute
@@ -25,7 +26,7 @@ const (
 	cutOff = "the host has cut off the task's network: "
 )
 
-// Fault says why groups reach nothing; "": no such thing is known.
+// Fault returns why groups are cut off, or "" if none is known to be.
 func (w *Watcher) Fault() string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -35,13 +36,16 @@ func (w *Watcher) Fault() string {
 	return w.fault
 }
 
-// stops says whether a task has been cut off for too long. One with DNS servers of its own is
-// spared on a host that never let its group reach the host's: that may be the supplier's choice.
-func (g *group) stops(t *task) bool { return g.cutRounds >= stopRounds && (t.DNS != nil || g.worked) }
+// mustStop reports whether a task has been cut off for too long. A task with its own DNS
+// servers is spared if its group has never reached the host's, since that may be the
+// supplier's choice.
+func (g *group) mustStop(t *task) bool {
+	return g.cutRounds >= stopRounds && (t.DNS != nil || g.worked)
+}
 
-// probe finds groups that are cut off, whatever the cause: the host's DNS servers answer the
-// host and not them. It asks from one group in each round, and from all while one has failed.
-// Only the goroutine of Run writes the fields that it reads without mu.
+// probe detects groups that are cut off, whatever the cause: the host's DNS servers answer
+// the host but not the group. It probes one group per round, or all while any is failing.
+// The fields that it reads without mu are written only by Run's goroutine.
 func (w *Watcher) probe(groups []*group, servers []netip.Addr) {
 	w.mu.Lock()
 	groups = slices.DeleteFunc(slices.Clone(groups), func(g *group) bool {
@@ -73,7 +77,7 @@ func (w *Watcher) probe(groups []*group, servers []netip.Addr) {
 		})
 	}
 	wg.Wait()
-	w.judge(groups, answered, why)
+	w.recordProbes(groups, answered, why)
 }
 
 // whyCut explains why none of asked has answered a group; "": the host isn't to blame.
@@ -89,7 +93,7 @@ func whyCut(g *group, asked, answerHost []netip.Addr) string {
 	return ""
 }
 
-func (w *Watcher) judge(groups []*group, answered []bool, why []string) {
+func (w *Watcher) recordProbes(groups []*group, answered []bool, why []string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if slices.Contains(answered, true) {
@@ -98,18 +102,18 @@ func (w *Watcher) judge(groups []*group, answered []bool, why []string) {
 	for i, g := range groups {
 		g.probed, g.worked = time.Now(), g.worked || answered[i]
 		if why[i] == "" {
-			if g.cutRounds >= tellRounds && answered[i] {
-				g.tell("The task's network works again")
+			if g.cutRounds >= notifyRounds && answered[i] {
+				g.notify("The task's network works again")
 			}
 			g.cutRounds = 0
 			continue
 		}
-		if g.cutRounds, g.cutBy = g.cutRounds+1, why[i]; g.cutRounds >= tellRounds {
+		if g.cutRounds, g.cutBy = g.cutRounds+1, why[i]; g.cutRounds >= notifyRounds {
 			w.fault, w.faultAt = g.cutBy, time.Now()
 		}
-		if g.cutRounds == tellRounds {
+		if g.cutRounds == notifyRounds {
 			w.cfg.Log().Error("a group's network is cut off", "network", g.path, "why", g.cutBy)
-			g.tell("The host has cut off the task's network: " + g.cutBy + ". If that lasts for half a minute, tasks that depend on it are stopped and cost no more")
+			g.notify("The host has cut off the task's network: " + g.cutBy + ". If that lasts for half a minute, tasks that depend on it are stopped and cost no more")
 		}
 	}
 }

@@ -44,7 +44,7 @@ func (w *Watcher) ResolvConf(ctx context.Context, id string) (string, error) {
 		return "", fmt.Errorf("write the task's DNS settings: %w", err)
 	}
 	if len(readHostDNS().groups.Servers) == 0 {
-		t.tell("The host names no DNS server, so the task can't look up names. dns_servers in its config gives it some")
+		t.notify("The host names no DNS server, so the task can't look up names. dns_servers in its config gives it some")
 	}
 	return path, nil
 }
@@ -68,7 +68,7 @@ func (w *Watcher) settings(ctx context.Context, t *task, host hostDNS) machine.D
 	if d.Servers = []string{forwarderAddr}; err != nil {
 		d.Servers = nil
 		if !t.noDNS {
-			t.tell(fmt.Sprintf("The host's DNS server is on its loopback, and the task can't reach it: %v. dns_servers in its config gives it others", err))
+			t.notify(fmt.Sprintf("The host's DNS server is on its loopback, and the task can't reach it: %v. dns_servers in its config gives it others", err))
 		}
 	}
 	t.noDNS = err != nil
@@ -100,7 +100,7 @@ func (w *Watcher) followDNS(ctx context.Context, host hostDNS) {
 			continue
 		}
 		if t.resolv != "" {
-			t.tell("The host's DNS settings have changed, and the task's /etc/resolv.conf with them")
+			t.notify("The host's DNS settings have changed, and the task's /etc/resolv.conf with them")
 		}
 		t.resolv = text
 	}

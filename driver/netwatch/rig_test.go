@@ -26,7 +26,7 @@ type rig struct {
 	t    *testing.T
 	said []string // to tasks, notices and reasons of stops
 
-	net *nettest.Neighbourhood // see wire
+	net *nettest.Network // see wire
 	cni string
 }
 
@@ -64,7 +64,7 @@ func (r *rig) rounds(n int, want string) {
 	r.said = nil
 	say := func(text string) { r.said = append(r.said, text) }
 	for range n {
-		r.round(r.t.Context(), true, func(string) *Control { return &Control{Tell: say, Stop: say} })
+		r.round(r.t.Context(), true, func(string) *Control { return &Control{Notify: say, Stop: say} })
 	}
 	if (len(r.said) == 0) != (want == "") || slices.ContainsFunc(r.said, func(s string) bool { return !strings.Contains(s, want) }) {
 		r.t.Errorf("tasks were told %q, want %q", r.said, want)
@@ -118,7 +118,7 @@ func (r *rig) start(name string, n byte) Task {
 		iptables -F NOMAD-ADMIN; iptables -A NOMAD-ADMIN -o nomad -d 172.26.64.0/20 -j ACCEPT`, r.cni, name, tid, 25000+int(n)))
 	r.net.Run(path, "ip link set lo up")
 	r.net.Serve(path, name, 80)
-	r.net.Hears(name, "198.51.100.2:80", "outside")
+	r.net.ExpectServer(name, "198.51.100.2:80", "outside")
 	t := Task{ID: name, Dir: r.t.TempDir(), Network: path, Addrs: []netip.Addr{netip.AddrFrom4([4]byte{172, 26, 64, n})}, DNS: &machine.DNS{}}
 	r.must(r.Join(t))
 	return t

@@ -25,37 +25,38 @@ const (
 	noticesMax = 32
 )
 
-// Config is what a watcher needs of the runner.
+// Config holds a watcher's callbacks to the runner.
 type Config struct {
 	Log func() *slog.Logger
 	// Refence brings the groups' fences up to date with the host's addresses and DNS servers.
 	Refence func()
 }
 
-// Task is one with a network.
+// Task describes a task whose network is watched.
 type Task struct {
 	ID, Dir   string
 	Network   string       // path of its group's namespace; "": it has the host's
 	Addrs     []netip.Addr // in that namespace
 	OwnKernel bool         // gVisor runs it
 	NetAdmin  bool         // it may change its group's routes and firewall, as a VPN does
-	// DNS is what its job sets beside the host's servers; nil: it doesn't get them from us.
+	// DNS holds the job's additions to the host's DNS settings; nil: the watcher doesn't manage
+	// the task's resolv.conf.
 	DNS *machine.DNS
 }
 
 // Control acts on a running task. Neither function may block.
-type Control struct{ Tell, Stop func(text string) }
+type Control struct{ Notify, Stop func(text string) }
 
 type task struct {
 	Task
-	resolv  string   // what its resolv.conf has
-	noDNS   bool     // it was told that it has no DNS
-	notices []string // not told yet
-	told    int
+	resolv      string   // what its resolv.conf has
+	noDNS       bool     // it was told that it has no DNS
+	notices     []string // not delivered yet
+	noticeCount int
 }
 
-func (t *task) tell(text string) {
-	if t.told++; t.told <= noticesMax {
+func (t *task) notify(text string) {
+	if t.noticeCount++; t.noticeCount <= noticesMax {
 		t.notices = append(t.notices, text)
 	}
 }
@@ -85,11 +86,11 @@ func (w *Watcher) Join(joining Task) error {
 	t := &task{Task: joining}
 	if t.Network != "" {
 		g := w.groups[t.Network]
-		if g == nil || g.remade(t.Addrs) {
+		if g == nil || g.recreated(t.Addrs) {
 			g = newGroup(&joining)
 			w.groups[g.path] = g
 		}
-		if g.stops(t) {
+		if g.mustStop(t) {
 			return errors.New(cutOff + g.cutBy)
 		}
 		g.tasks[t.ID], g.unsaved, g.unprobed = t, true, g.unprobed || t.OwnKernel || t.NetAdmin
@@ -158,11 +159,11 @@ func (w *Watcher) round(ctx context.Context, probe bool, control func(id string)
 	}
 	host := readHostDNS()
 	if len(groups) > 0 {
-		w.cfg.Refence() // opens a new server before any task hears of it
+		w.cfg.Refence() // allow a new DNS server before any task is given it
 	}
 	w.followDNS(ctx, host)
 	for _, f := range families {
-		w.keepRules(ctx, f, groups)
+		w.restoreRules(ctx, f, groups)
 	}
 	if probe {
 		w.probe(groups, host.reachable)
@@ -188,7 +189,8 @@ func (w *Watcher) beginRound() (groups []*group, idle bool) {
 	return groups, len(w.tasks) == 0
 }
 
-// endRound saves the groups, and returns what is to be done with each task, without mu.
+// endRound saves the groups and returns each task's pending action, which the caller runs
+// without mu.
 func (w *Watcher) endRound() map[string]func(*Control) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -196,32 +198,32 @@ func (w *Watcher) endRound() map[string]func(*Control) {
 	for id, t := range w.tasks {
 		reason := ""
 		if g := w.groups[t.Network]; g != nil {
-			if g.save(); g.stops(t) {
+			if g.save(); g.mustStop(t) {
 				reason = "stopped: " + cutOff + g.cutBy
 			}
 		}
 		if len(t.notices) > 0 || reason != "" {
-			acts[id] = func(c *Control) { w.act(t, c, reason) }
+			acts[id] = func(c *Control) { w.deliver(t, c, reason) }
 		}
 	}
 	return acts
 }
 
-func (w *Watcher) act(t *task, c *Control, stopFor string) {
+func (w *Watcher) deliver(t *task, c *Control, stopFor string) {
 	w.mu.Lock()
 	notices := t.notices
 	t.notices = nil
 	w.mu.Unlock()
 	for _, text := range notices {
-		c.Tell(text)
+		c.Notify(text)
 	}
 	if stopFor != "" {
 		c.Stop(stopFor)
 	}
 }
 
-func (g *group) tell(text string) {
+func (g *group) notify(text string) {
 	for _, t := range g.tasks {
-		t.tell(text)
+		t.notify(text)
 	}
 }

@@ -52,8 +52,8 @@ func TestRealFirewallReload(t *testing.T) {
 		t.Helper()
 		r.rounds(1, "firewall was reloaded")
 		r.rounds(1, "")
-		r.net.Hears("a", "198.51.100.2:80", "outside")
-		r.net.Hears("outside", "198.51.100.1:25003", "b")
+		r.net.ExpectServer("a", "198.51.100.2:80", "outside")
+		r.net.ExpectServer("outside", "198.51.100.1:25003", "b")
 		r.sh(`if iptables-save | grep -e 172.26.64.4 -e 25004 || iptables-save | grep ^-A | sort | uniq -d | grep .; then exit 1; fi`)
 	}
 	r.sh(reload + "; echo 0 >/proc/sys/net/ipv4/ip_forward")
@@ -63,7 +63,7 @@ func TestRealFirewallReload(t *testing.T) {
 	r.restart(a, b)
 	r.start("new", 5)
 	mended()
-	r.net.Hears("outside", "198.51.100.1:25005", "new")
+	r.net.ExpectServer("outside", "198.51.100.1:25005", "new")
 }
 
 func TestRealCutOffTaskIsStopped(t *testing.T) {
@@ -74,11 +74,11 @@ func TestRealCutOffTaskIsStopped(t *testing.T) {
 	r.wire()
 	a := r.start("a", 2)
 	r.net.Run(r.net.Path["outside"], "iptables -I INPUT -j REJECT") // the DNS server's fault
-	r.rounds(tellRounds, "")
+	r.rounds(notifyRounds, "")
 	r.net.Run(r.net.Path["outside"], "iptables -F")
 
 	r.sh("iptables -I FORWARD -j REJECT")
-	r.rounds(tellRounds, "has cut off")
+	r.rounds(notifyRounds, "has cut off")
 	r.sh("iptables -D FORWARD -j REJECT")
 	if r.rounds(1, "works again"); r.Fault() != "" {
 		t.Errorf("got fault %q", r.Fault())
@@ -136,5 +136,5 @@ func TestRealTaskMayCutItselfOff(t *testing.T) {
 	vpn.NetAdmin = true
 	r.restart(vpn)
 	r.net.Run(vpn.Network, "ip route del default")
-	r.rounds(tellRounds, "")
+	r.rounds(notifyRounds, "")
 }

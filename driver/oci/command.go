@@ -10,14 +10,14 @@ import (
 	"github.com/opencontainers/runtime-spec/specs-go"
 )
 
-// Command is what a container executes, and as whom outside its user namespace.
+// Command is a container's command, with its user and group as the host sees them.
 type Command struct {
 	Args, Env []string
 	Dir       string
 	UID, GID  uint32
 }
 
-// ReadCommand reads a bundle's.
+// ReadCommand reads the command from a bundle's configuration.
 func ReadCommand(bundle string) (*Command, error) {
 	b, err := os.ReadFile(filepath.Join(bundle, configFile))
 	if err != nil {
@@ -35,7 +35,7 @@ func ReadCommand(bundle string) (*Command, error) {
 		UID: hostID(p.User.UID, s.Linux.UIDMappings), GID: hostID(p.User.GID, s.Linux.GIDMappings)}, nil
 }
 
-// hostID is what a container's user or group is outside its user namespace.
+// hostID maps a container's user or group id to the id outside its user namespace.
 func hostID(id uint32, maps []specs.LinuxIDMapping) uint32 {
 	for _, m := range maps {
 		if id >= m.ContainerID && id-m.ContainerID < m.Size {

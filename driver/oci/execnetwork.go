@@ -20,7 +20,8 @@ type Exec struct {
 	network string // "": the caller's
 }
 
-// Start starts it. What else starts a Cmd leaves the network out.
+// Start starts the process in the right network namespace. Cmd's other ways to start, such
+// as Run, don't enter it.
 func (e *Exec) Start() error {
 	e.Stdout, e.Stderr = cmp.Or(e.Stdout, io.Discard), cmp.Or(e.Stderr, io.Discard) // see nullStreams
 	if e.network == "" {
@@ -32,11 +33,11 @@ func (e *Exec) Start() error {
 // stateFile is where runc keeps what it knows of a container.
 const stateFile = "state.json"
 
-// rootWithoutNetwork is for runc before 1.2 (Debian 12 has 1.1). A command that it
-// runs in a container joins the user namespace first, and may not join a group's
-// network any more, which the host's root owns. So the command begins in that
-// network, and runc reads in dir of a container that has none to join. Both are ""
-// where runc needs no help.
+// rootWithoutNetwork works around runc before 1.2 (Debian 12 has 1.1), whose exec joins the
+// user namespace first and then may not join a group's network, which the host's root owns.
+// It writes a copy of the container's state without the network namespace below dir. It
+// returns that state root, and the network in which to start runc. Both are "" if runc
+// needs no workaround.
 func (r *Runc) rootWithoutNetwork(id, dir string) (root, network string, err error) {
 	b, err := os.ReadFile(filepath.Join(r.root, id, stateFile))
 	if errors.Is(err, fs.ErrNotExist) {

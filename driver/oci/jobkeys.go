@@ -25,8 +25,8 @@ func (t *Task) annotations() map[string]string {
 	return out
 }
 
-// memoryMounts are the file systems in memory that the job asks for. Where it says
-// how large /dev/shm is, that is set in standard.
+// memoryMounts returns the job's tmpfs mounts. If the job sets the size of /dev/shm, it
+// changes that mount in standard.
 func (t *Task) memoryMounts(standard []specs.Mount) []specs.Mount {
 	for i := range standard {
 		if m := &standard[i]; m.Destination == "/dev/shm" && t.ShmBytes > 0 {

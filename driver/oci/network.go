@@ -8,8 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// InNetwork runs do in a thread of a network namespace. Processes that do starts
-// there are in it.
+// InNetwork calls do on a thread that has entered a network namespace. Processes started by
+// do inherit the namespace.
 func InNetwork(namespace string, do func() error) error {
 	ns, err := os.Open(namespace)
 	if err != nil {
@@ -36,7 +36,8 @@ func InNewNetwork(do func() error) error {
 	})
 }
 
-// inThread runs do in a thread of its own, which ends with it: it never goes back.
+// inThread calls do on a locked thread, which exits afterwards instead of returning to Go's
+// scheduler.
 func inThread(do func() error) error {
 	done := make(chan error, 1)
 	go func() {

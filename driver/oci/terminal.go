@@ -8,8 +8,8 @@ import (
 	runc "github.com/containerd/go-runc"
 )
 
-// withTerminal creates a container whose runtime makes a terminal in it, and hands over
-// the other side.
+// withTerminal creates a container with a terminal, and passes the terminal's master side
+// to use.
 func withTerminal(ctx context.Context, how *runc.CreateOpts, create func() error, use func(io.ReadWriteCloser)) error {
 	socket, err := runc.NewTempConsoleSocket()
 	if err != nil {

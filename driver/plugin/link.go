@@ -180,7 +180,7 @@ func (l *link) revive() error {
 	if !l.set.startHostd || !nobodyListens(err) {
 		return &unreachableError{socket: l.set.socket, err: err}
 	}
-	if leftToSystemd(l.set.hostdConfig) {
+	if managedBySystemd(l.set.hostdConfig) {
 		return &unreachableError{socket: l.set.socket, err: errLeftToSystemd}
 	}
 	l.log.Info("starting hostd", "binary", l.set.hostdBinary, "config", l.set.hostdConfig)

@@ -42,10 +42,11 @@ func dirsOf(cfg *nomadpb.TaskConfig) volumeDirs {
 	return volumeDirs{task: d.Task, alloc: d.Alloc, local: d.Local, secrets: d.Secrets}
 }
 
-// onHost is where a source lies that a job names. A relative path is below the task's
-// directory. A path that the task itself would use, as ${NOMAD_TASK_DIR} gives it, is
-// the same directory; others are the host's, which hostd asks its supplier about.
-func (d volumeDirs) onHost(source string) string {
+// hostPath resolves a mount's source to a path on the host. A relative path is below the
+// task's directory. A path as the task sees it, such as ${NOMAD_TASK_DIR}, maps to the same
+// directory on the host. Any other path is the host's, and hostd checks it against the
+// supplier's allow_paths.
+func (d volumeDirs) hostPath(source string) string {
 	for at, dir := range map[string]string{"/alloc": d.alloc, "/local": d.local, "/secrets": d.secrets} {
 		if rest, ok := strings.CutPrefix(path.Clean(source), at); ok && (rest == "" || rest[0] == '/') {
 			return filepath.Join(dir, rest)
@@ -57,8 +58,8 @@ func (d volumeDirs) onHost(source string) string {
 	return filepath.Join(d.task, source)
 }
 
-// dockerVolumes is where volumes of Docker's own kind lie in the group's shared directory:
-// in the part that a sticky ephemeral_disk takes along.
+// dockerVolumes is where named volumes are kept in the group's shared directory. A sticky
+// ephemeral_disk migrates this part.
 const dockerVolumes = "data/volumes"
 
 // adviceDriver is for volumes that a plugin of Docker's would make.
@@ -66,8 +67,8 @@ const adviceDriver = "there are no volume drivers of Docker's here: have a volum
 
 var volumeName = regexp.MustCompile(`^[a-zA-Z0-9][a-zA-Z0-9_.-]*$`)
 
-// dockerVolume is a volume by name. It is the group's, and as a container's restart
-// doesn't, a task's doesn't empty it.
+// dockerVolume converts a named volume. It belongs to the group and, as with Docker,
+// survives a restart of the task.
 func (m *MountKey) dockerVolume(dirs volumeDirs) (hostapi.Volume, error) {
 	v := hostapi.Volume{HostPath: filepath.Join(dirs.alloc, dockerVolumes, m.Source), TaskPath: m.Target, ReadOnly: m.ReadOnly, Make: true, Fill: true}
 	if o := m.Volume; o != nil {
@@ -82,8 +83,9 @@ func (m *MountKey) dockerVolume(dirs volumeDirs) (hostapi.Volume, error) {
 	return v, nil
 }
 
-// keptOnlyHere says how long a job's volumes of Docker's own kind last; "": it has none.
-func (k *PeerKeys) keptOnlyHere() string {
+// volumeLifetimeHint warns that named volumes last only as long as the allocation. It
+// returns "" if the job has none.
+func (k *PeerKeys) volumeLifetimeHint() string {
 	var names []string
 	for _, m := range slices.Concat(k.Mount, k.Mounts) {
 		if m.Type == "" || m.Type == "volume" {
@@ -96,12 +98,12 @@ func (k *PeerKeys) keptOnlyHere() string {
 	return fmt.Sprintf("Volumes %q last as long as this allocation: ephemeral_disk { sticky = true, migrate = true } in the group takes them to the next one, a volume of Nomad's (volume_mount) keeps data for good", names)
 }
 
-// volumeModes are what may follow a volume: access, and what changes nothing here. No
-// mount goes from a task to the host, whatever the propagation: tasks can't mount.
+// volumeModes are the options that may follow a volume. Only the access mode has an effect.
+// Propagation doesn't matter, since tasks can't mount.
 var volumeModes = []string{"", "rw", "ro", "z", "Z", "U", "nocopy", "cached", "delegated", "consistent",
 	"private", "rprivate", "slave", "rslave", "shared", "rshared", "bind", "rbind", "exec", "nosuid", "nodev"}
 
-// jobVolumes are what volumes and the mount blocks name.
+// jobVolumes converts the volumes key and the bind and volume mount blocks.
 func (k *PeerKeys) jobVolumes(dirs volumeDirs) ([]hostapi.Volume, error) {
 	var out []hostapi.Volume
 	var faults []error
@@ -122,7 +124,7 @@ func (k *PeerKeys) jobVolumes(dirs volumeDirs) ([]hostapi.Volume, error) {
 			faults = append(faults, fmt.Errorf("%s: must be \"local/path:/path/in/task\" (got %q)", field, text))
 			continue
 		}
-		v := hostapi.Volume{HostPath: dirs.onHost(parts[0]), TaskPath: parts[1], Make: true}
+		v := hostapi.Volume{HostPath: dirs.hostPath(parts[0]), TaskPath: parts[1], Make: true}
 		if len(parts) == 3 {
 			for mode := range strings.SplitSeq(parts[2], ",") {
 				if !slices.Contains(volumeModes, mode) {
@@ -149,13 +151,13 @@ func (k *PeerKeys) jobVolumes(dirs volumeDirs) ([]hostapi.Volume, error) {
 		case m.Source == "":
 			faults = append(faults, fmt.Errorf("%s: a bind mount must have a source, such as \"local/conf\"", field))
 		default:
-			add(field, hostapi.Volume{HostPath: dirs.onHost(m.Source), TaskPath: m.Target, ReadOnly: m.ReadOnly})
+			add(field, hostapi.Volume{HostPath: dirs.hostPath(m.Source), TaskPath: m.Target, ReadOnly: m.ReadOnly})
 		}
 	}
 	return out, errors.Join(faults...)
 }
 
-// jobTmpfs are what tmpfs and the mount blocks ask for.
+// jobTmpfs converts the tmpfs key and the tmpfs mount blocks.
 func (k *PeerKeys) jobTmpfs() ([]hostapi.Tmpfs, error) {
 	var out []hostapi.Tmpfs
 	var faults []error

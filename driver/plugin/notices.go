@@ -8,34 +8,35 @@ import (
 	"github.com/joulecloud/joule/driver/nomadplugin/nomadpb"
 )
 
-// notices are what customers were told of their running tasks, by the tasks' ids:
-// Nomad may wait for one task several times at once, and hostd may begin anew.
+// notices remembers the notices sent for each task id, to suppress duplicates: Nomad may
+// wait for a task several times at once, and hostd may restart.
 type notices struct {
 	mu   sync.Mutex
-	told map[string][]string
+	sent map[string][]string
 }
 
 // add reports whether a text is new.
 func (n *notices) add(id, text string) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if slices.Contains(n.told[id], text) {
+	if slices.Contains(n.sent[id], text) {
 		return false
 	}
-	if n.told == nil {
-		n.told = map[string][]string{}
+	if n.sent == nil {
+		n.sent = map[string][]string{}
 	}
-	n.told[id] = append(n.told[id], text)
+	n.sent[id] = append(n.sent[id], text)
 	return true
 }
 
 func (n *notices) forget(id string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	delete(n.told, id)
+	delete(n.sent, id)
 }
 
-// notice tells a running task's customer something, once.
+// notice emits a task event for the customer, unless the task has had the same text
+// already.
 func (d *Driver) notice(id, text string) {
 	if !d.told.add(id, text) {
 		return

@@ -120,7 +120,7 @@ func (k *PeerKeys) validate(image string) error {
 	}
 	_, volumesErr := k.jobVolumes(volumeDirs{})
 	_, tmpfsErr := k.jobTmpfs()
-	return errors.Join(append(faults, volumesErr, tmpfsErr, k.refused())...)
+	return errors.Join(append(faults, volumesErr, tmpfsErr, k.checkUnsupported())...)
 }
 
 func (l *LoggingKey) name() string {
@@ -141,8 +141,8 @@ func (l *LoggingKey) isNomads() bool {
 
 func (l *LoggingKey) isNone() bool { return l.name() == "none" }
 
-// request gives hostd's request what these keys ask for. They are valid.
-func (k *PeerKeys) request(req *hostapi.StartRequest, dirs volumeDirs) error {
+// applyTo copies the keys' settings into a request for hostd. The keys must be valid.
+func (k *PeerKeys) applyTo(req *hostapi.StartRequest, dirs volumeDirs) error {
 	var err error
 	if req.Volumes, err = k.jobVolumes(dirs); err != nil {
 		return err

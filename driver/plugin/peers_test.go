@@ -129,7 +129,7 @@ func TestDockerVolumes(t *testing.T) {
 	if err != nil || !cmp.Equal(got.Volumes, want) {
 		t.Errorf("got %+v, %v, want %+v", got, err, want)
 	}
-	if hint := tc.keptOnlyHere(); !strings.Contains(hint, `Volumes ["grafana" "empty"] last as long as this allocation`) {
+	if hint := tc.volumeLifetimeHint(); !strings.Contains(hint, `Volumes ["grafana" "empty"] last as long as this allocation`) {
 		t.Errorf("got %q", hint)
 	}
 	for source, want := range map[string]string{"": "must be the volume's name", "../x": "must be the volume's name", "/srv/x": `a path takes type = "bind"`} {
@@ -247,7 +247,7 @@ func TestPorts(t *testing.T) {
 		if told := hints(cfg, req); len(told) > 0 != (tt.host && tt.hint != "") {
 			t.Errorf("%s: the job is told %q", name, told)
 		}
-		if got := unmapped(portsOf(cfg, tc.PortMap.all())); !strings.Contains(got, tt.hint) || (got == "") != (tt.hint == "") {
+		if got := unmappedPortsHint(portsOf(cfg, tc.PortMap.all())); !strings.Contains(got, tt.hint) || (got == "") != (tt.hint == "") {
 			t.Errorf("%s: got %q, want %q", name, got, tt.hint)
 		}
 	}

@@ -14,8 +14,8 @@ import (
 const (
 	pendingPauseMin = 10 * time.Millisecond
 	pendingPauseMax = 250 * time.Millisecond
-	// pendingTellAfter is after how long the customer is told why Nomad shows the task as pending.
-	pendingTellAfter = 3 * time.Second
+	// pendingNoticeAfter is how long a task is pending before the customer is told why.
+	pendingNoticeAfter = 3 * time.Second
 )
 
 // awaitReady holds a task's start back for as long as hostd says that it is pending, and passes
@@ -28,7 +28,7 @@ func (d *Driver) awaitReady(cfg *nomadpb.TaskConfig, st *hostapi.TaskStatus) err
 			r := exitResult(st)
 			return errors.Join(fmt.Errorf("the task ended with exit code %d before it was ready; %s", r.ExitCode, logsHint(cfg)), r.Err)
 		}
-		if time.Since(began) > pendingTellAfter {
+		if time.Since(began) > pendingNoticeAfter {
 			d.notice(cfg.Id, "It runs, and is shown as pending until it is ready; "+logsHint(cfg))
 		}
 		for _, text := range st.Notices {

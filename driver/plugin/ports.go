@@ -13,22 +13,22 @@ import (
 	"github.com/joulecloud/joule/driver/nomadplugin/nomadpb"
 )
 
-// port is one that Nomad has reserved for a task or its group.
+// port is a port that Nomad has reserved for a task or its group.
 type port struct {
-	label  string
-	value  int  // on the host
-	to     int  // where the job wants it to lead in the task; 0: the same
-	byPeer bool // port_map says so, and the network block doesn't
+	label       string
+	value       int  // on the host
+	to          int  // where the job wants it to lead in the task; 0: the same
+	fromPortMap bool // to comes from port_map, not from the network block
 }
 
-// portsOf are all of a task's ports, with what port_map says of them: its group's, and
-// those of its own resources, as jobs had it before groups had networks.
+// portsOf returns a task's ports with port_map applied: the group's, and those in the
+// task's own resources, where jobs declared them before groups had networks.
 func portsOf(cfg *nomadpb.TaskConfig, portMap map[string]int) []port {
 	var out []port
 	add := func(label string, value, to int32) {
 		p := port{label: label, value: int(value), to: int(to)}
 		if mapped, ok := portMap[label]; ok && mapped != p.to {
-			p.to, p.byPeer = mapped, true
+			p.to, p.fromPortMap = mapped, true
 		}
 		out = append(out, p)
 	}
@@ -43,8 +43,8 @@ func portsOf(cfg *nomadpb.TaskConfig, portMap map[string]int) []port {
 	return out
 }
 
-// published are the ports by which others reach a task's group.
-func published(cfg *nomadpb.TaskConfig) (out []hostapi.Port) {
+// publishedPorts are the ports by which others reach a task's group.
+func publishedPorts(cfg *nomadpb.TaskConfig) (out []hostapi.Port) {
 	for _, p := range cfg.Resources.Ports {
 		out = append(out, hostapi.Port{HostIP: p.HostIp, Host: int(p.Value), To: int(p.To)})
 	}
@@ -69,16 +69,16 @@ func checkPorts(named []string, portMap map[string]int, ports []port, group bool
 		}
 	}
 	for _, p := range ports {
-		if group && p.byPeer {
+		if group && p.fromPortMap {
 			faults = append(faults, fmt.Errorf("port_map: in a group with a network of its own, write port %q { to = %d } there", p.label, p.to))
 		}
 	}
 	return errors.Join(faults...)
 }
 
-// unmapped says what to do where a task is on the host's network, on which its ports
-// lead nowhere but where they are; "": they are all where the job wants them.
-func unmapped(ports []port) string {
+// unmappedPortsHint returns advice for a task that wants ports mapped but is on the host's
+// network, where none are. It returns "" if no port needs mapping.
+func unmappedPortsHint(ports []port) string {
 	var list []string
 	first := ""
 	for _, p := range ports {
@@ -94,15 +94,15 @@ func unmapped(ports []port) string {
 		strings.Join(list, ", "), first)
 }
 
-// hints are what a customer should know of a task that runs, and may not expect.
+// hints returns notices about behaviour of a started task that may surprise its customer.
 func hints(cfg *nomadpb.TaskConfig, req *hostapi.StartRequest) []string {
 	var tc TaskConfig
 	if err := nomadplugin.Decode(cfg.MsgpackDriverConfig, &tc); err != nil {
 		return nil // startRequest has told of it
 	}
-	out := []string{tc.keptOnlyHere()}
-	if req.NetworkHost && tc.NetworkMode != "host" { // who asks for it knows
-		out = append(out, unmapped(portsOf(cfg, tc.PortMap.all())))
+	out := []string{tc.volumeLifetimeHint()}
+	if req.NetworkHost && tc.NetworkMode != "host" { // a job that asks for the host's network needs no hint
+		out = append(out, unmappedPortsHint(portsOf(cfg, tc.PortMap.all())))
 	}
 	return slices.DeleteFunc(out, func(s string) bool { return s == "" })
 }

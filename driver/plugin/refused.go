@@ -7,8 +7,8 @@ import (
 	"strings"
 )
 
-// OtherKeys are those of Docker's and Podman's that a stranger's host can't give what
-// they ask for. Some of their values ask for nothing that isn't so here anyhow.
+// OtherKeys are the Docker and Podman keys that a stranger's host can't honour. Values that
+// ask for what is the case anyway are accepted.
 type OtherKeys struct {
 	Privileged      bool     `codec:"privileged"`
 	PidMode         string   `codec:"pid_mode"`
@@ -49,8 +49,8 @@ const (
 var harmlessSecurity = []string{"no-new-privileges", "no-new-privileges=true", "no-new-privileges:true", "apparmor=unconfined", "apparmor:unconfined",
 	"label=disable", "label:disable", "seccomp=builtin"}
 
-// refused says of each key that can't be given what to write instead.
-func (k *OtherKeys) refused() error {
+// checkUnsupported returns an error for each unsupported value, with what to write instead.
+func (k *OtherKeys) checkUnsupported() error {
 	var faults []error
 	refuse := func(name string, got any, instead string) {
 		faults = append(faults, fmt.Errorf("%s: %s (got %v)", name, instead, got))

@@ -47,7 +47,7 @@ func taskConfigSpec() *nomadpb.Spec {
 		},
 		"list(map(string))": {"labels", "sysctl"},
 		"list(map(number))": {"port_map"},
-		"any":               {"devices", "entrypoint"}, // see words
+		"any":               {"devices", "entrypoint"}, // see stringList
 	} {
 		for _, name := range names {
 			keys[name] = nomadplugin.Attr(name, kind)

@@ -10,18 +10,19 @@ import (
 	"time"
 )
 
-// The unit of hostd's package, and what is there where systemd runs.
+// hostdUnit is the systemd unit in hostd's package.
 const hostdUnit = "joule-hostd.service"
 
+// systemdDir exists if systemd is running.
 var systemdDir = "/run/systemd/system"
 
 // errLeftToSystemd is why the plugin doesn't start hostd.
 var errLeftToSystemd = errors.New("nobody listens, and the plugin leaves it to systemd, whose " + hostdUnit + " runs it: systemctl start joule-hostd")
 
-// leftToSystemd says whether systemd runs hostd by that configuration, or would if
-// its supplier hadn't stopped it. A hostd of the plugin's own would take its place
-// outside the unit, where it could be neither stopped nor upgraded.
-func leftToSystemd(config string) bool {
+// managedBySystemd reports whether systemd runs hostd with this configuration, or would if
+// the supplier hadn't stopped it. A hostd started by the plugin would then run outside the
+// unit, where it could be neither stopped nor upgraded.
+func managedBySystemd(config string) bool {
 	if _, err := os.Stat(systemdDir); err != nil {
 		return false
 	}
@@ -33,8 +34,8 @@ func leftToSystemd(config string) bool {
 	return err == nil && runsHostd(string(out), config)
 }
 
-// runsHostd reads what systemd says of the unit: enabled, or started without that,
-// and with this configuration.
+// runsHostd parses the output of systemctl show, and reports whether the unit is enabled or
+// active and uses this configuration.
 func runsHostd(show, config string) bool {
 	said := map[string]string{}
 	for line := range strings.Lines(show) {

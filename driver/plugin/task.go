@@ -26,7 +26,7 @@ type TaskConfig struct {
 	// that is allowed. With one, what is left out is the image's.
 	Image        string            `codec:"image"`
 	PullTimeout  string            `codec:"image_pull_timeout"` // "5m"
-	Entrypoint   any               `codec:"entrypoint"`         // see words; nil: the image's
+	Entrypoint   any               `codec:"entrypoint"`         // see stringList; nil: the image's
 	Runtime      string            `codec:"runtime"`            // "": the supplier's first
 	ReadOnlyRoot bool              `codec:"readonly_rootfs"`
 	CapAdd       []string          `codec:"cap_add"`
@@ -42,7 +42,7 @@ type TaskConfig struct {
 	WorkDir  string   `codec:"work_dir"`
 	Budget   string   `codec:"budget"` // USD for the whole job; "": no limit
 	MaxPrice MaxPrice `codec:"max_price"`
-	Devices  any      `codec:"devices"` // see words; UUIDs of GPUs, where the supplier lets jobs name them
+	Devices  any      `codec:"devices"` // see stringList; UUIDs of GPUs, where the supplier lets jobs name them
 	Pool     *PoolKey `codec:"pool"`    // nil: the task runs for itself
 
 	Service *ServiceKey `codec:"service"` // nil: no user reaches it by a gateway
@@ -95,7 +95,7 @@ func (c *TaskConfig) Validate() error {
 	if c.DiskLimit < 0 {
 		faults = append(faults, fmt.Errorf("disk_limit: must not be negative (got %d)", c.DiskLimit))
 	}
-	for i, arg := range words(c.Entrypoint) {
+	for i, arg := range stringList(c.Entrypoint) {
 		if strings.ContainsRune(arg, 0) {
 			faults = append(faults, fmt.Errorf("entrypoint[%d]: must not hold a NUL byte (got %q)", i, arg))
 		}
@@ -118,7 +118,7 @@ func (c *TaskConfig) Validate() error {
 	default:
 		faults = append(faults, fmt.Errorf("network_mode: must be \"bridge\", \"host\", \"none\" or left out: tasks that speak to each other are in one group, with mode = \"bridge\" in its network block (got %q)", c.NetworkMode))
 	}
-	for i, d := range words(c.Devices) {
+	for i, d := range stringList(c.Devices) {
 		if (d == "" || path.IsAbs(d)) && !slices.Contains(everyDevice, d) {
 			faults = append(faults, fmt.Errorf("devices[%d]: of a supplier's devices tasks get GPUs alone: write device \"nvidia/gpu\" {} in resources (got %q)", i, d))
 		}
@@ -151,7 +151,7 @@ var everyDevice = []string{"/dev/null", "/dev/zero", "/dev/full", "/dev/random",
 
 // gpus are the UUIDs that the job names.
 func (c *TaskConfig) gpus() []string {
-	return slices.DeleteFunc(slices.Clone(words(c.Devices)), path.IsAbs)
+	return slices.DeleteFunc(slices.Clone(stringList(c.Devices)), path.IsAbs)
 }
 
 // pullTimeoutMax bounds how long a lease is held for a task that isn't there yet.
@@ -228,7 +228,7 @@ func startRequest(cfg *nomadpb.TaskConfig) (*hostapi.StartRequest, error) {
 		Mounts:     mounts,
 
 		Image:        tc.Image,
-		Entrypoint:   words(tc.Entrypoint),
+		Entrypoint:   stringList(tc.Entrypoint),
 		Runtime:      tc.Runtime,
 		CPUMilli:     cpuMilli(cfg.Resources.LinuxResources),
 		CPUHardLimit: tc.CPUHardLimit,
@@ -249,7 +249,7 @@ func startRequest(cfg *nomadpb.TaskConfig) (*hostapi.StartRequest, error) {
 			return nil, errors.New("runtime: a task gets GPUs by a device \"nvidia/gpu\" {} in its resources, with any runtime (got \"nvidia\", and no device)")
 		}
 	}
-	if err := tc.request(req, dirsOf(cfg)); err != nil {
+	if err := tc.applyTo(req, dirsOf(cfg)); err != nil {
 		return nil, err
 	}
 	req.Cores, req.SharedCores = cores(cfg.Resources.LinuxResources)
@@ -276,7 +276,7 @@ func startRequest(cfg *nomadpb.TaskConfig) (*hostapi.StartRequest, error) {
 			return nil, errors.New("network: Nomad made no namespace for the group")
 		}
 		req.NetworkPath = cfg.NetworkIsolationSpec.Path
-		req.Namespace, req.Ports = cfg.Namespace, published(cfg)
+		req.Namespace, req.Ports = cfg.Namespace, publishedPorts(cfg)
 		req.Hostname = hostsConfig(cfg).Hostname
 	}
 	req.NetworkHost = onHost || !inGroup(cfg) && !req.NetworkNone && len(portsOf(cfg, nil)) > 0

@@ -5,9 +5,9 @@ import (
 	"maps"
 )
 
-// words is a list of strings that people also write in other forms: one string, or
-// blocks that name a path (devices { host_path = "/dev/fuse" }). nil stays nil.
-func words(v any) []string {
+// stringList converts a value that may be written as a list, a single string, or blocks
+// with a path (devices { host_path = "/dev/fuse" }). nil stays nil.
+func stringList(v any) []string {
 	var list []any
 	switch v := v.(type) {
 	case nil:
@@ -33,8 +33,7 @@ func words(v any) []string {
 	return out
 }
 
-// blocks are a map that people write as a block, or as several of one name, of which
-// the later ones win.
+// blocks is a map that is written as one or more blocks of the same name. Later blocks win.
 type blocks[V any] []map[string]V
 
 func (b blocks[V]) all() map[string]V {

@@ -17,17 +17,17 @@ import (
 // The kernel keeps it readable until the process has been waited for.
 const pfForkNoExec = 0x40
 
-// clockLook is how often a process is looked at whose exec nobody stamps.
-const clockLook = 200 * time.Microsecond
+// execPollEvery is the polling interval when the kernel doesn't stamp execs.
+const execPollEvery = 200 * time.Microsecond
 
-// execByClock finds the process's exec by looking at it. The stamp is the last
-// moment at which it had not executed yet. A process that executed something
-// before Watch can't be told from one that executes now: it counts as that.
+// execByClock detects the process's exec by polling. The stamp is the last moment at which
+// it hadn't executed yet. An exec before Watch is indistinguishable from one now, and
+// counts as one.
 func (w *Watcher) execByClock(timeout time.Duration) (Stamp, error) {
 	before := machine.Mono()
 	for deadline := time.Now().Add(timeout); ; {
 		fds := []unix.PollFd{{Fd: int32(w.pidfd), Events: unix.POLLIN}}
-		wait := unix.NsecToTimespec(int64(clockLook))
+		wait := unix.NsecToTimespec(int64(execPollEvery))
 		if _, err := unix.Ppoll(fds, &wait, nil); err != nil && !errors.Is(err, unix.EINTR) {
 			return Stamp{}, fmt.Errorf("wait for an exec of %d: %w", w.pid, err)
 		}
@@ -45,7 +45,7 @@ func (w *Watcher) execByClock(timeout time.Duration) (Stamp, error) {
 	}
 }
 
-// executedNothing says whether a process is for certain as its fork left it.
+// executedNothing reports whether a process has certainly not called exec since its fork.
 func executedNothing(pid int) bool {
 	b, err := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/stat")
 	if err != nil {

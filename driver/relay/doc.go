@@ -2,12 +2,13 @@
 // to the gateways, so that the host needs no open port, and dials each task's loopback in
 // that task's own network.
 //
-// It is a process beside hostd: an upgrade of hostd cuts no user off. What it may serve it
-// hears from hostd, and goes on with that while hostd is away. A stream is for a lease under
-// one epoch: it is taken only while the task runs under exactly that, and is closed as soon
-// as it doesn't. A task that is fenced may be reached within its term only, which the relay
-// reads from where hostd and the task's shim share it.
+// The relay is a separate process, so that upgrading hostd cuts no user off. It polls hostd
+// for the tasks that it may serve, and uses the last answer while hostd is down. A stream
+// names a lease and an epoch. The relay accepts it only while the task runs under exactly
+// that epoch, and closes it when that ends, unless the task drains. A fenced task may be
+// reached only within its term, which the relay reads from the memory that hostd and the
+// shim share.
 //
-// An upgrade hands over: the new relay connects to the gateways, hostd has the old one leave
-// them, and that ends with its last stream.
+// In an upgrade, the new relay connects to the gateways, hostd tells the old one to leave,
+// and the old one exits after its last stream.
 package relay

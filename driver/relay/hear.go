@@ -11,34 +11,35 @@ import (
 )
 
 const (
-	hearPauseMin = 10 * time.Millisecond // while hostd is away
-	hearPauseMax = 200 * time.Millisecond
+	pollBackoffMin = 10 * time.Millisecond // while hostd is down
+	pollBackoffMax = 200 * time.Millisecond
 )
 
-// hear asks hostd for news until ctx ends, or the relay is of no use any more.
-func (r *relay) hear(ctx context.Context, end context.CancelCauseFunc) {
+// pollLoop polls hostd and applies its updates until ctx ends. It calls end if the relay is
+// orphaned.
+func (r *relay) pollLoop(ctx context.Context, end context.CancelCauseFunc) {
 	heard, leaving := uint64(0), false
-	since, pause, told := time.Now(), hearPauseMin, false
+	since, pause, told := time.Now(), pollBackoffMin, false
 	for ctx.Err() == nil {
-		news, err := r.ask(ctx, &hostapi.RelayWord{Pid: os.Getpid(), Began: r.began, Version: r.cfg.Version, Heard: heard, Leaving: leaving,
+		news, err := r.poll(ctx, &hostapi.RelayStatus{Pid: os.Getpid(), Began: r.began, Version: r.cfg.Version, Applied: heard, Leaving: leaving,
 			Streams: r.uplink.streams(), Busy: r.tasks.busy(), Gateways: r.uplink.states()})
 		switch {
-		case errors.Is(err, context.Canceled): // there is more to say
+		case errors.Is(err, context.Canceled): // the status has changed: poll again
 		case err != nil:
 			if away := time.Since(since); away > time.Second && !told {
 				told = true
 				r.log.Warn("hostd doesn't answer: the relay goes on with what it last heard", "error", err)
 			}
-			if r.useless(time.Since(since)) {
-				end(errUseless)
+			if r.orphaned(time.Since(since)) {
+				end(errOrphaned)
 			}
 			machine.Sleep(ctx, pause)
-			pause = min(2*pause, hearPauseMax)
+			pause = min(2*pause, pollBackoffMax)
 		default:
-			since, pause, told = time.Now(), hearPauseMin, false
+			since, pause, told = time.Now(), pollBackoffMin, false
 			if news.Number != heard {
 				r.tasks.replace(news.Tasks)
-				r.uplink.follow(news.Servers)
+				r.uplink.update(news.Servers)
 				heard = news.Number
 			}
 			if news.Leave && !leaving {
@@ -49,16 +50,18 @@ func (r *relay) hear(ctx context.Context, end context.CancelCauseFunc) {
 	}
 }
 
-// ask is broken off where the relay has something new to tell.
-func (r *relay) ask(ctx context.Context, word *hostapi.RelayWord) (*hostapi.RelayNews, error) {
+// poll sends the relay's status and waits for an update. It returns context.Canceled if the
+// status changes meanwhile.
+func (r *relay) poll(ctx context.Context, word *hostapi.RelayStatus) (*hostapi.RelayUpdate, error) {
 	ctx, cancel := context.WithCancel(ctx)
-	// The watcher ends before the next word is made: else it could swallow news that the word lacks.
+	// The watcher must end before the next status is built, or it could consume the signal of a
+	// change which that status lacks.
 	watched := make(chan struct{})
 	defer func() { cancel(); <-watched }()
 	go func() {
 		defer close(watched)
 		select {
-		case <-r.said:
+		case <-r.statusChanged:
 			cancel()
 		case <-r.tasks.drained:
 			cancel()

@@ -17,47 +17,48 @@ import (
 	"github.com/joulecloud/joule/driver/machine"
 )
 
-// Config is whom a relay speaks for.
+// Config identifies the host that a relay serves.
 type Config struct {
 	DataDir string // hostd's
 	Socket  string // hostd's
 	Key     ed25519.PrivateKey
 	Version string
-	// StandIn: hostd started it, so nobody ends it but itself, once it is of no use.
+	// StandIn is set if hostd started the relay. It has no supervisor then, and exits by itself
+	// once it is orphaned.
 	StandIn bool
 }
 
 const (
-	partWait    = 5 * time.Second // for streams, where the relay is told to end
-	drainEvery  = 100 * time.Millisecond
-	orphanAfter = time.Minute // without hostd and without a stream
+	shutdownWait = 5 * time.Second // for open streams, when the relay is told to exit
+	drainEvery   = 100 * time.Millisecond
+	orphanAfter  = time.Minute // without hostd and without a stream
 )
 
 type relay struct {
-	cfg    Config
-	log    *slog.Logger
-	began  int64
-	hostd  *hostapi.Client
-	tasks  *tasks
-	uplink *uplinks
-	said   chan struct{} // something has changed that hostd is told
-	leave  chan struct{} // closed once another relay has this one's place
+	cfg           Config
+	log           *slog.Logger
+	began         int64
+	hostd         *hostapi.Client
+	tasks         *tasks
+	uplink        *uplinks
+	statusChanged chan struct{} // signals that hostd needs a new status
+	leave         chan struct{} // closed once another relay has this one's place
 }
 
 // Run serves until ctx ends, or another relay has taken over and the last stream has ended.
 func Run(ctx context.Context, cfg Config, log *slog.Logger) error {
 	r := &relay{cfg: cfg, log: log, began: machine.Boot(), hostd: hostapi.NewClient(cfg.Socket), tasks: newTasks(log),
-		said: make(chan struct{}, 1), leave: make(chan struct{})}
+		statusChanged: make(chan struct{}, 1), leave: make(chan struct{})}
 	work, stop := context.WithCancelCause(context.WithoutCancel(ctx))
-	r.uplink = newUplinks(work, cfg.Key, r.tasks.serve, r.tell, log)
+	r.uplink = newUplinks(work, cfg.Key, r.tasks.serve, r.reportStatus, log)
 	var doing sync.WaitGroup
-	doing.Go(func() { r.hear(work, stop) })
+	doing.Go(func() { r.pollLoop(work, stop) })
 	hup := make(chan os.Signal, 1)
 	signal.Notify(hup, unix.SIGHUP)
 	defer signal.Stop(hup)
-	go r.succeed(work, hup, stop)
+	go r.upgradeOnSIGHUP(work, hup, stop)
 	log.Info("relay runs", "data_dir", cfg.DataDir, "version", cfg.Version)
-	notify("MAINPID=%d\nREADY=1", os.Getpid())
+	notifySystemd("MAINPID=%d\nREADY=1", os.Getpid())
 
 	select {
 	case <-r.leave:
@@ -69,7 +70,7 @@ func Run(ctx context.Context, cfg Config, log *slog.Logger) error {
 		end()
 	case <-ctx.Done():
 		r.uplink.leave()
-		parted, cancel := context.WithTimeout(work, partWait)
+		parted, cancel := context.WithTimeout(work, shutdownWait)
 		r.drain(parted)
 		cancel()
 	case <-work.Done():
@@ -80,32 +81,33 @@ func Run(ctx context.Context, cfg Config, log *slog.Logger) error {
 	r.uplink.close()
 	r.tasks.replace(nil)
 	err := context.Cause(work)
-	if errors.Is(err, errUseless) || errors.Is(err, context.Canceled) {
+	if errors.Is(err, errOrphaned) || errors.Is(err, context.Canceled) {
 		err = nil
 	}
 	log.Info("relay ends", "streams_cut", left, "error", err)
 	return err
 }
 
-// errUseless ends a relay that nobody will ever need.
-var errUseless = errors.New("hostd is gone")
+// errOrphaned ends a relay whose hostd is gone for good.
+var errOrphaned = errors.New("hostd is gone")
 
 // drain waits until no connection is left, or ctx ends.
 func (r *relay) drain(ctx context.Context) {
-	for r.uplink.ebb() > 0 && machine.Sleep(ctx, drainEvery) {
+	for r.uplink.closeIdle() > 0 && machine.Sleep(ctx, drainEvery) {
 	}
 }
 
-// tell has hostd hear how the relay fares now.
-func (r *relay) tell() {
+// reportStatus interrupts the current poll, so that hostd gets the new status at once.
+func (r *relay) reportStatus() {
 	select {
-	case r.said <- struct{}{}:
+	case r.statusChanged <- struct{}{}:
 	default:
 	}
 }
 
-// useless says that nobody will ever need this relay: what it belongs to is gone.
-func (r *relay) useless(away time.Duration) bool {
+// orphaned reports whether a relay that hostd started should exit: it has no streams, and
+// hostd has been down too long or its data directory is gone.
+func (r *relay) orphaned(away time.Duration) bool {
 	if !r.cfg.StandIn || r.uplink.streams() > 0 {
 		return false
 	}

@@ -17,17 +17,17 @@ import (
 )
 
 const (
-	// slotSoon is how long a stream waits for its task to get the slot: a gateway hears of
-	// that from the servers, often before this host has it run.
-	slotSoon = time.Second
+	// slotWait is how long a stream waits for its task to get the slot. Gateways often learn of
+	// a new holder before its host has thawed it.
+	slotWait = time.Second
 	dialWait = 2 * time.Second // the gateway gives up after five
 )
 
-// serve carries a stream to its task, or refuses it before the task hears a byte.
+// serve connects a stream to its task, or refuses it before any byte reaches the task.
 func (ts *tasks) serve(req tunnel.Request, user net.Conn) {
 	t, refused := ts.holder(req)
 	if refused != nil {
-		_ = req.Refuse(refused.Reason, refused.Message) // who is gone needs no answer
+		_ = req.Refuse(refused.Reason, refused.Message) // a gateway that is gone needs no answer
 		return
 	}
 	conn, refused := t.connect()
@@ -37,7 +37,7 @@ func (ts *tasks) serve(req tunnel.Request, user net.Conn) {
 	}
 	s := &stream{user, conn}
 	if !ts.add(t, s) {
-		_ = conn.Close() // it has said nothing
+		_ = conn.Close() // nothing was sent on it
 		_ = req.Refuse(tunnel.NotHolder, "the task has just lost its slot")
 		return
 	}
@@ -47,14 +47,15 @@ func (ts *tasks) serve(req tunnel.Request, user net.Conn) {
 		return
 	}
 	if t.traffic != nil {
-		conn = counted{conn, t.traffic}
+		conn = countingConn{conn, t.traffic}
 	}
 	tunnel.Join(user, conn)
 }
 
-// holder returns the task of the stream's lease if it runs under exactly its epoch.
+// holder returns the task of the request's lease if it runs under exactly the request's
+// epoch. It waits up to slotWait for that.
 func (ts *tasks) holder(req tunnel.Request) (*task, *tunnel.Refused) {
-	soon := time.NewTimer(slotSoon)
+	soon := time.NewTimer(slotWait)
 	defer soon.Stop()
 	for {
 		t, changed := ts.find(req)
@@ -103,14 +104,14 @@ func (t *task) connect() (conn net.Conn, refused *tunnel.Refused) {
 	return nil, &tunnel.Refused{Reason: tunnel.NoListener, Message: "port " + strconv.Itoa(t.Port) + ": no connection: " + err.Error()}
 }
 
-// counted is a task's end whose bytes are counted. The user's stays as it is: only so can the
-// tunnel break it off.
-type counted struct {
+// countingConn counts the bytes on the task's end of a stream. The user's end must stay
+// unwrapped, or the tunnel couldn't abort it.
+type countingConn struct {
 	net.Conn
 	traffic *traffic.Counter
 }
 
-func (c counted) Read(b []byte) (int, error) {
+func (c countingConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
 	if n > 0 {
 		_ = c.traffic.ToUsers(n) // a full disk ends no connection
@@ -118,7 +119,7 @@ func (c counted) Read(b []byte) (int, error) {
 	return n, err
 }
 
-func (c counted) Write(b []byte) (int, error) {
+func (c countingConn) Write(b []byte) (int, error) {
 	n, err := c.Conn.Write(b)
 	if n > 0 {
 		_ = c.traffic.FromUsers(n)

@@ -8,32 +8,34 @@ import (
 	"os/exec"
 )
 
-// succeed starts this program anew at each SIGHUP, which is how systemd has the relay
-// upgraded: the new one connects, and hostd has this one leave then.
-func (r *relay) succeed(ctx context.Context, hup <-chan os.Signal, end context.CancelCauseFunc) {
+// upgradeOnSIGHUP starts a new relay process at each SIGHUP, which systemd sends for an
+// upgrade. Once the new relay is connected, hostd tells this one to leave.
+func (r *relay) upgradeOnSIGHUP(ctx context.Context, hup <-chan os.Signal, end context.CancelCauseFunc) {
 	for {
 		select {
 		case <-hup:
 		case <-ctx.Done():
 			return
 		}
-		err := again()
+		err := runSuccessor()
 		select {
 		case <-r.leave:
 			if err != nil {
-				// systemd doesn't see the end of what isn't its child. It does once none is left.
+				// The successor isn't systemd's child, so systemd notices its failure only once the unit
+				// has no process left.
 				end(fmt.Errorf("the relay that had this one's place: %w", err))
 				return
 			}
 		default:
 			r.log.Warn("the relay that was to take over has ended: this one goes on", "error", err)
-			notify("MAINPID=%d", os.Getpid())
+			notifySystemd("MAINPID=%d", os.Getpid())
 		}
 	}
 }
 
-// again runs this program, as it is on the disk now, until it ends.
-func again() error {
+// runSuccessor runs the executable that is on disk now with the same arguments, and waits
+// for it.
+func runSuccessor() error {
 	self, err := os.Executable()
 	if err != nil {
 		return err
@@ -44,8 +46,8 @@ func again() error {
 	return cmd.Run()
 }
 
-// notify tells systemd, where it runs this unit.
-func notify(format string, args ...any) {
+// notifySystemd sends an sd_notify message if systemd runs this process.
+func notifySystemd(format string, args ...any) {
 	name := os.Getenv("NOTIFY_SOCKET")
 	if name == "" {
 		return
@@ -55,5 +57,5 @@ func notify(format string, args ...any) {
 		return
 	}
 	defer func() { _ = c.Close() }()
-	_, _ = fmt.Fprintf(c, format, args...) // it would wait in vain, and say so
+	_, _ = fmt.Fprintf(c, format, args...) // on failure, systemd reports a timeout
 }

@@ -13,21 +13,21 @@ import (
 	"github.com/joulecloud/joule/settlement/tunnel"
 )
 
-// lapsedEvery is how often a task whose term has ended is looked at. Its streams are closed
-// by then, and new ones are refused by the term itself.
+// lapsedEvery is how often the relay checks an expired term for renewal. The task's streams
+// are closed by then, and each new stream checks the term itself.
 const lapsedEvery = 100 * time.Millisecond
 
-// tasks are those of this host that have a service, with their users' connections.
+// tasks holds this host's tasks that have a service, and their streams.
 type tasks struct {
 	log     *slog.Logger
 	drained chan struct{} // has one element after a draining task's last stream has ended
 
 	mu      sync.Mutex
 	all     map[uint64]*task // by lease
-	changed chan struct{}    // closed and replaced when hostd has said something new
+	changed chan struct{}    // closed and replaced at each update from hostd
 }
 
-// task is one, as hostd said last.
+// task is a served task, as hostd last reported it.
 type task struct {
 	hostapi.ServedTask
 	pid     func() (int, error)
@@ -44,8 +44,8 @@ func newTasks(log *slog.Logger) *tasks {
 	return &tasks{log: log, drained: make(chan struct{}, 1), all: map[uint64]*task{}, changed: make(chan struct{})}
 }
 
-// replace takes in which tasks may be served from now on. The streams of those that lost
-// their slot, stand still or are gone are closed at once, unless they drain.
+// replace sets the tasks that may be served. It closes the streams of tasks that have lost
+// their slot, are frozen or are gone, except while they drain.
 func (ts *tasks) replace(now []hostapi.ServedTask) {
 	ts.mu.Lock()
 	defer ts.mu.Unlock()
@@ -58,23 +58,23 @@ func (ts *tasks) replace(now []hostapi.ServedTask) {
 			delete(before, s.Lease)
 			continue
 		}
-		ts.all[s.Lease] = ts.begin(s)
+		ts.all[s.Lease] = ts.newTask(s)
 	}
 	for _, t := range before {
 		close(t.gone)
-		if next := ts.all[t.Lease]; next != nil && next.inherits(t) {
+		if next := ts.all[t.Lease]; next != nil && next.inheritsStreams(t) {
 			next.streams = t.streams
 			continue
 		}
-		t.cut()
+		t.abortStreams()
 	}
 	close(ts.changed)
 	ts.changed = make(chan struct{})
 }
 
-func (ts *tasks) begin(s hostapi.ServedTask) *task {
+func (ts *tasks) newTask(s hostapi.ServedTask) *task {
 	t := &task{ServedTask: s, pid: shim.PidIn(s.Dir), streams: map[*stream]bool{}, gone: make(chan struct{})}
-	if !t.holds() {
+	if !t.holdsSlot() {
 		return t
 	}
 	var err error
@@ -92,10 +92,11 @@ func (ts *tasks) begin(s hostapi.ServedTask) *task {
 	return t
 }
 
-// inherits says whether a task keeps its streams through a change: while it drains, and when it
-// gets a slot again meanwhile. A fenced task has none without a slot.
-func (t *task) inherits(old *task) bool {
-	return t.holds() && (t.Draining || old.Draining) || t.Runs && t.Draining && !t.Strict
+// inheritsStreams reports whether a task keeps its streams through an update. It does while
+// it drains, and when it gets a slot again during a drain. A fenced task keeps none without
+// a slot.
+func (t *task) inheritsStreams(old *task) bool {
+	return t.holdsSlot() && (t.Draining || old.Draining) || t.Runs && t.Draining && !t.Strict
 }
 
 // busy returns the leases of draining tasks that have streams.
@@ -110,10 +111,10 @@ func (ts *tasks) busy() (leases []uint64) {
 	return leases
 }
 
-// holds says whether the task runs in a slot.
-func (t *task) holds() bool { return t.Runs && t.Epoch != 0 }
+// holdsSlot says whether the task runs in a slot.
+func (t *task) holdsSlot() bool { return t.Runs && t.Epoch != 0 }
 
-// lapsed says that a fenced task's term is over, whether hostd is there to say so or not.
+// lapsed reports whether a fenced task's term is over. It works while hostd is down.
 func (t *task) lapsed() bool {
 	if t.term == nil {
 		return false
@@ -134,7 +135,7 @@ func (ts *tasks) watch(t *task) {
 		}
 		if t.lapsed() {
 			ts.mu.Lock()
-			t.cut()
+			t.abortStreams()
 			ts.mu.Unlock()
 		}
 		left := time.Duration(t.term.Until() - machine.Boot())
@@ -145,17 +146,18 @@ func (ts *tasks) watch(t *task) {
 	}
 }
 
-// cut breaks all streams off: half an answer is no whole one. The caller holds the tasks' mu.
-func (t *task) cut() {
+// abortStreams aborts all streams, so that a partial response isn't mistaken for a complete
+// one. The caller holds tasks.mu.
+func (t *task) abortStreams() {
 	for s := range t.streams {
 		_ = s.task.Close()
-		go tunnel.Abort(s.user) // which waits for a gateway that is silent
+		go tunnel.Abort(s.user) // Abort blocks if the gateway is unresponsive
 	}
 	clear(t.streams)
 }
 
-// add takes note of a stream that is about to be taken, unless the task has lost its slot
-// meanwhile.
+// add registers a stream before it is accepted. It returns false if the task has lost its
+// slot meanwhile.
 func (ts *tasks) add(t *task, s *stream) bool {
 	ts.mu.Lock()
 	defer ts.mu.Unlock()
@@ -178,7 +180,8 @@ func (ts *tasks) remove(t *task, s *stream) {
 	}
 }
 
-// find returns the task that a stream is for, and what tells of the next change.
+// find returns the task of a request's lease, and a channel that is closed at the next
+// update.
 func (ts *tasks) find(req tunnel.Request) (t *task, changed <-chan struct{}) {
 	ts.mu.Lock()
 	defer ts.mu.Unlock()

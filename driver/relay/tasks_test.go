@@ -70,7 +70,7 @@ func newRig(t *testing.T) *rig {
 		}
 		g.Close()
 	})
-	r.uplink.follow([]hostapi.ServerGateways{{Server: "s1", Heard: true, Gateways: []hostapi.Gateway{{Address: ln.Addr().String(), PublicKey: gatePublic}}}})
+	r.uplink.update([]hostapi.ServerGateways{{Server: "s1", Reported: true, Gateways: []hostapi.Gateway{{Address: ln.Addr().String(), PublicKey: gatePublic}}}})
 	for deadline := time.Now().Add(5 * time.Second); !g.Connected(public); time.Sleep(time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatal("the host isn't connected")
@@ -225,7 +225,7 @@ func TestGatewaysOfAllServers(t *testing.T) {
 		defer u.mu.Unlock()
 		var out []string
 		for _, name := range []string{"a", "b", "c"} {
-			if g := u.gateways[string(gateway(name).PublicKey)]; g != nil && g.named {
+			if g := u.gateways[string(gateway(name).PublicKey)]; g != nil && g.listed {
 				out = append(out, name)
 			}
 		}
@@ -235,13 +235,13 @@ func TestGatewaysOfAllServers(t *testing.T) {
 		servers []hostapi.ServerGateways
 		want    string
 	}{
-		{[]hostapi.ServerGateways{{Server: "1", Heard: true, Gateways: []hostapi.Gateway{gateway("a"), gateway("b")}}, {Server: "2"}}, "ab"},
-		{[]hostapi.ServerGateways{{Server: "1", Heard: true, Gateways: []hostapi.Gateway{gateway("b")}}, {Server: "2", Heard: true, Gateways: []hostapi.Gateway{gateway("c")}}}, "bc"},
+		{[]hostapi.ServerGateways{{Server: "1", Reported: true, Gateways: []hostapi.Gateway{gateway("a"), gateway("b")}}, {Server: "2"}}, "ab"},
+		{[]hostapi.ServerGateways{{Server: "1", Reported: true, Gateways: []hostapi.Gateway{gateway("b")}}, {Server: "2", Reported: true, Gateways: []hostapi.Gateway{gateway("c")}}}, "bc"},
 		{[]hostapi.ServerGateways{{Server: "1"}, {Server: "2"}}, "bc"}, // hostd began anew
-		{[]hostapi.ServerGateways{{Server: "1", Heard: true}, {Server: "2"}}, "c"},
+		{[]hostapi.ServerGateways{{Server: "1", Reported: true}, {Server: "2"}}, "c"},
 		{[]hostapi.ServerGateways{{Server: "1"}}, ""},
 	} {
-		if u.follow(tt.servers); named() != tt.want {
+		if u.update(tt.servers); named() != tt.want {
 			t.Errorf("%+v: got %q, want %q", tt.servers, named(), tt.want)
 		}
 	}

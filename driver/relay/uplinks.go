@@ -17,10 +17,10 @@ import (
 )
 
 const (
-	perGateway   = 2 // connections, so that one lost packet doesn't hold up every user
-	ebbLooks     = 5 // without a stream, longer than one may be on its way
-	dialPauseMin = 50 * time.Millisecond
-	dialPauseMax = 2 * time.Second
+	perGateway    = 2 // connections, so that one lost packet doesn't hold up every user
+	idleChecksMax = 5 // before a link is closed; longer than a new stream can be in flight
+	dialPauseMin  = 50 * time.Millisecond
+	dialPauseMax  = 2 * time.Second
 )
 
 // uplinks are the connections to all gateways that a settlement server knows.
@@ -30,7 +30,7 @@ type uplinks struct {
 	serve   func(tunnel.Request, net.Conn) // a stream, until it ends
 	changed func()
 	log     *slog.Logger
-	doing   sync.WaitGroup
+	wg      sync.WaitGroup
 
 	mu       sync.Mutex
 	servers  map[string][]hostapi.Gateway // by the server that named them
@@ -38,88 +38,91 @@ type uplinks struct {
 	leaving  bool
 }
 
-// gateway is one that is connected to, or was.
+// gateway is the state of the connections to one gateway.
 type gateway struct {
 	hostapi.Gateway
-	named bool // a server's last list has it; else it may live on, cut off from them
-	loops int  // that keep a connection
-	links []*link
-	err   error // of the last try; nil while there is a connection
+	listed bool // in a server's last list; an unlisted one may only be cut off from the servers
+	loops  int  // running connectLoops
+	links  []*link
+	err    error // of the last try; nil while there is a connection
 }
 
 // link is a connection to a gateway.
 type link struct {
 	*tunnel.Uplink
-	quiet int // looks in a row without a stream, once the relay leaves
+	idleChecks int // consecutive checks without a stream, once the relay leaves
 }
 
 func newUplinks(ctx context.Context, key ed25519.PrivateKey, serve func(tunnel.Request, net.Conn), changed func(), log *slog.Logger) *uplinks {
 	return &uplinks{ctx: ctx, key: key, serve: serve, changed: changed, log: log, servers: map[string][]hostapi.Gateway{}, gateways: map[string]*gateway{}}
 }
 
-// follow connects to every gateway that some server named last. What an earlier hostd heard
-// of a server holds until this one has heard it.
-func (u *uplinks) follow(servers []hostapi.ServerGateways) {
+// update connects to every gateway in the servers' latest lists. A server that hasn't
+// reported to the current hostd keeps its previous list.
+func (u *uplinks) update(servers []hostapi.ServerGateways) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	before := u.servers
 	u.servers = map[string][]hostapi.Gateway{}
 	for _, g := range u.gateways {
-		g.named = false
+		g.listed = false
 	}
 	for _, s := range servers {
-		if !s.Heard {
+		if !s.Reported {
 			s.Gateways = before[s.Server]
 		}
 		u.servers[s.Server] = s.Gateways
 		for _, named := range s.Gateways {
-			u.want(named)
+			u.ensureConnected(named)
 		}
 	}
 }
 
-// want keeps connections to a gateway. The caller holds mu.
-func (u *uplinks) want(named hostapi.Gateway) {
+// ensureConnected marks a gateway as listed and starts its missing connectLoops. The caller
+// holds mu.
+func (u *uplinks) ensureConnected(named hostapi.Gateway) {
 	id := string(named.PublicKey)
 	g := u.gateways[id]
 	if g == nil {
 		g = &gateway{}
 		u.gateways[id] = g
 	}
-	g.Gateway, g.named = named, true
+	g.Gateway, g.listed = named, true
 	for ; g.loops < perGateway && !u.leaving; g.loops++ {
-		u.doing.Go(func() { u.keep(g) })
+		u.wg.Go(func() { u.connectLoop(g) })
 	}
 }
 
-// keep makes one connection after the other for as long as the gateway is wanted.
-func (u *uplinks) keep(g *gateway) {
+// connectLoop maintains one connection to a gateway, and redials while the gateway is
+// listed.
+func (u *uplinks) connectLoop(g *gateway) {
 	pause := dialPauseMin
 	for {
-		addr, ok := u.goesOn(g)
+		addr, ok := u.nextDial(g)
 		if !ok {
 			return
 		}
 		up, err := tunnel.Dial(u.ctx, addr, g.PublicKey, u.key)
 		if err != nil {
-			u.failed(g, err)
+			u.dialFailed(g, err)
 			machine.Sleep(u.ctx, pause/2+rand.N(pause))
 			pause = min(2*pause, dialPauseMax)
 			continue
 		}
 		pause = dialPauseMin
 		l := &link{Uplink: up}
-		u.made(g, l)
+		u.addLink(g, l)
 		u.accept(l)
-		u.lost(g, l)
+		u.removeLink(g, l)
 	}
 }
 
-// goesOn says whether a gateway is to be dialled again, and where.
-func (u *uplinks) goesOn(g *gateway) (addr string, ok bool) {
+// nextDial returns the address to dial. If the loop should end instead, it deregisters the
+// loop and returns false.
+func (u *uplinks) nextDial(g *gateway) (addr string, ok bool) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if g.named && !u.leaving && u.ctx.Err() == nil {
+	if g.listed && !u.leaving && u.ctx.Err() == nil {
 		return g.Address, true
 	}
 	if g.loops--; g.loops == 0 {
@@ -128,7 +131,7 @@ func (u *uplinks) goesOn(g *gateway) (addr string, ok bool) {
 	return "", false
 }
 
-func (u *uplinks) failed(g *gateway, err error) {
+func (u *uplinks) dialFailed(g *gateway, err error) {
 	u.mu.Lock()
 	first := g.err == nil && len(g.links) == 0
 	g.err = err
@@ -139,13 +142,13 @@ func (u *uplinks) failed(g *gateway, err error) {
 	}
 }
 
-func (u *uplinks) made(g *gateway, l *link) {
+func (u *uplinks) addLink(g *gateway, l *link) {
 	u.mu.Lock()
 	g.links, g.err = append(g.links, l), nil
 	first, leaving := len(g.links) == 1, u.leaving
 	u.mu.Unlock()
 	if leaving {
-		_ = l.Leave() // a connection that broke is none any more
+		_ = l.Leave() // a broken connection gets no streams anyway
 	}
 	if first {
 		u.log.Info("connected to gateway", "gateway", g.Name, "address", g.Address)
@@ -153,7 +156,7 @@ func (u *uplinks) made(g *gateway, l *link) {
 	u.changed()
 }
 
-func (u *uplinks) lost(g *gateway, l *link) {
+func (u *uplinks) removeLink(g *gateway, l *link) {
 	_ = l.Close() // it is over
 	u.mu.Lock()
 	g.links = slices.DeleteFunc(g.links, func(other *link) bool { return other == l })
@@ -169,32 +172,32 @@ func (u *uplinks) accept(l *link) {
 		if err != nil {
 			return
 		}
-		u.doing.Go(func() { u.serve(req, user) })
+		u.wg.Go(func() { u.serve(req, user) })
 	}
 }
 
-// leave asks all gateways for no more streams. Those that are open go on.
+// leave asks all gateways to send no new streams. Open streams continue.
 func (u *uplinks) leave() {
 	u.mu.Lock()
 	u.leaving = true
 	links := u.links()
 	u.mu.Unlock()
 	for _, l := range links {
-		_ = l.Leave() // a connection that broke is none any more
+		_ = l.Leave() // a broken connection gets no streams anyway
 	}
 }
 
-// ebb closes the connections that have been without a stream for a while, since a gateway
-// takes only so many of one host's, and says how many are left.
-func (u *uplinks) ebb() int {
+// closeIdle closes connections that have had no stream for a while, since gateways limit
+// the connections per host. It returns how many are left.
+func (u *uplinks) closeIdle() int {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	all := u.links()
 	for _, l := range all {
-		if l.quiet++; l.Streams() > 0 {
-			l.quiet = 0
-		} else if l.quiet == ebbLooks {
-			go func() { _ = l.Close() }() // which lost does again
+		if l.idleChecks++; l.Streams() > 0 {
+			l.idleChecks = 0
+		} else if l.idleChecks == idleChecksMax {
+			go func() { _ = l.Close() }() // removeLink closes it again
 		}
 	}
 	return len(all)
@@ -218,7 +221,7 @@ func (u *uplinks) streams() (n int) {
 	return n
 }
 
-// states says how this relay stands with each gateway.
+// states returns the state of the connections to each gateway.
 func (u *uplinks) states() []hostapi.GatewayState {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -234,5 +237,5 @@ func (u *uplinks) states() []hostapi.GatewayState {
 	return out
 }
 
-// close waits until all connections have ended, as their context has.
-func (u *uplinks) close() { u.doing.Wait() }
+// close waits for all connections to end. Their context must be cancelled already.
+func (u *uplinks) close() { u.wg.Wait() }

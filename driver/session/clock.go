@@ -12,8 +12,8 @@ import (
 // the server refuses the host's requests, for leases too.
 const ClockMax = 5 * time.Minute
 
-// serverClock is a server's time at a moment of this machine's life, from which the
-// time is counted on: the host's own clock may be put forward or back meanwhile.
+// serverClock pairs a server's time with the time since boot at which it was read. Counting
+// from there is immune to steps of the host's wall clock.
 type serverClock struct {
 	date time.Time
 	at   time.Duration // since boot
@@ -21,7 +21,8 @@ type serverClock struct {
 
 func sinceBoot() time.Duration { return time.Duration(machine.Boot()) }
 
-// readClock takes a server's time from its answer; the zero value: it doesn't say.
+// readClock reads a server's time from the Date header. It returns the zero value if there
+// is none.
 func readClock(h http.Header) serverClock {
 	date, err := http.ParseTime(h.Get("Date"))
 	if err != nil {
@@ -30,13 +31,13 @@ func readClock(h http.Header) serverClock {
 	return serverClock{date.Add(500 * time.Millisecond), sinceBoot()} // it has whole seconds
 }
 
-// off is how far a clock is ahead of the server's.
-func (c serverClock) off(now time.Time) time.Duration {
+// offset returns how far now is ahead of the server's clock.
+func (c serverClock) offset(now time.Time) time.Duration {
 	return now.Round(0).Sub(c.date.Add(sinceBoot() - c.at))
 }
 
-// ClockOff is how far this host's clock is ahead of the servers'. Where they differ
-// it is that of the nearest; 0 where none has said its time.
+// ClockOff returns how far this host's clock is ahead of the server whose clock is closest,
+// or 0 if no server has sent its time.
 func (s *Sessions) ClockOff() time.Duration {
 	var least time.Duration
 	known := false
@@ -47,7 +48,7 @@ func (s *Sessions) ClockOff() time.Duration {
 		if c.date.IsZero() {
 			continue
 		}
-		if off := c.off(s.cfg.Now()); !known || off.Abs() < least.Abs() {
+		if off := c.offset(s.cfg.Now()); !known || off.Abs() < least.Abs() {
 			least, known = off, true
 		}
 	}
@@ -57,8 +58,8 @@ func (s *Sessions) ClockOff() time.Duration {
 // ClockAdvice is what to do about a clock that is off.
 const ClockAdvice = "put the clock right: timedatectl set-ntp true, or chronyc makestep"
 
-// ClockProblem says that a clock is so far ahead of the servers', or behind them,
-// that this host gets no lease; "": it isn't.
+// ClockProblem describes a clock offset that is too large for the host to get leases. It
+// returns "" for an acceptable one.
 func ClockProblem(off time.Duration) string {
 	if off.Abs() <= ClockMax {
 		return ""

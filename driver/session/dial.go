@@ -11,24 +11,23 @@ import (
 )
 
 const (
-	// dialEvery is after how long without an answer another connection is tried beside the
-	// first: the kernel repeats an unanswered one after 1, 3 and 7 s only, and a network
-	// that is back would be found late.
+	// dialEvery is the interval between parallel connection attempts. The kernel retransmits a
+	// SYN only after 1, 3 and 7 s, which would detect a recovered network late.
 	dialEvery = 500 * time.Millisecond
 	dialMax   = 5 * time.Second
 )
 
-var dialer = net.Dialer{Control: thin}
+var dialer = net.Dialer{Control: setLinearTimeouts}
 
-// thin has the kernel repeat what isn't acknowledged at a steady pace at first, not after
-// twice the time each time: a heartbeat is all that is under way.
-func thin(_, _ string, c syscall.RawConn) error {
+// setLinearTimeouts makes the kernel's first retransmissions linear instead of exponential,
+// since only a heartbeat is in flight.
+func setLinearTimeouts(_, _ string, c syscall.RawConn) error {
 	return c.Control(func(fd uintptr) {
 		_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_THIN_LINEAR_TIMEOUTS, 1) // it works without, too
 	})
 }
 
-// dial returns the first connection that comes about, or the first failure.
+// dial starts a connection attempt every dialEvery, and returns the first result.
 func dial(ctx context.Context, network, addr string) (net.Conn, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, dialMax, errors.New("connecting took too long"))
 	defer cancel()
@@ -60,8 +59,9 @@ func dial(ctx context.Context, network, addr string) (net.Conn, error) {
 	}
 }
 
-// unreached says that a session failed before the server had any work with it.
-func unreached(err error) bool {
+// isDialError reports whether a session failed while connecting, and so cost the server
+// nothing.
+func isDialError(err error) bool {
 	var op *net.OpError
 	return errors.As(err, &op) && op.Op == "dial"
 }

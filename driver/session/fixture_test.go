@@ -59,7 +59,7 @@ func (h *fakeHost) Acknowledged(a standby.Ack) {
 	h.acks = append(h.acks, a)
 }
 
-func (h *fakeHost) Heed(p []standby.Place) {
+func (h *fakeHost) ApplyPlaces(p []standby.Place) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.places = append(h.places, p...)

@@ -6,13 +6,13 @@ import (
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 )
 
-// pace is how often a server wants heartbeats.
-type pace struct {
-	idle    time.Duration // of a host without members of pools
-	members time.Duration // of one with; 0: the server has no say in pools
+// heartbeatIntervals are the intervals at which a server wants heartbeats.
+type heartbeatIntervals struct {
+	idle    time.Duration // for a host without pool members
+	members time.Duration // for a host with some; 0: the server doesn't support pools
 }
 
-func (p pace) of(members bool) time.Duration {
+func (p heartbeatIntervals) of(members bool) time.Duration {
 	if members {
 		return p.members
 	}
@@ -26,22 +26,22 @@ const (
 	heartbeatMax     = time.Minute
 )
 
-func paceOf(w *joulev1.Welcome) pace {
-	p := pace{idle: heartbeatDefault}
+func intervalsOf(w *joulev1.Welcome) heartbeatIntervals {
+	p := heartbeatIntervals{idle: heartbeatDefault}
 	if ms := w.GetHeartbeatMs(); ms > 0 {
-		p.idle = bounded(ms)
+		p.idle = clampInterval(ms)
 	}
 	if ms := w.GetMemberHeartbeatMs(); ms > 0 {
-		p.members = min(bounded(ms), p.idle)
+		p.members = min(clampInterval(ms), p.idle)
 	}
 	return p
 }
 
-func bounded(ms int64) time.Duration {
+func clampInterval(ms int64) time.Duration {
 	return max(time.Duration(min(ms, heartbeatMax.Milliseconds()))*time.Millisecond, heartbeatMin)
 }
 
-func (srv *server) hasSay(yes bool) {
+func (srv *server) setPoolSupport(yes bool) {
 	srv.mu.Lock()
 	defer srv.mu.Unlock()
 	if srv.say = hasNone; yes {

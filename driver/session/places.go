@@ -39,8 +39,8 @@ func gateways(said []*joulev1.Gateway) []hostapi.Gateway {
 	return out
 }
 
-// takePlaces hands on what an acknowledgement says of members.
-func (st *stream) takePlaces(ack *joulev1.HeartbeatAck) {
+// forwardAck passes an acknowledgement to the host if it has places of pool members.
+func (st *stream) forwardAck(ack *joulev1.HeartbeatAck) {
 	if len(ack.GetPlaces()) > 0 {
 		st.s.host.Acknowledged(standby.Ack{Session: st.id, Number: ack.GetNumber(), Server: st.server,
 			List: ack.GetServerList(), Servers: ack.GetServers(), Places: places(ack.GetPlaces())})

@@ -8,19 +8,20 @@ import (
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 )
 
-// twinPatience is how many times longer the longest pause is while another machine
-// speaks as this host: that takes a person to mend.
-const twinPatience = 30
+// duplicateBackoffFactor multiplies the longest backoff while another machine uses this
+// host's identity, which only a person can fix.
+const duplicateBackoffFactor = 30
 
-// twin says that a server refuses this host since another machine has its name and
-// key.
-func twin(err error) bool {
+// isDuplicateHost reports whether a server refused this host because another machine has
+// its name and key.
+func isDuplicateHost(err error) bool {
 	var refused *RefusedError
 	return errors.As(err, &refused) && refused.Reason == joulev1.ErrorReason_ERROR_REASON_CONFLICT
 }
 
-// Refused is why the servers don't want to hear this host, where none does and one
-// has said so; "": they do, or are away. Whoever isn't heard isn't paid.
+// Refused returns why the host has no session, and so isn't paid: a server's refusal or an
+// untrusted certificate. It returns "" if a server is connected, or if all are merely
+// unreachable.
 func (s *Sessions) Refused() string {
 	why := ""
 	for _, st := range s.Status() {
@@ -32,16 +33,16 @@ func (s *Sessions) Refused() string {
 		case errors.As(st.Err, &refused):
 			why = refused.Message
 		default:
-			why = distrust(st.Err)
+			why = certificateProblem(st.Err)
 		}
 	}
 	return why
 }
 
-// distrust says that a server's certificate is none that this host can take; "": it
-// is, or the server wasn't reached. A clock that is years off, as after a start
-// without a battery, comes out here.
-func distrust(err error) string {
+// certificateProblem explains a failed verification of a server's certificate, and returns
+// "" for other errors. A clock that is years off, as after a boot without a battery, shows
+// up here.
+func certificateProblem(err error) string {
 	var unverified *tls.CertificateVerificationError
 	var invalid x509.CertificateInvalidError
 	switch {

@@ -43,10 +43,10 @@ func TestAnotherMachineIsHeard(t *testing.T) {
 // A clock that is years off is found by the certificates, which aren't valid then.
 func TestCertificatesOfAnotherTime(t *testing.T) {
 	err := fmt.Errorf("https://s1: %w", &tls.CertificateVerificationError{Err: x509.CertificateInvalidError{Reason: x509.Expired, Detail: "current time 1970-01-01"}})
-	if got := distrust(err); !strings.Contains(got, "put the clock right") || strings.Contains(got, "1970") {
+	if got := certificateProblem(err); !strings.Contains(got, "put the clock right") || strings.Contains(got, "1970") {
 		t.Errorf("got %q, want the clock named, in words that last", got)
 	}
-	if got := distrust(errors.New("connection refused")); got != "" {
+	if got := certificateProblem(errors.New("connection refused")); got != "" {
 		t.Errorf("a server that is away: got %q", got)
 	}
 }

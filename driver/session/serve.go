@@ -163,7 +163,7 @@ const retryAfterMax = time.Minute
 func (st *stream) take(m *joulev1.SessionDown) (useful bool, err error) {
 	switch m := m.GetMessage().(type) {
 	case *joulev1.SessionDown_HeartbeatAck:
-		st.takePlaces(m.HeartbeatAck)
+		st.forwardAck(m.HeartbeatAck)
 		if servers := m.HeartbeatAck.GetMembership(); servers != nil {
 			st.s.roster.Heard(st.srv.url, servers)
 		}
@@ -183,7 +183,7 @@ func (st *stream) take(m *joulev1.SessionDown) (useful bool, err error) {
 		st.s.host.Stop(wire.LeaseID(m.LeaseCommand.GetLeaseId()), m.LeaseCommand.GetStop())
 		return true, nil
 	case *joulev1.SessionDown_Places:
-		st.s.host.Heed(places(m.Places.GetPlaces()))
+		st.s.host.ApplyPlaces(places(m.Places.GetPlaces()))
 		return true, nil
 	case *joulev1.SessionDown_Gateways:
 		st.s.host.Gateways(st.srv.url, gateways(m.Gateways.GetGateways()))

@@ -51,7 +51,7 @@ type serversFile struct {
 	Learned    client.Servers `json:"learned"`
 }
 
-func (s *Sessions) remember(learned client.Servers) {
+func (s *Sessions) saveLearned(learned client.Servers) {
 	s.log.Info("the cluster's servers have changed", "beside_the_configured", slices.Sorted(maps.Values(learned)))
 	if s.cfg.ServersFile == "" {
 		return
@@ -61,9 +61,9 @@ func (s *Sessions) remember(learned client.Servers) {
 	}
 }
 
-// remembered returns what an earlier process learned, unless the configured servers have
-// changed since: they may be another cluster's.
-func (s *Sessions) remembered() client.Servers {
+// loadLearned returns the servers that an earlier process learned. It returns nil if the
+// configured servers have changed since, as they may be another cluster's.
+func (s *Sessions) loadLearned() client.Servers {
 	f, err := statefile.Read[serversFile](s.cfg.ServersFile)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		s.log.Warn("the remembered servers can't be read, starting with the configured ones", "error", err)

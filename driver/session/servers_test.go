@@ -29,7 +29,7 @@ func TestHostLearnsServers(t *testing.T) {
 	})
 	first.Stop()
 	other := &Sessions{cfg: Config{Servers: []string{"https://other.example"}, ServersFile: cfg.ServersFile}}
-	if got := other.remembered(); got != nil {
+	if got := other.loadLearned(); got != nil {
 		t.Errorf("with another cluster configured: got %v", got)
 	}
 	host := newHost()

@@ -53,8 +53,8 @@ type Members interface {
 	Beat(session, number uint64, at int64) (members []standby.Member, term time.Duration)
 	// Acknowledged is a server's answer to a heartbeat that had members.
 	Acknowledged(standby.Ack)
-	// Heed is what a server says of them out of turn.
-	Heed([]standby.Place)
+	// ApplyPlaces is what a server says of them out of turn.
+	ApplyPlaces([]standby.Place)
 	// Ended says that a session is over.
 	Ended(session uint64)
 }
@@ -150,7 +150,7 @@ func New(cfg Config, host Host, log *slog.Logger) (*Sessions, error) {
 		return nil, err
 	}
 	s := &Sessions{cfg: cfg, host: host, log: log, transport: transport, sending: make(chan struct{}, 1)}
-	s.roster = client.NewRoster(cfg.Servers, s.remembered())
+	s.roster = client.NewRoster(cfg.Servers, s.loadLearned())
 	for _, u := range cfg.Servers {
 		s.add(u)
 	}
@@ -164,7 +164,7 @@ func (s *Sessions) Run(ctx context.Context) {
 	for _, srv := range s.list() {
 		wg.Go(func() { s.keep(ctx, srv) })
 	}
-	s.roster.Run(ctx, s.keepLearned, s.remember)
+	s.roster.Run(ctx, s.keepLearned, s.saveLearned)
 	wg.Wait()
 	s.transport.CloseIdleConnections()
 }
@@ -239,9 +239,9 @@ func (s *Sessions) keep(ctx context.Context, srv *server) {
 		switch {
 		case worked:
 			pause = s.cfg.BackoffMin
-		case twin(err):
-			limit *= twinPatience
-		case s.members.Load() && unreached(err):
+		case isDuplicateHost(err):
+			limit *= duplicateBackoffFactor
+		case s.members.Load() && isDialError(err):
 			limit = s.cfg.BackoffMembers
 		}
 		// Say each failure once, not at every try.

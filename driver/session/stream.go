@@ -30,7 +30,7 @@ type stream struct {
 
 	id     uint64 // this session's
 	server string // who is at the other end
-	pace   pace
+	pace   heartbeatIntervals
 
 	beat    uint64 // number of the last heartbeat
 	batch   uint64 // number of the last batch
@@ -179,8 +179,8 @@ func (st *stream) greet(ctx context.Context) error {
 	st.hostID = wire.HostID(w.GetHostId())
 	st.server = cmp.Or(w.GetServerId(), w.GetServer())
 	st.s.roster.Heard(st.srv.url, &joulev1.Membership{SenderId: st.server})
-	st.pace = paceOf(w)
-	st.srv.hasSay(st.pace.members > 0)
+	st.pace = intervalsOf(w)
+	st.srv.setPoolSupport(st.pace.members > 0)
 	st.limitSilence(false)
 	if w.GetCheckpointMs() > 0 {
 		st.s.host.CheckpointEvery(time.Duration(w.GetCheckpointMs()) * time.Millisecond)

@@ -1,5 +1,5 @@
-// Package shared has processes share a few numbers by a file that they have mapped: none has
-// to ask another, and what a killed one counted is there.
+// Package shared lets processes share a few numbers through a memory-mapped file. No
+// process has to ask another, and the numbers survive a killed process.
 package shared
 
 import (
@@ -20,7 +20,7 @@ const pageBytes = 4096
 // ErrNoRoom is returned where the disk has no room for a change.
 var ErrNoRoom = errors.New("the disk has no room for it")
 
-// Numbers are 512 of 64 bits, zero at first. They are safe for concurrent use.
+// Numbers is an array of 512 int64 values, initially zero. It is safe for concurrent use.
 type Numbers struct {
 	at *[pageBytes / 8]atomic.Int64
 }
@@ -34,7 +34,7 @@ func Open(path string) (*Numbers, error) {
 	defer func() { _ = f.Close() }() // the mapping stays
 	info, err := f.Stat()
 	if err == nil && info.Size() < pageBytes {
-		// Written, not just lengthened: there must be room on the disk by now.
+		// Write zeros rather than truncate, to allocate the disk space now.
 		_, err = f.WriteAt(make([]byte, pageBytes-info.Size()), info.Size())
 	}
 	if err != nil {
@@ -45,7 +45,7 @@ func Open(path string) (*Numbers, error) {
 		return nil, fmt.Errorf("map %s: %w", path, err)
 	}
 	n := &Numbers{at: (*[pageBytes / 8]atomic.Int64)(unsafe.Pointer(&mem[0]))}
-	// Whoever still has them may look at them.
+	// Unmap only once nothing refers to n.
 	runtime.AddCleanup(n, func(mem []byte) { _ = unix.Munmap(mem) }, mem)
 	return n, nil
 }
@@ -53,15 +53,15 @@ func Open(path string) (*Numbers, error) {
 // Get returns a number.
 func (n *Numbers) Get(i int) int64 { return n.at[i].Load() }
 
-// Set changes one.
-func (n *Numbers) Set(i int, v int64) error { return n.touch(func() { n.at[i].Store(v) }) }
+// Set sets number i to v.
+func (n *Numbers) Set(i int, v int64) error { return n.catchFault(func() { n.at[i].Store(v) }) }
 
-// Add adds to one.
-func (n *Numbers) Add(i int, v int64) error { return n.touch(func() { n.at[i].Add(v) }) }
+// Add adds v to number i.
+func (n *Numbers) Add(i int, v int64) error { return n.catchFault(func() { n.at[i].Add(v) }) }
 
-// touch turns a fault of the mapped file into an error: a file system that copies what is
-// written anew may find no room for it.
-func (n *Numbers) touch(change func()) (err error) {
+// catchFault runs change and turns a memory fault into ErrNoRoom. A copy-on-write file
+// system may have no space for the changed page.
+func (n *Numbers) catchFault(change func()) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
 		if recover() != nil {

@@ -12,18 +12,18 @@ import (
 )
 
 const (
-	// termEveryMs is how often the term is looked at where no event tells of a change:
-	// while the task runs without one, as a standby that isn't ready yet, on a v1 host, and
-	// for certainty once it has ended.
+	// termEveryMs is how often the shim polls the term when no event signals a change: while
+	// the task runs without a term (a standby that isn't ready yet), on cgroup v1, and as a
+	// safeguard after the term has ended.
 	termEveryMs = 100
-	forEventMs  = -1 // no look without an event
-	// holdWait bounds a try to stop the task, so that the term is looked at again.
+	noTimeout   = -1 // wait for an event
+	// holdWait bounds one attempt to freeze the task, so that the term is checked again.
 	holdWait = 50 * time.Millisecond
 )
 
-// fence freezes the task when its term ends, as long as the shim lives. Only hostd thaws
-// it: it alone knows whether the task has a slot. But hostd has none to thaw before the
-// command runs; until then its term alone says whether it may.
+// fence freezes the task whenever its term ends, for as long as the shim lives. Once the
+// command runs, only hostd thaws it, since only hostd knows whether the task has a slot.
+// Before that hostd has no task to thaw, so the shim thaws it when the term is renewed.
 func (s *shim) fence(t *Term) {
 	timer, err := unix.TimerfdCreate(unix.CLOCK_BOOTTIME, unix.TFD_CLOEXEC|unix.TFD_NONBLOCK)
 	if err != nil {
@@ -39,8 +39,8 @@ func (s *shim) fence(t *Term) {
 		fds[1].Fd = int32(events.Fd())
 	}
 	for {
-		readEvents(timer, events) // poll tells of what comes after
-		wait := s.keepTerm(t, timer)
+		discardEvents(timer, events) // so that poll reports only later events
+		wait := s.enforceTerm(t, timer)
 		if timer < 0 || events == nil {
 			wait = termEveryMs
 		}
@@ -51,9 +51,9 @@ func (s *shim) fence(t *Term) {
 	}
 }
 
-// keepTerm freezes a task whose term has ended, and sets the timer for one whose term
-// hasn't. It returns how many ms to wait at most.
-func (s *shim) keepTerm(t *Term, timer int) int {
+// enforceTerm freezes the task if its term has ended, and otherwise sets the timer for the
+// term's end. It returns the poll timeout in ms.
+func (s *shim) enforceTerm(t *Term, timer int) int {
 	until := t.Until()
 	if !s.began.Load() && (until == 0 || until > machine.Boot()) && t.StoppedAt() != 0 {
 		if err := errors.Join(t.Thawed(), s.group.Thaw()); err != nil {
@@ -62,7 +62,7 @@ func (s *shim) keepTerm(t *Term, timer int) int {
 	}
 	if until == 0 {
 		if frozen, err := s.group.Frozen(); err == nil && frozen {
-			return forEventMs // whoever thaws it sets its term before
+			return noTimeout // hostd sets the term before it thaws the task
 		}
 		return termEveryMs
 	}
@@ -71,7 +71,7 @@ func (s *shim) keepTerm(t *Term, timer int) int {
 		if unix.TimerfdSettime(timer, unix.TFD_TIMER_ABSTIME, &when, nil) != nil {
 			return termEveryMs
 		}
-		return forEventMs
+		return noTimeout
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), holdWait)
 	defer cancel()
@@ -88,8 +88,8 @@ func (s *shim) keepTerm(t *Term, timer int) int {
 	return termEveryMs
 }
 
-// readEvents takes in what poll has told of. What that says is looked at elsewhere.
-func readEvents(timer int, events *os.File) {
+// discardEvents clears pending timer and cgroup events. enforceTerm reads the state itself.
+func discardEvents(timer int, events *os.File) {
 	var buf [256]byte
 	_, _ = unix.Read(timer, buf[:])
 	if events != nil {

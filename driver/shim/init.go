@@ -11,12 +11,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// InitName is what the shim's program is called where it is a task's first process.
+// InitName is the name under which the shim's executable acts as a task's init.
 const InitName = "joule-init"
 
-// Init runs a command as the first process of a container does best that isn't made for
-// that: it passes signals on, which the kernel keeps from a first process without a
-// handler, and reaps the children that others left. It returns the command's exit code.
+// Init acts as a container's PID 1 for a command that isn't written for that role. It
+// forwards signals, which the kernel doesn't deliver to a PID 1 without a handler, and
+// reaps orphans. It returns the command's exit code.
 func Init(args []string) int {
 	if len(args) == 0 {
 		fmt.Fprintln(os.Stderr, InitName+": no command")
@@ -60,7 +60,7 @@ func Init(args []string) int {
 	}
 }
 
-// cannotRun says why there is no command, with a shell's exit codes for that.
+// cannotRun prints why the command can't run, and returns the exit code that a shell would.
 func cannotRun(err error) int {
 	fmt.Fprintf(os.Stderr, "%s: %v\n", InitName, err)
 	if errors.Is(err, os.ErrNotExist) || errors.Is(err, exec.ErrNotFound) {

@@ -14,24 +14,24 @@ import (
 	"github.com/joulecloud/joule/driver/statefile"
 )
 
-// earlyArg has a shim wait on its stdin until it is told to begin. It leaves no trace before,
-// and ends with whoever started it.
+// earlyArg makes a shim wait on its stdin until it is told to begin. Until then it writes
+// no state, and it exits if its parent does.
 const earlyArg = "early"
 
-// What is said on that stdin: the shim is there; there is a spec.
+// The handshake on that stdin: the shim is waiting; the spec is written.
 const (
-	earlyThere = 't'
-	earlyBegin = 'b'
+	earlyWaiting = 't'
+	earlyBegin   = 'b'
 )
 
-// starting is a shim's process that isn't a task's yet.
-type starting struct {
+// unassigned is a shim process that has no task yet.
+type unassigned struct {
 	cmd   *exec.Cmd
 	pidfd int
 }
 
 // start starts a shim, detached from the caller.
-func start(shimPath, dir string, stdin *os.File, args ...string) (*starting, error) {
+func start(shimPath, dir string, stdin *os.File, args ...string) (*unassigned, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("make the task's directory: %w", err)
 	}
@@ -40,7 +40,7 @@ func start(shimPath, dir string, stdin *os.File, args ...string) (*starting, err
 		return nil, fmt.Errorf("open the shim's log: %w", err)
 	}
 	defer func() { _ = out.Close() }()
-	s := &starting{cmd: exec.Command(shimPath, append([]string{dir}, args...)...), pidfd: -1}
+	s := &unassigned{cmd: exec.Command(shimPath, append([]string{dir}, args...)...), pidfd: -1}
 	s.cmd.Dir = "/"
 	s.cmd.Env = []string{"PATH=" + os.Getenv("PATH")}
 	s.cmd.Stdout, s.cmd.Stderr = out, out
@@ -54,8 +54,8 @@ func start(shimPath, dir string, stdin *os.File, args ...string) (*starting, err
 	return s, nil
 }
 
-// end is for a shim that no task has.
-func (s *starting) end() {
+// kill kills and reaps the shim.
+func (s *unassigned) kill() {
 	_ = s.cmd.Process.Kill()
 	_ = s.cmd.Wait()
 	if s.pidfd >= 0 {
@@ -63,13 +63,14 @@ func (s *starting) end() {
 	}
 }
 
-// Early is a shim that starts while it is still prepared what it will run.
+// Early is a shim that is started while its task is still being prepared.
 type Early struct {
-	*starting
+	*unassigned
 	conn *os.File
 }
 
-// StartEarly starts a shim for Launch, or Cancel. nil: Launch does it, as without.
+// StartEarly starts a shim ahead of time; the caller must call Launch or Cancel. On failure
+// it returns nil, whose Launch starts a shim in the ordinary way.
 func StartEarly(shimPath, dir string) *Early {
 	ends, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
@@ -90,26 +91,27 @@ func StartEarly(shimPath, dir string) *Early {
 func (e *Early) Cancel() {
 	if e != nil {
 		_ = e.conn.Close()
-		e.end()
+		e.kill()
 	}
 }
 
-// begin has the shim begin. false: it is none that waits, as one of an older release.
+// begin tells the shim to begin. If the handshake fails, as with an older release's shim,
+// it kills the shim and returns false.
 func (e *Early) begin() bool {
 	defer func() { _ = e.conn.Close() }()
 	var word [1]byte
-	if _, err := io.ReadFull(e.conn, word[:]); err == nil && word[0] == earlyThere {
+	if _, err := io.ReadFull(e.conn, word[:]); err == nil && word[0] == earlyWaiting {
 		if _, err := e.conn.Write([]byte{earlyBegin}); err == nil {
 			return true
 		}
 	}
-	e.end()
+	e.kill()
 	return false
 }
 
-// awaitBegin is the shim's side. false: it isn't needed.
+// awaitBegin is the shim's side of the handshake. It returns false if the shim should exit.
 func awaitBegin() bool {
-	word := [1]byte{earlyThere}
+	word := [1]byte{earlyWaiting}
 	if _, err := os.Stdin.Write(word[:]); err != nil {
 		return false
 	}
@@ -131,27 +133,27 @@ func Launch(ctx context.Context, shimPath, dir string, spec *Spec) (*Proc, error
 	return (*Early)(nil).Launch(ctx, shimPath, dir, spec)
 }
 
-// Launch is the function of that name, with a shim that is there already, if one is.
+// Launch is like the function Launch, but uses the waiting shim. e may be nil.
 func (e *Early) Launch(ctx context.Context, shimPath, dir string, spec *Spec) (*Proc, error) {
 	p, err := newLaunch(ctx, dir, spec)
 	if err != nil {
 		e.Cancel()
 		return nil, err
 	}
-	var s *starting
+	var s *unassigned
 	if e != nil && e.begin() {
-		s = e.starting
+		s = e.unassigned
 	} else if s, err = start(shimPath, dir, nil); err != nil {
 		return nil, err
 	}
-	// Not reaped yet, the pid is the shim's even if it has ended. It leaves the
-	// same on disk itself.
+	// The shim isn't reaped yet, so the pid is valid even if it has exited. The shim writes the
+	// same identity to disk itself.
 	p.shim, err = identify(s.cmd.Process.Pid)
 	if err == nil && s.pidfd < 0 {
 		s.pidfd, err = unix.PidfdOpen(s.cmd.Process.Pid, 0)
 	}
 	if err != nil {
-		s.end()
+		s.kill()
 		return nil, err
 	}
 	go func() {
@@ -162,7 +164,7 @@ func (e *Early) Launch(ctx context.Context, shimPath, dir string, spec *Spec) (*
 	return p, nil
 }
 
-// newLaunch leaves word in dir of what is to run.
+// newLaunch writes the spec to dir. It fails if a shim was launched there before.
 func newLaunch(ctx context.Context, dir string, spec *Spec) (*Proc, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err

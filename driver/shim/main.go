@@ -259,7 +259,7 @@ func (s *shim) execute(pid int) (*Exit, error) {
 		if err != nil {
 			return nil, err
 		}
-		s.keepTerm(term, -1) // it may be over by now, and then the command must not begin
+		s.enforceTerm(term, -1) // it may be over by now, and then the command must not begin
 		go s.fence(term)
 	}
 	mounts := openMounts(pid)
@@ -274,7 +274,7 @@ func (s *shim) execute(pid int) (*Exit, error) {
 		if err := s.whyDied(pid); !errors.Is(err, errNotExecuted) {
 			return nil, err
 		}
-		return nil, whyRefused(s.spec.Bundle, mounts)
+		return nil, diagnoseExec(s.spec.Bundle, mounts)
 	case err != nil:
 		s.log.Printf("exec's stamp: %v", err)
 		stamp = procevent.Stamp{MonoNs: machine.Mono(), Source: procevent.SourceClock}

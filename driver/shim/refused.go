@@ -15,7 +15,8 @@ import (
 	"github.com/joulecloud/joule/driver/oci"
 )
 
-// openMounts holds a container's mounts beyond its end; nil where that can't be.
+// openMounts opens a container's mount namespace, to keep it alive after the container
+// ends. It returns nil on failure.
 func openMounts(pid int) *os.File {
 	f, err := os.Open(filepath.Join("/proc", strconv.Itoa(pid), "ns", "mnt"))
 	if err != nil {
@@ -24,10 +25,10 @@ func openMounts(pid int) *os.File {
 	return f
 }
 
-// whyRefused says why the kernel didn't execute a task's command. The runtime
-// tells that to the task's stderr alone, which Nomad doesn't show of a task that
-// never started. So the kernel is asked again, among the same mounts.
-func whyRefused(bundle string, mounts *os.File) error {
+// diagnoseExec finds out why the kernel didn't execute a task's command, by repeating the
+// exec in the same mount namespace. The runtime writes the reason only to the task's
+// stderr, which Nomad doesn't show for a task that never started.
+func diagnoseExec(bundle string, mounts *os.File) error {
 	c, err := oci.ReadCommand(bundle)
 	if err != nil || mounts == nil || tracingForbidden() {
 		return errNotExecuted
@@ -52,11 +53,11 @@ func tracingForbidden() bool {
 	return err == nil && strings.TrimSpace(string(b)) == "3"
 }
 
-// tryCommand asks the kernel to execute the command, of which no instruction ever
-// runs. The calling thread is among the task's mounts.
+// tryCommand executes the command under ptrace, so that none of its instructions runs, and
+// returns the kernel's error. The calling thread must be in the task's mount namespace.
 func tryCommand(c *oci.Command) error {
-	path := lookCommand(c)
-	// What root isn't refused either is a matter of the user's rights.
+	path := lookPath(c)
+	// Try as root first. If that works, the cause may be the user's permissions.
 	for _, user := range []*syscall.Credential{nil, {Uid: c.UID, Gid: c.GID}} {
 		pid, err := syscall.ForkExec(path, c.Args, &syscall.ProcAttr{Dir: c.Dir, Env: c.Env,
 			// Traced, it stops before its first instruction.
@@ -73,7 +74,7 @@ func tryCommand(c *oci.Command) error {
 	return errNotExecuted
 }
 
-// hint says what the kernel's words leave open; "": nothing.
+// hint explains an ambiguous exec error, or returns "".
 func hint(path string, err error) string {
 	switch {
 	case errors.Is(err, unix.ENOENT) && unix.Access(path, unix.F_OK) == nil:
@@ -84,8 +85,8 @@ func hint(path string, err error) string {
 	return ""
 }
 
-// lookCommand finds the command as the runtime does.
-func lookCommand(c *oci.Command) string {
+// lookPath finds the command as the runtime does.
+func lookPath(c *oci.Command) string {
 	name := c.Args[0]
 	if strings.Contains(name, "/") {
 		return name

@@ -9,11 +9,12 @@ import (
 	"github.com/joulecloud/joule/driver/oci"
 )
 
-// terminalLinger is for what a task wrote last to its terminal.
+// terminalLinger is how long the shim waits for a task's last terminal output.
 const terminalLinger = 500 * time.Millisecond
 
-// stdio sets a container's stdin, stdout and stderr. What is returned is closed once the
-// container is created; what is kept open while the task runs is in s.files.
+// stdio sets up a container's stdin, stdout and stderr. The caller closes the returned
+// files once the container is created. Files that stay open while the task runs are added
+// to s.files.
 func (s *shim) stdio(opt *oci.CreateOptions) (created []*os.File, err error) {
 	user, err := oci.UserOnHost(s.spec.Bundle)
 	if err != nil {
@@ -58,8 +59,8 @@ func (s *shim) stdio(opt *oci.CreateOptions) (created []*os.File, err error) {
 	return created, nil
 }
 
-// copyTerminal has what a task writes to its terminal in its log. There is one for
-// stdout and stderr, as a terminal has it.
+// copyTerminal copies a task's terminal output to its log. A terminal merges stdout and
+// stderr, so there is only one log.
 func (s *shim) copyTerminal(master io.ReadWriteCloser, to io.Writer) {
 	copied := make(chan struct{})
 	go func() {

@@ -7,11 +7,12 @@ import (
 	"github.com/joulecloud/joule/driver/shared"
 )
 
-// Term is until when a fenced task may run. hostd sets it; should hostd hang or be gone by
-// then, the shim freezes the task. It is safe for concurrent use.
+// Term holds the time until which a fenced task may run. hostd sets it, and the shim
+// freezes the task at that time even if hostd hangs or is gone. It is safe for concurrent
+// use.
 type Term struct{ n *shared.Numbers }
 
-// What its numbers are.
+// Indexes of a Term's shared numbers.
 const (
 	termUntil   = iota // ns of CLOCK_BOOTTIME; 0: the task isn't fenced now
 	termStopped        // CLOCK_MONOTONIC: when the shim had frozen the task; 0: it hasn't
@@ -29,14 +30,14 @@ func OpenTerm(dir string) (*Term, error) {
 // Until is the end of the term, in ns of CLOCK_BOOTTIME; 0: the task isn't fenced now.
 func (t *Term) Until() int64 { return t.n.Get(termUntil) }
 
-// Set changes it.
+// Set sets the end of the term.
 func (t *Term) Set(until int64) error { return t.store(termUntil, until) }
 
-// StoppedAt is the moment, on CLOCK_MONOTONIC, from which the shim has the task stand
-// still; 0: it hasn't stopped it since the last Thawed.
+// StoppedAt returns when the shim froze the task, on CLOCK_MONOTONIC, or 0 if it hasn't
+// since the last Thawed.
 func (t *Term) StoppedAt() int64 { return t.n.Get(termStopped) }
 
-// Thawed forgets that the shim has stopped the task, right before it is thawed.
+// Thawed clears StoppedAt. Call it right before thawing the task.
 func (t *Term) Thawed() error { return t.store(termStopped, 0) }
 
 func (t *Term) store(i int, v int64) error {

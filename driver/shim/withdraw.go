@@ -20,7 +20,8 @@ func (p *Proc) Withdraw(ctx context.Context) error {
 	if err := p.Cleanup(ctx); err != nil {
 		return err
 	}
-	// The shim's mark before what it was told: without the mark there was none.
+	// Remove ProcessFile before SpecFile: without ProcessFile the shim counts as never
+	// launched.
 	for _, name := range []string{ExitFile, PermitFile, pidFile, runtimeLogFile, ProcessFile, SpecFile} {
 		if err := os.Remove(filepath.Join(p.dir, name)); err != nil && !errors.Is(err, os.ErrNotExist) {
 			return fmt.Errorf("withdraw container %q: %w", p.spec.ContainerID, err)

@@ -8,24 +8,25 @@ const (
 	TermMax = 10_000_000_000
 )
 
-// Own is what a host counts of a term that it asks for: a tenth less, since its clock may
-// be slower than the servers' while one of them is put right.
-func Own(term int64) int64 { return term - term/10 }
+// LocalTerm returns the part of a requested term that the host may use. It is a tenth
+// shorter, since the host's clock may run slower than a server's while one of them is being
+// adjusted.
+func LocalTerm(term int64) int64 { return term - term/10 }
 
 const (
-	gapsKept  = 4096 // minutes of heartbeats
-	gapsAbove = gapsKept / 1000
-	gapsFresh = 64 // heartbeats between two looks at them
+	gapsKept       = 4096 // minutes of heartbeats
+	gapsAbove      = gapsKept / 1000
+	recomputeEvery = 64 // heartbeats between computations of the term
 )
 
-// gaps are the last times between this host's heartbeats, whatever server they were for. A
-// machine that is too busy to send them in time needs a longer term.
+// gaps records the recent intervals between this host's heartbeats, to any server. A
+// machine that is too busy to send them on time needs a longer term.
 type gaps struct {
-	last int64 // heartbeat; 0: the one before had no members
-	ring []int64
-	next int
-	term int64
-	look int // at so many heartbeats from now
+	last        int64 // time of the last heartbeat; 0: it had no members
+	ring        []int64
+	next        int
+	term        int64
+	recomputeIn int // heartbeats until term is computed again
 }
 
 func (g *gaps) beat(at int64, members bool) {
@@ -44,13 +45,13 @@ func (g *gaps) beat(at int64, members bool) {
 	g.last = at
 }
 
-// Term is how long a term the host needs: four times what nearly all of the gaps between
-// its heartbeats are within.
+// Term returns the term that the host needs: four times the 99.9th percentile of the gaps
+// between its heartbeats, within TermMin and TermMax.
 func (t *Terms) Term() int64 {
 	g := &t.gaps
-	if g.look--; g.look <= 0 {
-		g.look, g.term = gapsFresh, TermMin
-		// One gap alone says nothing, however long.
+	if g.recomputeIn--; g.recomputeIn <= 0 {
+		g.recomputeIn, g.term = recomputeEvery, TermMin
+		// A single long gap doesn't count.
 		if n := len(g.ring); n > 1 {
 			sorted := slices.Sorted(slices.Values(g.ring))
 			g.term = min(max(4*sorted[n-1-max(n*gapsAbove/gapsKept, 1)], TermMin), TermMax)

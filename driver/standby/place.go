@@ -2,7 +2,7 @@ package standby
 
 import "github.com/joulecloud/joule/settlement/wire"
 
-// Place is what a settlement server knows of a lease of a pool. It may be behind.
+// Place is a settlement server's view of a pool member. It may be stale.
 type Place struct {
 	Lease   wire.LeaseID
 	Epoch   uint32 // under which it holds a slot; 0: it holds none
@@ -13,33 +13,33 @@ type Place struct {
 
 	Stay          bool   // it is leaving, and is to go on until a starting member is ready
 	Unhurried     bool   // beside GiveUp: nobody waits for its requests to end
-	Unwanted      bool   // Nomad is to stop its allocation; such a place says nothing else
+	Unwanted      bool   // Nomad is to stop its allocation; the other fields are ignored then
 	OvertimeEpoch uint32 // under which it is paid for running without a slot
 }
 
-// Heed takes in places that a server tells out of turn. They renew nothing. It returns the
-// members for which something has changed.
-func (t *Terms) Heed(places []Place) (changed []wire.LeaseID) {
+// ApplyPlaces applies places that a server pushed outside an acknowledgement. They renew no
+// term. It returns the members whose state has changed.
+func (t *Terms) ApplyPlaces(places []Place) (changed []wire.LeaseID) {
 	for _, p := range places {
-		if m := t.members[p.Lease]; m != nil && t.heed(m, p) {
+		if m := t.members[p.Lease]; m != nil && t.applyPlace(m, p) {
 			changed = append(changed, p.Lease)
 		}
 	}
 	return changed
 }
 
-// heed has the member follow its place, unless it knows better. An epoch is only ever
-// followed by a higher one, so that a server that is behind changes nothing.
-func (t *Terms) heed(m *member, p Place) (changed bool) {
+// applyPlace updates a member from a server's view of it. Epochs only grow, so a stale view
+// changes nothing.
+func (t *Terms) applyPlace(m *member, p Place) (changed bool) {
 	if p.Unwanted {
-		changed, m.told.Unwanted = !m.told.Unwanted, true
+		changed, m.directives.Unwanted = !m.directives.Unwanted, true
 		return changed
 	}
 	if p.Stay {
-		m.told.Stays++
+		m.directives.Stays++
 	}
-	if p.OvertimeEpoch > m.told.OvertimeEpoch {
-		m.told.OvertimeEpoch, changed = p.OvertimeEpoch, true
+	if p.OvertimeEpoch > m.directives.OvertimeEpoch {
+		m.directives.OvertimeEpoch, changed = p.OvertimeEpoch, true
 	}
 	another := p.Epoch == 0 && m.Epoch == 0 && m.GivenUp != 0
 	if m.Leaving && !m.free && (p.Alone || another) {
@@ -48,51 +48,52 @@ func (t *Terms) heed(m *member, p Place) (changed bool) {
 	switch {
 	case p.Epoch == 0 || p.Epoch <= m.GivenUp || p.Epoch < m.Epoch:
 	case p.GiveUp:
-		if p.Epoch > m.told.Asked {
-			m.told.Asked, m.told.Unhurried, changed = p.Epoch, p.Unhurried, true
+		if p.Epoch > m.directives.Asked {
+			m.directives.Asked, m.directives.Unhurried, changed = p.Epoch, p.Unhurried, true
 		}
 		if !m.DrainsFirst {
-			changed = m.leave(p.Epoch) || changed
+			changed = m.markQuit(p.Epoch) || changed
 		}
-	case p.Epoch > m.Epoch && p.Epoch > max(m.quit, m.told.Asked) && !p.Taken && !m.Leaving:
-		// From now on heartbeats claim it. It runs under it once a majority agrees.
-		m.kept = max(m.kept, m.until())
-		m.Epoch, m.acks, m.quit, m.told.Asked = p.Epoch, nil, 0, 0
-		t.said, changed = nil, true
+	case p.Epoch > m.Epoch && p.Epoch > max(m.quit, m.directives.Asked) && !p.Taken && !m.Leaving:
+		// Heartbeats claim the new epoch from now on. The task runs under it once a majority
+		// agrees.
+		m.priorUntil = max(m.priorUntil, m.until())
+		m.Epoch, m.acks, m.quit, m.directives.Asked = p.Epoch, nil, 0, 0
+		t.snapshot, changed = nil, true
 	}
 	return changed
 }
 
-// leave has the member give an epoch up.
-func (m *member) leave(epoch uint32) (changed bool) {
+// markQuit records that the member must give up an epoch.
+func (m *member) markQuit(epoch uint32) (changed bool) {
 	changed = epoch > m.quit
 	m.quit = max(m.quit, epoch)
 	return changed
 }
 
-// LetGo has a member that drains first give up the epoch that it was asked for.
-func (t *Terms) LetGo(lease wire.LeaseID) {
+// ReleaseSlot lets a member with DrainsFirst give up the epoch that the leader asked for.
+func (t *Terms) ReleaseSlot(lease wire.LeaseID) {
 	if m := t.members[lease]; m != nil {
-		m.leave(m.told.Asked)
+		m.markQuit(m.directives.Asked)
 	}
 }
 
-// GaveUp notes that a member has given an epoch up, and those before it: it stands still,
-// or runs on only to end, and that is on disk.
+// GaveUp records that a member has given up an epoch and all earlier ones. That must be on
+// disk, and the task must be frozen or run only to finish.
 func (t *Terms) GaveUp(lease wire.LeaseID, epoch uint32) {
 	m := t.members[lease]
 	if m == nil || epoch <= m.GivenUp {
 		return
 	}
-	m.GivenUp, m.kept = epoch, 0
+	m.GivenUp, m.priorUntil = epoch, 0
 	if m.Epoch <= epoch {
 		m.Epoch, m.acks = 0, nil
 	}
 	if m.quit <= epoch {
 		m.quit = 0
 	}
-	if m.told.Asked <= epoch {
-		m.told.Asked = 0
+	if m.directives.Asked <= epoch {
+		m.directives.Asked = 0
 	}
-	t.said = nil
+	t.snapshot = nil
 }

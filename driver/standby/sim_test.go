@@ -173,7 +173,7 @@ func (w *world) beat(host, server int) {
 			p.GiveUp = w.rnd.IntN(2000) == 0
 		}
 		a := Ack{Session: b.Session, Number: b.Number, Server: fmt.Sprint(server), List: list, Servers: uint32(list + 2), Places: []Place{p}}
-		w.send(&h.down, func() { terms.Take(a, w.now) })
+		w.send(&h.down, func() { terms.ApplyAck(a, w.now) })
 	})
 }
 

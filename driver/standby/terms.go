@@ -7,7 +7,7 @@ import (
 	"github.com/joulecloud/joule/settlement/wire"
 )
 
-// Member is what heartbeats say of a lease of a pool.
+// Member is the state of a pool member that heartbeats report.
 type Member struct {
 	Lease   wire.LeaseID
 	Epoch   uint32 // that it claims; 0: it stands by
@@ -20,12 +20,12 @@ type Member struct {
 	Trial    bool // it is of a new version that Nomad hasn't found healthy yet
 	Draining bool // it takes no new requests, and finishes those that it has
 	Overtime bool // it runs without a slot, and has used up its free time for that
-	// DrainsFirst: when its slot is asked for, its term goes on until LetGo. Heartbeats don't say this.
+	// DrainsFirst: when its slot is asked for, its term goes on until ReleaseSlot. Heartbeats don't say this.
 	DrainsFirst bool
 }
 
-// Told is what the leader has told a member besides its epoch.
-type Told struct {
+// Directives are the leader's instructions to a member, apart from its epoch.
+type Directives struct {
 	Asked         uint32 // an epoch that it is asked to give up, and hasn't yet
 	Unhurried     bool   // nobody waits for its requests to end then
 	Stays         uint64 // how often it was told to go on though it is leaving
@@ -35,7 +35,7 @@ type Told struct {
 
 // Beat is a heartbeat about to be sent.
 type Beat struct {
-	Session uint64 // one session's, of this process; never used again
+	Session uint64 // identifies a session within this process; never reused
 	Number  uint64 // grows within the session
 	At      int64
 	Term    int64 // that it asks for, in ns
@@ -45,37 +45,38 @@ type Beat struct {
 type Ack struct {
 	Session, Number uint64
 	Server          string // who acknowledges
-	// The list of servers that it counts by, and how many are on it; 0: it doesn't count.
+	// List identifies the list of servers by which the sender counts majorities, and Servers is
+	// its length; 0: the acknowledgement doesn't count.
 	List    uint64
 	Servers uint32
 	Places  []Place
 }
 
-// Terms are those of a host's members. They aren't safe for concurrent use.
+// Terms tracks the terms of a host's pool members. It isn't safe for concurrent use.
 type Terms struct {
 	members  map[wire.LeaseID]*member
-	sessions map[uint64][]sent // heartbeats without an acknowledgement, in order
-	said     []Member          // as the next heartbeat has them; nil: to be made anew
+	sessions map[uint64][]sentBeat // heartbeats without an acknowledgement, in order
+	snapshot []Member              // the members for the next heartbeat; nil: must be rebuilt
 	gaps     gaps
 }
 
 type member struct {
 	Member
-	acks map[uint64]*acks // of the epoch that it claims, by the list of servers
-	kept int64            // the end of a term under an epoch before that
-	quit uint32           // see State
-	free bool             // see State
-	told Told
+	acks       map[uint64]*acks // of the epoch that it claims, by the list of servers
+	priorUntil int64            // the end of its term under an earlier epoch
+	quit       uint32           // see State
+	free       bool             // see State
+	directives Directives
 }
 
-// acks are how long each server of a list has granted an epoch.
+// acks records until when each server of a list has granted an epoch.
 type acks struct {
 	servers uint32
 	until   map[string]int64
 }
 
-// sent is what is kept of a heartbeat.
-type sent struct {
+// sentBeat is a heartbeat that awaits its acknowledgement.
+type sentBeat struct {
 	number uint64
 	until  int64 // the end of the term that it asks for
 	claims []Member
@@ -83,24 +84,24 @@ type sent struct {
 
 // New returns the terms of a host without members.
 func New() *Terms {
-	return &Terms{members: map[wire.LeaseID]*member{}, sessions: map[uint64][]sent{}}
+	return &Terms{members: map[wire.LeaseID]*member{}, sessions: map[uint64][]sentBeat{}}
 }
 
-// Join takes a member in. until is the end of a term that an earlier process had for its
-// epoch; 0: none is known.
+// Join adds a member. until is the end of the term that an earlier process had for its
+// epoch, or 0.
 func (t *Terms) Join(m Member, until int64) {
-	t.members[m.Lease] = &member{Member: m, kept: until}
-	t.said = nil
+	t.members[m.Lease] = &member{Member: m, priorUntil: until}
+	t.snapshot = nil
 }
 
 // Leave forgets a member whose task has ended.
 func (t *Terms) Leave(lease wire.LeaseID) {
 	delete(t.members, lease)
-	t.said = nil
+	t.snapshot = nil
 }
 
-// Say changes what heartbeats say of a member's task. Its epochs stay as they are.
-func (t *Terms) Say(said Member) (changed bool) {
+// Update sets the state that heartbeats report for a member, except its epochs.
+func (t *Terms) Update(said Member) (changed bool) {
 	m := t.members[said.Lease]
 	if m == nil {
 		return false
@@ -109,42 +110,42 @@ func (t *Terms) Say(said Member) (changed bool) {
 		return false
 	}
 	m.Member = said
-	t.said = nil
+	t.snapshot = nil
 	return true
 }
 
-// Send notes a heartbeat and returns what it says of the members.
+// Send records an outgoing heartbeat and returns the members to put in it.
 func (t *Terms) Send(b Beat) []Member {
-	if t.said == nil {
-		t.said = make([]Member, 0, len(t.members))
+	if t.snapshot == nil {
+		t.snapshot = make([]Member, 0, len(t.members))
 		for _, m := range t.members {
-			t.said = append(t.said, m.Member)
+			t.snapshot = append(t.snapshot, m.Member)
 		}
-		slices.SortFunc(t.said, func(a, b Member) int { return cmp.Compare(a.Lease, b.Lease) })
+		slices.SortFunc(t.snapshot, func(a, b Member) int { return cmp.Compare(a.Lease, b.Lease) })
 	}
-	t.gaps.beat(b.At, len(t.said) > 0)
-	if len(t.said) > 0 {
-		// Of those whose terms are over no acknowledgement is of use any more.
-		kept := slices.DeleteFunc(t.sessions[b.Session], func(s sent) bool { return s.until <= b.At })
-		t.sessions[b.Session] = append(kept, sent{b.Number, b.At + b.Term, t.said})
+	t.gaps.beat(b.At, len(t.snapshot) > 0)
+	if len(t.snapshot) > 0 {
+		// Drop heartbeats whose terms have expired: their acknowledgements are useless.
+		kept := slices.DeleteFunc(t.sessions[b.Session], func(s sentBeat) bool { return s.until <= b.At })
+		t.sessions[b.Session] = append(kept, sentBeat{b.Number, b.At + b.Term, t.snapshot})
 	}
-	return t.said
+	return t.snapshot
 }
 
 // End forgets a session: nobody will acknowledge its heartbeats.
 func (t *Terms) End(session uint64) {
 	delete(t.sessions, session)
 	if len(t.sessions) == 0 {
-		t.gaps.last = 0 // that there is no server to speak to isn't the host's own gap
+		t.gaps.last = 0 // time without any server isn't a gap of the host's making
 	}
 }
 
-// Take takes an acknowledgement in. It returns the members for which something has changed
-// but for a term that goes on.
-func (t *Terms) Take(a Ack, now int64) (changed []wire.LeaseID) {
+// ApplyAck applies an acknowledgement. It returns the members whose state has changed, not
+// counting the renewal of a running term.
+func (t *Terms) ApplyAck(a Ack, now int64) (changed []wire.LeaseID) {
 	beats := t.sessions[a.Session]
-	i, ok := slices.BinarySearchFunc(beats, a.Number, func(s sent, n uint64) int { return cmp.Compare(s.number, n) })
-	var beat sent
+	i, ok := slices.BinarySearchFunc(beats, a.Number, func(s sentBeat, n uint64) int { return cmp.Compare(s.number, n) })
+	var beat sentBeat
 	if ok {
 		beat = beats[i]
 		t.sessions[a.Session] = slices.Delete(beats, 0, i+1) // a server answers in order
@@ -162,22 +163,22 @@ func (t *Terms) Take(a Ack, now int64) (changed []wire.LeaseID) {
 		if claimed != 0 && claimed == m.Epoch {
 			if p.Renewed && p.Epoch == claimed && a.Servers > 0 && m.quit == 0 {
 				before := m.until()
-				m.granted(a, beat.until)
+				m.recordGrant(a, beat.until)
 				asks = before <= now && m.until() > now
 			} else if p.Taken && m.until() <= now {
-				// Whoever says so within the term is behind: nobody can have it yet.
-				asks = m.leave(m.Epoch)
+				// Taken within the term is stale, since no other member can have the slot yet.
+				asks = m.markQuit(m.Epoch)
 			}
 		}
-		if t.heed(m, p) || asks {
+		if t.applyPlace(m, p) || asks {
 			changed = append(changed, p.Lease)
 		}
 	}
 	return changed
 }
 
-// granted notes until when a server lets the member run under the epoch that it claims.
-func (m *member) granted(a Ack, until int64) {
+// recordGrant notes until when a server lets the member run under the epoch that it claims.
+func (m *member) recordGrant(a Ack, until int64) {
 	if m.acks == nil {
 		m.acks = map[uint64]*acks{}
 	}
@@ -209,10 +210,10 @@ func (m *member) until() int64 {
 	return latest
 }
 
-// State is how a member stands.
+// State is a member's current state.
 type State struct {
 	Member
-	Told
+	Directives
 	// Until is the end of its term under the epoch that it claims; 0: it has had none.
 	Until int64
 	// MayRun is the same, or the end of a term that it has under an earlier epoch.
@@ -223,12 +224,12 @@ type State struct {
 	Free bool
 }
 
-// State returns how a member stands; the zero value: it is none.
+// State returns a member's state, or the zero value if the lease isn't a member.
 func (t *Terms) State(lease wire.LeaseID) State {
 	m := t.members[lease]
 	if m == nil {
 		return State{}
 	}
 	until := m.until()
-	return State{Member: m.Member, Told: m.told, Until: until, MayRun: max(until, m.kept), Quit: m.quit, Free: m.free}
+	return State{Member: m.Member, Directives: m.directives, Until: until, MayRun: max(until, m.priorUntil), Quit: m.quit, Free: m.free}
 }

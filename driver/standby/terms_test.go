@@ -47,15 +47,15 @@ func (r *rig) wantUntil(want int64) {
 func TestTermHoldsByAMajorityFromSending(t *testing.T) {
 	r := newRig(t, 3)
 	first, second, third := r.beat(1, 100*ms), r.beat(2, 130*ms), r.beat(3, 160*ms)
-	if got := r.Take(ack(1, first, 3), 400*ms); len(got) != 0 {
+	if got := r.ApplyAck(ack(1, first, 3), 400*ms); len(got) != 0 {
 		t.Errorf("one of three servers changed %v", got)
 	}
 	r.wantUntil(0)
-	if got := r.Take(ack(2, second, 3), 590*ms); !slices.Equal(got, []wire.LeaseID{7}) {
+	if got := r.ApplyAck(ack(2, second, 3), 590*ms); !slices.Equal(got, []wire.LeaseID{7}) {
 		t.Errorf("a majority changed %v, want the member", got)
 	}
 	r.wantUntil(600 * ms) // the earlier of the two, from when it was sent
-	if got := r.Take(ack(3, third, 3), 595*ms); len(got) != 0 {
+	if got := r.ApplyAck(ack(3, third, 3), 595*ms); len(got) != 0 {
 		t.Errorf("a term that goes on changed %v", got)
 	}
 	r.wantUntil(630 * ms)
@@ -75,10 +75,10 @@ func TestAcknowledgementsThatDontCount(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := newRig(t, 3)
-			r.Take(ack(1, r.beat(1, 0), 3), 10*ms)
+			r.ApplyAck(ack(1, r.beat(1, 0), 3), 10*ms)
 			a := ack(2, r.beat(2, 0), 3)
 			change(r, &a)
-			r.Take(a, 10*ms)
+			r.ApplyAck(a, 10*ms)
 			r.wantUntil(0)
 		})
 	}
@@ -91,15 +91,15 @@ func TestAcknowledgementCountsForWhatWasClaimed(t *testing.T) {
 		for _, said := range []uint32{3, 5} {
 			r := newRig(t, claimed)
 			before := []uint64{r.beat(1, 0), r.beat(2, 0)}
-			if got := r.Heed([]Place{{Lease: 7, Epoch: 5}}); !slices.Equal(got, []wire.LeaseID{7}) {
+			if got := r.ApplyPlaces([]Place{{Lease: 7, Epoch: 5}}); !slices.Equal(got, []wire.LeaseID{7}) {
 				t.Fatalf("the place changed %v, want the member", got)
 			}
 			for i, n := range before {
-				r.Take(ack(uint64(i+1), n, said), 10*ms)
+				r.ApplyAck(ack(uint64(i+1), n, said), 10*ms)
 			}
 			r.wantUntil(0)
 			for s := range uint64(2) {
-				r.Take(ack(s+1, r.beat(s+1, 20*ms), 5), 30*ms)
+				r.ApplyAck(ack(s+1, r.beat(s+1, 20*ms), 5), 30*ms)
 			}
 			r.wantUntil(520 * ms)
 		}
@@ -110,12 +110,12 @@ func TestAcknowledgementCountsForWhatWasClaimed(t *testing.T) {
 func TestLatestListCounts(t *testing.T) {
 	r := newRig(t, 3)
 	for s := range uint64(2) {
-		r.Take(ack(s+1, r.beat(s+1, 0), 3), 10*ms)
+		r.ApplyAck(ack(s+1, r.beat(s+1, 0), 3), 10*ms)
 	}
 	for s := range uint64(3) {
 		a := ack(s+1, r.beat(s+1, 100*ms), 3)
 		a.List, a.Servers = 2, 4
-		r.Take(a, 110*ms)
+		r.ApplyAck(a, 110*ms)
 		if s < 2 {
 			r.wantUntil(500 * ms) // two of four are no majority
 		}
@@ -137,10 +137,10 @@ func TestPlaces(t *testing.T) {
 		"a server is behind":                      {Member{Epoch: 5}, Place{Epoch: 3, GiveUp: true}, true, 0, State{Member: Member{Epoch: 5}}},
 		"what it gave up isn't taken again":       {Member{GivenUp: 5}, Place{Epoch: 5}, true, 0, State{Member: Member{GivenUp: 5}}},
 		"but a later epoch is":                    {Member{GivenUp: 5}, Place{Epoch: 6}, true, 0, State{Member: Member{Epoch: 6, GivenUp: 5}}},
-		"it is to give its slot up":               {Member{Epoch: 5}, Place{Epoch: 5, GiveUp: true}, false, 0, State{Member: Member{Epoch: 5}, Quit: 5, Told: Told{Asked: 5}}},
-		"and one that it hasn't claimed":          {Member{Epoch: 3}, Place{Epoch: 5, GiveUp: true}, false, 0, State{Member: Member{Epoch: 3}, Quit: 5, Told: Told{Asked: 5}}},
-		"one that drains first keeps its term":    {Member{Epoch: 5, DrainsFirst: true}, Place{Epoch: 5, GiveUp: true}, false, 0, State{Member: Member{Epoch: 5, DrainsFirst: true}, Told: Told{Asked: 5}}},
-		"unwanted says nothing of slots":          {Member{GivenUp: 5, Leaving: true}, Place{Unwanted: true}, false, 0, State{Member: Member{GivenUp: 5, Leaving: true}, Told: Told{Unwanted: true}}},
+		"it is to give its slot up":               {Member{Epoch: 5}, Place{Epoch: 5, GiveUp: true}, false, 0, State{Member: Member{Epoch: 5}, Quit: 5, Directives: Directives{Asked: 5}}},
+		"and one that it hasn't claimed":          {Member{Epoch: 3}, Place{Epoch: 5, GiveUp: true}, false, 0, State{Member: Member{Epoch: 3}, Quit: 5, Directives: Directives{Asked: 5}}},
+		"one that drains first keeps its term":    {Member{Epoch: 5, DrainsFirst: true}, Place{Epoch: 5, GiveUp: true}, false, 0, State{Member: Member{Epoch: 5, DrainsFirst: true}, Directives: Directives{Asked: 5}}},
+		"unwanted says nothing of slots":          {Member{GivenUp: 5, Leaving: true}, Place{Unwanted: true}, false, 0, State{Member: Member{GivenUp: 5, Leaving: true}, Directives: Directives{Unwanted: true}}},
 		"another had the slot":                    {Member{Epoch: 5}, Place{Taken: true}, true, 900 * ms, State{Member: Member{Epoch: 5}, MayRun: 900 * ms, Quit: 5}},
 		"which no heartbeat asked about":          {Member{Epoch: 5}, Place{Taken: true}, false, 900 * ms, State{Member: Member{Epoch: 5}, MayRun: 900 * ms}},
 		"nobody holds the slot":                   {Member{Epoch: 5}, Place{}, true, 0, State{Member: Member{Epoch: 5}}},
@@ -158,9 +158,9 @@ func TestPlaces(t *testing.T) {
 			var changed []wire.LeaseID
 			if tc.ack {
 				terms.Send(Beat{Session: 1, Number: 1, At: now, Term: 500 * ms})
-				changed = terms.Take(Ack{Session: 1, Number: 1, Server: "a", List: 1, Servers: 3, Places: []Place{tc.place}}, now)
+				changed = terms.ApplyAck(Ack{Session: 1, Number: 1, Server: "a", List: 1, Servers: 3, Places: []Place{tc.place}}, now)
 			} else {
-				changed = terms.Heed([]Place{tc.place})
+				changed = terms.ApplyPlaces([]Place{tc.place})
 			}
 			if diff := cmp.Diff(tc.want, terms.State(7)); diff != "" {
 				t.Errorf("state (-want +got):\n%s", diff)
@@ -168,7 +168,7 @@ func TestPlaces(t *testing.T) {
 			if told := len(changed) > 0; told != (terms.State(7) != before) {
 				t.Errorf("told of a change: %v", told)
 			}
-			if again := terms.Heed([]Place{tc.place}); len(again) > 0 {
+			if again := terms.ApplyPlaces([]Place{tc.place}); len(again) > 0 {
 				t.Errorf("the same place again changed %v", again)
 			}
 		})
@@ -179,13 +179,13 @@ func TestPlaces(t *testing.T) {
 func TestTakenWithinTheTermIsNotBelieved(t *testing.T) {
 	r := newRig(t, 3)
 	for s := range uint64(2) {
-		r.Take(ack(s+1, r.beat(s+1, 0), 3), 10*ms)
+		r.ApplyAck(ack(s+1, r.beat(s+1, 0), 3), 10*ms)
 	}
 	for at, want := range map[int64]uint32{400 * ms: 0, 500 * ms: 3} {
 		r.Terms.members[7].quit = 0
 		a := ack(3, r.beat(3, 20*ms), 0)
 		a.Places[0].Taken = true
-		r.Take(a, at)
+		r.ApplyAck(a, at)
 		if got := r.State(7).Quit; got != want {
 			t.Errorf("at %d ms: to give up epoch %d, want %d", at/ms, got, want)
 		}
@@ -195,9 +195,9 @@ func TestTakenWithinTheTermIsNotBelieved(t *testing.T) {
 func TestGivenUpForGood(t *testing.T) {
 	r := newRig(t, 3)
 	for s := range uint64(2) {
-		r.Take(ack(s+1, r.beat(s+1, 0), 3), 10*ms)
+		r.ApplyAck(ack(s+1, r.beat(s+1, 0), 3), 10*ms)
 	}
-	r.Heed([]Place{{Lease: 7, Epoch: 3, GiveUp: true}})
+	r.ApplyPlaces([]Place{{Lease: 7, Epoch: 3, GiveUp: true}})
 	r.GaveUp(7, 3)
 	want := []Member{{Lease: 7, GivenUp: 3}}
 	if got := r.Send(Beat{Session: 1, Number: 99, At: 20 * ms}); !slices.Equal(got, want) {
@@ -207,7 +207,7 @@ func TestGivenUpForGood(t *testing.T) {
 		t.Errorf("got %+v, want no term and nothing to do", st)
 	}
 	// An epoch that it was given meanwhile is another matter.
-	r.Heed([]Place{{Lease: 7, Epoch: 8}})
+	r.ApplyPlaces([]Place{{Lease: 7, Epoch: 8}})
 	r.GaveUp(7, 4)
 	if st := r.State(7); st.Epoch != 8 {
 		t.Errorf("got %+v, want epoch 8 claimed", st)
@@ -312,13 +312,13 @@ func TestTermIsWhatTheWholeStorySays(t *testing.T) {
 				knows := rapid.Uint32Range(1, epoch).Draw(t, "knows")
 				a := Ack{Session: session, Number: b.Number, Server: string(rune('a' + session)), List: list, Servers: sizes[list],
 					Places: []Place{{Lease: 7, Epoch: knows, Renewed: knows == b.epoch}}}
-				terms.Take(a, now)
+				terms.ApplyAck(a, now)
 				if b.At+b.Term > now && knows == b.epoch {
 					grants = append(grants, grant{b.epoch, a.Server, list, a.Servers, b.At + b.Term})
 				}
 			case "epoch":
 				epoch++
-				terms.Heed([]Place{{Lease: 7, Epoch: epoch}})
+				terms.ApplyPlaces([]Place{{Lease: 7, Epoch: epoch}})
 			case "cut":
 				terms.End(session)
 				flying[session] = nil

@@ -13,8 +13,8 @@ import (
 	"github.com/joulecloud/joule/driver/oci"
 )
 
-// Dial connects to an address in the network of a process. The address is an IP's, so that
-// the dial stays in the thread that is there.
+// Dial connects to addr in the network namespace of a process. addr must have a literal IP,
+// so that the dial stays on the thread that has entered the namespace.
 func Dial(ctx context.Context, pid func() (int, error), addr string) (net.Conn, error) {
 	return dial(ctx, pid, addr, func(*os.File) error { return nil })
 }
@@ -22,9 +22,10 @@ func Dial(ctx context.Context, pid func() (int, error), addr string) (net.Conn, 
 // ErrHost is returned for a task that has the host's own network.
 var ErrHost = errors.New("the task is on the host's own network")
 
-// DialTask is Dial for strangers: it never leads to what listens on the host.
+// DialTask is Dial for untrusted users: it returns ErrHost rather than connect in the
+// host's network.
 func DialTask(ctx context.Context, pid func() (int, error), addr string) (net.Conn, error) {
-	return dial(ctx, pid, addr, notHost)
+	return dial(ctx, pid, addr, refuseHostNetwork)
 }
 
 func dial(ctx context.Context, pid func() (int, error), addr string, check func(network *os.File) error) (conn net.Conn, err error) {
@@ -37,7 +38,7 @@ func dial(ctx context.Context, pid func() (int, error), addr string, check func(
 		return nil, err
 	}
 	defer func() { _ = network.Close() }()
-	if _, err := pid(); err != nil { // then it may be another's
+	if _, err := pid(); err != nil { // the pid may have been reused
 		return nil, err
 	}
 	if err := check(network); err != nil {
@@ -51,23 +52,24 @@ func dial(ctx context.Context, pid func() (int, error), addr string, check func(
 	return conn, err
 }
 
-// own is the network that this process began in, as the host's daemons do. Later on its
-// first thread, by which /proc knows a process, may have been in a task's.
-var own, errOwn = func() (st unix.Stat_t, err error) {
+// hostNetns is the network namespace in which this process started, which is the host's. It
+// is read at startup, since /proc/self shows the main thread, which may later enter a
+// task's namespace.
+var hostNetns, errHostNetns = func() (st unix.Stat_t, err error) {
 	err = unix.Stat("/proc/self/ns/net", &st)
 	return st, err
 }()
 
-func notHost(network *os.File) error {
+func refuseHostNetwork(network *os.File) error {
 	var its unix.Stat_t
-	err := errOwn
+	err := errHostNetns
 	if err == nil {
 		err = unix.Fstat(int(network.Fd()), &its)
 	}
 	switch {
 	case err != nil:
 		return fmt.Errorf("tell the task's network from the host's: %w", err)
-	case its.Dev == own.Dev && its.Ino == own.Ino:
+	case its.Dev == hostNetns.Dev && its.Ino == hostNetns.Ino:
 		return ErrHost
 	}
 	return nil

@@ -22,7 +22,7 @@ const (
 	direct
 )
 
-// Counter is a task's. It is safe for concurrent use.
+// Counter counts one task's bytes. It is safe for concurrent use.
 type Counter struct{ n *shared.Numbers }
 
 // Open opens the counter of the task in dir.
@@ -48,7 +48,7 @@ func (c *Counter) Total() uint64 {
 	return uint64(c.n.Get(fromUsers) + c.n.Get(toUsers) + c.n.Get(direct))
 }
 
-// Read returns what was counted of the task in dir: nothing where no user has come yet.
+// Read returns the bytes from and to the users of the task in dir; zero if it has had none.
 func Read(dir string) (from, to uint64, err error) {
 	f, err := os.Open(filepath.Join(dir, file))
 	if errors.Is(err, fs.ErrNotExist) {

@@ -364,7 +364,7 @@ func (b *bench) hostd(data string, pid int) {
 	}
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST /v1/relay", func(w http.ResponseWriter, r *http.Request) {
-		var word hostapi.RelayWord
+		var word hostapi.RelayStatus
 		if err := json.NewDecoder(r.Body).Decode(&word); err != nil {
 			http.Error(w, err.Error(), http.StatusBadRequest)
 			return
@@ -374,7 +374,7 @@ func (b *bench) hostd(data string, pid int) {
 		case <-r.Context().Done():
 			return
 		}
-		if word.Heard == 1 { // there is never any more
+		if word.Applied == 1 { // there is never any more
 			select {
 			case <-time.After(10 * time.Second):
 			case <-r.Context().Done():
@@ -383,7 +383,7 @@ func (b *bench) hostd(data string, pid int) {
 		}
 		b.mu.Lock()
 		defer b.mu.Unlock()
-		_ = json.NewEncoder(w).Encode(hostapi.RelayNews{Number: 1, Servers: []hostapi.ServerGateways{{Server: "s1", Heard: true, Gateways: b.gates}},
+		_ = json.NewEncoder(w).Encode(hostapi.RelayUpdate{Number: 1, Servers: []hostapi.ServerGateways{{Server: "s1", Reported: true, Gateways: b.gates}},
 			Tasks: []hostapi.ServedTask{{Lease: lease, Epoch: epoch, Runs: true, Port: taskPort, Dir: dir}}})
 	})
 	ln, err := net.Listen("unix", filepath.Join(data, "hostd.sock"))

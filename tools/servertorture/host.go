@@ -269,7 +269,7 @@ type noMembers struct{}
 
 func (noMembers) Beat(uint64, uint64, int64) ([]standby.Member, time.Duration) { return nil, 0 }
 func (noMembers) Acknowledged(standby.Ack)                                     {}
-func (noMembers) Heed([]standby.Place)                                         {}
+func (noMembers) ApplyPlaces([]standby.Place)                                  {}
 func (noMembers) Ended(uint64)                                                 {}
 
 // check compares each lease with what the host recorded of it.

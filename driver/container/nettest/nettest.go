@@ -17,16 +17,16 @@ import (
 	"github.com/joulecloud/joule/driver/oci"
 )
 
-// Neighbourhood is a host with a bridge and groups on it, all in network namespaces of
+// Network is a host with a bridge and groups on it, all in network namespaces of
 // the test's own. The host has a public address and a private one.
-type Neighbourhood struct {
+type Network struct {
 	t    *testing.T
 	Host string
 	Path map[string]string // of each group's namespace
 }
 
-// New makes one; groups are at 10.77.0.2 and up, their host at 10.77.0.1.
-func New(t *testing.T, groups ...string) *Neighbourhood {
+// New creates a Network. The groups are at 10.77.0.2 and up, their host at 10.77.0.1.
+func New(t *testing.T, groups ...string) *Network {
 	t.Helper()
 	if os.Geteuid() != 0 {
 		t.Skip("needs root")
@@ -36,7 +36,7 @@ func New(t *testing.T, groups ...string) *Neighbourhood {
 			t.Skip("needs ip and iptables: ", err)
 		}
 	}
-	n := &Neighbourhood{t: t, Path: map[string]string{}}
+	n := &Network{t: t, Path: map[string]string{}}
 	n.Host, _ = Namespace(t)
 	n.Run(n.Host, `ip link set lo up; ip link add bridge type bridge; ip link set bridge up; ip addr add 10.77.0.1/24 dev bridge
 		ip addr add fd77::1/64 dev bridge nodad; ip addr add 198.51.100.1/32 dev bridge; ip addr add fd99::1/128 dev bridge nodad`)
@@ -51,7 +51,7 @@ func New(t *testing.T, groups ...string) *Neighbourhood {
 }
 
 // Run runs a script in a namespace.
-func (n *Neighbourhood) Run(namespace, script string) {
+func (n *Network) Run(namespace, script string) {
 	n.t.Helper()
 	if err := oci.InNetwork(namespace, func() error {
 		if out, err := exec.Command("sh", "-ec", script).CombinedOutput(); err != nil {
@@ -64,7 +64,7 @@ func (n *Neighbourhood) Run(namespace, script string) {
 }
 
 // Serve answers with a name on a port of a namespace.
-func (n *Neighbourhood) Serve(namespace, name string, port int) {
+func (n *Network) Serve(namespace, name string, port int) {
 	n.t.Helper()
 	var l net.Listener
 	if err := oci.InNetwork(namespace, func() (err error) {
@@ -96,7 +96,7 @@ func (n *Neighbourhood) Serve(namespace, name string, port int) {
 }
 
 // Dial connects a group to an address.
-func (n *Neighbourhood) Dial(from, addr string) (c net.Conn, err error) {
+func (n *Network) Dial(from, addr string) (c net.Conn, err error) {
 	err = oci.InNetwork(n.Path[from], func() (err error) {
 		c, err = net.DialTimeout("tcp", addr, 2*time.Second)
 		return err
@@ -104,8 +104,8 @@ func (n *Neighbourhood) Dial(from, addr string) (c net.Conn, err error) {
 	return c, err
 }
 
-// Ask says who answers there; "": nobody.
-func Ask(c net.Conn) string {
+// ServerName returns the name of the server at the other end of c, or "" if none answers.
+func ServerName(c net.Conn) string {
 	b := make([]byte, 64)
 	_ = c.SetDeadline(time.Now().Add(time.Second))
 	if _, err := c.Write([]byte("?")); err != nil {
@@ -115,13 +115,13 @@ func Ask(c net.Conn) string {
 	return strings.TrimSpace(string(b[:k]))
 }
 
-// Hears checks who answers a group at an address; "": nobody.
-func (n *Neighbourhood) Hears(from, addr, want string) {
+// ExpectServer checks the name of the server that a group reaches at addr; "" expects none.
+func (n *Network) ExpectServer(from, addr, want string) {
 	n.t.Helper()
 	got := ""
 	c, err := n.Dial(from, addr)
 	if err == nil {
-		got = Ask(c)
+		got = ServerName(c)
 		_ = c.Close()
 	}
 	if got != want {

@@ -201,10 +201,10 @@ func (s *Server) take(ctx context.Context, st *stream, host string, m *joulev1.S
 			}
 			l.Beats++
 		}
-		s.hear(m.Heartbeat)
+		s.recordMembers(m.Heartbeat)
 		var ack *joulev1.HeartbeatAck
 		if s.hooks.Beat == nil || s.hooks.Beat(m.Heartbeat) {
-			ack = s.answer(m.Heartbeat)
+			ack = s.heartbeatAck(m.Heartbeat)
 		}
 		s.note()
 		s.mu.Unlock()
@@ -214,7 +214,7 @@ func (s *Server) take(ctx context.Context, st *stream, host string, m *joulev1.S
 		if err := st.send(&joulev1.SessionDown{Message: &joulev1.SessionDown_HeartbeatAck{HeartbeatAck: ack}}); err != nil {
 			return err
 		}
-		return s.nameGateways(st, false)
+		return s.sendGateways(st, false)
 	case *joulev1.SessionUp_UsageBatch:
 		return s.takeBatch(ctx, st, host, m.UsageBatch)
 	}

@@ -17,7 +17,7 @@ type Place struct {
 	Overtime  uint32 // the epoch of its overtime
 }
 
-// Put has the server know a lease's place from now on, and tells its host out of turn.
+// Put sets a lease's place and pushes it to the host.
 func (s *Server) Put(lease wire.LeaseID, p Place) {
 	s.mu.Lock()
 	s.places[lease] = p
@@ -31,15 +31,14 @@ func (s *Server) Put(lease wire.LeaseID, p Place) {
 	}
 }
 
-// Member is what the last heartbeat that named the lease as one of a pool said of it; nil:
-// none has.
+// Member returns a pool member's state as a heartbeat last reported it, or nil.
 func (s *Server) Member(lease wire.LeaseID) *joulev1.Member {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.members[lease]
 }
 
-// wire answers a member.
+// wire builds the answer to a member's entry in a heartbeat.
 func (p Place) wire(m *joulev1.Member) *joulev1.Place {
 	claims := m.GetEpoch()
 	return &joulev1.Place{
@@ -50,8 +49,9 @@ func (p Place) wire(m *joulev1.Member) *joulev1.Place {
 	}
 }
 
-// hear takes note of what a heartbeat says of members. The caller holds mu.
-func (s *Server) hear(hb *joulev1.Heartbeat) {
+// recordMembers stores a heartbeat's members, and flags any that goes back to an epoch that
+// it gave up. The caller holds mu.
+func (s *Server) recordMembers(hb *joulev1.Heartbeat) {
 	for _, m := range hb.GetMembers() {
 		lease := wire.LeaseID(m.GetLeaseId())
 		if last := s.members[lease]; last != nil && (m.GetGivenUp() < last.GetGivenUp() || m.GetEpoch() != 0 && m.GetEpoch() <= last.GetGivenUp()) {
@@ -61,8 +61,8 @@ func (s *Server) hear(hb *joulev1.Heartbeat) {
 	}
 }
 
-// answer is the acknowledgement of a heartbeat. The caller holds mu.
-func (s *Server) answer(hb *joulev1.Heartbeat) *joulev1.HeartbeatAck {
+// heartbeatAck builds the acknowledgement of a heartbeat. The caller holds mu.
+func (s *Server) heartbeatAck(hb *joulev1.Heartbeat) *joulev1.HeartbeatAck {
 	ack := &joulev1.HeartbeatAck{Number: hb.GetNumber(), Standing: s.hooks.Standing, Membership: s.hooks.Membership}
 	if s.hooks.MemberHeartbeatMs == 0 {
 		return ack

@@ -26,7 +26,7 @@ func TestT1_MarginIsLongEnough(t *testing.T) {
 	// Whatever the figures become: a host that uses all of it up is done by then.
 	host := 1 - driftPPM/1e6
 	for _, term := range []time.Duration{witness.TermDefault, witness.TermMax} {
-		if ends, gone := (time.Duration(standby.Own(int64(term)))+freezeMax).Seconds()/host, (term + marginMin).Seconds(); ends > gone {
+		if ends, gone := (time.Duration(standby.LocalTerm(int64(term)))+freezeMax).Seconds()/host, (term + marginMin).Seconds(); ends > gone {
 			t.Errorf("a host runs for %.6f s, and is taken to be gone after %.6f s", ends, gone)
 		}
 	}

@@ -249,7 +249,7 @@ func (h *host) beat() {
 	for s := range h.w.servers {
 		h.mu.Lock()
 		h.number++
-		b := standby.Beat{Session: h.session + uint64(s), Number: h.number, At: h.clock(), Term: standby.Own(h.terms.Term())}
+		b := standby.Beat{Session: h.session + uint64(s), Number: h.number, At: h.clock(), Term: standby.LocalTerm(h.terms.Term())}
 		var members []witness.Member
 		for _, m := range h.terms.Send(b) {
 			members = append(members, witness.Member{Lease: m.Lease, Epoch: m.Epoch, Ready: m.Ready, GivenUp: m.GivenUp, Leaving: m.Leaving})
@@ -296,10 +296,10 @@ func (h *host) hear(from int, ack *standby.Ack, said []witness.Place) {
 	ran := h.runs > 0 && h.terms.State(h.lease).MayRun > h.clock()
 	var changed []ledger.LeaseID
 	if ack == nil {
-		changed = h.terms.Heed(places)
+		changed = h.terms.ApplyPlaces(places)
 	} else {
 		ack.Places = places
-		changed = h.terms.Take(*ack, h.clock())
+		changed = h.terms.ApplyAck(*ack, h.clock())
 	}
 	st := h.terms.State(h.lease)
 	if st.Quit > 0 {
