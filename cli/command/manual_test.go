@@ -84,6 +84,6 @@ func TestManualHasEveryCommand(t *testing.T) {
 	walk("", command.App(deps).Commands)
 	for _, page := range []string{"docs/customer.md", "docs/supplier.md", "docs/operator.md"} {
 		slices.SortFunc(rows[page], func(a, b []string) int { return strings.Compare(a[0], b[0]) })
-		manual.Written(t, page, "commands", rows[page])
+		manual.CheckGenerated(t, page, "commands", rows[page])
 	}
 }

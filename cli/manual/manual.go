@@ -1,6 +1,6 @@
-// Package manual lets tests hold the pages of docs/ against the code: which keys,
-// attributes and metrics a page's tables have, and which defaults. A table is found
-// by the comment before it, "<!-- NAME: ... -->".
+// Package manual lets tests compare the tables in docs/ with the code: their keys,
+// attributes, metrics and defaults. A table is found by the comment before it, "<!-- NAME:
+// ... -->".
 package manual
 
 import (
@@ -75,8 +75,8 @@ func Rows(t testing.TB, page, table string) (rows [][]string) {
 	return rows
 }
 
-// Names returns what the first cells of a table's rows name, which is in backticks;
-// several names stand with commas between them.
+// Names returns the names in a table's first column, without their backticks. A cell may
+// list several, separated by commas.
 func Names(t testing.TB, page, table string) (names []string) {
 	t.Helper()
 	for _, row := range Rows(t, page, table) {
@@ -87,8 +87,8 @@ func Names(t testing.TB, page, table string) (names []string) {
 	return names
 }
 
-// Same reports what a table lacks and what it has that isn't there any more.
-func Same(t testing.TB, page, table string, want []string) {
+// CheckNames fails the test unless the table lists exactly the names in want, each once.
+func CheckNames(t testing.TB, page, table string, want []string) {
 	t.Helper()
 	got := Names(t, page, table)
 	for _, name := range want {
@@ -106,9 +106,9 @@ func Same(t testing.TB, page, table string, want []string) {
 	}
 }
 
-// Written compares the rows of a table that is written from the code. With the test's
-// flag -update it writes them.
-func Written(t testing.TB, page, table string, rows [][]string) {
+// CheckGenerated compares a generated table with rows. With the test flag -update it
+// rewrites the table instead.
+func CheckGenerated(t testing.TB, page, table string, rows [][]string) {
 	t.Helper()
 	var want strings.Builder
 	for _, row := range rows {
@@ -130,8 +130,8 @@ func Written(t testing.TB, page, table string, rows [][]string) {
 	t.Errorf("%s: the table %q is not what the code says; -update writes it. Got:\n%s\nwant:\n%s", page, table, got, want.String())
 }
 
-// Keys returns the keys of a configuration file by the hcl tags of its Go form; those
-// of a block come after its name: "images.cache_dir".
+// Keys returns a configuration file's keys from the hcl tags of its Go type. A block's keys
+// have its name as a prefix: "images.cache_dir".
 func Keys(typ reflect.Type) (keys []string) {
 	for typ.Kind() == reflect.Pointer || typ.Kind() == reflect.Slice {
 		typ = typ.Elem()
@@ -151,9 +151,9 @@ func Keys(typ reflect.Type) (keys []string) {
 	return keys
 }
 
-// Defaults writes a configuration file with every default that a table of keys gives: the
-// second cells that are a value in backticks. Blocks in blocks are left out; more has the
-// name of a block and what it holds besides.
+// Defaults returns a configuration file that sets every default in a table of keys, which
+// is each second cell that is a value in backticks. It skips nested blocks. more holds
+// pairs of a block's name and additional content for it.
 func Defaults(t testing.TB, page, table string, more ...string) string {
 	t.Helper()
 	blocks := map[string]string{}

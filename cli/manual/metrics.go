@@ -36,5 +36,5 @@ func Metrics(t testing.TB, page, table string, describe func(chan<- *prometheus.
 		}
 		rows = append(rows, []string{"`" + name + "`", strings.ReplaceAll(m[3], ",", ", "), strings.TrimSuffix(help, ".")})
 	}
-	Written(t, page, table, rows)
+	CheckGenerated(t, page, table, rows)
 }

@@ -11,7 +11,7 @@ import "time"
 const (
 	// Version counts the additions to this contract. Hosts publish it as driver.joule.batch_init.
 	Version = 1
-	// Program is where a task with `init = true` has its init.
+	// Program is the init's path in a task with `init = true`.
 	Program = "/sbin/joule-init"
 	// Flag is the first argument of a request.
 	Flag = "--batch-request"
@@ -33,7 +33,7 @@ const (
 
 // The init's own exit codes.
 const (
-	ExitTimeLimit = 124 // as timeout(1) has it
+	ExitTimeLimit = 124 // as in timeout(1)
 	ExitAbandoned = 125 // `joule run` never asked for the start
 )
 

@@ -11,21 +11,22 @@ import (
 
 // Requests reach the init by named pipes in /dev/shm, where every task can write.
 const (
-	controlPipe = "/dev/shm/.joule-control" // one word a line
+	controlPipe = "/dev/shm/.joule-control" // one message per line
 	stdinPipe   = "/dev/shm/.joule-stdin"
 )
 
-// The words of controlPipe besides Start and Release.
+// The messages on controlPipe besides Start and Release.
 const (
 	stdinEnded = "stdin-ended"
 	progress   = "progress" // a transfer has moved bytes
 )
 
-// patience bounds how long the init waits without a word from `joule run`, since the task is
-// billed meanwhile.
-const patience = 2 * time.Minute
+// idleTimeout bounds how long the init waits without a message from `joule run`, since the
+// task is billed meanwhile.
+const idleTimeout = 2 * time.Minute
 
-// openPipe makes the pipe if it isn't there: a request may come before the init has got so far.
+// openPipe opens a named pipe, and creates it if necessary: a request may arrive before the
+// init has created it.
 func openPipe(path string, flag int) (*os.File, error) {
 	if err := unix.Mkfifo(path, 0o600); err != nil && !errors.Is(err, unix.EEXIST) {
 		return nil, &os.PathError{Op: "mkfifo", Path: path, Err: err}
@@ -33,7 +34,7 @@ func openPipe(path string, flag int) (*os.File, error) {
 	return os.OpenFile(path, flag, 0)
 }
 
-// listener has a channel for each word that the init waits for.
+// listener has a channel for each control message that the init waits for.
 type listener struct{ start, release, progress chan struct{} }
 
 // listen reads the control pipe for as long as the process lives.
@@ -58,11 +59,11 @@ func listen(path string, endStdin func()) (*listener, error) {
 	return l, nil
 }
 
-// await reports whether the word came before transfers stood still for limit.
-func (l *listener) await(word <-chan struct{}, limit time.Duration) bool {
+// await waits for a message. It returns false once no transfer has made progress for limit.
+func (l *listener) await(message <-chan struct{}, limit time.Duration) bool {
 	for {
 		select {
-		case <-word:
+		case <-message:
 			return true
 		case <-l.progress:
 		case <-time.After(limit):

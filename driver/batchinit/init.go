@@ -45,12 +45,12 @@ func supervise(config string, run func() int) (exit int, err error) {
 			return ExitAbandoned, fmt.Errorf("make standard input: %w", err)
 		}
 	}
-	heard, err := listen(controlPipe, endStdin)
+	control, err := listen(controlPipe, endStdin)
 	if err != nil {
 		return ExitAbandoned, err
 	}
-	if c.AwaitStart && !heard.await(heard.start, patience) {
-		return ExitAbandoned, fmt.Errorf("joule run sent nothing for %v: the command was not started", patience)
+	if c.AwaitStart && !control.await(control.start, idleTimeout) {
+		return ExitAbandoned, fmt.Errorf("joule run sent nothing for %v: the command was not started", idleTimeout)
 	}
 	exit, err = runWithin(c.TimeLimit, run)
 	if !c.AwaitRelease {
@@ -60,8 +60,8 @@ func supervise(config string, run func() int) (exit int, err error) {
 	if werr := os.WriteFile(filepath.Join(os.Getenv("NOMAD_TASK_DIR"), EndedFile), nil, 0o644); werr != nil {
 		return exit, errors.Join(err, werr)
 	}
-	if !heard.await(heard.release, patience) {
-		err = errors.Join(err, fmt.Errorf("joule run fetched nothing for %v", patience))
+	if !control.await(control.release, idleTimeout) {
+		err = errors.Join(err, fmt.Errorf("joule run fetched nothing for %v", idleTimeout))
 	}
 	return exit, err
 }

@@ -17,14 +17,14 @@ func serve(verb, dir string) error {
 		return err
 	}
 	defer func() { _ = control.Close() }()
-	moving := &progressReporter{control: control}
+	reporter := &progressReporter{control: control}
 	switch verb {
 	case Start, Release:
 		_, err = fmt.Fprintln(control, verb)
 	case Put:
-		_, err = dirstream.Unpack(io.TeeReader(os.Stdin, moving), dir, dirstream.AllLinks)
+		_, err = dirstream.Unpack(io.TeeReader(os.Stdin, reporter), dir, dirstream.AllLinks)
 	case Get:
-		if err = dirstream.Pack(io.MultiWriter(os.Stdout, moving), dir); err == nil {
+		if err = dirstream.Pack(io.MultiWriter(os.Stdout, reporter), dir); err == nil {
 			// The driver drops unsent output soon after a process ends, so wait for the receiver.
 			_, err = io.Copy(io.Discard, os.Stdin)
 		}

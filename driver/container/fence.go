@@ -179,7 +179,7 @@ func (f *fence) mapRules(v6 bool) string {
 
 // setMappings replaces the port mappings of the calling thread's network namespace. With
 // addJump it also makes sure that OUTPUT jumps to their chain.
-func (f *fence) setMappings(ctx context.Context, v6, lead bool) error {
+func (f *fence) setMappings(ctx context.Context, v6, addJump bool) error {
 	program := "iptables"
 	if v6 {
 		program = "ip6tables"
@@ -187,7 +187,7 @@ func (f *fence) setMappings(ctx context.Context, v6, lead bool) error {
 	if err := restore(ctx, program+"-restore", f.mapRules(v6)); err != nil {
 		return err
 	}
-	if !lead || exec.CommandContext(ctx, program, "-w", "5", "-t", "nat", "-C", "OUTPUT", "-j", mapChain).Run() == nil {
+	if !addJump || exec.CommandContext(ctx, program, "-w", "5", "-t", "nat", "-C", "OUTPUT", "-j", mapChain).Run() == nil {
 		return nil
 	}
 	if out, err := exec.CommandContext(ctx, program, "-w", "5", "-t", "nat", "-I", "OUTPUT", "-j", mapChain).CombinedOutput(); err != nil {

@@ -77,15 +77,15 @@ func (s *imageStart) guess() *image.Image {
 func (s *imageStart) launchGuess(ctx context.Context, guess *image.Image, paid <-chan struct{}, note func(string)) (Proc, error) {
 	var im *image.Image
 	var pullErr error
-	asked := make(chan struct{})
+	resolved := make(chan struct{})
 	go func() {
-		defer close(asked)
-		askCtx, cancel := timeoutAfterPaid(ctx, paid, timeoutOf(s.req))
+		defer close(resolved)
+		resolveCtx, cancel := timeoutAfterPaid(ctx, paid, timeoutOf(s.req))
 		defer cancel()
-		im, pullErr = pull(askCtx, s.store, s.req, true, note)
+		im, pullErr = pull(resolveCtx, s.store, s.req, true, note)
 	}()
 	p, err := s.launchImage(ctx, guess, true)
-	<-asked
+	<-resolved
 	if im != nil {
 		defer s.store.Release(im)
 	}

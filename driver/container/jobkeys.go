@@ -54,7 +54,7 @@ func (r *Runner) withInit(t *oci.Task) {
 func imageRef(req *hostapi.StartRequest) (image.Ref, error) {
 	ref, err := image.ParseRef(req.Image)
 	if l := req.Login; err == nil && l != nil {
-		if !ref.ServesFrom(l.Server) {
+		if !ref.MatchesServer(l.Server) {
 			return ref, fmt.Errorf("auth.server_address: the image comes from another registry (got %q for image %q)", l.Server, req.Image)
 		}
 		ref = ref.With(image.Login{Username: l.Username, Password: l.Password, Optional: l.Optional})

@@ -20,7 +20,7 @@ func (t pullTimeout) Error() string {
 	return fmt.Sprintf("it wasn't here after %v (image_pull_timeout)", time.Duration(t))
 }
 
-// Timeout and Temporary make it a net.Error: see image.MayPass.
+// Timeout and Temporary make it a net.Error: see image.IsTransient.
 func (t pullTimeout) Timeout() bool   { return true }
 func (t pullTimeout) Temporary() bool { return true }
 
@@ -39,7 +39,7 @@ func pull(ctx context.Context, images *image.Store, req *hostapi.StartRequest, c
 		return nil, err
 	}
 	began := time.Now()
-	var said time.Time
+	var lastReport time.Time
 	waits := ""
 	im, err := images.Pull(ctx, image.Request{Ref: ref, TaskDir: filepath.Dir(req.LocalDir), Cached: cached, Progress: func(p image.Progress) {
 		// Called by one goroutine at a time.
@@ -50,12 +50,12 @@ func pull(ctx context.Context, images *image.Store, req *hostapi.StartRequest, c
 		if p.Layers == 0 {
 			return
 		}
-		if said.IsZero() {
+		if lastReport.IsZero() {
 			note(fmt.Sprintf("Pulling image %s: %d layers, %s", ref, p.Layers, mib(p.Bytes)))
-			said = time.Now()
-		} else if time.Since(said) > progressEvery {
+			lastReport = time.Now()
+		} else if time.Since(lastReport) > progressEvery {
 			note(fmt.Sprintf("Pulling image %s: %d of %d layers, %s of %s", ref, p.LayersDone, p.Layers, mib(p.BytesDone), mib(p.Bytes)))
-			said = time.Now()
+			lastReport = time.Now()
 		}
 	}})
 	switch {

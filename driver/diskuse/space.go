@@ -6,7 +6,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Space is what a file system says of itself.
+// Space is a file system's capacity and state, from statfs.
 type Space struct {
 	Free, Total      uint64 // bytes; Free for others than root
 	FreeFiles, Files uint64 // Files 0: it doesn't count them
@@ -28,19 +28,20 @@ func Statfs(path string) (Space, error) {
 	}, nil
 }
 
-// With less a disk is full: tasks could not write, nor hostd record them. Of a small
-// disk it is a share.
+// A disk with less free space or fewer free inodes counts as full: tasks couldn't write,
+// and hostd couldn't record their usage. On a small disk the threshold is a fraction of its
+// size.
 const (
-	roomLeast      = 256 << 20 // bytes
-	filesLeast     = 10_000
-	roomLeastShare = 20 // a 20th of it
+	freeBytesMin     = 256 << 20
+	freeFilesMin     = 10_000
+	smallDiskDivisor = 20
 )
 
-// Problem says what keeps tasks from a directory on this file system, and what to do
-// about it; "": nothing. One that was full needs some more room than it lacked, so that
-// the host doesn't come and go.
+// Problem returns why tasks can't use this file system and what to do, or "" if they can. A
+// disk that was full needs a quarter more than the threshold, so that the host's health
+// doesn't flap.
 func (s Space) Problem(wasFull bool) (problem, advice string) {
-	room, files := min(roomLeast, s.Total/roomLeastShare), min(filesLeast, s.Files/roomLeastShare)
+	room, files := min(freeBytesMin, s.Total/smallDiskDivisor), min(freeFilesMin, s.Files/smallDiskDivisor)
 	if wasFull {
 		room, files = room+room/4, files+files/4
 	}

@@ -199,7 +199,7 @@ func checkConfig(_ context.Context, e *examination) {
 	e.faults = (&hostd.Health{Root: e.sys.Root, Space: e.sys.Space}).Examine(&cfg)
 	if f := e.fault("images.auth_file"); f != nil {
 		e.fail(f.Field, f.Advice, "%s", f.Problem)
-	} else if why := image.OnlyElsewhere(e.sys.path(cfg.Images.AuthFile)); cfg.Images.AuthFile != "" && why != "" {
+	} else if why := image.HelperOnlyWarning(e.sys.path(cfg.Images.AuthFile)); cfg.Images.AuthFile != "" && why != "" {
 		e.warn("images.auth_file", "log in with a configuration that has no credsStore, and copy what it writes", "%s", strings.ReplaceAll(why, e.sys.Root, ""))
 	}
 	if info, err := e.sys.stat(e.opt.Config); err == nil && info.Mode().Perm()&0o022 != 0 {

@@ -11,10 +11,10 @@ import (
 	"github.com/joulecloud/joule/settlement/client"
 )
 
-// asOperator is the beginning of a command that an operator gives a server from this
-// machine: with what hostd's configuration says of it, and a token where it asks for
-// one.
-func (e *examination) asOperator(ctx context.Context, addr string) string {
+// operatorCommand returns the start of a joule command line for an operator on this
+// machine: the server's address, hostd's CA file, and --token-file if the server requires a
+// token.
+func (e *examination) operatorCommand(ctx context.Context, addr string) string {
 	cmd := "joule --addr " + addr
 	caFile := ""
 	if e.cfg.CAFile != "" {
@@ -33,39 +33,39 @@ func (e *examination) asOperator(ctx context.Context, addr string) string {
 	return cmd
 }
 
-// enrol is the command by which an operator takes this host in. publicKey is in hex;
-// "": there is none yet, and the command makes it.
-func (e *examination) enrol(ctx context.Context, addr, publicKey string) string {
+// enrolCommand returns the command with which an operator enrols this host. publicKey is in
+// hex; if it is "", the command creates the key.
+func (e *examination) enrolCommand(ctx context.Context, addr, publicKey string) string {
 	if publicKey == "" {
 		publicKey = fmt.Sprintf("$(joule host key --config %s)", e.configFile())
 	}
-	return fmt.Sprintf("%s host enroll %s --supplier NAME --class %s --public-key %s", e.asOperator(ctx, addr), e.cfg.Host, e.cfg.Class, publicKey)
+	return fmt.Sprintf("%s host enroll %s --supplier NAME --class %s --public-key %s", e.operatorCommand(ctx, addr), e.cfg.Host, e.cfg.Class, publicKey)
 }
 
-// noOffer says that nobody knows what this host asks, so that it gets no lease.
-func (e *examination) noOffer(ctx context.Context, found string) {
+// failNoOffer reports that the host has no offer, without which it gets no lease.
+func (e *examination) failNoOffer(ctx context.Context, found string) {
 	e.fail("offer", fmt.Sprintf("%s offer set %s --base 0.36 --cpu 0.04 --memory 0.005  # your own prices, in USD per hour",
-		e.asOperator(ctx, e.cfg.Servers[0]), e.cfg.Host), "%s", found)
+		e.operatorCommand(ctx, e.cfg.Servers[0]), e.cfg.Host), "%s", found)
 }
 
-// checkOffer is for after the servers were asked.
+// checkOffer checks that the host has an offer. It must run after the check of the servers.
 func (e *examination) checkOffer(ctx context.Context, enrolled bool) {
 	switch {
 	case !enrolled:
-		e.noOffer(ctx, "none: a host that isn't enrolled can have none")
+		e.failNoOffer(ctx, "none: a host that isn't enrolled can have none")
 	case e.running == nil:
 		e.none("offer", "not known until hostd runs")
 	case e.running.Offer == nil && !connected(e.running):
 		e.none("offer", "not known until a server hears hostd")
 	case e.running.Offer == nil:
-		e.noOffer(ctx, "none: Nomad places no task here")
+		e.failNoOffer(ctx, "none: Nomad places no task here")
 	default:
 		e.ok("offer", "there")
 	}
 }
 
-// steps are what is left to do before the host earns, in order: the advice of each
-// failure that doesn't follow from another.
+// steps lists, in order, what the supplier must do before the host earns: the advice of
+// each failure that isn't caused by another.
 func (r *Report) steps() []string {
 	var out []string
 	for _, f := range r.Findings {
@@ -80,5 +80,5 @@ func (r *Report) steps() []string {
 	return out
 }
 
-// seeAbove begins the advice about what follows from another finding.
+// seeAbove begins the advice of a finding that is caused by another.
 const seeAbove = "see the findings "

@@ -19,7 +19,7 @@ const (
 	seeServers    = "see whether servers in the agent's client block can be reached from here, then restart the Nomad client"
 )
 
-// node is what is used of /v1/node/ID.
+// node holds the fields of Nomad's /v1/node/ID that the checks use.
 type node struct {
 	Status, SchedulingEligibility string
 	DrainStrategy                 *struct{}
@@ -38,7 +38,8 @@ type deviceInstance struct {
 	Healthy bool
 }
 
-// getNode asks Nomad's servers, through the agent, for its node. nil: it has reported why not.
+// getNode fetches the agent's node from Nomad's servers, through the agent. On failure it
+// adds a finding and returns nil.
 func (e *examination) getNode(ctx context.Context, id string) *node {
 	var n node
 	switch status, err := e.getNomad(ctx, "/v1/node/"+id, &n); {
@@ -46,7 +47,7 @@ func (e *examination) getNode(ctx context.Context, id string) *node {
 		return &n
 	case status == http.StatusForbidden:
 		e.warn("driver", "set NOMAD_TOKEN to a token with node:read", "can't be asked: %v", err)
-		e.nodeUnknown()
+		e.checkWithoutToken()
 	case status == http.StatusNotFound:
 		e.fail("node", "restart the Nomad client", "Nomad doesn't know this node")
 	default:
@@ -57,8 +58,9 @@ func (e *examination) getNode(ctx context.Context, id string) *node {
 
 var allowlist = regexp.MustCompile(`(?m)^[^#/\n]*"driver\.(?:allow|white)list"\s*[=:]\s*"([^"]*)"`)
 
-// nodeUnknown is for an agent that wants a token. Its files still tell which drivers it may run.
-func (e *examination) nodeUnknown() {
+// checkWithoutToken marks the node's state as unknown because Nomad requires a token, and
+// checks the allowed drivers in the agent's configuration files instead.
+func (e *examination) checkWithoutToken() {
 	e.report.Unknown = "Nomad wants a token to say whether it places tasks here"
 	files, _ := filepath.Glob(e.sys.path("/etc/nomad.d/*")) // sorted, as Nomad reads them
 	files = slices.DeleteFunc(files, func(f string) bool { return filepath.Ext(f) != ".hcl" && filepath.Ext(f) != ".json" })

@@ -67,7 +67,7 @@ func TestNodesThatEarnNothing(t *testing.T) {
 func TestPackageAllowsJouleAlone(t *testing.T) {
 	config, err := os.ReadFile("../../tools/nfpm/files/nomad.hcl")
 	e := withNomadUnit(t, string(config))
-	if e.nodeUnknown(); err != nil || len(e.report.Findings) > 0 {
+	if e.checkWithoutToken(); err != nil || len(e.report.Findings) > 0 {
 		t.Errorf("got %v, %v", e.report.Findings, err)
 	}
 }
@@ -82,7 +82,7 @@ func TestNomadClientThatFails(t *testing.T) {
 	} {
 		e := withNomadUnit(t, "")
 		e.sys.Unit = func(context.Context, string) Unit { return Unit{state, log} }
-		e.noAgent(t.Context(), errors.New("refused"))
+		e.failNoAgent(t.Context(), errors.New("refused"))
 		if got := render(e.report, "/nowhere"); !strings.Contains(got, want) {
 			t.Errorf("%s: got %q, want %q", state, got, want)
 		}

@@ -49,13 +49,13 @@ func checkNomad(ctx context.Context, e *examination) {
 	switch {
 	case status == http.StatusForbidden:
 		e.warn("agent", "set NOMAD_TOKEN to a token with agent:read and node:read", "%s asks for a token", e.opt.NomadAddr)
-		e.nodeUnknown()
+		e.checkWithoutToken()
 		if !e.guessPlugin(ctx) {
 			e.none("plugin", "not found in %s; whether the agent has another plugin_dir isn't known", strings.Join(pluginDirs, ", "))
 		}
 		return
 	case err != nil:
-		e.noAgent(ctx, err)
+		e.failNoAgent(ctx, err)
 		if !e.guessPlugin(ctx) {
 			e.fail("plugin", e.link("PLUGIN_DIR")+"; "+e.configurePlugin(), "not found in %s", strings.Join(pluginDirs, ", "))
 		}

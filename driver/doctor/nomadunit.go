@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// Unit is what systemd knows of a service.
+// Unit is the state of a systemd service.
 type Unit struct {
 	State string // "active/running", "activating/auto-restart", "failed/failed", ...; "": unknown
 	Log   string // the end of its journal
@@ -28,8 +28,8 @@ func systemdUnit(ctx context.Context, name string) (u Unit) {
 	return Unit{props["ActiveState"] + "/" + props["SubState"], string(log)}
 }
 
-// noAgent says why no Nomad agent answers, as far as systemd knows.
-func (e *examination) noAgent(ctx context.Context, err error) {
+// failNoAgent reports that no Nomad agent answers, with the reason if systemd knows it.
+func (e *examination) failNoAgent(ctx context.Context, err error) {
 	const elsewhere = "  # NOMAD_ADDR names an agent that listens elsewhere"
 	installed := e.sys.exists("/usr/lib/systemd/system/nomad.service") || e.sys.exists("/etc/systemd/system/nomad.service")
 	if !installed || !e.sys.exists("/run/systemd/system") {
@@ -53,7 +53,8 @@ func (e *examination) noAgent(ctx context.Context, err error) {
 	}
 }
 
-// Nomad marks its own messages with "==>", errors and progress alike, and its log's with a level.
+// Nomad prefixes console messages with "==>", errors and progress alike, and log lines with
+// a level.
 var (
 	nomadError    = regexp.MustCompile(`^==> |\[ERROR\]|^panic: `)
 	nomadProgress = regexp.MustCompile(`^==> (WARNING|Loaded |No configuration|Starting |Nomad agent |Caught |Gracefully |Newer |Reloading )`)

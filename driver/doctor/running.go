@@ -11,31 +11,31 @@ import (
 	"github.com/joulecloud/joule/driver/hostapi"
 )
 
-// checkRunning asks hostd itself what it finds wrong.
+// checkRunning asks the running hostd for its status, and reports its problems.
 func checkRunning(ctx context.Context, e *examination) {
 	ctx, cancel := context.WithTimeout(ctx, e.opt.Timeout)
 	defer cancel()
 	info, err := hostapi.NewClient(e.sys.path(e.cfg.Socket)).Host(ctx)
 	switch {
 	case errors.Is(err, syscall.ENOENT) || errors.Is(err, syscall.ECONNREFUSED):
-		e.fail("running", e.startHostd(), "no: nobody listens on %s", e.cfg.Socket)
+		e.fail("running", e.startAdvice(), "no: nobody listens on %s", e.cfg.Socket)
 		return
 	case err != nil:
-		e.fail("running", e.restartHostd(0), "it doesn't answer on %s: %s", e.cfg.Socket, oneLine(err))
+		e.fail("running", e.restartAdvice(0), "it doesn't answer on %s: %s", e.cfg.Socket, oneLine(err))
 		return
 	case info.ProtocolVersion != hostapi.Version:
-		e.fail("running", e.restartHostd(info.Pid)+"  # once the older one is upgraded", "it speaks protocol %d, this program %d", info.ProtocolVersion, hostapi.Version)
+		e.fail("running", e.restartAdvice(info.Pid)+"  # once the older one is upgraded", "it speaks protocol %d, this program %d", info.ProtocolVersion, hostapi.Version)
 		return
 	}
 	e.running = info
 	found := fmt.Sprintf("version %s, process %d, %d tasks, %d records to send", info.Version, info.Pid, info.Tasks, info.SpoolRecords)
 	if info.Version != e.sys.Version {
-		e.warn("running", e.restartHostd(info.Pid)+"  # its tasks run on", "%s; this program is version %s", found, e.sys.Version)
+		e.warn("running", e.restartAdvice(info.Pid)+"  # its tasks run on", "%s; this program is version %s", found, e.sys.Version)
 	} else {
 		e.ok("running", "%s", found)
 	}
-	e.problems(info)
-	if info.ImagesFault != "" && !e.told(info.ImagesFault) {
+	e.reportProblems(info)
+	if info.ImagesFault != "" && !e.alreadyReported(info.ImagesFault) {
 		e.fail("images", seeAbove+"about the disk; tasks without an image run on", "%s", info.ImagesFault)
 	}
 	if iso := info.Isolation; iso.Fault != "" {
@@ -48,12 +48,12 @@ func checkRunning(ctx context.Context, e *examination) {
 		e.fail("network", "let this machine's firewall forward what comes from Nomad's bridge, and the answers; this line goes once a task's network works, or after 10 minutes without one",
 			"tasks are cut off, and are stopped for it: %s", info.NetworkFault)
 	}
-	e.sessions(info)
-	e.users(info)
+	e.checkSessions(info)
+	e.checkRelays(info)
 }
 
-// users says whether they reach this host's tasks.
-func (e *examination) users(info *hostapi.HostInfo) {
+// checkRelays checks that users can reach this host's services.
+func (e *examination) checkRelays(info *hostapi.HostInfo) {
 	connections := 0
 	for _, r := range info.Relays {
 		connections += r.Streams
@@ -73,11 +73,12 @@ func (e *examination) users(info *hostapi.HostInfo) {
 	}
 }
 
-// problems are those that hostd tells Nomad, but for what was found here as well.
-func (e *examination) problems(info *hostapi.HostInfo) {
+// reportProblems adds the problems that hostd reports to Nomad, except those found here
+// already.
+func (e *examination) reportProblems(info *hostapi.HostInfo) {
 	for _, p := range info.Problems {
 		switch {
-		case e.told(p), strings.HasPrefix(p, "settlement doesn't hear this host"): // see sessions
+		case e.alreadyReported(p), strings.HasPrefix(p, "settlement doesn't hear this host"): // see checkSessions
 		case strings.HasSuffix(p, "it has no offer"), strings.HasSuffix(p, "it is not enrolled"):
 			e.fail("problems", seeAbove+"about the servers", "%s", p)
 		case strings.HasSuffix(p, "it is retired"):
@@ -100,18 +101,19 @@ func (e *examination) problems(info *hostapi.HostInfo) {
 		status = Fail
 	}
 	for _, p := range info.GPU.Problems {
-		if !e.told(p) && !slices.Contains(info.Problems, p) {
+		if !e.alreadyReported(p) && !slices.Contains(info.Problems, p) {
 			problem, advice := gpuAdvice(p)
 			e.add(status, "GPUs", advice, "%s", problem)
 		}
 	}
 }
 
-// untilSolved is for a problem whose own words are all that is known.
+// untilSolved is the advice for a problem without a known remedy.
 const untilSolved = "until it is solved the host takes no tasks"
 
-// told says that a problem was reported already, in the same words.
-func (e *examination) told(problem string) bool {
+// alreadyReported reports whether problem contains the text of a fault that was reported
+// already.
+func (e *examination) alreadyReported(problem string) bool {
 	for _, f := range e.faults {
 		if strings.Contains(problem, f.Problem) {
 			return true
@@ -120,8 +122,8 @@ func (e *examination) told(problem string) bool {
 	return false
 }
 
-// gpuAdvice tells a problem from what to do about it, which is in its own words where
-// hostd knows it.
+// gpuAdvice splits hostd's message about a GPU into problem and advice, and supplies advice
+// if the message has none.
 func gpuAdvice(p string) (problem, advice string) {
 	for _, mark := range []string{": reboot", ": run ", ": reset it", ": replace it"} {
 		if at := strings.Index(p, mark); at >= 0 {
@@ -141,25 +143,25 @@ func connected(info *hostapi.HostInfo) bool {
 	return slices.ContainsFunc(info.Servers, func(s hostapi.ServerInfo) bool { return s.Connected })
 }
 
-// sessions says which servers hear hostd.
-func (e *examination) sessions(info *hostapi.HostInfo) {
+// checkSessions checks that hostd has a session with every server.
+func (e *examination) checkSessions(info *hostapi.HostInfo) {
 	var faults []string
 	for _, s := range info.Servers {
 		if !s.Connected {
 			faults = append(faults, s.URL+": "+s.Error)
 		}
 	}
-	heard := len(info.Servers) - len(faults)
+	sessions := len(info.Servers) - len(faults)
 	if at := slices.IndexFunc(faults, func(f string) bool { return strings.Contains(f, "another machine speaks as host") }); at >= 0 {
 		_, advice, _ := strings.Cut(faults[at], e.cfg.Host+": ")
 		e.fail("sessions", advice, "another machine speaks as host %s", e.cfg.Host)
 		return
 	}
 	switch {
-	case heard == 0:
+	case sessions == 0:
 		e.fail("sessions", seeAbove+"about the servers", "none of %d servers hears this host: %s", len(info.Servers), strings.Join(faults, "; "))
 	case len(faults) > 0:
-		e.warn("sessions", seeAbove+"about the servers", "%d of %d servers hear this host: %s", heard, len(info.Servers), strings.Join(faults, "; "))
+		e.warn("sessions", seeAbove+"about the servers", "%d of %d servers hear this host: %s", sessions, len(info.Servers), strings.Join(faults, "; "))
 	default:
 		e.ok("sessions", "every server hears this host")
 	}
@@ -168,26 +170,27 @@ func (e *examination) sessions(info *hostapi.HostInfo) {
 // unitConfig is the configuration that the package's unit runs hostd with.
 const unitConfig = "/etc/joule/hostd.hcl"
 
-// hasUnit says that systemd runs hostd here.
+// hasUnit reports whether systemd runs hostd here.
 func (e *examination) hasUnit() bool {
 	return e.configFile() == unitConfig && e.sys.exists("/run/systemd/system") && e.sys.exists("/usr/lib/systemd/system/joule-hostd.service")
 }
 
-// startHostd is how hostd is started on this machine.
-func (e *examination) startHostd() string {
+// startAdvice returns the command that starts hostd on this machine.
+func (e *examination) startAdvice() string {
 	if e.hasUnit() {
 		return "systemctl enable --now joule-hostd"
 	}
 	return "joule hostd -config " + e.configFile() + "  # or leave it to the plugin: the Nomad client starts it"
 }
 
-// restartHostd is how it is started anew; its tasks run on. pid 0: it isn't known.
-func (e *examination) restartHostd(pid int) string {
+// restartAdvice returns how to restart hostd, which leaves its tasks running. pid is 0 if
+// unknown.
+func (e *examination) restartAdvice(pid int) string {
 	switch {
 	case e.hasUnit():
 		return "systemctl restart joule-hostd"
 	case pid > 0:
-		return fmt.Sprintf("kill %d && %s", pid, e.startHostd())
+		return fmt.Sprintf("kill %d && %s", pid, e.startAdvice())
 	}
 	return "end the process of joule hostd: the plugin starts it anew"
 }

@@ -36,7 +36,7 @@ func TestHostdsProblems(t *testing.T) {
 			"fail hostd / GPUs: the GPUs are not known: Driver/library version mismatch\n    reboot: NVIDIA's driver was upgraded, and the old one is still loaded\n"},
 	} {
 		e := &examination{area: "hostd", report: &Report{}, faults: hostd.Faults{{Field: "data_dir", Problem: "/data is full", Advice: "make room"}}}
-		e.problems(&tt.info)
+		e.reportProblems(&tt.info)
 		if got := render(e.report, "/nowhere"); got != tt.want {
 			t.Errorf("%s: got\n%s\nwant\n%s", tt.name, got, tt.want)
 		}
@@ -58,7 +58,7 @@ func TestUsersOfServices(t *testing.T) {
 		"warn hostd / users: no user reaches its services: none is named\n    the operator runs a joule gateway; nothing is to be done here\n": {UsersFault: "none is named", Relays: relay()},
 	} {
 		e := &examination{sys: &System{Root: t.TempDir()}, area: "hostd", report: &Report{}, cfg: hostd.Config{DataDir: "/d"}}
-		e.users(&info)
+		e.checkRelays(&info)
 		if got := render(e.report, "/nowhere"); got != want {
 			t.Errorf("got\n%s\nwant\n%s", got, want)
 		}

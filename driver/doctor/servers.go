@@ -184,7 +184,7 @@ func (e *examination) ask(ctx context.Context, addr string, key ed25519.PrivateK
 		return
 	}
 	if key == nil {
-		e.fail(check, e.enrol(ctx, addr, ""), "no: there is no host key")
+		e.fail(check, e.enrolCommand(ctx, addr, ""), "no: there is no host key")
 		return
 	}
 	now := time.Now().UnixMilli()
@@ -199,7 +199,7 @@ func (e *examination) ask(ctx context.Context, addr string, key ed25519.PrivateK
 	case !errors.As(err, &refused):
 		e.fail(addr+" API", "is this a settlement server, of this version?", "%v", err)
 	case refused.Reason == joulev1.ErrorReason_ERROR_REASON_UNAUTHENTICATED, refused.Reason == joulev1.ErrorReason_ERROR_REASON_BAD_SIGNATURE:
-		e.fail(check, e.enrol(ctx, addr, fmt.Sprintf("%x", key.Public())), "no: %s", refused.Message)
+		e.fail(check, e.enrolCommand(ctx, addr, fmt.Sprintf("%x", key.Public())), "no: %s", refused.Message)
 	case refused.Reason == joulev1.ErrorReason_ERROR_REASON_NO_ALLOCATION:
 		e.ok(check, "as host %s", e.cfg.Host)
 	case refused.Reason == joulev1.ErrorReason_ERROR_REASON_NOT_LEADER, refused.Reason == joulev1.ErrorReason_ERROR_REASON_UNAVAILABLE:

@@ -14,28 +14,28 @@ import (
 // Tolerances. Utilisation is sampled over up to a second, nvidia-smi's power is a
 // mean over one, and a CUDA context needs memory of its own.
 const (
-	busyOff    = 10.0 // points of a hundred
-	smiBusyOff = 15.0
-	energyOff  = 15.0 // percent of the other's value
-	memoryOff  = 16.0 // MiB
-	contextMiB = 2048.0
-	accountOff = 1500.0 // ms
+	busyTolerance    = 10.0 // percentage points
+	smiBusyTolerance = 15.0
+	energyTolerance  = 15.0 // percent of the reference
+	memoryTolerance  = 16.0 // MiB
+	contextMiB       = 2048.0
+	accountTolerance = 1500.0 // ms
 )
 
 const byLoad = "the load"
 
-// meter runs the load on a device and compares all that was read meanwhile.
-func (k *kit) meter(ctx context.Context, d *gpu.Device) {
+// checkMetering runs the load on a device and compares all that was read meanwhile.
+func (k *kit) checkMetering(ctx context.Context, d *gpu.Device) {
 	m, err := k.measure(ctx, d)
 	if err != nil {
 		k.report.add(Check{GPU: d.UUID, What: "metering", Verdict: Differs, Note: err.Error()})
 		return
 	}
-	checks := append(m.busy(), m.energy(), m.memoryNow())
+	checks := append(m.checkBusy(), m.checkEnergy(), m.checkMemoryUsed())
 	if m.load != nil {
-		checks = append(checks, m.memoryGrowth())
-		checks = append(checks, m.processes()...)
-		checks = append(checks, k.accounting(ctx, m))
+		checks = append(checks, m.checkMemoryGrowth())
+		checks = append(checks, m.checkProcesses()...)
+		checks = append(checks, k.checkAccounting(ctx, m))
 	}
 	for _, c := range checks {
 		c.GPU = d.UUID
@@ -43,8 +43,9 @@ func (k *kit) meter(ctx context.Context, d *gpu.Device) {
 	}
 }
 
-// near gives a comparison of two numbers its verdict; nil: not known.
-func near(c Check, ours, theirs *float64, off float64) Check {
+// compareNumbers fills in c's values and verdict. The verdict is Unknown if either number
+// is nil.
+func compareNumbers(c Check, ours, theirs *float64, tolerance float64) Check {
 	c.Verdict = Unknown
 	if ours != nil {
 		c.Ours = strconv.FormatFloat(*ours, 'f', 1, 64)
@@ -54,7 +55,7 @@ func near(c Check, ours, theirs *float64, off float64) Check {
 	}
 	if ours != nil && theirs != nil {
 		c.Verdict = Differs
-		if math.Abs(*ours-*theirs) <= off {
+		if math.Abs(*ours-*theirs) <= tolerance {
 			c.Verdict = OK
 		}
 	}
@@ -63,8 +64,9 @@ func near(c Check, ours, theirs *float64, off float64) Check {
 
 func ptr[T any](v T) *T { return &v }
 
-// busy compares the busy time that hostd would record.
-func (m *measurement) busy() []Check {
+// checkBusy compares the busy time that hostd would record with the load's and
+// nvidia-smi's.
+func (m *measurement) checkBusy() []Check {
 	wall := float64(m.untilUs-m.fromUs) / 1000
 	var ours *float64
 	note := ""
@@ -84,32 +86,32 @@ func (m *measurement) busy() []Check {
 	}
 	var out []Check
 	if m.load != nil {
-		c := Check{What: "busy, % of the time", By: byLoad, Tolerance: fmt.Sprintf("±%g points", busyOff), Note: note}
+		c := Check{What: "busy, % of the time", By: byLoad, Tolerance: fmt.Sprintf("±%g points", busyTolerance), Note: note}
 		stretches, err := m.load.result()
 		if err != nil {
 			c.Note = "the load failed: " + err.Error()
 			c.Verdict = Unknown
 			out = append(out, c)
 		} else {
-			c = near(c, ours, ptr(float64(busyMs(stretches, m.fromUs, m.untilUs))/wall*100), busyOff)
+			c = compareNumbers(c, ours, ptr(float64(busyMs(stretches, m.fromUs, m.untilUs))/wall*100), busyTolerance)
 			if c.Verdict == Differs && len(m.before.Processes) > 0 {
 				c.Verdict, c.Note = Unknown, "other processes use this GPU too"
 			}
 			out = append(out, c)
 		}
 	}
-	c := Check{What: "busy, % of the time", By: bySMI, Tolerance: fmt.Sprintf("±%g points", smiBusyOff), Note: note}
+	c := Check{What: "busy, % of the time", By: bySMI, Tolerance: fmt.Sprintf("±%g points", smiBusyTolerance), Note: note}
 	theirs := mean(m.smi, func(s smiSample) *float64 {
 		if s.at.UnixMicro() > int64(m.untilUs) {
-			return nil // it was asked on, for the energy
+			return nil // sampled after the load, for the energy check
 		}
 		return s.percent
 	})
-	return append(out, m.bySMI(near(c, ours, theirs, smiBusyOff)))
+	return append(out, m.explainMissingSMI(compareNumbers(c, ours, theirs, smiBusyTolerance)))
 }
 
-// bySMI says why nvidia-smi's side isn't known.
-func (m *measurement) bySMI(c Check) Check {
+// explainMissingSMI adds a note to a check that lacks nvidia-smi's value.
+func (m *measurement) explainMissingSMI(c Check) Check {
 	if c.Verdict == Unknown && c.Theirs == "" && c.Note == "" {
 		switch {
 		case m.smiErr != nil:
@@ -121,8 +123,8 @@ func (m *measurement) bySMI(c Check) Check {
 	return c
 }
 
-// energy compares the counter's growth with the power that nvidia-smi saw.
-func (m *measurement) energy() Check {
+// checkEnergy compares the counter's growth with the power that nvidia-smi saw.
+func (m *measurement) checkEnergy() Check {
 	d := m.meter.Devices[0]
 	var ours, theirs *float64
 	note := ""
@@ -134,12 +136,12 @@ func (m *measurement) energy() Check {
 	default:
 		ours = ptr(float64(d.EnergyMJ) / 1000)
 	}
-	off := 0.0
+	tolerance := 0.0
 	if watts := mean(m.smi, func(s smiSample) *float64 { return s.watts }); watts != nil {
 		theirs = ptr(*watts * m.metered.Seconds())
-		off = *theirs * energyOff / 100
+		tolerance = *theirs * energyTolerance / 100
 	}
-	return m.bySMI(near(Check{What: "energy, J", By: bySMI + "'s power over the time", Tolerance: fmt.Sprintf("±%g %%", energyOff), Note: note}, ours, theirs, off))
+	return m.explainMissingSMI(compareNumbers(Check{What: "energy, J", By: bySMI + "'s power over the time", Tolerance: fmt.Sprintf("±%g %%", energyTolerance), Note: note}, ours, theirs, tolerance))
 }
 
 func mib(v *uint64) *float64 {
@@ -149,17 +151,17 @@ func mib(v *uint64) *float64 {
 	return ptr(float64(*v))
 }
 
-// memoryNow compares the memory in use during the load.
-func (m *measurement) memoryNow() Check {
+// checkMemoryUsed compares the memory in use during the load.
+func (m *measurement) checkMemoryUsed() Check {
 	var theirs *float64
 	if len(m.smi) > 0 {
 		theirs = m.smi[len(m.smi)/2].memoryMiB
 	}
-	return m.bySMI(near(Check{What: "memory in use, MiB", By: bySMI, Tolerance: fmt.Sprintf("±%g", memoryOff)}, mib(m.during.MemoryUsedMiB), theirs, memoryOff))
+	return m.explainMissingSMI(compareNumbers(Check{What: "memory in use, MiB", By: bySMI, Tolerance: fmt.Sprintf("±%g", memoryTolerance)}, mib(m.during.MemoryUsedMiB), theirs, memoryTolerance))
 }
 
-// memoryGrowth compares what came to it with the load.
-func (m *measurement) memoryGrowth() Check {
+// checkMemoryGrowth compares the growth of used memory with the load's allocation.
+func (m *measurement) checkMemoryGrowth() Check {
 	held := float64(m.load.bytes >> 20)
 	c := Check{What: "memory that came with the load, MiB", By: byLoad, Theirs: fmt.Sprintf("%.1f and CUDA's own", held),
 		Tolerance: fmt.Sprintf("up to %g more", contextMiB), Verdict: Unknown}
@@ -177,10 +179,11 @@ func (m *measurement) memoryGrowth() Check {
 	return c
 }
 
-// processes compares who uses the device, and the load's memory.
-func (m *measurement) processes() []Check {
+// checkProcesses compares the device's processes and the load's memory with nvidia-smi's
+// figures.
+func (m *measurement) checkProcesses() []Check {
 	c := Check{What: "processes", By: bySMI, Verdict: Unknown}
-	mine := Check{What: "the load's memory, MiB", By: bySMI, Tolerance: fmt.Sprintf("±%g", memoryOff), Verdict: Unknown}
+	mine := Check{What: "the load's memory, MiB", By: bySMI, Tolerance: fmt.Sprintf("±%g", memoryTolerance), Verdict: Unknown}
 	if m.during.Processes == nil {
 		c.Note = "the driver doesn't say who uses the device"
 		return []Check{c}
@@ -199,11 +202,11 @@ func (m *measurement) processes() []Check {
 			theirMemory = number(row[1])
 		}
 	}
-	c.Ours = listed(ours)
+	c.Ours = formatList(ours)
 	if m.appsErr != nil {
 		c.Note = m.appsErr.Error()
 	} else {
-		c.Theirs, c.Verdict = listed(theirs), Differs
+		c.Theirs, c.Verdict = formatList(theirs), Differs
 		if sameSet(ours, theirs) {
 			c.Verdict = OK
 		}
@@ -215,14 +218,15 @@ func (m *measurement) processes() []Check {
 			there.Verdict, there.Note = Unknown, "in a container the driver names processes by the host's ids, or none"
 		}
 	}
-	return []Check{c, there, near(mine, ourMemory, theirMemory, memoryOff)}
+	return []Check{c, there, compareNumbers(mine, ourMemory, theirMemory, memoryTolerance)}
 }
 
-// accounting compares the driver's account of the load with its life.
-func (k *kit) accounting(ctx context.Context, m *measurement) Check {
+// checkAccounting compares the load's run time in NVIDIA's accounting with its actual
+// lifetime.
+func (k *kit) checkAccounting(ctx context.Context, m *measurement) Check {
 	lived := time.Duration(m.untilUs-m.fromUs) * time.Microsecond
 	c := Check{What: "the driver's account of the load, ms", By: byLoad, Verdict: Unknown,
-		Tolerance: fmt.Sprintf("from %v to %v, ±%g", lived.Milliseconds(), (lived + m.load.ready.Sub(m.load.began)).Milliseconds(), accountOff)}
+		Tolerance: fmt.Sprintf("from %v to %v, ±%g", lived.Milliseconds(), (lived + m.load.ready.Sub(m.load.began)).Milliseconds(), accountTolerance)}
 	a, err := k.client.Accounting(ctx, gpu.AccountingRequest{UUID: m.device.UUID, SinceUs: uint64(m.load.began.Add(-time.Second).UnixMicro())})
 	switch {
 	case err != nil:
@@ -249,7 +253,7 @@ func (k *kit) accounting(ctx context.Context, m *measurement) Check {
 		}
 		ms := float64(*p.TimeMs)
 		c.Ours, c.Verdict = fmt.Sprint(*p.TimeMs), Differs
-		if ms >= float64(lived.Milliseconds())-accountOff && ms <= float64((lived+m.load.ready.Sub(m.load.began)).Milliseconds())+accountOff {
+		if ms >= float64(lived.Milliseconds())-accountTolerance && ms <= float64((lived+m.load.ready.Sub(m.load.began)).Milliseconds())+accountTolerance {
 			c.Verdict = OK
 		}
 		return c

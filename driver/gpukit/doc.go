@@ -1,9 +1,8 @@
-// Package gpukit holds what the driver measures of a machine's GPUs against
-// nvidia-smi and against a load whose use of the GPU is known. It is the inside of
-// joule-gpu-kit, which runs on machines that have NVIDIA's driver and nothing of
-// ours, and asks through the code that hostd asks and counts by: the probe and its
-// client, the meter, the CDI specs' reader.
+// Package gpukit compares the driver's GPU measurements with nvidia-smi and with a load
+// whose GPU use is known. It implements joule-gpu-kit, which runs on machines that have
+// NVIDIA's driver but not Joule. It uses the same code as hostd: the probe and its client,
+// the meter, and the reader of CDI specs.
 //
-// It changes nothing on the machine. What could not be compared is not known,
-// which is neither equal nor different.
+// It changes nothing on the machine. A comparison that can't be made gets the verdict "not
+// known", which counts as neither equal nor different.
 package gpukit

@@ -14,14 +14,14 @@ import (
 
 const bySMI = "nvidia-smi"
 
-// inventory holds the probe's list of GPUs against nvidia-smi's.
-func (k *kit) inventory(ctx context.Context) {
+// checkInventory compares the probe's list of GPUs with nvidia-smi's.
+func (k *kit) checkInventory(ctx context.Context) {
 	var ours []string
 	for _, d := range k.inv.Devices {
 		ours = append(ours, d.UUID)
 	}
 	theirs, err := k.smi.list(ctx)
-	c := Check{What: "GPUs and MIG devices", Ours: listed(ours), Theirs: listed(theirs), By: bySMI, Verdict: Differs}
+	c := Check{What: "GPUs and MIG devices", Ours: formatList(ours), Theirs: formatList(theirs), By: bySMI, Verdict: Differs}
 	switch {
 	case err != nil:
 		c.Theirs, c.Verdict, c.Note = "", Unknown, err.Error()
@@ -62,18 +62,18 @@ func (k *kit) inventory(ctx context.Context) {
 			{What: "model", Ours: d.Model, Theirs: r[2]},
 			{What: "memory in all, MiB", Ours: memory, Theirs: r[3]},
 			{What: "driver", Ours: k.inv.DriverVersion, Theirs: r[4]},
-			{What: "accounting mode", Ours: mode(d.Accounting), Theirs: r[5]},
-			{What: "MIG mode", Ours: mode(d.MIG), Theirs: mig[r[0]]},
+			{What: "accounting mode", Ours: formatMode(d.Accounting), Theirs: r[5]},
+			{What: "MIG mode", Ours: formatMode(d.MIG), Theirs: mig[r[0]]},
 		} {
 			c.GPU, c.By = d.UUID, bySMI
-			k.report.add(equal(c))
+			k.report.add(compareText(c))
 		}
 	}
 }
 
-// equal gives a comparison of two texts its verdict. What neither says is the same
-// on both sides: a GPU without MIG has no MIG mode.
-func equal(c Check) Check {
+// compareText sets c's verdict by comparing its two texts. Two empty values agree: a GPU
+// without MIG has no MIG mode.
+func compareText(c Check) Check {
 	c.Verdict = Differs
 	if c.Ours == c.Theirs {
 		c.Verdict = OK
@@ -84,8 +84,8 @@ func equal(c Check) Check {
 	return c
 }
 
-// mode is how nvidia-smi writes one.
-func mode(on *bool) string {
+// formatMode formats an on/off setting as nvidia-smi does.
+func formatMode(on *bool) string {
 	switch {
 	case on == nil:
 		return ""
@@ -95,7 +95,7 @@ func mode(on *bool) string {
 	return "Disabled"
 }
 
-func listed(uuids []string) string {
+func formatList(uuids []string) string {
 	if len(uuids) == 0 {
 		return "none"
 	}
@@ -107,17 +107,17 @@ func sameSet(a, b []string) bool {
 }
 
 const (
-	// restartMax is how long hostd believes its last list of GPUs.
+	// restartMax is how long hostd keeps using its last list of GPUs.
 	restartMax  = time.Minute
 	restartSlow = 5 * time.Second
-	// answerMax is what hostd waits for a task's last reading.
-	answerMax = 500 * time.Millisecond
-	answers   = 20
+	// readingMax is how long hostd waits for a task's last reading.
+	readingMax    = 500 * time.Millisecond
+	timedReadings = 20
 )
 
-// restarts kills the probe twice and looks how soon another answers, then how long
-// answers take.
-func (k *kit) restarts(ctx context.Context) {
+// checkRestarts kills the probe twice and times its replacement, then measures the latency
+// of readings.
+func (k *kit) checkRestarts(ctx context.Context) {
 	for range 2 {
 		pids := children(k.cfg.Probe)
 		c := Check{What: "another probe answers after one was killed", Tolerance: "within " + restartMax.String(), Verdict: Unknown}
@@ -132,7 +132,7 @@ func (k *kit) restarts(ctx context.Context) {
 			k.report.add(c)
 			return
 		}
-		_, err := k.another(ctx, pids[0])
+		_, err := k.awaitNewProbe(ctx, pids[0])
 		took := time.Since(began)
 		c.Ours, c.Verdict = "after "+rounded(took), OK
 		if err != nil || took > restartMax {
@@ -151,7 +151,7 @@ func (k *kit) restarts(ctx context.Context) {
 		queries = append(queries, gpu.Query{UUID: d.UUID})
 	}
 	var slowest time.Duration
-	for range answers {
+	for range timedReadings {
 		began := time.Now()
 		if _, err := k.client.Read(ctx, queries); err != nil {
 			k.report.add(Check{What: "readings", Verdict: Differs, Note: err.Error()})
@@ -159,18 +159,18 @@ func (k *kit) restarts(ctx context.Context) {
 		}
 		slowest = max(slowest, time.Since(began))
 	}
-	c := Check{What: fmt.Sprintf("slowest of %d readings of all GPUs", answers), Ours: rounded(slowest), Tolerance: "at most " + answerMax.String(), Verdict: OK}
-	if slowest > answerMax {
+	c := Check{What: fmt.Sprintf("slowest of %d readings of all GPUs", timedReadings), Ours: rounded(slowest), Tolerance: "at most " + readingMax.String(), Verdict: OK}
+	if slowest > readingMax {
 		c.Verdict = Differs
 	}
 	k.report.add(c)
 }
 
-// another waits for the answer of a probe that isn't the one that was killed.
-func (k *kit) another(ctx context.Context, killed int) (*gpu.Inventory, error) {
+// awaitNewProbe waits until the killed probe is gone and a new one answers.
+func (k *kit) awaitNewProbe(ctx context.Context, killed int) (*gpu.Inventory, error) {
 	for slices.Contains(children(k.cfg.Probe), killed) && machine.Sleep(ctx, time.Millisecond) {
 	}
-	return k.answer(ctx)
+	return k.awaitInventory(ctx)
 }
 
 func rounded(d time.Duration) string { return d.Round(100 * time.Microsecond).String() }

@@ -16,7 +16,8 @@ import (
 	"github.com/joulecloud/joule/driver/release"
 )
 
-// Config says what to run and where. Programs that are "" aren't there.
+// Config holds the paths of the programs and libraries to use. "" means that a program is
+// missing.
 type Config struct {
 	Probe       string // joule-gpu-probe
 	LoadProgram string // joule-gpu-load
@@ -34,21 +35,21 @@ func Find(dir string) Config {
 	return Config{
 		Probe:       filepath.Join(dir, "joule-gpu-probe"),
 		LoadProgram: filepath.Join(dir, "joule-gpu-load"),
-		Python:      program("python3"),
-		SMI:         program("nvidia-smi"),
-		CTK:         program("nvidia-ctk"),
-		Library:     library("libnvidia-ml.so.1"),
-		CUDALibrary: orName(library("libcuda.so.1"), "libcuda.so.1"),
+		Python:      findProgram("python3"),
+		SMI:         findProgram("nvidia-smi"),
+		CTK:         findProgram("nvidia-ctk"),
+		Library:     findLibrary("libnvidia-ml.so.1"),
+		CUDALibrary: orName(findLibrary("libcuda.so.1"), "libcuda.so.1"),
 		CDIDirs:     cdi.DefaultDirs(),
 		Window:      20 * time.Second,
 	}
 }
 
-// driverDirs are where containers and WSL have the driver's files, beside the
-// loader's and the shell's paths.
+// driverDirs are where containers and WSL keep the files of NVIDIA's driver, outside the
+// usual search paths.
 var driverDirs = []string{"/usr/local/nvidia", "/usr/lib/wsl", "/run/opengl-driver"}
 
-func program(name string) string {
+func findProgram(name string) string {
 	if path, err := exec.LookPath(name); err == nil {
 		return path
 	}
@@ -62,9 +63,9 @@ func program(name string) string {
 	return ""
 }
 
-// library finds a library where the loader would only find it by our environment,
-// which the probe doesn't get, or not at all.
-func library(name string) string {
+// findLibrary searches LD_LIBRARY_PATH, which the probe doesn't inherit, and driverDirs,
+// which the loader doesn't know. It returns "" if the library isn't there.
+func findLibrary(name string) string {
 	dirs := filepath.SplitList(os.Getenv("LD_LIBRARY_PATH"))
 	for _, dir := range driverDirs {
 		dirs = append(dirs, filepath.Join(dir, "lib64"), filepath.Join(dir, "lib"))
@@ -89,11 +90,11 @@ const (
 	// answerWait bounds the wait for an answer: without persistence mode the library
 	// initialises every GPU first.
 	answerWait = 70 * time.Second
-	// downWait is how long the probe may be down in between, or for good.
+	// downWait is how long the probe may be down before the kit gives up.
 	downWait = 3 * time.Second
 )
 
-// WindowMin is the shortest load that says anything.
+// WindowMin is the shortest load that gives meaningful results.
 const WindowMin = 4 * time.Second
 
 type kit struct {
@@ -111,17 +112,17 @@ func Run(ctx context.Context, cfg Config) *Report {
 	if err := k.run(ctx); err != nil {
 		k.report.Fault = err.Error()
 	}
-	k.report.anonymous()
+	k.report.anonymize()
 	return k.report
 }
 
 func (k *kit) run(ctx context.Context) error {
 	stop := k.start(ctx, "")
-	err := k.list(ctx)
+	err := k.loadInventory(ctx)
 	if err != nil && !errors.Is(err, gpu.ErrDown) && k.cfg.Library != "" {
 		stop()
 		stop = k.start(ctx, k.cfg.Library)
-		if err = k.list(ctx); err == nil {
+		if err = k.loadInventory(ctx); err == nil {
 			k.report.add(Check{What: "NVIDIA's library", Ours: k.cfg.Library, Verdict: OK,
 				Note: fmt.Sprintf("the system's loader doesn't find it: hostd.hcl needs gpu { library = %q }", k.cfg.Library)})
 		}
@@ -130,12 +131,12 @@ func (k *kit) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	k.inventory(ctx)
-	k.restarts(ctx)
+	k.checkInventory(ctx)
+	k.checkRestarts(ctx)
 	if d := k.idlest(ctx); d != nil {
-		k.meter(ctx, d)
+		k.checkMetering(ctx, d)
 	}
-	k.specs(ctx)
+	k.checkCDISpecs(ctx)
 	return context.Cause(ctx)
 }
 
@@ -157,9 +158,9 @@ func (k *kit) start(ctx context.Context, library string) (stop func()) {
 	}
 }
 
-// list waits for the probe's first inventory.
-func (k *kit) list(ctx context.Context) error {
-	inv, err := k.answer(ctx)
+// loadInventory waits for the probe's first inventory.
+func (k *kit) loadInventory(ctx context.Context) error {
+	inv, err := k.awaitInventory(ctx)
 	if err != nil {
 		switch m := k.report.Machine; {
 		case !errors.Is(err, gpu.ErrDown):
@@ -174,8 +175,9 @@ func (k *kit) list(ctx context.Context) error {
 	return nil
 }
 
-// answer waits until the probe has an inventory, or a reason to wait no more.
-func (k *kit) answer(ctx context.Context) (*gpu.Inventory, error) {
+// awaitInventory asks the probe for its inventory, and retries for downWait while the probe
+// is down.
+func (k *kit) awaitInventory(ctx context.Context) (*gpu.Inventory, error) {
 	ctx, cancel := context.WithTimeout(ctx, answerWait)
 	defer cancel()
 	var why error

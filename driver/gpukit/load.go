@@ -22,13 +22,13 @@ const (
 	loadEndWait = 5 * time.Second
 )
 
-// pytorchLoad does and says what joule-gpu-load does, by PyTorch.
+// pytorchLoad is a PyTorch script with the same behaviour and output as joule-gpu-load.
 //
 //go:embed load/pytorch.py
 var pytorchLoad string
 
-// stretch is a time during which the load kept the GPU busy, in Unix µs.
-type stretch struct{ from, until uint64 }
+// busyInterval is a time during which the load kept the GPU busy, in Unix µs.
+type busyInterval struct{ from, until uint64 }
 
 // load is a process whose use of a GPU is known.
 type load struct {
@@ -42,12 +42,12 @@ type load struct {
 	ended chan struct{}
 
 	mu   sync.Mutex
-	busy []stretch
+	busy []busyInterval
 	err  error
 }
 
-// startLoad keeps a GPU or MIG device busy for a while: by our own program, else by
-// PyTorch. It returns once the memory is taken.
+// startLoad starts a load on a GPU or MIG device, with joule-gpu-load or else PyTorch. It
+// returns once the load has allocated its memory.
 func startLoad(ctx context.Context, cfg Config, uuid string) (*load, error) {
 	args := []string{strconv.Itoa(loadMiB), seconds(cfg.Window), millis(loadOn), millis(loadOff)}
 	var errs []error
@@ -83,8 +83,8 @@ func (l *load) start() error {
 	if err != nil {
 		return err
 	}
-	var said tail
-	l.cmd.Stderr = &said
+	var stderr tail
+	l.cmd.Stderr = &stderr
 	l.began = time.Now()
 	if err := l.cmd.Start(); err != nil {
 		return err
@@ -102,7 +102,7 @@ func (l *load) start() error {
 				close(ready)
 			case scan(line, "busy %d %d", &a, &b):
 				l.mu.Lock()
-				l.busy = append(l.busy, stretch{a, b})
+				l.busy = append(l.busy, busyInterval{a, b})
 				l.mu.Unlock()
 			case line == "done":
 				done = true
@@ -112,7 +112,7 @@ func (l *load) start() error {
 		if err == nil && !done {
 			err = errors.New("it ended early")
 		}
-		if text := said.last(); err != nil && text != "" {
+		if text := stderr.lastLine(); err != nil && text != "" {
 			err = fmt.Errorf("%w: %s", err, text)
 		}
 		l.mu.Lock()
@@ -140,7 +140,8 @@ func scan(line, format string, a, b *uint64) bool {
 	return err == nil
 }
 
-// stop ends it, if it hasn't ended. One that hangs in the kernel isn't waited for.
+// stop kills the load. It waits at most loadEndWait, since the process may hang in the
+// kernel.
 func (l *load) stop() {
 	_ = l.cmd.Process.Kill() // it may have ended
 	timer := time.NewTimer(loadEndWait)
@@ -151,8 +152,8 @@ func (l *load) stop() {
 	}
 }
 
-// result is what it did, once it has ended.
-func (l *load) result() ([]stretch, error) {
+// result returns the busy intervals of a load that has ended.
+func (l *load) result() ([]busyInterval, error) {
 	select {
 	case <-l.ended:
 	default:
@@ -163,8 +164,8 @@ func (l *load) result() ([]stretch, error) {
 	return l.busy, l.err
 }
 
-// busyMs is how long it was busy between two moments in Unix µs.
-func busyMs(busy []stretch, from, until uint64) uint64 {
+// busyMs sums the parts of the intervals between from and until, which are in Unix µs.
+func busyMs(busy []busyInterval, from, until uint64) uint64 {
 	var us uint64
 	for _, s := range busy {
 		if a, b := max(s.from, from), min(s.until, until); a < b {
@@ -174,7 +175,7 @@ func busyMs(busy []stretch, from, until uint64) uint64 {
 	return us / 1000
 }
 
-// tail keeps the end of what a process says.
+// tail keeps the end of a process's output.
 type tail struct {
 	mu sync.Mutex
 	b  []byte
@@ -188,8 +189,7 @@ func (t *tail) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// last is its last line.
-func (t *tail) last() string {
+func (t *tail) lastLine() string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	text := strings.TrimSpace(string(t.b))

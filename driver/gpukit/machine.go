@@ -33,13 +33,13 @@ func libc() string {
 	return strings.TrimSpace(string(out))
 }
 
-// libcNeeded is the oldest glibc that has all symbols which some programs ask for.
+// libcNeeded returns the oldest glibc that has all symbols which the programs import.
 func libcNeeded(programs []string) string {
 	newest := ""
 	for _, program := range programs {
 		f, err := elf.Open(program)
 		if err != nil {
-			continue // whoever runs it will say so
+			continue // running it will report the error
 		}
 		symbols, err := f.ImportedSymbols()
 		_ = f.Close() // it was only read
@@ -58,8 +58,8 @@ func libcNeeded(programs []string) string {
 	return glibc + newest
 }
 
-// olderLibc says whether a version of glibc is older than another. Nothing is known
-// of "".
+// olderLibc reports whether glibc version a is older than b. It returns false if either is
+// "".
 func olderLibc(a, b string) bool {
 	x, y := strings.Split(strings.TrimPrefix(a, glibc), "."), strings.Split(strings.TrimPrefix(b, glibc), ".")
 	if a == "" || b == "" {
@@ -78,8 +78,7 @@ func olderLibc(a, b string) bool {
 	return len(x) < len(y)
 }
 
-// children are the processes of a program that we have started, by this path, and
-// that run.
+// children returns the pids of this process's live children that were started as program.
 func children(program string) []int {
 	files, err := filepath.Glob("/proc/[0-9]*/stat")
 	if err != nil {

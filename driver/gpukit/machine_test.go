@@ -40,7 +40,7 @@ func TestReportTellsNobody(t *testing.T) {
 	t.Setenv("HOME", "/srv/people/jo")
 	r := &Report{Load: "/home/ann/kit/joule-gpu-load failed", Fault: card + " was lost", Checks: []Check{
 		{GPU: card, Ours: "MIG-66666666-7777-8888-9999-000000000000", Theirs: "MIG-" + card + "/3/0", Note: "/srv/people/jo/cdi is empty"}}}
-	r.anonymous()
+	r.anonymize()
 	c := r.Checks[0]
 	for got, want := range map[string]string{r.Load: "~/kit/joule-gpu-load failed", r.Fault: "GPU-11111111… was lost", c.GPU: "GPU-11111111…",
 		c.Ours: "MIG-66666666…", c.Theirs: "MIG-GPU-11111111…", c.Note: "~/cdi is empty"} {

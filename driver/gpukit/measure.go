@@ -19,13 +19,13 @@ const (
 	lastSamples = 1500 * time.Millisecond
 )
 
-// measurement is what was read of a GPU while a load ran on it.
+// measurement holds a GPU's readings while a load ran on it.
 type measurement struct {
 	device gpu.Device
 	load   *load // nil: nothing ran
 
 	before, during  gpu.Reading
-	fromUs, untilUs uint64 // what counts of the samples
+	fromUs, untilUs uint64 // the window in which samples count
 	meter           *meter.Meter
 	metered         time.Duration // between the first and the last reading of its energy
 
@@ -65,7 +65,7 @@ func (k *kit) measure(ctx context.Context, d *gpu.Device) (*measurement, error) 
 		for _, s := range r.Samples {
 			since = max(since, s.AtUs)
 		}
-		return meter.Reading{MonoNs: int64(time.Since(began)), GPU: &meter.GPUReading{Devices: []meter.DeviceReading{counted(r)}, UntilUs: untilUs}}, nil
+		return meter.Reading{MonoNs: int64(time.Since(began)), GPU: &meter.GPUReading{Devices: []meter.DeviceReading{meterReading(r)}, UntilUs: untilUs}}, nil
 	}
 	first, err := reading(0)
 	if err != nil {
@@ -121,8 +121,8 @@ func (k *kit) measure(ctx context.Context, d *gpu.Device) (*measurement, error) 
 	return m, m.meter.Stop(last)
 }
 
-// counted is a reading as the meter takes it.
-func counted(r gpu.Reading) meter.DeviceReading {
+// meterReading converts a probe's reading for the meter.
+func meterReading(r gpu.Reading) meter.DeviceReading {
 	d := meter.DeviceReading{UUID: r.UUID, Lost: r.Lost, EnergyMJ: r.EnergyMJ}
 	if r.Samples != nil {
 		d.Samples = []meter.Sample{}
@@ -133,7 +133,7 @@ func counted(r gpu.Reading) meter.DeviceReading {
 	return d
 }
 
-// read reads a device that should be there.
+// read reads one device, and fails if it is lost or unreadable.
 func (k *kit) read(ctx context.Context, uuid string, since uint64) (gpu.Reading, error) {
 	rs, err := k.client.Read(ctx, []gpu.Query{{UUID: uuid, SinceUs: since}})
 	switch {
@@ -147,12 +147,12 @@ func (k *kit) read(ctx context.Context, uuid string, since uint64) (gpu.Reading,
 	return rs[0], nil
 }
 
-// watchSMI asks nvidia-smi of the device again and again until stop is called. What
-// it said is in m then.
+// watchSMI samples the device with nvidia-smi until stop is called. The samples in m may be
+// read after that.
 func (k *kit) watchSMI(ctx context.Context, m *measurement) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
-	if m.device.Parent == "" { // of MIG devices it says nothing
+	if m.device.Parent == "" { // nvidia-smi has no samples of MIG devices
 		wg.Go(func() {
 			for {
 				s, err := k.smi.sample(ctx, m.device.UUID)

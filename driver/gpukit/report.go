@@ -10,7 +10,7 @@ import (
 	"strings"
 )
 
-// Verdict is what came of a comparison.
+// Verdict is the result of a comparison.
 type Verdict string
 
 // The verdicts.
@@ -25,14 +25,14 @@ type Check struct {
 	What      string  `json:"what"`
 	GPU       string  `json:"gpu,omitempty"`       // its UUID, shortened
 	Ours      string  `json:"ours"`                // what the driver measures
-	Theirs    string  `json:"theirs"`              // what it is held against
-	By        string  `json:"by"`                  // who says the latter
+	Theirs    string  `json:"theirs"`              // the reference value
+	By        string  `json:"by"`                  // the source of the reference value
 	Tolerance string  `json:"tolerance,omitempty"` // "": they must be equal
 	Verdict   Verdict `json:"verdict"`
 	Note      string  `json:"note,omitempty"` // why it isn't known, what to do
 }
 
-// Machine is what may matter of the machine, and nothing that tells whose it is.
+// Machine describes the machine without identifying its owner.
 type Machine struct {
 	Kernel      string `json:"kernel"`
 	Arch        string `json:"arch"`
@@ -49,7 +49,7 @@ type Report struct {
 	Release string  `json:"release"`
 	Machine Machine `json:"machine"`
 	Load    string  `json:"load"` // what kept a GPU busy, or why nothing did
-	// Fault says why the run came to nothing.
+	// Fault is why the run failed.
 	Fault  string  `json:"fault,omitempty"`
 	Checks []Check `json:"checks"`
 }
@@ -61,7 +61,7 @@ const (
 	ExitNothing = 2 // it could not run, or nothing could be compared
 )
 
-// ExitCode is the run's.
+// ExitCode returns the exit code for the run's verdicts.
 func (r *Report) ExitCode() int {
 	compared := false
 	for _, c := range r.Checks {
@@ -83,18 +83,18 @@ var longUUID = regexp.MustCompile(`\b((?:GPU|MIG)-[0-9a-fA-F]{8})-[0-9a-fA-F-]+(
 // homes are directories that are named after people.
 var homes = regexp.MustCompile(`/home/[^/\s"']+`)
 
-// short shortens the UUIDs in a text: they name one piece of hardware in the world.
-func short(s string) string { return longUUID.ReplaceAllString(s, "$1…") }
+// shortenUUIDs truncates the UUIDs in a text, since each identifies one piece of hardware.
+func shortenUUIDs(s string) string { return longUUID.ReplaceAllString(s, "$1…") }
 
-// anonymous takes out of all texts what says whose machine it is: UUIDs, and the
-// names in paths below a home directory.
-func (r *Report) anonymous() {
+// anonymize removes full UUIDs and the names of home directories from the report, since
+// they identify the machine's owner.
+func (r *Report) anonymize() {
 	home, _ := os.UserHomeDir() // without one there is nothing to take out
 	clean := func(s *string) {
 		if home != "" && home != "/" {
 			*s = strings.ReplaceAll(*s, filepath.Clean(home), "~")
 		}
-		*s = short(homes.ReplaceAllString(*s, "~"))
+		*s = shortenUUIDs(homes.ReplaceAllString(*s, "~"))
 	}
 	clean(&r.Load)
 	clean(&r.Fault)

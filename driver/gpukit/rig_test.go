@@ -140,13 +140,13 @@ func (r *rig) live() {
 	if err != nil && !os.IsNotExist(err) {
 		r.t.Error(err)
 	}
-	var busy []stretch
+	var busy []busyInterval
 	var pid, held, left uint64
 	for line := range strings.Lines(string(log)) {
 		var a, b uint64
 		switch {
 		case scan(line, "busy %d %d", &a, &b):
-			busy = append(busy, stretch{a, b})
+			busy = append(busy, busyInterval{a, b})
 		case scan(line, "holds %d %d", &a, &b):
 			pid, held = a, b>>20+300 // with CUDA's own
 		case scan(line, "left %d %d", &a, &b):
@@ -181,7 +181,7 @@ func (r *rig) live() {
 	}
 }
 
-func busy0(busy []stretch) uint64 {
+func busy0(busy []busyInterval) uint64 {
 	if len(busy) == 0 {
 		return uint64(time.Now().UnixMicro())
 	}

@@ -33,15 +33,15 @@ func (s smi) run(ctx context.Context, args ...string) (string, error) {
 	out, err := cmd.Output()
 	if err != nil {
 		// It says on stdout what is wrong.
-		said, _, _ := strings.Cut(strings.TrimSpace(string(out)+errOut.String()), "\n")
-		return "", fmt.Errorf("nvidia-smi: %w: %s", err, said)
+		message, _, _ := strings.Cut(strings.TrimSpace(string(out)+errOut.String()), "\n")
+		return "", fmt.Errorf("nvidia-smi: %w: %s", err, message)
 	}
 	return string(out), nil
 }
 
-// query asks for fields of one of its tables, "gpu", "compute-apps" or
-// "accounted-apps", and returns a row for each line. "" is what it would not say.
-// gpu chooses one by UUID; "": all.
+// query returns fields from one of nvidia-smi's tables: "gpu", "compute-apps" or
+// "accounted-apps". Unavailable values are "". gpu selects a device by UUID; "" selects
+// all.
 func (s smi) query(ctx context.Context, table, gpu string, fields ...string) ([][]string, error) {
 	args := []string{"--query-" + table + "=" + strings.Join(fields, ","), "--format=csv,noheader,nounits"}
 	if gpu != "" {
@@ -83,7 +83,7 @@ func (s smi) list(ctx context.Context) ([]string, error) {
 	return uuids, nil
 }
 
-// smiSample is what nvidia-smi says of a GPU at a moment. nil: it would not say.
+// smiSample is one reading of a GPU by nvidia-smi. Unavailable values are nil.
 type smiSample struct {
 	at        time.Time
 	percent   *float64
@@ -112,7 +112,7 @@ func number(s string) *float64 {
 	return &v
 }
 
-// mean is the time-weighted mean of what samples say; nil: too few say anything.
+// mean returns the time-weighted mean of a value, or nil if too few samples have it.
 func mean(samples []smiSample, value func(smiSample) *float64) *float64 {
 	var sum, seconds float64
 	var last *smiSample

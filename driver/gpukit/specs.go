@@ -15,10 +15,10 @@ import (
 
 const ctkWait = 30 * time.Second
 
-// specs looks whether the CDI specs name every device that a task could be given, as
-// hostd asks for it, and only files that are there. Where there are none, it has
-// nvidia-ctk write one into a directory of ours.
-func (k *kit) specs(ctx context.Context) {
+// checkCDISpecs checks that the CDI specs list every usable device under the name that
+// hostd uses, and refer only to existing files. If there are no specs, it checks one that
+// nvidia-ctk generates in a temporary directory.
+func (k *kit) checkCDISpecs(ctx context.Context) {
 	var names []string
 	for _, d := range k.inv.Devices {
 		if d.MIG == nil || !*d.MIG {
@@ -33,7 +33,7 @@ func (k *kit) specs(ctx context.Context) {
 	if !hasSpecs(dirs) {
 		c.Theirs = "no specs"
 		c.Note = "tasks need one, written as root: " + cdi.Generate("/etc/cdi/nvidia.yaml")
-		dir, err := k.generate(ctx)
+		dir, err := k.generateSpec(ctx)
 		if err != nil {
 			c.Verdict, c.Note = Unknown, c.Note+"\n"+err.Error()
 			k.report.add(c)
@@ -61,8 +61,9 @@ func hasSpecs(dirs []string) bool {
 	return false
 }
 
-// generate has nvidia-ctk write a spec into a new directory.
-func (k *kit) generate(ctx context.Context) (string, error) {
+// generateSpec runs nvidia-ctk to write a spec into a new temporary directory, and returns
+// the directory.
+func (k *kit) generateSpec(ctx context.Context) (string, error) {
 	if k.cfg.CTK == "" {
 		return "", errors.New("there is no nvidia-ctk: install the NVIDIA Container Toolkit")
 	}
@@ -75,10 +76,10 @@ func (k *kit) generate(ctx context.Context) (string, error) {
 	args := strings.Fields(cdi.Generate(filepath.Join(dir, "nvidia.yaml")))[1:]
 	cmd := exec.CommandContext(ctx, k.cfg.CTK, args...)
 	cmd.WaitDelay = time.Second
-	var said tail
-	cmd.Stderr = &said
+	var stderr tail
+	cmd.Stderr = &stderr
 	if err := cmd.Run(); err != nil {
-		return "", errors.Join(errors.New("nvidia-ctk: "+err.Error()+": "+said.last()), os.RemoveAll(dir))
+		return "", errors.Join(errors.New("nvidia-ctk: "+err.Error()+": "+stderr.lastLine()), os.RemoveAll(dir))
 	}
 	return dir, nil
 }

@@ -57,15 +57,15 @@ func (t *task) reconcileDrain(m *member) time.Duration {
 	m.drainMu.Lock()
 	defer m.drainMu.Unlock()
 	st := t.d.terms.state(t.lease())
-	holdsOn := st.Asked > st.Quit // a fenced task that hasn't let go yet
+	keepsSlot := st.Asked > st.Quit // a fenced task that hasn't let go yet
 	switch {
-	case m.stopping.Load(), !holdsOn && !st.Draining:
+	case m.stopping.Load(), !keepsSlot && !st.Draining:
 		return reconcileIdle
-	case holdsOn && (!st.Ready || st.Draining && t.drained(m)):
+	case keepsSlot && (!st.Ready || st.Draining && t.drained(m)):
 		t.d.terms.releaseSlot(t.lease())
 	case !st.Draining:
 		t.beginDrain(m, t.moveDrainLimit(&st))
-	case !holdsOn && (m.active.Load() > m.past.Load() && st.Quit == 0 || t.drained(m)): // it has a slot again, or is done
+	case !keepsSlot && (m.active.Load() > m.past.Load() && st.Quit == 0 || t.drained(m)): // it has a slot again, or is done
 		t.endDrain(m)
 	}
 	return drainEvery

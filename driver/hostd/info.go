@@ -47,8 +47,8 @@ func (d *daemon) problems(r container.Info) []string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	// Report a full disk once, with the health check's message, which stays the same.
-	told := errors.Is(d.spoolErr, unix.ENOSPC) && slices.ContainsFunc(out, func(p string) bool { return strings.Contains(p, " is full") })
-	if d.spoolErr != nil && !told {
+	reported := errors.Is(d.spoolErr, unix.ENOSPC) && slices.ContainsFunc(out, func(p string) bool { return strings.Contains(p, " is full") })
+	if d.spoolErr != nil && !reported {
 		out = append(out, d.spoolErr.Error())
 	}
 	if why := d.standing.Refused; why != "" {

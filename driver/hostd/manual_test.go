@@ -13,7 +13,7 @@ import (
 
 // docs/supplier.md has every key of hostd.hcl, and its default.
 func TestManualHasEveryKey(t *testing.T) {
-	manual.Same(t, "docs/supplier.md", "hostd.hcl", manual.Keys(reflect.TypeFor[file]()))
+	manual.CheckNames(t, "docs/supplier.md", "hostd.hcl", manual.Keys(reflect.TypeFor[file]()))
 	load := func(more string) Config {
 		path := filepath.Join(t.TempDir(), "hostd.hcl")
 		if err := os.WriteFile(path, []byte("data_dir = \"/x\"\nservers = [\"https://s1:7433\"]\n"+more), 0o600); err != nil {

@@ -71,21 +71,21 @@ func (t *task) enroll(p container.Proc) error {
 	}
 	m := newMember()
 	m.past.Store(rec.GivenUp)
-	said := standby.Member{Lease: rec.Grant.Lease, Epoch: rec.Grant.Epoch, GivenUp: rec.GivenUp, Ready: rec.Ready,
+	state := standby.Member{Lease: rec.Grant.Lease, Epoch: rec.Grant.Epoch, GivenUp: rec.GivenUp, Ready: rec.Ready,
 		Starting: !rec.Ready && !rec.WasReady, Draining: rec.DrainUntil != 0, DrainsFirst: t.strict && t.service != nil}
 	m.drainUntil.Store(rec.DrainUntil)
 	m.stopping.Store(rec.Stopping)
 	t.meterMu.Lock()
 	if t.meter.State != meter.Idle {
-		said.Epoch = t.meter.Epoch
+		state.Epoch = t.meter.Epoch
 	}
 	if t.meter.State == meter.Active && t.meter.Epoch > rec.GivenUp { // else it is overtime
 		m.active.Store(t.meter.Epoch)
 	}
-	said.Leaving = rec.Stopping && (!t.strict || m.active.Load() == 0)
+	state.Leaving = rec.Stopping && (!t.strict || m.active.Load() == 0)
 	t.meterMu.Unlock()
-	if said.Epoch <= said.GivenUp {
-		said.Epoch = 0
+	if state.Epoch <= state.GivenUp {
+		state.Epoch = 0
 	}
 	until := int64(0)
 	if rec.Request.Pool.Strict() {
@@ -94,7 +94,7 @@ func (t *task) enroll(p container.Proc) error {
 			return err
 		}
 		m.term = term
-		if until = term.Until(); said.Epoch == 0 && until != 0 {
+		if until = term.Until(); state.Epoch == 0 && until != 0 {
 			if err := term.Set(0); err != nil {
 				return err
 			}
@@ -106,7 +106,7 @@ func (t *task) enroll(p container.Proc) error {
 			return nil // it has no place any more
 		}
 	}
-	t.d.terms.join(m, said, until)
+	t.d.terms.join(m, state, until)
 	t.d.sessions.Beat()
 	return nil
 }

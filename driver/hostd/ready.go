@@ -54,10 +54,10 @@ func (t *task) watchReady(p container.Proc) {
 func runProbe(ctx context.Context, probe container.Probe) error {
 	ctx, cancel := context.WithTimeout(ctx, probeMax)
 	defer cancel()
-	said := make(chan error, 1)
-	go func() { said <- probe(ctx) }()
+	result := make(chan error, 1)
+	go func() { result <- probe(ctx) }()
 	select {
-	case err := <-said:
+	case err := <-result:
 		return err
 	case <-ctx.Done():
 		return errors.New("no answer")

@@ -106,24 +106,24 @@ func (t *task) servedTask(lease wire.LeaseID) hostapi.ServedTask {
 
 // handleRelayPoll records a relay's status, and answers once there is an update for it or
 // the poll times out.
-func (d *daemon) handleRelayPoll(ctx context.Context, word *hostapi.RelayStatus) (*hostapi.RelayUpdate, error) {
-	r, id := d.relays, relayID{word.Pid, word.Began}
+func (d *daemon) handleRelayPoll(ctx context.Context, status *hostapi.RelayStatus) (*hostapi.RelayUpdate, error) {
+	r, id := d.relays, relayID{status.Pid, status.Began}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	me := r.known[id]
-	if me == nil {
-		me = &knownRelay{}
-		r.known[id] = me
+	relay := r.known[id]
+	if relay == nil {
+		relay = &knownRelay{}
+		r.known[id] = relay
 	}
-	me.status = *word
-	me.polls++
+	relay.status = *status
+	relay.polls++
 	r.wakePolls() // this relay may replace an older one
-	defer func() { me.polls, me.lastPoll = me.polls-1, time.Now() }()
+	defer func() { relay.polls, relay.lastPoll = relay.polls-1, time.Now() }()
 	wait := time.NewTimer(relayPollWait)
 	defer wait.Stop()
 	for {
-		leave := r.replaced(me)
-		if word.Applied != r.number || leave && !word.Leaving {
+		leave := r.replaced(relay)
+		if status.Applied != r.number || leave && !status.Leaving {
 			return r.currentUpdate(d.servers(), leave), nil
 		}
 		changed := r.changed
@@ -155,8 +155,8 @@ func (d *daemon) servers() []string {
 func (r *relays) currentUpdate(servers []string, leave bool) *hostapi.RelayUpdate {
 	n := &hostapi.RelayUpdate{Number: r.number, Tasks: slices.Collect(maps.Values(r.tasks)), Leave: leave}
 	for _, s := range servers {
-		g, heard := r.gateways[s]
-		n.Servers = append(n.Servers, hostapi.ServerGateways{Server: s, Reported: heard, Gateways: g})
+		g, reported := r.gateways[s]
+		n.Servers = append(n.Servers, hostapi.ServerGateways{Server: s, Reported: reported, Gateways: g})
 	}
 	return n
 }
@@ -220,17 +220,17 @@ func (r *relays) usersFault() string {
 	if len(r.tasks) == 0 {
 		return ""
 	}
-	words := r.liveStatuses()
-	if len(words) == 0 {
+	statuses := r.liveStatuses()
+	if len(statuses) == 0 {
 		return "no relay runs"
 	}
-	for _, w := range words { // an older one may still serve
+	for _, w := range statuses { // an older one may still serve
 		if slices.ContainsFunc(w.Gateways, func(g hostapi.GatewayState) bool { return g.Connections > 0 }) {
 			return ""
 		}
 	}
 	var faults []string
-	for _, g := range words[0].Gateways {
+	for _, g := range statuses[0].Gateways {
 		faults = append(faults, cmp.Or(g.Error, g.Address+": not connected yet"))
 	}
 	if len(faults) == 0 {

@@ -26,7 +26,7 @@ func (t *task) takeSlot(p container.Proc, m *member, st *standby.State) error {
 	if err := container.WriteSlotFile(t.dir, st.Epoch); err != nil { // before the task runs under the epoch
 		return err
 	}
-	again := t.lastEpoch() == st.Epoch // its term had lapsed
+	renewed := t.lastEpoch() == st.Epoch // its term had lapsed
 	if t.isFrozen() {
 		if err := t.thaw(st.Epoch); err != nil {
 			return err
@@ -35,7 +35,7 @@ func (t *task) takeSlot(p container.Proc, m *member, st *standby.State) error {
 	} else if err := t.meterAsActive(p, st.Epoch); err != nil {
 		return err
 	}
-	if again {
+	if renewed {
 		t.notify("Its term goes on: it runs again")
 	} else {
 		t.notifyActive(st.Epoch)

@@ -240,7 +240,7 @@ func (t *task) notStarted(cause error) {
 	t.log.Warn("task didn't start", "lease", t.lease(), "error", cause)
 	// First the note: a crash in between notes it again.
 	t.d.todos.add(todo{TaskID: t.id, Lease: t.lease()})
-	exit := hostapi.Exit{Error: cause.Error(), MayPass: image.MayPass(cause) || errors.Is(cause, errNoMajority)}
+	exit := hostapi.Exit{Error: cause.Error(), MayPass: image.IsTransient(cause) || errors.Is(cause, errNoMajority)}
 	if reason := t.record().StopReason; reason != "" {
 		exit.Reason = reason
 	}

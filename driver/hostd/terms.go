@@ -76,11 +76,11 @@ func (t *terms) wake(changed []wire.LeaseID) {
 }
 
 // join adds a member. until is the end of the term that an earlier hostd had for it.
-func (t *terms) join(m *member, said standby.Member, until int64) {
+func (t *terms) join(m *member, state standby.Member, until int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.members[said.Lease] = m
-	t.terms.Join(said, until)
+	t.members[state.Lease] = m
+	t.terms.Join(state, until)
 }
 
 func (t *terms) leave(lease wire.LeaseID) {

@@ -18,7 +18,7 @@ import (
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 )
 
-// archiveEntry is a file in a docker archive.
+// archiveEntry locates a file in a docker archive.
 type archiveEntry struct {
 	off, size int64
 	link      string
@@ -42,8 +42,8 @@ func isArchive(in files) bool {
 
 const dockerManifest = "manifest.json"
 
-// fromArchive reads what docker save, Podman, Skopeo and Docker's builder write: Docker's
-// own manifest, or else an OCI layout.
+// fromArchive reads an archive from docker save, Podman, Skopeo or Docker's builder. It
+// uses Docker's manifest.json, or else the OCI layout.
 func fromArchive(in files, tag string, platform v1.Platform) (*manifest, error) {
 	b, err := in.small(dockerManifest, manifestBytesMax)
 	if errors.Is(err, fs.ErrNotExist) && isArchive(in) {
@@ -94,9 +94,10 @@ func fromArchive(in files, tag string, platform v1.Platform) (*manifest, error) 
 	return newManifest(id.Hex, cfg, layers, platform)
 }
 
-// plain is the file, or what it holds where it is compressed: on the cache's disk and
-// counted there until ctx ends, since an archive is read here and there.
-func (s *Store) plain(ctx context.Context, f *os.File) (*os.File, error) {
+// decompressed returns f, or a decompressed copy if f is compressed, since archives need
+// random access. The copy is on the cache's disk, and counts against its limit until ctx
+// ends.
+func (s *Store) decompressed(ctx context.Context, f *os.File) (*os.File, error) {
 	r := bufio.NewReaderSize(f, 256<<10)
 	out, done, err := decompress(r)
 	if err != nil {
@@ -111,34 +112,35 @@ func (s *Store) plain(ctx context.Context, f *os.File) (*os.File, error) {
 	if err != nil {
 		return nil, fmt.Errorf("decompress docker archive: %w", err)
 	}
-	taken, err := s.pour(ctx, tmp, out)
-	letGo := func() {
+	reserved, err := s.copyReserving(ctx, tmp, out)
+	cleanUp := func() {
 		_ = tmp.Close()
-		s.release(taken)
+		s.release(reserved)
 	}
 	if err = errors.Join(err, os.Remove(tmp.Name())); err != nil {
-		letGo()
+		cleanUp()
 		return nil, fmt.Errorf("decompress docker archive: %w", err)
 	}
-	context.AfterFunc(ctx, letGo)
+	context.AfterFunc(ctx, cleanUp)
 	return tmp, nil
 }
 
-// pour copies r to a file for which it takes room, and goes back to its beginning.
-func (s *Store) pour(ctx context.Context, to *os.File, r io.Reader) (taken int64, err error) {
+// copyReserving copies r to a file, reserving cache space as it goes, and rewinds the file.
+// It returns the bytes reserved.
+func (s *Store) copyReserving(ctx context.Context, to *os.File, r io.Reader) (reserved int64, err error) {
 	for {
 		if err := context.Cause(ctx); err != nil {
-			return taken, err
+			return reserved, err
 		}
 		if err := s.room(chargeBytes); err != nil {
-			return taken, err
+			return reserved, err
 		}
-		taken += chargeBytes
+		reserved += chargeBytes
 		if _, err := io.CopyN(to, r, chargeBytes); errors.Is(err, io.EOF) {
 			_, err = to.Seek(0, io.SeekStart)
-			return taken, err
+			return reserved, err
 		} else if err != nil {
-			return taken, err
+			return reserved, err
 		}
 	}
 }
@@ -159,7 +161,7 @@ func openArchive(f *os.File) (*archive, error) {
 		if names += len(h.Name) + len(h.Linkname) + 64; names > archiveNamesMax {
 			return nil, fmt.Errorf("read docker archive: the names of its files have more than %d MiB", archiveNamesMax>>20)
 		}
-		// A tar reader reads whole blocks from the file: it stands at the content.
+		// The tar reader doesn't read ahead, so the file's offset is the start of the content.
 		off, err := f.Seek(0, io.SeekCurrent)
 		if err != nil {
 			return nil, fmt.Errorf("read docker archive: %w", err)

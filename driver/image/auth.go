@@ -31,16 +31,15 @@ type AuthFileFault struct {
 // Error implements error.
 func (f *AuthFileFault) Error() string { return f.Problem + ": " + f.Advice }
 
-// CheckAuthFile reports a file of passwords that can't be used, by which every pull
-// would fail.
+// CheckAuthFile returns a fault if the auth file is unusable, which would fail every pull.
 func CheckAuthFile(path string) *AuthFileFault {
 	_, fault := readLogins(path)
 	return fault
 }
 
-// OnlyElsewhere says that a file of passwords has none, since it leaves them to a
-// program; "": it has some, or names no program.
-func OnlyElsewhere(path string) string {
+// HelperOnlyWarning returns a warning if the auth file has no passwords and names a
+// credential helper, and "" otherwise.
+func HelperOnlyWarning(path string) string {
 	l, fault := readLogins(path)
 	if fault != nil {
 		return ""
@@ -87,8 +86,8 @@ func readLogins(path string) (*logins, *AuthFileFault) {
 	return l, nil
 }
 
-// auth finds the login for a registry, or for a repository of it, in the
-// supplier's file. That is read each time, so that it may be changed.
+// auth finds the login for a registry or repository in the supplier's auth file. It reads
+// the file each time, so that changes take effect at once.
 func (c *Config) auth(of authn.Resource) (authn.Authenticator, error) {
 	if c.AuthFile == "" {
 		return authn.Anonymous, nil
@@ -102,16 +101,16 @@ func (c *Config) auth(of authn.Resource) (authn.Authenticator, error) {
 		if err := json.Unmarshal(l.Auths[key], &a); err != nil {
 			return nil, fmt.Errorf("images.auth_file: %s: the entry of %q: %w", c.AuthFile, key, err)
 		}
-		if a != (authn.AuthConfig{}) { // an empty one says that a program has the secret
+		if a != (authn.AuthConfig{}) { // an empty entry means that a credential helper has the secret
 			return authn.FromConfig(a), nil
 		}
 	}
 	return authn.Anonymous, nil
 }
 
-// withoutPassword adds to a registry's refusal that the supplier's file leaves its
-// password to a program, where it does.
-func (c *Config) withoutPassword(of authn.Resource, refusal error) error {
+// addHelperHint adds a hint to a registry's denial if the auth file leaves that registry's
+// password to a credential helper.
+func (c *Config) addHelperHint(of authn.Resource, refusal error) error {
 	var denied *deniedError
 	if !errors.As(refusal, &denied) {
 		return refusal
@@ -119,15 +118,15 @@ func (c *Config) withoutPassword(of authn.Resource, refusal error) error {
 	if auth, err := c.auth(of); err != nil || auth != authn.Anonymous {
 		return refusal
 	}
-	if why := c.elsewhere(of); why != "" {
+	if why := c.helperHint(of); why != "" {
 		return &deniedError{fmt.Errorf("%w; %s", refusal, why)}
 	}
 	return refusal
 }
 
-// elsewhere says which program keeps a registry's password, which hostd doesn't ask;
-// "": none.
-func (c *Config) elsewhere(of authn.Resource) string {
+// helperHint explains that a registry's password is kept by a credential helper, which
+// hostd doesn't run. It returns "" if no helper is configured.
+func (c *Config) helperHint(of authn.Resource) string {
 	if c.AuthFile == "" {
 		return ""
 	}
@@ -148,10 +147,10 @@ func (c *Config) elsewhere(of authn.Resource) string {
 		of.RegistryStr(), program, key, c.AuthFile, key)
 }
 
-// keys are the entries that are for a registry or repository, the best first: of
-// Podman's, which may be of a part of the registry, the longest; then the
-// registry's own. Docker keeps other secrets of the same host below longer
-// addresses ("https://index.docker.io/v1/refresh-token"): these are nobody's login.
+// keys returns the keys of the entries that match a registry or repository, best first:
+// Podman's entries for part of a registry, longest first, then the registry's own. It skips
+// the other secrets that Docker keeps under longer URLs
+// ("https://index.docker.io/v1/refresh-token"), which aren't logins.
 func (l *logins) keys(of authn.Resource) []string {
 	type entry struct {
 		key  string
@@ -191,7 +190,7 @@ func (l *logins) keys(of authn.Resource) []string {
 	return out
 }
 
-// registryNames are the names that a registry goes by in such a file.
+// registryNames returns a registry's aliases in an auth file.
 func registryNames(host string) []string {
 	if host == name.DefaultRegistry {
 		return []string{host, "docker.io", "registry-1.docker.io"}

@@ -69,7 +69,7 @@ func TestPasswordThatAProgramKeeps(t *testing.T) {
 		fmt.Sprintf(`{"auths": {%q: {}}, "credsStore": "desktop"}`, srv.host): "docker-credential-desktop",
 		fmt.Sprintf(`{"credHelpers": {%q: "ecr-login"}}`, srv.host):           "docker-credential-ecr-login",
 	} {
-		if got := OnlyElsewhere(authFile(t, text)); !strings.Contains(got, want) {
+		if got := HelperOnlyWarning(authFile(t, text)); !strings.Contains(got, want) {
 			t.Errorf("%s: got %q, want %q named", text, got, want)
 		}
 		s := newStore(t, allow(srv), func(c *Config) { c.AuthFile = authFile(t, text) })

@@ -11,9 +11,9 @@ import (
 	"github.com/joulecloud/joule/driver/nofollow"
 )
 
-// givenAway says which of the binds lie in a directory whose content may be given to the
-// task: see Bind.Own.
-func givenAway(binds []Bind) []bool {
+// insideOwned reports for each bind whether its source lies below that of a bind with Own
+// set.
+func insideOwned(binds []Bind) []bool {
 	out := make([]bool, len(binds))
 	for i, b := range binds {
 		out[i] = slices.ContainsFunc(binds, func(o Bind) bool { return o.Own && strings.HasPrefix(b.Source, o.Source+"/") })
@@ -21,9 +21,9 @@ func givenAway(binds []Bind) []bool {
 	return out
 }
 
-// pinned opens the sources that tasks could put something else in the place of, and names
-// them by their descriptors until release.
-func pinned(binds []Bind) (out []Bind, release func(), err error) {
+// pinSources opens the bind sources that a task could swap, and replaces their paths by
+// /proc/self/fd paths, which are valid until release.
+func pinSources(binds []Bind) (out []Bind, release func(), err error) {
 	var files []*os.File
 	release = func() {
 		for _, f := range files {

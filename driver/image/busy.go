@@ -16,8 +16,8 @@ import (
 
 // busyError is a registry's answer that it can't serve now: 429 or 503.
 type busyError struct {
-	after time.Duration // it asks to be left alone for so long; 0: it doesn't say
-	err   error         // its words
+	after time.Duration // from Retry-After; 0: not given
+	err   error         // the registry's message
 }
 
 func (e *busyError) Error() string {
@@ -29,8 +29,8 @@ func (e *busyError) Error() string {
 
 func (e *busyError) Unwrap() error { return e.err }
 
-// checkBusy makes an error of a busy registry's answer, since what the caller does
-// depends on a header that others don't pass on.
+// checkBusy turns a 429 or 503 response into a busyError, to keep the Retry-After header
+// that the library's errors drop.
 func checkBusy(resp *http.Response) error {
 	if resp.StatusCode != http.StatusTooManyRequests && resp.StatusCode != http.StatusServiceUnavailable {
 		return nil
@@ -40,7 +40,7 @@ func checkBusy(resp *http.Response) error {
 	return &busyError{after, errors.Join(err, resp.Body.Close())}
 }
 
-// retryAfter reads the header of that name: seconds, or a date.
+// retryAfter parses a Retry-After header: seconds, or a date.
 func retryAfter(text string, now time.Time) time.Duration {
 	if n, err := strconv.ParseUint(text, 10, 31); err == nil {
 		return time.Duration(n) * time.Second
@@ -51,28 +51,28 @@ func retryAfter(text string, now time.Time) time.Duration {
 	return 0
 }
 
-// MayPass says whether a pull has failed for a reason that may be gone at the next
-// try: the registry was busy, broken or out of reach.
-func MayPass(err error) bool {
+// IsTransient reports whether a failed pull may succeed on a retry, because the registry
+// was busy, broken or unreachable.
+func IsTransient(err error) bool {
 	var denied *deniedError
 	if errors.As(err, &denied) {
 		return false
 	}
 	var busy *busyError
-	var network net.Error // a timeout's, too
+	var network net.Error // includes timeouts
 	var answer *transport.Error
 	return errors.As(err, &busy) || errors.As(err, &network) || errors.Is(err, errSilent) ||
 		errors.As(err, &answer) && (answer.StatusCode >= 500 || answer.StatusCode == http.StatusRequestTimeout)
 }
 
-// askRegistry is fromRegistry, again and again while the registry is busy or broken
-// and the pull has time. Where there is an image to fall back on, it is asked once.
-func (s *Store) askRegistry(ctx context.Context, f *flight, ref Ref, known string) (*manifest, error) {
+// fetchManifest calls fromRegistry, and retries transient failures while the pull has time.
+// It tries only once if there is a cached image to fall back on.
+func (s *Store) fetchManifest(ctx context.Context, f *flight, ref Ref, known string) (*manifest, error) {
 	fallback := known != ""
 	for try, wait := 1, s.retry; ; try++ {
 		m, err := s.cfg.fromRegistry(ctx, ref, known)
-		if err == nil || fallback || ctx.Err() != nil || !MayPass(err) {
-			return m, s.cfg.withoutPassword(ref.registry.Context(), err)
+		if err == nil || fallback || ctx.Err() != nil || !IsTransient(err) {
+			return m, s.cfg.addHelperHint(ref.registry.Context(), err)
 		}
 		var busy *busyError
 		pause := wait
@@ -81,16 +81,16 @@ func (s *Store) askRegistry(ctx context.Context, f *flight, ref Ref, known strin
 		} else if try >= triesInVain {
 			return nil, err
 		}
-		if !f.await(ctx, pause, err) {
+		if !f.backOff(ctx, pause, err) {
 			return nil, err
 		}
 		wait = min(2*wait, retryWaitMax*s.retry)
 	}
 }
 
-// await waits before a registry is asked again. false: nobody waits for the pull
-// that long.
-func (f *flight) await(ctx context.Context, pause time.Duration, why error) bool {
+// backOff records the error and sleeps before a retry. It returns false if ctx ends, or if
+// no caller would wait that long.
+func (f *flight) backOff(ctx context.Context, pause time.Duration, why error) bool {
 	f.trouble.Store(&why)
 	if until := f.until.Load(); until != 0 && time.Now().Add(pause).UnixNano() > until {
 		return false
@@ -98,9 +98,9 @@ func (f *flight) await(ctx context.Context, pause time.Duration, why error) bool
 	return machine.Sleep(ctx, pause)
 }
 
-// waitsUntil notes that somebody waits for the pull until ctx ends. Once one waits
-// without an end, the pull has none.
-func (f *flight) waitsUntil(ctx context.Context) {
+// extendDeadline extends the pull's deadline to that of a waiting caller's ctx. A ctx
+// without a deadline removes it.
+func (f *flight) extendDeadline(ctx context.Context) {
 	deadline, ok := ctx.Deadline()
 	switch {
 	case !ok:
@@ -113,8 +113,9 @@ func (f *flight) waitsUntil(ctx context.Context) {
 // forever is a deadline that doesn't come.
 const forever = 1<<63 - 1
 
-// gaveUp is why a caller doesn't wait any longer, with what held the pull up.
-func (f *flight) gaveUp(cause error) error {
+// withLastError adds the registry's last error, if any, to the reason why a caller stopped
+// waiting.
+func (f *flight) withLastError(cause error) error {
 	if why := f.trouble.Load(); why != nil {
 		return fmt.Errorf("%w; the registry said last: %w", cause, *why)
 	}

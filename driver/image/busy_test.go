@@ -69,7 +69,7 @@ func TestBusyForLongerThanThePull(t *testing.T) {
 	defer cancel()
 	began := time.Now()
 	_, err := s.Pull(ctx, Request{Ref: mustRef(t, ref)})
-	if err == nil || !strings.Contains(err.Error(), "slow down") || !strings.Contains(err.Error(), "1h0m0s") || !MayPass(err) {
+	if err == nil || !strings.Contains(err.Error(), "slow down") || !strings.Contains(err.Error(), "1h0m0s") || !IsTransient(err) {
 		t.Errorf("got %v, want the registry's words, and that it may pass", err)
 	}
 	if took := time.Since(began); took > 30*time.Second || asked.Load() != 1 {
@@ -79,7 +79,7 @@ func TestBusyForLongerThanThePull(t *testing.T) {
 	busy(srv, "/manifests/", 1_000_000, http.StatusServiceUnavailable, "")
 	ctx, cancel = context.WithTimeout(t.Context(), time.Second)
 	defer cancel()
-	if _, err := s.Pull(ctx, Request{Ref: mustRef(t, ref)}); err == nil || !strings.Contains(err.Error(), "slow down") || !MayPass(err) {
+	if _, err := s.Pull(ctx, Request{Ref: mustRef(t, ref)}); err == nil || !strings.Contains(err.Error(), "slow down") || !IsTransient(err) {
 		t.Errorf("got %v, want the registry's words, and that it may pass", err)
 	}
 }
@@ -108,19 +108,19 @@ func TestWhatMayPass(t *testing.T) {
 		}
 		return err
 	}
-	if err := pull(srv.host + "/absent:1"); MayPass(err) {
+	if err := pull(srv.host + "/absent:1"); IsTransient(err) {
 		t.Errorf("an image that isn't there: got %v, which may pass", err)
 	}
 	ref := srv.push(t, "app:1", build(t, v1.Config{}, tarOf(t, entry{name: "f", body: "x"})))
 	busy(srv, "/manifests/", 1000, http.StatusBadGateway, "")
-	if err := pull(ref); !MayPass(err) {
+	if err := pull(ref); !IsTransient(err) {
 		t.Errorf("a registry that is broken: got %v, which may not pass", err)
 	}
 	srv.Close()
-	if err := pull(ref); !MayPass(err) {
+	if err := pull(ref); !IsTransient(err) {
 		t.Errorf("a registry that is away: got %v, which may not pass", err)
 	}
-	if MayPass(errors.New("no room")) {
+	if IsTransient(errors.New("no room")) {
 		t.Error("any other failure may pass")
 	}
 }

@@ -36,7 +36,7 @@ func (s *Store) download(ctx context.Context, fl *flight, l layerSource, room fu
 	if err != nil {
 		return nil, fmt.Errorf("make file for a layer: %w", err)
 	}
-	d := &transfer{layerSource: l, f: f, got: func(n int64) { fl.bytesDone.Add(n) }, room: room, retry: s.retry, await: fl.await}
+	d := &transfer{layerSource: l, f: f, got: func(n int64) { fl.bytesDone.Add(n) }, room: room, retry: s.retry, await: fl.backOff}
 	if err := d.run(ctx); err != nil {
 		return nil, errors.Join(fmt.Errorf("layer sha256:%s: %w", l.digest, err), f.Close())
 	}

@@ -13,9 +13,9 @@ import (
 	"github.com/joulecloud/joule/driver/statefile"
 )
 
-// Ids from IDsPerTask on are anywhere in 32 bits: OpenShift's, or those of a company's
-// directory. A task can't have them all to itself, so it has those that its image's
-// files and its user have, in blocks.
+// High ids, from IDsPerTask up, can be anywhere in 32 bits, as with OpenShift or a
+// company's directory service. A task can't have a private mapping of them all, so it gets
+// only the blocks that its user and its image's files need.
 const (
 	highBlock     = 128
 	highBlocksMax = 150     // the kernel takes one page of text for a mapping
@@ -23,14 +23,15 @@ const (
 	usersBytesMax = 4 << 20
 )
 
-// IDRange is a part of a task's ids, and where it is on the host.
+// IDRange maps a range of a task's ids to the host's.
 type IDRange struct {
 	Task uint32 `json:"task"`
 	Host uint32 `json:"host"`
 	Size uint32 `json:"size"`
 }
 
-// blocks is a set of blocks of high ids, by their first; what is too much is left out.
+// blocks is a set of blocks of high ids, each named by its first id. Blocks beyond
+// highBlocksMax are dropped.
 type blocks []uint32
 
 func (b *blocks) add(id uint32) {
@@ -45,7 +46,7 @@ func (b *blocks) add(id uint32) {
 
 // withHigh adds the blocks to the ids of a task.
 func (ids IDs) withHigh(b blocks) IDs {
-	host := highFirst + (ids.First - idsFirst) // as far from the next task's as these are
+	host := highFirst + (ids.First - idsFirst) // the same spacing between tasks as for the low ids
 	for i, first := range b {
 		ids.High = append(ids.High, IDRange{Task: first, Host: host + uint32(i)*highBlock, Size: min(highBlock, math.MaxUint32-first)})
 	}
@@ -57,7 +58,7 @@ func (ids IDs) ranges() []IDRange {
 	return append([]IDRange{{Host: ids.First, Size: IDsPerTask}}, ids.High...)
 }
 
-// onHost is a task's id on the host. false: the task has none of that number.
+// onHost maps a task's id to the host's. It returns false if the id isn't mapped.
 func (ids IDs) onHost(id uint32) (uint32, bool) {
 	for _, r := range ids.ranges() {
 		if id >= r.Task && id-r.Task < r.Size {
@@ -67,13 +68,13 @@ func (ids IDs) onHost(id uint32) (uint32, bool) {
 	return 0, false
 }
 
-// given says whether a host's id is one of the task's.
-func (ids IDs) given(host uint32) bool {
+// hasHostID reports whether a host id is mapped into the task.
+func (ids IDs) hasHostID(host uint32) bool {
 	return slices.ContainsFunc(ids.ranges(), func(r IDRange) bool { return host >= r.Host && host-r.Host < r.Size })
 }
 
-// highIDs are the blocks that a task needs: first those asked for, then those of the
-// owners of its layers' files.
+// highIDs returns the blocks that a task needs: first for the requested ids, then for its
+// layers.
 func (s *Store) highIDs(layers []string, asked []uint32) (blocks, error) {
 	var out blocks
 	for _, id := range asked {
@@ -85,7 +86,7 @@ func (s *Store) highIDs(layers []string, asked []uint32) (blocks, error) {
 		s.mu.Unlock()
 		if high == nil { // unpacked by a version that didn't note it
 			var err error
-			if high, err = s.noteHigh(l); err != nil {
+			if high, err = s.scanHighIDs(l); err != nil {
 				return nil, err
 			}
 		}
@@ -96,9 +97,9 @@ func (s *Store) highIDs(layers []string, asked []uint32) (blocks, error) {
 	return out, nil
 }
 
-// ofUsers are the blocks of the users and groups that a layer names, then those of others.
-// Its files may be of nobody there, and its user a name.
-func ofUsers(dir string, others blocks) blocks {
+// withUserBlocks returns the blocks of the ids in a layer's /etc/passwd and /etc/group,
+// followed by others. A task's user may be given by name and own no file.
+func withUserBlocks(dir string, others blocks) blocks {
 	out := blocks{}
 	if root, err := os.OpenRoot(dir); err == nil {
 		for _, name := range []string{"etc/passwd", "etc/group"} {
@@ -119,8 +120,8 @@ func ofUsers(dir string, others blocks) blocks {
 	return out
 }
 
-// noteHigh looks through a layer's files.
-func (s *Store) noteHigh(layer string) (blocks, error) {
+// scanHighIDs finds a layer's high ids by walking its files, and stores them in its record.
+func (s *Store) scanHighIDs(layer string) (blocks, error) {
 	high := blocks{}
 	err := filepath.WalkDir(s.path(layersDir, layer, fsDir), func(_ string, d fs.DirEntry, err error) error {
 		if err != nil {
@@ -144,7 +145,7 @@ func (s *Store) noteHigh(layer string) (blocks, error) {
 	if err != nil {
 		return nil, err
 	}
-	high = ofUsers(s.path(layersDir, layer, fsDir), high)
+	high = withUserBlocks(s.path(layersDir, layer, fsDir), high)
 	rec.High = high
 	if err := statefile.Write(path, rec); err != nil {
 		return nil, err

@@ -57,7 +57,7 @@ func TestHighOwners(t *testing.T) {
 	check("old")
 	// Two tasks share none of them, on the host.
 	one, two := IDs{First: idsFirst}.withHigh(blocks{1 << 20}), IDs{First: idsFirst + IDsPerTask}.withHigh(blocks{1 << 20})
-	if a, _ := one.onHost(1 << 20); two.given(a) {
+	if a, _ := one.onHost(1 << 20); two.hasHostID(a) {
 		t.Errorf("two tasks have the host's id %d", a)
 	}
 }

@@ -127,7 +127,7 @@ func (s *Store) fromFile(ctx context.Context, ref Ref, taskDir string) (*manifes
 		return nil, err
 	}
 	context.AfterFunc(ctx, func() { _ = f.Close() })
-	if f, err = s.plain(ctx, f); err != nil {
+	if f, err = s.decompressed(ctx, f); err != nil {
 		return nil, err
 	}
 	a, err := openArchive(f)

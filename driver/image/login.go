@@ -16,27 +16,29 @@ import (
 // Login is a job's own name and password for a registry, in place of the supplier's.
 type Login struct {
 	Username, Password string
-	// Optional: a registry that refuses it is asked without.
+	// Optional makes a pull retry without this login if the registry refuses it.
 	Optional bool
 }
 
-// loginKey makes of a login what can be kept on disk: nobody guesses a password by it.
-// An image that was found by a login is asked for anew by the next process.
+// loginKey is a random HMAC key for logins, so that cache keys on disk don't help to guess
+// a password. It differs in each process, so the next one asks the registry again for
+// images that were pulled with a login.
 var loginKey = func() []byte {
 	b := make([]byte, 32)
 	_, _ = rand.Read(b) // it never fails
 	return b
 }()
 
-// With is the reference as whoever has this login sees it: what the cache knows of it
-// is for them alone.
+// With returns the reference with a login. The cache shares its entry only among users of
+// the same login.
 func (r Ref) With(l Login) Ref {
 	r.login = &l
 	return r
 }
 
-// keyOf names a login in a reference's key; "" is the supplier's.
-func (l *Login) keyOf() string {
+// cacheKey returns the login's part of a reference's cache key; "" for the supplier's
+// login.
+func (l *Login) cacheKey() string {
 	if l == nil {
 		return ""
 	}
@@ -49,8 +51,9 @@ func (l *Login) authenticator() authn.Authenticator {
 	return authn.FromConfig(authn.AuthConfig{Username: l.Username, Password: l.Password})
 }
 
-// pullEither pulls with a login that may be refused, then without.
-func (s *Store) pullEither(ctx context.Context, req Request) (*Image, error) {
+// pullWithOptionalLogin pulls with the job's login, and again without it if the registry
+// denies access.
+func (s *Store) pullWithOptionalLogin(ctx context.Context, req Request) (*Image, error) {
 	must := *req.Ref.login
 	must.Optional = false
 	req.Ref.login = &must
@@ -63,9 +66,9 @@ func (s *Store) pullEither(ctx context.Context, req Request) (*Image, error) {
 	return im, err
 }
 
-// ServesFrom says whether the reference is of the registry that a login names, with or
-// without a scheme and a path, as people write it; "" is any.
-func (r Ref) ServesFrom(server string) bool {
+// MatchesServer reports whether the reference's registry is server, which may have a scheme
+// and a path. "" matches any registry.
+func (r Ref) MatchesServer(server string) bool {
 	if server == "" || r.registry == nil {
 		return true
 	}

@@ -101,7 +101,7 @@ func TestServesFrom(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := ref.ServesFrom(tt.server); got != tt.want {
+		if got := ref.MatchesServer(tt.server); got != tt.want {
 			t.Errorf("%s from %s: got %t", tt.image, tt.server, got)
 		}
 	}

@@ -11,17 +11,17 @@ import (
 
 // noImageError says in plain words why a registry gives no image of that name.
 type noImageError struct {
-	words string
-	err   error // the registry's answer
+	message string
+	err     error // the registry's answer
 }
 
-func (e *noImageError) Error() string { return e.words }
+func (e *noImageError) Error() string { return e.message }
 
 func (e *noImageError) Unwrap() error { return e.err }
 
-// noImage has words of its own for the answers that a wrong name or a missing login
-// gets: registries give them in codes, and many say "unauthorized" for both.
-func noImage(ref name.Reference, err error) error {
+// explainNoImage replaces a registry's error for a wrong name or a missing login by a
+// readable one. Registries answer with codes, and many say "unauthorized" for both.
+func explainNoImage(ref name.Reference, err error) error {
 	var answer *transport.Error
 	if !errors.As(err, &answer) {
 		return err

@@ -24,7 +24,7 @@ func TestNoSuchImage(t *testing.T) {
 				t.Errorf("%s: got %q, want %q in it", ref, err, w)
 			}
 		}
-		if MayPass(err) || strings.Contains(err.Error(), "UNKNOWN") || strings.Contains(err.Error(), "GET ") {
+		if IsTransient(err) || strings.Contains(err.Error(), "UNKNOWN") || strings.Contains(err.Error(), "GET ") {
 			t.Errorf("%s: got %q", ref, err)
 		}
 	}

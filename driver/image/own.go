@@ -133,7 +133,7 @@ func (o *owner) give(dir int, name string) error {
 	err := unix.Fstatat(dir, name, &st, unix.AT_SYMLINK_NOFOLLOW)
 	uid, hasUID := o.ids.onHost(st.Uid)
 	gid, hasGID := o.ids.onHost(st.Gid)
-	if err == nil && hasUID && hasGID && !o.ids.given(st.Uid) && !o.ids.given(st.Gid) {
+	if err == nil && hasUID && hasGID && !o.ids.hasHostID(st.Uid) && !o.ids.hasHostID(st.Gid) {
 		err = unix.Fchownat(dir, name, int(uid), int(gid), unix.AT_SYMLINK_NOFOLLOW)
 	}
 	if err == nil && st.Mode&unix.S_IFMT == unix.S_IFDIR && o.dirs < ownDirsMax {

@@ -14,7 +14,7 @@ import (
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 )
 
-// indexesMax bounds the indexes that are read within an image's first one.
+// indexesMax bounds how many nested indexes are read for one image.
 const indexesMax = 8
 
 // platformError says that an index has no image for this host.
@@ -61,7 +61,7 @@ func pickPlatform(entries []v1.Descriptor, want v1.Platform) (int, error) {
 	for i, d := range entries {
 		switch p := d.Platform; {
 		case p == nil:
-			unmarked = append(unmarked, i) // its content says more
+			unmarked = append(unmarked, i) // only its content tells its platform
 		case p.Satisfies(want) && runsVariant(p):
 			if best < 0 || variant(p) < variant(entries[best].Platform) {
 				best = i
@@ -88,7 +88,7 @@ func pickPlatform(entries []v1.Descriptor, want v1.Platform) (int, error) {
 	return unmarked[0], nil
 }
 
-// variant is a platform's, or its architecture's lowest where it names none.
+// variant returns a platform's variant, or its architecture's lowest if it names none.
 func variant(p *v1.Platform) string {
 	return cmp.Or(p.Variant, map[string]string{"amd64": "v1", "arm64": "v8"}[p.Architecture])
 }

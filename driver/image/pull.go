@@ -115,7 +115,7 @@ func (s *Store) Check(ref Ref) error {
 // nobody waits for it any more. The image is the caller's until Release.
 func (s *Store) Pull(ctx context.Context, req Request) (*Image, error) {
 	if l := req.Ref.login; l != nil && l.Optional {
-		return s.pullEither(ctx, req)
+		return s.pullWithOptionalLogin(ctx, req)
 	}
 	if err := s.Check(req.Ref); err != nil {
 		return nil, err
@@ -137,7 +137,7 @@ func (s *Store) Pull(ctx context.Context, req Request) (*Image, error) {
 		go s.fly(flightCtx, f, name, req)
 	}
 	f.waiters++
-	f.waitsUntil(ctx)
+	f.extendDeadline(ctx)
 	if req.Progress != nil {
 		f.listen = append(f.listen, req.Progress)
 	}
@@ -162,7 +162,7 @@ func (s *Store) Pull(ctx context.Context, req Request) (*Image, error) {
 		if f.image != nil { // it came at the same moment
 			s.images[f.image.id].pins--
 		}
-		return nil, fmt.Errorf("image %q: %w", req.Ref.text, f.gaveUp(context.Cause(ctx)))
+		return nil, fmt.Errorf("image %q: %w", req.Ref.text, f.withLastError(context.Cause(ctx)))
 	}
 	if f.err != nil {
 		return nil, fmt.Errorf("image %q: %w", req.Ref.text, f.err)
@@ -241,7 +241,7 @@ func (s *Store) pull(ctx context.Context, f *flight, req Request) (*Image, error
 	defer closeFiles()
 	if req.Ref.registry != nil {
 		have, digest := s.cachedWithDigest(key, req.Ref)
-		if m, err = s.askRegistry(ctx, f, req.Ref, digest); errors.Is(err, errUnchanged) {
+		if m, err = s.fetchManifest(ctx, f, req.Ref, digest); errors.Is(err, errUnchanged) {
 			return have, nil
 		}
 		if have != nil {
@@ -453,7 +453,7 @@ func (s *Store) fetchBlob(ctx context.Context, f *flight, l layerSource) (io.Rea
 // placeLayer puts an unpacked layer where it belongs, unless another pull was
 // faster.
 func (s *Store) placeLayer(f *flight, tmp, diffID string, u *unpacked) error {
-	rec := layerRecord{Version: cacheVersion, Bytes: u.bytes, Entries: u.entries, Implied: u.implied, Opaque: u.opaque, Devices: u.devices, High: ofUsers(tmp+"/"+fsDir, u.high)}
+	rec := layerRecord{Version: cacheVersion, Bytes: u.bytes, Entries: u.entries, Implied: u.implied, Opaque: u.opaque, Devices: u.devices, High: withUserBlocks(tmp+"/"+fsDir, u.high)}
 	if err := statefile.Write(tmp+"/"+layerFile, &rec); err != nil {
 		return err
 	}

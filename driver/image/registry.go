@@ -83,7 +83,7 @@ func (c *Config) fromRegistry(ctx context.Context, ref Ref, known string) (*mani
 	}
 	tr, err := transport.NewWithContext(ctx, r.Context().Registry, auth, newGuard(c, r.Context().RegistryStr()), []string{r.Context().Scope(transport.PullScope)})
 	if err != nil {
-		return nil, classify(noImage(r, err))
+		return nil, classify(explainNoImage(r, err))
 	}
 	how := []remote.Option{remote.WithContext(ctx), remote.WithTransport(tr)}
 	if err := checkChanged(r, known, how); err != nil {
@@ -160,7 +160,7 @@ func (c *Config) ownManifest(repo name.Repository, desc *remote.Descriptor, how 
 func describe(ref name.Reference, opts ...remote.Option) (*remote.Descriptor, error) {
 	d, err := remote.Get(ref, opts...)
 	if err != nil {
-		return nil, classify(noImage(ref, err))
+		return nil, classify(explainNoImage(ref, err))
 	}
 	if d.MediaType.IsSchema1() {
 		return nil, &deniedError{fmt.Errorf("its manifest is of the old type %q: push the image again with a tool of today", d.MediaType)}

@@ -104,10 +104,10 @@ func (s *Store) mount(rec *rootRecord, opt RootOptions) (*Root, error) {
 	if err := errors.Join(os.MkdirAll(dir, 0o700), passable(filepath.Dir(s.cfg.RunDir), s.cfg.RunDir, filepath.Dir(run)), os.Mkdir(run, 0o700)); err != nil {
 		return nil, err
 	}
-	given := givenAway(opt.Binds)
+	given := insideOwned(opt.Binds)
 	var release func()
 	var err error
-	if opt.Binds, release, err = pinned(opt.Binds); err != nil {
+	if opt.Binds, release, err = pinSources(opt.Binds); err != nil {
 		return nil, err
 	}
 	defer release()

@@ -82,7 +82,7 @@ func (r Ref) pinned() bool {
 // task's means another file for each.
 func (r Ref) key(taskDir string) string {
 	if r.registry != nil {
-		return r.registry.Name() + r.login.keyOf()
+		return r.registry.Name() + r.login.cacheKey()
 	}
 	if path.IsAbs(r.path) && !ofTask(r.path) {
 		return r.text

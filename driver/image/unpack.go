@@ -35,11 +35,11 @@ const (
 // time it is mounted.
 var errImplied = fmt.Errorf("its files lie in directories that it has no entries for, whose names have more than %d KiB: add the entries", impliedBytesMax>>10)
 
-// unpacked is what came of a layer.
+// unpacked is the result of unpacking a layer.
 type unpacked struct {
 	diffID  string   // hex
 	bytes   int64    // what it takes on the disk
-	entries int      //
+	entries int      // tar entries and implied directories
 	implied []string // directories that no entry of it described
 	opaque  bool     // nothing of the layers below is seen
 	devices int      // device nodes that were left out

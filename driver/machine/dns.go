@@ -12,16 +12,16 @@ import (
 // ResolvConf is where programs look for their DNS settings.
 const ResolvConf = "/etc/resolv.conf"
 
-// ResolvConfs are this host's. The first may name systemd-resolved alone, which
-// says in the second whom it asks.
+// ResolvConfs are this host's resolver files. The first may name only systemd-resolved,
+// which lists its upstream servers in the second.
 var ResolvConfs = []string{ResolvConf, "/run/systemd/resolve/resolv.conf"}
 
-// DNS is what a resolv.conf says.
+// DNS holds the settings of a resolv.conf.
 type DNS struct {
 	Servers, Searches, Options []string
 }
 
-// ReadDNS reads a resolv.conf. One that isn't there says nothing.
+// ReadDNS parses a resolv.conf. A missing file yields empty settings.
 func ReadDNS(path string) (DNS, error) {
 	b, err := os.ReadFile(path)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -45,8 +45,8 @@ func ReadDNS(path string) (DNS, error) {
 	return d, nil
 }
 
-// Reachable are the servers that can be reached from another network namespace,
-// where a resolver on this one's loopback isn't.
+// Reachable returns the servers that another network namespace can reach, which excludes
+// loopback addresses.
 func (d DNS) Reachable() (out []netip.Addr) {
 	for _, s := range d.Servers {
 		if a, err := netip.ParseAddr(s); err == nil && !a.IsLoopback() {
@@ -56,8 +56,8 @@ func (d DNS) Reachable() (out []netip.Addr) {
 	return out
 }
 
-// ReachableConf is the first of these files that is good for another network
-// namespace, and the first of all where none is.
+// ReachableConf returns the first file that names a server reachable from another network
+// namespace, or paths[0] if none does.
 func ReachableConf(paths ...string) string {
 	for _, path := range paths {
 		if d, err := ReadDNS(path); err == nil && len(d.Reachable()) > 0 {
@@ -67,7 +67,7 @@ func ReachableConf(paths ...string) string {
 	return paths[0]
 }
 
-// With returns d with each part replaced that job sets.
+// With returns d overridden by the non-empty fields of job.
 func (d DNS) With(job DNS) DNS {
 	if len(job.Servers) > 0 {
 		d.Servers = job.Servers

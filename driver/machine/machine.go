@@ -1,5 +1,5 @@
-// Package machine is what every part of the driver asks of the machine and its
-// kernel alike.
+// Package machine gives all parts of the driver the kernel's clocks, the boot id and the
+// host's DNS settings.
 package machine
 
 import (
@@ -27,8 +27,8 @@ func Boot() int64 {
 	return ts.Nano()
 }
 
-// BootID is this boot's name, also as the bytes that it stands for. Moments of
-// another boot's CLOCK_MONOTONIC say nothing now.
+// BootID returns the kernel's boot id as text and as bytes. CLOCK_MONOTONIC times are
+// comparable only within one boot.
 func BootID() (text string, raw [16]byte, err error) {
 	const path = "/proc/sys/kernel/random/boot_id"
 	b, err := os.ReadFile(path)
@@ -43,7 +43,7 @@ func BootID() (text string, raw [16]byte, err error) {
 	return text, [16]byte(id), nil
 }
 
-// Sleep waits; false: ctx ended first.
+// Sleep waits for d. It returns false if ctx ends first.
 func Sleep(ctx context.Context, d time.Duration) bool {
 	timer := time.NewTimer(d)
 	defer timer.Stop()

@@ -6,7 +6,8 @@ import (
 	"github.com/joulecloud/joule/driver/nomadplugin/nomadpb"
 )
 
-// MHzPerCore is what the agent reckons a core of the node to have; 0: it didn't say.
+// MHzPerCore returns the agent's figure for the mean speed of the node's cores, or 0 if it
+// sent none.
 func MHzPerCore(c *nomadpb.NomadConfig) float64 {
 	node := c.GetDriver().GetTopology()
 	cores := node.GetCores()

@@ -15,22 +15,22 @@ var ErrTaskNotFound = errors.New("task not found")
 // Driver is a task driver. Its methods are called by several goroutines at once.
 type Driver interface {
 	PluginInfo() *nomadpb.PluginInfoResponse
-	// ConfigSchema is of the plugin block in the agent's configuration.
+	// ConfigSchema describes the plugin block in the agent's configuration.
 	ConfigSchema() *nomadpb.Spec
 	// SetConfig is called without an agent's configuration first, to validate.
 	SetConfig(*nomadpb.SetConfigRequest) error
-	// TaskConfigSchema is of the config block in a task.
+	// TaskConfigSchema describes a task's config block.
 	TaskConfigSchema() *nomadpb.Spec
 	Capabilities() *nomadpb.DriverCapabilities
 
 	// Fingerprint sends what the node offers, at once and whenever it changes.
 	Fingerprint(context.Context) (<-chan *nomadpb.FingerprintResponse, error)
-	// TaskEvents sends what the tasks' customers should know.
+	// TaskEvents streams events for the tasks' customers.
 	TaskEvents(context.Context) (<-chan *nomadpb.DriverTaskEvent, error)
 
-	// StartTask fails with a StartError where the agent should know whether to try again.
+	// StartTask starts a task. A StartError tells the agent whether to retry.
 	StartTask(*nomadpb.TaskConfig) (*nomadpb.TaskHandle, error)
-	// RecoverTask takes a task over that an earlier plugin has started.
+	// RecoverTask adopts a task that an earlier plugin process started.
 	RecoverTask(*nomadpb.TaskHandle) error
 	// WaitTask sends the task's end once. Nothing is sent where ctx ends first.
 	WaitTask(ctx context.Context, id string) (<-chan *ExitResult, error)
@@ -44,7 +44,7 @@ type Driver interface {
 	ExecTaskStreaming(ctx context.Context, id string, command []string, tty bool, stream ExecStream) error
 }
 
-// ExecStream is the other end of a command that a person runs in a task.
+// ExecStream carries the input and output of a command that a user runs in a task.
 type ExecStream interface {
 	Recv() (*nomadpb.ExecTaskStreamingRequest, error)
 	Send(*nomadpb.ExecTaskStreamingResponse) error
@@ -66,11 +66,11 @@ type TaskStatus struct {
 	Attributes             map[string]string
 }
 
-// StartError is why a task didn't start. Where it may pass, the agent tries again as
-// the job's restart policy says; else the allocation has failed.
+// StartError is why a task didn't start. If it is recoverable, the agent retries as the
+// job's restart policy says; otherwise the allocation fails.
 type StartError struct {
-	Err     error
-	MayPass bool
+	Err         error
+	Recoverable bool
 }
 
 func (e *StartError) Error() string { return e.Err.Error() }

@@ -7,11 +7,11 @@ import (
 	"github.com/joulecloud/joule/driver/nomadplugin/nomadpb"
 )
 
-// eventsHeld is how many events wait for a listener that is slow.
-const eventsHeld = 256
+// eventBuffer is how many events are buffered for a slow listener.
+const eventBuffer = 256
 
-// Events passes a driver's task events on to all who listen: an agent, and for a
-// moment its successor.
+// Events broadcasts a driver's task events to all listeners: an agent, and briefly also its
+// successor.
 type Events struct {
 	mu        sync.Mutex
 	listeners map[chan *nomadpb.DriverTaskEvent]struct{}
@@ -19,7 +19,7 @@ type Events struct {
 
 // Listen yields the events from now on, until ctx ends.
 func (e *Events) Listen(ctx context.Context) <-chan *nomadpb.DriverTaskEvent {
-	ch := make(chan *nomadpb.DriverTaskEvent, eventsHeld)
+	ch := make(chan *nomadpb.DriverTaskEvent, eventBuffer)
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if e.listeners == nil {
@@ -35,7 +35,8 @@ func (e *Events) Listen(ctx context.Context) <-chan *nomadpb.DriverTaskEvent {
 	return ch
 }
 
-// Send never waits. It is false where a listener lost the event.
+// Send broadcasts an event without blocking. It returns false if it dropped the event for a
+// listener.
 func (e *Events) Send(ev *nomadpb.DriverTaskEvent) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()

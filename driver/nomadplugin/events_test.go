@@ -31,7 +31,7 @@ func TestEventsReachAllWhoListen(t *testing.T) {
 		t.Error("the channel stays open")
 	}
 	// One that takes nothing holds nobody up, and the loss is told.
-	for range eventsHeld {
+	for range eventBuffer {
 		if !events.Send(&nomadpb.DriverTaskEvent{}) {
 			t.Fatal("got a loss, want the events kept")
 		}

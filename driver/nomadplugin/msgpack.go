@@ -6,8 +6,8 @@ import (
 	"github.com/hashicorp/go-msgpack/v2/codec"
 )
 
-// msgpack has the agent's conventions: fields go by their codec tags, strings are of
-// MessagePack's older kind, which doesn't tell them from bytes.
+// msgpack follows the agent's conventions: fields are named by their codec tags, and
+// strings use MessagePack's old raw type, which doesn't distinguish them from bytes.
 var msgpack = func() *codec.MsgpackHandle {
 	h := &codec.MsgpackHandle{}
 	h.RawToString = true
@@ -16,8 +16,8 @@ var msgpack = func() *codec.MsgpackHandle {
 	return h
 }()
 
-// Decode reads a configuration that the agent has read by a schema, or the state in a
-// task's handle.
+// Decode decodes MessagePack: a configuration that the agent has parsed by a schema, or the
+// state in a task's handle.
 func Decode(b []byte, into any) error {
 	return codec.NewDecoderBytes(b, msgpack).Decode(into)
 }

@@ -13,13 +13,13 @@ import (
 	"github.com/joulecloud/joule/driver/nomadplugin/nomadpb"
 )
 
-// Kind is what the agent asks go-plugin for.
+// Kind is the plugin name that the agent requests from go-plugin.
 const Kind = "driver"
 
-// APIVersion is that of the drivers' protocol.
+// APIVersion is the version of Nomad's driver protocol.
 const APIVersion = "v0.1.0"
 
-// Handshake tells an agent's plugin from a program that a person has started.
+// Handshake lets the plugin detect that an agent started it, not a person.
 var Handshake = goplugin.HandshakeConfig{
 	ProtocolVersion:  2,
 	MagicCookieKey:   "NOMAD_PLUGIN_MAGIC_COOKIE",
@@ -31,7 +31,7 @@ var Handshake = goplugin.HandshakeConfig{
 func Serve(driver func(context.Context, hclog.Logger) Driver) {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	// The agent reads JSON lines from stderr and has the levels in its own log.
+	// The agent copies JSON lines from stderr to its own log, with their levels.
 	log := hclog.New(&hclog.LoggerOptions{Level: hclog.Trace, JSONFormat: true})
 	goplugin.Serve(&goplugin.ServeConfig{
 		HandshakeConfig: Handshake,
@@ -41,21 +41,21 @@ func Serve(driver func(context.Context, hclog.Logger) Driver) {
 	})
 }
 
-// Plugin is a driver for go-plugin to serve.
-func Plugin(d Driver) goplugin.Plugin { return &served{driver: d} }
+// Plugin wraps a driver for go-plugin.
+func Plugin(d Driver) goplugin.Plugin { return &grpcPlugin{driver: d} }
 
-type served struct {
+type grpcPlugin struct {
 	goplugin.NetRPCUnsupportedPlugin
 	driver Driver
 }
 
-func (p *served) GRPCServer(_ *goplugin.GRPCBroker, s *grpc.Server) error {
+func (p *grpcPlugin) GRPCServer(_ *goplugin.GRPCBroker, s *grpc.Server) error {
 	nomadpb.RegisterBasePluginServer(s, &baseServer{driver: p.driver})
 	nomadpb.RegisterDriverServer(s, &driverServer{driver: p.driver})
 	return nil
 }
 
 // GRPCClient is for tests: an agent has its own.
-func (*served) GRPCClient(_ context.Context, _ *goplugin.GRPCBroker, conn *grpc.ClientConn) (any, error) {
+func (*grpcPlugin) GRPCClient(_ context.Context, _ *goplugin.GRPCBroker, conn *grpc.ClientConn) (any, error) {
 	return conn, nil
 }

@@ -69,7 +69,7 @@ func (s *driverServer) TaskStats(req *nomadpb.TaskStatsRequest, stream grpc.Serv
 	})
 }
 
-// sendAll sends what comes until the channel or the call ends.
+// sendAll sends each value from ch until ch is closed or ctx ends.
 func sendAll[T any](ctx context.Context, ch <-chan T, send func(T) error) error {
 	for {
 		select {
@@ -94,13 +94,14 @@ func (s *driverServer) StartTask(_ context.Context, req *nomadpb.StartTaskReques
 	return &nomadpb.StartTaskResponse{Handle: handle}, nil
 }
 
-// startStatus says in a detail whether the agent may try again.
+// startStatus converts a StartError to a gRPC status whose detail tells the agent whether
+// to retry.
 func startStatus(err error) error {
 	var start *StartError
 	if !errors.As(err, &start) {
 		return err
 	}
-	st, detailErr := status.New(codes.FailedPrecondition, err.Error()).WithDetails(&nomadpb.RecoverableError{Recoverable: start.MayPass})
+	st, detailErr := status.New(codes.FailedPrecondition, err.Error()).WithDetails(&nomadpb.RecoverableError{Recoverable: start.Recoverable})
 	if detailErr != nil {
 		return errors.Join(err, detailErr)
 	}
@@ -131,7 +132,8 @@ func (s *driverServer) WaitTask(ctx context.Context, req *nomadpb.WaitTaskReques
 	}
 }
 
-// message is never nil: the agent reads it unseen.
+// message converts r to its protobuf form. It never returns nil, since the agent doesn't
+// check.
 func (r *ExitResult) message() *nomadpb.ExitResult {
 	if r == nil {
 		return &nomadpb.ExitResult{}
@@ -153,7 +155,7 @@ func (s *driverServer) InspectTask(_ context.Context, req *nomadpb.InspectTaskRe
 		return nil, err
 	}
 	return &nomadpb.InspectTaskResponse{
-		// The agent refuses a task without times, of which Go's zero is one.
+		// The agent refuses missing timestamps, but accepts Go's zero time.
 		Task: &nomadpb.TaskStatus{Id: st.ID, Name: st.Name, State: st.State, Result: st.Exit.message(),
 			StartedAt: timestamppb.New(st.StartedAt), CompletedAt: timestamppb.New(st.CompletedAt)},
 		Driver: &nomadpb.TaskDriverStatus{Attributes: st.Attributes},

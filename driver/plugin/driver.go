@@ -131,7 +131,7 @@ func (d *Driver) StartTask(cfg *nomadpb.TaskConfig) (*nomadpb.TaskHandle, error)
 	}
 	req, err := startRequest(cfg)
 	if err != nil {
-		return nil, &nomadplugin.StartError{Err: err, MayPass: false}
+		return nil, &nomadplugin.StartError{Err: err, Recoverable: false}
 	}
 	files, err := networkFiles(cfg, req.NetworkNone)
 	if err != nil {
@@ -148,17 +148,17 @@ func (d *Driver) StartTask(cfg *nomadpb.TaskConfig) (*nomadpb.TaskHandle, error)
 	switch {
 	case isCode(err, hostapi.ErrUnavailable):
 		d.abandon(cfg.Id)
-		return nil, &nomadplugin.StartError{Err: err, MayPass: true}
+		return nil, &nomadplugin.StartError{Err: err, Recoverable: true}
 	case answered(err):
 		d.abandon(cfg.Id)
-		return nil, &nomadplugin.StartError{Err: err, MayPass: false}
+		return nil, &nomadplugin.StartError{Err: err, Recoverable: false}
 	case err != nil:
 		// hostd may have the task all the same, and run it when it comes back.
 		d.abandon(cfg.Id)
-		return nil, &nomadplugin.StartError{Err: err, MayPass: true}
+		return nil, &nomadplugin.StartError{Err: err, Recoverable: true}
 	case st.State == hostapi.StateExited && st.Pid == 0 && st.Exit != nil && st.Exit.Error != "":
 		d.abandon(cfg.Id)
-		return nil, &nomadplugin.StartError{Err: exitResult(st).Err, MayPass: st.Exit.MayPass && st.Exit.Reason == ""}
+		return nil, &nomadplugin.StartError{Err: exitResult(st).Err, Recoverable: st.Exit.MayPass && st.Exit.Reason == ""}
 	}
 
 	state, err := nomadplugin.Encode(&taskState{TaskID: cfg.Id, Socket: l.set.socket, LeaseID: st.LeaseID, ContainerID: st.ContainerID})
@@ -176,7 +176,7 @@ func (d *Driver) StartTask(cfg *nomadpb.TaskConfig) (*nomadpb.TaskHandle, error)
 	if err := d.awaitReady(cfg, st); err != nil {
 		d.told.forget(cfg.Id)
 		d.abandon(cfg.Id)
-		return nil, &nomadplugin.StartError{Err: err, MayPass: true}
+		return nil, &nomadplugin.StartError{Err: err, Recoverable: true}
 	}
 	return &nomadpb.TaskHandle{Version: handleVersion, Config: cfg, State: nomadpb.TaskState_RUNNING, DriverState: state}, nil
 }

@@ -259,14 +259,14 @@ func TestStartErrorsSayWhetherToTryAgain(t *testing.T) {
 			if err == nil || !strings.Contains(err.Error(), tt.text) {
 				t.Fatalf("got %v, want %q", err, tt.text)
 			}
-			if got := agenttest.MayPass(err); got != tt.recoverable {
+			if got := agenttest.IsRecoverable(err); got != tt.recoverable {
 				t.Errorf("recoverable: got %t, want %t", got, tt.recoverable)
 			}
 		})
 	}
 	r.fake.set(func() { r.fake.fault = nil })
 	_, err := r.StartTask(task(t, TaskConfig{Command: "true", Budget: "-1"}))
-	if err == nil || agenttest.MayPass(err) || !strings.Contains(err.Error(), `budget: must not be negative (got "-1")`) {
+	if err == nil || agenttest.IsRecoverable(err) || !strings.Contains(err.Error(), `budget: must not be negative (got "-1")`) {
 		t.Errorf("got %v, want the fault of budget, not recoverable", err)
 	}
 }
@@ -276,12 +276,12 @@ func TestTaskThatCannotRunIsForgotten(t *testing.T) {
 	r := newRig(t)
 	cfg := task(t, TaskConfig{Command: "/nonexistent/command"})
 	_, err := r.StartTask(cfg)
-	if err == nil || agenttest.MayPass(err) || !strings.Contains(err.Error(), "no such file or directory") {
+	if err == nil || agenttest.IsRecoverable(err) || !strings.Contains(err.Error(), "no such file or directory") {
 		t.Errorf("got %v, want the reason, not recoverable", err)
 	}
 	again := task(t, TaskConfig{Command: "/nonexistent/command"})
 	again.Env = map[string]string{"MAY_PASS": "1"}
-	if _, err := r.StartTask(again); !agenttest.MayPass(err) {
+	if _, err := r.StartTask(again); !agenttest.IsRecoverable(err) {
 		t.Errorf("got %v, want it recoverable where hostd says that it may pass", err)
 	}
 	eventually(t, "hostd forgets the task", func() bool { return len(r.fake.callsOf("DELETE tasks")) > 0 })

@@ -25,7 +25,7 @@ func TestManualHasEveryAttribute(t *testing.T) {
 		GPU: &hostapi.GPUInfo{Metering: "x", DriverVersion: "x", Problems: []string{"x"},
 			Devices: []hostapi.GPUDevice{{UUID: "a", Model: "x", MemoryMiB: &memory, MIG: &mig}}},
 	}, nil, nil)
-	manual.Same(t, "docs/customer.md", "attributes", slices.Collect(maps.Keys(fp.Attributes)))
+	manual.CheckNames(t, "docs/customer.md", "attributes", slices.Collect(maps.Keys(fp.Attributes)))
 	// An attribute that the code knows and this host hasn't would be missed.
 	for _, file := range []string{"fingerprint.go", "gpu.go"} {
 		src, err := os.ReadFile(file)

@@ -37,13 +37,13 @@ func managedBySystemd(config string) bool {
 // runsHostd parses the output of systemctl show, and reports whether the unit is enabled or
 // active and uses this configuration.
 func runsHostd(show, config string) bool {
-	said := map[string]string{}
+	props := map[string]string{}
 	for line := range strings.Lines(show) {
 		name, value, _ := strings.Cut(strings.TrimSpace(line), "=")
-		said[name] = value
+		props[name] = value
 	}
 	// The unit waits in "activating" before it starts hostd again.
-	wanted := strings.HasPrefix(said["UnitFileState"], "enabled") ||
-		slices.Contains([]string{"active", "activating", "reloading", "deactivating"}, said["ActiveState"])
-	return wanted && slices.Contains(strings.Fields(said["ExecStart"]), config)
+	wanted := strings.HasPrefix(props["UnitFileState"], "enabled") ||
+		slices.Contains([]string{"active", "activating", "reloading", "deactivating"}, props["ActiveState"])
+	return wanted && slices.Contains(strings.Fields(props["ExecStart"]), config)
 }

@@ -51,8 +51,8 @@ func Run(ctx context.Context, cfg Config, log *slog.Logger) error {
 		statusChanged: make(chan struct{}, 1), leave: make(chan struct{})}
 	work, stop := context.WithCancelCause(context.WithoutCancel(ctx))
 	r.uplink = newUplinks(work, cfg.Key, r.tasks.serve, r.reportStatus, log)
-	var doing sync.WaitGroup
-	doing.Go(func() { r.pollLoop(work, stop) })
+	var wg sync.WaitGroup
+	wg.Go(func() { r.pollLoop(work, stop) })
 	hup := make(chan os.Signal, 1)
 	signal.Notify(hup, unix.SIGHUP)
 	defer signal.Stop(hup)
@@ -70,14 +70,14 @@ func Run(ctx context.Context, cfg Config, log *slog.Logger) error {
 		end()
 	case <-ctx.Done():
 		r.uplink.leave()
-		parted, cancel := context.WithTimeout(work, shutdownWait)
-		r.drain(parted)
+		shutdown, cancel := context.WithTimeout(work, shutdownWait)
+		r.drain(shutdown)
 		cancel()
 	case <-work.Done():
 	}
 	left := r.uplink.streams()
 	stop(nil)
-	doing.Wait()
+	wg.Wait()
 	r.uplink.close()
 	r.tasks.replace(nil)
 	err := context.Cause(work)
@@ -107,10 +107,10 @@ func (r *relay) reportStatus() {
 
 // orphaned reports whether a relay that hostd started should exit: it has no streams, and
 // hostd has been down too long or its data directory is gone.
-func (r *relay) orphaned(away time.Duration) bool {
+func (r *relay) orphaned(hostdDown time.Duration) bool {
 	if !r.cfg.StandIn || r.uplink.streams() > 0 {
 		return false
 	}
 	_, err := os.Stat(r.cfg.DataDir)
-	return away > orphanAfter || errors.Is(err, fs.ErrNotExist)
+	return hostdDown > orphanAfter || errors.Is(err, fs.ErrNotExist)
 }

@@ -55,8 +55,8 @@ func (ts *tasks) serve(req tunnel.Request, user net.Conn) {
 // holder returns the task of the request's lease if it runs under exactly the request's
 // epoch. It waits up to slotWait for that.
 func (ts *tasks) holder(req tunnel.Request) (*task, *tunnel.Refused) {
-	soon := time.NewTimer(slotWait)
-	defer soon.Stop()
+	timeout := time.NewTimer(slotWait)
+	defer timeout.Stop()
 	for {
 		t, changed := ts.find(req)
 		switch {
@@ -73,7 +73,7 @@ func (ts *tasks) holder(req tunnel.Request) (*task, *tunnel.Refused) {
 		}
 		select {
 		case <-changed:
-		case <-soon.C:
+		case <-timeout.C:
 			return nil, &tunnel.Refused{Reason: tunnel.NotHolder, Message: "it hasn't got this epoch"}
 		}
 	}

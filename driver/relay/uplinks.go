@@ -72,22 +72,22 @@ func (u *uplinks) update(servers []hostapi.ServerGateways) {
 			s.Gateways = before[s.Server]
 		}
 		u.servers[s.Server] = s.Gateways
-		for _, named := range s.Gateways {
-			u.ensureConnected(named)
+		for _, target := range s.Gateways {
+			u.ensureConnected(target)
 		}
 	}
 }
 
 // ensureConnected marks a gateway as listed and starts its missing connectLoops. The caller
 // holds mu.
-func (u *uplinks) ensureConnected(named hostapi.Gateway) {
-	id := string(named.PublicKey)
+func (u *uplinks) ensureConnected(target hostapi.Gateway) {
+	id := string(target.PublicKey)
 	g := u.gateways[id]
 	if g == nil {
 		g = &gateway{}
 		u.gateways[id] = g
 	}
-	g.Gateway, g.listed = named, true
+	g.Gateway, g.listed = target, true
 	for ; g.loops < perGateway && !u.leaving; g.loops++ {
 		u.wg.Go(func() { u.connectLoop(g) })
 	}

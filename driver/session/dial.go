@@ -36,8 +36,8 @@ func dial(ctx context.Context, network, addr string) (net.Conn, error) {
 		err  error
 	}
 	out := make(chan outcome)
-	again := time.NewTicker(dialEvery)
-	defer again.Stop()
+	retry := time.NewTicker(dialEvery)
+	defer retry.Stop()
 	for {
 		go func() {
 			conn, err := dialer.DialContext(ctx, network, addr)
@@ -54,7 +54,7 @@ func dial(ctx context.Context, network, addr string) (net.Conn, error) {
 			return o.conn, o.err
 		case <-ctx.Done():
 			return nil, &net.OpError{Op: "dial", Net: network, Err: context.Cause(ctx)}
-		case <-again.C:
+		case <-retry.C:
 		}
 	}
 }

@@ -19,9 +19,9 @@ func wireMembers(members []standby.Member) []*joulev1.Member {
 	return out
 }
 
-func places(said []*joulev1.Place) []standby.Place {
-	out := make([]standby.Place, len(said))
-	for i, p := range said {
+func places(in []*joulev1.Place) []standby.Place {
+	out := make([]standby.Place, len(in))
+	for i, p := range in {
 		out[i] = standby.Place{Lease: wire.LeaseID(p.GetLeaseId()), Epoch: p.GetEpoch(),
 			Renewed: p.GetRenewed(), GiveUp: p.GetGiveUp(), Taken: p.GetTaken(), Alone: p.GetAlone(),
 			Stay: p.GetStay(), Unhurried: p.GetUnhurried(), Unwanted: p.GetUnwanted(), OvertimeEpoch: p.GetOvertimeEpoch()}
@@ -29,9 +29,9 @@ func places(said []*joulev1.Place) []standby.Place {
 	return out
 }
 
-func gateways(said []*joulev1.Gateway) []hostapi.Gateway {
-	out := make([]hostapi.Gateway, 0, len(said))
-	for _, g := range said {
+func gateways(in []*joulev1.Gateway) []hostapi.Gateway {
+	out := make([]hostapi.Gateway, 0, len(in))
+	for _, g := range in {
 		if len(g.GetPublicKey()) == ed25519.PublicKeySize {
 			out = append(out, hostapi.Gateway{Address: g.GetAddress(), PublicKey: g.GetPublicKey(), Name: g.GetName()})
 		}

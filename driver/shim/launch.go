@@ -77,9 +77,9 @@ func StartEarly(shimPath, dir string) *Early {
 		return nil
 	}
 	_ = unix.SetNonblock(ends[0], true) // else a thread waits
-	ours, its := os.NewFile(uintptr(ends[0]), "shim"), os.NewFile(uintptr(ends[1]), "stdin")
-	defer func() { _ = its.Close() }()
-	s, err := start(shimPath, dir, its, earlyArg)
+	ours, theirs := os.NewFile(uintptr(ends[0]), "shim"), os.NewFile(uintptr(ends[1]), "stdin")
+	defer func() { _ = theirs.Close() }()
+	s, err := start(shimPath, dir, theirs, earlyArg)
 	if err != nil {
 		_ = ours.Close()
 		return nil
@@ -99,8 +99,8 @@ func (e *Early) Cancel() {
 // it kills the shim and returns false.
 func (e *Early) begin() bool {
 	defer func() { _ = e.conn.Close() }()
-	var word [1]byte
-	if _, err := io.ReadFull(e.conn, word[:]); err == nil && word[0] == earlyWaiting {
+	var msg [1]byte
+	if _, err := io.ReadFull(e.conn, msg[:]); err == nil && msg[0] == earlyWaiting {
 		if _, err := e.conn.Write([]byte{earlyBegin}); err == nil {
 			return true
 		}
@@ -111,11 +111,11 @@ func (e *Early) begin() bool {
 
 // awaitBegin is the shim's side of the handshake. It returns false if the shim should exit.
 func awaitBegin() bool {
-	word := [1]byte{earlyWaiting}
-	if _, err := os.Stdin.Write(word[:]); err != nil {
+	msg := [1]byte{earlyWaiting}
+	if _, err := os.Stdin.Write(msg[:]); err != nil {
 		return false
 	}
-	if _, err := io.ReadFull(os.Stdin, word[:]); err != nil || word[0] != earlyBegin {
+	if _, err := io.ReadFull(os.Stdin, msg[:]); err != nil || msg[0] != earlyBegin {
 		return false
 	}
 	null, err := os.Open(os.DevNull)

@@ -33,17 +33,17 @@ func diagnoseExec(bundle string, mounts *os.File) error {
 	if err != nil || mounts == nil || tracingForbidden() {
 		return errNotExecuted
 	}
-	said := make(chan error, 1)
+	result := make(chan error, 1)
 	go func() {
 		// The thread keeps the mounts, so it ends with this goroutine.
 		runtime.LockOSThread()
-		said <- errors.Join(unix.Unshare(unix.CLONE_FS), unix.Setns(int(mounts.Fd()), unix.CLONE_NEWNS))
-		said <- tryCommand(c)
+		result <- errors.Join(unix.Unshare(unix.CLONE_FS), unix.Setns(int(mounts.Fd()), unix.CLONE_NEWNS))
+		result <- tryCommand(c)
 	}()
-	if err := <-said; err != nil {
+	if err := <-result; err != nil {
 		return errNotExecuted
 	}
-	return <-said
+	return <-result
 }
 
 // tracingForbidden says that this kernel lets nobody trace a process: Yama's strictest

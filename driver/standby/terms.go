@@ -101,15 +101,15 @@ func (t *Terms) Leave(lease wire.LeaseID) {
 }
 
 // Update sets the state that heartbeats report for a member, except its epochs.
-func (t *Terms) Update(said Member) (changed bool) {
-	m := t.members[said.Lease]
+func (t *Terms) Update(next Member) (changed bool) {
+	m := t.members[next.Lease]
 	if m == nil {
 		return false
 	}
-	if said.Epoch, said.GivenUp = m.Epoch, m.GivenUp; said == m.Member {
+	if next.Epoch, next.GivenUp = m.Epoch, m.GivenUp; next == m.Member {
 		return false
 	}
-	m.Member = said
+	m.Member = next
 	t.snapshot = nil
 	return true
 }
@@ -159,18 +159,18 @@ func (t *Terms) ApplyAck(a Ack, now int64) (changed []wire.LeaseID) {
 		if at, ok := slices.BinarySearchFunc(beat.claims, p.Lease, func(c Member, l wire.LeaseID) int { return cmp.Compare(c.Lease, l) }); ok {
 			claimed = beat.claims[at].Epoch
 		}
-		asks := false
+		needsAction := false
 		if claimed != 0 && claimed == m.Epoch {
 			if p.Renewed && p.Epoch == claimed && a.Servers > 0 && m.quit == 0 {
 				before := m.until()
 				m.recordGrant(a, beat.until)
-				asks = before <= now && m.until() > now
+				needsAction = before <= now && m.until() > now
 			} else if p.Taken && m.until() <= now {
 				// Taken within the term is stale, since no other member can have the slot yet.
-				asks = m.markQuit(m.Epoch)
+				needsAction = m.markQuit(m.Epoch)
 			}
 		}
-		if t.applyPlace(m, p) || asks {
+		if t.applyPlace(m, p) || needsAction {
 			changed = append(changed, p.Lease)
 		}
 	}
@@ -196,13 +196,13 @@ func (m *member) until() int64 {
 	latest := int64(0)
 	for _, l := range m.acks {
 		for _, end := range l.until {
-			let := uint32(0) // so many servers let it run until then
+			grants := uint32(0) // so many servers let it run until then
 			for _, other := range l.until {
 				if other >= end {
-					let++
+					grants++
 				}
 			}
-			if 2*let > l.servers {
+			if 2*grants > l.servers {
 				latest = max(latest, end)
 			}
 		}

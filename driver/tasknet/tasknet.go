@@ -61,15 +61,15 @@ var hostNetns, errHostNetns = func() (st unix.Stat_t, err error) {
 }()
 
 func refuseHostNetwork(network *os.File) error {
-	var its unix.Stat_t
+	var st unix.Stat_t
 	err := errHostNetns
 	if err == nil {
-		err = unix.Fstat(int(network.Fd()), &its)
+		err = unix.Fstat(int(network.Fd()), &st)
 	}
 	switch {
 	case err != nil:
 		return fmt.Errorf("tell the task's network from the host's: %w", err)
-	case its.Dev == hostNetns.Dev && its.Ino == hostNetns.Ino:
+	case st.Dev == hostNetns.Dev && st.Ino == hostNetns.Ino:
 		return ErrHost
 	}
 	return nil

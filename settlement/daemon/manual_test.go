@@ -11,7 +11,7 @@ import (
 
 // docs/operator.md has every key of server.hcl, and its default.
 func TestManualHasEveryKey(t *testing.T) {
-	manual.Same(t, "docs/operator.md", "server.hcl", manual.Keys(reflect.TypeFor[Config]()))
+	manual.CheckNames(t, "docs/operator.md", "server.hcl", manual.Keys(reflect.TypeFor[Config]()))
 	// What a file comes to, block by block.
 	resolved := func(text string) []any {
 		cfg, err := load(t, "data_dir = \"/x\"\n"+text)

@@ -6,8 +6,8 @@ import (
 	"github.com/NVIDIA/go-nvml/pkg/nvml"
 )
 
-// fault says why tasks would fail on a GPU, and what helps; "": nothing is known against it.
-// A counter that the card or the library lacks says nothing.
+// fault returns why tasks would fail on a GPU, with advice, or "" if no fault is known. It
+// skips counters that the card or the library lacks.
 func (l *Library) fault(dev nvml.Device) string {
 	if l.can("nvmlDeviceGetRemappedRows") {
 		// A remapping that is only pending does no harm: the driver keeps its pages from use.

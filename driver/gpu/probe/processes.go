@@ -30,9 +30,9 @@ import (
 	"github.com/NVIDIA/go-nvml/pkg/nvml"
 )
 
-// longProcessInfo says whether the library may write longer entries into a list of
-// processes than its newest function was given room for, as the first releases of
-// driver 535 do: names and memory would be mixed up, and our memory overwritten.
+// longProcessInfo reports whether the library's newest function for listing processes may
+// write larger entries than its caller allocates, as early releases of driver 535 do. That
+// would garble the list and overwrite our memory.
 func (l *Library) longProcessInfo() bool {
 	if !l.can("nvmlSystemGetDriverVersion") {
 		return false
@@ -41,8 +41,8 @@ func (l *Library) longProcessInfo() bool {
 	return ret == nvml.SUCCESS && strings.HasPrefix(v, "535.")
 }
 
-// processesV2 asks by the function before, which go-nvml doesn't offer where there is
-// a newer one.
+// processesV2 lists a GPU's processes with NVML's v2 function, which go-nvml doesn't offer
+// if the library has a newer one.
 func processesV2(uuid string) ([]nvml.ProcessInfo, nvml.Return) {
 	name := C.CString(uuid)
 	defer C.free(unsafe.Pointer(name))

@@ -1,5 +1,5 @@
-// Package agenttest is Nomad's agent as far as a task driver sees it, for tests: it
-// starts the plugin or finds it again, and asks what the agent asks.
+// Package agenttest plays Nomad's agent in tests of a task driver: it starts or reattaches
+// to the plugin, and makes the agent's calls.
 package agenttest
 
 import (
@@ -20,8 +20,8 @@ import (
 	"github.com/joulecloud/joule/driver/nomadplugin/nomadpb"
 )
 
-// Client is an agent's connection to a driver. Its calls are the driver's own
-// methods, and what they return has gone over the wire.
+// Client is an agent's connection to a driver. Its methods mirror the driver's, and call
+// them over gRPC.
 type Client struct {
 	process *goplugin.Client // nil: the driver is in this process
 	base    nomadpb.BasePluginClient
@@ -81,10 +81,10 @@ func dispense(t *testing.T, conn goplugin.ClientProtocol) *Client {
 	return &Client{base: nomadpb.NewBasePluginClient(wire), driver: nomadpb.NewDriverClient(wire)}
 }
 
-// Kill ends the plugin's process as an agent does that ends itself.
+// Kill ends the plugin's process, as an agent does at shutdown.
 func (c *Client) Kill() { c.process.Kill() }
 
-// Pid is the plugin's.
+// Pid returns the plugin's process id.
 func (c *Client) Pid() int { return c.process.ReattachConfig().Pid }
 
 func (c *Client) PluginInfo() (*nomadpb.PluginInfoResponse, error) {
@@ -108,21 +108,21 @@ func (c *Client) Capabilities() (*nomadpb.DriverCapabilities, error) {
 
 func (c *Client) Fingerprint(ctx context.Context) (<-chan *nomadpb.FingerprintResponse, error) {
 	stream, err := c.driver.Fingerprint(ctx, &nomadpb.FingerprintRequest{})
-	return received(ctx, stream, err)
+	return streamToChannel(ctx, stream, err)
 }
 
 func (c *Client) TaskEvents(ctx context.Context) (<-chan *nomadpb.DriverTaskEvent, error) {
 	stream, err := c.driver.TaskEvents(ctx, &nomadpb.TaskEventsRequest{})
-	return received(ctx, stream, err)
+	return streamToChannel(ctx, stream, err)
 }
 
 func (c *Client) TaskStats(ctx context.Context, id string, interval time.Duration) (<-chan *nomadpb.TaskStatsResponse, error) {
 	stream, err := c.driver.TaskStats(ctx, &nomadpb.TaskStatsRequest{TaskId: id, CollectionInterval: durationpb.New(interval)})
-	return received(ctx, stream, err)
+	return streamToChannel(ctx, stream, err)
 }
 
-// received yields what a stream brings until it or ctx ends.
-func received[T any](ctx context.Context, stream grpc.ServerStreamingClient[T], err error) (<-chan *T, error) {
+// streamToChannel forwards a stream's messages to a channel until the stream or ctx ends.
+func streamToChannel[T any](ctx context.Context, stream grpc.ServerStreamingClient[T], err error) (<-chan *T, error) {
 	if err != nil {
 		return nil, err
 	}
@@ -149,8 +149,8 @@ func (c *Client) StartTask(cfg *nomadpb.TaskConfig) (*nomadpb.TaskHandle, error)
 	return r.GetHandle(), err
 }
 
-// MayPass says whether an agent would try a start again that failed so.
-func MayPass(err error) bool {
+// IsRecoverable reports whether an agent would retry a start that failed with err.
+func IsRecoverable(err error) bool {
 	for _, detail := range status.Convert(err).Details() {
 		if r, ok := detail.(*nomadpb.RecoverableError); ok {
 			return r.Recoverable
@@ -164,7 +164,8 @@ func (c *Client) RecoverTask(h *nomadpb.TaskHandle) error {
 	return err
 }
 
-// WaitTask has an error as the result where the call fails, as an agent has it.
+// WaitTask waits for a task's exit. Like the agent, it reports a failed call in the
+// result's Err.
 func (c *Client) WaitTask(ctx context.Context, id string) (<-chan *nomadplugin.ExitResult, error) {
 	ch := make(chan *nomadplugin.ExitResult, 1)
 	go func() {

@@ -31,8 +31,8 @@ func Parse(t *testing.T, schema *nomadpb.Spec, text string, into any) {
 	}
 }
 
-// encode goes by JSON, as jobs do on their way to an agent. That is why a block may
-// stand for a list of maps, and the other way round.
+// encode converts HCL to MessagePack by way of JSON, as happens to a job on its way to an
+// agent. That is why a block and a list of maps are interchangeable.
 func encode(schema *nomadpb.Spec, text string) ([]byte, error) {
 	file, diags := hclsyntax.ParseConfig([]byte(text), "config.hcl", hcl.InitialPos)
 	if diags.HasErrors() {
@@ -85,7 +85,7 @@ func values(body *hclsyntax.Body) (map[string]any, error) {
 	return out, nil
 }
 
-// decoder is a schema for HCL's own decoder.
+// decoder converts a plugin's schema to an hcldec.Spec.
 func decoder(s *nomadpb.Spec) (hcldec.Spec, error) {
 	switch s := s.GetBlock().(type) {
 	case *nomadpb.Spec_Object:

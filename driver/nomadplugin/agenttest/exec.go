@@ -12,8 +12,8 @@ import (
 	"github.com/joulecloud/joule/driver/nomadplugin/nomadpb"
 )
 
-// ExecCase is a shell's command line in a task, and what a person at "nomad alloc
-// exec" sees of it.
+// ExecCase is a shell command to run in a task, and the result that a user of "nomad alloc
+// exec" should see.
 type ExecCase struct {
 	Name, Command  string
 	TTY            bool // of 100 rows and columns
@@ -22,8 +22,8 @@ type ExecCase struct {
 	Stdout, Stderr string // patterns of all that is written there
 }
 
-// eol ends the first lines on a terminal. runc has the command start before it turns the
-// container's terminal's own \r off, so that a quick one's may come twice.
+// eol matches the end of the first lines on a terminal. runc starts the command before it
+// turns off the \r of the container's terminal, so early lines may have two.
 const eol = "\r{1,2}\n"
 
 // ExecCases are what Nomad expects of every driver that can exec.

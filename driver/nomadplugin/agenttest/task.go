@@ -9,7 +9,7 @@ import (
 	"github.com/joulecloud/joule/driver/nomadplugin/nomadpb"
 )
 
-// Task is a task of an allocation of its own, with the driver's config.
+// Task returns a task in a new allocation, with config as its driver configuration.
 func Task(t *testing.T, name string, config any) *nomadpb.TaskConfig {
 	t.Helper()
 	id := make([]byte, 20)

@@ -12,10 +12,10 @@ func (s *Server) Gateways(all ...*joulev1.Gateway) {
 	}
 }
 
-func (s *Server) sendGateways(st *stream, again bool) error {
+func (s *Server) sendGateways(st *stream, resend bool) error {
 	s.mu.Lock()
 	all := s.gateways
-	due := all != nil && (again || !st.told)
+	due := all != nil && (resend || !st.told)
 	st.told = st.told || due
 	s.mu.Unlock()
 	if !due {
