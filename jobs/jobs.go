@@ -1,5 +1,5 @@
-// Package jobs has the job files of the demo inside, so that programs can run them
-// wherever they were installed.
+// Package jobs embeds the demo's job files, so that programs can run them wherever they are
+// installed.
 package jobs
 
 import (

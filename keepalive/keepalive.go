@@ -16,14 +16,15 @@ const (
 	Idle = Limit / 3
 )
 
-// HTTP2 has a transport ping a silent connection, and close it after limit without an answer.
-// HTTP/2 needs this: a request that times out leaves its connection to the next request.
+// HTTP2 returns settings that make a transport ping a silent connection, and close it after
+// limit without an answer. HTTP/2 needs this, since a connection is reused even after a
+// request on it has timed out.
 func HTTP2(limit time.Duration) *http.HTTP2Config {
 	return &http.HTTP2Config{SendPingTimeout: limit / 3, PingTimeout: limit - limit/3}
 }
 
-// Dialer is for protocols without pings. The kernel closes its connections, idle ones too,
-// once the other end has acknowledged nothing for Limit.
+// Dialer returns a dialer for protocols without pings. The kernel closes its connections,
+// idle ones too, once the peer has acknowledged nothing for Limit.
 func Dialer() *net.Dialer {
 	return &net.Dialer{Timeout: 30 * time.Second, Control: limitRetransmits,
 		KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: Idle, Interval: time.Second, Count: int((Limit - Idle) / time.Second)}}

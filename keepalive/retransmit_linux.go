@@ -7,7 +7,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// limitRetransmits covers a connection with unacknowledged data, on which TCP sends no probes.
+// limitRetransmits sets TCP_USER_TIMEOUT, since TCP sends no keepalive probes while data is
+// unacknowledged.
 func limitRetransmits(_, _ string, c syscall.RawConn) error {
 	var setErr error
 	err := c.Control(func(fd uintptr) {

@@ -21,7 +21,7 @@ type attempt struct {
 	logsErr, filesErr error
 }
 
-func (f *follower) begin(ctx context.Context, alloc string) *attempt {
+func (f *follower) startAttempt(ctx context.Context, alloc string) *attempt {
 	a := &attempt{follower: f, alloc: alloc}
 	ctx, a.cancel = context.WithCancel(ctx)
 	a.running, a.taskEnded = context.WithCancel(ctx)
@@ -32,8 +32,9 @@ func (f *follower) begin(ctx context.Context, alloc string) *attempt {
 	return a
 }
 
-// finish waits for the rest of an ended task's output, and returns what didn't arrive. If the
-// task is not known to have ended, its host is gone and finish doesn't wait.
+// finish waits for the rest of an ended task's output and files, and returns an error if
+// any are missing. If the task is not known to have ended, its host is gone and finish
+// doesn't wait.
 func (a *attempt) finish() error {
 	defer a.cancel()
 	if a.running.Err() == nil {

@@ -14,7 +14,7 @@ import (
 	"github.com/joulecloud/joule/driver/dirstream"
 )
 
-// dir is a directory of this machine that the task has too.
+// dir is a local directory that is copied to the task, from it, or both.
 type dir struct {
 	name          string // of its flag, and of the directory in the task's root
 	local         string
@@ -23,7 +23,7 @@ type dir struct {
 
 func (d dir) remote() string { return "/" + d.name }
 
-func (d dir) fault(err error) error {
+func (d dir) wrapError(err error) error {
 	if err == nil {
 		return nil
 	}
@@ -40,8 +40,8 @@ func (s *Spec) dirs() []dir {
 	return slices.DeleteFunc(all, func(d dir) bool { return d.local == "" })
 }
 
-// prepareDirs refuses directories that can't be used before anything is paid for, and then makes
-// those that are to receive files.
+// prepareDirs checks the local directories before anything is paid for, then creates those
+// that will receive files.
 func (s *Spec) prepareDirs() error {
 	for _, d := range s.dirs() {
 		_, err := os.Stat(d.local + "/")
@@ -49,13 +49,13 @@ func (s *Spec) prepareDirs() error {
 			_, err = dirstream.Fingerprint(d.local)
 		}
 		if err != nil && (!d.fetched || !errors.Is(err, fs.ErrNotExist)) {
-			return d.fault(err)
+			return d.wrapError(err)
 		}
 	}
 	for _, d := range s.dirs() {
 		if d.fetched {
 			if err := makeWritable(d.local); err != nil {
-				return d.fault(err)
+				return d.wrapError(err)
 			}
 		}
 	}
@@ -70,8 +70,8 @@ func makeWritable(path string) error {
 	return syscall.Access(path, writeAndSearch)
 }
 
-// isLocal reports whether a transfer failed at this machine's files, where repeating won't help.
-func isLocal(err error) bool {
+// isLocalError reports whether a transfer failed at this machine's files, where repeating won't help.
+func isLocalError(err error) bool {
 	_, path := errors.AsType[*fs.PathError](err)
 	_, rename := errors.AsType[*os.LinkError](err)
 	return path || rename || errors.Is(err, dirstream.ErrTooLarge)
@@ -107,8 +107,8 @@ func (a *attempt) fetch(ctx context.Context, d dir) (refused []string, err error
 	return got.Refused, err
 }
 
-// prune removes what the previous checkpoint had and the current one lacks, so that old ones
-// don't pile up. Files that never came from the task stay.
+// prune removes the files of the previous checkpoint that the current one lacks, so that
+// they don't pile up. Files that never came from the task stay.
 func prune(path string, previous, current []string) error {
 	root, err := os.OpenRoot(path)
 	if err != nil {

@@ -13,7 +13,7 @@ import (
 	"github.com/joulecloud/joule/settlement/refusal"
 )
 
-// The exit codes of a run that didn't end with its command's own.
+// The exit codes of a run that doesn't return its command's exit code.
 const (
 	exitCantBegin  = refusal.ExitInternal
 	exitInvalid    = refusal.ExitInvalid
@@ -48,15 +48,16 @@ func writeError(stream string, err error) error {
 	return failure(exitIncomplete, "stopped: %s: %w", stream, err)
 }
 
-// status is the HTTP status of one of Nomad's errors; 0: it has none.
-func status(err error) int {
+// httpStatus returns the HTTP status of a Nomad error, or 0 if it has none.
+func httpStatus(err error) int {
 	if e, ok := errors.AsType[api.UnexpectedResponseError](err); ok {
 		return e.StatusCode()
 	}
 	return 0
 }
 
-// forbidden reports whether Nomad refuses the token. Its streams say so only in words.
+// forbidden reports whether Nomad refused the token. Streaming calls report that only in
+// the error's text.
 func forbidden(err error) bool {
-	return err != nil && (status(err) == http.StatusForbidden || strings.Contains(err.Error(), api.PermissionDeniedErrorContent))
+	return err != nil && (httpStatus(err) == http.StatusForbidden || strings.Contains(err.Error(), api.PermissionDeniedErrorContent))
 }

@@ -18,7 +18,8 @@ func hasEnded(a *api.AllocationListStub) bool {
 	return taskState(a).State == "dead" || a.ClientStatus == api.AllocClientStatusFailed
 }
 
-// outcome reads a termination. The driver gives it a message where the host stopped the task.
+// outcome converts a termination event to the run's exit code or error. The event has a
+// message if the host stopped the task.
 func outcome(name string, e *api.TaskEvent) (exit int, err error) {
 	switch {
 	case e.Details["oom_killed"] == "true":
@@ -47,7 +48,7 @@ func whyFailed(a *api.AllocationListStub) string {
 // lacksBudget recognizes the ledger's refusal of a job whose budget is too small.
 func lacksBudget(why string) bool { return strings.Contains(why, " left of its budget of ") }
 
-// lacksFunds recognizes the ledger's refusals that a deposit ends.
+// lacksFunds recognizes the ledger's refusals that a deposit would resolve.
 func lacksFunds(why string) bool {
 	return !lacksBudget(why) && (strings.Contains(why, "slice of this task needs") || strings.Contains(why, `" owes `))
 }

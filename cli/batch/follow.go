@@ -16,13 +16,13 @@ import (
 )
 
 const (
-	// A command that lacks funds is tried again after a time between these.
-	againMin, againMax = 5 * time.Second, time.Minute
-	// awayMax is how long Nomad may fail to answer before the run gives up.
-	awayMax = 10 * time.Minute
+	// The bounds of the backoff for a command that lacks funds.
+	fundsBackoffMin, fundsBackoffMax = 5 * time.Second, time.Minute
+	// outageMax is how long Nomad may fail to answer before the run gives up.
+	outageMax = 10 * time.Minute
 )
 
-// follower watches a job until its command has ended, and decides what the run came to.
+// follower watches a job until its command has ended, and determines the run's result.
 type follower struct {
 	*submission
 	abort          context.CancelCauseFunc // stops the job and fails the run
@@ -35,24 +35,25 @@ type follower struct {
 	checkpoint   []string // the names in the last checkpoint that was fetched
 	waitingSince time.Time
 	withdrawnAt  time.Time
-	again        time.Duration
-	againAt      time.Time
+	backoff      time.Duration
+	retryAt      time.Time
 
-	mu   sync.Mutex
-	said string // last
+	mu         sync.Mutex
+	lastStatus string
 }
 
-// say tells the user something, unless it was the last thing said.
-func (f *follower) say(format string, args ...any) {
+// printStatus writes a line to stderr, unless it repeats the previous status.
+func (f *follower) printStatus(format string, args ...any) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if text := fmt.Sprintf(format, args...); text != f.said {
-		f.said = text
+	if text := fmt.Sprintf(format, args...); text != f.lastStatus {
+		f.lastStatus = text
 		f.stderr.add([]byte(output.Clean(text) + "\n"))
 	}
 }
 
-func (f *follower) toEnd(ctx context.Context) (exit int, err error) {
+// run follows the job to its end, waits for its output and files, and returns the result.
+func (f *follower) run(ctx context.Context) (exit int, err error) {
 	end, err := f.watch(ctx)
 	if err == nil {
 		exit, err = outcome(f.name, end)
@@ -69,26 +70,27 @@ func (f *follower) toEnd(ctx context.Context) (exit int, err error) {
 // watch returns the event of the command's end, or why there will be none.
 func (f *follower) watch(ctx context.Context) (*api.TaskEvent, error) {
 	f.waitingSince = time.Now()
-	for answered := time.Now(); pause(ctx, lookEvery); {
-		end, err := f.look(ctx)
+	for answered := time.Now(); pause(ctx, pollEvery); {
+		end, err := f.poll(ctx)
 		_, final := errors.AsType[*Error](err)
 		switch {
 		case end != nil || final || ctx.Err() != nil:
 			return end, cmp.Or(err, ctx.Err())
 		case err == nil:
 			answered = time.Now()
-		case forbidden(err) || time.Since(answered) > awayMax:
+		case forbidden(err) || time.Since(answered) > outageMax:
 			return nil, failure(exitStopped, "%s can't be followed any more: %w", f.name, err)
 		default:
-			f.say("Nomad doesn't answer, the job goes on: %v", err)
+			f.printStatus("Nomad doesn't answer, the job goes on: %v", err)
 			pause(ctx, time.Second)
 		}
 	}
 	return nil, ctx.Err()
 }
 
-// look asks Nomad once. An *Error ends the run; any other error is a call that failed.
-func (f *follower) look(run context.Context) (*api.TaskEvent, error) {
+// poll checks the job once, and returns the termination event if the command has ended. An
+// *Error ends the run; any other error is a failed call to Nomad.
+func (f *follower) poll(run context.Context) (*api.TaskEvent, error) {
 	ctx, cancel := context.WithTimeout(run, callTimeout)
 	defer cancel()
 	last, err := f.latestAllocation(ctx)
@@ -106,7 +108,7 @@ func (f *follower) look(run context.Context) (*api.TaskEvent, error) {
 	if end := nomad.Termination(state); end != nil {
 		if !wanted { // Nomad may have placed a replacement, which has nothing left to do
 			if err := f.stop(ctx); err != nil {
-				f.say("%s: %v", f.name, err)
+				f.printStatus("%s: %v", f.name, err)
 			}
 		}
 		return end, nil
@@ -129,21 +131,21 @@ func (f *follower) look(run context.Context) (*api.TaskEvent, error) {
 	case wanted && began:
 		return nil, failure(exitStopped, "%s was stopped: %s", f.name, whyFailed(last))
 	case wanted:
-		err = f.refused(ctx, job, whyFailed(last))
+		err = f.handleStartFailure(ctx, job, whyFailed(last))
 	case began && f.spec.Stdin:
-		return nil, f.inputSpent()
+		return nil, f.stdinConsumedError()
 	case *job.Status == "dead":
-		err = f.abandoned(ctx, last)
+		err = f.failDeadJob(ctx, last)
 	default:
-		err = f.sayMissing(ctx)
+		err = f.printPlacementFailure(ctx)
 	}
 	return nil, cmp.Or(err, f.checkWait(false))
 }
 
-// latestAllocation returns this run's newest allocation, or an empty one if there is none. It
-// tells the attempt when that one's task has ended or is lost.
+// latestAllocation returns this run's newest allocation, or an empty one if there is none.
+// It also notifies the current attempt if its task has ended or is lost.
 func (f *follower) latestAllocation(ctx context.Context) (*api.AllocationListStub, error) {
-	allocs, _, err := f.nomad.Jobs().Allocations(f.name, true, f.query(ctx))
+	allocs, _, err := f.nomad.Jobs().Allocations(f.name, true, f.queryOptions(ctx))
 	last := &api.AllocationListStub{CreateIndex: f.index}
 	lastBegun := last
 	for _, a := range allocs {
@@ -167,8 +169,8 @@ func (f *follower) latestAllocation(ctx context.Context) (*api.AllocationListStu
 	if err != nil || last.ID == "" || last.ID == f.verified {
 		return last, err
 	}
-	// Another run may have taken the job's name, and this allocation may be that one's.
-	full, _, err := f.nomad.Allocations().Info(last.ID, f.query(ctx))
+	// The allocation may belong to another run that has taken the job's name.
+	full, _, err := f.nomad.Allocations().Info(last.ID, f.queryOptions(ctx))
 	if err != nil || full.Job == nil || full.Job.Meta[runMeta] != f.runID {
 		return &api.AllocationListStub{}, err
 	}
@@ -176,32 +178,33 @@ func (f *follower) latestAllocation(ctx context.Context) (*api.AllocationListStu
 	return last, nil
 }
 
-// attach makes an allocation that has begun the run's attempt.
+// attach starts an attempt for an allocation whose task has begun, in place of the previous
+// attempt.
 func (f *follower) attach(ctx context.Context, a *api.AllocationListStub) error {
 	restarted := taskState(a).Restarts > 0
 	switch old := f.attempt; {
 	case restarted && f.spec.transfers():
 		return failure(exitStopped, "%s was stopped: somebody restarted its task in Nomad", f.name)
 	case old == nil:
-		f.say("%s: runs on %s", f.name, a.NodeName)
+		f.printStatus("%s: runs on %s", f.name, a.NodeName)
 	case old.alloc == a.ID:
 		f.repeated = f.repeated || restarted
 		return nil
 	case f.spec.Stdin:
-		return f.inputSpent()
+		return f.stdinConsumedError()
 	default:
 		_ = old.finish() // the new attempt replaces whatever the old one failed to deliver
 		f.repeated = f.repeated || old.wroteStdout
-		f.say("%s: its host was lost or drained, it begins anew on %s", f.name, a.NodeName)
+		f.printStatus("%s: its host was lost or drained, it begins anew on %s", f.name, a.NodeName)
 	}
-	f.attempt, f.withdrawnAt = f.begin(ctx, a.ID), time.Time{}
+	f.attempt, f.withdrawnAt = f.startAttempt(ctx, a.ID), time.Time{}
 	if hasEnded(a) {
 		f.attempt.taskEnded()
 	}
 	return nil
 }
 
-func (f *follower) inputSpent() error {
+func (f *follower) stdinConsumedError() error {
 	return failure(exitStopped, "%s was stopped: its host was lost or drained, and standard input can't be read twice", f.name)
 }
 
@@ -212,48 +215,48 @@ func (f *follower) checkWait(began bool) error {
 	return nil
 }
 
-// abandoned fails a run whose job Nomad takes to be over. It lists the allocations again, since
-// a short one may have come and gone between the last list and the job's status.
-func (f *follower) abandoned(ctx context.Context, last *api.AllocationListStub) error {
+// failDeadJob fails a run whose job Nomad reports as dead. It lists the allocations again
+// first, since a short one may have come and gone after the last list.
+func (f *follower) failDeadJob(ctx context.Context, last *api.AllocationListStub) error {
 	if now, err := f.latestAllocation(ctx); err != nil || now.ID != last.ID {
 		return err
 	}
 	return failure(exitStopped, "%s was stopped, and Nomad doesn't start it again: %s", f.name, cmp.Or(last.DesiredDescription, "it has no allocation"))
 }
 
-// sayMissing says why Nomad finds no host.
-func (f *follower) sayMissing(ctx context.Context) error {
-	evals, _, err := f.nomad.Jobs().Evaluations(f.name, f.query(ctx))
+// printPlacementFailure prints why Nomad finds no host.
+func (f *follower) printPlacementFailure(ctx context.Context) error {
+	evals, _, err := f.nomad.Jobs().Evaluations(f.name, f.queryOptions(ctx))
 	for _, e := range evals {
 		if why := nomad.Missing(e.FailedTGAllocs); why != "" && e.ModifyIndex >= f.index {
-			f.say("%s waits for a host: %s", f.name, why)
+			f.printStatus("%s waits for a host: %s", f.name, why)
 			break
 		}
 	}
 	return err
 }
 
-// refused handles a command that didn't begin. Where a deposit would help, it has Nomad try
-// again from time to time.
-func (f *follower) refused(ctx context.Context, job *api.Job, why string) error {
+// handleStartFailure fails the run of a command that didn't begin. If a deposit would help,
+// it resubmits the job with backoff instead.
+func (f *follower) handleStartFailure(ctx context.Context, job *api.Job, why string) error {
 	switch {
 	case lacksBudget(why):
 		return failure(exitBudget, "%s can't begin: --budget is too small: %s", f.name, why)
 	case !lacksFunds(why):
 		return failure(exitCantBegin, "%s can't begin: %s", f.name, why)
 	}
-	f.say("%s waits: %s", f.name, why)
-	if f.againAt.IsZero() {
-		f.again = min(max(2*f.again, againMin), againMax)
-		f.againAt = time.Now().Add(f.again)
+	f.printStatus("%s waits: %s", f.name, why)
+	if f.retryAt.IsZero() {
+		f.backoff = min(max(2*f.backoff, fundsBackoffMin), fundsBackoffMax)
+		f.retryAt = time.Now().Add(f.backoff)
 	}
-	if time.Now().Before(f.againAt) {
+	if time.Now().Before(f.retryAt) {
 		return nil
 	}
-	f.againAt = time.Time{}
+	f.retryAt = time.Time{}
 	// Nomad ignores a forced reschedule where a job allows no attempts, but it places a new version.
 	job.Meta[retryMeta] = fmt.Sprint(*job.Version + 1)
-	resp, _, err := f.nomad.Jobs().EnforceRegister(job, *job.JobModifyIndex, f.write(ctx))
+	resp, _, err := f.nomad.Jobs().EnforceRegister(job, *job.JobModifyIndex, f.writeOptions(ctx))
 	if err == nil {
 		f.index = resp.JobModifyIndex
 	}

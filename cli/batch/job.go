@@ -17,20 +17,20 @@ import (
 	"github.com/joulecloud/joule/settlement/nomad"
 )
 
-// Spec is what is to run.
+// Spec describes a command to run.
 type Spec struct {
 	Image     string
 	Command   []string // empty: the image's
-	Name      string   // of the job; "": made up
+	Name      string   // of the job; "": generated
 	Namespace string
 	Env       map[string]string
 
 	CPU, MemoryMiB int
 	GPUs           int
 	GPUModel       string            // a regular expression; "": any
-	MaxPrice       map[string]string // USD per hour, by what the price is of
+	MaxPrice       map[string]string // USD per hour, by dimension
 	Budget         string            // USD; "": none
-	Cheapest       []string          // hosts, those that ask the least first
+	Cheapest       []string          // host names, cheapest first
 
 	Label               string // bills it with the other runs that have this label
 	Network             string // "none", "bridge" or "host"; "": what the host gives
@@ -49,8 +49,8 @@ func (s *Spec) transfers() bool { return s.Stdin || s.In != "" || s.fetches() }
 
 const (
 	taskName = "main"
-	// preferred is how many hosts are named to Nomad as cheaper than the others.
-	preferred = 100
+	// preferredHostsMax is how many of the cheapest hosts get an affinity.
+	preferredHostsMax = 100
 	// runMeta is the key of the job's metadata that tells runs of one name apart. Without it Nomad
 	// would take a repeated command for the job that it has completed already.
 	runMeta = "joule_run"
@@ -60,8 +60,8 @@ const (
 	killTimeout = 30 * time.Second
 )
 
-// job makes Nomad's job of it. It waits in Nomad's own queue until a host has room for it and
-// asks no more than it may cost.
+// job builds the Nomad job. The job waits in Nomad's queue until a host within MaxPrice has
+// room.
 func (s *Spec) job() *api.Job {
 	id := strings.ToLower(rand.Text()[:8])
 	name := cmp.Or(s.Name, "run-"+id)
@@ -121,7 +121,7 @@ func (s *Spec) job() *api.Job {
 		task.Config["budget"] = s.Budget
 	}
 	// The first half is preferred twice as much.
-	cheap := s.Cheapest[:min(len(s.Cheapest), preferred)]
+	cheap := s.Cheapest[:min(len(s.Cheapest), preferredHostsMax)]
 	for i, hosts := range [][]string{cheap[:(len(cheap)+1)/2], cheap[(len(cheap)+1)/2:]} {
 		if len(hosts) > 0 {
 			j.AddAffinity(api.NewAffinity("${attr.driver.joule.host}", "set_contains_any", strings.Join(hosts, ","), int8(100/(i+1))))

@@ -26,8 +26,8 @@ const (
 	// logsSettle is how long after a task's end its files count as whole. Nomad flushes them
 	// every 100 ms.
 	logsSettle = 500 * time.Millisecond
-	// logsAwayMax is how long an ended task's files may stay out of reach.
-	logsAwayMax = time.Minute
+	// logsOutageMax is how long an ended task's files may stay out of reach.
+	logsOutageMax = time.Minute
 )
 
 // logCursor is how far one stream has been read.
@@ -54,12 +54,12 @@ func (a *attempt) copyLogs(ctx context.Context) error {
 			active = time.Now()
 			continue
 		case !ended:
-			pause(a.running, lookEvery)
+			pause(a.running, pollEvery)
 			active = time.Now()
 			continue
 		case err == nil && quiet >= logsSettle:
 			return errors.Join(out.gap, errs.gap)
-		case err != nil && (quiet > logsAwayMax || quiet > 4*logsSettle && status(err) == http.StatusNotFound):
+		case err != nil && (quiet > logsOutageMax || quiet > 4*logsSettle && httpStatus(err) == http.StatusNotFound):
 			return fmt.Errorf("output may be missing: the host no longer hands it over: %w", err)
 		}
 		pause(ctx, logsSettle/2)
@@ -67,7 +67,7 @@ func (a *attempt) copyLogs(ctx context.Context) error {
 	return errors.New("output may be missing: the task's end wasn't seen")
 }
 
-// copyChunks takes each cursor one step on, and reports whether any moved.
+// copyChunks copies at most one chunk for each cursor, and reports whether it copied any.
 func (a *attempt) copyChunks(ctx context.Context, cursors ...*logCursor) (moved bool, err error) {
 	files, err := a.list(ctx, logDir)
 	if err != nil {
@@ -123,7 +123,7 @@ func (c *logCursor) seek(files []api.AllocFileInfo) (size int64, err error) {
 func (a *attempt) list(ctx context.Context, dir string) (files []api.AllocFileInfo, err error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	q := a.query(ctx)
+	q := a.queryOptions(ctx)
 	q.Params = map[string]string{"path": dir}
 	_, err = a.nomad.Raw().Query("/v1/client/fs/ls/"+a.alloc, &files, q)
 	return files, err
@@ -134,7 +134,7 @@ func (a *attempt) list(ctx context.Context, dir string) (files []api.AllocFileIn
 func (a *attempt) readAt(ctx context.Context, path string, offset, size int64) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, max(callTimeout, chunkTimeout*time.Duration(size)/chunkBytes))
 	defer cancel()
-	q := a.query(ctx)
+	q := a.queryOptions(ctx)
 	q.Params = map[string]string{"path": path, "offset": fmt.Sprint(offset), "limit": fmt.Sprint(size)}
 	body, err := a.nomad.Raw().Response("/v1/client/fs/readat/"+a.alloc, q)
 	if err != nil {

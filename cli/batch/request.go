@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	// stallMax is how long a request may move no byte. It is less than the init's patience.
+	// stallMax is how long a request may move no byte. It is less than the init's idle timeout.
 	stallMax = time.Minute
 	// retries is how often a failed request is repeated, after pauses that double: 25 s in all.
 	retries = 7
@@ -25,19 +25,19 @@ const (
 func (a *attempt) request(ctx context.Context, in io.Reader, out io.Writer, verb string, args ...string) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	if verb != batchinit.Stdin { // which may rest for any time
+	if verb != batchinit.Stdin { // standard input may be idle for any time
 		dog := watchdog{time.AfterFunc(stallMax, func() { cancel(fmt.Errorf("nothing moved for %v", stallMax)) })}
 		defer dog.Stop()
 		in, out = io.TeeReader(in, dog), io.MultiWriter(out, dog)
 	}
 	done := make(chan error, 1)
 	go func() { // Exec ignores ctx while it connects
-		var said shortText
+		var stderr shortText
 		// Without a node's id, Exec goes through NOMAD_ADDR and doesn't dial the host.
 		exit, err := a.nomad.Allocations().Exec(ctx, &api.Allocation{ID: a.alloc}, taskName, false,
-			append([]string{batchinit.Program, batchinit.Flag, verb}, args...), in, out, &said, nil, a.query(ctx))
+			append([]string{batchinit.Program, batchinit.Flag, verb}, args...), in, out, &stderr, nil, a.queryOptions(ctx))
 		if err == nil && exit != 0 {
-			err = fmt.Errorf("on the host: %s", cmp.Or(said.String(), fmt.Sprint("exit code ", exit)))
+			err = fmt.Errorf("on the host: %s", cmp.Or(stderr.String(), fmt.Sprint("exit code ", exit)))
 		}
 		done <- err
 	}()
@@ -49,32 +49,32 @@ func (a *attempt) request(ctx context.Context, in io.Reader, out io.Writer, verb
 	}
 }
 
-// ask makes a request without input, and returns its answer.
-func (a *attempt) ask(ctx context.Context, verb string, args ...string) (string, error) {
+// requestText makes a request without input, and returns its answer.
+func (a *attempt) requestText(ctx context.Context, verb string, args ...string) (string, error) {
 	var answer shortText
 	err := a.request(ctx, strings.NewReader(""), &answer, verb, args...)
 	return answer.String(), err
 }
 
-// tell makes a request without input or answer, and repeats it if it fails.
-func (a *attempt) tell(ctx context.Context, verb string) error {
+// sendControl makes a request without input or answer, and repeats it if it fails.
+func (a *attempt) sendControl(ctx context.Context, verb string) error {
 	return retry(ctx, func() error {
-		_, err := a.ask(ctx, verb)
+		_, err := a.requestText(ctx, verb)
 		return err
 	})
 }
 
-// retry repeats do while it fails for a reason that may pass.
+// retry repeats do with backoff while its error may be transient.
 func retry(ctx context.Context, do func() error) error {
 	for n := 0; ; n++ {
 		err := do()
-		if err == nil || forbidden(err) || isLocal(err) || n == retries || !pause(ctx, lookEvery<<n) {
+		if err == nil || forbidden(err) || isLocalError(err) || n == retries || !pause(ctx, pollEvery<<n) {
 			return err
 		}
 	}
 }
 
-// watchdog puts its timer back whenever bytes pass.
+// watchdog resets its timer at each write.
 type watchdog struct{ *time.Timer }
 
 func (w watchdog) Write(p []byte) (int, error) {
@@ -82,7 +82,8 @@ func (w watchdog) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// shortText keeps the beginning of what a host says. Exec may still write to it after returning.
+// shortText keeps the first KiB written to it. It locks, since Exec may still write after
+// returning.
 type shortText struct {
 	mu   sync.Mutex
 	text []byte

@@ -13,21 +13,21 @@ import (
 )
 
 const (
-	lookEvery   = 200 * time.Millisecond
+	pollEvery   = 200 * time.Millisecond
 	callTimeout = 30 * time.Second
 	// stopWait is how long a stopped task may take to end and hand over its last output.
 	stopWait = killTimeout + 5*time.Second
 )
 
-// Runner runs jobs at a Nomad.
+// Runner runs jobs on a Nomad cluster.
 type Runner struct {
 	nomad     *api.Client
 	namespace string // of jobs without one
 	in        io.Reader
-	out, err  io.Writer // what the command writes; news of the job goes to err as well
+	out, err  io.Writer // the command's output; status lines go to err as well
 }
 
-// New returns a runner for the Nomad that the environment names, as it does for nomad itself.
+// New returns a runner that finds Nomad by the same environment variables as the nomad CLI.
 func New(in io.Reader, out, err io.Writer) (*Runner, error) {
 	cfg := api.DefaultConfig()
 	client, cerr := api.NewClient(cfg)
@@ -49,7 +49,7 @@ type submission struct {
 	index uint64 // Nomad's, at the registration: this run's allocations come after it
 }
 
-// Submit has Nomad run it, and returns the job's name.
+// Submit registers the job without waiting for it, and returns its name.
 func (r *Runner) Submit(ctx context.Context, s *Spec) (name string, err error) {
 	sub, err := r.submit(ctx, s)
 	if err != nil {
@@ -64,9 +64,9 @@ func (r *Runner) submit(ctx context.Context, s *Spec) (*submission, error) {
 	sub := &submission{nomad: r.nomad, spec: s, name: *j.ID, runID: j.Meta[runMeta]}
 	asking, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	old, _, err := r.nomad.Jobs().Info(sub.name, sub.query(asking))
+	old, _, err := r.nomad.Jobs().Info(sub.name, sub.queryOptions(asking))
 	// With the index, Nomad refuses the second of two runs that take one name at once.
-	opts := &api.RegisterOptions{EnforceIndex: err == nil || status(err) == http.StatusNotFound}
+	opts := &api.RegisterOptions{EnforceIndex: err == nil || httpStatus(err) == http.StatusNotFound}
 	switch {
 	case ctx.Err() != nil:
 		return nil, context.Cause(ctx)
@@ -78,7 +78,7 @@ func (r *Runner) submit(ctx context.Context, s *Spec) (*submission, error) {
 	// Ctrl-C doesn't cancel this call: Nomad might register a job that nobody stops.
 	registering, cancel := context.WithTimeout(context.WithoutCancel(ctx), callTimeout)
 	defer cancel()
-	resp, _, err := r.nomad.Jobs().RegisterOpts(j, opts, sub.write(registering))
+	resp, _, err := r.nomad.Jobs().RegisterOpts(j, opts, sub.writeOptions(registering))
 	if err != nil {
 		return nil, fmt.Errorf("submit the job to Nomad: %w", err)
 	}
@@ -86,8 +86,9 @@ func (r *Runner) submit(ctx context.Context, s *Spec) (*submission, error) {
 	return sub, nil
 }
 
-// Run runs it to its end, and returns the command's exit code if the command ended by itself and
-// everything arrived. Otherwise Run stops the job and returns an error: ctx's cause, if ctx ended.
+// Run submits the job and follows it to its end. It returns the command's exit code if the
+// command ended by itself and everything arrived. Otherwise it stops the job and returns an
+// error: ctx's cause, if ctx ended.
 func (r *Runner) Run(ctx context.Context, s *Spec) (exit int, err error) {
 	if err := s.prepareDirs(); err != nil {
 		return 0, &Error{exitInvalid, err}
@@ -107,7 +108,7 @@ func (r *Runner) Run(ctx context.Context, s *Spec) (exit int, err error) {
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
-		exit, err = f.toEnd(following)
+		exit, err = f.run(following)
 	}()
 	var stopErr error
 	select {
@@ -129,14 +130,14 @@ func (r *Runner) Run(ctx context.Context, s *Spec) (exit int, err error) {
 	return exit, errors.Join(cmp.Or(context.Cause(ctx), err), stopErr)
 }
 
-// stop stops the job, unless that is done or its name is another run's by now.
+// stop stops the job, unless it is stopped already or another run has taken its name.
 func (s *submission) stop(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	for {
 		_, withdrawn, err := s.current(ctx)
 		if err == nil && withdrawn == "" {
-			_, _, err = s.nomad.Jobs().Deregister(s.name, false, s.write(ctx))
+			_, _, err = s.nomad.Jobs().Deregister(s.name, false, s.writeOptions(ctx))
 		}
 		if err == nil {
 			return nil
@@ -147,11 +148,11 @@ func (s *submission) stop(ctx context.Context) error {
 	}
 }
 
-// current returns the job as Nomad has it, or says how somebody withdrew it.
+// current fetches the job. If it was removed, replaced or stopped, withdrawn says which.
 func (s *submission) current(ctx context.Context) (j *api.Job, withdrawn string, err error) {
-	j, _, err = s.nomad.Jobs().Info(s.name, s.query(ctx))
+	j, _, err = s.nomad.Jobs().Info(s.name, s.queryOptions(ctx))
 	switch {
-	case status(err) == http.StatusNotFound:
+	case httpStatus(err) == http.StatusNotFound:
 		return nil, "its job was removed from Nomad", nil
 	case err != nil:
 		return nil, "", err
@@ -163,11 +164,11 @@ func (s *submission) current(ctx context.Context) (j *api.Job, withdrawn string,
 	return j, "", nil
 }
 
-func (s *submission) query(ctx context.Context) *api.QueryOptions {
+func (s *submission) queryOptions(ctx context.Context) *api.QueryOptions {
 	return (&api.QueryOptions{Namespace: s.spec.Namespace}).WithContext(ctx)
 }
 
-func (s *submission) write(ctx context.Context) *api.WriteOptions {
+func (s *submission) writeOptions(ctx context.Context) *api.WriteOptions {
 	return (&api.WriteOptions{Namespace: s.spec.Namespace}).WithContext(ctx)
 }
 

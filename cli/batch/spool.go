@@ -51,7 +51,7 @@ func (s *spool) add(data []byte) {
 			c = chunk{file: f}
 		}
 		for c.file == nil && len(s.chunks) >= spoolInMemory && s.ctx.Err() == nil {
-			pause(s.ctx, lookEvery)
+			pause(s.ctx, pollEvery)
 		}
 	}
 	select {

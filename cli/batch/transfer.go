@@ -14,7 +14,8 @@ import (
 	"github.com/joulecloud/joule/driver/batchinit"
 )
 
-// stdinGrace is how long the news of a command's end may take after that has broken its input's connection.
+// stdinGrace is how long a run waits for the report of the command's end after the
+// connection for standard input breaks, since that end may be the cause.
 const stdinGrace = 10 * time.Second
 
 // transfer sends the files, starts the command, feeds it, and fetches its results. ctx ends with the task.
@@ -29,7 +30,7 @@ func (a *attempt) transfer(ctx context.Context) error {
 	command, commandEnded := context.WithCancel(ctx)
 	defer commandEnded()
 	if a.spec.Stdin {
-		go a.feed(command)
+		go a.copyStdin(command)
 	}
 	if !a.spec.fetches() {
 		<-ctx.Done()
@@ -40,10 +41,10 @@ func (a *attempt) transfer(ctx context.Context) error {
 	var errs []error
 	for _, d := range a.spec.dirs() {
 		if d.fetched {
-			errs = append(errs, d.fault(a.fetchResults(ctx, d)))
+			errs = append(errs, d.wrapError(a.fetchResults(ctx, d)))
 		}
 	}
-	_ = a.tell(ctx, batchinit.Release) // the task may end before it answers, and ends by itself otherwise
+	_ = a.sendControl(ctx, batchinit.Release) // the task may end before it answers, and ends by itself otherwise
 	return errors.Join(errs...)
 }
 
@@ -51,11 +52,11 @@ func (a *attempt) start(ctx context.Context) error {
 	for _, d := range a.spec.dirs() {
 		if d.sent {
 			if err := retry(ctx, func() error { return a.send(ctx, d) }); err != nil {
-				return d.fault(err)
+				return d.wrapError(err)
 			}
 		}
 	}
-	if err := a.tell(ctx, batchinit.Start); err != nil {
+	if err := a.sendControl(ctx, batchinit.Start); err != nil {
 		return fmt.Errorf("start the command through Nomad's exec: %w", err)
 	}
 	return nil
@@ -68,13 +69,13 @@ func (a *attempt) abortIfRunning(ctx context.Context, err error) {
 	}
 }
 
-// feed passes standard input on. The command sees its end only if all of it arrived.
-func (a *attempt) feed(ctx context.Context) {
+// copyStdin copies standard input to the command, which sees EOF only if all of it arrived.
+func (a *attempt) copyStdin(ctx context.Context) {
 	r, w := io.Pipe()
 	defer func() { _ = r.Close() }()
 	go func() {
 		zipped, _ := gzip.NewWriterLevel(w, gzip.BestSpeed) // fails only for an unknown level
-		_, err := io.Copy(flushing{zipped}, a.stdin)
+		_, err := io.Copy(flushingWriter{zipped}, a.stdin)
 		if err == nil {
 			err = zipped.Close()
 		}
@@ -86,10 +87,11 @@ func (a *attempt) feed(ctx context.Context) {
 	}
 }
 
-// flushing sends each write at once, since whoever writes may be waiting for the answer.
-type flushing struct{ to *gzip.Writer }
+// flushingWriter flushes each write, since the sender may be waiting for the command's
+// answer.
+type flushingWriter struct{ to *gzip.Writer }
 
-func (f flushing) Write(p []byte) (int, error) {
+func (f flushingWriter) Write(p []byte) (int, error) {
 	n, err := f.to.Write(p)
 	return n, errors.Join(err, f.to.Flush())
 }
@@ -97,7 +99,7 @@ func (f flushing) Write(p []byte) (int, error) {
 // awaitCommand returns when the command has ended, and saves its checkpoints until then.
 func (a *attempt) awaitCommand(ctx context.Context) {
 	var saved string // fingerprint
-	for last := time.Now(); pause(ctx, lookEvery); {
+	for last := time.Now(); pause(ctx, pollEvery); {
 		files, _ := a.list(ctx, taskName+"/local") // the follower notices a host that is gone
 		if slices.ContainsFunc(files, func(f api.AllocFileInfo) bool { return f.Name == batchinit.EndedFile }) {
 			return
@@ -109,10 +111,11 @@ func (a *attempt) awaitCommand(ctx context.Context) {
 	}
 }
 
-// saveCheckpoint fetches the checkpoint if it has changed, and returns the fingerprint of the one that is here.
+// saveCheckpoint fetches the checkpoint if it has changed, and returns the fingerprint of
+// the last one fetched.
 func (a *attempt) saveCheckpoint(ctx context.Context, saved string) string {
 	d := a.spec.checkpointDir()
-	now, err := a.ask(ctx, batchinit.Fingerprint, d.remote())
+	now, err := a.requestText(ctx, batchinit.Fingerprint, d.remote())
 	if err == nil && now != saved {
 		_, err = a.fetch(ctx, d)
 	}
@@ -120,7 +123,7 @@ func (a *attempt) saveCheckpoint(ctx context.Context, saved string) string {
 		return now
 	}
 	if ctx.Err() == nil {
-		a.say("%s: no new checkpoint was saved: %v", a.name, err)
+		a.printStatus("%s: no new checkpoint was saved: %v", a.name, err)
 	}
 	return saved
 }

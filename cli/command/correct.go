@@ -107,7 +107,7 @@ func correctDeposit(in *invocation) error {
 		return err
 	}
 	c := resp.GetCorrection()
-	return in.done(c, 0, "correction %d of entry %d: %s%s", c.GetId(), c.GetEntry(), movedWords(c), debtWords(in.arg(0), resp.GetDebtNusd()))
+	return in.done(c, 0, "correction %d of entry %d: %s%s", c.GetId(), c.GetEntry(), movedWords(c), debtSuffix(in.arg(0), resp.GetDebtNusd()))
 }
 
 // movedWords say what a correction moved.

@@ -113,7 +113,7 @@ func deposit(in *invocation) error {
 		return err
 	}
 	return in.done(resp, currency, "deposited %s for %s: balance %s%s",
-		amount(currency, n), in.arg(0), amount(currency, resp.GetBalance()), debtWords(in.arg(0), resp.GetDebtNusd()))
+		amount(currency, n), in.arg(0), amount(currency, resp.GetBalance()), debtSuffix(in.arg(0), resp.GetDebtNusd()))
 }
 
 func accountTable(accounts []*joulev1.Account, prefix string) *output.Table {

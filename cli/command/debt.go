@@ -48,11 +48,12 @@ func writeOffDebt(in *invocation) (err error) {
 	if err != nil {
 		return err
 	}
-	return in.done(resp, 0, "wrote off %s of %s's debt%s", amount(usd, resp.GetWrittenOffNusd()), in.arg(0), debtWords(in.arg(0), resp.GetDebtNusd()))
+	return in.done(resp, 0, "wrote off %s of %s's debt%s", amount(usd, resp.GetWrittenOffNusd()), in.arg(0), debtSuffix(in.arg(0), resp.GetDebtNusd()))
 }
 
-// debtWords ends a sentence with what a customer owes, if anything.
-func debtWords(customer string, nusd int64) string {
+// debtSuffix returns a clause about a customer's debt to append to a message, or "" if
+// there is no debt.
+func debtSuffix(customer string, nusd int64) string {
 	if nusd == 0 {
 		return ""
 	}

@@ -6,7 +6,7 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// periodHelp explains --from and --to, or another time.
+// periodHelp explains the formats of --from, --to and other time flags.
 const periodHelp = "A time is a day (2026-11-30), a month (2026-11) or a moment (2026-11-30 12:00, or RFC 3339 with a zone); " +
 	"days and months are whole, and UTC's unless a zone is given. "
 
@@ -32,8 +32,9 @@ func (in *invocation) period() (from, to int64, err error) {
 	return from, to, nil
 }
 
-// spans are the forms of a time, with how long each lasts: a moment does not.
-var spans = []struct {
+// timeLayouts are the accepted time formats. end returns the end of the day or month, and
+// is nil for an instant.
+var timeLayouts = []struct {
 	layout string
 	end    func(time.Time) time.Time
 }{
@@ -46,14 +47,14 @@ var spans = []struct {
 	{"2006-01-02 15:04", nil},
 }
 
-// timeFlag reads a day, a month or a moment as Unix milliseconds: when it begins
-// and when it has ended, both 0 where it isn't set.
+// timeFlag parses a day, a month or an instant, and returns its start and end in Unix
+// milliseconds. Both are 0 if the flag isn't set.
 func (in *invocation) timeFlag(flag string) (begin, end int64, err error) {
 	if !in.c.IsSet(flag) {
 		return 0, 0, nil
 	}
 	text := in.c.String(flag)
-	for _, s := range spans {
+	for _, s := range timeLayouts {
 		t, err := time.Parse(s.layout, text)
 		if err != nil || t.UnixMilli() <= 0 {
 			continue

@@ -37,8 +37,8 @@ func (b *builder) pool() *cli.Command {
 		}))
 }
 
-// poolArg splits JOB.GROUP. Names with dots of their own are told apart by the pools that
-// there are.
+// poolArg splits JOB.GROUP by matching it against the existing pools, since names may
+// contain dots.
 func (in *invocation) poolArg() (job, group string, err error) {
 	arg := in.arg(0)
 	resp, err := call(in, Client.ListPools, &joulev1.ListPoolsRequest{Customer: in.c.String("customer")})
@@ -128,13 +128,14 @@ func moveTable(moves []*joulev1.SlotMove) *output.Table {
 		if m.GetFromLease() != 0 {
 			from = leaseName(m.GetFromLease())
 		}
-		t.Row(moment(m.GetActivatedUs()/1000), fmt.Sprint(m.GetSlot()), from, leaseName(m.GetToLease()), m.GetWhy(), m.GetFault(), took(m))
+		t.Row(moment(m.GetActivatedUs()/1000), fmt.Sprint(m.GetSlot()), from, leaseName(m.GetToLease()), m.GetWhy(), m.GetFault(), moveDuration(m))
 	}
 	return t
 }
 
-// took is how long nobody ran the slot, as far as the servers heard.
-func took(m *joulev1.SlotMove) string {
+// moveDuration formats how long a move left the slot without a running task, as the servers
+// observed it.
+func moveDuration(m *joulev1.SlotMove) string {
 	began := m.GetLastBeatUs()
 	if m.GetWhy() != "host silent" {
 		began = max(m.GetSilentUs(), began)
@@ -164,5 +165,5 @@ func moveSlot(in *invocation, drill bool) error {
 		return err
 	}
 	m := resp.GetMove()
-	return in.done(resp, 0, "slot %d of %s is %s's now, under epoch %d: it took over in %s", m.GetSlot(), in.arg(0), leaseName(m.GetToLease()), m.GetEpoch(), took(m))
+	return in.done(resp, 0, "slot %d of %s is %s's now, under epoch %d: it took over in %s", m.GetSlot(), in.arg(0), leaseName(m.GetToLease()), m.GetEpoch(), moveDuration(m))
 }

@@ -19,7 +19,7 @@ import (
 	"github.com/joulecloud/joule/settlement/textfile"
 )
 
-// JobOptions are what `joule run` runs.
+// JobOptions are the options of `joule run`.
 type JobOptions struct {
 	JobSpec
 	Detach bool
@@ -29,15 +29,15 @@ type JobOptions struct {
 type JobSpec struct {
 	Image          string
 	Command        []string
-	Name           string // "": made up
+	Name           string // "": generated
 	Namespace      string // "": the environment's
 	Env            map[string]string
 	CPU, MemoryMiB int
 	GPUs           int
 	GPUModel       string
-	MaxPrice       map[string]string // USD per hour, by base, cpu, gpu and memory
+	MaxPrice       map[string]string // USD per hour, by dimension
 	Budget         string
-	Cheapest       []string // hosts, those that ask the least first
+	Cheapest       []string // host names, cheapest first
 
 	Label               string // bills it with the other runs that have this label
 	Network             string // "none", "bridge" or "host"; "": what the host gives
@@ -80,7 +80,7 @@ func (b *builder) run() *cli.Command {
 	})
 }
 
-// submitted is the JSON of a job that runs by itself.
+// submitted is the JSON output for a detached job.
 type submitted struct {
 	Job string `json:"job"`
 }
@@ -117,7 +117,7 @@ func runJob(in *invocation) error {
 	if err := readPrices(in.c.String("max-price"), o.MaxPrice); err != nil {
 		return err
 	}
-	if o.Cheapest, err = in.cheapest(&o); err != nil {
+	if o.Cheapest, err = in.hostsByCost(&o); err != nil {
 		in.hint("the hosts' prices aren't known, Nomad chooses by room alone: %v", err)
 	}
 	name, exit, err := in.deps.RunJob(in.c.Context, o)
@@ -179,7 +179,7 @@ func (in *invocation) readJobTimes(o *JobOptions) error {
 	return cmp.Or(read("time-limit", &o.TimeLimit), read("max-wait", &o.MaxWait), read("checkpoint-every", &o.CheckpointEvery))
 }
 
-// readJobTransfers reads the flags that need `joule run` to stay.
+// readJobTransfers reads the flags that need `joule run` to stay attached.
 func (in *invocation) readJobTransfers(o *JobOptions) error {
 	// The init and its requests count as the task's memory.
 	const leastMemoryMiB = 32
@@ -201,7 +201,7 @@ func (in *invocation) readJobTransfers(o *JobOptions) error {
 	return nil
 }
 
-// usdText checks an amount and returns it as a job has it.
+// usdText validates an amount of USD and returns it in the format of a job file.
 func usdText(flag, text string) (string, error) {
 	n, err := money.Parse(money.USD, flag, text)
 	if err != nil {
@@ -225,9 +225,9 @@ func readPrices(text string, into map[string]string) error {
 	return nil
 }
 
-// cheapest lists the hosts that take work by what the job would cost there for an hour at
+// hostsByCost lists the hosts that accept work, sorted by the job's hourly cost there at
 // full use.
-func (in *invocation) cheapest(o *JobOptions) ([]string, error) {
+func (in *invocation) hostsByCost(o *JobOptions) ([]string, error) {
 	resp, err := call(in, Client.ListHosts, &joulev1.ListHostsRequest{})
 	if err != nil {
 		return nil, err
@@ -251,7 +251,8 @@ func (in *invocation) cheapest(o *JobOptions) ([]string, error) {
 	return names, nil
 }
 
-// commandEnded is a command of `joule run` that failed, which has said so itself.
+// commandEnded carries the nonzero exit code of a `joule run` command, which has printed
+// its own error.
 type commandEnded struct{ exit int }
 
 func (e *commandEnded) Error() string { return "exit code " + strconv.Itoa(e.exit) }

@@ -40,8 +40,8 @@ func (a *arranger) reachesDashes(words []string) bool {
 	return false
 }
 
-// ownFlag returns how many words a flag of joule's takes with its value; 0 for any other word.
-// Single letters and --version are left to the image's entrypoint.
+// ownFlag returns how many words a joule flag occupies with its value, or 0 for any other
+// word. Single letters and --version are left to the image's entrypoint.
 func (a *arranger) ownFlag(word string) int {
 	name, _, joined := strings.Cut(strings.TrimLeft(word, "-"), "=")
 	f, ok := find(slices.Concat(a.flags, a.globalFlags), name).(cli.DocGenerationFlag)

@@ -24,8 +24,9 @@ func (b *builder) service() *cli.Command {
 		}))
 }
 
-// addresses are where a service is reached: below each gateway's domain, and its own names.
-func addresses(s *joulev1.Service, domains []string) []string {
+// serviceAddresses returns a service's host names: those below each gateway's domain, then
+// its own.
+func serviceAddresses(s *joulev1.Service, domains []string) []string {
 	var out []string
 	for _, d := range domains {
 		out = append(out, s.GetAddress()+"."+d)
@@ -39,7 +40,7 @@ func addresses(s *joulev1.Service, domains []string) []string {
 	return append(out, s.GetNames()...)
 }
 
-func running(s *joulev1.Service) (n int) {
+func runningSlots(s *joulev1.Service) (n int) {
 	for _, at := range s.GetSlots() {
 		if at.GetState() == joulev1.SlotState_SLOT_STATE_RUNNING {
 			n++
@@ -59,7 +60,7 @@ func listServices(in *invocation) error {
 			output.Column{Title: "REQUESTS", Align: output.Right}, output.Column{Title: "REPEATS", Align: output.Right}, output.Column{Title: "FAILED", Align: output.Right})
 		for _, v := range resp.GetServices() {
 			s, l := v.GetService(), v.GetLoad()
-			t.Row(s.GetJob()+"."+s.GetGroup(), s.GetCustomer(), addresses(s, resp.GetDomains())[0], fmt.Sprint(running(s)), fmt.Sprint(l.GetInFlight()), fmt.Sprint(l.GetWaiting()),
+			t.Row(s.GetJob()+"."+s.GetGroup(), s.GetCustomer(), serviceAddresses(s, resp.GetDomains())[0], fmt.Sprint(runningSlots(s)), fmt.Sprint(l.GetInFlight()), fmt.Sprint(l.GetWaiting()),
 				fmt.Sprint(l.GetRequests()), fmt.Sprint(l.GetRepeats()), fmt.Sprint(l.GetFailures()))
 		}
 		if err := t.Write(w); err != nil || len(resp.GetDomains()) > 0 {
@@ -118,7 +119,7 @@ func writeService(w io.Writer, v *joulev1.ServiceStatus, domains []string) error
 		sockets = ", " + count(uint64(n), "WebSocket")
 	}
 	if _, err := fmt.Fprintf(w, "%s of %s: %s\n%s, %s; %d in flight, %d waiting%s; repeated elsewhere: %s\n\n", output.Clean(s.GetJob()+"."+s.GetGroup()), output.Clean(s.GetCustomer()),
-		output.Clean(strings.Join(addresses(s, domains), ", ")), count(l.GetRequests(), "request"), count(l.GetRepeats(), "repeat"), l.GetInFlight(), l.GetWaiting(), sockets, repeated); err != nil {
+		output.Clean(strings.Join(serviceAddresses(s, domains), ", ")), count(l.GetRequests(), "request"), count(l.GetRepeats(), "repeat"), l.GetInFlight(), l.GetWaiting(), sockets, repeated); err != nil {
 		return err
 	}
 	t := output.NewTable(output.Column{Title: "SLOT", Align: output.Right}, output.Column{Title: "LEASE"}, output.Column{Title: "HOST"}, output.Column{Title: "STATE"},

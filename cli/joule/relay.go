@@ -20,7 +20,7 @@ func runRelay(ctx context.Context, configPath string, check bool) error {
 	if check {
 		return nil
 	}
-	if _, err := hostd.PublicKey(cfg.DataDir); err != nil { // which makes the key, should hostd not have yet
+	if _, err := hostd.PublicKey(cfg.DataDir); err != nil { // creates the key if hostd hasn't yet
 		return err
 	}
 	key, err := hostd.ReadKey(cfg.DataDir)

@@ -12,7 +12,7 @@ import (
 	"github.com/joulecloud/joule/cli/command"
 )
 
-// runJob runs a command at the Nomad that the environment names.
+// runJob runs a command on the Nomad cluster that the environment names.
 func runJob(ctx context.Context, o command.JobOptions) (name string, exit int, err error) {
 	r, err := batch.New(os.Stdin, os.Stdout, os.Stderr)
 	if err != nil {

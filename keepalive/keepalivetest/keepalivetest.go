@@ -10,8 +10,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Forget does to this process's TCP connections with addr what a restarted router does: both
-// ends lose every packet from now on, and new connections work.
+// Forget simulates a restarted router: both ends of this process's existing TCP connections
+// to addr drop every packet from now on. New connections work.
 func Forget(t testing.TB, addr string) {
 	t.Helper()
 	server, err := net.ResolveTCPAddr("tcp4", addr)
