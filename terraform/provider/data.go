@@ -18,42 +18,42 @@ import (
 	"github.com/joulecloud/joule/settlement/textfile"
 )
 
-// source is one type of data source, whose attributes are an M.
-type source[M any] struct {
-	name   string // after joule_
-	schema schema.Schema
-	read   func(ctx context.Context, c api, m *M) error
-	asks   string // the attribute that a refusal is about
+// dataSource implements a data source whose model is M.
+type dataSource[M any] struct {
+	name              string // after joule_
+	schema            schema.Schema
+	read              func(ctx context.Context, c api, m *M) error
+	notFoundAttribute string // the attribute to which a not-found error is attached
 
 	api api
 }
 
-func (s *source[M]) Metadata(_ context.Context, req datasource.MetadataRequest, resp *datasource.MetadataResponse) {
+func (s *dataSource[M]) Metadata(_ context.Context, req datasource.MetadataRequest, resp *datasource.MetadataResponse) {
 	resp.TypeName = req.ProviderTypeName + "_" + s.name
 }
 
-func (s *source[M]) Schema(_ context.Context, _ datasource.SchemaRequest, resp *datasource.SchemaResponse) {
+func (s *dataSource[M]) Schema(_ context.Context, _ datasource.SchemaRequest, resp *datasource.SchemaResponse) {
 	resp.Schema = s.schema
 }
 
-func (s *source[M]) Configure(_ context.Context, req datasource.ConfigureRequest, _ *datasource.ConfigureResponse) {
+func (s *dataSource[M]) Configure(_ context.Context, req datasource.ConfigureRequest, _ *datasource.ConfigureResponse) {
 	s.api, _ = req.ProviderData.(api) // nil while Terraform only validates
 }
 
-func (s *source[M]) Read(ctx context.Context, req datasource.ReadRequest, resp *datasource.ReadResponse) {
+func (s *dataSource[M]) Read(ctx context.Context, req datasource.ReadRequest, resp *datasource.ReadResponse) {
 	var m M
 	resp.Diagnostics.Append(req.Config.Get(ctx, &m)...)
 	if resp.Diagnostics.HasError() {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	err := s.read(ctx, s.api, &m)
 	switch {
 	case err == nil:
 		resp.Diagnostics.Append(resp.State.Set(ctx, &m)...)
 	case notFound(err):
-		resp.Diagnostics.AddAttributeError(path.Root(s.asks), "The ledger has no such name", err.Error())
+		resp.Diagnostics.AddAttributeError(path.Root(s.notFoundAttribute), "The ledger has no such name", err.Error())
 	default:
 		summary, detail := explain(err)
 		resp.Diagnostics.AddError(summary, detail)
@@ -77,22 +77,22 @@ type hostsModel struct {
 }
 
 func newHosts() datasource.DataSource {
-	told := func(d string) schema.StringAttribute { return schema.StringAttribute{Computed: true, Description: d} }
+	computed := func(d string) schema.StringAttribute { return schema.StringAttribute{Computed: true, Description: d} }
 	prices := map[string]schema.Attribute{}
 	for i, f := range new(pricesModel).fields() {
-		prices[dimension.Table[i].Name] = told(f.inHosts)
+		prices[dimension.Table[i].Name] = computed(f.inHosts)
 	}
-	return &source[hostsModel]{
-		name: "hosts", asks: "supplier",
+	return &dataSource[hostsModel]{
+		name: "hosts", notFoundAttribute: "supplier",
 		schema: schema.Schema{Description: "Hosts as they are now.", Attributes: map[string]schema.Attribute{
 			"supplier": schema.StringAttribute{Optional: true, Description: "Only this supplier's. Default: everybody's."},
 			"hosts": schema.ListNestedAttribute{Computed: true, NestedObject: schema.NestedAttributeObject{Attributes: map[string]schema.Attribute{
-				"name": told("Its name."), "supplier": told("Who owns it."), "class": told("crowd or datacenter."),
+				"name": computed("Its name."), "supplier": computed("Who owns it."), "class": computed("crowd or datacenter."),
 				"offer":       schema.SingleNestedAttribute{Computed: true, Description: "What it asks, in USD an hour unless noted; null: it has no offer.", Attributes: prices},
 				"connected":   schema.BoolAttribute{Computed: true, Description: "It has a session with the server that was asked."},
 				"open_leases": schema.Int64Attribute{Computed: true, Description: "How many leases it has."},
 				"retired":     schema.BoolAttribute{Computed: true, Description: "It gets no more leases."},
-				"refused":     told("Why it gets no new lease; empty: it does."),
+				"refused":     computed("Why it gets no new lease; empty: it does."),
 			}}},
 		}},
 		read: func(ctx context.Context, c api, m *hostsModel) error {
@@ -123,8 +123,8 @@ type balanceModel struct {
 }
 
 func newBalance() datasource.DataSource {
-	return &source[balanceModel]{
-		name: "balance", asks: "account",
+	return &dataSource[balanceModel]{
+		name: "balance", notFoundAttribute: "account",
 		schema: schema.Schema{Description: "What an account has now.", Attributes: map[string]schema.Attribute{
 			"account": schema.StringAttribute{Required: true, Description: "Its name, such as customer/acme or supplier/west-dc; joule balance lists all."},
 			"usd":     schema.StringAttribute{Computed: true, Description: "Its dollars; null: it holds none."},
@@ -160,8 +160,8 @@ func newPriceEstimate() datasource.DataSource {
 	size := func(d string, required bool) schema.Int64Attribute {
 		return schema.Int64Attribute{Required: required, Optional: !required, Description: d, Validators: []validator.Int64{int64validator.Between(0, 1<<31)}}
 	}
-	return &source[estimateModel]{
-		name: "price_estimate", asks: "class",
+	return &dataSource[estimateModel]{
+		name: "price_estimate", notFoundAttribute: "class",
 		schema: schema.Schema{Description: "What a task costs an hour at the cheapest host that gets leases now, if it uses its cores fully. Whether that host has room is not looked at.", Attributes: map[string]schema.Attribute{
 			"milli_cores":  size("Thousandths of a core that it uses.", true),
 			"memory_mib":   size("MiB of memory that it reserves.", true),
@@ -194,11 +194,11 @@ type hostKeyModel struct {
 	PublicKey types.String `tfsdk:"public_key"`
 }
 
-// newHostKey reads at apply time what the function file() would want at plan time: a
-// machine makes its key when it is there.
+// newHostKey returns a data source that reads a host's key at apply time. Terraform's
+// file() would read it at plan time, before the machine exists and has made its key.
 func newHostKey() datasource.DataSource {
-	return &source[hostKeyModel]{
-		name: "host_key", asks: "file",
+	return &dataSource[hostKeyModel]{
+		name: "host_key", notFoundAttribute: "file",
 		schema: schema.Schema{Description: "A host's public key, from a file that may be made in the same apply.", Attributes: map[string]schema.Attribute{
 			"file":       schema.StringAttribute{Required: true, Description: "File with what joule host key printed."},
 			"public_key": schema.StringAttribute{Computed: true, Description: "The key in hex."},
@@ -218,8 +218,8 @@ func newHostKey() datasource.DataSource {
 	}
 }
 
-// perHour is an offer's price for a task in nUSD, rounded up. The numbers can be
-// larger together than an int64.
+// perHour returns an offer's hourly price for a task in nUSD, rounded up. The products can
+// overflow an int64.
 func perHour(p *joulev1.Prices, milliCores, memoryMiB, gpus int64) *big.Int {
 	const parts = dimension.GrainMultiple
 	prices, sum := p.Vector(), big.NewInt(parts-1)

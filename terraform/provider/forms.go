@@ -17,9 +17,9 @@ import (
 	"github.com/joulecloud/joule/settlement/money"
 )
 
-// form is how the text of an attribute is read. Texts of one meaning, such as
-// "1" and "1.0", are no change. It is the attribute's validator and plan modifier.
-type form[T comparable] struct {
+// textFormat parses and prints a string attribute, and is its validator and plan modifier.
+// Texts with the same value, such as "1" and "1.0", cause no diff.
+type textFormat[T comparable] struct {
 	what  string
 	parse func(text string) (T, error)
 	print func(T) string
@@ -28,15 +28,15 @@ type form[T comparable] struct {
 var (
 	usd     = amount(money.USD)
 	joules  = amount(money.Joule)
-	share   = form[uint32]{"a share such as 2% or 0.25%", func(s string) (uint32, error) { return money.ParsePPM("it", s) }, money.FormatPPM}
-	factor  = form[uint32]{"a share such as 150%", func(s string) (uint32, error) { return money.ParseFactor("it", s) }, money.FormatPPM}
-	period  = form[uint64]{"a duration such as 90s or 72h", parsePeriod, printPeriod}
-	hostKey = form[[ed25519.PublicKeySize]byte]{"a host's public key in hex or base64, as joule host key prints it", parseKey,
+	share   = textFormat[uint32]{"a share such as 2% or 0.25%", func(s string) (uint32, error) { return money.ParsePPM("it", s) }, money.FormatPPM}
+	factor  = textFormat[uint32]{"a share such as 150%", func(s string) (uint32, error) { return money.ParseFactor("it", s) }, money.FormatPPM}
+	period  = textFormat[uint64]{"a duration such as 90s or 72h", parsePeriod, printPeriod}
+	hostKey = textFormat[[ed25519.PublicKeySize]byte]{"a host's public key in hex or base64, as joule host key prints it", parseKey,
 		func(k [ed25519.PublicKeySize]byte) string { return hex.EncodeToString(k[:]) }}
 )
 
-func amount(c money.Currency) form[int64] {
-	return form[int64]{"an amount of " + c.String() + " such as 5 or 0.05",
+func amount(c money.Currency) textFormat[int64] {
+	return textFormat[int64]{"an amount of " + c.String() + " such as 5 or 0.05",
 		func(s string) (int64, error) { return money.Parse(c, "it", s) },
 		func(n int64) string { return money.Number(c, n) }}
 }
@@ -63,25 +63,25 @@ func parseKey(s string) (key [ed25519.PublicKeySize]byte, err error) {
 	return key, errors.New("it: must be 32 bytes in hex or base64")
 }
 
-// value is what a validated text means.
-func (f form[T]) value(text types.String) T {
+// value parses a text that has passed validation.
+func (f textFormat[T]) value(text types.String) T {
 	v, _ := f.parse(text.ValueString()) //nolint:errcheck // the validator has refused what can't be read
 	return v
 }
 
-// keep returns the text of the state where it still means v, so that a refresh
-// doesn't rewrite it.
-func (f form[T]) keep(text types.String, v T) types.String {
+// refresh returns the state's text if it still parses to v, so that Terraform sees no
+// change. Otherwise it formats v.
+func (f textFormat[T]) refresh(text types.String, v T) types.String {
 	if old, err := f.parse(text.ValueString()); err == nil && old == v {
 		return text
 	}
 	return types.StringValue(f.print(v))
 }
 
-func (f form[T]) Description(context.Context) string         { return "must be " + f.what }
-func (f form[T]) MarkdownDescription(context.Context) string { return "must be " + f.what }
+func (f textFormat[T]) Description(context.Context) string         { return "must be " + f.what }
+func (f textFormat[T]) MarkdownDescription(context.Context) string { return "must be " + f.what }
 
-func (f form[T]) ValidateString(_ context.Context, req validator.StringRequest, resp *validator.StringResponse) {
+func (f textFormat[T]) ValidateString(_ context.Context, req validator.StringRequest, resp *validator.StringResponse) {
 	if req.ConfigValue.IsNull() || req.ConfigValue.IsUnknown() {
 		return
 	}
@@ -90,7 +90,7 @@ func (f form[T]) ValidateString(_ context.Context, req validator.StringRequest, 
 	}
 }
 
-func (f form[T]) PlanModifyString(_ context.Context, req planmodifier.StringRequest, resp *planmodifier.StringResponse) {
+func (f textFormat[T]) PlanModifyString(_ context.Context, req planmodifier.StringRequest, resp *planmodifier.StringResponse) {
 	if req.StateValue.IsNull() || req.PlanValue.IsUnknown() {
 		return
 	}
@@ -101,13 +101,14 @@ func (f form[T]) PlanModifyString(_ context.Context, req planmodifier.StringRequ
 	}
 }
 
-// forGood is the plan modifier of what the ledger never changes.
-type forGood struct{}
+// immutable is a plan modifier that refuses changes to an attribute which the ledger can't
+// change.
+type immutable struct{}
 
-func (forGood) Description(context.Context) string         { return "can't be changed" }
-func (forGood) MarkdownDescription(context.Context) string { return "can't be changed" }
+func (immutable) Description(context.Context) string         { return "can't be changed" }
+func (immutable) MarkdownDescription(context.Context) string { return "can't be changed" }
 
-func (forGood) PlanModifyString(_ context.Context, req planmodifier.StringRequest, resp *planmodifier.StringResponse) {
+func (immutable) PlanModifyString(_ context.Context, req planmodifier.StringRequest, resp *planmodifier.StringResponse) {
 	if req.State.Raw.IsNull() || req.PlanValue.IsUnknown() || resp.PlanValue.Equal(req.StateValue) {
 		return
 	}

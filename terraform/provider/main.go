@@ -1,7 +1,6 @@
-// terraform-provider-joule is the Terraform provider of a settlement cluster:
-// what exists in its ledger and which policies are in force. What happens there
-// (deposits, payouts, bonds, fines, rates) is never a resource: a plan that made
-// one again would pay twice.
+// terraform-provider-joule is the Terraform provider of a settlement cluster. It manages
+// the ledger's objects and policies. Events (deposits, payouts, bonds, fines, rates) are
+// never resources, since a plan that recreated one would pay twice.
 package main
 
 import (

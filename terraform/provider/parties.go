@@ -17,10 +17,10 @@ import (
 	"github.com/joulecloud/joule/settlement/client"
 )
 
-// named is an attribute that is given once.
-func named(description string, validators ...validator.String) schema.StringAttribute {
+// immutableString returns a required, non-empty attribute that can't be changed.
+func immutableString(description string, validators ...validator.String) schema.StringAttribute {
 	return schema.StringAttribute{Required: true, Description: description, Validators: append(validators, stringvalidator.LengthAtLeast(1)),
-		PlanModifiers: []planmodifier.String{forGood{}}}
+		PlanModifiers: []planmodifier.String{immutable{}}}
 }
 
 type customerModel struct {
@@ -32,41 +32,41 @@ type customerModel struct {
 var currencies = map[string]joulev1.Currency{"usd": joulev1.Currency_CURRENCY_USD, "joule": joulev1.Currency_CURRENCY_JOULE}
 
 func newCustomer() resource.Resource {
-	payIn := named("Currency of the balance that leases are paid from: usd or joule. Default: usd.", stringvalidator.OneOf("usd", "joule"))
+	payIn := immutableString("Currency of the balance that leases are paid from: usd or joule. Default: usd.", stringvalidator.OneOf("usd", "joule"))
 	payIn.Required, payIn.Optional, payIn.Computed, payIn.Default = false, true, true, stringdefault.StaticString("usd")
-	return &kind[customerModel]{
-		name: "customer", obstacle: customerObstacle,
+	return &resourceType[customerModel]{
+		name: "customer", findConflict: customerConflict,
 		schema: schema.Schema{Description: "A customer: a Nomad namespace with a balance.", Attributes: map[string]schema.Attribute{
-			"name":      named("Its name in the ledger."),
-			"namespace": named("The Nomad namespace whose jobs it pays for."),
+			"name":      immutableString("Its name in the ledger."),
+			"namespace": immutableString("The Nomad namespace whose jobs it pays for."),
 			"pay_in":    payIn,
 		}},
-		stays: "The ledger never forgets a customer. It stays there with its balance, and can still run jobs; Terraform only stops to manage it.",
+		destroyWarning: "The ledger never forgets a customer. It stays there with its balance, and can still run jobs; Terraform only stops to manage it.",
 		create: func(ctx context.Context, c api, m *customerModel) error {
 			name, namespace, payIn := m.Name.ValueString(), m.Namespace.ValueString(), m.PayIn.ValueString()
-			return once(ctx, func(key string) error {
+			return callIdempotent(ctx, func(key string) error {
 				_, err := c.CreateCustomer(ctx, &joulev1.CreateCustomerRequest{Key: key, Name: name, Namespace: namespace, PayIn: currencies[payIn]})
 				return err
 			})
 		},
 		read: func(ctx context.Context, c api, m *customerModel) (bool, error) {
-			is, err := c.GetCustomer(ctx, &joulev1.GetCustomerRequest{Customer: m.Name.ValueString()})
+			customer, err := c.GetCustomer(ctx, &joulev1.GetCustomerRequest{Customer: m.Name.ValueString()})
 			if notFound(err) {
 				return false, nil
 			}
 			if err != nil {
 				return false, err
 			}
-			m.Namespace = types.StringValue(is.Namespace)
+			m.Namespace = types.StringValue(customer.Namespace)
 			for name, currency := range currencies {
-				if currency == is.PayIn {
+				if currency == customer.PayIn {
 					m.PayIn = types.StringValue(name)
 				}
 			}
 			return true, nil
 		},
-		imported: func(id string) (customerModel, error) { return customerModel{Name: types.StringValue(id)}, nil },
-		blames:   map[joulev1.ErrorReason]string{joulev1.ErrorReason_ERROR_REASON_EXISTS: "name"},
+		fromImportID:    func(id string) (customerModel, error) { return customerModel{Name: types.StringValue(id)}, nil },
+		errorAttributes: map[joulev1.ErrorReason]string{joulev1.ErrorReason_ERROR_REASON_EXISTS: "name"},
 	}
 }
 
@@ -84,15 +84,15 @@ type supplierModel struct {
 }
 
 func newSupplier() resource.Resource {
-	return &kind[supplierModel]{
-		name: "supplier", obstacle: supplierObstacle,
+	return &resourceType[supplierModel]{
+		name: "supplier", findConflict: supplierConflict,
 		schema: schema.Schema{Description: "A supplier: who owns hosts.", Attributes: map[string]schema.Attribute{
-			"name": named("Its name in the ledger."),
+			"name": immutableString("Its name in the ledger."),
 		}},
-		stays: "The ledger never forgets a supplier. It stays there with its balance and stake; Terraform only stops to manage it.",
+		destroyWarning: "The ledger never forgets a supplier. It stays there with its balance and stake; Terraform only stops to manage it.",
 		create: func(ctx context.Context, c api, m *supplierModel) error {
 			name := m.Name.ValueString()
-			return once(ctx, func(key string) error {
+			return callIdempotent(ctx, func(key string) error {
 				_, err := c.CreateSupplier(ctx, &joulev1.CreateSupplierRequest{Key: key, Name: name})
 				return err
 			})
@@ -100,8 +100,8 @@ func newSupplier() resource.Resource {
 		read: func(ctx context.Context, c api, m *supplierModel) (bool, error) {
 			return hasAccount(ctx, c, "supplier/"+m.Name.ValueString())
 		},
-		imported: func(id string) (supplierModel, error) { return supplierModel{Name: types.StringValue(id)}, nil },
-		blames:   map[joulev1.ErrorReason]string{joulev1.ErrorReason_ERROR_REASON_EXISTS: "name"},
+		fromImportID:    func(id string) (supplierModel, error) { return supplierModel{Name: types.StringValue(id)}, nil },
+		errorAttributes: map[joulev1.ErrorReason]string{joulev1.ErrorReason_ERROR_REASON_EXISTS: "name"},
 	}
 }
 
@@ -113,19 +113,19 @@ type hostModel struct {
 }
 
 func newHost() resource.Resource {
-	return &kind[hostModel]{
-		name: "host", obstacle: hostObstacle, host: "name",
+	return &resourceType[hostModel]{
+		name: "host", findConflict: hostConflict, hostAttribute: "name",
 		schema: schema.Schema{Description: "A supplier's machine. Destroying it retires it.", Attributes: map[string]schema.Attribute{
-			"name":     named("The name that it is enrolled under."),
-			"supplier": named("The supplier who owns it."),
-			"class":    named("crowd or datacenter.", stringvalidator.OneOf("crowd", "datacenter")),
+			"name":     immutableString("The name that it is enrolled under."),
+			"supplier": immutableString("The supplier who owns it."),
+			"class":    immutableString("crowd or datacenter.", stringvalidator.OneOf("crowd", "datacenter")),
 			"public_key": schema.StringAttribute{Required: true, Description: "Its public key, as joule host key prints it on the machine.",
-				Validators: []validator.String{hostKey}, PlanModifiers: []planmodifier.String{hostKey, forGood{}}},
+				Validators: []validator.String{hostKey}, PlanModifiers: []planmodifier.String{hostKey, immutable{}}},
 		}},
-		stays: "The host is retired for good: it gets no more leases, and its name stays taken. Leases that it has go on to their ends.",
+		destroyWarning: "The host is retired for good: it gets no more leases, and its name stays taken. Leases that it has go on to their ends.",
 		create: func(ctx context.Context, c api, m *hostModel) error {
 			name, supplier, class, public := m.Name.ValueString(), m.Supplier.ValueString(), m.Class.ValueString(), hostKey.value(m.PublicKey)
-			return once(ctx, func(key string) error {
+			return callIdempotent(ctx, func(key string) error {
 				_, err := c.EnrollHost(ctx, &joulev1.EnrollHostRequest{Key: key, Name: name, Supplier: supplier, Class: class, PublicKey: public[:]})
 				return err
 			})
@@ -136,7 +136,7 @@ func newHost() resource.Resource {
 				return false, err
 			}
 			m.Supplier, m.Class = types.StringValue(h.Supplier), types.StringValue(h.Class)
-			m.PublicKey = hostKey.keep(m.PublicKey, [ed25519.PublicKeySize]byte(h.PublicKey))
+			m.PublicKey = hostKey.refresh(m.PublicKey, [ed25519.PublicKeySize]byte(h.PublicKey))
 			return true, nil
 		},
 		destroy: func(ctx context.Context, c api, m *hostModel) error {
@@ -145,11 +145,11 @@ func newHost() resource.Resource {
 			if err != nil || h == nil || h.Retired {
 				return err
 			}
-			_, err = c.RetireHost(ctx, &joulev1.RetireHostRequest{Key: settingKey(), Host: name})
+			_, err = c.RetireHost(ctx, &joulev1.RetireHostRequest{Key: newIdempotencyKey(), Host: name})
 			return err
 		},
-		imported: func(id string) (hostModel, error) { return hostModel{Name: types.StringValue(id)}, nil },
-		blames:   map[joulev1.ErrorReason]string{joulev1.ErrorReason_ERROR_REASON_EXISTS: "name", joulev1.ErrorReason_ERROR_REASON_NOT_FOUND: "supplier"},
+		fromImportID:    func(id string) (hostModel, error) { return hostModel{Name: types.StringValue(id)}, nil },
+		errorAttributes: map[joulev1.ErrorReason]string{joulev1.ErrorReason_ERROR_REASON_EXISTS: "name", joulev1.ErrorReason_ERROR_REASON_NOT_FOUND: "supplier"},
 	}
 }
 
@@ -169,7 +169,7 @@ func allHosts(ctx context.Context, c api, supplier string) ([]*joulev1.Host, err
 	}
 }
 
-// hostNamed returns nil where there is none of that name.
+// hostNamed returns the host with that name, or nil if there is none.
 func hostNamed(ctx context.Context, c api, name string) (*joulev1.Host, error) {
 	all, err := allHosts(ctx, c, "")
 	for _, h := range all {

@@ -43,7 +43,7 @@ func TestKeepRewritesOnlyWhatChanged(t *testing.T) {
 		{"1.0", 2e9, "2.00"},
 		{"", 5e7, "0.05"},
 	} {
-		if got := usd.keep(types.StringValue(c.text), c.now).ValueString(); got != c.want {
+		if got := usd.refresh(types.StringValue(c.text), c.now).ValueString(); got != c.want {
 			t.Errorf("%q, and the ledger has %d nUSD: got %q, want %q", c.text, c.now, got, c.want)
 		}
 	}

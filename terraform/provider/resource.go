@@ -18,68 +18,68 @@ import (
 	"github.com/joulecloud/joule/settlement/client"
 )
 
-// patience bounds the calls for one resource.
-const patience = 30 * time.Second
+// callTimeout bounds the calls for one resource.
+const callTimeout = 30 * time.Second
 
-// kind is one type of resource, whose attributes are an M.
-type kind[M any] struct {
+// resourceType implements a resource whose model is M.
+type resourceType[M any] struct {
 	name   string // after joule_
 	schema schema.Schema
-	// stays is what a destroy leaves in the ledger, in words. It is said at plan time.
-	stays string
+	// destroyWarning tells the user, at plan time, what a destroy leaves in the ledger.
+	destroyWarning string
 
 	create  func(ctx context.Context, c api, m *M) error
 	read    func(ctx context.Context, c api, m *M) (found bool, err error)
 	update  func(ctx context.Context, c api, m *M) error // nil: nothing of it can change
 	destroy func(ctx context.Context, c api, m *M) error // nil: it is only forgotten
-	// obstacle looks for what stands in the way of create; nil: nothing can.
-	obstacle func(ctx context.Context, c api, m *M) (*obstacle, error)
-	// host names the attribute with the host that it is of; "": it is of none.
-	host string
-	// imported is what read needs, from the id that somebody gave.
-	imported func(id string) (M, error)
-	// blames names the attribute that a refusal is about.
-	blames map[joulev1.ErrorReason]string
+	// findConflict checks whether an existing object prevents create; nil: none can.
+	findConflict func(ctx context.Context, c api, m *M) (*conflict, error)
+	// hostAttribute is the attribute that names the resource's host; "": it has none.
+	hostAttribute string
+	// fromImportID builds the model that read needs from an import id.
+	fromImportID func(id string) (M, error)
+	// errorAttributes maps a refusal's reason to the attribute that caused it.
+	errorAttributes map[joulev1.ErrorReason]string
 
 	api api
 }
 
-func (k *kind[M]) Metadata(_ context.Context, req resource.MetadataRequest, resp *resource.MetadataResponse) {
+func (k *resourceType[M]) Metadata(_ context.Context, req resource.MetadataRequest, resp *resource.MetadataResponse) {
 	resp.TypeName = req.ProviderTypeName + "_" + k.name
 }
 
-func (k *kind[M]) Schema(_ context.Context, _ resource.SchemaRequest, resp *resource.SchemaResponse) {
+func (k *resourceType[M]) Schema(_ context.Context, _ resource.SchemaRequest, resp *resource.SchemaResponse) {
 	resp.Schema = k.schema
 }
 
-func (k *kind[M]) Configure(_ context.Context, req resource.ConfigureRequest, _ *resource.ConfigureResponse) {
+func (k *resourceType[M]) Configure(_ context.Context, req resource.ConfigureRequest, _ *resource.ConfigureResponse) {
 	k.api, _ = req.ProviderData.(api) // nil while Terraform only validates
 }
 
-func (k *kind[M]) ModifyPlan(ctx context.Context, req resource.ModifyPlanRequest, resp *resource.ModifyPlanResponse) {
-	if req.Plan.Raw.IsNull() && k.stays != "" {
-		resp.Diagnostics.AddWarning("Destroying joule_"+k.name+" leaves something", k.stays)
+func (k *resourceType[M]) ModifyPlan(ctx context.Context, req resource.ModifyPlanRequest, resp *resource.ModifyPlanResponse) {
+	if req.Plan.Raw.IsNull() && k.destroyWarning != "" {
+		resp.Diagnostics.AddWarning("Destroying joule_"+k.name+" leaves something", k.destroyWarning)
 	}
 	var m M
-	if req.Plan.Raw.IsNull() || k.api == nil || k.obstacle == nil || req.Plan.Get(ctx, &m).HasError() {
+	if req.Plan.Raw.IsNull() || k.api == nil || k.findConflict == nil || req.Plan.Get(ctx, &m).HasError() {
 		return
 	}
-	// What can't be asked now is asked again by Create.
-	ctx, cancel := context.WithTimeout(ctx, planPatience)
+	// Errors are ignored here, since Create checks again.
+	ctx, cancel := context.WithTimeout(ctx, planTimeout)
 	defer cancel()
 	if req.State.Raw.IsNull() {
-		if o, err := k.obstacle(ctx, k.api, &m); err == nil && o != nil {
+		if o, err := k.findConflict(ctx, k.api, &m); err == nil && o != nil {
 			o.report(&resp.Diagnostics)
 		}
 		return
 	}
 	// A host that was retired elsewhere stays in the state: it can't be made again.
 	var name string
-	if k.host == "" || req.State.GetAttribute(ctx, path.Root(k.host), &name).HasError() {
+	if k.hostAttribute == "" || req.State.GetAttribute(ctx, path.Root(k.hostAttribute), &name).HasError() {
 		return
 	}
 	if h, _ := hostNamed(ctx, k.api, name); h.GetRetired() {
-		if o := retired(k.host, name); resp.Plan.Raw.Equal(req.State.Raw) {
+		if o := retiredConflict(k.hostAttribute, name); resp.Plan.Raw.Equal(req.State.Raw) {
 			resp.Diagnostics.AddAttributeWarning(path.Root(o.attribute), o.summary, o.detail)
 		} else {
 			o.report(&resp.Diagnostics)
@@ -87,12 +87,12 @@ func (k *kind[M]) ModifyPlan(ctx context.Context, req resource.ModifyPlanRequest
 	}
 }
 
-func (k *kind[M]) Create(ctx context.Context, req resource.CreateRequest, resp *resource.CreateResponse) {
+func (k *resourceType[M]) Create(ctx context.Context, req resource.CreateRequest, resp *resource.CreateResponse) {
 	var m M
 	resp.Diagnostics.Append(req.Plan.Get(ctx, &m)...)
-	if !resp.Diagnostics.HasError() && k.obstacle != nil {
+	if !resp.Diagnostics.HasError() && k.findConflict != nil {
 		k.try(ctx, &resp.Diagnostics, func(ctx context.Context) error {
-			o, err := k.obstacle(ctx, k.api, &m)
+			o, err := k.findConflict(ctx, k.api, &m)
 			if err == nil && o != nil {
 				o.report(&resp.Diagnostics)
 			}
@@ -104,7 +104,7 @@ func (k *kind[M]) Create(ctx context.Context, req resource.CreateRequest, resp *
 	}
 }
 
-func (k *kind[M]) Read(ctx context.Context, req resource.ReadRequest, resp *resource.ReadResponse) {
+func (k *resourceType[M]) Read(ctx context.Context, req resource.ReadRequest, resp *resource.ReadResponse) {
 	var m M
 	resp.Diagnostics.Append(req.State.Get(ctx, &m)...)
 	if resp.Diagnostics.HasError() {
@@ -124,7 +124,7 @@ func (k *kind[M]) Read(ctx context.Context, req resource.ReadRequest, resp *reso
 	}
 }
 
-func (k *kind[M]) Update(ctx context.Context, req resource.UpdateRequest, resp *resource.UpdateResponse) {
+func (k *resourceType[M]) Update(ctx context.Context, req resource.UpdateRequest, resp *resource.UpdateResponse) {
 	var m M
 	resp.Diagnostics.Append(req.Plan.Get(ctx, &m)...)
 	if resp.Diagnostics.HasError() {
@@ -139,7 +139,7 @@ func (k *kind[M]) Update(ctx context.Context, req resource.UpdateRequest, resp *
 	}
 }
 
-func (k *kind[M]) Delete(ctx context.Context, req resource.DeleteRequest, resp *resource.DeleteResponse) {
+func (k *resourceType[M]) Delete(ctx context.Context, req resource.DeleteRequest, resp *resource.DeleteResponse) {
 	var m M
 	resp.Diagnostics.Append(req.State.Get(ctx, &m)...)
 	if k.destroy != nil && !resp.Diagnostics.HasError() {
@@ -147,8 +147,8 @@ func (k *kind[M]) Delete(ctx context.Context, req resource.DeleteRequest, resp *
 	}
 }
 
-func (k *kind[M]) ImportState(ctx context.Context, req resource.ImportStateRequest, resp *resource.ImportStateResponse) {
-	m, err := k.imported(req.ID)
+func (k *resourceType[M]) ImportState(ctx context.Context, req resource.ImportStateRequest, resp *resource.ImportStateResponse) {
+	m, err := k.fromImportID(req.ID)
 	if err != nil {
 		resp.Diagnostics.AddError("This can't be imported", err.Error())
 		return
@@ -156,9 +156,10 @@ func (k *kind[M]) ImportState(ctx context.Context, req resource.ImportStateReque
 	resp.Diagnostics.Append(resp.State.Set(ctx, &m)...)
 }
 
-// try calls the server and reports an error where the user can mend it.
-func (k *kind[M]) try(ctx context.Context, diags *diag.Diagnostics, call func(context.Context) error) bool {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+// try runs call with a timeout, and reports whether it succeeded. It adds an error to
+// diags, attached to the attribute at fault if that is known.
+func (k *resourceType[M]) try(ctx context.Context, diags *diag.Diagnostics, call func(context.Context) error) bool {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	err := call(ctx)
 	if err == nil {
@@ -168,7 +169,7 @@ func (k *kind[M]) try(ctx context.Context, diags *diag.Diagnostics, call func(co
 	summary, detail := explain(err)
 	var refused *client.Error
 	if errors.As(err, &refused) {
-		attribute := k.blames[refused.Reason]
+		attribute := k.errorAttributes[refused.Reason]
 		if field, _, ok := strings.Cut(refused.Message, " "); ok && k.schema.Attributes[strings.TrimSuffix(field, ":")] != nil {
 			attribute = strings.TrimSuffix(field, ":") // the message begins with it
 		}
@@ -181,7 +182,7 @@ func (k *kind[M]) try(ctx context.Context, diags *diag.Diagnostics, call func(co
 	return false
 }
 
-// explain says what went wrong, and what to do.
+// explain turns an error into a diagnostic's summary and detail, with advice.
 func explain(err error) (summary, detail string) {
 	if unanswered(err) {
 		return "No settlement server answers", err.Error() + "\n\nWhether it happened is not known. Apply again: nothing is made twice, and the plan names what has to be imported."
@@ -205,10 +206,11 @@ func unanswered(err error) bool {
 	return errors.As(err, &unreachable) || errors.As(err, &cut)
 }
 
-// once makes something, and repeats the call under the same key while its answer is lost. The
-// key is random: one made of the values would give a second state the first one's answer.
-func once(ctx context.Context, call func(key string) error) error {
-	for key := settingKey(); ; {
+// callIdempotent repeats a call under one idempotency key until a server answers or ctx
+// ends. The key is random: a key derived from the values would give a second Terraform
+// state the first one's answer.
+func callIdempotent(ctx context.Context, call func(key string) error) error {
+	for key := newIdempotencyKey(); ; {
 		err := call(key)
 		if !unanswered(err) {
 			return err
@@ -221,6 +223,6 @@ func once(ctx context.Context, call func(key string) error) error {
 	}
 }
 
-// settingKey is that of a value that is set. Setting it twice does no harm, but a
-// key that only knew the value would keep it from ever being set back.
-func settingKey() string { return "terraform-" + rand.Text() }
+// newIdempotencyKey returns a random key. Setting a value twice is harmless, but a key
+// derived from the value would prevent ever setting it back.
+func newIdempotencyKey() string { return "terraform-" + rand.Text() }

@@ -20,8 +20,8 @@ import (
 	"github.com/joulecloud/joule/settlement/dimension"
 )
 
-// text is a required attribute of that form.
-func text[T comparable](f form[T], description string) schema.StringAttribute {
+// formattedString returns a required attribute in format f.
+func formattedString[T comparable](f textFormat[T], description string) schema.StringAttribute {
 	return schema.StringAttribute{Required: true, Description: description + " It is " + f.what + ".",
 		Validators: []validator.String{f}, PlanModifiers: []planmodifier.String{f}}
 }
@@ -34,20 +34,20 @@ type offerModel struct {
 
 func newOffer() resource.Resource {
 	attributes := map[string]schema.Attribute{
-		"host": named("The host's name."),
+		"host": immutableString("The host's name."),
 		"standby_percent": schema.Int64Attribute{Optional: true, Computed: true, Default: int64default.StaticInt64(0),
 			Description: "The share of these prices that time on standby costs, in per cent. Default: 0.", Validators: []validator.Int64{int64validator.Between(0, 100)}},
 	}
 	for i, f := range new(pricesModel).fields() {
-		a := text(usd, f.inOffer+" Default: 0.")
+		a := formattedString(usd, f.inOffer+" Default: 0.")
 		a.Required, a.Optional, a.Computed, a.Default = false, true, true, stringdefault.StaticString("0")
 		attributes[dimension.Table[i].Name] = a
 	}
-	return &kind[offerModel]{
-		name: "offer", obstacle: offerObstacle, host: "host",
-		schema: schema.Schema{Description: "What a host asks for. New leases take it as it is then.", Attributes: attributes},
-		stays:  "An offer can't be taken back: it stays in force until the host has another, or is retired.",
-		create: setOffer, update: setOffer,
+	return &resourceType[offerModel]{
+		name: "offer", findConflict: offerConflict, hostAttribute: "host",
+		schema:         schema.Schema{Description: "What a host asks for. New leases take it as it is then.", Attributes: attributes},
+		destroyWarning: "An offer can't be taken back: it stays in force until the host has another, or is retired.",
+		create:         setOffer, update: setOffer,
 		read: func(ctx context.Context, c api, m *offerModel) (bool, error) {
 			h, err := hostNamed(ctx, c, m.Host.ValueString())
 			if err != nil || h == nil || h.Offer == nil {
@@ -55,13 +55,13 @@ func newOffer() resource.Resource {
 			}
 			prices := h.Offer.Vector()
 			for i, f := range m.fields() {
-				*f.value = usd.keep(*f.value, prices[i])
+				*f.value = usd.refresh(*f.value, prices[i])
 			}
 			m.Standby = types.Int64Value(int64(h.StandbyPercent))
 			return true, nil
 		},
-		imported: func(id string) (offerModel, error) { return offerModel{Host: types.StringValue(id)}, nil },
-		blames:   map[joulev1.ErrorReason]string{joulev1.ErrorReason_ERROR_REASON_NOT_FOUND: "host", joulev1.ErrorReason_ERROR_REASON_CLOSED: "host"},
+		fromImportID:    func(id string) (offerModel, error) { return offerModel{Host: types.StringValue(id)}, nil },
+		errorAttributes: map[joulev1.ErrorReason]string{joulev1.ErrorReason_ERROR_REASON_NOT_FOUND: "host", joulev1.ErrorReason_ERROR_REASON_CLOSED: "host"},
 	}
 }
 
@@ -78,7 +78,7 @@ func setOffer(ctx context.Context, c api, m *offerModel) error {
 			prices.Set(i, nusd)
 		}
 	}
-	err = once(ctx, func(key string) error {
+	err = callIdempotent(ctx, func(key string) error {
 		_, err := c.SetOffer(ctx, &joulev1.SetOfferRequest{Key: key, Host: name, StandbyPercent: uint32(m.Standby.ValueInt64()), Prices: prices})
 		return err
 	})
@@ -95,8 +95,8 @@ func setOffer(ctx context.Context, c api, m *offerModel) error {
 	return nil
 }
 
-// policyStays is what a destroy does to a policy.
-const policyStays = "A policy can't be taken back: it stays in force until another is set."
+// policyDestroyWarning tells the user that a destroy leaves a policy in force.
+const policyDestroyWarning = "A policy can't be taken back: it stays in force until another is set."
 
 // policyID is the id under which the one policy of a kind is imported.
 const policyID = "policy"
@@ -116,24 +116,24 @@ type stakePolicyModel struct {
 
 func newStakePolicy() resource.Resource {
 	set := func(ctx context.Context, c api, m *stakePolicyModel) error {
-		_, err := c.SetStakePolicy(ctx, &joulev1.SetStakePolicyRequest{Key: settingKey(), Policy: &joulev1.StakePolicy{
+		_, err := c.SetStakePolicy(ctx, &joulev1.SetStakePolicyRequest{Key: newIdempotencyKey(), Policy: &joulev1.StakePolicy{
 			BasePerHostNj: joules.value(m.Base), FactorPpm: factor.value(m.Factor), UnbondMs: period.value(m.Unbond)}})
 		return err
 	}
-	return &kind[stakePolicyModel]{
+	return &resourceType[stakePolicyModel]{
 		name: "stake_policy",
 		schema: schema.Schema{Description: "The stake that is asked of suppliers. There is one policy in a cluster.", Attributes: map[string]schema.Attribute{
-			"base_per_host": text(joules, "Stake for each enrolled host."),
-			"factor":        text(factor, "Stake for open leases, of their hourly value; 100% is an hour's."),
-			"unbond":        text(period, "How long an unbonding takes, in which the stake can still be fined."),
+			"base_per_host": formattedString(joules, "Stake for each enrolled host."),
+			"factor":        formattedString(factor, "Stake for open leases, of their hourly value; 100% is an hour's."),
+			"unbond":        formattedString(period, "How long an unbonding takes, in which the stake can still be fined."),
 		}},
-		stays: policyStays, create: set, update: set, imported: importPolicy[stakePolicyModel],
+		destroyWarning: policyDestroyWarning, create: set, update: set, fromImportID: importPolicy[stakePolicyModel],
 		read: func(ctx context.Context, c api, m *stakePolicyModel) (bool, error) {
 			p, err := c.GetPolicy(ctx, &joulev1.GetPolicyRequest{})
 			if err != nil {
 				return false, err
 			}
-			m.Base, m.Factor, m.Unbond = joules.keep(m.Base, p.Stake.GetBasePerHostNj()), factor.keep(m.Factor, p.Stake.GetFactorPpm()), period.keep(m.Unbond, p.Stake.GetUnbondMs())
+			m.Base, m.Factor, m.Unbond = joules.refresh(m.Base, p.Stake.GetBasePerHostNj()), factor.refresh(m.Factor, p.Stake.GetFactorPpm()), period.refresh(m.Unbond, p.Stake.GetUnbondMs())
 			return true, nil
 		},
 	}
@@ -147,24 +147,24 @@ type rateGuardModel struct {
 
 func newRateGuard() resource.Resource {
 	set := func(ctx context.Context, c api, m *rateGuardModel) error {
-		_, err := c.SetRateGuard(ctx, &joulev1.SetRateGuardRequest{Key: settingKey(), Guard: &joulev1.RateGuard{
+		_, err := c.SetRateGuard(ctx, &joulev1.SetRateGuardRequest{Key: newIdempotencyKey(), Guard: &joulev1.RateGuard{
 			MaxAgeMs: period.value(m.MaxAge), DeviationPpm: share.value(m.Deviation), WindowMs: period.value(m.Window)}})
 		return err
 	}
-	return &kind[rateGuardModel]{
+	return &resourceType[rateGuardModel]{
 		name: "rate_guard",
 		schema: schema.Schema{Description: "When the price of a JOULE is not converted with. There is one guard in a cluster.", Attributes: map[string]schema.Attribute{
-			"max_age":   text(period, "An older rate is stale; 0s: none ever is."),
-			"deviation": text(share, "A rate further from the average is doubtful; 0%: none ever is."),
-			"window":    text(period, "The time that the average is of."),
+			"max_age":   formattedString(period, "An older rate is stale; 0s: none ever is."),
+			"deviation": formattedString(share, "A rate further from the average is doubtful; 0%: none ever is."),
+			"window":    formattedString(period, "The time that the average is of."),
 		}},
-		stays: policyStays, create: set, update: set, imported: importPolicy[rateGuardModel],
+		destroyWarning: policyDestroyWarning, create: set, update: set, fromImportID: importPolicy[rateGuardModel],
 		read: func(ctx context.Context, c api, m *rateGuardModel) (bool, error) {
 			p, err := c.GetPolicy(ctx, &joulev1.GetPolicyRequest{})
 			if err != nil {
 				return false, err
 			}
-			m.MaxAge, m.Deviation, m.Window = period.keep(m.MaxAge, p.Guard.GetMaxAgeMs()), share.keep(m.Deviation, p.Guard.GetDeviationPpm()), period.keep(m.Window, p.Guard.GetWindowMs())
+			m.MaxAge, m.Deviation, m.Window = period.refresh(m.MaxAge, p.Guard.GetMaxAgeMs()), share.refresh(m.Deviation, p.Guard.GetDeviationPpm()), period.refresh(m.Window, p.Guard.GetWindowMs())
 			return true, nil
 		},
 	}
@@ -191,38 +191,38 @@ func newFineSchedule() resource.Resource {
 			s.Rules = append(s.Rules, &joulev1.FineRule{Reason: reason, SharePpm: share.value(r.Share), Grace: uint32(r.Grace.ValueInt64()),
 				RepeatPpm: factor.value(r.Repeat), RemedyMs: period.value(r.Remedy)})
 		}
-		_, err := c.SetFineSchedule(ctx, &joulev1.SetFineScheduleRequest{Key: settingKey(), Schedule: s})
+		_, err := c.SetFineSchedule(ctx, &joulev1.SetFineScheduleRequest{Key: newIdempotencyKey(), Schedule: s})
 		return err
 	}
-	return &kind[fineScheduleModel]{
+	return &resourceType[fineScheduleModel]{
 		name: "fine_schedule",
 		schema: schema.Schema{Description: "What fines come to. There is one schedule in a cluster.", Attributes: map[string]schema.Attribute{
-			"appeal":  text(period, "A fine is final after this time."),
-			"repeat":  text(period, "Offences within this time count as repeats."),
-			"day_cap": text(share, "The most of the required stake that is fined within 24 hours."),
+			"appeal":  formattedString(period, "A fine is final after this time."),
+			"repeat":  formattedString(period, "Offences within this time count as repeats."),
+			"day_cap": formattedString(share, "The most of the required stake that is fined within 24 hours."),
 			"rules": schema.MapNestedAttribute{Required: true, Description: "By the reason: equivocation, host lost or breach. A reason without a rule can't be fined.",
 				Validators: []validator.Map{mapvalidator.KeysAre(stringvalidator.OneOf("equivocation", "host lost", "breach"))},
 				NestedObject: schema.NestedAttributeObject{Attributes: map[string]schema.Attribute{
-					"share": text(share, "Of the required stake."),
+					"share": formattedString(share, "Of the required stake."),
 					"grace": schema.Int64Attribute{Required: true, Description: "So many offences within the time of repeats cost nothing.",
 						Validators: []validator.Int64{int64validator.Between(0, 1<<32-1)}},
-					"repeat": text(factor, "Each further one costs this share of the one before."),
-					"remedy": text(period, "The harmed customer gets what this much of the lease is worth, at most the fine."),
+					"repeat": formattedString(factor, "Each further one costs this share of the one before."),
+					"remedy": formattedString(period, "The harmed customer gets what this much of the lease is worth, at most the fine."),
 				}}},
 		}},
-		stays: policyStays, create: set, update: set, imported: importPolicy[fineScheduleModel],
+		destroyWarning: policyDestroyWarning, create: set, update: set, fromImportID: importPolicy[fineScheduleModel],
 		read: func(ctx context.Context, c api, m *fineScheduleModel) (bool, error) {
 			p, err := c.GetPolicy(ctx, &joulev1.GetPolicyRequest{})
 			if err != nil {
 				return false, err
 			}
 			f := p.GetFines()
-			m.Appeal, m.Repeat, m.DayCap = period.keep(m.Appeal, f.GetAppealMs()), period.keep(m.Repeat, f.GetRepeatMs()), share.keep(m.DayCap, f.GetDayCapPpm())
+			m.Appeal, m.Repeat, m.DayCap = period.refresh(m.Appeal, f.GetAppealMs()), period.refresh(m.Repeat, f.GetRepeatMs()), share.refresh(m.DayCap, f.GetDayCapPpm())
 			rules := map[string]fineRuleModel{}
 			for _, r := range f.GetRules() {
 				old := m.Rules[r.Reason]
-				rules[r.Reason] = fineRuleModel{Share: share.keep(old.Share, r.SharePpm), Grace: types.Int64Value(int64(r.Grace)),
-					Repeat: factor.keep(old.Repeat, r.RepeatPpm), Remedy: period.keep(old.Remedy, r.RemedyMs)}
+				rules[r.Reason] = fineRuleModel{Share: share.refresh(old.Share, r.SharePpm), Grace: types.Int64Value(int64(r.Grace)),
+					Repeat: factor.refresh(old.Repeat, r.RepeatPpm), Remedy: period.refresh(old.Remedy, r.RemedyMs)}
 			}
 			m.Rules = rules
 			return true, nil
