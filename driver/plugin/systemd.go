@@ -10,18 +10,19 @@ import (
 	"time"
 )
 
-// The unit of hostd's package, and what is there where systemd runs.
+// hostdUnit is the systemd unit in hostd's package.
 const hostdUnit = "joule-hostd.service"
 
+// systemdDir exists if systemd is running.
 var systemdDir = "/run/systemd/system"
 
 // errLeftToSystemd is why the plugin doesn't start hostd.
 var errLeftToSystemd = errors.New("nobody listens, and the plugin leaves it to systemd, whose " + hostdUnit + " runs it: systemctl start joule-hostd")
 
-// leftToSystemd says whether systemd runs hostd by that configuration, or would if
-// its supplier hadn't stopped it. A hostd of the plugin's own would take its place
-// outside the unit, where it could be neither stopped nor upgraded.
-func leftToSystemd(config string) bool {
+// managedBySystemd reports whether systemd runs hostd with this configuration, or would if
+// the supplier hadn't stopped it. A hostd started by the plugin would then run outside the
+// unit, where it could be neither stopped nor upgraded.
+func managedBySystemd(config string) bool {
 	if _, err := os.Stat(systemdDir); err != nil {
 		return false
 	}
@@ -33,16 +34,16 @@ func leftToSystemd(config string) bool {
 	return err == nil && runsHostd(string(out), config)
 }
 
-// runsHostd reads what systemd says of the unit: enabled, or started without that,
-// and with this configuration.
+// runsHostd parses the output of systemctl show, and reports whether the unit is enabled or
+// active and uses this configuration.
 func runsHostd(show, config string) bool {
-	said := map[string]string{}
+	props := map[string]string{}
 	for line := range strings.Lines(show) {
 		name, value, _ := strings.Cut(strings.TrimSpace(line), "=")
-		said[name] = value
+		props[name] = value
 	}
 	// The unit waits in "activating" before it starts hostd again.
-	wanted := strings.HasPrefix(said["UnitFileState"], "enabled") ||
-		slices.Contains([]string{"active", "activating", "reloading", "deactivating"}, said["ActiveState"])
-	return wanted && slices.Contains(strings.Fields(said["ExecStart"]), config)
+	wanted := strings.HasPrefix(props["UnitFileState"], "enabled") ||
+		slices.Contains([]string{"active", "activating", "reloading", "deactivating"}, props["ActiveState"])
+	return wanted && slices.Contains(strings.Fields(props["ExecStart"]), config)
 }
