@@ -1,0 +1,189 @@
+# Targets for those who work on Joule itself; `make help-dev` lists them. The Makefile includes this file.
+
+# $(call need,PROGRAMS,PACKAGES) installs the Debian packages if one of the programs is missing.
+# Without root or apt-get it says what to install, and fails.
+need = (PATH=$$PATH:/usr/sbin; if type -P $(1) >/dev/null; then :; \
+	elif [ "$$(id -u)" = 0 ] && type -P apt-get >/dev/null; then echo "installing Debian's $(2)"; \
+		apt-get update -q && DEBIAN_FRONTEND=noninteractive apt-get install -y -q --no-install-recommends $(2); \
+	else echo "make $@ needs more programs. As root: apt-get install $(2)" >&2; exit 1; fi)
+
+# More tests
+
+.PHONY: test-long
+test-long: build tools ## run what is too long for every day: 500 tasks that must leak nothing, settlement away for minutes
+	$(GO) test -v -count=1 -timeout 60m -run 'TestTasksLeakNothing|TestCrashMatrix/settlement' ./cli/e2e -args -leak-tasks 500 -outage $(or $(OUTAGE),3m)
+
+INTEROP := build/interop
+
+$(INTEROP)/connectconformance: tools/interop/go.mod tools/interop/go.sum
+	@echo "building the test suites of gRPC and Connect: once, 2 minutes"
+	cd tools/interop && CGO_ENABLED=0 $(GO) build -v -o ../../$(INTEROP)/ tool 2>&1 | $(PROGRESS)
+	@touch $@
+
+.PHONY: test-interop
+test-interop: build $(INTEROP)/connectconformance ## run the test suites of gRPC and Connect through a gateway and a relay; needs root
+	$(GO) test -v -count=1 -timeout 10m -run TestInterop ./tools/proxybench -args -suites $(CURDIR)/$(INTEROP)
+
+.PHONY: test-terraform
+test-terraform: build terraform-provider $(CLUSTER_TOOLS) $(patsubst $(CURDIR)/%,%,$(filter $(CURDIR)/%,$(TOFU))) ## apply the Terraform modules, examples and provider to real servers
+	cd terraform/provider && $(GO) test ./...
+	PATH="$(dir $(TOFU)):$$PATH" $(GO) test -count=1 -timeout 10m ./terraform/...
+
+.PHONY: check-terraform
+check-terraform: $(TOOLS)/golangci-lint ## vet and lint the provider, which is a module of its own
+	cd terraform/provider && $(GO) mod tidy -diff && $(GO) vet ./... && $(CURDIR)/$(TOOLS)/golangci-lint run ./...
+
+# A Debian with systemd for qemu: its disk, kernel and initrd.
+VM := build/vm
+VM_PACKAGES := linux-image-cloud-amd64,systemd-sysv,dbus,udev,kmod,procps,iproute2,runc,crun
+VM_NEEDS := qemu-system-x86 mmdebstrap e2fsprogs debian-archive-keyring
+
+$(VM)/debian.ext4:
+	@$(call need,qemu-system-x86_64 mmdebstrap mke2fs,$(VM_NEEDS))
+	rm -rf $(VM) && mkdir -p $(VM)
+	mmdebstrap --variant=minbase --include=$(VM_PACKAGES) bookworm $(VM)/root
+	cp $(VM)/root/boot/vmlinuz-* $(VM)/vmlinuz && cp $(VM)/root/boot/initrd.img-* $(VM)/initrd
+	mke2fs -q -t ext4 -d $(VM)/root $@ 4G
+	rm -rf $(VM)/root
+
+.PHONY: test-v2 test-v1
+test-v2: ## run the driver's tests in a Debian whose cgroups are v2 alone (qemu; 10 minutes where it emulates)
+test-v1: ## the same with v1 alone
+test-v2 test-v1: test-%: build tools $(VM)/debian.ext4
+	$(GO) test -v -count=1 -timeout 40m -run TestMachine ./tools/vm -args -cgroups $* -disk $(CURDIR)/$(VM) $(ARGS)
+
+.PHONY: test-skips
+test-skips: build tools ## list the tests that skip here, and what each is missing
+	@$(GO) test -v -timeout 20m ./... 2>&1 | awk '/^ *--- SKIP/ { name = $$3; getline; sub(/^ */, ""); print name ": " $$0; n++ } END { print n + 0 " tests skip" }'
+
+.PHONY: race
+race: ## run the tests of what has goroutines under the race detector
+	$(GO) test -race -short -timeout 15m ./raftstore/... ./settlement/... ./driver/hostd/... ./driver/container/... ./driver/session/... ./driver/spool/... ./driver/plugin/... ./cli/command/... ./tools/sim ./tools/bench/...
+
+.PHONY: runsc
+runsc: $(TOOLS)/runsc ## build gVisor's runsc from the module proxy, for the tests of sandboxed tasks (3 minutes)
+
+$(TOOLS)/runsc: tools/runsc/go.mod tools/runsc/go.sum
+	@echo "building runsc"
+	cd tools/runsc && CGO_ENABLED=0 $(GO) build -v -ldflags '-s -w' -o ../../$@ gvisor.dev/gvisor/runsc 2>&1 | $(PROGRESS)
+	@touch $@
+
+$(TOOLS)/tofu: tools/tofu/go.mod tools/tofu/go.sum
+	@echo "building OpenTofu, for PATH has neither tofu nor terraform: once, 4 minutes"
+	cd tools/tofu && CGO_ENABLED=0 $(GO) build -v -o ../../$@ github.com/opentofu/opentofu/cmd/tofu 2>&1 | $(PROGRESS)
+	@touch $@
+
+# Simulations and injected faults
+
+.PHONY: sim
+sim: ## run simulated clusters on broken networks and disks (SIM_TIME=1m, SIM_SEED=n for one again)
+	SIM_TIME=$(or $(SIM_TIME),1m) SIM_SEED=$(SIM_SEED) $(GO) test -v -count=1 -timeout 0 -run TestSimulation ./tools/sim | grep -v -e '--- PASS: TestSimulation/' -e '=== RUN'
+
+.PHONY: sim-failover
+sim-failover: ## run pools of hosts in virtual time, on broken networks (HOSTS=10000 MINUTES=1 takes minutes, HOSTS=18 MINUTES=60 half of one; SEEDS=1, SEED=n for one again)
+	SIM_HOSTS=$(or $(HOSTS),10000) SIM_MINUTES=$(or $(MINUTES),1) SIM_SEEDS=$(or $(SEEDS),1) SIM_SEED=$(SEED) \
+		$(GO) test -v -count=1 -timeout 0 -run TestS1 ./settlement/leader/failover
+
+.PHONY: sim-capacity
+sim-capacity: ## simulate a day of many pools that follow their users (POOLS=10000)
+	$(GO) test -v -count=1 -timeout 0 -run TestADay ./settlement/leader/capacity -pools $(or $(POOLS),10000)
+
+.PHONY: torture
+torture: ## break three real servers under load (ROUNDS=200, TORTURE_SEED=n); needs root
+	ROUNDS=$(or $(ROUNDS),200) TORTURE_SEED=$(TORTURE_SEED) $(GO) test -v -count=1 -timeout 0 -run TestTorture ./tools/servertorture
+
+.PHONY: torture-failover
+torture-failover: build tools ## break hosts, networks and servers under pools of tasks (N=1000, SEED=n); needs root
+	$(GO) test -v -count=1 -timeout 0 -run TestTortureFailover ./cli/e2e \
+		-args -faults $(or $(N),1000) -faults-seed $(or $(SEED),0) -faults-out $(CURDIR)/build/torture-failover
+
+.PHONY: mutants
+mutants: ## plant faults in the code one by one; each must be noticed by a test (ARGS="-run regexp")
+	$(GO) run ./tools/mutants $(ARGS)
+
+.PHONY: fuzz
+fuzz: ## fuzz every target for a while (FUZZ_TIME=30s)
+	@for pkg in $$(grep -rl --include='*_test.go' '^func Fuzz' cli driver keepalive raftstore settlement tools | xargs -n1 dirname | sort -u); do \
+		for target in $$(grep -hoP '^func \KFuzz\w+' $$pkg/*_test.go); do \
+			echo "$$pkg $$target"; \
+			$(GO) test -run '^$$' -fuzz "^$$target$$" -fuzztime $(or $(FUZZ_TIME),30s) ./$$pkg || exit 1; \
+		done; \
+	done
+
+.PHONY: model
+model: ## check the models of terms and failover: 4 minutes (ARGS=quick: half a minute)
+	@$(call need,spin,spin)
+	settlement/leader/failover/model/check.sh $(ARGS)
+
+# Measurements
+
+.PHONY: demo-failover
+demo-failover: build $(CLUSTER_TOOLS) ## let a service's hosts fall silent and its tasks end, again and again: build/demo/failover.json (FAILOVERS=50)
+	bin/joule demo $(DEMO_PROGRAMS) -failovers $(or $(FAILOVERS),50)
+
+.PHONY: demo-gateway
+demo-gateway: build $(CLUSTER_TOOLS) ## have users come through a gateway while hosts are lost: build/demo/gateway.json (TIME=60s)
+	@$(call need,nginx,nginx-light)
+	bin/joule demo $(DEMO_PROGRAMS) -gateway $(or $(TIME),60s)
+
+.PHONY: demo-deploy
+demo-deploy: build $(CLUSTER_TOOLS) ## deploy good and bad versions of a service in use, beside Nomad with HAProxy: build/demo/deploy.json (DEPLOYS=10)
+	@$(call need,haproxy,haproxy)
+	bin/joule demo $(DEMO_PROGRAMS) -deploys $(or $(DEPLOYS),10)
+
+.PHONY: demo-capacity
+demo-capacity: build $(CLUSTER_TOOLS) ## make a service's users ten times as many, fewer, and none: build/demo/capacity.json and capacity.svg
+	bin/joule demo $(DEMO_PROGRAMS) -capacity
+
+PG15 := /usr/lib/postgresql/15/bin/postgres
+
+.PHONY: bench
+bench: ## measure settlement beside PostgreSQL 15: a table and build/bench.json (ARGS="-quick", "-no-postgres", ...)
+	@$(if $(findstring -no-postgres,$(ARGS)),,$(call need,$(PG15),postgresql-15 postgresql-client-15))
+	CGO_ENABLED=0 $(GO) build -o bin/ ./tools/bench/joule-bench
+	bin/joule-bench $(ARGS)
+
+.PHONY: bench-sessions
+bench-sessions: ## measure how many hosts three servers hear: a table and build/bench-sessions.json (ARGS="-hosts 2000 -each 10s")
+	CGO_ENABLED=0 $(GO) build -o bin/ ./tools/bench/joule-bench
+	bin/joule-bench sessions $(ARGS)
+
+.PHONY: bench-growth
+bench-growth: ## measure reads while the history grows and their answers don't: a table and build/bench-growth.json (ARGS="-leases 5000 -segment 200000")
+	CGO_ENABLED=0 $(GO) build -o bin/ ./tools/bench/joule-bench
+	bin/joule-bench growth $(ARGS)
+
+.PHONY: bench-driver
+bench-driver: build tools ## measure the driver: a table and build/bench-driver.json (ARGS="-starts 100 -tasks 200 -window 60s")
+	@$(call need,podman,podman) || echo "pulls are measured without a comparison"
+	$(GO) test ./tools/driverbench -run TestMeasure -v -count=1 -timeout 20m -args -out $(CURDIR)/build/bench-driver.json $(ARGS)
+
+.PHONY: bench-gateway
+bench-gateway: build ## measure the gateway beside nginx and HAProxy: a table and build/bench/gateway.json (ARGS="-rounds 9 -profile build/bench")
+	@$(call need,nginx haproxy,nginx-light haproxy)
+	@$(GO) test ./tools/proxybench -run TestMeasure -v -count=1 -timeout 10m -args -out $(CURDIR)/build/bench/gateway.json $(ARGS)
+
+# Static checks and generated code
+
+.PHONY: fmt-check
+fmt-check:
+	@out=$$(gofmt -l $$(git ls-files '*.go')); if [ -n "$$out" ]; then echo "not formatted (make fmt): $$out"; exit 1; fi
+
+.PHONY: vet
+vet: ## go vet
+	$(GO) vet ./...
+
+$(TOOLS)/buf: tools/buf/go.mod tools/buf/go.sum
+	@echo "building buf and its generators"
+	cd tools/buf && $(GO) build -v -o ../../$(TOOLS)/ github.com/bufbuild/buf/cmd/buf connectrpc.com/connect/cmd/protoc-gen-connect-go google.golang.org/protobuf/cmd/protoc-gen-go google.golang.org/grpc/cmd/protoc-gen-go-grpc 2>&1 | $(PROGRESS)
+	@touch $@
+
+.PHONY: generate
+generate: export PATH := $(CURDIR)/$(TOOLS):$(PATH)
+generate: $(TOOLS)/buf ## generate the Go code of the API and of Nomad's plugin protocol
+	cd settlement/api && buf lint && buf generate
+	cd driver/nomadplugin && buf generate
+
+.PHONY: check-generate
+check-generate: generate
+	@git diff --exit-code -- settlement/api driver/nomadplugin || { echo "generated code is not up to date: make generate"; exit 1; }
