@@ -96,7 +96,7 @@ var table = map[string]rule{
 		theirs: []string{"github.com/jackc/pgx/v5"}},
 	"tools/bench/cluster": {
 		ours: append([]string{"raftstore", "tools/bench/proc", "tools/bench/workload", "settlement/client", "settlement/cluster",
-			"settlement/ledger", "settlement/loopback", "settlement/node", "settlement/nomad", "settlement/server", "settlement/wire"}, apis...),
+			"settlement/ledger", "settlement/loopback", "settlement/node", "settlement/nomad", "settlement/server", "settlement/tlsca", "settlement/wire"}, apis...),
 		theirs: []string{"connectrpc.com/connect"}},
 
 	"keepalive": {theirs: []string{"golang.org/x/sys/unix"}},
@@ -180,7 +180,7 @@ var table = map[string]rule{
 }
 
 // testSupport are packages that only tests import.
-var testSupport = []string{"cli/archtest", "cli/e2e", "cli/manual", "tools/proxybench", "tools/pooltorture", "tools/pooltorture/beat", "tools/pooltorture/beater", "tools/driverbench", "tools/vm", "cli/command/commandtest", "driver/session/sessiontest",
+var testSupport = []string{"cli/archtest", "cli/e2e", "cli/manual", "tools/proxybench", "tools/pooltorture", "tools/pooltorture/beat", "tools/pooltorture/beater", "tools/driverbench", "tools/vm", "tools/longtest", "cli/command/commandtest", "driver/session/sessiontest",
 	"driver/container/nettest", "driver/machine/machinetest", "driver/gpu/nvmlstub", "driver/nomadplugin/agenttest", "driver/nomadplugin/devicepb",
 	"driver/procevent/tracetest", "keepalive/keepalivetest", "raftstore/faultfs", "tools/sim", "tools/servertorture", "settlement/ledger/ledgertest", "terraform/e2e"}
 

@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"path/filepath"
 	"slices"
 	"sync"
 	"time"
@@ -20,17 +19,18 @@ import (
 	"github.com/joulecloud/joule/settlement/api/joule/v1/joulev1connect"
 	"github.com/joulecloud/joule/settlement/client"
 	"github.com/joulecloud/joule/settlement/ledger"
+	"github.com/joulecloud/joule/settlement/tlsca"
 	"github.com/joulecloud/joule/settlement/wire"
 	"github.com/joulecloud/joule/tools/bench/workload"
 )
 
 // clientConfig is one process of hosts.
 type clientConfig struct {
-	URL    string        `json:"url"`
-	TLSDir string        `json:"tls_dir"`
-	Spec   workload.Spec `json:"spec"`
-	Share  int           `json:"share"` // this process has every Of-th host, from Share on
-	Of     int           `json:"of"`
+	URL   string        `json:"url"`
+	TLS   tlsca.Files   `json:"tls"`
+	Spec  workload.Spec `json:"spec"`
+	Share int           `json:"share"` // this process has every Of-th host, from Share on
+	Of    int           `json:"of"`
 }
 
 type prepareArgs struct {
@@ -41,6 +41,7 @@ type prepareArgs struct {
 type runArgs struct {
 	Ms       int64 `json:"ms"`
 	InFlight int   `json:"in_flight"` // batches on their way at once
+	WarmUp   bool  `json:"warm_up"`   // send at most a third of each host's batches: the measurement needs the rest
 }
 
 // clientLoad is what a process's hosts got acknowledged during a run.
@@ -99,7 +100,7 @@ func Client(ctx context.Context, in io.Reader, out io.Writer) error {
 		h.hosts = append(h.hosts, &host{feed: f, key: workload.HostKey(f.Host())})
 	}
 	var err error
-	if h.hc, err = client.HTTPClient(h.cfg.URL, filepath.Join(h.cfg.TLSDir, caFile)); err != nil {
+	if h.hc, err = client.HTTPClient(h.cfg.URL, h.cfg.TLS.CA); err != nil {
 		return err
 	}
 	type args = json.RawMessage
@@ -207,6 +208,11 @@ func (h *hosts) run(ctx context.Context, r runArgs) (*clientLoad, error) {
 	defer cancel()
 	t0 := time.Now()
 	end := t0.Add(time.Duration(r.Ms) * time.Millisecond)
+	keep := 0
+	if r.WarmUp && len(h.hosts) > 0 {
+		prepared := len(h.hosts[0].queue) // the same for every host
+		keep = prepared - prepared/3
+	}
 	var workers sync.WaitGroup
 	n := min(r.InFlight, len(h.hosts))
 	for w := range n {
@@ -215,9 +221,10 @@ func (h *hosts) run(ctx context.Context, r runArgs) (*clientLoad, error) {
 			mine = append(mine, h.hosts[i])
 		}
 		workers.Go(func() {
-			for i := 0; ctx.Err() == nil && time.Now().Before(end); i++ {
+			// A worker that gets a core only after the end still sends one batch.
+			for i := 0; ctx.Err() == nil && (i == 0 || time.Now().Before(end)); i++ {
 				x := mine[i%len(mine)]
-				if len(x.queue) == 0 {
+				if len(x.queue) <= keep {
 					h.mu.Lock()
 					out.Ran = true
 					h.mu.Unlock()

@@ -20,6 +20,7 @@ import (
 
 	"github.com/joulecloud/joule/raftstore"
 	"github.com/joulecloud/joule/settlement/loopback"
+	"github.com/joulecloud/joule/settlement/tlsca"
 )
 
 // Config says what is started.
@@ -57,6 +58,7 @@ type Cluster struct {
 	urls    []string
 	clients []*peer
 	leader  int
+	tls     tlsca.Files
 	api     joulev1connect.SettlementServiceClient
 }
 
@@ -71,7 +73,7 @@ func Start(ctx context.Context, cfg Config) (_ *Cluster, err error) {
 			err = errors.Join(err, c.Stop())
 		}
 	}()
-	if err := certify(c.dir); err != nil {
+	if c.tls, err = createCertificates(c.dir); err != nil {
 		return nil, fmt.Errorf("make certificates: %w", err)
 	}
 	if err := c.startServers(); err != nil {
@@ -100,7 +102,7 @@ func (c *Cluster) startServers() error {
 		peers = append(peers, raftstore.Peer{ID: fmt.Sprintf("s%d", i+1), Addr: addrs[2*i]})
 	}
 	for i, p := range peers {
-		cfg := serverConfig{Name: p.ID, Dir: filepath.Join(c.dir, p.ID), TLSDir: c.dir, Listen: addrs[2*i+1], Peers: peers, Profiles: c.cfg.Profiles, Joined: c.cfg.Spec.Members}
+		cfg := serverConfig{Name: p.ID, Dir: filepath.Join(c.dir, p.ID), TLS: c.tls, Listen: addrs[2*i+1], Peers: peers, Profiles: c.cfg.Profiles, Joined: c.cfg.Spec.Members}
 		s, err := spawn(p.ID, c.cfg.Program, "server", cfg)
 		if err != nil {
 			return err
@@ -132,7 +134,7 @@ func (c *Cluster) startClients() error {
 	url := c.urls[c.leader]
 	for i := range c.cfg.Clients {
 		p, err := spawn(fmt.Sprintf("hosts-%d", i+1), c.cfg.Program, "client",
-			clientConfig{URL: url, TLSDir: c.dir, Spec: c.cfg.Spec, Share: i, Of: c.cfg.Clients})
+			clientConfig{URL: url, TLS: c.tls, Spec: c.cfg.Spec, Share: i, Of: c.cfg.Clients})
 		if err != nil {
 			return err
 		}
@@ -142,7 +144,7 @@ func (c *Cluster) startClients() error {
 		return err
 	}
 	var err error
-	c.api, err = client.Dial(url, filepath.Join(c.dir, caFile))
+	c.api, err = client.Dial(url, c.tls.CA)
 	return err
 }
 
@@ -188,14 +190,14 @@ func (c *Cluster) Run(batch, inFlight int, each time.Duration, expect int) (*Loa
 	if err := c.all(c.clients, "prepare", func(int) any { return prepareArgs{Batch: batch, Records: need} }, nil); err != nil {
 		return nil, err
 	}
-	run := func(d time.Duration) ([]clientLoad, error) {
+	run := func(d time.Duration, warmUp bool) ([]clientLoad, error) {
 		loads := make([]clientLoad, n)
 		err := c.all(c.clients, "run", func(int) any {
-			return runArgs{Ms: d.Milliseconds(), InFlight: max(1, inFlight/n)}
+			return runArgs{Ms: d.Milliseconds(), InFlight: max(1, inFlight/n), WarmUp: warmUp}
 		}, func(i int) any { return &loads[i] })
 		return loads, err
 	}
-	if _, err := run(warm); err != nil {
+	if _, err := run(warm, true); err != nil {
 		return nil, err
 	}
 	if err := c.profile(fmt.Sprintf("batch%d", batch)); err != nil {
@@ -212,7 +214,7 @@ func (c *Cluster) Run(batch, inFlight int, each time.Duration, expect int) (*Loa
 	if err != nil {
 		return nil, err
 	}
-	loads, err := run(each)
+	loads, err := run(each, false)
 	if err != nil {
 		return nil, err
 	}

@@ -63,6 +63,10 @@ func TestCluster(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+	// Servers that are much faster than expected must not use up every batch in the warm-up.
+	if _, err := c.Run(1024, 32, time.Minute, 1); err != nil {
+		t.Fatal(err)
+	}
 	p50, p99, err := c.Commands(t.Context(), 20)
 	if err != nil {
 		t.Fatal(err)

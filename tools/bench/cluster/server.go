@@ -23,6 +23,7 @@ import (
 	"github.com/joulecloud/joule/settlement/node"
 	"github.com/joulecloud/joule/settlement/nomad"
 	"github.com/joulecloud/joule/settlement/server"
+	"github.com/joulecloud/joule/settlement/tlsca"
 	"github.com/joulecloud/joule/settlement/wire"
 	"github.com/joulecloud/joule/tools/bench/workload"
 )
@@ -31,7 +32,7 @@ import (
 type serverConfig struct {
 	Name     string           `json:"name"`
 	Dir      string           `json:"dir"`
-	TLSDir   string           `json:"tls_dir"`
+	TLS      tlsca.Files      `json:"tls"`
 	Listen   string           `json:"listen"`
 	Peers    []raftstore.Peer `json:"peers"`
 	Profiles string           `json:"profiles,omitempty"` // directory for CPU profiles
@@ -60,7 +61,7 @@ func Server(ctx context.Context, in io.Reader, out io.Writer) (err error) {
 		}
 	}
 	rc.Fatal = func(err error) { fail(err) }
-	if rc.TLS, err = mutual(cfg.TLSDir); err != nil {
+	if rc.TLS, err = tlsca.PeerConfig("", cfg.TLS); err != nil {
 		return err
 	}
 	// The reading of the whole history that follows a start would fall into one
@@ -106,7 +107,7 @@ func Server(ctx context.Context, in io.Reader, out io.Writer) (err error) {
 		ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelError)}
 	hs.Protocols.SetHTTP2(true)
 	go func() {
-		err := hs.ServeTLS(ln, filepath.Join(cfg.TLSDir, certFile), filepath.Join(cfg.TLSDir, keyFile))
+		err := hs.ServeTLS(ln, cfg.TLS.Cert, cfg.TLS.Key)
 		if !errors.Is(err, http.ErrServerClosed) {
 			fail(err)
 		}

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"path/filepath"
 	"runtime"
 	"time"
 
@@ -53,7 +52,7 @@ func (c *Cluster) Sessions(every, each time.Duration, say func(Beats)) error {
 		return err
 	}
 	idle = 2 * (rests - idle) // what the servers need by themselves in that time
-	p, err := spawn("hosts", c.cfg.Program, "beater", beaterConfig{URLs: c.urls, CA: filepath.Join(c.dir, caFile), EveryMs: every.Milliseconds()})
+	p, err := spawn("hosts", c.cfg.Program, "beater", beaterConfig{URLs: c.urls, CA: c.tls.CA, EveryMs: every.Milliseconds()})
 	if err != nil {
 		return err
 	}
