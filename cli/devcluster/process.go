@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"strconv"
 	"strings"
 	"sync"
@@ -18,8 +19,9 @@ import (
 	"github.com/joulecloud/joule/driver/oci"
 )
 
-// Process is one daemon of the cluster: a child in a process group of its own,
-// so that a terminal's Ctrl-C reaches only us.
+// Process is one daemon of the cluster: a child in a session of its own. So a terminal's Ctrl-C
+// reaches only us, and where the kernel shares the cores by session, a Nomad client that starts
+// many tasks doesn't delay the settlement servers.
 type Process struct {
 	Name string
 	args []string
@@ -27,10 +29,19 @@ type Process struct {
 	tmp  string // its directory for temporary files
 	link *Link  // whose network it is in; nil: this machine's
 
-	mu   sync.Mutex
-	cmd  *exec.Cmd
-	done chan struct{} // closed when cmd has been waited for
-	err  error         // of the wait
+	attached bool // the kernel kills it when this process ends
+
+	mu     sync.Mutex
+	cmd    *exec.Cmd
+	done   chan struct{} // closed when cmd has been waited for
+	err    error         // of the wait
+	killed bool          // Kill was called since the last Start
+}
+
+// NewProcess prepares a process outside any Cluster, with its log and temporary files in dir.
+// The kernel kills it when the calling process ends, since no later cluster would clean it up.
+func NewProcess(name, dir string, args ...string) *Process {
+	return &Process{Name: name, args: args, log: filepath.Join(dir, name+".log"), tmp: filepath.Join(dir, tmpDir, name), attached: true}
 }
 
 // tmpVariable names the directory of the cluster to all that a daemon starts, so
@@ -59,23 +70,59 @@ func (p *Process) Start() error {
 	cmd := exec.Command(p.args[0], p.args[1:]...)
 	cmd.Env = append(environment(), tmpVariable+p.tmp)
 	cmd.Stdout, cmd.Stderr = out, out
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	start := cmd.Start
 	if p.link != nil {
 		start = func() error { return oci.InNetwork(p.link.path(), cmd.Start) }
 	}
-	if err := start(); err != nil {
-		return fmt.Errorf("start %s: %w", p.Name, err)
-	}
-	done := make(chan struct{})
-	p.cmd, p.done = cmd, done
+	started, done := make(chan error), make(chan struct{})
 	go func() {
-		err := cmd.Wait()
+		if p.attached {
+			// The signal comes when the starting thread ends, so this goroutine keeps that thread.
+			runtime.LockOSThread()
+			defer runtime.UnlockOSThread()
+			cmd.SysProcAttr.Pdeathsig = syscall.SIGKILL
+		}
+		err := start()
+		started <- err
+		if err != nil {
+			return
+		}
+		err = cmd.Wait()
 		p.mu.Lock()
 		p.err = err
 		p.mu.Unlock()
 		close(done)
 	}()
+	if err := <-started; err != nil {
+		return fmt.Errorf("start %s: %w", p.Name, err)
+	}
+	p.cmd, p.done, p.killed = cmd, done, false
+	return nil
+}
+
+// Running reports whether the process has been started and hasn't ended.
+func (p *Process) Running() bool {
+	done := p.Done()
+	select {
+	case <-done:
+		return false
+	default:
+		return done != nil
+	}
+}
+
+// Died returns an error with the end of the log if the process has ended without a call of Kill.
+func (p *Process) Died() error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	select {
+	case <-p.done:
+		if !p.killed {
+			return fmt.Errorf("%s ended by itself: %v\n%s", p.Name, p.err, p.tail())
+		}
+	default:
+	}
 	return nil
 }
 
@@ -124,20 +171,14 @@ func (p *Process) Signal(sig os.Signal) error {
 // Stop ends the process with SIGTERM, after the grace with SIGKILL, and waits
 // until it has ended.
 func (p *Process) Stop(grace time.Duration) error {
-	done := p.Done()
-	if done == nil {
+	if !p.Running() {
 		return nil
-	}
-	select {
-	case <-done:
-		return nil
-	default:
 	}
 	if err := p.Signal(syscall.SIGTERM); err != nil && !errors.Is(err, os.ErrProcessDone) {
 		return fmt.Errorf("stop %s: %w", p.Name, err)
 	}
 	select {
-	case <-done:
+	case <-p.Done():
 		return nil
 	case <-time.After(grace):
 	}
@@ -149,6 +190,9 @@ func (p *Process) Stop(grace time.Duration) error {
 
 // Kill ends the process with SIGKILL and waits until it has ended.
 func (p *Process) Kill() error {
+	p.mu.Lock()
+	p.killed = true
+	p.mu.Unlock()
 	if err := p.Signal(syscall.SIGKILL); err != nil && !errors.Is(err, os.ErrProcessDone) {
 		return err
 	}

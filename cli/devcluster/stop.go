@@ -167,15 +167,13 @@ func cgroupParents() []string {
 	return all
 }
 
-// removeCgroups removes the parents, as far as they are empty. Nomad's stay
-// while another agent runs on this machine, whoever made them: it keeps empty
-// ones below that it needs.
+// removeCgroups removes the parents, as far as they are empty. They stay while another agent
+// runs on this machine: it needs its empty cgroups, and its hostd may be about to make one.
 func (c *Cluster) removeCgroups() error {
-	others := otherAgents()
+	if otherAgents() {
+		return nil
+	}
 	for _, p := range cgroupParents() {
-		if others && filepath.Base(p) != "joule" {
-			continue
-		}
 		var dirs []string
 		err := filepath.WalkDir(p, func(path string, d os.DirEntry, err error) error {
 			if err == nil && d.IsDir() {

@@ -7,10 +7,9 @@ import (
 	"net"
 	"os"
 	"os/exec"
-	"runtime"
 	"strings"
 
-	"golang.org/x/sys/unix"
+	"github.com/joulecloud/joule/driver/oci"
 )
 
 // lan is a bridge with one namespace per server on it.
@@ -92,28 +91,12 @@ func (l *lan) heal(from int) error {
 }
 
 // inside runs f on a thread that is in a namespace.
-func inside[T any](l *lan, i int, f func() (T, error)) (T, error) {
-	type result struct {
-		value T
-		err   error
-	}
-	done := make(chan result, 1)
-	go func() {
-		// The thread is not used for anything else: it ends with this goroutine.
-		runtime.LockOSThread()
-		var r result
-		ns, err := os.Open("/run/netns/" + l.ns(i))
-		if err == nil {
-			err = unix.Setns(int(ns.Fd()), unix.CLONE_NEWNET)
-			ns.Close()
-		}
-		if r.err = err; err == nil {
-			r.value, r.err = f()
-		}
-		done <- r
-	}()
-	r := <-done
-	return r.value, r.err
+func inside[T any](l *lan, i int, f func() (T, error)) (value T, err error) {
+	err = oci.InNetwork("/run/netns/"+l.ns(i), func() (err error) {
+		value, err = f()
+		return err
+	})
+	return value, err
 }
 
 // dial connects to an address of a server's own loopback.

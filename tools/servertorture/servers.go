@@ -5,14 +5,12 @@ import (
 	"net"
 	"net/http"
 	"os"
-	"os/exec"
 	"path/filepath"
-	"runtime"
 	"strings"
-	"sync"
 	"syscall"
 	"time"
 
+	"github.com/joulecloud/joule/cli/devcluster"
 	"github.com/joulecloud/joule/settlement/api/joule/v1/joulev1connect"
 	"github.com/joulecloud/joule/settlement/tlsca"
 )
@@ -25,37 +23,11 @@ type servers struct {
 	lan    *lan
 	binary string
 	dir    string
-
-	starts chan start
-
-	mu    sync.Mutex
-	procs []*process // nil: down
-	lives []int
-}
-
-// start asks the one thread that starts processes: the kernel ends them when the
-// thread ends that started them, and so with this process, however it ends.
-type start struct {
-	cmd  *exec.Cmd
-	done chan error
-}
-
-func (s *servers) starter() {
-	runtime.LockOSThread()
-	for st := range s.starts {
-		st.done <- st.cmd.Start()
-	}
-}
-
-type process struct {
-	cmd  *exec.Cmd
-	done chan struct{}
-	err  error // once done
+	procs  []*devcluster.Process
 }
 
 func newServers(l *lan, binary, dir string) (*servers, error) {
-	s := &servers{lan: l, binary: binary, dir: dir, procs: make([]*process, l.n), lives: make([]int, l.n), starts: make(chan start)}
-	go s.starter()
+	s := &servers{lan: l, binary: binary, dir: dir}
 	if _, err := tlsca.CreateCA(dir, "torture", tlsca.CAValidity); err != nil {
 		return nil, err
 	}
@@ -84,6 +56,7 @@ log_level = "warn"
 		if err := os.WriteFile(s.conf(i), []byte(conf), 0o600); err != nil {
 			return nil, err
 		}
+		s.procs = append(s.procs, devcluster.NewProcess(s.name(i), dir, l.in(i, binary, "server", "-config", s.conf(i))...))
 	}
 	return s, nil
 }
@@ -91,74 +64,21 @@ log_level = "warn"
 func (s *servers) name(i int) string { return fmt.Sprint("s", i+1) }
 func (s *servers) data(i int) string { return filepath.Join(s.dir, s.name(i)) }
 func (s *servers) conf(i int) string { return filepath.Join(s.dir, s.name(i)+".hcl") }
-func (s *servers) log(i int) string  { return filepath.Join(s.dir, s.name(i)+".log") }
 
-// start starts a server that is down.
+// start starts a server that is down. One that ended by itself stays down, for died to report.
 func (s *servers) start(i int) error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.procs[i] != nil {
+	if s.procs[i].Running() || s.died(i) != nil {
 		return nil
 	}
-	log, err := os.OpenFile(s.log(i), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
-	if err != nil {
-		return err
-	}
-	defer log.Close()
-	args := s.lan.in(i, s.binary, "server", "-config", s.conf(i))
-	cmd := exec.Command(args[0], args[1:]...)
-	cmd.Stdout, cmd.Stderr = log, log
-	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	st := start{cmd, make(chan error, 1)}
-	s.starts <- st
-	if err := <-st.done; err != nil {
-		return err
-	}
-	p := &process{cmd: cmd, done: make(chan struct{})}
-	s.procs[i] = p
-	s.lives[i]++
-	go func() {
-		p.err = cmd.Wait()
-		close(p.done)
-	}()
-	return nil
+	return s.procs[i].Start()
 }
 
-// signal sends a server a signal; false: it is down.
-func (s *servers) signal(i int, sig syscall.Signal) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.procs[i] != nil && s.procs[i].cmd.Process.Signal(sig) == nil
-}
-
-// kill ends a server at once and waits until it has ended.
-func (s *servers) kill(i int) {
-	s.mu.Lock()
-	p := s.procs[i]
-	s.procs[i] = nil
-	s.mu.Unlock()
-	if p != nil {
-		p.cmd.Process.Kill()
-		<-p.done
-	}
-}
+// signal and kill do nothing to a server that is down.
+func (s *servers) signal(i int, sig syscall.Signal) { _ = s.procs[i].Signal(sig) }
+func (s *servers) kill(i int)                       { _ = s.procs[i].Kill() }
 
 // died reports a server that ended by itself.
-func (s *servers) died(i int) error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	p := s.procs[i]
-	if p == nil {
-		return nil
-	}
-	select {
-	case <-p.done:
-		tail, _ := os.ReadFile(s.log(i))
-		return fmt.Errorf("server %s ended by itself: %v\n%s", s.name(i), p.err, tail[max(0, len(tail)-2000):])
-	default:
-		return nil
-	}
-}
+func (s *servers) died(i int) error { return s.procs[i].Died() }
 
 // endedFull reports whether a server ended by itself because its disk was full;
 // it is down then.
@@ -170,9 +90,7 @@ func (s *servers) endedFull(i int) (bool, error) {
 	if !strings.Contains(err.Error(), syscall.ENOSPC.Error()) {
 		return false, err
 	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.procs[i] = nil
+	s.kill(i)
 	return true, nil
 }
 

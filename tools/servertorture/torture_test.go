@@ -71,7 +71,9 @@ func TestTorture(t *testing.T) {
 	t.Cleanup(l.remove)
 	dir := t.TempDir()
 	binary := filepath.Join(dir, "joule")
-	if out, err := exec.Command("go", "build", "-o", binary, "github.com/joulecloud/joule/cli/joule").CombinedOutput(); err != nil {
+	build := exec.Command("go", "build", "-trimpath", "-ldflags=-w", "-o", binary, "github.com/joulecloud/joule/cli/joule")
+	build.Env = append(os.Environ(), "CGO_ENABLED=0") // as `make build`, which has compiled the packages
+	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("build: %v\n%s", err, out)
 	}
 	s, err := newServers(l, binary, dir)
