@@ -10,8 +10,9 @@ need = (PATH=$$PATH:/usr/sbin; if type -P $(1) >/dev/null; then :; \
 # More tests
 
 .PHONY: test-long
-test-long: build tools ## run what is too long for every day: 500 tasks that must leak nothing, settlement away for minutes
-	$(GO) test -v -count=1 -timeout 60m -run 'TestTasksLeakNothing|TestCrashMatrix/settlement' ./cli/e2e -args -leak-tasks 500 -outage $(or $(OUTAGE),3m)
+test-long: build tools ## run the packages that use tools/longtest, with their long tests and sizes (OUTAGE=3m)
+	JOULE_TEST_LONG=1 $(GO) test -v -count=1 -p 1 -timeout 60m \
+		$$($(GO) list -f '{{.ImportPath}} {{.TestImports}} {{.XTestImports}}' ./... | awk '/ .*tools\/longtest/ { print $$1 }') $(ARGS)
 
 INTEROP := build/interop
 
@@ -27,7 +28,7 @@ test-interop: build $(INTEROP)/connectconformance ## run the test suites of gRPC
 .PHONY: test-terraform
 test-terraform: build terraform-provider $(CLUSTER_TOOLS) $(patsubst $(CURDIR)/%,%,$(filter $(CURDIR)/%,$(TOFU))) ## apply the Terraform modules, examples and provider to real servers
 	cd terraform/provider && $(GO) test ./...
-	PATH="$(dir $(TOFU)):$$PATH" $(GO) test -count=1 -timeout 10m ./terraform/...
+	PATH="$(dir $(TOFU)):$$PATH" $(GO) test -count=1 -parallel 3 -timeout 10m ./terraform/... $(ARGS)
 
 .PHONY: check-terraform
 check-terraform: $(TOOLS)/golangci-lint ## vet and lint the provider, which is a module of its own
@@ -56,9 +57,15 @@ test-v2 test-v1: test-%: build tools $(VM)/debian.ext4
 test-skips: build tools ## list the tests that skip here, and what each is missing
 	@$(GO) test -v -timeout 20m ./... 2>&1 | awk '/^ *--- SKIP/ { name = $$3; getline; sub(/^ */, ""); print name ": " $$0; n++ } END { print n + 0 " tests skip" }'
 
+# The packages below RACE_DIRS whose own code starts goroutines or synchronises them.
+RACE_DIRS := driver/hostd settlement raftstore driver/container driver/plugin driver/relay driver/session driver/spool tools/sim
+RACE_PACKAGES = $(shell grep -rlE --include='*.go' --exclude='*_test.go' --exclude-dir=testdata '^\s*go |"sync(/atomic)?"' $(RACE_DIRS:%=./%) | xargs dirname | uniq)
+
+# Tests with real containers are left to `make test`: they take minutes, mostly in other processes.
 .PHONY: race
+race: export GORACE := atexit_sleep_ms=0
 race: ## run the tests of what has goroutines under the race detector
-	$(GO) test -race -short -timeout 15m ./raftstore/... ./settlement/... ./driver/hostd/... ./driver/container/... ./driver/session/... ./driver/spool/... ./driver/plugin/... ./cli/command/... ./tools/sim ./tools/bench/...
+	@$(call go_test,$(RACE_PACKAGES),-race) -short -skip '^Test(\w+_)?Real[A-Z]' -timeout 15m
 
 .PHONY: runsc
 runsc: $(TOOLS)/runsc ## build gVisor's runsc from the module proxy, for the tests of sandboxed tasks (3 minutes)

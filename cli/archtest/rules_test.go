@@ -6,6 +6,7 @@ import (
 	"go/ast"
 	"go/parser"
 	"go/token"
+	"go/types"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -52,9 +53,9 @@ func rulesPage(t *testing.T) []string {
 
 // Every rule of docs/rules.md has a test that names it, by its own name
 // (TestU1_SumsToTheTruth) or at the beginning of its comment, and every test
-// that names a rule names one of them.
+// that names a rule names one of them. Tests that `make test` skips don't count for a rule.
 func TestEveryRuleHasATest(t *testing.T) {
-	named := map[string]string{}
+	named, tested := map[string]string{}, map[string]bool{}
 	for _, p := range packages(t) {
 		for _, file := range append(p.TestGoFiles, p.XTestGoFiles...) {
 			f, err := parser.ParseFile(token.NewFileSet(), filepath.Join(p.Dir, file), nil, parser.ParseComments|parser.SkipObjectResolution)
@@ -69,6 +70,7 @@ func TestEveryRuleHasATest(t *testing.T) {
 				for _, m := range [][]string{ruleTest.FindStringSubmatch(fn.Name.Name), ruleDoc.FindStringSubmatch(fn.Doc.Text())} {
 					for _, rule := range ruleName.FindAllString(strings.Join(m, " "), -1) {
 						named[rule] = fn.Name.Name
+						tested[rule] = tested[rule] || !isLong(fn)
 					}
 				}
 			}
@@ -76,8 +78,8 @@ func TestEveryRuleHasATest(t *testing.T) {
 	}
 	rules := rulesPage(t)
 	for _, rule := range rules {
-		if named[rule] == "" {
-			t.Errorf("rule %s has no test that names it: call the one that would fail without it Test%s_WhatHolds", rule, rule)
+		if !tested[rule] {
+			t.Errorf("rule %s has no test in `make test` that names it: call the one that would fail without it Test%s_WhatHolds", rule, rule)
 		}
 	}
 	for rule, test := range named {
@@ -85,6 +87,16 @@ func TestEveryRuleHasATest(t *testing.T) {
 			t.Errorf("%s names rule %s, which is not in docs/rules.md", test, rule)
 		}
 	}
+}
+
+// isLong reports whether a test calls longtest.Only.
+func isLong(fn *ast.FuncDecl) bool {
+	for n := range ast.Preorder(fn) {
+		if call, ok := n.(*ast.CallExpr); ok && types.ExprString(call.Fun) == "longtest.Only" {
+			return true
+		}
+	}
+	return false
 }
 
 // Every rule that code, scripts and pages cite is in docs/rules.md.

@@ -8,7 +8,6 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"sync"
@@ -57,13 +56,7 @@ func ownCluster(t *testing.T, cfg devcluster.Config) (f *fixture) {
 // appImage pushes the image of testdata/app.
 func (f *fixture) appImage(t *testing.T) string {
 	t.Helper()
-	program := filepath.Join(t.TempDir(), "app")
-	build := exec.Command("go", "build", "-trimpath", "-ldflags=-s -w", "-o", program, "./testdata/app")
-	build.Env = append(os.Environ(), "CGO_ENABLED=0")
-	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("build the app: %v\n%s", err, out)
-	}
-	return f.pushFiles(t, "app:1", map[string]string{"app": program})
+	return f.pushFiles(t, "app:1", map[string]string{"app": testProgram(t, "app")})
 }
 
 // app is a job with a service, as its customer and its users see it.

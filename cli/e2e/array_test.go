@@ -13,7 +13,7 @@ import (
 // An array runs to its end on a budget that is less than a slice for each of its tasks.
 func TestArrayRunsOnASmallBudget(t *testing.T) {
 	const tasks = 24
-	f := cluster(t)
+	f := busyCluster.take(t)
 	_, alloc := f.submit(t, sleepFor(0))
 	l := f.closed(t, alloc)
 	perHour := l.Prices.BaseNusdPerHour + int64(l.Resources.MilliCores)*l.Prices.CpuNusdPerHour/1000 +

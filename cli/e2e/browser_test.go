@@ -20,6 +20,7 @@ import (
 	"github.com/chromedp/chromedp"
 	"github.com/hashicorp/nomad/api"
 
+	"github.com/joulecloud/joule/cli/devcluster"
 	"github.com/joulecloud/joule/settlement/loopback"
 	"github.com/joulecloud/joule/settlement/tlsca"
 )
@@ -46,7 +47,8 @@ func browser(t *testing.T) string {
 // its next click is answered by another, without an error and without a reload.
 func TestPageSurvivesItsHost(t *testing.T) {
 	path := browser(t)
-	f := cluster(t)
+	besideOthers(t)
+	f := ownCluster(t, devcluster.Config{Hosts: devcluster.TwoHosts()})
 	for _, h := range f.cluster.Hosts {
 		f.takesWork(t, h)
 	}
@@ -96,13 +98,7 @@ func TestPageSurvivesItsHost(t *testing.T) {
 // page is a service with a page that says who serves it.
 func (f *fixture) page(t *testing.T, mutate func(*api.Job)) task {
 	t.Helper()
-	program := filepath.Join(t.TempDir(), "page")
-	build := exec.Command("go", "build", "-trimpath", "-ldflags=-s -w", "-o", program, "./testdata/page")
-	build.Env = append(os.Environ(), "CGO_ENABLED=0")
-	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("build the page's program: %v\n%s", err, out)
-	}
-	return task{kind: "service", config: map[string]any{"image": f.pushFiles(t, "page:1", map[string]string{"page": program}), "entrypoint": []string{"/bin/page"},
+	return task{kind: "service", config: map[string]any{"image": f.pushFiles(t, "page:1", map[string]string{"page": testProgram(t, "page")}), "entrypoint": []string{"/bin/page"},
 		"pool":    []map[string]any{{"active": 1, "ready_http": "http://127.0.0.1:8080/"}},
 		"service": []map[string]any{{"port": 8080}}}, mutate: mutate}
 }

@@ -19,7 +19,7 @@ import (
 // A service that nobody uses stands by, then has no task at all. Who comes is answered either
 // way, and a new version of its job doesn't change how many tasks it has.
 func TestPoolFollowsItsUsers(t *testing.T) {
-	f := cluster(t)
+	f := poolCluster.take(t)
 	for _, h := range f.cluster.Hosts {
 		f.takesWork(t, h)
 	}

@@ -13,7 +13,7 @@ import (
 
 // What a Nomad operator does with a task: logs, exec, signal, stop, stats.
 func TestNomadCommands(t *testing.T) {
-	f := cluster(t)
+	f := plainCluster.take(t)
 	script := `trap 'echo got usr1' USR1; trap 'echo bye; exit 0' TERM; echo hello from $NOMAD_TASK_NAME; while :; do sleep 0.05; done`
 	job, alloc := f.submit(t, task{kind: "service", command: "/bin/bash", args: []string{"-c", script},
 		mutate: func(j *api.Job) { j.TaskGroups[0].Tasks[0].KillTimeout = pointer(5 * time.Second) }})
@@ -58,7 +58,7 @@ func TestNomadCommands(t *testing.T) {
 
 // A customer without funds: the task does not start, and Nomad says why.
 func TestNoFunds(t *testing.T) {
-	f := cluster(t)
+	f := plainCluster.take(t)
 	if err := f.customer(t.Context(), "broke", 0); err != nil {
 		t.Fatal(err)
 	}
@@ -73,18 +73,11 @@ func TestNoFunds(t *testing.T) {
 
 // Funds that run out midway stop the task before the hold is overdrawn.
 func TestFundsRunOut(t *testing.T) {
-	f := cluster(t)
+	f := plainCluster.take(t)
 	// The smallest hold of a task here is 10 s of base, of every core, and of
 	// 64 MiB; this is enough for it and a few seconds more.
-	r, err := f.cluster.API.ListLeases(t.Context(), &joulev1.ListLeasesRequest{Customer: "acme", Host: "crowd-1"})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if len(r.Leases) == 0 {
-		_, alloc := f.submit(t, sleepFor(0))
-		r.Leases = append(r.Leases, f.closed(t, alloc))
-	}
-	l := r.Leases[0]
+	_, sample := f.submit(t, sleepFor(0))
+	l := f.closed(t, sample)
 	perHour := l.Prices.BaseNusdPerHour + int64(l.Resources.MilliCores)*l.Prices.CpuNusdPerHour/1000 +
 		int64(l.Resources.MemoryMib)*l.Prices.MemoryNusdPerHour/1024
 	if err := f.customer(t.Context(), "frugal", perHour/360+l.Prices.BaseNusdPerHour*4/3600); err != nil {
@@ -115,7 +108,7 @@ func TestFundsRunOut(t *testing.T) {
 
 // A malformed config block fails the task with the field and the value.
 func TestBadConfigBlock(t *testing.T) {
-	f := cluster(t)
+	f := plainCluster.take(t)
 	for _, tc := range []struct {
 		name string
 		spec task
@@ -142,7 +135,7 @@ func TestBadConfigBlock(t *testing.T) {
 
 // A job whose max_price is below the host's offer is refused in plain words.
 func TestTooDear(t *testing.T) {
-	f := cluster(t)
+	f := plainCluster.take(t)
 	_, alloc := f.submit(t, task{command: "/bin/true", config: map[string]any{
 		"max_price": []map[string]any{{"base": "0.10"}}}})
 	failsWith(t, f, alloc, "base", "0.36", "0.1")

@@ -14,10 +14,11 @@ import (
 	"time"
 
 	"github.com/joulecloud/joule/cli/devcluster"
+	"github.com/joulecloud/joule/tools/longtest"
 )
 
 // outage is longer than every wait of a session.
-var outage = flag.Duration("outage", 10*time.Second, "how long settlement is unreachable in TestCrashMatrix")
+var outage = flag.Duration("outage", longtest.Size(10*time.Second, 3*time.Minute), "how long settlement is unreachable in TestCrashMatrix")
 
 // stepClock has the tests set the machine's clock, which must be theirs alone:
 // see tools/vm.
@@ -131,18 +132,21 @@ func faults() []fault {
 // them is left on the host. Faults of the two hosts run side by side; those of
 // settlement hit both.
 func TestCrashMatrix(t *testing.T) {
-	f := cluster(t)
+	programsOrSkip(t)
+	_, _ = newer() // built before clusters run; upgrade reports a failure
+	f := bridgeCluster.take(t)
 	t.Run("hosts", func(t *testing.T) {
+		hosts := map[string]func(*testing.T){}
 		for i, h := range f.cluster.Hosts {
-			t.Run(h.Name, func(t *testing.T) {
-				t.Parallel()
+			hosts[h.Name] = func(t *testing.T) {
 				for _, fault := range faults() {
 					if fault.host == i {
 						t.Run(fault.name, func(t *testing.T) { f.crash(t, h, fault) })
 					}
 				}
-			})
+			}
 		}
+		sideBySide(t, hosts)
 	})
 	for _, fault := range faults() {
 		if fault.host == len(f.cluster.Hosts) {
@@ -157,7 +161,6 @@ func (f *fixture) crash(t *testing.T, h *devcluster.Host, fault fault) {
 	}
 	tasks := f.members(t, h, fault.last)
 	frozen := tasks[len(tasks)-1]
-	frozen.freeze(t, h)
 	fault.hit(t, f, h, tasks)
 	frozen.thaw(t, h)
 	for _, m := range tasks {

@@ -104,6 +104,7 @@ func checkBill(t *testing.T, bill demo.Bill, leases int) {
 
 // The transcript in the README is what the demo prints, but for the numbers.
 func TestDemoPrintsTheREADMETranscript(t *testing.T) {
+	besideOthers(t)
 	output, bill := runDemo(t)
 	checkBill(t, bill, 2)
 	root, err := moduleRoot()

@@ -17,6 +17,7 @@ import (
 	"github.com/joulecloud/joule/cli/demo"
 	"github.com/joulecloud/joule/cli/devcluster"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+	"github.com/joulecloud/joule/tools/longtest"
 )
 
 const successful, failed = api.DeploymentStatusSuccessful, api.DeploymentStatusFailed
@@ -24,7 +25,7 @@ const successful, failed = api.DeploymentStatusSuccessful, api.DeploymentStatusF
 // D1, D2, D3, S4, S5, W5, W9: services in use, with real Nomad, hosts and gateway. The cases
 // mostly wait, so they run side by side.
 func TestServicesInDailyLife(t *testing.T) {
-	t.Parallel()
+	busyCluster.waitTurn(t) // it starts many tasks too, and others' bursts would make its hosts late
 	f := ownCluster(t, devcluster.Config{Hosts: devcluster.TwoHosts(), GatewayDomain: gatewayDomain})
 	image := f.appImage(t)
 	var wg sync.WaitGroup
@@ -260,6 +261,7 @@ func daemonsEnd(a *app) {
 
 // D1, D2: `make demo-deploy` with a slow, a crashing and a good version, a lost and a drained host.
 func TestDemoDeploy(t *testing.T) {
+	longtest.Only(t) // TestServicesInDailyLife has such deploys one by one
 	p, out := programsOrSkip(t), t.TempDir()
 	printed, err := exec.CommandContext(t.Context(), p.Joule, "demo", "-nomad", p.Nomad, "-runc", p.Runtime, "-out", out, "-deploys", "3").CombinedOutput()
 	text, _ := os.ReadFile(filepath.Join(out, "deploy.json"))

@@ -15,7 +15,7 @@ import (
 
 // The CPU of a task that burns is billed, and no more than there was wall time.
 func TestCPUIsBilled(t *testing.T) {
-	f := cluster(t)
+	f := plainCluster.take(t)
 	_, alloc := f.submit(t, task{command: "/bin/bash", args: []string{"-c", "end=$((SECONDS+2)); while ((SECONDS < end)); do :; done"}})
 	lease := f.closed(t, alloc)
 	f.exact(t, lease, "bash")

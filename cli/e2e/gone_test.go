@@ -21,7 +21,8 @@ const replacedWithin = 16 * time.Second
 // hostd; such a node comes back to Nomad, and is given nothing. Once the host is heard
 // again it has stopped what it ran, is paid for it, and gets work as before.
 func TestSilentHostIsReplaced(t *testing.T) {
-	f := cluster(t)
+	besideOthers(t)
+	f := ownCluster(t, devcluster.Config{Hosts: devcluster.TwoHosts()})
 	for name, tt := range map[string]struct {
 		host  int
 		lives bool
@@ -121,9 +122,9 @@ func (f *fixture) eligible(t *testing.T, h *devcluster.Host, want string) {
 // A host's line is down until its node is purged. Though Nomad has ACLs, the node comes back by
 // itself, and the task that was replaced meanwhile ends.
 func TestPurgedHostReturns(t *testing.T) {
-	t.Parallel() // it only waits
 	hosts := devcluster.TwoHosts()
 	hosts[1].OwnNetwork = true
+	besideOthers(t)
 	f := ownCluster(t, devcluster.Config{Hosts: hosts})
 	h := f.cluster.Hosts[1]
 	job, first := f.submit(t, task{kind: "service", command: "/bin/sleep", args: []string{"600"}, mutate: func(j *api.Job) {

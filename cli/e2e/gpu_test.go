@@ -20,13 +20,8 @@ import (
 // A real agent hands a GPU out, the task gets it and no other, and its customer
 // pays for the milliseconds that it was held.
 func TestGPUOnARealAgent(t *testing.T) {
-	p, missing, err := programs()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if missing != "" {
-		t.Skip(missing)
-	}
+	besideOthers(t)
+	p := programsOrSkip(t)
 	probe := filepath.Join(filepath.Dir(p.Joule), "joule-gpu-probe")
 	if _, err := os.Stat(probe); err != nil {
 		t.Skipf("needs %s (make build)", probe)
@@ -35,6 +30,7 @@ func TestGPUOnARealAgent(t *testing.T) {
 	stub.Set("driver 550.54.15", "gpu GPU-e2e-a NVIDIA H100", "mem GPU-e2e-a 81559 0", "accounting GPU-e2e-a 1", "energy GPU-e2e-a 100",
 		"gpu GPU-e2e-b NVIDIA H100", "mem GPU-e2e-b 81559 0", "accounting GPU-e2e-b 1", "energy GPU-e2e-b 100")
 	f := &fixture{programs: p}
+	var err error
 	if f.dir, err = os.MkdirTemp("", "joule-gpu-"); err != nil {
 		t.Fatal(err)
 	}

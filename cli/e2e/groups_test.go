@@ -12,7 +12,7 @@ import (
 // A customer's web server finds its database through Nomad's services, by the host's
 // address and by the group's own; a stranger finds neither, and is told why.
 func TestGroupsMeet(t *testing.T) {
-	f := cluster(t)
+	f := bridgeCluster.take(t)
 	if f.network.missing != "" {
 		t.Skip(f.network.missing)
 	}

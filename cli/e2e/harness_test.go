@@ -37,8 +37,7 @@ const finesOn = "fines {\n  mode = \"on\"\n}\n"
 // keep leaves the state of a failed run behind, to be looked at.
 var keep = flag.Bool("keep", false, "keep the cluster's state directory")
 
-// fixture is the cluster that the tests of this package share, and the
-// observer that watches it from outside.
+// fixture is a cluster, and the observer that watches it from outside.
 type fixture struct {
 	cluster  *devcluster.Cluster
 	observer *outside.Observer
@@ -53,45 +52,6 @@ type fixture struct {
 	sleep   string // asleep's image, once sleeper is done
 }
 
-var shared struct {
-	once sync.Once
-	f    *fixture
-	skip string
-	err  error
-}
-
-func TestMain(m *testing.M) {
-	serveDevicePlugin()
-	flag.Parse()
-	code := m.Run()
-	if shared.f != nil {
-		if code != 0 {
-			shared.f.complaints(os.Stderr)
-		}
-		if err := shared.f.stop(); err != nil {
-			fmt.Fprintln(os.Stderr, "stop the cluster:", err)
-			code = 1
-		}
-	}
-	os.Exit(code)
-}
-
-// cluster returns the shared cluster, starting it for the first test.
-func cluster(t *testing.T) *fixture {
-	t.Helper()
-	if testing.Short() {
-		t.Skip("needs a whole cluster: not with -short")
-	}
-	shared.once.Do(func() { shared.f, shared.skip, shared.err = startFixture() })
-	if shared.skip != "" {
-		t.Skip(shared.skip)
-	}
-	if shared.err != nil {
-		t.Fatal(shared.err)
-	}
-	return shared.f
-}
-
 // moduleRoot is where bin/ and build/ are.
 func moduleRoot() (string, error) {
 	dir, err := os.Getwd()
@@ -101,15 +61,17 @@ func moduleRoot() (string, error) {
 	return filepath.Join(dir, "..", ".."), nil
 }
 
-// programs finds the binaries that make builds; missing says which is not
-// there.
-func programs() (p devcluster.Programs, missing string, err error) {
+// errNeeds marks what the machine lacks for a cluster.
+var errNeeds = errors.New("needs")
+
+// programs finds the binaries that make builds.
+var programs = sync.OnceValues(func() (p devcluster.Programs, err error) {
 	if os.Geteuid() != 0 {
-		return p, "needs root", nil
+		return p, fmt.Errorf("%w root", errNeeds)
 	}
 	root, err := moduleRoot()
 	if err != nil {
-		return p, "", err
+		return p, err
 	}
 	p = devcluster.Programs{Joule: filepath.Join(root, "bin", "joule"), Nomad: nomad(root)}
 	if _, err := exec.LookPath("runc"); err != nil {
@@ -117,25 +79,24 @@ func programs() (p devcluster.Programs, missing string, err error) {
 	}
 	for _, f := range []string{p.Joule, p.Nomad, p.Runtime} {
 		if _, err := os.Stat(f); f != "" && err != nil {
-			return p, "needs " + f + " (make build tools)", nil
+			return p, fmt.Errorf("%w %s (make build tools)", errNeeds, f)
 		}
 	}
-	return p, "", p.Resolve()
-}
+	err = p.Resolve()
+	return p, err
+})
 
-// programsOrSkip is programs for a test that starts a cluster of its own.
+// programsOrSkip returns the programs, or skips a test that can't have a cluster.
 func programsOrSkip(t *testing.T) devcluster.Programs {
 	t.Helper()
 	if testing.Short() {
 		t.Skip("needs a whole cluster: not with -short")
 	}
-	p, missing, err := programs()
-	if err != nil {
-		t.Fatal(err)
+	p, err := programs()
+	if errors.Is(err, errNeeds) {
+		t.Skip(err)
 	}
-	if missing != "" {
-		t.Skip(missing)
-	}
+	succeed(t, err)
 	return p
 }
 
@@ -164,14 +125,11 @@ func (f *fixture) nomadFrom(t *testing.T, minor int) bool {
 	return major > 1 || has >= minor
 }
 
-func startFixture() (f *fixture, skip string, err error) {
-	p, missing, err := programs()
-	if missing != "" || err != nil {
-		return nil, missing, err
-	}
+// startFixture starts a cluster for tests to share.
+func startFixture(p devcluster.Programs, bridge bool) (f *fixture, err error) {
 	f = &fixture{}
 	if f.dir, err = os.MkdirTemp("", "joule-e2e-"); err != nil {
-		return nil, "", err
+		return nil, err
 	}
 	defer func() {
 		if err != nil {
@@ -179,29 +137,32 @@ func startFixture() (f *fixture, skip string, err error) {
 		}
 	}()
 	if f.programs, err = install(p, filepath.Join(f.dir, "programs")); err != nil {
-		return f, "", err
+		return f, err
 	}
 	p = f.programs
 	if f.observer, err = outside.Start(); err != nil {
-		return f, "", err
+		return f, err
 	}
 	f.registry = httptest.NewServer(registry.New(registry.Logger(log.New(io.Discard, "", 0))))
-	if f.network, err = newNetwork(); err != nil {
-		return f, "", err
+	f.network = &network{missing: "needs bridgeCluster"}
+	if bridge {
+		if f.network, err = newNetwork(); err != nil {
+			return f, err
+		}
 	}
 	f.volume = filepath.Join(f.dir, "volume")
 	if err := os.Mkdir(f.volume, 0o777); err != nil {
-		return f, "", err
+		return f, err
 	}
 	hosts := devcluster.TwoHosts()
 	hosts[0].ClientExtra = f.network.client() + fmt.Sprintf("  host_volume \"shelf\" {\n    path = %q\n  }\n", f.volume)
 	// The second host's disk is one that tests can fill.
 	disk := filepath.Join(f.dir, hosts[1].Name, "hostd")
 	if err := os.MkdirAll(disk, 0o700); err != nil {
-		return f, "", err
+		return f, err
 	}
 	if err := syscall.Mount("tmpfs", disk, "tmpfs", 0, fmt.Sprintf("size=%d,mode=700", tmpfsBytes)); err != nil {
-		return f, "", fmt.Errorf("mount tmpfs: %w", err)
+		return f, fmt.Errorf("mount tmpfs: %w", err)
 	}
 	for i := range hosts {
 		hosts[i].Offer = &joulev1.Prices{BaseNusdPerHour: 360_000_000, CpuNusdPerHour: 40_000_000, MemoryNusdPerHour: 5_000_000}
@@ -209,13 +170,13 @@ func startFixture() (f *fixture, skip string, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 90*time.Second)
 	defer cancel()
 	f.cluster, err = devcluster.Start(ctx, devcluster.Config{
-		Dir: f.dir, LogDir: filepath.Join(f.dir, "logs"), Out: os.Stderr, Hosts: hosts, TLS: true, Tokens: true, ServerExtra: finesOn,
+		Dir: f.dir, LogDir: filepath.Join(f.dir, "logs"), Out: io.Discard, Hosts: hosts, TLS: true, Tokens: true, ServerExtra: finesOn,
 		Programs: p, Registries: []string{f.registry.Listener.Addr().String()},
 	})
 	if err != nil {
-		return f, "", err
+		return f, err
 	}
-	return f, "", f.cluster.Seed(ctx)
+	return f, f.cluster.Seed(ctx)
 }
 
 // tmpfsBytes is the size of the second host's disk.
@@ -259,6 +220,9 @@ func (f *fixture) complaints(out io.Writer) {
 		}
 		var lines []string
 		for line := range strings.Lines(string(b)) {
+			if strings.Contains(line, "client.host_stats") {
+				continue // Nomad warns of every mount that goes while it looks
+			}
 			if strings.Contains(line, "WARN") || strings.Contains(line, "ERROR") {
 				lines = append(lines, "  "+line)
 			}
@@ -365,16 +329,17 @@ func (f *fixture) submit(t *testing.T, spec task) (job, alloc string) {
 // eventually polls check until it returns nil.
 func eventually(t *testing.T, limit time.Duration, what string, check func() error) {
 	t.Helper()
-	deadline := time.Now().Add(limit)
+	began := time.Now()
 	for {
 		err := check()
 		if err == nil {
 			return
 		}
-		if time.Now().After(deadline) {
+		if time.Since(began) > limit {
 			t.Fatalf("no %s after %s: %v", what, limit, err)
 		}
-		time.Sleep(50 * time.Millisecond)
+		// Long waits poll less often: dozens of them run at once.
+		time.Sleep(min(50*time.Millisecond+time.Since(began)/20, 200*time.Millisecond))
 	}
 }
 

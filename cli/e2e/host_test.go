@@ -29,7 +29,7 @@ import (
 // A dishonest supplier with a real host key: it asks for leases of work that
 // it was not given. Settlement asks Nomad and refuses.
 func TestHostCannotInventWork(t *testing.T) {
-	f := cluster(t)
+	f := plainCluster.take(t)
 	spec := sleepFor(20 * time.Second)
 	spec.host = "dc-1"
 	job, elsewhere := f.submit(t, spec)
@@ -101,7 +101,7 @@ func (f *fixture) node(h *devcluster.Host) (*api.Node, error) {
 
 // What a host is can be asked for in a job's constraints.
 func TestNodeAttributes(t *testing.T) {
-	f := cluster(t)
+	f := plainCluster.take(t)
 	classes := map[string]bool{}
 	for _, h := range f.cluster.Hosts {
 		node, err := f.node(h)
@@ -126,7 +126,7 @@ func TestNodeAttributes(t *testing.T) {
 // A supplier sees, freezes and thaws a customer's task on the machine itself, and
 // what it stood still isn't charged.
 func TestTaskCommands(t *testing.T) {
-	f := cluster(t)
+	f := plainCluster.take(t)
 	h := f.cluster.Hosts[0]
 	_, alloc := f.submit(t, sleepFor(3*time.Second))
 	m := &member{name: "frozen", alloc: alloc, lease: f.begun(t, alloc), still: &still{}}
@@ -151,7 +151,7 @@ func TestTaskCommands(t *testing.T) {
 // A task that takes more of the disk than its job says is stopped, and its
 // events say why.
 func TestDiskLimit(t *testing.T) {
-	f := cluster(t)
+	f := plainCluster.take(t)
 	_, alloc := f.submit(t, task{command: "/bin/sh", args: []string{"-c", "head -c 20000000 /dev/zero > /local/big; exec sleep 60"}, config: map[string]any{"disk_limit": 10}})
 	failsWith(t, f, alloc, "of the host's disk, its limit is 10.0 MiB")
 	f.closed(t, alloc)

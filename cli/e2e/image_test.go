@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -34,26 +35,31 @@ func (f *fixture) asleep(t *testing.T, d time.Duration) task {
 // own program, and a sleep.
 func (f *fixture) pushImage(t *testing.T, tag string) string {
 	t.Helper()
-	programs := imagePrograms(t, "../../driver/hostd/testdata/escape", "./testdata/sleep")
-	return f.pushFiles(t, tag, map[string]string{"escape": filepath.Join(programs, "escape"), "sleep": filepath.Join(programs, "sleep")})
+	return f.pushFiles(t, tag, map[string]string{"escape": testProgram(t, "escape"), "sleep": testProgram(t, "sleep")})
 }
 
-// imagePrograms builds static programs, and returns their directory.
-func imagePrograms(t *testing.T, packages ...string) string {
+// testPrograms builds the static programs that tasks run, and returns their directory.
+var testPrograms = sync.OnceValues(func() (string, error) {
+	if exists("programs") { // tools/vm brings them to a machine without Go
+		return filepath.Abs("programs")
+	}
+	const dir = "../../build/e2e/"
+	cmd := exec.Command("go", "build", "-trimpath", "-buildvcs=false", "-ldflags=-s -w", "-o", dir,
+		"./testdata/app", "./testdata/page", "./testdata/sleep", "./testdata/steps",
+		"../../driver/hostd/testdata/escape", "../../tools/pooltorture/beater")
+	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
+	if out, err := cmd.CombinedOutput(); err != nil {
+		return "", fmt.Errorf("build the tasks' programs: %w\n%s", err, out)
+	}
+	return filepath.Abs(dir)
+})
+
+// testProgram returns the path of one of testPrograms.
+func testProgram(t *testing.T, name string) string {
 	t.Helper()
-	programs, err := filepath.Abs("programs") // where the machine has no Go (tools/vm)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if !exists(programs) {
-		programs = t.TempDir()
-		cmd := exec.Command("go", append([]string{"build", "-trimpath", "-ldflags=-s -w", "-o", programs}, packages...)...)
-		cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
-		if out, err := cmd.CombinedOutput(); err != nil {
-			t.Fatalf("build the image's programs: %v\n%s", err, out)
-		}
-	}
-	return programs
+	dir, err := testPrograms()
+	succeed(t, err)
+	return filepath.Join(dir, name)
 }
 
 // pushFiles puts an image into the cluster's registry whose /bin has what is named:
@@ -103,7 +109,7 @@ func (f *fixture) pushFiles(t *testing.T, tag string, bin map[string]string) str
 // A job with an image runs on a host that never had it, and is billed to the
 // millisecond; want of memory is told as such.
 func TestImage(t *testing.T) {
-	f := cluster(t)
+	f := plainCluster.take(t)
 	ref := f.pushImage(t, "app:1")
 	ended := func(alloc, status string) string {
 		t.Helper()

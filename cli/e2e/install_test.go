@@ -6,18 +6,15 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/joulecloud/joule/tools/longtest"
 )
 
 // The main job runs far from any checkout, however the programs were installed, with
 // Nomad and a runtime on PATH.
 func TestInstalledPrograms(t *testing.T) {
-	p, missing, err := programs()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if missing != "" || testing.Short() {
-		t.Skip("needs a whole cluster: ", missing)
-	}
+	besideOthers(t)
+	p := programsOrSkip(t)
 	root, err := moduleRoot()
 	if err != nil {
 		t.Fatal(err)
@@ -52,6 +49,7 @@ func TestInstalledPrograms(t *testing.T) {
 
 // goInstall installs the checked-out commit as `go install` does from a git server.
 func goInstall(t *testing.T, root string) (bin string) {
+	longtest.Only(t) // it compiles the whole module again
 	git := func(args ...string) string {
 		t.Helper()
 		out, err := exec.CommandContext(t.Context(), "git", args...).CombinedOutput()

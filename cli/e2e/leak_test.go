@@ -17,9 +17,10 @@ import (
 	"github.com/joulecloud/joule/driver/cgroup"
 	"github.com/joulecloud/joule/driver/hostapi"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+	"github.com/joulecloud/joule/tools/longtest"
 )
 
-var leakTasks = flag.Int("leak-tasks", 100, "how many tasks TestTasksLeakNothing starts and stops")
+var leakTasks = flag.Int("leak-tasks", longtest.Size(100, 500), "how many tasks TestTasksLeakNothing starts and stops")
 
 // holdings is what the processes and the file system of a host hold.
 type holdings struct {
@@ -84,7 +85,7 @@ func (f *fixture) holdings(t *testing.T, h *devcluster.Host) (v holdings, err er
 // stopped, leave nothing: no open file, no goroutine, no cgroup, no mount, no
 // process, no file.
 func TestTasksLeakNothing(t *testing.T) {
-	f := cluster(t)
+	f := busyCluster.take(t)
 	h := f.cluster.Hosts[0]
 	const round = 20
 	// run has n tasks and waits until count says that all are where they should be.

@@ -20,16 +20,8 @@ import (
 // dev runs `joule dev` for a test and returns the environment in which its users find it.
 func dev(t *testing.T) (env []string) {
 	t.Helper()
-	if testing.Short() {
-		t.Skip("needs a whole cluster: not with -short")
-	}
-	p, missing, err := programs()
-	if missing != "" {
-		t.Skip(missing)
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	besideOthers(t)
+	p := programsOrSkip(t)
 	settlement, err := loopback.Reserve()
 	if err != nil {
 		t.Fatal(err)

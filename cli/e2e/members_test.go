@@ -49,9 +49,13 @@ func (f *fixture) members(t *testing.T, h *devcluster.Host, fault time.Duration)
 		_, alloc := f.submit(t, spec)
 		all = append(all, &member{name: m.name, alloc: alloc})
 	}
-	for _, m := range all {
+	// The last is frozen as soon as it runs: it could end while the long one gets its network.
+	for _, m := range slices.Backward(all) {
 		m.lease = f.begun(t, m.alloc)
 		m.container = hostapi.ContainerID(m.alloc + "/main/" + m.lease.Invocation)
+		if m.name == "frozen" {
+			m.freeze(t, h)
+		}
 	}
 	return all
 }
@@ -236,7 +240,7 @@ func (f *fixture) nothingLeft(t *testing.T, m *member) {
 				left = append(left, line)
 			}
 		}
-		if path := "/run/netns/" + m.alloc; f.nomadFrom(t, 11) && exists(path) { // see namespaceGone
+		if path := "/run/netns/" + m.alloc; exists(path) && f.nomadFrom(t, 11) { // see namespaceGone
 			left = append(left, path)
 		}
 		if len(left) > 0 {

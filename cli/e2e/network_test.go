@@ -148,7 +148,7 @@ func answered(t *testing.T, addr, want string) {
 
 // A task on the host's network listens on the port that Nomad gave it.
 func TestHostNetwork(t *testing.T) {
-	f := cluster(t)
+	f := plainCluster.take(t)
 	ref := f.pushImage(t, "app:net")
 	job, alloc := f.submit(t, task{args: []string{"serve", "127.0.0.1:${NOMAD_PORT_http}"}, config: map[string]any{"image": ref}, kind: "service",
 		mutate: func(j *api.Job) {
@@ -170,7 +170,7 @@ func TestHostNetwork(t *testing.T) {
 
 // A task without a network sees a loopback of its own and no more.
 func TestNoNetwork(t *testing.T) {
-	f := cluster(t)
+	f := plainCluster.take(t)
 	_, alloc := f.submit(t, task{command: "/bin/bash", config: map[string]any{"network_mode": "none"},
 		args: []string{"-c", "cat /proc/net/dev > /alloc/devices; cat /etc/hosts > /alloc/hosts; hostname > /alloc/name; sleep 0.5"}})
 	f.exact(t, f.closed(t, alloc), "bash")
@@ -204,7 +204,7 @@ func TestNoNetwork(t *testing.T) {
 // to an image's unprivileged user and mapped to one of the host, and the job's
 // own DNS settings and host names are what the tasks see.
 func TestBridgeNetwork(t *testing.T) {
-	f := cluster(t)
+	f := bridgeCluster.take(t)
 	if f.network.missing != "" {
 		t.Skip(f.network.missing)
 	}
@@ -322,7 +322,7 @@ func public(t *testing.T, ip string) net.Listener {
 
 // A group on the bridge reaches the public internet, and nothing of its supplier's.
 func TestBridgeFence(t *testing.T) {
-	f := cluster(t)
+	f := bridgeCluster.take(t)
 	if f.network.missing != "" {
 		t.Skip(f.network.missing)
 	}

@@ -391,10 +391,7 @@ func TestUnit(t *testing.T) {
 		if _, err := exec.LookPath("setpriv"); err != nil {
 			t.Skip("needs setpriv")
 		}
-		p, missing, err := programs()
-		if missing != "" || err != nil {
-			t.Skip(missing, err)
-		}
+		p := programsOrSkip(t)
 		dropped := regexp.MustCompile(`CapabilityBoundingSet=~(.*)`).FindStringSubmatch(unit)[1]
 		set := strings.ToLower(strings.ReplaceAll(strings.ReplaceAll(dropped, "CAP_", "-"), " ", ","))
 		config := filepath.Join(t.TempDir(), "hostd.hcl")

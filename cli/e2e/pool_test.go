@@ -15,7 +15,7 @@ import (
 // Planned work takes no slot's holder away before another runs, and is nobody's fault: its
 // host is drained, and its job gets a new version.
 func TestPoolThroughPlannedWork(t *testing.T) {
-	f := cluster(t)
+	f := poolCluster.take(t)
 	for _, h := range f.cluster.Hosts {
 		f.takesWork(t, h)
 	}

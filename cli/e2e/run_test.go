@@ -20,7 +20,7 @@ import (
 // A command of an image runs to its end as if it were on this machine, waits and says why
 // where nothing fits, and ends with whoever runs it.
 func TestRunACommand(t *testing.T) {
-	f := cluster(t)
+	f := poolCluster.take(t)
 	image := f.pushFiles(t, "run:1", map[string]string{"escape": f.programs.Joule}) // what the image runs
 	run := func(args ...string) *exec.Cmd {
 		cmd := exec.CommandContext(t.Context(), f.programs.Joule, append([]string{"run", "--memory", "32"}, args...)...)

@@ -10,10 +10,8 @@ import (
 	"os"
 	"os/exec"
 	"os/signal"
-	"path/filepath"
 	"runtime"
 	"strings"
-	"sync"
 	"syscall"
 	"testing"
 
@@ -28,12 +26,11 @@ type batchUser struct {
 	image, token string
 }
 
-func newBatchUser(t *testing.T) *batchUser {
+func newBatchUser(t *testing.T, f *fixture) *batchUser {
 	t.Helper()
-	f := cluster(t)
 	token, err := f.cluster.NewNomadToken(t.Context(), "batch", `namespace "acme" { policy = "write" }`)
 	succeed(t, err)
-	return &batchUser{f, f.pushFiles(t, "steps:1", map[string]string{"escape": filepath.Join(imagePrograms(t, "./testdata/steps"), "steps")}), token}
+	return &batchUser{f, f.pushFiles(t, "steps:1", map[string]string{"escape": testProgram(t, "steps")}), token}
 }
 
 func succeed(t *testing.T, errs ...error) {
@@ -107,17 +104,8 @@ func (r *batchRun) deregister(purge bool) *batchRun {
 	return r
 }
 
-// sideBySide runs cases that mostly wait, more at once than t.Parallel would.
-func sideBySide(t *testing.T, cases map[string]func(*testing.T)) {
-	var wg sync.WaitGroup
-	for name, run := range cases {
-		wg.Go(func() { t.Run(name, run) })
-	}
-	wg.Wait()
-}
-
 func TestRunSaysWhatStoppedIt(t *testing.T) {
-	u := newBatchUser(t)
+	u := newBatchUser(t, busyCluster.take(t))
 	cases := map[string]func(*testing.T){
 		"closed pipe": func(t *testing.T) {
 			r := u.command(t, "tick")
@@ -176,7 +164,7 @@ func TestRunSaysWhatStoppedIt(t *testing.T) {
 func tenSecondsUSD() float64 { return (0.37 + 0.04*float64(runtime.NumCPU())) / 360 }
 
 func TestRunCarriesEveryByte(t *testing.T) {
-	u := newBatchUser(t)
+	u := newBatchUser(t, busyCluster.take(t))
 	noise := make([]byte, 3<<20)
 	_, _ = rand.Read(noise) // never fails
 	sideBySide(t, map[string]func(*testing.T){
@@ -246,7 +234,7 @@ func TestRunCarriesEveryByte(t *testing.T) {
 
 // With --network bridge the command has an interface beside its loopback.
 func TestRunInABridgeNetwork(t *testing.T) {
-	u := newBatchUser(t)
+	u := newBatchUser(t, bridgeCluster.take(t))
 	if u.network.missing != "" {
 		t.Skip(u.network.missing)
 	}
@@ -263,7 +251,7 @@ func TestRunInABridgeNetwork(t *testing.T) {
 // A drain leaves a batch task alone until its deadline. One that is cut off then goes on from its
 // checkpoint on the other host, and the bill says that it ran again.
 func TestRunOnADrainedHost(t *testing.T) {
-	u := newBatchUser(t)
+	u := newBatchUser(t, poolCluster.take(t))
 	drain := func(r *joulev1.DrainHostRequest) {
 		_, err := u.cluster.API.DrainHost(t.Context(), r)
 		succeed(t, err)

@@ -17,16 +17,9 @@ import (
 // them: a task runs on and is billed whole while the server that leads is
 // killed, and nobody is answered without a token.
 func TestThreeServersWithTokens(t *testing.T) {
-	if testing.Short() {
-		t.Skip("needs a whole cluster: not with -short")
-	}
-	p, missing, err := programs()
-	if missing != "" {
-		t.Skip(missing)
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	besideOthers(t)
+	p := programsOrSkip(t)
+	var err error
 	f := &fixture{programs: p}
 	if f.dir, err = os.MkdirTemp("", "joule-e2e-"); err != nil { // sockets go below it: t.TempDir is too long
 		t.Fatal(err)

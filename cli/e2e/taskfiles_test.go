@@ -19,7 +19,7 @@ import (
 // A host volume is in the task where the job wants it, and read-only where the
 // job says so; one of an image's user namespace is written as the host's user.
 func TestVolumes(t *testing.T) {
-	f := cluster(t)
+	f := plainCluster.take(t)
 	if err := os.WriteFile(filepath.Join(f.volume, "given"), []byte("from the host\n"), 0o644); err != nil {
 		t.Fatal(err)
 	}
@@ -63,7 +63,7 @@ func owner(info os.FileInfo) uint32 { return info.Sys().(*syscall.Stat_t).Uid }
 // What Nomad puts into a task's directory: artifacts, templates, its
 // environment; and the changes of a template reach the task as the job says.
 func TestArtifactsTemplatesAndEnvironment(t *testing.T) {
-	f := cluster(t)
+	f := plainCluster.take(t)
 	files := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { fmt.Fprintf(w, "artifact %s\n", r.URL.Path) }))
 	defer files.Close()
 	const script = `trap 'cat /local/template > /alloc/changed' USR1
@@ -103,7 +103,7 @@ func TestArtifactsTemplatesAndEnvironment(t *testing.T) {
 // Nomad's agent writes, turns over and reads a task's logs as root: the task can put
 // nothing in their place.
 func TestLogsAreOutOfReach(t *testing.T) {
-	f := cluster(t)
+	f := plainCluster.take(t)
 	const script = `for c in "ln -s /etc/passwd /alloc/logs/main.stdout.1" "rm /alloc/logs/.main.stdout.fifo" "mv /alloc/logs /alloc/gone"; do
 		$c 2>/dev/null && echo "did $c"; done > /alloc/out; ls /alloc/logs | grep -c main.stdout >> /alloc/out`
 	_, alloc := f.submit(t, task{command: "/bin/bash", args: []string{"-c", script}, mutate: func(j *api.Job) { j.TaskGroups[0].Tasks[0].User = "root" }})
@@ -114,7 +114,7 @@ func TestLogsAreOutOfReach(t *testing.T) {
 // The signal of a stop is the job's, and the task has all of its kill timeout,
 // and no more than that: it is billed from its start to the kill.
 func TestKillSignalAndTimeout(t *testing.T) {
-	f := cluster(t)
+	f := plainCluster.take(t)
 	for _, tc := range []struct {
 		name    string
 		signal  string
@@ -166,7 +166,7 @@ func TestKillSignalAndTimeout(t *testing.T) {
 
 // A job without logs, on a core of its own, on a host that is cheap enough.
 func TestCoresPriceAndNoLogs(t *testing.T) {
-	f := cluster(t)
+	f := plainCluster.take(t)
 	job, alloc := f.submit(t, task{kind: "service", command: "/bin/sh", args: []string{"-c", "grep Cpus_allowed_list /proc/self/status > /alloc/cores; exec sleep 60"},
 		mutate: func(j *api.Job) {
 			j.Constraints = append(j.Constraints, api.NewConstraint("${attr.driver.joule.price.base}", "<=", "0.50"))

@@ -22,7 +22,7 @@ func TestTasksOutliveTheirPlugin(t *testing.T) {
 	if *pluginBefore == "" {
 		t.Skip("needs -args -plugin-before FILE")
 	}
-	f := cluster(t)
+	f := plainCluster.take(t)
 	h := f.cluster.Hosts[0]
 	path := filepath.Join(f.programs.PluginDir, pluginName)
 	now, err := os.ReadFile(path)

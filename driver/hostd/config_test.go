@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -385,6 +386,11 @@ func TestHostKey(t *testing.T) {
 
 // A file that is none of ours, or a generated one, is refused soon, and in few words.
 func TestManyFaults(t *testing.T) {
+	cpuTime := func() time.Duration { // unlike wall time, it doesn't grow on a busy machine
+		var u syscall.Rusage
+		_ = syscall.Getrusage(syscall.RUSAGE_SELF, &u)
+		return time.Duration(u.Utime.Nano() + u.Stime.Nano())
+	}
 	took := func(keys int) time.Duration {
 		t.Helper()
 		text := []byte("data_dir = \"/var/lib/joule\"\nservers = [\"http://127.0.0.1:9\"]\n")
@@ -397,9 +403,9 @@ func TestManyFaults(t *testing.T) {
 		}
 		best := time.Hour
 		for range 3 {
-			begin := time.Now()
+			begin := cpuTime()
 			_, err := Load(path)
-			best = min(best, time.Since(begin))
+			best = min(best, cpuTime()-begin)
 			if err == nil || strings.Count(err.Error(), "\n") != textfile.FaultsMax+1 || !strings.HasSuffix(err.Error(), fmt.Sprintf("and %d more", keys-textfile.FaultsMax)) {
 				t.Fatalf("%d unknown keys: got %v", keys, err)
 			}

@@ -97,6 +97,7 @@ func TestRealTaskThatFillsTheDisk(t *testing.T) {
 
 // Images that nobody uses give way where the disk is full, whoever filled it.
 func TestRealIdleImagesGiveWay(t *testing.T) {
+	t.Parallel()
 	r := newImageRig(t, "")
 	r.kill()
 	r.smallDisk("60m")

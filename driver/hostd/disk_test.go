@@ -9,6 +9,7 @@ import (
 
 // A task whose files take long to measure hides no other that holds too much.
 func TestDiskWatchGoesOn(t *testing.T) {
+	t.Parallel()
 	r := newRig(t).start()
 	slow, greedy := request(1), request(2)
 	_, p := r.run(slow)

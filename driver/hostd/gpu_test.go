@@ -345,6 +345,7 @@ func TestGPUInfo(t *testing.T) {
 
 // A GPU that is gone is said to be, and keeps a host from work that requires them.
 func TestGPUsRequired(t *testing.T) {
+	t.Parallel()
 	stub := nvmlstub.Build(t, false)
 	stub.Set("driver 550.1", "gpu GPU-a H100", "mem GPU-a 80000 0")
 	r := newRig(t)

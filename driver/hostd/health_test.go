@@ -91,6 +91,7 @@ func TestMissingAuthFile(t *testing.T) {
 
 // A spec of before the driver's upgrade is named, and no task is given its devices.
 func TestStaleCDI(t *testing.T) {
+	t.Parallel()
 	stub := nvmlstub.Build(t, false)
 	stub.Set("driver 550.1", "gpu GPU-a H100")
 	r := newRig(t)
@@ -119,6 +120,7 @@ func TestStaleCDI(t *testing.T) {
 
 // A card that is gone after a restart is missed until its supplier says otherwise.
 func TestCardsAreRemembered(t *testing.T) {
+	t.Parallel()
 	stub := nvmlstub.Build(t, false)
 	stub.Set("driver 550.1", "gpu GPU-a H100", "gpu GPU-b H100")
 	r := newRig(t)

@@ -164,7 +164,6 @@ func newRealRig(t *testing.T, extra ...string) *realRig {
 	}
 	r.srv.Enroll("h1", pub)
 	r.client = hostapi.NewClient(r.cfg.Socket)
-	t.Cleanup(host.Tidy)
 	t.Cleanup(func() {
 		r.kill()
 		_ = os.Remove(filepath.Join(r.runDir(), "roots")) // as hostd itself does at its end

@@ -71,7 +71,6 @@ func newEnv(tb testing.TB) *env {
 		tb.Skipf("needs cgroups: %v", err)
 	}
 	e := &env{tb: tb, dir: tb.TempDir(), runtime: runc, host: host}
-	tb.Cleanup(host.Tidy)
 	tb.Cleanup(func() { e.checkLeftovers() })
 	return e
 }

@@ -3,6 +3,7 @@ package journal
 import (
 	"context"
 	"errors"
+	"flag"
 	"os"
 	"path/filepath"
 	"slices"
@@ -13,6 +14,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/joulecloud/joule/settlement/ledger"
+	"github.com/joulecloud/joule/tools/longtest"
 )
 
 // quickFS is the machine's file system without waiting for the disk. It counts what
@@ -102,7 +104,14 @@ func withRun(c *chain) *chain {
 // With groups, without them, and with damaged ones, every answer is that of a full
 // scan; and they are made again.
 func TestGroups(t *testing.T) {
-	t.Parallel()
+	// It repeats one comparison in eight states, so each gets fewer random queries. The flag is
+	// global, which is why this test isn't parallel.
+	checks := flag.Lookup("rapid.checks").Value
+	all := checks.String()
+	if err := checks.Set(longtest.Size("25", all)); err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = checks.Set(all) }()
 	c := withRun(history(7, 560))
 	j, fs, dir := grouped(t, c)
 	compare := func(t *testing.T) {

@@ -76,6 +76,7 @@ func object(b *hclwrite.Body, skip string) string {
 }
 
 func TestExamples(t *testing.T) {
+	t.Parallel()
 	const joulePackage = `package = { url = "https://files.example/joule.deb", sha256 = "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad" }` + "\n"
 	const nomad = "nomad = \"https://nomad.example:4646\"\n"
 	for name, c := range map[string]struct {

@@ -21,6 +21,7 @@ func (w *workspace) refuses(command string, words ...string) {
 
 // What the ledger has is refused in the plan, with the import that takes it over.
 func TestNothingIsCreatedOverWhatExists(t *testing.T) {
+	t.Parallel()
 	s := startServer(t)
 	files := map[string]string{"provider.tf": s.provider("operator"), "main.tf": everything}
 	early, owner := newWorkspace(t, files), newWorkspace(t, files)

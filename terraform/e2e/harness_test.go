@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -19,6 +20,7 @@ type workspace struct {
 	dir     string
 	program string
 	rc      string // the program's own configuration
+	env     []string
 }
 
 // newWorkspace makes a directory of these files; its modules are this folder's.
@@ -31,8 +33,8 @@ func newWorkspace(t *testing.T, files map[string]string) *workspace {
 	if err != nil {
 		t.Skip("needs tofu or terraform: make test-terraform")
 	}
-	t.Setenv("XDG_CACHE_HOME", t.TempDir()) // the joule command remembers servers there
 	w := &workspace{t: t, dir: t.TempDir(), program: program, rc: filepath.Join(t.TempDir(), "tofurc")}
+	w.env = append(os.Environ(), "XDG_CACHE_HOME="+t.TempDir()) // the joule command remembers servers there
 	// Whatever the user has configured, no test asks a registry.
 	mirror := filepath.Join(filepath.Dir(w.rc), "mirror")
 	w.write(w.rc, "provider_installation {\n  filesystem_mirror {\n    path = \""+mirror+"\"\n  }\n}\n")
@@ -74,7 +76,7 @@ func (w *workspace) run(args ...string) (int, string) {
 	w.t.Helper()
 	cmd := exec.Command(w.program, args...)
 	cmd.Dir = w.dir
-	cmd.Env = append(os.Environ(), "TF_CLI_CONFIG_FILE="+w.rc, "TF_IN_AUTOMATION=1", "TF_INPUT=0", "CHECKPOINT_DISABLE=1")
+	cmd.Env = append(slices.Clone(w.env), "TF_CLI_CONFIG_FILE="+w.rc, "TF_IN_AUTOMATION=1", "TF_INPUT=0", "CHECKPOINT_DISABLE=1")
 	out, err := cmd.CombinedOutput()
 	var exit *exec.ExitError
 	if err != nil && !errors.As(err, &exit) {
@@ -111,7 +113,7 @@ func (w *workspace) output(name string, v any) {
 	w.t.Helper()
 	cmd := exec.Command(w.program, "output", "-json", name)
 	cmd.Dir = w.dir
-	cmd.Env = append(os.Environ(), "TF_CLI_CONFIG_FILE="+w.rc)
+	cmd.Env = append(slices.Clone(w.env), "TF_CLI_CONFIG_FILE="+w.rc)
 	text, err := cmd.Output()
 	if err != nil {
 		w.t.Fatal(err)

@@ -47,6 +47,7 @@ func below(t *testing.T, dir string) []string {
 // One apply brings up three servers, Nomad and a host; a job runs there and is
 // billed; a second plan is empty; a destroy leaves no process.
 func TestLoopbackCluster(t *testing.T) {
+	t.Parallel()
 	if testing.Short() {
 		t.Skip("needs a whole cluster: not with -short")
 	}

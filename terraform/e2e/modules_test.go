@@ -29,6 +29,7 @@ func joule(t *testing.T, dir string, args ...string) {
 // What the settlement module writes is a configuration that servers start from,
 // with the certificates that its own commands make.
 func TestSettlementFilesPassTheServersCheck(t *testing.T) {
+	t.Parallel()
 	conf := t.TempDir()
 	w := newWorkspace(t, map[string]string{"main.tf": `
 module "settlement" {
@@ -76,6 +77,7 @@ output "settlement" { value = module.settlement }
 
 // On loopback there is nobody to keep out: no certificates, no tokens.
 func TestLoopbackNeedsNoCertificates(t *testing.T) {
+	t.Parallel()
 	w := newWorkspace(t, map[string]string{"main.tf": `
 module "settlement" {
   source  = "MODULES/settlement"
@@ -100,6 +102,7 @@ output "settlement" { value = module.settlement }
 
 // systemd itself says whether it understands the unit.
 func TestServerUnit(t *testing.T) {
+	t.Parallel()
 	if _, err := exec.LookPath("systemd-analyze"); err != nil {
 		t.Skip("needs systemd-analyze")
 	}
@@ -122,6 +125,7 @@ output "files" { value = module.settlement.files["s1"] }
 
 // cloud-init gets the same files, and commands that a shell can read.
 func TestCloudInit(t *testing.T) {
+	t.Parallel()
 	w := newWorkspace(t, map[string]string{"main.tf": `
 locals {
   package = { url = "https://files.example/joule.deb?a=1&b=2", sha256 = sha256("joule") }
@@ -175,6 +179,7 @@ output "made" {
 }
 
 func TestSupplierFilesAreHostdsConfiguration(t *testing.T) {
+	t.Parallel()
 	conf := t.TempDir()
 	w := newWorkspace(t, map[string]string{"main.tf": `
 module "supplier" {
@@ -228,6 +233,7 @@ output "supplier" { value = module.supplier }
 
 // Each fault is reported at its variable, before anything is made.
 func TestModulesRefuseBadInput(t *testing.T) {
+	t.Parallel()
 	const three = `servers = { s1 = { address = "10.0.0.1" }, s2 = { address = "10.0.0.2" }, s3 = { address = "10.0.0.3" } }`
 	const host = "\nsupplier = \"w\"\nhosts = { a = {} }\nservers = [\"https://s1:7433\"]\n"
 	for name, c := range map[string]struct{ module, arguments, want string }{

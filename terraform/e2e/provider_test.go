@@ -96,6 +96,7 @@ func (s *server) host(t *testing.T) *joulev1.Host {
 }
 
 func TestProvider(t *testing.T) {
+	t.Parallel()
 	s := startServer(t)
 	// Stake is counted in JOULE: without a price of it, none is asked for.
 	if _, err := s.api.SetRate(context.Background(), &joulev1.SetRateRequest{Key: "rate", NusdPerJoule: 1e9}); err != nil {
@@ -178,6 +179,7 @@ output "told" {
 }
 
 func TestImport(t *testing.T) {
+	t.Parallel()
 	s := startServer(t)
 	files := map[string]string{"provider.tf": s.provider("operator"), "main.tf": everything}
 	newWorkspace(t, files).apply()
@@ -195,6 +197,7 @@ func TestImport(t *testing.T) {
 
 // The server makes something, and its answer is lost: the provider asks again.
 func TestLostAnswer(t *testing.T) {
+	t.Parallel()
 	s := startServer(t)
 	to, err := url.Parse(s.url)
 	if err != nil {
@@ -227,6 +230,7 @@ func TestLostAnswer(t *testing.T) {
 
 // A refusal isn't remembered once its cause is gone.
 func TestApplyAfterARefusal(t *testing.T) {
+	t.Parallel()
 	s := startServer(t)
 	w := newWorkspace(t, map[string]string{"provider.tf": s.provider("operator"), "main.tf": `
 resource "joule_host" "dc1" {
@@ -248,6 +252,7 @@ resource "joule_host" "dc1" {
 }
 
 func TestProviderRefusals(t *testing.T) {
+	t.Parallel()
 	s := startServer(t)
 	applied := newWorkspace(t, map[string]string{"provider.tf": s.provider("operator"), "main.tf": everything})
 	applied.apply()
@@ -302,6 +307,7 @@ func TestProviderRefusals(t *testing.T) {
 
 // The state has no token in it.
 func TestStateHasNoToken(t *testing.T) {
+	t.Parallel()
 	s := startServer(t)
 	w := newWorkspace(t, map[string]string{"provider.tf": s.provider("operator"), "main.tf": "resource \"joule_supplier\" \"x\" {\n  name = \"west-dc\"\n}\n"})
 	w.apply()

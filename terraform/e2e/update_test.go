@@ -29,7 +29,7 @@ echo $! >"$MACHINE/pid"
 `
 
 // machine makes one with a blank disk, and returns what runs a command there.
-func machine(t *testing.T, dir, name string) (run func(command string) string) {
+func machine(t *testing.T, dir, name string, env []string) (run func(command string) string) {
 	home := filepath.Join(dir, name)
 	holder := exec.Command("unshare", "-m", "sh", "-ec", `mkdir -p "$0/etc"; cd "$0"; truncate -s 1G disk; mount -t tmpfs none etc; mkdir etc/upper etc/work
 mount -t overlay none -o lowerdir=/etc,upperdir=etc/upper,workdir=etc/work /etc; mkdir -p /etc/systemd/system; echo $$ >holder; echo; exec sleep 900`, home)
@@ -46,7 +46,9 @@ mount -t overlay none -o lowerdir=/etc,upperdir=etc/upper,workdir=etc/work /etc;
 		t.Skip("needs root, mount namespaces and overlays")
 	}
 	run = func(command string) string {
-		out, _ := exec.Command("ssh", name, command).CombinedOutput()
+		ssh := exec.Command(filepath.Join(dir, "ssh"), name, command)
+		ssh.Env = env
+		out, _ := ssh.CombinedOutput()
 		return strings.TrimSpace(string(out))
 	}
 	t.Cleanup(func() { run("systemctl stop") })
@@ -56,6 +58,7 @@ mount -t overlay none -o lowerdir=/etc,upperdir=etc/upper,workdir=etc/work /etc;
 // Three real servers get changed settings one after the other, none while another is away, and
 // keep their ledger when they get disks of their own.
 func TestServersAreUpdatedInTurn(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	joule(t, dir, "--version")
 	for name, text := range map[string]string{"ssh": machineScript, "systemctl": systemctlScript, "cloud-init": "#!/bin/sh\n"} {
@@ -63,16 +66,15 @@ func TestServersAreUpdatedInTurn(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	t.Setenv("DIR", dir)
-	t.Setenv("PATH", dir+":"+root(t, "bin")+":"+os.Getenv("PATH"))
+	addrs := []string{reserve(t), reserve(t), reserve(t)}
+	env := append(os.Environ(), "DIR="+dir, "PATH="+dir+":"+root(t, "bin")+":"+os.Getenv("PATH"),
+		"JOULE_ADDR=http://"+addrs[2], "XDG_CACHE_HOME="+t.TempDir())
 	on, servers := map[string]func(string) string{}, ""
-	for _, name := range []string{"s1", "s2", "s3"} {
-		addr := reserve(t)
-		_, api, _ := net.SplitHostPort(addr)
+	for i, name := range []string{"s1", "s2", "s3"} {
+		_, api, _ := net.SplitHostPort(addrs[i])
 		_, raft, _ := net.SplitHostPort(reserve(t))
 		servers += fmt.Sprintf("%s = { address = \"127.0.0.1\", api_port = %s, raft_port = %s, data_dir = \"%[4]s/data\", data_disk = var.disks ? \"%[4]s/disk\" : null }\n", name, api, raft, filepath.Join(dir, name))
-		on[name] = machine(t, dir, name)
-		t.Setenv("JOULE_ADDR", "http://"+addr)
+		on[name] = machine(t, dir, name, env)
 	}
 	w := newWorkspace(t, map[string]string{"main.tf": `
 variable "level" { default = "info" }
@@ -92,6 +94,7 @@ module "update" {
   logins  = { for name in keys(module.settlement.urls) : name => "root@${name}" }
 }
 `})
+	w.env = env
 	restarted := func(want string) {
 		t.Helper()
 		if got := on["s1"](`echo $(cat "$DIR/restarts"); : >"$DIR/restarts"`); got != want {
