@@ -9,8 +9,8 @@ import (
 	"github.com/joulecloud/joule/driver/oci"
 )
 
-// Expose makes a port in the network of a process on the host answer at an address outside,
-// as a host with an open port has it. What comes and goes passes the host's link.
+// Expose forwards a loopback address to a port in the network of one of the host's processes, as if the
+// host had an open port. The traffic passes through the host's link.
 func (h *Host) Expose(pid, port int) (addr string, stop func(), err error) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -35,7 +35,7 @@ func (h *Host) Expose(pid, port int) (addr string, stop func(), err error) {
 					_ = outside.Close()
 					return
 				}
-				h.Link.join(inside, outside)
+				h.Link.proxy(inside, outside)
 			}()
 		}
 	}()

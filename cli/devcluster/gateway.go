@@ -17,8 +17,8 @@ type Gateway struct {
 	hosts string // where hosts come
 }
 
-// takeGatewayPorts fixes its addresses, of which hosts with networks of their own reach
-// theirs.
+// takeGatewayPorts reserves the gateway's addresses, and makes the one for hosts reachable from their
+// networks.
 func (c *Cluster) takeGatewayPorts() (err error) {
 	if c.cfg.GatewayDomain == "" {
 		return nil
@@ -32,7 +32,7 @@ func (c *Cluster) takeGatewayPorts() (err error) {
 	return err
 }
 
-// startGateway starts it and returns once it answers.
+// startGateway starts the gateway and waits until it answers.
 func (c *Cluster) startGateway(ctx context.Context) error {
 	g := c.Gateway
 	if g == nil {

@@ -14,22 +14,21 @@ import (
 	"github.com/joulecloud/joule/settlement/loopback"
 )
 
-// Link is the only way between a host or a server that has a network of its own and
-// everybody else. It can be cut in either direction: then nobody hears anything, not even
-// that a connection has ended, as when a cable is drawn.
+// Link connects the network namespace of a host or server to the rest of the cluster. Each direction can
+// be cut. Like a pulled cable, a cut passes nothing, not even a connection's end.
 type Link struct {
 	ns *os.File // its network namespace
 
 	mu       sync.Mutex
-	up, down bool          // what it says gets out; what it is told gets in
-	delay    time.Duration // of either
+	up, down bool          // whether outbound and inbound traffic passes
+	delay    time.Duration // added in each direction
 	changed  chan struct{} // closed at the next change
 
 	listeners []net.Listener
 }
 
-// newLink makes a network with a loopback alone, in which each of the addresses leads to
-// the same one outside, and outside each of its own leads into it.
+// newLink makes a network namespace with only a loopback. It forwards addrs from inside to the same
+// addresses outside, and own from outside to inside.
 func newLink(addrs []string, own ...string) (*Link, error) {
 	l := &Link{up: true, down: true, changed: make(chan struct{})}
 	err := oci.InNewNetwork(func() (err error) {
@@ -61,15 +60,15 @@ func newLink(addrs []string, own ...string) (*Link, error) {
 	}
 	for i, ln := range l.listeners {
 		if i < len(addrs) {
-			go l.accept(ln, addrs[i])
+			go l.forwardOutbound(ln, addrs[i])
 		} else {
-			go l.admit(ln, own[i-len(addrs)])
+			go l.forwardInbound(ln, own[i-len(addrs)])
 		}
 	}
 	return l, nil
 }
 
-// path names the network to those who join it.
+// path returns the file by which a thread joins the namespace.
 func (l *Link) path() string { return fmt.Sprintf("/proc/self/fd/%d", l.ns.Fd()) }
 
 func (l *Link) close() error {
@@ -83,14 +82,14 @@ func (l *Link) close() error {
 	return errors.Join(errs...)
 }
 
-// Delay has everything take so much longer, either way.
+// Delay adds latency in both directions.
 func (l *Link) Delay(d time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.delay = d
 }
 
-// Set lets pass what the host says (up) and what it is told (down), or holds it up.
+// Set opens or blocks outbound (up) and inbound (down) traffic.
 func (l *Link) Set(up, down bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -119,8 +118,8 @@ func (l *Link) await(ctx context.Context, up bool) error {
 	}
 }
 
-// accept takes the host's connections to one address.
-func (l *Link) accept(ln net.Listener, addr string) {
+// forwardOutbound forwards connections from inside the namespace to addr outside.
+func (l *Link) forwardOutbound(ln net.Listener, addr string) {
 	for {
 		inside, err := ln.Accept()
 		if err != nil {
@@ -135,21 +134,21 @@ func (l *Link) accept(ln net.Listener, addr string) {
 				_ = inside.Close()
 				return
 			}
-			l.join(inside, outside)
+			l.proxy(inside, outside)
 		}()
 	}
 }
 
-// join passes bytes on until either side ends.
-func (l *Link) join(inside, outside net.Conn) {
+// proxy copies bytes in both directions until either side closes.
+func (l *Link) proxy(inside, outside net.Conn) {
 	var wg sync.WaitGroup
 	wg.Go(func() { l.pass(outside, inside, true) })
 	wg.Go(func() { l.pass(inside, outside, false) })
 	wg.Wait()
 }
 
-// admit takes connections from outside to one of its own addresses.
-func (l *Link) admit(ln net.Listener, addr string) {
+// forwardInbound forwards connections from outside to addr inside the namespace.
+func (l *Link) forwardInbound(ln net.Listener, addr string) {
 	for {
 		outside, err := ln.Accept()
 		if err != nil {
@@ -161,12 +160,12 @@ func (l *Link) admit(ln net.Listener, addr string) {
 				_ = outside.Close()
 				return
 			}
-			l.join(inside, outside)
+			l.proxy(inside, outside)
 		}()
 	}
 }
 
-func (l *Link) late() time.Duration {
+func (l *Link) currentDelay() time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.delay
@@ -177,7 +176,7 @@ func (l *Link) pass(to, from net.Conn, up bool) {
 	buf := make([]byte, 32<<10)
 	for {
 		n, err := from.Read(buf)
-		if d := l.late(); d > 0 {
+		if d := l.currentDelay(); d > 0 {
 			<-time.After(d)
 		}
 		if l.await(context.Background(), up) != nil {
@@ -217,8 +216,8 @@ func (l *Link) dialIn(ctx context.Context, addr string) (conn net.Conn, err erro
 	return conn, err
 }
 
-// linked is a connection into the host's network. What isn't let through waits until its
-// deadline.
+// linked is a connection into the host's network. While outbound traffic is blocked, reads discard their
+// data and report a timeout.
 type linked struct {
 	net.Conn
 	l *Link

@@ -13,10 +13,9 @@ import (
 	"time"
 )
 
-// PowerOff ends everything of the host at once and without a word, as a power failure
-// does: its Nomad client, its hostd, its shims and their tasks.
+// PowerOff kills the host's Nomad client, hostd, shims and tasks at once, as a power failure does.
 func (h *Host) PowerOff() error {
-	watchers, err := h.watchers()
+	daemons, err := h.daemons()
 	if err != nil {
 		return err
 	}
@@ -28,11 +27,11 @@ func (h *Host) PowerOff() error {
 			}
 		}
 	}
-	signal(syscall.SIGSTOP, watchers) // none sees another end
-	for end := time.Now().Add(stopWait); slices.ContainsFunc(watchers, running) && time.Now().Before(end); {
+	signal(syscall.SIGSTOP, daemons) // so that none reacts to another's death
+	for end := time.Now().Add(stopWait); slices.ContainsFunc(daemons, running) && time.Now().Before(end); {
 		runtime.Gosched()
 	}
-	signal(syscall.SIGKILL, append(watchers, h.taskProcesses()...))
+	signal(syscall.SIGKILL, append(daemons, h.taskProcesses()...))
 	// On cgroup v1 a frozen task dies once it is thawed.
 	frozen, _ := filepath.Glob("/sys/fs/cgroup/freezer/joule/*/freezer.state")
 	for _, f := range frozen {
@@ -47,14 +46,15 @@ func (h *Host) PowerOff() error {
 // stopWait bounds how long the kernel may take to stop processes.
 const stopWait = time.Second
 
-// running says whether a process isn't stopped yet, as a thread of it may have to run first.
+// running reports whether a process has neither stopped nor ended. SIGSTOP takes effect only once it is
+// scheduled.
 func running(pid int) bool {
 	f := statOf(pid)
 	return len(f) > 0 && f[0] != "T" && f[0] != "Z"
 }
 
-// watchers are the host's own processes: its agent with its plugins, its hostd, its shims.
-func (h *Host) watchers() (pids []int, err error) {
+// daemons returns the pids of the host's agent, plugins, hostd and shims.
+func (h *Host) daemons() (pids []int, err error) {
 	procs, err := filepath.Glob("/proc/[0-9]*")
 	children := map[int][]int{}
 	for _, proc := range procs {
@@ -70,7 +70,7 @@ func (h *Host) watchers() (pids []int, err error) {
 			children[parent] = append(children[parent], pid)
 		}
 	}
-	for i := 0; i < len(pids); i++ { // a plugin says nowhere whose it is
+	for i := 0; i < len(pids); i++ { // a plugin is recognised only by its parent
 		for _, child := range children[pids[i]] {
 			if !slices.Contains(pids, child) {
 				pids = append(pids, child)
@@ -80,14 +80,14 @@ func (h *Host) watchers() (pids []int, err error) {
 	return pids, err
 }
 
-// statOf has a process's state, its parent and what else its stat says after its name.
+// statOf returns the fields of /proc/PID/stat after the name: state, parent, and so on.
 func statOf(pid int) []string {
 	b, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	_, rest, _ := strings.Cut(string(b), ") ")
 	return strings.Fields(rest)
 }
 
-// taskProcesses are those of its tasks.
+// taskProcesses returns the pids in the cgroups of the host's tasks.
 func (h *Host) taskProcesses() (pids []int) {
 	tasks, _ := filepath.Glob(filepath.Join(h.DataDir(), "tasks", "*"))
 	for _, t := range tasks {

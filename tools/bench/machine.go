@@ -9,10 +9,10 @@ import (
 	"strings"
 )
 
-// hashing are the names that Linux has for what makes hashes and signatures quick.
+// hashing lists the CPU flags that speed up hashes and signatures, as Linux names them.
 var hashing = []string{"sha_ni", "avx2", "avx512f", "adx", "bmi2", "sha2", "sha512", "asimd"}
 
-// machine says on what was measured, and which of hashing its processor has.
+// machine returns a description of this machine, and the flags of hashing that its CPU has.
 func machine() (name string, features []string) {
 	model := runtime.GOARCH
 	if b, err := os.ReadFile("/proc/cpuinfo"); err == nil {

@@ -17,17 +17,17 @@ import (
 	"github.com/joulecloud/joule/tools/pooltorture/check"
 )
 
-// pageMax is the most that the joule command gives at once.
+// pageMax is the largest page that the joule command returns.
 const pageMax = "10000"
 
-// books ends the tasks and keeps what the joule command then says of their leases.
-func (r *run) books(ctx context.Context) error {
+// exportLedger stops the tasks and saves what the joule command reports about their leases.
+func (r *run) exportLedger(ctx context.Context) error {
 	for _, p := range pools {
 		if _, _, err := r.cluster.NomadAPI.Jobs().Deregister(p.Name, false, (&api.WriteOptions{Namespace: customer}).WithContext(ctx)); err != nil {
 			return fmt.Errorf("stop job %s: %w", p.Name, err)
 		}
 	}
-	for end := time.Now().Add(wholeStopMax); time.Now().Before(end); pause(ctx, 200*time.Millisecond) {
+	for end := time.Now().Add(closeMax); time.Now().Before(end); pause(ctx, 200*time.Millisecond) {
 		resp, err := r.cluster.API.ListLeases(ctx, &joulev1.ListLeasesRequest{Customer: customer, OpenOnly: true})
 		if err == nil && len(resp.Leases) == 0 {
 			break
@@ -60,7 +60,7 @@ func (r *run) books(ctx context.Context) error {
 	return nil
 }
 
-// joule keeps what a command prints as JSON.
+// joule runs a command and saves its JSON output in the file to.
 func (r *run) joule(ctx context.Context, to string, args ...string) ([]byte, error) {
 	cmd := exec.CommandContext(ctx, r.Programs.Joule, append(args, "--output", "json")...)
 	cmd.Env = []string{"JOULE_ADDR=" + r.cluster.SettlementURL()}

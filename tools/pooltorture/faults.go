@@ -18,49 +18,49 @@ import (
 	"github.com/joulecloud/joule/tools/pooltorture/check"
 )
 
-// kind is one way to break something.
+// kind is a type of fault.
 type kind struct {
 	name    string
 	weight  int
 	servers bool // it hits servers, not hosts
-	many    int  // targets
+	targets int  // number of targets
 	parts   []part
-	most    time.Duration // it takes from 0.1 s on, short ones more often
-	// apart: what is broken has no say in terms, so that nothing may come of it but what a
-	// task's end brings.
-	apart bool
-	do    func(ctx context.Context, r *run, p *plan, t []*target) error
+	maxSpan time.Duration // longest duration; the shortest is 0.1 s, and short ones are likelier
+	// keepsTerms means that the fault doesn't disturb heartbeats, so it excuses nothing beyond the end of a
+	// task.
+	keepsTerms bool
+	do         func(ctx context.Context, r *run, p *plan, t []*target) error
 	// after waits until the targets can be broken again.
 	after func(ctx context.Context, t *target) error
 }
 
 const (
-	briefly = 8 * time.Second
-	longly  = 30 * time.Second
+	shortSpan = 8 * time.Second
+	longSpan  = 30 * time.Second
 )
 
 var kinds = []kind{
-	{name: "power", weight: 2, many: 1, parts: []part{hostd, agent}, most: longly, do: power, after: back},
-	{name: "network", weight: 5, many: 1, parts: []part{link}, most: 15 * time.Second, do: cut},
-	{name: "slow network", weight: 1, many: 1, parts: []part{link}, most: briefly, do: delay},
-	{name: "hostd hangs", weight: 4, many: 1, parts: []part{hostd}, most: longly, do: hang},
-	{name: "hostd starves", weight: 1, many: 1, parts: []part{hostd}, most: briefly, do: starve},
-	{name: "hostd killed", weight: 3, many: 1, parts: []part{hostd}, do: killHostd},
-	{name: "agent killed", weight: 1, many: 1, parts: []part{agent}, most: briefly, apart: true, do: killAgent},
-	{name: "plugin killed", weight: 2, many: 1, parts: []part{agent}, apart: true, do: killPlugin},
-	{name: "task ends", weight: 3, many: 1, parts: []part{hostd}, apart: true, do: endTask},
-	{name: "task isn't ready", weight: 1, many: 1, parts: []part{hostd}, most: briefly, apart: true, do: unready},
-	{name: "most hosts gone", weight: 1, many: 4, parts: []part{link}, most: briefly, do: cut},
-	{name: "server cut off", weight: 3, servers: true, many: 1, parts: []part{link}, most: 15 * time.Second, do: cut},
-	{name: "server killed", weight: 2, servers: true, many: 1, parts: []part{process}, most: briefly, do: killServers},
-	{name: "server pauses", weight: 3, servers: true, many: 1, parts: []part{process}, most: longly, do: stopServer},
-	{name: leaderKilled, weight: 2, servers: true, many: 1, parts: []part{process}, most: briefly, do: killServers},
-	{name: "all servers killed", weight: 1, servers: true, many: 3, parts: []part{process}, most: time.Second, do: killServers},
+	{name: "power", weight: 2, targets: 1, parts: []part{hostd, agent}, maxSpan: longSpan, do: power, after: awaitRestart},
+	{name: "network", weight: 5, targets: 1, parts: []part{link}, maxSpan: 15 * time.Second, do: cut},
+	{name: "slow network", weight: 1, targets: 1, parts: []part{link}, maxSpan: shortSpan, do: delay},
+	{name: "hostd hangs", weight: 4, targets: 1, parts: []part{hostd}, maxSpan: longSpan, do: hang},
+	{name: "hostd starves", weight: 1, targets: 1, parts: []part{hostd}, maxSpan: shortSpan, do: starve},
+	{name: "hostd killed", weight: 3, targets: 1, parts: []part{hostd}, do: killHostd},
+	{name: "agent killed", weight: 1, targets: 1, parts: []part{agent}, maxSpan: shortSpan, keepsTerms: true, do: killAgent},
+	{name: "plugin killed", weight: 2, targets: 1, parts: []part{agent}, keepsTerms: true, do: killPlugin},
+	{name: "task ends", weight: 3, targets: 1, parts: []part{hostd}, keepsTerms: true, do: endTask},
+	{name: "task isn't ready", weight: 1, targets: 1, parts: []part{hostd}, maxSpan: shortSpan, keepsTerms: true, do: unready},
+	{name: "most hosts gone", weight: 1, targets: 4, parts: []part{link}, maxSpan: shortSpan, do: cut},
+	{name: "server cut off", weight: 3, servers: true, targets: 1, parts: []part{link}, maxSpan: 15 * time.Second, do: cut},
+	{name: "server killed", weight: 2, servers: true, targets: 1, parts: []part{process}, maxSpan: shortSpan, do: killServers},
+	{name: "server pauses", weight: 3, servers: true, targets: 1, parts: []part{process}, maxSpan: longSpan, do: stopServer},
+	{name: leaderKilled, weight: 2, servers: true, targets: 1, parts: []part{process}, maxSpan: shortSpan, do: killServers},
+	{name: "all servers killed", weight: 1, servers: true, targets: 3, parts: []part{process}, maxSpan: time.Second, do: killServers},
 }
 
 const leaderKilled = "leader killed"
 
-// plan is a fault, as the seed has it.
+// plan is one fault as drawn from the seed.
 type plan struct {
 	n            int
 	kind         *kind
@@ -83,14 +83,14 @@ func newPlan(rng *rand.Rand, n int, kinds []kind) plan {
 			break
 		}
 	}
-	if most := p.kind.most.Seconds(); most > 0 {
-		p.span = time.Duration(0.1 * math.Pow(most/0.1, share) * float64(time.Second)).Round(time.Millisecond)
+	if maxSpan := p.kind.maxSpan.Seconds(); maxSpan > 0 {
+		p.span = time.Duration(0.1 * math.Pow(maxSpan/0.1, share) * float64(time.Second)).Round(time.Millisecond)
 	}
 	return p
 }
 
-// one makes a fault, and says what it was.
-func (r *run) one(ctx context.Context, p *plan, hit []*target) string {
+// inject carries out a fault, records it, and returns a line for the log.
+func (r *run) inject(ctx context.Context, p *plan, hit []*target) string {
 	from := clock()
 	err := p.kind.do(ctx, r, p, hit)
 	until := clock()
@@ -102,7 +102,7 @@ func (r *run) one(ctx context.Context, p *plan, hit []*target) string {
 		switch {
 		case p.kind.servers:
 			f.Server = t.name
-		case !p.kind.apart:
+		case !p.kind.keepsTerms:
 			f.Host = t.name
 		}
 		r.faults = append(r.faults, f)
@@ -114,15 +114,15 @@ func (r *run) one(ctx context.Context, p *plan, hit []*target) string {
 			err = errors.Join(err, p.kind.after(ctx, t))
 		}
 	}
-	what := fmt.Sprintf("%4d  %s: %s for %.1f s", p.n, strings.Join(names, ", "), p.how(), (until - from).Seconds())
+	what := fmt.Sprintf("%4d  %s: %s for %.1f s", p.n, strings.Join(names, ", "), p.describe(), (until - from).Seconds())
 	if err != nil {
 		what += " (" + strings.ReplaceAll(err.Error(), "\n", ": ") + ")"
 	}
 	return what
 }
 
-// how is what happened, with the direction of a cut.
-func (p *plan) how() string {
+// describe returns the fault's name, with the direction of a cut.
+func (p *plan) describe() string {
 	if p.kind.parts[0] != link || p.kind.name == "slow network" {
 		return p.kind.name
 	}
@@ -138,9 +138,9 @@ func power(ctx context.Context, _ *run, p *plan, hit []*target) error {
 	return h.Agent.Start()
 }
 
-func back(ctx context.Context, t *target) error { return t.awaitHostd(ctx, 0) }
+func awaitRestart(ctx context.Context, t *target) error { return t.awaitHostd(ctx, 0) }
 
-// cut has links let nothing through, or nothing in one direction.
+// cut blocks the targets' links in one direction or in both.
 func cut(ctx context.Context, _ *run, p *plan, hit []*target) error {
 	for _, t := range hit {
 		t.link().Set(p.way == 2, p.way == 1)
@@ -171,7 +171,7 @@ func hang(ctx context.Context, _ *run, p *plan, hit []*target) error {
 	return kill(pid, syscall.SIGCONT)
 }
 
-// starve gives hostd a fifth of the time.
+// starve lets hostd run only a fifth of the time.
 func starve(ctx context.Context, _ *run, p *plan, hit []*target) error {
 	pid, err := hit[0].hostdPid(ctx)
 	for end := clock() + p.span; err == nil && clock() < end; {
@@ -210,7 +210,7 @@ func killPlugin(_ context.Context, _ *run, _ *plan, hit []*target) error {
 	return kill(pid, syscall.SIGKILL)
 }
 
-// task is one of a host's, one that runs if there is any.
+// task picks one of the host's tasks, preferring an active one to a standby.
 func (t *target) task(ctx context.Context, way int) (*hostapi.TaskStatus, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
@@ -239,7 +239,7 @@ func endTask(ctx context.Context, _ *run, p *plan, hit []*target) error {
 	return kill(s.Pid, syscall.SIGKILL)
 }
 
-// unreadyAfter is how long a task must say that it isn't ready until that counts.
+// unreadyAfter is how long a task must fail its readiness check to count as unready.
 const unreadyAfter = 4 * time.Second
 
 func unready(ctx context.Context, r *run, p *plan, hit []*target) error {
@@ -275,7 +275,7 @@ func stopServer(ctx context.Context, _ *run, p *plan, hit []*target) error {
 	return hit[0].server.Signal(syscall.SIGCONT)
 }
 
-// leader is the number of the server that leads, or that of another.
+// leader returns the index of the leading server, or otherwise if none is found.
 func (r *run) leader(ctx context.Context, otherwise int) int {
 	for i, s := range r.cluster.Servers {
 		ctx, cancel := context.WithTimeout(ctx, 300*time.Millisecond)

@@ -26,8 +26,8 @@ func TestPlansOfASeed(t *testing.T) {
 	seen := map[string]bool{}
 	for _, p := range first {
 		seen[p.kind.name] = true
-		if p.span > p.kind.most || p.kind.most > 0 && p.span < 100*time.Millisecond {
-			t.Errorf("%s for %v, want up to %v", p.kind.name, p.span, p.kind.most)
+		if p.span > p.kind.maxSpan || p.kind.maxSpan > 0 && p.span < 100*time.Millisecond {
+			t.Errorf("%s for %v, want up to %v", p.kind.name, p.span, p.kind.maxSpan)
 		}
 	}
 	if len(seen) != len(kinds) {

@@ -42,7 +42,7 @@ func (r *run) submit(ctx context.Context, p check.Pool) error {
 	group.Volumes = map[string]*api.VolumeRequest{volume: {Name: volume, Type: "host", Source: volume}}
 	group.EphemeralDisk = &api.EphemeralDisk{SizeMB: new(10)}
 	group.Update = &api.UpdateStrategy{HealthCheck: new("task_states")}
-	// What has ended is soon there again, and stands by.
+	// A task that ends is restarted quickly, and becomes a standby.
 	group.RestartPolicy = &api.RestartPolicy{Attempts: new(1000), Interval: new(time.Hour), Delay: new(time.Second), Mode: new("delay")}
 	group.ReschedulePolicy = &api.ReschedulePolicy{Delay: new(5 * time.Second), DelayFunction: new("constant"), Unlimited: new(true)}
 	job := api.NewServiceJob(p.Name, p.Name, "global", 50).AddTaskGroup(group)
@@ -51,7 +51,7 @@ func (r *run) submit(ctx context.Context, p check.Pool) error {
 	return err
 }
 
-// pool asks the servers in turn.
+// pool returns a pool's state from the first server that answers.
 func (r *run) pool(ctx context.Context, name string) (resp *joulev1.GetPoolResponse, err error) {
 	for _, s := range r.cluster.Servers {
 		askCtx, cancel := context.WithTimeout(ctx, time.Second)
@@ -64,8 +64,8 @@ func (r *run) pool(ctx context.Context, name string) (resp *joulev1.GetPoolRespo
 	return nil, err
 }
 
-// whole waits until all slots are held and all standbys are ready.
-func (r *run) whole(ctx context.Context) error {
+// awaitPools waits until all slots are held and all standbys are ready.
+func (r *run) awaitPools(ctx context.Context) error {
 	for _, p := range pools {
 		for {
 			resp, err := r.pool(ctx, p.Name)
@@ -80,10 +80,10 @@ func (r *run) whole(ctx context.Context) error {
 	return nil
 }
 
-func (r *run) wholeWithin(ctx context.Context, d time.Duration) error {
+func (r *run) awaitPoolsWithin(ctx context.Context, d time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, d)
 	defer cancel()
-	return r.whole(ctx)
+	return r.awaitPools(ctx)
 }
 
 func members(resp *joulev1.GetPoolResponse) string {
@@ -94,7 +94,7 @@ func members(resp *joulev1.GetPoolResponse) string {
 	return b.String()
 }
 
-// allocations say how Nomad sees a job's, with the last event of each.
+// allocations lists a job's allocations as Nomad sees them, with the last event of each.
 func (r *run) allocations(job string) string {
 	list, _, err := r.cluster.NomadAPI.Jobs().Allocations(job, false, &api.QueryOptions{Namespace: customer})
 	if err != nil {
@@ -116,7 +116,7 @@ func (r *run) allocations(job string) string {
 	return b.String()
 }
 
-// moves says which slots have moved since it was asked last.
+// moves describes the slots that have moved since its last call.
 func (r *run) moves(ctx context.Context) string {
 	var all []string
 	for _, p := range pools {
@@ -131,13 +131,13 @@ func (r *run) moves(ctx context.Context) string {
 		for _, m := range resp.Moves {
 			key := fmt.Sprint(p.Name, m.Epoch)
 			r.mu.Lock()
-			said := r.told[key]
-			r.told[key] = true
+			seen := r.logged[key]
+			r.logged[key] = true
 			r.mu.Unlock()
-			if said {
+			if seen {
 				continue
 			}
-			all = append(all, fmt.Sprintf("%s slot %d: %s → %s (%s)", p.Name, m.Slot, whose(hosts, m.FromLease), whose(hosts, m.ToLease), m.Why))
+			all = append(all, fmt.Sprintf("%s slot %d: %s → %s (%s)", p.Name, m.Slot, hostOfLease(hosts, m.FromLease), hostOfLease(hosts, m.ToLease), m.Why))
 		}
 	}
 	if len(all) == 0 {
@@ -146,7 +146,7 @@ func (r *run) moves(ctx context.Context) string {
 	return strings.Join(all, ", ")
 }
 
-func whose(hosts map[uint64]string, lease uint64) string {
+func hostOfLease(hosts map[uint64]string, lease uint64) string {
 	if h := hosts[lease]; h != "" {
 		return h
 	}

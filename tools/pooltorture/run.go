@@ -48,16 +48,16 @@ type Report struct {
 }
 
 const (
-	hostCount    = 5
-	startMax     = 3 * time.Minute
-	overlapMin   = 2  // faults at once, which grow
-	overlapMax   = 5  // to that, and begin anew
-	calmEvery    = 25 // faults, after which everything must come back
-	betweenMax   = 1200 * time.Millisecond
-	wholeMax     = 3 * time.Minute // for that
-	stuckAfter   = 45 * time.Second
-	alone        = 6 * time.Second // between faults that come one at a time
-	wholeStopMax = time.Minute     // for the leases to close in the end
+	hostCount        = 5
+	startMax         = 3 * time.Minute
+	overlapMin       = 2  // the limit on simultaneous faults starts here,
+	overlapMax       = 5  // grows to this, and starts over
+	recoverEvery     = 25 // after this many faults the pools must recover
+	betweenMax       = 1200 * time.Millisecond
+	recoveryMax      = 3 * time.Minute // how long recovery may take
+	stuckAfter       = 45 * time.Second
+	singleFaultPause = 6 * time.Second // between faults that come one at a time
+	closeMax         = time.Minute     // for the leases to close in the end
 )
 
 type run struct {
@@ -70,11 +70,11 @@ type run struct {
 	mu     sync.Mutex
 	faults []check.Fault
 	counts map[string]int
-	told   map[string]bool // moves
-	stuck  int             // Nomad clients that had to be helped
+	logged map[string]bool // moves that are in the log already
+	stuck  int             // interventions for hung Nomad clients
 }
 
-// Run breaks a cluster of its own and judges what came of it.
+// Run starts a cluster, injects the faults and checks the record.
 func Run(ctx context.Context, o Options) (rep *Report, err error) {
 	if o.Out, err = filepath.Abs(o.Out); err != nil {
 		return nil, err
@@ -87,14 +87,14 @@ func Run(ctx context.Context, o Options) (rep *Report, err error) {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	r := &run{Options: o, counts: map[string]int{}, told: map[string]bool{}}
+	r := &run{Options: o, counts: map[string]int{}, logged: map[string]bool{}}
 	startCtx, cancel := context.WithTimeout(ctx, startMax)
 	defer cancel()
 	if err := r.start(startCtx, dir); err != nil {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, r.cluster.Stop()) }()
-	if err := r.whole(startCtx); err != nil {
+	if err := r.awaitPools(startCtx); err != nil {
 		return nil, err
 	}
 	made := check.Run{Pools: pools, From: clock()}
@@ -102,7 +102,7 @@ func Run(ctx context.Context, o Options) (rep *Report, err error) {
 	broken := r.breakAll(ctx)
 	made.Until = clock()
 	made.Faults, made.Ahead = r.faults, time.Duration(time.Now().UnixNano())-clock()
-	if err := errors.Join(writeJSON(filepath.Join(o.Out, RecordDir, check.RunFile), made), r.books(ctx)); err != nil {
+	if err := errors.Join(writeJSON(filepath.Join(o.Out, RecordDir, check.RunFile), made), r.exportLedger(ctx)); err != nil {
 		return nil, errors.Join(broken, err)
 	}
 	record, err := check.Read(filepath.Join(o.Out, RecordDir))
@@ -153,17 +153,17 @@ func (r *run) start(ctx context.Context, dir string) (err error) {
 	return nil
 }
 
-// breakAll makes the faults, and has everything come back now and then.
+// breakAll injects all faults, and waits for the pools to recover at intervals.
 func (r *run) breakAll(ctx context.Context) error {
-	rng, some, every := rand.New(rand.NewPCG(r.Seed, 0)), kinds, calmEvery
+	rng, some, every := rand.New(rand.NewPCG(r.Seed, 0)), kinds, recoverEvery
 	if r.Only != "" {
 		every = 1
 		if some = slices.DeleteFunc(slices.Clone(kinds), func(k kind) bool { return k.name != r.Only }); len(some) == 0 {
 			return fmt.Errorf("no fault is called %q", r.Only)
 		}
 	}
-	// With several hosts silent at once settlement moves no slot for a while (T3), so that
-	// few faults at once try more failovers, and many their hardest moments.
+	// Settlement moves no slot for a while when several hosts are silent at once (T3). So the overlap varies:
+	// a small one causes more failovers, a large one harder cases.
 	overlap := overlapMin
 	room := make(chan struct{}, overlap)
 	var wg sync.WaitGroup
@@ -175,21 +175,21 @@ func (r *run) breakAll(ctx context.Context) error {
 		case <-ctx.Done():
 			return ctx.Err()
 		}
-		hit, err := r.take(ctx, &p)
+		hit, err := r.reserveTargets(ctx, &p)
 		if err != nil {
 			return err
 		}
 		taken := room
 		wg.Go(func() {
-			what := r.one(ctx, &p, hit)
+			what := r.inject(ctx, &p, hit)
 			r.release(hit, &p)
 			<-taken
-			r.say("%s; %s", what, r.moves(ctx))
+			r.logf("%s; %s", what, r.moves(ctx))
 		})
 		pause(ctx, p.after)
 		if (n+1)%every == 0 || n+1 == r.Faults {
 			wg.Wait()
-			if err := r.calm(ctx); err != nil {
+			if err := r.awaitRecovery(ctx); err != nil {
 				return err
 			}
 			if overlap++; overlap > overlapMax {
@@ -201,35 +201,35 @@ func (r *run) breakAll(ctx context.Context) error {
 	return nil
 }
 
-// calm waits until every slot is held and every standby is ready again.
-func (r *run) calm(ctx context.Context) error {
+// awaitRecovery waits until every slot is held and every standby is ready again.
+func (r *run) awaitRecovery(ctx context.Context) error {
 	began := time.Now()
-	ctx, cancel := context.WithTimeout(ctx, wholeMax)
+	ctx, cancel := context.WithTimeout(ctx, recoveryMax)
 	defer cancel()
-	err := r.wholeWithin(ctx, stuckAfter)
+	err := r.awaitPoolsWithin(ctx, stuckAfter)
 	if err != nil {
-		if helpErr := r.helpStuck(ctx); helpErr != nil {
+		if helpErr := r.repairStuckClients(ctx); helpErr != nil {
 			return errors.Join(err, helpErr)
 		}
-		err = r.whole(ctx)
+		err = r.awaitPools(ctx)
 	}
 	if err != nil {
 		return fmt.Errorf("everything was mended %v ago: %w", time.Since(began).Round(time.Second), err)
 	}
-	r.say("everything is back after %.1f s", time.Since(began).Seconds())
+	r.logf("everything is back after %.1f s", time.Since(began).Seconds())
 	if r.Only != "" {
-		pause(ctx, alone) // a server that was killed reads up
+		pause(ctx, singleFaultPause) // lets a restarted server catch up
 	}
 	return nil
 }
 
-func (r *run) say(format string, args ...any) {
+func (r *run) logf(format string, args ...any) {
 	_, _ = fmt.Fprintf(r.Log, "%8.1f s  %s\n", (clock() - r.began).Seconds(), fmt.Sprintf(format, args...))
 }
 
 func clock() time.Duration {
 	var t unix.Timespec
-	_ = unix.ClockGettime(unix.CLOCK_MONOTONIC, &t) // there is one
+	_ = unix.ClockGettime(unix.CLOCK_MONOTONIC, &t) // cannot fail for this clock
 	return time.Duration(t.Nano())
 }
 

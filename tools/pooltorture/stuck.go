@@ -19,12 +19,12 @@ const (
 	// deadPlugin: the plugin was killed while the task was between two starts, and the client
 	// goes on with the dead one until it is restarted itself.
 	deadPlugin
-	// neverBegun: the client was killed while it forgot the allocation, took it on again and
-	// left it at that. No driver is asked for anything. Stopping it has it replaced.
+	// neverBegun: the client was killed while it removed the allocation. After its restart it accepts the
+	// allocation again but never calls the driver. Stopping it gets it replaced.
 	neverBegun
 )
 
-// pluginGone is what a client says of a dead plugin, again and again.
+// pluginGone is the task event that a client repeats while its plugin is dead.
 const pluginGone = "plugin is shut down"
 
 // troubleWith says how a client hangs with an allocation, if it does.
@@ -51,8 +51,8 @@ func troubleWith(a *api.AllocationListStub, now time.Time) trouble {
 	return noTrouble
 }
 
-// helpStuck does what an operator has to do about clients that hang.
-func (r *run) helpStuck(ctx context.Context) (err error) {
+// repairStuckClients stops the allocations or restarts the Nomad clients that hang, as an operator would.
+func (r *run) repairStuckClients(ctx context.Context) (err error) {
 	dead := map[string]string{} // allocations, by their host
 	for _, p := range pools {
 		q := (&api.QueryOptions{Namespace: customer}).WithContext(ctx)
@@ -69,7 +69,7 @@ func (r *run) helpStuck(ctx context.Context) (err error) {
 					return err
 				}
 				r.stuck++
-				r.say("%s: its Nomad client never began with allocation %.8s, which was stopped", a.NodeName, a.ID)
+				r.logf("%s: its Nomad client never began with allocation %.8s, which was stopped", a.NodeName, a.ID)
 			}
 		}
 	}
@@ -86,7 +86,7 @@ func (r *run) helpStuck(ctx context.Context) (err error) {
 		r.faults = append(r.faults, f)
 		r.mu.Unlock()
 		r.stuck++
-		r.say("%s: its Nomad client hung with allocation %.8s and a dead plugin, and was restarted", t.name, alloc)
+		r.logf("%s: its Nomad client hung with allocation %.8s and a dead plugin, and was restarted", t.name, alloc)
 	}
 	return err
 }

@@ -14,8 +14,8 @@ import (
 	"github.com/joulecloud/joule/cli/devcluster"
 )
 
-// part is what a fault has for itself of a host or a server. Faults of different parts come
-// together.
+// part is a component of a host or server that only one fault may affect at a time. Faults of different
+// parts may overlap.
 type part int
 
 const (
@@ -30,7 +30,7 @@ type target struct {
 	name   string
 	host   *devcluster.Host
 	server *devcluster.Server
-	busy   map[part]bool // the run's mu is held for it
+	busy   map[part]bool // guarded by run.mu
 }
 
 func (t *target) link() *devcluster.Link {
@@ -40,10 +40,10 @@ func (t *target) link() *devcluster.Link {
 	return t.host.Link
 }
 
-// hostdWait is how long a hostd may take to be there again.
+// hostdWait is how long hostd may take to restart.
 const hostdWait = 20 * time.Second
 
-// hostdPid asks a host's hostd.
+// hostdPid asks the host's hostd for its pid.
 func (t *target) hostdPid(ctx context.Context) (int, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
@@ -54,13 +54,13 @@ func (t *target) hostdPid(ctx context.Context) (int, error) {
 	return info.Pid, nil
 }
 
-// awaitHostd waits until the host's hostd answers; unlike is a pid that it no longer has.
-func (t *target) awaitHostd(ctx context.Context, unlike int) error {
+// awaitHostd waits until the host's hostd answers with a pid other than oldPid.
+func (t *target) awaitHostd(ctx context.Context, oldPid int) error {
 	ctx, cancel := context.WithTimeout(ctx, hostdWait)
 	defer cancel()
 	for {
 		pid, err := t.hostdPid(ctx)
-		if err == nil && pid != unlike {
+		if err == nil && pid != oldPid {
 			return nil
 		}
 		if pause(ctx, 20*time.Millisecond); ctx.Err() != nil {
@@ -80,9 +80,9 @@ func (t *target) pluginPid() (int, error) {
 	return 0, errors.New("its agent has no plugin now")
 }
 
-// take picks the planned targets of a fault, or those next to them where another fault has
-// them already, and waits until there are any.
-func (r *run) take(ctx context.Context, p *plan) ([]*target, error) {
+// reserveTargets reserves a fault's planned targets, or the next free ones if other faults hold them. It
+// waits until enough are free.
+func (r *run) reserveTargets(ctx context.Context, p *plan) ([]*target, error) {
 	all, at := r.hosts, p.host
 	if p.kind.servers {
 		all, at = r.servers, p.server
@@ -95,11 +95,11 @@ func (r *run) take(ctx context.Context, p *plan) ([]*target, error) {
 		var free []*target
 		for i := range all {
 			t := all[(at+i)%len(all)]
-			if len(free) < p.kind.many && !slices.ContainsFunc(p.kind.parts, func(q part) bool { return t.busy[q] }) {
+			if len(free) < p.kind.targets && !slices.ContainsFunc(p.kind.parts, func(q part) bool { return t.busy[q] }) {
 				free = append(free, t)
 			}
 		}
-		if len(free) == p.kind.many {
+		if len(free) == p.kind.targets {
 			for _, t := range free {
 				for _, q := range p.kind.parts {
 					t.busy[q] = true
@@ -125,7 +125,7 @@ func (r *run) release(hit []*target, p *plan) {
 	}
 }
 
-// kill sends a signal; a process that has ended is none.
+// kill sends a signal. It is no error if the process has ended.
 func kill(pid int, sig syscall.Signal) error {
 	if err := syscall.Kill(pid, sig); err != nil && !errors.Is(err, syscall.ESRCH) {
 		return err

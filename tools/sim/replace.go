@@ -9,8 +9,8 @@ import (
 	"github.com/joulecloud/joule/raftstore/faultfs"
 )
 
-// raftID is who the server is in Raft: one that lost its disk is another one, for
-// it has forgotten what it voted and acknowledged.
+// raftID returns the server's id in Raft. It changes with the disk, because the server has then lost its
+// votes and acknowledgements.
 func (s *server) raftID() string {
 	if s.replaced == 0 {
 		return s.id
@@ -18,8 +18,7 @@ func (s *server) raftID() string {
 	return fmt.Sprintf("%s-%d", s.id, s.replaced)
 }
 
-// replaceDisk has a server lose its disk, and an empty one stand where it was, as
-// after a machine was replaced. It joins like any new server.
+// replaceDisk replaces a server by an empty one at the same address, which joins like any new server.
 func (c *cluster) replaceDisk(ctx context.Context) {
 	if !c.replacing.CompareAndSwap(false, true) {
 		return
@@ -47,9 +46,8 @@ func (c *cluster) replaceDisk(ctx context.Context) {
 	}
 }
 
-// join does the leader's part for a new server where another one was: the old one
-// leaves the cluster, the new one gets a vote once it has caught up. Whoever leads
-// may change at any step, so each is repeated until it is done.
+// join acts for the leader when a server is replaced: it removes the old one, and gives the new one a vote
+// once it has caught up. It retries each step, since the leader may change.
 func (c *cluster) join(s *server, old string) {
 	id := s.raftID()
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Minute)
@@ -93,7 +91,7 @@ func (c *cluster) joinStep(ctx context.Context, s *server, leader *raftstore.Sto
 	if n, _ := s.live(); self.Nonvoter && (n == nil || n.Store().Stats().LastIndex+10 <= leader.Stats().LastIndex) {
 		return false
 	}
-	// Asked for again where the leader shows the vote already: it may be the only one
-	// that has the change yet, and the next disk to be lost may be its own.
+	// The vote is requested again even if the leader shows it: the change may be only on the leader's disk,
+	// which may be the next one lost.
 	return leader.AddVoter(ctx, id, s.id) == nil
 }

@@ -18,7 +18,7 @@ import (
 	"github.com/joulecloud/joule/tools/bench/workload"
 )
 
-// beater has the sessions of many hosts.
+// beater simulates many hosts that send heartbeats.
 type beater struct {
 	cfg   beaterConfig
 	hosts int
@@ -65,7 +65,7 @@ func (b *beater) failure() error {
 	return b.err
 }
 
-// open makes a session on a connection of its own, as a host has it.
+// open starts a session on its own connection, as a real host does.
 func (b *beater) open(ctx context.Context, url string, host ledger.HostID) (*sessionStream, error) {
 	hc, err := client.HTTPClient(url, b.cfg.CA)
 	if err != nil {
@@ -101,7 +101,7 @@ func (b *beater) beat(ctx context.Context, st *sessionStream, host ledger.HostID
 				at, ok := sent[ack.Number]
 				delete(sent, ack.Number)
 				mu.Unlock()
-				if ok { // once a second it is said again how the host stands
+				if ok { // the server also repeats the host's standing once a second
 					b.acked(time.Since(at))
 				}
 			}
@@ -139,7 +139,7 @@ func (b *beater) acked(took time.Duration) {
 	}
 }
 
-// measure begins to note how long acknowledgements take, or ends that.
+// measure starts or stops recording the latency of acknowledgements.
 func (b *beater) measure(on bool) (got beats) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

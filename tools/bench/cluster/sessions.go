@@ -12,7 +12,7 @@ import (
 	"github.com/joulecloud/joule/tools/bench/proc"
 )
 
-// Beats is what hosts' heartbeats came to at one pace.
+// Beats is the result of one measurement of heartbeats.
 type Beats struct {
 	EveryMs  int64   `json:"every_ms"`
 	Hosts    int     `json:"hosts"` // each with a session to every server
@@ -26,8 +26,7 @@ type Beats struct {
 	BusyPart float64 `json:"machine_busy"`                      // by servers and hosts together; 1: nothing is left of it
 }
 
-// AckMax is how late the slowest of a hundred acknowledgements may be: a term leaves no
-// more room.
+// AckMax is the highest 99th percentile of acknowledgement latency, in ms, that a term has room for.
 const AckMax = 50
 
 // Sessions connects more and more hosts, which beat every so often, until one in a hundred

@@ -53,8 +53,8 @@ type Result struct {
 	Reads  []Growth `json:"reads"`
 }
 
-// Run makes the histories and measures every read on each of them in turn, so that
-// whatever else the machine does falls on all.
+// Run builds the histories and measures every read on each in turn, so that other load on the machine
+// affects all alike.
 func Run(ctx context.Context, cfg Config) (_ *Result, err error) {
 	var worlds [3]*world
 	var servers [3]*server.Server
@@ -103,8 +103,7 @@ func Run(ctx context.Context, cfg Config) (_ *Result, err error) {
 	return out, nil
 }
 
-// count asks twice, and counts what the second time does: the first finds nothing in
-// memory.
+// count performs a read twice and returns the cost of the second, when the caches are warm.
 func (w *world) count(ctx context.Context, s *server.Server, r read) (lines int, cost Cost, err error) {
 	var before, after runtime.MemStats
 	for range 2 {

@@ -9,8 +9,7 @@ import (
 	"github.com/joulecloud/joule/settlement/wire"
 )
 
-// The customers, jobs and hosts that are asked for. All others are there to make the
-// history long.
+// The customers, jobs and hosts that the reads ask for. All others only make the history long.
 const (
 	few     = "few"  // a customer with a few leases, long ago
 	busy    = "busy" // one that has half of all leases
@@ -61,7 +60,7 @@ type running struct {
 	last ledger.Hash
 }
 
-// record is the lease's next one: another 900 ms.
+// record returns the lease's next usage record, which adds 900 ms.
 func (r *running) record() ledger.Command {
 	r.seq++
 	rec := ledger.Record{Lease: r.id, Seq: r.seq, Epoch: 1, Prev: r.last, Known: ledger.KnownAll,
@@ -108,7 +107,7 @@ func (w *world) run(leases []*ledger.OpenLease, end bool) ([]running, error) {
 	return out, err
 }
 
-// begin runs what is asked for later, all of which is long ago then.
+// begin creates the oldest leases, which the reads ask for, and returns those that stay open.
 func (w *world) begin() (steadily []running, err error) {
 	for _, l := range []struct {
 		customer, job, host string

@@ -83,8 +83,7 @@ func (w *world) Read(ctx context.Context, fn func(*ledger.Ledger) error) error {
 // Sums implements server.Node.
 func (w *world) Sums() (usd, joule int64) { return w.ledger.Sums() }
 
-// countedFS counts how files are read. It waits for no disk: how long it takes to
-// write a history is not the question.
+// countedFS counts file reads. It skips fsync, since writing the history isn't measured.
 type countedFS struct {
 	journal.FS
 	opened, read atomic.Int64

@@ -1,6 +1,5 @@
-// Package beat is the inside of a task that says when it runs. It beats every 2 ms into a
-// file outside its host, with the epoch that it reads in /run/joule/slot, as a task would
-// that marks what it writes elsewhere.
+// Package beat is a task that records when it runs. Every 2 ms it writes the time and the epoch from
+// /run/joule/slot to a file outside its host.
 package beat
 
 import (
@@ -22,7 +21,7 @@ import (
 
 const every = 2 * time.Millisecond
 
-// UnreadyFile is there while the task of an allocation is to say that it isn't ready.
+// UnreadyFile names the file whose presence makes an allocation's task fail its readiness check.
 func UnreadyFile(dir, alloc string) string { return filepath.Join(dir, alloc+".unready") }
 
 // Run beats until it is killed.
@@ -58,7 +57,7 @@ func Run(args []string) error {
 	return <-failed
 }
 
-// beats are one task's.
+// beats writes one task's file of beats.
 type beats struct {
 	out, slot *os.File
 	at        int64 // where in the file the span begins
@@ -94,8 +93,8 @@ func (b *beats) run() error {
 	}
 }
 
-// beat notes that the task runs now. The epoch is read before and after the clock: one that
-// was frozen between, and has another slot since, isn't sure.
+// beat records that the task runs now. It reads the epoch before and after the clock, because the task may
+// be frozen in between and resume under another epoch.
 func (b *beats) beat() error {
 	before, err := b.epoch()
 	if err != nil {

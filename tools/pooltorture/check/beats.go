@@ -8,13 +8,13 @@ import (
 	"time"
 )
 
-// Task is one life of a task, by its own word.
+// Task is one run of a task, as the task itself recorded it.
 type Task struct {
 	Pool, Host, Alloc string
 	Spans             []Span // in order
 }
 
-// Span is a time in which a task beat again and again, never more than GapMax apart.
+// Span is a period in which a task's beats were at most GapMax apart.
 type Span struct {
 	First, Last time.Duration
 	Epoch       uint32 // of the slot that it had; 0: it had none
@@ -24,7 +24,7 @@ type Span struct {
 // task and give it back within that.
 const GapMax = 20 * time.Millisecond
 
-// A file of beats has a line that says who beats, and a line a span.
+// A file of beats has one line that names the task, then one line for each span.
 const (
 	headFormat = "%s %s %s\n" // pool, host, allocation
 	spanFormat = "%019d %019d %010d\n"
@@ -33,8 +33,7 @@ const (
 // Head is the first line of a file of beats.
 func Head(pool, host, alloc string) string { return fmt.Sprintf(headFormat, pool, host, alloc) }
 
-// Line is a span's. It is always as long, so that the last one can be written anew with
-// each beat.
+// Line formats the span. Its length is fixed, so that each beat can overwrite the last line.
 func (s Span) Line() string { return fmt.Sprintf(spanFormat, s.First, s.Last, s.Epoch) }
 
 func readTask(path string) (t Task, err error) {

@@ -2,18 +2,17 @@ package check
 
 import "time"
 
-// blame looks for suppliers who are at fault by the books while nothing was wrong with
-// their hosts.
-func (c *checker) blame() {
+// checkBlame reports suppliers whom the ledger blames although their hosts had no fault.
+func (c *checker) checkBlame() {
 	hosts := map[uint64]string{}
 	for _, l := range c.Books.Leases {
 		hosts[l.ID] = l.Host
 	}
 	for _, o := range c.Books.Offences {
 		at := time.Duration(o.UnixMs)*time.Millisecond - c.Ahead
-		// No host here says anything but the truth.
+		// The hosts are honest, so a lost host is the only offence that can be right.
 		if o.Reason != "host lost" || !c.hostAway(hosts[o.Lease], at-time.Hour, at) {
-			c.find(Blamed, at, "offence %d: %s: lease L%d on %s", o.ID, o.Reason, o.Lease, hosts[o.Lease])
+			c.report(Blamed, at, "offence %d: %s: lease L%d on %s", o.ID, o.Reason, o.Lease, hosts[o.Lease])
 		}
 	}
 	for _, p := range c.Pools {
@@ -27,7 +26,7 @@ func (c *checker) blame() {
 				}
 				c.res.Moves[m.Why]++
 				if had && m.Fault == "supplier" && !c.hostAway(old.lease.Host, m.At-recovery, m.At) {
-					c.find(Blamed, m.At, "%s: slot %d moved from L%d on %s: %s, fault: supplier", p.Name, t.Slot, old.lease.ID, old.lease.Host, m.Why)
+					c.report(Blamed, m.At, "%s: slot %d moved from L%d on %s: %s, fault: supplier", p.Name, t.Slot, old.lease.ID, old.lease.Host, m.Why)
 				}
 			}
 		}

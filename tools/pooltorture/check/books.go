@@ -18,13 +18,13 @@ const (
 // ExplainFile has what `joule lease explain` says of a lease.
 func ExplainFile(lease uint64) string { return fmt.Sprintf("L%d.json", lease) }
 
-// Books are what settlement says of a run.
+// Books are the ledger's leases and offences after a run.
 type Books struct {
 	Leases   []Lease
 	Offences []Offence
 }
 
-// Lease is one of a pool's.
+// Lease is the lease of a pool's member.
 type Lease struct {
 	ID       uint64
 	Pool     string
@@ -115,7 +115,7 @@ func (b *Books) read(dir string, ahead time.Duration) error {
 			}
 		}
 		for _, entry := range e.Entries {
-			if err := lease.take(&entry, ahead); err != nil {
+			if err := lease.addEntry(&entry, ahead); err != nil {
 				return fmt.Errorf("%s: entry %d: %q: %w", path, entry.Seq, entry.Text, err)
 			}
 		}
@@ -125,8 +125,8 @@ func (b *Books) read(dir string, ahead time.Duration) error {
 	return nil
 }
 
-// take takes in what an entry says of slots.
-func (l *Lease) take(e *entry, ahead time.Duration) error {
+// addEntry adds a journal entry's slot changes to the lease.
+func (l *Lease) addEntry(e *entry, ahead time.Duration) error {
 	at := time.Duration(e.UnixMs)*time.Millisecond - ahead
 	switch e.Kind {
 	case "slot taken":

@@ -7,28 +7,27 @@ import (
 	"time"
 )
 
-// The promises, as a Finding names them.
+// The violations that a Finding can name.
 const (
-	TwoHolders = "two holders" // of a strict pool's slot, at whatever moment
-	TooMany    = "too many"    // of a pool ran for longer than the moment that it may be
+	TwoHolders = "two holders" // two tasks ran in a strict pool's slot at once
+	TooMany    = "too many"    // more tasks ran than there are slots, for longer than surplusMax
 	NoSlot     = "no slot"     // a task ran under an epoch that wasn't its own
-	PaidTwice  = "paid twice"  // a part of a slot's time, or more than all of it
+	PaidTwice  = "paid twice"  // a slot's time was paid to two leases, or overpaid
 	Lost       = "lost"        // a slot that nobody held though nothing was broken any more
-	Blamed     = "blamed"      // a supplier, for what wasn't its host's fault
+	Blamed     = "blamed"      // a supplier was blamed although its host had no fault
 	Still      = "still"       // a task stood still though nothing was wrong with its host
 )
 
-// Bounds on what takes a while.
+// Time limits.
 const (
-	// momentMax is how long a task that has lost its slot may run on, from when its host
+	// surplusMax is how long a task that has lost its slot may run on, from when its host
 	// hears the servers again.
-	momentMax = 3 * time.Second
-	// stillMin is a pause that a busy machine doesn't make of a task.
+	surplusMax = 3 * time.Second
+	// stillMin is the shortest pause of a task that a busy machine doesn't explain.
 	stillMin = time.Second
 	// lostMax is how long a slot may take to be held again, from when nothing is broken.
 	lostMax = 60 * time.Second
-	// recovery is how long a host or a server may need after its fault: to start, to
-	// connect, to read up.
+	// recovery is how long a host or server may need after a fault to start, connect and catch up.
 	recovery = 10 * time.Second
 )
 
@@ -41,7 +40,7 @@ type Finding struct {
 
 func (f Finding) String() string { return fmt.Sprintf("%.3f s: %s: %s", f.At, f.Rule, f.Text) }
 
-// Gaps are for how long fewer tasks of a pool ran than it has slots, in ms.
+// Gaps summarises the periods in which a pool ran fewer tasks than it has slots, in ms.
 type Gaps struct {
 	N   int     `json:"n"`
 	P50 float64 `json:"p50_ms"`
@@ -53,8 +52,8 @@ type Gaps struct {
 type Result struct {
 	Findings []Finding       `json:"findings"`
 	Gaps     map[string]Gaps `json:"gaps"` // by the pool
-	// Surplus is for how long more tasks ran than the pool has slots, in all, in ms: of one
-	// with fence = "continue", while a host was cut off.
+	// Surplus is the total time, in ms, in which a pool ran more tasks than it has slots. That happens with
+	// fence = "continue" while a host is cut off.
 	Surplus map[string]float64 `json:"surplus_ms"`
 	Moves   map[string]int     `json:"moves"` // of slots, by the reason
 }
@@ -63,12 +62,12 @@ type Result struct {
 func Check(r *Record) *Result {
 	c := &checker{Record: r, res: &Result{Findings: []Finding{}, Gaps: map[string]Gaps{}, Surplus: map[string]float64{}, Moves: map[string]int{}}}
 	for _, p := range r.Pools {
-		c.running(p)
-		c.epochs(p)
-		c.still(p)
-		c.paid(p)
+		c.checkHolders(p)
+		c.checkEpochs(p)
+		c.checkPauses(p)
+		c.checkPayments(p)
 	}
-	c.blame()
+	c.checkBlame()
 	slices.SortStableFunc(c.res.Findings, func(a, b Finding) int { return cmp.Compare(a.At, b.At) })
 	return c.res
 }
@@ -78,12 +77,11 @@ type checker struct {
 	res *Result
 }
 
-func (c *checker) find(rule string, at time.Duration, format string, args ...any) {
+func (c *checker) report(rule string, at time.Duration, format string, args ...any) {
 	c.res.Findings = append(c.res.Findings, Finding{rule, (at - c.From).Seconds(), fmt.Sprintf(format, args...)})
 }
 
-// faultEnd is when the last of those faults ended that began before a moment; 0: there was
-// none.
+// faultEnd returns the latest end of the matching faults that began before a time, or 0.
 func (c *checker) faultEnd(before time.Duration, which func(*Fault) bool) (end time.Duration) {
 	for i := range c.Faults {
 		if f := &c.Faults[i]; f.From < before && which(f) {
@@ -93,6 +91,6 @@ func (c *checker) faultEnd(before time.Duration, which func(*Fault) bool) (end t
 	return end
 }
 
-func any1(*Fault) bool { return true }
+func anyFault(*Fault) bool { return true }
 
 func ms(d time.Duration) float64 { return float64(d.Microseconds()) / 1000 }

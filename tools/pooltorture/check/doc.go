@@ -1,6 +1,5 @@
-// Package check says whether pools kept their promises while a cluster was broken at
-// random. It shares no code with the settlement servers, nor with the driver: it has the
-// tasks' own word of when they ran, what `joule … --output json` prints of the books, and
-// what was broken when. A Record has all of that, and is read from files, so that a run can
-// be judged again.
+// Package check verifies that pools kept their guarantees while faults were injected. It shares no code
+// with the settlement servers or the driver. Its input is a Record: when the tasks ran by their own logs,
+// the ledger as `joule … --output json` prints it, and the list of faults. A Record is read from files, so
+// a run can be checked again.
 package check

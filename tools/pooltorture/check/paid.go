@@ -6,13 +6,13 @@ import (
 	"time"
 )
 
-// held is a tenure with whose it was.
+// held is a tenure and the lease that held it.
 type held struct {
 	Tenure
 	lease *Lease
 }
 
-// tenures are a pool's, in the order of their epochs.
+// tenures returns a pool's tenures, ordered by epoch.
 func (c *checker) tenures(pool string) (all []held) {
 	for i := range c.Books.Leases {
 		l := &c.Books.Leases[i]
@@ -26,9 +26,8 @@ func (c *checker) tenures(pool string) (all []held) {
 	return all
 }
 
-// epochs looks for tasks that ran under an epoch that the books gave to another, or to
-// nobody.
-func (c *checker) epochs(p Pool) {
+// checkEpochs reports tasks that ran under an epoch that the ledger didn't give them.
+func (c *checker) checkEpochs(p Pool) {
 	whose := map[uint32]string{}
 	for _, t := range c.tenures(p.Name) {
 		whose[t.Epoch] = t.lease.Alloc
@@ -39,13 +38,13 @@ func (c *checker) epochs(p Pool) {
 			if t.Pool != p.Name || s.Epoch == 0 || whose[s.Epoch] == t.Alloc || j > 0 && t.Spans[j-1].Epoch == s.Epoch {
 				continue
 			}
-			c.find(NoSlot, s.First, "%s: %.8s on %s ran under epoch %d, which the books have of %q", p.Name, t.Alloc, t.Host, s.Epoch, whose[s.Epoch])
+			c.report(NoSlot, s.First, "%s: %.8s on %s ran under epoch %d, which the books have of %q", p.Name, t.Alloc, t.Host, s.Epoch, whose[s.Epoch])
 		}
 	}
 }
 
-// paid looks for parts of a slot's time that are paid to two, and for more than all of it.
-func (c *checker) paid(p Pool) {
+// checkPayments reports slot time paid to two leases, and leases paid for longer than they held slots.
+func (c *checker) checkPayments(p Pool) {
 	last := map[uint32]held{}
 	all := c.tenures(p.Name)
 	for _, t := range all {
@@ -55,7 +54,7 @@ func (c *checker) paid(p Pool) {
 				until = c.Until
 			}
 			if until > t.From {
-				c.find(PaidTwice, t.From, "%s: slot %d: L%d is paid under epoch %d for %v after L%d took it under epoch %d",
+				c.report(PaidTwice, t.From, "%s: slot %d: L%d is paid under epoch %d for %v after L%d took it under epoch %d",
 					p.Name, t.Slot, before.lease.ID, before.Epoch, round(until-t.From), t.lease.ID, t.Epoch)
 			}
 		}
@@ -66,14 +65,14 @@ func (c *checker) paid(p Pool) {
 		granted := time.Duration(0)
 		for _, t := range l.Tenures {
 			if t.Until == 0 {
-				granted = time.Hour * 1e5 // it goes on
+				granted = time.Hour * 1e5 // the tenure is still open
 				break
 			}
 			granted += t.Until - t.From
 		}
 		// A record's totals are whole ms for each epoch.
 		if paid := time.Duration(l.ActiveMs) * time.Millisecond; l.Pool == p.Name && paid > granted+time.Duration(len(l.Tenures))*time.Millisecond {
-			c.find(PaidTwice, c.Until, "%s: L%d is paid as active for %v, and had slots for %v", p.Name, l.ID, paid, granted)
+			c.report(PaidTwice, c.Until, "%s: L%d is paid as active for %v, and had slots for %v", p.Name, l.ID, paid, granted)
 		}
 	}
 }

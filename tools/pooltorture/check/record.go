@@ -23,7 +23,7 @@ type Record struct {
 	Books Books
 }
 
-// Run is what was done.
+// Run lists a run's pools, faults and times.
 type Run struct {
 	Pools  []Pool        `json:"pools"`
 	Faults []Fault       `json:"faults"`
@@ -43,8 +43,8 @@ type Pool struct {
 // Fault is something that was broken for a while.
 type Fault struct {
 	What   string        `json:"what"`
-	Host   string        `json:"host,omitempty"`   // whose own fault it is; "": no host's
-	Server string        `json:"server,omitempty"` // that didn't do its work meanwhile; "": all did
+	Host   string        `json:"host,omitempty"`   // the host that may be blamed for it, if any
+	Server string        `json:"server,omitempty"` // the server that was unavailable, if any
 	From   time.Duration `json:"from_ns"`
 	Until  time.Duration `json:"until_ns"`
 }

@@ -31,7 +31,7 @@ func names(who []holder) string {
 	return strings.Join(all, ", ")
 }
 
-// stretches are those from the run's beginning to its end.
+// stretches divides the run at every change of a pool's running holders.
 func (c *checker) stretches(pool string) (out []stretch) {
 	type edge struct {
 		at   time.Duration
@@ -43,7 +43,7 @@ func (c *checker) stretches(pool string) (out []stretch) {
 		t := &c.Tasks[i]
 		for _, s := range t.Spans {
 			if t.Pool == pool && s.Epoch != 0 {
-				// A single beat takes a moment, too.
+				// The added nanosecond gives a span of one beat a length.
 				edges = append(edges, edge{s.First, false, holder{t, s.Epoch}}, edge{s.Last + 1, true, holder{t, s.Epoch}})
 			}
 		}
@@ -64,17 +64,17 @@ func (c *checker) stretches(pool string) (out []stretch) {
 	return out
 }
 
-// running looks for moments with too many holders, and for long ones with too few.
-func (c *checker) running(p Pool) {
+// checkHolders reports any period with too many holders, and long periods with too few.
+func (c *checker) checkHolders(p Pool) {
 	var few []time.Duration
-	var short, over *stretch // of which the end isn't there yet
+	var short, over *stretch // the current periods with too few and too many holders
 	for _, s := range append(c.stretches(p.Name), stretch{from: c.Until, until: c.Until, who: make([]holder, p.Active)}) {
 		if len(s.who) < p.Active && short == nil {
 			short = &stretch{from: s.from}
 		} else if len(s.who) >= p.Active && short != nil {
 			few = append(few, s.from-short.from)
-			if calm := max(short.from, c.faultEnd(s.from, any1)); s.from-calm > lostMax {
-				c.find(Lost, short.from, "%s: fewer than %d ran for %v, of which %v after the last fault had ended",
+			if calm := max(short.from, c.faultEnd(s.from, anyFault)); s.from-calm > lostMax {
+				c.report(Lost, short.from, "%s: fewer than %d ran for %v, of which %v after the last fault had ended",
 					p.Name, p.Active, round(s.from-short.from), round(s.from-calm))
 			}
 			short = nil
@@ -84,30 +84,31 @@ func (c *checker) running(p Pool) {
 			over = nil
 			continue
 		case p.Strict && over == nil:
-			c.find(TwoHolders, s.from, "%s: for %v there ran %s", p.Name, round(s.until-s.from), names(s.who))
+			c.report(TwoHolders, s.from, "%s: for %v there ran %s", p.Name, round(s.until-s.from), names(s.who))
 		}
 		c.res.Surplus[p.Name] += ms(s.until - s.from)
 		if over == nil {
 			over = &stretch{from: s.from}
 		}
 		if !p.Strict {
-			c.surplus(p, over, &s)
+			c.checkSurplus(p, over, &s)
 		}
 	}
 	c.res.Gaps[p.Name] = gapsOf(few)
 }
 
-// surplus looks at a stretch with too many tasks, of a time of them that began with over.
-func (c *checker) surplus(p Pool, over, s *stretch) {
-	// One on a host that is cut off, or hangs, can't know that another has its slot.
+// checkSurplus reports a surplus of holders that began with over and still lasts in s, unless a fault
+// excuses it.
+func (c *checker) checkSurplus(p Pool, over, s *stretch) {
+	// A task whose host is cut off or hangs can't know that it has lost its slot.
 	excused := max(over.from, c.faultEnd(s.until, func(f *Fault) bool {
 		return f.Server != "" || slices.ContainsFunc(s.who, func(h holder) bool { return h.task.Host == f.Host })
 	}))
-	if over.until != 0 || s.until <= excused+momentMax {
+	if over.until != 0 || s.until <= excused+surplusMax {
 		return
 	}
-	over.until = s.until // it is said once
-	c.find(TooMany, over.from, "%s: more than %d ran for %v, until %v after their hosts' last fault: %s",
+	over.until = s.until // marks it as reported
+	c.report(TooMany, over.from, "%s: more than %d ran for %v, until %v after their hosts' last fault: %s",
 		p.Name, p.Active, round(s.until-over.from), round(s.until-excused), names(s.who))
 }
 

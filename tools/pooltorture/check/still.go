@@ -6,9 +6,9 @@ import (
 	"time"
 )
 
-// still looks for tasks that stood still and went on under the same epoch: one that has lost
-// its slot never does.
-func (c *checker) still(p Pool) {
+// checkPauses reports tasks that paused for no reason and resumed under the same epoch. A task that was
+// frozen because it lost its slot resumes under another.
+func (c *checker) checkPauses(p Pool) {
 	for i := range c.Tasks {
 		t := &c.Tasks[i]
 		for j := 1; j < len(t.Spans) && t.Pool == p.Name; j++ {
@@ -18,24 +18,24 @@ func (c *checker) still(p Pool) {
 				continue
 			}
 			if p.Strict && (c.hostAway(t.Host, before.Last, after.First) || c.serversAway(before.Last, after.First)) {
-				continue // it wasn't sure of its slot any more
+				continue // its term could not be renewed
 			}
-			c.find(Still, before.Last, "%s: %.8s on %s stood still for %v under epoch %d", p.Name, t.Alloc, t.Host, round(pause), before.Epoch)
+			c.report(Still, before.Last, "%s: %.8s on %s stood still for %v under epoch %d", p.Name, t.Alloc, t.Host, round(pause), before.Epoch)
 		}
 	}
 }
 
-// hostAway says whether a host had a fault in a time, or one not long before.
+// hostAway reports whether a host had a fault, or was recovering from one, during a period.
 func (c *checker) hostAway(host string, from, until time.Duration) bool {
 	return slices.ContainsFunc(c.Faults, func(f Fault) bool { return f.Host == host && f.From < until && f.Until+recovery > from })
 }
 
-// serversAway says whether, in that time, two servers were away at once. One alone may not
-// disturb anybody.
+// serversAway reports whether two servers were unavailable at once during a period. The loss of one must
+// have no effect.
 func (c *checker) serversAway(from, until time.Duration) bool {
 	for _, a := range c.Faults {
 		for _, b := range c.Faults {
-			if both := min(a.serves(), b.serves()); a.Server != "" && b.Server != "" && a.Server != b.Server &&
+			if both := min(a.recoveredAt(), b.recoveredAt()); a.Server != "" && b.Server != "" && a.Server != b.Server &&
 				max(a.From, b.From) < min(both, until) && both > from {
 				return true
 			}
@@ -44,9 +44,9 @@ func (c *checker) serversAway(from, until time.Duration) bool {
 	return false
 }
 
-// serves is when a server hears hosts again after its fault. One that was killed has to read
-// up first, for which there must be a leader.
-func (f *Fault) serves() time.Duration {
+// recoveredAt returns when a server acknowledges hosts again after the fault. A killed one takes longer,
+// since it must catch up from a leader.
+func (f *Fault) recoveredAt() time.Duration {
 	if strings.HasSuffix(f.What, "killed") {
 		return f.Until + recovery/2
 	}

@@ -1,5 +1,5 @@
-// Command first says when it runs, by the kernel's clock, and waits for its end. With an
-// argument it doesn't wait.
+// Command first reports its start time by the kernel's clock, then waits to be stopped. With an argument
+// it exits at once.
 package main
 
 import (
