@@ -32,7 +32,7 @@ PACKAGES = ./driver/hostd ./settlement/server ./settlement/journal ./settlement/
 # Tests mostly wait, so more of them run at once than a small machine has cores.
 TEST_JOBS ?= $(shell n=$$(getconf _NPROCESSORS_ONLN); echo $$((n > 5 ? n : 5)))
 # $(call go_test,PACKAGES,BUILD FLAGS) compiles first, so that the compiler doesn't starve running tests.
-go_test = $(GO) list $(2) -test -export $(1) >/dev/null && $(GO) test $(2) -vet=off -p $(TEST_JOBS) -parallel 8 $(1) $(ARGS)
+go_test = $(GO) list $(2) -test -export $(1) >/dev/null && $(GO) test $(2) -vet=off $(1) $(ARGS)
 # Counts modules and packages while a long build runs; errors are printed as they are.
 PROGRESS := (d=0 n=0; while IFS= read -r line; do case $$line in \
 	"go: downloading "*) if (( ++d % 100 == 0 )); then echo "  $$d modules downloaded"; fi;; \
@@ -114,12 +114,12 @@ dev: build $(CLUSTER_TOOLS) ## keep a whole cluster running until Ctrl-C
 
 .PHONY: test
 test: build tools ## run the tests: unit, property, golden, end to end (docs/development.md)
-	@$(call go_test,$(PACKAGES)) -timeout 15m
+	@$(call go_test,$(PACKAGES)) -p $(TEST_JOBS) -parallel 4 -timeout 15m
 	$(GO) test -vet=off -timeout 20m -count=1 ./cli/e2e $(ARGS)
 
 .PHONY: test-short
 test-short: ## run the quick tests only
-	@$(call go_test,$(PACKAGES)) -short
+	@$(call go_test,$(PACKAGES)) -p $(TEST_JOBS) -parallel 4 -short
 
 .PHONY: terraform-provider
 terraform-provider: ## build the Terraform provider: bin/terraform-provider-joule

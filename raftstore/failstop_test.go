@@ -16,20 +16,10 @@ var errDisk = errors.New("input/output error")
 // from then on.
 func TestFirstWriteErrorStopsTheServer(t *testing.T) {
 	t.Parallel()
-	// What a lone server's start writes: measured, so that each later write is a
-	// proposal's.
-	base := newMemStore()
-	s := mustOpen(t, withStore(testConfig(t, "s1", t.TempDir()), base), &list{})
-	mustLead(t, s)
-	if err := s.VerifyRead(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	s.Close()
 	for k := 1; k <= 5; k++ {
 		t.Run(fmt.Sprintf("proposal %d", k), func(t *testing.T) {
 			t.Parallel()
 			store := newMemStore()
-			store.failAt, store.err = base.writes+k, errDisk
 			cfg := withStore(testConfig(t, "s1", t.TempDir()), store)
 			var mu sync.Mutex
 			var fatal []error
@@ -40,6 +30,10 @@ func TestFirstWriteErrorStopsTheServer(t *testing.T) {
 			if err := s.VerifyRead(t.Context()); err != nil {
 				t.Fatal(err)
 			}
+			// Counted from here, since a start that needs a second election writes more.
+			store.mu.Lock()
+			store.failAt, store.err = store.writes+k, errDisk
+			store.mu.Unlock()
 			var acked []string
 			for i := range 8 {
 				e := fmt.Sprint("entry ", i)

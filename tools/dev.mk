@@ -62,6 +62,7 @@ RACE_DIRS := driver/hostd settlement raftstore driver/container driver/plugin dr
 RACE_PACKAGES = $(shell grep -rlE --include='*.go' --exclude='*_test.go' --exclude-dir=testdata '^\s*go |"sync(/atomic)?"' $(RACE_DIRS:%=./%) | xargs dirname | uniq)
 
 # Tests with real containers are left to `make test`: they take minutes, mostly in other processes.
+# No more packages run at once than there are cores: starved Raft leaders lose their leases.
 .PHONY: race
 race: export GORACE := atexit_sleep_ms=0
 race: ## run the tests of what has goroutines under the race detector
@@ -176,9 +177,11 @@ bench-gateway: build ## measure the gateway beside nginx and HAProxy: a table an
 fmt-check:
 	@out=$$(gofmt -l $$(git ls-files '*.go')); if [ -n "$$out" ]; then echo "not formatted (make fmt): $$out"; exit 1; fi
 
+# The cgo check opens source files by the paths in the build cache. With -trimpath those may be another checkout's.
 .PHONY: vet
 vet: ## go vet
-	$(GO) vet ./...
+	$(GO) vet -cgocall=false ./...
+	$(GO) vet -cgocall -trimpath=false ./driver/gpu/probe
 
 $(TOOLS)/buf: tools/buf/go.mod tools/buf/go.sum
 	@echo "building buf and its generators"

@@ -25,7 +25,7 @@ const successful, failed = api.DeploymentStatusSuccessful, api.DeploymentStatusF
 // D1, D2, D3, S4, S5, W5, W9: services in use, with real Nomad, hosts and gateway. The cases
 // mostly wait, so they run side by side.
 func TestServicesInDailyLife(t *testing.T) {
-	busyCluster.waitTurn(t) // it starts many tasks too, and others' bursts would make its hosts late
+	busyCluster.afterAll(t) // it starts many tasks too, and others' bursts would make its hosts late
 	f := ownCluster(t, devcluster.Config{Hosts: devcluster.TwoHosts(), GatewayDomain: gatewayDomain})
 	image := f.appImage(t)
 	var wg sync.WaitGroup

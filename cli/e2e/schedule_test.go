@@ -49,25 +49,31 @@ func TestMain(m *testing.M) {
 
 // sharedCluster is a cluster that tests use one after the other. The first of them starts it.
 type sharedCluster struct {
-	bridge bool // its first host can make bridge networks
+	bridge bool           // its first host can make bridge networks
+	tests  sync.WaitGroup // those that wait for their turn or have it
 
 	mu  sync.Mutex // held by the test whose turn it is
 	f   *fixture
 	err error // of the start
 }
 
-// waitTurn makes the test parallel and waits until no other test uses the cluster.
-func (s *sharedCluster) waitTurn(t *testing.T) {
+// afterAll makes the test parallel and waits until all tests of the cluster have ended.
+func (s *sharedCluster) afterAll(t *testing.T) {
 	t.Helper()
+	parallel(t)
+	if flag.Lookup("test.parallel").Value.String() != "1" { // else they couldn't run meanwhile
+		s.tests.Wait()
+	}
+}
+
+// take makes the test parallel, and returns the cluster when it is the test's turn.
+func (s *sharedCluster) take(t *testing.T) *fixture {
+	t.Helper()
+	s.tests.Add(1)
+	t.Cleanup(s.tests.Done)
 	parallel(t)
 	s.mu.Lock()
 	t.Cleanup(s.mu.Unlock)
-}
-
-// take returns the cluster when it is the test's turn.
-func (s *sharedCluster) take(t *testing.T) *fixture {
-	t.Helper()
-	s.waitTurn(t)
 	if s.f == nil && s.err == nil {
 		s.f, s.err = startFixture(programsOrSkip(t), s.bridge)
 	}

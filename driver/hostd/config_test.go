@@ -386,6 +386,9 @@ func TestHostKey(t *testing.T) {
 
 // A file that is none of ours, or a generated one, is refused soon, and in few words.
 func TestManyFaults(t *testing.T) {
+	if testing.Short() {
+		t.Skip("parses 100,000 keys")
+	}
 	cpuTime := func() time.Duration { // unlike wall time, it doesn't grow on a busy machine
 		var u syscall.Rusage
 		_ = syscall.Getrusage(syscall.RUSAGE_SELF, &u)
