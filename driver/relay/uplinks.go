@@ -96,11 +96,11 @@ func (u *uplinks) want(named hostapi.Gateway) {
 func (u *uplinks) keep(g *gateway) {
 	pause := dialPauseMin
 	for {
-		addr, ok := u.goesOn(g)
+		to, ok := u.goesOn(g)
 		if !ok {
 			return
 		}
-		up, err := tunnel.Dial(u.ctx, addr, g.PublicKey, u.key)
+		up, err := tunnel.Dial(u.ctx, to.Address, to.PublicKey, u.key)
 		if err != nil {
 			u.failed(g, err)
 			machine.Sleep(u.ctx, pause/2+rand.N(pause))
@@ -116,25 +116,25 @@ func (u *uplinks) keep(g *gateway) {
 }
 
 // goesOn says whether a gateway is to be dialled again, and where.
-func (u *uplinks) goesOn(g *gateway) (addr string, ok bool) {
+func (u *uplinks) goesOn(g *gateway) (to hostapi.Gateway, ok bool) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if g.named && !u.leaving && u.ctx.Err() == nil {
-		return g.Address, true
+		return g.Gateway, true
 	}
 	if g.loops--; g.loops == 0 {
 		delete(u.gateways, string(g.PublicKey))
 	}
-	return "", false
+	return hostapi.Gateway{}, false
 }
 
 func (u *uplinks) failed(g *gateway, err error) {
 	u.mu.Lock()
-	first := g.err == nil && len(g.links) == 0
+	first, name := g.err == nil && len(g.links) == 0, g.Name
 	g.err = err
 	u.mu.Unlock()
 	if first && u.ctx.Err() == nil {
-		u.log.Warn("gateway can't be reached, will try again", "gateway", g.Name, "error", err)
+		u.log.Warn("gateway can't be reached, will try again", "gateway", name, "error", err)
 		u.changed()
 	}
 }
@@ -142,13 +142,13 @@ func (u *uplinks) failed(g *gateway, err error) {
 func (u *uplinks) made(g *gateway, l *link) {
 	u.mu.Lock()
 	g.links, g.err = append(g.links, l), nil
-	first, leaving := len(g.links) == 1, u.leaving
+	first, leaving, to := len(g.links) == 1, u.leaving, g.Gateway
 	u.mu.Unlock()
 	if leaving {
 		_ = l.Leave() // a connection that broke is none any more
 	}
 	if first {
-		u.log.Info("connected to gateway", "gateway", g.Name, "address", g.Address)
+		u.log.Info("connected to gateway", "gateway", to.Name, "address", to.Address)
 	}
 	u.changed()
 }
