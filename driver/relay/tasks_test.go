@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"strconv"
 	"strings"
 	"testing"
@@ -144,6 +145,9 @@ func (r *rig) wants(lease uint64, epoch uint32, want tunnel.Reason) {
 		_ = c.Close()
 	}
 }
+
+// /proc/PID/ns/net is the main thread's network, so no test may take that thread into another.
+func init() { runtime.LockOSThread() }
 
 // A task on the host's own network is refused, whoever says that it may be served: what
 // listens on the host's loopback, as Nomad's API does, is out of users' reach.
