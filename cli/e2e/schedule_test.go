@@ -16,7 +16,8 @@ import (
 //   - It takes its turn on a shared cluster (sharedCluster.take), which it has to itself until it
 //     ends. Turns come in any order, so it must leave the hosts able to take work.
 //   - It starts its own cluster beside the others (besideOthers).
-//   - It calls neither, and runs alone before all of those. This is for tests that load the machine.
+//   - It calls neither, and runs alone before all of those. This is for tests that load the machine
+//     or need it quiet. They may use a shared cluster too (sharedCluster.lock).
 var (
 	plainCluster = &sharedCluster{}
 	poolCluster  = &sharedCluster{} // for pools, and for tests that drain or stop a host
@@ -72,6 +73,12 @@ func (s *sharedCluster) take(t *testing.T) *fixture {
 	s.tests.Add(1)
 	t.Cleanup(s.tests.Done)
 	parallel(t)
+	return s.lock(t)
+}
+
+// lock returns the cluster, and keeps other tests off it until this one ends.
+func (s *sharedCluster) lock(t *testing.T) *fixture {
+	t.Helper()
 	s.mu.Lock()
 	t.Cleanup(s.mu.Unlock)
 	if s.f == nil && s.err == nil {

@@ -114,7 +114,7 @@ func TestLogsAreOutOfReach(t *testing.T) {
 // The signal of a stop is the job's, and the task has all of its kill timeout,
 // and no more than that: it is billed from its start to the kill.
 func TestKillSignalAndTimeout(t *testing.T) {
-	f := plainCluster.take(t)
+	f := plainCluster.lock(t) // alone, since the task must note its signal within 50 ms
 	for _, tc := range []struct {
 		name    string
 		signal  string
