@@ -55,7 +55,8 @@ func split(t testing.TB, page, table string) (before, rows, after string) {
 	}
 	end := start
 	for strings.HasPrefix(text[end:], "|") {
-		end += strings.Index(text[end:], "\n") + 1
+		row, _, _ := strings.Cut(text[end:], "\n")
+		end = min(end+len(row)+1, len(text))
 	}
 	return text[:start], text[start:end], text[end:]
 }

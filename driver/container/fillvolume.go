@@ -78,7 +78,9 @@ func fillVolume(ctx context.Context, root *oci.Root, target string, m oci.Mount,
 		return err
 	}
 	defer func() { _ = to.Close() }()
-	for _, name := range names {
+	// The marker goes last, so that an interruption here leaves the volume marked or empty.
+	names = slices.DeleteFunc(names, func(name string) bool { return name == unfilledMarker })
+	for _, name := range append(names, unfilledMarker) {
 		if err := to.RemoveAll(name); err != nil {
 			return err
 		}

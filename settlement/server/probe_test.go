@@ -49,6 +49,8 @@ func TestProbesAndTokens(t *testing.T) {
 	get("/metrics", "joule-wrong", http.StatusUnauthorized)
 	get("/metrics", tokens["c1"], http.StatusForbidden)
 	get("/metrics", tokens["s1"], http.StatusForbidden)
+	get("/metrics", tokens["t1"], http.StatusForbidden)
+	get("/metrics", tokens["a1"], http.StatusOK)
 	get("/metrics", tokens["alice"], http.StatusOK)
 	for _, path := range []string{"/healthz", "/readyz", "/livez"} {
 		get(path, "", http.StatusOK)
