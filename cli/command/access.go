@@ -64,7 +64,7 @@ func (b *builder) access() *cli.Command {
 		}),
 		b.command(leaf{
 			name: "rotate", usage: "replace a person's token, and print the new one once", args: []string{"NAME"}, changing: true,
-			description: "The old token ends at once. Anybody may rotate their own. Example: joule access rotate ann --keep-token --expires 90d",
+			description: "The old token ends at once; one in a tokens_file must be deleted there. Anybody may rotate their own. Example: joule access rotate ann --keep-token --expires 90d",
 			flags:       credentials(&cli.BoolFlag{Name: "keep-token", Usage: "change only the key or the expiry", DisableDefaultText: true}),
 			notFound:    hintPeople, run: rotateAccess,
 		}))
@@ -139,8 +139,15 @@ func rotateAccess(in *invocation) error {
 	case secret == "":
 		return err
 	}
-	if err = in.printToken(secret, err); err == nil && in.login != nil && in.login.Person == in.arg(0) {
+	err = in.printToken(secret, err)
+	if in.login == nil || in.login.Person != in.arg(0) {
+		return err
+	}
+	switch ExitCode(err) {
+	case 0:
 		return in.login.SaveToken(secret)
+	case exitWaiting, exitUnavailable:
+		in.hint("your context still has the old token; once the order is done, give the new one to `joule login URL`")
 	}
 	return err
 }

@@ -62,7 +62,7 @@ func (b *builder) fine() *cli.Command {
 		}),
 		b.command(leaf{
 			name: "propose", usage: "ask for a fine that a second operator must approve", changing: true,
-			description: "Example: joule fine propose --supplier west-dc --reason breach --evidence 4711 --why 'sold a customer's disk'",
+			description: "Example: joule fine propose --supplier west-dc --reason breach --evidence 4711 --why 'sold a disk with data'",
 			flags:       append(caseFlags(), whyFlag()), notFound: hintLeases, run: proposeFine,
 		}),
 		one("approve", "issue a fine that another operator proposed", "Example: joule fine approve 3 --yes",

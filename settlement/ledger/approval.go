@@ -173,6 +173,9 @@ func (l *Ledger) refuseOrder(c *RefuseOrder) Result {
 		return res
 	}
 	r, res := l.waitingOrder(c.Order)
+	if res.Code == CodeOK && r.By != c.Operator && changesAccessOf(r.Command, c.Operator) { // else a stolen token could keep itself alive
+		return refuse(CodeForbidden, "order %d is about the access of %q, who can't refuse it", c.Order, c.Operator)
+	}
 	if res.Code == CodeOK && r.Fine != 0 {
 		res = l.voidFine(&VoidFine{Fine: r.Fine, Operator: c.Operator, Why: c.Why})
 	}
@@ -181,6 +184,17 @@ func (l *Ledger) refuseOrder(c *RefuseOrder) Result {
 	}
 	l.endOrder(c.Order, OrderRefused)
 	return Result{ID: uint64(c.Order)}
+}
+
+// changesAccessOf reports whether a command revokes or rotates the named person's access.
+func changesAccessOf(cmd Command, name string) bool {
+	switch c := cmd.(type) {
+	case *RevokeAccess:
+		return c.Name == name
+	case *RotateAccess:
+		return c.Name == name
+	}
+	return false
 }
 
 // endOrder sets the final state of an order, if there is one and it still waits.

@@ -275,3 +275,12 @@ func TestWaitingOrdersAreBounded(t *testing.T) {
 	o.give("till", payOut(1, "x"), ledger.CodeInsufficient)
 	o.give("ann", payOut(1, "x"), ledger.CodeWaiting)
 }
+
+func TestO2_NobodyVetoesTheirOwnRemoval(t *testing.T) {
+	o := newOffice(t, ledger.ApprovalPolicy{Operators: 2})
+	for _, cmd := range []ledger.Command{&ledger.RotateAccess{Name: "cat", Credentials: ledger.Credentials{TokenHash: [32]byte{1}}}, &ledger.RevokeAccess{Name: "cat"}} {
+		id := o.give("ann", cmd, ledger.CodeWaiting)
+		o.give("cat", &ledger.RefuseOrder{Order: id, Operator: "cat", Why: "no"}, ledger.CodeForbidden)
+		o.approve("bob", id, ledger.CodeOK)
+	}
+}

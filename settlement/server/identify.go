@@ -94,7 +94,7 @@ func (s *Server) resolve(c caller) caller {
 			anyPeople = l.PersonCount() > 0
 		})
 	}
-	c.byLedger = bearer && (person.Name != "" || fromFile.Name == "")
+	c.byLedger = bearer && (readErr != nil || person.Name != "" || fromFile.Name == "")
 	addr, _ := netip.ParseAddr(c.addr)
 	switch barred := person.Barred(ledger.Time(s.now().UnixMilli())); {
 	case barred != "":
