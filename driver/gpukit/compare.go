@@ -151,7 +151,7 @@ func mib(v *uint64) *float64 {
 	return ptr(float64(*v))
 }
 
-// checkMemoryUsed compares the memory in use during the load.
+// checkMemoryUsed compares our reading of GPU memory under load with nvidia-smi's middle sample.
 func (m *measurement) checkMemoryUsed() Check {
 	var theirs *float64
 	if len(m.smi) > 0 {

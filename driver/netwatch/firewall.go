@@ -16,8 +16,9 @@ type family struct {
 
 var families = []family{{false, "iptables", "/proc/sys/net/ipv4/ip_forward"}, {true, "ip6tables", "/proc/sys/net/ipv6/conf/all/forwarding"}}
 
-// restoreRules records CNI's rules for new groups, and restores those that known groups
-// have lost. Nomad runs CNI only when an allocation begins, so nothing else would.
+// restoreRules records CNI's rules for new groups, restores those that known groups have lost,
+// and notifies these groups. It also switches IP forwarding back on if their tasks need it.
+// Nomad runs CNI only when an allocation begins, so nothing else would.
 func (w *Watcher) restoreRules(ctx context.Context, f family, groups []*group) {
 	if !slices.ContainsFunc(groups, func(g *group) bool { return len(g.addrsOf(f)) > 0 }) {
 		return

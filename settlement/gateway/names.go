@@ -17,7 +17,8 @@ func (t *Table) RequireDNSProof(r Resolver) {
 	t.proofs = &proofs{resolver: r, panics: &panics{log: slog.Default()}, names: map[string]*proof{}}
 }
 
-// lookup finds a service by the host name of a request; nil: there is none.
+// lookup returns the service that may answer for a host name, or nil. If proofs are on, a name
+// outside the gateway's domain must also point to one of the service's addresses in DNS.
 func (t *Table) lookup(name string) *service {
 	name = strings.ToLower(strings.TrimSuffix(name, "."))
 	t.mu.RLock()

@@ -63,8 +63,9 @@ func (s *Server) recorded(ctx context.Context, r *joulev1.ListWithdrawalsRequest
 	return page, len(found) > limit, err
 }
 
-// readPayouts returns the entries of the first wanted payouts, at most limit. Where the
-// ledger doesn't know a payout's account, the server reads it once and remembers it.
+// readPayouts returns the journal entries of up to limit payouts whose payer passes wanted.
+// It finds them in the history of the external accounts, which outside lists. It caches the
+// payers that the ledger doesn't record, so that later calls skip those entries unread.
 func (s *Server) readPayouts(ctx context.Context, outside []ledger.AccountID, payouts []ledger.Payout, wanted func(ledger.AccountID) bool, limit int) ([]*ledger.Entry, error) {
 	var found []*ledger.Entry
 	for _, p := range payouts {

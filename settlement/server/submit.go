@@ -40,7 +40,8 @@ func (s *Server) submit(ctx context.Context, key string, cmd ledger.Command) (le
 	return res, err
 }
 
-// propose puts a command into the log as it is, and turns a refusal into an error.
+// propose submits a command to the Raft log unchanged. If the ledger refuses it, propose counts
+// that against the caller's limit of refusals and returns it as an error.
 func (s *Server) propose(ctx context.Context, key string, cmd ledger.Command) (ledger.Result, error) {
 	res, err := s.node.Submit(ctx, ledger.Envelope{Key: key, Command: cmd})
 	if err != nil {

@@ -92,7 +92,8 @@ func Dial(ctx context.Context, addr string, gateway ed25519.PublicKey, host ed25
 	return u, nil
 }
 
-// serve reads the streams' headers, each on its own: one that is slow holds up no other.
+// serve accepts the gateway's streams until the session ends. It reads each request in its
+// own goroutine, so that a slow stream delays no other.
 func (u *Uplink) serve() {
 	for {
 		s, err := u.session.AcceptStream()

@@ -27,8 +27,9 @@ const (
 // pluginGone is the task event that a client repeats while its plugin is dead.
 const pluginGone = "plugin is shut down"
 
-// troubleWith says how a client hangs with an allocation, if it does.
-func troubleWith(a *api.AllocationListStub, now time.Time) trouble {
+// whyStuck reports why a Nomad client is stuck on an allocation: it received a task and
+// never started it, or it lost the driver plugin. Otherwise it returns noTrouble.
+func whyStuck(a *api.AllocationListStub, now time.Time) trouble {
 	if a.ClientStatus != api.AllocClientStatusPending && a.ClientStatus != api.AllocClientStatusRunning {
 		return noTrouble
 	}
@@ -61,7 +62,7 @@ func (r *run) repairStuckClients(ctx context.Context) (err error) {
 			return err
 		}
 		for _, a := range list {
-			switch troubleWith(a, time.Now()) {
+			switch whyStuck(a, time.Now()) {
 			case deadPlugin:
 				dead[a.NodeName] = a.ID
 			case neverBegun:

@@ -28,7 +28,7 @@ func TestTroubleWithAllocations(t *testing.T) {
 	} {
 		a := &api.AllocationListStub{ClientStatus: tc.status, DesiredStatus: tc.desired,
 			TaskStates: map[string]*api.TaskState{"beat": {State: tc.state, Events: []*api.TaskEvent{{DisplayMessage: tc.says}, {Type: tc.last, Time: now.Add(-tc.ago).UnixNano()}}}}}
-		if got := troubleWith(a, now); got != tc.want {
+		if got := whyStuck(a, now); got != tc.want {
 			t.Errorf("%s: got %v, want %v", tc.name, got, tc.want)
 		}
 	}
