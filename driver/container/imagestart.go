@@ -72,8 +72,9 @@ func (s *imageStart) guess() *image.Image {
 	return s.store.Latest(ref)
 }
 
-// launchGuess launches the guessed image while it asks the registry, and relaunches if the
-// guess was wrong. It returns image.ErrNotCached if the right image must be downloaded.
+// launchGuess launches the guessed image while it asks the registry for the right one, and
+// relaunches if they differ. The lookup's timeout starts when paid is closed; a failed lookup
+// withdraws the launch. It returns image.ErrNotCached if the right image must be downloaded.
 func (s *imageStart) launchGuess(ctx context.Context, guess *image.Image, paid <-chan struct{}, note func(string)) (Proc, error) {
 	var im *image.Image
 	var pullErr error

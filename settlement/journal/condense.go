@@ -25,8 +25,8 @@ func (j *Journal) Condense(ctx context.Context, ids []ledger.LeaseID, before led
 	return j.condense(ctx, ids, before, false)
 }
 
-// Sums is Condense, but also merges transfers at different rates, under the last rate. Its
-// cost doesn't grow with the age of a lease.
+// Sums totals the leases' transfers before a time. Unlike Condense, it also merges transfers at
+// different rates, under the last rate. It takes no longer for an old lease than for a new one.
 func (j *Journal) Sums(ctx context.Context, ids []ledger.LeaseID, before ledger.Time) (*Condensed, error) {
 	return j.condense(ctx, ids, before, true)
 }

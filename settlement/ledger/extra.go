@@ -125,9 +125,9 @@ func (x *ExtraLease) cost(le *LeaseRow) NUSD {
 	return sum.floor()
 }
 
-// holdFor is what a hold sets aside for ms of the extra dimensions; 0 if x is nil. That is
-// less than their bounds allow, which would tie up far more money than tasks spend. Usage
-// above it is taken from the balance when it is reported.
+// holdFor returns the money to hold for the extra dimensions over ms milliseconds, or 0 if x is
+// nil. It assumes HoldPerMs of each, because their maximum would tie up far more than tasks
+// spend. The ledger takes any excess from the balance when the usage is reported.
 func (x *ExtraLease) holdFor(ms uint32) NUSD {
 	if x == nil {
 		return 0

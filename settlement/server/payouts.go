@@ -63,9 +63,9 @@ func (s *Server) recorded(ctx context.Context, r *joulev1.ListWithdrawalsRequest
 	return page, len(found) > limit, err
 }
 
-// readPayouts returns the journal entries of up to limit payouts whose payer passes wanted.
-// It finds them in the history of the external accounts, which outside lists. It caches the
-// payers that the ledger doesn't record, so that later calls skip those entries unread.
+// readPayouts reads each payout's journal entry, and returns the first limit entries for which
+// wanted(payer) is true. outside are the external accounts. It caches the payers that the
+// ledger doesn't record, so that later calls skip unwanted entries unread.
 func (s *Server) readPayouts(ctx context.Context, outside []ledger.AccountID, payouts []ledger.Payout, wanted func(ledger.AccountID) bool, limit int) ([]*ledger.Entry, error) {
 	var found []*ledger.Entry
 	for _, p := range payouts {

@@ -12,8 +12,9 @@ func Address(group, job, namespace string) string {
 	return label(group) + "." + label(job) + "." + label(namespace)
 }
 
-// FlatAddress returns a service's name as one label, GROUP--JOB--NAMESPACE, which a
-// certificate for *.DOMAIN covers.
+// FlatAddress returns a service's name as one DNS label, GROUP--JOB--NAMESPACE, so that a
+// certificate for *.DOMAIN covers it. If a part contains "--", that form is ambiguous, and
+// the label is made from GROUP.JOB.NAMESPACE.
 func FlatAddress(group, job, namespace string) string {
 	parts := []string{label(group), label(job), label(namespace)}
 	for _, p := range parts {

@@ -213,8 +213,9 @@ func (w *Witness) Reports() []Heard {
 	return slices.Collect(maps.Values(w.members))
 }
 
-// SetInstruction adds the leader's instruction (GiveUp, Alone) to the answer to each of a
-// member's heartbeats. A place with epoch 0 withdraws it.
+// SetInstruction stores p as the leader's instruction (GiveUp, Alone) for the member with the
+// lease p.Lease. The witness repeats it in every answer to that member's heartbeats. Epoch 0
+// removes the instruction.
 func (w *Witness) SetInstruction(p Place) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
