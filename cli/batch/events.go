@@ -25,7 +25,7 @@ func outcome(name string, e *api.TaskEvent) (exit int, err error) {
 	case e.Details["oom_killed"] == "true":
 		return 0, failure(exitSignal+int(syscall.SIGKILL), "%s was stopped: it used more memory than --memory allows", name)
 	case e.Message != "":
-		return 0, failure(exitStopped, "%s was stopped: %s", name, e.Message)
+		return 0, failure(exitStopped, "%s was stopped: %s", name, strings.TrimPrefix(e.Message, "stopped: "))
 	case e.Signal != 0:
 		return 0, failure(exitSignal+e.Signal, "%s was stopped by a signal: %v", name, syscall.Signal(e.Signal))
 	}

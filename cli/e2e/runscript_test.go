@@ -124,7 +124,11 @@ func TestRunSaysWhatStoppedIt(t *testing.T) {
 			r := u.command(t, "tick").until("tick")
 			_, err := u.cluster.API.CloseLease(t.Context(), &joulev1.CloseLeaseRequest{Key: r.name, LeaseId: u.running(t, r.alloc()).Id})
 			succeed(t, err)
-			r.ends(125, "operator")
+			// The host learns of it from the answer to a heartbeat or to a record, whichever comes first.
+			r.ends(125, "was stopped")
+			if said := r.said.String(); !strings.Contains(said, "by an operator") && !strings.Contains(said, "was stopped: the settlement cluster has closed the lease") {
+				t.Errorf("got %q, want the closed lease as the reason", said)
+			}
 		},
 		"budget used up": func(t *testing.T) {
 			u.command(t, "--budget", fmt.Sprintf("%.5f", tenSecondsUSD()), "tick").ends(125, "was stopped")

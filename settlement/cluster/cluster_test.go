@@ -91,7 +91,7 @@ func TestRollingRestartUnderWrites(t *testing.T) {
 		mu.Lock()
 		b.start(i, false)
 		mu.Unlock()
-		b.eventually("catch up", func() error { return b.has(i, "w0-0") })
+		b.eventually("catch up", func() error { return b.has(i, fmt.Sprint("w0-", 10*(i+1))) })
 	}
 	cancel()
 	writers.Wait()
