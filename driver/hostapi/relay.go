@@ -10,6 +10,7 @@ type RelayStatus struct {
 	Pid     int    `json:"pid"`
 	Began   int64  `json:"began"` // ns of CLOCK_BOOTTIME; the newest relay replaces the others
 	Version string `json:"version"`
+	Poll    uint64 `json:"poll"`  // counts the relay's polls; 0 from older releases
 	Applied uint64 `json:"heard"` // number of the last update applied; 0: none
 	Leaving bool   `json:"leaving,omitempty"`
 	Streams int    `json:"streams"` // users' connections

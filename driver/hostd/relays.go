@@ -115,7 +115,10 @@ func (d *daemon) handleRelayPoll(ctx context.Context, status *hostapi.RelayStatu
 		relay = &knownRelay{}
 		r.known[id] = relay
 	}
-	relay.status = *status
+	// A poll that the relay has cancelled can arrive after the next one, on another connection.
+	if status.Poll >= relay.status.Poll {
+		relay.status = *status
+	}
 	relay.polls++
 	r.wakePolls() // this relay may replace an older one
 	defer func() { relay.polls, relay.lastPoll = relay.polls-1, time.Now() }()

@@ -20,8 +20,8 @@ const (
 func (r *relay) pollLoop(ctx context.Context, end context.CancelCauseFunc) {
 	applied, leaving := uint64(0), false
 	since, pause, warned := time.Now(), pollBackoffMin, false
-	for ctx.Err() == nil {
-		update, err := r.poll(ctx, &hostapi.RelayStatus{Pid: os.Getpid(), Began: r.began, Version: r.cfg.Version, Applied: applied, Leaving: leaving,
+	for poll := uint64(1); ctx.Err() == nil; poll++ {
+		update, err := r.poll(ctx, &hostapi.RelayStatus{Pid: os.Getpid(), Began: r.began, Version: r.cfg.Version, Poll: poll, Applied: applied, Leaving: leaving,
 			Streams: r.uplink.streams(), Busy: r.tasks.busy(), Gateways: r.uplink.states()})
 		switch {
 		case errors.Is(err, context.Canceled): // the status has changed: poll again
