@@ -4921,7 +4921,7 @@ var File_joule_v1_settlement_proto protoreflect.FileDescriptor
 
 const file_joule_v1_settlement_proto_rawDesc = "" +
 	"\n" +
-	"\x19joule/v1/settlement.proto\x12\bjoule.v1\x1a\x16joule/v1/gateway.proto\x1a\x13joule/v1/host.proto\x1a\x14joule/v1/money.proto\x1a\x15joule/v1/orders.proto\x1a\x14joule/v1/stake.proto\"\x86\x01\n" +
+	"\x19joule/v1/settlement.proto\x12\bjoule.v1\x1a\x16joule/v1/gateway.proto\x1a\x13joule/v1/host.proto\x1a\x14joule/v1/money.proto\x1a\x15joule/v1/orders.proto\x1a\x17joule/v1/overview.proto\x1a\x15joule/v1/report.proto\x1a\x14joule/v1/stake.proto\x1a\x19joule/v1/websession.proto\"\x86\x01\n" +
 	"\x15CreateCustomerRequest\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1c\n" +
@@ -5333,7 +5333,7 @@ const file_joule_v1_settlement_proto_rawDesc = "" +
 	"\x06cancel\x18\x03 \x01(\bR\x06cancel\"4\n" +
 	"\x11DrainHostResponse\x12\x1f\n" +
 	"\vopen_leases\x18\x01 \x01(\rR\n" +
-	"openLeases2\xe4&\n" +
+	"openLeases2\xe4/\n" +
 	"\x11SettlementService\x12S\n" +
 	"\x0eCreateCustomer\x12\x1f.joule.v1.CreateCustomerRequest\x1a .joule.v1.CreateCustomerResponse\x12S\n" +
 	"\x0eCreateSupplier\x12\x1f.joule.v1.CreateSupplierRequest\x1a .joule.v1.CreateSupplierResponse\x12G\n" +
@@ -5410,7 +5410,25 @@ const file_joule_v1_settlement_proto_rawDesc = "" +
 	"\n" +
 	"ListOrders\x12\x1b.joule.v1.ListOrdersRequest\x1a\x1c.joule.v1.ListOrdersResponse\x12G\n" +
 	"\n" +
-	"CheckSlips\x12\x1b.joule.v1.CheckSlipsRequest\x1a\x1c.joule.v1.CheckSlipsResponseB=Z;github.com/joulecloud/joule/settlement/api/joule/v1;joulev1b\x06proto3"
+	"CheckSlips\x12\x1b.joule.v1.CheckSlipsRequest\x1a\x1c.joule.v1.CheckSlipsResponse\x12Y\n" +
+	"\x10CreateSignInLink\x12!.joule.v1.CreateSignInLinkRequest\x1a\".joule.v1.CreateSignInLinkResponse\x12V\n" +
+	"\x0fStartWebSession\x12 .joule.v1.StartWebSessionRequest\x1a!.joule.v1.StartWebSessionResponse\x12V\n" +
+	"\x0fListWebSessions\x12 .joule.v1.ListWebSessionsRequest\x1a!.joule.v1.ListWebSessionsResponse\x12S\n" +
+	"\x0eEndWebSessions\x12\x1f.joule.v1.EndWebSessionsRequest\x1a .joule.v1.EndWebSessionsResponse\x12G\n" +
+	"\n" +
+	"ListAlerts\x12\x1b.joule.v1.ListAlertsRequest\x1a\x1c.joule.v1.ListAlertsResponse\x12P\n" +
+	"\rListCustomers\x12\x1e.joule.v1.ListCustomersRequest\x1a\x1f.joule.v1.ListCustomersResponse\x12P\n" +
+	"\rListSuppliers\x12\x1e.joule.v1.ListSuppliersRequest\x1a\x1f.joule.v1.ListSuppliersResponse\x12M\n" +
+	"\fInspectHosts\x12\x1d.joule.v1.InspectHostsRequest\x1a\x1e.joule.v1.InspectHostsResponse\x12A\n" +
+	"\bListJobs\x12\x19.joule.v1.ListJobsRequest\x1a\x1a.joule.v1.ListJobsResponse\x12;\n" +
+	"\x06GetJob\x12\x17.joule.v1.GetJobRequest\x1a\x18.joule.v1.GetJobResponse\x12G\n" +
+	"\n" +
+	"ListEvents\x12\x1b.joule.v1.ListEventsRequest\x1a\x1c.joule.v1.ListEventsResponse\x12G\n" +
+	"\n" +
+	"GetTaskLog\x12\x1b.joule.v1.GetTaskLogRequest\x1a\x1c.joule.v1.GetTaskLogResponse\x12D\n" +
+	"\tGetReport\x12\x1a.joule.v1.GetReportRequest\x1a\x1b.joule.v1.GetReportResponse\x12M\n" +
+	"\fListPayments\x12\x1d.joule.v1.ListPaymentsRequest\x1a\x1e.joule.v1.ListPaymentsResponse\x12;\n" +
+	"\x06Search\x12\x17.joule.v1.SearchRequest\x1a\x18.joule.v1.SearchResponseB=Z;github.com/joulecloud/joule/settlement/api/joule/v1;joulev1b\x06proto3"
 
 var (
 	file_joule_v1_settlement_proto_rawDescOnce sync.Once
@@ -5544,45 +5562,75 @@ var file_joule_v1_settlement_proto_goTypes = []any{
 	(*GetOrderRequest)(nil),           // 115: joule.v1.GetOrderRequest
 	(*ListOrdersRequest)(nil),         // 116: joule.v1.ListOrdersRequest
 	(*CheckSlipsRequest)(nil),         // 117: joule.v1.CheckSlipsRequest
-	(*RequestWithdrawalResponse)(nil), // 118: joule.v1.RequestWithdrawalResponse
-	(*ConfirmWithdrawalResponse)(nil), // 119: joule.v1.ConfirmWithdrawalResponse
-	(*ConfirmBatchResponse)(nil),      // 120: joule.v1.ConfirmBatchResponse
-	(*FailWithdrawalResponse)(nil),    // 121: joule.v1.FailWithdrawalResponse
-	(*OverrideRateResponse)(nil),      // 122: joule.v1.OverrideRateResponse
-	(*SetRateGuardResponse)(nil),      // 123: joule.v1.SetRateGuardResponse
-	(*CorrectLeaseResponse)(nil),      // 124: joule.v1.CorrectLeaseResponse
-	(*CorrectDepositResponse)(nil),    // 125: joule.v1.CorrectDepositResponse
-	(*WriteOffDebtResponse)(nil),      // 126: joule.v1.WriteOffDebtResponse
-	(*SetStakePolicyResponse)(nil),    // 127: joule.v1.SetStakePolicyResponse
-	(*BondResponse)(nil),              // 128: joule.v1.BondResponse
-	(*UnbondResponse)(nil),            // 129: joule.v1.UnbondResponse
-	(*BuyStakeResponse)(nil),          // 130: joule.v1.BuyStakeResponse
-	(*RetireHostResponse)(nil),        // 131: joule.v1.RetireHostResponse
-	(*SetFineScheduleResponse)(nil),   // 132: joule.v1.SetFineScheduleResponse
-	(*IssueFineResponse)(nil),         // 133: joule.v1.IssueFineResponse
-	(*ProposeFineResponse)(nil),       // 134: joule.v1.ProposeFineResponse
-	(*ApproveFineResponse)(nil),       // 135: joule.v1.ApproveFineResponse
-	(*AppealFineResponse)(nil),        // 136: joule.v1.AppealFineResponse
-	(*VoidFineResponse)(nil),          // 137: joule.v1.VoidFineResponse
-	(*ListRatesResponse)(nil),         // 138: joule.v1.ListRatesResponse
-	(*ListWithdrawalsResponse)(nil),   // 139: joule.v1.ListWithdrawalsResponse
-	(*ListCorrectionsResponse)(nil),   // 140: joule.v1.ListCorrectionsResponse
-	(*GetBudgetResponse)(nil),         // 141: joule.v1.GetBudgetResponse
-	(*GetSupplierResponse)(nil),       // 142: joule.v1.GetSupplierResponse
-	(*SimulateFineResponse)(nil),      // 143: joule.v1.SimulateFineResponse
-	(*GetFineResponse)(nil),           // 144: joule.v1.GetFineResponse
-	(*ListFinesResponse)(nil),         // 145: joule.v1.ListFinesResponse
-	(*ListOffencesResponse)(nil),      // 146: joule.v1.ListOffencesResponse
-	(*ListServicesResponse)(nil),      // 147: joule.v1.ListServicesResponse
-	(*AccessResponse)(nil),            // 148: joule.v1.AccessResponse
-	(*ListAccessResponse)(nil),        // 149: joule.v1.ListAccessResponse
-	(*WhoAmIResponse)(nil),            // 150: joule.v1.WhoAmIResponse
-	(*SetApprovalsResponse)(nil),      // 151: joule.v1.SetApprovalsResponse
-	(*SetBoundsResponse)(nil),         // 152: joule.v1.SetBoundsResponse
-	(*OrderResponse)(nil),             // 153: joule.v1.OrderResponse
-	(*GetOrderResponse)(nil),          // 154: joule.v1.GetOrderResponse
-	(*ListOrdersResponse)(nil),        // 155: joule.v1.ListOrdersResponse
-	(*CheckSlipsResponse)(nil),        // 156: joule.v1.CheckSlipsResponse
+	(*CreateSignInLinkRequest)(nil),   // 118: joule.v1.CreateSignInLinkRequest
+	(*StartWebSessionRequest)(nil),    // 119: joule.v1.StartWebSessionRequest
+	(*ListWebSessionsRequest)(nil),    // 120: joule.v1.ListWebSessionsRequest
+	(*EndWebSessionsRequest)(nil),     // 121: joule.v1.EndWebSessionsRequest
+	(*ListAlertsRequest)(nil),         // 122: joule.v1.ListAlertsRequest
+	(*ListCustomersRequest)(nil),      // 123: joule.v1.ListCustomersRequest
+	(*ListSuppliersRequest)(nil),      // 124: joule.v1.ListSuppliersRequest
+	(*InspectHostsRequest)(nil),       // 125: joule.v1.InspectHostsRequest
+	(*ListJobsRequest)(nil),           // 126: joule.v1.ListJobsRequest
+	(*GetJobRequest)(nil),             // 127: joule.v1.GetJobRequest
+	(*ListEventsRequest)(nil),         // 128: joule.v1.ListEventsRequest
+	(*GetTaskLogRequest)(nil),         // 129: joule.v1.GetTaskLogRequest
+	(*GetReportRequest)(nil),          // 130: joule.v1.GetReportRequest
+	(*ListPaymentsRequest)(nil),       // 131: joule.v1.ListPaymentsRequest
+	(*SearchRequest)(nil),             // 132: joule.v1.SearchRequest
+	(*RequestWithdrawalResponse)(nil), // 133: joule.v1.RequestWithdrawalResponse
+	(*ConfirmWithdrawalResponse)(nil), // 134: joule.v1.ConfirmWithdrawalResponse
+	(*ConfirmBatchResponse)(nil),      // 135: joule.v1.ConfirmBatchResponse
+	(*FailWithdrawalResponse)(nil),    // 136: joule.v1.FailWithdrawalResponse
+	(*OverrideRateResponse)(nil),      // 137: joule.v1.OverrideRateResponse
+	(*SetRateGuardResponse)(nil),      // 138: joule.v1.SetRateGuardResponse
+	(*CorrectLeaseResponse)(nil),      // 139: joule.v1.CorrectLeaseResponse
+	(*CorrectDepositResponse)(nil),    // 140: joule.v1.CorrectDepositResponse
+	(*WriteOffDebtResponse)(nil),      // 141: joule.v1.WriteOffDebtResponse
+	(*SetStakePolicyResponse)(nil),    // 142: joule.v1.SetStakePolicyResponse
+	(*BondResponse)(nil),              // 143: joule.v1.BondResponse
+	(*UnbondResponse)(nil),            // 144: joule.v1.UnbondResponse
+	(*BuyStakeResponse)(nil),          // 145: joule.v1.BuyStakeResponse
+	(*RetireHostResponse)(nil),        // 146: joule.v1.RetireHostResponse
+	(*SetFineScheduleResponse)(nil),   // 147: joule.v1.SetFineScheduleResponse
+	(*IssueFineResponse)(nil),         // 148: joule.v1.IssueFineResponse
+	(*ProposeFineResponse)(nil),       // 149: joule.v1.ProposeFineResponse
+	(*ApproveFineResponse)(nil),       // 150: joule.v1.ApproveFineResponse
+	(*AppealFineResponse)(nil),        // 151: joule.v1.AppealFineResponse
+	(*VoidFineResponse)(nil),          // 152: joule.v1.VoidFineResponse
+	(*ListRatesResponse)(nil),         // 153: joule.v1.ListRatesResponse
+	(*ListWithdrawalsResponse)(nil),   // 154: joule.v1.ListWithdrawalsResponse
+	(*ListCorrectionsResponse)(nil),   // 155: joule.v1.ListCorrectionsResponse
+	(*GetBudgetResponse)(nil),         // 156: joule.v1.GetBudgetResponse
+	(*GetSupplierResponse)(nil),       // 157: joule.v1.GetSupplierResponse
+	(*SimulateFineResponse)(nil),      // 158: joule.v1.SimulateFineResponse
+	(*GetFineResponse)(nil),           // 159: joule.v1.GetFineResponse
+	(*ListFinesResponse)(nil),         // 160: joule.v1.ListFinesResponse
+	(*ListOffencesResponse)(nil),      // 161: joule.v1.ListOffencesResponse
+	(*ListServicesResponse)(nil),      // 162: joule.v1.ListServicesResponse
+	(*AccessResponse)(nil),            // 163: joule.v1.AccessResponse
+	(*ListAccessResponse)(nil),        // 164: joule.v1.ListAccessResponse
+	(*WhoAmIResponse)(nil),            // 165: joule.v1.WhoAmIResponse
+	(*SetApprovalsResponse)(nil),      // 166: joule.v1.SetApprovalsResponse
+	(*SetBoundsResponse)(nil),         // 167: joule.v1.SetBoundsResponse
+	(*OrderResponse)(nil),             // 168: joule.v1.OrderResponse
+	(*GetOrderResponse)(nil),          // 169: joule.v1.GetOrderResponse
+	(*ListOrdersResponse)(nil),        // 170: joule.v1.ListOrdersResponse
+	(*CheckSlipsResponse)(nil),        // 171: joule.v1.CheckSlipsResponse
+	(*CreateSignInLinkResponse)(nil),  // 172: joule.v1.CreateSignInLinkResponse
+	(*StartWebSessionResponse)(nil),   // 173: joule.v1.StartWebSessionResponse
+	(*ListWebSessionsResponse)(nil),   // 174: joule.v1.ListWebSessionsResponse
+	(*EndWebSessionsResponse)(nil),    // 175: joule.v1.EndWebSessionsResponse
+	(*ListAlertsResponse)(nil),        // 176: joule.v1.ListAlertsResponse
+	(*ListCustomersResponse)(nil),     // 177: joule.v1.ListCustomersResponse
+	(*ListSuppliersResponse)(nil),     // 178: joule.v1.ListSuppliersResponse
+	(*InspectHostsResponse)(nil),      // 179: joule.v1.InspectHostsResponse
+	(*ListJobsResponse)(nil),          // 180: joule.v1.ListJobsResponse
+	(*GetJobResponse)(nil),            // 181: joule.v1.GetJobResponse
+	(*ListEventsResponse)(nil),        // 182: joule.v1.ListEventsResponse
+	(*GetTaskLogResponse)(nil),        // 183: joule.v1.GetTaskLogResponse
+	(*GetReportResponse)(nil),         // 184: joule.v1.GetReportResponse
+	(*ListPaymentsResponse)(nil),      // 185: joule.v1.ListPaymentsResponse
+	(*SearchResponse)(nil),            // 186: joule.v1.SearchResponse
 }
 var file_joule_v1_settlement_proto_depIdxs = []int32{
 	67,  // 0: joule.v1.CreateCustomerRequest.pay_in:type_name -> joule.v1.Currency
@@ -5698,75 +5746,105 @@ var file_joule_v1_settlement_proto_depIdxs = []int32{
 	115, // 110: joule.v1.SettlementService.GetOrder:input_type -> joule.v1.GetOrderRequest
 	116, // 111: joule.v1.SettlementService.ListOrders:input_type -> joule.v1.ListOrdersRequest
 	117, // 112: joule.v1.SettlementService.CheckSlips:input_type -> joule.v1.CheckSlipsRequest
-	1,   // 113: joule.v1.SettlementService.CreateCustomer:output_type -> joule.v1.CreateCustomerResponse
-	3,   // 114: joule.v1.SettlementService.CreateSupplier:output_type -> joule.v1.CreateSupplierResponse
-	5,   // 115: joule.v1.SettlementService.EnrollHost:output_type -> joule.v1.EnrollHostResponse
-	7,   // 116: joule.v1.SettlementService.SetOffer:output_type -> joule.v1.SetOfferResponse
-	9,   // 117: joule.v1.SettlementService.SetRate:output_type -> joule.v1.SetRateResponse
-	11,  // 118: joule.v1.SettlementService.SetPolicy:output_type -> joule.v1.SetPolicyResponse
-	13,  // 119: joule.v1.SettlementService.Deposit:output_type -> joule.v1.DepositResponse
-	15,  // 120: joule.v1.SettlementService.Mint:output_type -> joule.v1.MintResponse
-	17,  // 121: joule.v1.SettlementService.Withdraw:output_type -> joule.v1.WithdrawResponse
-	19,  // 122: joule.v1.SettlementService.TopUpLease:output_type -> joule.v1.TopUpLeaseResponse
-	21,  // 123: joule.v1.SettlementService.CloseLease:output_type -> joule.v1.CloseLeaseResponse
-	118, // 124: joule.v1.SettlementService.RequestWithdrawal:output_type -> joule.v1.RequestWithdrawalResponse
-	119, // 125: joule.v1.SettlementService.ConfirmWithdrawal:output_type -> joule.v1.ConfirmWithdrawalResponse
-	120, // 126: joule.v1.SettlementService.ConfirmBatch:output_type -> joule.v1.ConfirmBatchResponse
-	121, // 127: joule.v1.SettlementService.FailWithdrawal:output_type -> joule.v1.FailWithdrawalResponse
-	122, // 128: joule.v1.SettlementService.OverrideRate:output_type -> joule.v1.OverrideRateResponse
-	123, // 129: joule.v1.SettlementService.SetRateGuard:output_type -> joule.v1.SetRateGuardResponse
-	124, // 130: joule.v1.SettlementService.CorrectLease:output_type -> joule.v1.CorrectLeaseResponse
-	125, // 131: joule.v1.SettlementService.CorrectDeposit:output_type -> joule.v1.CorrectDepositResponse
-	126, // 132: joule.v1.SettlementService.WriteOffDebt:output_type -> joule.v1.WriteOffDebtResponse
-	127, // 133: joule.v1.SettlementService.SetStakePolicy:output_type -> joule.v1.SetStakePolicyResponse
-	128, // 134: joule.v1.SettlementService.Bond:output_type -> joule.v1.BondResponse
-	129, // 135: joule.v1.SettlementService.Unbond:output_type -> joule.v1.UnbondResponse
-	130, // 136: joule.v1.SettlementService.BuyStake:output_type -> joule.v1.BuyStakeResponse
-	131, // 137: joule.v1.SettlementService.RetireHost:output_type -> joule.v1.RetireHostResponse
-	132, // 138: joule.v1.SettlementService.SetFineSchedule:output_type -> joule.v1.SetFineScheduleResponse
-	133, // 139: joule.v1.SettlementService.IssueFine:output_type -> joule.v1.IssueFineResponse
-	134, // 140: joule.v1.SettlementService.ProposeFine:output_type -> joule.v1.ProposeFineResponse
-	135, // 141: joule.v1.SettlementService.ApproveFine:output_type -> joule.v1.ApproveFineResponse
-	136, // 142: joule.v1.SettlementService.AppealFine:output_type -> joule.v1.AppealFineResponse
-	137, // 143: joule.v1.SettlementService.VoidFine:output_type -> joule.v1.VoidFineResponse
-	23,  // 144: joule.v1.SettlementService.ListAccounts:output_type -> joule.v1.ListAccountsResponse
-	26,  // 145: joule.v1.SettlementService.ListHosts:output_type -> joule.v1.ListHostsResponse
-	29,  // 146: joule.v1.SettlementService.ListLeases:output_type -> joule.v1.ListLeasesResponse
-	33,  // 147: joule.v1.SettlementService.ExplainLease:output_type -> joule.v1.ExplainLeaseResponse
-	39,  // 148: joule.v1.SettlementService.GetBill:output_type -> joule.v1.GetBillResponse
-	42,  // 149: joule.v1.SettlementService.GetStatement:output_type -> joule.v1.GetStatementResponse
-	45,  // 150: joule.v1.SettlementService.GetStatus:output_type -> joule.v1.GetStatusResponse
-	47,  // 151: joule.v1.SettlementService.GetPolicy:output_type -> joule.v1.GetPolicyResponse
-	138, // 152: joule.v1.SettlementService.ListRates:output_type -> joule.v1.ListRatesResponse
-	139, // 153: joule.v1.SettlementService.ListWithdrawals:output_type -> joule.v1.ListWithdrawalsResponse
-	140, // 154: joule.v1.SettlementService.ListCorrections:output_type -> joule.v1.ListCorrectionsResponse
-	141, // 155: joule.v1.SettlementService.GetBudget:output_type -> joule.v1.GetBudgetResponse
-	142, // 156: joule.v1.SettlementService.GetSupplier:output_type -> joule.v1.GetSupplierResponse
-	143, // 157: joule.v1.SettlementService.SimulateFine:output_type -> joule.v1.SimulateFineResponse
-	144, // 158: joule.v1.SettlementService.GetFine:output_type -> joule.v1.GetFineResponse
-	145, // 159: joule.v1.SettlementService.ListFines:output_type -> joule.v1.ListFinesResponse
-	146, // 160: joule.v1.SettlementService.ListOffences:output_type -> joule.v1.ListOffencesResponse
-	49,  // 161: joule.v1.SettlementService.ListPools:output_type -> joule.v1.ListPoolsResponse
-	52,  // 162: joule.v1.SettlementService.GetPool:output_type -> joule.v1.GetPoolResponse
-	57,  // 163: joule.v1.SettlementService.MoveSlot:output_type -> joule.v1.MoveSlotResponse
-	147, // 164: joule.v1.SettlementService.ListServices:output_type -> joule.v1.ListServicesResponse
-	65,  // 165: joule.v1.SettlementService.DrainHost:output_type -> joule.v1.DrainHostResponse
-	59,  // 166: joule.v1.SettlementService.GetCustomer:output_type -> joule.v1.GetCustomerResponse
-	61,  // 167: joule.v1.SettlementService.GetCapacity:output_type -> joule.v1.GetCapacityResponse
-	148, // 168: joule.v1.SettlementService.GrantAccess:output_type -> joule.v1.AccessResponse
-	148, // 169: joule.v1.SettlementService.RotateAccess:output_type -> joule.v1.AccessResponse
-	148, // 170: joule.v1.SettlementService.RevokeAccess:output_type -> joule.v1.AccessResponse
-	149, // 171: joule.v1.SettlementService.ListAccess:output_type -> joule.v1.ListAccessResponse
-	150, // 172: joule.v1.SettlementService.WhoAmI:output_type -> joule.v1.WhoAmIResponse
-	151, // 173: joule.v1.SettlementService.SetApprovals:output_type -> joule.v1.SetApprovalsResponse
-	152, // 174: joule.v1.SettlementService.SetBounds:output_type -> joule.v1.SetBoundsResponse
-	153, // 175: joule.v1.SettlementService.ApproveOrder:output_type -> joule.v1.OrderResponse
-	153, // 176: joule.v1.SettlementService.RefuseOrder:output_type -> joule.v1.OrderResponse
-	154, // 177: joule.v1.SettlementService.GetOrder:output_type -> joule.v1.GetOrderResponse
-	155, // 178: joule.v1.SettlementService.ListOrders:output_type -> joule.v1.ListOrdersResponse
-	156, // 179: joule.v1.SettlementService.CheckSlips:output_type -> joule.v1.CheckSlipsResponse
-	113, // [113:180] is the sub-list for method output_type
-	46,  // [46:113] is the sub-list for method input_type
+	118, // 113: joule.v1.SettlementService.CreateSignInLink:input_type -> joule.v1.CreateSignInLinkRequest
+	119, // 114: joule.v1.SettlementService.StartWebSession:input_type -> joule.v1.StartWebSessionRequest
+	120, // 115: joule.v1.SettlementService.ListWebSessions:input_type -> joule.v1.ListWebSessionsRequest
+	121, // 116: joule.v1.SettlementService.EndWebSessions:input_type -> joule.v1.EndWebSessionsRequest
+	122, // 117: joule.v1.SettlementService.ListAlerts:input_type -> joule.v1.ListAlertsRequest
+	123, // 118: joule.v1.SettlementService.ListCustomers:input_type -> joule.v1.ListCustomersRequest
+	124, // 119: joule.v1.SettlementService.ListSuppliers:input_type -> joule.v1.ListSuppliersRequest
+	125, // 120: joule.v1.SettlementService.InspectHosts:input_type -> joule.v1.InspectHostsRequest
+	126, // 121: joule.v1.SettlementService.ListJobs:input_type -> joule.v1.ListJobsRequest
+	127, // 122: joule.v1.SettlementService.GetJob:input_type -> joule.v1.GetJobRequest
+	128, // 123: joule.v1.SettlementService.ListEvents:input_type -> joule.v1.ListEventsRequest
+	129, // 124: joule.v1.SettlementService.GetTaskLog:input_type -> joule.v1.GetTaskLogRequest
+	130, // 125: joule.v1.SettlementService.GetReport:input_type -> joule.v1.GetReportRequest
+	131, // 126: joule.v1.SettlementService.ListPayments:input_type -> joule.v1.ListPaymentsRequest
+	132, // 127: joule.v1.SettlementService.Search:input_type -> joule.v1.SearchRequest
+	1,   // 128: joule.v1.SettlementService.CreateCustomer:output_type -> joule.v1.CreateCustomerResponse
+	3,   // 129: joule.v1.SettlementService.CreateSupplier:output_type -> joule.v1.CreateSupplierResponse
+	5,   // 130: joule.v1.SettlementService.EnrollHost:output_type -> joule.v1.EnrollHostResponse
+	7,   // 131: joule.v1.SettlementService.SetOffer:output_type -> joule.v1.SetOfferResponse
+	9,   // 132: joule.v1.SettlementService.SetRate:output_type -> joule.v1.SetRateResponse
+	11,  // 133: joule.v1.SettlementService.SetPolicy:output_type -> joule.v1.SetPolicyResponse
+	13,  // 134: joule.v1.SettlementService.Deposit:output_type -> joule.v1.DepositResponse
+	15,  // 135: joule.v1.SettlementService.Mint:output_type -> joule.v1.MintResponse
+	17,  // 136: joule.v1.SettlementService.Withdraw:output_type -> joule.v1.WithdrawResponse
+	19,  // 137: joule.v1.SettlementService.TopUpLease:output_type -> joule.v1.TopUpLeaseResponse
+	21,  // 138: joule.v1.SettlementService.CloseLease:output_type -> joule.v1.CloseLeaseResponse
+	133, // 139: joule.v1.SettlementService.RequestWithdrawal:output_type -> joule.v1.RequestWithdrawalResponse
+	134, // 140: joule.v1.SettlementService.ConfirmWithdrawal:output_type -> joule.v1.ConfirmWithdrawalResponse
+	135, // 141: joule.v1.SettlementService.ConfirmBatch:output_type -> joule.v1.ConfirmBatchResponse
+	136, // 142: joule.v1.SettlementService.FailWithdrawal:output_type -> joule.v1.FailWithdrawalResponse
+	137, // 143: joule.v1.SettlementService.OverrideRate:output_type -> joule.v1.OverrideRateResponse
+	138, // 144: joule.v1.SettlementService.SetRateGuard:output_type -> joule.v1.SetRateGuardResponse
+	139, // 145: joule.v1.SettlementService.CorrectLease:output_type -> joule.v1.CorrectLeaseResponse
+	140, // 146: joule.v1.SettlementService.CorrectDeposit:output_type -> joule.v1.CorrectDepositResponse
+	141, // 147: joule.v1.SettlementService.WriteOffDebt:output_type -> joule.v1.WriteOffDebtResponse
+	142, // 148: joule.v1.SettlementService.SetStakePolicy:output_type -> joule.v1.SetStakePolicyResponse
+	143, // 149: joule.v1.SettlementService.Bond:output_type -> joule.v1.BondResponse
+	144, // 150: joule.v1.SettlementService.Unbond:output_type -> joule.v1.UnbondResponse
+	145, // 151: joule.v1.SettlementService.BuyStake:output_type -> joule.v1.BuyStakeResponse
+	146, // 152: joule.v1.SettlementService.RetireHost:output_type -> joule.v1.RetireHostResponse
+	147, // 153: joule.v1.SettlementService.SetFineSchedule:output_type -> joule.v1.SetFineScheduleResponse
+	148, // 154: joule.v1.SettlementService.IssueFine:output_type -> joule.v1.IssueFineResponse
+	149, // 155: joule.v1.SettlementService.ProposeFine:output_type -> joule.v1.ProposeFineResponse
+	150, // 156: joule.v1.SettlementService.ApproveFine:output_type -> joule.v1.ApproveFineResponse
+	151, // 157: joule.v1.SettlementService.AppealFine:output_type -> joule.v1.AppealFineResponse
+	152, // 158: joule.v1.SettlementService.VoidFine:output_type -> joule.v1.VoidFineResponse
+	23,  // 159: joule.v1.SettlementService.ListAccounts:output_type -> joule.v1.ListAccountsResponse
+	26,  // 160: joule.v1.SettlementService.ListHosts:output_type -> joule.v1.ListHostsResponse
+	29,  // 161: joule.v1.SettlementService.ListLeases:output_type -> joule.v1.ListLeasesResponse
+	33,  // 162: joule.v1.SettlementService.ExplainLease:output_type -> joule.v1.ExplainLeaseResponse
+	39,  // 163: joule.v1.SettlementService.GetBill:output_type -> joule.v1.GetBillResponse
+	42,  // 164: joule.v1.SettlementService.GetStatement:output_type -> joule.v1.GetStatementResponse
+	45,  // 165: joule.v1.SettlementService.GetStatus:output_type -> joule.v1.GetStatusResponse
+	47,  // 166: joule.v1.SettlementService.GetPolicy:output_type -> joule.v1.GetPolicyResponse
+	153, // 167: joule.v1.SettlementService.ListRates:output_type -> joule.v1.ListRatesResponse
+	154, // 168: joule.v1.SettlementService.ListWithdrawals:output_type -> joule.v1.ListWithdrawalsResponse
+	155, // 169: joule.v1.SettlementService.ListCorrections:output_type -> joule.v1.ListCorrectionsResponse
+	156, // 170: joule.v1.SettlementService.GetBudget:output_type -> joule.v1.GetBudgetResponse
+	157, // 171: joule.v1.SettlementService.GetSupplier:output_type -> joule.v1.GetSupplierResponse
+	158, // 172: joule.v1.SettlementService.SimulateFine:output_type -> joule.v1.SimulateFineResponse
+	159, // 173: joule.v1.SettlementService.GetFine:output_type -> joule.v1.GetFineResponse
+	160, // 174: joule.v1.SettlementService.ListFines:output_type -> joule.v1.ListFinesResponse
+	161, // 175: joule.v1.SettlementService.ListOffences:output_type -> joule.v1.ListOffencesResponse
+	49,  // 176: joule.v1.SettlementService.ListPools:output_type -> joule.v1.ListPoolsResponse
+	52,  // 177: joule.v1.SettlementService.GetPool:output_type -> joule.v1.GetPoolResponse
+	57,  // 178: joule.v1.SettlementService.MoveSlot:output_type -> joule.v1.MoveSlotResponse
+	162, // 179: joule.v1.SettlementService.ListServices:output_type -> joule.v1.ListServicesResponse
+	65,  // 180: joule.v1.SettlementService.DrainHost:output_type -> joule.v1.DrainHostResponse
+	59,  // 181: joule.v1.SettlementService.GetCustomer:output_type -> joule.v1.GetCustomerResponse
+	61,  // 182: joule.v1.SettlementService.GetCapacity:output_type -> joule.v1.GetCapacityResponse
+	163, // 183: joule.v1.SettlementService.GrantAccess:output_type -> joule.v1.AccessResponse
+	163, // 184: joule.v1.SettlementService.RotateAccess:output_type -> joule.v1.AccessResponse
+	163, // 185: joule.v1.SettlementService.RevokeAccess:output_type -> joule.v1.AccessResponse
+	164, // 186: joule.v1.SettlementService.ListAccess:output_type -> joule.v1.ListAccessResponse
+	165, // 187: joule.v1.SettlementService.WhoAmI:output_type -> joule.v1.WhoAmIResponse
+	166, // 188: joule.v1.SettlementService.SetApprovals:output_type -> joule.v1.SetApprovalsResponse
+	167, // 189: joule.v1.SettlementService.SetBounds:output_type -> joule.v1.SetBoundsResponse
+	168, // 190: joule.v1.SettlementService.ApproveOrder:output_type -> joule.v1.OrderResponse
+	168, // 191: joule.v1.SettlementService.RefuseOrder:output_type -> joule.v1.OrderResponse
+	169, // 192: joule.v1.SettlementService.GetOrder:output_type -> joule.v1.GetOrderResponse
+	170, // 193: joule.v1.SettlementService.ListOrders:output_type -> joule.v1.ListOrdersResponse
+	171, // 194: joule.v1.SettlementService.CheckSlips:output_type -> joule.v1.CheckSlipsResponse
+	172, // 195: joule.v1.SettlementService.CreateSignInLink:output_type -> joule.v1.CreateSignInLinkResponse
+	173, // 196: joule.v1.SettlementService.StartWebSession:output_type -> joule.v1.StartWebSessionResponse
+	174, // 197: joule.v1.SettlementService.ListWebSessions:output_type -> joule.v1.ListWebSessionsResponse
+	175, // 198: joule.v1.SettlementService.EndWebSessions:output_type -> joule.v1.EndWebSessionsResponse
+	176, // 199: joule.v1.SettlementService.ListAlerts:output_type -> joule.v1.ListAlertsResponse
+	177, // 200: joule.v1.SettlementService.ListCustomers:output_type -> joule.v1.ListCustomersResponse
+	178, // 201: joule.v1.SettlementService.ListSuppliers:output_type -> joule.v1.ListSuppliersResponse
+	179, // 202: joule.v1.SettlementService.InspectHosts:output_type -> joule.v1.InspectHostsResponse
+	180, // 203: joule.v1.SettlementService.ListJobs:output_type -> joule.v1.ListJobsResponse
+	181, // 204: joule.v1.SettlementService.GetJob:output_type -> joule.v1.GetJobResponse
+	182, // 205: joule.v1.SettlementService.ListEvents:output_type -> joule.v1.ListEventsResponse
+	183, // 206: joule.v1.SettlementService.GetTaskLog:output_type -> joule.v1.GetTaskLogResponse
+	184, // 207: joule.v1.SettlementService.GetReport:output_type -> joule.v1.GetReportResponse
+	185, // 208: joule.v1.SettlementService.ListPayments:output_type -> joule.v1.ListPaymentsResponse
+	186, // 209: joule.v1.SettlementService.Search:output_type -> joule.v1.SearchResponse
+	128, // [128:210] is the sub-list for method output_type
+	46,  // [46:128] is the sub-list for method input_type
 	46,  // [46:46] is the sub-list for extension type_name
 	46,  // [46:46] is the sub-list for extension extendee
 	0,   // [0:46] is the sub-list for field type_name
@@ -5781,7 +5859,10 @@ func file_joule_v1_settlement_proto_init() {
 	file_joule_v1_host_proto_init()
 	file_joule_v1_money_proto_init()
 	file_joule_v1_orders_proto_init()
+	file_joule_v1_overview_proto_init()
+	file_joule_v1_report_proto_init()
 	file_joule_v1_stake_proto_init()
+	file_joule_v1_websession_proto_init()
 	file_joule_v1_settlement_proto_msgTypes[27].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

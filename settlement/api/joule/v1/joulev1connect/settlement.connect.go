@@ -232,6 +232,51 @@ const (
 	// SettlementServiceCheckSlipsProcedure is the fully-qualified name of the SettlementService's
 	// CheckSlips RPC.
 	SettlementServiceCheckSlipsProcedure = "/joule.v1.SettlementService/CheckSlips"
+	// SettlementServiceCreateSignInLinkProcedure is the fully-qualified name of the SettlementService's
+	// CreateSignInLink RPC.
+	SettlementServiceCreateSignInLinkProcedure = "/joule.v1.SettlementService/CreateSignInLink"
+	// SettlementServiceStartWebSessionProcedure is the fully-qualified name of the SettlementService's
+	// StartWebSession RPC.
+	SettlementServiceStartWebSessionProcedure = "/joule.v1.SettlementService/StartWebSession"
+	// SettlementServiceListWebSessionsProcedure is the fully-qualified name of the SettlementService's
+	// ListWebSessions RPC.
+	SettlementServiceListWebSessionsProcedure = "/joule.v1.SettlementService/ListWebSessions"
+	// SettlementServiceEndWebSessionsProcedure is the fully-qualified name of the SettlementService's
+	// EndWebSessions RPC.
+	SettlementServiceEndWebSessionsProcedure = "/joule.v1.SettlementService/EndWebSessions"
+	// SettlementServiceListAlertsProcedure is the fully-qualified name of the SettlementService's
+	// ListAlerts RPC.
+	SettlementServiceListAlertsProcedure = "/joule.v1.SettlementService/ListAlerts"
+	// SettlementServiceListCustomersProcedure is the fully-qualified name of the SettlementService's
+	// ListCustomers RPC.
+	SettlementServiceListCustomersProcedure = "/joule.v1.SettlementService/ListCustomers"
+	// SettlementServiceListSuppliersProcedure is the fully-qualified name of the SettlementService's
+	// ListSuppliers RPC.
+	SettlementServiceListSuppliersProcedure = "/joule.v1.SettlementService/ListSuppliers"
+	// SettlementServiceInspectHostsProcedure is the fully-qualified name of the SettlementService's
+	// InspectHosts RPC.
+	SettlementServiceInspectHostsProcedure = "/joule.v1.SettlementService/InspectHosts"
+	// SettlementServiceListJobsProcedure is the fully-qualified name of the SettlementService's
+	// ListJobs RPC.
+	SettlementServiceListJobsProcedure = "/joule.v1.SettlementService/ListJobs"
+	// SettlementServiceGetJobProcedure is the fully-qualified name of the SettlementService's GetJob
+	// RPC.
+	SettlementServiceGetJobProcedure = "/joule.v1.SettlementService/GetJob"
+	// SettlementServiceListEventsProcedure is the fully-qualified name of the SettlementService's
+	// ListEvents RPC.
+	SettlementServiceListEventsProcedure = "/joule.v1.SettlementService/ListEvents"
+	// SettlementServiceGetTaskLogProcedure is the fully-qualified name of the SettlementService's
+	// GetTaskLog RPC.
+	SettlementServiceGetTaskLogProcedure = "/joule.v1.SettlementService/GetTaskLog"
+	// SettlementServiceGetReportProcedure is the fully-qualified name of the SettlementService's
+	// GetReport RPC.
+	SettlementServiceGetReportProcedure = "/joule.v1.SettlementService/GetReport"
+	// SettlementServiceListPaymentsProcedure is the fully-qualified name of the SettlementService's
+	// ListPayments RPC.
+	SettlementServiceListPaymentsProcedure = "/joule.v1.SettlementService/ListPayments"
+	// SettlementServiceSearchProcedure is the fully-qualified name of the SettlementService's Search
+	// RPC.
+	SettlementServiceSearchProcedure = "/joule.v1.SettlementService/Search"
 )
 
 // SettlementServiceClient is a client for the joule.v1.SettlementService service.
@@ -314,6 +359,24 @@ type SettlementServiceClient interface {
 	GetOrder(context.Context, *v1.GetOrderRequest) (*v1.GetOrderResponse, error)
 	ListOrders(context.Context, *v1.ListOrdersRequest) (*v1.ListOrdersResponse, error)
 	CheckSlips(context.Context, *v1.CheckSlipsRequest) (*v1.CheckSlipsResponse, error)
+	// Browsers' sign-ins. Everybody manages their own, and operators everybody's.
+	CreateSignInLink(context.Context, *v1.CreateSignInLinkRequest) (*v1.CreateSignInLinkResponse, error)
+	StartWebSession(context.Context, *v1.StartWebSessionRequest) (*v1.StartWebSessionResponse, error)
+	ListWebSessions(context.Context, *v1.ListWebSessionsRequest) (*v1.ListWebSessionsResponse, error)
+	EndWebSessions(context.Context, *v1.EndWebSessionsRequest) (*v1.EndWebSessionsResponse, error)
+	// How things stand now, for the dashboard and `joule status`.
+	ListAlerts(context.Context, *v1.ListAlertsRequest) (*v1.ListAlertsResponse, error)
+	ListCustomers(context.Context, *v1.ListCustomersRequest) (*v1.ListCustomersResponse, error)
+	ListSuppliers(context.Context, *v1.ListSuppliersRequest) (*v1.ListSuppliersResponse, error)
+	InspectHosts(context.Context, *v1.InspectHostsRequest) (*v1.InspectHostsResponse, error)
+	ListJobs(context.Context, *v1.ListJobsRequest) (*v1.ListJobsResponse, error)
+	GetJob(context.Context, *v1.GetJobRequest) (*v1.GetJobResponse, error)
+	ListEvents(context.Context, *v1.ListEventsRequest) (*v1.ListEventsResponse, error)
+	GetTaskLog(context.Context, *v1.GetTaskLogRequest) (*v1.GetTaskLogResponse, error)
+	// History, for the dashboard and `joule report`.
+	GetReport(context.Context, *v1.GetReportRequest) (*v1.GetReportResponse, error)
+	ListPayments(context.Context, *v1.ListPaymentsRequest) (*v1.ListPaymentsResponse, error)
+	Search(context.Context, *v1.SearchRequest) (*v1.SearchResponse, error)
 }
 
 // NewSettlementServiceClient constructs a client for the joule.v1.SettlementService service. By
@@ -729,6 +792,96 @@ func NewSettlementServiceClient(httpClient connect.HTTPClient, baseURL string, o
 			connect.WithSchema(settlementServiceMethods.ByName("CheckSlips")),
 			connect.WithClientOptions(opts...),
 		),
+		createSignInLink: connect.NewClient[v1.CreateSignInLinkRequest, v1.CreateSignInLinkResponse](
+			httpClient,
+			baseURL+SettlementServiceCreateSignInLinkProcedure,
+			connect.WithSchema(settlementServiceMethods.ByName("CreateSignInLink")),
+			connect.WithClientOptions(opts...),
+		),
+		startWebSession: connect.NewClient[v1.StartWebSessionRequest, v1.StartWebSessionResponse](
+			httpClient,
+			baseURL+SettlementServiceStartWebSessionProcedure,
+			connect.WithSchema(settlementServiceMethods.ByName("StartWebSession")),
+			connect.WithClientOptions(opts...),
+		),
+		listWebSessions: connect.NewClient[v1.ListWebSessionsRequest, v1.ListWebSessionsResponse](
+			httpClient,
+			baseURL+SettlementServiceListWebSessionsProcedure,
+			connect.WithSchema(settlementServiceMethods.ByName("ListWebSessions")),
+			connect.WithClientOptions(opts...),
+		),
+		endWebSessions: connect.NewClient[v1.EndWebSessionsRequest, v1.EndWebSessionsResponse](
+			httpClient,
+			baseURL+SettlementServiceEndWebSessionsProcedure,
+			connect.WithSchema(settlementServiceMethods.ByName("EndWebSessions")),
+			connect.WithClientOptions(opts...),
+		),
+		listAlerts: connect.NewClient[v1.ListAlertsRequest, v1.ListAlertsResponse](
+			httpClient,
+			baseURL+SettlementServiceListAlertsProcedure,
+			connect.WithSchema(settlementServiceMethods.ByName("ListAlerts")),
+			connect.WithClientOptions(opts...),
+		),
+		listCustomers: connect.NewClient[v1.ListCustomersRequest, v1.ListCustomersResponse](
+			httpClient,
+			baseURL+SettlementServiceListCustomersProcedure,
+			connect.WithSchema(settlementServiceMethods.ByName("ListCustomers")),
+			connect.WithClientOptions(opts...),
+		),
+		listSuppliers: connect.NewClient[v1.ListSuppliersRequest, v1.ListSuppliersResponse](
+			httpClient,
+			baseURL+SettlementServiceListSuppliersProcedure,
+			connect.WithSchema(settlementServiceMethods.ByName("ListSuppliers")),
+			connect.WithClientOptions(opts...),
+		),
+		inspectHosts: connect.NewClient[v1.InspectHostsRequest, v1.InspectHostsResponse](
+			httpClient,
+			baseURL+SettlementServiceInspectHostsProcedure,
+			connect.WithSchema(settlementServiceMethods.ByName("InspectHosts")),
+			connect.WithClientOptions(opts...),
+		),
+		listJobs: connect.NewClient[v1.ListJobsRequest, v1.ListJobsResponse](
+			httpClient,
+			baseURL+SettlementServiceListJobsProcedure,
+			connect.WithSchema(settlementServiceMethods.ByName("ListJobs")),
+			connect.WithClientOptions(opts...),
+		),
+		getJob: connect.NewClient[v1.GetJobRequest, v1.GetJobResponse](
+			httpClient,
+			baseURL+SettlementServiceGetJobProcedure,
+			connect.WithSchema(settlementServiceMethods.ByName("GetJob")),
+			connect.WithClientOptions(opts...),
+		),
+		listEvents: connect.NewClient[v1.ListEventsRequest, v1.ListEventsResponse](
+			httpClient,
+			baseURL+SettlementServiceListEventsProcedure,
+			connect.WithSchema(settlementServiceMethods.ByName("ListEvents")),
+			connect.WithClientOptions(opts...),
+		),
+		getTaskLog: connect.NewClient[v1.GetTaskLogRequest, v1.GetTaskLogResponse](
+			httpClient,
+			baseURL+SettlementServiceGetTaskLogProcedure,
+			connect.WithSchema(settlementServiceMethods.ByName("GetTaskLog")),
+			connect.WithClientOptions(opts...),
+		),
+		getReport: connect.NewClient[v1.GetReportRequest, v1.GetReportResponse](
+			httpClient,
+			baseURL+SettlementServiceGetReportProcedure,
+			connect.WithSchema(settlementServiceMethods.ByName("GetReport")),
+			connect.WithClientOptions(opts...),
+		),
+		listPayments: connect.NewClient[v1.ListPaymentsRequest, v1.ListPaymentsResponse](
+			httpClient,
+			baseURL+SettlementServiceListPaymentsProcedure,
+			connect.WithSchema(settlementServiceMethods.ByName("ListPayments")),
+			connect.WithClientOptions(opts...),
+		),
+		search: connect.NewClient[v1.SearchRequest, v1.SearchResponse](
+			httpClient,
+			baseURL+SettlementServiceSearchProcedure,
+			connect.WithSchema(settlementServiceMethods.ByName("Search")),
+			connect.WithClientOptions(opts...),
+		),
 	}
 }
 
@@ -801,6 +954,21 @@ type settlementServiceClient struct {
 	getOrder          *connect.Client[v1.GetOrderRequest, v1.GetOrderResponse]
 	listOrders        *connect.Client[v1.ListOrdersRequest, v1.ListOrdersResponse]
 	checkSlips        *connect.Client[v1.CheckSlipsRequest, v1.CheckSlipsResponse]
+	createSignInLink  *connect.Client[v1.CreateSignInLinkRequest, v1.CreateSignInLinkResponse]
+	startWebSession   *connect.Client[v1.StartWebSessionRequest, v1.StartWebSessionResponse]
+	listWebSessions   *connect.Client[v1.ListWebSessionsRequest, v1.ListWebSessionsResponse]
+	endWebSessions    *connect.Client[v1.EndWebSessionsRequest, v1.EndWebSessionsResponse]
+	listAlerts        *connect.Client[v1.ListAlertsRequest, v1.ListAlertsResponse]
+	listCustomers     *connect.Client[v1.ListCustomersRequest, v1.ListCustomersResponse]
+	listSuppliers     *connect.Client[v1.ListSuppliersRequest, v1.ListSuppliersResponse]
+	inspectHosts      *connect.Client[v1.InspectHostsRequest, v1.InspectHostsResponse]
+	listJobs          *connect.Client[v1.ListJobsRequest, v1.ListJobsResponse]
+	getJob            *connect.Client[v1.GetJobRequest, v1.GetJobResponse]
+	listEvents        *connect.Client[v1.ListEventsRequest, v1.ListEventsResponse]
+	getTaskLog        *connect.Client[v1.GetTaskLogRequest, v1.GetTaskLogResponse]
+	getReport         *connect.Client[v1.GetReportRequest, v1.GetReportResponse]
+	listPayments      *connect.Client[v1.ListPaymentsRequest, v1.ListPaymentsResponse]
+	search            *connect.Client[v1.SearchRequest, v1.SearchResponse]
 }
 
 // CreateCustomer calls joule.v1.SettlementService.CreateCustomer.
@@ -1406,6 +1574,141 @@ func (c *settlementServiceClient) CheckSlips(ctx context.Context, req *v1.CheckS
 	return nil, err
 }
 
+// CreateSignInLink calls joule.v1.SettlementService.CreateSignInLink.
+func (c *settlementServiceClient) CreateSignInLink(ctx context.Context, req *v1.CreateSignInLinkRequest) (*v1.CreateSignInLinkResponse, error) {
+	response, err := c.createSignInLink.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// StartWebSession calls joule.v1.SettlementService.StartWebSession.
+func (c *settlementServiceClient) StartWebSession(ctx context.Context, req *v1.StartWebSessionRequest) (*v1.StartWebSessionResponse, error) {
+	response, err := c.startWebSession.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// ListWebSessions calls joule.v1.SettlementService.ListWebSessions.
+func (c *settlementServiceClient) ListWebSessions(ctx context.Context, req *v1.ListWebSessionsRequest) (*v1.ListWebSessionsResponse, error) {
+	response, err := c.listWebSessions.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// EndWebSessions calls joule.v1.SettlementService.EndWebSessions.
+func (c *settlementServiceClient) EndWebSessions(ctx context.Context, req *v1.EndWebSessionsRequest) (*v1.EndWebSessionsResponse, error) {
+	response, err := c.endWebSessions.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// ListAlerts calls joule.v1.SettlementService.ListAlerts.
+func (c *settlementServiceClient) ListAlerts(ctx context.Context, req *v1.ListAlertsRequest) (*v1.ListAlertsResponse, error) {
+	response, err := c.listAlerts.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// ListCustomers calls joule.v1.SettlementService.ListCustomers.
+func (c *settlementServiceClient) ListCustomers(ctx context.Context, req *v1.ListCustomersRequest) (*v1.ListCustomersResponse, error) {
+	response, err := c.listCustomers.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// ListSuppliers calls joule.v1.SettlementService.ListSuppliers.
+func (c *settlementServiceClient) ListSuppliers(ctx context.Context, req *v1.ListSuppliersRequest) (*v1.ListSuppliersResponse, error) {
+	response, err := c.listSuppliers.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// InspectHosts calls joule.v1.SettlementService.InspectHosts.
+func (c *settlementServiceClient) InspectHosts(ctx context.Context, req *v1.InspectHostsRequest) (*v1.InspectHostsResponse, error) {
+	response, err := c.inspectHosts.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// ListJobs calls joule.v1.SettlementService.ListJobs.
+func (c *settlementServiceClient) ListJobs(ctx context.Context, req *v1.ListJobsRequest) (*v1.ListJobsResponse, error) {
+	response, err := c.listJobs.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// GetJob calls joule.v1.SettlementService.GetJob.
+func (c *settlementServiceClient) GetJob(ctx context.Context, req *v1.GetJobRequest) (*v1.GetJobResponse, error) {
+	response, err := c.getJob.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// ListEvents calls joule.v1.SettlementService.ListEvents.
+func (c *settlementServiceClient) ListEvents(ctx context.Context, req *v1.ListEventsRequest) (*v1.ListEventsResponse, error) {
+	response, err := c.listEvents.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// GetTaskLog calls joule.v1.SettlementService.GetTaskLog.
+func (c *settlementServiceClient) GetTaskLog(ctx context.Context, req *v1.GetTaskLogRequest) (*v1.GetTaskLogResponse, error) {
+	response, err := c.getTaskLog.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// GetReport calls joule.v1.SettlementService.GetReport.
+func (c *settlementServiceClient) GetReport(ctx context.Context, req *v1.GetReportRequest) (*v1.GetReportResponse, error) {
+	response, err := c.getReport.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// ListPayments calls joule.v1.SettlementService.ListPayments.
+func (c *settlementServiceClient) ListPayments(ctx context.Context, req *v1.ListPaymentsRequest) (*v1.ListPaymentsResponse, error) {
+	response, err := c.listPayments.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// Search calls joule.v1.SettlementService.Search.
+func (c *settlementServiceClient) Search(ctx context.Context, req *v1.SearchRequest) (*v1.SearchResponse, error) {
+	response, err := c.search.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
 // SettlementServiceHandler is an implementation of the joule.v1.SettlementService service.
 type SettlementServiceHandler interface {
 	CreateCustomer(context.Context, *v1.CreateCustomerRequest) (*v1.CreateCustomerResponse, error)
@@ -1486,6 +1789,24 @@ type SettlementServiceHandler interface {
 	GetOrder(context.Context, *v1.GetOrderRequest) (*v1.GetOrderResponse, error)
 	ListOrders(context.Context, *v1.ListOrdersRequest) (*v1.ListOrdersResponse, error)
 	CheckSlips(context.Context, *v1.CheckSlipsRequest) (*v1.CheckSlipsResponse, error)
+	// Browsers' sign-ins. Everybody manages their own, and operators everybody's.
+	CreateSignInLink(context.Context, *v1.CreateSignInLinkRequest) (*v1.CreateSignInLinkResponse, error)
+	StartWebSession(context.Context, *v1.StartWebSessionRequest) (*v1.StartWebSessionResponse, error)
+	ListWebSessions(context.Context, *v1.ListWebSessionsRequest) (*v1.ListWebSessionsResponse, error)
+	EndWebSessions(context.Context, *v1.EndWebSessionsRequest) (*v1.EndWebSessionsResponse, error)
+	// How things stand now, for the dashboard and `joule status`.
+	ListAlerts(context.Context, *v1.ListAlertsRequest) (*v1.ListAlertsResponse, error)
+	ListCustomers(context.Context, *v1.ListCustomersRequest) (*v1.ListCustomersResponse, error)
+	ListSuppliers(context.Context, *v1.ListSuppliersRequest) (*v1.ListSuppliersResponse, error)
+	InspectHosts(context.Context, *v1.InspectHostsRequest) (*v1.InspectHostsResponse, error)
+	ListJobs(context.Context, *v1.ListJobsRequest) (*v1.ListJobsResponse, error)
+	GetJob(context.Context, *v1.GetJobRequest) (*v1.GetJobResponse, error)
+	ListEvents(context.Context, *v1.ListEventsRequest) (*v1.ListEventsResponse, error)
+	GetTaskLog(context.Context, *v1.GetTaskLogRequest) (*v1.GetTaskLogResponse, error)
+	// History, for the dashboard and `joule report`.
+	GetReport(context.Context, *v1.GetReportRequest) (*v1.GetReportResponse, error)
+	ListPayments(context.Context, *v1.ListPaymentsRequest) (*v1.ListPaymentsResponse, error)
+	Search(context.Context, *v1.SearchRequest) (*v1.SearchResponse, error)
 }
 
 // NewSettlementServiceHandler builds an HTTP handler from the service implementation. It returns
@@ -1897,6 +2218,96 @@ func NewSettlementServiceHandler(svc SettlementServiceHandler, opts ...connect.H
 		connect.WithSchema(settlementServiceMethods.ByName("CheckSlips")),
 		connect.WithHandlerOptions(opts...),
 	)
+	settlementServiceCreateSignInLinkHandler := connect.NewUnaryHandlerSimple(
+		SettlementServiceCreateSignInLinkProcedure,
+		svc.CreateSignInLink,
+		connect.WithSchema(settlementServiceMethods.ByName("CreateSignInLink")),
+		connect.WithHandlerOptions(opts...),
+	)
+	settlementServiceStartWebSessionHandler := connect.NewUnaryHandlerSimple(
+		SettlementServiceStartWebSessionProcedure,
+		svc.StartWebSession,
+		connect.WithSchema(settlementServiceMethods.ByName("StartWebSession")),
+		connect.WithHandlerOptions(opts...),
+	)
+	settlementServiceListWebSessionsHandler := connect.NewUnaryHandlerSimple(
+		SettlementServiceListWebSessionsProcedure,
+		svc.ListWebSessions,
+		connect.WithSchema(settlementServiceMethods.ByName("ListWebSessions")),
+		connect.WithHandlerOptions(opts...),
+	)
+	settlementServiceEndWebSessionsHandler := connect.NewUnaryHandlerSimple(
+		SettlementServiceEndWebSessionsProcedure,
+		svc.EndWebSessions,
+		connect.WithSchema(settlementServiceMethods.ByName("EndWebSessions")),
+		connect.WithHandlerOptions(opts...),
+	)
+	settlementServiceListAlertsHandler := connect.NewUnaryHandlerSimple(
+		SettlementServiceListAlertsProcedure,
+		svc.ListAlerts,
+		connect.WithSchema(settlementServiceMethods.ByName("ListAlerts")),
+		connect.WithHandlerOptions(opts...),
+	)
+	settlementServiceListCustomersHandler := connect.NewUnaryHandlerSimple(
+		SettlementServiceListCustomersProcedure,
+		svc.ListCustomers,
+		connect.WithSchema(settlementServiceMethods.ByName("ListCustomers")),
+		connect.WithHandlerOptions(opts...),
+	)
+	settlementServiceListSuppliersHandler := connect.NewUnaryHandlerSimple(
+		SettlementServiceListSuppliersProcedure,
+		svc.ListSuppliers,
+		connect.WithSchema(settlementServiceMethods.ByName("ListSuppliers")),
+		connect.WithHandlerOptions(opts...),
+	)
+	settlementServiceInspectHostsHandler := connect.NewUnaryHandlerSimple(
+		SettlementServiceInspectHostsProcedure,
+		svc.InspectHosts,
+		connect.WithSchema(settlementServiceMethods.ByName("InspectHosts")),
+		connect.WithHandlerOptions(opts...),
+	)
+	settlementServiceListJobsHandler := connect.NewUnaryHandlerSimple(
+		SettlementServiceListJobsProcedure,
+		svc.ListJobs,
+		connect.WithSchema(settlementServiceMethods.ByName("ListJobs")),
+		connect.WithHandlerOptions(opts...),
+	)
+	settlementServiceGetJobHandler := connect.NewUnaryHandlerSimple(
+		SettlementServiceGetJobProcedure,
+		svc.GetJob,
+		connect.WithSchema(settlementServiceMethods.ByName("GetJob")),
+		connect.WithHandlerOptions(opts...),
+	)
+	settlementServiceListEventsHandler := connect.NewUnaryHandlerSimple(
+		SettlementServiceListEventsProcedure,
+		svc.ListEvents,
+		connect.WithSchema(settlementServiceMethods.ByName("ListEvents")),
+		connect.WithHandlerOptions(opts...),
+	)
+	settlementServiceGetTaskLogHandler := connect.NewUnaryHandlerSimple(
+		SettlementServiceGetTaskLogProcedure,
+		svc.GetTaskLog,
+		connect.WithSchema(settlementServiceMethods.ByName("GetTaskLog")),
+		connect.WithHandlerOptions(opts...),
+	)
+	settlementServiceGetReportHandler := connect.NewUnaryHandlerSimple(
+		SettlementServiceGetReportProcedure,
+		svc.GetReport,
+		connect.WithSchema(settlementServiceMethods.ByName("GetReport")),
+		connect.WithHandlerOptions(opts...),
+	)
+	settlementServiceListPaymentsHandler := connect.NewUnaryHandlerSimple(
+		SettlementServiceListPaymentsProcedure,
+		svc.ListPayments,
+		connect.WithSchema(settlementServiceMethods.ByName("ListPayments")),
+		connect.WithHandlerOptions(opts...),
+	)
+	settlementServiceSearchHandler := connect.NewUnaryHandlerSimple(
+		SettlementServiceSearchProcedure,
+		svc.Search,
+		connect.WithSchema(settlementServiceMethods.ByName("Search")),
+		connect.WithHandlerOptions(opts...),
+	)
 	return "/joule.v1.SettlementService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
 		case SettlementServiceCreateCustomerProcedure:
@@ -2033,6 +2444,36 @@ func NewSettlementServiceHandler(svc SettlementServiceHandler, opts ...connect.H
 			settlementServiceListOrdersHandler.ServeHTTP(w, r)
 		case SettlementServiceCheckSlipsProcedure:
 			settlementServiceCheckSlipsHandler.ServeHTTP(w, r)
+		case SettlementServiceCreateSignInLinkProcedure:
+			settlementServiceCreateSignInLinkHandler.ServeHTTP(w, r)
+		case SettlementServiceStartWebSessionProcedure:
+			settlementServiceStartWebSessionHandler.ServeHTTP(w, r)
+		case SettlementServiceListWebSessionsProcedure:
+			settlementServiceListWebSessionsHandler.ServeHTTP(w, r)
+		case SettlementServiceEndWebSessionsProcedure:
+			settlementServiceEndWebSessionsHandler.ServeHTTP(w, r)
+		case SettlementServiceListAlertsProcedure:
+			settlementServiceListAlertsHandler.ServeHTTP(w, r)
+		case SettlementServiceListCustomersProcedure:
+			settlementServiceListCustomersHandler.ServeHTTP(w, r)
+		case SettlementServiceListSuppliersProcedure:
+			settlementServiceListSuppliersHandler.ServeHTTP(w, r)
+		case SettlementServiceInspectHostsProcedure:
+			settlementServiceInspectHostsHandler.ServeHTTP(w, r)
+		case SettlementServiceListJobsProcedure:
+			settlementServiceListJobsHandler.ServeHTTP(w, r)
+		case SettlementServiceGetJobProcedure:
+			settlementServiceGetJobHandler.ServeHTTP(w, r)
+		case SettlementServiceListEventsProcedure:
+			settlementServiceListEventsHandler.ServeHTTP(w, r)
+		case SettlementServiceGetTaskLogProcedure:
+			settlementServiceGetTaskLogHandler.ServeHTTP(w, r)
+		case SettlementServiceGetReportProcedure:
+			settlementServiceGetReportHandler.ServeHTTP(w, r)
+		case SettlementServiceListPaymentsProcedure:
+			settlementServiceListPaymentsHandler.ServeHTTP(w, r)
+		case SettlementServiceSearchProcedure:
+			settlementServiceSearchHandler.ServeHTTP(w, r)
 		default:
 			http.NotFound(w, r)
 		}
@@ -2308,4 +2749,64 @@ func (UnimplementedSettlementServiceHandler) ListOrders(context.Context, *v1.Lis
 
 func (UnimplementedSettlementServiceHandler) CheckSlips(context.Context, *v1.CheckSlipsRequest) (*v1.CheckSlipsResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.CheckSlips is not implemented"))
+}
+
+func (UnimplementedSettlementServiceHandler) CreateSignInLink(context.Context, *v1.CreateSignInLinkRequest) (*v1.CreateSignInLinkResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.CreateSignInLink is not implemented"))
+}
+
+func (UnimplementedSettlementServiceHandler) StartWebSession(context.Context, *v1.StartWebSessionRequest) (*v1.StartWebSessionResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.StartWebSession is not implemented"))
+}
+
+func (UnimplementedSettlementServiceHandler) ListWebSessions(context.Context, *v1.ListWebSessionsRequest) (*v1.ListWebSessionsResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.ListWebSessions is not implemented"))
+}
+
+func (UnimplementedSettlementServiceHandler) EndWebSessions(context.Context, *v1.EndWebSessionsRequest) (*v1.EndWebSessionsResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.EndWebSessions is not implemented"))
+}
+
+func (UnimplementedSettlementServiceHandler) ListAlerts(context.Context, *v1.ListAlertsRequest) (*v1.ListAlertsResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.ListAlerts is not implemented"))
+}
+
+func (UnimplementedSettlementServiceHandler) ListCustomers(context.Context, *v1.ListCustomersRequest) (*v1.ListCustomersResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.ListCustomers is not implemented"))
+}
+
+func (UnimplementedSettlementServiceHandler) ListSuppliers(context.Context, *v1.ListSuppliersRequest) (*v1.ListSuppliersResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.ListSuppliers is not implemented"))
+}
+
+func (UnimplementedSettlementServiceHandler) InspectHosts(context.Context, *v1.InspectHostsRequest) (*v1.InspectHostsResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.InspectHosts is not implemented"))
+}
+
+func (UnimplementedSettlementServiceHandler) ListJobs(context.Context, *v1.ListJobsRequest) (*v1.ListJobsResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.ListJobs is not implemented"))
+}
+
+func (UnimplementedSettlementServiceHandler) GetJob(context.Context, *v1.GetJobRequest) (*v1.GetJobResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.GetJob is not implemented"))
+}
+
+func (UnimplementedSettlementServiceHandler) ListEvents(context.Context, *v1.ListEventsRequest) (*v1.ListEventsResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.ListEvents is not implemented"))
+}
+
+func (UnimplementedSettlementServiceHandler) GetTaskLog(context.Context, *v1.GetTaskLogRequest) (*v1.GetTaskLogResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.GetTaskLog is not implemented"))
+}
+
+func (UnimplementedSettlementServiceHandler) GetReport(context.Context, *v1.GetReportRequest) (*v1.GetReportResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.GetReport is not implemented"))
+}
+
+func (UnimplementedSettlementServiceHandler) ListPayments(context.Context, *v1.ListPaymentsRequest) (*v1.ListPaymentsResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.ListPayments is not implemented"))
+}
+
+func (UnimplementedSettlementServiceHandler) Search(context.Context, *v1.SearchRequest) (*v1.SearchResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.Search is not implemented"))
 }
