@@ -67,7 +67,8 @@ func (b *builder) access() *cli.Command {
 			description: "The old token ends at once; one in a tokens_file must be deleted there. Anybody may rotate their own. Example: joule access rotate ann --keep-token --expires 90d",
 			flags:       credentials(&cli.BoolFlag{Name: "keep-token", Usage: "change only the key or the expiry", DisableDefaultText: true}),
 			notFound:    hintPeople, run: rotateAccess,
-		}))
+		}),
+		b.webSessions(), b.signOut())
 }
 
 // credentials reads the flags, and makes a token unless --keep-token is given.

@@ -26,7 +26,8 @@ func (b *builder) login() *cli.Command {
 		name: "login", usage: "save a cluster's address, certificate and token, for all later commands", args: []string{"[URL]"},
 		description: "It asks for the token unless --token-file is given. Without an address it lists the saved contexts, or makes that of --context the current one. " +
 			"Example: joule login https://s1:7433 --ca-file joule-ca.pem --context prod",
-		run: login,
+		flags: []cli.Flag{&cli.BoolFlag{Name: "web", Usage: "print a link that signs a browser in to the dashboard, with the current login", DisableDefaultText: true}},
+		run:   login,
 	})
 }
 
@@ -75,6 +76,9 @@ func (in *invocation) applyContext() error {
 }
 
 func login(in *invocation) error {
+	if in.c.Bool("web") {
+		return printSignInLink(in)
+	}
 	name := in.c.String("context")
 	if in.arg(0) == "" && !in.onCommandLine("addr") {
 		if name != "" {

@@ -193,7 +193,12 @@ func read(path string) (map[string]Identity, version, error) {
 // said once for each change, tells that the file is not readable any more: the
 // tokens stay as they were.
 func (t *Tokens) Identify(secret string) (id Identity, ok bool, err error) {
-	key := hash(secret)
+	return t.IdentifyHash(sha256.Sum256([]byte(secret)))
+}
+
+// IdentifyHash is Identify by a token's SHA-256.
+func (t *Tokens) IdentifyHash(sum [32]byte) (id Identity, ok bool, err error) {
+	key := hex.EncodeToString(sum[:])
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if now := time.Now(); now.Sub(t.looked) >= lookEvery {

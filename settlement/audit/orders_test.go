@@ -23,3 +23,12 @@ func (w *world) orders() *world {
 	sign("bob", &ledger.Approve{Order: 1, Hash: ledger.CommandHash(deposit)}).must(10)
 	return sign("bob", &ledger.RefuseOrder{Order: 2, Operator: "bob", Why: "twice"}).must(10)
 }
+
+// webSessions goes on with a link that is used, one that is not, and a person who signs out.
+func (w *world) webSessions() *world {
+	ann := func(secret byte) ledger.SignIn {
+		return ledger.SignIn{Person: "ann", TokenHash: [32]byte{9}, SecretHash: [32]byte{secret}}
+	}
+	return w.do(&ledger.CreateSignInLink{SignIn: ann(1)}, &ledger.CreateSignInLink{SignIn: ann(2)},
+		&ledger.StartWebSession{SignIn: ann(3), Browser: "Firefox", CodeHash: [32]byte{1}}, &ledger.EndWebSessions{Person: "bob"}).must(10)
+}

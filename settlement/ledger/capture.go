@@ -50,6 +50,7 @@ func (l *Ledger) Capture() *Capture {
 		controls:    l.controls,
 		people:      people{rows: l.people.rows.capture()},
 		orders:      orders{rows: l.orders.rows.capture()},
+		web:         webSessions{rows: slices.Clone(l.web.rows), lastID: l.web.lastID},
 		marks:       slices.Clip(l.marks),
 		keys:        l.keys.capture(),
 		turned:      l.turned,

@@ -78,9 +78,13 @@ const (
 	KindApprove      CommandKind = 65
 	KindRefuseOrder  CommandKind = 66
 
+	KindCreateSignInLink CommandKind = 67
+	KindStartWebSession  CommandKind = 68
+	KindEndWebSessions   CommandKind = 69
+
 	// KindLast is the highest kind that this version knows; a new command takes the next.
 	// Each extra dimension has three kinds, which dimension.Table names.
-	KindLast = max(KindRefuseOrder, dimension.LastKind)
+	KindLast = max(KindEndWebSessions, dimension.LastKind)
 )
 
 // OfUsage says whether commands of the kind are usage batches.
@@ -178,6 +182,10 @@ func init() {
 		KindSetBounds:    keyed((*Ledger).setBounds),
 		KindApprove:      keyed((*Ledger).approveNothing),
 		KindRefuseOrder:  keyed((*Ledger).refuseOrder),
+
+		KindCreateSignInLink: keyed((*Ledger).createSignInLink),
+		KindStartWebSession:  keyed((*Ledger).startWebSession),
+		KindEndWebSessions:   keyed((*Ledger).endWebSessions),
 	}
 	registerExtraCommands()
 }

@@ -24,7 +24,8 @@ const (
 // Tick does what is due by ledger time (rule F5): unbondings that mature,
 // fines that become final, proposals that lapse, in the order of (expiry,
 // kind, id), and conversions that wait for nothing any more; a bounded number
-// of them. It has no key. The leader proposes it when Ledger.NextDue says so.
+// of them. It also deletes expired web sessions.
+// It has no key. The leader proposes it when Ledger.NextDue says so.
 type Tick struct{}
 
 func (*Tick) Kind() CommandKind { return KindTick }
@@ -68,6 +69,7 @@ func (l *Ledger) tick(key string, _ *Tick) Result {
 			l.fineDue(FineID(item.id))
 		}
 	}
+	l.web.remove(func(s *WebSession) bool { return s.Expires <= l.now })
 	if l.convertNext != 0 {
 		l.convertOn()
 	}
@@ -83,6 +85,9 @@ func (l *Ledger) NextDue() (Time, bool) {
 	at, ok := l.rateDue()
 	if len(l.due) > 0 && (!ok || l.due[0].at < at) {
 		at, ok = l.due[0].at, true
+	}
+	if expiry, some := l.web.nextExpiry(); some && (!ok || expiry < at) {
+		at, ok = expiry, true
 	}
 	return at, ok && at < timeMax
 }

@@ -79,6 +79,7 @@ type Ledger struct {
 	controls     Controls
 	people       people
 	orders       orders
+	web          webSessions
 
 	due   dueHeap
 	marks []Mark

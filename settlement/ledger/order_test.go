@@ -160,7 +160,7 @@ func TestO2_TwoForMoney(t *testing.T) {
 func TestWhatNeedsNoSignature(t *testing.T) {
 	free := strings.Fields(`CreateCustomer CreateSupplier EnrollHost RetireHost SetOffer TopUpLease Unbond AppealFine
 		OpenLease CloseLease UsageBatch ProposeRate IssueFine Tick NoteRecovery ForgetRefusals ReviseRules
-		SuspendSlot ActivateSlot SizePool FreeSlot GrantOvertime OpenPool`)
+		SuspendSlot ActivateSlot SizePool FreeSlot GrantOvertime OpenPool CreateSignInLink StartWebSession EndWebSessions`)
 	o := newOffice(t, ledger.ApprovalPolicy{Operators: 2, Above: 100 * usd, Signed: true})
 	for _, cmd := range ledgertest.Commands() {
 		name := strings.TrimPrefix(fmt.Sprintf("%T", cmd), "*ledger.")

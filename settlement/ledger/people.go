@@ -230,12 +230,15 @@ func (l *Ledger) changePerson(name string, change func(*Person)) Result {
 	case p.Revoked:
 		return refuse(CodeClosed, "the access of %q was revoked", name)
 	}
-	wasSigner := p.lastingSigner()
+	wasSigner, oldToken, wasBarred := p.lastingSigner(), p.TokenHash, p.Barred(l.now) != ""
 	change(&p)
 	if policy := &l.controls.Approvals; wasSigner && !p.lastingSigner() && policy.Signed && l.lastingSigners() <= policy.Quorum() {
 		return refuse(CodeForbidden, "without %q, fewer than %d operators could sign, and nothing could be approved again: add another operator first", name, policy.Quorum())
 	}
 	l.people.put(&p)
+	if p.Revoked || p.TokenHash != oldToken || wasBarred { // a later expiry must not revive sessions
+		l.web.remove(func(s *WebSession) bool { return s.Person == name })
+	}
 	return Result{ID: uint64(l.people.byName[name])}
 }
 

@@ -67,6 +67,9 @@ func FromState(st *State) (*Ledger, error) {
 	if err := l.restoreOrders(st); err != nil {
 		return nil, err
 	}
+	if err := l.restoreWebSessions(st); err != nil {
+		return nil, err
+	}
 	l.restorePayouts()
 	for id, t := range l.leaseTerms.all() {
 		if t.key == 0 || l.keys.rows.get(int(t.key)).id != uint64(id) || !l.keys.rows.get(int(t.key)).granted {

@@ -57,6 +57,9 @@ type State struct {
 	Controls Controls
 	People   Table[Person]
 	Orders   Table[OrderRecord]
+
+	WebSessions    []WebSession
+	LastWebSession uint64 // the highest id that a session or link ever had
 }
 
 // Fields lists all that is not in a table.
@@ -244,6 +247,7 @@ func (l *Ledger) State() *State {
 	l.stateOfTables(st)
 	l.stateOfExtras(st)
 	l.stateOfOrders(st)
+	l.stateOfWebSessions(st)
 	st.Balances = tableOf(&l.accounts, func(_ int, a *account, balance *int64) { *balance = a.balance })
 	st.Customers = tableOf(&l.customers, func(_ int, c *customer, out *CustomerState) {
 		*out = CustomerState{Name: l.texts.text(c.texts, 0), Namespace: l.texts.text(c.texts, 1), PayIn: c.payIn, First: c.first, Owed: c.owed}

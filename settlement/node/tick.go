@@ -79,6 +79,15 @@ func (n *Node) AllTakeOrders() bool {
 	return began || n.peers == nil || n.peers.AllApply(uint32(ledger.KindOrder))
 }
 
+// AllTakeWebSessions reports whether every server knows the commands of web sessions. Anybody
+// may sign in, and that must not stop an old server that is away at the moment.
+func (n *Node) AllTakeWebSessions() bool {
+	n.machine.mu.RLock()
+	began := n.machine.ledger.HadWebSessions()
+	n.machine.mu.RUnlock()
+	return began || n.peers == nil || n.peers.AllApply(uint32(ledger.KindEndWebSessions))
+}
+
 // tick proposes a command that has no key and says whether it was applied.
 func (n *Node) tick(ctx context.Context, cmd ledger.Command) bool {
 	res, err := n.Submit(ctx, ledger.Envelope{Command: cmd})

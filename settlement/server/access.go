@@ -24,6 +24,7 @@ type rule struct {
 	supplier scope // nil: not for suppliers
 	cashier  scope // nil: not for cashiers
 	all      bool  // for every role
+	people   bool  // for every role but gateways
 	reads    bool  // changes nothing, and may take a while
 	gateway  bool  // for gateways, too
 	host     bool  // for hosts, who sign their requests: no token is asked for
@@ -58,6 +59,11 @@ var rules = map[string]rule{
 	settlementPrefix + "ListOrders":   {reads: true, cashier: ownOrders},
 	settlementPrefix + "GetOrder":     {reads: true},
 	settlementPrefix + "CheckSlips":   {reads: true},
+
+	settlementPrefix + "CreateSignInLink": {people: true},
+	settlementPrefix + "StartWebSession":  {people: true},
+	settlementPrefix + "EndWebSessions":   {people: true}, // the handler keeps others than operators to their own
+	settlementPrefix + "ListWebSessions":  {reads: true, cashier: ownWebSessions, customer: ownWebSessions, supplier: ownWebSessions},
 
 	settlementPrefix + "ListAccounts": {reads: true, cashier: anyone, customer: ownAccounts, supplier: ownAccounts},
 	settlementPrefix + "GetCapacity":  {reads: true},
@@ -277,7 +283,10 @@ func (i accessInterceptor) WrapStreamingHandler(next connect.StreamingHandlerFun
 // allow checks a request against the rules; it may fill in whose it is.
 func (s *Server) allow(ctx context.Context, procedure string, req any) error {
 	c, r := callerOf(ctx), rules[procedure]
-	if r.host || r.all && c.id.Role != access.Nobody {
+	if err := c.checkWeb(procedure); err != nil {
+		return err
+	}
+	if r.host || c.id.Role != access.Nobody && (r.all || r.people && c.id.Role != access.Gateway) {
 		return nil
 	}
 	var sc scope

@@ -96,6 +96,10 @@ func (f *fixture) good() []goodRequest {
 		{"RevokeAccess", &joulev1.RevokeAccessRequest{Key: "g52", Name: "eve"}, ""},
 		{"SetBounds", &joulev1.SetBoundsRequest{Key: "g53", Bounds: &joulev1.Bounds{RatePpm: 250_000}}, ""},
 		{"SetApprovals", &joulev1.SetApprovalsRequest{Key: "g54", Policy: &joulev1.ApprovalPolicy{Operators: 1}}, ""},
+		{"CreateSignInLink", &joulev1.CreateSignInLinkRequest{Key: "web1", CodeSha256: bytes.Repeat([]byte{3}, 32)}, "auditor cashier customer supplier"},
+		{"EndWebSessions", &joulev1.EndWebSessionsRequest{Key: "web2"}, "auditor cashier customer supplier"},
+		{"StartWebSession", &joulev1.StartWebSessionRequest{Key: "web3", SecretSha256: bytes.Repeat([]byte{4}, 32), Browser: "Firefox"}, "auditor cashier customer supplier"},
+		{"ListWebSessions", &joulev1.ListWebSessionsRequest{}, "auditor cashier customer supplier"},
 		{"ListAccess", &joulev1.ListAccessRequest{}, "auditor"},
 		{"WhoAmI", &joulev1.WhoAmIRequest{}, "auditor cashier customer supplier gateway"},
 		{"ListOrders", &joulev1.ListOrdersRequest{}, "auditor cashier"},
@@ -276,7 +280,7 @@ var unlisted = []string{"RemovePeer", "MoveSlot", "ApproveOrder", "RefuseOrder"}
 var harmless = []string{`GrantAccess subject "" of 0 bytes`, "GrantAccess credentials.expires_unix_ms 9223372036854775807", "RotateAccess credentials.expires_unix_ms 9223372036854775807",
 	"SetBounds bounds.rate_ppm max", "SetApprovals policy.above_nusd 9223372036854775807",
 	"SetRate nusd_per_joule 9223372036854775807", "SetStakePolicy policy.factor_ppm max", `CorrectDeposit to_customer "" of 0 bytes`,
-	`Bond ref "" of 0 bytes`, `IssueFine case.supplier "" of 0 bytes`,
+	`Bond ref "" of 0 bytes`, `StartWebSession browser "" of 0 bytes`, `IssueFine case.supplier "" of 0 bytes`,
 	`HostService/CloseLease alloc_id "" of 0 bytes`, `HostService/CloseLease task "" of 0 bytes`, `HostService/CloseLease invocation "" of 0 bytes`}
 
 // garbage sends what no client of ours would to a unary procedure. fields: it

@@ -69,7 +69,8 @@ func (n *plainNode) Follows(time.Duration) bool { return true }
 
 func (n *plainNode) ReadCompact() bool { return true }
 
-func (n *plainNode) AllTakeOrders() bool { return true }
+func (n *plainNode) AllTakeOrders() bool      { return true }
+func (n *plainNode) AllTakeWebSessions() bool { return true }
 
 func (n *plainNode) Now() ledger.Time { return n.Status().LedgerTime }
 

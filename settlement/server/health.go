@@ -37,7 +37,11 @@ func probe(fn http.HandlerFunc) http.Handler {
 func (s *Server) forMetrics(next http.Handler) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if !s.cfg.MetricsPublic {
-			switch c := s.identify(r); c.id.Role {
+			c := s.identify(r)
+			if err := c.checkWeb(r.URL.Path); err != nil {
+				c = caller{refused: err}
+			}
+			switch c.id.Role {
 			case access.Operator, access.Auditor:
 			case access.Nobody:
 				w.Header().Set("WWW-Authenticate", "Bearer")

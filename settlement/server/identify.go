@@ -18,7 +18,7 @@ import (
 
 // Tokens are those of a tokens_file.
 type Tokens interface {
-	Identify(secret string) (id access.Identity, ok bool, err error)
+	IdentifyHash(sum [32]byte) (id access.Identity, ok bool, err error)
 	Identities() []access.Identity
 }
 
@@ -35,6 +35,9 @@ type caller struct {
 	byLedger bool            // a newer ledger may identify it differently
 
 	addr, authorization, signature string // from the request
+
+	token [32]byte          // SHA-256 of the token that gives the rights; zero: none
+	web   ledger.WebSession // the session or link that stands in for the token; zero: none
 
 	control *http.ResponseController // of a host's session
 }
@@ -76,19 +79,30 @@ func (s *Server) reidentify(ctx context.Context, c caller) caller {
 	return s.resolve(c)
 }
 
-// resolve looks a caller's token up in the ledger, then in the tokens_file. A name that is in
-// both is one person, so the ledger's revocation or expiry ends the file's token too.
+// resolve identifies a caller by the secret that it bears.
 func (s *Server) resolve(c caller) caller {
-	c.id, c.key, c.exempt, c.refused = access.Identity{}, "address "+c.addr, false, nil
-	secret, bearer := strings.CutPrefix(c.authorization, "Bearer ")
+	c = caller{key: "address " + c.addr, addr: c.addr, authorization: c.authorization, signature: c.signature, control: c.control}
+	if secret, bearer := strings.CutPrefix(c.authorization, "Bearer "); bearer {
+		if access.IsSignInCode(secret) || access.IsWebSecret(secret) {
+			return s.resolveWeb(c, secret)
+		}
+		c.token = sha256.Sum256([]byte(secret))
+	}
+	return s.resolveToken(c)
+}
+
+// resolveToken looks a caller's token up in the ledger, then in the tokens_file. A name that is in
+// both is one person, so the ledger's revocation or expiry ends the file's token too.
+func (s *Server) resolveToken(c caller) caller {
+	bearer := c.token != [32]byte{}
 	var fromFile access.Identity
 	var person ledger.Person
 	var inLedger, anyPeople bool
 	var readErr error
 	if bearer {
-		fromFile = s.fileIdentity(secret)
+		fromFile = s.fileIdentity(c.token)
 		readErr = s.node.ReadHere(func(l *ledger.Ledger) {
-			if person, inLedger = l.PersonByToken(sha256.Sum256([]byte(secret))); !inLedger {
+			if person, inLedger = l.PersonByToken(c.token); !inLedger {
 				person, _ = l.Person(fromFile.Name)
 			}
 			anyPeople = l.PersonCount() > 0
@@ -106,7 +120,7 @@ func (s *Server) resolve(c caller) caller {
 	case readErr != nil:
 		c.refused = fmt.Errorf("the token can't be checked: %w", readErr)
 	case s.tokens == nil && !anyPeople && addr.Unmap().IsLoopback(): // no token, or none that could be anybody's
-		c.id, c.exempt = local, true
+		c.id, c.exempt, c.token = local, true, [32]byte{}
 	case s.tokens == nil && !anyPeople:
 		c.refused = unauthenticated("without a token this server answers on its own machine alone: `joule access create` makes one, or set tokens_file")
 	case c.authorization == "":
@@ -119,12 +133,12 @@ func (s *Server) resolve(c caller) caller {
 	return c
 }
 
-// fileIdentity returns whose token a secret is by the tokens_file, or the zero identity.
-func (s *Server) fileIdentity(secret string) access.Identity {
+// fileIdentity returns whose token has a hash by the tokens_file, or the zero identity.
+func (s *Server) fileIdentity(hash [32]byte) access.Identity {
 	if s.tokens == nil {
 		return access.Identity{}
 	}
-	id, _, err := s.tokens.Identify(secret)
+	id, _, err := s.tokens.IdentifyHash(hash)
 	if err != nil {
 		s.log.Warn("the tokens stay as they were", "error", err)
 	}

@@ -41,6 +41,8 @@ type Node interface {
 	ReadCompact() bool
 	// AllTakeOrders says whether every server knows commands with their giver's name.
 	AllTakeOrders() bool
+	// AllTakeWebSessions says whether every server knows the commands of web sessions.
+	AllTakeWebSessions() bool
 	// WithCopy runs fn on a copy of the ledger, which fn may change.
 	WithCopy(ctx context.Context, fn func(*ledger.Ledger)) error
 	// Now is the time that a command would get. It takes the ledger's lock: don't call it within a read.

@@ -148,7 +148,7 @@ func TestForms(t *testing.T) {
 		ledgertest.Fill(e.Fact)
 		f.entry("full", &e)
 	}
-	for _, name := range []string{"state", "state under the revised rules", "state with extra dimensions", "state with extra dimensions and orders"} {
+	for _, name := range []string{"state", "state under the revised rules", "state with extra dimensions", "state with extra dimensions and orders", "state with extra dimensions, orders and web sessions"} {
 		st := fullState()
 		st.Revised = name != "state"
 		if strings.Contains(name, "extra") {
@@ -160,6 +160,9 @@ func TestForms(t *testing.T) {
 			st.People, st.Orders = fullTable[ledger.Person](), fullTable[ledger.OrderRecord]()
 		} else {
 			st.Controls = ledger.Controls{}
+		}
+		if !strings.Contains(name, "web") {
+			st.WebSessions, st.LastWebSession = nil, 0
 		}
 		var b bytes.Buffer
 		if err := wire.WriteState(&b, st, nil); err != nil {

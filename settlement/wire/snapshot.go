@@ -31,12 +31,13 @@ const (
 	frameBytes      = 64 << 10
 	frameMax        = 1 << 20
 
-	snapshotPools    = 4 // adds a second head, pools and devices
-	snapshotRefusals = 5 // adds refusals that expire, and corrections of deposits
-	snapshotSized    = 6 // adds whether a pool is sized
-	snapshotRevised  = 7 // adds the revised rules and debts
-	snapshotExtras   = 8 // adds the extra dimensions of offers and leases
-	snapshotOrders   = 9 // adds people, orders and the rules for them
+	snapshotPools    = 4  // adds a second head, pools and devices
+	snapshotRefusals = 5  // adds refusals that expire, and corrections of deposits
+	snapshotSized    = 6  // adds whether a pool is sized
+	snapshotRevised  = 7  // adds the revised rules and debts
+	snapshotExtras   = 8  // adds the extra dimensions of offers and leases
+	snapshotOrders   = 9  // adds people, orders and the rules for them
+	snapshotWeb      = 10 // adds web sessions
 )
 
 // ErrSnapshotDigest is returned for a snapshot whose bytes are not those that
@@ -184,9 +185,9 @@ func (s *snapshotReader) read() (*ledger.Ledger, []byte, error) {
 		return nil, nil, fmt.Errorf("magic is %q, want %q", magic[:len(snapshotMagic)], snapshotMagic)
 	}
 	version := magic[len(snapshotMagic)]
-	if version < snapshotVersion || version > snapshotOrders {
+	if version < snapshotVersion || version > snapshotWeb {
 		return nil, nil, &DecodeError{What: "snapshot", Field: "version", Offset: len(snapshotMagic),
-			Reason: fmt.Sprintf("got %d, want %d to %d", version, snapshotVersion, snapshotOrders), err: ErrUnknownVersion}
+			Reason: fmt.Sprintf("got %d, want %d to %d", version, snapshotVersion, snapshotWeb), err: ErrUnknownVersion}
 	}
 	st := new(ledger.State)
 	c := contentsOf(st, version)

@@ -10,6 +10,8 @@ import (
 // versionOf is the version that a state needs.
 func versionOf(st *ledger.State) byte {
 	switch {
+	case st.LastWebSession > 0:
+		return snapshotWeb
 	case st.HasOrders():
 		return snapshotOrders
 	case len(st.ExtraOffers) > 0, st.ExtraLeases.Count > 0:
@@ -103,6 +105,9 @@ func contentsOf(st *ledger.State, version byte) *contents {
 		c.last = append(c.last, stream("people", &st.People, new(ledger.Person), (*ledger.Person).Fields),
 			stream("orders", &st.Orders, new(ledger.OrderRecord), (*ledger.OrderRecord).Fields))
 	}
+	if version >= snapshotWeb {
+		c.pools = append(c.pools, list("web sessions", &st.WebSessions, (*ledger.WebSession).Fields))
+	}
 	return c
 }
 
@@ -135,6 +140,9 @@ func (h secondHead) Fields(f *ledger.Fields) {
 	}
 	if h.version >= snapshotOrders {
 		h.st.Controls.Fields(f)
+	}
+	if h.version >= snapshotWeb {
+		ledger.Num(f, "last_web_session", &h.st.LastWebSession)
 	}
 }
 
