@@ -7,12 +7,14 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"path/filepath"
 	"sync"
 	"time"
 
 	"github.com/joulecloud/joule/settlement/access"
 	"github.com/joulecloud/joule/settlement/leader/failover"
 	"github.com/joulecloud/joule/settlement/metrics"
+	"github.com/joulecloud/joule/settlement/report"
 	"github.com/joulecloud/joule/settlement/server"
 	"github.com/joulecloud/joule/settlement/services"
 	"github.com/joulecloud/joule/settlement/witness"
@@ -80,6 +82,8 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 			Moves: func() map[string]failover.Moved { return p.failover.Counts() }})
 	}
 	sc.Witness, sc.Services, sc.ServerList, sc.Membership = p.witness, p.directory, agent.ServerList, agent.Membership
+	sc.Reports = report.New(filepath.Join(cfg.DataDir, reportsFile), n.Journal(), log)
+	defer func() { err = errors.Join(err, closeWithTimeout(stopTimeout, sc.Reports.Close)) }()
 	p.server = server.New(sc, n, n.Journal(), allocs, log)
 	loops, err := p.background(&cfg)
 	if err != nil {
@@ -87,7 +91,7 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 	}
 	var running sync.WaitGroup
 	defer func() { fail(nil); running.Wait() }()
-	for _, loop := range loops {
+	for _, loop := range append(loops, sc.Reports.Run) {
 		running.Go(func() { loop(ctx) })
 	}
 

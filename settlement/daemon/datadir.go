@@ -22,6 +22,7 @@ const (
 	divergedFile = "DIVERGED"     // why it must not start again
 	membersFile  = "members.json" // where the other servers were last
 	recoverFile  = "recoveries.log"
+	reportsFile  = "reports.db" // derived from the journal
 )
 
 // layoutVersion is that of the directories that this program makes and reads.

@@ -92,6 +92,12 @@ var rules = map[string]rule{
 	settlementPrefix + "ListServices": {reads: true, customer: own(func(r *joulev1.ListServicesRequest) *string { return &r.Customer })},
 	settlementPrefix + "MoveSlot":     {customer: own(func(r *joulev1.MoveSlotRequest) *string { return &r.Customer })},
 
+	settlementPrefix + "GetReport": {reads: true, customer: own(func(r *joulev1.GetReportRequest) *string { return &r.Customer }),
+		supplier: own(func(r *joulev1.GetReportRequest) *string { return &r.Supplier })},
+	settlementPrefix + "ListPayments": {reads: true, cashier: anyone, customer: own(func(r *joulev1.ListPaymentsRequest) *string { return &r.Customer }),
+		supplier: own(func(r *joulev1.ListPaymentsRequest) *string { return &r.Supplier })},
+	settlementPrefix + "Search": {reads: true},
+
 	joulev1connect.OperatorServiceListPeersProcedure:    {reads: true},
 	joulev1connect.OperatorServiceSaveSnapshotProcedure: {reads: true},
 

@@ -15,6 +15,7 @@ import (
 	"github.com/joulecloud/joule/settlement/node"
 	"github.com/joulecloud/joule/settlement/nomad"
 	"github.com/joulecloud/joule/settlement/refusal"
+	"github.com/joulecloud/joule/settlement/report"
 )
 
 // refused is an error made by a handler itself, with its reason in the API.
@@ -57,7 +58,7 @@ func classify(err error) (reason joulev1.ErrorReason, ok bool) {
 		return joulev1.ErrorReason_ERROR_REASON_NO_ALLOCATION, true
 	case errors.Is(err, nomad.ErrNotWanted):
 		return joulev1.ErrorReason_ERROR_REASON_ALLOCATION_STOPPED, true
-	case errors.Is(err, nomad.ErrBadTerms):
+	case errors.Is(err, nomad.ErrBadTerms), errors.Is(err, report.ErrTooLarge):
 		return joulev1.ErrorReason_ERROR_REASON_INVALID, true
 	case errors.Is(err, failover.ErrNoSlot):
 		return joulev1.ErrorReason_ERROR_REASON_NOT_FOUND, true
@@ -65,7 +66,7 @@ func classify(err error) (reason joulev1.ErrorReason, ok bool) {
 		return joulev1.ErrorReason_ERROR_REASON_INSUFFICIENT, true
 	case errors.Is(err, failover.ErrNotTaken), errors.Is(err, nomad.ErrUnreachable), errors.Is(err, node.ErrShutdown), errors.Is(err, node.ErrFailed),
 		errors.Is(err, node.ErrUnknownOutcome), errors.Is(err, node.ErrRestoring), errors.Is(err, node.ErrNotUnderstood),
-		errors.Is(err, node.ErrOldServer), errors.Is(err, node.ErrUnread):
+		errors.Is(err, node.ErrOldServer), errors.Is(err, node.ErrUnread), errors.Is(err, report.ErrUnavailable):
 		return joulev1.ErrorReason_ERROR_REASON_UNAVAILABLE, true
 	}
 	return 0, false

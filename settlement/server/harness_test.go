@@ -23,6 +23,7 @@ import (
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/node"
 	"github.com/joulecloud/joule/settlement/nomad"
+	"github.com/joulecloud/joule/settlement/report"
 	"github.com/joulecloud/joule/settlement/server"
 	"github.com/joulecloud/joule/settlement/wire"
 )
@@ -69,6 +70,7 @@ type fixture struct {
 	mux       *raftstore.Mux
 	agent     *cluster.Agent
 	srv       *server.Server
+	reports   *report.Index
 	http      *http.Server
 	api       joulev1connect.SettlementServiceClient
 	allocs    *allocations
@@ -120,6 +122,8 @@ func (f *fixture) open() {
 	f.tmp = f.t.TempDir()
 	cfg := server.Default()
 	cfg.Name, cfg.Cluster, cfg.TempDir, cfg.Drainer, cfg.Inventory = "s1", f.agent, f.tmp, &f.drains, &f.inventory
+	f.reports = report.New(filepath.Join(f.dir, "reports.db"), f.node.Journal(), log)
+	cfg.Reports = f.reports
 	f.movePools(&cfg, log)
 	if f.configure != nil {
 		f.configure(&cfg)
@@ -150,7 +154,7 @@ func (f *fixture) close() {
 	f.stopPools()
 	f.srv.Close()
 	f.http.Close()
-	for _, err := range []error{f.node.Close(), f.agent.Close(), f.mux.Close()} {
+	for _, err := range []error{f.reports.Close(), f.node.Close(), f.agent.Close(), f.mux.Close()} {
 		if err != nil {
 			f.t.Error(err)
 		}

@@ -177,11 +177,11 @@ func allLeases(l *ledger.Ledger, after ledger.LeaseID) (ids []ledger.LeaseID) {
 func ofJobs(customer ledger.CustomerID, job string) leaseList {
 	return leaseList{ledger: func(l *ledger.Ledger, after ledger.LeaseID) (ids []ledger.LeaseID) {
 		jobs := []string{job}
-		if parent := parentOf(job); parent != "" {
+		if parent := nomad.ParentOf(job); parent != "" {
 			jobs = append(jobs, parent)
 		}
 		for _, name := range l.JobsUnder(customer, job) {
-			if parentOf(name) == job || nomad.HasLabel(name, job) {
+			if nomad.ParentOf(name) == job || nomad.HasLabel(name, job) {
 				jobs = append(jobs, name)
 			}
 		}

@@ -9,6 +9,7 @@ import (
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/journal"
 	"github.com/joulecloud/joule/settlement/ledger"
+	"github.com/joulecloud/joule/settlement/nomad"
 )
 
 // rowsPerRead bounds how many rows are looked at while commands wait.
@@ -315,7 +316,7 @@ func (s *Server) GetBudget(ctx context.Context, r *joulev1.GetBudgetRequest) (*j
 			return notFound("customer %q", r.Customer)
 		}
 		j, ok := l.JobByName(c.ID, r.Job)
-		if parent := parentOf(r.Job); !ok && parent != "" { // a run has the budget of its parent
+		if parent := nomad.ParentOf(r.Job); !ok && parent != "" { // a run has the budget of its parent
 			out.Job = parent
 			j, ok = l.JobByName(c.ID, parent)
 		}

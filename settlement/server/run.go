@@ -15,7 +15,7 @@ import (
 // terms returns the job and group names under which the ledger stores a task.
 func terms(t *nomad.Task) (job, group string) {
 	run, ok := strings.CutPrefix(t.Job, t.Parent+"/")
-	if t.Parent == "" || !ok || !isRun(run) {
+	if t.Parent == "" || !ok || !nomad.IsRun(run) {
 		return t.Job, t.Group
 	}
 	return t.Parent, run + "/" + t.Group
@@ -24,22 +24,10 @@ func terms(t *nomad.Task) (job, group string) {
 // jobOf returns a lease's job and group as Nomad has them.
 func jobOf(job, group string) (string, string) {
 	run, of, ok := strings.Cut(group, "/")
-	if !ok || !isRun(run) {
+	if !ok || !nomad.IsRun(run) {
 		return job, group
 	}
 	return job + "/" + run, of
-}
-
-// parentOf is the job that a job is a run of, by its name; "": none.
-func parentOf(job string) string {
-	if i := strings.LastIndexByte(job, '/'); i > 0 && isRun(job[i+1:]) {
-		return job[:i]
-	}
-	return ""
-}
-
-func isRun(s string) bool {
-	return strings.HasPrefix(s, "dispatch-") || strings.HasPrefix(s, "periodic-")
 }
 
 // ofJob reports whether a lease is of a job, of one of its runs, or has it as its label; "" is any job.
@@ -49,5 +37,5 @@ func ofJob(want string, v *ledger.Lease) bool {
 	}
 	job, _ := jobOf(v.Job, v.Group)
 	run, ok := strings.CutPrefix(job, want+"/")
-	return job == want || ok && isRun(run)
+	return job == want || ok && nomad.IsRun(run)
 }

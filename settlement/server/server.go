@@ -20,6 +20,7 @@ import (
 	"github.com/joulecloud/joule/settlement/node"
 	"github.com/joulecloud/joule/settlement/nomad"
 	"github.com/joulecloud/joule/settlement/refusal"
+	"github.com/joulecloud/joule/settlement/report"
 	"github.com/joulecloud/joule/settlement/witness"
 )
 
@@ -85,6 +86,7 @@ type Config struct {
 	Services        Services                         // nil: it tells gateways nothing
 	Drainer         Drainer
 	Inventory       Inventory
+	Reports         *report.Index // nil: it refuses reports and searches
 	Limits          Limits
 	Tokens          Tokens // of the tokens_file; nil: loopback needs no token
 

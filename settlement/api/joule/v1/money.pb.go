@@ -2399,6 +2399,91 @@ func (x *GetBudgetResponse) GetOpenLeases() uint32 {
 	return 0
 }
 
+// Totals are usage. Field n is row n of the table in settlement/dimension.
+type Totals struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	WallMs        uint64                 `protobuf:"varint,1,opt,name=wall_ms,json=wallMs,proto3" json:"wall_ms,omitempty"`
+	CpuMs         uint64                 `protobuf:"varint,2,opt,name=cpu_ms,json=cpuMs,proto3" json:"cpu_ms,omitempty"`
+	GpuMs         uint64                 `protobuf:"varint,3,opt,name=gpu_ms,json=gpuMs,proto3" json:"gpu_ms,omitempty"`
+	MemoryMibMs   uint64                 `protobuf:"varint,4,opt,name=memory_mib_ms,json=memoryMibMs,proto3" json:"memory_mib_ms,omitempty"`
+	TrafficBytes  uint64                 `protobuf:"varint,5,opt,name=traffic_bytes,json=trafficBytes,proto3" json:"traffic_bytes,omitempty"`
+	DiskMibMs     uint64                 `protobuf:"varint,6,opt,name=disk_mib_ms,json=diskMibMs,proto3" json:"disk_mib_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Totals) Reset() {
+	*x = Totals{}
+	mi := &file_joule_v1_money_proto_msgTypes[35]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Totals) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Totals) ProtoMessage() {}
+
+func (x *Totals) ProtoReflect() protoreflect.Message {
+	mi := &file_joule_v1_money_proto_msgTypes[35]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Totals.ProtoReflect.Descriptor instead.
+func (*Totals) Descriptor() ([]byte, []int) {
+	return file_joule_v1_money_proto_rawDescGZIP(), []int{35}
+}
+
+func (x *Totals) GetWallMs() uint64 {
+	if x != nil {
+		return x.WallMs
+	}
+	return 0
+}
+
+func (x *Totals) GetCpuMs() uint64 {
+	if x != nil {
+		return x.CpuMs
+	}
+	return 0
+}
+
+func (x *Totals) GetGpuMs() uint64 {
+	if x != nil {
+		return x.GpuMs
+	}
+	return 0
+}
+
+func (x *Totals) GetMemoryMibMs() uint64 {
+	if x != nil {
+		return x.MemoryMibMs
+	}
+	return 0
+}
+
+func (x *Totals) GetTrafficBytes() uint64 {
+	if x != nil {
+		return x.TrafficBytes
+	}
+	return 0
+}
+
+func (x *Totals) GetDiskMibMs() uint64 {
+	if x != nil {
+		return x.DiskMibMs
+	}
+	return 0
+}
+
 var File_joule_v1_money_proto protoreflect.FileDescriptor
 
 const file_joule_v1_money_proto_rawDesc = "" +
@@ -2585,7 +2670,14 @@ const file_joule_v1_money_proto_rawDesc = "" +
 	"\tleft_nusd\x18\x06 \x01(\x03R\bleftNusd\x12\x16\n" +
 	"\x06leases\x18\a \x01(\rR\x06leases\x12\x1f\n" +
 	"\vopen_leases\x18\b \x01(\rR\n" +
-	"openLeases*J\n" +
+	"openLeases\"\xb8\x01\n" +
+	"\x06Totals\x12\x17\n" +
+	"\awall_ms\x18\x01 \x01(\x04R\x06wallMs\x12\x15\n" +
+	"\x06cpu_ms\x18\x02 \x01(\x04R\x05cpuMs\x12\x15\n" +
+	"\x06gpu_ms\x18\x03 \x01(\x04R\x05gpuMs\x12\"\n" +
+	"\rmemory_mib_ms\x18\x04 \x01(\x04R\vmemoryMibMs\x12#\n" +
+	"\rtraffic_bytes\x18\x05 \x01(\x04R\ftrafficBytes\x12\x1e\n" +
+	"\vdisk_mib_ms\x18\x06 \x01(\x04R\tdiskMibMs*J\n" +
 	"\bCurrency\x12\x18\n" +
 	"\x14CURRENCY_UNSPECIFIED\x10\x00\x12\x10\n" +
 	"\fCURRENCY_USD\x10\x01\x12\x12\n" +
@@ -2609,7 +2701,7 @@ func file_joule_v1_money_proto_rawDescGZIP() []byte {
 }
 
 var file_joule_v1_money_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_joule_v1_money_proto_msgTypes = make([]protoimpl.MessageInfo, 35)
+var file_joule_v1_money_proto_msgTypes = make([]protoimpl.MessageInfo, 36)
 var file_joule_v1_money_proto_goTypes = []any{
 	(Currency)(0),                     // 0: joule.v1.Currency
 	(Party)(0),                        // 1: joule.v1.Party
@@ -2648,6 +2740,7 @@ var file_joule_v1_money_proto_goTypes = []any{
 	(*ListCorrectionsResponse)(nil),   // 34: joule.v1.ListCorrectionsResponse
 	(*GetBudgetRequest)(nil),          // 35: joule.v1.GetBudgetRequest
 	(*GetBudgetResponse)(nil),         // 36: joule.v1.GetBudgetResponse
+	(*Totals)(nil),                    // 37: joule.v1.Totals
 }
 var file_joule_v1_money_proto_depIdxs = []int32{
 	0,  // 0: joule.v1.Withdrawal.currency:type_name -> joule.v1.Currency
@@ -2694,7 +2787,7 @@ func file_joule_v1_money_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_joule_v1_money_proto_rawDesc), len(file_joule_v1_money_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   35,
+			NumMessages:   36,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -176,7 +176,8 @@ func (x *GetReportResponse) GetTotal() *ReportSums {
 	return nil
 }
 
-// ReportRow has the fields that the request groups by.
+// ReportRow has the fields that the request groups by. A job comes with its customer, and a
+// host with its supplier. Days and groups without sums have no row.
 type ReportRow struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Period        string                 `protobuf:"bytes,1,opt,name=period,proto3" json:"period,omitempty"` // "2026-12-01" or "2026-12"
@@ -269,6 +270,8 @@ func (x *ReportRow) GetSums() *ReportSums {
 	return nil
 }
 
+// ReportSums counts each amount on the day on which it was booked. A lease's fee in USD is its
+// share of all that the lease was charged so far, rounded down; the supplier earns the rest.
 type ReportSums struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	ChargedNusd   int64                  `protobuf:"varint,1,opt,name=charged_nusd,json=chargedNusd,proto3" json:"charged_nusd,omitempty"` // to customers: earned_nusd + fee_nusd
@@ -278,6 +281,11 @@ type ReportSums struct {
 	FeeNj         int64                  `protobuf:"varint,5,opt,name=fee_nj,json=feeNj,proto3" json:"fee_nj,omitempty"`
 	RefundedNusd  int64                  `protobuf:"varint,6,opt,name=refunded_nusd,json=refundedNusd,proto3" json:"refunded_nusd,omitempty"` // to customers, by corrections
 	RefundedNj    int64                  `protobuf:"varint,7,opt,name=refunded_nj,json=refundedNj,proto3" json:"refunded_nj,omitempty"`
+	Usage         *Totals                `protobuf:"bytes,8,opt,name=usage,proto3" json:"usage,omitempty"`                                    // billed as active
+	StandbyMs     uint64                 `protobuf:"varint,9,opt,name=standby_ms,json=standbyMs,proto3" json:"standby_ms,omitempty"`          // that members of pools spent on standby
+	Leases        uint64                 `protobuf:"varint,10,opt,name=leases,proto3" json:"leases,omitempty"`                                // that were opened
+	ChargedNj     int64                  `protobuf:"varint,11,opt,name=charged_nj,json=chargedNj,proto3" json:"charged_nj,omitempty"`         // to customers who pay in JOULE; charged_nusd includes its value
+	TakenBackNj   int64                  `protobuf:"varint,12,opt,name=taken_back_nj,json=takenBackNj,proto3" json:"taken_back_nj,omitempty"` // from suppliers, by corrections
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -361,12 +369,51 @@ func (x *ReportSums) GetRefundedNj() int64 {
 	return 0
 }
 
+func (x *ReportSums) GetUsage() *Totals {
+	if x != nil {
+		return x.Usage
+	}
+	return nil
+}
+
+func (x *ReportSums) GetStandbyMs() uint64 {
+	if x != nil {
+		return x.StandbyMs
+	}
+	return 0
+}
+
+func (x *ReportSums) GetLeases() uint64 {
+	if x != nil {
+		return x.Leases
+	}
+	return 0
+}
+
+func (x *ReportSums) GetChargedNj() int64 {
+	if x != nil {
+		return x.ChargedNj
+	}
+	return 0
+}
+
+func (x *ReportSums) GetTakenBackNj() int64 {
+	if x != nil {
+		return x.TakenBackNj
+	}
+	return 0
+}
+
 // ListPaymentsRequest asks for the latest money that came in or went out.
 type ListPaymentsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Customer      string                 `protobuf:"bytes,1,opt,name=customer,proto3" json:"customer,omitempty"`
-	Supplier      string                 `protobuf:"bytes,2,opt,name=supplier,proto3" json:"supplier,omitempty"` // both empty: everybody's
-	Limit         uint32                 `protobuf:"varint,3,opt,name=limit,proto3" json:"limit,omitempty"`      // default 50, at most 1000
+	Supplier      string                 `protobuf:"bytes,2,opt,name=supplier,proto3" json:"supplier,omitempty"`                 // both empty: everybody's
+	Limit         uint32                 `protobuf:"varint,3,opt,name=limit,proto3" json:"limit,omitempty"`                      // default 50, at most 1000
+	Kind          string                 `protobuf:"bytes,4,opt,name=kind,proto3" json:"kind,omitempty"`                         // as in Payment; empty: all
+	FirstDay      string                 `protobuf:"bytes,5,opt,name=first_day,json=firstDay,proto3" json:"first_day,omitempty"` // as in GetReportRequest
+	LastDay       string                 `protobuf:"bytes,6,opt,name=last_day,json=lastDay,proto3" json:"last_day,omitempty"`
+	BeforeEntry   uint64                 `protobuf:"varint,7,opt,name=before_entry,json=beforeEntry,proto3" json:"before_entry,omitempty"` // for the next page: the last payment's entry
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -418,6 +465,34 @@ func (x *ListPaymentsRequest) GetSupplier() string {
 func (x *ListPaymentsRequest) GetLimit() uint32 {
 	if x != nil {
 		return x.Limit
+	}
+	return 0
+}
+
+func (x *ListPaymentsRequest) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *ListPaymentsRequest) GetFirstDay() string {
+	if x != nil {
+		return x.FirstDay
+	}
+	return ""
+}
+
+func (x *ListPaymentsRequest) GetLastDay() string {
+	if x != nil {
+		return x.LastDay
+	}
+	return ""
+}
+
+func (x *ListPaymentsRequest) GetBeforeEntry() uint64 {
+	if x != nil {
+		return x.BeforeEntry
 	}
 	return 0
 }
@@ -480,8 +555,9 @@ type Payment struct {
 	Kind          string                 `protobuf:"bytes,2,opt,name=kind,proto3" json:"kind,omitempty"`       // "deposit", "stake", "payout"
 	Account       string                 `protobuf:"bytes,3,opt,name=account,proto3" json:"account,omitempty"` // such as "customer/acme"
 	Currency      Currency               `protobuf:"varint,4,opt,name=currency,proto3,enum=joule.v1.Currency" json:"currency,omitempty"`
-	Amount        int64                  `protobuf:"varint,5,opt,name=amount,proto3" json:"amount,omitempty"`
+	Amount        int64                  `protobuf:"varint,5,opt,name=amount,proto3" json:"amount,omitempty"` // negative where a correction took a deposit back
 	Ref           string                 `protobuf:"bytes,6,opt,name=ref,proto3" json:"ref,omitempty"`
+	Entry         uint64                 `protobuf:"varint,7,opt,name=entry,proto3" json:"entry,omitempty"` // in the journal
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -556,6 +632,13 @@ func (x *Payment) GetRef() string {
 		return x.Ref
 	}
 	return ""
+}
+
+func (x *Payment) GetEntry() uint64 {
+	if x != nil {
+		return x.Entry
+	}
+	return 0
 }
 
 type SearchRequest struct {
@@ -817,7 +900,7 @@ const file_joule_v1_report_proto_rawDesc = "" +
 	"\bsupplier\x18\x04 \x01(\tR\bsupplier\x12\x12\n" +
 	"\x04host\x18\x05 \x01(\tR\x04host\x12\x16\n" +
 	"\x06others\x18\x06 \x01(\bR\x06others\x12(\n" +
-	"\x04sums\x18\a \x01(\v2\x14.joule.v1.ReportSumsR\x04sums\"\xe1\x01\n" +
+	"\x04sums\x18\a \x01(\v2\x14.joule.v1.ReportSumsR\x04sums\"\x83\x03\n" +
 	"\n" +
 	"ReportSums\x12!\n" +
 	"\fcharged_nusd\x18\x01 \x01(\x03R\vchargedNusd\x12\x1f\n" +
@@ -828,21 +911,34 @@ const file_joule_v1_report_proto_rawDesc = "" +
 	"\x06fee_nj\x18\x05 \x01(\x03R\x05feeNj\x12#\n" +
 	"\rrefunded_nusd\x18\x06 \x01(\x03R\frefundedNusd\x12\x1f\n" +
 	"\vrefunded_nj\x18\a \x01(\x03R\n" +
-	"refundedNj\"c\n" +
+	"refundedNj\x12&\n" +
+	"\x05usage\x18\b \x01(\v2\x10.joule.v1.TotalsR\x05usage\x12\x1d\n" +
+	"\n" +
+	"standby_ms\x18\t \x01(\x04R\tstandbyMs\x12\x16\n" +
+	"\x06leases\x18\n" +
+	" \x01(\x04R\x06leases\x12\x1d\n" +
+	"\n" +
+	"charged_nj\x18\v \x01(\x03R\tchargedNj\x12\"\n" +
+	"\rtaken_back_nj\x18\f \x01(\x03R\vtakenBackNj\"\xd2\x01\n" +
 	"\x13ListPaymentsRequest\x12\x1a\n" +
 	"\bcustomer\x18\x01 \x01(\tR\bcustomer\x12\x1a\n" +
 	"\bsupplier\x18\x02 \x01(\tR\bsupplier\x12\x14\n" +
-	"\x05limit\x18\x03 \x01(\rR\x05limit\"Y\n" +
+	"\x05limit\x18\x03 \x01(\rR\x05limit\x12\x12\n" +
+	"\x04kind\x18\x04 \x01(\tR\x04kind\x12\x1b\n" +
+	"\tfirst_day\x18\x05 \x01(\tR\bfirstDay\x12\x19\n" +
+	"\blast_day\x18\x06 \x01(\tR\alastDay\x12!\n" +
+	"\fbefore_entry\x18\a \x01(\x04R\vbeforeEntry\"Y\n" +
 	"\x14ListPaymentsResponse\x12-\n" +
 	"\bpayments\x18\x01 \x03(\v2\x11.joule.v1.PaymentR\bpayments\x12\x12\n" +
-	"\x04more\x18\x02 \x01(\bR\x04more\"\xaa\x01\n" +
+	"\x04more\x18\x02 \x01(\bR\x04more\"\xc0\x01\n" +
 	"\aPayment\x12\x17\n" +
 	"\aunix_ms\x18\x01 \x01(\x03R\x06unixMs\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x18\n" +
 	"\aaccount\x18\x03 \x01(\tR\aaccount\x12.\n" +
 	"\bcurrency\x18\x04 \x01(\x0e2\x12.joule.v1.CurrencyR\bcurrency\x12\x16\n" +
 	"\x06amount\x18\x05 \x01(\x03R\x06amount\x12\x10\n" +
-	"\x03ref\x18\x06 \x01(\tR\x03ref\"#\n" +
+	"\x03ref\x18\x06 \x01(\tR\x03ref\x12\x14\n" +
+	"\x05entry\x18\a \x01(\x04R\x05entry\"#\n" +
 	"\rSearchRequest\x12\x12\n" +
 	"\x04text\x18\x01 \x01(\tR\x04text\"M\n" +
 	"\x0eSearchResponse\x12'\n" +
@@ -884,21 +980,23 @@ var file_joule_v1_report_proto_goTypes = []any{
 	(*SearchResponse)(nil),       // 8: joule.v1.SearchResponse
 	(*SearchHit)(nil),            // 9: joule.v1.SearchHit
 	(*Target)(nil),               // 10: joule.v1.Target
-	(Currency)(0),                // 11: joule.v1.Currency
+	(*Totals)(nil),               // 11: joule.v1.Totals
+	(Currency)(0),                // 12: joule.v1.Currency
 }
 var file_joule_v1_report_proto_depIdxs = []int32{
 	2,  // 0: joule.v1.GetReportResponse.rows:type_name -> joule.v1.ReportRow
 	3,  // 1: joule.v1.GetReportResponse.total:type_name -> joule.v1.ReportSums
 	3,  // 2: joule.v1.ReportRow.sums:type_name -> joule.v1.ReportSums
-	6,  // 3: joule.v1.ListPaymentsResponse.payments:type_name -> joule.v1.Payment
-	11, // 4: joule.v1.Payment.currency:type_name -> joule.v1.Currency
-	9,  // 5: joule.v1.SearchResponse.hits:type_name -> joule.v1.SearchHit
-	10, // 6: joule.v1.SearchHit.target:type_name -> joule.v1.Target
-	7,  // [7:7] is the sub-list for method output_type
-	7,  // [7:7] is the sub-list for method input_type
-	7,  // [7:7] is the sub-list for extension type_name
-	7,  // [7:7] is the sub-list for extension extendee
-	0,  // [0:7] is the sub-list for field type_name
+	11, // 3: joule.v1.ReportSums.usage:type_name -> joule.v1.Totals
+	6,  // 4: joule.v1.ListPaymentsResponse.payments:type_name -> joule.v1.Payment
+	12, // 5: joule.v1.Payment.currency:type_name -> joule.v1.Currency
+	9,  // 6: joule.v1.SearchResponse.hits:type_name -> joule.v1.SearchHit
+	10, // 7: joule.v1.SearchHit.target:type_name -> joule.v1.Target
+	8,  // [8:8] is the sub-list for method output_type
+	8,  // [8:8] is the sub-list for method input_type
+	8,  // [8:8] is the sub-list for extension type_name
+	8,  // [8:8] is the sub-list for extension extendee
+	0,  // [0:8] is the sub-list for field type_name
 }
 
 func init() { file_joule_v1_report_proto_init() }

@@ -1790,91 +1790,6 @@ func (x *ListLeasesResponse) GetMore() bool {
 	return false
 }
 
-// Totals are usage. Field n is row n of the table in settlement/dimension.
-type Totals struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	WallMs        uint64                 `protobuf:"varint,1,opt,name=wall_ms,json=wallMs,proto3" json:"wall_ms,omitempty"`
-	CpuMs         uint64                 `protobuf:"varint,2,opt,name=cpu_ms,json=cpuMs,proto3" json:"cpu_ms,omitempty"`
-	GpuMs         uint64                 `protobuf:"varint,3,opt,name=gpu_ms,json=gpuMs,proto3" json:"gpu_ms,omitempty"`
-	MemoryMibMs   uint64                 `protobuf:"varint,4,opt,name=memory_mib_ms,json=memoryMibMs,proto3" json:"memory_mib_ms,omitempty"`
-	TrafficBytes  uint64                 `protobuf:"varint,5,opt,name=traffic_bytes,json=trafficBytes,proto3" json:"traffic_bytes,omitempty"`
-	DiskMibMs     uint64                 `protobuf:"varint,6,opt,name=disk_mib_ms,json=diskMibMs,proto3" json:"disk_mib_ms,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *Totals) Reset() {
-	*x = Totals{}
-	mi := &file_joule_v1_settlement_proto_msgTypes[30]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *Totals) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*Totals) ProtoMessage() {}
-
-func (x *Totals) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_settlement_proto_msgTypes[30]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use Totals.ProtoReflect.Descriptor instead.
-func (*Totals) Descriptor() ([]byte, []int) {
-	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{30}
-}
-
-func (x *Totals) GetWallMs() uint64 {
-	if x != nil {
-		return x.WallMs
-	}
-	return 0
-}
-
-func (x *Totals) GetCpuMs() uint64 {
-	if x != nil {
-		return x.CpuMs
-	}
-	return 0
-}
-
-func (x *Totals) GetGpuMs() uint64 {
-	if x != nil {
-		return x.GpuMs
-	}
-	return 0
-}
-
-func (x *Totals) GetMemoryMibMs() uint64 {
-	if x != nil {
-		return x.MemoryMibMs
-	}
-	return 0
-}
-
-func (x *Totals) GetTrafficBytes() uint64 {
-	if x != nil {
-		return x.TrafficBytes
-	}
-	return 0
-}
-
-func (x *Totals) GetDiskMibMs() uint64 {
-	if x != nil {
-		return x.DiskMibMs
-	}
-	return 0
-}
-
 type Lease struct {
 	state            protoimpl.MessageState `protogen:"open.v1"`
 	Id               uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -1916,7 +1831,7 @@ type Lease struct {
 
 func (x *Lease) Reset() {
 	*x = Lease{}
-	mi := &file_joule_v1_settlement_proto_msgTypes[31]
+	mi := &file_joule_v1_settlement_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1928,7 +1843,7 @@ func (x *Lease) String() string {
 func (*Lease) ProtoMessage() {}
 
 func (x *Lease) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_settlement_proto_msgTypes[31]
+	mi := &file_joule_v1_settlement_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1941,7 +1856,7 @@ func (x *Lease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lease.ProtoReflect.Descriptor instead.
 func (*Lease) Descriptor() ([]byte, []int) {
-	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{31}
+	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Lease) GetId() uint64 {
@@ -2186,7 +2101,7 @@ type ExplainLeaseRequest struct {
 
 func (x *ExplainLeaseRequest) Reset() {
 	*x = ExplainLeaseRequest{}
-	mi := &file_joule_v1_settlement_proto_msgTypes[32]
+	mi := &file_joule_v1_settlement_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2198,7 +2113,7 @@ func (x *ExplainLeaseRequest) String() string {
 func (*ExplainLeaseRequest) ProtoMessage() {}
 
 func (x *ExplainLeaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_settlement_proto_msgTypes[32]
+	mi := &file_joule_v1_settlement_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2211,7 +2126,7 @@ func (x *ExplainLeaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainLeaseRequest.ProtoReflect.Descriptor instead.
 func (*ExplainLeaseRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{32}
+	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ExplainLeaseRequest) GetLeaseId() uint64 {
@@ -2252,7 +2167,7 @@ type ExplainLeaseResponse struct {
 
 func (x *ExplainLeaseResponse) Reset() {
 	*x = ExplainLeaseResponse{}
-	mi := &file_joule_v1_settlement_proto_msgTypes[33]
+	mi := &file_joule_v1_settlement_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2264,7 +2179,7 @@ func (x *ExplainLeaseResponse) String() string {
 func (*ExplainLeaseResponse) ProtoMessage() {}
 
 func (x *ExplainLeaseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_settlement_proto_msgTypes[33]
+	mi := &file_joule_v1_settlement_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2277,7 +2192,7 @@ func (x *ExplainLeaseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainLeaseResponse.ProtoReflect.Descriptor instead.
 func (*ExplainLeaseResponse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{33}
+	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ExplainLeaseResponse) GetLease() *Lease {
@@ -2347,7 +2262,7 @@ type GPUUse struct {
 
 func (x *GPUUse) Reset() {
 	*x = GPUUse{}
-	mi := &file_joule_v1_settlement_proto_msgTypes[34]
+	mi := &file_joule_v1_settlement_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2359,7 +2274,7 @@ func (x *GPUUse) String() string {
 func (*GPUUse) ProtoMessage() {}
 
 func (x *GPUUse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_settlement_proto_msgTypes[34]
+	mi := &file_joule_v1_settlement_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2372,7 +2287,7 @@ func (x *GPUUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GPUUse.ProtoReflect.Descriptor instead.
 func (*GPUUse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{34}
+	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *GPUUse) GetBusyMs() uint64 {
@@ -2404,7 +2319,7 @@ type CostLine struct {
 
 func (x *CostLine) Reset() {
 	*x = CostLine{}
-	mi := &file_joule_v1_settlement_proto_msgTypes[35]
+	mi := &file_joule_v1_settlement_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2416,7 +2331,7 @@ func (x *CostLine) String() string {
 func (*CostLine) ProtoMessage() {}
 
 func (x *CostLine) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_settlement_proto_msgTypes[35]
+	mi := &file_joule_v1_settlement_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2429,7 +2344,7 @@ func (x *CostLine) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CostLine.ProtoReflect.Descriptor instead.
 func (*CostLine) Descriptor() ([]byte, []int) {
-	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{35}
+	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *CostLine) GetDimension() string {
@@ -2489,7 +2404,7 @@ type Conversion struct {
 
 func (x *Conversion) Reset() {
 	*x = Conversion{}
-	mi := &file_joule_v1_settlement_proto_msgTypes[36]
+	mi := &file_joule_v1_settlement_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2501,7 +2416,7 @@ func (x *Conversion) String() string {
 func (*Conversion) ProtoMessage() {}
 
 func (x *Conversion) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_settlement_proto_msgTypes[36]
+	mi := &file_joule_v1_settlement_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2514,7 +2429,7 @@ func (x *Conversion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Conversion.ProtoReflect.Descriptor instead.
 func (*Conversion) Descriptor() ([]byte, []int) {
-	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{36}
+	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Conversion) GetRateId() uint32 {
@@ -2579,7 +2494,7 @@ type JournalEntry struct {
 
 func (x *JournalEntry) Reset() {
 	*x = JournalEntry{}
-	mi := &file_joule_v1_settlement_proto_msgTypes[37]
+	mi := &file_joule_v1_settlement_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2591,7 +2506,7 @@ func (x *JournalEntry) String() string {
 func (*JournalEntry) ProtoMessage() {}
 
 func (x *JournalEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_settlement_proto_msgTypes[37]
+	mi := &file_joule_v1_settlement_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2604,7 +2519,7 @@ func (x *JournalEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JournalEntry.ProtoReflect.Descriptor instead.
 func (*JournalEntry) Descriptor() ([]byte, []int) {
-	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{37}
+	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *JournalEntry) GetSeq() uint64 {
@@ -2705,7 +2620,7 @@ type GetBillRequest struct {
 
 func (x *GetBillRequest) Reset() {
 	*x = GetBillRequest{}
-	mi := &file_joule_v1_settlement_proto_msgTypes[38]
+	mi := &file_joule_v1_settlement_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2717,7 +2632,7 @@ func (x *GetBillRequest) String() string {
 func (*GetBillRequest) ProtoMessage() {}
 
 func (x *GetBillRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_settlement_proto_msgTypes[38]
+	mi := &file_joule_v1_settlement_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2730,7 +2645,7 @@ func (x *GetBillRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetBillRequest.ProtoReflect.Descriptor instead.
 func (*GetBillRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{38}
+	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *GetBillRequest) GetCustomer() string {
@@ -2796,7 +2711,7 @@ type GetBillResponse struct {
 
 func (x *GetBillResponse) Reset() {
 	*x = GetBillResponse{}
-	mi := &file_joule_v1_settlement_proto_msgTypes[39]
+	mi := &file_joule_v1_settlement_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2808,7 +2723,7 @@ func (x *GetBillResponse) String() string {
 func (*GetBillResponse) ProtoMessage() {}
 
 func (x *GetBillResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_settlement_proto_msgTypes[39]
+	mi := &file_joule_v1_settlement_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2821,7 +2736,7 @@ func (x *GetBillResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetBillResponse.ProtoReflect.Descriptor instead.
 func (*GetBillResponse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{39}
+	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *GetBillResponse) GetCustomer() string {
@@ -2909,7 +2824,7 @@ type SupplierSum struct {
 
 func (x *SupplierSum) Reset() {
 	*x = SupplierSum{}
-	mi := &file_joule_v1_settlement_proto_msgTypes[40]
+	mi := &file_joule_v1_settlement_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2921,7 +2836,7 @@ func (x *SupplierSum) String() string {
 func (*SupplierSum) ProtoMessage() {}
 
 func (x *SupplierSum) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_settlement_proto_msgTypes[40]
+	mi := &file_joule_v1_settlement_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2934,7 +2849,7 @@ func (x *SupplierSum) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SupplierSum.ProtoReflect.Descriptor instead.
 func (*SupplierSum) Descriptor() ([]byte, []int) {
-	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{40}
+	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *SupplierSum) GetSupplier() string {
@@ -3000,7 +2915,7 @@ type GetStatementRequest struct {
 
 func (x *GetStatementRequest) Reset() {
 	*x = GetStatementRequest{}
-	mi := &file_joule_v1_settlement_proto_msgTypes[41]
+	mi := &file_joule_v1_settlement_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3012,7 +2927,7 @@ func (x *GetStatementRequest) String() string {
 func (*GetStatementRequest) ProtoMessage() {}
 
 func (x *GetStatementRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_settlement_proto_msgTypes[41]
+	mi := &file_joule_v1_settlement_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3025,7 +2940,7 @@ func (x *GetStatementRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatementRequest.ProtoReflect.Descriptor instead.
 func (*GetStatementRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{41}
+	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *GetStatementRequest) GetAccount() string {
@@ -3082,7 +2997,7 @@ type GetStatementResponse struct {
 
 func (x *GetStatementResponse) Reset() {
 	*x = GetStatementResponse{}
-	mi := &file_joule_v1_settlement_proto_msgTypes[42]
+	mi := &file_joule_v1_settlement_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3094,7 +3009,7 @@ func (x *GetStatementResponse) String() string {
 func (*GetStatementResponse) ProtoMessage() {}
 
 func (x *GetStatementResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_settlement_proto_msgTypes[42]
+	mi := &file_joule_v1_settlement_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3107,7 +3022,7 @@ func (x *GetStatementResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatementResponse.ProtoReflect.Descriptor instead.
 func (*GetStatementResponse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{42}
+	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *GetStatementResponse) GetEntries() []*JournalEntry {
@@ -3154,7 +3069,7 @@ type StatementAccount struct {
 
 func (x *StatementAccount) Reset() {
 	*x = StatementAccount{}
-	mi := &file_joule_v1_settlement_proto_msgTypes[43]
+	mi := &file_joule_v1_settlement_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3166,7 +3081,7 @@ func (x *StatementAccount) String() string {
 func (*StatementAccount) ProtoMessage() {}
 
 func (x *StatementAccount) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_settlement_proto_msgTypes[43]
+	mi := &file_joule_v1_settlement_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3179,7 +3094,7 @@ func (x *StatementAccount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatementAccount.ProtoReflect.Descriptor instead.
 func (*StatementAccount) Descriptor() ([]byte, []int) {
-	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{43}
+	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *StatementAccount) GetName() string {
@@ -3232,7 +3147,7 @@ type GetStatusRequest struct {
 
 func (x *GetStatusRequest) Reset() {
 	*x = GetStatusRequest{}
-	mi := &file_joule_v1_settlement_proto_msgTypes[44]
+	mi := &file_joule_v1_settlement_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3244,7 +3159,7 @@ func (x *GetStatusRequest) String() string {
 func (*GetStatusRequest) ProtoMessage() {}
 
 func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_settlement_proto_msgTypes[44]
+	mi := &file_joule_v1_settlement_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3257,7 +3172,7 @@ func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetStatusRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{44}
+	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{43}
 }
 
 type GetStatusResponse struct {
@@ -3285,7 +3200,7 @@ type GetStatusResponse struct {
 
 func (x *GetStatusResponse) Reset() {
 	*x = GetStatusResponse{}
-	mi := &file_joule_v1_settlement_proto_msgTypes[45]
+	mi := &file_joule_v1_settlement_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3297,7 +3212,7 @@ func (x *GetStatusResponse) String() string {
 func (*GetStatusResponse) ProtoMessage() {}
 
 func (x *GetStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_settlement_proto_msgTypes[45]
+	mi := &file_joule_v1_settlement_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3310,7 +3225,7 @@ func (x *GetStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{45}
+	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *GetStatusResponse) GetServer() string {
@@ -3440,7 +3355,7 @@ type GetPolicyRequest struct {
 
 func (x *GetPolicyRequest) Reset() {
 	*x = GetPolicyRequest{}
-	mi := &file_joule_v1_settlement_proto_msgTypes[46]
+	mi := &file_joule_v1_settlement_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3452,7 +3367,7 @@ func (x *GetPolicyRequest) String() string {
 func (*GetPolicyRequest) ProtoMessage() {}
 
 func (x *GetPolicyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_settlement_proto_msgTypes[46]
+	mi := &file_joule_v1_settlement_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3465,7 +3380,7 @@ func (x *GetPolicyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetPolicyRequest.ProtoReflect.Descriptor instead.
 func (*GetPolicyRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{46}
+	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{45}
 }
 
 // GetPolicyResponse are the operator's parameters in force.
@@ -3484,7 +3399,7 @@ type GetPolicyResponse struct {
 
 func (x *GetPolicyResponse) Reset() {
 	*x = GetPolicyResponse{}
-	mi := &file_joule_v1_settlement_proto_msgTypes[47]
+	mi := &file_joule_v1_settlement_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3496,7 +3411,7 @@ func (x *GetPolicyResponse) String() string {
 func (*GetPolicyResponse) ProtoMessage() {}
 
 func (x *GetPolicyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_settlement_proto_msgTypes[47]
+	mi := &file_joule_v1_settlement_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3509,7 +3424,7 @@ func (x *GetPolicyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetPolicyResponse.ProtoReflect.Descriptor instead.
 func (*GetPolicyResponse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{47}
+	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *GetPolicyResponse) GetFeePpm() uint32 {
@@ -3570,7 +3485,7 @@ type ListPoolsRequest struct {
 
 func (x *ListPoolsRequest) Reset() {
 	*x = ListPoolsRequest{}
-	mi := &file_joule_v1_settlement_proto_msgTypes[48]
+	mi := &file_joule_v1_settlement_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3582,7 +3497,7 @@ func (x *ListPoolsRequest) String() string {
 func (*ListPoolsRequest) ProtoMessage() {}
 
 func (x *ListPoolsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_settlement_proto_msgTypes[48]
+	mi := &file_joule_v1_settlement_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3595,7 +3510,7 @@ func (x *ListPoolsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPoolsRequest.ProtoReflect.Descriptor instead.
 func (*ListPoolsRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{48}
+	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *ListPoolsRequest) GetCustomer() string {
@@ -3615,7 +3530,7 @@ type ListPoolsResponse struct {
 
 func (x *ListPoolsResponse) Reset() {
 	*x = ListPoolsResponse{}
-	mi := &file_joule_v1_settlement_proto_msgTypes[49]
+	mi := &file_joule_v1_settlement_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3627,7 +3542,7 @@ func (x *ListPoolsResponse) String() string {
 func (*ListPoolsResponse) ProtoMessage() {}
 
 func (x *ListPoolsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_settlement_proto_msgTypes[49]
+	mi := &file_joule_v1_settlement_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3640,7 +3555,7 @@ func (x *ListPoolsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPoolsResponse.ProtoReflect.Descriptor instead.
 func (*ListPoolsResponse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{49}
+	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *ListPoolsResponse) GetPools() []*Pool {
@@ -3674,7 +3589,7 @@ type Pool struct {
 
 func (x *Pool) Reset() {
 	*x = Pool{}
-	mi := &file_joule_v1_settlement_proto_msgTypes[50]
+	mi := &file_joule_v1_settlement_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3686,7 +3601,7 @@ func (x *Pool) String() string {
 func (*Pool) ProtoMessage() {}
 
 func (x *Pool) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_settlement_proto_msgTypes[50]
+	mi := &file_joule_v1_settlement_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3699,7 +3614,7 @@ func (x *Pool) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Pool.ProtoReflect.Descriptor instead.
 func (*Pool) Descriptor() ([]byte, []int) {
-	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{50}
+	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Pool) GetId() uint32 {
@@ -3769,7 +3684,7 @@ type GetPoolRequest struct {
 
 func (x *GetPoolRequest) Reset() {
 	*x = GetPoolRequest{}
-	mi := &file_joule_v1_settlement_proto_msgTypes[51]
+	mi := &file_joule_v1_settlement_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3781,7 +3696,7 @@ func (x *GetPoolRequest) String() string {
 func (*GetPoolRequest) ProtoMessage() {}
 
 func (x *GetPoolRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_settlement_proto_msgTypes[51]
+	mi := &file_joule_v1_settlement_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3794,7 +3709,7 @@ func (x *GetPoolRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetPoolRequest.ProtoReflect.Descriptor instead.
 func (*GetPoolRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{51}
+	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *GetPoolRequest) GetCustomer() string {
@@ -3832,7 +3747,7 @@ type GetPoolResponse struct {
 
 func (x *GetPoolResponse) Reset() {
 	*x = GetPoolResponse{}
-	mi := &file_joule_v1_settlement_proto_msgTypes[52]
+	mi := &file_joule_v1_settlement_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3844,7 +3759,7 @@ func (x *GetPoolResponse) String() string {
 func (*GetPoolResponse) ProtoMessage() {}
 
 func (x *GetPoolResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_settlement_proto_msgTypes[52]
+	mi := &file_joule_v1_settlement_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3857,7 +3772,7 @@ func (x *GetPoolResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetPoolResponse.ProtoReflect.Descriptor instead.
 func (*GetPoolResponse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{52}
+	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *GetPoolResponse) GetPool() *Pool {
@@ -3915,7 +3830,7 @@ type PoolSize struct {
 
 func (x *PoolSize) Reset() {
 	*x = PoolSize{}
-	mi := &file_joule_v1_settlement_proto_msgTypes[53]
+	mi := &file_joule_v1_settlement_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3927,7 +3842,7 @@ func (x *PoolSize) String() string {
 func (*PoolSize) ProtoMessage() {}
 
 func (x *PoolSize) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_settlement_proto_msgTypes[53]
+	mi := &file_joule_v1_settlement_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3940,7 +3855,7 @@ func (x *PoolSize) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PoolSize.ProtoReflect.Descriptor instead.
 func (*PoolSize) Descriptor() ([]byte, []int) {
-	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{53}
+	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *PoolSize) GetActive() uint32 {
@@ -3989,7 +3904,7 @@ type PoolMember struct {
 
 func (x *PoolMember) Reset() {
 	*x = PoolMember{}
-	mi := &file_joule_v1_settlement_proto_msgTypes[54]
+	mi := &file_joule_v1_settlement_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4001,7 +3916,7 @@ func (x *PoolMember) String() string {
 func (*PoolMember) ProtoMessage() {}
 
 func (x *PoolMember) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_settlement_proto_msgTypes[54]
+	mi := &file_joule_v1_settlement_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4014,7 +3929,7 @@ func (x *PoolMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PoolMember.ProtoReflect.Descriptor instead.
 func (*PoolMember) Descriptor() ([]byte, []int) {
-	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{54}
+	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *PoolMember) GetLeaseId() uint64 {
@@ -4110,7 +4025,7 @@ type SlotMove struct {
 
 func (x *SlotMove) Reset() {
 	*x = SlotMove{}
-	mi := &file_joule_v1_settlement_proto_msgTypes[55]
+	mi := &file_joule_v1_settlement_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4122,7 +4037,7 @@ func (x *SlotMove) String() string {
 func (*SlotMove) ProtoMessage() {}
 
 func (x *SlotMove) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_settlement_proto_msgTypes[55]
+	mi := &file_joule_v1_settlement_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4135,7 +4050,7 @@ func (x *SlotMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlotMove.ProtoReflect.Descriptor instead.
 func (*SlotMove) Descriptor() ([]byte, []int) {
-	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{55}
+	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *SlotMove) GetSlot() uint32 {
@@ -4236,7 +4151,7 @@ type MoveSlotRequest struct {
 
 func (x *MoveSlotRequest) Reset() {
 	*x = MoveSlotRequest{}
-	mi := &file_joule_v1_settlement_proto_msgTypes[56]
+	mi := &file_joule_v1_settlement_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4248,7 +4163,7 @@ func (x *MoveSlotRequest) String() string {
 func (*MoveSlotRequest) ProtoMessage() {}
 
 func (x *MoveSlotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_settlement_proto_msgTypes[56]
+	mi := &file_joule_v1_settlement_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4261,7 +4176,7 @@ func (x *MoveSlotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveSlotRequest.ProtoReflect.Descriptor instead.
 func (*MoveSlotRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{56}
+	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *MoveSlotRequest) GetCustomer() string {
@@ -4315,7 +4230,7 @@ type MoveSlotResponse struct {
 
 func (x *MoveSlotResponse) Reset() {
 	*x = MoveSlotResponse{}
-	mi := &file_joule_v1_settlement_proto_msgTypes[57]
+	mi := &file_joule_v1_settlement_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4327,7 +4242,7 @@ func (x *MoveSlotResponse) String() string {
 func (*MoveSlotResponse) ProtoMessage() {}
 
 func (x *MoveSlotResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_settlement_proto_msgTypes[57]
+	mi := &file_joule_v1_settlement_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4340,7 +4255,7 @@ func (x *MoveSlotResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveSlotResponse.ProtoReflect.Descriptor instead.
 func (*MoveSlotResponse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{57}
+	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *MoveSlotResponse) GetMove() *SlotMove {
@@ -4360,7 +4275,7 @@ type GetCustomerRequest struct {
 
 func (x *GetCustomerRequest) Reset() {
 	*x = GetCustomerRequest{}
-	mi := &file_joule_v1_settlement_proto_msgTypes[58]
+	mi := &file_joule_v1_settlement_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4372,7 +4287,7 @@ func (x *GetCustomerRequest) String() string {
 func (*GetCustomerRequest) ProtoMessage() {}
 
 func (x *GetCustomerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_settlement_proto_msgTypes[58]
+	mi := &file_joule_v1_settlement_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4385,7 +4300,7 @@ func (x *GetCustomerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetCustomerRequest.ProtoReflect.Descriptor instead.
 func (*GetCustomerRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{58}
+	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *GetCustomerRequest) GetCustomer() string {
@@ -4413,7 +4328,7 @@ type GetCustomerResponse struct {
 
 func (x *GetCustomerResponse) Reset() {
 	*x = GetCustomerResponse{}
-	mi := &file_joule_v1_settlement_proto_msgTypes[59]
+	mi := &file_joule_v1_settlement_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4425,7 +4340,7 @@ func (x *GetCustomerResponse) String() string {
 func (*GetCustomerResponse) ProtoMessage() {}
 
 func (x *GetCustomerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_settlement_proto_msgTypes[59]
+	mi := &file_joule_v1_settlement_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4438,7 +4353,7 @@ func (x *GetCustomerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetCustomerResponse.ProtoReflect.Descriptor instead.
 func (*GetCustomerResponse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{59}
+	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *GetCustomerResponse) GetName() string {
@@ -4470,7 +4385,7 @@ type GetCapacityRequest struct {
 
 func (x *GetCapacityRequest) Reset() {
 	*x = GetCapacityRequest{}
-	mi := &file_joule_v1_settlement_proto_msgTypes[60]
+	mi := &file_joule_v1_settlement_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4482,7 +4397,7 @@ func (x *GetCapacityRequest) String() string {
 func (*GetCapacityRequest) ProtoMessage() {}
 
 func (x *GetCapacityRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_settlement_proto_msgTypes[60]
+	mi := &file_joule_v1_settlement_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4495,7 +4410,7 @@ func (x *GetCapacityRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetCapacityRequest.ProtoReflect.Descriptor instead.
 func (*GetCapacityRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{60}
+	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{59}
 }
 
 type GetCapacityResponse struct {
@@ -4509,7 +4424,7 @@ type GetCapacityResponse struct {
 
 func (x *GetCapacityResponse) Reset() {
 	*x = GetCapacityResponse{}
-	mi := &file_joule_v1_settlement_proto_msgTypes[61]
+	mi := &file_joule_v1_settlement_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4521,7 +4436,7 @@ func (x *GetCapacityResponse) String() string {
 func (*GetCapacityResponse) ProtoMessage() {}
 
 func (x *GetCapacityResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_settlement_proto_msgTypes[61]
+	mi := &file_joule_v1_settlement_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4534,7 +4449,7 @@ func (x *GetCapacityResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetCapacityResponse.ProtoReflect.Descriptor instead.
 func (*GetCapacityResponse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{61}
+	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *GetCapacityResponse) GetHosts() []*CapacityOfHosts {
@@ -4575,7 +4490,7 @@ type CapacityOfHosts struct {
 
 func (x *CapacityOfHosts) Reset() {
 	*x = CapacityOfHosts{}
-	mi := &file_joule_v1_settlement_proto_msgTypes[62]
+	mi := &file_joule_v1_settlement_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4587,7 +4502,7 @@ func (x *CapacityOfHosts) String() string {
 func (*CapacityOfHosts) ProtoMessage() {}
 
 func (x *CapacityOfHosts) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_settlement_proto_msgTypes[62]
+	mi := &file_joule_v1_settlement_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4600,7 +4515,7 @@ func (x *CapacityOfHosts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CapacityOfHosts.ProtoReflect.Descriptor instead.
 func (*CapacityOfHosts) Descriptor() ([]byte, []int) {
-	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{62}
+	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *CapacityOfHosts) GetClass() string {
@@ -4673,7 +4588,7 @@ type UnplacedWork struct {
 
 func (x *UnplacedWork) Reset() {
 	*x = UnplacedWork{}
-	mi := &file_joule_v1_settlement_proto_msgTypes[63]
+	mi := &file_joule_v1_settlement_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4685,7 +4600,7 @@ func (x *UnplacedWork) String() string {
 func (*UnplacedWork) ProtoMessage() {}
 
 func (x *UnplacedWork) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_settlement_proto_msgTypes[63]
+	mi := &file_joule_v1_settlement_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4698,7 +4613,7 @@ func (x *UnplacedWork) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnplacedWork.ProtoReflect.Descriptor instead.
 func (*UnplacedWork) Descriptor() ([]byte, []int) {
-	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{63}
+	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *UnplacedWork) GetNamespace() string {
@@ -4747,7 +4662,7 @@ type DrainHostRequest struct {
 
 func (x *DrainHostRequest) Reset() {
 	*x = DrainHostRequest{}
-	mi := &file_joule_v1_settlement_proto_msgTypes[64]
+	mi := &file_joule_v1_settlement_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4759,7 +4674,7 @@ func (x *DrainHostRequest) String() string {
 func (*DrainHostRequest) ProtoMessage() {}
 
 func (x *DrainHostRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_settlement_proto_msgTypes[64]
+	mi := &file_joule_v1_settlement_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4772,7 +4687,7 @@ func (x *DrainHostRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainHostRequest.ProtoReflect.Descriptor instead.
 func (*DrainHostRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{64}
+	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *DrainHostRequest) GetHost() string {
@@ -4805,7 +4720,7 @@ type DrainHostResponse struct {
 
 func (x *DrainHostResponse) Reset() {
 	*x = DrainHostResponse{}
-	mi := &file_joule_v1_settlement_proto_msgTypes[65]
+	mi := &file_joule_v1_settlement_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4817,7 +4732,7 @@ func (x *DrainHostResponse) String() string {
 func (*DrainHostResponse) ProtoMessage() {}
 
 func (x *DrainHostResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_settlement_proto_msgTypes[65]
+	mi := &file_joule_v1_settlement_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4830,7 +4745,7 @@ func (x *DrainHostResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainHostResponse.ProtoReflect.Descriptor instead.
 func (*DrainHostResponse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{65}
+	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *DrainHostResponse) GetOpenLeases() uint32 {
@@ -4854,7 +4769,7 @@ type GetBillResponse_Proof struct {
 
 func (x *GetBillResponse_Proof) Reset() {
 	*x = GetBillResponse_Proof{}
-	mi := &file_joule_v1_settlement_proto_msgTypes[66]
+	mi := &file_joule_v1_settlement_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4866,7 +4781,7 @@ func (x *GetBillResponse_Proof) String() string {
 func (*GetBillResponse_Proof) ProtoMessage() {}
 
 func (x *GetBillResponse_Proof) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_settlement_proto_msgTypes[66]
+	mi := &file_joule_v1_settlement_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4879,7 +4794,7 @@ func (x *GetBillResponse_Proof) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetBillResponse_Proof.ProtoReflect.Descriptor instead.
 func (*GetBillResponse_Proof) Descriptor() ([]byte, []int) {
-	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{39, 0}
+	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{38, 0}
 }
 
 func (x *GetBillResponse_Proof) GetRecomputedNusd() int64 {
@@ -5047,14 +4962,7 @@ const file_joule_v1_settlement_proto_rawDesc = "" +
 	"\bafter_id\x18\x06 \x01(\x04R\aafterId\"Q\n" +
 	"\x12ListLeasesResponse\x12'\n" +
 	"\x06leases\x18\x01 \x03(\v2\x0f.joule.v1.LeaseR\x06leases\x12\x12\n" +
-	"\x04more\x18\x02 \x01(\bR\x04more\"\xb8\x01\n" +
-	"\x06Totals\x12\x17\n" +
-	"\awall_ms\x18\x01 \x01(\x04R\x06wallMs\x12\x15\n" +
-	"\x06cpu_ms\x18\x02 \x01(\x04R\x05cpuMs\x12\x15\n" +
-	"\x06gpu_ms\x18\x03 \x01(\x04R\x05gpuMs\x12\"\n" +
-	"\rmemory_mib_ms\x18\x04 \x01(\x04R\vmemoryMibMs\x12#\n" +
-	"\rtraffic_bytes\x18\x05 \x01(\x04R\ftrafficBytes\x12\x1e\n" +
-	"\vdisk_mib_ms\x18\x06 \x01(\x04R\tdiskMibMs\"\xf0\a\n" +
+	"\x04more\x18\x02 \x01(\bR\x04more\"\xf0\a\n" +
 	"\x05Lease\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1a\n" +
 	"\bcustomer\x18\x02 \x01(\tR\bcustomer\x12\x1a\n" +
@@ -5442,7 +5350,7 @@ func file_joule_v1_settlement_proto_rawDescGZIP() []byte {
 	return file_joule_v1_settlement_proto_rawDescData
 }
 
-var file_joule_v1_settlement_proto_msgTypes = make([]protoimpl.MessageInfo, 67)
+var file_joule_v1_settlement_proto_msgTypes = make([]protoimpl.MessageInfo, 66)
 var file_joule_v1_settlement_proto_goTypes = []any{
 	(*CreateCustomerRequest)(nil),     // 0: joule.v1.CreateCustomerRequest
 	(*CreateCustomerResponse)(nil),    // 1: joule.v1.CreateCustomerResponse
@@ -5474,47 +5382,47 @@ var file_joule_v1_settlement_proto_goTypes = []any{
 	(*Host)(nil),                      // 27: joule.v1.Host
 	(*ListLeasesRequest)(nil),         // 28: joule.v1.ListLeasesRequest
 	(*ListLeasesResponse)(nil),        // 29: joule.v1.ListLeasesResponse
-	(*Totals)(nil),                    // 30: joule.v1.Totals
-	(*Lease)(nil),                     // 31: joule.v1.Lease
-	(*ExplainLeaseRequest)(nil),       // 32: joule.v1.ExplainLeaseRequest
-	(*ExplainLeaseResponse)(nil),      // 33: joule.v1.ExplainLeaseResponse
-	(*GPUUse)(nil),                    // 34: joule.v1.GPUUse
-	(*CostLine)(nil),                  // 35: joule.v1.CostLine
-	(*Conversion)(nil),                // 36: joule.v1.Conversion
-	(*JournalEntry)(nil),              // 37: joule.v1.JournalEntry
-	(*GetBillRequest)(nil),            // 38: joule.v1.GetBillRequest
-	(*GetBillResponse)(nil),           // 39: joule.v1.GetBillResponse
-	(*SupplierSum)(nil),               // 40: joule.v1.SupplierSum
-	(*GetStatementRequest)(nil),       // 41: joule.v1.GetStatementRequest
-	(*GetStatementResponse)(nil),      // 42: joule.v1.GetStatementResponse
-	(*StatementAccount)(nil),          // 43: joule.v1.StatementAccount
-	(*GetStatusRequest)(nil),          // 44: joule.v1.GetStatusRequest
-	(*GetStatusResponse)(nil),         // 45: joule.v1.GetStatusResponse
-	(*GetPolicyRequest)(nil),          // 46: joule.v1.GetPolicyRequest
-	(*GetPolicyResponse)(nil),         // 47: joule.v1.GetPolicyResponse
-	(*ListPoolsRequest)(nil),          // 48: joule.v1.ListPoolsRequest
-	(*ListPoolsResponse)(nil),         // 49: joule.v1.ListPoolsResponse
-	(*Pool)(nil),                      // 50: joule.v1.Pool
-	(*GetPoolRequest)(nil),            // 51: joule.v1.GetPoolRequest
-	(*GetPoolResponse)(nil),           // 52: joule.v1.GetPoolResponse
-	(*PoolSize)(nil),                  // 53: joule.v1.PoolSize
-	(*PoolMember)(nil),                // 54: joule.v1.PoolMember
-	(*SlotMove)(nil),                  // 55: joule.v1.SlotMove
-	(*MoveSlotRequest)(nil),           // 56: joule.v1.MoveSlotRequest
-	(*MoveSlotResponse)(nil),          // 57: joule.v1.MoveSlotResponse
-	(*GetCustomerRequest)(nil),        // 58: joule.v1.GetCustomerRequest
-	(*GetCustomerResponse)(nil),       // 59: joule.v1.GetCustomerResponse
-	(*GetCapacityRequest)(nil),        // 60: joule.v1.GetCapacityRequest
-	(*GetCapacityResponse)(nil),       // 61: joule.v1.GetCapacityResponse
-	(*CapacityOfHosts)(nil),           // 62: joule.v1.CapacityOfHosts
-	(*UnplacedWork)(nil),              // 63: joule.v1.UnplacedWork
-	(*DrainHostRequest)(nil),          // 64: joule.v1.DrainHostRequest
-	(*DrainHostResponse)(nil),         // 65: joule.v1.DrainHostResponse
-	(*GetBillResponse_Proof)(nil),     // 66: joule.v1.GetBillResponse.Proof
-	(Currency)(0),                     // 67: joule.v1.Currency
-	(*Prices)(nil),                    // 68: joule.v1.Prices
-	(Party)(0),                        // 69: joule.v1.Party
-	(*Resources)(nil),                 // 70: joule.v1.Resources
+	(*Lease)(nil),                     // 30: joule.v1.Lease
+	(*ExplainLeaseRequest)(nil),       // 31: joule.v1.ExplainLeaseRequest
+	(*ExplainLeaseResponse)(nil),      // 32: joule.v1.ExplainLeaseResponse
+	(*GPUUse)(nil),                    // 33: joule.v1.GPUUse
+	(*CostLine)(nil),                  // 34: joule.v1.CostLine
+	(*Conversion)(nil),                // 35: joule.v1.Conversion
+	(*JournalEntry)(nil),              // 36: joule.v1.JournalEntry
+	(*GetBillRequest)(nil),            // 37: joule.v1.GetBillRequest
+	(*GetBillResponse)(nil),           // 38: joule.v1.GetBillResponse
+	(*SupplierSum)(nil),               // 39: joule.v1.SupplierSum
+	(*GetStatementRequest)(nil),       // 40: joule.v1.GetStatementRequest
+	(*GetStatementResponse)(nil),      // 41: joule.v1.GetStatementResponse
+	(*StatementAccount)(nil),          // 42: joule.v1.StatementAccount
+	(*GetStatusRequest)(nil),          // 43: joule.v1.GetStatusRequest
+	(*GetStatusResponse)(nil),         // 44: joule.v1.GetStatusResponse
+	(*GetPolicyRequest)(nil),          // 45: joule.v1.GetPolicyRequest
+	(*GetPolicyResponse)(nil),         // 46: joule.v1.GetPolicyResponse
+	(*ListPoolsRequest)(nil),          // 47: joule.v1.ListPoolsRequest
+	(*ListPoolsResponse)(nil),         // 48: joule.v1.ListPoolsResponse
+	(*Pool)(nil),                      // 49: joule.v1.Pool
+	(*GetPoolRequest)(nil),            // 50: joule.v1.GetPoolRequest
+	(*GetPoolResponse)(nil),           // 51: joule.v1.GetPoolResponse
+	(*PoolSize)(nil),                  // 52: joule.v1.PoolSize
+	(*PoolMember)(nil),                // 53: joule.v1.PoolMember
+	(*SlotMove)(nil),                  // 54: joule.v1.SlotMove
+	(*MoveSlotRequest)(nil),           // 55: joule.v1.MoveSlotRequest
+	(*MoveSlotResponse)(nil),          // 56: joule.v1.MoveSlotResponse
+	(*GetCustomerRequest)(nil),        // 57: joule.v1.GetCustomerRequest
+	(*GetCustomerResponse)(nil),       // 58: joule.v1.GetCustomerResponse
+	(*GetCapacityRequest)(nil),        // 59: joule.v1.GetCapacityRequest
+	(*GetCapacityResponse)(nil),       // 60: joule.v1.GetCapacityResponse
+	(*CapacityOfHosts)(nil),           // 61: joule.v1.CapacityOfHosts
+	(*UnplacedWork)(nil),              // 62: joule.v1.UnplacedWork
+	(*DrainHostRequest)(nil),          // 63: joule.v1.DrainHostRequest
+	(*DrainHostResponse)(nil),         // 64: joule.v1.DrainHostResponse
+	(*GetBillResponse_Proof)(nil),     // 65: joule.v1.GetBillResponse.Proof
+	(Currency)(0),                     // 66: joule.v1.Currency
+	(*Prices)(nil),                    // 67: joule.v1.Prices
+	(Party)(0),                        // 68: joule.v1.Party
+	(*Resources)(nil),                 // 69: joule.v1.Resources
+	(*Totals)(nil),                    // 70: joule.v1.Totals
 	(*RateGuard)(nil),                 // 71: joule.v1.RateGuard
 	(*StakePolicy)(nil),               // 72: joule.v1.StakePolicy
 	(*FineSchedule)(nil),              // 73: joule.v1.FineSchedule
@@ -5633,52 +5541,52 @@ var file_joule_v1_settlement_proto_goTypes = []any{
 	(*SearchResponse)(nil),            // 186: joule.v1.SearchResponse
 }
 var file_joule_v1_settlement_proto_depIdxs = []int32{
-	67,  // 0: joule.v1.CreateCustomerRequest.pay_in:type_name -> joule.v1.Currency
-	68,  // 1: joule.v1.SetOfferRequest.prices:type_name -> joule.v1.Prices
-	67,  // 2: joule.v1.DepositRequest.currency:type_name -> joule.v1.Currency
-	69,  // 3: joule.v1.WithdrawRequest.party:type_name -> joule.v1.Party
-	67,  // 4: joule.v1.WithdrawRequest.currency:type_name -> joule.v1.Currency
+	66,  // 0: joule.v1.CreateCustomerRequest.pay_in:type_name -> joule.v1.Currency
+	67,  // 1: joule.v1.SetOfferRequest.prices:type_name -> joule.v1.Prices
+	66,  // 2: joule.v1.DepositRequest.currency:type_name -> joule.v1.Currency
+	68,  // 3: joule.v1.WithdrawRequest.party:type_name -> joule.v1.Party
+	66,  // 4: joule.v1.WithdrawRequest.currency:type_name -> joule.v1.Currency
 	24,  // 5: joule.v1.ListAccountsResponse.accounts:type_name -> joule.v1.Account
-	67,  // 6: joule.v1.Account.currency:type_name -> joule.v1.Currency
+	66,  // 6: joule.v1.Account.currency:type_name -> joule.v1.Currency
 	27,  // 7: joule.v1.ListHostsResponse.hosts:type_name -> joule.v1.Host
-	68,  // 8: joule.v1.Host.offer:type_name -> joule.v1.Prices
-	31,  // 9: joule.v1.ListLeasesResponse.leases:type_name -> joule.v1.Lease
-	68,  // 10: joule.v1.Lease.prices:type_name -> joule.v1.Prices
-	70,  // 11: joule.v1.Lease.resources:type_name -> joule.v1.Resources
-	30,  // 12: joule.v1.Lease.billed:type_name -> joule.v1.Totals
-	30,  // 13: joule.v1.Lease.refused:type_name -> joule.v1.Totals
-	67,  // 14: joule.v1.Lease.pay_in:type_name -> joule.v1.Currency
-	31,  // 15: joule.v1.ExplainLeaseResponse.lease:type_name -> joule.v1.Lease
-	35,  // 16: joule.v1.ExplainLeaseResponse.cost:type_name -> joule.v1.CostLine
-	36,  // 17: joule.v1.ExplainLeaseResponse.conversions:type_name -> joule.v1.Conversion
-	37,  // 18: joule.v1.ExplainLeaseResponse.entries:type_name -> joule.v1.JournalEntry
-	34,  // 19: joule.v1.ExplainLeaseResponse.gpu_use:type_name -> joule.v1.GPUUse
-	67,  // 20: joule.v1.JournalEntry.currency:type_name -> joule.v1.Currency
-	31,  // 21: joule.v1.GetBillResponse.leases:type_name -> joule.v1.Lease
-	40,  // 22: joule.v1.GetBillResponse.suppliers:type_name -> joule.v1.SupplierSum
-	66,  // 23: joule.v1.GetBillResponse.proof:type_name -> joule.v1.GetBillResponse.Proof
-	67,  // 24: joule.v1.GetStatementRequest.currency:type_name -> joule.v1.Currency
-	37,  // 25: joule.v1.GetStatementResponse.entries:type_name -> joule.v1.JournalEntry
-	43,  // 26: joule.v1.GetStatementResponse.accounts:type_name -> joule.v1.StatementAccount
-	67,  // 27: joule.v1.StatementAccount.currency:type_name -> joule.v1.Currency
+	67,  // 8: joule.v1.Host.offer:type_name -> joule.v1.Prices
+	30,  // 9: joule.v1.ListLeasesResponse.leases:type_name -> joule.v1.Lease
+	67,  // 10: joule.v1.Lease.prices:type_name -> joule.v1.Prices
+	69,  // 11: joule.v1.Lease.resources:type_name -> joule.v1.Resources
+	70,  // 12: joule.v1.Lease.billed:type_name -> joule.v1.Totals
+	70,  // 13: joule.v1.Lease.refused:type_name -> joule.v1.Totals
+	66,  // 14: joule.v1.Lease.pay_in:type_name -> joule.v1.Currency
+	30,  // 15: joule.v1.ExplainLeaseResponse.lease:type_name -> joule.v1.Lease
+	34,  // 16: joule.v1.ExplainLeaseResponse.cost:type_name -> joule.v1.CostLine
+	35,  // 17: joule.v1.ExplainLeaseResponse.conversions:type_name -> joule.v1.Conversion
+	36,  // 18: joule.v1.ExplainLeaseResponse.entries:type_name -> joule.v1.JournalEntry
+	33,  // 19: joule.v1.ExplainLeaseResponse.gpu_use:type_name -> joule.v1.GPUUse
+	66,  // 20: joule.v1.JournalEntry.currency:type_name -> joule.v1.Currency
+	30,  // 21: joule.v1.GetBillResponse.leases:type_name -> joule.v1.Lease
+	39,  // 22: joule.v1.GetBillResponse.suppliers:type_name -> joule.v1.SupplierSum
+	65,  // 23: joule.v1.GetBillResponse.proof:type_name -> joule.v1.GetBillResponse.Proof
+	66,  // 24: joule.v1.GetStatementRequest.currency:type_name -> joule.v1.Currency
+	36,  // 25: joule.v1.GetStatementResponse.entries:type_name -> joule.v1.JournalEntry
+	42,  // 26: joule.v1.GetStatementResponse.accounts:type_name -> joule.v1.StatementAccount
+	66,  // 27: joule.v1.StatementAccount.currency:type_name -> joule.v1.Currency
 	71,  // 28: joule.v1.GetPolicyResponse.guard:type_name -> joule.v1.RateGuard
 	72,  // 29: joule.v1.GetPolicyResponse.stake:type_name -> joule.v1.StakePolicy
 	73,  // 30: joule.v1.GetPolicyResponse.fines:type_name -> joule.v1.FineSchedule
 	74,  // 31: joule.v1.GetPolicyResponse.approvals:type_name -> joule.v1.ApprovalPolicy
 	75,  // 32: joule.v1.GetPolicyResponse.bounds:type_name -> joule.v1.Bounds
-	50,  // 33: joule.v1.ListPoolsResponse.pools:type_name -> joule.v1.Pool
-	50,  // 34: joule.v1.GetPoolResponse.pool:type_name -> joule.v1.Pool
-	54,  // 35: joule.v1.GetPoolResponse.members:type_name -> joule.v1.PoolMember
-	55,  // 36: joule.v1.GetPoolResponse.moves:type_name -> joule.v1.SlotMove
-	53,  // 37: joule.v1.GetPoolResponse.size:type_name -> joule.v1.PoolSize
-	55,  // 38: joule.v1.MoveSlotResponse.move:type_name -> joule.v1.SlotMove
-	67,  // 39: joule.v1.GetCustomerResponse.pay_in:type_name -> joule.v1.Currency
-	62,  // 40: joule.v1.GetCapacityResponse.hosts:type_name -> joule.v1.CapacityOfHosts
-	63,  // 41: joule.v1.GetCapacityResponse.unplaced:type_name -> joule.v1.UnplacedWork
-	70,  // 42: joule.v1.CapacityOfHosts.total:type_name -> joule.v1.Resources
-	70,  // 43: joule.v1.CapacityOfHosts.used:type_name -> joule.v1.Resources
-	70,  // 44: joule.v1.CapacityOfHosts.standby:type_name -> joule.v1.Resources
-	70,  // 45: joule.v1.CapacityOfHosts.free:type_name -> joule.v1.Resources
+	49,  // 33: joule.v1.ListPoolsResponse.pools:type_name -> joule.v1.Pool
+	49,  // 34: joule.v1.GetPoolResponse.pool:type_name -> joule.v1.Pool
+	53,  // 35: joule.v1.GetPoolResponse.members:type_name -> joule.v1.PoolMember
+	54,  // 36: joule.v1.GetPoolResponse.moves:type_name -> joule.v1.SlotMove
+	52,  // 37: joule.v1.GetPoolResponse.size:type_name -> joule.v1.PoolSize
+	54,  // 38: joule.v1.MoveSlotResponse.move:type_name -> joule.v1.SlotMove
+	66,  // 39: joule.v1.GetCustomerResponse.pay_in:type_name -> joule.v1.Currency
+	61,  // 40: joule.v1.GetCapacityResponse.hosts:type_name -> joule.v1.CapacityOfHosts
+	62,  // 41: joule.v1.GetCapacityResponse.unplaced:type_name -> joule.v1.UnplacedWork
+	69,  // 42: joule.v1.CapacityOfHosts.total:type_name -> joule.v1.Resources
+	69,  // 43: joule.v1.CapacityOfHosts.used:type_name -> joule.v1.Resources
+	69,  // 44: joule.v1.CapacityOfHosts.standby:type_name -> joule.v1.Resources
+	69,  // 45: joule.v1.CapacityOfHosts.free:type_name -> joule.v1.Resources
 	0,   // 46: joule.v1.SettlementService.CreateCustomer:input_type -> joule.v1.CreateCustomerRequest
 	2,   // 47: joule.v1.SettlementService.CreateSupplier:input_type -> joule.v1.CreateSupplierRequest
 	4,   // 48: joule.v1.SettlementService.EnrollHost:input_type -> joule.v1.EnrollHostRequest
@@ -5713,11 +5621,11 @@ var file_joule_v1_settlement_proto_depIdxs = []int32{
 	22,  // 77: joule.v1.SettlementService.ListAccounts:input_type -> joule.v1.ListAccountsRequest
 	25,  // 78: joule.v1.SettlementService.ListHosts:input_type -> joule.v1.ListHostsRequest
 	28,  // 79: joule.v1.SettlementService.ListLeases:input_type -> joule.v1.ListLeasesRequest
-	32,  // 80: joule.v1.SettlementService.ExplainLease:input_type -> joule.v1.ExplainLeaseRequest
-	38,  // 81: joule.v1.SettlementService.GetBill:input_type -> joule.v1.GetBillRequest
-	41,  // 82: joule.v1.SettlementService.GetStatement:input_type -> joule.v1.GetStatementRequest
-	44,  // 83: joule.v1.SettlementService.GetStatus:input_type -> joule.v1.GetStatusRequest
-	46,  // 84: joule.v1.SettlementService.GetPolicy:input_type -> joule.v1.GetPolicyRequest
+	31,  // 80: joule.v1.SettlementService.ExplainLease:input_type -> joule.v1.ExplainLeaseRequest
+	37,  // 81: joule.v1.SettlementService.GetBill:input_type -> joule.v1.GetBillRequest
+	40,  // 82: joule.v1.SettlementService.GetStatement:input_type -> joule.v1.GetStatementRequest
+	43,  // 83: joule.v1.SettlementService.GetStatus:input_type -> joule.v1.GetStatusRequest
+	45,  // 84: joule.v1.SettlementService.GetPolicy:input_type -> joule.v1.GetPolicyRequest
 	96,  // 85: joule.v1.SettlementService.ListRates:input_type -> joule.v1.ListRatesRequest
 	97,  // 86: joule.v1.SettlementService.ListWithdrawals:input_type -> joule.v1.ListWithdrawalsRequest
 	98,  // 87: joule.v1.SettlementService.ListCorrections:input_type -> joule.v1.ListCorrectionsRequest
@@ -5727,13 +5635,13 @@ var file_joule_v1_settlement_proto_depIdxs = []int32{
 	102, // 91: joule.v1.SettlementService.GetFine:input_type -> joule.v1.GetFineRequest
 	103, // 92: joule.v1.SettlementService.ListFines:input_type -> joule.v1.ListFinesRequest
 	104, // 93: joule.v1.SettlementService.ListOffences:input_type -> joule.v1.ListOffencesRequest
-	48,  // 94: joule.v1.SettlementService.ListPools:input_type -> joule.v1.ListPoolsRequest
-	51,  // 95: joule.v1.SettlementService.GetPool:input_type -> joule.v1.GetPoolRequest
-	56,  // 96: joule.v1.SettlementService.MoveSlot:input_type -> joule.v1.MoveSlotRequest
+	47,  // 94: joule.v1.SettlementService.ListPools:input_type -> joule.v1.ListPoolsRequest
+	50,  // 95: joule.v1.SettlementService.GetPool:input_type -> joule.v1.GetPoolRequest
+	55,  // 96: joule.v1.SettlementService.MoveSlot:input_type -> joule.v1.MoveSlotRequest
 	105, // 97: joule.v1.SettlementService.ListServices:input_type -> joule.v1.ListServicesRequest
-	64,  // 98: joule.v1.SettlementService.DrainHost:input_type -> joule.v1.DrainHostRequest
-	58,  // 99: joule.v1.SettlementService.GetCustomer:input_type -> joule.v1.GetCustomerRequest
-	60,  // 100: joule.v1.SettlementService.GetCapacity:input_type -> joule.v1.GetCapacityRequest
+	63,  // 98: joule.v1.SettlementService.DrainHost:input_type -> joule.v1.DrainHostRequest
+	57,  // 99: joule.v1.SettlementService.GetCustomer:input_type -> joule.v1.GetCustomerRequest
+	59,  // 100: joule.v1.SettlementService.GetCapacity:input_type -> joule.v1.GetCapacityRequest
 	106, // 101: joule.v1.SettlementService.GrantAccess:input_type -> joule.v1.GrantAccessRequest
 	107, // 102: joule.v1.SettlementService.RotateAccess:input_type -> joule.v1.RotateAccessRequest
 	108, // 103: joule.v1.SettlementService.RevokeAccess:input_type -> joule.v1.RevokeAccessRequest
@@ -5795,11 +5703,11 @@ var file_joule_v1_settlement_proto_depIdxs = []int32{
 	23,  // 159: joule.v1.SettlementService.ListAccounts:output_type -> joule.v1.ListAccountsResponse
 	26,  // 160: joule.v1.SettlementService.ListHosts:output_type -> joule.v1.ListHostsResponse
 	29,  // 161: joule.v1.SettlementService.ListLeases:output_type -> joule.v1.ListLeasesResponse
-	33,  // 162: joule.v1.SettlementService.ExplainLease:output_type -> joule.v1.ExplainLeaseResponse
-	39,  // 163: joule.v1.SettlementService.GetBill:output_type -> joule.v1.GetBillResponse
-	42,  // 164: joule.v1.SettlementService.GetStatement:output_type -> joule.v1.GetStatementResponse
-	45,  // 165: joule.v1.SettlementService.GetStatus:output_type -> joule.v1.GetStatusResponse
-	47,  // 166: joule.v1.SettlementService.GetPolicy:output_type -> joule.v1.GetPolicyResponse
+	32,  // 162: joule.v1.SettlementService.ExplainLease:output_type -> joule.v1.ExplainLeaseResponse
+	38,  // 163: joule.v1.SettlementService.GetBill:output_type -> joule.v1.GetBillResponse
+	41,  // 164: joule.v1.SettlementService.GetStatement:output_type -> joule.v1.GetStatementResponse
+	44,  // 165: joule.v1.SettlementService.GetStatus:output_type -> joule.v1.GetStatusResponse
+	46,  // 166: joule.v1.SettlementService.GetPolicy:output_type -> joule.v1.GetPolicyResponse
 	153, // 167: joule.v1.SettlementService.ListRates:output_type -> joule.v1.ListRatesResponse
 	154, // 168: joule.v1.SettlementService.ListWithdrawals:output_type -> joule.v1.ListWithdrawalsResponse
 	155, // 169: joule.v1.SettlementService.ListCorrections:output_type -> joule.v1.ListCorrectionsResponse
@@ -5809,13 +5717,13 @@ var file_joule_v1_settlement_proto_depIdxs = []int32{
 	159, // 173: joule.v1.SettlementService.GetFine:output_type -> joule.v1.GetFineResponse
 	160, // 174: joule.v1.SettlementService.ListFines:output_type -> joule.v1.ListFinesResponse
 	161, // 175: joule.v1.SettlementService.ListOffences:output_type -> joule.v1.ListOffencesResponse
-	49,  // 176: joule.v1.SettlementService.ListPools:output_type -> joule.v1.ListPoolsResponse
-	52,  // 177: joule.v1.SettlementService.GetPool:output_type -> joule.v1.GetPoolResponse
-	57,  // 178: joule.v1.SettlementService.MoveSlot:output_type -> joule.v1.MoveSlotResponse
+	48,  // 176: joule.v1.SettlementService.ListPools:output_type -> joule.v1.ListPoolsResponse
+	51,  // 177: joule.v1.SettlementService.GetPool:output_type -> joule.v1.GetPoolResponse
+	56,  // 178: joule.v1.SettlementService.MoveSlot:output_type -> joule.v1.MoveSlotResponse
 	162, // 179: joule.v1.SettlementService.ListServices:output_type -> joule.v1.ListServicesResponse
-	65,  // 180: joule.v1.SettlementService.DrainHost:output_type -> joule.v1.DrainHostResponse
-	59,  // 181: joule.v1.SettlementService.GetCustomer:output_type -> joule.v1.GetCustomerResponse
-	61,  // 182: joule.v1.SettlementService.GetCapacity:output_type -> joule.v1.GetCapacityResponse
+	64,  // 180: joule.v1.SettlementService.DrainHost:output_type -> joule.v1.DrainHostResponse
+	58,  // 181: joule.v1.SettlementService.GetCustomer:output_type -> joule.v1.GetCustomerResponse
+	60,  // 182: joule.v1.SettlementService.GetCapacity:output_type -> joule.v1.GetCapacityResponse
 	163, // 183: joule.v1.SettlementService.GrantAccess:output_type -> joule.v1.AccessResponse
 	163, // 184: joule.v1.SettlementService.RotateAccess:output_type -> joule.v1.AccessResponse
 	163, // 185: joule.v1.SettlementService.RevokeAccess:output_type -> joule.v1.AccessResponse
@@ -5870,7 +5778,7 @@ func file_joule_v1_settlement_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_joule_v1_settlement_proto_rawDesc), len(file_joule_v1_settlement_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   67,
+			NumMessages:   66,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
