@@ -61,7 +61,7 @@ var table = map[string]rule{
 	"settlement/access":                      {ours: []string{"settlement/ledger", "settlement/textfile"}, theirs: []string{"github.com/hashicorp/hcl/v2"}},
 	"settlement/order":                       {ours: []string{"settlement/api/joule/v1", "settlement/dimension", "settlement/ledger", "settlement/money", "settlement/wire"}, theirs: []string{"golang.org/x/crypto/ssh", "google.golang.org/protobuf"}},
 	"settlement/server": {
-		ours:   append([]string{"settlement/order", "settlement/access", "settlement/ledger", "settlement/wire", "settlement/bill", "settlement/journal", "settlement/backup", "settlement/cluster", "settlement/leader/failover", "settlement/node", "settlement/nomad", "settlement/money", "settlement/refusal", "settlement/report", "settlement/services", "settlement/textfile", "settlement/witness"}, apis...),
+		ours:   append([]string{"settlement/order", "settlement/access", "settlement/ledger", "settlement/wire", "settlement/bill", "settlement/journal", "settlement/backup", "settlement/cluster", "settlement/leader/failover", "settlement/node", "settlement/nomad", "settlement/money", "settlement/refusal", "settlement/report", "settlement/services", "settlement/textfile", "settlement/witness", "settlement/overview", "settlement/vitals"}, apis...),
 		theirs: []string{"connectrpc.com/connect"}},
 	"settlement/services": {ours: []string{"settlement/ledger", "settlement/nomad", "settlement/witness"}},
 	"settlement/gateway":  {ours: append([]string{"settlement/client", "settlement/tunnel"}, apis...), theirs: []string{"github.com/miekg/dns", "golang.org/x/net/http/httpguts", "google.golang.org/protobuf"}},
@@ -82,6 +82,9 @@ var table = map[string]rule{
 	"settlement/metrics": {
 		ours:   []string{"raftstore", "settlement/cluster", "settlement/leader/failover", "settlement/ledger", "settlement/node"},
 		theirs: []string{"github.com/prometheus/client_golang"}},
+	"settlement/overview": {ours: []string{"settlement/api/joule/v1", "settlement/cluster", "settlement/journal", "settlement/ledger", "settlement/money", "settlement/node",
+		"settlement/nomad", "settlement/order", "settlement/services", "settlement/vitals", "settlement/witness"}},
+	"settlement/vitals":   {ours: []string{"settlement/textfile"}, theirs: []string{"golang.org/x/sys/unix"}},
 	"settlement/tlsca":    {ours: []string{"settlement/reload", "settlement/textfile"}},
 	"settlement/loopback": {theirs: []string{"golang.org/x/sys/unix"}},
 	"settlement/tunnel":   {ours: []string{"keepalive"}, theirs: []string{"github.com/hashicorp/yamux"}},
@@ -90,7 +93,7 @@ var table = map[string]rule{
 		theirs: []string{"connectrpc.com/connect"}},
 	"settlement/daemon": {
 		ours: []string{"raftstore", "settlement/access", "settlement/leader", "settlement/leader/capacity", "settlement/cluster", "settlement/leader/enforce", "settlement/leader/evict", "settlement/leader/failover", "settlement/journal", "settlement/metrics", "settlement/leader/silence", "settlement/tlsca", "settlement/ledger", "settlement/money", "settlement/node", "settlement/nomad",
-			"settlement/leader/rate", "settlement/leader/rate/feed", "settlement/reload", "settlement/report", "settlement/leader/rollout", "settlement/server", "settlement/services", "settlement/textfile", "settlement/witness"},
+			"settlement/leader/rate", "settlement/leader/rate/feed", "settlement/reload", "settlement/report", "settlement/leader/rollout", "settlement/server", "settlement/services", "settlement/textfile", "settlement/vitals", "settlement/witness"},
 		theirs: []string{"github.com/hashicorp/hcl/v2"}},
 
 	"tools/bench": {ours: []string{"tools/bench/alone", "tools/bench/cluster", "tools/bench/growth", "tools/bench/postgres",

@@ -15,7 +15,7 @@ const settlementPolicy = `node {
   policy = "write"
 }
 namespace "*" {
-  capabilities = ["read-job", "list-jobs", "scale-job"]
+  capabilities = ["read-job", "list-jobs", "scale-job", "read-logs"]
 }
 `
 

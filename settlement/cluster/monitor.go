@@ -220,7 +220,11 @@ type Peer struct {
 	Block                                  uint64
 	Digest                                 []byte
 	Problem                                string // in words; empty: none
+	Diverged                               bool   // its history or state differs from this server's
 }
+
+// Unreachable reports whether the server has failed to answer.
+func (p *Peer) Unreachable() bool { return p.State == stateUnreachable }
 
 // Peers returns every server of the cluster, this one included, in the order of
 // their names.
@@ -260,7 +264,7 @@ func (a *Agent) newest(own uint64) uint64 {
 }
 
 func (a *Agent) show(m raftstore.Peer, p *peer, now time.Time, newest uint64) Peer {
-	out := Peer{ID: m.ID, Address: m.Addr, Voter: !m.Nonvoter, State: stateUnreachable, LastContact: -1, Problem: p.apart}
+	out := Peer{ID: m.ID, Address: m.Addr, Voter: !m.Nonvoter, State: stateUnreachable, LastContact: -1, Problem: p.apart, Diverged: p.apart != ""}
 	if p.d != nil {
 		d := p.d
 		out.Name, out.API, out.Version = d.Name, d.Api, d.Version

@@ -56,6 +56,7 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 	defer startFileCheck(ctx, cfg, checkFilesEvery, log)()
 	sc := server.Default()
 	sc.Name, sc.Version, sc.MetricsPublic, sc.Drainer, sc.Inventory = cfg.Name, version, cfg.MetricsPublic, allocs, allocs
+	sc.Nomad, sc.Vitals = allocs, cfg.watchVitals()
 	if sc.Limits, err = cfg.Limits.limits(); err != nil {
 		return err
 	}

@@ -374,7 +374,7 @@ func TestRestoreRefusesWhatNoLedgerCanBe(t *testing.T) {
 // A capture has every table that a state is made of. Whoever adds a field to
 // the ledger says here what becomes of it.
 func TestCaptureKnowsEveryField(t *testing.T) {
-	followsFromTheRest := []string{"seed", "customerNames", "namespaces", "supplierNames", "hostNames", "hostKeys",
+	followsFromTheRest := []string{"seed", "incidents", "customerNames", "namespaces", "supplierNames", "hostNames", "hostKeys",
 		"jobs", "jobIndex", "leaseIndex", "pending", "deferred", "lists", "running", "payouts", "lent", "credited", "refusals", "entries", "usages", "records", "taken", "touched", "scratch", "input",
 		"corrected", "depositsMoved", "poolIndex", "deviceIndex", "takenFrom", "offenceIndex", "evidenceUsed", "unbondingsOf", "finesOf", "due", "extraRows", "hasExtra"}
 	captured := []string{"now", "revised", "losses", "policy", "rates", "texts", "accounts", "withdrawing", "escrow", "customers", "suppliers", "hosts",

@@ -513,6 +513,7 @@ func (l *Ledger) end(id LeaseID, le *LeaseRow, reason CloseReason) {
 	l.leaseTerms.edit(int(id)).closed = l.now
 	l.lists.closeLease(id, le.Job)
 	l.running.closeLease(le.Customer, id)
+	l.indexClose(id, le)
 	h := l.hosts.edit(int(le.Host))
 	h.openLeases--
 	value, _ := hourly(le.Resources, &le.Prices)

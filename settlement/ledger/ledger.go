@@ -46,6 +46,7 @@ type Ledger struct {
 	deferred   int   // of them, leases with Deferred
 	lists      leaseLists
 	running    runningLeases
+	incidents  incidents
 
 	extras    wide[ExtraLease]
 	extraRows map[LeaseID]uint32 // rows of extras; never ranged over
@@ -168,6 +169,7 @@ func empty() *Ledger {
 		policy:    policyDefault,
 		people:    newPeople(),
 		orders:    newOrders(),
+		incidents: newIncidents(),
 		seed:      maphash.MakeSeed(),
 		corrected: make(map[LeaseID]corrected),
 

@@ -12,6 +12,7 @@ type leaseLists struct {
 	open  idSet
 	ofJob narrow[jobLeases] // by job
 	next  narrow[uint32]    // by lease: the next of its job; 0: none
+	prev  narrow[uint32]    // by lease: the previous of its job; 0: none
 	// under are the jobs with a slash in their names, such as PARENT/dispatch-….
 	under []uint32
 }
@@ -29,6 +30,8 @@ func (x *leaseLists) addJob(row int, name []byte) {
 func (x *leaseLists) addLease(job uint32, open bool) {
 	id, _ := x.next.add()
 	j := x.ofJob.edit(int(job))
+	_, prev := x.prev.add()
+	*prev = j.last
 	if j.n == 0 {
 		j.first = uint32(id)
 	} else {
@@ -85,6 +88,14 @@ func (l *Ledger) LeasesOfJob(customer CustomerID, name string, after LeaseID, li
 	return out
 }
 
+// PreviousOfJob returns the lease that the same job opened before this one, or 0.
+func (l *Ledger) PreviousOfJob(id LeaseID) LeaseID {
+	if id == 0 || id > l.LeaseCount() {
+		return 0
+	}
+	return LeaseID(*l.lists.prev.get(int(id)))
+}
+
 // JobsUnder returns the names of a customer's jobs that begin with a name and a slash.
 func (l *Ledger) JobsUnder(customer CustomerID, name string) []string {
 	prefix := []byte(name + "/")
@@ -104,6 +115,9 @@ func (l *Ledger) verifyLists() error {
 	open := 0
 	for i, le := range l.leases.all() {
 		j := &want[le.Job]
+		if got := *l.lists.prev.get(i); got != j.last {
+			return fmt.Errorf("verify lease %d: the previous of its job is %d, want %d", i, got, j.last)
+		}
 		if j.n == 0 {
 			j.first = uint32(i)
 		} else if got := *l.lists.next.get(int(j.last)); got != uint32(i) {

@@ -268,6 +268,7 @@ func (l *Ledger) join(id LeaseID, le *LeaseRow, group string, slots uint16) {
 	if s := l.slotFor(pid); s != 0 {
 		l.occupy(s, id, m)
 		m.FirstEpoch = l.slots.get(int(s)).Epoch
+		l.indexTenure(m.Last)
 	}
 }
 
@@ -393,6 +394,7 @@ func (l *Ledger) activateSlot(c *ActivateSlot) Result {
 		l.vacate(c.Slot, c.Until)
 	}
 	l.occupy(c.Slot, c.Lease, l.members.edit(int(le.Member)))
+	l.indexTenure(TenureID(l.tenures.len()))
 	epoch := l.slots.get(int(c.Slot)).Epoch
 	if c.Why != MoveUnsaid {
 		l.note(&SlotMoved{Slot: c.Slot, Epoch: epoch, Lease: c.Lease, Why: c.Why})

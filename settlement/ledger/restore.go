@@ -71,6 +71,7 @@ func FromState(st *State) (*Ledger, error) {
 		return nil, err
 	}
 	l.restorePayouts()
+	l.restoreIncidents()
 	for id, t := range l.leaseTerms.all() {
 		if t.key == 0 || l.keys.rows.get(int(t.key)).id != uint64(id) || !l.keys.rows.get(int(t.key)).granted {
 			return nil, fmt.Errorf("restore lease %d: it was not opened under key %d", id, t.key)

@@ -199,7 +199,8 @@ func (o *Offence) Fields(f *Fields) {
 type Job struct {
 	Charged, Held NUSD
 	Leases, Open  uint32
-	Budget        NUSD // by its last lease; 0: none
+	Budget        NUSD    // by its last lease; 0: none
+	Last          LeaseID // its newest; 0: none
 }
 
 // JobByName returns a customer's job; false if it never had a lease.
@@ -209,7 +210,7 @@ func (l *Ledger) JobByName(customer CustomerID, name string) (Job, bool) {
 		return Job{}, false
 	}
 	j, of := l.jobs.get(i), l.lists.ofJob.get(i)
-	out := Job{Charged: j.charged, Held: j.held, Leases: of.n, Open: of.open}
+	out := Job{Charged: j.charged, Held: j.held, Leases: of.n, Open: of.open, Last: LeaseID(of.last)}
 	if of.n > 0 {
 		out.Budget = l.leases.get(int(of.last)).Budget
 	}

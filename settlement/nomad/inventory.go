@@ -1,7 +1,9 @@
 package nomad
 
 import (
+	"cmp"
 	"context"
+	"strconv"
 
 	"github.com/hashicorp/nomad/api"
 )
@@ -22,6 +24,11 @@ type Node struct {
 	Open   bool // it takes work
 	Total  Amount
 	Allocs map[string]Amount // by the id of each allocation that is there
+
+	Fault    string // why the driver is unhealthy, in its own words; "": it is healthy
+	Aside    bool   // see SetAside
+	GPUs     int    // that the driver has found; Total counts those of Nomad's device plugin
+	GPUModel string
 }
 
 // Unplaced is a job's group that Nomad has no node for.
@@ -66,6 +73,11 @@ func describeNode(s *api.NodeListStub, d *api.DriverInfo, allocs []*api.Allocati
 	has := s.NodeResources
 	n := Node{Host: d.Attributes[HostAttribute], Open: d.Healthy && s.SchedulingEligibility == api.NodeSchedulingEligible && !s.Drain,
 		Total: Amount{MilliCores: int64(has.Cpu.TotalCpuCores) * 1000, MemoryMiB: has.Memory.MemoryMB}, Allocs: map[string]Amount{}}
+	n.Aside, n.GPUModel = isAside(s), d.Attributes["driver.joule.gpu.model"]
+	n.GPUs, _ = strconv.Atoi(d.Attributes["driver.joule.gpu.count"])
+	if !d.Healthy {
+		n.Fault = cmp.Or(d.HealthDescription, "the driver is unhealthy")
+	}
 	for _, d := range has.Devices {
 		if d.Type == "gpu" {
 			n.Total.GPUs += int64(len(d.Instances))

@@ -25,6 +25,7 @@ type rule struct {
 	cashier  scope // nil: not for cashiers
 	all      bool  // for every role
 	people   bool  // for every role but gateways
+	private  bool  // not for auditors, though it only reads
 	reads    bool  // changes nothing, and may take a while
 	gateway  bool  // for gateways, too
 	host     bool  // for hosts, who sign their requests: no token is asked for
@@ -64,6 +65,16 @@ var rules = map[string]rule{
 	settlementPrefix + "StartWebSession":  {people: true},
 	settlementPrefix + "EndWebSessions":   {people: true}, // the handler keeps others than operators to their own
 	settlementPrefix + "ListWebSessions":  {reads: true, cashier: ownWebSessions, customer: ownWebSessions, supplier: ownWebSessions},
+
+	settlementPrefix + "ListCustomers": {reads: true, cashier: anyone, customer: own(func(r *joulev1.ListCustomersRequest) *string { return &r.Customer })},
+	settlementPrefix + "ListSuppliers": {reads: true, cashier: anyone, supplier: own(func(r *joulev1.ListSuppliersRequest) *string { return &r.Supplier })},
+	settlementPrefix + "InspectHosts":  {reads: true, supplier: own(func(r *joulev1.InspectHostsRequest) *string { return &r.Supplier })},
+	settlementPrefix + "ListJobs":      {reads: true, customer: own(func(r *joulev1.ListJobsRequest) *string { return &r.Customer })},
+	settlementPrefix + "GetJob":        {reads: true, customer: own(func(r *joulev1.GetJobRequest) *string { return &r.Customer })},
+	settlementPrefix + "ListEvents":    {reads: true, customer: own(func(r *joulev1.ListEventsRequest) *string { return &r.Customer })},
+	settlementPrefix + "GetTaskLog":    {reads: true, private: true, customer: ownLease(func(r *joulev1.GetTaskLogRequest) uint64 { return r.LeaseId })},
+	settlementPrefix + "ListAlerts": {reads: true, cashier: anyone, customer: own(func(r *joulev1.ListAlertsRequest) *string { return &r.Customer }),
+		supplier: own(func(r *joulev1.ListAlertsRequest) *string { return &r.Supplier })},
 
 	settlementPrefix + "ListAccounts": {reads: true, cashier: anyone, customer: ownAccounts, supplier: ownAccounts},
 	settlementPrefix + "GetCapacity":  {reads: true},
@@ -306,7 +317,7 @@ func (s *Server) allow(ctx context.Context, procedure string, req any) error {
 			return nil
 		}
 	case access.Auditor:
-		if r.reads {
+		if r.reads && !r.private {
 			return nil
 		}
 	case access.Cashier:

@@ -12,6 +12,7 @@ import (
 
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/ledger"
+	"github.com/joulecloud/joule/settlement/overview"
 )
 
 const (
@@ -40,6 +41,8 @@ type gateways struct {
 type gateway struct {
 	*joulev1.Gateway
 	domain       string
+	plainHTTP    bool
+	port         uint32
 	loads        map[uint32]*joulev1.ServiceLoad // by pool
 	means        map[uint32]average
 	disconnected time.Time // zero: it is connected
@@ -78,7 +81,8 @@ func (gs *gateways) add(h *joulev1.GatewayHello) (g *gateway, end func(), err er
 	if old == nil && len(gs.known) >= gatewaysMax {
 		return nil, nil, overloaded(gatewayGrace, "%d gateways follow this server", gatewaysMax)
 	}
-	g = &gateway{Gateway: h.Gateway, domain: strings.ToLower(h.Domain), loads: map[uint32]*joulev1.ServiceLoad{}, means: map[uint32]average{}}
+	g = &gateway{Gateway: h.Gateway, domain: strings.ToLower(h.Domain), plainHTTP: h.PlainHttp, port: h.Port,
+		loads: map[uint32]*joulev1.ServiceLoad{}, means: map[uint32]average{}}
 	gs.known[key] = g
 	if old == nil || old.Address != g.Address {
 		gs.version++
@@ -173,6 +177,18 @@ func (gs *gateways) domains() []string {
 	}
 	slices.Sort(out)
 	return slices.Compact(out)
+}
+
+// connected returns how users reach the gateways that follow.
+func (gs *gateways) connected() (out []overview.Gateway) {
+	gs.mu.Lock()
+	defer gs.mu.Unlock()
+	for _, g := range gs.known {
+		if g.disconnected.IsZero() {
+			out = append(out, overview.Gateway{Domain: g.domain, PlainHTTP: g.plainHTTP, Port: g.port})
+		}
+	}
+	return out
 }
 
 // sendGateways sends the list of gateways to a host that runs a service, if it has changed.

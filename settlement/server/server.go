@@ -19,8 +19,10 @@ import (
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/node"
 	"github.com/joulecloud/joule/settlement/nomad"
+	"github.com/joulecloud/joule/settlement/overview"
 	"github.com/joulecloud/joule/settlement/refusal"
 	"github.com/joulecloud/joule/settlement/report"
+	"github.com/joulecloud/joule/settlement/vitals"
 	"github.com/joulecloud/joule/settlement/witness"
 )
 
@@ -86,6 +88,8 @@ type Config struct {
 	Services        Services                         // nil: it tells gateways nothing
 	Drainer         Drainer
 	Inventory       Inventory
+	Nomad           overview.Nomad // nil: overviews say that it is unreachable
+	Vitals          func() vitals.Report
 	Reports         *report.Index // nil: it refuses reports and searches
 	Limits          Limits
 	Tokens          Tokens // of the tokens_file; nil: loopback needs no token
@@ -102,6 +106,7 @@ type Config struct {
 // Default returns the values for a server that is alone.
 func Default() Config {
 	return Config{Heartbeat: time.Second, Checkpoint: 2 * time.Second, MemberHeartbeat: 100 * time.Millisecond, Limits: defaultLimits(),
+		Vitals:  func() vitals.Report { return vitals.Report{} },
 		Witness: witness.New(), ServerList: func() (uint64, int) { return 0, 1 }, Membership: func() *joulev1.Membership { return nil }}
 }
 
@@ -118,6 +123,7 @@ type Server struct {
 	sessions *sessions
 	away     turnedAway
 	gateways gateways
+	overview *overview.Overview
 	payers   sync.Map // entry → ledger.AccountID, of the payouts whose account only the journal knows
 	closing  chan struct{}
 	now      func() time.Time
@@ -126,8 +132,10 @@ type Server struct {
 
 // New returns a server; Handler gives what to serve.
 func New(cfg Config, n Node, h History, a Allocations, log *slog.Logger) *Server {
-	return &Server{cfg: cfg, node: n, history: h, allocs: a, tokens: cfg.Tokens,
+	s := &Server{cfg: cfg, node: n, history: h, allocs: a, tokens: cfg.Tokens,
 		limiter: newLimiter(cfg.Limits, time.Now), sessions: newSessions(), gateways: newGateways(), closing: make(chan struct{}), now: time.Now, log: log}
+	s.overview = s.newOverview()
+	return s
 }
 
 // Handler returns the HTTP handler of the API. Serve it with HTTP/2 enabled

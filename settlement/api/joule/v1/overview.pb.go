@@ -146,7 +146,7 @@ func (x *Condition) GetAdvice() string {
 }
 
 // ListAlertsRequest asks what is wrong or waits for a person: for a customer, a supplier, or with
-// both empty for the operators.
+// both empty for the caller. Auditors get the operators' alerts, cashiers the withdrawals.
 type ListAlertsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Customer      string                 `protobuf:"bytes,1,opt,name=customer,proto3" json:"customer,omitempty"`
@@ -1127,7 +1127,7 @@ func (x *ListJobsRequest) GetCustomer() string {
 
 type ListJobsResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Jobs          []*Job                 `protobuf:"bytes,1,rep,name=jobs,proto3" json:"jobs,omitempty"` // those with open leases and those that Nomad hasn't ended, dearest first; at most 200
+	Jobs          []*Job                 `protobuf:"bytes,1,rep,name=jobs,proto3" json:"jobs,omitempty"` // with open leases, not ended in Nomad, or stopped for money within a day; dearest first; at most 200
 	More          bool                   `protobuf:"varint,2,opt,name=more,proto3" json:"more,omitempty"`
 	NomadError    string                 `protobuf:"bytes,3,opt,name=nomad_error,json=nomadError,proto3" json:"nomad_error,omitempty"` // why Nomad's part is missing
 	unknownFields protoimpl.UnknownFields

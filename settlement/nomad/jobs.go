@@ -1,0 +1,113 @@
+package nomad
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"github.com/hashicorp/nomad/api"
+)
+
+// Job is a job that Nomad hasn't ended, together with its dispatched and periodic runs.
+type Job struct {
+	Groups        map[string]Allocs
+	Periodic      bool
+	Parameterized bool
+	NextRun       time.Time // of a periodic job; zero: none is known
+	Failure       string    // why its newest task failed, while none runs
+}
+
+// Allocs counts allocations by their state.
+type Allocs struct{ Queued, Starting, Running int }
+
+// Total sums the job's groups.
+func (j *Job) Total() (sum Allocs) {
+	for _, g := range j.Groups {
+		sum = Allocs{sum.Queued + g.Queued, sum.Starting + g.Starting, sum.Running + g.Running}
+	}
+	return sum
+}
+
+// detailsMax bounds the jobs for which one call of Jobs makes a request of their own.
+const detailsMax = 200
+
+// Jobs returns a namespace's jobs by name.
+func (c *Client) Jobs(ctx context.Context, namespace string) (map[string]*Job, error) {
+	ctx, cancel := context.WithTimeout(ctx, c.timeout)
+	defer cancel()
+	stubs, _, err := c.api.Jobs().List((&api.QueryOptions{Namespace: namespace, Filter: `Status != "dead"`}).WithContext(ctx))
+	if err != nil {
+		return nil, callError(err, "list jobs")
+	}
+	jobs, details, opts := map[string]*Job{}, 0, (&api.QueryOptions{Namespace: namespace}).WithContext(ctx)
+	for _, s := range stubs {
+		if s.Stop || s.JobSummary == nil {
+			continue
+		}
+		name := cmp.Or(s.ParentID, s.ID)
+		j := cmp.Or(jobs[name], &Job{Groups: map[string]Allocs{}})
+		jobs[name] = j
+		j.Periodic, j.Parameterized = j.Periodic || s.Periodic, j.Parameterized || s.ParameterizedJob
+		tried, running := 0, 0
+		for group, n := range s.JobSummary.Summary {
+			g := j.Groups[group]
+			j.Groups[group] = Allocs{g.Queued + n.Queued, g.Starting + n.Starting, g.Running + n.Running}
+			tried, running = tried+n.Starting+n.Failed, running+n.Running
+		}
+		switch {
+		case details == detailsMax:
+		case s.Periodic:
+			details++
+			j.NextRun = c.nextRun(s.ID, opts)
+		case tried > 0 && running == 0 && j.Failure == "":
+			details++
+			j.Failure = c.lastFailure(s.ID, opts)
+		}
+	}
+	return jobs, nil
+}
+
+// nextRun returns when Nomad starts a periodic job next, or zero if that can't be told.
+func (c *Client) nextRun(id string, opts *api.QueryOptions) (next time.Time) {
+	j, _, err := c.api.Jobs().Info(id, opts)
+	if err != nil || j.Periodic == nil {
+		return next
+	}
+	j.Periodic.Canonicalize()
+	if zone, err := j.Periodic.GetLocation(); err == nil && *j.Periodic.Enabled {
+		next, _ = j.Periodic.Next(time.Now().In(zone))
+	}
+	return next
+}
+
+// lastFailure returns Nomad's words for the latest failure in a job's newest allocation, or "".
+func (c *Client) lastFailure(id string, opts *api.QueryOptions) string {
+	allocs, _, err := c.api.Jobs().Allocations(id, false, opts) // newest first
+	if err != nil || len(allocs) == 0 {
+		return ""
+	}
+	last := &api.TaskEvent{}
+	for _, task := range allocs[0].TaskStates {
+		for _, e := range task.Events {
+			failed := slices.Contains([]string{api.TaskDriverFailure, api.TaskSetupFailure, api.TaskFailedValidation, api.TaskArtifactDownloadFailed}, e.Type)
+			if (failed || e.Type == api.TaskTerminated && e.ExitCode != 0) && e.Time > last.Time {
+				last = e
+			}
+		}
+	}
+	return last.DisplayMessage
+}
+
+// Ping checks that Nomad has a leader and lets this client list nodes and jobs. Its error wraps
+// ErrForbidden or ErrUnreachable.
+func (c *Client) Ping(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, c.timeout)
+	defer cancel()
+	opts := (&api.QueryOptions{Namespace: api.AllNamespacesNamespace, PerPage: 1}).WithContext(ctx)
+	if _, _, err := c.api.Nodes().List(opts); err != nil {
+		return callError(err, "list nodes")
+	}
+	_, _, err := c.api.Jobs().List(opts)
+	return callError(err, "list jobs")
+}

@@ -1,0 +1,87 @@
+package overview
+
+import (
+	"context"
+	"fmt"
+
+	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+	"github.com/joulecloud/joule/settlement/ledger"
+)
+
+// moneyWarning is how long before its end a customer is told to add money.
+const moneyWarning = 2 * day
+
+const codeBudgetLow = "budget_low"
+
+// jobAlerts are the alerts about jobs, with what one or many jobs do.
+var jobAlerts = []struct{ code, one, many string }{
+	{codeBudgetGone, "has used up its budget", "have used up their budgets"},
+	{codeFails, "fails", "fail"},
+	{codeNoHost, "finds no host", "find no host"},
+	{codeUnreachable, "can't be reached", "can't be reached"},
+	{codeBudgetLow, "has nearly used up its budget", "have nearly used up their budgets"},
+}
+
+// CustomerAlerts returns what endangers a customer's jobs.
+func (o *Overview) CustomerAlerts(ctx context.Context, name string) (*joulev1.ListAlertsResponse, error) {
+	c, err := o.customer(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	w, err := o.workload(ctx, c, nil)
+	if err != nil {
+		return nil, err
+	}
+	type finding struct {
+		job string
+		*joulev1.Condition
+	}
+	found, running := map[string][]finding{}, 0
+	for _, j := range w.sorted() {
+		running += j.tasks.active + j.tasks.standby
+		if cond, code := w.judge(j); code != "" {
+			if code == codeNoHost {
+				cond.Detail = j.whyUnplaced("")
+			}
+			found[code] = append(found[code], finding{j.name, cond})
+		}
+		if (j.Open > 0 || j.nomad != nil) && !j.outOfBudget && j.Budget > 0 && j.Charged >= j.Budget-j.Budget/10 {
+			found[codeBudgetLow] = append(found[codeBudgetLow], finding{j.name, condition(warning, "", dollars(j.Charged)+" of "+dollars(j.Budget), adviceBudget)})
+		}
+	}
+	a, self := o.outageAlerts(), &joulev1.Target{Kind: "customer", Customer: name}
+	jobName := func(f finding) string { return f.job }
+	w.moneyAlerts(&a, namesOf(found[codeNoMoney], jobName))
+	for _, kind := range jobAlerts {
+		jobs := found[kind.code]
+		fold(&a, jobs, func(f finding) *joulev1.Alert {
+			return alert(kind.code, f.Severity, &joulev1.Target{Kind: "job", Customer: name, Name: f.job}, join(": ", phrase(f.job)+" "+kind.one, f.Detail)+".", f.Advice)
+		}, func(all *joulev1.Alert) {
+			all.Text, all.Target = fmt.Sprintf("%s jobs %s: %s.", number(len(jobs)), kind.many, namesOf(jobs, jobName)), self
+		})
+	}
+	if w.nomadErr != nil {
+		a.add("nomad_unreachable", warning, nil, nomadTrouble(w.nomadErr), "Running tasks go on, but new ones may not start. Tell the operator if it lasts.")
+	}
+	pace := ""
+	if w.customer.CostNusdPerHour > 0 {
+		pace = "That costs " + dollars(w.customer.CostNusdPerHour) + " an hour."
+	}
+	return a.response(name+" has "+amount(w.customer.Left, c.PayIn)+" left.", tasksRun(uint32(running)), pace), nil
+}
+
+// moneyAlerts adds the most urgent thing about a customer's money. starved names the jobs that lack it.
+func (w *workload) moneyAlerts(a *alerts, starved string) {
+	c := w.customer
+	self := &joulev1.Target{Kind: "customer", Customer: c.Name}
+	switch lasts := between(w.now, ledger.Time(c.RunsOutUnixMs)); {
+	case c.DebtNusd > 0:
+		a.add("debt", critical, self, "No new task starts until a debt of "+dollars(c.DebtNusd)+" is paid: a payment was taken back.", adviceMoney)
+	case starved != "":
+		a.add(codeNoMoney, critical, self, "The money has run out, so "+starved+" can't run.", adviceMoney)
+	case c.Left == 0:
+		a.add(codeNoMoney, warning, self, "There is no money in the account, so no task can start.", adviceMoney)
+	case c.RunsOutUnixMs != 0 && lasts < moneyWarning:
+		a.add("money_low", warning, self, fmt.Sprintf("At %s an hour the money runs out in %s, and then all tasks stop.", dollars(c.CostNusdPerHour), span(lasts)), adviceMoney)
+	}
+}

@@ -1,0 +1,110 @@
+package overview
+
+import (
+	"context"
+	"fmt"
+	"path"
+	"time"
+
+	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+	"github.com/joulecloud/joule/settlement/ledger"
+	"github.com/joulecloud/joule/settlement/order"
+)
+
+// CashierAlerts returns the withdrawals that wait to be paid.
+func (o *Overview) CashierAlerts(ctx context.Context) (*joulev1.ListAlertsResponse, error) {
+	q, err := o.queues(ctx)
+	if err != nil {
+		return nil, err
+	}
+	a := o.outageAlerts()
+	err = o.src.Node.ReadHere(func(l *ledger.Ledger) { q.withdrawalAlerts(&a, l, o.now()) })
+	return a.response(), err
+}
+
+// moneyAlerts adds what operators must know of the books, the rate and the treasury, and what waits for them.
+func (o *Overview) moneyAlerts(ctx context.Context, a *alerts) error {
+	if usd, joule := o.src.Node.Sums(); usd != 0 || joule != 0 {
+		a.add("books_unbalanced", critical, about("money"), "The balances on "+o.src.Server+" don't sum to zero.", "Pay nothing out. Copy its data_dir and run `joule audit DIR` on the copy.")
+	}
+	q, err := o.queues(ctx)
+	if err != nil {
+		return err
+	}
+	var exposure int64
+	var id ledger.SupplierID
+	if err := o.scan(ctx, func(l *ledger.Ledger) bool {
+		id++
+		stake, ok := l.Stake(id)
+		exposure = plus(exposure, stake.Exposure)
+		return ok
+	}); err != nil {
+		return err
+	}
+	return o.src.Node.ReadHere(func(l *ledger.Ledger) {
+		rateAlerts(a, l, exposure, o.now())
+		q.orderAlerts(a, l, o.now())
+		q.appealAlerts(a, l)
+		q.withdrawalAlerts(a, l, o.now())
+	})
+}
+
+// rateAlerts adds what keeps suppliers from being paid. exposure is the most that they earn an hour, in nUSD.
+func rateAlerts(a *alerts, l *ledger.Ledger, exposure int64, now ledger.Time) {
+	const mint = "Create more with `joule mint AMOUNT --ref REFERENCE`; what waits is then paid by itself."
+	r, set := l.RateState()
+	treasury := worth(l, int64(r.Treasury), ledger.JOULE)
+	switch {
+	case !set:
+		a.add("no_rate", critical, about("money"), "JOULE has no price yet, so no task can start.", "Set one with `joule rate set USD_PER_JOULE`, or add a `rate` block to server.hcl.")
+	case r.Paused == ledger.PauseStale:
+		a.add("rate_stale", critical, about("money"), "The price of JOULE is "+span(between(r.Newest.Set, now))+" old, so suppliers' pay waits.",
+			"The leader's log says which price sources fail. `joule rate set USD_PER_JOULE` sets a price by hand.")
+	case r.Paused == ledger.PauseDoubtful:
+		a.add("rate_doubtful", critical, about("money"), "The price of JOULE has jumped, so suppliers' pay waits.",
+			fmt.Sprintf("Compare `joule rate list` with the market. If the price is right: `joule rate override %d --for 1h --why REASON --yes`.", r.Newest.ID))
+	case float64(r.Accrued) > treasury:
+		a.add("treasury_short", critical, about("money"), "The treasury has too little JOULE: suppliers wait for "+dollars(r.Accrued)+".", mint)
+	case r.Treasury == 0:
+		a.add("treasury_low", warning, about("money"), "The treasury has no JOULE to pay suppliers with.", mint)
+	case treasury < float64(exposure)*day.Hours():
+		lasts := time.Duration(treasury / float64(exposure) * float64(time.Hour))
+		a.add("treasury_low", warning, about("money"), "The treasury's "+amount(r.Treasury, ledger.JOULE)+" may run out in "+span(lasts)+".", mint)
+	}
+}
+
+func (q *queues) orderAlerts(a *alerts, l *ledger.Ledger, now ledger.Time) {
+	fold(a, q.orders, func(id ledger.OrderID) *joulev1.Alert {
+		r, _ := l.Order(id)
+		return alert("order_waits", warning, &joulev1.Target{Kind: "order", Number: uint64(id)},
+			fmt.Sprintf("An order of %s waits for approval: %s.", phrase(r.By), phrase(order.Describe(r.Command))),
+			fmt.Sprintf("Another operator decides with `joule approve %d`. It lapses in %s.", id, span(between(now, r.Lapses))))
+	}, func(all *joulev1.Alert) {
+		all.Text, all.Advice = number(len(q.orders))+" orders wait for approval.", "`joule approve` lists them."
+	})
+}
+
+func (q *queues) appealAlerts(a *alerts, l *ledger.Ledger) {
+	fold(a, q.appeals, func(id ledger.FineID) *joulev1.Alert {
+		f, _ := l.Fine(id)
+		s, _ := l.SupplierByID(f.Plan.Supplier)
+		return alert("fine_appealed", warning, &joulev1.Target{Kind: "fine", Supplier: s.Name, Number: uint64(id)},
+			fmt.Sprintf("%s appeals a fine of %s: “%s”.", s.Name, amount(f.Plan.Taken(), ledger.JOULE), phrase(f.Appeal)),
+			fmt.Sprintf("Look at `joule fine show %d`. It becomes final on %s, unless you run `joule fine void %[1]d --why REASON --yes`.", id, moment(f.Ends)))
+	}, func(all *joulev1.Alert) {
+		all.Text, all.Advice = number(len(q.appeals))+" fines are appealed.", "`joule fine list --open` lists them."
+	})
+}
+
+func (q *queues) withdrawalAlerts(a *alerts, l *ledger.Ledger, now ledger.Time) {
+	fold(a, q.withdrawals, func(id ledger.WithdrawalID) *joulev1.Alert {
+		w, _ := l.Withdrawal(id)
+		account, _ := l.Account(w.Account)
+		return alert("withdrawal_waits", warning, &joulev1.Target{Kind: "withdrawal", Number: uint64(id)},
+			fmt.Sprintf("%s asked for a payout of %s, %s ago.", path.Base(account.Name), amount(w.Amount, w.Currency), span(between(w.Requested, now))),
+			fmt.Sprintf("`joule withdraw list --open` says where to. Pay it, then run `joule withdraw confirm %d --ref REFERENCE`.", id))
+	}, func(all *joulev1.Alert) {
+		all.Text = fmt.Sprintf("%s payouts wait, the oldest for %s.", number(len(q.withdrawals)), span(between(q.requested, now)))
+		all.Advice = "`joule withdraw list --open` lists them. Pay each, then run `joule withdraw confirm NUMBER --ref REFERENCE`."
+	})
+}

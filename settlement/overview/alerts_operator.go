@@ -1,0 +1,83 @@
+package overview
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+	"github.com/joulecloud/joule/settlement/ledger"
+	"github.com/joulecloud/joule/settlement/nomad"
+)
+
+// OperatorAlerts returns what is wrong with the cluster or waits for an operator. It goes by what
+// this server knows, so it answers without a leader and without Nomad.
+func (o *Overview) OperatorAlerts(ctx context.Context) (*joulev1.ListAlertsResponse, error) {
+	ping, unplaced := o.askPing(), o.askUnplaced()
+	var a alerts
+	servers := o.serverAlerts(&a)
+	hosts, err := o.silenceAlerts(ctx, &a)
+	if err == nil {
+		err = o.moneyAlerts(ctx, &a)
+	}
+	if err != nil {
+		a.add("ledger_unread", critical, about("servers"), o.src.Server+" can't read its ledger, so nothing is known of money and hosts.",
+			"After a start it waits for a leader. If there is one, read the server's log.")
+	}
+	o.machineAlerts(&a)
+	switch _, err := ping(ctx); {
+	case errors.Is(err, nomad.ErrForbidden):
+		a.add("nomad_refuses", critical, about("servers"), "Nomad refuses the token of "+o.src.Server+", so no new task starts through that server.",
+			"Put a valid token into its `nomad_token_file`; nothing has to restart. docs/alarms.md has the token's policy.")
+	case errors.Is(err, errSlow):
+		a.add("nomad_unreachable", warning, about("servers"), "Nomad hasn't answered "+o.src.Server+" within a second.", "If it lasts, check `nomad server members`.")
+	case err != nil:
+		a.add("nomad_unreachable", critical, about("servers"), o.src.Server+" doesn't reach Nomad, so no new task starts through that server.",
+			"Check `nomad server members`, and `nomad` in server.hcl. The error: "+phrase(err.Error())+".")
+	default:
+		waits, _ := unplaced(ctx)
+		unplacedAlerts(&a, waits)
+	}
+	return a.response(servers, hosts), ctx.Err()
+}
+
+// silenceAlerts adds the silent hosts, and returns a summary of all.
+func (o *Overview) silenceAlerts(ctx context.Context, a *alerts) (summary string, _ error) {
+	var all fleet
+	var silent []string
+	target := about("capacity")
+	if err := o.eachHost(ctx, 0, 0, nil, func(l *ledger.Ledger, h *host) bool {
+		if all.add(h); h.state == hostSilent {
+			if silent = append(silent, h.Name); len(silent) == 1 {
+				supplier, _ := l.SupplierByID(h.Supplier)
+				target = &joulev1.Target{Kind: "host", Supplier: supplier.Name, Name: h.Name}
+			}
+		}
+		return true
+	}); err != nil {
+		return "", err
+	}
+	if len(silent) > 0 {
+		severity, advice := warning, "Tasks move to other hosts by themselves. `joule host list` shows since when, and whom to ask."
+		if 2*len(silent) > all.hosts {
+			severity, advice = critical, "When most hosts are silent, check the servers' own network and certificates first. `joule doctor` on a host says what it can't reach."
+		}
+		a.add("host_silent", severity, target, count(len(silent), "host is", "hosts are")+" silent: "+few(silent)+".", advice)
+	}
+	return all.summary(), nil
+}
+
+func unplacedAlerts(a *alerts, waits []nomad.Unplaced) {
+	name := func(u nomad.Unplaced) string { return u.Namespace + "/" + u.Job }
+	waits = slices.SortedFunc(slices.Values(waits), func(x, y nomad.Unplaced) int {
+		return cmp.Or(cmp.Compare(x.Namespace, y.Namespace), cmp.Compare(x.Job, y.Job), cmp.Compare(x.Group, y.Group))
+	})
+	waits = slices.CompactFunc(waits, func(x, y nomad.Unplaced) bool { return name(x) == name(y) })
+	fold(a, waits, func(u nomad.Unplaced) *joulev1.Alert {
+		return alert(codeNoHost, warning, about("capacity"), phrase(join(": ", name(u)+" finds no host", u.Why))+".", "`joule capacity` shows what is free and what is missing.")
+	}, func(all *joulev1.Alert) {
+		all.Text = fmt.Sprintf("%s jobs find no host: %s.", number(len(waits)), namesOf(waits, name))
+	})
+}

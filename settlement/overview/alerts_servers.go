@@ -1,0 +1,98 @@
+package overview
+
+import (
+	"cmp"
+	"fmt"
+	"time"
+
+	"github.com/joulecloud/joule/settlement/vitals"
+)
+
+// jobs/prometheus/joule.rules.yml has the same thresholds.
+const (
+	certificateWarning = 14 * day
+	clockWarning       = 10 * time.Second
+	diskWarningDays    = 14
+	diskWarningBytes   = 20 << 30 // and less than a tenth of the disk
+	diskCriticalBytes  = 1 << 30
+)
+
+// serverAlerts adds what is wrong between the servers, and returns a summary of them.
+func (o *Overview) serverAlerts(a *alerts) (summary string) {
+	servers, st := about("servers"), o.src.Node.Status()
+	led := st.Leader || st.LeaderAddr != ""
+	if !led {
+		a.add("no_leader", critical, servers, "The servers have no leader, so nothing is booked and no new task starts.",
+			"Start the missing servers: `joule operator raft peers` names them. If most are lost for good, see `joule operator raft recover --help`.")
+	} else if st.ClockAhead.Abs() > clockWarning {
+		a.add("clock_off", warning, servers, "The clock of "+o.src.Server+" is "+span(st.ClockAhead.Abs())+" off the ledger's time.",
+			"Check the time service of each server. If this clock is right, see `trust_clock` in server.hcl.")
+	}
+	if o.src.Cluster == nil {
+		return ""
+	}
+	peers, healthy := o.src.Cluster.Peers(), 0
+	for _, p := range peers {
+		switch name := cmp.Or(p.Name, p.Address); {
+		case p.Healthy:
+			healthy++
+		case p.Diverged:
+			a.add("server_diverged", critical, servers, "The books of "+name+" differ from those of "+o.src.Server+".",
+				"The server that differs from the majority stops by itself. Move its data_dir away, keep it for `joule audit`, and start the server with an empty one.")
+		case p.Unreachable():
+			a.add("server_unreachable", critical, servers, "Server "+name+" doesn't answer.",
+				"Start it again. If it is lost, add a new one and run `joule operator raft remove-peer "+name+"`.")
+		case led:
+			a.add("server_behind", warning, servers, "Server "+name+" doesn't keep up: "+phrase(p.Problem)+".", "That is usual just after its start. If it lasts, check its disk and network.")
+		}
+	}
+	if len(peers) == 1 {
+		return "1 server keeps the books."
+	}
+	return fmt.Sprintf("%d of %d servers agree.", healthy, len(peers))
+}
+
+var certificateNames = map[string]string{
+	"cert_file":       "The API's certificate",
+	"raft_cert_file":  "The certificate between servers",
+	"raft_ca_file":    "The servers' certificate authority",
+	"nomad_cert_file": "The certificate for Nomad",
+	"nomad_ca_file":   "Nomad's certificate authority",
+}
+
+// machineAlerts adds what runs out on this server's own machine.
+func (o *Overview) machineAlerts(a *alerts) {
+	v, now, name, servers := o.src.Vitals(), o.src.Now(), o.src.Server, about("servers")
+	for _, c := range v.Certificates {
+		what, advice := certificateNames[c.Key]+" on "+name, "Renew it on each server, in the file that `"+c.Key+"` names. Nothing has to restart."
+		if left := c.NotAfter.Sub(now); left <= 0 {
+			a.add("certificate_ends", critical, servers, what+" has ended.", advice)
+		} else if left < certificateWarning {
+			a.add("certificate_ends", warning, servers, what+" ends in "+span(left)+".", advice)
+		}
+	}
+	if v.Disk != nil {
+		diskAlert(a, name, v.Disk)
+	}
+	const backupAdvice = "Check the `backup` block in its server.hcl. Meanwhile, run `joule operator snapshot save FILE`."
+	switch b := v.Backups; {
+	case b == nil:
+	case b.Err != nil:
+		a.add("backup_failed", warning, servers, "The last backup of "+name+" failed: "+phrase(b.Err.Error())+".", backupAdvice)
+	case !b.Last.IsZero() && now.Sub(b.Last) > 2*b.Every:
+		a.add("backup_old", warning, servers, "The newest backup of "+name+" is "+span(now.Sub(b.Last))+" old.", backupAdvice)
+	}
+}
+
+func diskAlert(a *alerts, server string, d *vitals.Disk) {
+	const advice = "Enlarge the disk of its data_dir: a server stops when that is full. Delete nothing in data_dir."
+	text := fmt.Sprintf("The disk of %s has %.1f of %.0f GiB free", server, float64(d.Free)/(1<<30), float64(d.Size)/(1<<30))
+	switch {
+	case d.Free < diskCriticalBytes:
+		a.add("disk_low", critical, about("servers"), text+".", advice)
+	case d.DaysLeft > 0 && d.DaysLeft < diskWarningDays:
+		a.add("disk_low", warning, about("servers"), text+", and is full in "+span(time.Duration(d.DaysLeft*float64(day)))+" at this pace.", advice)
+	case d.Free < min(d.Size/10, diskWarningBytes):
+		a.add("disk_low", warning, about("servers"), text+".", advice)
+	}
+}

@@ -1,0 +1,120 @@
+package overview
+
+import (
+	"context"
+	"fmt"
+	"sync"
+
+	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+	"github.com/joulecloud/joule/settlement/journal"
+	"github.com/joulecloud/joule/settlement/ledger"
+)
+
+// Events returns what happened lately to a customer's job, or with "" to all. They come from the
+// ledger and the journal, so every server has the same.
+func (o *Overview) Events(ctx context.Context, customer, job string) (*joulev1.ListEventsResponse, error) {
+	c, err := o.customer(ctx, customer)
+	if err != nil {
+		return nil, err
+	}
+	var incidents []ledger.Incident
+	if err := o.src.Node.ReadHere(func(l *ledger.Ledger) { incidents = l.Incidents(c.ID, job) }); err != nil {
+		return nil, err
+	}
+	whys := map[ledger.Incident]ledger.MoveReason{}
+	for _, in := range incidents {
+		if whys[in], err = o.reasons.of(ctx, o.src.History, in); err != nil {
+			return nil, err
+		}
+	}
+	out := &joulev1.ListEventsResponse{}
+	return out, each(ctx, o, incidents, func(l *ledger.Ledger, in ledger.Incident) {
+		le, _ := l.Lease(in.Lease)
+		e := &joulev1.Event{UnixMs: int64(in.At), Job: le.Job}
+		if in.Epoch == 0 {
+			e.Text = describeClose(l, &le)
+		} else {
+			e.Text = describeMove(l, in, whys[in])
+		}
+		out.Events = append(out.Events, e)
+	})
+}
+
+func hostOf(l *ledger.Ledger, lease ledger.LeaseID) string {
+	at, _ := l.Place(lease)
+	host, _ := l.HostByID(at.Host)
+	return host.Name
+}
+
+func describeClose(l *ledger.Ledger, le *ledger.Lease) string {
+	host := hostOf(l, le.ID)
+	switch le.Reason {
+	case ledger.CloseHostLost:
+		return "lost a task on " + host + ": the host stayed silent. The time after its last report isn't charged."
+	case ledger.CloseOperator:
+		return "was stopped on " + host + " by an operator."
+	}
+	return "was stopped on " + host + ": " + whatRanOut(l, le) + "."
+}
+
+var causes = map[ledger.MoveReason]string{
+	ledger.MoveHostSilent: "the host fell silent",
+	ledger.MoveTaskEnded:  "the task ended",
+	ledger.MoveNotReady:   "the task failed its readiness check",
+	ledger.MoveLeaving:    "the task was about to be stopped",
+	ledger.MovePromoted:   "somebody asked for it",
+	ledger.MoveDrill:      "it was a drill",
+	ledger.MoveStarting:   "the other task was ready first",
+	ledger.MoveSpread:     "that spreads it over more hosts and suppliers",
+}
+
+var bearers = map[ledger.FaultSide]string{
+	ledger.SideSupplier: "The supplier bears it.",
+	ledger.SideWorkload: "The cause is in the job.",
+}
+
+func describeMove(l *ledger.Ledger, in ledger.Incident, why ledger.MoveReason) string {
+	to, gap := hostOf(l, in.Lease), span(between(in.Until, in.At))
+	switch {
+	case why == ledger.MoveNeeded || in.From == 0:
+		return "grew by a task on " + to + ", which had stood by."
+	case in.From == in.Lease:
+		return fmt.Sprintf("went on running on %s after a gap of %s, which isn't charged.", to, gap)
+	}
+	moved := join(": ", "moved from "+hostOf(l, in.From)+" to "+to, causes[why])
+	return join(" ", fmt.Sprintf("%s. The gap of %s isn't charged.", moved, gap), bearers[why.Side()])
+}
+
+// moveReasons remembers why slots moved, since that takes a read of the journal and never changes.
+type moveReasons struct {
+	mu    sync.Mutex
+	known map[ledger.Incident]ledger.MoveReason
+}
+
+const reasonsMax = 50_000
+
+func (m *moveReasons) of(ctx context.Context, history History, in ledger.Incident) (ledger.MoveReason, error) {
+	m.mu.Lock()
+	why, ok := m.known[in]
+	m.mu.Unlock()
+	if ok || in.Epoch == 0 {
+		return why, nil
+	}
+	entries, err := history.EntriesOfLease(ctx, in.Lease, journal.Range{From: in.At, To: in.At + 1})
+	for i := range entries {
+		if moved, ok := entries[i].Fact.(*ledger.SlotMoved); ok && moved.Epoch == in.Epoch {
+			m.remember(in, moved.Why)
+			return moved.Why, nil
+		}
+	}
+	return ledger.MoveUnsaid, err
+}
+
+func (m *moveReasons) remember(in ledger.Incident, why ledger.MoveReason) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.known == nil || len(m.known) >= reasonsMax {
+		m.known = map[ledger.Incident]ledger.MoveReason{}
+	}
+	m.known[in] = why
+}

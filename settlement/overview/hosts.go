@@ -1,0 +1,105 @@
+package overview
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+	"github.com/joulecloud/joule/settlement/dimension"
+	"github.com/joulecloud/joule/settlement/ledger"
+	"github.com/joulecloud/joule/settlement/nomad"
+)
+
+// Hosts returns a page of a supplier's hosts, or with "" of all. If a host is named, it returns
+// that one alone, with its prices compared to those of similar hosts.
+func (o *Overview) Hosts(ctx context.Context, supplier, name string, page Page) (*joulev1.InspectHostsResponse, error) {
+	var of ledger.Supplier
+	var only ledger.Host
+	if err := o.src.Node.Read(ctx, func(l *ledger.Ledger) error {
+		if of, _ = l.Supplier(supplier); supplier != "" && of.ID == 0 {
+			return missing("supplier", supplier)
+		}
+		if only, _ = l.Host(name); name != "" && (only.ID == 0 || of.ID != 0 && only.Supplier != of.ID) {
+			return missing("host", name)
+		}
+		return nil
+	}); err != nil {
+		return nil, err
+	}
+	if only.ID != 0 {
+		page.After = uint32(only.ID) - 1
+	}
+	out, nodes := &joulev1.InspectHostsResponse{}, o.knownNodes(ctx)
+	err := o.eachHost(ctx, of.ID, ledger.HostID(page.After), nodes, func(l *ledger.Ledger, h *host) bool {
+		if out.More = len(out.Hosts) == page.Size; !out.More {
+			out.Hosts = append(out.Hosts, h.summary(l))
+		}
+		return !out.More && only.ID == 0
+	})
+	if err == nil && nodes[only.Name] != nil { // without its node, nobody knows which hosts are like it
+		err = o.compare(ctx, &only, nodes, out.Hosts[0])
+	}
+	return out, err
+}
+
+var classNames = map[ledger.Class]string{ledger.ClassCrowd: "crowd", ledger.ClassDatacenter: "datacenter"}
+
+func (h *host) summary(l *ledger.Ledger) *joulev1.HostSummary {
+	supplier, _ := l.SupplierByID(h.Supplier)
+	out := &joulev1.HostSummary{Id: uint32(h.ID), Name: h.Name, Supplier: supplier.Name, Class: classNames[h.Class],
+		Condition: h.condition(supplier.Name), OpenLeases: h.OpenLeases}
+	if h.HasOffer {
+		out.Offer = joulev1.NewPrices(h.Offer.With(h.ExtraOffer))
+	}
+	if h.node == nil {
+		return out
+	}
+	var used nomad.Amount
+	for _, a := range h.node.Allocs {
+		used.Add(a)
+	}
+	out.Total, out.Used = resources(h.node.Total), resources(used)
+	if h.node.GPUs > 0 {
+		out.Gpus = fmt.Sprintf("%d × %s", h.node.GPUs, cmp.Or(phrase(h.node.GPUModel), "GPU"))
+	}
+	return out
+}
+
+func resources(a nomad.Amount) *joulev1.Resources {
+	return &joulev1.Resources{MilliCores: uint32(max(a.MilliCores, 0)), MemoryMib: uint32(max(a.MemoryMiB, 0)), Gpus: uint32(max(a.GPUs, 0))}
+}
+
+// compare adds what the other hosts of the same class and GPU model ask, of those that take work.
+func (o *Overview) compare(ctx context.Context, own *ledger.Host, nodes map[string]*nomad.Node, out *joulev1.HostSummary) error {
+	model := nodes[own.Name].GPUModel
+	var asked [dimension.Count][]int64
+	err := o.eachHost(ctx, 0, 0, nodes, func(_ *ledger.Ledger, h *host) bool {
+		if (h.state == hostWorks || h.state == hostReady) && h.ID != own.ID && h.Class == own.Class && h.node.GPUModel == model {
+			for i, price := range h.Offer.With(h.ExtraOffer) {
+				asked[i] = append(asked[i], price)
+			}
+		}
+		return true
+	})
+	n := len(asked[0])
+	if err != nil || n == 0 {
+		return err
+	}
+	gpu := " without a GPU"
+	if model != "" {
+		gpu = " with " + phrase(model)
+	}
+	out.Similar = count(n, "other "+out.Class+" host", "other "+out.Class+" hosts") + gpu
+	for i, price := range own.Offer.With(own.ExtraOffer) {
+		others := asked[i]
+		if slices.Sort(others); max(price, others[n-1]) == 0 || i == dimension.GPU && model == "" {
+			continue
+		}
+		low, high := others[(n-1)/2], others[n/2]
+		out.Comparisons = append(out.Comparisons, &joulev1.PriceComparison{Dimension: dimension.Table[i].Name, Own: price,
+			Lowest: others[0], Median: low + (high-low)/2, Highest: others[n-1]})
+	}
+	return nil
+}

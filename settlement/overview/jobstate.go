@@ -1,0 +1,122 @@
+package overview
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+	"github.com/joulecloud/joule/settlement/ledger"
+	"github.com/joulecloud/joule/settlement/nomad"
+	"github.com/joulecloud/joule/settlement/services"
+)
+
+const (
+	adviceMoney  = "Add money: the operator books your payment."
+	adviceBudget = "To let it go on, raise `budget` in the job and run it again."
+	adviceNoHost = "It starts as soon as a host fits. To find one sooner, ask for less or allow a higher price."
+)
+
+// The codes of alerts about jobs.
+const (
+	codeNoMoney     = "money_gone"
+	codeBudgetGone  = "budget_used"
+	codeNoHost      = "job_unplaced"
+	codeFails       = "job_fails"
+	codeUnreachable = "job_unreachable"
+)
+
+// judge returns a job's condition, and the code of its alert if the customer should act.
+func (w *workload) judge(j *job) (_ *joulev1.Condition, code string) {
+	if j.tasks.active+j.tasks.standby > 0 {
+		return w.judgeRunning(j)
+	}
+	stopped := j.lastReason == ledger.CloseFunds
+	switch wanted := stopped || j.nomad != nil; {
+	case wanted && j.outOfBudget:
+		return condition(critical, "budget used up", dollars(j.Charged)+" of "+dollars(j.Budget), adviceBudget), codeBudgetGone
+	case wanted && j.noMoney:
+		return condition(critical, "out of money", "its tasks can't run", adviceMoney), codeNoMoney
+	case j.allocs().Queued > 0:
+		return condition(warning, "waits for a host", j.whyUnplaced(""), adviceNoHost), codeNoHost
+	case j.nomad != nil:
+		return w.judgeWaiting(j)
+	case j.tasks.silent > 0:
+		return condition(warning, "host silent", j.tasks.String(), ""), ""
+	case stopped:
+		return condition(warning, "stopped", "the money had run out", "There is money again: run the job anew."), ""
+	case w.nomadErr != nil:
+		return condition(idle, "no task runs", "", ""), ""
+	}
+	return condition(idle, "ended", "", ""), ""
+}
+
+func (w *workload) judgeRunning(j *job) (_ *joulev1.Condition, code string) {
+	c := condition(good, "runs", j.tasks.String(), "")
+	switch {
+	case len(j.services) == 0 && j.tasks.active == 0:
+		c.Severity, c.Summary = idle, "stands by"
+	case len(j.services) == 0:
+	case len(w.gateways) == 0:
+		return condition(warning, "can't be reached", c.Detail+"; no gateway leads users to it", "Ask the operator to run a gateway."), codeUnreachable
+	case slices.ContainsFunc(j.services, answers):
+		c.Summary = "answers"
+	case j.tasks.active == 0 && j.mayIdle():
+		c.Severity, c.Summary, c.Detail = idle, "sleeps", c.Detail+"; the next request wakes it"
+	default:
+		c.Severity, c.Summary = warning, "doesn't answer yet"
+	}
+	if queued := j.allocs().Queued; queued > 0 {
+		c.Detail += "; " + join(": ", count(queued, "more waits for a host", "more wait for a host"), j.whyUnplaced(""))
+		c.Severity, c.Advice, code = warning, adviceNoHost, codeNoHost
+	}
+	return c, code
+}
+
+// judgeWaiting is for a job that Nomad keeps while no lease of it runs.
+func (w *workload) judgeWaiting(j *job) (_ *joulev1.Condition, code string) {
+	switch n := j.nomad; {
+	case n.Failure != "":
+		return condition(critical, "fails", phrase(n.Failure), "Look at the output of its last task, mend the job and run it again."), codeFails
+	case j.allocs().Starting > 0:
+		return condition(good, "starts", count(j.allocs().Starting, "task", "tasks"), ""), ""
+	case j.tasks.silent > 0:
+		return condition(warning, "host silent", j.tasks.String(), ""), ""
+	case !n.NextRun.IsZero():
+		in, layout := n.NextRun.Sub(time.UnixMilli(int64(w.now))), "15:04 UTC"
+		if in >= day {
+			layout = "2 January"
+		}
+		return condition(idle, "next run "+n.NextRun.UTC().Format(layout), "in "+span(in), ""), ""
+	case n.Periodic:
+		return condition(idle, "between runs", "", ""), ""
+	case n.Parameterized:
+		return condition(idle, "runs on demand", "", ""), ""
+	case j.mayIdle():
+		return condition(idle, "sleeps", "the next request starts it", ""), ""
+	}
+	return condition(idle, "no paid task runs", "", ""), ""
+}
+
+func answers(s *services.Service) bool {
+	return slices.ContainsFunc(s.Slots, func(slot services.Slot) bool { return slot.State == services.Running })
+}
+
+// mayIdle reports whether the job's size follows its users.
+func (j *job) mayIdle() bool {
+	return slices.ContainsFunc(j.services, func(s *services.Service) bool { return s.Scaling != nil })
+}
+
+func (j *job) allocs() nomad.Allocs { return cmp.Or(j.nomad, &nomad.Job{}).Total() }
+
+// whyUnplaced says what the hosts lack for a group, or with "" for any.
+func (j *job) whyUnplaced(group string) string {
+	var whys []string
+	for _, u := range j.unplaced {
+		if group == "" || u.Group == group {
+			whys = append(whys, u.Why)
+		}
+	}
+	slices.Sort(whys)
+	return phrase(join("; ", slices.Compact(whys)...))
+}

@@ -1,0 +1,51 @@
+package overview
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/joulecloud/joule/settlement/services"
+)
+
+// Gateway is how users reach a connected gateway.
+type Gateway struct {
+	Domain    string
+	PlainHTTP bool
+	Port      uint32 // 0: the scheme's own
+}
+
+func (g Gateway) url(host string) string {
+	scheme, usual := "https://", uint32(443)
+	if g.PlainHTTP {
+		scheme, usual = "http://", 80
+	}
+	if g.Port == 0 || g.Port == usual {
+		return scheme + host
+	}
+	return fmt.Sprintf("%s%s:%d", scheme, host, g.Port)
+}
+
+// urls returns where services answer: first under the customer's own names, then below the gateways' domains.
+func urls(of []*services.Service, gateways []Gateway) []string {
+	var own, given []string
+	for _, s := range of {
+		for _, g := range gateways {
+			for _, name := range s.Names {
+				if !strings.HasPrefix(name, "*") {
+					own = append(own, g.url(name))
+				}
+			}
+			switch {
+			case g.Domain == "":
+			case g.PlainHTTP:
+				given = append(given, g.url(s.Address+"."+g.Domain))
+			default: // a certificate for *.DOMAIN covers only the flat address
+				given = append(given, g.url(s.Flat+"."+g.Domain))
+			}
+		}
+	}
+	slices.Sort(own)
+	slices.Sort(given)
+	return slices.Compact(append(own, given...))
+}

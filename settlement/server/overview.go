@@ -1,0 +1,97 @@
+package server
+
+import (
+	"context"
+	"time"
+
+	"github.com/joulecloud/joule/settlement/access"
+	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+	"github.com/joulecloud/joule/settlement/ledger"
+	"github.com/joulecloud/joule/settlement/node"
+	"github.com/joulecloud/joule/settlement/overview"
+)
+
+func (s *Server) newOverview() *overview.Overview {
+	return overview.New(overview.Sources{
+		Server: s.cfg.Name, Node: s.node, History: s.history, Witness: s.cfg.Witness, Nomad: s.cfg.Nomad, Cluster: s.cfg.Cluster, Services: s.cfg.Services,
+		Vitals: s.cfg.Vitals, Heard: s.Heard, Gateways: s.gateways.connected,
+		Now: func() time.Time { return s.now() },
+		GroupOf: func(stored string) string {
+			_, group := jobOf("", stored)
+			group, _ = cutRerun(group)
+			return group
+		},
+		Owed: func(ctx context.Context) (map[ledger.AccountID]ledger.NUSD, error) {
+			owed, err := s.owed(node.WithConsistency(ctx, node.Stale))
+			if err != nil {
+				return nil, err
+			}
+			return owed.nusd, nil
+		},
+	})
+}
+
+// ListCustomers implements SettlementServiceHandler.
+func (s *Server) ListCustomers(ctx context.Context, r *joulev1.ListCustomersRequest) (*joulev1.ListCustomersResponse, error) {
+	size, err := pageSize(r.PageSize)
+	if err != nil {
+		return nil, err
+	}
+	return s.overview.Customers(ctx, r.Customer, overview.Page{After: r.AfterId, Size: size})
+}
+
+// ListSuppliers implements SettlementServiceHandler.
+func (s *Server) ListSuppliers(ctx context.Context, r *joulev1.ListSuppliersRequest) (*joulev1.ListSuppliersResponse, error) {
+	size, err := pageSize(r.PageSize)
+	if err != nil {
+		return nil, err
+	}
+	return s.overview.Suppliers(ctx, r.Supplier, overview.Page{After: r.AfterId, Size: size})
+}
+
+// InspectHosts implements SettlementServiceHandler.
+func (s *Server) InspectHosts(ctx context.Context, r *joulev1.InspectHostsRequest) (*joulev1.InspectHostsResponse, error) {
+	size, err := pageSize(r.PageSize)
+	if err != nil {
+		return nil, err
+	}
+	return s.overview.Hosts(ctx, r.Supplier, r.Host, overview.Page{After: r.AfterId, Size: size})
+}
+
+// ListJobs implements SettlementServiceHandler.
+func (s *Server) ListJobs(ctx context.Context, r *joulev1.ListJobsRequest) (*joulev1.ListJobsResponse, error) {
+	return s.overview.Jobs(ctx, r.Customer)
+}
+
+// GetJob implements SettlementServiceHandler.
+func (s *Server) GetJob(ctx context.Context, r *joulev1.GetJobRequest) (*joulev1.GetJobResponse, error) {
+	return s.overview.Job(ctx, r.Customer, r.Job, ledger.LeaseID(r.BeforeLease))
+}
+
+// ListEvents implements SettlementServiceHandler.
+func (s *Server) ListEvents(ctx context.Context, r *joulev1.ListEventsRequest) (*joulev1.ListEventsResponse, error) {
+	return s.overview.Events(ctx, r.Customer, r.Job)
+}
+
+// GetTaskLog implements SettlementServiceHandler.
+func (s *Server) GetTaskLog(ctx context.Context, r *joulev1.GetTaskLogRequest) (*joulev1.GetTaskLogResponse, error) {
+	return s.overview.TaskLog(ctx, ledger.LeaseID(r.LeaseId))
+}
+
+// ListAlerts implements SettlementServiceHandler.
+func (s *Server) ListAlerts(ctx context.Context, r *joulev1.ListAlertsRequest) (*joulev1.ListAlertsResponse, error) {
+	cashier := callerOf(ctx).id.Role == access.Cashier
+	switch {
+	case r.Customer != "" && r.Supplier != "": // this also keeps a customer from a supplier's alerts, and the reverse
+		return nil, invalid("customer, supplier: want at most one, got %.64q and %.64q", r.Customer, r.Supplier)
+	case cashier && r.Customer+r.Supplier != "":
+		return nil, forbidden("a cashier gets its own alerts, not those of %.64q", r.Customer+r.Supplier)
+	case cashier:
+		return s.overview.CashierAlerts(ctx)
+	case r.Customer != "":
+		return s.overview.CustomerAlerts(ctx, r.Customer)
+	case r.Supplier != "":
+		return s.overview.SupplierAlerts(ctx, r.Supplier)
+	}
+	return s.overview.OperatorAlerts(ctx)
+}
