@@ -70,8 +70,9 @@ type auditor struct {
 	digest  ledger.Digest
 	buf     []byte
 
-	lastOrder ledger.OrderID
-	signers   map[Signer]int // where each name and key is in r.Signers
+	lastInvoice ledger.InvoiceID // that was checked
+	lastOrder   ledger.OrderID
+	signers     map[Signer]int // where each name and key is in r.Signers
 }
 
 func (a *auditor) block(f journal.Frame) {
@@ -100,6 +101,7 @@ func (a *auditor) block(f journal.Frame) {
 	a.books.endBlock()
 	a.signatures(b)
 	a.orders(b)
+	a.invoices(b.Seq)
 }
 
 // chain checks the block's place. After a fault it goes on from what the block

@@ -27,9 +27,10 @@ type books struct {
 	withdrawals   []withdrawal // by id, from 1
 	corrections   uint64
 	corrected     map[ledger.LeaseID]correctedSums
-	corrects      uint64           // the entry that the last correction names
-	depositsMoved map[uint64]int64 // by corrections, of the deposit in an entry
-	movedOut      *ledger.Transfer // the first leg of that
+	corrects      uint64                  // the entry that the last correction names
+	toInvoice     map[customerMonth]int64 // charges less refunds, in nUSD
+	depositsMoved map[uint64]int64        // by corrections, of the deposit in an entry
+	movedOut      *ledger.Transfer        // the first leg of that
 	stakes        stakeBooks
 	pools         poolBooks
 	follow        []expected // transfers that are to come next
@@ -58,6 +59,7 @@ func (b *books) init(r *Report) {
 		rates:         rateBooks{all: make(map[ledger.RateID]ledger.NUSD), guard: ledger.New().Policy().Guard},
 		named:         make(map[accountName]*account),
 		corrected:     make(map[ledger.LeaseID]correctedSums),
+		toInvoice:     make(map[customerMonth]int64),
 		depositsMoved: make(map[uint64]int64),
 		stakes:        newStakeBooks(),
 		pools:         newPoolBooks(),
@@ -153,6 +155,7 @@ func (b *books) transfer(e *ledger.Entry, announced bool) {
 	if to.balance > 0 && strings.HasPrefix(to.Name, "owed/") {
 		b.find(CheckBalances, e, "account %q gets %d more than was owed", to.Name, to.balance)
 	}
+	b.countForInvoice(t, from, to)
 	if !announced {
 		b.route(e, from, to)
 	}

@@ -121,10 +121,12 @@ func (b *books) usage(e *ledger.Entry) {
 	}
 	b.checkGrowth(e, l.billed.Vector(), u.Billed.Vector())
 	l.usageSeq, l.billed = u.Seq, u.Billed
+	before := l.cost
 	l.cost = sumOf(l.costOf(u))
 	b.slotTime(e, u)
 	b.checkExtraBounds(e, l.extra)
 	if l.PayIn == ledger.JOULE {
+		b.invoiceable(l, l.cost.big().Int64()-before.big().Int64())
 		// A charge below 1 nJ leaves no transfer, only a remainder.
 		l.lastRate = max(l.lastRate, b.rates.all[b.rates.inForce])
 	}

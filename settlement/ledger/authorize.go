@@ -74,7 +74,7 @@ func (l *Ledger) sensitivityOf(o *Order) sensitivity {
 	switch c := cmd.(type) {
 	case *OpenLease, *CloseLease, *ProposeRate, *IssueFine, *NoteRecovery, *SuspendSlot, *ActivateSlot, *SizePool, *FreeSlot, *GrantOvertime, *OpenPool:
 		return needsNothing // the servers' own
-	case *CreateCustomer, *CreateSupplier, *EnrollHost, *RetireHost, *SetOffer, *TopUpLease, *Bond, *Unbond, *AppealFine:
+	case *CreateCustomer, *CreateSupplier, *EnrollHost, *RetireHost, *SetOffer, *TopUpLease, *Bond, *Unbond, *AppealFine, *IssueInvoice:
 		return needsNothing // no money changes its owner
 	case *CreateSignInLink, *StartWebSession, *EndWebSessions:
 		return needsNothing // a session's orders need the same signatures as its token's

@@ -51,6 +51,7 @@ func (l *Ledger) Capture() *Capture {
 		people:      people{rows: l.people.rows.capture()},
 		orders:      orders{rows: l.orders.rows.capture()},
 		web:         webSessions{rows: slices.Clone(l.web.rows), lastID: l.web.lastID},
+		invoices:    invoices{rows: l.invoices.rows.capture()},
 		marks:       slices.Clip(l.marks),
 		keys:        l.keys.capture(),
 		turned:      l.turned,
@@ -81,6 +82,7 @@ func (l *Ledger) Release(*Capture) {
 	l.offences.release()
 	l.people.rows.release()
 	l.orders.rows.release()
+	l.invoices.rows.release()
 }
 
 // State returns the state that was captured.

@@ -82,9 +82,11 @@ const (
 	KindStartWebSession  CommandKind = 68
 	KindEndWebSessions   CommandKind = 69
 
+	KindIssueInvoice CommandKind = 70
+
 	// KindLast is the highest kind that this version knows; a new command takes the next.
 	// Each extra dimension has three kinds, which dimension.Table names.
-	KindLast = max(KindEndWebSessions, dimension.LastKind)
+	KindLast = max(KindIssueInvoice, dimension.LastKind)
 )
 
 // OfUsage says whether commands of the kind are usage batches.
@@ -186,6 +188,8 @@ func init() {
 		KindCreateSignInLink: keyed((*Ledger).createSignInLink),
 		KindStartWebSession:  keyed((*Ledger).startWebSession),
 		KindEndWebSessions:   keyed((*Ledger).endWebSessions),
+
+		KindIssueInvoice: keyed((*Ledger).issueInvoice),
 	}
 	registerExtraCommands()
 }

@@ -81,6 +81,7 @@ type Ledger struct {
 	people       people
 	orders       orders
 	web          webSessions
+	invoices     invoices
 
 	due   dueHeap
 	marks []Mark

@@ -60,6 +60,8 @@ type State struct {
 
 	WebSessions    []WebSession
 	LastWebSession uint64 // the highest id that a session or link ever had
+
+	Invoices Table[Invoice]
 }
 
 // Fields lists all that is not in a table.
@@ -248,6 +250,7 @@ func (l *Ledger) State() *State {
 	l.stateOfExtras(st)
 	l.stateOfOrders(st)
 	l.stateOfWebSessions(st)
+	st.Invoices = tableOf(&l.invoices.rows, func(_ int, row, out *Invoice) { *out = *row })
 	st.Balances = tableOf(&l.accounts, func(_ int, a *account, balance *int64) { *balance = a.balance })
 	st.Customers = tableOf(&l.customers, func(_ int, c *customer, out *CustomerState) {
 		*out = CustomerState{Name: l.texts.text(c.texts, 0), Namespace: l.texts.text(c.texts, 1), PayIn: c.payIn, First: c.first, Owed: c.owed}

@@ -220,6 +220,8 @@ func size(env *ledger.Envelope) int {
 		return fixed + len(b.Records)*wire.RecordSizeMax
 	case *ledger.ConfirmBatch:
 		return fixed + 4*len(b.Withdrawals)
+	case *ledger.IssueInvoice:
+		return fixed + len(wire.AppendCommand(nil, b))
 	case *wire.SignedBatch:
 		return fixed + len(b.Batch)
 	}

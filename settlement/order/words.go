@@ -109,6 +109,8 @@ func describeParties(cmd ledger.Command) string {
 	switch c := cmd.(type) {
 	case *ledger.CreateCustomer:
 		return fmt.Sprintf("create customer %s, namespace %q, paying in %s", c.Name, c.Namespace, money.Currency(c.PayIn))
+	case *ledger.IssueInvoice:
+		return fmt.Sprintf("invoice customer %s for %s", c.Customer, c.Month)
 	case *ledger.CreateSupplier:
 		return "create supplier " + c.Name
 	case *ledger.EnrollHost:

@@ -122,6 +122,7 @@ func (f *folder) transfer(t *ledger.Transfer) {
 		}
 		if l.payIn == ledger.JOULE {
 			l.sums.ChargedNJ += t.Amount
+			l.chargedNJ += t.Amount
 		}
 	case ledger.ReasonCorrect:
 		f.correct(t, t.Credit, t.Amount)
@@ -131,7 +132,8 @@ func (f *folder) transfer(t *ledger.Transfer) {
 
 // correct counts what one side of a correction gained.
 func (f *folder) correct(t *ledger.Transfer, account ledger.AccountID, gained int64) {
-	s := f.lease(t.Lease).sums
+	l := f.lease(t.Lease)
+	s := l.sums
 	switch kind, _, _ := strings.Cut(f.account(account), "/"); {
 	case kind == "supplier":
 		s.TakenBackNJ -= gained
@@ -139,5 +141,6 @@ func (f *folder) correct(t *ledger.Transfer, account ledger.AccountID, gained in
 		s.RefundedNUSD += gained
 	case kind == "customer":
 		s.RefundedNJ += gained
+		s.RefundedNJValue += l.valueOf(gained)
 	}
 }

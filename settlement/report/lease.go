@@ -17,6 +17,7 @@ type lease struct {
 	standbyPercent  int64
 	prices          dimension.Prices
 	charged         int64 // so far, in nUSD
+	chargedNJ       int64
 	billed, standby dimension.Totals
 
 	day  Day
@@ -26,7 +27,7 @@ type lease struct {
 func (l *lease) encode() []byte {
 	b := appendUints(make([]byte, 0, 96), uint64(l.Customer), uint64(l.Supplier), uint64(l.Host))
 	b = appendText(b, l.Job)
-	b = appendUints(b, uint64(l.payIn), uint64(l.feePPM), uint64(l.standbyPercent), uint64(l.charged))
+	b = appendUints(b, uint64(l.payIn), uint64(l.feePPM), uint64(l.standbyPercent), uint64(l.charged), uint64(l.chargedNJ))
 	for _, price := range l.prices {
 		b = appendUints(b, uint64(price))
 	}
@@ -36,7 +37,7 @@ func (l *lease) encode() []byte {
 func decodeLease(v value) *lease {
 	l := &lease{
 		Group: Group{Customer: ledger.CustomerID(v.uint()), Supplier: ledger.SupplierID(v.uint()), Host: ledger.HostID(v.uint()), Job: v.text()},
-		payIn: ledger.Currency(v.uint()), feePPM: v.int(), standbyPercent: v.int(), charged: v.int(),
+		payIn: ledger.Currency(v.uint()), feePPM: v.int(), standbyPercent: v.int(), charged: v.int(), chargedNJ: v.int(),
 	}
 	for i := range l.prices {
 		l.prices[i] = v.int()
@@ -88,4 +89,13 @@ func (l *lease) cost() int64 {
 		return math.MaxInt64
 	}
 	return sum.Int64()
+}
+
+// valueOf converts nJ to nUSD at the average rate at which the lease's customer has paid.
+func (l *lease) valueOf(nj int64) int64 {
+	if l.chargedNJ == 0 {
+		return 0
+	}
+	n := big.NewInt(nj)
+	return n.Quo(n.Mul(n, big.NewInt(l.charged)), big.NewInt(l.chargedNJ)).Int64()
 }

@@ -4,22 +4,23 @@ import "github.com/joulecloud/joule/settlement/dimension"
 
 // Sums is what some leases moved and used in a period.
 type Sums struct {
-	ChargedNUSD  int64 // for a customer who pays in JOULE, the cost of the usage, as on its bill
-	FeeNUSD      int64 // the operator's share of that
-	ChargedNJ    int64 // to customers who pay in JOULE
-	PaidNJ       int64 // to suppliers
-	FeeNJ        int64
-	RefundedNUSD int64 // by corrections: to customers, less what they took from them
-	RefundedNJ   int64
-	TakenBackNJ  int64 // by corrections: from suppliers, less what they gave them
-	Leases       int64 // that were opened
-	StandbyMs    int64
-	Usage        dimension.Totals
+	ChargedNUSD     int64 // for a customer who pays in JOULE, the cost of the usage, as on its bill
+	FeeNUSD         int64 // the operator's share of that
+	ChargedNJ       int64 // to customers who pay in JOULE
+	PaidNJ          int64 // to suppliers
+	FeeNJ           int64
+	RefundedNUSD    int64 // by corrections: to customers, less what they took from them
+	RefundedNJ      int64
+	RefundedNJValue int64 // in nUSD, at the average rate at which each lease was paid
+	TakenBackNJ     int64 // by corrections: from suppliers, less what they gave them
+	Leases          int64 // that were opened
+	StandbyMs       int64
+	Usage           dimension.Totals
 }
 
-func (s *Sums) amounts() [10]*int64 {
+func (s *Sums) amounts() [11]*int64 {
 	return [...]*int64{&s.ChargedNUSD, &s.FeeNUSD, &s.ChargedNJ, &s.PaidNJ, &s.FeeNJ,
-		&s.RefundedNUSD, &s.RefundedNJ, &s.TakenBackNJ, &s.Leases, &s.StandbyMs}
+		&s.RefundedNUSD, &s.RefundedNJ, &s.RefundedNJValue, &s.TakenBackNJ, &s.Leases, &s.StandbyMs}
 }
 
 func (s *Sums) add(o *Sums)      { s.addTimes(o, 1) }

@@ -107,7 +107,9 @@ var rules = map[string]rule{
 		supplier: own(func(r *joulev1.GetReportRequest) *string { return &r.Supplier })},
 	settlementPrefix + "ListPayments": {reads: true, cashier: anyone, customer: own(func(r *joulev1.ListPaymentsRequest) *string { return &r.Customer }),
 		supplier: own(func(r *joulev1.ListPaymentsRequest) *string { return &r.Supplier })},
-	settlementPrefix + "Search": {reads: true},
+	settlementPrefix + "Search":       {reads: true},
+	settlementPrefix + "ListInvoices": {reads: true, cashier: anyone, customer: own(func(r *joulev1.ListInvoicesRequest) *string { return &r.Customer })},
+	settlementPrefix + "GetInvoice":   {reads: true, cashier: anyone, customer: ownInvoice},
 
 	joulev1connect.OperatorServiceListPeersProcedure:    {reads: true},
 	joulev1connect.OperatorServiceSaveSnapshotProcedure: {reads: true},

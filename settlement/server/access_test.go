@@ -112,7 +112,7 @@ func TestEveryProcedureAndRole(t *testing.T) {
 	f := start(t)
 	f.world()
 	tokens := f.withTokens()
-	who := map[string]string{"RemovePeer": "", "MoveSlot": "customer", "ApproveOrder": "", "RefuseOrder": ""} // see unlisted
+	who := map[string]string{"IssueInvoice": "", "RemovePeer": "", "MoveSlot": "customer", "ApproveOrder": "", "RefuseOrder": ""} // see unlisted
 	for _, g := range f.good() {
 		who[g.name[strings.IndexByte(g.name, '/')+1:]] = g.who
 	}
@@ -155,6 +155,7 @@ func TestOthersAreNotSeen(t *testing.T) {
 	f := start(t)
 	f.world()
 	lease := f.openLeases(1)[0]
+	f.invoiced("acme")
 	tokens := f.withTokens()
 	by := procedures(t)
 	call := func(who, name string, req proto.Message) (proto.Message, error) {
@@ -184,6 +185,14 @@ func TestOthersAreNotSeen(t *testing.T) {
 		{"c2", "TopUpLease", &joulev1.TopUpLeaseRequest{Key: "t", LeaseId: lease, Slices: 1}, missing},
 		{"c1", "GetBill", &joulev1.GetBillRequest{Customer: "acme"}, none},
 		{"c2", "GetBill", &joulev1.GetBillRequest{Customer: "acme"}, forbidden},
+		{"c1", "GetInvoice", &joulev1.GetInvoiceRequest{Number: 1}, none},
+		{"c2", "GetInvoice", &joulev1.GetInvoiceRequest{Number: 1}, missing},
+		{"c2", "ListInvoices", &joulev1.ListInvoicesRequest{Customer: "acme"}, forbidden},
+		{"c2", "GetReport", &joulev1.GetReportRequest{Customer: "acme"}, forbidden},
+		{"s2", "GetReport", &joulev1.GetReportRequest{Supplier: "lab"}, forbidden},
+		{"s2", "GetReport", &joulev1.GetReportRequest{Host: "h1"}, missing},
+		{"c2", "ListPayments", &joulev1.ListPaymentsRequest{Customer: "acme"}, forbidden},
+		{"s1", "ListPayments", &joulev1.ListPaymentsRequest{Customer: "acme"}, joulev1.ErrorReason_ERROR_REASON_INVALID},
 		{"c1", "GetBudget", &joulev1.GetBudgetRequest{Customer: "acme", Job: "job-0"}, none},
 		{"c2", "GetBudget", &joulev1.GetBudgetRequest{Customer: "acme", Job: "job-0"}, forbidden},
 		{"c1", "GetStatement", &joulev1.GetStatementRequest{Account: "hold/acme"}, none},

@@ -79,6 +79,8 @@ func (f *fixture) good() []goodRequest {
 		{"GetReport", &joulev1.GetReportRequest{By: []string{"day", "job"}, Top: 3}, "auditor customer supplier"},
 		{"ListPayments", &joulev1.ListPaymentsRequest{}, "auditor cashier customer supplier"},
 		{"Search", &joulev1.SearchRequest{Text: "1"}, "auditor"},
+		{"ListInvoices", &joulev1.ListInvoicesRequest{}, "auditor cashier customer"},
+		{"GetInvoice", &joulev1.GetInvoiceRequest{Number: 1}, "auditor cashier customer"},
 		{"GetStatement", &joulev1.GetStatementRequest{Account: "acme"}, "auditor cashier customer supplier"},
 		{"GetStatus", &joulev1.GetStatusRequest{}, "auditor cashier customer supplier"},
 		{"GetPolicy", &joulev1.GetPolicyRequest{}, "auditor cashier customer supplier"},
@@ -142,6 +144,7 @@ func (g goodRequest) procedure() string {
 func (f *fixture) evidenced() {
 	f.t.Helper()
 	f.world()
+	f.invoiced("acme")
 	lease := f.openLease()
 	s, err := f.connect("h1", "crowd", f.key)
 	f.ok(err)
@@ -285,7 +288,8 @@ func TestBadInputToEveryProcedure(t *testing.T) {
 
 // unlisted are procedures without a good request: no test should remove a server, and
 // moving a slot takes hosts that run (see TestPools). Decisions need an order that waits.
-var unlisted = []string{"RemovePeer", "MoveSlot", "ApproveOrder", "RefuseOrder"}
+// An invoice needs a month that is over (see TestInvoicesOfAMonth).
+var unlisted = []string{"IssueInvoice", "RemovePeer", "MoveSlot", "ApproveOrder", "RefuseOrder"}
 
 // harmless are fields that may well have the value that hostile gives them.
 var harmless = []string{`GrantAccess subject "" of 0 bytes`, "GrantAccess credentials.expires_unix_ms 9223372036854775807", "RotateAccess credentials.expires_unix_ms 9223372036854775807",

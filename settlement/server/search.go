@@ -80,6 +80,7 @@ var numbered = []struct {
 	{"fine", names.fineHit},
 	{"order", names.orderHit},
 	{"withdrawal", names.withdrawalHit},
+	{"invoice", names.invoiceHit},
 }
 
 func (s *search) addNumbered(n names) {

@@ -163,6 +163,8 @@ func TestForms(t *testing.T) {
 		}
 		if !strings.Contains(name, "web") {
 			st.WebSessions, st.LastWebSession = nil, 0
+		} else {
+			st.Invoices = fullTable[ledger.Invoice]()
 		}
 		var b bytes.Buffer
 		if err := wire.WriteState(&b, st, nil); err != nil {

@@ -10,7 +10,7 @@ import (
 // versionOf is the version that a state needs.
 func versionOf(st *ledger.State) byte {
 	switch {
-	case st.LastWebSession > 0:
+	case st.LastWebSession > 0, st.Invoices.Count > 0:
 		return snapshotWeb
 	case st.HasOrders():
 		return snapshotOrders
@@ -107,6 +107,7 @@ func contentsOf(st *ledger.State, version byte) *contents {
 	}
 	if version >= snapshotWeb {
 		c.pools = append(c.pools, list("web sessions", &st.WebSessions, (*ledger.WebSession).Fields))
+		c.last = append(c.last, stream("invoices", &st.Invoices, new(ledger.Invoice), (*ledger.Invoice).Fields))
 	}
 	return c
 }

@@ -4836,7 +4836,7 @@ var File_joule_v1_settlement_proto protoreflect.FileDescriptor
 
 const file_joule_v1_settlement_proto_rawDesc = "" +
 	"\n" +
-	"\x19joule/v1/settlement.proto\x12\bjoule.v1\x1a\x16joule/v1/gateway.proto\x1a\x13joule/v1/host.proto\x1a\x14joule/v1/money.proto\x1a\x15joule/v1/orders.proto\x1a\x17joule/v1/overview.proto\x1a\x15joule/v1/report.proto\x1a\x14joule/v1/stake.proto\x1a\x19joule/v1/websession.proto\"\x86\x01\n" +
+	"\x19joule/v1/settlement.proto\x12\bjoule.v1\x1a\x16joule/v1/gateway.proto\x1a\x13joule/v1/host.proto\x1a\x16joule/v1/invoice.proto\x1a\x14joule/v1/money.proto\x1a\x15joule/v1/orders.proto\x1a\x17joule/v1/overview.proto\x1a\x15joule/v1/report.proto\x1a\x14joule/v1/stake.proto\x1a\x19joule/v1/websession.proto\"\x86\x01\n" +
 	"\x15CreateCustomerRequest\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1c\n" +
@@ -5241,7 +5241,7 @@ const file_joule_v1_settlement_proto_rawDesc = "" +
 	"\x06cancel\x18\x03 \x01(\bR\x06cancel\"4\n" +
 	"\x11DrainHostResponse\x12\x1f\n" +
 	"\vopen_leases\x18\x01 \x01(\rR\n" +
-	"openLeases2\xe4/\n" +
+	"openLeases2\xcb1\n" +
 	"\x11SettlementService\x12S\n" +
 	"\x0eCreateCustomer\x12\x1f.joule.v1.CreateCustomerRequest\x1a .joule.v1.CreateCustomerResponse\x12S\n" +
 	"\x0eCreateSupplier\x12\x1f.joule.v1.CreateSupplierRequest\x1a .joule.v1.CreateSupplierResponse\x12G\n" +
@@ -5336,7 +5336,11 @@ const file_joule_v1_settlement_proto_rawDesc = "" +
 	"GetTaskLog\x12\x1b.joule.v1.GetTaskLogRequest\x1a\x1c.joule.v1.GetTaskLogResponse\x12D\n" +
 	"\tGetReport\x12\x1a.joule.v1.GetReportRequest\x1a\x1b.joule.v1.GetReportResponse\x12M\n" +
 	"\fListPayments\x12\x1d.joule.v1.ListPaymentsRequest\x1a\x1e.joule.v1.ListPaymentsResponse\x12;\n" +
-	"\x06Search\x12\x17.joule.v1.SearchRequest\x1a\x18.joule.v1.SearchResponseB=Z;github.com/joulecloud/joule/settlement/api/joule/v1;joulev1b\x06proto3"
+	"\x06Search\x12\x17.joule.v1.SearchRequest\x1a\x18.joule.v1.SearchResponse\x12M\n" +
+	"\fIssueInvoice\x12\x1d.joule.v1.IssueInvoiceRequest\x1a\x1e.joule.v1.IssueInvoiceResponse\x12M\n" +
+	"\fListInvoices\x12\x1d.joule.v1.ListInvoicesRequest\x1a\x1e.joule.v1.ListInvoicesResponse\x12G\n" +
+	"\n" +
+	"GetInvoice\x12\x1b.joule.v1.GetInvoiceRequest\x1a\x1c.joule.v1.GetInvoiceResponseB=Z;github.com/joulecloud/joule/settlement/api/joule/v1;joulev1b\x06proto3"
 
 var (
 	file_joule_v1_settlement_proto_rawDescOnce sync.Once
@@ -5485,60 +5489,66 @@ var file_joule_v1_settlement_proto_goTypes = []any{
 	(*GetReportRequest)(nil),          // 130: joule.v1.GetReportRequest
 	(*ListPaymentsRequest)(nil),       // 131: joule.v1.ListPaymentsRequest
 	(*SearchRequest)(nil),             // 132: joule.v1.SearchRequest
-	(*RequestWithdrawalResponse)(nil), // 133: joule.v1.RequestWithdrawalResponse
-	(*ConfirmWithdrawalResponse)(nil), // 134: joule.v1.ConfirmWithdrawalResponse
-	(*ConfirmBatchResponse)(nil),      // 135: joule.v1.ConfirmBatchResponse
-	(*FailWithdrawalResponse)(nil),    // 136: joule.v1.FailWithdrawalResponse
-	(*OverrideRateResponse)(nil),      // 137: joule.v1.OverrideRateResponse
-	(*SetRateGuardResponse)(nil),      // 138: joule.v1.SetRateGuardResponse
-	(*CorrectLeaseResponse)(nil),      // 139: joule.v1.CorrectLeaseResponse
-	(*CorrectDepositResponse)(nil),    // 140: joule.v1.CorrectDepositResponse
-	(*WriteOffDebtResponse)(nil),      // 141: joule.v1.WriteOffDebtResponse
-	(*SetStakePolicyResponse)(nil),    // 142: joule.v1.SetStakePolicyResponse
-	(*BondResponse)(nil),              // 143: joule.v1.BondResponse
-	(*UnbondResponse)(nil),            // 144: joule.v1.UnbondResponse
-	(*BuyStakeResponse)(nil),          // 145: joule.v1.BuyStakeResponse
-	(*RetireHostResponse)(nil),        // 146: joule.v1.RetireHostResponse
-	(*SetFineScheduleResponse)(nil),   // 147: joule.v1.SetFineScheduleResponse
-	(*IssueFineResponse)(nil),         // 148: joule.v1.IssueFineResponse
-	(*ProposeFineResponse)(nil),       // 149: joule.v1.ProposeFineResponse
-	(*ApproveFineResponse)(nil),       // 150: joule.v1.ApproveFineResponse
-	(*AppealFineResponse)(nil),        // 151: joule.v1.AppealFineResponse
-	(*VoidFineResponse)(nil),          // 152: joule.v1.VoidFineResponse
-	(*ListRatesResponse)(nil),         // 153: joule.v1.ListRatesResponse
-	(*ListWithdrawalsResponse)(nil),   // 154: joule.v1.ListWithdrawalsResponse
-	(*ListCorrectionsResponse)(nil),   // 155: joule.v1.ListCorrectionsResponse
-	(*GetBudgetResponse)(nil),         // 156: joule.v1.GetBudgetResponse
-	(*GetSupplierResponse)(nil),       // 157: joule.v1.GetSupplierResponse
-	(*SimulateFineResponse)(nil),      // 158: joule.v1.SimulateFineResponse
-	(*GetFineResponse)(nil),           // 159: joule.v1.GetFineResponse
-	(*ListFinesResponse)(nil),         // 160: joule.v1.ListFinesResponse
-	(*ListOffencesResponse)(nil),      // 161: joule.v1.ListOffencesResponse
-	(*ListServicesResponse)(nil),      // 162: joule.v1.ListServicesResponse
-	(*AccessResponse)(nil),            // 163: joule.v1.AccessResponse
-	(*ListAccessResponse)(nil),        // 164: joule.v1.ListAccessResponse
-	(*WhoAmIResponse)(nil),            // 165: joule.v1.WhoAmIResponse
-	(*SetApprovalsResponse)(nil),      // 166: joule.v1.SetApprovalsResponse
-	(*SetBoundsResponse)(nil),         // 167: joule.v1.SetBoundsResponse
-	(*OrderResponse)(nil),             // 168: joule.v1.OrderResponse
-	(*GetOrderResponse)(nil),          // 169: joule.v1.GetOrderResponse
-	(*ListOrdersResponse)(nil),        // 170: joule.v1.ListOrdersResponse
-	(*CheckSlipsResponse)(nil),        // 171: joule.v1.CheckSlipsResponse
-	(*CreateSignInLinkResponse)(nil),  // 172: joule.v1.CreateSignInLinkResponse
-	(*StartWebSessionResponse)(nil),   // 173: joule.v1.StartWebSessionResponse
-	(*ListWebSessionsResponse)(nil),   // 174: joule.v1.ListWebSessionsResponse
-	(*EndWebSessionsResponse)(nil),    // 175: joule.v1.EndWebSessionsResponse
-	(*ListAlertsResponse)(nil),        // 176: joule.v1.ListAlertsResponse
-	(*ListCustomersResponse)(nil),     // 177: joule.v1.ListCustomersResponse
-	(*ListSuppliersResponse)(nil),     // 178: joule.v1.ListSuppliersResponse
-	(*InspectHostsResponse)(nil),      // 179: joule.v1.InspectHostsResponse
-	(*ListJobsResponse)(nil),          // 180: joule.v1.ListJobsResponse
-	(*GetJobResponse)(nil),            // 181: joule.v1.GetJobResponse
-	(*ListEventsResponse)(nil),        // 182: joule.v1.ListEventsResponse
-	(*GetTaskLogResponse)(nil),        // 183: joule.v1.GetTaskLogResponse
-	(*GetReportResponse)(nil),         // 184: joule.v1.GetReportResponse
-	(*ListPaymentsResponse)(nil),      // 185: joule.v1.ListPaymentsResponse
-	(*SearchResponse)(nil),            // 186: joule.v1.SearchResponse
+	(*IssueInvoiceRequest)(nil),       // 133: joule.v1.IssueInvoiceRequest
+	(*ListInvoicesRequest)(nil),       // 134: joule.v1.ListInvoicesRequest
+	(*GetInvoiceRequest)(nil),         // 135: joule.v1.GetInvoiceRequest
+	(*RequestWithdrawalResponse)(nil), // 136: joule.v1.RequestWithdrawalResponse
+	(*ConfirmWithdrawalResponse)(nil), // 137: joule.v1.ConfirmWithdrawalResponse
+	(*ConfirmBatchResponse)(nil),      // 138: joule.v1.ConfirmBatchResponse
+	(*FailWithdrawalResponse)(nil),    // 139: joule.v1.FailWithdrawalResponse
+	(*OverrideRateResponse)(nil),      // 140: joule.v1.OverrideRateResponse
+	(*SetRateGuardResponse)(nil),      // 141: joule.v1.SetRateGuardResponse
+	(*CorrectLeaseResponse)(nil),      // 142: joule.v1.CorrectLeaseResponse
+	(*CorrectDepositResponse)(nil),    // 143: joule.v1.CorrectDepositResponse
+	(*WriteOffDebtResponse)(nil),      // 144: joule.v1.WriteOffDebtResponse
+	(*SetStakePolicyResponse)(nil),    // 145: joule.v1.SetStakePolicyResponse
+	(*BondResponse)(nil),              // 146: joule.v1.BondResponse
+	(*UnbondResponse)(nil),            // 147: joule.v1.UnbondResponse
+	(*BuyStakeResponse)(nil),          // 148: joule.v1.BuyStakeResponse
+	(*RetireHostResponse)(nil),        // 149: joule.v1.RetireHostResponse
+	(*SetFineScheduleResponse)(nil),   // 150: joule.v1.SetFineScheduleResponse
+	(*IssueFineResponse)(nil),         // 151: joule.v1.IssueFineResponse
+	(*ProposeFineResponse)(nil),       // 152: joule.v1.ProposeFineResponse
+	(*ApproveFineResponse)(nil),       // 153: joule.v1.ApproveFineResponse
+	(*AppealFineResponse)(nil),        // 154: joule.v1.AppealFineResponse
+	(*VoidFineResponse)(nil),          // 155: joule.v1.VoidFineResponse
+	(*ListRatesResponse)(nil),         // 156: joule.v1.ListRatesResponse
+	(*ListWithdrawalsResponse)(nil),   // 157: joule.v1.ListWithdrawalsResponse
+	(*ListCorrectionsResponse)(nil),   // 158: joule.v1.ListCorrectionsResponse
+	(*GetBudgetResponse)(nil),         // 159: joule.v1.GetBudgetResponse
+	(*GetSupplierResponse)(nil),       // 160: joule.v1.GetSupplierResponse
+	(*SimulateFineResponse)(nil),      // 161: joule.v1.SimulateFineResponse
+	(*GetFineResponse)(nil),           // 162: joule.v1.GetFineResponse
+	(*ListFinesResponse)(nil),         // 163: joule.v1.ListFinesResponse
+	(*ListOffencesResponse)(nil),      // 164: joule.v1.ListOffencesResponse
+	(*ListServicesResponse)(nil),      // 165: joule.v1.ListServicesResponse
+	(*AccessResponse)(nil),            // 166: joule.v1.AccessResponse
+	(*ListAccessResponse)(nil),        // 167: joule.v1.ListAccessResponse
+	(*WhoAmIResponse)(nil),            // 168: joule.v1.WhoAmIResponse
+	(*SetApprovalsResponse)(nil),      // 169: joule.v1.SetApprovalsResponse
+	(*SetBoundsResponse)(nil),         // 170: joule.v1.SetBoundsResponse
+	(*OrderResponse)(nil),             // 171: joule.v1.OrderResponse
+	(*GetOrderResponse)(nil),          // 172: joule.v1.GetOrderResponse
+	(*ListOrdersResponse)(nil),        // 173: joule.v1.ListOrdersResponse
+	(*CheckSlipsResponse)(nil),        // 174: joule.v1.CheckSlipsResponse
+	(*CreateSignInLinkResponse)(nil),  // 175: joule.v1.CreateSignInLinkResponse
+	(*StartWebSessionResponse)(nil),   // 176: joule.v1.StartWebSessionResponse
+	(*ListWebSessionsResponse)(nil),   // 177: joule.v1.ListWebSessionsResponse
+	(*EndWebSessionsResponse)(nil),    // 178: joule.v1.EndWebSessionsResponse
+	(*ListAlertsResponse)(nil),        // 179: joule.v1.ListAlertsResponse
+	(*ListCustomersResponse)(nil),     // 180: joule.v1.ListCustomersResponse
+	(*ListSuppliersResponse)(nil),     // 181: joule.v1.ListSuppliersResponse
+	(*InspectHostsResponse)(nil),      // 182: joule.v1.InspectHostsResponse
+	(*ListJobsResponse)(nil),          // 183: joule.v1.ListJobsResponse
+	(*GetJobResponse)(nil),            // 184: joule.v1.GetJobResponse
+	(*ListEventsResponse)(nil),        // 185: joule.v1.ListEventsResponse
+	(*GetTaskLogResponse)(nil),        // 186: joule.v1.GetTaskLogResponse
+	(*GetReportResponse)(nil),         // 187: joule.v1.GetReportResponse
+	(*ListPaymentsResponse)(nil),      // 188: joule.v1.ListPaymentsResponse
+	(*SearchResponse)(nil),            // 189: joule.v1.SearchResponse
+	(*IssueInvoiceResponse)(nil),      // 190: joule.v1.IssueInvoiceResponse
+	(*ListInvoicesResponse)(nil),      // 191: joule.v1.ListInvoicesResponse
+	(*GetInvoiceResponse)(nil),        // 192: joule.v1.GetInvoiceResponse
 }
 var file_joule_v1_settlement_proto_depIdxs = []int32{
 	66,  // 0: joule.v1.CreateCustomerRequest.pay_in:type_name -> joule.v1.Currency
@@ -5669,90 +5679,96 @@ var file_joule_v1_settlement_proto_depIdxs = []int32{
 	130, // 125: joule.v1.SettlementService.GetReport:input_type -> joule.v1.GetReportRequest
 	131, // 126: joule.v1.SettlementService.ListPayments:input_type -> joule.v1.ListPaymentsRequest
 	132, // 127: joule.v1.SettlementService.Search:input_type -> joule.v1.SearchRequest
-	1,   // 128: joule.v1.SettlementService.CreateCustomer:output_type -> joule.v1.CreateCustomerResponse
-	3,   // 129: joule.v1.SettlementService.CreateSupplier:output_type -> joule.v1.CreateSupplierResponse
-	5,   // 130: joule.v1.SettlementService.EnrollHost:output_type -> joule.v1.EnrollHostResponse
-	7,   // 131: joule.v1.SettlementService.SetOffer:output_type -> joule.v1.SetOfferResponse
-	9,   // 132: joule.v1.SettlementService.SetRate:output_type -> joule.v1.SetRateResponse
-	11,  // 133: joule.v1.SettlementService.SetPolicy:output_type -> joule.v1.SetPolicyResponse
-	13,  // 134: joule.v1.SettlementService.Deposit:output_type -> joule.v1.DepositResponse
-	15,  // 135: joule.v1.SettlementService.Mint:output_type -> joule.v1.MintResponse
-	17,  // 136: joule.v1.SettlementService.Withdraw:output_type -> joule.v1.WithdrawResponse
-	19,  // 137: joule.v1.SettlementService.TopUpLease:output_type -> joule.v1.TopUpLeaseResponse
-	21,  // 138: joule.v1.SettlementService.CloseLease:output_type -> joule.v1.CloseLeaseResponse
-	133, // 139: joule.v1.SettlementService.RequestWithdrawal:output_type -> joule.v1.RequestWithdrawalResponse
-	134, // 140: joule.v1.SettlementService.ConfirmWithdrawal:output_type -> joule.v1.ConfirmWithdrawalResponse
-	135, // 141: joule.v1.SettlementService.ConfirmBatch:output_type -> joule.v1.ConfirmBatchResponse
-	136, // 142: joule.v1.SettlementService.FailWithdrawal:output_type -> joule.v1.FailWithdrawalResponse
-	137, // 143: joule.v1.SettlementService.OverrideRate:output_type -> joule.v1.OverrideRateResponse
-	138, // 144: joule.v1.SettlementService.SetRateGuard:output_type -> joule.v1.SetRateGuardResponse
-	139, // 145: joule.v1.SettlementService.CorrectLease:output_type -> joule.v1.CorrectLeaseResponse
-	140, // 146: joule.v1.SettlementService.CorrectDeposit:output_type -> joule.v1.CorrectDepositResponse
-	141, // 147: joule.v1.SettlementService.WriteOffDebt:output_type -> joule.v1.WriteOffDebtResponse
-	142, // 148: joule.v1.SettlementService.SetStakePolicy:output_type -> joule.v1.SetStakePolicyResponse
-	143, // 149: joule.v1.SettlementService.Bond:output_type -> joule.v1.BondResponse
-	144, // 150: joule.v1.SettlementService.Unbond:output_type -> joule.v1.UnbondResponse
-	145, // 151: joule.v1.SettlementService.BuyStake:output_type -> joule.v1.BuyStakeResponse
-	146, // 152: joule.v1.SettlementService.RetireHost:output_type -> joule.v1.RetireHostResponse
-	147, // 153: joule.v1.SettlementService.SetFineSchedule:output_type -> joule.v1.SetFineScheduleResponse
-	148, // 154: joule.v1.SettlementService.IssueFine:output_type -> joule.v1.IssueFineResponse
-	149, // 155: joule.v1.SettlementService.ProposeFine:output_type -> joule.v1.ProposeFineResponse
-	150, // 156: joule.v1.SettlementService.ApproveFine:output_type -> joule.v1.ApproveFineResponse
-	151, // 157: joule.v1.SettlementService.AppealFine:output_type -> joule.v1.AppealFineResponse
-	152, // 158: joule.v1.SettlementService.VoidFine:output_type -> joule.v1.VoidFineResponse
-	23,  // 159: joule.v1.SettlementService.ListAccounts:output_type -> joule.v1.ListAccountsResponse
-	26,  // 160: joule.v1.SettlementService.ListHosts:output_type -> joule.v1.ListHostsResponse
-	29,  // 161: joule.v1.SettlementService.ListLeases:output_type -> joule.v1.ListLeasesResponse
-	32,  // 162: joule.v1.SettlementService.ExplainLease:output_type -> joule.v1.ExplainLeaseResponse
-	38,  // 163: joule.v1.SettlementService.GetBill:output_type -> joule.v1.GetBillResponse
-	41,  // 164: joule.v1.SettlementService.GetStatement:output_type -> joule.v1.GetStatementResponse
-	44,  // 165: joule.v1.SettlementService.GetStatus:output_type -> joule.v1.GetStatusResponse
-	46,  // 166: joule.v1.SettlementService.GetPolicy:output_type -> joule.v1.GetPolicyResponse
-	153, // 167: joule.v1.SettlementService.ListRates:output_type -> joule.v1.ListRatesResponse
-	154, // 168: joule.v1.SettlementService.ListWithdrawals:output_type -> joule.v1.ListWithdrawalsResponse
-	155, // 169: joule.v1.SettlementService.ListCorrections:output_type -> joule.v1.ListCorrectionsResponse
-	156, // 170: joule.v1.SettlementService.GetBudget:output_type -> joule.v1.GetBudgetResponse
-	157, // 171: joule.v1.SettlementService.GetSupplier:output_type -> joule.v1.GetSupplierResponse
-	158, // 172: joule.v1.SettlementService.SimulateFine:output_type -> joule.v1.SimulateFineResponse
-	159, // 173: joule.v1.SettlementService.GetFine:output_type -> joule.v1.GetFineResponse
-	160, // 174: joule.v1.SettlementService.ListFines:output_type -> joule.v1.ListFinesResponse
-	161, // 175: joule.v1.SettlementService.ListOffences:output_type -> joule.v1.ListOffencesResponse
-	48,  // 176: joule.v1.SettlementService.ListPools:output_type -> joule.v1.ListPoolsResponse
-	51,  // 177: joule.v1.SettlementService.GetPool:output_type -> joule.v1.GetPoolResponse
-	56,  // 178: joule.v1.SettlementService.MoveSlot:output_type -> joule.v1.MoveSlotResponse
-	162, // 179: joule.v1.SettlementService.ListServices:output_type -> joule.v1.ListServicesResponse
-	64,  // 180: joule.v1.SettlementService.DrainHost:output_type -> joule.v1.DrainHostResponse
-	58,  // 181: joule.v1.SettlementService.GetCustomer:output_type -> joule.v1.GetCustomerResponse
-	60,  // 182: joule.v1.SettlementService.GetCapacity:output_type -> joule.v1.GetCapacityResponse
-	163, // 183: joule.v1.SettlementService.GrantAccess:output_type -> joule.v1.AccessResponse
-	163, // 184: joule.v1.SettlementService.RotateAccess:output_type -> joule.v1.AccessResponse
-	163, // 185: joule.v1.SettlementService.RevokeAccess:output_type -> joule.v1.AccessResponse
-	164, // 186: joule.v1.SettlementService.ListAccess:output_type -> joule.v1.ListAccessResponse
-	165, // 187: joule.v1.SettlementService.WhoAmI:output_type -> joule.v1.WhoAmIResponse
-	166, // 188: joule.v1.SettlementService.SetApprovals:output_type -> joule.v1.SetApprovalsResponse
-	167, // 189: joule.v1.SettlementService.SetBounds:output_type -> joule.v1.SetBoundsResponse
-	168, // 190: joule.v1.SettlementService.ApproveOrder:output_type -> joule.v1.OrderResponse
-	168, // 191: joule.v1.SettlementService.RefuseOrder:output_type -> joule.v1.OrderResponse
-	169, // 192: joule.v1.SettlementService.GetOrder:output_type -> joule.v1.GetOrderResponse
-	170, // 193: joule.v1.SettlementService.ListOrders:output_type -> joule.v1.ListOrdersResponse
-	171, // 194: joule.v1.SettlementService.CheckSlips:output_type -> joule.v1.CheckSlipsResponse
-	172, // 195: joule.v1.SettlementService.CreateSignInLink:output_type -> joule.v1.CreateSignInLinkResponse
-	173, // 196: joule.v1.SettlementService.StartWebSession:output_type -> joule.v1.StartWebSessionResponse
-	174, // 197: joule.v1.SettlementService.ListWebSessions:output_type -> joule.v1.ListWebSessionsResponse
-	175, // 198: joule.v1.SettlementService.EndWebSessions:output_type -> joule.v1.EndWebSessionsResponse
-	176, // 199: joule.v1.SettlementService.ListAlerts:output_type -> joule.v1.ListAlertsResponse
-	177, // 200: joule.v1.SettlementService.ListCustomers:output_type -> joule.v1.ListCustomersResponse
-	178, // 201: joule.v1.SettlementService.ListSuppliers:output_type -> joule.v1.ListSuppliersResponse
-	179, // 202: joule.v1.SettlementService.InspectHosts:output_type -> joule.v1.InspectHostsResponse
-	180, // 203: joule.v1.SettlementService.ListJobs:output_type -> joule.v1.ListJobsResponse
-	181, // 204: joule.v1.SettlementService.GetJob:output_type -> joule.v1.GetJobResponse
-	182, // 205: joule.v1.SettlementService.ListEvents:output_type -> joule.v1.ListEventsResponse
-	183, // 206: joule.v1.SettlementService.GetTaskLog:output_type -> joule.v1.GetTaskLogResponse
-	184, // 207: joule.v1.SettlementService.GetReport:output_type -> joule.v1.GetReportResponse
-	185, // 208: joule.v1.SettlementService.ListPayments:output_type -> joule.v1.ListPaymentsResponse
-	186, // 209: joule.v1.SettlementService.Search:output_type -> joule.v1.SearchResponse
-	128, // [128:210] is the sub-list for method output_type
-	46,  // [46:128] is the sub-list for method input_type
+	133, // 128: joule.v1.SettlementService.IssueInvoice:input_type -> joule.v1.IssueInvoiceRequest
+	134, // 129: joule.v1.SettlementService.ListInvoices:input_type -> joule.v1.ListInvoicesRequest
+	135, // 130: joule.v1.SettlementService.GetInvoice:input_type -> joule.v1.GetInvoiceRequest
+	1,   // 131: joule.v1.SettlementService.CreateCustomer:output_type -> joule.v1.CreateCustomerResponse
+	3,   // 132: joule.v1.SettlementService.CreateSupplier:output_type -> joule.v1.CreateSupplierResponse
+	5,   // 133: joule.v1.SettlementService.EnrollHost:output_type -> joule.v1.EnrollHostResponse
+	7,   // 134: joule.v1.SettlementService.SetOffer:output_type -> joule.v1.SetOfferResponse
+	9,   // 135: joule.v1.SettlementService.SetRate:output_type -> joule.v1.SetRateResponse
+	11,  // 136: joule.v1.SettlementService.SetPolicy:output_type -> joule.v1.SetPolicyResponse
+	13,  // 137: joule.v1.SettlementService.Deposit:output_type -> joule.v1.DepositResponse
+	15,  // 138: joule.v1.SettlementService.Mint:output_type -> joule.v1.MintResponse
+	17,  // 139: joule.v1.SettlementService.Withdraw:output_type -> joule.v1.WithdrawResponse
+	19,  // 140: joule.v1.SettlementService.TopUpLease:output_type -> joule.v1.TopUpLeaseResponse
+	21,  // 141: joule.v1.SettlementService.CloseLease:output_type -> joule.v1.CloseLeaseResponse
+	136, // 142: joule.v1.SettlementService.RequestWithdrawal:output_type -> joule.v1.RequestWithdrawalResponse
+	137, // 143: joule.v1.SettlementService.ConfirmWithdrawal:output_type -> joule.v1.ConfirmWithdrawalResponse
+	138, // 144: joule.v1.SettlementService.ConfirmBatch:output_type -> joule.v1.ConfirmBatchResponse
+	139, // 145: joule.v1.SettlementService.FailWithdrawal:output_type -> joule.v1.FailWithdrawalResponse
+	140, // 146: joule.v1.SettlementService.OverrideRate:output_type -> joule.v1.OverrideRateResponse
+	141, // 147: joule.v1.SettlementService.SetRateGuard:output_type -> joule.v1.SetRateGuardResponse
+	142, // 148: joule.v1.SettlementService.CorrectLease:output_type -> joule.v1.CorrectLeaseResponse
+	143, // 149: joule.v1.SettlementService.CorrectDeposit:output_type -> joule.v1.CorrectDepositResponse
+	144, // 150: joule.v1.SettlementService.WriteOffDebt:output_type -> joule.v1.WriteOffDebtResponse
+	145, // 151: joule.v1.SettlementService.SetStakePolicy:output_type -> joule.v1.SetStakePolicyResponse
+	146, // 152: joule.v1.SettlementService.Bond:output_type -> joule.v1.BondResponse
+	147, // 153: joule.v1.SettlementService.Unbond:output_type -> joule.v1.UnbondResponse
+	148, // 154: joule.v1.SettlementService.BuyStake:output_type -> joule.v1.BuyStakeResponse
+	149, // 155: joule.v1.SettlementService.RetireHost:output_type -> joule.v1.RetireHostResponse
+	150, // 156: joule.v1.SettlementService.SetFineSchedule:output_type -> joule.v1.SetFineScheduleResponse
+	151, // 157: joule.v1.SettlementService.IssueFine:output_type -> joule.v1.IssueFineResponse
+	152, // 158: joule.v1.SettlementService.ProposeFine:output_type -> joule.v1.ProposeFineResponse
+	153, // 159: joule.v1.SettlementService.ApproveFine:output_type -> joule.v1.ApproveFineResponse
+	154, // 160: joule.v1.SettlementService.AppealFine:output_type -> joule.v1.AppealFineResponse
+	155, // 161: joule.v1.SettlementService.VoidFine:output_type -> joule.v1.VoidFineResponse
+	23,  // 162: joule.v1.SettlementService.ListAccounts:output_type -> joule.v1.ListAccountsResponse
+	26,  // 163: joule.v1.SettlementService.ListHosts:output_type -> joule.v1.ListHostsResponse
+	29,  // 164: joule.v1.SettlementService.ListLeases:output_type -> joule.v1.ListLeasesResponse
+	32,  // 165: joule.v1.SettlementService.ExplainLease:output_type -> joule.v1.ExplainLeaseResponse
+	38,  // 166: joule.v1.SettlementService.GetBill:output_type -> joule.v1.GetBillResponse
+	41,  // 167: joule.v1.SettlementService.GetStatement:output_type -> joule.v1.GetStatementResponse
+	44,  // 168: joule.v1.SettlementService.GetStatus:output_type -> joule.v1.GetStatusResponse
+	46,  // 169: joule.v1.SettlementService.GetPolicy:output_type -> joule.v1.GetPolicyResponse
+	156, // 170: joule.v1.SettlementService.ListRates:output_type -> joule.v1.ListRatesResponse
+	157, // 171: joule.v1.SettlementService.ListWithdrawals:output_type -> joule.v1.ListWithdrawalsResponse
+	158, // 172: joule.v1.SettlementService.ListCorrections:output_type -> joule.v1.ListCorrectionsResponse
+	159, // 173: joule.v1.SettlementService.GetBudget:output_type -> joule.v1.GetBudgetResponse
+	160, // 174: joule.v1.SettlementService.GetSupplier:output_type -> joule.v1.GetSupplierResponse
+	161, // 175: joule.v1.SettlementService.SimulateFine:output_type -> joule.v1.SimulateFineResponse
+	162, // 176: joule.v1.SettlementService.GetFine:output_type -> joule.v1.GetFineResponse
+	163, // 177: joule.v1.SettlementService.ListFines:output_type -> joule.v1.ListFinesResponse
+	164, // 178: joule.v1.SettlementService.ListOffences:output_type -> joule.v1.ListOffencesResponse
+	48,  // 179: joule.v1.SettlementService.ListPools:output_type -> joule.v1.ListPoolsResponse
+	51,  // 180: joule.v1.SettlementService.GetPool:output_type -> joule.v1.GetPoolResponse
+	56,  // 181: joule.v1.SettlementService.MoveSlot:output_type -> joule.v1.MoveSlotResponse
+	165, // 182: joule.v1.SettlementService.ListServices:output_type -> joule.v1.ListServicesResponse
+	64,  // 183: joule.v1.SettlementService.DrainHost:output_type -> joule.v1.DrainHostResponse
+	58,  // 184: joule.v1.SettlementService.GetCustomer:output_type -> joule.v1.GetCustomerResponse
+	60,  // 185: joule.v1.SettlementService.GetCapacity:output_type -> joule.v1.GetCapacityResponse
+	166, // 186: joule.v1.SettlementService.GrantAccess:output_type -> joule.v1.AccessResponse
+	166, // 187: joule.v1.SettlementService.RotateAccess:output_type -> joule.v1.AccessResponse
+	166, // 188: joule.v1.SettlementService.RevokeAccess:output_type -> joule.v1.AccessResponse
+	167, // 189: joule.v1.SettlementService.ListAccess:output_type -> joule.v1.ListAccessResponse
+	168, // 190: joule.v1.SettlementService.WhoAmI:output_type -> joule.v1.WhoAmIResponse
+	169, // 191: joule.v1.SettlementService.SetApprovals:output_type -> joule.v1.SetApprovalsResponse
+	170, // 192: joule.v1.SettlementService.SetBounds:output_type -> joule.v1.SetBoundsResponse
+	171, // 193: joule.v1.SettlementService.ApproveOrder:output_type -> joule.v1.OrderResponse
+	171, // 194: joule.v1.SettlementService.RefuseOrder:output_type -> joule.v1.OrderResponse
+	172, // 195: joule.v1.SettlementService.GetOrder:output_type -> joule.v1.GetOrderResponse
+	173, // 196: joule.v1.SettlementService.ListOrders:output_type -> joule.v1.ListOrdersResponse
+	174, // 197: joule.v1.SettlementService.CheckSlips:output_type -> joule.v1.CheckSlipsResponse
+	175, // 198: joule.v1.SettlementService.CreateSignInLink:output_type -> joule.v1.CreateSignInLinkResponse
+	176, // 199: joule.v1.SettlementService.StartWebSession:output_type -> joule.v1.StartWebSessionResponse
+	177, // 200: joule.v1.SettlementService.ListWebSessions:output_type -> joule.v1.ListWebSessionsResponse
+	178, // 201: joule.v1.SettlementService.EndWebSessions:output_type -> joule.v1.EndWebSessionsResponse
+	179, // 202: joule.v1.SettlementService.ListAlerts:output_type -> joule.v1.ListAlertsResponse
+	180, // 203: joule.v1.SettlementService.ListCustomers:output_type -> joule.v1.ListCustomersResponse
+	181, // 204: joule.v1.SettlementService.ListSuppliers:output_type -> joule.v1.ListSuppliersResponse
+	182, // 205: joule.v1.SettlementService.InspectHosts:output_type -> joule.v1.InspectHostsResponse
+	183, // 206: joule.v1.SettlementService.ListJobs:output_type -> joule.v1.ListJobsResponse
+	184, // 207: joule.v1.SettlementService.GetJob:output_type -> joule.v1.GetJobResponse
+	185, // 208: joule.v1.SettlementService.ListEvents:output_type -> joule.v1.ListEventsResponse
+	186, // 209: joule.v1.SettlementService.GetTaskLog:output_type -> joule.v1.GetTaskLogResponse
+	187, // 210: joule.v1.SettlementService.GetReport:output_type -> joule.v1.GetReportResponse
+	188, // 211: joule.v1.SettlementService.ListPayments:output_type -> joule.v1.ListPaymentsResponse
+	189, // 212: joule.v1.SettlementService.Search:output_type -> joule.v1.SearchResponse
+	190, // 213: joule.v1.SettlementService.IssueInvoice:output_type -> joule.v1.IssueInvoiceResponse
+	191, // 214: joule.v1.SettlementService.ListInvoices:output_type -> joule.v1.ListInvoicesResponse
+	192, // 215: joule.v1.SettlementService.GetInvoice:output_type -> joule.v1.GetInvoiceResponse
+	131, // [131:216] is the sub-list for method output_type
+	46,  // [46:131] is the sub-list for method input_type
 	46,  // [46:46] is the sub-list for extension type_name
 	46,  // [46:46] is the sub-list for extension extendee
 	0,   // [0:46] is the sub-list for field type_name
@@ -5765,6 +5781,7 @@ func file_joule_v1_settlement_proto_init() {
 	}
 	file_joule_v1_gateway_proto_init()
 	file_joule_v1_host_proto_init()
+	file_joule_v1_invoice_proto_init()
 	file_joule_v1_money_proto_init()
 	file_joule_v1_orders_proto_init()
 	file_joule_v1_overview_proto_init()

@@ -277,6 +277,15 @@ const (
 	// SettlementServiceSearchProcedure is the fully-qualified name of the SettlementService's Search
 	// RPC.
 	SettlementServiceSearchProcedure = "/joule.v1.SettlementService/Search"
+	// SettlementServiceIssueInvoiceProcedure is the fully-qualified name of the SettlementService's
+	// IssueInvoice RPC.
+	SettlementServiceIssueInvoiceProcedure = "/joule.v1.SettlementService/IssueInvoice"
+	// SettlementServiceListInvoicesProcedure is the fully-qualified name of the SettlementService's
+	// ListInvoices RPC.
+	SettlementServiceListInvoicesProcedure = "/joule.v1.SettlementService/ListInvoices"
+	// SettlementServiceGetInvoiceProcedure is the fully-qualified name of the SettlementService's
+	// GetInvoice RPC.
+	SettlementServiceGetInvoiceProcedure = "/joule.v1.SettlementService/GetInvoice"
 )
 
 // SettlementServiceClient is a client for the joule.v1.SettlementService service.
@@ -377,6 +386,9 @@ type SettlementServiceClient interface {
 	GetReport(context.Context, *v1.GetReportRequest) (*v1.GetReportResponse, error)
 	ListPayments(context.Context, *v1.ListPaymentsRequest) (*v1.ListPaymentsResponse, error)
 	Search(context.Context, *v1.SearchRequest) (*v1.SearchResponse, error)
+	IssueInvoice(context.Context, *v1.IssueInvoiceRequest) (*v1.IssueInvoiceResponse, error)
+	ListInvoices(context.Context, *v1.ListInvoicesRequest) (*v1.ListInvoicesResponse, error)
+	GetInvoice(context.Context, *v1.GetInvoiceRequest) (*v1.GetInvoiceResponse, error)
 }
 
 // NewSettlementServiceClient constructs a client for the joule.v1.SettlementService service. By
@@ -882,6 +894,24 @@ func NewSettlementServiceClient(httpClient connect.HTTPClient, baseURL string, o
 			connect.WithSchema(settlementServiceMethods.ByName("Search")),
 			connect.WithClientOptions(opts...),
 		),
+		issueInvoice: connect.NewClient[v1.IssueInvoiceRequest, v1.IssueInvoiceResponse](
+			httpClient,
+			baseURL+SettlementServiceIssueInvoiceProcedure,
+			connect.WithSchema(settlementServiceMethods.ByName("IssueInvoice")),
+			connect.WithClientOptions(opts...),
+		),
+		listInvoices: connect.NewClient[v1.ListInvoicesRequest, v1.ListInvoicesResponse](
+			httpClient,
+			baseURL+SettlementServiceListInvoicesProcedure,
+			connect.WithSchema(settlementServiceMethods.ByName("ListInvoices")),
+			connect.WithClientOptions(opts...),
+		),
+		getInvoice: connect.NewClient[v1.GetInvoiceRequest, v1.GetInvoiceResponse](
+			httpClient,
+			baseURL+SettlementServiceGetInvoiceProcedure,
+			connect.WithSchema(settlementServiceMethods.ByName("GetInvoice")),
+			connect.WithClientOptions(opts...),
+		),
 	}
 }
 
@@ -969,6 +999,9 @@ type settlementServiceClient struct {
 	getReport         *connect.Client[v1.GetReportRequest, v1.GetReportResponse]
 	listPayments      *connect.Client[v1.ListPaymentsRequest, v1.ListPaymentsResponse]
 	search            *connect.Client[v1.SearchRequest, v1.SearchResponse]
+	issueInvoice      *connect.Client[v1.IssueInvoiceRequest, v1.IssueInvoiceResponse]
+	listInvoices      *connect.Client[v1.ListInvoicesRequest, v1.ListInvoicesResponse]
+	getInvoice        *connect.Client[v1.GetInvoiceRequest, v1.GetInvoiceResponse]
 }
 
 // CreateCustomer calls joule.v1.SettlementService.CreateCustomer.
@@ -1709,6 +1742,33 @@ func (c *settlementServiceClient) Search(ctx context.Context, req *v1.SearchRequ
 	return nil, err
 }
 
+// IssueInvoice calls joule.v1.SettlementService.IssueInvoice.
+func (c *settlementServiceClient) IssueInvoice(ctx context.Context, req *v1.IssueInvoiceRequest) (*v1.IssueInvoiceResponse, error) {
+	response, err := c.issueInvoice.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// ListInvoices calls joule.v1.SettlementService.ListInvoices.
+func (c *settlementServiceClient) ListInvoices(ctx context.Context, req *v1.ListInvoicesRequest) (*v1.ListInvoicesResponse, error) {
+	response, err := c.listInvoices.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// GetInvoice calls joule.v1.SettlementService.GetInvoice.
+func (c *settlementServiceClient) GetInvoice(ctx context.Context, req *v1.GetInvoiceRequest) (*v1.GetInvoiceResponse, error) {
+	response, err := c.getInvoice.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
 // SettlementServiceHandler is an implementation of the joule.v1.SettlementService service.
 type SettlementServiceHandler interface {
 	CreateCustomer(context.Context, *v1.CreateCustomerRequest) (*v1.CreateCustomerResponse, error)
@@ -1807,6 +1867,9 @@ type SettlementServiceHandler interface {
 	GetReport(context.Context, *v1.GetReportRequest) (*v1.GetReportResponse, error)
 	ListPayments(context.Context, *v1.ListPaymentsRequest) (*v1.ListPaymentsResponse, error)
 	Search(context.Context, *v1.SearchRequest) (*v1.SearchResponse, error)
+	IssueInvoice(context.Context, *v1.IssueInvoiceRequest) (*v1.IssueInvoiceResponse, error)
+	ListInvoices(context.Context, *v1.ListInvoicesRequest) (*v1.ListInvoicesResponse, error)
+	GetInvoice(context.Context, *v1.GetInvoiceRequest) (*v1.GetInvoiceResponse, error)
 }
 
 // NewSettlementServiceHandler builds an HTTP handler from the service implementation. It returns
@@ -2308,6 +2371,24 @@ func NewSettlementServiceHandler(svc SettlementServiceHandler, opts ...connect.H
 		connect.WithSchema(settlementServiceMethods.ByName("Search")),
 		connect.WithHandlerOptions(opts...),
 	)
+	settlementServiceIssueInvoiceHandler := connect.NewUnaryHandlerSimple(
+		SettlementServiceIssueInvoiceProcedure,
+		svc.IssueInvoice,
+		connect.WithSchema(settlementServiceMethods.ByName("IssueInvoice")),
+		connect.WithHandlerOptions(opts...),
+	)
+	settlementServiceListInvoicesHandler := connect.NewUnaryHandlerSimple(
+		SettlementServiceListInvoicesProcedure,
+		svc.ListInvoices,
+		connect.WithSchema(settlementServiceMethods.ByName("ListInvoices")),
+		connect.WithHandlerOptions(opts...),
+	)
+	settlementServiceGetInvoiceHandler := connect.NewUnaryHandlerSimple(
+		SettlementServiceGetInvoiceProcedure,
+		svc.GetInvoice,
+		connect.WithSchema(settlementServiceMethods.ByName("GetInvoice")),
+		connect.WithHandlerOptions(opts...),
+	)
 	return "/joule.v1.SettlementService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
 		case SettlementServiceCreateCustomerProcedure:
@@ -2474,6 +2555,12 @@ func NewSettlementServiceHandler(svc SettlementServiceHandler, opts ...connect.H
 			settlementServiceListPaymentsHandler.ServeHTTP(w, r)
 		case SettlementServiceSearchProcedure:
 			settlementServiceSearchHandler.ServeHTTP(w, r)
+		case SettlementServiceIssueInvoiceProcedure:
+			settlementServiceIssueInvoiceHandler.ServeHTTP(w, r)
+		case SettlementServiceListInvoicesProcedure:
+			settlementServiceListInvoicesHandler.ServeHTTP(w, r)
+		case SettlementServiceGetInvoiceProcedure:
+			settlementServiceGetInvoiceHandler.ServeHTTP(w, r)
 		default:
 			http.NotFound(w, r)
 		}
@@ -2809,4 +2896,16 @@ func (UnimplementedSettlementServiceHandler) ListPayments(context.Context, *v1.L
 
 func (UnimplementedSettlementServiceHandler) Search(context.Context, *v1.SearchRequest) (*v1.SearchResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.Search is not implemented"))
+}
+
+func (UnimplementedSettlementServiceHandler) IssueInvoice(context.Context, *v1.IssueInvoiceRequest) (*v1.IssueInvoiceResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.IssueInvoice is not implemented"))
+}
+
+func (UnimplementedSettlementServiceHandler) ListInvoices(context.Context, *v1.ListInvoicesRequest) (*v1.ListInvoicesResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.ListInvoices is not implemented"))
+}
+
+func (UnimplementedSettlementServiceHandler) GetInvoice(context.Context, *v1.GetInvoiceRequest) (*v1.GetInvoiceResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.GetInvoice is not implemented"))
 }

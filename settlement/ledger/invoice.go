@@ -1,0 +1,217 @@
+package ledger
+
+import (
+	"math"
+	"slices"
+)
+
+// Limits of an invoice.
+const (
+	InvoiceLinesMax     = 256
+	InvoiceLineBytesMax = NomadNameBytesMax + 64
+	AddressLinesMax     = 10
+)
+
+// InvoiceID numbers invoices and credit notes in one sequence, from 1.
+type InvoiceID uint32
+
+// InvoiceHead is what a month's invoice and its credit note have in common.
+type InvoiceHead struct {
+	Customer      string
+	Month         Month
+	Seller, Buyer []string // lines of their addresses
+	Tax           TaxRule
+}
+
+func (h *InvoiceHead) Fields(f *Fields) {
+	f.Text("customer", &h.Customer)
+	Num(f, "month", &h.Month)
+	f.Texts("seller", &h.Seller)
+	f.Texts("buyer", &h.Buyer)
+	f.Text("tax.name", &h.Tax.Name)
+	Num(f, "tax.rate_ppm", &h.Tax.RatePPM)
+	f.Bool("tax.included", &h.Tax.Included)
+	f.Text("tax.note", &h.Tax.Note)
+}
+
+// TaxRule says how an invoice shows tax. The ledger moves no money for it.
+type TaxRule struct {
+	Name     string
+	RatePPM  uint32
+	Included bool // in the lines' amounts; otherwise it comes on top
+	Note     string
+}
+
+// InvoiceLine is an exact amount and what it is for.
+type InvoiceLine struct {
+	Text   string
+	Amount NUSD
+}
+
+func (n *InvoiceLine) Fields(f *Fields) {
+	f.Text("text", &n.Text)
+	Num(f, "amount", &n.Amount)
+}
+
+// IssueInvoice issues an invoice for a month's charges and a credit note for its refunds,
+// each if it has lines (rule M10). Whoever proposes it takes the lines from the journal, and
+// the audit checks them. Result.ID is the first number.
+type IssueInvoice struct {
+	InvoiceHead
+	Charges, Refunds []InvoiceLine
+}
+
+func (*IssueInvoice) Kind() CommandKind { return KindIssueInvoice }
+
+func (c *IssueInvoice) Fields(f *Fields) {
+	c.InvoiceHead.Fields(f)
+	List(f, "charges", &c.Charges)
+	List(f, "refunds", &c.Refunds)
+}
+
+// Invoice is an invoice or a credit note.
+type Invoice struct {
+	InvoiceHead
+	CreditNote bool
+	Issued     Time
+	Lines      []InvoiceLine
+}
+
+func (v *Invoice) Fields(f *Fields) {
+	v.InvoiceHead.Fields(f)
+	f.Bool("credit_note", &v.CreditNote)
+	Num(f, "issued", &v.Issued)
+	List(f, "lines", &v.Lines)
+}
+
+// Cents returns the amounts as the document shows them, so its results must never change.
+// It rounds the running sum of the lines half up: they add up to the rounded whole, and
+// each is off by less than a cent. Tax is rounded once, on the whole.
+func (v *Invoice) Cents() (lines []int64, net, tax int64) {
+	const cent, million = 10_000_000, 1_000_000
+	rounded := func(n, by uint64) int64 { return int64((n + by/2) / by) }
+	var exact uint64
+	var sum int64
+	for _, line := range v.Lines {
+		exact += uint64(line.Amount)
+		next := rounded(exact, cent)
+		lines, sum = append(lines, next-sum), next
+	}
+	rate := uint64(v.Tax.RatePPM)
+	if v.Tax.Included {
+		tax = rounded(uint64(sum)*rate, million+rate)
+		return lines, sum - tax, tax
+	}
+	return lines, sum, rounded(uint64(sum)*rate, million)
+}
+
+// invoices is the table of invoices. Its map is never ranged over.
+type invoices struct {
+	rows       wide[Invoice]
+	byCustomer map[string][]InvoiceID
+}
+
+func (t *invoices) add(v Invoice) {
+	v.Seller, v.Buyer, v.Lines = slices.Clone(v.Seller), slices.Clone(v.Buyer), slices.Clone(v.Lines)
+	i, row := t.rows.add()
+	if *row = v; t.byCustomer == nil {
+		t.byCustomer = map[string][]InvoiceID{}
+	}
+	t.byCustomer[v.Customer] = append(t.byCustomer[v.Customer], InvoiceID(i))
+}
+
+func (c *check) address(field string, lines []string) {
+	c.within(field+"'s lines", uint64(len(lines)), 1, AddressLinesMax)
+	for _, line := range lines {
+		c.text(field, line, RefBytesMax)
+	}
+}
+
+func (l *Ledger) checkInvoice(v *Invoice) Result {
+	var ck check
+	ck.name("customer", v.Customer)
+	ck.address("seller", v.Seller)
+	ck.address("buyer", v.Buyer)
+	ck.text("tax.name", v.Tax.Name, NameBytesMax)
+	ck.within("tax.rate_ppm", uint64(v.Tax.RatePPM), 0, 1_000_000)
+	if v.Tax.Note != "" {
+		ck.text("tax.note", v.Tax.Note, WhyBytesMax)
+	}
+	if v.Month > monthMax || v.Issued < v.Month.End() {
+		ck.failf("month must be over in UTC, got %s", v.Month)
+	}
+	ck.within("lines", uint64(len(v.Lines)), 0, InvoiceLinesMax)
+	var sum NUSD
+	for _, line := range v.Lines {
+		ck.text("lines.text", line.Text, InvoiceLineBytesMax)
+		ck.amount("lines.amount", int64(line.Amount))
+		sum = plus(sum, max(line.Amount, 0))
+	}
+	ck.within("the sum of lines", uint64(sum), 0, math.MaxInt64-1)
+	res, ok := ck.result()
+	if _, known := customerNamed(l, v.Customer); ok && !known {
+		res = refuse(CodeNotFound, "customer %q not found", v.Customer)
+	}
+	return res
+}
+
+// DraftInvoices returns what a command would issue at a time, or its refusal. It changes nothing.
+func (l *Ledger) DraftInvoices(now Time, c *IssueInvoice) (drafts []Invoice, _ Result) {
+	for _, v := range []Invoice{{Lines: c.Charges}, {Lines: c.Refunds, CreditNote: true}} {
+		v.InvoiceHead, v.Issued = c.InvoiceHead, now
+		if res := l.checkInvoice(&v); res.Code != CodeOK {
+			return nil, res
+		}
+		if len(v.Lines) > 0 {
+			drafts = append(drafts, v)
+		}
+	}
+	if issued := l.InvoicesOf(c.Customer, c.Month); len(issued) > 0 {
+		return nil, refuse(CodeExists, "month: %s of customer %q was invoiced as number %d", c.Month, c.Customer, issued[0])
+	}
+	if len(drafts) == 0 {
+		return nil, refuse(CodeNotFound, "month: customer %q has no charges or refunds in %s", c.Customer, c.Month)
+	}
+	return drafts, Result{}
+}
+
+func (l *Ledger) issueInvoice(c *IssueInvoice) Result {
+	drafts, res := l.DraftInvoices(l.now, c)
+	if res.Code != CodeOK {
+		return res
+	}
+	first := l.InvoiceCount() + 1
+	for _, v := range drafts {
+		l.invoices.add(v)
+	}
+	return Result{ID: uint64(first)}
+}
+
+// InvoiceCount returns how many invoices and credit notes there are; numbers run from 1 to it.
+func (l *Ledger) InvoiceCount() InvoiceID { return InvoiceID(l.invoices.rows.len()) }
+
+// Invoice returns an invoice or credit note. Its lists may not be changed.
+func (l *Ledger) Invoice(id InvoiceID) (Invoice, bool) { return rowOf(&l.invoices.rows, id) }
+
+// InvoicesOf returns the numbers that were issued for a customer's month.
+func (l *Ledger) InvoicesOf(customer string, month Month) (ids []InvoiceID) {
+	for _, id := range l.invoices.byCustomer[customer] {
+		if l.invoices.rows.get(int(id)).Month == month {
+			ids = append(ids, id)
+		}
+	}
+	return ids
+}
+
+func (l *Ledger) restoreInvoices(st *State) error {
+	if st.Invoices.Count == 0 {
+		return nil
+	}
+	return restoreTable("invoice", &st.Invoices, func(_ int, v *Invoice) error {
+		if res := l.checkInvoice(v); res.Code != CodeOK {
+			return res.Err()
+		}
+		l.invoices.add(*v)
+		return nil
+	})
+}

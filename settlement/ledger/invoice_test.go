@@ -1,0 +1,68 @@
+package ledger_test
+
+import (
+	"math"
+	"reflect"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/joulecloud/joule/settlement/ledger"
+)
+
+func TestMonthsAreTheCalendars(t *testing.T) {
+	for m := range ledger.MonthOf(2500, 1) {
+		if want := time.Date(1970, time.Month(m+1), 1, 0, 0, 0, 0, time.UTC); int64(m.Start()) != want.UnixMilli() || m.String() != want.Format("2006-01") {
+			t.Fatalf("%s starts at %d, want %v", m, m.Start(), want)
+		}
+	}
+}
+
+func TestM10_InvoicesHaveNoGapsAndNeverChange(t *testing.T) {
+	b := newBench(t, ledger.USD, ledger.Prices{})
+	month, lines := ledger.MonthOf(2100, 2), []ledger.InvoiceLine{{Text: "Job web", Amount: usd}}
+	issue := func(m ledger.Month, charges, refunds []ledger.InvoiceLine) *ledger.IssueInvoice {
+		return &ledger.IssueInvoice{Charges: charges, Refunds: refunds,
+			InvoiceHead: ledger.InvoiceHead{Customer: "acme", Month: m, Seller: []string{"We"}, Buyer: []string{"They"}, Tax: ledger.TaxRule{Name: "VAT"}}}
+	}
+	b.now = month.End() - 1000
+	b.refused(issue(month, lines, nil), ledger.CodeInvalid)
+	b.now = month.End()
+	b.refused(issue(month, nil, nil), ledger.CodeNotFound)
+	b.refused(issue(month, lines, []ledger.InvoiceLine{{Text: "x", Amount: math.MaxInt64}, lines[0]}), ledger.CodeInvalid)
+	b.must(issue(month, lines, lines))
+	before, _ := b.l.Invoice(2)
+	b.l = throughSnapshot(t, b.l)
+	b.refused(issue(month, lines, nil), ledger.CodeExists)
+	if id := b.must(issue(month-1, lines, nil)).ID; id != 3 {
+		t.Errorf("got number %d, want 3", id)
+	}
+	if after, _ := b.l.Invoice(2); !after.CreditNote || !reflect.DeepEqual(before, after) {
+		t.Errorf("the credit note was %+v and is %+v", before, after)
+	}
+}
+
+func TestM10_CentsAgree(t *testing.T) {
+	for _, tt := range []struct {
+		exact    []ledger.NUSD
+		included bool
+		lines    []int64
+		net, tax int64
+	}{
+		{[]ledger.NUSD{4e6, 4e6, 4e6, 4e6}, false, []int64{0, 1, 0, 1}, 2, 0},
+		{[]ledger.NUSD{495e6}, false, []int64{50}, 50, 10},
+		{[]ledger.NUSD{495e6 - 1}, false, []int64{49}, 49, 9},
+		{[]ledger.NUSD{100 * usd, 19 * usd}, true, []int64{10000, 1900}, 10000, 1900},
+		{[]ledger.NUSD{usd}, true, []int64{100}, 84, 16},
+		{[]ledger.NUSD{math.MaxInt64 - 1}, false, []int64{922337203685}, 922337203685, 175244068700},
+	} {
+		var v ledger.Invoice
+		v.Tax = ledger.TaxRule{RatePPM: 190_000, Included: tt.included}
+		for _, n := range tt.exact {
+			v.Lines = append(v.Lines, ledger.InvoiceLine{Amount: n})
+		}
+		if lines, net, tax := v.Cents(); !slices.Equal(lines, tt.lines) || net != tt.net || tax != tt.tax {
+			t.Errorf("%+v: got %d, net %d, tax %d", tt, lines, net, tax)
+		}
+	}
+}
