@@ -22,6 +22,8 @@ var manuals = map[string]string{
 	"pool": "docs/customer.md", "service": "docs/customer.md", "run": "docs/customer.md",
 	"withdraw request": "docs/customer.md", "withdraw list": "docs/customer.md",
 
+	"spend": "docs/customer.md", "invoice": "docs/customer.md", "earnings": "docs/supplier.md",
+
 	"host": "docs/supplier.md", "offer": "docs/supplier.md", "supplier show": "docs/supplier.md",
 	"stake add": "docs/supplier.md", "stake unbond": "docs/supplier.md", "stake show": "docs/supplier.md",
 	"fine list": "docs/supplier.md", "fine show": "docs/supplier.md", "fine appeal": "docs/supplier.md",
