@@ -15,6 +15,7 @@ var files embed.FS
 // The names of the files.
 const (
 	TwoSuppliersFile = "two-suppliers.nomad.hcl" // one workload on a crowd host and on a datacenter host
+	ClockFile        = "clock.nomad.hcl"         // an hour of work to watch on the dashboard
 	ServiceFile      = "service.nomad.hcl"       // a service with a standby
 	GatewayFile      = "gateway.nomad.hcl"       // services behind a gateway
 	CapacityFile     = "capacity.nomad.hcl"      // a service whose pool follows its users

@@ -14,6 +14,19 @@ test-long: build tools ## run the packages that use tools/longtest, with their l
 	JOULE_TEST_LONG=1 $(GO) test -v -count=1 -p 1 -timeout 60m \
 		$$($(GO) list -f '{{.ImportPath}} {{.TestImports}} {{.XTestImports}}' ./... | awk '/ .*tools\/longtest/ { print $$1 }') $(ARGS)
 
+AXE_SHA256 := 29348999450cdf2849a8e70b7912fc2da85a849da39c0d0d5394f51d4a9ed95c
+
+build/axe.min.js:
+	@$(call need,npm,npm)
+	mkdir -p build && cd build && npm pack --silent axe-core@4.14.1 && tar -xzOf axe-core-4.14.1.tgz package/axe.min.js >axe.new
+	echo '$(AXE_SHA256)  build/axe.new' | sha256sum --check --quiet && mv build/axe.new $@
+
+.PHONY: screenshots
+screenshots: build tools build/axe.min.js ## tour the dashboard in Chromium, and keep pictures of every page in build/screenshots; needs root
+	@$(call need,chromium,chromium)
+	rm -rf build/screenshots && mkdir -p build/screenshots
+	$(GO) test -v -count=1 -timeout 20m -run TestDashboardTour ./cli/e2e -args -screenshots $(CURDIR)/build/screenshots
+
 INTEROP := build/interop
 
 $(INTEROP)/connectconformance: tools/interop/go.mod tools/interop/go.sum

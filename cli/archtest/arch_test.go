@@ -64,8 +64,9 @@ var table = map[string]rule{
 	"settlement/server": {
 		ours:   append([]string{"settlement/order", "settlement/access", "settlement/ledger", "settlement/wire", "settlement/bill", "settlement/journal", "settlement/backup", "settlement/cluster", "settlement/leader/failover", "settlement/node", "settlement/nomad", "settlement/money", "settlement/refusal", "settlement/report", "settlement/services", "settlement/textfile", "settlement/witness", "settlement/overview", "settlement/vitals"}, apis...),
 		theirs: []string{"connectrpc.com/connect"}},
-	"settlement/services": {ours: []string{"settlement/ledger", "settlement/nomad", "settlement/witness"}},
-	"settlement/gateway":  {ours: append([]string{"settlement/client", "settlement/tunnel"}, apis...), theirs: []string{"github.com/miekg/dns", "golang.org/x/net/http/httpguts", "google.golang.org/protobuf"}},
+	"settlement/dashboard": {ours: append([]string{"settlement/access", "settlement/csvtext", "settlement/money", "settlement/refusal"}, apis...), theirs: []string{"connectrpc.com/connect"}},
+	"settlement/services":  {ours: []string{"settlement/ledger", "settlement/nomad", "settlement/witness"}},
+	"settlement/gateway":   {ours: append([]string{"settlement/client", "settlement/tunnel"}, apis...), theirs: []string{"github.com/miekg/dns", "golang.org/x/net/http/httpguts", "google.golang.org/protobuf"}},
 	"settlement/gateway/daemon": {ours: append([]string{"keepalive", "settlement/access", "settlement/client", "settlement/gateway", "settlement/reload", "settlement/textfile", "settlement/tlsca", "settlement/tunnel"}, apis[:1]...),
 		theirs: []string{"github.com/hashicorp/hcl/v2", "github.com/prometheus/client_golang", "golang.org/x/crypto/acme"}},
 	"settlement/leader/capacity":  {ours: []string{"settlement/ledger", "settlement/nomad", "settlement/services", "settlement/witness"}},
@@ -94,11 +95,12 @@ var table = map[string]rule{
 		theirs: []string{"connectrpc.com/connect"}},
 	"settlement/daemon": {
 		ours: []string{"raftstore", "settlement/access", "settlement/leader", "settlement/leader/capacity", "settlement/cluster", "settlement/leader/enforce", "settlement/leader/evict", "settlement/leader/failover", "settlement/journal", "settlement/metrics", "settlement/leader/silence", "settlement/tlsca", "settlement/ledger", "settlement/money", "settlement/node", "settlement/nomad",
-			"settlement/leader/rate", "settlement/leader/rate/feed", "settlement/reload", "settlement/report", "settlement/leader/rollout", "settlement/server", "settlement/services", "settlement/textfile", "settlement/vitals", "settlement/witness"},
+			"settlement/dashboard", "settlement/leader/rate", "settlement/leader/rate/feed", "settlement/reload", "settlement/report", "settlement/leader/rollout", "settlement/server", "settlement/services", "settlement/textfile", "settlement/vitals", "settlement/witness"},
 		theirs: []string{"github.com/hashicorp/hcl/v2"}},
 
 	"tools/bench": {ours: []string{"tools/bench/alone", "tools/bench/cluster", "tools/bench/growth", "tools/bench/postgres",
 		"tools/bench/workload"}, theirs: []string{"golang.org/x/sys/unix"}},
+	"tools/sampledata":        {ours: []string{"raftstore", "settlement/ledger", "settlement/node", "settlement/wire"}},
 	"tools/bench/joule-bench": {ours: []string{"tools/bench"}},
 	"tools/bench/workload":    {ours: []string{"settlement/ledger"}},
 	"tools/bench/proc":        {theirs: []string{"golang.org/x/sys/unix"}},

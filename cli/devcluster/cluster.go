@@ -32,6 +32,7 @@ type HostSpec struct {
 	Class    string
 	Offer    *joulev1.Prices // nil: no offer is made
 
+	Enrolled   bool // Config.Dir already has its key, and a ledger that knows it
 	OwnNetwork bool // it reaches the others over its Link alone
 
 	HostdExtra  string // lines for hostd.hcl
@@ -258,6 +259,20 @@ func (c *Cluster) enrol(ctx context.Context, spec HostSpec) error {
 	if err != nil {
 		return err
 	}
+	if !spec.Enrolled {
+		if err := c.register(ctx, h); err != nil {
+			return err
+		}
+	}
+	if err := c.configureClient(h); err != nil {
+		return err
+	}
+	c.Hosts = append(c.Hosts, h)
+	return nil
+}
+
+// register enters a host in the ledger, with its supplier, key and offer.
+func (c *Cluster) register(ctx context.Context, h *Host) error {
 	out, err := run(ctx, nil, c.cfg.Joule, "host", "key", "--config", h.ConfigFile())
 	if err != nil {
 		return err
@@ -266,22 +281,18 @@ func (c *Cluster) enrol(ctx context.Context, spec HostSpec) error {
 	if err != nil {
 		return fmt.Errorf("joule host key printed %q: %w", out, err)
 	}
-	if _, err := c.API.CreateSupplier(ctx, &joulev1.CreateSupplierRequest{Key: "dev-supplier-" + spec.Supplier, Name: spec.Supplier}); err != nil {
+	if _, err := c.API.CreateSupplier(ctx, &joulev1.CreateSupplierRequest{Key: "dev-supplier-" + h.Supplier, Name: h.Supplier}); err != nil {
 		return err
 	}
-	if _, err := c.API.EnrollHost(ctx, &joulev1.EnrollHostRequest{Key: "dev-host-" + spec.Name,
-		Name: spec.Name, Supplier: spec.Supplier, Class: spec.Class, PublicKey: key}); err != nil {
+	if _, err := c.API.EnrollHost(ctx, &joulev1.EnrollHostRequest{Key: "dev-host-" + h.Name,
+		Name: h.Name, Supplier: h.Supplier, Class: h.Class, PublicKey: key}); err != nil {
 		return err
 	}
-	if spec.Offer != nil {
-		if _, err := c.API.SetOffer(ctx, &joulev1.SetOfferRequest{Key: "dev-offer-" + spec.Name, Host: spec.Name, Prices: spec.Offer}); err != nil {
+	if h.Offer != nil {
+		if _, err := c.API.SetOffer(ctx, &joulev1.SetOfferRequest{Key: "dev-offer-" + h.Name, Host: h.Name, Prices: h.Offer}); err != nil {
 			return err
 		}
 	}
-	if err := c.configureClient(h); err != nil {
-		return err
-	}
-	c.Hosts = append(c.Hosts, h)
 	return nil
 }
 

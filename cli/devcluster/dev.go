@@ -24,6 +24,20 @@ const (
 // startLimit bounds how long a development cluster may take to start.
 const startLimit = 2 * time.Minute
 
+// devHints takes a sign-in link, the joule and nomad commands, and a job's file.
+const devHints = `open the dashboard (the link works once; "%[2]s login --web" prints another):
+
+  %[1]s&next=/customers/acme
+
+then start a job in another terminal, and watch its cost:
+
+  %[3]s job run %[4]s
+  %[2]s bill acme
+  %[2]s lease explain L1
+
+Ctrl-C stops everything.
+`
+
 // Dev runs a cluster of two hosts, ready to take jobs of customer acme, until
 // ctx ends; it is `joule dev`.
 func Dev(ctx context.Context, args []string, out, errOut io.Writer) (err error) {
@@ -95,14 +109,17 @@ func Dev(ctx context.Context, args []string, out, errOut io.Writer) (err error) 
 	if *acls {
 		nomadEnv += "NOMAD_TOKEN=" + c.NomadToken + " "
 	}
-	job := filepath.Join("jobs", jobs.TwoSuppliersFile)
+	job := filepath.Join("jobs", jobs.ClockFile)
 	if _, err := os.Stat(job); err != nil { // not in a checkout
-		if job, err = jobs.Write(jobs.TwoSuppliersFile, dir); err != nil {
+		if job, err = jobs.Write(jobs.ClockFile, dir); err != nil {
 			return err
 		}
 	}
-	_, _ = fmt.Fprintf(out, "try, in another terminal:\n\n  %s%s job run %s\n  %s%s bill acme\n  %s%s lease explain L1\n\nCtrl-C stops everything.\n",
-		nomadEnv, short(p.Nomad), job, env, short(p.Joule), env, short(p.Joule))
+	link, err := run(startCtx, c.Env(), p.Joule, "login", "--web")
+	if err != nil {
+		return err
+	}
+	_, _ = fmt.Fprintf(out, devHints, trimSpace(link), env+short(p.Joule), nomadEnv+short(p.Nomad), job)
 	select {
 	case <-ctx.Done():
 		fmt.Fprintln(out, "\nstopping")

@@ -24,6 +24,18 @@ import (
 // ownCluster starts a cluster of the test's own, set up as the docs recommend.
 func ownCluster(t *testing.T, cfg devcluster.Config) (f *fixture) {
 	t.Helper()
+	for i := range cfg.Hosts {
+		cfg.Hosts[i].Offer = &joulev1.Prices{BaseNusdPerHour: 360_000_000}
+	}
+	f = ownFixture(t)
+	f.startCluster(t, cfg)
+	succeed(t, f.cluster.Seed(t.Context()))
+	return f
+}
+
+// ownFixture has a directory and a registry until the test ends, and no cluster yet.
+func ownFixture(t *testing.T) (f *fixture) {
+	t.Helper()
 	p := programsOrSkip(t)
 	dir, err := os.MkdirTemp("", "joule-e2e-")
 	if err != nil {
@@ -38,19 +50,17 @@ func ownCluster(t *testing.T, cfg devcluster.Config) (f *fixture) {
 			t.Error(err)
 		}
 	})
-	for i := range cfg.Hosts {
-		cfg.Hosts[i].Offer = &joulev1.Prices{BaseNusdPerHour: 360_000_000}
-	}
-	cfg.Dir, cfg.LogDir, cfg.Out, cfg.Programs, cfg.Registries = dir, filepath.Join(dir, "logs"), io.Discard, p, []string{f.registry.Listener.Addr().String()}
-	cfg.TLS, cfg.Tokens, cfg.ServerExtra = true, true, finesOn
-	f.cluster, err = devcluster.Start(t.Context(), cfg)
-	if err == nil {
-		err = f.cluster.Seed(t.Context())
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
 	return f
+}
+
+// startCluster starts the fixture's cluster, set up as the docs recommend.
+func (f *fixture) startCluster(t *testing.T, cfg devcluster.Config) {
+	t.Helper()
+	cfg.Dir, cfg.LogDir, cfg.Out, cfg.Programs, cfg.Registries = f.dir, filepath.Join(f.dir, "logs"), io.Discard, f.programs, []string{f.registry.Listener.Addr().String()}
+	cfg.TLS, cfg.Tokens, cfg.ServerExtra = true, true, finesOn+cfg.ServerExtra
+	var err error
+	f.cluster, err = devcluster.Start(t.Context(), cfg)
+	succeed(t, err)
 }
 
 // appImage pushes the image of testdata/app.

@@ -1,12 +1,7 @@
 package e2e
 
 import (
-	"crypto/sha256"
-	"crypto/x509"
-	"encoding/base64"
-	"encoding/pem"
 	"errors"
-	"flag"
 	"fmt"
 	"os"
 	"os/exec"
@@ -25,29 +20,10 @@ import (
 	"github.com/joulecloud/joule/settlement/tlsca"
 )
 
-var chromium = flag.String("chromium", "", "the `program` of Chromium; default: as PATH has it")
-
-// browser is Chromium, which the test can't do without.
-func browser(t *testing.T) string {
-	t.Helper()
-	names := []string{"chromium", "chromium-browser", "google-chrome"}
-	if *chromium != "" {
-		names = []string{*chromium}
-	}
-	for _, name := range names {
-		if path, err := exec.LookPath(name); err == nil {
-			return path
-		}
-	}
-	t.Skip("needs Chromium: apt-get install chromium, or -args -chromium PROGRAM")
-	return ""
-}
-
 // A page that somebody has open goes on to work when the host that serves it falls silent:
 // its next click is answered by another, without an error and without a reload.
 func TestPageSurvivesItsHost(t *testing.T) {
-	path := browser(t)
-	besideOthers(t)
+	needChromium(t)
 	f := ownCluster(t, devcluster.Config{Hosts: devcluster.TwoHosts()})
 	for _, h := range f.cluster.Hosts {
 		f.takesWork(t, h)
@@ -56,16 +32,10 @@ func TestPageSurvivesItsHost(t *testing.T) {
 		j.Constraints = []*api.Constraint{api.NewConstraint("", "distinct_hosts", "true")}
 		j.TaskGroups[0].Count = pointer(2)
 	}))
-	gateway, key := f.secureGateway(t)
+	gateway, certFile := f.secureGateway(t)
 	pool := f.whole(t, job, "")
 
-	opts := append(chromedp.DefaultExecAllocatorOptions[:], chromedp.ExecPath(path), chromedp.UserDataDir(t.TempDir()),
-		chromedp.Flag("disable-quic", true), chromedp.Flag("disable-component-update", true),
-		chromedp.Flag("host-resolver-rules", "MAP *."+gatewayDomain+" 127.0.0.1"), chromedp.Flag("ignore-certificate-errors-spki-list", key))
-	ctx, end := chromedp.NewExecAllocator(t.Context(), opts...)
-	defer end()
-	ctx, closeTab := chromedp.NewContext(ctx)
-	defer closeTab()
+	ctx := startChromium(t, certFile, "MAP *."+gatewayDomain+" 127.0.0.1")
 	_, port, _ := strings.Cut(gateway, ":")
 	url := fmt.Sprintf("https://main--%s--acme.%s:%s/", job, gatewayDomain, port)
 	if err := chromedp.Do(ctx, chromedp.Navigate(url), chromedp.WaitVisible("#ask")); err != nil {
@@ -138,9 +108,8 @@ func (f *fixture) silence(t *testing.T, host string) (resume func()) {
 
 const gatewayDomain = "joule.test"
 
-// secureGateway runs a gateway with HTTPS until the test ends. key is its certificate's, as
-// Chromium wants to be told of one that no authority vouches for.
-func (f *fixture) secureGateway(t *testing.T) (addr, key string) {
+// secureGateway runs a gateway with HTTPS until the test ends.
+func (f *fixture) secureGateway(t *testing.T) (addr, certFile string) {
 	t.Helper()
 	dir := t.TempDir()
 	addr, err := loopback.Reserve()
@@ -154,16 +123,6 @@ func (f *fixture) secureGateway(t *testing.T) (addr, key string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	text, err := os.ReadFile(cert.CertFile)
-	if err != nil {
-		t.Fatal(err)
-	}
-	block, _ := pem.Decode(text)
-	leaf, err := x509.ParseCertificate(block.Bytes)
-	if err != nil {
-		t.Fatal(err)
-	}
-	sum := sha256.Sum256(leaf.RawSubjectPublicKeyInfo)
 	file := filepath.Join(dir, "gateway.hcl")
 	config := fmt.Sprintf("domain = %q\nhttps = %q\nadvertise = %[2]q\n%[3]scertificate {\n  cert_file = %[4]q\n  key_file = %[5]q\n}\n",
 		gatewayDomain, addr, f.cluster.GatewayAccess(), cert.CertFile, cert.KeyFile)
@@ -203,5 +162,5 @@ func (f *fixture) secureGateway(t *testing.T) (addr, key string) {
 		}
 		return nil
 	})
-	return addr, base64.StdEncoding.EncodeToString(sum[:])
+	return addr, cert.CertFile
 }

@@ -33,6 +33,9 @@ type Config struct {
 	MetricsPublic  bool   `hcl:"metrics_public,optional"` // /metrics without an operator's token
 	TrustClock     bool   `hcl:"trust_clock,optional"`    // this machine's clock is right, however far ahead of the ledger's time
 
+	Dashboard   bool   `hcl:"dashboard,optional"`     // web pages at the API's address
+	AddMoneyURL string `hcl:"add_money_url,optional"` // where their "Add money" leads
+
 	// TLS towards a Nomad that has an authority of its own.
 	NomadCAFile        string `hcl:"nomad_ca_file,optional"`
 	NomadCertFile      string `hcl:"nomad_cert_file,optional"`       // for a Nomad with verify_https_client
@@ -71,6 +74,7 @@ func Default() Config {
 		Nomad:     "http://127.0.0.1:4646",
 		LogLevel:  "info",
 		LogFormat: "text",
+		Dashboard: true,
 	}
 }
 
@@ -141,7 +145,7 @@ func (c *Config) Validate() error {
 	_, err := c.Limits.limits()
 	_, finesErr := c.Fines.enforcer()
 	_, failoverErr := c.Failover.evictor()
-	errs = append(errs, c.Rate.validate(), err, finesErr, failoverErr)
+	errs = append(errs, c.Rate.validate(), c.validateAddMoneyURL(), err, finesErr, failoverErr)
 	return textfile.Join(errs...)
 }
 

@@ -36,7 +36,7 @@ func TestManualHasEveryKey(t *testing.T) {
 			t.Fatal(err)
 		}
 		cfg.Fines, cfg.Failover, cfg.Limits, cfg.Rate = nil, nil, nil, nil
-		return []any{cfg.Name, cfg.Listen, cfg.RaftAddr, cfg.Nomad, cfg.LogLevel, cfg.LogFormat, cfg.MetricsPublic, cfg.TrustClock, cfg.BootstrapExpect,
+		return []any{cfg.Name, cfg.Listen, cfg.RaftAddr, cfg.Nomad, cfg.LogLevel, cfg.LogFormat, cfg.MetricsPublic, cfg.Dashboard, cfg.TrustClock, cfg.BootstrapExpect,
 			fines, failover, limits, rate}
 	}
 	sources := "  source \"a\" {\n    url = \"https://a.example\"\n    path = \"x\"\n  }\n  source \"b\" {\n    url = \"https://b.example\"\n    path = \"x\"\n  }\n"

@@ -34,5 +34,6 @@ func main() {
 	http.HandleFunc("/{$}", func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, page) })
 	http.HandleFunc("/who", func(w http.ResponseWriter, _ *http.Request) { _, _ = fmt.Fprint(w, os.Getenv("NOMAD_ALLOC_ID")) })
 	s := &http.Server{Addr: "127.0.0.1:8080", ReadHeaderTimeout: time.Minute}
+	fmt.Println("listening on", s.Addr)
 	log.Fatal(s.ListenAndServe())
 }

@@ -1,0 +1,38 @@
+package dashboard
+
+import (
+	"fmt"
+	"slices"
+
+	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+)
+
+func billsPage(v *visit) page {
+	months := call(v, v.api.GetReport, &joulev1.GetReportRequest{Customer: v.Customer, By: []string{"month"}})
+	slices.Reverse(months.Rows)
+	return page{template: "bills", Title: "Bills", Section: "Bills", Live: true, data: data{
+		"Months":   months,
+		"Payments": call(v, v.api.ListPayments, &joulev1.ListPaymentsRequest{Customer: v.Customer}),
+	}}
+}
+
+func billPage(v *visit) page {
+	period := v.r.PathValue("month")
+	from := v.month(period)
+	to := from.AddDate(0, 1, 0)
+	byJob := &joulev1.GetReportRequest{Customer: v.Customer, By: []string{"job"}, Top: reportGroups}
+	byJob.FirstDay, byJob.LastDay = daysOf(from)
+	return page{template: "bill", Title: "Bill of " + v.Customer + " for " + periodName(period), Section: "Bills", data: data{
+		"Period": period, "Over": !v.Now.Before(to),
+		"Jobs": call(v, v.api.GetReport, byJob),
+		"Bill": call(v, v.api.GetBill, &joulev1.GetBillRequest{Customer: v.Customer, FromUnixMs: from.UnixMilli(), ToUnixMs: to.UnixMilli(),
+			PageSize: rowsPerPage, AfterId: number[uint64](v, "after")}),
+	}}
+}
+
+// leasePage shows one task's charge with its arithmetic, to its customer or its supplier.
+func leasePage(v *visit) page {
+	id := number[uint64](v, "number")
+	explained := call(v, v.api.ExplainLease, &joulev1.ExplainLeaseRequest{LeaseId: id, AfterSeq: number[uint64](v, "after"), PageSize: overviewRows})
+	return page{template: "lease", Title: fmt.Sprintf("Lease L%d", id), Live: true, data: data{"Explained": explained, "Log": v.taskLog(id)}}
+}

@@ -1,0 +1,118 @@
+package dashboard
+
+import (
+	"fmt"
+
+	"connectrpc.com/connect"
+
+	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+	"github.com/joulecloud/joule/settlement/dimension"
+	"github.com/joulecloud/joule/settlement/money"
+)
+
+// rate returns the price of a JOULE in nUSD; 0 if there is none yet.
+func (v *visit) rate() int64 {
+	return call(v, v.api.ListRates, &joulev1.ListRatesRequest{PageSize: 1}).GetState().GetInForce().GetNusdPerJoule()
+}
+
+func (v *visit) supplierAccount() *joulev1.GetSupplierResponse {
+	return call(v, v.api.GetSupplier, &joulev1.GetSupplierRequest{Supplier: v.Supplier})
+}
+
+func supplierPage(v *visit) page {
+	return page{template: "supplier", Title: v.Supplier, Section: "Overview", Live: true, data: data{
+		"Account": v.supplierAccount(),
+		"Rate":    v.rate(),
+		"Alerts":  v.alerts().Alerts,
+		"Chart":   v.chart(&joulev1.GetReportRequest{}, "host"),
+		"Hosts":   call(v, v.api.InspectHosts, &joulev1.InspectHostsRequest{Supplier: v.Supplier, PageSize: overviewRows}),
+		"Money":   v.columns("host"),
+	}}
+}
+
+func hostsPage(v *visit) page {
+	return page{template: "hosts", Title: "Hosts", Section: "Hosts", Live: true, data: data{
+		"Hosts": call(v, v.api.InspectHosts, &joulev1.InspectHostsRequest{Supplier: v.Supplier, PageSize: rowsPerPage, AfterId: number[uint32](v, "after")}),
+		"Money": v.columns("host"),
+	}}
+}
+
+func hostPage(v *visit) page {
+	name := v.r.PathValue("host")
+	host := only(v, call(v, v.api.InspectHosts, &joulev1.InspectHostsRequest{Supplier: v.Supplier, Host: name}).Hosts)
+	if len(host.Comparisons) == 0 { // no host is like it: its own prices stand alone
+		for i, nusd := range host.Offer.Vector() {
+			if nusd > 0 {
+				host.Comparisons = append(host.Comparisons, &joulev1.PriceComparison{Dimension: dimension.Table[i].Name, Own: nusd})
+			}
+		}
+	}
+	return page{template: "host", Title: name, Section: "Hosts", Live: true, data: data{
+		"Host":   host,
+		"Chart":  v.chart(&joulev1.GetReportRequest{Host: name}, ""),
+		"Leases": call(v, v.api.ListLeases, &joulev1.ListLeasesRequest{Host: name, OpenOnly: true, PageSize: rowsPerPage, AfterId: number[uint64](v, "after")}),
+	}}
+}
+
+func stakePage(v *visit) page {
+	fines, earlier := newest(v, func(after uint32) ([]*joulev1.Fine, bool) {
+		r := call(v, v.api.ListFines, &joulev1.ListFinesRequest{Supplier: v.Supplier, AfterId: after})
+		return r.Fines, r.More
+	})
+	return page{template: "stake", Title: "Stake", Section: "Stake", Live: true, data: data{
+		"Account": v.supplierAccount(), "Rate": v.rate(), "Fines": fines, "Earlier": earlier,
+		"Schedule": call(v, v.api.GetPolicy, &joulev1.GetPolicyRequest{}).Fines,
+	}}
+}
+
+// exhibit is a piece of a fine's evidence.
+type exhibit struct {
+	*joulev1.Evidence
+	Journal *joulev1.JournalEntry // nil: it isn't among the entries of the fine's lease
+}
+
+func finePage(v *visit) page {
+	fine := call(v, v.api.GetFine, &joulev1.GetFineRequest{FineId: number[uint32](v, "number")}).Fine
+	v.Supplier = fine.GetPlan().GetSupplier()
+	var exhibits []exhibit
+	for _, e := range fine.GetCase().GetEvidence() {
+		x := exhibit{Evidence: e}
+		r, _ := attempt(v, v.api.ExplainLease, &joulev1.ExplainLeaseRequest{LeaseId: fine.Case.LeaseId, AfterSeq: e.Entry - 1, PageSize: 1})
+		if entries := r.GetEntries(); len(entries) > 0 && entries[0].Seq == e.Entry {
+			x.Journal = entries[0]
+		}
+		exhibits = append(exhibits, x)
+	}
+	return page{template: "fine", Title: fmt.Sprintf("Fine %d", fine.GetId()), Section: "Stake", Live: true, data: data{"Fine": fine, "Exhibits": exhibits, "Rate": v.rate()}}
+}
+
+// contestFine carries out a supplier's appeal, or an operator's voiding.
+func contestFine(v *visit) {
+	id := number[uint32](v, "number")
+	if v.choice("appeal", "void") == "appeal" {
+		call(v, v.api.AppealFine, &joulev1.AppealFineRequest{Key: v.Field("key"), FineId: id, Why: v.Field("why")})
+	} else {
+		call(v, v.api.VoidFine, &joulev1.VoidFineRequest{Key: v.Field("key"), FineId: id, Why: v.Field("why")})
+	}
+}
+
+func payoutsPage(v *visit) page {
+	requests, earlier := newest(v, func(after uint32) ([]*joulev1.Withdrawal, bool) {
+		r := call(v, v.api.ListWithdrawals, &joulev1.ListWithdrawalsRequest{Account: "supplier/" + v.Supplier, AfterId: after})
+		return r.Withdrawals, r.More
+	})
+	account := v.supplierAccount()
+	return page{template: "payouts", Title: "Payouts", Section: "Payouts", Live: true, data: data{
+		"Account": account, "Everything": money.Number(money.Joule, account.BalanceNj), "Rate": v.rate(), "Requests": requests, "Earlier": earlier,
+		"Payments": call(v, v.api.ListPayments, &joulev1.ListPaymentsRequest{Supplier: v.Supplier}),
+	}}
+}
+
+func requestPayout(v *visit) {
+	nj, err := money.ParsePositive(money.Joule, "amount", v.Field("amount"))
+	if err != nil {
+		v.fail(connect.CodeInvalidArgument, "%v", err)
+	}
+	call(v, v.api.RequestWithdrawal, &joulev1.RequestWithdrawalRequest{Key: v.Field("key"), Party: joulev1.Party_PARTY_SUPPLIER, Name: v.Supplier,
+		Currency: joulev1.Currency_CURRENCY_JOULE, Amount: nj, To: v.Field("to")})
+}
