@@ -86,16 +86,18 @@ var table = map[string]rule{
 		theirs: []string{"github.com/prometheus/client_golang"}},
 	"settlement/overview": {ours: []string{"settlement/api/joule/v1", "settlement/cluster", "settlement/journal", "settlement/ledger", "settlement/money", "settlement/node",
 		"settlement/nomad", "settlement/order", "settlement/services", "settlement/vitals", "settlement/witness"}},
-	"settlement/vitals":   {ours: []string{"settlement/textfile"}, theirs: []string{"golang.org/x/sys/unix"}},
-	"settlement/tlsca":    {ours: []string{"settlement/reload", "settlement/textfile"}},
-	"settlement/loopback": {theirs: []string{"golang.org/x/sys/unix"}},
-	"settlement/tunnel":   {ours: []string{"keepalive"}, theirs: []string{"github.com/hashicorp/yamux"}},
+	"settlement/vitals":    {ours: []string{"settlement/textfile"}, theirs: []string{"golang.org/x/sys/unix"}},
+	"settlement/tlsca":     {ours: []string{"settlement/reload", "settlement/textfile"}},
+	"settlement/provision": {ours: []string{apis[0], "settlement/textfile", "settlement/tlsca"}, theirs: []string{"github.com/hashicorp/hcl/v2", "github.com/zclconf/go-cty"}},
+	"cli/serversetup":      {ours: []string{apis[0], "settlement/access", "settlement/client", "settlement/provision", "settlement/textfile", "settlement/tlsca"}},
+	"settlement/loopback":  {theirs: []string{"golang.org/x/sys/unix"}},
+	"settlement/tunnel":    {ours: []string{"keepalive"}, theirs: []string{"github.com/hashicorp/yamux"}},
 	"settlement/cluster": {
 		ours:   append([]string{"raftstore", "settlement/backup", "settlement/leader/capacity", "settlement/leader/failover", "settlement/journal", "settlement/ledger", "settlement/node", "settlement/refusal", "settlement/witness"}, apis...),
 		theirs: []string{"connectrpc.com/connect"}},
 	"settlement/daemon": {
 		ours: []string{"raftstore", "settlement/access", "settlement/leader", "settlement/leader/capacity", "settlement/cluster", "settlement/leader/enforce", "settlement/leader/evict", "settlement/leader/failover", "settlement/journal", "settlement/metrics", "settlement/leader/silence", "settlement/tlsca", "settlement/ledger", "settlement/money", "settlement/node", "settlement/nomad",
-			"settlement/dashboard", "settlement/leader/rate", "settlement/leader/rate/feed", "settlement/reload", "settlement/report", "settlement/leader/rollout", "settlement/server", "settlement/services", "settlement/textfile", "settlement/vitals", "settlement/witness"},
+			"settlement/dashboard", "settlement/provision", "settlement/leader/rate", "settlement/leader/rate/feed", "settlement/reload", "settlement/report", "settlement/leader/rollout", "settlement/server", "settlement/services", "settlement/textfile", "settlement/vitals", "settlement/witness"},
 		theirs: []string{"github.com/hashicorp/hcl/v2"}},
 
 	"tools/bench": {ours: []string{"tools/bench/alone", "tools/bench/cluster", "tools/bench/growth", "tools/bench/postgres",
@@ -179,7 +181,7 @@ var table = map[string]rule{
 	"cli/contexts": {ours: []string{"settlement/textfile"}},
 	"cli/sshkey":   {ours: []string{"settlement/order", "settlement/textfile"}, theirs: []string{"golang.org/x/crypto/ssh"}},
 	"cli/command": {
-		ours:   append([]string{"cli/contexts", "cli/sshkey", "settlement/csvtext", "settlement/invoice", "settlement/ledger", "settlement/order", "settlement/wire", "cli/output", "driver/hostapi", "settlement/access", "settlement/money", "settlement/client", "settlement/refusal", "settlement/textfile"}, apis...),
+		ours:   append([]string{"cli/contexts", "cli/serversetup", "settlement/tlsca", "cli/sshkey", "settlement/csvtext", "settlement/invoice", "settlement/ledger", "settlement/order", "settlement/wire", "cli/output", "driver/hostapi", "settlement/access", "settlement/money", "settlement/client", "settlement/refusal", "settlement/textfile"}, apis...),
 		theirs: []string{"github.com/hashicorp/hcl/v2", "github.com/urfave/cli/v2", "connectrpc.com/connect", "google.golang.org/protobuf"}},
 	"jobs":      {},
 	"cli/batch": {ours: []string{"cli/output", "settlement/refusal", "driver/batchinit", "driver/dirstream", "settlement/nomad"}, theirs: []string{"github.com/hashicorp/nomad/api"}},

@@ -57,6 +57,8 @@ type Deps struct {
 	// RunServer runs a settlement server until ctx ends; with check it only
 	// reads and validates the configuration.
 	RunServer func(ctx context.Context, configPath string, check bool) error
+	// FoundCluster writes the state of a new cluster of one server into its data directory.
+	FoundCluster func(ctx context.Context, configPath string) error
 	// RunHostd runs a host's daemon until ctx ends; with check it only reads and
 	// validates the configuration and what that points to.
 	RunHostd func(ctx context.Context, configPath string, check bool) error

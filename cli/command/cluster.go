@@ -98,6 +98,7 @@ func (b *builder) operator() *cli.Command {
 	}))
 	return group("operator", "run the settlement servers",
 		group("raft", "the servers of the cluster", raft...),
+		group("certs", "the servers' certificates", b.renewCerts()),
 		group("snapshot", "backups", snapshot...))
 }
 

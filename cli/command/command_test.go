@@ -32,8 +32,7 @@ func leaves(app *cli.App, visit func(words []string, c *cli.Command)) {
 	walk = func(words []string, commands []*cli.Command) {
 		for _, c := range commands {
 			here := append(slices.Clone(words), c.Name)
-			if len(c.Subcommands) > 0 {
-				walk(here, c.Subcommands)
+			if walk(here, c.Subcommands); len(c.Subcommands) > 0 && c.Name != "server" {
 				continue
 			}
 			visit(here, c)

@@ -11,11 +11,6 @@ import (
 	"github.com/joulecloud/joule/cli/output"
 )
 
-func (b *builder) server() *cli.Command {
-	return b.daemon(b.deps.RunServer, leaf{name: "server", usage: "run one settlement server",
-		description: "Example: joule server -config server.hcl"}, "`FILE` that configures it (required)")
-}
-
 // daemon makes the command of one that runs by a configuration file. config says which.
 func (b *builder) daemon(run func(ctx context.Context, configPath string, check bool) error, l leaf, config string) *cli.Command {
 	l.flags = []cli.Flag{

@@ -75,8 +75,7 @@ func TestManualHasEveryCommand(t *testing.T) {
 	walk = func(prefix string, cmds []*cli.Command) {
 		for _, c := range cmds {
 			name := strings.TrimSpace(prefix + " " + c.Name)
-			if len(c.Subcommands) > 0 {
-				walk(name, c.Subcommands)
+			if walk(name, c.Subcommands); len(c.Subcommands) > 0 && name != "server" {
 				continue
 			}
 			page := manualOf(name)

@@ -51,14 +51,25 @@ func (b *builder) tls() *cli.Command {
 				description: "It serves the API under the names and addresses given, and Raft among the servers. " +
 					"Example: joule tls cert create s1 --dns s1.example --ip 10.0.0.1",
 				flags: []cli.Flag{dir,
-					&cli.StringFlag{Name: "ca", Value: "joule-ca.pem", Usage: "the authority's `FILE`"},
-					&cli.StringFlag{Name: "ca-key", Value: "joule-ca-key.pem", Usage: "the authority's key `FILE`, mode 0600"},
+					caFlag(), caKeyFlag(),
 					&cli.StringSliceFlag{Name: "dns", Usage: "host `NAME` at which clients reach the server; may be repeated"},
 					&cli.StringSliceFlag{Name: "ip", Usage: "IP `ADDRESS` at which clients reach the server; may be repeated"},
-					&cli.StringFlag{Name: "days", Value: "365", Usage: "`N` days that it is valid"},
+					certDaysFlag(),
 				},
 				run: createCert,
 			})))
+}
+
+func caFlag() cli.Flag {
+	return &cli.StringFlag{Name: "ca", Value: "joule-ca.pem", Usage: "the authority's `FILE`"}
+}
+
+func caKeyFlag() cli.Flag {
+	return &cli.StringFlag{Name: "ca-key", Value: "joule-ca-key.pem", Usage: "the authority's key `FILE`, mode 0600"}
+}
+
+func certDaysFlag() cli.Flag {
+	return &cli.StringFlag{Name: "days", Value: "365", Usage: "`N` days that it is valid"}
 }
 
 func (in *invocation) validity() (time.Duration, error) {

@@ -70,8 +70,13 @@ func (d *debian) exists(name string) bool {
 // buildPackage makes the package of the programs in bin.
 func buildPackage(t *testing.T, root, bin, version string) string {
 	t.Helper()
+	return buildPackageOf(t, root, "tools/nfpm/nfpm.yaml", bin, version)
+}
+
+func buildPackageOf(t *testing.T, root, nfpmFile, bin, version string) string {
+	t.Helper()
 	to := filepath.Join(t.TempDir(), "joule.deb")
-	config, err := os.ReadFile(filepath.Join(root, "tools/nfpm/nfpm.yaml"))
+	config, err := os.ReadFile(filepath.Join(root, nfpmFile))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -45,10 +45,11 @@ func deps() command.Deps {
 		PublicKey:  publicKey,
 		Hostd:      dialHostd,
 
-		CreateCA:   createCA,
-		CreateCert: createCert,
-		Recover:    recoverCluster,
-		Backup:     readBackup,
+		CreateCA:     createCA,
+		CreateCert:   createCert,
+		FoundCluster: daemon.Found,
+		Recover:      recoverCluster,
+		Backup:       readBackup,
 	}
 }
 

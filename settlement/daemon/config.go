@@ -57,6 +57,8 @@ type Config struct {
 	Fines    *FinesConfig    `hcl:"fines,block"`
 	Failover *FailoverConfig `hcl:"failover,block"`
 
+	path string // of the file that it was loaded from
+
 	enforce *enforce.Config  // of tests, instead of Fines
 	opened  func(*node.Node) // of tests, which write to the log past the API
 }
@@ -81,6 +83,7 @@ func Default() Config {
 // Load reads a file over the defaults and validates the result.
 func Load(path string) (Config, error) {
 	cfg := Default()
+	cfg.path = path
 	text, err := textfile.ReadConfig(path, textfile.ConfigMax)
 	if err == nil {
 		err = hclsimple.Decode(path, text, nil, &cfg)

@@ -14,9 +14,11 @@ import (
 	"github.com/joulecloud/joule/settlement/access"
 	"github.com/joulecloud/joule/settlement/leader/failover"
 	"github.com/joulecloud/joule/settlement/metrics"
+	"github.com/joulecloud/joule/settlement/provision"
 	"github.com/joulecloud/joule/settlement/report"
 	"github.com/joulecloud/joule/settlement/server"
 	"github.com/joulecloud/joule/settlement/services"
+	"github.com/joulecloud/joule/settlement/tlsca"
 	"github.com/joulecloud/joule/settlement/witness"
 )
 
@@ -75,6 +77,9 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 	}
 
 	sc.ID, sc.Cluster, sc.TempDir = agent.ID(), agent, cfg.DataDir
+	if cfg.raftTLS() {
+		sc.Provisioner = provision.New(cfg.path, cfg.apiURL(), tlsca.Files{CA: cfg.RaftCAFile, Cert: cfg.RaftCertFile, Key: cfg.RaftKeyFile})
+	}
 	p := &parts{node: n, agent: agent, witness: witness.New(), nomad: allocs, log: log}
 	p.directory = services.New(n, p.witness, allocs, log)
 	sc.Metrics = func(srv *server.Server) http.Handler {

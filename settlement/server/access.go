@@ -29,6 +29,7 @@ type rule struct {
 	reads    bool  // changes nothing, and may take a while
 	gateway  bool  // for gateways, too
 	host     bool  // for hosts, who sign their requests: no token is asked for
+	invited  bool  // for whoever has an invitation, which the handler checks
 }
 
 const settlementPrefix = "/" + joulev1connect.SettlementServiceName + "/"
@@ -113,6 +114,9 @@ var rules = map[string]rule{
 
 	joulev1connect.OperatorServiceListPeersProcedure:    {reads: true},
 	joulev1connect.OperatorServiceSaveSnapshotProcedure: {reads: true},
+
+	joulev1connect.OperatorServiceGetCertificateProcedure:         {reads: true},
+	joulev1connect.OperatorServiceAcceptServerInvitationProcedure: {invited: true},
 
 	joulev1connect.GatewayServiceFollowProcedure: {gateway: true},
 
@@ -305,7 +309,7 @@ func (s *Server) allow(ctx context.Context, procedure string, req any) error {
 	if err := c.checkWeb(procedure); err != nil {
 		return err
 	}
-	if r.host || c.id.Role != access.Nobody && (r.all || r.people && c.id.Role != access.Gateway) {
+	if r.host || r.invited || c.id.Role != access.Nobody && (r.all || r.people && c.id.Role != access.Gateway) {
 		return nil
 	}
 	var sc scope

@@ -112,7 +112,8 @@ func TestEveryProcedureAndRole(t *testing.T) {
 	f := start(t)
 	f.world()
 	tokens := f.withTokens()
-	who := map[string]string{"IssueInvoice": "", "RemovePeer": "", "MoveSlot": "customer", "ApproveOrder": "", "RefuseOrder": ""} // see unlisted
+	who := map[string]string{"IssueInvoice": "", "RemovePeer": "", "MoveSlot": "customer", "ApproveOrder": "", "RefuseOrder": ""}                                                        // see unlisted
+	who := map[string]string{"InviteServer": "", "InstallCertificate": "", "GetCertificate": "auditor", "RemovePeer": "", "MoveSlot": "customer", "ApproveOrder": "", "RefuseOrder": ""} // see unlisted
 	for _, g := range f.good() {
 		who[g.name[strings.IndexByte(g.name, '/')+1:]] = g.who
 	}
@@ -120,6 +121,9 @@ func TestEveryProcedureAndRole(t *testing.T) {
 		name := string(m.Name())
 		if m.Parent().Name() == "HostService" {
 			continue // hosts sign their requests: see TestHostsNeedNoToken
+		}
+		if name == "AcceptServerInvitation" {
+			continue // it takes no token: see TestInvitations in package provision
 		}
 		if m.IsStreamingClient() || m.IsStreamingServer() {
 			if name != "SaveSnapshot" && name != "RestoreSnapshot" && name != "Follow" {

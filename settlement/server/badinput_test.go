@@ -291,6 +291,9 @@ func TestBadInputToEveryProcedure(t *testing.T) {
 // An invoice needs a month that is over (see TestInvoicesOfAMonth).
 var unlisted = []string{"IssueInvoice", "RemovePeer", "MoveSlot", "ApproveOrder", "RefuseOrder"}
 
+// Certificates need an authority (see package provision).
+var unlisted = []string{"InviteServer", "AcceptServerInvitation", "GetCertificate", "InstallCertificate", "RemovePeer", "MoveSlot", "ApproveOrder", "RefuseOrder"}
+
 // harmless are fields that may well have the value that hostile gives them.
 var harmless = []string{`GrantAccess subject "" of 0 bytes`, "GrantAccess credentials.expires_unix_ms 9223372036854775807", "RotateAccess credentials.expires_unix_ms 9223372036854775807",
 	"SetBounds bounds.rate_ppm max", "SetApprovals policy.above_nusd 9223372036854775807",

@@ -99,6 +99,8 @@ type Config struct {
 	Metrics       func(*Server) http.Handler
 	MetricsPublic bool
 
+	Provisioner Provisioner // nil: this server has no certificate of a cluster
+
 	Cluster Cluster // nil: this server is alone and has nothing to say of others
 	TempDir string  // for a backup that is restored; "": the system's
 }

@@ -29,6 +29,8 @@ var needToken = []string{
 	joulev1connect.SettlementServiceGrantAccessProcedure,
 	joulev1connect.SettlementServiceRotateAccessProcedure,
 	joulev1connect.OperatorServiceRemovePeerProcedure,
+	joulev1connect.OperatorServiceInviteServerProcedure,
+	joulev1connect.OperatorServiceInstallCertificateProcedure,
 	joulev1connect.OperatorServiceSaveSnapshotProcedure,
 	joulev1connect.OperatorServiceRestoreSnapshotProcedure,
 }

@@ -6,5 +6,5 @@
 // checked, on both sides, and not the address: a server may move, and a
 // certificate that the same authority made for something else opens nothing.
 //
-// Private keys are files of mode 0600; existing files are never overwritten.
+// Private keys are files of mode 0600; only a renewal replaces a file.
 package tlsca

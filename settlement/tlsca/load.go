@@ -83,7 +83,7 @@ func checkLeaf(leaf *x509.Certificate, pool *x509.CertPool) error {
 	case err == nil:
 		return nil
 	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
-		return fmt.Errorf("is valid from %s to %s: make a new one with `joule tls cert create`",
+		return fmt.Errorf("is valid from %s to %s: renew it with `joule operator certs renew --file`, or make a new one with `joule tls cert create`",
 			leaf.NotBefore.UTC().Format(time.RFC3339), leaf.NotAfter.UTC().Format(time.RFC3339))
 	case errors.As(err, &unknown):
 		return fmt.Errorf("is not of the authority in the CA file: %w", err)

@@ -561,6 +561,319 @@ func (x *RestoreSnapshotResponse) GetIndex() uint64 {
 	return 0
 }
 
+type InviteServerRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	CertPem       []byte                 `protobuf:"bytes,1,opt,name=cert_pem,json=certPem,proto3" json:"cert_pem,omitempty"` // of the cluster's authority
+	KeyPem        []byte                 `protobuf:"bytes,2,opt,name=key_pem,json=keyPem,proto3" json:"key_pem,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *InviteServerRequest) Reset() {
+	*x = InviteServerRequest{}
+	mi := &file_joule_v1_operator_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *InviteServerRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*InviteServerRequest) ProtoMessage() {}
+
+func (x *InviteServerRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_joule_v1_operator_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use InviteServerRequest.ProtoReflect.Descriptor instead.
+func (*InviteServerRequest) Descriptor() ([]byte, []int) {
+	return file_joule_v1_operator_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *InviteServerRequest) GetCertPem() []byte {
+	if x != nil {
+		return x.CertPem
+	}
+	return nil
+}
+
+func (x *InviteServerRequest) GetKeyPem() []byte {
+	if x != nil {
+		return x.KeyPem
+	}
+	return nil
+}
+
+type InviteServerResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Secret        string                 `protobuf:"bytes,1,opt,name=secret,proto3" json:"secret,omitempty"`
+	Url           string                 `protobuf:"bytes,2,opt,name=url,proto3" json:"url,omitempty"` // of the server that keeps the invitation
+	ExpiresUnixMs int64                  `protobuf:"varint,3,opt,name=expires_unix_ms,json=expiresUnixMs,proto3" json:"expires_unix_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *InviteServerResponse) Reset() {
+	*x = InviteServerResponse{}
+	mi := &file_joule_v1_operator_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *InviteServerResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*InviteServerResponse) ProtoMessage() {}
+
+func (x *InviteServerResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_joule_v1_operator_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use InviteServerResponse.ProtoReflect.Descriptor instead.
+func (*InviteServerResponse) Descriptor() ([]byte, []int) {
+	return file_joule_v1_operator_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *InviteServerResponse) GetSecret() string {
+	if x != nil {
+		return x.Secret
+	}
+	return ""
+}
+
+func (x *InviteServerResponse) GetUrl() string {
+	if x != nil {
+		return x.Url
+	}
+	return ""
+}
+
+func (x *InviteServerResponse) GetExpiresUnixMs() int64 {
+	if x != nil {
+		return x.ExpiresUnixMs
+	}
+	return 0
+}
+
+type AcceptServerInvitationRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Secret        string                 `protobuf:"bytes,1,opt,name=secret,proto3" json:"secret,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AcceptServerInvitationRequest) Reset() {
+	*x = AcceptServerInvitationRequest{}
+	mi := &file_joule_v1_operator_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AcceptServerInvitationRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AcceptServerInvitationRequest) ProtoMessage() {}
+
+func (x *AcceptServerInvitationRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_joule_v1_operator_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AcceptServerInvitationRequest.ProtoReflect.Descriptor instead.
+func (*AcceptServerInvitationRequest) Descriptor() ([]byte, []int) {
+	return file_joule_v1_operator_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *AcceptServerInvitationRequest) GetSecret() string {
+	if x != nil {
+		return x.Secret
+	}
+	return ""
+}
+
+// ServerFiles are what a new server begins with.
+type ServerFiles struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Config        []byte                 `protobuf:"bytes,1,opt,name=config,proto3" json:"config,omitempty"`                                                                         // server.hcl without what differs between servers
+	Files         map[string][]byte      `protobuf:"bytes,2,rep,name=files,proto3" json:"files,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // those that config names, by the path that it has for them
+	CertPem       []byte                 `protobuf:"bytes,3,opt,name=cert_pem,json=certPem,proto3" json:"cert_pem,omitempty"`
+	KeyPem        []byte                 `protobuf:"bytes,4,opt,name=key_pem,json=keyPem,proto3" json:"key_pem,omitempty"`
+	Peers         []string               `protobuf:"bytes,5,rep,name=peers,proto3" json:"peers,omitempty"` // the servers' Raft addresses
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ServerFiles) Reset() {
+	*x = ServerFiles{}
+	mi := &file_joule_v1_operator_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ServerFiles) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ServerFiles) ProtoMessage() {}
+
+func (x *ServerFiles) ProtoReflect() protoreflect.Message {
+	mi := &file_joule_v1_operator_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ServerFiles.ProtoReflect.Descriptor instead.
+func (*ServerFiles) Descriptor() ([]byte, []int) {
+	return file_joule_v1_operator_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *ServerFiles) GetConfig() []byte {
+	if x != nil {
+		return x.Config
+	}
+	return nil
+}
+
+func (x *ServerFiles) GetFiles() map[string][]byte {
+	if x != nil {
+		return x.Files
+	}
+	return nil
+}
+
+func (x *ServerFiles) GetCertPem() []byte {
+	if x != nil {
+		return x.CertPem
+	}
+	return nil
+}
+
+func (x *ServerFiles) GetKeyPem() []byte {
+	if x != nil {
+		return x.KeyPem
+	}
+	return nil
+}
+
+func (x *ServerFiles) GetPeers() []string {
+	if x != nil {
+		return x.Peers
+	}
+	return nil
+}
+
+type GetCertificateRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetCertificateRequest) Reset() {
+	*x = GetCertificateRequest{}
+	mi := &file_joule_v1_operator_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetCertificateRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetCertificateRequest) ProtoMessage() {}
+
+func (x *GetCertificateRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_joule_v1_operator_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetCertificateRequest.ProtoReflect.Descriptor instead.
+func (*GetCertificateRequest) Descriptor() ([]byte, []int) {
+	return file_joule_v1_operator_proto_rawDescGZIP(), []int{13}
+}
+
+type ServerCertificate struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	CertPem       []byte                 `protobuf:"bytes,1,opt,name=cert_pem,json=certPem,proto3" json:"cert_pem,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ServerCertificate) Reset() {
+	*x = ServerCertificate{}
+	mi := &file_joule_v1_operator_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ServerCertificate) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ServerCertificate) ProtoMessage() {}
+
+func (x *ServerCertificate) ProtoReflect() protoreflect.Message {
+	mi := &file_joule_v1_operator_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ServerCertificate.ProtoReflect.Descriptor instead.
+func (*ServerCertificate) Descriptor() ([]byte, []int) {
+	return file_joule_v1_operator_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *ServerCertificate) GetCertPem() []byte {
+	if x != nil {
+		return x.CertPem
+	}
+	return nil
+}
+
 var File_joule_v1_operator_proto protoreflect.FileDescriptor
 
 const file_joule_v1_operator_proto_rawDesc = "" +
@@ -602,13 +915,39 @@ const file_joule_v1_operator_proto_rawDesc = "" +
 	"\x17RestoreSnapshotResponse\x12\x14\n" +
 	"\x05block\x18\x01 \x01(\x04R\x05block\x12\x16\n" +
 	"\x06digest\x18\x02 \x01(\tR\x06digest\x12\x14\n" +
-	"\x05index\x18\x03 \x01(\x04R\x05index2\xcb\x02\n" +
+	"\x05index\x18\x03 \x01(\x04R\x05index\"I\n" +
+	"\x13InviteServerRequest\x12\x19\n" +
+	"\bcert_pem\x18\x01 \x01(\fR\acertPem\x12\x17\n" +
+	"\akey_pem\x18\x02 \x01(\fR\x06keyPem\"h\n" +
+	"\x14InviteServerResponse\x12\x16\n" +
+	"\x06secret\x18\x01 \x01(\tR\x06secret\x12\x10\n" +
+	"\x03url\x18\x02 \x01(\tR\x03url\x12&\n" +
+	"\x0fexpires_unix_ms\x18\x03 \x01(\x03R\rexpiresUnixMs\"7\n" +
+	"\x1dAcceptServerInvitationRequest\x12\x16\n" +
+	"\x06secret\x18\x01 \x01(\tR\x06secret\"\xe1\x01\n" +
+	"\vServerFiles\x12\x16\n" +
+	"\x06config\x18\x01 \x01(\fR\x06config\x126\n" +
+	"\x05files\x18\x02 \x03(\v2 .joule.v1.ServerFiles.FilesEntryR\x05files\x12\x19\n" +
+	"\bcert_pem\x18\x03 \x01(\fR\acertPem\x12\x17\n" +
+	"\akey_pem\x18\x04 \x01(\fR\x06keyPem\x12\x14\n" +
+	"\x05peers\x18\x05 \x03(\tR\x05peers\x1a8\n" +
+	"\n" +
+	"FilesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\x17\n" +
+	"\x15GetCertificateRequest\".\n" +
+	"\x11ServerCertificate\x12\x19\n" +
+	"\bcert_pem\x18\x01 \x01(\fR\acertPem2\x94\x05\n" +
 	"\x0fOperatorService\x12D\n" +
 	"\tListPeers\x12\x1a.joule.v1.ListPeersRequest\x1a\x1b.joule.v1.ListPeersResponse\x12G\n" +
 	"\n" +
 	"RemovePeer\x12\x1b.joule.v1.RemovePeerRequest\x1a\x1c.joule.v1.RemovePeerResponse\x12O\n" +
 	"\fSaveSnapshot\x12\x1d.joule.v1.SaveSnapshotRequest\x1a\x1e.joule.v1.SaveSnapshotResponse0\x01\x12X\n" +
-	"\x0fRestoreSnapshot\x12 .joule.v1.RestoreSnapshotRequest\x1a!.joule.v1.RestoreSnapshotResponse(\x01B=Z;github.com/joulecloud/joule/settlement/api/joule/v1;joulev1b\x06proto3"
+	"\x0fRestoreSnapshot\x12 .joule.v1.RestoreSnapshotRequest\x1a!.joule.v1.RestoreSnapshotResponse(\x01\x12M\n" +
+	"\fInviteServer\x12\x1d.joule.v1.InviteServerRequest\x1a\x1e.joule.v1.InviteServerResponse\x12X\n" +
+	"\x16AcceptServerInvitation\x12'.joule.v1.AcceptServerInvitationRequest\x1a\x15.joule.v1.ServerFiles\x12N\n" +
+	"\x0eGetCertificate\x12\x1f.joule.v1.GetCertificateRequest\x1a\x1b.joule.v1.ServerCertificate\x12N\n" +
+	"\x12InstallCertificate\x12\x1b.joule.v1.ServerCertificate\x1a\x1b.joule.v1.ServerCertificateB=Z;github.com/joulecloud/joule/settlement/api/joule/v1;joulev1b\x06proto3"
 
 var (
 	file_joule_v1_operator_proto_rawDescOnce sync.Once
@@ -622,33 +961,49 @@ func file_joule_v1_operator_proto_rawDescGZIP() []byte {
 	return file_joule_v1_operator_proto_rawDescData
 }
 
-var file_joule_v1_operator_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
+var file_joule_v1_operator_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
 var file_joule_v1_operator_proto_goTypes = []any{
-	(*ListPeersRequest)(nil),        // 0: joule.v1.ListPeersRequest
-	(*ListPeersResponse)(nil),       // 1: joule.v1.ListPeersResponse
-	(*Peer)(nil),                    // 2: joule.v1.Peer
-	(*RemovePeerRequest)(nil),       // 3: joule.v1.RemovePeerRequest
-	(*RemovePeerResponse)(nil),      // 4: joule.v1.RemovePeerResponse
-	(*SaveSnapshotRequest)(nil),     // 5: joule.v1.SaveSnapshotRequest
-	(*SaveSnapshotResponse)(nil),    // 6: joule.v1.SaveSnapshotResponse
-	(*RestoreSnapshotRequest)(nil),  // 7: joule.v1.RestoreSnapshotRequest
-	(*RestoreSnapshotResponse)(nil), // 8: joule.v1.RestoreSnapshotResponse
+	(*ListPeersRequest)(nil),              // 0: joule.v1.ListPeersRequest
+	(*ListPeersResponse)(nil),             // 1: joule.v1.ListPeersResponse
+	(*Peer)(nil),                          // 2: joule.v1.Peer
+	(*RemovePeerRequest)(nil),             // 3: joule.v1.RemovePeerRequest
+	(*RemovePeerResponse)(nil),            // 4: joule.v1.RemovePeerResponse
+	(*SaveSnapshotRequest)(nil),           // 5: joule.v1.SaveSnapshotRequest
+	(*SaveSnapshotResponse)(nil),          // 6: joule.v1.SaveSnapshotResponse
+	(*RestoreSnapshotRequest)(nil),        // 7: joule.v1.RestoreSnapshotRequest
+	(*RestoreSnapshotResponse)(nil),       // 8: joule.v1.RestoreSnapshotResponse
+	(*InviteServerRequest)(nil),           // 9: joule.v1.InviteServerRequest
+	(*InviteServerResponse)(nil),          // 10: joule.v1.InviteServerResponse
+	(*AcceptServerInvitationRequest)(nil), // 11: joule.v1.AcceptServerInvitationRequest
+	(*ServerFiles)(nil),                   // 12: joule.v1.ServerFiles
+	(*GetCertificateRequest)(nil),         // 13: joule.v1.GetCertificateRequest
+	(*ServerCertificate)(nil),             // 14: joule.v1.ServerCertificate
+	nil,                                   // 15: joule.v1.ServerFiles.FilesEntry
 }
 var file_joule_v1_operator_proto_depIdxs = []int32{
-	2, // 0: joule.v1.ListPeersResponse.peers:type_name -> joule.v1.Peer
-	0, // 1: joule.v1.OperatorService.ListPeers:input_type -> joule.v1.ListPeersRequest
-	3, // 2: joule.v1.OperatorService.RemovePeer:input_type -> joule.v1.RemovePeerRequest
-	5, // 3: joule.v1.OperatorService.SaveSnapshot:input_type -> joule.v1.SaveSnapshotRequest
-	7, // 4: joule.v1.OperatorService.RestoreSnapshot:input_type -> joule.v1.RestoreSnapshotRequest
-	1, // 5: joule.v1.OperatorService.ListPeers:output_type -> joule.v1.ListPeersResponse
-	4, // 6: joule.v1.OperatorService.RemovePeer:output_type -> joule.v1.RemovePeerResponse
-	6, // 7: joule.v1.OperatorService.SaveSnapshot:output_type -> joule.v1.SaveSnapshotResponse
-	8, // 8: joule.v1.OperatorService.RestoreSnapshot:output_type -> joule.v1.RestoreSnapshotResponse
-	5, // [5:9] is the sub-list for method output_type
-	1, // [1:5] is the sub-list for method input_type
-	1, // [1:1] is the sub-list for extension type_name
-	1, // [1:1] is the sub-list for extension extendee
-	0, // [0:1] is the sub-list for field type_name
+	2,  // 0: joule.v1.ListPeersResponse.peers:type_name -> joule.v1.Peer
+	15, // 1: joule.v1.ServerFiles.files:type_name -> joule.v1.ServerFiles.FilesEntry
+	0,  // 2: joule.v1.OperatorService.ListPeers:input_type -> joule.v1.ListPeersRequest
+	3,  // 3: joule.v1.OperatorService.RemovePeer:input_type -> joule.v1.RemovePeerRequest
+	5,  // 4: joule.v1.OperatorService.SaveSnapshot:input_type -> joule.v1.SaveSnapshotRequest
+	7,  // 5: joule.v1.OperatorService.RestoreSnapshot:input_type -> joule.v1.RestoreSnapshotRequest
+	9,  // 6: joule.v1.OperatorService.InviteServer:input_type -> joule.v1.InviteServerRequest
+	11, // 7: joule.v1.OperatorService.AcceptServerInvitation:input_type -> joule.v1.AcceptServerInvitationRequest
+	13, // 8: joule.v1.OperatorService.GetCertificate:input_type -> joule.v1.GetCertificateRequest
+	14, // 9: joule.v1.OperatorService.InstallCertificate:input_type -> joule.v1.ServerCertificate
+	1,  // 10: joule.v1.OperatorService.ListPeers:output_type -> joule.v1.ListPeersResponse
+	4,  // 11: joule.v1.OperatorService.RemovePeer:output_type -> joule.v1.RemovePeerResponse
+	6,  // 12: joule.v1.OperatorService.SaveSnapshot:output_type -> joule.v1.SaveSnapshotResponse
+	8,  // 13: joule.v1.OperatorService.RestoreSnapshot:output_type -> joule.v1.RestoreSnapshotResponse
+	10, // 14: joule.v1.OperatorService.InviteServer:output_type -> joule.v1.InviteServerResponse
+	12, // 15: joule.v1.OperatorService.AcceptServerInvitation:output_type -> joule.v1.ServerFiles
+	14, // 16: joule.v1.OperatorService.GetCertificate:output_type -> joule.v1.ServerCertificate
+	14, // 17: joule.v1.OperatorService.InstallCertificate:output_type -> joule.v1.ServerCertificate
+	10, // [10:18] is the sub-list for method output_type
+	2,  // [2:10] is the sub-list for method input_type
+	2,  // [2:2] is the sub-list for extension type_name
+	2,  // [2:2] is the sub-list for extension extendee
+	0,  // [0:2] is the sub-list for field type_name
 }
 
 func init() { file_joule_v1_operator_proto_init() }
@@ -662,7 +1017,7 @@ func file_joule_v1_operator_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_joule_v1_operator_proto_rawDesc), len(file_joule_v1_operator_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   9,
+			NumMessages:   16,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

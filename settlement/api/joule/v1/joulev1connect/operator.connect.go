@@ -45,6 +45,18 @@ const (
 	// OperatorServiceRestoreSnapshotProcedure is the fully-qualified name of the OperatorService's
 	// RestoreSnapshot RPC.
 	OperatorServiceRestoreSnapshotProcedure = "/joule.v1.OperatorService/RestoreSnapshot"
+	// OperatorServiceInviteServerProcedure is the fully-qualified name of the OperatorService's
+	// InviteServer RPC.
+	OperatorServiceInviteServerProcedure = "/joule.v1.OperatorService/InviteServer"
+	// OperatorServiceAcceptServerInvitationProcedure is the fully-qualified name of the
+	// OperatorService's AcceptServerInvitation RPC.
+	OperatorServiceAcceptServerInvitationProcedure = "/joule.v1.OperatorService/AcceptServerInvitation"
+	// OperatorServiceGetCertificateProcedure is the fully-qualified name of the OperatorService's
+	// GetCertificate RPC.
+	OperatorServiceGetCertificateProcedure = "/joule.v1.OperatorService/GetCertificate"
+	// OperatorServiceInstallCertificateProcedure is the fully-qualified name of the OperatorService's
+	// InstallCertificate RPC.
+	OperatorServiceInstallCertificateProcedure = "/joule.v1.OperatorService/InstallCertificate"
 )
 
 // OperatorServiceClient is a client for the joule.v1.OperatorService service.
@@ -59,6 +71,15 @@ type OperatorServiceClient interface {
 	SaveSnapshot(context.Context, *v1.SaveSnapshotRequest) (*connect.ServerStreamForClient[v1.SaveSnapshotResponse], error)
 	// RestoreSnapshot brings a backup into a cluster that has no history yet.
 	RestoreSnapshot(context.Context) (*connect.ClientStreamForClientSimple[v1.RestoreSnapshotRequest, v1.RestoreSnapshotResponse], error)
+	// InviteServer leaves a new server's certificate with the answering server, for an hour.
+	InviteServer(context.Context, *v1.InviteServerRequest) (*v1.InviteServerResponse, error)
+	// AcceptServerInvitation returns the new server's files, once. It takes the invitation's
+	// secret in place of a token.
+	AcceptServerInvitation(context.Context, *v1.AcceptServerInvitationRequest) (*v1.ServerFiles, error)
+	// GetCertificate returns the answering server's raft_cert_file.
+	GetCertificate(context.Context, *v1.GetCertificateRequest) (*v1.ServerCertificate, error)
+	// InstallCertificate replaces that with one for the same key that ends later.
+	InstallCertificate(context.Context, *v1.ServerCertificate) (*v1.ServerCertificate, error)
 }
 
 // NewOperatorServiceClient constructs a client for the joule.v1.OperatorService service. By
@@ -96,15 +117,43 @@ func NewOperatorServiceClient(httpClient connect.HTTPClient, baseURL string, opt
 			connect.WithSchema(operatorServiceMethods.ByName("RestoreSnapshot")),
 			connect.WithClientOptions(opts...),
 		),
+		inviteServer: connect.NewClient[v1.InviteServerRequest, v1.InviteServerResponse](
+			httpClient,
+			baseURL+OperatorServiceInviteServerProcedure,
+			connect.WithSchema(operatorServiceMethods.ByName("InviteServer")),
+			connect.WithClientOptions(opts...),
+		),
+		acceptServerInvitation: connect.NewClient[v1.AcceptServerInvitationRequest, v1.ServerFiles](
+			httpClient,
+			baseURL+OperatorServiceAcceptServerInvitationProcedure,
+			connect.WithSchema(operatorServiceMethods.ByName("AcceptServerInvitation")),
+			connect.WithClientOptions(opts...),
+		),
+		getCertificate: connect.NewClient[v1.GetCertificateRequest, v1.ServerCertificate](
+			httpClient,
+			baseURL+OperatorServiceGetCertificateProcedure,
+			connect.WithSchema(operatorServiceMethods.ByName("GetCertificate")),
+			connect.WithClientOptions(opts...),
+		),
+		installCertificate: connect.NewClient[v1.ServerCertificate, v1.ServerCertificate](
+			httpClient,
+			baseURL+OperatorServiceInstallCertificateProcedure,
+			connect.WithSchema(operatorServiceMethods.ByName("InstallCertificate")),
+			connect.WithClientOptions(opts...),
+		),
 	}
 }
 
 // operatorServiceClient implements OperatorServiceClient.
 type operatorServiceClient struct {
-	listPeers       *connect.Client[v1.ListPeersRequest, v1.ListPeersResponse]
-	removePeer      *connect.Client[v1.RemovePeerRequest, v1.RemovePeerResponse]
-	saveSnapshot    *connect.Client[v1.SaveSnapshotRequest, v1.SaveSnapshotResponse]
-	restoreSnapshot *connect.Client[v1.RestoreSnapshotRequest, v1.RestoreSnapshotResponse]
+	listPeers              *connect.Client[v1.ListPeersRequest, v1.ListPeersResponse]
+	removePeer             *connect.Client[v1.RemovePeerRequest, v1.RemovePeerResponse]
+	saveSnapshot           *connect.Client[v1.SaveSnapshotRequest, v1.SaveSnapshotResponse]
+	restoreSnapshot        *connect.Client[v1.RestoreSnapshotRequest, v1.RestoreSnapshotResponse]
+	inviteServer           *connect.Client[v1.InviteServerRequest, v1.InviteServerResponse]
+	acceptServerInvitation *connect.Client[v1.AcceptServerInvitationRequest, v1.ServerFiles]
+	getCertificate         *connect.Client[v1.GetCertificateRequest, v1.ServerCertificate]
+	installCertificate     *connect.Client[v1.ServerCertificate, v1.ServerCertificate]
 }
 
 // ListPeers calls joule.v1.OperatorService.ListPeers.
@@ -135,6 +184,42 @@ func (c *operatorServiceClient) RestoreSnapshot(ctx context.Context) (*connect.C
 	return c.restoreSnapshot.CallClientStreamSimple(ctx)
 }
 
+// InviteServer calls joule.v1.OperatorService.InviteServer.
+func (c *operatorServiceClient) InviteServer(ctx context.Context, req *v1.InviteServerRequest) (*v1.InviteServerResponse, error) {
+	response, err := c.inviteServer.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// AcceptServerInvitation calls joule.v1.OperatorService.AcceptServerInvitation.
+func (c *operatorServiceClient) AcceptServerInvitation(ctx context.Context, req *v1.AcceptServerInvitationRequest) (*v1.ServerFiles, error) {
+	response, err := c.acceptServerInvitation.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// GetCertificate calls joule.v1.OperatorService.GetCertificate.
+func (c *operatorServiceClient) GetCertificate(ctx context.Context, req *v1.GetCertificateRequest) (*v1.ServerCertificate, error) {
+	response, err := c.getCertificate.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// InstallCertificate calls joule.v1.OperatorService.InstallCertificate.
+func (c *operatorServiceClient) InstallCertificate(ctx context.Context, req *v1.ServerCertificate) (*v1.ServerCertificate, error) {
+	response, err := c.installCertificate.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
 // OperatorServiceHandler is an implementation of the joule.v1.OperatorService service.
 type OperatorServiceHandler interface {
 	// ListPeers shows every server as the answering one sees it.
@@ -147,6 +232,15 @@ type OperatorServiceHandler interface {
 	SaveSnapshot(context.Context, *v1.SaveSnapshotRequest, *connect.ServerStream[v1.SaveSnapshotResponse]) error
 	// RestoreSnapshot brings a backup into a cluster that has no history yet.
 	RestoreSnapshot(context.Context, *connect.ClientStream[v1.RestoreSnapshotRequest]) (*v1.RestoreSnapshotResponse, error)
+	// InviteServer leaves a new server's certificate with the answering server, for an hour.
+	InviteServer(context.Context, *v1.InviteServerRequest) (*v1.InviteServerResponse, error)
+	// AcceptServerInvitation returns the new server's files, once. It takes the invitation's
+	// secret in place of a token.
+	AcceptServerInvitation(context.Context, *v1.AcceptServerInvitationRequest) (*v1.ServerFiles, error)
+	// GetCertificate returns the answering server's raft_cert_file.
+	GetCertificate(context.Context, *v1.GetCertificateRequest) (*v1.ServerCertificate, error)
+	// InstallCertificate replaces that with one for the same key that ends later.
+	InstallCertificate(context.Context, *v1.ServerCertificate) (*v1.ServerCertificate, error)
 }
 
 // NewOperatorServiceHandler builds an HTTP handler from the service implementation. It returns the
@@ -180,6 +274,30 @@ func NewOperatorServiceHandler(svc OperatorServiceHandler, opts ...connect.Handl
 		connect.WithSchema(operatorServiceMethods.ByName("RestoreSnapshot")),
 		connect.WithHandlerOptions(opts...),
 	)
+	operatorServiceInviteServerHandler := connect.NewUnaryHandlerSimple(
+		OperatorServiceInviteServerProcedure,
+		svc.InviteServer,
+		connect.WithSchema(operatorServiceMethods.ByName("InviteServer")),
+		connect.WithHandlerOptions(opts...),
+	)
+	operatorServiceAcceptServerInvitationHandler := connect.NewUnaryHandlerSimple(
+		OperatorServiceAcceptServerInvitationProcedure,
+		svc.AcceptServerInvitation,
+		connect.WithSchema(operatorServiceMethods.ByName("AcceptServerInvitation")),
+		connect.WithHandlerOptions(opts...),
+	)
+	operatorServiceGetCertificateHandler := connect.NewUnaryHandlerSimple(
+		OperatorServiceGetCertificateProcedure,
+		svc.GetCertificate,
+		connect.WithSchema(operatorServiceMethods.ByName("GetCertificate")),
+		connect.WithHandlerOptions(opts...),
+	)
+	operatorServiceInstallCertificateHandler := connect.NewUnaryHandlerSimple(
+		OperatorServiceInstallCertificateProcedure,
+		svc.InstallCertificate,
+		connect.WithSchema(operatorServiceMethods.ByName("InstallCertificate")),
+		connect.WithHandlerOptions(opts...),
+	)
 	return "/joule.v1.OperatorService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
 		case OperatorServiceListPeersProcedure:
@@ -190,6 +308,14 @@ func NewOperatorServiceHandler(svc OperatorServiceHandler, opts ...connect.Handl
 			operatorServiceSaveSnapshotHandler.ServeHTTP(w, r)
 		case OperatorServiceRestoreSnapshotProcedure:
 			operatorServiceRestoreSnapshotHandler.ServeHTTP(w, r)
+		case OperatorServiceInviteServerProcedure:
+			operatorServiceInviteServerHandler.ServeHTTP(w, r)
+		case OperatorServiceAcceptServerInvitationProcedure:
+			operatorServiceAcceptServerInvitationHandler.ServeHTTP(w, r)
+		case OperatorServiceGetCertificateProcedure:
+			operatorServiceGetCertificateHandler.ServeHTTP(w, r)
+		case OperatorServiceInstallCertificateProcedure:
+			operatorServiceInstallCertificateHandler.ServeHTTP(w, r)
 		default:
 			http.NotFound(w, r)
 		}
@@ -213,4 +339,20 @@ func (UnimplementedOperatorServiceHandler) SaveSnapshot(context.Context, *v1.Sav
 
 func (UnimplementedOperatorServiceHandler) RestoreSnapshot(context.Context, *connect.ClientStream[v1.RestoreSnapshotRequest]) (*v1.RestoreSnapshotResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.OperatorService.RestoreSnapshot is not implemented"))
+}
+
+func (UnimplementedOperatorServiceHandler) InviteServer(context.Context, *v1.InviteServerRequest) (*v1.InviteServerResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.OperatorService.InviteServer is not implemented"))
+}
+
+func (UnimplementedOperatorServiceHandler) AcceptServerInvitation(context.Context, *v1.AcceptServerInvitationRequest) (*v1.ServerFiles, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.OperatorService.AcceptServerInvitation is not implemented"))
+}
+
+func (UnimplementedOperatorServiceHandler) GetCertificate(context.Context, *v1.GetCertificateRequest) (*v1.ServerCertificate, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.OperatorService.GetCertificate is not implemented"))
+}
+
+func (UnimplementedOperatorServiceHandler) InstallCertificate(context.Context, *v1.ServerCertificate) (*v1.ServerCertificate, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.OperatorService.InstallCertificate is not implemented"))
 }

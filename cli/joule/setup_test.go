@@ -1,0 +1,138 @@
+package main
+
+import (
+	"bytes"
+	"fmt"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/joulecloud/joule/settlement/client"
+	"github.com/joulecloud/joule/settlement/loopback"
+)
+
+// newMachine is a directory with two free ports, on which a server is set up.
+type newMachine struct {
+	*testing.T
+	dir, port, raftPort string
+}
+
+func (m *newMachine) ok(err error) {
+	m.Helper()
+	if err != nil {
+		m.Fatal(err)
+	}
+}
+
+func (m *newMachine) freePort() string {
+	addr, err := loopback.Reserve()
+	m.ok(err)
+	_, port, _ := net.SplitHostPort(addr)
+	return port
+}
+
+func (m *newMachine) flags() string {
+	return fmt.Sprintf(" --config etc/server.hcl --data-dir data --port %s --raft-port %s", m.port, m.raftPort)
+}
+
+func (m *newMachine) command(line string) *exec.Cmd {
+	cmd := exec.CommandContext(m.Context(), "joule", strings.Split(line, " ")...)
+	cmd.Dir, cmd.Env = m.dir, []string{"HOME=" + m.dir, "JOULE_TIMEOUT=30s"}
+	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	return cmd
+}
+
+// prints runs a command, and returns what matches the pattern in its output.
+func (m *newMachine) prints(exit int, line, pattern string) string {
+	m.Helper()
+	cmd := m.command(line)
+	out, _ := cmd.CombinedOutput()
+	found := regexp.MustCompile("(?s)" + pattern).Find(out)
+	if cmd.ProcessState.ExitCode() != exit || found == nil {
+		m.Fatalf("joule %.200s: exit code %d, want %d and %s:\n%s", line, cmd.ProcessState.ExitCode(), exit, pattern, out)
+	}
+	return string(found)
+}
+
+func (m *newMachine) start() (kill func()) {
+	cmd := m.command("server --config etc/server.hcl")
+	cmd.Stderr = m.Output()
+	m.ok(cmd.Start())
+	kill = func() { _, _ = cmd.Process.Kill(), cmd.Wait() }
+	m.Cleanup(kill)
+	return kill
+}
+
+func (m *newMachine) awaitVoters(n int) {
+	m.Helper()
+	for began := time.Now(); ; time.Sleep(200 * time.Millisecond) {
+		out, _ := m.command("operator raft peers --output json").CombinedOutput()
+		if bytes.Count(out, []byte(`"voter": true`)) == n && bytes.Count(out, []byte(`"healthy": true`)) == n && bytes.Contains(out, []byte(`"leader"`)) {
+			return
+		}
+		if time.Since(began) > 2*serversLimit {
+			m.Fatalf("no %d healthy voters:\n%s", n, out)
+		}
+	}
+}
+
+func TestInitJoinRenew(t *testing.T) {
+	t.Parallel()
+	var machines []*newMachine
+	for range 3 {
+		m := &newMachine{T: t, dir: t.TempDir()}
+		m.port, m.raftPort, machines = m.freePort(), m.freePort(), append(machines, m)
+	}
+	first := machines[0]
+	first.ok(os.WriteFile(filepath.Join(first.dir, "nomad.token"), []byte("\ufeffsecret\r\n"), 0o644))
+	initLine := "server init --name s1 --address 127.0.0.1 --nomad-token-file nomad.token" + first.flags()
+	first.prints(2, "server init --address 127.0.0.1:7433"+first.flags(), "--address: .*without a port")
+	first.prints(2, initLine+" --nomad nowhere", `nomad: .*"nowhere"`) // and leaves nothing in the way
+	initLine += " --nomad http://127.0.0.1:" + first.freePort()
+	first.prints(0, initLine, "admin, with the token joule-")
+	first.prints(2, initLine, "is a server already")
+	killFirst := first.start()
+	first.awaitVoters(1)
+	first.prints(0, "supplier create before-the-others", "created")
+
+	var token string
+	for i, m := range machines[1:] {
+		if token != "" {
+			m.prints(2, "server join "+token+m.flags(), "was used")
+		}
+		token = first.prints(0, fmt.Sprintf("server invite s%d --address 127.0.0.1", i+2), `ey\S{100,}`)
+		m.prints(2, "server join "+token[:200]+m.flags(), "TOKEN: .*200 characters")
+		m.prints(2, "server join "+token+" --config etc/server.hcl --data-dir data --port "+first.port, "address already in use") // and keeps the invitation
+		m.prints(0, "server join "+token[:76]+"\r\n"+token[76:]+m.flags(), fmt.Sprintf("s%d at https://127.0.0.1:%s", i+2, m.port))
+		if text, err := os.ReadFile(filepath.Join(m.dir, "etc", "server", "nomad.token")); !bytes.HasPrefix(text, []byte("secret")) {
+			t.Errorf("Nomad's token: %q, %v", text, err)
+		}
+		m.start()
+	}
+	first.awaitVoters(3)
+
+	first.prints(0, "operator certs renew --days 800", `(s\d +valid until.*){3}`)
+	for _, m := range machines {
+		url := "https://127.0.0.1:" + m.port
+		c, err := client.HTTPClient(url, filepath.Join(first.dir, "joule-ca.pem"))
+		m.ok(err)
+		resp, err := c.Get(url + "/livez")
+		m.ok(err)
+		m.ok(resp.Body.Close())
+		if end := resp.TLS.PeerCertificates[0].NotAfter; time.Until(end) < 799*24*time.Hour {
+			t.Errorf("%s serves a certificate that ends at %s", url, end)
+		}
+	}
+	first.prints(0, "supplier show before-the-others", "before-the-others") // the command learns of the other servers
+	killFirst()
+	first.prints(7, "operator certs renew --days 900 --timeout 5s", "s1 +NOT RENEWED.*1 of 3")
+	first.prints(0, "operator certs renew --days 900 --file etc/server/cert.pem", "valid until")
+	first.start()
+	first.awaitVoters(3)
+}

@@ -1,0 +1,57 @@
+package serversetup
+
+import (
+	"context"
+	"encoding/base64"
+	"encoding/json"
+	"fmt"
+	"path/filepath"
+	"strings"
+
+	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+	"github.com/joulecloud/joule/settlement/client"
+	"github.com/joulecloud/joule/settlement/textfile"
+)
+
+// Invitation tells a new server where to fetch its files. It has no key, so it is worthless once used.
+type Invitation struct {
+	Server
+	URL    string `json:"url"`
+	CA     string `json:"ca"` // to trust at URL, PEM; "": the system's
+	Secret string `json:"secret"`
+}
+
+// Token returns the invitation as one word.
+func (i Invitation) Token() string {
+	text, _ := json.Marshal(i) // it has only strings
+	return base64.RawURLEncoding.EncodeToString(text)
+}
+
+// ParseInvitation reads a token, also one that a mail program has broken into lines.
+func ParseInvitation(token string) (i Invitation, _ error) {
+	token = strings.Join(strings.Fields(textfile.Trim(token)), "")
+	text, err := base64.RawURLEncoding.DecodeString(token)
+	if err != nil || json.Unmarshal(text, &i) != nil || i.Secret == "" || i.Address == "" || !strings.HasPrefix(i.URL, "https://") {
+		return i, fmt.Errorf("TOKEN: want all that `joule server invite` printed, got %d characters that begin with %.12q", len(token), token)
+	}
+	return i, nil
+}
+
+// Join makes the machine the server that an invitation is for.
+func (m *Machine) Join(ctx context.Context, i Invitation) error {
+	m.Server = i.Server
+	return m.setUp(ctx, func(tempDir string) (*joulev1.ServerFiles, error) {
+		caFile := ""
+		if i.CA != "" {
+			caFile = filepath.Join(tempDir, "ca.pem")
+			if err := writeNew(caFile, []byte(i.CA)); err != nil {
+				return nil, err
+			}
+		}
+		inviter, err := client.DialOperator(i.URL, caFile)
+		if err != nil {
+			return nil, err
+		}
+		return inviter.AcceptServerInvitation(ctx, &joulev1.AcceptServerInvitationRequest{Secret: i.Secret})
+	}, nil)
+}

@@ -1,0 +1,87 @@
+package tlsca
+
+import (
+	"bytes"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"syscall"
+	"time"
+
+	"github.com/joulecloud/joule/settlement/textfile"
+)
+
+// Renew signs a certificate of this authority again, expired or not, with the same names. It keeps
+// the key, so that one rename replaces the pair.
+func Renew(certPEM []byte, caFile, caKeyFile string, validity time.Duration) (renewed []byte, notAfter time.Time, err error) {
+	ca, caKey, err := loadCA(caFile, caKeyFile)
+	if err != nil {
+		return nil, notAfter, err
+	}
+	block, _ := pem.Decode(certPEM)
+	if block == nil {
+		return nil, notAfter, errors.New("that is no PEM certificate")
+	}
+	cert, err := x509.ParseCertificate(block.Bytes)
+	if err != nil {
+		return nil, notAfter, err
+	}
+	if cert.IsCA || cert.CheckSignatureFrom(ca) != nil {
+		return nil, notAfter, fmt.Errorf("the certificate of %q is no server's of the authority in %s", cert.Subject.CommonName, caFile)
+	}
+	now := time.Now()
+	cert.SerialNumber, cert.NotBefore, cert.NotAfter = serial(), now.Add(-backdate), now.Add(min(validity, ca.NotAfter.Sub(now)))
+	der, err := x509.CreateCertificate(rand.Reader, cert, ca, cert.PublicKey, caKey)
+	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), cert.NotAfter, err
+}
+
+// CheckServer returns the certificate of a pair that the servers of the authority in caFile would accept.
+func CheckServer(caFile string, certPEM, keyPEM []byte) (*x509.Certificate, error) {
+	pool, err := ReadPool("ca", caFile)
+	if err != nil {
+		return nil, err
+	}
+	pair, err := tls.X509KeyPair(certPEM, keyPEM)
+	if err != nil {
+		return nil, err
+	}
+	return pair.Leaf, checkLeaf(pair.Leaf, pool)
+}
+
+// Replace swaps a certificate's file in one step. It keeps the owner and mode, so that root can
+// renew for a server that runs as another user.
+func Replace(path string, certPEM []byte) error {
+	old, err := os.Stat(path)
+	if err != nil {
+		return err
+	}
+	if text, _ := textfile.Read(path); bytes.Contains(text, []byte("PRIVATE KEY")) {
+		return fmt.Errorf("%s has the key too: give that a file of its own", path)
+	}
+	f, err := os.CreateTemp(filepath.Dir(path), ".renewed-")
+	if err != nil {
+		return err
+	}
+	_, err = f.Write(certPEM)
+	if err = errors.Join(err, copyRights(f, old), f.Sync(), f.Close()); err == nil {
+		err = os.Rename(f.Name(), path)
+	}
+	if err != nil {
+		return errors.Join(err, os.Remove(f.Name()))
+	}
+	return nil
+}
+
+func copyRights(to *os.File, from fs.FileInfo) error {
+	err := to.Chmod(from.Mode().Perm())
+	if owner, ok := from.Sys().(*syscall.Stat_t); ok && err == nil && os.Geteuid() == 0 {
+		return to.Chown(int(owner.Uid), int(owner.Gid))
+	}
+	return err
+}
