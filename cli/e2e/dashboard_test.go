@@ -11,6 +11,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/chromedp/chromedp"
 	"github.com/chromedp/chromedp/kb"
@@ -54,6 +55,15 @@ job "train" {
     resources { memory = 8000000 }
   }
 }`}
+
+const tourBilling = `seller = ["Example Cloud Ltd", "1 Example Street", "Exampleton"]
+tax {
+  name     = "VAT"
+  rate     = "20%"
+  included = true
+}
+customer "acme" { address = ["Acme Ltd", "2 Sample Road", "Exampleton"] }
+`
 
 // tour is a browser on the dashboard of a cluster with five weeks of history.
 type tour struct {
@@ -166,11 +176,16 @@ func (r *tour) asCustomer() {
 	r.check("customer-job")
 
 	r.visit(linkTo("/report"), "customer-spend", "spent in the last 30 days")
+	now := time.Now().UTC()
+	r.joule("invoice", "acme", "--month", now.AddDate(0, 0, -now.Day()).Format("2006-01"), "--billing", r.file("billing.hcl", tourBilling), "--yes")
 	r.visit(linkTo("/bills"), "customer-bills", "card-7733")
 	r.joule("deposit", "acme", "200", "--ref", "card-8120")
 	r.shows("#payments", `card-8120.*\$200\.00`)
 	r.visit(`tr:last-child a[href*="/bills/"]`, "customer-bill", "won't change.*Recomputed")
 	r.checkPrint("customer-bill")
+	r.press(linkTo("/bills"), kb.Enter)
+	r.visit("#invoices a", "customer-invoice", "Invoice 1.*Acme Ltd.*chat.*VAT")
+	r.checkPrint("customer-invoice")
 
 	r.visit(linkTo("/sessions"), "sessions", "Chrome on Linux")
 	r.press("#everywhere", kb.Enter)

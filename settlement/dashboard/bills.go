@@ -5,13 +5,17 @@ import (
 	"slices"
 
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+	"github.com/joulecloud/joule/settlement/invoice"
 )
 
 func billsPage(v *visit) page {
 	months := call(v, v.api.GetReport, &joulev1.GetReportRequest{Customer: v.Customer, By: []string{"month"}})
+	invoices := call(v, v.api.ListInvoices, &joulev1.ListInvoicesRequest{Customer: v.Customer}).Invoices
 	slices.Reverse(months.Rows)
+	slices.Reverse(invoices)
 	return page{template: "bills", Title: "Bills", Section: "Bills", Live: true, data: data{
 		"Months":   months,
+		"Invoices": invoices,
 		"Payments": call(v, v.api.ListPayments, &joulev1.ListPaymentsRequest{Customer: v.Customer}),
 	}}
 }
@@ -28,6 +32,16 @@ func billPage(v *visit) page {
 		"Bill": call(v, v.api.GetBill, &joulev1.GetBillRequest{Customer: v.Customer, FromUnixMs: from.UnixMilli(), ToUnixMs: to.UnixMilli(),
 			PageSize: rowsPerPage, AfterId: number[uint64](v, "after")}),
 	}}
+}
+
+func invoicePage(v *visit) page {
+	issued := call(v, v.api.GetInvoice, &joulev1.GetInvoiceRequest{Number: number[uint64](v, "number")}).Invoice
+	if v.err != nil {
+		return page{}
+	}
+	document, err := invoice.Fragment(issued)
+	v.Customer, v.err = issued.Customer, err
+	return page{template: "invoice", Title: invoice.Title(issued), Section: "Bills", data: data{"Document": document}}
 }
 
 // leasePage shows one task's charge with its arithmetic, to its customer or its supplier.

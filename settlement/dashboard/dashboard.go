@@ -65,10 +65,11 @@ var routes = map[string]route{
 	"/suppliers/{supplier}/stake":        {show: stakePage},
 	"/suppliers/{supplier}/payouts":      {payoutsPage, requestPayout},
 
-	"/report":          {show: reportPage},
-	"/leases/{number}": {show: leasePage},
-	"/fines/{number}":  {finePage, contestFine},
-	"/sessions":        {sessionsPage, endSessions},
+	"/report":            {show: reportPage},
+	"/leases/{number}":   {show: leasePage},
+	"/invoices/{number}": {show: invoicePage},
+	"/fines/{number}":    {finePage, contestFine},
+	"/sessions":          {sessionsPage, endSessions},
 }
 
 // Handler serves the dashboard's pages, and passes all other requests to api.

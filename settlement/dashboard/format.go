@@ -12,6 +12,7 @@ import (
 
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/dimension"
+	"github.com/joulecloud/joule/settlement/invoice"
 	"github.com/joulecloud/joule/settlement/money"
 )
 
@@ -20,7 +21,7 @@ var templateFuncs = template.FuncMap{
 	"count": count, "digits": digits, "duration": duration, "moment": moment, "period": periodName,
 	"cores": cores, "gib": gib, "mainPrice": mainPrice, "priceUnit": priceUnit, "tone": tone, "sentence": sentence, "withCode": withCode, "some": some,
 	"customerURL": customerURL, "supplierURL": supplierURL, "jobURL": jobURL, "hostURL": hostURL, "targetURL": targetURL,
-	"newKey": rand.Text, "rounded": rounded, "percent": money.FormatPPM,
+	"newKey": rand.Text, "rounded": rounded, "invoiceTitle": invoice.Title, "invoiceAmount": invoice.Signed, "percent": money.FormatPPM,
 	"ago":   func(ms int64) string { return duration(uint64(ms)) + " ago" },
 	"minus": func(a, b int64) int64 { return a - b },
 	"last":  func(list any) any { v := reflect.ValueOf(list); return v.Index(v.Len() - 1).Interface() },

@@ -13,6 +13,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/joulecloud/joule/settlement/invoice"
 )
 
 // static/htmx is htmx 4.0.1, unchanged from its npm package.
@@ -74,7 +76,9 @@ func (v *visit) writePage(w http.ResponseWriter, status int, p page) {
 // current, so an upgrade shows at once.
 func serveStatic(w http.ResponseWriter, r *http.Request) {
 	content, err := files.ReadFile(strings.TrimPrefix(r.URL.Path, "/"))
-	if err != nil {
+	if r.URL.Path == "/static/invoice.css" {
+		content = []byte(invoice.CSS)
+	} else if err != nil {
 		http.NotFound(w, r)
 		return
 	}

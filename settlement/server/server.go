@@ -114,8 +114,6 @@ func Default() Config {
 
 // Server serves the services for people, hosts and operators. It is safe for concurrent use.
 type Server struct {
-	joulev1connect.UnimplementedSettlementServiceHandler
-
 	cfg      Config
 	node     Node
 	history  History
