@@ -102,6 +102,9 @@ func TestEveryCommand(t *testing.T) {
 		if words == nil && strings.Contains(string(onRealServer), "joule "+name) {
 			continue
 		}
+		if slices.Contains([]string{"server init", "server invite", "server join", "operator certs renew"}, name) {
+			continue // they need real servers: see TestInitJoinRenew in cli/joule
+		}
 		if words == nil {
 			t.Errorf("joule %s: no script in testdata has it go well", name)
 			continue

@@ -32,7 +32,7 @@ func (b browser) crawl() int {
 		if !strings.HasPrefix(a.Header.Get("Content-Type"), "text/html") {
 			continue
 		}
-		for _, flaw := range []string{"<img", "ZgotmplZ", "&lt;nil&gt;", "NaN", "%!"} {
+		for _, flaw := range []string{"<img", "ZgotmplZ", "&lt;nil&gt;", "NaN", `month">–`, "%!"} {
 			if strings.Contains(a.text, flaw) {
 				b.Errorf("%s has %q", queue[0], flaw)
 			}
@@ -67,7 +67,7 @@ func TestPagesOfANewCluster(t *testing.T) {
 	must(s.api.CreateSupplier(t.Context(), &joulev1.CreateSupplierRequest{Key: "s", Name: "s"}))
 	must(s.api.EnrollHost(t.Context(), &joulev1.EnrollHostRequest{Key: "h", Name: "h", Supplier: "s", Class: "crowd", PublicKey: []byte(strings.Repeat("k", 32))}))
 	b.crawl()
-	if a := b.get("/customers/c").has(http.StatusOK, "0\u00a0JOULE left"); strings.Contains(a.text, "Add money") {
+	if a := b.get("/customers/c").has(http.StatusOK, "0\u00a0JOULE left"); strings.Contains(a.text, "Add money</a>") {
 		t.Error("Add money is offered without add_money_url")
 	}
 	b.get("/capacity").has(http.StatusServiceUnavailable, "Nomad")

@@ -95,7 +95,7 @@ func (c *column) Of(name string) string {
 type columns struct{ Today, Month *column }
 
 func (v *visit) columns(by string) columns {
-	const namesMax = 10_000
+	const namesMax = 1000
 	read := func(firstDay string) *column {
 		report, _ := attempt(v, v.api.GetReport, &joulev1.GetReportRequest{Customer: v.Customer, Supplier: v.Supplier, FirstDay: firstDay, By: []string{by}, Top: namesMax})
 		c := &column{Total: report.GetTotal(), Rows: report.GetRows(), byName: map[string]int64{}, complete: report != nil}

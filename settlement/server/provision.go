@@ -39,7 +39,7 @@ func (o operatorService) AcceptServerInvitation(ctx context.Context, r *joulev1.
 		return nil, unauthenticated("the invitation was used, is older than an hour, or its server has restarted: `joule server invite` makes another")
 	}
 	for _, p := range o.cfg.Cluster.Peers() {
-		files.Peers = append(files.Peers, p.Addr)
+		files.Peers = append(files.Peers, p.Address)
 	}
 	o.log.InfoContext(ctx, "a server's invitation is accepted", "from", callerOf(ctx).addr)
 	return files, nil

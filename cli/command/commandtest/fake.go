@@ -82,7 +82,7 @@ func (s *Server) Serve(tb testing.TB) string {
 	tb.Helper()
 	mux := http.NewServeMux()
 	mux.Handle(joulev1connect.NewSettlementServiceHandler(s, connect.WithInterceptors(connect.UnaryInterceptorFunc(s.madeUp))))
-	mux.Handle(joulev1connect.NewOperatorServiceHandler(operator{s}))
+	mux.Handle(joulev1connect.NewOperatorServiceHandler(operator{s: s}))
 	ts := httptest.NewUnstartedServer(mux)
 	ts.Config.Protocols = new(http.Protocols)
 	ts.Config.Protocols.SetHTTP1(true)

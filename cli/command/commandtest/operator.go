@@ -10,7 +10,10 @@ import (
 )
 
 // operator is the fake's OperatorService: three servers, of which s3 is down.
-type operator struct{ s *Server }
+type operator struct {
+	joulev1connect.UnimplementedOperatorServiceHandler
+	s *Server
+}
 
 var _ joulev1connect.OperatorServiceHandler = operator{}
 
