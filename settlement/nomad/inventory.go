@@ -115,10 +115,11 @@ func (c *Client) Unplaced(ctx context.Context) ([]Unplaced, error) {
 	}
 	var out []Unplaced
 	for _, e := range blocked {
-		// What failed is in the evaluation that this one goes on from.
-		from, _, err := c.api.Evaluations().Info(e.PreviousEval, (&api.QueryOptions{Namespace: e.Namespace}).WithContext(ctx))
-		if err != nil {
-			continue // it was collected
+		from := e
+		if len(e.FailedTGAllocs) == 0 { // then it is in the evaluation that this one goes on from
+			if from, _, err = c.api.Evaluations().Info(e.PreviousEval, (&api.QueryOptions{Namespace: e.Namespace}).WithContext(ctx)); err != nil {
+				continue // it was collected
+			}
 		}
 		for group, m := range from.FailedTGAllocs {
 			out = append(out, Unplaced{Namespace: e.Namespace, Job: e.JobID, Group: group, Count: 1 + m.CoalescedFailures,

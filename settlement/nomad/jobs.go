@@ -3,6 +3,8 @@ package nomad
 import (
 	"cmp"
 	"context"
+	"fmt"
+	"regexp"
 	"slices"
 	"time"
 
@@ -96,8 +98,14 @@ func (c *Client) lastFailure(id string, opts *api.QueryOptions) string {
 			}
 		}
 	}
-	return last.DisplayMessage
+	if last.Type == api.TaskTerminated && last.Message == "" {
+		return fmt.Sprintf("its task ended with exit code %d", last.ExitCode)
+	}
+	return rpcPrefix.ReplaceAllString(last.DisplayMessage, "")
 }
+
+// rpcPrefix is what Nomad puts before a driver's own words.
+var rpcPrefix = regexp.MustCompile(`rpc error: code = \w+ desc = `)
 
 // Ping checks that Nomad has a leader and lets this client list nodes and jobs. Its error wraps
 // ErrForbidden or ErrUnreachable.

@@ -51,6 +51,8 @@ func describeExclusion(why string) string {
 		return "without such a network"
 	case strings.HasPrefix(why, "${attr.driver.joule.batch_init}"):
 		return "whose joule is too old for files, standard input and time limits"
+	case why == api.ConstraintDistinctHosts:
+		return "with one of its tasks already (distinct_hosts)"
 	case why == "memory":
 		return "without so much free memory"
 	case why == "cpu", why == "cores":

@@ -41,7 +41,7 @@ func (o *Overview) CustomerAlerts(ctx context.Context, name string) (*joulev1.Li
 		running += j.tasks.active + j.tasks.standby
 		if cond, code := w.judge(j); code != "" {
 			if code == codeNoHost {
-				cond.Detail = j.whyUnplaced("")
+				cond.Detail = join("; ", some(j.Open, "task runs, but it wants more", "tasks run, but it wants more"), j.whyUnplaced(""))
 			}
 			found[code] = append(found[code], finding{j.name, cond})
 		}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"sync"
+	"time"
 
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/journal"
@@ -82,6 +83,9 @@ func describeMove(l *ledger.Ledger, in ledger.Incident, why ledger.MoveReason) s
 		return fmt.Sprintf("went on running on %s after a gap of %s, which isn't charged.", to, gap)
 	}
 	moved := join(": ", "moved from "+hostOf(l, in.From)+" to "+to, causes[why])
+	if why.Side() == ledger.SideNone && between(in.Until, in.At) < 100*time.Millisecond {
+		return moved + "."
+	}
 	return join(" ", fmt.Sprintf("%s. The gap of %s isn't charged.", moved, gap), bearers[why.Side()])
 }
 

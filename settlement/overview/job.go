@@ -125,7 +125,9 @@ func (o *Overview) judgeTask(l *ledger.Ledger, le *ledger.Lease) *joulev1.Condit
 		return condition(idle, "finishes", "", "")
 	case member && !report.Ready:
 		return condition(warning, "gets ready", "", "")
-	case le.Pool != 0 && le.Slot == 0:
+	case le.Epoch == 0 && le.StandbyPercent == 0:
+		return condition(idle, "stands by", "free of charge", "")
+	case le.Epoch == 0:
 		return condition(idle, "stands by", fmt.Sprintf("at %d%% of the price", le.StandbyPercent), "")
 	}
 	return condition(good, "runs", "", "")

@@ -77,7 +77,7 @@ func (w *workload) judgeRunning(j *job) (_ *joulev1.Condition, code string) {
 func (w *workload) judgeWaiting(j *job) (_ *joulev1.Condition, code string) {
 	switch n := j.nomad; {
 	case n.Failure != "":
-		return condition(critical, "fails", phrase(n.Failure), "Look at the output of its last task, mend the job and run it again."), codeFails
+		return condition(critical, "fails", phrase(n.Failure), "Mend the job and run it again. If a task has run, its output may say more."), codeFails
 	case j.allocs().Starting > 0:
 		return condition(good, "starts", count(j.allocs().Starting, "task", "tasks"), ""), ""
 	case j.tasks.silent > 0:

@@ -12,6 +12,7 @@ import (
 type Gateway struct {
 	Domain    string
 	PlainHTTP bool
+	ACME      bool   // it gets a certificate for each service's address
 	Port      uint32 // 0: the scheme's own
 }
 
@@ -38,7 +39,7 @@ func urls(of []*services.Service, gateways []Gateway) []string {
 			}
 			switch {
 			case g.Domain == "":
-			case g.PlainHTTP:
+			case g.PlainHTTP, g.ACME:
 				given = append(given, g.url(s.Address+"."+g.Domain))
 			default: // a certificate for *.DOMAIN covers only the flat address
 				given = append(given, g.url(s.Flat+"."+g.Domain))

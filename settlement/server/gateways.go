@@ -41,8 +41,7 @@ type gateways struct {
 type gateway struct {
 	*joulev1.Gateway
 	domain       string
-	plainHTTP    bool
-	port         uint32
+	forUsers     overview.Gateway
 	loads        map[uint32]*joulev1.ServiceLoad // by pool
 	means        map[uint32]average
 	disconnected time.Time // zero: it is connected
@@ -81,8 +80,8 @@ func (gs *gateways) add(h *joulev1.GatewayHello) (g *gateway, end func(), err er
 	if old == nil && len(gs.known) >= gatewaysMax {
 		return nil, nil, overloaded(gatewayGrace, "%d gateways follow this server", gatewaysMax)
 	}
-	g = &gateway{Gateway: h.Gateway, domain: strings.ToLower(h.Domain), plainHTTP: h.PlainHttp, port: h.Port,
-		loads: map[uint32]*joulev1.ServiceLoad{}, means: map[uint32]average{}}
+	g = &gateway{Gateway: h.Gateway, domain: strings.ToLower(h.Domain), loads: map[uint32]*joulev1.ServiceLoad{}, means: map[uint32]average{}}
+	g.forUsers = overview.Gateway{Domain: g.domain, PlainHTTP: h.PlainHttp, ACME: h.Acme, Port: h.Port}
 	gs.known[key] = g
 	if old == nil || old.Address != g.Address {
 		gs.version++
@@ -185,7 +184,7 @@ func (gs *gateways) connected() (out []overview.Gateway) {
 	defer gs.mu.Unlock()
 	for _, g := range gs.known {
 		if g.disconnected.IsZero() {
-			out = append(out, overview.Gateway{Domain: g.domain, PlainHTTP: g.plainHTTP, Port: g.port})
+			out = append(out, g.forUsers)
 		}
 	}
 	return out

@@ -116,7 +116,7 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 
 	hello := &joulev1.GatewayHello{Domain: cfg.Domain, Version: version, Gateway: &joulev1.Gateway{Name: cfg.Name, Address: cfg.Advertise, PublicKey: public}}
 	if users, err := netip.ParseAddrPort(cmp.Or(at.HTTPS, at.HTTP)); err == nil && len(proxies) == 0 { // behind a proxy, users see other ports
-		hello.PlainHttp, hello.Port = at.HTTPS == "", uint32(users.Port())
+		hello.PlainHttp, hello.Port, hello.Acme = at.HTTPS == "", uint32(users.Port()), cfg.ACME != nil
 	}
 	stop, err := followServers(context.WithoutCancel(ctx), &cfg, token.Get, gateway.Follower{Table: table, Log: log, Hello: hello}) // slots move while it stops, too
 	if err != nil {

@@ -218,6 +218,7 @@ type GatewayHello struct {
 	Version       string                 `protobuf:"bytes,3,opt,name=version,proto3" json:"version,omitempty"`
 	PlainHttp     bool                   `protobuf:"varint,4,opt,name=plain_http,json=plainHttp,proto3" json:"plain_http,omitempty"` // users reach it without TLS
 	Port          uint32                 `protobuf:"varint,5,opt,name=port,proto3" json:"port,omitempty"`                            // for users; 0: the scheme's own
+	Acme          bool                   `protobuf:"varint,6,opt,name=acme,proto3" json:"acme,omitempty"`                            // it gets a certificate for each service's address
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -285,6 +286,13 @@ func (x *GatewayHello) GetPort() uint32 {
 		return x.Port
 	}
 	return 0
+}
+
+func (x *GatewayHello) GetAcme() bool {
+	if x != nil {
+		return x.Acme
+	}
+	return false
 }
 
 // GatewayLoads reports the services whose load has changed: at once after a surge, otherwise
@@ -1064,14 +1072,15 @@ const file_joule_v1_gateway_proto_rawDesc = "" +
 	"\rFollowRequest\x12.\n" +
 	"\x05hello\x18\x01 \x01(\v2\x16.joule.v1.GatewayHelloH\x00R\x05hello\x12.\n" +
 	"\x05loads\x18\x02 \x01(\v2\x16.joule.v1.GatewayLoadsH\x00R\x05loadsB\t\n" +
-	"\amessage\"\xa0\x01\n" +
+	"\amessage\"\xb4\x01\n" +
 	"\fGatewayHello\x12+\n" +
 	"\agateway\x18\x01 \x01(\v2\x11.joule.v1.GatewayR\agateway\x12\x16\n" +
 	"\x06domain\x18\x02 \x01(\tR\x06domain\x12\x18\n" +
 	"\aversion\x18\x03 \x01(\tR\aversion\x12\x1d\n" +
 	"\n" +
 	"plain_http\x18\x04 \x01(\bR\tplainHttp\x12\x12\n" +
-	"\x04port\x18\x05 \x01(\rR\x04port\";\n" +
+	"\x04port\x18\x05 \x01(\rR\x04port\x12\x12\n" +
+	"\x04acme\x18\x06 \x01(\bR\x04acme\";\n" +
 	"\fGatewayLoads\x12+\n" +
 	"\x05loads\x18\x01 \x03(\v2\x15.joule.v1.ServiceLoadR\x05loads\"\xc5\x02\n" +
 	"\vServiceLoad\x12\x12\n" +

@@ -1,0 +1,76 @@
+package overview
+
+import (
+	"testing"
+	"time"
+
+	"github.com/joulecloud/joule/settlement/cluster"
+	"github.com/joulecloud/joule/settlement/ledger"
+	"github.com/joulecloud/joule/settlement/vitals"
+)
+
+func TestAlertsFollowAFine(t *testing.T) {
+	w, ctx := newWorld(t), t.Context()
+	w.do(&ledger.SetStakePolicy{StakePolicy: ledger.StakePolicy{BasePerHost: 100 * joule, UnbondMs: 86_400_000}},
+		&ledger.Withdraw{Party: ledger.PartyTreasury, Currency: ledger.JOULE, Amount: 500 * joule, Ref: "sold"},
+		&ledger.Bond{Supplier: "lab", Amount: 500 * joule, From: ledger.BondDeposit, Ref: "stake"})
+	loseHost := func() {
+		lease := w.open(ledger.OpenLease{Host: "h1", Job: "web"})
+		w.do(&ledger.CloseLease{Lease: lease, Reason: ledger.CloseHostLost})
+		offence, _ := w.l.Offence(lease, ledger.FineHostLost)
+		w.do(&ledger.IssueFine{FineCase: ledger.FineCase{Lease: lease, Reason: ledger.FineHostLost, Evidence: []ledger.Evidence{offence.Evidence}}})
+	}
+	loseHost()
+	wantAlerts(t, must(w.o.SupplierAlerts(ctx, "lab")),
+		"WARNING offence_in_grace: There was no fine this time for a host that vanished with a task, but 2 more within 30 days would cost 2% of the required stake.")
+	loseHost()
+	loseHost()
+	wantAlerts(t, must(w.o.SupplierAlerts(ctx, "lab")), "WARNING fine: A fine of 4.00 JOULE for a host that vanished with a task can be appealed until Tuesday, 8 December, 12:00 UTC.")
+	w.do(&ledger.AppealFine{Fine: 3, Supplier: "lab", Why: "your network"})
+	wantAlerts(t, must(w.o.OperatorAlerts(ctx)), "WARNING fine_appealed: lab appeals a fine of 4.00 JOULE: “your network”.")
+	w.do(&ledger.VoidFine{Fine: 3, Operator: "ann", Why: "true"})
+	wantAlerts(t, must(w.o.OperatorAlerts(ctx)))
+}
+
+func TestManyAlertsFoldIntoOne(t *testing.T) {
+	w, ctx := newWorld(t), t.Context()
+	for range 4 {
+		w.do(&ledger.RequestWithdrawal{Party: ledger.PartyCustomer, Name: "acme", Currency: ledger.USD, Amount: usd, To: "bank"})
+		w.now = w.now.Add(time.Hour)
+	}
+	wantAlerts(t, must(w.o.OperatorAlerts(ctx)), "WARNING withdrawal_waits: 4 payouts wait, the oldest for 4 hours.")
+	w.do(&ledger.ConfirmBatch{Withdrawals: []ledger.WithdrawalID{1, 3, 4}, Ref: "paid"})
+	wantAlerts(t, must(w.o.CashierAlerts(ctx)), "WARNING withdrawal_waits: acme asked for a payout of $1.00, 3 hours ago.")
+}
+
+func TestAlertsWhenPayWaits(t *testing.T) {
+	w, ctx := newWorld(t), t.Context()
+	w.do(&ledger.Withdraw{Party: ledger.PartyTreasury, Currency: ledger.JOULE, Amount: 9964 * joule, Ref: "out"})
+	lease := w.open(ledger.OpenLease{Host: "h1", Job: "web"})
+	wantAlerts(t, must(w.o.OperatorAlerts(ctx)), "WARNING treasury_low: The treasury's 36.00 JOULE may run out in 5 hours.")
+	w.run(lease, 5*time.Hour, false)
+	w.run(lease, time.Hour, false)
+	wantAlerts(t, must(w.o.OperatorAlerts(ctx)), "CRITICAL treasury_short: The treasury has too little JOULE: suppliers wait for $0.36.")
+	wantAlerts(t, must(w.o.SupplierAlerts(ctx, "lab")), "WARNING pay_waits: Earnings of $0.36 wait until the operator's treasury has JOULE again.")
+	w.do(&ledger.ProposeRate{NUSDPerJoule: usd / 20})
+	w.run(lease, time.Hour, false)
+	wantAlerts(t, must(w.o.OperatorAlerts(ctx)), "CRITICAL rate_stale: The price of JOULE is 60 minutes old, so suppliers' pay waits.")
+}
+
+func TestAlertsAboutServers(t *testing.T) {
+	w := newWorld(t)
+	w.peers = append(w.peers, cluster.Peer{Name: "s2", Problem: "2000 entries behind"}, cluster.Peer{Name: "s3", Diverged: true})
+	w.vitals = vitals.Report{Disk: &vitals.Disk{Size: 100 << 30, Free: 30 << 30, DaysLeft: 6}, Backups: &vitals.Backups{Every: day, Last: w.now.Add(-3 * day)},
+		Certificates: []vitals.Certificate{{Key: "raft_cert_file", NotAfter: w.now.Add(9 * day)}, {Key: "cert_file", NotAfter: w.now.Add(90 * day)}}}
+	w.silent[2] = time.Minute
+	got := must(w.o.OperatorAlerts(t.Context()))
+	wantAlerts(t, got, "CRITICAL server_diverged: The books of s3 differ from those of s1.",
+		"WARNING server_behind: Server s2 doesn't keep up: 2000 entries behind.",
+		"WARNING host_silent: 1 host is silent: h2.",
+		"WARNING certificate_ends: The certificate between servers on s1 ends in 9 days.",
+		"WARNING disk_low: The disk of s1 has 30.0 of 100 GiB free, and is full in 6 days at this pace.",
+		"WARNING backup_old: The newest backup of s1 is 3 days old.")
+	if want := "1 of 3 servers agree. 1 of 2 hosts are heard. No task runs."; got.Summary != want {
+		t.Errorf("got %q, want %q", got.Summary, want)
+	}
+}

@@ -1,0 +1,150 @@
+package overview
+
+import (
+	"bytes"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"time"
+
+	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+	"github.com/joulecloud/joule/settlement/ledger"
+	"github.com/joulecloud/joule/settlement/nomad"
+	"github.com/joulecloud/joule/settlement/services"
+	"github.com/joulecloud/joule/settlement/wire"
+)
+
+func TestJobsSayHowTheyAreDoing(t *testing.T) {
+	w, ctx := newWorld(t), t.Context()
+	tight := w.open(ledger.OpenLease{Host: "h1", Job: "tight", Budget: 36 * cent})
+	w.run(tight, 55*time.Minute, false)
+	wantAlerts(t, must(w.o.CustomerAlerts(ctx, "acme")), "WARNING budget_low: tight has nearly used up its budget: $0.33 of $0.36.")
+	w.run(tight, 5*time.Minute, false)
+	w.run(tight, 0, true)
+	w.open(ledger.OpenLease{Host: "h1", Job: "web", Slots: 1})
+	w.open(ledger.OpenLease{Host: "h2", Job: "web", Slots: 1})
+	w.jobs = map[string]*nomad.Job{"train": {Groups: map[string]nomad.Allocs{"main": {Queued: 1}}},
+		"nightly": {Periodic: true, NextRun: w.now.Add(13 * time.Hour)}, "crash": {Failure: "no such\n`file`"}}
+	w.unplaced = []nomad.Unplaced{{Namespace: "acme", Job: "train/dispatch-1", Why: "2 hosts without such a GPU"}, {Namespace: "globex", Job: "train", Why: "not acme's"}}
+	w.services = []*services.Service{{Customer: "globex", Flat: "theirs", Service: nomad.Service{Job: "web"}},
+		{Customer: "acme", Address: "m.web.acme", Flat: "m--web--acme", Slots: []services.Slot{{State: services.Running}},
+			Service: nomad.Service{Job: "web", Group: "main", Scaling: &nomad.Scaling{}}}}
+	w.gateways = []Gateway{{Domain: "a.test", Port: 443}, {Domain: "a.test"}, {Domain: "b.test", PlainHTTP: true, Port: 8080}}
+
+	wantLines(t, must(w.o.Jobs(ctx, "acme")).Jobs, func(j *joulev1.Job) string {
+		return fmt.Sprint(j.Name, " ", dollars(j.CostNusdPerHour), " ", show(j.Condition), " ", j.Urls)
+	}, "web $0.45 OK answers: 1 task, 1 stands by [http://m.web.acme.b.test:8080 https://m--web--acme.a.test]",
+		"crash $0.00 CRITICAL fails: no such 'file' []",
+		"nightly $0.00 IDLE next run 02:00 UTC: in 13 hours []",
+		"tight $0.00 CRITICAL budget used up: $0.36 of $0.36 []",
+		"train $0.00 WARNING waits for a host: 2 hosts without such a GPU []")
+	wantAlerts(t, must(w.o.CustomerAlerts(ctx, "acme")), "CRITICAL budget_used: tight has used up its budget: $0.36 of $0.36.",
+		"CRITICAL job_fails: crash fails: no such 'file'.", "WARNING job_unplaced: train finds no host: 2 hosts without such a GPU.")
+
+	w.silent[1] = time.Minute
+	web := must(w.o.Job(ctx, "acme", "web", 0))
+	wantLines(t, web.Groups, func(g *joulev1.JobGroup) string { return g.Size + "; " + g.Why }, "1 stands by, 1 on a silent host; it follows its users: 3 requests at once")
+	wantLines(t, web.OpenTasks, func(task *joulev1.JobTask) string { return task.Host + " " + show(task.Condition) },
+		"h2 IDLE stands by: at 25% of the price", "h1 CRITICAL host silent: paid up to its last report")
+}
+
+func TestMoneyRunsOutAtThePaceOfUse(t *testing.T) {
+	w, ctx := newWorld(t), t.Context()
+	wantAlerts(t, must(w.o.CustomerAlerts(ctx, "acme")))
+	w.do(&ledger.SetOffer{Host: "h1", Prices: ledger.Prices{Base: 2 * usd, CPU: 4 * usd}})
+	lease := w.open(ledger.OpenLease{Host: "h1", Job: "web"})
+	w.run(lease, time.Hour, false)
+	if c := must(w.o.Customers(ctx, "", firstPage)).Customers[0]; c.Left != 96*usd || c.Held == 0 || c.CostNusdPerHour != 4*usd || c.RunsOutUnixMs != w.now.Add(day).UnixMilli() {
+		t.Errorf("got %v, want $96 for a day", c)
+	}
+	wantAlerts(t, must(w.o.CustomerAlerts(ctx, "acme")), "WARNING money_low: At $4.00 an hour the money runs out in 24 hours, and then all tasks stop.")
+	w.run(lease, day, false)
+	w.run(lease, 0, true)
+	wantAlerts(t, must(w.o.CustomerAlerts(ctx, "acme")), "CRITICAL money_gone: The money has run out, so web can't run.")
+	wantLines(t, must(w.o.Events(ctx, "acme", "")).Events, (*joulev1.Event).GetText, "was stopped on h1: the money ran out.")
+	w.do(&ledger.Deposit{Customer: "acme", Currency: ledger.USD, Amount: usd, Ref: "second"})
+	wantAlerts(t, must(w.o.CustomerAlerts(ctx, "acme")))
+}
+
+func TestJobThatNomadHasForgotten(t *testing.T) {
+	w, ctx := newWorld(t), t.Context()
+	for range closedTasksMax + 2 {
+		w.run(w.open(ledger.OpenLease{Host: "h1", Job: "old"}), time.Second, true)
+		w.open(ledger.OpenLease{Host: "h1", Job: "other"})
+	}
+	first := must(w.o.Job(ctx, "acme", "old", 0))
+	rest := must(w.o.Job(ctx, "acme", "old", ledger.LeaseID(first.ClosedTasks[closedTasksMax-1].LeaseId)))
+	wantLines(t, rest.ClosedTasks, func(task *joulev1.JobTask) string { return fmt.Sprint(task.LeaseId) }, "3", "1")
+	if show(first.Job.Condition) != "IDLE ended" || !first.MoreClosed || rest.MoreClosed {
+		t.Errorf("got %v, with more %v and then %v", first.Job, first.MoreClosed, rest.MoreClosed)
+	}
+	_, foreign := w.o.Job(ctx, "acme", "old", 2)
+	_, unknown := w.o.Job(ctx, "acme", "odl", 0)
+	wantLines(t, []error{foreign, unknown}, error.Error, `before_lease: want a lease of job "old", got 2`, `job "odl" does not exist`)
+}
+
+func TestEventsOutliveTheServer(t *testing.T) {
+	w, ctx := newWorld(t), t.Context()
+	holder, standby := w.open(ledger.OpenLease{Host: "h1", Job: "chat", Slots: 1}), w.open(ledger.OpenLease{Host: "h2", Job: "chat", Slots: 1})
+	w.now = w.now.Add(time.Minute)
+	w.do(&ledger.SuspendSlot{Slot: 1, Epoch: 1}, &ledger.ActivateSlot{Slot: 1, After: 1, Lease: standby, Until: w.ms() - 520, Why: ledger.MoveHostSilent})
+	for range ledger.IncidentsKept {
+		w.now = w.now.Add(time.Minute)
+		w.do(&ledger.CloseLease{Lease: w.open(ledger.OpenLease{Host: "h2", Job: "noisy"}), Reason: ledger.CloseOperator})
+	}
+	w.now = w.now.Add(time.Minute)
+	w.do(&ledger.CloseLease{Lease: holder, Reason: ledger.CloseHostLost})
+	for range 2 {
+		wantLines(t, must(w.o.Events(ctx, "acme", "chat")).Events, (*joulev1.Event).GetText,
+			"lost a task on h1: the host stayed silent. The time after its last report isn't charged.",
+			"moved from h1 to h2: the host fell silent. The gap of 0.5 s isn't charged. The supplier bears it.")
+		if all := must(w.o.Events(ctx, "acme", "")).Events; len(all) != ledger.IncidentsKept || all[0].Job != "chat" || all[len(all)-1].Job != "noisy" {
+			t.Errorf("got %v", all)
+		}
+		var snapshot bytes.Buffer
+		err := wire.WriteSnapshot(&snapshot, w.l, nil)
+		if err == nil {
+			w.l, _, err = wire.ReadSnapshot(&snapshot)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		w.serve(w)
+	}
+}
+
+func TestLogIsCleanedAndBounded(t *testing.T) {
+	w := newWorld(t)
+	lease := w.open(ledger.OpenLease{Host: "h1", Job: "web"})
+	for log, want := range map[string]string{
+		"": "",
+		"\x1b[1;31mred\x1b[0m\t\x1b]0;title\a\xff\x00\u202e\r\n": "red\t\uFFFD\n",
+		"10%\r50%\r100%\ndone":                      "100%\ndone",
+		"old\n" + strings.Repeat("new\n", logLines): strings.Repeat("new\n", logLines),
+		strings.Repeat("x", logBytes-4) + "\nend":   "end",
+		strings.Repeat("a\xff", logBytes/2):         strings.Repeat("a\uFFFD", logBytes/4),
+	} {
+		if w.log = log; must(w.o.TaskLog(t.Context(), lease)).Stdout != want {
+			t.Errorf("%.40q: got %.40q, want %.40q", log, lastLines([]byte(log)), want)
+		}
+	}
+}
+
+func TestNomadRefuses(t *testing.T) {
+	w, ctx := newWorld(t), t.Context()
+	lease := w.open(ledger.OpenLease{Host: "h1", Job: "web"})
+	refusing := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { http.Error(w, "Permission denied", http.StatusForbidden) }))
+	defer refusing.Close()
+	w.serve(must(nomad.NewClient(refusing.URL, "")))
+	if got := must(w.o.TaskLog(ctx, lease)); !strings.Contains(got.Unavailable, "read-logs") {
+		t.Errorf("got %v", got)
+	}
+	if got := must(w.o.Jobs(ctx, "acme")); len(got.Jobs) != 1 || !strings.Contains(got.NomadError, "refuses") {
+		t.Errorf("got %v", got)
+	}
+	if got := must(w.o.Hosts(ctx, "", "h1", firstPage)).Hosts[0]; got.Total != nil || got.Condition.Summary != "works" {
+		t.Errorf("got %v", got)
+	}
+}
