@@ -11,7 +11,7 @@ import (
 )
 
 func (b *builder) customer() *cli.Command {
-	return group("customer", "who pays",
+	g := group("customer", "who pays",
 		b.command(leaf{
 			name: "create", usage: "create a customer for a Nomad namespace", args: []string{"NAME"}, changing: true,
 			description: "Example: joule customer create acme --namespace acme",
@@ -25,6 +25,8 @@ func (b *builder) customer() *cli.Command {
 			name: "list", usage: "list customers and their balances",
 			run: func(in *invocation) error { return listParties(in, "customer/") },
 		}))
+	g.Subcommands = append(g.Subcommands, b.customerTerms()...)
+	return g
 }
 
 func createCustomer(in *invocation) error {

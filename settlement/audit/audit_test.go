@@ -250,7 +250,7 @@ func TestAuditOfARightJournal(t *testing.T) {
 			kinds[e.Kind], reasons[e.Transfer.Reason] = true, true
 		}
 	}
-	for r := ledger.ReasonDeposit; r <= ledger.ReasonWriteOff; r++ {
+	for r := ledger.ReasonDeposit; r <= ledger.ReasonCreditLine; r++ {
 		if !reasons[r] {
 			t.Errorf("the script has no transfer for reason %d", r)
 		}

@@ -27,7 +27,8 @@ type books struct {
 	withdrawals   []withdrawal // by id, from 1
 	corrections   uint64
 	corrected     map[ledger.LeaseID]correctedSums
-	corrects      uint64                  // the entry that the last correction names
+	corrects      uint64 // the entry that the last correction names
+	statuses      map[ledger.CustomerID]ledger.CustomerStatus
 	toInvoice     map[customerMonth]int64 // charges less refunds, in nUSD
 	depositsMoved map[uint64]int64        // by corrections, of the deposit in an entry
 	movedOut      *ledger.Transfer        // the first leg of that
@@ -59,6 +60,7 @@ func (b *books) init(r *Report) {
 		rates:         rateBooks{all: make(map[ledger.RateID]ledger.NUSD), guard: ledger.New().Policy().Guard},
 		named:         make(map[accountName]*account),
 		corrected:     make(map[ledger.LeaseID]correctedSums),
+		statuses:      make(map[ledger.CustomerID]ledger.CustomerStatus),
 		toInvoice:     make(map[customerMonth]int64),
 		depositsMoved: make(map[uint64]int64),
 		stakes:        newStakeBooks(),
@@ -93,6 +95,8 @@ func (b *books) entry(e *ledger.Entry) {
 		b.named[accountName{f.Name, f.Currency}] = b.accounts[f.ID]
 	case *ledger.CustomerCreated:
 		b.customers[f.ID] = f
+	case *ledger.CustomerStatusSet:
+		b.statuses[f.Customer] = f.Status
 	case *ledger.SupplierCreated:
 		b.suppliers[f.ID] = f
 		b.stakes.suppliers[f.ID] = &staker{name: f.Name, exposure: new(big.Int)}
@@ -155,19 +159,20 @@ func (b *books) transfer(e *ledger.Entry, announced bool) {
 	if to.balance > 0 && strings.HasPrefix(to.Name, "owed/") {
 		b.find(CheckBalances, e, "account %q gets %d more than was owed", to.Name, to.balance)
 	}
+	b.checkOwnFunds(e, from)
 	b.countForInvoice(t, from, to)
 	if !announced {
 		b.route(e, from, to)
 	}
 }
 
-// mayOverdraw: only the outside, the mint, debts and losses carry the negative side, and of
+// mayOverdraw: only the outside, the mint, debts, credit lines and losses carry the negative side, and of
 // JOULE the outside has no more than was withdrawn.
 func (a *account) mayOverdraw() bool {
 	if a.Currency == ledger.JOULE {
 		return a.Name == "issuance"
 	}
-	return a.Name == "external" || a.Name == "losses" || strings.HasPrefix(a.Name, "owed/")
+	return a.Name == "external" || a.Name == "losses" || strings.HasPrefix(a.Name, "owed/") || strings.HasPrefix(a.Name, "credit/")
 }
 
 // parties are the account names that a lease's transfers may go between.
@@ -213,6 +218,11 @@ func (b *books) route(e *ledger.Entry, from, to *account) {
 		return
 	case ledger.ReasonDebt, ledger.ReasonRepay:
 		if !b.isDebtRoute(t, from, to) {
+			wrong()
+		}
+		return
+	case ledger.ReasonCreditLine:
+		if !isCreditRoute(t, from, to) {
 			wrong()
 		}
 		return

@@ -8,13 +8,17 @@ import (
 )
 
 // isDebtRoute checks a transfer that makes or repays a debt (rule M9). It stays within one
-// customer's accounts, and a new debt names the correction that comes next.
+// customer's accounts, and a new debt names the correction or the cut of a credit line that comes next.
 func (b *books) isDebtRoute(t *ledger.Transfer, from, to *account) bool {
 	owed, customer, ref := to, from, ""
 	if t.Reason == ledger.ReasonDebt {
 		owed, customer, ref = from, to, fmt.Sprintf("correction/%d", b.corrections+1)
 	}
 	name, ok := strings.CutPrefix(owed.Name, "owed/")
+	if t.Reason == ledger.ReasonDebt && t.Ref == ledger.CreditLineRef {
+		ref = t.Ref
+		b.expect(expected{reason: ledger.ReasonCreditLine, from: customer.Name, to: "credit/" + name, currency: ledger.USD, amount: customer.balance})
+	}
 	return ok && customer.Name == "customer/"+name && t.Currency == ledger.USD && t.Lease == 0 && t.Ref == ref
 }
 

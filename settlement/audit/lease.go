@@ -100,6 +100,9 @@ func (b *books) opened(e *ledger.Entry, f *ledger.LeaseOpened) {
 	if c := b.customers[f.Customer]; c != nil && c.PayIn != f.PayIn {
 		b.find(CheckCharges, e, "lease %d is paid in currency %d, its customer pays in %d", f.ID, f.PayIn, c.PayIn)
 	}
+	if status := b.statuses[f.Customer]; status != ledger.CustomerActive {
+		b.find(CheckCharges, e, "lease %d is opened for customer %d, who is %s", f.ID, f.Customer, status)
+	}
 	l := &lease{agreed: agreed{ID: f.ID, Customer: f.Customer, Host: f.Host, Prices: f.Prices, Resources: f.Resources, FeePPM: f.FeePPM, PayIn: f.PayIn,
 		Budget: f.Budget}}
 	b.leases[f.ID] = l

@@ -119,7 +119,7 @@ func fullScript() *world {
 	w.do(&ledger.Correct{Lease: 1, Entry: w.charge(1), Operator: "ann", Why: "clock", Legs: []ledger.CorrectionLeg{
 		{From: ledger.PartyTreasury, To: ledger.PartyCustomer, Currency: ledger.USD, Amount: int64(le.ChargedNUSD)},
 		{From: ledger.PartySupplier, To: ledger.PartyTreasury, Currency: ledger.JOULE, Amount: 5}}}).must(10)
-	return w.booked().revised().extras().orders().webSessions().invoices()
+	return w.booked().revised().extras().customers().orders().webSessions().invoices()
 }
 
 // booked goes on with what is booked once, a retired host, a recovery and forgotten refusals.

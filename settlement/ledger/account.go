@@ -30,13 +30,14 @@ const (
 	accountUnbonding
 	accountOwed   // a customer's debt (rule M9)
 	accountLosses // debts that were written off
+	accountCredit // a customer's credit line (rule M12)
 )
 
 // accountPrefixes begin the names of the kinds; the party's name follows.
 var accountPrefixes = [...]string{accountWithdrawing: "withdrawing", accountEscrow: "escrow", accountCustomer: "customer/",
 
 	accountHold: "hold/", accountSupplier: "supplier/", accountStake: "stake/", accountUnbonding: "unbonding/",
-	accountOwed: "owed/", accountLosses: "losses"}
+	accountOwed: "owed/", accountLosses: "losses", accountCredit: "credit/"}
 
 // The accounts that every ledger has, opened in this order.
 const (
@@ -62,7 +63,7 @@ var systemAccounts = [...]AccountOpened{
 // AccountOpened names a new account.
 type AccountOpened struct {
 	ID       AccountID
-	Name     string // "customer/acme", "hold/acme", "supplier/west-dc", "treasury", "fees", "accrued", "external", "issuance", "withdrawing", "stake/west-dc", "unbonding/west-dc", "escrow", "owed/acme", "losses"
+	Name     string // "customer/acme", "hold/acme", "supplier/west-dc", "treasury", "fees", "accrued", "external", "issuance", "withdrawing", "stake/west-dc", "unbonding/west-dc", "escrow", "owed/acme", "credit/acme", "losses"
 	Currency Currency
 }
 
@@ -77,7 +78,12 @@ func (a *AccountOpened) Fields(f *Fields) {
 // mayOverdraw says which accounts carry the negative side (rule M2). JOULE
 // comes in by issuance alone, so external has JOULE only of what was withdrawn.
 func (a *account) mayOverdraw(id AccountID) bool {
-	return id == externalUSD || id == issuance || a.kind == accountOwed || a.kind == accountLosses
+	return id == externalUSD || id == issuance || a.isLent()
+}
+
+// isLent says which accounts stand for USD that nobody has deposited.
+func (a *account) isLent() bool {
+	return a.kind == accountOwed || a.kind == accountLosses || a.kind == accountCredit
 }
 
 // claim says whose an account is.
@@ -104,7 +110,8 @@ func (l *Ledger) claims() iter.Seq[claim] {
 			}
 		}
 		for i, c := range l.customers.all() {
-			if c.owed != 0 && !yield(claim{c.owed, accountOwed, uint32(i), USD}) {
+			if c.owed != 0 && !yield(claim{c.owed, accountOwed, uint32(i), USD}) ||
+				c.credit != 0 && !yield(claim{c.credit, accountCredit, uint32(i), USD}) {
 				return
 			}
 			for n, a := range customerAccounts {
@@ -158,7 +165,7 @@ func (l *Ledger) accountName(id AccountID) string {
 	switch a := l.accounts.get(int(id)); a.kind {
 	case accountSystem:
 		return systemAccounts[id-1].Name
-	case accountCustomer, accountHold, accountOwed:
+	case accountCustomer, accountHold, accountOwed, accountCredit:
 		return accountPrefixes[a.kind] + l.customerName(CustomerID(a.party))
 	case accountSupplier, accountStake, accountUnbonding:
 		return accountPrefixes[a.kind] + l.supplierName(SupplierID(a.party))
@@ -198,6 +205,10 @@ func (l *Ledger) partyAccount(prefix, name string, cur Currency) AccountID {
 	case accountPrefixes[accountOwed]:
 		if c, ok := customerNamed(l, name); ok && cur == USD {
 			return l.customers.get(int(c)).owed
+		}
+	case accountPrefixes[accountCredit]:
+		if c, ok := customerNamed(l, name); ok && cur == USD {
+			return l.customers.get(int(c)).credit
 		}
 	case accountPrefixes[accountCustomer], accountPrefixes[accountHold]:
 		c, ok := customerNamed(l, name)

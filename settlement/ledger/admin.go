@@ -343,6 +343,9 @@ func (l *Ledger) deposit(c *Deposit) Result {
 	if !ok {
 		return refuse(CodeNotFound, "customer %q not found", c.Customer)
 	}
+	if l.status(id) == CustomerClosed {
+		return l.refuseInactive(CodeClosed, id)
+	}
 	t := Transfer{Debit: externalUSD, Credit: l.customers.get(int(id)).account(USD), Amount: c.Amount, Reason: ReasonDeposit, Ref: c.Ref}
 	if c.Currency == JOULE {
 		t.Debit, t.Credit = externalJoule, l.customers.get(int(id)).account(JOULE)

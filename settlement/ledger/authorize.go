@@ -78,7 +78,7 @@ func (l *Ledger) sensitivityOf(o *Order) sensitivity {
 		return needsNothing // no money changes its owner
 	case *CreateSignInLink, *StartWebSession, *EndWebSessions:
 		return needsNothing // a session's orders need the same signatures as its token's
-	case *Approve, *RefuseOrder, *ProposeFine:
+	case *Approve, *RefuseOrder, *ProposeFine, *SuspendCustomer, *ResumeCustomer:
 		return needsSignature
 	case *ApproveFine:
 		if l.ApprovedOrder(c) != 0 || c.Fine > l.FineCount() {
@@ -141,6 +141,15 @@ func (l *Ledger) valueOf(cmd Command) (value NUSD, ok bool) {
 			return NUSD(l.debt(customer.ID)), true
 		}
 		return c.Amount, true
+	case *SetCreditLine:
+		customer, _ := l.Customer(c.Customer)
+		return max(c.Limit, customer.CreditLine), true
+	case *CloseCustomer:
+		for _, cur := range []Currency{USD, JOULE} {
+			left, _ := l.AccountByName("customer/"+c.Customer, cur)
+			value = plus(value, l.inUSD(left.Balance, cur))
+		}
+		return value, true
 	case *VoidFine:
 		f, _ := l.Fine(c.Fine)
 		return l.inUSD(int64(f.Plan.Taken()), JOULE), true

@@ -82,11 +82,15 @@ const (
 	KindStartWebSession  CommandKind = 68
 	KindEndWebSessions   CommandKind = 69
 
-	KindIssueInvoice CommandKind = 70
+	KindIssueInvoice    CommandKind = 70
+	KindSuspendCustomer CommandKind = 71
+	KindResumeCustomer  CommandKind = 72
+	KindCloseCustomer   CommandKind = 73
+	KindSetCreditLine   CommandKind = 74
 
 	// KindLast is the highest kind that this version knows; a new command takes the next.
 	// Each extra dimension has three kinds, which dimension.Table names.
-	KindLast = max(KindIssueInvoice, dimension.LastKind)
+	KindLast = max(KindSetCreditLine, dimension.LastKind)
 )
 
 // OfUsage says whether commands of the kind are usage batches.
@@ -189,7 +193,11 @@ func init() {
 		KindStartWebSession:  keyed((*Ledger).startWebSession),
 		KindEndWebSessions:   keyed((*Ledger).endWebSessions),
 
-		KindIssueInvoice: keyed((*Ledger).issueInvoice),
+		KindIssueInvoice:    keyed((*Ledger).issueInvoice),
+		KindSuspendCustomer: keyed((*Ledger).suspendCustomer),
+		KindResumeCustomer:  keyed((*Ledger).resumeCustomer),
+		KindCloseCustomer:   keyed((*Ledger).closeCustomer),
+		KindSetCreditLine:   keyed((*Ledger).setCreditLine),
 	}
 	registerExtraCommands()
 }

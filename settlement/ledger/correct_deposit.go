@@ -99,11 +99,11 @@ func (l *Ledger) correctDeposit(c *CorrectDeposit) Result {
 	}
 	left, amount := c.Deposited-l.depositsMoved[c.Entry], c.Amount
 	if amount == 0 {
-		amount = min(left, l.balance(from))
+		amount = min(left, l.ownFunds(from))
 	}
 	if amount <= 0 || amount > left {
 		return refuse(CodeInsufficient, "entry %d: of the deposit of %s, %s are left to move, and customer %q has %s",
-			c.Entry, money(c.Deposited, c.Currency), money(left, c.Currency), c.Customer, money(l.balance(from), c.Currency))
+			c.Entry, money(c.Deposited, c.Currency), money(left, c.Currency), c.Customer, money(l.ownFunds(from), c.Currency))
 	}
 	if res, ok := l.lend(from, amount, ref("correction", l.CorrectionCount()+1)); !ok {
 		return res

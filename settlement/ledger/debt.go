@@ -85,8 +85,12 @@ func (l *Ledger) debt(id CustomerID) int64 {
 // checkNoDebt refuses a customer who owes something.
 func (l *Ledger) checkNoDebt(id CustomerID) (Result, bool) {
 	if debt := l.debt(id); debt > 0 {
-		return refuse(CodeInsufficient, "customer %q owes %s for a payment that was taken back: a deposit must cover that first",
-			l.customerName(id), money(debt, USD)), false
+		why := "for a payment that was taken back"
+		if l.customers.get(int(id)).credit != 0 {
+			why = "beyond its credit line"
+		}
+		return refuse(CodeInsufficient, "customer %q owes %s %s: a deposit must cover that first",
+			l.customerName(id), money(debt, USD), why), false
 	}
 	return Result{}, true
 }
@@ -129,10 +133,10 @@ func (l *Ledger) hasRoomForUSD(amount int64) bool {
 	return amount <= math.MaxInt64-l.lent+min(0, l.balance(externalUSD))
 }
 
-// sumLent adds up all debts and losses, and checks their accounts.
+// sumLent adds up all debts, credit lines and losses, and checks their accounts.
 func (l *Ledger) sumLent() (sum int64, err error) {
 	for id, a := range l.accounts.all() {
-		if a.kind != accountOwed && a.kind != accountLosses {
+		if !a.isLent() {
 			continue
 		}
 		if a.balance > 0 || -a.balance > math.MaxInt64-sum {

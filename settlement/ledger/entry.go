@@ -50,6 +50,7 @@ const (
 	EntryExtraOffer      EntryKind = 41
 	EntryExtraAgreed     EntryKind = 42
 	EntryExtraUsage      EntryKind = 43
+	EntryCustomerStatus  EntryKind = 44
 )
 
 // Reason is why a transfer was made. Replicated: append only.
@@ -79,9 +80,10 @@ const (
 	ReasonRemedy          Reason = 19 // escrow → customer
 	ReasonForfeit         Reason = 20 // escrow → treasury
 	ReasonBuyStake        Reason = 21 // external → treasury (USD), then treasury → stake (JOULE)
-	ReasonDebt            Reason = 22 // owed → customer: what it lacks of a deposit that is taken back
+	ReasonDebt            Reason = 22 // owed → customer: what it lacks of a deposit or credit line that is taken back
 	ReasonRepay           Reason = 23 // customer → owed
 	ReasonWriteOff        Reason = 24 // losses → owed
+	ReasonCreditLine      Reason = 25 // credit → customer, and back
 )
 
 // Entry is one line of the journal. Seq is dense from 1 over the whole ledger.
@@ -183,6 +185,7 @@ var facts = [...]func() Fact{
 	EntryExtraOffer:      factOf[ExtraOffered],
 	EntryExtraAgreed:     factOf[ExtraAgreed],
 	EntryExtraUsage:      factOf[ExtraUsage],
+	EntryCustomerStatus:  factOf[CustomerStatusSet],
 }
 
 func factOf[F any, P interface {

@@ -105,10 +105,12 @@ type Ledger struct {
 // into ten million leases would take as long as they do.
 
 type customer struct {
-	texts textRef // name, namespace
-	first AccountID
-	owed  AccountID // 0: never in debt
-	payIn Currency
+	texts  textRef // name, namespace
+	first  AccountID
+	owed   AccountID // 0: never in debt
+	credit AccountID // 0: never had a credit line
+	status CustomerStatus
+	payIn  Currency
 }
 
 type supplier struct {

@@ -117,6 +117,9 @@ func (l *Ledger) restoreParties(st *State) error {
 	if err := restoreTable("supplier", &st.Suppliers, l.restoreSupplier); err != nil {
 		return err
 	}
+	if st.CustomerTerms != l.hasCustomerTerms() {
+		return fmt.Errorf("restore customers: their terms contradict customer_terms = %v", st.CustomerTerms)
+	}
 	claimed := 0
 	for c := range l.claims() {
 		if c.id == 0 || int(c.id) > l.accounts.len() || l.accounts.get(int(c.id)).kind != accountNone {
@@ -147,7 +150,10 @@ func (l *Ledger) restoreCustomer(_ int, c *CustomerState) error {
 	if dup || other || !within(c.Name, NameBytesMax) || !within(c.Namespace, NomadNameBytesMax) || c.PayIn != USD && c.PayIn != JOULE {
 		return fmt.Errorf("name %.99q, namespace %.300q, pays in %d: out of range or there twice", c.Name, c.Namespace, c.PayIn)
 	}
-	addCustomer(l, customer{payIn: c.PayIn, first: c.First, owed: c.Owed}, c.Name, c.Namespace)
+	if c.Status > CustomerClosed {
+		return fmt.Errorf("status %d", c.Status)
+	}
+	addCustomer(l, customer{payIn: c.PayIn, first: c.First, owed: c.Owed, credit: c.Credit, status: c.Status}, c.Name, c.Namespace)
 	return nil
 }
 

@@ -61,7 +61,8 @@ type State struct {
 	WebSessions    []WebSession
 	LastWebSession uint64 // the highest id that a session or link ever had
 
-	Invoices Table[Invoice]
+	Invoices      Table[Invoice]
+	CustomerTerms bool // some customer isn't active, or has had a credit line
 }
 
 // Fields lists all that is not in a table.
@@ -94,6 +95,8 @@ type CustomerState struct {
 	PayIn           Currency
 	First           AccountID
 	Owed            AccountID // of its debt; 0: not opened yet
+	Credit          AccountID // of its credit line; 0: not opened yet
+	Status          CustomerStatus
 }
 
 func (c *CustomerState) Fields(f *Fields) {
@@ -250,10 +253,11 @@ func (l *Ledger) State() *State {
 	l.stateOfExtras(st)
 	l.stateOfOrders(st)
 	l.stateOfWebSessions(st)
+	st.CustomerTerms = l.hasCustomerTerms()
 	st.Invoices = tableOf(&l.invoices.rows, func(_ int, row, out *Invoice) { *out = *row })
 	st.Balances = tableOf(&l.accounts, func(_ int, a *account, balance *int64) { *balance = a.balance })
 	st.Customers = tableOf(&l.customers, func(_ int, c *customer, out *CustomerState) {
-		*out = CustomerState{Name: l.texts.text(c.texts, 0), Namespace: l.texts.text(c.texts, 1), PayIn: c.payIn, First: c.first, Owed: c.owed}
+		*out = CustomerState{Name: l.texts.text(c.texts, 0), Namespace: l.texts.text(c.texts, 1), PayIn: c.payIn, First: c.first, Owed: c.owed, Credit: c.credit, Status: c.status}
 	})
 	st.Suppliers = tableOf(&l.suppliers, func(_ int, s *supplier, out *SupplierState) {
 		*out = SupplierState{Name: l.texts.text(s.texts, 0), Joule: s.joule, Stake: s.stake, Unbonding: s.unbonding}

@@ -292,7 +292,7 @@ func (l *Ledger) accept(r *Record, le *LeaseRow) (charged NUSD) {
 			reason = le.Stop
 		}
 		l.end(id, le, reason)
-	case !l.goesOn(id, le):
+	case le.Stop == CloseNone && !l.goesOn(id, le):
 		le.Stop = CloseFunds // a stop once asked for stands, whatever comes in later
 	}
 	return charged

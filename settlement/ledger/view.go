@@ -50,6 +50,8 @@ type Account struct {
 type Customer struct {
 	ID              CustomerID
 	Name, Namespace string
+	Status          CustomerStatus
+	CreditLine      NUSD
 	PayIn           Currency
 }
 
@@ -195,7 +197,8 @@ func (l *Ledger) CustomerByID(id CustomerID) (Customer, bool) {
 	if !ok {
 		return Customer{}, false
 	}
-	return Customer{ID: id, Name: l.customerName(id), Namespace: string(l.texts.text(c.texts, 1)), PayIn: c.payIn}, true
+	return Customer{ID: id, Name: l.customerName(id), Namespace: string(l.texts.text(c.texts, 1)), PayIn: c.payIn,
+		Status: c.status, CreditLine: NUSD(l.creditLine(id))}, true
 }
 
 // SupplierCount returns how many suppliers there are; ids run from 1 to it.

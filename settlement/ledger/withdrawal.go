@@ -175,6 +175,9 @@ func (l *Ledger) payer(party Party, name string, cur Currency, amount int64) (Ac
 		return 0, refuse(CodeInsufficient, "account %q has %s, amount is %s",
 			l.accountName(from), money(have, cur), money(amount, cur))
 	}
+	if own := l.ownFunds(from); own < amount {
+		return 0, refuse(CodeInsufficient, "account %q has %s beyond its credit line, amount is %s", l.accountName(from), money(own, cur), money(amount, cur))
+	}
 	return from, Result{}
 }
 
@@ -206,8 +209,12 @@ func (l *Ledger) requestWithdrawal(c *RequestWithdrawal) Result {
 	if res.Code != CodeOK {
 		return res
 	}
-	if c.Party == PartyCustomer { // a debtor has no USD, but may have JOULE
-		if res, ok := l.checkNoDebt(CustomerID(l.accounts.get(int(from)).party)); !ok {
+	if c.Party == PartyCustomer {
+		id := CustomerID(l.accounts.get(int(from)).party)
+		if l.status(id) == CustomerSuspended {
+			return l.refuseInactive(CodeClosed, id)
+		}
+		if res, ok := l.checkNoDebt(id); !ok { // a debtor has no USD, but may have JOULE
 			return res
 		}
 	}

@@ -55,6 +55,14 @@ func requestOf(cmd ledger.Command) proto.Message {
 		return &joulev1.FailWithdrawalRequest{WithdrawalId: uint32(c.Withdrawal), Why: c.Why}
 	case *ledger.WriteOff:
 		return &joulev1.WriteOffDebtRequest{Customer: c.Customer, AmountNusd: int64(c.Amount), Why: c.Why}
+	case *ledger.SuspendCustomer:
+		return &joulev1.SuspendCustomerRequest{Customer: c.Customer, Why: c.Why}
+	case *ledger.ResumeCustomer:
+		return &joulev1.ResumeCustomerRequest{Customer: c.Customer}
+	case *ledger.CloseCustomer:
+		return &joulev1.CloseCustomerRequest{Customer: c.Customer, Why: c.Why, UsdTo: c.USDTo, JouleTo: c.JouleTo}
+	case *ledger.SetCreditLine:
+		return &joulev1.SetCreditLineRequest{Customer: c.Customer, LimitNusd: int64(c.Limit), Why: c.Why}
 	case *ledger.SetRate:
 		return &joulev1.SetRateRequest{NusdPerJoule: int64(c.NUSDPerJoule)}
 	case *ledger.OverrideRate:

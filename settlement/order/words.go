@@ -109,6 +109,14 @@ func describeParties(cmd ledger.Command) string {
 	switch c := cmd.(type) {
 	case *ledger.CreateCustomer:
 		return fmt.Sprintf("create customer %s, namespace %q, paying in %s", c.Name, c.Namespace, money.Currency(c.PayIn))
+	case *ledger.SuspendCustomer:
+		return fmt.Sprintf("suspend customer %s: %q", c.Customer, c.Why)
+	case *ledger.ResumeCustomer:
+		return "resume customer " + c.Customer
+	case *ledger.CloseCustomer:
+		return fmt.Sprintf("close customer %s, paying back its USD to %q and its JOULE to %q: %q", c.Customer, c.USDTo, c.JouleTo, c.Why)
+	case *ledger.SetCreditLine:
+		return fmt.Sprintf("set the credit line of customer %s to %s: %q", c.Customer, usd(c.Limit), c.Why)
 	case *ledger.IssueInvoice:
 		return fmt.Sprintf("invoice customer %s for %s", c.Customer, c.Month)
 	case *ledger.CreateSupplier:

@@ -75,8 +75,10 @@ func (w *workload) moneyAlerts(a *alerts, starved string) {
 	c := w.customer
 	self := &joulev1.Target{Kind: "customer", Customer: c.Name}
 	switch lasts := between(w.now, ledger.Time(c.RunsOutUnixMs)); {
+	case w.barred():
+		a.add("customer_"+c.Status, critical, self, "The account is "+c.Status+", so no task can run.", adviceResume)
 	case c.DebtNusd > 0:
-		a.add("debt", critical, self, "No new task starts until a debt of "+dollars(c.DebtNusd)+" is paid: a payment was taken back.", adviceMoney)
+		a.add("debt", critical, self, "No new task starts until a debt of "+dollars(c.DebtNusd)+" is paid: a payment or credit line was taken back.", adviceMoney)
 	case starved != "":
 		a.add(codeNoMoney, critical, self, "The money has run out, so "+starved+" can't run.", adviceMoney)
 	case c.Left == 0:

@@ -66,6 +66,7 @@ func (o *Overview) summarize(ctx context.Context, id ledger.CustomerID, visit fu
 	return out, o.src.Node.ReadHere(func(l *ledger.Ledger) {
 		c, _ := l.CustomerByID(id)
 		out.Name, out.Namespace, out.PayIn = c.Name, c.Namespace, joulev1.Currency(c.PayIn)
+		out.Status, out.CreditLineNusd = c.Status.String(), int64(c.CreditLine)
 		out.Held, out.DebtNusd = balance(l, "hold/"+c.Name, c.PayIn), -balance(l, "owed/"+c.Name, ledger.USD)
 		out.Left = out.Held + balance(l, "customer/"+c.Name, c.PayIn)
 		if out.CostNusdPerHour > 0 { // so there is a lease, and a rate

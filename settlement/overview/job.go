@@ -119,6 +119,8 @@ func (o *Overview) judgeTask(l *ledger.Ledger, le *ledger.Lease) *joulev1.Condit
 	switch report, member := o.src.Witness.LastReport(le.ID); {
 	case o.isSilent(le.Host):
 		return condition(critical, "host silent", "paid up to its last report", "")
+	case le.StopAsked == ledger.CloseOperator:
+		return condition(warning, "stops", "the account was suspended", "")
 	case le.StopAsked != ledger.CloseNone:
 		return condition(warning, "stops", whatRanOut(l, le), "")
 	case report.Leaving, report.Ended, report.Draining:

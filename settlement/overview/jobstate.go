@@ -14,6 +14,7 @@ import (
 const (
 	adviceMoney  = "Add money: the operator books your payment."
 	adviceBudget = "To let it go on, raise `budget` in the job and run it again."
+	adviceResume = "Ask the operator to resume the account."
 	adviceNoHost = "It starts as soon as a host fits. To find one sooner, ask for less or allow a higher price."
 )
 
@@ -33,6 +34,8 @@ func (w *workload) judge(j *job) (_ *joulev1.Condition, code string) {
 	}
 	stopped := j.lastReason == ledger.CloseFunds
 	switch wanted := stopped || j.nomad != nil; {
+	case wanted && w.barred():
+		return condition(critical, "account "+w.customer.Status, "its tasks can't run", adviceResume), ""
 	case wanted && j.outOfBudget:
 		return condition(critical, "budget used up", dollars(j.Charged)+" of "+dollars(j.Budget), adviceBudget), codeBudgetGone
 	case wanted && j.noMoney:
@@ -50,6 +53,9 @@ func (w *workload) judge(j *job) (_ *joulev1.Condition, code string) {
 	}
 	return condition(idle, "ended", "", ""), ""
 }
+
+// barred reports whether the customer is suspended or closed.
+func (w *workload) barred() bool { return w.customer.Status != ledger.CustomerActive.String() }
 
 func (w *workload) judgeRunning(j *job) (_ *joulev1.Condition, code string) {
 	c := condition(good, "runs", j.tasks.String(), "")

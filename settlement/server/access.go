@@ -236,7 +236,7 @@ func ownFine(ctx context.Context, s *Server, req any, subject string) error {
 func ownedPrefixes(r access.Role) []string {
 	switch r {
 	case access.Customer:
-		return []string{"customer/", "hold/", "owed/"}
+		return []string{"customer/", "hold/", "owed/", "credit/"}
 	case access.Supplier:
 		return []string{"supplier/", "stake/", "unbonding/"}
 	}

@@ -55,6 +55,10 @@ func (f *fixture) good() []goodRequest {
 		{"CorrectLease", &joulev1.CorrectLeaseRequest{Key: "g17", LeaseId: 1, Entry: f.chargeEntry, Why: "slow disk", Legs: []*joulev1.CorrectionLeg{
 			{From: joulev1.Party_PARTY_TREASURY, To: joulev1.Party_PARTY_CUSTOMER, Currency: usd, Amount: 1}}}, ""},
 		{"CorrectDeposit", &joulev1.CorrectDepositRequest{Key: "g30", Customer: "acme", Entry: f.depositEntry, ToCustomer: "globex", Amount: 1, Why: "typed"}, ""},
+		{"SuspendCustomer", &joulev1.SuspendCustomerRequest{Key: "c1", Customer: "globex", Why: "abuse"}, ""},
+		{"CloseCustomer", &joulev1.CloseCustomerRequest{Key: "c2", Customer: "globex", Why: "leaves", UsdTo: "bank"}, ""},
+		{"ResumeCustomer", &joulev1.ResumeCustomerRequest{Key: "c3", Customer: "globex"}, ""},
+		{"SetCreditLine", &joulev1.SetCreditLineRequest{Key: "c4", Customer: "globex", LimitNusd: 5, Why: "contract"}, ""},
 		{"WriteOffDebt", &joulev1.WriteOffDebtRequest{Key: "g41", Customer: "debtor", AmountNusd: 1, Why: "gone"}, ""},
 		{"SetStakePolicy", &joulev1.SetStakePolicyRequest{Key: "g18", Policy: &joulev1.StakePolicy{BasePerHostNj: 1000, FactorPpm: 1_000_000, UnbondMs: 86_400_000}}, ""},
 		{"Bond", &joulev1.BondRequest{Key: "g19", Supplier: "lab", AmountNj: 100, From: "earnings"}, "cashier supplier"},
@@ -297,7 +301,7 @@ var unlisted = []string{"IssueInvoice", "InviteServer", "AcceptServerInvitation"
 var harmless = []string{`GrantAccess subject "" of 0 bytes`, "GrantAccess credentials.expires_unix_ms 9223372036854775807", "RotateAccess credentials.expires_unix_ms 9223372036854775807",
 	"SetBounds bounds.rate_ppm max", "SetApprovals policy.above_nusd 9223372036854775807",
 	"SetRate nusd_per_joule 9223372036854775807", "SetStakePolicy policy.factor_ppm max", `CorrectDeposit to_customer "" of 0 bytes`,
-	`Bond ref "" of 0 bytes`, `StartWebSession browser "" of 0 bytes`, `IssueFine case.supplier "" of 0 bytes`,
+	`CloseCustomer joule_to "" of 0 bytes`, `Bond ref "" of 0 bytes`, `StartWebSession browser "" of 0 bytes`, `IssueFine case.supplier "" of 0 bytes`,
 	`HostService/CloseLease alloc_id "" of 0 bytes`, `HostService/CloseLease task "" of 0 bytes`, `HostService/CloseLease invocation "" of 0 bytes`}
 
 // garbage sends what no client of ours would to a unary procedure. fields: it

@@ -69,6 +69,8 @@ func (n names) fact(out *joulev1.JournalEntry, fact ledger.Fact) {
 		say("account opened", "%s", f.Name)
 	case *ledger.CustomerCreated:
 		say("customer created", "%s, namespace %s, pays in %s", f.Name, f.Namespace, currencyName(f.PayIn))
+	case *ledger.CustomerStatusSet:
+		say("customer status", "%s is %s", n.customer(f.Customer), f.Status)
 	case *ledger.SupplierCreated:
 		say("supplier created", "%s", f.Name)
 	case *ledger.HostEnrolled:

@@ -96,7 +96,7 @@ func TestEveryProcedureUnderSignedApprovals(t *testing.T) {
 		}
 	}
 	const want = "SetPolicy Deposit Mint Withdraw RequestWithdrawal ConfirmWithdrawal ConfirmBatch RequestWithdrawal FailWithdrawal SetRateGuard OverrideRate SetRate " +
-		"CorrectLease CorrectDeposit WriteOffDebt SetStakePolicy BuyStake SetFineSchedule GrantAccess RotateAccess RevokeAccess SetBounds SetApprovals"
+		"CorrectLease CorrectDeposit CloseCustomer SetCreditLine WriteOffDebt SetStakePolicy BuyStake SetFineSchedule GrantAccess RotateAccess RevokeAccess SetBounds SetApprovals"
 	if got := strings.Join(waited, " "); got != want {
 		t.Errorf("waited: %s\nwant:   %s", got, want)
 	}

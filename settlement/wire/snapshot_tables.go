@@ -10,7 +10,7 @@ import (
 // versionOf is the version that a state needs.
 func versionOf(st *ledger.State) byte {
 	switch {
-	case st.LastWebSession > 0, st.Invoices.Count > 0:
+	case st.LastWebSession > 0, st.Invoices.Count > 0, st.CustomerTerms:
 		return snapshotWeb
 	case st.HasOrders():
 		return snapshotOrders
@@ -61,6 +61,10 @@ func contentsOf(st *ledger.State, version byte) *contents {
 		customer = func(c *ledger.CustomerState, f *ledger.Fields) {
 			c.Fields(f)
 			ledger.Num(f, "owed", &c.Owed)
+			if version >= snapshotWeb {
+				ledger.Num(f, "credit", &c.Credit)
+				ledger.Num(f, "status", &c.Status)
+			}
 		}
 	}
 	balance := func(b *int64, f *ledger.Fields) { ledger.Num(f, "balance", b) }
@@ -144,6 +148,7 @@ func (h secondHead) Fields(f *ledger.Fields) {
 	}
 	if h.version >= snapshotWeb {
 		ledger.Num(f, "last_web_session", &h.st.LastWebSession)
+		f.Bool("customer_terms", &h.st.CustomerTerms)
 	}
 }
 

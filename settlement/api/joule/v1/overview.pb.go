@@ -451,6 +451,8 @@ type CustomerSummary struct {
 	OpenLeases      uint32                 `protobuf:"varint,8,opt,name=open_leases,json=openLeases,proto3" json:"open_leases,omitempty"`
 	CostNusdPerHour int64                  `protobuf:"varint,9,opt,name=cost_nusd_per_hour,json=costNusdPerHour,proto3" json:"cost_nusd_per_hour,omitempty"` // of the open leases, at their pace so far
 	RunsOutUnixMs   int64                  `protobuf:"varint,10,opt,name=runs_out_unix_ms,json=runsOutUnixMs,proto3" json:"runs_out_unix_ms,omitempty"`      // at that pace; 0: nothing runs, or there is no rate to tell by
+	Status          string                 `protobuf:"bytes,11,opt,name=status,proto3" json:"status,omitempty"`                                              // "active", "suspended" or "closed"
+	CreditLineNusd  int64                  `protobuf:"varint,12,opt,name=credit_line_nusd,json=creditLineNusd,proto3" json:"credit_line_nusd,omitempty"`     // advanced by the operator; left includes what is unspent of it
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -551,6 +553,20 @@ func (x *CustomerSummary) GetCostNusdPerHour() int64 {
 func (x *CustomerSummary) GetRunsOutUnixMs() int64 {
 	if x != nil {
 		return x.RunsOutUnixMs
+	}
+	return 0
+}
+
+func (x *CustomerSummary) GetStatus() string {
+	if x != nil {
+		return x.Status
+	}
+	return ""
+}
+
+func (x *CustomerSummary) GetCreditLineNusd() int64 {
+	if x != nil {
+		return x.CreditLineNusd
 	}
 	return 0
 }
@@ -1897,7 +1913,7 @@ const file_joule_v1_overview_proto_rawDesc = "" +
 	"\bafter_id\x18\x03 \x01(\rR\aafterId\"d\n" +
 	"\x15ListCustomersResponse\x127\n" +
 	"\tcustomers\x18\x01 \x03(\v2\x19.joule.v1.CustomerSummaryR\tcustomers\x12\x12\n" +
-	"\x04more\x18\x02 \x01(\bR\x04more\"\xba\x02\n" +
+	"\x04more\x18\x02 \x01(\bR\x04more\"\xfc\x02\n" +
 	"\x0fCustomerSummary\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1c\n" +
@@ -1910,7 +1926,9 @@ const file_joule_v1_overview_proto_rawDesc = "" +
 	"openLeases\x12+\n" +
 	"\x12cost_nusd_per_hour\x18\t \x01(\x03R\x0fcostNusdPerHour\x12'\n" +
 	"\x10runs_out_unix_ms\x18\n" +
-	" \x01(\x03R\rrunsOutUnixMs\"j\n" +
+	" \x01(\x03R\rrunsOutUnixMs\x12\x16\n" +
+	"\x06status\x18\v \x01(\tR\x06status\x12(\n" +
+	"\x10credit_line_nusd\x18\f \x01(\x03R\x0ecreditLineNusd\"j\n" +
 	"\x14ListSuppliersRequest\x12\x1a\n" +
 	"\bsupplier\x18\x01 \x01(\tR\bsupplier\x12\x1b\n" +
 	"\tpage_size\x18\x02 \x01(\rR\bpageSize\x12\x19\n" +

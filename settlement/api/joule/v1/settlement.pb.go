@@ -4836,7 +4836,7 @@ var File_joule_v1_settlement_proto protoreflect.FileDescriptor
 
 const file_joule_v1_settlement_proto_rawDesc = "" +
 	"\n" +
-	"\x19joule/v1/settlement.proto\x12\bjoule.v1\x1a\x16joule/v1/gateway.proto\x1a\x13joule/v1/host.proto\x1a\x16joule/v1/invoice.proto\x1a\x14joule/v1/money.proto\x1a\x15joule/v1/orders.proto\x1a\x17joule/v1/overview.proto\x1a\x15joule/v1/report.proto\x1a\x14joule/v1/stake.proto\x1a\x19joule/v1/websession.proto\"\x86\x01\n" +
+	"\x19joule/v1/settlement.proto\x12\bjoule.v1\x1a\x17joule/v1/customer.proto\x1a\x16joule/v1/gateway.proto\x1a\x13joule/v1/host.proto\x1a\x16joule/v1/invoice.proto\x1a\x14joule/v1/money.proto\x1a\x15joule/v1/orders.proto\x1a\x17joule/v1/overview.proto\x1a\x15joule/v1/report.proto\x1a\x14joule/v1/stake.proto\x1a\x19joule/v1/websession.proto\"\x86\x01\n" +
 	"\x15CreateCustomerRequest\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1c\n" +
@@ -5241,9 +5241,13 @@ const file_joule_v1_settlement_proto_rawDesc = "" +
 	"\x06cancel\x18\x03 \x01(\bR\x06cancel\"4\n" +
 	"\x11DrainHostResponse\x12\x1f\n" +
 	"\vopen_leases\x18\x01 \x01(\rR\n" +
-	"openLeases2\xcb1\n" +
+	"openLeases2\x9c4\n" +
 	"\x11SettlementService\x12S\n" +
-	"\x0eCreateCustomer\x12\x1f.joule.v1.CreateCustomerRequest\x1a .joule.v1.CreateCustomerResponse\x12S\n" +
+	"\x0eCreateCustomer\x12\x1f.joule.v1.CreateCustomerRequest\x1a .joule.v1.CreateCustomerResponse\x12V\n" +
+	"\x0fSuspendCustomer\x12 .joule.v1.SuspendCustomerRequest\x1a!.joule.v1.SuspendCustomerResponse\x12S\n" +
+	"\x0eResumeCustomer\x12\x1f.joule.v1.ResumeCustomerRequest\x1a .joule.v1.ResumeCustomerResponse\x12P\n" +
+	"\rCloseCustomer\x12\x1e.joule.v1.CloseCustomerRequest\x1a\x1f.joule.v1.CloseCustomerResponse\x12P\n" +
+	"\rSetCreditLine\x12\x1e.joule.v1.SetCreditLineRequest\x1a\x1f.joule.v1.SetCreditLineResponse\x12S\n" +
 	"\x0eCreateSupplier\x12\x1f.joule.v1.CreateSupplierRequest\x1a .joule.v1.CreateSupplierResponse\x12G\n" +
 	"\n" +
 	"EnrollHost\x12\x1b.joule.v1.EnrollHostRequest\x1a\x1c.joule.v1.EnrollHostResponse\x12A\n" +
@@ -5432,123 +5436,131 @@ var file_joule_v1_settlement_proto_goTypes = []any{
 	(*FineSchedule)(nil),              // 73: joule.v1.FineSchedule
 	(*ApprovalPolicy)(nil),            // 74: joule.v1.ApprovalPolicy
 	(*Bounds)(nil),                    // 75: joule.v1.Bounds
-	(*RequestWithdrawalRequest)(nil),  // 76: joule.v1.RequestWithdrawalRequest
-	(*ConfirmWithdrawalRequest)(nil),  // 77: joule.v1.ConfirmWithdrawalRequest
-	(*ConfirmBatchRequest)(nil),       // 78: joule.v1.ConfirmBatchRequest
-	(*FailWithdrawalRequest)(nil),     // 79: joule.v1.FailWithdrawalRequest
-	(*OverrideRateRequest)(nil),       // 80: joule.v1.OverrideRateRequest
-	(*SetRateGuardRequest)(nil),       // 81: joule.v1.SetRateGuardRequest
-	(*CorrectLeaseRequest)(nil),       // 82: joule.v1.CorrectLeaseRequest
-	(*CorrectDepositRequest)(nil),     // 83: joule.v1.CorrectDepositRequest
-	(*WriteOffDebtRequest)(nil),       // 84: joule.v1.WriteOffDebtRequest
-	(*SetStakePolicyRequest)(nil),     // 85: joule.v1.SetStakePolicyRequest
-	(*BondRequest)(nil),               // 86: joule.v1.BondRequest
-	(*UnbondRequest)(nil),             // 87: joule.v1.UnbondRequest
-	(*BuyStakeRequest)(nil),           // 88: joule.v1.BuyStakeRequest
-	(*RetireHostRequest)(nil),         // 89: joule.v1.RetireHostRequest
-	(*SetFineScheduleRequest)(nil),    // 90: joule.v1.SetFineScheduleRequest
-	(*IssueFineRequest)(nil),          // 91: joule.v1.IssueFineRequest
-	(*ProposeFineRequest)(nil),        // 92: joule.v1.ProposeFineRequest
-	(*ApproveFineRequest)(nil),        // 93: joule.v1.ApproveFineRequest
-	(*AppealFineRequest)(nil),         // 94: joule.v1.AppealFineRequest
-	(*VoidFineRequest)(nil),           // 95: joule.v1.VoidFineRequest
-	(*ListRatesRequest)(nil),          // 96: joule.v1.ListRatesRequest
-	(*ListWithdrawalsRequest)(nil),    // 97: joule.v1.ListWithdrawalsRequest
-	(*ListCorrectionsRequest)(nil),    // 98: joule.v1.ListCorrectionsRequest
-	(*GetBudgetRequest)(nil),          // 99: joule.v1.GetBudgetRequest
-	(*GetSupplierRequest)(nil),        // 100: joule.v1.GetSupplierRequest
-	(*SimulateFineRequest)(nil),       // 101: joule.v1.SimulateFineRequest
-	(*GetFineRequest)(nil),            // 102: joule.v1.GetFineRequest
-	(*ListFinesRequest)(nil),          // 103: joule.v1.ListFinesRequest
-	(*ListOffencesRequest)(nil),       // 104: joule.v1.ListOffencesRequest
-	(*ListServicesRequest)(nil),       // 105: joule.v1.ListServicesRequest
-	(*GrantAccessRequest)(nil),        // 106: joule.v1.GrantAccessRequest
-	(*RotateAccessRequest)(nil),       // 107: joule.v1.RotateAccessRequest
-	(*RevokeAccessRequest)(nil),       // 108: joule.v1.RevokeAccessRequest
-	(*ListAccessRequest)(nil),         // 109: joule.v1.ListAccessRequest
-	(*WhoAmIRequest)(nil),             // 110: joule.v1.WhoAmIRequest
-	(*SetApprovalsRequest)(nil),       // 111: joule.v1.SetApprovalsRequest
-	(*SetBoundsRequest)(nil),          // 112: joule.v1.SetBoundsRequest
-	(*ApproveOrderRequest)(nil),       // 113: joule.v1.ApproveOrderRequest
-	(*RefuseOrderRequest)(nil),        // 114: joule.v1.RefuseOrderRequest
-	(*GetOrderRequest)(nil),           // 115: joule.v1.GetOrderRequest
-	(*ListOrdersRequest)(nil),         // 116: joule.v1.ListOrdersRequest
-	(*CheckSlipsRequest)(nil),         // 117: joule.v1.CheckSlipsRequest
-	(*CreateSignInLinkRequest)(nil),   // 118: joule.v1.CreateSignInLinkRequest
-	(*StartWebSessionRequest)(nil),    // 119: joule.v1.StartWebSessionRequest
-	(*ListWebSessionsRequest)(nil),    // 120: joule.v1.ListWebSessionsRequest
-	(*EndWebSessionsRequest)(nil),     // 121: joule.v1.EndWebSessionsRequest
-	(*ListAlertsRequest)(nil),         // 122: joule.v1.ListAlertsRequest
-	(*ListCustomersRequest)(nil),      // 123: joule.v1.ListCustomersRequest
-	(*ListSuppliersRequest)(nil),      // 124: joule.v1.ListSuppliersRequest
-	(*InspectHostsRequest)(nil),       // 125: joule.v1.InspectHostsRequest
-	(*ListJobsRequest)(nil),           // 126: joule.v1.ListJobsRequest
-	(*GetJobRequest)(nil),             // 127: joule.v1.GetJobRequest
-	(*ListEventsRequest)(nil),         // 128: joule.v1.ListEventsRequest
-	(*GetTaskLogRequest)(nil),         // 129: joule.v1.GetTaskLogRequest
-	(*GetReportRequest)(nil),          // 130: joule.v1.GetReportRequest
-	(*ListPaymentsRequest)(nil),       // 131: joule.v1.ListPaymentsRequest
-	(*SearchRequest)(nil),             // 132: joule.v1.SearchRequest
-	(*IssueInvoiceRequest)(nil),       // 133: joule.v1.IssueInvoiceRequest
-	(*ListInvoicesRequest)(nil),       // 134: joule.v1.ListInvoicesRequest
-	(*GetInvoiceRequest)(nil),         // 135: joule.v1.GetInvoiceRequest
-	(*RequestWithdrawalResponse)(nil), // 136: joule.v1.RequestWithdrawalResponse
-	(*ConfirmWithdrawalResponse)(nil), // 137: joule.v1.ConfirmWithdrawalResponse
-	(*ConfirmBatchResponse)(nil),      // 138: joule.v1.ConfirmBatchResponse
-	(*FailWithdrawalResponse)(nil),    // 139: joule.v1.FailWithdrawalResponse
-	(*OverrideRateResponse)(nil),      // 140: joule.v1.OverrideRateResponse
-	(*SetRateGuardResponse)(nil),      // 141: joule.v1.SetRateGuardResponse
-	(*CorrectLeaseResponse)(nil),      // 142: joule.v1.CorrectLeaseResponse
-	(*CorrectDepositResponse)(nil),    // 143: joule.v1.CorrectDepositResponse
-	(*WriteOffDebtResponse)(nil),      // 144: joule.v1.WriteOffDebtResponse
-	(*SetStakePolicyResponse)(nil),    // 145: joule.v1.SetStakePolicyResponse
-	(*BondResponse)(nil),              // 146: joule.v1.BondResponse
-	(*UnbondResponse)(nil),            // 147: joule.v1.UnbondResponse
-	(*BuyStakeResponse)(nil),          // 148: joule.v1.BuyStakeResponse
-	(*RetireHostResponse)(nil),        // 149: joule.v1.RetireHostResponse
-	(*SetFineScheduleResponse)(nil),   // 150: joule.v1.SetFineScheduleResponse
-	(*IssueFineResponse)(nil),         // 151: joule.v1.IssueFineResponse
-	(*ProposeFineResponse)(nil),       // 152: joule.v1.ProposeFineResponse
-	(*ApproveFineResponse)(nil),       // 153: joule.v1.ApproveFineResponse
-	(*AppealFineResponse)(nil),        // 154: joule.v1.AppealFineResponse
-	(*VoidFineResponse)(nil),          // 155: joule.v1.VoidFineResponse
-	(*ListRatesResponse)(nil),         // 156: joule.v1.ListRatesResponse
-	(*ListWithdrawalsResponse)(nil),   // 157: joule.v1.ListWithdrawalsResponse
-	(*ListCorrectionsResponse)(nil),   // 158: joule.v1.ListCorrectionsResponse
-	(*GetBudgetResponse)(nil),         // 159: joule.v1.GetBudgetResponse
-	(*GetSupplierResponse)(nil),       // 160: joule.v1.GetSupplierResponse
-	(*SimulateFineResponse)(nil),      // 161: joule.v1.SimulateFineResponse
-	(*GetFineResponse)(nil),           // 162: joule.v1.GetFineResponse
-	(*ListFinesResponse)(nil),         // 163: joule.v1.ListFinesResponse
-	(*ListOffencesResponse)(nil),      // 164: joule.v1.ListOffencesResponse
-	(*ListServicesResponse)(nil),      // 165: joule.v1.ListServicesResponse
-	(*AccessResponse)(nil),            // 166: joule.v1.AccessResponse
-	(*ListAccessResponse)(nil),        // 167: joule.v1.ListAccessResponse
-	(*WhoAmIResponse)(nil),            // 168: joule.v1.WhoAmIResponse
-	(*SetApprovalsResponse)(nil),      // 169: joule.v1.SetApprovalsResponse
-	(*SetBoundsResponse)(nil),         // 170: joule.v1.SetBoundsResponse
-	(*OrderResponse)(nil),             // 171: joule.v1.OrderResponse
-	(*GetOrderResponse)(nil),          // 172: joule.v1.GetOrderResponse
-	(*ListOrdersResponse)(nil),        // 173: joule.v1.ListOrdersResponse
-	(*CheckSlipsResponse)(nil),        // 174: joule.v1.CheckSlipsResponse
-	(*CreateSignInLinkResponse)(nil),  // 175: joule.v1.CreateSignInLinkResponse
-	(*StartWebSessionResponse)(nil),   // 176: joule.v1.StartWebSessionResponse
-	(*ListWebSessionsResponse)(nil),   // 177: joule.v1.ListWebSessionsResponse
-	(*EndWebSessionsResponse)(nil),    // 178: joule.v1.EndWebSessionsResponse
-	(*ListAlertsResponse)(nil),        // 179: joule.v1.ListAlertsResponse
-	(*ListCustomersResponse)(nil),     // 180: joule.v1.ListCustomersResponse
-	(*ListSuppliersResponse)(nil),     // 181: joule.v1.ListSuppliersResponse
-	(*InspectHostsResponse)(nil),      // 182: joule.v1.InspectHostsResponse
-	(*ListJobsResponse)(nil),          // 183: joule.v1.ListJobsResponse
-	(*GetJobResponse)(nil),            // 184: joule.v1.GetJobResponse
-	(*ListEventsResponse)(nil),        // 185: joule.v1.ListEventsResponse
-	(*GetTaskLogResponse)(nil),        // 186: joule.v1.GetTaskLogResponse
-	(*GetReportResponse)(nil),         // 187: joule.v1.GetReportResponse
-	(*ListPaymentsResponse)(nil),      // 188: joule.v1.ListPaymentsResponse
-	(*SearchResponse)(nil),            // 189: joule.v1.SearchResponse
-	(*IssueInvoiceResponse)(nil),      // 190: joule.v1.IssueInvoiceResponse
-	(*ListInvoicesResponse)(nil),      // 191: joule.v1.ListInvoicesResponse
-	(*GetInvoiceResponse)(nil),        // 192: joule.v1.GetInvoiceResponse
+	(*SuspendCustomerRequest)(nil),    // 76: joule.v1.SuspendCustomerRequest
+	(*ResumeCustomerRequest)(nil),     // 77: joule.v1.ResumeCustomerRequest
+	(*CloseCustomerRequest)(nil),      // 78: joule.v1.CloseCustomerRequest
+	(*SetCreditLineRequest)(nil),      // 79: joule.v1.SetCreditLineRequest
+	(*RequestWithdrawalRequest)(nil),  // 80: joule.v1.RequestWithdrawalRequest
+	(*ConfirmWithdrawalRequest)(nil),  // 81: joule.v1.ConfirmWithdrawalRequest
+	(*ConfirmBatchRequest)(nil),       // 82: joule.v1.ConfirmBatchRequest
+	(*FailWithdrawalRequest)(nil),     // 83: joule.v1.FailWithdrawalRequest
+	(*OverrideRateRequest)(nil),       // 84: joule.v1.OverrideRateRequest
+	(*SetRateGuardRequest)(nil),       // 85: joule.v1.SetRateGuardRequest
+	(*CorrectLeaseRequest)(nil),       // 86: joule.v1.CorrectLeaseRequest
+	(*CorrectDepositRequest)(nil),     // 87: joule.v1.CorrectDepositRequest
+	(*WriteOffDebtRequest)(nil),       // 88: joule.v1.WriteOffDebtRequest
+	(*SetStakePolicyRequest)(nil),     // 89: joule.v1.SetStakePolicyRequest
+	(*BondRequest)(nil),               // 90: joule.v1.BondRequest
+	(*UnbondRequest)(nil),             // 91: joule.v1.UnbondRequest
+	(*BuyStakeRequest)(nil),           // 92: joule.v1.BuyStakeRequest
+	(*RetireHostRequest)(nil),         // 93: joule.v1.RetireHostRequest
+	(*SetFineScheduleRequest)(nil),    // 94: joule.v1.SetFineScheduleRequest
+	(*IssueFineRequest)(nil),          // 95: joule.v1.IssueFineRequest
+	(*ProposeFineRequest)(nil),        // 96: joule.v1.ProposeFineRequest
+	(*ApproveFineRequest)(nil),        // 97: joule.v1.ApproveFineRequest
+	(*AppealFineRequest)(nil),         // 98: joule.v1.AppealFineRequest
+	(*VoidFineRequest)(nil),           // 99: joule.v1.VoidFineRequest
+	(*ListRatesRequest)(nil),          // 100: joule.v1.ListRatesRequest
+	(*ListWithdrawalsRequest)(nil),    // 101: joule.v1.ListWithdrawalsRequest
+	(*ListCorrectionsRequest)(nil),    // 102: joule.v1.ListCorrectionsRequest
+	(*GetBudgetRequest)(nil),          // 103: joule.v1.GetBudgetRequest
+	(*GetSupplierRequest)(nil),        // 104: joule.v1.GetSupplierRequest
+	(*SimulateFineRequest)(nil),       // 105: joule.v1.SimulateFineRequest
+	(*GetFineRequest)(nil),            // 106: joule.v1.GetFineRequest
+	(*ListFinesRequest)(nil),          // 107: joule.v1.ListFinesRequest
+	(*ListOffencesRequest)(nil),       // 108: joule.v1.ListOffencesRequest
+	(*ListServicesRequest)(nil),       // 109: joule.v1.ListServicesRequest
+	(*GrantAccessRequest)(nil),        // 110: joule.v1.GrantAccessRequest
+	(*RotateAccessRequest)(nil),       // 111: joule.v1.RotateAccessRequest
+	(*RevokeAccessRequest)(nil),       // 112: joule.v1.RevokeAccessRequest
+	(*ListAccessRequest)(nil),         // 113: joule.v1.ListAccessRequest
+	(*WhoAmIRequest)(nil),             // 114: joule.v1.WhoAmIRequest
+	(*SetApprovalsRequest)(nil),       // 115: joule.v1.SetApprovalsRequest
+	(*SetBoundsRequest)(nil),          // 116: joule.v1.SetBoundsRequest
+	(*ApproveOrderRequest)(nil),       // 117: joule.v1.ApproveOrderRequest
+	(*RefuseOrderRequest)(nil),        // 118: joule.v1.RefuseOrderRequest
+	(*GetOrderRequest)(nil),           // 119: joule.v1.GetOrderRequest
+	(*ListOrdersRequest)(nil),         // 120: joule.v1.ListOrdersRequest
+	(*CheckSlipsRequest)(nil),         // 121: joule.v1.CheckSlipsRequest
+	(*CreateSignInLinkRequest)(nil),   // 122: joule.v1.CreateSignInLinkRequest
+	(*StartWebSessionRequest)(nil),    // 123: joule.v1.StartWebSessionRequest
+	(*ListWebSessionsRequest)(nil),    // 124: joule.v1.ListWebSessionsRequest
+	(*EndWebSessionsRequest)(nil),     // 125: joule.v1.EndWebSessionsRequest
+	(*ListAlertsRequest)(nil),         // 126: joule.v1.ListAlertsRequest
+	(*ListCustomersRequest)(nil),      // 127: joule.v1.ListCustomersRequest
+	(*ListSuppliersRequest)(nil),      // 128: joule.v1.ListSuppliersRequest
+	(*InspectHostsRequest)(nil),       // 129: joule.v1.InspectHostsRequest
+	(*ListJobsRequest)(nil),           // 130: joule.v1.ListJobsRequest
+	(*GetJobRequest)(nil),             // 131: joule.v1.GetJobRequest
+	(*ListEventsRequest)(nil),         // 132: joule.v1.ListEventsRequest
+	(*GetTaskLogRequest)(nil),         // 133: joule.v1.GetTaskLogRequest
+	(*GetReportRequest)(nil),          // 134: joule.v1.GetReportRequest
+	(*ListPaymentsRequest)(nil),       // 135: joule.v1.ListPaymentsRequest
+	(*SearchRequest)(nil),             // 136: joule.v1.SearchRequest
+	(*IssueInvoiceRequest)(nil),       // 137: joule.v1.IssueInvoiceRequest
+	(*ListInvoicesRequest)(nil),       // 138: joule.v1.ListInvoicesRequest
+	(*GetInvoiceRequest)(nil),         // 139: joule.v1.GetInvoiceRequest
+	(*SuspendCustomerResponse)(nil),   // 140: joule.v1.SuspendCustomerResponse
+	(*ResumeCustomerResponse)(nil),    // 141: joule.v1.ResumeCustomerResponse
+	(*CloseCustomerResponse)(nil),     // 142: joule.v1.CloseCustomerResponse
+	(*SetCreditLineResponse)(nil),     // 143: joule.v1.SetCreditLineResponse
+	(*RequestWithdrawalResponse)(nil), // 144: joule.v1.RequestWithdrawalResponse
+	(*ConfirmWithdrawalResponse)(nil), // 145: joule.v1.ConfirmWithdrawalResponse
+	(*ConfirmBatchResponse)(nil),      // 146: joule.v1.ConfirmBatchResponse
+	(*FailWithdrawalResponse)(nil),    // 147: joule.v1.FailWithdrawalResponse
+	(*OverrideRateResponse)(nil),      // 148: joule.v1.OverrideRateResponse
+	(*SetRateGuardResponse)(nil),      // 149: joule.v1.SetRateGuardResponse
+	(*CorrectLeaseResponse)(nil),      // 150: joule.v1.CorrectLeaseResponse
+	(*CorrectDepositResponse)(nil),    // 151: joule.v1.CorrectDepositResponse
+	(*WriteOffDebtResponse)(nil),      // 152: joule.v1.WriteOffDebtResponse
+	(*SetStakePolicyResponse)(nil),    // 153: joule.v1.SetStakePolicyResponse
+	(*BondResponse)(nil),              // 154: joule.v1.BondResponse
+	(*UnbondResponse)(nil),            // 155: joule.v1.UnbondResponse
+	(*BuyStakeResponse)(nil),          // 156: joule.v1.BuyStakeResponse
+	(*RetireHostResponse)(nil),        // 157: joule.v1.RetireHostResponse
+	(*SetFineScheduleResponse)(nil),   // 158: joule.v1.SetFineScheduleResponse
+	(*IssueFineResponse)(nil),         // 159: joule.v1.IssueFineResponse
+	(*ProposeFineResponse)(nil),       // 160: joule.v1.ProposeFineResponse
+	(*ApproveFineResponse)(nil),       // 161: joule.v1.ApproveFineResponse
+	(*AppealFineResponse)(nil),        // 162: joule.v1.AppealFineResponse
+	(*VoidFineResponse)(nil),          // 163: joule.v1.VoidFineResponse
+	(*ListRatesResponse)(nil),         // 164: joule.v1.ListRatesResponse
+	(*ListWithdrawalsResponse)(nil),   // 165: joule.v1.ListWithdrawalsResponse
+	(*ListCorrectionsResponse)(nil),   // 166: joule.v1.ListCorrectionsResponse
+	(*GetBudgetResponse)(nil),         // 167: joule.v1.GetBudgetResponse
+	(*GetSupplierResponse)(nil),       // 168: joule.v1.GetSupplierResponse
+	(*SimulateFineResponse)(nil),      // 169: joule.v1.SimulateFineResponse
+	(*GetFineResponse)(nil),           // 170: joule.v1.GetFineResponse
+	(*ListFinesResponse)(nil),         // 171: joule.v1.ListFinesResponse
+	(*ListOffencesResponse)(nil),      // 172: joule.v1.ListOffencesResponse
+	(*ListServicesResponse)(nil),      // 173: joule.v1.ListServicesResponse
+	(*AccessResponse)(nil),            // 174: joule.v1.AccessResponse
+	(*ListAccessResponse)(nil),        // 175: joule.v1.ListAccessResponse
+	(*WhoAmIResponse)(nil),            // 176: joule.v1.WhoAmIResponse
+	(*SetApprovalsResponse)(nil),      // 177: joule.v1.SetApprovalsResponse
+	(*SetBoundsResponse)(nil),         // 178: joule.v1.SetBoundsResponse
+	(*OrderResponse)(nil),             // 179: joule.v1.OrderResponse
+	(*GetOrderResponse)(nil),          // 180: joule.v1.GetOrderResponse
+	(*ListOrdersResponse)(nil),        // 181: joule.v1.ListOrdersResponse
+	(*CheckSlipsResponse)(nil),        // 182: joule.v1.CheckSlipsResponse
+	(*CreateSignInLinkResponse)(nil),  // 183: joule.v1.CreateSignInLinkResponse
+	(*StartWebSessionResponse)(nil),   // 184: joule.v1.StartWebSessionResponse
+	(*ListWebSessionsResponse)(nil),   // 185: joule.v1.ListWebSessionsResponse
+	(*EndWebSessionsResponse)(nil),    // 186: joule.v1.EndWebSessionsResponse
+	(*ListAlertsResponse)(nil),        // 187: joule.v1.ListAlertsResponse
+	(*ListCustomersResponse)(nil),     // 188: joule.v1.ListCustomersResponse
+	(*ListSuppliersResponse)(nil),     // 189: joule.v1.ListSuppliersResponse
+	(*InspectHostsResponse)(nil),      // 190: joule.v1.InspectHostsResponse
+	(*ListJobsResponse)(nil),          // 191: joule.v1.ListJobsResponse
+	(*GetJobResponse)(nil),            // 192: joule.v1.GetJobResponse
+	(*ListEventsResponse)(nil),        // 193: joule.v1.ListEventsResponse
+	(*GetTaskLogResponse)(nil),        // 194: joule.v1.GetTaskLogResponse
+	(*GetReportResponse)(nil),         // 195: joule.v1.GetReportResponse
+	(*ListPaymentsResponse)(nil),      // 196: joule.v1.ListPaymentsResponse
+	(*SearchResponse)(nil),            // 197: joule.v1.SearchResponse
+	(*IssueInvoiceResponse)(nil),      // 198: joule.v1.IssueInvoiceResponse
+	(*ListInvoicesResponse)(nil),      // 199: joule.v1.ListInvoicesResponse
+	(*GetInvoiceResponse)(nil),        // 200: joule.v1.GetInvoiceResponse
 }
 var file_joule_v1_settlement_proto_depIdxs = []int32{
 	66,  // 0: joule.v1.CreateCustomerRequest.pay_in:type_name -> joule.v1.Currency
@@ -5598,177 +5610,185 @@ var file_joule_v1_settlement_proto_depIdxs = []int32{
 	69,  // 44: joule.v1.CapacityOfHosts.standby:type_name -> joule.v1.Resources
 	69,  // 45: joule.v1.CapacityOfHosts.free:type_name -> joule.v1.Resources
 	0,   // 46: joule.v1.SettlementService.CreateCustomer:input_type -> joule.v1.CreateCustomerRequest
-	2,   // 47: joule.v1.SettlementService.CreateSupplier:input_type -> joule.v1.CreateSupplierRequest
-	4,   // 48: joule.v1.SettlementService.EnrollHost:input_type -> joule.v1.EnrollHostRequest
-	6,   // 49: joule.v1.SettlementService.SetOffer:input_type -> joule.v1.SetOfferRequest
-	8,   // 50: joule.v1.SettlementService.SetRate:input_type -> joule.v1.SetRateRequest
-	10,  // 51: joule.v1.SettlementService.SetPolicy:input_type -> joule.v1.SetPolicyRequest
-	12,  // 52: joule.v1.SettlementService.Deposit:input_type -> joule.v1.DepositRequest
-	14,  // 53: joule.v1.SettlementService.Mint:input_type -> joule.v1.MintRequest
-	16,  // 54: joule.v1.SettlementService.Withdraw:input_type -> joule.v1.WithdrawRequest
-	18,  // 55: joule.v1.SettlementService.TopUpLease:input_type -> joule.v1.TopUpLeaseRequest
-	20,  // 56: joule.v1.SettlementService.CloseLease:input_type -> joule.v1.CloseLeaseRequest
-	76,  // 57: joule.v1.SettlementService.RequestWithdrawal:input_type -> joule.v1.RequestWithdrawalRequest
-	77,  // 58: joule.v1.SettlementService.ConfirmWithdrawal:input_type -> joule.v1.ConfirmWithdrawalRequest
-	78,  // 59: joule.v1.SettlementService.ConfirmBatch:input_type -> joule.v1.ConfirmBatchRequest
-	79,  // 60: joule.v1.SettlementService.FailWithdrawal:input_type -> joule.v1.FailWithdrawalRequest
-	80,  // 61: joule.v1.SettlementService.OverrideRate:input_type -> joule.v1.OverrideRateRequest
-	81,  // 62: joule.v1.SettlementService.SetRateGuard:input_type -> joule.v1.SetRateGuardRequest
-	82,  // 63: joule.v1.SettlementService.CorrectLease:input_type -> joule.v1.CorrectLeaseRequest
-	83,  // 64: joule.v1.SettlementService.CorrectDeposit:input_type -> joule.v1.CorrectDepositRequest
-	84,  // 65: joule.v1.SettlementService.WriteOffDebt:input_type -> joule.v1.WriteOffDebtRequest
-	85,  // 66: joule.v1.SettlementService.SetStakePolicy:input_type -> joule.v1.SetStakePolicyRequest
-	86,  // 67: joule.v1.SettlementService.Bond:input_type -> joule.v1.BondRequest
-	87,  // 68: joule.v1.SettlementService.Unbond:input_type -> joule.v1.UnbondRequest
-	88,  // 69: joule.v1.SettlementService.BuyStake:input_type -> joule.v1.BuyStakeRequest
-	89,  // 70: joule.v1.SettlementService.RetireHost:input_type -> joule.v1.RetireHostRequest
-	90,  // 71: joule.v1.SettlementService.SetFineSchedule:input_type -> joule.v1.SetFineScheduleRequest
-	91,  // 72: joule.v1.SettlementService.IssueFine:input_type -> joule.v1.IssueFineRequest
-	92,  // 73: joule.v1.SettlementService.ProposeFine:input_type -> joule.v1.ProposeFineRequest
-	93,  // 74: joule.v1.SettlementService.ApproveFine:input_type -> joule.v1.ApproveFineRequest
-	94,  // 75: joule.v1.SettlementService.AppealFine:input_type -> joule.v1.AppealFineRequest
-	95,  // 76: joule.v1.SettlementService.VoidFine:input_type -> joule.v1.VoidFineRequest
-	22,  // 77: joule.v1.SettlementService.ListAccounts:input_type -> joule.v1.ListAccountsRequest
-	25,  // 78: joule.v1.SettlementService.ListHosts:input_type -> joule.v1.ListHostsRequest
-	28,  // 79: joule.v1.SettlementService.ListLeases:input_type -> joule.v1.ListLeasesRequest
-	31,  // 80: joule.v1.SettlementService.ExplainLease:input_type -> joule.v1.ExplainLeaseRequest
-	37,  // 81: joule.v1.SettlementService.GetBill:input_type -> joule.v1.GetBillRequest
-	40,  // 82: joule.v1.SettlementService.GetStatement:input_type -> joule.v1.GetStatementRequest
-	43,  // 83: joule.v1.SettlementService.GetStatus:input_type -> joule.v1.GetStatusRequest
-	45,  // 84: joule.v1.SettlementService.GetPolicy:input_type -> joule.v1.GetPolicyRequest
-	96,  // 85: joule.v1.SettlementService.ListRates:input_type -> joule.v1.ListRatesRequest
-	97,  // 86: joule.v1.SettlementService.ListWithdrawals:input_type -> joule.v1.ListWithdrawalsRequest
-	98,  // 87: joule.v1.SettlementService.ListCorrections:input_type -> joule.v1.ListCorrectionsRequest
-	99,  // 88: joule.v1.SettlementService.GetBudget:input_type -> joule.v1.GetBudgetRequest
-	100, // 89: joule.v1.SettlementService.GetSupplier:input_type -> joule.v1.GetSupplierRequest
-	101, // 90: joule.v1.SettlementService.SimulateFine:input_type -> joule.v1.SimulateFineRequest
-	102, // 91: joule.v1.SettlementService.GetFine:input_type -> joule.v1.GetFineRequest
-	103, // 92: joule.v1.SettlementService.ListFines:input_type -> joule.v1.ListFinesRequest
-	104, // 93: joule.v1.SettlementService.ListOffences:input_type -> joule.v1.ListOffencesRequest
-	47,  // 94: joule.v1.SettlementService.ListPools:input_type -> joule.v1.ListPoolsRequest
-	50,  // 95: joule.v1.SettlementService.GetPool:input_type -> joule.v1.GetPoolRequest
-	55,  // 96: joule.v1.SettlementService.MoveSlot:input_type -> joule.v1.MoveSlotRequest
-	105, // 97: joule.v1.SettlementService.ListServices:input_type -> joule.v1.ListServicesRequest
-	63,  // 98: joule.v1.SettlementService.DrainHost:input_type -> joule.v1.DrainHostRequest
-	57,  // 99: joule.v1.SettlementService.GetCustomer:input_type -> joule.v1.GetCustomerRequest
-	59,  // 100: joule.v1.SettlementService.GetCapacity:input_type -> joule.v1.GetCapacityRequest
-	106, // 101: joule.v1.SettlementService.GrantAccess:input_type -> joule.v1.GrantAccessRequest
-	107, // 102: joule.v1.SettlementService.RotateAccess:input_type -> joule.v1.RotateAccessRequest
-	108, // 103: joule.v1.SettlementService.RevokeAccess:input_type -> joule.v1.RevokeAccessRequest
-	109, // 104: joule.v1.SettlementService.ListAccess:input_type -> joule.v1.ListAccessRequest
-	110, // 105: joule.v1.SettlementService.WhoAmI:input_type -> joule.v1.WhoAmIRequest
-	111, // 106: joule.v1.SettlementService.SetApprovals:input_type -> joule.v1.SetApprovalsRequest
-	112, // 107: joule.v1.SettlementService.SetBounds:input_type -> joule.v1.SetBoundsRequest
-	113, // 108: joule.v1.SettlementService.ApproveOrder:input_type -> joule.v1.ApproveOrderRequest
-	114, // 109: joule.v1.SettlementService.RefuseOrder:input_type -> joule.v1.RefuseOrderRequest
-	115, // 110: joule.v1.SettlementService.GetOrder:input_type -> joule.v1.GetOrderRequest
-	116, // 111: joule.v1.SettlementService.ListOrders:input_type -> joule.v1.ListOrdersRequest
-	117, // 112: joule.v1.SettlementService.CheckSlips:input_type -> joule.v1.CheckSlipsRequest
-	118, // 113: joule.v1.SettlementService.CreateSignInLink:input_type -> joule.v1.CreateSignInLinkRequest
-	119, // 114: joule.v1.SettlementService.StartWebSession:input_type -> joule.v1.StartWebSessionRequest
-	120, // 115: joule.v1.SettlementService.ListWebSessions:input_type -> joule.v1.ListWebSessionsRequest
-	121, // 116: joule.v1.SettlementService.EndWebSessions:input_type -> joule.v1.EndWebSessionsRequest
-	122, // 117: joule.v1.SettlementService.ListAlerts:input_type -> joule.v1.ListAlertsRequest
-	123, // 118: joule.v1.SettlementService.ListCustomers:input_type -> joule.v1.ListCustomersRequest
-	124, // 119: joule.v1.SettlementService.ListSuppliers:input_type -> joule.v1.ListSuppliersRequest
-	125, // 120: joule.v1.SettlementService.InspectHosts:input_type -> joule.v1.InspectHostsRequest
-	126, // 121: joule.v1.SettlementService.ListJobs:input_type -> joule.v1.ListJobsRequest
-	127, // 122: joule.v1.SettlementService.GetJob:input_type -> joule.v1.GetJobRequest
-	128, // 123: joule.v1.SettlementService.ListEvents:input_type -> joule.v1.ListEventsRequest
-	129, // 124: joule.v1.SettlementService.GetTaskLog:input_type -> joule.v1.GetTaskLogRequest
-	130, // 125: joule.v1.SettlementService.GetReport:input_type -> joule.v1.GetReportRequest
-	131, // 126: joule.v1.SettlementService.ListPayments:input_type -> joule.v1.ListPaymentsRequest
-	132, // 127: joule.v1.SettlementService.Search:input_type -> joule.v1.SearchRequest
-	133, // 128: joule.v1.SettlementService.IssueInvoice:input_type -> joule.v1.IssueInvoiceRequest
-	134, // 129: joule.v1.SettlementService.ListInvoices:input_type -> joule.v1.ListInvoicesRequest
-	135, // 130: joule.v1.SettlementService.GetInvoice:input_type -> joule.v1.GetInvoiceRequest
-	1,   // 131: joule.v1.SettlementService.CreateCustomer:output_type -> joule.v1.CreateCustomerResponse
-	3,   // 132: joule.v1.SettlementService.CreateSupplier:output_type -> joule.v1.CreateSupplierResponse
-	5,   // 133: joule.v1.SettlementService.EnrollHost:output_type -> joule.v1.EnrollHostResponse
-	7,   // 134: joule.v1.SettlementService.SetOffer:output_type -> joule.v1.SetOfferResponse
-	9,   // 135: joule.v1.SettlementService.SetRate:output_type -> joule.v1.SetRateResponse
-	11,  // 136: joule.v1.SettlementService.SetPolicy:output_type -> joule.v1.SetPolicyResponse
-	13,  // 137: joule.v1.SettlementService.Deposit:output_type -> joule.v1.DepositResponse
-	15,  // 138: joule.v1.SettlementService.Mint:output_type -> joule.v1.MintResponse
-	17,  // 139: joule.v1.SettlementService.Withdraw:output_type -> joule.v1.WithdrawResponse
-	19,  // 140: joule.v1.SettlementService.TopUpLease:output_type -> joule.v1.TopUpLeaseResponse
-	21,  // 141: joule.v1.SettlementService.CloseLease:output_type -> joule.v1.CloseLeaseResponse
-	136, // 142: joule.v1.SettlementService.RequestWithdrawal:output_type -> joule.v1.RequestWithdrawalResponse
-	137, // 143: joule.v1.SettlementService.ConfirmWithdrawal:output_type -> joule.v1.ConfirmWithdrawalResponse
-	138, // 144: joule.v1.SettlementService.ConfirmBatch:output_type -> joule.v1.ConfirmBatchResponse
-	139, // 145: joule.v1.SettlementService.FailWithdrawal:output_type -> joule.v1.FailWithdrawalResponse
-	140, // 146: joule.v1.SettlementService.OverrideRate:output_type -> joule.v1.OverrideRateResponse
-	141, // 147: joule.v1.SettlementService.SetRateGuard:output_type -> joule.v1.SetRateGuardResponse
-	142, // 148: joule.v1.SettlementService.CorrectLease:output_type -> joule.v1.CorrectLeaseResponse
-	143, // 149: joule.v1.SettlementService.CorrectDeposit:output_type -> joule.v1.CorrectDepositResponse
-	144, // 150: joule.v1.SettlementService.WriteOffDebt:output_type -> joule.v1.WriteOffDebtResponse
-	145, // 151: joule.v1.SettlementService.SetStakePolicy:output_type -> joule.v1.SetStakePolicyResponse
-	146, // 152: joule.v1.SettlementService.Bond:output_type -> joule.v1.BondResponse
-	147, // 153: joule.v1.SettlementService.Unbond:output_type -> joule.v1.UnbondResponse
-	148, // 154: joule.v1.SettlementService.BuyStake:output_type -> joule.v1.BuyStakeResponse
-	149, // 155: joule.v1.SettlementService.RetireHost:output_type -> joule.v1.RetireHostResponse
-	150, // 156: joule.v1.SettlementService.SetFineSchedule:output_type -> joule.v1.SetFineScheduleResponse
-	151, // 157: joule.v1.SettlementService.IssueFine:output_type -> joule.v1.IssueFineResponse
-	152, // 158: joule.v1.SettlementService.ProposeFine:output_type -> joule.v1.ProposeFineResponse
-	153, // 159: joule.v1.SettlementService.ApproveFine:output_type -> joule.v1.ApproveFineResponse
-	154, // 160: joule.v1.SettlementService.AppealFine:output_type -> joule.v1.AppealFineResponse
-	155, // 161: joule.v1.SettlementService.VoidFine:output_type -> joule.v1.VoidFineResponse
-	23,  // 162: joule.v1.SettlementService.ListAccounts:output_type -> joule.v1.ListAccountsResponse
-	26,  // 163: joule.v1.SettlementService.ListHosts:output_type -> joule.v1.ListHostsResponse
-	29,  // 164: joule.v1.SettlementService.ListLeases:output_type -> joule.v1.ListLeasesResponse
-	32,  // 165: joule.v1.SettlementService.ExplainLease:output_type -> joule.v1.ExplainLeaseResponse
-	38,  // 166: joule.v1.SettlementService.GetBill:output_type -> joule.v1.GetBillResponse
-	41,  // 167: joule.v1.SettlementService.GetStatement:output_type -> joule.v1.GetStatementResponse
-	44,  // 168: joule.v1.SettlementService.GetStatus:output_type -> joule.v1.GetStatusResponse
-	46,  // 169: joule.v1.SettlementService.GetPolicy:output_type -> joule.v1.GetPolicyResponse
-	156, // 170: joule.v1.SettlementService.ListRates:output_type -> joule.v1.ListRatesResponse
-	157, // 171: joule.v1.SettlementService.ListWithdrawals:output_type -> joule.v1.ListWithdrawalsResponse
-	158, // 172: joule.v1.SettlementService.ListCorrections:output_type -> joule.v1.ListCorrectionsResponse
-	159, // 173: joule.v1.SettlementService.GetBudget:output_type -> joule.v1.GetBudgetResponse
-	160, // 174: joule.v1.SettlementService.GetSupplier:output_type -> joule.v1.GetSupplierResponse
-	161, // 175: joule.v1.SettlementService.SimulateFine:output_type -> joule.v1.SimulateFineResponse
-	162, // 176: joule.v1.SettlementService.GetFine:output_type -> joule.v1.GetFineResponse
-	163, // 177: joule.v1.SettlementService.ListFines:output_type -> joule.v1.ListFinesResponse
-	164, // 178: joule.v1.SettlementService.ListOffences:output_type -> joule.v1.ListOffencesResponse
-	48,  // 179: joule.v1.SettlementService.ListPools:output_type -> joule.v1.ListPoolsResponse
-	51,  // 180: joule.v1.SettlementService.GetPool:output_type -> joule.v1.GetPoolResponse
-	56,  // 181: joule.v1.SettlementService.MoveSlot:output_type -> joule.v1.MoveSlotResponse
-	165, // 182: joule.v1.SettlementService.ListServices:output_type -> joule.v1.ListServicesResponse
-	64,  // 183: joule.v1.SettlementService.DrainHost:output_type -> joule.v1.DrainHostResponse
-	58,  // 184: joule.v1.SettlementService.GetCustomer:output_type -> joule.v1.GetCustomerResponse
-	60,  // 185: joule.v1.SettlementService.GetCapacity:output_type -> joule.v1.GetCapacityResponse
-	166, // 186: joule.v1.SettlementService.GrantAccess:output_type -> joule.v1.AccessResponse
-	166, // 187: joule.v1.SettlementService.RotateAccess:output_type -> joule.v1.AccessResponse
-	166, // 188: joule.v1.SettlementService.RevokeAccess:output_type -> joule.v1.AccessResponse
-	167, // 189: joule.v1.SettlementService.ListAccess:output_type -> joule.v1.ListAccessResponse
-	168, // 190: joule.v1.SettlementService.WhoAmI:output_type -> joule.v1.WhoAmIResponse
-	169, // 191: joule.v1.SettlementService.SetApprovals:output_type -> joule.v1.SetApprovalsResponse
-	170, // 192: joule.v1.SettlementService.SetBounds:output_type -> joule.v1.SetBoundsResponse
-	171, // 193: joule.v1.SettlementService.ApproveOrder:output_type -> joule.v1.OrderResponse
-	171, // 194: joule.v1.SettlementService.RefuseOrder:output_type -> joule.v1.OrderResponse
-	172, // 195: joule.v1.SettlementService.GetOrder:output_type -> joule.v1.GetOrderResponse
-	173, // 196: joule.v1.SettlementService.ListOrders:output_type -> joule.v1.ListOrdersResponse
-	174, // 197: joule.v1.SettlementService.CheckSlips:output_type -> joule.v1.CheckSlipsResponse
-	175, // 198: joule.v1.SettlementService.CreateSignInLink:output_type -> joule.v1.CreateSignInLinkResponse
-	176, // 199: joule.v1.SettlementService.StartWebSession:output_type -> joule.v1.StartWebSessionResponse
-	177, // 200: joule.v1.SettlementService.ListWebSessions:output_type -> joule.v1.ListWebSessionsResponse
-	178, // 201: joule.v1.SettlementService.EndWebSessions:output_type -> joule.v1.EndWebSessionsResponse
-	179, // 202: joule.v1.SettlementService.ListAlerts:output_type -> joule.v1.ListAlertsResponse
-	180, // 203: joule.v1.SettlementService.ListCustomers:output_type -> joule.v1.ListCustomersResponse
-	181, // 204: joule.v1.SettlementService.ListSuppliers:output_type -> joule.v1.ListSuppliersResponse
-	182, // 205: joule.v1.SettlementService.InspectHosts:output_type -> joule.v1.InspectHostsResponse
-	183, // 206: joule.v1.SettlementService.ListJobs:output_type -> joule.v1.ListJobsResponse
-	184, // 207: joule.v1.SettlementService.GetJob:output_type -> joule.v1.GetJobResponse
-	185, // 208: joule.v1.SettlementService.ListEvents:output_type -> joule.v1.ListEventsResponse
-	186, // 209: joule.v1.SettlementService.GetTaskLog:output_type -> joule.v1.GetTaskLogResponse
-	187, // 210: joule.v1.SettlementService.GetReport:output_type -> joule.v1.GetReportResponse
-	188, // 211: joule.v1.SettlementService.ListPayments:output_type -> joule.v1.ListPaymentsResponse
-	189, // 212: joule.v1.SettlementService.Search:output_type -> joule.v1.SearchResponse
-	190, // 213: joule.v1.SettlementService.IssueInvoice:output_type -> joule.v1.IssueInvoiceResponse
-	191, // 214: joule.v1.SettlementService.ListInvoices:output_type -> joule.v1.ListInvoicesResponse
-	192, // 215: joule.v1.SettlementService.GetInvoice:output_type -> joule.v1.GetInvoiceResponse
-	131, // [131:216] is the sub-list for method output_type
-	46,  // [46:131] is the sub-list for method input_type
+	76,  // 47: joule.v1.SettlementService.SuspendCustomer:input_type -> joule.v1.SuspendCustomerRequest
+	77,  // 48: joule.v1.SettlementService.ResumeCustomer:input_type -> joule.v1.ResumeCustomerRequest
+	78,  // 49: joule.v1.SettlementService.CloseCustomer:input_type -> joule.v1.CloseCustomerRequest
+	79,  // 50: joule.v1.SettlementService.SetCreditLine:input_type -> joule.v1.SetCreditLineRequest
+	2,   // 51: joule.v1.SettlementService.CreateSupplier:input_type -> joule.v1.CreateSupplierRequest
+	4,   // 52: joule.v1.SettlementService.EnrollHost:input_type -> joule.v1.EnrollHostRequest
+	6,   // 53: joule.v1.SettlementService.SetOffer:input_type -> joule.v1.SetOfferRequest
+	8,   // 54: joule.v1.SettlementService.SetRate:input_type -> joule.v1.SetRateRequest
+	10,  // 55: joule.v1.SettlementService.SetPolicy:input_type -> joule.v1.SetPolicyRequest
+	12,  // 56: joule.v1.SettlementService.Deposit:input_type -> joule.v1.DepositRequest
+	14,  // 57: joule.v1.SettlementService.Mint:input_type -> joule.v1.MintRequest
+	16,  // 58: joule.v1.SettlementService.Withdraw:input_type -> joule.v1.WithdrawRequest
+	18,  // 59: joule.v1.SettlementService.TopUpLease:input_type -> joule.v1.TopUpLeaseRequest
+	20,  // 60: joule.v1.SettlementService.CloseLease:input_type -> joule.v1.CloseLeaseRequest
+	80,  // 61: joule.v1.SettlementService.RequestWithdrawal:input_type -> joule.v1.RequestWithdrawalRequest
+	81,  // 62: joule.v1.SettlementService.ConfirmWithdrawal:input_type -> joule.v1.ConfirmWithdrawalRequest
+	82,  // 63: joule.v1.SettlementService.ConfirmBatch:input_type -> joule.v1.ConfirmBatchRequest
+	83,  // 64: joule.v1.SettlementService.FailWithdrawal:input_type -> joule.v1.FailWithdrawalRequest
+	84,  // 65: joule.v1.SettlementService.OverrideRate:input_type -> joule.v1.OverrideRateRequest
+	85,  // 66: joule.v1.SettlementService.SetRateGuard:input_type -> joule.v1.SetRateGuardRequest
+	86,  // 67: joule.v1.SettlementService.CorrectLease:input_type -> joule.v1.CorrectLeaseRequest
+	87,  // 68: joule.v1.SettlementService.CorrectDeposit:input_type -> joule.v1.CorrectDepositRequest
+	88,  // 69: joule.v1.SettlementService.WriteOffDebt:input_type -> joule.v1.WriteOffDebtRequest
+	89,  // 70: joule.v1.SettlementService.SetStakePolicy:input_type -> joule.v1.SetStakePolicyRequest
+	90,  // 71: joule.v1.SettlementService.Bond:input_type -> joule.v1.BondRequest
+	91,  // 72: joule.v1.SettlementService.Unbond:input_type -> joule.v1.UnbondRequest
+	92,  // 73: joule.v1.SettlementService.BuyStake:input_type -> joule.v1.BuyStakeRequest
+	93,  // 74: joule.v1.SettlementService.RetireHost:input_type -> joule.v1.RetireHostRequest
+	94,  // 75: joule.v1.SettlementService.SetFineSchedule:input_type -> joule.v1.SetFineScheduleRequest
+	95,  // 76: joule.v1.SettlementService.IssueFine:input_type -> joule.v1.IssueFineRequest
+	96,  // 77: joule.v1.SettlementService.ProposeFine:input_type -> joule.v1.ProposeFineRequest
+	97,  // 78: joule.v1.SettlementService.ApproveFine:input_type -> joule.v1.ApproveFineRequest
+	98,  // 79: joule.v1.SettlementService.AppealFine:input_type -> joule.v1.AppealFineRequest
+	99,  // 80: joule.v1.SettlementService.VoidFine:input_type -> joule.v1.VoidFineRequest
+	22,  // 81: joule.v1.SettlementService.ListAccounts:input_type -> joule.v1.ListAccountsRequest
+	25,  // 82: joule.v1.SettlementService.ListHosts:input_type -> joule.v1.ListHostsRequest
+	28,  // 83: joule.v1.SettlementService.ListLeases:input_type -> joule.v1.ListLeasesRequest
+	31,  // 84: joule.v1.SettlementService.ExplainLease:input_type -> joule.v1.ExplainLeaseRequest
+	37,  // 85: joule.v1.SettlementService.GetBill:input_type -> joule.v1.GetBillRequest
+	40,  // 86: joule.v1.SettlementService.GetStatement:input_type -> joule.v1.GetStatementRequest
+	43,  // 87: joule.v1.SettlementService.GetStatus:input_type -> joule.v1.GetStatusRequest
+	45,  // 88: joule.v1.SettlementService.GetPolicy:input_type -> joule.v1.GetPolicyRequest
+	100, // 89: joule.v1.SettlementService.ListRates:input_type -> joule.v1.ListRatesRequest
+	101, // 90: joule.v1.SettlementService.ListWithdrawals:input_type -> joule.v1.ListWithdrawalsRequest
+	102, // 91: joule.v1.SettlementService.ListCorrections:input_type -> joule.v1.ListCorrectionsRequest
+	103, // 92: joule.v1.SettlementService.GetBudget:input_type -> joule.v1.GetBudgetRequest
+	104, // 93: joule.v1.SettlementService.GetSupplier:input_type -> joule.v1.GetSupplierRequest
+	105, // 94: joule.v1.SettlementService.SimulateFine:input_type -> joule.v1.SimulateFineRequest
+	106, // 95: joule.v1.SettlementService.GetFine:input_type -> joule.v1.GetFineRequest
+	107, // 96: joule.v1.SettlementService.ListFines:input_type -> joule.v1.ListFinesRequest
+	108, // 97: joule.v1.SettlementService.ListOffences:input_type -> joule.v1.ListOffencesRequest
+	47,  // 98: joule.v1.SettlementService.ListPools:input_type -> joule.v1.ListPoolsRequest
+	50,  // 99: joule.v1.SettlementService.GetPool:input_type -> joule.v1.GetPoolRequest
+	55,  // 100: joule.v1.SettlementService.MoveSlot:input_type -> joule.v1.MoveSlotRequest
+	109, // 101: joule.v1.SettlementService.ListServices:input_type -> joule.v1.ListServicesRequest
+	63,  // 102: joule.v1.SettlementService.DrainHost:input_type -> joule.v1.DrainHostRequest
+	57,  // 103: joule.v1.SettlementService.GetCustomer:input_type -> joule.v1.GetCustomerRequest
+	59,  // 104: joule.v1.SettlementService.GetCapacity:input_type -> joule.v1.GetCapacityRequest
+	110, // 105: joule.v1.SettlementService.GrantAccess:input_type -> joule.v1.GrantAccessRequest
+	111, // 106: joule.v1.SettlementService.RotateAccess:input_type -> joule.v1.RotateAccessRequest
+	112, // 107: joule.v1.SettlementService.RevokeAccess:input_type -> joule.v1.RevokeAccessRequest
+	113, // 108: joule.v1.SettlementService.ListAccess:input_type -> joule.v1.ListAccessRequest
+	114, // 109: joule.v1.SettlementService.WhoAmI:input_type -> joule.v1.WhoAmIRequest
+	115, // 110: joule.v1.SettlementService.SetApprovals:input_type -> joule.v1.SetApprovalsRequest
+	116, // 111: joule.v1.SettlementService.SetBounds:input_type -> joule.v1.SetBoundsRequest
+	117, // 112: joule.v1.SettlementService.ApproveOrder:input_type -> joule.v1.ApproveOrderRequest
+	118, // 113: joule.v1.SettlementService.RefuseOrder:input_type -> joule.v1.RefuseOrderRequest
+	119, // 114: joule.v1.SettlementService.GetOrder:input_type -> joule.v1.GetOrderRequest
+	120, // 115: joule.v1.SettlementService.ListOrders:input_type -> joule.v1.ListOrdersRequest
+	121, // 116: joule.v1.SettlementService.CheckSlips:input_type -> joule.v1.CheckSlipsRequest
+	122, // 117: joule.v1.SettlementService.CreateSignInLink:input_type -> joule.v1.CreateSignInLinkRequest
+	123, // 118: joule.v1.SettlementService.StartWebSession:input_type -> joule.v1.StartWebSessionRequest
+	124, // 119: joule.v1.SettlementService.ListWebSessions:input_type -> joule.v1.ListWebSessionsRequest
+	125, // 120: joule.v1.SettlementService.EndWebSessions:input_type -> joule.v1.EndWebSessionsRequest
+	126, // 121: joule.v1.SettlementService.ListAlerts:input_type -> joule.v1.ListAlertsRequest
+	127, // 122: joule.v1.SettlementService.ListCustomers:input_type -> joule.v1.ListCustomersRequest
+	128, // 123: joule.v1.SettlementService.ListSuppliers:input_type -> joule.v1.ListSuppliersRequest
+	129, // 124: joule.v1.SettlementService.InspectHosts:input_type -> joule.v1.InspectHostsRequest
+	130, // 125: joule.v1.SettlementService.ListJobs:input_type -> joule.v1.ListJobsRequest
+	131, // 126: joule.v1.SettlementService.GetJob:input_type -> joule.v1.GetJobRequest
+	132, // 127: joule.v1.SettlementService.ListEvents:input_type -> joule.v1.ListEventsRequest
+	133, // 128: joule.v1.SettlementService.GetTaskLog:input_type -> joule.v1.GetTaskLogRequest
+	134, // 129: joule.v1.SettlementService.GetReport:input_type -> joule.v1.GetReportRequest
+	135, // 130: joule.v1.SettlementService.ListPayments:input_type -> joule.v1.ListPaymentsRequest
+	136, // 131: joule.v1.SettlementService.Search:input_type -> joule.v1.SearchRequest
+	137, // 132: joule.v1.SettlementService.IssueInvoice:input_type -> joule.v1.IssueInvoiceRequest
+	138, // 133: joule.v1.SettlementService.ListInvoices:input_type -> joule.v1.ListInvoicesRequest
+	139, // 134: joule.v1.SettlementService.GetInvoice:input_type -> joule.v1.GetInvoiceRequest
+	1,   // 135: joule.v1.SettlementService.CreateCustomer:output_type -> joule.v1.CreateCustomerResponse
+	140, // 136: joule.v1.SettlementService.SuspendCustomer:output_type -> joule.v1.SuspendCustomerResponse
+	141, // 137: joule.v1.SettlementService.ResumeCustomer:output_type -> joule.v1.ResumeCustomerResponse
+	142, // 138: joule.v1.SettlementService.CloseCustomer:output_type -> joule.v1.CloseCustomerResponse
+	143, // 139: joule.v1.SettlementService.SetCreditLine:output_type -> joule.v1.SetCreditLineResponse
+	3,   // 140: joule.v1.SettlementService.CreateSupplier:output_type -> joule.v1.CreateSupplierResponse
+	5,   // 141: joule.v1.SettlementService.EnrollHost:output_type -> joule.v1.EnrollHostResponse
+	7,   // 142: joule.v1.SettlementService.SetOffer:output_type -> joule.v1.SetOfferResponse
+	9,   // 143: joule.v1.SettlementService.SetRate:output_type -> joule.v1.SetRateResponse
+	11,  // 144: joule.v1.SettlementService.SetPolicy:output_type -> joule.v1.SetPolicyResponse
+	13,  // 145: joule.v1.SettlementService.Deposit:output_type -> joule.v1.DepositResponse
+	15,  // 146: joule.v1.SettlementService.Mint:output_type -> joule.v1.MintResponse
+	17,  // 147: joule.v1.SettlementService.Withdraw:output_type -> joule.v1.WithdrawResponse
+	19,  // 148: joule.v1.SettlementService.TopUpLease:output_type -> joule.v1.TopUpLeaseResponse
+	21,  // 149: joule.v1.SettlementService.CloseLease:output_type -> joule.v1.CloseLeaseResponse
+	144, // 150: joule.v1.SettlementService.RequestWithdrawal:output_type -> joule.v1.RequestWithdrawalResponse
+	145, // 151: joule.v1.SettlementService.ConfirmWithdrawal:output_type -> joule.v1.ConfirmWithdrawalResponse
+	146, // 152: joule.v1.SettlementService.ConfirmBatch:output_type -> joule.v1.ConfirmBatchResponse
+	147, // 153: joule.v1.SettlementService.FailWithdrawal:output_type -> joule.v1.FailWithdrawalResponse
+	148, // 154: joule.v1.SettlementService.OverrideRate:output_type -> joule.v1.OverrideRateResponse
+	149, // 155: joule.v1.SettlementService.SetRateGuard:output_type -> joule.v1.SetRateGuardResponse
+	150, // 156: joule.v1.SettlementService.CorrectLease:output_type -> joule.v1.CorrectLeaseResponse
+	151, // 157: joule.v1.SettlementService.CorrectDeposit:output_type -> joule.v1.CorrectDepositResponse
+	152, // 158: joule.v1.SettlementService.WriteOffDebt:output_type -> joule.v1.WriteOffDebtResponse
+	153, // 159: joule.v1.SettlementService.SetStakePolicy:output_type -> joule.v1.SetStakePolicyResponse
+	154, // 160: joule.v1.SettlementService.Bond:output_type -> joule.v1.BondResponse
+	155, // 161: joule.v1.SettlementService.Unbond:output_type -> joule.v1.UnbondResponse
+	156, // 162: joule.v1.SettlementService.BuyStake:output_type -> joule.v1.BuyStakeResponse
+	157, // 163: joule.v1.SettlementService.RetireHost:output_type -> joule.v1.RetireHostResponse
+	158, // 164: joule.v1.SettlementService.SetFineSchedule:output_type -> joule.v1.SetFineScheduleResponse
+	159, // 165: joule.v1.SettlementService.IssueFine:output_type -> joule.v1.IssueFineResponse
+	160, // 166: joule.v1.SettlementService.ProposeFine:output_type -> joule.v1.ProposeFineResponse
+	161, // 167: joule.v1.SettlementService.ApproveFine:output_type -> joule.v1.ApproveFineResponse
+	162, // 168: joule.v1.SettlementService.AppealFine:output_type -> joule.v1.AppealFineResponse
+	163, // 169: joule.v1.SettlementService.VoidFine:output_type -> joule.v1.VoidFineResponse
+	23,  // 170: joule.v1.SettlementService.ListAccounts:output_type -> joule.v1.ListAccountsResponse
+	26,  // 171: joule.v1.SettlementService.ListHosts:output_type -> joule.v1.ListHostsResponse
+	29,  // 172: joule.v1.SettlementService.ListLeases:output_type -> joule.v1.ListLeasesResponse
+	32,  // 173: joule.v1.SettlementService.ExplainLease:output_type -> joule.v1.ExplainLeaseResponse
+	38,  // 174: joule.v1.SettlementService.GetBill:output_type -> joule.v1.GetBillResponse
+	41,  // 175: joule.v1.SettlementService.GetStatement:output_type -> joule.v1.GetStatementResponse
+	44,  // 176: joule.v1.SettlementService.GetStatus:output_type -> joule.v1.GetStatusResponse
+	46,  // 177: joule.v1.SettlementService.GetPolicy:output_type -> joule.v1.GetPolicyResponse
+	164, // 178: joule.v1.SettlementService.ListRates:output_type -> joule.v1.ListRatesResponse
+	165, // 179: joule.v1.SettlementService.ListWithdrawals:output_type -> joule.v1.ListWithdrawalsResponse
+	166, // 180: joule.v1.SettlementService.ListCorrections:output_type -> joule.v1.ListCorrectionsResponse
+	167, // 181: joule.v1.SettlementService.GetBudget:output_type -> joule.v1.GetBudgetResponse
+	168, // 182: joule.v1.SettlementService.GetSupplier:output_type -> joule.v1.GetSupplierResponse
+	169, // 183: joule.v1.SettlementService.SimulateFine:output_type -> joule.v1.SimulateFineResponse
+	170, // 184: joule.v1.SettlementService.GetFine:output_type -> joule.v1.GetFineResponse
+	171, // 185: joule.v1.SettlementService.ListFines:output_type -> joule.v1.ListFinesResponse
+	172, // 186: joule.v1.SettlementService.ListOffences:output_type -> joule.v1.ListOffencesResponse
+	48,  // 187: joule.v1.SettlementService.ListPools:output_type -> joule.v1.ListPoolsResponse
+	51,  // 188: joule.v1.SettlementService.GetPool:output_type -> joule.v1.GetPoolResponse
+	56,  // 189: joule.v1.SettlementService.MoveSlot:output_type -> joule.v1.MoveSlotResponse
+	173, // 190: joule.v1.SettlementService.ListServices:output_type -> joule.v1.ListServicesResponse
+	64,  // 191: joule.v1.SettlementService.DrainHost:output_type -> joule.v1.DrainHostResponse
+	58,  // 192: joule.v1.SettlementService.GetCustomer:output_type -> joule.v1.GetCustomerResponse
+	60,  // 193: joule.v1.SettlementService.GetCapacity:output_type -> joule.v1.GetCapacityResponse
+	174, // 194: joule.v1.SettlementService.GrantAccess:output_type -> joule.v1.AccessResponse
+	174, // 195: joule.v1.SettlementService.RotateAccess:output_type -> joule.v1.AccessResponse
+	174, // 196: joule.v1.SettlementService.RevokeAccess:output_type -> joule.v1.AccessResponse
+	175, // 197: joule.v1.SettlementService.ListAccess:output_type -> joule.v1.ListAccessResponse
+	176, // 198: joule.v1.SettlementService.WhoAmI:output_type -> joule.v1.WhoAmIResponse
+	177, // 199: joule.v1.SettlementService.SetApprovals:output_type -> joule.v1.SetApprovalsResponse
+	178, // 200: joule.v1.SettlementService.SetBounds:output_type -> joule.v1.SetBoundsResponse
+	179, // 201: joule.v1.SettlementService.ApproveOrder:output_type -> joule.v1.OrderResponse
+	179, // 202: joule.v1.SettlementService.RefuseOrder:output_type -> joule.v1.OrderResponse
+	180, // 203: joule.v1.SettlementService.GetOrder:output_type -> joule.v1.GetOrderResponse
+	181, // 204: joule.v1.SettlementService.ListOrders:output_type -> joule.v1.ListOrdersResponse
+	182, // 205: joule.v1.SettlementService.CheckSlips:output_type -> joule.v1.CheckSlipsResponse
+	183, // 206: joule.v1.SettlementService.CreateSignInLink:output_type -> joule.v1.CreateSignInLinkResponse
+	184, // 207: joule.v1.SettlementService.StartWebSession:output_type -> joule.v1.StartWebSessionResponse
+	185, // 208: joule.v1.SettlementService.ListWebSessions:output_type -> joule.v1.ListWebSessionsResponse
+	186, // 209: joule.v1.SettlementService.EndWebSessions:output_type -> joule.v1.EndWebSessionsResponse
+	187, // 210: joule.v1.SettlementService.ListAlerts:output_type -> joule.v1.ListAlertsResponse
+	188, // 211: joule.v1.SettlementService.ListCustomers:output_type -> joule.v1.ListCustomersResponse
+	189, // 212: joule.v1.SettlementService.ListSuppliers:output_type -> joule.v1.ListSuppliersResponse
+	190, // 213: joule.v1.SettlementService.InspectHosts:output_type -> joule.v1.InspectHostsResponse
+	191, // 214: joule.v1.SettlementService.ListJobs:output_type -> joule.v1.ListJobsResponse
+	192, // 215: joule.v1.SettlementService.GetJob:output_type -> joule.v1.GetJobResponse
+	193, // 216: joule.v1.SettlementService.ListEvents:output_type -> joule.v1.ListEventsResponse
+	194, // 217: joule.v1.SettlementService.GetTaskLog:output_type -> joule.v1.GetTaskLogResponse
+	195, // 218: joule.v1.SettlementService.GetReport:output_type -> joule.v1.GetReportResponse
+	196, // 219: joule.v1.SettlementService.ListPayments:output_type -> joule.v1.ListPaymentsResponse
+	197, // 220: joule.v1.SettlementService.Search:output_type -> joule.v1.SearchResponse
+	198, // 221: joule.v1.SettlementService.IssueInvoice:output_type -> joule.v1.IssueInvoiceResponse
+	199, // 222: joule.v1.SettlementService.ListInvoices:output_type -> joule.v1.ListInvoicesResponse
+	200, // 223: joule.v1.SettlementService.GetInvoice:output_type -> joule.v1.GetInvoiceResponse
+	135, // [135:224] is the sub-list for method output_type
+	46,  // [46:135] is the sub-list for method input_type
 	46,  // [46:46] is the sub-list for extension type_name
 	46,  // [46:46] is the sub-list for extension extendee
 	0,   // [0:46] is the sub-list for field type_name
@@ -5779,6 +5799,7 @@ func file_joule_v1_settlement_proto_init() {
 	if File_joule_v1_settlement_proto != nil {
 		return
 	}
+	file_joule_v1_customer_proto_init()
 	file_joule_v1_gateway_proto_init()
 	file_joule_v1_host_proto_init()
 	file_joule_v1_invoice_proto_init()

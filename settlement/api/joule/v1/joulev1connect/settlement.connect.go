@@ -36,6 +36,18 @@ const (
 	// SettlementServiceCreateCustomerProcedure is the fully-qualified name of the SettlementService's
 	// CreateCustomer RPC.
 	SettlementServiceCreateCustomerProcedure = "/joule.v1.SettlementService/CreateCustomer"
+	// SettlementServiceSuspendCustomerProcedure is the fully-qualified name of the SettlementService's
+	// SuspendCustomer RPC.
+	SettlementServiceSuspendCustomerProcedure = "/joule.v1.SettlementService/SuspendCustomer"
+	// SettlementServiceResumeCustomerProcedure is the fully-qualified name of the SettlementService's
+	// ResumeCustomer RPC.
+	SettlementServiceResumeCustomerProcedure = "/joule.v1.SettlementService/ResumeCustomer"
+	// SettlementServiceCloseCustomerProcedure is the fully-qualified name of the SettlementService's
+	// CloseCustomer RPC.
+	SettlementServiceCloseCustomerProcedure = "/joule.v1.SettlementService/CloseCustomer"
+	// SettlementServiceSetCreditLineProcedure is the fully-qualified name of the SettlementService's
+	// SetCreditLine RPC.
+	SettlementServiceSetCreditLineProcedure = "/joule.v1.SettlementService/SetCreditLine"
 	// SettlementServiceCreateSupplierProcedure is the fully-qualified name of the SettlementService's
 	// CreateSupplier RPC.
 	SettlementServiceCreateSupplierProcedure = "/joule.v1.SettlementService/CreateSupplier"
@@ -291,6 +303,10 @@ const (
 // SettlementServiceClient is a client for the joule.v1.SettlementService service.
 type SettlementServiceClient interface {
 	CreateCustomer(context.Context, *v1.CreateCustomerRequest) (*v1.CreateCustomerResponse, error)
+	SuspendCustomer(context.Context, *v1.SuspendCustomerRequest) (*v1.SuspendCustomerResponse, error)
+	ResumeCustomer(context.Context, *v1.ResumeCustomerRequest) (*v1.ResumeCustomerResponse, error)
+	CloseCustomer(context.Context, *v1.CloseCustomerRequest) (*v1.CloseCustomerResponse, error)
+	SetCreditLine(context.Context, *v1.SetCreditLineRequest) (*v1.SetCreditLineResponse, error)
 	CreateSupplier(context.Context, *v1.CreateSupplierRequest) (*v1.CreateSupplierResponse, error)
 	EnrollHost(context.Context, *v1.EnrollHostRequest) (*v1.EnrollHostResponse, error)
 	SetOffer(context.Context, *v1.SetOfferRequest) (*v1.SetOfferResponse, error)
@@ -406,6 +422,30 @@ func NewSettlementServiceClient(httpClient connect.HTTPClient, baseURL string, o
 			httpClient,
 			baseURL+SettlementServiceCreateCustomerProcedure,
 			connect.WithSchema(settlementServiceMethods.ByName("CreateCustomer")),
+			connect.WithClientOptions(opts...),
+		),
+		suspendCustomer: connect.NewClient[v1.SuspendCustomerRequest, v1.SuspendCustomerResponse](
+			httpClient,
+			baseURL+SettlementServiceSuspendCustomerProcedure,
+			connect.WithSchema(settlementServiceMethods.ByName("SuspendCustomer")),
+			connect.WithClientOptions(opts...),
+		),
+		resumeCustomer: connect.NewClient[v1.ResumeCustomerRequest, v1.ResumeCustomerResponse](
+			httpClient,
+			baseURL+SettlementServiceResumeCustomerProcedure,
+			connect.WithSchema(settlementServiceMethods.ByName("ResumeCustomer")),
+			connect.WithClientOptions(opts...),
+		),
+		closeCustomer: connect.NewClient[v1.CloseCustomerRequest, v1.CloseCustomerResponse](
+			httpClient,
+			baseURL+SettlementServiceCloseCustomerProcedure,
+			connect.WithSchema(settlementServiceMethods.ByName("CloseCustomer")),
+			connect.WithClientOptions(opts...),
+		),
+		setCreditLine: connect.NewClient[v1.SetCreditLineRequest, v1.SetCreditLineResponse](
+			httpClient,
+			baseURL+SettlementServiceSetCreditLineProcedure,
+			connect.WithSchema(settlementServiceMethods.ByName("SetCreditLine")),
 			connect.WithClientOptions(opts...),
 		),
 		createSupplier: connect.NewClient[v1.CreateSupplierRequest, v1.CreateSupplierResponse](
@@ -918,6 +958,10 @@ func NewSettlementServiceClient(httpClient connect.HTTPClient, baseURL string, o
 // settlementServiceClient implements SettlementServiceClient.
 type settlementServiceClient struct {
 	createCustomer    *connect.Client[v1.CreateCustomerRequest, v1.CreateCustomerResponse]
+	suspendCustomer   *connect.Client[v1.SuspendCustomerRequest, v1.SuspendCustomerResponse]
+	resumeCustomer    *connect.Client[v1.ResumeCustomerRequest, v1.ResumeCustomerResponse]
+	closeCustomer     *connect.Client[v1.CloseCustomerRequest, v1.CloseCustomerResponse]
+	setCreditLine     *connect.Client[v1.SetCreditLineRequest, v1.SetCreditLineResponse]
 	createSupplier    *connect.Client[v1.CreateSupplierRequest, v1.CreateSupplierResponse]
 	enrollHost        *connect.Client[v1.EnrollHostRequest, v1.EnrollHostResponse]
 	setOffer          *connect.Client[v1.SetOfferRequest, v1.SetOfferResponse]
@@ -1007,6 +1051,42 @@ type settlementServiceClient struct {
 // CreateCustomer calls joule.v1.SettlementService.CreateCustomer.
 func (c *settlementServiceClient) CreateCustomer(ctx context.Context, req *v1.CreateCustomerRequest) (*v1.CreateCustomerResponse, error) {
 	response, err := c.createCustomer.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// SuspendCustomer calls joule.v1.SettlementService.SuspendCustomer.
+func (c *settlementServiceClient) SuspendCustomer(ctx context.Context, req *v1.SuspendCustomerRequest) (*v1.SuspendCustomerResponse, error) {
+	response, err := c.suspendCustomer.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// ResumeCustomer calls joule.v1.SettlementService.ResumeCustomer.
+func (c *settlementServiceClient) ResumeCustomer(ctx context.Context, req *v1.ResumeCustomerRequest) (*v1.ResumeCustomerResponse, error) {
+	response, err := c.resumeCustomer.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// CloseCustomer calls joule.v1.SettlementService.CloseCustomer.
+func (c *settlementServiceClient) CloseCustomer(ctx context.Context, req *v1.CloseCustomerRequest) (*v1.CloseCustomerResponse, error) {
+	response, err := c.closeCustomer.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// SetCreditLine calls joule.v1.SettlementService.SetCreditLine.
+func (c *settlementServiceClient) SetCreditLine(ctx context.Context, req *v1.SetCreditLineRequest) (*v1.SetCreditLineResponse, error) {
+	response, err := c.setCreditLine.CallUnary(ctx, connect.NewRequest(req))
 	if response != nil {
 		return response.Msg, err
 	}
@@ -1772,6 +1852,10 @@ func (c *settlementServiceClient) GetInvoice(ctx context.Context, req *v1.GetInv
 // SettlementServiceHandler is an implementation of the joule.v1.SettlementService service.
 type SettlementServiceHandler interface {
 	CreateCustomer(context.Context, *v1.CreateCustomerRequest) (*v1.CreateCustomerResponse, error)
+	SuspendCustomer(context.Context, *v1.SuspendCustomerRequest) (*v1.SuspendCustomerResponse, error)
+	ResumeCustomer(context.Context, *v1.ResumeCustomerRequest) (*v1.ResumeCustomerResponse, error)
+	CloseCustomer(context.Context, *v1.CloseCustomerRequest) (*v1.CloseCustomerResponse, error)
+	SetCreditLine(context.Context, *v1.SetCreditLineRequest) (*v1.SetCreditLineResponse, error)
 	CreateSupplier(context.Context, *v1.CreateSupplierRequest) (*v1.CreateSupplierResponse, error)
 	EnrollHost(context.Context, *v1.EnrollHostRequest) (*v1.EnrollHostResponse, error)
 	SetOffer(context.Context, *v1.SetOfferRequest) (*v1.SetOfferResponse, error)
@@ -1883,6 +1967,30 @@ func NewSettlementServiceHandler(svc SettlementServiceHandler, opts ...connect.H
 		SettlementServiceCreateCustomerProcedure,
 		svc.CreateCustomer,
 		connect.WithSchema(settlementServiceMethods.ByName("CreateCustomer")),
+		connect.WithHandlerOptions(opts...),
+	)
+	settlementServiceSuspendCustomerHandler := connect.NewUnaryHandlerSimple(
+		SettlementServiceSuspendCustomerProcedure,
+		svc.SuspendCustomer,
+		connect.WithSchema(settlementServiceMethods.ByName("SuspendCustomer")),
+		connect.WithHandlerOptions(opts...),
+	)
+	settlementServiceResumeCustomerHandler := connect.NewUnaryHandlerSimple(
+		SettlementServiceResumeCustomerProcedure,
+		svc.ResumeCustomer,
+		connect.WithSchema(settlementServiceMethods.ByName("ResumeCustomer")),
+		connect.WithHandlerOptions(opts...),
+	)
+	settlementServiceCloseCustomerHandler := connect.NewUnaryHandlerSimple(
+		SettlementServiceCloseCustomerProcedure,
+		svc.CloseCustomer,
+		connect.WithSchema(settlementServiceMethods.ByName("CloseCustomer")),
+		connect.WithHandlerOptions(opts...),
+	)
+	settlementServiceSetCreditLineHandler := connect.NewUnaryHandlerSimple(
+		SettlementServiceSetCreditLineProcedure,
+		svc.SetCreditLine,
+		connect.WithSchema(settlementServiceMethods.ByName("SetCreditLine")),
 		connect.WithHandlerOptions(opts...),
 	)
 	settlementServiceCreateSupplierHandler := connect.NewUnaryHandlerSimple(
@@ -2393,6 +2501,14 @@ func NewSettlementServiceHandler(svc SettlementServiceHandler, opts ...connect.H
 		switch r.URL.Path {
 		case SettlementServiceCreateCustomerProcedure:
 			settlementServiceCreateCustomerHandler.ServeHTTP(w, r)
+		case SettlementServiceSuspendCustomerProcedure:
+			settlementServiceSuspendCustomerHandler.ServeHTTP(w, r)
+		case SettlementServiceResumeCustomerProcedure:
+			settlementServiceResumeCustomerHandler.ServeHTTP(w, r)
+		case SettlementServiceCloseCustomerProcedure:
+			settlementServiceCloseCustomerHandler.ServeHTTP(w, r)
+		case SettlementServiceSetCreditLineProcedure:
+			settlementServiceSetCreditLineHandler.ServeHTTP(w, r)
 		case SettlementServiceCreateSupplierProcedure:
 			settlementServiceCreateSupplierHandler.ServeHTTP(w, r)
 		case SettlementServiceEnrollHostProcedure:
@@ -2572,6 +2688,22 @@ type UnimplementedSettlementServiceHandler struct{}
 
 func (UnimplementedSettlementServiceHandler) CreateCustomer(context.Context, *v1.CreateCustomerRequest) (*v1.CreateCustomerResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.CreateCustomer is not implemented"))
+}
+
+func (UnimplementedSettlementServiceHandler) SuspendCustomer(context.Context, *v1.SuspendCustomerRequest) (*v1.SuspendCustomerResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.SuspendCustomer is not implemented"))
+}
+
+func (UnimplementedSettlementServiceHandler) ResumeCustomer(context.Context, *v1.ResumeCustomerRequest) (*v1.ResumeCustomerResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.ResumeCustomer is not implemented"))
+}
+
+func (UnimplementedSettlementServiceHandler) CloseCustomer(context.Context, *v1.CloseCustomerRequest) (*v1.CloseCustomerResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.CloseCustomer is not implemented"))
+}
+
+func (UnimplementedSettlementServiceHandler) SetCreditLine(context.Context, *v1.SetCreditLineRequest) (*v1.SetCreditLineResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.SetCreditLine is not implemented"))
 }
 
 func (UnimplementedSettlementServiceHandler) CreateSupplier(context.Context, *v1.CreateSupplierRequest) (*v1.CreateSupplierResponse, error) {
