@@ -172,6 +172,7 @@ func (r *tour) asCustomer() {
 		}
 	}
 	r.shows("#events", "from "+r.dead+" to desk-.: the host fell silent")
+	r.shows("#tasks", "silent")
 	r.shows("#log", "listening on")
 	r.check("customer-job")
 
@@ -199,7 +200,9 @@ func (r *tour) asSupplier() {
 	r.shows(".alerts", r.dead)
 	r.check("supplier")
 	r.visit(linkTo("/hosts"), "supplier-hosts", "silent")
-	r.visit(linkTo(r.dead), "supplier-host", "What to do.*other crowd hosts")
+	r.visit(linkTo(r.dead), "supplier-silent-host", "What to do.*joule doctor")
+	r.press(linkTo("/hosts"), kb.Enter)
+	r.visit("td a:not("+linkTo(r.dead)+")", "supplier-host", "1 other crowd host.*cheaper")
 	r.press(linkTo("/report"), kb.Enter)
 	r.visit(linkTo("by=job"), "supplier-earnings", regexp.QuoteMeta(sampledata.HostileJob))
 	r.visit(linkTo("/stake"), "supplier-stake", "at stake.*host lost")

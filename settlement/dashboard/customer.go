@@ -8,7 +8,10 @@ import (
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 )
 
-const overviewRows = 10 // of a table on an overview
+const (
+	overviewRows      = 10 // of a table on an overview
+	endedTasksAtFirst = 3  // so that failovers and the log stay in sight
+)
 
 func firstRows[Row any](rows []Row, n int) []Row { return rows[:min(len(rows), n)] }
 
@@ -54,6 +57,9 @@ func jobsPage(v *visit) page {
 func jobPage(v *visit) page {
 	name := v.r.Form.Get("name")
 	job := call(v, v.api.GetJob, &joulev1.GetJobRequest{Customer: v.Customer, Job: name, BeforeLease: number[uint64](v, "before")})
+	if len(job.ClosedTasks) > endedTasksAtFirst && v.Field("before") == "" {
+		job.ClosedTasks, job.MoreClosed = job.ClosedTasks[:endedTasksAtFirst], true
+	}
 	tasks := slices.Concat(job.OpenTasks, job.ClosedTasks)
 	var log *taskLog
 	if len(tasks) > 0 {

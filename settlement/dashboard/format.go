@@ -7,6 +7,7 @@ import (
 	"math"
 	"math/big"
 	"reflect"
+	"strconv"
 	"strings"
 	"time"
 
@@ -22,9 +23,10 @@ var templateFuncs = template.FuncMap{
 	"cores": cores, "gib": gib, "mainPrice": mainPrice, "priceUnit": priceUnit, "tone": tone, "sentence": sentence, "withCode": withCode, "some": some,
 	"customerURL": customerURL, "supplierURL": supplierURL, "jobURL": jobURL, "hostURL": hostURL, "targetURL": targetURL,
 	"newKey": rand.Text, "rounded": rounded, "invoiceTitle": invoice.Title, "invoiceAmount": invoice.Signed, "percent": money.FormatPPM,
-	"ago":   func(ms int64) string { return duration(uint64(ms)) + " ago" },
-	"minus": func(a, b int64) int64 { return a - b },
-	"last":  func(list any) any { v := reflect.ValueOf(list); return v.Index(v.Len() - 1).Interface() },
+	"running": func(nusd int64) string { return withDollar(decimal(nusd, 4)) },
+	"ago":     func(ms int64) string { return duration(uint64(ms)) + " ago" },
+	"minus":   func(a, b int64) int64 { return a - b },
+	"last":    func(list any) any { v := reflect.ValueOf(list); return v.Index(v.Len() - 1).Interface() },
 }
 
 const (
@@ -48,11 +50,11 @@ func digits(n any) string {
 // decimal writes an amount with so many decimals, rounded half away from zero.
 func decimal(n int64, decimals int) string { return digits(big.NewRat(n, nano).FloatString(decimals)) }
 
-// rounded writes an amount for overviews: with two decimals, or more below 0.10, so that a small
+// rounded writes an amount for overviews: with two decimals, or more below 0.01, so that a small
 // amount never looks like none.
 func rounded(n int64) string {
 	switch size := max(n, -n); {
-	case size >= 10*cent || n%cent == 0:
+	case size >= cent || n == 0:
 		return decimal(n, 2)
 	case size >= cent/100:
 		return decimal(n, 4)
@@ -145,11 +147,12 @@ func (v *visit) Until(unixMs int64) string {
 	return "for more than a year"
 }
 
-func oneDecimal(x float64) string { return digits(strings.TrimSuffix(fmt.Sprintf("%.1f", x), ".0")) }
+func upToTwoDecimals(x float64) string {
+	return digits(strconv.FormatFloat(math.Round(x*100)/100, 'f', -1, 64))
+}
 
-// cores and gib round up, so that a little never looks like none.
-func cores(milli uint32) string { return oneDecimal(math.Ceil(float64(milli)/100) / 10) }
-func gib(mib uint32) string     { return oneDecimal(math.Ceil(float64(mib)*10/1024) / 10) }
+func cores(milli uint32) string { return upToTwoDecimals(float64(milli) / 1000) }
+func gib(mib uint32) string     { return upToTwoDecimals(float64(mib) / 1024) }
 
 // mainPrice writes the hourly price by which people compare hosts.
 func mainPrice(p *joulev1.Prices) string {

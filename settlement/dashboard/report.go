@@ -135,8 +135,12 @@ func reportPage(v *visit) page {
 	slices.Reverse(months)
 	report := call(v, v.api.GetReport, req)
 	slices.SortStableFunc(report.Rows, func(a, b *joulev1.ReportRow) int { return cmp.Compare(b.Period, a.Period) })
+	largest := int64(1)
+	for _, row := range report.Rows {
+		largest = max(largest, v.Share(row.Sums))
+	}
 	return page{template: "report", Title: v.reportTitle(), Section: v.reportTitle(), Live: true,
-		data: data{"Request": req, "Report": report, "By": by, "Groupings": groupings, "Months": months}}
+		data: data{"Request": req, "Report": report, "Largest": largest, "By": by, "Groupings": groupings, "Months": months}}
 }
 
 var csvDialects = map[string]csvtext.Dialect{"excel": csvtext.Excel, "excel-de": csvtext.ExcelDE}

@@ -75,15 +75,16 @@ func finePage(v *visit) page {
 	fine := call(v, v.api.GetFine, &joulev1.GetFineRequest{FineId: number[uint32](v, "number")}).Fine
 	v.Supplier = fine.GetPlan().GetSupplier()
 	var exhibits []exhibit
+	var host string
 	for _, e := range fine.GetCase().GetEvidence() {
 		x := exhibit{Evidence: e}
 		r, _ := attempt(v, v.api.ExplainLease, &joulev1.ExplainLeaseRequest{LeaseId: fine.Case.LeaseId, AfterSeq: e.Entry - 1, PageSize: 1})
 		if entries := r.GetEntries(); len(entries) > 0 && entries[0].Seq == e.Entry {
 			x.Journal = entries[0]
 		}
-		exhibits = append(exhibits, x)
+		exhibits, host = append(exhibits, x), r.GetLease().GetHost()
 	}
-	return page{template: "fine", Title: fmt.Sprintf("Fine %d", fine.GetId()), Section: "Stake", Live: true, data: data{"Fine": fine, "Exhibits": exhibits, "Rate": v.rate()}}
+	return page{template: "fine", Title: fmt.Sprintf("Fine %d", fine.GetId()), Section: "Stake", Live: true, data: data{"Fine": fine, "Exhibits": exhibits, "Host": host, "Rate": v.rate()}}
 }
 
 // contestFine carries out a supplier's appeal, or an operator's voiding.

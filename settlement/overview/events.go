@@ -30,6 +30,9 @@ func (o *Overview) Events(ctx context.Context, customer, job string) (*joulev1.L
 	}
 	out := &joulev1.ListEventsResponse{}
 	return out, each(ctx, o, incidents, func(l *ledger.Ledger, in ledger.Incident) {
+		if whys[in] == ledger.MoveStarting { // nothing had run yet
+			return
+		}
 		le, _ := l.Lease(in.Lease)
 		e := &joulev1.Event{UnixMs: int64(in.At), Job: le.Job}
 		if in.Epoch == 0 {
@@ -65,7 +68,6 @@ var causes = map[ledger.MoveReason]string{
 	ledger.MoveLeaving:    "the task was about to be stopped",
 	ledger.MovePromoted:   "somebody asked for it",
 	ledger.MoveDrill:      "it was a drill",
-	ledger.MoveStarting:   "the other task was ready first",
 	ledger.MoveSpread:     "that spreads it over more hosts and suppliers",
 }
 

@@ -110,7 +110,7 @@ func deposit(customer string, dollars int64, ref string) ledger.Command {
 
 func (w *writer) openForBusiness() {
 	const dayMs = 24 * 3600 * 1000
-	w.submit(&ledger.SetRate{NUSDPerJoule: 5 * cent}, &ledger.Mint{Amount: 1_000_000 * unit, Ref: "genesis"},
+	w.submit(&ledger.SetRate{NUSDPerJoule: 5 * cent}, &ledger.Mint{Amount: 1_000_000 * unit, Ref: "genesis"}, &ledger.SetPolicy{FeePPM: 50_000, SliceMs: 60_000},
 		&ledger.SetStakePolicy{StakePolicy: ledger.StakePolicy{BasePerHost: 600 * unit, FactorPPM: 1_000_000, UnbondMs: 21 * dayMs}},
 		&ledger.SetFineSchedule{FineSchedule: ledger.FineSchedule{AppealMs: 7 * dayMs, RepeatMs: 30 * dayMs, DayCapPPM: 500_000, Rules: []ledger.FineRule{
 			{Reason: ledger.FineEquivocation, SharePPM: 500_000, RepeatPPM: 2_000_000}, {Reason: ledger.FineHostLost, SharePPM: 20_000, RepeatPPM: 2_000_000, RemedyMs: 600_000}}}})
