@@ -174,6 +174,10 @@ bench-growth: ## measure reads while the history grows and their answers don't: 
 	CGO_ENABLED=0 $(GO) build -o bin/ ./tools/bench/joule-bench
 	bin/joule-bench growth $(ARGS)
 
+.PHONY: bench-pages
+bench-pages: ## time the dashboard's pages at a million leases and at a tenth of them (ARGS="-days 100 -jobs 1000")
+	$(GO) run ./tools/pagebench $(ARGS)
+
 .PHONY: bench-driver
 bench-driver: build tools ## measure the driver: a table and build/bench-driver.json (ARGS="-starts 100 -tasks 200 -window 60s")
 	@$(call need,podman,podman) || echo "pulls are measured without a comparison"

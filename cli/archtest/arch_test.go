@@ -103,6 +103,7 @@ var table = map[string]rule{
 	"tools/bench": {ours: []string{"tools/bench/alone", "tools/bench/cluster", "tools/bench/growth", "tools/bench/postgres",
 		"tools/bench/workload"}, theirs: []string{"golang.org/x/sys/unix"}},
 	"tools/sampledata":        {ours: []string{"raftstore", "settlement/ledger", "settlement/node", "settlement/wire"}},
+	"tools/pagebench":         {ours: []string{"raftstore", "settlement/api/joule/v1", "settlement/client", "settlement/daemon", "settlement/ledger", "settlement/loopback", "settlement/node"}},
 	"tools/bench/joule-bench": {ours: []string{"tools/bench"}},
 	"tools/bench/workload":    {ours: []string{"settlement/ledger"}},
 	"tools/bench/proc":        {theirs: []string{"golang.org/x/sys/unix"}},

@@ -30,7 +30,7 @@ var (
 // world is a ledger with its journal, index and API, on a clock that the test sets.
 type world struct {
 	server.Node // what no read asks for
-	t           *testing.T
+	t           testing.TB
 	ledger      *ledger.Ledger
 	journal     *journal.Journal
 	path        string
@@ -39,14 +39,14 @@ type world struct {
 	now         time.Time
 }
 
-func ok(t *testing.T, err error) {
+func ok(t testing.TB, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)
 	}
 }
 
-func openWorld(t *testing.T, journalDir string) *world {
+func openWorld(t testing.TB, journalDir string) *world {
 	j, err := journal.Open(journalDir)
 	ok(t, err)
 	w := &world{t: t, ledger: ledger.New(), journal: j, path: filepath.Join(t.TempDir(), "reports.db"), now: beginning}
@@ -97,7 +97,7 @@ func (w *world) report(r *joulev1.GetReportRequest) *joulev1.GetReportResponse {
 }
 
 // newWorld has parties, hosts and deposits, and a treasury that soon runs out of JOULE.
-func newWorld(t *testing.T) *world {
+func newWorld(t testing.TB) *world {
 	w := openWorld(t, t.TempDir())
 	const lots = 1_000_000 * usd
 	w.do(&ledger.SetRate{NUSDPerJoule: 50_000_000}, &ledger.Mint{Amount: lots + 100*usd, Ref: "m"},
