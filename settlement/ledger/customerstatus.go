@@ -98,6 +98,15 @@ func (l *Ledger) refuseInactive(code Code, id CustomerID) Result {
 	return refuse(code, "customer %q is %s: an operator must resume it first", l.customerName(id), l.status(id))
 }
 
+// checkMayLease refuses a customer who isn't active with the same code as one in debt, which
+// hosts of all versions know.
+func (l *Ledger) checkMayLease(id CustomerID) (Result, bool) {
+	if l.status(id) != CustomerActive {
+		return l.refuseInactive(CodeInsufficient, id), false
+	}
+	return l.checkNoDebt(id)
+}
+
 // suspendCustomer leaves the leases open until their hosts have stopped them, so that suppliers
 // are paid to the end.
 func (l *Ledger) suspendCustomer(c *SuspendCustomer) Result {

@@ -349,10 +349,7 @@ func (l *Ledger) Lacks(id LeaseID) string {
 // checkFirstSlice says whether budget and balance allow the smallest first hold of a
 // new lease on the terms of le.
 func (l *Ledger) checkFirstSlice(le *LeaseRow, extra *ExtraLease, name string) (Result, bool) {
-	if l.status(le.Customer) != CustomerActive {
-		return l.refuseInactive(CodeInsufficient, le.Customer), false // the code by which hosts know the fault to be the customer's
-	}
-	if res, ok := l.checkNoDebt(le.Customer); !ok {
+	if res, ok := l.checkMayLease(le.Customer); !ok {
 		return res, false
 	}
 	fresh := LeaseRow{Customer: le.Customer, PayIn: le.PayIn, Budget: le.Budget}

@@ -54,11 +54,7 @@ func run(ctx context.Context, out io.Writer, days, jobs, rounds int, settle time
 		}
 		say("%d leases, %d days × jobs: indexed in %.1f s, %d MB", days*jobs*leasesPerJob, days*jobs, s.indexing.Seconds(), s.indexBytes/1e6)
 	}
-	select {
-	case <-time.After(settle):
-	case <-ctx.Done():
-		return ctx.Err()
-	}
+	pause(ctx, settle)
 	say("page\ta tenth, median ms\tall, median ms\tslowest\tratio")
 	for _, page := range pages() {
 		var ms [2][]float64
@@ -75,4 +71,11 @@ func run(ctx context.Context, out io.Writer, days, jobs, rounds int, settle time
 		say("%s\t%.1f\t%.1f\t%.1f\t%.2f", page, short, long, ms[1][rounds-1], long/short)
 	}
 	return table.Flush()
+}
+
+func pause(ctx context.Context, d time.Duration) {
+	select {
+	case <-time.After(d):
+	case <-ctx.Done():
+	}
 }

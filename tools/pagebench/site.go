@@ -114,7 +114,7 @@ func (s *site) get(ctx context.Context, page string) (time.Duration, error) {
 	if err != nil {
 		return 0, err
 	}
-	time.Sleep(5 * time.Millisecond)
+	pause(ctx, 5*time.Millisecond)
 	began := time.Now()
 	resp, err := s.browser.Do(req)
 	if err == nil {
