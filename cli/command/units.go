@@ -32,6 +32,8 @@ func units(asked joulev1.Currency) namer {
 		switch field.FullName() {
 		case "joule.v1.Lease.hold", "joule.v1.Lease.refunded":
 			return withUnit(name, payIn(parent.Interface().(*joulev1.Lease)))
+		case "joule.v1.CustomerSummary.left", "joule.v1.CustomerSummary.held":
+			return withUnit(name, parent.Interface().(*joulev1.CustomerSummary).GetPayIn())
 		case "joule.v1.DepositResponse.balance", "joule.v1.WithdrawResponse.balance", "joule.v1.TopUpLeaseResponse.hold":
 			return withUnit(name, asked)
 		case "joule.v1.GetBillResponse.Proof.usd_sum", "joule.v1.GetStatusResponse.usd_sum":
