@@ -82,8 +82,10 @@ var table = map[string]rule{
 	"settlement/client":           {ours: append([]string{"keepalive", "settlement/reload", "settlement/textfile"}, apis...), theirs: []string{"connectrpc.com/connect"}},
 	"settlement/backup":           {ours: []string{"settlement/ledger", "settlement/wire"}, theirs: []string{"github.com/klauspost/compress"}},
 	"settlement/metrics": {
-		ours:   []string{"raftstore", "settlement/cluster", "settlement/leader/failover", "settlement/ledger", "settlement/node"},
+		ours:   []string{"raftstore", "settlement/cluster", "settlement/leader/failover", "settlement/ledger", "settlement/node", "settlement/overview"},
 		theirs: []string{"github.com/prometheus/client_golang"}},
+	"settlement/backup/schedule": {ours: []string{"keepalive", "settlement/backup", "settlement/vitals"},
+		theirs: []string{"github.com/rhnvrm/simples3"}},
 	"settlement/overview": {ours: []string{"settlement/api/joule/v1", "settlement/cluster", "settlement/journal", "settlement/ledger", "settlement/money", "settlement/node",
 		"settlement/nomad", "settlement/order", "settlement/services", "settlement/vitals", "settlement/witness"}},
 	"settlement/vitals":    {ours: []string{"settlement/textfile"}, theirs: []string{"golang.org/x/sys/unix"}},
@@ -97,7 +99,7 @@ var table = map[string]rule{
 		theirs: []string{"connectrpc.com/connect"}},
 	"settlement/daemon": {
 		ours: []string{"raftstore", "settlement/access", "settlement/leader", "settlement/leader/capacity", "settlement/cluster", "settlement/leader/enforce", "settlement/leader/evict", "settlement/leader/failover", "settlement/journal", "settlement/metrics", "settlement/leader/silence", "settlement/tlsca", "settlement/ledger", "settlement/money", "settlement/node", "settlement/nomad",
-			"settlement/dashboard", "settlement/provision", "settlement/leader/rate", "settlement/leader/rate/feed", "settlement/reload", "settlement/report", "settlement/leader/rollout", "settlement/server", "settlement/services", "settlement/textfile", "settlement/vitals", "settlement/witness"},
+			"settlement/dashboard", "settlement/provision", "settlement/leader/rate", "settlement/leader/rate/feed", "settlement/reload", "settlement/report", "settlement/leader/rollout", "settlement/server", "settlement/services", "settlement/textfile", "settlement/backup", "settlement/backup/schedule", "settlement/vitals", "settlement/witness"},
 		theirs: []string{"github.com/hashicorp/hcl/v2"}},
 
 	"tools/bench": {ours: []string{"tools/bench/alone", "tools/bench/cluster", "tools/bench/growth", "tools/bench/postgres",

@@ -15,6 +15,7 @@ import (
 	"github.com/joulecloud/joule/settlement/leader/enforce"
 	"github.com/joulecloud/joule/settlement/node"
 	"github.com/joulecloud/joule/settlement/textfile"
+	"github.com/joulecloud/joule/settlement/vitals"
 )
 
 // Config is server.hcl.
@@ -56,11 +57,13 @@ type Config struct {
 	Limits   *LimitsConfig   `hcl:"limits,block"`
 	Fines    *FinesConfig    `hcl:"fines,block"`
 	Failover *FailoverConfig `hcl:"failover,block"`
+	Backup   *BackupConfig   `hcl:"backup,block"`
 
 	path string // of the file that it was loaded from
 
-	enforce *enforce.Config  // of tests, instead of Fines
-	opened  func(*node.Node) // of tests, which write to the log past the API
+	enforce *enforce.Config     // of tests, instead of Fines
+	opened  func(*node.Node)    // of tests, which write to the log past the API
+	disk    func() *vitals.Disk // of tests, instead of the machine's
 }
 
 // Default returns every default in one place.
@@ -149,6 +152,8 @@ func (c *Config) Validate() error {
 	_, finesErr := c.Fines.enforcer()
 	_, failoverErr := c.Failover.evictor()
 	errs = append(errs, c.Rate.validate(), c.validateAddMoneyURL(), err, finesErr, failoverErr)
+	_, backupErr := c.backupSchedule()
+	errs = append(errs, backupErr)
 	return textfile.Join(errs...)
 }
 

@@ -58,7 +58,11 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 	defer startFileCheck(ctx, cfg, checkFilesEvery, log)()
 	sc := server.Default()
 	sc.Name, sc.Version, sc.MetricsPublic, sc.Drainer, sc.Inventory = cfg.Name, version, cfg.MetricsPublic, allocs, allocs
-	sc.Nomad, sc.Vitals = allocs, cfg.watchVitals()
+	backups, err := cfg.backupSchedule()
+	if err != nil {
+		return err
+	}
+	sc.Nomad, sc.Vitals = allocs, cfg.watchVitals(backups)
 	if sc.Limits, err = cfg.Limits.limits(); err != nil {
 		return err
 	}
@@ -84,7 +88,7 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 	p.directory = services.New(n, p.witness, allocs, log)
 	sc.Metrics = func(srv *server.Server) http.Handler {
 		return metrics.Handler(metrics.Sources{Server: cfg.Name, Version: version, Node: n, Log: n.Store(), Cluster: agent,
-			Sessions: srv.Sessions, TurnedAway: srv.TurnedAway, CertNotAfter: cfg.certNotAfter,
+			Sessions: srv.Sessions, TurnedAway: srv.TurnedAway, CertNotAfter: cfg.certNotAfter, RefusedLeases: srv.RefusedLeases, Figures: srv.Figures,
 			Moves: func() map[string]failover.Moved { return p.failover.Counts() }})
 	}
 	sc.Witness, sc.Services, sc.ServerList, sc.Membership = p.witness, p.directory, agent.ServerList, agent.Membership
@@ -100,6 +104,7 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 	for _, loop := range append(loops, sc.Reports.Run) {
 		running.Go(func() { loop(ctx) })
 	}
+	running.Go(func() { runBackups(ctx, backups, n, version, log) })
 
 	ln, err := net.Listen("tcp", cfg.Listen)
 	if err != nil {

@@ -39,16 +39,21 @@ func (c *Config) token() (string, error) {
 	if c.NomadTokenFile == "" {
 		return "", nil
 	}
-	info, err := os.Stat(c.NomadTokenFile)
+	return readSecret("nomad_token_file", c.NomadTokenFile)
+}
+
+// readSecret reads a file that only its owner may read. key is its name in server.hcl.
+func readSecret(key, path string) (string, error) {
+	info, err := os.Stat(path)
 	if err != nil {
-		return "", fmt.Errorf("nomad_token_file: %w", err)
+		return "", fmt.Errorf("%s: %w", key, err)
 	}
 	if info.Mode().Perm()&0o077 != 0 {
-		return "", fmt.Errorf("nomad_token_file: %s is readable by others (mode %04o): chmod 600 it", c.NomadTokenFile, info.Mode().Perm())
+		return "", fmt.Errorf("%s: %s is readable by others (mode %04o): chmod 600 it", key, path, info.Mode().Perm())
 	}
-	b, err := textfile.Read(c.NomadTokenFile)
+	b, err := textfile.Read(path)
 	if err != nil {
-		return "", fmt.Errorf("nomad_token_file: %w", err)
+		return "", fmt.Errorf("%s: %w", key, err)
 	}
 	return textfile.Trim(string(b)), nil
 }
@@ -59,7 +64,7 @@ func (c *Config) CheckFiles() error {
 	_, nomadErr := c.nomadClient()
 	_, peerErr := c.peerTLS()
 	_, apiErr := c.apiTLS()
-	errs := []error{nomadErr, peerErr, apiErr}
+	errs := []error{nomadErr, peerErr, apiErr, c.Backup.checkFiles()}
 	if c.TokensFile != "" {
 		if _, err := access.Load(c.TokensFile); err != nil {
 			errs = append(errs, fmt.Errorf("tokens_file: %w", err))

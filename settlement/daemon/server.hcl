@@ -67,9 +67,7 @@ rate {
 }
 
 # When a host is gone, and what the leader does then. Its token for Nomad needs
-# the ACL policy  node { policy = "write" }  beside  read-job  and  list-jobs . For
-# pools that follow their users (docs/capacity.md) it needs, in each customer's
-# namespace, the capability  scale-job , too.
+# the ACL policy in docs/alarms.md.
 failover {
   lost_after = "10s"   # for which a majority of the servers has not heard it; default: 10s, and 5s for a host of class datacenter
   purge      = true    # its Nomad node is purged, and its allocations start elsewhere at once; false: when Nomad's own timers say so
@@ -85,6 +83,20 @@ fines {
   mode       = "simulate"   # the log says what would be fined; or on, or off
   silence    = "10m"        # for which a majority of the servers has not heard a host, and Nomad has given it up
   mass_share = "20%"        # where more of the hosts (and more than one) fall silent at once, it is nobody's fault
+}
+
+# Backups of the ledger with its whole history. Each is read back and verified
+# before an older one is deleted. Give the block to one server, or to several.
+backup {
+  every = "24h"
+  keep  = 7
+  # dir = "/mnt/backups/joule"   # instead of s3; it must exist
+  s3 {
+    url             = "https://s3.eu-central-1.amazonaws.com/my-bucket/joule"
+    region          = "eu-central-1"
+    access_key      = "AKIAEXAMPLE"
+    secret_key_file = "/etc/joule/backup.key"   # mode 0600
+  }
 }
 
 # What clients together, and each of them (a token, or an address), may ask at

@@ -5,6 +5,7 @@ package metrics
 
 import (
 	"net/http"
+	"slices"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -16,6 +17,7 @@ import (
 	"github.com/joulecloud/joule/settlement/leader/failover"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/node"
+	"github.com/joulecloud/joule/settlement/overview"
 )
 
 // Node is the replica behind the server.
@@ -41,6 +43,8 @@ type Sources struct {
 	TurnedAway      func() map[string]uint64         // sessions that were refused, by why
 	Moves           func() map[string]failover.Moved // slots that this server moved, by why
 	CertNotAfter    func() time.Time                 // when the certificate between servers ends; zero: there is none
+	RefusedLeases   func() map[string]uint64         // by why
+	Figures         func() overview.Figures
 }
 
 // Handler serves the metrics of one server.
@@ -90,6 +94,7 @@ var (
 	descFines       = desc("ledger_fines_total", "Fines that were proposed or issued.")
 	descSessions    = desc("server_sessions", "Hosts that have a session with this server.")
 	descTurnedAway  = desc("server_sessions_refused_total", "Sessions of hosts that this server refused, by why.", "why")
+	descNoLease     = desc("server_leases_refused_total", "Leases that this server refused to enrolled hosts, by why.", "why")
 	descMoves       = desc("failover_moves_total", "Slots of pools that this server gave to another member, by why.", "why")
 	descGap         = desc("failover_gap_seconds_total", "Time from the old holder's last word until another had the slot, summed, by why.", "why")
 )
@@ -97,11 +102,11 @@ var (
 var descs = []*prometheus.Desc{descInfo, descLeader, descTerm, descLast, descCommit, descApplied, descSnapshot, descPending, descContact,
 	descPeerHealthy, descPeerVoter, descPeerLag, descPeerContact, descCert, descBlock, descVerified, descEntries, descCommands, descRecords, descForwarded,
 	descWait, descLedgerTime, descClockAhead, descSum, descRate, descRateAge, descPaused, descAccrued, descTreasury, descOffences, descFines, descSessions,
-	descTurnedAway, descMoves, descGap}
+	descTurnedAway, descNoLease, descMoves, descGap}
 
 // Describe implements prometheus.Collector.
 func (c *collector) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range descs {
+	for _, d := range slices.Concat(descs, figureDescs) {
 		ch <- d
 	}
 }
@@ -167,6 +172,10 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 	for why, n := range c.s.TurnedAway() {
 		count(descTurnedAway, float64(n), why)
 	}
+	for why, n := range c.s.RefusedLeases() {
+		count(descNoLease, float64(n), why)
+	}
+	collectFigures(c.s.Figures(), gauge)
 	for why, n := range c.s.Moves() {
 		count(descMoves, float64(n.Times), why)
 		count(descGap, n.Gap.Seconds(), why)

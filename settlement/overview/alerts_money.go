@@ -31,14 +31,8 @@ func (o *Overview) moneyAlerts(ctx context.Context, a *alerts) error {
 	if err != nil {
 		return err
 	}
-	var exposure int64
-	var id ledger.SupplierID
-	if err := o.scan(ctx, func(l *ledger.Ledger) bool {
-		id++
-		stake, ok := l.Stake(id)
-		exposure = plus(exposure, stake.Exposure)
-		return ok
-	}); err != nil {
+	exposure, err := o.exposure(ctx)
+	if err != nil {
 		return err
 	}
 	return o.src.Node.ReadHere(func(l *ledger.Ledger) {

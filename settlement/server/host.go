@@ -74,6 +74,15 @@ func (s *Server) OpenLease(ctx context.Context, r *joulev1.OpenLeaseRequest) (*j
 	if err != nil {
 		return nil, err
 	}
+	out, err := s.openLease(ctx, &host, r)
+	if err != nil {
+		s.refusedLeases.note(err)
+	}
+	return out, err
+}
+
+// openLease checks an authenticated host's request against Nomad, and opens the lease.
+func (s *Server) openLease(ctx context.Context, host *ledger.Host, r *joulev1.OpenLeaseRequest) (*joulev1.OpenLeaseResponse, error) {
 	task, err := s.allocs.Task(ctx, r.AllocId, r.Task)
 	if err != nil {
 		return nil, err

@@ -31,6 +31,9 @@ func (s *Server) newOverview() *overview.Overview {
 	})
 }
 
+// Figures returns the numbers behind the operators' alerts.
+func (s *Server) Figures() overview.Figures { return s.overview.Figures(context.Background()) }
+
 // ListCustomers implements SettlementServiceHandler.
 func (s *Server) ListCustomers(ctx context.Context, r *joulev1.ListCustomersRequest) (*joulev1.ListCustomersResponse, error) {
 	size, err := pageSize(r.PageSize)

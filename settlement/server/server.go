@@ -128,6 +128,8 @@ type Server struct {
 	closing  chan struct{}
 	now      func() time.Time
 	log      *slog.Logger
+
+	refusedLeases refusedLeases
 }
 
 // New returns a server; Handler gives what to serve.

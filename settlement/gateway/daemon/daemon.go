@@ -109,7 +109,7 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 		if err != nil {
 			return err
 		}
-		s := gateway.NewServer(limits, metrics(table, tunnels, handler), log)
+		s := gateway.NewServer(limits, metrics(table, tunnels, handler, pairs), log)
 		ports.users = append(ports.users, s)
 		ports.serve(func() error { return s.Serve(ln) })
 	}

@@ -208,7 +208,8 @@ certificate {
 	if status, _, h := get("http://"+at.HTTP, "a.run.example"); h.Get("Joule-Error") != "unknown-service" {
 		t.Errorf("behind a proxy that ends TLS: got %d %v, want no redirect", status, h)
 	}
-	if _, body, _ := get("http://"+at.Metrics+"/metrics", ""); !strings.Contains(body, "joule_gateway_servers 1") || !strings.Contains(body, "joule_gateway_hosts 0") || !strings.Contains(body, "joule_gateway_panics_total 0") {
+	if _, body, _ := get("http://"+at.Metrics+"/metrics", ""); !strings.Contains(body, "joule_gateway_servers 1") || !strings.Contains(body, "joule_gateway_hosts 0") || !strings.Contains(body, "joule_gateway_panics_total 0") ||
+		!strings.Contains(body, `certificate_expiry_timestamp_seconds{file="certificate[0]"}`) {
 		t.Errorf("got metrics %s", body)
 	}
 	api, err := client.Dial(url, "", client.WithToken(readToken(t, token)))

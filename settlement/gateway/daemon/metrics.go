@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"fmt"
 	"net/http"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -8,6 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"github.com/joulecloud/joule/settlement/gateway"
+	"github.com/joulecloud/joule/settlement/tlsca"
 	"github.com/joulecloud/joule/settlement/tunnel"
 )
 
@@ -16,6 +18,7 @@ type collector struct {
 	table   *gateway.Table
 	tunnels *tunnel.Gateway
 	handler *gateway.Handler
+	pairs   []*tlsca.Pair
 }
 
 func desc(name, help string, labels ...string) *prometheus.Desc {
@@ -34,10 +37,11 @@ var (
 	descWaiting  = desc("waiting", "Requests that wait for a task.", "customer", "service")
 	descWaits    = desc("wait_seconds", "How long requests waited until a task could take them, or one was woken or started.", "customer", "service")
 	descBytes    = desc("bytes_total", "Bytes from users (in) and to them (out).", "customer", "service", "way")
+	descCert     = desc("certificate_expiry_timestamp_seconds", "When the certificate of a certificate block ends, Unix time.", "file")
 )
 
 func (*collector) Describe(to chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{descHosts, descServers, descPanics, descRequests, descRepeats, descFailures, descInFlight, descSockets, descWaiting, descWaits, descBytes} {
+	for _, d := range []*prometheus.Desc{descHosts, descServers, descPanics, descRequests, descRepeats, descFailures, descInFlight, descSockets, descWaiting, descWaits, descBytes, descCert} {
 		to <- d
 	}
 }
@@ -49,6 +53,9 @@ func (c *collector) Collect(to chan<- prometheus.Metric) {
 	show(descHosts, prometheus.GaugeValue, float64(c.tunnels.Hosts()))
 	show(descServers, prometheus.GaugeValue, float64(c.table.ConnectedServers()))
 	show(descPanics, prometheus.CounterValue, float64(c.handler.Panics()))
+	for i, p := range c.pairs {
+		show(descCert, prometheus.GaugeValue, float64(p.NotAfter().Unix()), fmt.Sprintf("certificate[%d]", i))
+	}
 	for _, l := range c.table.Loads() {
 		who := []string{l.Customer, l.Address}
 		show(descRequests, prometheus.CounterValue, float64(l.Requests), who...)
@@ -64,9 +71,9 @@ func (c *collector) Collect(to chan<- prometheus.Metric) {
 }
 
 // metrics serves /metrics, and /healthz: 200 once the gateway knows the services.
-func metrics(table *gateway.Table, tunnels *tunnel.Gateway, handler *gateway.Handler) http.Handler {
+func metrics(table *gateway.Table, tunnels *tunnel.Gateway, handler *gateway.Handler, pairs []*tlsca.Pair) http.Handler {
 	r := prometheus.NewRegistry()
-	r.MustRegister(&collector{table, tunnels, handler}, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	r.MustRegister(&collector{table, tunnels, handler, pairs}, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	mux := http.NewServeMux()
 	mux.Handle("GET /metrics", promhttp.HandlerFor(r, promhttp.HandlerOpts{}))
 	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) {

@@ -57,7 +57,7 @@ variable "nomad" {
 }
 
 variable "nomad_token_file" {
-  description = "Path on the servers of a file (mode 0600) with a token for Nomad. The file is yours to bring there."
+  description = "Path on the servers of a file (mode 0600) with a token for Nomad: node write, and read-job, list-jobs, scale-job and read-logs in all namespaces. The file is yours to bring there."
   type        = string
   default     = null
 

@@ -1,0 +1,56 @@
+package schedule
+
+import (
+	"context"
+	"errors"
+	"io"
+	"os"
+	"path/filepath"
+)
+
+// Dir is a Store in a directory. It doesn't create the directory, so that a missing mount shows.
+type Dir struct {
+	Path   string
+	Server string // names the partial file, so the next backup replaces what a crash has left
+}
+
+// Put implements Store.
+func (d Dir) Put(_ context.Context, name string, r io.Reader) error {
+	partial := filepath.Join(d.Path, ".joule-"+d.Server+".partial")
+	_ = os.Remove(partial) // O_EXCL reports it if it stays
+	f, err := os.OpenFile(partial, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if err != nil {
+		return err
+	}
+	_, err = io.Copy(f, r)
+	if err = errors.Join(err, f.Sync(), f.Close()); err == nil {
+		err = os.Rename(partial, filepath.Join(d.Path, name))
+	}
+	if err != nil {
+		return errors.Join(err, os.Remove(partial))
+	}
+	dir, err := os.Open(d.Path)
+	if err != nil {
+		return err
+	}
+	return errors.Join(dir.Sync(), dir.Close())
+}
+
+// Open implements Store.
+func (d Dir) Open(_ context.Context, name string) (io.ReadCloser, error) {
+	return os.Open(filepath.Join(d.Path, name))
+}
+
+// List implements Store.
+func (d Dir) List(context.Context) (names []string, _ error) {
+	entries, err := os.ReadDir(d.Path)
+	for _, e := range entries {
+		names = append(names, e.Name())
+	}
+	return names, err
+}
+
+// Delete implements Store.
+func (d Dir) Delete(_ context.Context, name string) error {
+	return os.Remove(filepath.Join(d.Path, name))
+}

@@ -1,0 +1,45 @@
+package schedule
+
+import (
+	"bytes"
+	"errors"
+	"io"
+	"net/http/httptest"
+	"slices"
+	"testing"
+	"testing/iotest"
+
+	"github.com/johannesboyne/gofakes3"
+	"github.com/johannesboyne/gofakes3/backend/s3mem"
+)
+
+func TestDir(t *testing.T) { testStore(t, Dir{Path: t.TempDir(), Server: "s1"}) }
+
+func TestS3(t *testing.T) {
+	server := httptest.NewServer(gofakes3.New(s3mem.New(), gofakes3.WithAutoBucket(true)).Server())
+	defer server.Close()
+	testStore(t, &S3{Endpoint: server.URL, Region: "us-east-1", Bucket: "backups", Prefix: "joule/prod/", AccessKey: "id", SecretKey: func() (string, error) { return "secret", nil }})
+}
+
+func testStore(t *testing.T, store Store) {
+	ctx, content := t.Context(), bytes.Repeat([]byte("0123456"), firstPartBytes/6) // two parts
+	wantNames := func(err error, want ...string) {
+		t.Helper()
+		if names, listErr := store.List(ctx); err != nil || listErr != nil || !slices.Equal(names, want) {
+			t.Fatalf("got %q, %v, %v, want %q", names, err, listErr, want)
+		}
+	}
+	if err := store.Put(ctx, "torn", io.MultiReader(bytes.NewReader(content), iotest.ErrReader(io.ErrUnexpectedEOF))); !errors.Is(err, io.ErrUnexpectedEOF) {
+		t.Errorf("a source that fails: got %v", err)
+	}
+	wantNames(nil)
+	wantNames(store.Put(ctx, "whole", bytes.NewReader(content)), "whole")
+	r, err := store.Open(ctx, "whole")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got, err := io.ReadAll(r); errors.Join(err, r.Close()) != nil || !bytes.Equal(got, content) {
+		t.Errorf("got %d bytes, %v, want %d", len(got), err, len(content))
+	}
+	wantNames(store.Delete(ctx, "whole"))
+}

@@ -1,0 +1,125 @@
+package daemon
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net/url"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"time"
+
+	"github.com/joulecloud/joule/settlement/backup"
+	"github.com/joulecloud/joule/settlement/backup/schedule"
+	"github.com/joulecloud/joule/settlement/node"
+)
+
+// BackupConfig is the backup block of server.hcl. Every server that has one makes its own backups.
+type BackupConfig struct {
+	Every string    `hcl:"every,optional"` // 24h
+	Keep  *int      `hcl:"keep,optional"`  // 7
+	Dir   string    `hcl:"dir,optional"`   // or S3
+	S3    *S3Config `hcl:"s3,block"`
+}
+
+// S3Config names a bucket and its key.
+type S3Config struct {
+	URL           string `hcl:"url"`             // https://HOST/BUCKET, or with /PREFIX
+	Region        string `hcl:"region,optional"` // us-east-1
+	AccessKey     string `hcl:"access_key"`
+	SecretKeyFile string `hcl:"secret_key_file"` // mode 0600
+}
+
+// backupSchedule returns the schedule, without Write and Log, or every fault of the block. It is nil if there is no block.
+func (c *Config) backupSchedule() (*schedule.Schedule, error) {
+	b := c.Backup
+	if b == nil {
+		return nil, nil
+	}
+	var errs []error
+	fault := func(format string, args ...any) { errs = append(errs, fmt.Errorf("backup."+format, args...)) }
+	every, err := time.ParseDuration(cmp.Or(b.Every, "24h"))
+	if err != nil || every < time.Minute || every > 366*24*time.Hour {
+		fault("every: want a duration from 1m to a year, such as 24h, got %q", b.Every)
+	}
+	s := &schedule.Schedule{Server: c.Name, Every: every, Keep: *cmp.Or(b.Keep, new(7)), Store: schedule.Dir{Path: b.Dir, Server: c.Name}}
+	if s.Keep < 1 {
+		fault("keep: want at least 1, got %d", s.Keep)
+	}
+	switch inData, _ := filepath.Rel(c.DataDir, b.Dir); {
+	case (b.Dir == "") == (b.S3 == nil):
+		fault("dir: want either a directory or an s3 block, got %q", b.Dir)
+	case b.S3 != nil:
+		s.Store = b.S3.store(fault)
+	case !filepath.IsAbs(b.Dir) || filepath.IsLocal(inData):
+		fault("dir: want an absolute path outside data_dir, got %q", b.Dir)
+	}
+	return s, errors.Join(errs...)
+}
+
+var (
+	bucketPath = regexp.MustCompile(`^(/\w[\w.-]*)+/?$`)
+	oneWord    = regexp.MustCompile(`^[!-~]+$`)
+)
+
+func (c *S3Config) store(fault func(string, ...any)) *schedule.S3 {
+	s := &schedule.S3{Region: cmp.Or(c.Region, "us-east-1"), AccessKey: c.AccessKey, SecretKey: c.secretKey}
+	switch u, err := url.Parse(c.URL); {
+	case strings.Contains(c.URL, "@"): // the value would show a password
+		fault("s3.url: must have no user or password: use access_key and secret_key_file")
+	case err != nil || u.Hostname() == "" || u.RawQuery+u.Fragment != "" || !bucketPath.MatchString(u.Path):
+		fault("s3.url: want https://HOST/BUCKET or https://HOST/BUCKET/PREFIX, of letters, digits and ._-, got %q", c.URL)
+	case u.Scheme != "https" && (u.Scheme != "http" || !isLoopback(u.Hostname())):
+		fault("s3.url: want https:// unless the host is loopback, got %q", c.URL)
+	default:
+		s.Endpoint = u.Scheme + "://" + u.Host
+		s.Bucket, s.Prefix, _ = strings.Cut(strings.Trim(u.Path, "/")+"/", "/")
+	}
+	for _, f := range [][2]string{{"region", s.Region}, {"access_key", s.AccessKey}} {
+		if !oneWord.MatchString(f[1]) {
+			fault("s3.%s: want one word of ASCII, got %q", f[0], f[1])
+		}
+	}
+	if c.SecretKeyFile == "" {
+		fault("s3.secret_key_file: must not be empty")
+	}
+	return s
+}
+
+func (c *S3Config) secretKey() (string, error) {
+	key, err := readSecret("backup.s3.secret_key_file", c.SecretKeyFile)
+	if err == nil && key == "" {
+		err = fmt.Errorf("backup.s3.secret_key_file: %s is empty", c.SecretKeyFile)
+	}
+	return key, err
+}
+
+// checkFiles looks at the directory or the key. A server starts without them, and raises an alert.
+func (b *BackupConfig) checkFiles() (err error) {
+	switch {
+	case b == nil:
+	case b.S3 != nil:
+		_, err = b.S3.secretKey()
+	default:
+		if _, err = os.Stat(b.Dir + "/."); err != nil {
+			err = fmt.Errorf("backup.dir: %w", err)
+		}
+	}
+	return err
+}
+
+// runBackups backs a node up by a schedule, which may be nil, until ctx ends.
+func runBackups(ctx context.Context, s *schedule.Schedule, n *node.Node, version string, log *slog.Logger) {
+	if s == nil || n.WaitLeader(ctx) != nil {
+		return
+	}
+	s.Log, s.Write = log, func(ctx context.Context, w io.Writer) error {
+		return n.Backup(ctx, w, backup.Meta{Server: s.Server, Program: version})
+	}
+	s.Run(ctx)
+}

@@ -1,0 +1,66 @@
+package metrics
+
+import (
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/joulecloud/joule/settlement/overview"
+)
+
+var (
+	descNomad       = desc("nomad_error", "1 for why this server can't use Nomad: unreachable (or slower than a second), forbidden.", "why")
+	descUnplaced    = desc("nomad_unplaced_allocations", "Allocations that find no host; absent while Nomad doesn't say.")
+	descHosts       = desc("ledger_hosts", "Hosts that are enrolled and not retired.")
+	descSilent      = desc("server_silent_hosts", "Of those, hosts that this server hasn't heard for 5 s.")
+	descOpen        = desc("ledger_open_leases", "Leases that are open.")
+	descExposure    = desc("ledger_exposure_usd", "The most that the open leases cost in an hour, without traffic and disk.")
+	descWaiting     = desc("ledger_waiting", "What waits for an operator: orders, appeals, withdrawals.", "what")
+	descWithdrawal  = desc("ledger_oldest_withdrawal_timestamp_seconds", "When the oldest open withdrawal was requested, Unix time; absent if none is open.")
+	descCertificate = desc("certificate_expiry_timestamp_seconds", "When the certificate in a file ends, by its key in server.hcl, Unix time.", "file")
+	descDiskSize    = desc("disk_size_bytes", "Size of the file system of data_dir.")
+	descDiskFree    = desc("disk_free_bytes", "Room on it.")
+	descDiskLeft    = desc("disk_left_seconds", "Time until it is full, at the last day's pace; absent if it doesn't fill, and for the first 6 hours.")
+	descBackupEvery = desc("backup_interval_seconds", "Time between scheduled backups; absent without a backup block.")
+	descBackupLast  = desc("backup_last_timestamp_seconds", "When the newest verified backup was begun, Unix time; absent if none is known.")
+	descBackupFails = desc("backup_failing", "1 where the last scheduled backup failed.")
+)
+
+var figureDescs = []*prometheus.Desc{descNomad, descUnplaced, descHosts, descSilent, descOpen, descExposure, descWaiting, descWithdrawal,
+	descCertificate, descDiskSize, descDiskFree, descDiskLeft, descBackupEvery, descBackupLast, descBackupFails}
+
+// collectFigures shows what the operators' alerts go by. What is unknown is absent.
+func collectFigures(f overview.Figures, gauge func(*prometheus.Desc, float64, ...string)) {
+	gauge(descNomad, truth(f.NomadUnreachable), "unreachable")
+	gauge(descNomad, truth(f.NomadRefuses), "forbidden")
+	if f.Unplaced != nil {
+		gauge(descUnplaced, float64(*f.Unplaced))
+	}
+	if l := f.Ledger; l != nil {
+		gauge(descHosts, float64(l.Hosts))
+		gauge(descSilent, float64(l.SilentHosts))
+		gauge(descOpen, float64(l.OpenLeases))
+		gauge(descExposure, float64(l.Exposure)/1e9)
+		gauge(descWaiting, float64(l.Orders), "orders")
+		gauge(descWaiting, float64(l.Appeals), "appeals")
+		gauge(descWaiting, float64(l.Withdrawals), "withdrawals")
+		if l.Withdrawals > 0 {
+			gauge(descWithdrawal, float64(l.OldestWithdrawal)/1e3)
+		}
+	}
+	for _, c := range f.Certificates {
+		gauge(descCertificate, float64(c.NotAfter.Unix()), c.Key)
+	}
+	if d := f.Disk; d != nil {
+		gauge(descDiskSize, float64(d.Size))
+		gauge(descDiskFree, float64(d.Free))
+		if d.DaysLeft > 0 {
+			gauge(descDiskLeft, d.DaysLeft*86400)
+		}
+	}
+	if b := f.Backups; b != nil {
+		gauge(descBackupEvery, b.Every.Seconds())
+		gauge(descBackupFails, truth(b.Err != nil))
+		if !b.Last.IsZero() {
+			gauge(descBackupLast, float64(b.Last.Unix()))
+		}
+	}
+}

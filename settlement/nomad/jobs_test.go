@@ -1,0 +1,39 @@
+package nomad
+
+import (
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"testing"
+)
+
+func TestJobsFoldRunsIntoTheirParents(t *testing.T) {
+	answers := map[string]string{
+		"/v1/jobs": `[{"ID": "nightly", "Periodic": true, "JobSummary": {}},
+			{"ID": "nightly/periodic-1", "ParentID": "nightly", "JobSummary": {"Summary": {"g": {"Running": 1}}}},
+			{"ID": "nightly/periodic-2", "ParentID": "nightly", "JobSummary": {"Summary": {"g": {"Queued": 2}}}},
+			{"ID": "stopped", "Stop": true, "JobSummary": {}},
+			{"ID": "dear", "JobSummary": {"Summary": {"g": {"Failed": 1}}}}]`,
+		"/v1/job/nightly": `{"Periodic": {"Enabled": true, "SpecType": "cron", "Spec": "30 2 * * *"}}`,
+		"/v1/job/dear/allocations": `[{"TaskStates": {"t": {"Events": [
+			{"Type": "Driver Failure", "Time": 1, "DisplayMessage": "rpc error: code = FailedPrecondition desc = too dear"},
+			{"Type": "Not Restarting", "Time": 2, "DisplayMessage": "Error was unrecoverable"}]}}}]`,
+	}
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Query().Get("namespace") == "acme" {
+			_, _ = io.WriteString(w, answers[r.URL.Path])
+		}
+	}))
+	defer server.Close()
+	c, err := NewClient(server.URL, "")
+	if err != nil {
+		t.Fatal(err)
+	}
+	jobs, err := c.Jobs(t.Context(), "acme")
+	if err != nil || len(jobs) != 2 {
+		t.Fatalf("got %v, %v", jobs, err)
+	}
+	if j := jobs["nightly"]; j.Total() != (Allocs{Queued: 2, Running: 1}) || j.NextRun.Format("15:04") != "02:30" || jobs["dear"].Failure != "too dear" {
+		t.Errorf("got %+v and %+v", j, jobs["dear"])
+	}
+}

@@ -1,0 +1,68 @@
+package overview
+
+import (
+	"context"
+	"errors"
+
+	"github.com/joulecloud/joule/settlement/ledger"
+	"github.com/joulecloud/joule/settlement/nomad"
+	"github.com/joulecloud/joule/settlement/vitals"
+)
+
+// Figures are the numbers behind the operators' alerts, for metrics.
+type Figures struct {
+	vitals.Report
+	NomadUnreachable, NomadRefuses bool
+	Unplaced                       *int           // allocations that wait for a host; nil: Nomad doesn't say
+	Ledger                         *LedgerFigures // nil: this server can't read its ledger
+}
+
+// LedgerFigures are those that come from the ledger.
+type LedgerFigures struct {
+	Hosts, SilentHosts           int // without retired ones
+	OpenLeases                   int
+	Exposure                     int64       // the most that they cost an hour, in nUSD
+	Orders, Appeals, Withdrawals int         // that wait
+	OldestWithdrawal             ledger.Time // when it was requested; 0: none waits
+}
+
+// Figures answers from this server alone, as OperatorAlerts does.
+func (o *Overview) Figures(ctx context.Context) Figures {
+	ping, unplaced := o.askPing(), o.askUnplaced()
+	f := Figures{Report: o.src.Vitals(), Ledger: o.ledgerFigures(ctx)}
+	if _, err := ping(ctx); err != nil {
+		f.NomadRefuses = errors.Is(err, nomad.ErrForbidden)
+		f.NomadUnreachable = !f.NomadRefuses
+	}
+	if waits, err := unplaced(ctx); err == nil {
+		f.Unplaced = new(0)
+		for _, u := range waits {
+			*f.Unplaced += u.Count
+		}
+	}
+	return f
+}
+
+func (o *Overview) ledgerFigures(ctx context.Context) *LedgerFigures {
+	var all fleet
+	hostsErr := o.eachHost(ctx, 0, 0, nil, func(_ *ledger.Ledger, h *host) bool { all.add(h); return true })
+	q, queuesErr := o.queues(ctx)
+	exposure, err := o.exposure(ctx)
+	if errors.Join(hostsErr, queuesErr, err) != nil {
+		return nil
+	}
+	return &LedgerFigures{Hosts: all.hosts, SilentHosts: all.states[hostSilent], OpenLeases: int(all.leases), Exposure: exposure,
+		Orders: len(q.orders), Appeals: len(q.appeals), Withdrawals: len(q.withdrawals), OldestWithdrawal: q.requested}
+}
+
+// exposure returns the most that all open leases cost an hour, in nUSD.
+func (o *Overview) exposure(ctx context.Context) (sum int64, err error) {
+	var id ledger.SupplierID
+	err = o.scan(ctx, func(l *ledger.Ledger) bool {
+		id++
+		stake, ok := l.Stake(id)
+		sum = plus(sum, stake.Exposure)
+		return ok
+	})
+	return sum, err
+}
