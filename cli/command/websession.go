@@ -44,6 +44,9 @@ func (b *builder) webSessions() *cli.Command {
 			if err != nil {
 				return err
 			}
+			if len(resp.Sessions) == 0 {
+				return in.done(resp, 0, "no browser is signed in as %s", cmp.Or(in.arg(0), "you"))
+			}
 			return in.result(resp, 0, func(w io.Writer) error {
 				t := output.NewTable(output.Column{Title: "SESSION"}, output.Column{Title: "NAME"}, output.Column{Title: "STARTED"}, output.Column{Title: "EXPIRES"}, output.Column{Title: "BROWSER"})
 				for _, s := range resp.Sessions {

@@ -16,6 +16,10 @@ log_format = "text"                   # or json: one object a line
 # operator's, unless it is public to whoever reaches listen.
 metrics_public = false
 
+# Web pages at the API's address, and where their "Add money" leads.
+dashboard     = true
+add_money_url = "https://pay.example.com/joule"
+
 # Ledger time never goes back, so a clock that jumps ahead is not followed at once:
 # of several servers a majority must agree, a lone one's must stay so for a while
 # (an hour's jump a minute, a year's four days). true: this machine's clock is right.

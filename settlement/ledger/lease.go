@@ -572,27 +572,3 @@ func (l *Ledger) inPayIn(le *LeaseRow, amount NUSD) int64 {
 
 // rate is the rate in force; a lease is only opened when there is one.
 func (l *Ledger) rate() *Rate { return &l.rates[l.inForce-1] }
-
-// raise sets money aside for the lease until its hold covers want, or as much
-// of it as the budget and the balance allow.
-func (l *Ledger) raise(id LeaseID, le *LeaseRow, want NUSD) {
-	sums := l.jobs.edit(int(le.Job))
-	if want > le.HeldNUSD {
-		want = le.HeldNUSD + min(want-le.HeldNUSD, sums.room(le.Budget))
-	} else if le.PayIn == USD {
-		return
-	}
-	before := le.HeldNUSD
-	if add := min(l.inPayIn(le, want)-le.Hold, l.balance(le.balance())); add > 0 {
-		l.transfer(&Transfer{Debit: le.balance(), Credit: le.hold, Amount: add, Reason: ReasonHold, Lease: id})
-		le.Hold += add
-	}
-	if le.PayIn == USD {
-		le.HeldNUSD = NUSD(le.Hold)
-	} else {
-		// A hold in JOULE counts for the USD that it is worth now, but never
-		// for more than the budget let it be set aside for.
-		le.HeldNUSD = min(max(want, le.HeldNUSD), worth(le.Hold, l.rate().NUSDPerJoule))
-	}
-	sums.held += le.HeldNUSD - before
-}
