@@ -34,6 +34,8 @@ func units(asked joulev1.Currency) namer {
 			return withUnit(name, payIn(parent.Interface().(*joulev1.Lease)))
 		case "joule.v1.CustomerSummary.left", "joule.v1.CustomerSummary.held":
 			return withUnit(name, parent.Interface().(*joulev1.CustomerSummary).GetPayIn())
+		case "joule.v1.PriceComparison.own", "joule.v1.PriceComparison.lowest", "joule.v1.PriceComparison.median", "joule.v1.PriceComparison.highest":
+			return withUnit(name, usd)
 		case "joule.v1.DepositResponse.balance", "joule.v1.WithdrawResponse.balance", "joule.v1.TopUpLeaseResponse.hold":
 			return withUnit(name, asked)
 		case "joule.v1.GetBillResponse.Proof.usd_sum", "joule.v1.GetStatusResponse.usd_sum":
