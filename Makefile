@@ -82,9 +82,10 @@ install: build ## install our binaries (PREFIX=/usr/local)
 		if [ -e $(BIN)/$$p ]; then install $(BIN)/$$p $(DESTDIR)$(PREFIX)/bin/; fi; done
 
 .PHONY: deb
-deb: build $(TOOLS)/nfpm ## make the Debian packages of a supplier's host and of a settlement server (VERSION=0.1.0)
+deb: build $(TOOLS)/nfpm $(TOOLS)/nomad ## make the Debian packages of a supplier's host and of a settlement server (VERSION=0.1.0)
 	export SOURCE_DATE_EPOCH=$$(git log -1 --format=%ct) VERSION=$(VERSION) ARCH=$$($(GO) env GOARCH) BIN=$(BIN); \
 		$(TOOLS)/nfpm -config tools/nfpm/nfpm.yaml -target build/joule_$(VERSION)_$$ARCH.deb && \
+		$(TOOLS)/nfpm -config tools/nfpm/nfpm.yaml -with tools/nfpm/host/nfpm.yaml -target build/joule-host_$(VERSION)_$$ARCH.deb && \
 		$(TOOLS)/nfpm -config tools/nfpm/server/nfpm.yaml -target build/joule-server_$(VERSION)_$$ARCH.deb
 
 GPU_KIT := build/gpu-kit

@@ -27,6 +27,17 @@ screenshots: build tools build/axe.min.js ## tour the dashboard in Chromium, and
 	rm -rf build/screenshots && mkdir -p build/screenshots
 	$(GO) test -v -count=1 -timeout 20m -run TestDashboardTour ./cli/e2e -args -screenshots $(CURDIR)/build/screenshots
 
+ROOTS ?= build/roots
+
+$(ROOTS)/%:
+	@$(call need,debootstrap,debootstrap)
+	mkdir -p $(ROOTS) && tools/freshmachine/root.sh $* $@
+
+.PHONY: test-fresh
+test-fresh: deb $(ROOTS)/bookworm $(ROOTS)/trixie ## install servers and hosts on bare Debian 12 and 13 under systemd; needs root
+	@$(call need,systemd-nspawn ip,systemd-container iproute2)
+	$(GO) test -v -count=1 -timeout 30m ./tools/freshmachine $(ARGS) -args -roots $(abspath $(ROOTS)) -version $(VERSION)
+
 INTEROP := build/interop
 
 $(INTEROP)/connectconformance: tools/interop/go.mod tools/interop/go.sum

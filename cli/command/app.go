@@ -13,6 +13,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/joulecloud/joule/settlement/access"
+	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/api/joule/v1/joulev1connect"
 )
 
@@ -71,6 +72,10 @@ type Deps struct {
 	// RunJob has Nomad run a command to its end, and returns its exit code. Detached it only
 	// submits it, and returns the job's name.
 	RunJob func(ctx context.Context, o JobOptions) (name string, exit int, err error)
+	// Join makes this machine a host, and Leave undoes that.
+	Join, Leave func(context.Context, JoinOptions) (*joulev1.JoinedHost, error)
+	// HostCluster returns the servers and their authority if this machine is a host; it may be nil.
+	HostCluster func() (servers []string, caFile string)
 	// RunDoctor examines this machine as a host. A report with failures is not
 	// an error.
 	RunDoctor func(ctx context.Context, configPath string, timeout time.Duration) (*DoctorReport, error)
@@ -145,7 +150,7 @@ func (b *builder) commands() []*cli.Command {
 	cmds := []*cli.Command{
 		b.customer(), b.deposit(), b.withdraw(), b.bill(), b.balance(), b.statement(),
 		b.spend(), b.earnings(), b.report(), b.invoice(),
-		b.supplier(), b.host(), b.offer(), b.lease(), b.pool(), b.service(), b.capacity(),
+		b.supplier(), b.host(), b.offer(), b.invite(), b.invitation(), b.join(), b.leave(), b.lease(), b.pool(), b.service(), b.capacity(),
 		b.rate(), b.mint(), b.policy(), b.stake(), b.fine(), b.correction(), b.refund(), b.debt(), b.budget(),
 		b.approve(), b.log(), b.access(), b.token(), b.login(), b.logout(), b.status(), b.errors(),
 	}

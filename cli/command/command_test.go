@@ -102,8 +102,8 @@ func TestEveryCommand(t *testing.T) {
 		if words == nil && strings.Contains(string(onRealServer), "joule "+name) {
 			continue
 		}
-		if slices.Contains([]string{"server init", "server invite", "server join", "operator certs renew"}, name) {
-			continue // they need real servers: see TestInitJoinRenew in cli/joule
+		if slices.Contains([]string{"server init", "server invite", "server join", "operator certs renew", "invite", "invitation list", "invitation revoke", "join", "leave"}, name) {
+			continue // they need real servers: see TestInitJoinRenew in cli/joule, and tools/freshmachine
 		}
 		if words == nil {
 			t.Errorf("joule %s: no script in testdata has it go well", name)

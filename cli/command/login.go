@@ -60,8 +60,11 @@ func (in *invocation) applyContext() error {
 	if name == "" && !in.c.IsSet("addr") {
 		name, overrides = in.contexts().Current(), in.c.IsSet
 	}
-	if name == "" || in.login != nil {
+	if in.login != nil {
 		return nil
+	}
+	if name == "" {
+		return in.applyHostCluster()
 	}
 	var err error
 	if in.login, err = in.contexts().Load(name); err != nil {
@@ -73,6 +76,29 @@ func (in *invocation) applyContext() error {
 		}
 	}
 	return err
+}
+
+// applyHostCluster lets commands on a host find its servers, where nothing else names one.
+func (in *invocation) applyHostCluster() error {
+	if in.deps.HostCluster == nil || in.c.IsSet("addr") {
+		return nil
+	}
+	servers, caFile := in.deps.HostCluster()
+	if len(servers) == 0 {
+		return nil
+	}
+	return errors.Join(in.c.Set("addr", servers[0]), in.c.Set("ca-file", cmp.Or(in.c.String("ca-file"), caFile)))
+}
+
+// saveFirstLogin saves a login and makes it the current one, unless the user has one already.
+func (in *invocation) saveFirstLogin(addr, caFile string, person *joulev1.Person, secret string) bool {
+	saved, listErr := in.contexts().List()
+	c, err := in.contexts().New("default")
+	if listErr != nil || err != nil || len(saved) > 0 {
+		return false
+	}
+	c.Addr, c.Person, c.Role = addr, person.GetName(), roleOf(person)
+	return c.Save(caFile, secret) == nil && in.contexts().Use(c.Name) == nil
 }
 
 func login(in *invocation) error {

@@ -15,6 +15,7 @@ import (
 
 // manuals says on which page a command is, by the longest prefix of its words.
 var manuals = map[string]string{
+	"invite": "docs/supplier.md", "invitation": "docs/supplier.md", "join": "docs/supplier.md", "leave": "docs/supplier.md",
 	"": "docs/operator.md",
 
 	"bill": "docs/customer.md", "balance": "docs/customer.md", "statement": "docs/customer.md", "budget": "docs/customer.md",

@@ -20,7 +20,6 @@ import (
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/api/joule/v1/joulev1connect"
 	"github.com/joulecloud/joule/settlement/client"
-	"github.com/joulecloud/joule/settlement/textfile"
 )
 
 func (b *builder) server() *cli.Command {
@@ -105,7 +104,7 @@ func initServer(in *invocation) error {
 		return Invalid(err)
 	}
 	authority := serversetup.AuthorityIn(in.c.String("dir"))
-	loggedIn := in.saveFirstLogin(m.URL(), authority.CertFile, token.Name, secret)
+	loggedIn := in.saveFirstLogin(m.URL(), authority.CertFile, &joulev1.Person{Name: token.Name, Role: token.Role}, secret)
 	return in.startServer(m, map[string]any{"token": secret, "ca_file": authority.CertFile, "ca_key_file": authority.KeyFile}, func(f *output.Fields) {
 		f.Add("authority", "%s, which hosts and people need", authority.CertFile)
 		f.Add("its key", "%s: move it off this machine once the other servers have joined", authority.KeyFile)
@@ -115,17 +114,6 @@ func initServer(in *invocation) error {
 		}
 		f.Add("next", "joule server invite NAME --address ADDRESS, for two more servers")
 	})
-}
-
-// saveFirstLogin logs the first operator in, unless the user has a login already.
-func (in *invocation) saveFirstLogin(addr, caFile, person, secret string) bool {
-	saved, listErr := in.contexts().List()
-	c, err := in.contexts().New("default")
-	if listErr != nil || err != nil || len(saved) > 0 {
-		return false
-	}
-	c.Addr, c.Person, c.Role = addr, person, access.Operator.String()
-	return c.Save(caFile, secret) == nil && in.contexts().Use(c.Name) == nil
 }
 
 // startServer starts a server that is set up. It prints the result also if that fails, since it
@@ -160,13 +148,11 @@ func inviteServer(in *invocation) error {
 	if err != nil {
 		return err
 	}
-	var trusted []byte
-	if path := in.c.String("ca-file"); path != "" {
-		if trusted, err = textfile.Read(path); err != nil {
-			return err
-		}
+	trusted, err := in.trustedPEM()
+	if err != nil {
+		return err
 	}
-	token := serversetup.Invitation{Server: server, URL: resp.Url, CA: string(trusted), Secret: resp.Secret}.Token()
+	token := serversetup.Invitation{Server: server, URL: resp.Url, CA: trusted, Secret: resp.Secret}.Token()
 	in.hint("within an hour, on %s: joule server join TOKEN", server.Address)
 	return in.value(map[string]any{"token": token, "expires_unix_ms": resp.ExpiresUnixMs}, func(w io.Writer) error {
 		_, err := fmt.Fprintln(w, token)

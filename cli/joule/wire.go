@@ -18,6 +18,7 @@ import (
 	"github.com/joulecloud/joule/driver/doctor"
 	"github.com/joulecloud/joule/driver/hostapi"
 	"github.com/joulecloud/joule/driver/hostd"
+	"github.com/joulecloud/joule/driver/join"
 	"github.com/joulecloud/joule/driver/release"
 	"github.com/joulecloud/joule/settlement/audit"
 	"github.com/joulecloud/joule/settlement/daemon"
@@ -44,6 +45,10 @@ func deps() command.Deps {
 		RunAudit:   runAudit,
 		PublicKey:  publicKey,
 		Hostd:      dialHostd,
+
+		Join:        hostSetup(join.Join),
+		Leave:       hostSetup(join.Leave),
+		HostCluster: hostCluster,
 
 		CreateCA:     createCA,
 		CreateCert:   createCert,

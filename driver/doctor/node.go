@@ -62,7 +62,15 @@ var allowlist = regexp.MustCompile(`(?m)^[^#/\n]*"driver\.(?:allow|white)list"\s
 // checks the allowed drivers in the agent's configuration files instead.
 func (e *examination) checkWithoutToken() {
 	e.report.Unknown = "Nomad wants a token to say whether it places tasks here"
-	files, _ := filepath.Glob(e.sys.path("/etc/nomad.d/*")) // sorted, as Nomad reads them
+	e.checkAllowlist()
+}
+
+func (e *examination) checkAllowlist() {
+	dir := "/etc/nomad.d"
+	if e.sys.exists(joinedNomadDir) {
+		dir = joinedNomadDir
+	}
+	files, _ := filepath.Glob(e.sys.path(dir + "/*")) // sorted, as Nomad reads them
 	files = slices.DeleteFunc(files, func(f string) bool { return filepath.Ext(f) != ".hcl" && filepath.Ext(f) != ".json" })
 	allowed := ""
 	for _, f := range files {
@@ -75,7 +83,7 @@ func (e *examination) checkWithoutToken() {
 		}
 	}
 	if len(files) > 0 && allowed != "joule" {
-		e.fail("other drivers", onlyJoule, "jobs with other drivers than joule can run here, unpaid: driver.allowlist in /etc/nomad.d is %q", allowed)
+		e.fail("other drivers", onlyJoule, "jobs with other drivers than joule can run here, unpaid: driver.allowlist in %s is %q", dir, allowed)
 	}
 }
 

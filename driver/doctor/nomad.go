@@ -22,7 +22,7 @@ const (
 )
 
 // pluginDirs are where packages have Nomad look for plugins.
-var pluginDirs = []string{"/opt/nomad/data/plugins", "/opt/nomad/plugins", "/var/lib/nomad/plugins", "/usr/lib/nomad/plugins"}
+var pluginDirs = []string{"/var/lib/joule-nomad/plugins", "/opt/nomad/data/plugins", "/opt/nomad/plugins", "/var/lib/nomad/plugins", "/usr/lib/nomad/plugins"}
 
 // agentSelf is what is used of /v1/agent/self.
 type agentSelf struct {
@@ -47,6 +47,9 @@ func checkNomad(ctx context.Context, e *examination) {
 	var self agentSelf
 	status, err := e.getNomad(ctx, "/v1/agent/self", &self)
 	switch {
+	case status == http.StatusForbidden && e.askServers(ctx):
+		e.checkAllowlist()
+		return
 	case status == http.StatusForbidden:
 		e.warn("agent", "set NOMAD_TOKEN to a token with agent:read and node:read", "%s asks for a token", e.opt.NomadAddr)
 		e.checkWithoutToken()

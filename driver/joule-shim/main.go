@@ -13,5 +13,9 @@ func main() {
 	if filepath.Base(os.Args[0]) == shim.InitName {
 		os.Exit(batchinit.Main(os.Args[1:], shim.Init))
 	}
+	if filepath.Base(os.Args[0]) == shim.TestTaskName {
+		shim.RunTestTask()
+		return
+	}
 	os.Exit(shim.Run(os.Args[1:]))
 }

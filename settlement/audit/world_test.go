@@ -1,6 +1,7 @@
 package audit
 
 import (
+	"crypto/ed25519"
 	"fmt"
 	"math/rand/v2"
 	"os"
@@ -119,7 +120,16 @@ func fullScript() *world {
 	w.do(&ledger.Correct{Lease: 1, Entry: w.charge(1), Operator: "ann", Why: "clock", Legs: []ledger.CorrectionLeg{
 		{From: ledger.PartyTreasury, To: ledger.PartyCustomer, Currency: ledger.USD, Amount: int64(le.ChargedNUSD)},
 		{From: ledger.PartySupplier, To: ledger.PartyTreasury, Currency: ledger.JOULE, Amount: 5}}}).must(10)
-	return w.booked().revised().extras().customers().orders().webSessions().invoices()
+	return w.booked().revised().extras().customers().orders().webSessions().invoices().invitations()
+}
+
+// invitations goes on with a machine that joins, and the end of its invitation.
+func (w *world) invitations() *world {
+	key := hostKey("joined")
+	join := &ledger.JoinHost{SecretHash: [32]byte{1}, Name: "joined", PublicKey: [32]byte(key.Public().(ed25519.PublicKey))}
+	join.Signature = [64]byte(ed25519.Sign(key, join.SigningBytes()))
+	return w.do(&ledger.CreateInvitation{Supplier: "home", Class: ledger.ClassCrowd, SecretHash: join.SecretHash, Uses: 2, ForMs: minute},
+		join, &ledger.RevokeInvitation{Invitation: 1}).must(10)
 }
 
 // booked goes on with what is booked once, a retired host, a recovery and forgotten refusals.

@@ -59,6 +59,8 @@ type Config struct {
 	Failover *FailoverConfig `hcl:"failover,block"`
 	Backup   *BackupConfig   `hcl:"backup,block"`
 
+	NomadClients *NomadClientsConfig `hcl:"nomad_clients,block"`
+
 	path string // of the file that it was loaded from
 
 	enforce *enforce.Config     // of tests, instead of Fines

@@ -63,6 +63,7 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 		return err
 	}
 	sc.Nomad, sc.Vitals = allocs, cfg.watchVitals(backups)
+	sc.NewHosts = newHosts{allocs, cfg.NomadClients}
 	if sc.Limits, err = cfg.Limits.limits(); err != nil {
 		return err
 	}

@@ -64,7 +64,8 @@ func (c *Config) CheckFiles() error {
 	_, nomadErr := c.nomadClient()
 	_, peerErr := c.peerTLS()
 	_, apiErr := c.apiTLS()
-	errs := []error{nomadErr, peerErr, apiErr, c.Backup.checkFiles()}
+	_, clientsErr := c.NomadClients.read()
+	errs := []error{nomadErr, clientsErr, peerErr, apiErr, c.Backup.checkFiles()}
 	if c.TokensFile != "" {
 		if _, err := access.Load(c.TokensFile); err != nil {
 			errs = append(errs, fmt.Errorf("tokens_file: %w", err))

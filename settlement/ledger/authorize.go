@@ -76,6 +76,8 @@ func (l *Ledger) sensitivityOf(o *Order) sensitivity {
 		return needsNothing // the servers' own
 	case *CreateCustomer, *CreateSupplier, *EnrollHost, *RetireHost, *SetOffer, *TopUpLease, *Bond, *Unbond, *AppealFine, *IssueInvoice:
 		return needsNothing // no money changes its owner
+	case *CreateInvitation, *RevokeInvitation, *JoinHost:
+		return needsNothing // as EnrollHost
 	case *CreateSignInLink, *StartWebSession, *EndWebSessions:
 		return needsNothing // a session's orders need the same signatures as its token's
 	case *Approve, *RefuseOrder, *ProposeFine, *SuspendCustomer, *ResumeCustomer:

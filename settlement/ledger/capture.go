@@ -51,6 +51,7 @@ func (l *Ledger) Capture() *Capture {
 		people:      people{rows: l.people.rows.capture()},
 		orders:      orders{rows: l.orders.rows.capture()},
 		web:         webSessions{rows: slices.Clone(l.web.rows), lastID: l.web.lastID},
+		invitations: invitations{rows: l.invitations.rows.capture()},
 		invoices:    invoices{rows: l.invoices.rows.capture()},
 		marks:       slices.Clip(l.marks),
 		keys:        l.keys.capture(),
@@ -83,6 +84,7 @@ func (l *Ledger) Release(*Capture) {
 	l.people.rows.release()
 	l.orders.rows.release()
 	l.invoices.rows.release()
+	l.invitations.rows.release()
 }
 
 // State returns the state that was captured.

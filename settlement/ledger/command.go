@@ -88,9 +88,13 @@ const (
 	KindCloseCustomer   CommandKind = 73
 	KindSetCreditLine   CommandKind = 74
 
+	KindCreateInvitation CommandKind = 75
+	KindRevokeInvitation CommandKind = 76
+	KindJoinHost         CommandKind = 77
+
 	// KindLast is the highest kind that this version knows; a new command takes the next.
 	// Each extra dimension has three kinds, which dimension.Table names.
-	KindLast = max(KindSetCreditLine, dimension.LastKind)
+	KindLast = max(KindJoinHost, dimension.LastKind)
 )
 
 // OfUsage says whether commands of the kind are usage batches.
@@ -198,6 +202,10 @@ func init() {
 		KindResumeCustomer:  keyed((*Ledger).resumeCustomer),
 		KindCloseCustomer:   keyed((*Ledger).closeCustomer),
 		KindSetCreditLine:   keyed((*Ledger).setCreditLine),
+
+		KindCreateInvitation: keyed((*Ledger).createInvitation),
+		KindRevokeInvitation: keyed((*Ledger).revokeInvitation),
+		KindJoinHost:         keyed((*Ledger).joinHost),
 	}
 	registerExtraCommands()
 }

@@ -82,6 +82,7 @@ type Ledger struct {
 	orders       orders
 	web          webSessions
 	invoices     invoices
+	invitations  invitations
 
 	due   dueHeap
 	marks []Mark

@@ -70,6 +70,9 @@ func FromState(st *State) (*Ledger, error) {
 	if err := l.restoreWebSessions(st); err != nil {
 		return nil, err
 	}
+	if err := l.restoreInvitations(st); err != nil {
+		return nil, err
+	}
 	if err := l.restoreInvoices(st); err != nil {
 		return nil, err
 	}

@@ -61,6 +61,7 @@ type State struct {
 	WebSessions    []WebSession
 	LastWebSession uint64 // the highest id that a session or link ever had
 
+	Invitations   []Invitation
 	Invoices      Table[Invoice]
 	CustomerTerms bool // some customer isn't active, or has had a credit line
 }
@@ -253,6 +254,7 @@ func (l *Ledger) State() *State {
 	l.stateOfExtras(st)
 	l.stateOfOrders(st)
 	l.stateOfWebSessions(st)
+	l.stateOfInvitations(st)
 	st.CustomerTerms = l.hasCustomerTerms()
 	st.Invoices = tableOf(&l.invoices.rows, func(_ int, row, out *Invoice) { *out = *row })
 	st.Balances = tableOf(&l.accounts, func(_ int, a *account, balance *int64) { *balance = a.balance })

@@ -123,6 +123,10 @@ func describeParties(cmd ledger.Command) string {
 		return "create supplier " + c.Name
 	case *ledger.EnrollHost:
 		return fmt.Sprintf("enroll %s host %s of %s, key %.8x", either(c.Class == ledger.ClassCrowd, "crowd", "datacenter"), c.Name, c.Supplier, c.PublicKey)
+	case *ledger.CreateInvitation:
+		return fmt.Sprintf("invite hosts of %s, at most %d", c.Supplier, c.Uses)
+	case *ledger.RevokeInvitation:
+		return fmt.Sprintf("revoke invitation %d", c.Invitation)
 	case *ledger.RetireHost:
 		return "retire host " + c.Host
 	case *ledger.SetOffer:

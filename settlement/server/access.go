@@ -48,6 +48,10 @@ var rules = map[string]rule{
 	settlementPrefix + "Unbond":            {supplier: own(func(r *joulev1.UnbondRequest) *string { return &r.Supplier })},
 	settlementPrefix + "AppealFine":        {supplier: own(func(r *joulev1.AppealFineRequest) *string { return &r.Supplier })},
 
+	settlementPrefix + "CreateInvitation": {supplier: own(func(r *joulev1.CreateInvitationRequest) *string { return &r.Supplier })},
+	settlementPrefix + "RevokeInvitation": {supplier: ownInvitation},
+	settlementPrefix + "ListInvitations":  {reads: true, supplier: own(func(r *joulev1.ListInvitationsRequest) *string { return &r.Supplier })},
+
 	settlementPrefix + "Deposit":           {cashier: anyone},
 	settlementPrefix + "BuyStake":          {cashier: anyone},
 	settlementPrefix + "Withdraw":          {cashier: anyone},
@@ -119,6 +123,13 @@ var rules = map[string]rule{
 	joulev1connect.OperatorServiceAcceptServerInvitationProcedure: {invited: true},
 
 	joulev1connect.GatewayServiceFollowProcedure: {gateway: true},
+
+	joulev1connect.JoinServiceJoinHostProcedure:       {invited: true},
+	joulev1connect.JoinServiceGetHostStateProcedure:   {host: true},
+	joulev1connect.JoinServiceGetNomadClientProcedure: {host: true},
+	joulev1connect.JoinServiceStartTestTaskProcedure:  {host: true},
+	joulev1connect.JoinServiceGetTestTaskProcedure:    {host: true},
+	joulev1connect.JoinServiceLeaveClusterProcedure:   {host: true},
 
 	joulev1connect.HostServiceOpenLeaseProcedure:  {host: true},
 	joulev1connect.HostServiceCloseLeaseProcedure: {host: true},

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -26,15 +27,12 @@ const (
 // DrainHost implements SettlementServiceHandler. Nomad stops each of the host's tasks when
 // its replacement is placed; one that has a slot of a pool hands it over first.
 func (s *Server) DrainHost(ctx context.Context, r *joulev1.DrainHostRequest) (*joulev1.DrainHostResponse, error) {
-	deadline := time.Duration(r.DeadlineMs) * time.Millisecond
-	switch {
-	case r.DeadlineMs == 0:
-		deadline = drainDeadline
-	case r.DeadlineMs < 0 || r.DeadlineMs > drainDeadlineMax.Milliseconds():
-		return nil, invalid("deadline_ms: must be up to %d, 30 days, got %d", drainDeadlineMax.Milliseconds(), r.DeadlineMs)
+	deadline, err := drainDeadlineOf(r.DeadlineMs)
+	if err != nil {
+		return nil, err
 	}
 	out := &joulev1.DrainHostResponse{}
-	err := s.node.Read(ctx, func(l *ledger.Ledger) error {
+	err = s.node.Read(ctx, func(l *ledger.Ledger) error {
 		h, ok := l.Host(r.Host)
 		if !ok {
 			return notFound("host %q", r.Host)
@@ -58,6 +56,13 @@ func (s *Server) DrainHost(ctx context.Context, r *joulev1.DrainHostRequest) (*j
 		return nil, refuse(joulev1.ErrorReason_ERROR_REASON_NOT_FOUND, "Nomad knows no node of host %q that is up", r.Host)
 	}
 	return out, nil
+}
+
+func drainDeadlineOf(ms int64) (time.Duration, error) {
+	if ms < 0 || ms > drainDeadlineMax.Milliseconds() {
+		return 0, invalid("deadline_ms: must be up to %d, 30 days, got %d", drainDeadlineMax.Milliseconds(), ms)
+	}
+	return cmp.Or(time.Duration(ms)*time.Millisecond, drainDeadline), nil
 }
 
 // fromNomad turns an error of Nomad's into a refusal for the caller.

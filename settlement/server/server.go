@@ -86,6 +86,7 @@ type Config struct {
 	ServerList      func() (hash uint64, voters int) // see cluster.Agent.ServerList
 	Membership      func() *joulev1.Membership       // see cluster.Agent.Membership
 	Services        Services                         // nil: it tells gateways nothing
+	NewHosts        NewHosts
 	Drainer         Drainer
 	Inventory       Inventory
 	Nomad           overview.Nomad // nil: overviews say that it is unreachable
@@ -163,6 +164,7 @@ func (s *Server) Handler() http.Handler {
 	}
 	mux.Handle(joulev1connect.NewSettlementServiceHandler(s, opts...))
 	mux.Handle(joulev1connect.NewHostServiceHandler(hostService{s}, opts...))
+	mux.Handle(joulev1connect.NewJoinServiceHandler(s, opts...))
 	mux.Handle(joulev1connect.NewGatewayServiceHandler(s, opts...))
 	mux.Handle(joulev1connect.NewOperatorServiceHandler(operatorService{s}, opts...))
 	outer := http.NewServeMux()

@@ -177,6 +177,15 @@ func ReadPool(field, path string) (*x509.CertPool, error) {
 	return pool, nil
 }
 
+// ReadPEM returns a file's certificates, without a key that may be in it too.
+func ReadPEM(field, path string) (text string, _ error) {
+	certs, err := readCerts(field, path)
+	for _, c := range certs {
+		text += string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: c.Raw}))
+	}
+	return text, err
+}
+
 func readCerts(field, path string) ([]*x509.Certificate, error) {
 	text, err := textfile.Read(path)
 	if err != nil {

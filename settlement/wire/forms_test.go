@@ -162,6 +162,7 @@ func TestForms(t *testing.T) {
 			st.Controls = ledger.Controls{}
 		}
 		if !strings.Contains(name, "web") {
+			st.Invitations = nil
 			st.WebSessions, st.LastWebSession, st.CustomerTerms = nil, 0, false
 		} else {
 			st.Invoices = fullTable[ledger.Invoice]()

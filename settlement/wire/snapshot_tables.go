@@ -10,7 +10,7 @@ import (
 // versionOf is the version that a state needs.
 func versionOf(st *ledger.State) byte {
 	switch {
-	case st.LastWebSession > 0, st.Invoices.Count > 0, st.CustomerTerms:
+	case st.LastWebSession > 0, st.Invoices.Count > 0, st.CustomerTerms, len(st.Invitations) > 0:
 		return snapshotWeb
 	case st.HasOrders():
 		return snapshotOrders
@@ -111,6 +111,7 @@ func contentsOf(st *ledger.State, version byte) *contents {
 	}
 	if version >= snapshotWeb {
 		c.pools = append(c.pools, list("web sessions", &st.WebSessions, (*ledger.WebSession).Fields))
+		c.pools = append(c.pools, list("invitations", &st.Invitations, (*ledger.Invitation).Fields))
 		c.last = append(c.last, stream("invoices", &st.Invoices, new(ledger.Invoice), (*ledger.Invoice).Fields))
 	}
 	return c

@@ -14,20 +14,29 @@ import (
 func main() {
 	config := flag.String("config", "nfpm.yaml", "configuration `FILE`")
 	target := flag.String("target", "", "the package's `FILE` (required)")
+	more := flag.String("with", "", "`FILE` with another name, description and dependencies, and more contents")
 	flag.Parse()
-	if err := run(*config, *target); err != nil {
+	if err := run(*config, *more, *target); err != nil {
 		fmt.Fprintln(os.Stderr, "nfpm:", err)
 		os.Exit(1)
 	}
 }
 
-func run(config, target string) (err error) {
+func run(config, more, target string) (err error) {
 	if target == "" || flag.NArg() > 0 {
 		return errors.New("usage: nfpm -config FILE -target FILE")
 	}
 	cfg, err := nfpm.ParseFileWithEnvMapping(config, os.Getenv)
 	if err != nil {
 		return err
+	}
+	if more != "" {
+		with, err := nfpm.ParseFile(more)
+		if err != nil {
+			return err
+		}
+		cfg.Name, cfg.Description, cfg.Depends, cfg.Recommends, cfg.Suggests = with.Name, with.Description, with.Depends, with.Recommends, with.Suggests
+		cfg.Contents = append(cfg.Contents, with.Contents...)
 	}
 	info, err := cfg.Get("deb")
 	if err != nil {

@@ -12,9 +12,10 @@ description: |
 license: Apache-2.0
 depends:
   - passwd
-# Both have /usr/bin/joule, and strangers' tasks shouldn't run beside the ledger.
+# They have /usr/bin/joule, and strangers' tasks shouldn't run beside the ledger.
 conflicts:
   - joule
+  - joule-host
 recommends:
   - ca-certificates
   - chrony

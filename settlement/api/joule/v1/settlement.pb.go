@@ -4836,7 +4836,7 @@ var File_joule_v1_settlement_proto protoreflect.FileDescriptor
 
 const file_joule_v1_settlement_proto_rawDesc = "" +
 	"\n" +
-	"\x19joule/v1/settlement.proto\x12\bjoule.v1\x1a\x17joule/v1/customer.proto\x1a\x16joule/v1/gateway.proto\x1a\x13joule/v1/host.proto\x1a\x16joule/v1/invoice.proto\x1a\x14joule/v1/money.proto\x1a\x15joule/v1/orders.proto\x1a\x17joule/v1/overview.proto\x1a\x15joule/v1/report.proto\x1a\x14joule/v1/stake.proto\x1a\x19joule/v1/websession.proto\"\x86\x01\n" +
+	"\x19joule/v1/settlement.proto\x12\bjoule.v1\x1a\x17joule/v1/customer.proto\x1a\x16joule/v1/gateway.proto\x1a\x13joule/v1/host.proto\x1a\x16joule/v1/invoice.proto\x1a\x13joule/v1/join.proto\x1a\x14joule/v1/money.proto\x1a\x15joule/v1/orders.proto\x1a\x17joule/v1/overview.proto\x1a\x15joule/v1/report.proto\x1a\x14joule/v1/stake.proto\x1a\x19joule/v1/websession.proto\"\x86\x01\n" +
 	"\x15CreateCustomerRequest\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1c\n" +
@@ -5241,7 +5241,7 @@ const file_joule_v1_settlement_proto_rawDesc = "" +
 	"\x06cancel\x18\x03 \x01(\bR\x06cancel\"4\n" +
 	"\x11DrainHostResponse\x12\x1f\n" +
 	"\vopen_leases\x18\x01 \x01(\rR\n" +
-	"openLeases2\x9c4\n" +
+	"openLeases2\x9c6\n" +
 	"\x11SettlementService\x12S\n" +
 	"\x0eCreateCustomer\x12\x1f.joule.v1.CreateCustomerRequest\x1a .joule.v1.CreateCustomerResponse\x12V\n" +
 	"\x0fSuspendCustomer\x12 .joule.v1.SuspendCustomerRequest\x1a!.joule.v1.SuspendCustomerResponse\x12S\n" +
@@ -5323,6 +5323,9 @@ const file_joule_v1_settlement_proto_rawDesc = "" +
 	"ListOrders\x12\x1b.joule.v1.ListOrdersRequest\x1a\x1c.joule.v1.ListOrdersResponse\x12G\n" +
 	"\n" +
 	"CheckSlips\x12\x1b.joule.v1.CheckSlipsRequest\x1a\x1c.joule.v1.CheckSlipsResponse\x12Y\n" +
+	"\x10CreateInvitation\x12!.joule.v1.CreateInvitationRequest\x1a\".joule.v1.CreateInvitationResponse\x12K\n" +
+	"\x10RevokeInvitation\x12!.joule.v1.RevokeInvitationRequest\x1a\x14.joule.v1.Invitation\x12V\n" +
+	"\x0fListInvitations\x12 .joule.v1.ListInvitationsRequest\x1a!.joule.v1.ListInvitationsResponse\x12Y\n" +
 	"\x10CreateSignInLink\x12!.joule.v1.CreateSignInLinkRequest\x1a\".joule.v1.CreateSignInLinkResponse\x12V\n" +
 	"\x0fStartWebSession\x12 .joule.v1.StartWebSessionRequest\x1a!.joule.v1.StartWebSessionResponse\x12V\n" +
 	"\x0fListWebSessions\x12 .joule.v1.ListWebSessionsRequest\x1a!.joule.v1.ListWebSessionsResponse\x12S\n" +
@@ -5482,85 +5485,91 @@ var file_joule_v1_settlement_proto_goTypes = []any{
 	(*GetOrderRequest)(nil),           // 119: joule.v1.GetOrderRequest
 	(*ListOrdersRequest)(nil),         // 120: joule.v1.ListOrdersRequest
 	(*CheckSlipsRequest)(nil),         // 121: joule.v1.CheckSlipsRequest
-	(*CreateSignInLinkRequest)(nil),   // 122: joule.v1.CreateSignInLinkRequest
-	(*StartWebSessionRequest)(nil),    // 123: joule.v1.StartWebSessionRequest
-	(*ListWebSessionsRequest)(nil),    // 124: joule.v1.ListWebSessionsRequest
-	(*EndWebSessionsRequest)(nil),     // 125: joule.v1.EndWebSessionsRequest
-	(*ListAlertsRequest)(nil),         // 126: joule.v1.ListAlertsRequest
-	(*ListCustomersRequest)(nil),      // 127: joule.v1.ListCustomersRequest
-	(*ListSuppliersRequest)(nil),      // 128: joule.v1.ListSuppliersRequest
-	(*InspectHostsRequest)(nil),       // 129: joule.v1.InspectHostsRequest
-	(*ListJobsRequest)(nil),           // 130: joule.v1.ListJobsRequest
-	(*GetJobRequest)(nil),             // 131: joule.v1.GetJobRequest
-	(*ListEventsRequest)(nil),         // 132: joule.v1.ListEventsRequest
-	(*GetTaskLogRequest)(nil),         // 133: joule.v1.GetTaskLogRequest
-	(*GetReportRequest)(nil),          // 134: joule.v1.GetReportRequest
-	(*ListPaymentsRequest)(nil),       // 135: joule.v1.ListPaymentsRequest
-	(*SearchRequest)(nil),             // 136: joule.v1.SearchRequest
-	(*IssueInvoiceRequest)(nil),       // 137: joule.v1.IssueInvoiceRequest
-	(*ListInvoicesRequest)(nil),       // 138: joule.v1.ListInvoicesRequest
-	(*GetInvoiceRequest)(nil),         // 139: joule.v1.GetInvoiceRequest
-	(*SuspendCustomerResponse)(nil),   // 140: joule.v1.SuspendCustomerResponse
-	(*ResumeCustomerResponse)(nil),    // 141: joule.v1.ResumeCustomerResponse
-	(*CloseCustomerResponse)(nil),     // 142: joule.v1.CloseCustomerResponse
-	(*SetCreditLineResponse)(nil),     // 143: joule.v1.SetCreditLineResponse
-	(*RequestWithdrawalResponse)(nil), // 144: joule.v1.RequestWithdrawalResponse
-	(*ConfirmWithdrawalResponse)(nil), // 145: joule.v1.ConfirmWithdrawalResponse
-	(*ConfirmBatchResponse)(nil),      // 146: joule.v1.ConfirmBatchResponse
-	(*FailWithdrawalResponse)(nil),    // 147: joule.v1.FailWithdrawalResponse
-	(*OverrideRateResponse)(nil),      // 148: joule.v1.OverrideRateResponse
-	(*SetRateGuardResponse)(nil),      // 149: joule.v1.SetRateGuardResponse
-	(*CorrectLeaseResponse)(nil),      // 150: joule.v1.CorrectLeaseResponse
-	(*CorrectDepositResponse)(nil),    // 151: joule.v1.CorrectDepositResponse
-	(*WriteOffDebtResponse)(nil),      // 152: joule.v1.WriteOffDebtResponse
-	(*SetStakePolicyResponse)(nil),    // 153: joule.v1.SetStakePolicyResponse
-	(*BondResponse)(nil),              // 154: joule.v1.BondResponse
-	(*UnbondResponse)(nil),            // 155: joule.v1.UnbondResponse
-	(*BuyStakeResponse)(nil),          // 156: joule.v1.BuyStakeResponse
-	(*RetireHostResponse)(nil),        // 157: joule.v1.RetireHostResponse
-	(*SetFineScheduleResponse)(nil),   // 158: joule.v1.SetFineScheduleResponse
-	(*IssueFineResponse)(nil),         // 159: joule.v1.IssueFineResponse
-	(*ProposeFineResponse)(nil),       // 160: joule.v1.ProposeFineResponse
-	(*ApproveFineResponse)(nil),       // 161: joule.v1.ApproveFineResponse
-	(*AppealFineResponse)(nil),        // 162: joule.v1.AppealFineResponse
-	(*VoidFineResponse)(nil),          // 163: joule.v1.VoidFineResponse
-	(*ListRatesResponse)(nil),         // 164: joule.v1.ListRatesResponse
-	(*ListWithdrawalsResponse)(nil),   // 165: joule.v1.ListWithdrawalsResponse
-	(*ListCorrectionsResponse)(nil),   // 166: joule.v1.ListCorrectionsResponse
-	(*GetBudgetResponse)(nil),         // 167: joule.v1.GetBudgetResponse
-	(*GetSupplierResponse)(nil),       // 168: joule.v1.GetSupplierResponse
-	(*SimulateFineResponse)(nil),      // 169: joule.v1.SimulateFineResponse
-	(*GetFineResponse)(nil),           // 170: joule.v1.GetFineResponse
-	(*ListFinesResponse)(nil),         // 171: joule.v1.ListFinesResponse
-	(*ListOffencesResponse)(nil),      // 172: joule.v1.ListOffencesResponse
-	(*ListServicesResponse)(nil),      // 173: joule.v1.ListServicesResponse
-	(*AccessResponse)(nil),            // 174: joule.v1.AccessResponse
-	(*ListAccessResponse)(nil),        // 175: joule.v1.ListAccessResponse
-	(*WhoAmIResponse)(nil),            // 176: joule.v1.WhoAmIResponse
-	(*SetApprovalsResponse)(nil),      // 177: joule.v1.SetApprovalsResponse
-	(*SetBoundsResponse)(nil),         // 178: joule.v1.SetBoundsResponse
-	(*OrderResponse)(nil),             // 179: joule.v1.OrderResponse
-	(*GetOrderResponse)(nil),          // 180: joule.v1.GetOrderResponse
-	(*ListOrdersResponse)(nil),        // 181: joule.v1.ListOrdersResponse
-	(*CheckSlipsResponse)(nil),        // 182: joule.v1.CheckSlipsResponse
-	(*CreateSignInLinkResponse)(nil),  // 183: joule.v1.CreateSignInLinkResponse
-	(*StartWebSessionResponse)(nil),   // 184: joule.v1.StartWebSessionResponse
-	(*ListWebSessionsResponse)(nil),   // 185: joule.v1.ListWebSessionsResponse
-	(*EndWebSessionsResponse)(nil),    // 186: joule.v1.EndWebSessionsResponse
-	(*ListAlertsResponse)(nil),        // 187: joule.v1.ListAlertsResponse
-	(*ListCustomersResponse)(nil),     // 188: joule.v1.ListCustomersResponse
-	(*ListSuppliersResponse)(nil),     // 189: joule.v1.ListSuppliersResponse
-	(*InspectHostsResponse)(nil),      // 190: joule.v1.InspectHostsResponse
-	(*ListJobsResponse)(nil),          // 191: joule.v1.ListJobsResponse
-	(*GetJobResponse)(nil),            // 192: joule.v1.GetJobResponse
-	(*ListEventsResponse)(nil),        // 193: joule.v1.ListEventsResponse
-	(*GetTaskLogResponse)(nil),        // 194: joule.v1.GetTaskLogResponse
-	(*GetReportResponse)(nil),         // 195: joule.v1.GetReportResponse
-	(*ListPaymentsResponse)(nil),      // 196: joule.v1.ListPaymentsResponse
-	(*SearchResponse)(nil),            // 197: joule.v1.SearchResponse
-	(*IssueInvoiceResponse)(nil),      // 198: joule.v1.IssueInvoiceResponse
-	(*ListInvoicesResponse)(nil),      // 199: joule.v1.ListInvoicesResponse
-	(*GetInvoiceResponse)(nil),        // 200: joule.v1.GetInvoiceResponse
+	(*CreateInvitationRequest)(nil),   // 122: joule.v1.CreateInvitationRequest
+	(*RevokeInvitationRequest)(nil),   // 123: joule.v1.RevokeInvitationRequest
+	(*ListInvitationsRequest)(nil),    // 124: joule.v1.ListInvitationsRequest
+	(*CreateSignInLinkRequest)(nil),   // 125: joule.v1.CreateSignInLinkRequest
+	(*StartWebSessionRequest)(nil),    // 126: joule.v1.StartWebSessionRequest
+	(*ListWebSessionsRequest)(nil),    // 127: joule.v1.ListWebSessionsRequest
+	(*EndWebSessionsRequest)(nil),     // 128: joule.v1.EndWebSessionsRequest
+	(*ListAlertsRequest)(nil),         // 129: joule.v1.ListAlertsRequest
+	(*ListCustomersRequest)(nil),      // 130: joule.v1.ListCustomersRequest
+	(*ListSuppliersRequest)(nil),      // 131: joule.v1.ListSuppliersRequest
+	(*InspectHostsRequest)(nil),       // 132: joule.v1.InspectHostsRequest
+	(*ListJobsRequest)(nil),           // 133: joule.v1.ListJobsRequest
+	(*GetJobRequest)(nil),             // 134: joule.v1.GetJobRequest
+	(*ListEventsRequest)(nil),         // 135: joule.v1.ListEventsRequest
+	(*GetTaskLogRequest)(nil),         // 136: joule.v1.GetTaskLogRequest
+	(*GetReportRequest)(nil),          // 137: joule.v1.GetReportRequest
+	(*ListPaymentsRequest)(nil),       // 138: joule.v1.ListPaymentsRequest
+	(*SearchRequest)(nil),             // 139: joule.v1.SearchRequest
+	(*IssueInvoiceRequest)(nil),       // 140: joule.v1.IssueInvoiceRequest
+	(*ListInvoicesRequest)(nil),       // 141: joule.v1.ListInvoicesRequest
+	(*GetInvoiceRequest)(nil),         // 142: joule.v1.GetInvoiceRequest
+	(*SuspendCustomerResponse)(nil),   // 143: joule.v1.SuspendCustomerResponse
+	(*ResumeCustomerResponse)(nil),    // 144: joule.v1.ResumeCustomerResponse
+	(*CloseCustomerResponse)(nil),     // 145: joule.v1.CloseCustomerResponse
+	(*SetCreditLineResponse)(nil),     // 146: joule.v1.SetCreditLineResponse
+	(*RequestWithdrawalResponse)(nil), // 147: joule.v1.RequestWithdrawalResponse
+	(*ConfirmWithdrawalResponse)(nil), // 148: joule.v1.ConfirmWithdrawalResponse
+	(*ConfirmBatchResponse)(nil),      // 149: joule.v1.ConfirmBatchResponse
+	(*FailWithdrawalResponse)(nil),    // 150: joule.v1.FailWithdrawalResponse
+	(*OverrideRateResponse)(nil),      // 151: joule.v1.OverrideRateResponse
+	(*SetRateGuardResponse)(nil),      // 152: joule.v1.SetRateGuardResponse
+	(*CorrectLeaseResponse)(nil),      // 153: joule.v1.CorrectLeaseResponse
+	(*CorrectDepositResponse)(nil),    // 154: joule.v1.CorrectDepositResponse
+	(*WriteOffDebtResponse)(nil),      // 155: joule.v1.WriteOffDebtResponse
+	(*SetStakePolicyResponse)(nil),    // 156: joule.v1.SetStakePolicyResponse
+	(*BondResponse)(nil),              // 157: joule.v1.BondResponse
+	(*UnbondResponse)(nil),            // 158: joule.v1.UnbondResponse
+	(*BuyStakeResponse)(nil),          // 159: joule.v1.BuyStakeResponse
+	(*RetireHostResponse)(nil),        // 160: joule.v1.RetireHostResponse
+	(*SetFineScheduleResponse)(nil),   // 161: joule.v1.SetFineScheduleResponse
+	(*IssueFineResponse)(nil),         // 162: joule.v1.IssueFineResponse
+	(*ProposeFineResponse)(nil),       // 163: joule.v1.ProposeFineResponse
+	(*ApproveFineResponse)(nil),       // 164: joule.v1.ApproveFineResponse
+	(*AppealFineResponse)(nil),        // 165: joule.v1.AppealFineResponse
+	(*VoidFineResponse)(nil),          // 166: joule.v1.VoidFineResponse
+	(*ListRatesResponse)(nil),         // 167: joule.v1.ListRatesResponse
+	(*ListWithdrawalsResponse)(nil),   // 168: joule.v1.ListWithdrawalsResponse
+	(*ListCorrectionsResponse)(nil),   // 169: joule.v1.ListCorrectionsResponse
+	(*GetBudgetResponse)(nil),         // 170: joule.v1.GetBudgetResponse
+	(*GetSupplierResponse)(nil),       // 171: joule.v1.GetSupplierResponse
+	(*SimulateFineResponse)(nil),      // 172: joule.v1.SimulateFineResponse
+	(*GetFineResponse)(nil),           // 173: joule.v1.GetFineResponse
+	(*ListFinesResponse)(nil),         // 174: joule.v1.ListFinesResponse
+	(*ListOffencesResponse)(nil),      // 175: joule.v1.ListOffencesResponse
+	(*ListServicesResponse)(nil),      // 176: joule.v1.ListServicesResponse
+	(*AccessResponse)(nil),            // 177: joule.v1.AccessResponse
+	(*ListAccessResponse)(nil),        // 178: joule.v1.ListAccessResponse
+	(*WhoAmIResponse)(nil),            // 179: joule.v1.WhoAmIResponse
+	(*SetApprovalsResponse)(nil),      // 180: joule.v1.SetApprovalsResponse
+	(*SetBoundsResponse)(nil),         // 181: joule.v1.SetBoundsResponse
+	(*OrderResponse)(nil),             // 182: joule.v1.OrderResponse
+	(*GetOrderResponse)(nil),          // 183: joule.v1.GetOrderResponse
+	(*ListOrdersResponse)(nil),        // 184: joule.v1.ListOrdersResponse
+	(*CheckSlipsResponse)(nil),        // 185: joule.v1.CheckSlipsResponse
+	(*CreateInvitationResponse)(nil),  // 186: joule.v1.CreateInvitationResponse
+	(*Invitation)(nil),                // 187: joule.v1.Invitation
+	(*ListInvitationsResponse)(nil),   // 188: joule.v1.ListInvitationsResponse
+	(*CreateSignInLinkResponse)(nil),  // 189: joule.v1.CreateSignInLinkResponse
+	(*StartWebSessionResponse)(nil),   // 190: joule.v1.StartWebSessionResponse
+	(*ListWebSessionsResponse)(nil),   // 191: joule.v1.ListWebSessionsResponse
+	(*EndWebSessionsResponse)(nil),    // 192: joule.v1.EndWebSessionsResponse
+	(*ListAlertsResponse)(nil),        // 193: joule.v1.ListAlertsResponse
+	(*ListCustomersResponse)(nil),     // 194: joule.v1.ListCustomersResponse
+	(*ListSuppliersResponse)(nil),     // 195: joule.v1.ListSuppliersResponse
+	(*InspectHostsResponse)(nil),      // 196: joule.v1.InspectHostsResponse
+	(*ListJobsResponse)(nil),          // 197: joule.v1.ListJobsResponse
+	(*GetJobResponse)(nil),            // 198: joule.v1.GetJobResponse
+	(*ListEventsResponse)(nil),        // 199: joule.v1.ListEventsResponse
+	(*GetTaskLogResponse)(nil),        // 200: joule.v1.GetTaskLogResponse
+	(*GetReportResponse)(nil),         // 201: joule.v1.GetReportResponse
+	(*ListPaymentsResponse)(nil),      // 202: joule.v1.ListPaymentsResponse
+	(*SearchResponse)(nil),            // 203: joule.v1.SearchResponse
+	(*IssueInvoiceResponse)(nil),      // 204: joule.v1.IssueInvoiceResponse
+	(*ListInvoicesResponse)(nil),      // 205: joule.v1.ListInvoicesResponse
+	(*GetInvoiceResponse)(nil),        // 206: joule.v1.GetInvoiceResponse
 }
 var file_joule_v1_settlement_proto_depIdxs = []int32{
 	66,  // 0: joule.v1.CreateCustomerRequest.pay_in:type_name -> joule.v1.Currency
@@ -5680,115 +5689,121 @@ var file_joule_v1_settlement_proto_depIdxs = []int32{
 	119, // 114: joule.v1.SettlementService.GetOrder:input_type -> joule.v1.GetOrderRequest
 	120, // 115: joule.v1.SettlementService.ListOrders:input_type -> joule.v1.ListOrdersRequest
 	121, // 116: joule.v1.SettlementService.CheckSlips:input_type -> joule.v1.CheckSlipsRequest
-	122, // 117: joule.v1.SettlementService.CreateSignInLink:input_type -> joule.v1.CreateSignInLinkRequest
-	123, // 118: joule.v1.SettlementService.StartWebSession:input_type -> joule.v1.StartWebSessionRequest
-	124, // 119: joule.v1.SettlementService.ListWebSessions:input_type -> joule.v1.ListWebSessionsRequest
-	125, // 120: joule.v1.SettlementService.EndWebSessions:input_type -> joule.v1.EndWebSessionsRequest
-	126, // 121: joule.v1.SettlementService.ListAlerts:input_type -> joule.v1.ListAlertsRequest
-	127, // 122: joule.v1.SettlementService.ListCustomers:input_type -> joule.v1.ListCustomersRequest
-	128, // 123: joule.v1.SettlementService.ListSuppliers:input_type -> joule.v1.ListSuppliersRequest
-	129, // 124: joule.v1.SettlementService.InspectHosts:input_type -> joule.v1.InspectHostsRequest
-	130, // 125: joule.v1.SettlementService.ListJobs:input_type -> joule.v1.ListJobsRequest
-	131, // 126: joule.v1.SettlementService.GetJob:input_type -> joule.v1.GetJobRequest
-	132, // 127: joule.v1.SettlementService.ListEvents:input_type -> joule.v1.ListEventsRequest
-	133, // 128: joule.v1.SettlementService.GetTaskLog:input_type -> joule.v1.GetTaskLogRequest
-	134, // 129: joule.v1.SettlementService.GetReport:input_type -> joule.v1.GetReportRequest
-	135, // 130: joule.v1.SettlementService.ListPayments:input_type -> joule.v1.ListPaymentsRequest
-	136, // 131: joule.v1.SettlementService.Search:input_type -> joule.v1.SearchRequest
-	137, // 132: joule.v1.SettlementService.IssueInvoice:input_type -> joule.v1.IssueInvoiceRequest
-	138, // 133: joule.v1.SettlementService.ListInvoices:input_type -> joule.v1.ListInvoicesRequest
-	139, // 134: joule.v1.SettlementService.GetInvoice:input_type -> joule.v1.GetInvoiceRequest
-	1,   // 135: joule.v1.SettlementService.CreateCustomer:output_type -> joule.v1.CreateCustomerResponse
-	140, // 136: joule.v1.SettlementService.SuspendCustomer:output_type -> joule.v1.SuspendCustomerResponse
-	141, // 137: joule.v1.SettlementService.ResumeCustomer:output_type -> joule.v1.ResumeCustomerResponse
-	142, // 138: joule.v1.SettlementService.CloseCustomer:output_type -> joule.v1.CloseCustomerResponse
-	143, // 139: joule.v1.SettlementService.SetCreditLine:output_type -> joule.v1.SetCreditLineResponse
-	3,   // 140: joule.v1.SettlementService.CreateSupplier:output_type -> joule.v1.CreateSupplierResponse
-	5,   // 141: joule.v1.SettlementService.EnrollHost:output_type -> joule.v1.EnrollHostResponse
-	7,   // 142: joule.v1.SettlementService.SetOffer:output_type -> joule.v1.SetOfferResponse
-	9,   // 143: joule.v1.SettlementService.SetRate:output_type -> joule.v1.SetRateResponse
-	11,  // 144: joule.v1.SettlementService.SetPolicy:output_type -> joule.v1.SetPolicyResponse
-	13,  // 145: joule.v1.SettlementService.Deposit:output_type -> joule.v1.DepositResponse
-	15,  // 146: joule.v1.SettlementService.Mint:output_type -> joule.v1.MintResponse
-	17,  // 147: joule.v1.SettlementService.Withdraw:output_type -> joule.v1.WithdrawResponse
-	19,  // 148: joule.v1.SettlementService.TopUpLease:output_type -> joule.v1.TopUpLeaseResponse
-	21,  // 149: joule.v1.SettlementService.CloseLease:output_type -> joule.v1.CloseLeaseResponse
-	144, // 150: joule.v1.SettlementService.RequestWithdrawal:output_type -> joule.v1.RequestWithdrawalResponse
-	145, // 151: joule.v1.SettlementService.ConfirmWithdrawal:output_type -> joule.v1.ConfirmWithdrawalResponse
-	146, // 152: joule.v1.SettlementService.ConfirmBatch:output_type -> joule.v1.ConfirmBatchResponse
-	147, // 153: joule.v1.SettlementService.FailWithdrawal:output_type -> joule.v1.FailWithdrawalResponse
-	148, // 154: joule.v1.SettlementService.OverrideRate:output_type -> joule.v1.OverrideRateResponse
-	149, // 155: joule.v1.SettlementService.SetRateGuard:output_type -> joule.v1.SetRateGuardResponse
-	150, // 156: joule.v1.SettlementService.CorrectLease:output_type -> joule.v1.CorrectLeaseResponse
-	151, // 157: joule.v1.SettlementService.CorrectDeposit:output_type -> joule.v1.CorrectDepositResponse
-	152, // 158: joule.v1.SettlementService.WriteOffDebt:output_type -> joule.v1.WriteOffDebtResponse
-	153, // 159: joule.v1.SettlementService.SetStakePolicy:output_type -> joule.v1.SetStakePolicyResponse
-	154, // 160: joule.v1.SettlementService.Bond:output_type -> joule.v1.BondResponse
-	155, // 161: joule.v1.SettlementService.Unbond:output_type -> joule.v1.UnbondResponse
-	156, // 162: joule.v1.SettlementService.BuyStake:output_type -> joule.v1.BuyStakeResponse
-	157, // 163: joule.v1.SettlementService.RetireHost:output_type -> joule.v1.RetireHostResponse
-	158, // 164: joule.v1.SettlementService.SetFineSchedule:output_type -> joule.v1.SetFineScheduleResponse
-	159, // 165: joule.v1.SettlementService.IssueFine:output_type -> joule.v1.IssueFineResponse
-	160, // 166: joule.v1.SettlementService.ProposeFine:output_type -> joule.v1.ProposeFineResponse
-	161, // 167: joule.v1.SettlementService.ApproveFine:output_type -> joule.v1.ApproveFineResponse
-	162, // 168: joule.v1.SettlementService.AppealFine:output_type -> joule.v1.AppealFineResponse
-	163, // 169: joule.v1.SettlementService.VoidFine:output_type -> joule.v1.VoidFineResponse
-	23,  // 170: joule.v1.SettlementService.ListAccounts:output_type -> joule.v1.ListAccountsResponse
-	26,  // 171: joule.v1.SettlementService.ListHosts:output_type -> joule.v1.ListHostsResponse
-	29,  // 172: joule.v1.SettlementService.ListLeases:output_type -> joule.v1.ListLeasesResponse
-	32,  // 173: joule.v1.SettlementService.ExplainLease:output_type -> joule.v1.ExplainLeaseResponse
-	38,  // 174: joule.v1.SettlementService.GetBill:output_type -> joule.v1.GetBillResponse
-	41,  // 175: joule.v1.SettlementService.GetStatement:output_type -> joule.v1.GetStatementResponse
-	44,  // 176: joule.v1.SettlementService.GetStatus:output_type -> joule.v1.GetStatusResponse
-	46,  // 177: joule.v1.SettlementService.GetPolicy:output_type -> joule.v1.GetPolicyResponse
-	164, // 178: joule.v1.SettlementService.ListRates:output_type -> joule.v1.ListRatesResponse
-	165, // 179: joule.v1.SettlementService.ListWithdrawals:output_type -> joule.v1.ListWithdrawalsResponse
-	166, // 180: joule.v1.SettlementService.ListCorrections:output_type -> joule.v1.ListCorrectionsResponse
-	167, // 181: joule.v1.SettlementService.GetBudget:output_type -> joule.v1.GetBudgetResponse
-	168, // 182: joule.v1.SettlementService.GetSupplier:output_type -> joule.v1.GetSupplierResponse
-	169, // 183: joule.v1.SettlementService.SimulateFine:output_type -> joule.v1.SimulateFineResponse
-	170, // 184: joule.v1.SettlementService.GetFine:output_type -> joule.v1.GetFineResponse
-	171, // 185: joule.v1.SettlementService.ListFines:output_type -> joule.v1.ListFinesResponse
-	172, // 186: joule.v1.SettlementService.ListOffences:output_type -> joule.v1.ListOffencesResponse
-	48,  // 187: joule.v1.SettlementService.ListPools:output_type -> joule.v1.ListPoolsResponse
-	51,  // 188: joule.v1.SettlementService.GetPool:output_type -> joule.v1.GetPoolResponse
-	56,  // 189: joule.v1.SettlementService.MoveSlot:output_type -> joule.v1.MoveSlotResponse
-	173, // 190: joule.v1.SettlementService.ListServices:output_type -> joule.v1.ListServicesResponse
-	64,  // 191: joule.v1.SettlementService.DrainHost:output_type -> joule.v1.DrainHostResponse
-	58,  // 192: joule.v1.SettlementService.GetCustomer:output_type -> joule.v1.GetCustomerResponse
-	60,  // 193: joule.v1.SettlementService.GetCapacity:output_type -> joule.v1.GetCapacityResponse
-	174, // 194: joule.v1.SettlementService.GrantAccess:output_type -> joule.v1.AccessResponse
-	174, // 195: joule.v1.SettlementService.RotateAccess:output_type -> joule.v1.AccessResponse
-	174, // 196: joule.v1.SettlementService.RevokeAccess:output_type -> joule.v1.AccessResponse
-	175, // 197: joule.v1.SettlementService.ListAccess:output_type -> joule.v1.ListAccessResponse
-	176, // 198: joule.v1.SettlementService.WhoAmI:output_type -> joule.v1.WhoAmIResponse
-	177, // 199: joule.v1.SettlementService.SetApprovals:output_type -> joule.v1.SetApprovalsResponse
-	178, // 200: joule.v1.SettlementService.SetBounds:output_type -> joule.v1.SetBoundsResponse
-	179, // 201: joule.v1.SettlementService.ApproveOrder:output_type -> joule.v1.OrderResponse
-	179, // 202: joule.v1.SettlementService.RefuseOrder:output_type -> joule.v1.OrderResponse
-	180, // 203: joule.v1.SettlementService.GetOrder:output_type -> joule.v1.GetOrderResponse
-	181, // 204: joule.v1.SettlementService.ListOrders:output_type -> joule.v1.ListOrdersResponse
-	182, // 205: joule.v1.SettlementService.CheckSlips:output_type -> joule.v1.CheckSlipsResponse
-	183, // 206: joule.v1.SettlementService.CreateSignInLink:output_type -> joule.v1.CreateSignInLinkResponse
-	184, // 207: joule.v1.SettlementService.StartWebSession:output_type -> joule.v1.StartWebSessionResponse
-	185, // 208: joule.v1.SettlementService.ListWebSessions:output_type -> joule.v1.ListWebSessionsResponse
-	186, // 209: joule.v1.SettlementService.EndWebSessions:output_type -> joule.v1.EndWebSessionsResponse
-	187, // 210: joule.v1.SettlementService.ListAlerts:output_type -> joule.v1.ListAlertsResponse
-	188, // 211: joule.v1.SettlementService.ListCustomers:output_type -> joule.v1.ListCustomersResponse
-	189, // 212: joule.v1.SettlementService.ListSuppliers:output_type -> joule.v1.ListSuppliersResponse
-	190, // 213: joule.v1.SettlementService.InspectHosts:output_type -> joule.v1.InspectHostsResponse
-	191, // 214: joule.v1.SettlementService.ListJobs:output_type -> joule.v1.ListJobsResponse
-	192, // 215: joule.v1.SettlementService.GetJob:output_type -> joule.v1.GetJobResponse
-	193, // 216: joule.v1.SettlementService.ListEvents:output_type -> joule.v1.ListEventsResponse
-	194, // 217: joule.v1.SettlementService.GetTaskLog:output_type -> joule.v1.GetTaskLogResponse
-	195, // 218: joule.v1.SettlementService.GetReport:output_type -> joule.v1.GetReportResponse
-	196, // 219: joule.v1.SettlementService.ListPayments:output_type -> joule.v1.ListPaymentsResponse
-	197, // 220: joule.v1.SettlementService.Search:output_type -> joule.v1.SearchResponse
-	198, // 221: joule.v1.SettlementService.IssueInvoice:output_type -> joule.v1.IssueInvoiceResponse
-	199, // 222: joule.v1.SettlementService.ListInvoices:output_type -> joule.v1.ListInvoicesResponse
-	200, // 223: joule.v1.SettlementService.GetInvoice:output_type -> joule.v1.GetInvoiceResponse
-	135, // [135:224] is the sub-list for method output_type
-	46,  // [46:135] is the sub-list for method input_type
+	122, // 117: joule.v1.SettlementService.CreateInvitation:input_type -> joule.v1.CreateInvitationRequest
+	123, // 118: joule.v1.SettlementService.RevokeInvitation:input_type -> joule.v1.RevokeInvitationRequest
+	124, // 119: joule.v1.SettlementService.ListInvitations:input_type -> joule.v1.ListInvitationsRequest
+	125, // 120: joule.v1.SettlementService.CreateSignInLink:input_type -> joule.v1.CreateSignInLinkRequest
+	126, // 121: joule.v1.SettlementService.StartWebSession:input_type -> joule.v1.StartWebSessionRequest
+	127, // 122: joule.v1.SettlementService.ListWebSessions:input_type -> joule.v1.ListWebSessionsRequest
+	128, // 123: joule.v1.SettlementService.EndWebSessions:input_type -> joule.v1.EndWebSessionsRequest
+	129, // 124: joule.v1.SettlementService.ListAlerts:input_type -> joule.v1.ListAlertsRequest
+	130, // 125: joule.v1.SettlementService.ListCustomers:input_type -> joule.v1.ListCustomersRequest
+	131, // 126: joule.v1.SettlementService.ListSuppliers:input_type -> joule.v1.ListSuppliersRequest
+	132, // 127: joule.v1.SettlementService.InspectHosts:input_type -> joule.v1.InspectHostsRequest
+	133, // 128: joule.v1.SettlementService.ListJobs:input_type -> joule.v1.ListJobsRequest
+	134, // 129: joule.v1.SettlementService.GetJob:input_type -> joule.v1.GetJobRequest
+	135, // 130: joule.v1.SettlementService.ListEvents:input_type -> joule.v1.ListEventsRequest
+	136, // 131: joule.v1.SettlementService.GetTaskLog:input_type -> joule.v1.GetTaskLogRequest
+	137, // 132: joule.v1.SettlementService.GetReport:input_type -> joule.v1.GetReportRequest
+	138, // 133: joule.v1.SettlementService.ListPayments:input_type -> joule.v1.ListPaymentsRequest
+	139, // 134: joule.v1.SettlementService.Search:input_type -> joule.v1.SearchRequest
+	140, // 135: joule.v1.SettlementService.IssueInvoice:input_type -> joule.v1.IssueInvoiceRequest
+	141, // 136: joule.v1.SettlementService.ListInvoices:input_type -> joule.v1.ListInvoicesRequest
+	142, // 137: joule.v1.SettlementService.GetInvoice:input_type -> joule.v1.GetInvoiceRequest
+	1,   // 138: joule.v1.SettlementService.CreateCustomer:output_type -> joule.v1.CreateCustomerResponse
+	143, // 139: joule.v1.SettlementService.SuspendCustomer:output_type -> joule.v1.SuspendCustomerResponse
+	144, // 140: joule.v1.SettlementService.ResumeCustomer:output_type -> joule.v1.ResumeCustomerResponse
+	145, // 141: joule.v1.SettlementService.CloseCustomer:output_type -> joule.v1.CloseCustomerResponse
+	146, // 142: joule.v1.SettlementService.SetCreditLine:output_type -> joule.v1.SetCreditLineResponse
+	3,   // 143: joule.v1.SettlementService.CreateSupplier:output_type -> joule.v1.CreateSupplierResponse
+	5,   // 144: joule.v1.SettlementService.EnrollHost:output_type -> joule.v1.EnrollHostResponse
+	7,   // 145: joule.v1.SettlementService.SetOffer:output_type -> joule.v1.SetOfferResponse
+	9,   // 146: joule.v1.SettlementService.SetRate:output_type -> joule.v1.SetRateResponse
+	11,  // 147: joule.v1.SettlementService.SetPolicy:output_type -> joule.v1.SetPolicyResponse
+	13,  // 148: joule.v1.SettlementService.Deposit:output_type -> joule.v1.DepositResponse
+	15,  // 149: joule.v1.SettlementService.Mint:output_type -> joule.v1.MintResponse
+	17,  // 150: joule.v1.SettlementService.Withdraw:output_type -> joule.v1.WithdrawResponse
+	19,  // 151: joule.v1.SettlementService.TopUpLease:output_type -> joule.v1.TopUpLeaseResponse
+	21,  // 152: joule.v1.SettlementService.CloseLease:output_type -> joule.v1.CloseLeaseResponse
+	147, // 153: joule.v1.SettlementService.RequestWithdrawal:output_type -> joule.v1.RequestWithdrawalResponse
+	148, // 154: joule.v1.SettlementService.ConfirmWithdrawal:output_type -> joule.v1.ConfirmWithdrawalResponse
+	149, // 155: joule.v1.SettlementService.ConfirmBatch:output_type -> joule.v1.ConfirmBatchResponse
+	150, // 156: joule.v1.SettlementService.FailWithdrawal:output_type -> joule.v1.FailWithdrawalResponse
+	151, // 157: joule.v1.SettlementService.OverrideRate:output_type -> joule.v1.OverrideRateResponse
+	152, // 158: joule.v1.SettlementService.SetRateGuard:output_type -> joule.v1.SetRateGuardResponse
+	153, // 159: joule.v1.SettlementService.CorrectLease:output_type -> joule.v1.CorrectLeaseResponse
+	154, // 160: joule.v1.SettlementService.CorrectDeposit:output_type -> joule.v1.CorrectDepositResponse
+	155, // 161: joule.v1.SettlementService.WriteOffDebt:output_type -> joule.v1.WriteOffDebtResponse
+	156, // 162: joule.v1.SettlementService.SetStakePolicy:output_type -> joule.v1.SetStakePolicyResponse
+	157, // 163: joule.v1.SettlementService.Bond:output_type -> joule.v1.BondResponse
+	158, // 164: joule.v1.SettlementService.Unbond:output_type -> joule.v1.UnbondResponse
+	159, // 165: joule.v1.SettlementService.BuyStake:output_type -> joule.v1.BuyStakeResponse
+	160, // 166: joule.v1.SettlementService.RetireHost:output_type -> joule.v1.RetireHostResponse
+	161, // 167: joule.v1.SettlementService.SetFineSchedule:output_type -> joule.v1.SetFineScheduleResponse
+	162, // 168: joule.v1.SettlementService.IssueFine:output_type -> joule.v1.IssueFineResponse
+	163, // 169: joule.v1.SettlementService.ProposeFine:output_type -> joule.v1.ProposeFineResponse
+	164, // 170: joule.v1.SettlementService.ApproveFine:output_type -> joule.v1.ApproveFineResponse
+	165, // 171: joule.v1.SettlementService.AppealFine:output_type -> joule.v1.AppealFineResponse
+	166, // 172: joule.v1.SettlementService.VoidFine:output_type -> joule.v1.VoidFineResponse
+	23,  // 173: joule.v1.SettlementService.ListAccounts:output_type -> joule.v1.ListAccountsResponse
+	26,  // 174: joule.v1.SettlementService.ListHosts:output_type -> joule.v1.ListHostsResponse
+	29,  // 175: joule.v1.SettlementService.ListLeases:output_type -> joule.v1.ListLeasesResponse
+	32,  // 176: joule.v1.SettlementService.ExplainLease:output_type -> joule.v1.ExplainLeaseResponse
+	38,  // 177: joule.v1.SettlementService.GetBill:output_type -> joule.v1.GetBillResponse
+	41,  // 178: joule.v1.SettlementService.GetStatement:output_type -> joule.v1.GetStatementResponse
+	44,  // 179: joule.v1.SettlementService.GetStatus:output_type -> joule.v1.GetStatusResponse
+	46,  // 180: joule.v1.SettlementService.GetPolicy:output_type -> joule.v1.GetPolicyResponse
+	167, // 181: joule.v1.SettlementService.ListRates:output_type -> joule.v1.ListRatesResponse
+	168, // 182: joule.v1.SettlementService.ListWithdrawals:output_type -> joule.v1.ListWithdrawalsResponse
+	169, // 183: joule.v1.SettlementService.ListCorrections:output_type -> joule.v1.ListCorrectionsResponse
+	170, // 184: joule.v1.SettlementService.GetBudget:output_type -> joule.v1.GetBudgetResponse
+	171, // 185: joule.v1.SettlementService.GetSupplier:output_type -> joule.v1.GetSupplierResponse
+	172, // 186: joule.v1.SettlementService.SimulateFine:output_type -> joule.v1.SimulateFineResponse
+	173, // 187: joule.v1.SettlementService.GetFine:output_type -> joule.v1.GetFineResponse
+	174, // 188: joule.v1.SettlementService.ListFines:output_type -> joule.v1.ListFinesResponse
+	175, // 189: joule.v1.SettlementService.ListOffences:output_type -> joule.v1.ListOffencesResponse
+	48,  // 190: joule.v1.SettlementService.ListPools:output_type -> joule.v1.ListPoolsResponse
+	51,  // 191: joule.v1.SettlementService.GetPool:output_type -> joule.v1.GetPoolResponse
+	56,  // 192: joule.v1.SettlementService.MoveSlot:output_type -> joule.v1.MoveSlotResponse
+	176, // 193: joule.v1.SettlementService.ListServices:output_type -> joule.v1.ListServicesResponse
+	64,  // 194: joule.v1.SettlementService.DrainHost:output_type -> joule.v1.DrainHostResponse
+	58,  // 195: joule.v1.SettlementService.GetCustomer:output_type -> joule.v1.GetCustomerResponse
+	60,  // 196: joule.v1.SettlementService.GetCapacity:output_type -> joule.v1.GetCapacityResponse
+	177, // 197: joule.v1.SettlementService.GrantAccess:output_type -> joule.v1.AccessResponse
+	177, // 198: joule.v1.SettlementService.RotateAccess:output_type -> joule.v1.AccessResponse
+	177, // 199: joule.v1.SettlementService.RevokeAccess:output_type -> joule.v1.AccessResponse
+	178, // 200: joule.v1.SettlementService.ListAccess:output_type -> joule.v1.ListAccessResponse
+	179, // 201: joule.v1.SettlementService.WhoAmI:output_type -> joule.v1.WhoAmIResponse
+	180, // 202: joule.v1.SettlementService.SetApprovals:output_type -> joule.v1.SetApprovalsResponse
+	181, // 203: joule.v1.SettlementService.SetBounds:output_type -> joule.v1.SetBoundsResponse
+	182, // 204: joule.v1.SettlementService.ApproveOrder:output_type -> joule.v1.OrderResponse
+	182, // 205: joule.v1.SettlementService.RefuseOrder:output_type -> joule.v1.OrderResponse
+	183, // 206: joule.v1.SettlementService.GetOrder:output_type -> joule.v1.GetOrderResponse
+	184, // 207: joule.v1.SettlementService.ListOrders:output_type -> joule.v1.ListOrdersResponse
+	185, // 208: joule.v1.SettlementService.CheckSlips:output_type -> joule.v1.CheckSlipsResponse
+	186, // 209: joule.v1.SettlementService.CreateInvitation:output_type -> joule.v1.CreateInvitationResponse
+	187, // 210: joule.v1.SettlementService.RevokeInvitation:output_type -> joule.v1.Invitation
+	188, // 211: joule.v1.SettlementService.ListInvitations:output_type -> joule.v1.ListInvitationsResponse
+	189, // 212: joule.v1.SettlementService.CreateSignInLink:output_type -> joule.v1.CreateSignInLinkResponse
+	190, // 213: joule.v1.SettlementService.StartWebSession:output_type -> joule.v1.StartWebSessionResponse
+	191, // 214: joule.v1.SettlementService.ListWebSessions:output_type -> joule.v1.ListWebSessionsResponse
+	192, // 215: joule.v1.SettlementService.EndWebSessions:output_type -> joule.v1.EndWebSessionsResponse
+	193, // 216: joule.v1.SettlementService.ListAlerts:output_type -> joule.v1.ListAlertsResponse
+	194, // 217: joule.v1.SettlementService.ListCustomers:output_type -> joule.v1.ListCustomersResponse
+	195, // 218: joule.v1.SettlementService.ListSuppliers:output_type -> joule.v1.ListSuppliersResponse
+	196, // 219: joule.v1.SettlementService.InspectHosts:output_type -> joule.v1.InspectHostsResponse
+	197, // 220: joule.v1.SettlementService.ListJobs:output_type -> joule.v1.ListJobsResponse
+	198, // 221: joule.v1.SettlementService.GetJob:output_type -> joule.v1.GetJobResponse
+	199, // 222: joule.v1.SettlementService.ListEvents:output_type -> joule.v1.ListEventsResponse
+	200, // 223: joule.v1.SettlementService.GetTaskLog:output_type -> joule.v1.GetTaskLogResponse
+	201, // 224: joule.v1.SettlementService.GetReport:output_type -> joule.v1.GetReportResponse
+	202, // 225: joule.v1.SettlementService.ListPayments:output_type -> joule.v1.ListPaymentsResponse
+	203, // 226: joule.v1.SettlementService.Search:output_type -> joule.v1.SearchResponse
+	204, // 227: joule.v1.SettlementService.IssueInvoice:output_type -> joule.v1.IssueInvoiceResponse
+	205, // 228: joule.v1.SettlementService.ListInvoices:output_type -> joule.v1.ListInvoicesResponse
+	206, // 229: joule.v1.SettlementService.GetInvoice:output_type -> joule.v1.GetInvoiceResponse
+	138, // [138:230] is the sub-list for method output_type
+	46,  // [46:138] is the sub-list for method input_type
 	46,  // [46:46] is the sub-list for extension type_name
 	46,  // [46:46] is the sub-list for extension extendee
 	0,   // [0:46] is the sub-list for field type_name
@@ -5803,6 +5818,7 @@ func file_joule_v1_settlement_proto_init() {
 	file_joule_v1_gateway_proto_init()
 	file_joule_v1_host_proto_init()
 	file_joule_v1_invoice_proto_init()
+	file_joule_v1_join_proto_init()
 	file_joule_v1_money_proto_init()
 	file_joule_v1_orders_proto_init()
 	file_joule_v1_overview_proto_init()

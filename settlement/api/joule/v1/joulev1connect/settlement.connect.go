@@ -244,6 +244,15 @@ const (
 	// SettlementServiceCheckSlipsProcedure is the fully-qualified name of the SettlementService's
 	// CheckSlips RPC.
 	SettlementServiceCheckSlipsProcedure = "/joule.v1.SettlementService/CheckSlips"
+	// SettlementServiceCreateInvitationProcedure is the fully-qualified name of the SettlementService's
+	// CreateInvitation RPC.
+	SettlementServiceCreateInvitationProcedure = "/joule.v1.SettlementService/CreateInvitation"
+	// SettlementServiceRevokeInvitationProcedure is the fully-qualified name of the SettlementService's
+	// RevokeInvitation RPC.
+	SettlementServiceRevokeInvitationProcedure = "/joule.v1.SettlementService/RevokeInvitation"
+	// SettlementServiceListInvitationsProcedure is the fully-qualified name of the SettlementService's
+	// ListInvitations RPC.
+	SettlementServiceListInvitationsProcedure = "/joule.v1.SettlementService/ListInvitations"
 	// SettlementServiceCreateSignInLinkProcedure is the fully-qualified name of the SettlementService's
 	// CreateSignInLink RPC.
 	SettlementServiceCreateSignInLinkProcedure = "/joule.v1.SettlementService/CreateSignInLink"
@@ -384,6 +393,10 @@ type SettlementServiceClient interface {
 	GetOrder(context.Context, *v1.GetOrderRequest) (*v1.GetOrderResponse, error)
 	ListOrders(context.Context, *v1.ListOrdersRequest) (*v1.ListOrdersResponse, error)
 	CheckSlips(context.Context, *v1.CheckSlipsRequest) (*v1.CheckSlipsResponse, error)
+	// Invitations let machines enroll themselves: see JoinService. Suppliers manage their own.
+	CreateInvitation(context.Context, *v1.CreateInvitationRequest) (*v1.CreateInvitationResponse, error)
+	RevokeInvitation(context.Context, *v1.RevokeInvitationRequest) (*v1.Invitation, error)
+	ListInvitations(context.Context, *v1.ListInvitationsRequest) (*v1.ListInvitationsResponse, error)
 	// Browsers' sign-ins. Everybody manages their own, and operators everybody's.
 	CreateSignInLink(context.Context, *v1.CreateSignInLinkRequest) (*v1.CreateSignInLinkResponse, error)
 	StartWebSession(context.Context, *v1.StartWebSessionRequest) (*v1.StartWebSessionResponse, error)
@@ -844,6 +857,24 @@ func NewSettlementServiceClient(httpClient connect.HTTPClient, baseURL string, o
 			connect.WithSchema(settlementServiceMethods.ByName("CheckSlips")),
 			connect.WithClientOptions(opts...),
 		),
+		createInvitation: connect.NewClient[v1.CreateInvitationRequest, v1.CreateInvitationResponse](
+			httpClient,
+			baseURL+SettlementServiceCreateInvitationProcedure,
+			connect.WithSchema(settlementServiceMethods.ByName("CreateInvitation")),
+			connect.WithClientOptions(opts...),
+		),
+		revokeInvitation: connect.NewClient[v1.RevokeInvitationRequest, v1.Invitation](
+			httpClient,
+			baseURL+SettlementServiceRevokeInvitationProcedure,
+			connect.WithSchema(settlementServiceMethods.ByName("RevokeInvitation")),
+			connect.WithClientOptions(opts...),
+		),
+		listInvitations: connect.NewClient[v1.ListInvitationsRequest, v1.ListInvitationsResponse](
+			httpClient,
+			baseURL+SettlementServiceListInvitationsProcedure,
+			connect.WithSchema(settlementServiceMethods.ByName("ListInvitations")),
+			connect.WithClientOptions(opts...),
+		),
 		createSignInLink: connect.NewClient[v1.CreateSignInLinkRequest, v1.CreateSignInLinkResponse](
 			httpClient,
 			baseURL+SettlementServiceCreateSignInLinkProcedure,
@@ -1028,6 +1059,9 @@ type settlementServiceClient struct {
 	getOrder          *connect.Client[v1.GetOrderRequest, v1.GetOrderResponse]
 	listOrders        *connect.Client[v1.ListOrdersRequest, v1.ListOrdersResponse]
 	checkSlips        *connect.Client[v1.CheckSlipsRequest, v1.CheckSlipsResponse]
+	createInvitation  *connect.Client[v1.CreateInvitationRequest, v1.CreateInvitationResponse]
+	revokeInvitation  *connect.Client[v1.RevokeInvitationRequest, v1.Invitation]
+	listInvitations   *connect.Client[v1.ListInvitationsRequest, v1.ListInvitationsResponse]
 	createSignInLink  *connect.Client[v1.CreateSignInLinkRequest, v1.CreateSignInLinkResponse]
 	startWebSession   *connect.Client[v1.StartWebSessionRequest, v1.StartWebSessionResponse]
 	listWebSessions   *connect.Client[v1.ListWebSessionsRequest, v1.ListWebSessionsResponse]
@@ -1687,6 +1721,33 @@ func (c *settlementServiceClient) CheckSlips(ctx context.Context, req *v1.CheckS
 	return nil, err
 }
 
+// CreateInvitation calls joule.v1.SettlementService.CreateInvitation.
+func (c *settlementServiceClient) CreateInvitation(ctx context.Context, req *v1.CreateInvitationRequest) (*v1.CreateInvitationResponse, error) {
+	response, err := c.createInvitation.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// RevokeInvitation calls joule.v1.SettlementService.RevokeInvitation.
+func (c *settlementServiceClient) RevokeInvitation(ctx context.Context, req *v1.RevokeInvitationRequest) (*v1.Invitation, error) {
+	response, err := c.revokeInvitation.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// ListInvitations calls joule.v1.SettlementService.ListInvitations.
+func (c *settlementServiceClient) ListInvitations(ctx context.Context, req *v1.ListInvitationsRequest) (*v1.ListInvitationsResponse, error) {
+	response, err := c.listInvitations.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
 // CreateSignInLink calls joule.v1.SettlementService.CreateSignInLink.
 func (c *settlementServiceClient) CreateSignInLink(ctx context.Context, req *v1.CreateSignInLinkRequest) (*v1.CreateSignInLinkResponse, error) {
 	response, err := c.createSignInLink.CallUnary(ctx, connect.NewRequest(req))
@@ -1933,6 +1994,10 @@ type SettlementServiceHandler interface {
 	GetOrder(context.Context, *v1.GetOrderRequest) (*v1.GetOrderResponse, error)
 	ListOrders(context.Context, *v1.ListOrdersRequest) (*v1.ListOrdersResponse, error)
 	CheckSlips(context.Context, *v1.CheckSlipsRequest) (*v1.CheckSlipsResponse, error)
+	// Invitations let machines enroll themselves: see JoinService. Suppliers manage their own.
+	CreateInvitation(context.Context, *v1.CreateInvitationRequest) (*v1.CreateInvitationResponse, error)
+	RevokeInvitation(context.Context, *v1.RevokeInvitationRequest) (*v1.Invitation, error)
+	ListInvitations(context.Context, *v1.ListInvitationsRequest) (*v1.ListInvitationsResponse, error)
 	// Browsers' sign-ins. Everybody manages their own, and operators everybody's.
 	CreateSignInLink(context.Context, *v1.CreateSignInLinkRequest) (*v1.CreateSignInLinkResponse, error)
 	StartWebSession(context.Context, *v1.StartWebSessionRequest) (*v1.StartWebSessionResponse, error)
@@ -2389,6 +2454,24 @@ func NewSettlementServiceHandler(svc SettlementServiceHandler, opts ...connect.H
 		connect.WithSchema(settlementServiceMethods.ByName("CheckSlips")),
 		connect.WithHandlerOptions(opts...),
 	)
+	settlementServiceCreateInvitationHandler := connect.NewUnaryHandlerSimple(
+		SettlementServiceCreateInvitationProcedure,
+		svc.CreateInvitation,
+		connect.WithSchema(settlementServiceMethods.ByName("CreateInvitation")),
+		connect.WithHandlerOptions(opts...),
+	)
+	settlementServiceRevokeInvitationHandler := connect.NewUnaryHandlerSimple(
+		SettlementServiceRevokeInvitationProcedure,
+		svc.RevokeInvitation,
+		connect.WithSchema(settlementServiceMethods.ByName("RevokeInvitation")),
+		connect.WithHandlerOptions(opts...),
+	)
+	settlementServiceListInvitationsHandler := connect.NewUnaryHandlerSimple(
+		SettlementServiceListInvitationsProcedure,
+		svc.ListInvitations,
+		connect.WithSchema(settlementServiceMethods.ByName("ListInvitations")),
+		connect.WithHandlerOptions(opts...),
+	)
 	settlementServiceCreateSignInLinkHandler := connect.NewUnaryHandlerSimple(
 		SettlementServiceCreateSignInLinkProcedure,
 		svc.CreateSignInLink,
@@ -2641,6 +2724,12 @@ func NewSettlementServiceHandler(svc SettlementServiceHandler, opts ...connect.H
 			settlementServiceListOrdersHandler.ServeHTTP(w, r)
 		case SettlementServiceCheckSlipsProcedure:
 			settlementServiceCheckSlipsHandler.ServeHTTP(w, r)
+		case SettlementServiceCreateInvitationProcedure:
+			settlementServiceCreateInvitationHandler.ServeHTTP(w, r)
+		case SettlementServiceRevokeInvitationProcedure:
+			settlementServiceRevokeInvitationHandler.ServeHTTP(w, r)
+		case SettlementServiceListInvitationsProcedure:
+			settlementServiceListInvitationsHandler.ServeHTTP(w, r)
 		case SettlementServiceCreateSignInLinkProcedure:
 			settlementServiceCreateSignInLinkHandler.ServeHTTP(w, r)
 		case SettlementServiceStartWebSessionProcedure:
@@ -2968,6 +3057,18 @@ func (UnimplementedSettlementServiceHandler) ListOrders(context.Context, *v1.Lis
 
 func (UnimplementedSettlementServiceHandler) CheckSlips(context.Context, *v1.CheckSlipsRequest) (*v1.CheckSlipsResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.CheckSlips is not implemented"))
+}
+
+func (UnimplementedSettlementServiceHandler) CreateInvitation(context.Context, *v1.CreateInvitationRequest) (*v1.CreateInvitationResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.CreateInvitation is not implemented"))
+}
+
+func (UnimplementedSettlementServiceHandler) RevokeInvitation(context.Context, *v1.RevokeInvitationRequest) (*v1.Invitation, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.RevokeInvitation is not implemented"))
+}
+
+func (UnimplementedSettlementServiceHandler) ListInvitations(context.Context, *v1.ListInvitationsRequest) (*v1.ListInvitationsResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.ListInvitations is not implemented"))
 }
 
 func (UnimplementedSettlementServiceHandler) CreateSignInLink(context.Context, *v1.CreateSignInLinkRequest) (*v1.CreateSignInLinkResponse, error) {

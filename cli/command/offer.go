@@ -1,0 +1,145 @@
+package command
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+	"github.com/joulecloud/joule/settlement/dimension"
+	"github.com/joulecloud/joule/settlement/money"
+)
+
+func offerFlags() (flags []cli.Flag) {
+	for _, d := range dimension.Table {
+		usage := "`USD` per hour and " + d.Item
+		if d.Unit.Counter {
+			usage = "`USD` per " + d.Item + " of " + d.Name
+		}
+		flags = append(flags, &cli.StringFlag{Name: d.Name, Usage: usage})
+	}
+	return append(flags, &cli.StringFlag{Name: "standby", Usage: "`PERCENT` of these prices for time on standby, whole, up to 100%"})
+}
+
+func (b *builder) offer() *cli.Command {
+	return group("offer", "what a host asks",
+		b.command(leaf{
+			name: "set", usage: "set the prices of a host's future leases", args: []string{"HOST"}, changing: true,
+			description: "What isn't given stays as it is; in a host's first offer it is 0, free. Example: joule offer set dc-1 --base 0.01 --cpu 0.04 --gpu 2.50 --memory 0.005",
+			flags:       offerFlags(), notFound: hintHosts, run: setOffer,
+		}))
+}
+
+// offerFlagValues returns those of offerFlags that are given.
+func (in *invocation) offerFlagValues() map[string]string {
+	values := map[string]string{}
+	for _, flag := range offerFlags() {
+		if name := flag.Names()[0]; in.c.IsSet(name) {
+			values[name] = in.c.String(name)
+		}
+	}
+	return values
+}
+
+// parseOffer reads the values of offerFlags into a request without key and host.
+func parseOffer(values map[string]string) (_ *joulev1.SetOfferRequest, err error) {
+	req := &joulev1.SetOfferRequest{Prices: &joulev1.Prices{}}
+	for i, d := range dimension.Table {
+		if text, given := values[d.Name]; given {
+			n, err := money.Parse(money.USD, "--"+d.Name, text)
+			if err != nil {
+				return nil, err
+			}
+			req.Prices.Set(i, n)
+		}
+	}
+	if text, given := values["standby"]; given {
+		req.StandbyPercent, err = percent("--standby", text)
+	}
+	return req, err
+}
+
+func setOffer(in *invocation) error {
+	values := in.offerFlagValues()
+	req, err := parseOffer(values)
+	if err != nil {
+		return err
+	}
+	req.Key, req.Host = in.idempotencyKey(), in.arg(0)
+	if len(values) == 0 {
+		return invalid("joule offer set --help", "offer set: needs a price: --%s or --standby", strings.Join(dimension.Names(), ", --"))
+	}
+	offer, err := completeOffer(in, req)
+	if err != nil {
+		return err
+	}
+	resp, err := call(in, Client.SetOffer, req)
+	if err != nil {
+		return err
+	}
+	if err := checkExtraPrices(in, req); err != nil {
+		return err
+	}
+	var parts []string
+	for i, nusd := range offer {
+		if i < dimension.Core || nusd != 0 || req.Prices.Has(i) {
+			parts = append(parts, priceText(i, nusd))
+		}
+	}
+	standby := ""
+	if req.StandbyPercent > 0 {
+		standby = fmt.Sprintf("; on standby %d%% of it", req.StandbyPercent)
+	}
+	return in.done(resp, 0, "offer of %s set: %s (USD per hour)%s", in.arg(0), strings.Join(parts, ", "), standby)
+}
+
+// completeOffer fills in what the command line leaves out from the host's current offer, and
+// returns all prices of the new one. Extra prices stay out of the request: the server keeps them.
+func completeOffer(in *invocation, req *joulev1.SetOfferRequest) (dimension.Prices, error) {
+	offer := req.GetPrices().Vector()
+	old, err := in.hostNamed(req.GetHost())
+	if err != nil {
+		return offer, err
+	}
+	for i, nusd := range old.GetOffer().Vector() {
+		if in.c.IsSet(dimension.Table[i].Name) {
+			continue
+		}
+		if offer[i] = nusd; i < dimension.Core {
+			req.Prices.Set(i, nusd)
+		}
+	}
+	if !in.c.IsSet("standby") {
+		req.StandbyPercent = old.GetStandbyPercent()
+	}
+	return offer, nil
+}
+
+// checkExtraPrices reads an offer with extra prices back, because an older server ignores
+// them without an error.
+func checkExtraPrices(in *invocation, req *joulev1.SetOfferRequest) error {
+	if req.GetPrices().FirstMissingIn(nil) == "" {
+		return nil
+	}
+	host, err := in.hostNamed(req.GetHost())
+	if err != nil {
+		return err
+	}
+	if name := req.GetPrices().FirstMissingIn(host.GetOffer()); name != "" {
+		return invalid("", "--%s: the server is too old for this price and has set the offer without it: upgrade the servers", name)
+	}
+	return nil
+}
+
+// percent reads a whole percentage up to 100.
+func percent(field, text string) (uint32, error) {
+	ppm, err := money.ParsePPM(field, text)
+	if err != nil {
+		return 0, err
+	}
+	if ppm%10_000 != 0 {
+		return 0, invalid("", "%s: must be whole per cents (got %q)", field, short(text))
+	}
+	return ppm / 10_000, nil
+}

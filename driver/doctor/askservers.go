@@ -1,0 +1,35 @@
+package doctor
+
+import (
+	"cmp"
+	"context"
+
+	"github.com/joulecloud/joule/driver/hostcall"
+	"github.com/joulecloud/joule/driver/hostd"
+)
+
+// joinedNomadDir has the configuration of a Nomad client that `joule join` has set up.
+const joinedNomadDir = "/etc/joule/nomad"
+
+// askServers has a settlement server say whether Nomad places tasks here, for a supplier without a
+// token of Nomad's. It returns false if none can.
+func (e *examination) askServers(ctx context.Context) bool {
+	key, err := hostd.ReadKey(e.sys.path(e.cfg.DataDir))
+	if !e.have || err != nil {
+		return false
+	}
+	cluster := &hostcall.Caller{Host: e.cfg.Host, Key: key, Servers: e.cfg.Servers}
+	if e.cfg.CAFile != "" {
+		cluster.CAFile = e.sys.path(e.cfg.CAFile)
+	}
+	state, err := cluster.State(ctx)
+	switch c := state.GetHost().GetCondition(); {
+	case err != nil:
+		return false
+	case state.TakesWork:
+		e.ok("node", "the servers say that it gets work")
+	default:
+		e.fail("node", cmp.Or(c.GetAdvice(), "ask again in half a minute"), "the servers say that it gets no work: %s", cmp.Or(c.GetDetail(), c.GetSummary()))
+	}
+	return true
+}

@@ -1,0 +1,40 @@
+// Package invitation is the text that `joule invite` prints and `joule join` takes.
+package invitation
+
+import (
+	"encoding/base64"
+	"encoding/json"
+	"fmt"
+	"strings"
+
+	"github.com/joulecloud/joule/settlement/textfile"
+)
+
+// Invitation has what a machine needs to enroll. It gets Nomad's addresses and keys only afterwards,
+// so an invitation that has ended opens nothing.
+type Invitation struct {
+	Servers []string `json:"servers"`
+	CA      string   `json:"ca,omitempty"` // PEM; "": the system's
+	Secret  string   `json:"secret"`
+	// Offer is the first one, as flags of `joule offer set` and their values.
+	Offer map[string]string `json:"offer,omitempty"`
+	// Login is a token of the supplier, which join replaces at once; "": there is none.
+	Login string `json:"login,omitempty"`
+}
+
+// String returns the invitation as one word.
+func (i *Invitation) String() string {
+	text, _ := json.Marshal(i) // it has only strings
+	return base64.RawURLEncoding.EncodeToString(text)
+}
+
+// Parse reads an invitation, also one that a mail program has broken into lines.
+func Parse(text string) (*Invitation, error) {
+	text = strings.Join(strings.Fields(strings.TrimPrefix(textfile.Trim(text), "joule join ")), "")
+	var i Invitation
+	decoded, err := base64.RawURLEncoding.DecodeString(text)
+	if err != nil || json.Unmarshal(decoded, &i) != nil || i.Secret == "" || len(i.Servers) == 0 {
+		return nil, fmt.Errorf("want all that `joule invite` printed, got %d characters that begin with %.12q", len(text), text)
+	}
+	return &i, nil
+}

@@ -1,0 +1,213 @@
+package join
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"text/template"
+
+	"github.com/hashicorp/hcl/v2/hclwrite"
+	"github.com/zclconf/go-cty/cty"
+
+	"github.com/joulecloud/joule/driver/hostcall"
+	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+)
+
+// The client has directories of its own, so that another Nomad's files stay as they are.
+const (
+	nomadUnit     = "nomad"
+	nomadUnitFile = "/etc/systemd/system/nomad.service" // written only if there is no such unit
+	nomadDropIn   = nomadUnitFile + ".d/joule.conf"
+	nomadDir      = "/etc/joule/nomad"
+	nomadDataDir  = "/var/lib/joule-nomad"
+	bundledNomad  = "/usr/lib/joule/nomad"
+)
+
+const nomadUnitText = `# Written by joule join.
+[Unit]
+Description=Nomad client (brings this machine its tasks)
+
+[Install]
+WantedBy=multi-user.target
+`
+
+// nomadDropInText takes Nomad's program.
+const nomadDropInText = `# Written by joule join.
+[Unit]
+Wants=network-online.target
+After=network-online.target
+ConditionPathExists=/usr/bin/nomad-driver-joule
+StartLimitIntervalSec=0
+
+[Service]
+Type=exec
+User=root
+ExecStart=
+ExecStart=%s agent -config ` + nomadDir + `
+# Tasks outlive the client.
+KillMode=process
+KillSignal=SIGINT
+Restart=always
+RestartSec=2s
+LimitNOFILE=1048576
+TasksMax=infinity
+OOMScoreAdjust=-900
+`
+
+var nomadConfig = template.Must(template.New("").Funcs(template.FuncMap{
+	"quote": func(s string) string { return string(hclwrite.TokensForValue(cty.StringVal(s)).Bytes()) },
+}).Parse(`# Written by joule join, which replaces it. Put your own settings into another file here.
+name       = {{quote .Host}}
+region     = {{quote .Region}}
+datacenter = {{quote .Datacenter}}
+data_dir   = "` + nomadDataDir + `"
+
+disable_update_check = true
+
+# The client dials out, and listens on loopback alone.
+bind_addr = "127.0.0.1"
+advertise {
+  http = "127.0.0.1"
+  rpc  = "127.0.0.1"
+  serf = "127.0.0.1"
+}
+
+acl {
+  enabled = {{.Acls}}
+}
+{{if .CaPem}}
+tls {
+  rpc                    = true
+  verify_server_hostname = true
+  ca_file                = "` + nomadDir + `/ca.pem"
+  cert_file              = "` + nomadDir + `/cert.pem"
+  key_file               = "` + nomadDir + `/key.pem"
+}
+{{end}}
+client {
+  enabled  = true
+  cni_path = {{quote .CNI}}
+
+  server_join {
+    retry_join     = [{{range .Servers}}{{quote .}}, {{end}}]
+    retry_interval = "3s"
+  }
+
+  # What the machine's owner keeps.
+  reserved {
+    memory = {{.KeptMiB}}
+  }
+
+  options {
+    # Jobs with any other driver would run unpaid, and outside Joule's isolation.
+    "driver.allowlist"     = "joule"
+    "fingerprint.denylist" = "env_aws,env_gce,env_azure,env_digitalocean"
+  }
+}
+
+consul {
+  auto_advertise   = false
+  client_auto_join = false
+}
+
+telemetry {
+  publish_allocation_metrics = true
+}
+
+plugin "nomad-driver-joule" {
+  config {
+    hostd_config = "` + ConfigFile + `"
+  }
+}
+`))
+
+// nomadProgram returns the machine's own Nomad if that is new enough, else the package's, or "".
+func nomadProgram(ctx context.Context) string {
+	own := firstExisting("/usr/bin/nomad", "/usr/local/bin/nomad")
+	version, _ := run(ctx, own, "version")
+	var major, minor int
+	if _, err := fmt.Sscanf(version, "Nomad v%d.%d", &major, &minor); err == nil && (major > 1 || major == 1 && minor >= 6) {
+		return own
+	}
+	return firstExisting(bundledNomad)
+}
+
+func cniBridge() string { return firstExisting("/opt/cni/bin/bridge", "/usr/lib/cni/bridge") }
+
+// nomadFiles returns the contents of the client's files by path.
+func (s *setup) nomadFiles(ctx context.Context, client *joulev1.NomadClient) (map[string][]byte, error) {
+	var config bytes.Buffer
+	err := nomadConfig.Execute(&config, struct {
+		*joulev1.NomadClient
+		Host, CNI string
+		KeptMiB   int64
+	}{client, s.cfg.Host, filepath.Dir(cniBridge()), 512})
+	files := map[string][]byte{nomadDir + "/client.hcl": config.Bytes(), nomadDropIn: fmt.Appendf(nil, nomadDropInText, nomadProgram(ctx))}
+	if len(client.CaPem) > 0 {
+		files[nomadDir+"/ca.pem"], files[nomadDir+"/cert.pem"], files[nomadDir+"/key.pem"] = client.CaPem, client.CertPem, client.KeyPem
+	}
+	if firstExisting(nomadUnitFile, "/usr/lib/systemd/system/nomad.service", "/lib/systemd/system/nomad.service") == "" {
+		files[nomadUnitFile] = []byte(nomadUnitText)
+	}
+	return files, err
+}
+
+func (s *setup) startNomad(ctx context.Context) error {
+	client, err := hostcall.Call(ctx, s.cluster, hostcall.API.GetNomadClient, s.cluster.Request("GetNomadClient"))
+	if err != nil {
+		return err
+	}
+	files, err := s.nomadFiles(ctx, client)
+	if err != nil {
+		return err
+	}
+	paths := slices.Sorted(maps.Keys(files))
+	for _, path := range paths {
+		mode := fs.FileMode(0o644)
+		if strings.HasSuffix(path, "key.pem") {
+			mode = 0o600
+		}
+		if err := s.put(path, files[path], mode); err != nil {
+			return err
+		}
+	}
+	if err := linkPlugin("nomad-driver-joule"); err != nil {
+		return err
+	}
+	return s.keepRunning(ctx, nomadUnit, "fetches tasks from the operator's servers", paths...)
+}
+
+func linkPlugin(name string) error {
+	const dir = nomadDataDir + "/plugins"
+	if err := os.MkdirAll(dir, 0o755); err != nil {
+		return err
+	}
+	if err := os.Symlink("/usr/bin/nomad-driver-joule", filepath.Join(dir, name)); !errors.Is(err, fs.ErrExist) {
+		return err
+	}
+	return nil
+}
+
+// removeNomad stops the client, if Join has set it up. A Nomad that was there before gets its own
+// configuration back, and stays stopped.
+func (s *setup) removeNomad(ctx context.Context) error {
+	if !exists(nomadDropIn) {
+		return nil
+	}
+	s.Say("Stopping %s.", nomadUnit)
+	if err := systemctl(ctx, "disable", "--quiet", "--now", nomadUnit); err != nil {
+		return err
+	}
+	paths := []string{nomadDataDir, nomadDir, nomadDropIn}
+	if unit, _ := os.ReadFile(nomadUnitFile); string(unit) == nomadUnitText {
+		paths = append(paths, nomadUnitFile, filepath.Dir(nomadDropIn))
+	}
+	return errors.Join(s.remove(paths...), systemctl(ctx, "daemon-reload"))
+}

@@ -1,0 +1,83 @@
+package join
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/joulecloud/joule/driver/doctor"
+	"github.com/joulecloud/joule/driver/hostcall"
+	"github.com/joulecloud/joule/driver/release"
+	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+)
+
+const (
+	readyWait = 90 * time.Second // a Nomad client that was refused once waits for up to a minute
+	// closeWait is how long tasks may take to end after a drain's deadline.
+	closeWait = 2 * time.Minute
+)
+
+// refresh asks the servers how the host stands.
+func (s *setup) refresh(ctx context.Context) error {
+	host, err := s.cluster.State(ctx)
+	if err == nil {
+		s.host = host
+	}
+	return err
+}
+
+// awaitReady waits until the servers would send the host work, then examines the machine.
+func (s *setup) awaitReady(ctx context.Context) error {
+	s.Say("Checking the machine and its connection.")
+	if _, err := poll(ctx, readyWait, func() (bool, error) {
+		err := s.refresh(ctx)
+		return s.host.TakesWork || s.host.HeldBack, err
+	}); err != nil {
+		return err
+	}
+	if s.host.HeldBack {
+		return nil
+	}
+	report, err := doctor.Examine(ctx, doctor.Machine(release.Version()), doctor.Options{Config: ConfigFile, NomadAddr: "http://127.0.0.1:4646", Timeout: 10 * time.Second})
+	if err != nil {
+		return err
+	}
+	var failures []string
+	warnings := 0
+	for _, f := range report.Findings {
+		switch f.Status {
+		case doctor.Fail:
+			failures = append(failures, fmt.Sprintf("%s: %s\n  to do: %s", f.Check, f.Found, f.Advice))
+		case doctor.Warn:
+			warnings++
+		}
+	}
+	if len(failures) > 0 {
+		return fmt.Errorf("this machine can't earn yet:\n%s", strings.Join(failures, "\n"))
+	}
+	if warnings > 0 {
+		s.Say("  it works; `joule doctor` shows what could be better")
+	}
+	return nil
+}
+
+// drainAndRetire returns once the host has no open lease, so all of its work is paid and none is fined.
+func (s *setup) drainAndRetire(ctx context.Context) (err error) {
+	ms := s.Deadline.Milliseconds()
+	if s.host, err = hostcall.Call(ctx, s.cluster, hostcall.API.LeaveCluster, &joulev1.LeaveClusterRequest{Auth: s.cluster.Auth("LeaveCluster", fmt.Sprint(ms)), DeadlineMs: ms}); err != nil {
+		return err
+	}
+	s.Say("Host %s takes no more work.", s.cfg.Host)
+	if n := s.host.Host.GetOpenLeases(); n > 0 {
+		s.Say("Waiting up to %s for its tasks (%d) to move or end. Leave the machine on.", s.Deadline, n)
+	}
+	ended, err := poll(ctx, s.Deadline+closeWait, func() (bool, error) {
+		err := s.refresh(ctx)
+		return s.host.Host.GetOpenLeases() == 0, err
+	})
+	if err == nil && !ended {
+		err = fmt.Errorf("tasks (%d) still run: `joule task list` shows them", s.host.Host.GetOpenLeases())
+	}
+	return err
+}

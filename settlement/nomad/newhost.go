@@ -1,0 +1,83 @@
+package nomad
+
+import (
+	"context"
+	"net/http"
+	"strings"
+
+	"github.com/hashicorp/nomad/api"
+)
+
+// ClientSettings are what Nomad's servers say that a client needs.
+type ClientSettings struct {
+	Servers []string // their RPC addresses
+	Region  string   // "": there are several
+	ACLs    bool
+}
+
+// ClientSettings asks only what any token may ask.
+func (c *Client) ClientSettings(ctx context.Context) (s ClientSettings, err error) {
+	ctx, cancel := context.WithTimeout(ctx, c.timeout)
+	defer cancel()
+	opts := (&api.QueryOptions{}).WithContext(ctx)
+	var regions []string
+	if _, err = c.api.Raw().Query("/v1/status/peers", &s.Servers, opts); err == nil {
+		_, err = c.api.Raw().Query("/v1/regions", &regions, opts)
+	}
+	if len(regions) == 1 {
+		s.Region = regions[0]
+	}
+	_, _, aclErr := c.api.ACLPolicies().List(opts)
+	s.ACLs = aclErr == nil || !strings.Contains(aclErr.Error(), "ACL support disabled")
+	return s, callError(err, "list Nomad's servers")
+}
+
+// TestJob is the name of a host's test job. Its budget bounds what the host earns by all its tries.
+func TestJob(host string) string { return "test-" + host }
+
+// StartTestTask runs the image that `joule join` leaves on a host, with a network as customers'
+// tasks have. It replaces an earlier try.
+func (c *Client) StartTestTask(ctx context.Context, namespace, host string) error {
+	ctx, cancel := context.WithTimeout(ctx, c.timeout)
+	defer cancel()
+	task := api.NewTask("test", "joule").Require(&api.Resources{CPU: new(100), MemoryMB: new(64)})
+	task.Config = map[string]any{"image": "docker-archive:/var/lib/joule/test-image/test.tar", "budget": "0.10"}
+	group := api.NewTaskGroup("test", 1).AddTask(task)
+	group.Networks = []*api.NetworkResource{{Mode: "bridge"}}
+	group.RestartPolicy = &api.RestartPolicy{Attempts: new(0), Mode: new("fail")}
+	group.ReschedulePolicy = &api.ReschedulePolicy{Attempts: new(0), Unlimited: new(false)}
+	job := &api.Job{ID: new(TestJob(host)), Type: new(api.JobTypeBatch), Namespace: &namespace, Datacenters: []string{"*"}}
+	job.Constrain(api.NewConstraint("${attr."+HostAttribute+"}", "=", host)).AddTaskGroup(group)
+	opts := (&api.WriteOptions{Namespace: namespace}).WithContext(ctx)
+	_, _, _ = c.api.Jobs().Deregister(*job.ID, true, opts) // there may be none
+	_, _, err := c.api.Jobs().Register(job, opts)
+	return callError(err, "start the test task")
+}
+
+// TestTaskState returns "none", "pending", "failed" or "complete", and the event that says most about it.
+func (c *Client) TestTaskState(ctx context.Context, namespace, host string) (state, event string, err error) {
+	ctx, cancel := context.WithTimeout(ctx, c.timeout)
+	defer cancel()
+	opts := (&api.QueryOptions{Namespace: namespace}).WithContext(ctx)
+	if _, _, err := c.api.Jobs().Info(TestJob(host), opts); statusOf(err) == http.StatusNotFound {
+		return "none", "", nil
+	}
+	allocs, _, err := c.api.Jobs().Allocations(TestJob(host), false, opts) // newest first
+	if len(allocs) == 0 {
+		return "pending", "it waits for room on this machine", callError(err, "look at the test task")
+	}
+	for _, task := range allocs[0].TaskStates {
+		for _, e := range task.Events {
+			if event = e.DisplayMessage; e.Type == api.TaskDriverFailure || e.Type == api.TaskSetupFailure || e.Type == api.TaskTerminated {
+				break
+			}
+		}
+	}
+	switch allocs[0].ClientStatus {
+	case api.AllocClientStatusPending, api.AllocClientStatusRunning:
+		return "pending", event, nil
+	case api.AllocClientStatusComplete:
+		return "complete", event, nil
+	}
+	return "failed", event, nil
+}

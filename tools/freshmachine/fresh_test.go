@@ -1,0 +1,81 @@
+package freshmachine
+
+import (
+	"strings"
+	"testing"
+	"time"
+)
+
+const (
+	install = "apt-get install -y -q --no-install-recommends ./joule-*.deb"
+	token   = `ey\S{100,}`
+)
+
+func TestFreshMachines(t *testing.T) {
+	n := newNetwork(t)
+	operator := installServers(t, n)
+	operator.run(`joule rate set 0.05; joule mint 1000000 --ref genesis; joule supplier create home-lab
+		nomad namespace apply joule-test; joule customer create joule-test --namespace joule-test; joule deposit joule-test 10 --ref test-tasks-1`, "")
+	for _, release := range []string{"bookworm", "trixie"} {
+		t.Run(release, func(t *testing.T) {
+			op := *operator
+			op.T = t
+			hostsLife(&op, n.newMachine(t, release, "joule-host"), release)
+		})
+	}
+}
+
+// installServers sets three servers up, and returns the first, where the operator is logged in.
+func installServers(t *testing.T, n *network) *machine {
+	first := n.newMachine(t, "bookworm", "joule-server")
+	shell(t, "cp ../../build/bin/nomad '%s/usr/local/bin'; cp testdata/* '%[1]s/root'", first.root)
+	first.run(install+"; sh -e nomad-server.sh", "joule server init")
+	t.Log(first.run("joule server init --name s1 --address 10.77.0.1 --nomad $NOMAD_ADDR --nomad-ca-file $NOMAD_CACERT --nomad-token-file nomad.token", ".*by systemd.*"))
+	first.await("joule operator raft peers", "leader")
+	var last *machine
+	for _, name := range []string{"s2", "s3"} {
+		last = n.newMachine(t, "trixie", "joule-server")
+		last.run(install+" && joule server join "+first.run("joule server invite "+name+" --address "+last.ip, token), "by systemd")
+	}
+	first.await("joule status", "3 of 3 servers")
+	first.run("joule operator certs renew", "(valid until.*){3}")
+	last.powerOff()
+	first.await("joule status", "2 of 3 servers")
+	last.boot()
+	first.await("joule status", "3 of 3 servers")
+	return first
+}
+
+// hostsLife has a machine join, be mended, restart, leave while it works, and join again.
+func hostsLife(operator, host *machine, person string) {
+	invitation := operator.run("joule invite --supplier home-lab --cpu 0.04 --memory 0.005 --login "+person, token)
+	began := time.Now()
+	host.Log(host.run(install+" && joule join "+invitation, `This machine is host debian.*earned 0\.0+[1-9].*takes work.*`))
+	host.Logf("from a bare machine to the first earning: %.0f s", time.Since(began).Seconds())
+	name := host.run("grep '^host' /etc/joule/hostd.hcl", `debian[-\w]*`)
+	host.run("joule earnings --by host", name+` .* 0\.0+[1-9]`)
+	host.run("joule doctor", "this host is ready")
+	host.run("HOME=/nowhere joule host list --token-file .config/joule/contexts/default/token", name)
+	operator.run(`nomad node status -t '{{range .}}{{range $name, $_ := .Drivers}}{{$name}} {{end}}{{end}}'`, `^(joule\s*)+$`)
+
+	if out := host.run("joule join "+invitation+"; joule join", ".*"); strings.Contains(out, "wrote") || strings.Contains(out, "Starting") || strings.Contains(out, "test task") {
+		host.Errorf("joining again changed something:\n%s", out)
+	}
+	host.run("echo nonsense >/etc/joule/nomad/client.hcl; systemctl stop joule-hostd; joule join", "Starting joule-hostd.*wrote /etc/joule/nomad/client.hcl.*Starting nomad.*takes work")
+
+	host.powerOff()
+	host.boot()
+	operator.run("nomad job run -detach work.nomad.hcl", "")
+	host.await("joule task list", "work")
+
+	host.run("! joule leave", "--yes")
+	host.Log(host.run("joule leave --yes --deadline 10s", ".*has left.*"))
+	operator.run("nomad job stop -purge -detach -namespace joule-test work; joule host list", name+` [^\n]*retired`)
+	host.run("ls /etc/joule; ls -d /var/lib/joule/host.key /var/lib/joule-nomad /etc/systemd/system/nomad* 2>/dev/null || grep -hE 'nomad|joule' /proc/*/comm || :", `^hostd.hcl\nnomad.hcl\n$`)
+
+	host.run("! joule join "+invitation, "used up")
+	own := host.run("joule invite", token) // as the supplier, and without prices
+	host.run("! joule join "+own, "has no prices")
+	host.run("joule join --cpu 0.05 "+own, `host debian-\w+ .*earned.*cpu 0\.05`)
+	host.run("joule leave --yes; apt-get purge -y -q joule-host; ! ls -d /etc/joule && ! ls -d /var/lib/joule*", "")
+}

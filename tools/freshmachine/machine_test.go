@@ -1,0 +1,135 @@
+// Package freshmachine installs Joule's packages on bare Debian machines, and types what the manual
+// says. The machines are containers with systemd, on a network that leads nowhere else. `make test-fresh`
+// runs it.
+package freshmachine
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"runtime"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+)
+
+var (
+	roots   = flag.String("roots", "", "`directory` with the root file systems bookworm and trixie")
+	version = flag.String("version", "0.1.0", "of the packages in build/")
+	hold    = flag.Duration("hold", 0, "keep the machines for this long after a failure")
+)
+
+func shell(t *testing.T, format string, args ...any) {
+	t.Helper()
+	if out, err := exec.Command("sh", "-ec", fmt.Sprintf(format, args...)).CombinedOutput(); err != nil {
+		t.Fatalf("%s: %v\n%s", fmt.Sprintf(format, args...), err, out)
+	}
+}
+
+// network is a switch in a namespace of its own.
+type network struct {
+	name     string
+	machines int
+}
+
+func newNetwork(t *testing.T) *network {
+	if *roots == "" {
+		t.Skip("needs root file systems: make test-fresh")
+	}
+	n := &network{name: fmt.Sprint("joule-fresh-", os.Getpid())}
+	shell(t, "ip netns add %s; ip -n %[1]s link add switch up type bridge; ip -n %[1]s addr add 10.77.0.254/24 dev switch", n.name)
+	t.Cleanup(func() { shell(t, "ip netns del %s", n.name) })
+	return n
+}
+
+// machine is a bare Debian with one of the packages in /root. All are called "debian".
+type machine struct {
+	*testing.T
+	name, ip, root string
+	nspawn         *exec.Cmd
+	init           string // its pid
+}
+
+func (n *network) newMachine(t *testing.T, release, pkg string) *machine {
+	n.machines++
+	m := &machine{T: t, name: fmt.Sprint(n.name, "-", n.machines), ip: fmt.Sprint("10.77.0.", n.machines), root: filepath.Join(t.TempDir(), "root")}
+	shell(t, "cp -a '%s/%s' '%s'; cp ../../build/%s_%s_%s.deb '%[3]s/root'", *roots, release, m.root, pkg, *version, runtime.GOARCH)
+	shell(t, `ip netns add %s; ip -n %s link add port%d up master switch type veth peer eth0 netns %[1]s
+		ip -n %[1]s addr add %[4]s/24 dev eth0; ip -n %[1]s link set lo up; ip -n %[1]s link set eth0 up; ip -n %[1]s route add default via 10.77.0.254`, m.name, n.name, n.machines, m.ip)
+	t.Cleanup(func() {
+		if t.Failed() {
+			log, _ := m.try("journalctl -n 25 -o cat -u 'joule*' -u nomad | cut -c-300")
+			t.Logf("the journal of %s (nsenter -a -t %s):\n%s", m.ip, m.init, log)
+			time.Sleep(*hold)
+			*hold = 0
+		}
+		m.powerOff()
+		shell(t, "ip netns del %s", m.name)
+	})
+	m.boot()
+	return m
+}
+
+func (m *machine) boot() {
+	m.Helper()
+	m.nspawn = exec.Command("./boot.sh", m.name, m.root)
+	m.nspawn.Stderr = m.Output()
+	if err := m.nspawn.Start(); err != nil {
+		m.Fatal(err)
+	}
+	for began := time.Now(); m.init == ""; time.Sleep(100 * time.Millisecond) {
+		out, _ := exec.Command("pgrep", "--exact", "--parent", fmt.Sprint(m.nspawn.Process.Pid), "systemd").Output()
+		if m.init = strings.TrimSpace(string(out)); time.Since(began) > time.Minute {
+			m.Fatal("the machine doesn't boot")
+		}
+	}
+	m.await("systemctl is-system-running", "running|degraded")
+}
+
+// powerOff kills all of the machine's processes, and removes its cgroups.
+func (m *machine) powerOff() {
+	_, _, m.init = m.nspawn.Process.Signal(syscall.SIGTERM), m.nspawn.Wait(), ""
+	shell(m.T, "find /sys/fs/cgroup -depth -type d '(' -name %s -o -path '*/%[1]s/*' ')' -delete", m.name)
+}
+
+func (m *machine) try(script string) (string, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Minute)
+	defer cancel()
+	// The shell moves into the machine's cgroups, where a login's would be.
+	cmd := exec.CommandContext(ctx, "nsenter", "--all", "--target", m.init, "sh", "-ec",
+		`for c in /sys/fs/cgroup/*/; do { echo $$ >"$c/cgroup.procs"; } 2>/dev/null || :; done; cd; . ./.profile; `+script)
+	cmd.Env, cmd.WaitDelay = []string{"HOME=/root", "PATH=/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "DEBIAN_FRONTEND=noninteractive"}, time.Second
+	out, err := cmd.CombinedOutput()
+	return string(out), err
+}
+
+func find(pattern, text string) []byte {
+	return regexp.MustCompile("(?s)" + pattern).Find([]byte(text))
+}
+
+// run types a script as root, and returns what matches the pattern in its output.
+func (m *machine) run(script, pattern string) string {
+	m.Helper()
+	out, err := m.try(script)
+	if err != nil || pattern != "" && find(pattern, out) == nil {
+		m.Fatalf("%s: %.300s: %v, want %s:\n%s", m.ip, script, err, pattern, out)
+	}
+	return string(find(pattern, out))
+}
+
+// await repeats a script until its output matches.
+func (m *machine) await(script, pattern string) {
+	m.Helper()
+	for began := time.Now(); ; time.Sleep(500 * time.Millisecond) {
+		if out, _ := m.try(script); find(pattern, out) != nil {
+			return
+		} else if time.Since(began) > 2*time.Minute {
+			m.Fatalf("%s: %s: want %s:\n%s", m.ip, script, pattern, out)
+		}
+	}
+}

@@ -1,0 +1,23 @@
+# What the package joule-host adds to ../nfpm.yaml. It is one file, because apt finds no dependency beside a local one.
+name: joule-host
+description: |
+  earn with this machine in a Joule cloud
+  All of the package joule, and Nomad 1.6.2 (MPL-2.0) for machines without one.
+  "joule join" sets it up.
+depends:
+  - libc6 (>= 2.34)
+  - systemd
+  - runc
+  - containernetworking-plugins
+  - iptables
+  - iproute2
+  - ca-certificates
+recommends:
+  - chrony | time-daemon
+contents:
+  - src: build/bin/nomad
+    dst: /usr/lib/joule/nomad
+    file_info: {mode: 0755}
+  - src: tools/nfpm/host/nomad.txt
+    dst: /usr/share/doc/joule-host/copyright
+    file_info: {mode: 0644}
