@@ -98,7 +98,7 @@ var table = map[string]rule{
 		ours:   append([]string{"raftstore", "settlement/backup", "settlement/leader/capacity", "settlement/leader/failover", "settlement/journal", "settlement/ledger", "settlement/node", "settlement/refusal", "settlement/witness"}, apis...),
 		theirs: []string{"connectrpc.com/connect"}},
 	"settlement/daemon": {
-		ours: []string{"raftstore", "settlement/access", "settlement/leader", "settlement/leader/capacity", "settlement/cluster", "settlement/leader/enforce", "settlement/leader/evict", "settlement/leader/failover", "settlement/journal", "settlement/metrics", "settlement/leader/silence", "settlement/tlsca", "settlement/ledger", "settlement/money", "settlement/node", "settlement/nomad",
+		ours: []string{apis[0], "raftstore", "settlement/access", "settlement/leader", "settlement/leader/capacity", "settlement/cluster", "settlement/leader/enforce", "settlement/leader/evict", "settlement/leader/failover", "settlement/journal", "settlement/metrics", "settlement/leader/silence", "settlement/tlsca", "settlement/ledger", "settlement/money", "settlement/node", "settlement/nomad",
 			"settlement/dashboard", "settlement/provision", "settlement/leader/rate", "settlement/leader/rate/feed", "settlement/reload", "settlement/report", "settlement/leader/rollout", "settlement/server", "settlement/services", "settlement/textfile", "settlement/backup", "settlement/backup/schedule", "settlement/vitals", "settlement/witness"},
 		theirs: []string{"github.com/hashicorp/hcl/v2"}},
 
@@ -154,8 +154,14 @@ var table = map[string]rule{
 		ours: append([]string{"driver/container", "driver/hostapi", "driver/cdi", "driver/diskuse", "driver/gpu", "driver/image", "driver/machine", "driver/meter", "driver/oci", "driver/release", "driver/shim",
 			"driver/spool", "driver/session", "driver/standby", "driver/statefile", "driver/traffic", "settlement/textfile", "settlement/wire"}, apis...),
 		theirs: []string{"github.com/hashicorp/hcl/v2", "golang.org/x/sys/unix"}},
+	"driver/hostcall":        {ours: append([]string{"settlement/client", "settlement/wire"}, apis...)},
+	"driver/join/invitation": {ours: []string{"settlement/textfile"}},
+	"driver/join": {
+		ours: []string{apis[0], "driver/doctor", "driver/hostcall", "driver/hostd", "driver/join/invitation", "driver/machine", "driver/release", "driver/shim", "driver/unmount",
+			"settlement/money", "settlement/textfile", "settlement/wire"},
+		theirs: []string{"github.com/google/go-containerregistry", "github.com/hashicorp/hcl/v2", "github.com/zclconf/go-cty"}},
 	"driver/doctor": {
-		ours: append([]string{"driver/hostapi", "driver/cdi", "driver/cgroup", "driver/diskuse", "driver/hostd", "driver/image", "driver/oci", "driver/procevent", "driver/session",
+		ours: append([]string{"driver/hostcall", "driver/hostapi", "driver/cdi", "driver/cgroup", "driver/diskuse", "driver/hostd", "driver/image", "driver/oci", "driver/procevent", "driver/session",
 			"settlement/client", "settlement/textfile", "settlement/wire"}, apis...),
 		theirs: []string{"connectrpc.com/connect", "golang.org/x/sys/unix"}},
 	"driver/plugin": {
@@ -184,7 +190,7 @@ var table = map[string]rule{
 	"cli/contexts": {ours: []string{"settlement/textfile"}},
 	"cli/sshkey":   {ours: []string{"settlement/order", "settlement/textfile"}, theirs: []string{"golang.org/x/crypto/ssh"}},
 	"cli/command": {
-		ours:   append([]string{"cli/contexts", "cli/serversetup", "settlement/tlsca", "cli/sshkey", "settlement/csvtext", "settlement/invoice", "settlement/ledger", "settlement/order", "settlement/wire", "cli/output", "driver/hostapi", "settlement/access", "settlement/money", "settlement/client", "settlement/refusal", "settlement/textfile"}, apis...),
+		ours:   append([]string{"cli/contexts", "cli/serversetup", "driver/join/invitation", "settlement/tlsca", "cli/sshkey", "settlement/csvtext", "settlement/invoice", "settlement/ledger", "settlement/order", "settlement/wire", "cli/output", "driver/hostapi", "settlement/access", "settlement/money", "settlement/client", "settlement/refusal", "settlement/textfile"}, apis...),
 		theirs: []string{"github.com/hashicorp/hcl/v2", "github.com/urfave/cli/v2", "connectrpc.com/connect", "google.golang.org/protobuf"}},
 	"jobs":      {},
 	"cli/batch": {ours: []string{"cli/output", "settlement/refusal", "driver/batchinit", "driver/dirstream", "settlement/nomad"}, theirs: []string{"github.com/hashicorp/nomad/api"}},
@@ -200,11 +206,11 @@ var table = map[string]rule{
 	"tools/mutants": {},
 	// It judges the driver and the servers, and shares nothing with them.
 	"tools/pooltorture/check": {},
-	"cli/joule":               {ours: []string{"cli/batch", "cli/command", "cli/demo", "cli/demo/measure", "cli/devcluster", "settlement/money", "settlement/daemon", "settlement/gateway/daemon", "settlement/client", "settlement/audit", "settlement/backup", "settlement/tlsca", "driver/doctor", "driver/hostapi", "driver/hostd", "driver/relay", "driver/release"}, theirs: []string{"golang.org/x/term"}},
+	"cli/joule":               {ours: []string{apis[0], "driver/join", "cli/batch", "cli/command", "cli/demo", "cli/demo/measure", "cli/devcluster", "settlement/money", "settlement/daemon", "settlement/gateway/daemon", "settlement/client", "settlement/audit", "settlement/backup", "settlement/tlsca", "driver/doctor", "driver/hostapi", "driver/hostd", "driver/relay", "driver/release"}, theirs: []string{"golang.org/x/term"}},
 }
 
 // testSupport are packages that only tests import.
-var testSupport = []string{"cli/archtest", "cli/e2e", "cli/manual", "tools/proxybench", "tools/pooltorture", "tools/pooltorture/beat", "tools/pooltorture/beater", "tools/driverbench", "tools/vm", "tools/longtest", "cli/command/commandtest", "driver/session/sessiontest",
+var testSupport = []string{"cli/archtest", "cli/e2e", "cli/manual", "tools/freshmachine", "tools/proxybench", "tools/pooltorture", "tools/pooltorture/beat", "tools/pooltorture/beater", "tools/driverbench", "tools/vm", "tools/longtest", "cli/command/commandtest", "driver/session/sessiontest",
 	"driver/container/nettest", "driver/machine/machinetest", "driver/gpu/nvmlstub", "driver/nomadplugin/agenttest", "driver/nomadplugin/devicepb",
 	"driver/procevent/tracetest", "keepalive/keepalivetest", "raftstore/faultfs", "tools/sim", "tools/servertorture", "settlement/ledger/ledgertest", "terraform/e2e",
 	"tools/upgrade", "tools/upgrade/replay"}

@@ -33,7 +33,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "A certificate ends within 14 days."
-          action: "Renew the one that the label `file` names. Nothing has to restart."
+          action: "Renew the one that the label `file` names; for the servers, run `joule operator certs renew`. Nothing has to restart."
 
       - alert: JouleDiskLow
         expr: joule_disk_free_bytes < clamp(joule_disk_size_bytes / 10, 2 ^ 30, 20 * 2 ^ 30)

@@ -120,3 +120,14 @@ limits {
   message_bytes   = 65536       # of one message of a call
   session_message = 1048576     # of one message of a host's session
 }
+
+# What `joule join` configures hosts' Nomad clients with. Needed where hosts reach Nomad at other
+# addresses than its servers do, or where it has TLS.
+# nomad_clients {
+#   servers    = ["nomad.example:4647"]
+#   region     = "global"
+#   datacenter = "dc1"
+#   ca_file    = "/etc/joule/server/nomad-agent-ca.pem"
+#   cert_file  = "/etc/joule/server/global-client-nomad.pem"
+#   key_file   = "/etc/joule/server/global-client-nomad-key.pem"
+# }

@@ -65,6 +65,9 @@ func (o *Overview) machineAlerts(a *alerts) {
 	v, now, name, servers := o.src.Vitals(), o.src.Now(), o.src.Server, about("servers")
 	for _, c := range v.Certificates {
 		what, advice := certificateNames[c.Key]+" on "+name, "Renew it on each server, in the file that `"+c.Key+"` names. Nothing has to restart."
+		if c.Key == "raft_cert_file" {
+			advice = "Run `joule operator certs renew` where the authority's key is. Nothing has to restart."
+		}
 		if left := c.NotAfter.Sub(now); left <= 0 {
 			a.add("certificate_ends", critical, servers, what+" has ended.", advice)
 		} else if left < certificateWarning {

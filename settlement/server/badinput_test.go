@@ -105,7 +105,7 @@ func (f *fixture) good() []goodRequest {
 		{"RevokeAccess", &joulev1.RevokeAccessRequest{Key: "g52", Name: "eve"}, ""},
 		{"SetBounds", &joulev1.SetBoundsRequest{Key: "g53", Bounds: &joulev1.Bounds{RatePpm: 250_000}}, ""},
 		{"SetApprovals", &joulev1.SetApprovalsRequest{Key: "g54", Policy: &joulev1.ApprovalPolicy{Operators: 1}}, ""},
-		{"CreateInvitation", &joulev1.CreateInvitationRequest{Key: "inv1", Supplier: "west-dc", Class: "crowd", SecretSha256: bytes.Repeat([]byte{5}, 32), Uses: 1, ForMs: 3_600_000}, "supplier"},
+		{"CreateInvitation", &joulev1.CreateInvitationRequest{Key: "inv1", Supplier: "lab", Class: "crowd", SecretSha256: bytes.Repeat([]byte{5}, 32), Uses: 1, ForMs: 3_600_000}, "supplier"},
 		{"RevokeInvitation", &joulev1.RevokeInvitationRequest{Key: "inv2", InvitationId: 1}, "supplier"},
 		{"ListInvitations", &joulev1.ListInvitationsRequest{}, "auditor supplier"},
 		{"CreateSignInLink", &joulev1.CreateSignInLinkRequest{Key: "web1", CodeSha256: bytes.Repeat([]byte{3}, 32)}, "auditor cashier customer supplier"},
