@@ -132,6 +132,7 @@ var table = map[string]rule{
 	"driver/unmount":   {theirs: []string{"golang.org/x/sys/unix"}},
 	"driver/nofollow":  {theirs: []string{"golang.org/x/sys/unix"}},
 	"driver/cgroup":    {theirs: []string{"golang.org/x/sys/unix"}},
+	"driver/owner":     {ours: []string{"driver/cgroup", "driver/statefile"}},
 	"driver/diskuse":   {theirs: []string{"golang.org/x/sys/unix"}},
 	"driver/procevent": {ours: []string{"driver/machine"}, theirs: []string{"golang.org/x/sys/unix"}},
 	"driver/meter":     {pure: true, ours: []string{"settlement/wire"}},
@@ -151,7 +152,7 @@ var table = map[string]rule{
 			"driver/procevent", "driver/shim", "driver/tasknet"},
 		theirs: []string{"github.com/google/go-containerregistry/pkg/v1", "golang.org/x/sys/unix"}},
 	"driver/hostd": {
-		ours: append([]string{"driver/container", "driver/hostapi", "driver/cdi", "driver/diskuse", "driver/gpu", "driver/image", "driver/machine", "driver/meter", "driver/oci", "driver/release", "driver/shim",
+		ours: append([]string{"driver/container", "driver/hostapi", "driver/cdi", "driver/diskuse", "driver/gpu", "driver/image", "driver/machine", "driver/meter", "driver/oci", "driver/owner", "driver/release", "driver/shim",
 			"driver/spool", "driver/session", "driver/standby", "driver/statefile", "driver/traffic", "settlement/textfile", "settlement/wire"}, apis...),
 		theirs: []string{"github.com/hashicorp/hcl/v2", "golang.org/x/sys/unix"}},
 	"driver/hostcall":        {ours: append([]string{"settlement/client", "settlement/wire"}, apis...)},

@@ -38,7 +38,7 @@ func (h *Host) cpuset() string {
 
 // CheckCores says whether a group can be held to the cores: nil, or why not.
 func (h *Host) CheckCores(cores string) error {
-	want, err := parseCores(cores)
+	want, err := ParseCores(cores)
 	if err != nil {
 		return err
 	}
@@ -50,7 +50,7 @@ func (h *Host) CheckCores(cores string) error {
 	if err != nil {
 		return err
 	}
-	there, err := parseCores(has)
+	there, err := ParseCores(has)
 	if err != nil {
 		return err
 	}
@@ -65,8 +65,8 @@ func (h *Host) CheckCores(cores string) error {
 // coresMax bounds a core's number: the kernel has fewer.
 const coresMax = 1 << 16
 
-// parseCores reads a list of cores such as "0-2,5".
-func parseCores(list string) ([]int, error) {
+// ParseCores reads a list of cores such as "0-2,5".
+func ParseCores(list string) ([]int, error) {
 	var out []int
 	for part := range strings.SplitSeq(list, ",") {
 		from, to, isRange := strings.Cut(part, "-")
@@ -83,6 +83,15 @@ func parseCores(list string) ([]int, error) {
 		}
 	}
 	return out, nil
+}
+
+// FormatCores writes a list that ParseCores, the kernel and Nomad read.
+func FormatCores(cores []int) string {
+	var parts []string
+	for _, c := range slices.Sorted(slices.Values(cores)) {
+		parts = append(parts, strconv.Itoa(c))
+	}
+	return strings.Join(parts, ",")
 }
 
 // SetCores holds the group's processes to the cores, from now on.

@@ -34,7 +34,7 @@ func TestCheckCores(t *testing.T) {
 			}
 		})
 	}
-	if got, err := parseCores("0-2,5"); err != nil || !slices.Equal(got, []int{0, 1, 2, 5}) {
+	if got, err := ParseCores("0-2,5"); err != nil || !slices.Equal(got, []int{0, 1, 2, 5}) {
 		t.Errorf("got %v, %v", got, err)
 	}
 }

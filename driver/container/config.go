@@ -29,6 +29,7 @@ type Config struct {
 	AllowHostRoot    bool     // tasks may see the host's own root, read-only
 	AllowHostNetwork bool     // tasks may be on the host's own network
 	CDIDirs          []string // where GPUs are described
+	Cores            []int    // that tasks may run on; nil: all
 	Images           Images
 	Isolation        Isolation
 }

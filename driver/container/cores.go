@@ -2,6 +2,8 @@ package container
 
 import (
 	"context"
+	"fmt"
+	"slices"
 	"time"
 
 	"github.com/joulecloud/joule/driver/cgroup"
@@ -18,32 +20,59 @@ import (
 const coresEvery = 3 * time.Second
 
 // initialCores returns the cores that a task starts on; "" means all.
-func initialCores(host *cgroup.Host, req *hostapi.StartRequest) (string, error) {
+func initialCores(host *cgroup.Host, sold []int, req *hostapi.StartRequest) (string, error) {
 	if req.Cores != "" {
+		own, _ := cgroup.ParseCores(req.Cores) // CheckCores reports a bad list
+		if sold != nil && slices.ContainsFunc(own, func(c int) bool { return !slices.Contains(sold, c) }) {
+			return "", fmt.Errorf("this host sells only cores %s (got %q)", cgroup.FormatCores(sold), req.Cores)
+		}
 		return req.Cores, host.CheckCores(req.Cores)
 	}
-	if req.SharedCores == "" {
-		return "", nil
+	cores := withinSold(sharedCores(req.SharedCores), sold)
+	err := host.CheckCores(cores)
+	if err != nil && sold == nil {
+		return "", nil // unusable shared cores don't keep a task from running
 	}
-	// Unreadable or unusable shared cores don't keep a task from running.
-	left, err := cgroup.Cores(req.SharedCores)
-	if err != nil || host.CheckCores(left) != nil {
-		return "", nil
-	}
-	return left, nil
+	return cores, err
 }
 
-// watchCores keeps tasks without reserved cores on Nomad's shared cores, until ctx ends.
-func watchCores(ctx context.Context, running func() []*Running) {
+// sharedCores returns the cores of Nomad's cgroup dir, or "" if it named none or that is unreadable.
+func sharedCores(dir string) string {
+	if dir == "" {
+		return ""
+	}
+	cores, _ := cgroup.Cores(dir)
+	return cores
+}
+
+// withinSold returns those of cores that are sold, or all sold ones if that leaves none. Nomad's
+// shared cores include those that its configuration reserves for the owner.
+func withinSold(cores string, sold []int) string {
+	if sold == nil {
+		return cores
+	}
+	list, _ := cgroup.ParseCores(cores)
+	if list = slices.DeleteFunc(list, func(c int) bool { return !slices.Contains(sold, c) }); len(list) == 0 {
+		list = sold
+	}
+	return cgroup.FormatCores(list)
+}
+
+// watchCores keeps tasks on the sold cores, and those without reserved cores on Nomad's shared
+// ones, until ctx ends.
+func watchCores(ctx context.Context, sold []int, running func() []*Running) {
 	for machine.Sleep(ctx, coresEvery) {
 		left := map[string]string{} // by cgroup: as a rule there is one
 		for _, t := range running() {
-			if t.Request.Cores != "" || t.Request.SharedCores == "" {
-				continue // it has reserved cores, or Nomad named no cgroup
+			if t.Request.Cores != "" {
+				if sold != nil { // the owner may sell fewer than at its start
+					t.updateCores(withinSold(t.Request.Cores, sold))
+				}
+				continue
 			}
 			cores, ok := left[t.Request.SharedCores]
 			if !ok {
-				cores, _ = cgroup.Cores(t.Request.SharedCores) // "": nothing changes
+				cores = withinSold(sharedCores(t.Request.SharedCores), sold) // "": nothing changes
 				left[t.Request.SharedCores] = cores
 			}
 			t.updateCores(cores)

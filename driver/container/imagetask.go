@@ -121,7 +121,7 @@ func (r *Runner) ociTask(req *hostapi.StartRequest, containerID string) (*oci.Ta
 	}
 	applyJobKeys(t, &req.JobKeys)
 	errs = append(errs, addSysctls(t, req.Sysctls), checkPaths(req))
-	if t.Cores, err = initialCores(host, req); err != nil {
+	if t.Cores, err = initialCores(host, r.cfg.Cores, req); err != nil {
 		errs = append(errs, fmt.Errorf("cores: %w", err))
 	}
 	if err := errors.Join(errs...); err != nil {

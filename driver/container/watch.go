@@ -32,6 +32,7 @@ func (t *Running) ended() bool {
 type Limits struct {
 	DiskMax  int64  // bytes: what a task may hold of the host's disk
 	CacheDir string // where the roots of tasks with images are
+	Cores    []int  // that tasks may run on; nil: all
 }
 
 // Watch enforces the cores and disk limits of the tasks returned by running, until ctx
@@ -40,7 +41,7 @@ func (l Limits) Watch(ctx context.Context, running func() []*Running) {
 	cores := make(chan struct{})
 	go func() {
 		defer close(cores)
-		watchCores(ctx, running)
+		watchCores(ctx, l.Cores, running)
 	}()
 	l.watchDisk(ctx, running)
 	<-cores

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/joulecloud/joule/driver/container"
+	"github.com/joulecloud/joule/driver/owner"
 	"github.com/joulecloud/joule/driver/session"
 	"github.com/joulecloud/joule/settlement/textfile"
 )
@@ -40,6 +41,7 @@ type Config struct {
 	Images           container.Images
 	Isolation        container.Isolation
 	GPU              GPUConfig
+	Sell             owner.Sell
 
 	File string // that it was read from; "": none
 }
@@ -62,6 +64,7 @@ type file struct {
 	Images    *imagesFile    `hcl:"images,block"`
 	Isolation *isolationFile `hcl:"isolation,block"`
 	GPU       *gpuFile       `hcl:"gpu,block"`
+	Sell      *sellFile      `hcl:"sell,block"`
 }
 
 // Default returns what a configuration file need not say.
@@ -106,6 +109,7 @@ func Load(path string) (Config, error) {
 	f.Images.read(&cfg.Images, &faults)
 	f.Isolation.read(&cfg.Isolation, &faults)
 	cfg.GPU.read(f.GPU)
+	f.Sell.read(&cfg.Sell, &faults)
 	if f.Checkpoint != nil {
 		if cfg.Checkpoint, err = time.ParseDuration(*f.Checkpoint); err != nil {
 			faults.add("checkpoint: must be a duration such as \"2s\" (got %q)", *f.Checkpoint)

@@ -115,7 +115,7 @@ gpu {
 // what was given.
 // commented are the lines of the package's configuration that are there to be
 // uncommented, up to what they say.
-var commented = regexp.MustCompile(`(?m)^( *)# +(\w+ += |gpu \{|\}$|"https)`)
+var commented = regexp.MustCompile(`(?m)^( *)# +(\w+ += |(?:gpu|sell) \{|\}$|"https)`)
 
 // The package's configuration names every key, and says its default.
 func TestPackagedConfig(t *testing.T) {
@@ -140,7 +140,7 @@ func TestPackagedConfig(t *testing.T) {
 	// These have no default, or one that depends on the machine.
 	want.DataDir, want.Host, want.Servers, want.CAFile, want.Socket, want.Shim = got.DataDir, got.Host, got.Servers, got.CAFile, got.Socket, got.Shim
 	want.Images.CacheDir, want.Images.AuthFile, want.Isolation.CapAllow = got.Images.CacheDir, got.Images.AuthFile, got.Isolation.CapAllow
-	want.GPU.Set, want.GPU.Probe = true, got.GPU.Probe
+	want.GPU.Set, want.GPU.Probe, want.Sell = true, got.GPU.Probe, got.Sell
 	if diff := cmp.Diff(want, got, cmpopts.EquateEmpty()); diff != "" {
 		t.Errorf("values (-default +named):\n%s", diff)
 	}

@@ -74,13 +74,20 @@ func Run(ctx context.Context, cfg Config, log *slog.Logger) error {
 		debug.SetGCPercent(300)
 	}
 	cfg.setPaths()
-	return run(ctx, cfg, container.New(cfg.tasks()), system(), log)
+	tasks, around := cfg.tasks(), system()
+	cores, err := cfg.soldCores()
+	if err != nil {
+		return err
+	}
+	tasks.Cores, around.cores = cores, cores
+	return run(ctx, cfg, container.New(tasks), around, log)
 }
 
 // surroundings are what tests change around a hostd.
 type surroundings struct {
 	openWait time.Duration    // for a settlement server to open a lease
 	now      func() time.Time // the wall clock: it may be stepped at any time
+	cores    []int            // that tasks may run on; nil: all
 
 	allocEvery time.Duration // between looks for the tasks' allocations
 
@@ -137,6 +144,7 @@ func run(ctx context.Context, cfg Config, r runner, around surroundings, log *sl
 		terms:   newTerms(),
 		relays:  newRelays(),
 	}
+	d.gpus.sold = cfg.Sell.GPUs
 	if err := d.gpus.cards.load(filepath.Join(cfg.DataDir, cardsFile)); err != nil {
 		log.Warn("the GPUs that this host had aren't known", "error", err)
 	}
@@ -179,7 +187,7 @@ func run(ctx context.Context, cfg Config, r runner, around surroundings, log *sl
 	d.wg.Go(func() { d.sessions.Run(d.ctx) })
 	d.wg.Go(func() { d.todos.run(d.ctx) })
 	d.wg.Go(d.checkpoints)
-	limits := container.Limits{DiskMax: cfg.Isolation.DiskMax, CacheDir: cfg.Images.CacheDir}
+	limits := container.Limits{DiskMax: cfg.Isolation.DiskMax, CacheDir: cfg.Images.CacheDir, Cores: around.cores}
 	d.wg.Go(func() { limits.Watch(d.ctx, d.running) })
 	d.wg.Go(func() { r.WatchNetworks(d.ctx, d.running) })
 	d.wg.Go(d.watchAllocs)

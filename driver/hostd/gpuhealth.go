@@ -7,13 +7,21 @@ import (
 	"github.com/joulecloud/joule/driver/gpu"
 )
 
-// excluded reports whether gpu.exclude lists a device or its parent GPU.
+// unlisted reports whether sell.gpus leaves out both a device and its parent GPU.
+func (g *gpus) unlisted(d *gpu.Device) bool {
+	return g.sold != nil && !slices.Contains(g.sold, d.UUID) && !slices.Contains(g.sold, d.Parent)
+}
+
+// excluded reports whether the owner keeps a device, by sell.gpus or gpu.exclude.
 func (g *gpus) excluded(d *gpu.Device) bool {
-	return slices.Contains(g.cfg.Exclude, d.UUID) || slices.Contains(g.cfg.Exclude, d.Parent)
+	return g.unlisted(d) || slices.Contains(g.cfg.Exclude, d.UUID) || slices.Contains(g.cfg.Exclude, d.Parent)
 }
 
 // withheld says why no task gets a device; "": it is for sale.
 func (g *gpus) withheld(d *gpu.Device) string {
+	if g.unlisted(d) {
+		return aboutGPU(d, "isn't for sale (sell.gpus)")
+	}
 	if g.excluded(d) {
 		return aboutGPU(d, "isn't for sale (gpu.exclude)")
 	}
@@ -30,17 +38,21 @@ func aboutGPU(d *gpu.Device, rest string) string {
 	return fmt.Sprintf("GPU %s (%s) %s", d.UUID, d.Model, rest)
 }
 
-// faults names the faulty cards that are meant to be sold, and entries of gpu.exclude that match
-// no device: a mistyped one would let the card be sold.
+// faults names the faulty cards that are meant to be sold, and configured UUIDs that match no
+// device: a mistyped one would sell or keep the wrong card.
 func (g *gpus) faults(devices []gpu.Device) (problems []string) {
 	for _, d := range devices {
 		if d.Fault != "" && d.Parent == "" && !g.excluded(&d) {
 			problems = append(problems, aboutGPU(&d, d.Fault))
 		}
 	}
-	for i, uuid := range g.cfg.Exclude {
+	return slices.Concat(problems, unknownGPUs("gpu.exclude", g.cfg.Exclude, devices), unknownGPUs("sell.gpus", g.sold, devices))
+}
+
+func unknownGPUs(field string, uuids []string, devices []gpu.Device) (problems []string) {
+	for i, uuid := range uuids {
 		if !slices.ContainsFunc(devices, func(d gpu.Device) bool { return d.UUID == uuid }) {
-			problems = append(problems, fmt.Sprintf("gpu.exclude[%d] is no GPU of this host (got %q): run nvidia-smi -L for their UUIDs", i, uuid))
+			problems = append(problems, fmt.Sprintf("%s[%d] is no GPU of this host (got %q): run nvidia-smi -L for their UUIDs", field, i, uuid))
 		}
 	}
 	return problems

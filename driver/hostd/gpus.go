@@ -38,8 +38,9 @@ type gpuProbe interface {
 // gpus are the host's GPUs, as far as the probe knows them. A host without a
 // GPU has no probe.
 type gpus struct {
-	cfg GPUConfig
-	log *slog.Logger
+	cfg  GPUConfig
+	sold []string // sell.gpus
+	log  *slog.Logger
 
 	mu        sync.Mutex
 	probe     gpuProbe // nil: not wanted, or not found

@@ -80,6 +80,9 @@ func (d *daemon) admit(req *hostapi.StartRequest) (*task, error) {
 	if t := d.tasks[req.ID]; t != nil {
 		return t, nil
 	}
+	if err := d.admitMemory(req); err != nil {
+		return nil, err
+	}
 	if err := d.admitDevices(req); err != nil {
 		return nil, err
 	}

@@ -31,6 +31,7 @@ type task struct {
 	alloc, name string                   // Nomad's allocation and task
 	service     *hostapi.Service         // nil: it has none
 	strict      bool                     // its pool's fence is
+	memory      int64                    // MiB that it may grow to
 	login       *hostapi.Login           // its job's for the image's registry: in memory alone
 	devices     []string                 // UUIDs of the GPUs it holds until it has exited
 	gpu         atomic.Pointer[gpuTrack] // nil: it has none, or isn't launched yet
@@ -94,6 +95,7 @@ func (d *daemon) newTask(rec record) *task {
 		name:     rec.Request.Task,
 		service:  rec.Request.Service,
 		strict:   rec.Request.Pool.Strict(),
+		memory:   memoryLimit(&rec.Request),
 		devices:  rec.Request.Devices,
 		log:      d.log.With("task", rec.Request.ID),
 		ready:    make(chan struct{}),

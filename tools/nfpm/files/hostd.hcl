@@ -43,6 +43,14 @@ allow_host_network = false
 # socket = "/var/lib/joule/hostd.sock"
 # shim   = "/usr/bin/joule-shim"            # beside joule unless it is set
 
+# What you sell of this machine; the rest stays yours. Run `joule join` again after a change.
+# sell {
+#   cores  = 12              # as nproc counts them; all unless it is set
+#   memory = "48GiB"         # all but an eighth (512 MiB to 8 GiB) unless it is set
+#   gpus   = []              # UUIDs as nvidia-smi -L prints them; [] is none; all unless it is set
+#   when   = "20:00-08:00"   # by this machine's clock; all day unless it is set
+# }
+
 # Where tasks' images may come from, and what they may take of the disk.
 images {
   # cache_dir   = "/var/lib/joule/images"   # a disk that overlayfs can write to

@@ -1,0 +1,84 @@
+package hostd
+
+import (
+	"strings"
+
+	"github.com/joulecloud/joule/driver/gpu"
+	"github.com/joulecloud/joule/driver/hostapi"
+	"github.com/joulecloud/joule/driver/owner"
+)
+
+// sellFile is the HCL form of owner.Sell.
+type sellFile struct {
+	Cores  *int     `hcl:"cores"`
+	Memory *string  `hcl:"memory"`
+	GPUs   []string `hcl:"gpus,optional"`
+	When   *string  `hcl:"when"`
+}
+
+func (f *sellFile) read(s *owner.Sell, faults *Faults) {
+	if f == nil {
+		return
+	}
+	if f.Cores != nil {
+		if s.Cores = *f.Cores; s.Cores < 1 {
+			faults.add("sell.cores: must be at least 1 (got %d)", s.Cores)
+		}
+	}
+	if f.Memory != nil {
+		n, err := parseBytes(*f.Memory)
+		if s.MemoryMiB = n >> 20; err != nil {
+			faults.add("sell.memory: %v", err)
+		} else if n == 0 {
+			faults.add("sell.memory: must be above 0 (got %q)", *f.Memory)
+		}
+	}
+	s.GPUs = f.GPUs
+	if err := gpu.CheckUUIDs("sell.gpus", s.GPUs); err != nil {
+		for fault := range strings.SplitSeq(err.Error(), "\n") {
+			faults.add("%s", fault)
+		}
+	}
+	if f.When != nil {
+		var err error
+		if s.When, err = owner.ParseHours(*f.When); err != nil {
+			faults.add("sell.when: %v", err)
+		}
+	}
+}
+
+// soldCores returns the cores that tasks may run on; nil means all.
+func (c *Config) soldCores() ([]int, error) {
+	if c.Sell.Cores == 0 {
+		return nil, nil
+	}
+	m, err := owner.ReadMachine("")
+	if err != nil {
+		return nil, err
+	}
+	return c.Sell.CoresOn(m), nil
+}
+
+// memoryLimit returns how many MiB a task may grow to, or what it asked for if it has no limit.
+func memoryLimit(req *hostapi.StartRequest) int64 { return max(req.MemoryMiB, req.MemoryMax) }
+
+// admitMemory refuses a task that could take the tasks beyond sell.memory. The caller holds d.mu.
+func (d *daemon) admitMemory(req *hostapi.StartRequest) error {
+	left := d.cfg.Sell.MemoryMiB
+	if left == 0 {
+		return nil
+	}
+	if req.MemoryMax == hostapi.NoLimit || memoryLimit(req) == 0 {
+		return apiError(hostapi.ErrRefused, "memory_max: must be a limit, since host %q sells only %d MiB (got %d)", d.cfg.Host, left, req.MemoryMax)
+	}
+	for _, t := range d.tasks {
+		// An older invocation of the same task is killed before this one runs.
+		if !t.hasExited() && (t.alloc != req.AllocID || t.name != req.Task) {
+			left -= t.memory
+		}
+	}
+	if memoryLimit(req) > left {
+		return apiError(hostapi.ErrRefused, "memory: host %q has %d MiB left of the %d that it sells (got %d)", d.cfg.Host, max(left, 0), d.cfg.Sell.MemoryMiB, memoryLimit(req))
+	}
+	return nil
+}
