@@ -132,7 +132,7 @@ var table = map[string]rule{
 	"driver/unmount":   {theirs: []string{"golang.org/x/sys/unix"}},
 	"driver/nofollow":  {theirs: []string{"golang.org/x/sys/unix"}},
 	"driver/cgroup":    {theirs: []string{"golang.org/x/sys/unix"}},
-	"driver/owner":     {ours: []string{"driver/cgroup", "driver/statefile"}},
+	"driver/owner":     {ours: []string{"driver/cgroup"}},
 	"driver/diskuse":   {theirs: []string{"golang.org/x/sys/unix"}},
 	"driver/procevent": {ours: []string{"driver/machine"}, theirs: []string{"golang.org/x/sys/unix"}},
 	"driver/meter":     {pure: true, ours: []string{"settlement/wire"}},
@@ -152,7 +152,7 @@ var table = map[string]rule{
 			"driver/procevent", "driver/shim", "driver/tasknet"},
 		theirs: []string{"github.com/google/go-containerregistry/pkg/v1", "golang.org/x/sys/unix"}},
 	"driver/hostd": {
-		ours: append([]string{"driver/container", "driver/hostapi", "driver/cdi", "driver/diskuse", "driver/gpu", "driver/image", "driver/machine", "driver/meter", "driver/oci", "driver/owner", "driver/release", "driver/shim",
+		ours: append([]string{"driver/container", "driver/hostapi", "driver/cdi", "driver/diskuse", "driver/gpu", "driver/image", "driver/machine", "driver/meter", "driver/oci", "driver/owner", "driver/hostcall", "driver/release", "driver/shim",
 			"driver/spool", "driver/session", "driver/standby", "driver/statefile", "driver/traffic", "settlement/textfile", "settlement/wire"}, apis...),
 		theirs: []string{"github.com/hashicorp/hcl/v2", "golang.org/x/sys/unix"}},
 	"driver/hostcall":        {ours: append([]string{"settlement/client", "settlement/wire"}, apis...)},
@@ -162,18 +162,19 @@ var table = map[string]rule{
 			"settlement/money", "settlement/textfile", "settlement/wire"},
 		theirs: []string{"github.com/google/go-containerregistry", "github.com/hashicorp/hcl/v2", "github.com/zclconf/go-cty"}},
 	"driver/doctor": {
-		ours: append([]string{"driver/hostcall", "driver/hostapi", "driver/cdi", "driver/cgroup", "driver/diskuse", "driver/hostd", "driver/image", "driver/oci", "driver/procevent", "driver/session",
+		ours: append([]string{"driver/hostcall", "driver/hostapi", "driver/owner", "driver/cdi", "driver/cgroup", "driver/diskuse", "driver/hostd", "driver/image", "driver/oci", "driver/procevent", "driver/session",
 			"settlement/client", "settlement/textfile", "settlement/wire"}, apis...),
 		theirs: []string{"connectrpc.com/connect", "golang.org/x/sys/unix"}},
 	"driver/plugin": {
-		ours: []string{"driver/batchinit", "driver/hostapi", "driver/gpu", "driver/machine", "driver/nofollow", "driver/nomadplugin", "driver/nomadplugin/nomadpb", "driver/oci", "driver/release",
+		ours: []string{"driver/batchinit", "driver/hostapi", "driver/gpu", "driver/machine", "driver/nofollow", "driver/nomadplugin", "driver/nomadplugin/devicepb", "driver/nomadplugin/nomadpb", "driver/oci", "driver/release",
 			"settlement/money", "settlement/textfile"},
 		theirs: []string{"github.com/containerd/console", "github.com/hashicorp/go-hclog", "github.com/hashicorp/hcl/v2", "golang.org/x/sys/unix", "google.golang.org/protobuf"}},
 	"driver/nomadplugin": {
-		ours: []string{"driver/nomadplugin/nomadpb"},
+		ours: []string{"driver/nomadplugin/nomadpb", "driver/nomadplugin/devicepb"},
 		theirs: []string{"github.com/hashicorp/go-hclog", "github.com/hashicorp/go-msgpack/v2", "github.com/hashicorp/go-plugin",
 			"google.golang.org/grpc", "google.golang.org/protobuf"}},
-	"driver/nomadplugin/nomadpb": {theirs: []string{"google.golang.org/grpc", "google.golang.org/protobuf"}},
+	"driver/nomadplugin/devicepb": {ours: []string{"driver/nomadplugin/nomadpb"}, theirs: []string{"google.golang.org/grpc", "google.golang.org/protobuf"}},
+	"driver/nomadplugin/nomadpb":  {theirs: []string{"google.golang.org/grpc", "google.golang.org/protobuf"}},
 	"driver/cdi": {ours: []string{"driver/gpu"},
 		theirs: []string{"tags.cncf.io/container-device-interface", "github.com/opencontainers/runtime-spec"}},
 	"driver/gpu":                {ours: []string{"driver/machine"}, theirs: []string{"golang.org/x/sys/unix"}},
@@ -212,7 +213,7 @@ var table = map[string]rule{
 
 // testSupport are packages that only tests import.
 var testSupport = []string{"cli/archtest", "cli/e2e", "cli/manual", "tools/freshmachine", "tools/proxybench", "tools/pooltorture", "tools/pooltorture/beat", "tools/pooltorture/beater", "tools/driverbench", "tools/vm", "tools/longtest", "cli/command/commandtest", "driver/session/sessiontest",
-	"driver/container/nettest", "driver/machine/machinetest", "driver/gpu/nvmlstub", "driver/nomadplugin/agenttest", "driver/nomadplugin/devicepb",
+	"driver/container/nettest", "driver/machine/machinetest", "driver/gpu/nvmlstub", "driver/nomadplugin/agenttest",
 	"driver/procevent/tracetest", "keepalive/keepalivetest", "raftstore/faultfs", "tools/sim", "tools/servertorture", "settlement/ledger/ledgertest", "terraform/e2e",
 	"tools/upgrade", "tools/upgrade/replay"}
 

@@ -177,7 +177,7 @@ func (b *builder) commands() []*cli.Command {
 		cmds = append(cmds, b.relay())
 	}
 	if b.deps.Hostd != nil {
-		cmds = append(cmds, b.task())
+		cmds = append(cmds, b.task(), b.pause(), b.resume())
 	}
 	if b.deps.RunDoctor != nil {
 		cmds = append(cmds, b.doctor())

@@ -21,6 +21,8 @@ type DoctorReport struct {
 	Steps    []string        `json:"steps,omitempty"` // what is left to do before the host earns, in order
 	// Unknown is why the host may not be ready, even without a failure.
 	Unknown string `json:"unknown,omitempty"`
+	// Paused says until when its owner has the machine.
+	Paused string `json:"paused,omitempty"`
 }
 
 // DoctorFinding is what one check found.
@@ -94,7 +96,9 @@ func printDoctor(w io.Writer, r doctorShown) error {
 		}
 	}
 	verdict := "this host is ready"
-	if r.Unknown != "" {
+	if r.Paused != "" {
+		verdict = "this host is " + r.Paused
+	} else if r.Unknown != "" {
 		verdict = "whether this host gets work isn't known (" + r.Unknown + ")"
 	}
 	var parts []string

@@ -324,6 +324,11 @@ func (h hostTasks) Freeze(_ context.Context, id string) (*hostapi.TaskStatus, er
 	return h.turned(id, true)
 }
 
+func (hostTasks) SetPause(_ context.Context, req *hostapi.PauseRequest) (*hostapi.PauseState, error) {
+	until, _ := time.Parse(time.RFC3339, "2026-12-24T"+req.Until+":00+01:00")
+	return &hostapi.PauseState{Paused: req.Paused, Until: until}, nil
+}
+
 func (h hostTasks) Thaw(_ context.Context, id string, _ *hostapi.ThawRequest) (*hostapi.TaskStatus, error) {
 	return h.turned(id, false)
 }

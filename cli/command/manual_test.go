@@ -28,6 +28,7 @@ var manuals = map[string]string{
 	"host": "docs/supplier.md", "offer": "docs/supplier.md", "supplier show": "docs/supplier.md",
 	"stake add": "docs/supplier.md", "stake unbond": "docs/supplier.md", "stake show": "docs/supplier.md",
 	"fine list": "docs/supplier.md", "fine show": "docs/supplier.md", "fine appeal": "docs/supplier.md",
+	"pause": "docs/supplier.md", "resume": "docs/supplier.md",
 	"hostd": "docs/supplier.md", "relay": "docs/supplier.md", "task": "docs/supplier.md", "doctor": "docs/supplier.md",
 }
 

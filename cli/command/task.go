@@ -18,6 +18,7 @@ import (
 // one.
 type Hostd interface {
 	Tasks(ctx context.Context) ([]hostapi.TaskStatus, error)
+	SetPause(ctx context.Context, req *hostapi.PauseRequest) (*hostapi.PauseState, error)
 	Freeze(ctx context.Context, id string) (*hostapi.TaskStatus, error)
 	Thaw(ctx context.Context, id string, req *hostapi.ThawRequest) (*hostapi.TaskStatus, error)
 }
@@ -26,7 +27,7 @@ const hintTasks = "`joule task list` lists this machine's tasks"
 
 func (b *builder) task() *cli.Command {
 	flags := func() []cli.Flag {
-		return []cli.Flag{&cli.StringFlag{Name: "config", Value: defaultHostdConfig, Usage: "`FILE` that configures the host's daemon"}}
+		return []cli.Flag{hostdConfigFlag()}
 	}
 	return group("task", "what runs on this machine",
 		b.command(leaf{name: "list", usage: "list the tasks that this machine's daemon knows", flags: flags(), run: listTasks}),

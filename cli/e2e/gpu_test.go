@@ -17,6 +17,11 @@ import (
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 )
 
+const gpuDevicePlugin = "nomad-device-joule"
+
+// gpuUUIDs are the cards that are sold and have a CDI spec.
+var gpuUUIDs = []string{"GPU-e2e-a", "GPU-e2e-b", "GPU-e2e-small"}
+
 // A real agent hands a GPU out, the task gets it and no other, and its customer
 // pays for the milliseconds that it was held.
 func TestGPUOnARealAgent(t *testing.T) {
@@ -28,7 +33,9 @@ func TestGPUOnARealAgent(t *testing.T) {
 	}
 	stub := nvmlstub.Build(t, false)
 	stub.Set("driver 550.54.15", "gpu GPU-e2e-a NVIDIA H100", "mem GPU-e2e-a 81559 0", "accounting GPU-e2e-a 1", "energy GPU-e2e-a 100",
-		"gpu GPU-e2e-b NVIDIA H100", "mem GPU-e2e-b 81559 0", "accounting GPU-e2e-b 1", "energy GPU-e2e-b 100")
+		"gpu GPU-e2e-b NVIDIA H100", "mem GPU-e2e-b 81559 0", "accounting GPU-e2e-b 1", "energy GPU-e2e-b 100",
+		"gpu GPU-e2e-small NVIDIA GT 1030", "mem GPU-e2e-small 2048 0", "accounting GPU-e2e-small 1",
+		"gpu GPU-e2e-kept NVIDIA H100", "mem GPU-e2e-kept 81559 0", "accounting GPU-e2e-kept 1")
 	f := &fixture{programs: p}
 	var err error
 	if f.dir, err = os.MkdirTemp("", "joule-gpu-"); err != nil {
@@ -47,8 +54,9 @@ func TestGPUOnARealAgent(t *testing.T) {
 	f.cluster, err = devcluster.Start(ctx, devcluster.Config{
 		Dir: f.dir, LogDir: filepath.Join(f.dir, "logs"), Out: os.Stderr, Programs: p,
 		Hosts: []devcluster.HostSpec{{Name: "crowd-1", Supplier: "home-lab", Class: "crowd", Offer: &joulev1.Prices{GpuNusdPerHour: 3_600_000_000},
-			AgentExtra: fmt.Sprintf("plugin %q {\n  config {}\n}\n", gpuDevicePlugin),
-			HostdExtra: fmt.Sprintf("gpu {\n  probe = %q\n  library = %q\n  cdi_dirs = [%q]\n  required = true\n}\n", probe, stub.Path, cdi)}},
+			AgentExtra: fmt.Sprintf("plugin %q {\n  config {\n    hostd_config = %q\n  }\n}\n", gpuDevicePlugin, filepath.Join(f.dir, "crowd-1", "hostd.hcl")),
+			HostdExtra: fmt.Sprintf("gpu {\n  probe = %q\n  library = %q\n  cdi_dirs = [%q]\n  required = true\n}\nsell {\n  cores = 1\n  gpus = [\"%s\"]\n}\n",
+				probe, stub.Path, cdi, strings.Join(gpuUUIDs, `", "`))}},
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -56,12 +64,15 @@ func TestGPUOnARealAgent(t *testing.T) {
 	if err := f.cluster.Seed(ctx); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, 30*time.Second, "GPU attributes", func() error {
+	eventually(t, time.Minute, "GPU attributes", func() error {
 		node, err := f.node(f.cluster.Hosts[0])
 		if err != nil {
 			return err
 		}
-		for name, want := range map[string]string{"model": "NVIDIA H100", "count": "2", "memory_mib": "81559", "metering": "accounting", "problem": ""} {
+		if groups := node.NodeResources.Devices; len(groups) != 2 {
+			return fmt.Errorf("it has %d groups of devices, want one for each model", len(groups))
+		}
+		for name, want := range map[string]string{"model": "NVIDIA GT 1030, NVIDIA H100", "count": "3", "memory_mib": "2048", "metering": "accounting", "problem": ""} {
 			if got := node.Attributes["driver.joule.gpu."+name]; got != want {
 				return fmt.Errorf("%s is %q, want %q", name, got, want)
 			}
@@ -72,12 +83,13 @@ func TestGPUOnARealAgent(t *testing.T) {
 	gpus := func(n uint64) func(*api.Job) {
 		return func(j *api.Job) {
 			work := j.TaskGroups[0].Tasks[0]
-			work.Resources.Devices = []*api.RequestedDevice{{Name: "nvidia/gpu", Count: &n}}
+			work.Resources.Devices = []*api.RequestedDevice{{Name: "nvidia/gpu", Count: &n, Constraints: []*api.Constraint{
+				api.NewConstraint("${device.model}", "regexp", "H100"), api.NewConstraint("${device.attr.memory}", ">=", "1 GiB")}}}
 			work.Env = map[string]string{"NVIDIA_VISIBLE_DEVICES": "all"}
 		}
 	}
 	_, alloc := f.submit(t, task{command: "/bin/sh", args: []string{"-c",
-		`set -e; test "$NVIDIA_VISIBLE_DEVICES" = void; test -n "$GOT"; ls /dev/nvidia?; test -s /opt/nvidia/libnvidia-ml.so.1; sleep 1.2`}, mutate: gpus(1)})
+		`set -e; test "$NVIDIA_VISIBLE_DEVICES" = void; test -n "$GOT"; test "$GOT" != GPU-e2e-small; test "$(nproc)" = 1; ls /dev/nvidia?; test -s /opt/nvidia/libnvidia-ml.so.1; sleep 1.2`}, mutate: gpus(1)})
 	defer func() {
 		if a, _, err := f.cluster.NomadAPI.Allocations().Info(alloc, nil); t.Failed() && err == nil {
 			t.Logf("its events: %s", taskEvents(a))
@@ -100,7 +112,7 @@ func TestGPUOnARealAgent(t *testing.T) {
 		t.Errorf("charged: got %d nUSD, want %d", got, want)
 	}
 
-	// Both at once, and then a third finds none.
+	// Both at once, and then a third finds none: neither the small card nor the one that the owner keeps.
 	_, both := f.submit(t, task{command: "/bin/sleep", args: []string{"3"}, mutate: gpus(2)})
 	held := f.running(t, both)
 	_, third := f.submitUnplaced(t, gpus(1))
@@ -111,6 +123,19 @@ func TestGPUOnARealAgent(t *testing.T) {
 	if b := closed.GetBilled(); closed.GetId() != held.GetId() || b.GetGpuMs() != 2*b.GetWallMs() {
 		t.Errorf("billed: got %v, want two GPUs for the whole time", b)
 	}
+
+	// A job that asks only the host for an H100 isn't run on its other card.
+	_, wrong := f.submit(t, task{command: "/bin/true", mutate: func(j *api.Job) {
+		j.Constrain(api.NewConstraint("${attr.driver.joule.gpu.model}", "regexp", "H100"))
+		j.TaskGroups[0].Tasks[0].Resources.Devices = []*api.RequestedDevice{{Name: "nvidia/gpu/NVIDIA GT 1030"}}
+	}})
+	eventually(t, time.Minute, "a refusal", func() error {
+		a, _, err := f.cluster.NomadAPI.Allocations().Info(wrong, nil)
+		if err == nil && !strings.Contains(taskEvents(a), "Nomad chose that host's NVIDIA GT 1030") {
+			err = errors.New(taskEvents(a))
+		}
+		return err
+	})
 }
 
 // submitUnplaced registers a job that finds no room and returns its allocation,
@@ -155,16 +180,12 @@ func (f *fixture) submitUnplaced(t *testing.T, mutate func(*api.Job)) (job, allo
 // gpuPluginDir is a plugin_dir with our driver and the device plugin.
 func gpuPluginDir(t *testing.T, dir, drivers string) string {
 	t.Helper()
-	self, err := os.Executable()
-	if err != nil {
-		t.Fatal(err)
-	}
 	out := filepath.Join(dir, "plugins")
 	if err := os.Mkdir(out, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	for name, to := range map[string]string{pluginName: filepath.Join(drivers, pluginName), gpuDevicePlugin: self} {
-		if err := os.Symlink(to, filepath.Join(out, name)); err != nil {
+	for _, name := range []string{pluginName, gpuDevicePlugin} {
+		if err := os.Symlink(filepath.Join(drivers, pluginName), filepath.Join(out, name)); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -31,7 +31,6 @@ var (
 )
 
 func TestMain(m *testing.M) {
-	serveDevicePlugin()
 	// A test that waits for its turn counts as running, so the default would leave clusters idle.
 	if err := flag.Set("test.parallel", "1000"); err != nil {
 		log.Fatal(err)

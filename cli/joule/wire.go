@@ -132,7 +132,7 @@ func runDoctor(ctx context.Context, configPath string, timeout time.Duration) (*
 	if err != nil {
 		return nil, err
 	}
-	out := &command.DoctorReport{Config: r.Config, Host: r.Host, Findings: []command.DoctorFinding{}, Steps: r.Steps, Unknown: r.Unknown}
+	out := &command.DoctorReport{Config: r.Config, Host: r.Host, Findings: []command.DoctorFinding{}, Steps: r.Steps, Unknown: r.Unknown, Paused: r.Paused}
 	for _, f := range r.Findings {
 		out.Findings = append(out.Findings, command.DoctorFinding{Area: f.Area, Check: f.Check, Status: string(f.Status), Found: f.Found, Advice: f.Advice})
 	}

@@ -26,6 +26,8 @@ func (e *examination) askServers(ctx context.Context) bool {
 	switch c := state.GetHost().GetCondition(); {
 	case err != nil:
 		return false
+	case e.paused():
+		e.none("node", "it gets no work during the pause")
 	case state.TakesWork:
 		e.ok("node", "the servers say that it gets work")
 	default:

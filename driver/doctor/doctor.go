@@ -21,6 +21,7 @@ import (
 	"github.com/joulecloud/joule/driver/hostapi"
 	"github.com/joulecloud/joule/driver/hostd"
 	"github.com/joulecloud/joule/driver/image"
+	"github.com/joulecloud/joule/driver/owner"
 )
 
 // Status is how a check came out.
@@ -49,6 +50,7 @@ type Report struct {
 	Host     string // the host's name; "" where the configuration can't be read
 	Findings []Finding
 	Steps    []string // what is left to do before the host earns, in order
+	Paused   string   // "paused by its owner until 23:00"; "": it isn't
 	Unknown  string   // why the host may not be ready, even without a failure
 }
 
@@ -122,6 +124,7 @@ type examination struct {
 	ownKernel bool
 	faults    hostd.Faults      // what hostd would tell Nomad of the machine
 	running   *hostapi.HostInfo // hostd's own word; nil: it doesn't run
+	reserved  owner.Reserved    // what Nomad should leave free
 	area      string
 	report    *Report
 }
@@ -197,6 +200,7 @@ func checkConfig(_ context.Context, e *examination) {
 	}
 	e.cfg, e.have, e.report.Host = cfg, true, cfg.Host
 	e.faults = (&hostd.Health{Root: e.sys.Root, Space: e.sys.Space}).Examine(&cfg)
+	defer e.checkKept()
 	if f := e.fault("images.auth_file"); f != nil {
 		e.fail(f.Field, f.Advice, "%s", f.Problem)
 	} else if why := image.HelperOnlyWarning(e.sys.path(cfg.Images.AuthFile)); cfg.Images.AuthFile != "" && why != "" {

@@ -27,7 +27,11 @@ type node struct {
 		Detected, Healthy bool
 		HealthDescription string
 	}
-	Attributes    map[string]string
+	Attributes        map[string]string
+	ReservedResources struct {
+		CPU    struct{ ReservedCPUCores []int }
+		Memory struct{ MemoryMB int64 }
+	}
 	NodeResources struct {
 		Devices []struct{ Instances []deviceInstance }
 	}
@@ -95,6 +99,7 @@ func (e *examination) checkScheduling(n *node) bool {
 		e.fail("node", "ask again in half a minute", "the client is still registering with Nomad")
 	case n.Status != "" && n.Status != "ready":
 		e.fail("node", seeServers, "Nomad has this node as %s, and places no task here", n.Status)
+	case e.paused(): // a pause begins with a drain
 	case n.DrainStrategy != nil:
 		e.fail("node", reopen, "it is being drained: Nomad places no task here")
 	case n.SchedulingEligibility == "ineligible":
@@ -130,7 +135,7 @@ func (e *examination) checkOfferedGPUs(n *node) {
 		case handsOut && d.Withheld != "":
 			e.warn(d.UUID, "add it to ignored_gpu_ids of Nomad's NVIDIA device plugin, then restart the Nomad client", "Nomad hands it out, and those tasks are refused: %s", d.Withheld)
 		case !handsOut && d.Withheld == "" && !divided && !e.cfg.GPU.AllowDevices:
-			e.warn(d.UUID, "install and configure Nomad's NVIDIA device plugin, or name the card in gpu.exclude", "Nomad doesn't hand it out, so it earns nothing")
+			e.warn(d.UUID, "run joule join, or set up the device plugin nomad-device-joule (docs/supplier.md), or name the card in gpu.exclude", "Nomad doesn't hand it out, so it earns nothing")
 		}
 	}
 }

@@ -81,6 +81,7 @@ func checkNomad(ctx context.Context, e *examination) {
 	e.checkDriver(n, e.checkScheduling(n), slices.ContainsFunc(self.Config.Plugins, func(p agentPlugin) bool { return p.Name == pluginName }))
 	e.checkOtherDrivers(n)
 	e.checkOfferedGPUs(n)
+	e.checkReserved(n)
 }
 
 func (e *examination) getNomad(ctx context.Context, path string, into any) (status int, err error) {
@@ -206,6 +207,8 @@ func (e *examination) checkDriver(n *node, open, configured bool) {
 		e.fail("driver", e.configurePlugin(), "the node has no driver joule: the agent's configuration has no plugin %q block, and Nomad loads no plugin without one", pluginName)
 	case !ok || !d.Detected:
 		e.fail("driver", "restart the Nomad client; its log says why it didn't load "+pluginName, "the node has no driver joule")
+	case e.paused():
+		e.ok("driver", "it takes no tasks during the pause")
 	case !d.Healthy:
 		e.fail("driver", seeAbove+"about this machine, hostd and the servers", "unhealthy: %s", d.HealthDescription)
 	case e.have && n.Attributes[hostAttribute] != "" && n.Attributes[hostAttribute] != e.cfg.Host:

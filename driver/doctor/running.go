@@ -35,6 +35,7 @@ func checkRunning(ctx context.Context, e *examination) {
 		e.ok("running", "%s", found)
 	}
 	e.reportProblems(info)
+	e.checkPauseAndSleep(info)
 	if info.ImagesFault != "" && !e.alreadyReported(info.ImagesFault) {
 		e.fail("images", seeAbove+"about the disk; tasks without an image run on", "%s", info.ImagesFault)
 	}
@@ -78,6 +79,7 @@ func (e *examination) checkRelays(info *hostapi.HostInfo) {
 func (e *examination) reportProblems(info *hostapi.HostInfo) {
 	for _, p := range info.Problems {
 		switch {
+		case p == info.Pause.Problem():
 		case e.alreadyReported(p), strings.HasPrefix(p, "settlement doesn't hear this host"): // see checkSessions
 		case strings.HasSuffix(p, "it has no offer"), strings.HasSuffix(p, "it is not enrolled"):
 			e.fail("problems", seeAbove+"about the servers", "%s", p)
@@ -93,7 +95,7 @@ func (e *examination) reportProblems(info *hostapi.HostInfo) {
 			e.fail("problems", advice, "%s", problem)
 		}
 	}
-	if info.GPU == nil {
+	if info.GPU == nil || e.cfg.Sell.GPUs != nil && len(e.cfg.Sell.GPUs) == 0 {
 		return
 	}
 	status := Warn // tasks without a GPU run

@@ -244,6 +244,9 @@ type HostInfo struct {
 	// OnlineSince is since when settlement servers answer without a break; zero: none has yet.
 	OnlineSince time.Time `json:"online_since,omitzero"`
 
+	Pause      PauseState `json:"pause,omitzero"`
+	SleepFault string     `json:"sleep_fault,omitempty"` // why hostd last failed to keep the machine awake
+
 	ProtocolVersion int               `json:"protocol_version"`
 	Version         string            `json:"version"`
 	Host            string            `json:"host"`
@@ -311,6 +314,9 @@ const (
 
 // GPUInfo is what a host has of GPUs.
 type GPUInfo struct {
+	// WithoutSpec has the UUIDs of devices for sale that lack a usable CDI spec.
+	WithoutSpec []string `json:"without_spec,omitempty"`
+
 	DriverVersion string `json:"driver_version,omitempty"`
 	// Metering says what is known of their use beside the time held, which is
 	// what is billed: "accounting", "sampled" or "none".

@@ -12,6 +12,7 @@ import (
 	"runtime/debug"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
@@ -27,7 +28,9 @@ import (
 
 // daemon is a running hostd.
 type daemon struct {
-	online online
+	online     online
+	owner      askedPause
+	sleepFault atomic.Value // a string, see inhibitSleep
 
 	cfg      Config
 	log      *slog.Logger
@@ -98,12 +101,15 @@ type surroundings struct {
 	overtimeAfter  time.Duration // without a slot, before a member costs the host's prices
 	uncollectedFor time.Duration // before a member is stopped whose start Nomad never heard of
 
+	vacateStep   time.Duration               // see vacate
+	inhibitSleep func(context.Context) error // see machine.InhibitSleep
+
 	reached func(from, to stage) // is told of every task; nil: nobody
 }
 
 func system() surroundings {
 	return surroundings{openWait: openWait, now: time.Now, allocEvery: allocEvery, slotWait: slotWait, probeEvery: probeEvery, unreadyFrom: unreadyFrom,
-		overtimeAfter: overtimeAfter, uncollectedFor: uncollectedFor}
+		overtimeAfter: overtimeAfter, uncollectedFor: uncollectedFor, vacateStep: vacateStep, inhibitSleep: machine.InhibitSleep}
 }
 
 func run(ctx context.Context, cfg Config, r runner, around surroundings, log *slog.Logger) (err error) {
@@ -144,6 +150,7 @@ func run(ctx context.Context, cfg Config, r runner, around surroundings, log *sl
 		terms:   newTerms(),
 		relays:  newRelays(),
 	}
+	d.loadPause()
 	d.gpus.sold = cfg.Sell.GPUs
 	if err := d.gpus.cards.load(filepath.Join(cfg.DataDir, cardsFile)); err != nil {
 		log.Warn("the GPUs that this host had aren't known", "error", err)
@@ -192,6 +199,9 @@ func run(ctx context.Context, cfg Config, r runner, around surroundings, log *sl
 	d.wg.Go(func() { r.WatchNetworks(d.ctx, d.running) })
 	d.wg.Go(d.watchAllocs)
 	d.wg.Go(d.watchNotices)
+	d.wg.Go(d.watchPause)
+	d.wg.Go(func() { d.drainForPauses(key) })
+	d.wg.Go(d.keepAwake)
 	d.wg.Go(d.superviseRelay)
 	d.wg.Go(func() { d.gpus.run(d.ctx) })
 	srv.serve()

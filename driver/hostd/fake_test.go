@@ -369,6 +369,8 @@ func (p *fakeProc) Spec() *shim.Spec {
 
 // rig is a hostd, what it runs on, and a settlement server.
 type rig struct {
+	inhibitors atomic.Int32 // that hostd holds
+
 	free, uncollected time.Duration // see surroundings
 
 	t        *testing.T
@@ -445,7 +447,7 @@ func (r *rig) start() *rig {
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan error, 1)
 	log := slog.New(slog.NewTextHandler(r.logs, &slog.HandlerOptions{Level: slog.LevelDebug}))
-	around := surroundings{openWait: r.openWait, now: r.clock.now, allocEvery: r.looks, slotWait: r.slotWait, probeEvery: r.probes, unreadyFrom: r.unready, overtimeAfter: r.free, uncollectedFor: r.uncollected, reached: func(from, to stage) {
+	around := surroundings{vacateStep: 20 * time.Millisecond, inhibitSleep: r.inhibitSleep, openWait: r.openWait, now: r.clock.now, allocEvery: r.looks, slotWait: r.slotWait, probeEvery: r.probes, unreadyFrom: r.unready, overtimeAfter: r.free, uncollectedFor: r.uncollected, reached: func(from, to stage) {
 		if !slices.Contains(lifecycle[from].next, to) {
 			r.t.Errorf("a task went from %q to %q", from, to)
 		}

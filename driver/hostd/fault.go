@@ -173,6 +173,9 @@ func (c *Config) CheckFiles() error {
 			faults.add("socket: its directory is none (got %q)", c.Socket)
 		}
 	}
+	if _, err := c.Sell.Reserved(); err != nil && (c.Sell.Cores > 0 || c.Sell.MemoryMiB > 0) {
+		faults.add("%v", err)
+	}
 	for _, f := range (&Health{}).Examine(c) {
 		if f.Field == authFileField {
 			faults = append(faults, f)

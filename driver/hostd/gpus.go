@@ -49,6 +49,7 @@ type gpus struct {
 	at        time.Time             // of inv
 	seen      map[string]gpu.Device // every device that was ever there
 	uncovered error                 // devices that no CDI spec describes, or only a stale one
+	noSpec    []string              // their UUIDs
 	cards     cards                 // those that this host should have
 }
 
@@ -123,6 +124,7 @@ func (g *gpus) client() gpuProbe {
 // note keeps what look has found.
 func (g *gpus) note(inv *gpu.Inventory, err error) {
 	var uncovered error
+	var noSpec []string
 	if inv != nil {
 		var names []string
 		for _, d := range inv.Devices {
@@ -131,6 +133,11 @@ func (g *gpus) note(inv *gpu.Inventory, err error) {
 			}
 		}
 		uncovered = cdi.Dirs(g.cfg.CDIDirs).Describe(names)
+		for _, d := range inv.Devices {
+			if name := gpu.CDIName(d.UUID); uncovered != nil && slices.Contains(names, name) && cdi.Dirs(g.cfg.CDIDirs).Describe([]string{name}) != nil {
+				noSpec = append(noSpec, d.UUID)
+			}
+		}
 		if err := g.cards.record(inv.Devices); err != nil {
 			g.log.Warn("the host's GPUs can't be remembered", "error", err)
 		}
@@ -144,7 +151,7 @@ func (g *gpus) note(inv *gpu.Inventory, err error) {
 	if inv == nil {
 		return
 	}
-	g.inv, g.at, g.uncovered = inv, time.Now(), uncovered
+	g.inv, g.at, g.uncovered, g.noSpec = inv, time.Now(), uncovered, noSpec
 	for _, d := range inv.Devices {
 		g.seen[d.UUID] = d
 	}
@@ -227,7 +234,7 @@ func (g *gpus) info() *hostapi.GPUInfo {
 		}
 		return info
 	}
-	info.DriverVersion = g.inv.DriverVersion
+	info.DriverVersion, info.WithoutSpec = g.inv.DriverVersion, g.noSpec
 	info.Problems = slices.Concat(g.inv.Problems, g.faults(g.inv.Devices))
 	accounting, sampled, n := true, true, 0
 	for _, d := range g.inv.Devices {

@@ -123,6 +123,10 @@ func (d *daemon) info(ctx context.Context) *hostapi.HostInfo {
 		NetworkFault:    r.Network,
 		UsersFault:      d.relays.usersFault(),
 	}
+	info.SleepFault, _ = d.sleepFault.Load().(string)
+	if info.Pause = d.pauseState(); info.Pause.Paused {
+		info.Problems = append(info.Problems, info.Pause.Problem())
+	}
 	if info.GPU != nil && d.cfg.GPU.Required {
 		info.Problems = append(info.Problems, info.GPU.Problems...)
 	}

@@ -135,6 +135,7 @@ func (d *daemon) handler() http.Handler {
 			return nil, err
 		}
 		t.markCollected()
+		defer t.awaitDrain(r.Context())
 		if told := r.URL.Query().Get("told"); told != "" {
 			n, err := strconv.Atoi(told)
 			if err != nil {
@@ -193,6 +194,13 @@ func (d *daemon) handler() http.Handler {
 			return nil, err
 		}
 		return d.handleRelayPoll(r.Context(), word)
+	})
+	handle("PUT /v1/pause", func(r *http.Request) (any, error) {
+		req, err := decode[hostapi.PauseRequest](r)
+		if err != nil {
+			return nil, err
+		}
+		return d.setPause(req)
 	})
 	handle("GET /v1/host", func(r *http.Request) (any, error) { return d.info(r.Context()), nil })
 	return mux

@@ -80,6 +80,9 @@ func (d *daemon) admit(req *hostapi.StartRequest) (*task, error) {
 	if t := d.tasks[req.ID]; t != nil {
 		return t, nil
 	}
+	if p := d.pauseState(); p.Paused {
+		return nil, apiError(hostapi.ErrRefused, "host %q is %s", d.cfg.Host, p.Problem())
+	}
 	if err := d.admitMemory(req); err != nil {
 		return nil, err
 	}

@@ -36,6 +36,7 @@ func (t *task) hasten(told error) {
 // timeout, and returns once it has exited or hostd ends. A start under way is
 // given up.
 func (t *task) stop(sig unix.Signal, timeout time.Duration) {
+	t.signalled.Store(true)
 	t.giveUp()
 	select {
 	case <-t.ready:
@@ -121,6 +122,7 @@ func (d *daemon) stopTask(ctx context.Context, id string, req *hostapi.StopReque
 	if err != nil {
 		return nil, err
 	}
+	t.nomadStops.Store(true)
 	sig, err := container.ParseSignal(req.Signal)
 	if err != nil {
 		t.log.Warn("the job's kill_signal is none, the image's or SIGTERM takes its place", "error", err)

@@ -84,6 +84,10 @@ type task struct {
 	// ending is set by the first stop that we decided on ourselves: the command
 	// that asked for it and a start that finds it on disk may come at once.
 	ending atomic.Bool
+
+	signalled  atomic.Bool // a stop, ours or Nomad's, has come as far as its signal
+	vacating   atomic.Bool // see vacate
+	nomadStops atomic.Bool // see awaitDrain
 }
 
 func (d *daemon) newTask(rec record) *task {

@@ -1,5 +1,5 @@
 // Command nomad-driver-joule is Joule's task driver, which Nomad starts from
-// its plugin directory.
+// its plugin directory. Under the name nomad-device-joule it offers the host's GPUs.
 package main
 
 import (

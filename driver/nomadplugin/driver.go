@@ -12,13 +12,18 @@ import (
 // ErrTaskNotFound is for tasks that the driver doesn't know.
 var ErrTaskNotFound = errors.New("task not found")
 
-// Driver is a task driver. Its methods are called by several goroutines at once.
-type Driver interface {
+// Base is what every kind of plugin answers.
+type Base interface {
 	PluginInfo() *nomadpb.PluginInfoResponse
 	// ConfigSchema describes the plugin block in the agent's configuration.
 	ConfigSchema() *nomadpb.Spec
 	// SetConfig is called without an agent's configuration first, to validate.
 	SetConfig(*nomadpb.SetConfigRequest) error
+}
+
+// Driver is a task driver. Its methods are called by several goroutines at once.
+type Driver interface {
+	Base
 	// TaskConfigSchema describes a task's config block.
 	TaskConfigSchema() *nomadpb.Spec
 	Capabilities() *nomadpb.DriverCapabilities

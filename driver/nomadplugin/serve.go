@@ -50,7 +50,7 @@ type grpcPlugin struct {
 }
 
 func (p *grpcPlugin) GRPCServer(_ *goplugin.GRPCBroker, s *grpc.Server) error {
-	nomadpb.RegisterBasePluginServer(s, &baseServer{driver: p.driver})
+	nomadpb.RegisterBasePluginServer(s, &baseServer{plugin: p.driver})
 	nomadpb.RegisterDriverServer(s, &driverServer{driver: p.driver})
 	return nil
 }

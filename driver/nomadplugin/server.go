@@ -15,19 +15,19 @@ import (
 
 type baseServer struct {
 	nomadpb.UnimplementedBasePluginServer
-	driver Driver
+	plugin Base
 }
 
 func (s *baseServer) PluginInfo(context.Context, *nomadpb.PluginInfoRequest) (*nomadpb.PluginInfoResponse, error) {
-	return s.driver.PluginInfo(), nil
+	return s.plugin.PluginInfo(), nil
 }
 
 func (s *baseServer) ConfigSchema(context.Context, *nomadpb.ConfigSchemaRequest) (*nomadpb.ConfigSchemaResponse, error) {
-	return &nomadpb.ConfigSchemaResponse{Spec: s.driver.ConfigSchema()}, nil
+	return &nomadpb.ConfigSchemaResponse{Spec: s.plugin.ConfigSchema()}, nil
 }
 
 func (s *baseServer) SetConfig(_ context.Context, req *nomadpb.SetConfigRequest) (*nomadpb.SetConfigResponse, error) {
-	return &nomadpb.SetConfigResponse{}, s.driver.SetConfig(req)
+	return &nomadpb.SetConfigResponse{}, s.plugin.SetConfig(req)
 }
 
 type driverServer struct {

@@ -153,6 +153,12 @@ func describe(info *hostapi.HostInfo, err error, last *nomadpb.FingerprintRespon
 	if !info.OnlineSince.IsZero() { // its change brings a purged node back, see hostd's online
 		set(".online_since", info.OnlineSince.UTC().Format(time.RFC3339))
 	}
+	if info.Pause.Paused {
+		flag(".paused", true)
+	}
+	if !info.Pause.Until.IsZero() {
+		set(".paused_until", info.Pause.Until.Format(time.RFC3339))
+	}
 	if info.DiskMax > 0 {
 		fp.Attributes[attrPrefix+".disk_max_mib"] = intAttr(info.DiskMax)
 	}

@@ -13,7 +13,7 @@ import (
 )
 
 // taskDevices are the UUIDs of the GPUs that the task is given: those that
-// Nomad's NVIDIA device plugin has handed out, or those that the job names
+// a device plugin has handed out, or those that the job names
 // itself. The device plugin only says which they are; giving them is up to us.
 // Nomad doesn't tell a driver which devices it has granted a task: the device
 // plugin's variable is all there is, and hostd compares it with what the lease is

@@ -4,6 +4,7 @@ import (
 	"context"
 	"os"
 	"os/signal"
+	"path/filepath"
 	"syscall"
 
 	"github.com/hashicorp/go-hclog"
@@ -18,5 +19,9 @@ import (
 func Serve() {
 	// Caught, not ignored: processes that we start would inherit that.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
+	if filepath.Base(os.Args[0]) == DeviceProgram {
+		nomadplugin.ServeDevice(&devicePlugin{})
+		return
+	}
 	nomadplugin.Serve(func(ctx context.Context, log hclog.Logger) nomadplugin.Driver { return New(ctx, log) })
 }

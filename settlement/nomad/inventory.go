@@ -18,7 +18,7 @@ func (a *Amount) Add(b Amount) {
 	a.MilliCores, a.MemoryMiB, a.GPUs = a.MilliCores+b.MilliCores, a.MemoryMiB+b.MemoryMiB, a.GPUs+b.GPUs
 }
 
-// Node is a ready Nomad node that has the joule driver.
+// Node is a Nomad node that has the joule driver, and is ready or paused.
 type Node struct {
 	Host   string
 	Open   bool // it takes work
@@ -26,6 +26,8 @@ type Node struct {
 	Allocs map[string]Amount // by the id of each allocation that is there
 
 	Fault    string // why the driver is unhealthy, in its own words; "": it is healthy
+	Pause    *Pause // nil: it isn't paused
+	Down     bool   // its owner has switched it off during a pause
 	Aside    bool   // see SetAside
 	GPUs     int    // that the driver has found; Total counts those of Nomad's device plugin
 	GPUModel string
@@ -45,7 +47,7 @@ func (c *Client) Nodes(ctx context.Context) ([]Node, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.timeout)
 	defer cancel()
 	resources := map[string]string{"resources": "true"}
-	stubs, _, err := c.api.Nodes().List((&api.QueryOptions{Params: resources, Filter: `Status == "ready"`}).WithContext(ctx))
+	stubs, _, err := c.api.Nodes().List((&api.QueryOptions{Params: resources}).WithContext(ctx))
 	if err != nil {
 		return nil, callError(err, "list nodes")
 	}
@@ -61,7 +63,7 @@ func (c *Client) Nodes(ctx context.Context) ([]Node, error) {
 	var out []Node
 	for _, s := range stubs {
 		d := s.Drivers[driver]
-		if d == nil || s.NodeResources == nil || d.Attributes[HostAttribute] == "" {
+		if d == nil || s.NodeResources == nil || d.Attributes[HostAttribute] == "" || s.Status != api.NodeStatusReady && pauseOf(s) == nil {
 			continue
 		}
 		out = append(out, describeNode(s, d, on[s.ID]))
@@ -75,6 +77,7 @@ func describeNode(s *api.NodeListStub, d *api.DriverInfo, allocs []*api.Allocati
 		Total: Amount{MilliCores: int64(has.Cpu.TotalCpuCores) * 1000, MemoryMiB: has.Memory.MemoryMB}, Allocs: map[string]Amount{}}
 	n.Aside, n.GPUModel = isAside(s), d.Attributes["driver.joule.gpu.model"]
 	n.GPUs, _ = strconv.Atoi(d.Attributes["driver.joule.gpu.count"])
+	n.Pause, n.Down = pauseOf(s), s.Status != api.NodeStatusReady
 	if !d.Healthy {
 		n.Fault = cmp.Or(d.HealthDescription, "the driver is unhealthy")
 	}

@@ -29,7 +29,7 @@ type Aside struct{ Node, Host string }
 // then. Evict leaves eligibility alone, so that a failed purge leaves no node marked.
 func (c *Client) Evict(ctx context.Context, host string) (nodes int, err error) {
 	err = c.eachNode(ctx, host, func(ctx context.Context, n *api.NodeListStub) error {
-		if isAside(n) {
+		if isAside(n) || pauseOf(n) != nil {
 			return nil // it has nothing to replace
 		}
 		_, _, err := c.api.Nodes().Purge(n.ID, (&api.QueryOptions{}).WithContext(ctx))

@@ -182,6 +182,9 @@ func describe(alloc *api.Allocation, node *api.Node, task string) (*Task, error)
 	if strings.EqualFold(spec.KillSignal, "SIGNULL") {
 		return nil, fmt.Errorf("%w: job %q task %q: kill_signal: %q ends no program: leave it out, or write one that does, such as \"SIGINT\"", ErrBadTerms, alloc.JobID, task, spec.KillSignal)
 	}
+	if err := checkCards(alloc, node, spec); err != nil {
+		return nil, fmt.Errorf("%w: job %q task %q: %w", ErrBadTerms, alloc.JobID, task, err)
+	}
 	if err := t.readDevices(spec.Config); err != nil {
 		return nil, fmt.Errorf("%w: job %q task %q: %w", ErrBadTerms, alloc.JobID, task, err)
 	}

@@ -48,7 +48,7 @@ func (o *Overview) silenceAlerts(ctx context.Context, a *alerts) (summary string
 	var all fleet
 	var silent []string
 	target := about("capacity")
-	if err := o.eachHost(ctx, 0, 0, nil, func(l *ledger.Ledger, h *host) bool {
+	if err := o.eachHost(ctx, 0, 0, o.nodesIfSilent(ctx), func(l *ledger.Ledger, h *host) bool {
 		if all.add(h); h.state == hostSilent {
 			if silent = append(silent, h.Name); len(silent) == 1 {
 				supplier, _ := l.SupplierByID(h.Supplier)

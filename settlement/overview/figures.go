@@ -45,7 +45,7 @@ func (o *Overview) Figures(ctx context.Context) Figures {
 
 func (o *Overview) ledgerFigures(ctx context.Context) *LedgerFigures {
 	var all fleet
-	hostsErr := o.eachHost(ctx, 0, 0, nil, func(_ *ledger.Ledger, h *host) bool { all.add(h); return true })
+	hostsErr := o.eachHost(ctx, 0, 0, o.nodesIfSilent(ctx), func(_ *ledger.Ledger, h *host) bool { all.add(h); return true })
 	q, queuesErr := o.queues(ctx)
 	exposure, err := o.exposure(ctx)
 	if errors.Join(hostsErr, queuesErr, err) != nil {

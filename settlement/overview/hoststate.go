@@ -28,6 +28,7 @@ const (
 	hostNotInNomad
 	hostUnhealthy
 	hostDrained
+	hostPaused
 	hostRetired
 	hostStates // how many there are
 )
@@ -46,6 +47,7 @@ var hostWords = [hostStates]struct {
 	hostNotInNomad: {critical, "host_not_in_nomad", "is out of Nomad's reach", "are out of Nomad's reach"},
 	hostUnhealthy:  {critical, "host_unhealthy", "has a fault", "have a fault"},
 	hostDrained:    {idle, "", "is drained", "are drained"},
+	hostPaused:     {idle, "", "is paused", "are paused"},
 	hostRetired:    {idle, "", "is retired", "are retired"},
 }
 
@@ -62,6 +64,7 @@ type host struct {
 // false. nodes is nil if Nomad's are unknown. visit may not keep its argument.
 func (o *Overview) eachHost(ctx context.Context, of ledger.SupplierID, after ledger.HostID, nodes map[string]*nomad.Node, visit func(*ledger.Ledger, *host) bool) error {
 	var h host
+	now := o.src.Now()
 	return o.scan(ctx, func(l *ledger.Ledger) bool {
 		if after >= l.HostCount() {
 			return false
@@ -72,7 +75,7 @@ func (o *Overview) eachHost(ctx context.Context, of ledger.SupplierID, after led
 		}
 		h.silent, h.heard = o.src.Heard(uint32(h.ID))
 		h.node = nodes[h.Name]
-		h.state = h.judge(l, nodes != nil)
+		h.state = h.judge(l, nodes != nil, now)
 		return visit(l, &h)
 	})
 }
@@ -85,10 +88,12 @@ func (o *Overview) knownNodes(ctx context.Context) map[string]*nomad.Node {
 	return nil
 }
 
-func (h *host) judge(l *ledger.Ledger, nodesKnown bool) hostState {
+func (h *host) judge(l *ledger.Ledger, nodesKnown bool, now time.Time) hostState {
 	switch {
 	case h.Retired:
 		return hostRetired
+	case h.paused(now):
+		return hostPaused
 	case h.silent >= silentAfter:
 		return hostSilent
 	case !h.HasOffer:
@@ -97,7 +102,7 @@ func (h *host) judge(l *ledger.Ledger, nodesKnown bool) hostState {
 		return hostStakeShort
 	case !h.heard:
 		return hostUnheard
-	case nodesKnown && h.node == nil:
+	case nodesKnown && (h.node == nil || h.node.Down):
 		return hostNotInNomad
 	case h.node != nil && h.node.Fault != "":
 		return hostUnhealthy
@@ -138,6 +143,8 @@ func (h *host) condition(supplier string) *joulev1.Condition {
 			return condition(severity, "comes back", "it was silent, and gets work again soon", "")
 		}
 		return condition(severity, "drained", cmp.Or(goOn, "it takes no new work"), fmt.Sprintf("To take work again: `joule host drain %s --cancel`.", h.Name))
+	case hostPaused:
+		return h.pauseCondition()
 	case hostRetired:
 		return condition(severity, "retired", goOn, "")
 	}

@@ -19,13 +19,15 @@ func (o *Overview) askPing() future[struct{}] {
 	return askNomad(o, &o.ping, struct{}{}, func(n Nomad, ctx context.Context) (struct{}, error) { return struct{}{}, n.Ping(ctx) })
 }
 
-// askNodes asks for the ready nodes, by their hosts' names.
+// askNodes asks for the ready and the paused nodes, by their hosts' names.
 func (o *Overview) askNodes() future[map[string]*nomad.Node] {
 	return askNomad(o, &o.nodes, struct{}{}, func(n Nomad, ctx context.Context) (map[string]*nomad.Node, error) {
 		nodes, err := n.Nodes(ctx)
 		byHost := make(map[string]*nomad.Node, len(nodes))
 		for i := range nodes {
-			byHost[nodes[i].Host] = &nodes[i]
+			if !nodes[i].Down || byHost[nodes[i].Host] == nil {
+				byHost[nodes[i].Host] = &nodes[i]
+			}
 		}
 		return byHost, err
 	})

@@ -59,7 +59,7 @@ func (f *fleet) add(h *host) {
 	}
 	if !h.Retired {
 		f.hosts++
-		if h.heard && h.state != hostSilent {
+		if h.heard && h.silent < silentAfter {
 			f.heard++
 		}
 	}

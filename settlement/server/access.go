@@ -129,6 +129,7 @@ var rules = map[string]rule{
 	joulev1connect.JoinServiceGetNomadClientProcedure: {host: true},
 	joulev1connect.JoinServiceStartTestTaskProcedure:  {host: true},
 	joulev1connect.JoinServiceGetTestTaskProcedure:    {host: true},
+	joulev1connect.JoinServiceVacateHostProcedure:     {host: true},
 	joulev1connect.JoinServiceLeaveClusterProcedure:   {host: true},
 
 	joulev1connect.HostServiceOpenLeaseProcedure:  {host: true},

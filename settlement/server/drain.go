@@ -17,6 +17,9 @@ type Drainer interface {
 	Drain(ctx context.Context, host string, deadline time.Duration) (nodes int, err error)
 	// Undrain cancels that.
 	Undrain(ctx context.Context, host string) (nodes int, err error)
+	// Vacate drains a host at once for its owner. EndVacate ends the drain with that id, and no other.
+	Vacate(ctx context.Context, host, id string) error
+	EndVacate(ctx context.Context, host, id string) error
 }
 
 const (

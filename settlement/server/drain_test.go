@@ -26,6 +26,9 @@ func (d *drains) Undrain(_ context.Context, host string) (int, error) {
 	return d.note("undrain "+host, host)
 }
 
+func (d *drains) Vacate(context.Context, string, string) error    { return d.err }
+func (d *drains) EndVacate(context.Context, string, string) error { return d.err }
+
 func (d *drains) note(what, host string) (int, error) {
 	if d.asked = append(d.asked, what); d.err != nil || host == "h2" {
 		return 0, d.err

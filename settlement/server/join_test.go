@@ -54,6 +54,8 @@ func TestJoinAndLeaveWithoutAToken(t *testing.T) {
 		_, errs[2] = hostcall.Call(ctx, pc, hostcall.API.StartTestTask, &joulev1.HostRequest{Auth: auth("StartTestTask", "")})
 		_, errs[3] = hostcall.Call(ctx, pc, hostcall.API.GetTestTask, &joulev1.HostRequest{Auth: auth("GetTestTask", "")})
 		_, errs[4] = hostcall.Call(ctx, pc, hostcall.API.LeaveCluster, &joulev1.LeaveClusterRequest{Auth: auth("LeaveCluster", "0")})
+		_, err := hostcall.Call(ctx, pc, hostcall.API.VacateHost, &joulev1.VacateHostRequest{Auth: auth("VacateHost", "a false"), Id: "a"})
+		want(name, err, joulev1.ErrorReason_ERROR_REASON_UNAUTHENTICATED)
 		for _, err := range errs {
 			want(name, err, joulev1.ErrorReason_ERROR_REASON_UNAUTHENTICATED)
 		}

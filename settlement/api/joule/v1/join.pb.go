@@ -422,6 +422,102 @@ func (x *LeaveClusterRequest) GetDeadlineMs() int64 {
 	return 0
 }
 
+type VacateHostRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Auth          *HostAuth              `protobuf:"bytes,1,opt,name=auth,proto3" json:"auth,omitempty"`
+	Id            string                 `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"` // of the drain, chosen by the host; at most 64 bytes
+	End           bool                   `protobuf:"varint,3,opt,name=end,proto3" json:"end,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *VacateHostRequest) Reset() {
+	*x = VacateHostRequest{}
+	mi := &file_joule_v1_join_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *VacateHostRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*VacateHostRequest) ProtoMessage() {}
+
+func (x *VacateHostRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_joule_v1_join_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use VacateHostRequest.ProtoReflect.Descriptor instead.
+func (*VacateHostRequest) Descriptor() ([]byte, []int) {
+	return file_joule_v1_join_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *VacateHostRequest) GetAuth() *HostAuth {
+	if x != nil {
+		return x.Auth
+	}
+	return nil
+}
+
+func (x *VacateHostRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *VacateHostRequest) GetEnd() bool {
+	if x != nil {
+		return x.End
+	}
+	return false
+}
+
+type VacateHostResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *VacateHostResponse) Reset() {
+	*x = VacateHostResponse{}
+	mi := &file_joule_v1_join_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *VacateHostResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*VacateHostResponse) ProtoMessage() {}
+
+func (x *VacateHostResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_joule_v1_join_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use VacateHostResponse.ProtoReflect.Descriptor instead.
+func (*VacateHostResponse) Descriptor() ([]byte, []int) {
+	return file_joule_v1_join_proto_rawDescGZIP(), []int{7}
+}
+
 type Invitation struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            uint32                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -437,7 +533,7 @@ type Invitation struct {
 
 func (x *Invitation) Reset() {
 	*x = Invitation{}
-	mi := &file_joule_v1_join_proto_msgTypes[6]
+	mi := &file_joule_v1_join_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -449,7 +545,7 @@ func (x *Invitation) String() string {
 func (*Invitation) ProtoMessage() {}
 
 func (x *Invitation) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_join_proto_msgTypes[6]
+	mi := &file_joule_v1_join_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -462,7 +558,7 @@ func (x *Invitation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Invitation.ProtoReflect.Descriptor instead.
 func (*Invitation) Descriptor() ([]byte, []int) {
-	return file_joule_v1_join_proto_rawDescGZIP(), []int{6}
+	return file_joule_v1_join_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Invitation) GetId() uint32 {
@@ -528,7 +624,7 @@ type CreateInvitationRequest struct {
 
 func (x *CreateInvitationRequest) Reset() {
 	*x = CreateInvitationRequest{}
-	mi := &file_joule_v1_join_proto_msgTypes[7]
+	mi := &file_joule_v1_join_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -540,7 +636,7 @@ func (x *CreateInvitationRequest) String() string {
 func (*CreateInvitationRequest) ProtoMessage() {}
 
 func (x *CreateInvitationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_join_proto_msgTypes[7]
+	mi := &file_joule_v1_join_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -553,7 +649,7 @@ func (x *CreateInvitationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateInvitationRequest.ProtoReflect.Descriptor instead.
 func (*CreateInvitationRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_join_proto_rawDescGZIP(), []int{7}
+	return file_joule_v1_join_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *CreateInvitationRequest) GetKey() string {
@@ -609,7 +705,7 @@ type CreateInvitationResponse struct {
 
 func (x *CreateInvitationResponse) Reset() {
 	*x = CreateInvitationResponse{}
-	mi := &file_joule_v1_join_proto_msgTypes[8]
+	mi := &file_joule_v1_join_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -621,7 +717,7 @@ func (x *CreateInvitationResponse) String() string {
 func (*CreateInvitationResponse) ProtoMessage() {}
 
 func (x *CreateInvitationResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_join_proto_msgTypes[8]
+	mi := &file_joule_v1_join_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -634,7 +730,7 @@ func (x *CreateInvitationResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateInvitationResponse.ProtoReflect.Descriptor instead.
 func (*CreateInvitationResponse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_join_proto_rawDescGZIP(), []int{8}
+	return file_joule_v1_join_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *CreateInvitationResponse) GetInvitation() *Invitation {
@@ -668,7 +764,7 @@ type RevokeInvitationRequest struct {
 
 func (x *RevokeInvitationRequest) Reset() {
 	*x = RevokeInvitationRequest{}
-	mi := &file_joule_v1_join_proto_msgTypes[9]
+	mi := &file_joule_v1_join_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -680,7 +776,7 @@ func (x *RevokeInvitationRequest) String() string {
 func (*RevokeInvitationRequest) ProtoMessage() {}
 
 func (x *RevokeInvitationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_join_proto_msgTypes[9]
+	mi := &file_joule_v1_join_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -693,7 +789,7 @@ func (x *RevokeInvitationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeInvitationRequest.ProtoReflect.Descriptor instead.
 func (*RevokeInvitationRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_join_proto_rawDescGZIP(), []int{9}
+	return file_joule_v1_join_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *RevokeInvitationRequest) GetKey() string {
@@ -721,7 +817,7 @@ type ListInvitationsRequest struct {
 
 func (x *ListInvitationsRequest) Reset() {
 	*x = ListInvitationsRequest{}
-	mi := &file_joule_v1_join_proto_msgTypes[10]
+	mi := &file_joule_v1_join_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -733,7 +829,7 @@ func (x *ListInvitationsRequest) String() string {
 func (*ListInvitationsRequest) ProtoMessage() {}
 
 func (x *ListInvitationsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_join_proto_msgTypes[10]
+	mi := &file_joule_v1_join_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -746,7 +842,7 @@ func (x *ListInvitationsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListInvitationsRequest.ProtoReflect.Descriptor instead.
 func (*ListInvitationsRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_join_proto_rawDescGZIP(), []int{10}
+	return file_joule_v1_join_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ListInvitationsRequest) GetSupplier() string {
@@ -780,7 +876,7 @@ type ListInvitationsResponse struct {
 
 func (x *ListInvitationsResponse) Reset() {
 	*x = ListInvitationsResponse{}
-	mi := &file_joule_v1_join_proto_msgTypes[11]
+	mi := &file_joule_v1_join_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -792,7 +888,7 @@ func (x *ListInvitationsResponse) String() string {
 func (*ListInvitationsResponse) ProtoMessage() {}
 
 func (x *ListInvitationsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_join_proto_msgTypes[11]
+	mi := &file_joule_v1_join_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -805,7 +901,7 @@ func (x *ListInvitationsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListInvitationsResponse.ProtoReflect.Descriptor instead.
 func (*ListInvitationsResponse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_join_proto_rawDescGZIP(), []int{11}
+	return file_joule_v1_join_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ListInvitationsResponse) GetInvitations() []*Invitation {
@@ -861,7 +957,12 @@ const file_joule_v1_join_proto_rawDesc = "" +
 	"\x13LeaveClusterRequest\x12&\n" +
 	"\x04auth\x18\x01 \x01(\v2\x12.joule.v1.HostAuthR\x04auth\x12\x1f\n" +
 	"\vdeadline_ms\x18\x02 \x01(\x03R\n" +
-	"deadlineMs\"\xb4\x01\n" +
+	"deadlineMs\"]\n" +
+	"\x11VacateHostRequest\x12&\n" +
+	"\x04auth\x18\x01 \x01(\v2\x12.joule.v1.HostAuthR\x04auth\x12\x0e\n" +
+	"\x02id\x18\x02 \x01(\tR\x02id\x12\x10\n" +
+	"\x03end\x18\x03 \x01(\bR\x03end\"\x14\n" +
+	"\x12VacateHostResponse\"\xb4\x01\n" +
 	"\n" +
 	"Invitation\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x1a\n" +
@@ -893,14 +994,16 @@ const file_joule_v1_join_proto_rawDesc = "" +
 	"\bafter_id\x18\x03 \x01(\rR\aafterId\"e\n" +
 	"\x17ListInvitationsResponse\x126\n" +
 	"\vinvitations\x18\x01 \x03(\v2\x14.joule.v1.InvitationR\vinvitations\x12\x12\n" +
-	"\x04more\x18\x02 \x01(\bR\x04more2\x82\x03\n" +
+	"\x04more\x18\x02 \x01(\bR\x04more2\xcb\x03\n" +
 	"\vJoinService\x12;\n" +
 	"\bJoinHost\x12\x19.joule.v1.JoinHostRequest\x1a\x14.joule.v1.JoinedHost\x12;\n" +
 	"\fGetHostState\x12\x15.joule.v1.HostRequest\x1a\x14.joule.v1.JoinedHost\x12>\n" +
 	"\x0eGetNomadClient\x12\x15.joule.v1.HostRequest\x1a\x15.joule.v1.NomadClient\x12:\n" +
 	"\rStartTestTask\x12\x15.joule.v1.HostRequest\x1a\x12.joule.v1.TestTask\x128\n" +
 	"\vGetTestTask\x12\x15.joule.v1.HostRequest\x1a\x12.joule.v1.TestTask\x12C\n" +
-	"\fLeaveCluster\x12\x1d.joule.v1.LeaveClusterRequest\x1a\x14.joule.v1.JoinedHostB=Z;github.com/joulecloud/joule/settlement/api/joule/v1;joulev1b\x06proto3"
+	"\fLeaveCluster\x12\x1d.joule.v1.LeaveClusterRequest\x1a\x14.joule.v1.JoinedHost\x12G\n" +
+	"\n" +
+	"VacateHost\x12\x1b.joule.v1.VacateHostRequest\x1a\x1c.joule.v1.VacateHostResponseB=Z;github.com/joulecloud/joule/settlement/api/joule/v1;joulev1b\x06proto3"
 
 var (
 	file_joule_v1_join_proto_rawDescOnce sync.Once
@@ -914,7 +1017,7 @@ func file_joule_v1_join_proto_rawDescGZIP() []byte {
 	return file_joule_v1_join_proto_rawDescData
 }
 
-var file_joule_v1_join_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
+var file_joule_v1_join_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
 var file_joule_v1_join_proto_goTypes = []any{
 	(*HostRequest)(nil),              // 0: joule.v1.HostRequest
 	(*JoinHostRequest)(nil),          // 1: joule.v1.JoinHostRequest
@@ -922,40 +1025,45 @@ var file_joule_v1_join_proto_goTypes = []any{
 	(*NomadClient)(nil),              // 3: joule.v1.NomadClient
 	(*TestTask)(nil),                 // 4: joule.v1.TestTask
 	(*LeaveClusterRequest)(nil),      // 5: joule.v1.LeaveClusterRequest
-	(*Invitation)(nil),               // 6: joule.v1.Invitation
-	(*CreateInvitationRequest)(nil),  // 7: joule.v1.CreateInvitationRequest
-	(*CreateInvitationResponse)(nil), // 8: joule.v1.CreateInvitationResponse
-	(*RevokeInvitationRequest)(nil),  // 9: joule.v1.RevokeInvitationRequest
-	(*ListInvitationsRequest)(nil),   // 10: joule.v1.ListInvitationsRequest
-	(*ListInvitationsResponse)(nil),  // 11: joule.v1.ListInvitationsResponse
-	(*HostAuth)(nil),                 // 12: joule.v1.HostAuth
-	(*Prices)(nil),                   // 13: joule.v1.Prices
-	(*HostSummary)(nil),              // 14: joule.v1.HostSummary
+	(*VacateHostRequest)(nil),        // 6: joule.v1.VacateHostRequest
+	(*VacateHostResponse)(nil),       // 7: joule.v1.VacateHostResponse
+	(*Invitation)(nil),               // 8: joule.v1.Invitation
+	(*CreateInvitationRequest)(nil),  // 9: joule.v1.CreateInvitationRequest
+	(*CreateInvitationResponse)(nil), // 10: joule.v1.CreateInvitationResponse
+	(*RevokeInvitationRequest)(nil),  // 11: joule.v1.RevokeInvitationRequest
+	(*ListInvitationsRequest)(nil),   // 12: joule.v1.ListInvitationsRequest
+	(*ListInvitationsResponse)(nil),  // 13: joule.v1.ListInvitationsResponse
+	(*HostAuth)(nil),                 // 14: joule.v1.HostAuth
+	(*Prices)(nil),                   // 15: joule.v1.Prices
+	(*HostSummary)(nil),              // 16: joule.v1.HostSummary
 }
 var file_joule_v1_join_proto_depIdxs = []int32{
-	12, // 0: joule.v1.HostRequest.auth:type_name -> joule.v1.HostAuth
-	13, // 1: joule.v1.JoinHostRequest.offer:type_name -> joule.v1.Prices
-	14, // 2: joule.v1.JoinedHost.host:type_name -> joule.v1.HostSummary
-	12, // 3: joule.v1.LeaveClusterRequest.auth:type_name -> joule.v1.HostAuth
-	6,  // 4: joule.v1.CreateInvitationResponse.invitation:type_name -> joule.v1.Invitation
-	6,  // 5: joule.v1.ListInvitationsResponse.invitations:type_name -> joule.v1.Invitation
-	1,  // 6: joule.v1.JoinService.JoinHost:input_type -> joule.v1.JoinHostRequest
-	0,  // 7: joule.v1.JoinService.GetHostState:input_type -> joule.v1.HostRequest
-	0,  // 8: joule.v1.JoinService.GetNomadClient:input_type -> joule.v1.HostRequest
-	0,  // 9: joule.v1.JoinService.StartTestTask:input_type -> joule.v1.HostRequest
-	0,  // 10: joule.v1.JoinService.GetTestTask:input_type -> joule.v1.HostRequest
-	5,  // 11: joule.v1.JoinService.LeaveCluster:input_type -> joule.v1.LeaveClusterRequest
-	2,  // 12: joule.v1.JoinService.JoinHost:output_type -> joule.v1.JoinedHost
-	2,  // 13: joule.v1.JoinService.GetHostState:output_type -> joule.v1.JoinedHost
-	3,  // 14: joule.v1.JoinService.GetNomadClient:output_type -> joule.v1.NomadClient
-	4,  // 15: joule.v1.JoinService.StartTestTask:output_type -> joule.v1.TestTask
-	4,  // 16: joule.v1.JoinService.GetTestTask:output_type -> joule.v1.TestTask
-	2,  // 17: joule.v1.JoinService.LeaveCluster:output_type -> joule.v1.JoinedHost
-	12, // [12:18] is the sub-list for method output_type
-	6,  // [6:12] is the sub-list for method input_type
-	6,  // [6:6] is the sub-list for extension type_name
-	6,  // [6:6] is the sub-list for extension extendee
-	0,  // [0:6] is the sub-list for field type_name
+	14, // 0: joule.v1.HostRequest.auth:type_name -> joule.v1.HostAuth
+	15, // 1: joule.v1.JoinHostRequest.offer:type_name -> joule.v1.Prices
+	16, // 2: joule.v1.JoinedHost.host:type_name -> joule.v1.HostSummary
+	14, // 3: joule.v1.LeaveClusterRequest.auth:type_name -> joule.v1.HostAuth
+	14, // 4: joule.v1.VacateHostRequest.auth:type_name -> joule.v1.HostAuth
+	8,  // 5: joule.v1.CreateInvitationResponse.invitation:type_name -> joule.v1.Invitation
+	8,  // 6: joule.v1.ListInvitationsResponse.invitations:type_name -> joule.v1.Invitation
+	1,  // 7: joule.v1.JoinService.JoinHost:input_type -> joule.v1.JoinHostRequest
+	0,  // 8: joule.v1.JoinService.GetHostState:input_type -> joule.v1.HostRequest
+	0,  // 9: joule.v1.JoinService.GetNomadClient:input_type -> joule.v1.HostRequest
+	0,  // 10: joule.v1.JoinService.StartTestTask:input_type -> joule.v1.HostRequest
+	0,  // 11: joule.v1.JoinService.GetTestTask:input_type -> joule.v1.HostRequest
+	5,  // 12: joule.v1.JoinService.LeaveCluster:input_type -> joule.v1.LeaveClusterRequest
+	6,  // 13: joule.v1.JoinService.VacateHost:input_type -> joule.v1.VacateHostRequest
+	2,  // 14: joule.v1.JoinService.JoinHost:output_type -> joule.v1.JoinedHost
+	2,  // 15: joule.v1.JoinService.GetHostState:output_type -> joule.v1.JoinedHost
+	3,  // 16: joule.v1.JoinService.GetNomadClient:output_type -> joule.v1.NomadClient
+	4,  // 17: joule.v1.JoinService.StartTestTask:output_type -> joule.v1.TestTask
+	4,  // 18: joule.v1.JoinService.GetTestTask:output_type -> joule.v1.TestTask
+	2,  // 19: joule.v1.JoinService.LeaveCluster:output_type -> joule.v1.JoinedHost
+	7,  // 20: joule.v1.JoinService.VacateHost:output_type -> joule.v1.VacateHostResponse
+	14, // [14:21] is the sub-list for method output_type
+	7,  // [7:14] is the sub-list for method input_type
+	7,  // [7:7] is the sub-list for extension type_name
+	7,  // [7:7] is the sub-list for extension extendee
+	0,  // [0:7] is the sub-list for field type_name
 }
 
 func init() { file_joule_v1_join_proto_init() }
@@ -971,7 +1079,7 @@ func file_joule_v1_join_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_joule_v1_join_proto_rawDesc), len(file_joule_v1_join_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   12,
+			NumMessages:   14,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

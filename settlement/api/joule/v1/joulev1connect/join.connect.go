@@ -49,6 +49,8 @@ const (
 	// JoinServiceLeaveClusterProcedure is the fully-qualified name of the JoinService's LeaveCluster
 	// RPC.
 	JoinServiceLeaveClusterProcedure = "/joule.v1.JoinService/LeaveCluster"
+	// JoinServiceVacateHostProcedure is the fully-qualified name of the JoinService's VacateHost RPC.
+	JoinServiceVacateHostProcedure = "/joule.v1.JoinService/VacateHost"
 )
 
 // JoinServiceClient is a client for the joule.v1.JoinService service.
@@ -62,6 +64,9 @@ type JoinServiceClient interface {
 	GetTestTask(context.Context, *v1.HostRequest) (*v1.TestTask, error)
 	// LeaveCluster drains and retires the host. The signed body is deadline_ms in decimal.
 	LeaveCluster(context.Context, *v1.LeaveClusterRequest) (*v1.JoinedHost, error)
+	// VacateHost drains the host at once for its owner's pause, or ends that drain and no other.
+	// The signed body is id, a blank, and end as "true" or "false".
+	VacateHost(context.Context, *v1.VacateHostRequest) (*v1.VacateHostResponse, error)
 }
 
 // NewJoinServiceClient constructs a client for the joule.v1.JoinService service. By default, it
@@ -111,6 +116,12 @@ func NewJoinServiceClient(httpClient connect.HTTPClient, baseURL string, opts ..
 			connect.WithSchema(joinServiceMethods.ByName("LeaveCluster")),
 			connect.WithClientOptions(opts...),
 		),
+		vacateHost: connect.NewClient[v1.VacateHostRequest, v1.VacateHostResponse](
+			httpClient,
+			baseURL+JoinServiceVacateHostProcedure,
+			connect.WithSchema(joinServiceMethods.ByName("VacateHost")),
+			connect.WithClientOptions(opts...),
+		),
 	}
 }
 
@@ -122,6 +133,7 @@ type joinServiceClient struct {
 	startTestTask  *connect.Client[v1.HostRequest, v1.TestTask]
 	getTestTask    *connect.Client[v1.HostRequest, v1.TestTask]
 	leaveCluster   *connect.Client[v1.LeaveClusterRequest, v1.JoinedHost]
+	vacateHost     *connect.Client[v1.VacateHostRequest, v1.VacateHostResponse]
 }
 
 // JoinHost calls joule.v1.JoinService.JoinHost.
@@ -178,6 +190,15 @@ func (c *joinServiceClient) LeaveCluster(ctx context.Context, req *v1.LeaveClust
 	return nil, err
 }
 
+// VacateHost calls joule.v1.JoinService.VacateHost.
+func (c *joinServiceClient) VacateHost(ctx context.Context, req *v1.VacateHostRequest) (*v1.VacateHostResponse, error) {
+	response, err := c.vacateHost.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
 // JoinServiceHandler is an implementation of the joule.v1.JoinService service.
 type JoinServiceHandler interface {
 	// JoinHost enrolls a machine. A repeat with the same key returns the same host.
@@ -189,6 +210,9 @@ type JoinServiceHandler interface {
 	GetTestTask(context.Context, *v1.HostRequest) (*v1.TestTask, error)
 	// LeaveCluster drains and retires the host. The signed body is deadline_ms in decimal.
 	LeaveCluster(context.Context, *v1.LeaveClusterRequest) (*v1.JoinedHost, error)
+	// VacateHost drains the host at once for its owner's pause, or ends that drain and no other.
+	// The signed body is id, a blank, and end as "true" or "false".
+	VacateHost(context.Context, *v1.VacateHostRequest) (*v1.VacateHostResponse, error)
 }
 
 // NewJoinServiceHandler builds an HTTP handler from the service implementation. It returns the path
@@ -234,6 +258,12 @@ func NewJoinServiceHandler(svc JoinServiceHandler, opts ...connect.HandlerOption
 		connect.WithSchema(joinServiceMethods.ByName("LeaveCluster")),
 		connect.WithHandlerOptions(opts...),
 	)
+	joinServiceVacateHostHandler := connect.NewUnaryHandlerSimple(
+		JoinServiceVacateHostProcedure,
+		svc.VacateHost,
+		connect.WithSchema(joinServiceMethods.ByName("VacateHost")),
+		connect.WithHandlerOptions(opts...),
+	)
 	return "/joule.v1.JoinService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
 		case JoinServiceJoinHostProcedure:
@@ -248,6 +278,8 @@ func NewJoinServiceHandler(svc JoinServiceHandler, opts ...connect.HandlerOption
 			joinServiceGetTestTaskHandler.ServeHTTP(w, r)
 		case JoinServiceLeaveClusterProcedure:
 			joinServiceLeaveClusterHandler.ServeHTTP(w, r)
+		case JoinServiceVacateHostProcedure:
+			joinServiceVacateHostHandler.ServeHTTP(w, r)
 		default:
 			http.NotFound(w, r)
 		}
@@ -279,4 +311,8 @@ func (UnimplementedJoinServiceHandler) GetTestTask(context.Context, *v1.HostRequ
 
 func (UnimplementedJoinServiceHandler) LeaveCluster(context.Context, *v1.LeaveClusterRequest) (*v1.JoinedHost, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.JoinService.LeaveCluster is not implemented"))
+}
+
+func (UnimplementedJoinServiceHandler) VacateHost(context.Context, *v1.VacateHostRequest) (*v1.VacateHostResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.JoinService.VacateHost is not implemented"))
 }

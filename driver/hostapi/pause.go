@@ -1,0 +1,33 @@
+package hostapi
+
+import (
+	"context"
+	"net/http"
+	"time"
+)
+
+// PauseRequest gives the machine to its owner, or back to tasks.
+type PauseRequest struct {
+	Paused bool   `json:"paused"`
+	Until  string `json:"until,omitempty"` // "23:00" by hostd's clock; "": until the next request
+}
+
+// PauseState says whether the owner has the machine, by request or by the hours that it is sold.
+type PauseState struct {
+	Paused bool      `json:"paused"`
+	Until  time.Time `json:"until,omitzero"` // in the host's zone; zero: no end is set
+}
+
+// Problem returns the entry of HostInfo.Problems by which a pause keeps Nomad from placing tasks.
+func (p PauseState) Problem() string {
+	if p.Until.IsZero() {
+		return "paused by its owner"
+	}
+	return "paused by its owner until " + p.Until.Format("15:04")
+}
+
+// SetPause returns once hostd has stored the request. Tasks leave after that.
+func (c *Client) SetPause(ctx context.Context, req *PauseRequest) (*PauseState, error) {
+	var state PauseState
+	return &state, c.do(ctx, http.MethodPut, "/v1/pause", req, &state)
+}

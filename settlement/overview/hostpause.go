@@ -1,0 +1,48 @@
+package overview
+
+import (
+	"context"
+	"time"
+
+	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+	"github.com/joulecloud/joule/settlement/ledger"
+	"github.com/joulecloud/joule/settlement/nomad"
+)
+
+// wakeGrace is how long a machine may stay off after its pause has ended.
+const wakeGrace = 5 * time.Minute
+
+// paused reports whether the owner has the machine, who may also switch it off. Silence with open
+// leases stays an alert, since it can end in a fine.
+func (h *host) paused(now time.Time) bool {
+	if h.node == nil || h.node.Pause == nil {
+		return false
+	}
+	until := h.node.Pause.Until
+	return (until.IsZero() || now.Sub(until) < wakeGrace) && (h.silent < silentAfter || h.OpenLeases == 0)
+}
+
+func (h *host) pauseCondition() *joulev1.Condition {
+	detail := "its owner has the machine"
+	if h.silent >= silentAfter {
+		detail = "it is switched off or offline"
+	}
+	if until := h.node.Pause.Until; !until.IsZero() {
+		return condition(idle, "paused until "+until.Format("15:04"), detail, "It then takes work again by itself.")
+	}
+	return condition(idle, "paused", detail, "To take work again, run `joule resume` on the machine.")
+}
+
+// nodesIfSilent returns Nomad's nodes only if a host is silent, which a pause may explain. It
+// spares Nomad the list otherwise.
+func (o *Overview) nodesIfSilent(ctx context.Context) map[string]*nomad.Node {
+	silent := false
+	err := o.eachHost(ctx, 0, 0, nil, func(_ *ledger.Ledger, h *host) bool {
+		silent = h.state == hostSilent
+		return !silent
+	})
+	if err != nil || !silent {
+		return nil
+	}
+	return o.knownNodes(ctx)
+}
