@@ -62,7 +62,7 @@ var table = map[string]rule{
 	"settlement/access":                      {ours: []string{"settlement/ledger", "settlement/textfile"}, theirs: []string{"github.com/hashicorp/hcl/v2"}},
 	"settlement/order":                       {ours: []string{"settlement/api/joule/v1", "settlement/dimension", "settlement/ledger", "settlement/money", "settlement/wire"}, theirs: []string{"golang.org/x/crypto/ssh", "google.golang.org/protobuf"}},
 	"settlement/server": {
-		ours:   append([]string{"settlement/order", "settlement/access", "settlement/ledger", "settlement/wire", "settlement/bill", "settlement/journal", "settlement/backup", "settlement/cluster", "settlement/leader/failover", "settlement/node", "settlement/nomad", "settlement/money", "settlement/refusal", "settlement/report", "settlement/services", "settlement/textfile", "settlement/witness", "settlement/overview", "settlement/vitals"}, apis...),
+		ours:   append([]string{"settlement/order", "settlement/access", "settlement/courier", "settlement/payee", "settlement/ledger", "settlement/wire", "settlement/bill", "settlement/journal", "settlement/backup", "settlement/cluster", "settlement/leader/failover", "settlement/node", "settlement/nomad", "settlement/money", "settlement/refusal", "settlement/report", "settlement/services", "settlement/textfile", "settlement/witness", "settlement/overview", "settlement/vitals"}, apis...),
 		theirs: []string{"connectrpc.com/connect"}},
 	"settlement/dashboard": {ours: append([]string{"settlement/access", "settlement/csvtext", "settlement/invoice", "settlement/money", "settlement/refusal"}, apis...), theirs: []string{"connectrpc.com/connect"}},
 	"settlement/services":  {ours: []string{"settlement/ledger", "settlement/nomad", "settlement/witness"}},
@@ -74,6 +74,10 @@ var table = map[string]rule{
 	"settlement/witness":          {ours: []string{"settlement/ledger"}},
 	"settlement/leader/failover":  {ours: []string{"settlement/ledger", "settlement/leader/silence", "settlement/witness"}},
 	"settlement/leader":           {},
+	"settlement/leader/notify":    {ours: []string{"settlement/ledger", "settlement/overview"}},
+	"settlement/leader/payout":    {ours: []string{"settlement/ledger"}},
+	"settlement/courier":          {ours: []string{"settlement/ledger"}},
+	"settlement/payee":            {theirs: []string{"golang.org/x/crypto/sha3"}},
 	"settlement/leader/silence":   {},
 	"settlement/leader/evict":     {ours: []string{"settlement/ledger", "settlement/node", "settlement/nomad", "settlement/leader/silence"}},
 	"settlement/leader/enforce":   {ours: []string{"settlement/ledger", "settlement/nomad", "settlement/leader/silence"}},
@@ -99,7 +103,7 @@ var table = map[string]rule{
 		theirs: []string{"connectrpc.com/connect"}},
 	"settlement/daemon": {
 		ours: []string{apis[0], "raftstore", "settlement/access", "settlement/leader", "settlement/leader/capacity", "settlement/cluster", "settlement/leader/enforce", "settlement/leader/evict", "settlement/leader/failover", "settlement/journal", "settlement/metrics", "settlement/leader/silence", "settlement/tlsca", "settlement/ledger", "settlement/money", "settlement/node", "settlement/nomad",
-			"settlement/dashboard", "settlement/provision", "settlement/leader/rate", "settlement/leader/rate/feed", "settlement/reload", "settlement/report", "settlement/leader/rollout", "settlement/server", "settlement/services", "settlement/textfile", "settlement/backup", "settlement/backup/schedule", "settlement/vitals", "settlement/witness"},
+			"settlement/dashboard", "settlement/provision", "settlement/courier", "settlement/leader/notify", "settlement/leader/payout", "settlement/leader/rate", "settlement/leader/rate/feed", "settlement/reload", "settlement/report", "settlement/leader/rollout", "settlement/server", "settlement/services", "settlement/textfile", "settlement/backup", "settlement/backup/schedule", "settlement/vitals", "settlement/witness"},
 		theirs: []string{"github.com/hashicorp/hcl/v2"}},
 
 	"tools/bench": {ours: []string{"tools/bench/alone", "tools/bench/cluster", "tools/bench/growth", "tools/bench/postgres",

@@ -149,7 +149,7 @@ func App(deps Deps) *cli.App {
 func (b *builder) commands() []*cli.Command {
 	cmds := []*cli.Command{
 		b.customer(), b.deposit(), b.withdraw(), b.bill(), b.balance(), b.statement(),
-		b.spend(), b.earnings(), b.report(), b.invoice(),
+		b.spend(), b.earnings(), b.report(), b.invoice(), b.notify(),
 		b.supplier(), b.host(), b.offer(), b.invite(), b.invitation(), b.join(), b.leave(), b.lease(), b.pool(), b.service(), b.capacity(),
 		b.rate(), b.mint(), b.policy(), b.stake(), b.fine(), b.correction(), b.refund(), b.debt(), b.budget(),
 		b.approve(), b.log(), b.access(), b.token(), b.login(), b.logout(), b.status(), b.errors(),

@@ -195,7 +195,7 @@ func listHosts(in *invocation) error {
 				session = "yes"
 			}
 			if h.GetOffer() != nil {
-				offer = prices(h.GetOffer())
+				offer = prices(h.GetOffer()) + gpuPricesText(h.GetGpuPrices())
 				if n := h.GetStandbyPercent(); n > 0 {
 					offer += fmt.Sprintf(", on standby %d%% of it", n)
 				}

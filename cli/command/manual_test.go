@@ -21,7 +21,7 @@ var manuals = map[string]string{
 	"bill": "docs/customer.md", "balance": "docs/customer.md", "statement": "docs/customer.md", "budget": "docs/customer.md",
 	"lease list": "docs/customer.md", "lease explain": "docs/customer.md", "lease top-up": "docs/customer.md", "rate show": "docs/customer.md",
 	"pool": "docs/customer.md", "service": "docs/customer.md", "run": "docs/customer.md",
-	"withdraw request": "docs/customer.md", "withdraw list": "docs/customer.md",
+	"withdraw request": "docs/customer.md", "withdraw list": "docs/customer.md", "withdraw cancel": "docs/customer.md", "withdraw address": "docs/customer.md", "notify": "docs/customer.md",
 
 	"spend": "docs/customer.md", "invoice": "docs/customer.md", "earnings": "docs/supplier.md",
 

@@ -12,10 +12,13 @@ import (
 )
 
 func offerFlags() (flags []cli.Flag) {
-	for _, d := range dimension.Table {
+	for i, d := range dimension.Table {
 		usage := "`USD` per hour and " + d.Item
 		if d.Unit.Counter {
 			usage = "`USD` per " + d.Item + " of " + d.Name
+		}
+		if i == dimension.GPU {
+			usage += ", or by model: 'H100=1.80,RTX 4090=0.42'"
 		}
 		flags = append(flags, &cli.StringFlag{Name: d.Name, Usage: usage})
 	}
@@ -28,7 +31,7 @@ func (b *builder) offer() *cli.Command {
 			name: "set", usage: "set the prices of a host's future leases", args: []string{"HOST"}, changing: true,
 			description: "What isn't given stays as it is; in a host's first offer it is 0, free. Example: joule offer set dc-1 --base 0.01 --cpu 0.04 --gpu 2.50 --memory 0.005",
 			flags:       offerFlags(), notFound: hintHosts, run: setOffer,
-		}))
+		}), b.suggestOffer())
 }
 
 // offerFlagValues returns those of offerFlags that are given.
@@ -46,7 +49,11 @@ func (in *invocation) offerFlagValues() map[string]string {
 func parseOffer(values map[string]string) (_ *joulev1.SetOfferRequest, err error) {
 	req := &joulev1.SetOfferRequest{Prices: &joulev1.Prices{}}
 	for i, d := range dimension.Table {
-		if text, given := values[d.Name]; given {
+		if text, given := values[d.Name]; i == dimension.GPU && strings.Contains(text, "=") {
+			if err := parseGPUPrices(text, req); err != nil {
+				return nil, err
+			}
+		} else if given {
 			n, err := money.Parse(money.USD, "--"+d.Name, text)
 			if err != nil {
 				return nil, err
@@ -91,7 +98,7 @@ func setOffer(in *invocation) error {
 	if req.StandbyPercent > 0 {
 		standby = fmt.Sprintf("; on standby %d%% of it", req.StandbyPercent)
 	}
-	return in.done(resp, 0, "offer of %s set: %s (USD per hour)%s", in.arg(0), strings.Join(parts, ", "), standby)
+	return in.done(resp, 0, "offer of %s set: %s (USD per hour)%s%s", in.arg(0), strings.Join(parts, ", "), gpuPricesText(req.GpuPrices), standby)
 }
 
 // completeOffer fills in what the command line leaves out from the host's current offer, and
@@ -110,21 +117,30 @@ func completeOffer(in *invocation, req *joulev1.SetOfferRequest) (dimension.Pric
 			req.Prices.Set(i, nusd)
 		}
 	}
+	if !in.c.IsSet("gpu") {
+		req.GpuPrices = old.GetGpuPrices()
+	} else if req.GpuPrices == nil && old.GetGpuPrices() != nil {
+		req.GpuPrices = &joulev1.GpuPrices{} // one price for all cards again
+	}
 	if !in.c.IsSet("standby") {
 		req.StandbyPercent = old.GetStandbyPercent()
 	}
 	return offer, nil
 }
 
-// checkExtraPrices reads an offer with extra prices back, because an older server ignores
+// checkExtraPrices reads an offer with extra prices or GPU models back, because an older server ignores
 // them without an error.
 func checkExtraPrices(in *invocation, req *joulev1.SetOfferRequest) error {
-	if req.GetPrices().FirstMissingIn(nil) == "" {
+	byModel := len(req.GetGpuPrices().GetModels()) > 0
+	if !byModel && req.GetPrices().FirstMissingIn(nil) == "" {
 		return nil
 	}
 	host, err := in.hostNamed(req.GetHost())
 	if err != nil {
 		return err
+	}
+	if byModel && host.GetGpuPrices() == nil {
+		return invalid("", "--gpu: the server is too old for prices by model and has set the highest for every card: upgrade the servers")
 	}
 	if name := req.GetPrices().FirstMissingIn(host.GetOffer()); name != "" {
 		return invalid("", "--%s: the server is too old for this price and has set the offer without it: upgrade the servers", name)

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/urfave/cli/v2"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/joulecloud/joule/cli/output"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
@@ -146,8 +147,16 @@ func (r sumsReport) run(in *invocation) error {
 	if err != nil {
 		return err
 	}
-	return in.resultOrCSV(message{resp, units(0)}, csvtext.ReportRows(req.By, resp), func(w io.Writer) error {
-		return writeReport(w, r.name, period, r.table(req.By, resp))
+	var asJSON proto.Message = resp
+	var funds *joulev1.SupplierFunds
+	if r.party == "supplier" && !in.c.IsSet("csv") {
+		if funds, err = in.funds(req.Supplier); err != nil {
+			return err
+		}
+		asJSON = &joulev1.Earnings{Rows: resp.Rows, Total: resp.Total, Funds: funds}
+	}
+	return in.resultOrCSV(message{asJSON, units(0)}, csvtext.ReportRows(req.By, resp), func(w io.Writer) error {
+		return cmp.Or(writeReport(w, r.name, period, r.table(req.By, resp)), writeFunds(w, funds))
 	})
 }
 

@@ -33,9 +33,10 @@ func (b *builder) withdraw() *cli.Command {
 			name: "request", usage: "take an amount off a balance, to be paid out by hand", args: []string{"AMOUNT"}, changing: true,
 			description: "Once it is paid, `withdraw confirm` books it; `withdraw fail` gives it back. " +
 				"Example: joule withdraw request 12.5 --supplier west-dc --currency joule --to 'account 4711'",
-			flags:    append(partyFlags(), &cli.StringFlag{Name: "to", Usage: "`DESTINATION` outside (required)"}),
+			flags:    append(partyFlags(), &cli.StringFlag{Name: "to", Usage: "`DESTINATION` outside; default: the remembered address"}),
 			notFound: hintAccounts, insufficient: hintAccounts, run: requestWithdrawal,
 		}),
+		b.cancelWithdrawal(), b.payoutAddress(), b.claimWithdrawal(),
 		b.command(leaf{
 			name: "confirm", usage: "say that a requested withdrawal was paid out", args: []string{"NUMBER"}, changing: true,
 			description: "Example: joule withdraw confirm 3 --ref wire_3",
@@ -166,7 +167,7 @@ func requestWithdrawal(in *invocation) error {
 	if err != nil {
 		return err
 	}
-	to, err := in.required("to")
+	to, err := in.filter("to")
 	if err != nil {
 		return err
 	}
@@ -211,7 +212,7 @@ func (in *invocation) withdrawalDone(w *joulev1.Withdrawal) error {
 }
 
 func withdrawalWords(w *joulev1.Withdrawal) string {
-	return fmt.Sprintf("withdrawal %d of %s from %s to %s: %s", w.GetId(), amount(w.GetCurrency(), w.GetAmount()), w.GetAccount(), w.GetTo(), w.GetState())
+	return fmt.Sprintf("withdrawal %d of %s from %s to %s: %s", w.GetId(), amount(w.GetCurrency(), w.GetAmount()), w.GetAccount(), w.GetTo(), withdrawalState(w))
 }
 
 func listWithdrawals(in *invocation) error {
@@ -235,7 +236,7 @@ func listWithdrawals(in *invocation) error {
 			output.Column{Title: "REQUESTED"}, output.Column{Title: "ENDED"}, output.Column{Title: "REF OR WHY"})
 		for _, v := range list {
 			number, unit := accountAmount(v.GetCurrency(), v.GetAmount())
-			t.Row(idName(v.GetId()), v.GetState(), v.GetAccount(), number, unit, v.GetTo(),
+			t.Row(idName(v.GetId()), withdrawalState(v), v.GetAccount(), number, unit, v.GetTo(),
 				moment(v.GetRequestedUnixMs()), moment(v.GetEndedUnixMs()), v.GetRef()+v.GetWhy())
 		}
 		for _, v := range resp.GetRecorded() {

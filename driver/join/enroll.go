@@ -141,7 +141,7 @@ func (s *setup) register(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	req.Offer, req.StandbyPercent = offer.Prices, offer.StandbyPercent
+	req.Offer, req.StandbyPercent, req.GpuPrices = offer.Prices, offer.StandbyPercent, offer.GpuPrices
 	return send()
 }
 

@@ -58,6 +58,7 @@ type Config struct {
 	Fines    *FinesConfig    `hcl:"fines,block"`
 	Failover *FailoverConfig `hcl:"failover,block"`
 	Backup   *BackupConfig   `hcl:"backup,block"`
+	Notify   *NotifyConfig   `hcl:"notify,block"`
 
 	NomadClients *NomadClientsConfig `hcl:"nomad_clients,block"`
 

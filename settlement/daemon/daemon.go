@@ -64,6 +64,9 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 	}
 	sc.Nomad, sc.Vitals = allocs, cfg.watchVitals(backups)
 	sc.NewHosts = newHosts{allocs, cfg.NomadClients}
+	if sc.Courier, err = cfg.Notify.courier(); err != nil {
+		return err
+	}
 	if sc.Limits, err = cfg.Limits.limits(); err != nil {
 		return err
 	}
@@ -85,7 +88,7 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 	if cfg.raftTLS() {
 		sc.Provisioner = provision.New(cfg.path, cfg.apiURL(), tlsca.Files{CA: cfg.RaftCAFile, Cert: cfg.RaftCertFile, Key: cfg.RaftKeyFile})
 	}
-	p := &parts{node: n, agent: agent, witness: witness.New(), nomad: allocs, log: log}
+	p := &parts{node: n, agent: agent, witness: witness.New(), nomad: allocs, courier: sc.Courier, log: log}
 	p.directory = services.New(n, p.witness, allocs, log)
 	sc.Metrics = func(srv *server.Server) http.Handler {
 		return metrics.Handler(metrics.Sources{Server: cfg.Name, Version: version, Node: n, Log: n.Store(), Cluster: agent,

@@ -7,11 +7,14 @@ import (
 	"time"
 
 	"github.com/joulecloud/joule/settlement/cluster"
+	"github.com/joulecloud/joule/settlement/courier"
 	"github.com/joulecloud/joule/settlement/leader"
 	"github.com/joulecloud/joule/settlement/leader/capacity"
 	"github.com/joulecloud/joule/settlement/leader/enforce"
 	"github.com/joulecloud/joule/settlement/leader/evict"
 	"github.com/joulecloud/joule/settlement/leader/failover"
+	"github.com/joulecloud/joule/settlement/leader/notify"
+	"github.com/joulecloud/joule/settlement/leader/payout"
 	"github.com/joulecloud/joule/settlement/leader/rate/feed"
 	"github.com/joulecloud/joule/settlement/leader/rollout"
 	"github.com/joulecloud/joule/settlement/leader/silence"
@@ -31,6 +34,7 @@ type parts struct {
 	witness   *witness.Witness
 	directory *services.Directory
 	nomad     *nomad.Client
+	courier   courier.Courier
 	failover  *failover.Controller // set by background
 	log       *slog.Logger
 }
@@ -67,8 +71,10 @@ func (p *parts) background(cfg *Config) ([]func(context.Context), error) {
 		Heard: p.server.Silent, InMassFailure: watch.InMassFailure}, p.log)
 	rollouts := &rollout.Controller{Node: p.node, Nomad: p.nomad, Witness: p.witness, Tell: p.server.SendPlace, Log: p.log}
 	p.directory.FollowJobs(&services.JobSource{Next: p.nomad.WatchJobs().Next, Submit: p.node.Submit})
+	payouts := payout.Requester{Node: p.node, Log: p.log}
+	notifier := notify.Notifier{Node: p.node, News: p.server.UnfoldedOverview().News, Send: p.courier.Send, Log: p.log}
 
-	duties := []leader.Duty{p.failover.Run, scaler.Run, evictor.Run, enforcer.Run, rollouts.Run, p.directory.OpenPools}
+	duties := []leader.Duty{p.failover.Run, scaler.Run, evictor.Run, enforcer.Run, rollouts.Run, p.directory.OpenPools, payouts.Run, notifier.Run}
 	if cfg.Rate != nil {
 		prices, err := p.rateFeed(cfg.Rate)
 		if err != nil {

@@ -65,7 +65,8 @@ func (c *Config) CheckFiles() error {
 	_, peerErr := c.peerTLS()
 	_, apiErr := c.apiTLS()
 	_, clientsErr := c.NomadClients.read()
-	errs := []error{nomadErr, clientsErr, peerErr, apiErr, c.Backup.checkFiles()}
+	_, notifyErr := c.Notify.courier()
+	errs := []error{nomadErr, notifyErr, clientsErr, peerErr, apiErr, c.Backup.checkFiles()}
 	if c.TokensFile != "" {
 		if _, err := access.Load(c.TokensFile); err != nil {
 			errs = append(errs, fmt.Errorf("tokens_file: %w", err))

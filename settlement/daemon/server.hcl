@@ -103,6 +103,22 @@ backup {
   }
 }
 
+# The channels of `joule notify`. All servers need the same block and files.
+notify {
+  mail {
+    relay         = "smtp.example.com:587"
+    from          = "Joule <joule@example.com>"
+    tls           = "starttls"                   # or "implicit", "none"
+    username      = "joule"
+    password_file = "/etc/joule/smtp.password"   # mode 0600
+    # ca_file     = "/etc/joule/smtp-ca.pem"     # default: the system's authorities
+  }
+  webhook {
+    key_file       = "/etc/joule/webhook.key"    # at least 32 random characters; mode 0600
+    allow_networks = []                          # beside public addresses, for every customer and supplier
+  }
+}
+
 # What clients together, and each of them (a token, or an address), may ask at
 # once. What is beyond is refused with a hint when to try again. The defaults
 # suit 1 GiB of memory for the API.

@@ -48,7 +48,7 @@ var routes = map[string]route{
 	"/servers":              {show: serversPage},
 	"/orders":               {show: ordersPage},
 	"/orders/{number}":      {orderPage, decideOrder},
-	"/withdrawals/{number}": {withdrawalPage, endWithdrawal},
+	"/withdrawals/{number}": {withdrawalPage, decideWithdrawal},
 	"/search":               {show: searchPage},
 
 	"/customers/{customer}":               {show: customerPage},
@@ -63,7 +63,7 @@ var routes = map[string]route{
 	"/suppliers/{supplier}/hosts/{host}": {show: hostPage},
 	"/suppliers/{supplier}/report":       {show: reportPage},
 	"/suppliers/{supplier}/stake":        {show: stakePage},
-	"/suppliers/{supplier}/payouts":      {payoutsPage, requestPayout},
+	"/suppliers/{supplier}/payouts":      {payoutsPage, changePayouts},
 
 	"/report":            {show: reportPage},
 	"/leases/{number}":   {show: leasePage},

@@ -111,6 +111,12 @@ func TestFormsAndFiles(t *testing.T) {
 	operator.post("/withdrawals/2", "why", "no button").has(http.StatusBadRequest, "want confirm or fail")
 	operator.post("/withdrawals/2", "do", "fail", "why", "no such wallet").has(http.StatusOK, "not paid")
 
+	must(s.api.SetPayoutAddress(t.Context(), &joulev1.SetPayoutAddressRequest{Key: "address", Party: joulev1.Party_PARTY_SUPPLIER, Name: "home-lab", Currency: joulev1.Currency_CURRENCY_JOULE, To: "remembered"}))
+	supplier.post(payouts, "amount", "1", "to", "typo").has(http.StatusOK, "Cancel payout 3").has(http.StatusOK, `value="remembered"`)
+	supplier.post(payouts, "cancel", "3").has(http.StatusOK, "cancelled")
+	supplier.post(payouts, "amount", "1", "to", "wallet")
+	operator.post("/withdrawals/4", "do", "claim").has(http.StatusOK, "being paid")
+
 	must(s.api.SetApprovals(t.Context(), &joulev1.SetApprovalsRequest{Key: "two", Policy: &joulev1.ApprovalPolicy{Operators: 2}}))
 	waits := operator.post("/fines/1", "do", "void", "why", "our fault").has(http.StatusOK, "You have agreed already")
 	operator.post(waits.Request.URL.Path, "do", "refuse", "why", "it wasn't").has(http.StatusOK, "is refused")

@@ -55,9 +55,11 @@ func withdrawalPage(v *visit) page {
 	return page{template: "withdrawal", Title: fmt.Sprintf("Payout %d", id), Section: "Money", Live: true, data: data{"Withdrawal": w}}
 }
 
-func endWithdrawal(v *visit) {
+func decideWithdrawal(v *visit) {
 	id := number[uint32](v, "number")
-	if v.choice("confirm", "fail") == "confirm" {
+	if v.Field("do") == "claim" {
+		call(v, v.api.ClaimWithdrawal, &joulev1.ClaimWithdrawalRequest{Key: v.Field("key"), WithdrawalId: id})
+	} else if v.choice("confirm", "fail") == "confirm" {
 		call(v, v.api.ConfirmWithdrawal, &joulev1.ConfirmWithdrawalRequest{Key: v.Field("key"), WithdrawalId: id, Ref: v.Field("ref")})
 	} else {
 		call(v, v.api.FailWithdrawal, &joulev1.FailWithdrawalRequest{Key: v.Field("key"), WithdrawalId: id, Why: v.Field("why")})

@@ -46,6 +46,9 @@ func hostPage(v *visit) page {
 				host.Comparisons = append(host.Comparisons, &joulev1.PriceComparison{Dimension: dimension.Table[i].Name, Own: nusd})
 			}
 		}
+		for _, p := range host.GpuPrices.GetModels() {
+			host.Comparisons = append(host.Comparisons, &joulev1.PriceComparison{Dimension: dimension.Table[dimension.GPU].Name, GpuModel: p.Model, Own: p.GpuNusdPerHour})
+		}
 	}
 	return page{template: "host", Title: name, Section: "Hosts", Live: true, data: data{
 		"Host":   host,
@@ -105,11 +108,17 @@ func payoutsPage(v *visit) page {
 	account := v.supplierAccount()
 	return page{template: "payouts", Title: "Payouts", Section: "Payouts", Live: true, data: data{
 		"Account": account, "Everything": money.Number(money.Joule, account.BalanceNj), "Rate": v.rate(), "Requests": requests, "Earlier": earlier,
+		"Address":  call(v, v.api.GetPayoutAddress, &joulev1.GetPayoutAddressRequest{Party: joulev1.Party_PARTY_SUPPLIER, Name: v.Supplier, Currency: joulev1.Currency_CURRENCY_JOULE}),
 		"Payments": call(v, v.api.ListPayments, &joulev1.ListPaymentsRequest{Supplier: v.Supplier}),
 	}}
 }
 
-func requestPayout(v *visit) {
+// changePayouts requests a payout, or cancels one.
+func changePayouts(v *visit) {
+	if v.Field("cancel") != "" {
+		call(v, v.api.CancelWithdrawal, &joulev1.CancelWithdrawalRequest{Key: v.Field("key"), WithdrawalId: number[uint32](v, "cancel")})
+		return
+	}
 	nj, err := money.ParsePositive(money.Joule, "amount", v.Field("amount"))
 	if err != nil {
 		v.fail(connect.CodeInvalidArgument, "%v", err)

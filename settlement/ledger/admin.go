@@ -57,9 +57,13 @@ type SetOffer struct {
 	Prices         Prices
 	StandbyPercent uint8 // of the prices, for time on standby (rule S3)
 	Extra          ExtraChanges
+	GPUPrices      *[]GPUPrice // replace the host's prices by model; nil: see setGPUPrices
 }
 
 func (c *SetOffer) Kind() CommandKind {
+	if c.GPUPrices != nil {
+		return KindSetModelOffer
+	}
 	if n := width(c.Extra[:]); n > 0 {
 		return CommandKind(dimension.Extra(n - 1).Kinds.Offer)
 	}
@@ -70,6 +74,10 @@ func (c *SetOffer) Kind() CommandKind {
 }
 
 func (c *SetOffer) Fields(f *Fields) {
+	if c.GPUPrices != nil {
+		c.modelFields(f)
+		return
+	}
 	kind := c.Kind() // before the field that decides it is read
 	f.Text("host", &c.Host)
 	f.Prices("prices", &c.Prices)
@@ -296,6 +304,9 @@ func (l *Ledger) setOffer(c *SetOffer) Result {
 	ck.name("host", c.Host)
 	ck.prices("prices", c.Prices.With(c.Extra.applyTo(ExtraPrices{})))
 	ck.within("standby_percent", uint64(c.StandbyPercent), 0, 100)
+	if c.GPUPrices != nil {
+		ck.gpuPrices(*c.GPUPrices, c.Prices.GPU)
+	}
 	if res, ok := ck.result(); !ok {
 		return res
 	}
@@ -307,6 +318,7 @@ func (l *Ledger) setOffer(c *SetOffer) Result {
 	if h.retired {
 		return refuse(CodeClosed, "host %q is retired", c.Host)
 	}
+	l.setGPUPrices(id, h.offer.GPU, c)
 	h.offer, h.hasOffer, h.standbyPercent = c.Prices, true, c.StandbyPercent
 	l.note(&OfferSet{Host: id, Prices: c.Prices})
 	if c.StandbyPercent > 0 {

@@ -49,6 +49,8 @@ func (l *Ledger) checkGiver(now Time, o *Order, needs sensitivity) Result {
 		return refuse(CodeForbidden, "%q has the role %s in the ledger, not %s", o.By, p.Role, o.Role)
 	case named != "" && named != o.By:
 		return refuse(CodeForbidden, "operator: %q can't act as %s", o.By, quote(named))
+	case o.Role == RoleCashier && l.failsOthersClaim(o):
+		return refuse(CodeForbidden, "somebody else is paying this withdrawal: only they or an operator can give it back")
 	case needs == needsNothing, o.Role == RoleOperator, o.Role == RoleCashier && payment, l.isSelfService(o):
 		return Result{}
 	}
@@ -78,6 +80,10 @@ func (l *Ledger) sensitivityOf(o *Order) sensitivity {
 		return needsNothing // no money changes its owner
 	case *CreateInvitation, *RevokeInvitation, *JoinHost:
 		return needsNothing // as EnrollHost
+	case *RequestDuePayout, *ClaimWithdrawal:
+		return needsNothing // the owner has chosen amount and address
+	case *AddReceiver, *RemoveReceiver, *CountTestMessage, *QueueMessage, *AckMessage, *ForgetCauses:
+		return needsNothing // notifications move no money
 	case *CreateSignInLink, *StartWebSession, *EndWebSessions:
 		return needsNothing // a session's orders need the same signatures as its token's
 	case *Approve, *RefuseOrder, *ProposeFine, *SuspendCustomer, *ResumeCustomer:
@@ -98,25 +104,37 @@ func (l *Ledger) sensitivityOf(o *Order) sensitivity {
 	return needsQuorum
 }
 
-// isSelfService reports whether a person withdraws their own balance, or replaces their own
+// isSelfService reports whether a person decides on their own payouts, or replaces their own
 // token and nothing else.
 func (l *Ledger) isSelfService(o *Order) bool {
-	switch c := o.Command.(type) {
-	case *RequestWithdrawal:
-		p, known := l.Person(o.By)
-		return (o.Role == RoleCustomer && c.Party == PartyCustomer || o.Role == RoleSupplier && c.Party == PartySupplier) && (!known || p.Subject == c.Name)
-	case *RotateAccess:
+	if c, ok := o.Command.(*RotateAccess); ok {
 		return o.By != "" && c.Name == o.By && !c.HasKey() && c.Expires == 0
 	}
-	return false
+	party, name := l.payeeOf(o.Command)
+	p, known := l.Person(o.By)
+	return (o.Role == RoleCustomer && party == PartyCustomer || o.Role == RoleSupplier && party == PartySupplier) && (!known || p.Subject == name)
+}
+
+// payeeOf returns whose payout a command requests, directs or cancels; 0 for other commands.
+func (l *Ledger) payeeOf(cmd Command) (Party, string) {
+	switch c := cmd.(type) {
+	case *RequestWithdrawal:
+		return c.Party, c.Name
+	case *SetPayoutAddress:
+		return c.Party, c.Name
+	case *CancelWithdrawal:
+		w, _ := l.Withdrawal(c.Withdrawal)
+		return l.Owner(w.Account)
+	}
+	return 0, ""
 }
 
 // ownerHasKey reports whether the owner in a self-service order was given an SSH key. A
 // revoked key counts too, or one operator could lift the protection by revoking it.
 func (l *Ledger) ownerHasKey(o *Order) bool {
-	withdrawal, _ := o.Command.(*RequestWithdrawal)
+	party, name := l.payeeOf(o.Command)
 	for _, p := range l.people.rows.all() {
-		if p.HasKey() && (p.Name == o.By || withdrawal != nil && p.Role == o.Role && p.Subject == withdrawal.Name) {
+		if p.HasKey() && (p.Name == o.By || party != 0 && p.Role == o.Role && p.Subject == name) {
 			return true
 		}
 	}
@@ -131,6 +149,8 @@ func (l *Ledger) valueOf(cmd Command) (value NUSD, ok bool) {
 		return l.inUSD(int64(c.Amount), JOULE), true
 	case *RequestWithdrawal:
 		return l.inUSD(c.Amount, c.Currency), true
+	case *CancelWithdrawal:
+		return l.paymentValue(&FailWithdrawal{Withdrawal: c.Withdrawal})
 	case *Correct:
 		for _, leg := range c.Legs {
 			value = plus(value, l.inUSD(leg.Amount, leg.Currency))
@@ -216,6 +236,8 @@ func operatorOf(cmd Command) string {
 	case *ApproveFine:
 		return c.Operator
 	case *VoidFine:
+		return c.Operator
+	case *ClaimWithdrawal:
 		return c.Operator
 	case *RefuseOrder:
 		return c.Operator

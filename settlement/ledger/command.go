@@ -92,9 +92,22 @@ const (
 	KindRevokeInvitation CommandKind = 76
 	KindJoinHost         CommandKind = 77
 
+	KindSetPayoutAddress CommandKind = 78
+	KindRequestDuePayout CommandKind = 79
+	KindClaimWithdrawal  CommandKind = 80
+	KindCancelWithdrawal CommandKind = 81
+	KindAddReceiver      CommandKind = 82
+	KindRemoveReceiver   CommandKind = 83
+	KindCountTestMessage CommandKind = 84
+	KindQueueMessage     CommandKind = 85
+	KindAckMessage       CommandKind = 86
+	KindForgetCauses     CommandKind = 87
+	KindSetModelOffer    CommandKind = 88 // a SetOffer with prices by GPU model
+	KindOpenModelLease   CommandKind = 89 // an OpenLease that names its cards
+
 	// KindLast is the highest kind that this version knows; a new command takes the next.
 	// Each extra dimension has three kinds, which dimension.Table names.
-	KindLast = max(KindJoinHost, dimension.LastKind)
+	KindLast = max(KindOpenModelLease, dimension.LastKind)
 )
 
 // OfUsage says whether commands of the kind are usage batches.
@@ -206,6 +219,19 @@ func init() {
 		KindCreateInvitation: keyed((*Ledger).createInvitation),
 		KindRevokeInvitation: keyed((*Ledger).revokeInvitation),
 		KindJoinHost:         keyed((*Ledger).joinHost),
+
+		KindSetPayoutAddress: keyed((*Ledger).setPayoutAddress),
+		KindRequestDuePayout: keyed((*Ledger).requestDuePayout),
+		KindClaimWithdrawal:  keyed((*Ledger).claimWithdrawal),
+		KindCancelWithdrawal: keyed((*Ledger).cancelWithdrawal),
+		KindAddReceiver:      keyed((*Ledger).addReceiver),
+		KindRemoveReceiver:   keyed((*Ledger).removeReceiver),
+		KindCountTestMessage: keyed((*Ledger).countTestMessage),
+		KindQueueMessage:     keyed((*Ledger).queueMessage),
+		KindAckMessage:       keyed((*Ledger).ackMessage),
+		KindForgetCauses:     keyed((*Ledger).forgetCauses),
+		KindSetModelOffer:    keyed((*Ledger).setOffer).from(func() Command { return &SetOffer{GPUPrices: new([]GPUPrice)} }),
+		KindOpenModelLease:   keyed((*Ledger).openLease).from(func() Command { return &OpenLease{Cards: []string{""}} }),
 	}
 	registerExtraCommands()
 }

@@ -92,9 +92,13 @@ type OpenLease struct {
 	Slots      uint16   // that the group's pool is to have; 0: no pool, the lease is its own slot
 	Devices    []string // UUIDs of the GPUs, or parts of them, that the task gets, as far as they are known
 	Extra      ExtraLimits
+	Cards      []string // the model of each GPU as Nomad names it, if the host has prices by model
 }
 
 func (c *OpenLease) Kind() CommandKind {
+	if len(c.Cards) > 0 {
+		return KindOpenModelLease
+	}
 	if n := width(c.Extra[:]); n > 0 {
 		return CommandKind(dimension.Extra(n - 1).Kinds.Lease)
 	}
@@ -105,6 +109,10 @@ func (c *OpenLease) Kind() CommandKind {
 }
 
 func (c *OpenLease) Fields(f *Fields) {
+	if len(c.Cards) > 0 {
+		c.modelFields(f)
+		return
+	}
 	kind := c.Kind() // before the fields that decide it are read
 	f.Text("host", &c.Host)
 	f.Text("namespace", &c.Namespace)
@@ -267,15 +275,16 @@ func (l *Ledger) openLease(c *OpenLease) Result {
 	if res, ok := l.checkDevices(hostID, c.Devices); !ok {
 		return res
 	}
-	if res, ok := checkMaxPrices(c.Host, h.offer.With(h.extraOffer), c.MaxPrices.With(c.Extra.maxPrices())); !ok {
+	offer, dearest := l.offerFor(hostID, c.Cards)
+	if res, ok := checkMaxPrices(c.Host, dearest.With(h.extraOffer), c.MaxPrices.With(c.Extra.maxPrices())); !ok {
 		return res
 	}
-	slice, ok := sliceCost(l.policy.SliceMs, c.Resources, &h.offer)
+	slice, ok := sliceCost(l.policy.SliceMs, c.Resources, &offer)
 	if !ok {
 		return refuse(CodeOverflow, "the first %s slice of this task costs more than %s",
 			span(l.policy.SliceMs), money(math.MaxInt64, USD))
 	}
-	value, ok := hourly(c.Resources, &h.offer)
+	value, ok := hourly(c.Resources, &offer)
 	if !ok {
 		return refuse(CodeOverflow, "an hour of this task costs more than %s", money(math.MaxInt64, USD))
 	}
@@ -284,7 +293,7 @@ func (l *Ledger) openLease(c *OpenLease) Result {
 	}
 	extra := newExtra(h.extraOffer, c.Extra)
 	slice = plus(slice, extra.holdFor(l.policy.SliceMs))
-	row := LeaseRow{Host: hostID, Customer: cust, Opened: l.now, Prices: h.offer, Resources: c.Resources,
+	row := LeaseRow{Host: hostID, Customer: cust, Opened: l.now, Prices: offer, Resources: c.Resources,
 		FeePPM: l.policy.FeePPM, Slice: slice, Budget: c.Budget, PayIn: l.customers.get(int(cust)).payIn}
 	if res, ok := l.checkFirstSlice(&row, extra, c.Job); !ok {
 		return res
@@ -333,6 +342,9 @@ func (c *OpenLease) validate() (Result, bool) {
 	}
 	ck.within("slots", uint64(c.Slots), 0, PoolSlotsMax)
 	ck.devices(c.Devices, c.Resources.GPUs)
+	if n := len(c.Cards); n > 0 && n != int(c.Resources.GPUs) {
+		ck.failf("cards must name each of %d GPUs, got %d", c.Resources.GPUs, n)
+	}
 	return ck.result()
 }
 

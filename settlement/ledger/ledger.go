@@ -83,6 +83,10 @@ type Ledger struct {
 	web          webSessions
 	invoices     invoices
 	invitations  invitations
+	addresses    sparse[PayoutAddress]
+	claimed      sparse[ClaimWithdrawal]
+	gpuOffers    sparse[GPUOffer]
+	receivers    sparse[Receiver]
 
 	due   dueHeap
 	marks []Mark

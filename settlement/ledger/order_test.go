@@ -159,6 +159,7 @@ func TestO2_TwoForMoney(t *testing.T) {
 // kind of command fails here until somebody has decided.
 func TestWhatNeedsNoSignature(t *testing.T) {
 	free := strings.Fields(`CreateCustomer CreateSupplier EnrollHost RetireHost SetOffer TopUpLease Unbond AppealFine IssueInvoice CreateInvitation RevokeInvitation JoinHost
+		RequestDuePayout ClaimWithdrawal AddReceiver RemoveReceiver CountTestMessage QueueMessage AckMessage ForgetCauses
 		OpenLease CloseLease UsageBatch ProposeRate IssueFine Tick NoteRecovery ForgetRefusals ReviseRules
 		SuspendSlot ActivateSlot SizePool FreeSlot GrantOvertime OpenPool CreateSignInLink StartWebSession EndWebSessions`)
 	o := newOffice(t, ledger.ApprovalPolicy{Operators: 2, Above: 100 * usd, Signed: true})

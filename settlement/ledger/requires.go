@@ -19,6 +19,10 @@ func Requires(cmd Command) CommandKind {
 		if c.Command != nil {
 			version = max(version, Requires(c.Command))
 		}
+	case *SetOffer:
+		version = max(version, c.withoutModels().Kind())
+	case *OpenLease:
+		version = max(version, c.withoutModels().Kind())
 	case *ActivateSlot:
 		version = max(version, c.Why.since())
 	}

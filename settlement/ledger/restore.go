@@ -1,6 +1,7 @@
 package ledger
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 )
@@ -74,6 +75,14 @@ func FromState(st *State) (*Ledger, error) {
 		return nil, err
 	}
 	if err := l.restoreInvoices(st); err != nil {
+		return nil, err
+	}
+	if err := cmp.Or(
+		l.addresses.restore("payout address", st.PayoutAddresses, l.accounts.len(), l.checkPayoutAddress),
+		l.claimed.restore("claim", st.Claims, l.withdrawals.len(), checkClaim),
+		l.gpuOffers.restore("GPU offer", st.GPUOffers, l.hosts.len(), l.checkGPUOffer),
+		l.receivers.restore("receiver", st.Receivers, len(st.Receivers), checkReceiver),
+	); err != nil {
 		return nil, err
 	}
 	l.restorePayouts()

@@ -61,9 +61,13 @@ type State struct {
 	WebSessions    []WebSession
 	LastWebSession uint64 // the highest id that a session or link ever had
 
-	Invitations   []Invitation
-	Invoices      Table[Invoice]
-	CustomerTerms bool // some customer isn't active, or has had a credit line
+	Invitations     []Invitation
+	PayoutAddresses []PayoutAddress
+	Claims          []ClaimWithdrawal
+	GPUOffers       []GPUOffer
+	Receivers       []Receiver
+	Invoices        Table[Invoice]
+	CustomerTerms   bool // some customer isn't active, or has had a credit line
 }
 
 // Fields lists all that is not in a table.
@@ -255,6 +259,10 @@ func (l *Ledger) State() *State {
 	l.stateOfOrders(st)
 	l.stateOfWebSessions(st)
 	l.stateOfInvitations(st)
+	st.PayoutAddresses = append(st.PayoutAddresses, l.addresses...)
+	st.Claims = append(st.Claims, l.claimed...)
+	st.GPUOffers = append(st.GPUOffers, l.gpuOffers...)
+	st.Receivers = append(st.Receivers, l.receivers...)
 	st.CustomerTerms = l.hasCustomerTerms()
 	st.Invoices = tableOf(&l.invoices.rows, func(_ int, row, out *Invoice) { *out = *row })
 	st.Balances = tableOf(&l.accounts, func(_ int, a *account, balance *int64) { *balance = a.balance })

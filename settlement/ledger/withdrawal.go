@@ -40,7 +40,7 @@ type RequestWithdrawal struct {
 	Name     string // "" for the treasury
 	Currency Currency
 	Amount   int64
-	To       string // where it shall go, outside; required
+	To       string // where it shall go, outside; "": to the remembered address
 }
 
 func (*RequestWithdrawal) Kind() CommandKind { return KindRequestWithdrawal }
@@ -198,6 +198,11 @@ func (l *Ledger) withdraw(c *Withdraw) Result {
 }
 
 func (l *Ledger) requestWithdrawal(c *RequestWithdrawal) Result {
+	if c.To == "" { // the ledger looks it up, since a server could have a client sign a false one
+		remembered, _ := l.PayoutAddress(c.Party, c.Name, c.Currency)
+		c = new(*c)
+		c.To = remembered.To
+	}
 	var ck check
 	ck.party(c.Party, c.Name, c.Currency)
 	ck.amount("amount", c.Amount)
@@ -262,6 +267,8 @@ func (l *Ledger) endWithdrawal(id WithdrawalID, state WithdrawalState, text stri
 		return refuse(CodeClosed, "withdrawal %d failed and was given back: %s", id, quote(w.Text))
 	}
 	w.State, w.Ended, w.Text = state, l.now, text
+	l.claimed.remove(uint32(id))
+	l.endAutomatic(w)
 	l.note(&WithdrawalEnded{ID: id, Confirmed: state == WithdrawalConfirmed, Text: text})
 	t := Transfer{Debit: l.withdrawingAccount(w.Currency), Credit: w.Account, Amount: w.Amount,
 		Reason: ReasonWithdrawReturn, Ref: ref("withdrawal", id)}

@@ -53,6 +53,7 @@ type Task struct {
 	MilliCores uint32 // every core of the node: Nomad's cpu shares are a weight, not a limit
 	MemoryMiB  uint32
 	Devices    []string // UUIDs of the GPUs
+	Cards      []string // the model of each, if Nomad chose them
 	// What the customer's job allows, in nUSD; 0 is no limit.
 	MaxPrices  dimension.Prices
 	BudgetNUSD int64
@@ -176,6 +177,9 @@ func describe(alloc *api.Allocation, node *api.Node, task string) (*Task, error)
 	for _, d := range granted.Devices {
 		if d.Type == "gpu" {
 			t.Devices = append(t.Devices, d.DeviceIDs...)
+			for range d.DeviceIDs {
+				t.Cards = append(t.Cards, d.Name)
+			}
 		}
 	}
 	// Nomad itself places no job with a signal that it doesn't know, but for this one.

@@ -53,7 +53,7 @@ func placed(config map[string]any) (*api.Allocation, *api.Node) {
 			{Name: p("group"), Tasks: []*api.Task{task, {Name: "side", Driver: "exec"}}}}},
 		AllocatedResources: &api.AllocatedResources{Tasks: map[string]*api.AllocatedTaskResources{"main": {
 			Memory:  api.AllocatedMemoryResources{MemoryMB: 512, MemoryMaxMB: 1024},
-			Devices: []*api.AllocatedDeviceResource{{Type: "gpu", DeviceIDs: []string{"x", "y"}}, {Type: "fpga", DeviceIDs: []string{"z"}}}}}},
+			Devices: []*api.AllocatedDeviceResource{{Type: "gpu", Name: "H100", DeviceIDs: []string{"x", "y"}}, {Type: "fpga", DeviceIDs: []string{"z"}}}}}},
 	}, &api.Node{ID: "n1", Attributes: map[string]string{HostAttribute: "h1", "cpu.numcores": "8"}}
 }
 
@@ -68,7 +68,7 @@ func TestTask(t *testing.T) {
 		t.Fatal(err)
 	}
 	want := &Task{Namespace: "acme", Job: "job", Group: "group", Name: "main", NodeID: "n1", Host: "h1",
-		MilliCores: 8000, MemoryMiB: 512, Devices: []string{"x", "y"}, MaxPrices: dimension.Prices{dimension.GPU: 2_500_000_000, dimension.CPU: 40_000_000}, BudgetNUSD: 25_000_000_000}
+		MilliCores: 8000, MemoryMiB: 512, Devices: []string{"x", "y"}, Cards: []string{"H100", "H100"}, MaxPrices: dimension.Prices{dimension.GPU: 2_500_000_000, dimension.CPU: 40_000_000}, BudgetNUSD: 25_000_000_000}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("(-want +got)\n%s", diff)
 	}

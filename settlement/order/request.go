@@ -45,6 +45,10 @@ func requestOf(cmd ledger.Command) proto.Message {
 		}
 	case *ledger.RequestWithdrawal:
 		return &joulev1.RequestWithdrawalRequest{Party: joulev1.Party(c.Party), Name: c.Name, Currency: joulev1.Currency(c.Currency), Amount: c.Amount, To: c.To}
+	case *ledger.SetPayoutAddress:
+		return &joulev1.SetPayoutAddressRequest{Party: joulev1.Party(c.Party), Name: c.Name, Currency: joulev1.Currency(c.Currency), To: c.To, AutoFromNj: c.AutoFrom}
+	case *ledger.CancelWithdrawal:
+		return &joulev1.CancelWithdrawalRequest{WithdrawalId: uint32(c.Withdrawal)}
 	case *ledger.ConfirmBatch:
 		r := &joulev1.ConfirmBatchRequest{Ref: c.Ref}
 		for _, id := range c.Withdrawals {

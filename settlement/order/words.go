@@ -29,7 +29,17 @@ func describeMoney(cmd ledger.Command) string {
 	case *ledger.Withdraw:
 		return fmt.Sprintf("book a payout of %s to %s, reference %q", Amount(c.Amount, c.Currency), party(c.Party, c.Name), c.Ref)
 	case *ledger.RequestWithdrawal:
+		if c.To == "" {
+			return fmt.Sprintf("withdraw %s of %s to the remembered address", Amount(c.Amount, c.Currency), party(c.Party, c.Name))
+		}
 		return fmt.Sprintf("withdraw %s of %s to %q", Amount(c.Amount, c.Currency), party(c.Party, c.Name), c.To)
+	case *ledger.SetPayoutAddress:
+		return fmt.Sprintf("set the %s payout address of %s to %q, %s", either(c.Currency == ledger.JOULE, "JOULE", "USD"), party(c.Party, c.Name), c.To,
+			either(c.AutoFrom == 0, "paid on request", "paid automatically from "+Amount(c.AutoFrom, c.Currency)))
+	case *ledger.ClaimWithdrawal:
+		return fmt.Sprintf("claim withdrawal %d, to pay it", c.Withdrawal)
+	case *ledger.CancelWithdrawal:
+		return fmt.Sprintf("cancel withdrawal %d", c.Withdrawal)
 	case *ledger.ConfirmWithdrawal:
 		return fmt.Sprintf("confirm withdrawal %d as paid, reference %q", c.Withdrawal, c.Ref)
 	case *ledger.ConfirmBatch:
@@ -127,6 +137,12 @@ func describeParties(cmd ledger.Command) string {
 		return fmt.Sprintf("invite hosts of %s, at most %d", c.Supplier, c.Uses)
 	case *ledger.RevokeInvitation:
 		return fmt.Sprintf("revoke invitation %d", c.Invitation)
+	case *ledger.AddReceiver:
+		return fmt.Sprintf("notify %s by %s", either(c.Party == ledger.PartyTreasury, "the operators", party(c.Party, c.Name)), c.Channel)
+	case *ledger.RemoveReceiver:
+		return fmt.Sprintf("remove receiver %d", c.Receiver)
+	case *ledger.CountTestMessage:
+		return fmt.Sprintf("send receiver %d a test message", c.Receiver)
 	case *ledger.RetireHost:
 		return "retire host " + c.Host
 	case *ledger.SetOffer:
@@ -155,6 +171,11 @@ func prices(c *ledger.SetOffer) string {
 			}
 		}
 		parts = append(parts, dimension.Table[i].Name+" "+money.Number(money.USD, price))
+	}
+	if c.GPUPrices != nil {
+		for _, p := range *c.GPUPrices {
+			parts = append(parts, fmt.Sprintf("gpu %q %s", p.Model, money.Number(money.USD, int64(p.Price))))
+		}
 	}
 	return strings.Join(parts, ", ") + " USD"
 }

@@ -96,9 +96,9 @@ func (q *queues) withdrawalAlerts(a *alerts, l *ledger.Ledger, now ledger.Time) 
 		account, _ := l.Account(w.Account)
 		return alert("withdrawal_waits", warning, &joulev1.Target{Kind: "withdrawal", Number: uint64(id)},
 			fmt.Sprintf("%s asked for a payout of %s, %s ago.", path.Base(account.Name), amount(w.Amount, w.Currency), span(between(w.Requested, now))),
-			fmt.Sprintf("`joule withdraw list --open` says where to. Pay it, then run `joule withdraw confirm %d --ref REFERENCE`.", id))
+			fmt.Sprintf("`joule withdraw claim %d` reserves it for you and says where to. Pay it, then run `joule withdraw confirm %[1]d --ref REFERENCE`.", id))
 	}, func(all *joulev1.Alert) {
 		all.Text = fmt.Sprintf("%s payouts wait, the oldest for %s.", number(len(q.withdrawals)), span(between(q.requested, now)))
-		all.Advice = "`joule withdraw list --open` lists them. Pay each, then run `joule withdraw confirm NUMBER --ref REFERENCE`."
+		all.Advice = "`joule withdraw list --open` lists them. For each, run `joule withdraw claim NUMBER`, pay it, then run `joule withdraw confirm NUMBER --ref REFERENCE`."
 	})
 }

@@ -16,7 +16,7 @@ import (
 // this server knows, so it answers without a leader and without Nomad.
 func (o *Overview) OperatorAlerts(ctx context.Context) (*joulev1.ListAlertsResponse, error) {
 	ping, unplaced := o.askPing(), o.askUnplaced()
-	var a alerts
+	a := alerts{unfolded: o.src.Unfolded}
 	servers := o.serverAlerts(&a)
 	hosts, err := o.silenceAlerts(ctx, &a)
 	if err == nil {
@@ -63,6 +63,12 @@ func (o *Overview) silenceAlerts(ctx context.Context, a *alerts) (summary string
 		severity, advice := warning, "Tasks move to other hosts by themselves. `joule host list` shows since when, and whom to ask."
 		if 2*len(silent) > all.hosts {
 			severity, advice = critical, "When most hosts are silent, check the servers' own network and certificates first. `joule doctor` on a host says what it can't reach."
+		}
+		if a.unfolded {
+			for _, name := range silent {
+				a.add("host_silent", severity, &joulev1.Target{Kind: "host", Name: name}, name+" is silent.", advice)
+			}
+			return all.summary(), nil
 		}
 		a.add("host_silent", severity, target, count(len(silent), "host is", "hosts are")+" silent: "+few(silent)+".", advice)
 	}

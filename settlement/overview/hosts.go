@@ -7,7 +7,6 @@ import (
 	"slices"
 
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
-	"github.com/joulecloud/joule/settlement/dimension"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/nomad"
 )
@@ -39,7 +38,7 @@ func (o *Overview) Hosts(ctx context.Context, supplier, name string, page Page) 
 		return !out.More && only.ID == 0
 	})
 	if err == nil && nodes[only.Name] != nil { // without its node, nobody knows which hosts are like it
-		err = o.compare(ctx, &only, nodes, out.Hosts[0])
+		_, err = o.compare(ctx, &only, nodes, out.Hosts[0])
 	}
 	return out, err
 }
@@ -52,6 +51,7 @@ func (h *host) summary(l *ledger.Ledger) *joulev1.HostSummary {
 		Condition: h.condition(supplier.Name), OpenLeases: h.OpenLeases}
 	if h.HasOffer {
 		out.Offer = joulev1.NewPrices(h.Offer.With(h.ExtraOffer))
+		out.GpuPrices = GPUPrices(l, h.ID)
 	}
 	if h.node == nil {
 		return out
@@ -69,39 +69,6 @@ func (h *host) summary(l *ledger.Ledger) *joulev1.HostSummary {
 
 func resources(a nomad.Amount) *joulev1.Resources {
 	return &joulev1.Resources{MilliCores: uint32(max(a.MilliCores, 0)), MemoryMib: uint32(max(a.MemoryMiB, 0)), Gpus: uint32(max(a.GPUs, 0))}
-}
-
-// compare adds what the other hosts of the same class and GPU model ask, of those that take work.
-func (o *Overview) compare(ctx context.Context, own *ledger.Host, nodes map[string]*nomad.Node, out *joulev1.HostSummary) error {
-	model := nodes[own.Name].GPUModel
-	var asked [dimension.Count][]int64
-	err := o.eachHost(ctx, 0, 0, nodes, func(_ *ledger.Ledger, h *host) bool {
-		if (h.state == hostWorks || h.state == hostReady) && h.ID != own.ID && h.Class == own.Class && h.node.GPUModel == model {
-			for i, price := range h.Offer.With(h.ExtraOffer) {
-				asked[i] = append(asked[i], price)
-			}
-		}
-		return true
-	})
-	n := len(asked[0])
-	if err != nil || n == 0 {
-		return err
-	}
-	gpu := " without a GPU"
-	if model != "" {
-		gpu = " with " + phrase(model)
-	}
-	out.Similar = count(n, "other "+out.Class+" host", "other "+out.Class+" hosts") + gpu
-	for i, price := range own.Offer.With(own.ExtraOffer) {
-		others := asked[i]
-		if slices.Sort(others); max(price, others[n-1]) == 0 || i == dimension.GPU && model == "" {
-			continue
-		}
-		low, high := others[(n-1)/2], others[n/2]
-		out.Comparisons = append(out.Comparisons, &joulev1.PriceComparison{Dimension: dimension.Table[i].Name, Own: price,
-			Lowest: others[0], Median: low + (high-low)/2, Highest: others[n-1]})
-	}
-	return nil
 }
 
 // JoinedHost tells a host how it stands.

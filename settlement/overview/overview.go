@@ -60,6 +60,7 @@ type Services interface {
 // Sources are what overviews are made from.
 type Sources struct {
 	Server   string // this one's name
+	Unfolded bool   // every host, job and fine gets an alert of its own, however many there are
 	Node     Node
 	History  History
 	Witness  *witness.Witness
@@ -90,6 +91,7 @@ type Overview struct {
 
 	reasons     moveReasons
 	withdrawals openRows
+	payouts     openRows // withdrawals that are or may become news
 	fines       openRows
 }
 

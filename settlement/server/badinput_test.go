@@ -49,6 +49,17 @@ func (f *fixture) good() []goodRequest {
 		{"ConfirmBatch", &joulev1.ConfirmBatchRequest{Key: "g40", WithdrawalIds: []uint32{1}, Ref: "w2"}, "cashier"},
 		{"RequestWithdrawal", &joulev1.RequestWithdrawalRequest{Key: "g13", Party: supplier, Name: "lab", Currency: joule, Amount: 1, To: "bank"}, "customer supplier"},
 		{"FailWithdrawal", &joulev1.FailWithdrawalRequest{Key: "g14", WithdrawalId: 2, Why: "closed"}, "cashier"},
+		{"SetPayoutAddress", &joulev1.SetPayoutAddressRequest{Key: "p1", Party: supplier, Name: "lab", Currency: joule, To: "bank"}, "customer supplier"},
+		{"GetPayoutAddress", &joulev1.GetPayoutAddressRequest{Party: supplier, Name: "lab", Currency: joule}, "auditor cashier customer supplier"},
+		{"RequestWithdrawal", &joulev1.RequestWithdrawalRequest{Key: "p2", Party: supplier, Name: "lab", Currency: joule, Amount: 1}, "customer supplier"},
+		{"CancelWithdrawal", &joulev1.CancelWithdrawalRequest{Key: "p3", WithdrawalId: 3}, "customer supplier"},
+		{"RequestWithdrawal", &joulev1.RequestWithdrawalRequest{Key: "p4", Party: supplier, Name: "lab", Currency: joule, Amount: 1}, "customer supplier"},
+		{"ClaimWithdrawal", &joulev1.ClaimWithdrawalRequest{Key: "p5", WithdrawalId: 4}, "cashier"},
+		{"GetSupplierFunds", &joulev1.GetSupplierFundsRequest{Supplier: "lab"}, "auditor cashier supplier"},
+		{"SuggestOffers", &joulev1.SuggestOffersRequest{}, "auditor supplier"},
+		{"AddReceiver", &joulev1.AddReceiverRequest{Key: "n1", Supplier: "lab", Channel: "mail", Address: "ann@example.com"}, "customer supplier"},
+		{"ListReceivers", &joulev1.ListReceiversRequest{}, "auditor customer supplier"},
+		{"RemoveReceiver", &joulev1.RemoveReceiverRequest{Key: "n2", ReceiverId: 1}, "customer supplier"},
 		{"SetRateGuard", &joulev1.SetRateGuardRequest{Key: "g15", Guard: &joulev1.RateGuard{MaxAgeMs: 360_000, DeviationPpm: 15_000, WindowMs: 1_080_000}}, ""},
 		{"OverrideRate", &joulev1.OverrideRateRequest{Key: "g16", RateId: 2, ForMs: 1000, Why: "checked"}, ""},
 		{"SetRate", &joulev1.SetRateRequest{Key: "g5", NusdPerJoule: 50_000_000}, ""},
@@ -297,11 +308,13 @@ func TestBadInputToEveryProcedure(t *testing.T) {
 // moving a slot takes hosts that run (see TestPools). Decisions need an order that waits.
 // An invoice needs a month that is over (see TestInvoicesOfAMonth).
 
-// Certificates need an authority (see package provision).
-var unlisted = []string{"IssueInvoice", "InviteServer", "AcceptServerInvitation", "GetCertificate", "InstallCertificate", "RemovePeer", "MoveSlot", "ApproveOrder", "RefuseOrder"}
+// Certificates need an authority (see package provision). A test message is sent at every call.
+var unlisted = []string{"TestReceiver", "IssueInvoice", "InviteServer", "AcceptServerInvitation", "GetCertificate", "InstallCertificate", "RemovePeer", "MoveSlot", "ApproveOrder", "RefuseOrder"}
 
 // harmless are fields that may well have the value that hostile gives them.
 var harmless = []string{`GrantAccess subject "" of 0 bytes`, "GrantAccess credentials.expires_unix_ms 9223372036854775807", "RotateAccess credentials.expires_unix_ms 9223372036854775807",
+	"SetOffer gpu_prices absent", `SetPayoutAddress to "" of 0 bytes`, "SetPayoutAddress auto_from_nj 9223372036854775807", `RequestWithdrawal to "" of 0 bytes`,
+	`AddReceiver customer "" of 0 bytes`, `AddReceiver supplier "" of 0 bytes`,
 	"SetBounds bounds.rate_ppm max", "SetApprovals policy.above_nusd 9223372036854775807",
 	"SetRate nusd_per_joule 9223372036854775807", "SetStakePolicy policy.factor_ppm max", `CorrectDeposit to_customer "" of 0 bytes`,
 	`CloseCustomer joule_to "" of 0 bytes`, `Bond ref "" of 0 bytes`, `StartWebSession browser "" of 0 bytes`, `IssueFine case.supplier "" of 0 bytes`,

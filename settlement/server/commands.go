@@ -58,7 +58,8 @@ func (s *Server) SetOffer(ctx context.Context, r *joulev1.SetOfferRequest) (*jou
 	if r.StandbyPercent > 100 {
 		return nil, invalid("standby_percent: want at most 100 (got %d)", r.StandbyPercent)
 	}
-	_, err := s.submit(ctx, r.Key, &ledger.SetOffer{Host: r.Host, Prices: ledger.PricesOf(r.Prices.Vector()), StandbyPercent: uint8(r.StandbyPercent), Extra: extraChanges(r.Prices)})
+	_, err := s.submit(ctx, r.Key, &ledger.SetOffer{Host: r.Host, Prices: ledger.PricesOf(r.Prices.Vector()), StandbyPercent: uint8(r.StandbyPercent), Extra: extraChanges(r.Prices),
+		GPUPrices: ledgerGPUPrices(r.GpuPrices)})
 	if err != nil {
 		return nil, err
 	}

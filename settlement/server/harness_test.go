@@ -20,6 +20,7 @@ import (
 	"github.com/joulecloud/joule/settlement/api/joule/v1/joulev1connect"
 	"github.com/joulecloud/joule/settlement/client"
 	"github.com/joulecloud/joule/settlement/cluster"
+	"github.com/joulecloud/joule/settlement/courier"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/node"
 	"github.com/joulecloud/joule/settlement/nomad"
@@ -124,6 +125,7 @@ func (f *fixture) open() {
 	cfg.Name, cfg.Cluster, cfg.TempDir, cfg.Drainer, cfg.Inventory = "s1", f.agent, f.tmp, &f.drains, &f.inventory
 	f.reports = report.New(filepath.Join(f.dir, "reports.db"), f.node.Journal(), log)
 	cfg.Reports = f.reports
+	cfg.Courier.Mail = &courier.Mail{} // without a relay, so nothing is dialled
 	f.movePools(&cfg, log)
 	if f.configure != nil {
 		f.configure(&cfg)

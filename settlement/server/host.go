@@ -99,7 +99,7 @@ func (s *Server) openLease(ctx context.Context, host *ledger.Host, r *joulev1.Op
 		MaxPrices: ledger.PricesOf(task.MaxPrices),
 		Budget:    ledger.NUSD(task.BudgetNUSD), Devices: task.Devices, Slots: task.Slots, Extra: extraLimits(task, host.ExtraOffer),
 	}
-	res, err := s.submitOpen(ctx, cmd)
+	res, err := s.openWithCards(ctx, host.ID, cmd, task.Cards)
 	if err != nil {
 		return nil, err
 	}

@@ -40,7 +40,8 @@ func (s *Server) JoinHost(ctx context.Context, r *joulev1.JoinHostRequest) (*jou
 		err = s.node.Read(ctx, func(l *ledger.Ledger) error { host, _ = l.HostByID(ledger.HostID(res.ID)); return nil })
 	}
 	if err == nil && !host.HasOffer && r.Offer != nil {
-		_, err = s.propose(ctx, rand.Text(), &ledger.SetOffer{Host: host.Name, Prices: ledger.PricesOf(r.Offer.Vector()), StandbyPercent: uint8(r.StandbyPercent), Extra: extraChanges(r.Offer)})
+		_, err = s.propose(ctx, rand.Text(), &ledger.SetOffer{Host: host.Name, Prices: ledger.PricesOf(r.Offer.Vector()), StandbyPercent: uint8(r.StandbyPercent), Extra: extraChanges(r.Offer),
+			GPUPrices: ledgerGPUPrices(r.GpuPrices)})
 	}
 	if err != nil {
 		return nil, err

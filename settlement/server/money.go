@@ -69,6 +69,9 @@ func (s *Server) RequestWithdrawal(ctx context.Context, r *joulev1.RequestWithdr
 		return nil, err
 	}
 	res, err := s.submit(ctx, r.Key, &ledger.RequestWithdrawal{Party: party, Name: r.Name, Currency: cur, Amount: r.Amount, To: r.To})
+	if res.Code == ledger.CodeInvalid && r.To == "" {
+		err = s.explainNoAddress(ctx, r, err)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -127,6 +130,9 @@ func (n names) withdrawal(id ledger.WithdrawalID) *joulev1.Withdrawal {
 	switch w.State {
 	case ledger.WithdrawalOpen:
 		out.State = "requested"
+		if by := n.l.ClaimedBy(id); by != "" {
+			out.ClaimedBy = &by
+		}
 	case ledger.WithdrawalConfirmed:
 		out.State, out.Ref = "confirmed", w.Text
 	case ledger.WithdrawalFailed:

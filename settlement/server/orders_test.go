@@ -95,7 +95,8 @@ func TestEveryProcedureUnderSignedApprovals(t *testing.T) {
 			t.Errorf("%s: %v", g.name, err)
 		}
 	}
-	const want = "SetPolicy Deposit Mint Withdraw RequestWithdrawal ConfirmWithdrawal ConfirmBatch RequestWithdrawal FailWithdrawal SetRateGuard OverrideRate SetRate " +
+	const want = "SetPolicy Deposit Mint Withdraw RequestWithdrawal ConfirmWithdrawal ConfirmBatch RequestWithdrawal FailWithdrawal " +
+		"SetPayoutAddress RequestWithdrawal CancelWithdrawal RequestWithdrawal SetRateGuard OverrideRate SetRate " +
 		"CorrectLease CorrectDeposit CloseCustomer SetCreditLine WriteOffDebt SetStakePolicy BuyStake SetFineSchedule GrantAccess RotateAccess RevokeAccess SetBounds SetApprovals"
 	if got := strings.Join(waited, " "); got != want {
 		t.Errorf("waited: %s\nwant:   %s", got, want)

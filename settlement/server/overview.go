@@ -11,8 +11,15 @@ import (
 	"github.com/joulecloud/joule/settlement/overview"
 )
 
-func (s *Server) newOverview() *overview.Overview {
-	return overview.New(overview.Sources{
+// UnfoldedOverview returns an overview for notifications, which follow each alert's cause.
+func (s *Server) UnfoldedOverview() *overview.Overview {
+	sources := s.overviewSources()
+	sources.Unfolded = true
+	return overview.New(sources)
+}
+
+func (s *Server) overviewSources() overview.Sources {
+	return overview.Sources{
 		Server: s.cfg.Name, Node: s.node, History: s.history, Witness: s.cfg.Witness, Nomad: s.cfg.Nomad, Cluster: s.cfg.Cluster, Services: s.cfg.Services,
 		Vitals: s.cfg.Vitals, Heard: s.Heard, Gateways: s.gateways.connected,
 		Now: func() time.Time { return s.now() },
@@ -28,7 +35,7 @@ func (s *Server) newOverview() *overview.Overview {
 			}
 			return owed.nusd, nil
 		},
-	})
+	}
 }
 
 // Figures returns the numbers behind the operators' alerts.
@@ -59,6 +66,24 @@ func (s *Server) InspectHosts(ctx context.Context, r *joulev1.InspectHostsReques
 		return nil, err
 	}
 	return s.overview.Hosts(ctx, r.Supplier, r.Host, overview.Page{After: r.AfterId, Size: size})
+}
+
+// SuggestOffers implements SettlementServiceHandler.
+func (s *Server) SuggestOffers(ctx context.Context, r *joulev1.SuggestOffersRequest) (*joulev1.SuggestOffersResponse, error) {
+	return s.overview.Suggestions(ctx, r.Supplier, r.Host, s.GetReport)
+}
+
+// GetSupplierFunds implements SettlementServiceHandler.
+func (s *Server) GetSupplierFunds(ctx context.Context, r *joulev1.GetSupplierFundsRequest) (*joulev1.SupplierFunds, error) {
+	supplier, err := s.GetSupplier(ctx, &joulev1.GetSupplierRequest{Supplier: r.Supplier})
+	if err != nil {
+		return nil, err
+	}
+	funds, err := s.overview.Funds(ctx, r.Supplier)
+	if err == nil {
+		funds.OwedNusd = supplier.OwedNusd
+	}
+	return funds, err
 }
 
 // ListJobs implements SettlementServiceHandler.

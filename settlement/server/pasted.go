@@ -17,6 +17,10 @@ func checkPasted(cmd ledger.Command) error {
 		field, value = "namespace", c.Namespace
 	case *ledger.RequestWithdrawal:
 		field, value = "to", c.To
+	case *ledger.SetPayoutAddress:
+		field, value = "to", c.To
+	case *ledger.AddReceiver:
+		field, value = "address", c.Address
 	case *ledger.Deposit:
 		value = c.Ref
 	case *ledger.Mint:

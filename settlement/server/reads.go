@@ -8,6 +8,7 @@ import (
 	"github.com/joulecloud/joule/settlement/access"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/ledger"
+	"github.com/joulecloud/joule/settlement/overview"
 	"github.com/joulecloud/joule/settlement/textfile"
 )
 
@@ -57,6 +58,7 @@ func (s *Server) ListHosts(ctx context.Context, r *joulev1.ListHostsRequest) (*j
 			Refused: n.l.Refused(h.ID), StandbyPercent: uint32(h.StandbyPercent), PublicKey: h.PublicKey[:]}
 		if h.HasOffer {
 			v.Offer = joulev1.NewPrices(h.Offer.With(h.ExtraOffer))
+			v.GpuPrices = overview.GPUPrices(n.l, h.ID)
 		}
 		connected, last := s.sessions.heard(h.ID)
 		v.Connected = connected

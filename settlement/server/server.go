@@ -15,6 +15,7 @@ import (
 
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/api/joule/v1/joulev1connect"
+	"github.com/joulecloud/joule/settlement/courier"
 	"github.com/joulecloud/joule/settlement/journal"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/node"
@@ -87,6 +88,7 @@ type Config struct {
 	Membership      func() *joulev1.Membership       // see cluster.Agent.Membership
 	Services        Services                         // nil: it tells gateways nothing
 	NewHosts        NewHosts
+	Courier         courier.Courier
 	Drainer         Drainer
 	Inventory       Inventory
 	Nomad           overview.Nomad // nil: overviews say that it is unreachable
@@ -137,7 +139,7 @@ type Server struct {
 func New(cfg Config, n Node, h History, a Allocations, log *slog.Logger) *Server {
 	s := &Server{cfg: cfg, node: n, history: h, allocs: a, tokens: cfg.Tokens,
 		limiter: newLimiter(cfg.Limits, time.Now), sessions: newSessions(), gateways: newGateways(), closing: make(chan struct{}), now: time.Now, log: log}
-	s.overview = s.newOverview()
+	s.overview = overview.New(s.overviewSources())
 	return s
 }
 

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 
@@ -13,7 +14,7 @@ import (
 
 // submit runs a command of the caller's as an order, under the caller's name (rule O1).
 func (s *Server) submit(ctx context.Context, key string, cmd ledger.Command) (ledger.Result, error) {
-	if err := checkPasted(cmd); err != nil {
+	if err := cmp.Or(checkPasted(cmd), checkDestinations(cmd)); err != nil {
 		return ledger.Result{}, err
 	}
 	if !s.node.AllTakeOrders() {

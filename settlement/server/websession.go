@@ -20,7 +20,7 @@ var (
 	errSignedOut = unauthenticated("the web session has ended: sign in again")
 )
 
-// needToken are the procedures that a web session may not call. With the first five a stolen
+// needToken are the procedures that a web session may not call. With the first seven a stolen
 // cookie could outlast its session. The others bypass the ledger's signatures, and a lying
 // server can make sessions up.
 var needToken = []string{
@@ -29,6 +29,8 @@ var needToken = []string{
 	joulev1connect.SettlementServiceGrantAccessProcedure,
 	joulev1connect.SettlementServiceRotateAccessProcedure,
 	joulev1connect.SettlementServiceCreateInvitationProcedure,
+	joulev1connect.SettlementServiceSetPayoutAddressProcedure,
+	joulev1connect.SettlementServiceAddReceiverProcedure,
 	joulev1connect.OperatorServiceRemovePeerProcedure,
 	joulev1connect.OperatorServiceInviteServerProcedure,
 	joulev1connect.OperatorServiceInstallCertificateProcedure,

@@ -163,6 +163,7 @@ func TestForms(t *testing.T) {
 		}
 		if !strings.Contains(name, "web") {
 			st.Invitations = nil
+			st.PayoutAddresses, st.Claims, st.GPUOffers, st.Receivers = nil, nil, nil, nil
 			st.WebSessions, st.LastWebSession, st.CustomerTerms = nil, 0, false
 		} else {
 			st.Invoices = fullTable[ledger.Invoice]()

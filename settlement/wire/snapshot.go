@@ -37,7 +37,7 @@ const (
 	snapshotRevised  = 7  // adds the revised rules and debts
 	snapshotExtras   = 8  // adds the extra dimensions of offers and leases
 	snapshotOrders   = 9  // adds people, orders and the rules for them
-	snapshotWeb      = 10 // adds web sessions, invoices, invitations, and customers' statuses and credit lines
+	snapshotWeb      = 10 // adds web sessions, invoices, invitations, payout addresses, claims, GPU offers, receivers, and customers' statuses and credit lines
 )
 
 // ErrSnapshotDigest is returned for a snapshot whose bytes are not those that

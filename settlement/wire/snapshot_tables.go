@@ -10,7 +10,8 @@ import (
 // versionOf is the version that a state needs.
 func versionOf(st *ledger.State) byte {
 	switch {
-	case st.LastWebSession > 0, st.Invoices.Count > 0, st.CustomerTerms, len(st.Invitations) > 0:
+	case st.LastWebSession > 0, st.Invoices.Count > 0, st.CustomerTerms, len(st.Invitations) > 0,
+		len(st.PayoutAddresses) > 0, len(st.Claims) > 0, len(st.GPUOffers) > 0, len(st.Receivers) > 0:
 		return snapshotWeb
 	case st.HasOrders():
 		return snapshotOrders
@@ -112,6 +113,10 @@ func contentsOf(st *ledger.State, version byte) *contents {
 	if version >= snapshotWeb {
 		c.pools = append(c.pools, list("web sessions", &st.WebSessions, (*ledger.WebSession).Fields))
 		c.pools = append(c.pools, list("invitations", &st.Invitations, (*ledger.Invitation).Fields))
+		c.pools = append(c.pools, list("payout addresses", &st.PayoutAddresses, (*ledger.PayoutAddress).Fields))
+		c.pools = append(c.pools, list("claims", &st.Claims, (*ledger.ClaimWithdrawal).Fields))
+		c.pools = append(c.pools, list("GPU offers", &st.GPUOffers, (*ledger.GPUOffer).Fields))
+		c.pools = append(c.pools, list("receivers", &st.Receivers, (*ledger.Receiver).Fields))
 		c.last = append(c.last, stream("invoices", &st.Invoices, new(ledger.Invoice), (*ledger.Invoice).Fields))
 	}
 	return c

@@ -73,6 +73,7 @@ type JoinHostRequest struct {
 	Signature      []byte                 `protobuf:"bytes,4,opt,name=signature,proto3" json:"signature,omitempty"` // of "joule join v1\0" SHA-256 of secret (hex) "\0" name
 	Offer          *Prices                `protobuf:"bytes,5,opt,name=offer,proto3" json:"offer,omitempty"`         // used only if the host has none
 	StandbyPercent uint32                 `protobuf:"varint,6,opt,name=standby_percent,json=standbyPercent,proto3" json:"standby_percent,omitempty"`
+	GpuPrices      *GpuPrices             `protobuf:"bytes,7,opt,name=gpu_prices,json=gpuPrices,proto3" json:"gpu_prices,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -147,6 +148,13 @@ func (x *JoinHostRequest) GetStandbyPercent() uint32 {
 		return x.StandbyPercent
 	}
 	return 0
+}
+
+func (x *JoinHostRequest) GetGpuPrices() *GpuPrices {
+	if x != nil {
+		return x.GpuPrices
+	}
+	return nil
 }
 
 type JoinedHost struct {
@@ -922,9 +930,9 @@ var File_joule_v1_join_proto protoreflect.FileDescriptor
 
 const file_joule_v1_join_proto_rawDesc = "" +
 	"\n" +
-	"\x13joule/v1/join.proto\x12\bjoule.v1\x1a\x13joule/v1/host.proto\x1a\x17joule/v1/overview.proto\"5\n" +
+	"\x13joule/v1/join.proto\x12\bjoule.v1\x1a\x17joule/v1/gpuprice.proto\x1a\x13joule/v1/host.proto\x1a\x17joule/v1/overview.proto\"5\n" +
 	"\vHostRequest\x12&\n" +
-	"\x04auth\x18\x01 \x01(\v2\x12.joule.v1.HostAuthR\x04auth\"\xcb\x01\n" +
+	"\x04auth\x18\x01 \x01(\v2\x12.joule.v1.HostAuthR\x04auth\"\xff\x01\n" +
 	"\x0fJoinHostRequest\x12\x16\n" +
 	"\x06secret\x18\x01 \x01(\tR\x06secret\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1d\n" +
@@ -932,7 +940,9 @@ const file_joule_v1_join_proto_rawDesc = "" +
 	"public_key\x18\x03 \x01(\fR\tpublicKey\x12\x1c\n" +
 	"\tsignature\x18\x04 \x01(\fR\tsignature\x12&\n" +
 	"\x05offer\x18\x05 \x01(\v2\x10.joule.v1.PricesR\x05offer\x12'\n" +
-	"\x0fstandby_percent\x18\x06 \x01(\rR\x0estandbyPercent\"s\n" +
+	"\x0fstandby_percent\x18\x06 \x01(\rR\x0estandbyPercent\x122\n" +
+	"\n" +
+	"gpu_prices\x18\a \x01(\v2\x13.joule.v1.GpuPricesR\tgpuPrices\"s\n" +
 	"\n" +
 	"JoinedHost\x12)\n" +
 	"\x04host\x18\x01 \x01(\v2\x15.joule.v1.HostSummaryR\x04host\x12\x1d\n" +
@@ -1035,35 +1045,37 @@ var file_joule_v1_join_proto_goTypes = []any{
 	(*ListInvitationsResponse)(nil),  // 13: joule.v1.ListInvitationsResponse
 	(*HostAuth)(nil),                 // 14: joule.v1.HostAuth
 	(*Prices)(nil),                   // 15: joule.v1.Prices
-	(*HostSummary)(nil),              // 16: joule.v1.HostSummary
+	(*GpuPrices)(nil),                // 16: joule.v1.GpuPrices
+	(*HostSummary)(nil),              // 17: joule.v1.HostSummary
 }
 var file_joule_v1_join_proto_depIdxs = []int32{
 	14, // 0: joule.v1.HostRequest.auth:type_name -> joule.v1.HostAuth
 	15, // 1: joule.v1.JoinHostRequest.offer:type_name -> joule.v1.Prices
-	16, // 2: joule.v1.JoinedHost.host:type_name -> joule.v1.HostSummary
-	14, // 3: joule.v1.LeaveClusterRequest.auth:type_name -> joule.v1.HostAuth
-	14, // 4: joule.v1.VacateHostRequest.auth:type_name -> joule.v1.HostAuth
-	8,  // 5: joule.v1.CreateInvitationResponse.invitation:type_name -> joule.v1.Invitation
-	8,  // 6: joule.v1.ListInvitationsResponse.invitations:type_name -> joule.v1.Invitation
-	1,  // 7: joule.v1.JoinService.JoinHost:input_type -> joule.v1.JoinHostRequest
-	0,  // 8: joule.v1.JoinService.GetHostState:input_type -> joule.v1.HostRequest
-	0,  // 9: joule.v1.JoinService.GetNomadClient:input_type -> joule.v1.HostRequest
-	0,  // 10: joule.v1.JoinService.StartTestTask:input_type -> joule.v1.HostRequest
-	0,  // 11: joule.v1.JoinService.GetTestTask:input_type -> joule.v1.HostRequest
-	5,  // 12: joule.v1.JoinService.LeaveCluster:input_type -> joule.v1.LeaveClusterRequest
-	6,  // 13: joule.v1.JoinService.VacateHost:input_type -> joule.v1.VacateHostRequest
-	2,  // 14: joule.v1.JoinService.JoinHost:output_type -> joule.v1.JoinedHost
-	2,  // 15: joule.v1.JoinService.GetHostState:output_type -> joule.v1.JoinedHost
-	3,  // 16: joule.v1.JoinService.GetNomadClient:output_type -> joule.v1.NomadClient
-	4,  // 17: joule.v1.JoinService.StartTestTask:output_type -> joule.v1.TestTask
-	4,  // 18: joule.v1.JoinService.GetTestTask:output_type -> joule.v1.TestTask
-	2,  // 19: joule.v1.JoinService.LeaveCluster:output_type -> joule.v1.JoinedHost
-	7,  // 20: joule.v1.JoinService.VacateHost:output_type -> joule.v1.VacateHostResponse
-	14, // [14:21] is the sub-list for method output_type
-	7,  // [7:14] is the sub-list for method input_type
-	7,  // [7:7] is the sub-list for extension type_name
-	7,  // [7:7] is the sub-list for extension extendee
-	0,  // [0:7] is the sub-list for field type_name
+	16, // 2: joule.v1.JoinHostRequest.gpu_prices:type_name -> joule.v1.GpuPrices
+	17, // 3: joule.v1.JoinedHost.host:type_name -> joule.v1.HostSummary
+	14, // 4: joule.v1.LeaveClusterRequest.auth:type_name -> joule.v1.HostAuth
+	14, // 5: joule.v1.VacateHostRequest.auth:type_name -> joule.v1.HostAuth
+	8,  // 6: joule.v1.CreateInvitationResponse.invitation:type_name -> joule.v1.Invitation
+	8,  // 7: joule.v1.ListInvitationsResponse.invitations:type_name -> joule.v1.Invitation
+	1,  // 8: joule.v1.JoinService.JoinHost:input_type -> joule.v1.JoinHostRequest
+	0,  // 9: joule.v1.JoinService.GetHostState:input_type -> joule.v1.HostRequest
+	0,  // 10: joule.v1.JoinService.GetNomadClient:input_type -> joule.v1.HostRequest
+	0,  // 11: joule.v1.JoinService.StartTestTask:input_type -> joule.v1.HostRequest
+	0,  // 12: joule.v1.JoinService.GetTestTask:input_type -> joule.v1.HostRequest
+	5,  // 13: joule.v1.JoinService.LeaveCluster:input_type -> joule.v1.LeaveClusterRequest
+	6,  // 14: joule.v1.JoinService.VacateHost:input_type -> joule.v1.VacateHostRequest
+	2,  // 15: joule.v1.JoinService.JoinHost:output_type -> joule.v1.JoinedHost
+	2,  // 16: joule.v1.JoinService.GetHostState:output_type -> joule.v1.JoinedHost
+	3,  // 17: joule.v1.JoinService.GetNomadClient:output_type -> joule.v1.NomadClient
+	4,  // 18: joule.v1.JoinService.StartTestTask:output_type -> joule.v1.TestTask
+	4,  // 19: joule.v1.JoinService.GetTestTask:output_type -> joule.v1.TestTask
+	2,  // 20: joule.v1.JoinService.LeaveCluster:output_type -> joule.v1.JoinedHost
+	7,  // 21: joule.v1.JoinService.VacateHost:output_type -> joule.v1.VacateHostResponse
+	15, // [15:22] is the sub-list for method output_type
+	8,  // [8:15] is the sub-list for method input_type
+	8,  // [8:8] is the sub-list for extension type_name
+	8,  // [8:8] is the sub-list for extension extendee
+	0,  // [0:8] is the sub-list for field type_name
 }
 
 func init() { file_joule_v1_join_proto_init() }
@@ -1071,6 +1083,7 @@ func file_joule_v1_join_proto_init() {
 	if File_joule_v1_join_proto != nil {
 		return
 	}
+	file_joule_v1_gpuprice_proto_init()
 	file_joule_v1_host_proto_init()
 	file_joule_v1_overview_proto_init()
 	type x struct{}

@@ -135,6 +135,7 @@ type Withdrawal struct {
 	EndedUnixMs     int64                  `protobuf:"varint,8,opt,name=ended_unix_ms,json=endedUnixMs,proto3" json:"ended_unix_ms,omitempty"` // 0: still requested
 	Ref             string                 `protobuf:"bytes,9,opt,name=ref,proto3" json:"ref,omitempty"`                                       // outside reference of the payment, once confirmed
 	Why             string                 `protobuf:"bytes,10,opt,name=why,proto3" json:"why,omitempty"`                                      // it failed
+	ClaimedBy       *string                `protobuf:"bytes,11,opt,name=claimed_by,json=claimedBy,proto3,oneof" json:"claimed_by,omitempty"`   // who is paying it; its state stays "requested" meanwhile
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -239,6 +240,13 @@ func (x *Withdrawal) GetWhy() string {
 	return ""
 }
 
+func (x *Withdrawal) GetClaimedBy() string {
+	if x != nil && x.ClaimedBy != nil {
+		return *x.ClaimedBy
+	}
+	return ""
+}
+
 // RequestWithdrawalRequest takes an amount off a party's balance; it is paid
 // out by hand, and then confirmed, or fails and comes back.
 type RequestWithdrawalRequest struct {
@@ -248,7 +256,7 @@ type RequestWithdrawalRequest struct {
 	Name          string                 `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"` // empty for the treasury
 	Currency      Currency               `protobuf:"varint,4,opt,name=currency,proto3,enum=joule.v1.Currency" json:"currency,omitempty"`
 	Amount        int64                  `protobuf:"varint,5,opt,name=amount,proto3" json:"amount,omitempty"`
-	To            string                 `protobuf:"bytes,6,opt,name=to,proto3" json:"to,omitempty"`
+	To            string                 `protobuf:"bytes,6,opt,name=to,proto3" json:"to,omitempty"` // empty: the remembered address
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2488,7 +2496,7 @@ var File_joule_v1_money_proto protoreflect.FileDescriptor
 
 const file_joule_v1_money_proto_rawDesc = "" +
 	"\n" +
-	"\x14joule/v1/money.proto\x12\bjoule.v1\"\x98\x02\n" +
+	"\x14joule/v1/money.proto\x12\bjoule.v1\"\xcb\x02\n" +
 	"\n" +
 	"Withdrawal\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x18\n" +
@@ -2501,7 +2509,10 @@ const file_joule_v1_money_proto_rawDesc = "" +
 	"\rended_unix_ms\x18\b \x01(\x03R\vendedUnixMs\x12\x10\n" +
 	"\x03ref\x18\t \x01(\tR\x03ref\x12\x10\n" +
 	"\x03why\x18\n" +
-	" \x01(\tR\x03why\"\xbf\x01\n" +
+	" \x01(\tR\x03why\x12\"\n" +
+	"\n" +
+	"claimed_by\x18\v \x01(\tH\x00R\tclaimedBy\x88\x01\x01B\r\n" +
+	"\v_claimed_by\"\xbf\x01\n" +
 	"\x18RequestWithdrawalRequest\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12%\n" +
 	"\x05party\x18\x02 \x01(\x0e2\x0f.joule.v1.PartyR\x05party\x12\x12\n" +
@@ -2781,6 +2792,7 @@ func file_joule_v1_money_proto_init() {
 	if File_joule_v1_money_proto != nil {
 		return
 	}
+	file_joule_v1_money_proto_msgTypes[0].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -902,6 +902,7 @@ type HostSummary struct {
 	OpenLeases    uint32                 `protobuf:"varint,10,opt,name=open_leases,json=openLeases,proto3" json:"open_leases,omitempty"`
 	Similar       string                 `protobuf:"bytes,11,opt,name=similar,proto3" json:"similar,omitempty"` // the hosts that it is compared with: "14 other crowd hosts with an RTX 4090"; empty: none
 	Comparisons   []*PriceComparison     `protobuf:"bytes,12,rep,name=comparisons,proto3" json:"comparisons,omitempty"`
+	GpuPrices     *GpuPrices             `protobuf:"bytes,13,opt,name=gpu_prices,json=gpuPrices,proto3" json:"gpu_prices,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1020,6 +1021,13 @@ func (x *HostSummary) GetComparisons() []*PriceComparison {
 	return nil
 }
 
+func (x *HostSummary) GetGpuPrices() *GpuPrices {
+	if x != nil {
+		return x.GpuPrices
+	}
+	return nil
+}
+
 // PriceComparison has what a host and similar ones ask for one dimension, in nUSD.
 type PriceComparison struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1028,6 +1036,7 @@ type PriceComparison struct {
 	Lowest        int64                  `protobuf:"varint,3,opt,name=lowest,proto3" json:"lowest,omitempty"`
 	Median        int64                  `protobuf:"varint,4,opt,name=median,proto3" json:"median,omitempty"`
 	Highest       int64                  `protobuf:"varint,5,opt,name=highest,proto3" json:"highest,omitempty"`
+	GpuModel      string                 `protobuf:"bytes,6,opt,name=gpu_model,json=gpuModel,proto3" json:"gpu_model,omitempty"` // of the dimension gpu: each model is compared with all hosts of the class that have it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1097,6 +1106,179 @@ func (x *PriceComparison) GetHighest() int64 {
 	return 0
 }
 
+func (x *PriceComparison) GetGpuModel() string {
+	if x != nil {
+		return x.GpuModel
+	}
+	return ""
+}
+
+type SuggestOffersRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Supplier      string                 `protobuf:"bytes,1,opt,name=supplier,proto3" json:"supplier,omitempty"`
+	Host          string                 `protobuf:"bytes,2,opt,name=host,proto3" json:"host,omitempty"` // only this one
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SuggestOffersRequest) Reset() {
+	*x = SuggestOffersRequest{}
+	mi := &file_joule_v1_overview_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SuggestOffersRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SuggestOffersRequest) ProtoMessage() {}
+
+func (x *SuggestOffersRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_joule_v1_overview_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SuggestOffersRequest.ProtoReflect.Descriptor instead.
+func (*SuggestOffersRequest) Descriptor() ([]byte, []int) {
+	return file_joule_v1_overview_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *SuggestOffersRequest) GetSupplier() string {
+	if x != nil {
+		return x.Supplier
+	}
+	return ""
+}
+
+func (x *SuggestOffersRequest) GetHost() string {
+	if x != nil {
+		return x.Host
+	}
+	return ""
+}
+
+type SuggestOffersResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Suggestions   []*OfferSuggestion     `protobuf:"bytes,1,rep,name=suggestions,proto3" json:"suggestions,omitempty"` // at most 50
+	More          bool                   `protobuf:"varint,2,opt,name=more,proto3" json:"more,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SuggestOffersResponse) Reset() {
+	*x = SuggestOffersResponse{}
+	mi := &file_joule_v1_overview_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SuggestOffersResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SuggestOffersResponse) ProtoMessage() {}
+
+func (x *SuggestOffersResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_joule_v1_overview_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SuggestOffersResponse.ProtoReflect.Descriptor instead.
+func (*SuggestOffersResponse) Descriptor() ([]byte, []int) {
+	return file_joule_v1_overview_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *SuggestOffersResponse) GetSuggestions() []*OfferSuggestion {
+	if x != nil {
+		return x.Suggestions
+	}
+	return nil
+}
+
+func (x *SuggestOffersResponse) GetMore() bool {
+	if x != nil {
+		return x.More
+	}
+	return false
+}
+
+// OfferSuggestion compares a host's prices and use with those of similar hosts. Use is the share of
+// today and the six days before in which its GPUs were held, or without GPUs in which tasks ran.
+type OfferSuggestion struct {
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	Host            *HostSummary           `protobuf:"bytes,1,opt,name=host,proto3" json:"host,omitempty"`
+	InUsePpm        uint32                 `protobuf:"varint,2,opt,name=in_use_ppm,json=inUsePpm,proto3" json:"in_use_ppm,omitempty"`
+	SimilarInUsePpm *uint32                `protobuf:"varint,3,opt,name=similar_in_use_ppm,json=similarInUsePpm,proto3,oneof" json:"similar_in_use_ppm,omitempty"` // the mean of those with the same GPU models
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *OfferSuggestion) Reset() {
+	*x = OfferSuggestion{}
+	mi := &file_joule_v1_overview_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OfferSuggestion) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OfferSuggestion) ProtoMessage() {}
+
+func (x *OfferSuggestion) ProtoReflect() protoreflect.Message {
+	mi := &file_joule_v1_overview_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OfferSuggestion.ProtoReflect.Descriptor instead.
+func (*OfferSuggestion) Descriptor() ([]byte, []int) {
+	return file_joule_v1_overview_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *OfferSuggestion) GetHost() *HostSummary {
+	if x != nil {
+		return x.Host
+	}
+	return nil
+}
+
+func (x *OfferSuggestion) GetInUsePpm() uint32 {
+	if x != nil {
+		return x.InUsePpm
+	}
+	return 0
+}
+
+func (x *OfferSuggestion) GetSimilarInUsePpm() uint32 {
+	if x != nil && x.SimilarInUsePpm != nil {
+		return *x.SimilarInUsePpm
+	}
+	return 0
+}
+
 type ListJobsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Customer      string                 `protobuf:"bytes,1,opt,name=customer,proto3" json:"customer,omitempty"`
@@ -1106,7 +1288,7 @@ type ListJobsRequest struct {
 
 func (x *ListJobsRequest) Reset() {
 	*x = ListJobsRequest{}
-	mi := &file_joule_v1_overview_proto_msgTypes[14]
+	mi := &file_joule_v1_overview_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1118,7 +1300,7 @@ func (x *ListJobsRequest) String() string {
 func (*ListJobsRequest) ProtoMessage() {}
 
 func (x *ListJobsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_overview_proto_msgTypes[14]
+	mi := &file_joule_v1_overview_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1131,7 +1313,7 @@ func (x *ListJobsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListJobsRequest.ProtoReflect.Descriptor instead.
 func (*ListJobsRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_overview_proto_rawDescGZIP(), []int{14}
+	return file_joule_v1_overview_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ListJobsRequest) GetCustomer() string {
@@ -1152,7 +1334,7 @@ type ListJobsResponse struct {
 
 func (x *ListJobsResponse) Reset() {
 	*x = ListJobsResponse{}
-	mi := &file_joule_v1_overview_proto_msgTypes[15]
+	mi := &file_joule_v1_overview_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1164,7 +1346,7 @@ func (x *ListJobsResponse) String() string {
 func (*ListJobsResponse) ProtoMessage() {}
 
 func (x *ListJobsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_overview_proto_msgTypes[15]
+	mi := &file_joule_v1_overview_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1177,7 +1359,7 @@ func (x *ListJobsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListJobsResponse.ProtoReflect.Descriptor instead.
 func (*ListJobsResponse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_overview_proto_rawDescGZIP(), []int{15}
+	return file_joule_v1_overview_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ListJobsResponse) GetJobs() []*Job {
@@ -1219,7 +1401,7 @@ type Job struct {
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_joule_v1_overview_proto_msgTypes[16]
+	mi := &file_joule_v1_overview_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1231,7 +1413,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_overview_proto_msgTypes[16]
+	mi := &file_joule_v1_overview_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1244,7 +1426,7 @@ func (x *Job) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Job.ProtoReflect.Descriptor instead.
 func (*Job) Descriptor() ([]byte, []int) {
-	return file_joule_v1_overview_proto_rawDescGZIP(), []int{16}
+	return file_joule_v1_overview_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Job) GetName() string {
@@ -1321,7 +1503,7 @@ type GetJobRequest struct {
 
 func (x *GetJobRequest) Reset() {
 	*x = GetJobRequest{}
-	mi := &file_joule_v1_overview_proto_msgTypes[17]
+	mi := &file_joule_v1_overview_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1333,7 +1515,7 @@ func (x *GetJobRequest) String() string {
 func (*GetJobRequest) ProtoMessage() {}
 
 func (x *GetJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_overview_proto_msgTypes[17]
+	mi := &file_joule_v1_overview_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1346,7 +1528,7 @@ func (x *GetJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetJobRequest.ProtoReflect.Descriptor instead.
 func (*GetJobRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_overview_proto_rawDescGZIP(), []int{17}
+	return file_joule_v1_overview_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *GetJobRequest) GetCustomer() string {
@@ -1384,7 +1566,7 @@ type GetJobResponse struct {
 
 func (x *GetJobResponse) Reset() {
 	*x = GetJobResponse{}
-	mi := &file_joule_v1_overview_proto_msgTypes[18]
+	mi := &file_joule_v1_overview_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1396,7 +1578,7 @@ func (x *GetJobResponse) String() string {
 func (*GetJobResponse) ProtoMessage() {}
 
 func (x *GetJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_overview_proto_msgTypes[18]
+	mi := &file_joule_v1_overview_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1409,7 +1591,7 @@ func (x *GetJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetJobResponse.ProtoReflect.Descriptor instead.
 func (*GetJobResponse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_overview_proto_rawDescGZIP(), []int{18}
+	return file_joule_v1_overview_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *GetJobResponse) GetJob() *Job {
@@ -1465,7 +1647,7 @@ type JobGroup struct {
 
 func (x *JobGroup) Reset() {
 	*x = JobGroup{}
-	mi := &file_joule_v1_overview_proto_msgTypes[19]
+	mi := &file_joule_v1_overview_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1477,7 +1659,7 @@ func (x *JobGroup) String() string {
 func (*JobGroup) ProtoMessage() {}
 
 func (x *JobGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_overview_proto_msgTypes[19]
+	mi := &file_joule_v1_overview_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1490,7 +1672,7 @@ func (x *JobGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobGroup.ProtoReflect.Descriptor instead.
 func (*JobGroup) Descriptor() ([]byte, []int) {
-	return file_joule_v1_overview_proto_rawDescGZIP(), []int{19}
+	return file_joule_v1_overview_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *JobGroup) GetName() string {
@@ -1531,7 +1713,7 @@ type JobTask struct {
 
 func (x *JobTask) Reset() {
 	*x = JobTask{}
-	mi := &file_joule_v1_overview_proto_msgTypes[20]
+	mi := &file_joule_v1_overview_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1543,7 +1725,7 @@ func (x *JobTask) String() string {
 func (*JobTask) ProtoMessage() {}
 
 func (x *JobTask) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_overview_proto_msgTypes[20]
+	mi := &file_joule_v1_overview_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1556,7 +1738,7 @@ func (x *JobTask) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobTask.ProtoReflect.Descriptor instead.
 func (*JobTask) Descriptor() ([]byte, []int) {
-	return file_joule_v1_overview_proto_rawDescGZIP(), []int{20}
+	return file_joule_v1_overview_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *JobTask) GetLeaseId() uint64 {
@@ -1634,7 +1816,7 @@ type ListEventsRequest struct {
 
 func (x *ListEventsRequest) Reset() {
 	*x = ListEventsRequest{}
-	mi := &file_joule_v1_overview_proto_msgTypes[21]
+	mi := &file_joule_v1_overview_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1646,7 +1828,7 @@ func (x *ListEventsRequest) String() string {
 func (*ListEventsRequest) ProtoMessage() {}
 
 func (x *ListEventsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_overview_proto_msgTypes[21]
+	mi := &file_joule_v1_overview_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1659,7 +1841,7 @@ func (x *ListEventsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListEventsRequest.ProtoReflect.Descriptor instead.
 func (*ListEventsRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_overview_proto_rawDescGZIP(), []int{21}
+	return file_joule_v1_overview_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ListEventsRequest) GetCustomer() string {
@@ -1685,7 +1867,7 @@ type ListEventsResponse struct {
 
 func (x *ListEventsResponse) Reset() {
 	*x = ListEventsResponse{}
-	mi := &file_joule_v1_overview_proto_msgTypes[22]
+	mi := &file_joule_v1_overview_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1697,7 +1879,7 @@ func (x *ListEventsResponse) String() string {
 func (*ListEventsResponse) ProtoMessage() {}
 
 func (x *ListEventsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_overview_proto_msgTypes[22]
+	mi := &file_joule_v1_overview_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1710,7 +1892,7 @@ func (x *ListEventsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListEventsResponse.ProtoReflect.Descriptor instead.
 func (*ListEventsResponse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_overview_proto_rawDescGZIP(), []int{22}
+	return file_joule_v1_overview_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ListEventsResponse) GetEvents() []*Event {
@@ -1731,7 +1913,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_joule_v1_overview_proto_msgTypes[23]
+	mi := &file_joule_v1_overview_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1743,7 +1925,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_overview_proto_msgTypes[23]
+	mi := &file_joule_v1_overview_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1756,7 +1938,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_joule_v1_overview_proto_rawDescGZIP(), []int{23}
+	return file_joule_v1_overview_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Event) GetUnixMs() int64 {
@@ -1790,7 +1972,7 @@ type GetTaskLogRequest struct {
 
 func (x *GetTaskLogRequest) Reset() {
 	*x = GetTaskLogRequest{}
-	mi := &file_joule_v1_overview_proto_msgTypes[24]
+	mi := &file_joule_v1_overview_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1802,7 +1984,7 @@ func (x *GetTaskLogRequest) String() string {
 func (*GetTaskLogRequest) ProtoMessage() {}
 
 func (x *GetTaskLogRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_overview_proto_msgTypes[24]
+	mi := &file_joule_v1_overview_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1815,7 +1997,7 @@ func (x *GetTaskLogRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTaskLogRequest.ProtoReflect.Descriptor instead.
 func (*GetTaskLogRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_overview_proto_rawDescGZIP(), []int{24}
+	return file_joule_v1_overview_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *GetTaskLogRequest) GetLeaseId() uint64 {
@@ -1836,7 +2018,7 @@ type GetTaskLogResponse struct {
 
 func (x *GetTaskLogResponse) Reset() {
 	*x = GetTaskLogResponse{}
-	mi := &file_joule_v1_overview_proto_msgTypes[25]
+	mi := &file_joule_v1_overview_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1848,7 +2030,7 @@ func (x *GetTaskLogResponse) String() string {
 func (*GetTaskLogResponse) ProtoMessage() {}
 
 func (x *GetTaskLogResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_overview_proto_msgTypes[25]
+	mi := &file_joule_v1_overview_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1861,7 +2043,7 @@ func (x *GetTaskLogResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTaskLogResponse.ProtoReflect.Descriptor instead.
 func (*GetTaskLogResponse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_overview_proto_rawDescGZIP(), []int{25}
+	return file_joule_v1_overview_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *GetTaskLogResponse) GetStdout() string {
@@ -1889,7 +2071,7 @@ var File_joule_v1_overview_proto protoreflect.FileDescriptor
 
 const file_joule_v1_overview_proto_rawDesc = "" +
 	"\n" +
-	"\x17joule/v1/overview.proto\x12\bjoule.v1\x1a\x13joule/v1/host.proto\x1a\x14joule/v1/money.proto\x1a\x15joule/v1/report.proto\x1a\x14joule/v1/stake.proto\"\x85\x01\n" +
+	"\x17joule/v1/overview.proto\x12\bjoule.v1\x1a\x17joule/v1/gpuprice.proto\x1a\x13joule/v1/host.proto\x1a\x14joule/v1/money.proto\x1a\x15joule/v1/report.proto\x1a\x14joule/v1/stake.proto\"\x85\x01\n" +
 	"\tCondition\x12.\n" +
 	"\bseverity\x18\x01 \x01(\x0e2\x12.joule.v1.SeverityR\bseverity\x12\x18\n" +
 	"\asummary\x18\x02 \x01(\tR\asummary\x12\x16\n" +
@@ -1952,7 +2134,7 @@ const file_joule_v1_overview_proto_rawDesc = "" +
 	"\bafter_id\x18\x04 \x01(\rR\aafterId\"W\n" +
 	"\x14InspectHostsResponse\x12+\n" +
 	"\x05hosts\x18\x01 \x03(\v2\x15.joule.v1.HostSummaryR\x05hosts\x12\x12\n" +
-	"\x04more\x18\x02 \x01(\bR\x04more\"\x9e\x03\n" +
+	"\x04more\x18\x02 \x01(\bR\x04more\"\xd2\x03\n" +
 	"\vHostSummary\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1a\n" +
@@ -1967,13 +2149,28 @@ const file_joule_v1_overview_proto_rawDesc = "" +
 	" \x01(\rR\n" +
 	"openLeases\x12\x18\n" +
 	"\asimilar\x18\v \x01(\tR\asimilar\x12;\n" +
-	"\vcomparisons\x18\f \x03(\v2\x19.joule.v1.PriceComparisonR\vcomparisons\"\x8b\x01\n" +
+	"\vcomparisons\x18\f \x03(\v2\x19.joule.v1.PriceComparisonR\vcomparisons\x122\n" +
+	"\n" +
+	"gpu_prices\x18\r \x01(\v2\x13.joule.v1.GpuPricesR\tgpuPrices\"\xa8\x01\n" +
 	"\x0fPriceComparison\x12\x1c\n" +
 	"\tdimension\x18\x01 \x01(\tR\tdimension\x12\x10\n" +
 	"\x03own\x18\x02 \x01(\x03R\x03own\x12\x16\n" +
 	"\x06lowest\x18\x03 \x01(\x03R\x06lowest\x12\x16\n" +
 	"\x06median\x18\x04 \x01(\x03R\x06median\x12\x18\n" +
-	"\ahighest\x18\x05 \x01(\x03R\ahighest\"-\n" +
+	"\ahighest\x18\x05 \x01(\x03R\ahighest\x12\x1b\n" +
+	"\tgpu_model\x18\x06 \x01(\tR\bgpuModel\"F\n" +
+	"\x14SuggestOffersRequest\x12\x1a\n" +
+	"\bsupplier\x18\x01 \x01(\tR\bsupplier\x12\x12\n" +
+	"\x04host\x18\x02 \x01(\tR\x04host\"h\n" +
+	"\x15SuggestOffersResponse\x12;\n" +
+	"\vsuggestions\x18\x01 \x03(\v2\x19.joule.v1.OfferSuggestionR\vsuggestions\x12\x12\n" +
+	"\x04more\x18\x02 \x01(\bR\x04more\"\xa3\x01\n" +
+	"\x0fOfferSuggestion\x12)\n" +
+	"\x04host\x18\x01 \x01(\v2\x15.joule.v1.HostSummaryR\x04host\x12\x1c\n" +
+	"\n" +
+	"in_use_ppm\x18\x02 \x01(\rR\binUsePpm\x120\n" +
+	"\x12similar_in_use_ppm\x18\x03 \x01(\rH\x00R\x0fsimilarInUsePpm\x88\x01\x01B\x15\n" +
+	"\x13_similar_in_use_ppm\"-\n" +
 	"\x0fListJobsRequest\x12\x1a\n" +
 	"\bcustomer\x18\x01 \x01(\tR\bcustomer\"j\n" +
 	"\x10ListJobsResponse\x12!\n" +
@@ -2056,7 +2253,7 @@ func file_joule_v1_overview_proto_rawDescGZIP() []byte {
 }
 
 var file_joule_v1_overview_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_joule_v1_overview_proto_msgTypes = make([]protoimpl.MessageInfo, 26)
+var file_joule_v1_overview_proto_msgTypes = make([]protoimpl.MessageInfo, 29)
 var file_joule_v1_overview_proto_goTypes = []any{
 	(Severity)(0),                 // 0: joule.v1.Severity
 	(*Condition)(nil),             // 1: joule.v1.Condition
@@ -2073,53 +2270,60 @@ var file_joule_v1_overview_proto_goTypes = []any{
 	(*InspectHostsResponse)(nil),  // 12: joule.v1.InspectHostsResponse
 	(*HostSummary)(nil),           // 13: joule.v1.HostSummary
 	(*PriceComparison)(nil),       // 14: joule.v1.PriceComparison
-	(*ListJobsRequest)(nil),       // 15: joule.v1.ListJobsRequest
-	(*ListJobsResponse)(nil),      // 16: joule.v1.ListJobsResponse
-	(*Job)(nil),                   // 17: joule.v1.Job
-	(*GetJobRequest)(nil),         // 18: joule.v1.GetJobRequest
-	(*GetJobResponse)(nil),        // 19: joule.v1.GetJobResponse
-	(*JobGroup)(nil),              // 20: joule.v1.JobGroup
-	(*JobTask)(nil),               // 21: joule.v1.JobTask
-	(*ListEventsRequest)(nil),     // 22: joule.v1.ListEventsRequest
-	(*ListEventsResponse)(nil),    // 23: joule.v1.ListEventsResponse
-	(*Event)(nil),                 // 24: joule.v1.Event
-	(*GetTaskLogRequest)(nil),     // 25: joule.v1.GetTaskLogRequest
-	(*GetTaskLogResponse)(nil),    // 26: joule.v1.GetTaskLogResponse
-	(*Target)(nil),                // 27: joule.v1.Target
-	(Currency)(0),                 // 28: joule.v1.Currency
-	(*Stake)(nil),                 // 29: joule.v1.Stake
-	(*Resources)(nil),             // 30: joule.v1.Resources
-	(*Prices)(nil),                // 31: joule.v1.Prices
+	(*SuggestOffersRequest)(nil),  // 15: joule.v1.SuggestOffersRequest
+	(*SuggestOffersResponse)(nil), // 16: joule.v1.SuggestOffersResponse
+	(*OfferSuggestion)(nil),       // 17: joule.v1.OfferSuggestion
+	(*ListJobsRequest)(nil),       // 18: joule.v1.ListJobsRequest
+	(*ListJobsResponse)(nil),      // 19: joule.v1.ListJobsResponse
+	(*Job)(nil),                   // 20: joule.v1.Job
+	(*GetJobRequest)(nil),         // 21: joule.v1.GetJobRequest
+	(*GetJobResponse)(nil),        // 22: joule.v1.GetJobResponse
+	(*JobGroup)(nil),              // 23: joule.v1.JobGroup
+	(*JobTask)(nil),               // 24: joule.v1.JobTask
+	(*ListEventsRequest)(nil),     // 25: joule.v1.ListEventsRequest
+	(*ListEventsResponse)(nil),    // 26: joule.v1.ListEventsResponse
+	(*Event)(nil),                 // 27: joule.v1.Event
+	(*GetTaskLogRequest)(nil),     // 28: joule.v1.GetTaskLogRequest
+	(*GetTaskLogResponse)(nil),    // 29: joule.v1.GetTaskLogResponse
+	(*Target)(nil),                // 30: joule.v1.Target
+	(Currency)(0),                 // 31: joule.v1.Currency
+	(*Stake)(nil),                 // 32: joule.v1.Stake
+	(*Resources)(nil),             // 33: joule.v1.Resources
+	(*Prices)(nil),                // 34: joule.v1.Prices
+	(*GpuPrices)(nil),             // 35: joule.v1.GpuPrices
 }
 var file_joule_v1_overview_proto_depIdxs = []int32{
 	0,  // 0: joule.v1.Condition.severity:type_name -> joule.v1.Severity
 	4,  // 1: joule.v1.ListAlertsResponse.alerts:type_name -> joule.v1.Alert
 	0,  // 2: joule.v1.Alert.severity:type_name -> joule.v1.Severity
-	27, // 3: joule.v1.Alert.target:type_name -> joule.v1.Target
+	30, // 3: joule.v1.Alert.target:type_name -> joule.v1.Target
 	7,  // 4: joule.v1.ListCustomersResponse.customers:type_name -> joule.v1.CustomerSummary
-	28, // 5: joule.v1.CustomerSummary.pay_in:type_name -> joule.v1.Currency
+	31, // 5: joule.v1.CustomerSummary.pay_in:type_name -> joule.v1.Currency
 	10, // 6: joule.v1.ListSuppliersResponse.suppliers:type_name -> joule.v1.SupplierSummary
 	1,  // 7: joule.v1.SupplierSummary.hosts:type_name -> joule.v1.Condition
-	29, // 8: joule.v1.SupplierSummary.stake:type_name -> joule.v1.Stake
+	32, // 8: joule.v1.SupplierSummary.stake:type_name -> joule.v1.Stake
 	13, // 9: joule.v1.InspectHostsResponse.hosts:type_name -> joule.v1.HostSummary
 	1,  // 10: joule.v1.HostSummary.condition:type_name -> joule.v1.Condition
-	30, // 11: joule.v1.HostSummary.total:type_name -> joule.v1.Resources
-	30, // 12: joule.v1.HostSummary.used:type_name -> joule.v1.Resources
-	31, // 13: joule.v1.HostSummary.offer:type_name -> joule.v1.Prices
+	33, // 11: joule.v1.HostSummary.total:type_name -> joule.v1.Resources
+	33, // 12: joule.v1.HostSummary.used:type_name -> joule.v1.Resources
+	34, // 13: joule.v1.HostSummary.offer:type_name -> joule.v1.Prices
 	14, // 14: joule.v1.HostSummary.comparisons:type_name -> joule.v1.PriceComparison
-	17, // 15: joule.v1.ListJobsResponse.jobs:type_name -> joule.v1.Job
-	1,  // 16: joule.v1.Job.condition:type_name -> joule.v1.Condition
-	17, // 17: joule.v1.GetJobResponse.job:type_name -> joule.v1.Job
-	20, // 18: joule.v1.GetJobResponse.groups:type_name -> joule.v1.JobGroup
-	21, // 19: joule.v1.GetJobResponse.open_tasks:type_name -> joule.v1.JobTask
-	21, // 20: joule.v1.GetJobResponse.closed_tasks:type_name -> joule.v1.JobTask
-	1,  // 21: joule.v1.JobTask.condition:type_name -> joule.v1.Condition
-	24, // 22: joule.v1.ListEventsResponse.events:type_name -> joule.v1.Event
-	23, // [23:23] is the sub-list for method output_type
-	23, // [23:23] is the sub-list for method input_type
-	23, // [23:23] is the sub-list for extension type_name
-	23, // [23:23] is the sub-list for extension extendee
-	0,  // [0:23] is the sub-list for field type_name
+	35, // 15: joule.v1.HostSummary.gpu_prices:type_name -> joule.v1.GpuPrices
+	17, // 16: joule.v1.SuggestOffersResponse.suggestions:type_name -> joule.v1.OfferSuggestion
+	13, // 17: joule.v1.OfferSuggestion.host:type_name -> joule.v1.HostSummary
+	20, // 18: joule.v1.ListJobsResponse.jobs:type_name -> joule.v1.Job
+	1,  // 19: joule.v1.Job.condition:type_name -> joule.v1.Condition
+	20, // 20: joule.v1.GetJobResponse.job:type_name -> joule.v1.Job
+	23, // 21: joule.v1.GetJobResponse.groups:type_name -> joule.v1.JobGroup
+	24, // 22: joule.v1.GetJobResponse.open_tasks:type_name -> joule.v1.JobTask
+	24, // 23: joule.v1.GetJobResponse.closed_tasks:type_name -> joule.v1.JobTask
+	1,  // 24: joule.v1.JobTask.condition:type_name -> joule.v1.Condition
+	27, // 25: joule.v1.ListEventsResponse.events:type_name -> joule.v1.Event
+	26, // [26:26] is the sub-list for method output_type
+	26, // [26:26] is the sub-list for method input_type
+	26, // [26:26] is the sub-list for extension type_name
+	26, // [26:26] is the sub-list for extension extendee
+	0,  // [0:26] is the sub-list for field type_name
 }
 
 func init() { file_joule_v1_overview_proto_init() }
@@ -2127,17 +2331,19 @@ func file_joule_v1_overview_proto_init() {
 	if File_joule_v1_overview_proto != nil {
 		return
 	}
+	file_joule_v1_gpuprice_proto_init()
 	file_joule_v1_host_proto_init()
 	file_joule_v1_money_proto_init()
 	file_joule_v1_report_proto_init()
 	file_joule_v1_stake_proto_init()
+	file_joule_v1_overview_proto_msgTypes[16].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_joule_v1_overview_proto_rawDesc), len(file_joule_v1_overview_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   26,
+			NumMessages:   29,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -355,6 +355,7 @@ type SetOfferRequest struct {
 	Host           string                 `protobuf:"bytes,2,opt,name=host,proto3" json:"host,omitempty"`
 	Prices         *Prices                `protobuf:"bytes,3,opt,name=prices,proto3" json:"prices,omitempty"`                                        // an optional price that is absent stays as it is
 	StandbyPercent uint32                 `protobuf:"varint,4,opt,name=standby_percent,json=standbyPercent,proto3" json:"standby_percent,omitempty"` // of these prices, for time on standby; 0: it is not paid
+	GpuPrices      *GpuPrices             `protobuf:"bytes,5,opt,name=gpu_prices,json=gpuPrices,proto3" json:"gpu_prices,omitempty"`                 // absent: they stay, unless gpu_nusd_per_hour changes
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -415,6 +416,13 @@ func (x *SetOfferRequest) GetStandbyPercent() uint32 {
 		return x.StandbyPercent
 	}
 	return 0
+}
+
+func (x *SetOfferRequest) GetGpuPrices() *GpuPrices {
+	if x != nil {
+		return x.GpuPrices
+	}
+	return nil
 }
 
 type SetOfferResponse struct {
@@ -1527,8 +1535,9 @@ type Host struct {
 	Refused        string                 `protobuf:"bytes,10,opt,name=refused,proto3" json:"refused,omitempty"`                                      // why it gets no new lease, in plain words; empty: it does
 	StandbyPercent uint32                 `protobuf:"varint,11,opt,name=standby_percent,json=standbyPercent,proto3" json:"standby_percent,omitempty"` // of the offer's prices, for time on standby; 0: it is not paid
 	// Since its last heartbeat here; absent: it wasn't heard since this server's start.
-	HeardAgoMs    *int64 `protobuf:"varint,12,opt,name=heard_ago_ms,json=heardAgoMs,proto3,oneof" json:"heard_ago_ms,omitempty"`
-	PublicKey     []byte `protobuf:"bytes,13,opt,name=public_key,json=publicKey,proto3" json:"public_key,omitempty"`
+	HeardAgoMs    *int64     `protobuf:"varint,12,opt,name=heard_ago_ms,json=heardAgoMs,proto3,oneof" json:"heard_ago_ms,omitempty"`
+	PublicKey     []byte     `protobuf:"bytes,13,opt,name=public_key,json=publicKey,proto3" json:"public_key,omitempty"`
+	GpuPrices     *GpuPrices `protobuf:"bytes,14,opt,name=gpu_prices,json=gpuPrices,proto3" json:"gpu_prices,omitempty"` // absent: all cards cost the same
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1650,6 +1659,13 @@ func (x *Host) GetHeardAgoMs() int64 {
 func (x *Host) GetPublicKey() []byte {
 	if x != nil {
 		return x.PublicKey
+	}
+	return nil
+}
+
+func (x *Host) GetGpuPrices() *GpuPrices {
+	if x != nil {
+		return x.GpuPrices
 	}
 	return nil
 }
@@ -4836,7 +4852,7 @@ var File_joule_v1_settlement_proto protoreflect.FileDescriptor
 
 const file_joule_v1_settlement_proto_rawDesc = "" +
 	"\n" +
-	"\x19joule/v1/settlement.proto\x12\bjoule.v1\x1a\x17joule/v1/customer.proto\x1a\x16joule/v1/gateway.proto\x1a\x13joule/v1/host.proto\x1a\x16joule/v1/invoice.proto\x1a\x13joule/v1/join.proto\x1a\x14joule/v1/money.proto\x1a\x15joule/v1/orders.proto\x1a\x17joule/v1/overview.proto\x1a\x15joule/v1/report.proto\x1a\x14joule/v1/stake.proto\x1a\x19joule/v1/websession.proto\"\x86\x01\n" +
+	"\x19joule/v1/settlement.proto\x12\bjoule.v1\x1a\x17joule/v1/customer.proto\x1a\x16joule/v1/gateway.proto\x1a\x17joule/v1/gpuprice.proto\x1a\x13joule/v1/host.proto\x1a\x16joule/v1/invoice.proto\x1a\x13joule/v1/join.proto\x1a\x14joule/v1/money.proto\x1a\x15joule/v1/notify.proto\x1a\x15joule/v1/orders.proto\x1a\x17joule/v1/overview.proto\x1a\x15joule/v1/payout.proto\x1a\x15joule/v1/report.proto\x1a\x14joule/v1/stake.proto\x1a\x19joule/v1/websession.proto\"\x86\x01\n" +
 	"\x15CreateCustomerRequest\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1c\n" +
@@ -4859,12 +4875,14 @@ const file_joule_v1_settlement_proto_rawDesc = "" +
 	"\n" +
 	"public_key\x18\x05 \x01(\fR\tpublicKey\"-\n" +
 	"\x12EnrollHostResponse\x12\x17\n" +
-	"\ahost_id\x18\x01 \x01(\rR\x06hostId\"\x8a\x01\n" +
+	"\ahost_id\x18\x01 \x01(\rR\x06hostId\"\xbe\x01\n" +
 	"\x0fSetOfferRequest\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x12\n" +
 	"\x04host\x18\x02 \x01(\tR\x04host\x12(\n" +
 	"\x06prices\x18\x03 \x01(\v2\x10.joule.v1.PricesR\x06prices\x12'\n" +
-	"\x0fstandby_percent\x18\x04 \x01(\rR\x0estandbyPercent\"\x12\n" +
+	"\x0fstandby_percent\x18\x04 \x01(\rR\x0estandbyPercent\x122\n" +
+	"\n" +
+	"gpu_prices\x18\x05 \x01(\v2\x13.joule.v1.GpuPricesR\tgpuPrices\"\x12\n" +
 	"\x10SetOfferResponse\"H\n" +
 	"\x0eSetRateRequest\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12$\n" +
@@ -4933,7 +4951,7 @@ const file_joule_v1_settlement_proto_rawDesc = "" +
 	"\bafter_id\x18\x03 \x01(\rR\aafterId\"M\n" +
 	"\x11ListHostsResponse\x12$\n" +
 	"\x05hosts\x18\x01 \x03(\v2\x0e.joule.v1.HostR\x05hosts\x12\x12\n" +
-	"\x04more\x18\x02 \x01(\bR\x04more\"\x9b\x03\n" +
+	"\x04more\x18\x02 \x01(\bR\x04more\"\xcf\x03\n" +
 	"\x04Host\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\bsupplier\x18\x02 \x01(\tR\bsupplier\x12\x14\n" +
@@ -4951,7 +4969,9 @@ const file_joule_v1_settlement_proto_rawDesc = "" +
 	"\fheard_ago_ms\x18\f \x01(\x03H\x00R\n" +
 	"heardAgoMs\x88\x01\x01\x12\x1d\n" +
 	"\n" +
-	"public_key\x18\r \x01(\fR\tpublicKeyB\x0f\n" +
+	"public_key\x18\r \x01(\fR\tpublicKey\x122\n" +
+	"\n" +
+	"gpu_prices\x18\x0e \x01(\v2\x13.joule.v1.GpuPricesR\tgpuPricesB\x0f\n" +
 	"\r_heard_ago_ms\"\xb4\x01\n" +
 	"\x11ListLeasesRequest\x12\x1a\n" +
 	"\bcustomer\x18\x01 \x01(\tR\bcustomer\x12\x1a\n" +
@@ -5241,7 +5261,7 @@ const file_joule_v1_settlement_proto_rawDesc = "" +
 	"\x06cancel\x18\x03 \x01(\bR\x06cancel\"4\n" +
 	"\x11DrainHostResponse\x12\x1f\n" +
 	"\vopen_leases\x18\x01 \x01(\rR\n" +
-	"openLeases2\x9c6\n" +
+	"openLeases2\xaa<\n" +
 	"\x11SettlementService\x12S\n" +
 	"\x0eCreateCustomer\x12\x1f.joule.v1.CreateCustomerRequest\x1a .joule.v1.CreateCustomerResponse\x12V\n" +
 	"\x0fSuspendCustomer\x12 .joule.v1.SuspendCustomerRequest\x1a!.joule.v1.SuspendCustomerResponse\x12S\n" +
@@ -5264,7 +5284,13 @@ const file_joule_v1_settlement_proto_rawDesc = "" +
 	"\x11RequestWithdrawal\x12\".joule.v1.RequestWithdrawalRequest\x1a#.joule.v1.RequestWithdrawalResponse\x12\\\n" +
 	"\x11ConfirmWithdrawal\x12\".joule.v1.ConfirmWithdrawalRequest\x1a#.joule.v1.ConfirmWithdrawalResponse\x12M\n" +
 	"\fConfirmBatch\x12\x1d.joule.v1.ConfirmBatchRequest\x1a\x1e.joule.v1.ConfirmBatchResponse\x12S\n" +
-	"\x0eFailWithdrawal\x12\x1f.joule.v1.FailWithdrawalRequest\x1a .joule.v1.FailWithdrawalResponse\x12M\n" +
+	"\x0eFailWithdrawal\x12\x1f.joule.v1.FailWithdrawalRequest\x1a .joule.v1.FailWithdrawalResponse\x12I\n" +
+	"\x0fClaimWithdrawal\x12 .joule.v1.ClaimWithdrawalRequest\x1a\x14.joule.v1.Withdrawal\x12K\n" +
+	"\x10CancelWithdrawal\x12!.joule.v1.CancelWithdrawalRequest\x1a\x14.joule.v1.Withdrawal\x12N\n" +
+	"\x10SetPayoutAddress\x12!.joule.v1.SetPayoutAddressRequest\x1a\x17.joule.v1.PayoutAddress\x12J\n" +
+	"\vAddReceiver\x12\x1c.joule.v1.AddReceiverRequest\x1a\x1d.joule.v1.AddReceiverResponse\x12E\n" +
+	"\x0eRemoveReceiver\x12\x1f.joule.v1.RemoveReceiverRequest\x1a\x12.joule.v1.Receiver\x12M\n" +
+	"\fTestReceiver\x12\x1d.joule.v1.TestReceiverRequest\x1a\x1e.joule.v1.TestReceiverResponse\x12M\n" +
 	"\fOverrideRate\x12\x1d.joule.v1.OverrideRateRequest\x1a\x1e.joule.v1.OverrideRateResponse\x12M\n" +
 	"\fSetRateGuard\x12\x1d.joule.v1.SetRateGuardRequest\x1a\x1e.joule.v1.SetRateGuardResponse\x12M\n" +
 	"\fCorrectLease\x12\x1d.joule.v1.CorrectLeaseRequest\x1a\x1e.joule.v1.CorrectLeaseResponse\x12S\n" +
@@ -5293,7 +5319,11 @@ const file_joule_v1_settlement_proto_rawDesc = "" +
 	"\tGetStatus\x12\x1a.joule.v1.GetStatusRequest\x1a\x1b.joule.v1.GetStatusResponse\x12D\n" +
 	"\tGetPolicy\x12\x1a.joule.v1.GetPolicyRequest\x1a\x1b.joule.v1.GetPolicyResponse\x12D\n" +
 	"\tListRates\x12\x1a.joule.v1.ListRatesRequest\x1a\x1b.joule.v1.ListRatesResponse\x12V\n" +
-	"\x0fListWithdrawals\x12 .joule.v1.ListWithdrawalsRequest\x1a!.joule.v1.ListWithdrawalsResponse\x12V\n" +
+	"\x0fListWithdrawals\x12 .joule.v1.ListWithdrawalsRequest\x1a!.joule.v1.ListWithdrawalsResponse\x12N\n" +
+	"\x10GetPayoutAddress\x12!.joule.v1.GetPayoutAddressRequest\x1a\x17.joule.v1.PayoutAddress\x12N\n" +
+	"\x10GetSupplierFunds\x12!.joule.v1.GetSupplierFundsRequest\x1a\x17.joule.v1.SupplierFunds\x12P\n" +
+	"\rListReceivers\x12\x1e.joule.v1.ListReceiversRequest\x1a\x1f.joule.v1.ListReceiversResponse\x12P\n" +
+	"\rSuggestOffers\x12\x1e.joule.v1.SuggestOffersRequest\x1a\x1f.joule.v1.SuggestOffersResponse\x12V\n" +
 	"\x0fListCorrections\x12 .joule.v1.ListCorrectionsRequest\x1a!.joule.v1.ListCorrectionsResponse\x12D\n" +
 	"\tGetBudget\x12\x1a.joule.v1.GetBudgetRequest\x1a\x1b.joule.v1.GetBudgetResponse\x12J\n" +
 	"\vGetSupplier\x12\x1c.joule.v1.GetSupplierRequest\x1a\x1d.joule.v1.GetSupplierResponse\x12M\n" +
@@ -5431,382 +5461,423 @@ var file_joule_v1_settlement_proto_goTypes = []any{
 	(*GetBillResponse_Proof)(nil),     // 65: joule.v1.GetBillResponse.Proof
 	(Currency)(0),                     // 66: joule.v1.Currency
 	(*Prices)(nil),                    // 67: joule.v1.Prices
-	(Party)(0),                        // 68: joule.v1.Party
-	(*Resources)(nil),                 // 69: joule.v1.Resources
-	(*Totals)(nil),                    // 70: joule.v1.Totals
-	(*RateGuard)(nil),                 // 71: joule.v1.RateGuard
-	(*StakePolicy)(nil),               // 72: joule.v1.StakePolicy
-	(*FineSchedule)(nil),              // 73: joule.v1.FineSchedule
-	(*ApprovalPolicy)(nil),            // 74: joule.v1.ApprovalPolicy
-	(*Bounds)(nil),                    // 75: joule.v1.Bounds
-	(*SuspendCustomerRequest)(nil),    // 76: joule.v1.SuspendCustomerRequest
-	(*ResumeCustomerRequest)(nil),     // 77: joule.v1.ResumeCustomerRequest
-	(*CloseCustomerRequest)(nil),      // 78: joule.v1.CloseCustomerRequest
-	(*SetCreditLineRequest)(nil),      // 79: joule.v1.SetCreditLineRequest
-	(*RequestWithdrawalRequest)(nil),  // 80: joule.v1.RequestWithdrawalRequest
-	(*ConfirmWithdrawalRequest)(nil),  // 81: joule.v1.ConfirmWithdrawalRequest
-	(*ConfirmBatchRequest)(nil),       // 82: joule.v1.ConfirmBatchRequest
-	(*FailWithdrawalRequest)(nil),     // 83: joule.v1.FailWithdrawalRequest
-	(*OverrideRateRequest)(nil),       // 84: joule.v1.OverrideRateRequest
-	(*SetRateGuardRequest)(nil),       // 85: joule.v1.SetRateGuardRequest
-	(*CorrectLeaseRequest)(nil),       // 86: joule.v1.CorrectLeaseRequest
-	(*CorrectDepositRequest)(nil),     // 87: joule.v1.CorrectDepositRequest
-	(*WriteOffDebtRequest)(nil),       // 88: joule.v1.WriteOffDebtRequest
-	(*SetStakePolicyRequest)(nil),     // 89: joule.v1.SetStakePolicyRequest
-	(*BondRequest)(nil),               // 90: joule.v1.BondRequest
-	(*UnbondRequest)(nil),             // 91: joule.v1.UnbondRequest
-	(*BuyStakeRequest)(nil),           // 92: joule.v1.BuyStakeRequest
-	(*RetireHostRequest)(nil),         // 93: joule.v1.RetireHostRequest
-	(*SetFineScheduleRequest)(nil),    // 94: joule.v1.SetFineScheduleRequest
-	(*IssueFineRequest)(nil),          // 95: joule.v1.IssueFineRequest
-	(*ProposeFineRequest)(nil),        // 96: joule.v1.ProposeFineRequest
-	(*ApproveFineRequest)(nil),        // 97: joule.v1.ApproveFineRequest
-	(*AppealFineRequest)(nil),         // 98: joule.v1.AppealFineRequest
-	(*VoidFineRequest)(nil),           // 99: joule.v1.VoidFineRequest
-	(*ListRatesRequest)(nil),          // 100: joule.v1.ListRatesRequest
-	(*ListWithdrawalsRequest)(nil),    // 101: joule.v1.ListWithdrawalsRequest
-	(*ListCorrectionsRequest)(nil),    // 102: joule.v1.ListCorrectionsRequest
-	(*GetBudgetRequest)(nil),          // 103: joule.v1.GetBudgetRequest
-	(*GetSupplierRequest)(nil),        // 104: joule.v1.GetSupplierRequest
-	(*SimulateFineRequest)(nil),       // 105: joule.v1.SimulateFineRequest
-	(*GetFineRequest)(nil),            // 106: joule.v1.GetFineRequest
-	(*ListFinesRequest)(nil),          // 107: joule.v1.ListFinesRequest
-	(*ListOffencesRequest)(nil),       // 108: joule.v1.ListOffencesRequest
-	(*ListServicesRequest)(nil),       // 109: joule.v1.ListServicesRequest
-	(*GrantAccessRequest)(nil),        // 110: joule.v1.GrantAccessRequest
-	(*RotateAccessRequest)(nil),       // 111: joule.v1.RotateAccessRequest
-	(*RevokeAccessRequest)(nil),       // 112: joule.v1.RevokeAccessRequest
-	(*ListAccessRequest)(nil),         // 113: joule.v1.ListAccessRequest
-	(*WhoAmIRequest)(nil),             // 114: joule.v1.WhoAmIRequest
-	(*SetApprovalsRequest)(nil),       // 115: joule.v1.SetApprovalsRequest
-	(*SetBoundsRequest)(nil),          // 116: joule.v1.SetBoundsRequest
-	(*ApproveOrderRequest)(nil),       // 117: joule.v1.ApproveOrderRequest
-	(*RefuseOrderRequest)(nil),        // 118: joule.v1.RefuseOrderRequest
-	(*GetOrderRequest)(nil),           // 119: joule.v1.GetOrderRequest
-	(*ListOrdersRequest)(nil),         // 120: joule.v1.ListOrdersRequest
-	(*CheckSlipsRequest)(nil),         // 121: joule.v1.CheckSlipsRequest
-	(*CreateInvitationRequest)(nil),   // 122: joule.v1.CreateInvitationRequest
-	(*RevokeInvitationRequest)(nil),   // 123: joule.v1.RevokeInvitationRequest
-	(*ListInvitationsRequest)(nil),    // 124: joule.v1.ListInvitationsRequest
-	(*CreateSignInLinkRequest)(nil),   // 125: joule.v1.CreateSignInLinkRequest
-	(*StartWebSessionRequest)(nil),    // 126: joule.v1.StartWebSessionRequest
-	(*ListWebSessionsRequest)(nil),    // 127: joule.v1.ListWebSessionsRequest
-	(*EndWebSessionsRequest)(nil),     // 128: joule.v1.EndWebSessionsRequest
-	(*ListAlertsRequest)(nil),         // 129: joule.v1.ListAlertsRequest
-	(*ListCustomersRequest)(nil),      // 130: joule.v1.ListCustomersRequest
-	(*ListSuppliersRequest)(nil),      // 131: joule.v1.ListSuppliersRequest
-	(*InspectHostsRequest)(nil),       // 132: joule.v1.InspectHostsRequest
-	(*ListJobsRequest)(nil),           // 133: joule.v1.ListJobsRequest
-	(*GetJobRequest)(nil),             // 134: joule.v1.GetJobRequest
-	(*ListEventsRequest)(nil),         // 135: joule.v1.ListEventsRequest
-	(*GetTaskLogRequest)(nil),         // 136: joule.v1.GetTaskLogRequest
-	(*GetReportRequest)(nil),          // 137: joule.v1.GetReportRequest
-	(*ListPaymentsRequest)(nil),       // 138: joule.v1.ListPaymentsRequest
-	(*SearchRequest)(nil),             // 139: joule.v1.SearchRequest
-	(*IssueInvoiceRequest)(nil),       // 140: joule.v1.IssueInvoiceRequest
-	(*ListInvoicesRequest)(nil),       // 141: joule.v1.ListInvoicesRequest
-	(*GetInvoiceRequest)(nil),         // 142: joule.v1.GetInvoiceRequest
-	(*SuspendCustomerResponse)(nil),   // 143: joule.v1.SuspendCustomerResponse
-	(*ResumeCustomerResponse)(nil),    // 144: joule.v1.ResumeCustomerResponse
-	(*CloseCustomerResponse)(nil),     // 145: joule.v1.CloseCustomerResponse
-	(*SetCreditLineResponse)(nil),     // 146: joule.v1.SetCreditLineResponse
-	(*RequestWithdrawalResponse)(nil), // 147: joule.v1.RequestWithdrawalResponse
-	(*ConfirmWithdrawalResponse)(nil), // 148: joule.v1.ConfirmWithdrawalResponse
-	(*ConfirmBatchResponse)(nil),      // 149: joule.v1.ConfirmBatchResponse
-	(*FailWithdrawalResponse)(nil),    // 150: joule.v1.FailWithdrawalResponse
-	(*OverrideRateResponse)(nil),      // 151: joule.v1.OverrideRateResponse
-	(*SetRateGuardResponse)(nil),      // 152: joule.v1.SetRateGuardResponse
-	(*CorrectLeaseResponse)(nil),      // 153: joule.v1.CorrectLeaseResponse
-	(*CorrectDepositResponse)(nil),    // 154: joule.v1.CorrectDepositResponse
-	(*WriteOffDebtResponse)(nil),      // 155: joule.v1.WriteOffDebtResponse
-	(*SetStakePolicyResponse)(nil),    // 156: joule.v1.SetStakePolicyResponse
-	(*BondResponse)(nil),              // 157: joule.v1.BondResponse
-	(*UnbondResponse)(nil),            // 158: joule.v1.UnbondResponse
-	(*BuyStakeResponse)(nil),          // 159: joule.v1.BuyStakeResponse
-	(*RetireHostResponse)(nil),        // 160: joule.v1.RetireHostResponse
-	(*SetFineScheduleResponse)(nil),   // 161: joule.v1.SetFineScheduleResponse
-	(*IssueFineResponse)(nil),         // 162: joule.v1.IssueFineResponse
-	(*ProposeFineResponse)(nil),       // 163: joule.v1.ProposeFineResponse
-	(*ApproveFineResponse)(nil),       // 164: joule.v1.ApproveFineResponse
-	(*AppealFineResponse)(nil),        // 165: joule.v1.AppealFineResponse
-	(*VoidFineResponse)(nil),          // 166: joule.v1.VoidFineResponse
-	(*ListRatesResponse)(nil),         // 167: joule.v1.ListRatesResponse
-	(*ListWithdrawalsResponse)(nil),   // 168: joule.v1.ListWithdrawalsResponse
-	(*ListCorrectionsResponse)(nil),   // 169: joule.v1.ListCorrectionsResponse
-	(*GetBudgetResponse)(nil),         // 170: joule.v1.GetBudgetResponse
-	(*GetSupplierResponse)(nil),       // 171: joule.v1.GetSupplierResponse
-	(*SimulateFineResponse)(nil),      // 172: joule.v1.SimulateFineResponse
-	(*GetFineResponse)(nil),           // 173: joule.v1.GetFineResponse
-	(*ListFinesResponse)(nil),         // 174: joule.v1.ListFinesResponse
-	(*ListOffencesResponse)(nil),      // 175: joule.v1.ListOffencesResponse
-	(*ListServicesResponse)(nil),      // 176: joule.v1.ListServicesResponse
-	(*AccessResponse)(nil),            // 177: joule.v1.AccessResponse
-	(*ListAccessResponse)(nil),        // 178: joule.v1.ListAccessResponse
-	(*WhoAmIResponse)(nil),            // 179: joule.v1.WhoAmIResponse
-	(*SetApprovalsResponse)(nil),      // 180: joule.v1.SetApprovalsResponse
-	(*SetBoundsResponse)(nil),         // 181: joule.v1.SetBoundsResponse
-	(*OrderResponse)(nil),             // 182: joule.v1.OrderResponse
-	(*GetOrderResponse)(nil),          // 183: joule.v1.GetOrderResponse
-	(*ListOrdersResponse)(nil),        // 184: joule.v1.ListOrdersResponse
-	(*CheckSlipsResponse)(nil),        // 185: joule.v1.CheckSlipsResponse
-	(*CreateInvitationResponse)(nil),  // 186: joule.v1.CreateInvitationResponse
-	(*Invitation)(nil),                // 187: joule.v1.Invitation
-	(*ListInvitationsResponse)(nil),   // 188: joule.v1.ListInvitationsResponse
-	(*CreateSignInLinkResponse)(nil),  // 189: joule.v1.CreateSignInLinkResponse
-	(*StartWebSessionResponse)(nil),   // 190: joule.v1.StartWebSessionResponse
-	(*ListWebSessionsResponse)(nil),   // 191: joule.v1.ListWebSessionsResponse
-	(*EndWebSessionsResponse)(nil),    // 192: joule.v1.EndWebSessionsResponse
-	(*ListAlertsResponse)(nil),        // 193: joule.v1.ListAlertsResponse
-	(*ListCustomersResponse)(nil),     // 194: joule.v1.ListCustomersResponse
-	(*ListSuppliersResponse)(nil),     // 195: joule.v1.ListSuppliersResponse
-	(*InspectHostsResponse)(nil),      // 196: joule.v1.InspectHostsResponse
-	(*ListJobsResponse)(nil),          // 197: joule.v1.ListJobsResponse
-	(*GetJobResponse)(nil),            // 198: joule.v1.GetJobResponse
-	(*ListEventsResponse)(nil),        // 199: joule.v1.ListEventsResponse
-	(*GetTaskLogResponse)(nil),        // 200: joule.v1.GetTaskLogResponse
-	(*GetReportResponse)(nil),         // 201: joule.v1.GetReportResponse
-	(*ListPaymentsResponse)(nil),      // 202: joule.v1.ListPaymentsResponse
-	(*SearchResponse)(nil),            // 203: joule.v1.SearchResponse
-	(*IssueInvoiceResponse)(nil),      // 204: joule.v1.IssueInvoiceResponse
-	(*ListInvoicesResponse)(nil),      // 205: joule.v1.ListInvoicesResponse
-	(*GetInvoiceResponse)(nil),        // 206: joule.v1.GetInvoiceResponse
+	(*GpuPrices)(nil),                 // 68: joule.v1.GpuPrices
+	(Party)(0),                        // 69: joule.v1.Party
+	(*Resources)(nil),                 // 70: joule.v1.Resources
+	(*Totals)(nil),                    // 71: joule.v1.Totals
+	(*RateGuard)(nil),                 // 72: joule.v1.RateGuard
+	(*StakePolicy)(nil),               // 73: joule.v1.StakePolicy
+	(*FineSchedule)(nil),              // 74: joule.v1.FineSchedule
+	(*ApprovalPolicy)(nil),            // 75: joule.v1.ApprovalPolicy
+	(*Bounds)(nil),                    // 76: joule.v1.Bounds
+	(*SuspendCustomerRequest)(nil),    // 77: joule.v1.SuspendCustomerRequest
+	(*ResumeCustomerRequest)(nil),     // 78: joule.v1.ResumeCustomerRequest
+	(*CloseCustomerRequest)(nil),      // 79: joule.v1.CloseCustomerRequest
+	(*SetCreditLineRequest)(nil),      // 80: joule.v1.SetCreditLineRequest
+	(*RequestWithdrawalRequest)(nil),  // 81: joule.v1.RequestWithdrawalRequest
+	(*ConfirmWithdrawalRequest)(nil),  // 82: joule.v1.ConfirmWithdrawalRequest
+	(*ConfirmBatchRequest)(nil),       // 83: joule.v1.ConfirmBatchRequest
+	(*FailWithdrawalRequest)(nil),     // 84: joule.v1.FailWithdrawalRequest
+	(*ClaimWithdrawalRequest)(nil),    // 85: joule.v1.ClaimWithdrawalRequest
+	(*CancelWithdrawalRequest)(nil),   // 86: joule.v1.CancelWithdrawalRequest
+	(*SetPayoutAddressRequest)(nil),   // 87: joule.v1.SetPayoutAddressRequest
+	(*AddReceiverRequest)(nil),        // 88: joule.v1.AddReceiverRequest
+	(*RemoveReceiverRequest)(nil),     // 89: joule.v1.RemoveReceiverRequest
+	(*TestReceiverRequest)(nil),       // 90: joule.v1.TestReceiverRequest
+	(*OverrideRateRequest)(nil),       // 91: joule.v1.OverrideRateRequest
+	(*SetRateGuardRequest)(nil),       // 92: joule.v1.SetRateGuardRequest
+	(*CorrectLeaseRequest)(nil),       // 93: joule.v1.CorrectLeaseRequest
+	(*CorrectDepositRequest)(nil),     // 94: joule.v1.CorrectDepositRequest
+	(*WriteOffDebtRequest)(nil),       // 95: joule.v1.WriteOffDebtRequest
+	(*SetStakePolicyRequest)(nil),     // 96: joule.v1.SetStakePolicyRequest
+	(*BondRequest)(nil),               // 97: joule.v1.BondRequest
+	(*UnbondRequest)(nil),             // 98: joule.v1.UnbondRequest
+	(*BuyStakeRequest)(nil),           // 99: joule.v1.BuyStakeRequest
+	(*RetireHostRequest)(nil),         // 100: joule.v1.RetireHostRequest
+	(*SetFineScheduleRequest)(nil),    // 101: joule.v1.SetFineScheduleRequest
+	(*IssueFineRequest)(nil),          // 102: joule.v1.IssueFineRequest
+	(*ProposeFineRequest)(nil),        // 103: joule.v1.ProposeFineRequest
+	(*ApproveFineRequest)(nil),        // 104: joule.v1.ApproveFineRequest
+	(*AppealFineRequest)(nil),         // 105: joule.v1.AppealFineRequest
+	(*VoidFineRequest)(nil),           // 106: joule.v1.VoidFineRequest
+	(*ListRatesRequest)(nil),          // 107: joule.v1.ListRatesRequest
+	(*ListWithdrawalsRequest)(nil),    // 108: joule.v1.ListWithdrawalsRequest
+	(*GetPayoutAddressRequest)(nil),   // 109: joule.v1.GetPayoutAddressRequest
+	(*GetSupplierFundsRequest)(nil),   // 110: joule.v1.GetSupplierFundsRequest
+	(*ListReceiversRequest)(nil),      // 111: joule.v1.ListReceiversRequest
+	(*SuggestOffersRequest)(nil),      // 112: joule.v1.SuggestOffersRequest
+	(*ListCorrectionsRequest)(nil),    // 113: joule.v1.ListCorrectionsRequest
+	(*GetBudgetRequest)(nil),          // 114: joule.v1.GetBudgetRequest
+	(*GetSupplierRequest)(nil),        // 115: joule.v1.GetSupplierRequest
+	(*SimulateFineRequest)(nil),       // 116: joule.v1.SimulateFineRequest
+	(*GetFineRequest)(nil),            // 117: joule.v1.GetFineRequest
+	(*ListFinesRequest)(nil),          // 118: joule.v1.ListFinesRequest
+	(*ListOffencesRequest)(nil),       // 119: joule.v1.ListOffencesRequest
+	(*ListServicesRequest)(nil),       // 120: joule.v1.ListServicesRequest
+	(*GrantAccessRequest)(nil),        // 121: joule.v1.GrantAccessRequest
+	(*RotateAccessRequest)(nil),       // 122: joule.v1.RotateAccessRequest
+	(*RevokeAccessRequest)(nil),       // 123: joule.v1.RevokeAccessRequest
+	(*ListAccessRequest)(nil),         // 124: joule.v1.ListAccessRequest
+	(*WhoAmIRequest)(nil),             // 125: joule.v1.WhoAmIRequest
+	(*SetApprovalsRequest)(nil),       // 126: joule.v1.SetApprovalsRequest
+	(*SetBoundsRequest)(nil),          // 127: joule.v1.SetBoundsRequest
+	(*ApproveOrderRequest)(nil),       // 128: joule.v1.ApproveOrderRequest
+	(*RefuseOrderRequest)(nil),        // 129: joule.v1.RefuseOrderRequest
+	(*GetOrderRequest)(nil),           // 130: joule.v1.GetOrderRequest
+	(*ListOrdersRequest)(nil),         // 131: joule.v1.ListOrdersRequest
+	(*CheckSlipsRequest)(nil),         // 132: joule.v1.CheckSlipsRequest
+	(*CreateInvitationRequest)(nil),   // 133: joule.v1.CreateInvitationRequest
+	(*RevokeInvitationRequest)(nil),   // 134: joule.v1.RevokeInvitationRequest
+	(*ListInvitationsRequest)(nil),    // 135: joule.v1.ListInvitationsRequest
+	(*CreateSignInLinkRequest)(nil),   // 136: joule.v1.CreateSignInLinkRequest
+	(*StartWebSessionRequest)(nil),    // 137: joule.v1.StartWebSessionRequest
+	(*ListWebSessionsRequest)(nil),    // 138: joule.v1.ListWebSessionsRequest
+	(*EndWebSessionsRequest)(nil),     // 139: joule.v1.EndWebSessionsRequest
+	(*ListAlertsRequest)(nil),         // 140: joule.v1.ListAlertsRequest
+	(*ListCustomersRequest)(nil),      // 141: joule.v1.ListCustomersRequest
+	(*ListSuppliersRequest)(nil),      // 142: joule.v1.ListSuppliersRequest
+	(*InspectHostsRequest)(nil),       // 143: joule.v1.InspectHostsRequest
+	(*ListJobsRequest)(nil),           // 144: joule.v1.ListJobsRequest
+	(*GetJobRequest)(nil),             // 145: joule.v1.GetJobRequest
+	(*ListEventsRequest)(nil),         // 146: joule.v1.ListEventsRequest
+	(*GetTaskLogRequest)(nil),         // 147: joule.v1.GetTaskLogRequest
+	(*GetReportRequest)(nil),          // 148: joule.v1.GetReportRequest
+	(*ListPaymentsRequest)(nil),       // 149: joule.v1.ListPaymentsRequest
+	(*SearchRequest)(nil),             // 150: joule.v1.SearchRequest
+	(*IssueInvoiceRequest)(nil),       // 151: joule.v1.IssueInvoiceRequest
+	(*ListInvoicesRequest)(nil),       // 152: joule.v1.ListInvoicesRequest
+	(*GetInvoiceRequest)(nil),         // 153: joule.v1.GetInvoiceRequest
+	(*SuspendCustomerResponse)(nil),   // 154: joule.v1.SuspendCustomerResponse
+	(*ResumeCustomerResponse)(nil),    // 155: joule.v1.ResumeCustomerResponse
+	(*CloseCustomerResponse)(nil),     // 156: joule.v1.CloseCustomerResponse
+	(*SetCreditLineResponse)(nil),     // 157: joule.v1.SetCreditLineResponse
+	(*RequestWithdrawalResponse)(nil), // 158: joule.v1.RequestWithdrawalResponse
+	(*ConfirmWithdrawalResponse)(nil), // 159: joule.v1.ConfirmWithdrawalResponse
+	(*ConfirmBatchResponse)(nil),      // 160: joule.v1.ConfirmBatchResponse
+	(*FailWithdrawalResponse)(nil),    // 161: joule.v1.FailWithdrawalResponse
+	(*Withdrawal)(nil),                // 162: joule.v1.Withdrawal
+	(*PayoutAddress)(nil),             // 163: joule.v1.PayoutAddress
+	(*AddReceiverResponse)(nil),       // 164: joule.v1.AddReceiverResponse
+	(*Receiver)(nil),                  // 165: joule.v1.Receiver
+	(*TestReceiverResponse)(nil),      // 166: joule.v1.TestReceiverResponse
+	(*OverrideRateResponse)(nil),      // 167: joule.v1.OverrideRateResponse
+	(*SetRateGuardResponse)(nil),      // 168: joule.v1.SetRateGuardResponse
+	(*CorrectLeaseResponse)(nil),      // 169: joule.v1.CorrectLeaseResponse
+	(*CorrectDepositResponse)(nil),    // 170: joule.v1.CorrectDepositResponse
+	(*WriteOffDebtResponse)(nil),      // 171: joule.v1.WriteOffDebtResponse
+	(*SetStakePolicyResponse)(nil),    // 172: joule.v1.SetStakePolicyResponse
+	(*BondResponse)(nil),              // 173: joule.v1.BondResponse
+	(*UnbondResponse)(nil),            // 174: joule.v1.UnbondResponse
+	(*BuyStakeResponse)(nil),          // 175: joule.v1.BuyStakeResponse
+	(*RetireHostResponse)(nil),        // 176: joule.v1.RetireHostResponse
+	(*SetFineScheduleResponse)(nil),   // 177: joule.v1.SetFineScheduleResponse
+	(*IssueFineResponse)(nil),         // 178: joule.v1.IssueFineResponse
+	(*ProposeFineResponse)(nil),       // 179: joule.v1.ProposeFineResponse
+	(*ApproveFineResponse)(nil),       // 180: joule.v1.ApproveFineResponse
+	(*AppealFineResponse)(nil),        // 181: joule.v1.AppealFineResponse
+	(*VoidFineResponse)(nil),          // 182: joule.v1.VoidFineResponse
+	(*ListRatesResponse)(nil),         // 183: joule.v1.ListRatesResponse
+	(*ListWithdrawalsResponse)(nil),   // 184: joule.v1.ListWithdrawalsResponse
+	(*SupplierFunds)(nil),             // 185: joule.v1.SupplierFunds
+	(*ListReceiversResponse)(nil),     // 186: joule.v1.ListReceiversResponse
+	(*SuggestOffersResponse)(nil),     // 187: joule.v1.SuggestOffersResponse
+	(*ListCorrectionsResponse)(nil),   // 188: joule.v1.ListCorrectionsResponse
+	(*GetBudgetResponse)(nil),         // 189: joule.v1.GetBudgetResponse
+	(*GetSupplierResponse)(nil),       // 190: joule.v1.GetSupplierResponse
+	(*SimulateFineResponse)(nil),      // 191: joule.v1.SimulateFineResponse
+	(*GetFineResponse)(nil),           // 192: joule.v1.GetFineResponse
+	(*ListFinesResponse)(nil),         // 193: joule.v1.ListFinesResponse
+	(*ListOffencesResponse)(nil),      // 194: joule.v1.ListOffencesResponse
+	(*ListServicesResponse)(nil),      // 195: joule.v1.ListServicesResponse
+	(*AccessResponse)(nil),            // 196: joule.v1.AccessResponse
+	(*ListAccessResponse)(nil),        // 197: joule.v1.ListAccessResponse
+	(*WhoAmIResponse)(nil),            // 198: joule.v1.WhoAmIResponse
+	(*SetApprovalsResponse)(nil),      // 199: joule.v1.SetApprovalsResponse
+	(*SetBoundsResponse)(nil),         // 200: joule.v1.SetBoundsResponse
+	(*OrderResponse)(nil),             // 201: joule.v1.OrderResponse
+	(*GetOrderResponse)(nil),          // 202: joule.v1.GetOrderResponse
+	(*ListOrdersResponse)(nil),        // 203: joule.v1.ListOrdersResponse
+	(*CheckSlipsResponse)(nil),        // 204: joule.v1.CheckSlipsResponse
+	(*CreateInvitationResponse)(nil),  // 205: joule.v1.CreateInvitationResponse
+	(*Invitation)(nil),                // 206: joule.v1.Invitation
+	(*ListInvitationsResponse)(nil),   // 207: joule.v1.ListInvitationsResponse
+	(*CreateSignInLinkResponse)(nil),  // 208: joule.v1.CreateSignInLinkResponse
+	(*StartWebSessionResponse)(nil),   // 209: joule.v1.StartWebSessionResponse
+	(*ListWebSessionsResponse)(nil),   // 210: joule.v1.ListWebSessionsResponse
+	(*EndWebSessionsResponse)(nil),    // 211: joule.v1.EndWebSessionsResponse
+	(*ListAlertsResponse)(nil),        // 212: joule.v1.ListAlertsResponse
+	(*ListCustomersResponse)(nil),     // 213: joule.v1.ListCustomersResponse
+	(*ListSuppliersResponse)(nil),     // 214: joule.v1.ListSuppliersResponse
+	(*InspectHostsResponse)(nil),      // 215: joule.v1.InspectHostsResponse
+	(*ListJobsResponse)(nil),          // 216: joule.v1.ListJobsResponse
+	(*GetJobResponse)(nil),            // 217: joule.v1.GetJobResponse
+	(*ListEventsResponse)(nil),        // 218: joule.v1.ListEventsResponse
+	(*GetTaskLogResponse)(nil),        // 219: joule.v1.GetTaskLogResponse
+	(*GetReportResponse)(nil),         // 220: joule.v1.GetReportResponse
+	(*ListPaymentsResponse)(nil),      // 221: joule.v1.ListPaymentsResponse
+	(*SearchResponse)(nil),            // 222: joule.v1.SearchResponse
+	(*IssueInvoiceResponse)(nil),      // 223: joule.v1.IssueInvoiceResponse
+	(*ListInvoicesResponse)(nil),      // 224: joule.v1.ListInvoicesResponse
+	(*GetInvoiceResponse)(nil),        // 225: joule.v1.GetInvoiceResponse
 }
 var file_joule_v1_settlement_proto_depIdxs = []int32{
 	66,  // 0: joule.v1.CreateCustomerRequest.pay_in:type_name -> joule.v1.Currency
 	67,  // 1: joule.v1.SetOfferRequest.prices:type_name -> joule.v1.Prices
-	66,  // 2: joule.v1.DepositRequest.currency:type_name -> joule.v1.Currency
-	68,  // 3: joule.v1.WithdrawRequest.party:type_name -> joule.v1.Party
-	66,  // 4: joule.v1.WithdrawRequest.currency:type_name -> joule.v1.Currency
-	24,  // 5: joule.v1.ListAccountsResponse.accounts:type_name -> joule.v1.Account
-	66,  // 6: joule.v1.Account.currency:type_name -> joule.v1.Currency
-	27,  // 7: joule.v1.ListHostsResponse.hosts:type_name -> joule.v1.Host
-	67,  // 8: joule.v1.Host.offer:type_name -> joule.v1.Prices
-	30,  // 9: joule.v1.ListLeasesResponse.leases:type_name -> joule.v1.Lease
-	67,  // 10: joule.v1.Lease.prices:type_name -> joule.v1.Prices
-	69,  // 11: joule.v1.Lease.resources:type_name -> joule.v1.Resources
-	70,  // 12: joule.v1.Lease.billed:type_name -> joule.v1.Totals
-	70,  // 13: joule.v1.Lease.refused:type_name -> joule.v1.Totals
-	66,  // 14: joule.v1.Lease.pay_in:type_name -> joule.v1.Currency
-	30,  // 15: joule.v1.ExplainLeaseResponse.lease:type_name -> joule.v1.Lease
-	34,  // 16: joule.v1.ExplainLeaseResponse.cost:type_name -> joule.v1.CostLine
-	35,  // 17: joule.v1.ExplainLeaseResponse.conversions:type_name -> joule.v1.Conversion
-	36,  // 18: joule.v1.ExplainLeaseResponse.entries:type_name -> joule.v1.JournalEntry
-	33,  // 19: joule.v1.ExplainLeaseResponse.gpu_use:type_name -> joule.v1.GPUUse
-	66,  // 20: joule.v1.JournalEntry.currency:type_name -> joule.v1.Currency
-	30,  // 21: joule.v1.GetBillResponse.leases:type_name -> joule.v1.Lease
-	39,  // 22: joule.v1.GetBillResponse.suppliers:type_name -> joule.v1.SupplierSum
-	65,  // 23: joule.v1.GetBillResponse.proof:type_name -> joule.v1.GetBillResponse.Proof
-	66,  // 24: joule.v1.GetStatementRequest.currency:type_name -> joule.v1.Currency
-	36,  // 25: joule.v1.GetStatementResponse.entries:type_name -> joule.v1.JournalEntry
-	42,  // 26: joule.v1.GetStatementResponse.accounts:type_name -> joule.v1.StatementAccount
-	66,  // 27: joule.v1.StatementAccount.currency:type_name -> joule.v1.Currency
-	71,  // 28: joule.v1.GetPolicyResponse.guard:type_name -> joule.v1.RateGuard
-	72,  // 29: joule.v1.GetPolicyResponse.stake:type_name -> joule.v1.StakePolicy
-	73,  // 30: joule.v1.GetPolicyResponse.fines:type_name -> joule.v1.FineSchedule
-	74,  // 31: joule.v1.GetPolicyResponse.approvals:type_name -> joule.v1.ApprovalPolicy
-	75,  // 32: joule.v1.GetPolicyResponse.bounds:type_name -> joule.v1.Bounds
-	49,  // 33: joule.v1.ListPoolsResponse.pools:type_name -> joule.v1.Pool
-	49,  // 34: joule.v1.GetPoolResponse.pool:type_name -> joule.v1.Pool
-	53,  // 35: joule.v1.GetPoolResponse.members:type_name -> joule.v1.PoolMember
-	54,  // 36: joule.v1.GetPoolResponse.moves:type_name -> joule.v1.SlotMove
-	52,  // 37: joule.v1.GetPoolResponse.size:type_name -> joule.v1.PoolSize
-	54,  // 38: joule.v1.MoveSlotResponse.move:type_name -> joule.v1.SlotMove
-	66,  // 39: joule.v1.GetCustomerResponse.pay_in:type_name -> joule.v1.Currency
-	61,  // 40: joule.v1.GetCapacityResponse.hosts:type_name -> joule.v1.CapacityOfHosts
-	62,  // 41: joule.v1.GetCapacityResponse.unplaced:type_name -> joule.v1.UnplacedWork
-	69,  // 42: joule.v1.CapacityOfHosts.total:type_name -> joule.v1.Resources
-	69,  // 43: joule.v1.CapacityOfHosts.used:type_name -> joule.v1.Resources
-	69,  // 44: joule.v1.CapacityOfHosts.standby:type_name -> joule.v1.Resources
-	69,  // 45: joule.v1.CapacityOfHosts.free:type_name -> joule.v1.Resources
-	0,   // 46: joule.v1.SettlementService.CreateCustomer:input_type -> joule.v1.CreateCustomerRequest
-	76,  // 47: joule.v1.SettlementService.SuspendCustomer:input_type -> joule.v1.SuspendCustomerRequest
-	77,  // 48: joule.v1.SettlementService.ResumeCustomer:input_type -> joule.v1.ResumeCustomerRequest
-	78,  // 49: joule.v1.SettlementService.CloseCustomer:input_type -> joule.v1.CloseCustomerRequest
-	79,  // 50: joule.v1.SettlementService.SetCreditLine:input_type -> joule.v1.SetCreditLineRequest
-	2,   // 51: joule.v1.SettlementService.CreateSupplier:input_type -> joule.v1.CreateSupplierRequest
-	4,   // 52: joule.v1.SettlementService.EnrollHost:input_type -> joule.v1.EnrollHostRequest
-	6,   // 53: joule.v1.SettlementService.SetOffer:input_type -> joule.v1.SetOfferRequest
-	8,   // 54: joule.v1.SettlementService.SetRate:input_type -> joule.v1.SetRateRequest
-	10,  // 55: joule.v1.SettlementService.SetPolicy:input_type -> joule.v1.SetPolicyRequest
-	12,  // 56: joule.v1.SettlementService.Deposit:input_type -> joule.v1.DepositRequest
-	14,  // 57: joule.v1.SettlementService.Mint:input_type -> joule.v1.MintRequest
-	16,  // 58: joule.v1.SettlementService.Withdraw:input_type -> joule.v1.WithdrawRequest
-	18,  // 59: joule.v1.SettlementService.TopUpLease:input_type -> joule.v1.TopUpLeaseRequest
-	20,  // 60: joule.v1.SettlementService.CloseLease:input_type -> joule.v1.CloseLeaseRequest
-	80,  // 61: joule.v1.SettlementService.RequestWithdrawal:input_type -> joule.v1.RequestWithdrawalRequest
-	81,  // 62: joule.v1.SettlementService.ConfirmWithdrawal:input_type -> joule.v1.ConfirmWithdrawalRequest
-	82,  // 63: joule.v1.SettlementService.ConfirmBatch:input_type -> joule.v1.ConfirmBatchRequest
-	83,  // 64: joule.v1.SettlementService.FailWithdrawal:input_type -> joule.v1.FailWithdrawalRequest
-	84,  // 65: joule.v1.SettlementService.OverrideRate:input_type -> joule.v1.OverrideRateRequest
-	85,  // 66: joule.v1.SettlementService.SetRateGuard:input_type -> joule.v1.SetRateGuardRequest
-	86,  // 67: joule.v1.SettlementService.CorrectLease:input_type -> joule.v1.CorrectLeaseRequest
-	87,  // 68: joule.v1.SettlementService.CorrectDeposit:input_type -> joule.v1.CorrectDepositRequest
-	88,  // 69: joule.v1.SettlementService.WriteOffDebt:input_type -> joule.v1.WriteOffDebtRequest
-	89,  // 70: joule.v1.SettlementService.SetStakePolicy:input_type -> joule.v1.SetStakePolicyRequest
-	90,  // 71: joule.v1.SettlementService.Bond:input_type -> joule.v1.BondRequest
-	91,  // 72: joule.v1.SettlementService.Unbond:input_type -> joule.v1.UnbondRequest
-	92,  // 73: joule.v1.SettlementService.BuyStake:input_type -> joule.v1.BuyStakeRequest
-	93,  // 74: joule.v1.SettlementService.RetireHost:input_type -> joule.v1.RetireHostRequest
-	94,  // 75: joule.v1.SettlementService.SetFineSchedule:input_type -> joule.v1.SetFineScheduleRequest
-	95,  // 76: joule.v1.SettlementService.IssueFine:input_type -> joule.v1.IssueFineRequest
-	96,  // 77: joule.v1.SettlementService.ProposeFine:input_type -> joule.v1.ProposeFineRequest
-	97,  // 78: joule.v1.SettlementService.ApproveFine:input_type -> joule.v1.ApproveFineRequest
-	98,  // 79: joule.v1.SettlementService.AppealFine:input_type -> joule.v1.AppealFineRequest
-	99,  // 80: joule.v1.SettlementService.VoidFine:input_type -> joule.v1.VoidFineRequest
-	22,  // 81: joule.v1.SettlementService.ListAccounts:input_type -> joule.v1.ListAccountsRequest
-	25,  // 82: joule.v1.SettlementService.ListHosts:input_type -> joule.v1.ListHostsRequest
-	28,  // 83: joule.v1.SettlementService.ListLeases:input_type -> joule.v1.ListLeasesRequest
-	31,  // 84: joule.v1.SettlementService.ExplainLease:input_type -> joule.v1.ExplainLeaseRequest
-	37,  // 85: joule.v1.SettlementService.GetBill:input_type -> joule.v1.GetBillRequest
-	40,  // 86: joule.v1.SettlementService.GetStatement:input_type -> joule.v1.GetStatementRequest
-	43,  // 87: joule.v1.SettlementService.GetStatus:input_type -> joule.v1.GetStatusRequest
-	45,  // 88: joule.v1.SettlementService.GetPolicy:input_type -> joule.v1.GetPolicyRequest
-	100, // 89: joule.v1.SettlementService.ListRates:input_type -> joule.v1.ListRatesRequest
-	101, // 90: joule.v1.SettlementService.ListWithdrawals:input_type -> joule.v1.ListWithdrawalsRequest
-	102, // 91: joule.v1.SettlementService.ListCorrections:input_type -> joule.v1.ListCorrectionsRequest
-	103, // 92: joule.v1.SettlementService.GetBudget:input_type -> joule.v1.GetBudgetRequest
-	104, // 93: joule.v1.SettlementService.GetSupplier:input_type -> joule.v1.GetSupplierRequest
-	105, // 94: joule.v1.SettlementService.SimulateFine:input_type -> joule.v1.SimulateFineRequest
-	106, // 95: joule.v1.SettlementService.GetFine:input_type -> joule.v1.GetFineRequest
-	107, // 96: joule.v1.SettlementService.ListFines:input_type -> joule.v1.ListFinesRequest
-	108, // 97: joule.v1.SettlementService.ListOffences:input_type -> joule.v1.ListOffencesRequest
-	47,  // 98: joule.v1.SettlementService.ListPools:input_type -> joule.v1.ListPoolsRequest
-	50,  // 99: joule.v1.SettlementService.GetPool:input_type -> joule.v1.GetPoolRequest
-	55,  // 100: joule.v1.SettlementService.MoveSlot:input_type -> joule.v1.MoveSlotRequest
-	109, // 101: joule.v1.SettlementService.ListServices:input_type -> joule.v1.ListServicesRequest
-	63,  // 102: joule.v1.SettlementService.DrainHost:input_type -> joule.v1.DrainHostRequest
-	57,  // 103: joule.v1.SettlementService.GetCustomer:input_type -> joule.v1.GetCustomerRequest
-	59,  // 104: joule.v1.SettlementService.GetCapacity:input_type -> joule.v1.GetCapacityRequest
-	110, // 105: joule.v1.SettlementService.GrantAccess:input_type -> joule.v1.GrantAccessRequest
-	111, // 106: joule.v1.SettlementService.RotateAccess:input_type -> joule.v1.RotateAccessRequest
-	112, // 107: joule.v1.SettlementService.RevokeAccess:input_type -> joule.v1.RevokeAccessRequest
-	113, // 108: joule.v1.SettlementService.ListAccess:input_type -> joule.v1.ListAccessRequest
-	114, // 109: joule.v1.SettlementService.WhoAmI:input_type -> joule.v1.WhoAmIRequest
-	115, // 110: joule.v1.SettlementService.SetApprovals:input_type -> joule.v1.SetApprovalsRequest
-	116, // 111: joule.v1.SettlementService.SetBounds:input_type -> joule.v1.SetBoundsRequest
-	117, // 112: joule.v1.SettlementService.ApproveOrder:input_type -> joule.v1.ApproveOrderRequest
-	118, // 113: joule.v1.SettlementService.RefuseOrder:input_type -> joule.v1.RefuseOrderRequest
-	119, // 114: joule.v1.SettlementService.GetOrder:input_type -> joule.v1.GetOrderRequest
-	120, // 115: joule.v1.SettlementService.ListOrders:input_type -> joule.v1.ListOrdersRequest
-	121, // 116: joule.v1.SettlementService.CheckSlips:input_type -> joule.v1.CheckSlipsRequest
-	122, // 117: joule.v1.SettlementService.CreateInvitation:input_type -> joule.v1.CreateInvitationRequest
-	123, // 118: joule.v1.SettlementService.RevokeInvitation:input_type -> joule.v1.RevokeInvitationRequest
-	124, // 119: joule.v1.SettlementService.ListInvitations:input_type -> joule.v1.ListInvitationsRequest
-	125, // 120: joule.v1.SettlementService.CreateSignInLink:input_type -> joule.v1.CreateSignInLinkRequest
-	126, // 121: joule.v1.SettlementService.StartWebSession:input_type -> joule.v1.StartWebSessionRequest
-	127, // 122: joule.v1.SettlementService.ListWebSessions:input_type -> joule.v1.ListWebSessionsRequest
-	128, // 123: joule.v1.SettlementService.EndWebSessions:input_type -> joule.v1.EndWebSessionsRequest
-	129, // 124: joule.v1.SettlementService.ListAlerts:input_type -> joule.v1.ListAlertsRequest
-	130, // 125: joule.v1.SettlementService.ListCustomers:input_type -> joule.v1.ListCustomersRequest
-	131, // 126: joule.v1.SettlementService.ListSuppliers:input_type -> joule.v1.ListSuppliersRequest
-	132, // 127: joule.v1.SettlementService.InspectHosts:input_type -> joule.v1.InspectHostsRequest
-	133, // 128: joule.v1.SettlementService.ListJobs:input_type -> joule.v1.ListJobsRequest
-	134, // 129: joule.v1.SettlementService.GetJob:input_type -> joule.v1.GetJobRequest
-	135, // 130: joule.v1.SettlementService.ListEvents:input_type -> joule.v1.ListEventsRequest
-	136, // 131: joule.v1.SettlementService.GetTaskLog:input_type -> joule.v1.GetTaskLogRequest
-	137, // 132: joule.v1.SettlementService.GetReport:input_type -> joule.v1.GetReportRequest
-	138, // 133: joule.v1.SettlementService.ListPayments:input_type -> joule.v1.ListPaymentsRequest
-	139, // 134: joule.v1.SettlementService.Search:input_type -> joule.v1.SearchRequest
-	140, // 135: joule.v1.SettlementService.IssueInvoice:input_type -> joule.v1.IssueInvoiceRequest
-	141, // 136: joule.v1.SettlementService.ListInvoices:input_type -> joule.v1.ListInvoicesRequest
-	142, // 137: joule.v1.SettlementService.GetInvoice:input_type -> joule.v1.GetInvoiceRequest
-	1,   // 138: joule.v1.SettlementService.CreateCustomer:output_type -> joule.v1.CreateCustomerResponse
-	143, // 139: joule.v1.SettlementService.SuspendCustomer:output_type -> joule.v1.SuspendCustomerResponse
-	144, // 140: joule.v1.SettlementService.ResumeCustomer:output_type -> joule.v1.ResumeCustomerResponse
-	145, // 141: joule.v1.SettlementService.CloseCustomer:output_type -> joule.v1.CloseCustomerResponse
-	146, // 142: joule.v1.SettlementService.SetCreditLine:output_type -> joule.v1.SetCreditLineResponse
-	3,   // 143: joule.v1.SettlementService.CreateSupplier:output_type -> joule.v1.CreateSupplierResponse
-	5,   // 144: joule.v1.SettlementService.EnrollHost:output_type -> joule.v1.EnrollHostResponse
-	7,   // 145: joule.v1.SettlementService.SetOffer:output_type -> joule.v1.SetOfferResponse
-	9,   // 146: joule.v1.SettlementService.SetRate:output_type -> joule.v1.SetRateResponse
-	11,  // 147: joule.v1.SettlementService.SetPolicy:output_type -> joule.v1.SetPolicyResponse
-	13,  // 148: joule.v1.SettlementService.Deposit:output_type -> joule.v1.DepositResponse
-	15,  // 149: joule.v1.SettlementService.Mint:output_type -> joule.v1.MintResponse
-	17,  // 150: joule.v1.SettlementService.Withdraw:output_type -> joule.v1.WithdrawResponse
-	19,  // 151: joule.v1.SettlementService.TopUpLease:output_type -> joule.v1.TopUpLeaseResponse
-	21,  // 152: joule.v1.SettlementService.CloseLease:output_type -> joule.v1.CloseLeaseResponse
-	147, // 153: joule.v1.SettlementService.RequestWithdrawal:output_type -> joule.v1.RequestWithdrawalResponse
-	148, // 154: joule.v1.SettlementService.ConfirmWithdrawal:output_type -> joule.v1.ConfirmWithdrawalResponse
-	149, // 155: joule.v1.SettlementService.ConfirmBatch:output_type -> joule.v1.ConfirmBatchResponse
-	150, // 156: joule.v1.SettlementService.FailWithdrawal:output_type -> joule.v1.FailWithdrawalResponse
-	151, // 157: joule.v1.SettlementService.OverrideRate:output_type -> joule.v1.OverrideRateResponse
-	152, // 158: joule.v1.SettlementService.SetRateGuard:output_type -> joule.v1.SetRateGuardResponse
-	153, // 159: joule.v1.SettlementService.CorrectLease:output_type -> joule.v1.CorrectLeaseResponse
-	154, // 160: joule.v1.SettlementService.CorrectDeposit:output_type -> joule.v1.CorrectDepositResponse
-	155, // 161: joule.v1.SettlementService.WriteOffDebt:output_type -> joule.v1.WriteOffDebtResponse
-	156, // 162: joule.v1.SettlementService.SetStakePolicy:output_type -> joule.v1.SetStakePolicyResponse
-	157, // 163: joule.v1.SettlementService.Bond:output_type -> joule.v1.BondResponse
-	158, // 164: joule.v1.SettlementService.Unbond:output_type -> joule.v1.UnbondResponse
-	159, // 165: joule.v1.SettlementService.BuyStake:output_type -> joule.v1.BuyStakeResponse
-	160, // 166: joule.v1.SettlementService.RetireHost:output_type -> joule.v1.RetireHostResponse
-	161, // 167: joule.v1.SettlementService.SetFineSchedule:output_type -> joule.v1.SetFineScheduleResponse
-	162, // 168: joule.v1.SettlementService.IssueFine:output_type -> joule.v1.IssueFineResponse
-	163, // 169: joule.v1.SettlementService.ProposeFine:output_type -> joule.v1.ProposeFineResponse
-	164, // 170: joule.v1.SettlementService.ApproveFine:output_type -> joule.v1.ApproveFineResponse
-	165, // 171: joule.v1.SettlementService.AppealFine:output_type -> joule.v1.AppealFineResponse
-	166, // 172: joule.v1.SettlementService.VoidFine:output_type -> joule.v1.VoidFineResponse
-	23,  // 173: joule.v1.SettlementService.ListAccounts:output_type -> joule.v1.ListAccountsResponse
-	26,  // 174: joule.v1.SettlementService.ListHosts:output_type -> joule.v1.ListHostsResponse
-	29,  // 175: joule.v1.SettlementService.ListLeases:output_type -> joule.v1.ListLeasesResponse
-	32,  // 176: joule.v1.SettlementService.ExplainLease:output_type -> joule.v1.ExplainLeaseResponse
-	38,  // 177: joule.v1.SettlementService.GetBill:output_type -> joule.v1.GetBillResponse
-	41,  // 178: joule.v1.SettlementService.GetStatement:output_type -> joule.v1.GetStatementResponse
-	44,  // 179: joule.v1.SettlementService.GetStatus:output_type -> joule.v1.GetStatusResponse
-	46,  // 180: joule.v1.SettlementService.GetPolicy:output_type -> joule.v1.GetPolicyResponse
-	167, // 181: joule.v1.SettlementService.ListRates:output_type -> joule.v1.ListRatesResponse
-	168, // 182: joule.v1.SettlementService.ListWithdrawals:output_type -> joule.v1.ListWithdrawalsResponse
-	169, // 183: joule.v1.SettlementService.ListCorrections:output_type -> joule.v1.ListCorrectionsResponse
-	170, // 184: joule.v1.SettlementService.GetBudget:output_type -> joule.v1.GetBudgetResponse
-	171, // 185: joule.v1.SettlementService.GetSupplier:output_type -> joule.v1.GetSupplierResponse
-	172, // 186: joule.v1.SettlementService.SimulateFine:output_type -> joule.v1.SimulateFineResponse
-	173, // 187: joule.v1.SettlementService.GetFine:output_type -> joule.v1.GetFineResponse
-	174, // 188: joule.v1.SettlementService.ListFines:output_type -> joule.v1.ListFinesResponse
-	175, // 189: joule.v1.SettlementService.ListOffences:output_type -> joule.v1.ListOffencesResponse
-	48,  // 190: joule.v1.SettlementService.ListPools:output_type -> joule.v1.ListPoolsResponse
-	51,  // 191: joule.v1.SettlementService.GetPool:output_type -> joule.v1.GetPoolResponse
-	56,  // 192: joule.v1.SettlementService.MoveSlot:output_type -> joule.v1.MoveSlotResponse
-	176, // 193: joule.v1.SettlementService.ListServices:output_type -> joule.v1.ListServicesResponse
-	64,  // 194: joule.v1.SettlementService.DrainHost:output_type -> joule.v1.DrainHostResponse
-	58,  // 195: joule.v1.SettlementService.GetCustomer:output_type -> joule.v1.GetCustomerResponse
-	60,  // 196: joule.v1.SettlementService.GetCapacity:output_type -> joule.v1.GetCapacityResponse
-	177, // 197: joule.v1.SettlementService.GrantAccess:output_type -> joule.v1.AccessResponse
-	177, // 198: joule.v1.SettlementService.RotateAccess:output_type -> joule.v1.AccessResponse
-	177, // 199: joule.v1.SettlementService.RevokeAccess:output_type -> joule.v1.AccessResponse
-	178, // 200: joule.v1.SettlementService.ListAccess:output_type -> joule.v1.ListAccessResponse
-	179, // 201: joule.v1.SettlementService.WhoAmI:output_type -> joule.v1.WhoAmIResponse
-	180, // 202: joule.v1.SettlementService.SetApprovals:output_type -> joule.v1.SetApprovalsResponse
-	181, // 203: joule.v1.SettlementService.SetBounds:output_type -> joule.v1.SetBoundsResponse
-	182, // 204: joule.v1.SettlementService.ApproveOrder:output_type -> joule.v1.OrderResponse
-	182, // 205: joule.v1.SettlementService.RefuseOrder:output_type -> joule.v1.OrderResponse
-	183, // 206: joule.v1.SettlementService.GetOrder:output_type -> joule.v1.GetOrderResponse
-	184, // 207: joule.v1.SettlementService.ListOrders:output_type -> joule.v1.ListOrdersResponse
-	185, // 208: joule.v1.SettlementService.CheckSlips:output_type -> joule.v1.CheckSlipsResponse
-	186, // 209: joule.v1.SettlementService.CreateInvitation:output_type -> joule.v1.CreateInvitationResponse
-	187, // 210: joule.v1.SettlementService.RevokeInvitation:output_type -> joule.v1.Invitation
-	188, // 211: joule.v1.SettlementService.ListInvitations:output_type -> joule.v1.ListInvitationsResponse
-	189, // 212: joule.v1.SettlementService.CreateSignInLink:output_type -> joule.v1.CreateSignInLinkResponse
-	190, // 213: joule.v1.SettlementService.StartWebSession:output_type -> joule.v1.StartWebSessionResponse
-	191, // 214: joule.v1.SettlementService.ListWebSessions:output_type -> joule.v1.ListWebSessionsResponse
-	192, // 215: joule.v1.SettlementService.EndWebSessions:output_type -> joule.v1.EndWebSessionsResponse
-	193, // 216: joule.v1.SettlementService.ListAlerts:output_type -> joule.v1.ListAlertsResponse
-	194, // 217: joule.v1.SettlementService.ListCustomers:output_type -> joule.v1.ListCustomersResponse
-	195, // 218: joule.v1.SettlementService.ListSuppliers:output_type -> joule.v1.ListSuppliersResponse
-	196, // 219: joule.v1.SettlementService.InspectHosts:output_type -> joule.v1.InspectHostsResponse
-	197, // 220: joule.v1.SettlementService.ListJobs:output_type -> joule.v1.ListJobsResponse
-	198, // 221: joule.v1.SettlementService.GetJob:output_type -> joule.v1.GetJobResponse
-	199, // 222: joule.v1.SettlementService.ListEvents:output_type -> joule.v1.ListEventsResponse
-	200, // 223: joule.v1.SettlementService.GetTaskLog:output_type -> joule.v1.GetTaskLogResponse
-	201, // 224: joule.v1.SettlementService.GetReport:output_type -> joule.v1.GetReportResponse
-	202, // 225: joule.v1.SettlementService.ListPayments:output_type -> joule.v1.ListPaymentsResponse
-	203, // 226: joule.v1.SettlementService.Search:output_type -> joule.v1.SearchResponse
-	204, // 227: joule.v1.SettlementService.IssueInvoice:output_type -> joule.v1.IssueInvoiceResponse
-	205, // 228: joule.v1.SettlementService.ListInvoices:output_type -> joule.v1.ListInvoicesResponse
-	206, // 229: joule.v1.SettlementService.GetInvoice:output_type -> joule.v1.GetInvoiceResponse
-	138, // [138:230] is the sub-list for method output_type
-	46,  // [46:138] is the sub-list for method input_type
-	46,  // [46:46] is the sub-list for extension type_name
-	46,  // [46:46] is the sub-list for extension extendee
-	0,   // [0:46] is the sub-list for field type_name
+	68,  // 2: joule.v1.SetOfferRequest.gpu_prices:type_name -> joule.v1.GpuPrices
+	66,  // 3: joule.v1.DepositRequest.currency:type_name -> joule.v1.Currency
+	69,  // 4: joule.v1.WithdrawRequest.party:type_name -> joule.v1.Party
+	66,  // 5: joule.v1.WithdrawRequest.currency:type_name -> joule.v1.Currency
+	24,  // 6: joule.v1.ListAccountsResponse.accounts:type_name -> joule.v1.Account
+	66,  // 7: joule.v1.Account.currency:type_name -> joule.v1.Currency
+	27,  // 8: joule.v1.ListHostsResponse.hosts:type_name -> joule.v1.Host
+	67,  // 9: joule.v1.Host.offer:type_name -> joule.v1.Prices
+	68,  // 10: joule.v1.Host.gpu_prices:type_name -> joule.v1.GpuPrices
+	30,  // 11: joule.v1.ListLeasesResponse.leases:type_name -> joule.v1.Lease
+	67,  // 12: joule.v1.Lease.prices:type_name -> joule.v1.Prices
+	70,  // 13: joule.v1.Lease.resources:type_name -> joule.v1.Resources
+	71,  // 14: joule.v1.Lease.billed:type_name -> joule.v1.Totals
+	71,  // 15: joule.v1.Lease.refused:type_name -> joule.v1.Totals
+	66,  // 16: joule.v1.Lease.pay_in:type_name -> joule.v1.Currency
+	30,  // 17: joule.v1.ExplainLeaseResponse.lease:type_name -> joule.v1.Lease
+	34,  // 18: joule.v1.ExplainLeaseResponse.cost:type_name -> joule.v1.CostLine
+	35,  // 19: joule.v1.ExplainLeaseResponse.conversions:type_name -> joule.v1.Conversion
+	36,  // 20: joule.v1.ExplainLeaseResponse.entries:type_name -> joule.v1.JournalEntry
+	33,  // 21: joule.v1.ExplainLeaseResponse.gpu_use:type_name -> joule.v1.GPUUse
+	66,  // 22: joule.v1.JournalEntry.currency:type_name -> joule.v1.Currency
+	30,  // 23: joule.v1.GetBillResponse.leases:type_name -> joule.v1.Lease
+	39,  // 24: joule.v1.GetBillResponse.suppliers:type_name -> joule.v1.SupplierSum
+	65,  // 25: joule.v1.GetBillResponse.proof:type_name -> joule.v1.GetBillResponse.Proof
+	66,  // 26: joule.v1.GetStatementRequest.currency:type_name -> joule.v1.Currency
+	36,  // 27: joule.v1.GetStatementResponse.entries:type_name -> joule.v1.JournalEntry
+	42,  // 28: joule.v1.GetStatementResponse.accounts:type_name -> joule.v1.StatementAccount
+	66,  // 29: joule.v1.StatementAccount.currency:type_name -> joule.v1.Currency
+	72,  // 30: joule.v1.GetPolicyResponse.guard:type_name -> joule.v1.RateGuard
+	73,  // 31: joule.v1.GetPolicyResponse.stake:type_name -> joule.v1.StakePolicy
+	74,  // 32: joule.v1.GetPolicyResponse.fines:type_name -> joule.v1.FineSchedule
+	75,  // 33: joule.v1.GetPolicyResponse.approvals:type_name -> joule.v1.ApprovalPolicy
+	76,  // 34: joule.v1.GetPolicyResponse.bounds:type_name -> joule.v1.Bounds
+	49,  // 35: joule.v1.ListPoolsResponse.pools:type_name -> joule.v1.Pool
+	49,  // 36: joule.v1.GetPoolResponse.pool:type_name -> joule.v1.Pool
+	53,  // 37: joule.v1.GetPoolResponse.members:type_name -> joule.v1.PoolMember
+	54,  // 38: joule.v1.GetPoolResponse.moves:type_name -> joule.v1.SlotMove
+	52,  // 39: joule.v1.GetPoolResponse.size:type_name -> joule.v1.PoolSize
+	54,  // 40: joule.v1.MoveSlotResponse.move:type_name -> joule.v1.SlotMove
+	66,  // 41: joule.v1.GetCustomerResponse.pay_in:type_name -> joule.v1.Currency
+	61,  // 42: joule.v1.GetCapacityResponse.hosts:type_name -> joule.v1.CapacityOfHosts
+	62,  // 43: joule.v1.GetCapacityResponse.unplaced:type_name -> joule.v1.UnplacedWork
+	70,  // 44: joule.v1.CapacityOfHosts.total:type_name -> joule.v1.Resources
+	70,  // 45: joule.v1.CapacityOfHosts.used:type_name -> joule.v1.Resources
+	70,  // 46: joule.v1.CapacityOfHosts.standby:type_name -> joule.v1.Resources
+	70,  // 47: joule.v1.CapacityOfHosts.free:type_name -> joule.v1.Resources
+	0,   // 48: joule.v1.SettlementService.CreateCustomer:input_type -> joule.v1.CreateCustomerRequest
+	77,  // 49: joule.v1.SettlementService.SuspendCustomer:input_type -> joule.v1.SuspendCustomerRequest
+	78,  // 50: joule.v1.SettlementService.ResumeCustomer:input_type -> joule.v1.ResumeCustomerRequest
+	79,  // 51: joule.v1.SettlementService.CloseCustomer:input_type -> joule.v1.CloseCustomerRequest
+	80,  // 52: joule.v1.SettlementService.SetCreditLine:input_type -> joule.v1.SetCreditLineRequest
+	2,   // 53: joule.v1.SettlementService.CreateSupplier:input_type -> joule.v1.CreateSupplierRequest
+	4,   // 54: joule.v1.SettlementService.EnrollHost:input_type -> joule.v1.EnrollHostRequest
+	6,   // 55: joule.v1.SettlementService.SetOffer:input_type -> joule.v1.SetOfferRequest
+	8,   // 56: joule.v1.SettlementService.SetRate:input_type -> joule.v1.SetRateRequest
+	10,  // 57: joule.v1.SettlementService.SetPolicy:input_type -> joule.v1.SetPolicyRequest
+	12,  // 58: joule.v1.SettlementService.Deposit:input_type -> joule.v1.DepositRequest
+	14,  // 59: joule.v1.SettlementService.Mint:input_type -> joule.v1.MintRequest
+	16,  // 60: joule.v1.SettlementService.Withdraw:input_type -> joule.v1.WithdrawRequest
+	18,  // 61: joule.v1.SettlementService.TopUpLease:input_type -> joule.v1.TopUpLeaseRequest
+	20,  // 62: joule.v1.SettlementService.CloseLease:input_type -> joule.v1.CloseLeaseRequest
+	81,  // 63: joule.v1.SettlementService.RequestWithdrawal:input_type -> joule.v1.RequestWithdrawalRequest
+	82,  // 64: joule.v1.SettlementService.ConfirmWithdrawal:input_type -> joule.v1.ConfirmWithdrawalRequest
+	83,  // 65: joule.v1.SettlementService.ConfirmBatch:input_type -> joule.v1.ConfirmBatchRequest
+	84,  // 66: joule.v1.SettlementService.FailWithdrawal:input_type -> joule.v1.FailWithdrawalRequest
+	85,  // 67: joule.v1.SettlementService.ClaimWithdrawal:input_type -> joule.v1.ClaimWithdrawalRequest
+	86,  // 68: joule.v1.SettlementService.CancelWithdrawal:input_type -> joule.v1.CancelWithdrawalRequest
+	87,  // 69: joule.v1.SettlementService.SetPayoutAddress:input_type -> joule.v1.SetPayoutAddressRequest
+	88,  // 70: joule.v1.SettlementService.AddReceiver:input_type -> joule.v1.AddReceiverRequest
+	89,  // 71: joule.v1.SettlementService.RemoveReceiver:input_type -> joule.v1.RemoveReceiverRequest
+	90,  // 72: joule.v1.SettlementService.TestReceiver:input_type -> joule.v1.TestReceiverRequest
+	91,  // 73: joule.v1.SettlementService.OverrideRate:input_type -> joule.v1.OverrideRateRequest
+	92,  // 74: joule.v1.SettlementService.SetRateGuard:input_type -> joule.v1.SetRateGuardRequest
+	93,  // 75: joule.v1.SettlementService.CorrectLease:input_type -> joule.v1.CorrectLeaseRequest
+	94,  // 76: joule.v1.SettlementService.CorrectDeposit:input_type -> joule.v1.CorrectDepositRequest
+	95,  // 77: joule.v1.SettlementService.WriteOffDebt:input_type -> joule.v1.WriteOffDebtRequest
+	96,  // 78: joule.v1.SettlementService.SetStakePolicy:input_type -> joule.v1.SetStakePolicyRequest
+	97,  // 79: joule.v1.SettlementService.Bond:input_type -> joule.v1.BondRequest
+	98,  // 80: joule.v1.SettlementService.Unbond:input_type -> joule.v1.UnbondRequest
+	99,  // 81: joule.v1.SettlementService.BuyStake:input_type -> joule.v1.BuyStakeRequest
+	100, // 82: joule.v1.SettlementService.RetireHost:input_type -> joule.v1.RetireHostRequest
+	101, // 83: joule.v1.SettlementService.SetFineSchedule:input_type -> joule.v1.SetFineScheduleRequest
+	102, // 84: joule.v1.SettlementService.IssueFine:input_type -> joule.v1.IssueFineRequest
+	103, // 85: joule.v1.SettlementService.ProposeFine:input_type -> joule.v1.ProposeFineRequest
+	104, // 86: joule.v1.SettlementService.ApproveFine:input_type -> joule.v1.ApproveFineRequest
+	105, // 87: joule.v1.SettlementService.AppealFine:input_type -> joule.v1.AppealFineRequest
+	106, // 88: joule.v1.SettlementService.VoidFine:input_type -> joule.v1.VoidFineRequest
+	22,  // 89: joule.v1.SettlementService.ListAccounts:input_type -> joule.v1.ListAccountsRequest
+	25,  // 90: joule.v1.SettlementService.ListHosts:input_type -> joule.v1.ListHostsRequest
+	28,  // 91: joule.v1.SettlementService.ListLeases:input_type -> joule.v1.ListLeasesRequest
+	31,  // 92: joule.v1.SettlementService.ExplainLease:input_type -> joule.v1.ExplainLeaseRequest
+	37,  // 93: joule.v1.SettlementService.GetBill:input_type -> joule.v1.GetBillRequest
+	40,  // 94: joule.v1.SettlementService.GetStatement:input_type -> joule.v1.GetStatementRequest
+	43,  // 95: joule.v1.SettlementService.GetStatus:input_type -> joule.v1.GetStatusRequest
+	45,  // 96: joule.v1.SettlementService.GetPolicy:input_type -> joule.v1.GetPolicyRequest
+	107, // 97: joule.v1.SettlementService.ListRates:input_type -> joule.v1.ListRatesRequest
+	108, // 98: joule.v1.SettlementService.ListWithdrawals:input_type -> joule.v1.ListWithdrawalsRequest
+	109, // 99: joule.v1.SettlementService.GetPayoutAddress:input_type -> joule.v1.GetPayoutAddressRequest
+	110, // 100: joule.v1.SettlementService.GetSupplierFunds:input_type -> joule.v1.GetSupplierFundsRequest
+	111, // 101: joule.v1.SettlementService.ListReceivers:input_type -> joule.v1.ListReceiversRequest
+	112, // 102: joule.v1.SettlementService.SuggestOffers:input_type -> joule.v1.SuggestOffersRequest
+	113, // 103: joule.v1.SettlementService.ListCorrections:input_type -> joule.v1.ListCorrectionsRequest
+	114, // 104: joule.v1.SettlementService.GetBudget:input_type -> joule.v1.GetBudgetRequest
+	115, // 105: joule.v1.SettlementService.GetSupplier:input_type -> joule.v1.GetSupplierRequest
+	116, // 106: joule.v1.SettlementService.SimulateFine:input_type -> joule.v1.SimulateFineRequest
+	117, // 107: joule.v1.SettlementService.GetFine:input_type -> joule.v1.GetFineRequest
+	118, // 108: joule.v1.SettlementService.ListFines:input_type -> joule.v1.ListFinesRequest
+	119, // 109: joule.v1.SettlementService.ListOffences:input_type -> joule.v1.ListOffencesRequest
+	47,  // 110: joule.v1.SettlementService.ListPools:input_type -> joule.v1.ListPoolsRequest
+	50,  // 111: joule.v1.SettlementService.GetPool:input_type -> joule.v1.GetPoolRequest
+	55,  // 112: joule.v1.SettlementService.MoveSlot:input_type -> joule.v1.MoveSlotRequest
+	120, // 113: joule.v1.SettlementService.ListServices:input_type -> joule.v1.ListServicesRequest
+	63,  // 114: joule.v1.SettlementService.DrainHost:input_type -> joule.v1.DrainHostRequest
+	57,  // 115: joule.v1.SettlementService.GetCustomer:input_type -> joule.v1.GetCustomerRequest
+	59,  // 116: joule.v1.SettlementService.GetCapacity:input_type -> joule.v1.GetCapacityRequest
+	121, // 117: joule.v1.SettlementService.GrantAccess:input_type -> joule.v1.GrantAccessRequest
+	122, // 118: joule.v1.SettlementService.RotateAccess:input_type -> joule.v1.RotateAccessRequest
+	123, // 119: joule.v1.SettlementService.RevokeAccess:input_type -> joule.v1.RevokeAccessRequest
+	124, // 120: joule.v1.SettlementService.ListAccess:input_type -> joule.v1.ListAccessRequest
+	125, // 121: joule.v1.SettlementService.WhoAmI:input_type -> joule.v1.WhoAmIRequest
+	126, // 122: joule.v1.SettlementService.SetApprovals:input_type -> joule.v1.SetApprovalsRequest
+	127, // 123: joule.v1.SettlementService.SetBounds:input_type -> joule.v1.SetBoundsRequest
+	128, // 124: joule.v1.SettlementService.ApproveOrder:input_type -> joule.v1.ApproveOrderRequest
+	129, // 125: joule.v1.SettlementService.RefuseOrder:input_type -> joule.v1.RefuseOrderRequest
+	130, // 126: joule.v1.SettlementService.GetOrder:input_type -> joule.v1.GetOrderRequest
+	131, // 127: joule.v1.SettlementService.ListOrders:input_type -> joule.v1.ListOrdersRequest
+	132, // 128: joule.v1.SettlementService.CheckSlips:input_type -> joule.v1.CheckSlipsRequest
+	133, // 129: joule.v1.SettlementService.CreateInvitation:input_type -> joule.v1.CreateInvitationRequest
+	134, // 130: joule.v1.SettlementService.RevokeInvitation:input_type -> joule.v1.RevokeInvitationRequest
+	135, // 131: joule.v1.SettlementService.ListInvitations:input_type -> joule.v1.ListInvitationsRequest
+	136, // 132: joule.v1.SettlementService.CreateSignInLink:input_type -> joule.v1.CreateSignInLinkRequest
+	137, // 133: joule.v1.SettlementService.StartWebSession:input_type -> joule.v1.StartWebSessionRequest
+	138, // 134: joule.v1.SettlementService.ListWebSessions:input_type -> joule.v1.ListWebSessionsRequest
+	139, // 135: joule.v1.SettlementService.EndWebSessions:input_type -> joule.v1.EndWebSessionsRequest
+	140, // 136: joule.v1.SettlementService.ListAlerts:input_type -> joule.v1.ListAlertsRequest
+	141, // 137: joule.v1.SettlementService.ListCustomers:input_type -> joule.v1.ListCustomersRequest
+	142, // 138: joule.v1.SettlementService.ListSuppliers:input_type -> joule.v1.ListSuppliersRequest
+	143, // 139: joule.v1.SettlementService.InspectHosts:input_type -> joule.v1.InspectHostsRequest
+	144, // 140: joule.v1.SettlementService.ListJobs:input_type -> joule.v1.ListJobsRequest
+	145, // 141: joule.v1.SettlementService.GetJob:input_type -> joule.v1.GetJobRequest
+	146, // 142: joule.v1.SettlementService.ListEvents:input_type -> joule.v1.ListEventsRequest
+	147, // 143: joule.v1.SettlementService.GetTaskLog:input_type -> joule.v1.GetTaskLogRequest
+	148, // 144: joule.v1.SettlementService.GetReport:input_type -> joule.v1.GetReportRequest
+	149, // 145: joule.v1.SettlementService.ListPayments:input_type -> joule.v1.ListPaymentsRequest
+	150, // 146: joule.v1.SettlementService.Search:input_type -> joule.v1.SearchRequest
+	151, // 147: joule.v1.SettlementService.IssueInvoice:input_type -> joule.v1.IssueInvoiceRequest
+	152, // 148: joule.v1.SettlementService.ListInvoices:input_type -> joule.v1.ListInvoicesRequest
+	153, // 149: joule.v1.SettlementService.GetInvoice:input_type -> joule.v1.GetInvoiceRequest
+	1,   // 150: joule.v1.SettlementService.CreateCustomer:output_type -> joule.v1.CreateCustomerResponse
+	154, // 151: joule.v1.SettlementService.SuspendCustomer:output_type -> joule.v1.SuspendCustomerResponse
+	155, // 152: joule.v1.SettlementService.ResumeCustomer:output_type -> joule.v1.ResumeCustomerResponse
+	156, // 153: joule.v1.SettlementService.CloseCustomer:output_type -> joule.v1.CloseCustomerResponse
+	157, // 154: joule.v1.SettlementService.SetCreditLine:output_type -> joule.v1.SetCreditLineResponse
+	3,   // 155: joule.v1.SettlementService.CreateSupplier:output_type -> joule.v1.CreateSupplierResponse
+	5,   // 156: joule.v1.SettlementService.EnrollHost:output_type -> joule.v1.EnrollHostResponse
+	7,   // 157: joule.v1.SettlementService.SetOffer:output_type -> joule.v1.SetOfferResponse
+	9,   // 158: joule.v1.SettlementService.SetRate:output_type -> joule.v1.SetRateResponse
+	11,  // 159: joule.v1.SettlementService.SetPolicy:output_type -> joule.v1.SetPolicyResponse
+	13,  // 160: joule.v1.SettlementService.Deposit:output_type -> joule.v1.DepositResponse
+	15,  // 161: joule.v1.SettlementService.Mint:output_type -> joule.v1.MintResponse
+	17,  // 162: joule.v1.SettlementService.Withdraw:output_type -> joule.v1.WithdrawResponse
+	19,  // 163: joule.v1.SettlementService.TopUpLease:output_type -> joule.v1.TopUpLeaseResponse
+	21,  // 164: joule.v1.SettlementService.CloseLease:output_type -> joule.v1.CloseLeaseResponse
+	158, // 165: joule.v1.SettlementService.RequestWithdrawal:output_type -> joule.v1.RequestWithdrawalResponse
+	159, // 166: joule.v1.SettlementService.ConfirmWithdrawal:output_type -> joule.v1.ConfirmWithdrawalResponse
+	160, // 167: joule.v1.SettlementService.ConfirmBatch:output_type -> joule.v1.ConfirmBatchResponse
+	161, // 168: joule.v1.SettlementService.FailWithdrawal:output_type -> joule.v1.FailWithdrawalResponse
+	162, // 169: joule.v1.SettlementService.ClaimWithdrawal:output_type -> joule.v1.Withdrawal
+	162, // 170: joule.v1.SettlementService.CancelWithdrawal:output_type -> joule.v1.Withdrawal
+	163, // 171: joule.v1.SettlementService.SetPayoutAddress:output_type -> joule.v1.PayoutAddress
+	164, // 172: joule.v1.SettlementService.AddReceiver:output_type -> joule.v1.AddReceiverResponse
+	165, // 173: joule.v1.SettlementService.RemoveReceiver:output_type -> joule.v1.Receiver
+	166, // 174: joule.v1.SettlementService.TestReceiver:output_type -> joule.v1.TestReceiverResponse
+	167, // 175: joule.v1.SettlementService.OverrideRate:output_type -> joule.v1.OverrideRateResponse
+	168, // 176: joule.v1.SettlementService.SetRateGuard:output_type -> joule.v1.SetRateGuardResponse
+	169, // 177: joule.v1.SettlementService.CorrectLease:output_type -> joule.v1.CorrectLeaseResponse
+	170, // 178: joule.v1.SettlementService.CorrectDeposit:output_type -> joule.v1.CorrectDepositResponse
+	171, // 179: joule.v1.SettlementService.WriteOffDebt:output_type -> joule.v1.WriteOffDebtResponse
+	172, // 180: joule.v1.SettlementService.SetStakePolicy:output_type -> joule.v1.SetStakePolicyResponse
+	173, // 181: joule.v1.SettlementService.Bond:output_type -> joule.v1.BondResponse
+	174, // 182: joule.v1.SettlementService.Unbond:output_type -> joule.v1.UnbondResponse
+	175, // 183: joule.v1.SettlementService.BuyStake:output_type -> joule.v1.BuyStakeResponse
+	176, // 184: joule.v1.SettlementService.RetireHost:output_type -> joule.v1.RetireHostResponse
+	177, // 185: joule.v1.SettlementService.SetFineSchedule:output_type -> joule.v1.SetFineScheduleResponse
+	178, // 186: joule.v1.SettlementService.IssueFine:output_type -> joule.v1.IssueFineResponse
+	179, // 187: joule.v1.SettlementService.ProposeFine:output_type -> joule.v1.ProposeFineResponse
+	180, // 188: joule.v1.SettlementService.ApproveFine:output_type -> joule.v1.ApproveFineResponse
+	181, // 189: joule.v1.SettlementService.AppealFine:output_type -> joule.v1.AppealFineResponse
+	182, // 190: joule.v1.SettlementService.VoidFine:output_type -> joule.v1.VoidFineResponse
+	23,  // 191: joule.v1.SettlementService.ListAccounts:output_type -> joule.v1.ListAccountsResponse
+	26,  // 192: joule.v1.SettlementService.ListHosts:output_type -> joule.v1.ListHostsResponse
+	29,  // 193: joule.v1.SettlementService.ListLeases:output_type -> joule.v1.ListLeasesResponse
+	32,  // 194: joule.v1.SettlementService.ExplainLease:output_type -> joule.v1.ExplainLeaseResponse
+	38,  // 195: joule.v1.SettlementService.GetBill:output_type -> joule.v1.GetBillResponse
+	41,  // 196: joule.v1.SettlementService.GetStatement:output_type -> joule.v1.GetStatementResponse
+	44,  // 197: joule.v1.SettlementService.GetStatus:output_type -> joule.v1.GetStatusResponse
+	46,  // 198: joule.v1.SettlementService.GetPolicy:output_type -> joule.v1.GetPolicyResponse
+	183, // 199: joule.v1.SettlementService.ListRates:output_type -> joule.v1.ListRatesResponse
+	184, // 200: joule.v1.SettlementService.ListWithdrawals:output_type -> joule.v1.ListWithdrawalsResponse
+	163, // 201: joule.v1.SettlementService.GetPayoutAddress:output_type -> joule.v1.PayoutAddress
+	185, // 202: joule.v1.SettlementService.GetSupplierFunds:output_type -> joule.v1.SupplierFunds
+	186, // 203: joule.v1.SettlementService.ListReceivers:output_type -> joule.v1.ListReceiversResponse
+	187, // 204: joule.v1.SettlementService.SuggestOffers:output_type -> joule.v1.SuggestOffersResponse
+	188, // 205: joule.v1.SettlementService.ListCorrections:output_type -> joule.v1.ListCorrectionsResponse
+	189, // 206: joule.v1.SettlementService.GetBudget:output_type -> joule.v1.GetBudgetResponse
+	190, // 207: joule.v1.SettlementService.GetSupplier:output_type -> joule.v1.GetSupplierResponse
+	191, // 208: joule.v1.SettlementService.SimulateFine:output_type -> joule.v1.SimulateFineResponse
+	192, // 209: joule.v1.SettlementService.GetFine:output_type -> joule.v1.GetFineResponse
+	193, // 210: joule.v1.SettlementService.ListFines:output_type -> joule.v1.ListFinesResponse
+	194, // 211: joule.v1.SettlementService.ListOffences:output_type -> joule.v1.ListOffencesResponse
+	48,  // 212: joule.v1.SettlementService.ListPools:output_type -> joule.v1.ListPoolsResponse
+	51,  // 213: joule.v1.SettlementService.GetPool:output_type -> joule.v1.GetPoolResponse
+	56,  // 214: joule.v1.SettlementService.MoveSlot:output_type -> joule.v1.MoveSlotResponse
+	195, // 215: joule.v1.SettlementService.ListServices:output_type -> joule.v1.ListServicesResponse
+	64,  // 216: joule.v1.SettlementService.DrainHost:output_type -> joule.v1.DrainHostResponse
+	58,  // 217: joule.v1.SettlementService.GetCustomer:output_type -> joule.v1.GetCustomerResponse
+	60,  // 218: joule.v1.SettlementService.GetCapacity:output_type -> joule.v1.GetCapacityResponse
+	196, // 219: joule.v1.SettlementService.GrantAccess:output_type -> joule.v1.AccessResponse
+	196, // 220: joule.v1.SettlementService.RotateAccess:output_type -> joule.v1.AccessResponse
+	196, // 221: joule.v1.SettlementService.RevokeAccess:output_type -> joule.v1.AccessResponse
+	197, // 222: joule.v1.SettlementService.ListAccess:output_type -> joule.v1.ListAccessResponse
+	198, // 223: joule.v1.SettlementService.WhoAmI:output_type -> joule.v1.WhoAmIResponse
+	199, // 224: joule.v1.SettlementService.SetApprovals:output_type -> joule.v1.SetApprovalsResponse
+	200, // 225: joule.v1.SettlementService.SetBounds:output_type -> joule.v1.SetBoundsResponse
+	201, // 226: joule.v1.SettlementService.ApproveOrder:output_type -> joule.v1.OrderResponse
+	201, // 227: joule.v1.SettlementService.RefuseOrder:output_type -> joule.v1.OrderResponse
+	202, // 228: joule.v1.SettlementService.GetOrder:output_type -> joule.v1.GetOrderResponse
+	203, // 229: joule.v1.SettlementService.ListOrders:output_type -> joule.v1.ListOrdersResponse
+	204, // 230: joule.v1.SettlementService.CheckSlips:output_type -> joule.v1.CheckSlipsResponse
+	205, // 231: joule.v1.SettlementService.CreateInvitation:output_type -> joule.v1.CreateInvitationResponse
+	206, // 232: joule.v1.SettlementService.RevokeInvitation:output_type -> joule.v1.Invitation
+	207, // 233: joule.v1.SettlementService.ListInvitations:output_type -> joule.v1.ListInvitationsResponse
+	208, // 234: joule.v1.SettlementService.CreateSignInLink:output_type -> joule.v1.CreateSignInLinkResponse
+	209, // 235: joule.v1.SettlementService.StartWebSession:output_type -> joule.v1.StartWebSessionResponse
+	210, // 236: joule.v1.SettlementService.ListWebSessions:output_type -> joule.v1.ListWebSessionsResponse
+	211, // 237: joule.v1.SettlementService.EndWebSessions:output_type -> joule.v1.EndWebSessionsResponse
+	212, // 238: joule.v1.SettlementService.ListAlerts:output_type -> joule.v1.ListAlertsResponse
+	213, // 239: joule.v1.SettlementService.ListCustomers:output_type -> joule.v1.ListCustomersResponse
+	214, // 240: joule.v1.SettlementService.ListSuppliers:output_type -> joule.v1.ListSuppliersResponse
+	215, // 241: joule.v1.SettlementService.InspectHosts:output_type -> joule.v1.InspectHostsResponse
+	216, // 242: joule.v1.SettlementService.ListJobs:output_type -> joule.v1.ListJobsResponse
+	217, // 243: joule.v1.SettlementService.GetJob:output_type -> joule.v1.GetJobResponse
+	218, // 244: joule.v1.SettlementService.ListEvents:output_type -> joule.v1.ListEventsResponse
+	219, // 245: joule.v1.SettlementService.GetTaskLog:output_type -> joule.v1.GetTaskLogResponse
+	220, // 246: joule.v1.SettlementService.GetReport:output_type -> joule.v1.GetReportResponse
+	221, // 247: joule.v1.SettlementService.ListPayments:output_type -> joule.v1.ListPaymentsResponse
+	222, // 248: joule.v1.SettlementService.Search:output_type -> joule.v1.SearchResponse
+	223, // 249: joule.v1.SettlementService.IssueInvoice:output_type -> joule.v1.IssueInvoiceResponse
+	224, // 250: joule.v1.SettlementService.ListInvoices:output_type -> joule.v1.ListInvoicesResponse
+	225, // 251: joule.v1.SettlementService.GetInvoice:output_type -> joule.v1.GetInvoiceResponse
+	150, // [150:252] is the sub-list for method output_type
+	48,  // [48:150] is the sub-list for method input_type
+	48,  // [48:48] is the sub-list for extension type_name
+	48,  // [48:48] is the sub-list for extension extendee
+	0,   // [0:48] is the sub-list for field type_name
 }
 
 func init() { file_joule_v1_settlement_proto_init() }
@@ -5816,12 +5887,15 @@ func file_joule_v1_settlement_proto_init() {
 	}
 	file_joule_v1_customer_proto_init()
 	file_joule_v1_gateway_proto_init()
+	file_joule_v1_gpuprice_proto_init()
 	file_joule_v1_host_proto_init()
 	file_joule_v1_invoice_proto_init()
 	file_joule_v1_join_proto_init()
 	file_joule_v1_money_proto_init()
+	file_joule_v1_notify_proto_init()
 	file_joule_v1_orders_proto_init()
 	file_joule_v1_overview_proto_init()
+	file_joule_v1_payout_proto_init()
 	file_joule_v1_report_proto_init()
 	file_joule_v1_stake_proto_init()
 	file_joule_v1_websession_proto_init()

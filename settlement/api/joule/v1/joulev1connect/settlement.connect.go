@@ -89,6 +89,24 @@ const (
 	// SettlementServiceFailWithdrawalProcedure is the fully-qualified name of the SettlementService's
 	// FailWithdrawal RPC.
 	SettlementServiceFailWithdrawalProcedure = "/joule.v1.SettlementService/FailWithdrawal"
+	// SettlementServiceClaimWithdrawalProcedure is the fully-qualified name of the SettlementService's
+	// ClaimWithdrawal RPC.
+	SettlementServiceClaimWithdrawalProcedure = "/joule.v1.SettlementService/ClaimWithdrawal"
+	// SettlementServiceCancelWithdrawalProcedure is the fully-qualified name of the SettlementService's
+	// CancelWithdrawal RPC.
+	SettlementServiceCancelWithdrawalProcedure = "/joule.v1.SettlementService/CancelWithdrawal"
+	// SettlementServiceSetPayoutAddressProcedure is the fully-qualified name of the SettlementService's
+	// SetPayoutAddress RPC.
+	SettlementServiceSetPayoutAddressProcedure = "/joule.v1.SettlementService/SetPayoutAddress"
+	// SettlementServiceAddReceiverProcedure is the fully-qualified name of the SettlementService's
+	// AddReceiver RPC.
+	SettlementServiceAddReceiverProcedure = "/joule.v1.SettlementService/AddReceiver"
+	// SettlementServiceRemoveReceiverProcedure is the fully-qualified name of the SettlementService's
+	// RemoveReceiver RPC.
+	SettlementServiceRemoveReceiverProcedure = "/joule.v1.SettlementService/RemoveReceiver"
+	// SettlementServiceTestReceiverProcedure is the fully-qualified name of the SettlementService's
+	// TestReceiver RPC.
+	SettlementServiceTestReceiverProcedure = "/joule.v1.SettlementService/TestReceiver"
 	// SettlementServiceOverrideRateProcedure is the fully-qualified name of the SettlementService's
 	// OverrideRate RPC.
 	SettlementServiceOverrideRateProcedure = "/joule.v1.SettlementService/OverrideRate"
@@ -166,6 +184,18 @@ const (
 	// SettlementServiceListWithdrawalsProcedure is the fully-qualified name of the SettlementService's
 	// ListWithdrawals RPC.
 	SettlementServiceListWithdrawalsProcedure = "/joule.v1.SettlementService/ListWithdrawals"
+	// SettlementServiceGetPayoutAddressProcedure is the fully-qualified name of the SettlementService's
+	// GetPayoutAddress RPC.
+	SettlementServiceGetPayoutAddressProcedure = "/joule.v1.SettlementService/GetPayoutAddress"
+	// SettlementServiceGetSupplierFundsProcedure is the fully-qualified name of the SettlementService's
+	// GetSupplierFunds RPC.
+	SettlementServiceGetSupplierFundsProcedure = "/joule.v1.SettlementService/GetSupplierFunds"
+	// SettlementServiceListReceiversProcedure is the fully-qualified name of the SettlementService's
+	// ListReceivers RPC.
+	SettlementServiceListReceiversProcedure = "/joule.v1.SettlementService/ListReceivers"
+	// SettlementServiceSuggestOffersProcedure is the fully-qualified name of the SettlementService's
+	// SuggestOffers RPC.
+	SettlementServiceSuggestOffersProcedure = "/joule.v1.SettlementService/SuggestOffers"
 	// SettlementServiceListCorrectionsProcedure is the fully-qualified name of the SettlementService's
 	// ListCorrections RPC.
 	SettlementServiceListCorrectionsProcedure = "/joule.v1.SettlementService/ListCorrections"
@@ -330,6 +360,12 @@ type SettlementServiceClient interface {
 	ConfirmWithdrawal(context.Context, *v1.ConfirmWithdrawalRequest) (*v1.ConfirmWithdrawalResponse, error)
 	ConfirmBatch(context.Context, *v1.ConfirmBatchRequest) (*v1.ConfirmBatchResponse, error)
 	FailWithdrawal(context.Context, *v1.FailWithdrawalRequest) (*v1.FailWithdrawalResponse, error)
+	ClaimWithdrawal(context.Context, *v1.ClaimWithdrawalRequest) (*v1.Withdrawal, error)
+	CancelWithdrawal(context.Context, *v1.CancelWithdrawalRequest) (*v1.Withdrawal, error)
+	SetPayoutAddress(context.Context, *v1.SetPayoutAddressRequest) (*v1.PayoutAddress, error)
+	AddReceiver(context.Context, *v1.AddReceiverRequest) (*v1.AddReceiverResponse, error)
+	RemoveReceiver(context.Context, *v1.RemoveReceiverRequest) (*v1.Receiver, error)
+	TestReceiver(context.Context, *v1.TestReceiverRequest) (*v1.TestReceiverResponse, error)
 	OverrideRate(context.Context, *v1.OverrideRateRequest) (*v1.OverrideRateResponse, error)
 	SetRateGuard(context.Context, *v1.SetRateGuardRequest) (*v1.SetRateGuardResponse, error)
 	CorrectLease(context.Context, *v1.CorrectLeaseRequest) (*v1.CorrectLeaseResponse, error)
@@ -356,6 +392,10 @@ type SettlementServiceClient interface {
 	GetPolicy(context.Context, *v1.GetPolicyRequest) (*v1.GetPolicyResponse, error)
 	ListRates(context.Context, *v1.ListRatesRequest) (*v1.ListRatesResponse, error)
 	ListWithdrawals(context.Context, *v1.ListWithdrawalsRequest) (*v1.ListWithdrawalsResponse, error)
+	GetPayoutAddress(context.Context, *v1.GetPayoutAddressRequest) (*v1.PayoutAddress, error)
+	GetSupplierFunds(context.Context, *v1.GetSupplierFundsRequest) (*v1.SupplierFunds, error)
+	ListReceivers(context.Context, *v1.ListReceiversRequest) (*v1.ListReceiversResponse, error)
+	SuggestOffers(context.Context, *v1.SuggestOffersRequest) (*v1.SuggestOffersResponse, error)
 	ListCorrections(context.Context, *v1.ListCorrectionsRequest) (*v1.ListCorrectionsResponse, error)
 	GetBudget(context.Context, *v1.GetBudgetRequest) (*v1.GetBudgetResponse, error)
 	GetSupplier(context.Context, *v1.GetSupplierRequest) (*v1.GetSupplierResponse, error)
@@ -545,6 +585,42 @@ func NewSettlementServiceClient(httpClient connect.HTTPClient, baseURL string, o
 			connect.WithSchema(settlementServiceMethods.ByName("FailWithdrawal")),
 			connect.WithClientOptions(opts...),
 		),
+		claimWithdrawal: connect.NewClient[v1.ClaimWithdrawalRequest, v1.Withdrawal](
+			httpClient,
+			baseURL+SettlementServiceClaimWithdrawalProcedure,
+			connect.WithSchema(settlementServiceMethods.ByName("ClaimWithdrawal")),
+			connect.WithClientOptions(opts...),
+		),
+		cancelWithdrawal: connect.NewClient[v1.CancelWithdrawalRequest, v1.Withdrawal](
+			httpClient,
+			baseURL+SettlementServiceCancelWithdrawalProcedure,
+			connect.WithSchema(settlementServiceMethods.ByName("CancelWithdrawal")),
+			connect.WithClientOptions(opts...),
+		),
+		setPayoutAddress: connect.NewClient[v1.SetPayoutAddressRequest, v1.PayoutAddress](
+			httpClient,
+			baseURL+SettlementServiceSetPayoutAddressProcedure,
+			connect.WithSchema(settlementServiceMethods.ByName("SetPayoutAddress")),
+			connect.WithClientOptions(opts...),
+		),
+		addReceiver: connect.NewClient[v1.AddReceiverRequest, v1.AddReceiverResponse](
+			httpClient,
+			baseURL+SettlementServiceAddReceiverProcedure,
+			connect.WithSchema(settlementServiceMethods.ByName("AddReceiver")),
+			connect.WithClientOptions(opts...),
+		),
+		removeReceiver: connect.NewClient[v1.RemoveReceiverRequest, v1.Receiver](
+			httpClient,
+			baseURL+SettlementServiceRemoveReceiverProcedure,
+			connect.WithSchema(settlementServiceMethods.ByName("RemoveReceiver")),
+			connect.WithClientOptions(opts...),
+		),
+		testReceiver: connect.NewClient[v1.TestReceiverRequest, v1.TestReceiverResponse](
+			httpClient,
+			baseURL+SettlementServiceTestReceiverProcedure,
+			connect.WithSchema(settlementServiceMethods.ByName("TestReceiver")),
+			connect.WithClientOptions(opts...),
+		),
 		overrideRate: connect.NewClient[v1.OverrideRateRequest, v1.OverrideRateResponse](
 			httpClient,
 			baseURL+SettlementServiceOverrideRateProcedure,
@@ -699,6 +775,30 @@ func NewSettlementServiceClient(httpClient connect.HTTPClient, baseURL string, o
 			httpClient,
 			baseURL+SettlementServiceListWithdrawalsProcedure,
 			connect.WithSchema(settlementServiceMethods.ByName("ListWithdrawals")),
+			connect.WithClientOptions(opts...),
+		),
+		getPayoutAddress: connect.NewClient[v1.GetPayoutAddressRequest, v1.PayoutAddress](
+			httpClient,
+			baseURL+SettlementServiceGetPayoutAddressProcedure,
+			connect.WithSchema(settlementServiceMethods.ByName("GetPayoutAddress")),
+			connect.WithClientOptions(opts...),
+		),
+		getSupplierFunds: connect.NewClient[v1.GetSupplierFundsRequest, v1.SupplierFunds](
+			httpClient,
+			baseURL+SettlementServiceGetSupplierFundsProcedure,
+			connect.WithSchema(settlementServiceMethods.ByName("GetSupplierFunds")),
+			connect.WithClientOptions(opts...),
+		),
+		listReceivers: connect.NewClient[v1.ListReceiversRequest, v1.ListReceiversResponse](
+			httpClient,
+			baseURL+SettlementServiceListReceiversProcedure,
+			connect.WithSchema(settlementServiceMethods.ByName("ListReceivers")),
+			connect.WithClientOptions(opts...),
+		),
+		suggestOffers: connect.NewClient[v1.SuggestOffersRequest, v1.SuggestOffersResponse](
+			httpClient,
+			baseURL+SettlementServiceSuggestOffersProcedure,
+			connect.WithSchema(settlementServiceMethods.ByName("SuggestOffers")),
 			connect.WithClientOptions(opts...),
 		),
 		listCorrections: connect.NewClient[v1.ListCorrectionsRequest, v1.ListCorrectionsResponse](
@@ -1007,6 +1107,12 @@ type settlementServiceClient struct {
 	confirmWithdrawal *connect.Client[v1.ConfirmWithdrawalRequest, v1.ConfirmWithdrawalResponse]
 	confirmBatch      *connect.Client[v1.ConfirmBatchRequest, v1.ConfirmBatchResponse]
 	failWithdrawal    *connect.Client[v1.FailWithdrawalRequest, v1.FailWithdrawalResponse]
+	claimWithdrawal   *connect.Client[v1.ClaimWithdrawalRequest, v1.Withdrawal]
+	cancelWithdrawal  *connect.Client[v1.CancelWithdrawalRequest, v1.Withdrawal]
+	setPayoutAddress  *connect.Client[v1.SetPayoutAddressRequest, v1.PayoutAddress]
+	addReceiver       *connect.Client[v1.AddReceiverRequest, v1.AddReceiverResponse]
+	removeReceiver    *connect.Client[v1.RemoveReceiverRequest, v1.Receiver]
+	testReceiver      *connect.Client[v1.TestReceiverRequest, v1.TestReceiverResponse]
 	overrideRate      *connect.Client[v1.OverrideRateRequest, v1.OverrideRateResponse]
 	setRateGuard      *connect.Client[v1.SetRateGuardRequest, v1.SetRateGuardResponse]
 	correctLease      *connect.Client[v1.CorrectLeaseRequest, v1.CorrectLeaseResponse]
@@ -1033,6 +1139,10 @@ type settlementServiceClient struct {
 	getPolicy         *connect.Client[v1.GetPolicyRequest, v1.GetPolicyResponse]
 	listRates         *connect.Client[v1.ListRatesRequest, v1.ListRatesResponse]
 	listWithdrawals   *connect.Client[v1.ListWithdrawalsRequest, v1.ListWithdrawalsResponse]
+	getPayoutAddress  *connect.Client[v1.GetPayoutAddressRequest, v1.PayoutAddress]
+	getSupplierFunds  *connect.Client[v1.GetSupplierFundsRequest, v1.SupplierFunds]
+	listReceivers     *connect.Client[v1.ListReceiversRequest, v1.ListReceiversResponse]
+	suggestOffers     *connect.Client[v1.SuggestOffersRequest, v1.SuggestOffersResponse]
 	listCorrections   *connect.Client[v1.ListCorrectionsRequest, v1.ListCorrectionsResponse]
 	getBudget         *connect.Client[v1.GetBudgetRequest, v1.GetBudgetResponse]
 	getSupplier       *connect.Client[v1.GetSupplierRequest, v1.GetSupplierResponse]
@@ -1247,6 +1357,60 @@ func (c *settlementServiceClient) ConfirmBatch(ctx context.Context, req *v1.Conf
 // FailWithdrawal calls joule.v1.SettlementService.FailWithdrawal.
 func (c *settlementServiceClient) FailWithdrawal(ctx context.Context, req *v1.FailWithdrawalRequest) (*v1.FailWithdrawalResponse, error) {
 	response, err := c.failWithdrawal.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// ClaimWithdrawal calls joule.v1.SettlementService.ClaimWithdrawal.
+func (c *settlementServiceClient) ClaimWithdrawal(ctx context.Context, req *v1.ClaimWithdrawalRequest) (*v1.Withdrawal, error) {
+	response, err := c.claimWithdrawal.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// CancelWithdrawal calls joule.v1.SettlementService.CancelWithdrawal.
+func (c *settlementServiceClient) CancelWithdrawal(ctx context.Context, req *v1.CancelWithdrawalRequest) (*v1.Withdrawal, error) {
+	response, err := c.cancelWithdrawal.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// SetPayoutAddress calls joule.v1.SettlementService.SetPayoutAddress.
+func (c *settlementServiceClient) SetPayoutAddress(ctx context.Context, req *v1.SetPayoutAddressRequest) (*v1.PayoutAddress, error) {
+	response, err := c.setPayoutAddress.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// AddReceiver calls joule.v1.SettlementService.AddReceiver.
+func (c *settlementServiceClient) AddReceiver(ctx context.Context, req *v1.AddReceiverRequest) (*v1.AddReceiverResponse, error) {
+	response, err := c.addReceiver.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// RemoveReceiver calls joule.v1.SettlementService.RemoveReceiver.
+func (c *settlementServiceClient) RemoveReceiver(ctx context.Context, req *v1.RemoveReceiverRequest) (*v1.Receiver, error) {
+	response, err := c.removeReceiver.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// TestReceiver calls joule.v1.SettlementService.TestReceiver.
+func (c *settlementServiceClient) TestReceiver(ctx context.Context, req *v1.TestReceiverRequest) (*v1.TestReceiverResponse, error) {
+	response, err := c.testReceiver.CallUnary(ctx, connect.NewRequest(req))
 	if response != nil {
 		return response.Msg, err
 	}
@@ -1481,6 +1645,42 @@ func (c *settlementServiceClient) ListRates(ctx context.Context, req *v1.ListRat
 // ListWithdrawals calls joule.v1.SettlementService.ListWithdrawals.
 func (c *settlementServiceClient) ListWithdrawals(ctx context.Context, req *v1.ListWithdrawalsRequest) (*v1.ListWithdrawalsResponse, error) {
 	response, err := c.listWithdrawals.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// GetPayoutAddress calls joule.v1.SettlementService.GetPayoutAddress.
+func (c *settlementServiceClient) GetPayoutAddress(ctx context.Context, req *v1.GetPayoutAddressRequest) (*v1.PayoutAddress, error) {
+	response, err := c.getPayoutAddress.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// GetSupplierFunds calls joule.v1.SettlementService.GetSupplierFunds.
+func (c *settlementServiceClient) GetSupplierFunds(ctx context.Context, req *v1.GetSupplierFundsRequest) (*v1.SupplierFunds, error) {
+	response, err := c.getSupplierFunds.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// ListReceivers calls joule.v1.SettlementService.ListReceivers.
+func (c *settlementServiceClient) ListReceivers(ctx context.Context, req *v1.ListReceiversRequest) (*v1.ListReceiversResponse, error) {
+	response, err := c.listReceivers.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// SuggestOffers calls joule.v1.SettlementService.SuggestOffers.
+func (c *settlementServiceClient) SuggestOffers(ctx context.Context, req *v1.SuggestOffersRequest) (*v1.SuggestOffersResponse, error) {
+	response, err := c.suggestOffers.CallUnary(ctx, connect.NewRequest(req))
 	if response != nil {
 		return response.Msg, err
 	}
@@ -1931,6 +2131,12 @@ type SettlementServiceHandler interface {
 	ConfirmWithdrawal(context.Context, *v1.ConfirmWithdrawalRequest) (*v1.ConfirmWithdrawalResponse, error)
 	ConfirmBatch(context.Context, *v1.ConfirmBatchRequest) (*v1.ConfirmBatchResponse, error)
 	FailWithdrawal(context.Context, *v1.FailWithdrawalRequest) (*v1.FailWithdrawalResponse, error)
+	ClaimWithdrawal(context.Context, *v1.ClaimWithdrawalRequest) (*v1.Withdrawal, error)
+	CancelWithdrawal(context.Context, *v1.CancelWithdrawalRequest) (*v1.Withdrawal, error)
+	SetPayoutAddress(context.Context, *v1.SetPayoutAddressRequest) (*v1.PayoutAddress, error)
+	AddReceiver(context.Context, *v1.AddReceiverRequest) (*v1.AddReceiverResponse, error)
+	RemoveReceiver(context.Context, *v1.RemoveReceiverRequest) (*v1.Receiver, error)
+	TestReceiver(context.Context, *v1.TestReceiverRequest) (*v1.TestReceiverResponse, error)
 	OverrideRate(context.Context, *v1.OverrideRateRequest) (*v1.OverrideRateResponse, error)
 	SetRateGuard(context.Context, *v1.SetRateGuardRequest) (*v1.SetRateGuardResponse, error)
 	CorrectLease(context.Context, *v1.CorrectLeaseRequest) (*v1.CorrectLeaseResponse, error)
@@ -1957,6 +2163,10 @@ type SettlementServiceHandler interface {
 	GetPolicy(context.Context, *v1.GetPolicyRequest) (*v1.GetPolicyResponse, error)
 	ListRates(context.Context, *v1.ListRatesRequest) (*v1.ListRatesResponse, error)
 	ListWithdrawals(context.Context, *v1.ListWithdrawalsRequest) (*v1.ListWithdrawalsResponse, error)
+	GetPayoutAddress(context.Context, *v1.GetPayoutAddressRequest) (*v1.PayoutAddress, error)
+	GetSupplierFunds(context.Context, *v1.GetSupplierFundsRequest) (*v1.SupplierFunds, error)
+	ListReceivers(context.Context, *v1.ListReceiversRequest) (*v1.ListReceiversResponse, error)
+	SuggestOffers(context.Context, *v1.SuggestOffersRequest) (*v1.SuggestOffersResponse, error)
 	ListCorrections(context.Context, *v1.ListCorrectionsRequest) (*v1.ListCorrectionsResponse, error)
 	GetBudget(context.Context, *v1.GetBudgetRequest) (*v1.GetBudgetResponse, error)
 	GetSupplier(context.Context, *v1.GetSupplierRequest) (*v1.GetSupplierResponse, error)
@@ -2142,6 +2352,42 @@ func NewSettlementServiceHandler(svc SettlementServiceHandler, opts ...connect.H
 		connect.WithSchema(settlementServiceMethods.ByName("FailWithdrawal")),
 		connect.WithHandlerOptions(opts...),
 	)
+	settlementServiceClaimWithdrawalHandler := connect.NewUnaryHandlerSimple(
+		SettlementServiceClaimWithdrawalProcedure,
+		svc.ClaimWithdrawal,
+		connect.WithSchema(settlementServiceMethods.ByName("ClaimWithdrawal")),
+		connect.WithHandlerOptions(opts...),
+	)
+	settlementServiceCancelWithdrawalHandler := connect.NewUnaryHandlerSimple(
+		SettlementServiceCancelWithdrawalProcedure,
+		svc.CancelWithdrawal,
+		connect.WithSchema(settlementServiceMethods.ByName("CancelWithdrawal")),
+		connect.WithHandlerOptions(opts...),
+	)
+	settlementServiceSetPayoutAddressHandler := connect.NewUnaryHandlerSimple(
+		SettlementServiceSetPayoutAddressProcedure,
+		svc.SetPayoutAddress,
+		connect.WithSchema(settlementServiceMethods.ByName("SetPayoutAddress")),
+		connect.WithHandlerOptions(opts...),
+	)
+	settlementServiceAddReceiverHandler := connect.NewUnaryHandlerSimple(
+		SettlementServiceAddReceiverProcedure,
+		svc.AddReceiver,
+		connect.WithSchema(settlementServiceMethods.ByName("AddReceiver")),
+		connect.WithHandlerOptions(opts...),
+	)
+	settlementServiceRemoveReceiverHandler := connect.NewUnaryHandlerSimple(
+		SettlementServiceRemoveReceiverProcedure,
+		svc.RemoveReceiver,
+		connect.WithSchema(settlementServiceMethods.ByName("RemoveReceiver")),
+		connect.WithHandlerOptions(opts...),
+	)
+	settlementServiceTestReceiverHandler := connect.NewUnaryHandlerSimple(
+		SettlementServiceTestReceiverProcedure,
+		svc.TestReceiver,
+		connect.WithSchema(settlementServiceMethods.ByName("TestReceiver")),
+		connect.WithHandlerOptions(opts...),
+	)
 	settlementServiceOverrideRateHandler := connect.NewUnaryHandlerSimple(
 		SettlementServiceOverrideRateProcedure,
 		svc.OverrideRate,
@@ -2296,6 +2542,30 @@ func NewSettlementServiceHandler(svc SettlementServiceHandler, opts ...connect.H
 		SettlementServiceListWithdrawalsProcedure,
 		svc.ListWithdrawals,
 		connect.WithSchema(settlementServiceMethods.ByName("ListWithdrawals")),
+		connect.WithHandlerOptions(opts...),
+	)
+	settlementServiceGetPayoutAddressHandler := connect.NewUnaryHandlerSimple(
+		SettlementServiceGetPayoutAddressProcedure,
+		svc.GetPayoutAddress,
+		connect.WithSchema(settlementServiceMethods.ByName("GetPayoutAddress")),
+		connect.WithHandlerOptions(opts...),
+	)
+	settlementServiceGetSupplierFundsHandler := connect.NewUnaryHandlerSimple(
+		SettlementServiceGetSupplierFundsProcedure,
+		svc.GetSupplierFunds,
+		connect.WithSchema(settlementServiceMethods.ByName("GetSupplierFunds")),
+		connect.WithHandlerOptions(opts...),
+	)
+	settlementServiceListReceiversHandler := connect.NewUnaryHandlerSimple(
+		SettlementServiceListReceiversProcedure,
+		svc.ListReceivers,
+		connect.WithSchema(settlementServiceMethods.ByName("ListReceivers")),
+		connect.WithHandlerOptions(opts...),
+	)
+	settlementServiceSuggestOffersHandler := connect.NewUnaryHandlerSimple(
+		SettlementServiceSuggestOffersProcedure,
+		svc.SuggestOffers,
+		connect.WithSchema(settlementServiceMethods.ByName("SuggestOffers")),
 		connect.WithHandlerOptions(opts...),
 	)
 	settlementServiceListCorrectionsHandler := connect.NewUnaryHandlerSimple(
@@ -2620,6 +2890,18 @@ func NewSettlementServiceHandler(svc SettlementServiceHandler, opts ...connect.H
 			settlementServiceConfirmBatchHandler.ServeHTTP(w, r)
 		case SettlementServiceFailWithdrawalProcedure:
 			settlementServiceFailWithdrawalHandler.ServeHTTP(w, r)
+		case SettlementServiceClaimWithdrawalProcedure:
+			settlementServiceClaimWithdrawalHandler.ServeHTTP(w, r)
+		case SettlementServiceCancelWithdrawalProcedure:
+			settlementServiceCancelWithdrawalHandler.ServeHTTP(w, r)
+		case SettlementServiceSetPayoutAddressProcedure:
+			settlementServiceSetPayoutAddressHandler.ServeHTTP(w, r)
+		case SettlementServiceAddReceiverProcedure:
+			settlementServiceAddReceiverHandler.ServeHTTP(w, r)
+		case SettlementServiceRemoveReceiverProcedure:
+			settlementServiceRemoveReceiverHandler.ServeHTTP(w, r)
+		case SettlementServiceTestReceiverProcedure:
+			settlementServiceTestReceiverHandler.ServeHTTP(w, r)
 		case SettlementServiceOverrideRateProcedure:
 			settlementServiceOverrideRateHandler.ServeHTTP(w, r)
 		case SettlementServiceSetRateGuardProcedure:
@@ -2672,6 +2954,14 @@ func NewSettlementServiceHandler(svc SettlementServiceHandler, opts ...connect.H
 			settlementServiceListRatesHandler.ServeHTTP(w, r)
 		case SettlementServiceListWithdrawalsProcedure:
 			settlementServiceListWithdrawalsHandler.ServeHTTP(w, r)
+		case SettlementServiceGetPayoutAddressProcedure:
+			settlementServiceGetPayoutAddressHandler.ServeHTTP(w, r)
+		case SettlementServiceGetSupplierFundsProcedure:
+			settlementServiceGetSupplierFundsHandler.ServeHTTP(w, r)
+		case SettlementServiceListReceiversProcedure:
+			settlementServiceListReceiversHandler.ServeHTTP(w, r)
+		case SettlementServiceSuggestOffersProcedure:
+			settlementServiceSuggestOffersHandler.ServeHTTP(w, r)
 		case SettlementServiceListCorrectionsProcedure:
 			settlementServiceListCorrectionsHandler.ServeHTTP(w, r)
 		case SettlementServiceGetBudgetProcedure:
@@ -2851,6 +3141,30 @@ func (UnimplementedSettlementServiceHandler) FailWithdrawal(context.Context, *v1
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.FailWithdrawal is not implemented"))
 }
 
+func (UnimplementedSettlementServiceHandler) ClaimWithdrawal(context.Context, *v1.ClaimWithdrawalRequest) (*v1.Withdrawal, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.ClaimWithdrawal is not implemented"))
+}
+
+func (UnimplementedSettlementServiceHandler) CancelWithdrawal(context.Context, *v1.CancelWithdrawalRequest) (*v1.Withdrawal, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.CancelWithdrawal is not implemented"))
+}
+
+func (UnimplementedSettlementServiceHandler) SetPayoutAddress(context.Context, *v1.SetPayoutAddressRequest) (*v1.PayoutAddress, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.SetPayoutAddress is not implemented"))
+}
+
+func (UnimplementedSettlementServiceHandler) AddReceiver(context.Context, *v1.AddReceiverRequest) (*v1.AddReceiverResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.AddReceiver is not implemented"))
+}
+
+func (UnimplementedSettlementServiceHandler) RemoveReceiver(context.Context, *v1.RemoveReceiverRequest) (*v1.Receiver, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.RemoveReceiver is not implemented"))
+}
+
+func (UnimplementedSettlementServiceHandler) TestReceiver(context.Context, *v1.TestReceiverRequest) (*v1.TestReceiverResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.TestReceiver is not implemented"))
+}
+
 func (UnimplementedSettlementServiceHandler) OverrideRate(context.Context, *v1.OverrideRateRequest) (*v1.OverrideRateResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.OverrideRate is not implemented"))
 }
@@ -2953,6 +3267,22 @@ func (UnimplementedSettlementServiceHandler) ListRates(context.Context, *v1.List
 
 func (UnimplementedSettlementServiceHandler) ListWithdrawals(context.Context, *v1.ListWithdrawalsRequest) (*v1.ListWithdrawalsResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.ListWithdrawals is not implemented"))
+}
+
+func (UnimplementedSettlementServiceHandler) GetPayoutAddress(context.Context, *v1.GetPayoutAddressRequest) (*v1.PayoutAddress, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.GetPayoutAddress is not implemented"))
+}
+
+func (UnimplementedSettlementServiceHandler) GetSupplierFunds(context.Context, *v1.GetSupplierFundsRequest) (*v1.SupplierFunds, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.GetSupplierFunds is not implemented"))
+}
+
+func (UnimplementedSettlementServiceHandler) ListReceivers(context.Context, *v1.ListReceiversRequest) (*v1.ListReceiversResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.ListReceivers is not implemented"))
+}
+
+func (UnimplementedSettlementServiceHandler) SuggestOffers(context.Context, *v1.SuggestOffersRequest) (*v1.SuggestOffersResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.SuggestOffers is not implemented"))
 }
 
 func (UnimplementedSettlementServiceHandler) ListCorrections(context.Context, *v1.ListCorrectionsRequest) (*v1.ListCorrectionsResponse, error) {

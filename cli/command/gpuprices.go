@@ -1,0 +1,48 @@
+package command
+
+import (
+	"strings"
+
+	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+	"github.com/joulecloud/joule/settlement/ledger"
+	"github.com/joulecloud/joule/settlement/money"
+)
+
+// parseGPUPrices reads "H100=1.80,RTX 4090=0.42" into an offer. Other cards get the highest of these
+// prices, so that none is free or cheap by accident.
+func parseGPUPrices(text string, req *joulev1.SetOfferRequest) error {
+	req.GpuPrices = &joulev1.GpuPrices{}
+	var models []ledger.GPUPrice
+	for part := range strings.SplitSeq(text, ",") {
+		model, price, ok := strings.Cut(part, "=")
+		if model = strings.TrimSpace(model); !ok || model == "" {
+			return invalid("", "--gpu: must be one price, or a list like H100=1.80,RTX 4090=0.42 (got %q)", short(text))
+		}
+		nusd, err := money.Parse(money.USD, "--gpu", strings.TrimSpace(price))
+		if err != nil {
+			return err
+		}
+		models = append(models, ledger.GPUPrice{Model: model, Price: ledger.NUSD(nusd)})
+		req.GpuPrices.Models = append(req.GpuPrices.Models, &joulev1.GpuPrice{Model: model, GpuNusdPerHour: nusd})
+		req.Prices.GpuNusdPerHour = max(req.Prices.GpuNusdPerHour, nusd)
+	}
+	if req.Prices.GpuNusdPerHour == 0 {
+		return invalid("", "--gpu: would make every card free, also those that it doesn't list: write --gpu 0 for that (got %q)", short(text))
+	}
+	if err := ledger.CheckGPUPrices(models, ledger.NUSD(req.Prices.GpuNusdPerHour)); err != nil { // an invitation is used much later
+		return invalid("", "--gpu: %v", err)
+	}
+	return nil
+}
+
+// gpuPricesText follows the text of an offer's prices.
+func gpuPricesText(p *joulev1.GpuPrices) string {
+	var parts []string
+	for _, m := range p.GetModels() {
+		parts = append(parts, m.Model+"="+usdNumber(m.GpuNusdPerHour))
+	}
+	if len(parts) == 0 {
+		return ""
+	}
+	return "; gpu by model: " + strings.Join(parts, ", ")
+}

@@ -1,0 +1,57 @@
+package command
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/joulecloud/joule/cli/output"
+	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+)
+
+func (b *builder) suggestOffer() *cli.Command {
+	return b.command(leaf{
+		name: "suggest", usage: "show what similar hosts ask, and how much they are in use", args: []string{"[HOST]"}, notFound: hintHosts,
+		description: "Similar hosts have the same class and GPU models, and take work. Example: joule offer suggest gpu-1",
+		run: func(in *invocation) error {
+			resp, err := call(in, Client.SuggestOffers, &joulev1.SuggestOffersRequest{Host: in.arg(0)})
+			if err != nil {
+				return err
+			}
+			err = in.result(resp, 0, func(w io.Writer) (err error) {
+				for _, s := range resp.Suggestions {
+					err = cmp.Or(err, writeSuggestion(w, s))
+				}
+				return err
+			})
+			if err == nil && resp.More {
+				err = in.cut("there are more hosts: name the one to compare")
+			}
+			return err
+		},
+	})
+}
+
+func writeSuggestion(w io.Writer, s *joulev1.OfferSuggestion) error {
+	h := s.GetHost()
+	line := fmt.Sprintf("%s was in use %.0f%% of the last week; ", h.GetName(), float64(s.InUsePpm)/1e4)
+	switch {
+	case s.SimilarInUsePpm != nil:
+		line += fmt.Sprintf("%s: %.0f%%", h.GetSimilar(), float64(*s.SimilarInUsePpm)/1e4)
+	case h.GetSimilar() != "":
+		line += "compared with " + h.GetSimilar()
+	case h.GetTotal() == nil:
+		line += "it isn't connected, so its hardware is unknown"
+	default:
+		line += "no host like it takes work"
+	}
+	t := reportTable([]string{"USD for"}, "THIS HOST", "THEIR LOWEST", "MEDIAN", "HIGHEST")
+	for _, c := range h.GetComparisons() {
+		t.Row(strings.TrimSpace(c.Dimension+" "+c.GpuModel), usdNumber(c.Own), usdNumber(c.Lowest), usdNumber(c.Median), usdNumber(c.Highest))
+	}
+	_, err := fmt.Fprintln(w, output.Clean(line))
+	return cmp.Or(err, t.Write(w))
+}

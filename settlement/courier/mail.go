@@ -1,0 +1,115 @@
+package courier
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"fmt"
+	"mime"
+	"mime/quotedprintable"
+	"net"
+	"net/mail"
+	"net/smtp"
+	"strings"
+	"time"
+
+	"github.com/joulecloud/joule/settlement/ledger"
+)
+
+// The values of Mail.TLS.
+const (
+	StartTLS    = "starttls" // a relay that doesn't offer it gets nothing
+	ImplicitTLS = "implicit"
+	NoTLS       = "none"
+)
+
+// Mail submits messages to the operator's SMTP relay.
+type Mail struct {
+	Relay              string // host:port
+	From               mail.Address
+	TLS                string
+	Roots              *x509.CertPool // nil: the system's
+	Username, Password string
+}
+
+// checkMailbox takes one bare address in printable ASCII, which can add no header or recipient.
+func checkMailbox(address string) error {
+	parsed, err := mail.ParseAddress(address)
+	odd := func(r rune) bool { return r <= ' ' || r > '~' || strings.ContainsRune("[%!|/", r) } // relays route by these
+	if err != nil || parsed.Address != address || len(address) > 254 || strings.ContainsFunc(address, odd) || !strings.Contains(domainOf(address), ".") {
+		return fmt.Errorf("address: want one like ann@example.com, got %.140q", address)
+	}
+	return nil
+}
+
+func domainOf(address string) string { return address[strings.LastIndexByte(address, '@')+1:] }
+
+func (s *Mail) send(ctx context.Context, to *ledger.Receiver, m ledger.Message) error {
+	conn, err := new(net.Dialer).DialContext(ctx, "tcp", s.Relay)
+	if err != nil {
+		return err
+	}
+	hangUp := func() { _ = conn.Close() }
+	defer hangUp()
+	defer context.AfterFunc(ctx, hangUp)()
+	client, err := s.logIn(conn)
+	if err != nil {
+		return err
+	}
+	if err := client.Mail(s.From.Address); err != nil {
+		return err
+	}
+	if err := client.Rcpt(to.Address); err != nil {
+		return err
+	}
+	data, err := client.Data()
+	if err != nil {
+		return err
+	}
+	_, err = data.Write(s.compose(to, m))
+	if err := cmp.Or(err, data.Close()); err != nil {
+		return err
+	}
+	_ = client.Quit() // the relay has taken the message
+	return nil
+}
+
+func (s *Mail) logIn(conn net.Conn) (*smtp.Client, error) {
+	host, _, _ := net.SplitHostPort(s.Relay)
+	config := &tls.Config{ServerName: host, RootCAs: s.Roots}
+	if s.TLS == ImplicitTLS {
+		conn = tls.Client(conn, config)
+	}
+	client, err := smtp.NewClient(conn, host)
+	if err == nil {
+		err = client.Hello(domainOf(s.From.Address))
+	}
+	if err == nil && s.TLS == StartTLS {
+		err = client.StartTLS(config)
+	}
+	if err == nil && s.Username != "" {
+		err = client.Auth(smtp.PlainAuth("", s.Username, s.Password, host))
+	}
+	return client, err
+}
+
+// compose writes the mail. Its subject is the text's first line, encoded if that has anything but
+// printable ASCII.
+func (s *Mail) compose(to *ledger.Receiver, m ledger.Message) []byte {
+	first, _, _ := strings.Cut(m.Text, "\n")
+	subject := mime.BEncoding.Encode("utf-8", fmt.Sprintf("[Joule] %.130s", first))
+	var b bytes.Buffer
+	for _, header := range []string{
+		"From: " + s.From.String(), "To: " + to.Address, "Subject: " + subject, "Date: " + queuedAt(m).Format(time.RFC1123Z),
+		"Message-ID: <" + messageID(to, m) + "@" + domainOf(s.From.Address) + ">", "Auto-Submitted: auto-generated",
+		"MIME-Version: 1.0", "Content-Type: text/plain; charset=utf-8", "Content-Transfer-Encoding: quoted-printable", "",
+	} {
+		b.WriteString(header + "\r\n")
+	}
+	body := quotedprintable.NewWriter(&b) // a buffer can't fail
+	_, _ = fmt.Fprintf(body, "%s\n\nThis mail is for %s. `joule notify remove %d` ends these mails.\n", m.Text, cmp.Or(to.Name, "the operators"), to.ID)
+	_ = body.Close()
+	return b.Bytes()
+}

@@ -1,0 +1,135 @@
+package ledger
+
+import "slices"
+
+// SetPayoutAddress remembers where a party's withdrawals go if they name no destination.
+type SetPayoutAddress struct {
+	Party    Party
+	Name     string
+	Currency Currency
+	To       string // "": forget the address
+	AutoFrom int64  // the balance from which a supplier's payout is requested automatically; 0: never
+}
+
+func (*SetPayoutAddress) Kind() CommandKind { return KindSetPayoutAddress }
+
+func (c *SetPayoutAddress) Fields(f *Fields) {
+	Num(f, "party", &c.Party)
+	f.Text("name", &c.Name)
+	Num(f, "currency", &c.Currency)
+	f.Text("to", &c.To)
+	Num(f, "auto_from", &c.AutoFrom)
+}
+
+// RequestDuePayout requests an account's whole balance, if its owner's setting says so. It names
+// neither amount nor address, so the leader may give it without a signature.
+type RequestDuePayout struct{ Account AccountID }
+
+func (*RequestDuePayout) Kind() CommandKind { return KindRequestDuePayout }
+
+func (c *RequestDuePayout) Fields(f *Fields) { Num(f, "account", &c.Account) }
+
+// PayoutAddress is an account's remembered address.
+type PayoutAddress struct {
+	Account  AccountID
+	To       string
+	AutoFrom int64
+	Open     WithdrawalID // the automatic request that hasn't ended; 0: none
+}
+
+func (a PayoutAddress) rowID() uint32 { return uint32(a.Account) }
+
+// Fields implements Lister.
+func (a *PayoutAddress) Fields(f *Fields) {
+	Num(f, "account", &a.Account)
+	f.Text("to", &a.To)
+	Num(f, "auto_from", &a.AutoFrom)
+	Num(f, "open", &a.Open)
+}
+
+func (l *Ledger) checkPayoutAddress(ck *check, a PayoutAddress) {
+	ck.text("to", a.To, RefBytesMax)
+	if party, _ := l.Owner(a.Account); a.AutoFrom < 0 || a.AutoFrom > 0 && party != PartySupplier {
+		ck.failf("auto_from must be 0, or above for a supplier, got %d", a.AutoFrom)
+	}
+}
+
+func (l *Ledger) setPayoutAddress(c *SetPayoutAddress) Result {
+	a, res := l.PayoutAddress(c.Party, c.Name, c.Currency)
+	if res.Code != CodeOK {
+		return res
+	}
+	if c.To == "" && c.AutoFrom == 0 {
+		l.addresses.remove(a.rowID())
+		return Result{}
+	}
+	a.To, a.AutoFrom = c.To, c.AutoFrom
+	var ck check
+	l.checkPayoutAddress(&ck, a)
+	res, ok := ck.result()
+	if ok {
+		l.addresses.put(a)
+	}
+	return res
+}
+
+// PayoutAddress returns a party's remembered address; To is "" if it has none.
+func (l *Ledger) PayoutAddress(party Party, name string, cur Currency) (PayoutAddress, Result) {
+	var ck check
+	ck.party(party, name, cur)
+	if res, ok := ck.result(); !ok {
+		return PayoutAddress{}, res
+	}
+	account, res := l.payer(party, name, cur, 0)
+	a, _ := l.addresses.get(uint32(account))
+	a.Account = account
+	return a, res
+}
+
+// Owner returns the customer or supplier whose balance an account is, or else the treasury.
+func (l *Ledger) Owner(id AccountID) (Party, string) {
+	switch a, _ := rowOf(&l.accounts, id); a.kind {
+	case accountCustomer:
+		return PartyCustomer, l.customerName(CustomerID(a.party))
+	case accountSupplier:
+		return PartySupplier, l.supplierName(SupplierID(a.party))
+	}
+	return PartyTreasury, ""
+}
+
+func (l *Ledger) payoutDue(a PayoutAddress) bool {
+	return a.AutoFrom > 0 && a.Open == 0 && l.balance(a.Account) >= a.AutoFrom
+}
+
+// DuePayouts returns the addresses for which RequestDuePayout would succeed.
+func (l *Ledger) DuePayouts() []PayoutAddress {
+	return slices.DeleteFunc(slices.Clone(l.addresses), func(a PayoutAddress) bool { return !l.payoutDue(a) })
+}
+
+func (l *Ledger) requestDuePayout(c *RequestDuePayout) Result {
+	a, _ := l.addresses.get(uint32(c.Account))
+	if !l.payoutDue(a) {
+		return refuse(CodeNotFound, "no payout of account %d is due", c.Account)
+	}
+	party, name := l.Owner(a.Account)
+	res := l.requestWithdrawal(&RequestWithdrawal{Party: party, Name: name, Currency: JOULE, Amount: l.balance(a.Account), To: a.To})
+	a.Open = WithdrawalID(res.ID)
+	l.addresses.put(a)
+	return res
+}
+
+// endAutomatic allows the next automatic request once w has ended. If w came back, it turns them
+// off instead: the same money would go to the same address again at once.
+func (l *Ledger) endAutomatic(w *Withdrawal) {
+	a, ok := l.addresses.get(uint32(w.Account))
+	if !ok {
+		return
+	}
+	if a.Open == w.ID {
+		a.Open = 0
+	}
+	if w.State == WithdrawalFailed && w.To == a.To {
+		a.AutoFrom = 0
+	}
+	l.addresses.put(a)
+}

@@ -1,0 +1,30 @@
+package overview
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/joulecloud/joule/settlement/ledger"
+)
+
+func TestNewsFollowEachHostAndPayout(t *testing.T) {
+	w := newWorld(t)
+	w.o.src.Unfolded = true
+	for id := uint32(3); id <= 6; id++ {
+		w.enroll(fmt.Sprint("h", id), "lab", usd)
+		w.silent[id] = time.Hour
+	}
+	w.run(w.open(ledger.OpenLease{Host: "h1", Job: "web"}), time.Minute, true)
+	request := &ledger.RequestWithdrawal{Party: ledger.PartySupplier, Name: "lab", Currency: ledger.JOULE, Amount: 7, To: "wallet"}
+	w.do(request, request, request, &ledger.ConfirmWithdrawal{Withdrawal: 1, Ref: "wire"}, &ledger.CancelWithdrawal{Withdrawal: 2})
+	wantLines(t, must(w.o.News(t.Context(), ledger.PartySupplier, "lab")).Notices, func(n Notice) string { return n.Cause + ": " + n.Code },
+		"host h3: host_silent", "host h4: host_silent", "host h5: host_silent", "host h6: host_silent", "payout 1: payout_paid", "payout 2: payout_failed")
+	if got := fmt.Sprint(must(w.o.News(t.Context(), ledger.PartyTreasury, ""))); !strings.Contains(got, "h6 is silent") || !strings.Contains(got, "withdraw claim 3") || strings.Contains(got, "payout_paid") {
+		t.Errorf("operators: got %s", got)
+	}
+	if f := must(w.o.Funds(t.Context(), "lab")); f.RequestedNj != 7 || f.PayableNj != balance(w.l, "supplier/lab", ledger.JOULE) {
+		t.Errorf("funds: got %v", f)
+	}
+}
