@@ -205,6 +205,8 @@ func (s *setup) removeNomad(ctx context.Context) error {
 	if err := systemctl(ctx, "disable", "--quiet", "--now", nomadUnit); err != nil {
 		return err
 	}
+	// The unit leaves its helper processes running. These fail if there is nothing to clean up.
+	_, _ = systemctl(ctx, "kill", "--signal=KILL", nomadUnit), systemctl(ctx, "reset-failed", nomadUnit)
 	paths := []string{nomadDataDir, nomadDir, nomadDropIn}
 	if unit, _ := os.ReadFile(nomadUnitFile); string(unit) == nomadUnitText {
 		paths = append(paths, nomadUnitFile, filepath.Dir(nomadDropIn))

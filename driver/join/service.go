@@ -16,6 +16,7 @@ const (
 	readyWait = 90 * time.Second // a Nomad client that was refused once waits for up to a minute
 	// closeWait is how long tasks may take to end after a drain's deadline.
 	closeWait = 2 * time.Minute
+	tidyWait  = 15 * time.Second
 )
 
 // refresh asks the servers how the host stands.
@@ -76,7 +77,12 @@ func (s *setup) drainAndRetire(ctx context.Context) (err error) {
 		err := s.refresh(ctx)
 		return s.host.Host.GetOpenLeases() == 0, err
 	})
-	if err == nil && !ended {
+	if ended { // Nomad takes the tasks' networks down a moment later
+		_, _ = poll(ctx, tidyWait, func() (bool, error) {
+			err := s.refresh(ctx)
+			return s.host.Host.GetUsed().GetMemoryMib() == 0, err
+		})
+	} else if err == nil {
 		err = fmt.Errorf("tasks (%d) still run: `joule task list` shows them", s.host.Host.GetOpenLeases())
 	}
 	return err

@@ -3,6 +3,7 @@ package nomad
 import (
 	"context"
 	"net/http"
+	"slices"
 	"strings"
 
 	"github.com/hashicorp/nomad/api"
@@ -64,7 +65,11 @@ func (c *Client) TestTaskState(ctx context.Context, namespace, host string) (sta
 	}
 	allocs, _, err := c.api.Jobs().Allocations(TestJob(host), false, opts) // newest first
 	if len(allocs) == 0 {
-		return "pending", "it waits for room on this machine", callError(err, "look at the test task")
+		evals, _, _ := c.api.Jobs().Evaluations(TestJob(host), opts) // newest first
+		if i := slices.IndexFunc(evals, func(e *api.Evaluation) bool { return len(e.FailedTGAllocs) > 0 }); i >= 0 {
+			event = ": " + Missing(evals[i].FailedTGAllocs)
+		}
+		return "pending", "it finds no place on this machine" + event, callError(err, "look at the test task")
 	}
 	for _, task := range allocs[0].TaskStates {
 		for _, e := range task.Events {

@@ -59,6 +59,8 @@ func (n *network) newMachine(t *testing.T, release, pkg string) *machine {
 	n.machines++
 	m := &machine{T: t, name: fmt.Sprint(n.name, "-", n.machines), ip: fmt.Sprint("10.77.0.", n.machines), root: filepath.Join(t.TempDir(), "root")}
 	shell(t, "cp -a '%s/%s' '%s'; cp ../../build/%s_%s_%s.deb '%[3]s/root'", *roots, release, m.root, pkg, *version, runtime.GOARCH)
+	// Nomad looks the bridge up in the files of a kernel's package, which a container lacks.
+	shell(t, `cd '%s'; mkdir -p lib/modules/$(uname -r); echo kernel/net/bridge/bridge.ko >lib/modules/$(uname -r)/modules.builtin`, m.root)
 	shell(t, `ip netns add %s; ip -n %s link add port%d up master switch type veth peer eth0 netns %[1]s
 		ip -n %[1]s addr add %[4]s/24 dev eth0; ip -n %[1]s link set lo up; ip -n %[1]s link set eth0 up; ip -n %[1]s route add default via 10.77.0.254`, m.name, n.name, n.machines, m.ip)
 	t.Cleanup(func() {
@@ -78,14 +80,16 @@ func (n *network) newMachine(t *testing.T, release, pkg string) *machine {
 func (m *machine) boot() {
 	m.Helper()
 	m.nspawn = exec.Command("./boot.sh", m.name, m.root)
-	m.nspawn.Stderr = m.Output()
+	var complaints strings.Builder
+	m.nspawn.Stderr = &complaints
 	if err := m.nspawn.Start(); err != nil {
 		m.Fatal(err)
 	}
 	for began := time.Now(); m.init == ""; time.Sleep(100 * time.Millisecond) {
 		out, _ := exec.Command("pgrep", "--exact", "--parent", fmt.Sprint(m.nspawn.Process.Pid), "systemd").Output()
 		if m.init = strings.TrimSpace(string(out)); time.Since(began) > time.Minute {
-			m.Fatal("the machine doesn't boot")
+			m.powerOff()
+			m.Fatalf("the machine doesn't boot: %s", &complaints)
 		}
 	}
 	m.await("systemctl is-system-running", "running|degraded")
