@@ -251,6 +251,9 @@ func (r *tour) asOperator() {
 	r.press("[name=q]", "wire-4388"+kb.Enter)
 	r.shows(".hits", "orbit")
 	r.check("operator-search")
+	r.open("/customers/acme/job?name=chat")
+	r.joule("customer", "suspend", "acme", "--why", "a test", "--yes")
+	r.shows("#events", "was stopped on desk-. by an operator")
 	r.open("/leases/999999")
 	r.shows("h1", "Not found")
 	eventually(r.T, nomadWait, "message of the console", func() error {

@@ -32,9 +32,7 @@ import (
 const (
 	certificateSoon = 14 * 24 * time.Hour
 	skewWarn        = 5 * time.Second
-	// noAllocation asks for a lease that can't exist: what the server makes of the
-	// signature is the answer.
-	noAllocation = "joule-doctor"
+	noAllocation    = wire.ProbeAllocation
 )
 
 // checkServers asks every settlement server, side by side.

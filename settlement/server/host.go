@@ -75,7 +75,7 @@ func (s *Server) OpenLease(ctx context.Context, r *joulev1.OpenLeaseRequest) (*j
 		return nil, err
 	}
 	out, err := s.openLease(ctx, &host, r)
-	if err != nil {
+	if err != nil && r.AllocId != wire.ProbeAllocation {
 		s.refusedLeases.note(err)
 	}
 	return out, err

@@ -51,6 +51,10 @@ func VerifyBatch(key ed25519.PublicKey, batch, signature []byte) bool {
 		!isCompact(batch) && ed25519.Verify(key, append([]byte(batchContext1), batch...), signature)
 }
 
+// ProbeAllocation is the allocation for which `joule doctor` asks a lease. There is none, so the
+// refusal shows whether the server accepts the host's signature.
+const ProbeAllocation = "joule-doctor"
+
 // OpenLeaseBody is the canonical text of an OpenLease request, and of a CloseLease
 // request that names the lease by what it was opened for. Each part is preceded by
 // its length, so that no two requests share a text.
