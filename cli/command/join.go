@@ -103,7 +103,7 @@ func joinHost(in *invocation) error {
 	case joined.TakesWork:
 		return in.done(joined, 0, "Done: %s takes work, also after a restart. Its prices in USD an hour: %s.", host.Name, prices(host.Offer)+gpuPricesText(host.GpuPrices))
 	case c.GetSeverity() == joulev1.Severity_SEVERITY_IDLE && joined.HeldBack:
-		return in.done(joined, 0, "Done: %s is set up, and is %s for now. %s", host.Name, c.Summary, c.Advice)
+		return in.done(joined, 0, "Done: %s is set up, and is %s. %s", host.Name, c.Summary, c.Advice)
 	}
 	return failed(exitInternal, c.GetAdvice(), "%s is set up, but gets no work yet: %s", host.GetName(), cmp.Or(c.GetDetail(), c.GetSummary()))
 }

@@ -100,10 +100,8 @@ client {
     retry_interval = "3s"
   }
 
-  # What the machine's owner keeps.
-  reserved {
-    memory = {{.KeptMiB}}
-  }
+  # What the machine's owner keeps: see sell in hostd.hcl.
+{{.Reserved}}
 
   options {
     # Jobs with any other driver would run unpaid, and outside Joule's isolation.
@@ -121,12 +119,18 @@ telemetry {
   publish_allocation_metrics = true
 }
 
-plugin "nomad-driver-joule" {
+{{- range .Plugins}}
+
+plugin "{{.}}" {
   config {
     hostd_config = "` + ConfigFile + `"
   }
 }
+{{- end}}
 `))
+
+// plugins are the names under which Nomad starts the driver's program: for tasks, and for GPUs.
+var plugins = []string{"nomad-driver-joule", "nomad-device-joule"}
 
 // nomadProgram returns the machine's own Nomad if that is new enough, else the package's, or "".
 func nomadProgram(ctx context.Context) string {
@@ -143,12 +147,16 @@ func cniBridge() string { return firstExisting("/opt/cni/bin/bridge", "/usr/lib/
 
 // nomadFiles returns the contents of the client's files by path.
 func (s *setup) nomadFiles(ctx context.Context, client *joulev1.NomadClient) (map[string][]byte, error) {
+	reserved, err := s.cfg.Sell.Reserved()
+	if err != nil {
+		return nil, err
+	}
 	var config bytes.Buffer
-	err := nomadConfig.Execute(&config, struct {
+	err = nomadConfig.Execute(&config, struct {
 		*joulev1.NomadClient
-		Host, CNI string
-		KeptMiB   int64
-	}{client, s.cfg.Host, filepath.Dir(cniBridge()), 512})
+		Host, CNI, Reserved string
+		Plugins             []string
+	}{client, s.cfg.Host, filepath.Dir(cniBridge()), reserved.HCL(), plugins})
 	files := map[string][]byte{nomadDir + "/client.hcl": config.Bytes(), nomadDropIn: fmt.Appendf(nil, nomadDropInText, nomadProgram(ctx))}
 	if len(client.CaPem) > 0 {
 		files[nomadDir+"/ca.pem"], files[nomadDir+"/cert.pem"], files[nomadDir+"/key.pem"] = client.CaPem, client.CertPem, client.KeyPem
@@ -178,19 +186,21 @@ func (s *setup) startNomad(ctx context.Context) error {
 			return err
 		}
 	}
-	if err := linkPlugin("nomad-driver-joule"); err != nil {
+	if err := linkPlugins(); err != nil {
 		return err
 	}
 	return s.keepRunning(ctx, nomadUnit, "fetches tasks from the operator's servers", paths...)
 }
 
-func linkPlugin(name string) error {
+func linkPlugins() error {
 	const dir = nomadDataDir + "/plugins"
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err
 	}
-	if err := os.Symlink("/usr/bin/nomad-driver-joule", filepath.Join(dir, name)); !errors.Is(err, fs.ErrExist) {
-		return err
+	for _, name := range plugins {
+		if err := os.Symlink("/usr/bin/nomad-driver-joule", filepath.Join(dir, name)); err != nil && !errors.Is(err, fs.ErrExist) {
+			return err
+		}
 	}
 	return nil
 }

@@ -68,6 +68,13 @@ func hostsLife(operator, host *machine, person string) {
 	operator.run("nomad job run -detach work.nomad.hcl", "")
 	host.await("joule task list", "work")
 
+	host.await("systemd-inhibit --list", "(?i)joule.*sleep")
+	host.Log(host.run("joule pause; joule join", ".*paused.*"))
+	host.await("systemd-inhibit --list", "No inhibitors")
+	host.run(`printf 'sell {\ncores = 1\nmemory = "1GiB"\n}\n' >>/etc/joule/hostd.hcl; joule resume; joule join`, "wrote /etc/joule/nomad/client.hcl.*takes work")
+	operator.await("joule capacity --output json", `"memory_mib": 1024`)
+	operator.await("joule lease list --open", "work")
+
 	host.run("! joule leave", "--yes")
 	host.Log(host.run("joule leave --yes --deadline 10s", ".*has left.*"))
 	operator.run("nomad job stop -purge -detach -namespace joule-test work; joule host list", name+` [^\n]*retired`)
