@@ -138,9 +138,9 @@ func (v *visit) Until(unixMs int64) string {
 	end := time.UnixMilli(unixMs).UTC()
 	switch left := end.Sub(v.Now); {
 	case left < time.Hour:
-		return "for " + count(max(int(left.Minutes()), 0), "minute", "minutes")
+		return "for " + count(max(int(left.Round(time.Minute).Minutes()), 0), "minute", "minutes")
 	case left < 2*day:
-		return "for " + count(int(left.Hours()), "hour", "hours")
+		return "for " + count(int(left.Round(time.Hour).Hours()), "hour", "hours")
 	case left < 365*day:
 		return end.Format("until Monday, 2" + noBreakSpace + "January")
 	}
