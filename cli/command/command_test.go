@@ -44,8 +44,6 @@ func leaves(app *cli.App, visit func(words []string, c *cli.Command)) {
 // valid is a good command line for each command that the scripts in testdata
 // don't have go well by itself.
 var valid = map[string]string{
-	"notify list":            "",
-	"offer suggest":          "dc-1",
 	"supplier show":          "west-dc",
 	"fine void":              "3 --why x --yes",
 	"fine offences":          "",

@@ -64,6 +64,11 @@ func TestGPUOnARealAgent(t *testing.T) {
 	if err := f.cluster.Seed(ctx); err != nil {
 		t.Fatal(err)
 	}
+	// Only the price of the model that Nomad hands out gives the charge that is checked below.
+	if _, err := f.cluster.API.SetOffer(ctx, &joulev1.SetOfferRequest{Key: "by-model", Host: "crowd-1", Prices: &joulev1.Prices{GpuNusdPerHour: 9_000_000_000},
+		GpuPrices: &joulev1.GpuPrices{Models: []*joulev1.GpuPrice{{Model: "GT 1030", GpuNusdPerHour: 20_000_000}, {Model: "H100", GpuNusdPerHour: 3_600_000_000}}}}); err != nil {
+		t.Fatal(err)
+	}
 	eventually(t, time.Minute, "GPU attributes", func() error {
 		node, err := f.node(f.cluster.Hosts[0])
 		if err != nil {
