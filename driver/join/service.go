@@ -13,7 +13,8 @@ import (
 )
 
 const (
-	readyWait = 90 * time.Second // a Nomad client that was refused once waits for up to a minute
+	readyWait   = 90 * time.Second // a Nomad client that was refused once waits for up to a minute
+	restartWait = 30 * time.Second
 	// closeWait is how long tasks may take to end after a drain's deadline.
 	closeWait = 2 * time.Minute
 	tidyWait  = 15 * time.Second
@@ -40,27 +41,36 @@ func (s *setup) awaitReady(ctx context.Context) error {
 	if s.host.HeldBack {
 		return nil
 	}
-	report, err := doctor.Examine(ctx, doctor.Machine(release.Version()), doctor.Options{Config: ConfigFile, NomadAddr: "http://127.0.0.1:4646", Timeout: 10 * time.Second})
-	if err != nil {
-		return err
-	}
+	// After a restart, the servers' answer may still be about the services' last run.
 	var failures []string
-	warnings := 0
-	for _, f := range report.Findings {
-		switch f.Status {
-		case doctor.Fail:
-			failures = append(failures, fmt.Sprintf("%s: %s\n  to do: %s", f.Check, f.Found, f.Advice))
-		case doctor.Warn:
-			warnings++
-		}
-	}
-	if len(failures) > 0 {
+	var warned bool
+	passed, err := poll(ctx, restartWait, func() (_ bool, err error) {
+		failures, warned, err = examine(ctx)
+		return len(failures) == 0, err
+	})
+	switch {
+	case err != nil:
+		return err
+	case !passed:
 		return fmt.Errorf("this machine can't earn yet:\n%s", strings.Join(failures, "\n"))
-	}
-	if warnings > 0 {
+	case warned:
 		s.Say("  it works; `joule doctor` shows what could be better")
 	}
-	return nil
+	return s.refresh(ctx)
+}
+
+// examine runs the checks of `joule doctor`.
+func examine(ctx context.Context) (failures []string, warned bool, _ error) {
+	report, err := doctor.Examine(ctx, doctor.Machine(release.Version()), doctor.Options{Config: ConfigFile, NomadAddr: "http://127.0.0.1:4646", Timeout: 10 * time.Second})
+	if err != nil {
+		return nil, false, err
+	}
+	for _, f := range report.Findings {
+		if warned = warned || f.Status == doctor.Warn; f.Status == doctor.Fail {
+			failures = append(failures, fmt.Sprintf("%s: %s\n  to do: %s", f.Check, f.Found, f.Advice))
+		}
+	}
+	return failures, warned, nil
 }
 
 // drainAndRetire returns once the host has no open lease, so all of its work is paid and none is fined.

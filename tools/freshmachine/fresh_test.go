@@ -71,7 +71,7 @@ func hostsLife(operator, host *machine, person string) {
 	host.await("systemd-inhibit --list", "(?i)joule.*sleep")
 	host.Log(host.run("joule pause; joule join", ".*paused.*"))
 	host.await("systemd-inhibit --list", "No inhibitors")
-	host.run(`printf 'sell {\ncores = 1\nmemory = "1GiB"\n}\n' >>/etc/joule/hostd.hcl; joule resume; joule join`, "wrote /etc/joule/nomad/client.hcl.*takes work")
+	host.run(`printf 'sell {\ncores = 1\nmemory = "1GiB"\n}\n' >>/etc/joule/hostd.hcl; joule join; joule resume`, "wrote /etc/joule/nomad/client.hcl")
 	operator.await("nomad node status -json $(nomad node status -quiet -filter 'Name == \""+name+"\"')", `"ReservedCpuCores": \[\s*0`)
 	operator.await("joule lease list --open", "work")
 
