@@ -48,12 +48,13 @@ func installServers(t *testing.T, n *network) *machine {
 
 // hostsLife has a machine join, be mended, restart, leave while it works, and join again.
 func hostsLife(operator, host *machine, person string) {
-	invitation := operator.run("joule invite --supplier home-lab --cpu 0.04 --memory 0.005 --login "+person, token)
+	invitation := operator.run("joule invite --supplier home-lab --cpu 0.04 --memory 0.005 --gpu H100=1.80,A10=0.40 --login "+person, token)
 	began := time.Now()
 	host.Log(host.run(install+" && joule join "+invitation, `This machine is host debian.*earned 0\.0+[1-9].*takes work.*`))
 	host.Logf("from a bare machine to the first earning: %.0f s", time.Since(began).Seconds())
 	name := host.run("grep '^host' /etc/joule/hostd.hcl", `debian[-\w]*`)
 	host.run("joule earnings --by host", name+` .* 0\.0+[1-9]`)
+	host.run("joule host list", `H100\D+1\.80`)
 	host.run("joule doctor", "this host is ready")
 	host.run("HOME=/nowhere joule host list --token-file .config/joule/contexts/default/token", name)
 	operator.run(`nomad node status -t '{{range .}}{{range $name, $_ := .Drivers}}{{$name}} {{end}}{{end}}'`, `^(joule\s*)+$`)
