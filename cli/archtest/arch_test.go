@@ -162,7 +162,7 @@ var table = map[string]rule{
 	"driver/hostcall":        {ours: append([]string{"settlement/client", "settlement/wire"}, apis...)},
 	"driver/join/invitation": {ours: []string{"settlement/textfile"}},
 	"driver/join": {
-		ours: []string{apis[0], "driver/doctor", "driver/hostcall", "driver/hostd", "driver/join/invitation", "driver/machine", "driver/release", "driver/shim", "driver/unmount",
+		ours: []string{apis[0], "driver/doctor", "driver/hostapi", "driver/hostcall", "driver/hostd", "driver/join/invitation", "driver/machine", "driver/release", "driver/shim", "driver/unmount",
 			"settlement/money", "settlement/textfile", "settlement/wire"},
 		theirs: []string{"github.com/google/go-containerregistry", "github.com/hashicorp/hcl/v2", "github.com/zclconf/go-cty"}},
 	"driver/doctor": {

@@ -82,6 +82,8 @@ func invite(in *invocation) error {
 		return err
 	}
 	if made.Login, err = in.grantLogin(resp.Invitation.Supplier); err != nil {
+		// Nobody has seen its secret, so it does no harm if this fails.
+		_, _ = call(in, Client.RevokeInvitation, &joulev1.RevokeInvitationRequest{Key: in.deps.NewKey(), InvitationId: resp.Invitation.Id})
 		return err
 	}
 	in.hint("invitation %d is for %s, until %s. As root there: apt install ./joule-host_*.deb && joule join INVITATION",

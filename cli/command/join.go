@@ -24,6 +24,7 @@ type JoinOptions struct {
 	Offer        func() (*joulev1.SetOfferRequest, error)
 	ReplaceNomad func() error
 	Deadline     time.Duration
+	Force        bool
 	Say          func(format string, args ...any)
 }
 
@@ -44,7 +45,8 @@ func (b *builder) leave() *cli.Command {
 	return b.command(leaf{
 		name: "leave", usage: "move this host's work away, retire it, and undo `joule join`", run: leaveCluster,
 		description: "Earnings and stake stay the supplier's. Example: joule leave --yes --deadline 10m",
-		flags:       []cli.Flag{yesFlag("leave without being asked"), &cli.StringFlag{Name: "deadline", Value: "1h", Usage: "`TIME` that running tasks get to end"}},
+		flags: []cli.Flag{yesFlag("leave without being asked"), &cli.StringFlag{Name: "deadline", Value: "1h", Usage: "`TIME` that running tasks get to end"},
+			&cli.BoolFlag{Name: "force", Usage: "only clean this machine, if its cluster is gone; unsent usage is lost", DisableDefaultText: true}},
 	})
 }
 
@@ -86,7 +88,7 @@ func joinHost(in *invocation) error {
 	joined, err := in.deps.Join(in.c.Context, JoinOptions{Invitation: invited, Name: in.c.String("name"), Say: in.say,
 		Offer: func() (*joulev1.SetOfferRequest, error) { return in.firstOffer(invited) },
 		ReplaceNomad: func() error {
-			const situation = "the service nomad already runs here, and would give up its present work"
+			const situation = "the service nomad is already in use here, and would give up its present work"
 			if in.c.Bool("replace-nomad") || in.canAsk() && in.askYes("Take it over? (%s)", situation) {
 				return nil
 			}
@@ -154,36 +156,29 @@ func (in *invocation) firstOffer(invited *invitation.Invitation) (*joulev1.SetOf
 // takeLogin saves the supplier's login under a new token, so that the invitation's copy stops
 // working. The host earns without it, so a failure is only reported.
 func (in *invocation) takeLogin(token string) {
-	if saved, _ := in.contexts().List(); len(saved) > 0 {
+	servers, caFile := in.deps.HostCluster()
+	if len(servers) == 0 || errors.Join(in.c.Set("addr", servers[0]), in.c.Set("ca-file", caFile)) != nil {
 		return
 	}
-	err := func() error {
-		servers, caFile := in.deps.HostCluster()
-		if len(servers) == 0 {
-			return errors.New("the host isn't set up")
-		}
-		in.secret = token
-		if err := errors.Join(in.c.Set("addr", servers[0]), in.c.Set("ca-file", caFile)); err != nil {
-			return err
-		}
-		me, err := call(in, Client.WhoAmI, &joulev1.WhoAmIRequest{})
-		if err != nil {
-			return err
-		}
-		credentials, secret, err := in.credentials()
-		if err == nil {
-			_, err = call(in, Client.RotateAccess, &joulev1.RotateAccessRequest{Key: in.deps.NewKey(), Name: me.Person.GetName(), Credentials: credentials})
-		}
-		if err == nil && !in.saveFirstLogin(servers[0], caFile, me.Person, secret) {
-			err = fmt.Errorf("it can't be saved; your token is %s", secret)
-		}
-		return err
-	}()
-	if err != nil {
+	in.secret = token
+	me, err := call(in, Client.WhoAmI, &joulev1.WhoAmIRequest{})
+	if ExitCode(err) == exitForbidden && in.contexts().Current() != "" {
+		return // an earlier run has replaced the token
+	}
+	credentials, secret, makeErr := in.credentials()
+	if err = cmp.Or(err, makeErr); err != nil {
 		in.say("You aren't logged in: %v", err)
 		return
 	}
-	in.say("You are logged in here: `joule earnings` shows your money, and `joule login --web` opens the dashboard.")
+	_, err = call(in, Client.RotateAccess, &joulev1.RotateAccessRequest{Key: in.deps.NewKey(), Name: me.Person.GetName(), Credentials: credentials})
+	switch {
+	case err != nil:
+		in.say("You aren't logged in: %v. Run the command again. If that doesn't log you in, your token is %s", err, secret)
+	case in.saveFirstLogin(servers[0], caFile, me.Person, secret):
+		in.say("You are logged in here: `joule earnings` shows your money, and `joule login --web` opens the dashboard.")
+	default:
+		in.say("The token of %s, for `joule login`, is now %s (shown only once).", me.Person.GetName(), secret)
+	}
 }
 
 func leaveCluster(in *invocation) error {
@@ -196,9 +191,15 @@ func leaveCluster(in *invocation) error {
 			return err
 		}
 	}
-	left, err := in.deps.Leave(in.c.Context, JoinOptions{Deadline: time.Duration(ms) * time.Millisecond, Say: in.say})
+	left, err := in.deps.Leave(in.c.Context, JoinOptions{Deadline: time.Duration(ms) * time.Millisecond, Force: in.c.Bool("force"), Say: in.say})
 	if err != nil {
 		return in.explainSetup(err)
+	}
+	if in.contexts().Current() != "" {
+		in.say("You are still logged in here. Run `joule logout` before you give the machine away.")
+	}
+	if left.Host.GetSupplier() == "" {
+		return in.done(left, 0, "Done: this machine is no host any more. The cluster wasn't told: `joule host retire %s --yes` does that.", left.Host.GetName())
 	}
 	return in.done(left, 0, "Done: %s has left. What it has earned stays with %s.", left.Host.GetName(), left.Host.GetSupplier())
 }

@@ -28,9 +28,18 @@ func TestOwnerPauses(t *testing.T) {
 		}})
 	holder := f.whole(t, pool, "").Members[0]
 	host := f.cluster.Hosts[slices.IndexFunc(f.cluster.Hosts, func(h *devcluster.Host) bool { return h.Name == holder.Host })]
-	plain, first := f.submit(t, task{command: "/bin/sleep", args: []string{"600"}, mutate: func(j *api.Job) {
-		j.Constraints, j.Affinities = nil, []*api.Affinity{api.NewAffinity("${attr.driver.joule.host}", "=", host.Name, 100)}
-	}})
+	nodes, _, err := f.cluster.NomadAPI.Nodes().List(&api.QueryOptions{Filter: fmt.Sprintf("Name != %q", host.Name)})
+	succeed(t, err)
+	openOthers := func(eligible bool) {
+		for _, n := range nodes {
+			_, err := f.cluster.NomadAPI.Nodes().ToggleEligibility(n.ID, eligible, nil)
+			succeed(t, err)
+		}
+	}
+	openOthers(false)
+	defer openOthers(true)
+	plain, first := f.submit(t, task{command: "/bin/sleep", args: []string{"600"}, mutate: func(j *api.Job) { j.Constraints = nil }})
+	openOthers(true)
 	f.running(t, first)
 	joule := func(args ...string) {
 		if out, err := exec.CommandContext(t.Context(), f.programs.Joule, append(args, "--config", host.ConfigFile())...).CombinedOutput(); err != nil {

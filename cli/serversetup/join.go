@@ -40,7 +40,8 @@ func ParseInvitation(token string) (i Invitation, _ error) {
 // Join makes the machine the server that an invitation is for.
 func (m *Machine) Join(ctx context.Context, i Invitation) error {
 	m.Server = i.Server
-	return m.setUp(ctx, func(tempDir string) (*joulev1.ServerFiles, error) {
+	used := false
+	err := m.setUp(ctx, func(tempDir string) (*joulev1.ServerFiles, error) {
 		caFile := ""
 		if i.CA != "" {
 			caFile = filepath.Join(tempDir, "ca.pem")
@@ -52,6 +53,12 @@ func (m *Machine) Join(ctx context.Context, i Invitation) error {
 		if err != nil {
 			return nil, err
 		}
-		return inviter.AcceptServerInvitation(ctx, &joulev1.AcceptServerInvitationRequest{Secret: i.Secret})
+		files, err := inviter.AcceptServerInvitation(ctx, &joulev1.AcceptServerInvitationRequest{Secret: i.Secret})
+		used = err == nil
+		return files, err
 	}, nil)
+	if err != nil && used {
+		err = fmt.Errorf("%w\nthe token is used up: `joule server invite` makes another", err)
+	}
+	return err
 }

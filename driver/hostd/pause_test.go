@@ -38,6 +38,8 @@ func TestPauseNeedsNobodyElse(t *testing.T) {
 				t.Fatal(err)
 			}
 			r.await("the inhibitor's end", func() bool { return r.inhibitors.Load() == 0 })
+			r.await("the task's exit", func() bool { st, err := r.client.Task(t.Context(), req.ID); return err == nil && st.Exit != nil })
+			r.await("its signal", func() bool { return len(signals) > 0 })
 			st, err := r.client.Task(t.Context(), req.ID)
 			if err != nil || st.Exit == nil || !strings.Contains(st.Exit.Reason, "owner") || !strings.Contains(strings.Join(st.Notices, ""), "owner") || len(signals) != 1 {
 				t.Errorf("got %+v, %v after %d signals", st, err, len(signals))

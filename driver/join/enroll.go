@@ -67,8 +67,9 @@ func (s *setup) enroll(ctx context.Context) error {
 // accept enrolls the machine, and sets the cluster's keys in file. It replaces no file before a
 // server has agreed.
 func (s *setup) accept(ctx context.Context, file *hclwrite.File) (err error) {
+	joined := s.loadCluster() == nil
 	// One key in two clusters would let either replay the host's signed records in the other.
-	if s.loadCluster() == nil && !slices.ContainsFunc(s.cfg.Servers, func(url string) bool { return slices.Contains(s.Invitation.Servers, url) }) {
+	if joined && !slices.ContainsFunc(s.cfg.Servers, func(url string) bool { return slices.Contains(s.Invitation.Servers, url) }) {
 		return fmt.Errorf("this machine is host %s of the cluster at %s: run `joule leave` first", s.cfg.Host, s.cfg.Servers[0])
 	}
 	dir, err := os.MkdirTemp("", "joule-join-")
@@ -92,7 +93,14 @@ func (s *setup) accept(ctx context.Context, file *hclwrite.File) (err error) {
 			return err
 		}
 	}
-	if err := s.register(ctx); err != nil {
+	// Prices come first: a host that is enrolled needs stake, even if its owner gives up here.
+	var offer *joulev1.SetOfferRequest
+	if joined {
+		s.Say("A host that has joined before keeps its name and prices. `joule offer set` changes prices.")
+	} else if offer, err = s.Offer(); err != nil {
+		return err
+	}
+	if err := s.register(ctx, offer); err != nil {
 		return err
 	}
 	h := s.host.Host
@@ -115,7 +123,7 @@ func nameOf(hostname string) string {
 }
 
 // register makes the host's key, and enters it and the first offer in the ledger.
-func (s *setup) register(ctx context.Context) error {
+func (s *setup) register(ctx context.Context, offer *joulev1.SetOfferRequest) error {
 	public, err := hostd.PublicKey(s.cfg.DataDir)
 	if err != nil {
 		return err
@@ -124,7 +132,8 @@ func (s *setup) register(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	req := &joulev1.JoinHostRequest{Secret: s.Invitation.Secret, Name: s.cfg.Host, PublicKey: public}
+	req := &joulev1.JoinHostRequest{Secret: s.Invitation.Secret, Name: s.cfg.Host, PublicKey: public,
+		Offer: offer.GetPrices(), StandbyPercent: offer.GetStandbyPercent(), GpuPrices: offer.GetGpuPrices()}
 	send := func() (err error) {
 		req.Signature = ed25519.Sign(key, wire.JoinSigningBytes(req.Secret, req.Name))
 		s.host, err = hostcall.Call(ctx, s.cluster, hostcall.API.JoinHost, req)
@@ -134,15 +143,7 @@ func (s *setup) register(ctx context.Context) error {
 		req.Name += fmt.Sprintf("-%.4x", public)
 		err = send()
 	}
-	if err != nil || s.host.Host.GetOffer() != nil {
-		return err
-	}
-	offer, err := s.Offer()
-	if err != nil {
-		return err
-	}
-	req.Offer, req.StandbyPercent, req.GpuPrices = offer.Prices, offer.StandbyPercent, offer.GpuPrices
-	return send()
+	return err
 }
 
 // forgetCluster removes the host's key, and the cluster from hostd.hcl. The owner's own settings stay.

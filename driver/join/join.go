@@ -28,11 +28,12 @@ const ConfigFile = "/etc/joule/hostd.hcl"
 type Options struct {
 	Invitation *invitation.Invitation // nil: the machine has joined before
 	Name       string                 // "": the machine's, with a suffix if that is taken
-	// Offer returns the first prices. It is called only for a host without any.
+	// Offer returns the first prices. It is called only on a machine that hasn't joined.
 	Offer func() (*joulev1.SetOfferRequest, error)
 	// ReplaceNomad returns an error unless a Nomad agent with another configuration may be taken over.
 	ReplaceNomad func() error
 	Deadline     time.Duration // of Leave: for running tasks to end
+	Force        bool          // of Leave: don't tell the cluster
 	Say          func(format string, args ...any)
 }
 
@@ -84,7 +85,9 @@ func Leave(ctx context.Context, o Options) (*joulev1.JoinedHost, error) {
 	}
 	defer unlock()
 	s := &setup{Options: o}
-	if err := s.loadCluster(); err != nil {
+	if err := s.loadCluster(); errors.Is(err, ErrNotJoined) && s.cluster != nil {
+		s.Force = true // an earlier run got as far as removing the key
+	} else if err != nil {
 		return nil, err
 	}
 	for _, step := range slices.Backward(steps) {

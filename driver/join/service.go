@@ -2,11 +2,13 @@ package join
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"time"
 
 	"github.com/joulecloud/joule/driver/doctor"
+	"github.com/joulecloud/joule/driver/hostapi"
 	"github.com/joulecloud/joule/driver/hostcall"
 	"github.com/joulecloud/joule/driver/release"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
@@ -75,6 +77,13 @@ func examine(ctx context.Context) (failures []string, warned bool, _ error) {
 
 // drainAndRetire returns once the host has no open lease, so all of its work is paid and none is fined.
 func (s *setup) drainAndRetire(ctx context.Context) (err error) {
+	if s.Force {
+		s.host = &joulev1.JoinedHost{Host: &joulev1.HostSummary{Name: s.cfg.Host}}
+		if info, err := hostapi.NewClient(s.cfg.Socket).Host(ctx); err == nil && info.Tasks > 0 && !info.Pause.Paused {
+			return errors.New("tasks still run here: end them with `joule pause`, and wait 20 seconds")
+		}
+		return nil
+	}
 	ms := s.Deadline.Milliseconds()
 	if s.host, err = hostcall.Call(ctx, s.cluster, hostcall.API.LeaveCluster, &joulev1.LeaveClusterRequest{Auth: s.cluster.Auth("LeaveCluster", fmt.Sprint(ms)), DeadlineMs: ms}); err != nil {
 		return err

@@ -120,7 +120,7 @@ func (s *setup) checkPrograms(ctx context.Context) error {
 		return fmt.Errorf("programs are missing: apt install %s", strings.Join(packages, " "))
 	case nomadProgram(ctx) == "":
 		return errors.New("this machine has no Nomad 1.6 or later, which brings it tasks: the package joule-host has one")
-	case !exists(nomadDropIn) && systemctl(ctx, "is-active", "--quiet", nomadUnit) == nil:
+	case !exists(nomadDropIn) && (systemctl(ctx, "is-active", "--quiet", nomadUnit) == nil || systemctl(ctx, "is-enabled", "--quiet", nomadUnit) == nil):
 		return s.ReplaceNomad()
 	}
 	return nil

@@ -154,7 +154,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "A withdrawal has waited for more than a day."
-          action: "Pay what `joule withdraw list --open` shows, then run `joule withdraw confirm`."
+          action: "Claim and pay what `joule withdraw list --open` shows, then run `joule withdraw confirm`."
 
       - alert: JouleOrderWaits
         expr: max by (job) (joule_ledger_waiting{what="orders"}) > 0

@@ -73,7 +73,7 @@ func hostsLife(operator, host *machine, person string) {
 	host.Log(host.run("joule pause; joule join", ".*paused.*"))
 	host.await("systemd-inhibit --list", "No inhibitors")
 	host.run(`printf 'sell {\ncores = 1\nmemory = "1GiB"\n}\n' >>/etc/joule/hostd.hcl; joule join; joule resume`, "wrote /etc/joule/nomad/client.hcl")
-	operator.await("nomad node status -json $(nomad node status -quiet -filter 'Name == \""+name+"\"')", `"ReservedCpuCores": \[\s*0`)
+	operator.await("nomad node status -json $(nomad node status -quiet -filter 'Name == \""+name+"\"')", `"cpu.reservablecores": "1"`)
 	operator.await("joule lease list --open", "work")
 
 	host.run("! joule leave", "--yes")
@@ -85,5 +85,7 @@ func hostsLife(operator, host *machine, person string) {
 	own := host.run("joule invite", token) // as the supplier, and without prices
 	host.run("! joule join "+own, "has no prices")
 	host.run("joule join --cpu 0.05 "+own, `host debian-\w+ .*earned.*cpu 0\.05`)
-	host.run("joule leave --yes; apt-get purge -y -q joule-host; ! ls -d /etc/joule && ! ls -d /var/lib/joule*", "")
+	operator.run(host.run("joule leave --yes --force", `joule host retire \S+ --yes`), "retired")
+	host.run("! joule leave --yes", "joined no cluster")
+	host.run("apt-get purge -y -q joule-host; ! ls -d /etc/joule && ! ls -d /var/lib/joule*", "")
 }
