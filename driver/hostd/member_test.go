@@ -209,6 +209,7 @@ func TestGivingASlotUp(t *testing.T) {
 	req := pooled(1, hostapi.Pool{})
 	_, p := r.run(req)
 	r.isAt(req, 3, false)
+	r.hears(req, "that it is ready", (*joulev1.Member).GetReady) // or it would run on without its slot
 	var once sync.Once
 	r.srv.Set(func(h *sessiontest.Hooks) {
 		h.Beat = func(hb *joulev1.Heartbeat) bool {
