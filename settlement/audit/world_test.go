@@ -72,6 +72,7 @@ func fullScript() *world {
 	w.do(&ledger.ActivateSlot{Slot: 1, After: 2, Lease: w.l.MemberLease(1), Why: ledger.MoveTaskEnded}).must(10)
 	// It is needed no more, and then again.
 	slot, _ := w.l.Slot(1)
+	w.do(&ledger.SetMemo{Lease: slot.Holder, Epoch: slot.Epoch, Text: "copies a b"}).must(10)
 	w.do(&ledger.SizePool{Pool: slot.Pool}, &ledger.FreeSlot{Slot: 1, Epoch: slot.Epoch}).must(10)
 	w.do(&ledger.GrantOvertime{Lease: slot.Holder, Ms: 1000}, &ledger.GrantOvertime{Lease: slot.Holder, Ms: 2000}).must(10)
 	w.do(&ledger.SizePool{Pool: slot.Pool, Slots: 1}, &ledger.ActivateSlot{Slot: 1, After: slot.Epoch, Lease: slot.Holder, Why: ledger.MoveNeeded}).must(10)

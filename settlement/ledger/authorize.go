@@ -74,7 +74,7 @@ func (l *Ledger) sensitivityOf(o *Order) sensitivity {
 		return needsSignature
 	}
 	switch c := cmd.(type) {
-	case *OpenLease, *CloseLease, *ProposeRate, *IssueFine, *NoteRecovery, *SuspendSlot, *ActivateSlot, *SizePool, *FreeSlot, *GrantOvertime, *OpenPool:
+	case *OpenLease, *CloseLease, *ProposeRate, *IssueFine, *NoteRecovery, *SuspendSlot, *ActivateSlot, *SizePool, *FreeSlot, *GrantOvertime, *SetMemo, *OpenPool:
 		return needsNothing // the servers' own
 	case *CreateCustomer, *CreateSupplier, *EnrollHost, *RetireHost, *SetOffer, *TopUpLease, *Bond, *Unbond, *AppealFine, *IssueInvoice:
 		return needsNothing // no money changes its owner

@@ -105,9 +105,11 @@ const (
 	KindSetModelOffer    CommandKind = 88 // a SetOffer with prices by GPU model
 	KindOpenModelLease   CommandKind = 89 // an OpenLease that names its cards
 
+	KindSetMemo CommandKind = 90
+
 	// KindLast is the highest kind that this version knows; a new command takes the next.
 	// Each extra dimension has three kinds, which dimension.Table names.
-	KindLast = max(KindOpenModelLease, dimension.LastKind)
+	KindLast = max(KindSetMemo, dimension.LastKind)
 )
 
 // OfUsage says whether commands of the kind are usage batches.
@@ -191,6 +193,7 @@ func init() {
 		KindFreeSlot:          keyed((*Ledger).freeSlot),
 		KindCompactBatch:      keyless((*Ledger).usageBatch).from(func() Command { return &UsageBatch{Records: []Record{{Compact: true}}} }),
 		KindGrantOvertime:     keyed((*Ledger).grantOvertime),
+		KindSetMemo:           keyed((*Ledger).setMemo),
 		KindOpenPool:          keyed((*Ledger).openPool),
 		KindRebalanceSlot:     keyed((*Ledger).activateSlot).from(func() Command { return &ActivateSlot{Why: MoveSpread} }),
 		KindReviseRules:       keyless((*Ledger).reviseRules),

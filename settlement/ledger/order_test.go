@@ -161,7 +161,7 @@ func TestWhatNeedsNoSignature(t *testing.T) {
 	free := strings.Fields(`CreateCustomer CreateSupplier EnrollHost RetireHost SetOffer TopUpLease Unbond AppealFine IssueInvoice CreateInvitation RevokeInvitation JoinHost
 		RequestDuePayout ClaimWithdrawal AddReceiver RemoveReceiver CountTestMessage QueueMessage AckMessage ForgetCauses
 		OpenLease CloseLease UsageBatch ProposeRate IssueFine Tick NoteRecovery ForgetRefusals ReviseRules
-		SuspendSlot ActivateSlot SizePool FreeSlot GrantOvertime OpenPool CreateSignInLink StartWebSession EndWebSessions`)
+		SuspendSlot ActivateSlot SizePool FreeSlot GrantOvertime SetMemo OpenPool CreateSignInLink StartWebSession EndWebSessions`)
 	o := newOffice(t, ledger.ApprovalPolicy{Operators: 2, Above: 100 * usd, Signed: true})
 	for _, cmd := range ledgertest.Commands() {
 		name := strings.TrimPrefix(fmt.Sprintf("%T", cmd), "*ledger.")

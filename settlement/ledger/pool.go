@@ -21,6 +21,7 @@ type Pool struct {
 	// more; of a Sized pool they are how many are held at once.
 	Slots uint16
 	Sized bool
+	Memo  Memo
 }
 
 // Fields lists what a pool has that was never sized.
@@ -40,6 +41,7 @@ type pool struct {
 	epoch uint32 // the last one
 	slots uint16
 	sized bool
+	memo  memoRow
 }
 
 // Slot is a place of a pool.

@@ -6,7 +6,7 @@ import "fmt"
 // life.
 func (l *Ledger) stateOfPools(st *State) {
 	for i, p := range l.pools.all() {
-		st.Pools = append(st.Pools, Pool{ID: PoolID(i), Job: p.job, Group: string(l.texts.text(p.texts, 0)), Epoch: p.epoch, Slots: p.slots, Sized: p.sized})
+		st.Pools = append(st.Pools, Pool{ID: PoolID(i), Job: p.job, Group: string(l.texts.text(p.texts, 0)), Epoch: p.epoch, Slots: p.slots, Sized: p.sized, Memo: p.memo.memo()})
 	}
 	st.Slots, st.Tenures, st.Members = rowsOf(&l.slots), rowsOf(&l.tenures), rowsOf(&l.members)
 	for i, h := range l.hosts.all() {
@@ -21,11 +21,12 @@ func (l *Ledger) stateOfPools(st *State) {
 func (l *Ledger) restorePools(st *State) error {
 	for i, p := range st.Pools {
 		if _, dup := poolNamed(l, p.Job, p.Group); dup || p.ID != PoolID(i+1) || p.Job == 0 || int(p.Job) > l.jobs.len() ||
-			!within([]byte(p.Group), NomadNameBytesMax) || p.Slots == 0 && !p.Sized || p.Slots > PoolSlotsMax {
+			!within([]byte(p.Group), NomadNameBytesMax) || p.Slots == 0 && !p.Sized || p.Slots > PoolSlotsMax || !ValidMemo(p.Memo.Text) || p.Memo.Version == 0 && p.Memo.Text != "" {
 			return fmt.Errorf("restore pool %d: %+v", i+1, p)
 		}
 		row := l.pools.edit(int(addPool(l, p.Job, p.Group)))
 		row.slots, row.sized, row.epoch = p.Slots, p.Sized, p.Epoch
+		row.memo = p.Memo.row()
 	}
 	for i, s := range st.Slots {
 		p, ok := rowOf(&l.pools, s.Pool)

@@ -69,6 +69,8 @@ func (s *script) office(verb string, a args) ledger.Command {
 		return &ledger.SizePool{Pool: ledger.PoolID(id()), Slots: uint16(a.num("slots", 0))}
 	case "free":
 		return &ledger.FreeSlot{Slot: ledger.SlotID(id()), Epoch: uint32(a.num("epoch", 0)), Until: ledger.Time(a.num("until", 0))}
+	case "memo":
+		return &ledger.SetMemo{Lease: ledger.LeaseID(id()), Epoch: uint32(a.num("epoch", 0)), After: uint64(a.num("after", 0)), Text: a.str("text", "")}
 	case "overtime":
 		return &ledger.GrantOvertime{Lease: ledger.LeaseID(id()), Ms: uint64(a.num("ms", 0))}
 	case "pool":

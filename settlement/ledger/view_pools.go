@@ -9,6 +9,8 @@ type Place struct {
 	Last      uint32 // epoch of its last tenure; 0: it has had none
 	Suspended bool   // its slot's term is not to be renewed
 	Closed    bool
+
+	MemoVersion uint64 // of its pool's memo
 }
 
 // Place returns a lease's position in its pool. It is cheaper than Lease.
@@ -22,7 +24,7 @@ func (l *Ledger) Place(id LeaseID) (Place, bool) {
 		return p, true
 	}
 	m := l.members.get(int(le.Member))
-	p.Pool = m.Pool
+	p.Pool, p.MemoVersion = m.Pool, l.pools.get(int(m.Pool)).memo.version
 	if t, ok := rowOf(&l.tenures, m.Last); ok {
 		p.Last = t.Epoch
 		if !t.Ended {
@@ -53,7 +55,7 @@ func (l *Ledger) Pool(id PoolID) (Pool, bool) {
 	if !ok {
 		return Pool{}, false
 	}
-	return Pool{ID: id, Job: p.job, Group: string(l.texts.text(p.texts, 0)), Epoch: p.epoch, Slots: p.slots, Sized: p.sized}, true
+	return Pool{ID: id, Job: p.job, Group: string(l.texts.text(p.texts, 0)), Epoch: p.epoch, Slots: p.slots, Sized: p.sized, Memo: p.memo.memo()}, true
 }
 
 // PoolJob returns the customer and the name of a pool's job.

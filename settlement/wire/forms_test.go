@@ -148,9 +148,15 @@ func TestForms(t *testing.T) {
 		ledgertest.Fill(e.Fact)
 		f.entry("full", &e)
 	}
-	for _, name := range []string{"state", "state under the revised rules", "state with extra dimensions", "state with extra dimensions and orders", "state with extra dimensions, orders and web sessions"} {
+	for _, name := range []string{"state", "state under the revised rules", "state with extra dimensions", "state with extra dimensions and orders", "state with extra dimensions, orders and web sessions",
+		"state with extra dimensions, orders, web sessions and memos"} {
 		st := fullState()
 		st.Revised = name != "state"
+		for i := range st.Pools {
+			if !strings.Contains(name, "memos") {
+				st.Pools[i].Memo = ledger.Memo{}
+			}
+		}
 		if strings.Contains(name, "extra") {
 			st.ExtraLeases = fullTable[ledger.ExtraLease]()
 		} else {

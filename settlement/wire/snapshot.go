@@ -38,6 +38,7 @@ const (
 	snapshotExtras   = 8  // adds the extra dimensions of offers and leases
 	snapshotOrders   = 9  // adds people, orders and the rules for them
 	snapshotWeb      = 10 // adds web sessions, invoices, invitations, payout addresses, claims, GPU offers, receivers, and customers' statuses and credit lines
+	snapshotMemos    = 11 // adds pools' memos
 )
 
 // ErrSnapshotDigest is returned for a snapshot whose bytes are not those that
@@ -185,9 +186,9 @@ func (s *snapshotReader) read() (*ledger.Ledger, []byte, error) {
 		return nil, nil, fmt.Errorf("magic is %q, want %q", magic[:len(snapshotMagic)], snapshotMagic)
 	}
 	version := magic[len(snapshotMagic)]
-	if version < snapshotVersion || version > snapshotWeb {
+	if version < snapshotVersion || version > snapshotMemos {
 		return nil, nil, &DecodeError{What: "snapshot", Field: "version", Offset: len(snapshotMagic),
-			Reason: fmt.Sprintf("got %d, want %d to %d", version, snapshotVersion, snapshotWeb), err: ErrUnknownVersion}
+			Reason: fmt.Sprintf("got %d, want %d to %d", version, snapshotVersion, snapshotMemos), err: ErrUnknownVersion}
 	}
 	st := new(ledger.State)
 	c := contentsOf(st, version)

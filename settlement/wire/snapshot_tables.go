@@ -10,6 +10,8 @@ import (
 // versionOf is the version that a state needs.
 func versionOf(st *ledger.State) byte {
 	switch {
+	case slices.ContainsFunc(st.Pools, func(p ledger.Pool) bool { return p.Memo.Version > 0 }):
+		return snapshotMemos
 	case st.LastWebSession > 0, st.Invoices.Count > 0, st.CustomerTerms, len(st.Invitations) > 0,
 		len(st.PayoutAddresses) > 0, len(st.Claims) > 0, len(st.GPUOffers) > 0, len(st.Receivers) > 0:
 		return snapshotWeb
@@ -55,6 +57,9 @@ func contentsOf(st *ledger.State, version byte) *contents {
 		pool = func(p *ledger.Pool, f *ledger.Fields) {
 			p.Fields(f)
 			f.Bool("sized", &p.Sized)
+			if version >= snapshotMemos {
+				p.Memo.Fields(f)
+			}
 		}
 	}
 	customer := (*ledger.CustomerState).Fields
