@@ -110,7 +110,10 @@ func poolStatus(in *invocation) error {
 			}
 			t.Row(leaseName(m.GetLeaseId()), m.GetState(), slot, epoch, m.GetHost(), m.GetSupplier(), heard, term)
 		}
-		if err := t.Write(w); err != nil || len(resp.GetMoves()) == 0 {
+		if err := t.Write(w); err != nil {
+			return err
+		}
+		if err := writeMemberStatuses(w, resp.GetMembers()); err != nil || len(resp.GetMoves()) == 0 {
 			return err
 		}
 		if _, err := fmt.Fprintln(w); err != nil {
@@ -118,6 +121,21 @@ func poolStatus(in *invocation) error {
 		}
 		return moveTable(resp.GetMoves()).Write(w)
 	})
+}
+
+// writeMemberStatuses prints what the members' tasks say of themselves, if anything.
+func writeMemberStatuses(w io.Writer, members []*joulev1.PoolMember) error {
+	gap := "\n"
+	for _, m := range members {
+		if m.GetStatus() == "" {
+			continue
+		}
+		if _, err := fmt.Fprintf(w, "%s%s: %s\n", gap, leaseName(m.GetLeaseId()), output.Clean(m.GetStatus())); err != nil {
+			return err
+		}
+		gap = ""
+	}
+	return nil
 }
 
 func moveTable(moves []*joulev1.SlotMove) *output.Table {

@@ -27,6 +27,9 @@ func (b *builder) service() *cli.Command {
 // serviceAddresses returns a service's host names: those below each gateway's domain, then
 // its own.
 func serviceAddresses(s *joulev1.Service, domains []string) []string {
+	if s.GetPrivate() {
+		return []string{s.PrivateName()}
+	}
 	var out []string
 	for _, d := range domains {
 		out = append(out, s.GetAddress()+"."+d)
@@ -118,8 +121,12 @@ func writeService(w io.Writer, v *joulev1.ServiceStatus, domains []string) error
 	if n := l.GetWebsockets(); n > 0 {
 		sockets = ", " + count(uint64(n), "WebSocket")
 	}
-	if _, err := fmt.Fprintf(w, "%s of %s: %s\n%s, %s; %d in flight, %d waiting%s; repeated elsewhere: %s\n\n", output.Clean(s.GetJob()+"."+s.GetGroup()), output.Clean(s.GetCustomer()),
-		output.Clean(strings.Join(serviceAddresses(s, domains), ", ")), count(l.GetRequests(), "request"), count(l.GetRepeats(), "repeat"), l.GetInFlight(), l.GetWaiting(), sockets, repeated); err != nil {
+	load := fmt.Sprintf("%s, %s; %d in flight, %d waiting%s; repeated elsewhere: %s", count(l.GetRequests(), "request"), count(l.GetRepeats(), "repeat"), l.GetInFlight(), l.GetWaiting(), sockets, repeated)
+	if s.GetTcp() {
+		load = fmt.Sprintf("%s; %d open from outside, %d from tasks, %d waiting", count(l.GetRequests(), "TCP connection"), l.GetWebsockets(), l.GetInFlight(), l.GetWaiting())
+	}
+	if _, err := fmt.Fprintf(w, "%s of %s: %s\n%s\n\n", output.Clean(s.GetJob()+"."+s.GetGroup()), output.Clean(s.GetCustomer()),
+		output.Clean(strings.Join(serviceAddresses(s, domains), ", ")), load); err != nil {
 		return err
 	}
 	t := output.NewTable(output.Column{Title: "SLOT", Align: output.Right}, output.Column{Title: "LEASE"}, output.Column{Title: "HOST"}, output.Column{Title: "STATE"},
@@ -132,6 +139,17 @@ func writeService(w io.Writer, v *joulev1.ServiceStatus, domains []string) error
 			}
 		}
 		t.Row(fmt.Sprint(at.GetSlot()), leaseName(at.GetLeaseId()), at.GetHost(), slotStates[at.GetState()], fmt.Sprint(busy), fmt.Sprint(s.GetMaxConcurrency()))
+	}
+	if err := t.Write(w); err != nil || len(l.GetCallers()) == 0 {
+		return err
+	}
+	if _, err := fmt.Fprintf(w, "\nby its private name, %s:\n", output.Clean(s.PrivateName())); err != nil {
+		return err
+	}
+	t = output.NewTable(output.Column{Title: "FROM"}, output.Column{Title: "CONNECTIONS", Align: output.Right},
+		output.Column{Title: "SENT", Align: output.Right}, output.Column{Title: "RECEIVED", Align: output.Right})
+	for _, c := range l.GetCallers() {
+		t.Row(c.GetName(), fmt.Sprint(c.GetConnections()), bytesShown(c.GetInBytes()), bytesShown(c.GetOutBytes()))
 	}
 	return t.Write(w)
 }

@@ -201,6 +201,8 @@ func (s *imageStart) prepare(ctx context.Context, im *image.Image, t *oci.Task, 
 func (s *imageStart) noteNetwork(note func(string)) {
 	switch {
 	case !s.task.NetworkNone || s.req.NetworkNone:
+	case len(s.req.Reach) > 0:
+		note("The task reaches its private names. It has no other network: a group's of mode \"bridge\" has one")
 	case s.req.Service != nil:
 		note("Users reach the task by its service. It has no other network: a group's of mode \"bridge\" has one")
 	default:

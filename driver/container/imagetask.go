@@ -75,7 +75,7 @@ func (r *Runner) ociTask(req *hostapi.StartRequest, containerID string) (*oci.Ta
 		WorkDir:     req.WorkDir,
 		Hostname:    req.Hostname,
 		NetworkPath: req.NetworkPath,
-		NetworkNone: req.NetworkNone || req.NetworkPath == "" && (req.Service != nil || !r.cfg.AllowHostNetwork),
+		NetworkNone: req.NetworkNone || req.NetworkPath == "" && (req.Service != nil || len(req.Reach) > 0 || !r.cfg.AllowHostNetwork),
 		CgroupPath:  group.OCIPath(),
 		CPUShares:   uint64(max(req.CPUShares, 0)),
 		MemoryBytes: max(req.MemoryMiB, req.MemoryMax) << 20,

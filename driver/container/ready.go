@@ -46,7 +46,11 @@ func (p *process) Probe(req *hostapi.StartRequest, from LogMarks) Probe {
 // settings.
 func checkProbe(req *hostapi.StartRequest, f oci.Found) error {
 	switch k := req.Pool; {
+	case f.OwnKernel && len(req.Reach) > 0:
+		return fmt.Errorf("reach: tasks of %s have no private names: leave out runtime, or name another one", f.Name)
 	case k == nil:
+	case f.OwnKernel && k.ReportDir != "":
+		return fmt.Errorf("pool.report_dir: the files of tasks of %s can't be read from outside: leave out runtime, or name another one", f.Name)
 	case f.OwnKernel && req.Service != nil:
 		return fmt.Errorf("service: tasks of %s can't be reached from outside: leave out runtime, or name another one", f.Name)
 	case f.OwnKernel && k.ReadyHTTP+k.ReadyFile != "":

@@ -258,6 +258,13 @@ func (r *Runner) Launch(ctx context.Context, dir, containerID string, req *hosta
 		}
 		t.Mounts = append(t.Mounts, m)
 	}
+	if req.Pool != nil && req.Pool.ReportDir != "" {
+		m, err := memoFile(dir)
+		if err != nil {
+			return nil, err
+		}
+		t.Mounts = append(t.Mounts, m)
+	}
 	t.Seccomp = runtime.Seccomp && !runtime.OwnKernel && r.cfg.Isolation.Seccomp != Off
 	if err := r.fenceGroup(ctx, containerID, req, t, runtime); err != nil {
 		return nil, err

@@ -30,18 +30,21 @@ func slotFile(dir string) (oci.Mount, error) {
 
 // WriteSlotFile writes epoch to the slot file of the task in dir. It does nothing for a
 // task that an older version started without the file.
-func WriteSlotFile(dir string, epoch uint32) error {
-	f, err := os.OpenFile(filepath.Join(dir, slotName), os.O_WRONLY, 0)
+func WriteSlotFile(dir string, epoch uint32) error { return overwrite(dir, slotName, slotText(epoch)) }
+
+// overwrite writes a file that is mounted into the task, if the task has it.
+func overwrite(dir, name, text string) error {
+	f, err := os.OpenFile(filepath.Join(dir, name), os.O_WRONLY, 0)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	if err == nil {
 		// In place: another file wouldn't be the one that is mounted.
-		_, err = f.WriteAt([]byte(slotText(epoch)), 0)
+		_, err = f.WriteAt([]byte(text), 0)
 		err = errors.Join(err, f.Close())
 	}
 	if err != nil {
-		return fmt.Errorf("tell the task its slot: %w", err)
+		return fmt.Errorf("tell the task its %s: %w", name, err)
 	}
 	return nil
 }

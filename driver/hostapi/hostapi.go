@@ -112,6 +112,7 @@ type StartRequest struct {
 
 	Pool    *Pool    `json:"pool,omitempty"`    // nil: the task is of none
 	Service *Service `json:"service,omitempty"` // nil: no user reaches it by a gateway
+	Reach   []string `json:"reach,omitempty"`   // the private names that it uses, as PrivateName returns them
 }
 
 // NoLimit is a job's word for as much memory as there is, as Nomad has it.

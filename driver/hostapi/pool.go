@@ -22,9 +22,12 @@ type Pool struct {
 	ReadyFile string `json:"ready_file,omitempty"` // is there, in the task
 	ReadyLog  string `json:"ready_log,omitempty"`  // a regexp that a line of its log matches
 	Fence     string `json:"fence,omitempty"`      // "" is FenceContinue
-	OnPromote string `json:"on_promote,omitempty"` // a signal that it gets once it has been thawed; "": none
+	OnPromote string `json:"on_promote,omitempty"` // a signal, or see PromoteCommand; "": none
 
 	RestartAfter string `json:"restart_after,omitempty"` // see UnreadyLimit
+
+	Standby   string `json:"standby,omitempty"`    // "" is StandbyFrozen
+	ReportDir string `json:"report_dir,omitempty"` // where the task writes its status, progress and memo
 }
 
 // UnreadyLimit is how long a task that was ready may be unready before it is restarted; 0: for
@@ -49,6 +52,24 @@ const (
 	FenceContinue = "continue" // it runs on until another has its slot
 	FenceStrict   = "strict"   // it is frozen, so that two tasks never run in one slot
 )
+
+// What a member does without a slot.
+const (
+	StandbyFrozen  = "frozen"
+	StandbyRunning = "running"
+)
+
+// RunningStandbys says whether members without a slot go on running.
+func (p *Pool) RunningStandbys() bool { return p != nil && p.Standby == StandbyRunning }
+
+// PromoteCommand returns the program and arguments that are run in a task when it gets a slot;
+// nil if on_promote is a signal or missing.
+func (p *Pool) PromoteCommand() []string {
+	if p == nil || !path.IsAbs(strings.TrimSpace(p.OnPromote)) {
+		return nil
+	}
+	return strings.Fields(p.OnPromote)
+}
 
 // PoolStatus is the current state of a pool member.
 type PoolStatus struct {
@@ -102,6 +123,17 @@ func (p *Pool) Validate() error {
 	case "", FenceContinue, FenceStrict:
 	default:
 		bad("fence: must be %q or %q (got %q)", FenceContinue, FenceStrict, p.Fence)
+	}
+	switch p.Standby {
+	case "", StandbyFrozen, StandbyRunning:
+	default:
+		bad("standby: must be %q or %q (got %q)", StandbyFrozen, StandbyRunning, p.Standby)
+	}
+	if d := p.ReportDir; d != "" && (!path.IsAbs(d) || strings.ContainsRune(d, 0)) {
+		bad("report_dir: must be the absolute path of a directory in the task, such as \"/dev/shm\" (got %q)", d)
+	}
+	if p.PromoteCommand() != nil && strings.ContainsAny(p.OnPromote, "\"'\x00") {
+		bad("on_promote: is split at blanks and no shell reads it: put what needs quotes into a script (got %q)", p.OnPromote)
 	}
 	_, err := p.UnreadyLimit()
 	return errors.Join(append(faults, err)...)

@@ -18,6 +18,8 @@ type RelayStatus struct {
 	Busy []uint64 `json:"busy,omitempty"`
 	// Gateways has the state of the relay's connections to each gateway.
 	Gateways []GatewayState `json:"gateways"`
+	// Callers has the state of each task that uses private names, by lease.
+	Callers map[uint64]CallerState `json:"callers,omitempty"`
 }
 
 // Gateway identifies a gateway that relays connect to.
@@ -41,6 +43,7 @@ type RelayUpdate struct {
 	// Servers are all settlement servers with the gateways that each named last.
 	Servers []ServerGateways `json:"servers"`
 	Tasks   []ServedTask     `json:"tasks"`
+	Callers []Caller         `json:"callers,omitempty"`
 	// Leave tells the relay to accept no more streams and to exit after its last one, because
 	// another relay has replaced it.
 	Leave bool `json:"leave,omitempty"`
@@ -66,6 +69,9 @@ type ServedTask struct {
 	Strict bool   `json:"strict,omitempty"` // it may be reached within its term only
 	// Draining: it gets no new connections, and keeps those that it has, also without a slot.
 	Draining bool `json:"draining,omitempty"`
+	// Namespace is the only one whose tasks may call it. If Private is set, nobody else may either.
+	Namespace string `json:"namespace,omitempty"`
+	Private   bool   `json:"private,omitempty"`
 }
 
 // UserTraffic is what went between a task and its users, in bytes.

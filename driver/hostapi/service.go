@@ -8,7 +8,10 @@ import (
 // Service makes a pool reachable for users, whose requests go to the holders of its slots.
 // Only settlement servers and gateways read the rest of the job's service block.
 type Service struct {
-	Port int `json:"port"` // on the task's own loopback
+	Port      int    `json:"port"`                // on the task's own loopback
+	Protocol  string `json:"protocol,omitempty"`  // "tcp", or else it is HTTP
+	Private   bool   `json:"private,omitempty"`   // only tasks of its namespace reach it
+	Namespace string `json:"namespace,omitempty"` // its job's; "" from older plugins
 }
 
 // Validate checks the port. The error names the key and its value.

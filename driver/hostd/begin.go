@@ -170,7 +170,13 @@ func (t *task) permit(ctx context.Context, p container.Proc) error {
 	t.meterMu.Unlock()
 	err := givenUp(ctx)
 	if err == nil {
+		err = t.awaitPrivateNames(ctx, p)
+	}
+	if err == nil {
 		err = t.awaitSlot(ctx)
+	}
+	if err == nil {
+		err = t.showMemo(t.d.terms.state(t.lease()).Memo)
 	}
 	if err == nil {
 		err = t.checkGrant(t.record().Grant.Resources.GPUs)

@@ -20,6 +20,10 @@ const (
 	drainMax = 10 * time.Minute
 )
 
+// drains reports whether the task finishes its users' connections before it leaves. A fenced TCP
+// service doesn't: its connections may never end, and nobody could connect meanwhile.
+func (t *task) drains() bool { return t.service != nil && (!t.strict || t.service.Protocol != "tcp") }
+
 // beginDrain tells gateways and relays to send the task no new requests. Open ones have
 // limit to finish.
 func (t *task) beginDrain(m *member, limit time.Duration) {

@@ -17,6 +17,7 @@ import (
 	"github.com/joulecloud/joule/driver/hostapi"
 	"github.com/joulecloud/joule/driver/meter"
 	"github.com/joulecloud/joule/driver/session"
+	"github.com/joulecloud/joule/driver/standby"
 	"github.com/joulecloud/joule/driver/statefile"
 	"github.com/joulecloud/joule/settlement/wire"
 )
@@ -83,7 +84,10 @@ type record struct {
 	GivenUp uint32 `json:"given_up,omitempty"` // the last epoch that it may never run under again
 	Ready   bool   `json:"ready,omitempty"`
 	// WasReady: it has been ready, and isn't any more unless Ready is set.
-	WasReady bool               `json:"was_ready,omitempty"`
+	WasReady bool `json:"was_ready,omitempty"`
+	// Promoted: its on_promote command has succeeded since it last got a slot.
+	Promoted bool               `json:"promoted,omitempty"`
+	Memo     standby.Memo       `json:"memo,omitzero"`      // the last that it was shown
 	LogFrom  container.LogMarks `json:"log_from,omitempty"` // where its own log begins
 
 	Collected  bool  `json:"collected,omitempty"`   // Nomad knows of a start that was held back

@@ -38,7 +38,7 @@ func (t *task) prepareStop(timeout time.Duration) time.Duration {
 	if m.term == nil && holds {
 		t.awaitSuccessor(m)
 	}
-	if t.service == nil {
+	if !t.drains() {
 		return timeout
 	}
 	began := time.Now()

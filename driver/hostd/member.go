@@ -43,6 +43,11 @@ type member struct {
 	stopping      atomic.Bool  // Nomad has asked for its stop
 	preparingStop atomic.Bool  // prepareStop is running
 
+	promoted      atomic.Bool // see record.Promoted
+	promotion     chan error  // gets the result of the on_promote command that runs; nil: none does
+	promotedAfter uint32      // past, when that command began
+	shownMemo     uint64      // the version that the task can read
+
 	slotless  slotless
 	claimed   uint32    // the epoch that reconcileSlot saw last
 	claimedAt time.Time // when it first saw that epoch
@@ -71,8 +76,9 @@ func (t *task) enroll(p container.Proc) error {
 	}
 	m := newMember()
 	m.past.Store(rec.GivenUp)
-	state := standby.Member{Lease: rec.Grant.Lease, Epoch: rec.Grant.Epoch, GivenUp: rec.GivenUp, Ready: rec.Ready,
-		Starting: !rec.Ready && !rec.WasReady, Draining: rec.DrainUntil != 0, DrainsFirst: t.strict && t.service != nil}
+	state := standby.Member{Lease: rec.Grant.Lease, Epoch: rec.Grant.Epoch, GivenUp: rec.GivenUp, Ready: rec.Ready, Memo: rec.Memo,
+		Starting: !rec.Ready && !rec.WasReady, Draining: rec.DrainUntil != 0, DrainsFirst: t.strict && t.drains()}
+	m.promoted.Store(rec.Promoted)
 	m.drainUntil.Store(rec.DrainUntil)
 	m.stopping.Store(rec.Stopping)
 	t.meterMu.Lock()
@@ -82,7 +88,7 @@ func (t *task) enroll(p container.Proc) error {
 	if t.meter.State == meter.Active && t.meter.Epoch > rec.GivenUp { // else it is overtime
 		m.active.Store(t.meter.Epoch)
 	}
-	state.Leaving = rec.Stopping && (!t.strict || m.active.Load() == 0)
+	state.Leaving = rec.Stopping && (!t.strict || m.active.Load() == 0) || t.deposed(rec.GivenUp)
 	t.meterMu.Unlock()
 	if state.Epoch <= state.GivenUp {
 		state.Epoch = 0
@@ -197,7 +203,7 @@ func (t *task) reconcileLoop(p container.Proc) {
 	}
 	ended, began := p.Ended(), machine.Boot()
 	for {
-		timer := time.NewTimer(min(t.reconcileStart(m, began), t.reconcileDrain(m), t.reconcileSlot(p, m), t.reconcileOvertime(p, m)))
+		timer := time.NewTimer(min(t.reconcileStart(m, began), t.reconcileDrain(m), t.reconcileSlot(p, m), t.reconcilePromotion(p, m), t.reconcileOvertime(p, m)))
 		select {
 		case <-m.changed:
 		case <-timer.C:
@@ -225,8 +231,8 @@ func (t *task) reconcileSlot(p container.Proc, m *member) time.Duration {
 		m.setFree()
 	}
 	left := time.Duration(st.MayRun - now)
-	var err error
-	if m.term != nil {
+	err := t.showMemo(st.Memo) // before the task learns of a slot
+	if err == nil && m.term != nil {
 		err = t.countShims(p, m)
 	}
 	switch {
@@ -235,8 +241,10 @@ func (t *task) reconcileSlot(p container.Proc, m *member) time.Duration {
 		if err = t.leaveSlot(p, m, &st); err == nil {
 			return 0
 		}
+	case t.deposed(st.GivenUp):
+		t.stopSoon("it has lost its slot, and restarts as a standby")
 	case st.Epoch == 0:
-		if !st.Ready || st.Leaving || st.Trial || st.Draining || t.isFrozen() {
+		if t.pool.RunningStandbys() || !st.Ready || st.Leaving || st.Trial || st.Draining || t.isFrozen() {
 			return reconcileIdle
 		}
 		if err = t.freezeStandby(p); err == nil {

@@ -27,7 +27,7 @@ type slotless struct {
 // too long. It returns when to call it again.
 func (t *task) reconcileOvertime(p container.Proc, m *member) time.Duration {
 	s := &m.slotless
-	if m.active.Load() != 0 || t.isFrozen() {
+	if m.active.Load() != 0 || t.isFrozen() || t.pool.RunningStandbys() {
 		if !s.since.IsZero() {
 			s.since, s.before = time.Time{}, s.before+time.Since(s.since)
 			t.report(func(s *standby.Member) { s.Overtime = false })

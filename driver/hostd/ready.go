@@ -20,24 +20,29 @@ const (
 	failsMax    = 3 // in a row, of a task that was ready
 )
 
-// watchReady probes a pool member's readiness until the task ends. Only an HTTP probe is
-// repeated after its first success. A frozen task isn't probed.
+// watchReady probes a pool member's readiness until the task ends. Only an HTTP probe, and the
+// ready_file of running standbys, is repeated after its first success. A frozen task isn't probed.
 func (t *task) watchReady(p container.Proc) {
 	rec := t.record()
 	k := rec.Request.Pool
-	if rec.Ready && k.ReadyHTTP == "" {
+	repeats := k.ReadyHTTP != "" || k.ReadyFile != "" && k.RunningStandbys()
+	every := t.d.around.probeEvery
+	if repeats && k.ReadyFile != "" {
+		every = reportEvery
+	}
+	if rec.Ready && !repeats {
 		return
 	}
 	probe := p.Probe(&rec.Request, rec.LogFrom)
 	w := readiness{t: t, pool: k, ready: rec.Ready, since: time.Now(), notifyAfter: t.d.around.unreadyFrom}
-	for pause := probeFirst; ; pause = min(2*pause, t.d.around.probeEvery) {
+	for pause := probeFirst; ; pause = min(2*pause, every) {
 		if t.isFrozen() {
 			w.fails, w.since = 0, time.Now()
-		} else if w.observe(runProbe(t.d.ctx, probe)); w.ready && k.ReadyHTTP == "" {
+		} else if w.observe(runProbe(t.d.ctx, probe)); w.ready && !repeats {
 			return
 		}
 		if w.ready {
-			pause = t.d.around.probeEvery
+			pause = every
 		}
 		select {
 		case <-time.After(pause):
@@ -94,7 +99,11 @@ func (w *readiness) observe(err error) {
 		w.t.stopSoon(fmt.Sprintf("stopped, for Nomad to restart it (pool.restart_after): %s", w.unreadyMessage(limit, err)))
 	case w.ready && w.fails >= failsMax:
 		w.set(false)
-		w.t.notify(fmt.Sprintf("pool.ready_http: %s doesn't answer 200 any more: %v: the task isn't ready", w.pool.ReadyHTTP, err))
+		if w.pool.ReadyFile != "" {
+			w.t.notify(fmt.Sprintf("pool.ready_file: %s is gone: the task isn't ready", w.pool.ReadyFile))
+		} else {
+			w.t.notify(fmt.Sprintf("pool.ready_http: %s doesn't answer 200 any more: %v: the task isn't ready", w.pool.ReadyHTTP, err))
+		}
 		w.notifyAfter = w.t.d.around.unreadyFrom
 	case !w.ready && time.Since(w.since) >= w.notifyAfter:
 		w.t.notify(w.unreadyMessage(w.notifyAfter, err))

@@ -29,6 +29,7 @@ type relays struct {
 	mu       sync.Mutex
 	number   uint64 // of the current update; unique among all hostds since boot
 	tasks    map[wire.LeaseID]hostapi.ServedTask
+	callers  map[wire.LeaseID]*caller
 	gateways map[string][]hostapi.Gateway // by the server that has named them to this hostd
 	known    map[relayID]*knownRelay
 	changed  chan struct{} // closed and replaced to wake waiting polls
@@ -48,7 +49,7 @@ type knownRelay struct {
 
 func newRelays() *relays {
 	return &relays{began: time.Now(), number: uint64(machine.Boot()), tasks: map[wire.LeaseID]hostapi.ServedTask{},
-		gateways: map[string][]hostapi.Gateway{}, known: map[relayID]*knownRelay{}, changed: make(chan struct{})}
+		gateways: map[string][]hostapi.Gateway{}, callers: map[wire.LeaseID]*caller{}, known: map[relayID]*knownRelay{}, changed: make(chan struct{})}
 }
 
 // wakePolls makes all waiting polls check for an update. The caller holds mu.
@@ -69,6 +70,7 @@ func (d *daemon) Gateways(server string, gateways []hostapi.Gateway) {
 
 // publishService tells the relays at once whether users may reach the task.
 func (t *task) publishService() {
+	t.publishCaller()
 	if t.service == nil {
 		return
 	}
@@ -94,10 +96,11 @@ func (t *task) publishService() {
 
 // servedTask describes the task for relays.
 func (t *task) servedTask(lease wire.LeaseID) hostapi.ServedTask {
-	s := hostapi.ServedTask{Lease: uint64(lease), Runs: stage(t.stage.Load()) == running, Port: t.service.Port, Dir: t.dir, Strict: t.strict}
+	s := hostapi.ServedTask{Lease: uint64(lease), Runs: stage(t.stage.Load()) == running, Port: t.service.Port, Dir: t.dir, Strict: t.strict,
+		Namespace: t.service.Namespace, Private: t.service.Private}
 	if m := t.member.Load(); m != nil {
 		s.Past, s.Draining = m.past.Load(), m.drainUntil.Load() != 0
-		if epoch := m.active.Load(); epoch > s.Past {
+		if epoch := m.active.Load(); epoch > s.Past && (m.promoted.Load() || t.pool.PromoteCommand() == nil) {
 			s.Epoch = epoch
 		}
 	}
@@ -118,6 +121,7 @@ func (d *daemon) handleRelayPoll(ctx context.Context, status *hostapi.RelayStatu
 	// A poll that the relay has cancelled can arrive after the next one, on another connection.
 	if status.Poll >= relay.status.Poll {
 		relay.status = *status
+		r.tellCallers(status)
 	}
 	relay.polls++
 	r.wakePolls() // this relay may replace an older one
@@ -157,6 +161,9 @@ func (d *daemon) servers() []string {
 // currentUpdate returns the complete state for a relay. The caller holds mu.
 func (r *relays) currentUpdate(servers []string, leave bool) *hostapi.RelayUpdate {
 	n := &hostapi.RelayUpdate{Number: r.number, Tasks: slices.Collect(maps.Values(r.tasks)), Leave: leave}
+	for lease, c := range r.callers {
+		n.Callers = append(n.Callers, hostapi.Caller{Lease: uint64(lease), Dir: c.task.dir, Names: c.task.reach})
+	}
 	for _, s := range servers {
 		g, reported := r.gateways[s]
 		n.Servers = append(n.Servers, hostapi.ServerGateways{Server: s, Reported: reported, Gateways: g})
@@ -171,7 +178,7 @@ func (r *knownRelay) alive() bool { return r.polls > 0 || time.Since(r.lastPoll)
 // gateways. The caller holds mu.
 func (r *relays) replaced(old *knownRelay) bool {
 	for _, next := range r.known {
-		if next.status.Began > old.status.Began && next.alive() && !next.status.Leaving && next.status.Applied == r.number && next.coversGateways(old) {
+		if next.status.Began > old.status.Began && next.alive() && !next.status.Leaving && next.status.Applied == r.number && next.coversGateways(old) && len(next.status.Callers) >= len(old.status.Callers) {
 			return true
 		}
 	}

@@ -34,6 +34,8 @@ func (t *task) takeSlot(p container.Proc, m *member, st *standby.State) error {
 		t.signalPromotion(p)
 	} else if err := t.meterAsActive(p, st.Epoch); err != nil {
 		return err
+	} else if before == 0 && t.pool.RunningStandbys() {
+		t.signalPromotion(p)
 	}
 	if renewed {
 		t.notify("Its term goes on: it runs again")
@@ -53,10 +55,11 @@ func (t *task) lastEpoch() uint32 {
 	return t.meter.Epoch
 }
 
-// signalPromotion sends the job's on_promote signal, if any, to a task that was thawed.
+// signalPromotion sends the job's on_promote signal, if any, to a task that was thawed, or
+// got a slot as a running standby.
 func (t *task) signalPromotion(p container.Proc) {
 	name := t.record().Request.Pool.OnPromote
-	if name == "" {
+	if name == "" || t.pool.PromoteCommand() != nil {
 		return
 	}
 	sig, err := container.ParseSignal(name)
@@ -120,11 +123,16 @@ func (t *task) leaveSlot(p container.Proc, m *member, st *standby.State) error {
 	m.past.Store(max(m.past.Load(), st.Quit))
 	t.publishService()                       // keep users from a task that is about to be frozen
 	err := container.WriteSlotFile(t.dir, 0) // before another member can get the slot
+	if err == nil {
+		err = t.setPromoted(m, false)
+	}
 	switch {
 	case err != nil:
 	case m.active.Load() == 0:
 		err = t.renounce(st.Quit)
-	case st.Leaving && m.term == nil, drains, !st.Ready && !ends:
+	case t.deposed(st.Quit):
+		err = t.freezeFor(t.d.ctx, st.Quit)
+	case st.Leaving && m.term == nil, drains, !st.Ready && !ends, t.pool.RunningStandbys():
 		err = t.meterAsStandby(p, st.Quit)
 	default:
 		err = t.freezeFor(t.d.ctx, st.Quit)
@@ -156,6 +164,9 @@ func (t *task) renounce(epoch uint32) error {
 
 // reportGivenUp tells the servers that an epoch is given up. That must be on disk already.
 func (t *task) reportGivenUp(epoch uint32) {
+	if t.deposed(epoch) { // so that it isn't given another
+		t.d.terms.update(t.lease(), func(s *standby.Member) { s.Leaving = true })
+	}
 	t.d.terms.gaveUp(t.lease(), epoch)
 	t.d.sessions.Beat()
 }
@@ -186,4 +197,10 @@ func (t *task) freezeStandby(p container.Proc) error {
 	}
 	t.setFrozenStage(true)
 	return nil
+}
+
+// deposed reports whether a task that has given up this epoch (0: none) must end. A fenced
+// holder is frozen in the middle of its work, and would go on with that if it ran as a standby.
+func (t *task) deposed(givenUp uint32) bool {
+	return givenUp != 0 && t.strict && t.pool.RunningStandbys()
 }

@@ -152,10 +152,11 @@ func validateStart(req *hostapi.StartRequest) error {
 		errs = append(errs, err)
 	}
 	errs = append(errs, req.CheckService()...)
+	errs = append(errs, req.CheckReach()...)
 	if p := req.Pool; p != nil {
 		errs = append(errs, p.Validate())
-		if _, err := container.ParseSignal(p.OnPromote); err != nil {
-			bad("pool.on_promote: %w", err)
+		if _, err := container.ParseSignal(p.OnPromote); err != nil && p.PromoteCommand() == nil {
+			bad("pool.on_promote: %w, or a command with its absolute path", err)
 		}
 	}
 	return errors.Join(errs...)
@@ -217,6 +218,7 @@ func (t *task) hold(ctx context.Context, p container.Proc) {
 	if t.member.Load() != nil {
 		t.d.wg.Go(func() { t.reconcileLoop(p) })
 		t.d.wg.Go(func() { t.watchReady(p) })
+		t.d.wg.Go(t.watchReports)
 	}
 	t.mu.Lock()
 	t.started = started

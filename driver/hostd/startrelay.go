@@ -44,11 +44,11 @@ func (d *daemon) superviseRelay() {
 	}
 }
 
-// needed reports whether any task has a service.
+// needed reports whether any task has a service or private names.
 func (r *relays) needed() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return len(r.tasks) > 0
+	return len(r.tasks)+len(r.callers) > 0
 }
 
 // hasCurrent reports whether a relay of this release is alive and not leaving.

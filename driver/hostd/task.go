@@ -31,6 +31,8 @@ type task struct {
 	alloc, name string                   // Nomad's allocation and task
 	service     *hostapi.Service         // nil: it has none
 	strict      bool                     // its pool's fence is
+	pool        *hostapi.Pool            // nil: it is of none
+	reach       []string                 // the private names that it uses
 	memory      int64                    // MiB that it may grow to
 	login       *hostapi.Login           // its job's for the image's registry: in memory alone
 	devices     []string                 // UUIDs of the GPUs it holds until it has exited
@@ -99,6 +101,8 @@ func (d *daemon) newTask(rec record) *task {
 		name:     rec.Request.Task,
 		service:  rec.Request.Service,
 		strict:   rec.Request.Pool.Strict(),
+		pool:     rec.Request.Pool,
+		reach:    rec.Request.Reach,
 		memory:   memoryLimit(&rec.Request),
 		devices:  rec.Request.Devices,
 		log:      d.log.With("task", rec.Request.ID),

@@ -58,13 +58,17 @@ func networkFiles(cfg *nomadpb.TaskConfig, none bool) ([]hostapi.Mount, error) {
 	}
 	var mounts []hostapi.Mount
 	taskDir := nomadplugin.DirsOf(cfg).Task
-	own := none || inGroup(cfg) && tc.NetworkMode != "host"
+	own := none || len(tc.Reach) > 0 || inGroup(cfg) && tc.NetworkMode != "host"
 	if own || len(tc.ExtraHosts) > 0 || tc.Hostname != "" {
 		if err := notLinked(cfg, "hosts"); err != nil {
 			return nil, err
 		}
 		path := filepath.Join(taskDir, "hosts")
 		names, err := ownHosts(cfg, tc.Hostname, own)
+		for _, name := range tc.Reach {
+			name = hostapi.PrivateName(name)
+			names += fmt.Sprintln(hostapi.PrivateAddress(name), name)
+		}
 		if err == nil {
 			err = writeHosts(path, names, tc.ExtraHosts)
 		}

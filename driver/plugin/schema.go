@@ -13,9 +13,9 @@ func taskConfigSpec() *nomadpb.Spec {
 		"ulimit":    nomadplugin.Map("ulimit", "string"),
 		"max_price": nomadplugin.Block("max_price", attrsOf(map[string][]string{"string": dimension.Names()})),
 		"pool": nomadplugin.Block("pool", attrsOf(map[string][]string{
-			"number": {"active"}, "string": {"ready_http", "ready_file", "ready_log", "fence", "on_promote", "restart_after"}})),
+			"number": {"active"}, "string": {"ready_http", "ready_file", "ready_log", "fence", "on_promote", "restart_after", "standby", "report_dir"}})),
 		"service": nomadplugin.Block("service", attrsOf(map[string][]string{
-			"number": {"port", "max_concurrency", "max_websockets"}, "list(string)": {"names"}, "string": {"retry", "wait"}, "bool": {"affinity"}})),
+			"number": {"port", "max_concurrency", "max_websockets"}, "list(string)": {"names"}, "string": {"retry", "wait", "protocol"}, "bool": {"affinity", "passthrough", "private"}})),
 		"auth": nomadplugin.Block("auth", attrsOf(map[string][]string{
 			"string": {"username", "password", "email", "server_address"}, "bool": {"tls_verify"}})),
 		"healthchecks": nomadplugin.Block("healthchecks", attrsOf(map[string][]string{"bool": {"disable"}})),
@@ -41,7 +41,7 @@ func taskConfigSpec() *nomadpb.Spec {
 			"container_exists_attempts", "cpu_cfs_period", "memory_hard_limit", "memory_swappiness", "oom_score_adj",
 		},
 		"list(string)": {
-			"args", "cap_add", "cap_drop",
+			"args", "cap_add", "cap_drop", "reach",
 			"dns", "dns_options", "dns_search_domains", "dns_servers", "extra_hosts", "group_add", "network_aliases", "ports", "security_opt",
 			"selinux_opts", "static_ips", "tmpfs", "volumes",
 		},

@@ -46,6 +46,7 @@ type TaskConfig struct {
 	Pool     *PoolKey `codec:"pool"`    // nil: the task runs for itself
 
 	Service *ServiceKey `codec:"service"` // nil: no user reaches it by a gateway
+	Reach   []string    `codec:"reach"`   // private names of the customer's services
 
 	PeerKeys
 }
@@ -61,12 +62,17 @@ type PoolKey struct {
 	OnPromote string `codec:"on_promote"`
 
 	RestartAfter string `codec:"restart_after"`
+
+	Standby   string `codec:"standby"`
+	ReportDir string `codec:"report_dir"`
 }
 
 // ServiceKey is a hostapi.Service. What else a job says there is settlement's alone, which
 // reads it from Nomad's own copy of the job.
 type ServiceKey struct {
-	Port int `codec:"port"`
+	Port     int    `codec:"port"`
+	Protocol string `codec:"protocol"`
+	Private  bool   `codec:"private"`
 }
 
 // MaxPrice is the highest price in USD that a customer accepts, by the name of the
@@ -242,7 +248,12 @@ func startRequest(cfg *nomadpb.TaskConfig) (*hostapi.StartRequest, error) {
 		Devices:      devices,
 		DevicesNamed: len(tc.gpus()) > 0,
 		Pool:         (*hostapi.Pool)(tc.Pool),
-		Service:      (*hostapi.Service)(tc.Service),
+	}
+	if s := tc.Service; s != nil {
+		req.Service = &hostapi.Service{Port: s.Port, Protocol: s.Protocol, Private: s.Private, Namespace: cfg.Namespace}
+	}
+	for _, name := range tc.Reach {
+		req.Reach = append(req.Reach, hostapi.PrivateName(name))
 	}
 	if tc.Runtime == "nvidia" { // Docker's, which gives GPUs; here a device block does
 		if req.Runtime = ""; len(devices) == 0 {
@@ -283,7 +294,7 @@ func startRequest(cfg *nomadpb.TaskConfig) (*hostapi.StartRequest, error) {
 	if tc.Hostname != "" {
 		req.Hostname = tc.Hostname
 	}
-	if err := errors.Join(req.CheckService()...); err != nil {
+	if err := errors.Join(append(req.CheckService(), req.CheckReach()...)...); err != nil {
 		return nil, err
 	}
 	return req, nil

@@ -1,6 +1,7 @@
 // Package relay carries users' connections from gateways to this host's tasks. It dials out
 // to the gateways, so that the host needs no open port, and dials each task's loopback in
-// that task's own network.
+// that task's own network. It also listens there at the task's private names, and carries those
+// connections to a gateway.
 //
 // The relay is a separate process, so that upgrading hostd cuts no user off. It polls hostd
 // for the tasks that it may serve, and uses the last answer while hostd is down. A stream

@@ -22,7 +22,7 @@ func (r *relay) pollLoop(ctx context.Context, end context.CancelCauseFunc) {
 	since, pause, warned := time.Now(), pollBackoffMin, false
 	for poll := uint64(1); ctx.Err() == nil; poll++ {
 		update, err := r.poll(ctx, &hostapi.RelayStatus{Pid: os.Getpid(), Began: r.began, Version: r.cfg.Version, Poll: poll, Applied: applied, Leaving: leaving,
-			Streams: r.uplink.streams(), Busy: r.tasks.busy(), Gateways: r.uplink.states()})
+			Streams: r.uplink.streams(), Busy: r.tasks.busy(), Gateways: r.uplink.states(), Callers: r.callers.states()})
 		switch {
 		case errors.Is(err, context.Canceled): // the status has changed: poll again
 		case err != nil:
@@ -37,9 +37,13 @@ func (r *relay) pollLoop(ctx context.Context, end context.CancelCauseFunc) {
 			pause = min(2*pause, pollBackoffMax)
 		default:
 			since, pause, warned = time.Now(), pollBackoffMin, false
+			if update.Leave {
+				r.callers.stopListening()
+			}
 			if update.Number != applied {
 				r.tasks.replace(update.Tasks)
 				r.uplink.update(update.Servers)
+				r.callers.replace(update.Callers)
 				applied = update.Number
 			}
 			if update.Leave && !leaving {

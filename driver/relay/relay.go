@@ -41,6 +41,7 @@ type relay struct {
 	hostd         *hostapi.Client
 	tasks         *tasks
 	uplink        *uplinks
+	callers       *callers
 	statusChanged chan struct{} // signals that hostd needs a new status
 	leave         chan struct{} // closed once another relay has this one's place
 }
@@ -51,6 +52,7 @@ func Run(ctx context.Context, cfg Config, log *slog.Logger) error {
 		statusChanged: make(chan struct{}, 1), leave: make(chan struct{})}
 	work, stop := context.WithCancelCause(context.WithoutCancel(ctx))
 	r.uplink = newUplinks(work, cfg.Key, r.tasks.serve, r.reportStatus, log)
+	r.callers = newCallers(work, r.uplink, r.reportStatus)
 	var wg sync.WaitGroup
 	wg.Go(func() { r.pollLoop(work, stop) })
 	hup := make(chan os.Signal, 1)

@@ -46,6 +46,14 @@ func (ts *tasks) serve(req tunnel.Request, user net.Conn) {
 		_, _ = conn.Close(), user.Close()
 		return
 	}
+	if req.Raw {
+		tunnel.Splice(context.Background(), user, conn, func(from, to int) {
+			if t.traffic != nil {
+				_, _ = t.traffic.FromUsers(from), t.traffic.ToUsers(to) // a full disk ends no connection
+			}
+		})
+		return
+	}
 	if t.traffic != nil {
 		conn = countingConn{conn, t.traffic}
 	}
@@ -62,6 +70,8 @@ func (ts *tasks) holder(req tunnel.Request) (*task, *tunnel.Refused) {
 		switch {
 		case t == nil:
 			return nil, &tunnel.Refused{Reason: tunnel.NoService, Message: "this host has no such lease with a service"}
+		case req.Caller != t.Namespace && t.Namespace != "" && (t.Private || req.Caller != ""): // an older gateway takes every service for public
+			return nil, &tunnel.Refused{Reason: tunnel.NotAllowed, Message: "a private name is for its own customer's tasks"}
 		case t.Epoch == req.Epoch && !t.Runs:
 			return nil, &tunnel.Refused{Reason: tunnel.NotRunning}
 		case t.Past >= req.Epoch, t.Epoch > req.Epoch, t.Epoch == req.Epoch && t.lapsed():

@@ -250,3 +250,17 @@ func TestGatewaysOfAllServers(t *testing.T) {
 		}
 	}
 }
+
+// W10: the host checks for itself who may reach a service.
+func TestCallersAreChecked(t *testing.T) {
+	ts := newTasks(slog.New(slog.DiscardHandler))
+	for _, c := range []struct {
+		caller        string
+		private, want bool
+	}{{"", false, true}, {"", true, false}, {"acme", true, true}, {"rival", false, false}, {"rival", true, false}} {
+		ts.replace([]hostapi.ServedTask{{Lease: 1, Epoch: 1, Runs: true, Dir: t.TempDir(), Namespace: "acme", Private: c.private}})
+		if _, refused := ts.holder(tunnel.Request{Header: tunnel.Header{Lease: 1, Epoch: 1, Caller: c.caller}}); (refused == nil) != c.want {
+			t.Errorf("%+v: got %v", c, refused)
+		}
+	}
+}

@@ -215,3 +215,5 @@ func (f *fixture) accepted(t *testing.T, key string, want int) {
 		t.Errorf("lease %s: got %d records accepted (%v), want %d", key, len(l.Accepted), l.Statuses, want)
 	}
 }
+
+func (h *fakeHost) Callers() []uint64 { return nil }

@@ -2,6 +2,7 @@ package session
 
 import (
 	"crypto/ed25519"
+	"time"
 
 	"github.com/joulecloud/joule/driver/hostapi"
 	"github.com/joulecloud/joule/driver/standby"
@@ -14,7 +15,10 @@ func wireMembers(members []standby.Member) []*joulev1.Member {
 	out := make([]*joulev1.Member, len(members))
 	for i, m := range members {
 		out[i] = &joulev1.Member{LeaseId: uint64(m.Lease), Epoch: m.Epoch, Ready: m.Ready, GivenUp: m.GivenUp, Leaving: m.Leaving, Ended: m.Ended,
-			Starting: m.Starting, Trial: m.Trial, Draining: m.Draining, Overtime: m.Overtime}
+			Starting: m.Starting, Trial: m.Trial, Draining: m.Draining, Overtime: m.Overtime, Status: m.Status, Progress: m.Progress, MemoVersion: m.Memo.Version}
+		if m.Epoch != 0 && m.NextMemo != m.Memo.Text {
+			out[i].NextMemo = m.NextMemo
+		}
 	}
 	return out
 }
@@ -24,7 +28,8 @@ func places(in []*joulev1.Place) []standby.Place {
 	for i, p := range in {
 		out[i] = standby.Place{Lease: wire.LeaseID(p.GetLeaseId()), Epoch: p.GetEpoch(),
 			Renewed: p.GetRenewed(), GiveUp: p.GetGiveUp(), Taken: p.GetTaken(), Alone: p.GetAlone(),
-			Stay: p.GetStay(), Unhurried: p.GetUnhurried(), Unwanted: p.GetUnwanted(), OvertimeEpoch: p.GetOvertimeEpoch()}
+			Stay: p.GetStay(), Unhurried: p.GetUnhurried(), Unwanted: p.GetUnwanted(), OvertimeEpoch: p.GetOvertimeEpoch(),
+			Memo: standby.Memo{Version: p.GetMemoVersion(), Text: p.GetMemo()}}
 	}
 	return out
 }
@@ -45,4 +50,15 @@ func (st *stream) forwardAck(ack *joulev1.HeartbeatAck) {
 		st.s.host.Acknowledged(standby.Ack{Session: st.id, Number: ack.GetNumber(), Server: st.server,
 			List: ack.GetServerList(), Servers: ack.GetServers(), Places: places(ack.GetPlaces())})
 	}
+}
+
+// deaf counts a heartbeat with members, and reports whether to hold it back because those of a
+// whole term have had no answer. A host that is heard and hears nothing would otherwise keep
+// slots that it can't use until its session times out.
+func (st *stream) deaf(term time.Duration) bool {
+	const least = 5 // so that a pause of this process doesn't count
+	if st.unanswered++; st.unanswered == 1 {
+		st.unansweredSince = time.Now()
+	}
+	return st.unanswered > least && time.Since(st.unansweredSince) > term
 }

@@ -94,11 +94,14 @@ func (st *stream) limitSilence(members bool) {
 // sendHeartbeat says whether the host has members of pools.
 func (st *stream) sendHeartbeat() (members bool, err error) {
 	st.beat++
-	hb := &joulev1.Heartbeat{Number: st.beat}
+	hb := &joulev1.Heartbeat{Number: st.beat, CallerLeaseIds: st.s.host.Callers()}
 	if st.pace.members > 0 {
 		said, term := st.s.host.Beat(st.id, st.beat, machine.Boot())
 		if members = len(said) > 0; members {
 			hb.TermMs, hb.Members = uint32(term.Milliseconds()), wireMembers(said)
+			if st.deaf(term) {
+				return true, nil
+			}
 		}
 	}
 	st.s.members.Store(members)
@@ -163,6 +166,7 @@ const retryAfterMax = time.Minute
 func (st *stream) take(m *joulev1.SessionDown) (useful bool, err error) {
 	switch m := m.GetMessage().(type) {
 	case *joulev1.SessionDown_HeartbeatAck:
+		st.unanswered = 0
 		st.forwardAck(m.HeartbeatAck)
 		if servers := m.HeartbeatAck.GetMembership(); servers != nil {
 			st.s.roster.Heard(st.srv.url, servers)

@@ -29,6 +29,8 @@ import (
 type Host interface {
 	// Leases are those whose tasks run.
 	Leases() []wire.LeaseID
+	// Callers are the leases whose tasks use private names, in order.
+	Callers() []uint64
 	// Pending returns up to limit records not acknowledged, each lease's in
 	// order.
 	Pending(limit int) ([]wire.Record, error)

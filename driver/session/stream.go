@@ -41,6 +41,9 @@ type stream struct {
 	pausing bool
 	pause   time.Duration
 	resting bool
+
+	unanswered      int       // heartbeats with members since the server's last acknowledgement
+	unansweredSince time.Time // the first of them
 }
 
 // session makes one session and serves it until it breaks or ctx ends. worked

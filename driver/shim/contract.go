@@ -10,6 +10,7 @@ const (
 	SpecFile    = "spec.json"    // hostd → shim: what to run (Spec)
 	ProcessFile = "process.json" // shim: its own pid and start time (Process)
 	PermitFile  = "permit.json"  // hostd → shim: whether the command may run (Permit)
+	CreatedFile = "created.json" // shim: the first process waits for its permit (Process); only if AwaitPermit
 	StartedFile = "started.json" // shim: the task runs (Started)
 	TermFile    = "term"         // hostd ⇄ shim: until when the task may run (Term)
 	ExitFile    = "exit.json"    // shim: the task has ended, or could not start (Exit)

@@ -233,6 +233,9 @@ func (s *shim) execute(pid int) (*Exit, error) {
 	if err != nil {
 		return nil, err
 	}
+	if s.spec.AwaitPermit {
+		_ = statefile.Put(filepath.Join(s.dir, CreatedFile), &id) // only tasks with private names need it, and fail without
+	}
 	watcher, err := procevent.Watch(pid, procevent.Options{Cgroup: s.spec.CgroupCPU})
 	if err != nil {
 		return nil, err

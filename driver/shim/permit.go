@@ -54,3 +54,13 @@ func (s *shim) awaitPermit(pid int) error {
 		}
 	}
 }
+
+// CreatedPidIn is PidIn for a task that may still wait for its permit. It returns
+// os.ErrNotExist until the container is created.
+func CreatedPidIn(dir string) (func() (int, error), error) {
+	id, err := statefile.Read[Process](filepath.Join(dir, CreatedFile))
+	if err != nil {
+		return nil, err
+	}
+	return (&Proc{dir: dir, process: id}).Pid, nil
+}

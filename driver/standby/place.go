@@ -15,6 +15,7 @@ type Place struct {
 	Unhurried     bool   // beside GiveUp: nobody waits for its requests to end
 	Unwanted      bool   // Nomad is to stop its allocation; the other fields are ignored then
 	OvertimeEpoch uint32 // under which it is paid for running without a slot
+	Memo          Memo   // version 0: the member has the newest
 }
 
 // ApplyPlaces applies places that a server pushed outside an acknowledgement. They renew no
@@ -34,6 +35,9 @@ func (t *Terms) applyPlace(m *member, p Place) (changed bool) {
 	if p.Unwanted {
 		changed, m.directives.Unwanted = !m.directives.Unwanted, true
 		return changed
+	}
+	if p.Memo.Version > m.Memo.Version {
+		m.Memo, t.snapshot, changed = p.Memo, nil, true
 	}
 	if p.Stay {
 		m.directives.Stays++

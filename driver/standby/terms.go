@@ -20,8 +20,19 @@ type Member struct {
 	Trial    bool // it is of a new version that Nomad hasn't found healthy yet
 	Draining bool // it takes no new requests, and finishes those that it has
 	Overtime bool // it runs without a slot, and has used up its free time for that
+
+	Status   string // what its task says of itself, for people
+	Progress uint64 // how far its task has come
+	NextMemo string // what its task wants the pool's memo to be; "": as it is
+	Memo     Memo   // the newest that a server has sent
 	// DrainsFirst: when its slot is asked for, its term goes on until ReleaseSlot. Heartbeats don't say this.
 	DrainsFirst bool
+}
+
+// Memo is a version of the text that a pool's holders keep on the servers.
+type Memo struct {
+	Version uint64
+	Text    string
 }
 
 // Directives are the leader's instructions to a member, apart from its epoch.

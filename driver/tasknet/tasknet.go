@@ -1,4 +1,4 @@
-// Package tasknet connects to tasks in their own network, from outside it.
+// Package tasknet connects and listens in tasks' own networks, from outside them.
 package tasknet
 
 import (
@@ -29,27 +29,32 @@ func DialTask(ctx context.Context, pid func() (int, error), addr string) (net.Co
 }
 
 func dial(ctx context.Context, pid func() (int, error), addr string, check func(network *os.File) error) (conn net.Conn, err error) {
-	n, err := pid()
-	if err != nil {
-		return nil, err
-	}
-	network, err := os.Open(fmt.Sprintf("/proc/%d/ns/net", n))
-	if err != nil {
-		return nil, err
-	}
-	defer func() { _ = network.Close() }()
-	if _, err := pid(); err != nil { // the pid may have been reused
-		return nil, err
-	}
-	if err := check(network); err != nil {
-		return nil, err
-	}
-	err = oci.InNetwork(fmt.Sprintf("/proc/self/fd/%d", network.Fd()), func() (err error) {
+	err = enter(pid, check, func(*os.File) (err error) {
 		var d net.Dialer
 		conn, err = d.DialContext(ctx, "tcp", addr)
 		return err
 	})
 	return conn, err
+}
+
+// enter runs do in the network namespace of a process, if check has nothing against that.
+func enter(pid func() (int, error), check, do func(network *os.File) error) error {
+	n, err := pid()
+	if err != nil {
+		return err
+	}
+	network, err := os.Open(fmt.Sprintf("/proc/%d/ns/net", n))
+	if err != nil {
+		return err
+	}
+	defer func() { _ = network.Close() }()
+	if _, err := pid(); err != nil { // the pid may have been reused
+		return err
+	}
+	if err := check(network); err != nil {
+		return err
+	}
+	return oci.InNetwork(fmt.Sprintf("/proc/self/fd/%d", network.Fd()), func() error { return do(network) })
 }
 
 // hostNetns is the network namespace in which this process started, which is the host's. It

@@ -77,6 +77,10 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		refuse(w, r, &failure{http.StatusNotFound, "unknown-service", fmt.Errorf("no service is called %.253q here", name)})
 		return
 	}
+	if svc.current().Tcp {
+		refuse(w, r, &failure{http.StatusNotFound, "unknown-service", fmt.Errorf("%.253q is a TCP service: connect to one of this gateway's TCP ports", name)})
+		return
+	}
 	defer h.begin()()
 	client := h.proxies.client(r)
 	end, ok := h.admit(client.addr)

@@ -32,6 +32,7 @@ type fixture struct {
 	t       testing.TB
 	table   *Table
 	handler *Handler
+	streams *Streams
 	tunnels *tunnel.Gateway
 	key     ed25519.PrivateKey
 	addr    string // for hosts
@@ -55,6 +56,7 @@ func start(t testing.TB, limits Limits) *fixture {
 	}
 	f.table = NewTable("run.example", limits, Hosts{f.tunnels})
 	f.handler = NewHandler(limits, f.table, slog.New(slog.NewTextHandler(t.Output(), nil)))
+	f.streams = NewStreams(t.Context(), f.handler, f.tunnels)
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -166,7 +168,11 @@ func (h *host) serve(r tunnel.Request, user net.Conn) {
 	h.mu.Lock()
 	h.conns[user] = r.Lease
 	h.mu.Unlock()
-	tunnel.Join(user, c)
+	if r.Raw {
+		tunnel.Splice(context.Background(), user, c, func(int, int) {})
+	} else {
+		tunnel.Join(user, c)
+	}
 	h.mu.Lock()
 	delete(h.conns, user)
 	h.mu.Unlock()
@@ -201,7 +207,8 @@ func (f *fixture) say() {
 	f.mu.Lock()
 	s := &joulev1.Service{Pool: 1, Customer: f.service.Customer, Address: f.service.Address, Names: f.service.Names, MaxConcurrency: f.service.MaxConcurrency,
 		RetryAll: f.service.RetryAll, Affinity: f.service.Affinity, Slots: f.service.Slots, HostKeys: f.service.HostKeys,
-		Members: f.service.Members, WaitMs: f.service.WaitMs, StartMs: f.service.StartMs, MaxWebsockets: f.service.MaxWebsockets, RetryNever: f.service.RetryNever}
+		Members: f.service.Members, WaitMs: f.service.WaitMs, StartMs: f.service.StartMs, MaxWebsockets: f.service.MaxWebsockets, RetryNever: f.service.RetryNever,
+		Namespace: f.service.Customer, Tcp: f.service.Tcp, Passthrough: f.service.Passthrough, Private: f.service.Private}
 	f.mu.Unlock()
 	f.server.apply(&joulev1.FollowResponse{Services: []*joulev1.Service{s}, Whole: true})
 }

@@ -31,6 +31,7 @@ type instance struct {
 	lease uint64
 	epoch uint32
 	slot  uint32
+	host  ed25519.PublicKey
 
 	slotCtx    context.Context // cancelled when it loses its slot
 	cancelSlot context.CancelCauseFunc
@@ -68,7 +69,7 @@ var (
 )
 
 func newInstance(t Tunnels, s *joulev1.ServiceSlot) *instance {
-	in := &instance{lease: s.LeaseId, epoch: s.Epoch, slot: s.Slot, state: s.State, surplus: s.Resting}
+	in := &instance{lease: s.LeaseId, epoch: s.Epoch, slot: s.Slot, host: s.HostKey, state: s.State, surplus: s.Resting}
 	in.slotCtx, in.cancelSlot = context.WithCancelCause(context.Background())
 	in.suspectCtx, in.suspect = context.WithCancelCause(in.slotCtx)
 	dial := func(ctx context.Context, _, _ string) (_ net.Conn, err error) {

@@ -31,6 +31,7 @@ type service struct {
 	gone         bool
 	demand       demand
 	surges       *surgeNotifier
+	callers      map[string]*counts // by JOB.GROUP
 }
 
 // demand counts a service's requests, queued and in flight.
@@ -158,6 +159,7 @@ func (s *service) load(last *joulev1.ServiceLoad) (*joulev1.ServiceLoad, bool) {
 			l.Slots = append(l.Slots, &joulev1.SlotLoad{LeaseId: in.lease, InFlight: uint32(in.inFlight + in.sockets)})
 		}
 	}
+	l.Callers = s.callerLoads()
 	slices.SortFunc(l.Slots, func(a, b *joulev1.SlotLoad) int { return cmp.Compare(a.LeaseId, b.LeaseId) })
 	if last == nil {
 		last = &joulev1.ServiceLoad{}

@@ -24,7 +24,8 @@ type Table struct {
 	services  map[uint32]*service
 	names     map[string][]uint32 // pools that want a name, the oldest first
 	customers map[string]*customer
-	hosts     map[string]int // by host key, how many services have a member there
+	hosts     map[string]int // by host key, how many services have a member there, and callers in views
+	private   map[privateName]*service
 }
 
 // view is one server's report of the services.
@@ -33,20 +34,22 @@ type view struct {
 	live     bool
 	synced   bool
 	services map[uint32]*joulev1.Service
-	resent   map[uint32]bool // the pools reported since a reconnect; nil once the list is complete
+	resent   map[uint32]bool        // the pools reported since a reconnect; nil once the list is complete
+	callers  map[uint64]knownCaller // by lease
+	stream   int                    // counts its reconnects
 }
 
 // NewTable returns a table without services, whose addresses are below domain.
 func NewTable(domain string, limits Limits, tunnels Tunnels) *Table {
 	return &Table{tunnels: tunnels, limits: &limits, domain: "." + strings.ToLower(strings.Trim(domain, ".")), services: map[uint32]*service{},
-		names: map[string][]uint32{}, customers: map[string]*customer{}, hosts: map[string]int{}}
+		names: map[string][]uint32{}, customers: map[string]*customer{}, hosts: map[string]int{}, private: map[privateName]*service{}}
 }
 
 // addView returns an empty view for one more server.
 func (t *Table) addView() *view {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	v := &view{t: t, services: map[uint32]*joulev1.Service{}}
+	v := &view{t: t, services: map[uint32]*joulev1.Service{}, callers: map[uint64]knownCaller{}}
 	t.views = append(t.views, v)
 	return v
 }
@@ -57,6 +60,7 @@ func (v *view) connected() {
 	v.t.mu.Lock()
 	defer v.t.mu.Unlock()
 	v.live, v.resent = true, map[uint32]bool{}
+	v.stream++
 }
 
 // lost marks the server as disconnected, so that its entries count only while no server is
@@ -76,6 +80,9 @@ func (v *view) remove() {
 	defer t.mu.Unlock()
 	if slices.ContainsFunc(t.views, func(o *view) bool { return o != v && o.synced }) {
 		t.views = slices.DeleteFunc(t.views, func(o *view) bool { return o == v })
+		for lease := range v.callers {
+			v.dropCaller(lease)
+		}
 		t.merge(slices.Collect(maps.Keys(v.services)))
 	}
 }
@@ -84,6 +91,7 @@ func (v *view) remove() {
 func (v *view) apply(m *joulev1.FollowResponse) {
 	v.t.mu.Lock()
 	defer v.t.mu.Unlock()
+	v.applyCallers(m)
 	var changed []uint32
 	for _, s := range m.Services {
 		v.services[s.Pool] = s
@@ -160,13 +168,16 @@ func (t *Table) put(id uint32, now *joulev1.Service) {
 	switch {
 	case now == nil && old != nil:
 		delete(t.services, id)
+		if name := privateNameOf(old.spec); t.private[name] == old {
+			delete(t.private, name)
+		}
 		old.shutDown()
 	case now != nil && old == nil:
 		if t.customers[now.Customer] == nil {
 			t.customers[now.Customer] = &customer{limits: t.limits}
 		}
 		old = &service{pool: id, customer: t.customers[now.Customer], surges: &t.surges}
-		t.services[id] = old
+		t.services[id], t.private[privateNameOf(now)] = old, old
 		fallthrough
 	case now != nil:
 		old.update(t.tunnels, now)
@@ -176,6 +187,9 @@ func (t *Table) put(id uint32, now *joulev1.Service) {
 // namesOf returns a service's host names. It ignores custom names below the gateway's
 // domain, which could be another service's address.
 func (t *Table) namesOf(s *joulev1.Service) []string {
+	if s.Private {
+		return nil
+	}
 	names := []string{s.Address + t.domain}
 	if s.FlatAddress != "" {
 		names = append(names, s.FlatAddress+t.domain)
@@ -225,6 +239,8 @@ func mergeReports(reports []*joulev1.Service, live bool) *joulev1.Service {
 		MaxWebsockets: newest.MaxWebsockets, RetryNever: newest.RetryNever, WaitMs: newest.WaitMs, StartMs: newest.StartMs, Members: mergeMembers(reports)}
 	keys := map[string]bool{}
 	for _, s := range reports {
+		// Older servers don't know these keys.
+		out.Tcp, out.Passthrough, out.Private = out.Tcp || s.Tcp, out.Passthrough || s.Passthrough, out.Private || s.Private
 		for _, k := range s.HostKeys {
 			if !keys[string(k)] {
 				keys[string(k)] = true
@@ -246,7 +262,7 @@ func mergeReports(reports []*joulev1.Service, live bool) *joulev1.Service {
 	return out
 }
 
-// Known reports whether the host with this key has a member of any service.
+// Known reports whether the host with this key has a member of any service, or a caller.
 func (t *Table) Known(key ed25519.PublicKey) bool {
 	t.mu.RLock()
 	defer t.mu.RUnlock()

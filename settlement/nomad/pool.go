@@ -2,6 +2,7 @@ package nomad
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"strconv"
 
@@ -35,11 +36,30 @@ func (t *Task) readPool(config map[string]any, alloc *api.Allocation) error {
 		if g.Count != nil {
 			t.Count = *g.Count
 		}
+		if block["standby"] == "running" {
+			if err := checkRunningStandbys(g, t.Count, int(active)); err != nil {
+				return err
+			}
+		}
 		for _, other := range g.Tasks {
 			if other.Name != t.Name && other.Config["pool"] != nil {
 				return fmt.Errorf("pool: one task of a group can have one, %q has one, too", other.Name)
 			}
 		}
+	}
+	return nil
+}
+
+// runningStandbysMax is how many running standbys a pool may have for each slot. They work at the
+// standby price, so without a bound nobody would pay for slots.
+const runningStandbysMax = 2
+
+func checkRunningStandbys(g *api.TaskGroup, count, active int) error {
+	if g.Scaling != nil {
+		return errors.New(`pool.standby: a pool with "running" standbys has a fixed size: leave out the group's scaling block`)
+	}
+	if most := active * (1 + runningStandbysMax); count > most {
+		return fmt.Errorf(`pool.standby: each slot may have %d "running" standbys: count must be at most %d, got %d`, runningStandbysMax, most, count)
 	}
 	return nil
 }

@@ -23,6 +23,9 @@ type Service struct {
 	RetryNever     bool          // no request that has reached a task is repeated
 	RetryAll       bool          // any request may be repeated on another task
 	Affinity       bool          // a browser stays with one task while that lasts
+	TCP            bool          // it takes connections, not HTTP requests
+	Passthrough    bool          // its tasks end TLS themselves
+	Private        bool          // only its customer's tasks reach it
 	Active         uint16        // tasks that answer at the same time, unless Scaling says otherwise
 	Scaling        *Scaling      // nil: its pool has the size that the job says
 }
@@ -120,15 +123,60 @@ func readService(config map[string]any) (*Service, error) {
 	default:
 		return nil, fmt.Errorf(`service.retry: must be "safe", "all" or "never", got %v`, v)
 	}
-	switch v := block["affinity"]; v {
-	case nil, false, "false":
-	case true, "true":
-		s.Affinity = true
-	default:
-		return nil, fmt.Errorf("service.affinity: must be true or false, got %v", v)
+	if s.Affinity, err = readSwitch(block, "affinity"); err != nil {
+		return nil, err
+	}
+	if err := s.readProtocol(block); err != nil {
+		return nil, err
 	}
 	s.Names, err = readNames(block["names"])
 	return s, err
+}
+
+// readSwitch parses a key that is true or false, and false if it is missing.
+func readSwitch(block map[string]any, key string) (bool, error) {
+	switch v := block[key]; v {
+	case nil, false, "false":
+		return false, nil
+	case true, "true":
+		return true, nil
+	default:
+		return false, fmt.Errorf("service.%s: must be true or false, got %v", key, v)
+	}
+}
+
+// readProtocol parses how the service is reached, and by whom. It refuses keys that would have
+// no effect then.
+func (s *Service) readProtocol(block map[string]any) (err error) {
+	switch v := block["protocol"]; v {
+	case nil, "", "http":
+	case "tcp":
+		s.TCP = true
+	default:
+		return fmt.Errorf(`service.protocol: must be "http" or "tcp", got %v`, v)
+	}
+	if s.Passthrough, err = readSwitch(block, "passthrough"); err != nil {
+		return err
+	}
+	if s.Private, err = readSwitch(block, "private"); err != nil {
+		return err
+	}
+	switch {
+	case s.Private && block["names"] != nil:
+		return fmt.Errorf("service.names: a private service has no public names, got %v", block["names"])
+	case s.Passthrough && !s.TCP:
+		return errors.New(`service.passthrough: needs protocol = "tcp", since the gateway can't read the requests`)
+	case !s.TCP:
+		return nil
+	}
+	for _, key := range []string{"retry", "affinity", "max_websockets"} {
+		if v := block[key]; v != nil {
+			return fmt.Errorf(`service.%s: is for HTTP: leave it out with protocol = "tcp", got %v`, key, v)
+		}
+	}
+	s.MaxConcurrency, err = readLimit(block, "max_concurrency", maxWebSocketsDefault)
+	s.MaxWebSockets, s.RetryNever = s.MaxConcurrency, true
+	return err
 }
 
 // readLimit parses a per-task limit such as max_concurrency, with a default.

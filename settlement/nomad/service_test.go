@@ -70,3 +70,18 @@ func TestBadServices(t *testing.T) {
 		}
 	}
 }
+
+func TestBadProtocols(t *testing.T) {
+	for want, block := range map[string]map[string]any{
+		`"http" or "tcp", got udp`:      {"protocol": "udp"},
+		`needs protocol = "tcp"`:        {"passthrough": true},
+		"service.private: must be true": {"private": "yes"},
+		"service.retry: is for HTTP":    {"protocol": "tcp", "retry": "all"},
+		"has no public names":           {"private": true, "names": []any{"a.example"}},
+	} {
+		block["port"] = 80
+		if _, err := readService(map[string]any{"pool": map[string]any{}, "service": block}); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %q", err, want)
+		}
+	}
+}

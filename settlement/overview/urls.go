@@ -31,6 +31,9 @@ func (g Gateway) url(host string) string {
 func urls(of []*services.Service, gateways []Gateway) []string {
 	var own, given []string
 	for _, s := range of {
+		if s.TCP || s.Private { // no browser reaches it
+			continue
+		}
 		for _, g := range gateways {
 			for _, name := range s.Names {
 				if !strings.HasPrefix(name, "*") {

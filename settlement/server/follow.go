@@ -94,9 +94,11 @@ func (s *Server) streamServices(ctx context.Context, st *followStream, g *gatewa
 	defer alive.Stop()
 	sent := sentServices{}
 	var servers sentMembership
+	var sentCallers sentCallers
 	for {
 		list, whole, changed := s.cfg.Services.Services()
-		for _, m := range sent.diff(list, whole) {
+		callers, callersChanged := s.callers.list()
+		for _, m := range append(sentCallers.diff(callers), sent.diff(list, whole)...) {
 			m.Membership = servers.ifChanged(s.cfg.Membership())
 			if err := st.Send(m); err != nil {
 				return err
@@ -104,6 +106,8 @@ func (s *Server) streamServices(ctx context.Context, st *followStream, g *gatewa
 		}
 		for waits := true; waits; {
 			select {
+			case <-callersChanged:
+				waits = false
 			case <-changed:
 				waits = false
 			case m := <-received:
@@ -112,6 +116,7 @@ func (s *Server) streamServices(ctx context.Context, st *followStream, g *gatewa
 				}
 				s.gateways.recordLoads(g, m.GetLoads().GetLoads())
 			case <-alive.C:
+				_ = s.node.ReadHere(s.callers.dropEnded) // fails only while the node starts or stops
 				if c := callerOf(ctx); c.byLedger {
 					if err := s.resolve(c).refused; err != nil { // its access has ended since it connected
 						return err
@@ -181,7 +186,7 @@ var memberStates = map[services.MemberState]joulev1.MemberState{
 
 func apiService(v *services.Service) *joulev1.Service {
 	out := &joulev1.Service{Pool: uint32(v.Pool), Customer: v.Customer, Namespace: v.Namespace, Job: v.Job, Group: v.Group, Address: v.Address, FlatAddress: v.Flat,
-		Names: v.Names, MaxConcurrency: v.MaxConcurrency, RetryAll: v.RetryAll, Affinity: v.Affinity,
+		Names: v.Names, MaxConcurrency: v.MaxConcurrency, RetryAll: v.RetryAll, Affinity: v.Affinity, Tcp: v.TCP, Passthrough: v.Passthrough, Private: v.Private,
 		MaxWebsockets: v.MaxWebSockets, RetryNever: v.RetryNever, WaitMs: uint32(v.Wait.Milliseconds()), StartMs: uint32(v.Start.Milliseconds())}
 	for i, state := range v.States {
 		out.Members = append(out.Members, &joulev1.ServiceMember{LeaseId: uint64(v.Members[i]), State: memberStates[state]})

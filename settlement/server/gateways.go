@@ -154,6 +154,7 @@ func (gs *gateways) load(pool uint32) *joulev1.ServiceLoad {
 		sum.Failures += l.Failures
 		sum.InBytes += l.InBytes
 		sum.OutBytes += l.OutBytes
+		sum.Callers = addCallerLoads(sum.Callers, l.Callers)
 		for _, s := range l.Slots {
 			slots[s.LeaseId] += s.InFlight
 		}
@@ -190,7 +191,7 @@ func (gs *gateways) connected() (out []overview.Gateway) {
 	return out
 }
 
-// sendGateways sends the list of gateways to a host that runs a service, if it has changed.
+// sendGateways sends the list of gateways to a host that runs a service or a caller, if it has changed.
 func (s *Server) sendGateways(sess *session, members []*joulev1.Member) error {
 	if s.cfg.Services == nil {
 		return nil
@@ -199,7 +200,7 @@ func (s *Server) sendGateways(sess *session, members []*joulev1.Member) error {
 	if version == sess.members.gateways || version == 0 {
 		return nil
 	}
-	serves := false
+	serves := len(sess.members.callers) > 0
 	if err := s.node.ReadHere(func(l *ledger.Ledger) {
 		for _, m := range members {
 			at, _ := l.Place(ledger.LeaseID(m.LeaseId))

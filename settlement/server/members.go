@@ -16,7 +16,8 @@ type members struct {
 	standingSent time.Time   // when the host was last sent its standing
 	sending      atomic.Bool // that is under way
 
-	gateways uint64 // version of the list of gateways that the host has heard
+	gateways uint64   // version of the list of gateways that the host has heard
+	callers  []uint64 // those of its last heartbeat that the ledger knew
 }
 
 // renewTerms acknowledges the epochs of a host's members at once, without asking the
@@ -29,7 +30,10 @@ func (s *Server) renewTerms(ctx context.Context, sess *session, beat *joulev1.He
 	heard := make([]witness.Member, len(beat.Members))
 	for i, m := range beat.Members {
 		heard[i] = witness.Member{Lease: ledger.LeaseID(m.LeaseId), Epoch: m.Epoch, Ready: m.Ready, GivenUp: m.GivenUp, Leaving: m.Leaving, Ended: m.Ended,
-			Starting: m.Starting, Trial: m.Trial, Draining: m.Draining, Overtime: m.Overtime}
+			Starting: m.Starting, Trial: m.Trial, Draining: m.Draining, Overtime: m.Overtime, Progress: m.Progress, MemoVersion: m.MemoVersion}
+		if ledger.ValidMemo(m.Status) && ledger.ValidMemo(m.NextMemo) { // hostd sends no others
+			heard[i].Status, heard[i].NextMemo = m.Status, m.NextMemo
+		}
 	}
 	ack := &joulev1.HeartbeatAck{Number: beat.Number}
 	var strange ledger.LeaseID
@@ -67,7 +71,7 @@ func (s *Server) renewTerms(ctx context.Context, sess *session, beat *joulev1.He
 
 func apiPlace(p witness.Place) *joulev1.Place {
 	return &joulev1.Place{LeaseId: uint64(p.Lease), Epoch: p.Epoch, Renewed: p.Renewed, GiveUp: p.GiveUp, Taken: p.Taken, Alone: p.Alone,
-		Stay: p.Stay, Unhurried: p.Unhurried, Unwanted: p.Unwanted, OvertimeEpoch: p.Overtime}
+		Stay: p.Stay, Unhurried: p.Unhurried, Unwanted: p.Unwanted, OvertimeEpoch: p.Overtime, MemoVersion: p.Memo.Version, Memo: p.Memo.Text}
 }
 
 // SendPlace sends a member's place to its host, if that has a session here. If the message

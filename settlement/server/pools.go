@@ -177,6 +177,9 @@ func (n names) members(id ledger.PoolID, heard []witness.Heard) []*joulev1.PoolM
 		lease, _ := n.l.Lease(h.Lease)
 		m := &joulev1.PoolMember{LeaseId: uint64(h.Lease), Host: n.host(at.Host), Supplier: n.supplier(lease.Supplier), Allocation: lease.Alloc,
 			State: memberState(at, h), Epoch: at.Epoch, Suspended: at.Suspended, HeardMs: -1, TermMs: h.Term.Milliseconds()}
+		if h.Status != "" {
+			m.Status = &h.Status
+		}
 		if !h.At.IsZero() {
 			m.HeardMs = time.Since(h.At).Milliseconds()
 		}

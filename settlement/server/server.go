@@ -126,6 +126,7 @@ type Server struct {
 	sessions *sessions
 	away     turnedAway
 	gateways gateways
+	callers  callers
 	overview *overview.Overview
 	payers   sync.Map // entry → ledger.AccountID, of the payouts whose account only the journal knows
 	closing  chan struct{}

@@ -342,6 +342,9 @@ func (s *Server) handle(ctx context.Context, sess *session, m *joulev1.SessionUp
 		if n := len(m.Heartbeat.LeaseIds); n > wire.HeartbeatLeasesMax {
 			return invalid("heartbeat: lease_ids: at most %d, got %d", wire.HeartbeatLeasesMax, n)
 		}
+		if err := s.registerCallers(sess, m.Heartbeat); err != nil {
+			return err
+		}
 		if len(m.Heartbeat.Members) == 0 {
 			return s.acknowledgeHeartbeat(ctx, sess, m.Heartbeat)
 		}

@@ -35,7 +35,8 @@ type Gateway struct {
 	tls        *tls.Config
 	known      func(ed25519.PublicKey) bool
 	handshakes chan struct{}
-	windows    *budget // shared by all streams
+	windows    *budget    // shared by all streams
+	answer     func(Call) // see AnswerCalls
 
 	mu      sync.Mutex
 	hosts   map[[ed25519.PublicKeySize]byte][]*uplink
@@ -76,6 +77,9 @@ func (g *Gateway) Take(c *tls.Conn) {
 		_ = c.Close() // the caller has been told why
 		return
 	}
+	if g.answer != nil {
+		go g.acceptCalls(key, u)
+	}
 	<-u.session.CloseChan()
 	g.remove(key, u)
 }
@@ -115,9 +119,10 @@ func (g *Gateway) handshake(c *tls.Conn) (*uplink, ed25519.PublicKey, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	// Hosts open no streams: one that does can't fill this gateway's memory.
-	if err := session.GoAway(); err != nil {
-		return nil, nil, errors.Join(err, session.Close())
+	if g.answer == nil { // nobody would read the streams that the host opens
+		if err := session.GoAway(); err != nil {
+			return nil, nil, errors.Join(err, session.Close())
+		}
 	}
 	u := &uplink{session, wire, make(chan struct{}, backlog)}
 	return u, key, g.add(key, u)
@@ -199,10 +204,15 @@ type Host struct {
 // Open connects to the task of a lease that holds its slot under epoch. After any error,
 // the task has received nothing. The error is *Refused if the host declined.
 func (h Host) Open(ctx context.Context, lease uint64, epoch uint32) (net.Conn, error) {
+	return h.OpenFor(ctx, Header{Lease: lease, Epoch: epoch})
+}
+
+// OpenFor is Open with a whole header.
+func (h Host) OpenFor(ctx context.Context, header Header) (net.Conn, error) {
 	err := ErrNotConnected
 	for _, u := range h.g.uplinks(h.key) {
 		var c net.Conn
-		if c, err = u.open(ctx, lease, epoch); err == nil {
+		if c, err = u.open(ctx, header); err == nil {
 			return c, nil
 		}
 		var refused *Refused
@@ -228,7 +238,7 @@ type opened struct {
 
 // open opens a stream, and returns when ctx ends although yamux can't be cancelled. At most
 // backlog such abandoned opens stay behind.
-func (u *uplink) open(ctx context.Context, lease uint64, epoch uint32) (net.Conn, error) {
+func (u *uplink) open(ctx context.Context, h Header) (net.Conn, error) {
 	select {
 	case u.opening <- struct{}{}:
 	case <-ctx.Done():
@@ -238,7 +248,7 @@ func (u *uplink) open(ctx context.Context, lease uint64, epoch uint32) (net.Conn
 	}
 	done := make(chan opened)
 	go func() {
-		o := u.beginOrRecover(lease, epoch)
+		o := u.beginOrRecover(h)
 		<-u.opening
 		select {
 		case done <- o:
@@ -262,23 +272,23 @@ func (u *uplink) open(ctx context.Context, lease uint64, epoch uint32) (net.Conn
 	}
 }
 
-func (u *uplink) beginOrRecover(lease uint64, epoch uint32) (o opened) {
+func (u *uplink) beginOrRecover(h Header) (o opened) {
 	defer func() {
 		if v := recover(); v != nil {
 			o.panicked = fmt.Sprintf("%v\n%s", v, debug.Stack())
 		}
 	}()
-	o.c, o.err = u.begin(lease, epoch)
+	o.c, o.err = u.begin(h)
 	return o
 }
 
-func (u *uplink) begin(lease uint64, epoch uint32) (*conn, error) {
+func (u *uplink) begin(h Header) (*conn, error) {
 	stream, err := u.session.OpenStream()
 	if err != nil {
 		return nil, err
 	}
 	c := newConn(stream, u.session, u.wire)
-	if err = writeHeader(c, lease, epoch); err == nil {
+	if err = writeHeader(c, h); err == nil {
 		_ = c.SetReadDeadline(time.Now().Add(answerWait))
 		err = readAnswer(c)
 		_ = c.SetReadDeadline(time.Time{})

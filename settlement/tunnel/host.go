@@ -32,9 +32,8 @@ type Uplink struct {
 // Request says what a stream is for. Answer it with Take or Refuse, once, before anything
 // else is done with the stream.
 type Request struct {
-	Lease uint64
-	Epoch uint32
-	conn  net.Conn
+	Header
+	conn net.Conn
 }
 
 type incoming struct {
@@ -82,7 +81,7 @@ func Dial(ctx context.Context, addr string, gateway ed25519.PublicKey, host ed25
 		return fail(err)
 	}
 	wire := &framed{Conn: c, budget: newBudget(connectionBudget, nil)}
-	session, err := yamux.Server(wire, carrierConfig(hostCloseWait)) // it is the gateway that opens streams
+	session, err := yamux.Server(wire, carrierConfig(hostCloseWait))
 	if err != nil {
 		_ = c.Close()
 		return fail(err)
@@ -113,7 +112,7 @@ func (u *Uplink) readRequest(c *conn) {
 	}
 	_ = c.SetReadDeadline(time.Now().Add(headerWait))
 	var err error
-	if r.Lease, r.Epoch, err = readHeader(c); err != nil {
+	if r.Header, err = readHeader(c); err != nil {
 		_ = r.Refuse(BadHeader, err.Error())
 		return
 	}

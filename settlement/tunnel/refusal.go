@@ -22,10 +22,12 @@ const (
 	NotRunning   // the task hasn't started, is frozen, or has ended
 	NoListener   // nothing listens on the service's port
 	ShuttingDown // of the end that says so
+	NotAllowed   // the caller may not reach the service
 )
 
 var reasons = [...]string{UnknownHost: "unknown host", TooMany: "too many at once", BadHeader: "bad header", NotHolder: "not the slot's holder",
-	NoService: "no such service", NotRunning: "task doesn't run", NoListener: "nothing listens on the service's port", ShuttingDown: "shutting down"}
+	NoService: "no such service", NotRunning: "task doesn't run", NoListener: "nothing listens on the service's port", ShuttingDown: "shutting down",
+	NotAllowed: "not allowed"}
 
 func (r Reason) String() string {
 	if int(r) < len(reasons) && reasons[r] != "" {

@@ -44,6 +44,11 @@ type Member struct {
 	Trial    bool // it is of a new version that Nomad hasn't found healthy yet
 	Draining bool // it takes no new requests, and finishes those that it has
 	Overtime bool // it runs without a slot, and has used up its free time for that
+
+	Status      string // what its task says of itself, for people
+	Progress    uint64 // how far its task has come; the standby with the most gets a slot first
+	NextMemo    string // what it asks its pool's memo to become; "": nothing
+	MemoVersion uint64 // the last version of that memo that it has
 }
 
 // Place is a server's answer to a host about one member.
@@ -60,6 +65,8 @@ type Place struct {
 	Unhurried bool   // with GiveUp: it may finish its requests first
 	Unwanted  bool   // Nomad is to stop its allocation
 	Overtime  uint32 // the epoch under which it is paid for running without a slot; 0: it isn't
+
+	Memo ledger.Memo // its pool's, if the member has an older one
 }
 
 // Heard is a member's last report to this server.
@@ -145,6 +152,10 @@ func (w *Witness) Heartbeat(l *ledger.Ledger, host ledger.HostID, members []Memb
 		if wish := w.instructions[m.Lease]; wish.Epoch == at.Epoch {
 			p.GiveUp, p.Unhurried, p.Alone = wish.GiveUp, wish.Unhurried, wish.Alone
 		}
+		if at.MemoVersion > m.MemoVersion { // in the same answer as the renewal, so a new holder never runs on an old memo
+			pool, _ := l.Pool(at.Pool)
+			p.Memo = pool.Memo
+		}
 		if m.Overtime {
 			t, _ := l.Overtime(m.Lease)
 			p.Overtime = t.Epoch
@@ -193,6 +204,7 @@ func (w *Witness) record(host ledger.HostID, m Member, asks time.Duration, now t
 		since = old.Since
 	}
 	w.members[m.Lease] = Heard{Member: m, Host: host, At: now, Since: since, Term: asks}
+	old.Status, old.Progress = m.Status, m.Progress // these change all the time, and nobody waits for them
 	if !known || old.Member != m {
 		w.notify(m.Lease)
 	}

@@ -264,6 +264,9 @@ func (h *host) Standing(st session.Standing) {
 // Gateways implements session.Host. No task has users.
 func (h *host) Gateways(string, []hostapi.Gateway) {}
 
+// Callers implements session.Host.
+func (h *host) Callers() []uint64 { return nil }
+
 // noMembers implements session.Members for a host without any.
 type noMembers struct{}
 

@@ -34,6 +34,9 @@ type Config struct {
 	LogLevel  string `hcl:"log_level,optional"` // debug, info, warn, error
 	LogFormat string `hcl:"log_format,optional"`
 
+	TCP   []string `hcl:"tcp,optional"`   // listen addresses for users of TCP services
+	MySQL []string `hcl:"mysql,optional"` // the same for MySQL's clients, which wait for a greeting
+
 	Servers   []string `hcl:"servers"` // all settlement servers
 	CAFile    string   `hcl:"ca_file,optional"`
 	TokenFile string   `hcl:"token_file,optional"` // of role gateway; needed where the servers have tokens
@@ -127,7 +130,7 @@ func (c *Config) Validate() error {
 	}
 	_, err := c.Limits.limits()
 	_, proxiesErr := c.proxies()
-	return textfile.Join(append(errs, err, proxiesErr, c.ACME.validate())...)
+	return textfile.Join(append(errs, err, proxiesErr, c.checkTCP("tcp", c.TCP), c.checkTCP("mysql", c.MySQL), c.ACME.validate())...)
 }
 
 // proxies returns the trusted proxies, or every fault of the list.

@@ -65,6 +65,9 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 	ports := &ports{log: log, failed: make(chan error, 4)}
 	defer func() { err = errors.Join(err, ports.close()) }()
 	defer tunnels.Close()
+	running, resetStreams := context.WithCancel(context.WithoutCancel(ctx))
+	defer resetStreams()
+	streams := gateway.NewStreams(running, handler, tunnels)
 	var at Addresses
 	if cfg.Hosts != "" {
 		ln, err := ports.listen("hosts", cfg.Hosts, &at.Hosts)
@@ -73,13 +76,13 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 		}
 		ports.serve(func() error { return tunnels.Serve(ln) })
 	}
+	certs := &certificates{pairs: pairs}
 	plain := gateway.NewServer(limits, handler, log)
 	if cfg.HTTPS != "" {
 		ln, err := ports.listen("https", cfg.HTTPS, &at.HTTPS)
 		if err != nil {
 			return err
 		}
-		certs := &certificates{pairs: pairs}
 		if cfg.ACME != nil {
 			if certs.acme, err = newACMEIssuer(cfg.ACME, cfg.ACME.policy(table.Certifies, table.Serves), log); err != nil {
 				return err
@@ -103,6 +106,9 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 		}
 		ports.users = append(ports.users, plain)
 		ports.serve(func() error { return plain.Serve(ln) })
+	}
+	if err := errors.Join(ports.serveTCP("tcp", cfg.TCP, certs, streams.ServeTCP), ports.serveTCP("mysql", cfg.MySQL, certs, streams.ServeMySQL)); err != nil {
+		return err
 	}
 	if cfg.Metrics != "" {
 		ln, err := ports.listen("metrics", cfg.Metrics, &at.Metrics)

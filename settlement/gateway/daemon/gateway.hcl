@@ -11,6 +11,8 @@ http  = ":80"                              # leads users to https; without https
 # Examples from here on.
 name       = "g1"                          # default: the machine's host name
 hosts      = ":7436"                       # a port for hosts alone; advertise names it then
+tcp        = [":5432", ":6379"]            # where users of TCP services come, with TLS; any port leads to any service
+mysql      = [":3306"]                     # the same for clients of MySQL and MariaDB
 ca_file    = "/etc/joule/api-ca.pem"       # the authority of the servers' certificates; default: the system's
 token_file = "/etc/joule/gateway.token"    # mode 0600; joule token create g1 --role gateway
 metrics    = "127.0.0.1:7437"              # /metrics and /healthz, to whoever reaches it; default: none

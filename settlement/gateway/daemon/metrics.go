@@ -37,11 +37,12 @@ var (
 	descWaiting  = desc("waiting", "Requests that wait for a task.", "customer", "service")
 	descWaits    = desc("wait_seconds", "How long requests waited until a task could take them, or one was woken or started.", "customer", "service")
 	descBytes    = desc("bytes_total", "Bytes from users (in) and to them (out).", "customer", "service", "way")
+	descPrivate  = desc("private_bytes_total", "Bytes from a group's tasks to a private name (in) and back (out).", "customer", "service", "caller", "way")
 	descCert     = desc("certificate_expiry_timestamp_seconds", "When the certificate of a certificate block ends, Unix time.", "file")
 )
 
 func (*collector) Describe(to chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{descHosts, descServers, descPanics, descRequests, descRepeats, descFailures, descInFlight, descSockets, descWaiting, descWaits, descBytes, descCert} {
+	for _, d := range []*prometheus.Desc{descHosts, descServers, descPanics, descRequests, descRepeats, descFailures, descInFlight, descSockets, descWaiting, descWaits, descBytes, descPrivate, descCert} {
 		to <- d
 	}
 }
@@ -67,6 +68,10 @@ func (c *collector) Collect(to chan<- prometheus.Metric) {
 		to <- prometheus.MustNewConstHistogram(descWaits, l.Waits.Count, l.Waits.Seconds, l.Waits.Within, who...)
 		show(descBytes, prometheus.CounterValue, float64(l.InBytes), append(who, "in")...)
 		show(descBytes, prometheus.CounterValue, float64(l.OutBytes), append(who, "out")...)
+		for _, from := range l.Callers {
+			show(descPrivate, prometheus.CounterValue, float64(from.InBytes), append(who, from.Name, "in")...)
+			show(descPrivate, prometheus.CounterValue, float64(from.OutBytes), append(who, from.Name, "out")...)
+		}
 	}
 }
 

@@ -64,6 +64,9 @@ type pool struct {
 	size     uint16    // its number of slots at the last SetSurplus
 	surplus  []ledger.LeaseID
 	spreadAt time.Time // when its spread is looked at next
+
+	memoBusy   bool      // a change of its memo is being committed
+	memoPaidAt time.Time // when its changes so far would be over, at one each memoEvery
 }
 
 // retryInterval is how often a pool is reconciled while one of its slots needs attention.
@@ -166,6 +169,7 @@ func (c *Controller) reconcile(ctx context.Context) {
 				continue
 			}
 			s, q := c.planPool(l, id, p, &f, now)
+			c.commitMemo(ctx, l, p, now)
 			steps, questions = append(steps, s...), append(questions, q...)
 		}
 	})

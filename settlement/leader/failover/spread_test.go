@@ -44,6 +44,7 @@ func TestPlannedMoves(t *testing.T) {
 		{slots: 1, members: "a1:starting b1", want: "L1>L2 starting, none;"},
 		{slots: 2, members: "a1:starting a2:starting b1", want: "L1>L3 starting, none;"},
 		{slots: 1, members: "a1:starting b1", old: true, want: "L1>L2 promoted, none;"},
+		{slots: 1, members: "a1:unready b1 a1:ahead", want: "L1>L3 not ready, workload;"},
 		{slots: 1, members: "a1:unready b1:trial a1", want: "L1>L3 not ready, workload;"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
@@ -62,6 +63,9 @@ func TestPlannedMoves(t *testing.T) {
 					_, _ = s.Submit(t.Context(), ledger.Envelope{Key: fmt.Sprint(i, "-", cmd.Kind()), Command: cmd}) // a host may be there already
 				}
 				members = append(members, witness.Member{Lease: ledger.LeaseID(i + 1), Ready: state == "" || state == "trial", Trial: state == "trial", Starting: state == "starting"})
+				if state == "ahead" {
+					members[i].Ready, members[i].Progress = true, 1
+				}
 			}
 			deps := failover.Deps{Node: s, Witness: wit, LeaderSince: func(time.Duration) time.Time { return time.Unix(0, 0) }, Ask: w.ask, VotersStableFor: func() time.Duration { return time.Hour }, Notify: func(ledger.HostID, witness.Place) {}}
 			if tc.old {

@@ -23,7 +23,7 @@ func (c *Controller) standbys(l *ledger.Ledger, id ledger.PoolID, now time.Time)
 	return free
 }
 
-// rank sorts standbys, best first. It avoids, in this order: versions on trial, surplus
+// rank sorts standbys, best first. It avoids, in this order: less progress, versions on trial, surplus
 // members, hosts that failed lately, hosts and suppliers that hold many slots, and
 // irregular heartbeats. Ties go to the one that has been ready longest.
 func (c *Controller) rank(free []witness.Heard, p *pool, o *occupancy, now time.Time) {
@@ -36,7 +36,7 @@ func (c *Controller) rank(free []witness.Heard, p *pool, o *occupancy, now time.
 		return n
 	}
 	slices.SortFunc(free, func(a, b witness.Heard) int {
-		return cmp.Or(cmp.Compare(flaws(&a), flaws(&b)), cmp.Compare(o.crowding(a.Host), o.crowding(b.Host)),
+		return cmp.Or(cmp.Compare(b.Progress, a.Progress), cmp.Compare(flaws(&a), flaws(&b)), cmp.Compare(o.crowding(a.Host), o.crowding(b.Host)),
 			cmp.Compare(a.Term/time.Second, b.Term/time.Second), a.Since.Compare(b.Since), cmp.Compare(a.Lease, b.Lease))
 	})
 }

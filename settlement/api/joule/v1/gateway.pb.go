@@ -356,6 +356,7 @@ type ServiceLoad struct {
 	Slots         []*SlotLoad            `protobuf:"bytes,9,rep,name=slots,proto3" json:"slots,omitempty"`
 	BusyMs        uint64                 `protobuf:"varint,10,opt,name=busy_ms,json=busyMs,proto3" json:"busy_ms,omitempty"` // for how long requests were in flight or waiting, all together
 	Websockets    uint32                 `protobuf:"varint,11,opt,name=websockets,proto3" json:"websockets,omitempty"`       // open now; in_flight and busy_ms leave them out, slots count them
+	Callers       []*CallerLoad          `protobuf:"bytes,20,rep,name=callers,proto3" json:"callers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -467,6 +468,151 @@ func (x *ServiceLoad) GetWebsockets() uint32 {
 	return 0
 }
 
+func (x *ServiceLoad) GetCallers() []*CallerLoad {
+	if x != nil {
+		return x.Callers
+	}
+	return nil
+}
+
+// CallerLoad is what one group's tasks have exchanged with a service by its private name.
+type CallerLoad struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"` // JOB.GROUP, or "others" for those beyond the first 32
+	Connections   uint64                 `protobuf:"varint,2,opt,name=connections,proto3" json:"connections,omitempty"`
+	InBytes       uint64                 `protobuf:"varint,3,opt,name=in_bytes,json=inBytes,proto3" json:"in_bytes,omitempty"` // to the service
+	OutBytes      uint64                 `protobuf:"varint,4,opt,name=out_bytes,json=outBytes,proto3" json:"out_bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CallerLoad) Reset() {
+	*x = CallerLoad{}
+	mi := &file_joule_v1_gateway_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CallerLoad) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CallerLoad) ProtoMessage() {}
+
+func (x *CallerLoad) ProtoReflect() protoreflect.Message {
+	mi := &file_joule_v1_gateway_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CallerLoad.ProtoReflect.Descriptor instead.
+func (*CallerLoad) Descriptor() ([]byte, []int) {
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *CallerLoad) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *CallerLoad) GetConnections() uint64 {
+	if x != nil {
+		return x.Connections
+	}
+	return 0
+}
+
+func (x *CallerLoad) GetInBytes() uint64 {
+	if x != nil {
+		return x.InBytes
+	}
+	return 0
+}
+
+func (x *CallerLoad) GetOutBytes() uint64 {
+	if x != nil {
+		return x.OutBytes
+	}
+	return 0
+}
+
+// PrivateCaller is an open lease whose task uses private names.
+type PrivateCaller struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	LeaseId       uint64                 `protobuf:"varint,1,opt,name=lease_id,json=leaseId,proto3" json:"lease_id,omitempty"`
+	HostKey       []byte                 `protobuf:"bytes,2,opt,name=host_key,json=hostKey,proto3" json:"host_key,omitempty"`
+	Namespace     string                 `protobuf:"bytes,3,opt,name=namespace,proto3" json:"namespace,omitempty"` // its customer's
+	Name          string                 `protobuf:"bytes,4,opt,name=name,proto3" json:"name,omitempty"`           // JOB.GROUP
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PrivateCaller) Reset() {
+	*x = PrivateCaller{}
+	mi := &file_joule_v1_gateway_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PrivateCaller) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PrivateCaller) ProtoMessage() {}
+
+func (x *PrivateCaller) ProtoReflect() protoreflect.Message {
+	mi := &file_joule_v1_gateway_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PrivateCaller.ProtoReflect.Descriptor instead.
+func (*PrivateCaller) Descriptor() ([]byte, []int) {
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *PrivateCaller) GetLeaseId() uint64 {
+	if x != nil {
+		return x.LeaseId
+	}
+	return 0
+}
+
+func (x *PrivateCaller) GetHostKey() []byte {
+	if x != nil {
+		return x.HostKey
+	}
+	return nil
+}
+
+func (x *PrivateCaller) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *PrivateCaller) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
 type SlotLoad struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	LeaseId       uint64                 `protobuf:"varint,1,opt,name=lease_id,json=leaseId,proto3" json:"lease_id,omitempty"`
@@ -477,7 +623,7 @@ type SlotLoad struct {
 
 func (x *SlotLoad) Reset() {
 	*x = SlotLoad{}
-	mi := &file_joule_v1_gateway_proto_msgTypes[4]
+	mi := &file_joule_v1_gateway_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -489,7 +635,7 @@ func (x *SlotLoad) String() string {
 func (*SlotLoad) ProtoMessage() {}
 
 func (x *SlotLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_gateway_proto_msgTypes[4]
+	mi := &file_joule_v1_gateway_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -502,7 +648,7 @@ func (x *SlotLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlotLoad.ProtoReflect.Descriptor instead.
 func (*SlotLoad) Descriptor() ([]byte, []int) {
-	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{4}
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *SlotLoad) GetLeaseId() uint64 {
@@ -526,15 +672,17 @@ type FollowResponse struct {
 	Services []*Service             `protobuf:"bytes,1,rep,name=services,proto3" json:"services,omitempty"` // at most 200
 	Gone     []uint32               `protobuf:"varint,2,rep,packed,name=gone,proto3" json:"gone,omitempty"` // pools that serve no more
 	// The first list is complete: a service that this stream has not named no longer exists.
-	Whole         bool        `protobuf:"varint,3,opt,name=whole,proto3" json:"whole,omitempty"`
-	Membership    *Membership `protobuf:"bytes,4,opt,name=membership,proto3" json:"membership,omitempty"` // absent: as before
+	Whole         bool             `protobuf:"varint,3,opt,name=whole,proto3" json:"whole,omitempty"`
+	Membership    *Membership      `protobuf:"bytes,4,opt,name=membership,proto3" json:"membership,omitempty"` // absent: as before
+	Callers       []*PrivateCaller `protobuf:"bytes,5,rep,name=callers,proto3" json:"callers,omitempty"`       // new ones; at most 200
+	CallersGone   []uint64         `protobuf:"varint,6,rep,packed,name=callers_gone,json=callersGone,proto3" json:"callers_gone,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *FollowResponse) Reset() {
 	*x = FollowResponse{}
-	mi := &file_joule_v1_gateway_proto_msgTypes[5]
+	mi := &file_joule_v1_gateway_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -546,7 +694,7 @@ func (x *FollowResponse) String() string {
 func (*FollowResponse) ProtoMessage() {}
 
 func (x *FollowResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_gateway_proto_msgTypes[5]
+	mi := &file_joule_v1_gateway_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -559,7 +707,7 @@ func (x *FollowResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FollowResponse.ProtoReflect.Descriptor instead.
 func (*FollowResponse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{5}
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *FollowResponse) GetServices() []*Service {
@@ -590,6 +738,20 @@ func (x *FollowResponse) GetMembership() *Membership {
 	return nil
 }
 
+func (x *FollowResponse) GetCallers() []*PrivateCaller {
+	if x != nil {
+		return x.Callers
+	}
+	return nil
+}
+
+func (x *FollowResponse) GetCallersGone() []uint64 {
+	if x != nil {
+		return x.CallersGone
+	}
+	return nil
+}
+
 // Service is a pool whose tasks answer users.
 type Service struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
@@ -611,13 +773,16 @@ type Service struct {
 	StartMs        uint32                 `protobuf:"varint,16,opt,name=start_ms,json=startMs,proto3" json:"start_ms,omitempty"`                   // that a task may take to get ready
 	MaxWebsockets  uint32                 `protobuf:"varint,17,opt,name=max_websockets,json=maxWebsockets,proto3" json:"max_websockets,omitempty"` // that a task has at once
 	RetryNever     bool                   `protobuf:"varint,18,opt,name=retry_never,json=retryNever,proto3" json:"retry_never,omitempty"`          // no request that has reached a task is repeated
+	Tcp            bool                   `protobuf:"varint,19,opt,name=tcp,proto3" json:"tcp,omitempty"`                                          // it takes connections, not HTTP requests
+	Passthrough    bool                   `protobuf:"varint,20,opt,name=passthrough,proto3" json:"passthrough,omitempty"`                          // its tasks end TLS themselves
+	Private        bool                   `protobuf:"varint,21,opt,name=private,proto3" json:"private,omitempty"`                                  // only its customer's tasks reach it
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Service) Reset() {
 	*x = Service{}
-	mi := &file_joule_v1_gateway_proto_msgTypes[6]
+	mi := &file_joule_v1_gateway_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -629,7 +794,7 @@ func (x *Service) String() string {
 func (*Service) ProtoMessage() {}
 
 func (x *Service) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_gateway_proto_msgTypes[6]
+	mi := &file_joule_v1_gateway_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -642,7 +807,7 @@ func (x *Service) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Service.ProtoReflect.Descriptor instead.
 func (*Service) Descriptor() ([]byte, []int) {
-	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{6}
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Service) GetPool() uint32 {
@@ -771,6 +936,27 @@ func (x *Service) GetRetryNever() bool {
 	return false
 }
 
+func (x *Service) GetTcp() bool {
+	if x != nil {
+		return x.Tcp
+	}
+	return false
+}
+
+func (x *Service) GetPassthrough() bool {
+	if x != nil {
+		return x.Passthrough
+	}
+	return false
+}
+
+func (x *Service) GetPrivate() bool {
+	if x != nil {
+		return x.Private
+	}
+	return false
+}
+
 type ServiceMember struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	LeaseId       uint64                 `protobuf:"varint,1,opt,name=lease_id,json=leaseId,proto3" json:"lease_id,omitempty"`
@@ -781,7 +967,7 @@ type ServiceMember struct {
 
 func (x *ServiceMember) Reset() {
 	*x = ServiceMember{}
-	mi := &file_joule_v1_gateway_proto_msgTypes[7]
+	mi := &file_joule_v1_gateway_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -793,7 +979,7 @@ func (x *ServiceMember) String() string {
 func (*ServiceMember) ProtoMessage() {}
 
 func (x *ServiceMember) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_gateway_proto_msgTypes[7]
+	mi := &file_joule_v1_gateway_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -806,7 +992,7 @@ func (x *ServiceMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceMember.ProtoReflect.Descriptor instead.
 func (*ServiceMember) Descriptor() ([]byte, []int) {
-	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{7}
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ServiceMember) GetLeaseId() uint64 {
@@ -838,7 +1024,7 @@ type ServiceSlot struct {
 
 func (x *ServiceSlot) Reset() {
 	*x = ServiceSlot{}
-	mi := &file_joule_v1_gateway_proto_msgTypes[8]
+	mi := &file_joule_v1_gateway_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -850,7 +1036,7 @@ func (x *ServiceSlot) String() string {
 func (*ServiceSlot) ProtoMessage() {}
 
 func (x *ServiceSlot) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_gateway_proto_msgTypes[8]
+	mi := &file_joule_v1_gateway_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -863,7 +1049,7 @@ func (x *ServiceSlot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceSlot.ProtoReflect.Descriptor instead.
 func (*ServiceSlot) Descriptor() ([]byte, []int) {
-	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{8}
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ServiceSlot) GetSlot() uint32 {
@@ -924,7 +1110,7 @@ type ListServicesRequest struct {
 
 func (x *ListServicesRequest) Reset() {
 	*x = ListServicesRequest{}
-	mi := &file_joule_v1_gateway_proto_msgTypes[9]
+	mi := &file_joule_v1_gateway_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -936,7 +1122,7 @@ func (x *ListServicesRequest) String() string {
 func (*ListServicesRequest) ProtoMessage() {}
 
 func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_gateway_proto_msgTypes[9]
+	mi := &file_joule_v1_gateway_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -949,7 +1135,7 @@ func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesRequest.ProtoReflect.Descriptor instead.
 func (*ListServicesRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{9}
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ListServicesRequest) GetCustomer() string {
@@ -969,7 +1155,7 @@ type ListServicesResponse struct {
 
 func (x *ListServicesResponse) Reset() {
 	*x = ListServicesResponse{}
-	mi := &file_joule_v1_gateway_proto_msgTypes[10]
+	mi := &file_joule_v1_gateway_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -981,7 +1167,7 @@ func (x *ListServicesResponse) String() string {
 func (*ListServicesResponse) ProtoMessage() {}
 
 func (x *ListServicesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_gateway_proto_msgTypes[10]
+	mi := &file_joule_v1_gateway_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -994,7 +1180,7 @@ func (x *ListServicesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesResponse.ProtoReflect.Descriptor instead.
 func (*ListServicesResponse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{10}
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ListServicesResponse) GetServices() []*ServiceStatus {
@@ -1022,7 +1208,7 @@ type ServiceStatus struct {
 
 func (x *ServiceStatus) Reset() {
 	*x = ServiceStatus{}
-	mi := &file_joule_v1_gateway_proto_msgTypes[11]
+	mi := &file_joule_v1_gateway_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1034,7 +1220,7 @@ func (x *ServiceStatus) String() string {
 func (*ServiceStatus) ProtoMessage() {}
 
 func (x *ServiceStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_gateway_proto_msgTypes[11]
+	mi := &file_joule_v1_gateway_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1047,7 +1233,7 @@ func (x *ServiceStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceStatus.ProtoReflect.Descriptor instead.
 func (*ServiceStatus) Descriptor() ([]byte, []int) {
-	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{11}
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ServiceStatus) GetService() *Service {
@@ -1082,7 +1268,7 @@ const file_joule_v1_gateway_proto_rawDesc = "" +
 	"\x04port\x18\x05 \x01(\rR\x04port\x12\x12\n" +
 	"\x04acme\x18\x06 \x01(\bR\x04acme\";\n" +
 	"\fGatewayLoads\x12+\n" +
-	"\x05loads\x18\x01 \x03(\v2\x15.joule.v1.ServiceLoadR\x05loads\"\xc5\x02\n" +
+	"\x05loads\x18\x01 \x03(\v2\x15.joule.v1.ServiceLoadR\x05loads\"\xf5\x02\n" +
 	"\vServiceLoad\x12\x12\n" +
 	"\x04pool\x18\x01 \x01(\rR\x04pool\x12\x1b\n" +
 	"\tin_flight\x18\x02 \x01(\rR\binFlight\x12\x18\n" +
@@ -1097,17 +1283,31 @@ const file_joule_v1_gateway_proto_rawDesc = "" +
 	" \x01(\x04R\x06busyMs\x12\x1e\n" +
 	"\n" +
 	"websockets\x18\v \x01(\rR\n" +
-	"websockets\"B\n" +
+	"websockets\x12.\n" +
+	"\acallers\x18\x14 \x03(\v2\x14.joule.v1.CallerLoadR\acallers\"z\n" +
+	"\n" +
+	"CallerLoad\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12 \n" +
+	"\vconnections\x18\x02 \x01(\x04R\vconnections\x12\x19\n" +
+	"\bin_bytes\x18\x03 \x01(\x04R\ainBytes\x12\x1b\n" +
+	"\tout_bytes\x18\x04 \x01(\x04R\boutBytes\"w\n" +
+	"\rPrivateCaller\x12\x19\n" +
+	"\blease_id\x18\x01 \x01(\x04R\aleaseId\x12\x19\n" +
+	"\bhost_key\x18\x02 \x01(\fR\ahostKey\x12\x1c\n" +
+	"\tnamespace\x18\x03 \x01(\tR\tnamespace\x12\x12\n" +
+	"\x04name\x18\x04 \x01(\tR\x04name\"B\n" +
 	"\bSlotLoad\x12\x19\n" +
 	"\blease_id\x18\x01 \x01(\x04R\aleaseId\x12\x1b\n" +
-	"\tin_flight\x18\x02 \x01(\rR\binFlight\"\x9f\x01\n" +
+	"\tin_flight\x18\x02 \x01(\rR\binFlight\"\xf5\x01\n" +
 	"\x0eFollowResponse\x12-\n" +
 	"\bservices\x18\x01 \x03(\v2\x11.joule.v1.ServiceR\bservices\x12\x12\n" +
 	"\x04gone\x18\x02 \x03(\rR\x04gone\x12\x14\n" +
 	"\x05whole\x18\x03 \x01(\bR\x05whole\x124\n" +
 	"\n" +
 	"membership\x18\x04 \x01(\v2\x14.joule.v1.MembershipR\n" +
-	"membership\"\xad\x04\n" +
+	"membership\x121\n" +
+	"\acallers\x18\x05 \x03(\v2\x17.joule.v1.PrivateCallerR\acallers\x12!\n" +
+	"\fcallers_gone\x18\x06 \x03(\x04R\vcallersGone\"\xfb\x04\n" +
 	"\aService\x12\x12\n" +
 	"\x04pool\x18\x01 \x01(\rR\x04pool\x12\x1a\n" +
 	"\bcustomer\x18\x02 \x01(\tR\bcustomer\x12\x1c\n" +
@@ -1128,7 +1328,10 @@ const file_joule_v1_gateway_proto_rawDesc = "" +
 	"\bstart_ms\x18\x10 \x01(\rR\astartMs\x12%\n" +
 	"\x0emax_websockets\x18\x11 \x01(\rR\rmaxWebsockets\x12\x1f\n" +
 	"\vretry_never\x18\x12 \x01(\bR\n" +
-	"retryNever\"W\n" +
+	"retryNever\x12\x10\n" +
+	"\x03tcp\x18\x13 \x01(\bR\x03tcp\x12 \n" +
+	"\vpassthrough\x18\x14 \x01(\bR\vpassthrough\x12\x18\n" +
+	"\aprivate\x18\x15 \x01(\bR\aprivate\"W\n" +
 	"\rServiceMember\x12\x19\n" +
 	"\blease_id\x18\x01 \x01(\x04R\aleaseId\x12+\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x15.joule.v1.MemberStateR\x05state\"\xc6\x01\n" +
@@ -1175,7 +1378,7 @@ func file_joule_v1_gateway_proto_rawDescGZIP() []byte {
 }
 
 var file_joule_v1_gateway_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_joule_v1_gateway_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
+var file_joule_v1_gateway_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
 var file_joule_v1_gateway_proto_goTypes = []any{
 	(MemberState)(0),             // 0: joule.v1.MemberState
 	(SlotState)(0),               // 1: joule.v1.SlotState
@@ -1183,39 +1386,43 @@ var file_joule_v1_gateway_proto_goTypes = []any{
 	(*GatewayHello)(nil),         // 3: joule.v1.GatewayHello
 	(*GatewayLoads)(nil),         // 4: joule.v1.GatewayLoads
 	(*ServiceLoad)(nil),          // 5: joule.v1.ServiceLoad
-	(*SlotLoad)(nil),             // 6: joule.v1.SlotLoad
-	(*FollowResponse)(nil),       // 7: joule.v1.FollowResponse
-	(*Service)(nil),              // 8: joule.v1.Service
-	(*ServiceMember)(nil),        // 9: joule.v1.ServiceMember
-	(*ServiceSlot)(nil),          // 10: joule.v1.ServiceSlot
-	(*ListServicesRequest)(nil),  // 11: joule.v1.ListServicesRequest
-	(*ListServicesResponse)(nil), // 12: joule.v1.ListServicesResponse
-	(*ServiceStatus)(nil),        // 13: joule.v1.ServiceStatus
-	(*Gateway)(nil),              // 14: joule.v1.Gateway
-	(*Membership)(nil),           // 15: joule.v1.Membership
+	(*CallerLoad)(nil),           // 6: joule.v1.CallerLoad
+	(*PrivateCaller)(nil),        // 7: joule.v1.PrivateCaller
+	(*SlotLoad)(nil),             // 8: joule.v1.SlotLoad
+	(*FollowResponse)(nil),       // 9: joule.v1.FollowResponse
+	(*Service)(nil),              // 10: joule.v1.Service
+	(*ServiceMember)(nil),        // 11: joule.v1.ServiceMember
+	(*ServiceSlot)(nil),          // 12: joule.v1.ServiceSlot
+	(*ListServicesRequest)(nil),  // 13: joule.v1.ListServicesRequest
+	(*ListServicesResponse)(nil), // 14: joule.v1.ListServicesResponse
+	(*ServiceStatus)(nil),        // 15: joule.v1.ServiceStatus
+	(*Gateway)(nil),              // 16: joule.v1.Gateway
+	(*Membership)(nil),           // 17: joule.v1.Membership
 }
 var file_joule_v1_gateway_proto_depIdxs = []int32{
 	3,  // 0: joule.v1.FollowRequest.hello:type_name -> joule.v1.GatewayHello
 	4,  // 1: joule.v1.FollowRequest.loads:type_name -> joule.v1.GatewayLoads
-	14, // 2: joule.v1.GatewayHello.gateway:type_name -> joule.v1.Gateway
+	16, // 2: joule.v1.GatewayHello.gateway:type_name -> joule.v1.Gateway
 	5,  // 3: joule.v1.GatewayLoads.loads:type_name -> joule.v1.ServiceLoad
-	6,  // 4: joule.v1.ServiceLoad.slots:type_name -> joule.v1.SlotLoad
-	8,  // 5: joule.v1.FollowResponse.services:type_name -> joule.v1.Service
-	15, // 6: joule.v1.FollowResponse.membership:type_name -> joule.v1.Membership
-	10, // 7: joule.v1.Service.slots:type_name -> joule.v1.ServiceSlot
-	9,  // 8: joule.v1.Service.members:type_name -> joule.v1.ServiceMember
-	0,  // 9: joule.v1.ServiceMember.state:type_name -> joule.v1.MemberState
-	1,  // 10: joule.v1.ServiceSlot.state:type_name -> joule.v1.SlotState
-	13, // 11: joule.v1.ListServicesResponse.services:type_name -> joule.v1.ServiceStatus
-	8,  // 12: joule.v1.ServiceStatus.service:type_name -> joule.v1.Service
-	5,  // 13: joule.v1.ServiceStatus.load:type_name -> joule.v1.ServiceLoad
-	2,  // 14: joule.v1.GatewayService.Follow:input_type -> joule.v1.FollowRequest
-	7,  // 15: joule.v1.GatewayService.Follow:output_type -> joule.v1.FollowResponse
-	15, // [15:16] is the sub-list for method output_type
-	14, // [14:15] is the sub-list for method input_type
-	14, // [14:14] is the sub-list for extension type_name
-	14, // [14:14] is the sub-list for extension extendee
-	0,  // [0:14] is the sub-list for field type_name
+	8,  // 4: joule.v1.ServiceLoad.slots:type_name -> joule.v1.SlotLoad
+	6,  // 5: joule.v1.ServiceLoad.callers:type_name -> joule.v1.CallerLoad
+	10, // 6: joule.v1.FollowResponse.services:type_name -> joule.v1.Service
+	17, // 7: joule.v1.FollowResponse.membership:type_name -> joule.v1.Membership
+	7,  // 8: joule.v1.FollowResponse.callers:type_name -> joule.v1.PrivateCaller
+	12, // 9: joule.v1.Service.slots:type_name -> joule.v1.ServiceSlot
+	11, // 10: joule.v1.Service.members:type_name -> joule.v1.ServiceMember
+	0,  // 11: joule.v1.ServiceMember.state:type_name -> joule.v1.MemberState
+	1,  // 12: joule.v1.ServiceSlot.state:type_name -> joule.v1.SlotState
+	15, // 13: joule.v1.ListServicesResponse.services:type_name -> joule.v1.ServiceStatus
+	10, // 14: joule.v1.ServiceStatus.service:type_name -> joule.v1.Service
+	5,  // 15: joule.v1.ServiceStatus.load:type_name -> joule.v1.ServiceLoad
+	2,  // 16: joule.v1.GatewayService.Follow:input_type -> joule.v1.FollowRequest
+	9,  // 17: joule.v1.GatewayService.Follow:output_type -> joule.v1.FollowResponse
+	17, // [17:18] is the sub-list for method output_type
+	16, // [16:17] is the sub-list for method input_type
+	16, // [16:16] is the sub-list for extension type_name
+	16, // [16:16] is the sub-list for extension extendee
+	0,  // [0:16] is the sub-list for field type_name
 }
 
 func init() { file_joule_v1_gateway_proto_init() }
@@ -1234,7 +1441,7 @@ func file_joule_v1_gateway_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_joule_v1_gateway_proto_rawDesc), len(file_joule_v1_gateway_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   12,
+			NumMessages:   14,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -1392,9 +1392,11 @@ type Heartbeat struct {
 	Members []*Member `protobuf:"bytes,4,rep,name=members,proto3" json:"members,omitempty"`
 	// The term that the host asks for its members' epochs, counted from when it sent
 	// this heartbeat; 0: 500.
-	TermMs        uint32 `protobuf:"varint,5,opt,name=term_ms,json=termMs,proto3" json:"term_ms,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	TermMs uint32 `protobuf:"varint,5,opt,name=term_ms,json=termMs,proto3" json:"term_ms,omitempty"`
+	// Of those leases the ones whose tasks use private names.
+	CallerLeaseIds []uint64 `protobuf:"varint,6,rep,packed,name=caller_lease_ids,json=callerLeaseIds,proto3" json:"caller_lease_ids,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Heartbeat) Reset() {
@@ -1455,6 +1457,13 @@ func (x *Heartbeat) GetTermMs() uint32 {
 	return 0
 }
 
+func (x *Heartbeat) GetCallerLeaseIds() []uint64 {
+	if x != nil {
+		return x.CallerLeaseIds
+	}
+	return nil
+}
+
 // Member is a lease of a pool, as its host has it.
 type Member struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
@@ -1468,12 +1477,17 @@ type Member struct {
 	GivenUp uint32 `protobuf:"varint,4,opt,name=given_up,json=givenUp,proto3" json:"given_up,omitempty"`
 	// Its task is about to be stopped. It runs on for a moment, until it is told to give
 	// its slot up, or that it is alone.
-	Leaving       bool `protobuf:"varint,5,opt,name=leaving,proto3" json:"leaving,omitempty"`
-	Ended         bool `protobuf:"varint,6,opt,name=ended,proto3" json:"ended,omitempty"`        // its task has ended: it never runs again
-	Starting      bool `protobuf:"varint,7,opt,name=starting,proto3" json:"starting,omitempty"`  // it has never been ready, and its time for that isn't over
-	Trial         bool `protobuf:"varint,8,opt,name=trial,proto3" json:"trial,omitempty"`        // it is of a new version that Nomad hasn't found healthy yet
-	Draining      bool `protobuf:"varint,9,opt,name=draining,proto3" json:"draining,omitempty"`  // it takes no new requests, and finishes those that it has
-	Overtime      bool `protobuf:"varint,10,opt,name=overtime,proto3" json:"overtime,omitempty"` // it runs without a slot, and has used up its free time for that
+	Leaving  bool `protobuf:"varint,5,opt,name=leaving,proto3" json:"leaving,omitempty"`
+	Ended    bool `protobuf:"varint,6,opt,name=ended,proto3" json:"ended,omitempty"`        // its task has ended: it never runs again
+	Starting bool `protobuf:"varint,7,opt,name=starting,proto3" json:"starting,omitempty"`  // it has never been ready, and its time for that isn't over
+	Trial    bool `protobuf:"varint,8,opt,name=trial,proto3" json:"trial,omitempty"`        // it is of a new version that Nomad hasn't found healthy yet
+	Draining bool `protobuf:"varint,9,opt,name=draining,proto3" json:"draining,omitempty"`  // it takes no new requests, and finishes those that it has
+	Overtime bool `protobuf:"varint,10,opt,name=overtime,proto3" json:"overtime,omitempty"` // it runs without a slot, and has used up its free time for that
+	// What its task reports in pool.report_dir.
+	Status        string `protobuf:"bytes,11,opt,name=status,proto3" json:"status,omitempty"`                               // for people; at most 255 bytes
+	Progress      uint64 `protobuf:"varint,12,opt,name=progress,proto3" json:"progress,omitempty"`                          // the standby with the highest gets a slot first
+	NextMemo      string `protobuf:"bytes,13,opt,name=next_memo,json=nextMemo,proto3" json:"next_memo,omitempty"`           // that is to replace memo_version; empty: none
+	MemoVersion   uint64 `protobuf:"varint,14,opt,name=memo_version,json=memoVersion,proto3" json:"memo_version,omitempty"` // the last version of its pool's memo that it has
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1576,6 +1590,34 @@ func (x *Member) GetOvertime() bool {
 		return x.Overtime
 	}
 	return false
+}
+
+func (x *Member) GetStatus() string {
+	if x != nil {
+		return x.Status
+	}
+	return ""
+}
+
+func (x *Member) GetProgress() uint64 {
+	if x != nil {
+		return x.Progress
+	}
+	return 0
+}
+
+func (x *Member) GetNextMemo() string {
+	if x != nil {
+		return x.NextMemo
+	}
+	return ""
+}
+
+func (x *Member) GetMemoVersion() uint64 {
+	if x != nil {
+		return x.MemoVersion
+	}
+	return 0
 }
 
 type HeartbeatAck struct {
@@ -1787,6 +1829,9 @@ type Place struct {
 	Unhurried     bool   `protobuf:"varint,8,opt,name=unhurried,proto3" json:"unhurried,omitempty"`                               // beside give_up: nobody waits for its requests to end
 	Unwanted      bool   `protobuf:"varint,9,opt,name=unwanted,proto3" json:"unwanted,omitempty"`                                 // Nomad is to stop its allocation, and can't before the start is reported
 	OvertimeEpoch uint32 `protobuf:"varint,10,opt,name=overtime_epoch,json=overtimeEpoch,proto3" json:"overtime_epoch,omitempty"` // under which it is paid for running without a slot; 0: it isn't
+	// Its pool's memo, if that is newer than the heartbeat's.
+	MemoVersion   uint64 `protobuf:"varint,11,opt,name=memo_version,json=memoVersion,proto3" json:"memo_version,omitempty"`
+	Memo          string `protobuf:"bytes,12,opt,name=memo,proto3" json:"memo,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1889,6 +1934,20 @@ func (x *Place) GetOvertimeEpoch() uint32 {
 		return x.OvertimeEpoch
 	}
 	return 0
+}
+
+func (x *Place) GetMemoVersion() uint64 {
+	if x != nil {
+		return x.MemoVersion
+	}
+	return 0
+}
+
+func (x *Place) GetMemo() string {
+	if x != nil {
+		return x.Memo
+	}
+	return ""
 }
 
 // Places are sent out of turn when they change; they renew nothing.
@@ -2538,12 +2597,13 @@ const file_joule_v1_host_proto_rawDesc = "" +
 	"\fheartbeat_ms\x18\x03 \x01(\x03R\vheartbeatMs\x12#\n" +
 	"\rcheckpoint_ms\x18\x04 \x01(\x03R\fcheckpointMs\x12.\n" +
 	"\x13member_heartbeat_ms\x18\x05 \x01(\x03R\x11memberHeartbeatMs\x12\x1b\n" +
-	"\tserver_id\x18\x06 \x01(\tR\bserverId\"\x8b\x01\n" +
+	"\tserver_id\x18\x06 \x01(\tR\bserverId\"\xb5\x01\n" +
 	"\tHeartbeat\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x1b\n" +
 	"\tlease_ids\x18\x03 \x03(\x04R\bleaseIds\x12*\n" +
 	"\amembers\x18\x04 \x03(\v2\x10.joule.v1.MemberR\amembers\x12\x17\n" +
-	"\aterm_ms\x18\x05 \x01(\rR\x06termMsJ\x04\b\x02\x10\x03\"\x84\x02\n" +
+	"\aterm_ms\x18\x05 \x01(\rR\x06termMs\x12(\n" +
+	"\x10caller_lease_ids\x18\x06 \x03(\x04R\x0ecallerLeaseIdsJ\x04\b\x02\x10\x03\"\xf8\x02\n" +
 	"\x06Member\x12\x19\n" +
 	"\blease_id\x18\x01 \x01(\x04R\aleaseId\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\rR\x05epoch\x12\x14\n" +
@@ -2555,7 +2615,11 @@ const file_joule_v1_host_proto_rawDesc = "" +
 	"\x05trial\x18\b \x01(\bR\x05trial\x12\x1a\n" +
 	"\bdraining\x18\t \x01(\bR\bdraining\x12\x1a\n" +
 	"\bovertime\x18\n" +
-	" \x01(\bR\bovertime\"\xf0\x01\n" +
+	" \x01(\bR\bovertime\x12\x16\n" +
+	"\x06status\x18\v \x01(\tR\x06status\x12\x1a\n" +
+	"\bprogress\x18\f \x01(\x04R\bprogress\x12\x1b\n" +
+	"\tnext_memo\x18\r \x01(\tR\bnextMemo\x12!\n" +
+	"\fmemo_version\x18\x0e \x01(\x04R\vmemoVersion\"\xf0\x01\n" +
 	"\fHeartbeatAck\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12.\n" +
 	"\bstanding\x18\x02 \x01(\v2\x12.joule.v1.StandingR\bstanding\x12'\n" +
@@ -2572,7 +2636,7 @@ const file_joule_v1_host_proto_rawDesc = "" +
 	"\aservers\x18\x02 \x03(\v2\x17.joule.v1.ServerAddressR\aservers\"1\n" +
 	"\rServerAddress\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x10\n" +
-	"\x03url\x18\x02 \x01(\tR\x03url\"\x8c\x02\n" +
+	"\x03url\x18\x02 \x01(\tR\x03url\"\xc3\x02\n" +
 	"\x05Place\x12\x19\n" +
 	"\blease_id\x18\x01 \x01(\x04R\aleaseId\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\rR\x05epoch\x12\x18\n" +
@@ -2584,7 +2648,9 @@ const file_joule_v1_host_proto_rawDesc = "" +
 	"\tunhurried\x18\b \x01(\bR\tunhurried\x12\x1a\n" +
 	"\bunwanted\x18\t \x01(\bR\bunwanted\x12%\n" +
 	"\x0eovertime_epoch\x18\n" +
-	" \x01(\rR\rovertimeEpoch\"1\n" +
+	" \x01(\rR\rovertimeEpoch\x12!\n" +
+	"\fmemo_version\x18\v \x01(\x04R\vmemoVersion\x12\x12\n" +
+	"\x04memo\x18\f \x01(\tR\x04memo\"1\n" +
 	"\x06Places\x12'\n" +
 	"\x06places\x18\x01 \x03(\v2\x0f.joule.v1.PlaceR\x06places\"9\n" +
 	"\bGateways\x12-\n" +

@@ -3914,6 +3914,7 @@ type PoolMember struct {
 	Suspended     bool                   `protobuf:"varint,8,opt,name=suspended,proto3" json:"suspended,omitempty"`            // its slot is about to change hands
 	HeardMs       int64                  `protobuf:"varint,9,opt,name=heard_ms,json=heardMs,proto3" json:"heard_ms,omitempty"` // since this server heard it; -1: not since it was started
 	TermMs        int64                  `protobuf:"varint,10,opt,name=term_ms,json=termMs,proto3" json:"term_ms,omitempty"`   // that its host asks for; 0: not heard
+	Status        *string                `protobuf:"bytes,11,opt,name=status,proto3,oneof" json:"status,omitempty"`            // what its task says of itself
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4016,6 +4017,13 @@ func (x *PoolMember) GetTermMs() int64 {
 		return x.TermMs
 	}
 	return 0
+}
+
+func (x *PoolMember) GetStatus() string {
+	if x != nil && x.Status != nil {
+		return *x.Status
+	}
+	return ""
 }
 
 // SlotMove is how a slot changed hands. Times are in Unix µs; 0: that step wasn't needed.
@@ -5186,7 +5194,7 @@ const file_joule_v1_settlement_proto_rawDesc = "" +
 	"\x06active\x18\x01 \x01(\rR\x06active\x12\x18\n" +
 	"\astandby\x18\x02 \x01(\rR\astandby\x12\x14\n" +
 	"\x05count\x18\x03 \x01(\rR\x05count\x12\x10\n" +
-	"\x03why\x18\x04 \x01(\tR\x03why\"\x89\x02\n" +
+	"\x03why\x18\x04 \x01(\tR\x03why\"\xb1\x02\n" +
 	"\n" +
 	"PoolMember\x12\x19\n" +
 	"\blease_id\x18\x01 \x01(\x04R\aleaseId\x12\x12\n" +
@@ -5201,7 +5209,9 @@ const file_joule_v1_settlement_proto_rawDesc = "" +
 	"\tsuspended\x18\b \x01(\bR\tsuspended\x12\x19\n" +
 	"\bheard_ms\x18\t \x01(\x03R\aheardMs\x12\x17\n" +
 	"\aterm_ms\x18\n" +
-	" \x01(\x03R\x06termMs\"\xd7\x02\n" +
+	" \x01(\x03R\x06termMs\x12\x1b\n" +
+	"\x06status\x18\v \x01(\tH\x00R\x06status\x88\x01\x01B\t\n" +
+	"\a_status\"\xd7\x02\n" +
 	"\bSlotMove\x12\x12\n" +
 	"\x04slot\x18\x01 \x01(\rR\x04slot\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\rR\x05epoch\x12\x1d\n" +
@@ -5900,6 +5910,7 @@ func file_joule_v1_settlement_proto_init() {
 	file_joule_v1_stake_proto_init()
 	file_joule_v1_websession_proto_init()
 	file_joule_v1_settlement_proto_msgTypes[27].OneofWrappers = []any{}
+	file_joule_v1_settlement_proto_msgTypes[53].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
