@@ -21,6 +21,8 @@ const (
 	CapacityFile     = "capacity.nomad.hcl"      // a service whose pool follows its users
 	DeployFile       = "deploy.nomad.hcl"        // a service that gets good and bad versions
 	DeployPlainFile  = "deploy-plain.nomad.hcl"  // the same without Joule
+	PostgresFile     = "postgres.nomad.hcl"      // PostgreSQL with synchronous standbys
+	PgbenchFile      = "pgbench.nomad.hcl"       // a client that reaches it by its private name
 )
 
 // Write writes a file into dir and returns its path.

@@ -125,9 +125,9 @@ torture: ## break three real servers under load (ROUNDS=200, TORTURE_SEED=n); ne
 	ROUNDS=$(or $(ROUNDS),200) TORTURE_SEED=$(TORTURE_SEED) $(GO) test -v -count=1 -timeout 0 -run TestTorture ./tools/servertorture
 
 .PHONY: torture-failover
-torture-failover: build tools ## break hosts, networks and servers under pools of tasks (N=1000, SEED=n); needs root
+torture-failover: build tools ## break hosts, networks and servers under pools of tasks (N=1000, SEED=n, DATABASE=1); needs root
 	$(GO) test -v -count=1 -timeout 0 -run TestTortureFailover ./cli/e2e \
-		-args -faults $(or $(N),1000) -faults-seed $(or $(SEED),0) -faults-out $(CURDIR)/build/torture-failover
+		-args -faults $(or $(N),1000) -faults-seed $(or $(SEED),0) $(if $(DATABASE),-faults-database) -faults-out $(CURDIR)/build/torture-failover
 
 .PHONY: mutants
 mutants: ## plant faults in the code one by one; each must be noticed by a test (ARGS="-run regexp")
@@ -168,6 +168,11 @@ demo-capacity: build $(CLUSTER_TOOLS) ## make a service's users ten times as man
 	bin/joule demo $(DEMO_PROGRAMS) -capacity
 
 PG15 := /usr/lib/postgresql/15/bin/postgres
+
+.PHONY: demo-database
+demo-database: build $(CLUSTER_TOOLS) ## kill, cut off and drain PostgreSQL's hosts under pgbench: build/demo/database.json (FAULTS=20)
+	@compgen -G '/usr/lib/postgresql/*/bin/postgres' >/dev/null || $(call need,$(PG15),postgresql)
+	bin/joule demo $(DEMO_PROGRAMS) -database $(or $(FAULTS),20)
 
 .PHONY: bench
 bench: ## measure settlement beside PostgreSQL 15: a table and build/bench.json (ARGS="-quick", "-no-postgres", ...)

@@ -129,7 +129,7 @@ var table = map[string]rule{
 	"driver/release":   {},
 	"driver/statefile": {},
 	"driver/shared":    {theirs: []string{"golang.org/x/sys/unix"}},
-	"driver/tasknet":   {ours: []string{"driver/oci"}, theirs: []string{"golang.org/x/sys/unix"}},
+	"driver/tasknet":   {ours: []string{"driver/oci"}, theirs: []string{"github.com/cilium/ebpf", "golang.org/x/sys/unix"}},
 	"driver/traffic":   {ours: []string{"driver/shared"}},
 	"driver/relay": {ours: []string{"driver/hostapi", "driver/machine", "driver/shim", "driver/tasknet", "driver/traffic", "settlement/tunnel"},
 		theirs: []string{"golang.org/x/sys/unix"}},
@@ -206,8 +206,11 @@ var table = map[string]rule{
 	"cli/demo": {
 		ours:   append([]string{"jobs", "cli/devcluster", "cli/outside", "driver/hostapi"}, apis...),
 		theirs: []string{"github.com/hashicorp/nomad/api"}},
+	"cli/demo/database": {
+		ours:   []string{apis[0], "jobs", "cli/demo", "cli/devcluster"},
+		theirs: []string{"github.com/hashicorp/nomad/api", "github.com/jackc/pgx/v5/pgconn"}},
 	"cli/demo/measure": {
-		ours:   append([]string{"jobs", "cli/demo", "cli/devcluster", "settlement/loopback"}, apis...),
+		ours:   append([]string{"jobs", "cli/demo", "cli/demo/database", "cli/devcluster", "settlement/loopback"}, apis...),
 		theirs: []string{"github.com/hashicorp/nomad/api"}},
 	"tools/mutants": {},
 	// It judges the driver and the servers, and shares nothing with them.

@@ -39,6 +39,7 @@ type Options struct {
 	Capacity   bool          // have the users of a service become more and fewer, in place of the demo
 	Failovers  int           // run so many of them in place of the demo
 	Deploys    int           // deploy so many versions of a service in use, in place of the demo
+	Database   int           // break the host of PostgreSQL's primary so often, in place of the demo
 	Serve      string        // be the demo's service at this address, and nothing else
 	Programs   devcluster.Programs
 }
@@ -67,6 +68,7 @@ func ParseOptions(args []string, errOut io.Writer) (Options, error) {
 	fs.DurationVar(&o.Gateway, "gateway", 0, "have users come through a gateway for so long while hosts are lost, in place of the demo")
 	fs.BoolVar(&o.Capacity, "capacity", false, "have the users of a service become ten times as many, fewer, and none, in place of the demo")
 	fs.IntVar(&o.Deploys, "deploys", 0, "deploy so many good and bad versions of a service while users come, in place of the demo")
+	fs.IntVar(&o.Database, "database", 0, "break the host of PostgreSQL's primary so many times while clients write, in place of the demo")
 	o.Programs.Flags(fs)
 	if err := fs.Parse(args); err != nil {
 		return o, err
@@ -92,6 +94,9 @@ func (o *Options) validate(rest []string) error {
 	}
 	if o.Deploys < 0 || o.Deploys > repeatMax {
 		errs = append(errs, fmt.Errorf("-deploys: want 0 to %d, got %d", repeatMax, o.Deploys))
+	}
+	if o.Database < 0 || o.Database > repeatMax {
+		errs = append(errs, fmt.Errorf("-database: want 0 to %d, got %d", repeatMax, o.Database))
 	}
 	if len(rest) > 0 {
 		errs = append(errs, fmt.Errorf("surplus arguments: %q", rest))

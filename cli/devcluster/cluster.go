@@ -50,6 +50,7 @@ type Config struct {
 	ServerExtra    string   // lines for server.hcl
 	ServerNetworks bool     // each server reaches the others over its Link alone
 	GatewayDomain  string   // below which a gateway has the services' addresses; "": there is none
+	GatewayTCP     bool     // that gateway has a port for TCP services
 	Reachable      []string // more addresses that hosts with networks of their own reach
 	Tokens         bool     // settlement answers nobody without one
 	TLS            bool     // its servers have certificates

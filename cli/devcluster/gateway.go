@@ -13,6 +13,7 @@ type Gateway struct {
 	*Process
 	Addr   string // where users come, without TLS
 	Domain string
+	TCP    string // where users of TCP services come; "": see Config.GatewayTCP
 
 	hosts string // where hosts come
 }
@@ -40,7 +41,11 @@ func (c *Cluster) startGateway(ctx context.Context) error {
 	}
 	say(c.cfg.Out, "starting gateway            http://%s", g.Addr)
 	file := filepath.Join(c.cfg.Dir, "gateway.hcl")
-	if err := writeFile(file, "domain    = %q\nhttp      = %q\nhosts     = %q\nadvertise = %q\n%s", g.Domain, g.Addr, g.hosts, g.hosts, c.GatewayAccess()); err != nil {
+	tcp, err := c.gatewayTCP(ctx)
+	if err != nil {
+		return err
+	}
+	if err := writeFile(file, "domain    = %q\nhttp      = %q\nhosts     = %q\nadvertise = %q\n%s", g.Domain, g.Addr, g.hosts, g.hosts, c.GatewayAccess()+tcp); err != nil {
 		return err
 	}
 	g.Process = c.process("gateway", c.cfg.Joule, "gateway", "-config", file)

@@ -13,14 +13,16 @@ var (
 	faultCount = flag.Int("faults", 20, "how many faults TestTortureFailover makes")
 	faultsSeed = flag.Uint64("faults-seed", 0, "which ones; 0: other ones each time")
 	faultsOnly = flag.String("faults-only", "", "only faults of this `kind`, one at a time, such as \"leader killed\"")
-	faultsOut  = flag.String("faults-out", "", "keep its report, record and logs in this `directory`")
+
+	faultsDatabase = flag.Bool("faults-database", false, "run PostgreSQL beside the pools")
+	faultsOut      = flag.String("faults-out", "", "keep its report, record and logs in this `directory`")
 )
 
 // S1, T1, T5: terms and failover keep their promises while tasks end and hosts, networks and
 // servers are broken at random, by the word of the tasks themselves.
 func TestTortureFailover(t *testing.T) {
 	p := programsOrSkip(t)
-	o := pooltorture.Options{Faults: *faultCount, Seed: *faultsSeed, Only: *faultsOnly, Out: *faultsOut, Programs: p, Log: t.Output(), Beater: testProgram(t, "beater")}
+	o := pooltorture.Options{Faults: *faultCount, Seed: *faultsSeed, Only: *faultsOnly, Database: *faultsDatabase, Out: *faultsOut, Programs: p, Log: t.Output(), Beater: testProgram(t, "beater")}
 	if o.Seed == 0 {
 		o.Seed = uint64(time.Now().UnixNano()) % 1_000_000
 	}

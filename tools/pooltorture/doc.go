@@ -2,7 +2,7 @@
 // Package check then verifies terms and failover from what the tasks recorded. The cluster consists of
 // real processes: one Nomad server, and three settlement servers and five hosts, each in its own network
 // that can be cut. Two pools run on it: "single" with fence = "strict" and one slot, "pair" with fence =
-// "continue" and two.
+// "continue" and two. With Options.Database, PostgreSQL runs beside them.
 //
 // A seed fixes the order, targets and lengths of the faults. Their effects depend on timing, so the same
 // seed may give another result.

@@ -29,6 +29,9 @@ func (r *Report) String() string {
 		fmt.Fprintf(out, "%-7s fewer than %d ran %d times: p50 %.0f ms, p99 %.0f ms, max %.0f ms; more than that for %.0f ms in all\n",
 			p.Name+":", p.Active, g.N, g.P50, g.P99, g.Max, r.Surplus[p.Name])
 	}
+	if r.Commits > 0 {
+		fmt.Fprintf(out, "PostgreSQL acknowledged %d commits under %d primaries\n", r.Commits, r.Primaries)
+	}
 	fmt.Fprintf(out, "promises not kept: %d\n", len(r.Findings))
 	for _, f := range r.Findings {
 		fmt.Fprintf(out, "  %s\n", f)

@@ -27,6 +27,7 @@ type Options struct {
 	Only     string // faults of this kind alone, one at a time; "": of all
 	Out      string // directory for the report, the record and the processes' logs; it is made anew
 	Beater   string // the program that the tasks run
+	Database bool   // jobs/postgres.nomad.hcl runs too, and is written to
 	Programs devcluster.Programs
 	Log      io.Writer
 }
@@ -97,10 +98,15 @@ func Run(ctx context.Context, o Options) (rep *Report, err error) {
 	if err := r.awaitPools(startCtx); err != nil {
 		return nil, err
 	}
+	finishDatabase, err := r.startDatabase(ctx, dir)
+	if err != nil {
+		return nil, err
+	}
 	made := check.Run{Pools: pools, From: clock()}
 	r.began = made.From
 	broken := r.breakAll(ctx)
 	made.Until = clock()
+	broken = errors.Join(broken, finishDatabase())
 	made.Faults, made.Ahead = r.faults, time.Duration(time.Now().UnixNano())-clock()
 	if err := errors.Join(writeJSON(filepath.Join(o.Out, RecordDir, check.RunFile), made), r.exportLedger(ctx)); err != nil {
 		return nil, errors.Join(broken, err)
@@ -126,7 +132,11 @@ func (r *run) start(ctx context.Context, dir string) (err error) {
 			Offer:       &joulev1.Prices{BaseNusdPerHour: 360_000_000},
 			ClientExtra: fmt.Sprintf("  host_volume %q {\n    path = %q\n  }\n", volume, beats)})
 	}
-	r.cluster, err = devcluster.Start(ctx, devcluster.Config{Dir: dir, LogDir: filepath.Join(r.Out, "logs"), Programs: r.Programs,
+	domain := ""
+	if r.Database {
+		domain = "joule.test"
+	}
+	r.cluster, err = devcluster.Start(ctx, devcluster.Config{GatewayDomain: domain, GatewayTCP: r.Database, Dir: dir, LogDir: filepath.Join(r.Out, "logs"), Programs: r.Programs,
 		Servers: 3, ServerNetworks: true, ServerExtra: "fines {\n  mode    = \"on\"\n  silence = \"1m\"\n}\n", Hosts: hosts, Out: r.Log})
 	if err != nil {
 		return err

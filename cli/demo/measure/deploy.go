@@ -155,6 +155,11 @@ func (d *deploys) hostNamed(name string) (*devcluster.Host, error) {
 // drain empties a host, and then lets it take work again.
 func (d *deploys) drain(ctx context.Context, h *devcluster.Host) error {
 	demo.Printf(d.Stdout, "$ # %s is drained\n\n", h.Name)
+	d.report.HostsDrained++
+	return d.drainHost(ctx, h)
+}
+
+func (d *scenario) drainHost(ctx context.Context, h *devcluster.Host) error {
 	if _, err := d.Cluster.API.DrainHost(ctx, &joulev1.DrainHostRequest{Host: h.Name}); err != nil {
 		return err
 	}
@@ -166,7 +171,6 @@ func (d *deploys) drain(ctx context.Context, h *devcluster.Host) error {
 		}
 		draining = slices.ContainsFunc(nodes, func(n *api.NodeListStub) bool { return n.Drain })
 	}
-	d.report.HostsDrained++
 	_, err := d.Cluster.API.DrainHost(ctx, &joulev1.DrainHostRequest{Host: h.Name, Cancel: true})
 	return err
 }

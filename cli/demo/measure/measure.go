@@ -20,6 +20,8 @@ func Selected(o demo.Options) func(context.Context, demo.Options, io.Writer) err
 		return runGateway
 	case o.Deploys > 0:
 		return runDeploys
+	case o.Database > 0:
+		return runDatabase
 	case o.Capacity:
 		return runCapacity
 	}

@@ -16,6 +16,9 @@ const (
 	Lost       = "lost"        // a slot that nobody held though nothing was broken any more
 	Blamed     = "blamed"      // a supplier was blamed although its host had no fault
 	Still      = "still"       // a task stood still though nothing was wrong with its host
+
+	CommitLost   = "commit lost"   // the database lacks a commit that it has acknowledged
+	TwoPrimaries = "two primaries" // two of its servers were primaries at once
 )
 
 // Time limits.
@@ -56,6 +59,9 @@ type Result struct {
 	// fence = "continue" while a host is cut off.
 	Surplus map[string]float64 `json:"surplus_ms"`
 	Moves   map[string]int     `json:"moves"` // of slots, by the reason
+
+	Commits   int `json:"commits,omitempty"`   // that the database acknowledged
+	Primaries int `json:"primaries,omitempty"` // that it had
 }
 
 // Check judges a record.
@@ -68,6 +74,7 @@ func Check(r *Record) *Result {
 		c.checkPayments(p)
 	}
 	c.checkBlame()
+	c.checkDatabase()
 	slices.SortStableFunc(c.res.Findings, func(a, b Finding) int { return cmp.Compare(a.At, b.At) })
 	return c.res
 }

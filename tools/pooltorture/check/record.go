@@ -14,6 +14,8 @@ const (
 	RunFile  = "run.json"
 	BeatsDir = "beats" // a file a task: see Task
 	BooksDir = "books" // see Books
+
+	DatabaseFile = "database.json" // missing if the run had no database
 )
 
 // Record is what is known of a run. Moments are on CLOCK_MONOTONIC: all ran on one machine.
@@ -21,6 +23,8 @@ type Record struct {
 	Run
 	Tasks []Task
 	Books Books
+
+	Database *Database // nil: the run had none
 }
 
 // Run lists a run's pools, faults and times.
@@ -53,6 +57,9 @@ type Fault struct {
 func Read(dir string) (*Record, error) {
 	r := &Record{}
 	if err := readJSON(filepath.Join(dir, RunFile), &r.Run); err != nil {
+		return nil, err
+	}
+	if err := readJSON(filepath.Join(dir, DatabaseFile), &r.Database); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, err
 	}
 	files, err := filepath.Glob(filepath.Join(dir, BeatsDir, "*.beats"))

@@ -1,0 +1,180 @@
+package e2e
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/joulecloud/joule/cli/demo/database"
+	"github.com/joulecloud/joule/cli/demo/measure"
+	"github.com/joulecloud/joule/cli/devcluster"
+	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+	"github.com/joulecloud/joule/tools/longtest"
+)
+
+// postgres is jobs/postgres.nomad.hcl on three hosts that can be cut off.
+type postgres struct {
+	*testing.T
+	*database.Database
+	f *fixture
+}
+
+func needsPostgres(t *testing.T) {
+	t.Helper()
+	if _, err := database.Program("postgres"); err != nil {
+		t.Skip(err)
+	}
+}
+
+func startPostgres(t *testing.T) *postgres {
+	t.Helper()
+	needsPostgres(t)
+	besideOthers(t)
+	cfg := devcluster.Config{GatewayDomain: gatewayDomain, GatewayTCP: true}
+	for i := range 3 {
+		cfg.Hosts = append(cfg.Hosts, devcluster.HostSpec{Name: fmt.Sprint("h", i), Supplier: fmt.Sprint("lab", i), Class: "crowd", OwnNetwork: true})
+	}
+	f := ownCluster(t, cfg)
+	db, err := database.Submit(t.Context(), f.cluster, f.programs.Nomad, t.TempDir(), "-var", "max_lag=2MB")
+	succeed(t, err)
+	p := &postgres{t, db, f}
+	t.Cleanup(func() {
+		if t.Failed() {
+			t.Log(p.logs())
+		}
+	})
+	return p
+}
+
+func (p *postgres) logs() (all string) {
+	for _, file := range database.TaskLogs(p.f.dir, "postgres.stderr.*") {
+		text, _ := os.ReadFile(file)
+		all += file + "\n" + string(text)
+	}
+	return all
+}
+
+func (p *postgres) whole() []*joulev1.PoolMember {
+	p.Helper()
+	members, err := p.AwaitWhole(p.Context())
+	succeed(p.T, err)
+	return members
+}
+
+func (p *postgres) host(m *joulev1.PoolMember) *devcluster.Host {
+	return p.f.cluster.Hosts[slices.IndexFunc(p.f.cluster.Hosts, func(h *devcluster.Host) bool { return h.Name == m.Host })]
+}
+
+// session connects to one member's server, and returns what runs statements there.
+func (p *postgres) session(m *joulev1.PoolMember) func(sql string) {
+	p.Helper()
+	tasks, err := p.host(m).Hostd().Tasks(p.Context())
+	succeed(p.T, err)
+	for _, task := range tasks {
+		if task.LeaseID != m.LeaseId {
+			continue
+		}
+		c, err := database.ConnectMember(p.Context(), task.Pid)
+		succeed(p.T, err)
+		p.Cleanup(func() { _ = c.Close(p.Context()) })
+		return func(sql string) {
+			p.Helper()
+			ctx, cancel := context.WithTimeout(p.Context(), time.Minute)
+			defer cancel()
+			succeed(p.T, c.Exec(ctx, sql).Close())
+		}
+	}
+	p.Fatalf("no task has %v", m)
+	return nil
+}
+
+// shows waits until `joule pool status` matches, and returns the submatches.
+func (p *postgres) shows(format string, args ...any) (match []string) {
+	p.Helper()
+	want := regexp.MustCompile(fmt.Sprintf(format, args...))
+	eventually(p.T, time.Minute, want.String(), func() error {
+		cmd := exec.CommandContext(p.Context(), p.f.programs.Joule, "pool", "status", database.Job)
+		cmd.Env = p.f.cluster.Env()
+		out, _ := cmd.CombinedOutput()
+		if match = want.FindStringSubmatch(string(out)); match == nil {
+			time.Sleep(300 * time.Millisecond)
+			return fmt.Errorf("it shows\n%s", out)
+		}
+		return nil
+	})
+	return match
+}
+
+// The replication password changes behind the job's back. The primary, which has records that no
+// standby got, then loses its slot and comes back by pg_rewind.
+func TestPostgresPrimaryComesBack(t *testing.T) {
+	p := startPostgres(t)
+	old := p.whole()[0]
+	watch, err := p.Watch(t.Context())
+	succeed(t, err)
+	sql := p.session(old)
+	sql("alter role replicator password 'another'")
+	sql("select pg_terminate_backend(pid) from pg_stat_replication")
+	p.shows("(?s)(the primary refuses the replication password.*){2}")
+	sql("set synchronous_commit = local; create table diverged ()")
+	_, err = p.f.cluster.API.MoveSlot(t.Context(), &joulev1.MoveSlotRequest{Job: database.Job})
+	succeed(t, err)
+	succeed(t, p.SetVariable(t.Context(), "replication_password", `it's: \ "new" $x`))
+	p.whole()
+	if !strings.Contains(p.logs(), "pg_rewind: Done!") {
+		t.Error("the old primary wasn't rewound")
+	}
+	_, err = p.Query(t.Context(), "create table diverged ()")
+	succeed(t, err)
+	h, err := watch.Finish(t.Context())
+	if err != nil || h.Lost() > 0 || h.TwoPrimaries() > 0 || len(h.Primaries) < 2 || len(h.Acknowledged) == 0 {
+		t.Errorf("got %+v, %v", h, err)
+	}
+}
+
+// A standby that lacks commits doesn't take over, even as the last member, until its customer says so.
+func TestPostgresStandbyTooFarBehind(t *testing.T) {
+	longtest.Only(t)
+	p := startPostgres(t)
+	members := p.whole()
+	slow := members[2]
+	p.session(slow)("select pg_wal_replay_pause()")
+	p.session(members[0])("create table big as select generate_series(1, 100000)")
+	name := p.shows(`L%d: copy (\w+): can't take over yet: it is \d{4} KiB behind`, slow.LeaseId)[1]
+	for _, m := range []*joulev1.PoolMember{members[1], members[0]} {
+		succeed(t, p.host(m).PowerOff())
+	}
+	p.shows(`L%d: copy \w+: can't take over: it is \d{4} KiB behind, and only \w+ \w+ have every commit`, slow.LeaseId)
+	if _, err := p.f.cluster.API.MoveSlot(t.Context(), &joulev1.MoveSlotRequest{Job: database.Job, ToLease: slow.LeaseId}); err == nil {
+		t.Fatal("it was promoted")
+	}
+
+	succeed(t, p.SetVariable(t.Context(), "take_over", name))
+	p.shows(`L%d: copy \w+: primary; commits wait for a standby`, slow.LeaseId)
+	for _, m := range members[:2] {
+		succeed(t, p.host(m).Agent.Start())
+	}
+	p.whole()
+	_, err := p.Query(t.Context(), "create table again ()")
+	succeed(t, err)
+}
+
+func TestDemoDatabase(t *testing.T) {
+	longtest.Only(t)
+	needsPostgres(t)
+	p, out := programsOrSkip(t), t.TempDir()
+	printed, err := exec.CommandContext(t.Context(), p.Joule, "demo", "-nomad", p.Nomad, "-runc", p.Runtime, "-out", out, "-database", "5").CombinedOutput()
+	text, _ := os.ReadFile(filepath.Join(out, "database.json"))
+	var r measure.Database
+	if err != nil || json.Unmarshal(text, &r) != nil || r.Lost+r.TwoPrimaries > 0 || r.Primaries < 6 {
+		t.Fatalf("%v\n%s\n%s", err, printed, text)
+	}
+}
