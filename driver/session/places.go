@@ -60,5 +60,9 @@ func (st *stream) deaf(term time.Duration) bool {
 	if st.unanswered++; st.unanswered == 1 {
 		st.unansweredSince = time.Now()
 	}
-	return st.unanswered > least && time.Since(st.unansweredSince) > term
+	waited := time.Since(st.unansweredSince)
+	if st.unanswered > least && waited > 3*term { // its slots have had time to move: try again
+		st.unanswered = 0
+	}
+	return st.unanswered > least && waited > term
 }
