@@ -401,7 +401,10 @@ func TestRealKill9OfHostd(t *testing.T) {
 	r.await("a task to end without hostd", func() bool { _, err := os.Stat(exit); return err == nil })
 	r.launch()
 	n := len(r.records(across, 1).Accepted)
-	r.records(across, n+1)
+	r.await("another record, or the last", func() bool { // on a busy machine the task may have ended
+		l := r.records(across, 1)
+		return len(l.Accepted) > n || l.Last().Final
+	})
 	r.kill() // again, in the middle of whatever it does
 	r.launch()
 	for _, req := range []*hostapi.StartRequest{across, alone} {
