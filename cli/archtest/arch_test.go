@@ -55,15 +55,15 @@ var table = map[string]rule{
 	"settlement/invoice":                     {ours: []string{"settlement/api/joule/v1", "settlement/csvtext", "settlement/money"}},
 	"settlement/audit":                       {ours: []string{"settlement/order", "settlement/ledger", "settlement/wire", "settlement/journal"}},
 	"settlement/node":                        {ours: []string{"raftstore", "settlement/backup", "settlement/ledger", "settlement/wire", "settlement/journal"}},
-	"settlement/nomad":                       {ours: []string{"keepalive", "settlement/money", "settlement/reload", "settlement/tlsca"}, theirs: []string{"github.com/hashicorp/nomad/api"}},
+	"settlement/nomad":                       {ours: []string{"settlement/secrets", "keepalive", "settlement/money", "settlement/reload", "settlement/tlsca"}, theirs: []string{"github.com/hashicorp/nomad/api"}},
 	"settlement/api/joule/v1":                {theirs: []string{"google.golang.org/protobuf"}},
 	"settlement/api/joule/v1/joulev1connect": {ours: apis[:1], theirs: []string{"connectrpc.com/connect"}},
 	"settlement/refusal":                     {ours: []string{"settlement/ledger", "settlement/api/joule/v1"}, theirs: []string{"connectrpc.com/connect", "google.golang.org/protobuf"}},
 	"settlement/access":                      {ours: []string{"settlement/ledger", "settlement/textfile"}, theirs: []string{"github.com/hashicorp/hcl/v2"}},
 	"settlement/order":                       {ours: []string{"settlement/api/joule/v1", "settlement/dimension", "settlement/ledger", "settlement/money", "settlement/wire"}, theirs: []string{"golang.org/x/crypto/ssh", "google.golang.org/protobuf"}},
 	"settlement/server": {
-		ours:   append([]string{"settlement/order", "settlement/access", "settlement/courier", "settlement/payee", "settlement/ledger", "settlement/wire", "settlement/bill", "settlement/journal", "settlement/backup", "settlement/cluster", "settlement/leader/failover", "settlement/node", "settlement/nomad", "settlement/money", "settlement/refusal", "settlement/report", "settlement/services", "settlement/textfile", "settlement/witness", "settlement/overview", "settlement/vitals"}, apis...),
-		theirs: []string{"connectrpc.com/connect"}},
+		ours:   append([]string{"settlement/secrets", "settlement/tasklog", "settlement/order", "settlement/access", "settlement/courier", "settlement/payee", "settlement/ledger", "settlement/wire", "settlement/bill", "settlement/journal", "settlement/backup", "settlement/cluster", "settlement/leader/failover", "settlement/node", "settlement/nomad", "settlement/money", "settlement/refusal", "settlement/report", "settlement/services", "settlement/textfile", "settlement/witness", "settlement/overview", "settlement/vitals"}, apis...),
+		theirs: []string{"google.golang.org/protobuf", "connectrpc.com/connect"}},
 	"settlement/dashboard": {ours: append([]string{"settlement/access", "settlement/csvtext", "settlement/invoice", "settlement/money", "settlement/refusal"}, apis...), theirs: []string{"connectrpc.com/connect"}},
 	"settlement/services":  {ours: []string{"settlement/ledger", "settlement/nomad", "settlement/witness"}},
 	"settlement/gateway":   {ours: append([]string{"settlement/client", "settlement/tunnel"}, apis...), theirs: []string{"github.com/miekg/dns", "golang.org/x/net/http/httpguts", "google.golang.org/protobuf"}},
@@ -86,11 +86,11 @@ var table = map[string]rule{
 	"settlement/client":           {ours: append([]string{"keepalive", "settlement/reload", "settlement/textfile"}, apis...), theirs: []string{"connectrpc.com/connect"}},
 	"settlement/backup":           {ours: []string{"settlement/ledger", "settlement/wire"}, theirs: []string{"github.com/klauspost/compress"}},
 	"settlement/metrics": {
-		ours:   []string{"raftstore", "settlement/cluster", "settlement/leader/failover", "settlement/ledger", "settlement/node", "settlement/overview"},
+		ours:   []string{"settlement/api/joule/v1", "raftstore", "settlement/cluster", "settlement/leader/failover", "settlement/ledger", "settlement/node", "settlement/overview"},
 		theirs: []string{"github.com/prometheus/client_golang"}},
 	"settlement/backup/schedule": {ours: []string{"keepalive", "settlement/backup", "settlement/vitals"},
 		theirs: []string{"github.com/rhnvrm/simples3"}},
-	"settlement/overview": {ours: []string{"settlement/api/joule/v1", "settlement/cluster", "settlement/journal", "settlement/ledger", "settlement/money", "settlement/node",
+	"settlement/overview": {ours: []string{"settlement/tasklog", "settlement/api/joule/v1", "settlement/cluster", "settlement/journal", "settlement/ledger", "settlement/money", "settlement/node",
 		"settlement/nomad", "settlement/order", "settlement/services", "settlement/vitals", "settlement/witness"}},
 	"settlement/vitals":    {ours: []string{"settlement/textfile"}, theirs: []string{"golang.org/x/sys/unix"}},
 	"settlement/tlsca":     {ours: []string{"settlement/reload", "settlement/textfile"}},
@@ -102,7 +102,7 @@ var table = map[string]rule{
 		ours:   append([]string{"raftstore", "settlement/backup", "settlement/leader/capacity", "settlement/leader/failover", "settlement/journal", "settlement/ledger", "settlement/node", "settlement/refusal", "settlement/witness"}, apis...),
 		theirs: []string{"connectrpc.com/connect"}},
 	"settlement/daemon": {
-		ours: []string{apis[0], "raftstore", "settlement/access", "settlement/leader", "settlement/leader/capacity", "settlement/cluster", "settlement/leader/enforce", "settlement/leader/evict", "settlement/leader/failover", "settlement/journal", "settlement/metrics", "settlement/leader/silence", "settlement/tlsca", "settlement/ledger", "settlement/money", "settlement/node", "settlement/nomad",
+		ours: []string{"settlement/secrets", "settlement/tasklog", apis[0], "raftstore", "settlement/access", "settlement/leader", "settlement/leader/capacity", "settlement/cluster", "settlement/leader/enforce", "settlement/leader/evict", "settlement/leader/failover", "settlement/journal", "settlement/metrics", "settlement/leader/silence", "settlement/tlsca", "settlement/ledger", "settlement/money", "settlement/node", "settlement/nomad",
 			"settlement/dashboard", "settlement/provision", "settlement/courier", "settlement/leader/notify", "settlement/leader/payout", "settlement/leader/rate", "settlement/leader/rate/feed", "settlement/reload", "settlement/report", "settlement/leader/rollout", "settlement/server", "settlement/services", "settlement/textfile", "settlement/backup", "settlement/backup/schedule", "settlement/vitals", "settlement/witness"},
 		theirs: []string{"github.com/hashicorp/hcl/v2"}},
 
@@ -121,6 +121,13 @@ var table = map[string]rule{
 		ours: append([]string{"raftstore", "tools/bench/proc", "tools/bench/workload", "settlement/client", "settlement/cluster",
 			"settlement/ledger", "settlement/loopback", "settlement/node", "settlement/nomad", "settlement/server", "settlement/tlsca", "settlement/wire"}, apis...),
 		theirs: []string{"connectrpc.com/connect"}},
+
+	"settlement/secrets": {},
+	"settlement/tasklog": {ours: apis[:1], theirs: []string{"google.golang.org/protobuf"}},
+	"driver/telemetry":   {ours: []string{apis[0], "driver/machine"}, theirs: []string{"google.golang.org/protobuf"}},
+	"cli/mcpserver":      {theirs: []string{"github.com/modelcontextprotocol/go-sdk"}},
+	"cli/app": {ours: []string{"settlement/nomad", "settlement/refusal", "settlement/secrets"},
+		theirs: []string{"github.com/google/go-containerregistry", "github.com/hashicorp/hcl/v2", "github.com/hashicorp/nomad/api"}},
 
 	"keepalive": {theirs: []string{"golang.org/x/sys/unix"}},
 	"raftstore": {ours: []string{"keepalive"}, theirs: []string{"github.com/hashicorp/raft", "github.com/hashicorp/go-hclog", "golang.org/x/sys/unix"}},
@@ -148,7 +155,7 @@ var table = map[string]rule{
 		ours:   []string{"driver/cgroup", "driver/machine", "driver/nofollow", "driver/procevent", "driver/oci", "driver/shared", "driver/statefile"},
 		theirs: []string{"golang.org/x/sys/unix", "github.com/containerd/go-runc"}},
 	"driver/spool":    {ours: []string{"driver/statefile", "settlement/wire"}, theirs: []string{"golang.org/x/sys"}},
-	"driver/session":  {ours: append([]string{"driver/statefile", "keepalive", "driver/hostapi", "driver/machine", "driver/standby", "settlement/wire", "settlement/client", "settlement/reload", "settlement/textfile"}, apis...), theirs: []string{"connectrpc.com/connect", "golang.org/x/sys/unix"}},
+	"driver/session":  {ours: append([]string{"settlement/secrets", "driver/statefile", "keepalive", "driver/hostapi", "driver/machine", "driver/standby", "settlement/wire", "settlement/client", "settlement/reload", "settlement/textfile"}, apis...), theirs: []string{"connectrpc.com/connect", "golang.org/x/sys/unix"}},
 	"driver/netwatch": {ours: []string{"driver/machine", "driver/oci", "driver/statefile"}, theirs: []string{"github.com/miekg/dns", "golang.org/x/net/netutil"}},
 	"driver/machine":  {theirs: []string{"golang.org/x/sys/unix"}},
 	"driver/container": {
@@ -156,7 +163,7 @@ var table = map[string]rule{
 			"driver/procevent", "driver/shim", "driver/tasknet"},
 		theirs: []string{"github.com/google/go-containerregistry/pkg/v1", "golang.org/x/sys/unix"}},
 	"driver/hostd": {
-		ours: append([]string{"driver/container", "driver/hostapi", "driver/cdi", "driver/diskuse", "driver/gpu", "driver/image", "driver/machine", "driver/meter", "driver/oci", "driver/owner", "driver/hostcall", "driver/release", "driver/shim",
+		ours: append([]string{"driver/telemetry", "driver/container", "driver/hostapi", "driver/cdi", "driver/diskuse", "driver/gpu", "driver/image", "driver/machine", "driver/meter", "driver/oci", "driver/owner", "driver/hostcall", "driver/release", "driver/shim",
 			"driver/spool", "driver/session", "driver/standby", "driver/statefile", "driver/traffic", "settlement/textfile", "settlement/wire"}, apis...),
 		theirs: []string{"github.com/hashicorp/hcl/v2", "golang.org/x/sys/unix"}},
 	"driver/hostcall":        {ours: append([]string{"settlement/client", "settlement/wire"}, apis...)},
@@ -170,7 +177,7 @@ var table = map[string]rule{
 			"settlement/client", "settlement/textfile", "settlement/wire"}, apis...),
 		theirs: []string{"connectrpc.com/connect", "golang.org/x/sys/unix"}},
 	"driver/plugin": {
-		ours: []string{"driver/batchinit", "driver/hostapi", "driver/gpu", "driver/machine", "driver/nofollow", "driver/nomadplugin", "driver/nomadplugin/devicepb", "driver/nomadplugin/nomadpb", "driver/oci", "driver/release",
+		ours: []string{"settlement/secrets", "driver/batchinit", "driver/hostapi", "driver/gpu", "driver/machine", "driver/nofollow", "driver/nomadplugin", "driver/nomadplugin/devicepb", "driver/nomadplugin/nomadpb", "driver/oci", "driver/release",
 			"settlement/money", "settlement/textfile"},
 		theirs: []string{"github.com/containerd/console", "github.com/hashicorp/go-hclog", "github.com/hashicorp/hcl/v2", "golang.org/x/sys/unix", "google.golang.org/protobuf"}},
 	"driver/nomadplugin": {
@@ -196,13 +203,13 @@ var table = map[string]rule{
 	"cli/contexts": {ours: []string{"settlement/textfile"}},
 	"cli/sshkey":   {ours: []string{"settlement/order", "settlement/textfile"}, theirs: []string{"golang.org/x/crypto/ssh"}},
 	"cli/command": {
-		ours:   append([]string{"cli/contexts", "cli/serversetup", "driver/join/invitation", "settlement/tlsca", "cli/sshkey", "settlement/csvtext", "settlement/invoice", "settlement/ledger", "settlement/order", "settlement/wire", "cli/output", "driver/hostapi", "settlement/access", "settlement/money", "settlement/client", "settlement/refusal", "settlement/textfile"}, apis...),
-		theirs: []string{"github.com/hashicorp/hcl/v2", "github.com/urfave/cli/v2", "connectrpc.com/connect", "google.golang.org/protobuf"}},
+		ours:   append([]string{"cli/app", "cli/mcpserver", "settlement/secrets", "settlement/nomad", "cli/contexts", "cli/serversetup", "driver/join/invitation", "settlement/tlsca", "cli/sshkey", "settlement/csvtext", "settlement/invoice", "settlement/ledger", "settlement/order", "settlement/wire", "cli/output", "driver/hostapi", "settlement/access", "settlement/money", "settlement/client", "settlement/refusal", "settlement/textfile"}, apis...),
+		theirs: []string{"github.com/mattn/go-shellwords", "github.com/hashicorp/hcl/v2", "github.com/urfave/cli/v2", "connectrpc.com/connect", "google.golang.org/protobuf"}},
 	"jobs":      {},
 	"cli/batch": {ours: []string{"cli/output", "settlement/refusal", "driver/batchinit", "driver/dirstream", "settlement/nomad"}, theirs: []string{"github.com/hashicorp/nomad/api"}},
 	"cli/devcluster": {
 		ours:   append([]string{"jobs", "driver/hostapi", "driver/oci", "settlement/client", "settlement/loopback"}, apis...),
-		theirs: []string{"github.com/hashicorp/nomad/api", "golang.org/x/sys/unix"}},
+		theirs: []string{"github.com/google/go-containerregistry", "github.com/hashicorp/nomad/api", "golang.org/x/sys/unix"}},
 	"cli/demo": {
 		ours:   append([]string{"jobs", "cli/devcluster", "cli/outside", "driver/hostapi"}, apis...),
 		theirs: []string{"github.com/hashicorp/nomad/api"}},
@@ -292,9 +299,9 @@ func TestImports(t *testing.T) {
 }
 
 // driver and settlement share only the API, the wire format, the client, the money
-// format, how people's files are read, and the way from gateways to hosts.
+// format, how people's files are read, how secrets are encrypted, and the way from gateways to hosts.
 func TestDriverAndSettlementAreApart(t *testing.T) {
-	shared := append([]string{"settlement/wire", "settlement/client", "settlement/money", "settlement/reload", "settlement/textfile", "settlement/tunnel"}, apis...)
+	shared := append([]string{"settlement/secrets", "settlement/wire", "settlement/client", "settlement/money", "settlement/reload", "settlement/textfile", "settlement/tunnel"}, apis...)
 	for name, r := range table {
 		for _, imp := range r.ours {
 			if strings.HasPrefix(name, "driver/") && strings.HasPrefix(imp, "settlement/") && !slices.Contains(shared, imp) {

@@ -73,13 +73,13 @@ func (s *Spec) job() *api.Job {
 	if len(s.Command) > 0 {
 		words := make([]string, len(s.Command))
 		for i, word := range s.Command {
-			words[i] = literalArg(word)
+			words[i] = nomad.LiteralArg(word)
 		}
 		task.Config["command"], task.Config["args"] = words[0], words[1:]
 	}
 	task.Env = map[string]string{}
 	for name, value := range s.Env {
-		task.Env[name] = literalEnv(value)
+		task.Env[name] = nomad.LiteralEnv(value)
 	}
 	s.addInit(task)
 	task.Resources = &api.Resources{CPU: &s.CPU, MemoryMB: &s.MemoryMiB}
@@ -103,7 +103,7 @@ func (s *Spec) job() *api.Job {
 
 	j := api.NewBatchJob(name, name, "global", 50)
 	j.Namespace, j.Datacenters = &s.Namespace, []string{"*"}
-	j.Meta = map[string]string{runMeta: id, dollarMeta: "$"}
+	j.Meta = map[string]string{runMeta: id, nomad.DollarMeta: "$"}
 	if len(s.MaxPrice) > 0 {
 		task.Config["max_price"] = []map[string]any{{}}
 		// The ledger refuses a host that charges for an extra dimension which max_price doesn't name.

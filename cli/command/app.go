@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"strings"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -32,6 +33,7 @@ type Client interface {
 // Deps is everything a command reaches outside itself. Out and Err are
 // required; a command whose Run function is nil isn't offered.
 type Deps struct {
+	In  io.Reader // nil: empty
 	Out io.Writer // results only
 	Err io.Writer // errors and hints
 
@@ -119,6 +121,9 @@ func App(deps Deps) *cli.App {
 	if deps.NewKey == nil {
 		deps.NewKey = randomKey
 	}
+	if deps.In == nil {
+		deps.In = strings.NewReader("")
+	}
 	if deps.NewToken == nil {
 		deps.NewToken = access.New
 	}
@@ -154,6 +159,7 @@ func (b *builder) commands() []*cli.Command {
 		b.rate(), b.mint(), b.policy(), b.stake(), b.fine(), b.correction(), b.refund(), b.debt(), b.budget(),
 		b.approve(), b.log(), b.access(), b.token(), b.login(), b.logout(), b.status(), b.errors(),
 	}
+	cmds = append(b.appCommands(), cmds...)
 	if b.deps.RunAudit != nil {
 		cmds = append(cmds, b.audit())
 	}

@@ -105,6 +105,9 @@ func TestEveryCommand(t *testing.T) {
 		if slices.Contains([]string{"server init", "server invite", "server join", "operator certs renew", "invite", "invitation list", "invitation revoke", "join", "leave"}, name) {
 			continue // they need real servers: see TestInitJoinRenew in cli/joule, and tools/freshmachine
 		}
+		if slices.Contains([]string{"deploy", "apps", "logs", "top", "scale", "rollback", "stop", "secret", "estimate", "mcp"}, strings.Fields(name)[0]) {
+			continue // they need Nomad and hosts: see TestCustomersDay in cli/e2e
+		}
 		if words == nil {
 			t.Errorf("joule %s: no script in testdata has it go well", name)
 			continue

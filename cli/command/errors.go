@@ -13,6 +13,7 @@ import (
 	"connectrpc.com/connect"
 	"github.com/urfave/cli/v2"
 
+	"github.com/joulecloud/joule/cli/app"
 	"github.com/joulecloud/joule/cli/output"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/client"
@@ -61,6 +62,9 @@ func ExitCode(err error) int {
 	}
 	if f, ok := errors.AsType[*fault](err); ok && f.code != exitOK {
 		return f.code
+	}
+	if e, ok := errors.AsType[*app.Error](err); ok {
+		return e.Exit
 	}
 	if ended, ok := errors.AsType[*commandEnded](err); ok {
 		return ended.exit

@@ -25,6 +25,9 @@ var manuals = map[string]string{
 
 	"spend": "docs/customer.md", "invoice": "docs/customer.md", "earnings": "docs/supplier.md",
 
+	"deploy": "docs/customer.md", "apps": "docs/customer.md", "logs": "docs/customer.md", "top": "docs/customer.md", "scale": "docs/customer.md",
+	"rollback": "docs/customer.md", "stop": "docs/customer.md", "secret": "docs/customer.md", "estimate": "docs/customer.md", "mcp": "docs/customer.md",
+
 	"host": "docs/supplier.md", "offer": "docs/supplier.md", "supplier show": "docs/supplier.md",
 	"stake add": "docs/supplier.md", "stake unbond": "docs/supplier.md", "stake show": "docs/supplier.md",
 	"fine list": "docs/supplier.md", "fine show": "docs/supplier.md", "fine appeal": "docs/supplier.md",

@@ -91,7 +91,7 @@ var reportFilters = []string{"customer", "job", "supplier", "host"}
 
 func (b *builder) sums(r sumsReport) *cli.Command {
 	l := leaf{name: r.name, usage: r.usage, description: "Example: joule " + r.example, run: withCSV(r.run)}
-	flags := []cli.Flag{&cli.StringFlag{Name: "by", Value: r.by, Usage: "split by this `LIST` of day, month, customer, job, supplier, host"}}
+	flags := []cli.Flag{&cli.StringFlag{Name: "by", Value: r.by, Usage: "split by this `LIST` of day, month, customer, job (or service), supplier, host"}}
 	for _, name := range reportFilters {
 		if name == r.party {
 			l.args = []string{"[" + strings.ToUpper(name) + "]"}
@@ -119,7 +119,10 @@ func (in *invocation) filter(name string) (string, error) {
 // splitBy reads --by.
 func (in *invocation) splitBy(allowed ...string) (by []string, _ error) {
 	for name := range strings.SplitSeq(in.c.String("by"), ",") {
-		if name = strings.TrimSpace(name); !slices.Contains(allowed, name) || slices.Contains(by, name) {
+		if name = strings.TrimSpace(name); name == "service" || name == "app" { // each is a job
+			name = "job"
+		}
+		if !slices.Contains(allowed, name) || slices.Contains(by, name) {
 			return nil, invalid("", "--by: must be some of %s, each once (got %q)", strings.Join(allowed, ", "), short(in.c.String("by")))
 		}
 		by = append(by, name)

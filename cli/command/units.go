@@ -30,6 +30,8 @@ func units(asked joulev1.Currency) namer {
 			return withUnit(name, joulev1.Currency(parent.Get(beside).Enum()))
 		}
 		switch field.FullName() {
+		case "joule.v1.ServiceLoad.answers": // only in a gateway's report
+			return ""
 		case "joule.v1.Lease.hold", "joule.v1.Lease.refunded":
 			return withUnit(name, payIn(parent.Interface().(*joulev1.Lease)))
 		case "joule.v1.CustomerSummary.left", "joule.v1.CustomerSummary.held":

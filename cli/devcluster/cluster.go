@@ -51,6 +51,7 @@ type Config struct {
 	ServerNetworks bool     // each server reaches the others over its Link alone
 	GatewayDomain  string   // below which a gateway has the services' addresses; "": there is none
 	GatewayTCP     bool     // that gateway has a port for TCP services
+	GatewayAddr    string   // for its users; "" takes a free port
 	Reachable      []string // more addresses that hosts with networks of their own reach
 	Tokens         bool     // settlement answers nobody without one
 	TLS            bool     // its servers have certificates

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"time"
 
@@ -21,15 +22,35 @@ const (
 	devNomadAddr      = "127.0.0.1:4646"
 )
 
+// Preferred addresses of its gateway and registry. Browsers and curl take every name below
+// localhost for this machine.
+const (
+	devGatewayAddr  = "127.0.0.1:7480"
+	devRegistryAddr = "127.0.0.1:7450"
+	devDomain       = "localhost"
+)
+
+// preferred returns addr if it is free, or else another port.
+func preferred(addr string) (string, error) {
+	if free, err := address(addr); err == nil {
+		return free, nil
+	}
+	return address("")
+}
+
 // startLimit bounds how long a development cluster may take to start.
 const startLimit = 2 * time.Minute
 
-// devHints takes a sign-in link, the joule and nomad commands, and a job's file.
+// devHints takes a sign-in link, the joule and nomad commands, a job's file, and the command and image of a deploy.
 const devHints = `open the dashboard (the link works once; "%[2]s login --web" prints another):
 
   %[1]s&next=/customers/acme
 
-then start a job in another terminal, and watch its cost:
+then, in another terminal, put an image online:
+
+  %[5]s deploy %[6]s
+
+or start a job, and watch its cost:
 
   %[3]s job run %[4]s
   %[2]s bill acme
@@ -54,12 +75,16 @@ func Dev(ctx context.Context, args []string, out, errOut io.Writer) (err error) 
 		registries = append(registries, addr)
 		return nil
 	})
+	welcome := fs.Bool("welcome", false, "be the program of the sample image, and nothing else")
 	p.Flags(fs)
 	if err := fs.Parse(args); err != nil {
 		return err
 	}
 	if fs.NArg() > 0 {
 		return fmt.Errorf("surplus arguments: %q", fs.Args())
+	}
+	if *welcome {
+		return serveWelcome(ctx, out)
 	}
 	if *servers < 1 || *servers > 7 || *servers == 2 {
 		return fmt.Errorf("-servers: want 1, 3, 5 or another number up to 7 but 2 (got %d)", *servers)
@@ -81,20 +106,28 @@ func Dev(ctx context.Context, args []string, out, errOut io.Writer) (err error) 
 	for i := range hosts {
 		hosts[i].ClientExtra = cniPath(cniDirs)
 	}
-	if registries != nil {
-		registries = append(registries, "*")
+	gateway, gatewayErr := preferred(devGatewayAddr)
+	registry, err := preferred(devRegistryAddr)
+	if err := errors.Join(gatewayErr, err); err != nil {
+		return err
 	}
+	served, err := serveRegistry(registry, filepath.Join(dir, "registry"))
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, served.Close()) }()
+	image, registries := registry+"/welcome", append(registries, registry, "*")
 	c, err := Start(startCtx, Config{Dir: dir, LogDir: filepath.Join(dir, "logs"), Programs: p, Hosts: hosts, Registries: registries,
-		Servers: *servers, Tokens: *tokens, NoACLs: !*acls, SettlementAddr: *settlement, NomadAddr: *nomad, Out: out})
+		Servers: *servers, Tokens: *tokens, NoACLs: !*acls, SettlementAddr: *settlement, NomadAddr: *nomad, GatewayDomain: devDomain, GatewayAddr: gateway, Out: out})
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, c.Stop()) }()
-	if err := c.Seed(startCtx); err != nil {
+	if err := errors.Join(c.Seed(startCtx), pushWelcome(startCtx, image, p.Joule)); err != nil {
 		return err
 	}
-	fmt.Fprintf(out, "\nready after %.1f s\n\n  settlement  %s\n  Nomad       %s  (a web page as well)\n  logs        %s\n\n",
-		time.Since(started).Seconds(), c.SettlementURL(), c.NomadURL(), c.cfg.LogDir)
+	_, _ = fmt.Fprintf(out, "\nready after %.1f s\n\n  settlement  %s\n  Nomad       %s  (a web page as well)\n  gateway     http://%s\n  registry    %s\n  logs        %s\n\n",
+		time.Since(started).Seconds(), c.SettlementURL(), c.NomadURL(), gateway, registry, c.cfg.LogDir)
 	env := ""
 	if *settlement != devSettlementAddr {
 		env = "JOULE_ADDR=" + c.SettlementURL() + " "
@@ -119,7 +152,10 @@ func Dev(ctx context.Context, args []string, out, errOut io.Writer) (err error) 
 	if err != nil {
 		return err
 	}
-	_, _ = fmt.Fprintf(out, devHints, trimSpace(link), env+short(p.Joule), nomadEnv+short(p.Nomad), job)
+	if _, err := exec.LookPath("iptables"); err != nil || cniPath(cniDirs) == "" {
+		image += " --network none    # apps reach the internet only with containernetworking-plugins and iptables"
+	}
+	_, _ = fmt.Fprintf(out, devHints, trimSpace(link), env+short(p.Joule), nomadEnv+short(p.Nomad), job, nomadEnv+env+short(p.Joule), image)
 	select {
 	case <-ctx.Done():
 		fmt.Fprintln(out, "\nstopping")

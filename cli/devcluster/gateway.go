@@ -25,7 +25,7 @@ func (c *Cluster) takeGatewayPorts() (err error) {
 		return nil
 	}
 	g := &Gateway{Domain: c.cfg.GatewayDomain}
-	g.Addr, err = loopback.Reserve()
+	g.Addr, err = address(c.cfg.GatewayAddr)
 	if err == nil {
 		g.hosts, err = loopback.Reserve()
 	}

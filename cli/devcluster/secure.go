@@ -16,6 +16,11 @@ const settlementPolicy = `node {
 }
 namespace "*" {
   capabilities = ["read-job", "list-jobs", "scale-job", "read-logs"]
+  variables {
+    path "joule/secrets/*" {
+      capabilities = ["read", "list", "write", "destroy"]
+    }
+  }
 }
 `
 
@@ -61,6 +66,8 @@ func (c *Cluster) NewNomadToken(ctx context.Context, name, rules string) (string
 }
 
 func (c *Cluster) nomadTokenFile() string { return filepath.Join(c.cfg.Dir, "nomad.token") }
+
+func (c *Cluster) secretsKeyFile() string { return filepath.Join(c.cfg.Dir, "secrets.key") }
 
 // CAFile is the authority of the settlement servers' certificates; "": they have none.
 func (c *Cluster) CAFile() string {

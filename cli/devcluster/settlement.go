@@ -2,6 +2,7 @@ package devcluster
 
 import (
 	"context"
+	"crypto/rand"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -60,6 +61,9 @@ func (c *Cluster) takeServerPorts() error {
 
 // startServers starts the settlement servers, which find each other.
 func (c *Cluster) startServers(ctx context.Context) error {
+	if err := os.WriteFile(c.secretsKeyFile(), []byte(rand.Text()), 0o600); err != nil {
+		return err
+	}
 	secret := ""
 	if c.cfg.Tokens {
 		var err error
@@ -131,7 +135,7 @@ func (c *Cluster) together() string {
 	if !c.cfg.NoACLs {
 		b.WriteString(fileKey("nomad_token_file", c.nomadTokenFile()))
 	}
-	b.WriteString(c.cfg.ServerExtra)
+	b.WriteString(fileKey("secrets_key_file", c.secretsKeyFile()) + c.cfg.ServerExtra)
 	return b.String()
 }
 

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -32,27 +33,20 @@ func TestGPUOnARealAgent(t *testing.T) {
 		t.Skipf("needs %s (make build)", probe)
 	}
 	stub := nvmlstub.Build(t, false)
-	stub.Set("driver 550.54.15", "gpu GPU-e2e-a NVIDIA H100", "mem GPU-e2e-a 81559 0", "accounting GPU-e2e-a 1", "energy GPU-e2e-a 100",
+	cards := []string{"driver 550.54.15", "gpu GPU-e2e-a NVIDIA H100", "mem GPU-e2e-a 81559 0", "accounting GPU-e2e-a 1", "energy GPU-e2e-a 100",
 		"gpu GPU-e2e-b NVIDIA H100", "mem GPU-e2e-b 81559 0", "accounting GPU-e2e-b 1", "energy GPU-e2e-b 100",
 		"gpu GPU-e2e-small NVIDIA GT 1030", "mem GPU-e2e-small 2048 0", "accounting GPU-e2e-small 1",
-		"gpu GPU-e2e-kept NVIDIA H100", "mem GPU-e2e-kept 81559 0", "accounting GPU-e2e-kept 1")
-	f := &fixture{programs: p}
+		"gpu GPU-e2e-kept NVIDIA H100", "mem GPU-e2e-kept 81559 0", "accounting GPU-e2e-kept 1"}
+	stub.Set(cards...)
+	f := ownFixture(t)
 	var err error
-	if f.dir, err = os.MkdirTemp("", "joule-gpu-"); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := f.stop(); err != nil {
-			t.Error(err)
-		}
-	})
 	cdi := filepath.Join(f.dir, "cdi")
 	p.PluginDir = gpuPluginDir(t, f.dir, p.PluginDir)
 	writeGPUSpecs(t, cdi, stub.Path)
 	ctx, cancel := context.WithTimeout(t.Context(), 90*time.Second)
 	defer cancel()
 	f.cluster, err = devcluster.Start(ctx, devcluster.Config{
-		Dir: f.dir, LogDir: filepath.Join(f.dir, "logs"), Out: os.Stderr, Programs: p,
+		Dir: f.dir, LogDir: filepath.Join(f.dir, "logs"), Out: os.Stderr, Programs: p, Tokens: true, Registries: []string{f.registry.Listener.Addr().String()},
 		Hosts: []devcluster.HostSpec{{Name: "crowd-1", Supplier: "home-lab", Class: "crowd", Offer: &joulev1.Prices{GpuNusdPerHour: 3_600_000_000},
 			AgentExtra: fmt.Sprintf("plugin %q {\n  config {\n    hostd_config = %q\n  }\n}\n", gpuDevicePlugin, filepath.Join(f.dir, "crowd-1", "hostd.hcl")),
 			HostdExtra: fmt.Sprintf("gpu {\n  probe = %q\n  library = %q\n  cdi_dirs = [%q]\n  required = true\n}\nsell {\n  cores = 1\n  gpus = [\"%s\"]\n}\n",
@@ -128,6 +122,24 @@ func TestGPUOnARealAgent(t *testing.T) {
 	if b := closed.GetBilled(); closed.GetId() != held.GetId() || b.GetGpuMs() != 2*b.GetWallMs() {
 		t.Errorf("billed: got %v, want two GPUs for the whole time", b)
 	}
+
+	t.Run("an app", func(t *testing.T) {
+		c := newCustomer(t, f)
+		// An image's task has a user namespace, in which runc can only mount nodes that the host has.
+		spec, err := os.ReadFile(cdi + "/nvidia.json")
+		succeed(t, errors.Join(err, os.WriteFile(cdi+"/nvidia.json", regexp.MustCompile(`/dev/nvidia\d`).ReplaceAll(spec, []byte("/dev/null")), 0o600)))
+		c.types(7, "1 host without such a GPU", "deploy", c.image, "--gpu", "H10")
+		flags := []string{"deploy", c.image, "--gpu", "h100", "--max", "1", "--command", servePage}
+		c.soonSees("about 3.60 USD an hour", append(flags, "--dry-run")...)
+		c.types(0, "no gateway.*at most 3.60 USD an hour", flags...)
+		eventually(t, time.Minute, "the card's use", func() error {
+			now := time.Now().UnixMicro()
+			cards = append(cards, fmt.Sprint("sample GPU-e2e-a ", now, " 50"), fmt.Sprint("sample GPU-e2e-b ", now, " 50"))
+			stub.Set(cards...)
+			_, err := outcomeIs(c.command("top", "busybox"), 0, `MiB +[1-9]\d?% `)
+			return err
+		})
+	})
 
 	// A job that asks only the host for an H100 isn't run on its other card.
 	_, wrong := f.submit(t, task{command: "/bin/true", mutate: func(j *api.Job) {

@@ -66,6 +66,11 @@ func testProgram(t *testing.T, name string) string {
 // copies of absolute paths here, else links. No other tag has its layer.
 func (f *fixture) pushFiles(t *testing.T, tag string, bin map[string]string) string {
 	t.Helper()
+	return f.pushImageOf(t, tag, []string{"/bin/escape"}, bin)
+}
+
+func (f *fixture) pushImageOf(t *testing.T, tag string, entrypoint []string, bin map[string]string) string {
+	t.Helper()
 	var b bytes.Buffer
 	w := tar.NewWriter(&b)
 	err := errors.Join(w.WriteHeader(&tar.Header{Name: "bin/", Typeflag: tar.TypeDir, Mode: 0o755}),
@@ -89,7 +94,7 @@ func (f *fixture) pushFiles(t *testing.T, tag string, bin map[string]string) str
 	if err != nil {
 		t.Fatal(err)
 	}
-	img, err := mutate.ConfigFile(empty.Image, &v1.ConfigFile{OS: "linux", Architecture: runtime.GOARCH, Config: v1.Config{Entrypoint: []string{"/bin/escape"}}})
+	img, err := mutate.ConfigFile(empty.Image, &v1.ConfigFile{OS: "linux", Architecture: runtime.GOARCH, Config: v1.Config{Entrypoint: entrypoint}})
 	if err == nil {
 		img, err = mutate.AppendLayers(img, layer)
 	}

@@ -17,8 +17,9 @@ import (
 	"github.com/joulecloud/joule/settlement/loopback"
 )
 
-// dev runs `joule dev` for a test and returns the environment in which its users find it.
-func dev(t *testing.T) (env []string) {
+// dev runs `joule dev` for a test and returns the environment in which its users find it, and pairs of
+// the manual's ports and the real ones.
+func dev(t *testing.T) (env, ports []string) {
 	t.Helper()
 	besideOthers(t)
 	p := programsOrSkip(t)
@@ -51,18 +52,38 @@ func dev(t *testing.T) (env []string) {
 	eventually(t, 2*time.Minute, "development cluster", func() error {
 		out, err := os.ReadFile(log.Name())
 		token = string(regexp.MustCompile(`NOMAD_TOKEN=\S+`).Find(out))
+		if m := regexp.MustCompile(`gateway +\S+(:\d+)\n +registry +\S+(:\d+)`).FindStringSubmatch(string(out)); m != nil {
+			ports = []string{":7480", m[1], ":7450", m[2]}
+		}
 		if err == nil && !bytes.Contains(out, []byte("Ctrl-C stops everything")) {
 			err = fmt.Errorf("it has said: %s", out)
 		}
 		return err
 	})
 	path := filepath.Dir(p.Joule) + ":" + filepath.Dir(p.Nomad) + ":" + os.Getenv("PATH")
-	return []string{"PATH=" + path, "HOME=" + t.TempDir(), "JOULE_ADDR=http://" + settlement, "NOMAD_ADDR=http://" + nomad, token}
+	return []string{"PATH=" + path, "HOME=" + t.TempDir(), "JOULE_ADDR=http://" + settlement, "NOMAD_ADDR=http://" + nomad, token,
+		"JOULE_NETWORK=none"}, ports // bridges are bridgeCluster's
+}
+
+// buildahStorage returns the variable that keeps buildah's images in the test's directory.
+func buildahStorage(t *testing.T) string {
+	dir := t.TempDir()
+	file := filepath.Join(dir, "storage.conf")
+	succeed(t, os.WriteFile(file, fmt.Appendf(nil, "[storage]\ndriver = \"vfs\"\ngraphroot = %q\nrunroot = %q\n", dir+"/images", dir+"/run"), 0o600))
+	if cache := "/var/lib/containers/cache"; !exists(cache) { // it can't be moved
+		t.Cleanup(func() { succeed(t, os.RemoveAll(cache)); _ = os.Remove(filepath.Dir(cache)) })
+	}
+	return "CONTAINERS_STORAGE_CONF=" + file
+}
+
+// lacks reports whether one of these programs is missing.
+func lacks(programs string) bool {
+	return slices.ContainsFunc(strings.Fields(programs), func(name string) bool { _, err := exec.LookPath(name); return err != nil })
 }
 
 // A page's files and commands: "<!-- file: NAME -->" before a block of code, and blocks of
-// console with "$ COMMAND" and what it prints.
-var pageBlock = regexp.MustCompile("(?ms)^(?:<!-- file: (\\S+) -->\n)?```(\\w*)\n(.*?)^```$")
+// console with "$ COMMAND" and what it prints, which "<!-- needs: PROGRAMS -->" may precede.
+var pageBlock = regexp.MustCompile("(?ms)^(?:<!-- file: (\\S+) -->\n)?(?:<!-- needs: ([\\w ]+) -->\n)?```(\\w*)\n(.*?)^```$")
 
 // resultIn is how long a command may take to print what it should: a task may have to end first.
 const resultIn = 20 * time.Second
@@ -70,14 +91,19 @@ const resultIn = 20 * time.Second
 // What the manual's pages say to write and to type works, and prints what they say, but
 // for the numbers. A page may build on what those before it have made.
 func TestManualCommands(t *testing.T) {
-	env, dir := dev(t), t.TempDir()
+	env, ports := dev(t)
+	env, dir := append(env, buildahStorage(t)), t.TempDir()
 	// What belongs to the machine is below the test's directory.
-	here := strings.NewReplacer("/etc/joule", dir, "/var/lib/joule", filepath.Join(dir, "var"))
+	here := strings.NewReplacer(append(ports, "/etc/joule", dir, "/var/lib/joule", filepath.Join(dir, "var"))...)
 	for _, page := range []string{"docs/customer.md", "docs/supplier.md", "docs/operator.md", "docs/gateway.md"} {
 		t.Run(page, func(t *testing.T) {
 			commands := 0
 			for _, m := range pageBlock.FindAllStringSubmatch(manual.Page(t, page), -1) {
-				file, kind, text := m[1], m[2], here.Replace(m[3])
+				file, kind, text := m[1], m[3], here.Replace(m[4])
+				if lacks(m[2]) {
+					t.Run("block", func(t *testing.T) { t.Skip("needs " + m[2]) })
+					continue
+				}
 				if file != "" {
 					if err := os.WriteFile(filepath.Join(dir, filepath.Base(file)), []byte(text), 0o600); err != nil {
 						t.Fatal(err)

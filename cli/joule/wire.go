@@ -29,6 +29,7 @@ import (
 // deps wires the commands to the packages that do their work.
 func deps() command.Deps {
 	return command.Deps{
+		In:         os.Stdin,
 		Out:        os.Stdout,
 		Err:        os.Stderr,
 		Version:    release.Version(),

@@ -2,6 +2,7 @@ package serversetup
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"io/fs"
 	"net"
@@ -69,9 +70,14 @@ func (m *Machine) Init(ctx context.Context, c Cluster) (err error) {
 		if err := access.Append(tokens, c.Operator); err != nil {
 			return nil, err
 		}
+		secretsKey := filepath.Join(tempDir, "secrets.key")
+		if err := writeNew(secretsKey, []byte(rand.Text()+rand.Text()+"\n")); err != nil {
+			return nil, err
+		}
 		shared := provision.NewConfig()
 		shared.Default("raft_ca_file", authority.CertFile)
 		shared.Default("tokens_file", tokens)
+		shared.Default("secrets_key_file", secretsKey)
 		for key, value := range c.Settings {
 			shared.Default(key, value)
 		}

@@ -96,7 +96,7 @@ func (p *logProbe) probe(ctx context.Context) error {
 		if ctx.Err() != nil || budget == 0 {
 			break
 		}
-		b, err := p.read(name, budget)
+		b, err := readLog(p.req, name, p.at[name], budget)
 		if err != nil && !errors.Is(err, fs.ErrNotExist) { // Nomad may have rotated the log
 			return shortError(err)
 		}
@@ -110,14 +110,14 @@ func (p *logProbe) probe(ctx context.Context) error {
 	return errNoLine
 }
 
-// read returns the unread part of a log file, up to a limit.
-func (p *logProbe) read(name string, most int64) ([]byte, error) {
-	f, err := nofollow.Open(filepath.Dir(p.req.AllocDir), filepath.Join(p.req.AllocDir, "logs", name), unix.O_RDONLY|unix.O_NONBLOCK)
+// readLog returns a part of a log file, up to a limit.
+func readLog(req *hostapi.StartRequest, name string, from, most int64) ([]byte, error) {
+	f, err := nofollow.Open(filepath.Dir(req.AllocDir), filepath.Join(req.AllocDir, "logs", name), unix.O_RDONLY|unix.O_NONBLOCK)
 	if err != nil {
 		return nil, err
 	}
 	defer func() { _ = f.Close() }()
-	return io.ReadAll(io.NewSectionReader(f, p.at[name], most))
+	return io.ReadAll(io.NewSectionReader(f, from, most))
 }
 
 // matches reports whether a line of a stream's new output matches, including an unfinished

@@ -105,6 +105,10 @@ type StartRequest struct {
 
 	JobKeys
 
+	Secrets    map[string]string `json:"secrets,omitempty"`     // their names, by the variable that gets the value
+	AuthSecret string            `json:"auth_secret,omitempty"` // the secret with the registry's USER:PASSWORD
+	LogKeep    int64             `json:"log_keep,omitempty"`    // bytes of the job's output that the servers keep
+
 	// Devices are the UUIDs of the GPUs and MIG devices that the task is given.
 	Devices []string `json:"devices,omitempty"`
 	// DevicesNamed: the job named them itself, Nomad didn't hand them out.

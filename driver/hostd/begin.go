@@ -94,8 +94,8 @@ func (t *task) open(ctx context.Context) error {
 	}
 	err = t.saveBy(func(r *record) {
 		r.Grant = grant
-		if req.Pool != nil && !t.d.sessions.WithoutPools() {
-			r.Member, r.LogFrom = true, container.MarkLogs(&req)
+		if r.Member = req.Pool != nil && !t.d.sessions.WithoutPools(); r.Member || req.LogKeep > 0 {
+			r.LogFrom = container.MarkLogs(&req)
 		}
 	}, statefile.Put)
 	if err == nil {
@@ -211,6 +211,9 @@ func (t *task) launch(ctx context.Context) *launch {
 	t.d.wg.Go(func() {
 		defer cancel()
 		defer close(l.done)
+		if l.err = t.addSecrets(ctx, &rec.Request, l.paid); l.err != nil {
+			return
+		}
 		l.p, l.err = t.d.runner.Launch(ctx, t.dir, rec.ContainerID, &rec.Request, l.paid, t.note)
 		if l.err == nil {
 			t.mu.Lock()

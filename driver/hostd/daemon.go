@@ -23,6 +23,7 @@ import (
 	"github.com/joulecloud/joule/driver/release"
 	"github.com/joulecloud/joule/driver/session"
 	"github.com/joulecloud/joule/driver/spool"
+	"github.com/joulecloud/joule/driver/telemetry"
 	"github.com/joulecloud/joule/settlement/wire"
 )
 
@@ -30,6 +31,7 @@ import (
 type daemon struct {
 	online     online
 	owner      askedPause
+	outbox     telemetry.Outbox
 	sleepFault atomic.Value // a string, see inhibitSleep
 
 	cfg      Config
@@ -202,6 +204,7 @@ func run(ctx context.Context, cfg Config, r runner, around surroundings, log *sl
 	d.wg.Go(d.watchPause)
 	d.wg.Go(func() { d.drainForPauses(key) })
 	d.wg.Go(d.keepAwake)
+	d.wg.Go(func() { d.outbox.Run(d.ctx, d.sessions) })
 	d.wg.Go(d.superviseRelay)
 	d.wg.Go(func() { d.gpus.run(d.ctx) })
 	srv.serve()

@@ -12,6 +12,7 @@ import (
 	"github.com/joulecloud/joule/driver/gpu"
 	"github.com/joulecloud/joule/driver/hostapi"
 	"github.com/joulecloud/joule/driver/image"
+	"github.com/joulecloud/joule/driver/session"
 	"github.com/joulecloud/joule/driver/shim"
 )
 
@@ -229,6 +230,12 @@ func (t *task) hold(ctx context.Context, p container.Proc) {
 	}})
 	close(t.ready)
 	t.log.Info("task started", "lease", t.lease(), "pid", started.Pid)
+	if req.LogKeep > 0 {
+		t.d.wg.Go(t.reportOutput)
+	}
+	if req.LogKeep > 0 || req.Service != nil {
+		t.d.wg.Go(func() { t.reportReadings(p) })
+	}
 	if t.expected {
 		t.d.wg.Go(t.outlast)
 	}
@@ -248,7 +255,8 @@ func (t *task) notStarted(cause error) {
 	t.log.Warn("task didn't start", "lease", t.lease(), "error", cause)
 	// First the note: a crash in between notes it again.
 	t.d.todos.add(todo{TaskID: t.id, Lease: t.lease()})
-	exit := hostapi.Exit{Error: cause.Error(), MayPass: image.IsTransient(cause) || errors.Is(cause, errNoMajority)}
+	_, noServer := errors.AsType[*session.UnavailableError](cause)
+	exit := hostapi.Exit{Error: cause.Error(), MayPass: noServer || image.IsTransient(cause) || errors.Is(cause, errNoMajority)}
 	if reason := t.record().StopReason; reason != "" {
 		exit.Reason = reason
 	}

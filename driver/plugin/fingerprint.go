@@ -138,6 +138,7 @@ func describe(info *hostapi.HostInfo, err error, last *nomadpb.FingerprintRespon
 	}
 	flag := func(name string, v bool) { fp.Attributes[attrPrefix+name] = boolAttr(v) }
 	fp.Attributes[attrPrefix+".batch_init"] = intAttr(batchinit.Version)
+	fp.Attributes[attrPrefix+".apps"] = intAttr(1) // it knows AppKeys
 	flag(".host_root", info.HostRoot)
 	flag(".host_network", info.HostNetwork)
 	flag(".isolation.user_namespace", info.Isolation.UserNamespace)

@@ -44,6 +44,7 @@ var crowdAttrs = map[string]string{
 	"driver.joule.runtime.runc.version": "1.5.2",
 
 	"driver.joule.host_root":                "false",
+	"driver.joule.apps":                     "1",
 	"driver.joule.batch_init":               "1",
 	"driver.joule.host_network":             "false",
 	"driver.joule.isolation":                "weak",

@@ -27,7 +27,7 @@ func taskConfigSpec() *nomadpb.Spec {
 	}
 	for kind, names := range map[string][]string{
 		"string": {
-			"image", "image_pull_timeout", "command", "runtime", "network_mode", "work_dir", "budget",
+			"image", "image_pull_timeout", "command", "runtime", "network_mode", "work_dir", "budget", "auth_secret", "log_keep",
 			"apparmor_profile", "arch", "cgroupns", "cpuset_cpus", "hostname", "init_path", "ipc_mode", "ipv4_address", "ipv6_address", "isolation",
 			"load", "mac_address", "memory_reservation", "memory_swap", "os", "pid_mode", "shm_size", "socket", "static_mac", "userns", "userns_mode",
 			"uts_mode", "variant", "volume_driver", "working_dir",
@@ -41,7 +41,7 @@ func taskConfigSpec() *nomadpb.Spec {
 			"container_exists_attempts", "cpu_cfs_period", "memory_hard_limit", "memory_swappiness", "oom_score_adj",
 		},
 		"list(string)": {
-			"args", "cap_add", "cap_drop", "reach",
+			"args", "cap_add", "cap_drop", "reach", "secrets",
 			"dns", "dns_options", "dns_search_domains", "dns_servers", "extra_hosts", "group_add", "network_aliases", "ports", "security_opt",
 			"selinux_opts", "static_ips", "tmpfs", "volumes",
 		},

@@ -49,6 +49,7 @@ type TaskConfig struct {
 	Reach   []string    `codec:"reach"`   // private names of the customer's services
 
 	PeerKeys
+	AppKeys
 }
 
 // PoolKey is a hostapi.Pool. Settlement reads its slots from Nomad's own copy of the job,
@@ -260,7 +261,7 @@ func startRequest(cfg *nomadpb.TaskConfig) (*hostapi.StartRequest, error) {
 			return nil, errors.New("runtime: a task gets GPUs by a device \"nvidia/gpu\" {} in its resources, with any runtime (got \"nvidia\", and no device)")
 		}
 	}
-	if err := tc.applyTo(req, dirsOf(cfg)); err != nil {
+	if err := errors.Join(tc.applyTo(req, dirsOf(cfg)), tc.addTo(req)); err != nil {
 		return nil, err
 	}
 	req.Cores, req.SharedCores = cores(cfg.Resources.LinuxResources)

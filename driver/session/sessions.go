@@ -111,6 +111,8 @@ type Sessions struct {
 	transport *reload.Transport
 	roster    *client.Roster
 
+	taskTransport *reload.Transport // see taskService
+
 	mu      sync.Mutex
 	servers []*server // see list
 
@@ -152,6 +154,9 @@ func New(cfg Config, host Host, log *slog.Logger) (*Sessions, error) {
 		return nil, err
 	}
 	s := &Sessions{cfg: cfg, host: host, log: log, transport: transport, sending: make(chan struct{}, 1)}
+	if s.taskTransport, err = reload.NewTransport(func() (*http.Transport, error) { return newTransport(cfg.CAFile, time.Minute) }, cfg.CAFile); err != nil {
+		return nil, err
+	}
 	s.roster = client.NewRoster(cfg.Servers, s.loadLearned())
 	for _, u := range cfg.Servers {
 		s.add(u)
@@ -162,6 +167,7 @@ func New(cfg Config, host Host, log *slog.Logger) (*Sessions, error) {
 // Run keeps the sessions until ctx ends. It returns when all of them are
 // closed.
 func (s *Sessions) Run(ctx context.Context) {
+	defer s.taskTransport.CloseIdleConnections()
 	var wg sync.WaitGroup
 	for _, srv := range s.list() {
 		wg.Go(func() { s.keep(ctx, srv) })

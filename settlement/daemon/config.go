@@ -37,6 +37,9 @@ type Config struct {
 	Dashboard   bool   `hcl:"dashboard,optional"`     // web pages at the API's address
 	AddMoneyURL string `hcl:"add_money_url,optional"` // where their "Add money" leads
 
+	SecretsKeyFile string `hcl:"secrets_key_file,optional"` // encrypts customers' secrets; mode 0600
+	TaskLogsMiB    int    `hcl:"task_logs_mib,optional"`    // of disk for jobs' output
+
 	// TLS towards a Nomad that has an authority of its own.
 	NomadCAFile        string `hcl:"nomad_ca_file,optional"`
 	NomadCertFile      string `hcl:"nomad_cert_file,optional"`       // for a Nomad with verify_https_client
@@ -83,6 +86,8 @@ func Default() Config {
 		LogLevel:  "info",
 		LogFormat: "text",
 		Dashboard: true,
+
+		TaskLogsMiB: 2048,
 	}
 }
 
@@ -150,6 +155,9 @@ func (c *Config) Validate() error {
 	}
 	if c.LogFormat != "text" && c.LogFormat != "json" {
 		fault("log_format: want text or json, got %q", c.LogFormat)
+	}
+	if c.TaskLogsMiB < 0 || c.TaskLogsMiB > 1<<20 {
+		fault("task_logs_mib: want 0 to %d, got %d", 1<<20, c.TaskLogsMiB)
 	}
 	_, err := c.Limits.limits()
 	_, finesErr := c.Fines.enforcer()

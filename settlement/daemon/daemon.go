@@ -67,6 +67,10 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 	if sc.Courier, err = cfg.Notify.courier(); err != nil {
 		return err
 	}
+	sc.Secrets, sc.JobMetrics = allocs, metrics.JobsHandler
+	if sc.SecretsKey, err = cfg.secretsKey(); err != nil {
+		return err
+	}
 	if sc.Limits, err = cfg.Limits.limits(); err != nil {
 		return err
 	}
@@ -98,6 +102,13 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 	sc.Witness, sc.Services, sc.ServerList, sc.Membership = p.witness, p.directory, agent.ServerList, agent.Membership
 	sc.Reports = report.New(filepath.Join(cfg.DataDir, reportsFile), n.Journal(), log)
 	defer func() { err = errors.Join(err, closeWithTimeout(stopTimeout, sc.Reports.Close)) }()
+	taskLogs, err := cfg.openTaskLogs()
+	if err != nil {
+		return err
+	}
+	if cfg.TaskLogsMiB > 0 {
+		sc.TaskLogs = taskLogs
+	}
 	p.server = server.New(sc, n, n.Journal(), allocs, log)
 	loops, err := p.background(&cfg)
 	if err != nil {
@@ -105,7 +116,7 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 	}
 	var running sync.WaitGroup
 	defer func() { fail(nil); running.Wait() }()
-	for _, loop := range append(loops, sc.Reports.Run) {
+	for _, loop := range append(loops, sc.Reports.Run, taskLogs.Run) {
 		running.Go(func() { loop(ctx) })
 	}
 	running.Go(func() { runBackups(ctx, backups, n, version, log) })

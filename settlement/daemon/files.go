@@ -66,7 +66,8 @@ func (c *Config) CheckFiles() error {
 	_, apiErr := c.apiTLS()
 	_, clientsErr := c.NomadClients.read()
 	_, notifyErr := c.Notify.courier()
-	errs := []error{nomadErr, notifyErr, clientsErr, peerErr, apiErr, c.Backup.checkFiles()}
+	_, secretsErr := c.secretsKey()
+	errs := []error{nomadErr, secretsErr, notifyErr, clientsErr, peerErr, apiErr, c.Backup.checkFiles()}
 	if c.TokensFile != "" {
 		if _, err := access.Load(c.TokensFile); err != nil {
 			errs = append(errs, fmt.Errorf("tokens_file: %w", err))

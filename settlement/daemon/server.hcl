@@ -20,6 +20,10 @@ metrics_public = false
 dashboard     = true
 add_money_url = "https://pay.example.com/joule"
 
+# Customers' secrets are encrypted with this key; their apps' last output may take so much disk.
+secrets_key_file = "/etc/joule/secrets.key"
+task_logs_mib    = 2048
+
 # Ledger time never goes back, so a clock that jumps ahead is not followed at once:
 # of several servers a majority must agree, a lone one's must stay so for a while
 # (an hour's jump a minute, a year's four days). true: this machine's clock is right.

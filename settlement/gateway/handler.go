@@ -101,7 +101,7 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	down := &download{ResponseWriter: w, svc: svc, control: control, stall: h.limits.Stall, up: up, panics: h.panics, multiplexed: r.ProtoMajor != 1}
 	defer down.finish()
-	x := &exchange{svc: svc, limits: &h.limits, prefer: preferred(r), upload: up, download: down, client: client, panics: h.panics, trailers: &r.Trailer}
+	x := &exchange{arrived: time.Now(), svc: svc, limits: &h.limits, prefer: preferred(r), upload: up, download: down, client: client, panics: h.panics, trailers: &r.Trailer}
 	defer func() {
 		if x.answer != nil {
 			_ = x.answer.Close() // ReverseProxy doesn't after a panic or a failed upgrade
@@ -176,6 +176,7 @@ func (h *Handler) admit(addr netip.Addr) (end func(), ok bool) {
 // after how many tries and how long a wait, and the affinity cookie.
 func (h *Handler) annotateResponse(resp *http.Response) error {
 	x := exchangeOf(resp.Request.Context())
+	x.svc.answers.count(resp.StatusCode, x.arrived, x.waited)
 	x.download.empty = resp.ContentLength == 0
 	resp.Header.Del("Joule-Error") // only the gateway may set it
 	resp.Header.Set("Joule-Instance", "L"+strconv.FormatUint(x.by.lease, 10))
@@ -206,6 +207,7 @@ func (h *Handler) fail(w http.ResponseWriter, r *http.Request, err error) {
 		f = &failure{http.StatusBadGateway, "bad-request", err}
 	}
 	x.svc.counts.failures.Add(1)
+	x.svc.answers.count(f.status, x.arrived, x.waited)
 	h.log.LogAttrs(r.Context(), slog.LevelInfo, "request failed", slog.Uint64("pool", uint64(x.svc.pool)), slog.String("method", r.Method), slog.String("reason", f.reason),
 		slog.Int("tries", x.tries), slog.Duration("waited", x.waited), slog.Any("error", err))
 	w.Header().Set("Joule-Tries", strconv.Itoa(x.tries))

@@ -5,6 +5,8 @@ import (
 	"net"
 	"slices"
 	"strings"
+
+	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 )
 
 // RequireDNSProof routes a customer's own domain to a service only if its DNS records name
@@ -48,7 +50,7 @@ func (t *Table) lookup(name string) *service {
 func (t *Table) Serves(name string) bool { return t.lookup(name) != nil }
 
 // Certifies says whether a name is worth a certificate of its own. Authorities limit the
-// certificates below one domain, so only one of a service's two addresses is.
+// certificates below one domain, so only one of a service's two addresses is, and its short form.
 func (t *Table) Certifies(name string) bool {
 	name = plainName(name)
 	s := t.lookup(name)
@@ -57,7 +59,8 @@ func (t *Table) Certifies(name string) bool {
 	}
 	for _, address := range s.addresses() {
 		if !slices.ContainsFunc(strings.Split(address, "."), reservedLabel) {
-			return name == address+t.domain
+			short, _ := joulev1.ShortAddresses(address, "")
+			return name == address+t.domain || name == short+t.domain
 		}
 	}
 	return false
@@ -73,5 +76,6 @@ func reservedLabel(label string) bool {
 func (s *service) addresses() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return []string{s.spec.Address, s.spec.FlatAddress}
+	short, shortFlat := joulev1.ShortAddresses(s.spec.Address, s.spec.FlatAddress)
+	return []string{s.spec.Address, s.spec.FlatAddress, short, shortFlat}
 }

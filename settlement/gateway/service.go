@@ -17,6 +17,7 @@ type service struct {
 	customer *customer
 	counts   counts
 	waits    waits
+	answers  answers
 
 	mu           sync.Mutex
 	spec         *joulev1.Service // the servers' latest description
@@ -161,10 +162,12 @@ func (s *service) load(last *joulev1.ServiceLoad) (*joulev1.ServiceLoad, bool) {
 	}
 	l.Callers = s.callerLoads()
 	slices.SortFunc(l.Slots, func(a, b *joulev1.SlotLoad) int { return cmp.Compare(a.LeaseId, b.LeaseId) })
+	l.Answers = s.answers.snapshot()
 	if last == nil {
 		last = &joulev1.ServiceLoad{}
 	}
 	same := l.InFlight == last.InFlight && l.Waiting == last.Waiting && l.BusyMs == last.BusyMs && l.Requests == last.Requests && l.Failures == last.Failures &&
-		l.InBytes == last.InBytes && l.OutBytes == last.OutBytes && l.Websockets == last.Websockets
+		l.InBytes == last.InBytes && l.OutBytes == last.OutBytes && l.Websockets == last.Websockets &&
+		l.Answers.GetLatency().Count() == last.Answers.GetLatency().Count()
 	return l, !same
 }

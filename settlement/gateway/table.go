@@ -190,9 +190,10 @@ func (t *Table) namesOf(s *joulev1.Service) []string {
 	if s.Private {
 		return nil
 	}
-	names := []string{s.Address + t.domain}
+	short, shortFlat := joulev1.ShortAddresses(s.Address, s.FlatAddress)
+	names := []string{s.Address + t.domain, short + t.domain}
 	if s.FlatAddress != "" {
-		names = append(names, s.FlatAddress+t.domain)
+		names = append(names, s.FlatAddress+t.domain, shortFlat+t.domain)
 	}
 	for _, n := range s.Names {
 		if !strings.HasSuffix("."+n, t.domain) {

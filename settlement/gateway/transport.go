@@ -13,6 +13,8 @@ import (
 
 // exchange is the state of one user's request across its tries.
 type exchange struct {
+	arrived time.Time
+
 	svc      *service
 	limits   *Limits
 	prefer   uint64 // the lease that answered this browser before; 0: any

@@ -53,3 +53,11 @@ func perHour(cost NUSD, ms uint64) NUSD { return NUSD(u128{}.addMul(uint64(cost)
 
 // JobName returns the name of a Pace's job.
 func (l *Ledger) JobName(p *Pace) string { return l.jobName(p.Job) }
+
+// PriceRange returns the most that a lease costs an hour with a slot, and what it costs frozen.
+func (le *Lease) PriceRange() (active, frozen NUSD) {
+	standby := le.Prices.standby(le.StandbyPercent)
+	active, _ = hourly(le.Resources, &le.Prices)
+	frozen, _ = hourly(Resources{MemoryMiB: le.Resources.MemoryMiB, GPUs: le.Resources.GPUs}, &standby)
+	return active, frozen
+}

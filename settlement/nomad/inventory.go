@@ -31,6 +31,8 @@ type Node struct {
 	Aside    bool   // see SetAside
 	GPUs     int    // that the driver has found; Total counts those of Nomad's device plugin
 	GPUModel string
+
+	room room
 }
 
 // Unplaced is a job's group that Nomad has no node for.
@@ -66,7 +68,9 @@ func (c *Client) Nodes(ctx context.Context) ([]Node, error) {
 		if d == nil || s.NodeResources == nil || d.Attributes[HostAttribute] == "" || s.Status != api.NodeStatusReady && pauseOf(s) == nil {
 			continue
 		}
-		out = append(out, describeNode(s, d, on[s.ID]))
+		node := describeNode(s, d, on[s.ID])
+		node.room = roomOf(s, on[s.ID])
+		out = append(out, node)
 	}
 	return out, nil
 }

@@ -51,6 +51,10 @@ func describeExclusion(why string) string {
 		return "without such a network"
 	case strings.HasPrefix(why, "${attr.driver.joule.batch_init}"):
 		return "whose joule is too old for files, standard input and time limits"
+	case strings.HasPrefix(why, "${attr.driver.joule.apps}"):
+		return "whose joule is too old for apps"
+	case strings.HasPrefix(why, "${attr.driver.joule.supplier}"):
+		return "of another supplier"
 	case why == api.ConstraintDistinctHosts:
 		return "with one of its tasks already (distinct_hosts)"
 	case why == "memory":

@@ -60,6 +60,8 @@ type Task struct {
 	// MaxPerMs holds the value of each extra dimension's LimitKey; 0: not given.
 	MaxPerMs [dimension.Extras]uint64
 
+	Secrets []string // that the job names
+
 	Slots uint16 // that the group's pool is to have; 0: the job asks for none
 	Count int    // of the group
 	// Scaled: the pool's size follows what it has to do, Slots is only what it begins with.
@@ -162,6 +164,7 @@ func describe(alloc *api.Allocation, node *api.Node, task string) (*Task, error)
 		Group:     alloc.TaskGroup,
 		Name:      task,
 		NodeID:    alloc.NodeID,
+		Secrets:   secretsOf(spec.Config),
 		Host:      node.Attributes[HostAttribute],
 	}
 	cores, err := strconv.ParseUint(node.Attributes["cpu.numcores"], 10, 16)

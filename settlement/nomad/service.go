@@ -213,6 +213,15 @@ func readNames(v any) ([]string, error) {
 	return names, nil
 }
 
+// ServiceNames checks a customer's own domain names, and returns them in lower case.
+func ServiceNames(names []string) ([]string, error) {
+	list := make([]any, len(names))
+	for i, name := range names {
+		list[i] = strings.TrimSuffix(name, ".")
+	}
+	return readNames(list)
+}
+
 // isHostName reports whether s is a DNS name of two or more labels, and not an IP address.
 func isHostName(s string) bool {
 	labels := strings.Split(s, ".")

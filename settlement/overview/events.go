@@ -18,8 +18,12 @@ func (o *Overview) Events(ctx context.Context, customer, job string) (*joulev1.L
 	if err != nil {
 		return nil, err
 	}
+	return o.eventsOf(ctx, c.ID, job)
+}
+
+func (o *Overview) eventsOf(ctx context.Context, customer ledger.CustomerID, job string) (_ *joulev1.ListEventsResponse, err error) {
 	var incidents []ledger.Incident
-	if err := o.src.Node.ReadHere(func(l *ledger.Ledger) { incidents = l.Incidents(c.ID, job) }); err != nil {
+	if err := o.src.Node.ReadHere(func(l *ledger.Ledger) { incidents = l.Incidents(customer, job) }); err != nil {
 		return nil, err
 	}
 	whys := map[ledger.Incident]ledger.MoveReason{}
@@ -38,7 +42,7 @@ func (o *Overview) Events(ctx context.Context, customer, job string) (*joulev1.L
 		if in.Epoch == 0 {
 			e.Text = describeClose(l, &le)
 		} else {
-			e.Text = describeMove(l, in, whys[in])
+			e.Text, e.Failover = describeMove(l, in, whys[in]), whys[in].Side() != ledger.SideNone && in.From != 0 && in.From != in.Lease
 		}
 		out.Events = append(out.Events, e)
 	})

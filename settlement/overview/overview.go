@@ -19,6 +19,7 @@ import (
 	"github.com/joulecloud/joule/settlement/node"
 	"github.com/joulecloud/joule/settlement/nomad"
 	"github.com/joulecloud/joule/settlement/services"
+	"github.com/joulecloud/joule/settlement/tasklog"
 	"github.com/joulecloud/joule/settlement/vitals"
 	"github.com/joulecloud/joule/settlement/witness"
 )
@@ -67,6 +68,8 @@ type Sources struct {
 	Nomad    Nomad    // may be nil
 	Cluster  Cluster  // may be nil
 	Services Services // may be nil
+
+	TaskLogs *tasklog.Store // may be nil
 
 	Now      func() time.Time
 	Vitals   func() vitals.Report

@@ -31,6 +31,9 @@ func (o *Overview) TaskLog(ctx context.Context, id ledger.LeaseID) (*joulev1.Get
 	}); err != nil {
 		return nil, err
 	}
+	if kept := o.keptLog(c.Name, &le); kept.Stdout+kept.Stderr != "" {
+		return kept, nil
+	}
 	if o.isSilent(le.Host) {
 		return &joulev1.GetTaskLogResponse{Unavailable: "The output is on the task's host, which is silent."}, nil
 	}
@@ -56,6 +59,19 @@ func (o *Overview) TaskLog(ctx context.Context, id ledger.LeaseID) (*joulev1.Get
 		out.Unavailable = "The output can't be read from the task's host now."
 	}
 	return out, nil
+}
+
+// keptLog returns the end of what this server keeps of a task's output.
+func (o *Overview) keptLog(customer string, le *ledger.Lease) *joulev1.GetTaskLogResponse {
+	req, streams := &joulev1.ReadLogRequest{Customer: customer, Job: le.Job, LeaseId: uint64(le.ID), Tail: 2 * logLines}, map[string][]byte{}
+	for more := o.src.TaskLogs != nil; more; {
+		page, _ := o.src.TaskLogs.Read(req) // Nomad is asked instead
+		for _, line := range page.GetLines() {
+			streams[line.Stream] = append(streams[line.Stream], line.Text+"\n"...)
+		}
+		req.Cursor, more = page.GetCursor(), page.GetMore()
+	}
+	return &joulev1.GetTaskLogResponse{Stdout: lastLines(streams["stdout"]), Stderr: lastLines(streams["stderr"])}
 }
 
 // lastLines turns the tail of a log into printable text within logLines and logBytes.

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/services"
 )
 
@@ -34,6 +35,7 @@ func urls(of []*services.Service, gateways []Gateway) []string {
 		if s.TCP || s.Private { // no browser reaches it
 			continue
 		}
+		address, flat := joulev1.ShortAddresses(s.Address, s.Flat)
 		for _, g := range gateways {
 			for _, name := range s.Names {
 				if !strings.HasPrefix(name, "*") {
@@ -43,9 +45,9 @@ func urls(of []*services.Service, gateways []Gateway) []string {
 			switch {
 			case g.Domain == "":
 			case g.PlainHTTP, g.ACME:
-				given = append(given, g.url(s.Address+"."+g.Domain))
+				given = append(given, g.url(address+"."+g.Domain))
 			default: // a certificate for *.DOMAIN covers only the flat address
-				given = append(given, g.url(s.Flat+"."+g.Domain))
+				given = append(given, g.url(flat+"."+g.Domain))
 			}
 		}
 	}

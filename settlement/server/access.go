@@ -129,6 +129,17 @@ var rules = map[string]rule{
 	settlementPrefix + "ListInvoices": {reads: true, cashier: anyone, customer: own(func(r *joulev1.ListInvoicesRequest) *string { return &r.Customer })},
 	settlementPrefix + "GetInvoice":   {reads: true, cashier: anyone, customer: ownInvoice},
 
+	settlementPrefix + "ReadLog":       {reads: true, private: true, customer: own(func(r *joulev1.ReadLogRequest) *string { return &r.Customer })},
+	settlementPrefix + "GetJobMetrics": {reads: true, customer: own(func(r *joulev1.GetJobMetricsRequest) *string { return &r.Customer })},
+	settlementPrefix + "SetSecret":     {customer: own(func(r *joulev1.SetSecretRequest) *string { return &r.Customer })},
+	settlementPrefix + "RemoveSecret":  {customer: own(func(r *joulev1.RemoveSecretRequest) *string { return &r.Customer })},
+	settlementPrefix + "ListSecrets":   {reads: true, customer: own(func(r *joulev1.ListSecretsRequest) *string { return &r.Customer })},
+	settlementPrefix + "EstimateJob":   {reads: true, customer: anyone},
+	jobMetricsPath:                     {reads: true},
+
+	joulev1connect.TaskServiceReportTasksProcedure:  {host: true},
+	joulev1connect.TaskServiceFetchSecretsProcedure: {host: true},
+
 	joulev1connect.OperatorServiceListPeersProcedure:    {reads: true},
 	joulev1connect.OperatorServiceSaveSnapshotProcedure: {reads: true},
 

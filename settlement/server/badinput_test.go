@@ -129,6 +129,10 @@ func (f *fixture) good() []goodRequest {
 		{"ListJobs", &joulev1.ListJobsRequest{Customer: "acme"}, "auditor customer"},
 		{"GetJob", &joulev1.GetJobRequest{Customer: "acme", Job: "job"}, "auditor customer"},
 		{"ListEvents", &joulev1.ListEventsRequest{Customer: "acme"}, "auditor customer"},
+		{"ReadLog", &joulev1.ReadLogRequest{Customer: "acme", Job: "job"}, "customer"},
+		{"GetJobMetrics", &joulev1.GetJobMetricsRequest{Customer: "acme"}, "auditor customer"},
+		{"SetSecret", &joulev1.SetSecretRequest{Customer: "acme", Name: "KEY", Value: "v", OnlySuppliers: []string{"lab"}}, "customer"},
+		{"ListSecrets", &joulev1.ListSecretsRequest{Customer: "acme"}, "auditor customer"},
 		{"GetTaskLog", &joulev1.GetTaskLogRequest{LeaseId: 1}, "customer"},
 		{"ListAlerts", &joulev1.ListAlertsRequest{}, "auditor cashier customer supplier"},
 		{"ListAccess", &joulev1.ListAccessRequest{}, "auditor"},
@@ -309,7 +313,8 @@ func TestBadInputToEveryProcedure(t *testing.T) {
 // An invoice needs a month that is over (see TestInvoicesOfAMonth).
 
 // Certificates need an authority (see package provision). A test message is sent at every call.
-var unlisted = []string{"TestReceiver", "IssueInvoice", "InviteServer", "AcceptServerInvitation", "GetCertificate", "InstallCertificate", "RemovePeer", "MoveSlot", "ApproveOrder", "RefuseOrder"}
+// An estimate needs Nomad, and a secret is removed only once (see TestCustomersDay).
+var unlisted = []string{"EstimateJob", "RemoveSecret", "TestReceiver", "IssueInvoice", "InviteServer", "AcceptServerInvitation", "GetCertificate", "InstallCertificate", "RemovePeer", "MoveSlot", "ApproveOrder", "RefuseOrder"}
 
 // harmless are fields that may well have the value that hostile gives them.
 var harmless = []string{`GrantAccess subject "" of 0 bytes`, "GrantAccess credentials.expires_unix_ms 9223372036854775807", "RotateAccess credentials.expires_unix_ms 9223372036854775807",

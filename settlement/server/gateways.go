@@ -44,6 +44,8 @@ type gateway struct {
 	forUsers     overview.Gateway
 	loads        map[uint32]*joulev1.ServiceLoad // by pool
 	means        map[uint32]average
+	baselines    map[uint32][]baseline
+	connected    time.Time
 	disconnected time.Time // zero: it is connected
 }
 
@@ -81,6 +83,7 @@ func (gs *gateways) add(h *joulev1.GatewayHello) (g *gateway, end func(), err er
 		return nil, nil, overloaded(gatewayGrace, "%d gateways follow this server", gatewaysMax)
 	}
 	g = &gateway{Gateway: h.Gateway, domain: strings.ToLower(h.Domain), loads: map[uint32]*joulev1.ServiceLoad{}, means: map[uint32]average{}}
+	g.baselines, g.connected = map[uint32][]baseline{}, time.Now()
 	g.forUsers = overview.Gateway{Domain: g.domain, PlainHTTP: h.PlainHttp, ACME: h.Acme, Port: h.Port}
 	gs.known[key] = g
 	if old == nil || old.Address != g.Address {
@@ -121,6 +124,7 @@ func (gs *gateways) recordLoads(g *gateway, loads []*joulev1.ServiceLoad) {
 	now := time.Now()
 	for _, l := range loads {
 		if _, ok := g.loads[l.Pool]; ok || len(g.loads) < loadsMax {
+			g.noteBaseline(l, now)
 			g.loads[l.Pool] = l
 			g.means[l.Pool] = g.means[l.Pool].next(now, l)
 			gs.changedPools[ledger.PoolID(l.Pool)] = struct{}{}

@@ -63,6 +63,8 @@ func (a *allocations) Task(_ context.Context, alloc, task string) (*nomad.Task, 
 // fixture is a real server on a real node, with a Nomad that answers from a
 // table.
 type fixture struct {
+	variables variables
+
 	t         *testing.T
 	dir       string
 	tmp       string // for backups that are restored
@@ -127,6 +129,7 @@ func (f *fixture) open() {
 	cfg.Reports = f.reports
 	cfg.Courier.Mail = &courier.Mail{} // without a relay, so nothing is dialled
 	f.movePools(&cfg, log)
+	f.forApps(&cfg)
 	if f.configure != nil {
 		f.configure(&cfg)
 	}

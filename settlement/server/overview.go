@@ -8,6 +8,7 @@ import (
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/node"
+	"github.com/joulecloud/joule/settlement/nomad"
 	"github.com/joulecloud/joule/settlement/overview"
 )
 
@@ -21,7 +22,7 @@ func (s *Server) UnfoldedOverview() *overview.Overview {
 func (s *Server) overviewSources() overview.Sources {
 	return overview.Sources{
 		Server: s.cfg.Name, Node: s.node, History: s.history, Witness: s.cfg.Witness, Nomad: s.cfg.Nomad, Cluster: s.cfg.Cluster, Services: s.cfg.Services,
-		Vitals: s.cfg.Vitals, Heard: s.Heard, Gateways: s.gateways.connected,
+		TaskLogs: s.cfg.TaskLogs, Vitals: s.cfg.Vitals, Heard: s.Heard, Gateways: s.gateways.connected,
 		Now: func() time.Time { return s.now() },
 		GroupOf: func(stored string) string {
 			_, group := jobOf("", stored)
@@ -94,6 +95,15 @@ func (s *Server) ListJobs(ctx context.Context, r *joulev1.ListJobsRequest) (*jou
 // GetJob implements SettlementServiceHandler.
 func (s *Server) GetJob(ctx context.Context, r *joulev1.GetJobRequest) (*joulev1.GetJobResponse, error) {
 	return s.overview.Job(ctx, r.Customer, r.Job, ledger.LeaseID(r.BeforeLease))
+}
+
+// EstimateJob implements SettlementServiceHandler.
+func (s *Server) EstimateJob(ctx context.Context, r *joulev1.EstimateJobRequest) (*joulev1.EstimateJobResponse, error) {
+	needs, err := nomad.ParseNeeds(r.NomadJob)
+	if err != nil {
+		return nil, invalid("nomad_job: %.300v", err)
+	}
+	return s.overview.Estimate(ctx, needs)
 }
 
 // ListEvents implements SettlementServiceHandler.

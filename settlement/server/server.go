@@ -23,6 +23,8 @@ import (
 	"github.com/joulecloud/joule/settlement/overview"
 	"github.com/joulecloud/joule/settlement/refusal"
 	"github.com/joulecloud/joule/settlement/report"
+	"github.com/joulecloud/joule/settlement/secrets"
+	"github.com/joulecloud/joule/settlement/tasklog"
 	"github.com/joulecloud/joule/settlement/vitals"
 	"github.com/joulecloud/joule/settlement/witness"
 )
@@ -102,6 +104,11 @@ type Config struct {
 	Metrics       func(*Server) http.Handler
 	MetricsPublic bool
 
+	JobMetrics func(*joulev1.GetJobMetricsResponse) http.Handler // serves jobMetricsPath; nil: nothing
+	TaskLogs   *tasklog.Store                                    // nil: tasks' output isn't kept
+	Secrets    SecretStore
+	SecretsKey *secrets.Key // nil: secrets are refused
+
 	Provisioner Provisioner // nil: this server has no certificate of a cluster
 
 	Cluster Cluster // nil: this server is alone and has nothing to say of others
@@ -134,6 +141,7 @@ type Server struct {
 	log      *slog.Logger
 
 	refusedLeases refusedLeases
+	taskReports   taskReports
 }
 
 // New returns a server; Handler gives what to serve.
@@ -168,6 +176,7 @@ func (s *Server) Handler() http.Handler {
 	mux.Handle(joulev1connect.NewSettlementServiceHandler(s, opts...))
 	mux.Handle(joulev1connect.NewHostServiceHandler(hostService{s}, opts...))
 	mux.Handle(joulev1connect.NewJoinServiceHandler(s, opts...))
+	mux.Handle(joulev1connect.NewTaskServiceHandler(s, opts...))
 	mux.Handle(joulev1connect.NewGatewayServiceHandler(s, opts...))
 	mux.Handle(joulev1connect.NewOperatorServiceHandler(operatorService{s}, opts...))
 	outer := http.NewServeMux()
@@ -177,6 +186,9 @@ func (s *Server) Handler() http.Handler {
 	outer.Handle("GET /livez", probe(s.live))
 	if s.cfg.Metrics != nil {
 		outer.Handle("GET /metrics", probe(s.forMetrics(s.cfg.Metrics(s))))
+	}
+	if s.cfg.JobMetrics != nil {
+		outer.Handle("GET "+jobMetricsPath, s.limited(http.HandlerFunc(s.serveJobMetrics)))
 	}
 	outer.Handle("/", s.onlyIfMeant(s.limited(refusal.Handler(mux))))
 	return outer

@@ -356,6 +356,7 @@ type ServiceLoad struct {
 	Slots         []*SlotLoad            `protobuf:"bytes,9,rep,name=slots,proto3" json:"slots,omitempty"`
 	BusyMs        uint64                 `protobuf:"varint,10,opt,name=busy_ms,json=busyMs,proto3" json:"busy_ms,omitempty"` // for how long requests were in flight or waiting, all together
 	Websockets    uint32                 `protobuf:"varint,11,opt,name=websockets,proto3" json:"websockets,omitempty"`       // open now; in_flight and busy_ms leave them out, slots count them
+	Answers       *Answers               `protobuf:"bytes,12,opt,name=answers,proto3" json:"answers,omitempty"`              // only in a gateway's report
 	Callers       []*CallerLoad          `protobuf:"bytes,20,rep,name=callers,proto3" json:"callers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -466,6 +467,13 @@ func (x *ServiceLoad) GetWebsockets() uint32 {
 		return x.Websockets
 	}
 	return 0
+}
+
+func (x *ServiceLoad) GetAnswers() *Answers {
+	if x != nil {
+		return x.Answers
+	}
+	return nil
 }
 
 func (x *ServiceLoad) GetCallers() []*CallerLoad {
@@ -613,6 +621,173 @@ func (x *PrivateCaller) GetName() string {
 	return ""
 }
 
+// Answers counts the requests that were answered.
+type Answers struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Statuses      []*StatusCount         `protobuf:"bytes,1,rep,name=statuses,proto3" json:"statuses,omitempty"` // by code
+	Latency       *Histogram             `protobuf:"bytes,2,opt,name=latency,proto3" json:"latency,omitempty"`   // until the answer's headers
+	Wait          *Histogram             `protobuf:"bytes,3,opt,name=wait,proto3" json:"wait,omitempty"`         // for a task
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Answers) Reset() {
+	*x = Answers{}
+	mi := &file_joule_v1_gateway_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Answers) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Answers) ProtoMessage() {}
+
+func (x *Answers) ProtoReflect() protoreflect.Message {
+	mi := &file_joule_v1_gateway_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Answers.ProtoReflect.Descriptor instead.
+func (*Answers) Descriptor() ([]byte, []int) {
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *Answers) GetStatuses() []*StatusCount {
+	if x != nil {
+		return x.Statuses
+	}
+	return nil
+}
+
+func (x *Answers) GetLatency() *Histogram {
+	if x != nil {
+		return x.Latency
+	}
+	return nil
+}
+
+func (x *Answers) GetWait() *Histogram {
+	if x != nil {
+		return x.Wait
+	}
+	return nil
+}
+
+type StatusCount struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Code          uint32                 `protobuf:"varint,1,opt,name=code,proto3" json:"code,omitempty"`
+	Count         int64                  `protobuf:"varint,2,opt,name=count,proto3" json:"count,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StatusCount) Reset() {
+	*x = StatusCount{}
+	mi := &file_joule_v1_gateway_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StatusCount) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StatusCount) ProtoMessage() {}
+
+func (x *StatusCount) ProtoReflect() protoreflect.Message {
+	mi := &file_joule_v1_gateway_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StatusCount.ProtoReflect.Descriptor instead.
+func (*StatusCount) Descriptor() ([]byte, []int) {
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *StatusCount) GetCode() uint32 {
+	if x != nil {
+		return x.Code
+	}
+	return 0
+}
+
+func (x *StatusCount) GetCount() int64 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+// Histogram has buckets up to 1, 2, 3, 5, 7, 10, 15, 20, 30, 50, 70, 100, 150, 200, 300, 500, 700 ms,
+// up to 1, 1.5, 2, 3, 5, 10, 30, 60, 300 s, and above.
+type Histogram struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Counts        []int64                `protobuf:"varint,1,rep,packed,name=counts,proto3" json:"counts,omitempty"` // not cumulative; zeros at the end are left out
+	SumUs         int64                  `protobuf:"varint,2,opt,name=sum_us,json=sumUs,proto3" json:"sum_us,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Histogram) Reset() {
+	*x = Histogram{}
+	mi := &file_joule_v1_gateway_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Histogram) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Histogram) ProtoMessage() {}
+
+func (x *Histogram) ProtoReflect() protoreflect.Message {
+	mi := &file_joule_v1_gateway_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Histogram.ProtoReflect.Descriptor instead.
+func (*Histogram) Descriptor() ([]byte, []int) {
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *Histogram) GetCounts() []int64 {
+	if x != nil {
+		return x.Counts
+	}
+	return nil
+}
+
+func (x *Histogram) GetSumUs() int64 {
+	if x != nil {
+		return x.SumUs
+	}
+	return 0
+}
+
 type SlotLoad struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	LeaseId       uint64                 `protobuf:"varint,1,opt,name=lease_id,json=leaseId,proto3" json:"lease_id,omitempty"`
@@ -623,7 +798,7 @@ type SlotLoad struct {
 
 func (x *SlotLoad) Reset() {
 	*x = SlotLoad{}
-	mi := &file_joule_v1_gateway_proto_msgTypes[6]
+	mi := &file_joule_v1_gateway_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -635,7 +810,7 @@ func (x *SlotLoad) String() string {
 func (*SlotLoad) ProtoMessage() {}
 
 func (x *SlotLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_gateway_proto_msgTypes[6]
+	mi := &file_joule_v1_gateway_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -648,7 +823,7 @@ func (x *SlotLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlotLoad.ProtoReflect.Descriptor instead.
 func (*SlotLoad) Descriptor() ([]byte, []int) {
-	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{6}
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *SlotLoad) GetLeaseId() uint64 {
@@ -682,7 +857,7 @@ type FollowResponse struct {
 
 func (x *FollowResponse) Reset() {
 	*x = FollowResponse{}
-	mi := &file_joule_v1_gateway_proto_msgTypes[7]
+	mi := &file_joule_v1_gateway_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -694,7 +869,7 @@ func (x *FollowResponse) String() string {
 func (*FollowResponse) ProtoMessage() {}
 
 func (x *FollowResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_gateway_proto_msgTypes[7]
+	mi := &file_joule_v1_gateway_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -707,7 +882,7 @@ func (x *FollowResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FollowResponse.ProtoReflect.Descriptor instead.
 func (*FollowResponse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{7}
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *FollowResponse) GetServices() []*Service {
@@ -782,7 +957,7 @@ type Service struct {
 
 func (x *Service) Reset() {
 	*x = Service{}
-	mi := &file_joule_v1_gateway_proto_msgTypes[8]
+	mi := &file_joule_v1_gateway_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -794,7 +969,7 @@ func (x *Service) String() string {
 func (*Service) ProtoMessage() {}
 
 func (x *Service) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_gateway_proto_msgTypes[8]
+	mi := &file_joule_v1_gateway_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -807,7 +982,7 @@ func (x *Service) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Service.ProtoReflect.Descriptor instead.
 func (*Service) Descriptor() ([]byte, []int) {
-	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{8}
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Service) GetPool() uint32 {
@@ -967,7 +1142,7 @@ type ServiceMember struct {
 
 func (x *ServiceMember) Reset() {
 	*x = ServiceMember{}
-	mi := &file_joule_v1_gateway_proto_msgTypes[9]
+	mi := &file_joule_v1_gateway_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -979,7 +1154,7 @@ func (x *ServiceMember) String() string {
 func (*ServiceMember) ProtoMessage() {}
 
 func (x *ServiceMember) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_gateway_proto_msgTypes[9]
+	mi := &file_joule_v1_gateway_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -992,7 +1167,7 @@ func (x *ServiceMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceMember.ProtoReflect.Descriptor instead.
 func (*ServiceMember) Descriptor() ([]byte, []int) {
-	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{9}
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ServiceMember) GetLeaseId() uint64 {
@@ -1024,7 +1199,7 @@ type ServiceSlot struct {
 
 func (x *ServiceSlot) Reset() {
 	*x = ServiceSlot{}
-	mi := &file_joule_v1_gateway_proto_msgTypes[10]
+	mi := &file_joule_v1_gateway_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1036,7 +1211,7 @@ func (x *ServiceSlot) String() string {
 func (*ServiceSlot) ProtoMessage() {}
 
 func (x *ServiceSlot) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_gateway_proto_msgTypes[10]
+	mi := &file_joule_v1_gateway_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1049,7 +1224,7 @@ func (x *ServiceSlot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceSlot.ProtoReflect.Descriptor instead.
 func (*ServiceSlot) Descriptor() ([]byte, []int) {
-	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{10}
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ServiceSlot) GetSlot() uint32 {
@@ -1110,7 +1285,7 @@ type ListServicesRequest struct {
 
 func (x *ListServicesRequest) Reset() {
 	*x = ListServicesRequest{}
-	mi := &file_joule_v1_gateway_proto_msgTypes[11]
+	mi := &file_joule_v1_gateway_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1122,7 +1297,7 @@ func (x *ListServicesRequest) String() string {
 func (*ListServicesRequest) ProtoMessage() {}
 
 func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_gateway_proto_msgTypes[11]
+	mi := &file_joule_v1_gateway_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1135,7 +1310,7 @@ func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesRequest.ProtoReflect.Descriptor instead.
 func (*ListServicesRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{11}
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ListServicesRequest) GetCustomer() string {
@@ -1155,7 +1330,7 @@ type ListServicesResponse struct {
 
 func (x *ListServicesResponse) Reset() {
 	*x = ListServicesResponse{}
-	mi := &file_joule_v1_gateway_proto_msgTypes[12]
+	mi := &file_joule_v1_gateway_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1167,7 +1342,7 @@ func (x *ListServicesResponse) String() string {
 func (*ListServicesResponse) ProtoMessage() {}
 
 func (x *ListServicesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_gateway_proto_msgTypes[12]
+	mi := &file_joule_v1_gateway_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1180,7 +1355,7 @@ func (x *ListServicesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesResponse.ProtoReflect.Descriptor instead.
 func (*ListServicesResponse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{12}
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ListServicesResponse) GetServices() []*ServiceStatus {
@@ -1208,7 +1383,7 @@ type ServiceStatus struct {
 
 func (x *ServiceStatus) Reset() {
 	*x = ServiceStatus{}
-	mi := &file_joule_v1_gateway_proto_msgTypes[13]
+	mi := &file_joule_v1_gateway_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1220,7 +1395,7 @@ func (x *ServiceStatus) String() string {
 func (*ServiceStatus) ProtoMessage() {}
 
 func (x *ServiceStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_gateway_proto_msgTypes[13]
+	mi := &file_joule_v1_gateway_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1233,7 +1408,7 @@ func (x *ServiceStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceStatus.ProtoReflect.Descriptor instead.
 func (*ServiceStatus) Descriptor() ([]byte, []int) {
-	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{13}
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ServiceStatus) GetService() *Service {
@@ -1268,7 +1443,7 @@ const file_joule_v1_gateway_proto_rawDesc = "" +
 	"\x04port\x18\x05 \x01(\rR\x04port\x12\x12\n" +
 	"\x04acme\x18\x06 \x01(\bR\x04acme\";\n" +
 	"\fGatewayLoads\x12+\n" +
-	"\x05loads\x18\x01 \x03(\v2\x15.joule.v1.ServiceLoadR\x05loads\"\xf5\x02\n" +
+	"\x05loads\x18\x01 \x03(\v2\x15.joule.v1.ServiceLoadR\x05loads\"\xa2\x03\n" +
 	"\vServiceLoad\x12\x12\n" +
 	"\x04pool\x18\x01 \x01(\rR\x04pool\x12\x1b\n" +
 	"\tin_flight\x18\x02 \x01(\rR\binFlight\x12\x18\n" +
@@ -1283,7 +1458,8 @@ const file_joule_v1_gateway_proto_rawDesc = "" +
 	" \x01(\x04R\x06busyMs\x12\x1e\n" +
 	"\n" +
 	"websockets\x18\v \x01(\rR\n" +
-	"websockets\x12.\n" +
+	"websockets\x12+\n" +
+	"\aanswers\x18\f \x01(\v2\x11.joule.v1.AnswersR\aanswers\x12.\n" +
 	"\acallers\x18\x14 \x03(\v2\x14.joule.v1.CallerLoadR\acallers\"z\n" +
 	"\n" +
 	"CallerLoad\x12\x12\n" +
@@ -1295,7 +1471,17 @@ const file_joule_v1_gateway_proto_rawDesc = "" +
 	"\blease_id\x18\x01 \x01(\x04R\aleaseId\x12\x19\n" +
 	"\bhost_key\x18\x02 \x01(\fR\ahostKey\x12\x1c\n" +
 	"\tnamespace\x18\x03 \x01(\tR\tnamespace\x12\x12\n" +
-	"\x04name\x18\x04 \x01(\tR\x04name\"B\n" +
+	"\x04name\x18\x04 \x01(\tR\x04name\"\x94\x01\n" +
+	"\aAnswers\x121\n" +
+	"\bstatuses\x18\x01 \x03(\v2\x15.joule.v1.StatusCountR\bstatuses\x12-\n" +
+	"\alatency\x18\x02 \x01(\v2\x13.joule.v1.HistogramR\alatency\x12'\n" +
+	"\x04wait\x18\x03 \x01(\v2\x13.joule.v1.HistogramR\x04wait\"7\n" +
+	"\vStatusCount\x12\x12\n" +
+	"\x04code\x18\x01 \x01(\rR\x04code\x12\x14\n" +
+	"\x05count\x18\x02 \x01(\x03R\x05count\":\n" +
+	"\tHistogram\x12\x16\n" +
+	"\x06counts\x18\x01 \x03(\x03R\x06counts\x12\x15\n" +
+	"\x06sum_us\x18\x02 \x01(\x03R\x05sumUs\"B\n" +
 	"\bSlotLoad\x12\x19\n" +
 	"\blease_id\x18\x01 \x01(\x04R\aleaseId\x12\x1b\n" +
 	"\tin_flight\x18\x02 \x01(\rR\binFlight\"\xf5\x01\n" +
@@ -1378,7 +1564,7 @@ func file_joule_v1_gateway_proto_rawDescGZIP() []byte {
 }
 
 var file_joule_v1_gateway_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_joule_v1_gateway_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
+var file_joule_v1_gateway_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
 var file_joule_v1_gateway_proto_goTypes = []any{
 	(MemberState)(0),             // 0: joule.v1.MemberState
 	(SlotState)(0),               // 1: joule.v1.SlotState
@@ -1388,41 +1574,48 @@ var file_joule_v1_gateway_proto_goTypes = []any{
 	(*ServiceLoad)(nil),          // 5: joule.v1.ServiceLoad
 	(*CallerLoad)(nil),           // 6: joule.v1.CallerLoad
 	(*PrivateCaller)(nil),        // 7: joule.v1.PrivateCaller
-	(*SlotLoad)(nil),             // 8: joule.v1.SlotLoad
-	(*FollowResponse)(nil),       // 9: joule.v1.FollowResponse
-	(*Service)(nil),              // 10: joule.v1.Service
-	(*ServiceMember)(nil),        // 11: joule.v1.ServiceMember
-	(*ServiceSlot)(nil),          // 12: joule.v1.ServiceSlot
-	(*ListServicesRequest)(nil),  // 13: joule.v1.ListServicesRequest
-	(*ListServicesResponse)(nil), // 14: joule.v1.ListServicesResponse
-	(*ServiceStatus)(nil),        // 15: joule.v1.ServiceStatus
-	(*Gateway)(nil),              // 16: joule.v1.Gateway
-	(*Membership)(nil),           // 17: joule.v1.Membership
+	(*Answers)(nil),              // 8: joule.v1.Answers
+	(*StatusCount)(nil),          // 9: joule.v1.StatusCount
+	(*Histogram)(nil),            // 10: joule.v1.Histogram
+	(*SlotLoad)(nil),             // 11: joule.v1.SlotLoad
+	(*FollowResponse)(nil),       // 12: joule.v1.FollowResponse
+	(*Service)(nil),              // 13: joule.v1.Service
+	(*ServiceMember)(nil),        // 14: joule.v1.ServiceMember
+	(*ServiceSlot)(nil),          // 15: joule.v1.ServiceSlot
+	(*ListServicesRequest)(nil),  // 16: joule.v1.ListServicesRequest
+	(*ListServicesResponse)(nil), // 17: joule.v1.ListServicesResponse
+	(*ServiceStatus)(nil),        // 18: joule.v1.ServiceStatus
+	(*Gateway)(nil),              // 19: joule.v1.Gateway
+	(*Membership)(nil),           // 20: joule.v1.Membership
 }
 var file_joule_v1_gateway_proto_depIdxs = []int32{
 	3,  // 0: joule.v1.FollowRequest.hello:type_name -> joule.v1.GatewayHello
 	4,  // 1: joule.v1.FollowRequest.loads:type_name -> joule.v1.GatewayLoads
-	16, // 2: joule.v1.GatewayHello.gateway:type_name -> joule.v1.Gateway
+	19, // 2: joule.v1.GatewayHello.gateway:type_name -> joule.v1.Gateway
 	5,  // 3: joule.v1.GatewayLoads.loads:type_name -> joule.v1.ServiceLoad
-	8,  // 4: joule.v1.ServiceLoad.slots:type_name -> joule.v1.SlotLoad
-	6,  // 5: joule.v1.ServiceLoad.callers:type_name -> joule.v1.CallerLoad
-	10, // 6: joule.v1.FollowResponse.services:type_name -> joule.v1.Service
-	17, // 7: joule.v1.FollowResponse.membership:type_name -> joule.v1.Membership
-	7,  // 8: joule.v1.FollowResponse.callers:type_name -> joule.v1.PrivateCaller
-	12, // 9: joule.v1.Service.slots:type_name -> joule.v1.ServiceSlot
-	11, // 10: joule.v1.Service.members:type_name -> joule.v1.ServiceMember
-	0,  // 11: joule.v1.ServiceMember.state:type_name -> joule.v1.MemberState
-	1,  // 12: joule.v1.ServiceSlot.state:type_name -> joule.v1.SlotState
-	15, // 13: joule.v1.ListServicesResponse.services:type_name -> joule.v1.ServiceStatus
-	10, // 14: joule.v1.ServiceStatus.service:type_name -> joule.v1.Service
-	5,  // 15: joule.v1.ServiceStatus.load:type_name -> joule.v1.ServiceLoad
-	2,  // 16: joule.v1.GatewayService.Follow:input_type -> joule.v1.FollowRequest
-	9,  // 17: joule.v1.GatewayService.Follow:output_type -> joule.v1.FollowResponse
-	17, // [17:18] is the sub-list for method output_type
-	16, // [16:17] is the sub-list for method input_type
-	16, // [16:16] is the sub-list for extension type_name
-	16, // [16:16] is the sub-list for extension extendee
-	0,  // [0:16] is the sub-list for field type_name
+	11, // 4: joule.v1.ServiceLoad.slots:type_name -> joule.v1.SlotLoad
+	8,  // 5: joule.v1.ServiceLoad.answers:type_name -> joule.v1.Answers
+	6,  // 6: joule.v1.ServiceLoad.callers:type_name -> joule.v1.CallerLoad
+	9,  // 7: joule.v1.Answers.statuses:type_name -> joule.v1.StatusCount
+	10, // 8: joule.v1.Answers.latency:type_name -> joule.v1.Histogram
+	10, // 9: joule.v1.Answers.wait:type_name -> joule.v1.Histogram
+	13, // 10: joule.v1.FollowResponse.services:type_name -> joule.v1.Service
+	20, // 11: joule.v1.FollowResponse.membership:type_name -> joule.v1.Membership
+	7,  // 12: joule.v1.FollowResponse.callers:type_name -> joule.v1.PrivateCaller
+	15, // 13: joule.v1.Service.slots:type_name -> joule.v1.ServiceSlot
+	14, // 14: joule.v1.Service.members:type_name -> joule.v1.ServiceMember
+	0,  // 15: joule.v1.ServiceMember.state:type_name -> joule.v1.MemberState
+	1,  // 16: joule.v1.ServiceSlot.state:type_name -> joule.v1.SlotState
+	18, // 17: joule.v1.ListServicesResponse.services:type_name -> joule.v1.ServiceStatus
+	13, // 18: joule.v1.ServiceStatus.service:type_name -> joule.v1.Service
+	5,  // 19: joule.v1.ServiceStatus.load:type_name -> joule.v1.ServiceLoad
+	2,  // 20: joule.v1.GatewayService.Follow:input_type -> joule.v1.FollowRequest
+	12, // 21: joule.v1.GatewayService.Follow:output_type -> joule.v1.FollowResponse
+	21, // [21:22] is the sub-list for method output_type
+	20, // [20:21] is the sub-list for method input_type
+	20, // [20:20] is the sub-list for extension type_name
+	20, // [20:20] is the sub-list for extension extendee
+	0,  // [0:20] is the sub-list for field type_name
 }
 
 func init() { file_joule_v1_gateway_proto_init() }
@@ -1441,7 +1634,7 @@ func file_joule_v1_gateway_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_joule_v1_gateway_proto_rawDesc), len(file_joule_v1_gateway_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   14,
+			NumMessages:   17,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

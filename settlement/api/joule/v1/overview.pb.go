@@ -1906,7 +1906,8 @@ type Event struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	UnixMs        int64                  `protobuf:"varint,1,opt,name=unix_ms,json=unixMs,proto3" json:"unix_ms,omitempty"`
 	Job           string                 `protobuf:"bytes,2,opt,name=job,proto3" json:"job,omitempty"`
-	Text          string                 `protobuf:"bytes,3,opt,name=text,proto3" json:"text,omitempty"` // follows the job's name: "moved from crowd-7 to dc-3: the host fell silent."
+	Text          string                 `protobuf:"bytes,3,opt,name=text,proto3" json:"text,omitempty"`          // follows the job's name: "moved from crowd-7 to dc-3: the host fell silent."
+	Failover      bool                   `protobuf:"varint,4,opt,name=failover,proto3" json:"failover,omitempty"` // a standby took over from a failed task or host
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1960,6 +1961,13 @@ func (x *Event) GetText() string {
 		return x.Text
 	}
 	return ""
+}
+
+func (x *Event) GetFailover() bool {
+	if x != nil {
+		return x.Failover
+	}
+	return false
 }
 
 // GetTaskLogRequest asks for the end of a task's output, which Nomad reads from its host.
@@ -2222,11 +2230,12 @@ const file_joule_v1_overview_proto_rawDesc = "" +
 	"\bcustomer\x18\x01 \x01(\tR\bcustomer\x12\x10\n" +
 	"\x03job\x18\x02 \x01(\tR\x03job\"=\n" +
 	"\x12ListEventsResponse\x12'\n" +
-	"\x06events\x18\x01 \x03(\v2\x0f.joule.v1.EventR\x06events\"F\n" +
+	"\x06events\x18\x01 \x03(\v2\x0f.joule.v1.EventR\x06events\"b\n" +
 	"\x05Event\x12\x17\n" +
 	"\aunix_ms\x18\x01 \x01(\x03R\x06unixMs\x12\x10\n" +
 	"\x03job\x18\x02 \x01(\tR\x03job\x12\x12\n" +
-	"\x04text\x18\x03 \x01(\tR\x04text\".\n" +
+	"\x04text\x18\x03 \x01(\tR\x04text\x12\x1a\n" +
+	"\bfailover\x18\x04 \x01(\bR\bfailover\".\n" +
 	"\x11GetTaskLogRequest\x12\x19\n" +
 	"\blease_id\x18\x01 \x01(\x04R\aleaseId\"f\n" +
 	"\x12GetTaskLogResponse\x12\x16\n" +

@@ -4860,7 +4860,7 @@ var File_joule_v1_settlement_proto protoreflect.FileDescriptor
 
 const file_joule_v1_settlement_proto_rawDesc = "" +
 	"\n" +
-	"\x19joule/v1/settlement.proto\x12\bjoule.v1\x1a\x17joule/v1/customer.proto\x1a\x16joule/v1/gateway.proto\x1a\x17joule/v1/gpuprice.proto\x1a\x13joule/v1/host.proto\x1a\x16joule/v1/invoice.proto\x1a\x13joule/v1/join.proto\x1a\x14joule/v1/money.proto\x1a\x15joule/v1/notify.proto\x1a\x15joule/v1/orders.proto\x1a\x17joule/v1/overview.proto\x1a\x15joule/v1/payout.proto\x1a\x15joule/v1/report.proto\x1a\x14joule/v1/stake.proto\x1a\x19joule/v1/websession.proto\"\x86\x01\n" +
+	"\x19joule/v1/settlement.proto\x12\bjoule.v1\x1a\x12joule/v1/app.proto\x1a\x17joule/v1/customer.proto\x1a\x16joule/v1/gateway.proto\x1a\x17joule/v1/gpuprice.proto\x1a\x13joule/v1/host.proto\x1a\x16joule/v1/invoice.proto\x1a\x13joule/v1/join.proto\x1a\x14joule/v1/money.proto\x1a\x15joule/v1/notify.proto\x1a\x15joule/v1/orders.proto\x1a\x17joule/v1/overview.proto\x1a\x15joule/v1/payout.proto\x1a\x15joule/v1/report.proto\x1a\x14joule/v1/stake.proto\x1a\x19joule/v1/websession.proto\"\x86\x01\n" +
 	"\x15CreateCustomerRequest\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1c\n" +
@@ -5271,7 +5271,7 @@ const file_joule_v1_settlement_proto_rawDesc = "" +
 	"\x06cancel\x18\x03 \x01(\bR\x06cancel\"4\n" +
 	"\x11DrainHostResponse\x12\x1f\n" +
 	"\vopen_leases\x18\x01 \x01(\rR\n" +
-	"openLeases2\xaa<\n" +
+	"openLeases2\xd0?\n" +
 	"\x11SettlementService\x12S\n" +
 	"\x0eCreateCustomer\x12\x1f.joule.v1.CreateCustomerRequest\x1a .joule.v1.CreateCustomerResponse\x12V\n" +
 	"\x0fSuspendCustomer\x12 .joule.v1.SuspendCustomerRequest\x1a!.joule.v1.SuspendCustomerResponse\x12S\n" +
@@ -5380,7 +5380,13 @@ const file_joule_v1_settlement_proto_rawDesc = "" +
 	"\n" +
 	"ListEvents\x12\x1b.joule.v1.ListEventsRequest\x1a\x1c.joule.v1.ListEventsResponse\x12G\n" +
 	"\n" +
-	"GetTaskLog\x12\x1b.joule.v1.GetTaskLogRequest\x1a\x1c.joule.v1.GetTaskLogResponse\x12D\n" +
+	"GetTaskLog\x12\x1b.joule.v1.GetTaskLogRequest\x1a\x1c.joule.v1.GetTaskLogResponse\x12>\n" +
+	"\aReadLog\x12\x18.joule.v1.ReadLogRequest\x1a\x19.joule.v1.ReadLogResponse\x12P\n" +
+	"\rGetJobMetrics\x12\x1e.joule.v1.GetJobMetricsRequest\x1a\x1f.joule.v1.GetJobMetricsResponse\x12J\n" +
+	"\vEstimateJob\x12\x1c.joule.v1.EstimateJobRequest\x1a\x1d.joule.v1.EstimateJobResponse\x129\n" +
+	"\tSetSecret\x12\x1a.joule.v1.SetSecretRequest\x1a\x10.joule.v1.Secret\x12?\n" +
+	"\fRemoveSecret\x12\x1d.joule.v1.RemoveSecretRequest\x1a\x10.joule.v1.Secret\x12J\n" +
+	"\vListSecrets\x12\x1c.joule.v1.ListSecretsRequest\x1a\x1d.joule.v1.ListSecretsResponse\x12D\n" +
 	"\tGetReport\x12\x1a.joule.v1.GetReportRequest\x1a\x1b.joule.v1.GetReportResponse\x12M\n" +
 	"\fListPayments\x12\x1d.joule.v1.ListPaymentsRequest\x1a\x1e.joule.v1.ListPaymentsResponse\x12;\n" +
 	"\x06Search\x12\x17.joule.v1.SearchRequest\x1a\x18.joule.v1.SearchResponse\x12M\n" +
@@ -5551,84 +5557,95 @@ var file_joule_v1_settlement_proto_goTypes = []any{
 	(*GetJobRequest)(nil),             // 145: joule.v1.GetJobRequest
 	(*ListEventsRequest)(nil),         // 146: joule.v1.ListEventsRequest
 	(*GetTaskLogRequest)(nil),         // 147: joule.v1.GetTaskLogRequest
-	(*GetReportRequest)(nil),          // 148: joule.v1.GetReportRequest
-	(*ListPaymentsRequest)(nil),       // 149: joule.v1.ListPaymentsRequest
-	(*SearchRequest)(nil),             // 150: joule.v1.SearchRequest
-	(*IssueInvoiceRequest)(nil),       // 151: joule.v1.IssueInvoiceRequest
-	(*ListInvoicesRequest)(nil),       // 152: joule.v1.ListInvoicesRequest
-	(*GetInvoiceRequest)(nil),         // 153: joule.v1.GetInvoiceRequest
-	(*SuspendCustomerResponse)(nil),   // 154: joule.v1.SuspendCustomerResponse
-	(*ResumeCustomerResponse)(nil),    // 155: joule.v1.ResumeCustomerResponse
-	(*CloseCustomerResponse)(nil),     // 156: joule.v1.CloseCustomerResponse
-	(*SetCreditLineResponse)(nil),     // 157: joule.v1.SetCreditLineResponse
-	(*RequestWithdrawalResponse)(nil), // 158: joule.v1.RequestWithdrawalResponse
-	(*ConfirmWithdrawalResponse)(nil), // 159: joule.v1.ConfirmWithdrawalResponse
-	(*ConfirmBatchResponse)(nil),      // 160: joule.v1.ConfirmBatchResponse
-	(*FailWithdrawalResponse)(nil),    // 161: joule.v1.FailWithdrawalResponse
-	(*Withdrawal)(nil),                // 162: joule.v1.Withdrawal
-	(*PayoutAddress)(nil),             // 163: joule.v1.PayoutAddress
-	(*AddReceiverResponse)(nil),       // 164: joule.v1.AddReceiverResponse
-	(*Receiver)(nil),                  // 165: joule.v1.Receiver
-	(*TestReceiverResponse)(nil),      // 166: joule.v1.TestReceiverResponse
-	(*OverrideRateResponse)(nil),      // 167: joule.v1.OverrideRateResponse
-	(*SetRateGuardResponse)(nil),      // 168: joule.v1.SetRateGuardResponse
-	(*CorrectLeaseResponse)(nil),      // 169: joule.v1.CorrectLeaseResponse
-	(*CorrectDepositResponse)(nil),    // 170: joule.v1.CorrectDepositResponse
-	(*WriteOffDebtResponse)(nil),      // 171: joule.v1.WriteOffDebtResponse
-	(*SetStakePolicyResponse)(nil),    // 172: joule.v1.SetStakePolicyResponse
-	(*BondResponse)(nil),              // 173: joule.v1.BondResponse
-	(*UnbondResponse)(nil),            // 174: joule.v1.UnbondResponse
-	(*BuyStakeResponse)(nil),          // 175: joule.v1.BuyStakeResponse
-	(*RetireHostResponse)(nil),        // 176: joule.v1.RetireHostResponse
-	(*SetFineScheduleResponse)(nil),   // 177: joule.v1.SetFineScheduleResponse
-	(*IssueFineResponse)(nil),         // 178: joule.v1.IssueFineResponse
-	(*ProposeFineResponse)(nil),       // 179: joule.v1.ProposeFineResponse
-	(*ApproveFineResponse)(nil),       // 180: joule.v1.ApproveFineResponse
-	(*AppealFineResponse)(nil),        // 181: joule.v1.AppealFineResponse
-	(*VoidFineResponse)(nil),          // 182: joule.v1.VoidFineResponse
-	(*ListRatesResponse)(nil),         // 183: joule.v1.ListRatesResponse
-	(*ListWithdrawalsResponse)(nil),   // 184: joule.v1.ListWithdrawalsResponse
-	(*SupplierFunds)(nil),             // 185: joule.v1.SupplierFunds
-	(*ListReceiversResponse)(nil),     // 186: joule.v1.ListReceiversResponse
-	(*SuggestOffersResponse)(nil),     // 187: joule.v1.SuggestOffersResponse
-	(*ListCorrectionsResponse)(nil),   // 188: joule.v1.ListCorrectionsResponse
-	(*GetBudgetResponse)(nil),         // 189: joule.v1.GetBudgetResponse
-	(*GetSupplierResponse)(nil),       // 190: joule.v1.GetSupplierResponse
-	(*SimulateFineResponse)(nil),      // 191: joule.v1.SimulateFineResponse
-	(*GetFineResponse)(nil),           // 192: joule.v1.GetFineResponse
-	(*ListFinesResponse)(nil),         // 193: joule.v1.ListFinesResponse
-	(*ListOffencesResponse)(nil),      // 194: joule.v1.ListOffencesResponse
-	(*ListServicesResponse)(nil),      // 195: joule.v1.ListServicesResponse
-	(*AccessResponse)(nil),            // 196: joule.v1.AccessResponse
-	(*ListAccessResponse)(nil),        // 197: joule.v1.ListAccessResponse
-	(*WhoAmIResponse)(nil),            // 198: joule.v1.WhoAmIResponse
-	(*SetApprovalsResponse)(nil),      // 199: joule.v1.SetApprovalsResponse
-	(*SetBoundsResponse)(nil),         // 200: joule.v1.SetBoundsResponse
-	(*OrderResponse)(nil),             // 201: joule.v1.OrderResponse
-	(*GetOrderResponse)(nil),          // 202: joule.v1.GetOrderResponse
-	(*ListOrdersResponse)(nil),        // 203: joule.v1.ListOrdersResponse
-	(*CheckSlipsResponse)(nil),        // 204: joule.v1.CheckSlipsResponse
-	(*CreateInvitationResponse)(nil),  // 205: joule.v1.CreateInvitationResponse
-	(*Invitation)(nil),                // 206: joule.v1.Invitation
-	(*ListInvitationsResponse)(nil),   // 207: joule.v1.ListInvitationsResponse
-	(*CreateSignInLinkResponse)(nil),  // 208: joule.v1.CreateSignInLinkResponse
-	(*StartWebSessionResponse)(nil),   // 209: joule.v1.StartWebSessionResponse
-	(*ListWebSessionsResponse)(nil),   // 210: joule.v1.ListWebSessionsResponse
-	(*EndWebSessionsResponse)(nil),    // 211: joule.v1.EndWebSessionsResponse
-	(*ListAlertsResponse)(nil),        // 212: joule.v1.ListAlertsResponse
-	(*ListCustomersResponse)(nil),     // 213: joule.v1.ListCustomersResponse
-	(*ListSuppliersResponse)(nil),     // 214: joule.v1.ListSuppliersResponse
-	(*InspectHostsResponse)(nil),      // 215: joule.v1.InspectHostsResponse
-	(*ListJobsResponse)(nil),          // 216: joule.v1.ListJobsResponse
-	(*GetJobResponse)(nil),            // 217: joule.v1.GetJobResponse
-	(*ListEventsResponse)(nil),        // 218: joule.v1.ListEventsResponse
-	(*GetTaskLogResponse)(nil),        // 219: joule.v1.GetTaskLogResponse
-	(*GetReportResponse)(nil),         // 220: joule.v1.GetReportResponse
-	(*ListPaymentsResponse)(nil),      // 221: joule.v1.ListPaymentsResponse
-	(*SearchResponse)(nil),            // 222: joule.v1.SearchResponse
-	(*IssueInvoiceResponse)(nil),      // 223: joule.v1.IssueInvoiceResponse
-	(*ListInvoicesResponse)(nil),      // 224: joule.v1.ListInvoicesResponse
-	(*GetInvoiceResponse)(nil),        // 225: joule.v1.GetInvoiceResponse
+	(*ReadLogRequest)(nil),            // 148: joule.v1.ReadLogRequest
+	(*GetJobMetricsRequest)(nil),      // 149: joule.v1.GetJobMetricsRequest
+	(*EstimateJobRequest)(nil),        // 150: joule.v1.EstimateJobRequest
+	(*SetSecretRequest)(nil),          // 151: joule.v1.SetSecretRequest
+	(*RemoveSecretRequest)(nil),       // 152: joule.v1.RemoveSecretRequest
+	(*ListSecretsRequest)(nil),        // 153: joule.v1.ListSecretsRequest
+	(*GetReportRequest)(nil),          // 154: joule.v1.GetReportRequest
+	(*ListPaymentsRequest)(nil),       // 155: joule.v1.ListPaymentsRequest
+	(*SearchRequest)(nil),             // 156: joule.v1.SearchRequest
+	(*IssueInvoiceRequest)(nil),       // 157: joule.v1.IssueInvoiceRequest
+	(*ListInvoicesRequest)(nil),       // 158: joule.v1.ListInvoicesRequest
+	(*GetInvoiceRequest)(nil),         // 159: joule.v1.GetInvoiceRequest
+	(*SuspendCustomerResponse)(nil),   // 160: joule.v1.SuspendCustomerResponse
+	(*ResumeCustomerResponse)(nil),    // 161: joule.v1.ResumeCustomerResponse
+	(*CloseCustomerResponse)(nil),     // 162: joule.v1.CloseCustomerResponse
+	(*SetCreditLineResponse)(nil),     // 163: joule.v1.SetCreditLineResponse
+	(*RequestWithdrawalResponse)(nil), // 164: joule.v1.RequestWithdrawalResponse
+	(*ConfirmWithdrawalResponse)(nil), // 165: joule.v1.ConfirmWithdrawalResponse
+	(*ConfirmBatchResponse)(nil),      // 166: joule.v1.ConfirmBatchResponse
+	(*FailWithdrawalResponse)(nil),    // 167: joule.v1.FailWithdrawalResponse
+	(*Withdrawal)(nil),                // 168: joule.v1.Withdrawal
+	(*PayoutAddress)(nil),             // 169: joule.v1.PayoutAddress
+	(*AddReceiverResponse)(nil),       // 170: joule.v1.AddReceiverResponse
+	(*Receiver)(nil),                  // 171: joule.v1.Receiver
+	(*TestReceiverResponse)(nil),      // 172: joule.v1.TestReceiverResponse
+	(*OverrideRateResponse)(nil),      // 173: joule.v1.OverrideRateResponse
+	(*SetRateGuardResponse)(nil),      // 174: joule.v1.SetRateGuardResponse
+	(*CorrectLeaseResponse)(nil),      // 175: joule.v1.CorrectLeaseResponse
+	(*CorrectDepositResponse)(nil),    // 176: joule.v1.CorrectDepositResponse
+	(*WriteOffDebtResponse)(nil),      // 177: joule.v1.WriteOffDebtResponse
+	(*SetStakePolicyResponse)(nil),    // 178: joule.v1.SetStakePolicyResponse
+	(*BondResponse)(nil),              // 179: joule.v1.BondResponse
+	(*UnbondResponse)(nil),            // 180: joule.v1.UnbondResponse
+	(*BuyStakeResponse)(nil),          // 181: joule.v1.BuyStakeResponse
+	(*RetireHostResponse)(nil),        // 182: joule.v1.RetireHostResponse
+	(*SetFineScheduleResponse)(nil),   // 183: joule.v1.SetFineScheduleResponse
+	(*IssueFineResponse)(nil),         // 184: joule.v1.IssueFineResponse
+	(*ProposeFineResponse)(nil),       // 185: joule.v1.ProposeFineResponse
+	(*ApproveFineResponse)(nil),       // 186: joule.v1.ApproveFineResponse
+	(*AppealFineResponse)(nil),        // 187: joule.v1.AppealFineResponse
+	(*VoidFineResponse)(nil),          // 188: joule.v1.VoidFineResponse
+	(*ListRatesResponse)(nil),         // 189: joule.v1.ListRatesResponse
+	(*ListWithdrawalsResponse)(nil),   // 190: joule.v1.ListWithdrawalsResponse
+	(*SupplierFunds)(nil),             // 191: joule.v1.SupplierFunds
+	(*ListReceiversResponse)(nil),     // 192: joule.v1.ListReceiversResponse
+	(*SuggestOffersResponse)(nil),     // 193: joule.v1.SuggestOffersResponse
+	(*ListCorrectionsResponse)(nil),   // 194: joule.v1.ListCorrectionsResponse
+	(*GetBudgetResponse)(nil),         // 195: joule.v1.GetBudgetResponse
+	(*GetSupplierResponse)(nil),       // 196: joule.v1.GetSupplierResponse
+	(*SimulateFineResponse)(nil),      // 197: joule.v1.SimulateFineResponse
+	(*GetFineResponse)(nil),           // 198: joule.v1.GetFineResponse
+	(*ListFinesResponse)(nil),         // 199: joule.v1.ListFinesResponse
+	(*ListOffencesResponse)(nil),      // 200: joule.v1.ListOffencesResponse
+	(*ListServicesResponse)(nil),      // 201: joule.v1.ListServicesResponse
+	(*AccessResponse)(nil),            // 202: joule.v1.AccessResponse
+	(*ListAccessResponse)(nil),        // 203: joule.v1.ListAccessResponse
+	(*WhoAmIResponse)(nil),            // 204: joule.v1.WhoAmIResponse
+	(*SetApprovalsResponse)(nil),      // 205: joule.v1.SetApprovalsResponse
+	(*SetBoundsResponse)(nil),         // 206: joule.v1.SetBoundsResponse
+	(*OrderResponse)(nil),             // 207: joule.v1.OrderResponse
+	(*GetOrderResponse)(nil),          // 208: joule.v1.GetOrderResponse
+	(*ListOrdersResponse)(nil),        // 209: joule.v1.ListOrdersResponse
+	(*CheckSlipsResponse)(nil),        // 210: joule.v1.CheckSlipsResponse
+	(*CreateInvitationResponse)(nil),  // 211: joule.v1.CreateInvitationResponse
+	(*Invitation)(nil),                // 212: joule.v1.Invitation
+	(*ListInvitationsResponse)(nil),   // 213: joule.v1.ListInvitationsResponse
+	(*CreateSignInLinkResponse)(nil),  // 214: joule.v1.CreateSignInLinkResponse
+	(*StartWebSessionResponse)(nil),   // 215: joule.v1.StartWebSessionResponse
+	(*ListWebSessionsResponse)(nil),   // 216: joule.v1.ListWebSessionsResponse
+	(*EndWebSessionsResponse)(nil),    // 217: joule.v1.EndWebSessionsResponse
+	(*ListAlertsResponse)(nil),        // 218: joule.v1.ListAlertsResponse
+	(*ListCustomersResponse)(nil),     // 219: joule.v1.ListCustomersResponse
+	(*ListSuppliersResponse)(nil),     // 220: joule.v1.ListSuppliersResponse
+	(*InspectHostsResponse)(nil),      // 221: joule.v1.InspectHostsResponse
+	(*ListJobsResponse)(nil),          // 222: joule.v1.ListJobsResponse
+	(*GetJobResponse)(nil),            // 223: joule.v1.GetJobResponse
+	(*ListEventsResponse)(nil),        // 224: joule.v1.ListEventsResponse
+	(*GetTaskLogResponse)(nil),        // 225: joule.v1.GetTaskLogResponse
+	(*ReadLogResponse)(nil),           // 226: joule.v1.ReadLogResponse
+	(*GetJobMetricsResponse)(nil),     // 227: joule.v1.GetJobMetricsResponse
+	(*EstimateJobResponse)(nil),       // 228: joule.v1.EstimateJobResponse
+	(*Secret)(nil),                    // 229: joule.v1.Secret
+	(*ListSecretsResponse)(nil),       // 230: joule.v1.ListSecretsResponse
+	(*GetReportResponse)(nil),         // 231: joule.v1.GetReportResponse
+	(*ListPaymentsResponse)(nil),      // 232: joule.v1.ListPaymentsResponse
+	(*SearchResponse)(nil),            // 233: joule.v1.SearchResponse
+	(*IssueInvoiceResponse)(nil),      // 234: joule.v1.IssueInvoiceResponse
+	(*ListInvoicesResponse)(nil),      // 235: joule.v1.ListInvoicesResponse
+	(*GetInvoiceResponse)(nil),        // 236: joule.v1.GetInvoiceResponse
 }
 var file_joule_v1_settlement_proto_depIdxs = []int32{
 	66,  // 0: joule.v1.CreateCustomerRequest.pay_in:type_name -> joule.v1.Currency
@@ -5775,116 +5792,128 @@ var file_joule_v1_settlement_proto_depIdxs = []int32{
 	145, // 141: joule.v1.SettlementService.GetJob:input_type -> joule.v1.GetJobRequest
 	146, // 142: joule.v1.SettlementService.ListEvents:input_type -> joule.v1.ListEventsRequest
 	147, // 143: joule.v1.SettlementService.GetTaskLog:input_type -> joule.v1.GetTaskLogRequest
-	148, // 144: joule.v1.SettlementService.GetReport:input_type -> joule.v1.GetReportRequest
-	149, // 145: joule.v1.SettlementService.ListPayments:input_type -> joule.v1.ListPaymentsRequest
-	150, // 146: joule.v1.SettlementService.Search:input_type -> joule.v1.SearchRequest
-	151, // 147: joule.v1.SettlementService.IssueInvoice:input_type -> joule.v1.IssueInvoiceRequest
-	152, // 148: joule.v1.SettlementService.ListInvoices:input_type -> joule.v1.ListInvoicesRequest
-	153, // 149: joule.v1.SettlementService.GetInvoice:input_type -> joule.v1.GetInvoiceRequest
-	1,   // 150: joule.v1.SettlementService.CreateCustomer:output_type -> joule.v1.CreateCustomerResponse
-	154, // 151: joule.v1.SettlementService.SuspendCustomer:output_type -> joule.v1.SuspendCustomerResponse
-	155, // 152: joule.v1.SettlementService.ResumeCustomer:output_type -> joule.v1.ResumeCustomerResponse
-	156, // 153: joule.v1.SettlementService.CloseCustomer:output_type -> joule.v1.CloseCustomerResponse
-	157, // 154: joule.v1.SettlementService.SetCreditLine:output_type -> joule.v1.SetCreditLineResponse
-	3,   // 155: joule.v1.SettlementService.CreateSupplier:output_type -> joule.v1.CreateSupplierResponse
-	5,   // 156: joule.v1.SettlementService.EnrollHost:output_type -> joule.v1.EnrollHostResponse
-	7,   // 157: joule.v1.SettlementService.SetOffer:output_type -> joule.v1.SetOfferResponse
-	9,   // 158: joule.v1.SettlementService.SetRate:output_type -> joule.v1.SetRateResponse
-	11,  // 159: joule.v1.SettlementService.SetPolicy:output_type -> joule.v1.SetPolicyResponse
-	13,  // 160: joule.v1.SettlementService.Deposit:output_type -> joule.v1.DepositResponse
-	15,  // 161: joule.v1.SettlementService.Mint:output_type -> joule.v1.MintResponse
-	17,  // 162: joule.v1.SettlementService.Withdraw:output_type -> joule.v1.WithdrawResponse
-	19,  // 163: joule.v1.SettlementService.TopUpLease:output_type -> joule.v1.TopUpLeaseResponse
-	21,  // 164: joule.v1.SettlementService.CloseLease:output_type -> joule.v1.CloseLeaseResponse
-	158, // 165: joule.v1.SettlementService.RequestWithdrawal:output_type -> joule.v1.RequestWithdrawalResponse
-	159, // 166: joule.v1.SettlementService.ConfirmWithdrawal:output_type -> joule.v1.ConfirmWithdrawalResponse
-	160, // 167: joule.v1.SettlementService.ConfirmBatch:output_type -> joule.v1.ConfirmBatchResponse
-	161, // 168: joule.v1.SettlementService.FailWithdrawal:output_type -> joule.v1.FailWithdrawalResponse
-	162, // 169: joule.v1.SettlementService.ClaimWithdrawal:output_type -> joule.v1.Withdrawal
-	162, // 170: joule.v1.SettlementService.CancelWithdrawal:output_type -> joule.v1.Withdrawal
-	163, // 171: joule.v1.SettlementService.SetPayoutAddress:output_type -> joule.v1.PayoutAddress
-	164, // 172: joule.v1.SettlementService.AddReceiver:output_type -> joule.v1.AddReceiverResponse
-	165, // 173: joule.v1.SettlementService.RemoveReceiver:output_type -> joule.v1.Receiver
-	166, // 174: joule.v1.SettlementService.TestReceiver:output_type -> joule.v1.TestReceiverResponse
-	167, // 175: joule.v1.SettlementService.OverrideRate:output_type -> joule.v1.OverrideRateResponse
-	168, // 176: joule.v1.SettlementService.SetRateGuard:output_type -> joule.v1.SetRateGuardResponse
-	169, // 177: joule.v1.SettlementService.CorrectLease:output_type -> joule.v1.CorrectLeaseResponse
-	170, // 178: joule.v1.SettlementService.CorrectDeposit:output_type -> joule.v1.CorrectDepositResponse
-	171, // 179: joule.v1.SettlementService.WriteOffDebt:output_type -> joule.v1.WriteOffDebtResponse
-	172, // 180: joule.v1.SettlementService.SetStakePolicy:output_type -> joule.v1.SetStakePolicyResponse
-	173, // 181: joule.v1.SettlementService.Bond:output_type -> joule.v1.BondResponse
-	174, // 182: joule.v1.SettlementService.Unbond:output_type -> joule.v1.UnbondResponse
-	175, // 183: joule.v1.SettlementService.BuyStake:output_type -> joule.v1.BuyStakeResponse
-	176, // 184: joule.v1.SettlementService.RetireHost:output_type -> joule.v1.RetireHostResponse
-	177, // 185: joule.v1.SettlementService.SetFineSchedule:output_type -> joule.v1.SetFineScheduleResponse
-	178, // 186: joule.v1.SettlementService.IssueFine:output_type -> joule.v1.IssueFineResponse
-	179, // 187: joule.v1.SettlementService.ProposeFine:output_type -> joule.v1.ProposeFineResponse
-	180, // 188: joule.v1.SettlementService.ApproveFine:output_type -> joule.v1.ApproveFineResponse
-	181, // 189: joule.v1.SettlementService.AppealFine:output_type -> joule.v1.AppealFineResponse
-	182, // 190: joule.v1.SettlementService.VoidFine:output_type -> joule.v1.VoidFineResponse
-	23,  // 191: joule.v1.SettlementService.ListAccounts:output_type -> joule.v1.ListAccountsResponse
-	26,  // 192: joule.v1.SettlementService.ListHosts:output_type -> joule.v1.ListHostsResponse
-	29,  // 193: joule.v1.SettlementService.ListLeases:output_type -> joule.v1.ListLeasesResponse
-	32,  // 194: joule.v1.SettlementService.ExplainLease:output_type -> joule.v1.ExplainLeaseResponse
-	38,  // 195: joule.v1.SettlementService.GetBill:output_type -> joule.v1.GetBillResponse
-	41,  // 196: joule.v1.SettlementService.GetStatement:output_type -> joule.v1.GetStatementResponse
-	44,  // 197: joule.v1.SettlementService.GetStatus:output_type -> joule.v1.GetStatusResponse
-	46,  // 198: joule.v1.SettlementService.GetPolicy:output_type -> joule.v1.GetPolicyResponse
-	183, // 199: joule.v1.SettlementService.ListRates:output_type -> joule.v1.ListRatesResponse
-	184, // 200: joule.v1.SettlementService.ListWithdrawals:output_type -> joule.v1.ListWithdrawalsResponse
-	163, // 201: joule.v1.SettlementService.GetPayoutAddress:output_type -> joule.v1.PayoutAddress
-	185, // 202: joule.v1.SettlementService.GetSupplierFunds:output_type -> joule.v1.SupplierFunds
-	186, // 203: joule.v1.SettlementService.ListReceivers:output_type -> joule.v1.ListReceiversResponse
-	187, // 204: joule.v1.SettlementService.SuggestOffers:output_type -> joule.v1.SuggestOffersResponse
-	188, // 205: joule.v1.SettlementService.ListCorrections:output_type -> joule.v1.ListCorrectionsResponse
-	189, // 206: joule.v1.SettlementService.GetBudget:output_type -> joule.v1.GetBudgetResponse
-	190, // 207: joule.v1.SettlementService.GetSupplier:output_type -> joule.v1.GetSupplierResponse
-	191, // 208: joule.v1.SettlementService.SimulateFine:output_type -> joule.v1.SimulateFineResponse
-	192, // 209: joule.v1.SettlementService.GetFine:output_type -> joule.v1.GetFineResponse
-	193, // 210: joule.v1.SettlementService.ListFines:output_type -> joule.v1.ListFinesResponse
-	194, // 211: joule.v1.SettlementService.ListOffences:output_type -> joule.v1.ListOffencesResponse
-	48,  // 212: joule.v1.SettlementService.ListPools:output_type -> joule.v1.ListPoolsResponse
-	51,  // 213: joule.v1.SettlementService.GetPool:output_type -> joule.v1.GetPoolResponse
-	56,  // 214: joule.v1.SettlementService.MoveSlot:output_type -> joule.v1.MoveSlotResponse
-	195, // 215: joule.v1.SettlementService.ListServices:output_type -> joule.v1.ListServicesResponse
-	64,  // 216: joule.v1.SettlementService.DrainHost:output_type -> joule.v1.DrainHostResponse
-	58,  // 217: joule.v1.SettlementService.GetCustomer:output_type -> joule.v1.GetCustomerResponse
-	60,  // 218: joule.v1.SettlementService.GetCapacity:output_type -> joule.v1.GetCapacityResponse
-	196, // 219: joule.v1.SettlementService.GrantAccess:output_type -> joule.v1.AccessResponse
-	196, // 220: joule.v1.SettlementService.RotateAccess:output_type -> joule.v1.AccessResponse
-	196, // 221: joule.v1.SettlementService.RevokeAccess:output_type -> joule.v1.AccessResponse
-	197, // 222: joule.v1.SettlementService.ListAccess:output_type -> joule.v1.ListAccessResponse
-	198, // 223: joule.v1.SettlementService.WhoAmI:output_type -> joule.v1.WhoAmIResponse
-	199, // 224: joule.v1.SettlementService.SetApprovals:output_type -> joule.v1.SetApprovalsResponse
-	200, // 225: joule.v1.SettlementService.SetBounds:output_type -> joule.v1.SetBoundsResponse
-	201, // 226: joule.v1.SettlementService.ApproveOrder:output_type -> joule.v1.OrderResponse
-	201, // 227: joule.v1.SettlementService.RefuseOrder:output_type -> joule.v1.OrderResponse
-	202, // 228: joule.v1.SettlementService.GetOrder:output_type -> joule.v1.GetOrderResponse
-	203, // 229: joule.v1.SettlementService.ListOrders:output_type -> joule.v1.ListOrdersResponse
-	204, // 230: joule.v1.SettlementService.CheckSlips:output_type -> joule.v1.CheckSlipsResponse
-	205, // 231: joule.v1.SettlementService.CreateInvitation:output_type -> joule.v1.CreateInvitationResponse
-	206, // 232: joule.v1.SettlementService.RevokeInvitation:output_type -> joule.v1.Invitation
-	207, // 233: joule.v1.SettlementService.ListInvitations:output_type -> joule.v1.ListInvitationsResponse
-	208, // 234: joule.v1.SettlementService.CreateSignInLink:output_type -> joule.v1.CreateSignInLinkResponse
-	209, // 235: joule.v1.SettlementService.StartWebSession:output_type -> joule.v1.StartWebSessionResponse
-	210, // 236: joule.v1.SettlementService.ListWebSessions:output_type -> joule.v1.ListWebSessionsResponse
-	211, // 237: joule.v1.SettlementService.EndWebSessions:output_type -> joule.v1.EndWebSessionsResponse
-	212, // 238: joule.v1.SettlementService.ListAlerts:output_type -> joule.v1.ListAlertsResponse
-	213, // 239: joule.v1.SettlementService.ListCustomers:output_type -> joule.v1.ListCustomersResponse
-	214, // 240: joule.v1.SettlementService.ListSuppliers:output_type -> joule.v1.ListSuppliersResponse
-	215, // 241: joule.v1.SettlementService.InspectHosts:output_type -> joule.v1.InspectHostsResponse
-	216, // 242: joule.v1.SettlementService.ListJobs:output_type -> joule.v1.ListJobsResponse
-	217, // 243: joule.v1.SettlementService.GetJob:output_type -> joule.v1.GetJobResponse
-	218, // 244: joule.v1.SettlementService.ListEvents:output_type -> joule.v1.ListEventsResponse
-	219, // 245: joule.v1.SettlementService.GetTaskLog:output_type -> joule.v1.GetTaskLogResponse
-	220, // 246: joule.v1.SettlementService.GetReport:output_type -> joule.v1.GetReportResponse
-	221, // 247: joule.v1.SettlementService.ListPayments:output_type -> joule.v1.ListPaymentsResponse
-	222, // 248: joule.v1.SettlementService.Search:output_type -> joule.v1.SearchResponse
-	223, // 249: joule.v1.SettlementService.IssueInvoice:output_type -> joule.v1.IssueInvoiceResponse
-	224, // 250: joule.v1.SettlementService.ListInvoices:output_type -> joule.v1.ListInvoicesResponse
-	225, // 251: joule.v1.SettlementService.GetInvoice:output_type -> joule.v1.GetInvoiceResponse
-	150, // [150:252] is the sub-list for method output_type
-	48,  // [48:150] is the sub-list for method input_type
+	148, // 144: joule.v1.SettlementService.ReadLog:input_type -> joule.v1.ReadLogRequest
+	149, // 145: joule.v1.SettlementService.GetJobMetrics:input_type -> joule.v1.GetJobMetricsRequest
+	150, // 146: joule.v1.SettlementService.EstimateJob:input_type -> joule.v1.EstimateJobRequest
+	151, // 147: joule.v1.SettlementService.SetSecret:input_type -> joule.v1.SetSecretRequest
+	152, // 148: joule.v1.SettlementService.RemoveSecret:input_type -> joule.v1.RemoveSecretRequest
+	153, // 149: joule.v1.SettlementService.ListSecrets:input_type -> joule.v1.ListSecretsRequest
+	154, // 150: joule.v1.SettlementService.GetReport:input_type -> joule.v1.GetReportRequest
+	155, // 151: joule.v1.SettlementService.ListPayments:input_type -> joule.v1.ListPaymentsRequest
+	156, // 152: joule.v1.SettlementService.Search:input_type -> joule.v1.SearchRequest
+	157, // 153: joule.v1.SettlementService.IssueInvoice:input_type -> joule.v1.IssueInvoiceRequest
+	158, // 154: joule.v1.SettlementService.ListInvoices:input_type -> joule.v1.ListInvoicesRequest
+	159, // 155: joule.v1.SettlementService.GetInvoice:input_type -> joule.v1.GetInvoiceRequest
+	1,   // 156: joule.v1.SettlementService.CreateCustomer:output_type -> joule.v1.CreateCustomerResponse
+	160, // 157: joule.v1.SettlementService.SuspendCustomer:output_type -> joule.v1.SuspendCustomerResponse
+	161, // 158: joule.v1.SettlementService.ResumeCustomer:output_type -> joule.v1.ResumeCustomerResponse
+	162, // 159: joule.v1.SettlementService.CloseCustomer:output_type -> joule.v1.CloseCustomerResponse
+	163, // 160: joule.v1.SettlementService.SetCreditLine:output_type -> joule.v1.SetCreditLineResponse
+	3,   // 161: joule.v1.SettlementService.CreateSupplier:output_type -> joule.v1.CreateSupplierResponse
+	5,   // 162: joule.v1.SettlementService.EnrollHost:output_type -> joule.v1.EnrollHostResponse
+	7,   // 163: joule.v1.SettlementService.SetOffer:output_type -> joule.v1.SetOfferResponse
+	9,   // 164: joule.v1.SettlementService.SetRate:output_type -> joule.v1.SetRateResponse
+	11,  // 165: joule.v1.SettlementService.SetPolicy:output_type -> joule.v1.SetPolicyResponse
+	13,  // 166: joule.v1.SettlementService.Deposit:output_type -> joule.v1.DepositResponse
+	15,  // 167: joule.v1.SettlementService.Mint:output_type -> joule.v1.MintResponse
+	17,  // 168: joule.v1.SettlementService.Withdraw:output_type -> joule.v1.WithdrawResponse
+	19,  // 169: joule.v1.SettlementService.TopUpLease:output_type -> joule.v1.TopUpLeaseResponse
+	21,  // 170: joule.v1.SettlementService.CloseLease:output_type -> joule.v1.CloseLeaseResponse
+	164, // 171: joule.v1.SettlementService.RequestWithdrawal:output_type -> joule.v1.RequestWithdrawalResponse
+	165, // 172: joule.v1.SettlementService.ConfirmWithdrawal:output_type -> joule.v1.ConfirmWithdrawalResponse
+	166, // 173: joule.v1.SettlementService.ConfirmBatch:output_type -> joule.v1.ConfirmBatchResponse
+	167, // 174: joule.v1.SettlementService.FailWithdrawal:output_type -> joule.v1.FailWithdrawalResponse
+	168, // 175: joule.v1.SettlementService.ClaimWithdrawal:output_type -> joule.v1.Withdrawal
+	168, // 176: joule.v1.SettlementService.CancelWithdrawal:output_type -> joule.v1.Withdrawal
+	169, // 177: joule.v1.SettlementService.SetPayoutAddress:output_type -> joule.v1.PayoutAddress
+	170, // 178: joule.v1.SettlementService.AddReceiver:output_type -> joule.v1.AddReceiverResponse
+	171, // 179: joule.v1.SettlementService.RemoveReceiver:output_type -> joule.v1.Receiver
+	172, // 180: joule.v1.SettlementService.TestReceiver:output_type -> joule.v1.TestReceiverResponse
+	173, // 181: joule.v1.SettlementService.OverrideRate:output_type -> joule.v1.OverrideRateResponse
+	174, // 182: joule.v1.SettlementService.SetRateGuard:output_type -> joule.v1.SetRateGuardResponse
+	175, // 183: joule.v1.SettlementService.CorrectLease:output_type -> joule.v1.CorrectLeaseResponse
+	176, // 184: joule.v1.SettlementService.CorrectDeposit:output_type -> joule.v1.CorrectDepositResponse
+	177, // 185: joule.v1.SettlementService.WriteOffDebt:output_type -> joule.v1.WriteOffDebtResponse
+	178, // 186: joule.v1.SettlementService.SetStakePolicy:output_type -> joule.v1.SetStakePolicyResponse
+	179, // 187: joule.v1.SettlementService.Bond:output_type -> joule.v1.BondResponse
+	180, // 188: joule.v1.SettlementService.Unbond:output_type -> joule.v1.UnbondResponse
+	181, // 189: joule.v1.SettlementService.BuyStake:output_type -> joule.v1.BuyStakeResponse
+	182, // 190: joule.v1.SettlementService.RetireHost:output_type -> joule.v1.RetireHostResponse
+	183, // 191: joule.v1.SettlementService.SetFineSchedule:output_type -> joule.v1.SetFineScheduleResponse
+	184, // 192: joule.v1.SettlementService.IssueFine:output_type -> joule.v1.IssueFineResponse
+	185, // 193: joule.v1.SettlementService.ProposeFine:output_type -> joule.v1.ProposeFineResponse
+	186, // 194: joule.v1.SettlementService.ApproveFine:output_type -> joule.v1.ApproveFineResponse
+	187, // 195: joule.v1.SettlementService.AppealFine:output_type -> joule.v1.AppealFineResponse
+	188, // 196: joule.v1.SettlementService.VoidFine:output_type -> joule.v1.VoidFineResponse
+	23,  // 197: joule.v1.SettlementService.ListAccounts:output_type -> joule.v1.ListAccountsResponse
+	26,  // 198: joule.v1.SettlementService.ListHosts:output_type -> joule.v1.ListHostsResponse
+	29,  // 199: joule.v1.SettlementService.ListLeases:output_type -> joule.v1.ListLeasesResponse
+	32,  // 200: joule.v1.SettlementService.ExplainLease:output_type -> joule.v1.ExplainLeaseResponse
+	38,  // 201: joule.v1.SettlementService.GetBill:output_type -> joule.v1.GetBillResponse
+	41,  // 202: joule.v1.SettlementService.GetStatement:output_type -> joule.v1.GetStatementResponse
+	44,  // 203: joule.v1.SettlementService.GetStatus:output_type -> joule.v1.GetStatusResponse
+	46,  // 204: joule.v1.SettlementService.GetPolicy:output_type -> joule.v1.GetPolicyResponse
+	189, // 205: joule.v1.SettlementService.ListRates:output_type -> joule.v1.ListRatesResponse
+	190, // 206: joule.v1.SettlementService.ListWithdrawals:output_type -> joule.v1.ListWithdrawalsResponse
+	169, // 207: joule.v1.SettlementService.GetPayoutAddress:output_type -> joule.v1.PayoutAddress
+	191, // 208: joule.v1.SettlementService.GetSupplierFunds:output_type -> joule.v1.SupplierFunds
+	192, // 209: joule.v1.SettlementService.ListReceivers:output_type -> joule.v1.ListReceiversResponse
+	193, // 210: joule.v1.SettlementService.SuggestOffers:output_type -> joule.v1.SuggestOffersResponse
+	194, // 211: joule.v1.SettlementService.ListCorrections:output_type -> joule.v1.ListCorrectionsResponse
+	195, // 212: joule.v1.SettlementService.GetBudget:output_type -> joule.v1.GetBudgetResponse
+	196, // 213: joule.v1.SettlementService.GetSupplier:output_type -> joule.v1.GetSupplierResponse
+	197, // 214: joule.v1.SettlementService.SimulateFine:output_type -> joule.v1.SimulateFineResponse
+	198, // 215: joule.v1.SettlementService.GetFine:output_type -> joule.v1.GetFineResponse
+	199, // 216: joule.v1.SettlementService.ListFines:output_type -> joule.v1.ListFinesResponse
+	200, // 217: joule.v1.SettlementService.ListOffences:output_type -> joule.v1.ListOffencesResponse
+	48,  // 218: joule.v1.SettlementService.ListPools:output_type -> joule.v1.ListPoolsResponse
+	51,  // 219: joule.v1.SettlementService.GetPool:output_type -> joule.v1.GetPoolResponse
+	56,  // 220: joule.v1.SettlementService.MoveSlot:output_type -> joule.v1.MoveSlotResponse
+	201, // 221: joule.v1.SettlementService.ListServices:output_type -> joule.v1.ListServicesResponse
+	64,  // 222: joule.v1.SettlementService.DrainHost:output_type -> joule.v1.DrainHostResponse
+	58,  // 223: joule.v1.SettlementService.GetCustomer:output_type -> joule.v1.GetCustomerResponse
+	60,  // 224: joule.v1.SettlementService.GetCapacity:output_type -> joule.v1.GetCapacityResponse
+	202, // 225: joule.v1.SettlementService.GrantAccess:output_type -> joule.v1.AccessResponse
+	202, // 226: joule.v1.SettlementService.RotateAccess:output_type -> joule.v1.AccessResponse
+	202, // 227: joule.v1.SettlementService.RevokeAccess:output_type -> joule.v1.AccessResponse
+	203, // 228: joule.v1.SettlementService.ListAccess:output_type -> joule.v1.ListAccessResponse
+	204, // 229: joule.v1.SettlementService.WhoAmI:output_type -> joule.v1.WhoAmIResponse
+	205, // 230: joule.v1.SettlementService.SetApprovals:output_type -> joule.v1.SetApprovalsResponse
+	206, // 231: joule.v1.SettlementService.SetBounds:output_type -> joule.v1.SetBoundsResponse
+	207, // 232: joule.v1.SettlementService.ApproveOrder:output_type -> joule.v1.OrderResponse
+	207, // 233: joule.v1.SettlementService.RefuseOrder:output_type -> joule.v1.OrderResponse
+	208, // 234: joule.v1.SettlementService.GetOrder:output_type -> joule.v1.GetOrderResponse
+	209, // 235: joule.v1.SettlementService.ListOrders:output_type -> joule.v1.ListOrdersResponse
+	210, // 236: joule.v1.SettlementService.CheckSlips:output_type -> joule.v1.CheckSlipsResponse
+	211, // 237: joule.v1.SettlementService.CreateInvitation:output_type -> joule.v1.CreateInvitationResponse
+	212, // 238: joule.v1.SettlementService.RevokeInvitation:output_type -> joule.v1.Invitation
+	213, // 239: joule.v1.SettlementService.ListInvitations:output_type -> joule.v1.ListInvitationsResponse
+	214, // 240: joule.v1.SettlementService.CreateSignInLink:output_type -> joule.v1.CreateSignInLinkResponse
+	215, // 241: joule.v1.SettlementService.StartWebSession:output_type -> joule.v1.StartWebSessionResponse
+	216, // 242: joule.v1.SettlementService.ListWebSessions:output_type -> joule.v1.ListWebSessionsResponse
+	217, // 243: joule.v1.SettlementService.EndWebSessions:output_type -> joule.v1.EndWebSessionsResponse
+	218, // 244: joule.v1.SettlementService.ListAlerts:output_type -> joule.v1.ListAlertsResponse
+	219, // 245: joule.v1.SettlementService.ListCustomers:output_type -> joule.v1.ListCustomersResponse
+	220, // 246: joule.v1.SettlementService.ListSuppliers:output_type -> joule.v1.ListSuppliersResponse
+	221, // 247: joule.v1.SettlementService.InspectHosts:output_type -> joule.v1.InspectHostsResponse
+	222, // 248: joule.v1.SettlementService.ListJobs:output_type -> joule.v1.ListJobsResponse
+	223, // 249: joule.v1.SettlementService.GetJob:output_type -> joule.v1.GetJobResponse
+	224, // 250: joule.v1.SettlementService.ListEvents:output_type -> joule.v1.ListEventsResponse
+	225, // 251: joule.v1.SettlementService.GetTaskLog:output_type -> joule.v1.GetTaskLogResponse
+	226, // 252: joule.v1.SettlementService.ReadLog:output_type -> joule.v1.ReadLogResponse
+	227, // 253: joule.v1.SettlementService.GetJobMetrics:output_type -> joule.v1.GetJobMetricsResponse
+	228, // 254: joule.v1.SettlementService.EstimateJob:output_type -> joule.v1.EstimateJobResponse
+	229, // 255: joule.v1.SettlementService.SetSecret:output_type -> joule.v1.Secret
+	229, // 256: joule.v1.SettlementService.RemoveSecret:output_type -> joule.v1.Secret
+	230, // 257: joule.v1.SettlementService.ListSecrets:output_type -> joule.v1.ListSecretsResponse
+	231, // 258: joule.v1.SettlementService.GetReport:output_type -> joule.v1.GetReportResponse
+	232, // 259: joule.v1.SettlementService.ListPayments:output_type -> joule.v1.ListPaymentsResponse
+	233, // 260: joule.v1.SettlementService.Search:output_type -> joule.v1.SearchResponse
+	234, // 261: joule.v1.SettlementService.IssueInvoice:output_type -> joule.v1.IssueInvoiceResponse
+	235, // 262: joule.v1.SettlementService.ListInvoices:output_type -> joule.v1.ListInvoicesResponse
+	236, // 263: joule.v1.SettlementService.GetInvoice:output_type -> joule.v1.GetInvoiceResponse
+	156, // [156:264] is the sub-list for method output_type
+	48,  // [48:156] is the sub-list for method input_type
 	48,  // [48:48] is the sub-list for extension type_name
 	48,  // [48:48] is the sub-list for extension extendee
 	0,   // [0:48] is the sub-list for field type_name
@@ -5895,6 +5924,7 @@ func file_joule_v1_settlement_proto_init() {
 	if File_joule_v1_settlement_proto != nil {
 		return
 	}
+	file_joule_v1_app_proto_init()
 	file_joule_v1_customer_proto_init()
 	file_joule_v1_gateway_proto_init()
 	file_joule_v1_gpuprice_proto_init()

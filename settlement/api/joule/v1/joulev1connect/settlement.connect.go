@@ -319,6 +319,24 @@ const (
 	// SettlementServiceGetTaskLogProcedure is the fully-qualified name of the SettlementService's
 	// GetTaskLog RPC.
 	SettlementServiceGetTaskLogProcedure = "/joule.v1.SettlementService/GetTaskLog"
+	// SettlementServiceReadLogProcedure is the fully-qualified name of the SettlementService's ReadLog
+	// RPC.
+	SettlementServiceReadLogProcedure = "/joule.v1.SettlementService/ReadLog"
+	// SettlementServiceGetJobMetricsProcedure is the fully-qualified name of the SettlementService's
+	// GetJobMetrics RPC.
+	SettlementServiceGetJobMetricsProcedure = "/joule.v1.SettlementService/GetJobMetrics"
+	// SettlementServiceEstimateJobProcedure is the fully-qualified name of the SettlementService's
+	// EstimateJob RPC.
+	SettlementServiceEstimateJobProcedure = "/joule.v1.SettlementService/EstimateJob"
+	// SettlementServiceSetSecretProcedure is the fully-qualified name of the SettlementService's
+	// SetSecret RPC.
+	SettlementServiceSetSecretProcedure = "/joule.v1.SettlementService/SetSecret"
+	// SettlementServiceRemoveSecretProcedure is the fully-qualified name of the SettlementService's
+	// RemoveSecret RPC.
+	SettlementServiceRemoveSecretProcedure = "/joule.v1.SettlementService/RemoveSecret"
+	// SettlementServiceListSecretsProcedure is the fully-qualified name of the SettlementService's
+	// ListSecrets RPC.
+	SettlementServiceListSecretsProcedure = "/joule.v1.SettlementService/ListSecrets"
 	// SettlementServiceGetReportProcedure is the fully-qualified name of the SettlementService's
 	// GetReport RPC.
 	SettlementServiceGetReportProcedure = "/joule.v1.SettlementService/GetReport"
@@ -451,6 +469,14 @@ type SettlementServiceClient interface {
 	GetJob(context.Context, *v1.GetJobRequest) (*v1.GetJobResponse, error)
 	ListEvents(context.Context, *v1.ListEventsRequest) (*v1.ListEventsResponse, error)
 	GetTaskLog(context.Context, *v1.GetTaskLogRequest) (*v1.GetTaskLogResponse, error)
+	// ReadLog returns what this server keeps of the output of a job with log_keep.
+	ReadLog(context.Context, *v1.ReadLogRequest) (*v1.ReadLogResponse, error)
+	GetJobMetrics(context.Context, *v1.GetJobMetricsRequest) (*v1.GetJobMetricsResponse, error)
+	EstimateJob(context.Context, *v1.EstimateJobRequest) (*v1.EstimateJobResponse, error)
+	// Secrets aren't in the ledger, so these take no key.
+	SetSecret(context.Context, *v1.SetSecretRequest) (*v1.Secret, error)
+	RemoveSecret(context.Context, *v1.RemoveSecretRequest) (*v1.Secret, error)
+	ListSecrets(context.Context, *v1.ListSecretsRequest) (*v1.ListSecretsResponse, error)
 	// History, for the dashboard and `joule report`.
 	GetReport(context.Context, *v1.GetReportRequest) (*v1.GetReportResponse, error)
 	ListPayments(context.Context, *v1.ListPaymentsRequest) (*v1.ListPaymentsResponse, error)
@@ -1047,6 +1073,42 @@ func NewSettlementServiceClient(httpClient connect.HTTPClient, baseURL string, o
 			connect.WithSchema(settlementServiceMethods.ByName("GetTaskLog")),
 			connect.WithClientOptions(opts...),
 		),
+		readLog: connect.NewClient[v1.ReadLogRequest, v1.ReadLogResponse](
+			httpClient,
+			baseURL+SettlementServiceReadLogProcedure,
+			connect.WithSchema(settlementServiceMethods.ByName("ReadLog")),
+			connect.WithClientOptions(opts...),
+		),
+		getJobMetrics: connect.NewClient[v1.GetJobMetricsRequest, v1.GetJobMetricsResponse](
+			httpClient,
+			baseURL+SettlementServiceGetJobMetricsProcedure,
+			connect.WithSchema(settlementServiceMethods.ByName("GetJobMetrics")),
+			connect.WithClientOptions(opts...),
+		),
+		estimateJob: connect.NewClient[v1.EstimateJobRequest, v1.EstimateJobResponse](
+			httpClient,
+			baseURL+SettlementServiceEstimateJobProcedure,
+			connect.WithSchema(settlementServiceMethods.ByName("EstimateJob")),
+			connect.WithClientOptions(opts...),
+		),
+		setSecret: connect.NewClient[v1.SetSecretRequest, v1.Secret](
+			httpClient,
+			baseURL+SettlementServiceSetSecretProcedure,
+			connect.WithSchema(settlementServiceMethods.ByName("SetSecret")),
+			connect.WithClientOptions(opts...),
+		),
+		removeSecret: connect.NewClient[v1.RemoveSecretRequest, v1.Secret](
+			httpClient,
+			baseURL+SettlementServiceRemoveSecretProcedure,
+			connect.WithSchema(settlementServiceMethods.ByName("RemoveSecret")),
+			connect.WithClientOptions(opts...),
+		),
+		listSecrets: connect.NewClient[v1.ListSecretsRequest, v1.ListSecretsResponse](
+			httpClient,
+			baseURL+SettlementServiceListSecretsProcedure,
+			connect.WithSchema(settlementServiceMethods.ByName("ListSecrets")),
+			connect.WithClientOptions(opts...),
+		),
 		getReport: connect.NewClient[v1.GetReportRequest, v1.GetReportResponse](
 			httpClient,
 			baseURL+SettlementServiceGetReportProcedure,
@@ -1184,6 +1246,12 @@ type settlementServiceClient struct {
 	getJob            *connect.Client[v1.GetJobRequest, v1.GetJobResponse]
 	listEvents        *connect.Client[v1.ListEventsRequest, v1.ListEventsResponse]
 	getTaskLog        *connect.Client[v1.GetTaskLogRequest, v1.GetTaskLogResponse]
+	readLog           *connect.Client[v1.ReadLogRequest, v1.ReadLogResponse]
+	getJobMetrics     *connect.Client[v1.GetJobMetricsRequest, v1.GetJobMetricsResponse]
+	estimateJob       *connect.Client[v1.EstimateJobRequest, v1.EstimateJobResponse]
+	setSecret         *connect.Client[v1.SetSecretRequest, v1.Secret]
+	removeSecret      *connect.Client[v1.RemoveSecretRequest, v1.Secret]
+	listSecrets       *connect.Client[v1.ListSecretsRequest, v1.ListSecretsResponse]
 	getReport         *connect.Client[v1.GetReportRequest, v1.GetReportResponse]
 	listPayments      *connect.Client[v1.ListPaymentsRequest, v1.ListPaymentsResponse]
 	search            *connect.Client[v1.SearchRequest, v1.SearchResponse]
@@ -2056,6 +2124,60 @@ func (c *settlementServiceClient) GetTaskLog(ctx context.Context, req *v1.GetTas
 	return nil, err
 }
 
+// ReadLog calls joule.v1.SettlementService.ReadLog.
+func (c *settlementServiceClient) ReadLog(ctx context.Context, req *v1.ReadLogRequest) (*v1.ReadLogResponse, error) {
+	response, err := c.readLog.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// GetJobMetrics calls joule.v1.SettlementService.GetJobMetrics.
+func (c *settlementServiceClient) GetJobMetrics(ctx context.Context, req *v1.GetJobMetricsRequest) (*v1.GetJobMetricsResponse, error) {
+	response, err := c.getJobMetrics.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// EstimateJob calls joule.v1.SettlementService.EstimateJob.
+func (c *settlementServiceClient) EstimateJob(ctx context.Context, req *v1.EstimateJobRequest) (*v1.EstimateJobResponse, error) {
+	response, err := c.estimateJob.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// SetSecret calls joule.v1.SettlementService.SetSecret.
+func (c *settlementServiceClient) SetSecret(ctx context.Context, req *v1.SetSecretRequest) (*v1.Secret, error) {
+	response, err := c.setSecret.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// RemoveSecret calls joule.v1.SettlementService.RemoveSecret.
+func (c *settlementServiceClient) RemoveSecret(ctx context.Context, req *v1.RemoveSecretRequest) (*v1.Secret, error) {
+	response, err := c.removeSecret.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// ListSecrets calls joule.v1.SettlementService.ListSecrets.
+func (c *settlementServiceClient) ListSecrets(ctx context.Context, req *v1.ListSecretsRequest) (*v1.ListSecretsResponse, error) {
+	response, err := c.listSecrets.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
 // GetReport calls joule.v1.SettlementService.GetReport.
 func (c *settlementServiceClient) GetReport(ctx context.Context, req *v1.GetReportRequest) (*v1.GetReportResponse, error) {
 	response, err := c.getReport.CallUnary(ctx, connect.NewRequest(req))
@@ -2222,6 +2344,14 @@ type SettlementServiceHandler interface {
 	GetJob(context.Context, *v1.GetJobRequest) (*v1.GetJobResponse, error)
 	ListEvents(context.Context, *v1.ListEventsRequest) (*v1.ListEventsResponse, error)
 	GetTaskLog(context.Context, *v1.GetTaskLogRequest) (*v1.GetTaskLogResponse, error)
+	// ReadLog returns what this server keeps of the output of a job with log_keep.
+	ReadLog(context.Context, *v1.ReadLogRequest) (*v1.ReadLogResponse, error)
+	GetJobMetrics(context.Context, *v1.GetJobMetricsRequest) (*v1.GetJobMetricsResponse, error)
+	EstimateJob(context.Context, *v1.EstimateJobRequest) (*v1.EstimateJobResponse, error)
+	// Secrets aren't in the ledger, so these take no key.
+	SetSecret(context.Context, *v1.SetSecretRequest) (*v1.Secret, error)
+	RemoveSecret(context.Context, *v1.RemoveSecretRequest) (*v1.Secret, error)
+	ListSecrets(context.Context, *v1.ListSecretsRequest) (*v1.ListSecretsResponse, error)
 	// History, for the dashboard and `joule report`.
 	GetReport(context.Context, *v1.GetReportRequest) (*v1.GetReportResponse, error)
 	ListPayments(context.Context, *v1.ListPaymentsRequest) (*v1.ListPaymentsResponse, error)
@@ -2814,6 +2944,42 @@ func NewSettlementServiceHandler(svc SettlementServiceHandler, opts ...connect.H
 		connect.WithSchema(settlementServiceMethods.ByName("GetTaskLog")),
 		connect.WithHandlerOptions(opts...),
 	)
+	settlementServiceReadLogHandler := connect.NewUnaryHandlerSimple(
+		SettlementServiceReadLogProcedure,
+		svc.ReadLog,
+		connect.WithSchema(settlementServiceMethods.ByName("ReadLog")),
+		connect.WithHandlerOptions(opts...),
+	)
+	settlementServiceGetJobMetricsHandler := connect.NewUnaryHandlerSimple(
+		SettlementServiceGetJobMetricsProcedure,
+		svc.GetJobMetrics,
+		connect.WithSchema(settlementServiceMethods.ByName("GetJobMetrics")),
+		connect.WithHandlerOptions(opts...),
+	)
+	settlementServiceEstimateJobHandler := connect.NewUnaryHandlerSimple(
+		SettlementServiceEstimateJobProcedure,
+		svc.EstimateJob,
+		connect.WithSchema(settlementServiceMethods.ByName("EstimateJob")),
+		connect.WithHandlerOptions(opts...),
+	)
+	settlementServiceSetSecretHandler := connect.NewUnaryHandlerSimple(
+		SettlementServiceSetSecretProcedure,
+		svc.SetSecret,
+		connect.WithSchema(settlementServiceMethods.ByName("SetSecret")),
+		connect.WithHandlerOptions(opts...),
+	)
+	settlementServiceRemoveSecretHandler := connect.NewUnaryHandlerSimple(
+		SettlementServiceRemoveSecretProcedure,
+		svc.RemoveSecret,
+		connect.WithSchema(settlementServiceMethods.ByName("RemoveSecret")),
+		connect.WithHandlerOptions(opts...),
+	)
+	settlementServiceListSecretsHandler := connect.NewUnaryHandlerSimple(
+		SettlementServiceListSecretsProcedure,
+		svc.ListSecrets,
+		connect.WithSchema(settlementServiceMethods.ByName("ListSecrets")),
+		connect.WithHandlerOptions(opts...),
+	)
 	settlementServiceGetReportHandler := connect.NewUnaryHandlerSimple(
 		SettlementServiceGetReportProcedure,
 		svc.GetReport,
@@ -3044,6 +3210,18 @@ func NewSettlementServiceHandler(svc SettlementServiceHandler, opts ...connect.H
 			settlementServiceListEventsHandler.ServeHTTP(w, r)
 		case SettlementServiceGetTaskLogProcedure:
 			settlementServiceGetTaskLogHandler.ServeHTTP(w, r)
+		case SettlementServiceReadLogProcedure:
+			settlementServiceReadLogHandler.ServeHTTP(w, r)
+		case SettlementServiceGetJobMetricsProcedure:
+			settlementServiceGetJobMetricsHandler.ServeHTTP(w, r)
+		case SettlementServiceEstimateJobProcedure:
+			settlementServiceEstimateJobHandler.ServeHTTP(w, r)
+		case SettlementServiceSetSecretProcedure:
+			settlementServiceSetSecretHandler.ServeHTTP(w, r)
+		case SettlementServiceRemoveSecretProcedure:
+			settlementServiceRemoveSecretHandler.ServeHTTP(w, r)
+		case SettlementServiceListSecretsProcedure:
+			settlementServiceListSecretsHandler.ServeHTTP(w, r)
 		case SettlementServiceGetReportProcedure:
 			settlementServiceGetReportHandler.ServeHTTP(w, r)
 		case SettlementServiceListPaymentsProcedure:
@@ -3447,6 +3625,30 @@ func (UnimplementedSettlementServiceHandler) ListEvents(context.Context, *v1.Lis
 
 func (UnimplementedSettlementServiceHandler) GetTaskLog(context.Context, *v1.GetTaskLogRequest) (*v1.GetTaskLogResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.GetTaskLog is not implemented"))
+}
+
+func (UnimplementedSettlementServiceHandler) ReadLog(context.Context, *v1.ReadLogRequest) (*v1.ReadLogResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.ReadLog is not implemented"))
+}
+
+func (UnimplementedSettlementServiceHandler) GetJobMetrics(context.Context, *v1.GetJobMetricsRequest) (*v1.GetJobMetricsResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.GetJobMetrics is not implemented"))
+}
+
+func (UnimplementedSettlementServiceHandler) EstimateJob(context.Context, *v1.EstimateJobRequest) (*v1.EstimateJobResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.EstimateJob is not implemented"))
+}
+
+func (UnimplementedSettlementServiceHandler) SetSecret(context.Context, *v1.SetSecretRequest) (*v1.Secret, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.SetSecret is not implemented"))
+}
+
+func (UnimplementedSettlementServiceHandler) RemoveSecret(context.Context, *v1.RemoveSecretRequest) (*v1.Secret, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.RemoveSecret is not implemented"))
+}
+
+func (UnimplementedSettlementServiceHandler) ListSecrets(context.Context, *v1.ListSecretsRequest) (*v1.ListSecretsResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.ListSecrets is not implemented"))
 }
 
 func (UnimplementedSettlementServiceHandler) GetReport(context.Context, *v1.GetReportRequest) (*v1.GetReportResponse, error) {

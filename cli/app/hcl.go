@@ -1,0 +1,109 @@
+package app
+
+import (
+	"bytes"
+	_ "embed"
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+	"text/template"
+	"time"
+
+	"github.com/hashicorp/hcl/v2/hclwrite"
+
+	"github.com/joulecloud/joule/settlement/dimension"
+	"github.com/joulecloud/joule/settlement/nomad"
+)
+
+//go:embed job.hcl.tmpl
+var jobText string
+
+// AnyGPU is the model that every card matches.
+const AnyGPU = "any"
+
+// A model matches whole words, so that A10 isn't A100.
+const gpuPrefix, gpuSuffix = `(?i)\b`, `\b`
+
+// killTimeout is how long a stopped task may finish its requests.
+const killTimeout = 20 * time.Second
+
+// jobData is what the template gets.
+type jobData struct {
+	*Spec
+	Count         int
+	KillTimeout   time.Duration
+	ProgressLimit time.Duration // Nomad wants it above the start limit and the kill timeout
+	Constraints   [][3]string   // the driver's attribute, operator, value
+	SecretUses    []string
+	Variables     map[string]string
+	GPUPattern    string
+}
+
+// HCL returns the app's job file.
+func (s *Spec) HCL() ([]byte, error) {
+	d := jobData{Spec: s, Count: s.count(2), KillTimeout: killTimeout, ProgressLimit: max(s.StartLimit, killTimeout) + time.Second,
+		Constraints: s.constraints(), Variables: map[string]string{"PORT": fmt.Sprint(s.Port)}}
+	maps.Copy(d.Variables, s.Env)
+	for _, variable := range slices.Sorted(maps.Keys(s.Secrets)) {
+		d.SecretUses = append(d.SecretUses, strings.TrimSuffix(variable+"="+s.Secrets[variable], "="+variable))
+	}
+	if s.GPU != AnyGPU {
+		d.GPUPattern = gpuPrefix + regexp.QuoteMeta(s.GPU) + gpuSuffix
+	}
+	t, err := template.New("job").Funcs(template.FuncMap{"q": quote, "arg": quoteArg, "args": quoteArgs, "join": strings.Join,
+		"env": func(text string) string { return quote(nomad.LiteralEnv(text)) }}).Parse(jobText)
+	var b bytes.Buffer
+	if err == nil {
+		err = t.Execute(&b, d)
+	}
+	return hclwrite.Format(b.Bytes()), err
+}
+
+// count brings a number of tasks within the bounds. A new version needs one to be tried on.
+func (s *Spec) count(n int) int { return min(max(n, s.Min, 1), s.Max) }
+
+// constraints keep Nomad from choosing hosts that would be refused.
+func (s *Spec) constraints() [][3]string {
+	out := [][3]string{{"apps", ">=", "1"}}
+	if len(s.Suppliers) > 0 {
+		out = append(out, [3]string{"supplier", "set_contains_any", strings.Join(s.Suppliers, ",")})
+	}
+	for i, name := range dimension.Names() {
+		if most := s.MaxPrice[name]; most != "" {
+			out = append(out, [3]string{"price." + name, "<=", most})
+		} else if len(s.MaxPrice) > 0 && i >= dimension.Core {
+			out = append(out, [3]string{"charges." + name, "!=", "true"})
+		}
+	}
+	return out
+}
+
+// quote writes an HCL string. HCL's own escape, "$${", is ambiguous after another "$", so a brace
+// that would open a template is written as its code.
+func quote(text string) string {
+	out, before := []byte{'"'}, rune(0)
+	for _, r := range text {
+		switch {
+		case r == '"' || r == '\\':
+			out = append(out, '\\', byte(r))
+		case r < ' ' || r == '{' && (before == '$' || before == '%'):
+			out = fmt.Appendf(out, `\u%04x`, r)
+		default:
+			out = append(out, string(r)...)
+		}
+		before = r
+	}
+	return string(out) + `"`
+}
+
+func quoteArg(text string) string { return quote(nomad.LiteralArg(text)) }
+
+func quoteArgs(list []string) string {
+	quoted := make([]string, len(list))
+	for i, text := range list {
+		quoted[i] = quoteArg(text)
+	}
+	return "[" + strings.Join(quoted, ", ") + "]"
+}

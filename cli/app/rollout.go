@@ -1,0 +1,135 @@
+package app
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/hashicorp/nomad/api"
+
+	"github.com/joulecloud/joule/settlement/refusal"
+)
+
+// failuresMax is how often new tasks may fail before the version is given up. Nomad would wait for
+// its deadline. A single failure may be the host's.
+const failuresMax = 2
+
+// rollout judges a registered job by Nomad's deployments and allocations.
+type rollout struct {
+	client     *Client
+	job        *api.Job
+	registered api.JobRegisterResponse
+	say        func(string)
+
+	told       map[string]bool // events
+	progressed time.Time       // at the last of them
+	failures   int
+	cause      string // of the last failure
+}
+
+// look reports whether the rollout has succeeded.
+func (r *rollout) look(ctx context.Context) (done bool, err error) {
+	var (
+		eval        api.Evaluation
+		current     *api.Job
+		deployments []*api.Deployment
+		allocs      []*api.AllocationListStub
+	)
+	get := func(path string, out any) {
+		if err == nil {
+			err = r.client.get(ctx, path, out)
+		}
+	}
+	// In this order, a finished evaluation has its deployment, and a reverted job its failed one.
+	path := "/v1/job/" + *r.job.ID
+	get("/v1/evaluation/"+r.registered.EvalID, &eval)
+	get(path, &current)
+	get(path+"/deployments", &deployments)
+	if get(path+"/allocations", &allocs); err != nil {
+		return false, err
+	}
+	deployments = slices.DeleteFunc(deployments, func(d *api.Deployment) bool {
+		return d.JobSpecModifyIndex < r.registered.JobModifyIndex || d.Status == api.DeploymentStatusCancelled
+	})
+	slices.SortFunc(deployments, func(a, b *api.Deployment) int { return cmp.Compare(a.CreateIndex, b.CreateIndex) })
+	r.tell(allocs)
+	status := api.DeploymentStatusPending
+	if len(deployments) > 0 {
+		status = deployments[0].Status
+	} else if eval.Status == api.EvalStatusComplete && !slices.ContainsFunc(allocs, isPending) { // no task had to change
+		status = api.DeploymentStatusSuccessful
+	}
+	return r.judge(status, current)
+}
+
+func isPending(a *api.AllocationListStub) bool {
+	return a.DesiredStatus == api.AllocDesiredStatusRun && a.ClientStatus == api.AllocClientStatusPending
+}
+
+func (r *rollout) judge(status string, current *api.Job) (done bool, _ error) {
+	s := specOf(r.job)
+	switch {
+	case status != api.DeploymentStatusFailed && !sameSettings(current, r.job):
+		return false, failure(refusal.ExitConflict, "somebody else has deployed or stopped %s meanwhile", s.Name)
+	case status == api.DeploymentStatusSuccessful:
+		return true, nil
+	case r.failures >= failuresMax, status == api.DeploymentStatusFailed && r.cause != "":
+		return false, BadVersion(r.cause)
+	case status != api.DeploymentStatusFailed && time.Since(r.progressed) < s.StartLimit+time.Minute:
+		return false, nil
+	case s.Health != "":
+		return false, BadVersion(fmt.Sprintf("%s didn't answer 200 on port %d within %v (--health, --port, --start-limit)", s.Health, s.Port, s.StartLimit))
+	}
+	return false, BadVersion(fmt.Sprintf("nothing listened on port %d within %v (--port, --start-limit)", s.Port, s.StartLimit))
+}
+
+// tell passes on the news of the rollout's tasks, and counts their failures.
+func (r *rollout) tell(allocs []*api.AllocationListStub) {
+	for _, a := range allocs {
+		if a.CreateIndex < r.registered.JobModifyIndex || a.DesiredStatus != api.AllocDesiredStatusRun {
+			continue
+		}
+		for _, state := range a.TaskStates {
+			for _, e := range state.Events {
+				text, failed := describe(e)
+				if key := fmt.Sprint(a.ID, e.Time); text != "" && !r.told[key] {
+					r.told[key], r.progressed = true, time.Now()
+					if r.say(a.NodeName + ": " + text); failed {
+						r.failures, r.cause = r.failures+1, text
+					}
+				}
+			}
+		}
+	}
+}
+
+// routine matches the driver's events that every start has.
+var routine = regexp.MustCompile(`^(Image |Lease |Users reach |Active: |Standing by|Gave its slot)`)
+
+// describe words an event; "" for one that isn't worth telling.
+func describe(e *api.TaskEvent) (text string, failed bool) {
+	text = ShortImage(e.DisplayMessage)
+	if _, plain, ok := strings.Cut(text, " desc = "); ok { // gRPC's wrapping
+		text = plain
+	}
+	switch e.Type {
+	case api.TaskReceived:
+		return "a task starts", false
+	case api.TaskDriverMessage:
+		if !routine.MatchString(text) {
+			return text, false
+		}
+	case api.TaskDriverFailure, api.TaskSetupFailure, api.TaskFailedValidation:
+		return text, true
+	case api.TaskTerminated:
+		if e.Details["oom_killed"] == "true" {
+			return "the program used more than --memory allows", true
+		}
+		return cmp.Or(e.Message, fmt.Sprint("the program ended with exit code ", e.ExitCode)), true
+	}
+	return "", false
+}

@@ -1,0 +1,116 @@
+// Package app runs an image as a service. An app is an ordinary Nomad job: this package writes its
+// HCL from a few settings, reads them back from the job, and follows a new version until it runs.
+package app
+
+import (
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+)
+
+// Spec has an app's settings. Its JSON is stored in the next version's job.
+type Spec struct {
+	Name      string `json:"-"`
+	Namespace string `json:"-"`
+
+	Image      string            `json:"image"`
+	AuthSecret string            `json:"auth_secret,omitempty"`
+	Command    []string          `json:"command,omitempty"` // empty: the image's
+	Env        map[string]string `json:"env,omitempty"`
+	Secrets    map[string]string `json:"secrets,omitempty"` // their names, by variable
+	Port       int               `json:"port"`
+	Health     string            `json:"health,omitempty"` // a path; "": it is ready once it listens
+	StartLimit time.Duration     `json:"start_limit"`
+	Network    string            `json:"network"` // "bridge" or "none"
+
+	CPU       int    `json:"cpu"` // MHz
+	MemoryMiB int    `json:"memory_mib"`
+	GPU       string `json:"gpu,omitempty"` // a model, or "any"
+	GPUs      int    `json:"gpus,omitempty"`
+
+	Terms `json:"-"`
+
+	// From the secrets as they are now:
+	SecretsVersion uint64   `json:"-"` // the newest one's, so that a new value restarts the tasks
+	Suppliers      []string `json:"-"` // those of OnlySuppliers that may have them
+}
+
+// Terms are the settings that a rollback leaves as they are.
+type Terms struct {
+	Min, Max      int // tasks, standbys included
+	Domains       []string
+	MaxPrice      map[string]string // USD, by dimension
+	Budget        string            // USD; "": none
+	OnlySuppliers []string
+	LogKeepMiB    int
+}
+
+// Default returns the settings of a new app.
+func Default() Spec {
+	return Spec{Port: 8080, StartLimit: 5 * time.Minute, Network: "bridge", CPU: 250, MemoryMiB: 256, Terms: Terms{Min: 2, Max: 2, LogKeepMiB: 4}}
+}
+
+var namePattern = regexp.MustCompile(`^[a-z0-9]+(-[a-z0-9]+)*$`)
+
+// CheckName accepts the names that are a part of an address as they are.
+func CheckName(name string) error {
+	if !namePattern.MatchString(name) || len(name) > 40 {
+		return fmt.Errorf("must be up to 40 small letters, digits and single dashes (got %.50q)", name)
+	}
+	return nil
+}
+
+// Change is a setting that differs, named like its flag.
+type Change struct {
+	Setting string `json:"setting"`
+	From    string `json:"from"` // "": not set
+	To      string `json:"to"`
+}
+
+// Settings returns the settings that have a value, in words.
+func (s *Spec) Settings() map[string]string {
+	if s == nil {
+		return nil
+	}
+	number := func(n int, unit string) string {
+		if n == 0 {
+			return ""
+		}
+		return fmt.Sprint(n, unit)
+	}
+	out := map[string]string{"image": s.Image, "auth-secret": s.AuthSecret, "port": fmt.Sprint(s.Port), "health": s.Health, "start-limit": s.StartLimit.String(),
+		"network": s.Network, "cpu": number(s.CPU, " MHz"), "memory": number(s.MemoryMiB, " MiB"), "gpu": s.GPU, "gpus": number(s.GPUs, ""),
+		"min": fmt.Sprint(s.Min), "max": fmt.Sprint(s.Max), "domain": strings.Join(s.Domains, ", "), "budget": s.Budget, "log-keep": number(s.LogKeepMiB, " MiB"),
+		"only-suppliers": strings.Join(s.OnlySuppliers, ", "), "secrets' version": number(int(s.SecretsVersion), "")}
+	if !slices.Equal(s.Suppliers, s.OnlySuppliers) {
+		out["secrets' suppliers"] = strings.Join(s.Suppliers, ", ")
+	}
+	out["command"] = strings.Trim(fmt.Sprintf("%q", s.Command), "[]")
+	for name, value := range s.Env {
+		out["env "+name] = fmt.Sprintf("%q", value)
+	}
+	for variable, name := range s.Secrets {
+		out["secret "+variable] = name
+	}
+	for of, price := range s.MaxPrice {
+		out["max-price "+of] = price
+	}
+	maps.DeleteFunc(out, func(_, value string) bool { return value == "" })
+	return out
+}
+
+// Changes compares two specs; from may be nil.
+func Changes(from, to *Spec) []Change {
+	a, b, out := from.Settings(), to.Settings(), []Change{}
+	names := slices.AppendSeq(slices.Collect(maps.Keys(a)), maps.Keys(b))
+	slices.Sort(names)
+	for _, name := range slices.Compact(names) {
+		if a[name] != b[name] {
+			out = append(out, Change{name, a[name], b[name]})
+		}
+	}
+	return out
+}

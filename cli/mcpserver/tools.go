@@ -1,0 +1,126 @@
+package mcpserver
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+)
+
+// The tools' inputs. A field's JSON name is its flag's.
+type (
+	none     struct{}
+	appInput struct {
+		App string `json:"app" jsonschema:"the app's name"`
+	}
+	logsInput struct {
+		appInput
+		Tail  int    `json:"tail,omitempty" jsonschema:"how many of the last lines; default 100"`
+		Since string `json:"since,omitempty" jsonschema:"only lines of the last time, such as 30m"`
+		Task  string `json:"task,omitempty" jsonschema:"only this task, such as L12"`
+	}
+	spendInput struct {
+		By    string `json:"by,omitempty" jsonschema:"day or job"`
+		Month string `json:"month,omitempty" jsonschema:"such as 2026-11; default: this one"`
+	}
+	fileInput struct {
+		File string   `json:"file" jsonschema:"the absolute path of a Nomad job file"`
+		Var  []string `json:"var,omitempty" jsonschema:"its variables, each NAME=VALUE"`
+	}
+	secretInput struct {
+		Name string `json:"name" jsonschema:"the secret's name"`
+	}
+	sizeInput struct {
+		Min    *int `json:"min,omitempty" jsonschema:"the least number of tasks, one standby included; with 0 it sleeps without users"`
+		Max    *int `json:"max,omitempty" jsonschema:"the number of tasks to which it may grow"`
+		CPU    *int `json:"cpu,omitempty" jsonschema:"MHz of each task"`
+		Memory *int `json:"memory,omitempty" jsonschema:"MiB of each task"`
+	}
+	scaleInput struct {
+		appInput
+		sizeInput
+	}
+	deployInput struct {
+		Image string `json:"image,omitempty" jsonschema:"an image, or the absolute path of a directory with a Dockerfile; default: the one that the app has"`
+		Name  string `json:"name,omitempty" jsonschema:"the app's name; default: the image's"`
+		sizeInput
+		Port          *int     `json:"port,omitempty" jsonschema:"on which it serves HTTP"`
+		Health        *string  `json:"health,omitempty" jsonschema:"a path that answers 200 when it is ready"`
+		Command       *string  `json:"command,omitempty" jsonschema:"in place of the image's CMD, quoted as in a shell"`
+		Env           []string `json:"env,omitempty" jsonschema:"variables, each NAME=VALUE; not for passwords"`
+		Secret        []string `json:"secret,omitempty" jsonschema:"stored secrets that become variables, each NAME or VARIABLE=NAME"`
+		Unset         []string `json:"unset,omitempty" jsonschema:"variables to take away"`
+		Domain        *string  `json:"domain,omitempty" jsonschema:"the customer's own domain names, with commas"`
+		GPU           *string  `json:"gpu,omitempty" jsonschema:"a model such as H100, or any"`
+		MaxPrice      *string  `json:"max_price,omitempty" jsonschema:"USD per hour, such as base=0.36,gpu=2.5"`
+		Budget        *string  `json:"budget,omitempty" jsonschema:"USD at which it is stopped"`
+		OnlySuppliers *string  `json:"only_suppliers,omitempty" jsonschema:"suppliers' names, with commas"`
+		AuthSecret    *string  `json:"auth_secret,omitempty" jsonschema:"the secret with the login of a private registry"`
+		StartLimit    *string  `json:"start_limit,omitempty" jsonschema:"how long a task may take to get ready, such as 20m"`
+	}
+)
+
+// commandLine turns an input into flags, and its field argument into the command's argument. Values
+// follow "=" or "--", so none is taken for a flag.
+func commandLine(command string, input any, argument string) []string {
+	var fields map[string]any
+	b, _ := json.Marshal(input) // plain fields can't fail
+	decoder := json.NewDecoder(strings.NewReader(string(b)))
+	decoder.UseNumber()
+	_ = decoder.Decode(&fields)
+	args, last := strings.Fields(command), []string(nil)
+	for _, name := range slices.Sorted(maps.Keys(fields)) {
+		values, isList := fields[name].([]any)
+		if name == argument {
+			last = []string{"--", fmt.Sprint(fields[name])}
+		} else if !isList {
+			values = []any{fields[name]}
+		}
+		for _, value := range values {
+			args = append(args, fmt.Sprintf("--%s=%v", strings.ReplaceAll(name, "_", "-"), value))
+		}
+	}
+	return append(args, last...)
+}
+
+// line is commandLine for the commands that take --customer.
+func (s *server) line(command string, input any, argument string) []string {
+	return slices.Insert(commandLine(command, input, argument), len(strings.Fields(command)), "--customer="+s.Customer)
+}
+
+func (s *server) addReadingTools() {
+	addTool(s, "list_apps", reads, "List apps and other jobs, with state, address and cost.",
+		func(in none) action { return run(s.line("apps", in, "")) })
+	addTool(s, "status", reads, "Show a running app's address, requests, status codes, latency, tasks' use, cost and failovers.",
+		func(in appInput) action { return run(s.line("top", in, "app")) })
+	addTool(s, "why_not_running", reads, "Say why an app doesn't run or answer, and what to do, with its last tasks and their last output.",
+		func(in appInput) action { return run(s.line("apps", in, "app"), s.line("logs --tail=30", in, "app")) })
+	addTool(s, "logs", reads, "Read the output of all of an app's tasks, also of ended ones.",
+		func(in logsInput) action { return run(s.line("logs", in, "app")) })
+	addTool(s, "spend", reads, "Show what was charged, and the money that is left.", func(in spendInput) action {
+		whose := append([]string{"--"}, strings.Fields(s.Customer)...)
+		return run(append(commandLine("spend", in, ""), whose...), append([]string{"balance"}, whose...))
+	})
+	addTool(s, "estimate", reads, "Say what a Nomad job file would cost, and why hosts don't fit.",
+		func(in fileInput) action { return run(s.line("estimate", in, "file")) })
+	addTool(s, "list_secrets", reads, "List the names of stored secrets.",
+		func(in none) action { return run(s.line("secret list", in, "")) })
+	addTool(s, "plan_deploy", reads, "Show what a deploy of an image would change and cost.",
+		func(in deployInput) action { return run(s.line("deploy --dry-run", in, "image")) })
+}
+
+func (s *server) addChangingTools() {
+	addTool(s, "deploy", changes, "Put an image online or change an app, which costs money until it is stopped. Settings that aren't given stay. A version that doesn't answer is taken back.",
+		func(in deployInput) action { return run(s.line("deploy", in, "image")) })
+	addTool(s, "scale", changes, "Change the number or size of an app's tasks.",
+		func(in scaleInput) action { return run(s.line("scale", in, "app")) })
+	addTool(s, "rollback", changes, "Go back to an app's version before this one.",
+		func(in appInput) action { return run(s.line("rollback", in, "app")) })
+	addTool(s, "stop", destroys, "Stop an app. The person is asked first.", func(in appInput) action {
+		return action{[][]string{s.line("stop", in, "app")}, fmt.Sprintf("Stop %.50q? It goes offline, and its tasks' files are lost.", in.App)}
+	})
+	addTool(s, "remove_secret", destroys, "Delete a secret. The person is asked first.", func(in secretInput) action {
+		return action{[][]string{s.line("secret remove --yes", in, "name")}, fmt.Sprintf("Delete the secret %.110q? Its value can't be brought back.", in.Name)}
+	})
+}

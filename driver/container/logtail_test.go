@@ -1,0 +1,46 @@
+package container
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/joulecloud/joule/driver/hostapi"
+)
+
+func TestLogTail(t *testing.T) {
+	req := &hostapi.StartRequest{Task: "web", AllocDir: t.TempDir()}
+	logs := filepath.Join(req.AllocDir, "logs")
+	if err := errors.Join(os.Mkdir(logs, 0o755), os.WriteFile(logs+"/web.stdout.9", []byte("an earlier run\n"), 0o600), os.WriteFile(logs+"/../private", []byte("private\n"), 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	tail, position := NewLogTail(req, MarkLogs(req)), uint64(0)
+	if err := os.Symlink("../private", logs+"/web.stderr.0"); err != nil {
+		t.Fatal(err)
+	}
+	for i, step := range []struct{ file, written, want string }{
+		{"9", "one\r\n\ntw", "one||"},
+		{"10", "o \xff\n", "two ?|"},
+		{"10", strings.Repeat("€", 3000) + "\n", strings.Repeat("€", 2730) + "|" + strings.Repeat("€", 270) + "|"},
+		{"10", strings.Repeat("flood\n", 1e5), "…" + strings.Repeat("flood|", tailLinesMax)},
+		{"10", "last", "last|"},
+	} {
+		f, _ := os.OpenFile(logs+"/web.stdout."+step.file, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
+		if _, err := f.WriteString(step.written); errors.Join(err, f.Close()) != nil {
+			t.Fatal(err)
+		}
+		var got strings.Builder
+		for _, line := range tail.Read(step.written == "last") {
+			if line.Position <= position {
+				t.Fatalf("step %d: position %d after %d", i, line.Position, position)
+			}
+			position = line.Position
+			got.WriteString(map[bool]string{true: "…"}[line.AfterGap] + line.Text + "|")
+		}
+		if got.String() != step.want {
+			t.Errorf("step %d: got %.60q, want %.60q", i, got.String(), step.want)
+		}
+	}
+}

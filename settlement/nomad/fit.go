@@ -1,0 +1,247 @@
+package nomad
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"path"
+	"slices"
+
+	"github.com/hashicorp/nomad/api"
+
+	"github.com/joulecloud/joule/settlement/dimension"
+)
+
+// Need is what one of a job's groups asks of hosts. Estimates match it against all of them here,
+// because Nomad's own plan names only the few that it would take.
+type Need struct {
+	Group                     string
+	Active, Standby, MaxCount int
+	Unchecked                 []string // constraints on what Nomad's list of nodes doesn't have
+
+	tasks       []taskNeed
+	constraints []constraint
+	distinct    map[string]int // how many allocations may share a value, by the constraint's target
+	datacenters []string
+}
+
+type taskNeed struct {
+	mhz, cores, memoryMiB int64
+	gpus                  int
+	cardConstraints       []constraint
+	maxPrices             dimension.Prices
+	hostRoot, pooled      bool
+}
+
+// Limits of an estimate, which tries every constraint on every host.
+const needGroupsMax, needConstraintsMax = 32, 64
+
+// ParseNeeds reads the groups with Joule's tasks from a job's JSON.
+func ParseNeeds(text string) (needs []*Need, _ error) {
+	var job api.Job
+	if err := json.Unmarshal([]byte(text), &job); err != nil {
+		return nil, err
+	}
+	if len(job.TaskGroups) > needGroupsMax || onEveryNode(&job) {
+		return nil, fmt.Errorf("want a service or batch job of at most %d groups, got a %s job of %d", needGroupsMax, valueOr(job.Type, "service"), len(job.TaskGroups))
+	}
+	for _, g := range present(job.TaskGroups) {
+		n, err := needOf(&job, g)
+		if err != nil {
+			return nil, fmt.Errorf("group %.64q: %w", valueOr(g.Name, ""), err)
+		}
+		if len(n.tasks) > 0 {
+			needs = append(needs, n)
+		}
+	}
+	if len(needs) == 0 {
+		return nil, errors.New(`no task has driver = "joule"`)
+	}
+	return needs, nil
+}
+
+// present leaves out JSON's nulls.
+func present[T any](list []*T) []*T {
+	return slices.DeleteFunc(slices.Clone(list), func(p *T) bool { return p == nil })
+}
+
+func needOf(job *api.Job, g *api.TaskGroup) (*Need, error) {
+	count := min(max(valueOr(g.Count, 1), 1), 1<<20) // one that sleeps is priced awake
+	n := &Need{Group: valueOr(g.Name, ""), Active: count, MaxCount: max(count, int(valueOr(valueOr(g.Scaling, api.ScalingPolicy{}).Max, 0))),
+		datacenters: job.Datacenters, distinct: map[string]int{}}
+	constraints := slices.Concat(job.Constraints, g.Constraints)
+	for _, t := range present(g.Tasks) {
+		if constraints = append(constraints, t.Constraints...); t.Driver != driver || t.Lifecycle != nil && !t.Lifecycle.Sidecar {
+			continue
+		}
+		if err := n.addTask(t); err != nil {
+			return nil, err
+		}
+	}
+	if n.Standby = count - n.Active; len(constraints)+len(n.tasks) > needConstraintsMax {
+		return nil, fmt.Errorf("want at most %d constraints and tasks, got %d", needConstraintsMax, len(constraints)+len(n.tasks))
+	}
+	n.constraints = n.compile(constraints, isNodeTarget)
+	return n, nil
+}
+
+func (n *Need) addTask(t *api.Task) error {
+	var terms Task
+	pool, err := singleBlock(t.Config["pool"])
+	if err := cmp.Or(err, terms.readTerms(t.Config)); err != nil {
+		return err
+	}
+	if slots, ok := wholeNumber(pool["active"]); ok && slots > 0 {
+		n.Active = min(n.Active, int(slots))
+	}
+	r := valueOr(t.Resources, api.Resources{})
+	bounded := func(v *int, missing int) int64 { return int64(min(max(valueOr(v, missing), 0), 1<<24)) }
+	need := taskNeed{mhz: bounded(r.CPU, 100), cores: bounded(r.Cores, 0), memoryMiB: bounded(r.MemoryMB, 300), maxPrices: terms.MaxPrices,
+		hostRoot: t.Config["image"] == nil, pooled: pool != nil}
+	for _, d := range present(r.Devices) {
+		need.gpus += int(min(valueOr(d.Count, 1), 1<<10))
+		if model := path.Base(d.Name); model != "gpu" { // vendor/gpu/model
+			d.Constraints = append(d.Constraints, api.NewConstraint(cardModel, "=", model))
+		}
+		need.cardConstraints = append(need.cardConstraints, n.compile(d.Constraints, func(target string) bool { return target == cardModel })...)
+	}
+	n.tasks = append(n.tasks, need)
+	return nil
+}
+
+// Fit is how a group would run on one host.
+type Fit struct {
+	Room  int // for so many allocations
+	Tasks []TaskFit
+}
+
+// TaskFit is what one task would be granted.
+type TaskFit struct {
+	MilliCores, MemoryMiB int64
+	Cards                 []string // models
+	MaxPrices             dimension.Prices
+	Pooled                bool
+}
+
+// On fits the group onto a node. If it doesn't fit, why completes "3 hosts …".
+func (n *Need) On(node *Node) (fit Fit, why string) {
+	if why := n.ruledOut(node); why != "" {
+		return fit, why
+	}
+	var mhz, memory int64
+	var gpus int
+	fit.Room = n.Active + n.Standby
+	for _, t := range n.tasks {
+		if t.cores > 0 {
+			t.mhz = t.cores * 1000 * node.room.totalMHz / max(node.Total.MilliCores, 1)
+		}
+		cards, why := t.freeCards(node)
+		if mhz, memory, gpus = mhz+t.mhz, memory+t.memoryMiB, gpus+t.gpus; t.gpus > 0 {
+			if fit.Room = min(fit.Room, len(cards)/gpus); fit.Room == 0 {
+				return fit, describeExclusion(why)
+			}
+		}
+		fit.Tasks = append(fit.Tasks, TaskFit{t.mhz * node.Total.MilliCores / max(node.room.totalMHz, 1), t.memoryMiB, cards[:t.gpus], t.maxPrices, t.pooled})
+	}
+	switch {
+	case memory > node.room.memoryMiB:
+		return fit, describeExclusion("memory")
+	case mhz > node.room.mhz:
+		return fit, describeExclusion("cpu")
+	}
+	fit.Room = min(fit.Room, int(node.room.memoryMiB/max(memory, 1)), int(node.room.mhz/max(mhz, 1)))
+	return fit, ""
+}
+
+func (n *Need) ruledOut(node *Node) string {
+	inDatacenter := func(pattern string) bool {
+		ok, _ := path.Match(pattern, node.room.values["${node.datacenter}"])
+		return ok
+	}
+	switch {
+	case !node.Open || node.Down:
+		return "paused, drained or out of order"
+	case len(n.datacenters) > 0 && !slices.ContainsFunc(n.datacenters, inDatacenter):
+		return "in another datacenter"
+	case node.room.values["${attr.driver.joule.host_root}"] != "true" && slices.ContainsFunc(n.tasks, func(t taskNeed) bool { return t.hostRoot }):
+		return "on which tasks need an image"
+	}
+	for _, c := range n.constraints {
+		if value, set := node.room.values[c.target]; !c.holds(value, set) {
+			return describeExclusion(c.text)
+		}
+	}
+	return ""
+}
+
+// freeCards returns the models of the free cards that suit the task, and Nomad's word for a lack of them.
+func (t *taskNeed) freeCards(node *Node) (free []string, lack string) {
+	suitable := 0
+	for _, id := range slices.Sorted(maps.Keys(node.room.cards)) {
+		card := node.room.cards[id]
+		if slices.ContainsFunc(t.cardConstraints, func(c constraint) bool { return !c.holds(card.model, true) }) {
+			continue
+		}
+		if suitable++; !card.taken {
+			free = append(free, card.model)
+		}
+	}
+	if suitable < t.gpus {
+		return free, "missing devices"
+	}
+	return free, "devices"
+}
+
+// Place returns how many of want allocations the group's distinct constraints allow on a node, and
+// counts them in placed.
+func (n *Need) Place(node *Node, want int, placed map[string]int) int {
+	for target, most := range n.distinct {
+		want = min(want, most-placed[target+node.room.values[target]])
+	}
+	for target := range n.distinct {
+		placed[target+node.room.values[target]] += want
+	}
+	return want
+}
+
+// room is what a node has left, and what constraints can ask about it.
+type room struct {
+	totalMHz, mhz, memoryMiB int64
+	cards                    map[string]card   // by UUID
+	values                   map[string]string // by a constraint's target
+}
+
+type card struct {
+	model string
+	taken bool
+}
+
+func roomOf(s *api.NodeListStub, allocs []*api.AllocationListStub) room {
+	has, kept := s.NodeResources, valueOr(s.ReservedResources, api.NodeReservedResources{})
+	r := room{totalMHz: has.Cpu.CpuShares, mhz: has.Cpu.CpuShares - int64(kept.Cpu.CpuShares), memoryMiB: has.Memory.MemoryMB - int64(kept.Memory.MemoryMB),
+		cards: map[string]card{}, values: map[string]string{
+			nodeID: s.ID, "${node.unique.name}": s.Name, "${node.datacenter}": s.Datacenter, "${node.class}": s.NodeClass, "${node.pool}": s.NodePool}}
+	for name, value := range s.Drivers[driver].Attributes {
+		r.values["${attr."+name+"}"] = value
+	}
+	for _, d := range has.Devices {
+		for _, in := range d.Instances {
+			if d.Type == "gpu" && in.Healthy {
+				r.cards[in.ID] = card{model: d.Name}
+			}
+		}
+	}
+	for _, a := range allocs {
+		for _, t := range valueOr(a.AllocatedResources, api.AllocatedResources{}).Tasks {
+			r.mhz, r.memoryMiB = r.mhz-t.Cpu.CpuShares, r.memoryMiB-t.Memory.MemoryMB
+			for _, d := range t.Devices {
+				for _, id := range d.DeviceIDs {
+					r.cards[id] = card{d.Name, true}
+				}
+			}
+		}
+	}
+	return r
+}
