@@ -15,7 +15,7 @@ import (
 // taskConfig is the part of a task's config that the template writes. Nomad stores a block as a list.
 type taskConfig struct {
 	Image, Command, Budget string
-	Args, Secrets          []string
+	Args, Secrets, Reach   []string
 	AuthSecret             string              `json:"auth_secret"`
 	LogKeep                string              `json:"log_keep"`
 	MaxPrice               []map[string]string `json:"max_price"`
@@ -75,7 +75,7 @@ func (s *Spec) readConfig(c *taskConfig) {
 			s.Command = append(s.Command, nomad.ArgText(word))
 		}
 	}
-	s.Secrets = map[string]string{}
+	s.Reach, s.Secrets = c.Reach, map[string]string{}
 	for _, entry := range c.Secrets {
 		if variable, name, err := secrets.ParseUse(entry); err == nil {
 			s.Secrets[variable] = name

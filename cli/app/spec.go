@@ -24,7 +24,8 @@ type Spec struct {
 	Port       int               `json:"port"`
 	Health     string            `json:"health,omitempty"` // a path; "": it is ready once it listens
 	StartLimit time.Duration     `json:"start_limit"`
-	Network    string            `json:"network"` // "bridge" or "none"
+	Network    string            `json:"network"`         // "bridge" or "none"
+	Reach      []string          `json:"reach,omitempty"` // private names
 
 	CPU       int    `json:"cpu"` // MHz
 	MemoryMiB int    `json:"memory_mib"`
@@ -84,7 +85,7 @@ func (s *Spec) Settings() map[string]string {
 	out := map[string]string{"image": s.Image, "auth-secret": s.AuthSecret, "port": fmt.Sprint(s.Port), "health": s.Health, "start-limit": s.StartLimit.String(),
 		"network": s.Network, "cpu": number(s.CPU, " MHz"), "memory": number(s.MemoryMiB, " MiB"), "gpu": s.GPU, "gpus": number(s.GPUs, ""),
 		"min": fmt.Sprint(s.Min), "max": fmt.Sprint(s.Max), "domain": strings.Join(s.Domains, ", "), "budget": s.Budget, "log-keep": number(s.LogKeepMiB, " MiB"),
-		"only-suppliers": strings.Join(s.OnlySuppliers, ", "), "secrets' version": number(int(s.SecretsVersion), "")}
+		"reach": strings.Join(s.Reach, ", "), "only-suppliers": strings.Join(s.OnlySuppliers, ", "), "secrets' version": number(int(s.SecretsVersion), "")}
 	if !slices.Equal(s.Suppliers, s.OnlySuppliers) {
 		out["secrets' suppliers"] = strings.Join(s.Suppliers, ", ")
 	}

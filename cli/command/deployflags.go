@@ -15,6 +15,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/joulecloud/joule/cli/app"
+	"github.com/joulecloud/joule/driver/hostapi"
 	"github.com/joulecloud/joule/settlement/nomad"
 	"github.com/joulecloud/joule/settlement/secrets"
 	"github.com/joulecloud/joule/settlement/textfile"
@@ -55,6 +56,7 @@ func settingFlags() []cli.Flag {
 		repeatedFlag("secret", "a variable with a secret's value: `NAME`, or VARIABLE=NAME; may be repeated"),
 		repeatedFlag("unset", "take away the variable with this `NAME`; may be repeated"),
 		repeatedFlag("domain", "your own domain `NAMES`, with commas"),
+		textFlag("reach", "private `NAMES` of your other services that it uses, such as db.postgres.internal"),
 		textFlag("gpu", "the `MODEL` of each task's GPU, such as H100, or any"),
 		textFlag("gpus", "the `NUMBER` of them"),
 		textFlag("max-price", "the dearest `PRICES` that it takes, in USD per hour: base=0.36,cpu=0.04,gpu=2.5,memory=0.01"),
@@ -214,6 +216,12 @@ func (in *invocation) readMoney(s *app.Spec) (err error) {
 }
 
 func (in *invocation) readDomains(s *app.Spec) (err error) {
+	if text := ""; in.given("reach", &text) {
+		s.Reach = app.List(strings.ToLower(text))
+		if faults := (&hostapi.StartRequest{Reach: s.Reach}).CheckReach(); len(faults) > 0 {
+			return invalid("", "--%v", faults[0])
+		}
+	}
 	if in.c.IsSet("domain") {
 		if s.Domains, err = nomad.ServiceNames(app.List(textfile.Trim(strings.Join(in.repeated("domain"), ",")))); err != nil {
 			return invalid("", "--domain: %v", err)

@@ -206,6 +206,10 @@ func keepsSecrets(c *customer) {
 	c.serves("safe", "barley")
 	c.types(2, "no supplier is left", "deploy", "--name", "safe", "--only-suppliers", "home-lab")
 
+	c.deploy("mirror", "--max", "1", "--reach", "safe.safe.internal", "--command", `sh -c 'cd /tmp; busybox wget -q http://safe.safe.internal/index.html; exec httpd -f -p 8080'`)
+	c.serves("mirror", "barley")
+	c.types(0, "stopped", "stop", "mirror")
+
 	// The servers refuse another supplier, whatever the job says.
 	hcl := strings.NewReplacer(`"west-dc"`, `"home-lab"`, `"safe"`, `"elsewhere"`).Replace(c.types(0, "", "deploy", "--name", "safe", "--print"))
 	c.f.nomad(c.T, "job", "run", "-detach", c.write("elsewhere.hcl", hcl))

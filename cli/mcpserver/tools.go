@@ -52,6 +52,7 @@ type (
 		Secret        []string `json:"secret,omitempty" jsonschema:"stored secrets that become variables, each NAME or VARIABLE=NAME"`
 		Unset         []string `json:"unset,omitempty" jsonschema:"variables to take away"`
 		Domain        *string  `json:"domain,omitempty" jsonschema:"the customer's own domain names, with commas"`
+		Reach         *string  `json:"reach,omitempty" jsonschema:"private names of the services that it uses, each GROUP.JOB.internal, with commas"`
 		GPU           *string  `json:"gpu,omitempty" jsonschema:"a model such as H100, or any"`
 		MaxPrice      *string  `json:"max_price,omitempty" jsonschema:"USD per hour, such as base=0.36,gpu=2.5"`
 		Budget        *string  `json:"budget,omitempty" jsonschema:"USD at which it is stopped"`
