@@ -200,7 +200,8 @@ func (b *books) route(e *ledger.Entry, from, to *account) {
 	}
 	switch t.Reason {
 	case ledger.ReasonDeposit:
-		if from.Name != "external" || !strings.HasPrefix(to.Name, "customer/") || t.Lease != 0 {
+		payee, _, _ := strings.Cut(to.Name, "/")
+		if from.Name != "external" || payee != "customer" && payee != "supplier" || t.Lease != 0 {
 			wrong()
 		}
 		return

@@ -127,7 +127,7 @@ func (b *books) correctionLeg(e *ledger.Entry) bool {
 	b.legs--
 	b.r.checked(CheckCorrections)
 	t, l := &e.Transfer, b.leases[b.leg.lease]
-	if e.Kind != ledger.EntryTransfer || t.Reason != ledger.ReasonCorrect || t.Lease != b.leg.lease || t.Ref != b.leg.ref || t.Rate != 0 {
+	if ref, _ := t.SplitRef(); e.Kind != ledger.EntryTransfer || t.Reason != ledger.ReasonCorrect || t.Lease != b.leg.lease || ref != b.leg.ref || t.Rate != 0 {
 		b.find(CheckCorrections, e, "a leg of correction %q of lease %d was to come here", b.leg.ref, b.leg.lease)
 		b.legs = 0
 		return false

@@ -57,6 +57,7 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 	}
 	defer startFileCheck(ctx, cfg, checkFilesEvery, log)()
 	sc := server.Default()
+	sc.AddMoneyURL = cfg.AddMoneyURL
 	sc.Name, sc.Version, sc.MetricsPublic, sc.Drainer, sc.Inventory = cfg.Name, version, cfg.MetricsPublic, allocs, allocs
 	backups, err := cfg.backupSchedule()
 	if err != nil {

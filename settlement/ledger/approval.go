@@ -149,6 +149,9 @@ func (l *Ledger) complete(r *OrderRecord, approver string) Result {
 	if r.Fine != 0 {
 		return l.execute(&Order{Command: r.Action(approver)})
 	}
+	if res := l.checkOthersPayouts(l.now, &r.Order); res.Code != CodeOK { // one may have started while the order waited
+		return res
+	}
 	res := l.execute(&r.Order)
 	if res.Code == CodeOK {
 		input := l.inputOf(r.Command)

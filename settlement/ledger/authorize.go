@@ -31,6 +31,9 @@ func (l *Ledger) Authorize(now Time, key string, o *Order) (waits bool, _ Result
 	if res := l.checkGiver(now, o, needs); res.Code != CodeOK {
 		return false, res
 	}
+	if res := l.checkOthersPayouts(now, o); res.Code != CodeOK {
+		return false, res
+	}
 	if signed || o.Signed() {
 		return quorum, l.checkSignature(now, key, o)
 	}
@@ -68,7 +71,7 @@ func (l *Ledger) sensitivityOf(o *Order) sensitivity {
 		return needsNothing
 	}
 	if value, ok := l.valueOf(cmd); ok {
-		if value > l.controls.Approvals.Above {
+		if value > l.controls.Approvals.Above && !l.confirmsOwnPayout(o) {
 			return needsQuorum
 		}
 		return needsSignature
@@ -191,12 +194,14 @@ func (l *Ledger) paymentValue(cmd Command) (value NUSD, ok bool) {
 		return l.inUSD(int64(c.Amount), JOULE), c.From != BondEarnings
 	case *Withdraw:
 		return l.inUSD(c.Amount, c.Currency), true
-	case *ConfirmWithdrawal:
-		withdrawals = []WithdrawalID{c.Withdrawal}
-	case *FailWithdrawal: // it may have been paid
-		withdrawals = []WithdrawalID{c.Withdrawal}
-	case *ConfirmBatch:
-		withdrawals = c.Withdrawals
+	case *SupplierDeposit:
+		return l.inUSD(int64(c.Amount), JOULE), true
+	case *ReversePayment:
+		return c.Amount, true
+	case *StartPayout:
+		return l.inUSD(c.Amount, c.Currency), true
+	case *ConfirmWithdrawal, *ConfirmBatch, *FailWithdrawal: // one that fails may have been paid
+		withdrawals = endedBy(cmd)
 	default:
 		return 0, false
 	}
@@ -238,6 +243,10 @@ func operatorOf(cmd Command) string {
 	case *VoidFine:
 		return c.Operator
 	case *ClaimWithdrawal:
+		return c.Operator
+	case *StartPayout:
+		return c.Operator
+	case *ReversePayment:
 		return c.Operator
 	case *RefuseOrder:
 		return c.Operator

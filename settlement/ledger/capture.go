@@ -54,6 +54,7 @@ func (l *Ledger) Capture() *Capture {
 		invitations: invitations{rows: l.invitations.rows.capture()},
 		addresses:   slices.Clone(l.addresses),
 		claimed:     slices.Clone(l.claimed),
+		started:     slices.Clone(l.started),
 		gpuOffers:   slices.Clone(l.gpuOffers),
 		receivers:   slices.Clone(l.receivers),
 		invoices:    invoices{rows: l.invoices.rows.capture()},

@@ -107,9 +107,13 @@ const (
 
 	KindSetMemo CommandKind = 90
 
+	KindStartPayout     CommandKind = 91
+	KindReversePayment  CommandKind = 92
+	KindSupplierDeposit CommandKind = 93
+
 	// KindLast is the highest kind that this version knows; a new command takes the next.
 	// Each extra dimension has three kinds, which dimension.Table names.
-	KindLast = max(KindSetMemo, dimension.LastKind)
+	KindLast = max(KindSupplierDeposit, dimension.LastKind)
 )
 
 // OfUsage says whether commands of the kind are usage batches.
@@ -235,6 +239,10 @@ func init() {
 		KindForgetCauses:     keyed((*Ledger).forgetCauses),
 		KindSetModelOffer:    keyed((*Ledger).setOffer).from(func() Command { return &SetOffer{GPUPrices: new([]GPUPrice)} }),
 		KindOpenModelLease:   keyed((*Ledger).openLease).from(func() Command { return &OpenLease{Cards: []string{""}} }),
+
+		KindStartPayout:     keyed((*Ledger).startPayout),
+		KindReversePayment:  keyed((*Ledger).reversePayment),
+		KindSupplierDeposit: keyed((*Ledger).supplierDeposit),
 	}
 	registerExtraCommands()
 }

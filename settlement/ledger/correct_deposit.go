@@ -84,8 +84,7 @@ func (l *Ledger) correctDeposit(c *CorrectDeposit) Result {
 	if c.Entry == 0 || c.Entry > l.entryCount {
 		return refuse(CodeNotFound, "entry %d not found, the last is %d", c.Entry, l.entryCount)
 	}
-	outside := external(c.Currency)
-	to := outside
+	to := external(c.Currency)
 	mustHave := c.Amount
 	if l.revised && c.Currency == USD && c.To == "" {
 		mustHave = 0
@@ -108,22 +107,30 @@ func (l *Ledger) correctDeposit(c *CorrectDeposit) Result {
 	if res, ok := l.lend(from, amount, ref("correction", l.CorrectionCount()+1)); !ok {
 		return res
 	}
+	return l.moveDeposit(Correction{Corrects: c.Entry, Deposit: DepositMoved{From: from, To: to, Amount: amount}, Operator: c.Operator, Why: c.Why}, c.Currency, "")
+}
+
+// moveDeposit records a checked correction of a deposit and makes its transfers. outsideRef may be "".
+func (l *Ledger) moveDeposit(c Correction, cur Currency, outsideRef string) Result {
 	i, row := l.corrections.add()
-	id := CorrectionID(i)
-	*row = Correction{ID: id, Corrects: c.Entry, At: l.now, Deposit: DepositMoved{From: from, To: to, Amount: amount}, Operator: c.Operator, Why: c.Why}
-	l.depositsMoved[c.Entry] += amount
-	legs := uint32(1)
-	if to != outside {
+	c.ID, c.At = CorrectionID(i), l.now
+	*row = c
+	l.depositsMoved[c.Corrects] += c.Deposit.Amount
+	outside, legs := external(cur), uint32(1)
+	if c.Deposit.To != outside {
 		legs = 2
 	}
-	l.note(&CorrectionMade{ID: id, Corrects: c.Entry, Legs: legs, Operator: c.Operator, Why: c.Why})
-	t := Transfer{Debit: from, Credit: outside, Amount: amount, Reason: ReasonCorrect, Ref: ref("correction", id)}
+	l.note(&CorrectionMade{ID: c.ID, Corrects: c.Corrects, Legs: legs, Operator: c.Operator, Why: c.Why})
+	t := Transfer{Debit: c.Deposit.From, Credit: outside, Amount: c.Deposit.Amount, Reason: ReasonCorrect, Ref: ref("correction", c.ID)}
+	if outsideRef != "" {
+		t.Ref += " " + outsideRef
+	}
 	l.transfer(&t)
-	if to != outside {
-		t.Debit, t.Credit = outside, to
+	if c.Deposit.To != outside {
+		t.Debit, t.Credit = outside, c.Deposit.To
 		l.transfer(&t)
 	}
-	return Result{ID: uint64(id)}
+	return Result{ID: uint64(c.ID)}
 }
 
 func (l *Ledger) restoreDepositMoved(c *Correction) error {

@@ -58,7 +58,7 @@ type Reason uint8
 
 // The reasons.
 const (
-	ReasonDeposit  Reason = 1  // external → customer
+	ReasonDeposit  Reason = 1  // external → customer, or supplier (JOULE)
 	ReasonWithdraw Reason = 2  // party → external
 	ReasonMint     Reason = 3  // issuance → treasury
 	ReasonHold     Reason = 4  // customer → hold

@@ -85,6 +85,7 @@ type Ledger struct {
 	invitations  invitations
 	addresses    sparse[PayoutAddress]
 	claimed      sparse[ClaimWithdrawal]
+	started      sparse[StartedPayout]
 	gpuOffers    sparse[GPUOffer]
 	receivers    sparse[Receiver]
 

@@ -124,6 +124,28 @@ func (l *Ledger) bookOnce(c *BookOnce) Result {
 	return res
 }
 
+// once calls book unless the reference was booked before. It is for commands that need no BookOnce.
+func (l *Ledger) once(what, ref string, book func() Result) Result {
+	key := referenceKey(what, ref)
+	if k, ok := keyNamed(l, &l.keys, key); ok {
+		return bookedBefore(what, ref, k)
+	}
+	row := keyRow{id: l.entryCount + 1}
+	res := book()
+	if res.Code == CodeOK {
+		addKey(l, &l.keys, &row, key, "")
+	}
+	return res
+}
+
+// PaymentEntry returns the first entry of the payment that came in under a reference.
+func (l *Ledger) PaymentEntry(ref string) (uint64, bool) {
+	if k, ok := keyNamed(l, &l.keys, referenceKey("payment", ref)); ok {
+		return k.id, true
+	}
+	return 0, false
+}
+
 func bookedBefore(what, ref string, k *keyRow) Result {
 	return refuse(CodeExists, "ref: %s %s was booked before, as entry %d", what, quote(ref), k.id)
 }

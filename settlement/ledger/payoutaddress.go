@@ -1,6 +1,9 @@
 package ledger
 
-import "slices"
+import (
+	"iter"
+	"slices"
+)
 
 // SetPayoutAddress remembers where a party's withdrawals go if they name no destination.
 type SetPayoutAddress struct {
@@ -84,6 +87,18 @@ func (l *Ledger) PayoutAddress(party Party, name string, cur Currency) (PayoutAd
 	a, _ := l.addresses.get(uint32(account))
 	a.Account = account
 	return a, res
+}
+
+// PayoutAddresses yields the remembered addresses in a currency, of the accounts above after.
+func (l *Ledger) PayoutAddresses(cur Currency, after AccountID) iter.Seq[PayoutAddress] {
+	return func(yield func(PayoutAddress) bool) {
+		first, _ := l.addresses.search(uint32(after))
+		for _, a := range l.addresses[first:] {
+			if a.Account > after && l.accounts.get(int(a.Account)).currency == cur && !yield(a) {
+				return
+			}
+		}
+	}
 }
 
 // Owner returns the customer or supplier whose balance an account is, or else the treasury.

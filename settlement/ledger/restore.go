@@ -80,6 +80,7 @@ func FromState(st *State) (*Ledger, error) {
 	if err := cmp.Or(
 		l.addresses.restore("payout address", st.PayoutAddresses, l.accounts.len(), l.checkPayoutAddress),
 		l.claimed.restore("claim", st.Claims, l.withdrawals.len(), checkClaim),
+		l.started.restore("started payout", st.StartedPayouts, l.withdrawals.len(), l.checkStarted),
 		l.gpuOffers.restore("GPU offer", st.GPUOffers, l.hosts.len(), l.checkGPUOffer),
 		l.receivers.restore("receiver", st.Receivers, len(st.Receivers), checkReceiver),
 	); err != nil {

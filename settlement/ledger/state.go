@@ -64,6 +64,7 @@ type State struct {
 	Invitations     []Invitation
 	PayoutAddresses []PayoutAddress
 	Claims          []ClaimWithdrawal
+	StartedPayouts  []StartedPayout
 	GPUOffers       []GPUOffer
 	Receivers       []Receiver
 	Invoices        Table[Invoice]
@@ -261,6 +262,7 @@ func (l *Ledger) State() *State {
 	l.stateOfInvitations(st)
 	st.PayoutAddresses = append(st.PayoutAddresses, l.addresses...)
 	st.Claims = append(st.Claims, l.claimed...)
+	st.StartedPayouts = append(st.StartedPayouts, l.started...)
 	st.GPUOffers = append(st.GPUOffers, l.gpuOffers...)
 	st.Receivers = append(st.Receivers, l.receivers...)
 	st.CustomerTerms = l.hasCustomerTerms()

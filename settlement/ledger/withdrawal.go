@@ -268,6 +268,7 @@ func (l *Ledger) endWithdrawal(id WithdrawalID, state WithdrawalState, text stri
 	}
 	w.State, w.Ended, w.Text = state, l.now, text
 	l.claimed.remove(uint32(id))
+	l.started.remove(uint32(id))
 	l.endAutomatic(w)
 	l.note(&WithdrawalEnded{ID: id, Confirmed: state == WithdrawalConfirmed, Text: text})
 	t := Transfer{Debit: l.withdrawingAccount(w.Currency), Credit: w.Account, Amount: w.Amount,

@@ -47,6 +47,16 @@ func requestOf(cmd ledger.Command) proto.Message {
 		return &joulev1.RequestWithdrawalRequest{Party: joulev1.Party(c.Party), Name: c.Name, Currency: joulev1.Currency(c.Currency), Amount: c.Amount, To: c.To}
 	case *ledger.SetPayoutAddress:
 		return &joulev1.SetPayoutAddressRequest{Party: joulev1.Party(c.Party), Name: c.Name, Currency: joulev1.Currency(c.Currency), To: c.To, AutoFromNj: c.AutoFrom}
+	case *ledger.StartPayout:
+		return &joulev1.StartPayoutRequest{WithdrawalId: uint32(c.Withdrawal), Currency: joulev1.Currency(c.Currency), Amount: c.Amount, To: c.To}
+	case *ledger.SupplierDeposit:
+		return &joulev1.SupplierDepositRequest{Supplier: c.Supplier, AmountNj: int64(c.Amount), Ref: c.Ref}
+	case *ledger.ReversePayment:
+		r := &joulev1.ReversePaymentRequest{Customer: c.Customer, AmountNusd: int64(c.Amount), Ref: c.Ref, Why: c.Why}
+		for _, d := range c.Deposits {
+			r.Deposits = append(r.Deposits, &joulev1.ReversedDeposit{Ref: d.Ref, AmountNusd: int64(d.Amount)})
+		}
+		return r
 	case *ledger.CancelWithdrawal:
 		return &joulev1.CancelWithdrawalRequest{WithdrawalId: uint32(c.Withdrawal)}
 	case *ledger.ConfirmBatch:

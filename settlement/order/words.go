@@ -38,6 +38,13 @@ func describeMoney(cmd ledger.Command) string {
 			either(c.AutoFrom == 0, "paid on request", "paid automatically from "+Amount(c.AutoFrom, c.Currency)))
 	case *ledger.ClaimWithdrawal:
 		return fmt.Sprintf("claim withdrawal %d, to pay it", c.Withdrawal)
+	case *ledger.StartPayout:
+		return fmt.Sprintf("pay withdrawal %d: %s to %q", c.Withdrawal, Amount(c.Amount, c.Currency), c.To)
+	case *ledger.SupplierDeposit:
+		return fmt.Sprintf("deposit %s for supplier %s, reference %q", joule(c.Amount), c.Supplier, c.Ref)
+	case *ledger.ReversePayment:
+		deposits := join(c.Deposits, func(d ledger.ReversedDeposit) string { return fmt.Sprintf("%q (%s)", d.Ref, usd(d.Amount)) })
+		return fmt.Sprintf("take back %s of customer %s's payment %s, reference %q: %q", usd(c.Amount), c.Customer, deposits, c.Ref, c.Why)
 	case *ledger.CancelWithdrawal:
 		return fmt.Sprintf("cancel withdrawal %d", c.Withdrawal)
 	case *ledger.ConfirmWithdrawal:

@@ -59,6 +59,9 @@ func (f *folder) payment(e *ledger.Entry) {
 	switch {
 	case t.IsDeposit() && to == "external":
 		p.Kind, p.Account, p.Amount = Deposit, from, -t.Amount
+		if _, outside := t.SplitRef(); outside != "" {
+			p.Ref = outside
+		}
 	case t.IsDeposit():
 		p.Kind = Deposit
 	case t.Reason == ledger.ReasonBond && from == "external":

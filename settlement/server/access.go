@@ -72,6 +72,12 @@ var rules = map[string]rule{
 	settlementPrefix + "ConfirmBatch":      {cashier: anyone},
 	settlementPrefix + "FailWithdrawal":    {cashier: anyone},
 
+	settlementPrefix + "StartPayout":         {cashier: anyone},
+	settlementPrefix + "ReversePayment":      {cashier: anyone},
+	settlementPrefix + "SupplierDeposit":     {cashier: anyone},
+	settlementPrefix + "ListPayoutAddresses": {reads: true, cashier: anyone},
+	settlementPrefix + "GetPaymentLink":      {reads: true, cashier: anyone, customer: own(func(r *joulev1.GetPaymentLinkRequest) *string { return &r.Customer })},
+
 	settlementPrefix + "RotateAccess": {all: true}, // the handler keeps others than operators to their own token
 	settlementPrefix + "WhoAmI":       {reads: true, all: true},
 	settlementPrefix + "ListAccess":   {reads: true},

@@ -133,6 +133,9 @@ func (n names) withdrawal(id ledger.WithdrawalID) *joulev1.Withdrawal {
 		if by := n.l.ClaimedBy(id); by != "" {
 			out.ClaimedBy = &by
 		}
+		if n.l.StartedBy(id) != "" {
+			out.Automatic = new(true)
+		}
 	case ledger.WithdrawalConfirmed:
 		out.State, out.Ref = "confirmed", w.Text
 	case ledger.WithdrawalFailed:

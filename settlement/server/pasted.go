@@ -19,9 +19,15 @@ func checkPasted(cmd ledger.Command) error {
 		field, value = "to", c.To
 	case *ledger.SetPayoutAddress:
 		field, value = "to", c.To
+	case *ledger.StartPayout:
+		field, value = "to", c.To
 	case *ledger.AddReceiver:
 		field, value = "address", c.Address
 	case *ledger.Deposit:
+		value = c.Ref
+	case *ledger.SupplierDeposit:
+		value = c.Ref
+	case *ledger.ReversePayment:
 		value = c.Ref
 	case *ledger.Mint:
 		value = c.Ref

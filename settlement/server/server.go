@@ -85,19 +85,21 @@ type Config struct {
 	Checkpoint time.Duration
 	// MemberHeartbeat is what hosts are asked to keep while they have members of pools.
 	MemberHeartbeat time.Duration
-	Witness         *witness.Witness                 // hears members of pools
-	ServerList      func() (hash uint64, voters int) // see cluster.Agent.ServerList
-	Membership      func() *joulev1.Membership       // see cluster.Agent.Membership
-	Services        Services                         // nil: it tells gateways nothing
-	NewHosts        NewHosts
-	Courier         courier.Courier
-	Drainer         Drainer
-	Inventory       Inventory
-	Nomad           overview.Nomad // nil: overviews say that it is unreachable
-	Vitals          func() vitals.Report
-	Reports         *report.Index // nil: it refuses reports and searches
-	Limits          Limits
-	Tokens          Tokens // of the tokens_file; nil: loopback needs no token
+	// AddMoneyURL is the page where customers pay; "{customer}" in it stands for the name.
+	AddMoneyURL string
+	Witness     *witness.Witness                 // hears members of pools
+	ServerList  func() (hash uint64, voters int) // see cluster.Agent.ServerList
+	Membership  func() *joulev1.Membership       // see cluster.Agent.Membership
+	Services    Services                         // nil: it tells gateways nothing
+	NewHosts    NewHosts
+	Courier     courier.Courier
+	Drainer     Drainer
+	Inventory   Inventory
+	Nomad       overview.Nomad // nil: overviews say that it is unreachable
+	Vitals      func() vitals.Report
+	Reports     *report.Index // nil: it refuses reports and searches
+	Limits      Limits
+	Tokens      Tokens // of the tokens_file; nil: loopback needs no token
 
 	// Metrics makes what is served at /metrics; nil: nothing. It is for
 	// operators, or where MetricsPublic is set for everybody.

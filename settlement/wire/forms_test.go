@@ -149,7 +149,7 @@ func TestForms(t *testing.T) {
 		f.entry("full", &e)
 	}
 	for _, name := range []string{"state", "state under the revised rules", "state with extra dimensions", "state with extra dimensions and orders", "state with extra dimensions, orders and web sessions",
-		"state with extra dimensions, orders, web sessions and memos"} {
+		"state with extra dimensions, orders, web sessions, memos and started payouts"} {
 		st := fullState()
 		st.Revised = name != "state"
 		for i := range st.Pools {
@@ -166,6 +166,9 @@ func TestForms(t *testing.T) {
 			st.People, st.Orders = fullTable[ledger.Person](), fullTable[ledger.OrderRecord]()
 		} else {
 			st.Controls = ledger.Controls{}
+		}
+		if !strings.Contains(name, "started") {
+			st.StartedPayouts = nil
 		}
 		if !strings.Contains(name, "web") {
 			st.Invitations = nil

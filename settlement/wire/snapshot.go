@@ -38,7 +38,7 @@ const (
 	snapshotExtras   = 8  // adds the extra dimensions of offers and leases
 	snapshotOrders   = 9  // adds people, orders and the rules for them
 	snapshotWeb      = 10 // adds web sessions, invoices, invitations, payout addresses, claims, GPU offers, receivers, and customers' statuses and credit lines
-	snapshotMemos    = 11 // adds pools' memos
+	snapshotMemos    = 11 // adds pools' memos and started payouts
 )
 
 // ErrSnapshotDigest is returned for a snapshot whose bytes are not those that

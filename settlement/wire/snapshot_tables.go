@@ -10,7 +10,7 @@ import (
 // versionOf is the version that a state needs.
 func versionOf(st *ledger.State) byte {
 	switch {
-	case slices.ContainsFunc(st.Pools, func(p ledger.Pool) bool { return p.Memo.Version > 0 }):
+	case slices.ContainsFunc(st.Pools, func(p ledger.Pool) bool { return p.Memo.Version > 0 }), len(st.StartedPayouts) > 0:
 		return snapshotMemos
 	case st.LastWebSession > 0, st.Invoices.Count > 0, st.CustomerTerms, len(st.Invitations) > 0,
 		len(st.PayoutAddresses) > 0, len(st.Claims) > 0, len(st.GPUOffers) > 0, len(st.Receivers) > 0:
@@ -123,6 +123,9 @@ func contentsOf(st *ledger.State, version byte) *contents {
 		c.pools = append(c.pools, list("GPU offers", &st.GPUOffers, (*ledger.GPUOffer).Fields))
 		c.pools = append(c.pools, list("receivers", &st.Receivers, (*ledger.Receiver).Fields))
 		c.last = append(c.last, stream("invoices", &st.Invoices, new(ledger.Invoice), (*ledger.Invoice).Fields))
+	}
+	if version >= snapshotMemos {
+		c.pools = append(c.pools, list("started payouts", &st.StartedPayouts, (*ledger.StartedPayout).Fields))
 	}
 	return c
 }

@@ -136,6 +136,7 @@ type Withdrawal struct {
 	Ref             string                 `protobuf:"bytes,9,opt,name=ref,proto3" json:"ref,omitempty"`                                       // outside reference of the payment, once confirmed
 	Why             string                 `protobuf:"bytes,10,opt,name=why,proto3" json:"why,omitempty"`                                      // it failed
 	ClaimedBy       *string                `protobuf:"bytes,11,opt,name=claimed_by,json=claimedBy,proto3,oneof" json:"claimed_by,omitempty"`   // who is paying it; its state stays "requested" meanwhile
+	Automatic       *bool                  `protobuf:"varint,12,opt,name=automatic,proto3,oneof" json:"automatic,omitempty"`                   // claimed by StartPayout
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -245,6 +246,13 @@ func (x *Withdrawal) GetClaimedBy() string {
 		return *x.ClaimedBy
 	}
 	return ""
+}
+
+func (x *Withdrawal) GetAutomatic() bool {
+	if x != nil && x.Automatic != nil {
+		return *x.Automatic
+	}
+	return false
 }
 
 // RequestWithdrawalRequest takes an amount off a party's balance; it is paid
@@ -2496,7 +2504,7 @@ var File_joule_v1_money_proto protoreflect.FileDescriptor
 
 const file_joule_v1_money_proto_rawDesc = "" +
 	"\n" +
-	"\x14joule/v1/money.proto\x12\bjoule.v1\"\xcb\x02\n" +
+	"\x14joule/v1/money.proto\x12\bjoule.v1\"\xfc\x02\n" +
 	"\n" +
 	"Withdrawal\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x18\n" +
@@ -2511,8 +2519,11 @@ const file_joule_v1_money_proto_rawDesc = "" +
 	"\x03why\x18\n" +
 	" \x01(\tR\x03why\x12\"\n" +
 	"\n" +
-	"claimed_by\x18\v \x01(\tH\x00R\tclaimedBy\x88\x01\x01B\r\n" +
-	"\v_claimed_by\"\xbf\x01\n" +
+	"claimed_by\x18\v \x01(\tH\x00R\tclaimedBy\x88\x01\x01\x12!\n" +
+	"\tautomatic\x18\f \x01(\bH\x01R\tautomatic\x88\x01\x01B\r\n" +
+	"\v_claimed_byB\f\n" +
+	"\n" +
+	"_automatic\"\xbf\x01\n" +
 	"\x18RequestWithdrawalRequest\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12%\n" +
 	"\x05party\x18\x02 \x01(\x0e2\x0f.joule.v1.PartyR\x05party\x12\x12\n" +

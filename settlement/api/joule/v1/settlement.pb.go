@@ -4860,7 +4860,7 @@ var File_joule_v1_settlement_proto protoreflect.FileDescriptor
 
 const file_joule_v1_settlement_proto_rawDesc = "" +
 	"\n" +
-	"\x19joule/v1/settlement.proto\x12\bjoule.v1\x1a\x12joule/v1/app.proto\x1a\x17joule/v1/customer.proto\x1a\x16joule/v1/gateway.proto\x1a\x17joule/v1/gpuprice.proto\x1a\x13joule/v1/host.proto\x1a\x16joule/v1/invoice.proto\x1a\x13joule/v1/join.proto\x1a\x14joule/v1/money.proto\x1a\x15joule/v1/notify.proto\x1a\x15joule/v1/orders.proto\x1a\x17joule/v1/overview.proto\x1a\x15joule/v1/payout.proto\x1a\x15joule/v1/report.proto\x1a\x14joule/v1/stake.proto\x1a\x19joule/v1/websession.proto\"\x86\x01\n" +
+	"\x19joule/v1/settlement.proto\x12\bjoule.v1\x1a\x12joule/v1/app.proto\x1a\x16joule/v1/cashier.proto\x1a\x17joule/v1/customer.proto\x1a\x16joule/v1/gateway.proto\x1a\x17joule/v1/gpuprice.proto\x1a\x13joule/v1/host.proto\x1a\x16joule/v1/invoice.proto\x1a\x13joule/v1/join.proto\x1a\x14joule/v1/money.proto\x1a\x15joule/v1/notify.proto\x1a\x15joule/v1/orders.proto\x1a\x17joule/v1/overview.proto\x1a\x15joule/v1/payout.proto\x1a\x15joule/v1/report.proto\x1a\x14joule/v1/stake.proto\x1a\x19joule/v1/websession.proto\"\x86\x01\n" +
 	"\x15CreateCustomerRequest\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1c\n" +
@@ -5271,7 +5271,7 @@ const file_joule_v1_settlement_proto_rawDesc = "" +
 	"\x06cancel\x18\x03 \x01(\bR\x06cancel\"4\n" +
 	"\x11DrainHostResponse\x12\x1f\n" +
 	"\vopen_leases\x18\x01 \x01(\rR\n" +
-	"openLeases2\xd0?\n" +
+	"openLeases2\xf9B\n" +
 	"\x11SettlementService\x12S\n" +
 	"\x0eCreateCustomer\x12\x1f.joule.v1.CreateCustomerRequest\x1a .joule.v1.CreateCustomerResponse\x12V\n" +
 	"\x0fSuspendCustomer\x12 .joule.v1.SuspendCustomerRequest\x1a!.joule.v1.SuspendCustomerResponse\x12S\n" +
@@ -5295,7 +5295,10 @@ const file_joule_v1_settlement_proto_rawDesc = "" +
 	"\x11ConfirmWithdrawal\x12\".joule.v1.ConfirmWithdrawalRequest\x1a#.joule.v1.ConfirmWithdrawalResponse\x12M\n" +
 	"\fConfirmBatch\x12\x1d.joule.v1.ConfirmBatchRequest\x1a\x1e.joule.v1.ConfirmBatchResponse\x12S\n" +
 	"\x0eFailWithdrawal\x12\x1f.joule.v1.FailWithdrawalRequest\x1a .joule.v1.FailWithdrawalResponse\x12I\n" +
-	"\x0fClaimWithdrawal\x12 .joule.v1.ClaimWithdrawalRequest\x1a\x14.joule.v1.Withdrawal\x12K\n" +
+	"\x0fClaimWithdrawal\x12 .joule.v1.ClaimWithdrawalRequest\x1a\x14.joule.v1.Withdrawal\x12A\n" +
+	"\vStartPayout\x12\x1c.joule.v1.StartPayoutRequest\x1a\x14.joule.v1.Withdrawal\x12S\n" +
+	"\x0eReversePayment\x12\x1f.joule.v1.ReversePaymentRequest\x1a .joule.v1.ReversePaymentResponse\x12V\n" +
+	"\x0fSupplierDeposit\x12 .joule.v1.SupplierDepositRequest\x1a!.joule.v1.SupplierDepositResponse\x12K\n" +
 	"\x10CancelWithdrawal\x12!.joule.v1.CancelWithdrawalRequest\x1a\x14.joule.v1.Withdrawal\x12N\n" +
 	"\x10SetPayoutAddress\x12!.joule.v1.SetPayoutAddressRequest\x1a\x17.joule.v1.PayoutAddress\x12J\n" +
 	"\vAddReceiver\x12\x1c.joule.v1.AddReceiverRequest\x1a\x1d.joule.v1.AddReceiverResponse\x12E\n" +
@@ -5329,7 +5332,9 @@ const file_joule_v1_settlement_proto_rawDesc = "" +
 	"\tGetStatus\x12\x1a.joule.v1.GetStatusRequest\x1a\x1b.joule.v1.GetStatusResponse\x12D\n" +
 	"\tGetPolicy\x12\x1a.joule.v1.GetPolicyRequest\x1a\x1b.joule.v1.GetPolicyResponse\x12D\n" +
 	"\tListRates\x12\x1a.joule.v1.ListRatesRequest\x1a\x1b.joule.v1.ListRatesResponse\x12V\n" +
-	"\x0fListWithdrawals\x12 .joule.v1.ListWithdrawalsRequest\x1a!.joule.v1.ListWithdrawalsResponse\x12N\n" +
+	"\x0fListWithdrawals\x12 .joule.v1.ListWithdrawalsRequest\x1a!.joule.v1.ListWithdrawalsResponse\x12b\n" +
+	"\x13ListPayoutAddresses\x12$.joule.v1.ListPayoutAddressesRequest\x1a%.joule.v1.ListPayoutAddressesResponse\x12S\n" +
+	"\x0eGetPaymentLink\x12\x1f.joule.v1.GetPaymentLinkRequest\x1a .joule.v1.GetPaymentLinkResponse\x12N\n" +
 	"\x10GetPayoutAddress\x12!.joule.v1.GetPayoutAddressRequest\x1a\x17.joule.v1.PayoutAddress\x12N\n" +
 	"\x10GetSupplierFunds\x12!.joule.v1.GetSupplierFundsRequest\x1a\x17.joule.v1.SupplierFunds\x12P\n" +
 	"\rListReceivers\x12\x1e.joule.v1.ListReceiversRequest\x1a\x1f.joule.v1.ListReceiversResponse\x12P\n" +
@@ -5409,243 +5414,252 @@ func file_joule_v1_settlement_proto_rawDescGZIP() []byte {
 
 var file_joule_v1_settlement_proto_msgTypes = make([]protoimpl.MessageInfo, 66)
 var file_joule_v1_settlement_proto_goTypes = []any{
-	(*CreateCustomerRequest)(nil),     // 0: joule.v1.CreateCustomerRequest
-	(*CreateCustomerResponse)(nil),    // 1: joule.v1.CreateCustomerResponse
-	(*CreateSupplierRequest)(nil),     // 2: joule.v1.CreateSupplierRequest
-	(*CreateSupplierResponse)(nil),    // 3: joule.v1.CreateSupplierResponse
-	(*EnrollHostRequest)(nil),         // 4: joule.v1.EnrollHostRequest
-	(*EnrollHostResponse)(nil),        // 5: joule.v1.EnrollHostResponse
-	(*SetOfferRequest)(nil),           // 6: joule.v1.SetOfferRequest
-	(*SetOfferResponse)(nil),          // 7: joule.v1.SetOfferResponse
-	(*SetRateRequest)(nil),            // 8: joule.v1.SetRateRequest
-	(*SetRateResponse)(nil),           // 9: joule.v1.SetRateResponse
-	(*SetPolicyRequest)(nil),          // 10: joule.v1.SetPolicyRequest
-	(*SetPolicyResponse)(nil),         // 11: joule.v1.SetPolicyResponse
-	(*DepositRequest)(nil),            // 12: joule.v1.DepositRequest
-	(*DepositResponse)(nil),           // 13: joule.v1.DepositResponse
-	(*MintRequest)(nil),               // 14: joule.v1.MintRequest
-	(*MintResponse)(nil),              // 15: joule.v1.MintResponse
-	(*WithdrawRequest)(nil),           // 16: joule.v1.WithdrawRequest
-	(*WithdrawResponse)(nil),          // 17: joule.v1.WithdrawResponse
-	(*TopUpLeaseRequest)(nil),         // 18: joule.v1.TopUpLeaseRequest
-	(*TopUpLeaseResponse)(nil),        // 19: joule.v1.TopUpLeaseResponse
-	(*CloseLeaseRequest)(nil),         // 20: joule.v1.CloseLeaseRequest
-	(*CloseLeaseResponse)(nil),        // 21: joule.v1.CloseLeaseResponse
-	(*ListAccountsRequest)(nil),       // 22: joule.v1.ListAccountsRequest
-	(*ListAccountsResponse)(nil),      // 23: joule.v1.ListAccountsResponse
-	(*Account)(nil),                   // 24: joule.v1.Account
-	(*ListHostsRequest)(nil),          // 25: joule.v1.ListHostsRequest
-	(*ListHostsResponse)(nil),         // 26: joule.v1.ListHostsResponse
-	(*Host)(nil),                      // 27: joule.v1.Host
-	(*ListLeasesRequest)(nil),         // 28: joule.v1.ListLeasesRequest
-	(*ListLeasesResponse)(nil),        // 29: joule.v1.ListLeasesResponse
-	(*Lease)(nil),                     // 30: joule.v1.Lease
-	(*ExplainLeaseRequest)(nil),       // 31: joule.v1.ExplainLeaseRequest
-	(*ExplainLeaseResponse)(nil),      // 32: joule.v1.ExplainLeaseResponse
-	(*GPUUse)(nil),                    // 33: joule.v1.GPUUse
-	(*CostLine)(nil),                  // 34: joule.v1.CostLine
-	(*Conversion)(nil),                // 35: joule.v1.Conversion
-	(*JournalEntry)(nil),              // 36: joule.v1.JournalEntry
-	(*GetBillRequest)(nil),            // 37: joule.v1.GetBillRequest
-	(*GetBillResponse)(nil),           // 38: joule.v1.GetBillResponse
-	(*SupplierSum)(nil),               // 39: joule.v1.SupplierSum
-	(*GetStatementRequest)(nil),       // 40: joule.v1.GetStatementRequest
-	(*GetStatementResponse)(nil),      // 41: joule.v1.GetStatementResponse
-	(*StatementAccount)(nil),          // 42: joule.v1.StatementAccount
-	(*GetStatusRequest)(nil),          // 43: joule.v1.GetStatusRequest
-	(*GetStatusResponse)(nil),         // 44: joule.v1.GetStatusResponse
-	(*GetPolicyRequest)(nil),          // 45: joule.v1.GetPolicyRequest
-	(*GetPolicyResponse)(nil),         // 46: joule.v1.GetPolicyResponse
-	(*ListPoolsRequest)(nil),          // 47: joule.v1.ListPoolsRequest
-	(*ListPoolsResponse)(nil),         // 48: joule.v1.ListPoolsResponse
-	(*Pool)(nil),                      // 49: joule.v1.Pool
-	(*GetPoolRequest)(nil),            // 50: joule.v1.GetPoolRequest
-	(*GetPoolResponse)(nil),           // 51: joule.v1.GetPoolResponse
-	(*PoolSize)(nil),                  // 52: joule.v1.PoolSize
-	(*PoolMember)(nil),                // 53: joule.v1.PoolMember
-	(*SlotMove)(nil),                  // 54: joule.v1.SlotMove
-	(*MoveSlotRequest)(nil),           // 55: joule.v1.MoveSlotRequest
-	(*MoveSlotResponse)(nil),          // 56: joule.v1.MoveSlotResponse
-	(*GetCustomerRequest)(nil),        // 57: joule.v1.GetCustomerRequest
-	(*GetCustomerResponse)(nil),       // 58: joule.v1.GetCustomerResponse
-	(*GetCapacityRequest)(nil),        // 59: joule.v1.GetCapacityRequest
-	(*GetCapacityResponse)(nil),       // 60: joule.v1.GetCapacityResponse
-	(*CapacityOfHosts)(nil),           // 61: joule.v1.CapacityOfHosts
-	(*UnplacedWork)(nil),              // 62: joule.v1.UnplacedWork
-	(*DrainHostRequest)(nil),          // 63: joule.v1.DrainHostRequest
-	(*DrainHostResponse)(nil),         // 64: joule.v1.DrainHostResponse
-	(*GetBillResponse_Proof)(nil),     // 65: joule.v1.GetBillResponse.Proof
-	(Currency)(0),                     // 66: joule.v1.Currency
-	(*Prices)(nil),                    // 67: joule.v1.Prices
-	(*GpuPrices)(nil),                 // 68: joule.v1.GpuPrices
-	(Party)(0),                        // 69: joule.v1.Party
-	(*Resources)(nil),                 // 70: joule.v1.Resources
-	(*Totals)(nil),                    // 71: joule.v1.Totals
-	(*RateGuard)(nil),                 // 72: joule.v1.RateGuard
-	(*StakePolicy)(nil),               // 73: joule.v1.StakePolicy
-	(*FineSchedule)(nil),              // 74: joule.v1.FineSchedule
-	(*ApprovalPolicy)(nil),            // 75: joule.v1.ApprovalPolicy
-	(*Bounds)(nil),                    // 76: joule.v1.Bounds
-	(*SuspendCustomerRequest)(nil),    // 77: joule.v1.SuspendCustomerRequest
-	(*ResumeCustomerRequest)(nil),     // 78: joule.v1.ResumeCustomerRequest
-	(*CloseCustomerRequest)(nil),      // 79: joule.v1.CloseCustomerRequest
-	(*SetCreditLineRequest)(nil),      // 80: joule.v1.SetCreditLineRequest
-	(*RequestWithdrawalRequest)(nil),  // 81: joule.v1.RequestWithdrawalRequest
-	(*ConfirmWithdrawalRequest)(nil),  // 82: joule.v1.ConfirmWithdrawalRequest
-	(*ConfirmBatchRequest)(nil),       // 83: joule.v1.ConfirmBatchRequest
-	(*FailWithdrawalRequest)(nil),     // 84: joule.v1.FailWithdrawalRequest
-	(*ClaimWithdrawalRequest)(nil),    // 85: joule.v1.ClaimWithdrawalRequest
-	(*CancelWithdrawalRequest)(nil),   // 86: joule.v1.CancelWithdrawalRequest
-	(*SetPayoutAddressRequest)(nil),   // 87: joule.v1.SetPayoutAddressRequest
-	(*AddReceiverRequest)(nil),        // 88: joule.v1.AddReceiverRequest
-	(*RemoveReceiverRequest)(nil),     // 89: joule.v1.RemoveReceiverRequest
-	(*TestReceiverRequest)(nil),       // 90: joule.v1.TestReceiverRequest
-	(*OverrideRateRequest)(nil),       // 91: joule.v1.OverrideRateRequest
-	(*SetRateGuardRequest)(nil),       // 92: joule.v1.SetRateGuardRequest
-	(*CorrectLeaseRequest)(nil),       // 93: joule.v1.CorrectLeaseRequest
-	(*CorrectDepositRequest)(nil),     // 94: joule.v1.CorrectDepositRequest
-	(*WriteOffDebtRequest)(nil),       // 95: joule.v1.WriteOffDebtRequest
-	(*SetStakePolicyRequest)(nil),     // 96: joule.v1.SetStakePolicyRequest
-	(*BondRequest)(nil),               // 97: joule.v1.BondRequest
-	(*UnbondRequest)(nil),             // 98: joule.v1.UnbondRequest
-	(*BuyStakeRequest)(nil),           // 99: joule.v1.BuyStakeRequest
-	(*RetireHostRequest)(nil),         // 100: joule.v1.RetireHostRequest
-	(*SetFineScheduleRequest)(nil),    // 101: joule.v1.SetFineScheduleRequest
-	(*IssueFineRequest)(nil),          // 102: joule.v1.IssueFineRequest
-	(*ProposeFineRequest)(nil),        // 103: joule.v1.ProposeFineRequest
-	(*ApproveFineRequest)(nil),        // 104: joule.v1.ApproveFineRequest
-	(*AppealFineRequest)(nil),         // 105: joule.v1.AppealFineRequest
-	(*VoidFineRequest)(nil),           // 106: joule.v1.VoidFineRequest
-	(*ListRatesRequest)(nil),          // 107: joule.v1.ListRatesRequest
-	(*ListWithdrawalsRequest)(nil),    // 108: joule.v1.ListWithdrawalsRequest
-	(*GetPayoutAddressRequest)(nil),   // 109: joule.v1.GetPayoutAddressRequest
-	(*GetSupplierFundsRequest)(nil),   // 110: joule.v1.GetSupplierFundsRequest
-	(*ListReceiversRequest)(nil),      // 111: joule.v1.ListReceiversRequest
-	(*SuggestOffersRequest)(nil),      // 112: joule.v1.SuggestOffersRequest
-	(*ListCorrectionsRequest)(nil),    // 113: joule.v1.ListCorrectionsRequest
-	(*GetBudgetRequest)(nil),          // 114: joule.v1.GetBudgetRequest
-	(*GetSupplierRequest)(nil),        // 115: joule.v1.GetSupplierRequest
-	(*SimulateFineRequest)(nil),       // 116: joule.v1.SimulateFineRequest
-	(*GetFineRequest)(nil),            // 117: joule.v1.GetFineRequest
-	(*ListFinesRequest)(nil),          // 118: joule.v1.ListFinesRequest
-	(*ListOffencesRequest)(nil),       // 119: joule.v1.ListOffencesRequest
-	(*ListServicesRequest)(nil),       // 120: joule.v1.ListServicesRequest
-	(*GrantAccessRequest)(nil),        // 121: joule.v1.GrantAccessRequest
-	(*RotateAccessRequest)(nil),       // 122: joule.v1.RotateAccessRequest
-	(*RevokeAccessRequest)(nil),       // 123: joule.v1.RevokeAccessRequest
-	(*ListAccessRequest)(nil),         // 124: joule.v1.ListAccessRequest
-	(*WhoAmIRequest)(nil),             // 125: joule.v1.WhoAmIRequest
-	(*SetApprovalsRequest)(nil),       // 126: joule.v1.SetApprovalsRequest
-	(*SetBoundsRequest)(nil),          // 127: joule.v1.SetBoundsRequest
-	(*ApproveOrderRequest)(nil),       // 128: joule.v1.ApproveOrderRequest
-	(*RefuseOrderRequest)(nil),        // 129: joule.v1.RefuseOrderRequest
-	(*GetOrderRequest)(nil),           // 130: joule.v1.GetOrderRequest
-	(*ListOrdersRequest)(nil),         // 131: joule.v1.ListOrdersRequest
-	(*CheckSlipsRequest)(nil),         // 132: joule.v1.CheckSlipsRequest
-	(*CreateInvitationRequest)(nil),   // 133: joule.v1.CreateInvitationRequest
-	(*RevokeInvitationRequest)(nil),   // 134: joule.v1.RevokeInvitationRequest
-	(*ListInvitationsRequest)(nil),    // 135: joule.v1.ListInvitationsRequest
-	(*CreateSignInLinkRequest)(nil),   // 136: joule.v1.CreateSignInLinkRequest
-	(*StartWebSessionRequest)(nil),    // 137: joule.v1.StartWebSessionRequest
-	(*ListWebSessionsRequest)(nil),    // 138: joule.v1.ListWebSessionsRequest
-	(*EndWebSessionsRequest)(nil),     // 139: joule.v1.EndWebSessionsRequest
-	(*ListAlertsRequest)(nil),         // 140: joule.v1.ListAlertsRequest
-	(*ListCustomersRequest)(nil),      // 141: joule.v1.ListCustomersRequest
-	(*ListSuppliersRequest)(nil),      // 142: joule.v1.ListSuppliersRequest
-	(*InspectHostsRequest)(nil),       // 143: joule.v1.InspectHostsRequest
-	(*ListJobsRequest)(nil),           // 144: joule.v1.ListJobsRequest
-	(*GetJobRequest)(nil),             // 145: joule.v1.GetJobRequest
-	(*ListEventsRequest)(nil),         // 146: joule.v1.ListEventsRequest
-	(*GetTaskLogRequest)(nil),         // 147: joule.v1.GetTaskLogRequest
-	(*ReadLogRequest)(nil),            // 148: joule.v1.ReadLogRequest
-	(*GetJobMetricsRequest)(nil),      // 149: joule.v1.GetJobMetricsRequest
-	(*EstimateJobRequest)(nil),        // 150: joule.v1.EstimateJobRequest
-	(*SetSecretRequest)(nil),          // 151: joule.v1.SetSecretRequest
-	(*RemoveSecretRequest)(nil),       // 152: joule.v1.RemoveSecretRequest
-	(*ListSecretsRequest)(nil),        // 153: joule.v1.ListSecretsRequest
-	(*GetReportRequest)(nil),          // 154: joule.v1.GetReportRequest
-	(*ListPaymentsRequest)(nil),       // 155: joule.v1.ListPaymentsRequest
-	(*SearchRequest)(nil),             // 156: joule.v1.SearchRequest
-	(*IssueInvoiceRequest)(nil),       // 157: joule.v1.IssueInvoiceRequest
-	(*ListInvoicesRequest)(nil),       // 158: joule.v1.ListInvoicesRequest
-	(*GetInvoiceRequest)(nil),         // 159: joule.v1.GetInvoiceRequest
-	(*SuspendCustomerResponse)(nil),   // 160: joule.v1.SuspendCustomerResponse
-	(*ResumeCustomerResponse)(nil),    // 161: joule.v1.ResumeCustomerResponse
-	(*CloseCustomerResponse)(nil),     // 162: joule.v1.CloseCustomerResponse
-	(*SetCreditLineResponse)(nil),     // 163: joule.v1.SetCreditLineResponse
-	(*RequestWithdrawalResponse)(nil), // 164: joule.v1.RequestWithdrawalResponse
-	(*ConfirmWithdrawalResponse)(nil), // 165: joule.v1.ConfirmWithdrawalResponse
-	(*ConfirmBatchResponse)(nil),      // 166: joule.v1.ConfirmBatchResponse
-	(*FailWithdrawalResponse)(nil),    // 167: joule.v1.FailWithdrawalResponse
-	(*Withdrawal)(nil),                // 168: joule.v1.Withdrawal
-	(*PayoutAddress)(nil),             // 169: joule.v1.PayoutAddress
-	(*AddReceiverResponse)(nil),       // 170: joule.v1.AddReceiverResponse
-	(*Receiver)(nil),                  // 171: joule.v1.Receiver
-	(*TestReceiverResponse)(nil),      // 172: joule.v1.TestReceiverResponse
-	(*OverrideRateResponse)(nil),      // 173: joule.v1.OverrideRateResponse
-	(*SetRateGuardResponse)(nil),      // 174: joule.v1.SetRateGuardResponse
-	(*CorrectLeaseResponse)(nil),      // 175: joule.v1.CorrectLeaseResponse
-	(*CorrectDepositResponse)(nil),    // 176: joule.v1.CorrectDepositResponse
-	(*WriteOffDebtResponse)(nil),      // 177: joule.v1.WriteOffDebtResponse
-	(*SetStakePolicyResponse)(nil),    // 178: joule.v1.SetStakePolicyResponse
-	(*BondResponse)(nil),              // 179: joule.v1.BondResponse
-	(*UnbondResponse)(nil),            // 180: joule.v1.UnbondResponse
-	(*BuyStakeResponse)(nil),          // 181: joule.v1.BuyStakeResponse
-	(*RetireHostResponse)(nil),        // 182: joule.v1.RetireHostResponse
-	(*SetFineScheduleResponse)(nil),   // 183: joule.v1.SetFineScheduleResponse
-	(*IssueFineResponse)(nil),         // 184: joule.v1.IssueFineResponse
-	(*ProposeFineResponse)(nil),       // 185: joule.v1.ProposeFineResponse
-	(*ApproveFineResponse)(nil),       // 186: joule.v1.ApproveFineResponse
-	(*AppealFineResponse)(nil),        // 187: joule.v1.AppealFineResponse
-	(*VoidFineResponse)(nil),          // 188: joule.v1.VoidFineResponse
-	(*ListRatesResponse)(nil),         // 189: joule.v1.ListRatesResponse
-	(*ListWithdrawalsResponse)(nil),   // 190: joule.v1.ListWithdrawalsResponse
-	(*SupplierFunds)(nil),             // 191: joule.v1.SupplierFunds
-	(*ListReceiversResponse)(nil),     // 192: joule.v1.ListReceiversResponse
-	(*SuggestOffersResponse)(nil),     // 193: joule.v1.SuggestOffersResponse
-	(*ListCorrectionsResponse)(nil),   // 194: joule.v1.ListCorrectionsResponse
-	(*GetBudgetResponse)(nil),         // 195: joule.v1.GetBudgetResponse
-	(*GetSupplierResponse)(nil),       // 196: joule.v1.GetSupplierResponse
-	(*SimulateFineResponse)(nil),      // 197: joule.v1.SimulateFineResponse
-	(*GetFineResponse)(nil),           // 198: joule.v1.GetFineResponse
-	(*ListFinesResponse)(nil),         // 199: joule.v1.ListFinesResponse
-	(*ListOffencesResponse)(nil),      // 200: joule.v1.ListOffencesResponse
-	(*ListServicesResponse)(nil),      // 201: joule.v1.ListServicesResponse
-	(*AccessResponse)(nil),            // 202: joule.v1.AccessResponse
-	(*ListAccessResponse)(nil),        // 203: joule.v1.ListAccessResponse
-	(*WhoAmIResponse)(nil),            // 204: joule.v1.WhoAmIResponse
-	(*SetApprovalsResponse)(nil),      // 205: joule.v1.SetApprovalsResponse
-	(*SetBoundsResponse)(nil),         // 206: joule.v1.SetBoundsResponse
-	(*OrderResponse)(nil),             // 207: joule.v1.OrderResponse
-	(*GetOrderResponse)(nil),          // 208: joule.v1.GetOrderResponse
-	(*ListOrdersResponse)(nil),        // 209: joule.v1.ListOrdersResponse
-	(*CheckSlipsResponse)(nil),        // 210: joule.v1.CheckSlipsResponse
-	(*CreateInvitationResponse)(nil),  // 211: joule.v1.CreateInvitationResponse
-	(*Invitation)(nil),                // 212: joule.v1.Invitation
-	(*ListInvitationsResponse)(nil),   // 213: joule.v1.ListInvitationsResponse
-	(*CreateSignInLinkResponse)(nil),  // 214: joule.v1.CreateSignInLinkResponse
-	(*StartWebSessionResponse)(nil),   // 215: joule.v1.StartWebSessionResponse
-	(*ListWebSessionsResponse)(nil),   // 216: joule.v1.ListWebSessionsResponse
-	(*EndWebSessionsResponse)(nil),    // 217: joule.v1.EndWebSessionsResponse
-	(*ListAlertsResponse)(nil),        // 218: joule.v1.ListAlertsResponse
-	(*ListCustomersResponse)(nil),     // 219: joule.v1.ListCustomersResponse
-	(*ListSuppliersResponse)(nil),     // 220: joule.v1.ListSuppliersResponse
-	(*InspectHostsResponse)(nil),      // 221: joule.v1.InspectHostsResponse
-	(*ListJobsResponse)(nil),          // 222: joule.v1.ListJobsResponse
-	(*GetJobResponse)(nil),            // 223: joule.v1.GetJobResponse
-	(*ListEventsResponse)(nil),        // 224: joule.v1.ListEventsResponse
-	(*GetTaskLogResponse)(nil),        // 225: joule.v1.GetTaskLogResponse
-	(*ReadLogResponse)(nil),           // 226: joule.v1.ReadLogResponse
-	(*GetJobMetricsResponse)(nil),     // 227: joule.v1.GetJobMetricsResponse
-	(*EstimateJobResponse)(nil),       // 228: joule.v1.EstimateJobResponse
-	(*Secret)(nil),                    // 229: joule.v1.Secret
-	(*ListSecretsResponse)(nil),       // 230: joule.v1.ListSecretsResponse
-	(*GetReportResponse)(nil),         // 231: joule.v1.GetReportResponse
-	(*ListPaymentsResponse)(nil),      // 232: joule.v1.ListPaymentsResponse
-	(*SearchResponse)(nil),            // 233: joule.v1.SearchResponse
-	(*IssueInvoiceResponse)(nil),      // 234: joule.v1.IssueInvoiceResponse
-	(*ListInvoicesResponse)(nil),      // 235: joule.v1.ListInvoicesResponse
-	(*GetInvoiceResponse)(nil),        // 236: joule.v1.GetInvoiceResponse
+	(*CreateCustomerRequest)(nil),       // 0: joule.v1.CreateCustomerRequest
+	(*CreateCustomerResponse)(nil),      // 1: joule.v1.CreateCustomerResponse
+	(*CreateSupplierRequest)(nil),       // 2: joule.v1.CreateSupplierRequest
+	(*CreateSupplierResponse)(nil),      // 3: joule.v1.CreateSupplierResponse
+	(*EnrollHostRequest)(nil),           // 4: joule.v1.EnrollHostRequest
+	(*EnrollHostResponse)(nil),          // 5: joule.v1.EnrollHostResponse
+	(*SetOfferRequest)(nil),             // 6: joule.v1.SetOfferRequest
+	(*SetOfferResponse)(nil),            // 7: joule.v1.SetOfferResponse
+	(*SetRateRequest)(nil),              // 8: joule.v1.SetRateRequest
+	(*SetRateResponse)(nil),             // 9: joule.v1.SetRateResponse
+	(*SetPolicyRequest)(nil),            // 10: joule.v1.SetPolicyRequest
+	(*SetPolicyResponse)(nil),           // 11: joule.v1.SetPolicyResponse
+	(*DepositRequest)(nil),              // 12: joule.v1.DepositRequest
+	(*DepositResponse)(nil),             // 13: joule.v1.DepositResponse
+	(*MintRequest)(nil),                 // 14: joule.v1.MintRequest
+	(*MintResponse)(nil),                // 15: joule.v1.MintResponse
+	(*WithdrawRequest)(nil),             // 16: joule.v1.WithdrawRequest
+	(*WithdrawResponse)(nil),            // 17: joule.v1.WithdrawResponse
+	(*TopUpLeaseRequest)(nil),           // 18: joule.v1.TopUpLeaseRequest
+	(*TopUpLeaseResponse)(nil),          // 19: joule.v1.TopUpLeaseResponse
+	(*CloseLeaseRequest)(nil),           // 20: joule.v1.CloseLeaseRequest
+	(*CloseLeaseResponse)(nil),          // 21: joule.v1.CloseLeaseResponse
+	(*ListAccountsRequest)(nil),         // 22: joule.v1.ListAccountsRequest
+	(*ListAccountsResponse)(nil),        // 23: joule.v1.ListAccountsResponse
+	(*Account)(nil),                     // 24: joule.v1.Account
+	(*ListHostsRequest)(nil),            // 25: joule.v1.ListHostsRequest
+	(*ListHostsResponse)(nil),           // 26: joule.v1.ListHostsResponse
+	(*Host)(nil),                        // 27: joule.v1.Host
+	(*ListLeasesRequest)(nil),           // 28: joule.v1.ListLeasesRequest
+	(*ListLeasesResponse)(nil),          // 29: joule.v1.ListLeasesResponse
+	(*Lease)(nil),                       // 30: joule.v1.Lease
+	(*ExplainLeaseRequest)(nil),         // 31: joule.v1.ExplainLeaseRequest
+	(*ExplainLeaseResponse)(nil),        // 32: joule.v1.ExplainLeaseResponse
+	(*GPUUse)(nil),                      // 33: joule.v1.GPUUse
+	(*CostLine)(nil),                    // 34: joule.v1.CostLine
+	(*Conversion)(nil),                  // 35: joule.v1.Conversion
+	(*JournalEntry)(nil),                // 36: joule.v1.JournalEntry
+	(*GetBillRequest)(nil),              // 37: joule.v1.GetBillRequest
+	(*GetBillResponse)(nil),             // 38: joule.v1.GetBillResponse
+	(*SupplierSum)(nil),                 // 39: joule.v1.SupplierSum
+	(*GetStatementRequest)(nil),         // 40: joule.v1.GetStatementRequest
+	(*GetStatementResponse)(nil),        // 41: joule.v1.GetStatementResponse
+	(*StatementAccount)(nil),            // 42: joule.v1.StatementAccount
+	(*GetStatusRequest)(nil),            // 43: joule.v1.GetStatusRequest
+	(*GetStatusResponse)(nil),           // 44: joule.v1.GetStatusResponse
+	(*GetPolicyRequest)(nil),            // 45: joule.v1.GetPolicyRequest
+	(*GetPolicyResponse)(nil),           // 46: joule.v1.GetPolicyResponse
+	(*ListPoolsRequest)(nil),            // 47: joule.v1.ListPoolsRequest
+	(*ListPoolsResponse)(nil),           // 48: joule.v1.ListPoolsResponse
+	(*Pool)(nil),                        // 49: joule.v1.Pool
+	(*GetPoolRequest)(nil),              // 50: joule.v1.GetPoolRequest
+	(*GetPoolResponse)(nil),             // 51: joule.v1.GetPoolResponse
+	(*PoolSize)(nil),                    // 52: joule.v1.PoolSize
+	(*PoolMember)(nil),                  // 53: joule.v1.PoolMember
+	(*SlotMove)(nil),                    // 54: joule.v1.SlotMove
+	(*MoveSlotRequest)(nil),             // 55: joule.v1.MoveSlotRequest
+	(*MoveSlotResponse)(nil),            // 56: joule.v1.MoveSlotResponse
+	(*GetCustomerRequest)(nil),          // 57: joule.v1.GetCustomerRequest
+	(*GetCustomerResponse)(nil),         // 58: joule.v1.GetCustomerResponse
+	(*GetCapacityRequest)(nil),          // 59: joule.v1.GetCapacityRequest
+	(*GetCapacityResponse)(nil),         // 60: joule.v1.GetCapacityResponse
+	(*CapacityOfHosts)(nil),             // 61: joule.v1.CapacityOfHosts
+	(*UnplacedWork)(nil),                // 62: joule.v1.UnplacedWork
+	(*DrainHostRequest)(nil),            // 63: joule.v1.DrainHostRequest
+	(*DrainHostResponse)(nil),           // 64: joule.v1.DrainHostResponse
+	(*GetBillResponse_Proof)(nil),       // 65: joule.v1.GetBillResponse.Proof
+	(Currency)(0),                       // 66: joule.v1.Currency
+	(*Prices)(nil),                      // 67: joule.v1.Prices
+	(*GpuPrices)(nil),                   // 68: joule.v1.GpuPrices
+	(Party)(0),                          // 69: joule.v1.Party
+	(*Resources)(nil),                   // 70: joule.v1.Resources
+	(*Totals)(nil),                      // 71: joule.v1.Totals
+	(*RateGuard)(nil),                   // 72: joule.v1.RateGuard
+	(*StakePolicy)(nil),                 // 73: joule.v1.StakePolicy
+	(*FineSchedule)(nil),                // 74: joule.v1.FineSchedule
+	(*ApprovalPolicy)(nil),              // 75: joule.v1.ApprovalPolicy
+	(*Bounds)(nil),                      // 76: joule.v1.Bounds
+	(*SuspendCustomerRequest)(nil),      // 77: joule.v1.SuspendCustomerRequest
+	(*ResumeCustomerRequest)(nil),       // 78: joule.v1.ResumeCustomerRequest
+	(*CloseCustomerRequest)(nil),        // 79: joule.v1.CloseCustomerRequest
+	(*SetCreditLineRequest)(nil),        // 80: joule.v1.SetCreditLineRequest
+	(*RequestWithdrawalRequest)(nil),    // 81: joule.v1.RequestWithdrawalRequest
+	(*ConfirmWithdrawalRequest)(nil),    // 82: joule.v1.ConfirmWithdrawalRequest
+	(*ConfirmBatchRequest)(nil),         // 83: joule.v1.ConfirmBatchRequest
+	(*FailWithdrawalRequest)(nil),       // 84: joule.v1.FailWithdrawalRequest
+	(*ClaimWithdrawalRequest)(nil),      // 85: joule.v1.ClaimWithdrawalRequest
+	(*StartPayoutRequest)(nil),          // 86: joule.v1.StartPayoutRequest
+	(*ReversePaymentRequest)(nil),       // 87: joule.v1.ReversePaymentRequest
+	(*SupplierDepositRequest)(nil),      // 88: joule.v1.SupplierDepositRequest
+	(*CancelWithdrawalRequest)(nil),     // 89: joule.v1.CancelWithdrawalRequest
+	(*SetPayoutAddressRequest)(nil),     // 90: joule.v1.SetPayoutAddressRequest
+	(*AddReceiverRequest)(nil),          // 91: joule.v1.AddReceiverRequest
+	(*RemoveReceiverRequest)(nil),       // 92: joule.v1.RemoveReceiverRequest
+	(*TestReceiverRequest)(nil),         // 93: joule.v1.TestReceiverRequest
+	(*OverrideRateRequest)(nil),         // 94: joule.v1.OverrideRateRequest
+	(*SetRateGuardRequest)(nil),         // 95: joule.v1.SetRateGuardRequest
+	(*CorrectLeaseRequest)(nil),         // 96: joule.v1.CorrectLeaseRequest
+	(*CorrectDepositRequest)(nil),       // 97: joule.v1.CorrectDepositRequest
+	(*WriteOffDebtRequest)(nil),         // 98: joule.v1.WriteOffDebtRequest
+	(*SetStakePolicyRequest)(nil),       // 99: joule.v1.SetStakePolicyRequest
+	(*BondRequest)(nil),                 // 100: joule.v1.BondRequest
+	(*UnbondRequest)(nil),               // 101: joule.v1.UnbondRequest
+	(*BuyStakeRequest)(nil),             // 102: joule.v1.BuyStakeRequest
+	(*RetireHostRequest)(nil),           // 103: joule.v1.RetireHostRequest
+	(*SetFineScheduleRequest)(nil),      // 104: joule.v1.SetFineScheduleRequest
+	(*IssueFineRequest)(nil),            // 105: joule.v1.IssueFineRequest
+	(*ProposeFineRequest)(nil),          // 106: joule.v1.ProposeFineRequest
+	(*ApproveFineRequest)(nil),          // 107: joule.v1.ApproveFineRequest
+	(*AppealFineRequest)(nil),           // 108: joule.v1.AppealFineRequest
+	(*VoidFineRequest)(nil),             // 109: joule.v1.VoidFineRequest
+	(*ListRatesRequest)(nil),            // 110: joule.v1.ListRatesRequest
+	(*ListWithdrawalsRequest)(nil),      // 111: joule.v1.ListWithdrawalsRequest
+	(*ListPayoutAddressesRequest)(nil),  // 112: joule.v1.ListPayoutAddressesRequest
+	(*GetPaymentLinkRequest)(nil),       // 113: joule.v1.GetPaymentLinkRequest
+	(*GetPayoutAddressRequest)(nil),     // 114: joule.v1.GetPayoutAddressRequest
+	(*GetSupplierFundsRequest)(nil),     // 115: joule.v1.GetSupplierFundsRequest
+	(*ListReceiversRequest)(nil),        // 116: joule.v1.ListReceiversRequest
+	(*SuggestOffersRequest)(nil),        // 117: joule.v1.SuggestOffersRequest
+	(*ListCorrectionsRequest)(nil),      // 118: joule.v1.ListCorrectionsRequest
+	(*GetBudgetRequest)(nil),            // 119: joule.v1.GetBudgetRequest
+	(*GetSupplierRequest)(nil),          // 120: joule.v1.GetSupplierRequest
+	(*SimulateFineRequest)(nil),         // 121: joule.v1.SimulateFineRequest
+	(*GetFineRequest)(nil),              // 122: joule.v1.GetFineRequest
+	(*ListFinesRequest)(nil),            // 123: joule.v1.ListFinesRequest
+	(*ListOffencesRequest)(nil),         // 124: joule.v1.ListOffencesRequest
+	(*ListServicesRequest)(nil),         // 125: joule.v1.ListServicesRequest
+	(*GrantAccessRequest)(nil),          // 126: joule.v1.GrantAccessRequest
+	(*RotateAccessRequest)(nil),         // 127: joule.v1.RotateAccessRequest
+	(*RevokeAccessRequest)(nil),         // 128: joule.v1.RevokeAccessRequest
+	(*ListAccessRequest)(nil),           // 129: joule.v1.ListAccessRequest
+	(*WhoAmIRequest)(nil),               // 130: joule.v1.WhoAmIRequest
+	(*SetApprovalsRequest)(nil),         // 131: joule.v1.SetApprovalsRequest
+	(*SetBoundsRequest)(nil),            // 132: joule.v1.SetBoundsRequest
+	(*ApproveOrderRequest)(nil),         // 133: joule.v1.ApproveOrderRequest
+	(*RefuseOrderRequest)(nil),          // 134: joule.v1.RefuseOrderRequest
+	(*GetOrderRequest)(nil),             // 135: joule.v1.GetOrderRequest
+	(*ListOrdersRequest)(nil),           // 136: joule.v1.ListOrdersRequest
+	(*CheckSlipsRequest)(nil),           // 137: joule.v1.CheckSlipsRequest
+	(*CreateInvitationRequest)(nil),     // 138: joule.v1.CreateInvitationRequest
+	(*RevokeInvitationRequest)(nil),     // 139: joule.v1.RevokeInvitationRequest
+	(*ListInvitationsRequest)(nil),      // 140: joule.v1.ListInvitationsRequest
+	(*CreateSignInLinkRequest)(nil),     // 141: joule.v1.CreateSignInLinkRequest
+	(*StartWebSessionRequest)(nil),      // 142: joule.v1.StartWebSessionRequest
+	(*ListWebSessionsRequest)(nil),      // 143: joule.v1.ListWebSessionsRequest
+	(*EndWebSessionsRequest)(nil),       // 144: joule.v1.EndWebSessionsRequest
+	(*ListAlertsRequest)(nil),           // 145: joule.v1.ListAlertsRequest
+	(*ListCustomersRequest)(nil),        // 146: joule.v1.ListCustomersRequest
+	(*ListSuppliersRequest)(nil),        // 147: joule.v1.ListSuppliersRequest
+	(*InspectHostsRequest)(nil),         // 148: joule.v1.InspectHostsRequest
+	(*ListJobsRequest)(nil),             // 149: joule.v1.ListJobsRequest
+	(*GetJobRequest)(nil),               // 150: joule.v1.GetJobRequest
+	(*ListEventsRequest)(nil),           // 151: joule.v1.ListEventsRequest
+	(*GetTaskLogRequest)(nil),           // 152: joule.v1.GetTaskLogRequest
+	(*ReadLogRequest)(nil),              // 153: joule.v1.ReadLogRequest
+	(*GetJobMetricsRequest)(nil),        // 154: joule.v1.GetJobMetricsRequest
+	(*EstimateJobRequest)(nil),          // 155: joule.v1.EstimateJobRequest
+	(*SetSecretRequest)(nil),            // 156: joule.v1.SetSecretRequest
+	(*RemoveSecretRequest)(nil),         // 157: joule.v1.RemoveSecretRequest
+	(*ListSecretsRequest)(nil),          // 158: joule.v1.ListSecretsRequest
+	(*GetReportRequest)(nil),            // 159: joule.v1.GetReportRequest
+	(*ListPaymentsRequest)(nil),         // 160: joule.v1.ListPaymentsRequest
+	(*SearchRequest)(nil),               // 161: joule.v1.SearchRequest
+	(*IssueInvoiceRequest)(nil),         // 162: joule.v1.IssueInvoiceRequest
+	(*ListInvoicesRequest)(nil),         // 163: joule.v1.ListInvoicesRequest
+	(*GetInvoiceRequest)(nil),           // 164: joule.v1.GetInvoiceRequest
+	(*SuspendCustomerResponse)(nil),     // 165: joule.v1.SuspendCustomerResponse
+	(*ResumeCustomerResponse)(nil),      // 166: joule.v1.ResumeCustomerResponse
+	(*CloseCustomerResponse)(nil),       // 167: joule.v1.CloseCustomerResponse
+	(*SetCreditLineResponse)(nil),       // 168: joule.v1.SetCreditLineResponse
+	(*RequestWithdrawalResponse)(nil),   // 169: joule.v1.RequestWithdrawalResponse
+	(*ConfirmWithdrawalResponse)(nil),   // 170: joule.v1.ConfirmWithdrawalResponse
+	(*ConfirmBatchResponse)(nil),        // 171: joule.v1.ConfirmBatchResponse
+	(*FailWithdrawalResponse)(nil),      // 172: joule.v1.FailWithdrawalResponse
+	(*Withdrawal)(nil),                  // 173: joule.v1.Withdrawal
+	(*ReversePaymentResponse)(nil),      // 174: joule.v1.ReversePaymentResponse
+	(*SupplierDepositResponse)(nil),     // 175: joule.v1.SupplierDepositResponse
+	(*PayoutAddress)(nil),               // 176: joule.v1.PayoutAddress
+	(*AddReceiverResponse)(nil),         // 177: joule.v1.AddReceiverResponse
+	(*Receiver)(nil),                    // 178: joule.v1.Receiver
+	(*TestReceiverResponse)(nil),        // 179: joule.v1.TestReceiverResponse
+	(*OverrideRateResponse)(nil),        // 180: joule.v1.OverrideRateResponse
+	(*SetRateGuardResponse)(nil),        // 181: joule.v1.SetRateGuardResponse
+	(*CorrectLeaseResponse)(nil),        // 182: joule.v1.CorrectLeaseResponse
+	(*CorrectDepositResponse)(nil),      // 183: joule.v1.CorrectDepositResponse
+	(*WriteOffDebtResponse)(nil),        // 184: joule.v1.WriteOffDebtResponse
+	(*SetStakePolicyResponse)(nil),      // 185: joule.v1.SetStakePolicyResponse
+	(*BondResponse)(nil),                // 186: joule.v1.BondResponse
+	(*UnbondResponse)(nil),              // 187: joule.v1.UnbondResponse
+	(*BuyStakeResponse)(nil),            // 188: joule.v1.BuyStakeResponse
+	(*RetireHostResponse)(nil),          // 189: joule.v1.RetireHostResponse
+	(*SetFineScheduleResponse)(nil),     // 190: joule.v1.SetFineScheduleResponse
+	(*IssueFineResponse)(nil),           // 191: joule.v1.IssueFineResponse
+	(*ProposeFineResponse)(nil),         // 192: joule.v1.ProposeFineResponse
+	(*ApproveFineResponse)(nil),         // 193: joule.v1.ApproveFineResponse
+	(*AppealFineResponse)(nil),          // 194: joule.v1.AppealFineResponse
+	(*VoidFineResponse)(nil),            // 195: joule.v1.VoidFineResponse
+	(*ListRatesResponse)(nil),           // 196: joule.v1.ListRatesResponse
+	(*ListWithdrawalsResponse)(nil),     // 197: joule.v1.ListWithdrawalsResponse
+	(*ListPayoutAddressesResponse)(nil), // 198: joule.v1.ListPayoutAddressesResponse
+	(*GetPaymentLinkResponse)(nil),      // 199: joule.v1.GetPaymentLinkResponse
+	(*SupplierFunds)(nil),               // 200: joule.v1.SupplierFunds
+	(*ListReceiversResponse)(nil),       // 201: joule.v1.ListReceiversResponse
+	(*SuggestOffersResponse)(nil),       // 202: joule.v1.SuggestOffersResponse
+	(*ListCorrectionsResponse)(nil),     // 203: joule.v1.ListCorrectionsResponse
+	(*GetBudgetResponse)(nil),           // 204: joule.v1.GetBudgetResponse
+	(*GetSupplierResponse)(nil),         // 205: joule.v1.GetSupplierResponse
+	(*SimulateFineResponse)(nil),        // 206: joule.v1.SimulateFineResponse
+	(*GetFineResponse)(nil),             // 207: joule.v1.GetFineResponse
+	(*ListFinesResponse)(nil),           // 208: joule.v1.ListFinesResponse
+	(*ListOffencesResponse)(nil),        // 209: joule.v1.ListOffencesResponse
+	(*ListServicesResponse)(nil),        // 210: joule.v1.ListServicesResponse
+	(*AccessResponse)(nil),              // 211: joule.v1.AccessResponse
+	(*ListAccessResponse)(nil),          // 212: joule.v1.ListAccessResponse
+	(*WhoAmIResponse)(nil),              // 213: joule.v1.WhoAmIResponse
+	(*SetApprovalsResponse)(nil),        // 214: joule.v1.SetApprovalsResponse
+	(*SetBoundsResponse)(nil),           // 215: joule.v1.SetBoundsResponse
+	(*OrderResponse)(nil),               // 216: joule.v1.OrderResponse
+	(*GetOrderResponse)(nil),            // 217: joule.v1.GetOrderResponse
+	(*ListOrdersResponse)(nil),          // 218: joule.v1.ListOrdersResponse
+	(*CheckSlipsResponse)(nil),          // 219: joule.v1.CheckSlipsResponse
+	(*CreateInvitationResponse)(nil),    // 220: joule.v1.CreateInvitationResponse
+	(*Invitation)(nil),                  // 221: joule.v1.Invitation
+	(*ListInvitationsResponse)(nil),     // 222: joule.v1.ListInvitationsResponse
+	(*CreateSignInLinkResponse)(nil),    // 223: joule.v1.CreateSignInLinkResponse
+	(*StartWebSessionResponse)(nil),     // 224: joule.v1.StartWebSessionResponse
+	(*ListWebSessionsResponse)(nil),     // 225: joule.v1.ListWebSessionsResponse
+	(*EndWebSessionsResponse)(nil),      // 226: joule.v1.EndWebSessionsResponse
+	(*ListAlertsResponse)(nil),          // 227: joule.v1.ListAlertsResponse
+	(*ListCustomersResponse)(nil),       // 228: joule.v1.ListCustomersResponse
+	(*ListSuppliersResponse)(nil),       // 229: joule.v1.ListSuppliersResponse
+	(*InspectHostsResponse)(nil),        // 230: joule.v1.InspectHostsResponse
+	(*ListJobsResponse)(nil),            // 231: joule.v1.ListJobsResponse
+	(*GetJobResponse)(nil),              // 232: joule.v1.GetJobResponse
+	(*ListEventsResponse)(nil),          // 233: joule.v1.ListEventsResponse
+	(*GetTaskLogResponse)(nil),          // 234: joule.v1.GetTaskLogResponse
+	(*ReadLogResponse)(nil),             // 235: joule.v1.ReadLogResponse
+	(*GetJobMetricsResponse)(nil),       // 236: joule.v1.GetJobMetricsResponse
+	(*EstimateJobResponse)(nil),         // 237: joule.v1.EstimateJobResponse
+	(*Secret)(nil),                      // 238: joule.v1.Secret
+	(*ListSecretsResponse)(nil),         // 239: joule.v1.ListSecretsResponse
+	(*GetReportResponse)(nil),           // 240: joule.v1.GetReportResponse
+	(*ListPaymentsResponse)(nil),        // 241: joule.v1.ListPaymentsResponse
+	(*SearchResponse)(nil),              // 242: joule.v1.SearchResponse
+	(*IssueInvoiceResponse)(nil),        // 243: joule.v1.IssueInvoiceResponse
+	(*ListInvoicesResponse)(nil),        // 244: joule.v1.ListInvoicesResponse
+	(*GetInvoiceResponse)(nil),          // 245: joule.v1.GetInvoiceResponse
 }
 var file_joule_v1_settlement_proto_depIdxs = []int32{
 	66,  // 0: joule.v1.CreateCustomerRequest.pay_in:type_name -> joule.v1.Currency
@@ -5716,204 +5730,214 @@ var file_joule_v1_settlement_proto_depIdxs = []int32{
 	83,  // 65: joule.v1.SettlementService.ConfirmBatch:input_type -> joule.v1.ConfirmBatchRequest
 	84,  // 66: joule.v1.SettlementService.FailWithdrawal:input_type -> joule.v1.FailWithdrawalRequest
 	85,  // 67: joule.v1.SettlementService.ClaimWithdrawal:input_type -> joule.v1.ClaimWithdrawalRequest
-	86,  // 68: joule.v1.SettlementService.CancelWithdrawal:input_type -> joule.v1.CancelWithdrawalRequest
-	87,  // 69: joule.v1.SettlementService.SetPayoutAddress:input_type -> joule.v1.SetPayoutAddressRequest
-	88,  // 70: joule.v1.SettlementService.AddReceiver:input_type -> joule.v1.AddReceiverRequest
-	89,  // 71: joule.v1.SettlementService.RemoveReceiver:input_type -> joule.v1.RemoveReceiverRequest
-	90,  // 72: joule.v1.SettlementService.TestReceiver:input_type -> joule.v1.TestReceiverRequest
-	91,  // 73: joule.v1.SettlementService.OverrideRate:input_type -> joule.v1.OverrideRateRequest
-	92,  // 74: joule.v1.SettlementService.SetRateGuard:input_type -> joule.v1.SetRateGuardRequest
-	93,  // 75: joule.v1.SettlementService.CorrectLease:input_type -> joule.v1.CorrectLeaseRequest
-	94,  // 76: joule.v1.SettlementService.CorrectDeposit:input_type -> joule.v1.CorrectDepositRequest
-	95,  // 77: joule.v1.SettlementService.WriteOffDebt:input_type -> joule.v1.WriteOffDebtRequest
-	96,  // 78: joule.v1.SettlementService.SetStakePolicy:input_type -> joule.v1.SetStakePolicyRequest
-	97,  // 79: joule.v1.SettlementService.Bond:input_type -> joule.v1.BondRequest
-	98,  // 80: joule.v1.SettlementService.Unbond:input_type -> joule.v1.UnbondRequest
-	99,  // 81: joule.v1.SettlementService.BuyStake:input_type -> joule.v1.BuyStakeRequest
-	100, // 82: joule.v1.SettlementService.RetireHost:input_type -> joule.v1.RetireHostRequest
-	101, // 83: joule.v1.SettlementService.SetFineSchedule:input_type -> joule.v1.SetFineScheduleRequest
-	102, // 84: joule.v1.SettlementService.IssueFine:input_type -> joule.v1.IssueFineRequest
-	103, // 85: joule.v1.SettlementService.ProposeFine:input_type -> joule.v1.ProposeFineRequest
-	104, // 86: joule.v1.SettlementService.ApproveFine:input_type -> joule.v1.ApproveFineRequest
-	105, // 87: joule.v1.SettlementService.AppealFine:input_type -> joule.v1.AppealFineRequest
-	106, // 88: joule.v1.SettlementService.VoidFine:input_type -> joule.v1.VoidFineRequest
-	22,  // 89: joule.v1.SettlementService.ListAccounts:input_type -> joule.v1.ListAccountsRequest
-	25,  // 90: joule.v1.SettlementService.ListHosts:input_type -> joule.v1.ListHostsRequest
-	28,  // 91: joule.v1.SettlementService.ListLeases:input_type -> joule.v1.ListLeasesRequest
-	31,  // 92: joule.v1.SettlementService.ExplainLease:input_type -> joule.v1.ExplainLeaseRequest
-	37,  // 93: joule.v1.SettlementService.GetBill:input_type -> joule.v1.GetBillRequest
-	40,  // 94: joule.v1.SettlementService.GetStatement:input_type -> joule.v1.GetStatementRequest
-	43,  // 95: joule.v1.SettlementService.GetStatus:input_type -> joule.v1.GetStatusRequest
-	45,  // 96: joule.v1.SettlementService.GetPolicy:input_type -> joule.v1.GetPolicyRequest
-	107, // 97: joule.v1.SettlementService.ListRates:input_type -> joule.v1.ListRatesRequest
-	108, // 98: joule.v1.SettlementService.ListWithdrawals:input_type -> joule.v1.ListWithdrawalsRequest
-	109, // 99: joule.v1.SettlementService.GetPayoutAddress:input_type -> joule.v1.GetPayoutAddressRequest
-	110, // 100: joule.v1.SettlementService.GetSupplierFunds:input_type -> joule.v1.GetSupplierFundsRequest
-	111, // 101: joule.v1.SettlementService.ListReceivers:input_type -> joule.v1.ListReceiversRequest
-	112, // 102: joule.v1.SettlementService.SuggestOffers:input_type -> joule.v1.SuggestOffersRequest
-	113, // 103: joule.v1.SettlementService.ListCorrections:input_type -> joule.v1.ListCorrectionsRequest
-	114, // 104: joule.v1.SettlementService.GetBudget:input_type -> joule.v1.GetBudgetRequest
-	115, // 105: joule.v1.SettlementService.GetSupplier:input_type -> joule.v1.GetSupplierRequest
-	116, // 106: joule.v1.SettlementService.SimulateFine:input_type -> joule.v1.SimulateFineRequest
-	117, // 107: joule.v1.SettlementService.GetFine:input_type -> joule.v1.GetFineRequest
-	118, // 108: joule.v1.SettlementService.ListFines:input_type -> joule.v1.ListFinesRequest
-	119, // 109: joule.v1.SettlementService.ListOffences:input_type -> joule.v1.ListOffencesRequest
-	47,  // 110: joule.v1.SettlementService.ListPools:input_type -> joule.v1.ListPoolsRequest
-	50,  // 111: joule.v1.SettlementService.GetPool:input_type -> joule.v1.GetPoolRequest
-	55,  // 112: joule.v1.SettlementService.MoveSlot:input_type -> joule.v1.MoveSlotRequest
-	120, // 113: joule.v1.SettlementService.ListServices:input_type -> joule.v1.ListServicesRequest
-	63,  // 114: joule.v1.SettlementService.DrainHost:input_type -> joule.v1.DrainHostRequest
-	57,  // 115: joule.v1.SettlementService.GetCustomer:input_type -> joule.v1.GetCustomerRequest
-	59,  // 116: joule.v1.SettlementService.GetCapacity:input_type -> joule.v1.GetCapacityRequest
-	121, // 117: joule.v1.SettlementService.GrantAccess:input_type -> joule.v1.GrantAccessRequest
-	122, // 118: joule.v1.SettlementService.RotateAccess:input_type -> joule.v1.RotateAccessRequest
-	123, // 119: joule.v1.SettlementService.RevokeAccess:input_type -> joule.v1.RevokeAccessRequest
-	124, // 120: joule.v1.SettlementService.ListAccess:input_type -> joule.v1.ListAccessRequest
-	125, // 121: joule.v1.SettlementService.WhoAmI:input_type -> joule.v1.WhoAmIRequest
-	126, // 122: joule.v1.SettlementService.SetApprovals:input_type -> joule.v1.SetApprovalsRequest
-	127, // 123: joule.v1.SettlementService.SetBounds:input_type -> joule.v1.SetBoundsRequest
-	128, // 124: joule.v1.SettlementService.ApproveOrder:input_type -> joule.v1.ApproveOrderRequest
-	129, // 125: joule.v1.SettlementService.RefuseOrder:input_type -> joule.v1.RefuseOrderRequest
-	130, // 126: joule.v1.SettlementService.GetOrder:input_type -> joule.v1.GetOrderRequest
-	131, // 127: joule.v1.SettlementService.ListOrders:input_type -> joule.v1.ListOrdersRequest
-	132, // 128: joule.v1.SettlementService.CheckSlips:input_type -> joule.v1.CheckSlipsRequest
-	133, // 129: joule.v1.SettlementService.CreateInvitation:input_type -> joule.v1.CreateInvitationRequest
-	134, // 130: joule.v1.SettlementService.RevokeInvitation:input_type -> joule.v1.RevokeInvitationRequest
-	135, // 131: joule.v1.SettlementService.ListInvitations:input_type -> joule.v1.ListInvitationsRequest
-	136, // 132: joule.v1.SettlementService.CreateSignInLink:input_type -> joule.v1.CreateSignInLinkRequest
-	137, // 133: joule.v1.SettlementService.StartWebSession:input_type -> joule.v1.StartWebSessionRequest
-	138, // 134: joule.v1.SettlementService.ListWebSessions:input_type -> joule.v1.ListWebSessionsRequest
-	139, // 135: joule.v1.SettlementService.EndWebSessions:input_type -> joule.v1.EndWebSessionsRequest
-	140, // 136: joule.v1.SettlementService.ListAlerts:input_type -> joule.v1.ListAlertsRequest
-	141, // 137: joule.v1.SettlementService.ListCustomers:input_type -> joule.v1.ListCustomersRequest
-	142, // 138: joule.v1.SettlementService.ListSuppliers:input_type -> joule.v1.ListSuppliersRequest
-	143, // 139: joule.v1.SettlementService.InspectHosts:input_type -> joule.v1.InspectHostsRequest
-	144, // 140: joule.v1.SettlementService.ListJobs:input_type -> joule.v1.ListJobsRequest
-	145, // 141: joule.v1.SettlementService.GetJob:input_type -> joule.v1.GetJobRequest
-	146, // 142: joule.v1.SettlementService.ListEvents:input_type -> joule.v1.ListEventsRequest
-	147, // 143: joule.v1.SettlementService.GetTaskLog:input_type -> joule.v1.GetTaskLogRequest
-	148, // 144: joule.v1.SettlementService.ReadLog:input_type -> joule.v1.ReadLogRequest
-	149, // 145: joule.v1.SettlementService.GetJobMetrics:input_type -> joule.v1.GetJobMetricsRequest
-	150, // 146: joule.v1.SettlementService.EstimateJob:input_type -> joule.v1.EstimateJobRequest
-	151, // 147: joule.v1.SettlementService.SetSecret:input_type -> joule.v1.SetSecretRequest
-	152, // 148: joule.v1.SettlementService.RemoveSecret:input_type -> joule.v1.RemoveSecretRequest
-	153, // 149: joule.v1.SettlementService.ListSecrets:input_type -> joule.v1.ListSecretsRequest
-	154, // 150: joule.v1.SettlementService.GetReport:input_type -> joule.v1.GetReportRequest
-	155, // 151: joule.v1.SettlementService.ListPayments:input_type -> joule.v1.ListPaymentsRequest
-	156, // 152: joule.v1.SettlementService.Search:input_type -> joule.v1.SearchRequest
-	157, // 153: joule.v1.SettlementService.IssueInvoice:input_type -> joule.v1.IssueInvoiceRequest
-	158, // 154: joule.v1.SettlementService.ListInvoices:input_type -> joule.v1.ListInvoicesRequest
-	159, // 155: joule.v1.SettlementService.GetInvoice:input_type -> joule.v1.GetInvoiceRequest
-	1,   // 156: joule.v1.SettlementService.CreateCustomer:output_type -> joule.v1.CreateCustomerResponse
-	160, // 157: joule.v1.SettlementService.SuspendCustomer:output_type -> joule.v1.SuspendCustomerResponse
-	161, // 158: joule.v1.SettlementService.ResumeCustomer:output_type -> joule.v1.ResumeCustomerResponse
-	162, // 159: joule.v1.SettlementService.CloseCustomer:output_type -> joule.v1.CloseCustomerResponse
-	163, // 160: joule.v1.SettlementService.SetCreditLine:output_type -> joule.v1.SetCreditLineResponse
-	3,   // 161: joule.v1.SettlementService.CreateSupplier:output_type -> joule.v1.CreateSupplierResponse
-	5,   // 162: joule.v1.SettlementService.EnrollHost:output_type -> joule.v1.EnrollHostResponse
-	7,   // 163: joule.v1.SettlementService.SetOffer:output_type -> joule.v1.SetOfferResponse
-	9,   // 164: joule.v1.SettlementService.SetRate:output_type -> joule.v1.SetRateResponse
-	11,  // 165: joule.v1.SettlementService.SetPolicy:output_type -> joule.v1.SetPolicyResponse
-	13,  // 166: joule.v1.SettlementService.Deposit:output_type -> joule.v1.DepositResponse
-	15,  // 167: joule.v1.SettlementService.Mint:output_type -> joule.v1.MintResponse
-	17,  // 168: joule.v1.SettlementService.Withdraw:output_type -> joule.v1.WithdrawResponse
-	19,  // 169: joule.v1.SettlementService.TopUpLease:output_type -> joule.v1.TopUpLeaseResponse
-	21,  // 170: joule.v1.SettlementService.CloseLease:output_type -> joule.v1.CloseLeaseResponse
-	164, // 171: joule.v1.SettlementService.RequestWithdrawal:output_type -> joule.v1.RequestWithdrawalResponse
-	165, // 172: joule.v1.SettlementService.ConfirmWithdrawal:output_type -> joule.v1.ConfirmWithdrawalResponse
-	166, // 173: joule.v1.SettlementService.ConfirmBatch:output_type -> joule.v1.ConfirmBatchResponse
-	167, // 174: joule.v1.SettlementService.FailWithdrawal:output_type -> joule.v1.FailWithdrawalResponse
-	168, // 175: joule.v1.SettlementService.ClaimWithdrawal:output_type -> joule.v1.Withdrawal
-	168, // 176: joule.v1.SettlementService.CancelWithdrawal:output_type -> joule.v1.Withdrawal
-	169, // 177: joule.v1.SettlementService.SetPayoutAddress:output_type -> joule.v1.PayoutAddress
-	170, // 178: joule.v1.SettlementService.AddReceiver:output_type -> joule.v1.AddReceiverResponse
-	171, // 179: joule.v1.SettlementService.RemoveReceiver:output_type -> joule.v1.Receiver
-	172, // 180: joule.v1.SettlementService.TestReceiver:output_type -> joule.v1.TestReceiverResponse
-	173, // 181: joule.v1.SettlementService.OverrideRate:output_type -> joule.v1.OverrideRateResponse
-	174, // 182: joule.v1.SettlementService.SetRateGuard:output_type -> joule.v1.SetRateGuardResponse
-	175, // 183: joule.v1.SettlementService.CorrectLease:output_type -> joule.v1.CorrectLeaseResponse
-	176, // 184: joule.v1.SettlementService.CorrectDeposit:output_type -> joule.v1.CorrectDepositResponse
-	177, // 185: joule.v1.SettlementService.WriteOffDebt:output_type -> joule.v1.WriteOffDebtResponse
-	178, // 186: joule.v1.SettlementService.SetStakePolicy:output_type -> joule.v1.SetStakePolicyResponse
-	179, // 187: joule.v1.SettlementService.Bond:output_type -> joule.v1.BondResponse
-	180, // 188: joule.v1.SettlementService.Unbond:output_type -> joule.v1.UnbondResponse
-	181, // 189: joule.v1.SettlementService.BuyStake:output_type -> joule.v1.BuyStakeResponse
-	182, // 190: joule.v1.SettlementService.RetireHost:output_type -> joule.v1.RetireHostResponse
-	183, // 191: joule.v1.SettlementService.SetFineSchedule:output_type -> joule.v1.SetFineScheduleResponse
-	184, // 192: joule.v1.SettlementService.IssueFine:output_type -> joule.v1.IssueFineResponse
-	185, // 193: joule.v1.SettlementService.ProposeFine:output_type -> joule.v1.ProposeFineResponse
-	186, // 194: joule.v1.SettlementService.ApproveFine:output_type -> joule.v1.ApproveFineResponse
-	187, // 195: joule.v1.SettlementService.AppealFine:output_type -> joule.v1.AppealFineResponse
-	188, // 196: joule.v1.SettlementService.VoidFine:output_type -> joule.v1.VoidFineResponse
-	23,  // 197: joule.v1.SettlementService.ListAccounts:output_type -> joule.v1.ListAccountsResponse
-	26,  // 198: joule.v1.SettlementService.ListHosts:output_type -> joule.v1.ListHostsResponse
-	29,  // 199: joule.v1.SettlementService.ListLeases:output_type -> joule.v1.ListLeasesResponse
-	32,  // 200: joule.v1.SettlementService.ExplainLease:output_type -> joule.v1.ExplainLeaseResponse
-	38,  // 201: joule.v1.SettlementService.GetBill:output_type -> joule.v1.GetBillResponse
-	41,  // 202: joule.v1.SettlementService.GetStatement:output_type -> joule.v1.GetStatementResponse
-	44,  // 203: joule.v1.SettlementService.GetStatus:output_type -> joule.v1.GetStatusResponse
-	46,  // 204: joule.v1.SettlementService.GetPolicy:output_type -> joule.v1.GetPolicyResponse
-	189, // 205: joule.v1.SettlementService.ListRates:output_type -> joule.v1.ListRatesResponse
-	190, // 206: joule.v1.SettlementService.ListWithdrawals:output_type -> joule.v1.ListWithdrawalsResponse
-	169, // 207: joule.v1.SettlementService.GetPayoutAddress:output_type -> joule.v1.PayoutAddress
-	191, // 208: joule.v1.SettlementService.GetSupplierFunds:output_type -> joule.v1.SupplierFunds
-	192, // 209: joule.v1.SettlementService.ListReceivers:output_type -> joule.v1.ListReceiversResponse
-	193, // 210: joule.v1.SettlementService.SuggestOffers:output_type -> joule.v1.SuggestOffersResponse
-	194, // 211: joule.v1.SettlementService.ListCorrections:output_type -> joule.v1.ListCorrectionsResponse
-	195, // 212: joule.v1.SettlementService.GetBudget:output_type -> joule.v1.GetBudgetResponse
-	196, // 213: joule.v1.SettlementService.GetSupplier:output_type -> joule.v1.GetSupplierResponse
-	197, // 214: joule.v1.SettlementService.SimulateFine:output_type -> joule.v1.SimulateFineResponse
-	198, // 215: joule.v1.SettlementService.GetFine:output_type -> joule.v1.GetFineResponse
-	199, // 216: joule.v1.SettlementService.ListFines:output_type -> joule.v1.ListFinesResponse
-	200, // 217: joule.v1.SettlementService.ListOffences:output_type -> joule.v1.ListOffencesResponse
-	48,  // 218: joule.v1.SettlementService.ListPools:output_type -> joule.v1.ListPoolsResponse
-	51,  // 219: joule.v1.SettlementService.GetPool:output_type -> joule.v1.GetPoolResponse
-	56,  // 220: joule.v1.SettlementService.MoveSlot:output_type -> joule.v1.MoveSlotResponse
-	201, // 221: joule.v1.SettlementService.ListServices:output_type -> joule.v1.ListServicesResponse
-	64,  // 222: joule.v1.SettlementService.DrainHost:output_type -> joule.v1.DrainHostResponse
-	58,  // 223: joule.v1.SettlementService.GetCustomer:output_type -> joule.v1.GetCustomerResponse
-	60,  // 224: joule.v1.SettlementService.GetCapacity:output_type -> joule.v1.GetCapacityResponse
-	202, // 225: joule.v1.SettlementService.GrantAccess:output_type -> joule.v1.AccessResponse
-	202, // 226: joule.v1.SettlementService.RotateAccess:output_type -> joule.v1.AccessResponse
-	202, // 227: joule.v1.SettlementService.RevokeAccess:output_type -> joule.v1.AccessResponse
-	203, // 228: joule.v1.SettlementService.ListAccess:output_type -> joule.v1.ListAccessResponse
-	204, // 229: joule.v1.SettlementService.WhoAmI:output_type -> joule.v1.WhoAmIResponse
-	205, // 230: joule.v1.SettlementService.SetApprovals:output_type -> joule.v1.SetApprovalsResponse
-	206, // 231: joule.v1.SettlementService.SetBounds:output_type -> joule.v1.SetBoundsResponse
-	207, // 232: joule.v1.SettlementService.ApproveOrder:output_type -> joule.v1.OrderResponse
-	207, // 233: joule.v1.SettlementService.RefuseOrder:output_type -> joule.v1.OrderResponse
-	208, // 234: joule.v1.SettlementService.GetOrder:output_type -> joule.v1.GetOrderResponse
-	209, // 235: joule.v1.SettlementService.ListOrders:output_type -> joule.v1.ListOrdersResponse
-	210, // 236: joule.v1.SettlementService.CheckSlips:output_type -> joule.v1.CheckSlipsResponse
-	211, // 237: joule.v1.SettlementService.CreateInvitation:output_type -> joule.v1.CreateInvitationResponse
-	212, // 238: joule.v1.SettlementService.RevokeInvitation:output_type -> joule.v1.Invitation
-	213, // 239: joule.v1.SettlementService.ListInvitations:output_type -> joule.v1.ListInvitationsResponse
-	214, // 240: joule.v1.SettlementService.CreateSignInLink:output_type -> joule.v1.CreateSignInLinkResponse
-	215, // 241: joule.v1.SettlementService.StartWebSession:output_type -> joule.v1.StartWebSessionResponse
-	216, // 242: joule.v1.SettlementService.ListWebSessions:output_type -> joule.v1.ListWebSessionsResponse
-	217, // 243: joule.v1.SettlementService.EndWebSessions:output_type -> joule.v1.EndWebSessionsResponse
-	218, // 244: joule.v1.SettlementService.ListAlerts:output_type -> joule.v1.ListAlertsResponse
-	219, // 245: joule.v1.SettlementService.ListCustomers:output_type -> joule.v1.ListCustomersResponse
-	220, // 246: joule.v1.SettlementService.ListSuppliers:output_type -> joule.v1.ListSuppliersResponse
-	221, // 247: joule.v1.SettlementService.InspectHosts:output_type -> joule.v1.InspectHostsResponse
-	222, // 248: joule.v1.SettlementService.ListJobs:output_type -> joule.v1.ListJobsResponse
-	223, // 249: joule.v1.SettlementService.GetJob:output_type -> joule.v1.GetJobResponse
-	224, // 250: joule.v1.SettlementService.ListEvents:output_type -> joule.v1.ListEventsResponse
-	225, // 251: joule.v1.SettlementService.GetTaskLog:output_type -> joule.v1.GetTaskLogResponse
-	226, // 252: joule.v1.SettlementService.ReadLog:output_type -> joule.v1.ReadLogResponse
-	227, // 253: joule.v1.SettlementService.GetJobMetrics:output_type -> joule.v1.GetJobMetricsResponse
-	228, // 254: joule.v1.SettlementService.EstimateJob:output_type -> joule.v1.EstimateJobResponse
-	229, // 255: joule.v1.SettlementService.SetSecret:output_type -> joule.v1.Secret
-	229, // 256: joule.v1.SettlementService.RemoveSecret:output_type -> joule.v1.Secret
-	230, // 257: joule.v1.SettlementService.ListSecrets:output_type -> joule.v1.ListSecretsResponse
-	231, // 258: joule.v1.SettlementService.GetReport:output_type -> joule.v1.GetReportResponse
-	232, // 259: joule.v1.SettlementService.ListPayments:output_type -> joule.v1.ListPaymentsResponse
-	233, // 260: joule.v1.SettlementService.Search:output_type -> joule.v1.SearchResponse
-	234, // 261: joule.v1.SettlementService.IssueInvoice:output_type -> joule.v1.IssueInvoiceResponse
-	235, // 262: joule.v1.SettlementService.ListInvoices:output_type -> joule.v1.ListInvoicesResponse
-	236, // 263: joule.v1.SettlementService.GetInvoice:output_type -> joule.v1.GetInvoiceResponse
-	156, // [156:264] is the sub-list for method output_type
-	48,  // [48:156] is the sub-list for method input_type
+	86,  // 68: joule.v1.SettlementService.StartPayout:input_type -> joule.v1.StartPayoutRequest
+	87,  // 69: joule.v1.SettlementService.ReversePayment:input_type -> joule.v1.ReversePaymentRequest
+	88,  // 70: joule.v1.SettlementService.SupplierDeposit:input_type -> joule.v1.SupplierDepositRequest
+	89,  // 71: joule.v1.SettlementService.CancelWithdrawal:input_type -> joule.v1.CancelWithdrawalRequest
+	90,  // 72: joule.v1.SettlementService.SetPayoutAddress:input_type -> joule.v1.SetPayoutAddressRequest
+	91,  // 73: joule.v1.SettlementService.AddReceiver:input_type -> joule.v1.AddReceiverRequest
+	92,  // 74: joule.v1.SettlementService.RemoveReceiver:input_type -> joule.v1.RemoveReceiverRequest
+	93,  // 75: joule.v1.SettlementService.TestReceiver:input_type -> joule.v1.TestReceiverRequest
+	94,  // 76: joule.v1.SettlementService.OverrideRate:input_type -> joule.v1.OverrideRateRequest
+	95,  // 77: joule.v1.SettlementService.SetRateGuard:input_type -> joule.v1.SetRateGuardRequest
+	96,  // 78: joule.v1.SettlementService.CorrectLease:input_type -> joule.v1.CorrectLeaseRequest
+	97,  // 79: joule.v1.SettlementService.CorrectDeposit:input_type -> joule.v1.CorrectDepositRequest
+	98,  // 80: joule.v1.SettlementService.WriteOffDebt:input_type -> joule.v1.WriteOffDebtRequest
+	99,  // 81: joule.v1.SettlementService.SetStakePolicy:input_type -> joule.v1.SetStakePolicyRequest
+	100, // 82: joule.v1.SettlementService.Bond:input_type -> joule.v1.BondRequest
+	101, // 83: joule.v1.SettlementService.Unbond:input_type -> joule.v1.UnbondRequest
+	102, // 84: joule.v1.SettlementService.BuyStake:input_type -> joule.v1.BuyStakeRequest
+	103, // 85: joule.v1.SettlementService.RetireHost:input_type -> joule.v1.RetireHostRequest
+	104, // 86: joule.v1.SettlementService.SetFineSchedule:input_type -> joule.v1.SetFineScheduleRequest
+	105, // 87: joule.v1.SettlementService.IssueFine:input_type -> joule.v1.IssueFineRequest
+	106, // 88: joule.v1.SettlementService.ProposeFine:input_type -> joule.v1.ProposeFineRequest
+	107, // 89: joule.v1.SettlementService.ApproveFine:input_type -> joule.v1.ApproveFineRequest
+	108, // 90: joule.v1.SettlementService.AppealFine:input_type -> joule.v1.AppealFineRequest
+	109, // 91: joule.v1.SettlementService.VoidFine:input_type -> joule.v1.VoidFineRequest
+	22,  // 92: joule.v1.SettlementService.ListAccounts:input_type -> joule.v1.ListAccountsRequest
+	25,  // 93: joule.v1.SettlementService.ListHosts:input_type -> joule.v1.ListHostsRequest
+	28,  // 94: joule.v1.SettlementService.ListLeases:input_type -> joule.v1.ListLeasesRequest
+	31,  // 95: joule.v1.SettlementService.ExplainLease:input_type -> joule.v1.ExplainLeaseRequest
+	37,  // 96: joule.v1.SettlementService.GetBill:input_type -> joule.v1.GetBillRequest
+	40,  // 97: joule.v1.SettlementService.GetStatement:input_type -> joule.v1.GetStatementRequest
+	43,  // 98: joule.v1.SettlementService.GetStatus:input_type -> joule.v1.GetStatusRequest
+	45,  // 99: joule.v1.SettlementService.GetPolicy:input_type -> joule.v1.GetPolicyRequest
+	110, // 100: joule.v1.SettlementService.ListRates:input_type -> joule.v1.ListRatesRequest
+	111, // 101: joule.v1.SettlementService.ListWithdrawals:input_type -> joule.v1.ListWithdrawalsRequest
+	112, // 102: joule.v1.SettlementService.ListPayoutAddresses:input_type -> joule.v1.ListPayoutAddressesRequest
+	113, // 103: joule.v1.SettlementService.GetPaymentLink:input_type -> joule.v1.GetPaymentLinkRequest
+	114, // 104: joule.v1.SettlementService.GetPayoutAddress:input_type -> joule.v1.GetPayoutAddressRequest
+	115, // 105: joule.v1.SettlementService.GetSupplierFunds:input_type -> joule.v1.GetSupplierFundsRequest
+	116, // 106: joule.v1.SettlementService.ListReceivers:input_type -> joule.v1.ListReceiversRequest
+	117, // 107: joule.v1.SettlementService.SuggestOffers:input_type -> joule.v1.SuggestOffersRequest
+	118, // 108: joule.v1.SettlementService.ListCorrections:input_type -> joule.v1.ListCorrectionsRequest
+	119, // 109: joule.v1.SettlementService.GetBudget:input_type -> joule.v1.GetBudgetRequest
+	120, // 110: joule.v1.SettlementService.GetSupplier:input_type -> joule.v1.GetSupplierRequest
+	121, // 111: joule.v1.SettlementService.SimulateFine:input_type -> joule.v1.SimulateFineRequest
+	122, // 112: joule.v1.SettlementService.GetFine:input_type -> joule.v1.GetFineRequest
+	123, // 113: joule.v1.SettlementService.ListFines:input_type -> joule.v1.ListFinesRequest
+	124, // 114: joule.v1.SettlementService.ListOffences:input_type -> joule.v1.ListOffencesRequest
+	47,  // 115: joule.v1.SettlementService.ListPools:input_type -> joule.v1.ListPoolsRequest
+	50,  // 116: joule.v1.SettlementService.GetPool:input_type -> joule.v1.GetPoolRequest
+	55,  // 117: joule.v1.SettlementService.MoveSlot:input_type -> joule.v1.MoveSlotRequest
+	125, // 118: joule.v1.SettlementService.ListServices:input_type -> joule.v1.ListServicesRequest
+	63,  // 119: joule.v1.SettlementService.DrainHost:input_type -> joule.v1.DrainHostRequest
+	57,  // 120: joule.v1.SettlementService.GetCustomer:input_type -> joule.v1.GetCustomerRequest
+	59,  // 121: joule.v1.SettlementService.GetCapacity:input_type -> joule.v1.GetCapacityRequest
+	126, // 122: joule.v1.SettlementService.GrantAccess:input_type -> joule.v1.GrantAccessRequest
+	127, // 123: joule.v1.SettlementService.RotateAccess:input_type -> joule.v1.RotateAccessRequest
+	128, // 124: joule.v1.SettlementService.RevokeAccess:input_type -> joule.v1.RevokeAccessRequest
+	129, // 125: joule.v1.SettlementService.ListAccess:input_type -> joule.v1.ListAccessRequest
+	130, // 126: joule.v1.SettlementService.WhoAmI:input_type -> joule.v1.WhoAmIRequest
+	131, // 127: joule.v1.SettlementService.SetApprovals:input_type -> joule.v1.SetApprovalsRequest
+	132, // 128: joule.v1.SettlementService.SetBounds:input_type -> joule.v1.SetBoundsRequest
+	133, // 129: joule.v1.SettlementService.ApproveOrder:input_type -> joule.v1.ApproveOrderRequest
+	134, // 130: joule.v1.SettlementService.RefuseOrder:input_type -> joule.v1.RefuseOrderRequest
+	135, // 131: joule.v1.SettlementService.GetOrder:input_type -> joule.v1.GetOrderRequest
+	136, // 132: joule.v1.SettlementService.ListOrders:input_type -> joule.v1.ListOrdersRequest
+	137, // 133: joule.v1.SettlementService.CheckSlips:input_type -> joule.v1.CheckSlipsRequest
+	138, // 134: joule.v1.SettlementService.CreateInvitation:input_type -> joule.v1.CreateInvitationRequest
+	139, // 135: joule.v1.SettlementService.RevokeInvitation:input_type -> joule.v1.RevokeInvitationRequest
+	140, // 136: joule.v1.SettlementService.ListInvitations:input_type -> joule.v1.ListInvitationsRequest
+	141, // 137: joule.v1.SettlementService.CreateSignInLink:input_type -> joule.v1.CreateSignInLinkRequest
+	142, // 138: joule.v1.SettlementService.StartWebSession:input_type -> joule.v1.StartWebSessionRequest
+	143, // 139: joule.v1.SettlementService.ListWebSessions:input_type -> joule.v1.ListWebSessionsRequest
+	144, // 140: joule.v1.SettlementService.EndWebSessions:input_type -> joule.v1.EndWebSessionsRequest
+	145, // 141: joule.v1.SettlementService.ListAlerts:input_type -> joule.v1.ListAlertsRequest
+	146, // 142: joule.v1.SettlementService.ListCustomers:input_type -> joule.v1.ListCustomersRequest
+	147, // 143: joule.v1.SettlementService.ListSuppliers:input_type -> joule.v1.ListSuppliersRequest
+	148, // 144: joule.v1.SettlementService.InspectHosts:input_type -> joule.v1.InspectHostsRequest
+	149, // 145: joule.v1.SettlementService.ListJobs:input_type -> joule.v1.ListJobsRequest
+	150, // 146: joule.v1.SettlementService.GetJob:input_type -> joule.v1.GetJobRequest
+	151, // 147: joule.v1.SettlementService.ListEvents:input_type -> joule.v1.ListEventsRequest
+	152, // 148: joule.v1.SettlementService.GetTaskLog:input_type -> joule.v1.GetTaskLogRequest
+	153, // 149: joule.v1.SettlementService.ReadLog:input_type -> joule.v1.ReadLogRequest
+	154, // 150: joule.v1.SettlementService.GetJobMetrics:input_type -> joule.v1.GetJobMetricsRequest
+	155, // 151: joule.v1.SettlementService.EstimateJob:input_type -> joule.v1.EstimateJobRequest
+	156, // 152: joule.v1.SettlementService.SetSecret:input_type -> joule.v1.SetSecretRequest
+	157, // 153: joule.v1.SettlementService.RemoveSecret:input_type -> joule.v1.RemoveSecretRequest
+	158, // 154: joule.v1.SettlementService.ListSecrets:input_type -> joule.v1.ListSecretsRequest
+	159, // 155: joule.v1.SettlementService.GetReport:input_type -> joule.v1.GetReportRequest
+	160, // 156: joule.v1.SettlementService.ListPayments:input_type -> joule.v1.ListPaymentsRequest
+	161, // 157: joule.v1.SettlementService.Search:input_type -> joule.v1.SearchRequest
+	162, // 158: joule.v1.SettlementService.IssueInvoice:input_type -> joule.v1.IssueInvoiceRequest
+	163, // 159: joule.v1.SettlementService.ListInvoices:input_type -> joule.v1.ListInvoicesRequest
+	164, // 160: joule.v1.SettlementService.GetInvoice:input_type -> joule.v1.GetInvoiceRequest
+	1,   // 161: joule.v1.SettlementService.CreateCustomer:output_type -> joule.v1.CreateCustomerResponse
+	165, // 162: joule.v1.SettlementService.SuspendCustomer:output_type -> joule.v1.SuspendCustomerResponse
+	166, // 163: joule.v1.SettlementService.ResumeCustomer:output_type -> joule.v1.ResumeCustomerResponse
+	167, // 164: joule.v1.SettlementService.CloseCustomer:output_type -> joule.v1.CloseCustomerResponse
+	168, // 165: joule.v1.SettlementService.SetCreditLine:output_type -> joule.v1.SetCreditLineResponse
+	3,   // 166: joule.v1.SettlementService.CreateSupplier:output_type -> joule.v1.CreateSupplierResponse
+	5,   // 167: joule.v1.SettlementService.EnrollHost:output_type -> joule.v1.EnrollHostResponse
+	7,   // 168: joule.v1.SettlementService.SetOffer:output_type -> joule.v1.SetOfferResponse
+	9,   // 169: joule.v1.SettlementService.SetRate:output_type -> joule.v1.SetRateResponse
+	11,  // 170: joule.v1.SettlementService.SetPolicy:output_type -> joule.v1.SetPolicyResponse
+	13,  // 171: joule.v1.SettlementService.Deposit:output_type -> joule.v1.DepositResponse
+	15,  // 172: joule.v1.SettlementService.Mint:output_type -> joule.v1.MintResponse
+	17,  // 173: joule.v1.SettlementService.Withdraw:output_type -> joule.v1.WithdrawResponse
+	19,  // 174: joule.v1.SettlementService.TopUpLease:output_type -> joule.v1.TopUpLeaseResponse
+	21,  // 175: joule.v1.SettlementService.CloseLease:output_type -> joule.v1.CloseLeaseResponse
+	169, // 176: joule.v1.SettlementService.RequestWithdrawal:output_type -> joule.v1.RequestWithdrawalResponse
+	170, // 177: joule.v1.SettlementService.ConfirmWithdrawal:output_type -> joule.v1.ConfirmWithdrawalResponse
+	171, // 178: joule.v1.SettlementService.ConfirmBatch:output_type -> joule.v1.ConfirmBatchResponse
+	172, // 179: joule.v1.SettlementService.FailWithdrawal:output_type -> joule.v1.FailWithdrawalResponse
+	173, // 180: joule.v1.SettlementService.ClaimWithdrawal:output_type -> joule.v1.Withdrawal
+	173, // 181: joule.v1.SettlementService.StartPayout:output_type -> joule.v1.Withdrawal
+	174, // 182: joule.v1.SettlementService.ReversePayment:output_type -> joule.v1.ReversePaymentResponse
+	175, // 183: joule.v1.SettlementService.SupplierDeposit:output_type -> joule.v1.SupplierDepositResponse
+	173, // 184: joule.v1.SettlementService.CancelWithdrawal:output_type -> joule.v1.Withdrawal
+	176, // 185: joule.v1.SettlementService.SetPayoutAddress:output_type -> joule.v1.PayoutAddress
+	177, // 186: joule.v1.SettlementService.AddReceiver:output_type -> joule.v1.AddReceiverResponse
+	178, // 187: joule.v1.SettlementService.RemoveReceiver:output_type -> joule.v1.Receiver
+	179, // 188: joule.v1.SettlementService.TestReceiver:output_type -> joule.v1.TestReceiverResponse
+	180, // 189: joule.v1.SettlementService.OverrideRate:output_type -> joule.v1.OverrideRateResponse
+	181, // 190: joule.v1.SettlementService.SetRateGuard:output_type -> joule.v1.SetRateGuardResponse
+	182, // 191: joule.v1.SettlementService.CorrectLease:output_type -> joule.v1.CorrectLeaseResponse
+	183, // 192: joule.v1.SettlementService.CorrectDeposit:output_type -> joule.v1.CorrectDepositResponse
+	184, // 193: joule.v1.SettlementService.WriteOffDebt:output_type -> joule.v1.WriteOffDebtResponse
+	185, // 194: joule.v1.SettlementService.SetStakePolicy:output_type -> joule.v1.SetStakePolicyResponse
+	186, // 195: joule.v1.SettlementService.Bond:output_type -> joule.v1.BondResponse
+	187, // 196: joule.v1.SettlementService.Unbond:output_type -> joule.v1.UnbondResponse
+	188, // 197: joule.v1.SettlementService.BuyStake:output_type -> joule.v1.BuyStakeResponse
+	189, // 198: joule.v1.SettlementService.RetireHost:output_type -> joule.v1.RetireHostResponse
+	190, // 199: joule.v1.SettlementService.SetFineSchedule:output_type -> joule.v1.SetFineScheduleResponse
+	191, // 200: joule.v1.SettlementService.IssueFine:output_type -> joule.v1.IssueFineResponse
+	192, // 201: joule.v1.SettlementService.ProposeFine:output_type -> joule.v1.ProposeFineResponse
+	193, // 202: joule.v1.SettlementService.ApproveFine:output_type -> joule.v1.ApproveFineResponse
+	194, // 203: joule.v1.SettlementService.AppealFine:output_type -> joule.v1.AppealFineResponse
+	195, // 204: joule.v1.SettlementService.VoidFine:output_type -> joule.v1.VoidFineResponse
+	23,  // 205: joule.v1.SettlementService.ListAccounts:output_type -> joule.v1.ListAccountsResponse
+	26,  // 206: joule.v1.SettlementService.ListHosts:output_type -> joule.v1.ListHostsResponse
+	29,  // 207: joule.v1.SettlementService.ListLeases:output_type -> joule.v1.ListLeasesResponse
+	32,  // 208: joule.v1.SettlementService.ExplainLease:output_type -> joule.v1.ExplainLeaseResponse
+	38,  // 209: joule.v1.SettlementService.GetBill:output_type -> joule.v1.GetBillResponse
+	41,  // 210: joule.v1.SettlementService.GetStatement:output_type -> joule.v1.GetStatementResponse
+	44,  // 211: joule.v1.SettlementService.GetStatus:output_type -> joule.v1.GetStatusResponse
+	46,  // 212: joule.v1.SettlementService.GetPolicy:output_type -> joule.v1.GetPolicyResponse
+	196, // 213: joule.v1.SettlementService.ListRates:output_type -> joule.v1.ListRatesResponse
+	197, // 214: joule.v1.SettlementService.ListWithdrawals:output_type -> joule.v1.ListWithdrawalsResponse
+	198, // 215: joule.v1.SettlementService.ListPayoutAddresses:output_type -> joule.v1.ListPayoutAddressesResponse
+	199, // 216: joule.v1.SettlementService.GetPaymentLink:output_type -> joule.v1.GetPaymentLinkResponse
+	176, // 217: joule.v1.SettlementService.GetPayoutAddress:output_type -> joule.v1.PayoutAddress
+	200, // 218: joule.v1.SettlementService.GetSupplierFunds:output_type -> joule.v1.SupplierFunds
+	201, // 219: joule.v1.SettlementService.ListReceivers:output_type -> joule.v1.ListReceiversResponse
+	202, // 220: joule.v1.SettlementService.SuggestOffers:output_type -> joule.v1.SuggestOffersResponse
+	203, // 221: joule.v1.SettlementService.ListCorrections:output_type -> joule.v1.ListCorrectionsResponse
+	204, // 222: joule.v1.SettlementService.GetBudget:output_type -> joule.v1.GetBudgetResponse
+	205, // 223: joule.v1.SettlementService.GetSupplier:output_type -> joule.v1.GetSupplierResponse
+	206, // 224: joule.v1.SettlementService.SimulateFine:output_type -> joule.v1.SimulateFineResponse
+	207, // 225: joule.v1.SettlementService.GetFine:output_type -> joule.v1.GetFineResponse
+	208, // 226: joule.v1.SettlementService.ListFines:output_type -> joule.v1.ListFinesResponse
+	209, // 227: joule.v1.SettlementService.ListOffences:output_type -> joule.v1.ListOffencesResponse
+	48,  // 228: joule.v1.SettlementService.ListPools:output_type -> joule.v1.ListPoolsResponse
+	51,  // 229: joule.v1.SettlementService.GetPool:output_type -> joule.v1.GetPoolResponse
+	56,  // 230: joule.v1.SettlementService.MoveSlot:output_type -> joule.v1.MoveSlotResponse
+	210, // 231: joule.v1.SettlementService.ListServices:output_type -> joule.v1.ListServicesResponse
+	64,  // 232: joule.v1.SettlementService.DrainHost:output_type -> joule.v1.DrainHostResponse
+	58,  // 233: joule.v1.SettlementService.GetCustomer:output_type -> joule.v1.GetCustomerResponse
+	60,  // 234: joule.v1.SettlementService.GetCapacity:output_type -> joule.v1.GetCapacityResponse
+	211, // 235: joule.v1.SettlementService.GrantAccess:output_type -> joule.v1.AccessResponse
+	211, // 236: joule.v1.SettlementService.RotateAccess:output_type -> joule.v1.AccessResponse
+	211, // 237: joule.v1.SettlementService.RevokeAccess:output_type -> joule.v1.AccessResponse
+	212, // 238: joule.v1.SettlementService.ListAccess:output_type -> joule.v1.ListAccessResponse
+	213, // 239: joule.v1.SettlementService.WhoAmI:output_type -> joule.v1.WhoAmIResponse
+	214, // 240: joule.v1.SettlementService.SetApprovals:output_type -> joule.v1.SetApprovalsResponse
+	215, // 241: joule.v1.SettlementService.SetBounds:output_type -> joule.v1.SetBoundsResponse
+	216, // 242: joule.v1.SettlementService.ApproveOrder:output_type -> joule.v1.OrderResponse
+	216, // 243: joule.v1.SettlementService.RefuseOrder:output_type -> joule.v1.OrderResponse
+	217, // 244: joule.v1.SettlementService.GetOrder:output_type -> joule.v1.GetOrderResponse
+	218, // 245: joule.v1.SettlementService.ListOrders:output_type -> joule.v1.ListOrdersResponse
+	219, // 246: joule.v1.SettlementService.CheckSlips:output_type -> joule.v1.CheckSlipsResponse
+	220, // 247: joule.v1.SettlementService.CreateInvitation:output_type -> joule.v1.CreateInvitationResponse
+	221, // 248: joule.v1.SettlementService.RevokeInvitation:output_type -> joule.v1.Invitation
+	222, // 249: joule.v1.SettlementService.ListInvitations:output_type -> joule.v1.ListInvitationsResponse
+	223, // 250: joule.v1.SettlementService.CreateSignInLink:output_type -> joule.v1.CreateSignInLinkResponse
+	224, // 251: joule.v1.SettlementService.StartWebSession:output_type -> joule.v1.StartWebSessionResponse
+	225, // 252: joule.v1.SettlementService.ListWebSessions:output_type -> joule.v1.ListWebSessionsResponse
+	226, // 253: joule.v1.SettlementService.EndWebSessions:output_type -> joule.v1.EndWebSessionsResponse
+	227, // 254: joule.v1.SettlementService.ListAlerts:output_type -> joule.v1.ListAlertsResponse
+	228, // 255: joule.v1.SettlementService.ListCustomers:output_type -> joule.v1.ListCustomersResponse
+	229, // 256: joule.v1.SettlementService.ListSuppliers:output_type -> joule.v1.ListSuppliersResponse
+	230, // 257: joule.v1.SettlementService.InspectHosts:output_type -> joule.v1.InspectHostsResponse
+	231, // 258: joule.v1.SettlementService.ListJobs:output_type -> joule.v1.ListJobsResponse
+	232, // 259: joule.v1.SettlementService.GetJob:output_type -> joule.v1.GetJobResponse
+	233, // 260: joule.v1.SettlementService.ListEvents:output_type -> joule.v1.ListEventsResponse
+	234, // 261: joule.v1.SettlementService.GetTaskLog:output_type -> joule.v1.GetTaskLogResponse
+	235, // 262: joule.v1.SettlementService.ReadLog:output_type -> joule.v1.ReadLogResponse
+	236, // 263: joule.v1.SettlementService.GetJobMetrics:output_type -> joule.v1.GetJobMetricsResponse
+	237, // 264: joule.v1.SettlementService.EstimateJob:output_type -> joule.v1.EstimateJobResponse
+	238, // 265: joule.v1.SettlementService.SetSecret:output_type -> joule.v1.Secret
+	238, // 266: joule.v1.SettlementService.RemoveSecret:output_type -> joule.v1.Secret
+	239, // 267: joule.v1.SettlementService.ListSecrets:output_type -> joule.v1.ListSecretsResponse
+	240, // 268: joule.v1.SettlementService.GetReport:output_type -> joule.v1.GetReportResponse
+	241, // 269: joule.v1.SettlementService.ListPayments:output_type -> joule.v1.ListPaymentsResponse
+	242, // 270: joule.v1.SettlementService.Search:output_type -> joule.v1.SearchResponse
+	243, // 271: joule.v1.SettlementService.IssueInvoice:output_type -> joule.v1.IssueInvoiceResponse
+	244, // 272: joule.v1.SettlementService.ListInvoices:output_type -> joule.v1.ListInvoicesResponse
+	245, // 273: joule.v1.SettlementService.GetInvoice:output_type -> joule.v1.GetInvoiceResponse
+	161, // [161:274] is the sub-list for method output_type
+	48,  // [48:161] is the sub-list for method input_type
 	48,  // [48:48] is the sub-list for extension type_name
 	48,  // [48:48] is the sub-list for extension extendee
 	0,   // [0:48] is the sub-list for field type_name
@@ -5925,6 +5949,7 @@ func file_joule_v1_settlement_proto_init() {
 		return
 	}
 	file_joule_v1_app_proto_init()
+	file_joule_v1_cashier_proto_init()
 	file_joule_v1_customer_proto_init()
 	file_joule_v1_gateway_proto_init()
 	file_joule_v1_gpuprice_proto_init()

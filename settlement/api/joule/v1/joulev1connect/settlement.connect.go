@@ -92,6 +92,15 @@ const (
 	// SettlementServiceClaimWithdrawalProcedure is the fully-qualified name of the SettlementService's
 	// ClaimWithdrawal RPC.
 	SettlementServiceClaimWithdrawalProcedure = "/joule.v1.SettlementService/ClaimWithdrawal"
+	// SettlementServiceStartPayoutProcedure is the fully-qualified name of the SettlementService's
+	// StartPayout RPC.
+	SettlementServiceStartPayoutProcedure = "/joule.v1.SettlementService/StartPayout"
+	// SettlementServiceReversePaymentProcedure is the fully-qualified name of the SettlementService's
+	// ReversePayment RPC.
+	SettlementServiceReversePaymentProcedure = "/joule.v1.SettlementService/ReversePayment"
+	// SettlementServiceSupplierDepositProcedure is the fully-qualified name of the SettlementService's
+	// SupplierDeposit RPC.
+	SettlementServiceSupplierDepositProcedure = "/joule.v1.SettlementService/SupplierDeposit"
 	// SettlementServiceCancelWithdrawalProcedure is the fully-qualified name of the SettlementService's
 	// CancelWithdrawal RPC.
 	SettlementServiceCancelWithdrawalProcedure = "/joule.v1.SettlementService/CancelWithdrawal"
@@ -184,6 +193,12 @@ const (
 	// SettlementServiceListWithdrawalsProcedure is the fully-qualified name of the SettlementService's
 	// ListWithdrawals RPC.
 	SettlementServiceListWithdrawalsProcedure = "/joule.v1.SettlementService/ListWithdrawals"
+	// SettlementServiceListPayoutAddressesProcedure is the fully-qualified name of the
+	// SettlementService's ListPayoutAddresses RPC.
+	SettlementServiceListPayoutAddressesProcedure = "/joule.v1.SettlementService/ListPayoutAddresses"
+	// SettlementServiceGetPaymentLinkProcedure is the fully-qualified name of the SettlementService's
+	// GetPaymentLink RPC.
+	SettlementServiceGetPaymentLinkProcedure = "/joule.v1.SettlementService/GetPaymentLink"
 	// SettlementServiceGetPayoutAddressProcedure is the fully-qualified name of the SettlementService's
 	// GetPayoutAddress RPC.
 	SettlementServiceGetPayoutAddressProcedure = "/joule.v1.SettlementService/GetPayoutAddress"
@@ -379,6 +394,9 @@ type SettlementServiceClient interface {
 	ConfirmBatch(context.Context, *v1.ConfirmBatchRequest) (*v1.ConfirmBatchResponse, error)
 	FailWithdrawal(context.Context, *v1.FailWithdrawalRequest) (*v1.FailWithdrawalResponse, error)
 	ClaimWithdrawal(context.Context, *v1.ClaimWithdrawalRequest) (*v1.Withdrawal, error)
+	StartPayout(context.Context, *v1.StartPayoutRequest) (*v1.Withdrawal, error)
+	ReversePayment(context.Context, *v1.ReversePaymentRequest) (*v1.ReversePaymentResponse, error)
+	SupplierDeposit(context.Context, *v1.SupplierDepositRequest) (*v1.SupplierDepositResponse, error)
 	CancelWithdrawal(context.Context, *v1.CancelWithdrawalRequest) (*v1.Withdrawal, error)
 	SetPayoutAddress(context.Context, *v1.SetPayoutAddressRequest) (*v1.PayoutAddress, error)
 	AddReceiver(context.Context, *v1.AddReceiverRequest) (*v1.AddReceiverResponse, error)
@@ -410,6 +428,8 @@ type SettlementServiceClient interface {
 	GetPolicy(context.Context, *v1.GetPolicyRequest) (*v1.GetPolicyResponse, error)
 	ListRates(context.Context, *v1.ListRatesRequest) (*v1.ListRatesResponse, error)
 	ListWithdrawals(context.Context, *v1.ListWithdrawalsRequest) (*v1.ListWithdrawalsResponse, error)
+	ListPayoutAddresses(context.Context, *v1.ListPayoutAddressesRequest) (*v1.ListPayoutAddressesResponse, error)
+	GetPaymentLink(context.Context, *v1.GetPaymentLinkRequest) (*v1.GetPaymentLinkResponse, error)
 	GetPayoutAddress(context.Context, *v1.GetPayoutAddressRequest) (*v1.PayoutAddress, error)
 	GetSupplierFunds(context.Context, *v1.GetSupplierFundsRequest) (*v1.SupplierFunds, error)
 	ListReceivers(context.Context, *v1.ListReceiversRequest) (*v1.ListReceiversResponse, error)
@@ -617,6 +637,24 @@ func NewSettlementServiceClient(httpClient connect.HTTPClient, baseURL string, o
 			connect.WithSchema(settlementServiceMethods.ByName("ClaimWithdrawal")),
 			connect.WithClientOptions(opts...),
 		),
+		startPayout: connect.NewClient[v1.StartPayoutRequest, v1.Withdrawal](
+			httpClient,
+			baseURL+SettlementServiceStartPayoutProcedure,
+			connect.WithSchema(settlementServiceMethods.ByName("StartPayout")),
+			connect.WithClientOptions(opts...),
+		),
+		reversePayment: connect.NewClient[v1.ReversePaymentRequest, v1.ReversePaymentResponse](
+			httpClient,
+			baseURL+SettlementServiceReversePaymentProcedure,
+			connect.WithSchema(settlementServiceMethods.ByName("ReversePayment")),
+			connect.WithClientOptions(opts...),
+		),
+		supplierDeposit: connect.NewClient[v1.SupplierDepositRequest, v1.SupplierDepositResponse](
+			httpClient,
+			baseURL+SettlementServiceSupplierDepositProcedure,
+			connect.WithSchema(settlementServiceMethods.ByName("SupplierDeposit")),
+			connect.WithClientOptions(opts...),
+		),
 		cancelWithdrawal: connect.NewClient[v1.CancelWithdrawalRequest, v1.Withdrawal](
 			httpClient,
 			baseURL+SettlementServiceCancelWithdrawalProcedure,
@@ -801,6 +839,18 @@ func NewSettlementServiceClient(httpClient connect.HTTPClient, baseURL string, o
 			httpClient,
 			baseURL+SettlementServiceListWithdrawalsProcedure,
 			connect.WithSchema(settlementServiceMethods.ByName("ListWithdrawals")),
+			connect.WithClientOptions(opts...),
+		),
+		listPayoutAddresses: connect.NewClient[v1.ListPayoutAddressesRequest, v1.ListPayoutAddressesResponse](
+			httpClient,
+			baseURL+SettlementServiceListPayoutAddressesProcedure,
+			connect.WithSchema(settlementServiceMethods.ByName("ListPayoutAddresses")),
+			connect.WithClientOptions(opts...),
+		),
+		getPaymentLink: connect.NewClient[v1.GetPaymentLinkRequest, v1.GetPaymentLinkResponse](
+			httpClient,
+			baseURL+SettlementServiceGetPaymentLinkProcedure,
+			connect.WithSchema(settlementServiceMethods.ByName("GetPaymentLink")),
 			connect.WithClientOptions(opts...),
 		),
 		getPayoutAddress: connect.NewClient[v1.GetPayoutAddressRequest, v1.PayoutAddress](
@@ -1150,114 +1200,119 @@ func NewSettlementServiceClient(httpClient connect.HTTPClient, baseURL string, o
 
 // settlementServiceClient implements SettlementServiceClient.
 type settlementServiceClient struct {
-	createCustomer    *connect.Client[v1.CreateCustomerRequest, v1.CreateCustomerResponse]
-	suspendCustomer   *connect.Client[v1.SuspendCustomerRequest, v1.SuspendCustomerResponse]
-	resumeCustomer    *connect.Client[v1.ResumeCustomerRequest, v1.ResumeCustomerResponse]
-	closeCustomer     *connect.Client[v1.CloseCustomerRequest, v1.CloseCustomerResponse]
-	setCreditLine     *connect.Client[v1.SetCreditLineRequest, v1.SetCreditLineResponse]
-	createSupplier    *connect.Client[v1.CreateSupplierRequest, v1.CreateSupplierResponse]
-	enrollHost        *connect.Client[v1.EnrollHostRequest, v1.EnrollHostResponse]
-	setOffer          *connect.Client[v1.SetOfferRequest, v1.SetOfferResponse]
-	setRate           *connect.Client[v1.SetRateRequest, v1.SetRateResponse]
-	setPolicy         *connect.Client[v1.SetPolicyRequest, v1.SetPolicyResponse]
-	deposit           *connect.Client[v1.DepositRequest, v1.DepositResponse]
-	mint              *connect.Client[v1.MintRequest, v1.MintResponse]
-	withdraw          *connect.Client[v1.WithdrawRequest, v1.WithdrawResponse]
-	topUpLease        *connect.Client[v1.TopUpLeaseRequest, v1.TopUpLeaseResponse]
-	closeLease        *connect.Client[v1.CloseLeaseRequest, v1.CloseLeaseResponse]
-	requestWithdrawal *connect.Client[v1.RequestWithdrawalRequest, v1.RequestWithdrawalResponse]
-	confirmWithdrawal *connect.Client[v1.ConfirmWithdrawalRequest, v1.ConfirmWithdrawalResponse]
-	confirmBatch      *connect.Client[v1.ConfirmBatchRequest, v1.ConfirmBatchResponse]
-	failWithdrawal    *connect.Client[v1.FailWithdrawalRequest, v1.FailWithdrawalResponse]
-	claimWithdrawal   *connect.Client[v1.ClaimWithdrawalRequest, v1.Withdrawal]
-	cancelWithdrawal  *connect.Client[v1.CancelWithdrawalRequest, v1.Withdrawal]
-	setPayoutAddress  *connect.Client[v1.SetPayoutAddressRequest, v1.PayoutAddress]
-	addReceiver       *connect.Client[v1.AddReceiverRequest, v1.AddReceiverResponse]
-	removeReceiver    *connect.Client[v1.RemoveReceiverRequest, v1.Receiver]
-	testReceiver      *connect.Client[v1.TestReceiverRequest, v1.TestReceiverResponse]
-	overrideRate      *connect.Client[v1.OverrideRateRequest, v1.OverrideRateResponse]
-	setRateGuard      *connect.Client[v1.SetRateGuardRequest, v1.SetRateGuardResponse]
-	correctLease      *connect.Client[v1.CorrectLeaseRequest, v1.CorrectLeaseResponse]
-	correctDeposit    *connect.Client[v1.CorrectDepositRequest, v1.CorrectDepositResponse]
-	writeOffDebt      *connect.Client[v1.WriteOffDebtRequest, v1.WriteOffDebtResponse]
-	setStakePolicy    *connect.Client[v1.SetStakePolicyRequest, v1.SetStakePolicyResponse]
-	bond              *connect.Client[v1.BondRequest, v1.BondResponse]
-	unbond            *connect.Client[v1.UnbondRequest, v1.UnbondResponse]
-	buyStake          *connect.Client[v1.BuyStakeRequest, v1.BuyStakeResponse]
-	retireHost        *connect.Client[v1.RetireHostRequest, v1.RetireHostResponse]
-	setFineSchedule   *connect.Client[v1.SetFineScheduleRequest, v1.SetFineScheduleResponse]
-	issueFine         *connect.Client[v1.IssueFineRequest, v1.IssueFineResponse]
-	proposeFine       *connect.Client[v1.ProposeFineRequest, v1.ProposeFineResponse]
-	approveFine       *connect.Client[v1.ApproveFineRequest, v1.ApproveFineResponse]
-	appealFine        *connect.Client[v1.AppealFineRequest, v1.AppealFineResponse]
-	voidFine          *connect.Client[v1.VoidFineRequest, v1.VoidFineResponse]
-	listAccounts      *connect.Client[v1.ListAccountsRequest, v1.ListAccountsResponse]
-	listHosts         *connect.Client[v1.ListHostsRequest, v1.ListHostsResponse]
-	listLeases        *connect.Client[v1.ListLeasesRequest, v1.ListLeasesResponse]
-	explainLease      *connect.Client[v1.ExplainLeaseRequest, v1.ExplainLeaseResponse]
-	getBill           *connect.Client[v1.GetBillRequest, v1.GetBillResponse]
-	getStatement      *connect.Client[v1.GetStatementRequest, v1.GetStatementResponse]
-	getStatus         *connect.Client[v1.GetStatusRequest, v1.GetStatusResponse]
-	getPolicy         *connect.Client[v1.GetPolicyRequest, v1.GetPolicyResponse]
-	listRates         *connect.Client[v1.ListRatesRequest, v1.ListRatesResponse]
-	listWithdrawals   *connect.Client[v1.ListWithdrawalsRequest, v1.ListWithdrawalsResponse]
-	getPayoutAddress  *connect.Client[v1.GetPayoutAddressRequest, v1.PayoutAddress]
-	getSupplierFunds  *connect.Client[v1.GetSupplierFundsRequest, v1.SupplierFunds]
-	listReceivers     *connect.Client[v1.ListReceiversRequest, v1.ListReceiversResponse]
-	suggestOffers     *connect.Client[v1.SuggestOffersRequest, v1.SuggestOffersResponse]
-	listCorrections   *connect.Client[v1.ListCorrectionsRequest, v1.ListCorrectionsResponse]
-	getBudget         *connect.Client[v1.GetBudgetRequest, v1.GetBudgetResponse]
-	getSupplier       *connect.Client[v1.GetSupplierRequest, v1.GetSupplierResponse]
-	simulateFine      *connect.Client[v1.SimulateFineRequest, v1.SimulateFineResponse]
-	getFine           *connect.Client[v1.GetFineRequest, v1.GetFineResponse]
-	listFines         *connect.Client[v1.ListFinesRequest, v1.ListFinesResponse]
-	listOffences      *connect.Client[v1.ListOffencesRequest, v1.ListOffencesResponse]
-	listPools         *connect.Client[v1.ListPoolsRequest, v1.ListPoolsResponse]
-	getPool           *connect.Client[v1.GetPoolRequest, v1.GetPoolResponse]
-	moveSlot          *connect.Client[v1.MoveSlotRequest, v1.MoveSlotResponse]
-	listServices      *connect.Client[v1.ListServicesRequest, v1.ListServicesResponse]
-	drainHost         *connect.Client[v1.DrainHostRequest, v1.DrainHostResponse]
-	getCustomer       *connect.Client[v1.GetCustomerRequest, v1.GetCustomerResponse]
-	getCapacity       *connect.Client[v1.GetCapacityRequest, v1.GetCapacityResponse]
-	grantAccess       *connect.Client[v1.GrantAccessRequest, v1.AccessResponse]
-	rotateAccess      *connect.Client[v1.RotateAccessRequest, v1.AccessResponse]
-	revokeAccess      *connect.Client[v1.RevokeAccessRequest, v1.AccessResponse]
-	listAccess        *connect.Client[v1.ListAccessRequest, v1.ListAccessResponse]
-	whoAmI            *connect.Client[v1.WhoAmIRequest, v1.WhoAmIResponse]
-	setApprovals      *connect.Client[v1.SetApprovalsRequest, v1.SetApprovalsResponse]
-	setBounds         *connect.Client[v1.SetBoundsRequest, v1.SetBoundsResponse]
-	approveOrder      *connect.Client[v1.ApproveOrderRequest, v1.OrderResponse]
-	refuseOrder       *connect.Client[v1.RefuseOrderRequest, v1.OrderResponse]
-	getOrder          *connect.Client[v1.GetOrderRequest, v1.GetOrderResponse]
-	listOrders        *connect.Client[v1.ListOrdersRequest, v1.ListOrdersResponse]
-	checkSlips        *connect.Client[v1.CheckSlipsRequest, v1.CheckSlipsResponse]
-	createInvitation  *connect.Client[v1.CreateInvitationRequest, v1.CreateInvitationResponse]
-	revokeInvitation  *connect.Client[v1.RevokeInvitationRequest, v1.Invitation]
-	listInvitations   *connect.Client[v1.ListInvitationsRequest, v1.ListInvitationsResponse]
-	createSignInLink  *connect.Client[v1.CreateSignInLinkRequest, v1.CreateSignInLinkResponse]
-	startWebSession   *connect.Client[v1.StartWebSessionRequest, v1.StartWebSessionResponse]
-	listWebSessions   *connect.Client[v1.ListWebSessionsRequest, v1.ListWebSessionsResponse]
-	endWebSessions    *connect.Client[v1.EndWebSessionsRequest, v1.EndWebSessionsResponse]
-	listAlerts        *connect.Client[v1.ListAlertsRequest, v1.ListAlertsResponse]
-	listCustomers     *connect.Client[v1.ListCustomersRequest, v1.ListCustomersResponse]
-	listSuppliers     *connect.Client[v1.ListSuppliersRequest, v1.ListSuppliersResponse]
-	inspectHosts      *connect.Client[v1.InspectHostsRequest, v1.InspectHostsResponse]
-	listJobs          *connect.Client[v1.ListJobsRequest, v1.ListJobsResponse]
-	getJob            *connect.Client[v1.GetJobRequest, v1.GetJobResponse]
-	listEvents        *connect.Client[v1.ListEventsRequest, v1.ListEventsResponse]
-	getTaskLog        *connect.Client[v1.GetTaskLogRequest, v1.GetTaskLogResponse]
-	readLog           *connect.Client[v1.ReadLogRequest, v1.ReadLogResponse]
-	getJobMetrics     *connect.Client[v1.GetJobMetricsRequest, v1.GetJobMetricsResponse]
-	estimateJob       *connect.Client[v1.EstimateJobRequest, v1.EstimateJobResponse]
-	setSecret         *connect.Client[v1.SetSecretRequest, v1.Secret]
-	removeSecret      *connect.Client[v1.RemoveSecretRequest, v1.Secret]
-	listSecrets       *connect.Client[v1.ListSecretsRequest, v1.ListSecretsResponse]
-	getReport         *connect.Client[v1.GetReportRequest, v1.GetReportResponse]
-	listPayments      *connect.Client[v1.ListPaymentsRequest, v1.ListPaymentsResponse]
-	search            *connect.Client[v1.SearchRequest, v1.SearchResponse]
-	issueInvoice      *connect.Client[v1.IssueInvoiceRequest, v1.IssueInvoiceResponse]
-	listInvoices      *connect.Client[v1.ListInvoicesRequest, v1.ListInvoicesResponse]
-	getInvoice        *connect.Client[v1.GetInvoiceRequest, v1.GetInvoiceResponse]
+	createCustomer      *connect.Client[v1.CreateCustomerRequest, v1.CreateCustomerResponse]
+	suspendCustomer     *connect.Client[v1.SuspendCustomerRequest, v1.SuspendCustomerResponse]
+	resumeCustomer      *connect.Client[v1.ResumeCustomerRequest, v1.ResumeCustomerResponse]
+	closeCustomer       *connect.Client[v1.CloseCustomerRequest, v1.CloseCustomerResponse]
+	setCreditLine       *connect.Client[v1.SetCreditLineRequest, v1.SetCreditLineResponse]
+	createSupplier      *connect.Client[v1.CreateSupplierRequest, v1.CreateSupplierResponse]
+	enrollHost          *connect.Client[v1.EnrollHostRequest, v1.EnrollHostResponse]
+	setOffer            *connect.Client[v1.SetOfferRequest, v1.SetOfferResponse]
+	setRate             *connect.Client[v1.SetRateRequest, v1.SetRateResponse]
+	setPolicy           *connect.Client[v1.SetPolicyRequest, v1.SetPolicyResponse]
+	deposit             *connect.Client[v1.DepositRequest, v1.DepositResponse]
+	mint                *connect.Client[v1.MintRequest, v1.MintResponse]
+	withdraw            *connect.Client[v1.WithdrawRequest, v1.WithdrawResponse]
+	topUpLease          *connect.Client[v1.TopUpLeaseRequest, v1.TopUpLeaseResponse]
+	closeLease          *connect.Client[v1.CloseLeaseRequest, v1.CloseLeaseResponse]
+	requestWithdrawal   *connect.Client[v1.RequestWithdrawalRequest, v1.RequestWithdrawalResponse]
+	confirmWithdrawal   *connect.Client[v1.ConfirmWithdrawalRequest, v1.ConfirmWithdrawalResponse]
+	confirmBatch        *connect.Client[v1.ConfirmBatchRequest, v1.ConfirmBatchResponse]
+	failWithdrawal      *connect.Client[v1.FailWithdrawalRequest, v1.FailWithdrawalResponse]
+	claimWithdrawal     *connect.Client[v1.ClaimWithdrawalRequest, v1.Withdrawal]
+	startPayout         *connect.Client[v1.StartPayoutRequest, v1.Withdrawal]
+	reversePayment      *connect.Client[v1.ReversePaymentRequest, v1.ReversePaymentResponse]
+	supplierDeposit     *connect.Client[v1.SupplierDepositRequest, v1.SupplierDepositResponse]
+	cancelWithdrawal    *connect.Client[v1.CancelWithdrawalRequest, v1.Withdrawal]
+	setPayoutAddress    *connect.Client[v1.SetPayoutAddressRequest, v1.PayoutAddress]
+	addReceiver         *connect.Client[v1.AddReceiverRequest, v1.AddReceiverResponse]
+	removeReceiver      *connect.Client[v1.RemoveReceiverRequest, v1.Receiver]
+	testReceiver        *connect.Client[v1.TestReceiverRequest, v1.TestReceiverResponse]
+	overrideRate        *connect.Client[v1.OverrideRateRequest, v1.OverrideRateResponse]
+	setRateGuard        *connect.Client[v1.SetRateGuardRequest, v1.SetRateGuardResponse]
+	correctLease        *connect.Client[v1.CorrectLeaseRequest, v1.CorrectLeaseResponse]
+	correctDeposit      *connect.Client[v1.CorrectDepositRequest, v1.CorrectDepositResponse]
+	writeOffDebt        *connect.Client[v1.WriteOffDebtRequest, v1.WriteOffDebtResponse]
+	setStakePolicy      *connect.Client[v1.SetStakePolicyRequest, v1.SetStakePolicyResponse]
+	bond                *connect.Client[v1.BondRequest, v1.BondResponse]
+	unbond              *connect.Client[v1.UnbondRequest, v1.UnbondResponse]
+	buyStake            *connect.Client[v1.BuyStakeRequest, v1.BuyStakeResponse]
+	retireHost          *connect.Client[v1.RetireHostRequest, v1.RetireHostResponse]
+	setFineSchedule     *connect.Client[v1.SetFineScheduleRequest, v1.SetFineScheduleResponse]
+	issueFine           *connect.Client[v1.IssueFineRequest, v1.IssueFineResponse]
+	proposeFine         *connect.Client[v1.ProposeFineRequest, v1.ProposeFineResponse]
+	approveFine         *connect.Client[v1.ApproveFineRequest, v1.ApproveFineResponse]
+	appealFine          *connect.Client[v1.AppealFineRequest, v1.AppealFineResponse]
+	voidFine            *connect.Client[v1.VoidFineRequest, v1.VoidFineResponse]
+	listAccounts        *connect.Client[v1.ListAccountsRequest, v1.ListAccountsResponse]
+	listHosts           *connect.Client[v1.ListHostsRequest, v1.ListHostsResponse]
+	listLeases          *connect.Client[v1.ListLeasesRequest, v1.ListLeasesResponse]
+	explainLease        *connect.Client[v1.ExplainLeaseRequest, v1.ExplainLeaseResponse]
+	getBill             *connect.Client[v1.GetBillRequest, v1.GetBillResponse]
+	getStatement        *connect.Client[v1.GetStatementRequest, v1.GetStatementResponse]
+	getStatus           *connect.Client[v1.GetStatusRequest, v1.GetStatusResponse]
+	getPolicy           *connect.Client[v1.GetPolicyRequest, v1.GetPolicyResponse]
+	listRates           *connect.Client[v1.ListRatesRequest, v1.ListRatesResponse]
+	listWithdrawals     *connect.Client[v1.ListWithdrawalsRequest, v1.ListWithdrawalsResponse]
+	listPayoutAddresses *connect.Client[v1.ListPayoutAddressesRequest, v1.ListPayoutAddressesResponse]
+	getPaymentLink      *connect.Client[v1.GetPaymentLinkRequest, v1.GetPaymentLinkResponse]
+	getPayoutAddress    *connect.Client[v1.GetPayoutAddressRequest, v1.PayoutAddress]
+	getSupplierFunds    *connect.Client[v1.GetSupplierFundsRequest, v1.SupplierFunds]
+	listReceivers       *connect.Client[v1.ListReceiversRequest, v1.ListReceiversResponse]
+	suggestOffers       *connect.Client[v1.SuggestOffersRequest, v1.SuggestOffersResponse]
+	listCorrections     *connect.Client[v1.ListCorrectionsRequest, v1.ListCorrectionsResponse]
+	getBudget           *connect.Client[v1.GetBudgetRequest, v1.GetBudgetResponse]
+	getSupplier         *connect.Client[v1.GetSupplierRequest, v1.GetSupplierResponse]
+	simulateFine        *connect.Client[v1.SimulateFineRequest, v1.SimulateFineResponse]
+	getFine             *connect.Client[v1.GetFineRequest, v1.GetFineResponse]
+	listFines           *connect.Client[v1.ListFinesRequest, v1.ListFinesResponse]
+	listOffences        *connect.Client[v1.ListOffencesRequest, v1.ListOffencesResponse]
+	listPools           *connect.Client[v1.ListPoolsRequest, v1.ListPoolsResponse]
+	getPool             *connect.Client[v1.GetPoolRequest, v1.GetPoolResponse]
+	moveSlot            *connect.Client[v1.MoveSlotRequest, v1.MoveSlotResponse]
+	listServices        *connect.Client[v1.ListServicesRequest, v1.ListServicesResponse]
+	drainHost           *connect.Client[v1.DrainHostRequest, v1.DrainHostResponse]
+	getCustomer         *connect.Client[v1.GetCustomerRequest, v1.GetCustomerResponse]
+	getCapacity         *connect.Client[v1.GetCapacityRequest, v1.GetCapacityResponse]
+	grantAccess         *connect.Client[v1.GrantAccessRequest, v1.AccessResponse]
+	rotateAccess        *connect.Client[v1.RotateAccessRequest, v1.AccessResponse]
+	revokeAccess        *connect.Client[v1.RevokeAccessRequest, v1.AccessResponse]
+	listAccess          *connect.Client[v1.ListAccessRequest, v1.ListAccessResponse]
+	whoAmI              *connect.Client[v1.WhoAmIRequest, v1.WhoAmIResponse]
+	setApprovals        *connect.Client[v1.SetApprovalsRequest, v1.SetApprovalsResponse]
+	setBounds           *connect.Client[v1.SetBoundsRequest, v1.SetBoundsResponse]
+	approveOrder        *connect.Client[v1.ApproveOrderRequest, v1.OrderResponse]
+	refuseOrder         *connect.Client[v1.RefuseOrderRequest, v1.OrderResponse]
+	getOrder            *connect.Client[v1.GetOrderRequest, v1.GetOrderResponse]
+	listOrders          *connect.Client[v1.ListOrdersRequest, v1.ListOrdersResponse]
+	checkSlips          *connect.Client[v1.CheckSlipsRequest, v1.CheckSlipsResponse]
+	createInvitation    *connect.Client[v1.CreateInvitationRequest, v1.CreateInvitationResponse]
+	revokeInvitation    *connect.Client[v1.RevokeInvitationRequest, v1.Invitation]
+	listInvitations     *connect.Client[v1.ListInvitationsRequest, v1.ListInvitationsResponse]
+	createSignInLink    *connect.Client[v1.CreateSignInLinkRequest, v1.CreateSignInLinkResponse]
+	startWebSession     *connect.Client[v1.StartWebSessionRequest, v1.StartWebSessionResponse]
+	listWebSessions     *connect.Client[v1.ListWebSessionsRequest, v1.ListWebSessionsResponse]
+	endWebSessions      *connect.Client[v1.EndWebSessionsRequest, v1.EndWebSessionsResponse]
+	listAlerts          *connect.Client[v1.ListAlertsRequest, v1.ListAlertsResponse]
+	listCustomers       *connect.Client[v1.ListCustomersRequest, v1.ListCustomersResponse]
+	listSuppliers       *connect.Client[v1.ListSuppliersRequest, v1.ListSuppliersResponse]
+	inspectHosts        *connect.Client[v1.InspectHostsRequest, v1.InspectHostsResponse]
+	listJobs            *connect.Client[v1.ListJobsRequest, v1.ListJobsResponse]
+	getJob              *connect.Client[v1.GetJobRequest, v1.GetJobResponse]
+	listEvents          *connect.Client[v1.ListEventsRequest, v1.ListEventsResponse]
+	getTaskLog          *connect.Client[v1.GetTaskLogRequest, v1.GetTaskLogResponse]
+	readLog             *connect.Client[v1.ReadLogRequest, v1.ReadLogResponse]
+	getJobMetrics       *connect.Client[v1.GetJobMetricsRequest, v1.GetJobMetricsResponse]
+	estimateJob         *connect.Client[v1.EstimateJobRequest, v1.EstimateJobResponse]
+	setSecret           *connect.Client[v1.SetSecretRequest, v1.Secret]
+	removeSecret        *connect.Client[v1.RemoveSecretRequest, v1.Secret]
+	listSecrets         *connect.Client[v1.ListSecretsRequest, v1.ListSecretsResponse]
+	getReport           *connect.Client[v1.GetReportRequest, v1.GetReportResponse]
+	listPayments        *connect.Client[v1.ListPaymentsRequest, v1.ListPaymentsResponse]
+	search              *connect.Client[v1.SearchRequest, v1.SearchResponse]
+	issueInvoice        *connect.Client[v1.IssueInvoiceRequest, v1.IssueInvoiceResponse]
+	listInvoices        *connect.Client[v1.ListInvoicesRequest, v1.ListInvoicesResponse]
+	getInvoice          *connect.Client[v1.GetInvoiceRequest, v1.GetInvoiceResponse]
 }
 
 // CreateCustomer calls joule.v1.SettlementService.CreateCustomer.
@@ -1434,6 +1489,33 @@ func (c *settlementServiceClient) FailWithdrawal(ctx context.Context, req *v1.Fa
 // ClaimWithdrawal calls joule.v1.SettlementService.ClaimWithdrawal.
 func (c *settlementServiceClient) ClaimWithdrawal(ctx context.Context, req *v1.ClaimWithdrawalRequest) (*v1.Withdrawal, error) {
 	response, err := c.claimWithdrawal.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// StartPayout calls joule.v1.SettlementService.StartPayout.
+func (c *settlementServiceClient) StartPayout(ctx context.Context, req *v1.StartPayoutRequest) (*v1.Withdrawal, error) {
+	response, err := c.startPayout.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// ReversePayment calls joule.v1.SettlementService.ReversePayment.
+func (c *settlementServiceClient) ReversePayment(ctx context.Context, req *v1.ReversePaymentRequest) (*v1.ReversePaymentResponse, error) {
+	response, err := c.reversePayment.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// SupplierDeposit calls joule.v1.SettlementService.SupplierDeposit.
+func (c *settlementServiceClient) SupplierDeposit(ctx context.Context, req *v1.SupplierDepositRequest) (*v1.SupplierDepositResponse, error) {
+	response, err := c.supplierDeposit.CallUnary(ctx, connect.NewRequest(req))
 	if response != nil {
 		return response.Msg, err
 	}
@@ -1713,6 +1795,24 @@ func (c *settlementServiceClient) ListRates(ctx context.Context, req *v1.ListRat
 // ListWithdrawals calls joule.v1.SettlementService.ListWithdrawals.
 func (c *settlementServiceClient) ListWithdrawals(ctx context.Context, req *v1.ListWithdrawalsRequest) (*v1.ListWithdrawalsResponse, error) {
 	response, err := c.listWithdrawals.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// ListPayoutAddresses calls joule.v1.SettlementService.ListPayoutAddresses.
+func (c *settlementServiceClient) ListPayoutAddresses(ctx context.Context, req *v1.ListPayoutAddressesRequest) (*v1.ListPayoutAddressesResponse, error) {
+	response, err := c.listPayoutAddresses.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// GetPaymentLink calls joule.v1.SettlementService.GetPaymentLink.
+func (c *settlementServiceClient) GetPaymentLink(ctx context.Context, req *v1.GetPaymentLinkRequest) (*v1.GetPaymentLinkResponse, error) {
+	response, err := c.getPaymentLink.CallUnary(ctx, connect.NewRequest(req))
 	if response != nil {
 		return response.Msg, err
 	}
@@ -2254,6 +2354,9 @@ type SettlementServiceHandler interface {
 	ConfirmBatch(context.Context, *v1.ConfirmBatchRequest) (*v1.ConfirmBatchResponse, error)
 	FailWithdrawal(context.Context, *v1.FailWithdrawalRequest) (*v1.FailWithdrawalResponse, error)
 	ClaimWithdrawal(context.Context, *v1.ClaimWithdrawalRequest) (*v1.Withdrawal, error)
+	StartPayout(context.Context, *v1.StartPayoutRequest) (*v1.Withdrawal, error)
+	ReversePayment(context.Context, *v1.ReversePaymentRequest) (*v1.ReversePaymentResponse, error)
+	SupplierDeposit(context.Context, *v1.SupplierDepositRequest) (*v1.SupplierDepositResponse, error)
 	CancelWithdrawal(context.Context, *v1.CancelWithdrawalRequest) (*v1.Withdrawal, error)
 	SetPayoutAddress(context.Context, *v1.SetPayoutAddressRequest) (*v1.PayoutAddress, error)
 	AddReceiver(context.Context, *v1.AddReceiverRequest) (*v1.AddReceiverResponse, error)
@@ -2285,6 +2388,8 @@ type SettlementServiceHandler interface {
 	GetPolicy(context.Context, *v1.GetPolicyRequest) (*v1.GetPolicyResponse, error)
 	ListRates(context.Context, *v1.ListRatesRequest) (*v1.ListRatesResponse, error)
 	ListWithdrawals(context.Context, *v1.ListWithdrawalsRequest) (*v1.ListWithdrawalsResponse, error)
+	ListPayoutAddresses(context.Context, *v1.ListPayoutAddressesRequest) (*v1.ListPayoutAddressesResponse, error)
+	GetPaymentLink(context.Context, *v1.GetPaymentLinkRequest) (*v1.GetPaymentLinkResponse, error)
 	GetPayoutAddress(context.Context, *v1.GetPayoutAddressRequest) (*v1.PayoutAddress, error)
 	GetSupplierFunds(context.Context, *v1.GetSupplierFundsRequest) (*v1.SupplierFunds, error)
 	ListReceivers(context.Context, *v1.ListReceiversRequest) (*v1.ListReceiversResponse, error)
@@ -2488,6 +2593,24 @@ func NewSettlementServiceHandler(svc SettlementServiceHandler, opts ...connect.H
 		connect.WithSchema(settlementServiceMethods.ByName("ClaimWithdrawal")),
 		connect.WithHandlerOptions(opts...),
 	)
+	settlementServiceStartPayoutHandler := connect.NewUnaryHandlerSimple(
+		SettlementServiceStartPayoutProcedure,
+		svc.StartPayout,
+		connect.WithSchema(settlementServiceMethods.ByName("StartPayout")),
+		connect.WithHandlerOptions(opts...),
+	)
+	settlementServiceReversePaymentHandler := connect.NewUnaryHandlerSimple(
+		SettlementServiceReversePaymentProcedure,
+		svc.ReversePayment,
+		connect.WithSchema(settlementServiceMethods.ByName("ReversePayment")),
+		connect.WithHandlerOptions(opts...),
+	)
+	settlementServiceSupplierDepositHandler := connect.NewUnaryHandlerSimple(
+		SettlementServiceSupplierDepositProcedure,
+		svc.SupplierDeposit,
+		connect.WithSchema(settlementServiceMethods.ByName("SupplierDeposit")),
+		connect.WithHandlerOptions(opts...),
+	)
 	settlementServiceCancelWithdrawalHandler := connect.NewUnaryHandlerSimple(
 		SettlementServiceCancelWithdrawalProcedure,
 		svc.CancelWithdrawal,
@@ -2672,6 +2795,18 @@ func NewSettlementServiceHandler(svc SettlementServiceHandler, opts ...connect.H
 		SettlementServiceListWithdrawalsProcedure,
 		svc.ListWithdrawals,
 		connect.WithSchema(settlementServiceMethods.ByName("ListWithdrawals")),
+		connect.WithHandlerOptions(opts...),
+	)
+	settlementServiceListPayoutAddressesHandler := connect.NewUnaryHandlerSimple(
+		SettlementServiceListPayoutAddressesProcedure,
+		svc.ListPayoutAddresses,
+		connect.WithSchema(settlementServiceMethods.ByName("ListPayoutAddresses")),
+		connect.WithHandlerOptions(opts...),
+	)
+	settlementServiceGetPaymentLinkHandler := connect.NewUnaryHandlerSimple(
+		SettlementServiceGetPaymentLinkProcedure,
+		svc.GetPaymentLink,
+		connect.WithSchema(settlementServiceMethods.ByName("GetPaymentLink")),
 		connect.WithHandlerOptions(opts...),
 	)
 	settlementServiceGetPayoutAddressHandler := connect.NewUnaryHandlerSimple(
@@ -3058,6 +3193,12 @@ func NewSettlementServiceHandler(svc SettlementServiceHandler, opts ...connect.H
 			settlementServiceFailWithdrawalHandler.ServeHTTP(w, r)
 		case SettlementServiceClaimWithdrawalProcedure:
 			settlementServiceClaimWithdrawalHandler.ServeHTTP(w, r)
+		case SettlementServiceStartPayoutProcedure:
+			settlementServiceStartPayoutHandler.ServeHTTP(w, r)
+		case SettlementServiceReversePaymentProcedure:
+			settlementServiceReversePaymentHandler.ServeHTTP(w, r)
+		case SettlementServiceSupplierDepositProcedure:
+			settlementServiceSupplierDepositHandler.ServeHTTP(w, r)
 		case SettlementServiceCancelWithdrawalProcedure:
 			settlementServiceCancelWithdrawalHandler.ServeHTTP(w, r)
 		case SettlementServiceSetPayoutAddressProcedure:
@@ -3120,6 +3261,10 @@ func NewSettlementServiceHandler(svc SettlementServiceHandler, opts ...connect.H
 			settlementServiceListRatesHandler.ServeHTTP(w, r)
 		case SettlementServiceListWithdrawalsProcedure:
 			settlementServiceListWithdrawalsHandler.ServeHTTP(w, r)
+		case SettlementServiceListPayoutAddressesProcedure:
+			settlementServiceListPayoutAddressesHandler.ServeHTTP(w, r)
+		case SettlementServiceGetPaymentLinkProcedure:
+			settlementServiceGetPaymentLinkHandler.ServeHTTP(w, r)
 		case SettlementServiceGetPayoutAddressProcedure:
 			settlementServiceGetPayoutAddressHandler.ServeHTTP(w, r)
 		case SettlementServiceGetSupplierFundsProcedure:
@@ -3323,6 +3468,18 @@ func (UnimplementedSettlementServiceHandler) ClaimWithdrawal(context.Context, *v
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.ClaimWithdrawal is not implemented"))
 }
 
+func (UnimplementedSettlementServiceHandler) StartPayout(context.Context, *v1.StartPayoutRequest) (*v1.Withdrawal, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.StartPayout is not implemented"))
+}
+
+func (UnimplementedSettlementServiceHandler) ReversePayment(context.Context, *v1.ReversePaymentRequest) (*v1.ReversePaymentResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.ReversePayment is not implemented"))
+}
+
+func (UnimplementedSettlementServiceHandler) SupplierDeposit(context.Context, *v1.SupplierDepositRequest) (*v1.SupplierDepositResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.SupplierDeposit is not implemented"))
+}
+
 func (UnimplementedSettlementServiceHandler) CancelWithdrawal(context.Context, *v1.CancelWithdrawalRequest) (*v1.Withdrawal, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.CancelWithdrawal is not implemented"))
 }
@@ -3445,6 +3602,14 @@ func (UnimplementedSettlementServiceHandler) ListRates(context.Context, *v1.List
 
 func (UnimplementedSettlementServiceHandler) ListWithdrawals(context.Context, *v1.ListWithdrawalsRequest) (*v1.ListWithdrawalsResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.ListWithdrawals is not implemented"))
+}
+
+func (UnimplementedSettlementServiceHandler) ListPayoutAddresses(context.Context, *v1.ListPayoutAddressesRequest) (*v1.ListPayoutAddressesResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.ListPayoutAddresses is not implemented"))
+}
+
+func (UnimplementedSettlementServiceHandler) GetPaymentLink(context.Context, *v1.GetPaymentLinkRequest) (*v1.GetPaymentLinkResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.GetPaymentLink is not implemented"))
 }
 
 func (UnimplementedSettlementServiceHandler) GetPayoutAddress(context.Context, *v1.GetPayoutAddressRequest) (*v1.PayoutAddress, error) {
