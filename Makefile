@@ -145,7 +145,7 @@ arch: ## check who may import whom, and other rules of structure
 	$(GO) test -count=1 ./cli/archtest
 
 .PHONY: ci
-ci: fmt-check vet lint check-terraform check-generate race test test-interop test-terraform sim ## everything that must pass
+ci: fmt-check vet lint check-terraform check-generate race test test-interop test-cashier test-terraform sim ## everything that must pass
 
 .PHONY: clean
 clean: ## remove what was built, but for the tools

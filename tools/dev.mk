@@ -49,6 +49,23 @@ $(INTEROP)/connectconformance: tools/interop/go.mod tools/interop/go.sum
 test-interop: build $(INTEROP)/connectconformance ## run the test suites of gRPC and Connect through a gateway and a relay; needs root
 	$(GO) test -v -count=1 -timeout 10m -run TestInterop ./tools/proxybench -args -suites $(CURDIR)/$(INTEROP)
 
+CASHIER := build/cashier
+
+$(CASHIER)/geth: tools/geth/go.mod tools/geth/go.sum
+$(CASHIER)/stripe-mock: tools/stripemock/go.mod tools/stripemock/go.sum
+$(CASHIER)/geth $(CASHIER)/stripe-mock:
+	@echo "building $(@F): once, up to 4 minutes"
+	cd $(<D) && CGO_ENABLED=0 $(GO) build -v -ldflags '-s -w' -o ../../$@ tool 2>&1 | $(PROGRESS)
+	@touch $@
+
+$(CASHIER)/multicall.hex: $(wildcard tools/cashiertorture/token/*)
+	@$(call need,npm,npm)
+	mkdir -p $(@D) && cp $^ $(@D) && cd $(@D) && npm install --silent --ignore-scripts --no-audit && node build.js
+
+.PHONY: test-cashier
+test-cashier: build $(addprefix $(CASHIER)/,geth stripe-mock multicall.hex) ## kill a cashier at every step, beside stripe-mock and geth (PAYMENTS=40 in, and as many out)
+	$(GO) test -v -count=1 -timeout 30m ./tools/cashiertorture $(ARGS) -args -tools $(CURDIR)/$(CASHIER) -payments $(or $(PAYMENTS),40)
+
 .PHONY: test-terraform
 test-terraform: build terraform-provider $(CLUSTER_TOOLS) $(patsubst $(CURDIR)/%,%,$(filter $(CURDIR)/%,$(TOFU))) ## apply the Terraform modules, examples and provider to real servers
 	cd terraform/provider && $(GO) test ./...

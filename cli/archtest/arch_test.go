@@ -106,6 +106,17 @@ var table = map[string]rule{
 			"settlement/dashboard", "settlement/provision", "settlement/courier", "settlement/leader/notify", "settlement/leader/payout", "settlement/leader/rate", "settlement/leader/rate/feed", "settlement/reload", "settlement/report", "settlement/leader/rollout", "settlement/server", "settlement/services", "settlement/textfile", "settlement/backup", "settlement/backup/schedule", "settlement/vitals", "settlement/witness"},
 		theirs: []string{"github.com/hashicorp/hcl/v2"}},
 
+	"settlement/cashier": {ours: append([]string{"settlement/client", "settlement/money", "settlement/order", "settlement/textfile"}, apis...),
+		theirs: []string{"connectrpc.com/connect", "go.etcd.io/bbolt", "golang.org/x/crypto/ssh"}},
+	"settlement/cashier/stripe":  {ours: []string{"settlement/cashier", "settlement/money"}},
+	"settlement/cashier/program": {ours: []string{"settlement/cashier", "settlement/money"}},
+	"settlement/cashier/bank":    {ours: []string{"settlement/cashier", "settlement/money", "settlement/payee", "settlement/textfile"}, theirs: []string{"golang.org/x/text"}},
+	"settlement/cashier/evm":     {ours: []string{"settlement/cashier", "settlement/money", "settlement/payee"}, theirs: []string{"github.com/decred/dcrd/dcrec/secp256k1/v4", "golang.org/x/crypto/sha3"}},
+	"settlement/cashier/daemon": {
+		ours: []string{"settlement/access", "settlement/cashier", "settlement/cashier/bank", "settlement/cashier/evm", "settlement/cashier/program", "settlement/cashier/stripe",
+			"settlement/client", "settlement/order", "settlement/reload", "settlement/textfile", "settlement/tlsca"},
+		theirs: []string{"github.com/hashicorp/hcl/v2", "github.com/prometheus/client_golang", "golang.org/x/crypto/ssh"}},
+
 	"tools/bench": {ours: []string{"tools/bench/alone", "tools/bench/cluster", "tools/bench/growth", "tools/bench/postgres",
 		"tools/bench/workload"}, theirs: []string{"golang.org/x/sys/unix"}},
 	"tools/sampledata":        {ours: []string{"raftstore", "settlement/ledger", "settlement/node", "settlement/wire"}},
@@ -203,7 +214,7 @@ var table = map[string]rule{
 	"cli/contexts": {ours: []string{"settlement/textfile"}},
 	"cli/sshkey":   {ours: []string{"settlement/order", "settlement/textfile"}, theirs: []string{"golang.org/x/crypto/ssh"}},
 	"cli/command": {
-		ours:   append([]string{"cli/app", "cli/mcpserver", "settlement/secrets", "settlement/nomad", "cli/contexts", "cli/serversetup", "driver/join/invitation", "settlement/tlsca", "cli/sshkey", "settlement/csvtext", "settlement/invoice", "settlement/ledger", "settlement/order", "settlement/wire", "cli/output", "driver/hostapi", "settlement/access", "settlement/money", "settlement/client", "settlement/refusal", "settlement/textfile"}, apis...),
+		ours:   append([]string{"cli/app", "cli/mcpserver", "settlement/secrets", "settlement/nomad", "cli/contexts", "cli/serversetup", "settlement/cashier", "settlement/cashier/bank", "settlement/cashier/daemon", "driver/join/invitation", "settlement/tlsca", "cli/sshkey", "settlement/csvtext", "settlement/invoice", "settlement/ledger", "settlement/order", "settlement/wire", "cli/output", "driver/hostapi", "settlement/access", "settlement/money", "settlement/client", "settlement/refusal", "settlement/textfile"}, apis...),
 		theirs: []string{"github.com/mattn/go-shellwords", "github.com/hashicorp/hcl/v2", "github.com/urfave/cli/v2", "connectrpc.com/connect", "google.golang.org/protobuf"}},
 	"jobs":      {},
 	"cli/batch": {ours: []string{"cli/output", "settlement/refusal", "driver/batchinit", "driver/dirstream", "settlement/nomad"}, theirs: []string{"github.com/hashicorp/nomad/api"}},
@@ -222,14 +233,14 @@ var table = map[string]rule{
 	"tools/mutants": {},
 	// It judges the driver and the servers, and shares nothing with them.
 	"tools/pooltorture/check": {},
-	"cli/joule":               {ours: []string{apis[0], "driver/join", "cli/batch", "cli/command", "cli/demo", "cli/demo/measure", "cli/devcluster", "settlement/money", "settlement/daemon", "settlement/gateway/daemon", "settlement/client", "settlement/audit", "settlement/backup", "settlement/tlsca", "driver/doctor", "driver/hostapi", "driver/hostd", "driver/relay", "driver/release"}, theirs: []string{"golang.org/x/term"}},
+	"cli/joule":               {ours: []string{apis[0], "driver/join", "cli/batch", "cli/command", "cli/demo", "cli/demo/measure", "cli/devcluster", "settlement/money", "settlement/daemon", "settlement/cashier/daemon", "settlement/gateway/daemon", "settlement/client", "settlement/audit", "settlement/backup", "settlement/tlsca", "driver/doctor", "driver/hostapi", "driver/hostd", "driver/relay", "driver/release"}, theirs: []string{"golang.org/x/term"}},
 }
 
 // testSupport are packages that only tests import.
 var testSupport = []string{"cli/archtest", "cli/e2e", "cli/manual", "tools/freshmachine", "tools/proxybench", "tools/pooltorture", "tools/pooltorture/beat", "tools/pooltorture/beater", "tools/driverbench", "tools/vm", "tools/longtest", "cli/command/commandtest", "driver/session/sessiontest",
 	"driver/container/nettest", "driver/machine/machinetest", "driver/gpu/nvmlstub", "driver/nomadplugin/agenttest",
 	"driver/procevent/tracetest", "keepalive/keepalivetest", "raftstore/faultfs", "tools/sim", "tools/servertorture", "settlement/ledger/ledgertest", "terraform/e2e",
-	"tools/upgrade", "tools/upgrade/replay"}
+	"tools/cashiertorture", "tools/upgrade", "tools/upgrade/replay"}
 
 type goPackage struct {
 	ImportPath string

@@ -20,6 +20,7 @@ var openSource = map[string]*regexp.Regexp{
 	"Apache-2.0": regexp.MustCompile(`Apache License,? Version 2\.0`),
 	"BSD":        regexp.MustCompile(`Redistribution and use in source and binary forms, with or without modification, are permitted`),
 	"MIT":        regexp.MustCompile(`Permission is hereby granted, free of charge, to any person obtaining a copy`),
+	"ISC":        regexp.MustCompile(`Permission to use, copy, modify, and(/or)? distribute this software for any purpose with or without fee`),
 	"MPL-2.0":    regexp.MustCompile(`Mozilla Public License,? [Vv]ersion 2\.0`),
 }
 

@@ -71,6 +71,10 @@ type Deps struct {
 	// RunGateway runs a gateway until ctx ends; with check it only reads and
 	// validates the configuration.
 	RunGateway func(ctx context.Context, configPath string, check bool) error
+	// RunCashier is the same for a cashier.
+	RunCashier func(ctx context.Context, configPath string, check bool) error
+	// Browse opens a link in a browser, if there is one; it may be nil.
+	Browse func(link string)
 	// RunJob has Nomad run a command to its end, and returns its exit code. Detached it only
 	// submits it, and returns the job's name.
 	RunJob func(ctx context.Context, o JobOptions) (name string, exit int, err error)
@@ -153,7 +157,7 @@ func App(deps Deps) *cli.App {
 
 func (b *builder) commands() []*cli.Command {
 	cmds := []*cli.Command{
-		b.customer(), b.deposit(), b.withdraw(), b.bill(), b.balance(), b.statement(),
+		b.customer(), b.pay(), b.deposit(), b.withdraw(), b.bill(), b.balance(), b.statement(),
 		b.spend(), b.earnings(), b.report(), b.invoice(), b.notify(),
 		b.supplier(), b.host(), b.offer(), b.invite(), b.invitation(), b.join(), b.leave(), b.lease(), b.pool(), b.service(), b.capacity(),
 		b.rate(), b.mint(), b.policy(), b.stake(), b.fine(), b.correction(), b.refund(), b.debt(), b.budget(),
@@ -171,6 +175,9 @@ func (b *builder) commands() []*cli.Command {
 	}
 	if b.deps.RunGateway != nil {
 		cmds = append(cmds, b.gateway())
+	}
+	if b.deps.RunCashier != nil {
+		cmds = append(cmds, b.cashier())
 	}
 	cmds = append(cmds, b.operator())
 	if b.deps.CreateCA != nil {

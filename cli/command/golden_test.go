@@ -224,6 +224,7 @@ func (s *script) deps(out, errs io.Writer) command.Deps {
 			_, err := fmt.Fprintf(errs, "relay ran from %s\n", config)
 			return err
 		},
+		RunCashier: func(context.Context, string, bool) error { return nil },
 		RunGateway: func(_ context.Context, config string, check bool) error {
 			if !check {
 				_, _ = fmt.Fprintf(errs, "gateway ran from %s\n", config)

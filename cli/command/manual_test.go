@@ -24,6 +24,7 @@ var manuals = map[string]string{
 	"withdraw request": "docs/customer.md", "withdraw list": "docs/customer.md", "withdraw cancel": "docs/customer.md", "withdraw address": "docs/customer.md", "notify": "docs/customer.md",
 
 	"spend": "docs/customer.md", "invoice": "docs/customer.md", "earnings": "docs/supplier.md",
+	"pay": "docs/customer.md",
 
 	"deploy": "docs/customer.md", "apps": "docs/customer.md", "logs": "docs/customer.md", "top": "docs/customer.md", "scale": "docs/customer.md",
 	"rollback": "docs/customer.md", "stop": "docs/customer.md", "secret": "docs/customer.md", "estimate": "docs/customer.md", "mcp": "docs/customer.md",

@@ -30,7 +30,7 @@ func partyFlags() []cli.Flag {
 func (b *builder) withdraw() *cli.Command {
 	return group("withdraw", "take money out",
 		b.command(leaf{
-			name: "request", usage: "take an amount off a balance, to be paid out by hand", args: []string{"AMOUNT"}, changing: true,
+			name: "request", usage: "take an amount off a balance, to be paid out", args: []string{"AMOUNT"}, changing: true,
 			description: "Once it is paid, `withdraw confirm` books it; `withdraw fail` gives it back. " +
 				"Example: joule withdraw request 12.5 --supplier west-dc --currency joule --to 'account 4711'",
 			flags:    append(partyFlags(), &cli.StringFlag{Name: "to", Usage: "`DESTINATION` outside; default: the remembered address"}),

@@ -39,6 +39,8 @@ func deps() command.Deps {
 		RunHostd:   runHostd,
 		RunRelay:   runRelay,
 		RunGateway: runGateway,
+		RunCashier: runCashier,
+		Browse:     browse,
 		RunJob:     runJob,
 		RunDoctor:  runDoctor,
 		RunDev:     func(ctx context.Context, args []string) error { return devcluster.Dev(ctx, args, os.Stdout, os.Stderr) },

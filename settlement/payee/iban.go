@@ -38,6 +38,19 @@ func checkIBAN(words []string) (_ string, fault error) {
 	return "", fault
 }
 
+// CutIBAN returns the valid IBAN that a text begins with, without blanks, and what follows it; else "" and "".
+func CutIBAN(to string) (iban, rest string) {
+	for i, at := range word.FindAllStringIndex(to, -1) {
+		if iban += strings.ToUpper(to[at[0]:at[1]]); i == 0 && iban == "IBAN" {
+			iban = ""
+		}
+		if checkedAs, _ := checkIBAN([]string{iban}); checkedAs != "" && !strings.Contains(to, "@") {
+			return iban, to[at[1]:]
+		}
+	}
+	return "", ""
+}
+
 // mod97 is the remainder of ISO 7064, in which A to Z stand for 10 to 35.
 func mod97(text string) (rest rune) {
 	for _, r := range text {

@@ -1,0 +1,98 @@
+package bank
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/joulecloud/joule/settlement/cashier"
+	"github.com/joulecloud/joule/settlement/money"
+	"github.com/joulecloud/joule/settlement/payee"
+)
+
+const (
+	payoutsPerFile = 1000
+	draftPrefix    = ".draft-"
+
+	files cashier.Table[time.Time] = "bank: files" // whose payouts are Sent, by their id
+)
+
+// Takes implements cashier.Payer.
+func (p *Provider) Takes(cur money.Currency, to string) bool {
+	iban, _ := payee.CutIBAN(to)
+	return p.outbox != "" && cur == money.USD && iban != ""
+}
+
+// Check implements cashier.Payer.
+func (*Provider) Check(it *cashier.Item) error {
+	if it.Amount%cashier.Cent != 0 {
+		return fmt.Errorf("amount: a bank pays whole cents, not %s", it.Value())
+	}
+	return nil
+}
+
+// InFlight implements cashier.Payer. Only a person hears that the bank has rejected a file.
+func (*Provider) InFlight(*cashier.Tx, *cashier.Item) bool { return false }
+
+// Pay implements cashier.Payer. It writes a hidden draft, stores its payouts as Sent, and then renames it.
+// So each file appears once, even if it is taken away at once and the cashier is killed.
+func (p *Provider) Pay(_ context.Context, d *cashier.Desk, payouts []*cashier.Item) error {
+	if p.outbox == "" {
+		return nil
+	}
+	due := slices.DeleteFunc(payouts, func(it *cashier.Item) bool { return it.State != cashier.Claimed })
+	if len(due) > 0 && time.Since(due[0].Since) >= p.every {
+		if err := p.draft(d.Store, due[:min(len(due), payoutsPerFile)]); err != nil {
+			return err
+		}
+	}
+	return p.publish(d.Store)
+}
+
+func (p *Provider) draft(store *cashier.Store, payouts []*cashier.Item) error {
+	now := time.Now().UTC()
+	id := "JOULE-" + now.Format("20060102-150405-") + rand.Text()[:8]
+	text, err := p.pain(id, now, payouts)
+	if err != nil {
+		return err
+	}
+	path := filepath.Join(p.outbox, draftPrefix+id)
+	if err := cmp.Or(os.WriteFile(path, text, 0o640), cashier.Sync(path), cashier.Sync(p.outbox)); err != nil {
+		_ = os.Remove(path)
+		return err
+	}
+	return store.Do(func(tx *cashier.Tx) {
+		for _, it := range payouts {
+			it.Become(cashier.Sent, "in "+id+".xml")
+		}
+		tx.Save(payouts...)
+		files.Put(tx, id, now)
+	})
+}
+
+// publish renames the drafts that the store knows, and removes the others.
+func (p *Provider) publish(store *cashier.Store) error {
+	list, err := os.ReadDir(p.outbox)
+	for _, f := range list {
+		id, isDraft := strings.CutPrefix(f.Name(), draftPrefix)
+		if !isDraft {
+			continue
+		}
+		var known bool
+		if err := store.Do(func(tx *cashier.Tx) { _, known = files.Get(tx, id) }); err != nil {
+			return err
+		}
+		if path := filepath.Join(p.outbox, f.Name()); known {
+			err = cmp.Or(err, os.Rename(path, filepath.Join(p.outbox, id+".xml")), cashier.Sync(p.outbox))
+		} else {
+			err = cmp.Or(err, os.Remove(path))
+		}
+	}
+	return err
+}

@@ -1,0 +1,48 @@
+package daemon
+
+import (
+	"net/http"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+
+	"github.com/joulecloud/joule/settlement/cashier"
+)
+
+func metricsHandler(c *cashier.Cashier) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		status, err := c.Status()
+		if err != nil {
+			http.Error(w, err.Error(), http.StatusInternalServerError)
+			return
+		}
+		registry := prometheus.NewRegistry()
+		for _, p := range status.Providers {
+			measure(registry, p, status.Items)
+		}
+		promhttp.HandlerFor(registry, promhttp.HandlerOpts{}).ServeHTTP(w, r)
+	})
+}
+
+func measure(registry *prometheus.Registry, p cashier.ProviderStatus, open []cashier.Line) {
+	var held, oldest, trouble float64
+	for _, it := range open {
+		switch {
+		case it.Provider != p.Name:
+		case it.Held:
+			held++
+		default:
+			oldest = max(oldest, time.Since(it.Since).Seconds())
+		}
+	}
+	if p.Trouble != "" {
+		trouble = 1
+	}
+	gauge := func(name, help string, value float64) {
+		registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help, ConstLabels: prometheus.Labels{"provider": p.Name}}, func() float64 { return value }))
+	}
+	gauge("joule_cashier_held", "Payments and differences that wait for a person.", held)
+	gauge("joule_cashier_oldest_seconds", "The longest that another open payment has been in its state.", oldest)
+	gauge("joule_cashier_trouble", "1 if the last round, or the daily comparison, has failed.", trouble)
+}

@@ -1,0 +1,157 @@
+package cashier
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+	"github.com/joulecloud/joule/settlement/money"
+)
+
+// Provider is a way by which money comes in. Its desk calls one method at a time.
+type Provider interface {
+	Name() string
+	// Collect passes what has newly come in to d.Receive.
+	Collect(ctx context.Context, d *Desk) error
+	// List returns the provider's own account of all payments since a time, with any Difference
+	// that only the provider can see.
+	List(ctx context.Context, d *Desk, since time.Time) ([]Payment, error)
+	// Owns reports whether a reference in the ledger has this provider's form.
+	Owns(ref string) bool
+}
+
+// Payer is a provider by which money also goes out.
+type Payer interface {
+	Provider
+	// Takes reports whether a destination is of this provider's sort.
+	Takes(cur money.Currency, to string) bool
+	// Check says why a payout can't be made, before it is claimed.
+	Check(it *Item) error
+	// Pay gets the payouts that are Claimed or Sent, and not held. It saves each as Sent before its money can
+	// leave, and as Paid or Failed only on evidence.
+	Pay(ctx context.Context, d *Desk, payouts []*Item) error
+	// InFlight reports whether a payout's money can still leave, whatever a person decides.
+	InFlight(tx *Tx, it *Item) bool
+}
+
+// Cashier is a desk for each provider, so that one that is down stops no other.
+type Cashier struct {
+	Store *Store
+	Books *Books
+	Log   *slog.Logger
+	desks []*Desk
+}
+
+// Desk works through one provider's items.
+type Desk struct {
+	*Cashier
+	provider Provider
+	wake     chan struct{}
+	trouble  atomic.Value // the last round's error, as a string
+
+	mu           sync.Mutex           // held while the provider's items change
+	askedAt      map[string]time.Time // by the idempotency key of an order that waits for approval
+	compareAfter time.Time            // a comparison that failed isn't repeated sooner
+	compareErr   error
+	interval     time.Duration
+}
+
+// Add gives a provider its desk, which makes a round at each interval. A payout goes to the first that takes it.
+func (c *Cashier) Add(p Provider, interval time.Duration) *Desk {
+	d := &Desk{Cashier: c, provider: p, wake: make(chan struct{}, 1), askedAt: map[string]time.Time{}, interval: interval}
+	d.trouble.Store("")
+	c.desks = append(c.desks, d)
+	return d
+}
+
+// Run works until ctx ends.
+func (c *Cashier) Run(ctx context.Context) {
+	var wg sync.WaitGroup
+	for _, d := range c.desks {
+		wg.Go(func() { d.run(ctx) })
+	}
+	wg.Wait()
+}
+
+func (d *Desk) run(ctx context.Context) {
+	for {
+		err := d.alone(func() error { return d.round(ctx) })
+		if ctx.Err() != nil {
+			return
+		}
+		if err != nil && d.trouble.Swap(err.Error()) != err.Error() {
+			d.Log.Error("trouble; the cashier keeps trying", "provider", d.provider.Name(), "error", err)
+		} else if err == nil && d.trouble.Swap("") != "" {
+			d.Log.Info("the trouble is over", "provider", d.provider.Name())
+		}
+		select {
+		case <-ctx.Done():
+		case <-d.wake:
+		case <-time.After(d.interval):
+		}
+	}
+}
+
+// Wake starts the next round early.
+func (d *Desk) Wake() {
+	select {
+	case d.wake <- struct{}{}:
+	default:
+	}
+}
+
+// alone runs fn between two rounds.
+func (d *Desk) alone(fn func() error) error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return fn()
+}
+
+// Change changes the provider's items between two rounds, and tries to book the result before it returns.
+func (d *Desk) Change(ctx context.Context, change func(*Tx)) error {
+	return d.alone(func() error {
+		err := d.Store.Do(change)
+		if err == nil {
+			_ = d.round(ctx) // the change stands, and the desk's own rounds report trouble
+		}
+		return err
+	})
+}
+
+func (d *Desk) round(ctx context.Context) error {
+	name, err := d.Books.name(ctx)
+	if err != nil {
+		return err
+	}
+	// Payouts are booked before deposits, since the ledger lets only JOULE come in that has gone out.
+	err = cmp.Or(d.begin(), d.provider.Collect(ctx, d), d.payOut(ctx, name), d.bookReceived(ctx))
+	return cmp.Or(err, d.compareIfDue(ctx))
+}
+
+// roundsPerAsk thins out the repeats of an order that waits for approval: each goes through the Raft log.
+const roundsPerAsk = 12
+
+// submit gives an item's next order, and reports whether the ledger has carried it out. A refusal holds the item.
+// An error leaves the outcome unknown and the item as it is.
+func (d *Desk) submit(it *Item, key string, give func() error) (done bool, _ error) {
+	if time.Since(d.askedAt[key]) < roundsPerAsk*d.interval {
+		return false, nil
+	}
+	delete(d.askedAt, key)
+	switch err := give(); reasonOf(err) {
+	case joulev1.ErrorReason_ERROR_REASON_WAITING:
+		it.Note, d.askedAt[key] = err.Error(), time.Now()
+	case joulev1.ErrorReason_ERROR_REASON_INVALID, joulev1.ErrorReason_ERROR_REASON_NOT_FOUND, joulev1.ErrorReason_ERROR_REASON_EXISTS,
+		joulev1.ErrorReason_ERROR_REASON_CONFLICT, joulev1.ErrorReason_ERROR_REASON_INSUFFICIENT, joulev1.ErrorReason_ERROR_REASON_CLOSED,
+		joulev1.ErrorReason_ERROR_REASON_OVERFLOW, joulev1.ErrorReason_ERROR_REASON_FORBIDDEN:
+		it.Held = fmt.Sprint("the ledger refuses: ", err)
+	default:
+		return err == nil, err
+	}
+	return false, d.Store.Save(it)
+}

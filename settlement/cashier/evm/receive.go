@@ -1,0 +1,120 @@
+package evm
+
+import (
+	"context"
+	"fmt"
+	"math/big"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/joulecloud/joule/settlement/cashier"
+	"github.com/joulecloud/joule/settlement/money"
+)
+
+const (
+	positions cashier.Table[uint64] = "chain: positions"
+
+	nextBlock = "next block" // to look for deposits in
+	nextNonce = "next nonce"
+)
+
+// scan visits the wallet's transfers in some blocks, a range at a time. It leaves out what fills the wallet,
+// and what is below one nJ: anybody can make a token report a transfer of nothing.
+func (p *Provider) scan(ctx context.Context, dir direction, first, last uint64, visit func(found []transfer, upTo uint64) error) error {
+	topics := []any{transferTopic, nil, nil}
+	topics[dir] = word(p.wallet.address[:])
+	for ; first <= last; first += p.logRange {
+		upTo := min(last, first+p.logRange-1)
+		events, err := ask[[]event](ctx, p.node, "eth_getLogs", map[string]any{"address": data(p.token[:]), "topics": topics, "fromBlock": quantity(first), "toBlock": quantity(upTo)})
+		if err != nil {
+			return err
+		}
+		found := slices.DeleteFunc(p.transfers(events, dir), func(t transfer) bool { return dir == incoming && p.own[t.other] || t.units.Cmp(p.unitsPerNJ) < 0 })
+		if err := visit(found, upTo); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (p *Provider) payment(kind cashier.Kind, t transfer) cashier.Payment {
+	out := cashier.Payment{Kind: kind, Ref: t.ref, Currency: money.Joule, Text: t.other.String()}
+	if nj := new(big.Int).Quo(t.units, p.unitsPerNJ); nj.IsInt64() {
+		out.Amount = nj.Int64()
+	} else {
+		out.Held = fmt.Sprintf("amount: %s nJ is more than all JOULE", nj)
+	}
+	return out
+}
+
+// Collect implements cashier.Provider.
+func (p *Provider) Collect(ctx context.Context, d *cashier.Desk) error {
+	_, err := p.collect(ctx, d)
+	return err
+}
+
+func (p *Provider) collect(ctx context.Context, d *cashier.Desk) (final uint64, err error) {
+	if final, err = p.connect(ctx, d.Store); err != nil {
+		return 0, err
+	}
+	var next uint64
+	if err := d.Store.Do(func(tx *cashier.Tx) { next, _ = positions.Get(tx, nextBlock) }); err != nil {
+		return 0, err
+	}
+	var owners map[string][]string
+	return final, p.scan(ctx, incoming, max(next, p.firstBlock), final, func(found []transfer, upTo uint64) (err error) {
+		if len(found) > 0 && owners == nil {
+			if owners, err = d.Books.Owners(ctx, money.Joule); err != nil {
+				return err
+			}
+		}
+		return d.Store.Do(func(tx *cashier.Tx) {
+			for _, t := range found {
+				d.Receive(tx, p.deposit(t, owners[t.other.String()]))
+			}
+			positions.Put(tx, nextBlock, upTo+1)
+		})
+	})
+}
+
+// deposit credits a transfer to the only owner of its sender. It isn't matched again later, for then anybody
+// could take a stranger's coins by registering their address.
+func (p *Provider) deposit(t transfer, owners []string) cashier.Payment {
+	out := p.payment(cashier.Deposit, t)
+	switch {
+	case out.Held != "":
+	case len(owners) == 0:
+		out.Held = "the sender is nobody's registered address"
+	case len(owners) > 1 || cashier.CheckAccount(owners[0], money.Joule) != nil:
+		out.Held = "the sender is registered by " + strings.Join(owners, " and ")
+	default:
+		out.Account = owners[0]
+	}
+	return out
+}
+
+// List implements cashier.Provider. It leaves out the payouts that have become final since the last round.
+func (p *Provider) List(ctx context.Context, d *cashier.Desk, _ time.Time) (all []cashier.Payment, _ error) {
+	final, err := p.collect(ctx, d)
+	if err != nil {
+		return nil, err
+	}
+	open, err := openTransactions(d.Store)
+	if err != nil {
+		return nil, err
+	}
+	for dir, kind := range map[direction]cashier.Kind{incoming: cashier.Deposit, outgoing: cashier.Payout} {
+		if err := p.scan(ctx, dir, p.firstBlock, final, func(found []transfer, _ uint64) error {
+			for _, t := range found {
+				if !slices.ContainsFunc(open, func(o *transaction) bool { return slices.Contains(o.Hashes, t.hash) }) {
+					all = append(all, p.payment(kind, t))
+				}
+			}
+			return nil
+		}); err != nil {
+			return nil, err
+		}
+	}
+	return all, nil
+}

@@ -1,0 +1,169 @@
+package cashier
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+	"github.com/joulecloud/joule/settlement/money"
+)
+
+const newestWithdrawal = "newest withdrawal" // that has an item
+
+// payOut takes the provider's payouts as far as they can go. name is the cashier's in the ledger.
+func (d *Desk) payOut(ctx context.Context, name string) error {
+	payer, ok := d.provider.(Payer)
+	if !ok {
+		return nil
+	}
+	payouts, err := d.payouts(ctx, name)
+	if err != nil {
+		return err
+	}
+	in := func(states ...State) []*Item {
+		return slices.DeleteFunc(slices.Clone(payouts), func(it *Item) bool { return it.Held != "" || !slices.Contains(states, it.State) })
+	}
+	for _, it := range in(New) {
+		if err := d.claim(ctx, payer, it); err != nil {
+			return err
+		}
+	}
+	payErr := payer.Pay(ctx, d, in(Claimed, Sent))
+	open, err := d.Store.OpenItems(d.provider.Name()) // only what is on disk goes to the ledger
+	for _, it := range open {
+		if err == nil && it.Held == "" && (it.State == Paid || it.State == Failed) {
+			err = d.finish(ctx, it)
+		}
+	}
+	return cmp.Or(payErr, err)
+}
+
+// deskFor returns the desk that pays a withdrawal; nil leaves it to people.
+func (c *Cashier) deskFor(w *joulev1.Withdrawal) *Desk {
+	for _, d := range c.desks {
+		if p, ok := d.provider.(Payer); ok && p.Takes(money.Currency(w.Currency), w.To) {
+			return d
+		}
+	}
+	return nil
+}
+
+// payouts brings the desk's payouts up to date with the ledger, and returns those whose withdrawals are open.
+func (d *Desk) payouts(ctx context.Context, name string) (payouts []*Item, _ error) {
+	withdrawals, err := d.Books.openWithdrawals(ctx)
+	if err := cmp.Or(err, d.checkNotRestored(ctx)); err != nil {
+		return nil, err
+	}
+	byID := map[uint32]*joulev1.Withdrawal{}
+	if err := d.Store.Do(func(tx *Tx) {
+		for _, w := range withdrawals {
+			if byID[w.Id] = w; d.deskFor(w) == d {
+				d.adopt(tx, w, name)
+			}
+		}
+	}); err != nil {
+		return nil, err
+	}
+	open, err := d.Store.OpenItems(d.provider.Name())
+	for _, it := range open {
+		switch w := byID[it.Withdrawal]; {
+		case it.Kind != Payout:
+		case w.GetRequestedUnixMs() != it.RequestedMs:
+			err = d.ended(ctx, it)
+		case it.State == Claimed && w.GetClaimedBy() != name:
+			it.Held = "the ledger doesn't have this cashier's claim: its name has changed, or the ledger was restored"
+			err = d.Store.Save(it)
+		default:
+			payouts = append(payouts, it)
+		}
+		if err != nil {
+			break
+		}
+	}
+	return payouts, err
+}
+
+// checkNotRestored stops all payouts once the ledger lacks a withdrawal that it had. Its owner has the balance
+// back then, and could be paid twice.
+func (d *Desk) checkNotRestored(ctx context.Context) error {
+	var it *Item
+	if err := d.Store.Do(func(tx *Tx) {
+		id, _ := counters.Get(tx, newestWithdrawal)
+		it = tx.Item(payoutID(uint32(id)))
+	}); err != nil || it == nil {
+		return err
+	}
+	w, err := d.Books.withdrawal(ctx, it)
+	if err == nil && w == nil {
+		return fmt.Errorf("the ledger has lost %s, as after a restore: book the payouts that `joule cashier compare` names, then start with an empty data_dir", it.ID)
+	}
+	return err
+}
+
+// adopt gives an open withdrawal its item, unless somebody else is paying it.
+func (d *Desk) adopt(tx *Tx, w *joulev1.Withdrawal, name string) {
+	if old := tx.Item(payoutID(w.Id)); old != nil {
+		if old.State == Booked && old.Failure == "" && old.RequestedMs == w.RequestedUnixMs { // a restored ledger has forgotten it
+			old.MarkPaid(old.Ref)
+			tx.Save(old)
+		}
+		return
+	}
+	it := &Item{Payment: Payment{Kind: Payout, Account: w.Account, Currency: money.Currency(w.Currency), Amount: w.Amount},
+		ID: payoutID(w.Id), Provider: d.provider.Name(), State: New, Withdrawal: w.Id, RequestedMs: w.RequestedUnixMs, To: w.To}
+	if by := w.GetClaimedBy(); by == name {
+		it.State, it.Held = Sent, "it is claimed under this cashier's name, but isn't in its store: find out whether it was paid"
+	} else if by != "" {
+		return
+	}
+	tx.Save(it)
+	newest, _ := counters.Get(tx, newestWithdrawal)
+	counters.Put(tx, newestWithdrawal, max(newest, uint64(w.Id)))
+}
+
+// ended closes a payout whose withdrawal isn't open any more, or holds it if the ledger may be wrong.
+func (d *Desk) ended(ctx context.Context, it *Item) error {
+	w, err := d.Books.withdrawal(ctx, it)
+	switch state := cmp.Or(w.GetState(), "missing"); {
+	case err != nil || state == "requested":
+		return err
+	case it.State == Paid && w.GetRef() == it.Ref, it.State == Failed && state == "failed":
+		it.Become(Booked, w.GetRef()+w.GetWhy())
+	case it.State == New || it.State == Claimed:
+		it.Become(Closed, fmt.Sprintf("%s in the ledger: %s", state, w.GetRef()+w.GetWhy()))
+	default:
+		it.Held = fmt.Sprintf("it is %s here, but %s in the ledger (%s)", it.State, state, w.GetRef()+w.GetWhy())
+	}
+	return d.Store.Save(it)
+}
+
+func (d *Desk) claim(ctx context.Context, payer Payer, it *Item) error {
+	if err := payer.Check(it); err != nil {
+		it.Held = err.Error()
+		return d.Store.Save(it)
+	}
+	req := &joulev1.StartPayoutRequest{Key: orderKey(it, 0), WithdrawalId: it.Withdrawal, Currency: joulev1.Currency(it.Currency), Amount: it.Amount, To: it.To}
+	if done, err := d.submit(it, req.Key, func() error { return give(ctx, d.Books, d.Books.API.StartPayout, req) }); !done {
+		return err
+	}
+	it.Become(Claimed, "")
+	return d.Store.Save(it)
+}
+
+// finish confirms or fails a payout's withdrawal.
+func (d *Desk) finish(ctx context.Context, it *Item) error {
+	b, key := d.Books, orderKey(it, 0)
+	done, err := d.submit(it, key, func() error {
+		if it.State == Paid {
+			return give(ctx, b, b.API.ConfirmWithdrawal, &joulev1.ConfirmWithdrawalRequest{Key: key, WithdrawalId: it.Withdrawal, Ref: it.Ref})
+		}
+		return give(ctx, b, b.API.FailWithdrawal, &joulev1.FailWithdrawalRequest{Key: key, WithdrawalId: it.Withdrawal, Why: asWhy(it.Failure)})
+	})
+	if !done {
+		return err
+	}
+	it.Become(Booked, cmp.Or(it.Failure, it.Ref))
+	return d.Store.Save(it)
+}

@@ -1,0 +1,56 @@
+package cashier
+
+import (
+	"cmp"
+	"time"
+)
+
+// Status is how the desks are doing, and what is open.
+type Status struct {
+	Providers []ProviderStatus `json:"providers"`
+	Items     []Line           `json:"items"`
+}
+
+// ProviderStatus is how a desk is doing.
+type ProviderStatus struct {
+	Name     string     `json:"name"`
+	Trouble  string     `json:"trouble"` // of the last round
+	Compared Comparison `json:"compared,omitzero"`
+}
+
+// Line is an item as people and their scripts see it.
+type Line struct {
+	ID       string    `json:"id"`
+	Provider string    `json:"provider"`
+	Kind     Kind      `json:"kind"`
+	State    State     `json:"state"`
+	Held     bool      `json:"held"`
+	Since    time.Time `json:"since"`
+	Account  string    `json:"account"`
+	Amount   string    `json:"amount"`
+	Note     string    `json:"note"`
+}
+
+func lineOf(it *Item) Line {
+	note := cmp.Or(it.Held, it.Note)
+	if it.Held != "" && it.Text != "" && it.Text != it.Held {
+		note += " (" + it.Text + ")"
+	}
+	return Line{it.ID, it.Provider, it.Kind, it.State, it.Held != "", it.Since, it.Account, it.Value(), note}
+}
+
+// Status answers from the store, also while the ledger or a provider is down.
+func (c *Cashier) Status() (Status, error) {
+	status := Status{Items: []Line{}}
+	open, err := c.Store.OpenItems("")
+	for _, it := range open {
+		status.Items = append(status.Items, lineOf(it))
+	}
+	err = cmp.Or(err, c.Store.Do(func(tx *Tx) {
+		for _, d := range c.desks {
+			last, _ := comparisons.Get(tx, d.provider.Name())
+			status.Providers = append(status.Providers, ProviderStatus{d.provider.Name(), d.trouble.Load().(string), last})
+		}
+	}))
+	return status, err
+}
