@@ -179,6 +179,6 @@ func (b *Books) Owners(ctx context.Context, cur money.Currency) (map[string][]st
 		if !page.GetMore() {
 			return owners, err
 		}
-		req.AfterId = page.LastId
+		req.AfterId = page.NextAfterId
 	}
 }

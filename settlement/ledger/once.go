@@ -127,7 +127,7 @@ func (l *Ledger) bookOnce(c *BookOnce) Result {
 // once calls book unless the reference was booked before. It is for commands that need no BookOnce.
 func (l *Ledger) once(what, ref string, book func() Result) Result {
 	key := referenceKey(what, ref)
-	if k, ok := keyNamed(l, &l.keys, key); ok {
+	if k, booked := keyNamed(l, &l.keys, key); booked {
 		return bookedBefore(what, ref, k)
 	}
 	row := keyRow{id: l.entryCount + 1}

@@ -87,7 +87,7 @@ func (s *Server) ListPayoutAddresses(ctx context.Context, r *joulev1.ListPayoutA
 				break
 			}
 			out.Addresses = append(out.Addresses, &joulev1.PayoutAddress{Account: names{l}.account(a.Account), To: a.To, AutoFromNj: a.AutoFrom})
-			out.LastId = uint32(a.Account)
+			out.NextAfterId = uint32(a.Account)
 		}
 		return nil
 	})

@@ -45,14 +45,15 @@ func TestKilledAtEveryStep(t *testing.T) {
 		if want["customer/"+customer] += kept * cent; i%5 == 0 {
 			c.move("transfer", wallet, unit+int64(i))
 		}
-		if i%20 == 0 {
+		switch i % 20 {
+		case 0:
 			before := c.sent()
 			for n := i; n < min(i+20, *payments); n++ {
 				must(owner.RequestWithdrawal(t.Context(), &joulev1.RequestWithdrawalRequest{Key: payee(n), Currency: coin, Amount: unit + int64(n), To: payee(n)}))
 			}
 			w.until("a payout is mined", func() bool { return c.sent() > before })
 			undone, reorganised = undone+c.reorganise(), reorganised+1
-		} else if i%20 == 10 {
+		case 10:
 			c.finalize()
 		}
 	}

@@ -389,7 +389,7 @@ type ListPayoutAddressesRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Currency      Currency               `protobuf:"varint,1,opt,name=currency,proto3,enum=joule.v1.Currency" json:"currency,omitempty"`
 	PageSize      uint32                 `protobuf:"varint,2,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"` // default 1000, at most 10000
-	AfterId       uint32                 `protobuf:"varint,3,opt,name=after_id,json=afterId,proto3" json:"after_id,omitempty"`    // the last_id of the page before
+	AfterId       uint32                 `protobuf:"varint,3,opt,name=after_id,json=afterId,proto3" json:"after_id,omitempty"`    // the next_after_id of the page before
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -449,7 +449,7 @@ type ListPayoutAddressesResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Addresses     []*PayoutAddress       `protobuf:"bytes,1,rep,name=addresses,proto3" json:"addresses,omitempty"`
 	More          bool                   `protobuf:"varint,2,opt,name=more,proto3" json:"more,omitempty"`
-	LastId        uint32                 `protobuf:"varint,3,opt,name=last_id,json=lastId,proto3" json:"last_id,omitempty"`
+	NextAfterId   uint32                 `protobuf:"varint,3,opt,name=next_after_id,json=nextAfterId,proto3" json:"next_after_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -498,9 +498,9 @@ func (x *ListPayoutAddressesResponse) GetMore() bool {
 	return false
 }
 
-func (x *ListPayoutAddressesResponse) GetLastId() uint32 {
+func (x *ListPayoutAddressesResponse) GetNextAfterId() uint32 {
 	if x != nil {
-		return x.LastId
+		return x.NextAfterId
 	}
 	return 0
 }
@@ -627,11 +627,11 @@ const file_joule_v1_cashier_proto_rawDesc = "" +
 	"\x1aListPayoutAddressesRequest\x12.\n" +
 	"\bcurrency\x18\x01 \x01(\x0e2\x12.joule.v1.CurrencyR\bcurrency\x12\x1b\n" +
 	"\tpage_size\x18\x02 \x01(\rR\bpageSize\x12\x19\n" +
-	"\bafter_id\x18\x03 \x01(\rR\aafterId\"\x81\x01\n" +
+	"\bafter_id\x18\x03 \x01(\rR\aafterId\"\x8c\x01\n" +
 	"\x1bListPayoutAddressesResponse\x125\n" +
 	"\taddresses\x18\x01 \x03(\v2\x17.joule.v1.PayoutAddressR\taddresses\x12\x12\n" +
-	"\x04more\x18\x02 \x01(\bR\x04more\x12\x17\n" +
-	"\alast_id\x18\x03 \x01(\rR\x06lastId\"3\n" +
+	"\x04more\x18\x02 \x01(\bR\x04more\x12\"\n" +
+	"\rnext_after_id\x18\x03 \x01(\rR\vnextAfterId\"3\n" +
 	"\x15GetPaymentLinkRequest\x12\x1a\n" +
 	"\bcustomer\x18\x01 \x01(\tR\bcustomer\"*\n" +
 	"\x16GetPaymentLinkResponse\x12\x10\n" +
