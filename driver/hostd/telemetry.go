@@ -49,7 +49,7 @@ func (t *task) describeExit() string {
 		return "ended: out of memory"
 	case e.Reason != "" || e.Error != "":
 		return cmp.Or(e.Reason, e.Error)
-	case t.record().Stopping:
+	case t.nomadStops.Load():
 		return "stopped, as Nomad asked"
 	case e.Signal != 0:
 		return fmt.Sprint("ended by signal ", e.Signal)
