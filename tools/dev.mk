@@ -198,9 +198,15 @@ bench: ## measure settlement beside PostgreSQL 15: a table and build/bench.json 
 	bin/joule-bench $(ARGS)
 
 .PHONY: bench-sessions
-bench-sessions: ## measure how many hosts three servers hear: a table and build/bench-sessions.json (ARGS="-hosts 2000 -each 10s")
+bench-sessions: ## measure how many hosts three servers hear: a table and build/bench-sessions.json (ARGS="-each 10s")
 	CGO_ENABLED=0 $(GO) build -o bin/ ./tools/bench/joule-bench
 	bin/joule-bench sessions $(ARGS)
+
+.PHONY: bench-failures
+bench-failures: ## time a large supplier's power cut and a restart of all servers: build/bench-failures.json
+	CGO_ENABLED=0 $(GO) build -o bin/ ./tools/bench/joule-bench
+	bin/joule-bench failures $(ARGS)
+	$(GO) test -run '^$$' -bench LostHost -benchtime 50x ./settlement/leader/enforce
 
 .PHONY: bench-growth
 bench-growth: ## measure reads while the history grows and their answers don't: a table and build/bench-growth.json (ARGS="-leases 5000 -segment 200000")

@@ -62,7 +62,7 @@ var table = map[string]rule{
 	"settlement/access":                      {ours: []string{"settlement/ledger", "settlement/textfile"}, theirs: []string{"github.com/hashicorp/hcl/v2"}},
 	"settlement/order":                       {ours: []string{"settlement/api/joule/v1", "settlement/dimension", "settlement/ledger", "settlement/money", "settlement/wire"}, theirs: []string{"golang.org/x/crypto/ssh", "google.golang.org/protobuf"}},
 	"settlement/server": {
-		ours:   append([]string{"settlement/secrets", "settlement/tasklog", "settlement/order", "settlement/access", "settlement/courier", "settlement/payee", "settlement/ledger", "settlement/wire", "settlement/bill", "settlement/journal", "settlement/backup", "settlement/cluster", "settlement/leader/failover", "settlement/node", "settlement/nomad", "settlement/money", "settlement/refusal", "settlement/report", "settlement/services", "settlement/textfile", "settlement/witness", "settlement/overview", "settlement/vitals"}, apis...),
+		ours:   append([]string{"settlement/frames", "settlement/secrets", "settlement/tasklog", "settlement/order", "settlement/access", "settlement/courier", "settlement/payee", "settlement/ledger", "settlement/wire", "settlement/bill", "settlement/journal", "settlement/backup", "settlement/cluster", "settlement/leader/failover", "settlement/node", "settlement/nomad", "settlement/money", "settlement/refusal", "settlement/report", "settlement/services", "settlement/textfile", "settlement/witness", "settlement/overview", "settlement/vitals"}, apis...),
 		theirs: []string{"google.golang.org/protobuf", "connectrpc.com/connect"}},
 	"settlement/dashboard": {ours: append([]string{"settlement/access", "settlement/csvtext", "settlement/invoice", "settlement/money", "settlement/refusal"}, apis...), theirs: []string{"connectrpc.com/connect"}},
 	"settlement/services":  {ours: []string{"settlement/ledger", "settlement/nomad", "settlement/witness"}},
@@ -102,7 +102,7 @@ var table = map[string]rule{
 		ours:   append([]string{"raftstore", "settlement/backup", "settlement/leader/capacity", "settlement/leader/failover", "settlement/journal", "settlement/ledger", "settlement/node", "settlement/refusal", "settlement/witness"}, apis...),
 		theirs: []string{"connectrpc.com/connect"}},
 	"settlement/daemon": {
-		ours: []string{"settlement/secrets", "settlement/tasklog", apis[0], "raftstore", "settlement/access", "settlement/leader", "settlement/leader/capacity", "settlement/cluster", "settlement/leader/enforce", "settlement/leader/evict", "settlement/leader/failover", "settlement/journal", "settlement/metrics", "settlement/leader/silence", "settlement/tlsca", "settlement/ledger", "settlement/money", "settlement/node", "settlement/nomad",
+		ours: []string{"settlement/frames", "settlement/secrets", "settlement/tasklog", apis[0], "raftstore", "settlement/access", "settlement/leader", "settlement/leader/capacity", "settlement/cluster", "settlement/leader/enforce", "settlement/leader/evict", "settlement/leader/failover", "settlement/journal", "settlement/metrics", "settlement/leader/silence", "settlement/tlsca", "settlement/ledger", "settlement/money", "settlement/node", "settlement/nomad",
 			"settlement/dashboard", "settlement/provision", "settlement/courier", "settlement/leader/notify", "settlement/leader/payout", "settlement/leader/rate", "settlement/leader/rate/feed", "settlement/reload", "settlement/report", "settlement/leader/rollout", "settlement/server", "settlement/services", "settlement/textfile", "settlement/backup", "settlement/backup/schedule", "settlement/vitals", "settlement/witness"},
 		theirs: []string{"github.com/hashicorp/hcl/v2"}},
 
@@ -129,11 +129,12 @@ var table = map[string]rule{
 	"tools/bench/postgres": {ours: []string{"tools/bench/proc", "tools/bench/workload", "settlement/ledger"},
 		theirs: []string{"github.com/jackc/pgx/v5"}},
 	"tools/bench/cluster": {
-		ours: append([]string{"raftstore", "tools/bench/proc", "tools/bench/workload", "settlement/client", "settlement/cluster",
+		ours: append([]string{"settlement/frames", "settlement/daemon", "raftstore", "tools/bench/proc", "tools/bench/workload", "settlement/client",
 			"settlement/ledger", "settlement/loopback", "settlement/node", "settlement/nomad", "settlement/server", "settlement/tlsca", "settlement/wire"}, apis...),
 		theirs: []string{"connectrpc.com/connect"}},
 
 	"settlement/secrets": {},
+	"settlement/frames":  {ours: apis[:1], theirs: []string{"golang.org/x/sys/unix", "golang.org/x/time/rate", "google.golang.org/protobuf"}},
 	"settlement/tasklog": {ours: apis[:1], theirs: []string{"google.golang.org/protobuf"}},
 	"driver/telemetry":   {ours: []string{apis[0], "driver/machine"}, theirs: []string{"google.golang.org/protobuf"}},
 	"cli/mcpserver":      {theirs: []string{"github.com/modelcontextprotocol/go-sdk"}},
@@ -166,7 +167,7 @@ var table = map[string]rule{
 		ours:   []string{"driver/cgroup", "driver/machine", "driver/nofollow", "driver/procevent", "driver/oci", "driver/shared", "driver/statefile"},
 		theirs: []string{"golang.org/x/sys/unix", "github.com/containerd/go-runc"}},
 	"driver/spool":    {ours: []string{"driver/statefile", "settlement/wire"}, theirs: []string{"golang.org/x/sys"}},
-	"driver/session":  {ours: append([]string{"settlement/secrets", "driver/statefile", "keepalive", "driver/hostapi", "driver/machine", "driver/standby", "settlement/wire", "settlement/client", "settlement/reload", "settlement/textfile"}, apis...), theirs: []string{"connectrpc.com/connect", "golang.org/x/sys/unix"}},
+	"driver/session":  {ours: append([]string{"settlement/frames", "settlement/secrets", "driver/statefile", "keepalive", "driver/hostapi", "driver/machine", "driver/standby", "settlement/wire", "settlement/client", "settlement/reload", "settlement/textfile"}, apis...), theirs: []string{"connectrpc.com/connect", "golang.org/x/sys/unix"}},
 	"driver/netwatch": {ours: []string{"driver/machine", "driver/oci", "driver/statefile"}, theirs: []string{"github.com/miekg/dns", "golang.org/x/net/netutil"}},
 	"driver/machine":  {theirs: []string{"golang.org/x/sys/unix"}},
 	"driver/container": {
@@ -312,7 +313,7 @@ func TestImports(t *testing.T) {
 // driver and settlement share only the API, the wire format, the client, the money
 // format, how people's files are read, how secrets are encrypted, and the way from gateways to hosts.
 func TestDriverAndSettlementAreApart(t *testing.T) {
-	shared := append([]string{"settlement/secrets", "settlement/wire", "settlement/client", "settlement/money", "settlement/reload", "settlement/textfile", "settlement/tunnel"}, apis...)
+	shared := append([]string{"settlement/frames", "settlement/secrets", "settlement/wire", "settlement/client", "settlement/money", "settlement/reload", "settlement/textfile", "settlement/tunnel"}, apis...)
 	for name, r := range table {
 		for _, imp := range r.ours {
 			if strings.HasPrefix(name, "driver/") && strings.HasPrefix(imp, "settlement/") && !slices.Contains(shared, imp) {

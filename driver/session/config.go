@@ -149,6 +149,22 @@ func newTransport(caFile string, silence time.Duration) (*http.Transport, error)
 	var protocols http.Protocols
 	protocols.SetHTTP2(true)
 	protocols.SetUnencryptedHTTP2(true)
+	tlsConfig, err := newTLS(caFile)
+	if err != nil {
+		return nil, err
+	}
+	return &http.Transport{
+		HTTP2:               keepalive.HTTP2(silence),
+		DialContext:         dial,
+		Protocols:           &protocols,
+		TLSClientConfig:     tlsConfig,
+		TLSHandshakeTimeout: handshakeMax,
+	}, nil
+}
+
+const handshakeMax = 5 * time.Second
+
+func newTLS(caFile string) (*tls.Config, error) {
 	tlsConfig := &tls.Config{MinVersion: tls.VersionTLS13}
 	if caFile != "" {
 		pem, err := textfile.Read(caFile)
@@ -160,11 +176,5 @@ func newTransport(caFile string, silence time.Duration) (*http.Transport, error)
 			return nil, fmt.Errorf("ca_file: %q holds no PEM certificate", caFile)
 		}
 	}
-	return &http.Transport{
-		HTTP2:               keepalive.HTTP2(silence),
-		DialContext:         dial,
-		Protocols:           &protocols,
-		TLSClientConfig:     tlsConfig,
-		TLSHandshakeTimeout: 5 * time.Second,
-	}, nil
+	return tlsConfig, nil
 }

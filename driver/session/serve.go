@@ -84,11 +84,14 @@ func (st *stream) serve(ctx context.Context) (worked bool, err error) {
 
 // limitSilence sets for how long the server may say nothing.
 func (st *stream) limitSilence(members bool) {
-	limit := st.s.cfg.Silence
+	limit, beats := st.s.cfg.Silence, time.Duration(4)
+	if _, ok := st.bidi.(frameCarrier); ok { // which has no pings
+		limit, beats = min(limit, pingedWithin), 3
+	}
 	if members {
 		limit = min(limit, st.s.cfg.SilenceMembers)
 	}
-	st.limit.Store(int64(max(limit, 4*st.pace.of(members))))
+	st.limit.Store(int64(max(limit, beats*st.pace.of(members))))
 }
 
 // sendHeartbeat says whether the host has members of pools.

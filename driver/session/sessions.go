@@ -3,6 +3,7 @@ package session
 import (
 	"context"
 	"crypto/ed25519"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -111,7 +112,8 @@ type Sessions struct {
 	transport *reload.Transport
 	roster    *client.Roster
 
-	taskTransport *reload.Transport // see taskService
+	taskTransport *reload.Transport          // see taskService
+	tls           *reload.Value[*tls.Config] // for frames
 
 	mu      sync.Mutex
 	servers []*server // see list
@@ -155,6 +157,9 @@ func New(cfg Config, host Host, log *slog.Logger) (*Sessions, error) {
 	}
 	s := &Sessions{cfg: cfg, host: host, log: log, transport: transport, sending: make(chan struct{}, 1)}
 	if s.taskTransport, err = reload.NewTransport(func() (*http.Transport, error) { return newTransport(cfg.CAFile, time.Minute) }, cfg.CAFile); err != nil {
+		return nil, err
+	}
+	if s.tls, err = reload.New(func() (*tls.Config, error) { return newTLS(cfg.CAFile) }, cfg.CAFile); err != nil {
 		return nil, err
 	}
 	s.roster = client.NewRoster(cfg.Servers, s.loadLearned())
@@ -273,8 +278,7 @@ func (srv *server) set(connected bool, err error) {
 }
 
 // tells notes what a server's answer says of its clock.
-func (srv *server) tells(h http.Header) {
-	c := readClock(h)
+func (srv *server) tells(c serverClock) {
 	srv.mu.Lock()
 	defer srv.mu.Unlock()
 	srv.clock = c

@@ -11,8 +11,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"connectrpc.com/connect"
-
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/wire"
 )
@@ -21,7 +19,7 @@ import (
 type stream struct {
 	s      *Sessions
 	srv    *server
-	bidi   *connect.BidiStreamForClientSimple[joulev1.SessionUp, joulev1.SessionDown]
+	bidi   carrier
 	down   chan *joulev1.SessionDown // closed when the server's side ended
 	ended  error                     // why; set before down is closed
 	alive  *time.Timer               // cuts the session when the server is silent
@@ -51,7 +49,7 @@ type stream struct {
 // need not wait long.
 func (s *Sessions) session(ctx context.Context, srv *server, opened func()) (worked bool, err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
-	bidi, err := srv.client.Session(ctx)
+	bidi, err := s.openCarrier(ctx, srv)
 	if err != nil {
 		cancel(nil)
 		return false, classify(srv.url, err)
@@ -84,7 +82,6 @@ func (s *Sessions) session(ctx context.Context, srv *server, opened func()) (wor
 
 	if err = st.greet(ctx); err == nil {
 		srv.set(true, nil)
-		srv.tells(bidi.ResponseHeader())
 		opened()
 		worked, err = st.serve(ctx)
 	}
@@ -118,6 +115,10 @@ func (st *stream) receive(ctx context.Context) {
 			if !errors.Is(err, io.EOF) {
 				st.ended = classify(st.srv.url, err)
 			}
+			return
+		}
+		if refusal := m.GetRefusal(); refusal != nil {
+			st.ended = classifyReason(st.srv.url, refusal)
 			return
 		}
 		st.alive.Reset(time.Duration(st.limit.Load()))
@@ -182,6 +183,11 @@ func (st *stream) greet(ctx context.Context) error {
 	st.hostID = wire.HostID(w.GetHostId())
 	st.server = cmp.Or(w.GetServerId(), w.GetServer())
 	st.s.roster.Heard(st.srv.url, &joulev1.Membership{SenderId: st.server})
+	if h, ok := st.bidi.(httpCarrier); ok {
+		st.srv.tells(readClock(h.ResponseHeader()))
+	} else {
+		st.srv.tells(serverClock{time.UnixMilli(w.GetUnixMs()), sinceBoot()})
+	}
 	st.pace = intervalsOf(w)
 	st.srv.setPoolSupport(st.pace.members > 0)
 	st.limitSilence(false)

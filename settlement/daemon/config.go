@@ -72,6 +72,9 @@ type Config struct {
 	disk    func() *vitals.Disk // of tests, instead of the machine's
 }
 
+// OnOpen gives a benchmark the server's node, to write to the log past the API.
+func (c *Config) OnOpen(opened func(*node.Node)) { c.opened = opened }
+
 // Default returns every default in one place.
 func Default() Config {
 	name, err := os.Hostname()

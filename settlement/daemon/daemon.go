@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/joulecloud/joule/settlement/access"
+	"github.com/joulecloud/joule/settlement/frames"
 	"github.com/joulecloud/joule/settlement/leader/failover"
 	"github.com/joulecloud/joule/settlement/metrics"
 	"github.com/joulecloud/joule/settlement/provision"
@@ -141,14 +142,11 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 	if hs.TLSConfig, err = cfg.apiTLS(); err != nil {
 		return errors.Join(err, ln.Close())
 	}
+	if hs.TLSConfig != nil {
+		ln = frames.Listen(ln, hs.TLSConfig, p.server.ServeFrames)
+	}
 	served := make(chan error, 1)
-	go func() {
-		if hs.TLSConfig != nil {
-			served <- hs.ServeTLS(ln, "", "")
-		} else {
-			served <- hs.Serve(ln)
-		}
-	}()
+	go func() { served <- hs.Serve(ln) }()
 	log.LogAttrs(ctx, slog.LevelInfo, "settlement server listens", slog.String("addr", ln.Addr().String()))
 	if ready != nil && n.WaitLeader(ctx) == nil {
 		ready(ln.Addr().String())

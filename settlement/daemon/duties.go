@@ -55,7 +55,7 @@ func (p *parts) background(cfg *Config) ([]func(context.Context), error) {
 	}
 	loop := leader.New(p.node.LeaderTerm)
 	p.failover, err = failover.New(failover.Default(), failover.Deps{
-		Node: p.node, Witness: p.witness, LeaderSince: loop.Since, VotersStableFor: p.agent.VotersStableFor, Notify: p.server.SendPlace,
+		Node: p.node, Witness: p.witness, LeaderSince: loop.Since, HostsReturning: p.server.HostsReturning, VotersStableFor: p.agent.VotersStableFor, Notify: p.server.SendPlace,
 		Ask: func(ctx context.Context, q []witness.Question) ([][]witness.Answer, int) {
 			return p.agent.Terms(ctx, p.witness, q)
 		},
@@ -67,7 +67,7 @@ func (p *parts) background(cfg *Config) ([]func(context.Context), error) {
 	watch := silence.NewWatch(fines.Rules.MassPPM)
 	evictor := evict.New(evictions, evict.Deps{Ledger: p.node, Witnesses: p.agent, Watch: watch, Nomad: p.nomad, LeaderSince: loop.Since,
 		Heard: p.server.Heard, TermLeft: func(host uint32) time.Duration { return p.witness.TermLeft(ledger.HostID(host)) }}, p.log)
-	enforcer := enforce.New(fines, enforce.Deps{Node: p.node, History: p.node.Journal(), Witnesses: p.agent, Nomad: p.nomad, LeaderSince: loop.Since,
+	enforcer := enforce.New(fines, enforce.Deps{Node: p.node, Witnesses: p.agent, Nomad: p.nomad, LeaderSince: loop.Since,
 		Heard: p.server.Silent, InMassFailure: watch.InMassFailure}, p.log)
 	rollouts := &rollout.Controller{Node: p.node, Nomad: p.nomad, Witness: p.witness, Tell: p.server.SendPlace, Log: p.log}
 	p.directory.FollowJobs(&services.JobSource{Next: p.nomad.WatchJobs().Next, Submit: p.node.Submit})

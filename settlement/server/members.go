@@ -21,8 +21,8 @@ type members struct {
 }
 
 // renewTerms acknowledges the epochs of a host's members at once, without asking the
-// leader. The host's standing may need the leader, so it is sent in the background, once
-// per ordinary heartbeat interval.
+// leader. Once per ordinary heartbeat interval it adds the host's standing, or sends it in the
+// background if that needs the leader.
 func (s *Server) renewTerms(ctx context.Context, sess *session, beat *joulev1.Heartbeat) error {
 	if n, most := len(beat.Members), len(beat.LeaseIds); n > most {
 		return invalid("heartbeat: members: at most as many as lease_ids, %d, got %d", most, n)
@@ -56,12 +56,14 @@ func (s *Server) renewTerms(ctx context.Context, sess *session, beat *joulev1.He
 	if strange != 0 {
 		s.away.note(ctx, s.log, time.Now(), sess.host.Name, "strange lease", fmt.Errorf("lease L%d isn't this host's, or of no pool", strange))
 	}
-	if now := time.Now(); now.Sub(sess.members.standingSent) >= s.cfg.Heartbeat && sess.members.sending.CompareAndSwap(false, true) {
+	if now := time.Now(); now.Sub(sess.members.standingSent) >= s.cfg.Heartbeat {
 		sess.members.standingSent = now
-		go func() {
-			defer sess.members.sending.Store(false)
-			_ = s.acknowledgeHeartbeat(ctx, sess, beat) // the session's reader notices a broken stream
-		}()
+		if !s.addGoodStanding(sess, beat, ack) && sess.members.sending.CompareAndSwap(false, true) {
+			go func() {
+				defer sess.members.sending.Store(false)
+				_ = s.acknowledgeHeartbeat(ctx, sess, beat) // the session's reader notices a broken stream
+			}()
+		}
 	}
 	if err := sess.send(&joulev1.SessionDown{Message: &joulev1.SessionDown_HeartbeatAck{HeartbeatAck: ack}}); err != nil {
 		return err

@@ -5,7 +5,9 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
+	"time"
 
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 )
@@ -22,6 +24,22 @@ const (
 // sentMembership is the list of servers that a host or a gateway was sent last.
 type sentMembership struct {
 	last atomic.Pointer[joulev1.Membership]
+}
+
+// recentMembership lets all heartbeats of a moment share one list of servers.
+type recentMembership struct {
+	mu   sync.Mutex
+	list *joulev1.Membership
+	at   time.Time
+}
+
+func (r *recentMembership) get(read func() *joulev1.Membership) *joulev1.Membership {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if time.Since(r.at) > 10*time.Millisecond {
+		r.list, r.at = read(), time.Now()
+	}
+	return r.list
 }
 
 // ifChanged returns now if it is still to be sent, and nil otherwise.

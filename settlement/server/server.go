@@ -143,6 +143,7 @@ type Server struct {
 	log      *slog.Logger
 
 	refusedLeases refusedLeases
+	membership    recentMembership
 	taskReports   taskReports
 }
 

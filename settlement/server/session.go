@@ -20,7 +20,18 @@ import (
 // handshakeTimeout bounds the time from a session's first byte to its proof.
 const handshakeTimeout = 10 * time.Second
 
-type stream = connect.BidiStream[joulev1.SessionUp, joulev1.SessionDown]
+// stream has a session's messages, in frames or in HTTP/2.
+type stream interface {
+	Send(*joulev1.SessionDown) error
+	Receive() (*joulev1.SessionUp, error)
+	// interruptWith has Receive end when ctx does, until stop is called. A goroutine of its own
+	// for Receive would cost each session its stack, and each heartbeat a change of goroutines.
+	interruptWith(ctx context.Context) (stop func())
+}
+
+type httpStream struct {
+	*connect.BidiStream[joulev1.SessionUp, joulev1.SessionDown]
+}
 
 // session is one authenticated host on this server.
 type session struct {
@@ -32,7 +43,7 @@ type session struct {
 	servers sentMembership
 
 	sendMu sync.Mutex // stream.Send is not safe for concurrent use
-	stream *stream
+	stream stream
 	ended  bool // the handler has returned or is about to: Send would panic
 }
 
@@ -63,6 +74,7 @@ type sessions struct {
 	// outlived are the processes of each host whose place a later one took.
 	outlived map[ledger.HostID][][16]byte
 	began    time.Time
+	arrivals arrivals
 	closed   bool
 }
 
@@ -96,6 +108,9 @@ func (ss *sessions) add(s *session, silence time.Duration) error {
 		}
 		ss.outlive(old, s)
 		old.cancel()
+	}
+	if _, ever := ss.last[s.host.ID]; !ever {
+		ss.arrivals.note(time.Now())
 	}
 	ss.live[s.host.ID] = s
 	ss.last[s.host.ID] = time.Now()
@@ -158,41 +173,47 @@ func (ss *sessions) close() {
 }
 
 // Session implements HostServiceHandler.
-func (s *Server) Session(ctx context.Context, st *stream) error {
+func (s *Server) Session(ctx context.Context, st *connect.BidiStream[joulev1.SessionUp, joulev1.SessionDown]) error {
+	return s.runSession(ctx, httpStream{st})
+}
+
+func (s *Server) runSession(ctx context.Context, st stream) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	name := ""
-	host, process, err := s.handshake(ctx, st, &name)
+	sess, err := s.openSession(ctx, st, cancel)
 	if err != nil {
-		if _, ok := classify(err); ok {
-			s.away.note(ctx, s.log, time.Now(), name, reasonOf(err), err)
-		}
 		return err
 	}
-	sess := &session{host: host, process: process, cancel: cancel, stream: st, pace: pace{every: time.Second / time.Duration(s.cfg.Limits.BeatsPerSecond)}}
 	defer sess.end()
-	if err := s.sessions.add(sess, livelyFor(s.cfg.Heartbeat)); err != nil {
-		s.away.note(ctx, s.log, time.Now(), name, reasonOf(err), err)
-		return err
-	}
 	defer s.sessions.remove(sess)
-	err = sess.send(&joulev1.SessionDown{Message: &joulev1.SessionDown_Welcome{Welcome: &joulev1.Welcome{
-		Server: s.cfg.Name, ServerId: s.cfg.ID, HostId: uint32(host.ID),
-		HeartbeatMs: s.cfg.Heartbeat.Milliseconds(), CheckpointMs: s.cfg.Checkpoint.Milliseconds(),
-		MemberHeartbeatMs: s.cfg.MemberHeartbeat.Milliseconds()}}})
-	if err != nil {
-		return err
+	if err = s.welcome(ctx, sess); err == nil {
+		err = s.serve(ctx, sess)
+		s.log.Info("host disconnected", "host", sess.host.Name, "cause", err)
 	}
-	s.log.LogAttrs(ctx, slog.LevelInfo, "host connected", slog.String("host", host.Name))
-	err = s.serve(ctx, sess)
-	s.log.LogAttrs(ctx, slog.LevelInfo, "host disconnected", slog.String("host", host.Name), slog.Any("cause", err))
 	return err
 }
 
-// interrupted has what a call reads end when ctx does, until stop is called: Receive takes
-// no context, and a goroutine of its own for it costs each session its stack, and each
-// heartbeat a change of goroutines.
-func interrupted(ctx context.Context) (stop func()) {
+// openSession authenticates a host and registers its session.
+func (s *Server) openSession(ctx context.Context, st stream, cancel context.CancelFunc) (_ *session, err error) {
+	name, sess := "", &session{cancel: cancel, stream: st, pace: pace{every: time.Second / time.Duration(s.cfg.Limits.BeatsPerSecond)}}
+	if sess.host, sess.process, err = s.handshake(ctx, st, &name); err == nil {
+		err = s.sessions.add(sess, livelyFor(s.cfg.Heartbeat))
+	}
+	if _, known := classify(err); err != nil && known {
+		s.away.note(ctx, s.log, time.Now(), name, reasonOf(err), err)
+	}
+	return sess, err
+}
+
+func (s *Server) welcome(ctx context.Context, sess *session) error {
+	s.log.LogAttrs(ctx, slog.LevelInfo, "host connected", slog.String("host", sess.host.Name))
+	return sess.send(&joulev1.SessionDown{Message: &joulev1.SessionDown_Welcome{Welcome: &joulev1.Welcome{
+		Server: s.cfg.Name, ServerId: s.cfg.ID, HostId: uint32(sess.host.ID), UnixMs: s.now().UnixMilli(),
+		HeartbeatMs: s.cfg.Heartbeat.Milliseconds(), CheckpointMs: s.cfg.Checkpoint.Milliseconds(),
+		MemberHeartbeatMs: s.cfg.MemberHeartbeat.Milliseconds()}}})
+}
+
+func (httpStream) interruptWith(ctx context.Context) (stop func()) {
 	control := callerOf(ctx).control
 	if control == nil {
 		return func() {}
@@ -215,7 +236,7 @@ func interrupted(ctx context.Context) (stop func()) {
 }
 
 // handshake authenticates the host: it signs our nonce. name is what it calls itself.
-func (s *Server) handshake(ctx context.Context, st *stream, name *string) (ledger.Host, process, error) {
+func (s *Server) handshake(ctx context.Context, st stream, name *string) (ledger.Host, process, error) {
 	var none ledger.Host
 	var run process
 	// The handshake is strictly alternating, so reading in place is enough; a
@@ -264,7 +285,7 @@ func (s *Server) handshake(ctx context.Context, st *stream, name *string) (ledge
 
 // receiveOne reads one message or gives up when ctx ends; the reading
 // goroutine then ends with the stream, which its caller closes by returning.
-func receiveOne(ctx context.Context, st *stream) (*joulev1.SessionUp, error) {
+func receiveOne(ctx context.Context, st stream) (*joulev1.SessionUp, error) {
 	type received struct {
 		m   *joulev1.SessionUp
 		err error
@@ -285,7 +306,7 @@ func receiveOne(ctx context.Context, st *stream) (*joulev1.SessionUp, error) {
 // serve answers the host until either side ends the session. A batch is settled beside the
 // heartbeats: it waits to be committed while no server leads, and a host's terms can't.
 func (s *Server) serve(ctx context.Context, sess *session) error {
-	defer interrupted(ctx)()
+	defer sess.stream.interruptWith(ctx)()
 	settling, failed := make(chan struct{}, 1), make(chan error, 1)
 	for {
 		m, err := sess.stream.Receive()
@@ -415,73 +436,4 @@ func (s *Server) apply(ctx context.Context, sess *session, b *joulev1.UsageBatch
 		return nil, err
 	}
 	return res.Records, res.Err()
-}
-
-// acknowledgeHeartbeat sends a host its standing, after the stop commands that it may have
-// missed.
-func (s *Server) acknowledgeHeartbeat(ctx context.Context, sess *session, beat *joulev1.Heartbeat) error {
-	ack := &joulev1.HeartbeatAck{Number: beat.Number, Membership: sess.servers.ifChanged(s.cfg.Membership())}
-	stops, err := s.readStanding(ctx, sess, beat, ack)
-	if err != nil {
-		s.log.LogAttrs(ctx, slog.LevelWarn, "cannot tell a host how it stands",
-			slog.String("host", sess.host.Name), slog.Any("error", err))
-	}
-	for _, c := range stops {
-		if err := sess.send(&joulev1.SessionDown{Message: &joulev1.SessionDown_LeaseCommand{LeaseCommand: c}}); err != nil {
-			return err
-		}
-	}
-	return sess.send(&joulev1.SessionDown{Message: &joulev1.SessionDown_HeartbeatAck{HeartbeatAck: ack}})
-}
-
-// readStanding fills in a heartbeat's acknowledgement: the host's offer, and whether it
-// would get a lease. It returns a stop command for each of the host's leases that should no
-// longer run, since the first one may have been lost.
-func (s *Server) readStanding(ctx context.Context, sess *session, beat *joulev1.Heartbeat, ack *joulev1.HeartbeatAck) (stops []*joulev1.LeaseCommand, err error) {
-	look := func(l *ledger.Ledger) {
-		stops, ack.Standing = nil, &joulev1.Standing{Refused: l.Refused(sess.host.ID), CompactRecords: s.node.ReadCompact()}
-		if h, ok := l.HostByID(sess.host.ID); ok {
-			ack.Standing.Supplier = names{l}.supplier(h.Supplier)
-			if h.HasOffer {
-				ack.Standing.Offer = joulev1.NewPrices(h.Offer.With(h.ExtraOffer))
-			}
-		}
-		for _, id := range beat.LeaseIds {
-			v, ok := l.Lease(ledger.LeaseID(id))
-			switch {
-			case !ok || v.Host != sess.host.ID:
-				stops = append(stops, &joulev1.LeaseCommand{LeaseId: id, Stop: joulev1.StopReason_STOP_REASON_UNKNOWN_LEASE})
-			case v.StopAsked != ledger.CloseNone:
-				stops = append(stops, &joulev1.LeaseCommand{LeaseId: id, Stop: stopReason(l, v.ID, v.StopAsked)})
-			case v.Reason != ledger.CloseNone:
-				stops = append(stops, &joulev1.LeaseCommand{LeaseId: id, Stop: stopReason(l, v.ID, v.Reason)})
-			}
-		}
-	}
-	// What this server knows is as good as the leader's word while all is well. But a lease
-	// that was opened a moment ago may be unknown here, a stop taken back, and an offer not
-	// read yet after a start: bad news is the leader's, or nobody's.
-	if s.node.Follows(followedWithin) {
-		if err := s.node.ReadHere(look); err == nil && len(stops) == 0 && ack.Standing.Refused == "" {
-			return nil, nil
-		}
-	}
-	stops, ack.Standing = nil, nil
-	err = s.node.Read(ctx, func(l *ledger.Ledger) error { look(l); return nil })
-	return stops, err
-}
-
-// followedWithin is how lately a server must have heard the leader to say by itself how a
-// host stands.
-const followedWithin = time.Second
-
-// stopReason is what the host is told about a lease that must end or has ended.
-func stopReason(l *ledger.Ledger, id ledger.LeaseID, r ledger.CloseReason) joulev1.StopReason {
-	switch {
-	case r != ledger.CloseFunds:
-		return joulev1.StopReason_STOP_REASON_OPERATOR
-	case l.OutOfBudget(id):
-		return joulev1.StopReason_STOP_REASON_BUDGET
-	}
-	return joulev1.StopReason_STOP_REASON_FUNDS
 }

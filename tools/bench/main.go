@@ -20,6 +20,7 @@ const (
 	serverPart = "server"
 	clientPart = "client"
 	beaterPart = "beater"
+	daemonPart = "daemon"
 )
 
 // Main is the program: its exit code.
@@ -42,6 +43,8 @@ func run(ctx context.Context, args []string, in io.Reader, out, errw io.Writer) 
 			return cluster.Server(ctx, in, out)
 		case clientPart:
 			return cluster.Client(ctx, in, out)
+		case daemonPart:
+			return cluster.Daemon(ctx, in, out)
 		case beaterPart:
 			return cluster.Beater(ctx, in, out)
 		}
@@ -52,6 +55,9 @@ func run(ctx context.Context, args []string, in io.Reader, out, errw io.Writer) 
 	}
 	if len(args) > 1 && args[1] == "sessions" {
 		return sessions(ctx, program, args[2:], out, errw)
+	}
+	if len(args) > 1 && args[1] == "failures" {
+		return failures(ctx, program, args[2:], out, errw)
 	}
 	if len(args) > 1 && args[1] == "growth" {
 		return reads(ctx, args[2:], out, errw)

@@ -1,6 +1,7 @@
 package bench
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -12,46 +13,91 @@ import (
 	"time"
 
 	"github.com/joulecloud/joule/tools/bench/cluster"
-	"github.com/joulecloud/joule/tools/bench/workload"
 )
 
-// sessions measures how many hosts three servers can hear, as `joule-bench sessions` and
-// `make bench-sessions` do.
-func sessions(ctx context.Context, program string, args []string, out, errw io.Writer) (err error) {
-	fs := flag.NewFlagSet("joule-bench sessions", flag.ContinueOnError)
+// fleetFlags are those of `joule-bench sessions` and `failures`.
+type fleetFlags struct {
+	*flag.FlagSet
+	hosts          *int
+	profiles, path *string
+}
+
+func newFleetFlags(name string, errw io.Writer) fleetFlags {
+	fs := flag.NewFlagSet("joule-bench "+name, flag.ContinueOnError)
 	fs.SetOutput(errw)
-	each := fs.Duration("each", 10*time.Second, "length of one measurement")
-	most := fs.Int("hosts", 10_000, "how many hosts there are at most")
-	profiles := fs.String("profiles", "", "directory for the servers' CPU profiles")
-	path := fs.String("out", "build/bench-sessions.json", "where the report goes")
-	if err := fs.Parse(args); err != nil {
+	return fleetFlags{fs, fs.Int("hosts", 10_000, "leave out the cases with more hosts"), fs.String("profiles", "", "directory for the servers' profiles"),
+		fs.String("out", "build/bench-"+name+".json", "where the report goes")}
+}
+
+func (f fleetFlags) writeReport(report any) error {
+	text, err := json.MarshalIndent(report, "", "  ")
+	if err := cmp.Or(err, os.MkdirAll(filepath.Dir(*f.path), 0o755)); err != nil {
 		return err
 	}
-	if *most < 2 || *most > 20_000 || *each < time.Second {
-		return errors.New("want -hosts from 2 to 20000, and -each from 1s on")
+	return os.WriteFile(*f.path, append(text, '\n'), 0o644)
+}
+
+// sessions measures how many hosts three servers can hear: `make bench-sessions`.
+func sessions(ctx context.Context, program string, args []string, out, errw io.Writer) error {
+	flags := newFleetFlags("sessions", errw)
+	each, least := flags.Duration("each", 10*time.Second, "length of one measurement"), flags.Int("least", 0, "leave out the cases with fewer hosts")
+	if err := flags.Parse(args); err != nil {
+		return err
 	}
-	spec := workload.Spec{Leases: *most, Hosts: *most, Suppliers: *most, Customers: 1, StepMs: 1000, Members: true}
+	pooled := func(hosts int) cluster.Layout {
+		return cluster.Layout{Holders: hosts / 2, Standbys: hosts / 2, Slots: hosts / 2}
+	}
 	var all []cluster.Beats
-	_, err = fmt.Fprintf(out, "%8s %7s %10s %8s %8s %14s %12s %11s %8s %6s\n", "EVERY", "HOSTS", "ACKS/S", "P50 MS", "P99 MS", "SERVER µS/BEAT", "HOST µS/BEAT", "KIB/SESSION", "RESIDENT", "BUSY")
-	for _, every := range []time.Duration{100 * time.Millisecond, time.Second} {
-		c, serr := cluster.Start(ctx, cluster.Config{Program: []string{program}, Spec: spec, Servers: 3, Profiles: *profiles})
-		if err = errors.Join(err, serr); err != nil {
-			return err
+	_, _ = fmt.Fprintf(out, "%8s %7s %6s %10s %8s %8s %14s %12s %11s %8s %6s\n", "EVERY MS", "HOSTS", "HTTP/2", "ACKS/S", "P50 MS", "P99 MS", "SERVER µS/BEAT", "HOST µS/BEAT", "KIB/SESSION", "RESIDENT", "BUSY")
+	for i, layout := range []cluster.Layout{pooled(200), pooled(200), pooled(1000), pooled(2000), {Others: 1000}, {Others: 10_000}} {
+		if layout.Hosts() > *flags.hosts || layout.Hosts() < *least {
+			continue
 		}
-		err = errors.Join(c.Sessions(every, *each, func(b cluster.Beats) {
-			all = append(all, b)
-			_, _ = fmt.Fprintf(out, "%8s %7d %10.0f %8.1f %8.1f %14.1f %12.1f %11.1f %8.1f %5.0f%%\n", every, b.Hosts, b.PerS, b.P50Ms, b.P99Ms, b.CPUUs, b.HostUs, float64(b.Live)/1024, float64(b.Resident)/1024, 100*b.BusyPart)
-		}), c.Stop())
+		f, err := cluster.StartFleet(ctx, []string{program}, layout, i == 0, *flags.profiles)
 		if err != nil {
 			return err
 		}
+		b, err := f.Measure(max(*each, time.Second))
+		if err := errors.Join(err, f.Stop()); err != nil {
+			return err
+		}
+		all = append(all, b)
+		_, _ = fmt.Fprintf(out, "%8d %7d %6t %10.0f %8.1f %8.1f %14.1f %12.1f %11.1f %8.1f %5.0f%%\n",
+			b.EveryMs, b.Hosts, b.HTTP2, b.PerS, b.P50Ms, b.P99Ms, b.CPUUs, b.HostUs, float64(b.Live)/1024, float64(b.Resident)/1024, 100*b.BusyPart)
 	}
-	text, err := json.MarshalIndent(all, "", "  ")
-	if err != nil {
+	return flags.writeReport(all)
+}
+
+// failures measures large failures, each at two sizes: `make bench-failures`.
+func failures(ctx context.Context, program string, args []string, out, errw io.Writer) error {
+	flags := newFleetFlags("failures", errw)
+	if err := flags.Parse(args); err != nil {
 		return err
 	}
-	if err := os.MkdirAll(filepath.Dir(*path), 0o755); err != nil {
-		return err
+	report := map[string]cluster.Recovery{}
+	for _, c := range []struct {
+		name   string
+		layout cluster.Layout
+		fail   func(*cluster.Fleet) (cluster.Recovery, error)
+	}{
+		{"100 hosts with 300 slots lose their power", cluster.Layout{Holders: 100, Standbys: 20, Slots: 300}, (*cluster.Fleet).CutPower},
+		{"1,000 hosts with 3,000 slots lose their power", cluster.Layout{Holders: 1000, Standbys: 200, Slots: 3000}, (*cluster.Fleet).CutPower},
+		{"all servers restart under 1,000 hosts", cluster.Layout{Holders: 10, Standbys: 10, Slots: 30, Others: 980}, (*cluster.Fleet).RestartServers},
+		{"all servers restart under 10,000 hosts", cluster.Layout{Holders: 100, Standbys: 100, Slots: 300, Others: 9800}, (*cluster.Fleet).RestartServers},
+	} {
+		if c.layout.Hosts() > *flags.hosts {
+			continue
+		}
+		f, err := cluster.StartFleet(ctx, []string{program}, c.layout, false, *flags.profiles)
+		if err != nil {
+			return err
+		}
+		r, err := c.fail(f)
+		if err := errors.Join(err, f.Stop()); err != nil {
+			return fmt.Errorf("%s: %w", c.name, err)
+		}
+		report[c.name] = r
+		_, _ = fmt.Fprintf(out, "%-48s over after %6.2f s, %d wrong moves\n", c.name, r.Seconds, r.WrongMoves)
 	}
-	return os.WriteFile(*path, append(text, '\n'), 0o644)
+	return flags.writeReport(report)
 }

@@ -49,11 +49,6 @@ type Node interface {
 	Submit(ctx context.Context, env ledger.Envelope) (ledger.Result, error)
 }
 
-// History finds hosts' leases.
-type History interface {
-	LeasesOfHosts(ctx context.Context, hosts []ledger.HostID, after ledger.LeaseID, limit int) ([]ledger.LeaseID, error)
-}
-
 // Allocations says what Nomad knows.
 type Allocations interface {
 	// Lost reports whether Nomad has given an allocation's node up.
@@ -63,7 +58,6 @@ type Allocations interface {
 // Deps are what an enforcer works with.
 type Deps struct {
 	Node          Node
-	History       History
 	Witnesses     silence.Witnesses
 	Nomad         Allocations
 	Heard         func(host uint32) time.Duration // for how long this server has not heard a host
@@ -177,49 +171,52 @@ func (e *Enforcer) lostHosts(ctx context.Context) error {
 		return nil
 	}
 	many := silence.TooMany(silent, hosts, e.cfg.Rules.MassPPM)
-	var errs []error
+	open, err := e.openLeases(ctx, suspects)
+	errs := []error{err}
 	for i, s := range suspects {
 		if ages[i] >= e.cfg.Rules.Silence {
 			s.alone = !many && !e.d.InMassFailure(ids[i])
-			errs = append(errs, e.lost(ctx, s))
+			errs = append(errs, e.lost(ctx, s, open[s.id]))
 		}
 	}
 	return errors.Join(errs...)
 }
 
-// leasesPerRound is how many leases of one host are looked at in one call.
-const leasesPerRound = 1000
+// leasesPerRead bounds the work under one hold of the ledger's lock.
+const leasesPerRead = 4096
+
+// openLeases returns the suspects' open leases. It goes through those that are open now, so the
+// hosts' past costs nothing.
+func (e *Enforcer) openLeases(ctx context.Context, suspects []suspect) (open map[ledger.HostID][]ledger.Lease, err error) {
+	open = map[ledger.HostID][]ledger.Lease{}
+	for _, s := range suspects {
+		open[s.id] = []ledger.Lease{}
+	}
+	for id, more := ledger.LeaseID(0), true; more && err == nil; {
+		err = e.d.Node.Read(ctx, func(l *ledger.Ledger) error {
+			for range leasesPerRead {
+				if id, more = l.NextOpenLease(id); !more {
+					break
+				}
+				if at, _ := l.Place(id); open[at.Host] != nil {
+					lease, _ := l.Lease(id)
+					open[at.Host] = append(open[at.Host], lease)
+				}
+			}
+			return nil
+		})
+	}
+	return open, err
+}
 
 // lost closes those leases of a silent host that Nomad has given up too.
-func (e *Enforcer) lost(ctx context.Context, s suspect) error {
-	for after := ledger.LeaseID(0); ; {
-		ids, err := e.d.History.LeasesOfHosts(ctx, []ledger.HostID{s.id}, after, leasesPerRound)
-		if err != nil {
-			return fmt.Errorf("host %s: %w", s.name, err)
-		}
-		if len(ids) == 0 {
-			return nil
-		}
-		after = ids[len(ids)-1]
-		open := map[ledger.LeaseID]string{}
-		if err := e.d.Node.Read(ctx, func(l *ledger.Ledger) error {
-			for _, id := range ids {
-				if v, ok := l.Lease(id); ok && v.Reason == ledger.CloseNone {
-					open[id] = v.Alloc
-				}
-			}
-			return nil
-		}); err != nil {
+func (e *Enforcer) lost(ctx context.Context, s suspect, open []ledger.Lease) error {
+	for i := range open {
+		if err := e.lostLease(ctx, s, open[i].ID, open[i].Alloc); err != nil {
 			return err
 		}
-		for _, id := range ids {
-			if alloc, ok := open[id]; ok {
-				if err := e.lostLease(ctx, s, id, alloc); err != nil {
-					return err
-				}
-			}
-		}
 	}
+	return nil
 }
 
 // lostLease closes a lease of a silent host where Nomad no longer has its allocation

@@ -20,7 +20,7 @@ import (
 // world is an enforcer on a real node, with witnesses and a Nomad that say what
 // a test wants. Host 1 has lease 1, host 2 lease 2.
 type world struct {
-	t       *testing.T
+	t       testing.TB
 	node    *node.Node
 	log     bytes.Buffer
 	silent  map[uint32]time.Duration   // here
@@ -30,7 +30,7 @@ type world struct {
 	ledFor  time.Duration              // without a pause
 }
 
-func newWorld(t *testing.T) *world {
+func newWorld(t testing.TB) *world {
 	t.Helper()
 	w := &world{t: t, silent: map[uint32]time.Duration{}, answers: map[string][]time.Duration{}, lost: map[string]error{}, ledFor: time.Hour}
 	rc := raftstore.Default()
@@ -106,7 +106,7 @@ func (w *world) Lost(_ context.Context, alloc string) (bool, error) {
 func (w *world) enforcer(mode Mode) *Enforcer {
 	cfg := Default()
 	cfg.Mode, cfg.Rules.MassPPM = mode, 500_000
-	return New(cfg, Deps{Node: w.node, History: w.node.Journal(), Witnesses: w, Nomad: w, LeaderSince: func(time.Duration) time.Time { return time.Now().Add(-w.ledFor) },
+	return New(cfg, Deps{Node: w.node, Witnesses: w, Nomad: w, LeaderSince: func(time.Duration) time.Time { return time.Now().Add(-w.ledFor) },
 		Heard: func(h uint32) time.Duration { return w.silent[h] }, InMassFailure: func(uint32) bool { return w.flock }}, slog.New(slog.NewTextHandler(&w.log, nil)))
 }
 

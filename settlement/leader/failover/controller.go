@@ -28,6 +28,8 @@ type Deps struct {
 	Ask func(ctx context.Context, questions []witness.Question) (answers [][]witness.Answer, voters int)
 	// LeaderSince returns from when this server has led without a longer pause.
 	LeaderSince func(pauseMax time.Duration) time.Time
+	// HostsReturning reports whether many hosts are still connecting after this server's start. It may be nil.
+	HostsReturning func() bool
 	// VotersStableFor returns how long the list of voting servers has been unchanged.
 	VotersStableFor func() time.Duration
 	// Notify sends a member's new place to its host, if the host is connected to this server.
@@ -155,7 +157,8 @@ func (c *Controller) reconcile(ctx context.Context) {
 	news := c.changes.Drain()
 	var steps []step
 	var questions []witness.Question
-	f := round{ledFor: now.Sub(c.leaderSince), now: c.d.Node.Now(), votersStable: c.d.VotersStableFor()}
+	f := round{ledFor: now.Sub(c.leaderSince), now: c.d.Node.Now(), votersStable: c.d.VotersStableFor(),
+		returning: c.d.HostsReturning != nil && c.d.HostsReturning()}
 	err := c.d.Node.ReadHere(func(l *ledger.Ledger) {
 		c.trackNewMembers(l)
 		for _, m := range news {

@@ -20,14 +20,22 @@ type round struct {
 	ledFor       time.Duration // since the election or the last pause
 	now          ledger.Time
 	votersStable time.Duration // how long the list of voting servers has been unchanged
+	returning    bool          // see Deps.HostsReturning
 }
 
 // silences caches which hosts with members are silent, because counting visits them all.
 type silences struct {
 	at           time.Time
 	hosts        int
-	lastHeard    []time.Time // of each silent host
-	massFailures []time.Time // when too many fell silent together
+	silent       []silentHost
+	ofSupplier   map[ledger.SupplierID]int // hosts
+	verdicts     map[time.Time]bool        // of tooMany, by the moment that it was asked for
+	massFailures []time.Time               // when too many fell silent together
+}
+
+type silentHost struct {
+	lastHeard time.Time
+	supplier  ledger.SupplierID
 }
 
 // massWindow is how close in time hosts must fall silent to count as one failure.
@@ -37,7 +45,7 @@ const massWindow = time.Second
 // in a mass failure, even after the other hosts are back.
 func (c *Controller) mayMove(l *ledger.Ledger, f *round, silent time.Duration, now time.Time) bool {
 	switch {
-	case f.ledFor < c.cfg.Guard.Watch:
+	case f.ledFor < c.cfg.Guard.Watch, f.returning:
 		return false
 	case silent > c.cfg.Guard.MassWait:
 		return true
@@ -47,17 +55,31 @@ func (c *Controller) mayMove(l *ledger.Ledger, f *round, silent time.Duration, n
 	}
 	fell := now.Add(-silent)
 	with := func(t time.Time) bool { return t.Sub(fell).Abs() <= massWindow }
-	n := 0
-	for _, t := range c.silences.lastHeard {
-		if with(t) {
-			n++
-		}
-	}
-	if silence.TooMany(n, c.silences.hosts, c.cfg.Guard.MassPPM) {
+	if c.silences.tooMany(c.silences.at.Add(fell.Sub(c.silences.at).Round(retryInterval)), c.cfg.Guard.MassPPM) {
 		c.silences.massFailures = append(slices.DeleteFunc(c.silences.massFailures, func(t time.Time) bool { return with(t) || now.Sub(t) > c.cfg.Guard.MassWait }), fell)
 		return false
 	}
 	return !slices.ContainsFunc(c.silences.massFailures, with)
+}
+
+// tooMany reports whether too many hosts fell silent around a moment. Those of the supplier who has
+// lost most count as one, if there are others: a datacenter without power is no fault of the servers.
+func (s *silences) tooMany(fell time.Time, sharePPM uint32) bool {
+	verdict, known := s.verdicts[fell]
+	if known {
+		return verdict
+	}
+	n, worst, lost := 0, ledger.SupplierID(0), map[ledger.SupplierID]int{}
+	for _, h := range s.silent {
+		if h.lastHeard.Sub(fell).Abs() <= massWindow {
+			if n, lost[h.supplier] = n+1, lost[h.supplier]+1; lost[h.supplier] > lost[worst] {
+				worst = h.supplier
+			}
+		}
+	}
+	others := s.hosts - s.ofSupplier[worst]
+	s.verdicts[fell] = silence.TooMany(n, s.hosts, sharePPM) && (others == 0 || silence.TooMany(n-lost[worst]+1, others+1, sharePPM))
+	return s.verdicts[fell]
 }
 
 func (c *Controller) countSilentHosts(l *ledger.Ledger, now time.Time) {
@@ -74,10 +96,11 @@ func (c *Controller) countSilentHosts(l *ledger.Ledger, now time.Time) {
 			}
 		}
 	}
-	c.silences.at, c.silences.hosts, c.silences.lastHeard = now, len(last), c.silences.lastHeard[:0]
-	for host, at := range last {
-		if silent[host] {
-			c.silences.lastHeard = append(c.silences.lastHeard, at)
+	c.silences = silences{at: now, hosts: len(last), ofSupplier: map[ledger.SupplierID]int{}, verdicts: map[time.Time]bool{}, massFailures: c.silences.massFailures}
+	for id, at := range last {
+		host, _ := l.HostByID(id)
+		if c.silences.ofSupplier[host.Supplier]++; silent[id] {
+			c.silences.silent = append(c.silences.silent, silentHost{at, host.Supplier})
 		}
 	}
 }

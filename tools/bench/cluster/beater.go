@@ -2,151 +2,204 @@ package cluster
 
 import (
 	"context"
-	"crypto/rand"
-	"errors"
-	"fmt"
-	mathrand "math/rand/v2"
+	"crypto/ed25519"
+	"crypto/tls"
+	"encoding/json"
+	"io"
+	"math/rand/v2"
+	"net"
+	"runtime"
+	"runtime/debug"
 	"sync"
+	"sync/atomic"
 	"time"
-
-	"connectrpc.com/connect"
 
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/api/joule/v1/joulev1connect"
 	"github.com/joulecloud/joule/settlement/client"
+	"github.com/joulecloud/joule/settlement/frames"
 	"github.com/joulecloud/joule/settlement/ledger"
+	"github.com/joulecloud/joule/settlement/tlsca"
 	"github.com/joulecloud/joule/tools/bench/workload"
 )
 
-// beater simulates many hosts that send heartbeats.
+// beaterConfig is a process that has every host's session to one server.
+type beaterConfig struct {
+	Addr, CA string
+	Layout   Layout
+	HTTP2    bool // as hosts of older versions
+}
+
+// beater simulates hosts that only send heartbeats. They give a try up and try again after hostd's times.
 type beater struct {
-	cfg   beaterConfig
-	hosts int
+	beaterConfig
+	tls *tls.Config
 
-	mu     sync.Mutex
-	counts bool
-	ms     []float64
-	err    error
+	powerCut                       atomic.Bool // of the holders
+	acknowledged, promoted, broken atomic.Int64
+
+	mu sync.Mutex
+	ms []float64 // from when each heartbeat was due until its answer; nil: not measured
 }
 
-// connect opens the sessions of hosts until there are n.
-func (b *beater) connect(ctx context.Context, n int) error {
-	const atOnce = 32
-	turns := make(chan struct{}, atOnce)
-	var wg sync.WaitGroup
-	for ; b.hosts < n; b.hosts++ {
-		host := ledger.HostID(b.hosts + 1)
-		for _, url := range b.cfg.URLs {
-			turns <- struct{}{}
-			wg.Go(func() {
-				defer func() { <-turns }()
-				st, err := b.open(ctx, url, host)
-				if err != nil {
-					b.fail(fmt.Errorf("host %d: %w", host, err))
-					return
-				}
-				go b.beat(ctx, st, host)
-			})
+// hostCounts are hosts whose session works, standbys whose new epoch is renewed, and sessions that broke.
+type hostCounts struct{ Acknowledged, Promoted, Broken int }
+
+type sessionStream interface {
+	Send(*joulev1.SessionUp) error
+	Receive() (*joulev1.SessionDown, error)
+}
+
+type simulatedHost struct {
+	id       ledger.HostID
+	key      ed25519.PrivateKey
+	beat     joulev1.Heartbeat
+	promoted map[uint64]bool
+}
+
+// Beater is the part of this program that is many hosts.
+func Beater(ctx context.Context, in io.Reader, out io.Writer) error {
+	runtime.GOMAXPROCS(1) // the hosts leave as much of the machine as they can
+	debug.SetGCPercent(400)
+	dec, b := json.NewDecoder(in), &beater{}
+	if err := dec.Decode(&b.beaterConfig); err != nil {
+		return err
+	}
+	roots, err := tlsca.ReadPool("ca", b.CA)
+	if err != nil {
+		return err
+	}
+	b.tls = &tls.Config{RootCAs: roots, MinVersion: tls.VersionTLS13}
+	for _, h := range b.hosts() {
+		go b.keep(ctx, h)
+	}
+	return serve(ctx, io.MultiReader(dec.Buffered(), in), out, map[string]func(context.Context, json.RawMessage) (any, error){
+		"counts": op(func(any) (hostCounts, error) {
+			return hostCounts{int(b.acknowledged.Load()), int(b.promoted.Load()), int(b.broken.Load())}, nil
+		}),
+		"cut": op(func(any) (bool, error) { return b.powerCut.Swap(true), nil }),
+		"measure": op(func(d time.Duration) (got Beats, _ error) {
+			b.swapSamples([]float64{})
+			<-time.After(d)
+			if ms := b.swapSamples(nil); len(ms) > 0 {
+				got.PerS = float64(len(ms)) / d.Seconds()
+				got.P50Ms, got.P99Ms = percentiles(ms)
+			}
+			return got, nil
+		}),
+	})
+}
+
+func (b *beater) swapSamples(next []float64) (last []float64) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	last, b.ms = b.ms, next
+	return last
+}
+
+func (b *beater) hosts() (all []*simulatedHost) {
+	for id := range ledger.HostID(b.Layout.Hosts()) {
+		all = append(all, &simulatedHost{id: id + 1, key: workload.HostKey(id + 1), beat: joulev1.Heartbeat{TermMs: b.Layout.TermMs}, promoted: map[uint64]bool{}})
+	}
+	for lease := 1; lease <= b.Layout.leases(); lease++ {
+		beat := &all[b.Layout.hostOf(lease)-1].beat
+		if beat.LeaseIds = append(beat.LeaseIds, uint64(lease)); lease <= 2*b.Layout.Slots {
+			beat.Members = append(beat.Members, &joulev1.Member{LeaseId: uint64(lease), Ready: true})
 		}
 	}
-	wg.Wait()
-	return b.failure()
+	return all
 }
 
-func (b *beater) fail(err error) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.err = errors.Join(b.err, err)
+// keep makes one session after the other.
+func (b *beater) keep(ctx context.Context, h *simulatedHost) {
+	const pauseMin, pauseMax = 50 * time.Millisecond, 2 * time.Second
+	<-time.After(rand.N(time.Duration(b.Layout.Hosts()) * 2 * time.Millisecond)) // the first time isn't measured
+	for pause := pauseMin; ctx.Err() == nil; pause = min(2*pause, pauseMax) {
+		if b.session(ctx, h) {
+			pause = pauseMin
+			b.broken.Add(1)
+			b.acknowledged.Add(-1)
+		}
+		<-time.After(pause/2 + rand.N(pause/2))
+	}
 }
 
-func (b *beater) failure() error {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.err
-}
-
-// open starts a session on its own connection, as a real host does.
-func (b *beater) open(ctx context.Context, url string, host ledger.HostID) (*sessionStream, error) {
-	hc, err := client.HTTPClient(url, b.cfg.CA)
+// open connects on the host's own connection, which ends with ctx.
+func (b *beater) open(ctx context.Context) (sessionStream, error) {
+	if b.HTTP2 {
+		hc, err := client.HTTPClient("https://"+b.Addr, b.CA)
+		if err != nil {
+			return nil, err
+		}
+		return joulev1connect.NewHostServiceClient(hc, "https://"+b.Addr).Session(ctx)
+	}
+	conn, err := (&net.Dialer{}).DialContext(ctx, "tcp", b.Addr)
 	if err != nil {
 		return nil, err
 	}
-	st, err := joulev1connect.NewHostServiceClient(hc, url).Session(ctx)
-	if err != nil {
-		return nil, err
-	}
-	incarnation := make([]byte, 16)
-	_, _ = rand.Read(incarnation)
-	return st, greet(st, host, workload.HostKey(host), incarnation)
+	context.AfterFunc(ctx, func() { _ = conn.Close() })
+	return frames.Handshake(context.Background(), conn, b.tls, "127.0.0.1")
 }
 
-type sessionStream = connect.BidiStreamForClientSimple[joulev1.SessionUp, joulev1.SessionDown]
-
-// beat sends heartbeats and notes how long each took to be acknowledged.
-func (b *beater) beat(ctx context.Context, st *sessionStream, host ledger.HostID) {
-	every := time.Duration(b.cfg.EveryMs) * time.Millisecond
-	var mu sync.Mutex
-	sent := map[uint64]time.Time{}
-	go func() {
-		for {
-			m, err := st.Receive()
-			if err != nil {
-				if ctx.Err() == nil {
-					b.fail(fmt.Errorf("host %d: %w", host, err))
-				}
-				return
-			}
-			if ack := m.GetHeartbeatAck(); ack != nil {
-				mu.Lock()
-				at, ok := sent[ack.Number]
-				delete(sent, ack.Number)
-				mu.Unlock()
-				if ok { // the server also repeats the host's standing once a second
-					b.acked(time.Since(at))
-				}
-			}
-		}
-	}()
-	beat := &joulev1.Heartbeat{LeaseIds: []uint64{uint64(host)}}
-	if every < time.Second {
-		beat.Members = []*joulev1.Member{{LeaseId: uint64(host), Epoch: uint32(host) % 2, Ready: true}}
+// session reports whether a heartbeat was acknowledged before it broke.
+func (b *beater) session(ctx context.Context, h *simulatedHost) (worked bool) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	const patience = 5 * time.Second
+	giveUp := time.AfterFunc(patience, cancel)
+	st, err := b.open(ctx)
+	if giveUp.Reset(patience); err != nil || greet(st, h.id, h.key, make([]byte, 16)) != nil || !giveUp.Stop() {
+		return false
 	}
-	up := &joulev1.SessionUp{Message: &joulev1.SessionUp_Heartbeat{Heartbeat: beat}}
-	timer := time.NewTimer(mathrand.N(every))
-	defer timer.Stop()
-	for {
-		select {
-		case <-timer.C:
-			timer.Reset(every)
-		case <-ctx.Done():
-			return
-		}
-		beat.Number++
-		mu.Lock()
-		sent[beat.Number] = time.Now()
-		mu.Unlock()
-		if st.Send(up) != nil {
-			return // Receive says why
-		}
+	every, timer := time.Second, time.NewTimer(0)
+	if len(h.beat.Members) > 0 {
+		every /= 10
 	}
+	up := &joulev1.SessionUp{Message: &joulev1.SessionUp_Heartbeat{Heartbeat: &h.beat}}
+	for due := time.Now(); !b.powerCut.Load() || int(h.id) > b.Layout.Holders; <-timer.C {
+		ack := exchange(st, up)
+		if ack == nil {
+			return worked
+		}
+		late := time.Since(due)
+		if b.take(h, ack, late); !worked && (ack.Servers > 0 || len(h.beat.Members) == 0) {
+			worked, due = true, due.Add(-rand.N(every)) // hosts don't beat in step
+			b.acknowledged.Add(1)
+		}
+		due = due.Add(late.Truncate(every) + every)
+		timer.Reset(time.Until(due))
+	}
+	<-ctx.Done() // a machine without power closes nothing
+	return worked
 }
 
-func (b *beater) acked(took time.Duration) {
+// exchange sends a heartbeat and returns its answer; nil if the session broke.
+func exchange(st sessionStream, up *joulev1.SessionUp) *joulev1.HeartbeatAck {
+	beat := up.GetHeartbeat()
+	beat.Number++
+	for err := st.Send(up); err == nil; {
+		var m *joulev1.SessionDown
+		m, err = st.Receive()
+		if ack := m.GetHeartbeatAck(); ack.GetNumber() == beat.Number && len(ack.Places) == len(beat.Members) {
+			return ack
+		}
+	}
+	return nil
+}
+
+func (b *beater) take(h *simulatedHost, ack *joulev1.HeartbeatAck, late time.Duration) {
+	for i, p := range ack.Places {
+		if ack.Servers > 0 {
+			h.beat.Members[i].Epoch = p.Epoch
+		}
+		if p.Renewed && int(p.LeaseId) > b.Layout.Slots && !h.promoted[p.LeaseId] {
+			h.promoted[p.LeaseId] = true
+			b.promoted.Add(1)
+		}
+	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.counts {
-		b.ms = append(b.ms, float64(took.Microseconds())/1000)
+	if b.ms != nil {
+		b.ms = append(b.ms, float64(late.Microseconds())/1000)
 	}
-}
-
-// measure starts or stops recording the latency of acknowledgements.
-func (b *beater) measure(on bool) (got beats) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.counts = on; !on && len(b.ms) > 0 {
-		got.Acks = int64(len(b.ms))
-		got.P50Ms, got.P99Ms = percentiles(b.ms)
-	}
-	b.ms = nil
-	return got
 }

@@ -157,7 +157,7 @@ func (h *hosts) connect(ctx context.Context) error {
 }
 
 // greet proves to a server who the host is.
-func greet(st *sessionStream, host ledger.HostID, key ed25519.PrivateKey, incarnation []byte) error {
+func greet(st sessionStream, host ledger.HostID, key ed25519.PrivateKey, incarnation []byte) error {
 	name := workload.HostName(host)
 	if err := st.Send(&joulev1.SessionUp{Message: &joulev1.SessionUp_Hello{Hello: &joulev1.Hello{
 		Host: name, Class: "datacenter", Version: "benchmark", Incarnation: incarnation, BootId: make([]byte, 16)}}}); err != nil {

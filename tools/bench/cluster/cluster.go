@@ -102,7 +102,7 @@ func (c *Cluster) startServers() error {
 		peers = append(peers, raftstore.Peer{ID: fmt.Sprintf("s%d", i+1), Addr: addrs[2*i]})
 	}
 	for i, p := range peers {
-		cfg := serverConfig{Name: p.ID, Dir: filepath.Join(c.dir, p.ID), TLS: c.tls, Listen: addrs[2*i+1], Peers: peers, Profiles: c.cfg.Profiles, Joined: c.cfg.Spec.Members}
+		cfg := serverConfig{Name: p.ID, Dir: filepath.Join(c.dir, p.ID), TLS: c.tls, Listen: addrs[2*i+1], Peers: peers, Profiles: c.cfg.Profiles}
 		s, err := spawn(p.ID, c.cfg.Program, "server", cfg)
 		if err != nil {
 			return err

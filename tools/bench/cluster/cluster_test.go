@@ -20,6 +20,8 @@ func TestMain(m *testing.M) {
 	if len(os.Args) == 3 && os.Args[1] == part {
 		run := map[string]func() error{
 			"server": func() error { return cluster.Server(context.Background(), os.Stdin, os.Stdout) },
+			"daemon": func() error { return cluster.Daemon(context.Background(), os.Stdin, os.Stdout) },
+			"beater": func() error { return cluster.Beater(context.Background(), os.Stdin, os.Stdout) },
 			"client": func() error { return cluster.Client(context.Background(), os.Stdin, os.Stdout) },
 		}[os.Args[2]]
 		if err := run(); err != nil {
@@ -73,4 +75,24 @@ func TestCluster(t *testing.T) {
 	}
 	rss, _ := c.Resident()
 	t.Log(p50, p99, rss)
+}
+
+// Slots stay where they are while all servers restart, and leave a supplier who has lost its power
+// before the guard against mass failures would let them.
+func TestT3_LargeFailures(t *testing.T) {
+	if testing.Short() {
+		t.Skip("starts six processes")
+	}
+	program, _ := os.Executable()
+	f, err := cluster.StartFleet(t.Context(), []string{program, part}, cluster.Layout{Holders: 8, Standbys: 4, Slots: 24, Others: 100, TermMs: 4000}, false, "")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = f.Stop() }()
+	if got, err := f.RestartServers(); err != nil || got.WrongMoves != 0 {
+		t.Errorf("restart: %+v, %v", got, err)
+	}
+	if got, err := f.CutPower(); err != nil || got.WrongMoves != 0 || got.Seconds > 29 {
+		t.Errorf("power cut: %+v, %v", got, err)
+	}
 }

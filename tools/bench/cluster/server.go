@@ -18,7 +18,6 @@ import (
 	"time"
 
 	"github.com/joulecloud/joule/raftstore"
-	joint "github.com/joulecloud/joule/settlement/cluster"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/node"
 	"github.com/joulecloud/joule/settlement/nomad"
@@ -36,8 +35,6 @@ type serverConfig struct {
 	Listen   string           `json:"listen"`
 	Peers    []raftstore.Peer `json:"peers"`
 	Profiles string           `json:"profiles,omitempty"` // directory for CPU profiles
-	// Joined: it speaks with the others beside Raft, too, so that hosts can have followers.
-	Joined bool `json:"joined,omitempty"`
 }
 
 // Server is the part of this program that is one settlement server: the
@@ -67,28 +64,11 @@ func Server(ctx context.Context, in io.Reader, out io.Writer) (err error) {
 	// The reading of the whole history that follows a start would fall into one
 	// round or another: 7 to 15 % of it.
 	nc := node.Config{Raft: rc, DataDir: cfg.Dir, VerifyAfter: -1}
-	var agent *joint.Agent
-	if cfg.Joined {
-		mux, err := raftstore.ListenMux(rc.BindAddr, "", rc.TLS)
-		if err != nil {
-			return err
-		}
-		defer func() { _ = mux.Close() }()
-		cc := joint.Default()
-		cc.ID, cc.Name, cc.Fatal, cc.Diverged = cfg.Name, cfg.Name, rc.Fatal, rc.Fatal
-		agent = joint.Start(cc, mux, log)
-		defer func() { _ = agent.Close() }()
-		nc.Raft.Mux, nc.Peers = mux, agent
-	}
 	n, err := node.Open(nc, log)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, n.Close()) }()
-	if agent != nil {
-		agent.Attach(n)
-		go agent.Run(ctx)
-	}
 	allocs, err := nomad.NewClient("http://127.0.0.1:1", "")
 	if err != nil {
 		return err
@@ -142,12 +122,6 @@ func Server(ctx context.Context, in io.Reader, out io.Writer) (err error) {
 			err := n.Store().TakeSnapshot(ctx)
 			return time.Since(t0).Seconds(), err
 		},
-		"live": func(context.Context, args) (any, error) {
-			runtime.GC()
-			var m runtime.MemStats
-			runtime.ReadMemStats(&m)
-			return int64(m.HeapAlloc + m.StackInuse), nil
-		},
 		"profile": func(ctx context.Context, a args) (any, error) {
 			stopProfile()
 			stopProfile = func() {}
@@ -194,9 +168,6 @@ func seed(ctx context.Context, n *node.Node, spec workload.Spec) error {
 	}
 	if err := flush(); err != nil {
 		return err
-	}
-	if spec.Members {
-		return nil
 	}
 	for _, f := range spec.Feeds(hash) {
 		for f.Round() == 1 {

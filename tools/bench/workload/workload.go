@@ -24,9 +24,6 @@ type Spec struct {
 	// far as ledger time has passed since the lease opened (rule U6), so the
 	// load must not come faster than this for each lease.
 	StepMs uint64
-	// Members: each host has one lease, and each two of these are a pool with one slot. They
-	// have no records.
-	Members bool `json:",omitempty"`
 }
 
 // Sized is a workload of n leases.
@@ -64,9 +61,6 @@ func mix(x uint64) uint64 {
 
 // HostOf is the host of a lease.
 func (s Spec) HostOf(lease ledger.LeaseID) ledger.HostID {
-	if s.Members {
-		return ledger.HostID(lease)
-	}
 	return ledger.HostID(mix(uint64(lease))%uint64(s.Hosts)) + 1
 }
 
@@ -117,11 +111,6 @@ func (s Spec) Setup() iter.Seq[ledger.Envelope] {
 		}
 		for i := 1; ok && i <= s.Leases; i++ {
 			id := ledger.LeaseID(i)
-			if s.Members {
-				ok = do(&ledger.OpenLease{Host: HostName(s.HostOf(id)), Namespace: "customer-1", Job: fmt.Sprintf("job-%d", (i+1)/2), Group: "serve", Task: "api",
-					Alloc: Alloc(id), Invocation: "one", Resources: Resources, Slots: 1})
-				continue
-			}
 			ok = do(&ledger.OpenLease{
 				Host: HostName(s.HostOf(id)), Namespace: fmt.Sprintf("customer-%d", i%s.Customers+1),
 				Job: fmt.Sprintf("job-%d", i/s.Customers/100), Group: "serve", Task: "api",

@@ -980,6 +980,7 @@ type SessionDown struct {
 	//	*SessionDown_LeaseCommand
 	//	*SessionDown_Places
 	//	*SessionDown_Gateways
+	//	*SessionDown_Refusal
 	Message       isSessionDown_Message `protobuf_oneof:"message"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1085,6 +1086,15 @@ func (x *SessionDown) GetGateways() *Gateways {
 	return nil
 }
 
+func (x *SessionDown) GetRefusal() *Error {
+	if x != nil {
+		if x, ok := x.Message.(*SessionDown_Refusal); ok {
+			return x.Refusal
+		}
+	}
+	return nil
+}
+
 type isSessionDown_Message interface {
 	isSessionDown_Message()
 }
@@ -1117,6 +1127,10 @@ type SessionDown_Gateways struct {
 	Gateways *Gateways `protobuf:"bytes,7,opt,name=gateways,proto3,oneof"`
 }
 
+type SessionDown_Refusal struct {
+	Refusal *Error `protobuf:"bytes,8,opt,name=refusal,proto3,oneof"` // in frames: why the session ends
+}
+
 func (*SessionDown_Challenge) isSessionDown_Message() {}
 
 func (*SessionDown_Welcome) isSessionDown_Message() {}
@@ -1130,6 +1144,8 @@ func (*SessionDown_LeaseCommand) isSessionDown_Message() {}
 func (*SessionDown_Places) isSessionDown_Message() {}
 
 func (*SessionDown_Gateways) isSessionDown_Message() {}
+
+func (*SessionDown_Refusal) isSessionDown_Message() {}
 
 type Hello struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1306,6 +1322,7 @@ type Welcome struct {
 	// Which server this is, among those whose acknowledgements are counted: its random id,
 	// since names may repeat. Empty: its name.
 	ServerId      string `protobuf:"bytes,6,opt,name=server_id,json=serverId,proto3" json:"server_id,omitempty"`
+	UnixMs        int64  `protobuf:"varint,7,opt,name=unix_ms,json=unixMs,proto3" json:"unix_ms,omitempty"` // the server's clock
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1380,6 +1397,13 @@ func (x *Welcome) GetServerId() string {
 		return x.ServerId
 	}
 	return ""
+}
+
+func (x *Welcome) GetUnixMs() int64 {
+	if x != nil {
+		return x.UnixMs
+	}
+	return 0
 }
 
 // Heartbeat says that the host lives and which leases it has, so that the server
@@ -2571,7 +2595,7 @@ const file_joule_v1_host_proto_rawDesc = "" +
 	"\theartbeat\x18\x03 \x01(\v2\x13.joule.v1.HeartbeatH\x00R\theartbeat\x127\n" +
 	"\vusage_batch\x18\x04 \x01(\v2\x14.joule.v1.UsageBatchH\x00R\n" +
 	"usageBatchB\t\n" +
-	"\amessage\"\x8b\x03\n" +
+	"\amessage\"\xb8\x03\n" +
 	"\vSessionDown\x123\n" +
 	"\tchallenge\x18\x01 \x01(\v2\x13.joule.v1.ChallengeH\x00R\tchallenge\x12-\n" +
 	"\awelcome\x18\x02 \x01(\v2\x11.joule.v1.WelcomeH\x00R\awelcome\x12=\n" +
@@ -2579,7 +2603,8 @@ const file_joule_v1_host_proto_rawDesc = "" +
 	"\tbatch_ack\x18\x04 \x01(\v2\x12.joule.v1.BatchAckH\x00R\bbatchAck\x12=\n" +
 	"\rlease_command\x18\x05 \x01(\v2\x16.joule.v1.LeaseCommandH\x00R\fleaseCommand\x12*\n" +
 	"\x06places\x18\x06 \x01(\v2\x10.joule.v1.PlacesH\x00R\x06places\x120\n" +
-	"\bgateways\x18\a \x01(\v2\x12.joule.v1.GatewaysH\x00R\bgatewaysB\t\n" +
+	"\bgateways\x18\a \x01(\v2\x12.joule.v1.GatewaysH\x00R\bgateways\x12+\n" +
+	"\arefusal\x18\b \x01(\v2\x0f.joule.v1.ErrorH\x00R\arefusalB\t\n" +
 	"\amessage\"\x86\x01\n" +
 	"\x05Hello\x12\x12\n" +
 	"\x04host\x18\x01 \x01(\tR\x04host\x12\x14\n" +
@@ -2590,14 +2615,15 @@ const file_joule_v1_host_proto_rawDesc = "" +
 	"\tChallenge\x12\x14\n" +
 	"\x05nonce\x18\x01 \x01(\fR\x05nonce\"%\n" +
 	"\x05Proof\x12\x1c\n" +
-	"\tsignature\x18\x01 \x01(\fR\tsignature\"\xcf\x01\n" +
+	"\tsignature\x18\x01 \x01(\fR\tsignature\"\xe8\x01\n" +
 	"\aWelcome\x12\x16\n" +
 	"\x06server\x18\x01 \x01(\tR\x06server\x12\x17\n" +
 	"\ahost_id\x18\x02 \x01(\rR\x06hostId\x12!\n" +
 	"\fheartbeat_ms\x18\x03 \x01(\x03R\vheartbeatMs\x12#\n" +
 	"\rcheckpoint_ms\x18\x04 \x01(\x03R\fcheckpointMs\x12.\n" +
 	"\x13member_heartbeat_ms\x18\x05 \x01(\x03R\x11memberHeartbeatMs\x12\x1b\n" +
-	"\tserver_id\x18\x06 \x01(\tR\bserverId\"\xb5\x01\n" +
+	"\tserver_id\x18\x06 \x01(\tR\bserverId\x12\x17\n" +
+	"\aunix_ms\x18\a \x01(\x03R\x06unixMs\"\xb5\x01\n" +
 	"\tHeartbeat\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x1b\n" +
 	"\tlease_ids\x18\x03 \x03(\x04R\bleaseIds\x12*\n" +
@@ -2809,30 +2835,31 @@ var file_joule_v1_host_proto_depIdxs = []int32{
 	28, // 13: joule.v1.SessionDown.lease_command:type_name -> joule.v1.LeaseCommand
 	23, // 14: joule.v1.SessionDown.places:type_name -> joule.v1.Places
 	24, // 15: joule.v1.SessionDown.gateways:type_name -> joule.v1.Gateways
-	18, // 16: joule.v1.Heartbeat.members:type_name -> joule.v1.Member
-	29, // 17: joule.v1.HeartbeatAck.standing:type_name -> joule.v1.Standing
-	22, // 18: joule.v1.HeartbeatAck.places:type_name -> joule.v1.Place
-	20, // 19: joule.v1.HeartbeatAck.membership:type_name -> joule.v1.Membership
-	21, // 20: joule.v1.Membership.servers:type_name -> joule.v1.ServerAddress
-	22, // 21: joule.v1.Places.places:type_name -> joule.v1.Place
-	25, // 22: joule.v1.Gateways.gateways:type_name -> joule.v1.Gateway
-	30, // 23: joule.v1.BatchAck.error:type_name -> joule.v1.Error
-	0,  // 24: joule.v1.BatchAck.statuses:type_name -> joule.v1.RecordStatus
-	1,  // 25: joule.v1.LeaseCommand.stop:type_name -> joule.v1.StopReason
-	9,  // 26: joule.v1.Standing.offer:type_name -> joule.v1.Prices
-	2,  // 27: joule.v1.Error.reason:type_name -> joule.v1.ErrorReason
-	31, // 28: joule.v1.Error.sign:type_name -> joule.v1.SignatureDemand
-	4,  // 29: joule.v1.HostService.OpenLease:input_type -> joule.v1.OpenLeaseRequest
-	7,  // 30: joule.v1.HostService.CloseLease:input_type -> joule.v1.HostCloseLeaseRequest
-	11, // 31: joule.v1.HostService.Session:input_type -> joule.v1.SessionUp
-	5,  // 32: joule.v1.HostService.OpenLease:output_type -> joule.v1.OpenLeaseResponse
-	8,  // 33: joule.v1.HostService.CloseLease:output_type -> joule.v1.HostCloseLeaseResponse
-	12, // 34: joule.v1.HostService.Session:output_type -> joule.v1.SessionDown
-	32, // [32:35] is the sub-list for method output_type
-	29, // [29:32] is the sub-list for method input_type
-	29, // [29:29] is the sub-list for extension type_name
-	29, // [29:29] is the sub-list for extension extendee
-	0,  // [0:29] is the sub-list for field type_name
+	30, // 16: joule.v1.SessionDown.refusal:type_name -> joule.v1.Error
+	18, // 17: joule.v1.Heartbeat.members:type_name -> joule.v1.Member
+	29, // 18: joule.v1.HeartbeatAck.standing:type_name -> joule.v1.Standing
+	22, // 19: joule.v1.HeartbeatAck.places:type_name -> joule.v1.Place
+	20, // 20: joule.v1.HeartbeatAck.membership:type_name -> joule.v1.Membership
+	21, // 21: joule.v1.Membership.servers:type_name -> joule.v1.ServerAddress
+	22, // 22: joule.v1.Places.places:type_name -> joule.v1.Place
+	25, // 23: joule.v1.Gateways.gateways:type_name -> joule.v1.Gateway
+	30, // 24: joule.v1.BatchAck.error:type_name -> joule.v1.Error
+	0,  // 25: joule.v1.BatchAck.statuses:type_name -> joule.v1.RecordStatus
+	1,  // 26: joule.v1.LeaseCommand.stop:type_name -> joule.v1.StopReason
+	9,  // 27: joule.v1.Standing.offer:type_name -> joule.v1.Prices
+	2,  // 28: joule.v1.Error.reason:type_name -> joule.v1.ErrorReason
+	31, // 29: joule.v1.Error.sign:type_name -> joule.v1.SignatureDemand
+	4,  // 30: joule.v1.HostService.OpenLease:input_type -> joule.v1.OpenLeaseRequest
+	7,  // 31: joule.v1.HostService.CloseLease:input_type -> joule.v1.HostCloseLeaseRequest
+	11, // 32: joule.v1.HostService.Session:input_type -> joule.v1.SessionUp
+	5,  // 33: joule.v1.HostService.OpenLease:output_type -> joule.v1.OpenLeaseResponse
+	8,  // 34: joule.v1.HostService.CloseLease:output_type -> joule.v1.HostCloseLeaseResponse
+	12, // 35: joule.v1.HostService.Session:output_type -> joule.v1.SessionDown
+	33, // [33:36] is the sub-list for method output_type
+	30, // [30:33] is the sub-list for method input_type
+	30, // [30:30] is the sub-list for extension type_name
+	30, // [30:30] is the sub-list for extension extendee
+	0,  // [0:30] is the sub-list for field type_name
 }
 
 func init() { file_joule_v1_host_proto_init() }
@@ -2855,6 +2882,7 @@ func file_joule_v1_host_proto_init() {
 		(*SessionDown_LeaseCommand)(nil),
 		(*SessionDown_Places)(nil),
 		(*SessionDown_Gateways)(nil),
+		(*SessionDown_Refusal)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

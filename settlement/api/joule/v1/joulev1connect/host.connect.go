@@ -53,7 +53,7 @@ type HostServiceClient interface {
 	// Session carries heartbeats and usage batches up, acknowledgements and
 	// commands down. The host sends Hello first; the server answers with a
 	// Challenge, the host with a Proof, the server with Welcome; then both sides
-	// send at will.
+	// send at will. Over TLS, hosts prefer to exchange the same messages in frames: see package frames.
 	Session(context.Context) (*connect.BidiStreamForClientSimple[v1.SessionUp, v1.SessionDown], error)
 }
 
@@ -131,7 +131,7 @@ type HostServiceHandler interface {
 	// Session carries heartbeats and usage batches up, acknowledgements and
 	// commands down. The host sends Hello first; the server answers with a
 	// Challenge, the host with a Proof, the server with Welcome; then both sides
-	// send at will.
+	// send at will. Over TLS, hosts prefer to exchange the same messages in frames: see package frames.
 	Session(context.Context, *connect.BidiStream[v1.SessionUp, v1.SessionDown]) error
 }
 

@@ -1,0 +1,251 @@
+package cluster
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"runtime"
+	"time"
+
+	"github.com/joulecloud/joule/settlement/daemon"
+	"github.com/joulecloud/joule/settlement/loopback"
+	"github.com/joulecloud/joule/tools/bench/proc"
+)
+
+// Fleet is three whole servers under simulated hosts. Its Nomad knows nothing.
+type Fleet struct {
+	c       *Cluster
+	layout  Layout
+	http2   bool
+	configs []daemon.Config
+	nomad   *httptest.Server
+	empty   memory // before the hosts came
+
+	interrupted <-chan struct{}
+}
+
+// StartFleet returns when every server has acknowledged every host.
+func StartFleet(ctx context.Context, program []string, layout Layout, http2 bool, profiles string) (_ *Fleet, err error) {
+	f := &Fleet{c: &Cluster{cfg: Config{Program: program, Profiles: profiles}}, interrupted: ctx.Done(), layout: layout, http2: http2, nomad: httptest.NewServer(http.NotFoundHandler())}
+	defer func() {
+		if err != nil {
+			err = errors.Join(err, f.Stop())
+		}
+	}()
+	for _, step := range []func() error{f.configure, f.startServers, f.seed, f.startHosts, f.awaitAllHosts} {
+		if err := step(); err != nil {
+			return nil, err
+		}
+	}
+	return f, nil
+}
+
+// Stop ends every process and removes their files.
+func (f *Fleet) Stop() error {
+	defer f.nomad.Close()
+	return f.c.Stop()
+}
+
+func (f *Fleet) configure() (err error) {
+	if f.c.dir, err = os.MkdirTemp("", "joule-bench-fleet-*"); err != nil {
+		return err
+	}
+	f.c.tls, err = createCertificates(f.c.dir)
+	addrs := make([]string, 6)
+	for i := 0; i < len(addrs) && err == nil; i++ {
+		addrs[i], err = loopback.Reserve()
+	}
+	for i := range 3 {
+		c, tls := daemon.Default(), f.c.tls
+		c.Name, c.Listen, c.RaftAddr, c.Nomad = fmt.Sprint("s", i+1), addrs[i], addrs[3+i], f.nomad.URL
+		c.DataDir, c.BootstrapExpect, c.RetryJoin = filepath.Join(f.c.dir, c.Name), 3, addrs[3:]
+		c.CertFile, c.KeyFile, c.RaftCertFile, c.RaftKeyFile, c.RaftCAFile = tls.Cert, tls.Key, tls.Cert, tls.Key, tls.CA
+		c.Limits = &daemon.LimitsConfig{ClientSessions: new(20_000)} // all hosts have one address
+		f.configs = append(f.configs, c)
+	}
+	return err
+}
+
+func (f *Fleet) startServers() error {
+	for _, cfg := range f.configs {
+		p, err := spawn(cfg.Name, f.c.cfg.Program, "daemon", cfg)
+		if err != nil {
+			return err
+		}
+		f.c.servers = append(f.c.servers, p)
+	}
+	return nil
+}
+
+func (f *Fleet) seed() error {
+	leader, err := f.c.findLeader()
+	if err == nil {
+		err = f.c.servers[leader].call("seed", f.layout, nil)
+	}
+	if err == nil {
+		_, err = f.slots() // every server has applied it
+	}
+	if err == nil {
+		f.empty, err = f.memory()
+	}
+	return err
+}
+
+func (f *Fleet) startHosts() error {
+	for _, cfg := range f.configs {
+		p, err := spawn("hosts of "+cfg.Name, f.c.cfg.Program, "beater", beaterConfig{cfg.Listen, f.c.tls.CA, f.layout, f.http2})
+		if err != nil {
+			return err
+		}
+		f.c.clients = append(f.c.clients, p)
+	}
+	return nil
+}
+
+// ask calls processes at once.
+func ask[T any](f *Fleet, peers []*peer, op string, args any) ([]T, error) {
+	out := make([]T, len(peers))
+	return out, f.c.all(peers, op, func(int) any { return args }, func(i int) any { return &out[i] })
+}
+
+func (f *Fleet) slots() (slotCounts, error) {
+	all, err := ask[slotCounts](f, f.c.servers, "slots", f.layout.Slots)
+	return all[0], err
+}
+
+// await returns when the hosts' counts at every server are as wanted.
+func (f *Fleet) await(wanted func(hostCounts) bool) error {
+	for began := time.Now(); ; {
+		select {
+		case <-time.After(20 * time.Millisecond):
+		case <-f.interrupted:
+			return context.Canceled
+		}
+		all, err := ask[hostCounts](f, f.c.clients, "counts", nil)
+		if err != nil || wanted(all[0]) && wanted(all[1]) && wanted(all[2]) {
+			return err
+		}
+		if time.Since(began) > 3*time.Minute {
+			return fmt.Errorf("after 3 minutes: %+v", all)
+		}
+	}
+}
+
+func (f *Fleet) awaitAllHosts() error {
+	return f.await(func(c hostCounts) bool { return c.Acknowledged == f.layout.Hosts() })
+}
+
+// memory is the bytes of all servers.
+type memory struct{ live, resident int64 }
+
+func (f *Fleet) memory() (m memory, _ error) {
+	live, err := ask[int64](f, f.c.servers, "live", nil)
+	resident, residentErr := f.c.Resident()
+	for i := range resident {
+		m.live, m.resident = m.live+live[i], m.resident+resident[i]
+	}
+	return m, cmp.Or(err, residentErr)
+}
+
+func (f *Fleet) profile(name string) error {
+	return f.c.all(f.c.servers, "profile", func(i int) any {
+		if name == "" || f.c.cfg.Profiles == "" {
+			return ""
+		}
+		return filepath.Join(f.c.cfg.Profiles, fmt.Sprint(name, "-", f.layout.Hosts(), "-", f.configs[i].Name))
+	}, nil)
+}
+
+// Beats is the result of one measurement of heartbeats.
+type Beats struct {
+	EveryMs  int64   `json:"every_ms"`
+	Hosts    int     `json:"hosts"` // each with a session to every server
+	HTTP2    bool    `json:"http2"`
+	PerS     float64 `json:"acks_per_s"`
+	P50Ms    float64 `json:"ack_ms_p50"` // at the slowest server
+	P99Ms    float64 `json:"ack_ms_p99"`
+	CPUUs    float64 `json:"server_cpu_us_per_beat"`            // with all else that it does
+	HostUs   float64 `json:"host_cpu_us_per_beat"`              // of the simulated hosts
+	Live     int64   `json:"server_live_bytes_per_session"`     // in use
+	Resident int64   `json:"server_resident_bytes_per_session"` // with what the collector has not taken back
+	BusyPart float64 `json:"machine_busy"`                      // by servers and hosts together; 1: nothing is left of it
+}
+
+// Measure times the heartbeats for a while.
+func (f *Fleet) Measure(d time.Duration) (b Beats, err error) {
+	b = Beats{EveryMs: 100, Hosts: f.layout.Hosts(), HTTP2: f.http2}
+	if f.layout.Slots == 0 {
+		b.EveryMs = 1000
+	}
+	cpu := func(peers []*peer) float64 {
+		used, cpuErr := proc.TreeCPU(pids(peers)...)
+		err = cmp.Or(err, cpuErr)
+		return used.Seconds()
+	}
+	err = f.profile("beats")
+	<-time.After(d / 2)
+	servers, hosts := cpu(f.c.servers), cpu(f.c.clients)
+	each, measureErr := ask[Beats](f, f.c.clients, "measure", d)
+	servers, hosts = (cpu(f.c.servers)-servers)/d.Seconds(), (cpu(f.c.clients)-hosts)/d.Seconds()
+	err = cmp.Or(err, measureErr, f.profile(""))
+	full, memoryErr := f.memory()
+	for _, one := range each {
+		b.PerS, b.P50Ms, b.P99Ms = b.PerS+one.PerS, max(b.P50Ms, one.P50Ms), max(b.P99Ms, one.P99Ms)
+	}
+	sessions := int64(3 * b.Hosts)
+	b.CPUUs, b.HostUs, b.BusyPart = 1e6*servers/b.PerS, 1e6*hosts/b.PerS, (servers+hosts)/float64(runtime.NumCPU())
+	b.Live, b.Resident = (full.live-f.empty.live)/sessions, (full.resident-f.empty.resident)/sessions
+	return b, cmp.Or(err, memoryErr)
+}
+
+// Recovery is how a fleet got over a failure.
+type Recovery struct {
+	Seconds    float64 `json:"seconds"`
+	WrongMoves int     `json:"wrong_moves"` // new epochs that the failure didn't call for, since the fleet's start
+}
+
+// guardTime is longer than the servers hold failovers back after the last host has come.
+const guardTime = 12 * time.Second
+
+// RestartServers kills all servers at once, and measures until each has acknowledged every host again.
+func (f *Fleet) RestartServers() (r Recovery, err error) {
+	began := time.Now()
+	for _, p := range f.c.servers {
+		err = cmp.Or(err, p.cmd.Process.Kill())
+	}
+	for _, p := range f.c.servers {
+		_ = p.stop() // it says that it was killed
+	}
+	f.c.servers = nil
+	if err = cmp.Or(err, f.startServers()); err == nil {
+		err = f.await(func(c hostCounts) bool { return c.Broken >= f.layout.Hosts() && c.Acknowledged == f.layout.Hosts() })
+	}
+	if r.Seconds = time.Since(began).Seconds(); err != nil {
+		return r, err
+	}
+	<-time.After(guardTime)
+	slots, err := f.slots()
+	r.WrongMoves = slots.Changes
+	return r, err
+}
+
+// CutPower silences the holders, and measures until every server has renewed every standby's new epoch.
+func (f *Fleet) CutPower() (r Recovery, _ error) {
+	err := f.profile("cut")
+	<-time.After(guardTime)
+	before, beforeErr := f.slots()
+	began := time.Now()
+	_, cutErr := ask[bool](f, f.c.clients, "cut", nil)
+	if err = cmp.Or(err, beforeErr, cutErr); err == nil {
+		err = f.await(func(c hostCounts) bool { return c.Promoted == f.layout.Slots })
+	}
+	r.Seconds = time.Since(began).Seconds()
+	after, afterErr := f.slots()
+	r.WrongMoves = after.Changes - (after.AtStandbys - before.AtStandbys)
+	return r, cmp.Or(err, afterErr, f.profile(""))
+}
