@@ -159,7 +159,8 @@ func TestEveryCommand(t *testing.T) {
 }
 
 // Each flag has one name per command; environment variables belong to global
-// flags, which have exactly one each, named after the flag.
+// flags, which have exactly one each, named after the flag. Two flags of deploy have one too, since
+// they describe the cluster, and an editor can give `joule mcp` nothing else.
 func TestFlags(t *testing.T) {
 	app := command.App(newScript(t).deps(io.Discard, io.Discard))
 	seen := map[string]string{}
@@ -180,7 +181,7 @@ func TestFlags(t *testing.T) {
 	leaves(app, func(words []string, c *cli.Command) {
 		for _, f := range c.Flags {
 			name := f.Names()[0]
-			if env := f.(cli.DocGenerationFlag).GetEnvVars(); len(env) > 0 {
+			if env := f.(cli.DocGenerationFlag).GetEnvVars(); len(env) > 0 && (c.Name != "deploy" || name != "registry" && name != "network") {
 				t.Errorf("%s --%s: environment variables: got %q, want none", strings.Join(words, " "), name, env)
 			}
 			if globals[name] {

@@ -17,7 +17,7 @@ import (
 const hintApps = "`joule apps` lists what runs"
 
 func customerFlag() cli.Flag {
-	return &cli.StringFlag{Name: "customer", EnvVars: variable("JOULE_CUSTOMER"), Usage: "the customer's `NAME`, which only operators need to give"}
+	return &cli.StringFlag{Name: "customer", Usage: "the customer's `NAME`, which only operators need to give"}
 }
 
 // customer returns the one whom --customer names, or the only one whom the token can see.
