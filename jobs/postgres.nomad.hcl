@@ -212,6 +212,7 @@ locals {
         kill -0 $server 2>/dev/null || { server=''; return 1; }
         # A rewound copy opens only after it has streamed, for which it needs its slot.
         if ((waited % 20 == 5)); then ask_primary; fi
+        if [[ $rewound ]] && ((waited > 6000)); then stop; return 1; fi # the WAL that it needs may be gone
         pause 0.05
       done
       rm -f $run/{to,from,heard}; mkfifo $run/{to,from}
@@ -246,7 +247,7 @@ locals {
       elif has "$listed" "$copy"; then
         say "standby, can take over; the primary doesn't answer"
       elif [[ $listed ]]; then
-        say "can't take over:" "$behind, and only $listed have every commit; $1"
+        say "can't take over:" "$behind; copies with every commit: $listed; the primary: $1"
       else
         say waiting for the first primary
       fi
@@ -310,7 +311,7 @@ locals {
       heard=$(<$run/heard); rm $run/heard
       read -r ok end attached <<<"$heard"
       if [[ $ok != ok ]]; then stuck=0; explain "$heard"; return; fi
-      behind="it is $(((end > replayed ? end - replayed + 1023 : 0) / 1024)) KiB behind"
+      behind="it was last seen $(((end > replayed ? end - replayed + 1023 : 0) / 1024)) KiB behind"
       has "$listed" "$copy" || say "can't take over yet:" "$behind"
       if [[ $attached == t || $replayed != "$stuck_at" ]]; then stuck=0 stuck_at=$replayed; else stuck=$((stuck + 1)); fi
       if ((stuck > 20)) || { ((stuck > 2)) && ! has "$listed" "$copy"; }; then stuck=0; repair; fi
@@ -322,13 +323,17 @@ locals {
       until look; [[ "$lineage $listed" == "$*" ]]; do pause 0.01; done
     }
 
-    require() { # Makes commits wait for all given copies. New ones stand first, so every sender's rank shows when it knows.
+    require() { # Makes commits wait for all given copies.
       required="$*"
       local names=''
       for c; do [[ ! $names ]] || names+=,; names+=\"$c\"; done
       sql "alter system set synchronous_standby_names = 'FIRST $# ($names)'; select pg_reload_conf()"
+      await_ranks
+    }
+
+    await_ranks() { # Each WAL sender reloads by itself. New copies stand first, so its rank shows when it has.
       until sql "select count(*) from pg_stat_replication join pg_replication_slots on pid = active_pid where not pg_is_in_recovery()
-        and state = 'streaming' and sync_priority <> coalesce(array_position(string_to_array('$*', ' '), application_name), 0)"
+        and state = 'streaming' and sync_priority <> coalesce(array_position(string_to_array('$required', ' '), application_name), 0)"
         ((answer == 0)); do pause 0.01; done
     }
 
@@ -375,7 +380,7 @@ locals {
           require $new $kept
           mark=''
         elif [[ $listed != "$copy $required" ]]; then # and enters once it has those that didn't wait for it.
-          [[ $mark ]] || { sql "select pg_current_wal_flush_lsn()"; mark=$answer; }
+          [[ $mark ]] || { await_ranks; sql "select pg_current_wal_flush_lsn()"; mark=$answer; }
           sql "select array_agg(application_name) @> string_to_array('$required', ' ') from pg_stat_replication where least(flush_lsn, replay_lsn) >= '$mark'"
           [[ $answer != t ]] || list $required
         else

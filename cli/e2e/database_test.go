@@ -148,11 +148,11 @@ func TestPostgresStandbyTooFarBehind(t *testing.T) {
 	slow := members[2]
 	p.session(slow)("select pg_wal_replay_pause()")
 	p.session(members[0])("create table big as select generate_series(1, 100000)")
-	name := p.shows(`L%d: copy (\w+): can't take over yet: it is \d{4} KiB behind`, slow.LeaseId)[1]
+	name := p.shows(`L%d: copy (\w+): can't take over yet: it was last seen \d{4} KiB behind`, slow.LeaseId)[1]
 	for _, m := range []*joulev1.PoolMember{members[1], members[0]} {
 		succeed(t, p.host(m).PowerOff())
 	}
-	p.shows(`L%d: copy \w+: can't take over: it is \d{4} KiB behind, and only \w+ \w+ have every commit`, slow.LeaseId)
+	p.shows(`L%d: copy \w+: can't take over: it was last seen \d{4} KiB behind; copies with every commit: \w+ \w+;`, slow.LeaseId)
 	if _, err := p.f.cluster.API.MoveSlot(t.Context(), &joulev1.MoveSlotRequest{Job: database.Job, ToLease: slow.LeaseId}); err == nil {
 		t.Fatal("it was promoted")
 	}
