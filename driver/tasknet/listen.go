@@ -24,6 +24,9 @@ import (
 func Listen(pid func() (int, error), addr netip.Addr) (net.Listener, error) {
 	l := &listener{}
 	err := enter(pid, refuseHostNetwork, func(network *os.File) error {
+		if err := raiseLoopback(); err != nil {
+			return fmt.Errorf("bring the task's loopback up: %w", err)
+		}
 		var cfg net.ListenConfig
 		cfg.SetMultipathTCP(false) // a sockmap takes plain TCP only
 		var err error
@@ -39,6 +42,21 @@ func Listen(pid func() (int, error), addr netip.Addr) (net.Listener, error) {
 		return nil, err
 	}
 	return l, nil
+}
+
+// raiseLoopback brings this thread's loopback up. Nomad leaves it down in a network of mode "none".
+func raiseLoopback() error {
+	s, err := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = unix.Close(s) }()
+	lo, _ := unix.NewIfreq("lo") // fails only for long names
+	if err := unix.IoctlIfreq(s, unix.SIOCGIFFLAGS, lo); err != nil {
+		return err
+	}
+	lo.SetUint16(lo.Uint16() | unix.IFF_UP)
+	return unix.IoctlIfreq(s, unix.SIOCSIFFLAGS, lo)
 }
 
 type listener struct {

@@ -10,7 +10,6 @@ import (
 
 	"github.com/joulecloud/joule/driver/container/nettest"
 	"github.com/joulecloud/joule/driver/oci"
-	"github.com/joulecloud/joule/settlement/loopback"
 )
 
 // The newest listener gets every port of its address, as in a relay's upgrade, and the task keeps
@@ -21,7 +20,7 @@ func TestListen(t *testing.T) {
 	var own net.Listener
 	if err := oci.InNetwork(network, func() (err error) {
 		own, err = net.Listen("tcp", ":5432")
-		return errors.Join(err, loopback.Up(), task.Start())
+		return errors.Join(err, task.Start())
 	}); err != nil {
 		t.Fatal(err)
 	}
