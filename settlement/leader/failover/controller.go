@@ -68,6 +68,7 @@ type pool struct {
 	spreadAt time.Time // when its spread is looked at next
 
 	memoBusy   bool      // a change of its memo is being committed
+	memoEpoch  uint32    // the highest that has asked for one
 	memoPaidAt time.Time // when its changes so far would be over, at one each memoEvery
 }
 

@@ -11,10 +11,11 @@ import (
 )
 
 // memoEvery is the least time between two changes of one pool's memo, after memoBurst quick
-// ones. Each is an entry of the servers' log.
+// ones. Each is an entry of the servers' log. A new holder's first change never waits, since a
+// failover would wait with it.
 const (
-	memoEvery = 5 * time.Second
-	memoBurst = 10
+	memoEvery = 2 * time.Second
+	memoBurst = 30
 )
 
 // commitMemo commits in the background the memo that a holder of the pool asks for, if any;
@@ -29,11 +30,12 @@ func (c *Controller) commitMemo(ctx context.Context, l *ledger.Ledger, p *pool, 
 		if h.NextMemo == "" || h.Epoch != at.Epoch || h.MemoVersion != at.MemoVersion {
 			continue
 		}
-		if p.memoBusy || p.memoPaidAt.Sub(now) > (memoBurst-1)*memoEvery {
+		if p.memoBusy || at.Epoch <= p.memoEpoch && p.memoPaidAt.Sub(now) > (memoBurst-1)*memoEvery {
 			p.due = earlier(p.due, now.Add(retryInterval))
 			return
 		}
 		p.memoBusy, p.memoPaidAt = true, later(p.memoPaidAt, now).Add(memoEvery)
+		p.memoEpoch = max(p.memoEpoch, at.Epoch)
 		c.inFlight.Go(func() {
 			c.submitMemo(ctx, &h)
 			c.mu.Lock()
