@@ -5,12 +5,16 @@ import (
 	"net"
 	"net/netip"
 	"os/exec"
+	"runtime"
 	"testing"
 	"time"
 
 	"github.com/joulecloud/joule/driver/container/nettest"
 	"github.com/joulecloud/joule/driver/oci"
 )
+
+// /proc/PID/ns/net is the main thread's network, so no test may take that thread into another.
+func init() { runtime.LockOSThread() }
 
 // The newest listener gets every port of its address, as in a relay's upgrade, and the task keeps
 // the same port on its other addresses.
