@@ -38,6 +38,7 @@ type Config struct {
 	Socket           string   // where the plugin and the CLI reach hostd
 	Shim             string   // path of joule-shim; "": beside our executable, then on PATH
 	Checkpoint       time.Duration
+	RecordAlways     bool // at every checkpoint, however old the lease: the supplier has chosen the pace
 	Images           container.Images
 	Isolation        container.Isolation
 	GPU              GPUConfig
@@ -115,6 +116,7 @@ func Load(path string) (Config, error) {
 			faults.add("checkpoint: must be a duration such as \"2s\" (got %q)", *f.Checkpoint)
 			cfg.Checkpoint = Default().Checkpoint
 		}
+		cfg.RecordAlways = cfg.Checkpoint < Default().Checkpoint
 	}
 	cfg.setPaths()
 	faults.merge(cfg.validate())

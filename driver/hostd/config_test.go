@@ -98,7 +98,7 @@ gpu {
 	want = Config{
 		DataDir: "/d", Host: "dc-1", Servers: []string{"http://127.0.0.1:7433"}, CAFile: "/etc/joule/ca.pem", Class: "datacenter",
 		Runtimes: []string{"runsc", "/opt/runc"}, AllowHostRoot: true, AllowHostNetwork: true, Socket: "/run/joule.sock", Shim: "/opt/joule-shim",
-		Checkpoint: 500 * time.Millisecond,
+		Checkpoint: 500 * time.Millisecond, RecordAlways: true,
 		Images: container.Images{CacheDir: "/big/images", CacheLimit: 500 << 20, AuthFile: "/etc/joule/registries.json",
 			Registries: []string{"docker.io", "127.0.0.1:5000"}, Insecure: []string{"127.0.0.1:5000"}, LocalDirs: []string{"/srv/images"}},
 		Isolation: container.Isolation{UserNamespace: "auto", Seccomp: "off", CapAllow: []string{"CAP_CHOWN", "CAP_NET_RAW"}, PidsMax: 100, DiskMax: 10 << 30, CPUHardLimit: true,

@@ -344,6 +344,7 @@ func (d *daemon) Settled(outcomes []session.Outcome) error {
 			d.stopLease(o.Lease, "stopped: the settlement cluster knows no such lease on this host")
 		}
 	}
+	d.allowWaits(outcomes)
 	err := d.spool.Ack(acked...)
 	d.fatal(err)
 	return err

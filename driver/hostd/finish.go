@@ -211,13 +211,13 @@ func (d *daemon) checkpointEvery() time.Duration {
 // checkpoint records what every running task has used so far, with one fsync.
 // A task whose meter is in use is passed over: its next record includes this.
 func (d *daemon) checkpoint() {
-	tasks := d.list()
+	tasks, every := d.list(), d.checkpointEvery()
 	updates, of := make([]spool.Update, 0, len(tasks)), make([]*task, 0, len(tasks))
 	for _, t := range tasks {
 		if !t.meterMu.TryLock() {
 			continue
 		}
-		u, ok := t.checkpoint()
+		u, ok := t.checkpoint(every)
 		if !ok {
 			t.meterMu.Unlock()
 			continue
@@ -244,9 +244,10 @@ func (d *daemon) checkpoint() {
 	d.sessions.Wake()
 }
 
-// checkpoint counts up to now. false: there is nothing to record. The caller
-// holds meterMu.
-func (t *task) checkpoint() (spool.Update, bool) {
+// checkpoint counts up to now. false: there is nothing to record. If the record can
+// wait for the next checkpoint, only the meter is stored, so a host that reboots is still
+// paid up to here. The caller holds meterMu.
+func (t *task) checkpoint(next time.Duration) (spool.Update, bool) {
 	if t.meter == nil || t.final || (t.meter.State != meter.Active && t.meter.State != meter.Standby) {
 		return spool.Update{}, false
 	}
@@ -265,7 +266,12 @@ func (t *task) checkpoint() (spool.Update, bool) {
 		t.log.Error("checkpoint doesn't fit the meter", "error", err)
 		return spool.Update{}, false
 	}
-	u, err := t.update(false)
+	u := spool.Update{Lease: t.lease(), Base: t.base}
+	if t.recordWait.lasts(next) && !t.behind && t.d.ctx.Err() == nil {
+		u.State, err = encodeState(t.meter, false)
+	} else {
+		u, err = t.update(false)
+	}
 	if err != nil {
 		t.log.Error("checkpoint can't be recorded", "error", err)
 		return spool.Update{}, false

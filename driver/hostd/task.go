@@ -72,6 +72,8 @@ type task struct {
 	// behind: not all that it used under its epoch is in the spool. Guarded by meterMu.
 	behind bool
 
+	recordWait recordWait
+
 	running atomic.Pointer[container.Running] // nil before it runs
 	member  atomic.Pointer[member]            // nil: its lease is of no pool, or isn't open yet
 	asked   atomic.Int64                      // when its status was last asked for, see reconcileStart
@@ -229,6 +231,7 @@ func (t *task) update(final bool) (spool.Update, error) {
 	if err != nil {
 		return spool.Update{}, err
 	}
+	t.recordWait.restart()
 	u, g := t.meter.Usage(), t.meter.GPUUsage()
 	return spool.Update{
 		Lease: t.lease(),

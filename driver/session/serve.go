@@ -223,7 +223,11 @@ func (st *stream) takeBatchAck(ack *joulev1.BatchAck) (useful bool, err error) {
 	for i, status := range statuses {
 		// One that says nothing leaves the record to be sent again.
 		if status != joulev1.RecordStatus_RECORD_STATUS_UNSPECIFIED {
-			settled = append(settled, Outcome{Lease: sent[i].Lease, Seq: sent[i].Seq, Status: status})
+			o := Outcome{Lease: sent[i].Lease, Seq: sent[i].Seq, Status: status}
+			if i < len(ack.GetWaitMs()) {
+				o.Wait = time.Duration(ack.GetWaitMs()[i]) * time.Millisecond
+			}
+			settled = append(settled, o)
 		}
 	}
 	if len(settled) == 0 {

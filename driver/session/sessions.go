@@ -78,6 +78,7 @@ type Outcome struct {
 	Lease  wire.LeaseID
 	Seq    uint64
 	Status joulev1.RecordStatus
+	Wait   time.Duration // after this record, in which the lease needs no other
 }
 
 // Status is the state of the session to one server.

@@ -10,7 +10,7 @@ import "math"
 // Before ReviseRules the minimum is a whole slice, and nothing is shared.
 
 // holdMinMs is the time that the smallest hold pays for. It lasts until the host's
-// next record (2 s) and through Nomad's default kill_timeout (5 s).
+// next record (2 s when money is short) and through Nomad's default kill_timeout (5 s).
 const holdMinMs = 10_000
 
 // minimumMs is the time that a hold must cover, for a lease with this slice.

@@ -87,6 +87,7 @@ type fixture struct {
 	depositEntry uint64
 
 	stopPools func()
+	clock     func() time.Time // nil: the machine's
 
 	configure func(*server.Config)         // before the server is made; nil: nothing
 	behind    func(*node.Node) server.Node // what the server has in place of the node; nil: the node
@@ -115,7 +116,7 @@ func (f *fixture) open() {
 	cc := cluster.Default()
 	cc.ID, cc.Name, cc.Fatal, cc.Diverged = rc.ID, "s1", rc.Fatal, rc.Fatal
 	f.agent = cluster.Start(cc, f.mux, log)
-	if f.node, err = node.Open(node.Config{Raft: rc, DataDir: filepath.Join(f.dir, "data")}, log); err != nil {
+	if f.node, err = node.Open(node.Config{Raft: rc, DataDir: filepath.Join(f.dir, "data"), WallClock: f.clock, TrustClock: f.clock != nil}, log); err != nil {
 		f.t.Fatal(err)
 	}
 	if err := f.node.WaitLeader(f.t.Context()); err != nil {

@@ -391,6 +391,7 @@ func (s *Server) settle(ctx context.Context, sess *session, b *joulev1.UsageBatc
 		s.log.LogAttrs(ctx, slog.LevelWarn, "usage batch refused",
 			slog.String("host", sess.host.Name), slog.Any("error", err))
 	}
+	ack.WaitMs = s.recordWaits(results)
 	ack.Statuses = make([]joulev1.RecordStatus, len(results))
 	for i := range results {
 		ack.Statuses[i] = joulev1.RecordStatus(results[i].Status)

@@ -253,7 +253,7 @@ func (s *Server) takeBatch(ctx context.Context, st *stream, host string, ub *jou
 			if !action.Half || 2*i < len(b.Records) {
 				status = s.judge(host, &b.Records[i])
 			}
-			ack.Statuses = append(ack.Statuses, status)
+			ack.Statuses, ack.WaitMs = append(ack.Statuses, status), append(ack.WaitMs, s.hooks.WaitMs)
 		}
 		s.note()
 		s.mu.Unlock()

@@ -62,6 +62,7 @@ type Server struct {
 // behaviour.
 type Hooks struct {
 	HeartbeatMs, CheckpointMs int64
+	WaitMs                    uint32          // after each record
 	GPUs                      uint32          // granted to each lease
 	Prices                    *joulev1.Prices // of each lease; nil: a base price alone
 

@@ -2193,10 +2193,12 @@ func (x *UsageBatch) GetSignature() []byte {
 // the outcome of each of the batch's records, in their order. Every outcome is
 // final: the host may forget the record.
 type BatchAck struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Number        uint64                 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
-	Error         *Error                 `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
-	Statuses      []RecordStatus         `protobuf:"varint,4,rep,packed,name=statuses,proto3,enum=joule.v1.RecordStatus" json:"statuses,omitempty"`
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Number   uint64                 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
+	Error    *Error                 `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
+	Statuses []RecordStatus         `protobuf:"varint,4,rep,packed,name=statuses,proto3,enum=joule.v1.RecordStatus" json:"statuses,omitempty"`
+	// For each record, how long after it its lease needs no other. 0 or absent: until the next checkpoint.
+	WaitMs        []uint32 `protobuf:"varint,5,rep,packed,name=wait_ms,json=waitMs,proto3" json:"wait_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2248,6 +2250,13 @@ func (x *BatchAck) GetError() *Error {
 func (x *BatchAck) GetStatuses() []RecordStatus {
 	if x != nil {
 		return x.Statuses
+	}
+	return nil
+}
+
+func (x *BatchAck) GetWaitMs() []uint32 {
+	if x != nil {
+		return x.WaitMs
 	}
 	return nil
 }
@@ -2690,11 +2699,12 @@ const file_joule_v1_host_proto_rawDesc = "" +
 	"UsageBatch\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x14\n" +
 	"\x05batch\x18\x02 \x01(\fR\x05batch\x12\x1c\n" +
-	"\tsignature\x18\x03 \x01(\fR\tsignature\"\x83\x01\n" +
+	"\tsignature\x18\x03 \x01(\fR\tsignature\"\x9c\x01\n" +
 	"\bBatchAck\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12%\n" +
 	"\x05error\x18\x03 \x01(\v2\x0f.joule.v1.ErrorR\x05error\x122\n" +
-	"\bstatuses\x18\x04 \x03(\x0e2\x16.joule.v1.RecordStatusR\bstatusesJ\x04\b\x02\x10\x03\"S\n" +
+	"\bstatuses\x18\x04 \x03(\x0e2\x16.joule.v1.RecordStatusR\bstatuses\x12\x17\n" +
+	"\await_ms\x18\x05 \x03(\rR\x06waitMsJ\x04\b\x02\x10\x03\"S\n" +
 	"\fLeaseCommand\x12\x19\n" +
 	"\blease_id\x18\x01 \x01(\x04R\aleaseId\x12(\n" +
 	"\x04stop\x18\x02 \x01(\x0e2\x14.joule.v1.StopReasonR\x04stop\"\x91\x01\n" +
