@@ -49,7 +49,7 @@ var table = map[string]rule{
 	"settlement/money":                       {pure: true},
 	"settlement/textfile":                    {},
 	"settlement/reload":                      {ours: []string{"settlement/textfile"}},
-	"settlement/journal":                     {ours: []string{"settlement/ledger", "settlement/wire"}, theirs: []string{"golang.org/x/sys/unix"}},
+	"settlement/journal":                     {ours: []string{"settlement/ledger", "settlement/wire"}, theirs: []string{"golang.org/x/sys/unix", "github.com/klauspost/compress/zstd"}},
 	"settlement/report":                      {ours: []string{"settlement/journal", "settlement/ledger", "settlement/nomad", "settlement/wire"}, theirs: []string{"go.etcd.io/bbolt"}},
 	"settlement/csvtext":                     {ours: []string{"settlement/api/joule/v1", "settlement/money"}},
 	"settlement/invoice":                     {ours: []string{"settlement/api/joule/v1", "settlement/csvtext", "settlement/money"}},
@@ -234,7 +234,7 @@ var table = map[string]rule{
 	"tools/mutants": {},
 	// It judges the driver and the servers, and shares nothing with them.
 	"tools/pooltorture/check": {},
-	"cli/joule":               {ours: []string{apis[0], "driver/join", "cli/batch", "cli/command", "cli/demo", "cli/demo/measure", "cli/devcluster", "settlement/money", "settlement/daemon", "settlement/cashier/daemon", "settlement/gateway/daemon", "settlement/client", "settlement/audit", "settlement/backup", "settlement/tlsca", "driver/doctor", "driver/hostapi", "driver/hostd", "driver/relay", "driver/release"}, theirs: []string{"golang.org/x/term"}},
+	"cli/joule":               {ours: []string{apis[0], "driver/join", "cli/batch", "cli/command", "cli/demo", "cli/demo/measure", "cli/devcluster", "settlement/money", "settlement/daemon", "settlement/cashier/daemon", "settlement/gateway/daemon", "settlement/client", "settlement/audit", "settlement/backup", "settlement/journal", "settlement/tlsca", "driver/doctor", "driver/hostapi", "driver/hostd", "driver/relay", "driver/release"}, theirs: []string{"golang.org/x/term"}},
 }
 
 // testSupport are packages that only tests import.

@@ -92,7 +92,7 @@ type Deps struct {
 	RunDemo func(ctx context.Context, args []string) error
 	// RunAudit audits a journal directory. A report with findings is not an
 	// error.
-	RunAudit func(ctx context.Context, dir string) (*AuditReport, error)
+	RunAudit func(ctx context.Context, dir, archive string) (*AuditReport, error)
 	// CreateCA and CreateCert make certificates; both are given or neither.
 	CreateCA   func(CertificateOptions) (*Certificate, error)
 	CreateCert func(CertificateOptions) (*Certificate, error)

@@ -259,7 +259,7 @@ func (s *script) deps(out, errs io.Writer) command.Deps {
 		},
 		RunDev:  func(_ context.Context, args []string) error { fmt.Fprintf(out, "dev %q\n", args); return nil },
 		RunDemo: func(_ context.Context, args []string) error { fmt.Fprintf(out, "demo %q\n", args); return nil },
-		RunAudit: func(_ context.Context, dir string) (*command.AuditReport, error) {
+		RunAudit: func(_ context.Context, dir, _ string) (*command.AuditReport, error) {
 			if dir == "nowhere" {
 				return nil, fmt.Errorf("open journal: %w", os.ErrNotExist)
 			}

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -269,6 +270,9 @@ func dial[C any](in *invocation, with func(addr, caFile string, opts ...client.O
 		fresh = "default" // what it reads first goes into what it changes
 	}
 	opts := []client.Option{client.WithToken(token), client.WithConsistency(fresh)}
+	opts = append(opts, client.OnArchiveFetch(sync.OnceFunc(func() {
+		fmt.Fprintln(in.deps.Err, "note: the server fetched old history from its archive for this answer")
+	})))
 	if in.deps.CacheDir != "" && fresh != "stale" && !in.leaf.oneServer {
 		opts = append(opts, in.fallback(in.c.String("addr")))
 	}

@@ -5,6 +5,7 @@ import (
 	"crypto/ed25519"
 	"encoding/hex"
 	"errors"
+	"fmt"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -23,6 +24,7 @@ import (
 	"github.com/joulecloud/joule/settlement/audit"
 	"github.com/joulecloud/joule/settlement/daemon"
 	gateway "github.com/joulecloud/joule/settlement/gateway/daemon"
+	"github.com/joulecloud/joule/settlement/journal"
 	"github.com/joulecloud/joule/settlement/money"
 )
 
@@ -170,7 +172,13 @@ func runDemo(ctx context.Context, args []string) error {
 }
 
 // runAudit takes a journal's directory, or a server's data_dir, which has one.
-func runAudit(ctx context.Context, dir string) (*command.AuditReport, error) {
+func runAudit(ctx context.Context, dir, archivePath string) (_ *command.AuditReport, err error) {
+	var archive journal.Archive
+	if archivePath != "" {
+		if archive, err = daemon.OpenArchive(archivePath); err != nil {
+			return nil, command.Invalid(fmt.Errorf("--archive: %w", err))
+		}
+	}
 	inside := filepath.Join(dir, "journal")
 	if info, err := os.Stat(inside); err == nil && info.IsDir() {
 		dir = inside
@@ -178,7 +186,10 @@ func runAudit(ctx context.Context, dir string) (*command.AuditReport, error) {
 	// Nearly all of its memory is needed to the end: room for as much garbage again would
 	// be for nothing.
 	debug.SetGCPercent(50)
-	r, err := audit.Run(ctx, dir)
+	r, err := audit.RunWith(ctx, dir, archive)
+	if archive == nil && errors.Is(err, journal.ErrArchive) {
+		return nil, command.Invalid(fmt.Errorf("%w: name it with --archive", err))
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -59,6 +59,14 @@ groups:
           summary: "No server has a scheduled backup."
           action: "Add a `backup` block to the `server.hcl` of at least one server."
 
+      - alert: JouleHistoryFails
+        expr: joule_history_failing == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "A server can't compress old history, move it to the archive, or find it there."
+          action: "`joule status` on that server shows the error. Check the `history` block, and its directory or bucket."
+
       - alert: JouleBackupFails
         expr: joule_backup_failing == 1
         for: 15m

@@ -37,7 +37,7 @@ var ErrFull = fmt.Errorf("injected: %w", syscall.ENOSPC)
 // Op is one operation that changes the disk.
 type Op struct {
 	N    int    // counted from 1
-	Kind string // create, write, sync, syncdir, truncate, remove, mkdir, rmdir
+	Kind string // create, write, sync, syncdir, truncate, remove, rename, mkdir, rmdir
 	Path string
 }
 
@@ -61,6 +61,8 @@ type Disk struct {
 }
 
 type inode struct {
+	renamed bool // it took its name in one step
+
 	data    []byte
 	synced  []byte
 	pending []write // since the last sync, in order
@@ -99,6 +101,16 @@ func (d *Disk) PowerOff() {
 	d.off = true
 }
 
+// Memory is how many bytes of the heap the files' contents take.
+func (d *Disk) Memory() (bytes int) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for _, n := range d.names {
+		bytes += cap(n.data) + cap(n.synced)
+	}
+	return bytes
+}
+
 // Kept says how much of what was not synced survives a loss of power.
 type Kept int
 
@@ -120,7 +132,7 @@ func (d *Disk) Restart(r *rand.Rand, kept Kept) *Disk {
 	survives := func() bool { return kept == KeptAll || kept == KeptSome && r.IntN(2) == 0 }
 	names := map[string]*inode{}
 	for _, path := range sortedKeys(d.disk) {
-		if d.names[path] == d.disk[path] || !survives() { // a removal or replacement may not have got there
+		if now := d.names[path]; now == d.disk[path] || now != nil && now.renamed || !survives() { // a removal or replacement may not have got there
 			names[path] = d.disk[path]
 		}
 	}

@@ -80,6 +80,27 @@ func (d *Disk) Remove(path string) error {
 	return nil
 }
 
+// Rename gives a file another name. After a loss of power that is the old file's or this one's.
+func (d *Disk) Rename(from, to string) error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	n, err := d.find(from)
+	if err != nil {
+		return err
+	}
+	if err := d.begin("rename", to); err != nil {
+		return err
+	}
+	if old := d.names[to]; old != nil {
+		if old.linked--; old.linked == 0 {
+			d.used -= int64(len(old.data))
+		}
+	}
+	delete(d.names, from)
+	d.names[to], n.renamed = n, true
+	return nil
+}
+
 // SyncDir makes the names in dir survive.
 func (d *Disk) SyncDir(dir string) error {
 	d.mu.Lock()

@@ -18,14 +18,19 @@ import (
 // it. A fault of the journal is a finding in the report. An error means that
 // the audit could not be made: dir is no journal, can't be read, was written by
 // a later version, or ctx ended.
-func Run(ctx context.Context, dir string) (*Report, error) {
+func Run(ctx context.Context, dir string) (*Report, error) { return RunWith(ctx, dir, nil) }
+
+// RunWith is Run for a journal whose old files may be in an archive. It reads those too, or fails.
+func RunWith(ctx context.Context, dir string, archive journal.Archive) (*Report, error) {
 	if _, err := os.Stat(dir); err != nil {
 		return nil, fmt.Errorf("audit journal: %w", err)
 	}
 	a := &auditor{r: newReport(dir), replay: ledger.New(), signers: map[Signer]int{}}
 	a.books.init(a.r)
 	last := ""
-	for f, err := range journal.Scan(dir) {
+	ctx, fetched := journal.CountFetches(ctx)
+	frames := journal.ScanWith(ctx, dir, journal.Options{Archive: archive})
+	for f, err := range frames {
 		if err := ctx.Err(); err != nil {
 			return nil, fmt.Errorf("audit journal: %w", err)
 		}
@@ -51,8 +56,11 @@ func Run(ctx context.Context, dir string) (*Report, error) {
 	if last == "" {
 		return nil, fmt.Errorf("audit journal: %q holds no journal", dir)
 	}
-	if err := a.checkLinks(ctx, dir); err != nil {
+	if err := a.checkLinks(ctx, frames); err != nil {
 		return nil, fmt.Errorf("audit journal: %w", err)
+	}
+	if n := fetched.Load(); n > 0 {
+		a.r.note("%d bytes were fetched from the archive", n)
 	}
 	a.finish()
 	return a.r, nil

@@ -3,6 +3,7 @@ package audit
 import (
 	"cmp"
 	"context"
+	"iter"
 	"slices"
 
 	"github.com/joulecloud/joule/settlement/journal"
@@ -27,16 +28,21 @@ type link struct {
 }
 
 // checkLinks goes through the journal again, if there is anything to look up.
-func (a *auditor) checkLinks(ctx context.Context, dir string) error {
+func (a *auditor) checkLinks(ctx context.Context, frames iter.Seq2[journal.Frame, error]) error {
 	links := a.books.links
 	if len(links) == 0 {
 		return nil
 	}
 	slices.SortStableFunc(links, func(x, y link) int { return cmp.Compare(x.entry, y.entry) })
-	for f, err := range journal.Scan(dir) {
+	var read uint64
+	for f, err := range frames {
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
+		if err != nil && read < a.r.Blocks {
+			return err // the first pass got further: an archive can fail in between
+		}
+		read++
 		if err != nil || len(links) == 0 {
 			break // what can't be read was found the first time
 		}

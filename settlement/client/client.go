@@ -107,6 +107,7 @@ func tlsConfig(caFile string) (*tls.Config, error) {
 type Option func(*options)
 
 type options struct {
+	watchers []connect.Interceptor
 	headers  headers
 	fallback *Fallback
 }
@@ -158,6 +159,7 @@ func connection(addr, caFile string, opts []Option, outer ...connect.Interceptor
 	if o.fallback != nil {
 		hc.Transport = &fallbackTransport{next: hc.Transport, addr: strings.TrimRight(addr, "/"), Fallback: *o.fallback}
 	}
+	outer = append(outer, o.watchers...)
 	return hc, connect.WithInterceptors(append(outer, Errors(addr), o.headers)...), nil
 }
 

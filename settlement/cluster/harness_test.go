@@ -123,7 +123,7 @@ func (b *boxes) open(i int, first bool) error {
 			return err
 		}
 		if nc.Raft.Bootstrap = peers; len(peers) == 0 {
-			if err := node.FetchJournal(ctx, x.dir, x.agent, b.log(i)); err != nil {
+			if err := node.FetchJournal(ctx, nc, x.agent, b.log(i)); err != nil {
 				return err
 			}
 		}

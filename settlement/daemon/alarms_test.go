@@ -88,6 +88,8 @@ func newDrill(t *testing.T) *drill {
 		}
 	}
 	d.cfgs[0].Backup = &BackupConfig{Every: "1h", Dir: must(os.MkdirTemp(d.dir, "backups"))}
+	d.cfgs[0].History = &HistoryConfig{Dir: must(os.MkdirTemp(d.dir, "archive"))}
+	d.cfgs[0].tuneHistory = func(h *node.History) { h.SegmentBytes, h.PackEvery, h.Keep = 500, time.Second, time.Millisecond }
 	d.cfgs[1].opened = func(n *node.Node) { d.node = n }
 	d.start(0, 1, 2)
 	d.wait(0, 1, 2)
@@ -199,7 +201,7 @@ func TestEveryAlarmRings(t *testing.T) {
 	d.neglect(&d.cfgs[0])
 	d.start(0)
 	d.wait(0)
-	d.rings(0, "backup_failed certificate_ends", 15*time.Minute, "BackupFails BackupOld CertificateEnds")
+	d.rings(0, "backup_failed certificate_ends history_failed", 15*time.Minute, "BackupFails BackupOld CertificateEnds HistoryFails")
 
 	d.mustStop(0)
 	d.mustStop(2)
@@ -212,12 +214,12 @@ func TestEveryAlarmRings(t *testing.T) {
 	}
 }
 
-// neglect gives a stopped server an old backup, a directory that takes no new one, and a certificate for nine days.
+// neglect gives a stopped server an old backup, a directory that takes no new one, a lost archive, and a certificate for nine days.
 func (d *drill) neglect(cfg *Config) {
 	dir := cfg.Backup.Dir
 	cert, err := tlsca.CreateCert(d.dir, cfg.RaftCAFile, filepath.Join(d.dir, tlsca.CAKeyFile), tlsca.CertOptions{Name: "brief", Validity: 9 * 24 * time.Hour})
 	if err = errors.Join(err, os.Rename(must(filepath.Glob(dir + "/*.backup"))[0], dir+"/joule-s1-20200101T000000Z.backup"),
-		os.MkdirAll(dir+"/.joule-s1.partial/in-the-way", 0o700)); err != nil {
+		os.MkdirAll(dir+"/.joule-s1.partial/in-the-way", 0o700), os.RemoveAll(cfg.History.Dir)); err != nil {
 		d.t.Fatal(err)
 	}
 	cfg.RaftCertFile, cfg.RaftKeyFile = cert.CertFile, cert.KeyFile

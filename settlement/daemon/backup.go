@@ -55,7 +55,7 @@ func (c *Config) backupSchedule() (*schedule.Schedule, error) {
 	case (b.Dir == "") == (b.S3 == nil):
 		fault("dir: want either a directory or an s3 block, got %q", b.Dir)
 	case b.S3 != nil:
-		s.Store = b.S3.store(fault)
+		s.Store = b.S3.store("backup", fault)
 	case !filepath.IsAbs(b.Dir) || filepath.IsLocal(inData):
 		fault("dir: want an absolute path outside data_dir, got %q", b.Dir)
 	}
@@ -67,8 +67,8 @@ var (
 	oneWord    = regexp.MustCompile(`^[!-~]+$`)
 )
 
-func (c *S3Config) store(fault func(string, ...any)) *schedule.S3 {
-	s := &schedule.S3{Region: cmp.Or(c.Region, "us-east-1"), AccessKey: c.AccessKey, SecretKey: c.secretKey}
+func (c *S3Config) store(block string, fault func(string, ...any)) *schedule.S3 {
+	s := &schedule.S3{Region: cmp.Or(c.Region, "us-east-1"), AccessKey: c.AccessKey, SecretKey: func() (string, error) { return c.secretKey(block) }}
 	switch u, err := url.Parse(c.URL); {
 	case strings.Contains(c.URL, "@"): // the value would show a password
 		fault("s3.url: must have no user or password: use access_key and secret_key_file")
@@ -91,24 +91,27 @@ func (c *S3Config) store(fault func(string, ...any)) *schedule.S3 {
 	return s
 }
 
-func (c *S3Config) secretKey() (string, error) {
-	key, err := readSecret("backup.s3.secret_key_file", c.SecretKeyFile)
+func (c *S3Config) secretKey(block string) (string, error) {
+	key, err := readSecret(block+".s3.secret_key_file", c.SecretKeyFile)
 	if err == nil && key == "" {
-		err = fmt.Errorf("backup.s3.secret_key_file: %s is empty", c.SecretKeyFile)
+		err = fmt.Errorf("%s.s3.secret_key_file: %s is empty", block, c.SecretKeyFile)
 	}
 	return key, err
 }
 
 // checkFiles looks at the directory or the key. A server starts without them, and raises an alert.
-func (b *BackupConfig) checkFiles() (err error) {
-	switch {
-	case b == nil:
-	case b.S3 != nil:
-		_, err = b.S3.secretKey()
-	default:
-		if _, err = os.Stat(b.Dir + "/."); err != nil {
-			err = fmt.Errorf("backup.dir: %w", err)
-		}
+func (b *BackupConfig) checkFiles() error {
+	if b == nil {
+		return nil
+	}
+	return checkStore("backup", b.Dir, b.S3)
+}
+
+func checkStore(block, dir string, s3 *S3Config) (err error) {
+	if s3 != nil {
+		_, err = s3.secretKey(block)
+	} else if _, err = os.Stat(dir + "/."); err != nil {
+		err = fmt.Errorf("%s.dir: %w", block, err)
 	}
 	return err
 }

@@ -61,6 +61,7 @@ type Config struct {
 	Fines    *FinesConfig    `hcl:"fines,block"`
 	Failover *FailoverConfig `hcl:"failover,block"`
 	Backup   *BackupConfig   `hcl:"backup,block"`
+	History  *HistoryConfig  `hcl:"history,block"`
 	Notify   *NotifyConfig   `hcl:"notify,block"`
 
 	NomadClients *NomadClientsConfig `hcl:"nomad_clients,block"`
@@ -70,6 +71,8 @@ type Config struct {
 	enforce *enforce.Config     // of tests, instead of Fines
 	opened  func(*node.Node)    // of tests, which write to the log past the API
 	disk    func() *vitals.Disk // of tests, instead of the machine's
+
+	tuneHistory func(*node.History) // of tests, which can't wait for days and full files
 }
 
 // OnOpen gives a benchmark the server's node, to write to the log past the API.
@@ -167,7 +170,8 @@ func (c *Config) Validate() error {
 	_, failoverErr := c.Failover.evictor()
 	errs = append(errs, c.Rate.validate(), c.validateAddMoneyURL(), err, finesErr, failoverErr)
 	_, backupErr := c.backupSchedule()
-	errs = append(errs, backupErr)
+	_, historyErr := c.history()
+	errs = append(errs, backupErr, historyErr)
 	return textfile.Join(errs...)
 }
 

@@ -64,7 +64,7 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 	if err != nil {
 		return err
 	}
-	sc.Nomad, sc.Vitals = allocs, cfg.watchVitals(backups)
+	sc.Nomad = allocs
 	sc.NewHosts = newHosts{allocs, cfg.NomadClients}
 	if sc.Courier, err = cfg.Notify.courier(); err != nil {
 		return err
@@ -90,6 +90,7 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 		cfg.opened(n)
 	}
 
+	sc.Vitals = cfg.watchVitals(backups, n.HistoryError)
 	sc.ID, sc.Cluster, sc.TempDir = agent.ID(), agent, cfg.DataDir
 	if cfg.raftTLS() {
 		sc.Provisioner = provision.New(cfg.path, cfg.apiURL(), tlsca.Files{CA: cfg.RaftCAFile, Cert: cfg.RaftCertFile, Key: cfg.RaftKeyFile})

@@ -73,7 +73,11 @@ func Recover(cfg Config, peersFile string, log *slog.Logger) (*Recovery, error) 
 	rc.ID = dir.id
 	rc.HeartbeatTimeout, rc.ElectionTimeout = raftstore.ClusterHeartbeatTimeout, raftstore.ClusterElectionTimeout
 	rc.LeaderLeaseTimeout = raftstore.ClusterLeaderLease
-	got, err := node.Recover(node.Config{Raft: rc, DataDir: cfg.DataDir}, peers, log)
+	history, err := cfg.history()
+	if err != nil {
+		return nil, err
+	}
+	got, err := node.Recover(node.Config{Raft: rc, DataDir: cfg.DataDir, History: history}, peers, log)
 	if err != nil {
 		return nil, err
 	}

@@ -107,6 +107,19 @@ backup {
   }
 }
 
+# Old history moves to cheaper storage, and is fetched when a bill needs it.
+# Give all servers the same block. Never delete anything there.
+history {
+  keep = "90d"
+  # dir = "/mnt/archive/joule"   # instead of s3; it must exist
+  s3 {
+    url             = "https://s3.eu-central-1.amazonaws.com/my-archive/joule"
+    region          = "eu-central-1"
+    access_key      = "AKIAEXAMPLE"
+    secret_key_file = "/etc/joule/history.key"   # mode 0600
+  }
+}
+
 # The channels of `joule notify`. All servers need the same block and files.
 notify {
   mail {

@@ -82,10 +82,14 @@ func startCluster(ctx context.Context, cfg *Config, version string, log *slog.Lo
 
 	rc := raftstore.Default()
 	rc.ID, rc.Mux, rc.Fatal = dir.id, mux, fatal
-	if rc.Bootstrap, err = firstServers(ctx, cfg, dir, agent, log); err != nil {
+	history, err := cfg.history()
+	if err != nil {
 		return nil, nil, nil, err
 	}
-	n, err := node.Open(node.Config{Raft: rc, DataDir: cfg.DataDir, Peers: agent, TrustClock: cfg.TrustClock}, log)
+	if rc.Bootstrap, err = firstServers(ctx, cfg, history, dir, agent, log); err != nil {
+		return nil, nil, nil, err
+	}
+	n, err := node.Open(node.Config{Raft: rc, DataDir: cfg.DataDir, Peers: agent, TrustClock: cfg.TrustClock, History: history}, log)
 	if errors.Is(err, raftstore.ErrNotAlone) {
 		err = fmt.Errorf("bootstrap_expect, retry_join: must be set, for this server is one of several: %w", err)
 	}
@@ -115,7 +119,7 @@ func startCluster(ctx context.Context, cfg *Config, version string, log *slog.Lo
 
 // firstServers are the servers that this one begins with: none where it goes on
 // with what it has, or joins.
-func firstServers(ctx context.Context, cfg *Config, dir *dataDir, agent *cluster.Agent, log *slog.Logger) ([]raftstore.Peer, error) {
+func firstServers(ctx context.Context, cfg *Config, history node.History, dir *dataDir, agent *cluster.Agent, log *slog.Logger) ([]raftstore.Peer, error) {
 	if dir.state && !cfg.alone() {
 		return nil, nil
 	}
@@ -126,7 +130,7 @@ func firstServers(ctx context.Context, cfg *Config, dir *dataDir, agent *cluster
 			return nil, err
 		}
 		if len(peers) == 0 {
-			err := node.FetchJournal(ctx, cfg.DataDir, agent, log)
+			err := node.FetchJournal(ctx, node.Config{DataDir: cfg.DataDir, History: history}, agent, log)
 			if ctx.Err() != nil {
 				return nil, context.Cause(ctx)
 			}

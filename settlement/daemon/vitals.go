@@ -5,8 +5,8 @@ import (
 	"github.com/joulecloud/joule/settlement/vitals"
 )
 
-// watchVitals returns a function that reports on this server's disk, certificates and backups.
-func (c *Config) watchVitals(backups *schedule.Schedule) func() vitals.Report {
+// watchVitals returns a function that reports on this server's disk, certificates, backups and archive.
+func (c *Config) watchVitals(backups *schedule.Schedule, historyErr func() error) func() vitals.Report {
 	disk := (&vitals.DiskWatch{Dir: c.DataDir}).Read
 	if c.disk != nil {
 		disk = c.disk
@@ -14,6 +14,6 @@ func (c *Config) watchVitals(backups *schedule.Schedule) func() vitals.Report {
 	certificates := &vitals.CertificateWatch{Files: map[string]string{"cert_file": c.CertFile, "raft_cert_file": c.RaftCertFile, "raft_ca_file": c.RaftCAFile,
 		"nomad_cert_file": c.NomadCertFile, "nomad_ca_file": c.NomadCAFile}}
 	return func() vitals.Report {
-		return vitals.Report{Disk: disk(), Certificates: certificates.Read(), Backups: backups.Status()}
+		return vitals.Report{Disk: disk(), Certificates: certificates.Read(), Backups: backups.Status(), HistoryErr: historyErr()}
 	}
 }

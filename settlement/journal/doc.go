@@ -39,5 +39,9 @@
 // each usage record: writing one takes 100 ns, sorting included, and 260 ns in
 // Pebble's tables, without it.
 //
+// Full segments are compressed, and old ones can move to an Archive (pack.go). Each
+// step replaces the file under its name, by a rename, after the new form was read back.
+// All other code sees the plain bytes (unpack.go).
+//
 // Nothing here is read by the state machine.
 package journal

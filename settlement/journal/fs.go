@@ -28,6 +28,8 @@ type FS interface {
 	// Truncate cuts a file, and returns when that is on disk.
 	Truncate(path string, size int64) error
 	Remove(path string) error
+	// Rename replaces a file. After a crash the name is the old file's or the new one's.
+	Rename(from, to string) error
 	// SyncDir returns when the names in dir are on disk.
 	SyncDir(dir string) error
 	// Lock takes a lock file for this process, or fails with ErrLocked.
@@ -99,6 +101,8 @@ func (osFS) Truncate(path string, size int64) error {
 }
 
 func (osFS) Remove(path string) error { return os.Remove(path) }
+
+func (osFS) Rename(from, to string) error { return os.Rename(from, to) }
 
 func (osFS) SyncDir(dir string) error {
 	d, err := os.Open(dir)

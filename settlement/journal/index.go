@@ -311,24 +311,29 @@ func segmentOf(segs []segment, seq uint64) int {
 // digests, and that each segment continues the one before. Appending and reading
 // go on meanwhile. checked is called for each block with its size in bytes, and
 // ends Verify by an error. Other errors are a *CorruptError or one of reading.
+// Of an archived segment it checks the digests in the stub, and fetches nothing.
 func (j *Journal) Verify(checked func(block uint64, bytes int) error) error {
 	sh, err := j.shape()
 	if err != nil {
 		return err
 	}
+	local := newUnpackFS(j.fs.ctx, j.fs.FS, nil)
 	var last scanner // of the segment before
 	for i := range max(len(sh.segs)-1, 0) {
 		seg := segment{path: sh.segs[i].path, first: sh.segs[i].first}
-		s, err := scanSegment(j.fs, seg)
+		s, err := scanSegment(local, seg)
 		if err != nil {
 			return err
 		}
 		if i > 0 && s.digest != last.digest {
 			return &CorruptError{File: seg.path, Reason: fmt.Sprintf("the file follows digest %x, the one before it ends with %x", s.digest, last.digest)}
 		}
-		torn, err := s.chain(seg, false, func(f Frame) error { return checked(f.Block.Seq, len(f.Encoded)) })
-		if err == nil && torn != nil {
-			err = torn
+		_, err = s.chain(seg, false, func(f Frame) error { return checked(f.Block.Seq, len(f.Encoded)) })
+		if errors.Is(err, ErrArchive) {
+			var stub *contents
+			if stub, err = local.stub(seg.path); stub != nil {
+				s.last, s.digest = stub.last, stub.digest
+			}
 		}
 		if err != nil {
 			return err

@@ -1,6 +1,8 @@
 package journal
 
 import (
+	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -20,7 +22,7 @@ const blockBytesMax = 1 << 30
 // Journal is an open journal. One goroutine appends; any number may read and
 // sync meanwhile.
 type Journal struct {
-	fs      FS
+	fs      *unpackFS
 	dir     string
 	rotate  int64
 	lock    io.Closer
@@ -48,7 +50,10 @@ type Journal struct {
 
 	rebuilding sync.Mutex     // one damaged index at a time
 	sealing    sync.WaitGroup // what is done in the background
-	closing    chan struct{}
+	closing    <-chan struct{}
+	stop       context.CancelFunc // closes closing
+
+	compressed, archived int // how many of the first segments are known to be
 }
 
 // Open opens the journal in dir for appending, creating dir if needed. It reads
@@ -65,13 +70,28 @@ func OpenIn(fs FS, dir string) (*Journal, error) { return open(fs, dir, segmentB
 // OpenSized is OpenIn with files of another size, as tests and benchmarks have them.
 func OpenSized(fs FS, dir string, bytes int64) (*Journal, error) { return open(fs, dir, bytes) }
 
-func open(fs FS, dir string, rotate int64) (_ *Journal, err error) {
+func open(fs FS, dir string, rotate int64) (*Journal, error) {
+	return OpenWith(dir, Options{FS: fs, SegmentBytes: rotate})
+}
+
+// Options say where a journal's files are.
+type Options struct {
+	FS           FS      // nil: the machine's
+	SegmentBytes int64   // 0: 64 MiB
+	Archive      Archive // nil: reads of archived segments fail with ErrArchive
+}
+
+// OpenWith is Open with options.
+func OpenWith(dir string, o Options) (_ *Journal, err error) {
+	fs := cmp.Or(o.FS, OS)
 	if err := fs.MkdirAll(dir); err != nil {
 		return nil, fmt.Errorf("create journal directory: %w", err)
 	}
-	j := &Journal{fs: fs, dir: dir, rotate: rotate, patience: patienceMs, closing: make(chan struct{})}
+	ctx, stop := context.WithCancel(context.Background())
+	j := &Journal{fs: newUnpackFS(ctx, fs, o.Archive), dir: dir, rotate: cmp.Or(o.SegmentBytes, segmentBytes), patience: patienceMs, closing: ctx.Done(), stop: stop}
 	defer func() {
 		if err != nil {
+			stop()
 			j.release()
 		}
 	}()
@@ -100,12 +120,22 @@ func open(fs FS, dir string, rotate int64) (_ *Journal, err error) {
 	return j, nil
 }
 
-// openTail opens the last segment for appending.
+// openTail opens the last segment for appending, unless it is packed, as after Adopt.
 func (j *Journal) openTail() error {
 	if len(j.segs) == 0 {
 		return nil
 	}
-	f, err := j.fs.Append(j.segs[len(j.segs)-1].path)
+	path := j.segs[len(j.segs)-1].path
+	last, err := j.fs.Open(path)
+	if err != nil {
+		return fmt.Errorf("open journal segment: %w", err)
+	}
+	defer func() { _ = last.Close() }()
+	if p, ok := last.(*packedFile); ok {
+		j.size = p.size
+		return nil
+	}
+	f, err := j.fs.Append(path)
 	if err != nil {
 		return fmt.Errorf("open journal segment: %w", err)
 	}
@@ -162,7 +192,7 @@ func (j *Journal) Append(encoded []byte, b *wire.Block) error {
 	}
 	if b.Seq <= seq {
 		j.linked = false
-		return j.compare(b)
+		return j.Compare(b.Seq, b.Digest)
 	}
 	if b.Seq != seq+1 {
 		return fmt.Errorf("append block %d to the journal: its last is %d", b.Seq, seq)
@@ -216,14 +246,25 @@ func (j *Journal) writeFrame(encoded []byte) error {
 	return err
 }
 
-// compare checks a block that the journal has.
-func (j *Journal) compare(b *wire.Block) error {
-	have, err := j.digestOf(b.Seq)
+// Compare checks the digest of a block that the journal has, and returns a *MismatchError if it
+// differs. It passes over an archived block, so that a server starts without its archive: the
+// digest of the next block on this disk covers all before it, and the caller gets there.
+func (j *Journal) Compare(seq uint64, digest ledger.Digest) error {
+	s, err := j.shape()
 	if err != nil {
 		return err
 	}
-	if have != b.Digest {
-		return &MismatchError{Seq: b.Seq, Have: have, Got: b.Digest}
+	if i := segmentOf(s.segs, seq); i >= 0 && i < len(s.segs)-1 {
+		if stub, err := j.fs.stub(s.segs[i].path); stub != nil || err != nil {
+			return err
+		}
+	}
+	have, _, err := j.DigestOf(seq)
+	if err != nil {
+		return err
+	}
+	if have != digest {
+		return &MismatchError{Seq: seq, Have: have, Got: digest}
 	}
 	return nil
 }
@@ -368,7 +409,7 @@ func (j *Journal) Close() error {
 	j.mu.Lock()
 	j.err = ErrClosed
 	j.mu.Unlock()
-	close(j.closing)
+	j.stop()
 	j.sealing.Wait()
 	return errors.Join(err, j.release())
 }

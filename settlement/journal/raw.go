@@ -18,7 +18,7 @@ func (j *Journal) Encoded(from uint64) iter.Seq2[[]byte, error] {
 		r := reader{j: j}
 		defer r.close()
 		for seq := max(from, 1); ; seq++ {
-			at, ok, err := j.place(seq)
+			at, ok, err := r.place(seq)
 			if err == nil && ok {
 				err = r.encoded(context.Background(), at)
 			}

@@ -19,14 +19,18 @@ type place struct {
 	offset uint32
 }
 
-// place finds a block; ok is false if the journal has no such block.
-func (j *Journal) place(seq uint64) (at place, ok bool, err error) {
-	s, err := j.shape()
+// place finds a block; ok is false if the journal has no such block. The one behind
+// the last that was read needs no index.
+func (r *reader) place(seq uint64) (at place, ok bool, err error) {
+	s, err := r.j.shape()
 	if err != nil || seq == 0 || seq > s.seq {
 		return at, false, err
 	}
 	i := segmentOf(s.segs, seq)
-	ref, err := j.ref(i, int(seq-s.segs[i].first))
+	if r.next.seq == seq && r.next.path == s.segs[i].path {
+		return r.next, true, nil
+	}
+	ref, err := r.j.ref(i, int(seq-s.segs[i].first))
 	return place{seq, s.segs[i].path, ref.offset}, err == nil, err
 }
 
@@ -58,6 +62,7 @@ type reader struct {
 	path string
 	f    Reader
 	buf  []byte
+	next place // behind the last block that was read
 }
 
 func (r *reader) close() {
@@ -67,7 +72,7 @@ func (r *reader) close() {
 }
 
 // header reads a block's frame up to its payload.
-func (r *reader) header(at place) (header [frameHeader]byte, err error) {
+func (r *reader) header(ctx context.Context, at place) (header [frameHeader]byte, err error) {
 	if at.path != r.path {
 		r.close()
 		r.f, r.path = nil, ""
@@ -75,6 +80,9 @@ func (r *reader) header(at place) (header [frameHeader]byte, err error) {
 			return header, fmt.Errorf("read journal block %d: %w", at.seq, err)
 		}
 		r.path = at.path
+	}
+	if p, ok := r.f.(*packedFile); ok {
+		p.ctx = ctx
 	}
 	if _, err := r.f.ReadAt(header[:], int64(at.offset)); errors.Is(err, io.EOF) {
 		return header, &CorruptError{File: at.path, Offset: int64(at.offset), Reason: fmt.Sprintf("block %d is beyond the file", at.seq)}
@@ -95,7 +103,7 @@ func (r *reader) block(ctx context.Context, seq uint64) (*wire.Block, error) {
 
 // find reads a block; ok is false if the journal has no such block.
 func (r *reader) find(ctx context.Context, seq uint64) (b *wire.Block, ok bool, err error) {
-	at, ok, err := r.j.place(seq)
+	at, ok, err := r.place(seq)
 	if err != nil || !ok {
 		return nil, false, err
 	}
@@ -125,7 +133,7 @@ func (r *reader) encoded(ctx context.Context, at place) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	header, err := r.header(at)
+	header, err := r.header(ctx, at)
 	if err != nil {
 		return err
 	}
@@ -148,6 +156,7 @@ func (r *reader) encoded(ctx context.Context, at place) error {
 	if seq := wire.BlockSeq(r.buf); seq != at.seq {
 		return r.corrupt(at, fmt.Sprintf("block %d stands where block %d was", seq, at.seq), nil)
 	}
+	r.next = place{at.seq + 1, at.path, at.offset + frameHeader + uint32(n)}
 	return nil
 }
 
@@ -155,11 +164,11 @@ func (r *reader) encoded(ctx context.Context, at place) error {
 func (j *Journal) digestOf(seq uint64) (ledger.Digest, error) {
 	r := reader{j: j}
 	defer r.close()
-	at, _, err := j.place(seq)
+	at, _, err := r.place(seq)
 	if err != nil {
 		return ledger.Digest{}, err
 	}
-	header, err := r.header(at)
+	header, err := r.header(context.Background(), at)
 	if err != nil {
 		return ledger.Digest{}, err
 	}

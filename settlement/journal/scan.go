@@ -1,6 +1,8 @@
 package journal
 
 import (
+	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -28,6 +30,12 @@ type Frame struct {
 func Scan(dir string) iter.Seq2[Frame, error] { return scan(OS, dir) }
 
 func scan(fs FS, dir string) iter.Seq2[Frame, error] {
+	return ScanWith(context.Background(), dir, Options{FS: fs})
+}
+
+// ScanWith is Scan with options. ctx ends and counts its fetches from the archive.
+func ScanWith(ctx context.Context, dir string, o Options) iter.Seq2[Frame, error] {
+	fs := newUnpackFS(ctx, cmp.Or(o.FS, OS), o.Archive)
 	return func(yield func(Frame, error) bool) {
 		// The marks first: blocks that are written meanwhile don't count.
 		synced, err := readMark(fs, dir, syncedName)
@@ -85,6 +93,9 @@ func (s *scanner) segment(seg segment, final bool, yield func(Frame, error) bool
 	if r != nil {
 		defer r.close()
 		s.file = seg.path
+		if _, packed := r.f.(*packedFile); packed {
+			final = false // it was whole, and must never be cut
+		}
 	}
 	if err == nil && (seg.first != s.last+1 || r.prev != s.digest) {
 		err = &badBytes{reason: fmt.Sprintf("the file follows block %d with digest %x, the one before it ends at block %d with digest %x",

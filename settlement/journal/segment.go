@@ -117,9 +117,9 @@ func openSegment(fs FS, s segment) (*segmentReader, error) {
 		return nil, fmt.Errorf("read journal segment: %w", err)
 	}
 	r := &segmentReader{segment: s, f: f, size: size,
-		r: bufio.NewReaderSize(io.NewSectionReader(f, 0, size), int(min(size, 1<<18)))}
+		r: bufio.NewReaderSize(io.NewSectionReader(f, int64(headerSize), max(0, size-int64(headerSize))), int(min(size, 1<<18)))}
 	header := make([]byte, headerSize)
-	if _, err := io.ReadFull(r.r, header); err != nil {
+	if _, err := io.ReadFull(io.NewSectionReader(f, 0, size), header); err != nil { // unbuffered: a stub has no more
 		if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 			return r, &badBytes{reason: "the file's header is incomplete", short: true}
 		}

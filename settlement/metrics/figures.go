@@ -7,25 +7,26 @@ import (
 )
 
 var (
-	descNomad       = desc("nomad_error", "1 for why this server can't use Nomad: unreachable (or slower than a second), forbidden.", "why")
-	descUnplaced    = desc("nomad_unplaced_allocations", "Allocations that find no host; absent while Nomad doesn't say.")
-	descHosts       = desc("ledger_hosts", "Hosts that are enrolled and not retired.")
-	descSilent      = desc("server_silent_hosts", "Of those, hosts that this server hasn't heard for 5 s.")
-	descOpen        = desc("ledger_open_leases", "Leases that are open.")
-	descExposure    = desc("ledger_exposure_usd", "The most that the open leases cost in an hour, without traffic and disk.")
-	descWaiting     = desc("ledger_waiting", "What waits for an operator: orders, appeals, withdrawals.", "what")
-	descWithdrawal  = desc("ledger_oldest_withdrawal_timestamp_seconds", "When the oldest open withdrawal was requested, Unix time; absent if none is open.")
-	descCertificate = desc("certificate_expiry_timestamp_seconds", "When the certificate in a file ends, by its key in server.hcl, Unix time.", "file")
-	descDiskSize    = desc("disk_size_bytes", "Size of the file system of data_dir.")
-	descDiskFree    = desc("disk_free_bytes", "Room on it.")
-	descDiskLeft    = desc("disk_left_seconds", "Time until it is full, at the last day's pace; absent if it doesn't fill, and for the first 6 hours.")
-	descBackupEvery = desc("backup_interval_seconds", "Time between scheduled backups; absent without a backup block.")
-	descBackupLast  = desc("backup_last_timestamp_seconds", "When the newest verified backup was begun, Unix time; absent if none is known.")
-	descBackupFails = desc("backup_failing", "1 where the last scheduled backup failed.")
+	descNomad        = desc("nomad_error", "1 for why this server can't use Nomad: unreachable (or slower than a second), forbidden.", "why")
+	descUnplaced     = desc("nomad_unplaced_allocations", "Allocations that find no host; absent while Nomad doesn't say.")
+	descHosts        = desc("ledger_hosts", "Hosts that are enrolled and not retired.")
+	descSilent       = desc("server_silent_hosts", "Of those, hosts that this server hasn't heard for 5 s.")
+	descOpen         = desc("ledger_open_leases", "Leases that are open.")
+	descExposure     = desc("ledger_exposure_usd", "The most that the open leases cost in an hour, without traffic and disk.")
+	descWaiting      = desc("ledger_waiting", "What waits for an operator: orders, appeals, withdrawals.", "what")
+	descWithdrawal   = desc("ledger_oldest_withdrawal_timestamp_seconds", "When the oldest open withdrawal was requested, Unix time; absent if none is open.")
+	descCertificate  = desc("certificate_expiry_timestamp_seconds", "When the certificate in a file ends, by its key in server.hcl, Unix time.", "file")
+	descDiskSize     = desc("disk_size_bytes", "Size of the file system of data_dir.")
+	descDiskFree     = desc("disk_free_bytes", "Room on it.")
+	descDiskLeft     = desc("disk_left_seconds", "Time until it is full, at the last day's pace; absent if it doesn't fill, and for the first 6 hours.")
+	descBackupEvery  = desc("backup_interval_seconds", "Time between scheduled backups; absent without a backup block.")
+	descBackupLast   = desc("backup_last_timestamp_seconds", "When the newest verified backup was begun, Unix time; absent if none is known.")
+	descHistoryFails = desc("history_failing", "1 where compressing the journal, moving it to the archive or finding it there fails.")
+	descBackupFails  = desc("backup_failing", "1 where the last scheduled backup failed.")
 )
 
 var figureDescs = []*prometheus.Desc{descNomad, descUnplaced, descHosts, descSilent, descOpen, descExposure, descWaiting, descWithdrawal,
-	descCertificate, descDiskSize, descDiskFree, descDiskLeft, descBackupEvery, descBackupLast, descBackupFails}
+	descCertificate, descDiskSize, descDiskFree, descDiskLeft, descBackupEvery, descBackupLast, descBackupFails, descHistoryFails}
 
 // collectFigures shows what the operators' alerts go by. What is unknown is absent.
 func collectFigures(f overview.Figures, gauge func(*prometheus.Desc, float64, ...string)) {
@@ -56,6 +57,7 @@ func collectFigures(f overview.Figures, gauge func(*prometheus.Desc, float64, ..
 			gauge(descDiskLeft, d.DaysLeft*86400)
 		}
 	}
+	gauge(descHistoryFails, truth(f.HistoryErr != nil))
 	if b := f.Backups; b != nil {
 		gauge(descBackupEvery, b.Every.Seconds())
 		gauge(descBackupFails, truth(b.Err != nil))

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"path/filepath"
 
 	"github.com/joulecloud/joule/settlement/journal"
 	"github.com/joulecloud/joule/settlement/ledger"
@@ -32,16 +31,8 @@ func (m *machine) complete(block uint64, digest ledger.Digest) error {
 			return err
 		}
 	}
-	have, ok, err := m.journal.DigestOf(block)
-	if err != nil {
-		return err
-	}
-	if !ok {
-		last, _ := m.journal.Last()
-		return fmt.Errorf("the journal ends at block %d, the snapshot at %d", last, block)
-	}
-	if have != digest {
-		return fmt.Errorf("the snapshot's last block: %w", &journal.MismatchError{Seq: block, Have: have, Got: digest})
+	if err := m.journal.Compare(block, digest); err != nil {
+		return fmt.Errorf("the snapshot's last block: %w", err)
 	}
 	return nil
 }
@@ -78,11 +69,12 @@ func fetch(ctx context.Context, jrn *journal.Journal, to uint64, peers Peers, lo
 	return nil
 }
 
-// FetchJournal brings the journal below dataDir to the end of another server's,
+// FetchJournal brings the journal below cfg.DataDir to the end of another server's,
 // before a node is opened there. A new server does it before it joins, so that
 // installing a snapshot later finds little to fetch.
-func FetchJournal(ctx context.Context, dataDir string, peers Peers, log *slog.Logger) error {
-	jrn, err := journal.Open(filepath.Join(dataDir, "journal"))
+func FetchJournal(ctx context.Context, cfg Config, peers JournalSource, log *slog.Logger) error {
+	adoptArchived(ctx, &cfg, peers, log)
+	jrn, err := journal.OpenWith(cfg.journalDir(), cfg.journalOptions())
 	if err != nil {
 		return err
 	}

@@ -64,6 +64,7 @@ type Config struct {
 	// VerifyAfter is how long after the start the history is read and checked; 0:
 	// a minute, < 0: never.
 	VerifyAfter time.Duration
+	History     History
 }
 
 // Status is a server's state at one instant.
@@ -99,6 +100,7 @@ type Node struct {
 	counters  counters
 	copying   sync.Mutex // see WithCopy
 	sums      sums
+	packErr   atomic.Pointer[error]
 
 	leaderReads   rounds
 	verifiedReads rounds
@@ -110,11 +112,7 @@ type Node struct {
 
 // Open opens the data directory, recovers the ledger and joins the cluster.
 func Open(cfg Config, log *slog.Logger) (*Node, error) {
-	fs := cfg.JournalFS
-	if fs == nil {
-		fs = journal.OS
-	}
-	jrn, err := journal.OpenIn(fs, filepath.Join(cfg.DataDir, "journal"))
+	jrn, err := journal.OpenWith(cfg.journalDir(), cfg.journalOptions())
 	if err != nil {
 		return nil, err
 	}
@@ -150,6 +148,7 @@ func Open(cfg Config, log *slog.Logger) (*Node, error) {
 	n.done.Go(func() { n.runTicks(n.closing) })
 	n.done.Go(func() { n.runFlush(n.closing) })
 	n.done.Go(func() { n.runVerify(n.closing, cfg.VerifyAfter) })
+	n.done.Go(func() { n.runPack(n.closing, cmp.Or(cfg.History.PackEvery, time.Minute), cfg.History.Keep) })
 	n.done.Go(func() { n.hashIdle(n.closing) })
 	return n, nil
 }

@@ -22,7 +22,7 @@ type Recovered struct {
 // for a cluster that has lost a majority for good: see raftstore.Recover. The
 // ledger and the journal are brought to the end of this server's log.
 func Recover(cfg Config, peers []raftstore.Peer, log *slog.Logger) (out Recovered, err error) {
-	jrn, err := journal.Open(filepath.Join(cfg.DataDir, "journal"))
+	jrn, err := journal.OpenWith(cfg.journalDir(), cfg.journalOptions())
 	if err != nil {
 		return out, err
 	}

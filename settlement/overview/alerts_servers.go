@@ -77,6 +77,10 @@ func (o *Overview) machineAlerts(a *alerts) {
 	if v.Disk != nil {
 		diskAlert(a, name, v.Disk)
 	}
+	if v.HistoryErr != nil {
+		a.add("history_failed", warning, servers, "Storing the old history of "+name+" fails: "+phrase(v.HistoryErr.Error())+".",
+			"Check the `history` block in its server.hcl, and the directory or bucket that it names.")
+	}
 	const backupAdvice = "Check the `backup` block in its server.hcl. Meanwhile, run `joule operator snapshot save FILE`."
 	switch b := v.Backups; {
 	case b == nil:

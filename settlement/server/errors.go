@@ -10,6 +10,7 @@ import (
 	"connectrpc.com/connect"
 
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+	"github.com/joulecloud/joule/settlement/journal"
 	"github.com/joulecloud/joule/settlement/leader/failover"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/node"
@@ -66,7 +67,7 @@ func classify(err error) (reason joulev1.ErrorReason, ok bool) {
 		return joulev1.ErrorReason_ERROR_REASON_INSUFFICIENT, true
 	case errors.Is(err, failover.ErrNotTaken), errors.Is(err, nomad.ErrUnreachable), errors.Is(err, node.ErrShutdown), errors.Is(err, node.ErrFailed),
 		errors.Is(err, node.ErrUnknownOutcome), errors.Is(err, node.ErrRestoring), errors.Is(err, node.ErrNotUnderstood),
-		errors.Is(err, node.ErrOldServer), errors.Is(err, node.ErrUnread), errors.Is(err, report.ErrUnavailable):
+		errors.Is(err, node.ErrOldServer), errors.Is(err, node.ErrUnread), errors.Is(err, report.ErrUnavailable), errors.Is(err, journal.ErrArchive):
 		return joulev1.ErrorReason_ERROR_REASON_UNAVAILABLE, true
 	}
 	return 0, false

@@ -169,7 +169,7 @@ func (s *Server) Handler() http.Handler {
 			return []connect.HandlerOption{connect.WithReadMaxBytes(s.cfg.Limits.CallBytes)}
 		}),
 		refusal.StrictJSON(),
-		connect.WithInterceptors(refusal.Seen(), consistencyInterceptor{s}, errorInterceptor{s.log}, accessInterceptor{s}),
+		connect.WithInterceptors(refusal.Seen(), consistencyInterceptor{s}, errorInterceptor{s.log}, accessInterceptor{s}, connect.UnaryInterceptorFunc(reportFetches)),
 		connect.WithRecover(func(ctx context.Context, spec connect.Spec, _ http.Header, p any) error {
 			s.log.LogAttrs(ctx, slog.LevelError, "panic in handler",
 				slog.String("procedure", spec.Procedure), slog.Any("panic", p))

@@ -9,6 +9,7 @@ type Report struct {
 	Disk         *Disk // nil: it can't be measured
 	Certificates []Certificate
 	Backups      *Backups // nil: this server has no schedule
+	HistoryErr   error    // of compressing the journal, or of its archive
 }
 
 // Backups is how a server's scheduled backups are doing.

@@ -37,6 +37,7 @@ func (f journalFS) Create(path string) (journal.File, error) { return f.d.Create
 func (f journalFS) Append(path string) (journal.File, error) { return f.d.Open(at(path)) }
 func (f journalFS) Open(path string) (journal.Reader, error) { return f.d.Open(at(path)) }
 func (f journalFS) Remove(path string) error                 { return f.d.Remove(at(path)) }
+func (f journalFS) Rename(from, to string) error             { return f.d.Rename(at(from), at(to)) }
 func (f journalFS) SyncDir(string) error                     { return f.d.SyncDir(journalDir) }
 
 func (f journalFS) ReadFile(path string) ([]byte, error) {

@@ -1,7 +1,9 @@
 package schedule
 
 import (
+	"cmp"
 	"context"
+	"crypto/rand"
 	"errors"
 	"io"
 	"os"
@@ -11,12 +13,12 @@ import (
 // Dir is a Store in a directory. It doesn't create the directory, so that a missing mount shows.
 type Dir struct {
 	Path   string
-	Server string // names the partial file, so the next backup replaces what a crash has left
+	Server string // names the partial file, so the next backup replaces what a crash has left; "": a random name
 }
 
 // Put implements Store.
 func (d Dir) Put(_ context.Context, name string, r io.Reader) error {
-	partial := filepath.Join(d.Path, ".joule-"+d.Server+".partial")
+	partial := filepath.Join(d.Path, ".joule-"+cmp.Or(d.Server, rand.Text())+".partial")
 	_ = os.Remove(partial) // O_EXCL reports it if it stays
 	f, err := os.OpenFile(partial, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {

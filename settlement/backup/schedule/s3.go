@@ -2,6 +2,7 @@ package schedule
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -19,6 +20,7 @@ import (
 type S3 struct {
 	Endpoint, Region, Bucket string
 	Prefix                   string // "", or ending in a slash
+	ContentType              string // "": application/gzip
 	AccessKey                string
 	SecretKey                func() (string, error) // asked for each call, so it can be rotated
 }
@@ -57,7 +59,7 @@ func (s *S3) Put(ctx context.Context, name string, r io.Reader) error {
 	if err != nil {
 		return err
 	}
-	upload, err := c.InitiateMultipartUpload(simples3.InitiateMultipartUploadInput{Bucket: s.Bucket, ObjectKey: s.Prefix + name, ContentType: "application/gzip"})
+	upload, err := c.InitiateMultipartUpload(simples3.InitiateMultipartUploadInput{Bucket: s.Bucket, ObjectKey: s.Prefix + name, ContentType: cmp.Or(s.ContentType, "application/gzip")})
 	if err != nil {
 		return err
 	}

@@ -11,6 +11,8 @@ import (
 
 	"github.com/johannesboyne/gofakes3"
 	"github.com/johannesboyne/gofakes3/backend/s3mem"
+
+	"github.com/joulecloud/joule/settlement/journal"
 )
 
 func TestDir(t *testing.T) { testStore(t, Dir{Path: t.TempDir(), Server: "s1"}) }
@@ -40,6 +42,12 @@ func testStore(t *testing.T, store Store) {
 	}
 	if got, err := io.ReadAll(r); errors.Join(err, r.Close()) != nil || !bytes.Equal(got, content) {
 		t.Errorf("got %d bytes, %v, want %d", len(got), err, len(content))
+	}
+	if r, err = store.(journal.Archive).OpenRange(ctx, "whole", 100, 5); err != nil {
+		t.Fatal(err)
+	}
+	if got, err := io.ReadAll(r); errors.Join(err, r.Close()) != nil || string(got) != "23456" {
+		t.Errorf("a range: got %.20q, %v", got, err)
 	}
 	wantNames(store.Delete(ctx, "whole"))
 }

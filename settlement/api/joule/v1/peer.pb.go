@@ -1569,6 +1569,103 @@ func (x *BlocksResponse) GetBlock() []byte {
 	return nil
 }
 
+type ArchivedRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	First         uint64                 `protobuf:"varint,1,opt,name=first,proto3" json:"first,omitempty"` // the file's first block
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ArchivedRequest) Reset() {
+	*x = ArchivedRequest{}
+	mi := &file_joule_v1_peer_proto_msgTypes[28]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ArchivedRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ArchivedRequest) ProtoMessage() {}
+
+func (x *ArchivedRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_joule_v1_peer_proto_msgTypes[28]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ArchivedRequest.ProtoReflect.Descriptor instead.
+func (*ArchivedRequest) Descriptor() ([]byte, []int) {
+	return file_joule_v1_peer_proto_rawDescGZIP(), []int{28}
+}
+
+func (x *ArchivedRequest) GetFirst() uint64 {
+	if x != nil {
+		return x.First
+	}
+	return 0
+}
+
+// ArchivedResponse is empty if no archived file begins there.
+type ArchivedResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Stub          []byte                 `protobuf:"bytes,1,opt,name=stub,proto3" json:"stub,omitempty"`
+	Index         []byte                 `protobuf:"bytes,2,opt,name=index,proto3" json:"index,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ArchivedResponse) Reset() {
+	*x = ArchivedResponse{}
+	mi := &file_joule_v1_peer_proto_msgTypes[29]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ArchivedResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ArchivedResponse) ProtoMessage() {}
+
+func (x *ArchivedResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_joule_v1_peer_proto_msgTypes[29]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ArchivedResponse.ProtoReflect.Descriptor instead.
+func (*ArchivedResponse) Descriptor() ([]byte, []int) {
+	return file_joule_v1_peer_proto_rawDescGZIP(), []int{29}
+}
+
+func (x *ArchivedResponse) GetStub() []byte {
+	if x != nil {
+		return x.Stub
+	}
+	return nil
+}
+
+func (x *ArchivedResponse) GetIndex() []byte {
+	if x != nil {
+		return x.Index
+	}
+	return nil
+}
+
 var File_joule_v1_peer_proto protoreflect.FileDescriptor
 
 const file_joule_v1_peer_proto_rawDesc = "" +
@@ -1670,14 +1767,20 @@ const file_joule_v1_peer_proto_rawDesc = "" +
 	"\x02to\x18\x02 \x01(\x04R\x02to\"8\n" +
 	"\x0eBlocksResponse\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12\x14\n" +
-	"\x05block\x18\x02 \x01(\fR\x05block2\xf3\x05\n" +
+	"\x05block\x18\x02 \x01(\fR\x05block\"'\n" +
+	"\x0fArchivedRequest\x12\x14\n" +
+	"\x05first\x18\x01 \x01(\x04R\x05first\"<\n" +
+	"\x10ArchivedResponse\x12\x12\n" +
+	"\x04stub\x18\x01 \x01(\fR\x04stub\x12\x14\n" +
+	"\x05index\x18\x02 \x01(\fR\x05index2\xb6\x06\n" +
 	"\vPeerService\x12A\n" +
 	"\bDescribe\x12\x19.joule.v1.DescribeRequest\x1a\x1a.joule.v1.DescribeResponse\x125\n" +
 	"\x04Join\x12\x15.joule.v1.JoinRequest\x1a\x16.joule.v1.JoinResponse\x12>\n" +
 	"\aPropose\x12\x18.joule.v1.ProposeRequest\x1a\x19.joule.v1.ProposeResponse\x12D\n" +
 	"\tReadIndex\x12\x1a.joule.v1.ReadIndexRequest\x1a\x1b.joule.v1.ReadIndexResponse\x12A\n" +
 	"\bDigestAt\x12\x19.joule.v1.DigestAtRequest\x1a\x1a.joule.v1.DigestAtResponse\x12=\n" +
-	"\x06Blocks\x12\x17.joule.v1.BlocksRequest\x1a\x18.joule.v1.BlocksResponse0\x01\x12;\n" +
+	"\x06Blocks\x12\x17.joule.v1.BlocksRequest\x1a\x18.joule.v1.BlocksResponse0\x01\x12A\n" +
+	"\bArchived\x12\x19.joule.v1.ArchivedRequest\x1a\x1a.joule.v1.ArchivedResponse\x12;\n" +
 	"\x06Remove\x12\x17.joule.v1.RemoveRequest\x1a\x18.joule.v1.RemoveResponse\x12@\n" +
 	"\aRestore\x12\x18.joule.v1.RestoreRequest\x1a\x19.joule.v1.RestoreResponse(\x01\x128\n" +
 	"\x05Heard\x12\x16.joule.v1.HeardRequest\x1a\x17.joule.v1.HeardResponse\x128\n" +
@@ -1697,7 +1800,7 @@ func file_joule_v1_peer_proto_rawDescGZIP() []byte {
 	return file_joule_v1_peer_proto_rawDescData
 }
 
-var file_joule_v1_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 28)
+var file_joule_v1_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 30)
 var file_joule_v1_peer_proto_goTypes = []any{
 	(*MovesRequest)(nil),      // 0: joule.v1.MovesRequest
 	(*MovesResponse)(nil),     // 1: joule.v1.MovesResponse
@@ -1727,13 +1830,15 @@ var file_joule_v1_peer_proto_goTypes = []any{
 	(*DigestAtResponse)(nil),  // 25: joule.v1.DigestAtResponse
 	(*BlocksRequest)(nil),     // 26: joule.v1.BlocksRequest
 	(*BlocksResponse)(nil),    // 27: joule.v1.BlocksResponse
-	(*SlotMove)(nil),          // 28: joule.v1.SlotMove
-	(*PoolSize)(nil),          // 29: joule.v1.PoolSize
+	(*ArchivedRequest)(nil),   // 28: joule.v1.ArchivedRequest
+	(*ArchivedResponse)(nil),  // 29: joule.v1.ArchivedResponse
+	(*SlotMove)(nil),          // 30: joule.v1.SlotMove
+	(*PoolSize)(nil),          // 31: joule.v1.PoolSize
 }
 var file_joule_v1_peer_proto_depIdxs = []int32{
-	28, // 0: joule.v1.MovesResponse.moves:type_name -> joule.v1.SlotMove
-	29, // 1: joule.v1.MovesResponse.size:type_name -> joule.v1.PoolSize
-	28, // 2: joule.v1.MoveResponse.move:type_name -> joule.v1.SlotMove
+	30, // 0: joule.v1.MovesResponse.moves:type_name -> joule.v1.SlotMove
+	31, // 1: joule.v1.MovesResponse.size:type_name -> joule.v1.PoolSize
+	30, // 2: joule.v1.MoveResponse.move:type_name -> joule.v1.SlotMove
 	5,  // 3: joule.v1.TermsRequest.slots:type_name -> joule.v1.SlotEpoch
 	7,  // 4: joule.v1.TermsResponse.terms:type_name -> joule.v1.SlotTerm
 	17, // 5: joule.v1.DescribeResponse.servers:type_name -> joule.v1.ServerEntry
@@ -1746,26 +1851,28 @@ var file_joule_v1_peer_proto_depIdxs = []int32{
 	22, // 12: joule.v1.PeerService.ReadIndex:input_type -> joule.v1.ReadIndexRequest
 	24, // 13: joule.v1.PeerService.DigestAt:input_type -> joule.v1.DigestAtRequest
 	26, // 14: joule.v1.PeerService.Blocks:input_type -> joule.v1.BlocksRequest
-	10, // 15: joule.v1.PeerService.Remove:input_type -> joule.v1.RemoveRequest
-	12, // 16: joule.v1.PeerService.Restore:input_type -> joule.v1.RestoreRequest
-	8,  // 17: joule.v1.PeerService.Heard:input_type -> joule.v1.HeardRequest
-	4,  // 18: joule.v1.PeerService.Terms:input_type -> joule.v1.TermsRequest
-	0,  // 19: joule.v1.PeerService.Moves:input_type -> joule.v1.MovesRequest
-	2,  // 20: joule.v1.PeerService.Move:input_type -> joule.v1.MoveRequest
-	15, // 21: joule.v1.PeerService.Describe:output_type -> joule.v1.DescribeResponse
-	19, // 22: joule.v1.PeerService.Join:output_type -> joule.v1.JoinResponse
-	21, // 23: joule.v1.PeerService.Propose:output_type -> joule.v1.ProposeResponse
-	23, // 24: joule.v1.PeerService.ReadIndex:output_type -> joule.v1.ReadIndexResponse
-	25, // 25: joule.v1.PeerService.DigestAt:output_type -> joule.v1.DigestAtResponse
-	27, // 26: joule.v1.PeerService.Blocks:output_type -> joule.v1.BlocksResponse
-	11, // 27: joule.v1.PeerService.Remove:output_type -> joule.v1.RemoveResponse
-	13, // 28: joule.v1.PeerService.Restore:output_type -> joule.v1.RestoreResponse
-	9,  // 29: joule.v1.PeerService.Heard:output_type -> joule.v1.HeardResponse
-	6,  // 30: joule.v1.PeerService.Terms:output_type -> joule.v1.TermsResponse
-	1,  // 31: joule.v1.PeerService.Moves:output_type -> joule.v1.MovesResponse
-	3,  // 32: joule.v1.PeerService.Move:output_type -> joule.v1.MoveResponse
-	21, // [21:33] is the sub-list for method output_type
-	9,  // [9:21] is the sub-list for method input_type
+	28, // 15: joule.v1.PeerService.Archived:input_type -> joule.v1.ArchivedRequest
+	10, // 16: joule.v1.PeerService.Remove:input_type -> joule.v1.RemoveRequest
+	12, // 17: joule.v1.PeerService.Restore:input_type -> joule.v1.RestoreRequest
+	8,  // 18: joule.v1.PeerService.Heard:input_type -> joule.v1.HeardRequest
+	4,  // 19: joule.v1.PeerService.Terms:input_type -> joule.v1.TermsRequest
+	0,  // 20: joule.v1.PeerService.Moves:input_type -> joule.v1.MovesRequest
+	2,  // 21: joule.v1.PeerService.Move:input_type -> joule.v1.MoveRequest
+	15, // 22: joule.v1.PeerService.Describe:output_type -> joule.v1.DescribeResponse
+	19, // 23: joule.v1.PeerService.Join:output_type -> joule.v1.JoinResponse
+	21, // 24: joule.v1.PeerService.Propose:output_type -> joule.v1.ProposeResponse
+	23, // 25: joule.v1.PeerService.ReadIndex:output_type -> joule.v1.ReadIndexResponse
+	25, // 26: joule.v1.PeerService.DigestAt:output_type -> joule.v1.DigestAtResponse
+	27, // 27: joule.v1.PeerService.Blocks:output_type -> joule.v1.BlocksResponse
+	29, // 28: joule.v1.PeerService.Archived:output_type -> joule.v1.ArchivedResponse
+	11, // 29: joule.v1.PeerService.Remove:output_type -> joule.v1.RemoveResponse
+	13, // 30: joule.v1.PeerService.Restore:output_type -> joule.v1.RestoreResponse
+	9,  // 31: joule.v1.PeerService.Heard:output_type -> joule.v1.HeardResponse
+	6,  // 32: joule.v1.PeerService.Terms:output_type -> joule.v1.TermsResponse
+	1,  // 33: joule.v1.PeerService.Moves:output_type -> joule.v1.MovesResponse
+	3,  // 34: joule.v1.PeerService.Move:output_type -> joule.v1.MoveResponse
+	22, // [22:35] is the sub-list for method output_type
+	9,  // [9:22] is the sub-list for method input_type
 	9,  // [9:9] is the sub-list for extension type_name
 	9,  // [9:9] is the sub-list for extension extendee
 	0,  // [0:9] is the sub-list for field type_name
@@ -1783,7 +1890,7 @@ func file_joule_v1_peer_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_joule_v1_peer_proto_rawDesc), len(file_joule_v1_peer_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   28,
+			NumMessages:   30,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -45,6 +45,8 @@ const (
 	PeerServiceDigestAtProcedure = "/joule.v1.PeerService/DigestAt"
 	// PeerServiceBlocksProcedure is the fully-qualified name of the PeerService's Blocks RPC.
 	PeerServiceBlocksProcedure = "/joule.v1.PeerService/Blocks"
+	// PeerServiceArchivedProcedure is the fully-qualified name of the PeerService's Archived RPC.
+	PeerServiceArchivedProcedure = "/joule.v1.PeerService/Archived"
 	// PeerServiceRemoveProcedure is the fully-qualified name of the PeerService's Remove RPC.
 	PeerServiceRemoveProcedure = "/joule.v1.PeerService/Remove"
 	// PeerServiceRestoreProcedure is the fully-qualified name of the PeerService's Restore RPC.
@@ -77,6 +79,8 @@ type PeerServiceClient interface {
 	DigestAt(context.Context, *v1.DigestAtRequest) (*v1.DigestAtResponse, error)
 	// Blocks streams the journal.
 	Blocks(context.Context, *v1.BlocksRequest) (*connect.ServerStreamForClient[v1.BlocksResponse], error)
+	// Archived returns what a server keeps of a journal file that it has moved to its archive.
+	Archived(context.Context, *v1.ArchivedRequest) (*v1.ArchivedResponse, error)
 	// Remove is an operator's RemovePeer, handed to the leader.
 	Remove(context.Context, *v1.RemoveRequest) (*v1.RemoveResponse, error)
 	// Restore is an operator's RestoreSnapshot, handed to the leader.
@@ -141,6 +145,12 @@ func NewPeerServiceClient(httpClient connect.HTTPClient, baseURL string, opts ..
 			connect.WithSchema(peerServiceMethods.ByName("Blocks")),
 			connect.WithClientOptions(opts...),
 		),
+		archived: connect.NewClient[v1.ArchivedRequest, v1.ArchivedResponse](
+			httpClient,
+			baseURL+PeerServiceArchivedProcedure,
+			connect.WithSchema(peerServiceMethods.ByName("Archived")),
+			connect.WithClientOptions(opts...),
+		),
 		remove: connect.NewClient[v1.RemoveRequest, v1.RemoveResponse](
 			httpClient,
 			baseURL+PeerServiceRemoveProcedure,
@@ -188,6 +198,7 @@ type peerServiceClient struct {
 	readIndex *connect.Client[v1.ReadIndexRequest, v1.ReadIndexResponse]
 	digestAt  *connect.Client[v1.DigestAtRequest, v1.DigestAtResponse]
 	blocks    *connect.Client[v1.BlocksRequest, v1.BlocksResponse]
+	archived  *connect.Client[v1.ArchivedRequest, v1.ArchivedResponse]
 	remove    *connect.Client[v1.RemoveRequest, v1.RemoveResponse]
 	restore   *connect.Client[v1.RestoreRequest, v1.RestoreResponse]
 	heard     *connect.Client[v1.HeardRequest, v1.HeardResponse]
@@ -244,6 +255,15 @@ func (c *peerServiceClient) DigestAt(ctx context.Context, req *v1.DigestAtReques
 // Blocks calls joule.v1.PeerService.Blocks.
 func (c *peerServiceClient) Blocks(ctx context.Context, req *v1.BlocksRequest) (*connect.ServerStreamForClient[v1.BlocksResponse], error) {
 	return c.blocks.CallServerStream(ctx, connect.NewRequest(req))
+}
+
+// Archived calls joule.v1.PeerService.Archived.
+func (c *peerServiceClient) Archived(ctx context.Context, req *v1.ArchivedRequest) (*v1.ArchivedResponse, error) {
+	response, err := c.archived.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
 }
 
 // Remove calls joule.v1.PeerService.Remove.
@@ -314,6 +334,8 @@ type PeerServiceHandler interface {
 	DigestAt(context.Context, *v1.DigestAtRequest) (*v1.DigestAtResponse, error)
 	// Blocks streams the journal.
 	Blocks(context.Context, *v1.BlocksRequest, *connect.ServerStream[v1.BlocksResponse]) error
+	// Archived returns what a server keeps of a journal file that it has moved to its archive.
+	Archived(context.Context, *v1.ArchivedRequest) (*v1.ArchivedResponse, error)
 	// Remove is an operator's RemovePeer, handed to the leader.
 	Remove(context.Context, *v1.RemoveRequest) (*v1.RemoveResponse, error)
 	// Restore is an operator's RestoreSnapshot, handed to the leader.
@@ -374,6 +396,12 @@ func NewPeerServiceHandler(svc PeerServiceHandler, opts ...connect.HandlerOption
 		connect.WithSchema(peerServiceMethods.ByName("Blocks")),
 		connect.WithHandlerOptions(opts...),
 	)
+	peerServiceArchivedHandler := connect.NewUnaryHandlerSimple(
+		PeerServiceArchivedProcedure,
+		svc.Archived,
+		connect.WithSchema(peerServiceMethods.ByName("Archived")),
+		connect.WithHandlerOptions(opts...),
+	)
 	peerServiceRemoveHandler := connect.NewUnaryHandlerSimple(
 		PeerServiceRemoveProcedure,
 		svc.Remove,
@@ -424,6 +452,8 @@ func NewPeerServiceHandler(svc PeerServiceHandler, opts ...connect.HandlerOption
 			peerServiceDigestAtHandler.ServeHTTP(w, r)
 		case PeerServiceBlocksProcedure:
 			peerServiceBlocksHandler.ServeHTTP(w, r)
+		case PeerServiceArchivedProcedure:
+			peerServiceArchivedHandler.ServeHTTP(w, r)
 		case PeerServiceRemoveProcedure:
 			peerServiceRemoveHandler.ServeHTTP(w, r)
 		case PeerServiceRestoreProcedure:
@@ -467,6 +497,10 @@ func (UnimplementedPeerServiceHandler) DigestAt(context.Context, *v1.DigestAtReq
 
 func (UnimplementedPeerServiceHandler) Blocks(context.Context, *v1.BlocksRequest, *connect.ServerStream[v1.BlocksResponse]) error {
 	return connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.PeerService.Blocks is not implemented"))
+}
+
+func (UnimplementedPeerServiceHandler) Archived(context.Context, *v1.ArchivedRequest) (*v1.ArchivedResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.PeerService.Archived is not implemented"))
 }
 
 func (UnimplementedPeerServiceHandler) Remove(context.Context, *v1.RemoveRequest) (*v1.RemoveResponse, error) {
