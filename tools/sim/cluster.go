@@ -34,6 +34,8 @@ type cluster struct {
 	steady  bool         // no clock is ever set
 	closing sync.WaitGroup
 
+	tune func(*server, *node.Config) // before each start; may be nil
+
 	replacing atomic.Bool    // one disk is lost at a time
 	joining   sync.WaitGroup // for who lost it to have its vote again
 
@@ -150,6 +152,9 @@ func (s *server) start() bool {
 	cfg := node.Config{Raft: rc, DataDir: filepath.Join(s.c.dir, fmt.Sprintf("%s-%d", s.id, life)), JournalFS: journalFS{disk},
 		WallClock:   func() time.Time { return time.Now().Add(time.Duration(s.skew.Load())) },
 		VerifyAfter: -1} // the simulation looks for flipped bits itself
+	if s.c.tune != nil {
+		s.c.tune(s, &cfg)
+	}
 	s.mu.Unlock()
 
 	var n *node.Node

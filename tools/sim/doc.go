@@ -16,4 +16,6 @@
 // A run is set up by its seed, but goroutines are scheduled as the machine
 // likes: the same seed gives the same faults and commands, not always the same
 // interleaving. SIM_SEED and SIM_TIME choose what `make sim` runs.
+//
+// `make soak` runs one such cluster for a month and plots what it uses (soak_test.go).
 package sim

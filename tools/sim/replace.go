@@ -26,14 +26,7 @@ func (c *cluster) replaceDisk(ctx context.Context) {
 	s := c.servers[c.rng.n(len(c.servers))]
 	s.starting <- struct{}{}
 	s.crash(faultfs.KeptNothing)
-	s.mu.Lock()
-	old := s.raftID()
-	s.replaced++
-	s.disk = faultfs.New()
-	s.disk.StrictNames = true
-	s.meta = faultfs.NewMeta(s.disk)
-	s.flipped, s.hurt, s.behind, s.ran = nil, false, false, false
-	s.mu.Unlock()
+	old := s.wipe()
 	s.copyJournal()
 	<-s.starting
 	c.count("disks replaced")
@@ -44,6 +37,19 @@ func (c *cluster) replaceDisk(ctx context.Context) {
 	if c.pause(ctx, 0, 4*time.Second) {
 		s.bringUp()
 	}
+}
+
+// wipe gives a server that is down an empty disk and a new id, and returns the old id.
+func (s *server) wipe() string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	old := s.raftID()
+	s.replaced++
+	s.disk = faultfs.New()
+	s.disk.StrictNames = true
+	s.meta = faultfs.NewMeta(s.disk)
+	s.flipped, s.hurt, s.behind, s.ran = nil, false, false, false
+	return old
 }
 
 // join acts for the leader when a server is replaced: it removes the old one, and gives the new one a vote

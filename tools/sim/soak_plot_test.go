@@ -1,0 +1,144 @@
+package sim
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"path/filepath"
+	"runtime"
+	"runtime/pprof"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/joulecloud/joule/settlement/ledger"
+)
+
+// curves are the columns of a sample. Disk is the first server's, the rest is of all three.
+var curves = [...]struct {
+	name string
+	flat bool // the soak fails if it grows; times depend on the machine's other work
+}{
+	{"heap MB", true}, {"goroutines", true}, {"open files", true},
+	{"journal on disk MB", true}, {"Raft log MB", true}, {"snapshots MB", false},
+	{"indexes MB", false}, {"archive MB", false}, {"files in the journal", false},
+	{"commit p50 ms", false}, {"commit p99 ms", false}, {"sums of the oldest lease ms", false},
+}
+
+type sample [len(curves)]float64
+
+// realMs reads the machine's clock, which a bubble hides from package time.
+func realMs() float64 {
+	var now unix.Timespec
+	_ = unix.ClockGettime(unix.CLOCK_MONOTONIC, &now) // it can't fail for this clock
+	return float64(now.Nano()) / 1e6
+}
+
+// usage returns the number and size of the files that match a pattern.
+func usage(pattern string) (files, mb float64) {
+	paths, _ := filepath.Glob(pattern)
+	for _, path := range paths {
+		if info, err := os.Lstat(path); err == nil {
+			files, mb = files+1, mb+float64(info.Size())/1e6
+		}
+	}
+	return files, mb
+}
+
+func (s *soak) measure() {
+	first := s.servers[0]
+	simulated := func(dirs ...string) (mb float64) {
+		for _, dir := range dirs {
+			for _, path := range first.disk.Paths(dir) {
+				mb += float64(len(first.disk.Content(path))) / 1e6
+			}
+		}
+		return mb
+	}
+	snapshots, err := first.disk.VFS().ListDirs(snapDir)
+	for i, name := range snapshots {
+		snapshots[i] = filepath.Join(snapDir, name)
+	}
+	n, _ := first.live()
+	began := realMs()
+	_, sumsErr := n.Journal().Sums(s.t.Context(), []ledger.LeaseID{1}, 0)
+	sums := realMs() - began
+	s.must(err, sumsErr)
+
+	var memory runtime.MemStats
+	runtime.GC()
+	runtime.GC() // empties the pools
+	runtime.ReadMemStats(&memory)
+	for _, server := range s.servers {
+		memory.HeapAlloc -= uint64(server.disk.Memory())
+	}
+	open, _ := usage("/proc/self/fd/*")
+	files, all := usage(s.journalDir(first) + "/*")
+	_, blocks := usage(s.journalDir(first) + "/*.jl")
+	_, reports := usage(s.dataDir(first) + "/reports.db")
+	_, archive := usage(s.archive.Path + "/*")
+	s.statsMu.Lock()
+	defer s.statsMu.Unlock()
+	s.samples = append(s.samples, sample{float64(memory.HeapAlloc) / 1e6, float64(runtime.NumGoroutine()), open,
+		blocks, simulated(logDir), simulated(snapshots...), all - blocks + reports, archive, files, quantile(s.commits, 0.5), quantile(s.commits, 0.99), sums})
+	s.commits = nil
+}
+
+// profileHeap shows what is behind the heap's curve.
+func (s *soak) profileHeap() {
+	var profile bytes.Buffer
+	runtime.GC()
+	s.must(pprof.WriteHeapProfile(&profile), os.WriteFile(filepath.Join(*soakOut, "heap.pprof"), profile.Bytes(), 0o644))
+}
+
+func quantile(values []float64, q float64) float64 {
+	return slices.Sorted(slices.Values(values))[int(q*float64(len(values)-1))]
+}
+
+// publish writes the samples and their plots, and compares the last quarter with the second:
+// in the first, leases are young and nothing has moved yet.
+func (s *soak) publish() {
+	const width, height, growthMax = 320, 170, 1.25
+	count := len(s.samples)
+	days := float64(time.Duration(count)*soakRound) / float64(day)
+	rows := []string{"day"}
+	for i := range count {
+		rows = append(rows, fmt.Sprint(days*float64(i+1)/float64(count)))
+	}
+	svg := fmt.Appendf(nil, `<svg xmlns="http://www.w3.org/2000/svg" width="%d" height="%d" font-family="sans-serif" font-size="11">`+
+		`<rect width="100%%" height="100%%" fill="white"/>`, 3*width, (len(curves)+2)/3*height)
+	s.t.Logf("%-28s %12s %12s %18s", "median of the", "2nd quarter", "4th quarter", "each day and task")
+	for c, curve := range curves {
+		var values []float64
+		rows[0] += "," + curve.name
+		for i, one := range s.samples {
+			values = append(values, one[c])
+			rows[i+1] += fmt.Sprintf(",%.3f", one[c])
+		}
+		svg = fmt.Appendf(svg, "\n"+`<g transform="translate(%d %d)">%s</g>`, c%3*width+50, c/3*height+30, plot(curve.name, values, days))
+		if count < 4 {
+			continue
+		}
+		early, late := quantile(values[count/4:count/2], 0.5), quantile(values[count*3/4:], 0.5)
+		s.t.Logf("%-28s %12.2f %12.2f %+18.3f", curve.name, early, late, (late-early)/(days/2)/float64(*soakTasks))
+		if curve.flat && days >= 20 && late > early*growthMax {
+			s.t.Errorf("%s has grown by more than a quarter", curve.name)
+		}
+	}
+	s.must(os.WriteFile(filepath.Join(*soakOut, "soak.svg"), append(svg, "</svg>\n"...), 0o644),
+		os.WriteFile(filepath.Join(*soakOut, "soak.csv"), []byte(strings.Join(rows, "\n")+"\n"), 0o644))
+}
+
+// plot draws one curve, from zero up, in 250 by 110 pixels.
+func plot(title string, values []float64, days float64) string {
+	top := max(slices.Max(values), 0.001)
+	var points []byte
+	for i, v := range values {
+		points = fmt.Appendf(points, "%.1f,%.1f ", 250*float64(i+1)/float64(len(values)), 110*(1-v/top))
+	}
+	return fmt.Sprintf(`<text y="-10" font-weight="bold">%s</text><path d="M0 0V110H250" fill="none" stroke="gray"/>`+
+		`<g text-anchor="end"><text x="-4" y="5">%.3g</text><text x="-4" y="112">0</text><text x="250" y="124">day %g</text></g>`+
+		`<polyline points="%s" fill="none" stroke="steelblue" stroke-width="1.5"/>`, title, top, days, points)
+}
