@@ -97,7 +97,7 @@ type App struct {
 	Running  bool  // it exists, and isn't stopped
 
 	job  *api.Job
-	good *api.Job // the version to which a failed deploy goes back
+	good *api.Job // the version to which a failed deploy goes back; nil: none has worked yet
 }
 
 // Get looks an app up. It refuses a job that isn't one.
@@ -109,7 +109,7 @@ func (c *Client) Get(ctx context.Context, name string) (*App, error) {
 		return &App{}, err
 	}
 	job := history.Versions[0]
-	a := &App{Spec: specOf(job), Running: !*job.Stop, job: job, good: job}
+	a := &App{Spec: specOf(job), Running: !*job.Stop, job: job}
 	if a.Spec == nil {
 		return nil, failure(refusal.ExitConflict, "job %q isn't one that `joule deploy` can change: use `nomad job`, or another name", name)
 	}
@@ -118,11 +118,14 @@ func (c *Client) Get(ctx context.Context, name string) (*App, error) {
 	}
 	for _, version := range history.Versions { // the newest may be an interrupted deploy's
 		if s := specOf(version); *version.Stable || *version.Stop {
-			if s != nil && s.version() != a.Spec.version() {
+			if a.good = job; s != nil && s.version() != a.Spec.version() {
 				a.good = version
 			}
 			break
 		}
+	}
+	if a.good == nil && (*job.Version > 0 || *job.TaskGroups[0].Count == 0) { // in doubt, a failed deploy must not remove an app
+		a.good = job
 	}
 	return a, nil
 }

@@ -74,7 +74,7 @@ func (c *Client) follow(ctx context.Context, job *api.Job, registered api.JobReg
 		case done && err == nil:
 			return nil
 		case ctx.Err() != nil, exitOf(err) == refusal.ExitUnavailable && time.Since(answered) > nomadPatience:
-			return fmt.Errorf("stopped following: Nomad goes on, and takes a failed version back itself; `joule apps %s` shows how it is", *job.ID)
+			return fmt.Errorf("stopped following, but the deploy goes on: `joule apps %s` shows how it is, and `joule stop %[1]s` ends its costs", *job.ID)
 		case err == nil:
 			answered = time.Now()
 		case exitOf(err) != refusal.ExitUnavailable:

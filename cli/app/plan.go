@@ -46,6 +46,8 @@ func (c *Client) Plan(ctx context.Context, old *App, s *Spec) (_ *Plan, err erro
 		if p.Edits, err = c.edits(ctx, old); err != nil {
 			return nil, err
 		}
+	}
+	if old.good != nil {
 		if p.job.Meta[previousMeta] = specOf(old.good).version(); p.job.Meta[previousMeta] == s.version() {
 			p.job.Meta[previousMeta] = old.good.Meta[previousMeta]
 		}

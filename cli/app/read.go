@@ -42,6 +42,7 @@ func specOf(job *api.Job) *Spec {
 	s := &Spec{Name: *job.ID, Namespace: *job.Namespace, StartLimit: *g.Update.HealthyDeadline, Network: "none", Env: map[string]string{},
 		Terms: Terms{Min: int(*g.Scaling.Min), Max: int(*g.Scaling.Max), OnlySuppliers: List(job.Meta["joule_suppliers"])}}
 	s.SecretsVersion, _ = strconv.ParseUint(job.Meta["joule_secrets"], 10, 64)
+	s.PulledAt = job.Meta["joule_pulled"]
 	s.readConfig(&config)
 	s.readResources(task.Resources)
 	if len(g.Networks) > 0 {

@@ -17,6 +17,7 @@ type Spec struct {
 	Namespace string `json:"-"`
 
 	Image      string            `json:"image"`
+	PulledAt   string            `json:"-"` // of an image without a digest, so that deploying its tag again restarts the tasks
 	AuthSecret string            `json:"auth_secret,omitempty"`
 	Command    []string          `json:"command,omitempty"` // empty: the image's
 	Env        map[string]string `json:"env,omitempty"`
@@ -85,7 +86,7 @@ func (s *Spec) Settings() map[string]string {
 	out := map[string]string{"image": s.Image, "auth-secret": s.AuthSecret, "port": fmt.Sprint(s.Port), "health": s.Health, "start-limit": s.StartLimit.String(),
 		"network": s.Network, "cpu": number(s.CPU, " MHz"), "memory": number(s.MemoryMiB, " MiB"), "gpu": s.GPU, "gpus": number(s.GPUs, ""),
 		"min": fmt.Sprint(s.Min), "max": fmt.Sprint(s.Max), "domain": strings.Join(s.Domains, ", "), "budget": s.Budget, "log-keep": number(s.LogKeepMiB, " MiB"),
-		"reach": strings.Join(s.Reach, ", "), "only-suppliers": strings.Join(s.OnlySuppliers, ", "), "secrets' version": number(int(s.SecretsVersion), "")}
+		"image as of": s.PulledAt, "reach": strings.Join(s.Reach, ", "), "only-suppliers": strings.Join(s.OnlySuppliers, ", "), "secrets' version": number(int(s.SecretsVersion), "")}
 	if !slices.Equal(s.Suppliers, s.OnlySuppliers) {
 		out["secrets' suppliers"] = strings.Join(s.Suppliers, ", ")
 	}

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/urfave/cli/v2"
 
@@ -72,6 +73,9 @@ func (in *invocation) withApp(name string, mustExist bool, do func(*deployment) 
 	if mustExist && d.old.Spec == nil {
 		return failed(exitNotFound, hintApps, "%s has no app %q", d.payer.Name, name)
 	}
+	if !d.old.Running && (in.leaf.name == "scale" || in.leaf.name == "rollback") {
+		return failed(exitConflict, "`joule deploy --name "+name+"` starts it", "%s is stopped", name)
+	}
 	return do(d)
 }
 
@@ -112,7 +116,9 @@ func (d *deployment) setImage(s *app.Spec, source string) (err error) {
 	image, port, err := app.Resolve(ctx, source)
 	if _, refused := errors.AsType[*app.Error](err); refused {
 		return err
-	} else if err != nil {
+	}
+	if s.PulledAt = ""; !strings.Contains(image, "@") {
+		s.PulledAt = time.Now().UTC().Format(time.RFC3339)
 		d.hint("each host will take what the tag means at its time, since the registry didn't tell this machine: %v", err)
 	}
 	if _, digest, pinned := strings.Cut(image, "@"); !built || !pinned || !strings.HasSuffix(s.Image, digest) { // else the build changed nothing
@@ -142,6 +148,9 @@ func (d *deployment) addSecrets(s *app.Spec) error {
 		i := slices.IndexFunc(resp.Secrets, func(secret *joulev1.Secret) bool { return secret.Name == uses[use] })
 		if i < 0 { // the name isn't repeated: it may be a value that was typed in its place
 			return failed(exitNotFound, hintSetSecret, "the secret for %s doesn't exist", use)
+		}
+		if fault := resp.Secrets[i].Fault; fault != "" {
+			return invalid("", "%s", fault)
 		}
 		s.SecretsVersion = max(s.SecretsVersion, resp.Secrets[i].Version)
 		switch allowed := resp.Secrets[i].OnlySuppliers; {

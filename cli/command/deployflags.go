@@ -97,17 +97,19 @@ func inMiB(text string) string {
 }
 
 func (in *invocation) readNumbers(s *app.Spec) error {
+	d := app.Default()
 	for _, n := range []struct {
 		flag        string
 		least, most uint64
 		into        *int
-	}{{"min", 0, 256, &s.Min}, {"max", 1, 256, &s.Max}, {"cpu", 20, 1 << 24, &s.CPU}, {"memory", 16, 1 << 24, &s.MemoryMiB},
-		{"port", 1, 65535, &s.Port}, {"gpus", 0, 16, &s.GPUs}, {"log-keep", 0, 64, &s.LogKeepMiB}} {
+		usual       int
+	}{{"min", 0, 256, &s.Min, d.Min}, {"max", 1, 256, &s.Max, d.Max}, {"cpu", 20, 1 << 24, &s.CPU, d.CPU}, {"memory", 16, 1 << 24, &s.MemoryMiB, d.MemoryMiB},
+		{"port", 1, 65535, &s.Port, d.Port}, {"gpus", 0, 16, &s.GPUs, d.GPUs}, {"log-keep", 0, 64, &s.LogKeepMiB, d.LogKeepMiB}} {
 		text, field := "", "--"+n.flag
 		if !in.given(n.flag, &text) {
 			continue
 		}
-		switch n.flag {
+		switch text = cmp.Or(text, strconv.Itoa(n.usual)); n.flag {
 		case "memory", "log-keep":
 			text, field = inMiB(text), field+" (MiB)"
 		case "cpu":
@@ -175,7 +177,7 @@ func (in *invocation) readReadiness(s *app.Spec) (err error) {
 		}
 	}
 	if text := ""; in.given("start-limit", &text) {
-		if s.StartLimit, err = time.ParseDuration(text); err != nil || s.StartLimit < 5*time.Second || s.StartLimit > 2*time.Hour {
+		if s.StartLimit, err = time.ParseDuration(cmp.Or(text, app.Default().StartLimit.String())); err != nil || s.StartLimit < 5*time.Second || s.StartLimit > 2*time.Hour {
 			return invalid("", "--start-limit: must be a time from 5s to 2h (got %q)", short(text))
 		}
 	}
@@ -188,7 +190,8 @@ func (in *invocation) readPlacement(s *app.Spec) error {
 	if text := ""; in.given("only-suppliers", &text) {
 		s.OnlySuppliers = slices.Sorted(slices.Values(app.List(text)))
 	}
-	if in.given("network", &s.Network) && s.Network != "bridge" && s.Network != "none" {
+	in.given("network", &s.Network)
+	if s.Network = cmp.Or(s.Network, app.Default().Network); s.Network != "bridge" && s.Network != "none" {
 		return invalid("", "--network: must be bridge or none (got %q)", short(s.Network))
 	}
 	switch model := in.given("gpu", &s.GPU); {

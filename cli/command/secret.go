@@ -82,7 +82,7 @@ func listSecrets(in *invocation) error {
 	return in.result(resp, 0, func(w io.Writer) error {
 		t := reportTable([]string{"secret", "suppliers", "changed"})
 		for _, s := range resp.Secrets {
-			t.Row(s.Name, cmp.Or(strings.Join(s.OnlySuppliers, ", "), "any"), moment(s.ChangedUnixMs))
+			t.Row(s.Name, cmp.Or(s.Fault, strings.Join(s.OnlySuppliers, ", "), "any"), moment(s.ChangedUnixMs))
 		}
 		return t.Write(w)
 	})

@@ -201,7 +201,7 @@ func keepsSecrets(c *customer) {
 	c.types(0, "word +west-dc", "secret", "list")
 	c.types(0, "secrets' version", "deploy", "--name", "safe")
 	c.setSecret("user:pass:word", "login")
-	c.types(0, "didn't tell this machine.*shop.example.com. CNAME safe.acme.localhost.*safe answers",
+	c.types(0, "didn't tell this machine.*image as of.*shop.example.com. CNAME safe.acme.localhost.*safe answers",
 		"deploy", strings.Replace(c.image, "busybox", "private", 1), "--name", "safe", "--auth-secret", "login", "--domain", "Shop.example.com")
 	c.serves("safe", "barley")
 	c.types(2, "no supplier is left", "deploy", "--name", "safe", "--only-suppliers", "home-lab")
@@ -237,7 +237,8 @@ func editsAndRoom(c *customer) {
 	c.serves("big", "edited")
 	c.types(0, "keeps its settings.*answers", "deploy", "--name", "big")
 	c.types(0, "stopped", "stop", "big")
-	c.types(0, "big answers", "deploy", "--name", "big", "--cpu", "100")
+	c.types(5, "big is stopped", "scale", "big", "--min", "0")
+	c.types(0, "8500 MHz → 250 MHz.*big answers", "deploy", "--name", "big", "--cpu", "")
 	c.types(0, "stopped", "stop", "big")
 }
 

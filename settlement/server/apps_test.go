@@ -93,6 +93,9 @@ func TestOnlyTheTasksHostGetsItsSecrets(t *testing.T) {
 	fetch("another host", "not_found", "second", f.secondHost(), me, me)
 	f.variables["named"] = f.variables["other"]
 	fetch("copied to another name", "changed in Nomad", "h1", f.key, me, me)
+	if list, err := f.api.ListSecrets(t.Context(), &joulev1.ListSecretsRequest{Customer: "acme"}); err != nil || list.Secrets[0].Fault == "" || list.Secrets[1].Fault != "" {
+		t.Errorf("the list: got %v, %v, want a fault of the first alone", list, err)
+	}
 	_, err := f.api.CloseLease(t.Context(), &joulev1.CloseLeaseRequest{Key: "close", LeaseId: lease})
 	f.ok(err)
 	fetch("after the lease", "not_found", "h1", f.key, me, me)

@@ -49,6 +49,7 @@ func secretError(name string, err error) error {
 	return fromNomad(err)
 }
 
+// readSecret describes a secret that can't be decrypted too, beside the error.
 func (s *Server) readSecret(ctx context.Context, namespace, name string) (_ *joulev1.Secret, value []byte, _ error) {
 	stored, err := s.cfg.Secrets.Secret(ctx, namespace, name)
 	if err != nil {
@@ -56,7 +57,7 @@ func (s *Server) readSecret(ctx context.Context, namespace, name string) (_ *jou
 	}
 	secret, err := s.cfg.SecretsKey.Open(namespace, name, stored.Sealed)
 	if err != nil {
-		return nil, nil, invalid("%v", err)
+		return &joulev1.Secret{Name: name, Fault: err.Error()}, nil, invalid("%v", err)
 	}
 	return apiSecret(name, stored, secret.OnlySuppliers), secret.Value, nil
 }
@@ -156,7 +157,7 @@ func (s *Server) ListSecrets(ctx context.Context, r *joulev1.ListSecretsRequest)
 	out := &joulev1.ListSecretsResponse{}
 	for _, name := range existing {
 		switch secret, _, err := s.readSecret(ctx, namespace, name); {
-		case err == nil:
+		case secret != nil:
 			out.Secrets = append(out.Secrets, secret)
 		case !isNotFound(err): // it may just have been removed
 			return nil, err

@@ -629,6 +629,7 @@ type Secret struct {
 	OnlySuppliers []string               `protobuf:"bytes,2,rep,name=only_suppliers,json=onlySuppliers,proto3" json:"only_suppliers,omitempty"` // empty: any host that runs the task gets it
 	Version       uint64                 `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"`                                 // grows with each change
 	ChangedUnixMs int64                  `protobuf:"varint,4,opt,name=changed_unix_ms,json=changedUnixMs,proto3" json:"changed_unix_ms,omitempty"`
+	Fault         string                 `protobuf:"bytes,5,opt,name=fault,proto3" json:"fault,omitempty"` // why it can't be used
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -689,6 +690,13 @@ func (x *Secret) GetChangedUnixMs() int64 {
 		return x.ChangedUnixMs
 	}
 	return 0
+}
+
+func (x *Secret) GetFault() string {
+	if x != nil {
+		return x.Fault
+	}
+	return ""
 }
 
 type SetSecretRequest struct {
@@ -1512,12 +1520,13 @@ const file_joule_v1_app_proto_rawDesc = "" +
 	"\x0fReadLogResponse\x12'\n" +
 	"\x05lines\x18\x01 \x03(\v2\x11.joule.v1.LogLineR\x05lines\x12\x16\n" +
 	"\x06cursor\x18\x02 \x01(\tR\x06cursor\x12\x12\n" +
-	"\x04more\x18\x03 \x01(\bR\x04more\"\x85\x01\n" +
+	"\x04more\x18\x03 \x01(\bR\x04more\"\x9b\x01\n" +
 	"\x06Secret\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12%\n" +
 	"\x0eonly_suppliers\x18\x02 \x03(\tR\ronlySuppliers\x12\x18\n" +
 	"\aversion\x18\x03 \x01(\x04R\aversion\x12&\n" +
-	"\x0fchanged_unix_ms\x18\x04 \x01(\x03R\rchangedUnixMs\"\xa2\x01\n" +
+	"\x0fchanged_unix_ms\x18\x04 \x01(\x03R\rchangedUnixMs\x12\x14\n" +
+	"\x05fault\x18\x05 \x01(\tR\x05fault\"\xa2\x01\n" +
 	"\x10SetSecretRequest\x12\x1a\n" +
 	"\bcustomer\x18\x01 \x01(\tR\bcustomer\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
