@@ -75,7 +75,7 @@ func (d *Desk) decide(ctx context.Context, it *Item, dec Decision) error {
 	case err != nil:
 		return err
 	case inFlight:
-		return errors.New("its signed transfer can still go through")
+		return errors.New("its signed transfer or drafted bank file can still go through")
 	case dec.Value == "" && dec.Action != Retry:
 		return errors.New("a value is missing")
 	case dec.Action == Confirm || dec.Action == Fail:

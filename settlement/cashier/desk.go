@@ -143,15 +143,25 @@ func (d *Desk) submit(it *Item, key string, give func() error) (done bool, _ err
 		return false, nil
 	}
 	delete(d.askedAt, key)
-	switch err := give(); reasonOf(err) {
-	case joulev1.ErrorReason_ERROR_REASON_WAITING:
+	switch err := give(); {
+	case reasonOf(err) == joulev1.ErrorReason_ERROR_REASON_WAITING:
 		it.Note, d.askedAt[key] = err.Error(), time.Now()
-	case joulev1.ErrorReason_ERROR_REASON_INVALID, joulev1.ErrorReason_ERROR_REASON_NOT_FOUND, joulev1.ErrorReason_ERROR_REASON_EXISTS,
-		joulev1.ErrorReason_ERROR_REASON_CONFLICT, joulev1.ErrorReason_ERROR_REASON_INSUFFICIENT, joulev1.ErrorReason_ERROR_REASON_CLOSED,
-		joulev1.ErrorReason_ERROR_REASON_OVERFLOW, joulev1.ErrorReason_ERROR_REASON_FORBIDDEN:
+	case refusedForGood(err):
 		it.Held = fmt.Sprint("the ledger refuses: ", err)
 	default:
 		return err == nil, err
 	}
 	return false, d.Store.Save(it)
+}
+
+// refusedForGood reports whether repeating an order is of no use.
+func refusedForGood(err error) bool {
+	switch reasonOf(err) {
+	case joulev1.ErrorReason_ERROR_REASON_INVALID, joulev1.ErrorReason_ERROR_REASON_NOT_FOUND, joulev1.ErrorReason_ERROR_REASON_EXISTS,
+		joulev1.ErrorReason_ERROR_REASON_CONFLICT, joulev1.ErrorReason_ERROR_REASON_INSUFFICIENT, joulev1.ErrorReason_ERROR_REASON_CLOSED,
+		joulev1.ErrorReason_ERROR_REASON_OVERFLOW, joulev1.ErrorReason_ERROR_REASON_FORBIDDEN:
+		return true
+	default:
+		return false
+	}
 }

@@ -21,6 +21,16 @@ func (d *Desk) Receive(tx *Tx, payments ...Payment) {
 	}
 }
 
+// BookedAccounts returns the account of each of the provider's references that the ledger has.
+func (d *Desk) BookedAccounts(ctx context.Context) (map[string]string, error) {
+	accounts := map[string]string{}
+	return accounts, d.Books.payments(ctx, func(p *joulev1.Payment) {
+		if d.provider.Owns(p.Ref) {
+			accounts[p.Ref] = p.Account
+		}
+	})
+}
+
 func (d *Desk) bookReceived(ctx context.Context) error {
 	open, err := d.Store.OpenItems(d.provider.Name())
 	for _, it := range open {

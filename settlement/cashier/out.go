@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/money"
@@ -53,7 +54,7 @@ func (c *Cashier) deskFor(w *joulev1.Withdrawal) *Desk {
 // payouts brings the desk's payouts up to date with the ledger, and returns those whose withdrawals are open.
 func (d *Desk) payouts(ctx context.Context, name string) (payouts []*Item, _ error) {
 	withdrawals, err := d.Books.openWithdrawals(ctx)
-	if err := cmp.Or(err, d.checkNotRestored(ctx)); err != nil {
+	if err := cmp.Or(err, d.restoreClaims(ctx, withdrawals), d.checkNotRestored(ctx)); err != nil {
 		return nil, err
 	}
 	byID := map[uint32]*joulev1.Withdrawal{}
@@ -72,7 +73,7 @@ func (d *Desk) payouts(ctx context.Context, name string) (payouts []*Item, _ err
 		case it.Kind != Payout:
 		case w.GetRequestedUnixMs() != it.RequestedMs:
 			err = d.ended(ctx, it)
-		case it.State == Claimed && w.GetClaimedBy() != name:
+		case w.GetClaimedBy() != name && (it.State == Claimed || it.State == Sent && w.GetClaimedBy() != ""):
 			it.Held = "the ledger doesn't have this cashier's claim: its name has changed, or the ledger was restored"
 			err = d.Store.Save(it)
 		default:
@@ -83,6 +84,54 @@ func (d *Desk) payouts(ctx context.Context, name string) (payouts []*Item, _ err
 		}
 	}
 	return payouts, err
+}
+
+// restoreClaims goes through the open withdrawals whose money may have left. A restored ledger may have
+// forgotten their confirmations and claims, and an owner can cancel a withdrawal that has no claim.
+func (d *Desk) restoreClaims(ctx context.Context, open []*joulev1.Withdrawal) error {
+	var unclaimed []*Item
+	err := d.Store.Do(func(tx *Tx) {
+		for _, w := range open {
+			it := tx.Item(payoutID(w.Id))
+			if it == nil || it.Provider != d.provider.Name() || it.RequestedMs != w.RequestedUnixMs {
+				continue
+			}
+			if it.State == Booked && it.Failure == "" {
+				it.MarkPaid(it.Ref)
+				tx.Save(it)
+			}
+			switch otherHold, asked := strings.CutPrefix(it.Held, claimMissing); {
+			case asked && w.GetClaimedBy() != "":
+				it.Held = strings.TrimSpace(otherHold)
+				tx.Save(it)
+			case !asked && w.GetClaimedBy() == "" && (it.State == Sent || it.State == Paid):
+				unclaimed = append(unclaimed, it)
+			}
+		}
+	})
+	for _, it := range unclaimed {
+		if err == nil {
+			err = d.claimAgain(ctx, it)
+		}
+	}
+	return err
+}
+
+const claimMissing = "its money may have left, but its owner can cancel it until the order that claims it is approved."
+
+// claimAgain claims a payout without changing its state, or holds it until the ledger has the claim.
+func (d *Desk) claimAgain(ctx context.Context, it *Item) error {
+	req := startRequest(it, orderKey(it, 1)) // variant 0 confirms it
+	err := give(ctx, d.Books, d.Books.API.StartPayout, req)
+	if reasonOf(err) != joulev1.ErrorReason_ERROR_REASON_WAITING && !refusedForGood(err) {
+		return err
+	}
+	it.Held = strings.TrimSpace(claimMissing + " " + it.Held)
+	return d.Store.Save(it)
+}
+
+func startRequest(it *Item, key string) *joulev1.StartPayoutRequest {
+	return &joulev1.StartPayoutRequest{Key: key, WithdrawalId: it.Withdrawal, Currency: joulev1.Currency(it.Currency), Amount: it.Amount, To: it.To}
 }
 
 // checkNotRestored stops all payouts once the ledger lacks a withdrawal that it had. Its owner has the balance
@@ -104,11 +153,7 @@ func (d *Desk) checkNotRestored(ctx context.Context) error {
 
 // adopt gives an open withdrawal its item, unless somebody else is paying it.
 func (d *Desk) adopt(tx *Tx, w *joulev1.Withdrawal, name string) {
-	if old := tx.Item(payoutID(w.Id)); old != nil {
-		if old.State == Booked && old.Failure == "" && old.RequestedMs == w.RequestedUnixMs { // a restored ledger has forgotten it
-			old.MarkPaid(old.Ref)
-			tx.Save(old)
-		}
+	if tx.Item(payoutID(w.Id)) != nil {
 		return
 	}
 	it := &Item{Payment: Payment{Kind: Payout, Account: w.Account, Currency: money.Currency(w.Currency), Amount: w.Amount},
@@ -144,7 +189,7 @@ func (d *Desk) claim(ctx context.Context, payer Payer, it *Item) error {
 		it.Held = err.Error()
 		return d.Store.Save(it)
 	}
-	req := &joulev1.StartPayoutRequest{Key: orderKey(it, 0), WithdrawalId: it.Withdrawal, Currency: joulev1.Currency(it.Currency), Amount: it.Amount, To: it.To}
+	req := startRequest(it, orderKey(it, 0))
 	if done, err := d.submit(it, req.Key, func() error { return give(ctx, d.Books, d.Books.API.StartPayout, req) }); !done {
 		return err
 	}

@@ -8,6 +8,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/joulecloud/joule/settlement/cashier/bank"
 )
 
 const iban = "DE89370400440532013000"
@@ -106,4 +108,104 @@ func TestBankPayouts(t *testing.T) {
 		t.Errorf("left: %q and %d withdrawals", files(), w.openWithdrawals())
 	}
 	w.audit()
+}
+
+// bankFile waits for the one file in the outbox, and returns it with its payouts' labels.
+func (w *world) bankFile() (path string, labels []string) {
+	var files []string
+	w.until("the file is there", func() bool { files = must(filepath.Glob(w.path("outbox/*.xml"))); return len(files) == 1 })
+	for _, m := range regexp.MustCompile(`<EndToEndId>(.*)<`).FindAllStringSubmatch(string(must(os.ReadFile(files[0]))), -1) {
+		labels = append(labels, m[1])
+	}
+	return files[0], labels
+}
+
+// bankWorld has 1,000 USD of acme, and withdrawals from them.
+func bankWorld(t *testing.T, dollars ...int64) *world {
+	w := newWorld(t)
+	w.as("ann", 0, "deposit acme 1000 --ref cash")
+	for _, n := range dollars {
+		w.withdraw(usd, n*unit, iban)
+	}
+	return w
+}
+
+func TestBankDebitOverrulesRetryAndFail(t *testing.T) {
+	w := bankWorld(t, 10, 20, 500)
+	w.runCashier(w.bankConfig())
+	_, labels := w.bankFile()
+	w.tighten()
+	w.reconfigure(`"1ms"`, `"1h"`)
+	w.loseStore()
+	w.noted("isn't in its store")
+	w.cashier(0, "retry withdrawal/1 --yes", "claimed")
+	w.cashier(0, "retry withdrawal/2 --yes", "claimed")
+	w.cashier(0, "fail withdrawal/3 --why rejected --yes", "waits for approval")
+	w.cashier(0, w.statement(1, 1000, bankLine{-10, "", labels[0]}, bankLine{-21, "", labels[1]}, bankLine{-500, "", labels[2]}), "payouts: 2, held: 1")
+	if id := w.noted("has debited 21.00 USD"); id != "withdrawal/2" || w.openWithdrawals() != 1 {
+		t.Errorf("%s is held, and %d withdrawals are open", id, w.openWithdrawals())
+	}
+	w.awaitBalance("customer/acme", usd, 470*unit)
+}
+
+func TestBankDraftCannotBeFailed(t *testing.T) {
+	w := bankWorld(t, 10)
+	w.runCashier(w.bankConfig())
+	file, _ := w.bankFile()
+	w.kill(func() {
+		check(os.Rename(file, w.path("outbox/.draft-"+strings.TrimSuffix(filepath.Base(file), ".xml"))))
+		check(os.Mkdir(file, 0o700))
+	})
+	w.awaitTrouble("rename")
+	w.cashier(2, "fail withdrawal/1 --why stuck --yes", "can still go through")
+	check(os.Remove(file))
+	w.bankFile()
+	w.cashier(0, "fail withdrawal/1 --why rejected --yes", "booked")
+}
+
+func TestBankPayoutsAreClaimedAgainAfterRestore(t *testing.T) {
+	w := bankWorld(t, 10, 20, 500)
+	w.restart("cp -a server backup")
+	w.runCashier(w.bankConfig())
+	file, labels := w.bankFile()
+	w.cashier(0, w.statement(1, 1000, bankLine{-20, "", labels[1]}), "payouts: 1")
+	w.kill(func() {
+		w.restart("rm -r server && mv backup server")
+		w.tighten()
+	})
+	w.has(w.noted("its owner can cancel it"), "withdrawal/3")
+	w.approve("ann")
+	w.approve("bob")
+	w.until("the hold is over", func() bool { return !strings.Contains(fmt.Sprint(w.status().Items), "can cancel") })
+	for _, id := range []string{"1", "3"} {
+		w.as("ann", 4, "withdraw fail "+id+" --why slow --yes", "paid automatically")
+	}
+	if again, _ := w.bankFile(); again != file || w.openWithdrawals() != 2 {
+		t.Errorf("the outbox has %s, and %d withdrawals are open", again, w.openWithdrawals())
+	}
+}
+
+func TestBankTransfersThatAreEqual(t *testing.T) {
+	w := newWorld(t)
+	w.runCashier(w.bankConfig())
+	load := func(says string, day, opening int, lines ...bankLine) {
+		t.Helper()
+		command := w.statement(day, opening, lines...)
+		w.write("statement.xml", regexp.MustCompile(`<AcctSvcrRef>\d+`).ReplaceAllString(w.read("statement.xml"), "<AcctSvcrRef>NONREF"))
+		w.cashier(0, command, says)
+	}
+	credit, fee := bankLine{50, bank.Code("acme"), ""}, bankLine{-3, "fee", ""}
+	load("deposits: 1", 1, 0, credit, fee)
+	load("held: 1", 1, 47, credit)
+	w.cashier(0, "assign "+w.noted("a second transfer")+" customer/acme")
+	load("imported before: 2", 1, 0, credit, fee)
+	load("imported before: 1", 1, 47, credit)
+	load("imported before: 3", 1, 0, fee, credit, credit)
+
+	// The last page comes first, then the whole day, then the other pages.
+	load("deposits: 1", 2, 197, credit)
+	load("deposits: 2", 2, 97, credit, credit, credit)
+	load("imported before: 1", 2, 147, credit)
+	load("imported before: 1", 2, 97, credit)
+	w.cashier(0, "compare", "250.00 USD  250.00 USD")
 }

@@ -170,6 +170,12 @@ func (w *world) loggedOnce(text string) {
 	}
 }
 
+// reconfigure restarts the cashier with a text of its configuration replaced.
+func (w *world) reconfigure(old, with string) {
+	w.kill(func() { w.write("cashier.hcl", strings.Replace(w.read("cashier.hcl"), old, with, 1)) })
+	w.status()
+}
+
 func (w *world) loseStore() {
 	w.kill(func() { check(os.Remove(w.path("cashier/cashier.db"))) })
 }

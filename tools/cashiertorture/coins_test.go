@@ -121,3 +121,28 @@ func TestBadAddressesAndUnknownSenders(t *testing.T) {
 	w.awaitBalance("supplier/lab", coin, stock+301)
 	w.cashier(0, "compare")
 }
+
+func TestOldAndMissedCoinsAreHeld(t *testing.T) {
+	w := newWorld(t)
+	c := newChain(w, "published.hex", "own_addresses = []")
+	w.as("ann", 0, "withdraw address set "+c.holder+" --customer acme --currency joule")
+	send := func(nj int64) { c.move("transfer", wallet, nj); c.finalize() }
+	send(1)
+	w.runCashier(c.config)
+	dismiss := func() { w.cashier(0, "dismiss --why returned "+w.noted("older than the cashier's store")) }
+	dismiss()
+	send(20)
+	w.awaitBalance("customer/acme", coin, 20)
+	w.loseStore()
+	dismiss()
+	w.until("nothing is open", func() bool { return len(w.status().Items) == 0 })
+
+	own := fmt.Sprintf("[%q]", c.holder)
+	w.reconfigure("[]", own)
+	send(300)
+	w.cashier(0, "compare")
+	w.reconfigure(own, "[]")
+	w.cashier(1, "compare")
+	w.cashier(0, "assign "+w.noted("whose it is")+" customer/acme")
+	w.awaitBalance("customer/acme", coin, 320)
+}

@@ -54,20 +54,14 @@ func TestOperatorsTokenIsRefused(t *testing.T) {
 
 func TestRestoredLedgerStopsPayouts(t *testing.T) {
 	w := newWorld(t)
-	restart := func(meanwhile string) {
-		_, _ = w.server.Process.Kill(), w.server.Wait()
-		check(w.command("sh", "-c", meanwhile).Run())
-		w.server = w.start(program, "server", "-config", "server.hcl")
-		w.until("the server leads", func() bool { return w.addCustomer("acme") == nil })
-	}
 	w.as("ann", 0, "deposit acme 10 --ref cash")
-	restart("cp -a server backup")
+	w.restart("cp -a server backup")
 	w.write("payer.sh", payer)
 	w.write("list.json", "{}")
 	w.withdraw(usd, 10*unit, "pay:first")
 	w.runCashier("pay {\ncommand = \"sh\"\nargs = [\"payer.sh\"]\n}\n")
 	w.until("it is paid", func() bool { return w.openWithdrawals() == 0 })
-	restart("rm -r server && mv backup server")
+	w.restart("rm -r server && mv backup server")
 	w.withdraw(usd, unit, "by hand")
 	w.withdraw(usd, 9*unit, "pay:again")
 	w.kill()

@@ -230,6 +230,14 @@ func (w *world) approve(person string) {
 	w.as(person, 0, fmt.Sprintf("approve %d --yes --hash %x", o.Id, sha256.Sum256(o.Command)))
 }
 
+// restart stops the server, runs a shell command, and starts it again.
+func (w *world) restart(meanwhile string) {
+	_, _ = w.server.Process.Kill(), w.server.Wait()
+	check(w.command("sh", "-c", meanwhile).Run())
+	w.server = w.start(program, "server", "-config", "server.hcl")
+	w.until("the server leads", func() bool { return w.addCustomer("acme") == nil })
+}
+
 // audit stops the server, and checks its journal.
 func (w *world) audit() {
 	_, _ = w.server.Process.Kill(), w.server.Wait()

@@ -34,8 +34,8 @@ func TestStatementAsPeopleSaveIt(t *testing.T) {
 	want := []statement{{"7", "2026-11-30", -2e9, 25e9, []line{
 		{ref: "bank:2026-11-29:B1", amount: 10e9, party: "Café", text: "a b"},
 		{ref: "bank:2026-11-29:B1#2", amount: 20e9, party: "Acme", text: "RF1"},
-		{ref: "bank:2026-11-30:ae9a3ca627a57cc8", amount: 5e8, text: "c"},
-		{ref: "bank:2026-11-30:ae9a3ca627a57cc8#2", amount: 5e8, text: "c"},
+		{ref: "bank:2026-11-30:ae9a3ca627a57cc8", unnamed: true, amount: 5e8, text: "c"},
+		{ref: "bank:2026-11-30:ae9a3ca627a57cc8#2", unnamed: true, amount: 5e8, text: "c"},
 		{ref: "bank:2026-11-30:B2", amount: -4e9, reversed: true},
 	}}}
 	utf16, _ := unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewEncoder().String(strings.Replace(sample, "UTF-8", "UTF-16", 1))

@@ -38,6 +38,11 @@ type line struct {
 	endToEnd, party, text string
 	reversed              bool // it undoes an earlier one
 	lumped                bool // it is several, and the bank doesn't say how much each was
+	unnamed               bool // the bank gives no reference, so ref comes from the content
+
+	// identify sets these for an unnamed line.
+	place *place
+	twin  string // the reference of an imported line that this one may repeat
 }
 
 // The parts of camt.053 that matter. Where versions 02 and 08 differ, there is a field for each.
@@ -187,11 +192,11 @@ func (x *xmlStatement) read() (statement, error) {
 		if err != nil {
 			return s, fmt.Errorf("entry %d: %w", i+1, err)
 		}
-		ref := refPrefix + cmp.Or(e.Day.String(), s.Day) + ":" + e.identity(lines)
+		id, unnamed := e.identity(lines)
+		ref := refPrefix + cmp.Or(e.Day.String(), s.Day) + ":" + id
 		for _, l := range lines {
-			if l.ref, seen[ref] = ref, seen[ref]+1; seen[ref] > 1 {
-				l.ref += fmt.Sprint("#", seen[ref])
-			}
+			seen[ref]++
+			l.ref, l.unnamed = numbered(ref, seen[ref]), unnamed
 			s.lines = append(s.lines, l)
 		}
 	}
@@ -256,19 +261,19 @@ var usableRef = regexp.MustCompile(`^[!-~]([ -~]{0,68}[!-~])?$`)
 
 // identity names an entry within its day, the same in every statement that has it: by the bank's
 // reference, or else by what it says.
-func (e *xmlEntry) identity(lines []line) string {
+func (e *xmlEntry) identity(lines []line) (id string, unnamed bool) {
 	refs := []string{e.BankRef}
 	for _, t := range e.Transfers {
 		refs = append(refs, t.BankRef)
 	}
 	for _, ref := range refs {
 		if ref = strings.TrimSpace(ref); usableRef.MatchString(ref) && !strings.Contains(ref, "#") && ref != "NONREF" && ref != "NOTPROVIDED" {
-			return ref
+			return ref, false
 		}
 	}
 	var content []byte
 	for _, l := range lines {
 		content = fmt.Appendln(content, l.amount, compact(l.endToEnd), compact(l.party), compact(l.text))
 	}
-	return fmt.Sprintf("%.8x", sha256.Sum256(content))
+	return fmt.Sprintf("%.8x", sha256.Sum256(content)), true
 }

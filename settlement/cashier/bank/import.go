@@ -20,6 +20,7 @@ const (
 type entry struct {
 	Amount  int64
 	Payment *cashier.Payment // nil: it is none of Joule's, such as a fee
+	Place   *place           `json:",omitempty"` // of an unnamed line
 }
 
 // Imported counts the lines of an import by what became of them.
@@ -48,7 +49,7 @@ func (p *Provider) Import(ctx context.Context, d *cashier.Desk, file []byte) (Im
 	err = d.Change(ctx, func(tx *cashier.Tx) {
 		for _, s := range list {
 			statements.Put(tx, fmt.Sprintf("%s %35.35s %d", s.Day, s.ID, s.Closing), s)
-			for _, l := range s.lines {
+			for _, l := range identify(tx, s) {
 				im.add(tx, l)
 			}
 		}
@@ -86,10 +87,12 @@ func (im *importer) add(tx *cashier.Tx, l line) {
 		p.Held = "the bank has returned a debit"
 	case l.lumped:
 		p.Held = "it is several transfers, without amounts that add up"
+	case l.twin != "":
+		p.Held = fmt.Sprintf("it equals %s of another statement: assign it if it is a second transfer", l.twin)
 	default:
 		im.match(l, p)
 	}
-	if entries.Put(tx, l.ref, entry{l.amount, p}); p != nil {
+	if entries.Put(tx, l.ref, entry{l.amount, p, l.place}); p != nil {
 		if im.desk.Receive(tx, *p); p.Held != "" {
 			im.Held++
 		}
@@ -106,10 +109,16 @@ func payoutOf(tx *cashier.Tx, l line) *cashier.Item {
 	return nil
 }
 
-// confirm marks a payout as paid by a debit, or holds the debit if it doesn't fit.
+// confirm marks a payout as paid by a debit, or holds both if they don't fit. The debit overrules a person's
+// retry or fail. A hold wouldn't do for the latter, whose order could still be approved.
 func (im *importer) confirm(tx *cashier.Tx, payout *cashier.Item, debit *cashier.Payment) {
-	if (payout.State != cashier.Sent || payout.Amount != debit.Amount) && payout.Ref != debit.Ref {
+	started := slices.Contains([]cashier.State{cashier.Claimed, cashier.Sent, cashier.Failed}, payout.State)
+	if (!started || payout.Amount != debit.Amount) && payout.Ref != debit.Ref {
 		debit.Held = fmt.Sprintf("a debit for %s, which is %s and %s", payout.ID, payout.Value(), payout.State)
+		if started || payout.State == cashier.New {
+			payout.Held = fmt.Sprintf("the bank has debited %s under its label, as %s: find out whether it was paid before you approve an order for it", debit.Value(), debit.Ref)
+			tx.Save(payout)
+		}
 		return
 	}
 	debit.Kind, debit.Account = cashier.Payout, payout.Account

@@ -37,8 +37,23 @@ func (*Provider) Check(it *cashier.Item) error {
 	return nil
 }
 
-// InFlight implements cashier.Payer. Only a person hears that the bank has rejected a file.
-func (*Provider) InFlight(*cashier.Tx, *cashier.Item) bool { return false }
+// InFlight implements cashier.Payer. A stored draft will still be published. After that, only a person hears
+// that the bank has rejected the file.
+func (p *Provider) InFlight(tx *cashier.Tx, it *cashier.Item) bool {
+	if p.outbox == "" || it.State != cashier.Sent {
+		return false
+	}
+	list, err := os.ReadDir(p.outbox)
+	tx.Fail(err)
+	return slices.ContainsFunc(list, func(f os.DirEntry) bool {
+		if !strings.HasPrefix(f.Name(), draftPrefix) {
+			return false
+		}
+		text, err := os.ReadFile(filepath.Join(p.outbox, f.Name()))
+		tx.Fail(err)
+		return strings.Contains(string(text), "<EndToEndId>"+it.Label()+"<")
+	})
+}
 
 // Pay implements cashier.Payer. It writes a hidden draft, stores its payouts as Sent, and then renames it.
 // So each file appears once, even if it is taken away at once and the cashier is killed.

@@ -15,8 +15,9 @@ import (
 const (
 	positions cashier.Table[uint64] = "chain: positions"
 
-	nextBlock = "next block" // to look for deposits in
-	nextNonce = "next nonce"
+	nextBlock     = "next block"      // to look for deposits in
+	firstNewBlock = "first new block" // that wasn't final when the store began
+	nextNonce     = "next nonce"
 )
 
 // scan visits the wallet's transfers in some blocks, a range at a time. It leaves out what fills the wallet,
@@ -58,12 +59,51 @@ func (p *Provider) collect(ctx context.Context, d *cashier.Desk) (final uint64, 
 	if final, err = p.connect(ctx, d.Store); err != nil {
 		return 0, err
 	}
-	var next uint64
-	if err := d.Store.Do(func(tx *cashier.Tx) { next, _ = positions.Get(tx, nextBlock) }); err != nil {
+	var next, firstNew uint64
+	if err := d.Store.Do(func(tx *cashier.Tx) {
+		var begun bool
+		if next, begun = positions.Get(tx, nextBlock); !begun {
+			positions.Put(tx, nextBlock, 0)
+			positions.Put(tx, firstNewBlock, final+1)
+		}
+		firstNew, _ = positions.Get(tx, firstNewBlock)
+	}); err != nil {
 		return 0, err
 	}
+	if next = max(next, p.firstBlock); next < firstNew {
+		if err := p.collectOld(ctx, d, next, min(final, firstNew-1)); err != nil {
+			return 0, err
+		}
+	}
+	return final, p.collectNew(ctx, d, max(next, firstNew), final)
+}
+
+// collectOld holds the deposits from before the store that the ledger lacks. Nothing says what people have
+// done about them, or who had the sender's address then.
+func (p *Provider) collectOld(ctx context.Context, d *cashier.Desk, first, last uint64) error {
+	var booked map[string]string
+	return p.scan(ctx, incoming, first, last, func(found []transfer, upTo uint64) (err error) {
+		if len(found) > 0 && booked == nil {
+			if booked, err = d.BookedAccounts(ctx); err != nil {
+				return err
+			}
+		}
+		return d.Store.Do(func(tx *cashier.Tx) {
+			for _, t := range found {
+				old := p.payment(cashier.Deposit, t)
+				if old.Account = booked[t.ref]; old.Account+old.Held == "" {
+					old.Held = "it is older than the cashier's store: find out whether it was sent back or booked by hand"
+				}
+				d.Receive(tx, old)
+			}
+			positions.Put(tx, nextBlock, upTo+1)
+		})
+	})
+}
+
+func (p *Provider) collectNew(ctx context.Context, d *cashier.Desk, first, last uint64) error {
 	var owners map[string][]string
-	return final, p.scan(ctx, incoming, max(next, p.firstBlock), final, func(found []transfer, upTo uint64) (err error) {
+	return p.scan(ctx, incoming, first, last, func(found []transfer, upTo uint64) (err error) {
 		if len(found) > 0 && owners == nil {
 			if owners, err = d.Books.Owners(ctx, money.Joule); err != nil {
 				return err
