@@ -34,8 +34,12 @@ type beaterConfig struct {
 type beater struct {
 	beaterConfig
 	tls *tls.Config
+	// tries bounds the handshakes under way, unless there is only one server. Real hosts have
+	// processors of their own. Here, 30,000 tries at once leave none the time to finish.
+	tries chan struct{}
 
 	powerCut                       atomic.Bool // of the holders
+	fullPace                       atomic.Bool // see interval
 	acknowledged, promoted, broken atomic.Int64
 
 	mu sync.Mutex
@@ -70,6 +74,9 @@ func Beater(ctx context.Context, in io.Reader, out io.Writer) error {
 		return err
 	}
 	b.tls = &tls.Config{RootCAs: roots, MinVersion: tls.VersionTLS13}
+	if b.tries = make(chan struct{}, 64); b.Layout.LeaderOnly {
+		b.tries = make(chan struct{}, b.Layout.Hosts())
+	}
 	for _, h := range b.hosts() {
 		go b.keep(ctx, h)
 	}
@@ -77,7 +84,8 @@ func Beater(ctx context.Context, in io.Reader, out io.Writer) error {
 		"counts": op(func(any) (hostCounts, error) {
 			return hostCounts{int(b.acknowledged.Load()), int(b.promoted.Load()), int(b.broken.Load())}, nil
 		}),
-		"cut": op(func(any) (bool, error) { return b.powerCut.Swap(true), nil }),
+		"hurry": op(func(any) (bool, error) { return b.fullPace.Swap(true), nil }),
+		"cut":   op(func(any) (bool, error) { return b.powerCut.Swap(true), nil }),
 		"measure": op(func(d time.Duration) (got Beats, _ error) {
 			b.swapSamples([]float64{})
 			<-time.After(d)
@@ -113,7 +121,7 @@ func (b *beater) hosts() (all []*simulatedHost) {
 // keep makes one session after the other.
 func (b *beater) keep(ctx context.Context, h *simulatedHost) {
 	const pauseMin, pauseMax = 50 * time.Millisecond, 2 * time.Second
-	<-time.After(rand.N(time.Duration(b.Layout.Hosts()) * 2 * time.Millisecond)) // the first time isn't measured
+	<-time.After(rand.N(time.Duration(b.Layout.Hosts()) * 3 * time.Millisecond)) // the first time isn't measured
 	for pause := pauseMin; ctx.Err() == nil; pause = min(2*pause, pauseMax) {
 		if b.session(ctx, h) {
 			pause = pauseMin
@@ -146,22 +154,23 @@ func (b *beater) session(ctx context.Context, h *simulatedHost) (worked bool) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	const patience = 5 * time.Second
+	b.tries <- struct{}{}
 	giveUp := time.AfterFunc(patience, cancel)
 	st, err := b.open(ctx)
-	if giveUp.Reset(patience); err != nil || greet(st, h.id, h.key, make([]byte, 16)) != nil || !giveUp.Stop() {
+	if giveUp.Reset(patience); err == nil {
+		err = greet(st, h.id, h.key, make([]byte, 16))
+	}
+	if <-b.tries; !giveUp.Stop() || err != nil {
 		return false
 	}
-	every, timer := time.Second, time.NewTimer(0)
-	if len(h.beat.Members) > 0 {
-		every /= 10
-	}
+	timer := time.NewTimer(0)
 	up := &joulev1.SessionUp{Message: &joulev1.SessionUp_Heartbeat{Heartbeat: &h.beat}}
 	for due := time.Now(); !b.powerCut.Load() || int(h.id) > b.Layout.Holders; <-timer.C {
 		ack := exchange(st, up)
 		if ack == nil {
 			return worked
 		}
-		late := time.Since(due)
+		late, every := time.Since(due), b.interval(h)
 		if b.take(h, ack, late); !worked && (ack.Servers > 0 || len(h.beat.Members) == 0) {
 			worked, due = true, due.Add(-rand.N(every)) // hosts don't beat in step
 			b.acknowledged.Add(1)
@@ -171,6 +180,18 @@ func (b *beater) session(ctx context.Context, h *simulatedHost) (worked bool) {
 	}
 	<-ctx.Done() // a machine without power closes nothing
 	return worked
+}
+
+// interval returns the time between a host's heartbeats. Until heartbeats are measured, hosts without
+// pools beat at a third of their pace: at the full one, 10,000 leave two cores no time for handshakes.
+func (b *beater) interval(h *simulatedHost) time.Duration {
+	switch {
+	case len(h.beat.Members) > 0:
+		return 100 * time.Millisecond
+	case b.fullPace.Load():
+		return time.Second
+	}
+	return 3 * time.Second
 }
 
 // exchange sends a heartbeat and returns its answer; nil if the session broke.

@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"time"
 
 	"github.com/joulecloud/joule/settlement/daemon"
@@ -84,7 +85,7 @@ func (f *Fleet) startServers() error {
 
 func (f *Fleet) seed() error {
 	leader, err := f.c.findLeader()
-	if err == nil {
+	if f.c.leader = leader; err == nil {
 		err = f.c.servers[leader].call("seed", f.layout, nil)
 	}
 	if err == nil {
@@ -97,7 +98,10 @@ func (f *Fleet) seed() error {
 }
 
 func (f *Fleet) startHosts() error {
-	for _, cfg := range f.configs {
+	for i, cfg := range f.configs {
+		if f.layout.LeaderOnly && i != f.c.leader {
+			continue
+		}
 		p, err := spawn("hosts of "+cfg.Name, f.c.cfg.Program, "beater", beaterConfig{cfg.Listen, f.c.tls.CA, f.layout, f.http2})
 		if err != nil {
 			return err
@@ -127,7 +131,7 @@ func (f *Fleet) await(wanted func(hostCounts) bool) error {
 			return context.Canceled
 		}
 		all, err := ask[hostCounts](f, f.c.clients, "counts", nil)
-		if err != nil || wanted(all[0]) && wanted(all[1]) && wanted(all[2]) {
+		if err != nil || !slices.ContainsFunc(all, func(c hostCounts) bool { return !wanted(c) }) {
 			return err
 		}
 		if time.Since(began) > 3*time.Minute {
@@ -164,7 +168,8 @@ func (f *Fleet) profile(name string) error {
 // Beats is the result of one measurement of heartbeats.
 type Beats struct {
 	EveryMs  int64   `json:"every_ms"`
-	Hosts    int     `json:"hosts"` // each with a session to every server
+	Hosts    int     `json:"hosts"`
+	Servers  int     `json:"servers"` // to which each has a session
 	HTTP2    bool    `json:"http2"`
 	PerS     float64 `json:"acks_per_s"`
 	P50Ms    float64 `json:"ack_ms_p50"` // at the slowest server
@@ -178,7 +183,7 @@ type Beats struct {
 
 // Measure times the heartbeats for a while.
 func (f *Fleet) Measure(d time.Duration) (b Beats, err error) {
-	b = Beats{EveryMs: 100, Hosts: f.layout.Hosts(), HTTP2: f.http2}
+	b = Beats{EveryMs: 100, Hosts: f.layout.Hosts(), Servers: len(f.c.clients), HTTP2: f.http2}
 	if f.layout.Slots == 0 {
 		b.EveryMs = 1000
 	}
@@ -187,8 +192,9 @@ func (f *Fleet) Measure(d time.Duration) (b Beats, err error) {
 		err = cmp.Or(err, cpuErr)
 		return used.Seconds()
 	}
-	err = f.profile("beats")
-	<-time.After(d / 2)
+	_, err = ask[bool](f, f.c.clients, "hurry", nil)
+	<-time.After(3 * time.Second)
+	err = cmp.Or(err, f.profile("beats"))
 	servers, hosts := cpu(f.c.servers), cpu(f.c.clients)
 	each, measureErr := ask[Beats](f, f.c.clients, "measure", d)
 	servers, hosts = (cpu(f.c.servers)-servers)/d.Seconds(), (cpu(f.c.clients)-hosts)/d.Seconds()
@@ -197,7 +203,7 @@ func (f *Fleet) Measure(d time.Duration) (b Beats, err error) {
 	for _, one := range each {
 		b.PerS, b.P50Ms, b.P99Ms = b.PerS+one.PerS, max(b.P50Ms, one.P50Ms), max(b.P99Ms, one.P99Ms)
 	}
-	sessions := int64(3 * b.Hosts)
+	sessions := int64(b.Servers * b.Hosts)
 	b.CPUUs, b.HostUs, b.BusyPart = 1e6*servers/b.PerS, 1e6*hosts/b.PerS, (servers+hosts)/float64(runtime.NumCPU())
 	b.Live, b.Resident = (full.live-f.empty.live)/sessions, (full.resident-f.empty.resident)/sessions
 	return b, cmp.Or(err, memoryErr)

@@ -15,6 +15,8 @@ type Layout struct {
 	Others   int // hosts with one task and no pool
 	Slots    int
 	TermMs   uint32 // that hosts ask for; 0: the usual
+
+	LeaderOnly bool // hosts speak to the leader alone, which is the load of a server on its own machine
 }
 
 // Hosts returns the number of all.
