@@ -271,7 +271,7 @@ func dial[C any](in *invocation, with func(addr, caFile string, opts ...client.O
 	}
 	opts := []client.Option{client.WithToken(token), client.WithConsistency(fresh)}
 	opts = append(opts, client.OnArchiveFetch(sync.OnceFunc(func() {
-		fmt.Fprintln(in.deps.Err, "note: the server fetched old history from its archive for this answer")
+		_, _ = fmt.Fprintln(in.deps.Err, "note: the server fetched old history from its archive for this answer")
 	})))
 	if in.deps.CacheDir != "" && fresh != "stale" && !in.leaf.oneServer {
 		opts = append(opts, in.fallback(in.c.String("addr")))
