@@ -49,6 +49,23 @@ $(INTEROP)/connectconformance: tools/interop/go.mod tools/interop/go.sum
 test-interop: build $(INTEROP)/connectconformance ## run the test suites of gRPC and Connect through a gateway and a relay; needs root
 	$(GO) test -v -count=1 -timeout 10m -run TestInterop ./tools/proxybench -args -suites $(CURDIR)/$(INTEROP)
 
+CASHIER := build/cashier
+
+$(CASHIER)/geth: tools/geth/go.mod tools/geth/go.sum
+$(CASHIER)/stripe-mock: tools/stripemock/go.mod tools/stripemock/go.sum
+$(CASHIER)/geth $(CASHIER)/stripe-mock:
+	@echo "building $(@F): once, up to 4 minutes"
+	cd $(<D) && CGO_ENABLED=0 $(GO) build -v -ldflags '-s -w' -o ../../$@ tool 2>&1 | $(PROGRESS)
+	@touch $@
+
+$(CASHIER)/multicall.hex: $(wildcard tools/cashiertorture/token/*)
+	@$(call need,npm,npm)
+	mkdir -p $(@D) && cp $^ $(@D) && cd $(@D) && npm install --silent --ignore-scripts --no-audit && node build.js
+
+.PHONY: test-cashier
+test-cashier: build $(addprefix $(CASHIER)/,geth stripe-mock multicall.hex) ## kill a cashier at every step, beside stripe-mock and geth (PAYMENTS=40 in, and as many out)
+	$(GO) test -v -count=1 -timeout 30m ./tools/cashiertorture $(ARGS) -args -tools $(CURDIR)/$(CASHIER) -payments $(or $(PAYMENTS),40)
+
 .PHONY: test-terraform
 test-terraform: build terraform-provider $(CLUSTER_TOOLS) $(patsubst $(CURDIR)/%,%,$(filter $(CURDIR)/%,$(TOFU))) ## apply the Terraform modules, examples and provider to real servers
 	cd terraform/provider && $(GO) test ./...
@@ -111,6 +128,10 @@ $(TOOLS)/tofu: tools/tofu/go.mod tools/tofu/go.sum
 sim: ## run simulated clusters on broken networks and disks (SIM_TIME=1m, SIM_SEED=n for one again)
 	SIM_TIME=$(or $(SIM_TIME),1m) SIM_SEED=$(SIM_SEED) $(GO) test -v -count=1 -timeout 0 -run TestSimulation ./tools/sim | grep -v -e '--- PASS: TestSimulation/' -e '=== RUN'
 
+.PHONY: soak
+soak: ## run three servers for a month of virtual time: build/soak/soak.svg and soak.csv (DAYS=31 TASKS=2)
+	$(GO) test -v -count=1 -cpu 1 -timeout 0 -run TestSoak ./tools/sim -args -soak $(CURDIR)/build/soak -days $(or $(DAYS),31) -tasks $(or $(TASKS),2)
+
 .PHONY: sim-failover
 sim-failover: ## run pools of hosts in virtual time, on broken networks (HOSTS=10000 MINUTES=1 takes minutes, HOSTS=18 MINUTES=60 half of one; SEEDS=1, SEED=n for one again)
 	SIM_HOSTS=$(or $(HOSTS),10000) SIM_MINUTES=$(or $(MINUTES),1) SIM_SEEDS=$(or $(SEEDS),1) SIM_SEED=$(SEED) \
@@ -125,9 +146,9 @@ torture: ## break three real servers under load (ROUNDS=200, TORTURE_SEED=n); ne
 	ROUNDS=$(or $(ROUNDS),200) TORTURE_SEED=$(TORTURE_SEED) $(GO) test -v -count=1 -timeout 0 -run TestTorture ./tools/servertorture
 
 .PHONY: torture-failover
-torture-failover: build tools ## break hosts, networks and servers under pools of tasks (N=1000, SEED=n); needs root
+torture-failover: build tools ## break hosts, networks and servers under pools of tasks (N=1000, SEED=n, DATABASE=1); needs root
 	$(GO) test -v -count=1 -timeout 0 -run TestTortureFailover ./cli/e2e \
-		-args -faults $(or $(N),1000) -faults-seed $(or $(SEED),0) -faults-out $(CURDIR)/build/torture-failover
+		-args -faults $(or $(N),1000) -faults-seed $(or $(SEED),0) $(if $(DATABASE),-faults-database) -faults-out $(CURDIR)/build/torture-failover
 
 .PHONY: mutants
 mutants: ## plant faults in the code one by one; each must be noticed by a test (ARGS="-run regexp")
@@ -169,6 +190,11 @@ demo-capacity: build $(CLUSTER_TOOLS) ## make a service's users ten times as man
 
 PG15 := /usr/lib/postgresql/15/bin/postgres
 
+.PHONY: demo-database
+demo-database: build $(CLUSTER_TOOLS) ## kill, cut off and drain PostgreSQL's hosts under pgbench: build/demo/database.json (FAULTS=20)
+	@compgen -G '/usr/lib/postgresql/*/bin/postgres' >/dev/null || $(call need,$(PG15),postgresql)
+	bin/joule demo $(DEMO_PROGRAMS) -database $(or $(FAULTS),20)
+
 .PHONY: bench
 bench: ## measure settlement beside PostgreSQL 15: a table and build/bench.json (ARGS="-quick", "-no-postgres", ...)
 	@$(if $(findstring -no-postgres,$(ARGS)),,$(call need,$(PG15),postgresql-15 postgresql-client-15))
@@ -176,9 +202,15 @@ bench: ## measure settlement beside PostgreSQL 15: a table and build/bench.json 
 	bin/joule-bench $(ARGS)
 
 .PHONY: bench-sessions
-bench-sessions: ## measure how many hosts three servers hear: a table and build/bench-sessions.json (ARGS="-hosts 2000 -each 10s")
+bench-sessions: ## measure how many hosts three servers hear: a table and build/bench-sessions.json (ARGS="-each 10s")
 	CGO_ENABLED=0 $(GO) build -o bin/ ./tools/bench/joule-bench
 	bin/joule-bench sessions $(ARGS)
+
+.PHONY: bench-failures
+bench-failures: ## time a large supplier's power cut and a restart of all servers: build/bench-failures.json
+	CGO_ENABLED=0 $(GO) build -o bin/ ./tools/bench/joule-bench
+	bin/joule-bench failures $(ARGS)
+	$(GO) test -run '^$$' -bench LostHost -benchtime 50x ./settlement/leader/enforce
 
 .PHONY: bench-growth
 bench-growth: ## measure reads while the history grows and their answers don't: a table and build/bench-growth.json (ARGS="-leases 5000 -segment 200000")

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"strings"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -32,6 +33,7 @@ type Client interface {
 // Deps is everything a command reaches outside itself. Out and Err are
 // required; a command whose Run function is nil isn't offered.
 type Deps struct {
+	In  io.Reader // nil: empty
 	Out io.Writer // results only
 	Err io.Writer // errors and hints
 
@@ -69,6 +71,10 @@ type Deps struct {
 	// RunGateway runs a gateway until ctx ends; with check it only reads and
 	// validates the configuration.
 	RunGateway func(ctx context.Context, configPath string, check bool) error
+	// RunCashier is the same for a cashier.
+	RunCashier func(ctx context.Context, configPath string, check bool) error
+	// Browse opens a link in a browser, if there is one; it may be nil.
+	Browse func(link string)
 	// RunJob has Nomad run a command to its end, and returns its exit code. Detached it only
 	// submits it, and returns the job's name.
 	RunJob func(ctx context.Context, o JobOptions) (name string, exit int, err error)
@@ -86,7 +92,7 @@ type Deps struct {
 	RunDemo func(ctx context.Context, args []string) error
 	// RunAudit audits a journal directory. A report with findings is not an
 	// error.
-	RunAudit func(ctx context.Context, dir string) (*AuditReport, error)
+	RunAudit func(ctx context.Context, dir, archive string) (*AuditReport, error)
 	// CreateCA and CreateCert make certificates; both are given or neither.
 	CreateCA   func(CertificateOptions) (*Certificate, error)
 	CreateCert func(CertificateOptions) (*Certificate, error)
@@ -119,6 +125,9 @@ func App(deps Deps) *cli.App {
 	if deps.NewKey == nil {
 		deps.NewKey = randomKey
 	}
+	if deps.In == nil {
+		deps.In = strings.NewReader("")
+	}
 	if deps.NewToken == nil {
 		deps.NewToken = access.New
 	}
@@ -148,12 +157,13 @@ func App(deps Deps) *cli.App {
 
 func (b *builder) commands() []*cli.Command {
 	cmds := []*cli.Command{
-		b.customer(), b.deposit(), b.withdraw(), b.bill(), b.balance(), b.statement(),
+		b.customer(), b.pay(), b.deposit(), b.withdraw(), b.bill(), b.balance(), b.statement(),
 		b.spend(), b.earnings(), b.report(), b.invoice(), b.notify(),
 		b.supplier(), b.host(), b.offer(), b.invite(), b.invitation(), b.join(), b.leave(), b.lease(), b.pool(), b.service(), b.capacity(),
 		b.rate(), b.mint(), b.policy(), b.stake(), b.fine(), b.correction(), b.refund(), b.debt(), b.budget(),
 		b.approve(), b.log(), b.access(), b.token(), b.login(), b.logout(), b.status(), b.errors(),
 	}
+	cmds = append(b.appCommands(), cmds...)
 	if b.deps.RunAudit != nil {
 		cmds = append(cmds, b.audit())
 	}
@@ -165,6 +175,9 @@ func (b *builder) commands() []*cli.Command {
 	}
 	if b.deps.RunGateway != nil {
 		cmds = append(cmds, b.gateway())
+	}
+	if b.deps.RunCashier != nil {
+		cmds = append(cmds, b.cashier())
 	}
 	cmds = append(cmds, b.operator())
 	if b.deps.CreateCA != nil {

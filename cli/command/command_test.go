@@ -105,6 +105,12 @@ func TestEveryCommand(t *testing.T) {
 		if slices.Contains([]string{"server init", "server invite", "server join", "operator certs renew", "invite", "invitation list", "invitation revoke", "join", "leave"}, name) {
 			continue // they need real servers: see TestInitJoinRenew in cli/joule, and tools/freshmachine
 		}
+		if slices.Contains([]string{"deploy", "apps", "logs", "top", "scale", "rollback", "stop", "secret", "estimate", "mcp"}, strings.Fields(name)[0]) {
+			continue // they need Nomad and hosts: see TestCustomersDay in cli/e2e
+		}
+		if name == "pay" || strings.HasPrefix(name, "cashier") {
+			continue // they need a real cashier: see tools/cashiertorture
+		}
 		if words == nil {
 			t.Errorf("joule %s: no script in testdata has it go well", name)
 			continue
@@ -153,7 +159,8 @@ func TestEveryCommand(t *testing.T) {
 }
 
 // Each flag has one name per command; environment variables belong to global
-// flags, which have exactly one each, named after the flag.
+// flags, which have exactly one each, named after the flag. Two flags of deploy have one too, since
+// they describe the cluster, and an editor can give `joule mcp` nothing else.
 func TestFlags(t *testing.T) {
 	app := command.App(newScript(t).deps(io.Discard, io.Discard))
 	seen := map[string]string{}
@@ -174,7 +181,7 @@ func TestFlags(t *testing.T) {
 	leaves(app, func(words []string, c *cli.Command) {
 		for _, f := range c.Flags {
 			name := f.Names()[0]
-			if env := f.(cli.DocGenerationFlag).GetEnvVars(); len(env) > 0 {
+			if env := f.(cli.DocGenerationFlag).GetEnvVars(); len(env) > 0 && (c.Name != "deploy" || name != "registry" && name != "network") {
 				t.Errorf("%s --%s: environment variables: got %q, want none", strings.Join(words, " "), name, env)
 			}
 			if globals[name] {

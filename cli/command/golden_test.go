@@ -224,6 +224,7 @@ func (s *script) deps(out, errs io.Writer) command.Deps {
 			_, err := fmt.Fprintf(errs, "relay ran from %s\n", config)
 			return err
 		},
+		RunCashier: func(context.Context, string, bool) error { return nil },
 		RunGateway: func(_ context.Context, config string, check bool) error {
 			if !check {
 				_, _ = fmt.Fprintf(errs, "gateway ran from %s\n", config)
@@ -258,7 +259,7 @@ func (s *script) deps(out, errs io.Writer) command.Deps {
 		},
 		RunDev:  func(_ context.Context, args []string) error { fmt.Fprintf(out, "dev %q\n", args); return nil },
 		RunDemo: func(_ context.Context, args []string) error { fmt.Fprintf(out, "demo %q\n", args); return nil },
-		RunAudit: func(_ context.Context, dir string) (*command.AuditReport, error) {
+		RunAudit: func(_ context.Context, dir, _ string) (*command.AuditReport, error) {
 			if dir == "nowhere" {
 				return nil, fmt.Errorf("open journal: %w", os.ErrNotExist)
 			}

@@ -5,6 +5,7 @@ import (
 	"crypto/ed25519"
 	"encoding/hex"
 	"errors"
+	"fmt"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -23,12 +24,14 @@ import (
 	"github.com/joulecloud/joule/settlement/audit"
 	"github.com/joulecloud/joule/settlement/daemon"
 	gateway "github.com/joulecloud/joule/settlement/gateway/daemon"
+	"github.com/joulecloud/joule/settlement/journal"
 	"github.com/joulecloud/joule/settlement/money"
 )
 
 // deps wires the commands to the packages that do their work.
 func deps() command.Deps {
 	return command.Deps{
+		In:         os.Stdin,
 		Out:        os.Stdout,
 		Err:        os.Stderr,
 		Version:    release.Version(),
@@ -38,6 +41,8 @@ func deps() command.Deps {
 		RunHostd:   runHostd,
 		RunRelay:   runRelay,
 		RunGateway: runGateway,
+		RunCashier: runCashier,
+		Browse:     browse,
 		RunJob:     runJob,
 		RunDoctor:  runDoctor,
 		RunDev:     func(ctx context.Context, args []string) error { return devcluster.Dev(ctx, args, os.Stdout, os.Stderr) },
@@ -167,7 +172,13 @@ func runDemo(ctx context.Context, args []string) error {
 }
 
 // runAudit takes a journal's directory, or a server's data_dir, which has one.
-func runAudit(ctx context.Context, dir string) (*command.AuditReport, error) {
+func runAudit(ctx context.Context, dir, archivePath string) (_ *command.AuditReport, err error) {
+	var archive journal.Archive
+	if archivePath != "" {
+		if archive, err = daemon.OpenArchive(archivePath); err != nil {
+			return nil, command.Invalid(fmt.Errorf("--archive: %w", err))
+		}
+	}
 	inside := filepath.Join(dir, "journal")
 	if info, err := os.Stat(inside); err == nil && info.IsDir() {
 		dir = inside
@@ -175,7 +186,10 @@ func runAudit(ctx context.Context, dir string) (*command.AuditReport, error) {
 	// Nearly all of its memory is needed to the end: room for as much garbage again would
 	// be for nothing.
 	debug.SetGCPercent(50)
-	r, err := audit.Run(ctx, dir)
+	r, err := audit.RunWith(ctx, dir, archive)
+	if archive == nil && errors.Is(err, journal.ErrArchive) {
+		return nil, command.Invalid(fmt.Errorf("%w: name it with --archive", err))
+	}
 	if err != nil {
 		return nil, err
 	}

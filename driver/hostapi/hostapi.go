@@ -105,6 +105,10 @@ type StartRequest struct {
 
 	JobKeys
 
+	Secrets    map[string]string `json:"secrets,omitempty"`     // their names, by the variable that gets the value
+	AuthSecret string            `json:"auth_secret,omitempty"` // the secret with the registry's USER:PASSWORD
+	LogKeep    int64             `json:"log_keep,omitempty"`    // bytes of the job's output that the servers keep
+
 	// Devices are the UUIDs of the GPUs and MIG devices that the task is given.
 	Devices []string `json:"devices,omitempty"`
 	// DevicesNamed: the job named them itself, Nomad didn't hand them out.
@@ -112,6 +116,7 @@ type StartRequest struct {
 
 	Pool    *Pool    `json:"pool,omitempty"`    // nil: the task is of none
 	Service *Service `json:"service,omitempty"` // nil: no user reaches it by a gateway
+	Reach   []string `json:"reach,omitempty"`   // the private names that it uses, as PrivateName returns them
 }
 
 // NoLimit is a job's word for as much memory as there is, as Nomad has it.

@@ -31,6 +31,8 @@ type task struct {
 	alloc, name string                   // Nomad's allocation and task
 	service     *hostapi.Service         // nil: it has none
 	strict      bool                     // its pool's fence is
+	pool        *hostapi.Pool            // nil: it is of none
+	reach       []string                 // the private names that it uses
 	memory      int64                    // MiB that it may grow to
 	login       *hostapi.Login           // its job's for the image's registry: in memory alone
 	devices     []string                 // UUIDs of the GPUs it holds until it has exited
@@ -70,6 +72,8 @@ type task struct {
 	// behind: not all that it used under its epoch is in the spool. Guarded by meterMu.
 	behind bool
 
+	recordWait recordWait
+
 	running atomic.Pointer[container.Running] // nil before it runs
 	member  atomic.Pointer[member]            // nil: its lease is of no pool, or isn't open yet
 	asked   atomic.Int64                      // when its status was last asked for, see reconcileStart
@@ -99,6 +103,8 @@ func (d *daemon) newTask(rec record) *task {
 		name:     rec.Request.Task,
 		service:  rec.Request.Service,
 		strict:   rec.Request.Pool.Strict(),
+		pool:     rec.Request.Pool,
+		reach:    rec.Request.Reach,
 		memory:   memoryLimit(&rec.Request),
 		devices:  rec.Request.Devices,
 		log:      d.log.With("task", rec.Request.ID),
@@ -225,6 +231,7 @@ func (t *task) update(final bool) (spool.Update, error) {
 	if err != nil {
 		return spool.Update{}, err
 	}
+	t.recordWait.restart()
 	u, g := t.meter.Usage(), t.meter.GPUUsage()
 	return spool.Update{
 		Lease: t.lease(),

@@ -84,21 +84,27 @@ func (st *stream) serve(ctx context.Context) (worked bool, err error) {
 
 // limitSilence sets for how long the server may say nothing.
 func (st *stream) limitSilence(members bool) {
-	limit := st.s.cfg.Silence
+	limit, beats := st.s.cfg.Silence, time.Duration(4)
+	if _, ok := st.bidi.(frameCarrier); ok { // which has no pings
+		limit, beats = min(limit, pingedWithin), 3
+	}
 	if members {
 		limit = min(limit, st.s.cfg.SilenceMembers)
 	}
-	st.limit.Store(int64(max(limit, 4*st.pace.of(members))))
+	st.limit.Store(int64(max(limit, beats*st.pace.of(members))))
 }
 
 // sendHeartbeat says whether the host has members of pools.
 func (st *stream) sendHeartbeat() (members bool, err error) {
 	st.beat++
-	hb := &joulev1.Heartbeat{Number: st.beat}
+	hb := &joulev1.Heartbeat{Number: st.beat, CallerLeaseIds: st.s.host.Callers()}
 	if st.pace.members > 0 {
 		said, term := st.s.host.Beat(st.id, st.beat, machine.Boot())
 		if members = len(said) > 0; members {
 			hb.TermMs, hb.Members = uint32(term.Milliseconds()), wireMembers(said)
+			if st.deaf(term) {
+				return true, nil
+			}
 		}
 	}
 	st.s.members.Store(members)
@@ -163,6 +169,7 @@ const retryAfterMax = time.Minute
 func (st *stream) take(m *joulev1.SessionDown) (useful bool, err error) {
 	switch m := m.GetMessage().(type) {
 	case *joulev1.SessionDown_HeartbeatAck:
+		st.unanswered = 0
 		st.forwardAck(m.HeartbeatAck)
 		if servers := m.HeartbeatAck.GetMembership(); servers != nil {
 			st.s.roster.Heard(st.srv.url, servers)
@@ -216,7 +223,11 @@ func (st *stream) takeBatchAck(ack *joulev1.BatchAck) (useful bool, err error) {
 	for i, status := range statuses {
 		// One that says nothing leaves the record to be sent again.
 		if status != joulev1.RecordStatus_RECORD_STATUS_UNSPECIFIED {
-			settled = append(settled, Outcome{Lease: sent[i].Lease, Seq: sent[i].Seq, Status: status})
+			o := Outcome{Lease: sent[i].Lease, Seq: sent[i].Seq, Status: status}
+			if i < len(ack.GetWaitMs()) {
+				o.Wait = time.Duration(ack.GetWaitMs()[i]) * time.Millisecond
+			}
+			settled = append(settled, o)
 		}
 	}
 	if len(settled) == 0 {

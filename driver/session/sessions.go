@@ -3,6 +3,7 @@ package session
 import (
 	"context"
 	"crypto/ed25519"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -29,6 +30,8 @@ import (
 type Host interface {
 	// Leases are those whose tasks run.
 	Leases() []wire.LeaseID
+	// Callers are the leases whose tasks use private names, in order.
+	Callers() []uint64
 	// Pending returns up to limit records not acknowledged, each lease's in
 	// order.
 	Pending(limit int) ([]wire.Record, error)
@@ -75,6 +78,7 @@ type Outcome struct {
 	Lease  wire.LeaseID
 	Seq    uint64
 	Status joulev1.RecordStatus
+	Wait   time.Duration // after this record, in which the lease needs no other
 }
 
 // Status is the state of the session to one server.
@@ -108,6 +112,9 @@ type Sessions struct {
 	log       *slog.Logger
 	transport *reload.Transport
 	roster    *client.Roster
+
+	taskTransport *reload.Transport          // see taskService
+	tls           *reload.Value[*tls.Config] // for frames
 
 	mu      sync.Mutex
 	servers []*server // see list
@@ -150,6 +157,12 @@ func New(cfg Config, host Host, log *slog.Logger) (*Sessions, error) {
 		return nil, err
 	}
 	s := &Sessions{cfg: cfg, host: host, log: log, transport: transport, sending: make(chan struct{}, 1)}
+	if s.taskTransport, err = reload.NewTransport(func() (*http.Transport, error) { return newTransport(cfg.CAFile, time.Minute) }, cfg.CAFile); err != nil {
+		return nil, err
+	}
+	if s.tls, err = reload.New(func() (*tls.Config, error) { return newTLS(cfg.CAFile) }, cfg.CAFile); err != nil {
+		return nil, err
+	}
 	s.roster = client.NewRoster(cfg.Servers, s.loadLearned())
 	for _, u := range cfg.Servers {
 		s.add(u)
@@ -160,6 +173,7 @@ func New(cfg Config, host Host, log *slog.Logger) (*Sessions, error) {
 // Run keeps the sessions until ctx ends. It returns when all of them are
 // closed.
 func (s *Sessions) Run(ctx context.Context) {
+	defer s.taskTransport.CloseIdleConnections()
 	var wg sync.WaitGroup
 	for _, srv := range s.list() {
 		wg.Go(func() { s.keep(ctx, srv) })
@@ -265,8 +279,7 @@ func (srv *server) set(connected bool, err error) {
 }
 
 // tells notes what a server's answer says of its clock.
-func (srv *server) tells(h http.Header) {
-	c := readClock(h)
+func (srv *server) tells(c serverClock) {
 	srv.mu.Lock()
 	defer srv.mu.Unlock()
 	srv.clock = c

@@ -37,6 +37,9 @@ type Config struct {
 	Dashboard   bool   `hcl:"dashboard,optional"`     // web pages at the API's address
 	AddMoneyURL string `hcl:"add_money_url,optional"` // where their "Add money" leads
 
+	SecretsKeyFile string `hcl:"secrets_key_file,optional"` // encrypts customers' secrets; mode 0600
+	TaskLogsMiB    int    `hcl:"task_logs_mib,optional"`    // of disk for jobs' output
+
 	// TLS towards a Nomad that has an authority of its own.
 	NomadCAFile        string `hcl:"nomad_ca_file,optional"`
 	NomadCertFile      string `hcl:"nomad_cert_file,optional"`       // for a Nomad with verify_https_client
@@ -58,6 +61,7 @@ type Config struct {
 	Fines    *FinesConfig    `hcl:"fines,block"`
 	Failover *FailoverConfig `hcl:"failover,block"`
 	Backup   *BackupConfig   `hcl:"backup,block"`
+	History  *HistoryConfig  `hcl:"history,block"`
 	Notify   *NotifyConfig   `hcl:"notify,block"`
 
 	NomadClients *NomadClientsConfig `hcl:"nomad_clients,block"`
@@ -67,7 +71,12 @@ type Config struct {
 	enforce *enforce.Config     // of tests, instead of Fines
 	opened  func(*node.Node)    // of tests, which write to the log past the API
 	disk    func() *vitals.Disk // of tests, instead of the machine's
+
+	tuneHistory func(*node.History) // of tests, which can't wait for days and full files
 }
+
+// OnOpen gives a benchmark the server's node, to write to the log past the API.
+func (c *Config) OnOpen(opened func(*node.Node)) { c.opened = opened }
 
 // Default returns every default in one place.
 func Default() Config {
@@ -83,6 +92,8 @@ func Default() Config {
 		LogLevel:  "info",
 		LogFormat: "text",
 		Dashboard: true,
+
+		TaskLogsMiB: 2048,
 	}
 }
 
@@ -151,12 +162,16 @@ func (c *Config) Validate() error {
 	if c.LogFormat != "text" && c.LogFormat != "json" {
 		fault("log_format: want text or json, got %q", c.LogFormat)
 	}
+	if c.TaskLogsMiB < 0 || c.TaskLogsMiB > 1<<20 {
+		fault("task_logs_mib: want 0 to %d, got %d", 1<<20, c.TaskLogsMiB)
+	}
 	_, err := c.Limits.limits()
 	_, finesErr := c.Fines.enforcer()
 	_, failoverErr := c.Failover.evictor()
 	errs = append(errs, c.Rate.validate(), c.validateAddMoneyURL(), err, finesErr, failoverErr)
 	_, backupErr := c.backupSchedule()
-	errs = append(errs, backupErr)
+	_, historyErr := c.history()
+	errs = append(errs, backupErr, historyErr)
 	return textfile.Join(errs...)
 }
 

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/joulecloud/joule/settlement/access"
+	"github.com/joulecloud/joule/settlement/frames"
 	"github.com/joulecloud/joule/settlement/leader/failover"
 	"github.com/joulecloud/joule/settlement/metrics"
 	"github.com/joulecloud/joule/settlement/provision"
@@ -57,14 +58,19 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 	}
 	defer startFileCheck(ctx, cfg, checkFilesEvery, log)()
 	sc := server.Default()
+	sc.AddMoneyURL = cfg.AddMoneyURL
 	sc.Name, sc.Version, sc.MetricsPublic, sc.Drainer, sc.Inventory = cfg.Name, version, cfg.MetricsPublic, allocs, allocs
 	backups, err := cfg.backupSchedule()
 	if err != nil {
 		return err
 	}
-	sc.Nomad, sc.Vitals = allocs, cfg.watchVitals(backups)
+	sc.Nomad = allocs
 	sc.NewHosts = newHosts{allocs, cfg.NomadClients}
 	if sc.Courier, err = cfg.Notify.courier(); err != nil {
+		return err
+	}
+	sc.Secrets, sc.JobMetrics = allocs, metrics.JobsHandler
+	if sc.SecretsKey, err = cfg.secretsKey(); err != nil {
 		return err
 	}
 	if sc.Limits, err = cfg.Limits.limits(); err != nil {
@@ -84,6 +90,7 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 		cfg.opened(n)
 	}
 
+	sc.Vitals = cfg.watchVitals(backups, n.HistoryError)
 	sc.ID, sc.Cluster, sc.TempDir = agent.ID(), agent, cfg.DataDir
 	if cfg.raftTLS() {
 		sc.Provisioner = provision.New(cfg.path, cfg.apiURL(), tlsca.Files{CA: cfg.RaftCAFile, Cert: cfg.RaftCertFile, Key: cfg.RaftKeyFile})
@@ -98,6 +105,13 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 	sc.Witness, sc.Services, sc.ServerList, sc.Membership = p.witness, p.directory, agent.ServerList, agent.Membership
 	sc.Reports = report.New(filepath.Join(cfg.DataDir, reportsFile), n.Journal(), log)
 	defer func() { err = errors.Join(err, closeWithTimeout(stopTimeout, sc.Reports.Close)) }()
+	taskLogs, err := cfg.openTaskLogs()
+	if err != nil {
+		return err
+	}
+	if cfg.TaskLogsMiB > 0 {
+		sc.TaskLogs = taskLogs
+	}
 	p.server = server.New(sc, n, n.Journal(), allocs, log)
 	loops, err := p.background(&cfg)
 	if err != nil {
@@ -105,7 +119,7 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 	}
 	var running sync.WaitGroup
 	defer func() { fail(nil); running.Wait() }()
-	for _, loop := range append(loops, sc.Reports.Run) {
+	for _, loop := range append(loops, sc.Reports.Run, taskLogs.Run) {
 		running.Go(func() { loop(ctx) })
 	}
 	running.Go(func() { runBackups(ctx, backups, n, version, log) })
@@ -129,14 +143,11 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 	if hs.TLSConfig, err = cfg.apiTLS(); err != nil {
 		return errors.Join(err, ln.Close())
 	}
+	if hs.TLSConfig != nil {
+		ln = frames.Listen(ln, hs.TLSConfig, p.server.ServeFrames)
+	}
 	served := make(chan error, 1)
-	go func() {
-		if hs.TLSConfig != nil {
-			served <- hs.ServeTLS(ln, "", "")
-		} else {
-			served <- hs.Serve(ln)
-		}
-	}()
+	go func() { served <- hs.Serve(ln) }()
 	log.LogAttrs(ctx, slog.LevelInfo, "settlement server listens", slog.String("addr", ln.Addr().String()))
 	if ready != nil && n.WaitLeader(ctx) == nil {
 		ready(ln.Addr().String())

@@ -55,6 +55,13 @@ func (f *fixture) good() []goodRequest {
 		{"CancelWithdrawal", &joulev1.CancelWithdrawalRequest{Key: "p3", WithdrawalId: 3}, "customer supplier"},
 		{"RequestWithdrawal", &joulev1.RequestWithdrawalRequest{Key: "p4", Party: supplier, Name: "lab", Currency: joule, Amount: 1}, "customer supplier"},
 		{"ClaimWithdrawal", &joulev1.ClaimWithdrawalRequest{Key: "p5", WithdrawalId: 4}, "cashier"},
+		{"RequestWithdrawal", &joulev1.RequestWithdrawalRequest{Key: "t1", Party: supplier, Name: "lab", Currency: joule, Amount: 1}, "customer supplier"},
+		{"StartPayout", &joulev1.StartPayoutRequest{Key: "t2", WithdrawalId: 5, Currency: joule, Amount: 1, To: "bank"}, "cashier"},
+		{"ReversePayment", &joulev1.ReversePaymentRequest{Key: "t3", Customer: "acme", AmountNusd: 1, Ref: "re", Why: "refunded",
+			Deposits: []*joulev1.ReversedDeposit{{Ref: "p", AmountNusd: 5_000_000_000}}}, "cashier"},
+		{"SupplierDeposit", &joulev1.SupplierDepositRequest{Key: "t4", Supplier: "lab", AmountNj: 1, Ref: "tx"}, "cashier"},
+		{"ListPayoutAddresses", &joulev1.ListPayoutAddressesRequest{Currency: joule}, "auditor cashier"},
+		{"GetPaymentLink", &joulev1.GetPaymentLinkRequest{Customer: "acme"}, "auditor cashier customer"},
 		{"GetSupplierFunds", &joulev1.GetSupplierFundsRequest{Supplier: "lab"}, "auditor cashier supplier"},
 		{"SuggestOffers", &joulev1.SuggestOffersRequest{}, "auditor supplier"},
 		{"AddReceiver", &joulev1.AddReceiverRequest{Key: "n1", Supplier: "lab", Channel: "mail", Address: "ann@example.com"}, "customer supplier"},
@@ -129,6 +136,10 @@ func (f *fixture) good() []goodRequest {
 		{"ListJobs", &joulev1.ListJobsRequest{Customer: "acme"}, "auditor customer"},
 		{"GetJob", &joulev1.GetJobRequest{Customer: "acme", Job: "job"}, "auditor customer"},
 		{"ListEvents", &joulev1.ListEventsRequest{Customer: "acme"}, "auditor customer"},
+		{"ReadLog", &joulev1.ReadLogRequest{Customer: "acme", Job: "job"}, "customer"},
+		{"GetJobMetrics", &joulev1.GetJobMetricsRequest{Customer: "acme"}, "auditor customer"},
+		{"SetSecret", &joulev1.SetSecretRequest{Customer: "acme", Name: "KEY", Value: "v", OnlySuppliers: []string{"lab"}}, "customer"},
+		{"ListSecrets", &joulev1.ListSecretsRequest{Customer: "acme"}, "auditor customer"},
 		{"GetTaskLog", &joulev1.GetTaskLogRequest{LeaseId: 1}, "customer"},
 		{"ListAlerts", &joulev1.ListAlertsRequest{}, "auditor cashier customer supplier"},
 		{"ListAccess", &joulev1.ListAccessRequest{}, "auditor"},
@@ -309,7 +320,8 @@ func TestBadInputToEveryProcedure(t *testing.T) {
 // An invoice needs a month that is over (see TestInvoicesOfAMonth).
 
 // Certificates need an authority (see package provision). A test message is sent at every call.
-var unlisted = []string{"TestReceiver", "IssueInvoice", "InviteServer", "AcceptServerInvitation", "GetCertificate", "InstallCertificate", "RemovePeer", "MoveSlot", "ApproveOrder", "RefuseOrder"}
+// An estimate needs Nomad, and a secret is removed only once (see TestCustomersDay).
+var unlisted = []string{"EstimateJob", "RemoveSecret", "TestReceiver", "IssueInvoice", "InviteServer", "AcceptServerInvitation", "GetCertificate", "InstallCertificate", "RemovePeer", "MoveSlot", "ApproveOrder", "RefuseOrder"}
 
 // harmless are fields that may well have the value that hostile gives them.
 var harmless = []string{`GrantAccess subject "" of 0 bytes`, "GrantAccess credentials.expires_unix_ms 9223372036854775807", "RotateAccess credentials.expires_unix_ms 9223372036854775807",

@@ -44,6 +44,8 @@ type gateway struct {
 	forUsers     overview.Gateway
 	loads        map[uint32]*joulev1.ServiceLoad // by pool
 	means        map[uint32]average
+	baselines    map[uint32][]baseline
+	connected    time.Time
 	disconnected time.Time // zero: it is connected
 }
 
@@ -81,6 +83,7 @@ func (gs *gateways) add(h *joulev1.GatewayHello) (g *gateway, end func(), err er
 		return nil, nil, overloaded(gatewayGrace, "%d gateways follow this server", gatewaysMax)
 	}
 	g = &gateway{Gateway: h.Gateway, domain: strings.ToLower(h.Domain), loads: map[uint32]*joulev1.ServiceLoad{}, means: map[uint32]average{}}
+	g.baselines, g.connected = map[uint32][]baseline{}, time.Now()
 	g.forUsers = overview.Gateway{Domain: g.domain, PlainHTTP: h.PlainHttp, ACME: h.Acme, Port: h.Port}
 	gs.known[key] = g
 	if old == nil || old.Address != g.Address {
@@ -121,6 +124,7 @@ func (gs *gateways) recordLoads(g *gateway, loads []*joulev1.ServiceLoad) {
 	now := time.Now()
 	for _, l := range loads {
 		if _, ok := g.loads[l.Pool]; ok || len(g.loads) < loadsMax {
+			g.noteBaseline(l, now)
 			g.loads[l.Pool] = l
 			g.means[l.Pool] = g.means[l.Pool].next(now, l)
 			gs.changedPools[ledger.PoolID(l.Pool)] = struct{}{}
@@ -154,6 +158,7 @@ func (gs *gateways) load(pool uint32) *joulev1.ServiceLoad {
 		sum.Failures += l.Failures
 		sum.InBytes += l.InBytes
 		sum.OutBytes += l.OutBytes
+		sum.Callers = addCallerLoads(sum.Callers, l.Callers)
 		for _, s := range l.Slots {
 			slots[s.LeaseId] += s.InFlight
 		}
@@ -190,7 +195,7 @@ func (gs *gateways) connected() (out []overview.Gateway) {
 	return out
 }
 
-// sendGateways sends the list of gateways to a host that runs a service, if it has changed.
+// sendGateways sends the list of gateways to a host that runs a service or a caller, if it has changed.
 func (s *Server) sendGateways(sess *session, members []*joulev1.Member) error {
 	if s.cfg.Services == nil {
 		return nil
@@ -199,7 +204,7 @@ func (s *Server) sendGateways(sess *session, members []*joulev1.Member) error {
 	if version == sess.members.gateways || version == 0 {
 		return nil
 	}
-	serves := false
+	serves := len(sess.members.callers) > 0
 	if err := s.node.ReadHere(func(l *ledger.Ledger) {
 		for _, m := range members {
 			at, _ := l.Place(ledger.LeaseID(m.LeaseId))

@@ -63,6 +63,8 @@ func (a *allocations) Task(_ context.Context, alloc, task string) (*nomad.Task, 
 // fixture is a real server on a real node, with a Nomad that answers from a
 // table.
 type fixture struct {
+	variables variables
+
 	t         *testing.T
 	dir       string
 	tmp       string // for backups that are restored
@@ -85,6 +87,7 @@ type fixture struct {
 	depositEntry uint64
 
 	stopPools func()
+	clock     func() time.Time // nil: the machine's
 
 	configure func(*server.Config)         // before the server is made; nil: nothing
 	behind    func(*node.Node) server.Node // what the server has in place of the node; nil: the node
@@ -113,7 +116,7 @@ func (f *fixture) open() {
 	cc := cluster.Default()
 	cc.ID, cc.Name, cc.Fatal, cc.Diverged = rc.ID, "s1", rc.Fatal, rc.Fatal
 	f.agent = cluster.Start(cc, f.mux, log)
-	if f.node, err = node.Open(node.Config{Raft: rc, DataDir: filepath.Join(f.dir, "data")}, log); err != nil {
+	if f.node, err = node.Open(node.Config{Raft: rc, DataDir: filepath.Join(f.dir, "data"), WallClock: f.clock, TrustClock: f.clock != nil}, log); err != nil {
 		f.t.Fatal(err)
 	}
 	if err := f.node.WaitLeader(f.t.Context()); err != nil {
@@ -127,6 +130,7 @@ func (f *fixture) open() {
 	cfg.Reports = f.reports
 	cfg.Courier.Mail = &courier.Mail{} // without a relay, so nothing is dialled
 	f.movePools(&cfg, log)
+	f.forApps(&cfg)
 	if f.configure != nil {
 		f.configure(&cfg)
 	}

@@ -23,6 +23,8 @@ import (
 	"github.com/joulecloud/joule/settlement/overview"
 	"github.com/joulecloud/joule/settlement/refusal"
 	"github.com/joulecloud/joule/settlement/report"
+	"github.com/joulecloud/joule/settlement/secrets"
+	"github.com/joulecloud/joule/settlement/tasklog"
 	"github.com/joulecloud/joule/settlement/vitals"
 	"github.com/joulecloud/joule/settlement/witness"
 )
@@ -83,24 +85,31 @@ type Config struct {
 	Checkpoint time.Duration
 	// MemberHeartbeat is what hosts are asked to keep while they have members of pools.
 	MemberHeartbeat time.Duration
-	Witness         *witness.Witness                 // hears members of pools
-	ServerList      func() (hash uint64, voters int) // see cluster.Agent.ServerList
-	Membership      func() *joulev1.Membership       // see cluster.Agent.Membership
-	Services        Services                         // nil: it tells gateways nothing
-	NewHosts        NewHosts
-	Courier         courier.Courier
-	Drainer         Drainer
-	Inventory       Inventory
-	Nomad           overview.Nomad // nil: overviews say that it is unreachable
-	Vitals          func() vitals.Report
-	Reports         *report.Index // nil: it refuses reports and searches
-	Limits          Limits
-	Tokens          Tokens // of the tokens_file; nil: loopback needs no token
+	// AddMoneyURL is the page where customers pay; "{customer}" in it stands for the name.
+	AddMoneyURL string
+	Witness     *witness.Witness                 // hears members of pools
+	ServerList  func() (hash uint64, voters int) // see cluster.Agent.ServerList
+	Membership  func() *joulev1.Membership       // see cluster.Agent.Membership
+	Services    Services                         // nil: it tells gateways nothing
+	NewHosts    NewHosts
+	Courier     courier.Courier
+	Drainer     Drainer
+	Inventory   Inventory
+	Nomad       overview.Nomad // nil: overviews say that it is unreachable
+	Vitals      func() vitals.Report
+	Reports     *report.Index // nil: it refuses reports and searches
+	Limits      Limits
+	Tokens      Tokens // of the tokens_file; nil: loopback needs no token
 
 	// Metrics makes what is served at /metrics; nil: nothing. It is for
 	// operators, or where MetricsPublic is set for everybody.
 	Metrics       func(*Server) http.Handler
 	MetricsPublic bool
+
+	JobMetrics func(*joulev1.GetJobMetricsResponse) http.Handler // serves jobMetricsPath; nil: nothing
+	TaskLogs   *tasklog.Store                                    // nil: tasks' output isn't kept
+	Secrets    SecretStore
+	SecretsKey *secrets.Key // nil: secrets are refused
 
 	Provisioner Provisioner // nil: this server has no certificate of a cluster
 
@@ -126,6 +135,7 @@ type Server struct {
 	sessions *sessions
 	away     turnedAway
 	gateways gateways
+	callers  callers
 	overview *overview.Overview
 	payers   sync.Map // entry → ledger.AccountID, of the payouts whose account only the journal knows
 	closing  chan struct{}
@@ -133,6 +143,8 @@ type Server struct {
 	log      *slog.Logger
 
 	refusedLeases refusedLeases
+	membership    recentMembership
+	taskReports   taskReports
 }
 
 // New returns a server; Handler gives what to serve.
@@ -157,7 +169,7 @@ func (s *Server) Handler() http.Handler {
 			return []connect.HandlerOption{connect.WithReadMaxBytes(s.cfg.Limits.CallBytes)}
 		}),
 		refusal.StrictJSON(),
-		connect.WithInterceptors(refusal.Seen(), consistencyInterceptor{s}, errorInterceptor{s.log}, accessInterceptor{s}),
+		connect.WithInterceptors(refusal.Seen(), consistencyInterceptor{s}, errorInterceptor{s.log}, accessInterceptor{s}, connect.UnaryInterceptorFunc(reportFetches)),
 		connect.WithRecover(func(ctx context.Context, spec connect.Spec, _ http.Header, p any) error {
 			s.log.LogAttrs(ctx, slog.LevelError, "panic in handler",
 				slog.String("procedure", spec.Procedure), slog.Any("panic", p))
@@ -167,6 +179,7 @@ func (s *Server) Handler() http.Handler {
 	mux.Handle(joulev1connect.NewSettlementServiceHandler(s, opts...))
 	mux.Handle(joulev1connect.NewHostServiceHandler(hostService{s}, opts...))
 	mux.Handle(joulev1connect.NewJoinServiceHandler(s, opts...))
+	mux.Handle(joulev1connect.NewTaskServiceHandler(s, opts...))
 	mux.Handle(joulev1connect.NewGatewayServiceHandler(s, opts...))
 	mux.Handle(joulev1connect.NewOperatorServiceHandler(operatorService{s}, opts...))
 	outer := http.NewServeMux()
@@ -176,6 +189,9 @@ func (s *Server) Handler() http.Handler {
 	outer.Handle("GET /livez", probe(s.live))
 	if s.cfg.Metrics != nil {
 		outer.Handle("GET /metrics", probe(s.forMetrics(s.cfg.Metrics(s))))
+	}
+	if s.cfg.JobMetrics != nil {
+		outer.Handle("GET "+jobMetricsPath, s.limited(http.HandlerFunc(s.serveJobMetrics)))
 	}
 	outer.Handle("/", s.onlyIfMeant(s.limited(refusal.Handler(mux))))
 	return outer

@@ -980,6 +980,7 @@ type SessionDown struct {
 	//	*SessionDown_LeaseCommand
 	//	*SessionDown_Places
 	//	*SessionDown_Gateways
+	//	*SessionDown_Refusal
 	Message       isSessionDown_Message `protobuf_oneof:"message"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1085,6 +1086,15 @@ func (x *SessionDown) GetGateways() *Gateways {
 	return nil
 }
 
+func (x *SessionDown) GetRefusal() *Error {
+	if x != nil {
+		if x, ok := x.Message.(*SessionDown_Refusal); ok {
+			return x.Refusal
+		}
+	}
+	return nil
+}
+
 type isSessionDown_Message interface {
 	isSessionDown_Message()
 }
@@ -1117,6 +1127,10 @@ type SessionDown_Gateways struct {
 	Gateways *Gateways `protobuf:"bytes,7,opt,name=gateways,proto3,oneof"`
 }
 
+type SessionDown_Refusal struct {
+	Refusal *Error `protobuf:"bytes,8,opt,name=refusal,proto3,oneof"` // in frames: why the session ends
+}
+
 func (*SessionDown_Challenge) isSessionDown_Message() {}
 
 func (*SessionDown_Welcome) isSessionDown_Message() {}
@@ -1130,6 +1144,8 @@ func (*SessionDown_LeaseCommand) isSessionDown_Message() {}
 func (*SessionDown_Places) isSessionDown_Message() {}
 
 func (*SessionDown_Gateways) isSessionDown_Message() {}
+
+func (*SessionDown_Refusal) isSessionDown_Message() {}
 
 type Hello struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1306,6 +1322,7 @@ type Welcome struct {
 	// Which server this is, among those whose acknowledgements are counted: its random id,
 	// since names may repeat. Empty: its name.
 	ServerId      string `protobuf:"bytes,6,opt,name=server_id,json=serverId,proto3" json:"server_id,omitempty"`
+	UnixMs        int64  `protobuf:"varint,7,opt,name=unix_ms,json=unixMs,proto3" json:"unix_ms,omitempty"` // the server's clock
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1382,6 +1399,13 @@ func (x *Welcome) GetServerId() string {
 	return ""
 }
 
+func (x *Welcome) GetUnixMs() int64 {
+	if x != nil {
+		return x.UnixMs
+	}
+	return 0
+}
+
 // Heartbeat says that the host lives and which leases it has, so that the server
 // can repeat a command that was lost. What they used is in signed records alone.
 type Heartbeat struct {
@@ -1392,9 +1416,11 @@ type Heartbeat struct {
 	Members []*Member `protobuf:"bytes,4,rep,name=members,proto3" json:"members,omitempty"`
 	// The term that the host asks for its members' epochs, counted from when it sent
 	// this heartbeat; 0: 500.
-	TermMs        uint32 `protobuf:"varint,5,opt,name=term_ms,json=termMs,proto3" json:"term_ms,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	TermMs uint32 `protobuf:"varint,5,opt,name=term_ms,json=termMs,proto3" json:"term_ms,omitempty"`
+	// Of those leases the ones whose tasks use private names.
+	CallerLeaseIds []uint64 `protobuf:"varint,6,rep,packed,name=caller_lease_ids,json=callerLeaseIds,proto3" json:"caller_lease_ids,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Heartbeat) Reset() {
@@ -1455,6 +1481,13 @@ func (x *Heartbeat) GetTermMs() uint32 {
 	return 0
 }
 
+func (x *Heartbeat) GetCallerLeaseIds() []uint64 {
+	if x != nil {
+		return x.CallerLeaseIds
+	}
+	return nil
+}
+
 // Member is a lease of a pool, as its host has it.
 type Member struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
@@ -1468,12 +1501,17 @@ type Member struct {
 	GivenUp uint32 `protobuf:"varint,4,opt,name=given_up,json=givenUp,proto3" json:"given_up,omitempty"`
 	// Its task is about to be stopped. It runs on for a moment, until it is told to give
 	// its slot up, or that it is alone.
-	Leaving       bool `protobuf:"varint,5,opt,name=leaving,proto3" json:"leaving,omitempty"`
-	Ended         bool `protobuf:"varint,6,opt,name=ended,proto3" json:"ended,omitempty"`        // its task has ended: it never runs again
-	Starting      bool `protobuf:"varint,7,opt,name=starting,proto3" json:"starting,omitempty"`  // it has never been ready, and its time for that isn't over
-	Trial         bool `protobuf:"varint,8,opt,name=trial,proto3" json:"trial,omitempty"`        // it is of a new version that Nomad hasn't found healthy yet
-	Draining      bool `protobuf:"varint,9,opt,name=draining,proto3" json:"draining,omitempty"`  // it takes no new requests, and finishes those that it has
-	Overtime      bool `protobuf:"varint,10,opt,name=overtime,proto3" json:"overtime,omitempty"` // it runs without a slot, and has used up its free time for that
+	Leaving  bool `protobuf:"varint,5,opt,name=leaving,proto3" json:"leaving,omitempty"`
+	Ended    bool `protobuf:"varint,6,opt,name=ended,proto3" json:"ended,omitempty"`        // its task has ended: it never runs again
+	Starting bool `protobuf:"varint,7,opt,name=starting,proto3" json:"starting,omitempty"`  // it has never been ready, and its time for that isn't over
+	Trial    bool `protobuf:"varint,8,opt,name=trial,proto3" json:"trial,omitempty"`        // it is of a new version that Nomad hasn't found healthy yet
+	Draining bool `protobuf:"varint,9,opt,name=draining,proto3" json:"draining,omitempty"`  // it takes no new requests, and finishes those that it has
+	Overtime bool `protobuf:"varint,10,opt,name=overtime,proto3" json:"overtime,omitempty"` // it runs without a slot, and has used up its free time for that
+	// What its task reports in pool.report_dir.
+	Status        string `protobuf:"bytes,11,opt,name=status,proto3" json:"status,omitempty"`                               // for people; at most 255 bytes
+	Progress      uint64 `protobuf:"varint,12,opt,name=progress,proto3" json:"progress,omitempty"`                          // the standby with the highest gets a slot first
+	NextMemo      string `protobuf:"bytes,13,opt,name=next_memo,json=nextMemo,proto3" json:"next_memo,omitempty"`           // that is to replace memo_version; empty: none
+	MemoVersion   uint64 `protobuf:"varint,14,opt,name=memo_version,json=memoVersion,proto3" json:"memo_version,omitempty"` // the last version of its pool's memo that it has
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1576,6 +1614,34 @@ func (x *Member) GetOvertime() bool {
 		return x.Overtime
 	}
 	return false
+}
+
+func (x *Member) GetStatus() string {
+	if x != nil {
+		return x.Status
+	}
+	return ""
+}
+
+func (x *Member) GetProgress() uint64 {
+	if x != nil {
+		return x.Progress
+	}
+	return 0
+}
+
+func (x *Member) GetNextMemo() string {
+	if x != nil {
+		return x.NextMemo
+	}
+	return ""
+}
+
+func (x *Member) GetMemoVersion() uint64 {
+	if x != nil {
+		return x.MemoVersion
+	}
+	return 0
 }
 
 type HeartbeatAck struct {
@@ -1787,6 +1853,9 @@ type Place struct {
 	Unhurried     bool   `protobuf:"varint,8,opt,name=unhurried,proto3" json:"unhurried,omitempty"`                               // beside give_up: nobody waits for its requests to end
 	Unwanted      bool   `protobuf:"varint,9,opt,name=unwanted,proto3" json:"unwanted,omitempty"`                                 // Nomad is to stop its allocation, and can't before the start is reported
 	OvertimeEpoch uint32 `protobuf:"varint,10,opt,name=overtime_epoch,json=overtimeEpoch,proto3" json:"overtime_epoch,omitempty"` // under which it is paid for running without a slot; 0: it isn't
+	// Its pool's memo, if that is newer than the heartbeat's.
+	MemoVersion   uint64 `protobuf:"varint,11,opt,name=memo_version,json=memoVersion,proto3" json:"memo_version,omitempty"`
+	Memo          string `protobuf:"bytes,12,opt,name=memo,proto3" json:"memo,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1889,6 +1958,20 @@ func (x *Place) GetOvertimeEpoch() uint32 {
 		return x.OvertimeEpoch
 	}
 	return 0
+}
+
+func (x *Place) GetMemoVersion() uint64 {
+	if x != nil {
+		return x.MemoVersion
+	}
+	return 0
+}
+
+func (x *Place) GetMemo() string {
+	if x != nil {
+		return x.Memo
+	}
+	return ""
 }
 
 // Places are sent out of turn when they change; they renew nothing.
@@ -2110,10 +2193,12 @@ func (x *UsageBatch) GetSignature() []byte {
 // the outcome of each of the batch's records, in their order. Every outcome is
 // final: the host may forget the record.
 type BatchAck struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Number        uint64                 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
-	Error         *Error                 `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
-	Statuses      []RecordStatus         `protobuf:"varint,4,rep,packed,name=statuses,proto3,enum=joule.v1.RecordStatus" json:"statuses,omitempty"`
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Number   uint64                 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
+	Error    *Error                 `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
+	Statuses []RecordStatus         `protobuf:"varint,4,rep,packed,name=statuses,proto3,enum=joule.v1.RecordStatus" json:"statuses,omitempty"`
+	// For each record, how long after it its lease needs no other. 0 or absent: until the next checkpoint.
+	WaitMs        []uint32 `protobuf:"varint,5,rep,packed,name=wait_ms,json=waitMs,proto3" json:"wait_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2165,6 +2250,13 @@ func (x *BatchAck) GetError() *Error {
 func (x *BatchAck) GetStatuses() []RecordStatus {
 	if x != nil {
 		return x.Statuses
+	}
+	return nil
+}
+
+func (x *BatchAck) GetWaitMs() []uint32 {
+	if x != nil {
+		return x.WaitMs
 	}
 	return nil
 }
@@ -2512,7 +2604,7 @@ const file_joule_v1_host_proto_rawDesc = "" +
 	"\theartbeat\x18\x03 \x01(\v2\x13.joule.v1.HeartbeatH\x00R\theartbeat\x127\n" +
 	"\vusage_batch\x18\x04 \x01(\v2\x14.joule.v1.UsageBatchH\x00R\n" +
 	"usageBatchB\t\n" +
-	"\amessage\"\x8b\x03\n" +
+	"\amessage\"\xb8\x03\n" +
 	"\vSessionDown\x123\n" +
 	"\tchallenge\x18\x01 \x01(\v2\x13.joule.v1.ChallengeH\x00R\tchallenge\x12-\n" +
 	"\awelcome\x18\x02 \x01(\v2\x11.joule.v1.WelcomeH\x00R\awelcome\x12=\n" +
@@ -2520,7 +2612,8 @@ const file_joule_v1_host_proto_rawDesc = "" +
 	"\tbatch_ack\x18\x04 \x01(\v2\x12.joule.v1.BatchAckH\x00R\bbatchAck\x12=\n" +
 	"\rlease_command\x18\x05 \x01(\v2\x16.joule.v1.LeaseCommandH\x00R\fleaseCommand\x12*\n" +
 	"\x06places\x18\x06 \x01(\v2\x10.joule.v1.PlacesH\x00R\x06places\x120\n" +
-	"\bgateways\x18\a \x01(\v2\x12.joule.v1.GatewaysH\x00R\bgatewaysB\t\n" +
+	"\bgateways\x18\a \x01(\v2\x12.joule.v1.GatewaysH\x00R\bgateways\x12+\n" +
+	"\arefusal\x18\b \x01(\v2\x0f.joule.v1.ErrorH\x00R\arefusalB\t\n" +
 	"\amessage\"\x86\x01\n" +
 	"\x05Hello\x12\x12\n" +
 	"\x04host\x18\x01 \x01(\tR\x04host\x12\x14\n" +
@@ -2531,19 +2624,21 @@ const file_joule_v1_host_proto_rawDesc = "" +
 	"\tChallenge\x12\x14\n" +
 	"\x05nonce\x18\x01 \x01(\fR\x05nonce\"%\n" +
 	"\x05Proof\x12\x1c\n" +
-	"\tsignature\x18\x01 \x01(\fR\tsignature\"\xcf\x01\n" +
+	"\tsignature\x18\x01 \x01(\fR\tsignature\"\xe8\x01\n" +
 	"\aWelcome\x12\x16\n" +
 	"\x06server\x18\x01 \x01(\tR\x06server\x12\x17\n" +
 	"\ahost_id\x18\x02 \x01(\rR\x06hostId\x12!\n" +
 	"\fheartbeat_ms\x18\x03 \x01(\x03R\vheartbeatMs\x12#\n" +
 	"\rcheckpoint_ms\x18\x04 \x01(\x03R\fcheckpointMs\x12.\n" +
 	"\x13member_heartbeat_ms\x18\x05 \x01(\x03R\x11memberHeartbeatMs\x12\x1b\n" +
-	"\tserver_id\x18\x06 \x01(\tR\bserverId\"\x8b\x01\n" +
+	"\tserver_id\x18\x06 \x01(\tR\bserverId\x12\x17\n" +
+	"\aunix_ms\x18\a \x01(\x03R\x06unixMs\"\xb5\x01\n" +
 	"\tHeartbeat\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x1b\n" +
 	"\tlease_ids\x18\x03 \x03(\x04R\bleaseIds\x12*\n" +
 	"\amembers\x18\x04 \x03(\v2\x10.joule.v1.MemberR\amembers\x12\x17\n" +
-	"\aterm_ms\x18\x05 \x01(\rR\x06termMsJ\x04\b\x02\x10\x03\"\x84\x02\n" +
+	"\aterm_ms\x18\x05 \x01(\rR\x06termMs\x12(\n" +
+	"\x10caller_lease_ids\x18\x06 \x03(\x04R\x0ecallerLeaseIdsJ\x04\b\x02\x10\x03\"\xf8\x02\n" +
 	"\x06Member\x12\x19\n" +
 	"\blease_id\x18\x01 \x01(\x04R\aleaseId\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\rR\x05epoch\x12\x14\n" +
@@ -2555,7 +2650,11 @@ const file_joule_v1_host_proto_rawDesc = "" +
 	"\x05trial\x18\b \x01(\bR\x05trial\x12\x1a\n" +
 	"\bdraining\x18\t \x01(\bR\bdraining\x12\x1a\n" +
 	"\bovertime\x18\n" +
-	" \x01(\bR\bovertime\"\xf0\x01\n" +
+	" \x01(\bR\bovertime\x12\x16\n" +
+	"\x06status\x18\v \x01(\tR\x06status\x12\x1a\n" +
+	"\bprogress\x18\f \x01(\x04R\bprogress\x12\x1b\n" +
+	"\tnext_memo\x18\r \x01(\tR\bnextMemo\x12!\n" +
+	"\fmemo_version\x18\x0e \x01(\x04R\vmemoVersion\"\xf0\x01\n" +
 	"\fHeartbeatAck\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12.\n" +
 	"\bstanding\x18\x02 \x01(\v2\x12.joule.v1.StandingR\bstanding\x12'\n" +
@@ -2572,7 +2671,7 @@ const file_joule_v1_host_proto_rawDesc = "" +
 	"\aservers\x18\x02 \x03(\v2\x17.joule.v1.ServerAddressR\aservers\"1\n" +
 	"\rServerAddress\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x10\n" +
-	"\x03url\x18\x02 \x01(\tR\x03url\"\x8c\x02\n" +
+	"\x03url\x18\x02 \x01(\tR\x03url\"\xc3\x02\n" +
 	"\x05Place\x12\x19\n" +
 	"\blease_id\x18\x01 \x01(\x04R\aleaseId\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\rR\x05epoch\x12\x18\n" +
@@ -2584,7 +2683,9 @@ const file_joule_v1_host_proto_rawDesc = "" +
 	"\tunhurried\x18\b \x01(\bR\tunhurried\x12\x1a\n" +
 	"\bunwanted\x18\t \x01(\bR\bunwanted\x12%\n" +
 	"\x0eovertime_epoch\x18\n" +
-	" \x01(\rR\rovertimeEpoch\"1\n" +
+	" \x01(\rR\rovertimeEpoch\x12!\n" +
+	"\fmemo_version\x18\v \x01(\x04R\vmemoVersion\x12\x12\n" +
+	"\x04memo\x18\f \x01(\tR\x04memo\"1\n" +
 	"\x06Places\x12'\n" +
 	"\x06places\x18\x01 \x03(\v2\x0f.joule.v1.PlaceR\x06places\"9\n" +
 	"\bGateways\x12-\n" +
@@ -2598,11 +2699,12 @@ const file_joule_v1_host_proto_rawDesc = "" +
 	"UsageBatch\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x14\n" +
 	"\x05batch\x18\x02 \x01(\fR\x05batch\x12\x1c\n" +
-	"\tsignature\x18\x03 \x01(\fR\tsignature\"\x83\x01\n" +
+	"\tsignature\x18\x03 \x01(\fR\tsignature\"\x9c\x01\n" +
 	"\bBatchAck\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12%\n" +
 	"\x05error\x18\x03 \x01(\v2\x0f.joule.v1.ErrorR\x05error\x122\n" +
-	"\bstatuses\x18\x04 \x03(\x0e2\x16.joule.v1.RecordStatusR\bstatusesJ\x04\b\x02\x10\x03\"S\n" +
+	"\bstatuses\x18\x04 \x03(\x0e2\x16.joule.v1.RecordStatusR\bstatuses\x12\x17\n" +
+	"\await_ms\x18\x05 \x03(\rR\x06waitMsJ\x04\b\x02\x10\x03\"S\n" +
 	"\fLeaseCommand\x12\x19\n" +
 	"\blease_id\x18\x01 \x01(\x04R\aleaseId\x12(\n" +
 	"\x04stop\x18\x02 \x01(\x0e2\x14.joule.v1.StopReasonR\x04stop\"\x91\x01\n" +
@@ -2743,30 +2845,31 @@ var file_joule_v1_host_proto_depIdxs = []int32{
 	28, // 13: joule.v1.SessionDown.lease_command:type_name -> joule.v1.LeaseCommand
 	23, // 14: joule.v1.SessionDown.places:type_name -> joule.v1.Places
 	24, // 15: joule.v1.SessionDown.gateways:type_name -> joule.v1.Gateways
-	18, // 16: joule.v1.Heartbeat.members:type_name -> joule.v1.Member
-	29, // 17: joule.v1.HeartbeatAck.standing:type_name -> joule.v1.Standing
-	22, // 18: joule.v1.HeartbeatAck.places:type_name -> joule.v1.Place
-	20, // 19: joule.v1.HeartbeatAck.membership:type_name -> joule.v1.Membership
-	21, // 20: joule.v1.Membership.servers:type_name -> joule.v1.ServerAddress
-	22, // 21: joule.v1.Places.places:type_name -> joule.v1.Place
-	25, // 22: joule.v1.Gateways.gateways:type_name -> joule.v1.Gateway
-	30, // 23: joule.v1.BatchAck.error:type_name -> joule.v1.Error
-	0,  // 24: joule.v1.BatchAck.statuses:type_name -> joule.v1.RecordStatus
-	1,  // 25: joule.v1.LeaseCommand.stop:type_name -> joule.v1.StopReason
-	9,  // 26: joule.v1.Standing.offer:type_name -> joule.v1.Prices
-	2,  // 27: joule.v1.Error.reason:type_name -> joule.v1.ErrorReason
-	31, // 28: joule.v1.Error.sign:type_name -> joule.v1.SignatureDemand
-	4,  // 29: joule.v1.HostService.OpenLease:input_type -> joule.v1.OpenLeaseRequest
-	7,  // 30: joule.v1.HostService.CloseLease:input_type -> joule.v1.HostCloseLeaseRequest
-	11, // 31: joule.v1.HostService.Session:input_type -> joule.v1.SessionUp
-	5,  // 32: joule.v1.HostService.OpenLease:output_type -> joule.v1.OpenLeaseResponse
-	8,  // 33: joule.v1.HostService.CloseLease:output_type -> joule.v1.HostCloseLeaseResponse
-	12, // 34: joule.v1.HostService.Session:output_type -> joule.v1.SessionDown
-	32, // [32:35] is the sub-list for method output_type
-	29, // [29:32] is the sub-list for method input_type
-	29, // [29:29] is the sub-list for extension type_name
-	29, // [29:29] is the sub-list for extension extendee
-	0,  // [0:29] is the sub-list for field type_name
+	30, // 16: joule.v1.SessionDown.refusal:type_name -> joule.v1.Error
+	18, // 17: joule.v1.Heartbeat.members:type_name -> joule.v1.Member
+	29, // 18: joule.v1.HeartbeatAck.standing:type_name -> joule.v1.Standing
+	22, // 19: joule.v1.HeartbeatAck.places:type_name -> joule.v1.Place
+	20, // 20: joule.v1.HeartbeatAck.membership:type_name -> joule.v1.Membership
+	21, // 21: joule.v1.Membership.servers:type_name -> joule.v1.ServerAddress
+	22, // 22: joule.v1.Places.places:type_name -> joule.v1.Place
+	25, // 23: joule.v1.Gateways.gateways:type_name -> joule.v1.Gateway
+	30, // 24: joule.v1.BatchAck.error:type_name -> joule.v1.Error
+	0,  // 25: joule.v1.BatchAck.statuses:type_name -> joule.v1.RecordStatus
+	1,  // 26: joule.v1.LeaseCommand.stop:type_name -> joule.v1.StopReason
+	9,  // 27: joule.v1.Standing.offer:type_name -> joule.v1.Prices
+	2,  // 28: joule.v1.Error.reason:type_name -> joule.v1.ErrorReason
+	31, // 29: joule.v1.Error.sign:type_name -> joule.v1.SignatureDemand
+	4,  // 30: joule.v1.HostService.OpenLease:input_type -> joule.v1.OpenLeaseRequest
+	7,  // 31: joule.v1.HostService.CloseLease:input_type -> joule.v1.HostCloseLeaseRequest
+	11, // 32: joule.v1.HostService.Session:input_type -> joule.v1.SessionUp
+	5,  // 33: joule.v1.HostService.OpenLease:output_type -> joule.v1.OpenLeaseResponse
+	8,  // 34: joule.v1.HostService.CloseLease:output_type -> joule.v1.HostCloseLeaseResponse
+	12, // 35: joule.v1.HostService.Session:output_type -> joule.v1.SessionDown
+	33, // [33:36] is the sub-list for method output_type
+	30, // [30:33] is the sub-list for method input_type
+	30, // [30:30] is the sub-list for extension type_name
+	30, // [30:30] is the sub-list for extension extendee
+	0,  // [0:30] is the sub-list for field type_name
 }
 
 func init() { file_joule_v1_host_proto_init() }
@@ -2789,6 +2892,7 @@ func file_joule_v1_host_proto_init() {
 		(*SessionDown_LeaseCommand)(nil),
 		(*SessionDown_Places)(nil),
 		(*SessionDown_Gateways)(nil),
+		(*SessionDown_Refusal)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
