@@ -34,9 +34,12 @@ func (s *setup) refresh(ctx context.Context) error {
 // awaitReady waits until the servers would send the host work, then examines the machine.
 func (s *setup) awaitReady(ctx context.Context) error {
 	s.Say("Checking the machine and its connection.")
+	hostd := hostapi.NewClient(s.cfg.Socket)
 	if _, err := poll(ctx, readyWait, func() (bool, error) {
 		err := s.refresh(ctx)
-		return s.host.TakesWork || s.host.HeldBack, err
+		info, hostdErr := hostd.Host(ctx)
+		paused := hostdErr == nil && info.Pause.Paused // the servers hear of that a moment later
+		return s.host.TakesWork && !paused || s.host.HeldBack, err
 	}); err != nil {
 		return err
 	}
