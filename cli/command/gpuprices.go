@@ -1,6 +1,7 @@
 package command
 
 import (
+	"slices"
 	"strings"
 
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
@@ -45,4 +46,22 @@ func gpuPricesText(p *joulev1.GpuPrices) string {
 		return ""
 	}
 	return "; gpu by model: " + strings.Join(parts, ", ")
+}
+
+// hintUnlistedCards names a host's cards that none of its models matches, as after a typing error.
+func (in *invocation) hintUnlistedCards(h *joulev1.HostSummary) {
+	for _, card := range unlistedCards(h) {
+		in.hint("no model in --gpu matches the card %q, so it costs %s USD an hour; a model is some whole words of that name", card, usdNumber(h.GetOffer().GetGpuNusdPerHour()))
+	}
+}
+
+func unlistedCards(h *joulev1.HostSummary) []string {
+	models := h.GetGpuPrices().GetModels()
+	_, cards, _ := strings.Cut(h.GetGpus(), " × ")
+	if len(models) == 0 || cards == "" {
+		return nil
+	}
+	return slices.DeleteFunc(strings.Split(cards, ", "), func(card string) bool {
+		return slices.ContainsFunc(models, func(m *joulev1.GpuPrice) bool { return ledger.IsModel(card, m.Model) })
+	})
 }

@@ -45,6 +45,7 @@ type leaf struct {
 	name, usage, description string
 	args                     []string // names; "[NAME]" may be left out, and is the last; "[NAME…]" are any number
 	flags                    []cli.Flag
+	wraps                    bool   // its argument is so long that a shell may get it in pieces
 	changing                 bool   // has --key
 	oneServer                bool   // asks about the server at --addr, for which no other can answer
 	notFound                 string // hint for an unknown thing
@@ -122,7 +123,7 @@ func (in *invocation) checkArgs() error {
 			return invalid(in.synopsis(), "%s: missing", name)
 		}
 	}
-	if n := len(in.leaf.args); n > 0 && strings.HasSuffix(in.leaf.args[n-1], "…]") {
+	if n := len(in.leaf.args); in.leaf.wraps || n > 0 && strings.HasSuffix(in.leaf.args[n-1], "…]") {
 		return nil // it takes the rest
 	}
 	if surplus := given[min(len(given), len(in.leaf.args)):]; len(surplus) > 0 {

@@ -30,7 +30,7 @@ type JoinOptions struct {
 
 func (b *builder) join() *cli.Command {
 	return b.command(leaf{
-		name: "join", usage: "make this machine a host, and run a paid test task", args: []string{"[INVITATION]"}, run: joinHost,
+		name: "join", usage: "make this machine a host, and run a paid test task", args: []string{"[INVITATION]"}, wraps: true, run: joinHost,
 		description: "INVITATION is what `joule invite` printed, or @FILE. Without one it checks a host and mends what differs. " +
 			"Prices replace those of the invitation; later, `joule offer set` changes them.",
 		exists: "choose another --name",
@@ -59,25 +59,28 @@ func (in *invocation) say(format string, args ...any) {
 	_, _ = fmt.Fprintln(w, output.Clean(fmt.Sprintf(format, args...))) // a closed terminal must not stop the work
 }
 
-func (in *invocation) invitationArg() (*invitation.Invitation, error) {
-	text := in.arg(0)
-	if in.c.NArg() == 0 {
-		return nil, nil
-	}
+// pastedToken reads a token from the arguments, among which a shell spreads a wrapped one, or from @FILE.
+func pastedToken[T any](in *invocation, parse func(string) (T, error)) (token T, err error) {
+	text, name := strings.Join(in.c.Args().Slice(), " "), strings.Trim(in.leaf.args[0], "[]")
 	if path, ok := strings.CutPrefix(text, "@"); ok {
 		content, err := textfile.Read(path)
 		if err != nil {
-			return nil, err
+			return token, invalid("", "%s: %v", name, err)
 		}
 		text = string(content)
 	}
-	return invitation.Parse(text)
+	if token, err = parse(text); err != nil {
+		return token, invalid("if it has several lines, put it in quotes, or save it and give @FILE", "%s: %v", name, err)
+	}
+	return token, nil
 }
 
-func joinHost(in *invocation) error {
-	invited, err := in.invitationArg()
-	if err != nil {
-		return invalid("", "INVITATION: %v", err)
+func joinHost(in *invocation) (err error) {
+	var invited *invitation.Invitation
+	if in.c.NArg() > 0 {
+		if invited, err = pastedToken(in, invitation.Parse); err != nil {
+			return err
+		}
 	}
 	if _, err := parseOffer(in.offerFlagValues()); err != nil {
 		return err
@@ -85,8 +88,12 @@ func joinHost(in *invocation) error {
 	if invited == nil && (in.c.IsSet("name") || len(in.offerFlagValues()) > 0) {
 		return invalid("`joule offer set` changes a host's prices", "INVITATION: missing, and --name and prices go with one")
 	}
+	var first *joulev1.SetOfferRequest // nil on a machine that has joined before
 	joined, err := in.deps.Join(in.c.Context, JoinOptions{Invitation: invited, Name: in.c.String("name"), Say: in.say,
-		Offer: func() (*joulev1.SetOfferRequest, error) { return in.firstOffer(invited) },
+		Offer: func() (_ *joulev1.SetOfferRequest, err error) {
+			first, err = in.firstOffer(invited)
+			return first, err
+		},
 		ReplaceNomad: func() error {
 			const situation = "the service nomad is already in use here, and would give up its present work"
 			if in.c.Bool("replace-nomad") || in.canAsk() && in.askYes("Take it over? (%s)", situation) {
@@ -101,6 +108,9 @@ func joinHost(in *invocation) error {
 		return in.explainSetup(err)
 	}
 	host, c := joined.Host, joined.Host.GetCondition()
+	if in.hintUnlistedCards(host); first != nil && first.StandbyPercent == 0 {
+		in.say("Tasks that only wait here to take over from another host pay nothing. `joule offer set %s --standby 30%%` charges them.", host.GetName())
+	}
 	switch {
 	case joined.TakesWork:
 		return in.done(joined, 0, "Done: %s takes work, also after a restart. Its prices in USD an hour: %s.", host.Name, prices(host.Offer)+gpuPricesText(host.GpuPrices))

@@ -88,6 +88,12 @@ func setOffer(in *invocation) error {
 	if err := checkExtraPrices(in, req); err != nil {
 		return err
 	}
+	if len(req.GetGpuPrices().GetModels()) > 0 && in.c.IsSet("gpu") {
+		inspected, _ := call(in, Client.InspectHosts, &joulev1.InspectHostsRequest{Host: req.Host}) // the offer stands without it
+		if hosts := inspected.GetHosts(); len(hosts) == 1 {
+			defer in.hintUnlistedCards(hosts[0])
+		}
+	}
 	var parts []string
 	for i, nusd := range offer {
 		if i < dimension.Core || nusd != 0 || req.Prices.Has(i) {

@@ -45,8 +45,8 @@ func (b *builder) server() *cli.Command {
 			flags:       []cli.Flag{addressFlag(), caFlag(), caKeyFlag()},
 		}),
 		b.command(leaf{
-			name: "join", usage: "make this machine the server that was invited", args: []string{"TOKEN"}, run: joinServer,
-			description: "It fetches its certificate, and the inviting server's configuration with the files that this names.",
+			name: "join", usage: "make this machine the server that was invited", args: []string{"TOKEN"}, wraps: true, run: joinServer,
+			description: "TOKEN may be @FILE. It fetches its certificate, and the inviting server's configuration with the files that this names.",
 			flags:       machineFlags(),
 		}),
 	}
@@ -165,9 +165,9 @@ func joinServer(in *invocation) error {
 	if err != nil {
 		return err
 	}
-	invitation, err := serversetup.ParseInvitation(in.arg(0))
+	invitation, err := pastedToken(in, serversetup.ParseInvitation)
 	if err != nil {
-		return Invalid(err)
+		return err
 	}
 	ctx, cancel := context.WithTimeout(in.c.Context, in.timeout)
 	defer cancel()

@@ -109,7 +109,7 @@ func TestInitJoinRenew(t *testing.T) {
 		token = first.prints(0, fmt.Sprintf("server invite s%d --address 127.0.0.1", i+2), `ey\S{100,}`)
 		m.prints(2, "server join "+token[:200]+m.flags(), "TOKEN: .*200 characters")
 		m.prints(2, "server join "+token+" --config etc/server.hcl --data-dir data --port "+first.port, "address already in use") // and keeps the invitation
-		m.prints(0, "server join "+token[:76]+"\r\n"+token[76:]+m.flags(), fmt.Sprintf("s%d at https://127.0.0.1:%s", i+2, m.port))
+		m.prints(0, "server join "+token[:76]+"\r\n> "+token[76:]+m.flags(), fmt.Sprintf("s%d at https://127.0.0.1:%s", i+2, m.port))
 		if text, err := os.ReadFile(filepath.Join(m.dir, "etc", "server", "nomad.token")); !bytes.HasPrefix(text, []byte("secret")) {
 			t.Errorf("Nomad's token: %q, %v", text, err)
 		}

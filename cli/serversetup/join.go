@@ -2,8 +2,6 @@ package serversetup
 
 import (
 	"context"
-	"encoding/base64"
-	"encoding/json"
 	"fmt"
 	"path/filepath"
 	"strings"
@@ -22,17 +20,13 @@ type Invitation struct {
 }
 
 // Token returns the invitation as one word.
-func (i Invitation) Token() string {
-	text, _ := json.Marshal(i) // it has only strings
-	return base64.RawURLEncoding.EncodeToString(text)
-}
+func (i Invitation) Token() string { return textfile.FormatToken(i) }
 
-// ParseInvitation reads a token, also one that a mail program has broken into lines.
-func ParseInvitation(token string) (i Invitation, _ error) {
-	token = strings.Join(strings.Fields(textfile.Trim(token)), "")
-	text, err := base64.RawURLEncoding.DecodeString(token)
-	if err != nil || json.Unmarshal(text, &i) != nil || i.Secret == "" || i.Address == "" || !strings.HasPrefix(i.URL, "https://") {
-		return i, fmt.Errorf("TOKEN: want all that `joule server invite` printed, got %d characters that begin with %.12q", len(token), token)
+// ParseInvitation finds a token in a text, also one that a mail program has broken into lines.
+func ParseInvitation(text string) (Invitation, error) {
+	i, _ := textfile.FindToken[Invitation](text)
+	if text = textfile.Trim(text); i.Secret == "" || i.Address == "" || !strings.HasPrefix(i.URL, "https://") {
+		return i, fmt.Errorf("want all that `joule server invite` printed, got %d characters that begin with %.12q", len(text), text)
 	}
 	return i, nil
 }

@@ -52,6 +52,9 @@ func modelWords(name string) string {
 	return out.String() + " "
 }
 
+// IsModel reports whether a card's name has a model's words.
+func IsModel(card, model string) bool { return strings.Contains(modelWords(card), modelWords(model)) }
+
 // CheckGPUPrices checks prices by model against the price of other cards.
 func CheckGPUPrices(models []GPUPrice, others NUSD) error {
 	var ck check

@@ -2,10 +2,7 @@
 package invitation
 
 import (
-	"encoding/base64"
-	"encoding/json"
 	"fmt"
-	"strings"
 
 	"github.com/joulecloud/joule/settlement/textfile"
 )
@@ -23,17 +20,12 @@ type Invitation struct {
 }
 
 // String returns the invitation as one word.
-func (i *Invitation) String() string {
-	text, _ := json.Marshal(i) // it has only strings
-	return base64.RawURLEncoding.EncodeToString(text)
-}
+func (i *Invitation) String() string { return textfile.FormatToken(i) }
 
-// Parse reads an invitation, also one that a mail program has broken into lines.
+// Parse finds an invitation in a text, also one that a mail program has broken into lines.
 func Parse(text string) (*Invitation, error) {
-	text = strings.Join(strings.Fields(strings.TrimPrefix(textfile.Trim(text), "joule join ")), "")
-	var i Invitation
-	decoded, err := base64.RawURLEncoding.DecodeString(text)
-	if err != nil || json.Unmarshal(decoded, &i) != nil || i.Secret == "" || len(i.Servers) == 0 {
+	i, _ := textfile.FindToken[Invitation](text)
+	if text = textfile.Trim(text); i.Secret == "" || len(i.Servers) == 0 {
 		return nil, fmt.Errorf("want all that `joule invite` printed, got %d characters that begin with %.12q", len(text), text)
 	}
 	return &i, nil
