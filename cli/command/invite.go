@@ -4,6 +4,9 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"io"
+	"net"
+	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -72,7 +75,9 @@ func invite(in *invocation) error {
 	hash := sha256.Sum256([]byte(made.Secret))
 	req.SecretSha256 = hash[:]
 	resp, err := call(in, Client.CreateInvitation, req)
-	if err != nil {
+	if ExitCode(err) == exitInvalid && req.Supplier == "" { // a supplier's token would have named it
+		return invalid("`joule supplier list` lists them", "--supplier: missing, and this token is no supplier's")
+	} else if err != nil {
 		return err
 	}
 	if made.Servers = resp.Servers; len(made.Servers) == 0 {
@@ -88,6 +93,9 @@ func invite(in *invocation) error {
 	}
 	in.hint("invitation %d is for %s, until %s. As root there: apt install ./joule-host_*.deb && joule join INVITATION",
 		resp.Invitation.Id, count(int(req.Uses), "machine"), moment(resp.Invitation.ExpiresUnixMs))
+	if !slices.ContainsFunc(made.Servers, reachableFromAfar) {
+		in.hint("only this machine can join: the invitation names %s. Set listen or api_advertise in server.hcl for others", made.Servers[0])
+	}
 	for _, note := range resp.Notes {
 		in.hint("%s", note)
 	}
@@ -95,6 +103,11 @@ func invite(in *invocation) error {
 		_, err := fmt.Fprintln(w, made)
 		return err
 	})
+}
+
+func reachableFromAfar(server string) bool {
+	u, err := url.Parse(server)
+	return err != nil || u.Hostname() != "localhost" && !net.ParseIP(u.Hostname()).IsLoopback()
 }
 
 // trustedPEM returns the certificates of --ca-file, to pass them on; "" without that flag.
