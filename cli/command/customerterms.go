@@ -86,7 +86,7 @@ func closeCustomer(in *invocation) error {
 	}
 	toDo := ""
 	for _, w := range resp.GetWithdrawals() {
-		toDo += fmt.Sprintf("; pay %s to %s and confirm withdrawal %d", amount(w.Currency, w.Amount), w.To, w.Id)
+		toDo += fmt.Sprintf("; withdrawal %d pays back %s to %s: claim it before you pay by hand", w.Id, amount(w.Currency, w.Amount), w.To)
 	}
 	return in.done(resp, 0, "%s is closed%s", in.arg(0), toDo)
 }

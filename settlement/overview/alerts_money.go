@@ -90,15 +90,29 @@ func (q *queues) appealAlerts(a *alerts, l *ledger.Ledger) {
 	})
 }
 
+// cashierTime is how long a cashier may take for a payout before people hear of it.
+const cashierTime = day
+
+// withdrawalAlerts never advises to pay what somebody has claimed, since that would pay it twice.
 func (q *queues) withdrawalAlerts(a *alerts, l *ledger.Ledger, now ledger.Time) {
-	fold(a, q.withdrawals, func(id ledger.WithdrawalID) *joulev1.Alert {
-		w, _ := l.Withdrawal(id)
+	var waiting []ledger.Withdrawal
+	for _, id := range q.withdrawals {
+		if w, _ := l.Withdrawal(id); l.StartedBy(id) == "" || between(w.Requested, now) > cashierTime {
+			waiting = append(waiting, w)
+		}
+	}
+	fold(a, waiting, func(w ledger.Withdrawal) *joulev1.Alert {
 		account, _ := l.Account(w.Account)
-		return alert("withdrawal_waits", warning, &joulev1.Target{Kind: "withdrawal", Number: uint64(id)},
-			fmt.Sprintf("%s asked for a payout of %s, %s ago.", path.Base(account.Name), amount(w.Amount, w.Currency), span(between(w.Requested, now))),
-			fmt.Sprintf("`joule withdraw claim %d` reserves it for you and says where to. Pay it, then run `joule withdraw confirm %[1]d --ref REFERENCE`.", id))
+		advice := fmt.Sprintf("`joule withdraw claim %d` reserves it for you and says where to. Pay it, then run `joule withdraw confirm %[1]d --ref REFERENCE`.", w.ID)
+		if by := l.StartedBy(w.ID); by != "" {
+			advice = "Don't pay it: " + phrase(by) + " does so by itself. `joule cashier status` on its machine says what it waits for."
+		} else if by := l.ClaimedBy(w.ID); by != "" {
+			advice = fmt.Sprintf("%s has claimed it, and runs `joule withdraw confirm %d --ref REFERENCE` once it is paid.", phrase(by), w.ID)
+		}
+		return alert("withdrawal_waits", warning, &joulev1.Target{Kind: "withdrawal", Number: uint64(w.ID)},
+			fmt.Sprintf("%s asked for a payout of %s, %s ago.", path.Base(account.Name), amount(w.Amount, w.Currency), span(between(w.Requested, now))), advice)
 	}, func(all *joulev1.Alert) {
-		all.Text = fmt.Sprintf("%s payouts wait, the oldest for %s.", number(len(q.withdrawals)), span(between(q.requested, now)))
-		all.Advice = "`joule withdraw list --open` lists them. For each, run `joule withdraw claim NUMBER`, pay it, then run `joule withdraw confirm NUMBER --ref REFERENCE`."
+		all.Text = fmt.Sprintf("%s payouts wait, the oldest for %s.", number(len(waiting)), span(between(waiting[0].Requested, now)))
+		all.Advice = "`joule withdraw list --open` lists them. For each that nobody has claimed, run `joule withdraw claim NUMBER`, pay it, then run `joule withdraw confirm NUMBER --ref REFERENCE`."
 	})
 }

@@ -1,6 +1,7 @@
 package overview
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -41,6 +42,21 @@ func TestManyAlertsFoldIntoOne(t *testing.T) {
 	wantAlerts(t, must(w.o.OperatorAlerts(ctx)), "WARNING withdrawal_waits: 4 payouts wait, the oldest for 4 hours.")
 	w.do(&ledger.ConfirmBatch{Withdrawals: []ledger.WithdrawalID{1, 3, 4}, Ref: "paid"})
 	wantAlerts(t, must(w.o.CashierAlerts(ctx)), "WARNING withdrawal_waits: acme asked for a payout of $1.00, 3 hours ago.")
+}
+
+func TestClaimedPayoutsAreLeftToTheirPayers(t *testing.T) {
+	w, ctx := newWorld(t), t.Context()
+	for range 2 {
+		w.do(&ledger.RequestWithdrawal{Party: ledger.PartyCustomer, Name: "acme", Currency: ledger.USD, Amount: usd, To: "bank"})
+	}
+	w.do(&ledger.ClaimWithdrawal{Withdrawal: 1, Operator: "ann"}, &ledger.StartPayout{Withdrawal: 2, Currency: ledger.USD, Amount: usd, To: "bank", Operator: "till"})
+	if got := must(w.o.CashierAlerts(ctx)).Alerts; len(got) != 1 || !strings.HasPrefix(got[0].Advice, "ann has claimed it") {
+		t.Errorf("at first: got %v", got)
+	}
+	w.now = w.now.Add(cashierTime + time.Minute)
+	if got := must(w.o.CashierAlerts(ctx)).Alerts; len(got) != 2 || !strings.HasPrefix(got[1].Advice, "Don't pay it: till") {
+		t.Errorf("after a day: got %v", got)
+	}
 }
 
 func TestAlertsWhenPayWaits(t *testing.T) {
