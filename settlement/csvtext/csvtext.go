@@ -23,7 +23,7 @@ const (
 
 // ParseDialect reads "plain", "excel" or "excel-de". The error names field.
 func ParseDialect(field, name string) (Dialect, error) {
-	i := slices.Index([]string{Plain: "plain", Excel: "excel", ExcelDE: "excel-de"}, name)
+	i := slices.Index([]string{Plain: "plain", Excel: "excel", ExcelDE: "excel-de"}, strings.ToLower(name))
 	if i < 0 {
 		return 0, fmt.Errorf("%s: want plain, excel or excel-de, got %.40q", field, name)
 	}
@@ -62,8 +62,14 @@ func (c Cell) String() string { return c.value }
 // spreadsheet that expects another dialect splits the text there.
 var formulaStart = regexp.MustCompile(`(^|[,;\t\r\n])([\s\p{Z}"]*[=+\-@＝＋－＠])|^([\t\r])`)
 
+// rewritten matches texts that Excel would read as a number and change: 007, 1e5, or a reference of
+// so many digits that it shows an exponent, and from the 16th on loses them.
+var rewritten = regexp.MustCompile(`^(0[0-9]+|[0-9]{12,}|[0-9]+[eE][0-9]{1,3})$`)
+
 func (c Cell) format(d Dialect) string {
 	switch {
+	case !c.number && d != Plain && rewritten.MatchString(c.value):
+		return "'" + c.value
 	case !c.number:
 		return formulaStart.ReplaceAllString(c.value, "$1'$2$3")
 	case d == ExcelDE:
@@ -72,7 +78,7 @@ func (c Cell) format(d Dialect) string {
 	return c.value
 }
 
-// Write writes rows. It puts an apostrophe before text that looks like a formula.
+// Write writes rows. It puts an apostrophe before text that a spreadsheet would evaluate or change.
 func Write(w io.Writer, dialect Dialect, rows [][]Cell) error {
 	out := csv.NewWriter(w)
 	if dialect != Plain {

@@ -31,3 +31,14 @@ func TestTextStaysText(t *testing.T) {
 		}
 	}
 }
+
+func TestExcelKeepsTheDigitsOfReferences(t *testing.T) {
+	for text, want := range map[string]string{"007": "'007", "20261130000012345678": "'20261130000012345678", "3e4": "'3e4", "4711": "4711", "0": "0", "2026-11-30": "2026-11-30"} {
+		if got, plain := Text(text).format(Excel), Text(text).format(Plain); got != want || plain != text {
+			t.Errorf("%q: got %q, and for programs %q; want %q", text, got, plain, want)
+		}
+	}
+	if got := Number("123456789012345").format(Excel); got != "123456789012345" {
+		t.Errorf("a number became %q", got)
+	}
+}
