@@ -116,6 +116,9 @@ func (a *arranger) flag(given string, words []string) []string {
 	if _, value, _ := strings.Cut(given, "="); asGiven && joined {
 		word = "--" + name + "=" + value
 	}
+	if _, isCSV := f.(optionalFlag); isCSV && !joined && len(words) > 0 && isExcelDialect(words[0]) {
+		word, words = word+"="+words[0], words[1:]
+	}
 	*into = append(*into, word)
 	if value, ok := f.(cli.DocGenerationFlag); !ok || joined || !value.TakesValue() {
 		return words

@@ -3,9 +3,12 @@ package command
 import (
 	"cmp"
 	"fmt"
+	"regexp"
 	"strings"
 
-	"github.com/hashicorp/hcl/v2/hclsimple"
+	"github.com/hashicorp/hcl/v2"
+	"github.com/hashicorp/hcl/v2/gohcl"
+	"github.com/hashicorp/hcl/v2/hclsyntax"
 
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/money"
@@ -21,6 +24,8 @@ type billingFile struct {
 		Address []string  `hcl:"address"`
 		Tax     *taxBlock `hcl:"tax,block"` // in place of the file's
 	} `hcl:"customer,block"`
+
+	path string
 }
 
 type taxBlock struct {
@@ -32,26 +37,43 @@ type taxBlock struct {
 
 const billingBytesMax = 8 << 20
 
-// readBilling fills in a request's addresses and tax rule.
-func readBilling(path string, req *joulev1.IssueInvoiceRequest) error {
+var blankBeforePercent = regexp.MustCompile(`\p{Zs}%$`) // as in "19 %"
+
+func readBilling(path string) (*billingFile, error) {
 	text, err := textfile.ReadConfig(path, billingBytesMax)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	var f billingFile
-	if err := hclsimple.Decode(strings.TrimSuffix(path, ".hcl")+".hcl", text, nil, &f); err != nil {
-		return err
+	f := &billingFile{path: path}
+	file, faults := hclsyntax.ParseConfig(text, path, hcl.InitialPos)
+	if !faults.HasErrors() {
+		faults = gohcl.DecodeBody(file.Body, nil, f)
 	}
+	return f, textfile.Join(faults.Errs()...)
+}
+
+// fill sets a request's addresses and tax rule.
+func (f *billingFile) fill(req *joulev1.IssueInvoiceRequest) (err error) {
 	tax, blocks := &f.Tax, 0
 	for _, c := range f.Customers {
 		if c.Name == req.Customer {
-			req.Buyer, tax, blocks = c.Address, cmp.Or(c.Tax, tax), blocks+1
+			req.Buyer, tax, blocks = addressLines(c.Address), cmp.Or(c.Tax, tax), blocks+1
 		}
 	}
 	if blocks != 1 {
-		return fmt.Errorf("%s: want one block customer %q { address = [...] }, got %d", path, req.Customer, blocks)
+		return fmt.Errorf("%s: want one block customer %q { address = [...] }, got %d", f.path, req.Customer, blocks)
 	}
-	req.Seller, req.Tax = f.Seller, &joulev1.TaxRule{Name: tax.Name, Included: tax.Included, Note: tax.Note}
-	req.Tax.RatePpm, err = money.ParsePPM(path+": tax.rate", tax.Rate)
+	req.Seller, req.Tax = addressLines(f.Seller), &joulev1.TaxRule{Name: tax.Name, Included: tax.Included, Note: strings.Join(strings.Fields(tax.Note), " ")}
+	req.Tax.RatePpm, err = money.ParsePPM(f.path+": tax.rate", blankBeforePercent.ReplaceAllString(tax.Rate, "%"))
 	return err
+}
+
+// addressLines splits texts of several lines, and drops the empty lines that an export of customers has.
+func addressLines(texts []string) (lines []string) {
+	for line := range strings.Lines(strings.Join(texts, "\n")) {
+		if line = textfile.Trim(line); line != "" {
+			lines = append(lines, line)
+		}
+	}
+	return lines
 }

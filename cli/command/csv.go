@@ -30,6 +30,12 @@ func csvFlag() cli.Flag {
 		Usage: "print CSV; --csv=excel for Excel, --csv=excel-de where it wants semicolons and decimal commas"}}
 }
 
+// isExcelDialect reports whether the word after --csv is its value. A customer called "excel" goes before the flag.
+func isExcelDialect(word string) bool {
+	d, err := csvtext.ParseDialect("--csv", word)
+	return err == nil && d != csvtext.Plain
+}
+
 // dialect reads --csv.
 func (in *invocation) dialect() (csvtext.Dialect, error) {
 	switch name := in.c.String("csv"); {

@@ -18,6 +18,7 @@ func (b *builder) invoice() *cli.Command {
 	return b.command(leaf{
 		name: "invoice", usage: "list, show or issue invoices and credit notes", args: []string{"[CUSTOMER]"}, changing: true,
 		description: "With CUSTOMER and --month it shows that month's documents; otherwise it lists them. " +
+			"Without CUSTOMER, --billing drafts all that the month lacks. " +
 			"Example: joule invoice acme --month 2026-11 --html",
 		flags: []cli.Flag{
 			&cli.StringFlag{Name: "month", Usage: "this `MONTH` in UTC, such as 2026-11"},
@@ -34,21 +35,28 @@ func runInvoice(in *invocation) error {
 	if _, err := in.month(); err != nil {
 		return err
 	}
-	one := in.arg(0) != "" && in.c.IsSet("month")
 	for _, flag := range []string{"billing", "yes", "html"} {
-		if in.c.IsSet(flag) && !one {
-			return invalid("", "--%s: needs CUSTOMER and --month", flag)
+		if in.c.IsSet(flag) && !in.c.IsSet("month") {
+			return invalid("", "--%s: needs --month", flag)
 		}
 	}
 	if in.c.Bool("html") && in.c.IsSet("csv") {
 		return invalid("", "--html: not together with --csv")
 	}
 	docs, err := in.invoices()
-	switch {
+	switch everybody := in.arg(0) == ""; {
 	case err != nil:
 		return err
-	case !one:
+	case !in.c.IsSet("month"):
 		return in.printInvoiceList(docs)
+	case everybody && in.c.IsSet("billing"):
+		return invoiceMonth(in, docs)
+	case everybody && in.c.Bool("yes"):
+		return invalid("", "--yes: needs --billing")
+	case everybody && !in.c.Bool("html"):
+		return listMonth(in, docs)
+	case everybody && len(docs) == 0:
+		return failed(exitNotFound, "an operator issues them with --billing FILE once the month is over", "there is no invoice for %s", in.c.String("month"))
 	case len(docs) == 0:
 		return issueInvoice(in)
 	case in.c.IsSet("billing"):
@@ -75,15 +83,16 @@ func (in *invocation) invoices() (all []*joulev1.Invoice, _ error) {
 }
 
 func issueInvoice(in *invocation) error {
-	req := &joulev1.IssueInvoiceRequest{Customer: in.arg(0), Month: in.c.String("month"), Draft: !in.c.Bool("yes")}
 	if !in.c.IsSet("billing") {
 		return failed(exitNotFound, "an operator issues it with --billing FILE once the month is over; `joule spend` shows the charges",
-			"customer %q has no invoice for %s", req.Customer, req.Month)
+			"customer %q has no invoice for %s", in.arg(0), in.c.String("month"))
 	}
-	if err := readBilling(in.c.String("billing"), req); err != nil {
-		return Invalid(fmt.Errorf("--billing: %w", err))
+	requests, err := in.invoiceRequests(in.arg(0))
+	if err != nil {
+		return err
 	}
-	req.Key = in.idempotencyKey()
+	req := requests[0]
+	req.Key, req.Draft = in.idempotencyKey(), !in.c.Bool("yes")
 	resp, err := call(in, Client.IssueInvoice, req)
 	if err != nil {
 		return err

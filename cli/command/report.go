@@ -23,7 +23,7 @@ func (b *builder) report() *cli.Command {
 			example: "report revenue --month 2026-11 --by customer,day --csv",
 			columns: []sumColumn{chargedUSD, earnedUSD, feeUSD, paidJoule, feeJoule, refundedUSD, refundedJoule, takenBackJoule}}),
 		b.sums(sumsReport{name: "usage", usage: "sum what was used", by: "customer", example: "report usage --month 2026-11 --by host", columns: usageColumns()}),
-		b.payoutsReport(), b.balancesReport())
+		b.paymentsReport(depositsReport), b.paymentsReport(payoutsReport), b.balancesReport())
 }
 
 func (b *builder) spend() *cli.Command {
@@ -119,7 +119,7 @@ func (in *invocation) filter(name string) (string, error) {
 // splitBy reads --by.
 func (in *invocation) splitBy(allowed ...string) (by []string, _ error) {
 	for name := range strings.SplitSeq(in.c.String("by"), ",") {
-		if name = strings.TrimSpace(name); name == "service" || name == "app" { // each is a job
+		if name = strings.ToLower(strings.TrimSpace(name)); name == "service" || name == "app" { // each is a job
 			name = "job"
 		}
 		if !slices.Contains(allowed, name) || slices.Contains(by, name) {

@@ -2,6 +2,7 @@ package command
 
 import (
 	"io"
+	"time"
 
 	"github.com/urfave/cli/v2"
 
@@ -38,6 +39,9 @@ func reportBalances(in *invocation) error {
 	period, err := in.days()
 	if err != nil {
 		return err
+	}
+	if period.from > time.Now().UnixMilli() {
+		return invalid("", "--month, --from: %s hasn't begun in UTC, so it has no opening balances", period.first())
 	}
 	rows, totals, err := in.balanceRows(period)
 	if err != nil {

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"crypto/ed25519"
 	"os"
 	"testing"
 	"time"
@@ -12,6 +13,7 @@ import (
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/client"
 	"github.com/joulecloud/joule/settlement/loopback"
+	"github.com/joulecloud/joule/tools/sampledata"
 )
 
 // readyTimeout bounds how long a settlement server may take to elect itself.
@@ -41,7 +43,7 @@ func waitFor(ts *testscript.TestScript, neg bool, args []string) {
 // TestScripts runs the whole program as people do. JOULE_ADDR is a fake
 // settlement server (commandtest); $REFUSED refuses connections; $API and $RAFT
 // are free addresses for a real server, which waitserver waits for; waitfor
-// waits for a file.
+// waits for a file, and history fills a data directory.
 func TestScripts(t *testing.T) {
 	testscript.Run(t, testscript.Params{
 		Dir:                 "testdata",
@@ -57,8 +59,20 @@ func TestScripts(t *testing.T) {
 			}
 			return nil
 		},
-		Cmds: map[string]func(ts *testscript.TestScript, neg bool, args []string){"waitserver": waitServer, "waitfor": waitFor},
+		Cmds: map[string]func(ts *testscript.TestScript, neg bool, args []string){"waitserver": waitServer, "waitfor": waitFor, "history": writeHistory},
 	})
+}
+
+// writeHistory fills the data directory of the server s1, and sets $MONTH to the one that has ended last.
+func writeHistory(ts *testscript.TestScript, _ bool, args []string) {
+	now := time.Now().UTC()
+	ts.Setenv("MONTH", now.AddDate(0, 0, -now.Day()).Format("2006-01"))
+	var keys []ed25519.PrivateKey
+	for range sampledata.Hosts {
+		_, key, _ := ed25519.GenerateKey(nil)
+		keys = append(keys, key)
+	}
+	ts.Check(sampledata.Write(context.Background(), ts.MkAbs(args[0]), "s1", keys))
 }
 
 // waitServer waits until the server at a URL is its own leader.

@@ -19,13 +19,19 @@ func (s *Server) GetReport(ctx context.Context, r *joulev1.GetReportRequest) (*j
 	}}, s.enter(ctx, "GetReport", r)
 }
 
-// ListPayments has three payouts on two pages.
+// ListPayments has three payouts on two pages, and a deposit.
 func (s *Server) ListPayments(ctx context.Context, r *joulev1.ListPaymentsRequest) (*joulev1.ListPaymentsResponse, error) {
 	defer s.mu.Unlock()
 	page := []*joulev1.Payment{{Entry: 9, UnixMs: start, Account: "supplier/west-dc", Currency: joule, Amount: 2500e6, Ref: "tx-2"}}
 	if r.BeforeEntry != 0 {
 		page = []*joulev1.Payment{{Entry: 8, UnixMs: start, Account: "supplier/west-dc", Currency: joule, Amount: 1e9, Ref: "tx-1"},
 			{Entry: 7, UnixMs: start, Account: "customer/acme", Currency: usd, Amount: 3e9, Ref: "wire"}}
+	}
+	for _, p := range page {
+		p.Kind = "payout"
+	}
+	if r.BeforeEntry != 0 && r.Kind == "" {
+		page = append(page, &joulev1.Payment{Entry: 6, UnixMs: start, Kind: "deposit", Account: "customer/acme", Currency: usd, Amount: 50e9, Ref: "card"})
 	}
 	return &joulev1.ListPaymentsResponse{Payments: page, More: r.BeforeEntry == 0}, s.enter(ctx, "ListPayments", r)
 }

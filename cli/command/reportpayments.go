@@ -14,17 +14,28 @@ import (
 	"github.com/joulecloud/joule/settlement/csvtext"
 )
 
-func (b *builder) payoutsReport() *cli.Command {
+// paymentsReport is about the money that came in, or that went out.
+type paymentsReport struct {
+	name, usage string
+	out         bool
+}
+
+var (
+	depositsReport = paymentsReport{"deposits", "list or sum the money that came in, for stakes too, less what was taken back", false}
+	payoutsReport  = paymentsReport{"payouts", "list or sum the money that was paid out", true}
+)
+
+func (b *builder) paymentsReport(r paymentsReport) *cli.Command {
 	return b.command(leaf{
-		name: "payouts", usage: "list or sum the money that was paid out", run: withCSV(reportPayouts),
-		description: "Example: joule report payouts --month 2026-11 --by supplier",
-		flags: reportFlags(&cli.StringFlag{Name: "by", Usage: "sum by this `LIST` of day, month, account, customer, supplier; default: list each payout"},
+		name: r.name, usage: r.usage, run: withCSV(r.run),
+		description: "Example: joule report " + r.name + " --month 2026-11 --by account",
+		flags: reportFlags(&cli.StringFlag{Name: "by", Usage: "sum by this `LIST` of day, month, account, customer, supplier; default: list each payment"},
 			filterFlag("customer"), filterFlag("supplier")),
 	})
 }
 
-// payoutRow sums the payouts that have the same labels.
-type payoutRow struct {
+// paymentRow sums the payments that have the same labels.
+type paymentRow struct {
 	Labels map[string]string `json:"by,omitempty"`
 	NUSD   int64             `json:"paid_nusd"`
 	USD    string            `json:"paid_usd"`
@@ -34,7 +45,7 @@ type payoutRow struct {
 	cells []string // the labels in the order of their columns
 }
 
-func (r *payoutRow) add(p *joulev1.Payment) {
+func (r *paymentRow) add(p *joulev1.Payment) {
 	if p.GetCurrency() == usd {
 		r.NUSD += p.GetAmount()
 	} else {
@@ -43,7 +54,7 @@ func (r *payoutRow) add(p *joulev1.Payment) {
 	r.USD, r.Joule = usdNumber(r.NUSD), jouleNumber(r.NJ)
 }
 
-func reportPayouts(in *invocation) error {
+func (r paymentsReport) run(in *invocation) error {
 	by := []string{"day", "account", "reference"}
 	period, err := in.days()
 	if err == nil && in.c.IsSet("by") {
@@ -52,26 +63,29 @@ func reportPayouts(in *invocation) error {
 	if err != nil {
 		return err
 	}
-	payouts, err := in.payouts(period)
+	payments, err := r.fetch(in, period)
 	if err != nil {
 		return err
 	}
-	rows, total := sumPayouts(payouts, by)
+	rows, total := sumPayments(payments, by)
 	t := reportTable(by, "USD", "JOULE")
 	cells := [][]csvtext.Cell{csvtext.Texts(append(by, "paid_usd", "paid_joule")...)}
-	for _, r := range rows {
-		t.Row(append(r.cells, r.USD, r.Joule)...)
-		cells = append(cells, append(csvtext.Texts(r.cells...), csvtext.Number(r.USD), csvtext.Number(r.Joule)))
+	for _, row := range rows {
+		t.Row(append(row.cells, row.USD, row.Joule)...)
+		cells = append(cells, append(csvtext.Texts(row.cells...), csvtext.Number(row.USD), csvtext.Number(row.Joule)))
 	}
 	if len(rows) > 0 {
 		t.Row(append(totalLabels(len(by)), total.USD, total.Joule)...)
 	}
-	return in.resultOrCSV(map[string]any{"rows": rows, "total": total}, cells, func(w io.Writer) error { return writeReport(w, "payouts", period, t) })
+	return in.resultOrCSV(map[string]any{"rows": rows, "total": total}, cells, func(w io.Writer) error { return writeReport(w, r.name, period, t) })
 }
 
-// payouts gets every page.
-func (in *invocation) payouts(period days) (all []*joulev1.Payment, err error) {
-	req := &joulev1.ListPaymentsRequest{Kind: "payout", FirstDay: period.first(), LastDay: period.last(), Limit: 1000}
+// fetch gets every page.
+func (r paymentsReport) fetch(in *invocation, period days) (all []*joulev1.Payment, err error) {
+	req := &joulev1.ListPaymentsRequest{FirstDay: period.first(), LastDay: period.last(), Limit: 1000}
+	if r.out {
+		req.Kind = "payout"
+	}
 	if req.Customer, err = in.filter("customer"); err != nil {
 		return nil, err
 	}
@@ -81,21 +95,24 @@ func (in *invocation) payouts(period days) (all []*joulev1.Payment, err error) {
 	for {
 		resp, err := call(in, Client.ListPayments, req)
 		if all = append(all, resp.GetPayments()...); !resp.GetMore() || len(resp.GetPayments()) == 0 {
-			return all, err
+			return slices.DeleteFunc(all, func(p *joulev1.Payment) bool { return !r.out && p.Kind == "payout" }), err
 		}
 		oldest := all[len(all)-1]
 		req.BeforeEntry, req.LastDay = oldest.Entry, dayName(oldest.UnixMs)
 	}
 }
 
-func sumPayouts(payouts []*joulev1.Payment, by []string) (rows []*payoutRow, total payoutRow) {
-	rows, total = []*payoutRow{}, payoutRow{USD: usdNumber(0), Joule: jouleNumber(0)}
-	byLabels := map[string]*payoutRow{}
-	for _, p := range payouts {
+func sumPayments(payments []*joulev1.Payment, by []string) (rows []*paymentRow, total paymentRow) {
+	rows, total = []*paymentRow{}, paymentRow{USD: usdNumber(0), Joule: jouleNumber(0)}
+	byLabels := map[string]*paymentRow{}
+	for _, p := range payments {
 		party, name, _ := strings.Cut(p.Account, "/")
+		if party == "stake" {
+			party = "supplier"
+		}
 		day := time.UnixMilli(p.UnixMs).UTC()
 		labels := map[string]string{"day": day.Format(time.DateOnly), "month": day.Format(monthLayout), "account": p.Account, "reference": p.Ref, party: name}
-		row := &payoutRow{Labels: map[string]string{}}
+		row := &paymentRow{Labels: map[string]string{}}
 		for _, column := range by {
 			row.Labels[column] = cmp.Or(labels[column], "(others)")
 			row.cells = append(row.cells, row.Labels[column])

@@ -1,0 +1,119 @@
+package command
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+	"github.com/joulecloud/joule/settlement/textfile"
+)
+
+// testCustomer pays for new hosts' test tasks with the operator's own money, so it needs no invoice.
+const testCustomer = "joule-test"
+
+// uninvoiced returns, by name, the customers who have charges or refunds in --month and none of its documents.
+func (in *invocation) uninvoiced(issued []*joulev1.Invoice) (customers []string, _ error) {
+	month, err := in.month()
+	if err != nil {
+		return nil, err
+	}
+	period := days{month.UnixMilli(), month.AddDate(0, 1, 0).UnixMilli()}
+	resp, err := call(in, Client.GetReport, &joulev1.GetReportRequest{FirstDay: period.first(), LastDay: period.last(), By: []string{"customer"}})
+	invoiced := map[string]bool{testCustomer: true}
+	for _, v := range issued {
+		invoiced[v.Customer] = true
+	}
+	for _, row := range resp.GetRows() {
+		if s := row.GetSums(); !invoiced[row.Customer] && (s.GetChargedNusd() != 0 || s.GetRefundedNusd() != 0 || s.GetRefundedNj() != 0) {
+			customers = append(customers, row.Customer)
+		}
+	}
+	slices.Sort(customers)
+	return customers, err
+}
+
+// listMonth lists a month's documents and names the customers who lack one, since an accountant
+// would take the list for complete.
+func listMonth(in *invocation, issued []*joulev1.Invoice) error {
+	if err := in.printInvoiceList(issued); err != nil {
+		return err
+	}
+	if missing, _ := in.uninvoiced(issued); len(missing) > 0 { // a role that may see no report still gets its list
+		const shown = 5
+		names := strings.Join(missing[:min(len(missing), shown)], ", ")
+		if len(missing) > shown {
+			names += " " + textfile.More(len(missing)-shown)
+		}
+		in.hint("not invoiced yet: %s. Once the month is over, an operator adds --billing FILE", names)
+	}
+	return nil
+}
+
+// invoiceMonth drafts the documents that a month lacks, and with --yes issues them. It drafts all
+// before it issues any, so that a fault in the file leaves no month half done.
+func invoiceMonth(in *invocation, issued []*joulev1.Invoice) error {
+	if month, _ := in.month(); time.Now().Before(month.AddDate(0, 1, 0)) { // the server says so only for a customer with charges
+		return invalid("", "--month: %s is not over yet in UTC", in.c.String("month"))
+	}
+	customers, err := in.uninvoiced(issued)
+	if err != nil {
+		return err
+	}
+	requests, err := in.invoiceRequests(customers...)
+	if err != nil {
+		return err
+	}
+	docs, err := in.submitInvoices(requests, true)
+	if err == nil && in.c.Bool("yes") {
+		docs, err = in.submitInvoices(requests, false)
+	}
+	switch {
+	case err != nil:
+		return err
+	case len(docs) == 0:
+		defer in.hint("nothing is left to invoice for %s", in.c.String("month"))
+	case !in.c.Bool("yes"):
+		defer in.hint("these are drafts; the same with --yes issues them for good")
+	}
+	if in.c.Bool("html") {
+		return in.printInvoices(docs)
+	}
+	return in.printInvoiceList(docs)
+}
+
+// invoiceRequests fills a request for each customer from --billing, and reports all that the file lacks.
+func (in *invocation) invoiceRequests(customers ...string) (requests []*joulev1.IssueInvoiceRequest, _ error) {
+	file, err := readBilling(in.c.String("billing"))
+	if err != nil {
+		return nil, Invalid(fmt.Errorf("--billing: %w", err))
+	}
+	var faults []error
+	for _, name := range customers {
+		req := &joulev1.IssueInvoiceRequest{Customer: name, Month: in.c.String("month")}
+		requests, faults = append(requests, req), append(faults, file.fill(req))
+	}
+	if err := textfile.Join(faults...); err != nil {
+		return nil, Invalid(fmt.Errorf("--billing: %w", err))
+	}
+	return requests, nil
+}
+
+func (in *invocation) submitInvoices(requests []*joulev1.IssueInvoiceRequest, draft bool) (docs []*joulev1.Invoice, _ error) {
+	for _, req := range requests {
+		req.Draft, req.Key = draft, in.deps.NewKey() // --key isn't needed: a repeat passes over those that are issued
+		resp, err := call(in, Client.IssueInvoice, req)
+		switch {
+		case ExitCode(err) == exitNotFound: // its refunds and corrections cancel out
+		case err != nil:
+			hint := "nothing was issued"
+			if !draft {
+				hint = "the same command issues those that are left"
+			}
+			return nil, failed(ExitCode(err), hint, "customer %s: %v", req.Customer, err)
+		}
+		docs = append(docs, resp.GetInvoices()...)
+	}
+	return docs, nil
+}
