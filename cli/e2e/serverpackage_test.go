@@ -43,7 +43,11 @@ func TestServerPackage(t *testing.T) {
 	succeed(t, joule("operator", "certs", "renew", "--file", "/etc/joule/server/cert.pem").Run())
 	succeed(t, joule("operator", "certs", "renew").Run())
 
+	d.write("etc/joule/cashier/wallet.key", "coins")
 	d.dpkg("--purge", "joule-server")
+	if users, _ := os.ReadFile(d.path("etc/passwd")); !strings.Contains(string(users), "joule-cashier:") || !d.exists("etc/joule/cashier/wallet.key") {
+		t.Error("the cashier must have a user of its own, and a purge must leave its wallet")
+	}
 	if d.exists("etc/joule/server") || d.exists("etc/joule/server.hcl") || !d.exists("var/lib/joule-server/journal") {
 		t.Error("a purge must remove the keys and the configuration, and leave the ledger")
 	}

@@ -16,6 +16,7 @@ func TestFreshMachines(t *testing.T) {
 	operator := installServers(t, n)
 	operator.run(`joule rate set 0.05; joule mint 1000000 --ref genesis; joule supplier create home-lab
 		nomad namespace apply joule-test; joule customer create joule-test --namespace joule-test; joule deposit joule-test 10 --ref test-tasks-1`, "")
+	runCashier(operator)
 	for _, release := range []string{"bookworm", "trixie"} {
 		t.Run(release, func(t *testing.T) {
 			op := *operator
@@ -44,6 +45,23 @@ func installServers(t *testing.T, n *network) *machine {
 	last.boot()
 	first.await("joule status", "3 of 3 servers")
 	return first
+}
+
+// runCashier sets a cashier up beside a server, and has it pay a withdrawal into a bank's file.
+func runCashier(m *machine) {
+	m.run(`install -d -m 700 /etc/joule/cashier; install -d -m 750 -o joule-cashier -g joule-cashier /var/spool/joule; umask 077
+		cp joule-ca.pem /etc/joule/cashier; cp cashier.hcl /etc/joule; cd /etc/joule/cashier
+		joule access create cashier --role cashier >token
+		chown -R joule-cashier: /etc/joule/cashier /etc/joule/cashier.hcl
+		runuser -u joule-cashier -- joule cashier -config /etc/joule/cashier.hcl --check
+		systemctl enable --now joule-cashier`, "is valid")
+	m.run("joule withdraw request 1 --customer joule-test --currency usd --to GB82WEST12345698765432", "requested")
+	m.await("joule cashier status", "withdrawal/1 +payout +sent")
+	m.await("stat -c %a /var/spool/joule/*.xml", "^640")
+	m.run("! runuser -u joule-cashier -- ls /etc/joule/server && ! runuser -u joule-server -- ls /etc/joule/cashier", "")
+	m.run("dpkg -i joule-server*.deb", "")
+	m.await("joule cashier status", "withdrawal/1 +payout +sent")
+	m.await("joule status", "All is well.\n3 of 3 servers")
 }
 
 // hostsLife has a machine join, be mended, restart, leave while it works, and join again.

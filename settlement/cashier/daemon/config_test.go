@@ -28,14 +28,14 @@ func manualConfig(t *testing.T) (text string) {
 	_, certErr := tlsca.CreateCert(".", "joule-ca.pem", "joule-ca-key.pem", tlsca.CertOptions{Name: "pay", IPs: []net.IP{net.IPv6loopback}, Validity: time.Hour})
 	token, _, _ := access.New("till", access.Cashier, "")
 	key, _ := ssh.MarshalPrivateKey(ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize)), "")
-	for name, content := range map[string]string{"cashier.token": token, "cashier.key": string(pem.EncodeToMemory(key)),
+	for name, content := range map[string]string{"token": token, "key": string(pem.EncodeToMemory(key)),
 		"stripe.key": "\ufeffsk_SECRET\r\n", "stripe.webhook": "whsec_SECRET", "wallet.key": strings.Repeat("1", 64), "open": "SECRET"} {
 		err = errors.Join(err, os.WriteFile(name, []byte(content), 0o600))
 	}
 	if err := errors.Join(err, caErr, certErr, os.Chmod("open", 0o644)); err != nil {
 		t.Fatal(err)
 	}
-	return strings.NewReplacer("/etc/joule/", "", "/var/spool/joule", ".", "/usr/local/bin/my-payer", "true").Replace(text)
+	return strings.NewReplacer("/etc/joule/cashier/", "", "/var/spool/joule", ".", "/usr/local/bin/my-payer", "true").Replace(text)
 }
 
 func TestManualsConfiguration(t *testing.T) {
@@ -43,7 +43,7 @@ func TestManualsConfiguration(t *testing.T) {
 	for _, tt := range []struct{ old, with, says string }{
 		{"", "", ""},
 		{`"5s"`, `"0s"`, "interval"}, {"cert_file", "#", "listen"}, {"stripe.key", "stripe.webhook", "sk_ or rk_"}, {"stripe.key", "open", "chmod 600"},
-		{"wallet.key", "stripe.key", "64 hexadecimal"}, {"cashier.token", "none", "token_file"}, {"cashier.key", "stripe.key", "ssh_key_file"},
+		{"wallet.key", "stripe.key", "64 hexadecimal"}, {`"token"`, `"none"`, "token_file"}, {`"key"`, `"stripe.key"`, "ssh_key_file"},
 		{"DE89", "DE88", "check digits"}, {`"10000"`, `"4"`, "stripe.min"}, {`"pay"`, `"bank"`, "pay.name"}, {`"usd"`, `"eur"`, "currency"},
 		{"0x00000000000000000000000000000000000000aa", "0x7E5F4552091A69125d5DfCb7b8C2659029395BdF", "checksum"},
 		{"https://127.0.0.1:1", "ftp://127.0.0.1:1/SECRET", "chain.rpc"}, {"= 2000", "= -1", "cashier.hcl"},

@@ -8,7 +8,7 @@ maintainer: The Joule Authors
 description: |
   settlement server of a Joule cloud
   The joule command, and a service that keeps the ledger and serves the API
-  and the dashboard.
+  and the dashboard. A second service, off at first, runs the cashier.
 license: Apache-2.0
 depends:
   - passwd
@@ -30,6 +30,9 @@ contents:
     file_info: {mode: 0644}
   - src: tools/nfpm/server/joule-server.service
     dst: /usr/lib/systemd/system/joule-server.service
+    file_info: {mode: 0644}
+  - src: tools/nfpm/server/joule-cashier.service
+    dst: /usr/lib/systemd/system/joule-cashier.service
     file_info: {mode: 0644}
   - src: tools/nfpm/files/copyright
     dst: /usr/share/doc/joule-server/copyright
