@@ -1,4 +1,5 @@
-# Alarms for Joule's settlement servers, which Prometheus must scrape as the job "joule".
+# Alarms for Joule's settlement servers, which Prometheus must scrape as the job "joule",
+# and for a cashier, as the job "joule-cashier".
 # docs/alarms.md has the setup.
 groups:
   - name: joule-servers
@@ -33,7 +34,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "A certificate ends within 14 days."
-          action: "Renew the one that the label `file` names; for the servers, run `joule operator certs renew`. Nothing has to restart."
+          action: "Renew the one that the label `file` names; for the servers, run `joule operator certs renew`. Nothing has to restart, but hosts fetch those of `nomad_clients` by `joule join`."
 
       - alert: JouleDiskLow
         expr: joule_disk_free_bytes < clamp(joule_disk_size_bytes / 10, 2 ^ 30, 20 * 2 ^ 30)
@@ -162,7 +163,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "A withdrawal has waited for more than a day."
-          action: "Claim and pay what `joule withdraw list --open` shows, then run `joule withdraw confirm`."
+          action: "`joule withdraw list --open` shows who has claimed it. If nobody has, claim it, pay it, then run `joule withdraw confirm`."
 
       - alert: JouleOrderWaits
         expr: max by (job) (joule_ledger_waiting{what="orders"}) > 0
@@ -178,3 +179,44 @@ groups:
         annotations:
           summary: "A supplier has appealed a fine."
           action: "Look at `joule fine list --open`. The fine becomes final unless you run `joule fine void`."
+
+  - name: joule-cashier
+    rules:
+      - alert: JouleCashierDown
+        expr: up{job="joule-cashier"} == 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "Prometheus can't read the cashier's metrics. While it is down, no payment is booked or made."
+          action: "Read `journalctl -u joule-cashier`, and start it. It catches up by itself."
+
+      - alert: JouleCashierTrouble
+        expr: joule_cashier_trouble == 1
+        for: 15m
+        labels: {severity: critical}
+        annotations:
+          summary: "The cashier doesn't reach a provider or the servers, or can't pay."
+          action: "`joule cashier status` shows the error. It keeps trying, so pay nothing by hand."
+
+      - alert: JouleCashierHolds
+        expr: joule_cashier_held > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A payment, or a difference between provider and ledger, waits for a person."
+          action: "`joule cashier status` says why. Decide with `joule cashier assign`, `retry`, `confirm`, `fail` or `dismiss`."
+
+      - alert: JouleCashierSlow
+        expr: joule_cashier_oldest_seconds > 4 * 86400 or joule_cashier_oldest_seconds{provider=~"stripe|chain"} > 6 * 3600
+        labels: {severity: warning}
+        annotations:
+          summary: "A payment hasn't moved for 4 days, or with cards and coins for 6 hours."
+          action: "`joule cashier status` says what it waits for. For the bank, send the files in `outbox` and import the statements."
+
+      - alert: JouleCashierCertificateEnds
+        expr: joule_cashier_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The certificate of the cashier's page and webhook ends within 14 days."
+          action: "Replace its `cert_file` and `key_file`. Nothing has to restart."

@@ -68,8 +68,10 @@ func alarms(t *testing.T) (all []alarm) {
 	return all
 }
 
-func (s *servers) metrics(i int) (string, error) {
-	resp, err := http.DefaultClient.Do(must(http.NewRequestWithContext(s.t.Context(), http.MethodGet, "http://"+s.cfgs[i].Listen+"/metrics", nil)))
+func (s *servers) metrics(i int) (string, error) { return metricsAt(s.t, s.cfgs[i].Listen) }
+
+func metricsAt(t *testing.T, addr string) (string, error) {
+	resp, err := http.DefaultClient.Do(must(http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+addr+"/metrics", nil)))
 	if err != nil {
 		return "", err
 	}
@@ -80,28 +82,33 @@ func (s *servers) metrics(i int) (string, error) {
 // samples are values by their series.
 type samples map[string]float64
 
-// scrape reads all servers as Prometheus would. Timestamps count from now, since promtool's clock begins at 0.
 func (s *servers) scrape() samples {
 	all := samples{}
-	for i, cfg := range s.cfgs {
-		target, up := fmt.Sprintf(`job="joule",instance=%q`, cfg.Name), 1.0
-		text, err := s.metrics(i)
-		if err != nil {
-			text, up = "", 0
+	for _, cfg := range s.cfgs {
+		all.scrape(s.t, "joule", cfg.Name, cfg.Listen)
+	}
+	return all
+}
+
+// scrape adds a target as Prometheus would. Timestamps count from now, since promtool's clock begins at 0.
+func (all samples) scrape(t *testing.T, job, instance, addr string) samples {
+	target, up := fmt.Sprintf(`job=%q,instance=%q`, job, instance), 1.0
+	text, err := metricsAt(t, addr)
+	if err != nil {
+		text, up = "", 0
+	}
+	all["up{"+target+"}"] = up
+	for line := range strings.Lines(text) {
+		if !strings.HasPrefix(line, "joule_") {
+			continue
 		}
-		all["up{"+target+"}"] = up
-		for line := range strings.Lines(text) {
-			if !strings.HasPrefix(line, "joule_") {
-				continue
-			}
-			cut := strings.LastIndexByte(line, ' ')
-			name, labels, _ := strings.Cut(strings.TrimSuffix(line[:cut], "}"), "{")
-			value := must(strconv.ParseFloat(strings.TrimSpace(line[cut:]), 64))
-			if strings.HasSuffix(name, "_timestamp_seconds") {
-				value -= float64(time.Now().Unix())
-			}
-			all[name+"{"+strings.TrimSuffix(target+","+labels, ",")+"}"] = value
+		cut := strings.LastIndexByte(line, ' ')
+		name, labels, _ := strings.Cut(strings.TrimSuffix(line[:cut], "}"), "{")
+		value := must(strconv.ParseFloat(strings.TrimSpace(line[cut:]), 64))
+		if strings.HasSuffix(name, "_timestamp_seconds") {
+			value -= float64(time.Now().Unix())
 		}
+		all[name+"{"+strings.TrimSuffix(target+","+labels, ",")+"}"] = value
 	}
 	return all
 }

@@ -3,6 +3,7 @@ package overview
 import (
 	"cmp"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/joulecloud/joule/settlement/vitals"
@@ -58,6 +59,9 @@ var certificateNames = map[string]string{
 	"raft_ca_file":    "The servers' certificate authority",
 	"nomad_cert_file": "The certificate for Nomad",
 	"nomad_ca_file":   "Nomad's certificate authority",
+
+	"nomad_clients.cert_file": "The hosts' certificate for Nomad",
+	"nomad_clients.ca_file":   "The authority by which hosts check Nomad",
 }
 
 // machineAlerts adds what runs out on this server's own machine.
@@ -67,6 +71,8 @@ func (o *Overview) machineAlerts(a *alerts) {
 		what, advice := certificateNames[c.Key]+" on "+name, "Renew it on each server, in the file that `"+c.Key+"` names. Nothing has to restart."
 		if c.Key == "raft_cert_file" {
 			advice = "Run `joule operator certs renew` where the authority's key is. Nothing has to restart."
+		} else if strings.HasPrefix(c.Key, "nomad_clients.") {
+			advice = "Renew it on each server, in the file that `" + c.Key + "` names. Then every supplier must run `joule join` on each host."
 		}
 		if left := c.NotAfter.Sub(now); left <= 0 {
 			a.add("certificate_ends", critical, servers, what+" has ended.", advice)

@@ -3,7 +3,6 @@
 package daemon
 
 import (
-	"crypto/tls"
 	"fmt"
 	"net"
 	"strings"
@@ -62,10 +61,10 @@ func Load(path string) (*Config, error) {
 
 // Daemon is a cashier that is ready to run.
 type Daemon struct {
-	cfg      *Config
-	interval time.Duration
-	tls      *tls.Config // nil: plain HTTP
-	books    cashier.Books
+	cfg         *Config
+	interval    time.Duration
+	certificate *tlsca.Pair // nil: plain HTTP
+	books       cashier.Books
 
 	providers []cashier.Provider
 	stripe    *stripe.Provider // this and the next two may be nil
@@ -118,9 +117,8 @@ func (d *Daemon) configureListeners(s *cashier.Settings) {
 	host, _, err := net.SplitHostPort(cfg.Listen)
 	s.Want(err == nil && (cfg.CertFile != "" || cashier.IsLoopback(host)), "listen", "host:port, on loopback unless there is a cert_file", cfg.Listen)
 	if cfg.CertFile != "" || cfg.KeyFile != "" {
-		pair, err := tlsca.LoadPair("", cfg.CertFile, cfg.KeyFile)
+		d.certificate, err = tlsca.LoadPair("", cfg.CertFile, cfg.KeyFile)
 		s.Check("certificate", err)
-		d.tls = &tls.Config{GetCertificate: pair.GetCertificate}
 	}
 }
 

@@ -10,9 +10,9 @@ import (
 	"github.com/joulecloud/joule/settlement/cashier"
 )
 
-func metricsHandler(c *cashier.Cashier) http.Handler {
+func (d *Daemon) metrics() http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		status, err := c.Status()
+		status, err := d.cashier.Status()
 		if err != nil {
 			http.Error(w, err.Error(), http.StatusInternalServerError)
 			return
@@ -20,6 +20,10 @@ func metricsHandler(c *cashier.Cashier) http.Handler {
 		registry := prometheus.NewRegistry()
 		for _, p := range status.Providers {
 			measure(registry, p, status.Items)
+		}
+		if d.certificate != nil {
+			registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "joule_cashier_certificate_expiry_timestamp_seconds", Help: "When the certificate in cert_file ends, Unix time."},
+				func() float64 { return float64(d.certificate.NotAfter().Unix()) }))
 		}
 		promhttp.HandlerFor(registry, promhttp.HandlerOpts{}).ServeHTTP(w, r)
 	})

@@ -50,15 +50,15 @@ func (d *Daemon) listen(serve func(net.Listener, http.Handler)) error {
 	if err != nil {
 		return err
 	}
-	if d.tls != nil {
-		l = tls.NewListener(l, d.tls)
+	if d.certificate != nil {
+		l = tls.NewListener(l, &tls.Config{GetCertificate: d.certificate.GetCertificate})
 	}
 	serve(l, d.public())
 	if d.cfg.Metrics != "" {
 		if l, err = net.Listen("tcp", d.cfg.Metrics); err != nil {
 			return err
 		}
-		serve(l, metricsHandler(d.cashier))
+		serve(l, d.metrics())
 	}
 	if l, err = d.cfg.listenOnSocket(); err == nil {
 		serve(l, d.control())
