@@ -24,7 +24,7 @@ func (b *builder) cashier() *cli.Command {
 	id := []string{"ID"}
 	for _, l := range []leaf{
 		{name: "status", usage: "show the providers, and every payment that is open or waits for a person", run: cashierStatus},
-		{name: "import", usage: "book a bank's statements (camt.053); repeats are harmless", args: []string{"FILE"}, run: importStatements},
+		{name: "import", usage: "book a bank's statements (camt.053); repeats are harmless", args: []string{"FILE", "[FILE…]"}, run: importStatements},
 		{name: "compare", usage: "compare each provider's own list with the ledger now", run: compareProviders},
 		{name: "assign", usage: "say whose a held deposit is", args: []string{"ID", "ACCOUNT"},
 			description: "Example: joule cashier assign bank:2026-11-30:4711 customer/acme",
@@ -130,14 +130,21 @@ func cashierStatus(in *invocation) error {
 	return in.value(status, writeBoth(t, itemTable(status.Items...)))
 }
 
+// importStatements stops at the first file that is refused. Those before it stay imported.
 func importStatements(in *invocation) error {
-	file, err := textfile.ReadBytes(in.arg(0), bank.FileBytesMax)
-	if err != nil {
-		return Invalid(err)
-	}
-	n, err := askCashier(in, daemon.Import, file)
-	if err != nil {
-		return err
+	var n bank.Imported
+	for _, path := range in.c.Args().Slice() {
+		file, err := textfile.ReadBytes(path, bank.FileBytesMax)
+		if err != nil {
+			return Invalid(err)
+		}
+		more, err := askCashier(in, daemon.Import, file)
+		if err != nil && in.c.NArg() > 1 {
+			return failed(ExitCode(err), "the files before it are imported; a repeat of them is harmless", "%s: %v", path, err)
+		} else if err != nil {
+			return err
+		}
+		n = bank.Imported{Deposits: n.Deposits + more.Deposits, Payouts: n.Payouts + more.Payouts, Held: n.Held + more.Held, Other: n.Other + more.Other, Known: n.Known + more.Known}
 	}
 	if n.Held > 0 {
 		defer in.hint(hintCashierStatus)

@@ -44,7 +44,7 @@ func (c *Cashier) Decide(ctx context.Context, dec Decision) (Line, error) {
 	}
 	i := slices.IndexFunc(c.desks, func(d *Desk) bool { return it != nil && d.provider.Name() == it.Provider })
 	if i < 0 {
-		return Line{}, InputError{fmt.Errorf("ID: no configured provider has %.200q", dec.ID)}
+		return Line{}, InputError{fmt.Errorf("ID: no configured provider has %.200q: `joule cashier status` lists the IDs", dec.ID)}
 	}
 	d := c.desks[i]
 	err := d.alone(func() error {

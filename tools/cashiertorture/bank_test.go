@@ -48,9 +48,14 @@ func TestBankTransfers(t *testing.T) {
 	w.runCashier(w.bankConfig())
 	_, page := w.fetch(http.MethodGet, strings.TrimSpace(w.as("ann", 0, "pay acme")), nil, nil)
 	code := regexp.MustCompile(`RF\d+`).FindString(page)
+	if _, page := w.fetch(http.MethodGet, "https://"+w.pageAddr+"/pay?customer=Acme", nil, nil); strings.Contains(page, iban) || !strings.Contains(page, "No customer") {
+		t.Errorf("a mistyped customer is told where to send money:\n%s", page)
+	}
 	first := w.statement(1, 0, bankLine{50, "for " + strings.ToLower(code[:7]) + " " + code[7:] + " 2026", ""}, bankLine{20, "hosting", ""}, bankLine{-3, "fee", ""}, bankLine{500, code, ""})
 	w.cashier(0, first, "deposits: 2, payouts: 0, held: 1, other debits: 1")
 	w.cashier(0, first, "deposits: 0", "imported before: 4")
+	w.cashier(0, first+" statement.xml", "imported before: 8")
+	w.cashier(2, first+" cashier.hcl", "cashier.hcl: want camt.053")
 	w.cashier(2, w.statement(1, 0, bankLine{51, code, ""}), "was 50.00 USD in an earlier statement")
 	w.cashier(2, "import cashier.hcl", "want camt.053")
 	t.Log("\n" + w.cashier(0, "status", "no customer's code", "hosting", "waits for approval"))

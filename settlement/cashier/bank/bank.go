@@ -39,7 +39,9 @@ type Provider struct {
 	every                time.Duration
 }
 
-var validBIC = regexp.MustCompile(`^[A-Z0-9]{4}[A-Z]{2}[A-Z0-9]{2}([A-Z0-9]{3})?$`)
+const bicForm = `[A-Z0-9]{4}[A-Z]{2}[A-Z0-9]{2}(?:[A-Z0-9]{3})?`
+
+var validBIC = regexp.MustCompile(`^` + bicForm + `$`)
 
 // New reads a configuration. The provider is usable if s has no fault.
 func New(c *Config, s *cashier.Settings) *Provider {

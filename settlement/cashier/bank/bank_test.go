@@ -1,6 +1,7 @@
 package bank
 
 import (
+	"cmp"
 	"encoding/xml"
 	"fmt"
 	"math/big"
@@ -109,5 +110,17 @@ func TestPain(t *testing.T) {
 	}
 	if got.Header.Sum != "21.00" || got.Header.Count != 2 || !reflect.DeepEqual(got.Batch.Transfers, want) {
 		t.Errorf("got %s", text)
+	}
+}
+
+func TestDestinationsAsPeopleWriteThem(t *testing.T) {
+	for rest, want := range map[string]string{
+		", SWIFT NWBKGB2L, Acme Ltd": "NWBKGB2L Acme Ltd", " bic:nwbkgb2l Acme Ltd": "NWBKGB2L Acme Ltd", "; Swift/BIC: NWBKGB2LXXX; Acme Ltd": "NWBKGB2LXXX Acme Ltd",
+		", Swift Holdings": " Swift Holdings", ", Bic Holdings, Inc": " Bic Holdings, Inc",
+	} {
+		got := transferOf(&cashier.Item{To: "GB82WEST12345698765432" + rest})
+		if bic := *cmp.Or(got.BIC, new("")); bic+" "+got.Name != want {
+			t.Errorf("%q: got %q and %q, want %q", rest, bic, got.Name, want)
+		}
 	}
 }

@@ -32,7 +32,7 @@ func (p *Provider) Takes(cur money.Currency, to string) bool {
 // Check implements cashier.Payer.
 func (*Provider) Check(it *cashier.Item) error {
 	if it.Amount%cashier.Cent != 0 {
-		return fmt.Errorf("amount: a bank pays whole cents, not %s", it.Value())
+		return fmt.Errorf("amount: a bank pays whole cents, not %s: `joule withdraw claim %d` and pay it by hand, or fail it so that its owner can ask for less", it.Value(), it.Withdrawal)
 	}
 	return nil
 }

@@ -72,12 +72,13 @@ func (p *Provider) pain(id string, now time.Time, payouts []*cashier.Item) ([]by
 }
 
 // afterIBAN matches the rest of a destination, as in "BIC COBADEFF, Acme Ltd, Berlin, DE". Each part may be missing.
-var afterIBAN = regexp.MustCompile(`(?s)^[ ,]*(?:BIC:? +([A-Z0-9]{4}[A-Z]{2}[A-Z0-9]{2}(?:[A-Z0-9]{3})?)\b[ ,]*)?(.*?)(?:, *([^,]{1,35}), *([A-Z]{2}))?$`)
+// A code has one case, which tells it from a name such as "Swift Holdings".
+var afterIBAN = regexp.MustCompile(`(?s)^[ ,;]*(?:(?i:BIC|SWIFT|BIC/SWIFT|SWIFT/BIC)(?:: *| +)(` + bicForm + `|` + strings.ToLower(bicForm) + `)\b[ ,;]*)?(.*?)(?:, *([^,]{1,35}), *([A-Z]{2}))?$`)
 
 func transferOf(it *cashier.Item) painTransfer {
 	iban, rest := payee.CutIBAN(it.To)
 	parts := afterIBAN.FindStringSubmatch(rest)
-	bic, name, town, country := parts[1], strings.TrimSpace(parts[2]), parts[3], parts[4]
+	bic, name, town, country := strings.ToUpper(parts[1]), strings.TrimSpace(parts[2]), parts[3], parts[4]
 	t := painTransfer{EndToEnd: it.Label(), Amount: xmlAmount{money.Number(money.USD, it.Amount), "USD"}, IBAN: iban,
 		Name: fmt.Sprintf("%.*s", nameMax, cmp.Or(name, path.Base(it.Account))), Text: "Payout " + it.Label()}
 	if bic != "" {

@@ -20,6 +20,14 @@ const (
 	checkoutsPerMinute   = 1200
 )
 
+const (
+	lookupTimeout = 5 * time.Second
+	noUSD         = "No customer of this name pays in USD."
+)
+
+// pageLimits keep visitors from using up the calls that Stripe and the servers allow the cashier.
+type pageLimits struct{ checkouts, lookups checkoutLimit }
+
 var (
 	//go:embed pay.html pay.css
 	pageFiles    embed.FS
@@ -40,9 +48,9 @@ type page struct {
 
 // public serves what the internet may reach.
 func (d *Daemon) public() http.Handler {
-	mux, limit := http.NewServeMux(), new(checkoutLimit)
+	mux, limits := http.NewServeMux(), new(pageLimits)
 	mux.Handle("GET /pay.css", http.FileServerFS(pageFiles))
-	mux.HandleFunc("GET /pay", func(w http.ResponseWriter, r *http.Request) { d.servePage(w, r, limit) })
+	mux.HandleFunc("GET /pay", func(w http.ResponseWriter, r *http.Request) { d.servePage(w, r, limits) })
 	if d.stripe != nil {
 		mux.Handle("POST /stripe", d.stripe.Webhook(d.desks[d.stripe]))
 	}
@@ -50,7 +58,7 @@ func (d *Daemon) public() http.Handler {
 }
 
 // servePage shows the ways to pay. With an amount it leads on to Checkout.
-func (d *Daemon) servePage(w http.ResponseWriter, r *http.Request, limit *checkoutLimit) {
+func (d *Daemon) servePage(w http.ResponseWriter, r *http.Request, limits *pageLimits) {
 	w.Header().Set("Content-Security-Policy", "default-src 'none'; style-src 'self'; frame-ancestors 'none'; base-uri 'none'")
 	w.Header().Set("Content-Type", "text/html; charset=utf-8")
 	w.Header().Set("Cache-Control", "no-store")
@@ -65,9 +73,16 @@ func (d *Daemon) servePage(w http.ResponseWriter, r *http.Request, limit *checko
 		status, p = http.StatusBadRequest, page{Problem: "This link names no customer. Use “Add money” in your dashboard."}
 	case p.Card && p.Amount != "":
 		var next string
-		if next, status, p.Problem = d.checkout(r.Context(), &p, limit); next != "" {
+		if next, status, p.Problem = d.checkout(r.Context(), &p, &limits.checkouts); next != "" {
 			http.Redirect(w, r, next, status)
 			return
+		}
+	case (p.Card || p.Bank != nil) && !p.Returned && limits.lookups.allow(p.Customer):
+		// Nobody should wire dollars that can't be booked or used. Without an answer the page shows all ways.
+		ctx, cancel := context.WithTimeout(r.Context(), lookupTimeout)
+		defer cancel()
+		if takesUSD, err := d.books.TakesUSD(ctx, p.Customer); err == nil && !takesUSD {
+			p.Card, p.Bank, p.Problem = false, nil, noUSD
 		}
 	}
 	w.WriteHeader(status)
@@ -86,7 +101,7 @@ func (d *Daemon) checkout(ctx context.Context, p *page, limit *checkoutLimit) (n
 	takesUSD, err := d.books.TakesUSD(ctx, p.Customer)
 	if err == nil && !takesUSD {
 		p.Card, p.Bank = false, nil
-		return "", http.StatusNotFound, "No customer of this name pays in USD."
+		return "", http.StatusNotFound, noUSD
 	}
 	if err == nil {
 		back := d.cfg.URL + "/pay?customer=" + p.Customer
