@@ -15,6 +15,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/joulecloud/joule/settlement/cashier"
+	"github.com/joulecloud/joule/settlement/money"
 	"github.com/joulecloud/joule/settlement/payee"
 )
 
@@ -30,6 +31,8 @@ type Config struct {
 	BIC     string `hcl:"bic"`
 	Outbox  string `hcl:"outbox,optional"`
 	Every   string `hcl:"every,optional"`
+
+	MinPayout string `hcl:"min_payout,optional"`
 }
 
 // Provider implements cashier.Payer.
@@ -37,6 +40,7 @@ type Provider struct {
 	holder, account, bic string
 	outbox               string // "": it pays nothing
 	every                time.Duration
+	minPayout            int64
 }
 
 const bicForm = `[A-Z0-9]{4}[A-Z]{2}[A-Z0-9]{2}(?:[A-Z0-9]{3})?`
@@ -46,6 +50,7 @@ var validBIC = regexp.MustCompile(`^` + bicForm + `$`)
 // New reads a configuration. The provider is usable if s has no fault.
 func New(c *Config, s *cashier.Settings) *Provider {
 	p := &Provider{holder: c.Holder, account: compact(c.Account), bic: compact(c.BIC), outbox: c.Outbox, every: s.Duration("bank.every", cmp.Or(c.Every, "1h"))}
+	p.minPayout = s.Amount("bank.min_payout", money.USD, cmp.Or(c.MinPayout, "1"))
 	_, err := payee.Check(c.Account)
 	s.Check("bank.account", err)
 	s.Want(p.account != "" && len(p.account) <= 34, "bank.account", "an IBAN or an account's number", c.Account)

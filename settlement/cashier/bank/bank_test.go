@@ -13,6 +13,7 @@ import (
 	"golang.org/x/text/encoding/unicode"
 
 	"github.com/joulecloud/joule/settlement/cashier"
+	"github.com/joulecloud/joule/settlement/money"
 )
 
 // sample has a batch in the forms of versions 02 and 08, two equal entries without a reference, a pending one and a reversal.
@@ -121,6 +122,15 @@ func TestDestinationsAsPeopleWriteThem(t *testing.T) {
 		got := transferOf(&cashier.Item{To: "GB82WEST12345698765432" + rest})
 		if bic := *cmp.Or(got.BIC, new("")); bic+" "+got.Name != want {
 			t.Errorf("%q: got %q and %q, want %q", rest, bic, got.Name, want)
+		}
+	}
+}
+
+func TestPayoutsThatAreHeld(t *testing.T) {
+	p := New(&Config{}, new(cashier.Settings))
+	for amount, says := range map[int64]string{100 * cashier.Cent: "<nil>", 99 * cashier.Cent: "below min_payout", 100*cashier.Cent + 1: "`joule withdraw claim 7`"} {
+		if err := p.Check(&cashier.Item{Payment: cashier.Payment{Currency: money.USD, Amount: amount}, Withdrawal: 7}); !strings.Contains(fmt.Sprint(err), says) {
+			t.Errorf("%d: got %v, want %s", amount, err, says)
 		}
 	}
 }

@@ -30,9 +30,12 @@ func (p *Provider) Takes(cur money.Currency, to string) bool {
 }
 
 // Check implements cashier.Payer.
-func (*Provider) Check(it *cashier.Item) error {
+func (p *Provider) Check(it *cashier.Item) error {
 	if it.Amount%cashier.Cent != 0 {
 		return fmt.Errorf("amount: a bank pays whole cents, not %s: `joule withdraw claim %d` and pay it by hand, or fail it so that its owner can ask for less", it.Value(), it.Withdrawal)
+	}
+	if it.Amount < p.minPayout {
+		return fmt.Errorf("amount: %s is below min_payout", it.Value())
 	}
 	return nil
 }
