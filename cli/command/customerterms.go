@@ -86,7 +86,7 @@ func closeCustomer(in *invocation) error {
 	}
 	toDo := ""
 	for _, w := range resp.GetWithdrawals() {
-		toDo += fmt.Sprintf("; withdrawal %d pays back %s to %s: claim it before you pay by hand", w.Id, amount(w.Currency, w.Amount), w.To)
+		toDo += fmt.Sprintf("; before you pay %s to %s by hand, claim withdrawal %d", amount(w.Currency, w.Amount), w.To, w.Id)
 	}
 	return in.done(resp, 0, "%s is closed%s", in.arg(0), toDo)
 }
