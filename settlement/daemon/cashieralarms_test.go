@@ -89,7 +89,9 @@ func cashierSeries(metric string) string {
 
 func TestEveryCashierAlarmRings(t *testing.T) {
 	t.Parallel()
-	promtool(t)
+	if promtool(t); testing.Short() {
+		t.Skip("runs a cashier, and promtool several times")
+	}
 	d := newCashierDrill(t)
 	d.do(&ledger.RequestWithdrawal{Party: ledger.PartyCustomer, Name: "acme", Currency: ledger.USD, Amount: 1e9, To: "DE89370400440532013000"})
 	d.eventually("all is well", func() error {
