@@ -178,6 +178,7 @@ func (d *Driver) StartTask(cfg *nomadpb.TaskConfig) (*nomadpb.TaskHandle, error)
 		d.abandon(cfg.Id)
 		return nil, &nomadplugin.StartError{Err: err, Recoverable: true}
 	}
+	d.reportBatchWait(cfg)
 	return &nomadpb.TaskHandle{Version: handleVersion, Config: cfg, State: nomadpb.TaskState_RUNNING, DriverState: state}, nil
 }
 

@@ -92,6 +92,7 @@ func (d *Driver) newExec(id string, command []string, tty bool) (*execCommand, e
 	if st.State != hostapi.StateRunning {
 		return nil, fmt.Errorf("exec in task %q: it is not running (%s)", taskName(id), st.State)
 	}
+	d.endBatchWait(id)
 	if st.Standby { // the command would freeze too, as soon as it joined the task's cgroup
 		return nil, fmt.Errorf("exec in task %q: %w", taskName(id), errFrozen)
 	}
