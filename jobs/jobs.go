@@ -23,6 +23,7 @@ const (
 	DeployPlainFile  = "deploy-plain.nomad.hcl"  // the same without Joule
 	PostgresFile     = "postgres.nomad.hcl"      // PostgreSQL with synchronous standbys
 	PgbenchFile      = "pgbench.nomad.hcl"       // a client that reaches it by its private name
+	RedisFile        = "redis.nomad.hcl"         // Redis with replicas
 )
 
 // Write writes a file into dir and returns its path.
