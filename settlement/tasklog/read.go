@@ -40,6 +40,7 @@ func (s *Store) Read(r *joulev1.ReadLogRequest) (_ *joulev1.ReadLogResponse, err
 	wanted := func(line *joulev1.LogLine) bool {
 		return line.UnixMs >= since && (r.LeaseId == 0 || line.LeaseId == r.LeaseId)
 	}
+	skipped := func(seg segment) bool { return r.LeaseId != 0 && seg.tasks.lacks(r.LeaseId, seg.end) }
 	var offset, newest int64
 	if id := ""; r.Cursor != "" {
 		if _, err := fmt.Sscanf(r.Cursor, cursorFormat, &id, &offset, &newest); err != nil {
@@ -49,13 +50,17 @@ func (s *Store) Read(r *joulev1.ReadLogRequest) (_ *joulev1.ReadLogResponse, err
 			offset, since = 0, max(since, newest+1)
 		}
 	} else if r.Tail > 0 {
-		if offset, err = l.tailOffset(int(r.Tail), wanted); err != nil {
+		if offset, err = l.tailOffset(int(r.Tail), skipped, wanted); err != nil {
 			return nil, err
 		}
 	}
 	out := &joulev1.ReadLogResponse{}
 	for _, seg := range l.segments {
 		if seg.end <= offset || len(out.Lines) > 0 {
+			continue
+		}
+		if skipped(seg) {
+			offset = seg.end
 			continue
 		}
 		overtaken := offset > 0 && seg.start > offset
@@ -74,8 +79,11 @@ func (s *Store) Read(r *joulev1.ReadLogRequest) (_ *joulev1.ReadLogResponse, err
 }
 
 // tailOffset returns where the last n wanted lines begin.
-func (l *jobLog) tailOffset(n int, wanted func(*joulev1.LogLine) bool) (int64, error) {
+func (l *jobLog) tailOffset(n int, skipped func(segment) bool, wanted func(*joulev1.LogLine) bool) (int64, error) {
 	for _, seg := range slices.Backward(l.segments) {
+		if skipped(seg) {
+			continue
+		}
 		var offsets []int64
 		if err := l.scan(seg, 0, func(offset int64, line *joulev1.LogLine) {
 			if wanted(line) {
@@ -103,6 +111,7 @@ func (l *jobLog) scan(seg segment, offset int64, visit func(offset int64, line *
 	defer func() { _ = f.Close() }()
 	offset = max(offset, seg.start)
 	rest, err := io.ReadAll(io.NewSectionReader(f, offset-seg.start, seg.end-offset))
+	whole, leases := offset == seg.start, map[uint64]bool{}
 	for len(rest) > 0 {
 		record, n := protowire.ConsumeBytes(rest)
 		line := &joulev1.LogLine{}
@@ -110,7 +119,10 @@ func (l *jobLog) scan(seg segment, offset int64, visit func(offset int64, line *
 			break
 		}
 		visit(offset, line)
-		rest, offset = rest[n:], offset+int64(n)
+		rest, offset, leases[line.LeaseId] = rest[n:], offset+int64(n), true
+	}
+	if whole && err == nil {
+		seg.tasks.set(leases, seg.end)
 	}
 	return err
 }

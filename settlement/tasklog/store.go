@@ -62,6 +62,7 @@ type jobLog struct {
 type segment struct {
 	start, end int64
 	written    time.Time
+	tasks      *taskSet
 }
 
 type stream struct {
@@ -89,7 +90,7 @@ func Open(dir string, capacity int64) (*Store, error) {
 		if info, err := os.Stat(filepath.Join(dir, path)); err == nil && nameErr == nil {
 			job := filepath.Dir(path)
 			l := s.log(filepath.Dir(job), filepath.Base(job))
-			l.segments = append(l.segments, segment{start, start + info.Size(), info.ModTime()})
+			l.segments = append(l.segments, segment{start, start + info.Size(), info.ModTime(), &taskSet{}})
 			s.charge(l, fileCost+info.Size())
 		}
 	}
@@ -168,7 +169,7 @@ func (s *Store) write(l *jobLog, records []byte, segmentBytes int64) error {
 		return nil
 	}
 	if n := len(l.segments); n == 0 || l.end() > l.segments[n-1].start && (!l.appending || l.end()-l.segments[n-1].start >= segmentBytes) {
-		l.segments = append(l.segments, segment{start: l.end(), end: l.end()})
+		l.segments = append(l.segments, segment{start: l.end(), end: l.end(), tasks: &taskSet{}})
 		s.charge(l, fileCost)
 	}
 	if err := os.MkdirAll(l.dir, 0o700); err != nil {

@@ -90,6 +90,21 @@ func TestRestartAfterATornWrite(t *testing.T) {
 	want(t, "lines", read(s, "acme", &joulev1.ReadLogRequest{}), numbers(1, 30))
 }
 
+func TestOneTasksLinesAreFoundWithoutReadingTheOthers(t *testing.T) {
+	dir := t.TempDir()
+	s := must(Open(dir, 1<<30))
+	say := func(n uint64) {
+		must(0, s.Append("acme", "../shop", 1<<20, []*joulev1.LogLine{{LeaseId: 9, Stream: "stdout", Position: n}}))
+	}
+	say(1)
+	add(s, "acme", 1<<20, 1, 5000)
+	want(t, "at first", read(s, "acme", &joulev1.ReadLogRequest{Tail: 100, LeaseId: 9}), []int{1})
+	middle := files(dir)[2] // reading it would now fail
+	must(0, errors.Join(os.Remove(middle), os.Mkdir(middle, 0o700)))
+	say(2)
+	want(t, "again", read(s, "acme", &joulev1.ReadLogRequest{Tail: 100, LeaseId: 9}), []int{1, 2})
+}
+
 func TestBounds(t *testing.T) {
 	const capacity = 1 << 20
 	dir := t.TempDir()
