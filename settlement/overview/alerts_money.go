@@ -94,9 +94,14 @@ func (q *queues) withdrawalAlerts(a *alerts, l *ledger.Ledger, now ledger.Time) 
 	fold(a, q.withdrawals, func(id ledger.WithdrawalID) *joulev1.Alert {
 		w, _ := l.Withdrawal(id)
 		account, _ := l.Account(w.Account)
-		return alert("withdrawal_waits", warning, &joulev1.Target{Kind: "withdrawal", Number: uint64(id)},
-			fmt.Sprintf("%s asked for a payout of %s, %s ago.", path.Base(account.Name), amount(w.Amount, w.Currency), span(between(w.Requested, now))),
-			fmt.Sprintf("`joule withdraw claim %d` reserves it for you and says where to. Pay it, then run `joule withdraw confirm %[1]d --ref REFERENCE`.", id))
+		text := fmt.Sprintf("%s asked for a payout of %s, %s ago.", path.Base(account.Name), amount(w.Amount, w.Currency), span(between(w.Requested, now)))
+		advice := fmt.Sprintf("`joule withdraw claim %d` reserves it for you and says where to. Pay it, then run `joule withdraw confirm %[1]d --ref REFERENCE`.", id)
+		if by := phrase(l.StartedBy(id)); by != "" {
+			text, advice = text+" "+by+" is paying it.", "Don't pay it by hand. If it takes long, run `joule cashier status` on the cashier's machine."
+		} else if by := phrase(l.ClaimedBy(id)); by != "" {
+			text, advice = text+" "+by+" is paying it.", fmt.Sprintf("Nobody else may pay it. Once it is paid: `joule withdraw confirm %d --ref REFERENCE`.", id)
+		}
+		return alert("withdrawal_waits", warning, &joulev1.Target{Kind: "withdrawal", Number: uint64(id)}, text, advice)
 	}, func(all *joulev1.Alert) {
 		all.Text = fmt.Sprintf("%s payouts wait, the oldest for %s.", number(len(q.withdrawals)), span(between(q.requested, now)))
 		all.Advice = "`joule withdraw list --open` lists them. For each, run `joule withdraw claim NUMBER`, pay it, then run `joule withdraw confirm NUMBER --ref REFERENCE`."

@@ -41,6 +41,8 @@ func TestManyAlertsFoldIntoOne(t *testing.T) {
 	wantAlerts(t, must(w.o.OperatorAlerts(ctx)), "WARNING withdrawal_waits: 4 payouts wait, the oldest for 4 hours.")
 	w.do(&ledger.ConfirmBatch{Withdrawals: []ledger.WithdrawalID{1, 3, 4}, Ref: "paid"})
 	wantAlerts(t, must(w.o.CashierAlerts(ctx)), "WARNING withdrawal_waits: acme asked for a payout of $1.00, 3 hours ago.")
+	w.do(&ledger.ClaimWithdrawal{Withdrawal: 2, Operator: "ann"})
+	wantAlerts(t, must(w.o.CashierAlerts(ctx)), "WARNING withdrawal_waits: acme asked for a payout of $1.00, 3 hours ago. ann is paying it.")
 }
 
 func TestAlertsWhenPayWaits(t *testing.T) {
