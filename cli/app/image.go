@@ -6,12 +6,10 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"os"
 	"os/exec"
 	"path"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -24,28 +22,7 @@ import (
 	"github.com/joulecloud/joule/settlement/refusal"
 )
 
-// IsDir reports whether source is written as a directory, and not as an image.
-func IsDir(source string) bool {
-	return strings.HasPrefix(source, ".") || strings.HasPrefix(source, "/") || strings.HasSuffix(source, "/")
-}
-
-var (
-	notInName = regexp.MustCompile(`[^a-z0-9]+`)
-	digest    = regexp.MustCompile(`(sha256:[0-9a-f]{12})[0-9a-f]{52}`)
-)
-
-// NameOf returns the name that an app gets from its image or directory.
-func NameOf(source string) (string, error) {
-	whole, _ := filepath.Abs(source)
-	if !IsDir(source) {
-		ref, err := name.ParseReference(source)
-		if err != nil {
-			return "", failure(refusal.ExitInvalid, "IMAGE: must be an image such as registry.example/shop:7, or a directory such as ./shop (got %.100q)", source)
-		}
-		whole = ref.Context().RepositoryStr()
-	}
-	return strings.Trim(notInName.ReplaceAllString(strings.ToLower(path.Base(whole)), "-"), "-"), nil
-}
+var digest = regexp.MustCompile(`(sha256:[0-9a-f]{12})[0-9a-f]{52}`)
 
 // ShortImage abbreviates the digests in a text.
 func ShortImage(text string) string { return digest.ReplaceAllString(text, "$1") }
@@ -89,27 +66,36 @@ func exposedPort(found *remote.Descriptor) int {
 	return ports[0]
 }
 
+func buildTag(repository, label string) (name.Tag, error) {
+	tag, err := name.NewTag(repository+":"+label, name.StrictValidation)
+	if err != nil || strings.HasPrefix(repository, "-") {
+		return tag, failure(refusal.ExitInvalid, "--registry: a directory's image needs a place that hosts can pull from, such as registry.example/acme (got %.100q)", strings.Trim(path.Dir(repository), "/"))
+	}
+	return tag, nil
+}
+
+// Unbuilt returns a name that stands for a directory's image in a dry run.
+func Unbuilt(repository string) (image string, _ error) {
+	tag, err := buildTag(repository, "to-be-built")
+	return tag.String(), err
+}
+
 // Build builds a directory's Dockerfile with buildah, or else docker, and pushes the image to a
 // repository. Each build has a tag of its own, so that the registry keeps it for a rollback.
 func Build(ctx context.Context, dir, repository string, log io.Writer) (image string, _ error) {
-	image = repository + ":" + time.Now().UTC().Format("20060102-150405")
-	tag, err := name.NewTag(image, name.StrictValidation)
-	if err != nil || strings.HasPrefix(image, "-") {
-		return "", failure(refusal.ExitInvalid, "--registry: a directory's image needs a place that hosts can pull from, such as registry.example/acme (got %.100q)", strings.Trim(path.Dir(repository), "/"))
+	tag, err := buildTag(repository, time.Now().UTC().Format("20060102-150405"))
+	if err != nil {
+		return "", err
 	}
+	image = tag.String()
 	dir, _ = filepath.Abs(dir)
-	files := []string{filepath.Join(dir, "Dockerfile"), filepath.Join(dir, "Containerfile")}
-	i := slices.IndexFunc(files, func(file string) bool { _, err := os.Stat(file); return err == nil })
-	if i < 0 {
-		return "", failure(refusal.ExitInvalid, "IMAGE: there is no %s", files[0])
-	}
 	builder, build, push := "buildah", []string{"build", "--layers"}, []string{"push"}
 	if _, err := exec.LookPath(builder); err != nil {
 		builder, build = "docker", build[:1]
 	} else if host, _, _ := net.SplitHostPort(tag.RegistryStr()); host == "localhost" || net.ParseIP(host).IsLoopback() {
 		push = append(push, "--tls-verify=false") // as docker does by itself
 	}
-	for _, args := range [][]string{append(build, "--file", files[i], "--tag", image, dir), append(push, image)} {
+	for _, args := range [][]string{append(build, "--file", dockerfile(dir), "--tag", image, dir), append(push, image)} {
 		cmd := exec.CommandContext(ctx, builder, args...)
 		cmd.Stdout, cmd.Stderr = log, log
 		if err := cmd.Run(); errors.Is(err, exec.ErrNotFound) {

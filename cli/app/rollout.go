@@ -89,13 +89,14 @@ func (r *rollout) judge(status string, current *api.Job) (done bool, _ error) {
 
 // tell passes on the news of the rollout's tasks, and counts their failures.
 func (r *rollout) tell(allocs []*api.AllocationListStub) {
+	s := specOf(r.job)
 	for _, a := range allocs {
 		if a.CreateIndex < r.registered.JobModifyIndex || a.DesiredStatus != api.AllocDesiredStatusRun {
 			continue
 		}
 		for _, state := range a.TaskStates {
 			for _, e := range state.Events {
-				text, failed := describe(e)
+				text, failed := describe(e, s)
 				if key := fmt.Sprint(a.ID, e.Time); text != "" && !r.told[key] {
 					r.told[key], r.progressed = true, time.Now()
 					if r.say(a.NodeName + ": " + text); failed {
@@ -110,17 +111,28 @@ func (r *rollout) tell(allocs []*api.AllocationListStub) {
 // routine matches the driver's events that every start has.
 var routine = regexp.MustCompile(`^(Image |Lease |Users reach |Active: |Standing by|Gave its slot)`)
 
+// awaited says what a running task still has to do, since a wrong port otherwise shows only at the start limit.
+func (s *Spec) awaited() string {
+	what := fmt.Sprintf("nothing listens on port %d yet (--port)", s.Port)
+	if s.Health != "" {
+		what = fmt.Sprintf("%s doesn't answer 200 on port %d yet (--health, --port)", s.Health, s.Port)
+	}
+	return fmt.Sprintf("it runs, but %s; it has %v for that, and `joule logs %s` shows its output", what, s.StartLimit, s.Name)
+}
+
 // describe words an event; "" for one that isn't worth telling.
-func describe(e *api.TaskEvent) (text string, failed bool) {
-	text = ShortImage(e.DisplayMessage)
-	if _, plain, ok := strings.Cut(text, " desc = "); ok { // gRPC's wrapping
+func describe(e *api.TaskEvent, s *Spec) (text string, failed bool) {
+	text, _, _ = strings.Cut(ShortImage(e.DisplayMessage), "; its log: nomad ") // which an app's token may not read
+	if _, plain, ok := strings.Cut(text, " desc = "); ok {                      // gRPC's wrapping
 		text = plain
 	}
 	switch e.Type {
 	case api.TaskReceived:
 		return "a task starts", false
 	case api.TaskDriverMessage:
-		if !routine.MatchString(text) {
+		if strings.HasPrefix(text, "It runs, and is shown as pending") {
+			return s.awaited(), false
+		} else if !routine.MatchString(text) {
 			return text, false
 		}
 	case api.TaskDriverFailure, api.TaskSetupFailure, api.TaskFailedValidation:

@@ -81,17 +81,20 @@ func (in *invocation) withApp(name string, mustExist bool, do func(*deployment) 
 
 func deploy(in *invocation) (err error) {
 	source, name := in.arg(0), ""
-	if source != "" {
+	if app.IsDir(source) && in.c.Bool("print") {
+		return invalid("deploy it, then use --name APP without IMAGE", "--print: needs an image, since it builds and pushes nothing")
+	} else if source != "" {
 		name, err = app.NameOf(source)
+		err = cmp.Or(app.CheckSource(source), err)
 	}
 	if err := cmp.Or(err, in.readSettings(new(app.Default()))); err != nil { // before anything is built
 		return err
 	}
 	switch name = cmp.Or(in.c.String("name"), name); {
+	case name == "" && source != "":
+		return invalid("", "--name: missing, and %q has no letters or digits to make one of", short(source))
 	case name == "":
 		return invalid("joule deploy IMAGE, or joule deploy --name APP to keep its image", "IMAGE: missing")
-	case app.IsDir(source) && (in.c.Bool("dry-run") || in.c.Bool("print")):
-		return invalid("deploy it, then use --name APP without IMAGE", "--dry-run, --print: need an image, since they build and push nothing")
 	}
 	return in.withApp(name, source == "", func(d *deployment) error {
 		s := *cmp.Or(d.old.Spec, new(app.Default()))
@@ -104,11 +107,21 @@ func deploy(in *invocation) (err error) {
 }
 
 func (d *deployment) setImage(s *app.Spec, source string) (err error) {
-	built := app.IsDir(source)
-	if built {
-		source, err = app.Build(d.c.Context, source, strings.TrimSuffix(d.c.String("registry"), "/")+"/"+d.name, d.deps.Err)
+	built, repository := app.IsDir(source), strings.TrimSuffix(d.c.String("registry"), "/")+"/"+d.name
+	switch {
+	case built && d.c.Bool("dry-run"):
+		s.PulledAt = ""
+		s.Image, err = app.Unbuilt(repository)
+		if err == nil && d.old.Spec == nil && !d.c.IsSet("port") {
+			d.hint("a dry run builds nothing: the port will be the one that the image exposes, if it has one")
+		}
+		return err
+	case built:
+		source, err = app.Build(d.c.Context, source, repository, d.deps.Err)
+	default:
+		err = d.old.CheckImage(source)
 	}
-	if source == "" {
+	if source == "" || err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(d.c.Context, d.timeout)
@@ -126,6 +139,8 @@ func (d *deployment) setImage(s *app.Spec, source string) (err error) {
 	}
 	if d.old.Spec == nil {
 		s.Port = cmp.Or(port, s.Port)
+	} else if port != 0 && port != s.Port && !d.c.IsSet("port") {
+		d.hint("the image exposes port %d, but the app keeps %d: --port changes that", port, s.Port)
 	}
 	return nil
 }

@@ -60,7 +60,7 @@ func newCustomer(t *testing.T, f *fixture) *customer {
 	c.token = strings.TrimSpace(string(token))
 	nomadToken, err := f.cluster.NewNomadToken(t.Context(), "acme", `namespace "acme" { capabilities = ["read-job", "submit-job"] }`)
 	succeed(t, err)
-	c.env = append(c.env, "JOULE_TOKEN_FILE="+c.write("token", c.token), "NOMAD_TOKEN="+nomadToken, "JOULE_NETWORK=none")
+	c.env = append(c.env, "JOULE_TOKEN_FILE="+c.write("token", c.token), "NOMAD_TOKEN="+nomadToken, "JOULE_NETWORK=none", "JOULE_REGISTRY=registry.invalid/acme")
 	return c
 }
 
@@ -158,6 +158,7 @@ func badVersions(c *customer) {
 	c.deploy("shop", "--env", "PAGE="+odd, "--max", "1")
 	c.serves("shop", odd)
 	c.types(3, "no other version", "rollback", "shop")
+	c.types(2, "write --name shop", "deploy", "shop", "--dry-run")
 	c.types(0, `→ "two"`, "deploy", "--name", "shop", "--env", "PAGE=two")
 	done, left := make(chan struct{}), make(chan struct{})
 	go func() {
@@ -243,6 +244,7 @@ func editsAndRoom(c *customer) {
 }
 
 func outlivesItsHost(c *customer) {
+	c.types(0, "no database", "logs", "shop", "--since", "2d")
 	follow := c.command("logs", "shop", "-f", "--output", "json")
 	out, err := follow.StdoutPipe()
 	succeed(c.T, cmp.Or(err, follow.Start()))

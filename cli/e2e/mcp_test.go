@@ -61,6 +61,8 @@ func agent(c *customer) {
 	}
 	blog := []any{"image", c.image, "name", "blog", "command", servePage, "env", []string{"PAGE=a, b"}, "min", 0, "max", 1}
 	e.calls("plan_deploy", true, "blog is new.*0.36 USD an hour.*dry run", blog...)
+	c.write("Dockerfile", "FROM scratch")
+	e.calls("plan_deploy", true, "registry.invalid/acme/site:to-be-built.*dry run", "image", c.dir, "name", "site")
 	e.calls("status", false, "blog", "app", "blog")
 	e.calls("deploy", true, "blog answers", blog...)
 	c.serves("blog", "a, b")

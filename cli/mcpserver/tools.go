@@ -54,10 +54,12 @@ type (
 		Domain        *string  `json:"domain,omitempty" jsonschema:"the customer's own domain names, with commas"`
 		Reach         *string  `json:"reach,omitempty" jsonschema:"private names of the services that it uses, each GROUP.JOB.internal, with commas"`
 		GPU           *string  `json:"gpu,omitempty" jsonschema:"a model such as H100, or any"`
+		GPUs          *int     `json:"gpus,omitempty" jsonschema:"how many of them each task has"`
 		MaxPrice      *string  `json:"max_price,omitempty" jsonschema:"USD per hour, such as base=0.36,gpu=2.5"`
 		Budget        *string  `json:"budget,omitempty" jsonschema:"USD at which it is stopped"`
 		OnlySuppliers *string  `json:"only_suppliers,omitempty" jsonschema:"suppliers' names, with commas"`
 		AuthSecret    *string  `json:"auth_secret,omitempty" jsonschema:"the secret with the login of a private registry"`
+		LogKeep       *int     `json:"log_keep,omitempty" jsonschema:"MiB of its last output that are kept, up to 64"`
 		StartLimit    *string  `json:"start_limit,omitempty" jsonschema:"how long a task may take to get ready, such as 20m"`
 	}
 )
@@ -107,7 +109,7 @@ func (s *server) addReadingTools() {
 		func(in fileInput) action { return run(s.line("estimate", in, "file")) })
 	addTool(s, "list_secrets", reads, "List the names of stored secrets.",
 		func(in none) action { return run(s.line("secret list", in, "")) })
-	addTool(s, "plan_deploy", reads, "Show what a deploy of an image would change and cost.",
+	addTool(s, "plan_deploy", reads, "Show what a deploy would change and cost. It builds nothing.",
 		func(in deployInput) action { return run(s.line("deploy --dry-run", in, "image")) })
 }
 

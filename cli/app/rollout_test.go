@@ -1,0 +1,21 @@
+package app
+
+import (
+	"testing"
+
+	"github.com/hashicorp/nomad/api"
+)
+
+func TestEventsNameFlagsAndNotNomadsCommands(t *testing.T) {
+	const hint = "; its log: nomad alloc fs 0123abcd alloc/logs/app.stderr.0"
+	s := Default()
+	s.Name = "shop"
+	for e, want := range map[*api.TaskEvent]string{
+		{Type: api.TaskDriverMessage, DisplayMessage: "It runs, and is shown as pending until it is ready" + hint}: "it runs, but nothing listens on port 8080 yet (--port); it has 5m0s for that, and `joule logs shop` shows its output",
+		{Type: api.TaskDriverFailure, DisplayMessage: "rpc error: code = Unknown desc = the task ended" + hint}:    "the task ended",
+	} {
+		if got, _ := describe(e, &s); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}

@@ -1,0 +1,31 @@
+package app
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+)
+
+func TestSourceIsNeverMistakenForAStrangersImage(t *testing.T) {
+	t.Chdir(t.TempDir())
+	if err := errors.Join(os.MkdirAll("apps/My Shop", 0o700), os.MkdirAll("apps/shop", 0o700), os.Mkdir("redis", 0o700), os.WriteFile("apps/My Shop/Containerfile", nil, 0o600),
+		os.WriteFile("apps/shop/Dockerfile", nil, 0o600), os.WriteFile("shop.nomad.hcl", nil, 0o600), os.WriteFile("nginx", nil, 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	for source, want := range map[string]string{
+		"./apps/My Shop": "<nil>", "apps/shop/": "<nil>", "apps/shop:latest": "<nil>", "redis": "<nil>", "nginx": "<nil>",
+		"apps/shop": "write ./apps/shop", "apps/shop/Dockerfile": "is a file", "./nginx": "is a file", "shop.nomad.hcl": "nomad job run", "./redis": "redis/Dockerfile",
+	} {
+		if got := fmt.Sprint(CheckSource(source)); !strings.Contains(got, want) {
+			t.Errorf("%s: got %q, want %q", source, got, want)
+		}
+	}
+	for image, refused := range map[string]bool{"registry.example:5000/redis:7": true, "acme/redis": true, "redis:7@sha256:00": false, "redis@sha256:00": false, "redis": false} {
+		a := &App{Spec: &Spec{Name: "redis", Image: image}}
+		if err := a.CheckImage("redis"); (err != nil) != refused || a.CheckImage("redis:latest") != nil {
+			t.Errorf("over %s: got %v", image, err)
+		}
+	}
+}
