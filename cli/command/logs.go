@@ -7,6 +7,7 @@ import (
 	"io"
 	"math"
 	"regexp"
+	"strconv"
 	"strings"
 	"time"
 
@@ -21,17 +22,32 @@ func (b *builder) logs() *cli.Command {
 		description: "| marks standard output, ! standard error, and * a task's start and end. JSON has one object on each line.",
 		flags: []cli.Flag{switchFlag("follow", "wait for new lines until Ctrl-C", "f"),
 			&cli.StringFlag{Name: "tail", Aliases: []string{"n"}, Usage: "begin this `NUMBER` of lines before the end, or all; default 100, with --since all"},
-			textFlag("since", "only lines of the last `TIME`, such as 30m"), textFlag("task", "only the task with this `LEASE`"), customerFlag()}})
+			textFlag("since", "only lines of the last `TIME`, such as 30m or 2d"), textFlag("task", "only the task with this `LEASE`"), customerFlag()}})
 }
+
+// sinceMs reads --since, which may be in days too: logs are kept for 30.
+func (in *invocation) sinceMs() (uint64, error) {
+	if number, inDays := strings.CutSuffix(in.c.String("since"), "d"); inDays {
+		if days, err := strconv.ParseUint(number, 10, 16); err == nil && days > 0 {
+			return days * 24 * uint64(time.Hour/time.Millisecond), nil
+		}
+	}
+	return in.durationFlag("since", time.Second)
+}
+
+// onlyNewLines reports whether the command is to print nothing of what is there already.
+func (in *invocation) onlyNewLines() bool { return in.c.String("tail") == "0" && in.c.Bool("follow") }
 
 func (in *invocation) logRequest() (*joulev1.ReadLogRequest, error) {
 	req := &joulev1.ReadLogRequest{Job: in.arg(0), Tail: 100}
-	ms, err := in.durationFlag("since", time.Second)
+	ms, err := in.sinceMs()
 	if ms > 0 {
 		req.SinceUnixMs, req.Tail = time.Now().UnixMilli()-int64(ms), 0
 	}
 	if tail := in.c.String("tail"); tail == "all" {
 		req.Tail = 0
+	} else if in.onlyNewLines() {
+		req.Tail = 1 // the API has no cursor without a line
 	} else if tail != "" {
 		n, tailErr := parseUint("--tail", tail, 1, uint32Max)
 		req.Tail, err = uint32(n), cmp.Or(err, tailErr)
@@ -81,6 +97,9 @@ func (in *invocation) printLog(req *joulev1.ReadLogRequest, resp *joulev1.ReadLo
 			return err
 		}
 		in.hint("there are no such lines. The servers keep the output of apps, and of other jobs that have log_keep in their config")
+	}
+	if req.Cursor == "" && in.onlyNewLines() {
+		return nil
 	}
 	return in.print(func(w io.Writer) error { return writeLogLines(w, resp.Lines, in.json) })
 }
