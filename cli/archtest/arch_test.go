@@ -64,7 +64,7 @@ var table = map[string]rule{
 	"settlement/server": {
 		ours:   append([]string{"settlement/frames", "settlement/secrets", "settlement/tasklog", "settlement/order", "settlement/access", "settlement/courier", "settlement/payee", "settlement/ledger", "settlement/wire", "settlement/bill", "settlement/journal", "settlement/backup", "settlement/cluster", "settlement/leader/failover", "settlement/node", "settlement/nomad", "settlement/money", "settlement/refusal", "settlement/report", "settlement/services", "settlement/textfile", "settlement/witness", "settlement/overview", "settlement/vitals"}, apis...),
 		theirs: []string{"google.golang.org/protobuf", "connectrpc.com/connect"}},
-	"settlement/dashboard": {ours: append([]string{"settlement/access", "settlement/csvtext", "settlement/invoice", "settlement/money", "settlement/refusal"}, apis...), theirs: []string{"connectrpc.com/connect"}},
+	"settlement/dashboard": {ours: append([]string{"settlement/access", "settlement/csvtext", "settlement/invoice", "settlement/money", "settlement/refusal", "settlement/textfile"}, apis...), theirs: []string{"connectrpc.com/connect"}},
 	"settlement/services":  {ours: []string{"settlement/ledger", "settlement/nomad", "settlement/witness"}},
 	"settlement/gateway":   {ours: append([]string{"settlement/client", "settlement/tunnel"}, apis...), theirs: []string{"github.com/miekg/dns", "golang.org/x/net/http/httpguts", "google.golang.org/protobuf"}},
 	"settlement/gateway/daemon": {ours: append([]string{"keepalive", "settlement/access", "settlement/client", "settlement/gateway", "settlement/reload", "settlement/textfile", "settlement/tlsca", "settlement/tunnel"}, apis[:1]...),
@@ -90,7 +90,7 @@ var table = map[string]rule{
 		theirs: []string{"github.com/prometheus/client_golang"}},
 	"settlement/backup/schedule": {ours: []string{"keepalive", "settlement/backup", "settlement/vitals"},
 		theirs: []string{"github.com/rhnvrm/simples3"}},
-	"settlement/overview": {ours: []string{"settlement/tasklog", "settlement/api/joule/v1", "settlement/cluster", "settlement/journal", "settlement/ledger", "settlement/money", "settlement/node",
+	"settlement/overview": {ours: []string{"settlement/tasklog", "settlement/textfile", "settlement/api/joule/v1", "settlement/cluster", "settlement/journal", "settlement/ledger", "settlement/money", "settlement/node",
 		"settlement/nomad", "settlement/order", "settlement/services", "settlement/vitals", "settlement/witness"}},
 	"settlement/vitals":    {ours: []string{"settlement/textfile"}, theirs: []string{"golang.org/x/sys/unix"}},
 	"settlement/tlsca":     {ours: []string{"settlement/reload", "settlement/textfile"}},

@@ -38,7 +38,7 @@ func listApps(in *invocation, customer string) error {
 	err = in.result(resp, 0, func(w io.Writer) error {
 		t := reportTable([]string{"app", "state", "address"}, "TASKS", "USD AN HOUR", "USD SO FAR")
 		for _, j := range resp.Jobs {
-			t.Row(j.Name, j.Condition.GetSummary(), cmp.Or(cmp.Or(j.Urls...), "-"), fmt.Sprint(j.OpenLeases), roundedUp(float64(j.CostNusdPerHour)), roundedUp(float64(j.ChargedNusd)))
+			t.Row(j.Name, j.Condition.GetSummary(), cmp.Or(cmp.Or(j.Addresses()...), "-"), fmt.Sprint(j.OpenLeases), roundedUp(float64(j.CostNusdPerHour)), roundedUp(float64(j.ChargedNusd)))
 		}
 		return t.Write(w)
 	})
@@ -58,8 +58,8 @@ func jobFields(j *joulev1.Job) *output.Fields {
 	if advice := j.Condition.GetAdvice(); advice != "" {
 		f.Add("to do", "%s", advice)
 	}
-	for _, url := range j.Urls {
-		f.Add("address", "%s", url)
+	for _, address := range j.Addresses() {
+		f.Add("address", "%s", address)
 	}
 	f.Add("cost", "%s; %s USD so far", hourAndMonth(j.CostNusdPerHour), roundedUp(float64(j.ChargedNusd)))
 	if j.BudgetNusd > 0 {

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"io"
-	"strings"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -53,9 +52,7 @@ func top(in *invocation) error {
 
 func writeTop(w io.Writer, m *joulev1.JobMetrics) error {
 	f := jobFields(m.Job)
-	if len(m.Services) > 0 {
-		addRequests(f, m.Services)
-	}
+	addTraffic(f, m)
 	for _, e := range m.Failovers {
 		f.Add("failover", "%s %s", moment(e.UnixMs), e.Text)
 	}
@@ -76,27 +73,22 @@ func writeTop(w io.Writer, m *joulev1.JobMetrics) error {
 	return writeFieldsAndTable(w, f, t)
 }
 
-func addRequests(f *output.Fields, services []*joulev1.ServiceMetrics) {
-	sum, inFlight, waiting := joulev1.NewAnswers(), uint32(0), uint32(0)
-	for _, s := range services {
-		sum, inFlight, waiting = sum.Add(s.LastMinute), inFlight+s.InFlight, waiting+s.Waiting
+func addTraffic(f *output.Fields, m *joulev1.JobMetrics) {
+	if tcp := m.Traffic(true); tcp != nil {
+		f.Add("connections", "%d from outside, %d from tasks, %d waiting", tcp.Connections, tcp.InFlight, tcp.Waiting)
 	}
-	f.Add("requests", "%d in the last minute; now %d in flight, %d waiting", sum.Latency.Count(), inFlight, waiting)
-	if len(sum.Statuses) == 0 {
+	http := m.Traffic(false)
+	if http == nil {
 		return
 	}
-	var statuses []string
-	for _, s := range sum.Statuses {
-		statuses = append(statuses, fmt.Sprintf("%d × %d", s.Count, s.Code))
+	answers := http.LastMinute
+	f.Add("requests", "%d in the last minute; now %d in flight, %d waiting", answers.Latency.Count(), http.InFlight, http.Waiting)
+	if http.Connections > 0 {
+		f.Add("WebSockets", "%d open", http.Connections)
 	}
-	f.Add("status", "%s", strings.Join(statuses, ", "))
-	f.Add("latency", "%s, %s", percentile(sum.Latency, 50), percentile(sum.Latency, 99))
-	f.Add("wait", "%s, %s", percentile(sum.Wait, 50), percentile(sum.Wait, 99))
-}
-
-func percentile(h *joulev1.Histogram, p int64) string {
-	if d, ok := h.Percentile(p); ok {
-		return fmt.Sprintf("p%d ≤ %v", p, d)
+	if len(answers.Statuses) > 0 {
+		f.Add("status", "%s", answers.StatusList())
+		f.Add("latency", "%s", answers.Latency.Percentiles())
+		f.Add("wait", "%s", answers.Wait.Percentiles())
 	}
-	return fmt.Sprintf("p%d > 5m", p)
 }

@@ -3,6 +3,7 @@ package e2e
 import (
 	"crypto/ed25519"
 	"fmt"
+	"net/http"
 	"net/url"
 	"os"
 	"os/exec"
@@ -22,7 +23,8 @@ import (
 	"github.com/joulecloud/joule/tools/sampledata"
 )
 
-// tourJobs are a service that can only run on home-lab's two hosts, and a job that fits nowhere.
+// tourJobs are a service that can only run on home-lab's two hosts, a job that fits nowhere, and
+// a TCP service.
 var tourJobs = []string{`
 job "chat" {
   group "web" {
@@ -38,6 +40,7 @@ job "chat" {
         image      = "IMAGE"
         entrypoint = ["/bin/page"]
         budget     = "500.00"
+        log_keep   = "1m"
         pool {
           active     = 1
           ready_http = "http://127.0.0.1:8080/"
@@ -53,6 +56,26 @@ job "train" {
     driver = "joule"
     config { command = "/bin/true" }
     resources { memory = 8000000 }
+  }
+}`, `
+job "cache" {
+  group "redis" {
+    constraint {
+      attribute = "${attr.driver.joule.host}"
+      regexp    = "rack"
+    }
+    task "serve" {
+      driver = "joule"
+      config {
+        image      = "IMAGE"
+        entrypoint = ["/bin/page"]
+        pool { active = 1 }
+        service {
+          port     = 8080
+          protocol = "tcp"
+        }
+      }
+    }
   }
 }`}
 
@@ -87,7 +110,7 @@ func TestDashboardTour(t *testing.T) {
 
 func clusterWithHistory(t *testing.T) *fixture {
 	f := ownFixture(t)
-	cfg := devcluster.Config{GatewayDomain: "run.example.com", ServerExtra: `add_money_url = "https://pay.example.com/?for={customer}"` + "\n"}
+	cfg := devcluster.Config{GatewayDomain: "run.example.com", GatewayTCP: true, ServerExtra: `add_money_url = "https://pay.example.com/?for={customer}"` + "\n"}
 	var keys []ed25519.PrivateKey
 	for _, h := range sampledata.Hosts {
 		dir := filepath.Join(f.dir, h.Name, "hostd")
@@ -144,6 +167,16 @@ func (r *tour) visit(link, name, pattern string) {
 
 func linkTo(end string) string { return fmt.Sprintf(`a[href$=%q]`, end) }
 
+// requestUntil asks a service for its page until the open job's facts match.
+func (r *tour) requestUntil(host, pattern string) {
+	r.Helper()
+	user := &customer{T: r.T}
+	r.awaitText("#facts", pattern, func(text string) bool {
+		user.fetch(http.DefaultClient, "http://"+r.f.cluster.Gateway.Addr, host, "")
+		return regexp.MustCompile("(?s)" + pattern).MatchString(text)
+	})
+}
+
 func (r *tour) asCustomer() {
 	r.signIn("acme-team", "--role", "customer", "--subject", "acme")
 	r.shows("h1", `^\$[\d.]+ left. Nothing runs`)
@@ -163,8 +196,12 @@ func (r *tour) asCustomer() {
 	r.visit(`#tasks a`, "customer-lease", `ms × \d+ nUSD/h`)
 
 	r.f.nomad(r.T, "job", "run", "-detach", r.file("job.hcl", tourJobs[1]))
-	r.visit(linkTo("/jobs"), "customer-jobs", `train\s+waits.*memory.*Budgets.*\$500\.00.*nightly`)
+	r.f.nomad(r.T, "job", "run", "-detach", r.file("job.hcl", strings.Replace(tourJobs[2], "IMAGE", image, 1)))
+	r.visit(linkTo("/jobs"), "customer-jobs", `redis--cache--acme.*train\s+waits.*memory.*Budgets.*\$500\.00.*nightly`)
+	r.visit(linkTo("=cache"), "customer-tcp-job", `redis--cache--acme\.run\.example\.com:\d+.*redis\.cache\.internal.*0 from outside`)
+	r.press(linkTo("/jobs"), kb.Enter)
 	r.press(linkTo("=chat"), kb.Enter)
+	r.shows("#log", "listening on")
 	r.dead = r.f.whole(r.T, "chat", "").Members[0].Host
 	for _, h := range r.f.cluster.Hosts {
 		if h.Name == r.dead {
@@ -173,7 +210,9 @@ func (r *tour) asCustomer() {
 	}
 	r.shows("#events", "from "+r.dead+" to desk-.: the host fell silent")
 	r.shows("#tasks", "silent")
-	r.shows("#log", "listening on")
+	r.shows("#log", `started \(`+r.dead+`\)`)
+	r.requestUntil("web--chat--acme.run.example.com", `Requests\s+\d+ in the last minute.*× 200; p50`)
+	r.shows("#tasks", `cores\s+\d+ of \d+ MiB`)
 	r.check("customer-job")
 
 	r.visit(linkTo("/report"), "customer-spend", "spent in the last 30 days")

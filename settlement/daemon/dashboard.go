@@ -17,12 +17,12 @@ func (c *Config) withDashboard(ctx context.Context, api http.Handler, log *slog.
 	if !c.Dashboard {
 		return api
 	}
-	return dashboard.Handler(api, dashboard.Config{AddMoneyURL: c.AddMoneyURL, Closing: ctx.Done()}, log)
+	return dashboard.Handler(api, dashboard.Config{Closing: ctx.Done()}, log)
 }
 
 func (c *Config) validateAddMoneyURL() error {
 	if u, err := url.Parse(c.AddMoneyURL); c.AddMoneyURL != "" && (err != nil || u.Scheme != "https" || u.Host == "") {
-		return fmt.Errorf("add_money_url: want an address such as https://pay.example.com/?for=%s, got %q", dashboard.CustomerPlaceholder, c.AddMoneyURL)
+		return fmt.Errorf("add_money_url: want an address such as https://pay.example.com/?for={customer}, got %q", c.AddMoneyURL)
 	}
 	return textfile.CheckPasted("add_money_url", c.AddMoneyURL)
 }

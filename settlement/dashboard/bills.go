@@ -15,6 +15,7 @@ func billsPage(v *visit) page {
 	slices.Reverse(invoices)
 	return page{template: "bills", Title: "Bills", Section: "Bills", Live: true, data: data{
 		"Months":   months,
+		"PayURL":   v.addMoneyURL(v.customerSummary()),
 		"Invoices": invoices,
 		"Payments": call(v, v.api.ListPayments, &joulev1.ListPaymentsRequest{Customer: v.Customer}),
 	}}

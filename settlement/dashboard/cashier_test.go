@@ -18,7 +18,11 @@ func TestPagesShowTheCashiersWork(t *testing.T) {
 	must(s.api.StartPayout(ctx, &joulev1.StartPayoutRequest{Key: "4", WithdrawalId: 1, Currency: usd, Amount: 40e9, To: "bank"}))
 	must(s.api.ReversePayment(ctx, &joulev1.ReversePaymentRequest{Key: "5", Customer: "c", AmountNusd: 33e9, Ref: "du_1", Why: "disputed",
 		Deposits: []*joulev1.ReversedDeposit{{Ref: "pi_1", AmountNusd: 50e9}}}))
-	b.get("/customers/c").has(http.StatusOK, `/pay?customer=c">Add money`).has(http.StatusOK, "23.00")
+	b.get("/customers/c").has(http.StatusOK, `/pay?customer=c">Add money`).has(http.StatusOK, "23.00").has(http.StatusOK, "<code>joule pay c</code>")
+	if a := s.signIn("auditor", "").get("/customers/c/bills"); strings.Contains(a.text, "Add money") {
+		t.Error("an auditor is asked for money")
+	}
+	b.get("/").has(http.StatusOK, " is paying it.")
 	b.get("/customers/c/bills").has(http.StatusOK, "deposit taken back<td>du_1")
 	if a := b.get("/withdrawals/1").has(http.StatusOK, "paying this automatically"); strings.Contains(a.text, "Book it as paid") {
 		t.Error("the page offers what the ledger refuses")

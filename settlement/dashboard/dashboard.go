@@ -15,13 +15,9 @@ import (
 	"github.com/joulecloud/joule/settlement/api/joule/v1/joulev1connect"
 )
 
-// CustomerPlaceholder stands for the customer's name in Config.AddMoneyURL.
-const CustomerPlaceholder = "{customer}"
-
 // Config holds the dashboard's settings.
 type Config struct {
-	AddMoneyURL string          // the operator's page for card payments; "": there is none
-	Closing     <-chan struct{} // closing it ends all streams, so that the server can shut down
+	Closing <-chan struct{} // closing it ends all streams, so that the server can shut down
 }
 
 type dashboard struct {

@@ -23,6 +23,8 @@ var templateFuncs = template.FuncMap{
 	"cores": cores, "gib": gib, "mainPrice": mainPrice, "priceUnit": priceUnit, "tone": tone, "sentence": sentence, "withCode": withCode, "some": some,
 	"customerURL": customerURL, "supplierURL": supplierURL, "jobURL": jobURL, "hostURL": hostURL, "targetURL": targetURL,
 	"newKey": rand.Text, "rounded": rounded, "invoiceTitle": invoice.Title, "invoiceAmount": invoice.Signed, "percent": money.FormatPPM,
+	"processors": processors, "memory": memory,
+	"clock":   func(unixMs int64) string { return time.UnixMilli(unixMs).UTC().Format("2 Jan 15:04:05") },
 	"running": func(nusd int64) string { return withDollar(decimal(nusd, 4)) },
 	"ago":     func(ms int64) string { return duration(uint64(ms)) + " ago" },
 	"minus":   func(a, b int64) int64 { return a - b },
@@ -154,17 +156,39 @@ func upToTwoDecimals(x float64) string {
 func cores(milli uint32) string { return upToTwoDecimals(float64(milli) / 1000) }
 func gib(mib uint32) string     { return upToTwoDecimals(float64(mib) / 1024) }
 
+// processors writes the cores and the GPU that a task uses, as far as its host has said.
+func processors(r *joulev1.TaskReading) string {
+	var parts []string
+	if r.MilliCores != nil {
+		parts = append(parts, fmt.Sprintf("%.2f cores", float64(*r.MilliCores)/1000))
+	}
+	if r.GpuBusyPercent != nil {
+		parts = append(parts, fmt.Sprintf("%d%% GPU", *r.GpuBusyPercent))
+	}
+	return strings.Join(parts, ", ")
+}
+
+func memory(t *joulev1.TaskMetrics) string {
+	if t.Reading.MemoryBytes == nil {
+		return ""
+	}
+	return digits((*t.Reading.MemoryBytes+1<<20-1)>>20) + " of " + digits(t.MemoryMib) + " MiB"
+}
+
 // mainPrice writes the hourly price by which people compare hosts.
-func mainPrice(p *joulev1.Prices) string {
-	switch {
+func mainPrice(h *joulev1.HostSummary) string {
+	switch p := h.Offer; {
 	case p == nil:
 		return "no offer"
+	case len(h.GpuPrices.GetModels()) > 0: // no model costs more than the offer says
+		return "up to " + exactUSD(p.GpuNusdPerHour) + " a GPU"
 	case p.GpuNusdPerHour > 0:
 		return exactUSD(p.GpuNusdPerHour) + " a GPU"
 	case p.CpuNusdPerHour > p.BaseNusdPerHour:
 		return exactUSD(p.CpuNusdPerHour) + " a core"
+	default:
+		return exactUSD(p.BaseNusdPerHour) + " a task"
 	}
-	return exactUSD(p.BaseNusdPerHour) + " a task"
 }
 
 // priceUnit says what the price of a dimension is for.

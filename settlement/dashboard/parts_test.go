@@ -21,6 +21,8 @@ func TestFormats(t *testing.T) {
 		{usd(-120 * nano), "−$120.00"}, {exactUSD(math.MaxInt64), "$9,223,372,036.854775807"}, {allDigits(cent), "0.010000000"},
 		{joule(24_082 * nano), "24,082 JOULE"}, {worth(24_082*nano, 5*cent), "$1,204.10"}, {worth(nano, 0), "1 JOULE"},
 		{duration(2321), "2.3 s"}, {duration(3_660_000), "1 h 1 min"}, {cores(20), "0.02"}, {some(strings.Fields("a b c d e")), "a, b, c and 2 more"},
+		{mainPrice(&joulev1.HostSummary{Offer: &joulev1.Prices{GpuNusdPerHour: nano}, GpuPrices: &joulev1.GpuPrices{Models: make([]*joulev1.GpuPrice, 1)}}), "up to $1.00 a GPU"},
+		{processors(&joulev1.TaskReading{MilliCores: new(uint64(1500)), GpuBusyPercent: new(uint32(80))}), "1.50 cores, 80% GPU"},
 		{until(-time.Hour), "for 0 minutes"}, {until(80 * time.Minute), "for 1 hour"}, {until(8 * 24 * time.Hour), "until Thursday, 31 December"},
 	} {
 		if got := strings.ReplaceAll(c[0], noBreakSpace, " "); got != c[1] {

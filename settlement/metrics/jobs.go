@@ -21,6 +21,7 @@ var (
 	appWait     = prometheus.NewDesc("joule_app_wait_seconds", "Histogram of the part of it spent waiting for a task.", serviceLabels, nil)
 	appInFlight = prometheus.NewDesc("joule_app_requests_in_flight", "Requests at tasks.", serviceLabels, nil)
 	appWaiting  = prometheus.NewDesc("joule_app_requests_waiting", "Requests that wait for a task.", serviceLabels, nil)
+	appSockets  = prometheus.NewDesc("joule_app_connections_open", "WebSockets, or a TCP service's connections from outside.", serviceLabels, nil)
 	appCost     = prometheus.NewDesc("joule_app_hourly_cost_usd", "What its tasks cost an hour, at their pace so far.", jobLabels, nil)
 	appCharged  = prometheus.NewDesc("joule_app_charged_usd_total", "What it has cost.", jobLabels, nil)
 	appFailover = prometheus.NewDesc("joule_app_last_failover_timestamp_seconds", "When a standby last took over from a failed task or host; 0: not among its last 20 events.", jobLabels, nil)
@@ -41,7 +42,7 @@ func JobsHandler(r *joulev1.GetJobMetricsResponse) http.Handler {
 type jobsCollector struct{ *joulev1.GetJobMetricsResponse }
 
 func (jobsCollector) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{appRequests, appLatency, appWait, appInFlight, appWaiting, appCost, appCharged, appFailover, taskStandby, taskCPU, taskMemory, taskGPU} {
+	for _, d := range []*prometheus.Desc{appRequests, appLatency, appWait, appInFlight, appWaiting, appSockets, appCost, appCharged, appFailover, taskStandby, taskCPU, taskMemory, taskGPU} {
 		ch <- d
 	}
 }
@@ -71,6 +72,7 @@ func constGauge(d *prometheus.Desc, value float64, labels ...string) prometheus.
 func collectService(ch chan<- prometheus.Metric, s *joulev1.ServiceMetrics, labels ...string) {
 	ch <- constGauge(appInFlight, float64(s.InFlight), labels...)
 	ch <- constGauge(appWaiting, float64(s.Waiting), labels...)
+	ch <- constGauge(appSockets, float64(s.Connections), labels...)
 	for _, status := range s.Total.Statuses {
 		ch <- prometheus.MustNewConstMetric(appRequests, prometheus.CounterValue, float64(status.Count), append(labels, fmt.Sprint(status.Code))...)
 	}

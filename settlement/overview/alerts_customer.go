@@ -78,12 +78,12 @@ func (w *workload) moneyAlerts(a *alerts, starved string) {
 	case w.barred():
 		a.add("customer_"+c.Status, critical, self, "The account is "+c.Status+", so no task can run.", adviceResume)
 	case c.DebtNusd > 0:
-		a.add("debt", critical, self, "No new task starts until a debt of "+dollars(c.DebtNusd)+" is paid: a payment or credit line was taken back.", adviceMoney)
+		a.add("debt", critical, self, "No new task starts until a debt of "+dollars(c.DebtNusd)+" is paid: a payment or credit line was taken back.", w.adviceMoney())
 	case starved != "":
-		a.add(codeNoMoney, critical, self, "The money has run out, so "+starved+" can't run.", adviceMoney)
+		a.add(codeNoMoney, critical, self, "The money has run out, so "+starved+" can't run.", w.adviceMoney())
 	case c.Left == 0:
-		a.add(codeNoMoney, warning, self, "There is no money in the account, so no task can start.", adviceMoney)
+		a.add(codeNoMoney, warning, self, "There is no money in the account, so no task can start.", w.adviceMoney())
 	case c.RunsOutUnixMs != 0 && lasts < moneyWarning:
-		a.add("money_low", warning, self, fmt.Sprintf("At %s an hour the money runs out in %s, and then all tasks stop.", dollars(c.CostNusdPerHour), span(lasts)), adviceMoney)
+		a.add("money_low", warning, self, fmt.Sprintf("At %s an hour the money runs out in %s, and then all tasks stop.", dollars(c.CostNusdPerHour), span(lasts)), w.adviceMoney())
 	}
 }

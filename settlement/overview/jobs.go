@@ -65,6 +65,8 @@ type workload struct {
 	nomadErr error
 	gateways []Gateway
 	now      ledger.Time
+
+	paymentPage bool
 }
 
 // job finds or adds a job.
@@ -88,7 +90,7 @@ func (w *workload) sorted() []*job {
 // workload gathers a customer's jobs. visit, unless nil, sees each open lease with its job.
 func (o *Overview) workload(ctx context.Context, c ledger.Customer, visit func(*ledger.Ledger, *job, ledger.Pace)) (_ *workload, err error) {
 	jobs, unplaced := o.askJobs(c.Namespace), o.askUnplaced()
-	w := &workload{jobs: map[string]*job{}, gateways: o.src.Gateways(), now: o.now()}
+	w := &workload{jobs: map[string]*job{}, gateways: o.src.Gateways(), now: o.now(), paymentPage: o.src.PaymentPage}
 	byNumber := map[uint32]*job{}
 	if w.customer, err = o.summarize(ctx, c.ID, func(l *ledger.Ledger, p ledger.Pace) {
 		j := byNumber[p.Job]
@@ -181,6 +183,7 @@ func (o *Overview) Jobs(ctx context.Context, customer string) (*joulev1.ListJobs
 func (o *Overview) showJob(ctx context.Context, w *workload, j *job) (*joulev1.Job, error) {
 	out := &joulev1.Job{Name: j.name, Urls: urls(j.services, w.gateways), OpenLeases: j.Open,
 		CostNusdPerHour: j.cost, PriceNusdPerHour: j.price, ChargedNusd: int64(j.Charged), BudgetNusd: int64(j.Budget)}
+	out.TcpAddresses, out.PrivateNames = otherAddresses(j.services, w.gateways)
 	out.Condition, _ = w.judge(j)
 	err := each(ctx, o, slices.Collect(maps.Keys(j.suppliers)), func(l *ledger.Ledger, id ledger.SupplierID) {
 		s, _ := l.SupplierByID(id)

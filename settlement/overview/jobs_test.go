@@ -148,3 +148,23 @@ func TestNomadRefuses(t *testing.T) {
 		t.Errorf("got %v", got)
 	}
 }
+
+func TestEveryServiceHasAnAddressAndAState(t *testing.T) {
+	w := newWorld(t)
+	w.open(ledger.OpenLease{Host: "h1", Job: "shop", Slots: 1})
+	for group, s := range map[string]nomad.Service{"web": {Port: 80}, "api": {Private: true}, "pg": {TCP: true, Port: 5432}, "cache": {TCP: true, Port: 6379},
+		"my": {TCP: true, Port: 3306}, "queue": {TCP: true, Private: true}, "rare": {Private: true, Scaling: &nomad.Scaling{}}} {
+		s.Job, s.Group = "shop", group
+		service := &services.Service{Service: s, Customer: "acme", Address: group + ".shop.acme", Flat: group + "--shop--acme"}
+		if group != "pg" && group != "rare" {
+			service.Slots = []services.Slot{{State: services.Running}}
+		}
+		w.services = append(w.services, service)
+	}
+	w.gateways = []Gateway{{Domain: "a.test", TCP: []uint32{7000, 5432}, MySQL: []uint32{7001}}, {Domain: "no-tcp.test"}}
+	j := must(w.o.Jobs(t.Context(), "acme")).Jobs[0]
+	wantLines(t, append(j.Addresses(), show(j.Condition)), strings.Clone, "https://web--shop--acme.a.test", "https://web--shop--acme.no-tcp.test",
+		"cache--shop--acme.a.test:7000", "my--shop--acme.a.test:7001", "pg--shop--acme.a.test:5432",
+		"api.shop.internal", "cache.shop.internal", "my.shop.internal", "pg.shop.internal", "queue.shop.internal", "rare.shop.internal",
+		"WARNING answers in part: 1 task; no answer from pg")
+}

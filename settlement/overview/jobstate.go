@@ -12,8 +12,7 @@ import (
 )
 
 const (
-	adviceMoney  = "Add money: the operator books your payment."
-	adviceBudget = "To let it go on, raise `budget` in the job and run it again."
+	adviceBudget = "To let it go on, raise its budget: by `joule deploy --name APP --budget AMOUNT`, or as `budget` in a job's file."
 	adviceResume = "Ask the operator to resume the account."
 	adviceNoHost = "It starts as soon as a host fits. To find one sooner, ask for less or allow a higher price."
 )
@@ -39,7 +38,7 @@ func (w *workload) judge(j *job) (_ *joulev1.Condition, code string) {
 	case wanted && j.outOfBudget:
 		return condition(critical, "budget used up", dollars(j.Charged)+" of "+dollars(j.Budget), adviceBudget), codeBudgetGone
 	case wanted && j.noMoney:
-		return condition(critical, "out of money", "its tasks can't run", adviceMoney), codeNoMoney
+		return condition(critical, "out of money", "its tasks can't run", w.adviceMoney()), codeNoMoney
 	case j.allocs().Queued > 0:
 		return condition(warning, "waits for a host", j.whyUnplaced(""), adviceNoHost), codeNoHost
 	case j.nomad != nil:
@@ -52,6 +51,13 @@ func (w *workload) judge(j *job) (_ *joulev1.Condition, code string) {
 		return condition(idle, "no task runs", "", ""), ""
 	}
 	return condition(idle, "ended", "", ""), ""
+}
+
+func (w *workload) adviceMoney() string {
+	if w.paymentPage {
+		return "Add money in the dashboard, or by `joule pay " + w.customer.Name + "`."
+	}
+	return "Add money: the operator books your payment."
 }
 
 // barred reports whether the customer is suspended or closed.
@@ -67,6 +73,9 @@ func (w *workload) judgeRunning(j *job) (_ *joulev1.Condition, code string) {
 		return condition(warning, "can't be reached", c.Detail+"; no gateway leads users to it", "Ask the operator to run a gateway."), codeUnreachable
 	case slices.ContainsFunc(j.services, answers):
 		c.Summary = "answers"
+		if down := j.groupsDown(); len(down) > 0 {
+			c.Severity, c.Summary, c.Detail = warning, "answers in part", c.Detail+"; no answer from "+few(down)
+		}
 	case j.tasks.active == 0 && j.mayIdle():
 		c.Severity, c.Summary, c.Detail = idle, "sleeps", c.Detail+"; the next request wakes it"
 	default:
@@ -106,6 +115,17 @@ func (w *workload) judgeWaiting(j *job) (_ *joulev1.Condition, code string) {
 
 func answers(s *services.Service) bool {
 	return slices.ContainsFunc(s.Slots, func(slot services.Slot) bool { return slot.State == services.Running })
+}
+
+// groupsDown names the services that don't answer, other than those that sleep.
+func (j *job) groupsDown() (names []string) {
+	for _, s := range j.services {
+		if !answers(s) && (s.Scaling == nil || len(s.Slots) > 0) {
+			names = append(names, phrase(s.Group))
+		}
+	}
+	slices.Sort(names)
+	return names
 }
 
 // mayIdle reports whether the job's size follows its users.

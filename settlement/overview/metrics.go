@@ -47,7 +47,7 @@ func (o *Overview) Metrics(ctx context.Context, customer, name string,
 		m.Failovers = slices.DeleteFunc(events.Events, func(e *joulev1.Event) bool { return !e.Failover })
 		for _, s := range j.services {
 			for _, figures := range served(s.Pool) {
-				figures.Group = s.Group
+				figures.Group, figures.Tcp = s.Group, s.TCP
 				m.Services = append(m.Services, figures)
 			}
 		}

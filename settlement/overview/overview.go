@@ -69,7 +69,8 @@ type Sources struct {
 	Cluster  Cluster  // may be nil
 	Services Services // may be nil
 
-	TaskLogs *tasklog.Store // may be nil
+	TaskLogs    *tasklog.Store // may be nil
+	PaymentPage bool           // customers can add money by themselves
 
 	Now      func() time.Time
 	Vitals   func() vitals.Report

@@ -9,6 +9,7 @@ import (
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/nomad"
+	"github.com/joulecloud/joule/settlement/textfile"
 )
 
 const (
@@ -85,8 +86,7 @@ func lastLines(tail []byte) string {
 	}
 	var b strings.Builder
 	for _, line := range lines[max(len(lines)-logLines, 0):] {
-		// A progress bar rewrites its line after each carriage return.
-		b.WriteString(printable(line[strings.LastIndexByte(strings.TrimRight(line, "\r\n"), '\r')+1:]))
+		b.WriteString(textfile.TerminalLine(line))
 	}
 	return strings.ToValidUTF8(b.String()[max(b.Len()-logBytes, 0):], "")
 }

@@ -1,6 +1,7 @@
 package overview
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -15,6 +16,8 @@ type Gateway struct {
 	PlainHTTP bool
 	ACME      bool   // it gets a certificate for each service's address
 	Port      uint32 // 0: the scheme's own
+
+	TCP, MySQL []uint32 // its ports for TCP services
 }
 
 func (g Gateway) url(host string) string {
@@ -54,4 +57,35 @@ func urls(of []*services.Service, gateways []Gateway) []string {
 	slices.Sort(own)
 	slices.Sort(given)
 	return slices.Compact(append(own, given...))
+}
+
+// tcpPort returns the port at which users reach a TCP service, or 0. Any port leads to any service,
+// but clients know the service's own, and only that tells that it is a MySQL.
+func (g Gateway) tcpPort(s *services.Service) uint32 {
+	if own := uint32(s.Port); slices.Contains(g.TCP, own) || slices.Contains(g.MySQL, own) {
+		return own
+	}
+	const usualMySQL = 3306
+	if s.Port == usualMySQL {
+		return cmp.Or(g.MySQL...)
+	}
+	return cmp.Or(g.TCP...)
+}
+
+// otherAddresses returns how the services without a URL are reached: from outside, and by tasks.
+func otherAddresses(of []*services.Service, gateways []Gateway) (tcp, private []string) {
+	for _, s := range of {
+		if s.TCP || s.Private {
+			private = append(private, (&joulev1.Service{Address: s.Address}).PrivateName())
+		}
+		for _, g := range gateways {
+			if port := g.tcpPort(s); s.TCP && !s.Private && port != 0 && g.Domain != "" {
+				_, flat := joulev1.ShortAddresses(s.Address, s.Flat)
+				tcp = append(tcp, fmt.Sprintf("%s.%s:%d", flat, g.Domain, port))
+			}
+		}
+	}
+	slices.Sort(tcp)
+	slices.Sort(private)
+	return slices.Compact(tcp), slices.Compact(private)
 }

@@ -2,14 +2,13 @@ package overview
 
 import (
 	"fmt"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
-	"unicode"
 
 	"github.com/joulecloud/joule/settlement/ledger"
+	"github.com/joulecloud/joule/settlement/textfile"
 )
 
 // number writes a count with separators: 1,380.
@@ -99,24 +98,11 @@ func moment(t ledger.Time) string {
 	return time.UnixMilli(int64(t)).UTC().Format("Monday, 2 January, 15:04 UTC")
 }
 
-// escapes matches a terminal's control sequences: CSI, strings such as OSC, and the short ones.
-var escapes = regexp.MustCompile(`\x1b(\[[0-?]*[ -/]*[@-~]|[\]PX^_][^\a\x1b\n]*(\a|\x1b\\)?|[ -/]*[0-~])`)
-
-// printable makes a stranger's text valid UTF-8, without control characters other than tab and newline.
-func printable(s string) string {
-	return strings.Map(func(r rune) rune {
-		if r != '\n' && r != '\t' && (unicode.IsControl(r) || unicode.Is(unicode.Bidi_Control, r)) {
-			return -1
-		}
-		return r
-	}, escapes.ReplaceAllString(strings.ToValidUTF8(s, "\uFFFD"), ""))
-}
-
 // phrase fits a stranger's text into a sentence: one bounded line, without the backticks that mark commands.
 func phrase(s string) string {
 	const most = 400
 	if len(s) > most {
 		s = strings.ToValidUTF8(s[:most], "") + "…"
 	}
-	return strings.ReplaceAll(strings.Join(strings.Fields(printable(s)), " "), "`", "'")
+	return strings.ReplaceAll(strings.Join(strings.Fields(textfile.Printable(s)), " "), "`", "'")
 }

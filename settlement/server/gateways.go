@@ -84,7 +84,7 @@ func (gs *gateways) add(h *joulev1.GatewayHello) (g *gateway, end func(), err er
 	}
 	g = &gateway{Gateway: h.Gateway, domain: strings.ToLower(h.Domain), loads: map[uint32]*joulev1.ServiceLoad{}, means: map[uint32]average{}}
 	g.baselines, g.connected = map[uint32][]baseline{}, time.Now()
-	g.forUsers = overview.Gateway{Domain: g.domain, PlainHTTP: h.PlainHttp, ACME: h.Acme, Port: h.Port}
+	g.forUsers = overview.Gateway{Domain: g.domain, PlainHTTP: h.PlainHttp, ACME: h.Acme, Port: h.Port, TCP: h.TcpPorts, MySQL: h.MysqlPorts}
 	gs.known[key] = g
 	if old == nil || old.Address != g.Address {
 		gs.version++

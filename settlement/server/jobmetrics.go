@@ -52,7 +52,8 @@ func (gs *gateways) metrics(pool ledger.PoolID) (out []*joulev1.ServiceMetrics) 
 		if kept := lastMinute(g.baselines[uint32(pool)], time.Now()); len(kept) > 0 {
 			recent.Add(l.GetAnswers()).Subtract(kept[0].answers)
 		}
-		out = append(out, &joulev1.ServiceMetrics{Gateway: g.Address, InFlight: l.GetInFlight(), Waiting: l.GetWaiting(), Total: joulev1.NewAnswers().Add(l.GetAnswers()), LastMinute: recent})
+		out = append(out, &joulev1.ServiceMetrics{Gateway: g.Address, InFlight: l.GetInFlight(), Waiting: l.GetWaiting(), Connections: l.GetWebsockets(),
+			Total: joulev1.NewAnswers().Add(l.GetAnswers()), LastMinute: recent})
 	}
 	slices.SortFunc(out, func(a, b *joulev1.ServiceMetrics) int { return cmp.Compare(a.Gateway, b.Gateway) })
 	return out

@@ -107,7 +107,9 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 		ports.users = append(ports.users, plain)
 		ports.serve(func() error { return plain.Serve(ln) })
 	}
-	if err := errors.Join(ports.serveTCP("tcp", cfg.TCP, certs, streams.ServeTCP), ports.serveTCP("mysql", cfg.MySQL, certs, streams.ServeMySQL)); err != nil {
+	tcpPorts, tcpErr := ports.serveTCP("tcp", cfg.TCP, certs, streams.ServeTCP)
+	mysqlPorts, mysqlErr := ports.serveTCP("mysql", cfg.MySQL, certs, streams.ServeMySQL)
+	if err := errors.Join(tcpErr, mysqlErr); err != nil {
 		return err
 	}
 	if cfg.Metrics != "" {
@@ -120,7 +122,8 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 		ports.serve(func() error { return s.Serve(ln) })
 	}
 
-	hello := &joulev1.GatewayHello{Domain: cfg.Domain, Version: version, Gateway: &joulev1.Gateway{Name: cfg.Name, Address: cfg.Advertise, PublicKey: public}}
+	hello := &joulev1.GatewayHello{Domain: cfg.Domain, Version: version, TcpPorts: tcpPorts, MysqlPorts: mysqlPorts,
+		Gateway: &joulev1.Gateway{Name: cfg.Name, Address: cfg.Advertise, PublicKey: public}}
 	if users, err := netip.ParseAddrPort(cmp.Or(at.HTTPS, at.HTTP)); err == nil && len(proxies) == 0 { // behind a proxy, users see other ports
 		hello.PlainHttp, hello.Port, hello.Acme = at.HTTPS == "", uint32(users.Port()), cfg.ACME != nil
 	}

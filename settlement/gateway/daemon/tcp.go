@@ -22,14 +22,15 @@ func (c *Config) checkTCP(key string, addrs []string) error {
 	return textfile.Join(errs...)
 }
 
-// serveTCP listens for users of TCP services.
-func (p *ports) serveTCP(key string, addrs []string, certs *certificates, serve func(net.Listener, gateway.Certificates) error) error {
+// serveTCP listens for users of TCP services, and returns the ports' numbers.
+func (p *ports) serveTCP(key string, addrs []string, certs *certificates, serve func(net.Listener, gateway.Certificates) error) (numbers []uint32, _ error) {
 	for _, addr := range addrs {
 		ln, err := p.listen(key, addr, new(string))
 		if err != nil {
-			return err
+			return nil, err
 		}
+		numbers = append(numbers, uint32(ln.Addr().(*net.TCPAddr).Port))
 		p.serve(func() error { return serve(ln, certs.GetCertificate) })
 	}
-	return nil
+	return numbers, nil
 }

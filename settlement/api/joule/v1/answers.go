@@ -2,7 +2,9 @@ package joulev1
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -42,6 +44,17 @@ func (h *Histogram) Percentile(p int64) (time.Duration, bool) {
 	return 0, false
 }
 
+// Percentiles words the median and the 99th percentile: "p50 ≤ 2ms, p99 ≤ 1.5s".
+func (h *Histogram) Percentiles() string {
+	word := func(p int64) string {
+		if d, ok := h.Percentile(p); ok {
+			return fmt.Sprintf("p%d ≤ %v", p, d)
+		}
+		return fmt.Sprintf("p%d > 5m", p)
+	}
+	return word(50) + ", " + word(99)
+}
+
 func (h *Histogram) add(other *Histogram, sign int64) {
 	for i, c := range other.GetCounts() {
 		*h.bucket(i) += sign * c
@@ -61,6 +74,15 @@ func (a *Answers) CountStatus(code uint32, n int64) {
 	if a.Statuses[i].Count += n; a.Statuses[i].Count == 0 {
 		a.Statuses = slices.Delete(a.Statuses, i, i+1)
 	}
+}
+
+// StatusList words the answers by status: "12 × 200, 1 × 404".
+func (a *Answers) StatusList() string {
+	var list []string
+	for _, s := range a.GetStatuses() {
+		list = append(list, fmt.Sprintf("%d × %d", s.Count, s.Code))
+	}
+	return strings.Join(list, ", ")
 }
 
 // Add adds other's counts to a, which must come from NewAnswers, and returns a.
