@@ -13,6 +13,7 @@ import (
 
 	"github.com/joulecloud/joule/cli/app"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+	"github.com/joulecloud/joule/settlement/textfile"
 )
 
 const hintApps = "`joule apps` lists what runs"
@@ -102,6 +103,7 @@ func deploy(in *invocation) (err error) {
 		if err := cmp.Or(d.setImage(&s, source), in.readSettings(&s)); err != nil {
 			return err
 		}
+		d.hintTypos(&s)
 		return d.run(&s)
 	})
 }
@@ -143,6 +145,26 @@ func (d *deployment) setImage(s *app.Spec, source string) (err error) {
 		d.hint("the image exposes port %d, but the app keeps %d: --port changes that", port, s.Port)
 	}
 	return nil
+}
+
+// hintTypos names what was given and means nothing now. That is no error: a script may unset a
+// variable twice, or deploy an app before its database.
+func (d *deployment) hintTypos(s *app.Spec) {
+	before := d.old.Spec.Settings()
+	for _, name := range d.repeated("unset") {
+		if name = textfile.Trim(name); before["env "+name]+before["secret "+name] == "" {
+			d.hint("--unset: %s has no variable %q", d.name, short(name))
+		}
+	}
+	if !d.c.IsSet("reach") || len(s.Reach) == 0 {
+		return
+	}
+	resp, err := call(d.invocation, Client.ListServices, &joulev1.ListServicesRequest{Customer: d.payer.Name})
+	for _, name := range s.Reach {
+		if err == nil && !slices.ContainsFunc(resp.Services, func(v *joulev1.ServiceStatus) bool { return v.Service.PrivateName() == name }) {
+			d.hint("--reach: no service runs as %s now", name)
+		}
+	}
 }
 
 // addSecrets checks that the app's secrets exist, and keeps it to the suppliers that may have them.

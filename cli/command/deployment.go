@@ -101,12 +101,32 @@ func (d *deployment) show(plan *app.Plan) {
 	}
 	if resp, err := call(d.invocation, Client.EstimateJob, &joulev1.EstimateJobRequest{NomadJob: plan.Outline()}); err == nil && resp.Groups[0].MedianNusdPerHour != nil {
 		f.Add("  cost", "about %s at the hosts' median prices", hourAndMonth(*resp.Groups[0].MedianNusdPerHour))
+		if text := d.runway(*resp.Groups[0].MedianNusdPerHour); text != "" {
+			f.Add("  money", "%s", text)
+		}
 	}
 	_, _ = fmt.Fprintln(d.deps.Err, d.name+title)
 	_ = f.Write(d.deps.Err)
 	if plan.Rolling && plan.NoRoom == "" {
 		d.say("no host has room for one task more, so an old task ends before the first new one starts")
 	}
+}
+
+// runway says how long the customer's dollars last with the app, if that is less than two days.
+func (d *deployment) runway(nusdPerHour int64) string {
+	pace := float64(d.payer.CostNusdPerHour)
+	if !d.old.Running {
+		pace += float64(nusdPerHour)
+	}
+	hours := float64(d.payer.Left) / pace
+	if d.payer.PayIn != joulev1.Currency_CURRENCY_USD || pace == 0 || hours >= 48 {
+		return ""
+	}
+	lasts := count(int(hours), "hour")
+	if hours < 1 {
+		lasts = count(int(hours*60), "minute")
+	}
+	return fmt.Sprintf("%s USD are left, for about %s; then all tasks stop", roundedUp(float64(d.payer.Left)), lasts)
 }
 
 // confirm asks the app at its address, and prints the outcome.

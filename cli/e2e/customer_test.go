@@ -159,6 +159,7 @@ func badVersions(c *customer) {
 	c.serves("shop", odd)
 	c.types(3, "no other version", "rollback", "shop")
 	c.types(2, "write --name shop", "deploy", "shop", "--dry-run")
+	c.types(0, `no variable "PAEG".*no service runs as db.postgers.internal`, "deploy", "--name", "shop", "--unset", "PAEG", "--reach", "db.postgers.internal", "--dry-run")
 	c.types(0, `→ "two"`, "deploy", "--name", "shop", "--env", "PAGE=two")
 	done, left := make(chan struct{}), make(chan struct{})
 	go func() {

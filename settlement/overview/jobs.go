@@ -26,6 +26,7 @@ type job struct {
 	tasks       taskCounts
 	cost, price int64 // of its open leases, in nUSD an hour
 	suppliers   map[ledger.SupplierID]bool
+	crashes     int // within crashWindow
 
 	lastReason           ledger.CloseReason // of its newest lease
 	noMoney, outOfBudget bool               // another lease like the newest would be refused
@@ -107,6 +108,9 @@ func (o *Overview) workload(ctx context.Context, c ledger.Customer, visit func(*
 		return nil, err
 	}
 	if err := o.src.Node.ReadHere(w.addStopped); err != nil {
+		return nil, err
+	}
+	if err := o.countCrashes(ctx, w); err != nil {
 		return nil, err
 	}
 	w.addNomad(ctx, jobs, unplaced)

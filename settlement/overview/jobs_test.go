@@ -168,3 +168,17 @@ func TestEveryServiceHasAnAddressAndAState(t *testing.T) {
 		"api.shop.internal", "cache.shop.internal", "my.shop.internal", "pg.shop.internal", "queue.shop.internal", "rare.shop.internal",
 		"WARNING answers in part: 1 task; no answer from pg")
 }
+
+func TestTasksThatKeepFailingAreReportedThoughStandbysTakeOver(t *testing.T) {
+	w, ctx := newWorld(t), t.Context()
+	leases := []ledger.LeaseID{w.open(ledger.OpenLease{Host: "h1", Job: "shop", Slots: 1}), w.open(ledger.OpenLease{Host: "h2", Job: "shop", Slots: 1})}
+	for i, why := range []ledger.MoveReason{ledger.MoveTaskEnded, ledger.MoveHostSilent, ledger.MoveNotReady, ledger.MoveTaskEnded} {
+		wantAlerts(t, must(w.o.CustomerAlerts(ctx, "acme")))
+		w.now = w.now.Add(time.Minute)
+		epoch := uint32(i + 1)
+		w.do(&ledger.SuspendSlot{Slot: 1, Epoch: epoch}, &ledger.ActivateSlot{Slot: 1, After: epoch, Lease: leases[epoch%2], Until: w.ms() - 10, Why: why})
+	}
+	wantAlerts(t, must(w.o.CustomerAlerts(ctx, "acme")), "WARNING job_fails: shop fails: 1 task, 1 stands by; its tasks failed 3 times in the last 10 minutes.")
+	w.now = w.now.Add(8 * time.Minute)
+	wantAlerts(t, must(w.o.CustomerAlerts(ctx, "acme")))
+}

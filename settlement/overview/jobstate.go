@@ -2,6 +2,7 @@ package overview
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"time"
 
@@ -12,9 +13,10 @@ import (
 )
 
 const (
-	adviceBudget = "To let it go on, raise its budget: by `joule deploy --name APP --budget AMOUNT`, or as `budget` in a job's file."
-	adviceResume = "Ask the operator to resume the account."
-	adviceNoHost = "It starts as soon as a host fits. To find one sooner, ask for less or allow a higher price."
+	adviceBudget  = "To let it go on, raise its budget: by `joule deploy --name APP --budget AMOUNT`, or as `budget` in a job's file."
+	adviceCrashes = "Its log says how they ended: `joule logs APP`. If a new version is the cause: `joule rollback APP`."
+	adviceResume  = "Ask the operator to resume the account."
+	adviceNoHost  = "It starts as soon as a host fits. To find one sooner, ask for less or allow a higher price."
 )
 
 // The codes of alerts about jobs.
@@ -80,6 +82,10 @@ func (w *workload) judgeRunning(j *job) (_ *joulev1.Condition, code string) {
 		c.Severity, c.Summary, c.Detail = idle, "sleeps", c.Detail+"; the next request wakes it"
 	default:
 		c.Severity, c.Summary = warning, "doesn't answer yet"
+	}
+	if j.crashes >= crashesOften {
+		c.Detail += fmt.Sprintf("; its tasks failed %d times in the last %s", j.crashes, span(crashWindow))
+		c.Severity, c.Advice, code = warning, adviceCrashes, codeFails
 	}
 	if queued := j.allocs().Queued; queued > 0 {
 		c.Detail += "; " + join(": ", count(queued, "more waits for a host", "more wait for a host"), j.whyUnplaced(""))

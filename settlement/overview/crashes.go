@@ -1,0 +1,35 @@
+package overview
+
+import (
+	"context"
+	"time"
+
+	"github.com/joulecloud/joule/settlement/ledger"
+)
+
+// A job whose tasks fail so often in so short a time needs a look, though standbys hide it from users.
+const (
+	crashesOften = 3
+	crashWindow  = 10 * time.Minute
+)
+
+// countCrashes counts each job's recent failovers whose cause was its own.
+func (o *Overview) countCrashes(ctx context.Context, w *workload) error {
+	jobOf := map[ledger.Incident]*job{}
+	if err := o.src.Node.ReadHere(func(l *ledger.Ledger) {
+		for _, in := range l.Incidents(ledger.CustomerID(w.customer.Id), "") {
+			if le, _ := l.Lease(in.Lease); between(in.At, w.now) < crashWindow && w.jobs[le.Job] != nil {
+				jobOf[in] = w.jobs[le.Job]
+			}
+		}
+	}); err != nil {
+		return err
+	}
+	for in, j := range jobOf {
+		// A journal that can't be read leaves the reason unsaid, which is no cause to fail the overview.
+		if why, _ := o.reasons.of(ctx, o.src.History, in); why.Side() == ledger.SideWorkload {
+			j.crashes++
+		}
+	}
+	return nil
+}
