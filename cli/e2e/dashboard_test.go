@@ -193,7 +193,7 @@ func (r *tour) asCustomer() {
 	r.check("customer")
 	r.visit("#jobs "+linkTo("=clock"), "customer-job-with-log", `Budget.*Log.*\d\d:\d\d:\d\d`)
 	r.changes("h1")
-	r.visit(`#tasks a`, "customer-lease", `ms × \d+ nUSD/h`)
+	r.visit(`#tasks a`, "customer-lease", `ms × [\d,]+ nUSD/h`)
 
 	r.f.nomad(r.T, "job", "run", "-detach", r.file("job.hcl", tourJobs[1]))
 	r.f.nomad(r.T, "job", "run", "-detach", r.file("job.hcl", strings.Replace(tourJobs[2], "IMAGE", image, 1)))

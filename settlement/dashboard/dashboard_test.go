@@ -86,6 +86,7 @@ func TestVisitorsHaveTheirOwnRights(t *testing.T) {
 		}
 		s.newBrowser().get(path).has(http.StatusOK, "Sign in to Joule")
 	}
+	auditor.get("/report?by=supplier").has(http.StatusOK, `<a href="/suppliers/home-lab">`)
 	if a := customer.get("/report?by=customer&csv=excel").has(http.StatusOK, "orbit"); strings.Contains(a.text, "acme") {
 		t.Errorf("a customer's report has another customer:\n%s", a.text)
 	}

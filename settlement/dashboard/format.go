@@ -7,6 +7,7 @@ import (
 	"math"
 	"math/big"
 	"reflect"
+	"regexp"
 	"strconv"
 	"strings"
 	"time"
@@ -19,7 +20,7 @@ import (
 
 var templateFuncs = template.FuncMap{
 	"usd": usd, "joule": joule, "amount": amount, "exact": exact, "exactUSD": exactUSD, "exactJoule": exactJoule, "allDigits": allDigits, "worth": worth,
-	"count": count, "digits": digits, "duration": duration, "moment": moment, "period": periodName,
+	"count": count, "digits": digits, "grouped": grouped, "duration": duration, "moment": moment, "period": periodName,
 	"cores": cores, "gib": gib, "mainPrice": mainPrice, "priceUnit": priceUnit, "tone": tone, "sentence": sentence, "withCode": withCode, "some": some,
 	"customerURL": customerURL, "supplierURL": supplierURL, "jobURL": jobURL, "hostURL": hostURL, "targetURL": targetURL,
 	"newKey": rand.Text, "rounded": rounded, "invoiceTitle": invoice.Title, "invoiceAmount": invoice.Signed, "percent": money.FormatPPM,
@@ -49,6 +50,13 @@ func digits(n any) string {
 	return text
 }
 
+var wholeOrDecimal = regexp.MustCompile(`\d+(\.\d+)?`)
+
+// grouped puts commas into every number of a calculation.
+func grouped(text string) string {
+	return wholeOrDecimal.ReplaceAllStringFunc(text, func(number string) string { return digits(number) })
+}
+
 // decimal writes an amount with so many decimals, rounded half away from zero.
 func decimal(n int64, decimals int) string { return digits(big.NewRat(n, nano).FloatString(decimals)) }
 
@@ -69,7 +77,14 @@ func withJoule(number string) string {
 	return strings.Replace(number, "-", "−", 1) + noBreakSpace + "JOULE"
 }
 
-func usd(nusd int64) string      { return withDollar(rounded(nusd)) }
+// usd writes dollars for overviews, whose columns have no room for the digits of a job's first second.
+func usd(nusd int64) string {
+	if nusd > 0 && nusd < cent/100 {
+		return "<$0.0001"
+	}
+	return withDollar(rounded(nusd))
+}
+
 func joule(nj int64) string      { return withJoule(strings.TrimSuffix(rounded(nj), ".00")) }
 func exactUSD(nusd int64) string { return withDollar(digits(money.Number(money.USD, nusd))) }
 func exactJoule(nj int64) string { return withJoule(digits(money.Number(money.Joule, nj))) }

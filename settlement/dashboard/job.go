@@ -24,7 +24,7 @@ func jobPage(v *visit) page {
 	}
 	metrics, readings := v.jobMetrics(job), map[uint64]*joulev1.TaskMetrics{}
 	for _, t := range metrics.GetTasks() {
-		if t.Reading != nil {
+		if t.Reading != nil && !t.Leaving {
 			readings[t.Task.LeaseId] = t
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"path"
+	"strings"
 	"time"
 
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
@@ -83,7 +84,7 @@ func (q *queues) appealAlerts(a *alerts, l *ledger.Ledger) {
 		f, _ := l.Fine(id)
 		s, _ := l.SupplierByID(f.Plan.Supplier)
 		return alert("fine_appealed", warning, &joulev1.Target{Kind: "fine", Supplier: s.Name, Number: uint64(id)},
-			fmt.Sprintf("%s appeals a fine of %s: “%s”.", s.Name, amount(f.Plan.Taken(), ledger.JOULE), phrase(f.Appeal)),
+			fmt.Sprintf("%s appeals a fine of %s: “%s”.", s.Name, amount(f.Plan.Taken(), ledger.JOULE), strings.TrimSuffix(phrase(f.Appeal), ".")),
 			fmt.Sprintf("Look at `joule fine show %d`. It becomes final on %s, unless you run `joule fine void %[1]d --why REASON --yes`.", id, moment(f.Ends)))
 	}, func(all *joulev1.Alert) {
 		all.Text, all.Advice = number(len(q.appeals))+" fines are appealed.", "`joule fine list --open` lists them."
