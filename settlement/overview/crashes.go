@@ -18,7 +18,12 @@ func (o *Overview) countCrashes(ctx context.Context, w *workload) error {
 	jobOf := map[ledger.Incident]*job{}
 	if err := o.src.Node.ReadHere(func(l *ledger.Ledger) {
 		for _, in := range l.Incidents(ledger.CustomerID(w.customer.Id), "") {
-			if le, _ := l.Lease(in.Lease); between(in.At, w.now) < crashWindow && w.jobs[le.Job] != nil {
+			if between(in.At, w.now) >= crashWindow {
+				continue
+			}
+			le, _ := l.Lease(in.Lease)
+			from, _ := l.Lease(in.From) // a task that the servers stopped, as for money, hasn't failed
+			if w.jobs[le.Job] != nil && from.StopAsked == ledger.CloseNone && from.Reason != ledger.CloseFunds {
 				jobOf[in] = w.jobs[le.Job]
 			}
 		}
