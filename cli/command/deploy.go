@@ -13,6 +13,7 @@ import (
 
 	"github.com/joulecloud/joule/cli/app"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+	"github.com/joulecloud/joule/settlement/textfile"
 )
 
 const hintApps = "`joule apps` lists what runs"
@@ -81,17 +82,20 @@ func (in *invocation) withApp(name string, mustExist bool, do func(*deployment) 
 
 func deploy(in *invocation) (err error) {
 	source, name := in.arg(0), ""
-	if source != "" {
+	if app.IsDir(source) && in.c.Bool("print") {
+		return invalid("deploy it, then use --name APP without IMAGE", "--print: needs an image, since it builds and pushes nothing")
+	} else if source != "" {
 		name, err = app.NameOf(source)
+		err = cmp.Or(app.CheckSource(source), err)
 	}
 	if err := cmp.Or(err, in.readSettings(new(app.Default()))); err != nil { // before anything is built
 		return err
 	}
 	switch name = cmp.Or(in.c.String("name"), name); {
+	case name == "" && source != "":
+		return invalid("", "--name: missing, and %q has no letters or digits to make one of", short(source))
 	case name == "":
 		return invalid("joule deploy IMAGE, or joule deploy --name APP to keep its image", "IMAGE: missing")
-	case app.IsDir(source) && (in.c.Bool("dry-run") || in.c.Bool("print")):
-		return invalid("deploy it, then use --name APP without IMAGE", "--dry-run, --print: need an image, since they build and push nothing")
 	}
 	return in.withApp(name, source == "", func(d *deployment) error {
 		s := *cmp.Or(d.old.Spec, new(app.Default()))
@@ -99,16 +103,27 @@ func deploy(in *invocation) (err error) {
 		if err := cmp.Or(d.setImage(&s, source), in.readSettings(&s)); err != nil {
 			return err
 		}
+		d.hintTypos(&s)
 		return d.run(&s)
 	})
 }
 
 func (d *deployment) setImage(s *app.Spec, source string) (err error) {
-	built := app.IsDir(source)
-	if built {
-		source, err = app.Build(d.c.Context, source, strings.TrimSuffix(d.c.String("registry"), "/")+"/"+d.name, d.deps.Err)
+	built, repository := app.IsDir(source), strings.TrimSuffix(d.c.String("registry"), "/")+"/"+d.name
+	switch {
+	case built && d.c.Bool("dry-run"):
+		s.PulledAt = ""
+		s.Image, err = app.Unbuilt(repository)
+		if err == nil && d.old.Spec == nil && !d.c.IsSet("port") {
+			d.hint("a dry run builds nothing: the port will be the one that the image exposes, if it has one")
+		}
+		return err
+	case built:
+		source, err = app.Build(d.c.Context, source, repository, d.deps.Err)
+	default:
+		err = d.old.CheckImage(source)
 	}
-	if source == "" {
+	if source == "" || err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(d.c.Context, d.timeout)
@@ -126,8 +141,30 @@ func (d *deployment) setImage(s *app.Spec, source string) (err error) {
 	}
 	if d.old.Spec == nil {
 		s.Port = cmp.Or(port, s.Port)
+	} else if port != 0 && port != s.Port && !d.c.IsSet("port") {
+		d.hint("the image exposes port %d, but the app keeps %d: --port changes that", port, s.Port)
 	}
 	return nil
+}
+
+// hintTypos names what was given and means nothing now. That is no error: a script may unset a
+// variable twice, or deploy an app before its database.
+func (d *deployment) hintTypos(s *app.Spec) {
+	before := d.old.Spec.Settings()
+	for _, name := range d.repeated("unset") {
+		if name = textfile.Trim(name); before["env "+name]+before["secret "+name] == "" {
+			d.hint("--unset: %s has no variable %q", d.name, short(name))
+		}
+	}
+	if !d.c.IsSet("reach") || len(s.Reach) == 0 {
+		return
+	}
+	resp, err := call(d.invocation, Client.ListServices, &joulev1.ListServicesRequest{Customer: d.payer.Name})
+	for _, name := range s.Reach {
+		if err == nil && !slices.ContainsFunc(resp.Services, func(v *joulev1.ServiceStatus) bool { return v.Service.PrivateName() == name }) {
+			d.hint("--reach: no service runs as %s now", name)
+		}
+	}
 }
 
 // addSecrets checks that the app's secrets exist, and keeps it to the suppliers that may have them.

@@ -148,3 +148,37 @@ func TestNomadRefuses(t *testing.T) {
 		t.Errorf("got %v", got)
 	}
 }
+
+func TestEveryServiceHasAnAddressAndAState(t *testing.T) {
+	w := newWorld(t)
+	w.open(ledger.OpenLease{Host: "h1", Job: "shop", Slots: 1})
+	for group, s := range map[string]nomad.Service{"web": {Port: 80}, "api": {Private: true}, "pg": {TCP: true, Port: 5432}, "cache": {TCP: true, Port: 6379},
+		"my": {TCP: true, Port: 3306}, "queue": {TCP: true, Private: true}, "rare": {Private: true, Scaling: &nomad.Scaling{}}} {
+		s.Job, s.Group = "shop", group
+		service := &services.Service{Service: s, Customer: "acme", Address: group + ".shop.acme", Flat: group + "--shop--acme"}
+		if group != "pg" && group != "rare" {
+			service.Slots = []services.Slot{{State: services.Running}}
+		}
+		w.services = append(w.services, service)
+	}
+	w.gateways = []Gateway{{Domain: "a.test", TCP: []uint32{7000, 5432}, MySQL: []uint32{7001}}, {Domain: "no-tcp.test"}}
+	j := must(w.o.Jobs(t.Context(), "acme")).Jobs[0]
+	wantLines(t, append(j.Addresses(), show(j.Condition)), strings.Clone, "https://web--shop--acme.a.test", "https://web--shop--acme.no-tcp.test",
+		"cache--shop--acme.a.test:7000", "my--shop--acme.a.test:7001", "pg--shop--acme.a.test:5432",
+		"api.shop.internal", "cache.shop.internal", "my.shop.internal", "pg.shop.internal", "queue.shop.internal", "rare.shop.internal",
+		"WARNING answers in part: 1 task; no answer from pg")
+}
+
+func TestTasksThatKeepFailingAreReportedThoughStandbysTakeOver(t *testing.T) {
+	w, ctx := newWorld(t), t.Context()
+	leases := []ledger.LeaseID{w.open(ledger.OpenLease{Host: "h1", Job: "shop", Slots: 1}), w.open(ledger.OpenLease{Host: "h2", Job: "shop", Slots: 1})}
+	for i, why := range []ledger.MoveReason{ledger.MoveTaskEnded, ledger.MoveHostSilent, ledger.MoveNotReady, ledger.MoveTaskEnded} {
+		wantAlerts(t, must(w.o.CustomerAlerts(ctx, "acme")))
+		w.now = w.now.Add(time.Minute)
+		epoch := uint32(i + 1)
+		w.do(&ledger.SuspendSlot{Slot: 1, Epoch: epoch}, &ledger.ActivateSlot{Slot: 1, After: epoch, Lease: leases[epoch%2], Until: w.ms() - 10, Why: why})
+	}
+	wantAlerts(t, must(w.o.CustomerAlerts(ctx, "acme")), "WARNING job_fails: shop fails: 1 task, 1 stands by; its tasks failed 3 times in the last 10 minutes.")
+	w.now = w.now.Add(8 * time.Minute)
+	wantAlerts(t, must(w.o.CustomerAlerts(ctx, "acme")))
+}

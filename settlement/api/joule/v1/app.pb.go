@@ -1088,6 +1088,8 @@ type ServiceMetrics struct {
 	Waiting       uint32                 `protobuf:"varint,4,opt,name=waiting,proto3" json:"waiting,omitempty"`
 	Total         *Answers               `protobuf:"bytes,5,opt,name=total,proto3" json:"total,omitempty"`                             // since the gateway's start
 	LastMinute    *Answers               `protobuf:"bytes,6,opt,name=last_minute,json=lastMinute,proto3" json:"last_minute,omitempty"` // 50 to 60 seconds
+	Tcp           bool                   `protobuf:"varint,7,opt,name=tcp,proto3" json:"tcp,omitempty"`                                // it takes connections: it has no answers, and in_flight are those from tasks
+	Connections   uint32                 `protobuf:"varint,8,opt,name=connections,proto3" json:"connections,omitempty"`                // open now: WebSockets, or a TCP service's connections from outside
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1162,6 +1164,20 @@ func (x *ServiceMetrics) GetLastMinute() *Answers {
 		return x.LastMinute
 	}
 	return nil
+}
+
+func (x *ServiceMetrics) GetTcp() bool {
+	if x != nil {
+		return x.Tcp
+	}
+	return false
+}
+
+func (x *ServiceMetrics) GetConnections() uint32 {
+	if x != nil {
+		return x.Connections
+	}
+	return 0
 }
 
 type TaskMetrics struct {
@@ -1550,7 +1566,7 @@ const file_joule_v1_app_proto_rawDesc = "" +
 	"\x03job\x18\x01 \x01(\v2\r.joule.v1.JobR\x03job\x124\n" +
 	"\bservices\x18\x02 \x03(\v2\x18.joule.v1.ServiceMetricsR\bservices\x12+\n" +
 	"\x05tasks\x18\x03 \x03(\v2\x15.joule.v1.TaskMetricsR\x05tasks\x12-\n" +
-	"\tfailovers\x18\x04 \x03(\v2\x0f.joule.v1.EventR\tfailovers\"\xd4\x01\n" +
+	"\tfailovers\x18\x04 \x03(\v2\x0f.joule.v1.EventR\tfailovers\"\x88\x02\n" +
 	"\x0eServiceMetrics\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x12\x18\n" +
 	"\agateway\x18\x02 \x01(\tR\agateway\x12\x1b\n" +
@@ -1558,7 +1574,9 @@ const file_joule_v1_app_proto_rawDesc = "" +
 	"\awaiting\x18\x04 \x01(\rR\awaiting\x12'\n" +
 	"\x05total\x18\x05 \x01(\v2\x11.joule.v1.AnswersR\x05total\x122\n" +
 	"\vlast_minute\x18\x06 \x01(\v2\x11.joule.v1.AnswersR\n" +
-	"lastMinute\"\xdf\x02\n" +
+	"lastMinute\x12\x10\n" +
+	"\x03tcp\x18\a \x01(\bR\x03tcp\x12 \n" +
+	"\vconnections\x18\b \x01(\rR\vconnections\"\xdf\x02\n" +
 	"\vTaskMetrics\x12%\n" +
 	"\x04task\x18\x01 \x01(\v2\x11.joule.v1.JobTaskR\x04task\x12/\n" +
 	"\areading\x18\x02 \x01(\v2\x15.joule.v1.TaskReadingR\areading\x12\x1d\n" +

@@ -216,9 +216,11 @@ type GatewayHello struct {
 	Gateway       *Gateway               `protobuf:"bytes,1,opt,name=gateway,proto3" json:"gateway,omitempty"` // as hosts hear it
 	Domain        string                 `protobuf:"bytes,2,opt,name=domain,proto3" json:"domain,omitempty"`   // below which it serves: a service is at ADDRESS.DOMAIN
 	Version       string                 `protobuf:"bytes,3,opt,name=version,proto3" json:"version,omitempty"`
-	PlainHttp     bool                   `protobuf:"varint,4,opt,name=plain_http,json=plainHttp,proto3" json:"plain_http,omitempty"` // users reach it without TLS
-	Port          uint32                 `protobuf:"varint,5,opt,name=port,proto3" json:"port,omitempty"`                            // for users; 0: the scheme's own
-	Acme          bool                   `protobuf:"varint,6,opt,name=acme,proto3" json:"acme,omitempty"`                            // it gets a certificate for each service's address
+	PlainHttp     bool                   `protobuf:"varint,4,opt,name=plain_http,json=plainHttp,proto3" json:"plain_http,omitempty"`           // users reach it without TLS
+	Port          uint32                 `protobuf:"varint,5,opt,name=port,proto3" json:"port,omitempty"`                                      // for users; 0: the scheme's own
+	Acme          bool                   `protobuf:"varint,6,opt,name=acme,proto3" json:"acme,omitempty"`                                      // it gets a certificate for each service's address
+	TcpPorts      []uint32               `protobuf:"varint,7,rep,packed,name=tcp_ports,json=tcpPorts,proto3" json:"tcp_ports,omitempty"`       // for users of TCP services
+	MysqlPorts    []uint32               `protobuf:"varint,8,rep,packed,name=mysql_ports,json=mysqlPorts,proto3" json:"mysql_ports,omitempty"` // the same for MySQL's clients
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -293,6 +295,20 @@ func (x *GatewayHello) GetAcme() bool {
 		return x.Acme
 	}
 	return false
+}
+
+func (x *GatewayHello) GetTcpPorts() []uint32 {
+	if x != nil {
+		return x.TcpPorts
+	}
+	return nil
+}
+
+func (x *GatewayHello) GetMysqlPorts() []uint32 {
+	if x != nil {
+		return x.MysqlPorts
+	}
+	return nil
 }
 
 // GatewayLoads reports the services whose load has changed: at once after a surge, otherwise
@@ -1433,7 +1449,7 @@ const file_joule_v1_gateway_proto_rawDesc = "" +
 	"\rFollowRequest\x12.\n" +
 	"\x05hello\x18\x01 \x01(\v2\x16.joule.v1.GatewayHelloH\x00R\x05hello\x12.\n" +
 	"\x05loads\x18\x02 \x01(\v2\x16.joule.v1.GatewayLoadsH\x00R\x05loadsB\t\n" +
-	"\amessage\"\xb4\x01\n" +
+	"\amessage\"\xf2\x01\n" +
 	"\fGatewayHello\x12+\n" +
 	"\agateway\x18\x01 \x01(\v2\x11.joule.v1.GatewayR\agateway\x12\x16\n" +
 	"\x06domain\x18\x02 \x01(\tR\x06domain\x12\x18\n" +
@@ -1441,7 +1457,10 @@ const file_joule_v1_gateway_proto_rawDesc = "" +
 	"\n" +
 	"plain_http\x18\x04 \x01(\bR\tplainHttp\x12\x12\n" +
 	"\x04port\x18\x05 \x01(\rR\x04port\x12\x12\n" +
-	"\x04acme\x18\x06 \x01(\bR\x04acme\";\n" +
+	"\x04acme\x18\x06 \x01(\bR\x04acme\x12\x1b\n" +
+	"\ttcp_ports\x18\a \x03(\rR\btcpPorts\x12\x1f\n" +
+	"\vmysql_ports\x18\b \x03(\rR\n" +
+	"mysqlPorts\";\n" +
 	"\fGatewayLoads\x12+\n" +
 	"\x05loads\x18\x01 \x03(\v2\x15.joule.v1.ServiceLoadR\x05loads\"\xa2\x03\n" +
 	"\vServiceLoad\x12\x12\n" +

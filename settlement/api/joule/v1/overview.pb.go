@@ -1395,6 +1395,8 @@ type Job struct {
 	PriceNusdPerHour int64                  `protobuf:"varint,7,opt,name=price_nusd_per_hour,json=priceNusdPerHour,proto3" json:"price_nusd_per_hour,omitempty"` // the most that they can cost, without traffic and disk
 	ChargedNusd      int64                  `protobuf:"varint,8,opt,name=charged_nusd,json=chargedNusd,proto3" json:"charged_nusd,omitempty"`                    // over all its leases
 	BudgetNusd       int64                  `protobuf:"varint,9,opt,name=budget_nusd,json=budgetNusd,proto3" json:"budget_nusd,omitempty"`                       // 0: none
+	TcpAddresses     []string               `protobuf:"bytes,10,rep,name=tcp_addresses,json=tcpAddresses,proto3" json:"tcp_addresses,omitempty"`                 // HOST:PORT of its TCP services, for clients with TLS
+	PrivateNames     []string               `protobuf:"bytes,11,rep,name=private_names,json=privateNames,proto3" json:"private_names,omitempty"`                 // by which the customer's tasks reach those of its services that have no URL
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -1490,6 +1492,20 @@ func (x *Job) GetBudgetNusd() int64 {
 		return x.BudgetNusd
 	}
 	return 0
+}
+
+func (x *Job) GetTcpAddresses() []string {
+	if x != nil {
+		return x.TcpAddresses
+	}
+	return nil
+}
+
+func (x *Job) GetPrivateNames() []string {
+	if x != nil {
+		return x.PrivateNames
+	}
+	return nil
 }
 
 type GetJobRequest struct {
@@ -1970,7 +1986,8 @@ func (x *Event) GetFailover() bool {
 	return false
 }
 
-// GetTaskLogRequest asks for the end of a task's output, which Nomad reads from its host.
+// GetTaskLogRequest asks for the end of a task's output: what the server keeps of it, or else what
+// Nomad reads from its host.
 type GetTaskLogRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	LeaseId       uint64                 `protobuf:"varint,1,opt,name=lease_id,json=leaseId,proto3" json:"lease_id,omitempty"`
@@ -2185,7 +2202,7 @@ const file_joule_v1_overview_proto_rawDesc = "" +
 	"\x04jobs\x18\x01 \x03(\v2\r.joule.v1.JobR\x04jobs\x12\x12\n" +
 	"\x04more\x18\x02 \x01(\bR\x04more\x12\x1f\n" +
 	"\vnomad_error\x18\x03 \x01(\tR\n" +
-	"nomadError\"\xbf\x02\n" +
+	"nomadError\"\x89\x03\n" +
 	"\x03Job\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x121\n" +
 	"\tcondition\x18\x02 \x01(\v2\x13.joule.v1.ConditionR\tcondition\x12\x12\n" +
@@ -2197,7 +2214,10 @@ const file_joule_v1_overview_proto_rawDesc = "" +
 	"\x13price_nusd_per_hour\x18\a \x01(\x03R\x10priceNusdPerHour\x12!\n" +
 	"\fcharged_nusd\x18\b \x01(\x03R\vchargedNusd\x12\x1f\n" +
 	"\vbudget_nusd\x18\t \x01(\x03R\n" +
-	"budgetNusd\"`\n" +
+	"budgetNusd\x12#\n" +
+	"\rtcp_addresses\x18\n" +
+	" \x03(\tR\ftcpAddresses\x12#\n" +
+	"\rprivate_names\x18\v \x03(\tR\fprivateNames\"`\n" +
 	"\rGetJobRequest\x12\x1a\n" +
 	"\bcustomer\x18\x01 \x01(\tR\bcustomer\x12\x10\n" +
 	"\x03job\x18\x02 \x01(\tR\x03job\x12!\n" +
