@@ -300,3 +300,17 @@ func TestOpenReadsOneSegment(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+// A bill would otherwise go through all that the newest segment has, again for each batch of leases.
+func TestLeasesActiveLeavesOutWhatEndedInTheNewestSegment(t *testing.T) {
+	t.Parallel()
+	c := &chain{}
+	for _, lease := range []ledger.LeaseID{1, 2, 3, 2} {
+		c.add(ledger.Entry{Kind: ledger.EntryUsage, Usage: &ledger.Usage{Lease: lease, Seq: uint64(len(c.blocks) + 1)}})
+	}
+	j := mustOpen(t, t.TempDir(), 1<<20)
+	mustAppend(t, j, c, 0, len(c.blocks))
+	if got, err := j.LeasesActive(t.Context(), c.blocks[3].Time, 0, 0, 4, 10); err != nil || !slices.Equal(got, []ledger.LeaseID{2}) {
+		t.Errorf("got %v, %v, want lease 2 alone", got, err)
+	}
+}

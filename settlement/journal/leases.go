@@ -88,10 +88,10 @@ func (j *Journal) LeasesActive(ctx context.Context, from, to ledger.Time, after,
 	}
 	var out, part []ledger.LeaseID
 	err = j.cover(ctx, s, segmentOf(s.segs, first), segmentOf(s.segs, last)+1, func(g *keyReader) (err error) {
-		part, err = g.leasesBetween(after, below, limit)
+		part, err = g.leasesBetween(after, below, from, limit)
 		return err
 	}, func(p index) (err error) {
-		part, err = p.leasesBetween(after, below, limit)
+		part, err = p.leasesBetween(after, below, from, limit)
 		return err
 	}, func() {
 		out = append(out, part...)
@@ -103,7 +103,7 @@ func (j *Journal) LeasesActive(ctx context.Context, from, to ledger.Time, after,
 }
 
 // leasesBetween returns the first leases of an index above after and below a bound.
-func (r *keyReader) leasesBetween(after, below ledger.LeaseID, limit int) ([]ledger.LeaseID, error) {
+func (r *keyReader) leasesBetween(after, below ledger.LeaseID, _ ledger.Time, limit int) ([]ledger.LeaseID, error) {
 	s := &r.sections[sectionLeases]
 	group, _ := slices.BinarySearch(s.fences, uint64(after)+1)
 	var out []ledger.LeaseID

@@ -166,10 +166,11 @@ func (m *memPart) lease(id ledger.LeaseID) (*leasePart, error) {
 	return out, err
 }
 
-func (m *memPart) leasesBetween(after, below ledger.LeaseID, limit int) ([]ledger.LeaseID, error) {
+func (m *memPart) leasesBetween(after, below ledger.LeaseID, since ledger.Time, limit int) ([]ledger.LeaseID, error) {
 	var out []ledger.LeaseID
 	for i := range m.leases.slots {
-		if s := &m.leases.slots[i]; s.n > 0 && s.key > uint64(after) && s.key < uint64(below) {
+		s := &m.leases.slots[i]
+		if s.n > 0 && s.key > uint64(after) && s.key < uint64(below) && m.blocks[m.visits[s.last-1].block].time >= since {
 			out = append(out, ledger.LeaseID(s.key))
 		}
 	}

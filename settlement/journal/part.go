@@ -35,8 +35,8 @@ type index interface {
 	// the account does not come up in it.
 	net(id ledger.AccountID) (int64, bool, error)
 	// leasesBetween returns the first leases above after and below a bound that the
-	// segment has anything about, in order.
-	leasesBetween(after, below ledger.LeaseID, limit int) ([]ledger.LeaseID, error)
+	// segment has anything about, in order. It may leave out those that have nothing from since on.
+	leasesBetween(after, below ledger.LeaseID, since ledger.Time, limit int) ([]ledger.LeaseID, error)
 }
 
 // blockRef is where a block stands.

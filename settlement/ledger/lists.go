@@ -69,6 +69,17 @@ func (l *Ledger) CustomerOf(id LeaseID) CustomerID {
 	return 0
 }
 
+// ChargedForGoodBefore reports whether a lease was closed before a time and can't be charged later.
+// One that is paid in JOULE can, since its charge may wait for a rate (rule M6). It is cheaper than Lease.
+func (l *Ledger) ChargedForGoodBefore(id LeaseID, t Time) bool {
+	le, ok := l.leaseRow(id)
+	if !ok || le.PayIn == JOULE {
+		return false
+	}
+	closed := l.leaseTerms.get(int(id)).closed
+	return closed != 0 && closed < t
+}
+
 // LeasesOfJob returns the ids above after of a job's leases, in order, at most limit.
 func (l *Ledger) LeasesOfJob(customer CustomerID, name string, after LeaseID, limit int) []LeaseID {
 	job, ok := jobNamed(l, customer, name)

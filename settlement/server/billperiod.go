@@ -203,21 +203,23 @@ func (s *Server) leasesToBill(ctx context.Context, r *joulev1.GetBillRequest, af
 		default:
 			list = s.periodCandidates(c.ID, from, to, l.LeasesBefore(from), l.LeasesBefore(to))
 		}
+		list.skip = func(l *ledger.Ledger, id ledger.LeaseID) bool {
+			return l.CustomerOf(id) != c.ID || l.ChargedForGoodBefore(id, from) && !corrected[id]
+		}
 		return nil
 	})
 	if err != nil {
 		return nil, false, err
 	}
 	return s.leases(ctx, list, after, limit, func(v *ledger.Lease) bool {
-		return ofJob(r.Job, v) && v.Opened < to &&
-			(v.Closed == 0 || v.Closed >= from || v.PayIn == ledger.JOULE || corrected[v.ID])
+		return ofJob(r.Job, v) && v.Opened < to
 	})
 }
 
 // periodCandidates lists the leases that may be on a customer's bill for a period: those up
 // to id before that have entries in it, then those up to id last, which were opened in it.
 func (s *Server) periodCandidates(c ledger.CustomerID, from, to ledger.Time, before, last ledger.LeaseID) leaseList {
-	return leaseList{of: c, history: func(ctx context.Context, after ledger.LeaseID) ([]ledger.LeaseID, error) {
+	return leaseList{history: func(ctx context.Context, after ledger.LeaseID) ([]ledger.LeaseID, error) {
 		if after < before {
 			ids, err := s.history.LeasesActive(ctx, from, to, after, before+1, leasesPerRead)
 			if err != nil || len(ids) > 0 {

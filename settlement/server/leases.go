@@ -19,7 +19,8 @@ const leasesPerRead = 8192
 type leaseList struct {
 	history func(ctx context.Context, after ledger.LeaseID) ([]ledger.LeaseID, error)
 	ledger  func(l *ledger.Ledger, after ledger.LeaseID) []ledger.LeaseID
-	of      ledger.CustomerID // 0: any
+	// skip rules a candidate out before its whole lease is read; nil: none.
+	skip func(*ledger.Ledger, ledger.LeaseID) bool
 }
 
 // leases returns the first leases of a list that want accepts, and whether there are more.
@@ -40,7 +41,7 @@ func (s *Server) leases(ctx context.Context, list leaseList, after ledger.LeaseI
 				ids = list.ledger(l, after)
 			}
 			for _, id := range ids {
-				if list.of != 0 && l.CustomerOf(id) != list.of {
+				if list.skip != nil && list.skip(l, id) {
 					continue
 				}
 				v, ok := l.Lease(id)
