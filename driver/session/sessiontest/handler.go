@@ -122,11 +122,6 @@ func (s *Server) Session(ctx context.Context, bidi *connect.BidiStream[joulev1.S
 	if err != nil {
 		return err
 	}
-	s.mu.Lock()
-	s.streams[st] = true
-	s.sessions++
-	s.note()
-	s.mu.Unlock()
 	defer func() {
 		s.mu.Lock()
 		delete(s.streams, st)
@@ -186,7 +181,16 @@ func (s *Server) greet(st *stream) (host string, err error) {
 	if !ed25519.Verify(key, signed, m.GetProof().GetSignature()) || len(hello.GetIncarnation()) != 16 || len(hello.GetBootId()) != 16 {
 		return "", unauthenticated("bad proof")
 	}
-	return hello.GetHost(), st.send(&joulev1.SessionDown{Message: &joulev1.SessionDown_Welcome{Welcome: welcome}})
+	// Welcome and registration are one step: a test that sees its host connected may send at once.
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if err := st.send(&joulev1.SessionDown{Message: &joulev1.SessionDown_Welcome{Welcome: welcome}}); err != nil {
+		return "", err
+	}
+	s.streams[st] = true
+	s.sessions++
+	s.note()
+	return hello.GetHost(), nil
 }
 
 func (s *Server) take(ctx context.Context, st *stream, host string, m *joulev1.SessionUp) error {
