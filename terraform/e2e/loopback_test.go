@@ -101,7 +101,8 @@ func TestLoopbackCluster(t *testing.T) {
 	if _, err := api.Deposit(ctx, &joulev1.DepositRequest{Key: "deposit", Customer: "acme", Currency: joulev1.Currency_CURRENCY_USD, Amount: 10e9, Ref: "first"}); err != nil {
 		t.Fatal(err)
 	}
-	cmd := exec.Command(nomad, "job", "run", "-address", "http://127.0.0.1:"+ports[6], filepath.Join(example, "hello.nomad.hcl"))
+	// The host may not have registered with Nomad yet. The job then waits, and only -detach exits with 0.
+	cmd := exec.Command(nomad, "job", "run", "-detach", "-address", "http://127.0.0.1:"+ports[6], filepath.Join(example, "hello.nomad.hcl"))
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("nomad job run: %v\n%s", err, out)
 	}
