@@ -105,12 +105,18 @@ func (c *Client) set(p *probe, why error) {
 
 // Err says why there is no probe to ask; nil: there is one.
 func (c *Client) Err() error {
+	_, err := c.running()
+	return err
+}
+
+// running returns the probe, or why there is none.
+func (c *Client) running() (*probe, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.probe != nil {
-		return nil
+	if c.probe == nil {
+		return nil, fmt.Errorf("%w: %w", ErrDown, c.why)
 	}
-	return fmt.Errorf("%w: %w", ErrDown, c.why)
+	return c.probe, nil
 }
 
 // Inventory lists the GPUs and MIG devices.
@@ -150,11 +156,9 @@ func (c *Client) Accounting(ctx context.Context, req AccountingRequest) (*Accoun
 }
 
 func (c *Client) ask(ctx context.Context, req Request) (*Response, error) {
-	c.mu.Lock()
-	p := c.probe
-	c.mu.Unlock()
-	if p == nil {
-		return nil, c.Err()
+	p, err := c.running()
+	if err != nil {
+		return nil, err
 	}
 	answer, err := p.send(req)
 	if err != nil {
