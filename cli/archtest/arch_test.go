@@ -62,7 +62,7 @@ var table = map[string]rule{
 	"settlement/access":                      {ours: []string{"settlement/ledger", "settlement/textfile"}, theirs: []string{"github.com/hashicorp/hcl/v2"}},
 	"settlement/order":                       {ours: []string{"settlement/api/joule/v1", "settlement/dimension", "settlement/ledger", "settlement/money", "settlement/wire"}, theirs: []string{"golang.org/x/crypto/ssh", "google.golang.org/protobuf"}},
 	"settlement/server": {
-		ours:   append([]string{"settlement/frames", "settlement/secrets", "settlement/tasklog", "settlement/order", "settlement/access", "settlement/courier", "settlement/payee", "settlement/ledger", "settlement/wire", "settlement/bill", "settlement/journal", "settlement/backup", "settlement/cluster", "settlement/leader/failover", "settlement/node", "settlement/nomad", "settlement/money", "settlement/refusal", "settlement/report", "settlement/services", "settlement/textfile", "settlement/witness", "settlement/overview", "settlement/vitals"}, apis...),
+		ours:   append([]string{"settlement/frames", "settlement/secrets", "settlement/tasklog", "settlement/order", "settlement/access", "settlement/courier", "settlement/invoice", "settlement/payee", "settlement/ledger", "settlement/wire", "settlement/bill", "settlement/journal", "settlement/backup", "settlement/cluster", "settlement/leader/failover", "settlement/node", "settlement/nomad", "settlement/money", "settlement/refusal", "settlement/report", "settlement/services", "settlement/textfile", "settlement/witness", "settlement/overview", "settlement/vitals"}, apis...),
 		theirs: []string{"google.golang.org/protobuf", "connectrpc.com/connect"}},
 	"settlement/dashboard": {ours: append([]string{"settlement/access", "settlement/csvtext", "settlement/invoice", "settlement/money", "settlement/refusal", "settlement/textfile"}, apis...), theirs: []string{"connectrpc.com/connect"}},
 	"settlement/services":  {ours: []string{"settlement/ledger", "settlement/nomad", "settlement/witness"}},
@@ -114,7 +114,7 @@ var table = map[string]rule{
 	"settlement/cashier/evm":     {ours: []string{"settlement/cashier", "settlement/money", "settlement/payee"}, theirs: []string{"github.com/decred/dcrd/dcrec/secp256k1/v4", "golang.org/x/crypto/sha3"}},
 	"settlement/cashier/daemon": {
 		ours: []string{"settlement/access", "settlement/cashier", "settlement/cashier/bank", "settlement/cashier/evm", "settlement/cashier/program", "settlement/cashier/stripe",
-			"settlement/client", "settlement/order", "settlement/reload", "settlement/textfile", "settlement/tlsca"},
+			"settlement/api/joule/v1", "settlement/api/joule/v1/joulev1connect", "settlement/client", "settlement/order", "settlement/reload", "settlement/textfile", "settlement/tlsca"},
 		theirs: []string{"github.com/hashicorp/hcl/v2", "github.com/prometheus/client_golang", "golang.org/x/crypto/ssh"}},
 
 	"tools/bench": {ours: []string{"tools/bench/alone", "tools/bench/cluster", "tools/bench/growth", "tools/bench/postgres",

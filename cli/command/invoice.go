@@ -18,11 +18,12 @@ func (b *builder) invoice() *cli.Command {
 	return b.command(leaf{
 		name: "invoice", usage: "list, show or issue invoices and credit notes", args: []string{"[CUSTOMER]"}, changing: true,
 		description: "With CUSTOMER and --month it shows that month's documents; otherwise it lists them. " +
-			"Without CUSTOMER, --billing drafts all that the month lacks. " +
+			"Without CUSTOMER, --billing drafts all that the month lacks. To correct a wrong address or tax rule, --cancel, then issue again. " +
 			"Example: joule invoice acme --month 2026-11 --html",
 		flags: []cli.Flag{
 			&cli.StringFlag{Name: "month", Usage: "this `MONTH` in UTC, such as 2026-11"},
 			&cli.StringFlag{Name: "billing", Usage: "if the month isn't invoiced yet, draft it with the addresses and tax rule in this `FILE`"},
+			&cli.StringFlag{Name: "cancel", Usage: "draft the cancellation of CUSTOMER's month, for this `REASON`, which the customer reads"},
 			yesFlag("issue the draft; it can never be changed"),
 			&cli.BoolFlag{Name: "html", Usage: "print a web page, for paper or PDF", DisableDefaultText: true},
 			csvFlag(),
@@ -35,13 +36,16 @@ func runInvoice(in *invocation) error {
 	if _, err := in.month(); err != nil {
 		return err
 	}
-	for _, flag := range []string{"billing", "yes", "html"} {
+	for _, flag := range []string{"billing", "cancel", "yes", "html"} {
 		if in.c.IsSet(flag) && !in.c.IsSet("month") {
 			return invalid("", "--%s: needs --month", flag)
 		}
 	}
 	if in.c.Bool("html") && in.c.IsSet("csv") {
 		return invalid("", "--html: not together with --csv")
+	}
+	if in.c.IsSet("cancel") {
+		return cancelInvoice(in)
 	}
 	docs, err := in.invoices()
 	switch everybody := in.arg(0) == ""; {
@@ -57,7 +61,7 @@ func runInvoice(in *invocation) error {
 		return listMonth(in, docs)
 	case everybody && len(docs) == 0:
 		return failed(exitNotFound, "an operator issues them with --billing FILE once the month is over", "there is no invoice for %s", in.c.String("month"))
-	case len(docs) == 0:
+	case len(docs) == 0, in.c.IsSet("billing") && !slices.ContainsFunc(docs, inForce):
 		return issueInvoice(in)
 	case in.c.IsSet("billing"):
 		in.hint("this month was invoiced before; --billing changes nothing")
@@ -70,6 +74,9 @@ func runInvoice(in *invocation) error {
 	}
 	return in.printInvoices(docs)
 }
+
+// inForce reports whether a document is neither cancelled nor a cancellation.
+func inForce(v *joulev1.Invoice) bool { return v.Cancels == 0 && v.CancelledBy == 0 }
 
 // invoices gets every page.
 func (in *invocation) invoices() (all []*joulev1.Invoice, _ error) {
@@ -99,6 +106,26 @@ func issueInvoice(in *invocation) error {
 	}
 	if req.Draft {
 		defer in.hint("this is a draft; the same with --yes issues it for good")
+	}
+	return in.printInvoices(resp.GetInvoices())
+}
+
+func cancelInvoice(in *invocation) error {
+	if in.arg(0) == "" {
+		return invalid("", "--cancel: needs CUSTOMER")
+	}
+	if in.c.IsSet("billing") {
+		return invalid("cancel first, then issue again", "--cancel: not together with --billing")
+	}
+	req := &joulev1.CancelInvoiceRequest{Key: in.idempotencyKey(), Customer: in.arg(0), Month: in.c.String("month"), Why: in.c.String("cancel"), Draft: !in.c.Bool("yes")}
+	resp, err := call(in, Client.CancelInvoice, req)
+	if err != nil {
+		return err
+	}
+	if req.Draft {
+		defer in.hint("this is a draft; the same with --yes issues it for good")
+	} else {
+		defer in.hint("--billing FILE now invoices the month again")
 	}
 	return in.printInvoices(resp.GetInvoices())
 }
@@ -139,7 +166,7 @@ func invoiceText(v *joulev1.Invoice) string {
 func (in *invocation) printInvoiceList(docs []*joulev1.Invoice) error {
 	columns := []string{"document", "date", "customer", "month"}
 	t := reportTable(columns, "NET USD", "TAX USD", "TOTAL USD")
-	rows := [][]csvtext.Cell{csvtext.Texts(append(columns, "net_usd", "tax_usd", "total_usd")...)}
+	rows := [][]csvtext.Cell{csvtext.Texts(append(columns, "net_usd", "tax_usd", "total_usd", "remark")...)}
 	for _, v := range docs {
 		texts := []string{invoice.Title(v), invoice.Date(v), v.Customer, v.Month}
 		row := csvtext.Texts(texts...)
@@ -147,8 +174,12 @@ func (in *invocation) printInvoiceList(docs []*joulev1.Invoice) error {
 			n := invoice.Signed(v, sum.Cents)
 			texts, row = append(texts, n), append(row, csvtext.Number(n))
 		}
+		remark := invoice.Remark(v)
+		if remark != "" {
+			texts[0] += ", " + remark
+		}
 		t.Row(texts...)
-		rows = append(rows, row)
+		rows = append(rows, append(row, csvtext.Texts(remark)...))
 	}
 	return in.resultOrCSV(message{&joulev1.ListInvoicesResponse{Invoices: docs}, units(0)}, rows, t.Write)
 }

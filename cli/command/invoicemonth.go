@@ -13,7 +13,7 @@ import (
 // testCustomer pays for new hosts' test tasks with the operator's own money, so it needs no invoice.
 const testCustomer = "joule-test"
 
-// uninvoiced returns, by name, the customers who have charges or refunds in --month and none of its documents.
+// uninvoiced returns, by name, the customers who have charges or refunds in --month and no document in force for it.
 func (in *invocation) uninvoiced(issued []*joulev1.Invoice) (customers []string, _ error) {
 	month, err := in.month()
 	if err != nil {
@@ -23,7 +23,7 @@ func (in *invocation) uninvoiced(issued []*joulev1.Invoice) (customers []string,
 	resp, err := call(in, Client.GetReport, &joulev1.GetReportRequest{FirstDay: period.first(), LastDay: period.last(), By: []string{"customer"}})
 	invoiced := map[string]bool{testCustomer: true}
 	for _, v := range issued {
-		invoiced[v.Customer] = true
+		invoiced[v.Customer] = invoiced[v.Customer] || inForce(v)
 	}
 	for _, row := range resp.GetRows() {
 		if s := row.GetSums(); !invoiced[row.Customer] && (s.GetChargedNusd() != 0 || s.GetRefundedNusd() != 0 || s.GetRefundedNj() != 0) {

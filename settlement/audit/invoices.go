@@ -45,12 +45,12 @@ func (b *books) countForInvoice(t *ledger.Transfer, from, to *account) {
 }
 
 // invoices checks that each new invoice, less its credit note, is what the journal has for its
-// month (rule M10).
+// month (rule M10). The ledger itself copies the amounts of cancellations.
 func (a *auditor) invoices(block uint64) {
 	for a.replay != nil && a.lastInvoice < a.replay.InvoiceCount() {
 		first, _ := a.replay.Invoice(a.lastInvoice + 1)
 		var net int64
-		for _, id := range a.replay.InvoicesOf(first.Customer, first.Month) {
+		for _, id := range a.replay.IssuedWith(a.lastInvoice + 1) {
 			v, _ := a.replay.Invoice(id)
 			for _, line := range v.Lines {
 				if v.CreditNote {
@@ -59,6 +59,9 @@ func (a *auditor) invoices(block uint64) {
 				net += int64(line.Amount)
 			}
 			a.lastInvoice = id
+		}
+		if first.Cancels != 0 {
+			continue
 		}
 		a.r.checked(CheckCharges)
 		c, _ := a.replay.Customer(first.Customer)

@@ -6,7 +6,7 @@ import (
 	"github.com/joulecloud/joule/settlement/ledger"
 )
 
-// invoices goes on in the next month, with acme's invoice and credit note.
+// invoices goes on in the next month, with acme's invoice and credit note, which are cancelled and issued again.
 func (w *world) invoices() *world {
 	year, month, _ := time.UnixMilli(int64(w.l.Now())).UTC().Date()
 	c := &ledger.IssueInvoice{Charges: []ledger.InvoiceLine{{Text: "Computing"}}, Refunds: []ledger.InvoiceLine{{Text: "Refund"}},
@@ -23,5 +23,6 @@ func (w *world) invoices() *world {
 			c.Refunds[0].Amount += ledger.NUSD(v.Legs[0].Amount)
 		}
 	}
-	return w.do(c).must(31 * 24 * 60 * minute)
+	w.do(c).must(31 * 24 * 60 * minute)
+	return w.do(&ledger.CancelInvoice{Customer: "acme", Month: c.Month, Why: "moved"}).do(c).must(minute)
 }

@@ -23,6 +23,7 @@ type Config struct {
 	Name    string // for people
 	API     string // URL at which clients reach this server
 	Version string
+	BacksUp bool // it has a schedule for backups
 	// Commands is the last kind of command that this server can apply. While one of
 	// them can apply fewer, nobody proposes what it would stop at.
 	Commands uint32
@@ -140,7 +141,7 @@ func (a *Agent) describe() *joulev1.DescribeResponse {
 	d := &joulev1.DescribeResponse{
 		Id: a.cfg.ID, Name: a.cfg.Name, Address: a.mux.Addr(), Api: a.cfg.API, Version: a.cfg.Version,
 		BootstrapExpect: uint32(a.cfg.BootstrapExpect), Servers: view, State: stateStarting, LastContactMs: -1, Commands: a.cfg.Commands,
-		ClockUnixMs: time.Now().UnixMilli(),
+		ClockUnixMs: time.Now().UnixMilli(), BacksUp: a.cfg.BacksUp,
 	}
 	if n == nil {
 		return d

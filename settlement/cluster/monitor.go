@@ -221,6 +221,7 @@ type Peer struct {
 	Digest                                 []byte
 	Problem                                string // in words; empty: none
 	Diverged                               bool   // its history or state differs from this server's
+	BacksUp                                bool   // it has a schedule for backups
 }
 
 // Unreachable reports whether the server has failed to answer.
@@ -267,7 +268,7 @@ func (a *Agent) show(m raftstore.Peer, p *peer, now time.Time, newest uint64) Pe
 	out := Peer{ID: m.ID, Address: m.Addr, Voter: !m.Nonvoter, State: stateUnreachable, LastContact: -1, Problem: p.apart, Diverged: p.apart != ""}
 	if p.d != nil {
 		d := p.d
-		out.Name, out.API, out.Version = d.Name, d.Api, d.Version
+		out.Name, out.API, out.Version, out.BacksUp = d.Name, d.Api, d.Version, d.BacksUp
 		out.Commit, out.Applied, out.Block, out.Digest = d.CommitIndex, d.AppliedIndex, d.Block, d.Digest
 		out.Lag = newest - min(newest, d.AppliedIndex)
 		out.LastContact = now.Sub(p.at)

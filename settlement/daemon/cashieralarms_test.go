@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/cashier/bank"
 	cashierd "github.com/joulecloud/joule/settlement/cashier/daemon"
 	"github.com/joulecloud/joule/settlement/ledger"
@@ -85,6 +86,27 @@ func cashierSeries(metric string) string {
 		return `up{job="joule-cashier",instance="till"}`
 	}
 	return "joule_cashier_" + metric + `{job="joule-cashier",instance="till",provider="bank"}`
+}
+
+// What a cashier holds reaches `joule status` and the dashboard.
+func TestCashiersReport(t *testing.T) {
+	t.Parallel()
+	d := newCashierDrill(t)
+	d.eventually("the cashier takes a statement", func() error {
+		_, err := cashierd.Import.Call(t.Context(), d.cfg, []byte(strangersMoney))
+		return err
+	})
+	d.eventually("the alert", func() error {
+		if got := d.alerts(0); !slices.Contains(got, "cashier_holds") {
+			return fmt.Errorf("got %q", got)
+		}
+		return nil
+	})
+	for _, providers := range [][]*joulev1.CashierProvider{slices.Repeat([]*joulev1.CashierProvider{{}}, 101), {{Name: strings.Repeat("x", 65)}}} {
+		if _, err := d.api(0).ReportCashier(t.Context(), &joulev1.ReportCashierRequest{Providers: providers}); err == nil || !strings.Contains(err.Error(), "at most") {
+			t.Errorf("a report beyond the limits: got %v", err)
+		}
+	}
 }
 
 func TestEveryCashierAlarmRings(t *testing.T) {

@@ -71,7 +71,7 @@ func startCluster(ctx context.Context, cfg *Config, version string, log *slog.Lo
 	cc.ID, cc.Name, cc.API, cc.Version = dir.id, cfg.Name, cfg.apiURL(), version
 	cc.BootstrapExpect, cc.RetryJoin = cfg.BootstrapExpect, cfg.RetryJoin
 	cc.MembersFile, cc.TempDir = dir.file(membersFile), cfg.DataDir
-	cc.Fatal, cc.Diverged = fatal, diverged
+	cc.Fatal, cc.Diverged, cc.BacksUp = fatal, diverged, cfg.Backup != nil
 	if cfg.RemoveDeadAfter != "" {
 		if cc.RemoveDeadAfter, err = time.ParseDuration(cfg.RemoveDeadAfter); err != nil {
 			return nil, nil, nil, fmt.Errorf("remove_dead_after: %w", err)

@@ -3,6 +3,7 @@ package invoice
 
 import (
 	"fmt"
+	"strings"
 	"time"
 
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
@@ -10,16 +11,30 @@ import (
 	"github.com/joulecloud/joule/settlement/money"
 )
 
-// Title returns "Invoice 12", "Credit note 13" or "Invoice (draft)".
+// Title returns "Invoice 12", "Credit note 13", "Cancellation 14" or "Invoice (draft)".
 func Title(v *joulev1.Invoice) string {
 	kind := "Invoice"
-	if v.GetCreditNote() {
+	switch {
+	case v.GetCancels() != 0:
+		kind = "Cancellation"
+	case v.GetCreditNote():
 		kind = "Credit note"
 	}
 	if v.GetNumber() == 0 {
 		return kind + " (draft)"
 	}
 	return fmt.Sprint(kind, " ", v.GetNumber())
+}
+
+// Remark says, for lists, which document a cancellation cancels, or which one cancels this. It is mostly "".
+func Remark(v *joulev1.Invoice) string {
+	switch {
+	case v.GetCancels() != 0:
+		return fmt.Sprint("cancels ", v.GetCancels())
+	case v.GetCancelledBy() != 0:
+		return fmt.Sprint("cancelled by ", v.GetCancelledBy())
+	}
+	return ""
 }
 
 // Date returns the day of issue, in UTC.
@@ -60,6 +75,9 @@ func Notes(v *joulev1.Invoice) []string {
 	}
 	settled := fmt.Sprintf("The total was %s to your account.", booked)
 	switch {
+	case v.GetCancels() != 0:
+		cancelled := Title(&joulev1.Invoice{Number: v.GetCancels(), CreditNote: !v.GetCreditNote()})
+		settled = fmt.Sprintf("%s is cancelled in full: %s. Your account's balance doesn't change.", cancelled, strings.TrimSuffix(v.GetWhy(), "."))
 	case v.GetTaxCents() == 0:
 	case tax.GetIncluded():
 		settled = fmt.Sprintf("Each line includes %s. %s", tax.GetName(), settled)

@@ -79,7 +79,7 @@ func (l *Ledger) sensitivityOf(o *Order) sensitivity {
 	switch c := cmd.(type) {
 	case *OpenLease, *CloseLease, *ProposeRate, *IssueFine, *NoteRecovery, *SuspendSlot, *ActivateSlot, *SizePool, *FreeSlot, *GrantOvertime, *SetMemo, *OpenPool:
 		return needsNothing // the servers' own
-	case *CreateCustomer, *CreateSupplier, *EnrollHost, *RetireHost, *SetOffer, *TopUpLease, *Bond, *Unbond, *AppealFine, *IssueInvoice:
+	case *CreateCustomer, *CreateSupplier, *EnrollHost, *RetireHost, *SetOffer, *TopUpLease, *Bond, *Unbond, *AppealFine, *IssueInvoice, *CancelInvoice:
 		return needsNothing // no money changes its owner
 	case *CreateInvitation, *RevokeInvitation, *JoinHost:
 		return needsNothing // as EnrollHost

@@ -110,10 +110,11 @@ const (
 	KindStartPayout     CommandKind = 91
 	KindReversePayment  CommandKind = 92
 	KindSupplierDeposit CommandKind = 93
+	KindCancelInvoice   CommandKind = 94
 
 	// KindLast is the highest kind that this version knows; a new command takes the next.
 	// Each extra dimension has three kinds, which dimension.Table names.
-	KindLast = max(KindSupplierDeposit, dimension.LastKind)
+	KindLast = max(KindCancelInvoice, dimension.LastKind)
 )
 
 // OfUsage says whether commands of the kind are usage batches.
@@ -243,6 +244,7 @@ func init() {
 		KindStartPayout:     keyed((*Ledger).startPayout),
 		KindReversePayment:  keyed((*Ledger).reversePayment),
 		KindSupplierDeposit: keyed((*Ledger).supplierDeposit),
+		KindCancelInvoice:   keyed((*Ledger).cancelInvoice),
 	}
 	registerExtraCommands()
 }

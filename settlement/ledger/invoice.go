@@ -69,12 +69,14 @@ func (c *IssueInvoice) Fields(f *Fields) {
 	List(f, "refunds", &c.Refunds)
 }
 
-// Invoice is an invoice or a credit note.
+// Invoice is an invoice, a credit note, or the cancellation of either.
 type Invoice struct {
 	InvoiceHead
-	CreditNote bool
+	CreditNote bool // its amounts are in the customer's favour
 	Issued     Time
 	Lines      []InvoiceLine
+	Cancels    InvoiceID // 0: it is no cancellation
+	Why        string    // of a cancellation
 }
 
 func (v *Invoice) Fields(f *Fields) {
@@ -82,6 +84,8 @@ func (v *Invoice) Fields(f *Fields) {
 	f.Bool("credit_note", &v.CreditNote)
 	Num(f, "issued", &v.Issued)
 	List(f, "lines", &v.Lines)
+	Num(f, "cancels", &v.Cancels)
+	f.Text("why", &v.Why)
 }
 
 // Cents returns the amounts as the document shows them, so its results must never change.
@@ -105,19 +109,23 @@ func (v *Invoice) Cents() (lines []int64, net, tax int64) {
 	return lines, sum, rounded(uint64(sum)*rate, million)
 }
 
-// invoices is the table of invoices. Its map is never ranged over.
+// invoices is the table of invoices. Its maps are never ranged over.
 type invoices struct {
-	rows       wide[Invoice]
-	byCustomer map[string][]InvoiceID
+	rows        wide[Invoice]
+	byCustomer  map[string][]InvoiceID
+	cancelledBy map[InvoiceID]InvoiceID
 }
 
 func (t *invoices) add(v Invoice) {
 	v.Seller, v.Buyer, v.Lines = slices.Clone(v.Seller), slices.Clone(v.Buyer), slices.Clone(v.Lines)
 	i, row := t.rows.add()
 	if *row = v; t.byCustomer == nil {
-		t.byCustomer = map[string][]InvoiceID{}
+		t.byCustomer, t.cancelledBy = map[string][]InvoiceID{}, map[InvoiceID]InvoiceID{}
 	}
 	t.byCustomer[v.Customer] = append(t.byCustomer[v.Customer], InvoiceID(i))
+	if v.Cancels != 0 {
+		t.cancelledBy[v.Cancels] = InvoiceID(i)
+	}
 }
 
 func (c *check) address(field string, lines []string) {
@@ -136,6 +144,10 @@ func (l *Ledger) checkInvoice(v *Invoice) Result {
 	ck.within("tax.rate_ppm", uint64(v.Tax.RatePPM), 0, 1_000_000)
 	if v.Tax.Note != "" {
 		ck.text("tax.note", v.Tax.Note, WhyBytesMax)
+	}
+	if v.Cancels != 0 {
+		ck.within("cancels", uint64(v.Cancels), 1, uint64(l.InvoiceCount()))
+		ck.text("why", v.Why, WhyBytesMax)
 	}
 	if v.Month > monthMax || v.Issued < v.Month.End() {
 		ck.failf("month must be over in UTC, got %s", v.Month)
@@ -176,7 +188,11 @@ func (l *Ledger) DraftInvoices(now Time, c *IssueInvoice) (drafts []Invoice, _ R
 }
 
 func (l *Ledger) issueInvoice(c *IssueInvoice) Result {
-	drafts, res := l.DraftInvoices(l.now, c)
+	return l.issueDrafts(l.DraftInvoices(l.now, c))
+}
+
+// issueDrafts gives drafts the next numbers, unless they come with a refusal.
+func (l *Ledger) issueDrafts(drafts []Invoice, res Result) Result {
 	if res.Code != CodeOK {
 		return res
 	}
@@ -187,16 +203,27 @@ func (l *Ledger) issueInvoice(c *IssueInvoice) Result {
 	return Result{ID: uint64(first)}
 }
 
+// IssuedWith returns the numbers that one command issued, given the first of them.
+func (l *Ledger) IssuedWith(first InvoiceID) []InvoiceID {
+	v, _ := l.Invoice(first)
+	next, ok := l.Invoice(first + 1)
+	// A cancellation always comes between two issues of one month, and an issue between two cancellations.
+	if ok && next.Customer == v.Customer && next.Month == v.Month && (next.Cancels == 0) == (v.Cancels == 0) {
+		return []InvoiceID{first, first + 1}
+	}
+	return []InvoiceID{first}
+}
+
 // InvoiceCount returns how many invoices and credit notes there are; numbers run from 1 to it.
 func (l *Ledger) InvoiceCount() InvoiceID { return InvoiceID(l.invoices.rows.len()) }
 
 // Invoice returns an invoice or credit note. Its lists may not be changed.
 func (l *Ledger) Invoice(id InvoiceID) (Invoice, bool) { return rowOf(&l.invoices.rows, id) }
 
-// InvoicesOf returns the numbers that were issued for a customer's month.
+// InvoicesOf returns the numbers of the invoice and credit note that are in force for a customer's month.
 func (l *Ledger) InvoicesOf(customer string, month Month) (ids []InvoiceID) {
 	for _, id := range l.invoices.byCustomer[customer] {
-		if l.invoices.rows.get(int(id)).Month == month {
+		if v := l.invoices.rows.get(int(id)); v.Month == month && v.Cancels == 0 && l.CancellationOf(id) == 0 {
 			ids = append(ids, id)
 		}
 	}

@@ -1,6 +1,7 @@
 package ledger_test
 
 import (
+	"fmt"
 	"math"
 	"reflect"
 	"slices"
@@ -39,6 +40,46 @@ func TestM10_InvoicesHaveNoGapsAndNeverChange(t *testing.T) {
 	}
 	if after, _ := b.l.Invoice(2); !after.CreditNote || !reflect.DeepEqual(before, after) {
 		t.Errorf("the credit note was %+v and is %+v", before, after)
+	}
+}
+
+func TestM10_ACancelledMonthIsInvoicedAgain(t *testing.T) {
+	b := newBench(t, ledger.USD, ledger.Prices{})
+	month, lines := ledger.MonthOf(2100, 2), []ledger.InvoiceLine{{Text: "Job web", Amount: usd / 3}}
+	issue := &ledger.IssueInvoice{Charges: lines, Refunds: lines,
+		InvoiceHead: ledger.InvoiceHead{Customer: "acme", Month: month, Seller: []string{"We"}, Buyer: []string{"They"}, Tax: ledger.TaxRule{Name: "VAT", RatePPM: 190_000}}}
+	cancel := &ledger.CancelInvoice{Customer: "acme", Month: month, Why: "wrong address"}
+	b.now = month.End()
+	b.refused(cancel, ledger.CodeNotFound)
+	b.must(issue)
+	before, _ := b.l.Invoice(1)
+	b.refused(&ledger.CancelInvoice{Customer: "acme", Month: month}, ledger.CodeInvalid)
+	b.must(cancel)
+	b.l = throughSnapshot(t, b.l)
+	b.refused(cancel, ledger.CodeNotFound)
+	issue.Refunds = nil
+	b.must(issue)
+	b.refused(issue, ledger.CodeExists)
+
+	if after, _ := b.l.Invoice(1); !reflect.DeepEqual(before, after) {
+		t.Errorf("the invoice was %+v and is %+v", before, after)
+	}
+	var got []string
+	for id := range b.l.InvoiceCount() {
+		v, _ := b.l.Invoice(id + 1)
+		_, net, tax := v.Cents()
+		if v.CreditNote {
+			net, tax = -net, -tax
+		}
+		got = append(got, fmt.Sprintf("%d cancels %d, cancelled by %d", net+tax, v.Cancels, b.l.CancellationOf(id+1)))
+	}
+	want := []string{"39 cancels 0, cancelled by 3", "-39 cancels 0, cancelled by 4",
+		"-39 cancels 1, cancelled by 0", "39 cancels 2, cancelled by 0", "39 cancels 0, cancelled by 0"}
+	if !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+	if got := fmt.Sprint(b.l.InvoicesOf("acme", month), b.l.IssuedWith(1), b.l.IssuedWith(3), b.l.IssuedWith(5)); got != "[5] [1 2] [3 4] [5]" {
+		t.Errorf("in force, and issued together: got %s", got)
 	}
 }
 

@@ -158,7 +158,7 @@ func TestO2_TwoForMoney(t *testing.T) {
 // Rule O3: under signatures these commands, and no others, can be given without one. A new
 // kind of command fails here until somebody has decided.
 func TestWhatNeedsNoSignature(t *testing.T) {
-	free := strings.Fields(`CreateCustomer CreateSupplier EnrollHost RetireHost SetOffer TopUpLease Unbond AppealFine IssueInvoice CreateInvitation RevokeInvitation JoinHost
+	free := strings.Fields(`CreateCustomer CreateSupplier EnrollHost RetireHost SetOffer TopUpLease Unbond AppealFine IssueInvoice CancelInvoice CreateInvitation RevokeInvitation JoinHost
 		RequestDuePayout ClaimWithdrawal AddReceiver RemoveReceiver CountTestMessage QueueMessage AckMessage ForgetCauses
 		OpenLease CloseLease UsageBatch ProposeRate IssueFine Tick NoteRecovery ForgetRefusals ReviseRules
 		SuspendSlot ActivateSlot SizePool FreeSlot GrantOvertime SetMemo OpenPool CreateSignInLink StartWebSession EndWebSessions`)

@@ -136,6 +136,8 @@ func describeParties(cmd ledger.Command) string {
 		return fmt.Sprintf("set the credit line of customer %s to %s: %q", c.Customer, usd(c.Limit), c.Why)
 	case *ledger.IssueInvoice:
 		return fmt.Sprintf("invoice customer %s for %s", c.Customer, c.Month)
+	case *ledger.CancelInvoice:
+		return fmt.Sprintf("cancel the invoice of customer %s for %s", c.Customer, c.Month)
 	case *ledger.CreateSupplier:
 		return "create supplier " + c.Name
 	case *ledger.EnrollHost:

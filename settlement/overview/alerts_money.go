@@ -12,14 +12,17 @@ import (
 	"github.com/joulecloud/joule/settlement/order"
 )
 
-// CashierAlerts returns the withdrawals that wait to be paid.
+// CashierAlerts returns the withdrawals that wait to be paid, and what cashiers report.
 func (o *Overview) CashierAlerts(ctx context.Context) (*joulev1.ListAlertsResponse, error) {
 	q, err := o.queues(ctx)
 	if err != nil {
 		return nil, err
 	}
 	a := o.outageAlerts()
-	err = o.src.Node.ReadHere(func(l *ledger.Ledger) { q.withdrawalAlerts(&a, l, o.now()) })
+	err = o.src.Node.ReadHere(func(l *ledger.Ledger) {
+		q.withdrawalAlerts(&a, l, o.now())
+		o.cashiers.addAlerts(&a, l, o.src.Now())
+	})
 	return a.response(), err
 }
 
@@ -41,6 +44,7 @@ func (o *Overview) moneyAlerts(ctx context.Context, a *alerts) error {
 		q.orderAlerts(a, l, o.now())
 		q.appealAlerts(a, l)
 		q.withdrawalAlerts(a, l, o.now())
+		o.cashiers.addAlerts(a, l, o.src.Now())
 	})
 }
 

@@ -3,9 +3,11 @@ package overview
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
+	"github.com/joulecloud/joule/settlement/cluster"
 	"github.com/joulecloud/joule/settlement/vitals"
 )
 
@@ -16,6 +18,7 @@ const (
 	diskWarningDays    = 14
 	diskWarningBytes   = 20 << 30 // and less than a tenth of the disk
 	diskCriticalBytes  = 1 << 30
+	noBackupsAfter     = 6 * time.Hour // since the server's start
 )
 
 // serverAlerts adds what is wrong between the servers, and returns a summary of them.
@@ -46,6 +49,10 @@ func (o *Overview) serverAlerts(a *alerts) (summary string) {
 		case led:
 			a.add("server_behind", warning, servers, "Server "+name+" doesn't keep up: "+phrase(p.Problem)+".", "That is usual just after its start. If it lasts, check its disk and network.")
 		}
+	}
+	backsUp := func(p cluster.Peer) bool { return p.BacksUp || !p.Healthy } // or is unknown
+	if o.src.Now().Sub(o.began) > noBackupsAfter && !slices.ContainsFunc(peers, backsUp) {
+		a.add("no_backups", warning, servers, "No server makes backups.", "Add a `backup` block to the server.hcl of at least one.")
 	}
 	if len(peers) == 1 {
 		return "1 server keeps the books."

@@ -5,8 +5,10 @@ import (
 	"testing"
 	"time"
 
+	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/cluster"
 	"github.com/joulecloud/joule/settlement/ledger"
+	"github.com/joulecloud/joule/settlement/ledger/ledgertest"
 	"github.com/joulecloud/joule/settlement/vitals"
 )
 
@@ -89,4 +91,34 @@ func TestAlertsAboutServers(t *testing.T) {
 	if want := "1 of 3 servers agree. 1 of 2 hosts are heard. No task runs."; got.Summary != want {
 		t.Errorf("got %q, want %q", got.Summary, want)
 	}
+}
+
+func TestAlertWhenNoServerBacksUp(t *testing.T) {
+	w, ctx := newWorld(t), t.Context()
+	w.peers = []cluster.Peer{{Name: "s1", Healthy: true}, {Name: "s2", Healthy: true}}
+	wantAlerts(t, must(w.o.OperatorAlerts(ctx)))
+	w.now = w.now.Add(noBackupsAfter + time.Minute)
+	wantAlerts(t, must(w.o.OperatorAlerts(ctx)), "WARNING no_backups: No server makes backups.")
+	w.peers[1].BacksUp = true
+	wantAlerts(t, must(w.o.OperatorAlerts(ctx)))
+}
+
+func TestAlertsFollowACashier(t *testing.T) {
+	w, ctx := newWorld(t), t.Context()
+	w.do(ledgertest.Grant("till", ledger.RoleCashier, ""))
+	report := func(after time.Duration, failing bool) {
+		w.now = w.now.Add(after)
+		w.o.NoteCashier("till", []*joulev1.CashierProvider{{Name: "bank", Held: 2}, {Name: "stripe", Failing: failing}})
+	}
+	const holds = "WARNING cashier_holds: The cashier till (bank) holds 2 payments for a person to decide."
+	report(0, true)
+	report(cashierPatience, false)
+	report(cashierPatience, true)
+	wantAlerts(t, must(w.o.OperatorAlerts(ctx)), holds)
+	report(3*time.Minute, true)
+	wantAlerts(t, must(w.o.CashierAlerts(ctx)), "CRITICAL cashier_trouble: The cashier till (stripe) has been failing for 3 minutes.", holds)
+	w.now = w.now.Add(10 * time.Minute)
+	wantAlerts(t, must(w.o.OperatorAlerts(ctx)), "CRITICAL cashier_silent: The cashier till has been silent for 10 minutes, so no payment is booked or made.")
+	w.do(&ledger.RevokeAccess{Name: "till"})
+	wantAlerts(t, must(w.o.OperatorAlerts(ctx)))
 }

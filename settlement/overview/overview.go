@@ -84,6 +84,7 @@ type Sources struct {
 type Overview struct {
 	src    Sources
 	timing timing
+	began  time.Time
 
 	ping     cache[struct{}, struct{}]
 	nodes    cache[struct{}, map[string]*nomad.Node]
@@ -97,10 +98,11 @@ type Overview struct {
 	withdrawals openRows
 	payouts     openRows // withdrawals that are or may become news
 	fines       openRows
+	cashiers    cashiers
 }
 
 // New returns an Overview. It does nothing until it is asked.
-func New(src Sources) *Overview { return &Overview{src: src, timing: defaultTiming} }
+func New(src Sources) *Overview { return &Overview{src: src, timing: defaultTiming, began: src.Now()} }
 
 func (o *Overview) now() ledger.Time { return ledger.Time(o.src.Now().UnixMilli()) }
 

@@ -46,7 +46,7 @@ type world struct {
 
 // newWorld has the customer acme with $100, and lab's hosts h1 and h2 at $0.36 an hour.
 func newWorld(tb testing.TB) *world {
-	w := &world{tb: tb, l: ledger.New(), now: time.Date(2026, 12, 1, 12, 0, 0, 0, time.UTC), silent: map[uint32]time.Duration{}, peers: []cluster.Peer{{Name: "s1", Healthy: true}}}
+	w := &world{tb: tb, l: ledger.New(), now: time.Date(2026, 12, 1, 12, 0, 0, 0, time.UTC), silent: map[uint32]time.Duration{}, peers: []cluster.Peer{{Name: "s1", Healthy: true, BacksUp: true}}}
 	w.serve(w)
 	w.l.Apply(w.ms(), &ledger.Envelope{Command: &ledger.ReviseRules{}})
 	w.do(&ledger.CreateCustomer{Name: "acme", Namespace: "acme", PayIn: ledger.USD}, &ledger.Deposit{Customer: "acme", Currency: ledger.USD, Amount: 100 * usd, Ref: "first"},

@@ -72,6 +72,7 @@ var rules = map[string]rule{
 	settlementPrefix + "ConfirmBatch":      {cashier: anyone},
 	settlementPrefix + "FailWithdrawal":    {cashier: anyone},
 
+	settlementPrefix + "ReportCashier":       {cashier: anyone},
 	settlementPrefix + "StartPayout":         {cashier: anyone},
 	settlementPrefix + "ReversePayment":      {cashier: anyone},
 	settlementPrefix + "SupplierDeposit":     {cashier: anyone},

@@ -317,11 +317,11 @@ func TestBadInputToEveryProcedure(t *testing.T) {
 
 // unlisted are procedures without a good request: no test should remove a server, and
 // moving a slot takes hosts that run (see TestPools). Decisions need an order that waits.
-// An invoice needs a month that is over (see TestInvoicesOfAMonth).
+// An invoice needs a month that is over (see TestInvoicesOfAMonth). A cashier's report has no key (see TestCashiersReport).
 
 // Certificates need an authority (see package provision). A test message is sent at every call.
 // An estimate needs Nomad, and a secret is removed only once (see TestCustomersDay).
-var unlisted = []string{"EstimateJob", "RemoveSecret", "TestReceiver", "IssueInvoice", "InviteServer", "AcceptServerInvitation", "GetCertificate", "InstallCertificate", "RemovePeer", "MoveSlot", "ApproveOrder", "RefuseOrder"}
+var unlisted = []string{"EstimateJob", "RemoveSecret", "TestReceiver", "IssueInvoice", "CancelInvoice", "ReportCashier", "InviteServer", "AcceptServerInvitation", "GetCertificate", "InstallCertificate", "RemovePeer", "MoveSlot", "ApproveOrder", "RefuseOrder"}
 
 // harmless are fields that may well have the value that hostile gives them.
 var harmless = []string{`GrantAccess subject "" of 0 bytes`, "GrantAccess credentials.expires_unix_ms 9223372036854775807", "RotateAccess credentials.expires_unix_ms 9223372036854775807",

@@ -97,6 +97,23 @@ func (s *Server) ListPayoutAddresses(ctx context.Context, r *joulev1.ListPayoutA
 	return out, err
 }
 
+// cashierProvidersMax bounds a cashier's report.
+const cashierProvidersMax = 100
+
+// ReportCashier implements SettlementServiceHandler.
+func (s *Server) ReportCashier(ctx context.Context, r *joulev1.ReportCashierRequest) (*joulev1.ReportCashierResponse, error) {
+	if n := len(r.Providers); n > cashierProvidersMax {
+		return nil, invalid("providers: at most %d, got %d", cashierProvidersMax, n)
+	}
+	for _, p := range r.Providers {
+		if n := len(p.Name); n > ledger.NameBytesMax {
+			return nil, invalid("providers: name: at most %d bytes, got %d", ledger.NameBytesMax, n)
+		}
+	}
+	s.overview.NoteCashier(operator(ctx), r.Providers)
+	return &joulev1.ReportCashierResponse{}, nil
+}
+
 // GetPaymentLink implements SettlementServiceHandler.
 func (s *Server) GetPaymentLink(ctx context.Context, r *joulev1.GetPaymentLinkRequest) (*joulev1.GetPaymentLinkResponse, error) {
 	if _, err := s.GetCustomer(ctx, &joulev1.GetCustomerRequest{Customer: r.Customer}); err != nil {

@@ -6,12 +6,9 @@ import (
 	"time"
 
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+	"github.com/joulecloud/joule/settlement/invoice"
 	"github.com/joulecloud/joule/settlement/ledger"
-	"github.com/joulecloud/joule/settlement/report"
 )
-
-// invoiceJobsMax is how many jobs have lines of their own. The ledger keeps every line for good.
-const invoiceJobsMax = 100
 
 func parseMonth(text string) (ledger.Month, error) {
 	t, err := time.Parse(monthLayout, text)
@@ -32,67 +29,57 @@ func (s *Server) IssueInvoice(ctx context.Context, r *joulev1.IssueInvoiceReques
 	if err := s.addInvoiceLines(ctx, cmd); err != nil {
 		return nil, err
 	}
-	out, now := &joulev1.IssueInvoiceResponse{}, s.node.Now()
+	out := &joulev1.IssueInvoiceResponse{}
 	if r.Draft {
-		return out, s.node.Read(ctx, func(l *ledger.Ledger) error {
-			drafts, res := l.DraftInvoices(now, cmd)
-			for i := range drafts {
-				out.Invoices = append(out.Invoices, apiInvoice(0, &drafts[i], true))
-			}
-			return res.Err()
-		})
+		out.Invoices, err = draftDocuments(ctx, s, (*ledger.Ledger).DraftInvoices, cmd)
+	} else {
+		out.Invoices, err = s.issueDocuments(ctx, r.Key, cmd)
 	}
-	if _, err := s.submit(ctx, r.Key, cmd); err != nil {
-		return nil, err
-	}
-	return out, s.node.Read(ctx, func(l *ledger.Ledger) error {
-		for _, id := range l.InvoicesOf(r.Customer, month) {
-			v, _ := l.Invoice(id)
-			out.Invoices = append(out.Invoices, apiInvoice(id, &v, true))
-		}
-		return nil
-	})
+	return out, err
 }
 
-// addInvoiceLines sums the month by job. The ledger's own time must be past the month first,
-// or a charge that is on its way could still be booked in it. A tick moves an idle ledger there.
-func (s *Server) addInvoiceLines(ctx context.Context, cmd *ledger.IssueInvoice) error {
-	end := cmd.Month.End()
-	if s.node.Status().LedgerTime < end && s.node.Now() >= end {
-		if _, err := s.propose(ctx, "", &ledger.Tick{}); err != nil {
-			return err
-		}
+// CancelInvoice implements SettlementServiceHandler.
+func (s *Server) CancelInvoice(ctx context.Context, r *joulev1.CancelInvoiceRequest) (*joulev1.CancelInvoiceResponse, error) {
+	month, err := parseMonth(r.Month)
+	if err != nil {
+		return nil, err
 	}
-	q := report.Query{First: report.DayOf(cmd.Month.Start()), Last: report.DayOf(end - 1), By: report.ByJob, Top: invoiceJobsMax}
-	err := s.readForIndex(ctx, func(l *ledger.Ledger) error {
-		c, ok := l.Customer(cmd.Customer)
-		if q.Of.Customer = c.ID; !ok {
-			return notFound("customer %q", cmd.Customer)
+	out, cmd := &joulev1.CancelInvoiceResponse{}, &ledger.CancelInvoice{Customer: r.Customer, Month: month, Why: r.Why}
+	if r.Draft {
+		out.Invoices, err = draftDocuments(ctx, s, (*ledger.Ledger).DraftCancellations, cmd)
+	} else {
+		out.Invoices, err = s.issueDocuments(ctx, r.Key, cmd)
+	}
+	return out, err
+}
+
+// draftDocuments returns the documents that a command would issue now.
+func draftDocuments[C any](ctx context.Context, s *Server, draft func(*ledger.Ledger, ledger.Time, C) ([]ledger.Invoice, ledger.Result), cmd C) (docs []*joulev1.Invoice, _ error) {
+	now := s.node.Now()
+	err := s.node.Read(ctx, func(l *ledger.Ledger) error {
+		drafts, res := draft(l, now, cmd)
+		for i := range drafts {
+			docs = append(docs, apiInvoice(l, 0, &drafts[i], true))
 		}
-		if l.Now() < end {
-			return invalid("month: %s is not over yet in UTC", cmd.Month)
+		return res.Err()
+	})
+	return docs, err
+}
+
+// issueDocuments submits a command, and returns the documents that it has issued.
+func (s *Server) issueDocuments(ctx context.Context, key string, cmd ledger.Command) (docs []*joulev1.Invoice, _ error) {
+	res, err := s.submit(ctx, key, cmd)
+	if err != nil {
+		return nil, err
+	}
+	err = s.node.Read(ctx, func(l *ledger.Ledger) error {
+		for _, id := range l.IssuedWith(ledger.InvoiceID(res.ID)) {
+			v, _ := l.Invoice(id)
+			docs = append(docs, apiInvoice(l, id, &v, true))
 		}
 		return nil
 	})
-	if err != nil {
-		return err
-	}
-	rows, _, err := s.cfg.Reports.Report(ctx, q)
-	add := func(lines *[]ledger.InvoiceLine, text string, nusd int64) {
-		if nusd > 0 {
-			*lines = append(*lines, ledger.InvoiceLine{Text: text, Amount: ledger.NUSD(nusd)})
-		}
-	}
-	for _, row := range rows {
-		job, refunded := "job "+row.Job, row.RefundedNUSD+row.RefundedNJValue
-		if row.Others {
-			job = "other jobs"
-		}
-		add(&cmd.Charges, "Computing for "+job, row.ChargedNUSD)
-		add(&cmd.Charges, "Correction for "+job, -refunded)
-		add(&cmd.Refunds, "Refund for "+job, refunded)
-	}
-	return err
+	return docs, err
 }
 
 // ListInvoices implements SettlementServiceHandler.
@@ -111,7 +98,7 @@ func (s *Server) ListInvoices(ctx context.Context, r *joulev1.ListInvoicesReques
 		if r.Customer != "" && v.Customer != r.Customer || r.Month != "" && v.Month != month {
 			return nil
 		}
-		return apiInvoice(ledger.InvoiceID(id), &v, false)
+		return apiInvoice(n.l, ledger.InvoiceID(id), &v, false)
 	})
 	return &joulev1.ListInvoicesResponse{Invoices: page, More: more}, err
 }
@@ -124,7 +111,7 @@ func (s *Server) GetInvoice(ctx context.Context, r *joulev1.GetInvoiceRequest) (
 		if !ok || uint64(id) != r.Number {
 			return notFound("invoice %d", r.Number)
 		}
-		out.Invoice = apiInvoice(id, &v, true)
+		out.Invoice = apiInvoice(l, id, &v, true)
 		return nil
 	})
 }
@@ -138,10 +125,11 @@ func ownInvoice(ctx context.Context, s *Server, req any, subject string) error {
 	return err
 }
 
-func apiInvoice(id ledger.InvoiceID, v *ledger.Invoice, withLines bool) *joulev1.Invoice {
+func apiInvoice(l *ledger.Ledger, id ledger.InvoiceID, v *ledger.Invoice, withLines bool) *joulev1.Invoice {
 	cents, net, tax := v.Cents()
 	out := &joulev1.Invoice{Number: uint64(id), CreditNote: v.CreditNote, Customer: v.Customer, Month: v.Month.String(),
 		IssuedUnixMs: int64(v.Issued), Seller: v.Seller, Buyer: v.Buyer, NetCents: net, TaxCents: tax, TotalCents: net + tax,
+		Cancels: uint64(v.Cancels), Why: v.Why, CancelledBy: uint64(l.CancellationOf(id)),
 		Tax: &joulev1.TaxRule{Name: v.Tax.Name, RatePpm: v.Tax.RatePPM, Included: v.Tax.Included, Note: v.Tax.Note}}
 	if withLines {
 		for i, line := range v.Lines {
@@ -156,10 +144,6 @@ func (n names) invoiceHit(id uint32) *joulev1.SearchHit {
 	if !ok {
 		return nil
 	}
-	title := "Invoice "
-	if v.CreditNote {
-		title = "Credit note "
-	}
 	return &joulev1.SearchHit{Target: &joulev1.Target{Kind: "invoice", Customer: v.Customer, Number: uint64(id)},
-		Title: fmt.Sprint(title, id), Detail: fmt.Sprintf("of %s, for %s", v.Customer, v.Month)}
+		Title: invoice.Title(apiInvoice(n.l, ledger.InvoiceID(id), &v, false)), Detail: fmt.Sprintf("of %s, for %s", v.Customer, v.Month)}
 }

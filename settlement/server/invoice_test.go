@@ -78,7 +78,7 @@ func TestInvoicesOfAMonth(t *testing.T) {
 		}
 		issue("2026-11 is not over")
 		n.clock, req.Draft = n.clock+2*hour, true
-		issue("0 Computing for job web 3000+570; 0 Refund for job web 300+57")
+		issue("0 Computing for job web 3000+570; 0 Refund for job web, charged in 2026-11 300+57")
 		req.Draft = false
 		hostile(req, func(field string, bad proto.Message) {
 			if r := bad.(*joulev1.IssueInvoiceRequest); !strings.HasPrefix(field, `tax.note ""`) {
@@ -89,10 +89,28 @@ func TestInvoicesOfAMonth(t *testing.T) {
 		})
 		do(&ledger.UsageBatch{Host: 1, Records: []ledger.Record{record(1, 3, 5*hour)}})
 		for range 2 {
-			issue("1 Computing for job web 3000+570; 2 Refund for job web 300+57")
+			issue("1 Computing for job web 3000+570; 2 Refund for job web, charged in 2026-11 300+57")
 		}
 		req.Key = "other"
 		issue("was invoiced as number 1")
+
+		// After a cancellation the month is invoiced again, and a repeat still gets its first answer.
+		cancel := &joulev1.CancelInvoiceRequest{Key: "c", Customer: "acme", Month: "2026-11", Why: "wrong address"}
+		hostile(cancel, func(field string, bad proto.Message) {
+			if _, err := s.CancelInvoice(ctx, bad.(*joulev1.CancelInvoiceRequest)); err == nil {
+				t.Errorf("a hostile %s was taken", field)
+			}
+		})
+		for _, cancel.Draft = range []bool{true, false, false} {
+			resp, err := s.CancelInvoice(ctx, cancel)
+			if docs := resp.GetInvoices(); err != nil || len(docs) != 2 || docs[0].Cancels != 1 || docs[0].TotalCents != 3570 || (docs[1].Number == 4) == cancel.Draft {
+				t.Errorf("draft %t: got %v, %v", cancel.Draft, docs, err)
+			}
+		}
+		req.Key = "again"
+		issue("5 Computing for job web 3000+570; 6 Refund")
+		req.Key = "k"
+		issue("1 Computing for job web 3000+570; 2 Refund")
 
 		// The audit takes these, and finds one that a server made up.
 		v, _ := n.ledger.Invoice(1)

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"github.com/joulecloud/joule/settlement/access"
+	"github.com/joulecloud/joule/settlement/api/joule/v1/joulev1connect"
 	"github.com/joulecloud/joule/settlement/cashier"
 	"github.com/joulecloud/joule/settlement/cashier/bank"
 	"github.com/joulecloud/joule/settlement/cashier/evm"
@@ -65,6 +66,7 @@ type Daemon struct {
 	interval    time.Duration
 	certificate *tlsca.Pair // nil: plain HTTP
 	books       cashier.Books
+	servers     []joulev1connect.SettlementServiceClient // each alone, for reports
 
 	providers []cashier.Provider
 	stripe    *stripe.Provider // this and the next two may be nil
@@ -98,6 +100,11 @@ func (d *Daemon) configureBooks(s *cashier.Settings) {
 		d.books.API, err = client.Dial(cfg.Servers[0], cfg.CAFile, client.WithTokenFrom(token.Get), client.WithConsistency("consistent"),
 			client.WithFallback(client.Fallback{Known: others, Learned: func(client.Servers) {}, Used: func(string) {}}))
 		s.Check("servers, ca_file", err)
+		for _, url := range cfg.Servers {
+			if server, err := client.Dial(url, cfg.CAFile, client.WithTokenFrom(token.Get)); err == nil { // or it was reported above
+				d.servers = append(d.servers, server)
+			}
+		}
 	}
 	if cfg.SSHKeyFile == "" {
 		return

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"sync"
 	"time"
 
 	"github.com/joulecloud/joule/settlement/cashier"
@@ -39,7 +40,12 @@ func (d *Daemon) Run(ctx context.Context, log *slog.Logger) (err error) {
 		log = log.With("wallet", d.chain.Wallet())
 	}
 	log.Info("cashier ready", "listen", d.cfg.Listen)
-	if d.cashier.Run(running); ctx.Err() != nil {
+	var reporting sync.WaitGroup
+	for _, server := range d.servers {
+		reporting.Go(func() { d.keepReporting(running, server) })
+	}
+	d.cashier.Run(running)
+	if reporting.Wait(); ctx.Err() != nil {
 		return nil
 	}
 	return context.Cause(running)

@@ -593,6 +593,148 @@ func (x *GetPaymentLinkResponse) GetUrl() string {
 	return ""
 }
 
+// ReportCashierRequest tells one server how the calling cashier is doing, for the operators' alerts.
+// The server keeps the last one in memory, and misses a cashier that sends none for 5 minutes.
+type ReportCashierRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Providers     []*CashierProvider     `protobuf:"bytes,1,rep,name=providers,proto3" json:"providers,omitempty"` // at most 100
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReportCashierRequest) Reset() {
+	*x = ReportCashierRequest{}
+	mi := &file_joule_v1_cashier_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReportCashierRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReportCashierRequest) ProtoMessage() {}
+
+func (x *ReportCashierRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_joule_v1_cashier_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReportCashierRequest.ProtoReflect.Descriptor instead.
+func (*ReportCashierRequest) Descriptor() ([]byte, []int) {
+	return file_joule_v1_cashier_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *ReportCashierRequest) GetProviders() []*CashierProvider {
+	if x != nil {
+		return x.Providers
+	}
+	return nil
+}
+
+type ReportCashierResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReportCashierResponse) Reset() {
+	*x = ReportCashierResponse{}
+	mi := &file_joule_v1_cashier_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReportCashierResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReportCashierResponse) ProtoMessage() {}
+
+func (x *ReportCashierResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_joule_v1_cashier_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReportCashierResponse.ProtoReflect.Descriptor instead.
+func (*ReportCashierResponse) Descriptor() ([]byte, []int) {
+	return file_joule_v1_cashier_proto_rawDescGZIP(), []int{11}
+}
+
+type CashierProvider struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`        // at most 64 bytes
+	Held          uint32                 `protobuf:"varint,2,opt,name=held,proto3" json:"held,omitempty"`       // payments and differences that wait for a person
+	Failing       bool                   `protobuf:"varint,3,opt,name=failing,proto3" json:"failing,omitempty"` // its last round failed. The error stays with the cashier, since it may quote a secret
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CashierProvider) Reset() {
+	*x = CashierProvider{}
+	mi := &file_joule_v1_cashier_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CashierProvider) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CashierProvider) ProtoMessage() {}
+
+func (x *CashierProvider) ProtoReflect() protoreflect.Message {
+	mi := &file_joule_v1_cashier_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CashierProvider.ProtoReflect.Descriptor instead.
+func (*CashierProvider) Descriptor() ([]byte, []int) {
+	return file_joule_v1_cashier_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *CashierProvider) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *CashierProvider) GetHeld() uint32 {
+	if x != nil {
+		return x.Held
+	}
+	return 0
+}
+
+func (x *CashierProvider) GetFailing() bool {
+	if x != nil {
+		return x.Failing
+	}
+	return false
+}
+
 var File_joule_v1_cashier_proto protoreflect.FileDescriptor
 
 const file_joule_v1_cashier_proto_rawDesc = "" +
@@ -635,7 +777,14 @@ const file_joule_v1_cashier_proto_rawDesc = "" +
 	"\x15GetPaymentLinkRequest\x12\x1a\n" +
 	"\bcustomer\x18\x01 \x01(\tR\bcustomer\"*\n" +
 	"\x16GetPaymentLinkResponse\x12\x10\n" +
-	"\x03url\x18\x01 \x01(\tR\x03urlB=Z;github.com/joulecloud/joule/settlement/api/joule/v1;joulev1b\x06proto3"
+	"\x03url\x18\x01 \x01(\tR\x03url\"O\n" +
+	"\x14ReportCashierRequest\x127\n" +
+	"\tproviders\x18\x01 \x03(\v2\x19.joule.v1.CashierProviderR\tproviders\"\x17\n" +
+	"\x15ReportCashierResponse\"S\n" +
+	"\x0fCashierProvider\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
+	"\x04held\x18\x02 \x01(\rR\x04held\x12\x18\n" +
+	"\afailing\x18\x03 \x01(\bR\afailingB=Z;github.com/joulecloud/joule/settlement/api/joule/v1;joulev1b\x06proto3"
 
 var (
 	file_joule_v1_cashier_proto_rawDescOnce sync.Once
@@ -649,7 +798,7 @@ func file_joule_v1_cashier_proto_rawDescGZIP() []byte {
 	return file_joule_v1_cashier_proto_rawDescData
 }
 
-var file_joule_v1_cashier_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
+var file_joule_v1_cashier_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
 var file_joule_v1_cashier_proto_goTypes = []any{
 	(*StartPayoutRequest)(nil),          // 0: joule.v1.StartPayoutRequest
 	(*ReversePaymentRequest)(nil),       // 1: joule.v1.ReversePaymentRequest
@@ -661,19 +810,23 @@ var file_joule_v1_cashier_proto_goTypes = []any{
 	(*ListPayoutAddressesResponse)(nil), // 7: joule.v1.ListPayoutAddressesResponse
 	(*GetPaymentLinkRequest)(nil),       // 8: joule.v1.GetPaymentLinkRequest
 	(*GetPaymentLinkResponse)(nil),      // 9: joule.v1.GetPaymentLinkResponse
-	(Currency)(0),                       // 10: joule.v1.Currency
-	(*PayoutAddress)(nil),               // 11: joule.v1.PayoutAddress
+	(*ReportCashierRequest)(nil),        // 10: joule.v1.ReportCashierRequest
+	(*ReportCashierResponse)(nil),       // 11: joule.v1.ReportCashierResponse
+	(*CashierProvider)(nil),             // 12: joule.v1.CashierProvider
+	(Currency)(0),                       // 13: joule.v1.Currency
+	(*PayoutAddress)(nil),               // 14: joule.v1.PayoutAddress
 }
 var file_joule_v1_cashier_proto_depIdxs = []int32{
-	10, // 0: joule.v1.StartPayoutRequest.currency:type_name -> joule.v1.Currency
+	13, // 0: joule.v1.StartPayoutRequest.currency:type_name -> joule.v1.Currency
 	3,  // 1: joule.v1.ReversePaymentRequest.deposits:type_name -> joule.v1.ReversedDeposit
-	10, // 2: joule.v1.ListPayoutAddressesRequest.currency:type_name -> joule.v1.Currency
-	11, // 3: joule.v1.ListPayoutAddressesResponse.addresses:type_name -> joule.v1.PayoutAddress
-	4,  // [4:4] is the sub-list for method output_type
-	4,  // [4:4] is the sub-list for method input_type
-	4,  // [4:4] is the sub-list for extension type_name
-	4,  // [4:4] is the sub-list for extension extendee
-	0,  // [0:4] is the sub-list for field type_name
+	13, // 2: joule.v1.ListPayoutAddressesRequest.currency:type_name -> joule.v1.Currency
+	14, // 3: joule.v1.ListPayoutAddressesResponse.addresses:type_name -> joule.v1.PayoutAddress
+	12, // 4: joule.v1.ReportCashierRequest.providers:type_name -> joule.v1.CashierProvider
+	5,  // [5:5] is the sub-list for method output_type
+	5,  // [5:5] is the sub-list for method input_type
+	5,  // [5:5] is the sub-list for extension type_name
+	5,  // [5:5] is the sub-list for extension extendee
+	0,  // [0:5] is the sub-list for field type_name
 }
 
 func init() { file_joule_v1_cashier_proto_init() }
@@ -689,7 +842,7 @@ func file_joule_v1_cashier_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_joule_v1_cashier_proto_rawDesc), len(file_joule_v1_cashier_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   10,
+			NumMessages:   13,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

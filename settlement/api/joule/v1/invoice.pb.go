@@ -21,8 +21,8 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// IssueInvoiceRequest invoices a month that is over, once. The server takes the amounts from
-// the journal.
+// IssueInvoiceRequest invoices a month that is over and has no invoice in force. The server
+// takes the amounts from the journal.
 type IssueInvoiceRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Key           string                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
@@ -159,6 +159,127 @@ func (x *IssueInvoiceResponse) GetInvoices() []*Invoice {
 	return nil
 }
 
+// CancelInvoiceRequest cancels a month's invoice and credit note, so that it can be invoiced again.
+type CancelInvoiceRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Key           string                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	Customer      string                 `protobuf:"bytes,2,opt,name=customer,proto3" json:"customer,omitempty"`
+	Month         string                 `protobuf:"bytes,3,opt,name=month,proto3" json:"month,omitempty"`
+	Why           string                 `protobuf:"bytes,4,opt,name=why,proto3" json:"why,omitempty"`      // the customer reads it
+	Draft         bool                   `protobuf:"varint,5,opt,name=draft,proto3" json:"draft,omitempty"` // only shows what would be issued
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CancelInvoiceRequest) Reset() {
+	*x = CancelInvoiceRequest{}
+	mi := &file_joule_v1_invoice_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CancelInvoiceRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CancelInvoiceRequest) ProtoMessage() {}
+
+func (x *CancelInvoiceRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_joule_v1_invoice_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CancelInvoiceRequest.ProtoReflect.Descriptor instead.
+func (*CancelInvoiceRequest) Descriptor() ([]byte, []int) {
+	return file_joule_v1_invoice_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *CancelInvoiceRequest) GetKey() string {
+	if x != nil {
+		return x.Key
+	}
+	return ""
+}
+
+func (x *CancelInvoiceRequest) GetCustomer() string {
+	if x != nil {
+		return x.Customer
+	}
+	return ""
+}
+
+func (x *CancelInvoiceRequest) GetMonth() string {
+	if x != nil {
+		return x.Month
+	}
+	return ""
+}
+
+func (x *CancelInvoiceRequest) GetWhy() string {
+	if x != nil {
+		return x.Why
+	}
+	return ""
+}
+
+func (x *CancelInvoiceRequest) GetDraft() bool {
+	if x != nil {
+		return x.Draft
+	}
+	return false
+}
+
+type CancelInvoiceResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Invoices      []*Invoice             `protobuf:"bytes,1,rep,name=invoices,proto3" json:"invoices,omitempty"` // a cancellation for each document
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CancelInvoiceResponse) Reset() {
+	*x = CancelInvoiceResponse{}
+	mi := &file_joule_v1_invoice_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CancelInvoiceResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CancelInvoiceResponse) ProtoMessage() {}
+
+func (x *CancelInvoiceResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_joule_v1_invoice_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CancelInvoiceResponse.ProtoReflect.Descriptor instead.
+func (*CancelInvoiceResponse) Descriptor() ([]byte, []int) {
+	return file_joule_v1_invoice_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *CancelInvoiceResponse) GetInvoices() []*Invoice {
+	if x != nil {
+		return x.Invoices
+	}
+	return nil
+}
+
 type TaxRule struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"` // such as "VAT"
@@ -171,7 +292,7 @@ type TaxRule struct {
 
 func (x *TaxRule) Reset() {
 	*x = TaxRule{}
-	mi := &file_joule_v1_invoice_proto_msgTypes[2]
+	mi := &file_joule_v1_invoice_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -183,7 +304,7 @@ func (x *TaxRule) String() string {
 func (*TaxRule) ProtoMessage() {}
 
 func (x *TaxRule) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_invoice_proto_msgTypes[2]
+	mi := &file_joule_v1_invoice_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -196,7 +317,7 @@ func (x *TaxRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TaxRule.ProtoReflect.Descriptor instead.
 func (*TaxRule) Descriptor() ([]byte, []int) {
-	return file_joule_v1_invoice_proto_rawDescGZIP(), []int{2}
+	return file_joule_v1_invoice_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *TaxRule) GetName() string {
@@ -227,11 +348,11 @@ func (x *TaxRule) GetNote() string {
 	return ""
 }
 
-// Invoice is an invoice or a credit note. Amounts are in USD, and positive in both.
+// Invoice is an invoice, a credit note, or the cancellation of either. Amounts are in USD, and positive in all.
 type Invoice struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Number        uint64                 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"` // one sequence without gaps for both kinds; 0: a draft
-	CreditNote    bool                   `protobuf:"varint,2,opt,name=credit_note,json=creditNote,proto3" json:"credit_note,omitempty"`
+	Number        uint64                 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`                           // one sequence without gaps for all kinds; 0: a draft
+	CreditNote    bool                   `protobuf:"varint,2,opt,name=credit_note,json=creditNote,proto3" json:"credit_note,omitempty"` // its amounts are in the customer's favour, as in the cancellation of an invoice
 	Customer      string                 `protobuf:"bytes,3,opt,name=customer,proto3" json:"customer,omitempty"`
 	Month         string                 `protobuf:"bytes,4,opt,name=month,proto3" json:"month,omitempty"`
 	IssuedUnixMs  int64                  `protobuf:"varint,5,opt,name=issued_unix_ms,json=issuedUnixMs,proto3" json:"issued_unix_ms,omitempty"`
@@ -241,14 +362,17 @@ type Invoice struct {
 	Lines         []*InvoiceLine         `protobuf:"bytes,9,rep,name=lines,proto3" json:"lines,omitempty"` // they add up to total_cents if tax is included, else to net_cents
 	NetCents      int64                  `protobuf:"varint,10,opt,name=net_cents,json=netCents,proto3" json:"net_cents,omitempty"`
 	TaxCents      int64                  `protobuf:"varint,11,opt,name=tax_cents,json=taxCents,proto3" json:"tax_cents,omitempty"`
-	TotalCents    int64                  `protobuf:"varint,12,opt,name=total_cents,json=totalCents,proto3" json:"total_cents,omitempty"` // net_cents + tax_cents
+	TotalCents    int64                  `protobuf:"varint,12,opt,name=total_cents,json=totalCents,proto3" json:"total_cents,omitempty"`    // net_cents + tax_cents
+	Cancels       uint64                 `protobuf:"varint,13,opt,name=cancels,proto3" json:"cancels,omitempty"`                            // the number of the document that this one cancels; 0: none
+	Why           string                 `protobuf:"bytes,14,opt,name=why,proto3" json:"why,omitempty"`                                     // of a cancellation
+	CancelledBy   uint64                 `protobuf:"varint,15,opt,name=cancelled_by,json=cancelledBy,proto3" json:"cancelled_by,omitempty"` // the number of its own cancellation; 0: none. No other field ever changes
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Invoice) Reset() {
 	*x = Invoice{}
-	mi := &file_joule_v1_invoice_proto_msgTypes[3]
+	mi := &file_joule_v1_invoice_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -260,7 +384,7 @@ func (x *Invoice) String() string {
 func (*Invoice) ProtoMessage() {}
 
 func (x *Invoice) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_invoice_proto_msgTypes[3]
+	mi := &file_joule_v1_invoice_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -273,7 +397,7 @@ func (x *Invoice) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Invoice.ProtoReflect.Descriptor instead.
 func (*Invoice) Descriptor() ([]byte, []int) {
-	return file_joule_v1_invoice_proto_rawDescGZIP(), []int{3}
+	return file_joule_v1_invoice_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Invoice) GetNumber() uint64 {
@@ -360,6 +484,27 @@ func (x *Invoice) GetTotalCents() int64 {
 	return 0
 }
 
+func (x *Invoice) GetCancels() uint64 {
+	if x != nil {
+		return x.Cancels
+	}
+	return 0
+}
+
+func (x *Invoice) GetWhy() string {
+	if x != nil {
+		return x.Why
+	}
+	return ""
+}
+
+func (x *Invoice) GetCancelledBy() uint64 {
+	if x != nil {
+		return x.CancelledBy
+	}
+	return 0
+}
+
 type InvoiceLine struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Text          string                 `protobuf:"bytes,1,opt,name=text,proto3" json:"text,omitempty"`
@@ -371,7 +516,7 @@ type InvoiceLine struct {
 
 func (x *InvoiceLine) Reset() {
 	*x = InvoiceLine{}
-	mi := &file_joule_v1_invoice_proto_msgTypes[4]
+	mi := &file_joule_v1_invoice_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -383,7 +528,7 @@ func (x *InvoiceLine) String() string {
 func (*InvoiceLine) ProtoMessage() {}
 
 func (x *InvoiceLine) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_invoice_proto_msgTypes[4]
+	mi := &file_joule_v1_invoice_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -396,7 +541,7 @@ func (x *InvoiceLine) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InvoiceLine.ProtoReflect.Descriptor instead.
 func (*InvoiceLine) Descriptor() ([]byte, []int) {
-	return file_joule_v1_invoice_proto_rawDescGZIP(), []int{4}
+	return file_joule_v1_invoice_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *InvoiceLine) GetText() string {
@@ -432,7 +577,7 @@ type ListInvoicesRequest struct {
 
 func (x *ListInvoicesRequest) Reset() {
 	*x = ListInvoicesRequest{}
-	mi := &file_joule_v1_invoice_proto_msgTypes[5]
+	mi := &file_joule_v1_invoice_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -444,7 +589,7 @@ func (x *ListInvoicesRequest) String() string {
 func (*ListInvoicesRequest) ProtoMessage() {}
 
 func (x *ListInvoicesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_invoice_proto_msgTypes[5]
+	mi := &file_joule_v1_invoice_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -457,7 +602,7 @@ func (x *ListInvoicesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListInvoicesRequest.ProtoReflect.Descriptor instead.
 func (*ListInvoicesRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_invoice_proto_rawDescGZIP(), []int{5}
+	return file_joule_v1_invoice_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ListInvoicesRequest) GetCustomer() string {
@@ -498,7 +643,7 @@ type ListInvoicesResponse struct {
 
 func (x *ListInvoicesResponse) Reset() {
 	*x = ListInvoicesResponse{}
-	mi := &file_joule_v1_invoice_proto_msgTypes[6]
+	mi := &file_joule_v1_invoice_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -510,7 +655,7 @@ func (x *ListInvoicesResponse) String() string {
 func (*ListInvoicesResponse) ProtoMessage() {}
 
 func (x *ListInvoicesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_invoice_proto_msgTypes[6]
+	mi := &file_joule_v1_invoice_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -523,7 +668,7 @@ func (x *ListInvoicesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListInvoicesResponse.ProtoReflect.Descriptor instead.
 func (*ListInvoicesResponse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_invoice_proto_rawDescGZIP(), []int{6}
+	return file_joule_v1_invoice_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ListInvoicesResponse) GetInvoices() []*Invoice {
@@ -549,7 +694,7 @@ type GetInvoiceRequest struct {
 
 func (x *GetInvoiceRequest) Reset() {
 	*x = GetInvoiceRequest{}
-	mi := &file_joule_v1_invoice_proto_msgTypes[7]
+	mi := &file_joule_v1_invoice_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -561,7 +706,7 @@ func (x *GetInvoiceRequest) String() string {
 func (*GetInvoiceRequest) ProtoMessage() {}
 
 func (x *GetInvoiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_invoice_proto_msgTypes[7]
+	mi := &file_joule_v1_invoice_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -574,7 +719,7 @@ func (x *GetInvoiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetInvoiceRequest.ProtoReflect.Descriptor instead.
 func (*GetInvoiceRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_invoice_proto_rawDescGZIP(), []int{7}
+	return file_joule_v1_invoice_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *GetInvoiceRequest) GetNumber() uint64 {
@@ -593,7 +738,7 @@ type GetInvoiceResponse struct {
 
 func (x *GetInvoiceResponse) Reset() {
 	*x = GetInvoiceResponse{}
-	mi := &file_joule_v1_invoice_proto_msgTypes[8]
+	mi := &file_joule_v1_invoice_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -605,7 +750,7 @@ func (x *GetInvoiceResponse) String() string {
 func (*GetInvoiceResponse) ProtoMessage() {}
 
 func (x *GetInvoiceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_invoice_proto_msgTypes[8]
+	mi := &file_joule_v1_invoice_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -618,7 +763,7 @@ func (x *GetInvoiceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetInvoiceResponse.ProtoReflect.Descriptor instead.
 func (*GetInvoiceResponse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_invoice_proto_rawDescGZIP(), []int{8}
+	return file_joule_v1_invoice_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *GetInvoiceResponse) GetInvoice() *Invoice {
@@ -642,12 +787,20 @@ const file_joule_v1_invoice_proto_rawDesc = "" +
 	"\x03tax\x18\x06 \x01(\v2\x11.joule.v1.TaxRuleR\x03tax\x12\x14\n" +
 	"\x05draft\x18\a \x01(\bR\x05draft\"E\n" +
 	"\x14IssueInvoiceResponse\x12-\n" +
+	"\binvoices\x18\x01 \x03(\v2\x11.joule.v1.InvoiceR\binvoices\"\x82\x01\n" +
+	"\x14CancelInvoiceRequest\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x1a\n" +
+	"\bcustomer\x18\x02 \x01(\tR\bcustomer\x12\x14\n" +
+	"\x05month\x18\x03 \x01(\tR\x05month\x12\x10\n" +
+	"\x03why\x18\x04 \x01(\tR\x03why\x12\x14\n" +
+	"\x05draft\x18\x05 \x01(\bR\x05draft\"F\n" +
+	"\x15CancelInvoiceResponse\x12-\n" +
 	"\binvoices\x18\x01 \x03(\v2\x11.joule.v1.InvoiceR\binvoices\"h\n" +
 	"\aTaxRule\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x19\n" +
 	"\brate_ppm\x18\x02 \x01(\rR\aratePpm\x12\x1a\n" +
 	"\bincluded\x18\x03 \x01(\bR\bincluded\x12\x12\n" +
-	"\x04note\x18\x04 \x01(\tR\x04note\"\xf5\x02\n" +
+	"\x04note\x18\x04 \x01(\tR\x04note\"\xc4\x03\n" +
 	"\aInvoice\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x1f\n" +
 	"\vcredit_note\x18\x02 \x01(\bR\n" +
@@ -663,7 +816,10 @@ const file_joule_v1_invoice_proto_rawDesc = "" +
 	" \x01(\x03R\bnetCents\x12\x1b\n" +
 	"\ttax_cents\x18\v \x01(\x03R\btaxCents\x12\x1f\n" +
 	"\vtotal_cents\x18\f \x01(\x03R\n" +
-	"totalCents\"V\n" +
+	"totalCents\x12\x18\n" +
+	"\acancels\x18\r \x01(\x04R\acancels\x12\x10\n" +
+	"\x03why\x18\x0e \x01(\tR\x03why\x12!\n" +
+	"\fcancelled_by\x18\x0f \x01(\x04R\vcancelledBy\"V\n" +
 	"\vInvoiceLine\x12\x12\n" +
 	"\x04text\x18\x01 \x01(\tR\x04text\x12\x14\n" +
 	"\x05cents\x18\x02 \x01(\x03R\x05cents\x12\x1d\n" +
@@ -694,30 +850,33 @@ func file_joule_v1_invoice_proto_rawDescGZIP() []byte {
 	return file_joule_v1_invoice_proto_rawDescData
 }
 
-var file_joule_v1_invoice_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
+var file_joule_v1_invoice_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
 var file_joule_v1_invoice_proto_goTypes = []any{
-	(*IssueInvoiceRequest)(nil),  // 0: joule.v1.IssueInvoiceRequest
-	(*IssueInvoiceResponse)(nil), // 1: joule.v1.IssueInvoiceResponse
-	(*TaxRule)(nil),              // 2: joule.v1.TaxRule
-	(*Invoice)(nil),              // 3: joule.v1.Invoice
-	(*InvoiceLine)(nil),          // 4: joule.v1.InvoiceLine
-	(*ListInvoicesRequest)(nil),  // 5: joule.v1.ListInvoicesRequest
-	(*ListInvoicesResponse)(nil), // 6: joule.v1.ListInvoicesResponse
-	(*GetInvoiceRequest)(nil),    // 7: joule.v1.GetInvoiceRequest
-	(*GetInvoiceResponse)(nil),   // 8: joule.v1.GetInvoiceResponse
+	(*IssueInvoiceRequest)(nil),   // 0: joule.v1.IssueInvoiceRequest
+	(*IssueInvoiceResponse)(nil),  // 1: joule.v1.IssueInvoiceResponse
+	(*CancelInvoiceRequest)(nil),  // 2: joule.v1.CancelInvoiceRequest
+	(*CancelInvoiceResponse)(nil), // 3: joule.v1.CancelInvoiceResponse
+	(*TaxRule)(nil),               // 4: joule.v1.TaxRule
+	(*Invoice)(nil),               // 5: joule.v1.Invoice
+	(*InvoiceLine)(nil),           // 6: joule.v1.InvoiceLine
+	(*ListInvoicesRequest)(nil),   // 7: joule.v1.ListInvoicesRequest
+	(*ListInvoicesResponse)(nil),  // 8: joule.v1.ListInvoicesResponse
+	(*GetInvoiceRequest)(nil),     // 9: joule.v1.GetInvoiceRequest
+	(*GetInvoiceResponse)(nil),    // 10: joule.v1.GetInvoiceResponse
 }
 var file_joule_v1_invoice_proto_depIdxs = []int32{
-	2, // 0: joule.v1.IssueInvoiceRequest.tax:type_name -> joule.v1.TaxRule
-	3, // 1: joule.v1.IssueInvoiceResponse.invoices:type_name -> joule.v1.Invoice
-	2, // 2: joule.v1.Invoice.tax:type_name -> joule.v1.TaxRule
-	4, // 3: joule.v1.Invoice.lines:type_name -> joule.v1.InvoiceLine
-	3, // 4: joule.v1.ListInvoicesResponse.invoices:type_name -> joule.v1.Invoice
-	3, // 5: joule.v1.GetInvoiceResponse.invoice:type_name -> joule.v1.Invoice
-	6, // [6:6] is the sub-list for method output_type
-	6, // [6:6] is the sub-list for method input_type
-	6, // [6:6] is the sub-list for extension type_name
-	6, // [6:6] is the sub-list for extension extendee
-	0, // [0:6] is the sub-list for field type_name
+	4, // 0: joule.v1.IssueInvoiceRequest.tax:type_name -> joule.v1.TaxRule
+	5, // 1: joule.v1.IssueInvoiceResponse.invoices:type_name -> joule.v1.Invoice
+	5, // 2: joule.v1.CancelInvoiceResponse.invoices:type_name -> joule.v1.Invoice
+	4, // 3: joule.v1.Invoice.tax:type_name -> joule.v1.TaxRule
+	6, // 4: joule.v1.Invoice.lines:type_name -> joule.v1.InvoiceLine
+	5, // 5: joule.v1.ListInvoicesResponse.invoices:type_name -> joule.v1.Invoice
+	5, // 6: joule.v1.GetInvoiceResponse.invoice:type_name -> joule.v1.Invoice
+	7, // [7:7] is the sub-list for method output_type
+	7, // [7:7] is the sub-list for method input_type
+	7, // [7:7] is the sub-list for extension type_name
+	7, // [7:7] is the sub-list for extension extendee
+	0, // [0:7] is the sub-list for field type_name
 }
 
 func init() { file_joule_v1_invoice_proto_init() }
@@ -731,7 +890,7 @@ func file_joule_v1_invoice_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_joule_v1_invoice_proto_rawDesc), len(file_joule_v1_invoice_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   9,
+			NumMessages:   11,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

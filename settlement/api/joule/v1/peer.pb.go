@@ -781,6 +781,7 @@ type DescribeResponse struct {
 	Commands      uint32         `protobuf:"varint,21,opt,name=commands,proto3" json:"commands,omitempty"`                                  // the last kind of command that it knows; servers before this field know 37
 	ClockUnixMs   int64          `protobuf:"varint,22,opt,name=clock_unix_ms,json=clockUnixMs,proto3" json:"clock_unix_ms,omitempty"`       // what time its machine has it; 0: it doesn't say
 	StateHashes   []*StateHash   `protobuf:"bytes,23,rep,name=state_hashes,json=stateHashes,proto3" json:"state_hashes,omitempty"`          // BLAKE3 (see wire.HashState)
+	BacksUp       bool           `protobuf:"varint,24,opt,name=backs_up,json=backsUp,proto3" json:"backs_up,omitempty"`                     // it has a schedule for backups
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -974,6 +975,13 @@ func (x *DescribeResponse) GetStateHashes() []*StateHash {
 		return x.StateHashes
 	}
 	return nil
+}
+
+func (x *DescribeResponse) GetBacksUp() bool {
+	if x != nil {
+		return x.BacksUp
+	}
+	return false
 }
 
 // StateHash is a hash over the whole ledger as it was after a block.
@@ -1709,7 +1717,7 @@ const file_joule_v1_peer_proto_rawDesc = "" +
 	"\x05chunk\x18\x01 \x01(\fR\x05chunk\"'\n" +
 	"\x0fRestoreResponse\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\"\x11\n" +
-	"\x0fDescribeRequest\"\xe7\x05\n" +
+	"\x0fDescribeRequest\"\x82\x06\n" +
 	"\x10DescribeResponse\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
@@ -1735,7 +1743,8 @@ const file_joule_v1_peer_proto_rawDesc = "" +
 	"\x06hashes\x18\x14 \x03(\v2\x13.joule.v1.StateHashR\x06hashes\x12\x1a\n" +
 	"\bcommands\x18\x15 \x01(\rR\bcommands\x12\"\n" +
 	"\rclock_unix_ms\x18\x16 \x01(\x03R\vclockUnixMs\x126\n" +
-	"\fstate_hashes\x18\x17 \x03(\v2\x13.joule.v1.StateHashR\vstateHashes\"5\n" +
+	"\fstate_hashes\x18\x17 \x03(\v2\x13.joule.v1.StateHashR\vstateHashes\x12\x19\n" +
+	"\bbacks_up\x18\x18 \x01(\bR\abacksUp\"5\n" +
 	"\tStateHash\x12\x14\n" +
 	"\x05block\x18\x01 \x01(\x04R\x05block\x12\x12\n" +
 	"\x04hash\x18\x02 \x01(\fR\x04hash\"M\n" +

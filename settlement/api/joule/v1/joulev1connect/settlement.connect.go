@@ -196,6 +196,9 @@ const (
 	// SettlementServiceListPayoutAddressesProcedure is the fully-qualified name of the
 	// SettlementService's ListPayoutAddresses RPC.
 	SettlementServiceListPayoutAddressesProcedure = "/joule.v1.SettlementService/ListPayoutAddresses"
+	// SettlementServiceReportCashierProcedure is the fully-qualified name of the SettlementService's
+	// ReportCashier RPC.
+	SettlementServiceReportCashierProcedure = "/joule.v1.SettlementService/ReportCashier"
 	// SettlementServiceGetPaymentLinkProcedure is the fully-qualified name of the SettlementService's
 	// GetPaymentLink RPC.
 	SettlementServiceGetPaymentLinkProcedure = "/joule.v1.SettlementService/GetPaymentLink"
@@ -364,6 +367,9 @@ const (
 	// SettlementServiceIssueInvoiceProcedure is the fully-qualified name of the SettlementService's
 	// IssueInvoice RPC.
 	SettlementServiceIssueInvoiceProcedure = "/joule.v1.SettlementService/IssueInvoice"
+	// SettlementServiceCancelInvoiceProcedure is the fully-qualified name of the SettlementService's
+	// CancelInvoice RPC.
+	SettlementServiceCancelInvoiceProcedure = "/joule.v1.SettlementService/CancelInvoice"
 	// SettlementServiceListInvoicesProcedure is the fully-qualified name of the SettlementService's
 	// ListInvoices RPC.
 	SettlementServiceListInvoicesProcedure = "/joule.v1.SettlementService/ListInvoices"
@@ -429,6 +435,7 @@ type SettlementServiceClient interface {
 	ListRates(context.Context, *v1.ListRatesRequest) (*v1.ListRatesResponse, error)
 	ListWithdrawals(context.Context, *v1.ListWithdrawalsRequest) (*v1.ListWithdrawalsResponse, error)
 	ListPayoutAddresses(context.Context, *v1.ListPayoutAddressesRequest) (*v1.ListPayoutAddressesResponse, error)
+	ReportCashier(context.Context, *v1.ReportCashierRequest) (*v1.ReportCashierResponse, error)
 	GetPaymentLink(context.Context, *v1.GetPaymentLinkRequest) (*v1.GetPaymentLinkResponse, error)
 	GetPayoutAddress(context.Context, *v1.GetPayoutAddressRequest) (*v1.PayoutAddress, error)
 	GetSupplierFunds(context.Context, *v1.GetSupplierFundsRequest) (*v1.SupplierFunds, error)
@@ -502,6 +509,7 @@ type SettlementServiceClient interface {
 	ListPayments(context.Context, *v1.ListPaymentsRequest) (*v1.ListPaymentsResponse, error)
 	Search(context.Context, *v1.SearchRequest) (*v1.SearchResponse, error)
 	IssueInvoice(context.Context, *v1.IssueInvoiceRequest) (*v1.IssueInvoiceResponse, error)
+	CancelInvoice(context.Context, *v1.CancelInvoiceRequest) (*v1.CancelInvoiceResponse, error)
 	ListInvoices(context.Context, *v1.ListInvoicesRequest) (*v1.ListInvoicesResponse, error)
 	GetInvoice(context.Context, *v1.GetInvoiceRequest) (*v1.GetInvoiceResponse, error)
 }
@@ -847,6 +855,12 @@ func NewSettlementServiceClient(httpClient connect.HTTPClient, baseURL string, o
 			connect.WithSchema(settlementServiceMethods.ByName("ListPayoutAddresses")),
 			connect.WithClientOptions(opts...),
 		),
+		reportCashier: connect.NewClient[v1.ReportCashierRequest, v1.ReportCashierResponse](
+			httpClient,
+			baseURL+SettlementServiceReportCashierProcedure,
+			connect.WithSchema(settlementServiceMethods.ByName("ReportCashier")),
+			connect.WithClientOptions(opts...),
+		),
 		getPaymentLink: connect.NewClient[v1.GetPaymentLinkRequest, v1.GetPaymentLinkResponse](
 			httpClient,
 			baseURL+SettlementServiceGetPaymentLinkProcedure,
@@ -1183,6 +1197,12 @@ func NewSettlementServiceClient(httpClient connect.HTTPClient, baseURL string, o
 			connect.WithSchema(settlementServiceMethods.ByName("IssueInvoice")),
 			connect.WithClientOptions(opts...),
 		),
+		cancelInvoice: connect.NewClient[v1.CancelInvoiceRequest, v1.CancelInvoiceResponse](
+			httpClient,
+			baseURL+SettlementServiceCancelInvoiceProcedure,
+			connect.WithSchema(settlementServiceMethods.ByName("CancelInvoice")),
+			connect.WithClientOptions(opts...),
+		),
 		listInvoices: connect.NewClient[v1.ListInvoicesRequest, v1.ListInvoicesResponse](
 			httpClient,
 			baseURL+SettlementServiceListInvoicesProcedure,
@@ -1255,6 +1275,7 @@ type settlementServiceClient struct {
 	listRates           *connect.Client[v1.ListRatesRequest, v1.ListRatesResponse]
 	listWithdrawals     *connect.Client[v1.ListWithdrawalsRequest, v1.ListWithdrawalsResponse]
 	listPayoutAddresses *connect.Client[v1.ListPayoutAddressesRequest, v1.ListPayoutAddressesResponse]
+	reportCashier       *connect.Client[v1.ReportCashierRequest, v1.ReportCashierResponse]
 	getPaymentLink      *connect.Client[v1.GetPaymentLinkRequest, v1.GetPaymentLinkResponse]
 	getPayoutAddress    *connect.Client[v1.GetPayoutAddressRequest, v1.PayoutAddress]
 	getSupplierFunds    *connect.Client[v1.GetSupplierFundsRequest, v1.SupplierFunds]
@@ -1311,6 +1332,7 @@ type settlementServiceClient struct {
 	listPayments        *connect.Client[v1.ListPaymentsRequest, v1.ListPaymentsResponse]
 	search              *connect.Client[v1.SearchRequest, v1.SearchResponse]
 	issueInvoice        *connect.Client[v1.IssueInvoiceRequest, v1.IssueInvoiceResponse]
+	cancelInvoice       *connect.Client[v1.CancelInvoiceRequest, v1.CancelInvoiceResponse]
 	listInvoices        *connect.Client[v1.ListInvoicesRequest, v1.ListInvoicesResponse]
 	getInvoice          *connect.Client[v1.GetInvoiceRequest, v1.GetInvoiceResponse]
 }
@@ -1804,6 +1826,15 @@ func (c *settlementServiceClient) ListWithdrawals(ctx context.Context, req *v1.L
 // ListPayoutAddresses calls joule.v1.SettlementService.ListPayoutAddresses.
 func (c *settlementServiceClient) ListPayoutAddresses(ctx context.Context, req *v1.ListPayoutAddressesRequest) (*v1.ListPayoutAddressesResponse, error) {
 	response, err := c.listPayoutAddresses.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// ReportCashier calls joule.v1.SettlementService.ReportCashier.
+func (c *settlementServiceClient) ReportCashier(ctx context.Context, req *v1.ReportCashierRequest) (*v1.ReportCashierResponse, error) {
+	response, err := c.reportCashier.CallUnary(ctx, connect.NewRequest(req))
 	if response != nil {
 		return response.Msg, err
 	}
@@ -2314,6 +2345,15 @@ func (c *settlementServiceClient) IssueInvoice(ctx context.Context, req *v1.Issu
 	return nil, err
 }
 
+// CancelInvoice calls joule.v1.SettlementService.CancelInvoice.
+func (c *settlementServiceClient) CancelInvoice(ctx context.Context, req *v1.CancelInvoiceRequest) (*v1.CancelInvoiceResponse, error) {
+	response, err := c.cancelInvoice.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
 // ListInvoices calls joule.v1.SettlementService.ListInvoices.
 func (c *settlementServiceClient) ListInvoices(ctx context.Context, req *v1.ListInvoicesRequest) (*v1.ListInvoicesResponse, error) {
 	response, err := c.listInvoices.CallUnary(ctx, connect.NewRequest(req))
@@ -2389,6 +2429,7 @@ type SettlementServiceHandler interface {
 	ListRates(context.Context, *v1.ListRatesRequest) (*v1.ListRatesResponse, error)
 	ListWithdrawals(context.Context, *v1.ListWithdrawalsRequest) (*v1.ListWithdrawalsResponse, error)
 	ListPayoutAddresses(context.Context, *v1.ListPayoutAddressesRequest) (*v1.ListPayoutAddressesResponse, error)
+	ReportCashier(context.Context, *v1.ReportCashierRequest) (*v1.ReportCashierResponse, error)
 	GetPaymentLink(context.Context, *v1.GetPaymentLinkRequest) (*v1.GetPaymentLinkResponse, error)
 	GetPayoutAddress(context.Context, *v1.GetPayoutAddressRequest) (*v1.PayoutAddress, error)
 	GetSupplierFunds(context.Context, *v1.GetSupplierFundsRequest) (*v1.SupplierFunds, error)
@@ -2462,6 +2503,7 @@ type SettlementServiceHandler interface {
 	ListPayments(context.Context, *v1.ListPaymentsRequest) (*v1.ListPaymentsResponse, error)
 	Search(context.Context, *v1.SearchRequest) (*v1.SearchResponse, error)
 	IssueInvoice(context.Context, *v1.IssueInvoiceRequest) (*v1.IssueInvoiceResponse, error)
+	CancelInvoice(context.Context, *v1.CancelInvoiceRequest) (*v1.CancelInvoiceResponse, error)
 	ListInvoices(context.Context, *v1.ListInvoicesRequest) (*v1.ListInvoicesResponse, error)
 	GetInvoice(context.Context, *v1.GetInvoiceRequest) (*v1.GetInvoiceResponse, error)
 }
@@ -2803,6 +2845,12 @@ func NewSettlementServiceHandler(svc SettlementServiceHandler, opts ...connect.H
 		connect.WithSchema(settlementServiceMethods.ByName("ListPayoutAddresses")),
 		connect.WithHandlerOptions(opts...),
 	)
+	settlementServiceReportCashierHandler := connect.NewUnaryHandlerSimple(
+		SettlementServiceReportCashierProcedure,
+		svc.ReportCashier,
+		connect.WithSchema(settlementServiceMethods.ByName("ReportCashier")),
+		connect.WithHandlerOptions(opts...),
+	)
 	settlementServiceGetPaymentLinkHandler := connect.NewUnaryHandlerSimple(
 		SettlementServiceGetPaymentLinkProcedure,
 		svc.GetPaymentLink,
@@ -3139,6 +3187,12 @@ func NewSettlementServiceHandler(svc SettlementServiceHandler, opts ...connect.H
 		connect.WithSchema(settlementServiceMethods.ByName("IssueInvoice")),
 		connect.WithHandlerOptions(opts...),
 	)
+	settlementServiceCancelInvoiceHandler := connect.NewUnaryHandlerSimple(
+		SettlementServiceCancelInvoiceProcedure,
+		svc.CancelInvoice,
+		connect.WithSchema(settlementServiceMethods.ByName("CancelInvoice")),
+		connect.WithHandlerOptions(opts...),
+	)
 	settlementServiceListInvoicesHandler := connect.NewUnaryHandlerSimple(
 		SettlementServiceListInvoicesProcedure,
 		svc.ListInvoices,
@@ -3263,6 +3317,8 @@ func NewSettlementServiceHandler(svc SettlementServiceHandler, opts ...connect.H
 			settlementServiceListWithdrawalsHandler.ServeHTTP(w, r)
 		case SettlementServiceListPayoutAddressesProcedure:
 			settlementServiceListPayoutAddressesHandler.ServeHTTP(w, r)
+		case SettlementServiceReportCashierProcedure:
+			settlementServiceReportCashierHandler.ServeHTTP(w, r)
 		case SettlementServiceGetPaymentLinkProcedure:
 			settlementServiceGetPaymentLinkHandler.ServeHTTP(w, r)
 		case SettlementServiceGetPayoutAddressProcedure:
@@ -3375,6 +3431,8 @@ func NewSettlementServiceHandler(svc SettlementServiceHandler, opts ...connect.H
 			settlementServiceSearchHandler.ServeHTTP(w, r)
 		case SettlementServiceIssueInvoiceProcedure:
 			settlementServiceIssueInvoiceHandler.ServeHTTP(w, r)
+		case SettlementServiceCancelInvoiceProcedure:
+			settlementServiceCancelInvoiceHandler.ServeHTTP(w, r)
 		case SettlementServiceListInvoicesProcedure:
 			settlementServiceListInvoicesHandler.ServeHTTP(w, r)
 		case SettlementServiceGetInvoiceProcedure:
@@ -3608,6 +3666,10 @@ func (UnimplementedSettlementServiceHandler) ListPayoutAddresses(context.Context
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.ListPayoutAddresses is not implemented"))
 }
 
+func (UnimplementedSettlementServiceHandler) ReportCashier(context.Context, *v1.ReportCashierRequest) (*v1.ReportCashierResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.ReportCashier is not implemented"))
+}
+
 func (UnimplementedSettlementServiceHandler) GetPaymentLink(context.Context, *v1.GetPaymentLinkRequest) (*v1.GetPaymentLinkResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.GetPaymentLink is not implemented"))
 }
@@ -3830,6 +3892,10 @@ func (UnimplementedSettlementServiceHandler) Search(context.Context, *v1.SearchR
 
 func (UnimplementedSettlementServiceHandler) IssueInvoice(context.Context, *v1.IssueInvoiceRequest) (*v1.IssueInvoiceResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.IssueInvoice is not implemented"))
+}
+
+func (UnimplementedSettlementServiceHandler) CancelInvoice(context.Context, *v1.CancelInvoiceRequest) (*v1.CancelInvoiceResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.CancelInvoice is not implemented"))
 }
 
 func (UnimplementedSettlementServiceHandler) ListInvoices(context.Context, *v1.ListInvoicesRequest) (*v1.ListInvoicesResponse, error) {
