@@ -363,8 +363,9 @@ locals {
           sql '\set password `cat /secrets/replication_password`'$'\n'"alter role replicator password :'password'"
           : >$run/primary # on_promote waits for this
         fi
+        # A copy that reports more than it was sent has diverged: its position is on an old timeline.
         sql "select string_agg(application_name, ' ') from pg_stat_replication join pg_replication_slots on pid = active_pid
-          where slot_name = 'copy_' || application_name and application_name ~ '^[0-9a-f]{8}$' and state = 'streaming'
+          where slot_name = 'copy_' || application_name and application_name ~ '^[0-9a-f]{8}$' and state = 'streaming' and replay_lsn <= sent_lsn
           and pg_current_wal_flush_lsn() - replay_lsn < pg_size_bytes('$MAX_LAG') / case sync_priority when 0 then 4 else 1 end"
         good=$answer new='' kept='' still=''
         for c in $good; do has "$required" "$c" || new+=" $c"; done
@@ -381,7 +382,7 @@ locals {
           mark=''
         elif [[ $listed != "$copy $required" ]]; then # and enters once it has those that didn't wait for it.
           [[ $mark ]] || { await_ranks; sql "select pg_current_wal_flush_lsn()"; mark=$answer; }
-          sql "select array_agg(application_name) @> string_to_array('$required', ' ') from pg_stat_replication where least(flush_lsn, replay_lsn) >= '$mark'"
+          sql "select array_agg(application_name) @> string_to_array('$required', ' ') from pg_stat_replication where least(sent_lsn, flush_lsn, replay_lsn) >= '$mark'"
           [[ $answer != t ]] || list $required
         else
           say "primary; commits wait for $required"

@@ -9,7 +9,6 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -114,12 +113,13 @@ func (p *postgres) shows(format string, args ...any) (match []string) {
 }
 
 // The replication password changes behind the job's back. The primary, which has records that no
-// standby got, then loses its slot and comes back by pg_rewind.
+// standby got, then loses its slot and comes back by pg_rewind. Until then it counts as no standby.
 func TestPostgresPrimaryComesBack(t *testing.T) {
 	p := startPostgres(t)
 	old := p.whole()[0]
 	watch, err := p.Watch(t.Context())
 	succeed(t, err)
+	diverged := p.shows(`copy (\w+): primary`)[1]
 	sql := p.session(old)
 	sql("alter role replicator password 'another'")
 	sql("select pg_terminate_backend(pid) from pg_stat_replication")
@@ -129,8 +129,12 @@ func TestPostgresPrimaryComesBack(t *testing.T) {
 	succeed(t, err)
 	succeed(t, p.SetVariable(t.Context(), "replication_password", `it's: \ "new" $x`))
 	p.whole()
-	if !strings.Contains(p.logs(), "pg_rewind: Done!") {
+	// A machine that stalls for seconds cuts pg_rewind's connection. The job then makes a new copy.
+	if !regexp.MustCompile(`pg_rewind: (Done!|error: .*server closed the connection)`).MatchString(p.logs()) {
 		t.Error("the old primary wasn't rewound")
+	}
+	if line := regexp.MustCompile(`"synchronous_standby_names" changed to .*` + diverged).FindString(p.logs()); line != "" {
+		t.Errorf("commits waited for the copy that had diverged: %s", line)
 	}
 	_, err = p.Query(t.Context(), "create table diverged ()")
 	succeed(t, err)
