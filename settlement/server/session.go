@@ -41,6 +41,7 @@ type session struct {
 	pace    pace
 	members members
 	servers sentMembership
+	offer   lastOffer
 
 	sendMu sync.Mutex // stream.Send is not safe for concurrent use
 	stream stream

@@ -3,9 +3,11 @@ package server
 import (
 	"context"
 	"log/slog"
+	"sync/atomic"
 	"time"
 
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+	"github.com/joulecloud/joule/settlement/dimension"
 	"github.com/joulecloud/joule/settlement/ledger"
 )
 
@@ -59,7 +61,7 @@ func (s *Server) standingOf(l *ledger.Ledger, sess *session, beat *joulev1.Heart
 	if h, ok := l.HostByID(sess.host.ID); ok {
 		standing.Supplier = names{l}.supplier(h.Supplier)
 		if h.HasOffer {
-			standing.Offer = joulev1.NewPrices(h.Offer.With(h.ExtraOffer))
+			standing.Offer = sess.offer.message(h.Offer.With(h.ExtraOffer))
 		}
 	}
 	for _, id := range beat.LeaseIds {
@@ -74,6 +76,24 @@ func (s *Server) standingOf(l *ledger.Ledger, sess *session, beat *joulev1.Heart
 		}
 	}
 	return standing, stops
+}
+
+// lastOffer keeps a host's prices as a message, which would take a twentieth of each heartbeat's time to make.
+type lastOffer struct{ atomic.Pointer[offerMessage] }
+
+type offerMessage struct {
+	prices  dimension.Prices
+	message *joulev1.Prices
+}
+
+// message returns the prices as a message, which nobody may change.
+func (o *lastOffer) message(prices dimension.Prices) *joulev1.Prices {
+	last := o.Load()
+	if last == nil || last.prices != prices {
+		last = &offerMessage{prices, joulev1.NewPrices(prices)}
+		o.Store(last)
+	}
+	return last.message
 }
 
 // followedWithin is how lately a server must have heard the leader to say by itself how a

@@ -42,6 +42,7 @@ func (f fleetFlags) writeReport(report any) error {
 func sessions(ctx context.Context, program string, args []string, out, errw io.Writer) error {
 	flags := newFleetFlags("sessions", errw)
 	each := flags.Duration("each", 10*time.Second, "length of one measurement")
+	oneServer := flags.Bool("one-server", false, "leave out the cases with three servers")
 	if err := flags.Parse(args); err != nil {
 		return err
 	}
@@ -49,13 +50,15 @@ func sessions(ctx context.Context, program string, args []string, out, errw io.W
 		return cluster.Layout{Holders: hosts / 2, Standbys: hosts / 2, Slots: hosts / 2, LeaderOnly: leaderOnly}
 	}
 	var all []cluster.Beats
-	_, _ = fmt.Fprintf(out, "%8s %7s %7s %6s %10s %8s %8s %14s %12s %11s %8s %6s\n", "EVERY MS", "HOSTS", "SERVERS", "HTTP/2", "ACKS/S", "P50 MS", "P99 MS", "SERVER µS/BEAT", "HOST µS/BEAT", "KIB/SESSION", "RESIDENT", "BUSY")
-	for i, layout := range []cluster.Layout{pooled(200, false), pooled(200, false), pooled(750, false), pooled(2000, false), pooled(2000, true),
-		{Others: 10_000}, {Others: 10_000, LeaderOnly: true}} {
-		if layout.Hosts() > *flags.hosts || layout.Hosts() < *flags.least {
+	_, _ = fmt.Fprintf(out, "%8s %7s %7s %6s %10s %8s %8s %14s %12s %11s %8s %6s\n", "EVERY MS", "HOSTS", "SERVERS", "WIRE", "ACKS/S", "P50 MS", "P99 MS", "SERVER µS/BEAT", "HOST µS/BEAT", "KIB/SESSION", "RESIDENT", "BUSY")
+	old := pooled(200, false)
+	old.Wire = cluster.HTTP2
+	for _, layout := range []cluster.Layout{old, pooled(200, false), pooled(750, false), pooled(2000, false), pooled(2000, true),
+		{Others: 10_000}, {Others: 10_000, LeaderOnly: true}, {Others: 10_000, LeaderOnly: true, Wire: cluster.Echo}} {
+		if layout.Hosts() > *flags.hosts || layout.Hosts() < *flags.least || *oneServer && !layout.LeaderOnly {
 			continue
 		}
-		f, err := cluster.StartFleet(ctx, []string{program}, layout, i == 0, *flags.profiles)
+		f, err := cluster.StartFleet(ctx, []string{program}, layout, *flags.profiles)
 		if err != nil {
 			return err
 		}
@@ -64,8 +67,8 @@ func sessions(ctx context.Context, program string, args []string, out, errw io.W
 			return err
 		}
 		all = append(all, b)
-		_, _ = fmt.Fprintf(out, "%8d %7d %7d %6t %10.0f %8.1f %8.1f %14.1f %12.1f %11.1f %8.1f %5.0f%%\n",
-			b.EveryMs, b.Hosts, b.Servers, b.HTTP2, b.PerS, b.P50Ms, b.P99Ms, b.CPUUs, b.HostUs, float64(b.Live)/1024, float64(b.Resident)/1024, 100*b.BusyPart)
+		_, _ = fmt.Fprintf(out, "%8d %7d %7d %6s %10.0f %8.1f %8.1f %14.1f %12.1f %11.1f %8.1f %5.0f%%\n",
+			b.EveryMs, b.Hosts, b.Servers, b.Wire, b.PerS, b.P50Ms, b.P99Ms, b.CPUUs, b.HostUs, float64(b.Live)/1024, float64(b.Resident)/1024, 100*b.BusyPart)
 	}
 	return flags.writeReport(all)
 }
@@ -92,7 +95,7 @@ func failures(ctx context.Context, program string, args []string, out, errw io.W
 		if c.layout.Hosts() > *flags.hosts || c.layout.Hosts() < *flags.least {
 			continue
 		}
-		f, err := cluster.StartFleet(ctx, []string{program}, c.layout, false, *flags.profiles)
+		f, err := cluster.StartFleet(ctx, []string{program}, c.layout, *flags.profiles)
 		if err != nil {
 			return err
 		}

@@ -141,6 +141,7 @@ type host struct {
 // mass failures. It leaves out retired hosts, and silent ones whose term still runs.
 func (e *Evictor) observeHosts(ctx context.Context) (hosts []host, err error) {
 	err = e.d.Ledger.Read(node.WithConsistency(ctx, node.Stale), func(l *ledger.Ledger) error {
+		hosts = make([]host, 0, l.HostCount())
 		for id := ledger.HostID(1); id <= l.HostCount(); id++ {
 			silent, ever := e.d.Heard(uint32(id))
 			// A host with pools is always within a term, and still counts as heard.

@@ -27,7 +27,6 @@ import (
 type beaterConfig struct {
 	Addr, CA string
 	Layout   Layout
-	HTTP2    bool // as hosts of older versions
 }
 
 // beater simulates hosts that only send heartbeats. They give a try up and try again after hostd's times.
@@ -134,7 +133,7 @@ func (b *beater) keep(ctx context.Context, h *simulatedHost) {
 
 // open connects on the host's own connection, which ends with ctx.
 func (b *beater) open(ctx context.Context) (sessionStream, error) {
-	if b.HTTP2 {
+	if b.Layout.Wire == HTTP2 {
 		hc, err := client.HTTPClient("https://"+b.Addr, b.CA)
 		if err != nil {
 			return nil, err
@@ -146,6 +145,9 @@ func (b *beater) open(ctx context.Context) (sessionStream, error) {
 		return nil, err
 	}
 	context.AfterFunc(ctx, func() { _ = conn.Close() })
+	if b.Layout.Wire == Echo {
+		return dialEcho(ctx, conn, b.tls)
+	}
 	return frames.Handshake(context.Background(), conn, b.tls, "127.0.0.1")
 }
 
@@ -157,7 +159,7 @@ func (b *beater) session(ctx context.Context, h *simulatedHost) (worked bool) {
 	b.tries <- struct{}{}
 	giveUp := time.AfterFunc(patience, cancel)
 	st, err := b.open(ctx)
-	if giveUp.Reset(patience); err == nil {
+	if giveUp.Reset(patience); err == nil && b.Layout.Wire != Echo {
 		err = greet(st, h.id, h.key, make([]byte, 16))
 	}
 	if <-b.tries; !giveUp.Stop() || err != nil {

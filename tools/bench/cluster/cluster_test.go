@@ -84,7 +84,7 @@ func TestT3_LargeFailures(t *testing.T) {
 		t.Skip("starts six processes")
 	}
 	program, _ := os.Executable()
-	f, err := cluster.StartFleet(t.Context(), []string{program, part}, cluster.Layout{Holders: 8, Standbys: 4, Slots: 24, Others: 100, TermMs: 4000}, false, "")
+	f, err := cluster.StartFleet(t.Context(), []string{program, part}, cluster.Layout{Holders: 8, Standbys: 4, Slots: 24, Others: 100, TermMs: 4000}, "")
 	if err != nil {
 		t.Fatal(err)
 	}

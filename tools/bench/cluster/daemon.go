@@ -69,6 +69,7 @@ func Daemon(ctx context.Context, in io.Reader, out io.Writer) error {
 			})
 			return c, err
 		}),
+		"echo": op(listenAndEcho),
 		"live": op(func(any) (uint64, error) {
 			for range 3 { // each halves the idle stacks
 				runtime.GC()

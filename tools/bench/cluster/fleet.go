@@ -22,7 +22,6 @@ import (
 type Fleet struct {
 	c       *Cluster
 	layout  Layout
-	http2   bool
 	configs []daemon.Config
 	nomad   *httptest.Server
 	empty   memory // before the hosts came
@@ -31,8 +30,8 @@ type Fleet struct {
 }
 
 // StartFleet returns when every server has acknowledged every host.
-func StartFleet(ctx context.Context, program []string, layout Layout, http2 bool, profiles string) (_ *Fleet, err error) {
-	f := &Fleet{c: &Cluster{cfg: Config{Program: program, Profiles: profiles}}, interrupted: ctx.Done(), layout: layout, http2: http2, nomad: httptest.NewServer(http.NotFoundHandler())}
+func StartFleet(ctx context.Context, program []string, layout Layout, profiles string) (_ *Fleet, err error) {
+	f := &Fleet{c: &Cluster{cfg: Config{Program: program, Profiles: profiles}}, interrupted: ctx.Done(), layout: layout, nomad: httptest.NewServer(http.NotFoundHandler())}
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, f.Stop())
@@ -102,7 +101,13 @@ func (f *Fleet) startHosts() error {
 		if f.layout.LeaderOnly && i != f.c.leader {
 			continue
 		}
-		p, err := spawn("hosts of "+cfg.Name, f.c.cfg.Program, "beater", beaterConfig{cfg.Listen, f.c.tls.CA, f.layout, f.http2})
+		addr := cfg.Listen
+		if f.layout.Wire == Echo {
+			if err := f.c.servers[i].call("echo", f.c.tls, &addr); err != nil {
+				return err
+			}
+		}
+		p, err := spawn("hosts of "+cfg.Name, f.c.cfg.Program, "beater", beaterConfig{addr, f.c.tls.CA, f.layout})
 		if err != nil {
 			return err
 		}
@@ -170,7 +175,7 @@ type Beats struct {
 	EveryMs  int64   `json:"every_ms"`
 	Hosts    int     `json:"hosts"`
 	Servers  int     `json:"servers"` // to which each has a session
-	HTTP2    bool    `json:"http2"`
+	Wire     Wire    `json:"wire"`
 	PerS     float64 `json:"acks_per_s"`
 	P50Ms    float64 `json:"ack_ms_p50"` // at the slowest server
 	P99Ms    float64 `json:"ack_ms_p99"`
@@ -183,7 +188,7 @@ type Beats struct {
 
 // Measure times the heartbeats for a while.
 func (f *Fleet) Measure(d time.Duration) (b Beats, err error) {
-	b = Beats{EveryMs: 100, Hosts: f.layout.Hosts(), Servers: len(f.c.clients), HTTP2: f.http2}
+	b = Beats{EveryMs: 100, Hosts: f.layout.Hosts(), Servers: len(f.c.clients), Wire: cmp.Or(f.layout.Wire, "frames")}
 	if f.layout.Slots == 0 {
 		b.EveryMs = 1000
 	}
