@@ -117,8 +117,12 @@ func (c *chain) sent() int64 { return c.number("eth_getTransactionCount", wallet
 
 func (c *chain) transact(tx object) (receipt object) {
 	tx["from"] = c.holder
-	hash := c.call("eth_sendTransaction", tx)
+	hash, asked := c.call("eth_sendTransaction", tx), time.Now()
 	c.w.until("a transaction is mined", func() bool {
+		if time.Since(asked) > time.Second { // geth's miner can miss a transaction that comes just as it starts
+			c.askForBlock()
+			asked = time.Now()
+		}
 		receipt, _ = c.try("eth_getTransactionReceipt", hash)["result"].(object)
 		return receipt != nil
 	})
@@ -150,9 +154,14 @@ func (c *chain) wantBalance(of string, want int64) {
 
 func payee(n int) string { return fmt.Sprintf("0x%040x", 0x10000+n) }
 
+// askForBlock wakes the miner, which makes no empty blocks.
+func (c *chain) askForBlock() {
+	c.call("dev_addWithdrawal", object{"index": "0x0", "validatorIndex": "0x0", "address": c.holder, "amount": "0x1"})
+}
+
 func (c *chain) mineUpTo(block int64) {
 	for end := time.Now().Add(time.Minute); c.number("eth_blockNumber") < block; time.Sleep(5 * time.Millisecond) {
-		if c.call("dev_addWithdrawal", object{"index": "0x0", "validatorIndex": "0x0", "address": c.holder, "amount": "0x1"}); time.Now().After(end) {
+		if c.askForBlock(); time.Now().After(end) {
 			c.w.Fatal("geth mines no more")
 		}
 	}
