@@ -13,7 +13,7 @@ import (
 const reportEveryMin, reportEveryMax = time.Second, 30 * time.Second
 
 // keepReporting tells one server how the providers are doing until ctx ends, for `joule status` and
-// the dashboard. It ignores failures: the next report follows, and the desks log a server that is away.
+// the dashboard. It ignores failures, since the next report follows.
 func (d *Daemon) keepReporting(ctx context.Context, server joulev1connect.SettlementServiceClient) {
 	tick := time.NewTicker(min(max(d.interval, reportEveryMin), reportEveryMax))
 	defer tick.Stop()
