@@ -220,10 +220,10 @@ var table = map[string]rule{
 	"jobs":      {},
 	"cli/batch": {ours: []string{"cli/output", "settlement/refusal", "driver/batchinit", "driver/dirstream", "settlement/nomad"}, theirs: []string{"github.com/hashicorp/nomad/api"}},
 	"cli/devcluster": {
-		ours:   append([]string{"jobs", "driver/hostapi", "driver/oci", "settlement/client", "settlement/loopback"}, apis...),
+		ours:   append([]string{"jobs", "driver/cgroup", "driver/doctor", "driver/hostapi", "driver/oci", "settlement/client", "settlement/loopback"}, apis...),
 		theirs: []string{"github.com/google/go-containerregistry", "github.com/hashicorp/nomad/api", "golang.org/x/sys/unix"}},
 	"cli/demo": {
-		ours:   append([]string{"jobs", "cli/devcluster", "cli/outside", "driver/hostapi"}, apis...),
+		ours:   append([]string{"jobs", "cli/devcluster", "cli/outside", "driver/hostapi", "settlement/money"}, apis...),
 		theirs: []string{"github.com/hashicorp/nomad/api"}},
 	"cli/demo/database": {
 		ours:   []string{apis[0], "jobs", "cli/demo", "cli/devcluster"},
@@ -238,7 +238,7 @@ var table = map[string]rule{
 }
 
 // testSupport are packages that only tests import.
-var testSupport = []string{"cli/archtest", "cli/e2e", "cli/manual", "tools/freshmachine", "tools/proxybench", "tools/pooltorture", "tools/pooltorture/beat", "tools/pooltorture/beater", "tools/driverbench", "tools/vm", "tools/longtest", "cli/command/commandtest", "driver/session/sessiontest",
+var testSupport = []string{"cli/archtest", "cli/e2e", "cli/manual", "tools/freshmachine", "tools/proxybench", "tools/pooltorture", "tools/pooltorture/beat", "tools/pooltorture/beater", "tools/driverbench", "tools/vm", "tools/longtest", "tools/testneeds", "cli/command/commandtest", "driver/session/sessiontest",
 	"driver/container/nettest", "driver/machine/machinetest", "driver/gpu/nvmlstub", "driver/nomadplugin/agenttest",
 	"driver/procevent/tracetest", "keepalive/keepalivetest", "raftstore/faultfs", "tools/sim", "tools/servertorture", "settlement/ledger/ledgertest", "terraform/e2e",
 	"tools/cashiertorture", "tools/upgrade", "tools/upgrade/replay"}

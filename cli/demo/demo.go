@@ -1,10 +1,11 @@
 // Package demo runs the main jobs end to end on a cluster of its own: two
 // suppliers, one customer, one job whose tasks run on both, an exact bill, and
 // beside it the run times measured from outside; then a service whose host dies,
-// and how it goes on.
+// how it goes on, and the fine that its supplier pays.
 package demo
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -20,6 +21,7 @@ import (
 
 	"github.com/joulecloud/joule/cli/devcluster"
 	"github.com/joulecloud/joule/cli/outside"
+	"github.com/joulecloud/joule/driver/hostapi"
 	"github.com/joulecloud/joule/jobs"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 )
@@ -110,10 +112,11 @@ type Scenario struct {
 	Stdout         io.Writer
 	Cluster        *devcluster.Cluster
 	ServersStarted time.Time
-	leases         int // how many the job makes
+	leases         int    // how many the job makes
+	dir            string // for job files; "": beside Job
 }
 
-// Prepare finds the programs and the job file, and empties the output directory.
+// Prepare finds the programs and the job file, and removes the last demo's output.
 func (o *Options) Prepare() (err error) {
 	if err := o.Programs.Resolve(); err != nil {
 		return err
@@ -126,58 +129,68 @@ func (o *Options) Prepare() (err error) {
 			return fmt.Errorf("-job: %w", err)
 		}
 	}
-	return os.RemoveAll(o.Out)
+	return clearOutput(o.Out)
 }
 
-// Run runs the demo and stops everything that it started.
-func Run(ctx context.Context, o Options, out io.Writer) (err error) {
-	if o.Serve != "" {
-		return serve(ctx, o.Serve)
-	}
+// Supervise prepares a demo and calls body with a directory for its cluster. It leaves nothing
+// running; see devcluster.Programs.Supervise.
+func (o *Options) Supervise(ctx context.Context, body func(dir string) error) error {
 	if err := o.Prepare(); err != nil {
 		return err
 	}
-	// Short, for unix sockets go below it.
-	dir, err := os.MkdirTemp("", "joule-demo-")
-	if err != nil {
-		return err
+	err := o.Programs.Supervise(ctx, "joule-demo-", body)
+	return errors.Join(err, recordOutput(o.Out))
+}
+
+// Run runs the demo and stops everything that it started.
+func Run(ctx context.Context, o Options, out io.Writer) error {
+	if o.Serve != "" {
+		return serve(ctx, o.Serve)
 	}
-	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	if o.Job == "" {
-		if o.Job, err = jobs.Write(jobs.TwoSuppliersFile, dir); err != nil {
+	return o.Supervise(ctx, func(dir string) error {
+		d := &Scenario{Options: o, Stdout: out, leases: 2 * o.Repeat}
+		return d.runIn(ctx, dir)
+	})
+}
+
+// runIn starts a cluster in dir, plays the demo on it, stops it and audits its journal.
+func (d *Scenario) runIn(ctx context.Context, dir string) (err error) {
+	if d.Job == "" {
+		d.Job, err = jobs.Write(jobs.TwoSuppliersFile, dir)
+		if err != nil {
 			return err
 		}
 	}
-	d := &Scenario{Options: o, Stdout: out, leases: 2 * o.Repeat}
-	started := time.Now()
+	d.dir = dir
+	d.Programs.SayReduced(d.Stdout)
 	d.Cluster, err = devcluster.StartServers(ctx, devcluster.Config{
-		Dir: dir, LogDir: filepath.Join(o.Out, "logs"), Programs: o.Programs, Hosts: devcluster.TwoHosts(), Out: out,
+		Dir: dir, LogDir: filepath.Join(d.Out, "logs"), Programs: d.Programs, Hosts: devcluster.TwoHosts(), ServerExtra: finesOn, Out: d.Stdout,
 	})
 	if err != nil {
 		return err
 	}
 	d.ServersStarted = time.Now()
-	runErr := d.run(ctx, started)
-	journal := filepath.Join(o.Out, "journal")
+	bill, runErr := d.play(ctx)
+	journal := filepath.Join(d.Out, "journal")
 	stopErr := d.Cluster.Stop()
 	copyErr := os.CopyFS(journal, os.DirFS(filepath.Join(d.Cluster.ServerDataDir(), "journal")))
 	if err := errors.Join(runErr, stopErr, copyErr); err != nil {
 		return err
 	}
 	// The history stays behind, to be audited by anyone.
-	if err := d.joule(ctx, "audit", journal); err != nil {
+	if err := d.commands(ctx, [][]string{{"joule", "audit", journal}}); err != nil {
 		return err
 	}
-	fmt.Fprintf(out, "\neverything is stopped; the bill is in %s\n", filepath.Join(o.Out, "bill.json"))
+	d.printSummary(bill)
 	return nil
 }
 
-// run is what customer, suppliers and operator type. Nomad places nothing on a
+// play is what customer, suppliers and operator type. Nomad places nothing on a
 // host without an offer, so these come first.
-func (d *Scenario) run(ctx context.Context, started time.Time) error {
+func (d *Scenario) play(ctx context.Context) (*Bill, error) {
 	Printf(d.Stdout, "\n")
-	for _, step := range [][]string{
-		{"nomad", "namespace", "apply", "-description", "the customer acme", "acme"},
+	err := d.commands(ctx, [][]string{
+		{"nomad", "namespace", "apply", "acme"},
 		{"joule", "customer", "create", "--namespace", "acme", "acme"},
 		{"joule", "deposit", "--ref", "pay_123", "acme", "5"},
 		{"joule", "mint", "--ref", "genesis", "1000"},
@@ -185,49 +198,77 @@ func (d *Scenario) run(ctx context.Context, started time.Time) error {
 		{"joule", "policy", "set", "--fee", "2%", "--slice", "60s"},
 		{"joule", "offer", "set", "--base", "0.36", "--cpu", "0.04", "--memory", "0.005", "--standby", "30%", "crowd-1"},
 		{"joule", "offer", "set", "--base", "0.90", "--cpu", "0.09", "--memory", "0.01", "--standby", "30%", "dc-1"},
-	} {
-		if err := d.Command(ctx, step[0], step[1:]...); err != nil {
-			return err
-		}
+	})
+	if err != nil {
+		return nil, err
+	}
+	if err := d.requireStakes(ctx); err != nil {
+		return nil, err
 	}
 	if err := d.Cluster.StartHosts(ctx); err != nil {
-		return err
+		return nil, err
 	}
-	Printf(d.Stdout, "cluster is up after %.1f s\n\n", time.Since(started).Seconds())
-	observer, err := outside.Start()
+	Printf(d.Stdout, "\n")
+	bill, err := d.billJob(ctx)
 	if err != nil {
-		return fmt.Errorf("outside observer: %w", err)
+		return nil, err
 	}
-	runs, err := d.runJob(ctx, observer)
+	bill.Failover, err = d.failover(ctx)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	if err := d.joule(ctx, "bill", "acme"); err != nil {
-		return err
-	}
-	bill, err := d.report(ctx, runs)
+	bill.Fine, err = d.awaitFine(ctx)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	if bill.Failover, err = d.failover(ctx); err != nil {
-		return err
-	}
-	return WriteJSON(filepath.Join(d.Out, "bill.json"), bill)
+	return bill, WriteJSON(filepath.Join(d.Out, "bill.json"), bill)
 }
 
-// runJob submits the job and waits until every lease is closed; it returns
-// what the observer saw, which it stops.
-func (d *Scenario) runJob(ctx context.Context, observer *outside.Observer) (runs []outside.Run, err error) {
-	stopped := false
-	defer func() {
-		if !stopped {
-			err = errors.Join(err, observer.Stop())
-		}
-	}()
+// billJob runs the job and prints its bill, beside a measurement from outside where the machine allows one.
+func (d *Scenario) billJob(ctx context.Context) (*Bill, error) {
+	observer, whyNot := d.startObserver(ctx)
+	err := d.runJob(ctx)
+	var runs []outside.Run
+	if observer != nil {
+		err = errors.Join(err, observer.Stop())
+	}
+	if observer != nil && err == nil {
+		runs, err = observer.Runs("joule", "sleep")
+	}
+	if err != nil {
+		return nil, err
+	}
+	if err := d.joule(ctx, "bill", "acme"); err != nil {
+		return nil, err
+	}
+	return d.report(ctx, runs, whyNot)
+}
+
+// startObserver starts to trace the kernel's events, or says why a bill can't be compared with them.
+func (d *Scenario) startObserver(ctx context.Context) (observer *outside.Observer, whyNot string) {
+	if d.Programs.Reduced != "" {
+		return nil, "that needs containers"
+	}
+	host, err := d.Cluster.Hosts[0].Hostd().Host(ctx)
+	if err != nil {
+		return nil, err.Error()
+	}
+	if host.Metering != hostapi.MeteringStamped {
+		return nil, "the kernel gives no time stamps here, as in a network or PID namespace, so billed times may be late by milliseconds"
+	}
+	observer, err = outside.Start()
+	if err != nil {
+		return nil, "tracefs can't be used: " + err.Error()
+	}
+	return observer, ""
+}
+
+// runJob submits the job and waits until every lease is closed.
+func (d *Scenario) runJob(ctx context.Context) (err error) {
 	if d.Load {
 		stop, err := busyLoops()
 		if err != nil {
-			return nil, err
+			return err
 		}
 		defer func() { err = errors.Join(err, stop()) }()
 	}
@@ -236,20 +277,13 @@ func (d *Scenario) runJob(ctx context.Context, observer *outside.Observer) (runs
 		"-var", fmt.Sprintf("datacenter=%g", d.Datacenter.Seconds()),
 		"-var", fmt.Sprintf("repeat=%d", d.Repeat), d.Job)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	// Starting a task takes up to half a second of a core, more under load.
 	budget := max(d.Crowd, d.Datacenter) + 30*time.Second + time.Duration(d.leases)*2*time.Second
 	waitCtx, cancel := context.WithTimeout(ctx, budget)
 	defer cancel()
-	if err := d.waitClosed(waitCtx); err != nil {
-		return nil, err
-	}
-	stopped = true
-	if err := observer.Stop(); err != nil {
-		return nil, fmt.Errorf("outside observer: %w", err)
-	}
-	return observer.Runs("joule", "sleep")
+	return d.waitClosed(waitCtx)
 }
 
 // waitClosed returns when the job's leases are all there and closed.
@@ -307,14 +341,36 @@ func (d *Scenario) joule(ctx context.Context, args ...string) error {
 	return d.Command(ctx, "joule", args...)
 }
 
+// commandLimit bounds one command of a demo.
+const commandLimit = 2 * time.Minute
+
+// commands runs set-up commands. It shows their output only if one fails.
+func (d *Scenario) commands(ctx context.Context, list [][]string) error {
+	for _, words := range list {
+		var output strings.Builder
+		if err := d.command(ctx, &output, words[0], words[1:]...); err != nil {
+			return fmt.Errorf("%w\n%s", err, output.String())
+		}
+	}
+	return nil
+}
+
 // Command shows a command as a person would type it and runs it.
 func (d *Scenario) Command(ctx context.Context, name string, args ...string) error {
+	err := d.command(ctx, d.Stdout, name, args...)
+	Printf(d.Stdout, "\n")
+	return err
+}
+
+func (d *Scenario) command(ctx context.Context, output io.Writer, name string, args ...string) error {
+	ctx, cancel := context.WithTimeout(ctx, commandLimit)
+	defer cancel()
 	shown := append([]string{name}, args...)
 	for i, a := range shown {
 		if strings.Contains(a, " ") {
 			shown[i] = "'" + a + "'"
 		}
-		if filepath.Dir(a) == filepath.Dir(d.Job) {
+		if filepath.Dir(a) == d.jobDir() {
 			shown[i] = filepath.Join("jobs", filepath.Base(a))
 		}
 	}
@@ -325,10 +381,12 @@ func (d *Scenario) Command(ctx context.Context, name string, args ...string) err
 	}
 	cmd := exec.CommandContext(ctx, path, args...)
 	cmd.Env = append(d.Cluster.Env(), "NOMAD_CLI_NO_COLOR=1", "NOMAD_CLI_SHOW_HINTS=false")
-	cmd.Stdout, cmd.Stderr = d.Stdout, d.Stdout
+	cmd.Stdout, cmd.Stderr = output, output
 	if err := cmd.Run(); err != nil {
-		return fmt.Errorf("%s: %w", strings.Join(shown, " "), err)
+		return fmt.Errorf("%s: %w", strings.Join(shown, " "), errors.Join(ctx.Err(), err))
 	}
-	Printf(d.Stdout, "\n")
 	return nil
 }
+
+// jobDir is where built-in jobs are written. That is never beside a job file of the user's.
+func (d *Scenario) jobDir() string { return cmp.Or(d.dir, filepath.Dir(d.Job)) }

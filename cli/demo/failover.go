@@ -88,7 +88,7 @@ func (d *Scenario) failover(ctx context.Context) (*Failover, error) {
 // RunService submits the service's job with values for its variables. addr is that of
 // ServeProgram.
 func (d *Scenario) RunService(ctx context.Context, addr string, vars ...string) error {
-	job, err := jobs.Write(jobs.ServiceFile, filepath.Dir(d.Job))
+	job, err := jobs.Write(jobs.ServiceFile, d.jobDir())
 	if err != nil {
 		return err
 	}

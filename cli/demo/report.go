@@ -22,6 +22,7 @@ type Bill struct {
 	Accounts []BillAccount `json:"accounts"`
 	Digest   string        `json:"digest"`
 	Failover *Failover     `json:"failover,omitempty"`
+	Fine     *Fine         `json:"fine,omitempty"`
 }
 
 // BillLease is one lease of the bill, with its outside run time.
@@ -35,7 +36,7 @@ type BillLease struct {
 	CPUMs            uint64  `json:"cpu_ms"`
 	GPUMs            uint64  `json:"gpu_ms"`
 	MemoryMiBMs      uint64  `json:"memory_mib_ms"`
-	OutsideWallMs    float64 `json:"outside_wall_ms"`
+	OutsideWallMs    float64 `json:"outside_wall_ms,omitempty"` // absent: not measured
 	PriceBase        int64   `json:"price_base_nusd_per_hour"`
 	PriceCPU         int64   `json:"price_cpu_nusd_per_hour"`
 	PriceGPU         int64   `json:"price_gpu_nusd_per_hour"`
@@ -55,8 +56,8 @@ type BillAccount struct {
 }
 
 // report puts the outside run times beside the bill, writes bill.json and
-// checks the promise.
-func (d *Scenario) report(ctx context.Context, runs []outside.Run) (*Bill, error) {
+// checks the promise. whyNoRuns is "" if they were measured.
+func (d *Scenario) report(ctx context.Context, runs []outside.Run, whyNoRuns string) (*Bill, error) {
 	r, err := d.Cluster.API.GetBill(ctx, &joulev1.GetBillRequest{Customer: "acme"})
 	if err != nil {
 		return nil, err
@@ -73,45 +74,57 @@ func (d *Scenario) report(ctx context.Context, runs []outside.Run) (*Bill, error
 		}
 		bill.Accounts = append(bill.Accounts, BillAccount{a.Name, currency, a.Balance})
 	}
-	byContainer := map[string]outside.Run{}
-	for _, run := range runs {
-		byContainer[run.Container] = run
-	}
-	Printf(d.Stdout, "measured from outside (tracefs sched_process_exec to sched_process_exit):\n")
-	Printf(d.Stdout, "  %-6s %-8s %12s %12s %14s\n", "lease", "host", "billed ms", "outside ms", "difference ms")
-	var errs []error
-	var worst float64
 	for _, l := range r.Leases {
-		run, ok := byContainer[containerID(l)]
-		if !ok || run.Exit == 0 {
-			errs = append(errs, fmt.Errorf("lease L%d: the outside observer did not see its run", l.Id))
-			continue
-		}
-		outsideMs := float64(run.Wall().Microseconds()) / 1000
-		difference := float64(l.Billed.WallMs) - outsideMs
-		if math.Abs(difference) > math.Abs(worst) {
-			worst = difference
-		}
-		Printf(d.Stdout, "  %-6s %-8s %12d %12.3f %+14.3f\n", fmt.Sprintf("L%d", l.Id), l.Host, l.Billed.WallMs, outsideMs, difference)
 		bill.Leases = append(bill.Leases, BillLease{
 			LeaseID: l.Id, AllocID: l.AllocId, Host: l.Host, Supplier: l.Supplier, Class: l.Class,
 			WallMs: l.Billed.WallMs, CPUMs: l.Billed.CpuMs, GPUMs: l.Billed.GpuMs, MemoryMiBMs: l.Billed.MemoryMibMs,
-			OutsideWallMs: outsideMs,
-			PriceBase:     l.Prices.BaseNusdPerHour, PriceCPU: l.Prices.CpuNusdPerHour,
+			PriceBase: l.Prices.BaseNusdPerHour, PriceCPU: l.Prices.CpuNusdPerHour,
 			PriceGPU: l.Prices.GpuNusdPerHour, PriceMemory: l.Prices.MemoryNusdPerHour,
 			ChargedNUSD: l.ChargedNusd, PaidNJ: l.PaidNj, FeeNJ: l.FeeNj,
 			RateID: l.RateId, RateNUSDPerJoule: l.RateNusdPerJoule,
 		})
 	}
-	Printf(d.Stdout, "largest difference: %+.3f ms (at most %d is promised)\n\n", worst, DifferenceMax/time.Millisecond)
-	if limit := float64(DifferenceMax) / float64(time.Millisecond); math.Abs(worst) > limit {
-		errs = append(errs, fmt.Errorf("a billed run time is %+.3f ms from the outside one, more than %g ms", worst, limit))
+	var errs []error
+	if whyNoRuns == "" {
+		errs = d.compareRuns(r.Leases, runs, bill.Leases)
+	} else {
+		Printf(d.Stdout, "not measured from outside: %s\n\n", whyNoRuns)
 	}
 	if r.Proof.RecomputedNusd != r.ChargedNusd || r.Proof.UsdSum != 0 || r.Proof.JouleSum != 0 {
 		errs = append(errs, fmt.Errorf("the proof fails: charged %d nUSD, recomputed %d nUSD, sums %d nUSD and %d nJ",
 			r.ChargedNusd, r.Proof.RecomputedNusd, r.Proof.UsdSum, r.Proof.JouleSum))
 	}
 	return &bill, errors.Join(append(errs, WriteJSON(filepath.Join(d.Out, "bill.json"), bill))...)
+}
+
+// compareRuns prints the billed run times beside those measured from outside, adds the latter to
+// lines, and returns the differences that break the promise.
+func (d *Scenario) compareRuns(leases []*joulev1.Lease, runs []outside.Run, lines []BillLease) (errs []error) {
+	byContainer := map[string]outside.Run{}
+	for _, run := range runs {
+		byContainer[run.Container] = run
+	}
+	Printf(d.Stdout, "measured from outside (tracefs sched_process_exec to sched_process_exit):\n")
+	Printf(d.Stdout, "  %-6s %-8s %12s %12s %14s\n", "lease", "host", "billed ms", "outside ms", "difference ms")
+	var worst float64
+	for i, l := range leases {
+		run, ok := byContainer[containerID(l)]
+		if !ok || run.Exit == 0 {
+			errs = append(errs, fmt.Errorf("lease L%d: the outside observer did not see its run", l.Id))
+			continue
+		}
+		lines[i].OutsideWallMs = Ms(run.Wall())
+		difference := float64(l.Billed.WallMs) - lines[i].OutsideWallMs
+		if math.Abs(difference) > math.Abs(worst) {
+			worst = difference
+		}
+		Printf(d.Stdout, "  %-6s %-8s %12d %12.3f %+14.3f\n", fmt.Sprintf("L%d", l.Id), l.Host, l.Billed.WallMs, lines[i].OutsideWallMs, difference)
+	}
+	Printf(d.Stdout, "largest difference: %+.3f ms (at most %d is promised)\n\n", worst, DifferenceMax/time.Millisecond)
+	if math.Abs(worst) > Ms(DifferenceMax) {
+		errs = append(errs, fmt.Errorf("a billed run time is %+.3f ms from the outside one, more than %g ms", worst, Ms(DifferenceMax)))
+	}
+	return errs
 }
 
 // WriteJSON writes a report to a file.

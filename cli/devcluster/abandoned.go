@@ -9,6 +9,8 @@ import (
 	"strconv"
 	"strings"
 	"syscall"
+
+	"github.com/joulecloud/joule/driver/cgroup"
 )
 
 // ownerFile says in a cluster's directory which process it is of. A pid alone
@@ -41,30 +43,32 @@ func endAbandoned(dir string) error {
 		if old == dir || !abandoned(o) {
 			continue
 		}
-		// Shims and tasks hold the task's log files open; their cgroups are named
-		// as their directories are.
-		err := killBelow(old)
-		tasks, _ := filepath.Glob(filepath.Join(old, "*", "hostd", "tasks", "*"))
-		for _, t := range tasks {
-			groups, _ := filepath.Glob("/sys/fs/cgroup/*/joule/" + filepath.Base(t))
-			more, _ := filepath.Glob("/sys/fs/cgroup/joule/" + filepath.Base(t))
-			for _, g := range append(groups, more...) {
-				if b, err := os.ReadFile(filepath.Join(g, "cgroup.procs")); err == nil {
-					for pid := range strings.FieldsSeq(string(b)) {
-						if n, err := strconv.Atoi(pid); err == nil && n > 0 {
-							_ = syscall.Kill(n, syscall.SIGKILL) // it may have ended
-						}
-					}
-				}
-				_ = os.Remove(g) // refused until its last process is gone
-			}
-		}
-		if err = errors.Join(err, unmountBelow(old)); err == nil {
-			err = os.RemoveAll(old)
-		}
-		errs = append(errs, err)
+		errs = append(errs, removeCluster(old))
 	}
 	return errors.Join(errs...)
+}
+
+// removeCluster ends the processes of the cluster in dir, and removes its mounts, cgroups and files.
+func removeCluster(dir string) error {
+	// Shims and tasks hold the task's log files open; their cgroups are named
+	// as their directories are.
+	err := killBelow(dir)
+	tasks, _ := filepath.Glob(filepath.Join(dir, "*", "hostd", "tasks", "*"))
+	for _, t := range tasks {
+		groups, _ := filepath.Glob("/sys/fs/cgroup/*/joule/" + filepath.Base(t))
+		more, _ := filepath.Glob("/sys/fs/cgroup/joule/" + filepath.Base(t))
+		for _, g := range append(groups, more...) {
+			pids, _ := cgroup.Pids(g)
+			for _, pid := range pids {
+				_ = syscall.Kill(pid, syscall.SIGKILL) // it may have ended
+			}
+			_ = os.Remove(g) // refused until its last process is gone
+		}
+	}
+	if err := errors.Join(err, unmountBelow(dir)); err != nil {
+		return err
+	}
+	return os.RemoveAll(dir)
 }
 
 // abandoned says whether the process that an owner file names is no more. A file

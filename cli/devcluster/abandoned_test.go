@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/joulecloud/joule/tools/testneeds"
 )
 
 // What a killed cluster left is ended and removed by the next one; one whose
@@ -58,7 +60,7 @@ func TestAbandonedClustersAreEnded(t *testing.T) {
 	unclear, unclearOn := cluster("unclear", "")
 
 	// Nomad leaves mounts in directories that are named as the tasks are.
-	if secrets := filepath.Join(other, "main task", "secrets"); os.Geteuid() == 0 {
+	if secrets := filepath.Join(other, "main task", "secrets"); testneeds.WhyNotRoot() == nil {
 		if err := errors.Join(os.MkdirAll(secrets, 0o755), unix.Mount("tmpfs", secrets, "tmpfs", 0, "")); err != nil {
 			t.Fatal(err)
 		}

@@ -125,8 +125,8 @@ func Start(ctx context.Context, cfg Config) (*Cluster, error) {
 // StartServers starts all but the hosts, and enrols these. On failure what was
 // started is stopped again.
 func StartServers(ctx context.Context, cfg Config) (c *Cluster, err error) {
-	if os.Geteuid() != 0 {
-		return nil, errors.New("needs root: the hosts make containers and cgroups")
+	if cfg.Reduced == "" && (os.Geteuid() != 0 || cfg.Runtime == "") {
+		return nil, errors.New("needs root and runc: the hosts make containers and cgroups")
 	}
 	if err := errors.Join(claim(cfg.Dir), endAbandoned(cfg.Dir)); err != nil {
 		return nil, fmt.Errorf("end what a killed cluster left: %w", err)
@@ -213,7 +213,7 @@ func address(want string) (string, error) {
 	}
 	ln, err := net.Listen("tcp", want)
 	if err != nil {
-		return "", fmt.Errorf("address %s: %w", want, err)
+		return "", fmt.Errorf("address %s can't be used (%w): name another one, or end the program that has it", want, err)
 	}
 	defer ln.Close()
 	return ln.Addr().String(), nil
@@ -247,14 +247,21 @@ func (c *Cluster) enrol(ctx context.Context, spec HostSpec) error {
 		}
 		h.ClientExtra += "  network_interface = \"lo\"\n"
 	}
+	if !strings.Contains(h.ClientExtra, "network_interface") {
+		h.ClientExtra += fmt.Sprintf("  network_interface = %q\n", defaultInterface())
+	}
+	runner := fmt.Sprintf("runtimes        = [%q]", c.cfg.Runtime)
+	if c.cfg.Reduced != "" {
+		runner = `runner          = "process"`
+	}
 	h.hostd = hostapi.NewClient(filepath.Join(h.DataDir(), "hostd.sock"))
 	if err := os.MkdirAll(h.dir, 0o755); err != nil {
 		return err
 	}
 	err := writeFile(h.ConfigFile(), "host            = %q\nclass           = %q\ndata_dir        = %q\nservers         = [%s]\n"+
-		"runtimes        = [%q]\nallow_host_root = true\nallow_host_network = true\nshim            = %q\n"+
+		"%s\nallow_host_root = true\nallow_host_network = true\nshim            = %q\n"+
 		"isolation {\n  user_namespace = \"auto\"\n  seccomp        = \"auto\" # a runc that make built may have none\n}\n%s",
-		spec.Name, spec.Class, h.DataDir(), quoted(c.serverURLs()), c.cfg.Runtime, c.cfg.Shim, fileKey("ca_file", c.CAFile())+spec.HostdExtra)
+		spec.Name, spec.Class, h.DataDir(), quoted(c.serverURLs()), runner, c.cfg.Shim, fileKey("ca_file", c.CAFile())+spec.HostdExtra)
 	if err == nil && c.cfg.Registries != nil {
 		err = appendFile(h.ConfigFile(), "images {\n  registries = [%s]\n}\n", quoted(c.cfg.Registries))
 	}

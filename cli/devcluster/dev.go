@@ -41,16 +41,19 @@ func preferred(addr string) (string, error) {
 // startLimit bounds how long a development cluster may take to start.
 const startLimit = 2 * time.Minute
 
-// devHints takes a sign-in link, the joule and nomad commands, a job's file, and the command and image of a deploy.
+// deployHint takes the joule command and an image.
+const deployHint = `put an image online:
+
+  %s deploy %s
+
+or `
+
+// devHints takes a sign-in link, the joule and nomad commands, a job's file, and deployHint.
 const devHints = `open the dashboard (the link works once; "%[2]s login --web" prints another):
 
   %[1]s&next=/customers/acme
 
-then, in another terminal, put an image online:
-
-  %[5]s deploy %[6]s
-
-or start a job, and watch its cost:
+then, in another terminal, %[5]sstart a job, and watch its cost:
 
   %[3]s job run %[4]s
   %[2]s bill acme
@@ -59,44 +62,61 @@ or start a job, and watch its cost:
 Ctrl-C stops everything.
 `
 
-// Dev runs a cluster of two hosts, ready to take jobs of customer acme, until
-// ctx ends; it is `joule dev`.
-func Dev(ctx context.Context, args []string, out, errOut io.Writer) (err error) {
-	var p Programs
+// devOptions are the flags of `joule dev`.
+type devOptions struct {
+	Programs
+	settlement, nomad string // addresses
+	servers           int
+	tokens, acls      bool
+	registries        []string
+	welcome           bool
+}
+
+func parseDevOptions(args []string, errOut io.Writer) (*devOptions, error) {
+	o := &devOptions{}
 	fs := flag.NewFlagSet("joule dev", flag.ContinueOnError)
 	fs.SetOutput(errOut)
-	settlement := fs.String("listen", devSettlementAddr, "address of the settlement API")
-	nomad := fs.String("nomad-listen", devNomadAddr, "address of the Nomad API")
-	servers := fs.Int("servers", 1, "settlement servers: 1, 3 or 5, as one cluster")
-	tokens := fs.Bool("tokens", false, "let nobody call the settlement API without a token")
-	acls := fs.Bool("acls", false, "turn Nomad's ACLs on")
-	var registries []string
+	fs.StringVar(&o.settlement, "listen", "", "address of the settlement API (default "+devSettlementAddr+", or a free port if that is busy)")
+	fs.StringVar(&o.nomad, "nomad-listen", "", "address of the Nomad API (default "+devNomadAddr+", or a free port if that is busy)")
+	fs.IntVar(&o.servers, "servers", 1, "settlement servers: 1, 3 or 5, as one cluster")
+	fs.BoolVar(&o.tokens, "tokens", false, "let nobody call the settlement API without a token")
+	fs.BoolVar(&o.acls, "acls", false, "turn Nomad's ACLs on")
 	fs.Func("registry", "`address` of a registry that jobs may use beside the public ones, as 127.0.0.1:5000; more than once for more", func(addr string) error {
-		registries = append(registries, addr)
+		o.registries = append(o.registries, addr)
 		return nil
 	})
-	welcome := fs.Bool("welcome", false, "be the program of the sample image, and nothing else")
-	p.Flags(fs)
+	fs.BoolVar(&o.welcome, "welcome", false, "be the program of the sample image, and nothing else")
+	o.Flags(fs)
 	if err := fs.Parse(args); err != nil {
-		return err
+		return nil, err
 	}
 	if fs.NArg() > 0 {
-		return fmt.Errorf("surplus arguments: %q", fs.Args())
+		return nil, fmt.Errorf("surplus arguments: %q", fs.Args())
 	}
-	if *welcome {
-		return serveWelcome(ctx, out)
+	if o.servers < 1 || o.servers > 7 || o.servers == 2 {
+		return nil, fmt.Errorf("-servers: want 1, 3, 5 or another number up to 7 but 2 (got %d)", o.servers)
 	}
-	if *servers < 1 || *servers > 7 || *servers == 2 {
-		return fmt.Errorf("-servers: want 1, 3, 5 or another number up to 7 but 2 (got %d)", *servers)
-	}
-	if err := p.Resolve(); err != nil {
-		return err
-	}
-	dir, err := os.MkdirTemp("", "joule-dev-")
+	return o, nil
+}
+
+// Dev runs a cluster of two hosts, ready to take jobs of customer acme, until
+// ctx ends; it is `joule dev`.
+func Dev(ctx context.Context, args []string, out, errOut io.Writer) error {
+	o, err := parseDevOptions(args, errOut)
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+	if o.welcome {
+		return serveWelcome(ctx, out)
+	}
+	if err := o.Resolve(); err != nil {
+		return err
+	}
+	return o.Supervise(ctx, "joule-dev-", func(dir string) error { return o.run(ctx, dir, out) })
+}
+
+func (o *devOptions) run(ctx context.Context, dir string, out io.Writer) (err error) {
+	o.SayReduced(out)
 	started := time.Now()
 	startCtx, cancel := context.WithTimeout(ctx, startLimit)
 	defer cancel()
@@ -106,65 +126,86 @@ func Dev(ctx context.Context, args []string, out, errOut io.Writer) (err error) 
 	for i := range hosts {
 		hosts[i].ClientExtra = cniPath(cniDirs)
 	}
-	gateway, gatewayErr := preferred(devGatewayAddr)
-	registry, err := preferred(devRegistryAddr)
-	if err := errors.Join(gatewayErr, err); err != nil {
-		return err
+	var gateway, registry string
+	for usual, addr := range map[string]*string{devSettlementAddr: &o.settlement, devNomadAddr: &o.nomad, devGatewayAddr: &gateway, devRegistryAddr: &registry} {
+		if *addr != "" {
+			continue
+		}
+		*addr, err = preferred(usual)
+		if err != nil {
+			return err
+		}
 	}
 	served, err := serveRegistry(registry, filepath.Join(dir, "registry"))
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, served.Close()) }()
-	image, registries := registry+"/welcome", append(registries, registry, "*")
-	c, err := Start(startCtx, Config{Dir: dir, LogDir: filepath.Join(dir, "logs"), Programs: p, Hosts: hosts, Registries: registries,
-		Servers: *servers, Tokens: *tokens, NoACLs: !*acls, SettlementAddr: *settlement, NomadAddr: *nomad, GatewayDomain: devDomain, GatewayAddr: gateway, Out: out})
+	c, err := Start(startCtx, Config{
+		Dir: dir, LogDir: filepath.Join(dir, "logs"), Programs: o.Programs, Hosts: hosts, Registries: append(o.registries, registry, "*"),
+		Servers: o.servers, Tokens: o.tokens, NoACLs: !o.acls, SettlementAddr: o.settlement, NomadAddr: o.nomad,
+		GatewayDomain: devDomain, GatewayAddr: gateway, Out: out,
+	})
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, c.Stop()) }()
-	if err := errors.Join(c.Seed(startCtx), pushWelcome(startCtx, image, p.Joule)); err != nil {
+	image := registry + "/welcome"
+	if err := errors.Join(c.Seed(startCtx), pushWelcome(startCtx, image, o.Joule)); err != nil {
 		return err
 	}
 	_, _ = fmt.Fprintf(out, "\nready after %.1f s\n\n  settlement  %s\n  Nomad       %s  (a web page as well)\n  gateway     http://%s\n  registry    %s\n  logs        %s\n\n",
 		time.Since(started).Seconds(), c.SettlementURL(), c.NomadURL(), gateway, registry, c.cfg.LogDir)
-	env := ""
-	if *settlement != devSettlementAddr {
-		env = "JOULE_ADDR=" + c.SettlementURL() + " "
-	}
-	if *tokens {
-		env += "JOULE_TOKEN_FILE=" + c.TokenFile() + " "
-	}
-	nomadEnv := ""
-	if *nomad != devNomadAddr {
-		nomadEnv = "NOMAD_ADDR=" + c.NomadURL() + " "
-	}
-	if *acls {
-		nomadEnv += "NOMAD_TOKEN=" + c.NomadToken + " "
-	}
-	job := filepath.Join("jobs", jobs.ClockFile)
-	if _, err := os.Stat(job); err != nil { // not in a checkout
-		if job, err = jobs.Write(jobs.ClockFile, dir); err != nil {
-			return err
-		}
-	}
-	link, err := run(startCtx, c.Env(), p.Joule, "login", "--web")
-	if err != nil {
+	if err := o.printHints(startCtx, c, image, out); err != nil {
 		return err
 	}
-	if _, err := exec.LookPath("iptables"); err != nil || cniPath(cniDirs) == "" {
-		image += " --network none    # apps reach the internet only with containernetworking-plugins and iptables"
-	}
-	_, _ = fmt.Fprintf(out, devHints, trimSpace(link), env+short(p.Joule), nomadEnv+short(p.Nomad), job, nomadEnv+env+short(p.Joule), image)
 	select {
 	case <-ctx.Done():
-		fmt.Fprintln(out, "\nstopping")
+		say(out, "\nstopping")
 		return nil
 	case s := <-c.serverEnded():
 		return fmt.Errorf("settlement server %s ended; the end of its log:\n%s", s.name, s.tail())
 	case <-c.Nomad.Done():
 		return fmt.Errorf("the Nomad server ended; the end of its log:\n%s", c.Nomad.tail())
 	}
+}
+
+// printHints prints the first commands to try, with the variables that this cluster needs.
+func (o *devOptions) printHints(ctx context.Context, c *Cluster, image string, out io.Writer) error {
+	env := ""
+	if o.settlement != devSettlementAddr {
+		env = "JOULE_ADDR=" + c.SettlementURL() + " "
+	}
+	if o.tokens {
+		env += "JOULE_TOKEN_FILE=" + c.TokenFile() + " "
+	}
+	nomadEnv := ""
+	if o.nomad != devNomadAddr {
+		nomadEnv = "NOMAD_ADDR=" + c.NomadURL() + " "
+	}
+	if o.acls {
+		nomadEnv += "NOMAD_TOKEN=" + c.NomadToken + " "
+	}
+	job := filepath.Join("jobs", jobs.ClockFile)
+	if _, err := os.Stat(job); err != nil { // not in a checkout
+		job, err = jobs.Write(jobs.ClockFile, c.cfg.Dir)
+		if err != nil {
+			return err
+		}
+	}
+	link, err := run(ctx, c.Env(), o.Joule, "login", "--web")
+	if err != nil {
+		return err
+	}
+	if _, err := exec.LookPath("iptables"); err != nil || cniPath(cniDirs) == "" {
+		image += " --network none    # apps reach the internet only with containernetworking-plugins and iptables"
+	}
+	deploy := ""
+	if o.Reduced == "" {
+		deploy = fmt.Sprintf(deployHint, nomadEnv+env+short(o.Joule), image)
+	}
+	_, _ = fmt.Fprintf(out, devHints, trimSpace(link), env+short(o.Joule), nomadEnv+short(o.Nomad), job, deploy)
+	return nil
 }
 
 // cniDirs are where CNI's plugins are: Nomad's default, then Debian's.

@@ -3,20 +3,18 @@ package devcluster
 import (
 	"io"
 	"net"
-	"os"
 	"testing"
 	"time"
 
 	"github.com/joulecloud/joule/driver/oci"
 	"github.com/joulecloud/joule/settlement/loopback"
+	"github.com/joulecloud/joule/tools/testneeds"
 )
 
 // A server in a network of its own is reached at its address, as long as its link lets
 // either direction pass, and no sooner than the link's delay.
 func TestLinkToAServer(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("needs root for a network namespace")
-	}
+	testneeds.Root(t)
 	addr, err := loopback.Reserve()
 	if err != nil {
 		t.Fatal(err)

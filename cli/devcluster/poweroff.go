@@ -31,13 +31,10 @@ func (h *Host) PowerOff() error {
 	for end := time.Now().Add(stopWait); slices.ContainsFunc(daemons, running) && time.Now().Before(end); {
 		runtime.Gosched()
 	}
-	signal(syscall.SIGKILL, append(daemons, h.taskProcesses()...))
-	// On cgroup v1 a frozen task dies once it is thawed.
-	frozen, _ := filepath.Glob("/sys/fs/cgroup/freezer/joule/*/freezer.state")
-	for _, f := range frozen {
-		if _, err := os.Stat(filepath.Join(h.DataDir(), "tasks", filepath.Base(filepath.Dir(f)))); err == nil {
-			_ = os.WriteFile(f, []byte("THAWED"), 0) // it may be gone already
-		}
+	all := append(daemons, h.taskProcesses()...)
+	signal(syscall.SIGKILL, all)
+	for _, pid := range all {
+		thawV1(pid)
 	}
 	<-h.Agent.Done()
 	return errors.Join(errs...)
@@ -56,7 +53,6 @@ func running(pid int) bool {
 // daemons returns the pids of the host's agent, plugins, hostd and shims.
 func (h *Host) daemons() (pids []int, err error) {
 	procs, err := filepath.Glob("/proc/[0-9]*")
-	children := map[int][]int{}
 	for _, proc := range procs {
 		pid, err := strconv.Atoi(filepath.Base(proc))
 		if err != nil || pid == os.Getpid() {
@@ -65,19 +61,39 @@ func (h *Host) daemons() (pids []int, err error) {
 		if uses(proc, h.dir) || uses(proc, h.Agent.tmp) {
 			pids = append(pids, pid)
 		}
+	}
+	return withDescendants(pids), err // a plugin is recognised only by its parent
+}
+
+// withDescendants returns pids, followed by all their descendants.
+func withDescendants(pids []int) []int {
+	procs, _ := filepath.Glob("/proc/[0-9]*")
+	children := map[int][]int{}
+	for _, proc := range procs {
+		pid, _ := strconv.Atoi(filepath.Base(proc))
 		if f := statOf(pid); len(f) > 1 {
 			parent, _ := strconv.Atoi(f[1])
 			children[parent] = append(children[parent], pid)
 		}
 	}
-	for i := 0; i < len(pids); i++ { // a plugin is recognised only by its parent
+	for i := 0; i < len(pids); i++ {
 		for _, child := range children[pids[i]] {
 			if !slices.Contains(pids, child) {
 				pids = append(pids, child)
 			}
 		}
 	}
-	return pids, err
+	return pids
+}
+
+// thawV1 thaws the task that a killed process belongs to. On cgroup v1 it dies only then.
+func thawV1(pid int) {
+	groups, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cgroup", pid))
+	for line := range strings.Lines(string(groups)) {
+		if _, task, ok := strings.Cut(strings.TrimSpace(line), ":freezer:/joule/"); ok {
+			_ = os.WriteFile(filepath.Join("/sys/fs/cgroup/freezer/joule", task, "freezer.state"), []byte("THAWED"), 0) // it may be gone
+		}
+	}
 }
 
 // statOf returns the fields of /proc/PID/stat after the name: state, parent, and so on.

@@ -213,9 +213,15 @@ func (p *Process) tail() string {
 	return string(bytes.Join(lines, []byte("\n")))
 }
 
-// until polls check until it returns nil, the process ends, or ctx does. The
-// error then holds check's last one and the end of the log.
+// stepLimit bounds each wait and each command of a cluster's start.
+const stepLimit = 90 * time.Second
+
+// until polls check until it returns nil, the process ends, ctx does or stepLimit has passed.
+// The error then holds check's last one and the end of the log.
 func (p *Process) until(ctx context.Context, what string, check func(context.Context) error) error {
+	ctx, cancel := context.WithTimeout(ctx, stepLimit)
+	defer cancel()
+	var last error
 	tick := time.NewTicker(50 * time.Millisecond)
 	defer tick.Stop()
 	for {
@@ -223,18 +229,23 @@ func (p *Process) until(ctx context.Context, what string, check func(context.Con
 		if err == nil {
 			return nil
 		}
+		if last == nil || ctx.Err() == nil { // a check that the deadline cut short says less
+			last = err
+		}
 		select {
 		case <-tick.C:
 		case <-p.Done():
 			return fmt.Errorf("%s ended while waiting for %s (%v); the end of %s:\n%s", p.Name, what, err, p.log, p.tail())
 		case <-ctx.Done():
-			return fmt.Errorf("%s: no %s: %w (%w); the end of %s:\n%s", p.Name, what, ctx.Err(), err, p.log, p.tail())
+			return fmt.Errorf("%s: no %s: %w (%w); the end of %s:\n%s", p.Name, what, ctx.Err(), last, p.log, p.tail())
 		}
 	}
 }
 
 // run runs a command to its end and returns what it printed.
 func run(ctx context.Context, env []string, args ...string) ([]byte, error) {
+	ctx, cancel := context.WithTimeout(ctx, stepLimit)
+	defer cancel()
 	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
 	cmd.Env = append(environment(), env...)
 	var out, errOut bytes.Buffer

@@ -1,6 +1,7 @@
 package devcluster
 
 import (
+	"context"
 	"errors"
 	"flag"
 	"fmt"
@@ -18,8 +19,17 @@ type Programs struct {
 	PluginDir string // holds nomad-driver-joule and nothing else; "": the cluster makes one, of Plugin
 	Plugin    string // nomad-driver-joule
 	Nomad     string
-	Runtime   string // runc
+	Runtime   string // runc; "" after Resolve: there is none
+
+	Runner  string // "container" or "process"; "": containers where they work
+	Reduced string // why tasks run as plain processes; "": they run in containers. See Supervise
 }
+
+// The values of Programs.Runner.
+const (
+	runnerContainer = "container"
+	runnerProcess   = "process"
+)
 
 // Flags adds one flag per program; the defaults fit a checkout after make.
 func (p *Programs) Flags(fs *flag.FlagSet) {
@@ -28,6 +38,13 @@ func (p *Programs) Flags(fs *flag.FlagSet) {
 	fs.StringVar(&p.PluginDir, "plugin-dir", "", "directory with nomad-driver-joule and nothing else (default: plugins beside joule, or nomad-driver-joule itself there)")
 	fs.StringVar(&p.Nomad, "nomad", "", "nomad binary (default: on PATH)")
 	fs.StringVar(&p.Runtime, "runc", "", "runc binary (default: on PATH)")
+	fs.Func("runner", "how tasks run, a `word`: container, or process for no isolation (default: container where that works)", func(word string) error {
+		if word != runnerContainer && word != runnerProcess {
+			return errors.New("must be container or process")
+		}
+		p.Runner = word
+		return nil
+	})
 }
 
 // Resolve fills the defaults in and makes every path absolute.
@@ -55,16 +72,14 @@ func (p *Programs) Resolve() error {
 		}
 	}
 	if p.Runtime == "" {
-		if p.Runtime, err = exec.LookPath("runc"); err != nil {
-			return errors.New("-runc: no runc on PATH: install it (Debian's package is runc), or build one (`make tools` in Joule's source)")
-		}
+		p.Runtime, _ = exec.LookPath("runc") // without it, tasks run as plain processes
 	}
 	for _, f := range []struct {
 		flag string
 		path *string
 	}{{"-joule", &p.Joule}, {"-shim", &p.Shim}, {"-plugin-dir", &p.PluginDir}, {"-plugin-dir", &p.Plugin}, {"-nomad", &p.Nomad}, {"-runc", &p.Runtime}} {
 		if *f.path == "" {
-			continue // see PluginDir
+			continue // see PluginDir and Runtime
 		}
 		if *f.path, err = filepath.Abs(*f.path); err != nil {
 			return err
@@ -88,7 +103,9 @@ var nomadVersion = regexp.MustCompile(`(?m)^Nomad v(([0-9]+)\.([0-9]+)[^ \n]*)`)
 // NomadVersion asks the nomad program for its version, as "1.11.2". It is an error that
 // it is too old.
 func (p *Programs) NomadVersion() (string, error) {
-	out, err := exec.Command(p.Nomad, "version").Output()
+	ctx, cancel := context.WithTimeout(context.Background(), stepLimit)
+	defer cancel()
+	out, err := exec.CommandContext(ctx, p.Nomad, "version").Output()
 	if err != nil {
 		return "", fmt.Errorf("-nomad: %s version: %w", p.Nomad, err)
 	}

@@ -170,7 +170,7 @@ func cgroupParents() []string {
 // removeCgroups removes the parents, as far as they are empty. They stay while another agent
 // runs on this machine: it needs its empty cgroups, and its hostd may be about to make one.
 func (c *Cluster) removeCgroups() error {
-	if otherAgents() {
+	if c.cfg.Reduced != "" || otherAgents() {
 		return nil
 	}
 	for _, p := range cgroupParents() {

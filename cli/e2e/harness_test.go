@@ -29,6 +29,7 @@ import (
 	"github.com/joulecloud/joule/cli/outside"
 	"github.com/joulecloud/joule/driver/hostapi"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+	"github.com/joulecloud/joule/tools/testneeds"
 )
 
 // finesOn is for server.hcl. With TLS, tokens and Nomad's ACLs it is what the docs recommend.
@@ -66,15 +67,20 @@ var errNeeds = errors.New("needs")
 
 // programs finds the binaries that make builds.
 var programs = sync.OnceValues(func() (p devcluster.Programs, err error) {
-	if os.Geteuid() != 0 {
-		return p, fmt.Errorf("%w root", errNeeds)
+	if err := testneeds.WhyNotRoot(); err != nil {
+		return p, fmt.Errorf("%w %w", errNeeds, err)
 	}
+	return builtPrograms()
+})
+
+// builtPrograms is programs for tests that need no containers. It has no runc where they can't run.
+var builtPrograms = sync.OnceValues(func() (p devcluster.Programs, err error) {
 	root, err := moduleRoot()
 	if err != nil {
 		return p, err
 	}
 	p = devcluster.Programs{Joule: filepath.Join(root, "bin", "joule"), Nomad: nomad(root)}
-	if _, err := exec.LookPath("runc"); err != nil {
+	if _, err := exec.LookPath("runc"); err != nil && testneeds.WhyNotRoot() == nil {
 		p.Runtime = filepath.Join(root, "build", "bin", "runc")
 	}
 	for _, f := range []string{p.Joule, p.Nomad, p.Runtime} {

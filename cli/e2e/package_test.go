@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/joulecloud/joule/driver/hostapi"
+	"github.com/joulecloud/joule/tools/testneeds"
 )
 
 const unitFile = "tools/nfpm/files/joule-hostd.service"
@@ -102,9 +103,7 @@ func packageNeeds(t *testing.T) (root string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if os.Geteuid() != 0 {
-		t.Skip("needs root")
-	}
+	testneeds.Root(t)
 	for _, f := range []string{"build/bin/nfpm", "bin/joule", "bin/joule-shim", "bin/joule-gpu-probe", "bin/plugins/nomad-driver-joule"} {
 		if _, err := os.Stat(filepath.Join(root, f)); err != nil {
 			t.Skipf("needs %s (make build tools)", f)

@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/joulecloud/joule/tools/testneeds"
 )
 
 // systemctlScript notes what it is asked to change, and says of the unit what the
@@ -22,9 +24,7 @@ esac
 
 // The package's scripts leave the unit as its admin wants it.
 func TestPackageRespectsTheUnitsState(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("needs root")
-	}
+	testneeds.Root(t)
 	root, err := moduleRoot()
 	if err != nil {
 		t.Fatal(err)

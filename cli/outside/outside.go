@@ -56,8 +56,8 @@ const endMark = "joule outside observer: end"
 
 // Start begins to record. It needs root and a kernel with tracefs and the
 // sched and cgroup trace events. Stop must be called.
-func Start() (o *Observer, err error) {
-	o = &Observer{pipe: -1, done: make(chan struct{})}
+func Start() (_ *Observer, err error) {
+	o := &Observer{pipe: -1, done: make(chan struct{})}
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, o.remove())

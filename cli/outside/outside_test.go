@@ -7,14 +7,14 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/joulecloud/joule/tools/testneeds"
 )
 
 // A process that a shell moves into a cgroup named joule/<id> is found, with a
 // run time that agrees with its own sleep.
 func TestObserverSeesARun(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("needs root")
-	}
+	testneeds.Root(t)
 	root := "/sys/fs/cgroup/unified"
 	if _, err := os.Stat(root); err != nil {
 		root = "/sys/fs/cgroup"

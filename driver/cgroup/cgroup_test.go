@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/joulecloud/joule/tools/testneeds"
 )
 
 func ptr(v uint64) *uint64 { return &v }
@@ -155,9 +157,7 @@ func TestParseCPU(t *testing.T) {
 // hosts are this machine as it is, and as if it had v1 hierarchies only.
 func hosts(tb testing.TB) []*Host {
 	tb.Helper()
-	if os.Getuid() != 0 {
-		tb.Skip("needs root")
-	}
+	testneeds.Root(tb)
 	h, err := Detect(DefaultRoot)
 	if err != nil {
 		tb.Skipf("needs cgroups: %v", err)

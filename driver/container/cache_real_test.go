@@ -12,6 +12,7 @@ import (
 
 	"github.com/joulecloud/joule/driver/cgroup"
 	"github.com/joulecloud/joule/driver/oci"
+	"github.com/joulecloud/joule/tools/testneeds"
 )
 
 // config is a configuration whose shim runs nothing.
@@ -41,9 +42,7 @@ func openRunner(t *testing.T, cfg Config) *Runner {
 // A host whose image cache can't be used says so, with its health where it runs
 // nothing but images; and it is well again once the cache is.
 func TestRealImageCacheFault(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("needs root")
-	}
+	testneeds.Root(t)
 	for _, hostRoot := range []bool{false, true} {
 		cfg := config(t)
 		cfg.AllowHostRoot = hostRoot
@@ -147,9 +146,7 @@ fi
 // A host that had no user namespaces when hostd started is well again once the
 // supplier has mended that: be it the kernel that refused them or the runtime.
 func TestRealUserNamespacesMended(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("needs root")
-	}
+	testneeds.Root(t)
 	if _, err := cgroup.Detect(cgroup.DefaultRoot); err != nil {
 		t.Skipf("needs cgroups: %v", err)
 	}
@@ -203,9 +200,7 @@ func TestRealUserNamespacesMended(t *testing.T) {
 // A disk that is mounted over images.cache_dir once hostd runs is used, and what
 // is left there of dead tasks is removed.
 func TestRealImageCacheReplaced(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("needs root")
-	}
+	testneeds.Root(t)
 	cfg := config(t)
 	cfg.Runtimes = []string{obedientRuntime(t, "")}
 	r := openRunner(t, cfg)

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
-	"os"
 	"os/exec"
 	"slices"
 	"strings"
@@ -15,6 +14,7 @@ import (
 	"github.com/joulecloud/joule/driver/container/nettest"
 	"github.com/joulecloud/joule/driver/hostapi"
 	"github.com/joulecloud/joule/driver/oci"
+	"github.com/joulecloud/joule/tools/testneeds"
 )
 
 func TestFenceRules(t *testing.T) {
@@ -114,9 +114,7 @@ func TestCheckFence(t *testing.T) {
 
 // A group and what is outside of it, joined as Nomad's bridge does it.
 func TestRealFence(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("needs root")
-	}
+	testneeds.Root(t)
 	for _, program := range []string{"ip", "iptables-restore", "ip6tables-restore"} {
 		if _, err := exec.LookPath(program); err != nil {
 			t.Skip("needs ip and iptables: ", err)

@@ -16,6 +16,7 @@ import (
 	"github.com/joulecloud/joule/driver/container/nettest"
 	"github.com/joulecloud/joule/driver/hostapi"
 	"github.com/joulecloud/joule/driver/oci"
+	"github.com/joulecloud/joule/tools/testneeds"
 )
 
 // self is a thread of this process that stands for a task. The first one may be in the
@@ -53,9 +54,7 @@ func serve(t *testing.T, listen func() (net.Listener, error)) string {
 func loopback() (net.Listener, error) { return net.Listen("tcp", "127.0.0.1:0") }
 
 func TestReadyHTTP(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("needs root")
-	}
+	testneeds.Root(t)
 	base, self := serve(t, loopback), self(t)
 	closed, err := loopback()
 	if err != nil {
@@ -86,8 +85,9 @@ func TestReadyHTTP(t *testing.T) {
 
 // A task is asked in its own network, wherever hostd is.
 func TestReadyHTTPInTheTasksNetwork(t *testing.T) {
-	if _, err := exec.LookPath("ip"); err != nil || os.Geteuid() != 0 {
-		t.Skip("needs root and ip")
+	testneeds.Root(t)
+	if _, err := exec.LookPath("ip"); err != nil {
+		t.Skip("needs ip")
 	}
 	inside, tid := nettest.Namespace(t)
 	var l net.Listener
@@ -110,9 +110,7 @@ func TestReadyHTTPInTheTasksNetwork(t *testing.T) {
 }
 
 func TestReadyFile(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("needs root")
-	}
+	testneeds.Root(t)
 	self := self(t)
 	dir := t.TempDir() // in this test's own root, which stands for a task's
 	ready := filepath.Join(dir, "run", "ready")

@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/joulecloud/joule/tools/testneeds"
 )
 
 const mib = 1 << 20
@@ -110,9 +112,7 @@ func TestMappedFilesCount(t *testing.T) {
 // The root that is made of an image has a device of its own. Of what is mounted
 // read-only nothing is the task's.
 func TestRemovedInAnOverlay(t *testing.T) {
-	if os.Getuid() != 0 {
-		t.Skip("needs root")
-	}
+	testneeds.Root(t)
 	dir := t.TempDir()
 	at := func(name string) string { return filepath.Join(dir, name) }
 	for _, name := range []string{"lower", "upper", "work", "root", "readonly"} {
@@ -148,9 +148,7 @@ func TestRemovedInAnOverlay(t *testing.T) {
 }
 
 func TestOtherFileSystemsDontCount(t *testing.T) {
-	if os.Getuid() != 0 {
-		t.Skip("needs root")
-	}
+	testneeds.Root(t)
 	dir := t.TempDir()
 	at := filepath.Join(dir, "mounted")
 	if err := os.Mkdir(at, 0o755); err != nil {

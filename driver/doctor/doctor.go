@@ -211,6 +211,9 @@ func checkConfig(_ context.Context, e *examination) {
 		return
 	}
 	e.ok("file", "%s: valid; host %s, class %s", e.opt.Config, cfg.Host, cfg.Class)
+	if cfg.PlainProcesses {
+		e.fail("runner", "remove runner = \"process\" from "+e.opt.Config, "tasks run as plain processes, and can do whatever hostd's user can")
+	}
 	if cfg.AllowHostRoot {
 		e.warn("allow_host_root", "set allow_host_root = false unless you trust every customer",
 			"tasks without an image see this machine's own programs and /etc, read-only")

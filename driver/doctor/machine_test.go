@@ -10,13 +10,12 @@ import (
 	"time"
 
 	"github.com/joulecloud/joule/driver/cgroup"
+	"github.com/joulecloud/joule/tools/testneeds"
 )
 
 func needRoot(t *testing.T) {
 	t.Helper()
-	if os.Geteuid() != 0 {
-		t.Skip("needs root")
-	}
+	testneeds.Root(t)
 }
 
 func runcPath(t *testing.T) string {

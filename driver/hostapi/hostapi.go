@@ -347,6 +347,8 @@ type Isolation struct {
 	UserNamespace bool `json:"user_namespace"`
 	Seccomp       bool `json:"seccomp"`
 	OwnKernel     bool `json:"own_kernel"` // gVisor
+	// None: tasks are plain processes of hostd's user.
+	None bool `json:"none,omitempty"`
 	// Fault is why there is no user namespace, in plain words.
 	Fault string `json:"fault,omitempty"`
 }
@@ -354,6 +356,8 @@ type Isolation struct {
 // Tier names the isolation for people who choose hosts by it.
 func (i Isolation) Tier() string {
 	switch {
+	case i.None:
+		return "none"
 	case i.OwnKernel:
 		return "sandboxed"
 	case i.UserNamespace && i.Seccomp:

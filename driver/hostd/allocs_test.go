@@ -13,6 +13,7 @@ import (
 
 	"github.com/joulecloud/joule/driver/container/nettest"
 	"github.com/joulecloud/joule/driver/hostapi"
+	"github.com/joulecloud/joule/tools/testneeds"
 )
 
 // A task whose allocation Nomad has removed is killed and billed to its end. One
@@ -65,9 +66,7 @@ func TestGivenUpTasks(t *testing.T) {
 
 // A network namespace that Nomad leaves is removed once its allocation is, and not before.
 func TestRealLeftNetwork(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("needs root")
-	}
+	testneeds.Root(t)
 	r := newRig(t)
 	r.looks = 20 * time.Millisecond
 	r.start()

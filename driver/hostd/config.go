@@ -33,6 +33,7 @@ type Config struct {
 	CAFile           string   // PEM; "": the system's certificate authorities
 	Class            string   // "crowd" or "datacenter"
 	Runtimes         []string // OCI runtimes: names or absolute paths; the first that works is used
+	PlainProcesses   bool     // tasks run without containers: for demos and development only
 	AllowHostRoot    bool     // tasks may see the host's own root, read-only
 	AllowHostNetwork bool     // tasks may be on the host's own network
 	Socket           string   // where the plugin and the CLI reach hostd
@@ -56,6 +57,7 @@ type file struct {
 	CAFile           string   `hcl:"ca_file,optional"`
 	Class            *string  `hcl:"class"`
 	Runtimes         []string `hcl:"runtimes,optional"`
+	Runner           string   `hcl:"runner,optional"`
 	AllowHostRoot    bool     `hcl:"allow_host_root,optional"`
 	AllowHostNetwork bool     `hcl:"allow_host_network,optional"`
 	Socket           string   `hcl:"socket,optional"`
@@ -106,6 +108,10 @@ func Load(path string) (Config, error) {
 	}
 	if f.Runtimes != nil {
 		cfg.Runtimes = f.Runtimes
+	}
+	cfg.PlainProcesses = f.Runner == "process"
+	if !cfg.PlainProcesses && f.Runner != "" && f.Runner != "container" {
+		faults.add("runner: must be \"container\" or \"process\" (got %q)", f.Runner)
 	}
 	f.Images.read(&cfg.Images, &faults)
 	f.Isolation.read(&cfg.Isolation, &faults)
@@ -181,6 +187,9 @@ func (c *Config) validate() Faults {
 	}
 	if c.Class != "crowd" && c.Class != "datacenter" {
 		bad("class: must be \"crowd\" or \"datacenter\" (got %q)", c.Class)
+	}
+	if c.PlainProcesses && (!c.AllowHostRoot || !c.AllowHostNetwork) {
+		bad("runner: \"process\" gives tasks this machine's files and network, so it needs allow_host_root = true and allow_host_network = true")
 	}
 	if len(c.Runtimes) == 0 {
 		bad("runtimes: must name at least one OCI runtime")

@@ -27,6 +27,7 @@ import (
 	"github.com/joulecloud/joule/driver/session/sessiontest"
 	"github.com/joulecloud/joule/driver/shim"
 	"github.com/joulecloud/joule/settlement/wire"
+	"github.com/joulecloud/joule/tools/testneeds"
 )
 
 const childEnv = "HOSTD_TEST_CONFIG"
@@ -107,9 +108,7 @@ type realRig struct {
 // newRealRig adds extra to hostd's configuration; RUNC in it is runc's path.
 func newRealRig(t *testing.T, extra ...string) *realRig {
 	t.Helper()
-	if os.Geteuid() != 0 {
-		t.Skip("needs root")
-	}
+	testneeds.Root(t)
 	runc, err := exec.LookPath("runc")
 	if err != nil {
 		runc, err = filepath.Abs("../../build/bin/runc")

@@ -20,6 +20,7 @@ import (
 	"github.com/joulecloud/joule/driver/statefile"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/wire"
+	"github.com/joulecloud/joule/tools/testneeds"
 )
 
 func (r *rig) restart() {
@@ -400,9 +401,7 @@ func TestDamagedSpool(t *testing.T) {
 
 func TestFullDisk(t *testing.T) {
 	t.Parallel()
-	if os.Geteuid() != 0 {
-		t.Skip("needs root")
-	}
+	testneeds.Root(t)
 	r := newRig(t)
 	r.smallDisk("1m")
 	r.start()

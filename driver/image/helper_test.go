@@ -27,6 +27,8 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/remote"
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
 	"golang.org/x/sys/unix"
+
+	"github.com/joulecloud/joule/tools/testneeds"
 )
 
 // entry is a tar entry; a name with a trailing slash is a directory.
@@ -173,9 +175,7 @@ type storeOption func(*Config)
 
 func newStore(tb testing.TB, opts ...storeOption) *Store {
 	tb.Helper()
-	if os.Geteuid() != 0 {
-		tb.Skip("needs root")
-	}
+	testneeds.Root(tb)
 	dir := passableDir(tb)
 	cfg := Config{Dir: filepath.Join(dir, "cache"), RunDir: filepath.Join(dir, "run", "x"), LimitBytes: 256 << 20, Registries: []string{"*"}}
 	for _, o := range opts {

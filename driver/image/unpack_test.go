@@ -13,13 +13,13 @@ import (
 
 	"github.com/klauspost/compress/zstd"
 	"golang.org/x/sys/unix"
+
+	"github.com/joulecloud/joule/tools/testneeds"
 )
 
 func unpackInto(tb testing.TB, b []byte) (*unpacked, string, error) {
 	tb.Helper()
-	if os.Geteuid() != 0 {
-		tb.Skip("needs root")
-	}
+	testneeds.Root(tb)
 	dir := filepath.Join(tb.TempDir(), "fs")
 	if err := os.Mkdir(dir, 0o755); err != nil {
 		tb.Fatal(err)
@@ -171,9 +171,7 @@ func TestUnpackCompressions(t *testing.T) {
 
 // What a layer may take of the disk is asked for while it is unpacked.
 func TestUnpackStopsWhereThereIsNoRoom(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("needs root")
-	}
+	testneeds.Root(t)
 	dir := t.TempDir()
 	bomb := gzipped(t, tarOf(t, entry{name: "f", body: strings.Repeat("\x00", 64<<20)}))
 	full := errors.New("full")
@@ -201,9 +199,7 @@ func TestImpliedDirectoriesCount(t *testing.T) {
 	if u.entries != 7 || u.bytes != 7*blockBytes {
 		t.Errorf("got %d entries and %d bytes, want 7 blocks: 3 entries, 4 directories that they imply", u.entries, u.bytes)
 	}
-	if os.Geteuid() != 0 {
-		t.Skip("needs root")
-	}
+	testneeds.Root(t)
 	// A layer of a few KiB that would make 100,000.
 	var bomb []entry
 	for i := range 400 {

@@ -13,6 +13,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/opencontainers/runtime-spec/specs-go"
 	"golang.org/x/sys/unix"
+
+	"github.com/joulecloud/joule/tools/testneeds"
 )
 
 // fakeHost is a host's root with merged /usr.
@@ -187,9 +189,7 @@ func TestRemoveBundleSparesFiles(t *testing.T) {
 }
 
 func TestRemoveBundleUnmounts(t *testing.T) {
-	if os.Getuid() != 0 {
-		t.Skip("needs root")
-	}
+	testneeds.Root(t)
 	bundle, host := filepath.Join(t.TempDir(), "bundle"), t.TempDir()
 	precious := filepath.Join(host, "precious")
 	mnt := filepath.Join(bundle, "rootfs/usr")

@@ -97,7 +97,7 @@ func (d *Driver) newExec(id string, command []string, tty bool) (*execCommand, e
 		return nil, fmt.Errorf("exec in task %q: %w", taskName(id), errFrozen)
 	}
 	if st.Runtime == "" || st.ContainerID == "" {
-		return nil, fmt.Errorf("exec in task %q: hostd does not say how to reach its container", taskName(id))
+		return nil, fmt.Errorf("exec in task %q: it runs without a container, or hostd does not say how to reach its container", taskName(id))
 	}
 	tmp, err := os.MkdirTemp("", "joule-exec-")
 	if err != nil {

@@ -18,6 +18,7 @@ import (
 	"github.com/joulecloud/joule/driver/nomadplugin"
 	"github.com/joulecloud/joule/driver/nomadplugin/agenttest"
 	"github.com/joulecloud/joule/driver/nomadplugin/nomadpb"
+	"github.com/joulecloud/joule/tools/testneeds"
 )
 
 // fakeRuntime is an OCI runtime as far as exec goes: it checks its arguments and
@@ -270,9 +271,7 @@ func anyCommandLine(t *testing.T, want string) bool {
 // runContainer runs sleep in a real container and tells the fake of it.
 func runContainer(t *testing.T, r *rig, runtime string) (taskID string) {
 	t.Helper()
-	if os.Geteuid() != 0 {
-		t.Skip("needs root")
-	}
+	testneeds.Root(t)
 	path, err := exec.LookPath(runtime)
 	if err != nil {
 		if path, err = filepath.Abs("../../build/bin/" + runtime); err != nil || executable(path) != nil {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/joulecloud/joule/driver/machine"
 	"github.com/joulecloud/joule/driver/procevent/tracetest"
+	"github.com/joulecloud/joule/tools/testneeds"
 )
 
 // A child of the test binary that waits for a byte on stdin and then executes
@@ -32,9 +33,7 @@ func TestMain(m *testing.M) {
 
 func needRoot(tb testing.TB) {
 	tb.Helper()
-	if os.Getuid() != 0 {
-		tb.Skip("needs root")
-	}
+	testneeds.Root(tb)
 }
 
 // gated starts a gate and returns the function that opens it.

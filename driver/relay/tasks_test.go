@@ -24,6 +24,7 @@ import (
 	"github.com/joulecloud/joule/driver/shim"
 	"github.com/joulecloud/joule/driver/statefile"
 	"github.com/joulecloud/joule/settlement/tunnel"
+	"github.com/joulecloud/joule/tools/testneeds"
 )
 
 // rig is a gateway and a host's connections to it. The host's hostd is the test.
@@ -36,9 +37,7 @@ type rig struct {
 
 func newRig(t *testing.T) *rig {
 	t.Helper()
-	if os.Geteuid() != 0 {
-		t.Skip("needs root")
-	}
+	testneeds.Root(t)
 	gatePublic, gateKey, err := ed25519.GenerateKey(nil)
 	if err != nil {
 		t.Fatal(err)

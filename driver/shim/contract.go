@@ -42,6 +42,16 @@ type Spec struct {
 	AwaitPermit bool `json:"await_permit,omitempty"`
 	// Fenced has the task run within the term in TermFile only.
 	Fenced bool `json:"fenced,omitempty"`
+	// Plain is run as a child of the shim, without runtime, bundle and cgroup.
+	Plain *Command `json:"plain,omitempty"`
+}
+
+// Command is a task that runs without a container.
+type Command struct {
+	Path string   `json:"path"`
+	Args []string `json:"args"` // with the program's name
+	Env  []string `json:"env"`
+	Dir  string   `json:"dir"`
 }
 
 // logRoot is where links are no longer followed on the way to a FIFO.

@@ -30,7 +30,7 @@ func (s *shim) fence(t *Term) {
 		s.log.Printf("no timer for the task's term, which is looked at now and then: %v", err)
 		timer = -1 // which poll leaves alone
 	}
-	events, err := s.group.Events()
+	events, err := s.procs.Events()
 	if err != nil {
 		s.log.Printf("no events of the task's cgroup, which is looked at now and then: %v", err)
 	}
@@ -56,12 +56,12 @@ func (s *shim) fence(t *Term) {
 func (s *shim) enforceTerm(t *Term, timer int) int {
 	until := t.Until()
 	if !s.began.Load() && (until == 0 || until > machine.Boot()) && t.StoppedAt() != 0 {
-		if err := errors.Join(t.Thawed(), s.group.Thaw()); err != nil {
+		if err := errors.Join(t.Thawed(), s.procs.Thaw()); err != nil {
 			s.log.Printf("the task's term goes on: %v", err)
 		}
 	}
 	if until == 0 {
-		if frozen, err := s.group.Frozen(); err == nil && frozen {
+		if frozen, err := s.procs.Frozen(); err == nil && frozen {
 			return noTimeout // hostd sets the term before it thaws the task
 		}
 		return termEveryMs
@@ -75,7 +75,7 @@ func (s *shim) enforceTerm(t *Term, timer int) int {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), holdWait)
 	defer cancel()
-	err := s.group.Hold(ctx)
+	err := s.procs.Hold(ctx)
 	switch {
 	case err != nil && ctx.Err() != nil:
 		return 0 // some process can't be stopped yet

@@ -26,6 +26,10 @@ type stat struct {
 	state     byte   // 'R', 'S', ...
 	flags     uint64 // PF_*
 	startTime uint64 // clock ticks since boot
+
+	parent, session, threads int
+	ownTicks                 uint64 // CPU time
+	reapedTicks              uint64 // CPU time of the children that it has waited for
 }
 
 const pfExiting = 0x4 // PF_EXITING: it is in do_exit
@@ -57,7 +61,15 @@ func parseStat(b []byte) (stat, error) {
 	if err1 != nil || err2 != nil {
 		return stat{}, fmt.Errorf("parse /proc/pid/stat: %w", errors.Join(err1, err2))
 	}
-	return stat{state: f[0][0], flags: flags, startTime: start}, nil
+	number := func(i int) uint64 {
+		n, _ := strconv.ParseUint(string(f[i]), 10, 64) // a dying process has -1 in some fields
+		return n
+	}
+	return stat{
+		state: f[0][0], flags: flags, startTime: start,
+		parent: int(number(1)), session: int(number(3)), threads: int(number(17)),
+		ownTicks: number(11) + number(12), reapedTicks: number(13) + number(14),
+	}, nil
 }
 
 // identify returns the identity of process pid.

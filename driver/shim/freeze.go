@@ -13,7 +13,7 @@ func (p *Proc) Freeze(ctx context.Context) (monoNs int64, err error) {
 	if _, err := p.first(); err != nil {
 		return 0, err
 	}
-	if err := p.group.Freeze(ctx); err != nil {
+	if err := p.procs.Freeze(ctx); err != nil {
 		return 0, err
 	}
 	return machine.Mono(), nil
@@ -26,12 +26,12 @@ func (p *Proc) Thaw() (monoNs int64, err error) {
 		return 0, err
 	}
 	at := machine.Mono()
-	return at, p.group.Thaw()
+	return at, p.procs.Thaw()
 }
 
 // Frozen says whether the task is frozen.
-func (p *Proc) Frozen() (bool, error) { return p.group.Frozen() }
+func (p *Proc) Frozen() (bool, error) { return p.procs.Frozen() }
 
 // FrozenFor is how long the task has been frozen in all, by the kernel's own
 // account; nil: it keeps none.
-func (p *Proc) FrozenFor() *time.Duration { return p.group.FrozenFor() }
+func (p *Proc) FrozenFor() *time.Duration { return p.procs.FrozenFor() }

@@ -21,6 +21,7 @@ import (
 	"github.com/joulecloud/joule/driver/machine/machinetest"
 	"github.com/joulecloud/joule/driver/oci"
 	"github.com/joulecloud/joule/driver/statefile"
+	"github.com/joulecloud/joule/tools/testneeds"
 )
 
 // The test binary is the shim, too, and the processes that tests need outside.
@@ -56,9 +57,7 @@ type env struct {
 
 func newEnv(tb testing.TB) *env {
 	tb.Helper()
-	if os.Getuid() != 0 {
-		tb.Skip("needs root")
-	}
+	testneeds.Root(tb)
 	runc, err := exec.LookPath("runc")
 	if err != nil {
 		runc, err = filepath.Abs("../../build/bin/runc")

@@ -76,7 +76,7 @@ func Main(dir string) int {
 	err = statefile.WriteBy(s.room, filepath.Join(dir, ExitFile), exit)
 	// The first process's end has taken its pid namespace with it. What a
 	// runtime without one left is killed here.
-	if err := s.group.Kill(); err != nil {
+	if err := s.procs.Kill(); err != nil {
 		logger.Printf("kill what is left: %v", err)
 	}
 	if isFull(err) && exit.Error == "" {
@@ -108,12 +108,13 @@ type shim struct {
 	log      *log.Logger
 	spec     *Spec
 	runtime  *oci.Runc
-	group    *cgroup.Group
-	files    []*os.File  // stdio: what is kept open while the task runs
-	terminal func()      // ends the copying of its terminal; nil: it has none
-	room     *os.File    // exit.json's, see reserve
-	marked   chan error  // of saying who we are, beside the runtime's work
-	began    atomic.Bool // the command runs
+	procs    processGroup
+	group    *cgroup.Group // nil: the task is a plain process
+	files    []*os.File    // stdio: what is kept open while the task runs
+	terminal func()        // ends the copying of its terminal; nil: it has none
+	room     *os.File      // exit.json's, see reserve
+	marked   chan error    // of saying who we are, beside the runtime's work
+	began    atomic.Bool   // the command runs
 }
 
 // open reads the spec and says who we are.
@@ -132,11 +133,7 @@ func open(dir string, logger *log.Logger) (*shim, error) {
 	if err != nil {
 		return nil, err
 	}
-	host, err := cgroup.Detect(cgroup.DefaultRoot)
-	if err != nil {
-		return nil, err
-	}
-	group, err := host.Group(spec.ContainerID)
+	procs, group, err := groupOf(dir, spec)
 	if err != nil {
 		return nil, err
 	}
@@ -145,20 +142,32 @@ func open(dir string, logger *log.Logger) (*shim, error) {
 	}
 	// Better a task than its shim; only a privileged shim may ask for that.
 	_ = os.WriteFile("/proc/self/oom_score_adj", []byte("-900"), 0)
-	return &shim{dir: dir, log: logger, spec: spec, group: group, runtime: oci.NewRunc(spec.Runtime, spec.RuntimeRoot), room: room, marked: marked}, nil
+	return &shim{dir: dir, log: logger, spec: spec, procs: procs, group: group, runtime: oci.NewRunc(spec.Runtime, spec.RuntimeRoot), room: room, marked: marked}, nil
 }
 
 func (s *shim) close() {
 	if s.terminal != nil {
 		s.terminal()
 	}
-	for _, f := range s.files {
+	closeAll(s.files)
+}
+
+func closeAll(files []*os.File) {
+	for _, f := range files {
 		_ = f.Close()
 	}
 }
 
 // run runs the task. What keeps it from running is in the Exit's Error.
 func (s *shim) run() *Exit {
+	if s.spec.Plain != nil {
+		exit, err := s.runPlain()
+		if err != nil {
+			s.log.Printf("run: %v", err)
+			return &Exit{Error: err.Error()}
+		}
+		return exit
+	}
 	pid, err := s.create()
 	if err != nil {
 		s.log.Printf("create: %v", err)
@@ -198,12 +207,12 @@ func (s *shim) create() (pid int, err error) {
 		ID: s.spec.ContainerID, Bundle: s.spec.Bundle,
 		PidFile: filepath.Join(s.dir, pidFile), LogFile: filepath.Join(s.dir, runtimeLogFile),
 	}
-	created, err := s.stdio(&opt)
-	defer func() {
-		for _, f := range created {
-			_ = f.Close()
-		}
-	}()
+	user, err := oci.UserOnHost(s.spec.Bundle)
+	if err != nil {
+		return 0, err
+	}
+	created, err := s.stdio(&opt, user)
+	defer closeAll(created)
 	if err != nil {
 		return 0, err
 	}
@@ -307,16 +316,8 @@ func (s *shim) execute(pid int) (*Exit, error) {
 		return nil, errors.Join(err, s.group.Kill())
 	}
 	end := watcher.Exit()
-	exit := &Exit{
-		ExitMonoNs: end.MonoNs, ExitWallNs: wallOf(end.MonoNs), ExitStamped: end.Kernel(),
-		MaxRSSKiB: rusage.Maxrss,
-	}
-	if status.Signaled() {
-		exit.Signal = int(status.Signal())
-		exit.Code = 128 + exit.Signal
-	} else {
-		exit.Code = status.ExitStatus()
-	}
+	exit := exitOf(status, &rusage, end.MonoNs)
+	exit.ExitStamped = end.Kernel()
 	if use, err := cpu.Read(); err != nil {
 		s.log.Printf("final CPU reading: %v", err)
 	} else {
@@ -328,6 +329,18 @@ func (s *shim) execute(pid int) (*Exit, error) {
 	s.log.Printf("the task ended with code %d signal %d; stamps by %s and %s; its first process used %v CPU by rusage",
 		exit.Code, exit.Signal, stamp.Source, end.Source, time.Duration(rusage.Utime.Nano()+rusage.Stime.Nano()))
 	return exit, nil
+}
+
+// exitOf describes the end of a task's first process.
+func exitOf(status unix.WaitStatus, rusage *unix.Rusage, monoNs int64) *Exit {
+	exit := &Exit{ExitMonoNs: monoNs, ExitWallNs: wallOf(monoNs), MaxRSSKiB: rusage.Maxrss}
+	if status.Signaled() {
+		exit.Signal = int(status.Signal())
+		exit.Code = 128 + exit.Signal
+	} else {
+		exit.Code = status.ExitStatus()
+	}
+	return exit
 }
 
 // Bounds of settle.

@@ -45,7 +45,8 @@ type Proc struct {
 	dir   string
 	spec  *Spec
 	shim  Process
-	group *cgroup.Group
+	procs processGroup
+	group *cgroup.Group // nil: the task is a plain process
 	done  chan struct{}
 
 	mu      sync.Mutex
@@ -90,15 +91,11 @@ func Attach(dir string) (*Proc, error) {
 }
 
 func newProc(dir string, spec *Spec) (*Proc, error) {
-	host, err := cgroup.Detect(cgroup.DefaultRoot)
+	procs, group, err := groupOf(dir, spec)
 	if err != nil {
 		return nil, err
 	}
-	group, err := host.Group(spec.ContainerID)
-	if err != nil {
-		return nil, err
-	}
-	return &Proc{dir: dir, spec: spec, group: group, done: make(chan struct{})}, nil
+	return &Proc{dir: dir, spec: spec, procs: procs, group: group, done: make(chan struct{})}, nil
 }
 
 // openProcess returns a pidfd of exactly that process; os.ErrProcessDone where
@@ -155,7 +152,7 @@ func waitPidfd(fd int) {
 // Spec is what the task was launched with. It must not be changed.
 func (p *Proc) Spec() *Spec { return p.spec }
 
-// Group is the task's cgroups.
+// Group is the task's cgroups; nil for a plain process.
 func (p *Proc) Group() *cgroup.Group { return p.group }
 
 // Done is closed when the shim is gone.
@@ -297,9 +294,9 @@ func (p *Proc) Signal(sig unix.Signal) error {
 func (p *Proc) Kill() error {
 	if _, err := p.first(); p.spec.AwaitPermit && errors.Is(err, ErrNotStarted) {
 		// The runtime may be about to make the first one.
-		return errors.Join(p.Permit(false), p.group.Kill())
+		return errors.Join(p.Permit(false), p.procs.Kill())
 	}
-	return p.group.Kill()
+	return p.procs.Kill()
 }
 
 // Sample is a reading of a running task's meters.
@@ -316,10 +313,8 @@ func (p *Proc) Sample() (Sample, error) {
 		return Sample{}, err
 	}
 	s := Sample{MonoNs: machine.Mono()}
-	if c, err := p.meter(); err == nil {
-		if usage, err := c.Usage(); err == nil {
-			s.CPUUsec = &usage
-		}
+	if usage, err := p.cpuUsec(); err == nil {
+		s.CPUUsec = &usage
 	}
 	if !p.runs(id) {
 		return Sample{}, ErrEnding
@@ -365,6 +360,18 @@ func (p *Proc) looksAlive(id Process) bool {
 	}
 	st, err := parseStat(buf[:n])
 	return err == nil && (st.flags&pfExiting == 0 || runs(id))
+}
+
+// cpuUsec reads the task's CPU time.
+func (p *Proc) cpuUsec() (uint64, error) {
+	if p.spec.Plain != nil {
+		return processTree{p.dir}.cpuUsec()
+	}
+	c, err := p.meter()
+	if err != nil {
+		return 0, err
+	}
+	return c.Usage()
 }
 
 // meter is the CPU meter, held open.
@@ -428,11 +435,14 @@ func (p *Proc) Cleanup(ctx context.Context) error {
 		p.exits = nil
 	}
 	p.mu.Unlock()
-	if err := p.group.Kill(); err != nil {
+	if err := p.procs.Kill(); err != nil {
 		return err
 	}
-	if err := p.group.WaitEmpty(ctx); err != nil {
+	if err := p.procs.WaitEmpty(ctx); err != nil {
 		return err
+	}
+	if p.spec.Plain != nil {
+		return nil
 	}
 	err := oci.NewRunc(p.spec.Runtime, p.spec.RuntimeRoot).Delete(ctx, p.spec.ContainerID, true)
 	return errors.Join(err, p.group.Remove(ctx), oci.RemoveBundle(p.spec.Bundle))

@@ -15,11 +15,7 @@ const terminalLinger = 500 * time.Millisecond
 // stdio sets up a container's stdin, stdout and stderr. The caller closes the returned
 // files once the container is created. Files that stay open while the task runs are added
 // to s.files.
-func (s *shim) stdio(opt *oci.CreateOptions) (created []*os.File, err error) {
-	user, err := oci.UserOnHost(s.spec.Bundle)
-	if err != nil {
-		return nil, err
-	}
+func (s *shim) stdio(opt *oci.CreateOptions, user oci.HostUser) (created []*os.File, err error) {
 	logs := io.Discard // of a terminal
 	for _, o := range []struct {
 		path string

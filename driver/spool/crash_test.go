@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/joulecloud/joule/settlement/wire"
+	"github.com/joulecloud/joule/tools/testneeds"
 )
 
 const childEnv = "SPOOL_TEST_CHILD"
@@ -131,9 +132,7 @@ func TestU7_Kill9LosesNothing(t *testing.T) {
 }
 
 func TestFullDiskLosesNothing(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("needs root")
-	}
+	testneeds.Root(t)
 	dir := t.TempDir()
 	if err := unix.Mount("tmpfs", dir, "tmpfs", 0, "size=512k"); err != nil {
 		t.Skipf("needs permission to mount a tmpfs: %v", err)

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/joulecloud/joule/settlement/wire"
+	"github.com/joulecloud/joule/tools/testneeds"
 )
 
 // TestTornWrite lays out what a power failure in the middle of a write leaves:
@@ -106,9 +107,7 @@ func TestZeroedFrames(t *testing.T) {
 // A host that was offline for long has filled its own disk. Once its records are
 // acknowledged it needs nobody's help to go on.
 func TestAcknowledgementsMakeRoom(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("needs root")
-	}
+	testneeds.Root(t)
 	dir := t.TempDir()
 	if err := unix.Mount("tmpfs", dir, "tmpfs", 0, "size=1m"); err != nil {
 		t.Skipf("needs permission to mount a tmpfs: %v", err)

@@ -54,6 +54,9 @@ func enter(pid func() (int, error), check, do func(network *os.File) error) erro
 	if err := check(network); err != nil {
 		return err
 	}
+	if errors.Is(refuseHostNetwork(network), ErrHost) {
+		return do(network) // entering a namespace needs root, even one's own
+	}
 	return oci.InNetwork(fmt.Sprintf("/proc/self/fd/%d", network.Fd()), func() error { return do(network) })
 }
 

@@ -13,14 +13,13 @@ import (
 
 	"github.com/joulecloud/joule/driver/container/nettest"
 	"github.com/joulecloud/joule/driver/oci"
+	"github.com/joulecloud/joule/tools/testneeds"
 )
 
 // What listens on the host's loopback is out of strangers' reach, and what listens on that of
 // a task isn't.
 func TestDialTask(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("needs root")
-	}
+	testneeds.Root(t)
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

@@ -18,8 +18,8 @@ type FinesConfig struct {
 	MassShare string `hcl:"mass_share,optional"` // of the hosts: where more are silent at once, none is lost; 20%
 }
 
-// silenceMin keeps a host that reboots from being lost.
-const silenceMin = time.Minute
+// silenceMin is the longest slot lease. It suits demos: a real host needs minutes to reboot.
+const silenceMin = 10 * time.Second
 
 // enforcer returns the configuration of the enforcer, or every fault of the block.
 func (c *FinesConfig) enforcer() (enforce.Config, error) {
@@ -43,6 +43,7 @@ func (c *FinesConfig) enforcer() (enforce.Config, error) {
 			errs = append(errs, fmt.Errorf("silence: want a duration of at least %s such as 10m, got %q", silenceMin, c.Silence))
 		}
 		cfg.Rules.Silence, cfg.Rules.LeaderAge = d, d
+		cfg.Interval = min(cfg.Interval, d/10)
 	}
 	if c.MassShare != "" {
 		ppm, err := money.ParsePPM("mass_share", c.MassShare)

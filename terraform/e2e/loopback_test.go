@@ -13,6 +13,7 @@ import (
 
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/client"
+	"github.com/joulecloud/joule/tools/testneeds"
 )
 
 // tool is a program of PATH, or one that make built.
@@ -51,9 +52,7 @@ func TestLoopbackCluster(t *testing.T) {
 	if testing.Short() {
 		t.Skip("needs a whole cluster: not with -short")
 	}
-	if os.Geteuid() != 0 {
-		t.Skip("needs root: the host makes containers")
-	}
+	testneeds.Root(t)
 	nomad, runc := tool(t, "nomad"), tool(t, "runc")
 	if _, err := os.Stat(root(t, "bin", "terraform-provider-joule")); err != nil {
 		t.Skip("needs bin/terraform-provider-joule: make test-terraform")

@@ -26,6 +26,7 @@ import (
 	"github.com/joulecloud/joule/driver/plugin"
 	"github.com/joulecloud/joule/driver/session/sessiontest"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+	"github.com/joulecloud/joule/tools/testneeds"
 )
 
 const taskName = "work"
@@ -61,9 +62,7 @@ func program(t *testing.T, path string) string {
 
 func newHost(t *testing.T) *host {
 	t.Helper()
-	if os.Geteuid() != 0 {
-		t.Skip("needs root")
-	}
+	testneeds.Root(t)
 	// A container that the runtime is called for from here is ours to wait for, as
 	// a task's is its shim's.
 	if err := unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0); err != nil {

@@ -18,6 +18,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 
 	"github.com/joulecloud/joule/settlement/loopback"
+	"github.com/joulecloud/joule/tools/testneeds"
 )
 
 var suites = flag.String("suites", "", "run the test suites of gRPC and Connect, whose programs are in this `directory`")
@@ -37,9 +38,7 @@ func behindGateway(t *testing.T, server string, stdin []byte) (*bench, netip.Add
 	if *suites == "" {
 		t.Skip("make test-interop runs it")
 	}
-	if os.Geteuid() != 0 {
-		t.Skip("the task needs a network of its own, which takes root")
-	}
+	testneeds.Root(t)
 	b := &bench{t: t, dir: t.TempDir(), joule: "../../bin/joule", told: make(chan struct{})}
 	task := exec.Command("/proc/self/exe", filepath.Join(*suites, server), "-port", strconv.Itoa(taskPort))
 	task.Args[0], task.Stdin, task.SysProcAttr = roleForeign, bytes.NewReader(stdin), &unix.SysProcAttr{Cloneflags: unix.CLONE_NEWNET}

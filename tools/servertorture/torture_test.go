@@ -21,6 +21,7 @@ import (
 	"github.com/joulecloud/joule/settlement/audit"
 	"github.com/joulecloud/joule/settlement/journal"
 	"github.com/joulecloud/joule/settlement/ledger"
+	"github.com/joulecloud/joule/tools/testneeds"
 )
 
 const (
@@ -61,9 +62,7 @@ func TestTorture(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts servers")
 	}
-	if os.Geteuid() != 0 {
-		t.Skip("needs root for network namespaces")
-	}
+	testneeds.Root(t)
 	l, err := newLAN(serverCount)
 	if err != nil {
 		t.Skipf("needs network namespaces: %v", err)

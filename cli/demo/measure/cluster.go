@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"path/filepath"
 	"time"
 
@@ -32,15 +31,14 @@ const rawExec = "plugin \"raw_exec\" {\n  config {\n    enabled = true\n  }\n}\n
 
 // withCluster runs a demo on three servers and the hosts of cfg, which can fetch the joule
 // program from the address program. It stops everything afterwards.
-func withCluster(ctx context.Context, o demo.Options, out io.Writer, cfg devcluster.Config, run func(d *scenario, dir, program string) error) (err error) {
-	if err := o.Prepare(); err != nil {
-		return err
+func withCluster(ctx context.Context, o demo.Options, out io.Writer, cfg devcluster.Config, run func(d *scenario, dir, program string) error) error {
+	return o.Supervise(ctx, func(dir string) error { return runCluster(ctx, o, out, cfg, dir, run) })
+}
+
+func runCluster(ctx context.Context, o demo.Options, out io.Writer, cfg devcluster.Config, dir string, run func(d *scenario, dir, program string) error) error {
+	if o.Programs.Reduced != "" {
+		return fmt.Errorf("this measurement needs containers, but %s: run it as root with runc", o.Programs.Reduced)
 	}
-	dir, err := os.MkdirTemp("", "joule-demo-")
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
 	program, stop, err := demo.ServeProgram(o.Programs.Joule)
 	if err != nil {
 		return err

@@ -6,6 +6,8 @@ import (
 	"os/exec"
 	"syscall"
 	"testing"
+
+	"github.com/joulecloud/joule/tools/testneeds"
 )
 
 // Isolate runs the calling test in a new process with network and mount namespaces of its own,
@@ -16,9 +18,7 @@ func Isolate(t *testing.T) bool {
 	if os.Getenv(inside) != "" {
 		return true
 	}
-	if os.Geteuid() != 0 {
-		t.Skip("needs root")
-	}
+	testneeds.Root(t)
 	cmd := exec.Command("/proc/self/exe", "-test.v", "-test.run=^"+t.Name()+"$")
 	cmd.Env = append(os.Environ(), inside+"=1")
 	cmd.SysProcAttr = &syscall.SysProcAttr{Unshareflags: syscall.CLONE_NEWNET | syscall.CLONE_NEWNS}

@@ -5,7 +5,6 @@ package nettest
 import (
 	"fmt"
 	"net"
-	"os"
 	"os/exec"
 	"runtime"
 	"strings"
@@ -15,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/joulecloud/joule/driver/oci"
+	"github.com/joulecloud/joule/tools/testneeds"
 )
 
 // Network is a host with a bridge and groups on it, all in network namespaces of
@@ -28,9 +28,7 @@ type Network struct {
 // New creates a Network. The groups are at 10.77.0.2 and up, their host at 10.77.0.1.
 func New(t *testing.T, groups ...string) *Network {
 	t.Helper()
-	if os.Geteuid() != 0 {
-		t.Skip("needs root")
-	}
+	testneeds.Root(t)
 	for _, program := range []string{"ip", "iptables-restore", "ip6tables-restore"} {
 		if _, err := exec.LookPath(program); err != nil {
 			t.Skip("needs ip and iptables: ", err)
