@@ -45,6 +45,7 @@ func (b *builder) correction() *cli.Command {
 				&cli.StringFlag{Name: "to", Usage: "the customer whose it is: `NAME`"},
 				&cli.BoolFlag{Name: "out", Usage: "back out, for it was too much", DisableDefaultText: true},
 				&cli.StringFlag{Name: "amount", Usage: "only this `AMOUNT` of it, in its currency; default all that the customer still has of it"},
+				&cli.StringFlag{Name: "ref", Usage: "outside `REFERENCE` of the refund or chargeback, which is recorded once; needs --out and --amount"},
 				whyFlag(), yesFlag("really move it (required)")},
 			notFound: "`joule customer list` lists the customers", run: correctDeposit,
 			insufficient: hintAccounts + "; with --out and --amount, USD that was spent becomes the customer's debt",
@@ -98,16 +99,41 @@ func correctDeposit(in *invocation) error {
 			return err
 		}
 	}
+	if in.c.IsSet("ref") && (req.ToCustomer != "" || req.Amount == 0) {
+		return invalid("joule correction deposit --help", "--ref: needs --out and --amount")
+	}
 	if req.Why, err = in.sure("a correction of %s's deposit", in.arg(0)); err != nil {
 		return err
 	}
 	req.Key = in.idempotencyKey()
+	if in.c.IsSet("ref") {
+		return reverseDeposit(in, req)
+	}
 	resp, err := call(in, Client.CorrectDeposit, req)
 	if err != nil {
 		return err
 	}
 	c := resp.GetCorrection()
 	return in.done(c, 0, "correction %d of entry %d: %s%s", c.GetId(), c.GetEntry(), movedWords(c), debtSuffix(in.arg(0), resp.GetDebtNusd()))
+}
+
+// reverseDeposit takes a deposit back under the reversal's own reference, as the cashier does.
+func reverseDeposit(in *invocation, req *joulev1.CorrectDepositRequest) error {
+	page, err := call(in, Client.ListPayments, &joulev1.ListPaymentsRequest{Customer: req.Customer, Kind: "deposit", BeforeEntry: req.Entry + 1, Limit: 1})
+	if err != nil {
+		return err
+	}
+	found := page.GetPayments()
+	if len(found) == 0 || found[0].Entry != req.Entry || found[0].Amount <= 0 || found[0].Currency != usd {
+		return invalid("`joule statement CUSTOMER` shows the entries", "--entry: %d is no deposit in USD of customer %q", req.Entry, req.Customer)
+	}
+	ref := in.c.String("ref")
+	resp, err := call(in, Client.ReversePayment, &joulev1.ReversePaymentRequest{Key: req.Key, Customer: req.Customer, AmountNusd: req.Amount, Ref: ref, Why: req.Why,
+		Deposits: []*joulev1.ReversedDeposit{{Ref: found[0].Ref, AmountNusd: found[0].Amount}}})
+	if err != nil {
+		return err
+	}
+	return in.done(resp, 0, "reversal %s of entry %d: %s from %s back out%s", ref, req.Entry, amount(usd, req.Amount), req.Customer, debtSuffix(req.Customer, resp.GetDebtNusd()))
 }
 
 // movedWords say what a correction moved.

@@ -21,7 +21,7 @@ func TestNumbersCarryTheirUnits(t *testing.T) {
 		"applied_index", "sessions", "unread_blocks", "entry", "hosts", "prior", "grace", "fine_id", "withdrawal_id", "leases", "open_leases", "gpus", "milli_cores", "quantity",
 		"slots", "slot", "held", "standbys", "ready", "active", "standby", "count", "closed", "epoch", "from_lease", "to_lease",
 		"uses", "used", "operators", "approvals_missing", "next_after_id", "code", "counts", "position", "max_count", "room", "version",
-		"pool", "max_concurrency", "max_websockets", "websockets", "connections", "in_flight", "waiting", "requests", "repeats", "failures", "cancels", "cancelled_by"} // quantity has its unit beside it
+		"pool", "max_concurrency", "max_websockets", "websockets", "connections", "in_flight", "waiting", "requests", "repeats", "failures", "cancels", "cancelled_by", "reduces"} // quantity has its unit beside it
 	suffixes := []string{"_nusd", "_nj", "cents", "_ms", "_us", "_ppm", "_mib", "_mj", "_percent", "_bytes", "_nusd_per_hour", "_nusd_per_gib", "nusd_per_joule"}
 	seen := map[protoreflect.FullName]bool{}
 	var check func(protoreflect.MessageDescriptor)

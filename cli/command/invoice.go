@@ -151,7 +151,7 @@ func invoiceText(v *joulev1.Invoice) string {
 			b.WriteString(output.Clean(line) + "\n")
 		}
 	}
-	say(fmt.Sprintf("%s of %s, for %s", invoice.Title(v), invoice.Date(v), v.GetMonth()),
+	say(fmt.Sprintf("%s of %s, for %s", invoice.Heading(v), invoice.Date(v), v.GetMonth()),
 		"From: "+strings.Join(v.GetSeller(), ", "), "To:   "+strings.Join(v.GetBuyer(), ", "), "")
 	t := reportTable([]string{"description"}, "USD")
 	for _, line := range slices.Concat(v.GetLines(), invoice.Sums(v)) {

@@ -13,6 +13,9 @@ import (
 // testCustomer pays for new hosts' test tasks with the operator's own money, so it needs no invoice.
 const testCustomer = "joule-test"
 
+// halfCent is the least amount, in nUSD, that an invoice shows as more than 0.00.
+const halfCent = 5_000_000
+
 // uninvoiced returns, by name, the customers who have charges or refunds in --month and no document in force for it.
 func (in *invocation) uninvoiced(issued []*joulev1.Invoice) (customers []string, _ error) {
 	month, err := in.month()
@@ -26,7 +29,7 @@ func (in *invocation) uninvoiced(issued []*joulev1.Invoice) (customers []string,
 		invoiced[v.Customer] = invoiced[v.Customer] || inForce(v)
 	}
 	for _, row := range resp.GetRows() {
-		if s := row.GetSums(); !invoiced[row.Customer] && (s.GetChargedNusd() != 0 || s.GetRefundedNusd() != 0 || s.GetRefundedNj() != 0) {
+		if s := row.GetSums(); !invoiced[row.Customer] && (s.GetChargedNusd() >= halfCent || s.GetRefundedNusd() != 0 || s.GetRefundedNj() != 0) {
 			customers = append(customers, row.Customer)
 		}
 	}
@@ -105,7 +108,7 @@ func (in *invocation) submitInvoices(requests []*joulev1.IssueInvoiceRequest, dr
 		req.Draft, req.Key = draft, in.deps.NewKey() // --key isn't needed: a repeat passes over those that are issued
 		resp, err := call(in, Client.IssueInvoice, req)
 		switch {
-		case ExitCode(err) == exitNotFound: // its refunds and corrections cancel out
+		case ExitCode(err) == exitNotFound: // its refunds and corrections cancel out, or round to 0.00
 		case err != nil:
 			hint := "nothing was issued"
 			if !draft {

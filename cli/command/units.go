@@ -50,7 +50,7 @@ func units(asked joulev1.Currency) namer {
 }
 
 // inCurrency are the fields that hold an amount of the currency beside them.
-var inCurrency = []string{"amount", "balance", "opening", "closing", "before", "after"}
+var inCurrency = []string{"amount", "balance", "opening", "closing", "before", "after", "corrected"}
 
 // withUnit appends the unit to a name; without a currency there is no amount.
 func withUnit(name string, c joulev1.Currency) string {

@@ -36,7 +36,7 @@ func (b *builder) withdraw() *cli.Command {
 			flags:    append(partyFlags(), &cli.StringFlag{Name: "to", Usage: "`DESTINATION` outside; default: the remembered address"}),
 			notFound: hintAccounts, insufficient: hintAccounts, run: requestWithdrawal,
 		}),
-		b.cancelWithdrawal(), b.payoutAddress(), b.claimWithdrawal(),
+		b.cancelWithdrawal(), b.payoutAddress(), b.claimWithdrawal(), b.releasePayouts(),
 		b.command(leaf{
 			name: "confirm", usage: "say that a requested withdrawal was paid out", args: []string{"NUMBER"}, changing: true,
 			description: "Example: joule withdraw confirm 3 --ref wire_3",

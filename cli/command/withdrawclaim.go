@@ -42,9 +42,37 @@ func (b *builder) claimWithdrawal() *cli.Command {
 	})
 }
 
-func withdrawalState(w *joulev1.Withdrawal) string {
-	if by := w.GetClaimedBy(); by != "" {
-		return "claimed by " + by
+func (b *builder) releasePayouts() *cli.Command {
+	return b.command(leaf{
+		name: "release", usage: "end a card payment's waiting period, or lift a dispute's block on payouts", args: []string{"CUSTOMER"}, changing: true, notFound: hintAccounts,
+		description: "A refused withdrawal names the reference. Example: joule withdraw release acme --ref pi_123",
+		flags:       []cli.Flag{&cli.StringFlag{Name: "ref", Usage: "`REFERENCE` of the payment or dispute (required)"}},
+		run:         releasePayouts,
+	})
+}
+
+func releasePayouts(in *invocation) error {
+	ref, err := in.required("ref")
+	if err != nil {
+		return err
 	}
-	return w.GetState()
+	resp, err := call(in, Client.RestrictPayouts, &joulev1.RestrictPayoutsRequest{Key: in.idempotencyKey(), Customer: in.arg(0), Ref: ref})
+	if err != nil {
+		return err
+	}
+	if !resp.GetReplaced() {
+		return failed(exitNotFound, "a refused withdrawal names the reference", "--ref: customer %s has no restriction %q", in.arg(0), short(ref))
+	}
+	return in.done(resp, 0, "%s no longer restricts the payouts of %s", ref, in.arg(0))
+}
+
+func withdrawalState(w *joulev1.Withdrawal) string {
+	state := w.GetState()
+	if by := w.GetClaimedBy(); by != "" {
+		state = "claimed by " + by
+	}
+	if w.GetBlocked() != "" {
+		state += ", blocked"
+	}
+	return state
 }

@@ -1,9 +1,11 @@
 package audit
 
 import (
+	"fmt"
 	"time"
 
 	"github.com/joulecloud/joule/settlement/ledger"
+	"github.com/joulecloud/joule/settlement/ledger/ledgertest"
 )
 
 // invoices goes on in the next month, with acme's invoice and credit note, which are cancelled and issued again.
@@ -25,4 +27,16 @@ func (w *world) invoices() *world {
 	}
 	w.do(c).must(31 * 24 * 60 * minute)
 	return w.do(&ledger.CancelInvoice{Customer: "acme", Month: c.Month, Why: "moved"}).do(c).must(minute)
+}
+
+// revisedTwice goes on with scoped keys, a restriction of payouts, and a credit note that names its invoice.
+func (w *world) revisedTwice() *world {
+	count := w.l.InvoiceCount()
+	charges, _ := w.l.Invoice(count - 1)
+	refunds, _ := w.l.Invoice(count)
+	w.do(&ledger.SecondRevision{}).must(10)
+	restrict := &ledger.RestrictPayouts{Customer: "payer", Ref: "du_2:open", Until: ledger.UntilLifted}
+	return w.do(ledgertest.Signed(w.l.Controls().Cluster, w.l.Now(), fmt.Sprint("key-", w.keys+1), "ann", restrict),
+		&ledger.CancelInvoice{Customer: "acme", Month: charges.Month, Why: "moved again"},
+		&ledger.IssueInvoice{InvoiceHead: charges.InvoiceHead, Charges: charges.Lines, Credits: []ledger.Credit{{Month: charges.Month, Lines: refunds.Lines}}}).must(minute)
 }

@@ -20,7 +20,7 @@ var source string
 
 var templates = sync.OnceValue(func() *template.Template {
 	return template.Must(template.New("").Funcs(template.FuncMap{
-		"title": Title, "date": Date, "dollars": Dollars, "sums": Sums, "notes": Notes,
+		"title": Heading, "date": Date, "dollars": Dollars, "sums": Sums, "notes": Notes,
 		"css": func() template.CSS { return template.CSS(CSS) },
 	}).Parse(source))
 })

@@ -26,13 +26,23 @@ func Title(v *joulev1.Invoice) string {
 	return fmt.Sprint(kind, " ", v.GetNumber())
 }
 
-// Remark says, for lists, which document a cancellation cancels, or which one cancels this. It is mostly "".
+// Heading is the Title that a document prints with, as in "Invoice 12 (cancelled)".
+func Heading(v *joulev1.Invoice) string {
+	if v.GetCancelledBy() != 0 {
+		return Title(v) + " (cancelled)"
+	}
+	return Title(v)
+}
+
+// Remark says, for lists, which document this one cancels, is cancelled by, or reduces. It is mostly "".
 func Remark(v *joulev1.Invoice) string {
 	switch {
 	case v.GetCancels() != 0:
 		return fmt.Sprint("cancels ", v.GetCancels())
 	case v.GetCancelledBy() != 0:
 		return fmt.Sprint("cancelled by ", v.GetCancelledBy())
+	case v.GetReduces() != 0:
+		return fmt.Sprint("reduces ", v.GetReduces())
 	}
 	return ""
 }
@@ -78,16 +88,26 @@ func Notes(v *joulev1.Invoice) []string {
 	case v.GetCancels() != 0:
 		cancelled := Title(&joulev1.Invoice{Number: v.GetCancels(), CreditNote: !v.GetCreditNote()})
 		settled = fmt.Sprintf("%s is cancelled in full: %s. Your account's balance doesn't change.", cancelled, strings.TrimSuffix(v.GetWhy(), "."))
+	case v.GetCancelledBy() != 0:
+		settled = fmt.Sprintf("This document is cancelled: see Cancellation %d.", v.GetCancelledBy())
 	case v.GetTaxCents() == 0:
 	case tax.GetIncluded():
 		settled = fmt.Sprintf("Each line includes %s. %s", tax.GetName(), settled)
 	default:
 		settled = fmt.Sprintf("The net amount was %s to your account. %s of %s USD is %s separately.", booked, tax.GetName(), Dollars(v.GetTaxCents()), rest)
 	}
-	if tax.GetNote() == "" {
-		return []string{settled}
+	var notes []string
+	switch {
+	case v.GetReduces() != 0:
+		notes = append(notes, fmt.Sprintf("This reduces Invoice %d.", v.GetReduces()))
+	case v != nil && v.Reduces != nil:
+		notes = append(notes, "This reduces the invoice of the same month.")
 	}
-	return []string{settled, tax.GetNote()}
+	notes = append(notes, settled)
+	if tax.GetNote() != "" {
+		notes = append(notes, tax.GetNote())
+	}
+	return notes
 }
 
 // Rows returns a header, and each document's lines and sums, for CSV.

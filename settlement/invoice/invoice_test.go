@@ -25,3 +25,15 @@ func TestACreditNote(t *testing.T) {
 		t.Errorf("got the row %s", got)
 	}
 }
+
+func TestDocumentsNameEachOther(t *testing.T) {
+	for want, v := range map[string]*joulev1.Invoice{
+		"<h1>Invoice 1 (cancelled)</h1>": {Number: 1, CancelledBy: 3},
+		"see Cancellation 3.":            {Number: 1, CancelledBy: 3},
+		"This reduces Invoice 1.":        {Number: 2, CreditNote: true, Reduces: new(uint64(1))},
+	} {
+		if got, err := Fragment(v); err != nil || !strings.Contains(string(got), want) {
+			t.Errorf("got %s, %v, want %s", got, err, want)
+		}
+	}
+}

@@ -134,7 +134,7 @@ func (l *Ledger) vote(id OrderID, approval *Order) Result {
 		return refuse(CodeSameOperator, "%q has approved order %d already", approval.By, id)
 	}
 	if len(have) >= need {
-		if done := l.complete(&r, approval.By); done.Code != CodeOK {
+		if done := l.complete(id, &r, approval.By); done.Code != CodeOK {
 			return done
 		}
 		l.endOrder(id, OrderDone)
@@ -145,7 +145,7 @@ func (l *Ledger) vote(id OrderID, approval *Order) Result {
 
 // complete carries out an approved order under its own key, so that a repeat of the
 // original request gets the real answer (rule M7).
-func (l *Ledger) complete(r *OrderRecord, approver string) Result {
+func (l *Ledger) complete(id OrderID, r *OrderRecord, approver string) Result {
 	if r.Fine != 0 {
 		return l.execute(&Order{Command: r.Action(approver)})
 	}
@@ -155,7 +155,7 @@ func (l *Ledger) complete(r *OrderRecord, approver string) Result {
 	res := l.execute(&r.Order)
 	if res.Code == CodeOK {
 		input := l.inputOf(r.Command)
-		l.remember(r.Key, &input, &res)
+		l.remember(l.storedKeyOf(id, r), &input, &res)
 	}
 	return res
 }

@@ -200,6 +200,8 @@ func (l *Ledger) paymentValue(cmd Command) (value NUSD, ok bool) {
 		return c.Amount, true
 	case *StartPayout:
 		return l.inUSD(c.Amount, c.Currency), true
+	case *RestrictPayouts:
+		return 0, true
 	case *ConfirmWithdrawal, *ConfirmBatch, *FailWithdrawal: // one that fails may have been paid
 		withdrawals = endedBy(cmd)
 	default:

@@ -17,7 +17,7 @@ type Capture struct{ frozen Ledger }
 // is all that has to be kept.
 func (l *Ledger) Capture() *Capture {
 	return &Capture{frozen: Ledger{
-		now: l.now, policy: l.policy, entryCount: l.entryCount, revised: l.revised,
+		now: l.now, policy: l.policy, entryCount: l.entryCount, revised: l.revised, revisedTwice: l.revisedTwice,
 		rates:       slices.Clip(l.rates),
 		inForce:     l.inForce,
 		pause:       l.pause,
@@ -49,7 +49,7 @@ func (l *Ledger) Capture() *Capture {
 		offences:    l.offences.capture(),
 		controls:    l.controls,
 		people:      people{rows: l.people.rows.capture()},
-		orders:      orders{rows: l.orders.rows.capture()},
+		orders:      orders{rows: l.orders.rows.capture(), shared: l.orders.shared},
 		web:         webSessions{rows: slices.Clone(l.web.rows), lastID: l.web.lastID},
 		invitations: invitations{rows: l.invitations.rows.capture()},
 		addresses:   slices.Clone(l.addresses),
@@ -62,6 +62,8 @@ func (l *Ledger) Capture() *Capture {
 		keys:        l.keys.capture(),
 		turned:      l.turned,
 		refused:     [2]keyTable{l.refused[0].capture(), l.refused[1].capture()},
+
+		restrictions: slices.Clone(l.restrictions),
 	}}
 }
 

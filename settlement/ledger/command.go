@@ -112,9 +112,13 @@ const (
 	KindSupplierDeposit CommandKind = 93
 	KindCancelInvoice   CommandKind = 94
 
+	KindSecondRevision   CommandKind = 95
+	KindRestrictPayouts  CommandKind = 96
+	KindIssueCreditNotes CommandKind = 97 // an IssueInvoice with credits
+
 	// KindLast is the highest kind that this version knows; a new command takes the next.
 	// Each extra dimension has three kinds, which dimension.Table names.
-	KindLast = max(KindCancelInvoice, dimension.LastKind)
+	KindLast = max(KindIssueCreditNotes, dimension.LastKind)
 )
 
 // OfUsage says whether commands of the kind are usage batches.
@@ -128,9 +132,9 @@ func (k CommandKind) OfUsage() bool {
 }
 
 // Envelope is a command with its idempotency key (rule M7). The key is 1 to
-// KeyBytesMax bytes for every command but four that have none: UsageBatch, whose
-// records carry their own sequence, and Tick, ForgetRefusals and ReviseRules, which
-// do at any time only what is due then.
+// KeyBytesMax bytes for every command but five that have none: UsageBatch, whose
+// records carry their own sequence, and Tick, ForgetRefusals, ReviseRules and
+// SecondRevision, which do at any time only what is due then.
 type Envelope struct {
 	Key     string
 	Command Command
@@ -245,6 +249,10 @@ func init() {
 		KindReversePayment:  keyed((*Ledger).reversePayment),
 		KindSupplierDeposit: keyed((*Ledger).supplierDeposit),
 		KindCancelInvoice:   keyed((*Ledger).cancelInvoice),
+
+		KindSecondRevision:   keyless((*Ledger).secondRevision),
+		KindRestrictPayouts:  keyed((*Ledger).restrictPayouts),
+		KindIssueCreditNotes: keyed((*Ledger).issueInvoice).from(func() Command { return &IssueInvoice{Credits: []Credit{{}}} }),
 	}
 	registerExtraCommands()
 }

@@ -164,6 +164,9 @@ func (l *Ledger) closeCustomer(c *CloseCustomer) Result {
 	if res, ok := ck.result(); !ok {
 		return res
 	}
+	if res := l.checkRestrictions(id, USD, l.balance(l.customers.get(int(id)).account(USD))); res.Code != CodeOK {
+		return res
+	}
 	l.setStatus(id, CustomerClosed)
 	for i := range requests {
 		res.ID = res.ID<<32 | l.requestWithdrawal(&requests[i]).ID

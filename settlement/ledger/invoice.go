@@ -1,6 +1,7 @@
 package ledger
 
 import (
+	"fmt"
 	"math"
 	"slices"
 )
@@ -53,20 +54,48 @@ func (n *InvoiceLine) Fields(f *Fields) {
 	Num(f, "amount", &n.Amount)
 }
 
-// IssueInvoice issues an invoice for a month's charges and a credit note for its refunds,
+// Credit is the refunds of charges from one month. Its credit note has the tax rule and the number
+// of that month's invoice, if one is in force.
+type Credit struct {
+	Month Month
+	Lines []InvoiceLine
+}
+
+func (c *Credit) Fields(f *Fields) {
+	Num(f, "month", &c.Month)
+	List(f, "lines", &c.Lines)
+}
+
+// IssueInvoice issues an invoice for a month's charges and credit notes for its refunds,
 // each if it has lines (rule M10). Whoever proposes it takes the lines from the journal, and
 // the audit checks them. Result.ID is the first number.
 type IssueInvoice struct {
 	InvoiceHead
-	Charges, Refunds []InvoiceLine
+	Charges []InvoiceLine
+	Refunds []InvoiceLine // for a credit note that names no invoice
+	Credits []Credit
 }
 
-func (*IssueInvoice) Kind() CommandKind { return KindIssueInvoice }
+func (c *IssueInvoice) Kind() CommandKind {
+	if len(c.Credits) > 0 {
+		return KindIssueCreditNotes
+	}
+	return KindIssueInvoice
+}
 
 func (c *IssueInvoice) Fields(f *Fields) {
+	withCredits := c.Kind() == KindIssueCreditNotes
 	c.InvoiceHead.Fields(f)
 	List(f, "charges", &c.Charges)
 	List(f, "refunds", &c.Refunds)
+	if !withCredits {
+		return
+	}
+	at := f.offset()
+	List(f, "credits", &c.Credits)
+	if len(c.Credits) == 0 {
+		f.fail("credits", at, "must not be empty")
+	}
 }
 
 // Invoice is an invoice, a credit note, or the cancellation of either.
@@ -77,8 +106,10 @@ type Invoice struct {
 	Lines      []InvoiceLine
 	Cancels    InvoiceID // 0: it is no cancellation
 	Why        string    // of a cancellation
+	Reduces    InvoiceID // the invoice that a credit note reduces; 0: none
 }
 
+// Fields lists all but Reduces, which only newer snapshots have.
 func (v *Invoice) Fields(f *Fields) {
 	v.InvoiceHead.Fields(f)
 	f.Bool("credit_note", &v.CreditNote)
@@ -149,6 +180,7 @@ func (l *Ledger) checkInvoice(v *Invoice) Result {
 		ck.within("cancels", uint64(v.Cancels), 1, uint64(l.InvoiceCount()))
 		ck.text("why", v.Why, WhyBytesMax)
 	}
+	ck.within("reduces", uint64(v.Reduces), 0, uint64(l.InvoiceCount())+1) // a draft may reduce the invoice beside it
 	if v.Month > monthMax || v.Issued < v.Month.End() {
 		ck.failf("month must be over in UTC, got %s", v.Month)
 	}
@@ -169,8 +201,15 @@ func (l *Ledger) checkInvoice(v *Invoice) Result {
 
 // DraftInvoices returns what a command would issue at a time, or its refusal. It changes nothing.
 func (l *Ledger) DraftInvoices(now Time, c *IssueInvoice) (drafts []Invoice, _ Result) {
-	for _, v := range []Invoice{{Lines: c.Charges}, {Lines: c.Refunds, CreditNote: true}} {
-		v.InvoiceHead, v.Issued = c.InvoiceHead, now
+	all := []Invoice{{InvoiceHead: c.InvoiceHead, Lines: c.Charges}, {InvoiceHead: c.InvoiceHead, Lines: c.Refunds, CreditNote: true}}
+	for i, credit := range c.Credits {
+		if credit.Month > c.Month || i > 0 && credit.Month <= c.Credits[i-1].Month {
+			return nil, refuse(CodeInvalid, "credits: months must rise up to %s, got %s", c.Month, credit.Month)
+		}
+		all = append(all, l.draftCreditNote(c, credit))
+	}
+	for _, v := range all {
+		v.Issued = now
 		if res := l.checkInvoice(&v); res.Code != CodeOK {
 			return nil, res
 		}
@@ -185,6 +224,28 @@ func (l *Ledger) DraftInvoices(now Time, c *IssueInvoice) (drafts []Invoice, _ R
 		return nil, refuse(CodeNotFound, "month: customer %q has no charges or refunds in %s", c.Customer, c.Month)
 	}
 	return drafts, Result{}
+}
+
+func (l *Ledger) draftCreditNote(c *IssueInvoice, credit Credit) Invoice {
+	note := Invoice{InvoiceHead: c.InvoiceHead, Lines: credit.Lines, CreditNote: true}
+	if credit.Month == c.Month && len(c.Charges) > 0 {
+		note.Reduces = l.InvoiceCount() + 1
+	}
+	for _, id := range l.InvoicesOf(c.Customer, credit.Month) {
+		if v := l.invoices.rows.get(int(id)); !v.CreditNote {
+			note.Reduces, note.Tax = id, v.Tax
+		}
+	}
+	return note
+}
+
+func (l *Ledger) hasReductions() bool {
+	for _, v := range l.invoices.rows.all() {
+		if v.Reduces != 0 {
+			return true
+		}
+	}
+	return false
 }
 
 func (l *Ledger) issueInvoice(c *IssueInvoice) Result {
@@ -206,12 +267,16 @@ func (l *Ledger) issueDrafts(drafts []Invoice, res Result) Result {
 // IssuedWith returns the numbers that one command issued, given the first of them.
 func (l *Ledger) IssuedWith(first InvoiceID) []InvoiceID {
 	v, _ := l.Invoice(first)
-	next, ok := l.Invoice(first + 1)
-	// A cancellation always comes between two issues of one month, and an issue between two cancellations.
-	if ok && next.Customer == v.Customer && next.Month == v.Month && (next.Cancels == 0) == (v.Cancels == 0) {
-		return []InvoiceID{first, first + 1}
+	ids := []InvoiceID{first}
+	for id := first + 1; id <= l.InvoiceCount(); id++ {
+		// A cancellation always comes between two issues of one month, and an issue between two cancellations.
+		next := l.invoices.rows.get(int(id))
+		if next.Customer != v.Customer || next.Month != v.Month || (next.Cancels == 0) != (v.Cancels == 0) {
+			break
+		}
+		ids = append(ids, id)
 	}
-	return []InvoiceID{first}
+	return ids
 }
 
 // InvoiceCount returns how many invoices and credit notes there are; numbers run from 1 to it.
@@ -220,7 +285,7 @@ func (l *Ledger) InvoiceCount() InvoiceID { return InvoiceID(l.invoices.rows.len
 // Invoice returns an invoice or credit note. Its lists may not be changed.
 func (l *Ledger) Invoice(id InvoiceID) (Invoice, bool) { return rowOf(&l.invoices.rows, id) }
 
-// InvoicesOf returns the numbers of the invoice and credit note that are in force for a customer's month.
+// InvoicesOf returns the numbers of the invoice and credit notes that are in force for a customer's month.
 func (l *Ledger) InvoicesOf(customer string, month Month) (ids []InvoiceID) {
 	for _, id := range l.invoices.byCustomer[customer] {
 		if v := l.invoices.rows.get(int(id)); v.Month == month && v.Cancels == 0 && l.CancellationOf(id) == 0 {
@@ -231,14 +296,18 @@ func (l *Ledger) InvoicesOf(customer string, month Month) (ids []InvoiceID) {
 }
 
 func (l *Ledger) restoreInvoices(st *State) error {
-	if st.Invoices.Count == 0 {
+	if st.Invoices.Count == 0 && !st.Reductions {
 		return nil
 	}
-	return restoreTable("invoice", &st.Invoices, func(_ int, v *Invoice) error {
+	err := restoreTable("invoice", &st.Invoices, func(_ int, v *Invoice) error {
 		if res := l.checkInvoice(v); res.Code != CodeOK {
 			return res.Err()
 		}
 		l.invoices.add(*v)
 		return nil
 	})
+	if err == nil && st.Reductions != l.hasReductions() {
+		return fmt.Errorf("restore invoices: they contradict reductions = %v", st.Reductions)
+	}
+	return err
 }

@@ -1,6 +1,6 @@
 package ledger
 
-// CancelInvoice issues a cancellation for a month's invoice, and one for its credit note. The month
+// CancelInvoice issues a cancellation for a month's invoice, and one for each credit note. The month
 // can then be invoiced again (rule M10). No money moves. Result.ID is the first number.
 type CancelInvoice struct {
 	Customer string
@@ -27,13 +27,28 @@ func (l *Ledger) DraftCancellations(now Time, c *CancelInvoice) (drafts []Invoic
 	}
 	for _, id := range l.InvoicesOf(c.Customer, c.Month) {
 		v, _ := l.Invoice(id)
+		if res := l.checkNotReducedLater(id, &v); res.Code != CodeOK {
+			return nil, res
+		}
 		v.CreditNote, v.Issued, v.Cancels, v.Why = !v.CreditNote, now, id, c.Why
+		v.Reduces = 0
 		drafts = append(drafts, v)
 	}
 	if len(drafts) == 0 {
 		return nil, refuse(CodeNotFound, "month: customer %q has no invoice in force for %s", c.Customer, c.Month)
 	}
 	return drafts, Result{}
+}
+
+// checkNotReducedLater refuses to cancel an invoice whose tax rule and number are on a credit note of another month.
+func (l *Ledger) checkNotReducedLater(id InvoiceID, v *Invoice) Result {
+	for _, other := range l.invoices.byCustomer[v.Customer] {
+		note := l.invoices.rows.get(int(other))
+		if note.Reduces == id && note.Month != v.Month && l.CancellationOf(other) == 0 {
+			return refuse(CodeInsufficient, "month: credit note %d reduces invoice %d: cancel %s first", other, id, note.Month)
+		}
+	}
+	return Result{}
 }
 
 func (l *Ledger) cancelInvoice(c *CancelInvoice) Result {

@@ -107,3 +107,34 @@ func TestM10_CentsAgree(t *testing.T) {
 		}
 	}
 }
+
+func TestM10_ACreditNoteHasTheTaxRuleOfItsInvoice(t *testing.T) {
+	b := newBench(t, ledger.USD, ledger.Prices{})
+	first, lines := ledger.MonthOf(2100, 1), []ledger.InvoiceLine{{Text: "Job web", Amount: usd}}
+	issue := func(m ledger.Month, percent uint32, credited ...ledger.Month) *ledger.IssueInvoice {
+		c := &ledger.IssueInvoice{Charges: lines,
+			InvoiceHead: ledger.InvoiceHead{Customer: "acme", Month: m, Seller: []string{"We"}, Buyer: []string{"They"}, Tax: ledger.TaxRule{Name: "VAT", RatePPM: percent * 10_000}}}
+		for _, month := range credited {
+			c.Credits = append(c.Credits, ledger.Credit{Month: month, Lines: lines})
+		}
+		return c
+	}
+	b.now = (first + 2).End()
+	b.must(issue(first, 19))
+	b.refused(issue(first+2, 21, first+3), ledger.CodeInvalid)
+	b.refused(issue(first+2, 21, first, first), ledger.CodeInvalid)
+	b.must(issue(first+2, 21, first, first+1, first+2)) // the month between has no invoice
+	b.l = throughSnapshot(t, b.l)
+	var got []string
+	for _, id := range b.l.IssuedWith(2) {
+		v, _ := b.l.Invoice(id)
+		got = append(got, fmt.Sprintf("%d%% reduces %d", v.Tax.RatePPM/10_000, v.Reduces))
+	}
+	if want := []string{"21% reduces 0", "19% reduces 1", "21% reduces 0", "21% reduces 2"}; !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+	cancelFirst := &ledger.CancelInvoice{Customer: "acme", Month: first, Why: "wrong rate"}
+	b.refused(cancelFirst, ledger.CodeInsufficient)
+	b.must(&ledger.CancelInvoice{Customer: "acme", Month: first + 2, Why: "wrong rate"})
+	b.must(cancelFirst)
+}

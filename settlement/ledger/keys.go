@@ -6,7 +6,10 @@ import "crypto/sha256"
 // kind and fields, each text preceded by its length.
 type InputHash [32]byte
 
-func (l *Ledger) inputOf(cmd Command) InputHash {
+func (l *Ledger) inputOf(cmd Command) InputHash { return hashInput(&l.input, cmd) }
+
+// hashInput uses the buffer of scratch.
+func hashInput(scratch *Fields, cmd Command) InputHash {
 	if c, ok := cmd.(*BookOnce); ok && c.Kind() == KindBookCorrection {
 		cmd = c.Command // under whose key it may have been made by an older version
 	}
@@ -19,8 +22,8 @@ func (l *Ledger) inputOf(cmd Command) InputHash {
 		}
 		cmd = &same
 	}
-	l.input.hashed = true
-	return l.input.hash(cmd)
+	scratch.hashed = true
+	return scratch.hash(cmd)
 }
 
 // hash returns the hash of a command's input, and leaves f as it was.
@@ -49,7 +52,8 @@ func (l *Ledger) applyKeyed(env *Envelope) Result {
 		return refuse(CodeInvalid, "command: unknown type %T", cmd)
 	}
 	input := l.inputOf(cmd)
-	res, ok := l.remembered(env.Key, &input)
+	key := l.scopeKey(giverOf(env.Command), env.Key)
+	res, ok := l.earlierResult(key, &input)
 	switch {
 	case ok:
 		return res
@@ -59,7 +63,7 @@ func (l *Ledger) applyKeyed(env *Envelope) Result {
 		res = l.applyUnnamed(env.Key, cmd)
 	}
 	if res.Code == CodeOK || !l.revised && res.Code != CodeWaiting {
-		l.remember(env.Key, &input, &res)
+		l.remember(key.stored, &input, &res)
 	}
 	return res
 }
@@ -153,11 +157,11 @@ func (l *Ledger) remember(key string, input *InputHash, res *Result) {
 	addKey(l, t, &row, key, res.Msg)
 }
 
-// remembered returns what came of a key's command. All that a grant says beside
-// its hold is the lease's own and never changes.
-func (l *Ledger) remembered(key string, input *InputHash) (_ Result, ok bool) {
+// remembered returns what came of the command under a stored key. All that a grant says
+// beside its hold is the lease's own and never changes.
+func (l *Ledger) remembered(stored, key string, input *InputHash) (_ Result, ok bool) {
 	for _, t := range l.keyTables() {
-		k, ok := keyNamed(l, t, key)
+		k, ok := keyNamed(l, t, stored)
 		switch {
 		case !ok:
 			continue
@@ -168,8 +172,8 @@ func (l *Ledger) remembered(key string, input *InputHash) (_ Result, ok bool) {
 		}
 		return Result{Code: k.code, Msg: string(t.texts.text(k.texts, 1)), ID: k.id}, true
 	}
-	if id := l.orders.byKey[key]; id != 0 {
-		if l.inputOf(l.orders.rows.get(int(id)).Command) != *input {
+	if id := l.orders.byKey[stored]; id != 0 {
+		if hashInput(new(Fields), l.orders.rows.get(int(id)).Command) != *input {
 			return refuse(CodeConflict, "key %q was used before with another input", key), true
 		}
 		return l.waitingResult(id), true

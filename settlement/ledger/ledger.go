@@ -8,7 +8,8 @@ type Ledger struct {
 	policy Policy
 	rates  []Rate // rates[i] has ID i+1
 
-	revised bool // see ReviseRules
+	revised      bool // see ReviseRules
+	revisedTwice bool // see SecondRevision
 
 	inForce     RateID // the newest that ever was free to convert; 0: no rate yet
 	pause       PauseReason
@@ -88,6 +89,7 @@ type Ledger struct {
 	started      sparse[StartedPayout]
 	gpuOffers    sparse[GPUOffer]
 	receivers    sparse[Receiver]
+	restrictions []RestrictPayouts // sorted by customer, then reference
 
 	due   dueHeap
 	marks []Mark

@@ -114,16 +114,24 @@ type orders struct {
 	byKey   map[string]OrderID // of those that ever had to wait
 	byFine  map[FineID]OrderID
 	waiting []OrderID // may include some that have ended
+
+	shared          OrderID           // how many were given before SecondRevision
+	sharedKeyGivers map[string]string // who gave those, by their keys
 }
 
-func newOrders() orders { return orders{byKey: map[string]OrderID{}, byFine: map[FineID]OrderID{}} }
+func newOrders() orders {
+	return orders{byKey: map[string]OrderID{}, byFine: map[FineID]OrderID{}, sharedKeyGivers: map[string]string{}}
+}
 
 func (l *Ledger) addOrder(r *OrderRecord) OrderID {
 	i, row := l.orders.rows.add()
 	*row = *r
 	id := OrderID(i)
+	if l.hasSharedKey(id) {
+		l.orders.sharedKeyGivers[r.Key] = r.By
+	}
 	if r.Lapses != 0 {
-		l.orders.byKey[r.Key] = id
+		l.orders.byKey[l.storedKeyOf(id, r)] = id
 	}
 	if r.Fine != 0 {
 		l.orders.byFine[r.Fine] = id
@@ -218,8 +226,10 @@ func (l *Ledger) WaitingOrders(now Time) []OrderID {
 	})
 }
 
-// KeyUsed reports whether a command was carried out or queued under an idempotency key.
+// KeyUsed reports whether a command without a giver, or any from before SecondRevision, was carried
+// out or queued under an idempotency key. For an order, use Answered.
 func (l *Ledger) KeyUsed(key string) bool {
-	_, ok := keyNamed(l, &l.keys, key)
-	return ok || l.orders.byKey[key] != 0
+	_, shared := keyNamed(l, &l.keys, key)
+	_, scoped := keyNamed(l, &l.keys, l.scopeKey("", key).stored)
+	return shared || scoped || l.orders.byKey[key] != 0
 }

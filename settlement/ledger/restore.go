@@ -11,6 +11,10 @@ import (
 func FromState(st *State) (*Ledger, error) {
 	l := empty()
 	l.now, l.entryCount, l.policy, l.revised = st.Now, st.EntryCount, st.Policy, st.Revised
+	l.revisedTwice, l.orders.shared = st.RevisedTwice, st.SharedKeyOrders
+	if st.RevisedTwice && !st.Revised || !st.RevisedTwice && st.SharedKeyOrders > 0 || uint64(st.SharedKeyOrders) > st.Orders.Count {
+		return nil, fmt.Errorf("restore ledger: revised is %v, revised_twice is %v after %d of %d orders", st.Revised, st.RevisedTwice, st.SharedKeyOrders, st.Orders.Count)
+	}
 	if st.Now < 0 {
 		return nil, fmt.Errorf("restore ledger: now is %d", st.Now)
 	}
@@ -84,6 +88,9 @@ func FromState(st *State) (*Ledger, error) {
 		l.gpuOffers.restore("GPU offer", st.GPUOffers, l.hosts.len(), l.checkGPUOffer),
 		l.receivers.restore("receiver", st.Receivers, len(st.Receivers), checkReceiver),
 	); err != nil {
+		return nil, err
+	}
+	if err := l.restoreRestrictions(st.Restrictions); err != nil {
 		return nil, err
 	}
 	l.restorePayouts()

@@ -92,6 +92,7 @@ func (l *Ledger) reversePayment(c *ReversePayment) Result {
 		for _, part := range parts {
 			l.moveDeposit(part, USD, c.Ref)
 		}
+		l.liftRestriction(c.Customer, c.Ref) // it stood for this reversal while that waited
 		return Result{}
 	})
 }

@@ -26,3 +26,25 @@ func (l *Ledger) reviseRules(key string, _ *ReviseRules) Result {
 
 // Revised says whether a ReviseRules was applied.
 func (l *Ledger) Revised() bool { return l.revised }
+
+// SecondRevision includes ReviseRules, is proposed in the same way, and adds these rules:
+//
+//   - each giver of commands has idempotency keys of its own (rule M7);
+//   - nobody can claim the withdrawal of a customer who has a debt (rule M15).
+type SecondRevision struct{}
+
+func (*SecondRevision) Kind() CommandKind { return KindSecondRevision }
+
+func (*SecondRevision) Fields(*Fields) {}
+
+func (l *Ledger) secondRevision(key string, _ *SecondRevision) Result {
+	res := l.reviseRules(key, nil)
+	if res.Code == CodeOK && !l.revisedTwice {
+		l.revisedTwice = true
+		l.orders.shared = l.OrderCount()
+	}
+	return res
+}
+
+// RevisedTwice reports whether a SecondRevision was applied.
+func (l *Ledger) RevisedTwice() bool { return l.revisedTwice }

@@ -69,6 +69,11 @@ type State struct {
 	Receivers       []Receiver
 	Invoices        Table[Invoice]
 	CustomerTerms   bool // some customer isn't active, or has had a credit line
+
+	RevisedTwice    bool    // see SecondRevision
+	SharedKeyOrders OrderID // how many orders were given before it
+	Restrictions    []RestrictPayouts
+	Reductions      bool // some credit note names the invoice that it reduces
 }
 
 // Fields lists all that is not in a table.
@@ -265,6 +270,9 @@ func (l *Ledger) State() *State {
 	st.StartedPayouts = append(st.StartedPayouts, l.started...)
 	st.GPUOffers = append(st.GPUOffers, l.gpuOffers...)
 	st.Receivers = append(st.Receivers, l.receivers...)
+	st.RevisedTwice, st.SharedKeyOrders = l.revisedTwice, l.orders.shared
+	st.Restrictions = append(st.Restrictions, l.restrictions...)
+	st.Reductions = l.hasReductions()
 	st.CustomerTerms = l.hasCustomerTerms()
 	st.Invoices = tableOf(&l.invoices.rows, func(_ int, row, out *Invoice) { *out = *row })
 	st.Balances = tableOf(&l.accounts, func(_ int, a *account, balance *int64) { *balance = a.balance })

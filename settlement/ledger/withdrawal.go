@@ -222,6 +222,9 @@ func (l *Ledger) requestWithdrawal(c *RequestWithdrawal) Result {
 		if res, ok := l.checkNoDebt(id); !ok { // a debtor has no USD, but may have JOULE
 			return res
 		}
+		if res := l.checkRestrictions(id, c.Currency, c.Amount); res.Code != CodeOK {
+			return res
+		}
 	}
 	to := l.withdrawingAccount(c.Currency)
 	i, row := l.withdrawals.add()

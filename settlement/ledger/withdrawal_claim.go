@@ -57,8 +57,12 @@ func (l *Ledger) claimWithdrawal(c *ClaimWithdrawal) Result {
 	if res, ok := ck.result(); !ok {
 		return res
 	}
-	if _, res := l.unclaimed(c.Withdrawal); res.Code != CodeOK {
+	w, res := l.unclaimed(c.Withdrawal)
+	if res.Code != CodeOK {
 		return res
+	}
+	if why := l.PayoutBlocked(l.now, &w); why != "" && l.revisedTwice {
+		return refuse(CodeInsufficient, "withdrawal %d can't be paid now: %s", w.ID, why)
 	}
 	l.claimed.put(*c)
 	return Result{ID: uint64(c.Withdrawal)}

@@ -11,11 +11,19 @@ import (
 // new cluster stays without history and can take a backup.
 func (n *Node) reviseRules(ctx context.Context) error {
 	n.machine.mu.RLock()
-	revised := n.machine.ledger.Revised()
+	once, twice := n.machine.ledger.Revised(), n.machine.ledger.RevisedTwice()
 	n.machine.mu.RUnlock()
-	if revised || !n.store.IsLeader() || n.peers != nil && !n.peers.AllApply(uint32(ledger.KindReviseRules)) {
+	var revision ledger.Command
+	switch {
+	case twice || !n.store.IsLeader():
+		return nil
+	case n.peers == nil || n.peers.AllApply(uint32(ledger.KindSecondRevision)):
+		revision = &ledger.SecondRevision{}
+	case !once && n.peers.AllApply(uint32(ledger.KindReviseRules)):
+		revision = &ledger.ReviseRules{}
+	default:
 		return nil
 	}
-	_, err := n.commit(ctx, encodeBatch([]ledger.Envelope{{Command: &ledger.ReviseRules{}}}), 1)
+	_, err := n.commit(ctx, encodeBatch([]ledger.Envelope{{Command: revision}}), 1)
 	return err
 }

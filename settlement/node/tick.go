@@ -74,7 +74,7 @@ func (n *Node) ReadCompact() bool {
 // without their giver's name, since an old server would stop at one.
 func (n *Node) AllTakeOrders() bool {
 	n.machine.mu.RLock()
-	began := n.machine.ledger.OrderCount() > 0
+	began := n.machine.ledger.OrderCount() > 0 || n.machine.ledger.RevisedTwice()
 	n.machine.mu.RUnlock()
 	return began || n.peers == nil || n.peers.AllApply(uint32(ledger.KindOrder))
 }

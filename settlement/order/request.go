@@ -57,6 +57,8 @@ func requestOf(cmd ledger.Command) proto.Message {
 			r.Deposits = append(r.Deposits, &joulev1.ReversedDeposit{Ref: d.Ref, AmountNusd: int64(d.Amount)})
 		}
 		return r
+	case *ledger.RestrictPayouts:
+		return &joulev1.RestrictPayoutsRequest{Customer: c.Customer, Ref: c.Ref, AmountNusd: int64(c.Amount), UntilUnixMs: int64(c.Until)}
 	case *ledger.CancelWithdrawal:
 		return &joulev1.CancelWithdrawalRequest{WithdrawalId: uint32(c.Withdrawal)}
 	case *ledger.ConfirmBatch:

@@ -45,6 +45,8 @@ func describeMoney(cmd ledger.Command) string {
 	case *ledger.ReversePayment:
 		deposits := join(c.Deposits, func(d ledger.ReversedDeposit) string { return fmt.Sprintf("%q (%s)", d.Ref, usd(d.Amount)) })
 		return fmt.Sprintf("take back %s of customer %s's payment %s, reference %q: %q", usd(c.Amount), c.Customer, deposits, c.Ref, c.Why)
+	case *ledger.RestrictPayouts:
+		return describeRestriction(c)
 	case *ledger.CancelWithdrawal:
 		return fmt.Sprintf("cancel withdrawal %d", c.Withdrawal)
 	case *ledger.ConfirmWithdrawal:
@@ -81,6 +83,20 @@ func describeMoney(cmd ledger.Command) string {
 		return fmt.Sprintf("void fine %d: %q", c.Fine, c.Why)
 	}
 	return ""
+}
+
+func describeRestriction(c *ledger.RestrictPayouts) string {
+	until := "until " + time.UnixMilli(int64(c.Until)).UTC().Format(time.RFC3339)
+	if c.Until == ledger.UntilLifted {
+		until = "until further notice"
+	}
+	switch {
+	case c.Until == 0:
+		return fmt.Sprintf("lift the restriction %q on customer %s's payouts", c.Ref, c.Customer)
+	case c.Amount == 0:
+		return fmt.Sprintf("stop customer %s's payouts %s, reference %q", c.Customer, until, c.Ref)
+	}
+	return fmt.Sprintf("keep %s of customer %s's payment %q from being withdrawn %s", usd(c.Amount), c.Customer, c.Ref, until)
 }
 
 func describeRules(cmd ledger.Command) string {

@@ -75,6 +75,7 @@ var rules = map[string]rule{
 	settlementPrefix + "ReportCashier":       {cashier: anyone},
 	settlementPrefix + "StartPayout":         {cashier: anyone},
 	settlementPrefix + "ReversePayment":      {cashier: anyone},
+	settlementPrefix + "RestrictPayouts":     {cashier: anyone},
 	settlementPrefix + "SupplierDeposit":     {cashier: anyone},
 	settlementPrefix + "ListPayoutAddresses": {reads: true, cashier: anyone},
 	settlementPrefix + "GetPaymentLink":      {reads: true, cashier: anyone, customer: own(func(r *joulev1.GetPaymentLinkRequest) *string { return &r.Customer })},

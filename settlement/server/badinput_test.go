@@ -5,6 +5,7 @@ import (
 	"crypto/ed25519"
 	"encoding/base64"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"math"
@@ -59,6 +60,7 @@ func (f *fixture) good() []goodRequest {
 		{"StartPayout", &joulev1.StartPayoutRequest{Key: "t2", WithdrawalId: 5, Currency: joule, Amount: 1, To: "bank"}, "cashier"},
 		{"ReversePayment", &joulev1.ReversePaymentRequest{Key: "t3", Customer: "acme", AmountNusd: 1, Ref: "re", Why: "refunded",
 			Deposits: []*joulev1.ReversedDeposit{{Ref: "p", AmountNusd: 5_000_000_000}}}, "cashier"},
+		{"RestrictPayouts", &joulev1.RestrictPayoutsRequest{Key: "t5", Customer: "acme", Ref: "du", AmountNusd: 1, UntilUnixMs: 1}, "cashier"},
 		{"SupplierDeposit", &joulev1.SupplierDepositRequest{Key: "t4", Supplier: "lab", AmountNj: 1, Ref: "tx"}, "cashier"},
 		{"ListPayoutAddresses", &joulev1.ListPayoutAddressesRequest{Currency: joule}, "auditor cashier"},
 		{"GetPaymentLink", &joulev1.GetPaymentLinkRequest{Customer: "acme"}, "auditor cashier customer"},
@@ -254,6 +256,11 @@ func TestBadInputToEveryProcedure(t *testing.T) {
 		}
 		return tokens["alice"]
 	}
+	for _, name := range []string{"alice", "bob"} {
+		link := &ledger.CreateSignInLink{SignIn: ledger.SignIn{Person: name, TokenHash: [32]byte{1}, SecretHash: [32]byte{name[0]}}}
+		res, err := f.node.Submit(t.Context(), ledger.Envelope{Key: "used", Command: link})
+		f.ok(errors.Join(err, res.Err()))
+	}
 	for _, g := range good {
 		m := by[g.procedure()]
 		call := func(req proto.Message, token string) (proto.Message, error) {
@@ -289,7 +296,7 @@ func TestBadInputToEveryProcedure(t *testing.T) {
 		})
 		if changes && keyed.GetKey() != "" {
 			used := proto.Clone(g.req)
-			used.ProtoReflect().Set(used.ProtoReflect().Descriptor().Fields().ByName("key"), protoreflect.ValueOfString("1"))
+			used.ProtoReflect().Set(used.ProtoReflect().Descriptor().Fields().ByName("key"), protoreflect.ValueOfString("used"))
 			if _, err := call(used, token(g)); reason(err) != joulev1.ErrorReason_ERROR_REASON_CONFLICT {
 				t.Errorf("%s with a key of another command: got %v, want a conflict", g.name, err)
 			}
@@ -324,7 +331,9 @@ func TestBadInputToEveryProcedure(t *testing.T) {
 var unlisted = []string{"EstimateJob", "RemoveSecret", "TestReceiver", "IssueInvoice", "CancelInvoice", "ReportCashier", "InviteServer", "AcceptServerInvitation", "GetCertificate", "InstallCertificate", "RemovePeer", "MoveSlot", "ApproveOrder", "RefuseOrder"}
 
 // harmless are fields that may well have the value that hostile gives them.
-var harmless = []string{`GrantAccess subject "" of 0 bytes`, "GrantAccess credentials.expires_unix_ms 9223372036854775807", "RotateAccess credentials.expires_unix_ms 9223372036854775807",
+var harmless = []string{
+	"RestrictPayouts amount_nusd 9223372036854775807", "RestrictPayouts until_unix_ms 9223372036854775807",
+	`GrantAccess subject "" of 0 bytes`, "GrantAccess credentials.expires_unix_ms 9223372036854775807", "RotateAccess credentials.expires_unix_ms 9223372036854775807",
 	"SetOffer gpu_prices absent", `SetPayoutAddress to "" of 0 bytes`, "SetPayoutAddress auto_from_nj 9223372036854775807", `RequestWithdrawal to "" of 0 bytes`,
 	`AddReceiver customer "" of 0 bytes`, `AddReceiver supplier "" of 0 bytes`,
 	"SetBounds bounds.rate_ppm max", "SetApprovals policy.above_nusd 9223372036854775807",

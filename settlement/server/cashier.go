@@ -50,6 +50,15 @@ func (s *Server) ReversePayment(ctx context.Context, r *joulev1.ReversePaymentRe
 	})
 }
 
+// RestrictPayouts implements SettlementServiceHandler.
+func (s *Server) RestrictPayouts(ctx context.Context, r *joulev1.RestrictPayoutsRequest) (*joulev1.RestrictPayoutsResponse, error) {
+	res, err := s.submit(ctx, r.Key, &ledger.RestrictPayouts{Customer: r.Customer, Ref: r.Ref, Amount: ledger.NUSD(r.AmountNusd), Until: ledger.Time(r.UntilUnixMs)})
+	if err != nil {
+		return nil, err
+	}
+	return &joulev1.RestrictPayoutsResponse{Replaced: res.ID != 0}, nil
+}
+
 // checkDeposit compares a deposit's customer and amount with the journal, which the ledger doesn't read.
 func (s *Server) checkDeposit(ctx context.Context, customer string, d *joulev1.ReversedDeposit) error {
 	var entry uint64

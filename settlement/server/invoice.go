@@ -131,6 +131,12 @@ func apiInvoice(l *ledger.Ledger, id ledger.InvoiceID, v *ledger.Invoice, withLi
 		IssuedUnixMs: int64(v.Issued), Seller: v.Seller, Buyer: v.Buyer, NetCents: net, TaxCents: tax, TotalCents: net + tax,
 		Cancels: uint64(v.Cancels), Why: v.Why, CancelledBy: uint64(l.CancellationOf(id)),
 		Tax: &joulev1.TaxRule{Name: v.Tax.Name, RatePpm: v.Tax.RatePPM, Included: v.Tax.Included, Note: v.Tax.Note}}
+	switch {
+	case v.Reduces > l.InvoiceCount(): // another draft, which has no number yet
+		out.Reduces = new(uint64(0))
+	case v.Reduces != 0:
+		out.Reduces = new(uint64(v.Reduces))
+	}
 	if withLines {
 		for i, line := range v.Lines {
 			out.Lines = append(out.Lines, &joulev1.InvoiceLine{Text: line.Text, Cents: cents[i], ExactNusd: int64(line.Amount)})

@@ -112,13 +112,35 @@ func TestInvoicesOfAMonth(t *testing.T) {
 		req.Key = "k"
 		issue("1 Computing for job web 3000+570; 2 Refund")
 
+		// A refund in January has the tax rule and number of November's invoice. February is empty, and so is
+		// a March with less than half a cent.
+		n.clock = ledger.MonthOf(2027, 1).Start()
+		first, _ := n.ledger.Correction(1)
+		refundAgain := func(amount int64) {
+			do(&ledger.Correct{Lease: 1, Entry: first.Corrects, Operator: "ann", Why: "slow",
+				Legs: []ledger.CorrectionLeg{{From: ledger.PartyTreasury, To: ledger.PartyCustomer, Currency: payIn, Amount: amount}}})
+		}
+		refundAgain(refund)
+		n.clock = ledger.MonthOf(2027, 3).Start()
+		refundAgain(usd / 1000)
+		n.clock = ledger.MonthOf(2027, 4).Start()
+		req.Key, req.Month, req.Tax.RatePpm = "january", "2027-01", 210_000
+		issue("7 Refund for job web, charged in 2026-11 300+57")
+		if note, _ := n.ledger.Invoice(7); note.Reduces != 5 {
+			t.Errorf("the credit note reduces invoice %d, want 5", note.Reduces)
+		}
+		for _, req.Month = range []string{"2027-02", "2027-03"} {
+			req.Key = req.Month
+			issue("has no charges or refunds")
+		}
+
 		// The audit takes these, and finds one that a server made up.
 		v, _ := n.ledger.Invoice(1)
 		v.Month--
 		do(&ledger.IssueInvoice{InvoiceHead: v.InvoiceHead, Charges: v.Lines})
 		audited, err := audit.Run(ctx, filepath.Join(dir, "journal"))
 		f.ok(err)
-		if got := fmt.Sprint(audited.Findings); strings.Contains(got, "2026-11") || !strings.Contains(got, "2026-10") {
+		if got := fmt.Sprint(audited.Findings); strings.Contains(got, "2026-11") || strings.Contains(got, "2027") || !strings.Contains(got, "2026-10") {
 			t.Errorf("the audit finds %s", got)
 		}
 	}

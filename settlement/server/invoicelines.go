@@ -1,12 +1,14 @@
 package server
 
 import (
-	"cmp"
 	"context"
+	"fmt"
+	"maps"
+	"math/big"
 	"slices"
-	"strings"
 	"time"
 
+	"github.com/joulecloud/joule/settlement/journal"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/report"
 )
@@ -24,7 +26,7 @@ func (s *Server) addInvoiceLines(ctx context.Context, cmd *ledger.IssueInvoice) 
 		}
 	}
 	q := report.Query{First: report.DayOf(cmd.Month.Start()), Last: report.DayOf(end - 1), By: report.ByJob, Top: invoiceJobsMax}
-	var ran map[string]period
+	var refunds []refund
 	err := s.readForIndex(ctx, func(l *ledger.Ledger) error {
 		c, ok := l.Customer(cmd.Customer)
 		if q.Of.Customer = c.ID; !ok {
@@ -33,45 +35,82 @@ func (s *Server) addInvoiceLines(ctx context.Context, cmd *ledger.IssueInvoice) 
 		if l.Now() < end {
 			return invalid("month: %s is not over yet in UTC", cmd.Month)
 		}
-		ran = correctedLeases(l, c.ID, cmd.Month)
+		refunds = refundsOf(l, c.ID, cmd.Month)
 		return nil
 	})
 	if err != nil {
 		return err
 	}
-	rows, _, err := s.cfg.Reports.Report(ctx, q)
-	add := func(lines *[]ledger.InvoiceLine, text string, nusd int64) {
-		if nusd > 0 {
-			*lines = append(*lines, ledger.InvoiceLine{Text: text, Amount: ledger.NUSD(nusd)})
-		}
+	if err := s.dateRefunds(ctx, refunds); err != nil {
+		return err
 	}
+	rows, _, err := s.cfg.Reports.Report(ctx, q)
+	if err != nil {
+		return err
+	}
+	fillInvoice(cmd, rows, refunds)
+	if isEmpty(cmd) {
+		cmd.Charges, cmd.Credits = nil, nil // the ledger refuses a month without lines
+	}
+	return nil
+}
+
+func fillInvoice(cmd *ledger.IssueInvoice, rows []*report.Row, refunds []refund) {
+	byJob := map[string][]refund{}
+	for _, r := range refunds {
+		ownLine := slices.ContainsFunc(rows, func(row *report.Row) bool { return !row.Others && row.Job == r.job })
+		if !ownLine {
+			r.job = ""
+		}
+		byJob[r.job] = append(byJob[r.job], r)
+	}
+	credits := map[ledger.Month][]ledger.InvoiceLine{}
 	for _, row := range rows {
 		job, refunded := "job "+row.Job, row.RefundedNUSD+row.RefundedNJValue
 		if row.Others {
 			job = "other jobs"
 		}
-		add(&cmd.Charges, "Computing for "+job, row.ChargedNUSD)
-		add(&cmd.Charges, "Correction for "+job, -refunded)
-		add(&cmd.Refunds, "Refund for "+job+ran[row.Job].chargedIn(), refunded)
+		cmd.Charges = appendLine(cmd.Charges, "Computing for "+job, row.ChargedNUSD)
+		cmd.Charges = appendLine(cmd.Charges, "Correction for "+job, -refunded)
+		for month, part := range splitByMonth(refunded, byJob[row.Job], cmd.Month) {
+			credits[month] = appendLine(credits[month], fmt.Sprintf("Refund for %s, charged in %s", job, month), part)
+		}
 	}
-	return err
+	for _, month := range slices.Sorted(maps.Keys(credits)) {
+		if len(credits[month]) > 0 {
+			cmd.Credits = append(cmd.Credits, ledger.Credit{Month: month, Lines: credits[month]})
+		}
+	}
 }
 
-// period is when some leases ran.
-type period struct{ from, to ledger.Time }
-
-// chargedIn names the period's months, and with them the invoices that a refund reduces.
-func (p period) chargedIn() string {
-	if p.to == 0 {
-		return ""
+func appendLine(lines []ledger.InvoiceLine, text string, nusd int64) []ledger.InvoiceLine {
+	if nusd <= 0 {
+		return lines
 	}
-	month := func(t ledger.Time) string { return time.UnixMilli(int64(t)).UTC().Format(monthLayout) }
-	return ", charged in " + strings.Join(slices.Compact([]string{month(p.from), month(p.to)}), " to ")
+	return append(lines, ledger.InvoiceLine{Text: text, Amount: ledger.NUSD(nusd)})
 }
 
-// correctedLeases returns when a customer's leases ran that were corrected in a month: by job, and for all jobs under "".
-func correctedLeases(l *ledger.Ledger, customer ledger.CustomerID, month ledger.Month) map[string]period {
-	ran := map[string]period{}
+// isEmpty reports whether all of a month's documents would show 0.00.
+func isEmpty(cmd *ledger.IssueInvoice) bool {
+	hasCents := func(c ledger.Credit) bool {
+		_, net, tax := (&ledger.Invoice{Lines: c.Lines}).Cents()
+		return net+tax != 0
+	}
+	return !hasCents(ledger.Credit{Lines: cmd.Charges}) && !slices.ContainsFunc(cmd.Credits, hasCents)
+}
+
+// refund is what one correction gave a lease's customer.
+type refund struct {
+	lease   ledger.LeaseID
+	job     string
+	entry   uint64       // that it corrects
+	charged ledger.Month // of that entry
+	nusd    *big.Int     // JOULE are valued at the lease's average rate
+}
+
+// refundsOf returns a customer's refunds in a month, without the months of their charges.
+func refundsOf(l *ledger.Ledger, customer ledger.CustomerID, month ledger.Month) []refund {
+	var refunds []refund
 	for id := l.CorrectionCount(); id > 0; id-- {
 		c, _ := l.Correction(id)
 		if c.At < month.Start() {
@@ -81,10 +120,62 @@ func correctedLeases(l *ledger.Ledger, customer ledger.CustomerID, month ledger.
 		if !ok || v.Customer != customer || c.At >= month.End() {
 			continue
 		}
-		for _, job := range []string{v.Job, ""} {
-			p := ran[job]
-			ran[job] = period{min(cmp.Or(p.from, v.Opened), v.Opened), max(p.to, min(cmp.Or(v.Closed, c.At), c.At))}
+		nusd := big.NewInt(gainOfCustomer(c.Legs))
+		if paid := int64(v.PaidNJ + v.FeeNJ); v.PayIn == ledger.JOULE && paid > 0 {
+			nusd.Mul(nusd, big.NewInt(int64(v.ChargedNUSD)))
+			nusd.Quo(nusd, big.NewInt(paid))
+		}
+		if nusd.Sign() > 0 {
+			refunds = append(refunds, refund{lease: c.Lease, job: v.Job, entry: c.Corrects, charged: month, nusd: nusd})
 		}
 	}
-	return ran
+	return refunds
+}
+
+func gainOfCustomer(legs []ledger.CorrectionLeg) (gain int64) {
+	for _, leg := range legs {
+		switch ledger.PartyCustomer {
+		case leg.To:
+			gain += leg.Amount
+		case leg.From:
+			gain -= leg.Amount
+		}
+	}
+	return gain
+}
+
+// dateRefunds looks up in the journal when the corrected entries were made.
+func (s *Server) dateRefunds(ctx context.Context, refunds []refund) error {
+	for i := range refunds {
+		r := &refunds[i]
+		found, err := s.history.EntriesOfLease(ctx, r.lease, journal.Range{After: r.entry - 1, Limit: 1})
+		if err != nil {
+			return fmt.Errorf("read entry %d, which a refund corrects: %w", r.entry, err)
+		}
+		if len(found) > 0 {
+			at := time.UnixMilli(int64(found[0].Time)).UTC()
+			r.charged = min(r.charged, ledger.MonthOf(at.Year(), int(at.Month())))
+		}
+	}
+	return nil
+}
+
+// splitByMonth divides a job's refunded total among the months of its refunds, in proportion. The parts add up exactly.
+func splitByMonth(total int64, refunds []refund, otherwise ledger.Month) map[ledger.Month]int64 {
+	if len(refunds) == 0 {
+		return map[ledger.Month]int64{otherwise: total}
+	}
+	all := new(big.Int)
+	for _, r := range refunds {
+		all.Add(all, r.nusd)
+	}
+	parts, rest := map[ledger.Month]int64{}, total
+	for _, r := range refunds {
+		part := new(big.Int).Mul(big.NewInt(total), r.nusd)
+		part.Quo(part, all)
+		parts[r.charged] += part.Int64()
+		rest -= part.Int64()
+	}
+	parts[refunds[0].charged] += rest
+	return parts
 }

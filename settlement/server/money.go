@@ -136,6 +136,9 @@ func (n names) withdrawal(id ledger.WithdrawalID) *joulev1.Withdrawal {
 		if n.l.StartedBy(id) != "" {
 			out.Automatic = new(true)
 		}
+		if why := n.l.PayoutBlocked(n.l.Now(), &w); why != "" {
+			out.Blocked = &why
+		}
 	case ledger.WithdrawalConfirmed:
 		out.State, out.Ref = "confirmed", w.Text
 	case ledger.WithdrawalFailed:

@@ -29,6 +29,8 @@ func checkPasted(cmd ledger.Command) error {
 		value = c.Ref
 	case *ledger.ReversePayment:
 		value = c.Ref
+	case *ledger.RestrictPayouts:
+		value = c.Ref
 	case *ledger.Mint:
 		value = c.Ref
 	case *ledger.Withdraw:

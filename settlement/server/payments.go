@@ -38,7 +38,15 @@ func (s *Server) ListPayments(ctx context.Context, r *joulev1.ListPaymentsReques
 		out.Payments = append(out.Payments, &joulev1.Payment{Entry: p.Entry, UnixMs: int64(p.Time), Kind: p.Kind, Account: p.Account,
 			Currency: joulev1.Currency(p.Currency), Amount: p.Amount, Ref: p.Ref})
 	}
-	return out, nil
+	err = s.node.Read(ctx, func(l *ledger.Ledger) error {
+		for _, p := range out.Payments {
+			if corrected := l.DepositCorrected(p.Entry); corrected > 0 {
+				p.Corrected = &corrected
+			}
+		}
+		return nil
+	})
+	return out, err
 }
 
 func paymentQuery(r *joulev1.ListPaymentsRequest) (q report.PaymentQuery, err error) {

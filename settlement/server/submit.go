@@ -60,7 +60,7 @@ func (s *Server) propose(ctx context.Context, key string, cmd ledger.Command) (l
 func (s *Server) precheck(ctx context.Context, key string, o *ledger.Order) error {
 	waits, now := false, s.node.Now()
 	err := s.node.Read(ctx, func(l *ledger.Ledger) error {
-		if l.KeyUsed(key) {
+		if l.Answered(key, o) {
 			return nil // the ledger answers a repeat
 		}
 		var res ledger.Result

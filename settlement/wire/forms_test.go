@@ -149,7 +149,8 @@ func TestForms(t *testing.T) {
 		f.entry("full", &e)
 	}
 	for _, name := range []string{"state", "state under the revised rules", "state with extra dimensions", "state with extra dimensions and orders", "state with extra dimensions, orders and web sessions",
-		"state with extra dimensions, orders, web sessions, memos and started payouts"} {
+		"state with extra dimensions, orders, web sessions, memos and started payouts",
+		"state with extra dimensions, orders, web sessions, memos, started payouts and scoped keys"} {
 		st := fullState()
 		st.Revised = name != "state"
 		for i := range st.Pools {
@@ -169,6 +170,9 @@ func TestForms(t *testing.T) {
 		}
 		if !strings.Contains(name, "started") {
 			st.StartedPayouts = nil
+		}
+		if !strings.Contains(name, "scoped") {
+			st.RevisedTwice, st.SharedKeyOrders, st.Restrictions, st.Reductions = false, 0, nil, false
 		}
 		if !strings.Contains(name, "web") {
 			st.Invitations = nil

@@ -39,6 +39,7 @@ const (
 	snapshotOrders   = 9  // adds people, orders and the rules for them
 	snapshotWeb      = 10 // adds web sessions, invoices, invitations, payout addresses, claims, GPU offers, receivers, and customers' statuses and credit lines
 	snapshotMemos    = 11 // adds pools' memos and started payouts
+	snapshotScoped   = 12 // adds the second revision, restrictions of payouts, and the invoices that credit notes reduce
 )
 
 // ErrSnapshotDigest is returned for a snapshot whose bytes are not those that
@@ -186,9 +187,9 @@ func (s *snapshotReader) read() (*ledger.Ledger, []byte, error) {
 		return nil, nil, fmt.Errorf("magic is %q, want %q", magic[:len(snapshotMagic)], snapshotMagic)
 	}
 	version := magic[len(snapshotMagic)]
-	if version < snapshotVersion || version > snapshotMemos {
+	if version < snapshotVersion || version > snapshotScoped {
 		return nil, nil, &DecodeError{What: "snapshot", Field: "version", Offset: len(snapshotMagic),
-			Reason: fmt.Sprintf("got %d, want %d to %d", version, snapshotVersion, snapshotMemos), err: ErrUnknownVersion}
+			Reason: fmt.Sprintf("got %d, want %d to %d", version, snapshotVersion, snapshotScoped), err: ErrUnknownVersion}
 	}
 	st := new(ledger.State)
 	c := contentsOf(st, version)

@@ -10,6 +10,8 @@ import (
 // versionOf is the version that a state needs.
 func versionOf(st *ledger.State) byte {
 	switch {
+	case st.RevisedTwice, len(st.Restrictions) > 0, st.Reductions:
+		return snapshotScoped
 	case slices.ContainsFunc(st.Pools, func(p ledger.Pool) bool { return p.Memo.Version > 0 }), len(st.StartedPayouts) > 0:
 		return snapshotMemos
 	case st.LastWebSession > 0, st.Invoices.Count > 0, st.CustomerTerms, len(st.Invitations) > 0,
@@ -73,6 +75,13 @@ func contentsOf(st *ledger.State, version byte) *contents {
 			}
 		}
 	}
+	invoice := (*ledger.Invoice).Fields
+	if version >= snapshotScoped {
+		invoice = func(v *ledger.Invoice, f *ledger.Fields) {
+			v.Fields(f)
+			ledger.Num(f, "reduces", &v.Reduces)
+		}
+	}
 	balance := func(b *int64, f *ledger.Fields) { ledger.Num(f, "balance", b) }
 	c := &contents{st: st, version: version,
 		lists: []table{
@@ -122,10 +131,13 @@ func contentsOf(st *ledger.State, version byte) *contents {
 		c.pools = append(c.pools, list("claims", &st.Claims, (*ledger.ClaimWithdrawal).Fields))
 		c.pools = append(c.pools, list("GPU offers", &st.GPUOffers, (*ledger.GPUOffer).Fields))
 		c.pools = append(c.pools, list("receivers", &st.Receivers, (*ledger.Receiver).Fields))
-		c.last = append(c.last, stream("invoices", &st.Invoices, new(ledger.Invoice), (*ledger.Invoice).Fields))
+		c.last = append(c.last, stream("invoices", &st.Invoices, new(ledger.Invoice), invoice))
 	}
 	if version >= snapshotMemos {
 		c.pools = append(c.pools, list("started payouts", &st.StartedPayouts, (*ledger.StartedPayout).Fields))
+	}
+	if version >= snapshotScoped {
+		c.pools = append(c.pools, list("restrictions", &st.Restrictions, (*ledger.RestrictPayouts).Fields))
 	}
 	return c
 }
@@ -163,6 +175,11 @@ func (h secondHead) Fields(f *ledger.Fields) {
 	if h.version >= snapshotWeb {
 		ledger.Num(f, "last_web_session", &h.st.LastWebSession)
 		f.Bool("customer_terms", &h.st.CustomerTerms)
+	}
+	if h.version >= snapshotScoped {
+		f.Bool("revised_twice", &h.st.RevisedTwice)
+		ledger.Num(f, "shared_key_orders", &h.st.SharedKeyOrders)
+		f.Bool("reductions", &h.st.Reductions)
 	}
 }
 

@@ -280,6 +280,128 @@ func (x *ReversedDeposit) GetAmountNusd() int64 {
 	return 0
 }
 
+// RestrictPayoutsRequest keeps a customer's money from being paid out while a payment can still be taken back.
+// It replaces the restriction with the same reference.
+type RestrictPayoutsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Key           string                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	Customer      string                 `protobuf:"bytes,2,opt,name=customer,proto3" json:"customer,omitempty"`
+	Ref           string                 `protobuf:"bytes,3,opt,name=ref,proto3" json:"ref,omitempty"`
+	AmountNusd    int64                  `protobuf:"varint,4,opt,name=amount_nusd,json=amountNusd,proto3" json:"amount_nusd,omitempty"`      // of the deposit with this reference, which must stay in the balance; 0: no payouts at all
+	UntilUnixMs   int64                  `protobuf:"varint,5,opt,name=until_unix_ms,json=untilUnixMs,proto3" json:"until_unix_ms,omitempty"` // 0: lifts the restriction
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RestrictPayoutsRequest) Reset() {
+	*x = RestrictPayoutsRequest{}
+	mi := &file_joule_v1_cashier_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RestrictPayoutsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RestrictPayoutsRequest) ProtoMessage() {}
+
+func (x *RestrictPayoutsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_joule_v1_cashier_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RestrictPayoutsRequest.ProtoReflect.Descriptor instead.
+func (*RestrictPayoutsRequest) Descriptor() ([]byte, []int) {
+	return file_joule_v1_cashier_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *RestrictPayoutsRequest) GetKey() string {
+	if x != nil {
+		return x.Key
+	}
+	return ""
+}
+
+func (x *RestrictPayoutsRequest) GetCustomer() string {
+	if x != nil {
+		return x.Customer
+	}
+	return ""
+}
+
+func (x *RestrictPayoutsRequest) GetRef() string {
+	if x != nil {
+		return x.Ref
+	}
+	return ""
+}
+
+func (x *RestrictPayoutsRequest) GetAmountNusd() int64 {
+	if x != nil {
+		return x.AmountNusd
+	}
+	return 0
+}
+
+func (x *RestrictPayoutsRequest) GetUntilUnixMs() int64 {
+	if x != nil {
+		return x.UntilUnixMs
+	}
+	return 0
+}
+
+type RestrictPayoutsResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Replaced      bool                   `protobuf:"varint,1,opt,name=replaced,proto3" json:"replaced,omitempty"` // a restriction with this reference was in force
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RestrictPayoutsResponse) Reset() {
+	*x = RestrictPayoutsResponse{}
+	mi := &file_joule_v1_cashier_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RestrictPayoutsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RestrictPayoutsResponse) ProtoMessage() {}
+
+func (x *RestrictPayoutsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_joule_v1_cashier_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RestrictPayoutsResponse.ProtoReflect.Descriptor instead.
+func (*RestrictPayoutsResponse) Descriptor() ([]byte, []int) {
+	return file_joule_v1_cashier_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *RestrictPayoutsResponse) GetReplaced() bool {
+	if x != nil {
+		return x.Replaced
+	}
+	return false
+}
+
 // SupplierDepositRequest credits JOULE that a supplier has sent in.
 type SupplierDepositRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -293,7 +415,7 @@ type SupplierDepositRequest struct {
 
 func (x *SupplierDepositRequest) Reset() {
 	*x = SupplierDepositRequest{}
-	mi := &file_joule_v1_cashier_proto_msgTypes[4]
+	mi := &file_joule_v1_cashier_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -305,7 +427,7 @@ func (x *SupplierDepositRequest) String() string {
 func (*SupplierDepositRequest) ProtoMessage() {}
 
 func (x *SupplierDepositRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_cashier_proto_msgTypes[4]
+	mi := &file_joule_v1_cashier_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -318,7 +440,7 @@ func (x *SupplierDepositRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SupplierDepositRequest.ProtoReflect.Descriptor instead.
 func (*SupplierDepositRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_cashier_proto_rawDescGZIP(), []int{4}
+	return file_joule_v1_cashier_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *SupplierDepositRequest) GetKey() string {
@@ -357,7 +479,7 @@ type SupplierDepositResponse struct {
 
 func (x *SupplierDepositResponse) Reset() {
 	*x = SupplierDepositResponse{}
-	mi := &file_joule_v1_cashier_proto_msgTypes[5]
+	mi := &file_joule_v1_cashier_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -369,7 +491,7 @@ func (x *SupplierDepositResponse) String() string {
 func (*SupplierDepositResponse) ProtoMessage() {}
 
 func (x *SupplierDepositResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_cashier_proto_msgTypes[5]
+	mi := &file_joule_v1_cashier_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -382,7 +504,7 @@ func (x *SupplierDepositResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SupplierDepositResponse.ProtoReflect.Descriptor instead.
 func (*SupplierDepositResponse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_cashier_proto_rawDescGZIP(), []int{5}
+	return file_joule_v1_cashier_proto_rawDescGZIP(), []int{7}
 }
 
 type ListPayoutAddressesRequest struct {
@@ -396,7 +518,7 @@ type ListPayoutAddressesRequest struct {
 
 func (x *ListPayoutAddressesRequest) Reset() {
 	*x = ListPayoutAddressesRequest{}
-	mi := &file_joule_v1_cashier_proto_msgTypes[6]
+	mi := &file_joule_v1_cashier_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -408,7 +530,7 @@ func (x *ListPayoutAddressesRequest) String() string {
 func (*ListPayoutAddressesRequest) ProtoMessage() {}
 
 func (x *ListPayoutAddressesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_cashier_proto_msgTypes[6]
+	mi := &file_joule_v1_cashier_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -421,7 +543,7 @@ func (x *ListPayoutAddressesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPayoutAddressesRequest.ProtoReflect.Descriptor instead.
 func (*ListPayoutAddressesRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_cashier_proto_rawDescGZIP(), []int{6}
+	return file_joule_v1_cashier_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ListPayoutAddressesRequest) GetCurrency() Currency {
@@ -456,7 +578,7 @@ type ListPayoutAddressesResponse struct {
 
 func (x *ListPayoutAddressesResponse) Reset() {
 	*x = ListPayoutAddressesResponse{}
-	mi := &file_joule_v1_cashier_proto_msgTypes[7]
+	mi := &file_joule_v1_cashier_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -468,7 +590,7 @@ func (x *ListPayoutAddressesResponse) String() string {
 func (*ListPayoutAddressesResponse) ProtoMessage() {}
 
 func (x *ListPayoutAddressesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_cashier_proto_msgTypes[7]
+	mi := &file_joule_v1_cashier_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -481,7 +603,7 @@ func (x *ListPayoutAddressesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPayoutAddressesResponse.ProtoReflect.Descriptor instead.
 func (*ListPayoutAddressesResponse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_cashier_proto_rawDescGZIP(), []int{7}
+	return file_joule_v1_cashier_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ListPayoutAddressesResponse) GetAddresses() []*PayoutAddress {
@@ -514,7 +636,7 @@ type GetPaymentLinkRequest struct {
 
 func (x *GetPaymentLinkRequest) Reset() {
 	*x = GetPaymentLinkRequest{}
-	mi := &file_joule_v1_cashier_proto_msgTypes[8]
+	mi := &file_joule_v1_cashier_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -526,7 +648,7 @@ func (x *GetPaymentLinkRequest) String() string {
 func (*GetPaymentLinkRequest) ProtoMessage() {}
 
 func (x *GetPaymentLinkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_cashier_proto_msgTypes[8]
+	mi := &file_joule_v1_cashier_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -539,7 +661,7 @@ func (x *GetPaymentLinkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetPaymentLinkRequest.ProtoReflect.Descriptor instead.
 func (*GetPaymentLinkRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_cashier_proto_rawDescGZIP(), []int{8}
+	return file_joule_v1_cashier_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *GetPaymentLinkRequest) GetCustomer() string {
@@ -558,7 +680,7 @@ type GetPaymentLinkResponse struct {
 
 func (x *GetPaymentLinkResponse) Reset() {
 	*x = GetPaymentLinkResponse{}
-	mi := &file_joule_v1_cashier_proto_msgTypes[9]
+	mi := &file_joule_v1_cashier_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -570,7 +692,7 @@ func (x *GetPaymentLinkResponse) String() string {
 func (*GetPaymentLinkResponse) ProtoMessage() {}
 
 func (x *GetPaymentLinkResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_cashier_proto_msgTypes[9]
+	mi := &file_joule_v1_cashier_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -583,7 +705,7 @@ func (x *GetPaymentLinkResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetPaymentLinkResponse.ProtoReflect.Descriptor instead.
 func (*GetPaymentLinkResponse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_cashier_proto_rawDescGZIP(), []int{9}
+	return file_joule_v1_cashier_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *GetPaymentLinkResponse) GetUrl() string {
@@ -604,7 +726,7 @@ type ReportCashierRequest struct {
 
 func (x *ReportCashierRequest) Reset() {
 	*x = ReportCashierRequest{}
-	mi := &file_joule_v1_cashier_proto_msgTypes[10]
+	mi := &file_joule_v1_cashier_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -616,7 +738,7 @@ func (x *ReportCashierRequest) String() string {
 func (*ReportCashierRequest) ProtoMessage() {}
 
 func (x *ReportCashierRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_cashier_proto_msgTypes[10]
+	mi := &file_joule_v1_cashier_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -629,7 +751,7 @@ func (x *ReportCashierRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportCashierRequest.ProtoReflect.Descriptor instead.
 func (*ReportCashierRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_cashier_proto_rawDescGZIP(), []int{10}
+	return file_joule_v1_cashier_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ReportCashierRequest) GetProviders() []*CashierProvider {
@@ -647,7 +769,7 @@ type ReportCashierResponse struct {
 
 func (x *ReportCashierResponse) Reset() {
 	*x = ReportCashierResponse{}
-	mi := &file_joule_v1_cashier_proto_msgTypes[11]
+	mi := &file_joule_v1_cashier_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -659,7 +781,7 @@ func (x *ReportCashierResponse) String() string {
 func (*ReportCashierResponse) ProtoMessage() {}
 
 func (x *ReportCashierResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_cashier_proto_msgTypes[11]
+	mi := &file_joule_v1_cashier_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -672,7 +794,7 @@ func (x *ReportCashierResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportCashierResponse.ProtoReflect.Descriptor instead.
 func (*ReportCashierResponse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_cashier_proto_rawDescGZIP(), []int{11}
+	return file_joule_v1_cashier_proto_rawDescGZIP(), []int{13}
 }
 
 type CashierProvider struct {
@@ -686,7 +808,7 @@ type CashierProvider struct {
 
 func (x *CashierProvider) Reset() {
 	*x = CashierProvider{}
-	mi := &file_joule_v1_cashier_proto_msgTypes[12]
+	mi := &file_joule_v1_cashier_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -698,7 +820,7 @@ func (x *CashierProvider) String() string {
 func (*CashierProvider) ProtoMessage() {}
 
 func (x *CashierProvider) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_cashier_proto_msgTypes[12]
+	mi := &file_joule_v1_cashier_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -711,7 +833,7 @@ func (x *CashierProvider) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CashierProvider.ProtoReflect.Descriptor instead.
 func (*CashierProvider) Descriptor() ([]byte, []int) {
-	return file_joule_v1_cashier_proto_rawDescGZIP(), []int{12}
+	return file_joule_v1_cashier_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *CashierProvider) GetName() string {
@@ -759,7 +881,16 @@ const file_joule_v1_cashier_proto_rawDesc = "" +
 	"\x0fReversedDeposit\x12\x10\n" +
 	"\x03ref\x18\x01 \x01(\tR\x03ref\x12\x1f\n" +
 	"\vamount_nusd\x18\x02 \x01(\x03R\n" +
-	"amountNusd\"u\n" +
+	"amountNusd\"\x9d\x01\n" +
+	"\x16RestrictPayoutsRequest\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x1a\n" +
+	"\bcustomer\x18\x02 \x01(\tR\bcustomer\x12\x10\n" +
+	"\x03ref\x18\x03 \x01(\tR\x03ref\x12\x1f\n" +
+	"\vamount_nusd\x18\x04 \x01(\x03R\n" +
+	"amountNusd\x12\"\n" +
+	"\runtil_unix_ms\x18\x05 \x01(\x03R\vuntilUnixMs\"5\n" +
+	"\x17RestrictPayoutsResponse\x12\x1a\n" +
+	"\breplaced\x18\x01 \x01(\bR\breplaced\"u\n" +
 	"\x16SupplierDepositRequest\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x1a\n" +
 	"\bsupplier\x18\x02 \x01(\tR\bsupplier\x12\x1b\n" +
@@ -798,30 +929,32 @@ func file_joule_v1_cashier_proto_rawDescGZIP() []byte {
 	return file_joule_v1_cashier_proto_rawDescData
 }
 
-var file_joule_v1_cashier_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
+var file_joule_v1_cashier_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
 var file_joule_v1_cashier_proto_goTypes = []any{
 	(*StartPayoutRequest)(nil),          // 0: joule.v1.StartPayoutRequest
 	(*ReversePaymentRequest)(nil),       // 1: joule.v1.ReversePaymentRequest
 	(*ReversePaymentResponse)(nil),      // 2: joule.v1.ReversePaymentResponse
 	(*ReversedDeposit)(nil),             // 3: joule.v1.ReversedDeposit
-	(*SupplierDepositRequest)(nil),      // 4: joule.v1.SupplierDepositRequest
-	(*SupplierDepositResponse)(nil),     // 5: joule.v1.SupplierDepositResponse
-	(*ListPayoutAddressesRequest)(nil),  // 6: joule.v1.ListPayoutAddressesRequest
-	(*ListPayoutAddressesResponse)(nil), // 7: joule.v1.ListPayoutAddressesResponse
-	(*GetPaymentLinkRequest)(nil),       // 8: joule.v1.GetPaymentLinkRequest
-	(*GetPaymentLinkResponse)(nil),      // 9: joule.v1.GetPaymentLinkResponse
-	(*ReportCashierRequest)(nil),        // 10: joule.v1.ReportCashierRequest
-	(*ReportCashierResponse)(nil),       // 11: joule.v1.ReportCashierResponse
-	(*CashierProvider)(nil),             // 12: joule.v1.CashierProvider
-	(Currency)(0),                       // 13: joule.v1.Currency
-	(*PayoutAddress)(nil),               // 14: joule.v1.PayoutAddress
+	(*RestrictPayoutsRequest)(nil),      // 4: joule.v1.RestrictPayoutsRequest
+	(*RestrictPayoutsResponse)(nil),     // 5: joule.v1.RestrictPayoutsResponse
+	(*SupplierDepositRequest)(nil),      // 6: joule.v1.SupplierDepositRequest
+	(*SupplierDepositResponse)(nil),     // 7: joule.v1.SupplierDepositResponse
+	(*ListPayoutAddressesRequest)(nil),  // 8: joule.v1.ListPayoutAddressesRequest
+	(*ListPayoutAddressesResponse)(nil), // 9: joule.v1.ListPayoutAddressesResponse
+	(*GetPaymentLinkRequest)(nil),       // 10: joule.v1.GetPaymentLinkRequest
+	(*GetPaymentLinkResponse)(nil),      // 11: joule.v1.GetPaymentLinkResponse
+	(*ReportCashierRequest)(nil),        // 12: joule.v1.ReportCashierRequest
+	(*ReportCashierResponse)(nil),       // 13: joule.v1.ReportCashierResponse
+	(*CashierProvider)(nil),             // 14: joule.v1.CashierProvider
+	(Currency)(0),                       // 15: joule.v1.Currency
+	(*PayoutAddress)(nil),               // 16: joule.v1.PayoutAddress
 }
 var file_joule_v1_cashier_proto_depIdxs = []int32{
-	13, // 0: joule.v1.StartPayoutRequest.currency:type_name -> joule.v1.Currency
+	15, // 0: joule.v1.StartPayoutRequest.currency:type_name -> joule.v1.Currency
 	3,  // 1: joule.v1.ReversePaymentRequest.deposits:type_name -> joule.v1.ReversedDeposit
-	13, // 2: joule.v1.ListPayoutAddressesRequest.currency:type_name -> joule.v1.Currency
-	14, // 3: joule.v1.ListPayoutAddressesResponse.addresses:type_name -> joule.v1.PayoutAddress
-	12, // 4: joule.v1.ReportCashierRequest.providers:type_name -> joule.v1.CashierProvider
+	15, // 2: joule.v1.ListPayoutAddressesRequest.currency:type_name -> joule.v1.Currency
+	16, // 3: joule.v1.ListPayoutAddressesResponse.addresses:type_name -> joule.v1.PayoutAddress
+	14, // 4: joule.v1.ReportCashierRequest.providers:type_name -> joule.v1.CashierProvider
 	5,  // [5:5] is the sub-list for method output_type
 	5,  // [5:5] is the sub-list for method input_type
 	5,  // [5:5] is the sub-list for extension type_name
@@ -842,7 +975,7 @@ func file_joule_v1_cashier_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_joule_v1_cashier_proto_rawDesc), len(file_joule_v1_cashier_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   13,
+			NumMessages:   15,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

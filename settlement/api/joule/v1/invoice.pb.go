@@ -117,7 +117,7 @@ func (x *IssueInvoiceRequest) GetDraft() bool {
 
 type IssueInvoiceResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Invoices      []*Invoice             `protobuf:"bytes,1,rep,name=invoices,proto3" json:"invoices,omitempty"` // an invoice for charges, a credit note for refunds, or both
+	Invoices      []*Invoice             `protobuf:"bytes,1,rep,name=invoices,proto3" json:"invoices,omitempty"` // an invoice for charges, and a credit note for each invoice that refunds reduce
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -366,6 +366,7 @@ type Invoice struct {
 	Cancels       uint64                 `protobuf:"varint,13,opt,name=cancels,proto3" json:"cancels,omitempty"`                            // the number of the document that this one cancels; 0: none
 	Why           string                 `protobuf:"bytes,14,opt,name=why,proto3" json:"why,omitempty"`                                     // of a cancellation
 	CancelledBy   uint64                 `protobuf:"varint,15,opt,name=cancelled_by,json=cancelledBy,proto3" json:"cancelled_by,omitempty"` // the number of its own cancellation; 0: none. No other field ever changes
+	Reduces       *uint64                `protobuf:"varint,16,opt,name=reduces,proto3,oneof" json:"reduces,omitempty"`                      // the number of the invoice that a credit note reduces; 0: the draft beside this one
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -501,6 +502,13 @@ func (x *Invoice) GetWhy() string {
 func (x *Invoice) GetCancelledBy() uint64 {
 	if x != nil {
 		return x.CancelledBy
+	}
+	return 0
+}
+
+func (x *Invoice) GetReduces() uint64 {
+	if x != nil && x.Reduces != nil {
+		return *x.Reduces
 	}
 	return 0
 }
@@ -800,7 +808,7 @@ const file_joule_v1_invoice_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x19\n" +
 	"\brate_ppm\x18\x02 \x01(\rR\aratePpm\x12\x1a\n" +
 	"\bincluded\x18\x03 \x01(\bR\bincluded\x12\x12\n" +
-	"\x04note\x18\x04 \x01(\tR\x04note\"\xc4\x03\n" +
+	"\x04note\x18\x04 \x01(\tR\x04note\"\xef\x03\n" +
 	"\aInvoice\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x1f\n" +
 	"\vcredit_note\x18\x02 \x01(\bR\n" +
@@ -819,7 +827,10 @@ const file_joule_v1_invoice_proto_rawDesc = "" +
 	"totalCents\x12\x18\n" +
 	"\acancels\x18\r \x01(\x04R\acancels\x12\x10\n" +
 	"\x03why\x18\x0e \x01(\tR\x03why\x12!\n" +
-	"\fcancelled_by\x18\x0f \x01(\x04R\vcancelledBy\"V\n" +
+	"\fcancelled_by\x18\x0f \x01(\x04R\vcancelledBy\x12\x1d\n" +
+	"\areduces\x18\x10 \x01(\x04H\x00R\areduces\x88\x01\x01B\n" +
+	"\n" +
+	"\b_reduces\"V\n" +
 	"\vInvoiceLine\x12\x12\n" +
 	"\x04text\x18\x01 \x01(\tR\x04text\x12\x14\n" +
 	"\x05cents\x18\x02 \x01(\x03R\x05cents\x12\x1d\n" +
@@ -884,6 +895,7 @@ func file_joule_v1_invoice_proto_init() {
 	if File_joule_v1_invoice_proto != nil {
 		return
 	}
+	file_joule_v1_invoice_proto_msgTypes[5].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -557,7 +557,8 @@ type Payment struct {
 	Currency      Currency               `protobuf:"varint,4,opt,name=currency,proto3,enum=joule.v1.Currency" json:"currency,omitempty"`
 	Amount        int64                  `protobuf:"varint,5,opt,name=amount,proto3" json:"amount,omitempty"` // negative where a correction took a deposit back
 	Ref           string                 `protobuf:"bytes,6,opt,name=ref,proto3" json:"ref,omitempty"`
-	Entry         uint64                 `protobuf:"varint,7,opt,name=entry,proto3" json:"entry,omitempty"` // in the journal
+	Entry         uint64                 `protobuf:"varint,7,opt,name=entry,proto3" json:"entry,omitempty"`               // in the journal
+	Corrected     *int64                 `protobuf:"varint,8,opt,name=corrected,proto3,oneof" json:"corrected,omitempty"` // how much of a deposit was moved or taken back since
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -637,6 +638,13 @@ func (x *Payment) GetRef() string {
 func (x *Payment) GetEntry() uint64 {
 	if x != nil {
 		return x.Entry
+	}
+	return 0
+}
+
+func (x *Payment) GetCorrected() int64 {
+	if x != nil && x.Corrected != nil {
+		return *x.Corrected
 	}
 	return 0
 }
@@ -930,7 +938,7 @@ const file_joule_v1_report_proto_rawDesc = "" +
 	"\fbefore_entry\x18\a \x01(\x04R\vbeforeEntry\"Y\n" +
 	"\x14ListPaymentsResponse\x12-\n" +
 	"\bpayments\x18\x01 \x03(\v2\x11.joule.v1.PaymentR\bpayments\x12\x12\n" +
-	"\x04more\x18\x02 \x01(\bR\x04more\"\xc0\x01\n" +
+	"\x04more\x18\x02 \x01(\bR\x04more\"\xf1\x01\n" +
 	"\aPayment\x12\x17\n" +
 	"\aunix_ms\x18\x01 \x01(\x03R\x06unixMs\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x18\n" +
@@ -938,7 +946,10 @@ const file_joule_v1_report_proto_rawDesc = "" +
 	"\bcurrency\x18\x04 \x01(\x0e2\x12.joule.v1.CurrencyR\bcurrency\x12\x16\n" +
 	"\x06amount\x18\x05 \x01(\x03R\x06amount\x12\x10\n" +
 	"\x03ref\x18\x06 \x01(\tR\x03ref\x12\x14\n" +
-	"\x05entry\x18\a \x01(\x04R\x05entry\"#\n" +
+	"\x05entry\x18\a \x01(\x04R\x05entry\x12!\n" +
+	"\tcorrected\x18\b \x01(\x03H\x00R\tcorrected\x88\x01\x01B\f\n" +
+	"\n" +
+	"_corrected\"#\n" +
 	"\rSearchRequest\x12\x12\n" +
 	"\x04text\x18\x01 \x01(\tR\x04text\"M\n" +
 	"\x0eSearchResponse\x12'\n" +
@@ -1005,6 +1016,7 @@ func file_joule_v1_report_proto_init() {
 		return
 	}
 	file_joule_v1_money_proto_init()
+	file_joule_v1_report_proto_msgTypes[6].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -98,6 +98,9 @@ const (
 	// SettlementServiceReversePaymentProcedure is the fully-qualified name of the SettlementService's
 	// ReversePayment RPC.
 	SettlementServiceReversePaymentProcedure = "/joule.v1.SettlementService/ReversePayment"
+	// SettlementServiceRestrictPayoutsProcedure is the fully-qualified name of the SettlementService's
+	// RestrictPayouts RPC.
+	SettlementServiceRestrictPayoutsProcedure = "/joule.v1.SettlementService/RestrictPayouts"
 	// SettlementServiceSupplierDepositProcedure is the fully-qualified name of the SettlementService's
 	// SupplierDeposit RPC.
 	SettlementServiceSupplierDepositProcedure = "/joule.v1.SettlementService/SupplierDeposit"
@@ -402,6 +405,7 @@ type SettlementServiceClient interface {
 	ClaimWithdrawal(context.Context, *v1.ClaimWithdrawalRequest) (*v1.Withdrawal, error)
 	StartPayout(context.Context, *v1.StartPayoutRequest) (*v1.Withdrawal, error)
 	ReversePayment(context.Context, *v1.ReversePaymentRequest) (*v1.ReversePaymentResponse, error)
+	RestrictPayouts(context.Context, *v1.RestrictPayoutsRequest) (*v1.RestrictPayoutsResponse, error)
 	SupplierDeposit(context.Context, *v1.SupplierDepositRequest) (*v1.SupplierDepositResponse, error)
 	CancelWithdrawal(context.Context, *v1.CancelWithdrawalRequest) (*v1.Withdrawal, error)
 	SetPayoutAddress(context.Context, *v1.SetPayoutAddressRequest) (*v1.PayoutAddress, error)
@@ -655,6 +659,12 @@ func NewSettlementServiceClient(httpClient connect.HTTPClient, baseURL string, o
 			httpClient,
 			baseURL+SettlementServiceReversePaymentProcedure,
 			connect.WithSchema(settlementServiceMethods.ByName("ReversePayment")),
+			connect.WithClientOptions(opts...),
+		),
+		restrictPayouts: connect.NewClient[v1.RestrictPayoutsRequest, v1.RestrictPayoutsResponse](
+			httpClient,
+			baseURL+SettlementServiceRestrictPayoutsProcedure,
+			connect.WithSchema(settlementServiceMethods.ByName("RestrictPayouts")),
 			connect.WithClientOptions(opts...),
 		),
 		supplierDeposit: connect.NewClient[v1.SupplierDepositRequest, v1.SupplierDepositResponse](
@@ -1242,6 +1252,7 @@ type settlementServiceClient struct {
 	claimWithdrawal     *connect.Client[v1.ClaimWithdrawalRequest, v1.Withdrawal]
 	startPayout         *connect.Client[v1.StartPayoutRequest, v1.Withdrawal]
 	reversePayment      *connect.Client[v1.ReversePaymentRequest, v1.ReversePaymentResponse]
+	restrictPayouts     *connect.Client[v1.RestrictPayoutsRequest, v1.RestrictPayoutsResponse]
 	supplierDeposit     *connect.Client[v1.SupplierDepositRequest, v1.SupplierDepositResponse]
 	cancelWithdrawal    *connect.Client[v1.CancelWithdrawalRequest, v1.Withdrawal]
 	setPayoutAddress    *connect.Client[v1.SetPayoutAddressRequest, v1.PayoutAddress]
@@ -1529,6 +1540,15 @@ func (c *settlementServiceClient) StartPayout(ctx context.Context, req *v1.Start
 // ReversePayment calls joule.v1.SettlementService.ReversePayment.
 func (c *settlementServiceClient) ReversePayment(ctx context.Context, req *v1.ReversePaymentRequest) (*v1.ReversePaymentResponse, error) {
 	response, err := c.reversePayment.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// RestrictPayouts calls joule.v1.SettlementService.RestrictPayouts.
+func (c *settlementServiceClient) RestrictPayouts(ctx context.Context, req *v1.RestrictPayoutsRequest) (*v1.RestrictPayoutsResponse, error) {
+	response, err := c.restrictPayouts.CallUnary(ctx, connect.NewRequest(req))
 	if response != nil {
 		return response.Msg, err
 	}
@@ -2396,6 +2416,7 @@ type SettlementServiceHandler interface {
 	ClaimWithdrawal(context.Context, *v1.ClaimWithdrawalRequest) (*v1.Withdrawal, error)
 	StartPayout(context.Context, *v1.StartPayoutRequest) (*v1.Withdrawal, error)
 	ReversePayment(context.Context, *v1.ReversePaymentRequest) (*v1.ReversePaymentResponse, error)
+	RestrictPayouts(context.Context, *v1.RestrictPayoutsRequest) (*v1.RestrictPayoutsResponse, error)
 	SupplierDeposit(context.Context, *v1.SupplierDepositRequest) (*v1.SupplierDepositResponse, error)
 	CancelWithdrawal(context.Context, *v1.CancelWithdrawalRequest) (*v1.Withdrawal, error)
 	SetPayoutAddress(context.Context, *v1.SetPayoutAddressRequest) (*v1.PayoutAddress, error)
@@ -2645,6 +2666,12 @@ func NewSettlementServiceHandler(svc SettlementServiceHandler, opts ...connect.H
 		SettlementServiceReversePaymentProcedure,
 		svc.ReversePayment,
 		connect.WithSchema(settlementServiceMethods.ByName("ReversePayment")),
+		connect.WithHandlerOptions(opts...),
+	)
+	settlementServiceRestrictPayoutsHandler := connect.NewUnaryHandlerSimple(
+		SettlementServiceRestrictPayoutsProcedure,
+		svc.RestrictPayouts,
+		connect.WithSchema(settlementServiceMethods.ByName("RestrictPayouts")),
 		connect.WithHandlerOptions(opts...),
 	)
 	settlementServiceSupplierDepositHandler := connect.NewUnaryHandlerSimple(
@@ -3251,6 +3278,8 @@ func NewSettlementServiceHandler(svc SettlementServiceHandler, opts ...connect.H
 			settlementServiceStartPayoutHandler.ServeHTTP(w, r)
 		case SettlementServiceReversePaymentProcedure:
 			settlementServiceReversePaymentHandler.ServeHTTP(w, r)
+		case SettlementServiceRestrictPayoutsProcedure:
+			settlementServiceRestrictPayoutsHandler.ServeHTTP(w, r)
 		case SettlementServiceSupplierDepositProcedure:
 			settlementServiceSupplierDepositHandler.ServeHTTP(w, r)
 		case SettlementServiceCancelWithdrawalProcedure:
@@ -3532,6 +3561,10 @@ func (UnimplementedSettlementServiceHandler) StartPayout(context.Context, *v1.St
 
 func (UnimplementedSettlementServiceHandler) ReversePayment(context.Context, *v1.ReversePaymentRequest) (*v1.ReversePaymentResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.ReversePayment is not implemented"))
+}
+
+func (UnimplementedSettlementServiceHandler) RestrictPayouts(context.Context, *v1.RestrictPayoutsRequest) (*v1.RestrictPayoutsResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.RestrictPayouts is not implemented"))
 }
 
 func (UnimplementedSettlementServiceHandler) SupplierDeposit(context.Context, *v1.SupplierDepositRequest) (*v1.SupplierDepositResponse, error) {
