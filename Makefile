@@ -19,13 +19,15 @@ TOOLS := build/bin
 # Nomad (from 1.6 on) and runc from PATH where they are, else those that `make tools` builds.
 NOMAD := $(shell v=$$(nomad version 2>/dev/null | sed -n 's/^Nomad v//p' || true); \
 	if [ -n "$$v" ] && printf '1.6\n%s\n' "$$v" | sort -VC; then command -v nomad; else echo $(CURDIR)/$(TOOLS)/nomad; fi)
-RUNC := $(shell command -v runc 2>/dev/null || echo $(CURDIR)/$(TOOLS)/runc)
+# runc is built only where it could run. Without it, the demo's tasks are plain processes.
+CONTAINERS := $(shell tools/preflight.sh containers && echo yes)
+RUNC := $(or $(shell command -v runc 2>/dev/null),$(if $(CONTAINERS),$(CURDIR)/$(TOOLS)/runc))
 RUNC_TAGS := $(shell pkg-config --exists libseccomp 2>/dev/null && echo -tags seccomp)
 TOFU := $(shell command -v tofu || command -v terraform || echo $(CURDIR)/$(TOOLS)/tofu)
 # What has to be built of them.
 CLUSTER_TOOLS := $(filter $(CURDIR)/%,$(NOMAD) $(RUNC))
 CLUSTER_TOOLS := $(CLUSTER_TOOLS:$(CURDIR)/%=%)
-DEMO_PROGRAMS := -nomad $(NOMAD) -runc $(RUNC)
+DEMO_PROGRAMS := -nomad $(NOMAD) $(if $(RUNC),-runc $(RUNC))
 
 # The packages whose tests need no whole cluster. The slowest are named first, so that they start first.
 PACKAGES = ./driver/hostd ./settlement/server ./settlement/journal ./settlement/gateway ./settlement/tunnel ./tools/servertorture $(filter-out %/e2e,$(shell $(GO) list ./...))
@@ -47,8 +49,15 @@ help: ## show this list
 help-dev: ## list the developers' targets: more tests, simulations, benchmarks
 	@$(LIST_TARGETS) tools/dev.mk
 
+# Fails within seconds if a long build would.
+.PHONY: preflight preflight-cluster
+preflight:
+	@GO='$(GO)' tools/preflight.sh build
+preflight-cluster: preflight
+	@GO='$(GO)' tools/preflight.sh cluster $(CLUSTER_TOOLS)
+
 .PHONY: build
-build: ## build our binaries (BIN=bin VERSION=0.1.0)
+build: preflight ## build our binaries (BIN=bin VERSION=0.1.0)
 	CGO_ENABLED=0 $(GO) build -ldflags '$(LDFLAGS)' -o $(BIN)/ ./cli/joule ./driver/joule-shim
 	CGO_ENABLED=0 $(GO) build -ldflags '$(LDFLAGS)' -o $(BIN)/plugins/ ./driver/nomad-driver-joule
 	@if command -v "$$($(GO) env CC)" >/dev/null; then \
@@ -81,9 +90,18 @@ install: build ## install our binaries (PREFIX=/usr/local)
 	for p in joule joule-shim joule-gpu-probe plugins/nomad-driver-joule; do \
 		if [ -e $(BIN)/$$p ]; then install $(BIN)/$$p $(DESTDIR)$(PREFIX)/bin/; fi; done
 
+# Packages are built with this Go, which has the current security fixes. Go fetches it like a module.
+RELEASE_GO ?= go1.27.3
+RELEASE := build/release
+
+.PHONY: release-programs
+release-programs:
+	GOTOOLCHAIN=$(RELEASE_GO) $(MAKE) build BIN=$(RELEASE)
+	cd tools/nomad && GOTOOLCHAIN=$(RELEASE_GO) $(GO) build -v -o ../../$(RELEASE)/nomad github.com/hashicorp/nomad 2>&1 | $(PROGRESS)
+
 .PHONY: deb
-deb: build $(TOOLS)/nfpm $(TOOLS)/nomad ## make the Debian packages of a supplier's host and of a settlement server (VERSION=0.1.0)
-	export SOURCE_DATE_EPOCH=$$(git log -1 --format=%ct) VERSION=$(VERSION) ARCH=$$($(GO) env GOARCH) BIN=$(BIN); \
+deb: release-programs $(TOOLS)/nfpm ## make the Debian packages of a supplier's host and of a settlement server (VERSION=0.1.0)
+	export SOURCE_DATE_EPOCH=$$(git log -1 --format=%ct) VERSION=$(VERSION) ARCH=$$($(GO) env GOARCH) BIN=$(RELEASE); \
 		$(TOOLS)/nfpm -config tools/nfpm/nfpm.yaml -target build/joule_$(VERSION)_$$ARCH.deb && \
 		$(TOOLS)/nfpm -config tools/nfpm/nfpm.yaml -with tools/nfpm/host/nfpm.yaml -target build/joule-host_$(VERSION)_$$ARCH.deb && \
 		$(TOOLS)/nfpm -config tools/nfpm/server/nfpm.yaml -target build/joule-server_$(VERSION)_$$ARCH.deb
@@ -107,20 +125,20 @@ gpu-kit: ## make a folder that compares GPU metering with nvidia-smi on any Linu
 	@echo "on a machine with a GPU: tar -xzf $(notdir $(GPU_KIT)).tar.gz && gpu-kit/run.sh"
 
 .PHONY: demo
-demo: build $(CLUSTER_TOOLS) ## run the main job end to end (ARGS="-crowd 0.137s -datacenter 1.003s -repeat 20 -load")
+demo: preflight-cluster build $(CLUSTER_TOOLS) ## run the main job end to end (ARGS="-crowd 0.137s -datacenter 1.003s -repeat 20 -load")
 	bin/joule demo $(DEMO_PROGRAMS) $(ARGS)
 
 .PHONY: dev
-dev: build $(CLUSTER_TOOLS) ## keep a whole cluster running until Ctrl-C
+dev: preflight-cluster build $(CLUSTER_TOOLS) ## keep a whole cluster running until Ctrl-C
 	bin/joule dev $(DEMO_PROGRAMS) $(ARGS)
 
 .PHONY: test
-test: build tools ## run the tests: unit, property, golden, end to end (docs/development.md)
+test: preflight-cluster build tools $(if $(CONTAINERS),cdi-hooks) ## run the tests: unit, property, golden, end to end (docs/development.md)
 	@$(call go_test,$(PACKAGES)) -p $(TEST_JOBS) -parallel 4 -timeout 15m
 	$(GO) test -vet=off -timeout 20m -count=1 ./cli/e2e $(ARGS)
 
 .PHONY: test-short
-test-short: ## run the quick tests only
+test-short: preflight ## run the quick tests only
 	@$(call go_test,$(PACKAGES)) -p $(TEST_JOBS) -parallel 4 -short
 
 .PHONY: terraform-provider
@@ -145,7 +163,7 @@ arch: ## check who may import whom, and other rules of structure
 	$(GO) test -count=1 ./cli/archtest
 
 .PHONY: ci
-ci: fmt-check vet lint check-terraform check-generate race test test-interop test-cashier test-terraform sim ## everything that must pass
+ci: fmt-check vet lint check-terraform check-generate race test test-interop test-cashier test-terraform test-unprivileged sim ## everything that must pass
 
 .PHONY: clean
 clean: ## remove what was built, but for the tools

@@ -14,6 +14,20 @@ test-long: build tools ## run the packages that use tools/longtest, with their l
 	JOULE_TEST_LONG=1 $(GO) test -v -count=1 -p 1 -timeout 60m \
 		$$($(GO) list -f '{{.ImportPath}} {{.TestImports}} {{.XTestImports}}' ./... | awk '/ .*tools\/longtest/ { print $$1 }') $(ARGS)
 
+.PHONY: test-unprivileged
+test-unprivileged: build tools ## run the demo and the short tests as an ordinary user, and as root with a container's restrictions; needs root
+	for who in user container; do \
+		tools/unprivileged.sh $$who bash -ec 'make demo ARGS="-out $$TMPDIR/demo"; make test-short ARGS=-count=1'; done
+
+# NVIDIA's container hook, for the tests of GPU tasks: a current one, and one that reads the bundle.
+.PHONY: cdi-hooks
+cdi-hooks: $(TOOLS)/nvidia-cdi-hook-current $(TOOLS)/nvidia-cdi-hook-1.17
+
+$(TOOLS)/nvidia-cdi-hook-%: tools/cdihook/%/go.mod tools/cdihook/%/go.sum
+	@echo "building NVIDIA's container hook ($*)"
+	cd $(<D) && $(GO) build -ldflags '$(PROBE_LDFLAGS)' -o ../../../$@ github.com/NVIDIA/nvidia-container-toolkit/cmd/nvidia-cdi-hook
+	@touch $@
+
 AXE_SHA256 := 29348999450cdf2849a8e70b7912fc2da85a849da39c0d0d5394f51d4a9ed95c
 
 build/axe.min.js:
@@ -232,6 +246,18 @@ bench-gateway: build ## measure the gateway beside nginx and HAProxy: a table an
 	@$(GO) test ./tools/proxybench -run TestMeasure -v -count=1 -timeout 10m -args -out $(CURDIR)/build/bench/gateway.json $(ARGS)
 
 # Static checks and generated code
+
+$(TOOLS)/govulncheck: tools/vuln/go.mod tools/vuln/go.sum
+	cd tools/vuln && $(GO) build -o ../../$@ tool
+	@touch $@
+
+# The database of advisories comes as a Go module, so this works wherever Go finds its modules.
+VULN_DB ?= file://$(shell cd / && $(GO) mod download golang.org/x/vulndb@latest && $(GO) list -m -f '{{.Dir}}' golang.org/x/vulndb@latest)/data/osv
+
+.PHONY: vuln
+vuln: release-programs $(TOOLS)/govulncheck ## check the packages' programs for published advisories; those of Nomad 1.6.2 are only listed
+	db=$(VULN_DB); $(TOOLS)/govulncheck -db $$db -mode binary $(RELEASE)/nomad | grep -E '^Vulnerability|Found in|Fixed in' || true; \
+		for p in joule joule-shim joule-gpu-probe plugins/nomad-driver-joule; do echo $$p; $(TOOLS)/govulncheck -db $$db -mode binary $(RELEASE)/$$p; done
 
 .PHONY: fmt-check
 fmt-check:

@@ -141,7 +141,7 @@ var table = map[string]rule{
 	"cli/app": {ours: []string{"settlement/nomad", "settlement/refusal", "settlement/secrets"},
 		theirs: []string{"github.com/google/go-containerregistry", "github.com/hashicorp/hcl/v2", "github.com/hashicorp/nomad/api"}},
 
-	"keepalive": {theirs: []string{"golang.org/x/sys/unix"}},
+	"keepalive": {theirs: []string{"golang.org/x/net/proxy", "golang.org/x/sys/unix"}},
 	"raftstore": {ours: []string{"keepalive"}, theirs: []string{"github.com/hashicorp/raft", "github.com/hashicorp/go-hclog", "golang.org/x/sys/unix"}},
 
 	"driver/hostapi":   {},
@@ -151,7 +151,7 @@ var table = map[string]rule{
 	"driver/tasknet":   {ours: []string{"driver/oci"}, theirs: []string{"github.com/cilium/ebpf", "golang.org/x/sys/unix"}},
 	"driver/traffic":   {ours: []string{"driver/shared"}},
 	"driver/relay": {ours: []string{"driver/hostapi", "driver/machine", "driver/shim", "driver/tasknet", "driver/traffic", "settlement/tunnel"},
-		theirs: []string{"golang.org/x/sys/unix"}},
+		theirs: []string{"golang.org/x/time/rate", "golang.org/x/sys/unix"}},
 	"driver/unmount":   {theirs: []string{"golang.org/x/sys/unix"}},
 	"driver/nofollow":  {theirs: []string{"golang.org/x/sys/unix"}},
 	"driver/cgroup":    {theirs: []string{"golang.org/x/sys/unix"}},
@@ -175,21 +175,21 @@ var table = map[string]rule{
 			"driver/procevent", "driver/shim", "driver/tasknet"},
 		theirs: []string{"github.com/google/go-containerregistry/pkg/v1", "golang.org/x/sys/unix"}},
 	"driver/hostd": {
-		ours: append([]string{"driver/telemetry", "driver/container", "driver/hostapi", "driver/cdi", "driver/diskuse", "driver/gpu", "driver/image", "driver/machine", "driver/meter", "driver/oci", "driver/owner", "driver/hostcall", "driver/release", "driver/shim",
+		ours: append([]string{"keepalive", "driver/telemetry", "driver/container", "driver/hostapi", "driver/cdi", "driver/diskuse", "driver/gpu", "driver/image", "driver/machine", "driver/meter", "driver/oci", "driver/owner", "driver/hostcall", "driver/release", "driver/shim",
 			"driver/spool", "driver/session", "driver/standby", "driver/statefile", "driver/traffic", "settlement/textfile", "settlement/wire"}, apis...),
 		theirs: []string{"github.com/hashicorp/hcl/v2", "golang.org/x/sys/unix"}},
 	"driver/hostcall":        {ours: append([]string{"settlement/client", "settlement/wire"}, apis...)},
 	"driver/join/invitation": {ours: []string{"settlement/textfile"}},
 	"driver/join": {
-		ours: []string{apis[0], "driver/doctor", "driver/hostapi", "driver/hostcall", "driver/hostd", "driver/join/invitation", "driver/machine", "driver/release", "driver/shim", "driver/unmount",
+		ours: []string{apis[0], "keepalive", "driver/cdi", "driver/gpu", "driver/doctor", "driver/hostapi", "driver/hostcall", "driver/hostd", "driver/join/invitation", "driver/machine", "driver/release", "driver/shim", "driver/unmount",
 			"settlement/money", "settlement/textfile", "settlement/wire"},
 		theirs: []string{"github.com/google/go-containerregistry", "github.com/hashicorp/hcl/v2", "github.com/zclconf/go-cty"}},
 	"driver/doctor": {
-		ours: append([]string{"driver/hostcall", "driver/hostapi", "driver/owner", "driver/cdi", "driver/cgroup", "driver/diskuse", "driver/hostd", "driver/image", "driver/oci", "driver/procevent", "driver/session",
+		ours: append([]string{"keepalive", "driver/hostcall", "driver/hostapi", "driver/owner", "driver/cdi", "driver/cgroup", "driver/diskuse", "driver/hostd", "driver/image", "driver/oci", "driver/procevent", "driver/session",
 			"settlement/client", "settlement/textfile", "settlement/wire"}, apis...),
 		theirs: []string{"connectrpc.com/connect", "golang.org/x/sys/unix"}},
 	"driver/plugin": {
-		ours: []string{"settlement/secrets", "driver/batchinit", "driver/hostapi", "driver/gpu", "driver/machine", "driver/nofollow", "driver/nomadplugin", "driver/nomadplugin/devicepb", "driver/nomadplugin/nomadpb", "driver/oci", "driver/release",
+		ours: []string{"keepalive", "settlement/secrets", "driver/batchinit", "driver/hostapi", "driver/gpu", "driver/machine", "driver/nofollow", "driver/nomadplugin", "driver/nomadplugin/devicepb", "driver/nomadplugin/nomadpb", "driver/oci", "driver/release",
 			"settlement/money", "settlement/textfile"},
 		theirs: []string{"github.com/containerd/console", "github.com/hashicorp/go-hclog", "github.com/hashicorp/hcl/v2", "golang.org/x/sys/unix", "google.golang.org/protobuf"}},
 	"driver/nomadplugin": {

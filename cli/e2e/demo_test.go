@@ -38,6 +38,11 @@ func runDemo(t *testing.T, args ...string) (output string, bill demo.Bill) {
 	if err := json.Unmarshal(j, &bill); err != nil {
 		t.Fatal(err)
 	}
+	if _, why, skipped := strings.Cut(string(b), "not measured from outside: "); skipped {
+		t.Logf("not measured from outside: %.120s", why)
+	} else if bill.Leases[0].OutsideWallMs == 0 {
+		t.Error("bill.json lacks the run times that were measured from outside")
+	}
 	return strings.ReplaceAll(string(b), out, "build/demo"), bill
 }
 
@@ -61,7 +66,7 @@ func checkBill(t *testing.T, bill demo.Bill, leases int) {
 	paid := map[string]int64{}
 	var charged, fees int64
 	for _, l := range bill.Leases {
-		if d := float64(l.WallMs) - l.OutsideWallMs; math.Abs(d) > 1 {
+		if d := float64(l.WallMs) - l.OutsideWallMs; l.OutsideWallMs != 0 && math.Abs(d) > 1 {
 			t.Errorf("lease %d on %s: billed %d ms, outside %.3f ms: %+.3f ms apart", l.LeaseID, l.Host, l.WallMs, l.OutsideWallMs, d)
 		}
 		cost := new(big.Rat)
@@ -96,6 +101,9 @@ func checkBill(t *testing.T, bill demo.Bill, leases int) {
 	}
 	if got := balance["fees JOULE"]; got != fees {
 		t.Errorf("the fees are %d nJ, want %d", got, fees)
+	}
+	if f := bill.Fine; f == nil || f.FromStakeNJ <= 0 || f.RemedyNJ <= 0 || f.FromStakeNJ+f.FromEarningsNJ != f.TakenNJ {
+		t.Errorf("got the fine %+v, want one from the stake, with a remedy for the customer", f)
 	}
 	if len(bill.Digest) != 64 {
 		t.Errorf("got digest %q, want 64 hex digits", bill.Digest)
@@ -138,6 +146,9 @@ var variable = regexp.MustCompile(`[0-9a-f]{16,}|[-+]?[0-9][0-9.:]*`)
 func shapes(text string) []string {
 	var out []string
 	for line := range strings.Lines(text) {
+		if strings.Contains(line, "for the lost host") { // either supplier's host may have held the slot
+			line = strings.Replace(line, "home-lab", "west-dc", 1)
+		}
 		line = strings.Join(strings.Fields(variable.ReplaceAllString(line, "#")), " ")
 		if line != "" {
 			out = append(out, line)

@@ -10,9 +10,11 @@ import (
 
 	"github.com/joulecloud/joule/cli/command"
 	"github.com/joulecloud/joule/settlement/cashier/daemon"
+	"github.com/joulecloud/joule/settlement/client"
 )
 
 func runCashier(ctx context.Context, configPath string, check bool) error {
+	client.UseProxy(false) // HTTPS_PROXY is for the payment providers
 	cfg, err := daemon.Load(configPath)
 	if err != nil {
 		return command.Invalid(err)

@@ -9,10 +9,12 @@ import (
 	"syscall"
 
 	"github.com/joulecloud/joule/cli/command"
+	"github.com/joulecloud/joule/settlement/client"
 )
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	context.AfterFunc(ctx, stop) // a second signal ends the process at once
+	client.UseProxy(true)
 	os.Exit(command.Main(ctx, withTerminal(deps()), os.Args))
 }

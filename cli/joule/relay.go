@@ -29,5 +29,5 @@ func runRelay(ctx context.Context, configPath string, check bool) error {
 	}
 	endByItsFaults()
 	return relay.Run(ctx, relay.Config{DataDir: cfg.DataDir, Socket: cfg.Socket, Key: key, Version: release.Version(),
-		StandIn: os.Args[0] == hostapi.StandInName}, logger(slog.LevelInfo))
+		StandIn: os.Args[0] == hostapi.StandInName, Bandwidth: cfg.Sell.Bandwidth}, logger(slog.LevelInfo))
 }

@@ -22,6 +22,7 @@ import (
 	"github.com/joulecloud/joule/driver/join"
 	"github.com/joulecloud/joule/driver/release"
 	"github.com/joulecloud/joule/settlement/audit"
+	"github.com/joulecloud/joule/settlement/client"
 	"github.com/joulecloud/joule/settlement/daemon"
 	gateway "github.com/joulecloud/joule/settlement/gateway/daemon"
 	"github.com/joulecloud/joule/settlement/journal"
@@ -80,6 +81,7 @@ func runServer(ctx context.Context, configPath string, check bool) error {
 }
 
 func runGateway(ctx context.Context, configPath string, check bool) error {
+	client.UseProxy(false) // HTTPS_PROXY is for the certificate authority
 	cfg, err := gateway.Load(configPath)
 	if err != nil {
 		return command.Invalid(err)

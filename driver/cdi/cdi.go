@@ -47,10 +47,13 @@ func (d Dirs) Check(names []string) error {
 	var errs []error
 	for _, n := range names {
 		if c.GetDevice(n) == nil {
-			errs = append(errs, fmt.Errorf("no CDI spec in %q describes %s: run %s", []string(d), n, Generate("/etc/cdi/nvidia.yaml")))
+			errs = append(errs, fmt.Errorf("no CDI spec in %q describes %s: run %s", []string(d), n, regenerate(c, "")))
 		}
 	}
 	if len(errs) > 0 {
+		if err := voidSpecs(c); err != nil {
+			return err
+		}
 		faulty := c.GetErrors()
 		for _, file := range slices.Sorted(maps.Keys(faulty)) {
 			errs = append(errs, fmt.Errorf("CDI spec %q: %w", file, errors.Join(faulty[file]...)))
@@ -67,32 +70,10 @@ func Generate(output string) string {
 
 // Stale reports spec files that name what isn't on this host any more, as those do
 // that were written before the driver was upgraded: whoever is given one of their
-// devices doesn't start. Where no names are given it looks at all of NVIDIA's. The
+// devices doesn't start. It also reports those that lack a node that CUDA needs. Where no names are given it looks at all of NVIDIA's. The
 // host's files are below root, as the directories are: "" for this machine.
 func (d Dirs) Stale(root string, names ...string) error {
-	c, err := d.open()
-	if err != nil {
-		return err
-	}
-	if len(names) == 0 {
-		names = slices.DeleteFunc(c.ListDevices(), func(n string) bool { return !strings.HasPrefix(n, gpu.CDIName("")) })
-	}
-	var errs []error
-	told := map[string]bool{}
-	for _, n := range names {
-		device := c.GetDevice(n)
-		if device == nil {
-			continue // Check reports it
-		}
-		s := device.GetSpec()
-		gone := firstGone(root, cdi.ContainerEdits{ContainerEdits: &device.ContainerEdits}, cdi.ContainerEdits{ContainerEdits: &s.ContainerEdits})
-		if gone != "" && !told[s.GetPath()] {
-			told[s.GetPath()] = true
-			errs = append(errs, fmt.Errorf("CDI spec is older than the driver: run %s (it names %s, which is gone)",
-				Generate(strings.TrimPrefix(s.GetPath(), root)), gone))
-		}
-	}
-	return errors.Join(errs...)
+	return d.eachFault(root, names, staleDevice)
 }
 
 // Describe reports names that no spec describes, or only one that is of no use.

@@ -54,6 +54,8 @@ type Isolation struct {
 	CPUHardLimit  bool     // no task uses more CPU than it asked for
 	AllowNetworks []string // non-public networks that groups may reach; see fence
 	AllowPaths    []string // host paths that jobs may mount, with everything below them
+	OpenSMTP      bool     // groups may send mail to the internet
+	Bandwidth     int64    // bytes a second in each direction, for all groups together; 0: no limit
 }
 
 // DefaultImages returns the default settings, which allow every registry.

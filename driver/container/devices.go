@@ -1,10 +1,16 @@
 package container
 
 import (
+	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 
 	"github.com/joulecloud/joule/driver/cdi"
 	"github.com/joulecloud/joule/driver/gpu"
+	"github.com/joulecloud/joule/driver/hostapi"
+	"github.com/joulecloud/joule/driver/oci"
+	"github.com/joulecloud/joule/driver/shim"
 )
 
 // cdiNames are the devices' names in CDI specs.
@@ -18,8 +24,37 @@ func cdiNames(devices []string) []string {
 
 // checkDevices reports devices that can't be injected.
 func (r *Runner) checkDevices(devices []string) error {
-	if err := cdi.Dirs(r.cfg.CDIDirs).Describe(cdiNames(devices)); err != nil {
+	dirs, names := cdi.Dirs(r.cfg.CDIDirs), cdiNames(devices)
+	err := dirs.Describe(names)
+	if err == nil && len(names) > 0 && r.cfg.Isolation.UserNamespace != Off {
+		err = dirs.Closed("", names...)
+	}
+	if err != nil {
 		return fmt.Errorf("devices: %w", err)
 	}
 	return nil
+}
+
+// writeBundle writes the bundle of the task in dir, and returns its directory.
+//
+// NVIDIA's createContainer hooks read the bundle, and in a user namespace they run as the task's
+// root. So a GPU task's bundle lies beside its root, in a directory that no other user may enter.
+func writeBundle(dir string, t *oci.Task, hasGPUs bool) (string, error) {
+	host := oci.Host{Root: "/"}
+	if !hasGPUs || t.Root == nil || t.Root.FirstID == 0 {
+		bundle := filepath.Join(dir, shim.BundleDir)
+		return bundle, host.WriteBundle(bundle, t)
+	}
+	bundle := filepath.Join(filepath.Dir(t.Root.Dir), shim.BundleDir)
+	if err := host.WriteBundle(bundle, t); err != nil {
+		return "", err
+	}
+	id := int(t.Root.FirstID)
+	return bundle, errors.Join(os.Chown(bundle, id, id), os.Chown(filepath.Join(bundle, "config.json"), id, id))
+}
+
+// gpuShmBytes is the size of a GPU task's /dev/shm if its job names none. PyTorch's data loaders
+// and NCCL need far more than the usual 64 MiB. What a task stores there counts as its memory.
+func gpuShmBytes(req *hostapi.StartRequest) int64 {
+	return max(req.MemoryMiB, req.MemoryMax, 64) << 20
 }

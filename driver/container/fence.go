@@ -55,6 +55,7 @@ type fence struct {
 	closed []netip.Prefix
 	open   []netip.Prefix // exceptions to closed
 	dns    []netip.Addr   // open for DNS only
+	noSMTP bool           // mail ports are closed, except in open and peers
 
 	// Of the same customer's groups on this host:
 	peers    []netip.Addr // open
@@ -64,7 +65,7 @@ type fence struct {
 
 // fence builds a fence from the host's current addresses and DNS servers.
 func (c *Isolation) fence() (*fence, error) {
-	f := &fence{}
+	f := &fence{noSMTP: !c.OpenSMTP}
 	for _, s := range notPublic {
 		f.closed = append(f.closed, netip.MustParsePrefix(s))
 	}
@@ -142,6 +143,9 @@ func (f *fence) rules(v6 bool) string {
 		if p.Addr().Is6() == v6 {
 			rule("-d %s -j REJECT --reject-with %s", p, reject)
 		}
+	}
+	if f.noSMTP {
+		rule("-p tcp -m multiport --dports %s -j REJECT --reject-with tcp-reset", smtpPorts)
 	}
 	b.WriteString("COMMIT\n")
 	return b.String()
@@ -243,7 +247,7 @@ func usesIPv6() (bool, error) {
 // fenceGroup fences the network namespace of a task's group, if it has one.
 func (r *Runner) fenceGroup(ctx context.Context, container string, req *hostapi.StartRequest, t *oci.Task, f oci.Found) error {
 	if !r.fenced(t) {
-		return nil
+		return r.closeSMTP(ctx, t.NetworkPath)
 	}
 	if err := r.checkFence(t, f, req.Image != ""); err != nil {
 		return err
@@ -256,6 +260,18 @@ func (r *Runner) fenceGroup(ctx context.Context, container string, req *hostapi.
 		return fmt.Errorf("network: the group can't be kept from this host's own networks (isolation.allow_networks): %w", err)
 	}
 	r.groups.updatePeers(g)
+	return nil
+}
+
+// closeSMTP closes the mail ports of a group that may reach every network.
+func (r *Runner) closeSMTP(ctx context.Context, namespace string) error {
+	if namespace == "" || r.cfg.Isolation.OpenSMTP {
+		return nil
+	}
+	f := &fence{noSMTP: true}
+	if err := oci.InNetwork(namespace, func() error { return f.install(ctx) }); err != nil {
+		return fmt.Errorf("network: the group can't be kept from sending mail (sell.smtp): %w", err)
+	}
 	return nil
 }
 

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/joulecloud/joule/driver/hostapi"
 	"github.com/joulecloud/joule/driver/machine"
@@ -16,6 +17,9 @@ import (
 
 // WatchNetworks keeps the networks of tasks working, until ctx ends.
 func (r *Runner) WatchNetworks(ctx context.Context, running func() []*Running) {
+	var limiting sync.WaitGroup
+	defer limiting.Wait()
+	limiting.Go(func() { r.keepBandwidthLimit(ctx) })
 	r.networks.Run(ctx, func(id string) *netwatch.Control {
 		for _, t := range running() {
 			if t.Proc.Spec().ContainerID == id {

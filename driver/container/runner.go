@@ -248,9 +248,10 @@ func (r *Runner) Launch(ctx context.Context, dir, containerID string, req *hosta
 	if err != nil {
 		return nil, err
 	}
-	if err := limitSecrets(req.SecretsDir); err != nil {
+	if err := errors.Join(limitSecrets(req.SecretsDir), closeAllocation(req), followHostMTU(req.NetworkPath)); err != nil {
 		return nil, err
 	}
+	t.NoSetUID = exposesSetUID(r.cfg.Isolation.writableRoots(req, t))
 	if req.Pool != nil {
 		m, err := slotFile(dir)
 		if err != nil {
@@ -297,8 +298,8 @@ func asProc(p *process, err error) (Proc, error) {
 }
 
 func (r *Runner) launch(ctx context.Context, dir, containerID string, req *hostapi.StartRequest, t *oci.Task, group *cgroup.Group, runtime oci.Found, early *shim.Early) (*process, error) {
-	bundle := filepath.Join(dir, shim.BundleDir)
-	if err := (oci.Host{Root: "/"}).WriteBundle(bundle, t); err != nil {
+	bundle, err := writeBundle(dir, t, len(req.Devices) > 0)
+	if err != nil {
 		early.Cancel()
 		return nil, err
 	}

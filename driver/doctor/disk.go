@@ -81,7 +81,7 @@ func checkIDs(e *examination, at string) {
 		return
 	}
 	err := e.sys.MapIDs(e.sys.path(at))
-	const mend = "use Linux 5.19 or newer, allow user namespaces, and have images.cache_dir on a local disk with ext4 or xfs"
+	const mend = "use Linux 5.19 or newer (Ubuntu 22.04: apt install linux-generic-hwe-22.04, and reboot), allow user namespaces, and have images.cache_dir on a local disk with ext4 or xfs"
 	switch {
 	case err == nil:
 		e.ok(check, "tasks can have ids of their own")

@@ -151,14 +151,8 @@ func (e *examination) fail(check, advice, format string, args ...any) {
 
 // Examine runs every check. It returns an error only where ctx has ended.
 func Examine(ctx context.Context, sys *System, opt Options) (*Report, error) {
-	if opt.Timeout <= 0 {
-		return nil, fmt.Errorf("timeout: must be above 0 (got %v)", opt.Timeout)
-	}
 	e := &examination{sys: sys, opt: opt, report: &Report{Config: opt.Config}}
-	for _, area := range []struct {
-		name  string
-		check func(context.Context, *examination)
-	}{
+	return e.run(ctx, []area{
 		{"config", checkConfig},
 		{"kernel", checkKernel},
 		{"cgroups", checkCgroups},
@@ -170,12 +164,33 @@ func Examine(ctx context.Context, sys *System, opt Options) (*Report, error) {
 		{"hostd", checkHostd},
 		{"servers", checkServers},
 		{"nomad", checkNomad},
-	} {
+	})
+}
+
+// ExamineMachine checks whether the machine could run tasks with cfg. It needs no running service
+// and no enrolment.
+func ExamineMachine(ctx context.Context, sys *System, opt Options, cfg hostd.Config) (*Report, error) {
+	e := &examination{sys: sys, opt: opt, cfg: cfg, have: true, report: &Report{Config: opt.Config, Host: cfg.Host}}
+	e.faults = (&hostd.Health{Root: sys.Root, Space: sys.Space}).Examine(&cfg)
+	return e.run(ctx, []area{{"kernel", checkKernel}, {"cgroups", checkCgroups}, {"runtimes", checkRuntimes}, {"disk", checkDisk}})
+}
+
+// area is a group of checks.
+type area struct {
+	name  string
+	check func(context.Context, *examination)
+}
+
+func (e *examination) run(ctx context.Context, areas []area) (*Report, error) {
+	if e.opt.Timeout <= 0 {
+		return nil, fmt.Errorf("timeout: must be above 0 (got %v)", e.opt.Timeout)
+	}
+	for _, a := range areas {
 		if ctx.Err() != nil {
 			return nil, context.Cause(ctx)
 		}
-		e.area = area.name
-		area.check(ctx, e)
+		e.area = a.name
+		a.check(ctx, e)
 	}
 	e.report.Steps = e.report.steps()
 	return e.report, nil

@@ -37,6 +37,8 @@ func checkGPU(_ context.Context, e *examination) {
 	switch {
 	case driver != "":
 		e.ok("driver", "NVIDIA driver %s, %d cards", driver, cards)
+	case strings.HasPrefix(library, "/usr/lib/wsl/"):
+		e.warn("driver", "run Linux itself on this machine to sell its GPUs", "WSL2 gives a task all cards or none, so only CPUs are sold")
 	case cards > 0:
 		e.warn("driver", "install NVIDIA's driver: apt-get install nvidia-driver", "%d NVIDIA cards, but no driver: their hours can't be sold", cards)
 	default:
@@ -67,10 +69,28 @@ func checkGPU(_ context.Context, e *examination) {
 		e.warn("CDI", stale.Advice, "%s", stale.Problem)
 	case len(specs) > 0:
 		e.ok("CDI", "%s", strings.Join(specs, ", "))
+		e.checkUVM()
 	case gpu:
 		e.warn("CDI", "apt-get install nvidia-container-toolkit && "+cdi.Generate("/etc/cdi/nvidia.yaml"), "no spec for nvidia.com/gpu: tasks can't be given cards")
 	case len(faults) == 0:
 		e.none("CDI", "no spec for nvidia.com/gpu")
+	}
+}
+
+// checkUVM warns if no spec gives tasks the node that CUDA needs.
+func (e *examination) checkUVM() {
+	var dirs cdi.Dirs
+	for _, dir := range cdi.DefaultDirs() {
+		dirs = append(dirs, e.sys.path(dir))
+	}
+	paths := dirs.Describing()
+	hasUVM := slices.ContainsFunc(paths, func(path string) bool {
+		text, _ := os.ReadFile(path)
+		return strings.Contains(string(text), "/dev/nvidia-uvm")
+	})
+	if len(paths) > 0 && !hasUVM {
+		path := strings.TrimPrefix(paths[0], e.sys.Root)
+		e.warn("nvidia-uvm", "nvidia-modprobe -u -c 0 && "+cdi.Generate(path), "%s lacks /dev/nvidia-uvm, without which CUDA can't start", path)
 	}
 }
 

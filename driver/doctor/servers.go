@@ -26,6 +26,7 @@ import (
 	"github.com/joulecloud/joule/driver/hostapi"
 	"github.com/joulecloud/joule/driver/hostd"
 	"github.com/joulecloud/joule/driver/session"
+	"github.com/joulecloud/joule/keepalive"
 	"github.com/joulecloud/joule/settlement/textfile"
 )
 
@@ -78,7 +79,7 @@ func (e *examination) server(ctx context.Context, addr string, key ed25519.Priva
 		return
 	}
 	start := time.Now()
-	conn, err := (&net.Dialer{}).DialContext(ctx, "tcp", hostPort(u))
+	conn, err := dialServer(ctx, u)
 	if err != nil {
 		e.unreachable(addr, err)
 		return
@@ -95,6 +96,15 @@ func (e *examination) server(ctx context.Context, addr string, key ed25519.Priva
 	_ = conn.Close() // it was only to see
 	e.ok(addr, "reachable in %.1f ms", float64(took.Microseconds())/1000)
 	e.ask(ctx, addr, key)
+}
+
+// dialServer connects as a session would.
+func dialServer(ctx context.Context, u *url.URL) (net.Conn, error) {
+	var direct net.Dialer
+	if u.Scheme != "https" {
+		return direct.DialContext(ctx, "tcp", hostPort(u))
+	}
+	return keepalive.DialProxied(ctx, direct.DialContext, net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), "443")))
 }
 
 func hostPort(u *url.URL) string {

@@ -16,10 +16,15 @@ type PauseRequest struct {
 type PauseState struct {
 	Paused bool      `json:"paused"`
 	Until  time.Time `json:"until,omitzero"` // in the host's zone; zero: no end is set
+	// TrafficCap: the pause lasts because the month's sell.traffic is used up.
+	TrafficCap bool `json:"traffic_cap,omitempty"`
 }
 
 // Problem returns the entry of HostInfo.Problems by which a pause keeps Nomad from placing tasks.
 func (p PauseState) Problem() string {
+	if p.TrafficCap {
+		return "paused by its owner until " + p.Until.Format("2 January") + ": this month's sell.traffic is used up"
+	}
 	if p.Until.IsZero() {
 		return "paused by its owner"
 	}

@@ -144,9 +144,11 @@ func (c *Config) setPaths() {
 
 // tasks is what of it says how tasks are run.
 func (c *Config) tasks() container.Config {
+	isolation := c.Isolation
+	isolation.OpenSMTP, isolation.Bandwidth = c.Sell.SMTP, c.Sell.Bandwidth
 	return container.Config{
 		DataDir: c.DataDir, Runtimes: c.Runtimes, Shim: c.Shim, AllowHostRoot: c.AllowHostRoot, AllowHostNetwork: c.AllowHostNetwork,
-		CDIDirs: c.GPU.CDIDirs, Images: c.Images, Isolation: c.Isolation,
+		CDIDirs: c.GPU.CDIDirs, Images: c.Images, Isolation: isolation,
 	}
 }
 

@@ -31,6 +31,7 @@ import (
 type daemon struct {
 	online     online
 	owner      askedPause
+	traffic    monthTraffic
 	outbox     telemetry.Outbox
 	sleepFault atomic.Value // a string, see inhibitSleep
 
@@ -157,7 +158,9 @@ func run(ctx context.Context, cfg Config, r runner, around surroundings, log *sl
 		relays:  newRelays(),
 	}
 	d.loadPause()
+	d.loadTraffic()
 	d.gpus.sold = cfg.Sell.GPUs
+	d.gpus.mappedIDs = cfg.Isolation.UserNamespace != container.Off
 	if err := d.gpus.cards.load(filepath.Join(cfg.DataDir, cardsFile)); err != nil {
 		log.Warn("the GPUs that this host had aren't known", "error", err)
 	}
@@ -206,6 +209,7 @@ func run(ctx context.Context, cfg Config, r runner, around surroundings, log *sl
 	d.wg.Go(d.watchAllocs)
 	d.wg.Go(d.watchNotices)
 	d.wg.Go(d.watchPause)
+	d.wg.Go(d.keepTraffic)
 	d.wg.Go(func() { d.drainForPauses(key) })
 	d.wg.Go(d.keepAwake)
 	d.wg.Go(func() { d.outbox.Run(d.ctx, d.sessions) })

@@ -45,6 +45,10 @@ func (g *gpus) faults(devices []gpu.Device) (problems []string) {
 		if d.Fault != "" && d.Parent == "" && !g.excluded(&d) {
 			problems = append(problems, aboutGPU(&d, d.Fault))
 		}
+		hasParts := slices.ContainsFunc(devices, func(part gpu.Device) bool { return part.Parent == d.UUID })
+		if !usable(&d) && !hasParts && !g.excluded(&d) {
+			problems = append(problems, aboutGPU(&d, "is in MIG mode but has no MIG devices, as after a boot: run nvidia-smi mig -cgi PROFILES -C, then joule join"))
+		}
 	}
 	return slices.Concat(problems, unknownGPUs("gpu.exclude", g.cfg.Exclude, devices), unknownGPUs("sell.gpus", g.sold, devices))
 }

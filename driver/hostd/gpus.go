@@ -42,6 +42,8 @@ type gpus struct {
 	sold []string // sell.gpus
 	log  *slog.Logger
 
+	mappedIDs bool // tasks have user namespaces, so they open only devices that everybody may
+
 	mu        sync.Mutex
 	probe     gpuProbe // nil: not wanted, or not found
 	err       error    // why the devices aren't known
@@ -60,9 +62,16 @@ func newGPUs(cfg GPUConfig, log *slog.Logger) *gpus {
 // wanted says whether there is anything to ask a probe about.
 func (g *gpus) wanted() bool { return g.cfg.Set || driverLoaded() || g.cards.any() }
 
-func driverLoaded() bool {
-	_, err := os.Stat(nvidiaDriver)
-	return err == nil
+func driverLoaded() bool { return driverLoadedIn("") }
+
+// driverLoadedIn looks for NVIDIA's driver below root, and for WSL2's way to that of Windows.
+func driverLoadedIn(root string) bool {
+	for _, path := range []string{nvidiaDriver, "/usr/lib/wsl/lib/libnvidia-ml.so.1"} {
+		if _, err := os.Stat(root + path); err == nil {
+			return true
+		}
+	}
+	return false
 }
 
 // run keeps the probe and the inventory until ctx ends.
@@ -90,6 +99,9 @@ func (g *gpus) run(ctx context.Context) {
 func (g *gpus) look(ctx context.Context, start func(*gpu.Client)) bool {
 	if !g.wanted() {
 		return true
+	}
+	if err := gpu.MakeUVMNodes(""); err != nil {
+		g.log.Warn("CUDA's device nodes can't be created", "error", err)
 	}
 	probe := g.client()
 	if probe == nil {
@@ -132,9 +144,9 @@ func (g *gpus) note(inv *gpu.Inventory, err error) {
 				names = append(names, gpu.CDIName(d.UUID))
 			}
 		}
-		uncovered = cdi.Dirs(g.cfg.CDIDirs).Describe(names)
+		uncovered = g.specFaults(names)
 		for _, d := range inv.Devices {
-			if name := gpu.CDIName(d.UUID); uncovered != nil && slices.Contains(names, name) && cdi.Dirs(g.cfg.CDIDirs).Describe([]string{name}) != nil {
+			if name := gpu.CDIName(d.UUID); uncovered != nil && slices.Contains(names, name) && g.specFaults([]string{name}) != nil {
 				noSpec = append(noSpec, d.UUID)
 			}
 		}
@@ -155,6 +167,16 @@ func (g *gpus) note(inv *gpu.Inventory, err error) {
 	for _, d := range inv.Devices {
 		g.seen[d.UUID] = d
 	}
+}
+
+// specFaults says why tasks couldn't use the devices with these CDI names.
+func (g *gpus) specFaults(names []string) error {
+	dirs := cdi.Dirs(g.cfg.CDIDirs)
+	err := dirs.Describe(names)
+	if err == nil && g.mappedIDs && len(names) > 0 {
+		return dirs.Closed("", names...)
+	}
+	return err
 }
 
 // usable says whether tasks can be given the device: a divided GPU they can't.

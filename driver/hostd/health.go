@@ -9,6 +9,7 @@ import (
 	"sync"
 
 	"github.com/joulecloud/joule/driver/cdi"
+	"github.com/joulecloud/joule/driver/container"
 	"github.com/joulecloud/joule/driver/diskuse"
 	"github.com/joulecloud/joule/driver/image"
 )
@@ -39,14 +40,18 @@ func (h *Health) Examine(c *Config) Faults {
 			faults = append(faults, Fault{authFileField, h.stripRoot(fault.Problem), h.stripRoot(fault.Advice)})
 		}
 	}
-	if _, err := os.Stat(h.Root + nvidiaDriver); err != nil && !c.GPU.Set {
+	if !driverLoadedIn(h.Root) && !c.GPU.Set {
 		return faults // nobody expects a GPU here
 	}
 	dirs := make(cdi.Dirs, len(c.GPU.CDIDirs))
 	for i, d := range c.GPU.CDIDirs {
 		dirs[i] = h.Root + d
 	}
-	if err := dirs.Stale(h.Root); err != nil {
+	specFaults := []error{dirs.Void(), dirs.Stale(h.Root)}
+	if c.Isolation.UserNamespace != container.Off {
+		specFaults = append(specFaults, dirs.Closed(h.Root))
+	}
+	if err := errors.Join(specFaults...); err != nil {
 		problem, advice, _ := strings.Cut(strings.ReplaceAll(h.stripRoot(err.Error()), "\n", "; "), ": ")
 		faults = append(faults, Fault{"gpu.cdi_dirs", problem, advice})
 	}

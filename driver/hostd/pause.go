@@ -48,7 +48,12 @@ func (d *daemon) loadPause() {
 }
 
 func (d *daemon) pauseState() hostapi.PauseState {
-	if p := owner.Current(d.owner.pause.Load(), d.cfg.Sell.When, d.around.now()); p != nil {
+	p := owner.Current(d.owner.pause.Load(), d.cfg.Sell.When, d.around.now())
+	capped := d.trafficCapUntil()
+	switch {
+	case !capped.IsZero() && (p == nil || !p.Until.IsZero() && p.Until.Before(capped)):
+		return hostapi.PauseState{Paused: true, Until: capped, TrafficCap: true}
+	case p != nil:
 		return hostapi.PauseState{Paused: true, Until: p.Until}
 	}
 	return hostapi.PauseState{}

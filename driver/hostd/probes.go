@@ -21,12 +21,12 @@ var probeOpeners = [dimension.Count]func(*task) readProbe{
 	dimension.Disk:    (*task).openDisk,
 }
 
-// openProbes starts measuring the extra dimensions that the lease has a price for, unless
-// that is done. The caller holds meterMu.
+// openProbes starts measuring the extra dimensions that the lease has a price for or that the
+// owner caps, unless that is done. The caller holds meterMu.
 func (t *task) openProbes() {
 	metered := t.record().Grant.Metered
 	for i, read := range t.probes {
-		if read == nil && slices.Contains(metered, dimension.Extra(i).Name) {
+		if read == nil && (slices.Contains(metered, dimension.Extra(i).Name) || t.d.caps(i)) {
 			t.probes[i] = probeOpeners[dimension.Core+i](t)
 		}
 	}
@@ -35,12 +35,25 @@ func (t *task) openProbes() {
 // readProbes reads the lease's extra dimensions. The caller holds meterMu.
 func (t *task) readProbes() (r meter.ExtraReading) {
 	t.openProbes()
+	metered := t.record().Grant.Metered
 	for i, read := range t.probes {
-		if read != nil {
-			r[i].Value, r[i].Known = read()
+		if read == nil {
+			continue
+		}
+		value, known := read()
+		if t.d.caps(i) {
+			t.d.traffic.add(t.id, value, t.d.around.now())
+		}
+		if slices.Contains(metered, dimension.Extra(i).Name) {
+			r[i].Value, r[i].Known = value, known
 		}
 	}
 	return r
+}
+
+// caps reports whether the owner has set a monthly cap for an extra dimension.
+func (d *daemon) caps(extra int) bool {
+	return dimension.Core+extra == int(dimension.Traffic) && d.cfg.Sell.TrafficBytes > 0
 }
 
 // openTraffic meters the bytes of the task's users, which the relay counts, and those between

@@ -120,11 +120,19 @@ func newRealRig(t *testing.T, extra ...string) *realRig {
 	if err != nil {
 		t.Skipf("needs cgroups: %v", err)
 	}
+	r := launchRealRig(t, runc, extra...)
+	r.host = host
+	return r
+}
+
+// launchRealRig is newRealRig without its checks of the machine.
+func launchRealRig(t *testing.T, runc string, extra ...string) *realRig {
+	t.Helper()
 	self, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
 	}
-	r := &realRig{dir: shortDir(t), host: host, logs: &lockedBuffer{}}
+	r := &realRig{dir: shortDir(t), logs: &lockedBuffer{}}
 	if err := os.Chmod(r.dir, 0o755); err != nil { // tasks run as nobody
 		t.Fatal(err)
 	}
@@ -137,7 +145,7 @@ func newRealRig(t *testing.T, extra ...string) *realRig {
 	r.cfg.setPaths()
 	r.config = filepath.Join(r.dir, "hostd.hcl")
 	more := strings.ReplaceAll(strings.Join(extra, ""), "RUNC", fmt.Sprintf("%q", runc))
-	if !strings.Contains(more, "runtimes =") {
+	if runc != "" && !strings.Contains(more, "runtimes =") {
 		more += fmt.Sprintf("runtimes = [%q]\n", runc)
 	}
 	if !strings.Contains(more, "allow_host_network") {

@@ -1,6 +1,8 @@
 package hostd
 
 import (
+	"regexp"
+	"strconv"
 	"strings"
 
 	"github.com/joulecloud/joule/driver/gpu"
@@ -14,6 +16,10 @@ type sellFile struct {
 	Memory *string  `hcl:"memory"`
 	GPUs   []string `hcl:"gpus,optional"`
 	When   *string  `hcl:"when"`
+
+	SMTP      bool    `hcl:"smtp,optional"`
+	Bandwidth *string `hcl:"bandwidth"`
+	Traffic   *string `hcl:"traffic"`
 }
 
 func (f *sellFile) read(s *owner.Sell, faults *Faults) {
@@ -45,6 +51,43 @@ func (f *sellFile) read(s *owner.Sell, faults *Faults) {
 			faults.add("sell.when: %v", err)
 		}
 	}
+	s.SMTP = f.SMTP
+	if f.Bandwidth != nil {
+		s.Bandwidth = parseQuantity(*f.Bandwidth, bandwidthUnits)
+		if s.Bandwidth < bandwidthMin || s.Bandwidth > bandwidthMax {
+			faults.add("sell.bandwidth: must be from \"1Mbit\" to \"100Gbit\", per second (got %q)", *f.Bandwidth)
+		}
+	}
+	if f.Traffic != nil {
+		s.TrafficBytes = parseQuantity(*f.Traffic, trafficUnits)
+		if s.TrafficBytes == 0 {
+			faults.add("sell.traffic: must be a size such as \"500GB\" or \"1TiB\", per month (got %q)", *f.Traffic)
+		}
+	}
+}
+
+// Bounds of sell.bandwidth, in bytes a second.
+const (
+	bandwidthMin = 1e6 / 8
+	bandwidthMax = 100e9 / 8
+)
+
+// The units that providers write into their contracts, in bytes.
+var (
+	bandwidthUnits = map[string]float64{"mbit": 1e6 / 8, "mbit/s": 1e6 / 8, "mbps": 1e6 / 8, "gbit": 1e9 / 8, "gbit/s": 1e9 / 8, "gbps": 1e9 / 8}
+	trafficUnits   = map[string]float64{"mb": 1e6, "gb": 1e9, "tb": 1e12, "mib": 1 << 20, "gib": 1 << 30, "tib": 1 << 40}
+)
+
+var quantityPattern = regexp.MustCompile(`^([0-9]{1,6}(?:\.[0-9]{1,3})?) *([a-z/]+)$`)
+
+// parseQuantity reads a number and one of the units, in any letter case. It returns 0 for other text.
+func parseQuantity(text string, units map[string]float64) int64 {
+	m := quantityPattern.FindStringSubmatch(strings.ToLower(strings.TrimSpace(text)))
+	if m == nil {
+		return 0
+	}
+	number, _ := strconv.ParseFloat(m[1], 64) // the pattern has checked it
+	return int64(number * units[m[2]])
 }
 
 // soldCores returns the cores that tasks may run on; nil means all.

@@ -11,6 +11,7 @@ import (
 	"github.com/joulecloud/joule/driver/hostapi"
 	"github.com/joulecloud/joule/driver/machine"
 	"github.com/joulecloud/joule/driver/release"
+	"github.com/joulecloud/joule/keepalive"
 )
 
 const (
@@ -78,6 +79,9 @@ func (d *daemon) startRelay() error {
 	cmd.Args[0] = hostapi.StandInName
 	cmd.Dir = "/"
 	cmd.Env = []string{"PATH=" + os.Getenv("PATH")}
+	for _, name := range keepalive.ProxyVariables {
+		cmd.Env = append(cmd.Env, name+"="+os.Getenv(name))
+	}
 	cmd.Stdout, cmd.Stderr = out, out
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	if err := cmd.Start(); err != nil {

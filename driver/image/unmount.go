@@ -28,6 +28,7 @@ func (s *Store) Unmount(id string) error {
 	if err := unmount.Below(run); err != nil {
 		return fmt.Errorf("unmount root %q: %w", id, err)
 	}
+	_ = os.Remove(filepath.Join(run, "bundle", "config.json")) // a GPU task's, if hostd was killed during its start
 	if err := removeUnmounted(run); err != nil {
 		return fmt.Errorf("remove root %q: %w", id, err)
 	}

@@ -2,8 +2,11 @@ package join
 
 import (
 	"context"
-	"path/filepath"
 	"slices"
+
+	"github.com/joulecloud/joule/driver/cdi"
+	"github.com/joulecloud/joule/driver/gpu"
+	"github.com/joulecloud/joule/driver/hostapi"
 )
 
 const gpuSpec = "/etc/cdi/joule-nvidia.yaml"
@@ -14,11 +17,13 @@ func (s *setup) describeGPUs(ctx context.Context) error {
 	if !exists("/proc/driver/nvidia") {
 		return nil
 	}
-	for _, dir := range s.cfg.GPU.CDIDirs {
-		specs, _ := filepath.Glob(filepath.Join(dir, "*nvidia*"))
-		if slices.ContainsFunc(specs, func(path string) bool { return path != gpuSpec }) {
-			return s.remove(gpuSpec)
-		}
+	// nvidia-ctk lists only the device nodes that exist.
+	_, _ = run(ctx, findProgram("modprobe"), "nvidia-uvm") // `joule doctor` names a node that stays missing
+	if err := gpu.MakeUVMNodes(""); err != nil {
+		s.Say("The GPUs earn nothing yet: %v", err)
+	}
+	if slices.ContainsFunc(cdi.Dirs(s.cfg.GPU.CDIDirs).Describing(), func(path string) bool { return path != gpuSpec }) {
+		return s.remove(gpuSpec)
 	}
 	toolkit := findProgram("nvidia-ctk")
 	if toolkit == "" {
@@ -27,9 +32,29 @@ func (s *setup) describeGPUs(ctx context.Context) error {
 	}
 	spec, err := run(ctx, toolkit, "cdi", "generate", "--device-name-strategy=uuid")
 	if err != nil {
-		return err
+		s.Say("The GPUs earn nothing yet, but the CPUs do. Fix this, then run `joule join` again: %v", err)
+		return nil
 	}
 	return s.put(gpuSpec, []byte(spec+"\n"), 0o644)
 }
 
 func (s *setup) removeGPUSpec(context.Context) error { return s.remove(gpuSpec) }
+
+// awaitGPUs waits until Nomad knows the GPUs that hostd sells, so that the test task gets one.
+func (s *setup) awaitGPUs(ctx context.Context) {
+	info, err := hostapi.NewClient(s.cfg.Socket).Host(ctx)
+	if err != nil || info.GPU == nil {
+		return
+	}
+	sells := slices.ContainsFunc(info.GPU.Devices, func(d hostapi.GPUDevice) bool {
+		divided := d.MIG != nil && *d.MIG
+		return d.Withheld == "" && !divided && !slices.Contains(info.GPU.WithoutSpec, d.UUID)
+	})
+	known, _ := poll(ctx, restartWait, func() (bool, error) {
+		err := s.refresh(ctx)
+		return !sells || s.host.Host.GetTotal().GetGpus() > 0, err
+	})
+	if !known {
+		s.Say("Nomad doesn't know the GPUs yet, so they aren't tested. Run `joule join` again in a minute.")
+	}
+}

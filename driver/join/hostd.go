@@ -15,7 +15,10 @@ import (
 	"github.com/joulecloud/joule/settlement/textfile"
 )
 
-const hostdUnit = "joule-hostd"
+const (
+	hostdUnit = "joule-hostd"
+	relayUnit = "joule-relay"
+)
 
 // readConfig returns hostd.hcl for editing, with its comments.
 func readConfig() (*hclwrite.File, error) {
@@ -69,10 +72,20 @@ func stringList(values []string) cty.Value {
 }
 
 func (s *setup) startHostd(ctx context.Context) error {
-	return s.keepRunning(ctx, hostdUnit, "runs tasks and measures what they use", ConfigFile)
+	if err := s.keepRunning(ctx, hostdUnit, "runs tasks and measures what they use", ConfigFile, proxyFile); err != nil {
+		return err
+	}
+	// A reload keeps users' connections, but also the relay's environment.
+	if startedBefore(ctx, relayUnit, proxyFile) {
+		return systemctl(ctx, "try-restart", relayUnit)
+	}
+	if startedBefore(ctx, relayUnit, ConfigFile) {
+		return systemctl(ctx, "try-reload-or-restart", relayUnit)
+	}
+	return nil
 }
 
 func (s *setup) stopHostd(ctx context.Context) error {
 	s.Say("Stopping %s.", hostdUnit)
-	return errors.Join(systemctl(ctx, "disable", "--quiet", "--now", hostdUnit), systemctl(ctx, "stop", "joule-relay"))
+	return errors.Join(systemctl(ctx, "disable", "--quiet", "--now", hostdUnit), systemctl(ctx, "stop", relayUnit))
 }

@@ -52,7 +52,9 @@ type step struct {
 
 var steps = []step{
 	{apply: (*setup).checkPrograms},
+	{apply: (*setup).examineMachine},
 	{(*setup).enroll, (*setup).forgetCluster},
+	{(*setup).keepProxy, (*setup).removeProxy},
 	{(*setup).writeTestImage, (*setup).removeImages},
 	{(*setup).describeGPUs, (*setup).removeGPUSpec},
 	{(*setup).startHostd, (*setup).stopHostd},

@@ -95,6 +95,8 @@ client {
   enabled  = true
   cni_path = {{quote .CNI}}
 
+  bridge_network_subnet = {{quote .Subnet}}
+
   server_join {
     retry_join     = [{{range .Servers}}{{quote .}}, {{end}}]
     retry_interval = "3s"
@@ -151,12 +153,16 @@ func (s *setup) nomadFiles(ctx context.Context, client *joulev1.NomadClient) (ma
 	if err != nil {
 		return nil, err
 	}
+	subnet, err := s.chooseSubnet(ctx, client.Servers)
+	if err != nil {
+		return nil, err
+	}
 	var config bytes.Buffer
 	err = nomadConfig.Execute(&config, struct {
 		*joulev1.NomadClient
-		Host, CNI, Reserved string
-		Plugins             []string
-	}{client, s.cfg.Host, filepath.Dir(cniBridge()), reserved.HCL(), plugins})
+		Host, CNI, Reserved, Subnet string
+		Plugins                     []string
+	}{client, s.cfg.Host, filepath.Dir(cniBridge()), reserved.HCL(), subnet.String(), plugins})
 	files := map[string][]byte{nomadDir + "/client.hcl": config.Bytes(), nomadDropIn: fmt.Appendf(nil, nomadDropInText, nomadProgram(ctx))}
 	if len(client.CaPem) > 0 {
 		files[nomadDir+"/ca.pem"], files[nomadDir+"/cert.pem"], files[nomadDir+"/key.pem"] = client.CaPem, client.CertPem, client.KeyPem
@@ -170,6 +176,9 @@ func (s *setup) nomadFiles(ctx context.Context, client *joulev1.NomadClient) (ma
 func (s *setup) startNomad(ctx context.Context) error {
 	client, err := hostcall.Call(ctx, s.cluster, hostcall.API.GetNomadClient, s.cluster.Request("GetNomadClient"))
 	if err != nil {
+		return err
+	}
+	if err := reachNomad(ctx, client.Servers); err != nil {
 		return err
 	}
 	files, err := s.nomadFiles(ctx, client)
@@ -195,6 +204,10 @@ func (s *setup) startNomad(ctx context.Context) error {
 func linkPlugins() error {
 	const dir = nomadDataDir + "/plugins"
 	if err := os.MkdirAll(dir, 0o755); err != nil {
+		return err
+	}
+	// Tasks' files below it belong to root, so no other user may reach them.
+	if err := os.Chmod(nomadDataDir, 0o700); err != nil {
 		return err
 	}
 	for _, name := range plugins {

@@ -12,6 +12,8 @@ import (
 	"github.com/joulecloud/joule/driver/hostcall"
 	"github.com/joulecloud/joule/driver/release"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+
+	"github.com/zclconf/go-cty/cty"
 )
 
 const (
@@ -47,35 +49,73 @@ func (s *setup) awaitReady(ctx context.Context) error {
 		return nil
 	}
 	// After a restart, the servers' answer may still be about the services' last run.
-	var failures []string
-	var warned bool
+	var report *doctor.Report
 	passed, err := poll(ctx, restartWait, func() (_ bool, err error) {
-		failures, warned, err = examine(ctx)
-		return len(failures) == 0, err
+		report, err = doctor.Examine(ctx, doctor.Machine(release.Version()), doctorOptions)
+		return err == nil && len(failures(report)) == 0, err
 	})
-	switch {
-	case err != nil:
+	if err != nil {
 		return err
-	case !passed:
-		return fmt.Errorf("this machine can't earn yet:\n%s", strings.Join(failures, "\n"))
-	case warned:
+	}
+	if !passed {
+		return fmt.Errorf("this machine can't earn yet:\n%s", strings.Join(failures(report), "\n"))
+	}
+	warned := false
+	for _, f := range report.Findings {
+		if f.Advice != "" && isAboutGPUs(f) {
+			s.Say("  the CPUs are sold, but not every GPU: %s", describe(f))
+		}
+		warned = warned || f.Status == doctor.Warn
+	}
+	if warned {
 		s.Say("  it works; `joule doctor` shows what could be better")
 	}
 	return s.refresh(ctx)
 }
 
-// examine runs the checks of `joule doctor`.
-func examine(ctx context.Context) (failures []string, warned bool, _ error) {
-	report, err := doctor.Examine(ctx, doctor.Machine(release.Version()), doctor.Options{Config: ConfigFile, NomadAddr: "http://127.0.0.1:4646", Timeout: 10 * time.Second})
+var doctorOptions = doctor.Options{Config: ConfigFile, NomadAddr: "http://127.0.0.1:4646", Timeout: 10 * time.Second}
+
+// examineMachine refuses a machine that couldn't run tasks, before anything is changed or enrolled.
+func (s *setup) examineMachine(ctx context.Context) error {
+	file, err := readConfig()
 	if err != nil {
-		return nil, false, err
+		return err
 	}
+	// These keys may not be set yet, and their values don't matter here.
+	file.Body().SetAttributeValue("servers", stringList([]string{"https://localhost"}))
+	file.Body().SetAttributeValue("host", cty.StringVal("new"))
+	cfg, err := checkConfig(file)
+	if err != nil {
+		return err
+	}
+	if cfg.PlainProcesses {
+		return fmt.Errorf("%s has runner = \"process\", which would give customers this machine: remove that line", ConfigFile)
+	}
+	report, err := doctor.ExamineMachine(ctx, doctor.Machine(release.Version()), doctorOptions, cfg)
+	if err != nil {
+		return err
+	}
+	if found := failures(report); len(found) > 0 {
+		return fmt.Errorf("this machine can't run tasks, so nothing was changed:\n%s", strings.Join(found, "\n"))
+	}
+	return nil
+}
+
+// failures describes what keeps the host from selling its CPUs.
+func failures(report *doctor.Report) []string {
+	var found []string
 	for _, f := range report.Findings {
-		if warned = warned || f.Status == doctor.Warn; f.Status == doctor.Fail {
-			failures = append(failures, fmt.Sprintf("%s: %s\n  to do: %s", f.Check, f.Found, f.Advice))
+		if f.Status == doctor.Fail && !isAboutGPUs(f) {
+			found = append(found, describe(f))
 		}
 	}
-	return failures, warned, nil
+	return found
+}
+
+func isAboutGPUs(f doctor.Finding) bool { return f.Area == "gpu" || f.Check == "GPUs" }
+
+func describe(f doctor.Finding) string {
+	return fmt.Sprintf("%s: %s\n  to do: %s", f.Check, f.Found, f.Advice)
 }
 
 // drainAndRetire returns once the host has no open lease, so all of its work is paid and none is fined.

@@ -93,17 +93,24 @@ func (s *setup) keepRunning(ctx context.Context, unit, purpose string, files ...
 	if err := errors.Join(systemctl(ctx, "daemon-reload"), systemctl(ctx, "enable", "--quiet", unit)); err != nil {
 		return err
 	}
-	text, _ := run(ctx, "systemctl", "show", "--value", "--timestamp=us+utc", "--property=ExecMainStartTimestamp", unit)
-	started, _ := time.Parse("Mon 2006-01-02 15:04:05 MST", text)
-	outdated := slices.ContainsFunc(files, func(path string) bool {
-		info, err := os.Stat(path)
-		return err == nil && info.ModTime().After(started)
-	})
-	if !outdated && systemctl(ctx, "is-active", "--quiet", unit) == nil {
+	if !startedBefore(ctx, unit, files...) && systemctl(ctx, "is-active", "--quiet", unit) == nil {
 		return nil
 	}
 	s.Say("Starting %s, which %s.", unit, purpose)
 	return systemctl(ctx, "restart", unit)
+}
+
+// startedBefore reports whether one of the files has changed since a unit was started.
+func startedBefore(ctx context.Context, unit string, files ...string) bool {
+	text, _ := run(ctx, "systemctl", "show", "--value", "--timestamp=us+utc", "--property=ExecMainStartTimestamp", unit)
+	started, _ := time.Parse("Mon 2006-01-02 15:04:05 MST", text)
+	if started.IsZero() && systemctl(ctx, "is-active", "--quiet", unit) != nil {
+		return false
+	}
+	return slices.ContainsFunc(files, func(path string) bool {
+		info, err := os.Stat(path)
+		return err == nil && info.ModTime().After(started)
+	})
 }
 
 // checkPrograms finds what would stop a later step, before an invitation is used up.

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"os"
 	"runtime"
+	"strings"
 	"time"
 
 	"github.com/google/go-containerregistry/pkg/name"
@@ -66,6 +67,7 @@ func (s *setup) runTestTask(ctx context.Context) error {
 	if !s.host.TakesWork {
 		return nil
 	}
+	s.awaitGPUs(ctx)
 	task, err := hostcall.Call(ctx, s.cluster, hostcall.API.StartTestTask, s.cluster.Request("StartTestTask"))
 	switch {
 	case err != nil || task.State == "paid":
@@ -84,6 +86,7 @@ func (s *setup) runTestTask(ctx context.Context) error {
 	if task.State != "paid" {
 		return fmt.Errorf("the test task didn't finish: %s", task.Detail)
 	}
-	s.Say("  it ran for %.1f s and earned %s, before the operator's fee", float64(task.WallMs)/1000, money.Format(money.USD, task.ChargedNusd))
+	ran := strings.TrimSpace(fmt.Sprintf("%.1f s %s", float64(task.WallMs)/1000, task.Detail))
+	s.Say("  it ran for %s and earned %s, before the operator's fee", ran, money.Format(money.USD, task.ChargedNusd))
 	return nil
 }

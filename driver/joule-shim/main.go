@@ -2,6 +2,7 @@
 package main
 
 import (
+	"log"
 	"os"
 	"path/filepath"
 
@@ -14,6 +15,9 @@ func main() {
 		os.Exit(batchinit.Main(os.Args[1:], shim.Init))
 	}
 	if filepath.Base(os.Args[0]) == shim.TestTaskName {
+		if err := shim.OpenTestGPUs(); err != nil {
+			log.Fatal(err)
+		}
 		shim.RunTestTask()
 		return
 	}

@@ -47,6 +47,7 @@ type Task struct {
 	Capabilities []string // "CAP_…"; nil: DefaultCapabilities. See Capabilities
 	Ulimits      []Ulimit // further ones, and others for those that every task has
 	Seccomp      bool     // filter system calls; only where the runtime can
+	NoSetUID     bool     // it may not make files set-user-ID; needs Seccomp
 
 	Tmpfs       []Tmpfs
 	ShmBytes    int64             // size of /dev/shm; 0: 64 MiB
@@ -281,6 +282,9 @@ func (h Host) spec(t *Task) (s *specs.Spec, links map[string]string, err error) 
 		if s.Linux.Seccomp, err = seccompProfile(s); err != nil {
 			return nil, nil, err
 		}
+	}
+	if t.NoSetUID {
+		forbidSetUID(s)
 	}
 	return s, links, nil
 }

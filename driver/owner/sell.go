@@ -15,6 +15,10 @@ type Sell struct {
 	MemoryMiB int64    // 0: all but a share for the machine itself
 	GPUs      []string // UUIDs; nil: all; empty: none
 	When      Hours
+
+	SMTP         bool  // tasks may send mail from this machine's address
+	Bandwidth    int64 // bytes a second in each direction; 0: no limit
+	TrafficBytes int64 // in a calendar month, both directions together; 0: no limit
 }
 
 // Reserved is the rest of the machine, as Nomad's client { reserved { … } } takes it.

@@ -72,7 +72,7 @@ func gpuAttributes(info *hostapi.GPUInfo, set func(name string, a *nomadpb.Attri
 	var least *uint64 // memory
 	whole, parts, mig := 0, 0, false
 	for _, d := range info.Devices {
-		if d.Withheld != "" {
+		if d.Withheld != "" || slices.Contains(info.WithoutSpec, d.UUID) {
 			continue
 		}
 		if d.Parent != "" {

@@ -10,6 +10,7 @@ import (
 	"syscall"
 
 	"github.com/joulecloud/joule/driver/hostapi"
+	"github.com/joulecloud/joule/keepalive"
 )
 
 // defaultPath is hostd's PATH where the agent itself has none.
@@ -54,6 +55,11 @@ func hostdEnv(getenv func(string) string) []string {
 	env := []string{"PATH=" + path}
 	if home := getenv("HOME"); home != "" {
 		env = append(env, "HOME="+home)
+	}
+	for _, name := range keepalive.ProxyVariables {
+		if value := getenv(name); value != "" {
+			env = append(env, name+"="+value)
+		}
 	}
 	return env
 }

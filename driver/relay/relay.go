@@ -26,6 +26,8 @@ type Config struct {
 	// StandIn is set if hostd started the relay. It has no supervisor then, and exits by itself
 	// once it is orphaned.
 	StandIn bool
+	// Bandwidth limits users' connections, in bytes a second in each direction; 0: no limit.
+	Bandwidth int64
 }
 
 const (
@@ -50,6 +52,7 @@ type relay struct {
 func Run(ctx context.Context, cfg Config, log *slog.Logger) error {
 	r := &relay{cfg: cfg, log: log, began: machine.Boot(), hostd: hostapi.NewClient(cfg.Socket), tasks: newTasks(log),
 		statusChanged: make(chan struct{}, 1), leave: make(chan struct{})}
+	r.tasks.limit = newBandwidth(cfg.Bandwidth)
 	work, stop := context.WithCancelCause(context.WithoutCancel(ctx))
 	r.uplink = newUplinks(work, cfg.Key, r.tasks.serve, r.reportStatus, log)
 	r.callers = newCallers(work, r.uplink, r.reportStatus)

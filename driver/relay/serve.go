@@ -51,11 +51,12 @@ func (ts *tasks) serve(req tunnel.Request, user net.Conn) {
 			if t.traffic != nil {
 				_, _ = t.traffic.FromUsers(from), t.traffic.ToUsers(to) // a full disk ends no connection
 			}
+			ts.limit.wait(from, to)
 		})
 		return
 	}
 	if t.traffic != nil {
-		conn = countingConn{conn, t.traffic}
+		conn = countingConn{conn, t.traffic, ts.limit}
 	}
 	tunnel.Join(user, conn)
 }
@@ -119,12 +120,14 @@ func (t *task) connect() (conn net.Conn, refused *tunnel.Refused) {
 type countingConn struct {
 	net.Conn
 	traffic *traffic.Counter
+	limit   bandwidth
 }
 
 func (c countingConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
 	if n > 0 {
 		_ = c.traffic.ToUsers(n) // a full disk ends no connection
+		c.limit.wait(0, n)
 	}
 	return n, err
 }
@@ -133,6 +136,7 @@ func (c countingConn) Write(b []byte) (int, error) {
 	n, err := c.Conn.Write(b)
 	if n > 0 {
 		_ = c.traffic.FromUsers(n)
+		c.limit.wait(n, 0)
 	}
 	return n, err
 }

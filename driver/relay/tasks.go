@@ -20,6 +20,7 @@ const lapsedEvery = 100 * time.Millisecond
 // tasks holds this host's tasks that have a service, and their streams.
 type tasks struct {
 	log     *slog.Logger
+	limit   bandwidth
 	drained chan struct{} // has one element after a draining task's last stream has ended
 
 	mu      sync.Mutex

@@ -10,6 +10,7 @@ import (
 
 	"connectrpc.com/connect"
 
+	"github.com/joulecloud/joule/keepalive"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/frames"
 )
@@ -27,7 +28,7 @@ type httpCarrier = *connect.BidiStreamForClientSimple[joulev1.SessionUp, joulev1
 // openCarrier connects to a server. The carrier ends with ctx.
 func (s *Sessions) openCarrier(ctx context.Context, srv *server) (carrier, error) {
 	if u, err := url.Parse(srv.url); err == nil && u.Scheme == "https" {
-		conn, err := dial(ctx, "tcp", net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), "443")))
+		conn, err := keepalive.DialProxied(ctx, dial, net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), "443")))
 		if err != nil {
 			return nil, err
 		}

@@ -156,10 +156,19 @@ func newTransport(caFile string, silence time.Duration) (*http.Transport, error)
 	return &http.Transport{
 		HTTP2:               keepalive.HTTP2(silence),
 		DialContext:         dial,
+		Proxy:               proxyForTLS,
 		Protocols:           &protocols,
 		TLSClientConfig:     tlsConfig,
 		TLSHandshakeTimeout: handshakeMax,
 	}, nil
+}
+
+// proxyForTLS ignores HTTP_PROXY, since proxies don't carry HTTP/2 without TLS.
+func proxyForTLS(req *http.Request) (*url.URL, error) {
+	if req.URL.Scheme != "https" {
+		return nil, nil
+	}
+	return http.ProxyFromEnvironment(req)
 }
 
 const handshakeMax = 5 * time.Second

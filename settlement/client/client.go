@@ -78,6 +78,7 @@ func newTransport(addr, caFile string) (*http.Transport, error) {
 		protocols.SetUnencryptedHTTP2(true)
 	case "https":
 		protocols.SetHTTP2(true)
+		tr.DialContext = dialServer
 		if tr.TLSClientConfig, err = tlsConfig(caFile); err != nil {
 			return nil, err
 		}

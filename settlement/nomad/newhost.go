@@ -37,12 +37,15 @@ func (c *Client) ClientSettings(ctx context.Context) (s ClientSettings, err erro
 func TestJob(host string) string { return "test-" + host }
 
 // StartTestTask runs the image that `joule join` leaves on a host, with a network as customers'
-// tasks have. It replaces an earlier try.
+// tasks have, and with a GPU if the host has one free. It replaces an earlier try.
 func (c *Client) StartTestTask(ctx context.Context, namespace, host string) error {
 	ctx, cancel := context.WithTimeout(ctx, c.timeout)
 	defer cancel()
 	task := api.NewTask("test", "joule").Require(&api.Resources{CPU: new(100), MemoryMB: new(64)})
 	task.Config = map[string]any{"image": "docker-archive:/var/lib/joule/test-image/test.tar", "budget": "0.10"}
+	if c.hasFreeGPU(ctx, host) {
+		task.Resources.Devices = []*api.RequestedDevice{{Name: "nvidia/gpu", Count: new(uint64(1))}}
+	}
 	group := api.NewTaskGroup("test", 1).AddTask(task)
 	group.Networks = []*api.NetworkResource{{Mode: "bridge"}}
 	group.RestartPolicy = &api.RestartPolicy{Attempts: new(0), Mode: new("fail")}
@@ -53,6 +56,26 @@ func (c *Client) StartTestTask(ctx context.Context, namespace, host string) erro
 	_, _, _ = c.api.Jobs().Deregister(*job.ID, true, opts) // there may be none
 	_, _, err := c.api.Jobs().Register(job, opts)
 	return callError(err, "start the test task")
+}
+
+// hasFreeGPU reports whether Nomad could give a task on the host a GPU now.
+func (c *Client) hasFreeGPU(ctx context.Context, host string) bool {
+	nodes, _ := c.Nodes(ctx) // without them, the test task gets no GPU
+	for _, node := range nodes {
+		if node.Host == host && !node.Down && node.HasFreeGPU() {
+			return true
+		}
+	}
+	return false
+}
+
+// HasFreeGPU reports whether the node's device plugin has a GPU that no allocation holds.
+func (n *Node) HasFreeGPU() bool {
+	var used Amount
+	for _, amount := range n.Allocs {
+		used.Add(amount)
+	}
+	return n.Total.GPUs > used.GPUs
 }
 
 // TestTaskState returns "none", "pending", "failed" or "complete", and the event that says most about it.

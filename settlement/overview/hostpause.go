@@ -28,7 +28,11 @@ func (h *host) pauseCondition() *joulev1.Condition {
 		detail = "it is switched off or offline"
 	}
 	if until := h.node.Pause.Until; !until.IsZero() {
-		return condition(idle, "paused until "+until.Format("15:04"), detail, "It then takes work again by itself.")
+		layout := "15:04"
+		if time.Until(until) > 25*time.Hour { // its monthly traffic is used up
+			layout = "2 January"
+		}
+		return condition(idle, "paused until "+until.Format(layout), detail, "It then takes work again by itself.")
 	}
 	return condition(idle, "paused", detail, "To take work again, run `joule resume` on the machine.")
 }
@@ -45,4 +49,19 @@ func (o *Overview) nodesIfSilent(ctx context.Context) map[string]*nomad.Node {
 		return nil
 	}
 	return o.knownNodes(ctx)
+}
+
+// Resting returns, by host name, why hosts that are paused or drained get no work. It is empty if
+// Nomad doesn't answer.
+func (o *Overview) Resting(ctx context.Context) map[string]string {
+	reasons := map[string]string{}
+	for name, node := range o.knownNodes(ctx) {
+		switch {
+		case node.Pause != nil:
+			reasons[name] = "it is paused by its owner"
+		case !node.Open:
+			reasons[name] = "it is drained"
+		}
+	}
+	return reasons
 }

@@ -80,3 +80,9 @@ func (o *Overview) JoinedHost(ctx context.Context, id ledger.HostID) (out *joule
 	})
 	return out, err
 }
+
+// HasFreeGPU reports whether Nomad could give a task on the host a GPU now.
+func (o *Overview) HasFreeGPU(ctx context.Context, host string) bool {
+	node := o.knownNodes(ctx)[host]
+	return node != nil && node.HasFreeGPU()
+}

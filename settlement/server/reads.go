@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"encoding/hex"
 	"time"
@@ -40,6 +41,7 @@ func (s *Server) part(ctx context.Context, fn func(*ledger.Ledger) error) error 
 // ListHosts implements SettlementServiceHandler.
 func (s *Server) ListHosts(ctx context.Context, r *joulev1.ListHostsRequest) (*joulev1.ListHostsResponse, error) {
 	var of ledger.SupplierID
+	resting := s.overview.Resting(ctx)
 	page, more, err := list(ctx, s, r.AfterId, r.PageSize, func(l *ledger.Ledger) (uint32, error) {
 		if r.Supplier != "" {
 			sup, ok := l.Supplier(r.Supplier)
@@ -55,7 +57,7 @@ func (s *Server) ListHosts(ctx context.Context, r *joulev1.ListHostsRequest) (*j
 			return nil
 		}
 		v := &joulev1.Host{Id: id, Name: h.Name, Supplier: n.supplier(h.Supplier), Class: className(h.Class), OpenLeases: h.OpenLeases, Retired: h.Retired,
-			Refused: n.l.Refused(h.ID), StandbyPercent: uint32(h.StandbyPercent), PublicKey: h.PublicKey[:]}
+			Refused: cmp.Or(n.l.Refused(h.ID), resting[h.Name]), StandbyPercent: uint32(h.StandbyPercent), PublicKey: h.PublicKey[:]}
 		if h.HasOffer {
 			v.Offer = joulev1.NewPrices(h.Offer.With(h.ExtraOffer))
 			v.GpuPrices = overview.GPUPrices(n.l, h.ID)

@@ -12,6 +12,9 @@ import (
 // testCustomer pays for new hosts' test tasks, if the operator has created it.
 const testCustomer = "joule-test"
 
+// withGPU is the detail of a paid test task that had a GPU.
+const withGPU = "on a GPU"
+
 const testBudget = 100_000_000 // nUSD, as in the job
 
 // StartTestTask implements JoinServiceHandler.
@@ -21,8 +24,13 @@ func (s *Server) StartTestTask(ctx context.Context, r *joulev1.HostRequest) (*jo
 		return nil, err
 	}
 	task, namespace, err := s.testTask(ctx, host.Name)
-	if err != nil || task.State != "none" && task.State != "failed" {
-		return task, err
+	if err != nil {
+		return nil, err
+	}
+	// A host that has passed without a GPU is tested again once it sells one.
+	untestedGPU := task.State == "paid" && task.Detail != withGPU && s.overview.HasFreeGPU(ctx, host.Name)
+	if task.State != "none" && task.State != "failed" && !untestedGPU {
+		return task, nil
 	}
 	return testTaskOr(&joulev1.TestTask{State: "pending"}, s.cfg.NewHosts.StartTestTask(ctx, namespace, host.Name))
 }
@@ -62,6 +70,9 @@ func (s *Server) testTask(ctx context.Context, host string) (_ *joulev1.TestTask
 	switch {
 	case lease.Reason == ledger.CloseFinished && (task.State == "complete" || task.State == "none"):
 		task = &joulev1.TestTask{State: "paid", WallMs: lease.Billed.WallMs, ChargedNusd: int64(lease.ChargedNUSD)}
+		if lease.Resources.GPUs > 0 {
+			task.Detail = withGPU
+		}
 	case task.State == "complete" && lease.ID != 0 && lease.Reason == ledger.CloseNone:
 		task.State = "pending" // its last usage record is on its way
 	case task.State == "complete":

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/yamux"
+
+	"github.com/joulecloud/joule/keepalive"
 )
 
 const (
@@ -66,8 +68,13 @@ func Dial(ctx context.Context, addr string, gateway ed25519.PublicKey, host ed25
 	}
 	ctx, cancel := context.WithTimeout(ctx, handshakeWait)
 	defer cancel()
-	c, err := (&tls.Dialer{Config: cfg}).DialContext(ctx, "tcp", addr)
+	raw, err := keepalive.DialProxied(ctx, new(net.Dialer).DialContext, addr)
 	if err != nil {
+		return fail(err)
+	}
+	c := tls.Client(raw, cfg)
+	if err := c.HandshakeContext(ctx); err != nil {
+		_ = raw.Close()
 		return fail(err)
 	}
 	// The gateway first answers whether it accepts this host.

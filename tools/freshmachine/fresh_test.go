@@ -82,6 +82,14 @@ func hostsLife(operator, host *machine, person string) {
 	}
 	host.run("echo nonsense >/etc/joule/nomad/client.hcl; systemctl stop joule-hostd; joule join", "Starting joule-hostd.*wrote /etc/joule/nomad/client.hcl.*Starting nomad.*takes work")
 
+	// A network in the bridge's range appears.
+	host.run("ip route add blackhole 172.26.70.0/24; joule join; grep subnet /etc/joule/nomad/client.hcl", "Tasks get addresses in.*172.26.240.0/20")
+	host.run("iptables -A OUTPUT -p tcp --dport 4647 -j REJECT; ! joule join; iptables -F OUTPUT", `can't reach.*:4647`)
+	// An upgrade leaves no old program running, although this machine has no /bin/kill.
+	host.run("dpkg -i ./joule-*.deb", "")
+	host.await(`! ls -l /proc/*/exe 2>/dev/null | grep -E '(joule|nomad).*deleted'`, "")
+	host.await("joule doctor", "this host is ready")
+
 	host.powerOff()
 	host.boot()
 	operator.run("nomad job run -detach work.nomad.hcl", "")
@@ -90,6 +98,7 @@ func hostsLife(operator, host *machine, person string) {
 	host.await("systemd-inhibit --list", "(?i)joule.*sleep")
 	host.Log(host.run("joule pause; joule join", ".*paused.*"))
 	host.await("systemd-inhibit --list", "No inhibitors")
+	operator.await("joule host list", name+` [^\n]*no: it is paused`)
 	host.run(`printf 'sell {\ncores = 1\nmemory = "1GiB"\n}\n' >>/etc/joule/hostd.hcl; joule join; joule resume`, "wrote /etc/joule/nomad/client.hcl")
 	operator.await("nomad node status -json $(nomad node status -quiet -filter 'Name == \""+name+"\"')", `"cpu.reservablecores": "1"`)
 	operator.await("joule lease list --open", "work")

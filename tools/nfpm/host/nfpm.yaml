@@ -15,7 +15,7 @@ depends:
 recommends:
   - chrony | time-daemon
 contents:
-  - src: build/bin/nomad
+  - src: build/release/nomad
     dst: /usr/lib/joule/nomad
     file_info: {mode: 0755}
   - src: tools/nfpm/host/nomad.txt

@@ -102,6 +102,19 @@ func main() {
 		for _, path := range os.Args[2:] {
 			look(path)
 		}
+	case "setuid": // makes each of the files set-user-ID, in each way that there is
+		for _, path := range os.Args[2:] {
+			_, err := os.OpenFile(path+"-new", os.O_CREATE, 0o755|os.ModeSetuid)
+			say("create %s: %v", path, err == nil)
+			say("write %s: %v", path, os.WriteFile(path, nil, 0o755) == nil && os.Chmod(path, 0o700) == nil)
+			say("chmod %s: %v", path, os.Chmod(path, 0o755|os.ModeSetuid) == nil)
+		}
+	case "shm":
+		var fs syscall.Statfs_t
+		err := syscall.Statfs("/dev/shm", &fs)
+		say("shm %d MiB %v", fs.Blocks*uint64(fs.Bsize)>>20, err)
+		link, err := os.Readlink(os.Args[2])
+		say("link %s %v", link, err)
 	case "write":
 		say("write %s: %v", os.Args[2], os.WriteFile(os.Args[2], []byte(os.Args[3]), 0o644))
 	case "serve":

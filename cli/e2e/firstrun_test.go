@@ -1,0 +1,125 @@
+package e2e
+
+import (
+	"bufio"
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/joulecloud/joule/cli/demo"
+)
+
+// plainDemo prepares a demo without containers, which any user can run. Its cluster's
+// directory is below the returned one.
+func plainDemo(t *testing.T, out string) (cmd *exec.Cmd, tmp string) {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("needs a whole cluster: not with -short")
+	}
+	p, err := builtPrograms()
+	if errors.Is(err, errNeeds) {
+		t.Skip(err)
+	}
+	succeed(t, err)
+	tmp, err = os.MkdirTemp("/tmp", "first")
+	succeed(t, err)
+	t.Cleanup(func() { succeed(t, os.RemoveAll(tmp)) })
+	cmd = exec.CommandContext(t.Context(), p.Joule, "demo", "-runner", "process", "-nomad", p.Nomad, "-out", out)
+	cmd.Env = append(os.Environ(), "TMPDIR="+tmp)
+	return cmd, tmp
+}
+
+// wantNothingLeft checks that no file or process of a demo's cluster remains.
+func wantNothingLeft(t *testing.T, tmp string) {
+	t.Helper()
+	if left, _ := os.ReadDir(tmp); len(left) > 0 {
+		t.Errorf("files are left: %v", left)
+	}
+	commands, _ := filepath.Glob("/proc/[0-9]*/cmdline")
+	for _, file := range commands {
+		if text, _ := os.ReadFile(file); bytes.Contains(text, []byte(tmp+"/")) {
+			t.Errorf("still running: %q", text)
+		}
+	}
+}
+
+func TestDemoWithoutContainers(t *testing.T) {
+	besideOthers(t)
+	out := t.TempDir()
+	notes := filepath.Join(out, "notes.txt")
+	succeed(t, os.WriteFile(notes, []byte("mine"), 0o644))
+	cmd, tmp := plainDemo(t, out)
+	output, err := cmd.CombinedOutput()
+	if err != nil || !bytes.Contains(output, []byte("no isolation")) {
+		t.Fatalf("got %v:\n%s", err, output)
+	}
+	var bill demo.Bill
+	text, err := os.ReadFile(filepath.Join(out, "bill.json"))
+	succeed(t, errors.Join(err, json.Unmarshal(text, &bill)))
+	checkBill(t, bill, 2)
+	for _, l := range bill.Leases {
+		if least := map[string]uint64{"crowd": 2320, "datacenter": 4190}[l.Class]; l.WallMs < least {
+			t.Errorf("%s: billed %d ms for a sleep of %d", l.Host, l.WallMs, least)
+		}
+	}
+	if !exists(notes) {
+		t.Error("the demo removed a file that it didn't write")
+	}
+	wantNothingLeft(t, tmp)
+}
+
+func TestCrashedDemoLeavesNothing(t *testing.T) {
+	besideOthers(t)
+	cmd, tmp := plainDemo(t, t.TempDir())
+	var stderr strings.Builder
+	cmd.Stderr = &stderr
+	stdout, err := cmd.StdoutPipe()
+	succeed(t, errors.Join(err, cmd.Start()))
+	for lines := bufio.NewScanner(stdout); lines.Scan(); {
+		if !strings.Contains(lines.Text(), "joule pool status") { // a task runs, and another is frozen
+			continue
+		}
+		owners, _ := filepath.Glob(filepath.Join(tmp, "*", "owner"))
+		if len(owners) != 1 {
+			t.Fatalf("got the clusters %q, want one", owners)
+		}
+		owner, err := os.ReadFile(owners[0])
+		succeed(t, err)
+		pid, err := strconv.Atoi(strings.Fields(string(owner))[0])
+		succeed(t, errors.Join(err, syscall.Kill(pid, syscall.SIGKILL)))
+	}
+	if err := cmd.Wait(); err == nil || !strings.Contains(stderr.String(), "SIGKILL") {
+		t.Errorf("got %v: %s", err, &stderr)
+	}
+	wantNothingLeft(t, tmp)
+}
+
+// Each fault of a machine is named with its remedy before anything is built.
+func TestPreflight(t *testing.T) {
+	root, err := moduleRoot()
+	succeed(t, err)
+	empty := t.TempDir()
+	for _, tt := range []struct {
+		env        []string
+		args, want string
+	}{
+		{[]string{"GO=no-such-go"}, "build", "install Go"},
+		{[]string{"GOCACHE=/proc/cache"}, "build", "set HOME or GOCACHE"},
+		{[]string{"GOMODCACHE=" + empty, "GOPROXY=off"}, "build", "go online"},
+		{[]string{"CC=no-such-cc"}, fmt.Sprintf("cluster %s/nomad", empty), "install gcc"},
+	} {
+		cmd := exec.CommandContext(t.Context(), "tools/preflight.sh", strings.Fields(tt.args)...)
+		cmd.Dir, cmd.Env = root, append(os.Environ(), tt.env...)
+		if out, err := cmd.CombinedOutput(); err == nil || !strings.Contains(string(out), tt.want) {
+			t.Errorf("%v: got %v: %s", tt.env, err, out)
+		}
+	}
+}
