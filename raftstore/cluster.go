@@ -62,11 +62,14 @@ func (s *Store) LeaderTerm() uint64 {
 
 // IsLeader reports whether this server takes itself for the leader. It may
 // have been superseded: see VerifyRead.
-func (s *Store) IsLeader() bool { return s.raft.State() == raft.Leader }
+func (s *Store) IsLeader() bool { return s.raft.State() == raft.Leader && !s.steppedAside() }
 
 // Leader returns the leader as far as this server knows; "" twice if it knows
 // none.
 func (s *Store) Leader() (id, addr string) {
+	if s.steppedAside() {
+		return "", ""
+	}
 	a, i := s.raft.LeaderWithID()
 	return string(i), string(a)
 }
@@ -179,6 +182,9 @@ func (s *Store) Stats() Stats {
 		LastIndex:    s.raft.LastIndex(),
 		CommitIndex:  s.raft.CommitIndex(),
 		AppliedIndex: s.AppliedIndex(),
+	}
+	if s.steppedAside() {
+		st.State = raft.Follower.String()
 	}
 	st.LeaderID, st.LeaderAddr = s.Leader()
 	m := s.raft.Stats()

@@ -77,6 +77,7 @@ type Config struct {
 	EnqueueTimeout   time.Duration // how long Propose waits for room in the queue
 	RPCTimeout       time.Duration // of one call to a peer; snapshots get it once per 256 KiB
 	CloseGrace       time.Duration // how long Close waits for proposals in flight
+	StallAfter       time.Duration // for which a write may wait until the disk counts as stalled; 0: a second
 	MaxAppendEntries int           // entries in one write, call and apply batch; at most 1024
 	LogCacheEntries  int           // recent entries kept in memory
 
@@ -120,6 +121,7 @@ func Default() Config {
 		EnqueueTimeout:    10 * time.Second,
 		RPCTimeout:        10 * time.Second,
 		CloseGrace:        2 * time.Second,
+		StallAfter:        3 * time.Second,
 		MaxAppendEntries:  512,
 		LogCacheEntries:   512,
 		SnapshotInterval:  2 * time.Minute,

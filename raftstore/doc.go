@@ -27,8 +27,11 @@
 //   - A read point (VerifyRead) that also holds right after an election: the
 //     library's VerifyLeader alone does not wait for the entries of earlier
 //     Raft terms.
+//   - A follower answers its leader's heartbeats while it installs a snapshot
+//     (inbound.go).
+//   - A leader whose disk has stalled can step aside (stall.go).
 //   - One process per directory, by a lock file.
 //
-// Leadership transfer is not offered: an interrupted one leaves a leader that
+// The library's leadership transfer is not used: an interrupted one leaves a leader that
 // refuses every proposal (hashicorp/raft#696).
 package raftstore

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"time"
 
 	"github.com/hashicorp/raft"
 	wal "github.com/hashicorp/raft-wal"
@@ -50,6 +51,7 @@ type failStop struct {
 	mark    mark // without a file: none
 	covered covered
 	f       *failure
+	timer   writeTimer // of appends and stable values, for which the main loop waits
 }
 
 var (
@@ -128,6 +130,8 @@ func (s *failStop) StoreLogs(logs []*raft.Log) error {
 	for i, l := range logs {
 		sealed[i] = sealEntry(l)
 	}
+	s.timer.begin(time.Now())
+	defer func() { s.timer.end(time.Now()) }()
 	return s.write("write log", func() error {
 		if err := s.store.StoreLogs(sealed); err != nil || len(logs) == 0 {
 			return err
@@ -155,6 +159,8 @@ func (s *failStop) DeleteRange(min, max uint64) error {
 }
 
 func (s *failStop) Set(key, val []byte) error {
+	s.timer.begin(time.Now())
+	defer func() { s.timer.end(time.Now()) }()
 	return s.write(fmt.Sprintf("write stable key %q", key), func() error { return s.store.Set(key, sealValue(key, val)) })
 }
 

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"sync/atomic"
+	"time"
 
 	"github.com/hashicorp/raft"
 )
@@ -53,6 +54,7 @@ type fsm struct {
 	applied  progress
 	command  atomic.Uint64 // index of the last entry that the state machine was shown
 	busy     atomic.Bool   // a batch is being applied
+	timer    writeTimer    // of each entry that is applied
 	running  atomic.Bool   // set when the library begins to run
 	fatal    func(error)
 	restored func() // told of each restore while the store runs
@@ -78,7 +80,9 @@ func (f *fsm) ApplyBatch(logs []*raft.Log) []any {
 	var last uint64
 	for i, l := range logs {
 		if l.Type == raft.LogCommand {
+			f.timer.begin(time.Now())
 			out[i] = f.sm.Apply(l.Index, l.Data)
+			f.timer.end(time.Now())
 			last = l.Index
 		}
 	}

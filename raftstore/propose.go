@@ -23,6 +23,9 @@ func (s *Store) Propose(ctx context.Context, data []byte) (result any, index uin
 	if len(data) > EntryBytesMax {
 		return nil, 0, fmt.Errorf("propose %d bytes (the limit is %d): %w", len(data), EntryBytesMax, ErrTooLarge)
 	}
+	if s.steppedAside() {
+		return nil, 0, s.notLeader()
+	}
 	var f raft.ApplyFuture
 	err = s.await(ctx, func() error {
 		timeout := s.cfg.EnqueueTimeout
@@ -53,6 +56,7 @@ func (s *Store) await(ctx context.Context, op func() error) error {
 	if !s.inflight.add() {
 		return s.downErr()
 	}
+	abandoned := s.abandoned.next()
 	done := make(chan error, 1)
 	go func() {
 		defer s.inflight.remove()
@@ -63,6 +67,8 @@ func (s *Store) await(ctx context.Context, op func() error) error {
 		return err
 	case <-ctx.Done():
 		return ctx.Err()
+	case <-abandoned:
+		return raft.ErrLeadershipLost
 	case <-s.down:
 		select {
 		case err := <-done: // answered at the same moment

@@ -11,6 +11,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -33,6 +34,7 @@ type Store struct {
 	trans    Transport
 	net      *raft.NetworkTransport // trans without its wrapping; nil: an injected one
 	addr     string                 // of trans
+	inbound  *inbound               // trans as the library has it
 	named    *named                 // trans where it has a Mux
 	admitted atomic.Bool            // this server is, or was, a member of the cluster
 	shutdown func() raft.Future     // once
@@ -42,6 +44,8 @@ type Store struct {
 	markFile io.Closer // nil: an injected one
 
 	leadership leadership
+	handedOver atomic.Uint64 // the last Raft term in which HandOver succeeded
+	abandoned  leadership    // changes at each HandOver, which ends the waits for the library
 
 	inflight inflight      // goroutines that wait for the library
 	down     chan struct{} // closed when nothing more is answered
@@ -129,14 +133,14 @@ func open(cfg Config, sm StateMachine, log *slog.Logger, wrap func(Transport) Tr
 	if err != nil {
 		return nil, err
 	}
-	asked := newVotes(s.trans)
-	if s.raft, err = newRaft(rc, s.fsm, cache, store, covering, asked); err != nil {
+	s.inbound = newInbound(s.trans, s.cfg.RPCTimeout)
+	if s.raft, err = newRaft(rc, s.fsm, cache, store, covering, s.inbound); err != nil {
 		if s.fsm.refused != nil { // the library only says that there is no good snapshot
 			err = fmt.Errorf("%w: %w", err, s.fsm.refused)
 		}
 		return nil, err
 	}
-	go asked.pass(s.raft, s.down)
+	go s.inbound.pass(s.raft, s.down)
 	if _, member := s.Self(); member {
 		s.Admitted()
 	}
@@ -380,6 +384,10 @@ const restoreGap = 1 << 16
 // place in the log. Only the leader can; it returns when a majority has it.
 // Entries that are proposed meanwhile may be lost. A state that the state
 // machine refuses stops this server: it is to be checked before.
+//
+// ErrBusy says that a change of the servers isn't committed yet, and nothing has happened.
+// With ErrLeadershipLost the index is returned too. This server has the state then,
+// and the cluster has it if the next leader has reached that index.
 func (s *Store) Restore(ctx context.Context, r io.Reader, size int64) (index uint64, err error) {
 	if !s.IsLeader() {
 		return 0, s.notLeader()
@@ -394,6 +402,12 @@ func (s *Store) Restore(ctx context.Context, r io.Reader, size int64) (index uin
 		}
 		return s.raft.Restore(meta, io.MultiReader(bytes.NewReader(header), r), timeout)
 	})
+	if err != nil && s.CommandIndex() >= index && s.stopped() == nil {
+		return index, ErrLeadershipLost
+	}
+	if err != nil && strings.HasPrefix(err.Error(), "cannot restore snapshot now") { // the library has no variable for it
+		return 0, ErrBusy
+	}
 	if err != nil {
 		return 0, s.opError("restore", err)
 	}

@@ -11,34 +11,6 @@ import (
 // removed server gains nothing: nobody votes while there is a leader, and later its log is
 // too old.
 
-// votes is a transport that relabels requests for votes.
-type votes struct {
-	Transport
-	calls chan raft.RPC
-}
-
-func newVotes(t Transport) *votes { return &votes{Transport: t, calls: make(chan raft.RPC)} }
-
-// Consumer implements raft.Transport.
-func (v *votes) Consumer() <-chan raft.RPC { return v.calls }
-
-// pass hands the calls on until the store is down.
-func (v *votes) pass(r *raft.Raft, down <-chan struct{}) {
-	for {
-		select {
-		case call := <-v.Transport.Consumer():
-			call.Command = fromVoter(call.Command, r)
-			select {
-			case v.calls <- call:
-			case <-down:
-				return
-			}
-		case <-down:
-			return
-		}
-	}
-}
-
 // fromVoter returns a copy of a request for a vote with its sender replaced by voterID, and
 // other commands unchanged. It copies because in-memory transports share the command.
 func fromVoter(command any, r *raft.Raft) any {

@@ -65,7 +65,9 @@ type Agent struct {
 	log    *slog.Logger
 	http   *http.Server
 	client *http.Client
-	served chan struct{}
+	// bulkClient has connections of its own, so that questions don't wait behind a journal or a backup.
+	bulkClient *http.Client
+	served     chan struct{}
 
 	clients sync.Map // by address: see at
 
@@ -91,7 +93,7 @@ type Agent struct {
 // Start serves PeerService on mux, which it does not close.
 func Start(cfg Config, mux *raftstore.Mux, log *slog.Logger) *Agent {
 	a := &Agent{cfg: cfg, mux: mux, log: log, peers: map[string]*peer{}, served: make(chan struct{})}
-	a.client = newHTTPClient(mux)
+	a.client, a.bulkClient = newHTTPClient(mux, pingAfter), newHTTPClient(mux, bulkPingAfter)
 	a.http = &http.Server{
 		Handler:           a.handler(),
 		Protocols:         new(http.Protocols),
@@ -114,6 +116,7 @@ func (a *Agent) Close() error {
 	err := a.http.Close()
 	<-a.served
 	a.client.CloseIdleConnections()
+	a.bulkClient.CloseIdleConnections()
 	return err
 }
 
@@ -155,6 +158,11 @@ func (a *Agent) describe() *joulev1.DescribeResponse {
 	d.AppliedIndex, d.SnapshotIndex = st.AppliedIndex, st.SnapshotIndex
 	if st.LastContact >= 0 {
 		d.LastContactMs = st.LastContact.Milliseconds()
+	}
+	d.Installing = n.Store().Installing()
+	d.DiskStalledMs = n.Store().DiskStalled().Milliseconds()
+	if d.DiskStalledMs > 0 {
+		return d // the write may hold the ledger's lock
 	}
 	block, digest := n.Position()
 	d.Block, d.Digest = block, digest[:]

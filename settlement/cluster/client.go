@@ -26,16 +26,19 @@ const (
 	messageBytesMax = 64 << 20 // one block of the journal is far below
 	// fetchTimeout bounds how long a server that has the blocks is looked for.
 	fetchTimeout = 2 * time.Minute
+	// A silent connection is pinged after this time, and closed after as much again. On a slow
+	// link, the ping waits behind the data of a transfer.
+	pingAfter, bulkPingAfter = 3 * time.Second, 30 * time.Second
 )
 
-func newHTTPClient(mux *raftstore.Mux) *http.Client {
+func newHTTPClient(mux *raftstore.Mux, ping time.Duration) *http.Client {
 	protocols := new(http.Protocols)
 	protocols.SetUnencryptedHTTP2(true)
 	return &http.Client{Transport: &http.Transport{
 		Protocols:   protocols,
 		DialContext: func(ctx context.Context, _, addr string) (net.Conn, error) { return mux.DialPeer(ctx, addr) },
 		// A server that went without a word is noticed.
-		HTTP2: &http.HTTP2Config{SendPingTimeout: 3 * time.Second, PingTimeout: 3 * time.Second},
+		HTTP2: &http.HTTP2Config{SendPingTimeout: ping, PingTimeout: ping},
 	}}
 }
 
@@ -45,13 +48,14 @@ func (a *Agent) at(addr string) joulev1connect.PeerServiceClient {
 	if c, ok := a.clients.Load(addr); ok {
 		return c.(joulev1connect.PeerServiceClient)
 	}
-	c, _ := a.clients.LoadOrStore(addr, a.bulk(addr, connect.WithAcceptCompression("gzip", nil, nil)))
+	c, _ := a.clients.LoadOrStore(addr,
+		joulev1connect.NewPeerServiceClient(a.client, "http://"+addr, connect.WithAcceptCompression("gzip", nil, nil), connect.WithReadMaxBytes(messageBytesMax)))
 	return c.(joulev1connect.PeerServiceClient)
 }
 
 // bulk is at for much at once.
-func (a *Agent) bulk(addr string, opts ...connect.ClientOption) joulev1connect.PeerServiceClient {
-	return joulev1connect.NewPeerServiceClient(a.client, "http://"+addr, append(opts, connect.WithReadMaxBytes(messageBytesMax))...)
+func (a *Agent) bulk(addr string) joulev1connect.PeerServiceClient {
+	return joulev1connect.NewPeerServiceClient(a.bulkClient, "http://"+addr, connect.WithReadMaxBytes(messageBytesMax))
 }
 
 func (a *Agent) ask(ctx context.Context, addr string) (*joulev1.DescribeResponse, error) {

@@ -365,7 +365,7 @@ func TestDeadServerIsRemoved(t *testing.T) {
 // Servers that don't agree on how many they are don't begin.
 func TestNoAgreementNoCluster(t *testing.T) {
 	t.Parallel()
-	b := &boxes{t: t, expect: 3}
+	b := &boxes{t: t, expect: 3, wrap: unwrapped}
 	b.change = func(c *cluster.Config, _ *node.Config) {
 		if c.ID == "s3" {
 			c.BootstrapExpect = 2

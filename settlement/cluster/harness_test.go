@@ -40,12 +40,19 @@ type boxes struct {
 	expect int
 	all    []*box
 	change func(*cluster.Config, *node.Config)
+	wrap   func(node.Peers) node.Peers
 }
 
 // newBoxes makes n servers that begin together and starts them.
 func newBoxes(t *testing.T, n int, change func(*cluster.Config, *node.Config)) *boxes {
 	t.Helper()
-	b := &boxes{t: t, expect: n, change: change}
+	return newBoxesWith(t, n, unwrapped, change)
+}
+
+// newBoxesWith is newBoxes with something between each node and its agent.
+func newBoxesWith(t *testing.T, n int, wrap func(node.Peers) node.Peers, change func(*cluster.Config, *node.Config)) *boxes {
+	t.Helper()
+	b := &boxes{t: t, expect: n, change: change, wrap: wrap}
 	for i := range n {
 		b.add(fmt.Sprint("s", i+1))
 	}
@@ -114,7 +121,7 @@ func (b *boxes) open(i int, first bool) error {
 		b.change(&cc, &nc)
 	}
 	x.agent = cluster.Start(cc, x.mux, b.log(i))
-	nc.Peers = x.agent
+	nc.Peers = b.wrap(x.agent)
 	if first {
 		ctx, cancel := context.WithTimeout(b.t.Context(), limit)
 		defer cancel()
@@ -299,3 +306,5 @@ func (b *boxes) quiet(except int) {
 		}
 	}
 }
+
+func unwrapped(p node.Peers) node.Peers { return p }

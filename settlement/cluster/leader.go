@@ -91,7 +91,7 @@ func (a *Agent) sendBackup(ctx context.Context, addr, path string) (index uint64
 		return 0, err
 	}
 	defer f.Close()
-	s, err := a.at(addr).Restore(ctx)
+	s, err := a.bulk(addr).Restore(ctx)
 	if err != nil {
 		return 0, fromLeader(addr, err)
 	}

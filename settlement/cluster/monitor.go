@@ -43,6 +43,19 @@ type peer struct {
 	kept   time.Time                 // since when it has kept up; zero: it hasn't
 	proven uint64                    // the last block at which its history was compared and the same
 	apart  string                    // how its history or state differs; empty: it doesn't
+
+	roundTrips []time.Duration // of the last questions
+}
+
+// roundTripsKept is how many questions a round trip is taken from.
+const roundTripsKept = 10
+
+// roundTrip returns the shortest recent round trip, since the others include waiting.
+func (p *peer) roundTrip() time.Duration {
+	if len(p.roundTrips) < roundTripsKept {
+		return 0
+	}
+	return slices.Min(p.roundTrips)
 }
 
 // silence is for how long the server has not been heard.
@@ -61,6 +74,7 @@ func (a *Agent) Run(ctx context.Context) {
 	var watching sync.WaitGroup
 	defer watching.Wait()
 	watching.Go(func() { a.guard(ctx, n) })
+	watching.Go(func() { a.watchDisk(ctx, n) })
 	tick := time.NewTicker(a.cfg.Interval)
 	defer tick.Stop()
 	for {
@@ -98,6 +112,7 @@ func (a *Agent) poll(ctx context.Context, n *node.Node, members []raftstore.Peer
 			continue
 		}
 		wg.Go(func() {
+			asked := time.Now()
 			d, err := a.ask(ctx, m.Addr)
 			if err == nil && d.Id != m.ID {
 				err = fmt.Errorf("at %s is another server, %s (%s)", m.Addr, d.Name, d.Id)
@@ -114,6 +129,7 @@ func (a *Agent) poll(ctx context.Context, n *node.Node, members []raftstore.Peer
 			}
 			if p.err = err; err == nil {
 				p.d, p.at = d, time.Now()
+				p.roundTrips = append(p.roundTrips[max(len(p.roundTrips)-roundTripsKept+1, 0):], p.at.Sub(asked))
 			}
 		})
 	}
@@ -219,9 +235,11 @@ type Peer struct {
 	LastContact                            time.Duration // since it was heard; 0: this server itself; < 0: never
 	Block                                  uint64
 	Digest                                 []byte
-	Problem                                string // in words; empty: none
-	Diverged                               bool   // its history or state differs from this server's
-	BacksUp                                bool   // it has a schedule for backups
+	Problem                                string        // in words; empty: none
+	Diverged                               bool          // its history or state differs from this server's
+	BacksUp                                bool          // it has a schedule for backups
+	DiskStalled                            time.Duration // for how long its writes have been waiting for the disk; 0: they don't
+	RoundTrip                              time.Duration // between this server and it; 0: this server itself, or not known
 }
 
 // Unreachable reports whether the server has failed to answer.
@@ -274,6 +292,8 @@ func (a *Agent) show(m raftstore.Peer, p *peer, now time.Time, newest uint64) Pe
 		out.LastContact = now.Sub(p.at)
 		if p.err == nil {
 			out.State = d.State
+			out.DiskStalled = time.Duration(d.DiskStalledMs) * time.Millisecond
+			out.RoundTrip = p.roundTrip()
 		}
 	}
 	if p.err != nil && out.Problem == "" {
@@ -284,6 +304,10 @@ func (a *Agent) show(m raftstore.Peer, p *peer, now time.Time, newest uint64) Pe
 		switch {
 		case p.d == nil:
 			out.Problem = "not heard yet"
+		case out.DiskStalled > 0:
+			out.Problem = fmt.Sprintf("its disk has stalled for %s", out.DiskStalled.Round(time.Second))
+		case p.d.Installing:
+			out.Problem = "it is installing a snapshot and fetching the journal"
 		case out.Lag > lagMax:
 			out.Problem = fmt.Sprintf("%d entries behind", out.Lag)
 		default:
@@ -297,7 +321,7 @@ func (a *Agent) show(m raftstore.Peer, p *peer, now time.Time, newest uint64) Pe
 // the same history; a.mu is held.
 func (a *Agent) healthy(p *peer, now time.Time, newest uint64) bool {
 	return p.d != nil && p.silence(now) <= heardMax*a.cfg.Interval+describeTimeout && p.apart == "" &&
-		p.d.LeaderId != "" && newest-min(newest, p.d.AppliedIndex) <= lagMax
+		p.d.DiskStalledMs == 0 && !p.d.Installing && p.d.LeaderId != "" && newest-min(newest, p.d.AppliedIndex) <= lagMax
 }
 
 // LeaderAPI is the URL at which clients reach the leader; "" if it is not

@@ -62,6 +62,21 @@ func (a *Agent) Terms(ctx context.Context, w *witness.Witness, questions []witne
 	return answers, voters
 }
 
+// MajorityRoundTrip returns how long it takes to hear from a majority of the servers; 0 if that
+// isn't known.
+func (a *Agent) MajorityRoundTrip() time.Duration {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	trips := []time.Duration{0} // this server's own
+	for _, p := range a.peers {
+		if p.err == nil {
+			trips = append(trips, p.roundTrip())
+		}
+	}
+	slices.Sort(trips)
+	return trips[min((len(a.peers)+1)/2, len(trips)-1)]
+}
+
 // stragglerWait is how long the last servers may take once a majority has answered.
 const stragglerWait = 10 * time.Millisecond
 

@@ -12,8 +12,8 @@ import (
 
 // stuckAfter, Config.StuckAfter's default, is for how long a leader may fail to apply anything. An interrupted
 // leadership transfer leaves one that refuses every proposal until it is
-// restarted (hashicorp/raft#696); whatever else may hold one up, such as a disk
-// that never answers, is cured the same way: another server is elected.
+// restarted (hashicorp/raft#696); whatever else may hold one up is cured the same
+// way: another server is elected. A stalled disk is noticed much sooner (disk.go).
 const stuckAfter = time.Minute
 
 // watchdog follows a leader's progress.
@@ -49,7 +49,7 @@ func (a *Agent) checkProgress(ctx context.Context, n *node.Node) {
 	switch {
 	case st.State != "Leader":
 		*w = watchdog{probing: w.probing, told: w.told}
-	case w.term != st.Term || w.applied != st.AppliedIndex:
+	case w.term != st.Term || w.applied != st.AppliedIndex || a.anyInstalling():
 		w.term, w.applied, w.moved = st.Term, st.AppliedIndex, now
 	}
 	idle := time.Duration(0)
@@ -82,3 +82,14 @@ func (a *Agent) checkProgress(ctx context.Context, n *node.Node) {
 }
 
 var errStuck = errors.New("it is stuck; a restart lets another server lead")
+
+// anyInstalling reports whether a server is installing a snapshot. The leader may need its vote to
+// commit, and must stay to give it the journal. a.mu is held.
+func (a *Agent) anyInstalling() bool {
+	for _, p := range a.peers {
+		if p.d.GetInstalling() && time.Since(p.at) < a.cfg.StuckAfter {
+			return true
+		}
+	}
+	return false
+}

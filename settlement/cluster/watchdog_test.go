@@ -16,7 +16,7 @@ import (
 // that is merely idle goes on, as do followers.
 func TestStuckLeaderStops(t *testing.T) {
 	t.Parallel()
-	b := newBoxes(t, 3, func(c *cluster.Config, _ *node.Config) { c.StuckAfter = 3 * time.Second })
+	b := newBoxes(t, 3, func(c *cluster.Config, n *node.Config) { c.StuckAfter, n.Raft.StallAfter = 3*time.Second, time.Hour })
 	b.put(0, "a")
 	stuck := b.leader()
 	before := b.all[stuck].node.Store().AppliedIndex()
@@ -28,8 +28,8 @@ func TestStuckLeaderStops(t *testing.T) {
 	})
 	b.quiet(-1)
 
-	// A reader that never ends holds everything up, as a disk would that never
-	// answers.
+	// A reader that never ends holds everything up. The leader is kept from handing over,
+	// as it would be without a majority of working disks.
 	release, held := make(chan struct{}), make(chan error, 1)
 	releaseOnce := sync.OnceFunc(func() { close(release) })
 	t.Cleanup(releaseOnce)

@@ -126,7 +126,7 @@ func (n *Node) retry(ctx context.Context, try func() error, again func(error) bo
 	for {
 		changed := n.store.LeadershipChanged()
 		err := try()
-		if err == nil || ctx.Err() != nil || !again(err) {
+		if err == nil || ctx.Err() != nil || !again(err) || n.outOfService() {
 			if err != nil && errors.Is(err, context.DeadlineExceeded) && context.Cause(ctx) == errNoLeader {
 				return errNoLeader
 			}
@@ -141,6 +141,10 @@ func (n *Node) retry(ctx context.Context, try func() error, again func(error) bo
 		}
 	}
 }
+
+// outOfService reports whether this server's disk has stalled while it doesn't lead. It learns
+// nothing from the log then, so callers should turn to another server at once.
+func (n *Node) outOfService() bool { return n.store.DiskStalled() > 0 && !n.store.IsLeader() }
 
 // repeatable reports whether every command may be proposed twice.
 func repeatable(envs []ledger.Envelope) bool {

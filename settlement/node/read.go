@@ -110,6 +110,9 @@ func (n *Node) readPoint(ctx context.Context, verify bool) error {
 	if n.peers == nil {
 		return n.readHere(ctx, verify)
 	}
+	if n.outOfService() {
+		return errNoLeader
+	}
 	ctx, cancel := context.WithTimeoutCause(ctx, readTimeout, errNoLeader)
 	defer cancel()
 	return n.retry(ctx, func() error {

@@ -26,6 +26,7 @@ func (o *Overview) OperatorAlerts(ctx context.Context) (*joulev1.ListAlertsRespo
 		a.add("ledger_unread", critical, about("servers"), o.src.Server+" can't read its ledger, so nothing is known of money and hosts.",
 			"After a start it waits for a leader. If there is one, read the server's log.")
 	}
+	o.slowHostAlerts(&a)
 	o.machineAlerts(&a)
 	switch _, err := ping(ctx); {
 	case errors.Is(err, nomad.ErrForbidden):

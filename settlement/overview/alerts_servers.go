@@ -37,6 +37,7 @@ func (o *Overview) serverAlerts(a *alerts) (summary string) {
 	}
 	peers, healthy := o.src.Cluster.Peers(), 0
 	for _, p := range peers {
+		o.farServerAlert(a, &p)
 		switch name := cmp.Or(p.Name, p.Address); {
 		case p.Healthy:
 			healthy++
@@ -46,6 +47,9 @@ func (o *Overview) serverAlerts(a *alerts) (summary string) {
 		case p.Unreachable():
 			a.add("server_unreachable", critical, servers, "Server "+name+" doesn't answer.",
 				"Start it again. If it is lost, add a new one and run `joule operator raft remove-peer "+name+"`.")
+		case p.DiskStalled > 0:
+			a.add("disk_stalled", critical, servers, "The disk of "+name+" has stalled for "+span(p.DiskStalled)+", so that server records nothing.",
+				"Check the disk of its data_dir, and the kernel's log. The server catches up by itself when the disk answers again.")
 		case led:
 			a.add("server_behind", warning, servers, "Server "+name+" doesn't keep up: "+phrase(p.Problem)+".", "That is usual just after its start. If it lasts, check its disk and network.")
 		}

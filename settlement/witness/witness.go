@@ -17,6 +17,7 @@
 package witness
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"sync"
@@ -30,6 +31,9 @@ const (
 	TermDefault = 500 * time.Millisecond
 	TermMax     = 10 * time.Second
 )
+
+// TermLong is the longest supported term, which a round trip of 400 ms needs.
+const TermLong = 2 * time.Second
 
 // Member is the state of a pool's lease, as its host reports it.
 type Member struct {
@@ -76,6 +80,8 @@ type Heard struct {
 	At    time.Time
 	Since time.Time     // since when it has been ready
 	Term  time.Duration // that its host asked for
+	// LongSince is since when it has asked for terms above TermLong; zero: it doesn't.
+	LongSince time.Time
 }
 
 // Late reports whether the member's heartbeat is overdue. Its host may be lost, or only
@@ -203,7 +209,11 @@ func (w *Witness) record(host ledger.HostID, m Member, asks time.Duration, now t
 	if known && old.Ready && m.Ready {
 		since = old.Since
 	}
-	w.members[m.Lease] = Heard{Member: m, Host: host, At: now, Since: since, Term: asks}
+	heard := Heard{Member: m, Host: host, At: now, Since: since, Term: asks}
+	if asks > TermLong {
+		heard.LongSince = cmp.Or(old.LongSince, now)
+	}
+	w.members[m.Lease] = heard
 	old.Status, old.Progress = m.Status, m.Progress // these change all the time, and nobody waits for them
 	if !known || old.Member != m {
 		w.notify(m.Lease)

@@ -782,6 +782,8 @@ type DescribeResponse struct {
 	ClockUnixMs   int64          `protobuf:"varint,22,opt,name=clock_unix_ms,json=clockUnixMs,proto3" json:"clock_unix_ms,omitempty"`       // what time its machine has it; 0: it doesn't say
 	StateHashes   []*StateHash   `protobuf:"bytes,23,rep,name=state_hashes,json=stateHashes,proto3" json:"state_hashes,omitempty"`          // BLAKE3 (see wire.HashState)
 	BacksUp       bool           `protobuf:"varint,24,opt,name=backs_up,json=backsUp,proto3" json:"backs_up,omitempty"`                     // it has a schedule for backups
+	DiskStalledMs int64          `protobuf:"varint,25,opt,name=disk_stalled_ms,json=diskStalledMs,proto3" json:"disk_stalled_ms,omitempty"` // for how long its writes have been waiting for the disk; 0: they don't
+	Installing    bool           `protobuf:"varint,26,opt,name=installing,proto3" json:"installing,omitempty"`                              // it is installing a snapshot, and fetching the journal for it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -980,6 +982,20 @@ func (x *DescribeResponse) GetStateHashes() []*StateHash {
 func (x *DescribeResponse) GetBacksUp() bool {
 	if x != nil {
 		return x.BacksUp
+	}
+	return false
+}
+
+func (x *DescribeResponse) GetDiskStalledMs() int64 {
+	if x != nil {
+		return x.DiskStalledMs
+	}
+	return 0
+}
+
+func (x *DescribeResponse) GetInstalling() bool {
+	if x != nil {
+		return x.Installing
 	}
 	return false
 }
@@ -1717,7 +1733,7 @@ const file_joule_v1_peer_proto_rawDesc = "" +
 	"\x05chunk\x18\x01 \x01(\fR\x05chunk\"'\n" +
 	"\x0fRestoreResponse\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\"\x11\n" +
-	"\x0fDescribeRequest\"\x82\x06\n" +
+	"\x0fDescribeRequest\"\xca\x06\n" +
 	"\x10DescribeResponse\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
@@ -1744,7 +1760,11 @@ const file_joule_v1_peer_proto_rawDesc = "" +
 	"\bcommands\x18\x15 \x01(\rR\bcommands\x12\"\n" +
 	"\rclock_unix_ms\x18\x16 \x01(\x03R\vclockUnixMs\x126\n" +
 	"\fstate_hashes\x18\x17 \x03(\v2\x13.joule.v1.StateHashR\vstateHashes\x12\x19\n" +
-	"\bbacks_up\x18\x18 \x01(\bR\abacksUp\"5\n" +
+	"\bbacks_up\x18\x18 \x01(\bR\abacksUp\x12&\n" +
+	"\x0fdisk_stalled_ms\x18\x19 \x01(\x03R\rdiskStalledMs\x12\x1e\n" +
+	"\n" +
+	"installing\x18\x1a \x01(\bR\n" +
+	"installing\"5\n" +
 	"\tStateHash\x12\x14\n" +
 	"\x05block\x18\x01 \x01(\x04R\x05block\x12\x12\n" +
 	"\x04hash\x18\x02 \x01(\fR\x04hash\"M\n" +
