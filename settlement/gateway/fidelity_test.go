@@ -56,7 +56,9 @@ func TestMediaTypeIsNeverGuessed(t *testing.T) {
 }
 
 func TestOwnErrorsHaveTheCallersMediaType(t *testing.T) {
-	c, base := start(t, DefaultLimits()).clientOf("HTTP/2")
+	f := start(t, DefaultLimits())
+	f.server.apply(whole())
+	c, base := f.clientOf("HTTP/2")
 	for _, mediaType := range []string{"application/grpc", "application/grpc-web+json", "application/grpc-web-text"} {
 		r := request(t.Context(), "POST", base, "/", nil)
 		r.Header.Set("Content-Type", mediaType)

@@ -72,7 +72,12 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if host, _, err := net.SplitHostPort(name); err == nil {
 		name = host
 	}
-	svc := h.table.lookup(name)
+	svc, err := h.table.find(r.Context(), name)
+	if err != nil {
+		w.Header().Set("Retry-After", "1")
+		refuse(w, r, &failure{http.StatusServiceUnavailable, "starting", err})
+		return
+	}
 	if svc == nil {
 		refuse(w, r, &failure{http.StatusNotFound, "unknown-service", fmt.Errorf("no service is called %.253q here", name)})
 		return

@@ -91,6 +91,7 @@ func (s *Streams) serveMySQL(client *mysqlConn, cfg *tls.Config) error {
 // that of the server name.
 func (s *Streams) mysqlService(login *mysqlLogin, name string) (*service, error) {
 	if at := strings.LastIndexByte(login.user, '@'); at >= 0 {
+		s.h.table.AwaitReady(s.ctx) // if it isn't, tcpService says so
 		named := login.user[at+1:]
 		if !s.h.table.Serves(named) {
 			named = strings.TrimSuffix(named, s.h.table.domain) + s.h.table.domain

@@ -85,6 +85,9 @@ func (s *Streams) answerCall(call tunnel.Call) {
 		<-time.After(callerWait / 100)
 	}
 	switch {
+	case svc == nil && !s.h.table.Ready():
+		_ = call.Refuse(tunnel.NotRunning, errStarting.Error())
+		return
 	case caller == nil:
 		_ = call.Refuse(tunnel.NotAllowed, fmt.Sprintf("the settlement servers know no open lease L%d of this host", call.Lease))
 		return

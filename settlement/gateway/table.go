@@ -18,6 +18,7 @@ type Table struct {
 	domain  string // with a dot in front
 	proofs  *proofs
 	surges  surgeNotifier
+	ready   chan struct{} // closed when the first view is complete
 
 	mu        sync.RWMutex
 	views     []*view
@@ -42,7 +43,7 @@ type view struct {
 // NewTable returns a table without services, whose addresses are below domain.
 func NewTable(domain string, limits Limits, tunnels Tunnels) *Table {
 	return &Table{tunnels: tunnels, limits: &limits, domain: "." + strings.ToLower(strings.Trim(domain, ".")), services: map[uint32]*service{},
-		names: map[string][]uint32{}, customers: map[string]*customer{}, hosts: map[string]int{}, private: map[privateName]*service{}}
+		names: map[string][]uint32{}, customers: map[string]*customer{}, hosts: map[string]int{}, private: map[privateName]*service{}, ready: make(chan struct{})}
 }
 
 // addView returns an empty view for one more server.
@@ -114,6 +115,9 @@ func (v *view) apply(m *joulev1.FollowResponse) {
 		v.resent, v.synced = nil, true
 	}
 	v.t.merge(changed)
+	if v.synced && !v.t.Ready() {
+		close(v.t.ready)
+	}
 }
 
 // merge recomputes the given pools' services from all views; mu is held.
@@ -134,6 +138,10 @@ func (t *Table) merge(pools []uint32) {
 // put creates or updates a service and its names, or removes it if now is nil; mu is held.
 func (t *Table) put(id uint32, now *joulev1.Service) {
 	old := t.services[id]
+	if old != nil && now != nil && (old.spec.Customer != now.Customer || privateNameOf(old.spec) != privateNameOf(now)) {
+		t.put(id, nil) // the ledger was restored, and has given the number to another pool
+		old = nil
+	}
 	var was, is []string
 	if old != nil {
 		was = t.namesOf(old.spec)
@@ -284,9 +292,12 @@ func (t *Table) ConnectedServers() (n int) {
 
 // Ready reports whether some server has sent the whole list of services.
 func (t *Table) Ready() bool {
-	t.mu.RLock()
-	defer t.mu.RUnlock()
-	return slices.ContainsFunc(t.views, func(v *view) bool { return v.synced })
+	select {
+	case <-t.ready:
+		return true
+	default:
+		return false
+	}
 }
 
 // Load is one service's load, for metrics.

@@ -116,9 +116,12 @@ func (s *Streams) serveTCP(raw net.Conn, cfg *tls.Config) error {
 
 // tcpService returns the public TCP service of a name.
 func (s *Streams) tcpService(name string) (*service, error) {
-	switch svc := s.h.table.lookup(name); {
+	svc, err := s.h.table.find(s.ctx, name)
+	switch {
 	case name == "":
 		return nil, errors.New("the client has sent no TLS server name: connect by the service's name, and give redis-cli --sni NAME")
+	case err != nil:
+		return nil, err
 	case svc == nil:
 		return nil, fmt.Errorf("no service is called %.253q here", name)
 	case !svc.current().Tcp:

@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/pem"
@@ -78,7 +79,7 @@ func TestACME(t *testing.T) {
 		t.Fatal(err)
 	}
 	s := gateway.NewServer(gateway.DefaultLimits(), http.NotFoundHandler(), slog.New(slog.DiscardHandler))
-	s.TLSConfig = usersTLS(&certificates{acme: a}, nil)
+	s.TLSConfig = usersTLS(&certificates{acme: a, awaitServices: func(context.Context) bool { return true }}, nil)
 	go func() { _ = s.ServeTLS(ln, "", "") }()
 	t.Cleanup(func() { _ = s.Close() })
 	for range 2 {

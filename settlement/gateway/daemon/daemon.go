@@ -20,9 +20,6 @@ import (
 	"github.com/joulecloud/joule/settlement/tunnel"
 )
 
-// stopWait is how long requests may take to end once the gateway is to stop.
-const stopWait = 10 * time.Second
-
 // Addresses are the addresses that a gateway listens on; "" for a listener that is off.
 type Addresses struct{ HTTPS, HTTP, Hosts, Metrics string }
 
@@ -76,8 +73,10 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 		}
 		ports.serve(func() error { return tunnels.Serve(ln) })
 	}
-	certs := &certificates{pairs: pairs}
-	plain := gateway.NewServer(limits, handler, log)
+	certs := &certificates{pairs: pairs, awaitServices: table.AwaitReady}
+	departure := &departure{began: time.Now()}
+	users := departure.watch(handler)
+	plain := gateway.NewServer(limits, users, log)
 	if cfg.HTTPS != "" {
 		ln, err := ports.listen("https", cfg.HTTPS, &at.HTTPS)
 		if err != nil {
@@ -88,7 +87,7 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 				return err
 			}
 		}
-		s := gateway.NewServer(limits, handler, log)
+		s := gateway.NewServer(limits, users, log)
 		s.TLSConfig = usersTLS(certs, nil)
 		if cfg.Hosts == "" {
 			s.TLSConfig = usersTLS(certs, tunnels.TLS())
@@ -97,7 +96,7 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 		}
 		ports.users = append(ports.users, s)
 		ports.serve(func() error { return s.ServeTLS(ln, "", "") })
-		plain.Handler = certs.acme.withHTTPChallenge(toHTTPS(at.HTTPS, proxies, handler))
+		plain.Handler = certs.acme.withHTTPChallenge(toHTTPS(at.HTTPS, proxies, users))
 	}
 	if cfg.HTTP != "" {
 		ln, err := ports.listen("http", cfg.HTTP, &at.HTTP)
@@ -117,15 +116,15 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 		if err != nil {
 			return err
 		}
-		s := gateway.NewServer(limits, metrics(table, tunnels, handler, pairs), log)
+		s := gateway.NewServer(limits, metrics(table, tunnels, handler, pairs, departure), log)
 		ports.users = append(ports.users, s)
 		ports.serve(func() error { return s.Serve(ln) })
 	}
 
 	hello := &joulev1.GatewayHello{Domain: cfg.Domain, Version: version, TcpPorts: tcpPorts, MysqlPorts: mysqlPorts,
 		Gateway: &joulev1.Gateway{Name: cfg.Name, Address: cfg.Advertise, PublicKey: public}}
-	if users, err := netip.ParseAddrPort(cmp.Or(at.HTTPS, at.HTTP)); err == nil && len(proxies) == 0 { // behind a proxy, users see other ports
-		hello.PlainHttp, hello.Port, hello.Acme = at.HTTPS == "", uint32(users.Port()), cfg.ACME != nil
+	if addr, err := netip.ParseAddrPort(cmp.Or(at.HTTPS, at.HTTP)); err == nil && len(proxies) == 0 { // behind a proxy, users see other ports
+		hello.PlainHttp, hello.Port, hello.Acme = at.HTTPS == "", uint32(addr.Port()), cfg.ACME != nil
 	}
 	stop, err := followServers(context.WithoutCancel(ctx), &cfg, token.Get, gateway.Follower{Table: table, Log: log, Hello: hello}) // slots move while it stops, too
 	if err != nil {
@@ -138,16 +137,10 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 	}
 	select {
 	case <-ctx.Done():
+		departure.leave()
 	case err = <-ports.failed:
 	}
-	leaving, stopLeaving := context.WithCancel(context.Background())
-	var left sync.WaitGroup
-	for _, s := range ports.users {
-		left.Go(func() { _ = s.Shutdown(leaving) }) // stops accepting, and sends GOAWAY
-	}
-	handler.Drain(stopWait)
-	stopLeaving()
-	left.Wait()
+	ports.drain(departure, handler)
 	return err
 }
 
@@ -175,6 +168,7 @@ func toHTTPS(addr string, proxies gateway.TrustedProxies, next http.Handler) htt
 type ports struct {
 	log       *slog.Logger
 	listeners []net.Listener
+	forUsers  []net.Listener // all but that for hosts
 	users     []*http.Server
 	serving   sync.WaitGroup
 	failed    chan error
@@ -186,6 +180,9 @@ func (p *ports) listen(name, addr string, at *string) (net.Listener, error) {
 		return nil, fmt.Errorf("%s: %w", name, err)
 	}
 	p.listeners = append(p.listeners, ln)
+	if name != "hosts" {
+		p.forUsers = append(p.forUsers, ln)
+	}
 	*at = ln.Addr().String()
 	return ln, nil
 }
@@ -204,7 +201,9 @@ func (p *ports) serve(fn func() error) {
 // close ends every connection.
 func (p *ports) close() (err error) {
 	for _, s := range p.users {
-		err = errors.Join(err, s.Close())
+		if cerr := s.Close(); !errors.Is(cerr, net.ErrClosed) {
+			err = errors.Join(err, cerr)
+		}
 	}
 	for _, ln := range p.listeners {
 		if cerr := ln.Close(); !errors.Is(cerr, net.ErrClosed) {

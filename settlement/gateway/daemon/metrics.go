@@ -75,18 +75,12 @@ func (c *collector) Collect(to chan<- prometheus.Metric) {
 	}
 }
 
-// metrics serves /metrics, and /healthz: 200 once the gateway knows the services.
-func metrics(table *gateway.Table, tunnels *tunnel.Gateway, handler *gateway.Handler, pairs []*tlsca.Pair) http.Handler {
+// metrics serves /metrics and /healthz.
+func metrics(table *gateway.Table, tunnels *tunnel.Gateway, handler *gateway.Handler, pairs []*tlsca.Pair, d *departure) http.Handler {
 	r := prometheus.NewRegistry()
 	r.MustRegister(&collector{table, tunnels, handler, pairs}, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	mux := http.NewServeMux()
 	mux.Handle("GET /metrics", promhttp.HandlerFor(r, promhttp.HandlerOpts{}))
-	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) {
-		if !table.Ready() {
-			http.Error(w, "no settlement server has told the services yet", http.StatusServiceUnavailable)
-			return
-		}
-		_, _ = w.Write([]byte("ok\n"))
-	})
+	mux.Handle("GET /healthz", d.health(table))
 	return mux
 }

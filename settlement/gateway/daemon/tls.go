@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"context"
 	"crypto/tls"
 	"slices"
 
@@ -14,6 +15,8 @@ import (
 type certificates struct {
 	pairs []*tlsca.Pair
 	acme  *acmeIssuer // nil: none are made
+
+	awaitServices func(context.Context) bool // ACME makes and uses certificates only for their names
 }
 
 // GetCertificate prefers a certificate from a file, then one from ACME. If none matches it
@@ -36,6 +39,7 @@ func (c *certificates) GetCertificate(hello *tls.ClientHelloInfo) (*tls.Certific
 		}
 	}
 	if c.acme != nil {
+		c.awaitServices(hello.Context())
 		cert, err := c.acme.certificate(hello)
 		if err == nil || first == nil {
 			return cert, err
