@@ -188,6 +188,12 @@ model: ## check the models of terms and failover: 4 minutes (ARGS=quick: half a 
 demo-failover: build $(CLUSTER_TOOLS) ## let a service's hosts fall silent and its tasks end, again and again: build/demo/failover.json (FAILOVERS=50)
 	bin/joule demo $(DEMO_PROGRAMS) -failovers $(or $(FAILOVERS),50)
 
+.PHONY: demo-wan
+demo-wan: build $(CLUSTER_TOOLS) ## run pools over lines with 150 ms round trip and 1 % loss, then cut hosts off: build/demo/wan.json (TIME=30m, ARGS="-servers-apart 300ms")
+	@$(call need,ip,iproute2)
+	CGO_ENABLED=0 $(GO) build -o bin/ ./tools/wandemo
+	bin/wandemo -joule bin/joule $(DEMO_PROGRAMS) -time $(or $(TIME),30m) $(ARGS)
+
 .PHONY: demo-gateway
 demo-gateway: build $(CLUSTER_TOOLS) ## have users come through a gateway while hosts are lost: build/demo/gateway.json (TIME=60s)
 	@$(call need,nginx,nginx-light)

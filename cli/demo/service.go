@@ -62,7 +62,7 @@ func serve(ctx context.Context, addr string) error {
 		n, _ := io.Copy(io.Discard, r.Body) // the count tells of an error
 		_, _ = fmt.Fprint(w, n)
 	})
-	return v.serve(ctx, &http.Server{Addr: addr, ReadHeaderTimeout: time.Second, Handler: mux})
+	return v.serve(ctx, &http.Server{Addr: addr, ReadHeaderTimeout: 10 * time.Second, Handler: mux})
 }
 
 // workFor is how long one request to /work takes, however many there are.

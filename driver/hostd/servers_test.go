@@ -139,7 +139,7 @@ func TestOrderlyEndIsNoFailover(t *testing.T) {
 			if longest != 10_000 {
 				t.Errorf("the last heartbeats asked for %d ms, want 10000 ms", longest)
 			}
-			if took > 5*time.Second || !answers && took < longTermsWait {
+			if took > 5*time.Second || !answers && took < 250*time.Millisecond {
 				t.Errorf("the end took %v", took)
 			}
 			r.start()

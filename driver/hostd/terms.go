@@ -123,13 +123,11 @@ func (t *terms) termLength() time.Duration {
 	return t.length()
 }
 
-// longTermsWait is how long hostd waits at shutdown for the servers to grant long terms.
-const longTermsWait = 200 * time.Millisecond
-
 // requestLongTerms asks for the longest terms at shutdown, so that the gap until the next
 // hostd causes no failover and cuts no drain short.
 func (d *daemon) requestLongTerms() {
 	d.terms.mu.Lock()
+	wait := d.terms.length() / 2 // longer than a round trip
 	d.terms.shuttingDown = true
 	d.terms.mu.Unlock()
 	until := machine.Boot() + standby.LocalTerm(standby.TermMax)
@@ -147,7 +145,7 @@ func (d *daemon) requestLongTerms() {
 		return
 	}
 	d.sessions.Beat()
-	for end := time.Now().Add(longTermsWait); !granted() && time.Now().Before(end); {
+	for end := time.Now().Add(wait); !granted() && time.Now().Before(end); {
 		<-time.After(time.Millisecond)
 	}
 }

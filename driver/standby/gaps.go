@@ -46,7 +46,7 @@ func (g *gaps) beat(at int64, members bool) {
 }
 
 // Term returns the term that the host needs: four times the 99.9th percentile of the gaps
-// between its heartbeats, within TermMin and TermMax.
+// between its heartbeats, or what its links to the servers need, within TermMin and TermMax.
 func (t *Terms) Term() int64 {
 	g := &t.gaps
 	if g.recomputeIn--; g.recomputeIn <= 0 {
@@ -57,5 +57,5 @@ func (t *Terms) Term() int64 {
 			g.term = min(max(4*sorted[n-1-max(n*gapsAbove/gapsKept, 1)], TermMin), TermMax)
 		}
 	}
-	return g.term
+	return min(max(g.term, t.linkTerm()), TermMax)
 }

@@ -69,6 +69,7 @@ type Terms struct {
 	sessions map[uint64][]sentBeat // heartbeats without an acknowledgement, in order
 	snapshot []Member              // the members for the next heartbeat; nil: must be rebuilt
 	gaps     gaps
+	links    map[uint64]*link // by session
 }
 
 type member struct {
@@ -89,13 +90,14 @@ type acks struct {
 // sentBeat is a heartbeat that awaits its acknowledgement.
 type sentBeat struct {
 	number uint64
-	until  int64 // the end of the term that it asks for
-	claims []Member
+	at     int64
+	until  int64    // the end of the term that it asks for
+	claims []Member // nil once that term has expired
 }
 
 // New returns the terms of a host without members.
 func New() *Terms {
-	return &Terms{members: map[wire.LeaseID]*member{}, sessions: map[uint64][]sentBeat{}}
+	return &Terms{members: map[wire.LeaseID]*member{}, sessions: map[uint64][]sentBeat{}, links: map[uint64]*link{}}
 }
 
 // Join adds a member. until is the end of the term that an earlier process had for its
@@ -136,9 +138,14 @@ func (t *Terms) Send(b Beat) []Member {
 	}
 	t.gaps.beat(b.At, len(t.snapshot) > 0)
 	if len(t.snapshot) > 0 {
-		// Drop heartbeats whose terms have expired: their acknowledgements are useless.
-		kept := slices.DeleteFunc(t.sessions[b.Session], func(s sentBeat) bool { return s.until <= b.At })
-		t.sessions[b.Session] = append(kept, sentBeat{b.Number, b.At + b.Term, t.snapshot})
+		// The acknowledgement of an expired heartbeat grants nothing, but still tells the round trip.
+		kept := slices.DeleteFunc(t.sessions[b.Session], func(s sentBeat) bool { return s.at+TermMax <= b.At })
+		for i := range kept {
+			if kept[i].until <= b.At {
+				kept[i].claims = nil
+			}
+		}
+		t.sessions[b.Session] = append(kept, sentBeat{b.Number, b.At, b.At + b.Term, t.snapshot})
 	}
 	return t.snapshot
 }
@@ -146,6 +153,7 @@ func (t *Terms) Send(b Beat) []Member {
 // End forgets a session: nobody will acknowledge its heartbeats.
 func (t *Terms) End(session uint64) {
 	delete(t.sessions, session)
+	delete(t.links, session)
 	if len(t.sessions) == 0 {
 		t.gaps.last = 0 // time without any server isn't a gap of the host's making
 	}
@@ -160,6 +168,10 @@ func (t *Terms) ApplyAck(a Ack, now int64) (changed []wire.LeaseID) {
 	if ok {
 		beat = beats[i]
 		t.sessions[a.Session] = slices.Delete(beats, 0, i+1) // a server answers in order
+		if t.links[a.Session] == nil {
+			t.links[a.Session] = &link{}
+		}
+		t.links[a.Session].acknowledged(max(now-beat.at, 0), a.Servers)
 	}
 	for _, p := range a.Places {
 		m := t.members[p.Lease]

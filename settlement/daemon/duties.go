@@ -56,6 +56,7 @@ func (p *parts) background(cfg *Config) ([]func(context.Context), error) {
 	loop := leader.New(p.node.LeaderTerm)
 	p.failover, err = failover.New(failover.Default(), failover.Deps{
 		Node: p.node, Witness: p.witness, LeaderSince: loop.Since, HostsReturning: p.server.HostsReturning, VotersStableFor: p.agent.VotersStableFor, Notify: p.server.SendPlace,
+		RoundTrip: p.agent.MajorityRoundTrip,
 		Ask: func(ctx context.Context, q []witness.Question) ([][]witness.Answer, int) {
 			return p.agent.Terms(ctx, p.witness, q)
 		},

@@ -32,6 +32,8 @@ type Deps struct {
 	HostsReturning func() bool
 	// VotersStableFor returns how long the list of voting servers has been unchanged.
 	VotersStableFor func() time.Duration
+	// RoundTrip returns how long it takes to hear from a majority of the servers. It may be nil.
+	RoundTrip func() time.Duration
 	// Notify sends a member's new place to its host, if the host is connected to this server.
 	Notify func(host ledger.HostID, p witness.Place)
 }
@@ -52,7 +54,8 @@ type Controller struct {
 	leaderSince  time.Time // without a pause; zero: this server doesn't lead
 	coolOffUntil map[ledger.HostID]time.Time
 	silences     silences
-	querying     bool // a query to the servers is in flight
+	roundTrip    time.Duration // to a majority of the servers
+	querying     bool          // a query to the servers is in flight
 	moves        history
 	unconfirmed  map[ledger.LeaseID]*Move // moves whose new holder hasn't been heard running yet
 
@@ -90,6 +93,7 @@ type slot struct {
 	move         Move
 	answers      []witness.Answer // the servers' answers about the holder
 	voters       int
+	askedAt      time.Time
 	answeredAt   time.Time
 }
 
@@ -155,6 +159,9 @@ func (c *Controller) reconcile(ctx context.Context) {
 	defer c.mu.Unlock()
 	now := time.Now()
 	c.leaderSince = c.d.LeaderSince(pauseMax)
+	if c.d.RoundTrip != nil {
+		c.roundTrip = c.d.RoundTrip()
+	}
 	news := c.changes.Drain()
 	var steps []step
 	var questions []witness.Question
@@ -228,10 +235,11 @@ func (c *Controller) silent(h *witness.Heard, now time.Time) bool {
 	return now.Sub(h.At) > c.suspectAfter(h)
 }
 
-// suspectAfter returns how long a member may be silent. Hosts with irregular heartbeats ask
-// for longer terms, and get longer.
+// suspectAfter returns how long a member may be silent. Its slot can't move before its term has
+// expired, so it gets all of the term that the suspension doesn't need: a query, a commit and
+// another query.
 func (c *Controller) suspectAfter(h *witness.Heard) time.Duration {
-	return max(c.cfg.Suspect, h.Term/2)
+	return max(c.cfg.Suspect, h.Term/2, h.Term-c.cfg.Suspect-3*c.roundTrip)
 }
 
 // queryServers asks every server when it last heard the suspected holders and when their
@@ -239,8 +247,9 @@ func (c *Controller) suspectAfter(h *witness.Heard) time.Duration {
 func (c *Controller) queryServers(ctx context.Context, questions []witness.Question) {
 	const questionsMax = 1000
 	questions = questions[:min(len(questions), questionsMax)]
-	ctx, cancel := context.WithTimeout(ctx, max(c.cfg.Suspect, 100*time.Millisecond))
+	ctx, cancel := context.WithTimeout(ctx, queryTimeMax)
 	defer cancel()
+	asked := time.Now()
 	answers, voters := c.d.Ask(ctx, questions)
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -252,7 +261,7 @@ func (c *Controller) queryServers(ctx context.Context, questions []witness.Quest
 			if s == nil || s.epoch != q.Epoch {
 				continue
 			}
-			s.answers, s.voters, s.answeredAt = nil, voters, now
+			s.answers, s.voters, s.askedAt, s.answeredAt = nil, voters, asked, now
 			for _, a := range answers {
 				s.answers = append(s.answers, a[i])
 			}

@@ -203,7 +203,7 @@ func (j *slotPlanner) nextStep(free []witness.Heard) (_ *step, ask bool) {
 		return nil, true
 	case idle:
 		return &step{why: ledger.MoveNotReady}, false
-	case c.majoritySuspects(s, c.suspectAfter(&h), now):
+	case c.majoritySuspects(s, &h, now):
 		return &step{why: ledger.MoveHostSilent}, false
 	}
 	return nil, true
@@ -276,12 +276,15 @@ func (c *Controller) instruct(row *ledger.Slot, h *witness.Heard, p witness.Plac
 	c.d.Notify(h.Host, p)
 }
 
-// majoritySuspects reports whether a majority of the servers has not heard the holder for
-// longer than patience.
-func (c *Controller) majoritySuspects(s *slot, patience time.Duration, now time.Time) bool {
+// majoritySuspects reports whether a majority of the servers misses the holder. Only fresh answers
+// about the present silence count: a server may have heard the holder since an older one.
+func (c *Controller) majoritySuspects(s *slot, h *witness.Heard, now time.Time) bool {
+	if s.askedAt.Before(h.At) || now.Sub(s.answeredAt) > retryInterval {
+		return false
+	}
 	n := 0
 	for _, a := range s.answers {
-		if a.Silent != witness.Unheard && a.Silent+now.Sub(s.answeredAt) > patience {
+		if a.Silent > c.suspectAfter(h) {
 			n++
 		}
 	}

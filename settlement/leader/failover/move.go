@@ -137,9 +137,16 @@ func (c *Controller) commitStep(ctx context.Context, st step, s *slot) {
 		c.log.LogAttrs(ctx, slog.LevelInfo, "a slot isn't needed: its holder stands by", slog.Uint64("slot", uint64(st.slot)), slog.Uint64("epoch", uint64(st.epoch)))
 	case st.to == 0:
 		s.move.Suspended = time.Now()
+		c.announceCommit(ctx)
 	default:
 		c.recordMove(ctx, st, s, uint32(res.ID))
 	}
+}
+
+// announceCommit proposes a Tick. Followers learn of a commit with the next log entry, and both a
+// suspension and a new holder wait for a majority of them.
+func (c *Controller) announceCommit(ctx context.Context) {
+	c.inFlight.Go(func() { _, _ = c.d.Node.Submit(ctx, ledger.Envelope{Command: &ledger.Tick{}}) })
 }
 
 // recordMove notifies a slot's new holder and adds the move to the history and the
@@ -155,9 +162,7 @@ func (c *Controller) recordMove(ctx context.Context, st step, s *slot, epoch uin
 	if st.why == ledger.MoveHostSilent {
 		c.coolOffUntil[st.from] = m.Activated.Add(c.cfg.CoolOff)
 	}
-	// Followers learn of a commit with the next log entry, and the new holder waits for a
-	// majority of them. A Tick is that entry.
-	c.inFlight.Go(func() { _, _ = c.d.Node.Submit(ctx, ledger.Envelope{Command: &ledger.Tick{}}) })
+	c.announceCommit(ctx)
 	c.d.Notify(st.host, witness.Place{Lease: st.to, Epoch: epoch})
 	c.moves.add(&m)
 	c.unconfirmed[m.To] = &m

@@ -1,6 +1,7 @@
 package failover_test
 
 import (
+	"cmp"
 	"container/heap"
 	"context"
 	"errors"
@@ -39,6 +40,8 @@ type world struct {
 	hosts   []*host
 	queue   queue
 	cut     map[[2]int]bool // host and server: what the host says is lost; -1-host and server: what it hears
+
+	wan wan // zero: all are on a LAN
 }
 
 // queue has what happens on the network, in order: a goroutine and its timers for each
@@ -160,7 +163,7 @@ func (s *server) leaderTerm() uint64 {
 
 // Submit implements failover.Node: a command is committed by a majority after a while.
 func (s *server) Submit(_ context.Context, env ledger.Envelope) (ledger.Result, error) {
-	time.Sleep(time.Duration(2+s.w.rnd.IntN(8)) * time.Millisecond)
+	time.Sleep(time.Duration(2+s.w.rnd.IntN(8))*time.Millisecond + s.w.serversApart())
 	s.w.mu.Lock()
 	if s.w.leader != s.id {
 		s.w.mu.Unlock()
@@ -187,8 +190,11 @@ func (s *server) start() {
 	s.witness.Store(wit)
 	loop := leader.New(s.leaderTerm)
 	c, err := failover.New(failover.Default(), failover.Deps{Node: s, Witness: wit, LeaderSince: loop.Since, Ask: s.w.ask,
+		RoundTrip:       s.w.serversApart,
 		VotersStableFor: func() time.Duration { return time.Hour },
-		Notify:          func(h ledger.HostID, p witness.Place) { go s.w.hosts[h-1].hear(s.id, nil, []witness.Place{p}) }}, slog.New(slog.DiscardHandler))
+		Notify: func(h ledger.HostID, p witness.Place) {
+			s.w.queue.after(s.w.delayOn(-int(h), s.id), func() { s.w.hosts[h-1].hear(s.id, nil, []witness.Place{p}) })
+		}}, slog.New(slog.DiscardHandler))
 	if err != nil {
 		panic(err)
 	}
@@ -209,13 +215,17 @@ func (s *server) start() {
 }
 
 // ask is what the leader's questions to the others come to.
-func (w *world) ask(_ context.Context, questions []witness.Question) (answers [][]witness.Answer, voters int) {
+func (w *world) ask(ctx context.Context, questions []witness.Question) (answers [][]witness.Answer, voters int) {
+	time.Sleep(w.serversApart() / 2)
 	for _, s := range w.servers {
 		if s.paused.left() <= 0 {
 			_ = s.ReadHere(func(l *ledger.Ledger) { answers = append(answers, s.witness.Load().Answer(l, questions)) })
 		}
 	}
-	time.Sleep(time.Millisecond)
+	time.Sleep(time.Millisecond + w.serversApart()/2)
+	if ctx.Err() != nil {
+		return nil, len(w.servers)
+	}
 	return answers, len(w.servers)
 }
 
@@ -229,7 +239,8 @@ type host struct {
 	runs    uint32 // the epoch that its task was let run under
 	session uint64
 	number  uint64
-	silent  moment // until when it sends and hears nothing, as one whose machine hangs
+	asks    time.Duration // the term that it asks for, whatever it measures; 0: it is honest
+	silent  moment        // until when it sends and hears nothing, as one whose machine hangs
 }
 
 // moment is a time that several goroutines know.
@@ -249,21 +260,22 @@ func (h *host) beat() {
 	for s := range h.w.servers {
 		h.mu.Lock()
 		h.number++
-		b := standby.Beat{Session: h.session + uint64(s), Number: h.number, At: h.clock(), Term: standby.LocalTerm(h.terms.Term())}
+		term := cmp.Or(h.asks, time.Duration(h.terms.Term()))
+		b := standby.Beat{Session: h.session + uint64(s), Number: h.number, At: h.clock(), Term: standby.LocalTerm(int64(term))}
 		var members []witness.Member
 		for _, m := range h.terms.Send(b) {
 			members = append(members, witness.Member{Lease: m.Lease, Epoch: m.Epoch, Ready: m.Ready, GivenUp: m.GivenUp, Leaving: m.Leaving})
 		}
 		h.mu.Unlock()
-		h.w.queue.after(h.w.delay(), func() { h.exchange(s, b, members) })
+		h.w.queue.after(h.w.delayOn(h.id, s), func() { h.exchange(s, b, term, members) })
 	}
 }
 
 // exchange brings a heartbeat to a server, and its acknowledgement back.
-func (h *host) exchange(to int, b standby.Beat, members []witness.Member) {
+func (h *host) exchange(to int, b standby.Beat, term time.Duration, members []witness.Member) {
 	s := h.w.servers[to]
 	if left := s.paused.left(); left > 0 { // in its queue
-		h.w.queue.after(left, func() { h.exchange(to, b, members) })
+		h.w.queue.after(left, func() { h.exchange(to, b, term, members) })
 		return
 	}
 	if h.w.isCut(h.id, to) {
@@ -272,13 +284,13 @@ func (h *host) exchange(to int, b standby.Beat, members []witness.Member) {
 	var places []witness.Place
 	counts := false
 	_ = s.ReadHere(func(l *ledger.Ledger) {
-		places, counts = s.witness.Load().Heartbeat(l, ledger.HostID(h.id+1), members, time.Duration(b.Term))
+		places, counts = s.witness.Load().Heartbeat(l, ledger.HostID(h.id+1), members, term)
 	})
 	ack := &standby.Ack{Session: b.Session, Number: b.Number, Server: serverNames[to], List: 1}
 	if counts {
 		ack.Servers = uint32(len(h.w.servers))
 	}
-	h.w.queue.after(h.w.delay(), func() { h.hear(to, ack, places) })
+	h.w.queue.after(h.w.delayOn(-1-h.id, to), func() { h.hear(to, ack, places) })
 }
 
 var serverNames = [...]string{"0", "1", "2"}

@@ -25,7 +25,7 @@ func (c *Controller) standbys(l *ledger.Ledger, id ledger.PoolID, now time.Time)
 
 // rank sorts standbys, best first. It avoids, in this order: less progress, versions on trial, surplus
 // members, hosts that failed lately, hosts and suppliers that hold many slots, and
-// irregular heartbeats. Ties go to the one that has been ready longest.
+// long terms, which make the next failover slow. Ties go to the one that has been ready longest.
 func (c *Controller) rank(free []witness.Heard, p *pool, o *occupancy, now time.Time) {
 	flaws := func(h *witness.Heard) (n int) {
 		for _, flaw := range [...]bool{h.Trial, slices.Contains(p.surplus, h.Lease), now.Before(c.coolOffUntil[h.Host])} {

@@ -1,0 +1,134 @@
+package main
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"os/exec"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/joulecloud/joule/driver/oci"
+)
+
+// line delays and drops the packets on the loopback of one network namespace. It routes them out
+// through a tun device and writes them back later, so the kernel's own TCP meets the loss. That
+// needs no netem.
+type line struct {
+	tun     *os.File
+	oneWay  time.Duration
+	loss    float64
+	cut     atomic.Bool
+	dropped atomic.Int64
+	passed  atomic.Int64
+	running sync.WaitGroup
+}
+
+const (
+	tunName    = "wan0"
+	packetsMax = 4096 // on the line at once
+)
+
+// openLine puts a line into the network namespace of a process. It carries the TCP connections
+// to the ports, or all if there are none.
+func openLine(pid int, ports []string, roundTrip time.Duration, loss float64) (*line, error) {
+	l := &line{oneWay: roundTrip / 2, loss: loss}
+	err := oci.InNetwork(fmt.Sprintf("/proc/%d/ns/net", pid), func() (err error) {
+		l.tun, err = openTun()
+		if err != nil {
+			return err
+		}
+		l.start()
+		return divert(ports)
+	})
+	if err != nil {
+		l.close()
+		return nil, fmt.Errorf("delay the network of process %d: %w", pid, err)
+	}
+	return l, nil
+}
+
+func openTun() (*os.File, error) {
+	request, err := unix.NewIfreq(tunName)
+	if err != nil {
+		return nil, err
+	}
+	request.SetUint16(unix.IFF_TUN | unix.IFF_NO_PI)
+	fd, err := unix.Open("/dev/net/tun", unix.O_RDWR|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return nil, fmt.Errorf("open /dev/net/tun: %w", err)
+	}
+	if err := unix.IoctlIfreq(fd, unix.TUNSETIFF, request); err != nil {
+		_ = unix.Close(fd)
+		return nil, fmt.Errorf("make a tun device: %w", err)
+	}
+	return os.NewFile(uintptr(fd), tunName), nil
+}
+
+// divert routes packets to the tun device before the kernel finds that they are local.
+func divert(ports []string) error {
+	for setting, value := range map[string]string{
+		tunName + "/route_localnet": "1", tunName + "/accept_local": "1", tunName + "/rp_filter": "0", "all/rp_filter": "0",
+	} {
+		if err := os.WriteFile("/proc/sys/net/ipv4/conf/"+setting, []byte(value), 0); err != nil {
+			return err
+		}
+	}
+	script := []string{"link set " + tunName + " up", "route add 127.0.0.1 dev " + tunName + " src 127.0.0.1 table 100",
+		"rule add pref 100 table local", "rule del pref 0"}
+	for _, port := range ports {
+		script = append(script, "rule add pref 10 iif lo ipproto tcp dport "+port+" table 100", "rule add pref 10 iif lo ipproto tcp sport "+port+" table 100")
+	}
+	if len(ports) == 0 {
+		script = append(script, "rule add pref 10 iif lo ipproto tcp table 100")
+	}
+	ip := exec.Command("ip", "-batch", "-")
+	ip.Stdin = strings.NewReader(strings.Join(script, "\n") + "\n")
+	if out, err := ip.CombinedOutput(); err != nil {
+		return fmt.Errorf("ip: %w: %s", err, out)
+	}
+	return nil
+}
+
+func (l *line) start() {
+	type packet struct {
+		bytes []byte
+		due   time.Time
+	}
+	queue := make(chan packet, packetsMax)
+	l.running.Go(func() {
+		defer close(queue)
+		buf := make([]byte, 1<<16)
+		for {
+			n, err := l.tun.Read(buf)
+			switch {
+			case err != nil:
+				return
+			case l.cut.Load():
+			case rand.Float64() < l.loss:
+				l.dropped.Add(1)
+			default:
+				l.passed.Add(1)
+				queue <- packet{append([]byte(nil), buf[:n]...), time.Now().Add(l.oneWay)}
+			}
+		}
+	})
+	l.running.Go(func() {
+		for p := range queue {
+			<-time.After(time.Until(p.due))
+			_, _ = l.tun.Write(p.bytes) // one more lost packet
+		}
+	})
+}
+
+// close removes the tun device, and with it the route: packets take the loopback again.
+func (l *line) close() {
+	if l.tun != nil {
+		_ = l.tun.Close()
+	}
+	l.running.Wait()
+}
