@@ -117,7 +117,8 @@ gpu {
 // uncommented, up to what they say.
 var commented = regexp.MustCompile(`(?m)^( *)# +(\w+ += |(?:gpu|sell) \{|\}$|"https)`)
 
-// The package's configuration names every key, and says its default.
+// The package's configuration names keys with their defaults. New keys aren't added to it: `joule join`
+// edits the file, so dpkg would stop each host's upgrade with a question.
 func TestPackagedConfig(t *testing.T) {
 	text, err := os.ReadFile("../../tools/nfpm/files/hostd.hcl")
 	if err != nil {
@@ -128,7 +129,9 @@ func TestPackagedConfig(t *testing.T) {
 	if diags.HasErrors() {
 		t.Fatal(diags)
 	}
-	if diff := cmp.Diff(keysOf(reflect.TypeFor[file]()), keysIn(f.Body.(*hclsyntax.Body))); diff != "" {
+	added := []string{"runner", "sell.bandwidth", "sell.smtp", "sell.traffic"}
+	keys := slices.DeleteFunc(keysOf(reflect.TypeFor[file]()), func(key string) bool { return slices.Contains(added, key) })
+	if diff := cmp.Diff(keys, keysIn(f.Body.(*hclsyntax.Body))); diff != "" {
 		t.Errorf("keys (-there are +named):\n%s", diff)
 	}
 	got, err := load(t, string(all))

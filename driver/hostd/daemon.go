@@ -88,9 +88,8 @@ func Run(ctx context.Context, cfg Config, log *slog.Logger) error {
 	tasks.Cores, around.cores = cores, cores
 	if cfg.PlainProcesses {
 		log.Warn("tasks run as plain processes, without isolation: don't sell this host to strangers")
-		return run(ctx, cfg, container.PlainRunner{Shim: cfg.Shim}, around, log)
 	}
-	return run(ctx, cfg, container.New(tasks), around, log)
+	return run(ctx, cfg, newRunner(&cfg, tasks), around, log)
 }
 
 // surroundings are what tests change around a hostd.

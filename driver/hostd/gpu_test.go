@@ -322,7 +322,7 @@ func TestGPUInfo(t *testing.T) {
 		{"MIG devices have neither", []gpu.Device{whole, divided, slice}, "none", nil},
 		{"none", nil, "none", []string{"no GPU was found"}},
 		{"one without a CDI spec", []gpu.Device{whole, {UUID: "GPU-b", Samples: true}}, "sampled",
-			[]string{fmt.Sprintf("no CDI spec in [%q] describes nvidia.com/gpu=GPU-b: run nvidia-ctk cdi generate --device-name-strategy=uuid --output=/etc/cdi/nvidia.yaml", cfg.CDIDirs[0])}},
+			[]string{fmt.Sprintf("no CDI spec in [%q] describes nvidia.com/gpu=GPU-b: run nvidia-ctk cdi generate --device-name-strategy=uuid --output=%[1]s/nvidia.json", cfg.CDIDirs[0])}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			g := newGPUs(cfg, nil)

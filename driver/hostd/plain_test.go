@@ -71,7 +71,7 @@ func TestRealPlainTask(t *testing.T) {
 func TestRealPlainRunnerRefusesWhatNeedsAContainer(t *testing.T) {
 	r := newPlainRig(t)
 	req := r.task(1, "true")
-	req.Image, req.User, req.NetworkNone = "busybox", "root", true
+	req.Image, req.User, req.NetworkNone = "127.0.0.1:1/app", "root", true
 	_, err := r.client.Start(t.Context(), req)
 	for _, key := range []string{"image", "user", "network"} {
 		if err == nil || !strings.Contains(err.Error(), key+": needs a container") {

@@ -19,7 +19,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/joulecloud/joule/driver/cgroup"
-	"github.com/joulecloud/joule/driver/container"
 	"github.com/joulecloud/joule/driver/gpu/probe"
 	"github.com/joulecloud/joule/driver/hostapi"
 	"github.com/joulecloud/joule/driver/machine"
@@ -53,7 +52,7 @@ func TestMain(m *testing.M) {
 			around.reached = dieAt(path)
 			ctx, stop := signal.NotifyContext(context.Background(), unix.SIGTERM)
 			defer stop()
-			err = run(ctx, cfg, container.New(cfg.tasks()), around, slog.New(slog.NewTextHandler(os.Stderr, nil)))
+			err = run(ctx, cfg, newRunner(&cfg, cfg.tasks()), around, slog.New(slog.NewTextHandler(os.Stderr, nil)))
 		}
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
@@ -209,7 +208,9 @@ func (r *realRig) launch() {
 		info, err := r.client.Host(r.t.Context())
 		if err == nil {
 			// A test may have put its clock anywhere.
-			others := slices.DeleteFunc(slices.Clone(info.Problems), func(p string) bool { return strings.HasPrefix(p, "this host's clock") })
+			others := slices.DeleteFunc(slices.Clone(info.Problems), func(p string) bool {
+				return strings.HasPrefix(p, "this host's clock") || info.Pause.TrafficCap && p == info.Pause.Problem()
+			})
 			if len(others) > 0 {
 				r.t.Fatalf("hostd has problems: %q", others)
 			}

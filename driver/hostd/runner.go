@@ -8,6 +8,14 @@ import (
 	"github.com/joulecloud/joule/driver/hostapi"
 )
 
+// newRunner returns the runner that the configuration names. It never falls back to another.
+func newRunner(cfg *Config, tasks container.Config) runner {
+	if cfg.PlainProcesses {
+		return container.PlainRunner{Shim: cfg.Shim}
+	}
+	return container.New(tasks)
+}
+
 // A runner runs tasks in processes that outlive hostd.
 type runner interface {
 	// Open makes the runner ready, with the data directory locked.

@@ -10,7 +10,7 @@ func TestParseStat(t *testing.T) {
 	const tail = " S 1 2 2 0 -1 4194560 1 0 0 0 3 4 0 0 20 0 1 0 987654 1000 200 18446744073709551615"
 	for _, name := range []string{"(sleep)", "(a) b) (c)", "()"} {
 		got, err := parseStat([]byte("42 " + name + tail))
-		if want := (stat{state: 'S', flags: 4194560, startTime: 987654}); err != nil || got != want {
+		if want := (stat{state: 'S', flags: 4194560, startTime: 987654, parent: 1, session: 2, threads: 1, ownTicks: 7}); err != nil || got != want {
 			t.Errorf("%s: got %+v %v, want %+v", name, got, err, want)
 		}
 	}
