@@ -45,13 +45,13 @@ func (l *link) acknowledged(delay int64, servers uint32) {
 }
 
 // recoveries returns how many losses in a row a term has to outlast. A loss in either direction
-// stalls a heartbeat, so 1 % loss gives up to 2 % stalls.
+// stalls a heartbeat, so 1 % loss gives about 2 % stalls. A few early ones prove nothing.
 func (l *link) recoveries() int64 {
-	percent := 100 * l.stalls / max(l.acks, lossWindow/8)
+	percent := 100 * l.stalls / max(l.acks, lossWindow/4)
 	switch {
-	case percent < 4:
+	case percent < 5:
 		return 2
-	case percent < 8:
+	case percent < 9:
 		return 3
 	}
 	return 4

@@ -177,7 +177,7 @@ func (s *scenario) measureFailover(ctx context.Context, group string, r *report)
 	if i < 0 {
 		return fmt.Errorf("%s answers, and is no member of the pool", holder.AllocID)
 	}
-	host := pool.Members[i].Host
+	host, term := pool.Members[i].Host, pool.Members[i].TermMs
 	s.lines[host].cut.Store(true)
 	defer s.lines[host].cut.Store(false)
 	cut := time.Now()
@@ -196,7 +196,7 @@ func (s *scenario) measureFailover(ctx context.Context, group string, r *report)
 	move := pool.Moves[len(pool.Moves)-1]
 	runs := time.UnixMicro(successor.WokeUs).Sub(cut)
 	r.RunsMs, r.AnsweredMs = append(r.RunsMs, demo.Ms(runs)), append(r.AnsweredMs, demo.Ms(answered))
-	demo.Printf(s.Stdout, "%-8s %s is cut off: suspended after %.0f ms, moved after %.0f, runs after %.0f, answers after %.0f\n", group, host,
+	demo.Printf(s.Stdout, "%-8s %s, with a slot lease of %d ms, is cut off: suspended after %.0f ms, moved after %.0f, runs after %.0f, answers after %.0f\n", group, host, term,
 		demo.Ms(time.UnixMicro(move.SuspendedUs).Sub(cut)), demo.Ms(time.UnixMicro(move.ActivatedUs).Sub(cut)), demo.Ms(runs), demo.Ms(answered))
 	return nil
 }
