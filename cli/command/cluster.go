@@ -38,6 +38,8 @@ type Recovery struct {
 	Peers  []string `json:"peers"`
 	Block  uint64   `json:"block"`
 	Digest string   `json:"digest"`
+
+	LostAfterUnixMs int64 `json:"lost_after_unix_ms,omitempty"`
 }
 
 // The hints that more than one command gives.
@@ -99,7 +101,8 @@ func (b *builder) operator() *cli.Command {
 	return group("operator", "run the settlement servers",
 		group("raft", "the servers of the cluster", raft...),
 		group("certs", "the servers' certificates", b.renewCerts()),
-		group("snapshot", "backups", snapshot...))
+		group("snapshot", "backups", snapshot...),
+		group("recovery", "what follows a restore or the loss of a majority", b.confirmRecovery()))
 }
 
 // operatorCall makes one call of the operators' service within --timeout.
@@ -188,7 +191,10 @@ func recoverCluster(in *invocation) error {
 			f.Add("server", "%s", p)
 		}
 		f.Add("block", "%d, digest %s", r.Block, r.Digest)
-		return f.Write(w)
+		if err := f.Write(w); err != nil {
+			return err
+		}
+		return writeRecoveryChecks(w, r.LostAfterUnixMs)
 	})
 }
 
@@ -313,5 +319,10 @@ func restoreSnapshot(in *invocation) error {
 	if err != nil {
 		return in.explain(client.Rebuild(in.c.String("addr"), err))
 	}
-	return in.done(resp, 0, "restored block %d, digest %s", resp.GetBlock(), resp.GetDigest())
+	return in.result(resp, 0, func(w io.Writer) error {
+		if _, err := fmt.Fprintf(w, "restored block %d, digest %s\n", resp.GetBlock(), output.Clean(resp.GetDigest())); err != nil {
+			return err
+		}
+		return writeRecoveryChecks(w, resp.GetLostAfterUnixMs())
+	})
 }

@@ -190,7 +190,7 @@ func (s *script) deps(out, errs io.Writer) command.Deps {
 				IPs: []string{fmt.Sprint(o.IPs)}}, nil
 		},
 		Recover: func(config, peers string) (*command.Recovery, error) {
-			return &command.Recovery{Server: "s1", Peers: []string{"id-1 at 10.0.0.1:7434"}, Block: 40, Digest: commandtest.Digest}, nil
+			return &command.Recovery{Server: "s1", Peers: []string{"id-1 at 10.0.0.1:7434"}, Block: 40, Digest: commandtest.Digest, LostAfterUnixMs: 1_763_800_000_000}, nil
 		},
 		Backup: func(path string, verify bool) (*command.Backup, error) {
 			if path == "broken" {

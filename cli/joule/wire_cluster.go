@@ -42,7 +42,7 @@ func recoverCluster(configPath, peersFile string) (*command.Recovery, error) {
 	if err != nil {
 		return nil, command.Invalid(err)
 	}
-	out := &command.Recovery{Server: r.Server, Block: r.Block, Digest: r.Digest}
+	out := &command.Recovery{Server: r.Server, Block: r.Block, Digest: r.Digest, LostAfterUnixMs: r.LedgerUnixMs}
 	for _, p := range r.Peers {
 		out.Peers = append(out.Peers, fmt.Sprintf("%s at %s", p.ID, p.Address))
 	}

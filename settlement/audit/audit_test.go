@@ -268,7 +268,7 @@ func TestAuditOfARightJournal(t *testing.T) {
 	if !r.OK() || len(r.Findings) > 0 {
 		t.Fatalf("got findings %v, verdicts %+v", r.Findings, r.Verdicts)
 	}
-	if r.Blocks != uint64(len(w.blocks)) || r.Entries != w.l.EntryCount() || r.Leases != uint64(w.l.LeaseCount()) || r.Batches == 0 || r.Records < r.Batches {
+	if r.Blocks != uint64(len(w.blocks)) || r.Entries != w.l.EntryCount() || r.Leases != w.l.State().Leases.Count || r.Batches == 0 || r.Records < r.Batches {
 		t.Errorf("counts: got %+v", r)
 	}
 	if r.Digest != w.blocks[len(w.blocks)-1].Digest || r.To != w.now {

@@ -23,21 +23,22 @@ type books struct {
 	touched   []*lease // in this block
 	now       ledger.Time
 
-	named         map[accountName]*account
-	withdrawals   []withdrawal // by id, from 1
-	corrections   uint64
-	corrected     map[ledger.LeaseID]correctedSums
-	corrects      uint64 // the entry that the last correction names
-	statuses      map[ledger.CustomerID]ledger.CustomerStatus
-	toInvoice     map[customerMonth]int64 // charges less refunds, in nUSD
-	depositsMoved map[uint64]int64        // by corrections, of the deposit in an entry
-	movedOut      *ledger.Transfer        // the first leg of that
-	stakes        stakeBooks
-	pools         poolBooks
-	follow        []expected // transfers that are to come next
-	legs          int        // of a correction, to come next
-	leg           expected   // what they have in common
-	links         []link
+	named          map[accountName]*account
+	withdrawals    map[ledger.WithdrawalID]*withdrawal
+	lastWithdrawal ledger.WithdrawalID // that was used or skipped
+	corrections    uint64
+	corrected      map[ledger.LeaseID]correctedSums
+	corrects       uint64 // the entry that the last correction names
+	statuses       map[ledger.CustomerID]ledger.CustomerStatus
+	toInvoice      map[customerMonth]int64 // charges less refunds, in nUSD
+	depositsMoved  map[uint64]int64        // by corrections, of the deposit in an entry
+	movedOut       *ledger.Transfer        // the first leg of that
+	stakes         stakeBooks
+	pools          poolBooks
+	follow         []expected // transfers that are to come next
+	legs           int        // of a correction, to come next
+	leg            expected   // what they have in common
+	links          []link
 }
 
 type accountName struct {
@@ -58,6 +59,7 @@ func (b *books) init(r *Report) {
 		suppliers:     make(map[ledger.SupplierID]*ledger.SupplierCreated),
 		hosts:         make(map[ledger.HostID]*ledger.HostEnrolled),
 		rates:         rateBooks{all: make(map[ledger.RateID]ledger.NUSD), guard: ledger.New().Policy().Guard},
+		withdrawals:   make(map[ledger.WithdrawalID]*withdrawal),
 		named:         make(map[accountName]*account),
 		corrected:     make(map[ledger.LeaseID]correctedSums),
 		statuses:      make(map[ledger.CustomerID]ledger.CustomerStatus),
@@ -121,6 +123,11 @@ func (b *books) entry(e *ledger.Entry) {
 		b.writtenOff(e, f)
 	case *ledger.RecoveryNoted:
 		b.r.note("server %s went on from block %d after the loss of a majority: what only the lost servers had is not here", f.Server, f.Block)
+	case *ledger.Recovery:
+		b.lastWithdrawal = max(b.lastWithdrawal, ledger.WithdrawalID(f.Withdrawals.Through))
+		if f.Backup {
+			b.r.note("server %s restored a backup that ends with block %d: what was recorded after it is not here", f.Server, b.block-1)
+		}
 	default:
 		if !b.rateFact(e) && !b.followFact(e) && !b.poolFact(e) {
 			b.stakeFact(e)

@@ -73,19 +73,20 @@ func (b *books) followFact(e *ledger.Entry) bool {
 	switch f := e.Fact.(type) {
 	case *ledger.WithdrawalRequested:
 		b.r.checked(CheckWithdrawals)
-		if int(f.ID) != len(b.withdrawals)+1 || f.Amount <= 0 || f.To == "" {
-			b.find(CheckWithdrawals, e, "withdrawal %d of %d to %q follows withdrawal %d", f.ID, f.Amount, f.To, len(b.withdrawals))
+		if f.ID != b.lastWithdrawal+1 || f.Amount <= 0 || f.To == "" {
+			b.find(CheckWithdrawals, e, "withdrawal %d of %d to %q follows withdrawal %d", f.ID, f.Amount, f.To, b.lastWithdrawal)
 		}
-		b.withdrawals = append(b.withdrawals, withdrawal{WithdrawalRequested: *f})
+		b.lastWithdrawal++
+		b.withdrawals[b.lastWithdrawal] = &withdrawal{WithdrawalRequested: *f}
 		b.expect(expected{reason: ledger.ReasonWithdrawRequest, from: b.nameOf(f.Account), to: "withdrawing", currency: f.Currency,
 			amount: f.Amount, ref: fmt.Sprintf("withdrawal/%d", f.ID)})
 	case *ledger.WithdrawalEnded:
 		b.r.checked(CheckWithdrawals)
-		if f.ID == 0 || int(f.ID) > len(b.withdrawals) || b.withdrawals[f.ID-1].ended || f.Text == "" {
+		w := b.withdrawals[f.ID]
+		if w == nil || w.ended || f.Text == "" {
 			b.find(CheckWithdrawals, e, "withdrawal %d ends without being under way, or without a word: %q", f.ID, f.Text)
 			return true
 		}
-		w := &b.withdrawals[f.ID-1]
 		w.ended = true
 		x := expected{reason: ledger.ReasonWithdrawReturn, from: "withdrawing", to: b.nameOf(w.Account), currency: w.Currency,
 			amount: w.Amount, ref: fmt.Sprintf("withdrawal/%d", f.ID)}

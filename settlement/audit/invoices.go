@@ -47,10 +47,11 @@ func (b *books) countForInvoice(t *ledger.Transfer, from, to *account) {
 // invoices checks that each new invoice, less its credit note, is what the journal has for its
 // month (rule M10). The ledger itself copies the amounts of cancellations.
 func (a *auditor) invoices(block uint64) {
-	for a.replay != nil && a.lastInvoice < a.replay.InvoiceCount() {
-		first, _ := a.replay.Invoice(a.lastInvoice + 1)
+	for a.replay != nil && a.replay.NextInvoice(a.lastInvoice) <= a.replay.InvoiceCount() {
+		next := a.replay.NextInvoice(a.lastInvoice)
+		first, _ := a.replay.Invoice(next)
 		var net int64
-		for _, id := range a.replay.IssuedWith(a.lastInvoice + 1) {
+		for _, id := range a.replay.IssuedWith(next) {
 			v, _ := a.replay.Invoice(id)
 			for _, line := range v.Lines {
 				if v.CreditNote {

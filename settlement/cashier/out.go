@@ -104,7 +104,7 @@ func (d *Desk) restoreClaims(ctx context.Context, open []*joulev1.Withdrawal) er
 			case asked && w.GetClaimedBy() != "":
 				it.Held = strings.TrimSpace(otherHold)
 				tx.Save(it)
-			case !asked && w.GetClaimedBy() == "" && (it.State == Sent || it.State == Paid):
+			case !asked && w.GetClaimedBy() == "" && w.GetBlocked() == "" && (it.State == Sent || it.State == Paid):
 				unclaimed = append(unclaimed, it)
 			}
 		}

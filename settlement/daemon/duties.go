@@ -75,7 +75,8 @@ func (p *parts) background(cfg *Config) ([]func(context.Context), error) {
 	payouts := payout.Requester{Node: p.node, Log: p.log}
 	notifier := notify.Notifier{Node: p.node, News: p.server.UnfoldedOverview().News, Send: p.courier.Send, Log: p.log}
 
-	duties := []leader.Duty{p.failover.Run, scaler.Run, evictor.Run, enforcer.Run, rollouts.Run, p.directory.OpenPools, payouts.Run, notifier.Run}
+	duties := []leader.Duty{p.failover.Run, scaler.Run, evictor.Run, enforcer.Run, rollouts.Run, p.directory.OpenPools, payouts.Run, notifier.Run,
+		p.server.CloseEndedLeases}
 	if cfg.Rate != nil {
 		prices, err := p.rateFeed(cfg.Rate)
 		if err != nil {

@@ -33,6 +33,8 @@ type Recovery struct {
 	Peers  []RecoverPeer `json:"peers"` // all servers of the cluster from now on
 	Block  uint64        `json:"block"`
 	Digest string        `json:"digest"`
+	// LedgerUnixMs is the time of that block. Releases up to c14ab20 didn't record it.
+	LedgerUnixMs int64 `json:"ledger_unix_ms,omitempty"`
 }
 
 // Recover makes the servers in peersFile, or with "" this one alone, the whole
@@ -82,6 +84,7 @@ func Recover(cfg Config, peersFile string, log *slog.Logger) (*Recovery, error) 
 		return nil, err
 	}
 	out.Time, out.Block, out.Digest = time.Now().UTC().Format(time.RFC3339), got.Block, fmt.Sprintf("%x", got.Digest)
+	out.LedgerUnixMs = int64(got.Time)
 	return out, dir.record(out)
 }
 
@@ -142,6 +145,22 @@ func (d *dataDir) recoveries() ([]Recovery, error) {
 		all = append(all, r)
 	}
 	return all, nil
+}
+
+// resumeCommand returns the StartRecovery of this server's last recovery, or nil. It is the same
+// at each start, so it happens once.
+func resumeCommand(all []Recovery) *ledger.Envelope {
+	if len(all) == 0 {
+		return nil
+	}
+	r := all[len(all)-1]
+	at, err := time.Parse(time.RFC3339, r.Time)
+	if err != nil || r.LedgerUnixMs == 0 {
+		return nil
+	}
+	sum := sha256.Sum256(fmt.Appendf(nil, "%s\n%s\n%s", r.Server, r.Digest, r.Time))
+	return &ledger.Envelope{Key: fmt.Sprintf("resume-%x", sum[:16]),
+		Command: &ledger.StartRecovery{Server: r.Server, Since: ledger.Time(r.LedgerUnixMs), At: ledger.Time(at.UnixMilli())}}
 }
 
 // noteRecoveries puts this server's recoveries into the journal, where an auditor

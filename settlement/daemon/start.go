@@ -89,7 +89,8 @@ func startCluster(ctx context.Context, cfg *Config, version string, log *slog.Lo
 	if rc.Bootstrap, err = firstServers(ctx, cfg, history, dir, agent, log); err != nil {
 		return nil, nil, nil, err
 	}
-	n, err := node.Open(node.Config{Raft: rc, DataDir: cfg.DataDir, Peers: agent, TrustClock: cfg.TrustClock, History: history}, log)
+	n, err := node.Open(node.Config{Name: cfg.Name, Raft: rc, DataDir: cfg.DataDir, Peers: agent, TrustClock: cfg.TrustClock, History: history,
+		Resume: resumeCommand(recoveries)}, log)
 	if errors.Is(err, raftstore.ErrNotAlone) {
 		err = fmt.Errorf("bootstrap_expect, retry_join: must be set, for this server is one of several: %w", err)
 	}

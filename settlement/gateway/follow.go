@@ -90,7 +90,9 @@ func (f *Follower) follow(ctx context.Context, v *view) (heard bool, _ error) {
 		return false, why(err)
 	}
 	defer func() { _ = st.CloseResponse() }()
-	if err := st.Send(&joulev1.FollowRequest{Message: &joulev1.FollowRequest_Hello{Hello: f.Hello}}); err != nil {
+	hello := proto.CloneOf(f.Hello)
+	hello.HasServices = len(f.Table.all()) > 0
+	if err := st.Send(&joulev1.FollowRequest{Message: &joulev1.FollowRequest_Hello{Hello: hello}}); err != nil {
 		if _, rerr := st.Receive(); rerr != nil {
 			err = rerr // the server's reason
 		}

@@ -45,6 +45,7 @@ func (l *Ledger) Authorize(now Time, key string, o *Order) (waits bool, _ Result
 func (l *Ledger) checkGiver(now Time, o *Order, needs sensitivity) Result {
 	p, known := l.Person(o.By)
 	_, payment := l.paymentValue(Unwrap(o.Command))
+	_, redirects := o.Command.(*SetPayoutAddress)
 	switch named := operatorOf(Unwrap(o.Command)); {
 	case p.Barred(now) != "":
 		return refuse(CodeForbidden, "the access of %q is %s", o.By, p.Barred(now))
@@ -52,6 +53,8 @@ func (l *Ledger) checkGiver(now Time, o *Order, needs sensitivity) Result {
 		return refuse(CodeForbidden, "%q has the role %s in the ledger, not %s", o.By, p.Role, o.Role)
 	case named != "" && named != o.By:
 		return refuse(CodeForbidden, "operator: %q can't act as %s", o.By, quote(named))
+	case l.payoutsHeld && redirects && o.Role != RoleOperator: // its token may have been revoked in the lost history
+		return l.checkNotHeld()
 	case o.Role == RoleCashier && l.failsOthersClaim(o):
 		return refuse(CodeForbidden, "somebody else is paying this withdrawal: only they or an operator can give it back")
 	case needs == needsNothing, o.Role == RoleOperator, o.Role == RoleCashier && payment, l.isSelfService(o):
@@ -77,7 +80,7 @@ func (l *Ledger) sensitivityOf(o *Order) sensitivity {
 		return needsSignature
 	}
 	switch c := cmd.(type) {
-	case *OpenLease, *CloseLease, *ProposeRate, *IssueFine, *NoteRecovery, *SuspendSlot, *ActivateSlot, *SizePool, *FreeSlot, *GrantOvertime, *SetMemo, *OpenPool:
+	case *OpenLease, *CloseLease, *ProposeRate, *IssueFine, *NoteRecovery, *StartRecovery, *SuspendSlot, *ActivateSlot, *SizePool, *FreeSlot, *GrantOvertime, *SetMemo, *OpenPool:
 		return needsNothing // the servers' own
 	case *CreateCustomer, *CreateSupplier, *EnrollHost, *RetireHost, *SetOffer, *TopUpLease, *Bond, *Unbond, *AppealFine, *IssueInvoice, *CancelInvoice:
 		return needsNothing // no money changes its owner

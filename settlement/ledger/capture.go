@@ -58,6 +58,8 @@ func (l *Ledger) Capture() *Capture {
 		gpuOffers:   slices.Clone(l.gpuOffers),
 		receivers:   slices.Clone(l.receivers),
 		invoices:    invoices{rows: l.invoices.rows.capture()},
+		recoveries:  l.recoveries,
+		payoutsHeld: l.payoutsHeld,
 		marks:       slices.Clip(l.marks),
 		keys:        l.keys.capture(),
 		turned:      l.turned,

@@ -115,10 +115,12 @@ const (
 	KindSecondRevision   CommandKind = 95
 	KindRestrictPayouts  CommandKind = 96
 	KindIssueCreditNotes CommandKind = 97 // an IssueInvoice with credits
+	KindStartRecovery    CommandKind = 98
+	KindConfirmRecovery  CommandKind = 99
 
 	// KindLast is the highest kind that this version knows; a new command takes the next.
 	// Each extra dimension has three kinds, which dimension.Table names.
-	KindLast = max(KindIssueCreditNotes, dimension.LastKind)
+	KindLast = max(KindConfirmRecovery, dimension.LastKind)
 )
 
 // OfUsage says whether commands of the kind are usage batches.
@@ -253,6 +255,8 @@ func init() {
 		KindSecondRevision:   keyless((*Ledger).secondRevision),
 		KindRestrictPayouts:  keyed((*Ledger).restrictPayouts),
 		KindIssueCreditNotes: keyed((*Ledger).issueInvoice).from(func() Command { return &IssueInvoice{Credits: []Credit{{}}} }),
+		KindStartRecovery:    keyed((*Ledger).startRecovery),
+		KindConfirmRecovery:  keyed((*Ledger).confirmRecovery),
 	}
 	registerExtraCommands()
 }

@@ -135,7 +135,7 @@ func (l *Ledger) correct(c *Correct) Result {
 	if res, ok := c.validate(); !ok {
 		return res
 	}
-	if c.Lease == 0 || c.Lease > l.LeaseCount() {
+	if !l.leases.has(uint64(c.Lease)) {
 		return refuse(CodeNotFound, "lease %d not found", c.Lease)
 	}
 	if c.Entry == 0 || c.Entry > l.entryCount {

@@ -151,13 +151,13 @@ func (l *Ledger) stateOfDevices(st *State) {
 
 func (l *Ledger) restoreDevices(st *State) error {
 	for i, d := range st.Devices {
-		if _, dup := deviceNamed(l, d.UUID); dup || !within([]byte(d.UUID), DeviceBytesMax) || d.Lease == 0 || d.Lease > l.LeaseCount() {
+		if _, dup := deviceNamed(l, d.UUID); dup || !within([]byte(d.UUID), DeviceBytesMax) || !l.leases.has(uint64(d.Lease)) {
 			return fmt.Errorf("restore device %d: %.200q of lease %d", i+1, d.UUID, d.Lease)
 		}
 		addDevice(l, d.UUID, d.Lease)
 	}
 	for i, t := range st.DevicesTaken {
-		if t.Lease == 0 || t.Lease > l.LeaseCount() || t.At > l.now || t.At < l.leases.get(int(t.Lease)).Opened {
+		if !l.leases.has(uint64(t.Lease)) || t.At > l.now || t.At < l.leases.get(int(t.Lease)).Opened {
 			return fmt.Errorf("restore taken device %d: %+v", i+1, t)
 		}
 		if l.addTaken(&t); len(l.takenFrom[t.Lease]) > int(l.leases.get(int(t.Lease)).Resources.GPUs) {

@@ -51,6 +51,7 @@ const (
 	EntryExtraAgreed     EntryKind = 42
 	EntryExtraUsage      EntryKind = 43
 	EntryCustomerStatus  EntryKind = 44
+	EntryRecoveryStarted EntryKind = 45
 )
 
 // Reason is why a transfer was made. Replicated: append only.
@@ -186,6 +187,7 @@ var facts = [...]func() Fact{
 	EntryExtraAgreed:     factOf[ExtraAgreed],
 	EntryExtraUsage:      factOf[ExtraUsage],
 	EntryCustomerStatus:  factOf[CustomerStatusSet],
+	EntryRecoveryStarted: factOf[Recovery],
 }
 
 func factOf[F any, P interface {

@@ -89,7 +89,7 @@ func (l *Ledger) planFine(c *FineCase, now Time) (p FinePlan, res Result) {
 	}
 	var le *LeaseRow
 	if c.Lease != 0 {
-		if c.Lease > l.LeaseCount() {
+		if !l.leases.has(uint64(c.Lease)) {
 			return p, refuse(CodeNotFound, "lease %d not found", c.Lease)
 		}
 		le = l.leases.get(int(c.Lease))

@@ -142,7 +142,7 @@ func (v *Invoice) Cents() (lines []int64, net, tax int64) {
 
 // invoices is the table of invoices. Its maps are never ranged over.
 type invoices struct {
-	rows        wide[Invoice]
+	rows        numbered[Invoice, [32]Invoice]
 	byCustomer  map[string][]InvoiceID
 	cancelledBy map[InvoiceID]InvoiceID
 }
@@ -268,7 +268,7 @@ func (l *Ledger) issueDrafts(drafts []Invoice, res Result) Result {
 func (l *Ledger) IssuedWith(first InvoiceID) []InvoiceID {
 	v, _ := l.Invoice(first)
 	ids := []InvoiceID{first}
-	for id := first + 1; id <= l.InvoiceCount(); id++ {
+	for id := first + 1; l.invoices.rows.has(uint64(id)); id++ {
 		// A cancellation always comes between two issues of one month, and an issue between two cancellations.
 		next := l.invoices.rows.get(int(id))
 		if next.Customer != v.Customer || next.Month != v.Month || (next.Cancels == 0) != (v.Cancels == 0) {
@@ -279,11 +279,11 @@ func (l *Ledger) IssuedWith(first InvoiceID) []InvoiceID {
 	return ids
 }
 
-// InvoiceCount returns how many invoices and credit notes there are; numbers run from 1 to it.
-func (l *Ledger) InvoiceCount() InvoiceID { return InvoiceID(l.invoices.rows.len()) }
+// InvoiceCount returns the highest number of an invoice or credit note, or that a recovery has skipped.
+func (l *Ledger) InvoiceCount() InvoiceID { return InvoiceID(l.invoices.rows.last()) }
 
 // Invoice returns an invoice or credit note. Its lists may not be changed.
-func (l *Ledger) Invoice(id InvoiceID) (Invoice, bool) { return rowOf(&l.invoices.rows, id) }
+func (l *Ledger) Invoice(id InvoiceID) (Invoice, bool) { return l.invoices.rows.find(uint64(id)) }
 
 // InvoicesOf returns the numbers of the invoice and credit notes that are in force for a customer's month.
 func (l *Ledger) InvoicesOf(customer string, month Month) (ids []InvoiceID) {

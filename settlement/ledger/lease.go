@@ -435,7 +435,7 @@ func (le *LeaseRow) balance() AccountID { return le.hold - 2 }
 // lease finds a lease of a command, to be changed by it. Who only reads takes leaseRow:
 // several may do so at once.
 func (l *Ledger) lease(id LeaseID) (*LeaseRow, bool) {
-	if id == 0 || id > LeaseID(l.leases.len()) {
+	if !l.leases.has(uint64(id)) {
 		return nil, false
 	}
 	return l.leases.edit(int(id)), true
@@ -443,7 +443,7 @@ func (l *Ledger) lease(id LeaseID) (*LeaseRow, bool) {
 
 // leaseRow finds a lease, for reading.
 func (l *Ledger) leaseRow(id LeaseID) (*LeaseRow, bool) {
-	if id == 0 || id > LeaseID(l.leases.len()) {
+	if !l.leases.has(uint64(id)) {
 		return nil, false
 	}
 	return l.leases.get(int(id)), true

@@ -40,18 +40,18 @@ type Ledger struct {
 	jobNames narrow[jobName] // beside jobs, whose every row changes all the time
 	jobIndex index
 
-	leases     wide[LeaseRow]
-	leaseTerms narrow[leaseTerms]
+	leases     numbered[LeaseRow, [32]LeaseRow]
+	leaseTerms numbered[leaseTerms, [256]leaseTerms]
 	leaseIndex index
-	pending    idSet // leases with Unconverted > 0 or Deferred
-	deferred   int   // of them, leases with Deferred
+	pending    leaseSet // leases with Unconverted > 0 or Deferred
+	deferred   int      // of them, leases with Deferred
 	lists      leaseLists
 	running    runningLeases
 	incidents  incidents
 
 	extras    wide[ExtraLease]
 	extraRows map[LeaseID]uint32 // rows of extras; never ranged over
-	hasExtra  idSet              // the keys of extraRows, faster to test for every record
+	hasExtra  leaseSet           // the keys of extraRows, faster to test for every record
 
 	pools     narrow[pool]
 	poolIndex index
@@ -64,7 +64,7 @@ type Ledger struct {
 	handovers   narrow[DeviceTaken]
 	takenFrom   map[LeaseID][]Time // of them, those of open leases; never ranged over
 
-	withdrawals wide[Withdrawal]
+	withdrawals numbered[Withdrawal, [32]Withdrawal]
 	payouts     narrow[Payout] // follows from keys, so no snapshot has it
 	corrections wide[Correction]
 	corrected   map[LeaseID]corrected // what corrections sum up to
@@ -90,6 +90,9 @@ type Ledger struct {
 	gpuOffers    sparse[GPUOffer]
 	receivers    sparse[Receiver]
 	restrictions []RestrictPayouts // sorted by customer, then reference
+
+	recoveries  []Recovery // replaced, never changed
+	payoutsHeld bool       // the last one isn't confirmed
 
 	due   dueHeap
 	marks []Mark

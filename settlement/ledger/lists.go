@@ -9,10 +9,10 @@ import (
 // leaseLists index the leases by job and by being open. They are rebuilt from the leases,
 // so no snapshot has them.
 type leaseLists struct {
-	open  idSet
-	ofJob narrow[jobLeases] // by job
-	next  narrow[uint32]    // by lease: the next of its job; 0: none
-	prev  narrow[uint32]    // by lease: the previous of its job; 0: none
+	open  leaseSet
+	ofJob narrow[jobLeases]             // by job
+	next  numbered[uint32, [256]uint32] // by lease: the next of its job; 0: none
+	prev  numbered[uint32, [256]uint32] // by lease: the previous of its job; 0: none
 	// under are the jobs with a slash in their names, such as PARENT/dispatch-….
 	under []uint32
 }
@@ -56,9 +56,10 @@ func (l *Ledger) NextOpenLease(after LeaseID) (LeaseID, bool) {
 	return LeaseID(id), ok
 }
 
-// LeasesBefore returns how many leases were opened before a time: the id of the last.
+// LeasesBefore returns the number of the last lease that was opened before a time, or 0.
 func (l *Ledger) LeasesBefore(t Time) LeaseID {
-	return LeaseID(sort.Search(l.leases.len(), func(i int) bool { return l.leases.get(i+1).Opened >= t }))
+	count := sort.Search(l.leases.len(), func(i int) bool { return l.leases.slab.get(i+1).Opened >= t })
+	return LeaseID(l.leases.gaps.number(count))
 }
 
 // CustomerOf returns a lease's customer, or 0 if there is no such lease.
@@ -101,7 +102,7 @@ func (l *Ledger) LeasesOfJob(customer CustomerID, name string, after LeaseID, li
 
 // PreviousOfJob returns the lease that the same job opened before this one, or 0.
 func (l *Ledger) PreviousOfJob(id LeaseID) LeaseID {
-	if id == 0 || id > l.LeaseCount() {
+	if !l.leases.has(uint64(id)) {
 		return 0
 	}
 	return LeaseID(*l.lists.prev.get(int(id)))

@@ -160,7 +160,7 @@ func TestO2_TwoForMoney(t *testing.T) {
 func TestWhatNeedsNoSignature(t *testing.T) {
 	free := strings.Fields(`CreateCustomer CreateSupplier EnrollHost RetireHost SetOffer TopUpLease Unbond AppealFine IssueInvoice CancelInvoice CreateInvitation RevokeInvitation JoinHost
 		RequestDuePayout ClaimWithdrawal AddReceiver RemoveReceiver CountTestMessage QueueMessage AckMessage ForgetCauses
-		OpenLease CloseLease UsageBatch ProposeRate IssueFine Tick NoteRecovery ForgetRefusals ReviseRules SecondRevision
+		OpenLease CloseLease UsageBatch ProposeRate IssueFine Tick NoteRecovery StartRecovery ForgetRefusals ReviseRules SecondRevision
 		SuspendSlot ActivateSlot SizePool FreeSlot GrantOvertime SetMemo OpenPool CreateSignInLink StartWebSession EndWebSessions`)
 	o := newOffice(t, ledger.ApprovalPolicy{Operators: 2, Above: 100 * usd, Signed: true})
 	for _, cmd := range ledgertest.Commands() {

@@ -113,7 +113,7 @@ func (l *Ledger) Owner(id AccountID) (Party, string) {
 }
 
 func (l *Ledger) payoutDue(a PayoutAddress) bool {
-	return a.AutoFrom > 0 && a.Open == 0 && l.balance(a.Account) >= a.AutoFrom
+	return !l.payoutsHeld && a.AutoFrom > 0 && a.Open == 0 && l.balance(a.Account) >= a.AutoFrom
 }
 
 // DuePayouts returns the addresses for which RequestDuePayout would succeed.

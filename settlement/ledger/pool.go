@@ -246,7 +246,7 @@ func poolNamed[T string | []byte](l *Ledger, job uint32, group T) (PoolID, bool)
 func addPool[T string | []byte](l *Ledger, job uint32, group T) PoolID {
 	key := jobKey(l.newRecord(), CustomerID(job), group)
 	i, p := l.pools.add()
-	*p = pool{job: job, texts: l.texts.add(key[4:])}
+	*p = pool{job: job, epoch: l.firstEpoch(), texts: l.texts.add(key[4:])}
 	l.poolIndex.add(l.hash(key), i)
 	return PoolID(i)
 }

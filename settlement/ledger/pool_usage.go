@@ -28,6 +28,12 @@ func (l *Ledger) tenureOf(m *Member, epoch uint32) (_ TenureID, ok bool) {
 func (l *Ledger) claim(le *LeaseRow, r *Record) (_ *Record, _ TenureID, ok bool) {
 	m := l.members.get(int(le.Member))
 	id, ok := l.tenureOf(m, r.Epoch)
+	if !ok && l.beforeRecovery(r.Lease, r.Epoch) {
+		// The tenure was lost. Nothing proves it, so its active time isn't paid. Standby time and the end count.
+		all := *r
+		all.Active = le.Claimed
+		return &all, m.Reported, true
+	}
 	if !ok || id == 0 && r.Active != (Totals{}) {
 		return nil, 0, false
 	}

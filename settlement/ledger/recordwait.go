@@ -14,7 +14,7 @@ const (
 // RecordWaitMs returns how long after its record seq a lease needs no other (rule U8). It is
 // advice to the host and moves no money. 0 asks for the usual pace.
 func (l *Ledger) RecordWaitMs(id LeaseID, seq uint64) uint32 {
-	if id == 0 || id > l.LeaseCount() {
+	if !l.leases.has(uint64(id)) {
 		return 0
 	}
 	le := l.leases.get(int(id))

@@ -21,6 +21,9 @@ func FromState(st *State) (*Ledger, error) {
 	if err := st.Policy.validate(); err != nil {
 		return nil, fmt.Errorf("restore policy: %w", err)
 	}
+	if err := l.restoreRecoveries(st); err != nil {
+		return nil, err
+	}
 	if err := l.restoreRates(st); err != nil {
 		return nil, err
 	}
@@ -83,8 +86,8 @@ func FromState(st *State) (*Ledger, error) {
 	}
 	if err := cmp.Or(
 		l.addresses.restore("payout address", st.PayoutAddresses, l.accounts.len(), l.checkPayoutAddress),
-		l.claimed.restore("claim", st.Claims, l.withdrawals.len(), checkClaim),
-		l.started.restore("started payout", st.StartedPayouts, l.withdrawals.len(), l.checkStarted),
+		l.claimed.restore("claim", st.Claims, l.withdrawals.last(), checkClaim),
+		l.started.restore("started payout", st.StartedPayouts, l.withdrawals.last(), l.checkStarted),
 		l.gpuOffers.restore("GPU offer", st.GPUOffers, l.hosts.len(), l.checkGPUOffer),
 		l.receivers.restore("receiver", st.Receivers, len(st.Receivers), checkReceiver),
 	); err != nil {
@@ -272,7 +275,7 @@ func (l *Ledger) restoreKey(into *keyTable, k *KeyState) error {
 			return fmt.Errorf("%.99q is out of range or there twice", k.Key)
 		}
 	}
-	if len(k.Msg) > textMax || k.Granted && (k.Code != CodeOK || len(k.Msg) > 0 || k.ID == 0 || k.ID > uint64(l.LeaseCount())) || !k.Granted && k.Hold != 0 {
+	if len(k.Msg) > textMax || k.Granted && (k.Code != CodeOK || len(k.Msg) > 0 || !l.leases.has(k.ID)) || !k.Granted && k.Hold != 0 {
 		return fmt.Errorf("%.99q: result %d of %d bytes, a grant of lease %d: %v", k.Key, k.Code, len(k.Msg), k.ID, k.Granted)
 	}
 	if into == &l.keys && k.Code != CodeOK {

@@ -30,7 +30,7 @@ func (l *Ledger) restorePools(st *State) error {
 	}
 	for i, s := range st.Slots {
 		p, ok := rowOf(&l.pools, s.Pool)
-		if !ok || s.Before != p.last || s.Epoch > p.epoch || s.Holder > l.LeaseCount() || s.Holder != 0 && s.Epoch == 0 || s.Suspended && s.Holder == 0 {
+		if !ok || s.Before != p.last || s.Epoch > p.epoch || s.Holder != 0 && (s.Epoch == 0 || !l.leases.has(uint64(s.Holder))) || s.Suspended && s.Holder == 0 {
 			return fmt.Errorf("restore slot %d: %+v", i+1, s)
 		}
 		if before, _ := rowOf(&l.slots, s.Before); s.Number != before.Number+1 || s.Number > PoolSlotsMax {
@@ -45,7 +45,7 @@ func (l *Ledger) restorePools(st *State) error {
 		slot, known := rowOf(&l.slots, t.Slot)
 		fits := known && t.Epoch <= slot.Epoch || t.isOvertime() && t.Ended
 		if t.Before != 0 && (!ok || before.Lease != t.Lease || before.Epoch >= t.Epoch || !before.Ended) || !fits || t.Epoch == 0 ||
-			t.Lease == 0 || t.Lease > l.LeaseCount() || t.From < 0 || t.From > l.now || t.Ended && t.Until < t.From || !t.Ended && (slot.Holder != t.Lease || slot.Epoch != t.Epoch) {
+			!l.leases.has(uint64(t.Lease)) || t.From < 0 || t.From > l.now || t.Ended && t.Until < t.From || !t.Ended && (slot.Holder != t.Lease || slot.Epoch != t.Epoch) {
 			return fmt.Errorf("restore tenure %d: %+v", i+1, t)
 		}
 		_, row := l.tenures.add()
@@ -67,7 +67,7 @@ func (l *Ledger) restorePools(st *State) error {
 
 func (l *Ledger) restoreMember(id int, m *Member) error {
 	bad := func() error { return fmt.Errorf("restore member %d: %+v", id, *m) }
-	if _, ok := rowOf(&l.pools, m.Pool); !ok || m.Lease == 0 || m.Lease > l.LeaseCount() || m.StandbyPercent > 100 || m.Heard < 0 || m.Heard > l.now {
+	if _, ok := rowOf(&l.pools, m.Pool); !ok || !l.leases.has(uint64(m.Lease)) || m.StandbyPercent > 100 || m.Heard < 0 || m.Heard > l.now {
 		return bad()
 	}
 	for _, t := range [...]TenureID{m.Last, m.Reported} {

@@ -12,7 +12,7 @@ func (l *Ledger) stateOfTables(st *State) {
 	st.InForce, st.Paused, st.PausedSince = l.inForce, l.pause, l.pauseSince
 	st.OverrideRate, st.OverrideUntil, st.ConvertNext = l.override.rate, l.override.until, l.convertNext
 	st.Withdrawing, st.Escrow, st.Losses = l.withdrawing, l.escrow, l.losses
-	st.Withdrawals, st.Corrections = rowsOf(&l.withdrawals), rowsOf(&l.corrections)
+	st.Withdrawals, st.Corrections = rowsOf(&l.withdrawals.slab), rowsOf(&l.corrections)
 	st.Unbondings, st.Fines, st.Offences = rowsOf(&l.unbondings), rowsOf(&l.fines), rowsOf(&l.offences)
 	st.Marks = slices.Clone(l.marks)
 	l.stateOfPools(st)
@@ -60,7 +60,7 @@ func (l *Ledger) restoreRates(st *State) error {
 // restoreTables restores what follows on leases and parties.
 func (l *Ledger) restoreTables(st *State) error {
 	for i := range st.Withdrawals {
-		if err := l.restoreWithdrawal(WithdrawalID(i+1), &st.Withdrawals[i]); err != nil {
+		if err := l.restoreWithdrawal(l.WithdrawalCount()+1, &st.Withdrawals[i]); err != nil {
 			return err
 		}
 	}
@@ -86,7 +86,7 @@ func (l *Ledger) restoreTables(st *State) error {
 	}
 	for i := range st.Offences {
 		o := &st.Offences[i]
-		if _, dup := l.offenceIndex[offenceKey{o.Lease, o.Reason}]; dup || o.Lease == 0 || o.Lease > l.LeaseCount() ||
+		if _, dup := l.offenceIndex[offenceKey{o.Lease, o.Reason}]; dup || !l.leases.has(uint64(o.Lease)) ||
 			o.Fine != 0 || o.Evidence.Entry == 0 || o.Evidence.Entry > st.EntryCount {
 			return fmt.Errorf("restore offence %d: %+v", i+1, *o)
 		}
@@ -125,7 +125,7 @@ func (l *Ledger) restoreCorrection(id CorrectionID, c *Correction) error {
 		return nil
 	}
 	again := Correct{Lease: c.Lease, Entry: c.Corrects, Legs: c.Legs, Operator: c.Operator, Why: c.Why}
-	if res, ok := again.validate(); !ok || c.ID != id || c.Lease > l.LeaseCount() || c.Deposit != (DepositMoved{}) {
+	if res, ok := again.validate(); !ok || c.ID != id || !l.leases.has(uint64(c.Lease)) || c.Deposit != (DepositMoved{}) {
 		return fmt.Errorf("restore correction %d: %+v: %s", id, *c, res.Msg)
 	}
 	// What was allowed when it was made need not be the bound of today: only
@@ -153,7 +153,7 @@ func (l *Ledger) restoreFine(id FineID, f *Fine) error {
 	}
 	switch {
 	case !ok, f.ID != id, f.State < FineProposedState, f.State > FineLapsed, !f.issued() && f.Issued != 0, f.Issued < 0, f.Issued > l.now,
-		f.Case.Lease > l.LeaseCount(), p.Customer > l.CustomerCount(), p.Remedy > 0 && p.Customer == 0,
+		f.Case.Lease != 0 && !l.leases.has(uint64(f.Case.Lease)), p.Customer > l.CustomerCount(), p.Remedy > 0 && p.Customer == 0,
 		min(p.FromEarnings, p.FromStake, p.FromUnbonding, p.Remedy) < 0,
 		p.FromEarnings > JouleSupplyMax, p.FromStake > JouleSupplyMax-p.FromEarnings,
 		p.FromUnbonding > JouleSupplyMax-p.FromEarnings-p.FromStake, p.Remedy > p.Taken():

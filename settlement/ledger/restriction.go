@@ -129,6 +129,9 @@ func (l *Ledger) checkRestrictions(id CustomerID, cur Currency, amount int64) Re
 
 // PayoutBlocked says why an open withdrawal may not be paid at a time, or returns "" (rule M15).
 func (l *Ledger) PayoutBlocked(now Time, w *Withdrawal) string {
+	if l.payoutsHeld {
+		return l.checkNotHeld().Msg
+	}
 	a, _ := rowOf(&l.accounts, w.Account)
 	if a.kind != accountCustomer {
 		return ""

@@ -3,8 +3,8 @@ package ledger
 // runningLeases links each customer's open leases in the order of their ids. It
 // follows from the leases, so no snapshot has it.
 type runningLeases struct {
-	ends  narrow[runningEnds] // by customer
-	links narrow[runningLink] // by lease
+	ends  narrow[runningEnds]                     // by customer
+	links numbered[runningLink, [256]runningLink] // by lease
 }
 
 type runningEnds struct{ first, last, n uint32 }

@@ -1,6 +1,9 @@
 package ledger
 
-import "iter"
+import (
+	"iter"
+	"slices"
+)
 
 // State is everything that a Ledger knows, as a snapshot carries it, without
 // what follows from the rest (indexes, sums, names of accounts). Its order is
@@ -74,6 +77,8 @@ type State struct {
 	SharedKeyOrders OrderID // how many orders were given before it
 	Restrictions    []RestrictPayouts
 	Reductions      bool // some credit note names the invoice that it reduces
+	Recoveries      []Recovery
+	PayoutsHeld     bool
 }
 
 // Fields lists all that is not in a table.
@@ -273,8 +278,9 @@ func (l *Ledger) State() *State {
 	st.RevisedTwice, st.SharedKeyOrders = l.revisedTwice, l.orders.shared
 	st.Restrictions = append(st.Restrictions, l.restrictions...)
 	st.Reductions = l.hasReductions()
+	st.Recoveries, st.PayoutsHeld = slices.Clone(l.recoveries), l.payoutsHeld
 	st.CustomerTerms = l.hasCustomerTerms()
-	st.Invoices = tableOf(&l.invoices.rows, func(_ int, row, out *Invoice) { *out = *row })
+	st.Invoices = tableOf(&l.invoices.rows.slab, func(_ int, row, out *Invoice) { *out = *row })
 	st.Balances = tableOf(&l.accounts, func(_ int, a *account, balance *int64) { *balance = a.balance })
 	st.Customers = tableOf(&l.customers, func(_ int, c *customer, out *CustomerState) {
 		*out = CustomerState{Name: l.texts.text(c.texts, 0), Namespace: l.texts.text(c.texts, 1), PayIn: c.payIn, First: c.first, Owed: c.owed, Credit: c.credit, Status: c.status}
@@ -288,8 +294,8 @@ func (l *Ledger) State() *State {
 	st.Jobs = tableOf(&l.jobNames, func(_ int, n *jobName, out *JobState) {
 		*out = JobState{Customer: n.customer, Name: l.texts.text(n.texts, 0)}
 	})
-	st.Leases = tableOf(&l.leases, func(id int, le *LeaseRow, out *LeaseState) {
-		t := l.leaseTerms.get(id)
+	st.Leases = tableOf(&l.leases.slab, func(position int, le *LeaseRow, out *LeaseState) {
+		t := l.leaseTerms.slab.get(position)
 		text := func(i int) []byte { return l.texts.text(t.texts, i) }
 		*out = LeaseState{Row: le, Group: text(leaseGroup), Task: text(leaseTask), Alloc: text(leaseAlloc), Invocation: text(leaseInvocation),
 			Closed: t.closed, FirstHold: t.firstHold, SliceMs: t.sliceMs, Key: t.key}

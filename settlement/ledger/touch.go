@@ -11,16 +11,15 @@ const touchAhead = 16
 // changes no result, and only the first records of a batch wait for memory.
 func (l *Ledger) touch(records []Record) {
 	var sum uint64
-	n := LeaseID(l.leases.len())
 	for i := range records {
-		if id := records[i].Lease; id-1 < n {
+		if id := records[i].Lease; l.leases.has(uint64(id)) {
 			le := l.leases.get(int(id))
 			sum += le.LastSeq + uint64(le.Budget) + le.Carry + le.Billed.WallMs + le.Standby.WallMs
 		}
 	}
 	jobs := l.jobs.len()
 	for i := range records {
-		if id := records[i].Lease; id-1 < n {
+		if id := records[i].Lease; l.leases.has(uint64(id)) {
 			le := l.leases.get(int(id))
 			if j := int(le.Job); j-1 < jobs && j > 0 {
 				sum += uint64(l.jobs.get(j).held)

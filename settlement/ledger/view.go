@@ -247,8 +247,8 @@ func row[ID ~uint32, T any](rows []T, id ID) (T, bool) {
 	return rows[id-1], true
 }
 
-// LeaseCount returns how many leases were ever opened; ids run from 1 to it.
-func (l *Ledger) LeaseCount() LeaseID { return LeaseID(l.leases.len()) }
+// LeaseCount returns the highest number of a lease, or that a recovery has skipped.
+func (l *Ledger) LeaseCount() LeaseID { return LeaseID(l.leases.last()) }
 
 // LeaseByKey returns the lease of an invocation of a Nomad task.
 func (l *Ledger) LeaseByKey(alloc, task, invocation string) (Lease, bool) {
@@ -258,7 +258,7 @@ func (l *Ledger) LeaseByKey(alloc, task, invocation string) (Lease, bool) {
 
 // Lease returns a lease.
 func (l *Ledger) Lease(id LeaseID) (Lease, bool) {
-	if id == 0 || id > l.LeaseCount() {
+	if !l.leases.has(uint64(id)) {
 		return Lease{}, false
 	}
 	le := l.leases.get(int(id))

@@ -242,7 +242,7 @@ func (l *Ledger) NextOwed(after LeaseID) (Owed, bool) {
 // OutOfBudget says whether a lease's job has too little left of its budget for
 // another hold: then that is why it stops, not its customer's funds.
 func (l *Ledger) OutOfBudget(id LeaseID) bool {
-	if id == 0 || id > l.LeaseCount() {
+	if !l.leases.has(uint64(id)) {
 		return false
 	}
 	le := l.leases.get(int(id))

@@ -214,6 +214,9 @@ func (l *Ledger) requestWithdrawal(c *RequestWithdrawal) Result {
 	if res.Code != CodeOK {
 		return res
 	}
+	if res := l.checkNotHeld(); res.Code != CodeOK {
+		return res
+	}
 	if c.Party == PartyCustomer {
 		id := CustomerID(l.accounts.get(int(from)).party)
 		if l.status(id) == CustomerSuspended {
@@ -256,7 +259,7 @@ func (l *Ledger) failWithdrawal(c *FailWithdrawal) Result {
 // endWithdrawal is the second phase. An outside payment is confirmed once, so
 // ending an ended one is a conflict unless it says just the same.
 func (l *Ledger) endWithdrawal(id WithdrawalID, state WithdrawalState, text string) Result {
-	if id == 0 || int(id) > l.withdrawals.len() {
+	if !l.withdrawals.has(uint64(id)) {
 		return refuse(CodeNotFound, "withdrawal %d not found", id)
 	}
 	w := l.withdrawals.edit(int(id))
@@ -283,12 +286,13 @@ func (l *Ledger) endWithdrawal(id WithdrawalID, state WithdrawalState, text stri
 	return Result{ID: uint64(id)}
 }
 
-// WithdrawalCount returns how many withdrawals were ever requested; ids run
-// from 1 to it.
-func (l *Ledger) WithdrawalCount() WithdrawalID { return WithdrawalID(l.withdrawals.len()) }
+// WithdrawalCount returns the highest number of a withdrawal, or that a recovery has skipped.
+func (l *Ledger) WithdrawalCount() WithdrawalID { return WithdrawalID(l.withdrawals.last()) }
 
 // Withdrawal returns a withdrawal.
-func (l *Ledger) Withdrawal(id WithdrawalID) (Withdrawal, bool) { return rowOf(&l.withdrawals, id) }
+func (l *Ledger) Withdrawal(id WithdrawalID) (Withdrawal, bool) {
+	return l.withdrawals.find(uint64(id))
+}
 
 // rowOf returns a copy of a slab's row.
 func rowOf[ID ~uint32, T any, P page[T]](s *slab[T, P], id ID) (row T, ok bool) {

@@ -61,6 +61,9 @@ func (l *Ledger) claimWithdrawal(c *ClaimWithdrawal) Result {
 	if res.Code != CodeOK {
 		return res
 	}
+	if res := l.checkNotHeld(); res.Code != CodeOK {
+		return res
+	}
 	if why := l.PayoutBlocked(l.now, &w); why != "" && l.revisedTwice {
 		return refuse(CodeInsufficient, "withdrawal %d can't be paid now: %s", w.ID, why)
 	}
@@ -71,6 +74,9 @@ func (l *Ledger) claimWithdrawal(c *ClaimWithdrawal) Result {
 func (l *Ledger) cancelWithdrawal(c *CancelWithdrawal) Result {
 	w, res := l.unclaimed(c.Withdrawal)
 	if res.Code != CodeOK {
+		return res
+	}
+	if res := l.checkNotHeld(); res.Code != CodeOK { // it may have been paid
 		return res
 	}
 	if a := l.accounts.get(int(w.Account)); a.kind == accountCustomer && l.status(CustomerID(a.party)) == CustomerClosed {

@@ -48,6 +48,7 @@ const (
 
 // Config holds a node's values.
 type Config struct {
+	Name      string           // of this server, for people; "": its id
 	Raft      raftstore.Config // its Dir is set by Open
 	DataDir   string           // raft/ and journal/ go below it
 	JournalFS journal.FS       // that has journal/; nil: the machine's
@@ -65,6 +66,8 @@ type Config struct {
 	// a minute, < 0: never.
 	VerifyAfter time.Duration
 	History     History
+	// Resume is the StartRecovery of a server that was recovered; nil: it wasn't.
+	Resume *ledger.Envelope
 }
 
 // Status is a server's state at one instant.
@@ -87,6 +90,7 @@ type Status struct {
 
 // Node is one settlement server's replica. It is safe for concurrent use.
 type Node struct {
+	name    string
 	store   *raftstore.Store
 	machine *machine
 	log     *slog.Logger
@@ -95,8 +99,9 @@ type Node struct {
 	clock   clock
 	peers   Peers // nil: none
 
-	restoring atomic.Bool // no command is proposed
-	compact   atomic.Bool // every server can read compact records
+	resume    atomic.Pointer[ledger.Envelope] // nil once it is applied
+	restoring atomic.Bool                     // no command is proposed
+	compact   atomic.Bool                     // every server can read compact records
 	counters  counters
 	copying   sync.Mutex // see WithCopy
 	sums      sums
@@ -121,6 +126,7 @@ func Open(cfg Config, log *slog.Logger) (*Node, error) {
 			slog.Any("error", torn))
 	}
 	n := &Node{
+		name:    cmp.Or(cfg.Name, cfg.Raft.ID),
 		log:     log,
 		submits: make(chan *submission),
 		slots:   make(chan struct{}, proposalsMax),
@@ -144,7 +150,9 @@ func Open(cfg Config, log *slog.Logger) (*Node, error) {
 		n.stop()
 		return nil, errors.Join(err, jrn.Close())
 	}
+	n.resume.Store(cfg.Resume)
 	n.done.Go(func() { n.gather(n.closing) })
+	n.done.Go(func() { n.runResume(n.closing) })
 	n.done.Go(func() { n.runTicks(n.closing) })
 	n.done.Go(func() { n.runFlush(n.closing) })
 	n.done.Go(func() { n.runVerify(n.closing, cfg.VerifyAfter) })

@@ -79,6 +79,9 @@ func (n *Node) ReadHere(fn func(*ledger.Ledger)) error {
 // LeaderTerm returns the Raft term in which this server leads, or 0. It waits for the
 // ledger's lock as a host's heartbeat does, so that package leader sees a stall as a pause.
 func (n *Node) LeaderTerm() uint64 {
+	if n.pendingResume() != nil {
+		return 0
+	}
 	n.machine.mu.RLock()
 	defer n.machine.mu.RUnlock()
 	return n.store.LeaderTerm()

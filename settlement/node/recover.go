@@ -16,6 +16,7 @@ import (
 type Recovered struct {
 	Block  uint64
 	Digest ledger.Digest
+	Time   ledger.Time // of that block
 }
 
 // Recover rewrites the cluster's list of servers on one that is not running,
@@ -38,5 +39,5 @@ func Recover(cfg Config, peers []raftstore.Peer, log *slog.Logger) (out Recovere
 	if err != nil {
 		return out, err
 	}
-	return Recovered{m.block, m.digest}, nil
+	return Recovered{m.block, m.digest, m.ledger.Now()}, nil
 }

@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
@@ -11,6 +12,8 @@ import (
 
 	"github.com/joulecloud/joule/raftstore"
 	"github.com/joulecloud/joule/settlement/backup"
+	"github.com/joulecloud/joule/settlement/ledger"
+	"github.com/joulecloud/joule/settlement/wire"
 )
 
 // ErrHistory is returned for a restore into a cluster that has a history.
@@ -21,7 +24,8 @@ var ErrRestoring = errors.New("a backup is being restored")
 
 // RestoreBackup brings a backup, which was verified, into a cluster that has no
 // history yet. This server must lead. The others get the state from it as they
-// would any snapshot. Once it has begun, it goes on even if ctx ends. A failure
+// would any snapshot. That state includes a StartRecovery, so
+// no other command can come before it. Once it has begun, it goes on even if ctx ends. A failure
 // half-way leaves this server with a history that the cluster does not have: it
 // stops then, and its data must be moved away.
 func (n *Node) RestoreBackup(ctx context.Context, path string) (index uint64, err error) {
@@ -38,6 +42,11 @@ func (n *Node) RestoreBackup(ctx context.Context, path string) (index uint64, er
 	}
 	if last, _ := n.machine.journal.Last(); last > 0 {
 		return 0, fmt.Errorf("its last block is %d: %w", last, ErrHistory)
+	}
+	if n.peers != nil {
+		if old := n.peers.Stopped(uint32(ledger.KindStartRecovery)); old != "" {
+			return 0, fmt.Errorf("%w: %s is not", ErrOldServer, old)
+		}
 	}
 	state, err := os.CreateTemp(filepath.Dir(path), "state-")
 	if err != nil {
@@ -58,22 +67,39 @@ func (n *Node) RestoreBackup(ctx context.Context, path string) (index uint64, er
 	return index, nil
 }
 
-// unpackBackup appends a backup's blocks to the journal, and writes the snapshot that follows from
-// them to state.
+// unpackBackup appends a backup's blocks to the journal, and after them one that starts the
+// recovery. It writes the snapshot that follows from them to state.
 func (n *Node) unpackBackup(path string, state io.Writer) error {
 	f, err := os.Open(path)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = f.Close() }()
+	m := &machine{journal: n.machine.journal, fatal: func(error) {}, log: n.log, closing: n.closing, clock: new(clock), pools: newPoolNews()}
 	_, err = backup.Read(f, backup.Handler{
-		State: func(r io.Reader) error { _, err := io.Copy(state, r); return err },
-		Block: n.machine.journal.AppendCopy,
+		State: func(r io.Reader) (err error) {
+			m.ledger, _, err = wire.ReadSnapshot(r)
+			return err
+		},
+		Block: m.journal.AppendCopy,
 	})
 	if err != nil {
 		return err
 	}
-	return n.machine.syncJournal()
+	m.block, m.digest = m.journal.Last()
+	start := &ledger.StartRecovery{Server: n.name, Backup: true, Since: m.ledger.Now(), At: ledger.Time(n.clock.wall().UnixMilli())}
+	batch := wire.AppendCommandBatch(nil, &wire.CommandBatch{Time: start.Since, Envelopes: []ledger.Envelope{{Key: rand.Text(), Command: start}}})
+	results, ok := m.Apply(n.store.AppliedIndex(), batch).([]ledger.Result)
+	if !ok {
+		return m.failed
+	}
+	if err := results[0].Err(); err != nil {
+		return fmt.Errorf("start the recovery: %w", err)
+	}
+	if err := n.machine.syncJournal(); err != nil {
+		return err
+	}
+	return wire.WriteSnapshot(state, m.ledger, snapshotExtra(m.block, m.digest))
 }
 
 // replicateState makes the snapshot that was just written to a file the cluster's state. It

@@ -59,6 +59,8 @@ func requestOf(cmd ledger.Command) proto.Message {
 		return r
 	case *ledger.RestrictPayouts:
 		return &joulev1.RestrictPayoutsRequest{Customer: c.Customer, Ref: c.Ref, AmountNusd: int64(c.Amount), UntilUnixMs: int64(c.Until)}
+	case *ledger.ConfirmRecovery:
+		return &joulev1.ConfirmRecoveryRequest{Why: c.Why}
 	case *ledger.CancelWithdrawal:
 		return &joulev1.CancelWithdrawalRequest{WithdrawalId: uint32(c.Withdrawal)}
 	case *ledger.ConfirmBatch:

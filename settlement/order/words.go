@@ -47,6 +47,8 @@ func describeMoney(cmd ledger.Command) string {
 		return fmt.Sprintf("take back %s of customer %s's payment %s, reference %q: %q", usd(c.Amount), c.Customer, deposits, c.Ref, c.Why)
 	case *ledger.RestrictPayouts:
 		return describeRestriction(c)
+	case *ledger.ConfirmRecovery:
+		return fmt.Sprintf("confirm the recovery and let payouts go on: %q", c.Why)
 	case *ledger.CancelWithdrawal:
 		return fmt.Sprintf("cancel withdrawal %d", c.Withdrawal)
 	case *ledger.ConfirmWithdrawal:

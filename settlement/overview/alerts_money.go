@@ -20,6 +20,7 @@ func (o *Overview) CashierAlerts(ctx context.Context) (*joulev1.ListAlertsRespon
 	}
 	a := o.outageAlerts()
 	err = o.src.Node.ReadHere(func(l *ledger.Ledger) {
+		recoveryAlert(&a, l)
 		q.withdrawalAlerts(&a, l, o.now())
 		o.cashiers.addAlerts(&a, l, o.src.Now())
 	})
@@ -40,12 +41,22 @@ func (o *Overview) moneyAlerts(ctx context.Context, a *alerts) error {
 		return err
 	}
 	return o.src.Node.ReadHere(func(l *ledger.Ledger) {
+		recoveryAlert(a, l)
 		rateAlerts(a, l, exposure, o.now())
 		q.orderAlerts(a, l, o.now())
 		q.appealAlerts(a, l)
 		q.withdrawalAlerts(a, l, o.now())
 		o.cashiers.addAlerts(a, l, o.src.Now())
 	})
+}
+
+// recoveryAlert says that payouts wait for an operator after a restore or the loss of a majority.
+func recoveryAlert(a *alerts, l *ledger.Ledger) {
+	if r, _ := l.LastRecovery(); l.PayoutsHeld() {
+		a.add("recovery_unconfirmed", critical, about("money"),
+			"Payouts are on hold: the ledger was recovered, and may lack what was recorded after "+time.UnixMilli(int64(r.Since)).UTC().Format(time.RFC3339)+".",
+			"Check revoked tokens, paid withdrawals, deposits and invoices since then (docs/recovery.md). Then run `joule operator recovery confirm --why TEXT`.")
+	}
 }
 
 // rateAlerts adds what keeps suppliers from being paid. exposure is the most that they earn an hour, in nUSD.
@@ -109,7 +120,9 @@ func (q *queues) withdrawalAlerts(a *alerts, l *ledger.Ledger, now ledger.Time) 
 	fold(a, waiting, func(w ledger.Withdrawal) *joulev1.Alert {
 		account, _ := l.Account(w.Account)
 		advice := fmt.Sprintf("`joule withdraw claim %d` reserves it for you and says where to. Pay it, then run `joule withdraw confirm %[1]d --ref REFERENCE`.", w.ID)
-		if by := l.StartedBy(w.ID); by != "" {
+		if l.PayoutsHeld() {
+			advice = fmt.Sprintf("Don't pay it yet: it may have been paid before the recovery. If it was, run `joule withdraw confirm %d --ref REFERENCE`.", w.ID)
+		} else if by := l.StartedBy(w.ID); by != "" {
 			advice = "Don't pay it: " + phrase(by) + " does so by itself. `joule cashier status` on its machine says what it waits for."
 		} else if by := l.ClaimedBy(w.ID); by != "" {
 			advice = fmt.Sprintf("%s has claimed it, and runs `joule withdraw confirm %d --ref REFERENCE` once it is paid.", phrase(by), w.ID)
@@ -119,5 +132,8 @@ func (q *queues) withdrawalAlerts(a *alerts, l *ledger.Ledger, now ledger.Time) 
 	}, func(all *joulev1.Alert) {
 		all.Text = fmt.Sprintf("%s payouts wait, the oldest for %s.", number(len(waiting)), span(between(waiting[0].Requested, now)))
 		all.Advice = "`joule withdraw list --open` lists them. For each that nobody has claimed, run `joule withdraw claim NUMBER`, pay it, then run `joule withdraw confirm NUMBER --ref REFERENCE`."
+		if l.PayoutsHeld() {
+			all.Advice = "Don't pay them yet: some may have been paid before the recovery. `joule withdraw list --open` lists them."
+		}
 	})
 }

@@ -102,7 +102,9 @@ type Overview struct {
 }
 
 // New returns an Overview. It does nothing until it is asked.
-func New(src Sources) *Overview { return &Overview{src: src, timing: defaultTiming, began: src.Now()} }
+func New(src Sources) *Overview {
+	return &Overview{src: src, timing: defaultTiming, began: src.Now(), withdrawals: openRows{next: nextWithdrawal}, payouts: openRows{next: nextWithdrawal}}
+}
 
 func (o *Overview) now() ledger.Time { return ledger.Time(o.src.Now().UnixMilli()) }
 

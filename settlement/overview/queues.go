@@ -12,7 +12,12 @@ import (
 type openRows struct {
 	mu   sync.Mutex
 	open []uint32
-	seen uint32 // the highest id that was read
+	seen uint32                                      // the highest id that was read
+	next func(l *ledger.Ledger, after uint32) uint32 // for ids with gaps; nil: they have none
+}
+
+func nextWithdrawal(l *ledger.Ledger, after uint32) uint32 {
+	return uint32(l.NextWithdrawal(ledger.WithdrawalID(after)))
 }
 
 // each calls read for the rows that were open last time and for all new ones, oldest first.
@@ -31,9 +36,13 @@ func (r *openRows) each(ctx context.Context, o *Overview, read func(l *ledger.Le
 		return err
 	}
 	err := o.scan(ctx, func(l *ledger.Ledger) bool {
-		exists := visit(l, r.seen+1)
+		id := r.seen + 1
+		if r.next != nil {
+			id = r.next(l, r.seen)
+		}
+		exists := visit(l, id)
 		if exists {
-			r.seen++
+			r.seen = id
 		}
 		return exists
 	})

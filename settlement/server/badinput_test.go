@@ -328,7 +328,8 @@ func TestBadInputToEveryProcedure(t *testing.T) {
 
 // Certificates need an authority (see package provision). A test message is sent at every call.
 // An estimate needs Nomad, and a secret is removed only once (see TestCustomersDay).
-var unlisted = []string{"EstimateJob", "RemoveSecret", "TestReceiver", "IssueInvoice", "CancelInvoice", "ReportCashier", "InviteServer", "AcceptServerInvitation", "GetCertificate", "InstallCertificate", "RemovePeer", "MoveSlot", "ApproveOrder", "RefuseOrder"}
+// A confirmation needs a recovery (see tools/servertorture).
+var unlisted = []string{"ConfirmRecovery", "EstimateJob", "RemoveSecret", "TestReceiver", "IssueInvoice", "CancelInvoice", "ReportCashier", "InviteServer", "AcceptServerInvitation", "GetCertificate", "InstallCertificate", "RemovePeer", "MoveSlot", "ApproveOrder", "RefuseOrder"}
 
 // harmless are fields that may well have the value that hostile gives them.
 var harmless = []string{

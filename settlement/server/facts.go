@@ -149,6 +149,9 @@ func (n names) fact(out *joulev1.JournalEntry, fact ledger.Fact) {
 		say("overtime granted", "it runs without a slot, at the host's prices: epoch %d, until %s at most", f.Epoch, toTheMs(f.Until))
 	case *ledger.RecoveryNoted:
 		say("recovery", "server %s went on from block %d without the lost majority, at %s", f.Server, f.Block, instant(f.At))
+	case *ledger.Recovery:
+		say("recovery started", "server %s went on without what was recorded after %s: leases from L%d, withdrawals from %d, invoices from %d",
+			f.Server, instant(f.Since), f.Leases.Through+1, f.Withdrawals.Through+1, f.Invoices.Through+1)
 	case *ledger.UnbondingStarted:
 		say("unbonding started", "unbonding %d of %s: %s until %s", f.ID, n.supplier(f.Supplier), nj(f.Amount), instant(f.Matures))
 	case *ledger.UnbondingEnded:

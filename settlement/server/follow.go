@@ -61,7 +61,7 @@ func (s *Server) Follow(ctx context.Context, st *followStream) error {
 	}
 	defer end()
 	s.log.LogAttrs(ctx, slog.LevelInfo, "gateway connected", slog.String("gateway", g.Name), slog.String("address", g.Address))
-	err = s.streamServices(ctx, st, g, received)
+	err = s.streamServices(ctx, st, g, hello.HasServices, received)
 	s.log.LogAttrs(ctx, slog.LevelInfo, "gateway disconnected", slog.String("gateway", g.Name), slog.Any("cause", err))
 	return err
 }
@@ -89,7 +89,7 @@ func ended(ctx context.Context) error {
 
 // streamServices sends a gateway every change of the services, and records its load
 // reports, until the stream ends.
-func (s *Server) streamServices(ctx context.Context, st *followStream, g *gateway, received <-chan *joulev1.FollowRequest) error {
+func (s *Server) streamServices(ctx context.Context, st *followStream, g *gateway, hasServices bool, received <-chan *joulev1.FollowRequest) error {
 	alive := time.NewTicker(aliveEvery)
 	defer alive.Stop()
 	sent := sentServices{}
@@ -97,6 +97,7 @@ func (s *Server) streamServices(ctx context.Context, st *followStream, g *gatewa
 	var sentCallers sentCallers
 	for {
 		list, whole, changed := s.cfg.Services.Services()
+		whole = whole || !hasServices && s.withoutHistory()
 		callers, callersChanged := s.callers.list()
 		for _, m := range append(sentCallers.diff(callers), sent.diff(list, whole)...) {
 			m.Membership = servers.ifChanged(s.cfg.Membership())
@@ -132,6 +133,12 @@ func (s *Server) streamServices(ctx context.Context, st *followStream, g *gatewa
 			}
 		}
 	}
+}
+
+// withoutHistory reports whether the ledger is empty.
+func (s *Server) withoutHistory() (empty bool) {
+	_ = s.node.ReadHere(func(l *ledger.Ledger) { empty = l.EntryCount() == 0 }) // fails while blocks wait to be read
+	return empty
 }
 
 // sentServices is what a gateway has been told.

@@ -198,3 +198,18 @@ func TestBadGateways(t *testing.T) {
 		}
 	}
 }
+
+// A new cluster may be waiting for a restore. Its empty list must not replace a gateway's services.
+func TestNewClusterLeavesAGatewayItsServices(t *testing.T) {
+	f := start(t)
+	isWhole := func(m *joulev1.FollowResponse) bool { return m.Whole }
+	hello := helloOf("running")
+	hello.HasServices = true
+	running := f.follow("", hello)
+	f.follow("", helloOf("fresh")).await("whole list", isWhole)
+	if m := running.await("sign of life", func(*joulev1.FollowResponse) bool { return true }); m.Whole {
+		t.Error("a running gateway is told that there are no services")
+	}
+	f.world()
+	running.await("whole list", isWhole)
+}

@@ -88,7 +88,7 @@ func (s *Server) ListInvoices(ctx context.Context, r *joulev1.ListInvoicesReques
 	if err != nil && r.Month != "" {
 		return nil, err
 	}
-	page, more, err := list(ctx, s, r.AfterNumber, r.PageSize, func(l *ledger.Ledger) (uint32, error) {
+	page, more, err := listBy(ctx, s, (*ledger.Ledger).NextInvoice, r.AfterNumber, r.PageSize, func(l *ledger.Ledger) (uint32, error) {
 		if _, ok := l.Customer(r.Customer); !ok && r.Customer != "" {
 			return 0, notFound("customer %q", r.Customer)
 		}

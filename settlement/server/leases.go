@@ -166,8 +166,7 @@ func openLeases(l *ledger.Ledger, after ledger.LeaseID) (ids []ledger.LeaseID) {
 }
 
 func allLeases(l *ledger.Ledger, after ledger.LeaseID) (ids []ledger.LeaseID) {
-	for id := after; id < l.LeaseCount() && len(ids) < leasesPerRead; {
-		id++
+	for id := l.NextLease(after); after < id && id <= l.LeaseCount() && len(ids) < leasesPerRead; id = l.NextLease(id) {
 		ids = append(ids, id)
 	}
 	return ids

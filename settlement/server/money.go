@@ -20,6 +20,12 @@ const rowsPerRead = 8192
 // part at a time.
 func list[M any](ctx context.Context, s *Server, after uint32, size uint32,
 	last func(*ledger.Ledger) (uint32, error), show func(names, uint32) *M) (page []*M, more bool, err error) {
+	return listBy(ctx, s, func(_ *ledger.Ledger, after uint32) uint32 { return after + 1 }, after, size, last, show)
+}
+
+// listBy is list for a table whose numbers have gaps. next returns the number that follows another.
+func listBy[M any, ID ~uint32](ctx context.Context, s *Server, next func(*ledger.Ledger, ID) ID, after uint32, size uint32,
+	last func(*ledger.Ledger) (uint32, error), show func(names, uint32) *M) (page []*M, more bool, err error) {
 	limit, err := pageSize(size)
 	if err != nil {
 		return nil, false, err
@@ -31,7 +37,10 @@ func list[M any](ctx context.Context, s *Server, after uint32, size uint32,
 				return err
 			}
 			for n := 0; n < rowsPerRead && after < end; n++ {
-				after++
+				after = uint32(next(l, ID(after)))
+				if after > end {
+					break
+				}
 				m := show(names{l}, after)
 				if m == nil {
 					continue
@@ -152,7 +161,7 @@ func (n names) withdrawal(id ledger.WithdrawalID) *joulev1.Withdrawal {
 // ListWithdrawals implements SettlementServiceHandler.
 func (s *Server) ListWithdrawals(ctx context.Context, r *joulev1.ListWithdrawalsRequest) (*joulev1.ListWithdrawalsResponse, error) {
 	var of []ledger.Account
-	page, more, err := list(ctx, s, r.AfterId, r.PageSize, func(l *ledger.Ledger) (uint32, error) {
+	page, more, err := listBy(ctx, s, (*ledger.Ledger).NextWithdrawal, r.AfterId, r.PageSize, func(l *ledger.Ledger) (uint32, error) {
 		if of = accountsNamed(ctx, l, r.Account, 0); r.Account != "" && len(of) == 0 {
 			return 0, notFound("account %q", r.Account)
 		}

@@ -163,5 +163,5 @@ func (o operatorService) RestoreSnapshot(ctx context.Context, in *connect.Client
 	case err != nil:
 		return nil, err
 	}
-	return &joulev1.RestoreSnapshotResponse{Block: meta.Block, Digest: meta.Digest, Index: index}, nil
+	return &joulev1.RestoreSnapshotResponse{Block: meta.Block, Digest: meta.Digest, Index: index, LostAfterUnixMs: &meta.LedgerUnixMs}, nil
 }

@@ -8,6 +8,7 @@ import (
 	"io"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"connectrpc.com/connect"
@@ -42,6 +43,8 @@ type session struct {
 	members members
 	servers sentMembership
 	offer   lastOffer
+
+	lastBeat atomic.Pointer[joulev1.Heartbeat]
 
 	sendMu sync.Mutex // stream.Send is not safe for concurrent use
 	stream stream
@@ -364,6 +367,7 @@ func (s *Server) handle(ctx context.Context, sess *session, m *joulev1.SessionUp
 		if n := len(m.Heartbeat.LeaseIds); n > wire.HeartbeatLeasesMax {
 			return invalid("heartbeat: lease_ids: at most %d, got %d", wire.HeartbeatLeasesMax, n)
 		}
+		sess.lastBeat.Store(m.Heartbeat)
 		if err := s.registerCallers(sess, m.Heartbeat); err != nil {
 			return err
 		}

@@ -64,6 +64,7 @@ type Directory struct {
 	lists      chan []nomad.Group
 	groups     []nomad.Group // the last list
 	listed     bool          // the first listing has ended, well or not
+	hasHistory bool          // the ledger isn't empty, so no backup can replace it
 	matched    ledger.PoolID // the ledger's number of pools at the last matchJobs
 
 	mu       sync.Mutex
@@ -99,7 +100,7 @@ func New(l Ledger, w *witness.Witness, jobs Jobs, log *slog.Logger) *Directory {
 }
 
 // Services returns the services in the order of their pools; don't modify the list. whole
-// is false until Nomad has answered for every pool. changed is closed at the next change.
+// is false until the ledger has a history, and Nomad has answered for every pool. changed is closed at the next change.
 func (d *Directory) Services() (list []*Service, whole bool, changed <-chan struct{}) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -157,6 +158,7 @@ func (d *Directory) refresh(now time.Time) {
 	d.changes.Drain() // publish rechecks every member anyway
 	next := map[ledger.PoolID]*Service{}
 	err := d.ledger.ReadHere(func(l *ledger.Ledger) {
+		d.hasHistory = l.EntryCount() > 0
 		d.trackNewMembers(l)
 		d.matchJobs(l, now)
 		if d.all {
@@ -267,7 +269,7 @@ func (d *Directory) complete() bool {
 			return false
 		}
 	}
-	return d.listed
+	return d.listed && d.hasHistory
 }
 
 // queryNomad starts a query for the service of each pool that is due or has a new member,

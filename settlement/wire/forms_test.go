@@ -173,6 +173,7 @@ func TestForms(t *testing.T) {
 		}
 		if !strings.Contains(name, "scoped") {
 			st.RevisedTwice, st.SharedKeyOrders, st.Restrictions, st.Reductions = false, 0, nil, false
+			st.Recoveries, st.PayoutsHeld = nil, false
 		}
 		if !strings.Contains(name, "web") {
 			st.Invitations = nil

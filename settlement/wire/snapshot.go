@@ -39,7 +39,7 @@ const (
 	snapshotOrders   = 9  // adds people, orders and the rules for them
 	snapshotWeb      = 10 // adds web sessions, invoices, invitations, payout addresses, claims, GPU offers, receivers, and customers' statuses and credit lines
 	snapshotMemos    = 11 // adds pools' memos and started payouts
-	snapshotScoped   = 12 // adds the second revision, restrictions of payouts, and the invoices that credit notes reduce
+	snapshotScoped   = 12 // adds the second revision, restrictions of payouts, recoveries, and the invoices that credit notes reduce
 )
 
 // ErrSnapshotDigest is returned for a snapshot whose bytes are not those that

@@ -10,7 +10,7 @@ import (
 // versionOf is the version that a state needs.
 func versionOf(st *ledger.State) byte {
 	switch {
-	case st.RevisedTwice, len(st.Restrictions) > 0, st.Reductions:
+	case st.RevisedTwice, len(st.Restrictions) > 0, st.Reductions, len(st.Recoveries) > 0:
 		return snapshotScoped
 	case slices.ContainsFunc(st.Pools, func(p ledger.Pool) bool { return p.Memo.Version > 0 }), len(st.StartedPayouts) > 0:
 		return snapshotMemos
@@ -138,6 +138,7 @@ func contentsOf(st *ledger.State, version byte) *contents {
 	}
 	if version >= snapshotScoped {
 		c.pools = append(c.pools, list("restrictions", &st.Restrictions, (*ledger.RestrictPayouts).Fields))
+		c.pools = append(c.pools, list("recoveries", &st.Recoveries, (*ledger.Recovery).Fields))
 	}
 	return c
 }
@@ -180,6 +181,7 @@ func (h secondHead) Fields(f *ledger.Fields) {
 		f.Bool("revised_twice", &h.st.RevisedTwice)
 		ledger.Num(f, "shared_key_orders", &h.st.SharedKeyOrders)
 		f.Bool("reductions", &h.st.Reductions)
+		f.Bool("payouts_held", &h.st.PayoutsHeld)
 	}
 }
 

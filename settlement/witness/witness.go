@@ -107,6 +107,8 @@ type Witness struct {
 	hosts        map[ledger.HostID]time.Time // when the term that each host last asked for ends
 	instructions map[ledger.LeaseID]Place    // see SetInstruction
 	swept        time.Time
+	recovery     ledger.Skip // the epochs that the ledger's last recovery skipped
+	recovered    time.Time   // when that was first seen here
 
 	subscriptions []*Subscription
 }
@@ -155,6 +157,9 @@ func (w *Witness) Heartbeat(l *ledger.Ledger, host ledger.HostID, members []Memb
 			continue
 		}
 		p := Place{Lease: m.Lease, Epoch: at.Epoch, Taken: m.Epoch != 0 && at.Epoch == 0 && at.Last >= m.Epoch}
+		if at.Epoch == 0 && l.LostEpoch(m.Lease, m.Epoch) {
+			p.Taken = !w.recoveredWithin(l, lostEpochMax, now)
+		}
 		if wish := w.instructions[m.Lease]; wish.Epoch == at.Epoch {
 			p.GiveUp, p.Unhurried, p.Alone = wish.GiveUp, wish.Unhurried, wish.Alone
 		}

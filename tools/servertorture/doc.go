@@ -12,6 +12,8 @@
 //   - every server's journal passes the audit and holds every acknowledged
 //     command once, with its money moved once.
 //
+// restore_test.go loses the newest history while hosts run, by a restore or a recovery.
+//
 // ROUNDS says how many rounds (make torture: 200), TORTURE_SEED which ones.
 // The hosts' side is the real spool and the real sessions; Nomad's answers come
 // from a stand-in, since its agents are tried in cli/e2e. It needs root, for the

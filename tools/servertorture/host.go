@@ -34,11 +34,12 @@ const (
 // use what they say.
 type host struct {
 	noMembers
-	name   string
-	cfg    session.Config
-	spool  string
-	ld     *load
-	allocs *placements
+	name    string
+	cfg     session.Config
+	spool   string
+	ld      *load
+	allocs  *placements
+	speaker session.Host // for whom the sessions speak: the host itself, or what wraps it
 
 	mu       sync.RWMutex // held for writing while the daemon is down
 	records  *spool.Spool
@@ -54,6 +55,15 @@ type host struct {
 
 // newHost enrolls a host and starts its daemon; run ends it.
 func newHost(ctx context.Context, ld *load, dir, name string, seed uint64, allocs *placements, urls []string) (*host, error) {
+	h, err := enrollHost(ctx, ld, dir, name, seed, allocs, urls)
+	if err != nil {
+		return nil, err
+	}
+	h.speaker = h
+	return h, h.enter()
+}
+
+func enrollHost(ctx context.Context, ld *load, dir, name string, seed uint64, allocs *placements, urls []string) (*host, error) {
 	h := &host{name: name, cfg: session.Default(), spool: filepath.Join(dir, name+".db"), ld: ld, allocs: allocs}
 	h.runs.open, h.runs.last = map[wire.LeaseID]bool{}, map[wire.LeaseID]wire.Record{}
 	private := sha256.Sum256(binary.BigEndian.AppendUint64([]byte(name), seed))
@@ -83,7 +93,7 @@ func newHost(ctx context.Context, ld *load, dir, name string, seed uint64, alloc
 			return nil, fmt.Errorf("host %s: not enrolled", name)
 		}
 	}
-	return h, h.enter()
+	return h, nil
 }
 
 // enter starts the daemon; the caller keeps everybody else away.
@@ -94,7 +104,7 @@ func (h *host) enter() error {
 		return err
 	}
 	binary.BigEndian.PutUint64(h.cfg.Incarnation[:], binary.BigEndian.Uint64(h.cfg.Incarnation[:])+1)
-	ses, err := session.New(h.cfg, h, log)
+	ses, err := session.New(h.cfg, h.speaker, log)
 	if err != nil {
 		sp.Close()
 		return err

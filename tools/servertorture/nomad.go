@@ -24,13 +24,14 @@ const (
 type placements struct {
 	srv *http.Server
 
-	mu    sync.Mutex
-	hosts map[string]string // by allocation
+	mu     sync.Mutex
+	hosts  map[string]string // by allocation
+	pooled map[string]bool   // the allocations of the group that has a pool
 }
 
 // servePlacements serves on listeners that it closes in the end.
 func servePlacements(lns []net.Listener) *placements {
-	p := &placements{hosts: map[string]string{}}
+	p := &placements{hosts: map[string]string{}, pooled: map[string]bool{}}
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /v1/allocation/{id}", p.allocation)
 	mux.HandleFunc("GET /v1/node/{id}", p.node)
@@ -52,20 +53,31 @@ func (p *placements) place(host string) string {
 	return id
 }
 
+// pool makes an allocation a member of a pool with one slot.
+func (p *placements) pool(alloc string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.pooled[alloc] = true
+}
+
 func (p *placements) allocation(w http.ResponseWriter, r *http.Request) {
 	id := r.PathValue("id")
 	p.mu.Lock()
 	host, ok := p.hosts[id]
+	pooled := p.pooled[id]
 	p.mu.Unlock()
 	if !ok {
 		http.Error(w, "alloc not found", http.StatusNotFound)
 		return
 	}
-	group := "g"
+	group, config := "g", map[string]any{}
+	if pooled {
+		group, config["pool"] = "pooled", map[string]any{"active": 1}
+	}
 	answer(w, &api.Allocation{
 		ID: id, Namespace: namespace, JobID: "job", TaskGroup: group, NodeID: "node-" + host,
 		DesiredStatus: api.AllocDesiredStatusRun, ClientStatus: api.AllocClientStatusPending,
-		Job: &api.Job{TaskGroups: []*api.TaskGroup{{Name: &group, Tasks: []*api.Task{{Name: taskName, Driver: "joule"}}}}},
+		Job: &api.Job{TaskGroups: []*api.TaskGroup{{Name: &group, Tasks: []*api.Task{{Name: taskName, Driver: "joule", Config: config}}}}},
 		AllocatedResources: &api.AllocatedResources{Tasks: map[string]*api.AllocatedTaskResources{
 			taskName: {Memory: api.AllocatedMemoryResources{MemoryMB: memoryMiB}}}},
 	})

@@ -57,8 +57,8 @@ type fixture struct {
 	done   map[string]int
 }
 
-func TestTorture(t *testing.T) {
-	rounds, seed := setting(t, "ROUNDS", 3), setting(t, "TORTURE_SEED", uint64(time.Now().UnixNano())%1_000_000)
+// newFixture starts three servers, and gives them a customer. prepare runs before they start.
+func newFixture(t *testing.T, prepare ...func(*fixture)) *fixture {
 	if testing.Short() {
 		t.Skip("starts servers")
 	}
@@ -79,12 +79,10 @@ func TestTorture(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	disk, err := mountSmallDisk(s.data(serverCount - 1))
-	if err != nil {
-		t.Skip(err)
+	f := &fixture{t: t, lan: l, s: s, dir: dir, acked: map[string]bool{}, done: map[string]int{}}
+	for _, p := range prepare {
+		p(f)
 	}
-	t.Cleanup(disk.unmount)
-	f := &fixture{t: t, lan: l, s: s, dir: dir, disk: disk, acked: map[string]bool{}, done: map[string]int{}}
 	t.Cleanup(func() {
 		for i := range serverCount {
 			s.kill(i)
@@ -96,6 +94,19 @@ func TestTorture(t *testing.T) {
 		}
 	}
 	f.world()
+	return f
+}
+
+func TestTorture(t *testing.T) {
+	rounds, seed := setting(t, "ROUNDS", 3), setting(t, "TORTURE_SEED", uint64(time.Now().UnixNano())%1_000_000)
+	f := newFixture(t, func(f *fixture) {
+		disk, err := mountSmallDisk(f.s.data(serverCount - 1))
+		if err != nil {
+			t.Skip(err)
+		}
+		t.Cleanup(disk.unmount)
+		f.disk = disk
+	})
 	t.Logf("TORTURE_SEED=%d", seed)
 	for round := range int(rounds) {
 		if f.round(round, seed+uint64(round)); t.Failed() {
@@ -103,7 +114,7 @@ func TestTorture(t *testing.T) {
 		}
 	}
 	for i := range serverCount {
-		s.kill(i)
+		f.s.kill(i)
 	}
 	f.audit()
 	t.Logf("%d rounds, %d acknowledged commands, %v", rounds, len(f.acked), f.done)

@@ -175,6 +175,9 @@ func (c *Controller) reconcile(ctx context.Context) {
 				c.pools[at.Pool].due = time.Time{}
 			}
 		}
+		if c.d.Witness.Reconnecting(l) {
+			return // the members that held the slots last may not have reported yet
+		}
 		for id, p := range c.pools {
 			if now.Before(p.due) || !c.pruneMembers(l, id, p) {
 				continue

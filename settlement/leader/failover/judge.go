@@ -168,6 +168,11 @@ func (j *slotPlanner) nextStep(free []witness.Heard) (_ *step, ask bool) {
 	switch {
 	case heard && h.Ended:
 		return give(ledger.MoveTaskEnded, before(f.now, silence))
+	case heard && j.l.LostEpoch(row.Holder, h.Epoch) && !c.silent(&h, now): // it got the slot again in the lost history
+		if !row.Suspended {
+			return &step{why: ledger.MoveReturned}, false
+		}
+		return &step{to: row.Holder, host: h.Host, until: f.now, why: ledger.MoveReturned}, false
 	case heard && h.GivenUp >= row.Epoch:
 		switch {
 		case next != nil, j.surplus:

@@ -16,14 +16,14 @@ func (c *Controller) standbys(l *ledger.Ledger, id ledger.PoolID, now time.Time)
 			continue
 		}
 		h, ok := c.d.Witness.LastReport(m)
-		if ok && h.Ready && !h.Leaving && !h.Ended && h.Epoch == 0 && !c.silent(&h, now) {
+		if ok && h.Ready && !h.Leaving && !h.Ended && (h.Epoch == 0 || l.LostEpoch(m, h.Epoch)) && !c.silent(&h, now) {
 			free = append(free, h)
 		}
 	}
 	return free
 }
 
-// rank sorts standbys, best first. It avoids, in this order: less progress, versions on trial, surplus
+// rank sorts standbys, best first. One that runs under a lost epoch comes first. Then it avoids, in this order: less progress, versions on trial, surplus
 // members, hosts that failed lately, hosts and suppliers that hold many slots, and
 // long terms, which make the next failover slow. Ties go to the one that has been ready longest.
 func (c *Controller) rank(free []witness.Heard, p *pool, o *occupancy, now time.Time) {
@@ -36,7 +36,7 @@ func (c *Controller) rank(free []witness.Heard, p *pool, o *occupancy, now time.
 		return n
 	}
 	slices.SortFunc(free, func(a, b witness.Heard) int {
-		return cmp.Or(cmp.Compare(b.Progress, a.Progress), cmp.Compare(flaws(&a), flaws(&b)), cmp.Compare(o.crowding(a.Host), o.crowding(b.Host)),
+		return cmp.Or(cmp.Compare(b.Epoch, a.Epoch), cmp.Compare(b.Progress, a.Progress), cmp.Compare(flaws(&a), flaws(&b)), cmp.Compare(o.crowding(a.Host), o.crowding(b.Host)),
 			cmp.Compare(a.Term/time.Second, b.Term/time.Second), a.Since.Compare(b.Since), cmp.Compare(a.Lease, b.Lease))
 	})
 }

@@ -212,15 +212,18 @@ func (*FollowRequest_Hello) isFollowRequest_Message() {}
 func (*FollowRequest_Loads) isFollowRequest_Message() {}
 
 type GatewayHello struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Gateway       *Gateway               `protobuf:"bytes,1,opt,name=gateway,proto3" json:"gateway,omitempty"` // as hosts hear it
-	Domain        string                 `protobuf:"bytes,2,opt,name=domain,proto3" json:"domain,omitempty"`   // below which it serves: a service is at ADDRESS.DOMAIN
-	Version       string                 `protobuf:"bytes,3,opt,name=version,proto3" json:"version,omitempty"`
-	PlainHttp     bool                   `protobuf:"varint,4,opt,name=plain_http,json=plainHttp,proto3" json:"plain_http,omitempty"`           // users reach it without TLS
-	Port          uint32                 `protobuf:"varint,5,opt,name=port,proto3" json:"port,omitempty"`                                      // for users; 0: the scheme's own
-	Acme          bool                   `protobuf:"varint,6,opt,name=acme,proto3" json:"acme,omitempty"`                                      // it gets a certificate for each service's address
-	TcpPorts      []uint32               `protobuf:"varint,7,rep,packed,name=tcp_ports,json=tcpPorts,proto3" json:"tcp_ports,omitempty"`       // for users of TCP services
-	MysqlPorts    []uint32               `protobuf:"varint,8,rep,packed,name=mysql_ports,json=mysqlPorts,proto3" json:"mysql_ports,omitempty"` // the same for MySQL's clients
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	Gateway    *Gateway               `protobuf:"bytes,1,opt,name=gateway,proto3" json:"gateway,omitempty"` // as hosts hear it
+	Domain     string                 `protobuf:"bytes,2,opt,name=domain,proto3" json:"domain,omitempty"`   // below which it serves: a service is at ADDRESS.DOMAIN
+	Version    string                 `protobuf:"bytes,3,opt,name=version,proto3" json:"version,omitempty"`
+	PlainHttp  bool                   `protobuf:"varint,4,opt,name=plain_http,json=plainHttp,proto3" json:"plain_http,omitempty"`           // users reach it without TLS
+	Port       uint32                 `protobuf:"varint,5,opt,name=port,proto3" json:"port,omitempty"`                                      // for users; 0: the scheme's own
+	Acme       bool                   `protobuf:"varint,6,opt,name=acme,proto3" json:"acme,omitempty"`                                      // it gets a certificate for each service's address
+	TcpPorts   []uint32               `protobuf:"varint,7,rep,packed,name=tcp_ports,json=tcpPorts,proto3" json:"tcp_ports,omitempty"`       // for users of TCP services
+	MysqlPorts []uint32               `protobuf:"varint,8,rep,packed,name=mysql_ports,json=mysqlPorts,proto3" json:"mysql_ports,omitempty"` // the same for MySQL's clients
+	// It has services from earlier. A server without history may be waiting for a restore, and
+	// doesn't tell such a gateway that its empty list is whole.
+	HasServices   bool `protobuf:"varint,9,opt,name=has_services,json=hasServices,proto3" json:"has_services,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -309,6 +312,13 @@ func (x *GatewayHello) GetMysqlPorts() []uint32 {
 		return x.MysqlPorts
 	}
 	return nil
+}
+
+func (x *GatewayHello) GetHasServices() bool {
+	if x != nil {
+		return x.HasServices
+	}
+	return false
 }
 
 // GatewayLoads reports the services whose load has changed: at once after a surge, otherwise
@@ -1449,7 +1459,7 @@ const file_joule_v1_gateway_proto_rawDesc = "" +
 	"\rFollowRequest\x12.\n" +
 	"\x05hello\x18\x01 \x01(\v2\x16.joule.v1.GatewayHelloH\x00R\x05hello\x12.\n" +
 	"\x05loads\x18\x02 \x01(\v2\x16.joule.v1.GatewayLoadsH\x00R\x05loadsB\t\n" +
-	"\amessage\"\xf2\x01\n" +
+	"\amessage\"\x95\x02\n" +
 	"\fGatewayHello\x12+\n" +
 	"\agateway\x18\x01 \x01(\v2\x11.joule.v1.GatewayR\agateway\x12\x16\n" +
 	"\x06domain\x18\x02 \x01(\tR\x06domain\x12\x18\n" +
@@ -1460,7 +1470,8 @@ const file_joule_v1_gateway_proto_rawDesc = "" +
 	"\x04acme\x18\x06 \x01(\bR\x04acme\x12\x1b\n" +
 	"\ttcp_ports\x18\a \x03(\rR\btcpPorts\x12\x1f\n" +
 	"\vmysql_ports\x18\b \x03(\rR\n" +
-	"mysqlPorts\";\n" +
+	"mysqlPorts\x12!\n" +
+	"\fhas_services\x18\t \x01(\bR\vhasServices\";\n" +
 	"\fGatewayLoads\x12+\n" +
 	"\x05loads\x18\x01 \x03(\v2\x15.joule.v1.ServiceLoadR\x05loads\"\xa2\x03\n" +
 	"\vServiceLoad\x12\x12\n" +

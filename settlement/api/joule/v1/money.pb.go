@@ -137,7 +137,7 @@ type Withdrawal struct {
 	Why             string                 `protobuf:"bytes,10,opt,name=why,proto3" json:"why,omitempty"`                                      // it failed
 	ClaimedBy       *string                `protobuf:"bytes,11,opt,name=claimed_by,json=claimedBy,proto3,oneof" json:"claimed_by,omitempty"`   // who is paying it; its state stays "requested" meanwhile
 	Automatic       *bool                  `protobuf:"varint,12,opt,name=automatic,proto3,oneof" json:"automatic,omitempty"`                   // claimed by StartPayout
-	Blocked         *string                `protobuf:"bytes,13,opt,name=blocked,proto3,oneof" json:"blocked,omitempty"`                        // why it may not be paid now: its owner has a debt or an open dispute
+	Blocked         *string                `protobuf:"bytes,13,opt,name=blocked,proto3,oneof" json:"blocked,omitempty"`                        // why it may not be paid now: its owner has a debt or an open dispute, or a recovery isn't confirmed
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }

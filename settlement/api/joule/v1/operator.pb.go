@@ -502,12 +502,13 @@ func (x *RestoreSnapshotRequest) GetChunk() []byte {
 }
 
 type RestoreSnapshotResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Block         uint64                 `protobuf:"varint,1,opt,name=block,proto3" json:"block,omitempty"`
-	Digest        string                 `protobuf:"bytes,2,opt,name=digest,proto3" json:"digest,omitempty"` // hex
-	Index         uint64                 `protobuf:"varint,3,opt,name=index,proto3" json:"index,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	Block           uint64                 `protobuf:"varint,1,opt,name=block,proto3" json:"block,omitempty"`
+	Digest          string                 `protobuf:"bytes,2,opt,name=digest,proto3" json:"digest,omitempty"` // hex
+	Index           uint64                 `protobuf:"varint,3,opt,name=index,proto3" json:"index,omitempty"`
+	LostAfterUnixMs *int64                 `protobuf:"varint,4,opt,name=lost_after_unix_ms,json=lostAfterUnixMs,proto3,oneof" json:"lost_after_unix_ms,omitempty"` // the time of the backup's last command; payouts are on hold until ConfirmRecovery
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *RestoreSnapshotResponse) Reset() {
@@ -557,6 +558,13 @@ func (x *RestoreSnapshotResponse) GetDigest() string {
 func (x *RestoreSnapshotResponse) GetIndex() uint64 {
 	if x != nil {
 		return x.Index
+	}
+	return 0
+}
+
+func (x *RestoreSnapshotResponse) GetLostAfterUnixMs() int64 {
+	if x != nil && x.LostAfterUnixMs != nil {
+		return *x.LostAfterUnixMs
 	}
 	return 0
 }
@@ -911,11 +919,13 @@ const file_joule_v1_operator_proto_rawDesc = "" +
 	"\x14SaveSnapshotResponse\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\fR\x05chunk\".\n" +
 	"\x16RestoreSnapshotRequest\x12\x14\n" +
-	"\x05chunk\x18\x01 \x01(\fR\x05chunk\"]\n" +
+	"\x05chunk\x18\x01 \x01(\fR\x05chunk\"\xa6\x01\n" +
 	"\x17RestoreSnapshotResponse\x12\x14\n" +
 	"\x05block\x18\x01 \x01(\x04R\x05block\x12\x16\n" +
 	"\x06digest\x18\x02 \x01(\tR\x06digest\x12\x14\n" +
-	"\x05index\x18\x03 \x01(\x04R\x05index\"I\n" +
+	"\x05index\x18\x03 \x01(\x04R\x05index\x120\n" +
+	"\x12lost_after_unix_ms\x18\x04 \x01(\x03H\x00R\x0flostAfterUnixMs\x88\x01\x01B\x15\n" +
+	"\x13_lost_after_unix_ms\"I\n" +
 	"\x13InviteServerRequest\x12\x19\n" +
 	"\bcert_pem\x18\x01 \x01(\fR\acertPem\x12\x17\n" +
 	"\akey_pem\x18\x02 \x01(\fR\x06keyPem\"h\n" +
@@ -1011,6 +1021,7 @@ func file_joule_v1_operator_proto_init() {
 	if File_joule_v1_operator_proto != nil {
 		return
 	}
+	file_joule_v1_operator_proto_msgTypes[8].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

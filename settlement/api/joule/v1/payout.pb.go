@@ -530,6 +530,95 @@ func (x *Earnings) GetFunds() *SupplierFunds {
 	return nil
 }
 
+// ConfirmRecoveryRequest lets payouts go on after a restore or the loss of a majority.
+type ConfirmRecoveryRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Key           string                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	Why           string                 `protobuf:"bytes,2,opt,name=why,proto3" json:"why,omitempty"` // what was checked
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ConfirmRecoveryRequest) Reset() {
+	*x = ConfirmRecoveryRequest{}
+	mi := &file_joule_v1_payout_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ConfirmRecoveryRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ConfirmRecoveryRequest) ProtoMessage() {}
+
+func (x *ConfirmRecoveryRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_joule_v1_payout_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ConfirmRecoveryRequest.ProtoReflect.Descriptor instead.
+func (*ConfirmRecoveryRequest) Descriptor() ([]byte, []int) {
+	return file_joule_v1_payout_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *ConfirmRecoveryRequest) GetKey() string {
+	if x != nil {
+		return x.Key
+	}
+	return ""
+}
+
+func (x *ConfirmRecoveryRequest) GetWhy() string {
+	if x != nil {
+		return x.Why
+	}
+	return ""
+}
+
+type ConfirmRecoveryResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ConfirmRecoveryResponse) Reset() {
+	*x = ConfirmRecoveryResponse{}
+	mi := &file_joule_v1_payout_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ConfirmRecoveryResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ConfirmRecoveryResponse) ProtoMessage() {}
+
+func (x *ConfirmRecoveryResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_joule_v1_payout_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ConfirmRecoveryResponse.ProtoReflect.Descriptor instead.
+func (*ConfirmRecoveryResponse) Descriptor() ([]byte, []int) {
+	return file_joule_v1_payout_proto_rawDescGZIP(), []int{9}
+}
+
 var File_joule_v1_payout_proto protoreflect.FileDescriptor
 
 const file_joule_v1_payout_proto_rawDesc = "" +
@@ -573,7 +662,11 @@ const file_joule_v1_payout_proto_rawDesc = "" +
 	"\bEarnings\x12'\n" +
 	"\x04rows\x18\x01 \x03(\v2\x13.joule.v1.ReportRowR\x04rows\x12*\n" +
 	"\x05total\x18\x02 \x01(\v2\x14.joule.v1.ReportSumsR\x05total\x12-\n" +
-	"\x05funds\x18\x03 \x01(\v2\x17.joule.v1.SupplierFundsR\x05fundsB=Z;github.com/joulecloud/joule/settlement/api/joule/v1;joulev1b\x06proto3"
+	"\x05funds\x18\x03 \x01(\v2\x17.joule.v1.SupplierFundsR\x05funds\"<\n" +
+	"\x16ConfirmRecoveryRequest\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x10\n" +
+	"\x03why\x18\x02 \x01(\tR\x03why\"\x19\n" +
+	"\x17ConfirmRecoveryResponseB=Z;github.com/joulecloud/joule/settlement/api/joule/v1;joulev1b\x06proto3"
 
 var (
 	file_joule_v1_payout_proto_rawDescOnce sync.Once
@@ -587,7 +680,7 @@ func file_joule_v1_payout_proto_rawDescGZIP() []byte {
 	return file_joule_v1_payout_proto_rawDescData
 }
 
-var file_joule_v1_payout_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
+var file_joule_v1_payout_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
 var file_joule_v1_payout_proto_goTypes = []any{
 	(*PayoutAddress)(nil),           // 0: joule.v1.PayoutAddress
 	(*SetPayoutAddressRequest)(nil), // 1: joule.v1.SetPayoutAddressRequest
@@ -597,18 +690,20 @@ var file_joule_v1_payout_proto_goTypes = []any{
 	(*GetSupplierFundsRequest)(nil), // 5: joule.v1.GetSupplierFundsRequest
 	(*SupplierFunds)(nil),           // 6: joule.v1.SupplierFunds
 	(*Earnings)(nil),                // 7: joule.v1.Earnings
-	(Party)(0),                      // 8: joule.v1.Party
-	(Currency)(0),                   // 9: joule.v1.Currency
-	(*ReportRow)(nil),               // 10: joule.v1.ReportRow
-	(*ReportSums)(nil),              // 11: joule.v1.ReportSums
+	(*ConfirmRecoveryRequest)(nil),  // 8: joule.v1.ConfirmRecoveryRequest
+	(*ConfirmRecoveryResponse)(nil), // 9: joule.v1.ConfirmRecoveryResponse
+	(Party)(0),                      // 10: joule.v1.Party
+	(Currency)(0),                   // 11: joule.v1.Currency
+	(*ReportRow)(nil),               // 12: joule.v1.ReportRow
+	(*ReportSums)(nil),              // 13: joule.v1.ReportSums
 }
 var file_joule_v1_payout_proto_depIdxs = []int32{
-	8,  // 0: joule.v1.SetPayoutAddressRequest.party:type_name -> joule.v1.Party
-	9,  // 1: joule.v1.SetPayoutAddressRequest.currency:type_name -> joule.v1.Currency
-	8,  // 2: joule.v1.GetPayoutAddressRequest.party:type_name -> joule.v1.Party
-	9,  // 3: joule.v1.GetPayoutAddressRequest.currency:type_name -> joule.v1.Currency
-	10, // 4: joule.v1.Earnings.rows:type_name -> joule.v1.ReportRow
-	11, // 5: joule.v1.Earnings.total:type_name -> joule.v1.ReportSums
+	10, // 0: joule.v1.SetPayoutAddressRequest.party:type_name -> joule.v1.Party
+	11, // 1: joule.v1.SetPayoutAddressRequest.currency:type_name -> joule.v1.Currency
+	10, // 2: joule.v1.GetPayoutAddressRequest.party:type_name -> joule.v1.Party
+	11, // 3: joule.v1.GetPayoutAddressRequest.currency:type_name -> joule.v1.Currency
+	12, // 4: joule.v1.Earnings.rows:type_name -> joule.v1.ReportRow
+	13, // 5: joule.v1.Earnings.total:type_name -> joule.v1.ReportSums
 	6,  // 6: joule.v1.Earnings.funds:type_name -> joule.v1.SupplierFunds
 	7,  // [7:7] is the sub-list for method output_type
 	7,  // [7:7] is the sub-list for method input_type
@@ -630,7 +725,7 @@ func file_joule_v1_payout_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_joule_v1_payout_proto_rawDesc), len(file_joule_v1_payout_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   8,
+			NumMessages:   10,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

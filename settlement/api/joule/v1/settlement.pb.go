@@ -5271,7 +5271,7 @@ const file_joule_v1_settlement_proto_rawDesc = "" +
 	"\x06cancel\x18\x03 \x01(\bR\x06cancel\"4\n" +
 	"\x11DrainHostResponse\x12\x1f\n" +
 	"\vopen_leases\x18\x01 \x01(\rR\n" +
-	"openLeases2\xf5D\n" +
+	"openLeases2\xcdE\n" +
 	"\x11SettlementService\x12S\n" +
 	"\x0eCreateCustomer\x12\x1f.joule.v1.CreateCustomerRequest\x1a .joule.v1.CreateCustomerResponse\x12V\n" +
 	"\x0fSuspendCustomer\x12 .joule.v1.SuspendCustomerRequest\x1a!.joule.v1.SuspendCustomerResponse\x12S\n" +
@@ -5299,6 +5299,7 @@ const file_joule_v1_settlement_proto_rawDesc = "" +
 	"\vStartPayout\x12\x1c.joule.v1.StartPayoutRequest\x1a\x14.joule.v1.Withdrawal\x12S\n" +
 	"\x0eReversePayment\x12\x1f.joule.v1.ReversePaymentRequest\x1a .joule.v1.ReversePaymentResponse\x12V\n" +
 	"\x0fRestrictPayouts\x12 .joule.v1.RestrictPayoutsRequest\x1a!.joule.v1.RestrictPayoutsResponse\x12V\n" +
+	"\x0fConfirmRecovery\x12 .joule.v1.ConfirmRecoveryRequest\x1a!.joule.v1.ConfirmRecoveryResponse\x12V\n" +
 	"\x0fSupplierDeposit\x12 .joule.v1.SupplierDepositRequest\x1a!.joule.v1.SupplierDepositResponse\x12K\n" +
 	"\x10CancelWithdrawal\x12!.joule.v1.CancelWithdrawalRequest\x1a\x14.joule.v1.Withdrawal\x12N\n" +
 	"\x10SetPayoutAddress\x12!.joule.v1.SetPayoutAddressRequest\x1a\x17.joule.v1.PayoutAddress\x12J\n" +
@@ -5506,169 +5507,171 @@ var file_joule_v1_settlement_proto_goTypes = []any{
 	(*StartPayoutRequest)(nil),          // 86: joule.v1.StartPayoutRequest
 	(*ReversePaymentRequest)(nil),       // 87: joule.v1.ReversePaymentRequest
 	(*RestrictPayoutsRequest)(nil),      // 88: joule.v1.RestrictPayoutsRequest
-	(*SupplierDepositRequest)(nil),      // 89: joule.v1.SupplierDepositRequest
-	(*CancelWithdrawalRequest)(nil),     // 90: joule.v1.CancelWithdrawalRequest
-	(*SetPayoutAddressRequest)(nil),     // 91: joule.v1.SetPayoutAddressRequest
-	(*AddReceiverRequest)(nil),          // 92: joule.v1.AddReceiverRequest
-	(*RemoveReceiverRequest)(nil),       // 93: joule.v1.RemoveReceiverRequest
-	(*TestReceiverRequest)(nil),         // 94: joule.v1.TestReceiverRequest
-	(*OverrideRateRequest)(nil),         // 95: joule.v1.OverrideRateRequest
-	(*SetRateGuardRequest)(nil),         // 96: joule.v1.SetRateGuardRequest
-	(*CorrectLeaseRequest)(nil),         // 97: joule.v1.CorrectLeaseRequest
-	(*CorrectDepositRequest)(nil),       // 98: joule.v1.CorrectDepositRequest
-	(*WriteOffDebtRequest)(nil),         // 99: joule.v1.WriteOffDebtRequest
-	(*SetStakePolicyRequest)(nil),       // 100: joule.v1.SetStakePolicyRequest
-	(*BondRequest)(nil),                 // 101: joule.v1.BondRequest
-	(*UnbondRequest)(nil),               // 102: joule.v1.UnbondRequest
-	(*BuyStakeRequest)(nil),             // 103: joule.v1.BuyStakeRequest
-	(*RetireHostRequest)(nil),           // 104: joule.v1.RetireHostRequest
-	(*SetFineScheduleRequest)(nil),      // 105: joule.v1.SetFineScheduleRequest
-	(*IssueFineRequest)(nil),            // 106: joule.v1.IssueFineRequest
-	(*ProposeFineRequest)(nil),          // 107: joule.v1.ProposeFineRequest
-	(*ApproveFineRequest)(nil),          // 108: joule.v1.ApproveFineRequest
-	(*AppealFineRequest)(nil),           // 109: joule.v1.AppealFineRequest
-	(*VoidFineRequest)(nil),             // 110: joule.v1.VoidFineRequest
-	(*ListRatesRequest)(nil),            // 111: joule.v1.ListRatesRequest
-	(*ListWithdrawalsRequest)(nil),      // 112: joule.v1.ListWithdrawalsRequest
-	(*ListPayoutAddressesRequest)(nil),  // 113: joule.v1.ListPayoutAddressesRequest
-	(*ReportCashierRequest)(nil),        // 114: joule.v1.ReportCashierRequest
-	(*GetPaymentLinkRequest)(nil),       // 115: joule.v1.GetPaymentLinkRequest
-	(*GetPayoutAddressRequest)(nil),     // 116: joule.v1.GetPayoutAddressRequest
-	(*GetSupplierFundsRequest)(nil),     // 117: joule.v1.GetSupplierFundsRequest
-	(*ListReceiversRequest)(nil),        // 118: joule.v1.ListReceiversRequest
-	(*SuggestOffersRequest)(nil),        // 119: joule.v1.SuggestOffersRequest
-	(*ListCorrectionsRequest)(nil),      // 120: joule.v1.ListCorrectionsRequest
-	(*GetBudgetRequest)(nil),            // 121: joule.v1.GetBudgetRequest
-	(*GetSupplierRequest)(nil),          // 122: joule.v1.GetSupplierRequest
-	(*SimulateFineRequest)(nil),         // 123: joule.v1.SimulateFineRequest
-	(*GetFineRequest)(nil),              // 124: joule.v1.GetFineRequest
-	(*ListFinesRequest)(nil),            // 125: joule.v1.ListFinesRequest
-	(*ListOffencesRequest)(nil),         // 126: joule.v1.ListOffencesRequest
-	(*ListServicesRequest)(nil),         // 127: joule.v1.ListServicesRequest
-	(*GrantAccessRequest)(nil),          // 128: joule.v1.GrantAccessRequest
-	(*RotateAccessRequest)(nil),         // 129: joule.v1.RotateAccessRequest
-	(*RevokeAccessRequest)(nil),         // 130: joule.v1.RevokeAccessRequest
-	(*ListAccessRequest)(nil),           // 131: joule.v1.ListAccessRequest
-	(*WhoAmIRequest)(nil),               // 132: joule.v1.WhoAmIRequest
-	(*SetApprovalsRequest)(nil),         // 133: joule.v1.SetApprovalsRequest
-	(*SetBoundsRequest)(nil),            // 134: joule.v1.SetBoundsRequest
-	(*ApproveOrderRequest)(nil),         // 135: joule.v1.ApproveOrderRequest
-	(*RefuseOrderRequest)(nil),          // 136: joule.v1.RefuseOrderRequest
-	(*GetOrderRequest)(nil),             // 137: joule.v1.GetOrderRequest
-	(*ListOrdersRequest)(nil),           // 138: joule.v1.ListOrdersRequest
-	(*CheckSlipsRequest)(nil),           // 139: joule.v1.CheckSlipsRequest
-	(*CreateInvitationRequest)(nil),     // 140: joule.v1.CreateInvitationRequest
-	(*RevokeInvitationRequest)(nil),     // 141: joule.v1.RevokeInvitationRequest
-	(*ListInvitationsRequest)(nil),      // 142: joule.v1.ListInvitationsRequest
-	(*CreateSignInLinkRequest)(nil),     // 143: joule.v1.CreateSignInLinkRequest
-	(*StartWebSessionRequest)(nil),      // 144: joule.v1.StartWebSessionRequest
-	(*ListWebSessionsRequest)(nil),      // 145: joule.v1.ListWebSessionsRequest
-	(*EndWebSessionsRequest)(nil),       // 146: joule.v1.EndWebSessionsRequest
-	(*ListAlertsRequest)(nil),           // 147: joule.v1.ListAlertsRequest
-	(*ListCustomersRequest)(nil),        // 148: joule.v1.ListCustomersRequest
-	(*ListSuppliersRequest)(nil),        // 149: joule.v1.ListSuppliersRequest
-	(*InspectHostsRequest)(nil),         // 150: joule.v1.InspectHostsRequest
-	(*ListJobsRequest)(nil),             // 151: joule.v1.ListJobsRequest
-	(*GetJobRequest)(nil),               // 152: joule.v1.GetJobRequest
-	(*ListEventsRequest)(nil),           // 153: joule.v1.ListEventsRequest
-	(*GetTaskLogRequest)(nil),           // 154: joule.v1.GetTaskLogRequest
-	(*ReadLogRequest)(nil),              // 155: joule.v1.ReadLogRequest
-	(*GetJobMetricsRequest)(nil),        // 156: joule.v1.GetJobMetricsRequest
-	(*EstimateJobRequest)(nil),          // 157: joule.v1.EstimateJobRequest
-	(*SetSecretRequest)(nil),            // 158: joule.v1.SetSecretRequest
-	(*RemoveSecretRequest)(nil),         // 159: joule.v1.RemoveSecretRequest
-	(*ListSecretsRequest)(nil),          // 160: joule.v1.ListSecretsRequest
-	(*GetReportRequest)(nil),            // 161: joule.v1.GetReportRequest
-	(*ListPaymentsRequest)(nil),         // 162: joule.v1.ListPaymentsRequest
-	(*SearchRequest)(nil),               // 163: joule.v1.SearchRequest
-	(*IssueInvoiceRequest)(nil),         // 164: joule.v1.IssueInvoiceRequest
-	(*CancelInvoiceRequest)(nil),        // 165: joule.v1.CancelInvoiceRequest
-	(*ListInvoicesRequest)(nil),         // 166: joule.v1.ListInvoicesRequest
-	(*GetInvoiceRequest)(nil),           // 167: joule.v1.GetInvoiceRequest
-	(*SuspendCustomerResponse)(nil),     // 168: joule.v1.SuspendCustomerResponse
-	(*ResumeCustomerResponse)(nil),      // 169: joule.v1.ResumeCustomerResponse
-	(*CloseCustomerResponse)(nil),       // 170: joule.v1.CloseCustomerResponse
-	(*SetCreditLineResponse)(nil),       // 171: joule.v1.SetCreditLineResponse
-	(*RequestWithdrawalResponse)(nil),   // 172: joule.v1.RequestWithdrawalResponse
-	(*ConfirmWithdrawalResponse)(nil),   // 173: joule.v1.ConfirmWithdrawalResponse
-	(*ConfirmBatchResponse)(nil),        // 174: joule.v1.ConfirmBatchResponse
-	(*FailWithdrawalResponse)(nil),      // 175: joule.v1.FailWithdrawalResponse
-	(*Withdrawal)(nil),                  // 176: joule.v1.Withdrawal
-	(*ReversePaymentResponse)(nil),      // 177: joule.v1.ReversePaymentResponse
-	(*RestrictPayoutsResponse)(nil),     // 178: joule.v1.RestrictPayoutsResponse
-	(*SupplierDepositResponse)(nil),     // 179: joule.v1.SupplierDepositResponse
-	(*PayoutAddress)(nil),               // 180: joule.v1.PayoutAddress
-	(*AddReceiverResponse)(nil),         // 181: joule.v1.AddReceiverResponse
-	(*Receiver)(nil),                    // 182: joule.v1.Receiver
-	(*TestReceiverResponse)(nil),        // 183: joule.v1.TestReceiverResponse
-	(*OverrideRateResponse)(nil),        // 184: joule.v1.OverrideRateResponse
-	(*SetRateGuardResponse)(nil),        // 185: joule.v1.SetRateGuardResponse
-	(*CorrectLeaseResponse)(nil),        // 186: joule.v1.CorrectLeaseResponse
-	(*CorrectDepositResponse)(nil),      // 187: joule.v1.CorrectDepositResponse
-	(*WriteOffDebtResponse)(nil),        // 188: joule.v1.WriteOffDebtResponse
-	(*SetStakePolicyResponse)(nil),      // 189: joule.v1.SetStakePolicyResponse
-	(*BondResponse)(nil),                // 190: joule.v1.BondResponse
-	(*UnbondResponse)(nil),              // 191: joule.v1.UnbondResponse
-	(*BuyStakeResponse)(nil),            // 192: joule.v1.BuyStakeResponse
-	(*RetireHostResponse)(nil),          // 193: joule.v1.RetireHostResponse
-	(*SetFineScheduleResponse)(nil),     // 194: joule.v1.SetFineScheduleResponse
-	(*IssueFineResponse)(nil),           // 195: joule.v1.IssueFineResponse
-	(*ProposeFineResponse)(nil),         // 196: joule.v1.ProposeFineResponse
-	(*ApproveFineResponse)(nil),         // 197: joule.v1.ApproveFineResponse
-	(*AppealFineResponse)(nil),          // 198: joule.v1.AppealFineResponse
-	(*VoidFineResponse)(nil),            // 199: joule.v1.VoidFineResponse
-	(*ListRatesResponse)(nil),           // 200: joule.v1.ListRatesResponse
-	(*ListWithdrawalsResponse)(nil),     // 201: joule.v1.ListWithdrawalsResponse
-	(*ListPayoutAddressesResponse)(nil), // 202: joule.v1.ListPayoutAddressesResponse
-	(*ReportCashierResponse)(nil),       // 203: joule.v1.ReportCashierResponse
-	(*GetPaymentLinkResponse)(nil),      // 204: joule.v1.GetPaymentLinkResponse
-	(*SupplierFunds)(nil),               // 205: joule.v1.SupplierFunds
-	(*ListReceiversResponse)(nil),       // 206: joule.v1.ListReceiversResponse
-	(*SuggestOffersResponse)(nil),       // 207: joule.v1.SuggestOffersResponse
-	(*ListCorrectionsResponse)(nil),     // 208: joule.v1.ListCorrectionsResponse
-	(*GetBudgetResponse)(nil),           // 209: joule.v1.GetBudgetResponse
-	(*GetSupplierResponse)(nil),         // 210: joule.v1.GetSupplierResponse
-	(*SimulateFineResponse)(nil),        // 211: joule.v1.SimulateFineResponse
-	(*GetFineResponse)(nil),             // 212: joule.v1.GetFineResponse
-	(*ListFinesResponse)(nil),           // 213: joule.v1.ListFinesResponse
-	(*ListOffencesResponse)(nil),        // 214: joule.v1.ListOffencesResponse
-	(*ListServicesResponse)(nil),        // 215: joule.v1.ListServicesResponse
-	(*AccessResponse)(nil),              // 216: joule.v1.AccessResponse
-	(*ListAccessResponse)(nil),          // 217: joule.v1.ListAccessResponse
-	(*WhoAmIResponse)(nil),              // 218: joule.v1.WhoAmIResponse
-	(*SetApprovalsResponse)(nil),        // 219: joule.v1.SetApprovalsResponse
-	(*SetBoundsResponse)(nil),           // 220: joule.v1.SetBoundsResponse
-	(*OrderResponse)(nil),               // 221: joule.v1.OrderResponse
-	(*GetOrderResponse)(nil),            // 222: joule.v1.GetOrderResponse
-	(*ListOrdersResponse)(nil),          // 223: joule.v1.ListOrdersResponse
-	(*CheckSlipsResponse)(nil),          // 224: joule.v1.CheckSlipsResponse
-	(*CreateInvitationResponse)(nil),    // 225: joule.v1.CreateInvitationResponse
-	(*Invitation)(nil),                  // 226: joule.v1.Invitation
-	(*ListInvitationsResponse)(nil),     // 227: joule.v1.ListInvitationsResponse
-	(*CreateSignInLinkResponse)(nil),    // 228: joule.v1.CreateSignInLinkResponse
-	(*StartWebSessionResponse)(nil),     // 229: joule.v1.StartWebSessionResponse
-	(*ListWebSessionsResponse)(nil),     // 230: joule.v1.ListWebSessionsResponse
-	(*EndWebSessionsResponse)(nil),      // 231: joule.v1.EndWebSessionsResponse
-	(*ListAlertsResponse)(nil),          // 232: joule.v1.ListAlertsResponse
-	(*ListCustomersResponse)(nil),       // 233: joule.v1.ListCustomersResponse
-	(*ListSuppliersResponse)(nil),       // 234: joule.v1.ListSuppliersResponse
-	(*InspectHostsResponse)(nil),        // 235: joule.v1.InspectHostsResponse
-	(*ListJobsResponse)(nil),            // 236: joule.v1.ListJobsResponse
-	(*GetJobResponse)(nil),              // 237: joule.v1.GetJobResponse
-	(*ListEventsResponse)(nil),          // 238: joule.v1.ListEventsResponse
-	(*GetTaskLogResponse)(nil),          // 239: joule.v1.GetTaskLogResponse
-	(*ReadLogResponse)(nil),             // 240: joule.v1.ReadLogResponse
-	(*GetJobMetricsResponse)(nil),       // 241: joule.v1.GetJobMetricsResponse
-	(*EstimateJobResponse)(nil),         // 242: joule.v1.EstimateJobResponse
-	(*Secret)(nil),                      // 243: joule.v1.Secret
-	(*ListSecretsResponse)(nil),         // 244: joule.v1.ListSecretsResponse
-	(*GetReportResponse)(nil),           // 245: joule.v1.GetReportResponse
-	(*ListPaymentsResponse)(nil),        // 246: joule.v1.ListPaymentsResponse
-	(*SearchResponse)(nil),              // 247: joule.v1.SearchResponse
-	(*IssueInvoiceResponse)(nil),        // 248: joule.v1.IssueInvoiceResponse
-	(*CancelInvoiceResponse)(nil),       // 249: joule.v1.CancelInvoiceResponse
-	(*ListInvoicesResponse)(nil),        // 250: joule.v1.ListInvoicesResponse
-	(*GetInvoiceResponse)(nil),          // 251: joule.v1.GetInvoiceResponse
+	(*ConfirmRecoveryRequest)(nil),      // 89: joule.v1.ConfirmRecoveryRequest
+	(*SupplierDepositRequest)(nil),      // 90: joule.v1.SupplierDepositRequest
+	(*CancelWithdrawalRequest)(nil),     // 91: joule.v1.CancelWithdrawalRequest
+	(*SetPayoutAddressRequest)(nil),     // 92: joule.v1.SetPayoutAddressRequest
+	(*AddReceiverRequest)(nil),          // 93: joule.v1.AddReceiverRequest
+	(*RemoveReceiverRequest)(nil),       // 94: joule.v1.RemoveReceiverRequest
+	(*TestReceiverRequest)(nil),         // 95: joule.v1.TestReceiverRequest
+	(*OverrideRateRequest)(nil),         // 96: joule.v1.OverrideRateRequest
+	(*SetRateGuardRequest)(nil),         // 97: joule.v1.SetRateGuardRequest
+	(*CorrectLeaseRequest)(nil),         // 98: joule.v1.CorrectLeaseRequest
+	(*CorrectDepositRequest)(nil),       // 99: joule.v1.CorrectDepositRequest
+	(*WriteOffDebtRequest)(nil),         // 100: joule.v1.WriteOffDebtRequest
+	(*SetStakePolicyRequest)(nil),       // 101: joule.v1.SetStakePolicyRequest
+	(*BondRequest)(nil),                 // 102: joule.v1.BondRequest
+	(*UnbondRequest)(nil),               // 103: joule.v1.UnbondRequest
+	(*BuyStakeRequest)(nil),             // 104: joule.v1.BuyStakeRequest
+	(*RetireHostRequest)(nil),           // 105: joule.v1.RetireHostRequest
+	(*SetFineScheduleRequest)(nil),      // 106: joule.v1.SetFineScheduleRequest
+	(*IssueFineRequest)(nil),            // 107: joule.v1.IssueFineRequest
+	(*ProposeFineRequest)(nil),          // 108: joule.v1.ProposeFineRequest
+	(*ApproveFineRequest)(nil),          // 109: joule.v1.ApproveFineRequest
+	(*AppealFineRequest)(nil),           // 110: joule.v1.AppealFineRequest
+	(*VoidFineRequest)(nil),             // 111: joule.v1.VoidFineRequest
+	(*ListRatesRequest)(nil),            // 112: joule.v1.ListRatesRequest
+	(*ListWithdrawalsRequest)(nil),      // 113: joule.v1.ListWithdrawalsRequest
+	(*ListPayoutAddressesRequest)(nil),  // 114: joule.v1.ListPayoutAddressesRequest
+	(*ReportCashierRequest)(nil),        // 115: joule.v1.ReportCashierRequest
+	(*GetPaymentLinkRequest)(nil),       // 116: joule.v1.GetPaymentLinkRequest
+	(*GetPayoutAddressRequest)(nil),     // 117: joule.v1.GetPayoutAddressRequest
+	(*GetSupplierFundsRequest)(nil),     // 118: joule.v1.GetSupplierFundsRequest
+	(*ListReceiversRequest)(nil),        // 119: joule.v1.ListReceiversRequest
+	(*SuggestOffersRequest)(nil),        // 120: joule.v1.SuggestOffersRequest
+	(*ListCorrectionsRequest)(nil),      // 121: joule.v1.ListCorrectionsRequest
+	(*GetBudgetRequest)(nil),            // 122: joule.v1.GetBudgetRequest
+	(*GetSupplierRequest)(nil),          // 123: joule.v1.GetSupplierRequest
+	(*SimulateFineRequest)(nil),         // 124: joule.v1.SimulateFineRequest
+	(*GetFineRequest)(nil),              // 125: joule.v1.GetFineRequest
+	(*ListFinesRequest)(nil),            // 126: joule.v1.ListFinesRequest
+	(*ListOffencesRequest)(nil),         // 127: joule.v1.ListOffencesRequest
+	(*ListServicesRequest)(nil),         // 128: joule.v1.ListServicesRequest
+	(*GrantAccessRequest)(nil),          // 129: joule.v1.GrantAccessRequest
+	(*RotateAccessRequest)(nil),         // 130: joule.v1.RotateAccessRequest
+	(*RevokeAccessRequest)(nil),         // 131: joule.v1.RevokeAccessRequest
+	(*ListAccessRequest)(nil),           // 132: joule.v1.ListAccessRequest
+	(*WhoAmIRequest)(nil),               // 133: joule.v1.WhoAmIRequest
+	(*SetApprovalsRequest)(nil),         // 134: joule.v1.SetApprovalsRequest
+	(*SetBoundsRequest)(nil),            // 135: joule.v1.SetBoundsRequest
+	(*ApproveOrderRequest)(nil),         // 136: joule.v1.ApproveOrderRequest
+	(*RefuseOrderRequest)(nil),          // 137: joule.v1.RefuseOrderRequest
+	(*GetOrderRequest)(nil),             // 138: joule.v1.GetOrderRequest
+	(*ListOrdersRequest)(nil),           // 139: joule.v1.ListOrdersRequest
+	(*CheckSlipsRequest)(nil),           // 140: joule.v1.CheckSlipsRequest
+	(*CreateInvitationRequest)(nil),     // 141: joule.v1.CreateInvitationRequest
+	(*RevokeInvitationRequest)(nil),     // 142: joule.v1.RevokeInvitationRequest
+	(*ListInvitationsRequest)(nil),      // 143: joule.v1.ListInvitationsRequest
+	(*CreateSignInLinkRequest)(nil),     // 144: joule.v1.CreateSignInLinkRequest
+	(*StartWebSessionRequest)(nil),      // 145: joule.v1.StartWebSessionRequest
+	(*ListWebSessionsRequest)(nil),      // 146: joule.v1.ListWebSessionsRequest
+	(*EndWebSessionsRequest)(nil),       // 147: joule.v1.EndWebSessionsRequest
+	(*ListAlertsRequest)(nil),           // 148: joule.v1.ListAlertsRequest
+	(*ListCustomersRequest)(nil),        // 149: joule.v1.ListCustomersRequest
+	(*ListSuppliersRequest)(nil),        // 150: joule.v1.ListSuppliersRequest
+	(*InspectHostsRequest)(nil),         // 151: joule.v1.InspectHostsRequest
+	(*ListJobsRequest)(nil),             // 152: joule.v1.ListJobsRequest
+	(*GetJobRequest)(nil),               // 153: joule.v1.GetJobRequest
+	(*ListEventsRequest)(nil),           // 154: joule.v1.ListEventsRequest
+	(*GetTaskLogRequest)(nil),           // 155: joule.v1.GetTaskLogRequest
+	(*ReadLogRequest)(nil),              // 156: joule.v1.ReadLogRequest
+	(*GetJobMetricsRequest)(nil),        // 157: joule.v1.GetJobMetricsRequest
+	(*EstimateJobRequest)(nil),          // 158: joule.v1.EstimateJobRequest
+	(*SetSecretRequest)(nil),            // 159: joule.v1.SetSecretRequest
+	(*RemoveSecretRequest)(nil),         // 160: joule.v1.RemoveSecretRequest
+	(*ListSecretsRequest)(nil),          // 161: joule.v1.ListSecretsRequest
+	(*GetReportRequest)(nil),            // 162: joule.v1.GetReportRequest
+	(*ListPaymentsRequest)(nil),         // 163: joule.v1.ListPaymentsRequest
+	(*SearchRequest)(nil),               // 164: joule.v1.SearchRequest
+	(*IssueInvoiceRequest)(nil),         // 165: joule.v1.IssueInvoiceRequest
+	(*CancelInvoiceRequest)(nil),        // 166: joule.v1.CancelInvoiceRequest
+	(*ListInvoicesRequest)(nil),         // 167: joule.v1.ListInvoicesRequest
+	(*GetInvoiceRequest)(nil),           // 168: joule.v1.GetInvoiceRequest
+	(*SuspendCustomerResponse)(nil),     // 169: joule.v1.SuspendCustomerResponse
+	(*ResumeCustomerResponse)(nil),      // 170: joule.v1.ResumeCustomerResponse
+	(*CloseCustomerResponse)(nil),       // 171: joule.v1.CloseCustomerResponse
+	(*SetCreditLineResponse)(nil),       // 172: joule.v1.SetCreditLineResponse
+	(*RequestWithdrawalResponse)(nil),   // 173: joule.v1.RequestWithdrawalResponse
+	(*ConfirmWithdrawalResponse)(nil),   // 174: joule.v1.ConfirmWithdrawalResponse
+	(*ConfirmBatchResponse)(nil),        // 175: joule.v1.ConfirmBatchResponse
+	(*FailWithdrawalResponse)(nil),      // 176: joule.v1.FailWithdrawalResponse
+	(*Withdrawal)(nil),                  // 177: joule.v1.Withdrawal
+	(*ReversePaymentResponse)(nil),      // 178: joule.v1.ReversePaymentResponse
+	(*RestrictPayoutsResponse)(nil),     // 179: joule.v1.RestrictPayoutsResponse
+	(*ConfirmRecoveryResponse)(nil),     // 180: joule.v1.ConfirmRecoveryResponse
+	(*SupplierDepositResponse)(nil),     // 181: joule.v1.SupplierDepositResponse
+	(*PayoutAddress)(nil),               // 182: joule.v1.PayoutAddress
+	(*AddReceiverResponse)(nil),         // 183: joule.v1.AddReceiverResponse
+	(*Receiver)(nil),                    // 184: joule.v1.Receiver
+	(*TestReceiverResponse)(nil),        // 185: joule.v1.TestReceiverResponse
+	(*OverrideRateResponse)(nil),        // 186: joule.v1.OverrideRateResponse
+	(*SetRateGuardResponse)(nil),        // 187: joule.v1.SetRateGuardResponse
+	(*CorrectLeaseResponse)(nil),        // 188: joule.v1.CorrectLeaseResponse
+	(*CorrectDepositResponse)(nil),      // 189: joule.v1.CorrectDepositResponse
+	(*WriteOffDebtResponse)(nil),        // 190: joule.v1.WriteOffDebtResponse
+	(*SetStakePolicyResponse)(nil),      // 191: joule.v1.SetStakePolicyResponse
+	(*BondResponse)(nil),                // 192: joule.v1.BondResponse
+	(*UnbondResponse)(nil),              // 193: joule.v1.UnbondResponse
+	(*BuyStakeResponse)(nil),            // 194: joule.v1.BuyStakeResponse
+	(*RetireHostResponse)(nil),          // 195: joule.v1.RetireHostResponse
+	(*SetFineScheduleResponse)(nil),     // 196: joule.v1.SetFineScheduleResponse
+	(*IssueFineResponse)(nil),           // 197: joule.v1.IssueFineResponse
+	(*ProposeFineResponse)(nil),         // 198: joule.v1.ProposeFineResponse
+	(*ApproveFineResponse)(nil),         // 199: joule.v1.ApproveFineResponse
+	(*AppealFineResponse)(nil),          // 200: joule.v1.AppealFineResponse
+	(*VoidFineResponse)(nil),            // 201: joule.v1.VoidFineResponse
+	(*ListRatesResponse)(nil),           // 202: joule.v1.ListRatesResponse
+	(*ListWithdrawalsResponse)(nil),     // 203: joule.v1.ListWithdrawalsResponse
+	(*ListPayoutAddressesResponse)(nil), // 204: joule.v1.ListPayoutAddressesResponse
+	(*ReportCashierResponse)(nil),       // 205: joule.v1.ReportCashierResponse
+	(*GetPaymentLinkResponse)(nil),      // 206: joule.v1.GetPaymentLinkResponse
+	(*SupplierFunds)(nil),               // 207: joule.v1.SupplierFunds
+	(*ListReceiversResponse)(nil),       // 208: joule.v1.ListReceiversResponse
+	(*SuggestOffersResponse)(nil),       // 209: joule.v1.SuggestOffersResponse
+	(*ListCorrectionsResponse)(nil),     // 210: joule.v1.ListCorrectionsResponse
+	(*GetBudgetResponse)(nil),           // 211: joule.v1.GetBudgetResponse
+	(*GetSupplierResponse)(nil),         // 212: joule.v1.GetSupplierResponse
+	(*SimulateFineResponse)(nil),        // 213: joule.v1.SimulateFineResponse
+	(*GetFineResponse)(nil),             // 214: joule.v1.GetFineResponse
+	(*ListFinesResponse)(nil),           // 215: joule.v1.ListFinesResponse
+	(*ListOffencesResponse)(nil),        // 216: joule.v1.ListOffencesResponse
+	(*ListServicesResponse)(nil),        // 217: joule.v1.ListServicesResponse
+	(*AccessResponse)(nil),              // 218: joule.v1.AccessResponse
+	(*ListAccessResponse)(nil),          // 219: joule.v1.ListAccessResponse
+	(*WhoAmIResponse)(nil),              // 220: joule.v1.WhoAmIResponse
+	(*SetApprovalsResponse)(nil),        // 221: joule.v1.SetApprovalsResponse
+	(*SetBoundsResponse)(nil),           // 222: joule.v1.SetBoundsResponse
+	(*OrderResponse)(nil),               // 223: joule.v1.OrderResponse
+	(*GetOrderResponse)(nil),            // 224: joule.v1.GetOrderResponse
+	(*ListOrdersResponse)(nil),          // 225: joule.v1.ListOrdersResponse
+	(*CheckSlipsResponse)(nil),          // 226: joule.v1.CheckSlipsResponse
+	(*CreateInvitationResponse)(nil),    // 227: joule.v1.CreateInvitationResponse
+	(*Invitation)(nil),                  // 228: joule.v1.Invitation
+	(*ListInvitationsResponse)(nil),     // 229: joule.v1.ListInvitationsResponse
+	(*CreateSignInLinkResponse)(nil),    // 230: joule.v1.CreateSignInLinkResponse
+	(*StartWebSessionResponse)(nil),     // 231: joule.v1.StartWebSessionResponse
+	(*ListWebSessionsResponse)(nil),     // 232: joule.v1.ListWebSessionsResponse
+	(*EndWebSessionsResponse)(nil),      // 233: joule.v1.EndWebSessionsResponse
+	(*ListAlertsResponse)(nil),          // 234: joule.v1.ListAlertsResponse
+	(*ListCustomersResponse)(nil),       // 235: joule.v1.ListCustomersResponse
+	(*ListSuppliersResponse)(nil),       // 236: joule.v1.ListSuppliersResponse
+	(*InspectHostsResponse)(nil),        // 237: joule.v1.InspectHostsResponse
+	(*ListJobsResponse)(nil),            // 238: joule.v1.ListJobsResponse
+	(*GetJobResponse)(nil),              // 239: joule.v1.GetJobResponse
+	(*ListEventsResponse)(nil),          // 240: joule.v1.ListEventsResponse
+	(*GetTaskLogResponse)(nil),          // 241: joule.v1.GetTaskLogResponse
+	(*ReadLogResponse)(nil),             // 242: joule.v1.ReadLogResponse
+	(*GetJobMetricsResponse)(nil),       // 243: joule.v1.GetJobMetricsResponse
+	(*EstimateJobResponse)(nil),         // 244: joule.v1.EstimateJobResponse
+	(*Secret)(nil),                      // 245: joule.v1.Secret
+	(*ListSecretsResponse)(nil),         // 246: joule.v1.ListSecretsResponse
+	(*GetReportResponse)(nil),           // 247: joule.v1.GetReportResponse
+	(*ListPaymentsResponse)(nil),        // 248: joule.v1.ListPaymentsResponse
+	(*SearchResponse)(nil),              // 249: joule.v1.SearchResponse
+	(*IssueInvoiceResponse)(nil),        // 250: joule.v1.IssueInvoiceResponse
+	(*CancelInvoiceResponse)(nil),       // 251: joule.v1.CancelInvoiceResponse
+	(*ListInvoicesResponse)(nil),        // 252: joule.v1.ListInvoicesResponse
+	(*GetInvoiceResponse)(nil),          // 253: joule.v1.GetInvoiceResponse
 }
 var file_joule_v1_settlement_proto_depIdxs = []int32{
 	66,  // 0: joule.v1.CreateCustomerRequest.pay_in:type_name -> joule.v1.Currency
@@ -5742,217 +5745,219 @@ var file_joule_v1_settlement_proto_depIdxs = []int32{
 	86,  // 68: joule.v1.SettlementService.StartPayout:input_type -> joule.v1.StartPayoutRequest
 	87,  // 69: joule.v1.SettlementService.ReversePayment:input_type -> joule.v1.ReversePaymentRequest
 	88,  // 70: joule.v1.SettlementService.RestrictPayouts:input_type -> joule.v1.RestrictPayoutsRequest
-	89,  // 71: joule.v1.SettlementService.SupplierDeposit:input_type -> joule.v1.SupplierDepositRequest
-	90,  // 72: joule.v1.SettlementService.CancelWithdrawal:input_type -> joule.v1.CancelWithdrawalRequest
-	91,  // 73: joule.v1.SettlementService.SetPayoutAddress:input_type -> joule.v1.SetPayoutAddressRequest
-	92,  // 74: joule.v1.SettlementService.AddReceiver:input_type -> joule.v1.AddReceiverRequest
-	93,  // 75: joule.v1.SettlementService.RemoveReceiver:input_type -> joule.v1.RemoveReceiverRequest
-	94,  // 76: joule.v1.SettlementService.TestReceiver:input_type -> joule.v1.TestReceiverRequest
-	95,  // 77: joule.v1.SettlementService.OverrideRate:input_type -> joule.v1.OverrideRateRequest
-	96,  // 78: joule.v1.SettlementService.SetRateGuard:input_type -> joule.v1.SetRateGuardRequest
-	97,  // 79: joule.v1.SettlementService.CorrectLease:input_type -> joule.v1.CorrectLeaseRequest
-	98,  // 80: joule.v1.SettlementService.CorrectDeposit:input_type -> joule.v1.CorrectDepositRequest
-	99,  // 81: joule.v1.SettlementService.WriteOffDebt:input_type -> joule.v1.WriteOffDebtRequest
-	100, // 82: joule.v1.SettlementService.SetStakePolicy:input_type -> joule.v1.SetStakePolicyRequest
-	101, // 83: joule.v1.SettlementService.Bond:input_type -> joule.v1.BondRequest
-	102, // 84: joule.v1.SettlementService.Unbond:input_type -> joule.v1.UnbondRequest
-	103, // 85: joule.v1.SettlementService.BuyStake:input_type -> joule.v1.BuyStakeRequest
-	104, // 86: joule.v1.SettlementService.RetireHost:input_type -> joule.v1.RetireHostRequest
-	105, // 87: joule.v1.SettlementService.SetFineSchedule:input_type -> joule.v1.SetFineScheduleRequest
-	106, // 88: joule.v1.SettlementService.IssueFine:input_type -> joule.v1.IssueFineRequest
-	107, // 89: joule.v1.SettlementService.ProposeFine:input_type -> joule.v1.ProposeFineRequest
-	108, // 90: joule.v1.SettlementService.ApproveFine:input_type -> joule.v1.ApproveFineRequest
-	109, // 91: joule.v1.SettlementService.AppealFine:input_type -> joule.v1.AppealFineRequest
-	110, // 92: joule.v1.SettlementService.VoidFine:input_type -> joule.v1.VoidFineRequest
-	22,  // 93: joule.v1.SettlementService.ListAccounts:input_type -> joule.v1.ListAccountsRequest
-	25,  // 94: joule.v1.SettlementService.ListHosts:input_type -> joule.v1.ListHostsRequest
-	28,  // 95: joule.v1.SettlementService.ListLeases:input_type -> joule.v1.ListLeasesRequest
-	31,  // 96: joule.v1.SettlementService.ExplainLease:input_type -> joule.v1.ExplainLeaseRequest
-	37,  // 97: joule.v1.SettlementService.GetBill:input_type -> joule.v1.GetBillRequest
-	40,  // 98: joule.v1.SettlementService.GetStatement:input_type -> joule.v1.GetStatementRequest
-	43,  // 99: joule.v1.SettlementService.GetStatus:input_type -> joule.v1.GetStatusRequest
-	45,  // 100: joule.v1.SettlementService.GetPolicy:input_type -> joule.v1.GetPolicyRequest
-	111, // 101: joule.v1.SettlementService.ListRates:input_type -> joule.v1.ListRatesRequest
-	112, // 102: joule.v1.SettlementService.ListWithdrawals:input_type -> joule.v1.ListWithdrawalsRequest
-	113, // 103: joule.v1.SettlementService.ListPayoutAddresses:input_type -> joule.v1.ListPayoutAddressesRequest
-	114, // 104: joule.v1.SettlementService.ReportCashier:input_type -> joule.v1.ReportCashierRequest
-	115, // 105: joule.v1.SettlementService.GetPaymentLink:input_type -> joule.v1.GetPaymentLinkRequest
-	116, // 106: joule.v1.SettlementService.GetPayoutAddress:input_type -> joule.v1.GetPayoutAddressRequest
-	117, // 107: joule.v1.SettlementService.GetSupplierFunds:input_type -> joule.v1.GetSupplierFundsRequest
-	118, // 108: joule.v1.SettlementService.ListReceivers:input_type -> joule.v1.ListReceiversRequest
-	119, // 109: joule.v1.SettlementService.SuggestOffers:input_type -> joule.v1.SuggestOffersRequest
-	120, // 110: joule.v1.SettlementService.ListCorrections:input_type -> joule.v1.ListCorrectionsRequest
-	121, // 111: joule.v1.SettlementService.GetBudget:input_type -> joule.v1.GetBudgetRequest
-	122, // 112: joule.v1.SettlementService.GetSupplier:input_type -> joule.v1.GetSupplierRequest
-	123, // 113: joule.v1.SettlementService.SimulateFine:input_type -> joule.v1.SimulateFineRequest
-	124, // 114: joule.v1.SettlementService.GetFine:input_type -> joule.v1.GetFineRequest
-	125, // 115: joule.v1.SettlementService.ListFines:input_type -> joule.v1.ListFinesRequest
-	126, // 116: joule.v1.SettlementService.ListOffences:input_type -> joule.v1.ListOffencesRequest
-	47,  // 117: joule.v1.SettlementService.ListPools:input_type -> joule.v1.ListPoolsRequest
-	50,  // 118: joule.v1.SettlementService.GetPool:input_type -> joule.v1.GetPoolRequest
-	55,  // 119: joule.v1.SettlementService.MoveSlot:input_type -> joule.v1.MoveSlotRequest
-	127, // 120: joule.v1.SettlementService.ListServices:input_type -> joule.v1.ListServicesRequest
-	63,  // 121: joule.v1.SettlementService.DrainHost:input_type -> joule.v1.DrainHostRequest
-	57,  // 122: joule.v1.SettlementService.GetCustomer:input_type -> joule.v1.GetCustomerRequest
-	59,  // 123: joule.v1.SettlementService.GetCapacity:input_type -> joule.v1.GetCapacityRequest
-	128, // 124: joule.v1.SettlementService.GrantAccess:input_type -> joule.v1.GrantAccessRequest
-	129, // 125: joule.v1.SettlementService.RotateAccess:input_type -> joule.v1.RotateAccessRequest
-	130, // 126: joule.v1.SettlementService.RevokeAccess:input_type -> joule.v1.RevokeAccessRequest
-	131, // 127: joule.v1.SettlementService.ListAccess:input_type -> joule.v1.ListAccessRequest
-	132, // 128: joule.v1.SettlementService.WhoAmI:input_type -> joule.v1.WhoAmIRequest
-	133, // 129: joule.v1.SettlementService.SetApprovals:input_type -> joule.v1.SetApprovalsRequest
-	134, // 130: joule.v1.SettlementService.SetBounds:input_type -> joule.v1.SetBoundsRequest
-	135, // 131: joule.v1.SettlementService.ApproveOrder:input_type -> joule.v1.ApproveOrderRequest
-	136, // 132: joule.v1.SettlementService.RefuseOrder:input_type -> joule.v1.RefuseOrderRequest
-	137, // 133: joule.v1.SettlementService.GetOrder:input_type -> joule.v1.GetOrderRequest
-	138, // 134: joule.v1.SettlementService.ListOrders:input_type -> joule.v1.ListOrdersRequest
-	139, // 135: joule.v1.SettlementService.CheckSlips:input_type -> joule.v1.CheckSlipsRequest
-	140, // 136: joule.v1.SettlementService.CreateInvitation:input_type -> joule.v1.CreateInvitationRequest
-	141, // 137: joule.v1.SettlementService.RevokeInvitation:input_type -> joule.v1.RevokeInvitationRequest
-	142, // 138: joule.v1.SettlementService.ListInvitations:input_type -> joule.v1.ListInvitationsRequest
-	143, // 139: joule.v1.SettlementService.CreateSignInLink:input_type -> joule.v1.CreateSignInLinkRequest
-	144, // 140: joule.v1.SettlementService.StartWebSession:input_type -> joule.v1.StartWebSessionRequest
-	145, // 141: joule.v1.SettlementService.ListWebSessions:input_type -> joule.v1.ListWebSessionsRequest
-	146, // 142: joule.v1.SettlementService.EndWebSessions:input_type -> joule.v1.EndWebSessionsRequest
-	147, // 143: joule.v1.SettlementService.ListAlerts:input_type -> joule.v1.ListAlertsRequest
-	148, // 144: joule.v1.SettlementService.ListCustomers:input_type -> joule.v1.ListCustomersRequest
-	149, // 145: joule.v1.SettlementService.ListSuppliers:input_type -> joule.v1.ListSuppliersRequest
-	150, // 146: joule.v1.SettlementService.InspectHosts:input_type -> joule.v1.InspectHostsRequest
-	151, // 147: joule.v1.SettlementService.ListJobs:input_type -> joule.v1.ListJobsRequest
-	152, // 148: joule.v1.SettlementService.GetJob:input_type -> joule.v1.GetJobRequest
-	153, // 149: joule.v1.SettlementService.ListEvents:input_type -> joule.v1.ListEventsRequest
-	154, // 150: joule.v1.SettlementService.GetTaskLog:input_type -> joule.v1.GetTaskLogRequest
-	155, // 151: joule.v1.SettlementService.ReadLog:input_type -> joule.v1.ReadLogRequest
-	156, // 152: joule.v1.SettlementService.GetJobMetrics:input_type -> joule.v1.GetJobMetricsRequest
-	157, // 153: joule.v1.SettlementService.EstimateJob:input_type -> joule.v1.EstimateJobRequest
-	158, // 154: joule.v1.SettlementService.SetSecret:input_type -> joule.v1.SetSecretRequest
-	159, // 155: joule.v1.SettlementService.RemoveSecret:input_type -> joule.v1.RemoveSecretRequest
-	160, // 156: joule.v1.SettlementService.ListSecrets:input_type -> joule.v1.ListSecretsRequest
-	161, // 157: joule.v1.SettlementService.GetReport:input_type -> joule.v1.GetReportRequest
-	162, // 158: joule.v1.SettlementService.ListPayments:input_type -> joule.v1.ListPaymentsRequest
-	163, // 159: joule.v1.SettlementService.Search:input_type -> joule.v1.SearchRequest
-	164, // 160: joule.v1.SettlementService.IssueInvoice:input_type -> joule.v1.IssueInvoiceRequest
-	165, // 161: joule.v1.SettlementService.CancelInvoice:input_type -> joule.v1.CancelInvoiceRequest
-	166, // 162: joule.v1.SettlementService.ListInvoices:input_type -> joule.v1.ListInvoicesRequest
-	167, // 163: joule.v1.SettlementService.GetInvoice:input_type -> joule.v1.GetInvoiceRequest
-	1,   // 164: joule.v1.SettlementService.CreateCustomer:output_type -> joule.v1.CreateCustomerResponse
-	168, // 165: joule.v1.SettlementService.SuspendCustomer:output_type -> joule.v1.SuspendCustomerResponse
-	169, // 166: joule.v1.SettlementService.ResumeCustomer:output_type -> joule.v1.ResumeCustomerResponse
-	170, // 167: joule.v1.SettlementService.CloseCustomer:output_type -> joule.v1.CloseCustomerResponse
-	171, // 168: joule.v1.SettlementService.SetCreditLine:output_type -> joule.v1.SetCreditLineResponse
-	3,   // 169: joule.v1.SettlementService.CreateSupplier:output_type -> joule.v1.CreateSupplierResponse
-	5,   // 170: joule.v1.SettlementService.EnrollHost:output_type -> joule.v1.EnrollHostResponse
-	7,   // 171: joule.v1.SettlementService.SetOffer:output_type -> joule.v1.SetOfferResponse
-	9,   // 172: joule.v1.SettlementService.SetRate:output_type -> joule.v1.SetRateResponse
-	11,  // 173: joule.v1.SettlementService.SetPolicy:output_type -> joule.v1.SetPolicyResponse
-	13,  // 174: joule.v1.SettlementService.Deposit:output_type -> joule.v1.DepositResponse
-	15,  // 175: joule.v1.SettlementService.Mint:output_type -> joule.v1.MintResponse
-	17,  // 176: joule.v1.SettlementService.Withdraw:output_type -> joule.v1.WithdrawResponse
-	19,  // 177: joule.v1.SettlementService.TopUpLease:output_type -> joule.v1.TopUpLeaseResponse
-	21,  // 178: joule.v1.SettlementService.CloseLease:output_type -> joule.v1.CloseLeaseResponse
-	172, // 179: joule.v1.SettlementService.RequestWithdrawal:output_type -> joule.v1.RequestWithdrawalResponse
-	173, // 180: joule.v1.SettlementService.ConfirmWithdrawal:output_type -> joule.v1.ConfirmWithdrawalResponse
-	174, // 181: joule.v1.SettlementService.ConfirmBatch:output_type -> joule.v1.ConfirmBatchResponse
-	175, // 182: joule.v1.SettlementService.FailWithdrawal:output_type -> joule.v1.FailWithdrawalResponse
-	176, // 183: joule.v1.SettlementService.ClaimWithdrawal:output_type -> joule.v1.Withdrawal
-	176, // 184: joule.v1.SettlementService.StartPayout:output_type -> joule.v1.Withdrawal
-	177, // 185: joule.v1.SettlementService.ReversePayment:output_type -> joule.v1.ReversePaymentResponse
-	178, // 186: joule.v1.SettlementService.RestrictPayouts:output_type -> joule.v1.RestrictPayoutsResponse
-	179, // 187: joule.v1.SettlementService.SupplierDeposit:output_type -> joule.v1.SupplierDepositResponse
-	176, // 188: joule.v1.SettlementService.CancelWithdrawal:output_type -> joule.v1.Withdrawal
-	180, // 189: joule.v1.SettlementService.SetPayoutAddress:output_type -> joule.v1.PayoutAddress
-	181, // 190: joule.v1.SettlementService.AddReceiver:output_type -> joule.v1.AddReceiverResponse
-	182, // 191: joule.v1.SettlementService.RemoveReceiver:output_type -> joule.v1.Receiver
-	183, // 192: joule.v1.SettlementService.TestReceiver:output_type -> joule.v1.TestReceiverResponse
-	184, // 193: joule.v1.SettlementService.OverrideRate:output_type -> joule.v1.OverrideRateResponse
-	185, // 194: joule.v1.SettlementService.SetRateGuard:output_type -> joule.v1.SetRateGuardResponse
-	186, // 195: joule.v1.SettlementService.CorrectLease:output_type -> joule.v1.CorrectLeaseResponse
-	187, // 196: joule.v1.SettlementService.CorrectDeposit:output_type -> joule.v1.CorrectDepositResponse
-	188, // 197: joule.v1.SettlementService.WriteOffDebt:output_type -> joule.v1.WriteOffDebtResponse
-	189, // 198: joule.v1.SettlementService.SetStakePolicy:output_type -> joule.v1.SetStakePolicyResponse
-	190, // 199: joule.v1.SettlementService.Bond:output_type -> joule.v1.BondResponse
-	191, // 200: joule.v1.SettlementService.Unbond:output_type -> joule.v1.UnbondResponse
-	192, // 201: joule.v1.SettlementService.BuyStake:output_type -> joule.v1.BuyStakeResponse
-	193, // 202: joule.v1.SettlementService.RetireHost:output_type -> joule.v1.RetireHostResponse
-	194, // 203: joule.v1.SettlementService.SetFineSchedule:output_type -> joule.v1.SetFineScheduleResponse
-	195, // 204: joule.v1.SettlementService.IssueFine:output_type -> joule.v1.IssueFineResponse
-	196, // 205: joule.v1.SettlementService.ProposeFine:output_type -> joule.v1.ProposeFineResponse
-	197, // 206: joule.v1.SettlementService.ApproveFine:output_type -> joule.v1.ApproveFineResponse
-	198, // 207: joule.v1.SettlementService.AppealFine:output_type -> joule.v1.AppealFineResponse
-	199, // 208: joule.v1.SettlementService.VoidFine:output_type -> joule.v1.VoidFineResponse
-	23,  // 209: joule.v1.SettlementService.ListAccounts:output_type -> joule.v1.ListAccountsResponse
-	26,  // 210: joule.v1.SettlementService.ListHosts:output_type -> joule.v1.ListHostsResponse
-	29,  // 211: joule.v1.SettlementService.ListLeases:output_type -> joule.v1.ListLeasesResponse
-	32,  // 212: joule.v1.SettlementService.ExplainLease:output_type -> joule.v1.ExplainLeaseResponse
-	38,  // 213: joule.v1.SettlementService.GetBill:output_type -> joule.v1.GetBillResponse
-	41,  // 214: joule.v1.SettlementService.GetStatement:output_type -> joule.v1.GetStatementResponse
-	44,  // 215: joule.v1.SettlementService.GetStatus:output_type -> joule.v1.GetStatusResponse
-	46,  // 216: joule.v1.SettlementService.GetPolicy:output_type -> joule.v1.GetPolicyResponse
-	200, // 217: joule.v1.SettlementService.ListRates:output_type -> joule.v1.ListRatesResponse
-	201, // 218: joule.v1.SettlementService.ListWithdrawals:output_type -> joule.v1.ListWithdrawalsResponse
-	202, // 219: joule.v1.SettlementService.ListPayoutAddresses:output_type -> joule.v1.ListPayoutAddressesResponse
-	203, // 220: joule.v1.SettlementService.ReportCashier:output_type -> joule.v1.ReportCashierResponse
-	204, // 221: joule.v1.SettlementService.GetPaymentLink:output_type -> joule.v1.GetPaymentLinkResponse
-	180, // 222: joule.v1.SettlementService.GetPayoutAddress:output_type -> joule.v1.PayoutAddress
-	205, // 223: joule.v1.SettlementService.GetSupplierFunds:output_type -> joule.v1.SupplierFunds
-	206, // 224: joule.v1.SettlementService.ListReceivers:output_type -> joule.v1.ListReceiversResponse
-	207, // 225: joule.v1.SettlementService.SuggestOffers:output_type -> joule.v1.SuggestOffersResponse
-	208, // 226: joule.v1.SettlementService.ListCorrections:output_type -> joule.v1.ListCorrectionsResponse
-	209, // 227: joule.v1.SettlementService.GetBudget:output_type -> joule.v1.GetBudgetResponse
-	210, // 228: joule.v1.SettlementService.GetSupplier:output_type -> joule.v1.GetSupplierResponse
-	211, // 229: joule.v1.SettlementService.SimulateFine:output_type -> joule.v1.SimulateFineResponse
-	212, // 230: joule.v1.SettlementService.GetFine:output_type -> joule.v1.GetFineResponse
-	213, // 231: joule.v1.SettlementService.ListFines:output_type -> joule.v1.ListFinesResponse
-	214, // 232: joule.v1.SettlementService.ListOffences:output_type -> joule.v1.ListOffencesResponse
-	48,  // 233: joule.v1.SettlementService.ListPools:output_type -> joule.v1.ListPoolsResponse
-	51,  // 234: joule.v1.SettlementService.GetPool:output_type -> joule.v1.GetPoolResponse
-	56,  // 235: joule.v1.SettlementService.MoveSlot:output_type -> joule.v1.MoveSlotResponse
-	215, // 236: joule.v1.SettlementService.ListServices:output_type -> joule.v1.ListServicesResponse
-	64,  // 237: joule.v1.SettlementService.DrainHost:output_type -> joule.v1.DrainHostResponse
-	58,  // 238: joule.v1.SettlementService.GetCustomer:output_type -> joule.v1.GetCustomerResponse
-	60,  // 239: joule.v1.SettlementService.GetCapacity:output_type -> joule.v1.GetCapacityResponse
-	216, // 240: joule.v1.SettlementService.GrantAccess:output_type -> joule.v1.AccessResponse
-	216, // 241: joule.v1.SettlementService.RotateAccess:output_type -> joule.v1.AccessResponse
-	216, // 242: joule.v1.SettlementService.RevokeAccess:output_type -> joule.v1.AccessResponse
-	217, // 243: joule.v1.SettlementService.ListAccess:output_type -> joule.v1.ListAccessResponse
-	218, // 244: joule.v1.SettlementService.WhoAmI:output_type -> joule.v1.WhoAmIResponse
-	219, // 245: joule.v1.SettlementService.SetApprovals:output_type -> joule.v1.SetApprovalsResponse
-	220, // 246: joule.v1.SettlementService.SetBounds:output_type -> joule.v1.SetBoundsResponse
-	221, // 247: joule.v1.SettlementService.ApproveOrder:output_type -> joule.v1.OrderResponse
-	221, // 248: joule.v1.SettlementService.RefuseOrder:output_type -> joule.v1.OrderResponse
-	222, // 249: joule.v1.SettlementService.GetOrder:output_type -> joule.v1.GetOrderResponse
-	223, // 250: joule.v1.SettlementService.ListOrders:output_type -> joule.v1.ListOrdersResponse
-	224, // 251: joule.v1.SettlementService.CheckSlips:output_type -> joule.v1.CheckSlipsResponse
-	225, // 252: joule.v1.SettlementService.CreateInvitation:output_type -> joule.v1.CreateInvitationResponse
-	226, // 253: joule.v1.SettlementService.RevokeInvitation:output_type -> joule.v1.Invitation
-	227, // 254: joule.v1.SettlementService.ListInvitations:output_type -> joule.v1.ListInvitationsResponse
-	228, // 255: joule.v1.SettlementService.CreateSignInLink:output_type -> joule.v1.CreateSignInLinkResponse
-	229, // 256: joule.v1.SettlementService.StartWebSession:output_type -> joule.v1.StartWebSessionResponse
-	230, // 257: joule.v1.SettlementService.ListWebSessions:output_type -> joule.v1.ListWebSessionsResponse
-	231, // 258: joule.v1.SettlementService.EndWebSessions:output_type -> joule.v1.EndWebSessionsResponse
-	232, // 259: joule.v1.SettlementService.ListAlerts:output_type -> joule.v1.ListAlertsResponse
-	233, // 260: joule.v1.SettlementService.ListCustomers:output_type -> joule.v1.ListCustomersResponse
-	234, // 261: joule.v1.SettlementService.ListSuppliers:output_type -> joule.v1.ListSuppliersResponse
-	235, // 262: joule.v1.SettlementService.InspectHosts:output_type -> joule.v1.InspectHostsResponse
-	236, // 263: joule.v1.SettlementService.ListJobs:output_type -> joule.v1.ListJobsResponse
-	237, // 264: joule.v1.SettlementService.GetJob:output_type -> joule.v1.GetJobResponse
-	238, // 265: joule.v1.SettlementService.ListEvents:output_type -> joule.v1.ListEventsResponse
-	239, // 266: joule.v1.SettlementService.GetTaskLog:output_type -> joule.v1.GetTaskLogResponse
-	240, // 267: joule.v1.SettlementService.ReadLog:output_type -> joule.v1.ReadLogResponse
-	241, // 268: joule.v1.SettlementService.GetJobMetrics:output_type -> joule.v1.GetJobMetricsResponse
-	242, // 269: joule.v1.SettlementService.EstimateJob:output_type -> joule.v1.EstimateJobResponse
-	243, // 270: joule.v1.SettlementService.SetSecret:output_type -> joule.v1.Secret
-	243, // 271: joule.v1.SettlementService.RemoveSecret:output_type -> joule.v1.Secret
-	244, // 272: joule.v1.SettlementService.ListSecrets:output_type -> joule.v1.ListSecretsResponse
-	245, // 273: joule.v1.SettlementService.GetReport:output_type -> joule.v1.GetReportResponse
-	246, // 274: joule.v1.SettlementService.ListPayments:output_type -> joule.v1.ListPaymentsResponse
-	247, // 275: joule.v1.SettlementService.Search:output_type -> joule.v1.SearchResponse
-	248, // 276: joule.v1.SettlementService.IssueInvoice:output_type -> joule.v1.IssueInvoiceResponse
-	249, // 277: joule.v1.SettlementService.CancelInvoice:output_type -> joule.v1.CancelInvoiceResponse
-	250, // 278: joule.v1.SettlementService.ListInvoices:output_type -> joule.v1.ListInvoicesResponse
-	251, // 279: joule.v1.SettlementService.GetInvoice:output_type -> joule.v1.GetInvoiceResponse
-	164, // [164:280] is the sub-list for method output_type
-	48,  // [48:164] is the sub-list for method input_type
+	89,  // 71: joule.v1.SettlementService.ConfirmRecovery:input_type -> joule.v1.ConfirmRecoveryRequest
+	90,  // 72: joule.v1.SettlementService.SupplierDeposit:input_type -> joule.v1.SupplierDepositRequest
+	91,  // 73: joule.v1.SettlementService.CancelWithdrawal:input_type -> joule.v1.CancelWithdrawalRequest
+	92,  // 74: joule.v1.SettlementService.SetPayoutAddress:input_type -> joule.v1.SetPayoutAddressRequest
+	93,  // 75: joule.v1.SettlementService.AddReceiver:input_type -> joule.v1.AddReceiverRequest
+	94,  // 76: joule.v1.SettlementService.RemoveReceiver:input_type -> joule.v1.RemoveReceiverRequest
+	95,  // 77: joule.v1.SettlementService.TestReceiver:input_type -> joule.v1.TestReceiverRequest
+	96,  // 78: joule.v1.SettlementService.OverrideRate:input_type -> joule.v1.OverrideRateRequest
+	97,  // 79: joule.v1.SettlementService.SetRateGuard:input_type -> joule.v1.SetRateGuardRequest
+	98,  // 80: joule.v1.SettlementService.CorrectLease:input_type -> joule.v1.CorrectLeaseRequest
+	99,  // 81: joule.v1.SettlementService.CorrectDeposit:input_type -> joule.v1.CorrectDepositRequest
+	100, // 82: joule.v1.SettlementService.WriteOffDebt:input_type -> joule.v1.WriteOffDebtRequest
+	101, // 83: joule.v1.SettlementService.SetStakePolicy:input_type -> joule.v1.SetStakePolicyRequest
+	102, // 84: joule.v1.SettlementService.Bond:input_type -> joule.v1.BondRequest
+	103, // 85: joule.v1.SettlementService.Unbond:input_type -> joule.v1.UnbondRequest
+	104, // 86: joule.v1.SettlementService.BuyStake:input_type -> joule.v1.BuyStakeRequest
+	105, // 87: joule.v1.SettlementService.RetireHost:input_type -> joule.v1.RetireHostRequest
+	106, // 88: joule.v1.SettlementService.SetFineSchedule:input_type -> joule.v1.SetFineScheduleRequest
+	107, // 89: joule.v1.SettlementService.IssueFine:input_type -> joule.v1.IssueFineRequest
+	108, // 90: joule.v1.SettlementService.ProposeFine:input_type -> joule.v1.ProposeFineRequest
+	109, // 91: joule.v1.SettlementService.ApproveFine:input_type -> joule.v1.ApproveFineRequest
+	110, // 92: joule.v1.SettlementService.AppealFine:input_type -> joule.v1.AppealFineRequest
+	111, // 93: joule.v1.SettlementService.VoidFine:input_type -> joule.v1.VoidFineRequest
+	22,  // 94: joule.v1.SettlementService.ListAccounts:input_type -> joule.v1.ListAccountsRequest
+	25,  // 95: joule.v1.SettlementService.ListHosts:input_type -> joule.v1.ListHostsRequest
+	28,  // 96: joule.v1.SettlementService.ListLeases:input_type -> joule.v1.ListLeasesRequest
+	31,  // 97: joule.v1.SettlementService.ExplainLease:input_type -> joule.v1.ExplainLeaseRequest
+	37,  // 98: joule.v1.SettlementService.GetBill:input_type -> joule.v1.GetBillRequest
+	40,  // 99: joule.v1.SettlementService.GetStatement:input_type -> joule.v1.GetStatementRequest
+	43,  // 100: joule.v1.SettlementService.GetStatus:input_type -> joule.v1.GetStatusRequest
+	45,  // 101: joule.v1.SettlementService.GetPolicy:input_type -> joule.v1.GetPolicyRequest
+	112, // 102: joule.v1.SettlementService.ListRates:input_type -> joule.v1.ListRatesRequest
+	113, // 103: joule.v1.SettlementService.ListWithdrawals:input_type -> joule.v1.ListWithdrawalsRequest
+	114, // 104: joule.v1.SettlementService.ListPayoutAddresses:input_type -> joule.v1.ListPayoutAddressesRequest
+	115, // 105: joule.v1.SettlementService.ReportCashier:input_type -> joule.v1.ReportCashierRequest
+	116, // 106: joule.v1.SettlementService.GetPaymentLink:input_type -> joule.v1.GetPaymentLinkRequest
+	117, // 107: joule.v1.SettlementService.GetPayoutAddress:input_type -> joule.v1.GetPayoutAddressRequest
+	118, // 108: joule.v1.SettlementService.GetSupplierFunds:input_type -> joule.v1.GetSupplierFundsRequest
+	119, // 109: joule.v1.SettlementService.ListReceivers:input_type -> joule.v1.ListReceiversRequest
+	120, // 110: joule.v1.SettlementService.SuggestOffers:input_type -> joule.v1.SuggestOffersRequest
+	121, // 111: joule.v1.SettlementService.ListCorrections:input_type -> joule.v1.ListCorrectionsRequest
+	122, // 112: joule.v1.SettlementService.GetBudget:input_type -> joule.v1.GetBudgetRequest
+	123, // 113: joule.v1.SettlementService.GetSupplier:input_type -> joule.v1.GetSupplierRequest
+	124, // 114: joule.v1.SettlementService.SimulateFine:input_type -> joule.v1.SimulateFineRequest
+	125, // 115: joule.v1.SettlementService.GetFine:input_type -> joule.v1.GetFineRequest
+	126, // 116: joule.v1.SettlementService.ListFines:input_type -> joule.v1.ListFinesRequest
+	127, // 117: joule.v1.SettlementService.ListOffences:input_type -> joule.v1.ListOffencesRequest
+	47,  // 118: joule.v1.SettlementService.ListPools:input_type -> joule.v1.ListPoolsRequest
+	50,  // 119: joule.v1.SettlementService.GetPool:input_type -> joule.v1.GetPoolRequest
+	55,  // 120: joule.v1.SettlementService.MoveSlot:input_type -> joule.v1.MoveSlotRequest
+	128, // 121: joule.v1.SettlementService.ListServices:input_type -> joule.v1.ListServicesRequest
+	63,  // 122: joule.v1.SettlementService.DrainHost:input_type -> joule.v1.DrainHostRequest
+	57,  // 123: joule.v1.SettlementService.GetCustomer:input_type -> joule.v1.GetCustomerRequest
+	59,  // 124: joule.v1.SettlementService.GetCapacity:input_type -> joule.v1.GetCapacityRequest
+	129, // 125: joule.v1.SettlementService.GrantAccess:input_type -> joule.v1.GrantAccessRequest
+	130, // 126: joule.v1.SettlementService.RotateAccess:input_type -> joule.v1.RotateAccessRequest
+	131, // 127: joule.v1.SettlementService.RevokeAccess:input_type -> joule.v1.RevokeAccessRequest
+	132, // 128: joule.v1.SettlementService.ListAccess:input_type -> joule.v1.ListAccessRequest
+	133, // 129: joule.v1.SettlementService.WhoAmI:input_type -> joule.v1.WhoAmIRequest
+	134, // 130: joule.v1.SettlementService.SetApprovals:input_type -> joule.v1.SetApprovalsRequest
+	135, // 131: joule.v1.SettlementService.SetBounds:input_type -> joule.v1.SetBoundsRequest
+	136, // 132: joule.v1.SettlementService.ApproveOrder:input_type -> joule.v1.ApproveOrderRequest
+	137, // 133: joule.v1.SettlementService.RefuseOrder:input_type -> joule.v1.RefuseOrderRequest
+	138, // 134: joule.v1.SettlementService.GetOrder:input_type -> joule.v1.GetOrderRequest
+	139, // 135: joule.v1.SettlementService.ListOrders:input_type -> joule.v1.ListOrdersRequest
+	140, // 136: joule.v1.SettlementService.CheckSlips:input_type -> joule.v1.CheckSlipsRequest
+	141, // 137: joule.v1.SettlementService.CreateInvitation:input_type -> joule.v1.CreateInvitationRequest
+	142, // 138: joule.v1.SettlementService.RevokeInvitation:input_type -> joule.v1.RevokeInvitationRequest
+	143, // 139: joule.v1.SettlementService.ListInvitations:input_type -> joule.v1.ListInvitationsRequest
+	144, // 140: joule.v1.SettlementService.CreateSignInLink:input_type -> joule.v1.CreateSignInLinkRequest
+	145, // 141: joule.v1.SettlementService.StartWebSession:input_type -> joule.v1.StartWebSessionRequest
+	146, // 142: joule.v1.SettlementService.ListWebSessions:input_type -> joule.v1.ListWebSessionsRequest
+	147, // 143: joule.v1.SettlementService.EndWebSessions:input_type -> joule.v1.EndWebSessionsRequest
+	148, // 144: joule.v1.SettlementService.ListAlerts:input_type -> joule.v1.ListAlertsRequest
+	149, // 145: joule.v1.SettlementService.ListCustomers:input_type -> joule.v1.ListCustomersRequest
+	150, // 146: joule.v1.SettlementService.ListSuppliers:input_type -> joule.v1.ListSuppliersRequest
+	151, // 147: joule.v1.SettlementService.InspectHosts:input_type -> joule.v1.InspectHostsRequest
+	152, // 148: joule.v1.SettlementService.ListJobs:input_type -> joule.v1.ListJobsRequest
+	153, // 149: joule.v1.SettlementService.GetJob:input_type -> joule.v1.GetJobRequest
+	154, // 150: joule.v1.SettlementService.ListEvents:input_type -> joule.v1.ListEventsRequest
+	155, // 151: joule.v1.SettlementService.GetTaskLog:input_type -> joule.v1.GetTaskLogRequest
+	156, // 152: joule.v1.SettlementService.ReadLog:input_type -> joule.v1.ReadLogRequest
+	157, // 153: joule.v1.SettlementService.GetJobMetrics:input_type -> joule.v1.GetJobMetricsRequest
+	158, // 154: joule.v1.SettlementService.EstimateJob:input_type -> joule.v1.EstimateJobRequest
+	159, // 155: joule.v1.SettlementService.SetSecret:input_type -> joule.v1.SetSecretRequest
+	160, // 156: joule.v1.SettlementService.RemoveSecret:input_type -> joule.v1.RemoveSecretRequest
+	161, // 157: joule.v1.SettlementService.ListSecrets:input_type -> joule.v1.ListSecretsRequest
+	162, // 158: joule.v1.SettlementService.GetReport:input_type -> joule.v1.GetReportRequest
+	163, // 159: joule.v1.SettlementService.ListPayments:input_type -> joule.v1.ListPaymentsRequest
+	164, // 160: joule.v1.SettlementService.Search:input_type -> joule.v1.SearchRequest
+	165, // 161: joule.v1.SettlementService.IssueInvoice:input_type -> joule.v1.IssueInvoiceRequest
+	166, // 162: joule.v1.SettlementService.CancelInvoice:input_type -> joule.v1.CancelInvoiceRequest
+	167, // 163: joule.v1.SettlementService.ListInvoices:input_type -> joule.v1.ListInvoicesRequest
+	168, // 164: joule.v1.SettlementService.GetInvoice:input_type -> joule.v1.GetInvoiceRequest
+	1,   // 165: joule.v1.SettlementService.CreateCustomer:output_type -> joule.v1.CreateCustomerResponse
+	169, // 166: joule.v1.SettlementService.SuspendCustomer:output_type -> joule.v1.SuspendCustomerResponse
+	170, // 167: joule.v1.SettlementService.ResumeCustomer:output_type -> joule.v1.ResumeCustomerResponse
+	171, // 168: joule.v1.SettlementService.CloseCustomer:output_type -> joule.v1.CloseCustomerResponse
+	172, // 169: joule.v1.SettlementService.SetCreditLine:output_type -> joule.v1.SetCreditLineResponse
+	3,   // 170: joule.v1.SettlementService.CreateSupplier:output_type -> joule.v1.CreateSupplierResponse
+	5,   // 171: joule.v1.SettlementService.EnrollHost:output_type -> joule.v1.EnrollHostResponse
+	7,   // 172: joule.v1.SettlementService.SetOffer:output_type -> joule.v1.SetOfferResponse
+	9,   // 173: joule.v1.SettlementService.SetRate:output_type -> joule.v1.SetRateResponse
+	11,  // 174: joule.v1.SettlementService.SetPolicy:output_type -> joule.v1.SetPolicyResponse
+	13,  // 175: joule.v1.SettlementService.Deposit:output_type -> joule.v1.DepositResponse
+	15,  // 176: joule.v1.SettlementService.Mint:output_type -> joule.v1.MintResponse
+	17,  // 177: joule.v1.SettlementService.Withdraw:output_type -> joule.v1.WithdrawResponse
+	19,  // 178: joule.v1.SettlementService.TopUpLease:output_type -> joule.v1.TopUpLeaseResponse
+	21,  // 179: joule.v1.SettlementService.CloseLease:output_type -> joule.v1.CloseLeaseResponse
+	173, // 180: joule.v1.SettlementService.RequestWithdrawal:output_type -> joule.v1.RequestWithdrawalResponse
+	174, // 181: joule.v1.SettlementService.ConfirmWithdrawal:output_type -> joule.v1.ConfirmWithdrawalResponse
+	175, // 182: joule.v1.SettlementService.ConfirmBatch:output_type -> joule.v1.ConfirmBatchResponse
+	176, // 183: joule.v1.SettlementService.FailWithdrawal:output_type -> joule.v1.FailWithdrawalResponse
+	177, // 184: joule.v1.SettlementService.ClaimWithdrawal:output_type -> joule.v1.Withdrawal
+	177, // 185: joule.v1.SettlementService.StartPayout:output_type -> joule.v1.Withdrawal
+	178, // 186: joule.v1.SettlementService.ReversePayment:output_type -> joule.v1.ReversePaymentResponse
+	179, // 187: joule.v1.SettlementService.RestrictPayouts:output_type -> joule.v1.RestrictPayoutsResponse
+	180, // 188: joule.v1.SettlementService.ConfirmRecovery:output_type -> joule.v1.ConfirmRecoveryResponse
+	181, // 189: joule.v1.SettlementService.SupplierDeposit:output_type -> joule.v1.SupplierDepositResponse
+	177, // 190: joule.v1.SettlementService.CancelWithdrawal:output_type -> joule.v1.Withdrawal
+	182, // 191: joule.v1.SettlementService.SetPayoutAddress:output_type -> joule.v1.PayoutAddress
+	183, // 192: joule.v1.SettlementService.AddReceiver:output_type -> joule.v1.AddReceiverResponse
+	184, // 193: joule.v1.SettlementService.RemoveReceiver:output_type -> joule.v1.Receiver
+	185, // 194: joule.v1.SettlementService.TestReceiver:output_type -> joule.v1.TestReceiverResponse
+	186, // 195: joule.v1.SettlementService.OverrideRate:output_type -> joule.v1.OverrideRateResponse
+	187, // 196: joule.v1.SettlementService.SetRateGuard:output_type -> joule.v1.SetRateGuardResponse
+	188, // 197: joule.v1.SettlementService.CorrectLease:output_type -> joule.v1.CorrectLeaseResponse
+	189, // 198: joule.v1.SettlementService.CorrectDeposit:output_type -> joule.v1.CorrectDepositResponse
+	190, // 199: joule.v1.SettlementService.WriteOffDebt:output_type -> joule.v1.WriteOffDebtResponse
+	191, // 200: joule.v1.SettlementService.SetStakePolicy:output_type -> joule.v1.SetStakePolicyResponse
+	192, // 201: joule.v1.SettlementService.Bond:output_type -> joule.v1.BondResponse
+	193, // 202: joule.v1.SettlementService.Unbond:output_type -> joule.v1.UnbondResponse
+	194, // 203: joule.v1.SettlementService.BuyStake:output_type -> joule.v1.BuyStakeResponse
+	195, // 204: joule.v1.SettlementService.RetireHost:output_type -> joule.v1.RetireHostResponse
+	196, // 205: joule.v1.SettlementService.SetFineSchedule:output_type -> joule.v1.SetFineScheduleResponse
+	197, // 206: joule.v1.SettlementService.IssueFine:output_type -> joule.v1.IssueFineResponse
+	198, // 207: joule.v1.SettlementService.ProposeFine:output_type -> joule.v1.ProposeFineResponse
+	199, // 208: joule.v1.SettlementService.ApproveFine:output_type -> joule.v1.ApproveFineResponse
+	200, // 209: joule.v1.SettlementService.AppealFine:output_type -> joule.v1.AppealFineResponse
+	201, // 210: joule.v1.SettlementService.VoidFine:output_type -> joule.v1.VoidFineResponse
+	23,  // 211: joule.v1.SettlementService.ListAccounts:output_type -> joule.v1.ListAccountsResponse
+	26,  // 212: joule.v1.SettlementService.ListHosts:output_type -> joule.v1.ListHostsResponse
+	29,  // 213: joule.v1.SettlementService.ListLeases:output_type -> joule.v1.ListLeasesResponse
+	32,  // 214: joule.v1.SettlementService.ExplainLease:output_type -> joule.v1.ExplainLeaseResponse
+	38,  // 215: joule.v1.SettlementService.GetBill:output_type -> joule.v1.GetBillResponse
+	41,  // 216: joule.v1.SettlementService.GetStatement:output_type -> joule.v1.GetStatementResponse
+	44,  // 217: joule.v1.SettlementService.GetStatus:output_type -> joule.v1.GetStatusResponse
+	46,  // 218: joule.v1.SettlementService.GetPolicy:output_type -> joule.v1.GetPolicyResponse
+	202, // 219: joule.v1.SettlementService.ListRates:output_type -> joule.v1.ListRatesResponse
+	203, // 220: joule.v1.SettlementService.ListWithdrawals:output_type -> joule.v1.ListWithdrawalsResponse
+	204, // 221: joule.v1.SettlementService.ListPayoutAddresses:output_type -> joule.v1.ListPayoutAddressesResponse
+	205, // 222: joule.v1.SettlementService.ReportCashier:output_type -> joule.v1.ReportCashierResponse
+	206, // 223: joule.v1.SettlementService.GetPaymentLink:output_type -> joule.v1.GetPaymentLinkResponse
+	182, // 224: joule.v1.SettlementService.GetPayoutAddress:output_type -> joule.v1.PayoutAddress
+	207, // 225: joule.v1.SettlementService.GetSupplierFunds:output_type -> joule.v1.SupplierFunds
+	208, // 226: joule.v1.SettlementService.ListReceivers:output_type -> joule.v1.ListReceiversResponse
+	209, // 227: joule.v1.SettlementService.SuggestOffers:output_type -> joule.v1.SuggestOffersResponse
+	210, // 228: joule.v1.SettlementService.ListCorrections:output_type -> joule.v1.ListCorrectionsResponse
+	211, // 229: joule.v1.SettlementService.GetBudget:output_type -> joule.v1.GetBudgetResponse
+	212, // 230: joule.v1.SettlementService.GetSupplier:output_type -> joule.v1.GetSupplierResponse
+	213, // 231: joule.v1.SettlementService.SimulateFine:output_type -> joule.v1.SimulateFineResponse
+	214, // 232: joule.v1.SettlementService.GetFine:output_type -> joule.v1.GetFineResponse
+	215, // 233: joule.v1.SettlementService.ListFines:output_type -> joule.v1.ListFinesResponse
+	216, // 234: joule.v1.SettlementService.ListOffences:output_type -> joule.v1.ListOffencesResponse
+	48,  // 235: joule.v1.SettlementService.ListPools:output_type -> joule.v1.ListPoolsResponse
+	51,  // 236: joule.v1.SettlementService.GetPool:output_type -> joule.v1.GetPoolResponse
+	56,  // 237: joule.v1.SettlementService.MoveSlot:output_type -> joule.v1.MoveSlotResponse
+	217, // 238: joule.v1.SettlementService.ListServices:output_type -> joule.v1.ListServicesResponse
+	64,  // 239: joule.v1.SettlementService.DrainHost:output_type -> joule.v1.DrainHostResponse
+	58,  // 240: joule.v1.SettlementService.GetCustomer:output_type -> joule.v1.GetCustomerResponse
+	60,  // 241: joule.v1.SettlementService.GetCapacity:output_type -> joule.v1.GetCapacityResponse
+	218, // 242: joule.v1.SettlementService.GrantAccess:output_type -> joule.v1.AccessResponse
+	218, // 243: joule.v1.SettlementService.RotateAccess:output_type -> joule.v1.AccessResponse
+	218, // 244: joule.v1.SettlementService.RevokeAccess:output_type -> joule.v1.AccessResponse
+	219, // 245: joule.v1.SettlementService.ListAccess:output_type -> joule.v1.ListAccessResponse
+	220, // 246: joule.v1.SettlementService.WhoAmI:output_type -> joule.v1.WhoAmIResponse
+	221, // 247: joule.v1.SettlementService.SetApprovals:output_type -> joule.v1.SetApprovalsResponse
+	222, // 248: joule.v1.SettlementService.SetBounds:output_type -> joule.v1.SetBoundsResponse
+	223, // 249: joule.v1.SettlementService.ApproveOrder:output_type -> joule.v1.OrderResponse
+	223, // 250: joule.v1.SettlementService.RefuseOrder:output_type -> joule.v1.OrderResponse
+	224, // 251: joule.v1.SettlementService.GetOrder:output_type -> joule.v1.GetOrderResponse
+	225, // 252: joule.v1.SettlementService.ListOrders:output_type -> joule.v1.ListOrdersResponse
+	226, // 253: joule.v1.SettlementService.CheckSlips:output_type -> joule.v1.CheckSlipsResponse
+	227, // 254: joule.v1.SettlementService.CreateInvitation:output_type -> joule.v1.CreateInvitationResponse
+	228, // 255: joule.v1.SettlementService.RevokeInvitation:output_type -> joule.v1.Invitation
+	229, // 256: joule.v1.SettlementService.ListInvitations:output_type -> joule.v1.ListInvitationsResponse
+	230, // 257: joule.v1.SettlementService.CreateSignInLink:output_type -> joule.v1.CreateSignInLinkResponse
+	231, // 258: joule.v1.SettlementService.StartWebSession:output_type -> joule.v1.StartWebSessionResponse
+	232, // 259: joule.v1.SettlementService.ListWebSessions:output_type -> joule.v1.ListWebSessionsResponse
+	233, // 260: joule.v1.SettlementService.EndWebSessions:output_type -> joule.v1.EndWebSessionsResponse
+	234, // 261: joule.v1.SettlementService.ListAlerts:output_type -> joule.v1.ListAlertsResponse
+	235, // 262: joule.v1.SettlementService.ListCustomers:output_type -> joule.v1.ListCustomersResponse
+	236, // 263: joule.v1.SettlementService.ListSuppliers:output_type -> joule.v1.ListSuppliersResponse
+	237, // 264: joule.v1.SettlementService.InspectHosts:output_type -> joule.v1.InspectHostsResponse
+	238, // 265: joule.v1.SettlementService.ListJobs:output_type -> joule.v1.ListJobsResponse
+	239, // 266: joule.v1.SettlementService.GetJob:output_type -> joule.v1.GetJobResponse
+	240, // 267: joule.v1.SettlementService.ListEvents:output_type -> joule.v1.ListEventsResponse
+	241, // 268: joule.v1.SettlementService.GetTaskLog:output_type -> joule.v1.GetTaskLogResponse
+	242, // 269: joule.v1.SettlementService.ReadLog:output_type -> joule.v1.ReadLogResponse
+	243, // 270: joule.v1.SettlementService.GetJobMetrics:output_type -> joule.v1.GetJobMetricsResponse
+	244, // 271: joule.v1.SettlementService.EstimateJob:output_type -> joule.v1.EstimateJobResponse
+	245, // 272: joule.v1.SettlementService.SetSecret:output_type -> joule.v1.Secret
+	245, // 273: joule.v1.SettlementService.RemoveSecret:output_type -> joule.v1.Secret
+	246, // 274: joule.v1.SettlementService.ListSecrets:output_type -> joule.v1.ListSecretsResponse
+	247, // 275: joule.v1.SettlementService.GetReport:output_type -> joule.v1.GetReportResponse
+	248, // 276: joule.v1.SettlementService.ListPayments:output_type -> joule.v1.ListPaymentsResponse
+	249, // 277: joule.v1.SettlementService.Search:output_type -> joule.v1.SearchResponse
+	250, // 278: joule.v1.SettlementService.IssueInvoice:output_type -> joule.v1.IssueInvoiceResponse
+	251, // 279: joule.v1.SettlementService.CancelInvoice:output_type -> joule.v1.CancelInvoiceResponse
+	252, // 280: joule.v1.SettlementService.ListInvoices:output_type -> joule.v1.ListInvoicesResponse
+	253, // 281: joule.v1.SettlementService.GetInvoice:output_type -> joule.v1.GetInvoiceResponse
+	165, // [165:282] is the sub-list for method output_type
+	48,  // [48:165] is the sub-list for method input_type
 	48,  // [48:48] is the sub-list for extension type_name
 	48,  // [48:48] is the sub-list for extension extendee
 	0,   // [0:48] is the sub-list for field type_name

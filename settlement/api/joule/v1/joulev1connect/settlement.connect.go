@@ -101,6 +101,9 @@ const (
 	// SettlementServiceRestrictPayoutsProcedure is the fully-qualified name of the SettlementService's
 	// RestrictPayouts RPC.
 	SettlementServiceRestrictPayoutsProcedure = "/joule.v1.SettlementService/RestrictPayouts"
+	// SettlementServiceConfirmRecoveryProcedure is the fully-qualified name of the SettlementService's
+	// ConfirmRecovery RPC.
+	SettlementServiceConfirmRecoveryProcedure = "/joule.v1.SettlementService/ConfirmRecovery"
 	// SettlementServiceSupplierDepositProcedure is the fully-qualified name of the SettlementService's
 	// SupplierDeposit RPC.
 	SettlementServiceSupplierDepositProcedure = "/joule.v1.SettlementService/SupplierDeposit"
@@ -406,6 +409,7 @@ type SettlementServiceClient interface {
 	StartPayout(context.Context, *v1.StartPayoutRequest) (*v1.Withdrawal, error)
 	ReversePayment(context.Context, *v1.ReversePaymentRequest) (*v1.ReversePaymentResponse, error)
 	RestrictPayouts(context.Context, *v1.RestrictPayoutsRequest) (*v1.RestrictPayoutsResponse, error)
+	ConfirmRecovery(context.Context, *v1.ConfirmRecoveryRequest) (*v1.ConfirmRecoveryResponse, error)
 	SupplierDeposit(context.Context, *v1.SupplierDepositRequest) (*v1.SupplierDepositResponse, error)
 	CancelWithdrawal(context.Context, *v1.CancelWithdrawalRequest) (*v1.Withdrawal, error)
 	SetPayoutAddress(context.Context, *v1.SetPayoutAddressRequest) (*v1.PayoutAddress, error)
@@ -665,6 +669,12 @@ func NewSettlementServiceClient(httpClient connect.HTTPClient, baseURL string, o
 			httpClient,
 			baseURL+SettlementServiceRestrictPayoutsProcedure,
 			connect.WithSchema(settlementServiceMethods.ByName("RestrictPayouts")),
+			connect.WithClientOptions(opts...),
+		),
+		confirmRecovery: connect.NewClient[v1.ConfirmRecoveryRequest, v1.ConfirmRecoveryResponse](
+			httpClient,
+			baseURL+SettlementServiceConfirmRecoveryProcedure,
+			connect.WithSchema(settlementServiceMethods.ByName("ConfirmRecovery")),
 			connect.WithClientOptions(opts...),
 		),
 		supplierDeposit: connect.NewClient[v1.SupplierDepositRequest, v1.SupplierDepositResponse](
@@ -1253,6 +1263,7 @@ type settlementServiceClient struct {
 	startPayout         *connect.Client[v1.StartPayoutRequest, v1.Withdrawal]
 	reversePayment      *connect.Client[v1.ReversePaymentRequest, v1.ReversePaymentResponse]
 	restrictPayouts     *connect.Client[v1.RestrictPayoutsRequest, v1.RestrictPayoutsResponse]
+	confirmRecovery     *connect.Client[v1.ConfirmRecoveryRequest, v1.ConfirmRecoveryResponse]
 	supplierDeposit     *connect.Client[v1.SupplierDepositRequest, v1.SupplierDepositResponse]
 	cancelWithdrawal    *connect.Client[v1.CancelWithdrawalRequest, v1.Withdrawal]
 	setPayoutAddress    *connect.Client[v1.SetPayoutAddressRequest, v1.PayoutAddress]
@@ -1549,6 +1560,15 @@ func (c *settlementServiceClient) ReversePayment(ctx context.Context, req *v1.Re
 // RestrictPayouts calls joule.v1.SettlementService.RestrictPayouts.
 func (c *settlementServiceClient) RestrictPayouts(ctx context.Context, req *v1.RestrictPayoutsRequest) (*v1.RestrictPayoutsResponse, error) {
 	response, err := c.restrictPayouts.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// ConfirmRecovery calls joule.v1.SettlementService.ConfirmRecovery.
+func (c *settlementServiceClient) ConfirmRecovery(ctx context.Context, req *v1.ConfirmRecoveryRequest) (*v1.ConfirmRecoveryResponse, error) {
+	response, err := c.confirmRecovery.CallUnary(ctx, connect.NewRequest(req))
 	if response != nil {
 		return response.Msg, err
 	}
@@ -2417,6 +2437,7 @@ type SettlementServiceHandler interface {
 	StartPayout(context.Context, *v1.StartPayoutRequest) (*v1.Withdrawal, error)
 	ReversePayment(context.Context, *v1.ReversePaymentRequest) (*v1.ReversePaymentResponse, error)
 	RestrictPayouts(context.Context, *v1.RestrictPayoutsRequest) (*v1.RestrictPayoutsResponse, error)
+	ConfirmRecovery(context.Context, *v1.ConfirmRecoveryRequest) (*v1.ConfirmRecoveryResponse, error)
 	SupplierDeposit(context.Context, *v1.SupplierDepositRequest) (*v1.SupplierDepositResponse, error)
 	CancelWithdrawal(context.Context, *v1.CancelWithdrawalRequest) (*v1.Withdrawal, error)
 	SetPayoutAddress(context.Context, *v1.SetPayoutAddressRequest) (*v1.PayoutAddress, error)
@@ -2672,6 +2693,12 @@ func NewSettlementServiceHandler(svc SettlementServiceHandler, opts ...connect.H
 		SettlementServiceRestrictPayoutsProcedure,
 		svc.RestrictPayouts,
 		connect.WithSchema(settlementServiceMethods.ByName("RestrictPayouts")),
+		connect.WithHandlerOptions(opts...),
+	)
+	settlementServiceConfirmRecoveryHandler := connect.NewUnaryHandlerSimple(
+		SettlementServiceConfirmRecoveryProcedure,
+		svc.ConfirmRecovery,
+		connect.WithSchema(settlementServiceMethods.ByName("ConfirmRecovery")),
 		connect.WithHandlerOptions(opts...),
 	)
 	settlementServiceSupplierDepositHandler := connect.NewUnaryHandlerSimple(
@@ -3280,6 +3307,8 @@ func NewSettlementServiceHandler(svc SettlementServiceHandler, opts ...connect.H
 			settlementServiceReversePaymentHandler.ServeHTTP(w, r)
 		case SettlementServiceRestrictPayoutsProcedure:
 			settlementServiceRestrictPayoutsHandler.ServeHTTP(w, r)
+		case SettlementServiceConfirmRecoveryProcedure:
+			settlementServiceConfirmRecoveryHandler.ServeHTTP(w, r)
 		case SettlementServiceSupplierDepositProcedure:
 			settlementServiceSupplierDepositHandler.ServeHTTP(w, r)
 		case SettlementServiceCancelWithdrawalProcedure:
@@ -3565,6 +3594,10 @@ func (UnimplementedSettlementServiceHandler) ReversePayment(context.Context, *v1
 
 func (UnimplementedSettlementServiceHandler) RestrictPayouts(context.Context, *v1.RestrictPayoutsRequest) (*v1.RestrictPayoutsResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.RestrictPayouts is not implemented"))
+}
+
+func (UnimplementedSettlementServiceHandler) ConfirmRecovery(context.Context, *v1.ConfirmRecoveryRequest) (*v1.ConfirmRecoveryResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.ConfirmRecovery is not implemented"))
 }
 
 func (UnimplementedSettlementServiceHandler) SupplierDeposit(context.Context, *v1.SupplierDepositRequest) (*v1.SupplierDepositResponse, error) {
