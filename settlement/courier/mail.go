@@ -6,12 +6,14 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
+	"errors"
 	"fmt"
 	"mime"
 	"mime/quotedprintable"
 	"net"
 	"net/mail"
 	"net/smtp"
+	"slices"
 	"strings"
 	"time"
 
@@ -90,9 +92,48 @@ func (s *Mail) logIn(conn net.Conn) (*smtp.Client, error) {
 		err = client.StartTLS(config)
 	}
 	if err == nil && s.Username != "" {
-		err = client.Auth(smtp.PlainAuth("", s.Username, s.Password, host))
+		err = s.authenticate(client, host)
 	}
 	return client, err
+}
+
+// authenticate uses the first mechanism that the relay offers. A relay that names none may still take PLAIN.
+func (s *Mail) authenticate(client *smtp.Client, host string) error {
+	_, list := client.Extension("AUTH")
+	offered := strings.Fields(strings.ToUpper(list))
+	plain := smtp.PlainAuth("", s.Username, s.Password, host)
+	switch {
+	case len(offered) == 0 || slices.Contains(offered, "PLAIN"):
+		return client.Auth(plain)
+	case slices.Contains(offered, "LOGIN"):
+		return client.Auth(&loginAuth{plain: plain, answers: []string{s.Username, s.Password}})
+	case slices.Contains(offered, "CRAM-MD5"):
+		return client.Auth(smtp.CRAMMD5Auth(s.Username, s.Password))
+	}
+	return fmt.Errorf("the relay offers the logins %.100q: want PLAIN, LOGIN or CRAM-MD5", list)
+}
+
+// loginAuth is the mechanism LOGIN. Relays word their two prompts differently, so it goes by their order.
+type loginAuth struct {
+	plain   smtp.Auth
+	answers []string
+}
+
+func (a *loginAuth) Start(server *smtp.ServerInfo) (string, []byte, error) {
+	_, _, err := a.plain.Start(server) // refuses to send a password to another machine without TLS
+	return "LOGIN", nil, err
+}
+
+func (a *loginAuth) Next(_ []byte, more bool) ([]byte, error) {
+	if !more {
+		return nil, nil
+	}
+	if len(a.answers) == 0 {
+		return nil, errors.New("the relay asks for more than a name and a password")
+	}
+	answer := a.answers[0]
+	a.answers = a.answers[1:]
+	return []byte(answer), nil
 }
 
 // compose writes the mail. Its subject is the text's first line, encoded if that has anything but
