@@ -130,7 +130,12 @@ func (b *Books) withdrawal(ctx context.Context, it *Item) (*joulev1.Withdrawal, 
 
 // payments visits all money that came in or went out.
 func (b *Books) payments(ctx context.Context, visit func(*joulev1.Payment)) error {
-	req := &joulev1.ListPaymentsRequest{Limit: 1000}
+	return b.paymentsOf(ctx, "", visit)
+}
+
+// paymentsOf visits the payments of a customer's account, or with "" all.
+func (b *Books) paymentsOf(ctx context.Context, account string, visit func(*joulev1.Payment)) error {
+	req := &joulev1.ListPaymentsRequest{Customer: strings.TrimPrefix(account, "customer/"), Limit: 1000}
 	for {
 		page, err := call(ctx, b.API.ListPayments, req)
 		for _, p := range page.GetPayments() {

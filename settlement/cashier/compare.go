@@ -15,7 +15,7 @@ import (
 
 const (
 	compareEvery = 24 * time.Hour
-	compareRetry = 10 * time.Minute
+	compareRetry = time.Minute
 
 	beginnings  Table[time.Time]  = "beginnings" // by provider
 	comparisons Table[Comparison] = "comparisons"
@@ -43,7 +43,7 @@ type side struct {
 	account  string
 	currency money.Currency
 	net      int64 // negative if it went out
-	before   bool  // booked before the desk's first round
+	unlisted bool  // booked before the desk's first round, or after a resumed list was begun
 }
 
 func (s side) String() string {
@@ -71,8 +71,12 @@ func (d *Desk) compareIfDue(ctx context.Context) error {
 		return err
 	}
 	if time.Now().After(d.compareAfter) {
-		_, d.compareErr = d.compare(ctx)
-		d.compareAfter = time.Now().Add(compareRetry)
+		_, err := d.compare(ctx)
+		d.compareAfter, d.compareErr = time.Now().Add(compareRetry), nil
+		if err != nil {
+			d.compareErr = errors.New(err.Error()) // only the text: a RateLimit should slow one round, not all until the next try
+		}
+		return err
 	}
 	return d.compareErr
 }
@@ -91,28 +95,64 @@ func (c *Cashier) Compare(ctx context.Context) (all []Comparison, err error) {
 
 func (d *Desk) compare(ctx context.Context) (Comparison, error) {
 	result := Comparison{Provider: d.provider.Name(), At: time.Now(), Differences: []Mismatch{}}
-	var since time.Time
-	if err := cmp.Or(d.begin(), d.Store.Do(func(tx *Tx) { since, _ = beginnings.Get(tx, result.Provider) })); err != nil {
+	if err := d.begin(); err != nil {
 		return result, err
 	}
-	listed, listErr := d.provider.List(ctx, d, since)
-	booked, booksErr := d.booked(ctx, since)
-	open, err := d.Store.OpenItems(result.Provider)
-	if err := cmp.Or(listErr, booksErr, err); err != nil {
+	var since, resumed time.Time
+	err := d.Store.Do(func(tx *Tx) {
+		since, _ = beginnings.Get(tx, result.Provider)
+		resumed = d.beginComparison(tx)
+	})
+	if err != nil {
+		return result, err
+	}
+	listed, err := d.provider.List(ctx, d, since)
+	if err != nil {
 		return result, fmt.Errorf("compare with %s: %w", result.Provider, err)
 	}
-	result.match(listed, booked)
+	booked, err := d.booked(ctx, since, resumed)
+	if err != nil {
+		return result, fmt.Errorf("compare with %s: %w", result.Provider, err)
+	}
+	open, err := d.Store.OpenItems(result.Provider)
+	if err != nil {
+		return result, err
+	}
 	err = d.Store.Do(func(tx *Tx) {
-		d.Receive(tx, listed...) // what the cashier has missed
+		closeRecordedByHand(tx, open, booked)
+		result.match(asSplit(tx, listed), booked)
+		d.Receive(tx, withoutOutdated(tx, listed, resumed)...) // what the cashier has missed
 		d.holdDifferences(tx, result.Differences, open)
 		comparisons.Put(tx, result.Provider, result)
+		d.endComparison(tx)
 	})
+	clear(d.sentStops) // a restored ledger may have lost them
 	d.Log.Info("compared", "provider", result.Provider, "provider_sum", result.ProviderSum, "ledger_sum", result.LedgerSum, "differences", result.Differences)
 	return result, err
 }
 
+// closeRecordedByHand ends the hold of each reversal that the ledger has under its reference.
+func closeRecordedByHand(tx *Tx, open []*Item, booked map[string]side) {
+	for _, it := range open {
+		ours, ok := booked[it.Ref]
+		if ok && it.Kind == Reversal && it.Held != "" && ours.net == -it.Amount && (it.Account == "" || it.Account == ours.account) {
+			it.Account = ours.account
+			it.Become(Booked, "recorded by hand")
+			tx.Save(it)
+		}
+	}
+}
+
+// withoutOutdated leaves out the disputes of which the cashier has heard since a resumed list was begun.
+func withoutOutdated(tx *Tx, listed []Payment, resumed time.Time) []Payment {
+	return slices.DeleteFunc(listed, func(p Payment) bool {
+		row, known := disputes.Get(tx, p.Ref)
+		return known && !resumed.IsZero() && row.Seen.After(resumed)
+	})
+}
+
 // booked returns what the ledger has under each of the provider's references.
-func (d *Desk) booked(ctx context.Context, since time.Time) (map[string]side, error) {
+func (d *Desk) booked(ctx context.Context, since, resumed time.Time) (map[string]side, error) {
 	booked := map[string]side{}
 	return booked, d.Books.payments(ctx, func(p *joulev1.Payment) {
 		if !d.provider.Owns(p.Ref) {
@@ -121,7 +161,8 @@ func (d *Desk) booked(ctx context.Context, since time.Time) (map[string]side, er
 		if p.Kind == "payout" {
 			p.Amount = -p.Amount
 		}
-		booked[p.Ref] = side{p.Account, money.Currency(p.Currency), booked[p.Ref].net + p.Amount, p.UnixMs < since.UnixMilli()}
+		unlisted := p.UnixMs < since.UnixMilli() || !resumed.IsZero() && p.UnixMs >= resumed.UnixMilli()
+		booked[p.Ref] = side{p.Account, money.Currency(p.Currency), booked[p.Ref].net + p.Amount, unlisted}
 	})
 }
 
@@ -129,6 +170,9 @@ func (d *Desk) booked(ctx context.Context, since time.Time) (map[string]side, er
 func (c *Comparison) match(listed []Payment, booked map[string]side) {
 	outside := map[string]side{}
 	for _, p := range listed {
+		if p.isDispute() {
+			continue
+		}
 		if p.Kind == Difference || p.Amount == 0 {
 			c.Differences = append(c.Differences, Mismatch{Ref: p.Ref, What: p.Held})
 			continue
@@ -140,7 +184,7 @@ func (c *Comparison) match(listed []Payment, booked map[string]side) {
 	}
 	c.Payments = len(outside)
 	for ref, ours := range booked {
-		if _, ok := outside[ref]; !ok && !ours.before {
+		if _, ok := outside[ref]; !ok && !ours.unlisted {
 			outside[ref] = side{}
 		}
 	}
@@ -165,6 +209,9 @@ func (d *Desk) holdDifferences(tx *Tx, differences []Mismatch, open []*Item) {
 		id := "difference/" + diff.Ref
 		present[id] = true
 		switch payment, known := tx.Item(diff.Ref), tx.Item(id); {
+		case slices.ContainsFunc(open, func(it *Item) bool { return it.State == Paid && it.Ref == diff.Ref }):
+			diff.What += ": it is being confirmed"
+			present[id] = false
 		case payment != nil && payment.State == Closed:
 			diff.Dismissed = payment.Note
 		case payment != nil && payment.Open():

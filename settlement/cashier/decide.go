@@ -111,7 +111,7 @@ func assign(it *Item, account string) error {
 
 func retry(it *Item) error {
 	switch {
-	case it.Kind == Difference || it.Amount == 0 || it.Account == "" && it.Undoes == "":
+	case it.Kind == Difference || it.Amount == 0 || it.Undoes == "" && (it.Account == "" || it.Kind == Reversal):
 		return errors.New("nothing says what to book")
 	case it.Kind != Payout && (it.Held != "" || !it.Open()): // safe even if booked: the ledger books a reference once
 		it.Become(New, "")

@@ -1,8 +1,8 @@
 package cashier
 
 import (
-	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"sync"
@@ -33,7 +33,7 @@ type Payer interface {
 	// Check says why a payout can't be made, before it is claimed.
 	Check(it *Item) error
 	// Pay gets the payouts that are Claimed or Sent, and not held. It saves each as Sent before its money can
-	// leave, and as Paid or Failed only on evidence.
+	// leave, and as Paid or Failed only on evidence. It doesn't ask again for one that is Blocked to be paid.
 	Pay(ctx context.Context, d *Desk, payouts []*Item) error
 	// InFlight reports whether a payout's money can still leave, whatever a person decides.
 	InFlight(tx *Tx, it *Item) bool
@@ -58,12 +58,13 @@ type Desk struct {
 	askedAt      map[string]time.Time // by the idempotency key of an order that waits for approval
 	compareAfter time.Time            // a comparison that failed isn't repeated sooner
 	compareErr   error
+	sentStops    map[string]bool // since the start or the last comparison, by reference
 	interval     time.Duration
 }
 
 // Add gives a provider its desk, which makes a round at each interval. A payout goes to the first that takes it.
 func (c *Cashier) Add(p Provider, interval time.Duration) *Desk {
-	d := &Desk{Cashier: c, provider: p, wake: make(chan struct{}, 1), askedAt: map[string]time.Time{}, interval: interval}
+	d := &Desk{Cashier: c, provider: p, wake: make(chan struct{}, 1), askedAt: map[string]time.Time{}, sentStops: map[string]bool{}, interval: interval}
 	d.trouble.Store("")
 	c.desks = append(c.desks, d)
 	return d
@@ -79,6 +80,7 @@ func (c *Cashier) Run(ctx context.Context) {
 }
 
 func (d *Desk) run(ctx context.Context) {
+	var backOff time.Duration
 	for {
 		err := d.alone(func() error { return d.round(ctx) })
 		if ctx.Err() != nil {
@@ -89,10 +91,17 @@ func (d *Desk) run(ctx context.Context) {
 		} else if err == nil && d.trouble.Swap("") != "" {
 			d.Log.Info("the trouble is over", "provider", d.provider.Name())
 		}
+		wake, pause := d.wake, d.interval
+		if limit, limited := errors.AsType[*RateLimit](err); limited {
+			backOff = min(max(2*backOff, d.interval, time.Second), backOffMax)
+			wake, pause = nil, max(backOff, limit.RetryAfter)
+		} else {
+			backOff = 0
+		}
 		select {
 		case <-ctx.Done():
-		case <-d.wake:
-		case <-time.After(d.interval):
+		case <-wake:
+		case <-time.After(pause):
 		}
 	}
 }
@@ -128,9 +137,22 @@ func (d *Desk) round(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	// Payouts are booked before deposits, since the ledger lets only JOULE come in that has gone out.
-	err = cmp.Or(d.begin(), d.provider.Collect(ctx, d), d.payOut(ctx, name), d.bookReceived(ctx))
-	return cmp.Or(err, d.compareIfDue(ctx))
+	// No step's failure stops the next. Payouts are booked before deposits, since the ledger lets only
+	// JOULE come in that has gone out.
+	beginErr := d.begin()
+	collectErr := d.provider.Collect(ctx, d)
+	payErr := d.payOut(ctx, name)
+	bookErr := d.bookReceived(ctx)
+	stopErr := d.syncStops(ctx)
+	err = errors.Join(beginErr, collectErr, payErr, bookErr, stopErr)
+	if _, limited := errors.AsType[*RateLimit](err); limited {
+		return err
+	}
+	compareErr := d.compareIfDue(ctx)
+	if err != nil {
+		return err // which is mostly the cause of the other
+	}
+	return compareErr
 }
 
 // roundsPerAsk thins out the repeats of an order that waits for approval: each goes through the Raft log.

@@ -10,8 +10,12 @@ import (
 )
 
 // Receive stores the deposits and reversals among payments, to be booked. It passes over those that it knows.
+// It also notes which disputes are open.
 func (d *Desk) Receive(tx *Tx, payments ...Payment) {
 	for _, p := range payments {
+		if p.isDispute() {
+			d.noteDispute(tx, p)
+		}
 		if (p.Kind == Deposit || p.Kind == Reversal) && tx.Item(p.Ref) == nil {
 			if p.Account+p.Undoes+p.Held == "" {
 				p.Held = "the provider doesn't say whose it is"
@@ -45,15 +49,20 @@ func (d *Desk) bookReceived(ctx context.Context) error {
 
 // book carries a deposit or a reversal to the ledger, once what it undoes is there.
 func (d *Desk) book(ctx context.Context, it *Item) error {
+	if it.Kind == Deposit && it.Undoes != "" {
+		if err := d.fitReturn(ctx, it); err != nil || !it.Open() {
+			return err
+		}
+	}
 	var deposits []*joulev1.ReversedDeposit
 	if it.Undoes != "" {
 		if err := d.Store.Do(func(tx *Tx) { deposits = undone(tx, it) }); err != nil || deposits == nil {
 			return err
 		}
 	}
-	key, note := orderKey(it, len(deposits)), ""
-	done, err := d.submit(it, key, func() error {
-		err := d.Books.receive(ctx, key, it, deposits)
+	note := ""
+	done, err := d.submit(it, orderKey(it, len(deposits)), func() error {
+		err := d.record(ctx, it, deposits)
 		if reasonOf(err) == joulev1.ErrorReason_ERROR_REASON_EXISTS { // such as by hand; the comparison checks its values
 			note, err = err.Error(), nil
 		}
@@ -64,13 +73,35 @@ func (d *Desk) book(ctx context.Context, it *Item) error {
 	}
 	it.Become(Booked, note)
 	return d.Store.Do(func(tx *Tx) {
-		if tx.Save(it); it.Kind == Deposit && it.Undoes != "" {
-			if first := tx.Item(tx.Item(it.Undoes).Undoes); !slices.Contains(first.Returns, it.ID) {
-				first.Returns = append(first.Returns, it.ID)
-				tx.Save(first)
-			}
+		tx.Save(it)
+		if it.Kind != Deposit || it.Undoes == "" {
+			return
+		}
+		if first := tx.Item(tx.Item(it.Undoes).Undoes); first != nil && !slices.Contains(first.Returns, it.ID) {
+			first.Returns = append(first.Returns, it.ID)
+			tx.Save(first)
 		}
 	})
+}
+
+// record gives an item's order. Of a reversal that is too large, it records the part that fits.
+func (d *Desk) record(ctx context.Context, it *Item, deposits []*joulev1.ReversedDeposit) error {
+	if err := d.Books.startWaitingPeriod(ctx, it); err != nil {
+		return err
+	}
+	refusal := d.Books.receive(ctx, orderKey(it, len(deposits)), it, deposits)
+	reason := reasonOf(refusal)
+	if it.Kind != Reversal || reason != joulev1.ErrorReason_ERROR_REASON_INSUFFICIENT && reason != joulev1.ErrorReason_ERROR_REASON_EXISTS {
+		return refusal
+	}
+	split, err := d.splitToFit(ctx, it, deposits)
+	if err != nil {
+		return err
+	}
+	if !split {
+		return refusal
+	}
+	return d.Books.receive(ctx, orderKey(it, len(deposits)), it, deposits)
 }
 
 // undone returns the payment that an item undoes, then the returns of its reversals, and gives the item that
@@ -79,7 +110,7 @@ func undone(tx *Tx, it *Item) (list []*joulev1.ReversedDeposit) {
 	switch of := tx.Item(it.Undoes); {
 	case of == nil || of.State == Closed:
 		it.Held = fmt.Sprintf("it undoes %s, which the cashier hasn't booked", it.Undoes)
-	case of.Kind == it.Kind || it.Kind == Deposit && it.Amount > of.Amount:
+	case of.Kind == it.Kind || it.Kind == Deposit && it.Amount > of.Amount+of.Excess:
 		it.Held = fmt.Sprintf("it can't undo %s, a %s of %s", of.ID, of.Kind, of.Value())
 	case of.Open():
 		it.Note = "waits for " + of.ID

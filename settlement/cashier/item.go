@@ -19,6 +19,10 @@ const (
 	Reversal   Kind = "reversal" // a refund or dispute of a deposit
 	Payout     Kind = "payout"
 	Difference Kind = "difference" // between a provider and the ledger
+
+	// A provider's news of a dispute becomes no item. It stops the customer's payouts, or lets them go on.
+	OpenDispute  Kind = "open dispute"
+	EndedDispute Kind = "ended dispute"
 )
 
 // State is how far an item has come. Deposits and reversals go from New to Booked. A payout goes from New
@@ -46,6 +50,8 @@ type Payment struct {
 	Undoes   string         `json:"undoes,omitempty"` // the Ref of a reversal's deposit, or of the reversal that a deposit returns
 	Text     string         `json:"text,omitempty"`   // what a person knows it by
 	Held     string         `json:"held,omitempty"`   // why it waits for a person
+
+	WithdrawAfter time.Time `json:"withdraw_after,omitzero"` // the end of a deposit's waiting period
 }
 
 // Value returns the amount with its unit.
@@ -67,11 +73,13 @@ type Item struct {
 	Note     string    `json:"note,omitempty"`    // what it waits for, or how it ended
 	Key      string    `json:"key"`               // random; idempotency keys derive from it
 	Returns  []string  `json:"returns,omitempty"` // of a deposit: the items that returned its reversals
+	Excess   int64     `json:"excess,omitempty"`  // by how much the provider's amount exceeds Amount; see split
 
 	Withdrawal  uint32 `json:"withdrawal,omitempty"`
 	RequestedMs int64  `json:"requested_ms,omitempty"` // tells it from another with its number, in a restored ledger
 	To          string `json:"to,omitempty"`
 	Failure     string `json:"failure,omitempty"` // why it is Failed
+	Blocked     string `json:"blocked,omitempty"` // why no money may leave now: its owner has a debt or a dispute
 }
 
 // payoutID returns the ID of a withdrawal's item.

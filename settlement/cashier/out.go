@@ -3,6 +3,7 @@ package cashier
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -24,7 +25,9 @@ func (d *Desk) payOut(ctx context.Context, name string) error {
 		return err
 	}
 	in := func(states ...State) []*Item {
-		return slices.DeleteFunc(slices.Clone(payouts), func(it *Item) bool { return it.Held != "" || !slices.Contains(states, it.State) })
+		return slices.DeleteFunc(slices.Clone(payouts), func(it *Item) bool {
+			return it.Held != "" || it.Blocked != "" && it.State != Sent || !slices.Contains(states, it.State)
+		})
 	}
 	for _, it := range in(New) {
 		if err := d.claim(ctx, payer, it); err != nil {
@@ -58,7 +61,9 @@ func (d *Desk) payouts(ctx context.Context, name string) (payouts []*Item, _ err
 		return nil, err
 	}
 	byID := map[uint32]*joulev1.Withdrawal{}
+	var stopped map[string]string
 	if err := d.Store.Do(func(tx *Tx) {
+		stopped = stoppedAccounts(tx)
 		for _, w := range withdrawals {
 			if byID[w.Id] = w; d.deskFor(w) == d {
 				d.adopt(tx, w, name)
@@ -78,12 +83,23 @@ func (d *Desk) payouts(ctx context.Context, name string) (payouts []*Item, _ err
 			err = d.Store.Save(it)
 		default:
 			payouts = append(payouts, it)
+			err = d.block(it, cmp.Or(w.GetBlocked(), stopped[it.Account]))
 		}
 		if err != nil {
 			break
 		}
 	}
 	return payouts, err
+}
+
+// block notes why a payout may not go on now; "" lets it.
+func (d *Desk) block(it *Item, why string) error {
+	if it.Blocked == why {
+		return nil
+	}
+	it.Blocked = why
+	d.Log.Info("payout blocked or released", "id", it.ID, "blocked", why)
+	return d.Store.Save(it)
 }
 
 // restoreClaims goes through the open withdrawals whose money may have left. A restored ledger may have
@@ -190,7 +206,14 @@ func (d *Desk) claim(ctx context.Context, payer Payer, it *Item) error {
 		return d.Store.Save(it)
 	}
 	req := startRequest(it, orderKey(it, 0))
-	if done, err := d.submit(it, req.Key, func() error { return give(ctx, d.Books, d.Books.API.StartPayout, req) }); !done {
+	done, err := d.submit(it, req.Key, func() error {
+		err := give(ctx, d.Books, d.Books.API.StartPayout, req)
+		if reasonOf(err) == joulev1.ErrorReason_ERROR_REASON_INSUFFICIENT { // a debt or dispute has just come, which is no reason to hold it
+			return errors.New(err.Error())
+		}
+		return err
+	})
+	if !done {
 		return err
 	}
 	it.Become(Claimed, "")

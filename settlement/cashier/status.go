@@ -2,6 +2,8 @@ package cashier
 
 import (
 	"cmp"
+	"fmt"
+	"strings"
 	"time"
 )
 
@@ -36,7 +38,15 @@ func lineOf(it *Item) Line {
 	if it.Held != "" && it.Text != "" && it.Text != it.Held {
 		note += " (" + it.Text + ")"
 	}
-	return Line{it.ID, it.Provider, it.Kind, it.State, it.Held != "", it.Since, it.Account, it.Value(), note}
+	// Only a person can still stop the money of a blocked payout that was sent.
+	escaping := it.Held == "" && it.Blocked != "" && it.State == Sent
+	switch {
+	case escaping:
+		note = fmt.Sprintf("stop it at the provider if you still can (%s): %s", it.Note, it.Blocked)
+	case it.Held == "" && it.Blocked != "" && (it.State == New || it.State == Claimed):
+		note = it.Blocked
+	}
+	return Line{it.ID, it.Provider, it.Kind, it.State, it.Held != "" || escaping, it.Since, it.Account, it.Value(), note}
 }
 
 // Status answers from the store, also while the ledger or a provider is down.
@@ -49,7 +59,7 @@ func (c *Cashier) Status() (Status, error) {
 	err = cmp.Or(err, c.Store.Do(func(tx *Tx) {
 		for _, d := range c.desks {
 			last, _ := comparisons.Get(tx, d.provider.Name())
-			status.Providers = append(status.Providers, ProviderStatus{d.provider.Name(), d.trouble.Load().(string), last})
+			status.Providers = append(status.Providers, ProviderStatus{d.provider.Name(), strings.ReplaceAll(d.trouble.Load().(string), "\n", "; "), last})
 		}
 	}))
 	return status, err

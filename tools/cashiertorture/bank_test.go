@@ -81,7 +81,7 @@ func TestBankPayouts(t *testing.T) {
 	w := newWorld(t)
 	w.as("ann", 0, "deposit acme 100 --ref cash")
 	for _, amount := range []int64{10 * unit, 20 * unit, 30 * unit, 1} {
-		w.withdraw(usd, amount, "GB82 WEST 1234 5698 7654 32, Acme Ltd")
+		w.withdraw(usd, amount, "GB82 WEST 1234 5698 7654 32, Acme Ltd, London, GB")
 	}
 	w.tighten()
 	config := w.bankConfig()
@@ -130,7 +130,7 @@ func bankWorld(t *testing.T, dollars ...int64) *world {
 	w := newWorld(t)
 	w.as("ann", 0, "deposit acme 1000 --ref cash")
 	for _, n := range dollars {
-		w.withdraw(usd, n*unit, iban)
+		w.withdraw(usd, n*unit, iban+", Acme GmbH, Berlin, DE")
 	}
 	return w
 }

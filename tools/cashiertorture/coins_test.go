@@ -35,9 +35,10 @@ func TestLargePayoutNeedsTwoApprovalsFirst(t *testing.T) {
 func TestStuckPayouts(t *testing.T) {
 	w := newWorld(t)
 	c := newChain(w, "published.hex", `replace_after = "200ms"`)
+	c.rising = true
 	w.runCashier(c.config)
 
-	// Nothing is heard for long, and then the first of several versions is mined.
+	// Fees rise, nothing is heard for long, and then the first of several versions is mined.
 	c.setWithhold(true)
 	w.withdraw(coin, unit, payee(1))
 	w.until("it was replaced twice", func() bool { return len(slices.Compact(slices.Clone(c.setWithhold(true)))) > 2 })

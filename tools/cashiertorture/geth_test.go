@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"slices"
 	"strconv"
 	"sync"
 	"time"
@@ -33,6 +34,7 @@ type chain struct {
 	mu       sync.Mutex // held during each of the cashier's calls
 	withhold bool       // its transactions are acknowledged, and reach no miner
 	withheld []string
+	rising   bool // the suggested tip doubles with each of the first two versions that are withheld
 }
 
 type rpcRequest struct {
@@ -77,9 +79,13 @@ func (c *chain) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	req, answer := requestOf(must(io.ReadAll(r.Body))), object{"result": "0x"}
-	if req.Method == "eth_sendRawTransaction" && c.withhold {
+	switch {
+	case req.Method == "eth_sendRawTransaction" && c.withhold:
 		c.withheld = append(c.withheld, req.Params[0].(string))
-	} else {
+	case req.Method == "eth_maxPriorityFeePerGas" && c.rising:
+		versions := len(slices.Compact(slices.Clone(c.withheld)))
+		answer["result"] = fmt.Sprintf("%#x", int64(1e9)<<min(versions, 2))
+	default:
 		answer = c.try(req.Method, req.Params...)
 	}
 	check(json.NewEncoder(w).Encode(answer))
@@ -90,7 +96,7 @@ func (c *chain) setWithhold(on bool) (withheld []string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if withheld, c.withhold = c.withheld, on; !on {
-		c.withheld = nil
+		c.withheld, c.rising = nil, false
 	}
 	return withheld
 }

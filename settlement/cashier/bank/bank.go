@@ -32,7 +32,8 @@ type Config struct {
 	Outbox  string `hcl:"outbox,optional"`
 	Every   string `hcl:"every,optional"`
 
-	MinPayout string `hcl:"min_payout,optional"`
+	MinPayout       string `hcl:"min_payout,optional"`
+	AddressOptional bool   `hcl:"address_optional,optional"`
 }
 
 // Provider implements cashier.Payer.
@@ -41,6 +42,7 @@ type Provider struct {
 	outbox               string // "": it pays nothing
 	every                time.Duration
 	minPayout            int64
+	addressOptional      bool
 }
 
 const bicForm = `[A-Z0-9]{4}[A-Z]{2}[A-Z0-9]{2}(?:[A-Z0-9]{3})?`
@@ -51,10 +53,14 @@ var validBIC = regexp.MustCompile(`^` + bicForm + `$`)
 func New(c *Config, s *cashier.Settings) *Provider {
 	p := &Provider{holder: c.Holder, account: compact(c.Account), bic: compact(c.BIC), outbox: c.Outbox, every: s.Duration("bank.every", cmp.Or(c.Every, "1h"))}
 	p.minPayout = s.Amount("bank.min_payout", money.USD, cmp.Or(c.MinPayout, "1"))
+	p.addressOptional = c.AddressOptional
+	if latin, ok := inLatin(c.Holder); ok {
+		p.holder = fmt.Sprintf("%.*s", nameMax, latin)
+	}
 	_, err := payee.Check(c.Account)
 	s.Check("bank.account", err)
 	s.Want(p.account != "" && len(p.account) <= 34, "bank.account", "an IBAN or an account's number", c.Account)
-	s.Want(p.holder != "" && utf8.RuneCountInString(p.holder) <= nameMax, "bank.holder", "a name of up to 70 characters", c.Holder)
+	s.Want(p.holder != "" && utf8.RuneCountInString(c.Holder) <= nameMax, "bank.holder", "a name of up to 70 characters", c.Holder)
 	s.Want(validBIC.MatchString(p.bic), "bank.bic", "8 or 11 letters and digits", c.BIC)
 	info, err := os.Stat(c.Outbox)
 	s.Want(c.Outbox == "" || err == nil && info.IsDir(), "bank.outbox", "a directory that exists", c.Outbox)
@@ -79,10 +85,14 @@ func Code(customer string) string {
 	return fmt.Sprintf("RF%02d%012d", 98-(number*1e6+rf00)%97, number)
 }
 
-var (
-	codeForm  = regexp.MustCompile(`RF[0-9]{14}`)
-	separator = regexp.MustCompile(`[^A-Z0-9]+`)
-)
+var codeForm = regexp.MustCompile(`RF[0-9]{14}`)
 
 // compact undoes what people and banks do to a code: small letters, blanks, line breaks.
-func compact(text string) string { return separator.ReplaceAllString(strings.ToUpper(text), "") }
+func compact(text string) string {
+	return strings.Map(func(r rune) rune {
+		if 'A' <= r && r <= 'Z' || '0' <= r && r <= '9' {
+			return r
+		}
+		return -1
+	}, strings.ToUpper(text))
+}

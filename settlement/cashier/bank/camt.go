@@ -3,7 +3,6 @@ package bank
 import (
 	"bytes"
 	"cmp"
-	"crypto/sha256"
 	"encoding/xml"
 	"errors"
 	"fmt"
@@ -29,16 +28,22 @@ type statement struct {
 	ID, Day          string // of the closing balance
 	Opening, Closing int64
 	lines            []line
+	unbalanced       bool // it has no booked balance, so Opening and Closing are unknown
 }
 
 // line is one booked transfer.
 type line struct {
 	ref                   string
 	amount                int64
-	endToEnd, party, text string
-	reversed              bool // it undoes an earlier one
-	lumped                bool // it is several, and the bank doesn't say how much each was
-	unnamed               bool // the bank gives no reference, so ref comes from the content
+	endToEnd, party, text string // an unnamed line's reference depends on these, so they may never change
+	reversed              bool   // it undoes an earlier one
+	lumped                bool   // it is several, and the bank doesn't say how much each was
+	unnamed               bool   // the bank gives no reference, so ref comes from the content
+
+	info    string // the bank's other free text, for people
+	allText string // of all its fields, in which codes and labels are looked for
+	fee     int64  // what the bank has charged within amount
+	batch   *batch // set if its entry adds up only with the bank's fees
 
 	// identify sets these for an unnamed line.
 	place *place
@@ -51,62 +56,50 @@ type (
 		Value    string `xml:",chardata"`
 		Currency string `xml:"Ccy,attr"`
 	}
-	xmlDay       struct{ Dt, DtTm string }
+	xmlDay     struct{ Dt, DtTm string }
+	xmlBalance struct {
+		Type   string    `xml:"Tp>CdOrPrtry>Cd"`
+		Amount xmlAmount `xml:"Amt"`
+		Side   string    `xml:"CdtDbtInd"`
+		Day    xmlDay    `xml:"Dt"`
+	}
 	xmlStatement struct {
-		ID       string `xml:"Id"`
-		IBAN     string `xml:"Acct>Id>IBAN"`
-		Number   string `xml:"Acct>Id>Othr>Id"`
-		Balances []struct {
-			Type   string    `xml:"Tp>CdOrPrtry>Cd"`
-			Amount xmlAmount `xml:"Amt"`
-			Side   string    `xml:"CdtDbtInd"`
-			Day    xmlDay    `xml:"Dt"`
-		} `xml:"Bal"`
-		Entries []xmlEntry `xml:"Ntry"`
+		ID       string       `xml:"Id"`
+		Created  string       `xml:"CreDtTm"`
+		IBAN     string       `xml:"Acct>Id>IBAN"`
+		Number   string       `xml:"Acct>Id>Othr>Id"`
+		Currency string       `xml:"Acct>Ccy"`
+		Balances []xmlBalance `xml:"Bal"`
+		Entries  []xmlEntry   `xml:"Ntry"`
 	}
-	xmlEntry struct {
-		Amount   xmlAmount `xml:"Amt"`
-		Side     string    `xml:"CdtDbtInd"`
-		Reversal bool      `xml:"RvslInd"`
-		Status   struct {
-			Text string `xml:",chardata"`
-			Code string `xml:"Cd"`
-		} `xml:"Sts"`
-		Day       xmlDay        `xml:"BookgDt"`
-		BankRef   string        `xml:"AcctSvcrRef"`
-		Info      string        `xml:"AddtlNtryInf"`
-		Transfers []xmlTransfer `xml:"NtryDtls>TxDtls"`
-	}
-	xmlTransfer struct {
-		BankRef   string    `xml:"Refs>AcctSvcrRef"`
-		EndToEnd  string    `xml:"Refs>EndToEndId"`
-		Amount    xmlAmount `xml:"Amt"`
-		OldAmount xmlAmount `xml:"AmtDtls>TxAmt>Amt"`
-		Side      string    `xml:"CdtDbtInd"`
-		Debtor    string    `xml:"RltdPties>Dbtr>Pty>Nm"`
-		OldDebtor string    `xml:"RltdPties>Dbtr>Nm"`
-		Texts     []string  `xml:"RmtInf>Ustrd"`
-		Refs      []string  `xml:"RmtInf>Strd>CdtrRefInf>Ref"`
-		Return    *struct{} `xml:"RtrInf"`
-	}
+)
+
+const (
+	depthMax    = 64
+	elementsMax = 1_000_000
+	linesMax    = 150_000 // entries and their details, of which each takes much memory
 )
 
 // boundedTokens refuses XML that would take far more memory than its size.
 type boundedTokens struct {
-	from            xml.TokenReader
-	depth, elements int
+	from                   xml.TokenReader
+	depth, elements, lines int
 }
 
 func (b *boundedTokens) Token() (xml.Token, error) {
-	const depthMax, elementsMax = 64, 1_000_000
 	token, err := b.from.Token()
-	switch token.(type) {
+	switch token := token.(type) {
 	case xml.StartElement:
-		if b.depth, b.elements = b.depth+1, b.elements+1; b.depth > depthMax || b.elements > elementsMax {
-			return nil, fmt.Errorf("more than %d elements, or nested deeper than %d", elementsMax, depthMax)
+		b.depth++
+		b.elements++
+		if name := token.Name.Local; name == "Ntry" || name == "TxDtls" {
+			b.lines++
 		}
 	case xml.EndElement:
 		b.depth--
+	}
+	if b.depth > depthMax || b.elements > elementsMax || b.lines > linesMax {
+		return nil, fmt.Errorf("more than %d elements or %d entries and details, or nested deeper than %d", elementsMax, linesMax, depthMax)
 	}
 	return token, err
 }
@@ -124,24 +117,17 @@ func parse(file []byte, account string) (list []statement, err error) {
 	if file, err = textfile.Decode(file); err != nil {
 		return nil, err
 	}
-	var document struct {
-		XMLName    xml.Name
-		Statements []xmlStatement `xml:"BkToCstmrStmt>Stmt"`
+	all, err := decodeStatements(file)
+	if err != nil {
+		return nil, err
 	}
-	tokens := xml.NewDecoder(bytes.NewReader(file))
-	tokens.CharsetReader = func(_ string, decoded io.Reader) (io.Reader, error) { return decoded, nil }
-	decoder := xml.NewTokenDecoder(&boundedTokens{from: tokens})
-	if err := decoder.Decode(&document); err != nil {
-		return nil, fmt.Errorf("want camt.053 in XML: %w", err)
-	}
-	if !errors.Is(decoder.Decode(new(struct{})), io.EOF) {
-		return nil, errors.New("something follows the XML document: import each by itself")
-	}
-	if len(document.Statements) == 0 {
-		return nil, fmt.Errorf("want camt.053 with a statement, got %.100q", cmp.Or(document.XMLName.Space, document.XMLName.Local))
-	}
-	for _, x := range document.Statements {
+	refusal := fmt.Errorf("account: want %s, got %.40q", account, all[0].IBAN+all[0].Number)
+	for _, x := range all {
 		if compact(x.IBAN+x.Number) != account {
+			continue
+		}
+		if currency := x.currency(); currency != "USD" {
+			refusal = fmt.Errorf("statement %.40q: currency: want USD, got %.10q", x.ID, currency)
 			continue
 		}
 		s, err := x.read()
@@ -150,10 +136,66 @@ func parse(file []byte, account string) (list []statement, err error) {
 		}
 		list = append(list, s)
 	}
-	if first := document.Statements[0]; len(list) == 0 {
-		return nil, fmt.Errorf("account: want %s, got %.40q", account, first.IBAN+first.Number)
+	if len(list) == 0 {
+		return nil, refusal
 	}
 	return list, nil
+}
+
+// decodeStatements returns at least one statement. The messages may be in an envelope, or follow a header.
+func decodeStatements(file []byte) ([]xmlStatement, error) {
+	if bytes.Count(file, []byte("=")) > elementsMax { // the decoder would hold all attributes of a tag at once
+		return nil, fmt.Errorf("more than %d attributes", elementsMax)
+	}
+	tokens := xml.NewDecoder(bytes.NewReader(file))
+	tokens.CharsetReader = func(_ string, decoded io.Reader) (io.Reader, error) { return decoded, nil }
+	decoder := xml.NewTokenDecoder(&boundedTokens{from: tokens})
+	var all []xmlStatement
+	var root string
+	for {
+		token, err := decoder.Token()
+		if errors.Is(err, io.EOF) {
+			break
+		}
+		start, isStart := token.(xml.StartElement)
+		if isStart && root == "" {
+			root = cmp.Or(start.Name.Space, start.Name.Local)
+		}
+		if isStart && start.Name.Local == "BkToCstmrStmt" {
+			var message struct{ Stmt []xmlStatement }
+			err = decoder.DecodeElement(&message, &start)
+			all = append(all, message.Stmt...)
+		}
+		if err != nil {
+			return nil, fmt.Errorf("want camt.053 in XML: %w", err)
+		}
+	}
+	if len(all) == 0 {
+		return nil, fmt.Errorf("want camt.053 with a statement, got %.100q", cmp.Or(root, "no XML"))
+	}
+	return all, nil
+}
+
+// currency returns "USD" if the statement is about dollars, alone or among other currencies.
+func (x *xmlStatement) currency() string {
+	var named []string
+	for _, b := range x.Balances {
+		if slices.Contains(bookedBalances, strings.TrimSpace(b.Type)) {
+			named = append(named, b.Amount.Currency)
+		}
+	}
+	if own := strings.TrimSpace(x.Currency); len(named) == 0 && own != "" && own != "XXX" { // XXX: several
+		return own
+	}
+	if len(named) == 0 {
+		for _, e := range x.Entries {
+			named = append(named, e.Amount.Currency)
+		}
+	}
+	if len(named) == 0 || slices.Contains(named, "USD") {
+		return "USD"
+	}
+	return named[0]
 }
 
 func (a xmlAmount) signed(side string) (int64, error) {
@@ -179,54 +221,86 @@ func (d xmlDay) String() string {
 }
 
 func (x *xmlStatement) read() (statement, error) {
-	s, err := x.readBalances()
+	b, err := x.readBalances()
 	if err != nil {
-		return s, err
+		return statement{}, err
 	}
+	s := statement{ID: x.ID, Day: b.day, unbalanced: b.opening == nil && b.closing == nil}
 	seen := map[string]int{}
 	for i, e := range x.Entries {
-		if strings.TrimSpace(e.Status.Text+e.Status.Code) != "BOOK" {
+		otherCurrency := e.Amount.Currency != "USD" && e.Amount.Currency != ""
+		if strings.TrimSpace(e.Status.Text+e.Status.Code) != "BOOK" || otherCurrency {
 			continue
 		}
-		lines, err := e.read()
+		lines, id, err := e.read()
 		if err != nil {
 			return s, fmt.Errorf("entry %d: %w", i+1, err)
 		}
-		id, unnamed := e.identity(lines)
-		ref := refPrefix + cmp.Or(e.Day.String(), s.Day) + ":" + id
+		ref := refPrefix + cmp.Or(e.Day.String(), s.Day, e.ValueDay.String(), xmlDay{DtTm: x.Created}.String()) + ":" + id
 		for _, l := range lines {
 			seen[ref]++
-			l.ref, l.unnamed = numbered(ref, seen[ref]), unnamed
+			l.ref = numbered(ref, seen[ref])
+			if l.batch != nil && l.batch.ref == "" {
+				l.batch.ref = l.ref
+			}
 			s.lines = append(s.lines, l)
 		}
 	}
-	if !addsUp(s.Opening, s.lines, s.Closing) {
-		return s, fmt.Errorf("its booked entries don't lead from the opening balance, %s, to the closing one, %s", usd(s.Opening), usd(s.Closing))
-	}
-	return s, nil
+	return s, s.setBalances(b)
 }
 
-// readBalances finds the booked balances. The pages of a long statement meet at interim ones.
-func (x *xmlStatement) readBalances() (statement, error) {
-	s := statement{ID: x.ID}
-	var amounts []int64
-	for _, kind := range []string{"PRCD", "OPBD", "ITBD", "CLBD"} {
+// bookedBalances are the kinds of booked balances, in the order of time. The pages of a long statement meet at interim ones.
+var bookedBalances = []string{"PRCD", "OPBD", "ITBD", "CLBD"}
+
+// balances are a statement's first and last booked balance in USD. Either may be missing.
+type balances struct {
+	opening, closing *int64
+	day              string // of the last
+}
+
+func (x *xmlStatement) readBalances() (balances, error) {
+	var found balances
+	for _, kind := range bookedBalances {
 		for _, b := range x.Balances {
-			if strings.TrimSpace(b.Type) != kind {
+			if strings.TrimSpace(b.Type) != kind || b.Amount.Currency != "USD" {
 				continue
 			}
 			amount, err := b.Amount.signed(b.Side)
 			if err != nil {
-				return s, fmt.Errorf("balance %s: %w", kind, err)
+				return found, fmt.Errorf("balance %s: %w", kind, err)
 			}
-			amounts, s.Day = append(amounts, amount), b.Day.String()
+			found.day = b.Day.String()
+			if kind == "PRCD" || kind == "OPBD" {
+				found.opening = cmp.Or(found.opening, &amount)
+				continue
+			}
+			found.opening = cmp.Or(found.opening, found.closing) // an interim balance, if there was one
+			found.closing = &amount
 		}
 	}
-	if len(amounts) < 2 {
-		return s, errors.New("want an opening and a closing balance (OPBD or PRCD, and CLBD)")
+	return found, nil
+}
+
+// setBalances checks that the lines lead from one balance to the other. If one is missing, it follows from them.
+func (s *statement) setBalances(b balances) error {
+	var sum int64
+	for _, l := range s.lines {
+		sum += l.amount
 	}
-	s.Opening, s.Closing = amounts[0], amounts[len(amounts)-1]
-	return s, nil
+	switch {
+	case b.opening != nil && b.closing != nil:
+		s.Opening, s.Closing = *b.opening, *b.closing
+	case b.closing != nil:
+		s.Opening, s.Closing = *b.closing-sum, *b.closing
+	case b.opening != nil:
+		s.Opening, s.Closing = *b.opening, *b.opening+sum
+	default:
+		s.Closing = sum
+	}
+	if !addsUp(s.Opening, s.lines, s.Closing) {
+		return fmt.Errorf("its booked entries in USD don't lead from the opening balance, %s, to the closing one, %s", usd(s.Opening), usd(s.Closing))
+	}
+	return nil
 }
 
 func usd(n int64) string { return money.Format(money.USD, n) }
@@ -237,43 +311,4 @@ func addsUp(from int64, lines []line, to int64) bool {
 		sum.Add(sum, big.NewInt(l.amount))
 	}
 	return sum.Cmp(big.NewInt(to)) == 0
-}
-
-// read returns an entry's transfers. A single one has the entry's amount, which is what reached the account.
-func (e *xmlEntry) read() (lines []line, _ error) {
-	total, err := e.Amount.signed(e.Side)
-	itemised := true
-	for _, t := range e.Transfers {
-		amount, err := cmp.Or(t.Amount, t.OldAmount).signed(cmp.Or(t.Side, e.Side))
-		itemised = itemised && err == nil
-		lines = append(lines, line{amount: amount, endToEnd: strings.TrimSpace(t.EndToEnd), party: t.Debtor + t.OldDebtor,
-			text: strings.Join(slices.Concat(t.Refs, t.Texts), " "), reversed: e.Reversal || t.Return != nil})
-	}
-	if len(lines) == 1 {
-		lines[0].amount, lines[0].text = total, cmp.Or(lines[0].text, e.Info)
-	} else if !itemised || !addsUp(0, lines, total) {
-		lines = []line{{amount: total, text: e.Info, reversed: e.Reversal, lumped: len(lines) > 1}}
-	}
-	return lines, err
-}
-
-var usableRef = regexp.MustCompile(`^[!-~]([ -~]{0,68}[!-~])?$`)
-
-// identity names an entry within its day, the same in every statement that has it: by the bank's
-// reference, or else by what it says.
-func (e *xmlEntry) identity(lines []line) (id string, unnamed bool) {
-	refs := []string{e.BankRef}
-	for _, t := range e.Transfers {
-		refs = append(refs, t.BankRef)
-	}
-	for _, ref := range refs {
-		if ref = strings.TrimSpace(ref); usableRef.MatchString(ref) && !strings.Contains(ref, "#") && ref != "NONREF" && ref != "NOTPROVIDED" {
-			return ref, false
-		}
-	}
-	var content []byte
-	for _, l := range lines {
-		content = fmt.Appendln(content, l.amount, compact(l.endToEnd), compact(l.party), compact(l.text))
-	}
-	return fmt.Sprintf("%.8x", sha256.Sum256(content)), true
 }

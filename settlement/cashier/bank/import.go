@@ -3,6 +3,7 @@ package bank
 import (
 	"context"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -21,6 +22,8 @@ type entry struct {
 	Amount  int64
 	Payment *cashier.Payment // nil: it is none of Joule's, such as a fee
 	Place   *place           `json:",omitempty"` // of an unnamed line
+
+	Unbalanced bool `json:",omitempty"` // no statement with a balance has it
 }
 
 // Imported counts the lines of an import by what became of them.
@@ -48,9 +51,11 @@ func (p *Provider) Import(ctx context.Context, d *cashier.Desk, file []byte) (Im
 	}
 	err = d.Change(ctx, func(tx *cashier.Tx) {
 		for _, s := range list {
-			statements.Put(tx, fmt.Sprintf("%s %35.35s %d", s.Day, s.ID, s.Closing), s)
+			if !s.unbalanced {
+				statements.Put(tx, fmt.Sprintf("%s %35.35s %d", s.Day, s.ID, s.Closing), s)
+			}
 			for _, l := range identify(tx, s) {
-				im.add(tx, l)
+				im.add(tx, l, s.unbalanced)
 			}
 		}
 	})
@@ -63,63 +68,126 @@ type importer struct {
 	byCode map[string][]string
 }
 
-func (im *importer) add(tx *cashier.Tx, l line) {
-	if old, ok := entries.Get(tx, l.ref); ok {
-		if im.Known++; old.Amount != l.amount {
-			tx.Fail(cashier.InputError{Cause: fmt.Errorf("%s is %s here, and was %s in an earlier statement", l.ref, usd(l.amount), usd(old.Amount))})
+// known reports whether an earlier import had a line.
+func (im *importer) known(tx *cashier.Tx, l line, unbalanced bool) bool {
+	if l.batch != nil {
+		if whole, ok := entries.Get(tx, l.batch.ref); ok && whole.Amount == l.batch.amount {
+			return true
 		}
+	}
+	old, ok := entries.Get(tx, l.ref)
+	if !ok {
+		return false
+	}
+	if old.Amount != l.amount {
+		tx.Fail(cashier.InputError{Cause: fmt.Errorf("%s is %s here, and was %s in an earlier statement", l.ref, usd(l.amount), usd(old.Amount))})
+	}
+	old.Unbalanced = old.Unbalanced && unbalanced
+	entries.Put(tx, l.ref, old)
+	return true
+}
+
+func (im *importer) add(tx *cashier.Tx, l line, unbalanced bool) {
+	if im.known(tx, l, unbalanced) {
+		im.Known++
 		return
 	}
-	p := &cashier.Payment{Kind: cashier.Deposit, Ref: l.ref, Currency: money.USD, Amount: max(l.amount, -l.amount), Text: strings.Trim(fmt.Sprintf("%.70s: %.200s", l.party, l.text), ": ")}
-	if l.amount < 0 {
-		p.Kind = cashier.Reversal
+	p := im.paymentOf(tx, l)
+	entries.Put(tx, l.ref, entry{l.amount, p, l.place, unbalanced})
+	if p == nil {
+		im.Other++
+		return
 	}
-	switch payout := payoutOf(tx, l); {
-	case l.amount == 0, l.amount < 0 && payout == nil && !l.reversed && !codeForm.MatchString(compact(l.text)):
-		im.Other, p = im.Other+1, nil
-	case l.amount < 0 && payout != nil:
-		im.confirm(tx, payout, p)
-	case l.amount < 0:
-		p.Held = "money went back to a payer: correct their deposit"
-	case payout != nil:
-		p.Held = fmt.Sprintf("%s of %s has come back", payout.ID, payout.Account)
-	case l.reversed:
-		p.Held = "the bank has returned a debit"
-	case l.lumped:
-		p.Held = "it is several transfers, without amounts that add up"
-	case l.twin != "":
-		p.Held = fmt.Sprintf("it equals %s of another statement: assign it if it is a second transfer", l.twin)
-	default:
-		im.match(l, p)
-	}
-	if entries.Put(tx, l.ref, entry{l.amount, p, l.place}); p != nil {
-		if im.desk.Receive(tx, *p); p.Held != "" {
-			im.Held++
-		}
+	im.desk.Receive(tx, *p)
+	if p.Held != "" {
+		im.Held++
 	}
 }
 
-// payoutOf returns the payout whose label a line has, or nil.
-func payoutOf(tx *cashier.Tx, l line) *cashier.Item {
-	for _, word := range append(strings.Fields(l.text), l.endToEnd) {
-		if it := tx.Labelled(word); it != nil && it.Provider == "bank" {
-			return it
+// paymentOf returns what a line is to Joule, or nil.
+func (im *importer) paymentOf(tx *cashier.Tx, l line) *cashier.Payment {
+	text := strings.TrimSpace(l.text + " " + strings.TrimSpace(l.info))
+	p := &cashier.Payment{Kind: cashier.Deposit, Ref: l.ref, Currency: money.USD, Amount: max(l.amount, -l.amount), Text: strings.Trim(fmt.Sprintf("%.70s: %.200s", l.party, text), ": ")}
+	if l.amount < 0 {
+		p.Kind = cashier.Reversal
+	}
+	payouts, customers := payoutsOf(tx, l), im.customersOf(l)
+	switch {
+	case l.amount == 0:
+		return nil
+	case l.amount < 0 && len(payouts) == 1 && !l.lumped:
+		im.confirm(tx, payouts[0], p, l.fee)
+	case l.amount < 0 && len(payouts) > 0:
+		p.Held = "a debit with payouts' labels, without amounts that add up"
+		for _, payout := range payouts {
+			holdDebited(tx, payout, p)
+		}
+	case l.lumped:
+		p.Held = "it is several transfers, without amounts that add up"
+	case l.amount < 0 && !l.reversed && len(customers) == 0 && !codeForm.MatchString(compact(l.text)):
+		return nil
+	case l.amount < 0:
+		p.Held = "money went back to a payer: correct their deposit, with this ID as --ref"
+		if len(customers) == 1 {
+			p.Account = "customer/" + customers[0] // who gets no payouts meanwhile
+		}
+	case len(payouts) > 0:
+		p.Held = fmt.Sprintf("%s of %s has come back", payouts[0].ID, payouts[0].Account)
+	case l.reversed:
+		p.Held = "the bank has returned a debit"
+	case l.twin != "":
+		p.Held = fmt.Sprintf("it equals %s of another statement: assign it if it is a second transfer", l.twin)
+	case len(customers) == 0:
+		p.Held = "it has no customer's code"
+	case len(customers) > 1:
+		p.Held = "it has the codes of " + strings.Join(customers, " and ")
+	default:
+		p.Account = "customer/" + customers[0]
+		im.Deposits++
+	}
+	return p
+}
+
+var labelForm = regexp.MustCompile(`JOULE-[0-9]+-[0-9A-F]+`)
+
+// payoutsOf returns the payouts whose labels a line has.
+func payoutsOf(tx *cashier.Tx, l line) []*cashier.Item {
+	labels := labelForm.FindAllString(l.allText, -1)
+	slices.Sort(labels)
+	var payouts []*cashier.Item
+	for _, label := range slices.Compact(labels) {
+		if it := tx.Labelled(label); it != nil && it.Provider == "bank" {
+			payouts = append(payouts, it)
 		}
 	}
-	return nil
+	return payouts
+}
+
+// customersOf returns the customers whose codes a line has.
+func (im *importer) customersOf(l line) []string {
+	var names []string
+	for _, code := range codeForm.FindAllString(compact(l.text)+" "+compact(l.allText), -1) {
+		names = append(names, im.byCode[code]...)
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+func isStarted(payout *cashier.Item) bool {
+	return slices.Contains([]cashier.State{cashier.Claimed, cashier.Sent, cashier.Failed}, payout.State)
 }
 
 // confirm marks a payout as paid by a debit, or holds both if they don't fit. The debit overrules a person's
 // retry or fail. A hold wouldn't do for the latter, whose order could still be approved.
-func (im *importer) confirm(tx *cashier.Tx, payout *cashier.Item, debit *cashier.Payment) {
-	started := slices.Contains([]cashier.State{cashier.Claimed, cashier.Sent, cashier.Failed}, payout.State)
-	if (!started || payout.Amount != debit.Amount) && payout.Ref != debit.Ref {
+func (im *importer) confirm(tx *cashier.Tx, payout *cashier.Item, debit *cashier.Payment, fee int64) {
+	fits := payout.Amount == debit.Amount || payout.Amount == debit.Amount-fee
+	if (!isStarted(payout) || !fits) && payout.Ref != debit.Ref {
 		debit.Held = fmt.Sprintf("a debit for %s, which is %s and %s", payout.ID, payout.Value(), payout.State)
-		if started || payout.State == cashier.New {
-			payout.Held = fmt.Sprintf("the bank has debited %s under its label, as %s: find out whether it was paid before you approve an order for it", debit.Value(), debit.Ref)
-			tx.Save(payout)
-		}
+		holdDebited(tx, payout, debit)
 		return
+	}
+	if fits {
+		debit.Amount = payout.Amount // without the fee
 	}
 	debit.Kind, debit.Account = cashier.Payout, payout.Account
 	payout.MarkPaid(debit.Ref)
@@ -127,31 +195,25 @@ func (im *importer) confirm(tx *cashier.Tx, payout *cashier.Item, debit *cashier
 	im.Payouts++
 }
 
-// match gives a credit to the one customer whose code it has.
-func (im *importer) match(l line, credit *cashier.Payment) {
-	var names []string
-	for _, code := range codeForm.FindAllString(compact(l.text)+" "+compact(l.endToEnd), -1) {
-		names = append(names, im.byCode[code]...)
-	}
-	slices.Sort(names)
-	switch names = slices.Compact(names); len(names) {
-	case 0:
-		credit.Held = "it has no customer's code"
-	case 1:
-		credit.Account = "customer/" + names[0]
-		im.Deposits++
-	default:
-		credit.Held = "it has the codes of " + strings.Join(names, " and ")
+// holdDebited holds a payout that a debit may have paid.
+func holdDebited(tx *cashier.Tx, payout *cashier.Item, debit *cashier.Payment) {
+	if isStarted(payout) || payout.State == cashier.New {
+		payout.Held = fmt.Sprintf("the bank has debited %s under its label, as %s: find out whether it was paid before you approve an order for it", debit.Value(), debit.Ref)
+		tx.Save(payout)
 	}
 }
 
 // List implements cashier.Provider.
 func (*Provider) List(_ context.Context, d *cashier.Desk, _ time.Time) (all []cashier.Payment, _ error) {
 	var imported []statement
-	var sum int64
+	var sum, unbalanced int64
 	err := d.Store.Do(func(tx *cashier.Tx) {
 		for _, e := range entries.All(tx) {
-			if sum += e.Amount; e.Payment != nil {
+			sum += e.Amount
+			if e.Unbalanced {
+				unbalanced += e.Amount
+			}
+			if e.Payment != nil {
 				all = append(all, *e.Payment)
 			}
 		}
@@ -159,7 +221,8 @@ func (*Provider) List(_ context.Context, d *cashier.Desk, _ time.Time) (all []ca
 			imported = append(imported, s)
 		}
 	})
-	if gap := findGap(imported, sum); gap != "" {
+	// Statements without balances may lie between the others, or beyond them.
+	if gap := findGap(imported, sum); gap != "" && findGap(imported, sum-unbalanced) != "" {
 		all = append(all, cashier.Payment{Kind: cashier.Difference, Ref: refPrefix + "balance", Held: gap})
 	}
 	return all, err

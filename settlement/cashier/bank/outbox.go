@@ -37,7 +37,8 @@ func (p *Provider) Check(it *cashier.Item) error {
 	if it.Amount < p.minPayout {
 		return fmt.Errorf("amount: %s is below min_payout", it.Value())
 	}
-	return nil
+	_, err := p.transferOf(it)
+	return err
 }
 
 // InFlight implements cashier.Payer. A stored draft will still be published. After that, only a person hears
@@ -64,7 +65,21 @@ func (p *Provider) Pay(_ context.Context, d *cashier.Desk, payouts []*cashier.It
 	if p.outbox == "" {
 		return nil
 	}
-	due := slices.DeleteFunc(payouts, func(it *cashier.Item) bool { return it.State != cashier.Claimed })
+	var due []*cashier.Item
+	for _, it := range payouts {
+		if it.State != cashier.Claimed {
+			continue
+		}
+		_, refusal := p.transferOf(it) // it may have been claimed under other rules, and would spoil the whole file
+		if refusal == nil {
+			due = append(due, it)
+			continue
+		}
+		it.Held = refusal.Error()
+		if err := d.Store.Save(it); err != nil {
+			return err
+		}
+	}
 	if len(due) > 0 && time.Since(due[0].Since) >= p.every {
 		if err := p.draft(d.Store, due[:min(len(due), payoutsPerFile)]); err != nil {
 			return err

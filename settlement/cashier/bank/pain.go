@@ -3,9 +3,9 @@ package bank
 import (
 	"cmp"
 	"encoding/xml"
+	"errors"
 	"fmt"
 	"path"
-	"regexp"
 	"strings"
 	"time"
 
@@ -38,6 +38,7 @@ type (
 		Holder    string         `xml:"Dbtr>Nm"`
 		IBAN      *string        `xml:"DbtrAcct>Id>IBAN"`
 		Number    *string        `xml:"DbtrAcct>Id>Othr>Id"`
+		Currency  string         `xml:"DbtrAcct>Ccy"`
 		BIC       string         `xml:"DbtrAgt>FinInstnId>BICFI"`
 		Charges   string         `xml:"ChrgBr"`
 		Transfers []painTransfer `xml:"CdtTrfTxInf"`
@@ -52,40 +53,42 @@ type (
 		Text     string       `xml:"RmtInf>Ustrd"`
 	}
 	painAddress struct {
-		Town    string `xml:"TwnNm"`
-		Country string `xml:"Ctry"`
+		Town    string   `xml:"TwnNm"`
+		Region  string   `xml:"CtrySubDvsn,omitempty"`
+		Country string   `xml:"Ctry"`
+		Lines   []string `xml:"AdrLine"`
 	}
 )
 
 func (p *Provider) pain(id string, now time.Time, payouts []*cashier.Item) ([]byte, error) {
-	b := painBatch{ID: id, Method: "TRF", Count: len(payouts), Day: now.Format(time.DateOnly), Holder: p.holder, Number: &p.account, BIC: p.bic, Charges: "SHAR"}
+	b := painBatch{ID: id, Method: "TRF", Count: len(payouts), Day: now.Format(time.DateOnly), Holder: p.holder, Number: &p.account, Currency: "USD", BIC: p.bic, Charges: "SHAR"}
 	if iban, _ := payee.CutIBAN(p.account); iban != "" {
 		b.IBAN, b.Number = &iban, nil
 	}
 	var sum int64
 	for _, it := range payouts {
-		b.Transfers, sum = append(b.Transfers, transferOf(it)), sum+it.Amount
+		t, err := p.transferOf(it)
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", it.ID, err)
+		}
+		b.Transfers, sum = append(b.Transfers, t), sum+it.Amount
 	}
 	b.Sum = money.Number(money.USD, sum)
 	text, err := xml.MarshalIndent(painDocument{Header: painHeader{id, now.Format(time.RFC3339), b.Count, b.Sum, p.holder}, Batch: b}, "", "  ")
 	return fmt.Appendf(nil, "%s%s\n", xml.Header, text), err
 }
 
-// afterIBAN matches the rest of a destination, as in "BIC COBADEFF, Acme Ltd, Berlin, DE". Each part may be missing.
-// A code has one case, which tells it from a name such as "Swift Holdings".
-var afterIBAN = regexp.MustCompile(`(?s)^[ ,;]*(?:(?i:BIC|SWIFT|BIC/SWIFT|SWIFT/BIC)(?:: *| +)(` + bicForm + `|` + strings.ToLower(bicForm) + `)\b[ ,;]*)?(.*?)(?:, *([^,]{1,35}), *([A-Z]{2}))?$`)
-
-func transferOf(it *cashier.Item) painTransfer {
-	iban, rest := payee.CutIBAN(it.To)
-	parts := afterIBAN.FindStringSubmatch(rest)
-	bic, name, town, country := strings.ToUpper(parts[1]), strings.TrimSpace(parts[2]), parts[3], parts[4]
-	t := painTransfer{EndToEnd: it.Label(), Amount: xmlAmount{money.Number(money.USD, it.Amount), "USD"}, IBAN: iban,
-		Name: fmt.Sprintf("%.*s", nameMax, cmp.Or(name, path.Base(it.Account))), Text: "Payout " + it.Label()}
-	if bic != "" {
-		t.BIC = &bic
+// transferOf returns a payout's part of the file, or why banks wouldn't take it.
+func (p *Provider) transferOf(it *cashier.Item) (painTransfer, error) {
+	t, err := readDestination(it.To)
+	if err == nil && !p.addressOptional && t.Address == nil {
+		err = errors.New("banks need the payee's name, town and country")
 	}
-	if town != "" {
-		t.Address = &painAddress{town, country}
+	if err != nil {
+		return t, fmt.Errorf("to: %w: want IBAN, BIC CODE, NAME, TOWN, COUNTRY, got %q: fail it, so that its owner can ask again", err, it.To)
 	}
-	return t
+	t.Name = fmt.Sprintf("%.*s", nameMax, cmp.Or(t.Name, strings.ReplaceAll(path.Base(it.Account), "_", " ")))
+	t.EndToEnd, t.Text = it.Label(), "Payout "+it.Label()
+	t.Amount = xmlAmount{money.Number(money.USD, it.Amount), "USD"}
+	return t, nil
 }

@@ -87,14 +87,18 @@ func identify(tx *cashier.Tx, s statement) []line {
 			byIdentity[identity] = importedTwins(tx, identity)
 		}
 		t := byIdentity[identity]
-		if n := slices.IndexFunc(t.unmatched, func(old line) bool { return old.amount == l.amount && at.repeats(old.place) }); n >= 0 {
+		if n := slices.IndexFunc(t.unmatched, func(old line) bool { return old.amount == l.amount && (s.unbalanced || at.repeats(old.place)) }); n >= 0 {
 			l.ref = t.unmatched[n].ref
 			copy(t.unmatched[1:], t.unmatched[:n]) // closes the gap from the front, where most matches are
 			t.unmatched = t.unmatched[1:]
 			continue
 		}
 		t.count++
-		if l.ref, l.place = numbered(identity, t.count), &at; len(t.unmatched) > 0 {
+		l.ref = numbered(identity, t.count)
+		if !s.unbalanced {
+			l.place = &at
+		}
+		if len(t.unmatched) > 0 {
 			l.twin = t.unmatched[0].ref
 		}
 	}

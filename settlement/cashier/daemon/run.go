@@ -39,6 +39,9 @@ func (d *Daemon) Run(ctx context.Context, log *slog.Logger) (err error) {
 	if d.chain != nil {
 		log = log.With("wallet", d.chain.Wallet())
 	}
+	if d.stripe != nil && d.cfg.Stripe.WithdrawAfter == "" {
+		log.Warn("stripe.withdraw_after is not set: customers can withdraw a card payment at once, and dispute it later")
+	}
 	log.Info("cashier ready", "listen", d.cfg.Listen)
 	var reporting sync.WaitGroup
 	for _, server := range d.servers {

@@ -10,7 +10,9 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/joulecloud/joule/settlement/cashier"
 )
@@ -51,7 +53,8 @@ type block struct {
 
 type receipt struct {
 	TransactionHash, BlockHash string
-	BlockNumber, Status        quantity
+	BlockNumber                quantity
+	Status                     *quantity // 0: reverted; nil: the node doesn't say
 	Logs                       []event
 }
 
@@ -63,34 +66,53 @@ type event struct {
 }
 
 // refusal is an error that the node answered with.
-type refusal struct{ Message string }
+type refusal struct {
+	Code    int
+	Message string
+}
 
 func (r *refusal) Error() string { return r.Message }
+
+// UnmarshalJSON also takes a bare text, as some providers send.
+func (r *refusal) UnmarshalJSON(text []byte) error {
+	type fields refusal
+	if json.Unmarshal(text, (*fields)(r)) != nil {
+		r.Message = fmt.Sprintf("%.300s", text)
+	}
+	return nil
+}
+
+// says reports whether err is a refusal with one of some phrases. Nodes have no common codes.
+func says(err error, phrases ...string) bool {
+	r, ok := errors.AsType[*refusal](err)
+	return ok && slices.ContainsFunc(phrases, func(phrase string) bool { return strings.Contains(strings.ToLower(r.Message), phrase) })
+}
+
+func (r *refusal) isRateLimit() bool {
+	return r.Code == http.StatusTooManyRequests || says(r, "rate limit", "rate exceeded", "too many requests", "request limit", "request count", "per second")
+}
 
 // errNull is the answer about what a node doesn't have.
 var errNull = errors.New("the node doesn't have it")
 
+// ask calls a method. Each of them may be repeated.
 func ask[T any](ctx context.Context, n node, method string, params ...any) (zero T, _ error) {
-	var answer struct {
-		Result *T
-		Error  *refusal
-	}
-	err := n.post(ctx, map[string]any{"jsonrpc": "2.0", "id": 1, "method": method, "params": append([]any{}, params...)}, &answer)
-	switch withURL, ok := errors.AsType[*url.Error](err); {
-	case ok:
+	var result *T
+	request := map[string]any{"jsonrpc": "2.0", "id": 1, "method": method, "params": append([]any{}, params...)}
+	err := cashier.BackOff(ctx, func() error { return n.post(ctx, request, &result) })
+	if withURL, ok := errors.AsType[*url.Error](err); ok {
 		err = withURL.Err
-	case err != nil:
-	case answer.Error != nil:
-		err = answer.Error
-	case answer.Result == nil:
-		err = errNull
-	default:
-		return *answer.Result, nil
 	}
-	return zero, fmt.Errorf("%s: %w", method, err)
+	if err == nil && result == nil {
+		err = errNull
+	}
+	if err != nil {
+		return zero, fmt.Errorf("%s: %w", method, err)
+	}
+	return *result, nil
 }
 
-func (n node) post(ctx context.Context, request, answer any) error {
+func (n node) post(ctx context.Context, request, result any) error {
 	ctx, cancel := context.WithTimeout(ctx, cashier.CallTimeout)
 	defer cancel()
 	body, err := json.Marshal(request)
@@ -107,11 +129,34 @@ func (n node) post(ctx context.Context, request, answer any) error {
 		return err
 	}
 	defer func() { _ = resp.Body.Close() }()
-	if resp.StatusCode != http.StatusOK {
-		text, _ := io.ReadAll(io.LimitReader(resp.Body, 300))
-		return fmt.Errorf("%s: %q", resp.Status, text)
+	text, err := io.ReadAll(io.LimitReader(resp.Body, answerBytesMax))
+	if err != nil {
+		return err
 	}
-	return json.NewDecoder(io.LimitReader(resp.Body, answerBytesMax)).Decode(answer)
+	return readAnswer(resp, text, result)
+}
+
+// readAnswer decodes a result. Providers send a node's refusal with the status 200 or with 4xx.
+func readAnswer(resp *http.Response, text []byte, result any) error {
+	var answer struct {
+		Result json.RawMessage
+		Error  *refusal
+	}
+	err := json.Unmarshal(text, &answer)
+	badStatus := fmt.Errorf("%s: %.300q", resp.Status, text[:min(len(text), 300)])
+	switch {
+	case resp.StatusCode == http.StatusTooManyRequests:
+		return cashier.NewRateLimit(badStatus, resp.Header)
+	case answer.Error != nil && answer.Error.isRateLimit():
+		return cashier.NewRateLimit(answer.Error, resp.Header)
+	case answer.Error != nil && slices.Contains([]int{http.StatusOK, http.StatusBadRequest, http.StatusRequestEntityTooLarge}, resp.StatusCode):
+		return answer.Error
+	case resp.StatusCode != http.StatusOK:
+		return badStatus
+	case err != nil || answer.Result == nil:
+		return err
+	}
+	return json.Unmarshal(answer.Result, result)
 }
 
 // block returns a block by its number or by a tag such as "latest".

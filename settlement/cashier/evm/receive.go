@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math/big"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -20,23 +21,35 @@ const (
 	nextNonce     = "next nonce"
 )
 
-// scan visits the wallet's transfers in some blocks, a range at a time. It leaves out what fills the wallet,
-// and what is below one nJ: anybody can make a token report a transfer of nothing.
+// scan visits the wallet's transfers in some blocks, a range at a time.
 func (p *Provider) scan(ctx context.Context, dir direction, first, last uint64, visit func(found []transfer, upTo uint64) error) error {
-	topics := []any{transferTopic, nil, nil}
-	topics[dir] = word(p.wallet.address[:])
-	for ; first <= last; first += p.logRange {
-		upTo := min(last, first+p.logRange-1)
-		events, err := ask[[]event](ctx, p.node, "eth_getLogs", map[string]any{"address": data(p.token[:]), "topics": topics, "fromBlock": quantity(first), "toBlock": quantity(upTo)})
+	for first <= last {
+		found, upTo, err := p.readRange(ctx, dir, first, last)
 		if err != nil {
 			return err
 		}
-		found := slices.DeleteFunc(p.transfers(events, dir), func(t transfer) bool { return dir == incoming && p.own[t.other] || t.units.Cmp(p.unitsPerNJ) < 0 })
 		if err := visit(found, upTo); err != nil {
 			return err
 		}
+		first = upTo + 1
 	}
 	return nil
+}
+
+// readRange returns the wallet's transfers in as many blocks as the node gives at once. It leaves out what fills
+// the wallet, and what is below one nJ: anybody can make a token report a transfer of nothing.
+func (p *Provider) readRange(ctx context.Context, dir direction, first, last uint64) (_ []transfer, upTo uint64, _ error) {
+	topics := []any{transferTopic, nil, nil}
+	topics[dir] = word(p.wallet.address[:])
+	for blocks := min(p.logRange, last-first+1); ; blocks /= 2 {
+		upTo = first + blocks - 1
+		events, err := ask[[]event](ctx, p.node, "eth_getLogs", map[string]any{"address": data(p.token[:]), "topics": topics, "fromBlock": quantity(first), "toBlock": quantity(upTo)})
+		if blocks > 1 && says(err, "range", "more than", "too many", "too large", "exceed", "limit") {
+			continue
+		}
+		found := slices.DeleteFunc(p.transfers(events, dir), func(t transfer) bool { return dir == incoming && p.own[t.other] || t.units.Cmp(p.unitsPerNJ) < 0 })
+		return found, upTo, err
+	}
 }
 
 func (p *Provider) payment(kind cashier.Kind, t transfer) cashier.Payment {
@@ -135,26 +148,44 @@ func (p *Provider) deposit(t transfer, owners []string) cashier.Payment {
 }
 
 // List implements cashier.Provider. It leaves out the payouts that have become final since the last round.
-func (p *Provider) List(ctx context.Context, d *cashier.Desk, _ time.Time) (all []cashier.Payment, _ error) {
+func (p *Provider) List(ctx context.Context, d *cashier.Desk, _ time.Time) ([]cashier.Payment, error) {
 	final, err := p.collect(ctx, d)
 	if err != nil {
 		return nil, err
 	}
-	open, err := openTransactions(d.Store)
+	received, err := p.list(ctx, d, incoming, cashier.Deposit, final)
 	if err != nil {
 		return nil, err
 	}
-	for dir, kind := range map[direction]cashier.Kind{incoming: cashier.Deposit, outgoing: cashier.Payout} {
-		if err := p.scan(ctx, dir, p.firstBlock, final, func(found []transfer, _ uint64) error {
-			for _, t := range found {
-				if !slices.ContainsFunc(open, func(o *transaction) bool { return slices.Contains(o.Hashes, t.hash) }) {
-					all = append(all, p.payment(kind, t))
-				}
-			}
-			return nil
-		}); err != nil {
-			return nil, err
-		}
+	sent, err := p.list(ctx, d, outgoing, cashier.Payout, final)
+	if err != nil {
+		return nil, err
 	}
-	return all, nil
+	open, err := readTransactions(d.Store, transactions)
+	if err != nil {
+		return nil, err
+	}
+	sent = slices.DeleteFunc(sent, func(m cashier.Payment) bool {
+		return slices.ContainsFunc(open, func(t *transaction) bool { return slices.Contains(t.Hashes, hashOf(m.Ref)) })
+	})
+	return append(received, sent...), p.confirmHeld(d.Store, sent)
+}
+
+// list reads one direction for the comparison. Its cursor is the last block read.
+func (p *Provider) list(ctx context.Context, d *cashier.Desk, dir direction, kind cashier.Kind, final uint64) ([]cashier.Payment, error) {
+	return cashier.ReadPages(d, string(kind), func(cursor string) (cashier.Page[cashier.Payment], error) {
+		first := p.firstBlock
+		if read, err := strconv.ParseUint(cursor, 10, 64); err == nil {
+			first = read + 1
+		}
+		if first > final {
+			return cashier.Page[cashier.Payment]{Cursor: cursor, Last: true}, nil
+		}
+		found, upTo, err := p.readRange(ctx, dir, first, final)
+		page := cashier.Page[cashier.Payment]{Cursor: fmt.Sprint(upTo), Last: upTo == final}
+		for _, t := range found {
+			page.Rows = append(page.Rows, p.payment(kind, t))
+		}
+		return page, err
+	})
 }

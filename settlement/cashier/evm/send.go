@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"math/big"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/joulecloud/joule/settlement/cashier"
@@ -20,7 +19,7 @@ const (
 	transactions cashier.Table[*transaction] = "chain: transactions" // that aren't final
 )
 
-// transaction is what the wallet does with one nonce. Only its fees ever change.
+// transaction is what the wallet does with one nonce. Only its fees and its gas limit ever change.
 type transaction struct {
 	Nonce, Gas uint64
 	Input      data
@@ -31,6 +30,10 @@ type transaction struct {
 	Signed   data
 	SignedAt time.Time
 	Hashes   []string // of every version that was signed; any one may be mined
+
+	After   uint64    `json:",omitzero"` // a block that was final when it was first signed; 0: unknown
+	UsedBy  uint64    `json:",omitzero"` // a final block by which its nonce was used, though the node shows no transfer
+	Missing time.Time `json:",omitzero"` // since when that is so
 }
 
 func (t *transaction) key() string { return fmt.Sprintf("%020d", t.Nonce) }
@@ -38,9 +41,9 @@ func (t *transaction) key() string { return fmt.Sprintf("%020d", t.Nonce) }
 // fees are in wei for one gas.
 type fees struct{ Tip, Cap uint64 }
 
-func openTransactions(store *cashier.Store) (open []*transaction, _ error) {
+func readTransactions(store *cashier.Store, table cashier.Table[*transaction]) (open []*transaction, _ error) {
 	err := store.Do(func(tx *cashier.Tx) {
-		for _, t := range transactions.All(tx) {
+		for _, t := range table.All(tx) {
 			open = append(open, t)
 		}
 	})
@@ -49,12 +52,20 @@ func openTransactions(store *cashier.Store) (open []*transaction, _ error) {
 
 // Pay implements cashier.Payer.
 func (p *Provider) Pay(ctx context.Context, d *cashier.Desk, payouts []*cashier.Item) error {
-	open, err := openTransactions(d.Store)
-	if err != nil || len(open)+len(payouts) == 0 {
+	open, err := readTransactions(d.Store, transactions)
+	if err != nil {
+		return err
+	}
+	doubtful, err := readTransactions(d.Store, unexplained)
+	if err != nil || len(open)+len(doubtful)+len(payouts) == 0 {
 		return err
 	}
 	final, err := p.connect(ctx, d.Store)
 	if err != nil {
+		return err
+	}
+	found, err := p.askAgain(ctx, d.Store, doubtful, final)
+	if err != nil || found { // a payout that a person has retried may be among those found
 		return err
 	}
 	mined, err := p.node.nonce(ctx, p.wallet.address, "latest")
@@ -64,22 +75,33 @@ func (p *Provider) Pay(ctx context.Context, d *cashier.Desk, payouts []*cashier.
 	n, _ := slices.BinarySearchFunc(open, mined, func(t *transaction, nonce uint64) int { return cmp.Compare(t.Nonce, nonce) })
 	err = p.settle(ctx, d.Store, open[:n], final)
 	for _, t := range open[n:] {
-		if pushErr := p.push(ctx, d.Store, t); pushErr != nil {
-			return errors.Join(err, pushErr)
+		pushErr := p.push(ctx, d.Store, t)
+		err = errors.Join(err, pushErr)
+		if pushErr != nil && !errors.Is(pushErr, errSlow) {
+			return err
 		}
 	}
 	claimed := slices.DeleteFunc(payouts, func(it *cashier.Item) bool { return it.State != cashier.Claimed })
 	if len(claimed) == 0 {
 		return err
 	}
-	return errors.Join(err, p.start(ctx, d.Store, claimed, open[n:], mined))
+	return errors.Join(err, p.start(ctx, d.Store, claimed, open[n:], mined, final))
 }
 
-// marketFees returns fees that leave room for the base fee to double.
-func (p *Provider) marketFees(ctx context.Context) (fees, error) {
+// market is what a transaction has to pay now.
+type market struct {
+	fees        // these leave room for the base fee to double
+	base uint64 // of the latest block
+}
+
+func (p *Provider) marketFees(ctx context.Context) (market, error) {
 	head, err := p.node.block(ctx, "latest")
-	tip, tipErr := ask[quantity](ctx, p.node, "eth_maxPriorityFeePerGas")
-	return fees{Tip: min(uint64(tip), p.maxFee), Cap: min(uint64(2*head.BaseFeePerGas+tip), p.maxFee)}, cmp.Or(err, tipErr)
+	if err != nil {
+		return market{}, err
+	}
+	tip, err := ask[quantity](ctx, p.node, "eth_maxPriorityFeePerGas")
+	offer := fees{Tip: min(uint64(tip), p.maxFee), Cap: min(uint64(2*head.BaseFeePerGas+tip), p.maxFee)}
+	return market{offer, uint64(head.BaseFeePerGas)}, err
 }
 
 // sign stores a new version of a transaction.
@@ -99,39 +121,11 @@ func (p *Provider) sign(tx *cashier.Tx, t *transaction) {
 }
 
 func (p *Provider) broadcast(ctx context.Context, t *transaction) error {
-	if _, err := ask[string](ctx, p.node, "eth_sendRawTransaction", t.Signed); err != nil {
-		return fmt.Errorf("nonce %d of wallet %s: %w", t.Nonce, p.wallet.address, err)
+	_, err := ask[string](ctx, p.node, "eth_sendRawTransaction", t.Signed)
+	if err == nil || says(err, "already known", "alreadyknown", "known transaction", "already imported") {
+		return nil
 	}
-	return nil
-}
-
-// tooCheap reports whether higher fees may get a refused transaction accepted. Nodes word that in many ways.
-func tooCheap(err error) bool {
-	r, ok := errors.AsType[*refusal](err)
-	return ok && !strings.Contains(strings.ToLower(r.Message), "insufficient")
-}
-
-// push sends an unmined transaction again if the node has lost it, and raises its fees if it is stuck.
-func (p *Provider) push(ctx context.Context, store *cashier.Store, t *transaction) error {
-	_, err := ask[struct{}](ctx, p.node, "eth_getTransactionByHash", t.Hashes[len(t.Hashes)-1])
-	if errors.Is(err, errNull) {
-		err = p.broadcast(ctx, t)
-	}
-	if time.Since(t.SignedAt) < p.replaceAfter || err != nil && !tooCheap(err) {
-		return err
-	}
-	market, marketErr := p.marketFees(ctx)
-	if marketErr != nil {
-		return marketErr
-	}
-	raise := func(fee uint64) uint64 { return fee + fee/8 + 1 } // nodes want a tenth more
-	if t.Fees = (fees{Tip: max(raise(t.Fees.Tip), market.Tip), Cap: max(raise(t.Fees.Cap), market.Cap)}); t.Fees.Cap > p.maxFee {
-		return cmp.Or(err, fmt.Errorf("nonce %d is stuck, and chain.max_fee_gwei allows no higher fee", t.Nonce))
-	}
-	if err := store.Do(func(tx *cashier.Tx) { p.sign(tx, t) }); err != nil {
-		return err
-	}
-	return p.broadcast(ctx, t)
+	return fmt.Errorf("nonce %d of wallet %s: %w", t.Nonce, p.wallet.address, err)
 }
 
 // freeNonce returns the nonce for a new transaction. If the wallet has sent some that the store doesn't know,
@@ -162,7 +156,7 @@ func (p *Provider) freeNonce(ctx context.Context, store *cashier.Store, claimed 
 }
 
 // start binds claimed payouts to nonces and sends them, as far as the wallet's coins go.
-func (p *Provider) start(ctx context.Context, store *cashier.Store, claimed []*cashier.Item, unmined []*transaction, mined uint64) error {
+func (p *Provider) start(ctx context.Context, store *cashier.Store, claimed []*cashier.Item, unmined []*transaction, mined, final uint64) error {
 	nonce, nonceErr := p.freeNonce(ctx, store, claimed, mined)
 	funds, fundsErr := p.read(ctx, "balanceOf(address)", word(p.wallet.address[:]))
 	market, err := p.marketFees(ctx)
@@ -175,7 +169,7 @@ func (p *Provider) start(ctx context.Context, store *cashier.Store, claimed []*c
 	claimed, trouble := p.affordable(claimed, funds)
 	batches := slices.Collect(slices.Chunk(claimed, p.batch))
 	for i := 0; i < len(batches) && nonce < mined+unminedMax; i++ {
-		t := &transaction{Nonce: nonce, Fees: market}
+		t := &transaction{Nonce: nonce, Fees: market.fees, After: final}
 		err := p.fill(ctx, t, batches[i])
 		if _, refused := errors.AsType[*refusal](err); refused && len(batches[i]) > 1 { // the token has no multicall, or refuses one payee
 			batches = slices.AppendSeq(batches, slices.Chunk(batches[i], 1))
@@ -214,9 +208,14 @@ func (p *Provider) fill(ctx context.Context, t *transaction, payouts []*cashier.
 	if t.Input, err = p.encodePayouts(payouts); err != nil {
 		return err
 	}
-	gas, err := ask[quantity](ctx, p.node, "eth_estimateGas", p.callOf(t.Input))
-	t.Gas = uint64(gas+gas/4) + spareGas*uint64(len(payouts))
+	_, t.Gas, err = p.estimateGas(ctx, t)
 	return err
+}
+
+// estimateGas returns what a transaction needs now, and a limit with room to spare.
+func (p *Provider) estimateGas(ctx context.Context, t *transaction) (needed, limit uint64, _ error) {
+	gas, err := ask[quantity](ctx, p.node, "eth_estimateGas", p.callOf(t.Input))
+	return uint64(gas), uint64(gas+gas/4) + spareGas*uint64(len(t.Payouts)), err
 }
 
 func (p *Provider) bindAndSend(ctx context.Context, store *cashier.Store, t *transaction) error {

@@ -28,43 +28,48 @@ func (p *Provider) Collect(ctx context.Context, d *cashier.Desk) error {
 	if err := d.Store.Do(func(tx *cashier.Tx) { cursor, _ = cursors.Get(tx, p.name) }); err != nil {
 		return err
 	}
-	payments, cursor, err := p.listFrom(ctx, cursor)
-	if err != nil {
-		return err
+	for {
+		page, err := p.listPage(ctx, cursor)
+		if err != nil {
+			return err
+		}
+		cursor = page.Cursor
+		err = d.Store.Do(func(tx *cashier.Tx) {
+			d.Receive(tx, page.Rows...)
+			cursors.Put(tx, p.name, cursor)
+		})
+		if err != nil || page.Last {
+			return err
+		}
 	}
-	return d.Store.Do(func(tx *cashier.Tx) {
-		d.Receive(tx, payments...)
-		cursors.Put(tx, p.name, cursor)
-	})
 }
 
 // List implements cashier.Provider.
-func (p *Provider) List(ctx context.Context, _ *cashier.Desk, _ time.Time) ([]cashier.Payment, error) {
-	payments, _, err := p.listFrom(ctx, "")
-	return payments, err
+func (p *Provider) List(ctx context.Context, d *cashier.Desk, _ time.Time) ([]cashier.Payment, error) {
+	return cashier.ReadPages(d, "payments", func(cursor string) (cashier.Page[cashier.Payment], error) { return p.listPage(ctx, cursor) })
 }
 
-// listFrom reads pages until one is empty or has no new cursor.
-func (p *Provider) listFrom(ctx context.Context, cursor string) (all []cashier.Payment, next string, _ error) {
-	for {
-		var page struct {
-			Payments []listed
-			Cursor   string
-		}
-		if err := p.run(ctx, request{Action: "list", Cursor: cursor}, &page); err != nil {
-			return nil, "", err
-		}
-		for _, l := range page.Payments {
-			if l.Ref == "" || len(l.Ref) > refBytesMax || l.Kind != cashier.Deposit && l.Kind != cashier.Reversal && l.Kind != cashier.Payout {
-				return nil, "", fmt.Errorf("%s, action list: want a ref of 1 to %d bytes and the kind deposit, reversal or payout, got %.120q and %.40q", p.command, refBytesMax, l.Ref, l.Kind)
-			}
-			all = append(all, p.payment(l))
-		}
-		if len(page.Payments) == 0 || page.Cursor == "" || page.Cursor == cursor {
-			return all, cursor, nil
-		}
-		cursor = page.Cursor
+// listPage reads the page after a cursor. The last one is empty or has no new cursor.
+func (p *Provider) listPage(ctx context.Context, cursor string) (cashier.Page[cashier.Payment], error) {
+	page := cashier.Page[cashier.Payment]{Cursor: cursor}
+	var answer struct {
+		Payments []listed
+		Cursor   string
 	}
+	if err := p.run(ctx, request{Action: "list", Cursor: cursor}, &answer); err != nil {
+		return page, err
+	}
+	for _, l := range answer.Payments {
+		if l.Ref == "" || len(l.Ref) > refBytesMax || l.Kind != cashier.Deposit && l.Kind != cashier.Reversal && l.Kind != cashier.Payout {
+			return page, fmt.Errorf("%s, action list: want a ref of 1 to %d bytes and the kind deposit, reversal or payout, got %.120q and %.40q", p.command, refBytesMax, l.Ref, l.Kind)
+		}
+		page.Rows = append(page.Rows, p.payment(l))
+	}
+	page.Last = len(answer.Payments) == 0 || answer.Cursor == "" || answer.Cursor == cursor
+	if !page.Last {
+		page.Cursor = answer.Cursor
+	}
+	return page, nil
 }
 
 func (p *Provider) payment(l listed) cashier.Payment {

@@ -32,7 +32,7 @@ func (p *Provider) Pay(ctx context.Context, d *cashier.Desk, payouts []*cashier.
 // advance asks what the provider knows of a payout, and pays only one that it has never heard of.
 func (p *Provider) advance(ctx context.Context, d *cashier.Desk, it *cashier.Item) error {
 	mayRun := it.State == cashier.Sent && time.Since(it.Since) < 2*p.timeout // a killed cashier leaves its call running
-	if known, err := p.ask(ctx, d, it, "status"); err != nil || known || mayRun {
+	if known, err := p.ask(ctx, d, it, "status"); err != nil || known || mayRun || it.Blocked != "" {
 		return err
 	}
 	it.Become(cashier.Sent, "")

@@ -18,7 +18,10 @@ import (
 	"github.com/joulecloud/joule/settlement/money"
 )
 
-const outputBytesMax = 16 << 20
+const (
+	outputBytesMax  = 16 << 20
+	exitRateLimited = 75 // EX_TEMPFAIL of sysexits.h
+)
 
 // Config is a block `pay` of the cashier's configuration.
 type Config struct {
@@ -94,7 +97,11 @@ func (p *Provider) run(ctx context.Context, req request, answer any) error {
 	cmd.SysProcAttr, cmd.WaitDelay = &syscall.SysProcAttr{Setpgid: true}, time.Second
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) } // with its children
 	if err := cmd.Run(); err != nil {
-		return fmt.Errorf("%s, action %s: %w: %.300q", p.command, req.Action, cmp.Or(ctx.Err(), err), bytes.TrimSpace(stderr))
+		failure := fmt.Errorf("%s, action %s: %w: %.300q", p.command, req.Action, cmp.Or(ctx.Err(), err), bytes.TrimSpace(stderr))
+		if cmd.ProcessState.ExitCode() == exitRateLimited {
+			return &cashier.RateLimit{Cause: failure}
+		}
+		return failure
 	}
 	if err := json.Unmarshal(stdout, answer); err != nil {
 		return fmt.Errorf("%s, action %s: %w: %.300q", p.command, req.Action, err, bytes.TrimSpace(stdout))

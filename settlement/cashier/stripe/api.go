@@ -27,6 +27,7 @@ func (o object) id() string { return o.ID }
 
 type session struct {
 	object
+	Created       int64  // in Unix seconds
 	AmountTotal   int64  `json:"amount_total"`
 	PaymentStatus string `json:"payment_status"`
 	Metadata      map[string]string
@@ -72,7 +73,11 @@ func (p *Provider) call(ctx context.Context, method, path string, params url.Val
 	if resp.StatusCode != http.StatusOK {
 		var refusal struct{ Error apiError }
 		_ = decoder.Decode(&refusal) // a proxy's page has only its status
-		return fmt.Errorf("stripe: %s: %s: %w", path, resp.Status, refusal.Error)
+		err := fmt.Errorf("stripe: %s: %s: %w", path, resp.Status, refusal.Error)
+		if resp.StatusCode == http.StatusTooManyRequests {
+			return cashier.NewRateLimit(err, resp.Header)
+		}
+		return err
 	}
 	if err := decoder.Decode(answer); err != nil {
 		return fmt.Errorf("stripe: %s: %w", path, err)
@@ -80,21 +85,43 @@ func (p *Provider) call(ctx context.Context, method, path string, params url.Val
 	return nil
 }
 
+// query is a filter for the API's lists.
+type query struct {
+	desk      *cashier.Desk
+	filter    url.Values
+	resumable bool // it is the comparison's
+}
+
 // list returns all pages of a list.
-func list[T interface{ id() string }](ctx context.Context, p *Provider, path string, filter url.Values, expand ...string) (all []T, _ error) {
-	params := url.Values{"limit": {"100"}, "expand[]": expand}
-	maps.Copy(params, filter)
-	for {
-		var page struct {
+func list[T interface{ id() string }](ctx context.Context, p *Provider, path string, q query, expand ...string) ([]T, error) {
+	read := func(cursor string) (cashier.Page[T], error) {
+		params := url.Values{"limit": {"100"}, "expand[]": expand}
+		maps.Copy(params, q.filter)
+		if cursor != "" {
+			params.Set("starting_after", cursor)
+		}
+		var answer struct {
 			Data    []T
 			HasMore bool `json:"has_more"`
 		}
-		if err := p.call(ctx, http.MethodGet, path, params, &page); err != nil {
+		err := cashier.BackOff(ctx, func() error { return p.call(ctx, http.MethodGet, path, params, &answer) })
+		if len(answer.Data) > 0 {
+			cursor = answer.Data[len(answer.Data)-1].id()
+		}
+		return cashier.Page[T]{Rows: answer.Data, Cursor: cursor, Last: !answer.HasMore || len(answer.Data) == 0}, err
+	}
+	if q.resumable {
+		return cashier.ReadPages(q.desk, path, read)
+	}
+	var all []T
+	for cursor := ""; ; {
+		page, err := read(cursor)
+		if err != nil {
 			return nil, err
 		}
-		if all = append(all, page.Data...); !page.HasMore || len(page.Data) == 0 {
+		all, cursor = append(all, page.Rows...), page.Cursor
+		if page.Last {
 			return all, nil
 		}
-		params.Set("starting_after", all[len(all)-1].id())
 	}
 }

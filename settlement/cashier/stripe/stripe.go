@@ -13,6 +13,7 @@ import (
 	"net/url"
 	"regexp"
 	"strings"
+	"time"
 
 	"github.com/joulecloud/joule/settlement/cashier"
 	"github.com/joulecloud/joule/settlement/money"
@@ -25,6 +26,7 @@ type Config struct {
 	Min               string `hcl:"min,optional"`
 	Max               string `hcl:"max,optional"`
 	API               string `hcl:"api,optional"`
+	WithdrawAfter     string `hcl:"withdraw_after,optional"`
 }
 
 // Provider implements cashier.Provider.
@@ -32,6 +34,8 @@ type Provider struct {
 	api, key      string
 	webhookSecret string
 	least, most   int64 // of one payment, in nUSD
+	withdrawAfter time.Duration
+	watch         watch
 }
 
 // New reads a configuration. The provider is usable if s has no fault.
@@ -43,6 +47,10 @@ func New(c *Config, s *cashier.Settings) *Provider {
 		least:         s.Amount("stripe.min", money.USD, cmp.Or(c.Min, "5")),
 		most:          s.Amount("stripe.max", money.USD, cmp.Or(c.Max, "10000")),
 	}
+	wait, err := time.ParseDuration(cmp.Or(c.WithdrawAfter, "0"))
+	s.Want(err == nil && wait >= 0, "stripe.withdraw_after", "a time such as 720h, or 0", c.WithdrawAfter)
+	p.withdrawAfter = wait
+	p.watch.polled = time.Now()
 	s.Want(p.key == "" || strings.HasPrefix(p.key, "sk_") || strings.HasPrefix(p.key, "rk_"), "stripe.key_file", "a file with a key that begins with sk_ or rk_", c.KeyFile)
 	s.Want(p.webhookSecret == "" || strings.HasPrefix(p.webhookSecret, "whsec_"), "stripe.webhook_secret_file", "a file with a secret that begins with whsec_", c.WebhookSecretFile)
 	s.Want(0 < p.least && p.least <= p.most, "stripe.min", "more than 0 and at most max", money.Number(money.USD, p.least))
@@ -74,6 +82,7 @@ func (p *Provider) Checkout(ctx context.Context, books *cashier.Books, customer 
 	if err != nil {
 		return "", err
 	}
+	p.watch.expectEvents()
 	var created struct{ URL string }
 	err = p.call(ctx, http.MethodPost, "checkout/sessions", url.Values{
 		"mode": {"payment"}, "success_url": {successURL}, "cancel_url": {cancelURL}, "client_reference_id": {customer},

@@ -81,6 +81,7 @@ func (p *Provider) Webhook(d *cashier.Desk) http.HandlerFunc {
 	var logged sync.Map
 	return func(w http.ResponseWriter, r *http.Request) {
 		payment, err := p.readEvent(w, r)
+		p.watch.noteEvent(err)
 		if err != nil {
 			if _, known := logged.LoadOrStore(err.Error(), true); !known {
 				d.Log.Warn("webhook refused", "from", r.RemoteAddr, "why", err)
@@ -91,10 +92,7 @@ func (p *Provider) Webhook(d *cashier.Desk) http.HandlerFunc {
 		if payment == "" {
 			return
 		}
-		if err := d.Store.Do(func(tx *cashier.Tx) {
-			events, _ := announced.Get(tx, payment)
-			announced.Put(tx, payment, events+1)
-		}); err != nil {
+		if err := d.Store.Do(func(tx *cashier.Tx) { announce(tx, payment) }); err != nil {
 			d.Log.Error("webhook not stored", "payment", payment, "error", err)
 			http.Error(w, "not stored", http.StatusServiceUnavailable)
 		}
@@ -102,8 +100,21 @@ func (p *Provider) Webhook(d *cashier.Desk) http.HandlerFunc {
 	}
 }
 
-// Collect implements cashier.Provider. A map's order is random, so a payment that fails doesn't starve the others.
+func announce(tx *cashier.Tx, payment string) {
+	events, _ := announced.Get(tx, payment)
+	announced.Put(tx, payment, events+1)
+}
+
+// Collect implements cashier.Provider.
 func (p *Provider) Collect(ctx context.Context, d *cashier.Desk) error {
+	pollErr := p.pollIfDue(ctx, d)
+	lookUpErr := p.lookUpAnnounced(ctx, d)
+	return errors.Join(pollErr, lookUpErr, p.watch.trouble())
+}
+
+// lookUpAnnounced reads the payments that events have named. A map's order is random, so a payment that fails
+// doesn't starve the others.
+func (p *Provider) lookUpAnnounced(ctx context.Context, d *cashier.Desk) error {
 	due := map[string]int{}
 	err := d.Store.Do(func(tx *cashier.Tx) {
 		for payment, events := range announced.All(tx) {
@@ -124,7 +135,7 @@ func (p *Provider) Collect(ctx context.Context, d *cashier.Desk) error {
 }
 
 func (p *Provider) lookUp(ctx context.Context, d *cashier.Desk, payment string, events int) error {
-	found, err := p.payments(ctx, d, url.Values{"payment_intent": {payment}})
+	found, err := p.payments(ctx, query{desk: d, filter: url.Values{"payment_intent": {payment}}})
 	if refusal, ok := errors.AsType[apiError](err); ok && refusal.Code == "resource_missing" {
 		d.Log.Warn("webhook about a payment that the key's account doesn't have", "payment", payment)
 	} else if err != nil {
