@@ -47,7 +47,7 @@ func (c *Config) backupSchedule() (*schedule.Schedule, error) {
 	if err != nil || every < time.Minute || every > 366*24*time.Hour {
 		fault("every: want a duration from 1m to a year, such as 24h, got %q", b.Every)
 	}
-	s := &schedule.Schedule{Server: c.Name, Every: every, Keep: *cmp.Or(b.Keep, new(7)), Store: schedule.Dir{Path: b.Dir, Server: c.Name}}
+	s := &schedule.Schedule{Server: c.Name, Every: every, Keep: *cmp.Or(b.Keep, new(7)), Store: schedule.Dir{Path: b.Dir, Server: c.Name, Memory: filepath.Join(c.DataDir, "backup-dir")}}
 	if s.Keep < 1 {
 		fault("keep: want at least 1, got %d", s.Keep)
 	}

@@ -49,8 +49,8 @@ func (c *Config) history() (node.History, error) {
 		bucket.ContentType, h.Archive = "application/zstd", bucket
 	case !filepath.IsAbs(b.Dir) || filepath.IsLocal(inData):
 		fault("dir: want an absolute path outside data_dir, got %q", b.Dir)
-	default:
-		h.Archive = schedule.Dir{Path: b.Dir} // no Server: names may repeat, and two writers must never share a file
+	default: // no Server: names may repeat, and two writers must never share a file
+		h.Archive = schedule.Dir{Path: b.Dir, Memory: filepath.Join(c.DataDir, "history-dir")}
 	}
 	if c.tuneHistory != nil {
 		c.tuneHistory(&h)

@@ -81,6 +81,9 @@ func (j *Journal) MoveToArchive(ctx context.Context, before ledger.Time) (moved 
 			continue
 		}
 		if err == nil {
+			err = j.probePrevious(ctx)
+		}
+		if err == nil {
 			err = j.move(ctx, seg, meta)
 		}
 		if err != nil {
@@ -89,6 +92,25 @@ func (j *Journal) MoveToArchive(ctx context.Context, before ledger.Time) (moved 
 		moved++
 	}
 	return moved, nil
+}
+
+// probePrevious checks that the archive has the segment that was moved last. An archive without it is
+// another one, such as the bare mount point of the right one.
+func (j *Journal) probePrevious(ctx context.Context) error {
+	for i := j.archived - 1; i >= 0; i-- {
+		seg, _, ok := j.packable(i)
+		if !ok {
+			continue
+		}
+		stub, err := j.fs.stub(seg.path)
+		if err != nil {
+			return err
+		}
+		if stub != nil {
+			return j.fs.probe(ctx, seg.path, stub)
+		}
+	}
+	return nil
 }
 
 // move replaces a segment with its stub, once its blocks are checked and the archive has

@@ -268,6 +268,21 @@ func TestBadArchiveIsNeverBelieved(t *testing.T) {
 	}
 }
 
+func TestNothingMovesToAnArchiveThatLacksEarlierFiles(t *testing.T) {
+	t.Parallel()
+	_, encoded := journal.NewChain(2 * crashBlocks)
+	archive, disk := newShelf(), faultfs.New()
+	j := filled(t, "/journal", onDisk(disk, archive), encoded[:crashBlocks])
+	noError(t, packAll(t.Context(), j), j.Close())
+	bare := newShelf()
+	j = filled(t, "/journal", onDisk(disk, bare), encoded)
+	if err := packAll(t.Context(), j); !errors.Is(err, journal.ErrArchive) || len(bare.files) > 0 {
+		t.Errorf("got %v and %d files", err, len(bare.files))
+	}
+	bare.files = archive.files
+	noError(t, packAll(t.Context(), j))
+}
+
 func TestDamagedPackedFiles(t *testing.T) {
 	t.Parallel()
 	const path = "/journal/journal-00000000000000000001.jl"

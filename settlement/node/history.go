@@ -31,7 +31,7 @@ func (c *Config) journalOptions() journal.Options {
 
 // runPack compresses the journal's full files and moves old ones to the archive. A failure loses
 // nothing, so the server goes on and tries again.
-func (n *Node) runPack(ctx context.Context, every, keep time.Duration) {
+func (n *Node) runPack(ctx context.Context, every time.Duration, h History) {
 	var probed time.Time
 	for {
 		select {
@@ -39,23 +39,35 @@ func (n *Node) runPack(ctx context.Context, every, keep time.Duration) {
 			return
 		case <-time.After(every):
 		}
-		err := errors.Join(n.machine.journal.Compress(ctx), n.moveToArchive(ctx, keep))
-		if err == nil && time.Since(probed) >= probeEvery {
-			if err = n.machine.journal.ProbeArchive(ctx); err == nil {
+		compressErr := n.machine.journal.Compress(ctx)
+		var probeErr error
+		if time.Since(probed) >= probeEvery {
+			probeErr = n.machine.journal.ProbeArchive(ctx)
+			if probeErr == nil {
 				probed = time.Now()
 			}
 		}
-		if n.packErr.Store(&err); err != nil && ctx.Err() == nil {
+		moveErr := n.moveToArchive(ctx, h, probeErr == nil)
+		err := errors.Join(compressErr, probeErr, moveErr)
+		n.packErr.Store(&err)
+		if err != nil && ctx.Err() == nil {
 			n.log.LogAttrs(ctx, slog.LevelError, "storing old history fails", slog.Any("error", err))
 		}
 	}
 }
 
-func (n *Node) moveToArchive(ctx context.Context, keep time.Duration) error {
-	if keep == 0 {
+// moveToArchive also lets a directory mark itself, long before the first file is due. That needs it to be
+// whole, or the mark could land in a bare mount point.
+func (n *Node) moveToArchive(ctx context.Context, h History, whole bool) error {
+	if h.Keep == 0 {
 		return nil
 	}
-	before := n.Status().LedgerTime - ledger.Time(keep.Milliseconds())
+	if dir, ok := h.Archive.(interface{ Check() error }); ok && whole {
+		if err := dir.Check(); err != nil {
+			return err
+		}
+	}
+	before := n.Status().LedgerTime - ledger.Time(h.Keep.Milliseconds())
 	moved, err := n.machine.journal.MoveToArchive(ctx, before)
 	if moved > 0 {
 		n.log.LogAttrs(ctx, slog.LevelInfo, "moved old history to the archive", slog.Int("files", moved))

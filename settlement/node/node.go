@@ -156,7 +156,7 @@ func Open(cfg Config, log *slog.Logger) (*Node, error) {
 	n.done.Go(func() { n.runTicks(n.closing) })
 	n.done.Go(func() { n.runFlush(n.closing) })
 	n.done.Go(func() { n.runVerify(n.closing, cfg.VerifyAfter) })
-	n.done.Go(func() { n.runPack(n.closing, cmp.Or(cfg.History.PackEvery, time.Minute), cfg.History.Keep) })
+	n.done.Go(func() { n.runPack(n.closing, cmp.Or(cfg.History.PackEvery, time.Minute), cfg.History) })
 	n.done.Go(func() { n.hashIdle(n.closing) })
 	return n, nil
 }

@@ -18,10 +18,7 @@ func (d Dir) OpenRange(_ context.Context, name string, offset, length int64) (io
 	if err != nil {
 		return nil, err
 	}
-	return struct {
-		io.Reader
-		io.Closer
-	}{io.NewSectionReader(f, offset, length), f}, nil
+	return readCloser{io.NewSectionReader(f, offset, length), f}, nil
 }
 
 // OpenRange reads a part of an object. With Put, it lets a bucket be the journal's archive.

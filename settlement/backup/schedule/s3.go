@@ -5,9 +5,11 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"net/http"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/rhnvrm/simples3"
@@ -23,12 +25,14 @@ type S3 struct {
 	ContentType              string // "": application/gzip
 	AccessKey                string
 	SecretKey                func() (string, error) // asked for each call, so it can be rotated
+
+	largest atomic.Int64 // the most bytes that one upload has read
 }
 
 const (
-	// Parts begin small to spare memory, and double every thousand because S3 takes only 10,000.
-	firstPartBytes = 5 << 20
-	partsPerSize   = 1000
+	// R2 wants an upload's parts to be of one size, and S3 takes only so many.
+	firstPartBytes = 16 << 20
+	partsMax       = 10_000
 	partTries      = 3
 	abortTimeout   = 5 * time.Second
 )
@@ -36,21 +40,13 @@ const (
 var transport = &http.Transport{Proxy: http.ProxyFromEnvironment, DialContext: keepalive.Dialer().DialContext, DisableCompression: true,
 	TLSHandshakeTimeout: 10 * time.Second, ResponseHeaderTimeout: 5 * time.Minute, IdleConnTimeout: 10 * time.Second}
 
-// withContext gives requests the context that the library doesn't take.
-type withContext struct{ ctx context.Context }
-
-// RoundTrip implements http.RoundTripper.
-func (t withContext) RoundTrip(r *http.Request) (*http.Response, error) {
-	return transport.RoundTrip(r.WithContext(t.ctx))
-}
-
 func (s *S3) client(ctx context.Context) (*simples3.S3, error) {
 	secret, err := s.SecretKey()
 	if err != nil {
 		return nil, err
 	}
 	noRedirects := func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
-	return simples3.New(s.Region, s.AccessKey, secret).SetEndpoint(s.Endpoint).SetClient(&http.Client{Transport: withContext{ctx}, CheckRedirect: noRedirects}), nil
+	return simples3.New(s.Region, s.AccessKey, secret).SetEndpoint(s.Endpoint).SetClient(&http.Client{Transport: &exchange{ctx: ctx, region: s.Region, accessKey: s.AccessKey, secret: secret}, CheckRedirect: noRedirects}), nil
 }
 
 // Put implements Store. It sends the parts itself, since the library would read all of r into memory.
@@ -63,7 +59,7 @@ func (s *S3) Put(ctx context.Context, name string, r io.Reader) error {
 	if err != nil {
 		return err
 	}
-	parts, err := sendParts(c, simples3.UploadPartInput{Bucket: s.Bucket, ObjectKey: s.Prefix + name, UploadID: upload.UploadID}, r)
+	parts, err := s.sendParts(c, simples3.UploadPartInput{Bucket: s.Bucket, ObjectKey: s.Prefix + name, UploadID: upload.UploadID}, r)
 	if err == nil {
 		_, err = c.CompleteMultipartUpload(simples3.CompleteMultipartUploadInput{Bucket: s.Bucket, ObjectKey: s.Prefix + name, UploadID: upload.UploadID, Parts: parts})
 	}
@@ -73,12 +69,21 @@ func (s *S3) Put(ctx context.Context, name string, r io.Reader) error {
 	return nil
 }
 
-func sendParts(c *simples3.S3, part simples3.UploadPartInput, r io.Reader) (parts []simples3.CompletedPart, err error) {
+// partBytes leaves room for four times the largest upload so far.
+func (s *S3) partBytes() int64 { return max(firstPartBytes, 4*s.largest.Load()/partsMax) }
+
+func (s *S3) sendParts(c *simples3.S3, part simples3.UploadPartInput, r io.Reader) (parts []simples3.CompletedPart, err error) {
 	var buf bytes.Buffer
+	size := s.partBytes()
+	defer func() { s.largest.Store(max(s.largest.Load(), int64(len(parts))*size)) }()
 	for {
 		buf.Reset()
-		if part.Size, err = buf.ReadFrom(io.LimitReader(r, firstPartBytes<<(len(parts)/partsPerSize))); err != nil || part.Size == 0 {
+		part.Size, err = buf.ReadFrom(io.LimitReader(r, size))
+		if err != nil || part.Size == 0 {
 			return parts, err
+		}
+		if len(parts) == partsMax {
+			return parts, fmt.Errorf("it needs more than %d parts of %d MiB: the next try has larger ones", partsMax, size>>20)
 		}
 		part.PartNumber++
 		var sent simples3.UploadPartOutput

@@ -38,12 +38,15 @@ type Schedule struct {
 	mu   sync.Mutex
 	last time.Time
 	err  error
+	busy time.Time // when the work under way last made progress; zero: there is none
 }
 
 const (
 	retryAfter = 5 * time.Minute
 	// attemptMax ends a transfer that hangs.
 	attemptMax = 12 * time.Hour
+	// stuckAfter without progress, the status shows a failure. A hung mount can't be interrupted.
+	stuckAfter = 5 * time.Minute
 	nameLayout = "20060102T150405Z.backup"
 )
 
@@ -54,13 +57,24 @@ func (s *Schedule) Status() *vitals.Backups {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return &vitals.Backups{Every: s.Every, Last: s.last, Err: s.err}
+	status := &vitals.Backups{Every: s.Every, Last: s.last, Err: s.err}
+	if !s.busy.IsZero() && time.Since(s.busy) > stuckAfter {
+		status.Err = fmt.Errorf("it has made no progress for more than %s: the store may hang", stuckAfter)
+	}
+	return status
+}
+
+func (s *Schedule) noteProgress() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.busy = time.Now()
 }
 
 func (s *Schedule) record(verified time.Time, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.err = err; !verified.IsZero() {
+	s.err, s.busy = err, time.Time{}
+	if !verified.IsZero() {
 		s.last = verified
 	}
 }
@@ -68,6 +82,7 @@ func (s *Schedule) record(verified time.Time, err error) {
 // Run makes backups until ctx ends. It counts the interval from the newest good one in the store,
 // so restarts neither postpone backups nor crowd the older ones out.
 func (s *Schedule) Run(ctx context.Context) {
+	s.noteProgress()
 	last := s.newestVerified(ctx)
 	s.record(last, nil)
 	for next := last.Add(s.Every); ; {
@@ -76,6 +91,7 @@ func (s *Schedule) Run(ctx context.Context) {
 			return
 		case <-time.After(time.Until(next)):
 		}
+		s.noteProgress()
 		made, err := s.backUp(ctx)
 		if ctx.Err() != nil {
 			return
@@ -110,7 +126,7 @@ func (s *Schedule) backUp(ctx context.Context) (made time.Time, _ error) {
 	r, w := io.Pipe()
 	var writing sync.WaitGroup
 	writing.Go(func() { w.CloseWithError(s.Write(ctx, w)) })
-	err := s.Store.Put(ctx, s.name(at), r)
+	err := s.Store.Put(ctx, s.name(at), progressReader{r, s.noteProgress})
 	r.CloseWithError(err)
 	if writing.Wait(); err != nil {
 		return made, fmt.Errorf("write %s: %w", s.name(at), err)
@@ -168,5 +184,5 @@ func (s *Schedule) read(ctx context.Context, at time.Time, check func(io.Reader)
 	}
 	defer func() { _ = r.Close() }()
 	defer context.AfterFunc(ctx, func() { _ = r.Close() })() // a long check must not hold up the server's stop
-	return check(r)
+	return check(progressReader{r, s.noteProgress})
 }

@@ -78,3 +78,21 @@ func TestScheduleKeepsVerifiedBackups(t *testing.T) {
 		run(0, 3*time.Hour, "0200 0306 0506 0606 foreign, last 0606, failing false") // an empty server spares the longer history
 	})
 }
+
+func TestAHungBackupShows(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		hang := make(chan struct{})
+		s := &Schedule{Server: "s1", Every: time.Hour, Keep: 2, Store: Dir{Path: t.TempDir()}, Log: slog.New(slog.DiscardHandler),
+			Write: func(_ context.Context, w io.Writer) error { <-hang; return writeBackup(w, 1) }}
+		go s.Run(t.Context())
+		time.Sleep(stuckAfter + time.Second)
+		if err := s.Status().Err; !strings.Contains(fmt.Sprint(err), "no progress") {
+			t.Errorf("while it hangs: got %v", err)
+		}
+		close(hang)
+		time.Sleep(30 * time.Minute)
+		if status := s.Status(); status.Err != nil || status.Last.IsZero() {
+			t.Errorf("afterwards: got %+v", status)
+		}
+	})
+}

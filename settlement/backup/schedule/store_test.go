@@ -5,7 +5,10 @@ import (
 	"errors"
 	"io"
 	"net/http/httptest"
+	"os"
+	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"testing/iotest"
 
@@ -16,6 +19,25 @@ import (
 )
 
 func TestDir(t *testing.T) { testStore(t, Dir{Path: t.TempDir(), Server: "s1"}) }
+
+func TestDirRefusesABareMountPoint(t *testing.T) {
+	d := Dir{Path: t.TempDir(), Memory: filepath.Join(t.TempDir(), "memory")}
+	mounted := filepath.Join(t.TempDir(), "mounted")
+	if err := errors.Join(d.Check(), os.Rename(d.Path, mounted), os.Mkdir(d.Path, 0o700)); err != nil {
+		t.Fatal(err)
+	}
+	err := d.Put(t.Context(), "a", strings.NewReader("a"))
+	if names, _ := d.List(t.Context()); err == nil || !strings.Contains(err.Error(), "mount missing") || len(names) > 0 {
+		t.Errorf("got %q, %v", names, err)
+	}
+	if err := errors.Join(os.Remove(d.Path), os.Rename(mounted, d.Path), d.Put(t.Context(), "a", strings.NewReader("a"))); err != nil {
+		t.Errorf("with the mount back: %v", err)
+	}
+	d.Path = t.TempDir()
+	if err := d.Put(t.Context(), "a", strings.NewReader("a")); err != nil {
+		t.Errorf("in another directory: %v", err)
+	}
+}
 
 func TestS3(t *testing.T) {
 	server := httptest.NewServer(gofakes3.New(s3mem.New(), gofakes3.WithAutoBucket(true)).Server())

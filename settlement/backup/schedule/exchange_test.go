@@ -1,0 +1,79 @@
+package schedule
+
+import (
+	"bytes"
+	"context"
+	"crypto/md5"
+	"encoding/base64"
+	"errors"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/johannesboyne/gofakes3"
+	"github.com/johannesboyne/gofakes3/backend/s3mem"
+)
+
+func bucketAt(url string) *S3 {
+	return &S3{Endpoint: url, Region: "us-east-1", Bucket: "backups", AccessKey: "id", SecretKey: func() (string, error) { return "secret", nil }}
+}
+
+func TestPartsAreEqualAndHaveSignedChecksums(t *testing.T) {
+	fake := gofakes3.New(s3mem.New(), gofakes3.WithAutoBucket(true)).Server()
+	var sizes []int
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Method == http.MethodPut {
+			body, _ := io.ReadAll(r.Body)
+			sum := md5.Sum(body)
+			if r.Header.Get("Content-MD5") != base64.StdEncoding.EncodeToString(sum[:]) || !strings.Contains(r.Header.Get("Authorization"), "content-md5;") {
+				t.Errorf("a part has the headers %q", r.Header)
+			}
+			sizes, r.Body = append(sizes, len(body)), io.NopCloser(bytes.NewReader(body))
+		}
+		fake.ServeHTTP(w, r)
+	}))
+	defer server.Close()
+	s := bucketAt(server.URL)
+	err := s.Put(t.Context(), "a", bytes.NewReader(make([]byte, 2*firstPartBytes+1)))
+	if err != nil || !slices.Equal(sizes, []int{firstPartBytes, firstPartBytes, 1}) {
+		t.Errorf("got parts of %d, %v", sizes, err)
+	}
+	s.largest.Store(partsMax * firstPartBytes)
+	if got := s.partBytes(); got != 4*firstPartBytes {
+		t.Errorf("after an upload that had too many parts, they have %d bytes", got)
+	}
+}
+
+// The example "PUT Object" of Amazon's "Signature Calculations for the Authorization Header".
+func TestSignatureOfAmazonsExample(t *testing.T) {
+	r := httptest.NewRequest(http.MethodPut, "https://examplebucket.s3.amazonaws.com/test%24file.text", nil)
+	r.Header = http.Header{"Date": {"Fri, 24 May 2013 00:00:00 GMT"}, "X-Amz-Date": {"20130524T000000Z"}, "X-Amz-Storage-Class": {"REDUCED_REDUNDANCY"},
+		"X-Amz-Content-Sha256": {"44ce7dd67c959e0d3524ffac1771dfbba87d2b6b4b4e99e42034a8b803f8b072"}}
+	x := &exchange{region: "us-east-1", accessKey: "id", secret: "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY"}
+	if got := x.authorization(r); !strings.HasSuffix(got, "Signature=98ad721746da40c64f1a55b78f14c238d841ea1380cd77a1b5971af0ece108bd") {
+		t.Errorf("got %s", got)
+	}
+}
+
+func TestAStalledReadEnds(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		_ = http.NewResponseController(w).Flush()
+		<-r.Context().Done()
+	}))
+	defer server.Close()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	r, err := bucketAt(server.URL).Open(ctx, "a")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = r.Close() }()
+	r.(*watchedBody).patience = time.Millisecond
+	if _, err := io.ReadAll(r); !errors.Is(err, errStalled) {
+		t.Errorf("got %v", err)
+	}
+}
