@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/joulecloud/joule/internal/pending"
 )
 
 // The first byte of a connection, inside TLS where there is TLS, says what it
@@ -23,8 +25,8 @@ const (
 	muxPeer  byte = 'P'
 )
 
-// muxPending is how many connections may be in their handshake at once; more
-// are closed.
+// muxPending is how many connections may be in their handshake at once; beyond that
+// the oldest are closed.
 const muxPending = 512
 
 // Mux shares one address between Raft and a second protocol of the same
@@ -38,7 +40,7 @@ type Mux struct {
 	tls       *tls.Config // nil: plain TCP
 	raft      muxSide
 	peer      muxSide
-	pending   chan struct{}
+	pending   *pending.Room
 	closing   chan struct{}
 	once      sync.Once
 	done      sync.WaitGroup
@@ -66,7 +68,7 @@ func ListenMux(bind, advertise string, tlsConf *tls.Config) (*Mux, error) {
 	}
 	m := &Mux{
 		listener: l, advertise: l.Addr(), tls: tlsConf,
-		pending: make(chan struct{}, muxPending), closing: make(chan struct{}),
+		pending: pending.NewRoom(muxPending), closing: make(chan struct{}),
 		conns: map[net.Conn]struct{}{}, named: map[string]bool{},
 	}
 	if advertise != "" {
@@ -145,15 +147,11 @@ func (m *Mux) accept() {
 			}
 			continue
 		}
-		select {
-		case m.pending <- struct{}{}:
-			m.done.Go(func() {
-				defer func() { <-m.pending }()
-				m.sort(conn)
-			})
-		default:
-			conn.Close()
-		}
+		leave := m.pending.Enter(conn.RemoteAddr().String(), func() { _ = conn.Close() })
+		m.done.Go(func() {
+			defer leave()
+			m.sort(conn)
+		})
 	}
 }
 

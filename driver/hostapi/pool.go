@@ -6,10 +6,11 @@ import (
 	"net/netip"
 	"net/url"
 	"path"
-	"regexp"
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/joulecloud/joule/internal/pattern"
 )
 
 // Pool is a job's pool block, which makes a task a member of its group's pool. One
@@ -116,8 +117,8 @@ func (p *Pool) Validate() error {
 	if f := p.ReadyFile; f != "" && (!path.IsAbs(f) || path.Clean(f) != f || f == "/" || strings.ContainsRune(f, 0)) {
 		bad("ready_file: must be the absolute path of a file in the task, such as \"/alloc/ready\" (got %q)", f)
 	}
-	if _, err := regexp.Compile(p.ReadyLog); err != nil {
-		bad("ready_log: must be a regular expression (got %q): %w", p.ReadyLog, err)
+	if _, err := pattern.Compile(p.ReadyLog); err != nil {
+		bad("ready_log: must be a regular expression (got %.200q): %w", p.ReadyLog, err)
 	}
 	switch p.Fence {
 	case "", FenceContinue, FenceStrict:

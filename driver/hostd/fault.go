@@ -114,7 +114,7 @@ func decodeHCL(path string, src []byte, into any) (faults Faults, parsed bool) {
 			if attr := attributes[d.Subject.Start.Line]; attr != nil {
 				fault.Field = attr.Name
 				if value := attr.Expr.Range(); d.Summary != unsupported {
-					fault.Problem += fmt.Sprintf(" (got %s)", value.SliceBytes(src))
+					fault.Problem += fmt.Sprintf(" (got %.200s)", value.SliceBytes(src))
 				}
 			}
 			if block := blocks[d.Subject.Start.Line]; block != nil {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/joulecloud/joule/driver/hostapi"
 	"github.com/joulecloud/joule/driver/machine"
+	"github.com/joulecloud/joule/internal/pending"
 )
 
 const (
@@ -57,7 +58,7 @@ func (d *daemon) listen() (*server, error) {
 		path: path,
 		l:    l,
 		http: &http.Server{
-			Handler:           d.handler(),
+			Handler:           pending.BodyDeadline(http.MaxBytesHandler(d.handler(), requestBytesMax), time.Minute),
 			ReadHeaderTimeout: 10 * time.Second,
 			BaseContext:       func(net.Listener) context.Context { return d.ctx },
 		},
@@ -205,6 +206,9 @@ func (d *daemon) handler() http.Handler {
 	handle("GET /v1/host", func(r *http.Request) (any, error) { return d.info(r.Context()), nil })
 	return mux
 }
+
+// requestBytesMax is well above the largest task that Nomad passes to a plugin.
+const requestBytesMax = 32 << 20
 
 func decode[T any](r *http.Request) (*T, error) {
 	v := new(T)

@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/joulecloud/joule/internal/pending"
 	"github.com/joulecloud/joule/settlement/access"
 	"github.com/joulecloud/joule/settlement/frames"
 	"github.com/joulecloud/joule/settlement/leader/failover"
@@ -129,7 +130,7 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 		return fmt.Errorf("listen: %w", err)
 	}
 	hs := &http.Server{
-		Handler:           cfg.withDashboard(ctx, p.server.Handler(), log),
+		Handler:           pending.BodyDeadline(cfg.withDashboard(ctx, p.server.Handler(), log), server.BodyTimeout),
 		Protocols:         new(http.Protocols),
 		ReadHeaderTimeout: 10 * time.Second,
 		IdleTimeout:       2 * time.Minute,

@@ -52,8 +52,11 @@ func (u *upload) begin() bool {
 		return false
 	}
 	u.since = time.Now()
-	if u.timed {
+	switch {
+	case u.timed:
 		_ = u.control.SetReadDeadline(u.since.Add(u.stall))
+	case !u.multiplexed: // a stream may pause for as long as it likes
+		_ = u.control.SetReadDeadline(time.Time{})
 	}
 	return true
 }

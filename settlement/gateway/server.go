@@ -7,17 +7,32 @@ import (
 	"net"
 	"net/http"
 	"time"
+
+	"github.com/joulecloud/joule/internal/pending"
 )
 
 // NewServer returns the server that users come to. Give it listeners, or TLS.
 func NewServer(l Limits, h http.Handler, log *slog.Logger) *http.Server {
-	s := &http.Server{Handler: h, Protocols: new(http.Protocols), MaxHeaderBytes: l.HeaderBytes, ReadHeaderTimeout: l.HeaderTime, IdleTimeout: l.Idle,
+	s := &http.Server{Handler: withBodyDeadline(h, l.Stall), Protocols: new(http.Protocols), MaxHeaderBytes: l.HeaderBytes, ReadHeaderTimeout: l.HeaderTime, IdleTimeout: l.Idle,
 		HTTP2: &http.HTTP2Config{WriteByteTimeout: l.Stall}, ConnContext: probeByTCP,
 		ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelDebug)} // clients' errors aren't the operator's
 	s.Protocols.SetHTTP1(true)
 	s.Protocols.SetHTTP2(true)
 	s.Protocols.SetUnencryptedHTTP2(true)
 	return s
+}
+
+// withBodyDeadline ends an HTTP/1 connection whose request was answered here, and whose body doesn't come.
+// An upload to a task sets its own deadlines.
+func withBodyDeadline(h http.Handler, stall time.Duration) http.Handler {
+	limited := pending.BodyDeadline(h, stall)
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.ProtoMajor == 1 {
+			limited.ServeHTTP(w, r)
+			return
+		}
+		h.ServeHTTP(w, r)
+	})
 }
 
 // probeByTCP has the kernel notice within 30 seconds that a silent client is gone. HTTP/2's

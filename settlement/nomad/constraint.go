@@ -2,12 +2,13 @@ package nomad
 
 import (
 	"cmp"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/hashicorp/nomad/api"
+
+	"github.com/joulecloud/joule/internal/pattern"
 )
 
 const (
@@ -62,8 +63,8 @@ func operator(name, operand string) func(value string, set bool) bool {
 	case "<", "<=", ">", ">=":
 		return ifSet(func(v string) bool { return strings.Contains(name, relation(v, operand)) })
 	case api.ConstraintRegex:
-		if pattern, err := regexp.Compile(operand); err == nil {
-			return ifSet(pattern.MatchString)
+		if re, err := pattern.Compile(operand); err == nil {
+			return ifSet(re.MatchString)
 		}
 	case api.ConstraintSetContains, api.ConstraintSetContainsAll, api.ConstraintSetContainsAny:
 		wanted := setOf(operand)

@@ -3,20 +3,14 @@ package server
 import (
 	"context"
 	"math"
-	"net/http"
-	"strconv"
 	"sync"
 	"time"
-
-	"connectrpc.com/connect"
-
-	"github.com/joulecloud/joule/settlement/api/joule/v1/joulev1connect"
 )
 
 // Limits bound what clients together and each of them may ask at once. What is
-// beyond a limit is refused before it is read, with a hint when to try again,
-// so that neither memory nor the queue in front of the replicated log grows. A
-// client is a token, or an address where no token is needed.
+// beyond a limit is refused with a hint when to try again, so that neither
+// memory nor the queue in front of the replicated log grows. A client is a
+// token, or an address where no token is needed.
 type Limits struct {
 	Requests       int   // calls that run at once
 	ClientRequests int   // of one client
@@ -89,6 +83,7 @@ type work struct {
 	exempt  bool // from the limit on the rate
 	reads   bool
 	session bool
+	unknown bool // its token is missing or not known, so it gets none of the places that all share
 }
 
 // start takes a call's share, or says why not. done gives it back.
@@ -108,7 +103,7 @@ func (l *limiter) start(w work) (done func(), err error) {
 		return func() { l.end(func() { l.sessions--; c.sessions-- }) }, nil
 	}
 	switch {
-	case l.requests >= l.limits.Requests:
+	case !w.unknown && l.requests >= l.limits.Requests:
 		return nil, overloaded(retryBusy, "this server is busy with %d calls", l.requests)
 	case c.requests >= l.limits.ClientRequests:
 		return nil, overloaded(retryBusy, "%s has %d calls under way, at most %d", w.key, c.requests, l.limits.ClientRequests)
@@ -124,9 +119,12 @@ func (l *limiter) start(w work) (done func(), err error) {
 	if !w.exempt {
 		c.tokens--
 	}
+	c.requests++
+	if w.unknown {
+		return func() { l.end(func() { c.requests-- }) }, nil
+	}
 	l.requests++
 	l.most = max(l.most, l.requests)
-	c.requests++
 	if w.reads {
 		l.reads++
 		c.reads++
@@ -206,39 +204,6 @@ func (l *limiter) startBatch(bytes int) (done func(), err error) {
 	}
 	l.batches += n
 	return func() { l.end(func() { l.batches -= n }) }, nil
-}
-
-// limited lets a call through to next once it has its share, with who makes it
-// in the context. A call's body is read only then.
-func (s *Server) limited(next http.Handler) http.Handler {
-	refusals := connect.NewErrorWriter()
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		c := s.identify(r)
-		session := r.URL.Path == joulev1connect.HostServiceSessionProcedure
-		if session {
-			c.control = http.NewResponseController(w)
-		}
-		done, err := s.limiter.start(work{key: c.key, exempt: c.exempt, reads: rules[r.URL.Path].reads, session: session})
-		if err != nil {
-			err = connectError(r.Context(), s.log, err)
-			if after := retryAfter(err); after > 0 {
-				w.Header().Set("Retry-After", strconv.Itoa(int(math.Ceil(after.Seconds()))))
-			}
-			if !refusals.IsSupported(r) {
-				http.Error(w, err.Error(), http.StatusTooManyRequests)
-				return
-			}
-			if werr := refusals.Write(w, r, err); werr != nil {
-				s.log.DebugContext(r.Context(), "a refusal could not be written", "error", werr)
-			}
-			return
-		}
-		defer done()
-		if r.Header.Get(headerConsistency) != "stale" || !rules[r.URL.Path].reads {
-			c = s.reidentify(r.Context(), c)
-		}
-		next.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), callerKey{}, c)))
-	})
 }
 
 // pace keeps a session's heartbeats apart: a host that floods waits, and HTTP/2

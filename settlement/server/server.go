@@ -13,6 +13,7 @@ import (
 
 	"connectrpc.com/connect"
 
+	"github.com/joulecloud/joule/internal/pending"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/api/joule/v1/joulev1connect"
 	"github.com/joulecloud/joule/settlement/courier"
@@ -132,6 +133,8 @@ type Server struct {
 	allocs   Allocations
 	tokens   Tokens
 	limiter  *limiter
+	arriving *pending.Room // calls whose bodies are being read
+	greeting *pending.Room // sessions before their proof
 	sessions *sessions
 	away     turnedAway
 	gateways gateways
@@ -150,7 +153,9 @@ type Server struct {
 // New returns a server; Handler gives what to serve.
 func New(cfg Config, n Node, h History, a Allocations, log *slog.Logger) *Server {
 	s := &Server{cfg: cfg, node: n, history: h, allocs: a, tokens: cfg.Tokens,
-		limiter: newLimiter(cfg.Limits, time.Now), sessions: newSessions(), gateways: newGateways(), closing: make(chan struct{}), now: time.Now, log: log}
+		limiter:  newLimiter(cfg.Limits, time.Now),
+		arriving: pending.NewRoom(cfg.Limits.Requests), greeting: pending.NewRoom(cfg.Limits.Sessions),
+		sessions: newSessions(), gateways: newGateways(), closing: make(chan struct{}), now: time.Now, log: log}
 	s.overview = overview.New(s.overviewSources())
 	return s
 }

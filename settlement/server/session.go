@@ -36,6 +36,8 @@ type httpStream struct {
 
 // session is one authenticated host on this server.
 type session struct {
+	release func() // gives its share of the server back
+
 	host    ledger.Host
 	process process
 	cancel  context.CancelFunc
@@ -188,6 +190,7 @@ func (s *Server) runSession(ctx context.Context, st stream) error {
 	if err != nil {
 		return err
 	}
+	defer sess.release()
 	defer sess.end()
 	defer s.sessions.remove(sess)
 	if err = s.welcome(ctx, sess); err == nil {
@@ -200,8 +203,18 @@ func (s *Server) runSession(ctx context.Context, st stream) error {
 // openSession authenticates a host and registers its session.
 func (s *Server) openSession(ctx context.Context, st stream, cancel context.CancelFunc) (_ *session, err error) {
 	name, sess := "", &session{cancel: cancel, stream: st, pace: pace{every: time.Second / time.Duration(s.cfg.Limits.BeatsPerSecond)}}
-	if sess.host, sess.process, err = s.handshake(ctx, st, &name); err == nil {
+	addr := callerOf(ctx).addr
+	leave := s.greeting.Enter(addr, cancel)
+	sess.host, sess.process, err = s.handshake(ctx, st, &name)
+	leave()
+	if err == nil {
+		sess.release, err = s.limiter.start(work{key: "address " + addr, session: true})
+	}
+	if err == nil {
 		err = s.sessions.add(sess, livelyFor(s.cfg.Heartbeat))
+		if err != nil {
+			sess.release()
+		}
 	}
 	if _, known := classify(err); err != nil && known {
 		s.away.note(ctx, s.log, time.Now(), name, reasonOf(err), err)

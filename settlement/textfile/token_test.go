@@ -30,3 +30,16 @@ func TestTokenAsPeoplePasteIt(t *testing.T) {
 		}
 	}
 }
+
+func TestTheSearchForATokenIsBounded(t *testing.T) {
+	type secret struct{ Secret string }
+	token := FormatToken(secret{"s"})
+	for before, want := range map[string]bool{
+		strings.Repeat("eyJ_", tokenStartsMax-1): true, strings.Repeat("eyJ_", tokenStartsMax): false,
+		strings.Repeat(" ", tokenTextMax-len(token)): true, strings.Repeat(" ", tokenTextMax): false,
+	} {
+		if _, found := FindToken[secret](before + token); found != want {
+			t.Errorf("after %d bytes such as %.8q: found is %v", len(before), before, found)
+		}
+	}
+}

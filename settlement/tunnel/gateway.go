@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/yamux"
+
+	"github.com/joulecloud/joule/internal/pending"
 )
 
 // uplinksMax bounds one host's connections. Each relay has two, a replaced relay lives on
@@ -34,7 +36,7 @@ var ErrNotConnected = errors.New("the host isn't connected to this gateway")
 type Gateway struct {
 	tls        *tls.Config
 	known      func(ed25519.PublicKey) bool
-	handshakes chan struct{}
+	handshakes *pending.Room
 	windows    *budget    // shared by all streams
 	answer     func(Call) // see AnswerCalls
 
@@ -51,7 +53,7 @@ func NewGateway(key ed25519.PrivateKey, known func(ed25519.PublicKey) bool) (*Ga
 	if err != nil {
 		return nil, err
 	}
-	return &Gateway{tls: cfg, known: known, handshakes: make(chan struct{}, handshakesMax), windows: newBudget(gatewayBudget, nil), changed: make(chan struct{}),
+	return &Gateway{tls: cfg, known: known, handshakes: pending.NewRoom(handshakesMax), windows: newBudget(gatewayBudget, nil), changed: make(chan struct{}),
 		hosts: map[[ed25519.PublicKeySize]byte][]*uplink{}}, nil
 }
 
@@ -63,8 +65,12 @@ func (g *Gateway) TLS() *tls.Config { return g.tls }
 func (g *Gateway) Serve(ln net.Listener) error {
 	for {
 		c, err := ln.Accept()
-		if err != nil {
+		if errors.Is(err, net.ErrClosed) {
 			return err
+		}
+		if err != nil { // as when strangers have used up the file descriptors
+			<-time.After(100 * time.Millisecond)
+			continue
 		}
 		g.serving.Go(func() { g.Take(tls.Server(c, g.tls)) })
 	}
@@ -87,12 +93,8 @@ func (g *Gateway) Take(c *tls.Conn) {
 // handshake authenticates a host by its key, tells it whether it is accepted, and registers
 // its connection.
 func (g *Gateway) handshake(c *tls.Conn) (*uplink, ed25519.PublicKey, error) {
-	select {
-	case g.handshakes <- struct{}{}:
-		defer func() { <-g.handshakes }()
-	default:
-		return nil, nil, errors.New("too many connections at once")
-	}
+	leave := g.handshakes.Enter(c.RemoteAddr().String(), func() { _ = c.NetConn().Close() })
+	defer leave()
 	_ = c.SetDeadline(time.Now().Add(handshakeWait))
 	if err := c.Handshake(); err != nil {
 		return nil, nil, err

@@ -22,11 +22,17 @@ type Invitation struct {
 // String returns the invitation as one word.
 func (i *Invitation) String() string { return textfile.FormatToken(i) }
 
+// serversMax bounds the addresses that a machine tries.
+const serversMax = 100
+
 // Parse finds an invitation in a text, also one that a mail program has broken into lines.
 func Parse(text string) (*Invitation, error) {
 	i, _ := textfile.FindToken[Invitation](text)
 	if text = textfile.Trim(text); i.Secret == "" || len(i.Servers) == 0 {
 		return nil, fmt.Errorf("want all that `joule invite` printed, got %d characters that begin with %.12q", len(text), text)
+	}
+	if len(i.Servers) > serversMax {
+		return nil, fmt.Errorf("servers: want at most %d, got %d", serversMax, len(i.Servers))
 	}
 	return &i, nil
 }
