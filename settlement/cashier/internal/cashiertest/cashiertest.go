@@ -59,7 +59,11 @@ func New(t *testing.T) *Office {
 	case err := <-ended:
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { <-ended })
+	t.Cleanup(func() {
+		if err := <-ended; err != nil {
+			t.Error(err)
+		}
+	})
 
 	url := "http://" + cfg.Listen
 	o := &Office{T: t, Operator: Must(client.Dial(url, "")), stop: func() {}}
