@@ -8,14 +8,15 @@ import (
 	"github.com/joulecloud/joule/settlement/ledger"
 )
 
-// olderPeers are servers that don't know ReviseRules until they are upgraded.
+// olderPeers are servers that know no command from lacking on, until they are upgraded.
 type olderPeers struct {
 	Peers
+	lacking  ledger.CommandKind
 	upgraded atomic.Bool
 }
 
 func (p *olderPeers) AllApply(kind uint32) bool {
-	return p.upgraded.Load() || kind < uint32(ledger.KindReviseRules)
+	return p.upgraded.Load() || kind < uint32(p.lacking)
 }
 
 func (*olderPeers) Stopped(uint32) string { return "" }
@@ -23,7 +24,7 @@ func (*olderPeers) Stopped(uint32) string { return "" }
 func (*olderPeers) Clock() (time.Time, bool) { return time.Time{}, false }
 
 func TestRulesAreRevisedOnceEveryServerKnowsThem(t *testing.T) {
-	peers := &olderPeers{}
+	peers := &olderPeers{lacking: ledger.KindReviseRules}
 	n, _ := openWith(t, Config{DataDir: t.TempDir(), Peers: peers})
 	t.Cleanup(func() { _ = n.Close() })
 	submit := func(key string, cmd ledger.Command, want ledger.Code) {
@@ -38,4 +39,22 @@ func TestRulesAreRevisedOnceEveryServerKnowsThem(t *testing.T) {
 	submit("pay", pay, ledger.CodeNotFound) // as the older servers decide
 	peers.upgraded.Store(true)
 	submit("pay", pay, ledger.CodeOK)
+}
+
+func TestKeysAreScopedOnceEveryServerKnowsHow(t *testing.T) {
+	peers := &olderPeers{lacking: ledger.KindSecondRevision}
+	n, _ := openWith(t, Config{DataDir: t.TempDir(), Peers: peers})
+	t.Cleanup(func() { _ = n.Close() })
+	create := func(by, supplier string, want ledger.Code) {
+		t.Helper()
+		order := &ledger.Order{By: by, Role: ledger.RoleOperator, Command: &ledger.CreateSupplier{Name: supplier}}
+		if res, err := n.Submit(t.Context(), ledger.Envelope{Key: "k", Command: order}); err != nil || res.Code != want {
+			t.Errorf("%s: got %+v, %v, want %v", by, res, err, want)
+		}
+	}
+	create("ann", "first", ledger.CodeOK)
+	create("bob", "second", ledger.CodeConflict) // as the older servers decide
+	peers.upgraded.Store(true)
+	create("bob", "second", ledger.CodeOK)
+	create("ann", "first", ledger.CodeOK)
 }

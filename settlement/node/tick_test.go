@@ -68,7 +68,7 @@ func eventually(t *testing.T, n *Node, fatal chan error, is func(*ledger.Ledger)
 // Refusals are forgotten once there are many, and then every hour, without any
 // other command.
 func TestTheLeaderForgetsRefusals(t *testing.T) {
-	n, fatal := openWith(t, Config{DataDir: t.TempDir(), Peers: &olderPeers{}})
+	n, fatal := openWith(t, Config{DataDir: t.TempDir(), Peers: &olderPeers{lacking: ledger.KindReviseRules}})
 	t.Cleanup(func() {
 		if err := n.Close(); err != nil {
 			t.Error(err)

@@ -55,7 +55,7 @@ func runCashier(m *machine) {
 		chown -R joule-cashier: /etc/joule/cashier /etc/joule/cashier.hcl
 		runuser -u joule-cashier -- joule cashier -config /etc/joule/cashier.hcl --check
 		systemctl enable --now joule-cashier`, "is valid")
-	m.run("joule withdraw request 1 --customer joule-test --currency usd --to GB82WEST12345698765432", "requested")
+	m.run("joule withdraw request 1 --customer joule-test --currency usd --to GB82WEST12345698765432,Acme,London,GB", "requested")
 	m.await("joule cashier status", "withdrawal/1 +payout +sent")
 	m.await("stat -c %a /var/spool/joule/*.xml", "^640")
 	m.run("! runuser -u joule-cashier -- ls /etc/joule/server && ! runuser -u joule-server -- ls /etc/joule/cashier", "")
