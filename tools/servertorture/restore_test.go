@@ -2,9 +2,12 @@ package servertorture
 
 import (
 	"context"
+	cryptorand "crypto/rand"
 	"errors"
 	"fmt"
+	"log/slog"
 	"math/rand/v2"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -13,8 +16,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/joulecloud/joule/raftstore"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/api/joule/v1/joulev1connect"
+	"github.com/joulecloud/joule/settlement/backup"
+	"github.com/joulecloud/joule/settlement/ledger"
+	"github.com/joulecloud/joule/settlement/node"
 	"github.com/joulecloud/joule/tools/longtest"
 )
 
@@ -22,10 +29,10 @@ import (
 // which tasks started and ended, a slot moved and a withdrawal was paid.
 func TestTortureRestoreUnderLoad(t *testing.T) {
 	f := newFixture(t)
-	backup := filepath.Join(f.dir, "backup")
-	f.loseHistory(func() { f.joule(0, "operator", "snapshot", "save", backup) }, func() string {
+	file := filepath.Join(f.dir, "backup")
+	f.loseHistory(func() { f.joule(0, "operator", "snapshot", "save", file) }, func() string {
 		f.wipe(0, 1, 2)
-		return f.joule(1, "operator", "snapshot", "restore", backup, "--yes")
+		return f.joule(1, "operator", "snapshot", "restore", file, "--yes")
 	})
 }
 
@@ -47,18 +54,17 @@ func TestTortureRecoverUnderLoad(t *testing.T) {
 func TestTortureRestoreOverASlowLink(t *testing.T) {
 	longtest.Only(t)
 	f := newFixture(t)
-	deposits := f.growHistory(100 << 20)
-	backup := filepath.Join(f.dir, "backup")
-	f.joule(0, "operator", "snapshot", "save", backup)
+	file := filepath.Join(f.dir, "backup")
+	deposits := f.writeLongBackup(file, 100<<20)
 	f.wipe(0, 1, 2)
 	for i := range serverCount {
 		f.must(run(f.lan.in(i, "tc", "qdisc", "add", "dev", "eth0", "root", "tbf", "rate", "16mbit", "burst", "64k", "latency", "200ms")...))
 	}
 	began := time.Now()
-	f.joule((f.leader(t.Context())+1)%serverCount, "operator", "snapshot", "restore", backup, "--yes")
+	f.joule((f.leader(t.Context())+1)%serverCount, "operator", "snapshot", "restore", file, "--yes")
 	t.Logf("%d deposits were restored in %s", deposits, time.Since(began).Round(time.Second))
 	f.until("every server has caught up", func() bool { return f.allVote(t.Context()) })
-	f.same(t.Context(), &load{sum: map[string]int64{namespace: 1_000_000*dollar + deposits}})
+	f.same(t.Context(), &load{sum: map[string]int64{namespace: deposits}})
 	for i := range serverCount {
 		f.must(f.s.died(i))
 	}
@@ -104,29 +110,46 @@ func (f *fixture) wipe(servers ...int) {
 	f.until("every server has a vote", func() bool { return f.allVote(f.t.Context()) })
 }
 
-// growHistory deposits 1 nUSD at a time until the journal has so many bytes.
-func (f *fixture) growHistory(bytes int64) (deposits int64) {
-	const clients, each = 64, 100
-	api := f.s.api(f.leader(f.t.Context()))
-	for ; f.s.journalBytes(0) < bytes; deposits += clients * each {
+// writeLongBackup writes a backup whose journal has so many bytes, of deposits of 1 nUSD. A node
+// in this process makes them much faster than calls to a server would.
+func (f *fixture) writeLongBackup(path string, bytes int64) (deposits int64) {
+	cfg := node.Config{Raft: raftstore.Default(), DataDir: f.t.TempDir()}
+	cfg.Raft.ID, cfg.Raft.Bootstrap, cfg.Raft.Fatal = "old", []raftstore.Peer{{ID: "old"}}, func(err error) { f.t.Error(err) }
+	n, err := node.Open(cfg, slog.New(slog.DiscardHandler))
+	f.must(err)
+	defer func() { f.must(n.Close()) }()
+	f.must(n.WaitLeader(f.t.Context()))
+	submit := func(cmd ledger.Command) {
+		res, err := n.Submit(f.t.Context(), ledger.Envelope{Key: cryptorand.Text(), Command: cmd})
+		if err := errors.Join(err, res.Err()); err != nil {
+			f.t.Error(err)
+		}
+	}
+	submit(&ledger.CreateCustomer{Name: namespace, Namespace: namespace, PayIn: ledger.USD})
+	const together = 2000
+	for ; journalBytes(cfg.DataDir) < bytes && !f.t.Failed(); deposits += together {
 		var wg sync.WaitGroup
-		for c := range int64(clients) {
-			wg.Go(func() {
-				for n := range int64(each) {
-					key := fmt.Sprint("history-", deposits+c*each+n)
-					for range 10 {
-						key += fmt.Sprintf("%016x", rand.Uint64()) // doesn't compress
-					}
-					ask := &joulev1.DepositRequest{Key: key[:60], Customer: namespace, Currency: joulev1.Currency_CURRENCY_USD, Amount: 1, Ref: key}
-					for _, err := api.Deposit(f.t.Context(), ask); err != nil && f.t.Context().Err() == nil; _, err = api.Deposit(f.t.Context(), ask) {
-						pause(f.t.Context(), 50*time.Millisecond)
-					}
-				}
-			})
+		for range together {
+			ref := cryptorand.Text() + cryptorand.Text() + cryptorand.Text() + cryptorand.Text() // hardly compresses
+			wg.Go(func() { submit(&ledger.Deposit{Customer: namespace, Currency: ledger.USD, Amount: 1, Ref: ref}) })
 		}
 		wg.Wait()
 	}
+	file, err := os.Create(path)
+	f.must(err)
+	f.must(errors.Join(n.Backup(f.t.Context(), file, backup.Meta{Server: "old"}), file.Close()))
 	return deposits
+}
+
+// journalBytes is the size of the blocks in a data directory.
+func journalBytes(dir string) (size int64) {
+	files, _ := filepath.Glob(filepath.Join(dir, "journal", "*.jl"))
+	for _, file := range files {
+		if info, err := os.Stat(file); err == nil {
+			size += info.Size()
+		}
+	}
+	return size
 }
 
 // ask repeats a call on any server until it is answered.
@@ -171,7 +194,15 @@ func (f *fixture) loseHistory(keep func(), lose func() string) {
 	f.until("the standby is ready", func() bool { return ask(f, client.GetPool, &joulev1.GetPoolRequest{Job: "job"}).Pool.Ready == 1 })
 
 	keep()
-	ask(f, client.MoveSlot, &joulev1.MoveSlotRequest{Customer: namespace, Job: "job"})
+	f.until("the standby has the slot", func() bool {
+		pool := ask(f, client.GetPool, &joulev1.GetPoolRequest{Job: "job"})
+		if slices.ContainsFunc(pool.Members, func(m *joulev1.PoolMember) bool { return m.Host == successor.name && m.Slot != 0 }) {
+			return true
+		}
+		// A leader that was just elected may refuse.
+		_, _ = f.s.api(1).MoveSlot(ctx, &joulev1.MoveSlotRequest{Customer: namespace, Job: "job", ToLease: uint64(successor.member().lease)})
+		return false
+	})
 	ask(f, client.ConfirmWithdrawal, &joulev1.ConfirmWithdrawalRequest{Key: "confirm", WithdrawalId: paid, Ref: "tx"})
 	lostPayout, tasks := f.requestPayout("lost"), successor.granted()
 	f.until("more tasks have come and gone", func() bool {

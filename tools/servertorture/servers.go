@@ -65,17 +65,6 @@ func (s *servers) name(i int) string { return fmt.Sprint("s", i+1) }
 func (s *servers) data(i int) string { return filepath.Join(s.dir, s.name(i)) }
 func (s *servers) conf(i int) string { return filepath.Join(s.dir, s.name(i)+".hcl") }
 
-// journalBytes is the size of a server's blocks on its disk.
-func (s *servers) journalBytes(i int) (size int64) {
-	files, _ := filepath.Glob(filepath.Join(s.data(i), "journal", "*.jl"))
-	for _, file := range files {
-		if info, err := os.Stat(file); err == nil {
-			size += info.Size()
-		}
-	}
-	return size
-}
-
 // start starts a server that is down. One that ended by itself stays down, for died to report.
 func (s *servers) start(i int) error {
 	if s.procs[i].Running() || s.died(i) != nil {
