@@ -19,6 +19,18 @@ func TestAlertsNameStalledDisksAndFarServers(t *testing.T) {
 		"WARNING server_far: A round trip from s1 to s3 takes 300ms, so commands and failovers are slow.")
 }
 
+func TestAStalledServerKnowsThatAnotherLeads(t *testing.T) {
+	w := newWorld(t)
+	w.peers = []cluster.Peer{{Name: "s1", State: "follower", DiskStalled: time.Minute}, {Name: "s2", State: "candidate"}}
+	if w.o.ledByAnother() {
+		t.Error("a candidate counts as the leader")
+	}
+	w.peers[1].State = "leader"
+	if !w.o.ledByAnother() {
+		t.Error("a stalled server would say that there is no leader")
+	}
+}
+
 func TestAlertNamesAHostWithLongSlotLeases(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)

@@ -24,7 +24,7 @@ const (
 // serverAlerts adds what is wrong between the servers, and returns a summary of them.
 func (o *Overview) serverAlerts(a *alerts) (summary string) {
 	servers, st := about("servers"), o.src.Node.Status()
-	led := st.Leader || st.LeaderAddr != ""
+	led := st.Leader || st.LeaderAddr != "" || o.ledByAnother()
 	if !led {
 		a.add("no_leader", critical, servers, "The servers have no leader, so nothing is booked and no new task starts.",
 			"Start the missing servers: `joule operator raft peers` names them. If most are lost for good, see `joule operator raft recover --help`.")
@@ -62,6 +62,17 @@ func (o *Overview) serverAlerts(a *alerts) (summary string) {
 		return "1 server keeps the books."
 	}
 	return fmt.Sprintf("%d of %d servers agree.", healthy, len(peers))
+}
+
+// ledByAnother reports whether this server's disk has stalled and another server says that it
+// leads. A stalled server doesn't learn of the election from the log.
+func (o *Overview) ledByAnother() bool {
+	if o.src.Cluster == nil {
+		return false
+	}
+	peers := o.src.Cluster.Peers()
+	stalled := slices.ContainsFunc(peers, func(p cluster.Peer) bool { return p.Name == o.src.Server && p.DiskStalled > 0 })
+	return stalled && slices.ContainsFunc(peers, func(p cluster.Peer) bool { return p.State == "leader" })
 }
 
 var certificateNames = map[string]string{
