@@ -43,7 +43,9 @@ func (c *FinesConfig) enforcer() (enforce.Config, error) {
 			errs = append(errs, fmt.Errorf("silence: want a duration of at least %s such as 10m, got %q", silenceMin, c.Silence))
 		}
 		cfg.Rules.Silence, cfg.Rules.LeaderAge = d, d
-		cfg.Interval = min(cfg.Interval, d/10)
+		if d < time.Minute {
+			cfg.Interval = d / 10
+		}
 	}
 	if c.MassShare != "" {
 		ppm, err := money.ParsePPM("mass_share", c.MassShare)
