@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"crypto/ed25519"
+	"fmt"
 	"os"
 	"testing"
 	"time"
@@ -14,6 +15,7 @@ import (
 	"github.com/joulecloud/joule/settlement/client"
 	"github.com/joulecloud/joule/settlement/loopback"
 	"github.com/joulecloud/joule/tools/sampledata"
+	"github.com/joulecloud/joule/tools/testneeds"
 )
 
 // readyTimeout bounds how long a settlement server may take to elect itself.
@@ -58,6 +60,12 @@ func TestScripts(t *testing.T) {
 				env.Setenv(name, addr)
 			}
 			return nil
+		},
+		Condition: func(name string) (bool, error) {
+			if name != "root" {
+				return false, fmt.Errorf("unknown condition %q", name)
+			}
+			return testneeds.WhyNotRoot() == nil, nil
 		},
 		Cmds: map[string]func(ts *testscript.TestScript, neg bool, args []string){"waitserver": waitServer, "waitfor": waitFor, "history": writeHistory},
 	})

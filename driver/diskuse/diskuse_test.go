@@ -88,6 +88,7 @@ func TestEmptyFilesCount(t *testing.T) {
 
 // What was removed takes its room for as long as it is mapped.
 func TestMappedFilesCount(t *testing.T) {
+	testneeds.Root(t)
 	dir := t.TempDir()
 	write(t, dir+"/x", 3*mib)
 	f, err := os.Open(dir + "/x")

@@ -8,6 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/joulecloud/joule/driver/statefile"
+	"github.com/joulecloud/joule/tools/testneeds"
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 )
@@ -64,6 +65,7 @@ func TestHighOwners(t *testing.T) {
 
 // What more users than a kernel maps own is nobody's, and the image runs all the same.
 func TestMoreOwnersThanAKernelMaps(t *testing.T) {
+	testneeds.Root(t)
 	var all blocks
 	for i := range uint32(1000) {
 		all.add(4294000000 + i*highBlock)

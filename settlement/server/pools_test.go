@@ -204,8 +204,15 @@ func TestFailedDrill(t *testing.T) {
 	if want := fmt.Sprintf("its lease L%d has ended", two.lease); err == nil || !strings.Contains(err.Error(), want) {
 		t.Errorf("got %v, want %q", err, want)
 	}
-	r, err := f.api.GetPool(t.Context(), &joulev1.GetPoolRequest{Job: "llm"})
-	if f.ok(err); len(r.Members) != 1 || r.Members[0].LeaseId != one.lease || r.Members[0].State != "active" {
-		t.Errorf("got %v, want the slot back with lease L%d", r.Members, one.lease)
+	// The drill's answer may come before the slot has moved back.
+	for deadline := time.Now().Add(10 * time.Second); ; time.Sleep(20 * time.Millisecond) {
+		r, err := f.api.GetPool(t.Context(), &joulev1.GetPoolRequest{Job: "llm"})
+		f.ok(err)
+		if len(r.Members) == 1 && r.Members[0].LeaseId == one.lease && r.Members[0].State == "active" {
+			return
+		}
+		if time.Now().After(deadline) {
+			t.Fatalf("got %v, want the slot back with lease L%d", r.Members, one.lease)
+		}
 	}
 }

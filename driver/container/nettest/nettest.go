@@ -130,6 +130,7 @@ func (n *Network) ExpectServer(from, addr, want string) {
 // Namespace makes a network namespace that is gone with the test, however it ends.
 func Namespace(t *testing.T) (path string, tid int) {
 	t.Helper()
+	testneeds.Root(t)
 	made, end := make(chan error), make(chan struct{})
 	go func() {
 		runtime.LockOSThread()
