@@ -106,6 +106,12 @@ deb: release-programs $(TOOLS)/nfpm ## make the Debian packages of a supplier's 
 		$(TOOLS)/nfpm -config tools/nfpm/nfpm.yaml -with tools/nfpm/host/nfpm.yaml -target build/joule-host_$(VERSION)_$$ARCH.deb && \
 		$(TOOLS)/nfpm -config tools/nfpm/server/nfpm.yaml -target build/joule-server_$(VERSION)_$$ARCH.deb
 
+PLATFORMS := linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64 windows/arm64
+
+.PHONY: dist
+dist: ## make archives of the joule command for Linux, macOS and Windows, with checksums: build/dist
+	GOTOOLCHAIN=$(RELEASE_GO) GO='$(GO)' LDFLAGS='$(LDFLAGS) -s -w' tools/dist.sh $(VERSION) $(PLATFORMS)
+
 GPU_KIT := build/gpu-kit
 # Its C programs run on Linuxes that are years older than this one.
 OLD_GLIBC := $(CURDIR)/driver/gpukit/oldglibc
@@ -163,7 +169,7 @@ arch: ## check who may import whom, and other rules of structure
 	$(GO) test -count=1 ./cli/archtest
 
 .PHONY: ci
-ci: fmt-check vet lint check-terraform check-generate race test test-interop test-cashier test-terraform test-unprivileged sim ## everything that must pass
+ci: fmt-check vet lint check-terraform check-generate check-platforms apidiff race test test-interop test-cashier test-terraform test-unprivileged sim ## everything that must pass
 
 .PHONY: clean
 clean: ## remove what was built, but for the tools

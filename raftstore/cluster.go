@@ -51,6 +51,11 @@ func (l *leadership) next() <-chan struct{} {
 // then read, then wait.
 func (s *Store) LeadershipChanged() <-chan struct{} { return s.leadership.next() }
 
+// LeaderCh delivers the newest of "became the leader" (true) and "stopped
+// being it" (false) to one reader; a value that was not read is replaced by
+// the next.
+func (s *Store) LeaderCh() <-chan bool { return s.raft.LeaderCh() }
+
 // LeaderTerm returns the Raft term in which this server takes itself for the
 // leader, or 0 if it doesn't.
 func (s *Store) LeaderTerm() uint64 {

@@ -265,6 +265,18 @@ vuln: release-programs $(TOOLS)/govulncheck ## check the packages' programs for 
 	db=$(VULN_DB); $(TOOLS)/govulncheck -db $$db -mode binary $(RELEASE)/nomad | grep -E '^Vulnerability|Found in|Fixed in' || true; \
 		for p in joule joule-shim joule-gpu-probe plugins/nomad-driver-joule; do echo $$p; $(TOOLS)/govulncheck -db $$db -mode binary $(RELEASE)/$$p; done
 
+.PHONY: check-platforms
+check-platforms: ## compile the joule command for macOS and Windows
+	for os in darwin windows; do CGO_ENABLED=0 GOOS=$$os $(GO) build -o /dev/null ./cli/joule; done
+
+$(TOOLS)/apidiff: tools/apidiff/go.mod tools/apidiff/go.sum
+	cd tools/apidiff && $(GO) build -o ../../$@ tool
+	@touch $@
+
+.PHONY: apidiff
+apidiff: $(TOOLS)/apidiff ## check that the exported Go identifiers of the last release still work
+	tools/apidiff/check.sh $(CURDIR)/$(TOOLS)/apidiff c14ab20
+
 .PHONY: fmt-check
 fmt-check:
 	@out=$$(gofmt -l $$(git ls-files '*.go')); if [ -n "$$out" ]; then echo "not formatted (make fmt): $$out"; exit 1; fi

@@ -49,9 +49,7 @@ func (s *Spec) HCL() ([]byte, error) {
 	for _, variable := range slices.Sorted(maps.Keys(s.Secrets)) {
 		d.SecretUses = append(d.SecretUses, strings.TrimSuffix(variable+"="+s.Secrets[variable], "="+variable))
 	}
-	if s.GPU != AnyGPU {
-		d.GPUPattern = gpuPrefix + regexp.QuoteMeta(s.GPU) + gpuSuffix
-	}
+	d.GPUPattern = GPUPattern(s.GPU)
 	t, err := template.New("job").Funcs(template.FuncMap{"q": quote, "arg": quoteArg, "args": quoteArgs, "join": strings.Join,
 		"env": func(text string) string { return quote(nomad.LiteralEnv(text)) }}).Parse(jobText)
 	var b bytes.Buffer
@@ -106,4 +104,13 @@ func quoteArgs(list []string) string {
 		quoted[i] = quoteArg(text)
 	}
 	return "[" + strings.Join(quoted, ", ") + "]"
+}
+
+// GPUPattern returns the regular expression that matches a model as whole words, so that A10
+// doesn't match an A100. It returns "" for any model.
+func GPUPattern(model string) string {
+	if model == AnyGPU || model == "" {
+		return ""
+	}
+	return gpuPrefix + regexp.QuoteMeta(model) + gpuSuffix
 }

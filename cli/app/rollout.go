@@ -4,13 +4,13 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/hashicorp/nomad/api"
 
+	"github.com/joulecloud/joule/driver/hostapi"
 	"github.com/joulecloud/joule/settlement/refusal"
 )
 
@@ -108,9 +108,6 @@ func (r *rollout) tell(allocs []*api.AllocationListStub) {
 	}
 }
 
-// routine matches the driver's events that every start has.
-var routine = regexp.MustCompile(`^(Image |Lease |Users reach |Active: |Standing by|Gave its slot)`)
-
 // awaited says what a running task still has to do, since a wrong port otherwise shows only at the start limit.
 func (s *Spec) awaited() string {
 	what := fmt.Sprintf("nothing listens on port %d yet (--port)", s.Port)
@@ -130,9 +127,10 @@ func describe(e *api.TaskEvent, s *Spec) (text string, failed bool) {
 	case api.TaskReceived:
 		return "a task starts", false
 	case api.TaskDriverMessage:
-		if strings.HasPrefix(text, "It runs, and is shown as pending") {
+		switch hostapi.EventCode(e.Details[hostapi.EventCodeKey]) {
+		case hostapi.EventNotReady:
 			return s.awaited(), false
-		} else if !routine.MatchString(text) {
+		case hostapi.EventNotice, "": // hosts of c14ab20 send no codes
 			return text, false
 		}
 	case api.TaskDriverFailure, api.TaskSetupFailure, api.TaskFailedValidation:

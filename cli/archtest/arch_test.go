@@ -138,7 +138,7 @@ var table = map[string]rule{
 	"settlement/tasklog": {ours: apis[:1], theirs: []string{"google.golang.org/protobuf"}},
 	"driver/telemetry":   {ours: []string{apis[0], "driver/machine"}, theirs: []string{"google.golang.org/protobuf"}},
 	"cli/mcpserver":      {theirs: []string{"github.com/modelcontextprotocol/go-sdk"}},
-	"cli/app": {ours: []string{"settlement/nomad", "settlement/refusal", "settlement/secrets"},
+	"cli/app": {ours: []string{"driver/hostapi", "settlement/nomad", "settlement/refusal", "settlement/secrets"},
 		theirs: []string{"github.com/google/go-containerregistry", "github.com/hashicorp/hcl/v2", "github.com/hashicorp/nomad/api"}},
 
 	"internal/pattern": {},

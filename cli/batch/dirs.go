@@ -8,7 +8,6 @@ import (
 	"io/fs"
 	"os"
 	"slices"
-	"syscall"
 
 	"github.com/joulecloud/joule/driver/batchinit"
 	"github.com/joulecloud/joule/driver/dirstream"
@@ -66,8 +65,11 @@ func makeWritable(path string) error {
 	if err := os.MkdirAll(path, 0o777); err != nil {
 		return err
 	}
-	const writeAndSearch = 0o3
-	return syscall.Access(path, writeAndSearch)
+	trial, err := os.MkdirTemp(path, ".joule-")
+	if err != nil {
+		return errors.Unwrap(err) // without the trial's name
+	}
+	return os.Remove(trial)
 }
 
 // isLocalError reports whether a transfer failed at this machine's files, where repeating won't help.

@@ -162,7 +162,7 @@ func (in *invocation) printToken(secret string, outcome error) error {
 		in.hint("%s; the token works once it is done: joule approve %d", waiting.Message, waiting.Order)
 		outcome = &commandEnded{exit: exitWaiting}
 	case ExitCode(outcome) == exitUnavailable:
-		outcome = failed(exitUnavailable, "the token works only if the order was carried out: `joule log` shows that", "%v", outcome)
+		outcome = failed(exitUnavailable, "the token works only if the order was carried out: `joule audit-log` shows that", "%v", outcome)
 	case outcome != nil:
 		return outcome
 	}

@@ -92,7 +92,7 @@ func trimPrefix(name, prefix string) string { return strings.TrimPrefix(name, pr
 
 func (b *builder) statement() *cli.Command {
 	return b.command(leaf{
-		name: "statement", usage: "list what moved the balances of an account, a customer or a supplier", args: []string{"ACCOUNT"},
+		name: "statement", slow: "reading the journal", ownParty: true, usage: "list what moved the balances of an account, a customer or a supplier", args: []string{"ACCOUNT"},
 		description: "ACCOUNT is a full name, such as customer/acme, or a customer's or supplier's: all its accounts. " +
 			periodHelp + "Example: joule statement west-dc --from 2026-11-01 --to 2026-11-30",
 		flags: []cli.Flag{

@@ -131,7 +131,7 @@ func App(deps Deps) *cli.App {
 	if deps.NewToken == nil {
 		deps.NewToken = access.New
 	}
-	b := &builder{deps: deps}
+	commands := (&builder{deps: deps}).commands()
 	app := &cli.App{
 		Name:                  "joule",
 		Usage:                 "one cloud from many suppliers' machines, billed exactly",
@@ -140,16 +140,17 @@ func App(deps Deps) *cli.App {
 		Writer:                deps.Out,
 		ErrWriter:             deps.Err,
 		HideHelpCommand:       true,
-		CustomAppHelpTemplate: appHelp + exitHelp(),
+		CustomAppHelpTemplate: fmt.Sprintf(appHelp, commandsHelp(commands)) + exitHelp(),
 		ExitErrHandler:        func(*cli.Context, error) {}, // Main exits, once
 		OnUsageError:          usageFault,
 		Flags:                 globalFlags(),
-		Commands:              b.commands(),
+		Commands:              commands,
 		Action: func(c *cli.Context) error {
 			if c.Args().Present() {
 				return unknownCommand(c.Args().First(), c.App.Name, c.App.Commands)
 			}
-			return cli.ShowAppHelp(c)
+			_, err := io.WriteString(deps.Out, welcome)
+			return err
 		},
 	}
 	return app
@@ -159,9 +160,11 @@ func (b *builder) commands() []*cli.Command {
 	cmds := []*cli.Command{
 		b.customer(), b.pay(), b.deposit(), b.withdraw(), b.bill(), b.balance(), b.statement(),
 		b.spend(), b.earnings(), b.report(), b.invoice(), b.notify(),
-		b.supplier(), b.host(), b.offer(), b.invite(), b.invitation(), b.join(), b.leave(), b.lease(), b.pool(), b.service(), b.capacity(),
+		b.supplier(), b.host(), b.offer(), b.invite(), b.join(), b.leave(), b.lease(), b.pool(), b.service(), b.capacity(),
 		b.rate(), b.mint(), b.policy(), b.stake(), b.fine(), b.correction(), b.refund(), b.debt(), b.budget(),
-		b.approve(), b.log(), b.access(), b.token(), b.login(), b.logout(), b.status(), b.errors(),
+		b.approve(), b.auditLog(), b.access(), b.login(), b.logout(), b.status(), b.errors(),
+		b.whoami(), b.version(), b.completion(), completeCommand(),
+		unlisted("log", b.auditLog()), unlisted("invitation", b.invitation()), unlisted("token", b.token()),
 	}
 	cmds = append(b.appCommands(), cmds...)
 	if b.deps.RunAudit != nil {
@@ -199,7 +202,7 @@ func (b *builder) commands() []*cli.Command {
 		cmds = append(cmds, b.passThrough("dev", "run everything on this machine until Ctrl-C", b.runDev))
 	}
 	if b.deps.RunDemo != nil {
-		cmds = append(cmds, b.passThrough("demo", "run two suppliers, one job and its bill, and check them", b.deps.RunDemo))
+		cmds = append(cmds, b.passThrough("demo", "run a job, and show its bill, a failover and a fine", b.deps.RunDemo))
 	}
 	return cmds
 }
@@ -216,7 +219,7 @@ func globalFlags() []cli.Flag {
 		&cli.StringFlag{Name: "ssh-key", EnvVars: variable("JOULE_SSH_KEY"), Usage: "`FILE` with the key that signs orders, if ssh-agent lacks it; default ~/.ssh/id_ed25519"},
 		&cli.StringFlag{Name: "consistency", Value: "default", EnvVars: variable("JOULE_CONSISTENCY"),
 			Usage: "how fresh what is read must be, a `WORD`: stale (what this server has, even alone), default (what the leader has) or consistent (and a majority says that it leads)"},
-		&cli.StringFlag{Name: "output", Value: "text", EnvVars: variable("JOULE_OUTPUT"),
+		&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Value: "text", EnvVars: variable("JOULE_OUTPUT"),
 			Usage: "`FORMAT` of results: text or json"},
 		&cli.StringFlag{Name: "timeout", Value: "10s", EnvVars: variable("JOULE_TIMEOUT"),
 			Usage: "how long to wait for the server, a `DURATION`"},
@@ -251,9 +254,7 @@ USAGE:
 
    Flags may stand before or after arguments; after -- everything is an argument.
 
-COMMANDS:{{template "visibleCommandTemplate" .}}
-
-GLOBAL FLAGS:{{template "visibleFlagTemplate" .}}
+%sGLOBAL FLAGS:{{template "visibleFlagTemplate" .}}
 `
 
 const leafHelp = `NAME:

@@ -114,7 +114,7 @@ func listWaiting(in *invocation) error {
 		return t.Write(w)
 	})
 	if resp.More {
-		return errors.Join(err, in.cut("more orders wait: joule log --after %d", resp.NextAfterId))
+		return errors.Join(err, in.cut("more orders wait: joule audit-log --after %d", resp.NextAfterId))
 	}
 	return err
 }

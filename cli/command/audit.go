@@ -105,7 +105,7 @@ func (r *AuditReport) err() error {
 
 func (b *builder) audit() *cli.Command {
 	return b.command(leaf{
-		name: "audit", usage: "re-derive every balance from a journal, offline", args: []string{"DIR"},
+		name: "audit", slow: "auditing", usage: "re-derive every balance from a journal, offline", args: []string{"DIR"},
 		description: "DIR is a server's data_dir, or its journal alone; nothing is written to it, and the server may run. Exit code 1 when anything is wrong;\nan unfinished block at the very end, of a server that runs or was killed, is only noted.",
 		flags:       []cli.Flag{&cli.StringFlag{Name: "archive", Usage: "the `PATH` of the directory that old history has moved to, or of a server.hcl with its history block"}},
 		run: func(in *invocation) error {

@@ -14,7 +14,7 @@ import (
 
 func (b *builder) bill() *cli.Command {
 	return b.command(leaf{
-		name: "bill", usage: "show what a customer was charged for its leases, and the proof", args: []string{"CUSTOMER"},
+		name: "bill", slow: "adding up the bill", ownParty: true, usage: "show what a customer was charged for its leases, and the proof", args: []string{"CUSTOMER"},
 		description: "With --from and --to it is what was charged in that period, and stays so once it is over. " + periodHelp +
 			"Example: joule bill acme --job two-suppliers --from 2026-11-01 --to 2026-11-30",
 		flags: []cli.Flag{

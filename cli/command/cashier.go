@@ -133,7 +133,7 @@ func cashierStatus(in *invocation) error {
 // importStatements stops at the first file that is refused. Those before it stay imported.
 func importStatements(in *invocation) error {
 	var n bank.Imported
-	for _, path := range in.c.Args().Slice() {
+	for _, path := range in.args {
 		file, err := textfile.ReadBytes(path, bank.FileBytesMax)
 		if err != nil {
 			return Invalid(err)

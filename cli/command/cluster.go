@@ -58,7 +58,7 @@ func (b *builder) operator() *cli.Command {
 			name: "remove-peer", usage: "take a server out of the cluster", args: []string{"SERVER"}, notFound: hintPeers,
 			description: "SERVER is a name, an id or an address. Any server may be asked, best one that stays. Example: joule operator raft remove-peer s3 --yes",
 			flags: []cli.Flag{
-				&cli.BoolFlag{Name: "yes", Usage: "do it", DisableDefaultText: true},
+				&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do it", DisableDefaultText: true},
 				&cli.BoolFlag{Name: "force", Usage: "even if the rest has no majority of healthy servers", DisableDefaultText: true},
 			},
 			run: removePeer,
@@ -73,32 +73,32 @@ func (b *builder) operator() *cli.Command {
 			flags: []cli.Flag{
 				&cli.StringFlag{Name: "config", Usage: "`FILE` that configures the server (required)"},
 				&cli.StringFlag{Name: "peers", Usage: "`FILE` with the servers of the cluster from now on: [{\"id\": \"…\", \"address\": \"HOST:PORT\"}]"},
-				&cli.BoolFlag{Name: "yes", Usage: "do it", DisableDefaultText: true},
+				&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do it", DisableDefaultText: true},
 			},
 			run: recoverCluster,
 		}))
 	}
 	snapshot := []*cli.Command{
 		b.command(leaf{
-			name: "save", usage: "save the ledger and its whole history to a file", args: []string{"FILE"},
+			name: "save", slow: "saving the backup", usage: "save the ledger and its whole history to a file", args: []string{"FILE"},
 			description: "FILE is never overwritten. Any server may be asked. Example: joule operator snapshot save joule.backup",
 			run:         saveSnapshot,
 		}),
 	}
 	if b.deps.Backup != nil {
 		snapshot = append(snapshot,
-			b.command(leaf{name: "inspect", usage: "show what a file says of itself", args: []string{"FILE"},
+			b.command(leaf{name: "inspect", slow: "reading the backup", usage: "show what a file says of itself", args: []string{"FILE"},
 				run: func(in *invocation) error { return showBackup(in, false) }}),
 			b.command(leaf{name: "verify", usage: "check a file: sums, chain of blocks, digest, balances", args: []string{"FILE"},
 				run: func(in *invocation) error { return showBackup(in, true) }}))
 	}
 	snapshot = append(snapshot, b.command(leaf{
-		name: "restore", usage: "bring a file into a cluster that has no history yet", args: []string{"FILE"},
+		name: "restore", slow: "restoring the backup", usage: "bring a file into a cluster that has no history yet", args: []string{"FILE"},
 		description: "Any server may be asked. Example: joule operator snapshot restore joule.backup --yes --timeout 10m",
-		flags:       []cli.Flag{&cli.BoolFlag{Name: "yes", Usage: "do it", DisableDefaultText: true}},
+		flags:       []cli.Flag{&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do it", DisableDefaultText: true}},
 		run:         restoreSnapshot,
 	}))
-	return group("operator", "run the settlement servers",
+	return group("operator", "run the settlement servers", b.token(),
 		group("raft", "the servers of the cluster", raft...),
 		group("certs", "the servers' certificates", b.renewCerts()),
 		group("snapshot", "backups", snapshot...),

@@ -252,7 +252,7 @@ func listCorrections(in *invocation) error {
 
 func (b *builder) budget() *cli.Command {
 	return b.command(leaf{
-		name: "budget", usage: "show what a job has cost, and what its budget leaves", args: []string{"CUSTOMER", "JOB"},
+		name: "budget", ownParty: true, usage: "show what a job has cost, and what its budget leaves", args: []string{"CUSTOMER", "JOB"},
 		description: "Example: joule budget acme llm", notFound: "`joule lease list --customer CUSTOMER` shows the jobs", run: showBudget,
 	})
 }

@@ -66,7 +66,7 @@ func (b *builder) supplier() *cli.Command {
 			run: func(in *invocation) error { return listParties(in, "supplier/") },
 		}),
 		b.command(leaf{
-			name: "show", usage: "show a supplier's balance, stake and exposure", args: []string{"SUPPLIER"},
+			name: "show", ownParty: true, usage: "show a supplier's balance, stake and exposure", args: []string{"SUPPLIER"},
 			description: "Example: joule supplier show west-dc", notFound: hintSuppliers, run: showSupplier,
 		}))
 }

@@ -46,7 +46,7 @@ func (b *builder) appCommands() []*cli.Command {
 				&cli.StringFlag{Name: "registry", EnvVars: variable("JOULE_REGISTRY"), Usage: "the `PLACE` to which a directory's image is pushed, such as registry.example/acme"},
 				switchFlag("print", "only write the job's HCL")}, rolloutFlags())}),
 		b.apps(), b.logs(), b.top(),
-		b.command(leaf{name: "scale", usage: "change the number or size of an app's tasks", args: []string{"APP"}, flags: append(sizeFlags(), rolloutFlags()...), run: scale,
+		b.command(leaf{name: "scale", usage: "change the number or size of an app's tasks", args: []string{"APP"}, flags: slices.Concat(countFlags(), appResources.sizeFlags(), rolloutFlags()), run: scale,
 			description: "Example: joule scale shop --min 2 --max 10"}),
 		b.command(leaf{name: "rollback", usage: "go back to the version that an app had before", args: []string{"APP"}, flags: rolloutFlags(), run: rollback,
 			description: "Its number of tasks, domains, prices, budget and suppliers stay. A second rollback undoes the first."}),

@@ -4,9 +4,7 @@ import (
 	"cmp"
 	"maps"
 	"net/url"
-	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 	"unicode/utf8"
@@ -38,17 +36,15 @@ func (in *invocation) repeated(flag string) []string {
 	return nil
 }
 
-func sizeFlags() []cli.Flag {
+func countFlags() []cli.Flag {
 	return []cli.Flag{
-		textFlag("min", "the least `NUMBER` of tasks, one standby included; at first 2. With 0 it sleeps without users"),
-		textFlag("max", "the `NUMBER` of tasks to which it grows with its users; at first 2"),
-		textFlag("cpu", "`MHZ` that each task has for sure; at first 250"),
-		textFlag("memory", "`MIB` that each task may use, or such as 2GiB; at first 256"),
+		textFlag("min", "smallest `NUMBER` of tasks, one standby included (default 2); with 0 the app sleeps without users"),
+		textFlag("max", "largest `NUMBER` of tasks (default 2)"),
 	}
 }
 
 func settingFlags() []cli.Flag {
-	return append(sizeFlags(),
+	return append(slices.Concat(countFlags(), appResources.flags()),
 		textFlag("port", "the `PORT` on which it serves HTTP, also given to it as $PORT; at first the one that the image exposes, or 8080"),
 		textFlag("health", "a `PATH` that answers 200 when it is ready; else it is ready once it listens"),
 		repeatedFlag("command", "`WORDS` in place of the image's CMD, with quotes as in a shell"),
@@ -57,10 +53,6 @@ func settingFlags() []cli.Flag {
 		repeatedFlag("unset", "take away the variable with this `NAME`; may be repeated"),
 		repeatedFlag("domain", "your own domain `NAMES`, with commas"),
 		textFlag("reach", "private `NAMES` of your other services that it uses, such as db.postgres.internal"),
-		textFlag("gpu", "the `MODEL` of each task's GPU, such as H100, or any"),
-		textFlag("gpus", "the `NUMBER` of them"),
-		textFlag("max-price", "the dearest `PRICES` that it takes, in USD per hour: base=0.36,cpu=0.04,gpu=2.5,memory=0.01"),
-		textFlag("budget", "the `AMOUNT` in USD at which it is stopped, counted over all its versions"),
 		textFlag("only-suppliers", "run only on the hosts of the suppliers with these `NAMES`"),
 		textFlag("auth-secret", "the `NAME` of a secret with USER:PASSWORD for a private registry"),
 		textFlag("log-keep", "`MIB` of its last output that the servers keep, up to 64; at first 4"),
@@ -81,45 +73,22 @@ func (in *invocation) given(flag string, into *string) bool {
 	return in.c.IsSet(flag)
 }
 
-var mibPattern = regexp.MustCompile(`(?i)^(\d{1,9}) ?([mg])i?b?$`)
-
-// inMiB turns "2GiB" and "512m" into a plain number, and leaves other text alone.
-func inMiB(text string) string {
-	m := mibPattern.FindStringSubmatch(text)
-	if m == nil {
-		return text
-	}
-	n, _ := strconv.Atoi(m[1])
-	if strings.EqualFold(m[2], "g") {
-		n <<= 10
-	}
-	return strconv.Itoa(n)
-}
-
 func (in *invocation) readNumbers(s *app.Spec) error {
+	r, err := in.readResources(resources{s.CPU, s.MemoryMiB, s.GPUs, s.GPU}, appResources)
+	if err != nil {
+		return err
+	}
+	s.CPU, s.MemoryMiB, s.GPUs, s.GPU = r.cpu, r.memoryMiB, r.gpus, r.gpu
 	d := app.Default()
-	for _, n := range []struct {
-		flag        string
-		least, most uint64
-		into        *int
-		usual       int
-	}{{"min", 0, 256, &s.Min, d.Min}, {"max", 1, 256, &s.Max, d.Max}, {"cpu", 20, 1 << 24, &s.CPU, d.CPU}, {"memory", 16, 1 << 24, &s.MemoryMiB, d.MemoryMiB},
-		{"port", 1, 65535, &s.Port, d.Port}, {"gpus", 0, 16, &s.GPUs, d.GPUs}, {"log-keep", 0, 64, &s.LogKeepMiB, d.LogKeepMiB}} {
-		text, field := "", "--"+n.flag
-		if !in.given(n.flag, &text) {
-			continue
-		}
-		switch text = cmp.Or(text, strconv.Itoa(n.usual)); n.flag {
-		case "memory", "log-keep":
-			text, field = inMiB(text), field+" (MiB)"
-		case "cpu":
-			field += " (MHz; a core has about 2500)"
-		}
-		v, err := parseUint(field, text, n.least, n.most)
-		if err != nil {
+	for _, n := range []numberFlag{
+		{"min", 0, 256, d.Min, &s.Min},
+		{"max", 1, 256, d.Max, &s.Max},
+		{"port", 1, 65535, d.Port, &s.Port},
+		{"log-keep", 0, 64, d.LogKeepMiB, &s.LogKeepMiB},
+	} {
+		if err := in.readNumber(n); err != nil {
 			return err
 		}
-		*n.into = int(v)
 	}
 	switch {
 	case !in.c.IsSet("max"):
@@ -184,8 +153,6 @@ func (in *invocation) readReadiness(s *app.Spec) (err error) {
 	return nil
 }
 
-var modelPattern = regexp.MustCompile(`^(\w([\w .-]{0,60}\w)?)?$`)
-
 func (in *invocation) readPlacement(s *app.Spec) error {
 	if text := ""; in.given("only-suppliers", &text) {
 		s.OnlySuppliers = slices.Sorted(slices.Values(app.List(text)))
@@ -193,14 +160,6 @@ func (in *invocation) readPlacement(s *app.Spec) error {
 	in.given("network", &s.Network)
 	if s.Network = cmp.Or(s.Network, app.Default().Network); s.Network != "bridge" && s.Network != "none" {
 		return invalid("", "--network: must be bridge or none (got %q)", short(s.Network))
-	}
-	switch model := in.given("gpu", &s.GPU); {
-	case model && !modelPattern.MatchString(s.GPU):
-		return invalid("", `--gpu: must be a model such as "RTX 4090", or any (got %q)`, short(s.GPU))
-	case model && s.GPU == "", !model && s.GPUs == 0:
-		s.GPU, s.GPUs = "", 0
-	default:
-		s.GPU, s.GPUs = cmp.Or(s.GPU, app.AnyGPU), max(s.GPUs, 1)
 	}
 	return nil
 }

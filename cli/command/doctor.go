@@ -43,7 +43,7 @@ type doctorShown struct {
 
 func (b *builder) doctor() *cli.Command {
 	return b.command(leaf{
-		name: "doctor", usage: "examine this machine as a host, and say what to do",
+		name: "doctor", slow: "examining this machine", usage: "examine this machine as a host, and say what to do",
 		description: "It changes nothing. NOMAD_ADDR and NOMAD_TOKEN name the local Nomad agent as they do for nomad itself; --timeout bounds each question. The exit code is 1 when a check fails. Example: joule doctor -config /etc/joule/hostd.hcl",
 		flags:       []cli.Flag{&cli.StringFlag{Name: "config", Value: defaultHostdConfig, Usage: "`FILE` that configures the host's daemon"}},
 		run: func(in *invocation) error {

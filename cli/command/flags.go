@@ -13,7 +13,7 @@ func whyFlag() cli.Flag {
 }
 
 func yesFlag(usage string) cli.Flag {
-	return &cli.BoolFlag{Name: "yes", Usage: usage, DisableDefaultText: true}
+	return &cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: usage, DisableDefaultText: true}
 }
 
 // confirmed refuses a command that moves others' money without --yes.

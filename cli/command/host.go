@@ -21,6 +21,7 @@ const keyFileBytesMax = 4096
 
 func (b *builder) host() *cli.Command {
 	cmds := []*cli.Command{
+		b.invitation(),
 		b.command(leaf{
 			name: "enroll", usage: "give a supplier a host", args: []string{"NAME"}, changing: true,
 			description: "Example: joule host enroll dc-1 --supplier west-dc --class datacenter --public-key @dc-1.pub",

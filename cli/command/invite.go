@@ -40,7 +40,7 @@ func (b *builder) invitation() *cli.Command {
 		b.command(leaf{name: "list", usage: "list invitations, and how often each was used", run: listInvitations,
 			flags: append(pageFlags("invitations"), &cli.StringFlag{Name: "supplier", Usage: "only those of the supplier with this `NAME`"})}),
 		b.command(leaf{name: "revoke", usage: "let no more machines use an invitation", args: []string{"NUMBER"}, changing: true, run: revokeInvitation,
-			notFound: "`joule invitation list` has the numbers"}))
+			notFound: "`joule host invitation list` has the numbers"}))
 }
 
 // invitationTerms reads the flags that the ledger keeps.

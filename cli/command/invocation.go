@@ -46,6 +46,8 @@ type leaf struct {
 	args                     []string // names; "[NAME]" may be left out, and is the last; "[NAME…]" are any number
 	flags                    []cli.Flag
 	wraps                    bool   // its argument is so long that a shell may get it in pieces
+	ownParty                 bool   // its first argument may be left out by that party's own token
+	slow                     string // what a terminal shows while it works; "": nothing
 	changing                 bool   // has --key
 	oneServer                bool   // asks about the server at --addr, for which no other can answer
 	notFound                 string // hint for an unknown thing
@@ -63,17 +65,32 @@ func (b *builder) command(l leaf) *cli.Command {
 			Usage: "idempotency `KEY`: repeated with the same key and values, it happens once; default random"})
 	}
 	return &cli.Command{
-		Name: l.name, Usage: l.usage, Description: l.description, ArgsUsage: strings.Join(l.args, " "),
+		Name: l.name, Usage: l.usage, Description: l.description, ArgsUsage: l.argsUsage(),
 		Flags: flags, HideHelpCommand: true, OnUsageError: usageFault,
 		CustomHelpTemplate: leafHelp + globalHelp,
 		Action: func(c *cli.Context) error {
-			in := &invocation{deps: b.deps, c: c, leaf: l}
-			if err := errors.Join(in.checkArgs(), in.checkGlobals(), in.checkPasted()); err != nil {
+			in := &invocation{deps: b.deps, c: c, leaf: l, args: c.Args().Slice()}
+			globalsErr := in.checkGlobals()
+			if globalsErr == nil {
+				if err := in.implyParty(); err != nil {
+					return err
+				}
+			}
+			if err := errors.Join(in.checkArgs(), globalsErr, in.checkPasted()); err != nil {
 				return flatten(err)
 			}
+			defer in.showProgress()()
 			return in.reportWaiting(in.leaf.run(in))
 		},
 	}
+}
+
+func (l leaf) argsUsage() string {
+	args := slices.Clone(l.args)
+	if l.ownParty {
+		args[0] = "[" + args[0] + "]"
+	}
+	return strings.Join(args, " ")
 }
 
 // group makes a command that only holds others.
@@ -100,6 +117,7 @@ type invocation struct {
 	deps    Deps
 	c       *cli.Context
 	leaf    leaf
+	args    []string
 	json    bool
 	timeout time.Duration
 	key     string // the idempotency key, once asked for
@@ -110,10 +128,16 @@ type invocation struct {
 	secret string            // the token, where no file has it yet
 }
 
-func (in *invocation) arg(i int) string { return in.c.Args().Get(i) }
+// arg returns an argument, or "" for one that was left out.
+func (in *invocation) arg(i int) string {
+	if i >= len(in.args) {
+		return ""
+	}
+	return in.args[i]
+}
 
 func (in *invocation) checkArgs() error {
-	given := in.c.Args().Slice()
+	given := in.args
 	for i, name := range in.leaf.args {
 		optional := strings.HasPrefix(name, "[")
 		switch {

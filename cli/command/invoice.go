@@ -16,7 +16,7 @@ import (
 
 func (b *builder) invoice() *cli.Command {
 	return b.command(leaf{
-		name: "invoice", usage: "list, show or issue invoices and credit notes", args: []string{"[CUSTOMER]"}, changing: true,
+		name: "invoice", slow: "reading the invoices", usage: "list, show or issue invoices and credit notes", args: []string{"[CUSTOMER]"}, changing: true,
 		description: "With CUSTOMER and --month it shows that month's documents; otherwise it lists them. " +
 			"Without CUSTOMER, --billing drafts all that the month lacks. To correct a wrong address or tax rule, --cancel, then issue again. " +
 			"Example: joule invoice acme --month 2026-11 --html",

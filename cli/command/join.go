@@ -61,7 +61,7 @@ func (in *invocation) say(format string, args ...any) {
 
 // pastedToken reads a token from the arguments, among which a shell spreads a wrapped one, or from @FILE.
 func pastedToken[T any](in *invocation, parse func(string) (T, error)) (token T, err error) {
-	text, name := strings.Join(in.c.Args().Slice(), " "), strings.Trim(in.leaf.args[0], "[]")
+	text, name := strings.Join(in.args, " "), strings.Trim(in.leaf.args[0], "[]")
 	if path, ok := strings.CutPrefix(text, "@"); ok {
 		content, err := textfile.Read(path)
 		if err != nil {

@@ -43,7 +43,7 @@ func (b *builder) lease() *cli.Command {
 		b.command(leaf{
 			name: "close", usage: "end a lease at its last known usage and release its hold", args: []string{"LEASE"}, changing: true,
 			description: "The task is stopped. Example: joule lease close L12 --yes",
-			flags:       []cli.Flag{&cli.BoolFlag{Name: "yes", Usage: "really close it (required)", DisableDefaultText: true}},
+			flags:       []cli.Flag{&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "really close it (required)", DisableDefaultText: true}},
 			notFound:    hintLeases, run: closeLease,
 		}))
 }

@@ -15,7 +15,7 @@ import (
 
 // manuals says on which page a command is, by the longest prefix of its words.
 var manuals = map[string]string{
-	"invite": "docs/supplier.md", "invitation": "docs/supplier.md", "join": "docs/supplier.md", "leave": "docs/supplier.md",
+	"invite": "docs/supplier.md", "join": "docs/supplier.md", "leave": "docs/supplier.md",
 	"": "docs/operator.md",
 
 	"bill": "docs/customer.md", "balance": "docs/customer.md", "statement": "docs/customer.md", "budget": "docs/customer.md",
@@ -24,7 +24,7 @@ var manuals = map[string]string{
 	"withdraw request": "docs/customer.md", "withdraw list": "docs/customer.md", "withdraw cancel": "docs/customer.md", "withdraw address": "docs/customer.md", "notify": "docs/customer.md",
 
 	"spend": "docs/customer.md", "invoice": "docs/customer.md", "earnings": "docs/supplier.md",
-	"pay": "docs/customer.md",
+	"pay": "docs/customer.md", "whoami": "docs/customer.md", "version": "docs/customer.md", "completion": "docs/customer.md",
 
 	"deploy": "docs/customer.md", "apps": "docs/customer.md", "logs": "docs/customer.md", "top": "docs/customer.md", "scale": "docs/customer.md",
 	"rollback": "docs/customer.md", "stop": "docs/customer.md", "secret": "docs/customer.md", "estimate": "docs/customer.md", "mcp": "docs/customer.md",
@@ -80,6 +80,9 @@ func TestManualHasEveryCommand(t *testing.T) {
 	var walk func(prefix string, cmds []*cli.Command)
 	walk = func(prefix string, cmds []*cli.Command) {
 		for _, c := range cmds {
+			if c.Hidden && c.Name != "errors" {
+				continue
+			}
 			name := strings.TrimSpace(prefix + " " + c.Name)
 			if walk(name, c.Subcommands); len(c.Subcommands) > 0 && name != "server" {
 				continue

@@ -15,7 +15,7 @@ import (
 
 func (b *builder) pay() *cli.Command {
 	return b.command(leaf{
-		name: "pay", usage: "add money to a customer's balance, in a browser", args: []string{"CUSTOMER", "[AMOUNT]"}, notFound: hintAccounts, run: pay,
+		name: "pay", ownParty: true, usage: "add money to a customer's balance, in a browser", args: []string{"CUSTOMER", "[AMOUNT]"}, notFound: hintAccounts, run: pay,
 		description: "It prints a link, and opens it on a desktop. With an amount in USD the link leads to a card payment; without, to all ways to pay. Example: joule pay acme 50",
 	})
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"os"
 	"regexp"
 	"slices"
 	"strconv"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/joulecloud/joule/cli/app"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/dimension"
 	"github.com/joulecloud/joule/settlement/money"
@@ -53,17 +55,13 @@ func (b *builder) run() *cli.Command {
 		name: "run", usage: "run a command of an image on the cheapest host that has room", args: []string{"IMAGE", "[COMMAND…]"},
 		description: "It is a batch job of Nomad's, which NOMAD_ADDR, NOMAD_TOKEN and NOMAD_NAMESPACE name as for nomad itself. While no host fits, it waits and says what is missing. " +
 			"From COMMAND on, flags are the command's. Ctrl-C, a closed pipe and a closed terminal stop it. The exit code is the command's, or 123 if output or files are incomplete, " +
-			"124 at a time limit, 125 if something else stopped it. Example: joule run --memory 2048 --gpus 1 python:3.13 -- python -c 'print(1)'",
-		flags: []cli.Flag{
+			"124 at a time limit, 125 if something else stopped it. Example: joule run --memory 2GiB --gpu any python:3.13 -- python -c 'print(1)'",
+		flags: append(runResources.flags(),
+			customerFlag(),
 			&cli.StringFlag{Name: "name", Usage: "of the job: a `NAME`; made up if unset"},
-			&cli.StringFlag{Name: "namespace", Usage: "the customer's `NAMESPACE` in Nomad; NOMAD_NAMESPACE if unset"},
-			&cli.StringFlag{Name: "cpu", Value: "100", Usage: "`MHZ` that it has for sure"},
-			&cli.StringFlag{Name: "memory", Value: "300", Usage: "`MIB` that it may use"},
-			&cli.StringFlag{Name: "gpus", Value: "0", Usage: "`NUMBER` of GPUs"},
-			&cli.StringFlag{Name: "gpu-model", Usage: "`PATTERN` that the GPUs' model matches, such as H100"},
+			&cli.StringFlag{Name: "namespace", Usage: "the customer's `NAMESPACE` in Nomad; default: NOMAD_NAMESPACE, or that of your token's customer"},
+			&cli.StringFlag{Name: "gpu-model", Usage: "instead of --gpu, a regular `PATTERN` that the model matches, such as 'A100|H100'"},
 			&cli.GenericFlag{Name: "env", Value: &verbatim{}, Usage: "an environment variable, `NAME=VALUE`; may be repeated"},
-			&cli.StringFlag{Name: "max-price", Usage: "the dearest `PRICES` that it takes, in USD per hour: base=0.36,cpu=0.04,gpu=2.5,memory=0.01; hosts that charge for anything else, such as traffic (per GiB), are used only if it is named"},
-			&cli.StringFlag{Name: "budget", Usage: "the most that it may cost, an `AMOUNT` in USD"},
 			&cli.StringFlag{Name: "label", Usage: "a `LABEL` for several runs: joule bill --job LABEL bills them together"},
 			&cli.StringFlag{Name: "network", Usage: "`MODE`: bridge (the internet), host or none; if unset, the host's where its supplier shares it, else none"},
 			&cli.BoolFlag{Name: "stdin", Aliases: []string{"i"}, Usage: "pass standard input to the command"},
@@ -73,9 +71,9 @@ func (b *builder) run() *cli.Command {
 			&cli.StringFlag{Name: "checkpoint-every", Value: "30s", Usage: "the `TIME` between copies of /checkpoint"},
 			&cli.StringFlag{Name: "time-limit", Usage: "the `TIME` after which the command is stopped, such as 2h"},
 			&cli.StringFlag{Name: "max-wait", Usage: "the longest `TIME` to wait for the command to begin"},
-			&cli.StringFlag{Name: "log-buffer", Value: "280", Usage: "`MIB` of output that the host keeps until it is fetched"},
+			&cli.StringFlag{Name: "log-buffer", Usage: "`MIB` of output that the host keeps until it is fetched (default 280)"},
 			&cli.BoolFlag{Name: "detach", Usage: "return once it is submitted"},
-		},
+		),
 		run: runJob,
 	})
 }
@@ -89,21 +87,10 @@ func runJob(in *invocation) error {
 	if in.json && !in.c.Bool("detach") {
 		return invalid("", "--output json: needs --detach, else the output is the command's")
 	}
-	o := JobOptions{JobSpec: JobSpec{Image: in.arg(0), Command: in.c.Args().Tail(), Name: in.c.String("name"), Namespace: in.c.String("namespace"),
-		GPUModel: in.c.String("gpu-model"), Env: map[string]string{}, MaxPrice: map[string]string{}}, Detach: in.c.Bool("detach")}
-	for _, n := range []struct {
-		flag  string
-		least uint64
-		into  *int
-	}{{"cpu", 1, &o.CPU}, {"memory", 10, &o.MemoryMiB}, {"gpus", 0, &o.GPUs}, {"log-buffer", 10, &o.LogBufferMiB}} {
-		v, err := parseUint("--"+n.flag, in.c.String(n.flag), n.least, 1<<30)
-		if err != nil {
-			return err
-		}
-		*n.into = int(v)
-	}
-	if o.GPUModel != "" && o.GPUs == 0 {
-		return invalid("", "--gpu-model: needs --gpus")
+	o := JobOptions{JobSpec: JobSpec{Image: in.arg(0), Command: in.args[1:], Name: in.c.String("name"), Namespace: in.c.String("namespace"),
+		Env: map[string]string{}, MaxPrice: map[string]string{}}, Detach: in.c.Bool("detach")}
+	if err := in.readJobResources(&o); err != nil {
+		return err
 	}
 	if err := cmp.Or(in.readJobText(&o), in.readJobTimes(&o), in.readJobTransfers(&o)); err != nil {
 		return err
@@ -117,8 +104,12 @@ func runJob(in *invocation) error {
 	if err := readPrices(in.c.String("max-price"), o.MaxPrice); err != nil {
 		return err
 	}
-	if o.Cheapest, err = in.hostsByCost(&o); err != nil {
+	o.Cheapest, err = in.hostsByCost(&o)
+	if err != nil {
 		in.hint("the hosts' prices aren't known, Nomad chooses by room alone: %v", err)
+	}
+	if err := in.findNamespace(&o, err == nil); err != nil {
+		return err
 	}
 	name, exit, err := in.deps.RunJob(in.c.Context, o)
 	switch {
@@ -132,6 +123,46 @@ func runJob(in *invocation) error {
 	case exit != 0:
 		return &commandEnded{exit}
 	}
+	return nil
+}
+
+func (in *invocation) readJobResources(o *JobOptions) error {
+	r, err := in.readResources(runResources.usual, runResources)
+	if err != nil {
+		return err
+	}
+	o.CPU, o.MemoryMiB, o.GPUs, o.GPUModel = r.cpu, r.memoryMiB, r.gpus, app.GPUPattern(r.gpu)
+	switch pattern := in.c.String("gpu-model"); {
+	case pattern == "":
+	case in.c.IsSet("gpu"):
+		return invalid("", "--gpu, --gpu-model: give at most one")
+	case o.GPUs == 0:
+		return invalid("", "--gpu-model: needs --gpus")
+	case modelPattern.MatchString(pattern) && !strings.Contains(pattern, "."):
+		o.GPUModel = app.GPUPattern(pattern)
+	default:
+		o.GPUModel = pattern
+	}
+	const usualLogBufferMiB = 280
+	o.LogBufferMiB = usualLogBufferMiB
+	return in.readNumber(numberFlag{"log-buffer", 10, sizeMax, usualLogBufferMiB, &o.LogBufferMiB})
+}
+
+// findNamespace takes the job's namespace from --customer, or from a customer's token if nothing
+// else names one. serverAnswers is false if the settlement server has failed already.
+func (in *invocation) findNamespace(o *JobOptions, serverAnswers bool) error {
+	named := in.c.IsSet("customer")
+	if named && o.Namespace != "" {
+		return invalid("", "--customer, --namespace: give at most one")
+	}
+	if !named && (o.Namespace != "" || os.Getenv("NOMAD_NAMESPACE") != "" || !serverAnswers) {
+		return nil
+	}
+	customer, err := in.customer()
+	if err != nil && named {
+		return err
+	}
+	o.Namespace = customer.GetNamespace()
 	return nil
 }
 

@@ -15,7 +15,7 @@ const hintSuppliers = "`joule supplier list` lists the suppliers"
 func (b *builder) stake() *cli.Command {
 	return group("stake", "suppliers' deposits, which fines are taken from",
 		b.command(leaf{
-			name: "add", usage: "add to a supplier's stake", args: []string{"SUPPLIER", "AMOUNT"}, changing: true,
+			name: "add", ownParty: true, usage: "add to a supplier's stake", args: []string{"SUPPLIER", "AMOUNT"}, changing: true,
 			description: "AMOUNT is in JOULE. Example: joule stake add west-dc 5000",
 			flags: []cli.Flag{
 				&cli.StringFlag{Name: "from", Value: "earnings", Usage: "`SOURCE`: earnings (the supplier's balance) or deposit (outside; only what was withdrawn before can come back)"},
@@ -30,13 +30,13 @@ func (b *builder) stake() *cli.Command {
 			notFound:    hintSuppliers, insufficient: "`joule balance treasury` shows what the treasury has; joule mint makes more", run: buyStake,
 		}),
 		b.command(leaf{
-			name: "unbond", usage: "begin to take stake back", args: []string{"SUPPLIER", "AMOUNT"}, changing: true,
+			name: "unbond", ownParty: true, usage: "begin to take stake back", args: []string{"SUPPLIER", "AMOUNT"}, changing: true,
 			description: "AMOUNT is in JOULE. It arrives after the policy's delay, and can be fined until then. Example: joule stake unbond west-dc 100 --yes",
 			flags:       []cli.Flag{yesFlag("really begin it (required)")},
 			notFound:    hintSuppliers, insufficient: "`joule stake show SUPPLIER` shows what is at stake", run: unbond,
 		}),
 		b.command(leaf{
-			name: "show", usage: "show a supplier's stake, what is required, and what is on its way back", args: []string{"SUPPLIER"},
+			name: "show", ownParty: true, usage: "show a supplier's stake, what is required, and what is on its way back", args: []string{"SUPPLIER"},
 			notFound: hintSuppliers, run: showSupplier,
 		}))
 }

@@ -16,7 +16,7 @@ func (b *builder) token() *cli.Command {
 		b.command(leaf{
 			name: "create", usage: "make a token, print it once, and the entry for the servers' tokens_file", args: []string{"NAME"},
 			description: "NAME is the person or program who gets it; an operator's acts under it. The token itself is kept nowhere. " +
-				"Servers read a changed tokens_file by themselves. Example: joule token create acme-ci --role customer --subject acme --file /etc/joule/tokens.hcl",
+				"Servers read a changed tokens_file by themselves. Example: joule operator token create acme-ci --role customer --subject acme --file /etc/joule/tokens.hcl",
 			flags: []cli.Flag{
 				roleFlag(),
 				&cli.StringFlag{Name: "subject", Usage: "the customer's or supplier's `NAME`"},

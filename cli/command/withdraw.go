@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"strings"
 
 	"github.com/urfave/cli/v2"
 
@@ -20,8 +21,8 @@ const (
 // partyFlags say whose balance money comes from.
 func partyFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.StringFlag{Name: "customer", Usage: "from this customer's balance: `NAME`"},
-		&cli.StringFlag{Name: "supplier", Usage: "from this supplier's balance: `NAME`"},
+		&cli.StringFlag{Name: "customer", Usage: "from this customer's balance: `NAME` (default: your own)"},
+		&cli.StringFlag{Name: "supplier", Usage: "from this supplier's balance: `NAME` (default: your own)"},
 		&cli.BoolFlag{Name: "treasury", Usage: "from the treasury", DisableDefaultText: true},
 		&cli.StringFlag{Name: "currency", Usage: "`CURRENCY` of AMOUNT: usd or joule (required)"},
 	}
@@ -126,6 +127,15 @@ func (in *invocation) payer(command string) (party joulev1.Party, name string, c
 			return fail(err)
 		}
 	}
+	if parties == 0 {
+		role, own, err := in.ownParty()
+		if err != nil {
+			return fail(err)
+		}
+		if own != "" {
+			parties, party, name = 1, joulev1.Party(joulev1.Party_value["PARTY_"+strings.ToUpper(role)]), own
+		}
+	}
 	if parties != 1 {
 		return fail(invalid("joule withdraw "+command+" --help", "withdraw: needs one of --customer, --supplier and --treasury (got %d)", parties))
 	}
@@ -185,7 +195,7 @@ func confirmBatch(in *invocation) error {
 		return err
 	}
 	req := &joulev1.ConfirmBatchRequest{Ref: ref}
-	for _, text := range in.c.Args().Slice() {
+	for _, text := range in.args {
 		id, err := parseUint("NUMBER", text, 1, uint32Max)
 		if err != nil {
 			return err

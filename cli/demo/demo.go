@@ -54,11 +54,10 @@ const (
 	failoversMax = 1000
 )
 
-// ParseOptions reads the demo's command line.
-func ParseOptions(args []string, errOut io.Writer) (Options, error) {
+// ParseOptions reads the demo's command line, and prints --help to help.
+func ParseOptions(args []string, help io.Writer) (Options, error) {
 	var o Options
 	fs := flag.NewFlagSet("joule demo", flag.ContinueOnError)
-	fs.SetOutput(errOut)
 	fs.DurationVar(&o.Crowd, "crowd", 2320*time.Millisecond, "how long the task runs on crowd hardware")
 	fs.DurationVar(&o.Datacenter, "datacenter", 4190*time.Millisecond, "how long the task runs on datacenter hardware")
 	fs.IntVar(&o.Repeat, "repeat", 1, "tasks on each class, all at once")
@@ -72,7 +71,7 @@ func ParseOptions(args []string, errOut io.Writer) (Options, error) {
 	fs.IntVar(&o.Deploys, "deploys", 0, "deploy so many good and bad versions of a service while users come, in place of the demo")
 	fs.IntVar(&o.Database, "database", 0, "break the host of PostgreSQL's primary so many times while clients write, in place of the demo")
 	o.Programs.Flags(fs)
-	if err := fs.Parse(args); err != nil {
+	if err := devcluster.ParseFlags(fs, args, help, "run a job, and show its bill, a failover and a fine", "It starts a cluster of its own on this machine, and stops it again. Example: joule demo --repeat 20 --load"); err != nil {
 		return o, err
 	}
 	return o, o.validate(fs.Args())

@@ -72,10 +72,9 @@ type devOptions struct {
 	welcome           bool
 }
 
-func parseDevOptions(args []string, errOut io.Writer) (*devOptions, error) {
+func parseDevOptions(args []string, out io.Writer) (*devOptions, error) {
 	o := &devOptions{}
 	fs := flag.NewFlagSet("joule dev", flag.ContinueOnError)
-	fs.SetOutput(errOut)
 	fs.StringVar(&o.settlement, "listen", "", "address of the settlement API (default "+devSettlementAddr+", or a free port if that is busy)")
 	fs.StringVar(&o.nomad, "nomad-listen", "", "address of the Nomad API (default "+devNomadAddr+", or a free port if that is busy)")
 	fs.IntVar(&o.servers, "servers", 1, "settlement servers: 1, 3 or 5, as one cluster")
@@ -87,7 +86,7 @@ func parseDevOptions(args []string, errOut io.Writer) (*devOptions, error) {
 	})
 	fs.BoolVar(&o.welcome, "welcome", false, "be the program of the sample image, and nothing else")
 	o.Flags(fs)
-	if err := fs.Parse(args); err != nil {
+	if err := ParseFlags(fs, args, out, "run everything on this machine until Ctrl-C", "It starts a settlement server, Nomad, two hosts, a gateway and a registry, and funds the customer acme. Example: joule dev --servers 3 --tokens"); err != nil {
 		return nil, err
 	}
 	if fs.NArg() > 0 {
@@ -101,8 +100,8 @@ func parseDevOptions(args []string, errOut io.Writer) (*devOptions, error) {
 
 // Dev runs a cluster of two hosts, ready to take jobs of customer acme, until
 // ctx ends; it is `joule dev`.
-func Dev(ctx context.Context, args []string, out, errOut io.Writer) error {
-	o, err := parseDevOptions(args, errOut)
+func Dev(ctx context.Context, args []string, out, _ io.Writer) error {
+	o, err := parseDevOptions(args, out)
 	if err != nil {
 		return err
 	}

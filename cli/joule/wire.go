@@ -2,182 +2,47 @@ package main
 
 import (
 	"context"
-	"crypto/ed25519"
 	"encoding/hex"
 	"errors"
 	"fmt"
-	"log/slog"
+	"io"
 	"os"
 	"path/filepath"
 	"runtime/debug"
-	"time"
 
 	"github.com/joulecloud/joule/cli/command"
-	"github.com/joulecloud/joule/cli/demo"
-	"github.com/joulecloud/joule/cli/demo/measure"
-	"github.com/joulecloud/joule/cli/devcluster"
-	"github.com/joulecloud/joule/driver/doctor"
-	"github.com/joulecloud/joule/driver/hostapi"
-	"github.com/joulecloud/joule/driver/hostd"
-	"github.com/joulecloud/joule/driver/join"
 	"github.com/joulecloud/joule/driver/release"
 	"github.com/joulecloud/joule/settlement/audit"
-	"github.com/joulecloud/joule/settlement/client"
-	"github.com/joulecloud/joule/settlement/daemon"
-	gateway "github.com/joulecloud/joule/settlement/gateway/daemon"
+	"github.com/joulecloud/joule/settlement/backup"
 	"github.com/joulecloud/joule/settlement/journal"
 	"github.com/joulecloud/joule/settlement/money"
 )
 
 // deps wires the commands to the packages that do their work.
 func deps() command.Deps {
-	return command.Deps{
+	d := command.Deps{
 		In:         os.Stdin,
 		Out:        os.Stdout,
 		Err:        os.Stderr,
 		Version:    release.Version(),
 		CacheDir:   userDir(os.UserCacheDir),
 		ConfigDir:  userDir(os.UserConfigDir),
-		RunServer:  runServer,
-		RunHostd:   runHostd,
-		RunRelay:   runRelay,
-		RunGateway: runGateway,
-		RunCashier: runCashier,
 		Browse:     browse,
 		RunJob:     runJob,
-		RunDoctor:  runDoctor,
-		RunDev:     func(ctx context.Context, args []string) error { return devcluster.Dev(ctx, args, os.Stdout, os.Stderr) },
-		RunDemo:    runDemo,
 		RunAudit:   runAudit,
-		PublicKey:  publicKey,
-		Hostd:      dialHostd,
-
-		Join:        hostSetup(join.Join),
-		Leave:       hostSetup(join.Leave),
-		HostCluster: hostCluster,
-
-		CreateCA:     createCA,
-		CreateCert:   createCert,
-		FoundCluster: daemon.Found,
-		Recover:      recoverCluster,
-		Backup:       readBackup,
+		CreateCA:   createCA,
+		CreateCert: createCert,
+		Backup:     readBackup,
 	}
-}
-
-func runServer(ctx context.Context, configPath string, check bool) error {
-	cfg, err := daemon.Load(configPath)
-	if err != nil {
-		return command.Invalid(err)
-	}
-	log, err := cfg.Logger(os.Stderr)
-	if err != nil {
-		return command.Invalid(err)
-	}
-	if check {
-		return cfg.CheckFiles()
-	}
-	endByItsFaults()
-	return daemon.Run(ctx, cfg, release.Version(), log, nil)
-}
-
-func runGateway(ctx context.Context, configPath string, check bool) error {
-	client.UseProxy(false) // HTTPS_PROXY is for the certificate authority
-	cfg, err := gateway.Load(configPath)
-	if err != nil {
-		return command.Invalid(err)
-	}
-	if check {
-		return cfg.CheckFiles()
-	}
-	log, err := cfg.Logger(os.Stderr)
-	if err != nil {
-		return command.Invalid(err)
-	}
-	endByItsFaults()
-	return gateway.Run(ctx, cfg, release.Version(), log, nil)
-}
-
-// endByItsFaults has a daemon that panics end by a signal. Go's exit code for that
-// is 2, which is ours for a configuration that can't be used: nobody starts such
-// a one again.
-func endByItsFaults() { debug.SetTraceback("crash") }
-
-// logger writes to standard error: standard output is for results.
-func logger(level slog.Level) *slog.Logger {
-	return slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: level}))
-}
-
-func runHostd(ctx context.Context, configPath string, check bool) error {
-	cfg, err := hostd.Load(configPath)
-	if err != nil {
-		return command.Invalid(err)
-	}
-	if check {
-		files, machine := cfg.CheckFiles(), cfg.CheckMachine(ctx)
-		if files == nil {
-			return command.Broken(machine)
-		}
-		return errors.Join(files, machine)
-	}
-	endByItsFaults()
-	err = hostd.Run(ctx, cfg, logger(slog.LevelInfo))
-	if errors.Is(err, hostd.ErrAlreadyRunning) {
-		return command.Conflict(err)
-	}
-	return err
-}
-
-// defaultNomadAddr is where a Nomad agent listens unless it is told otherwise.
-const defaultNomadAddr = "http://127.0.0.1:4646"
-
-func runDoctor(ctx context.Context, configPath string, timeout time.Duration) (*command.DoctorReport, error) {
-	opt := doctor.Options{Config: configPath, NomadAddr: defaultNomadAddr, NomadToken: os.Getenv("NOMAD_TOKEN"), Timeout: timeout}
-	if addr := os.Getenv("NOMAD_ADDR"); addr != "" {
-		opt.NomadAddr = addr
-	}
-	r, err := doctor.Examine(ctx, doctor.Machine(release.Version()), opt)
-	if err != nil {
-		return nil, err
-	}
-	out := &command.DoctorReport{Config: r.Config, Host: r.Host, Findings: []command.DoctorFinding{}, Steps: r.Steps, Unknown: r.Unknown, Paused: r.Paused}
-	for _, f := range r.Findings {
-		out.Findings = append(out.Findings, command.DoctorFinding{Area: f.Area, Check: f.Check, Status: string(f.Status), Found: f.Found, Advice: f.Advice})
-	}
-	return out, nil
-}
-
-func publicKey(configPath string) (ed25519.PublicKey, error) {
-	cfg, err := hostd.Load(configPath)
-	if err != nil {
-		return nil, command.Invalid(err)
-	}
-	return hostd.PublicKey(cfg.DataDir)
-}
-
-func dialHostd(configPath string) (command.Hostd, error) {
-	cfg, err := hostd.Load(configPath)
-	if err != nil {
-		return nil, command.Invalid(err)
-	}
-	return hostapi.NewClient(cfg.Socket), nil
-}
-
-func runDemo(ctx context.Context, args []string) error {
-	o, err := demo.ParseOptions(args, os.Stderr)
-	if err != nil {
-		return command.Invalid(err)
-	}
-	if run := measure.Selected(o); run != nil {
-		return run(ctx, o, os.Stdout)
-	}
-	return demo.Run(ctx, o, os.Stdout)
+	addLinuxCommands(&d)
+	return d
 }
 
 // runAudit takes a journal's directory, or a server's data_dir, which has one.
 func runAudit(ctx context.Context, dir, archivePath string) (_ *command.AuditReport, err error) {
 	var archive journal.Archive
 	if archivePath != "" {
-		if archive, err = daemon.OpenArchive(archivePath); err != nil {
+		if archive, err = openArchive(archivePath); err != nil {
 			return nil, command.Invalid(fmt.Errorf("--archive: %w", err))
 		}
 	}
@@ -227,4 +92,22 @@ func userDir(parent func() (string, error)) string {
 		return ""
 	}
 	return filepath.Join(dir, "joule")
+}
+
+func readBackup(path string, verify bool) (_ *command.Backup, err error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	read := func(r io.Reader) (*backup.Meta, error) { return backup.Inspect(r) }
+	if verify {
+		read = backup.Verify
+	}
+	m, err := read(f)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", path, err)
+	}
+	return &command.Backup{Created: m.Created, Server: m.Server, Program: m.Program, Block: m.Block, Digest: m.Digest, Entries: m.Entries,
+		LedgerUnixMs: m.LedgerUnixMs, Accounts: m.Accounts, Leases: m.Leases, Verified: verify}, nil
 }

@@ -204,7 +204,7 @@ func (s *imageStart) noteNetwork(note func(string)) {
 	case len(s.req.Reach) > 0:
 		note("The task reaches its private names. It has no other network: a group's of mode \"bridge\" has one")
 	case s.req.Service != nil:
-		note("Users reach the task by its service. It has no other network: a group's of mode \"bridge\" has one")
+		note(hostapi.EventServiceOnly.Text(". It has no other network: a group's of mode \"bridge\" has one"))
 	default:
 		note("The task has no network: this host doesn't share its own. A group's network of mode \"bridge\" has one")
 	}

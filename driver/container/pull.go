@@ -45,7 +45,7 @@ func pull(ctx context.Context, images *image.Store, req *hostapi.StartRequest, c
 		// Called by one goroutine at a time.
 		if p.Waits != nil && waits == "" {
 			waits = p.Waits.Error()
-			note(fmt.Sprintf("Image %s: its registry can't serve it now and is asked again: %s", ref, waits))
+			note(hostapi.EventImage.Text(fmt.Sprintf("%s: its registry can't serve it now and is asked again: %s", ref, waits)))
 		}
 		if p.Layers == 0 {
 			return
@@ -65,11 +65,11 @@ func pull(ctx context.Context, images *image.Store, req *hostapi.StartRequest, c
 		images.Release(im)
 		return nil, fmt.Errorf("image %q: force_pull wants its registry asked: %w", req.Image, im.Stale)
 	case im.Stale != nil:
-		note(fmt.Sprintf("Image %s is the one last pulled, %s: its registry can't be asked: %v", ref, im.ID, im.Stale))
+		note(hostapi.EventImage.Text(fmt.Sprintf("%s is the one last pulled, %s: its registry can't be asked: %v", ref, im.ID, im.Stale)))
 	case im.Fetched.Layers > 0:
-		note(fmt.Sprintf("Image %s pulled in %v: %s, %s", ref, time.Since(began).Round(time.Millisecond), mib(im.Fetched.Bytes), im.ID))
+		note(hostapi.EventImage.Text(fmt.Sprintf("%s pulled in %v: %s, %s", ref, time.Since(began).Round(time.Millisecond), mib(im.Fetched.Bytes), im.ID)))
 	default:
-		note(fmt.Sprintf("Image %s was in the host's cache: %s", ref, im.ID))
+		note(hostapi.EventImage.Text(fmt.Sprintf("%s was in the host's cache: %s", ref, im.ID)))
 	}
 	return im, nil
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/joulecloud/joule/driver/container"
+	"github.com/joulecloud/joule/driver/hostapi"
 	"github.com/joulecloud/joule/driver/machine"
 	"github.com/joulecloud/joule/driver/meter"
 	"github.com/joulecloud/joule/driver/shim"
@@ -248,7 +249,7 @@ func (t *task) reconcileSlot(p container.Proc, m *member) time.Duration {
 			return reconcileIdle
 		}
 		if err = t.freezeStandby(p); err == nil {
-			t.notify("Standing by")
+			t.notify(hostapi.EventStandby.Text(""))
 		}
 	case st.Until > now:
 		err = t.takeSlot(p, m, &st)

@@ -6,6 +6,7 @@ import (
 	"os"
 
 	"github.com/joulecloud/joule/driver/container"
+	"github.com/joulecloud/joule/driver/hostapi"
 	"github.com/joulecloud/joule/driver/machine"
 	"github.com/joulecloud/joule/driver/meter"
 	"github.com/joulecloud/joule/driver/standby"
@@ -46,7 +47,7 @@ func (t *task) takeSlot(p container.Proc, m *member, st *standby.State) error {
 }
 
 func (t *task) notifyActive(epoch uint32) {
-	t.notify(fmt.Sprintf("Active: took slot under epoch %d", epoch))
+	t.notify(hostapi.EventSlotTaken.Text(fmt.Sprintf("took slot under epoch %d", epoch)))
 }
 
 func (t *task) lastEpoch() uint32 {
@@ -146,7 +147,7 @@ func (t *task) leaveSlot(p container.Proc, m *member, st *standby.State) error {
 		}
 	}
 	t.reportGivenUp(st.Quit)
-	t.notify("Gave its slot up: it stands by")
+	t.notify(hostapi.EventSlotReleased.Text(": it stands by"))
 	if ends {
 		t.d.wg.Go(func() { t.stopFor("it wasn't ready any more, and another task has its slot", 0) })
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"strconv"
 	"strings"
 	"sync"
@@ -172,7 +173,7 @@ func (d *Driver) StartTask(cfg *nomadpb.TaskConfig) (*nomadpb.TaskHandle, error)
 	for _, hint := range hints(cfg, req) {
 		d.emit(cfg, hint, nil)
 	}
-	d.emit(cfg, fmt.Sprintf("Lease %d opened", st.LeaseID), map[string]string{"lease_id": strconv.FormatUint(st.LeaseID, 10)})
+	d.emit(cfg, hostapi.EventLeaseOpened.Text(fmt.Sprintf("%d opened", st.LeaseID)), map[string]string{"lease_id": strconv.FormatUint(st.LeaseID, 10)})
 	if err := d.awaitReady(cfg, st); err != nil {
 		d.told.forget(cfg.Id)
 		d.abandon(cfg.Id)
@@ -411,13 +412,15 @@ func (d *Driver) TaskEvents(ctx context.Context) (<-chan *nomadpb.DriverTaskEven
 
 // emit sends a task event; Nomad keeps a task's last ten, so they are rare.
 func (d *Driver) emit(cfg *nomadpb.TaskConfig, message string, notes map[string]string) {
+	details := map[string]string{hostapi.EventCodeKey: string(hostapi.CodeOf(message))}
+	maps.Copy(details, notes)
 	if !d.events.Send(&nomadpb.DriverTaskEvent{
 		TaskId:      cfg.Id,
 		TaskName:    cfg.Name,
 		AllocId:     cfg.AllocId,
 		Timestamp:   timestamppb.Now(),
 		Message:     message,
-		Annotations: notes,
+		Annotations: details,
 	}) {
 		d.log.Warn("task event not sent: Nomad's client doesn't take them", "task_id", cfg.Id, "message", message)
 	}

@@ -29,7 +29,7 @@ func (d *Driver) awaitReady(cfg *nomadpb.TaskConfig, st *hostapi.TaskStatus) err
 			return errors.Join(fmt.Errorf("the task ended with exit code %d before it was ready; %s", r.ExitCode, logsHint(cfg)), r.Err)
 		}
 		if time.Since(began) > pendingNoticeAfter {
-			d.notice(cfg.Id, "It runs, and is shown as pending until it is ready; "+logsHint(cfg))
+			d.notice(cfg.Id, hostapi.EventNotReady.Text("; "+logsHint(cfg)))
 		}
 		for _, text := range st.Notices {
 			d.notice(cfg.Id, text)

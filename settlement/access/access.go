@@ -15,6 +15,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -157,7 +158,7 @@ func read(path string) (map[string]Identity, version, error) {
 		return nil, version{}, fmt.Errorf("read tokens: %w", err)
 	}
 	v := version{info.Size(), info.ModTime()}
-	if info.Mode().Perm()&0o077 != 0 {
+	if openToOthers(info) {
 		return nil, v, fmt.Errorf("read tokens: %s is readable by others (mode %04o): chmod 600 it", path, info.Mode().Perm())
 	}
 	b, err := textfile.ReadConfig(path, textfile.BytesMax)
@@ -246,14 +247,14 @@ func ReadToken(path string) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("token file: %w", err)
 	}
-	if info.Mode().Perm()&0o077 != 0 {
+	if openToOthers(info) {
 		return "", fmt.Errorf("token file: %s is readable by others (mode %04o): chmod 600 it", path, info.Mode().Perm())
 	}
 	b, err := textfile.Read(path)
 	if err != nil {
 		return "", fmt.Errorf("token file: %w", err)
 	}
-	// `joule token create` prints the token and what the servers need of it; all of
+	// `joule operator token create` prints the token and what the servers need of it; all of
 	// that may have been saved.
 	var secrets []string
 	for line := range strings.Lines(string(b)) {
@@ -298,4 +299,10 @@ func Append(path string, t Token) error {
 		return fmt.Errorf("add token: %w", err)
 	}
 	return nil
+}
+
+// openToOthers reports whether other users may use a file. Windows has no such mode bits; files
+// below the user's profile are private there.
+func openToOthers(info os.FileInfo) bool {
+	return runtime.GOOS != "windows" && info.Mode().Perm()&0o077 != 0
 }

@@ -33,7 +33,7 @@ trust_clock = false
 nomad_token_file = "/etc/joule/nomad.token"      # mode 0600
 cert_file        = "/etc/joule/api.pem"          # required unless listen is loopback
 key_file         = "/etc/joule/api-key.pem"
-tokens_file      = "/etc/joule/tokens.hcl"       # mode 0600; joule token create. None: this machine alone is answered
+tokens_file      = "/etc/joule/tokens.hcl"       # mode 0600; joule operator token create. None: this machine alone is answered
 api_advertise    = "https://s1.example:7433"     # where clients reach this server
 
 # A Nomad at https:// with an authority of its own (nomad tls ca create).

@@ -85,7 +85,7 @@ func signIn(ctx context.Context, field string, hash []byte) (ledger.SignIn, erro
 	return ledger.SignIn{Person: c.id.Name, TokenHash: c.token, SecretHash: [32]byte(hash)}, nil
 }
 
-// proposeWeb runs a command about web sessions. It is no order, so `joule log` leaves it out.
+// proposeWeb runs a command about web sessions. It is no order, so `joule audit-log` leaves it out.
 func (s *Server) proposeWeb(ctx context.Context, key string, cmd ledger.Command) error {
 	if !s.node.AllTakeWebSessions() {
 		return fmt.Errorf("%w: one is older, or has not said its version yet", node.ErrOldServer)

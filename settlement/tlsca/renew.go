@@ -11,7 +11,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"syscall"
 	"time"
 
 	"github.com/joulecloud/joule/settlement/textfile"
@@ -79,9 +78,8 @@ func Replace(path string, certPEM []byte) error {
 }
 
 func copyRights(to *os.File, from fs.FileInfo) error {
-	err := to.Chmod(from.Mode().Perm())
-	if owner, ok := from.Sys().(*syscall.Stat_t); ok && err == nil && os.Geteuid() == 0 {
-		return to.Chown(int(owner.Uid), int(owner.Gid))
+	if err := to.Chmod(from.Mode().Perm()); err != nil {
+		return err
 	}
-	return err
+	return copyOwner(to, from)
 }

@@ -11,7 +11,6 @@ import (
 	"os/exec"
 	"regexp"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/joulecloud/joule/settlement/cashier"
@@ -94,8 +93,8 @@ func (p *Provider) run(ctx context.Context, req request, answer any) error {
 	var stdout, stderr output
 	cmd := exec.CommandContext(ctx, p.command, p.args...)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = bytes.NewReader(append(input, '\n')), &stdout, &stderr
-	cmd.SysProcAttr, cmd.WaitDelay = &syscall.SysProcAttr{Setpgid: true}, time.Second
-	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) } // with its children
+	cmd.WaitDelay = time.Second
+	killWithChildren(cmd)
 	if err := cmd.Run(); err != nil {
 		failure := fmt.Errorf("%s, action %s: %w: %.300q", p.command, req.Action, cmp.Or(ctx.Err(), err), bytes.TrimSpace(stderr))
 		if cmd.ProcessState.ExitCode() == exitRateLimited {

@@ -1,6 +1,6 @@
 # Three settlement servers on machines of any kind that root can log in to by SSH,
 # with joule installed. Beforehand, beside this file: joule tls ca create, then each
-# command of the output "certificates", and joule token create --file tokens.hcl.
+# command of the output "certificates", and joule operator token create --file tokens.hcl.
 terraform {
   required_version = ">= 1.5"
 }

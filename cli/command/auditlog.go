@@ -15,10 +15,10 @@ import (
 // followEvery is how often log --follow asks for new orders.
 const followEvery = time.Second
 
-func (b *builder) log() *cli.Command {
+func (b *builder) auditLog() *cli.Command {
 	return b.command(leaf{
-		name: "log", usage: "show who gave which order and when, oldest first",
-		description: periodHelp + "Example: joule log --by ann --since 2026-11-30",
+		name: "audit-log", usage: "show who gave which admin command and when, oldest first",
+		description: periodHelp + "Example: joule audit-log --by ann --since 2026-11-30",
 		flags: append(pageFlags("orders"),
 			&cli.StringFlag{Name: "by", Usage: "only the orders of this `NAME`"},
 			&cli.StringFlag{Name: "since", Usage: "only orders at this `TIME` or later"},

@@ -1,0 +1,45 @@
+package hostapi
+
+import "strings"
+
+// EventCodeKey is the key of an event's code in the Details of Nomad's task event.
+const EventCodeKey = "code"
+
+// An EventCode says what a task event of the driver means. Programs use it instead of the event's text.
+type EventCode string
+
+// The codes.
+const (
+	EventLeaseOpened  EventCode = "lease_opened"
+	EventImage        EventCode = "image"         // the image was pulled or found in the cache
+	EventServiceOnly  EventCode = "service_only"  // the task has no network but its service
+	EventNotReady     EventCode = "not_ready"     // the task runs, but its readiness check hasn't passed
+	EventStandby      EventCode = "standby"       // the task is ready, and has no slot
+	EventSlotTaken    EventCode = "slot_taken"    // the task serves
+	EventSlotReleased EventCode = "slot_released" // the task is a standby again
+	EventNotice       EventCode = "notice"        // anything else, for people to read
+)
+
+// eventOpenings has the words with which each code's text begins. hostd stores and sends events as text.
+var eventOpenings = map[EventCode]string{
+	EventLeaseOpened:  "Lease ",
+	EventImage:        "Image ",
+	EventServiceOnly:  "Users reach the task by its service",
+	EventNotReady:     "It runs, and is shown as pending until it is ready",
+	EventStandby:      "Standing by",
+	EventSlotTaken:    "Active: ",
+	EventSlotReleased: "Gave its slot up",
+}
+
+// Text returns the text of an event with this code: its opening words, then rest.
+func (c EventCode) Text(rest string) string { return eventOpenings[c] + rest }
+
+// CodeOf returns the code of an event whose text was made by Text.
+func CodeOf(text string) EventCode {
+	for code, opening := range eventOpenings {
+		if strings.HasPrefix(text, opening) {
+			return code
+		}
+	}
+	return EventNotice
+}

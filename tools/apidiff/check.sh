@@ -1,0 +1,25 @@
+#!/usr/bin/env bash
+# check.sh APIDIFF RELEASE fails if an exported identifier outside tools/ has changed incompatibly since RELEASE.
+set -euo pipefail
+apidiff=$1 release=$2
+module=$(go list -m)
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+mkdir "$work/source"
+git archive "$release" | tar -x -C "$work/source"
+(cd "$work/source" && "$apidiff" -m -w "$work/released" "$module" 2>"$work/log") || { cat "$work/log" >&2; exit 1; }
+"$apidiff" -m -incompatible "$work/released" "$module" >"$work/changes" 2>"$work/log" || { cat "$work/log" >&2; exit 1; }
+
+exempt=(
+	-e '^Ignoring internal package'
+	-e "^- (\\./|package $module/)tools/"
+	# New procedures in generated interfaces, and in the CLI's interface that embeds one.
+	-e '^- \./settlement/api/.*(Client|Handler)\.\w+: added$'
+	-e '^- \./cli/command\.Client\.\w+: added$'
+	# Constants that count kinds or versions.
+	-e '^- \S+(Count|Kinds|Version|VersionMax): value changed'
+)
+if grep -vE "${exempt[@]}" "$work/changes"; then
+	echo "these changes break programs that were written for $release" >&2
+	exit 1
+fi
