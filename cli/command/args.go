@@ -112,6 +112,9 @@ func (a *arranger) flag(given string, words []string) []string {
 			into = &a.globals
 		}
 	}
+	if f != nil { // urfave/cli refuses a flag that is given in both its short and its long form
+		word = "--" + f.Names()[0] + strings.TrimPrefix(strings.TrimLeft(word, "-"), name)
+	}
 	_, asGiven := f.(*cli.GenericFlag) // see verbatim
 	if _, value, _ := strings.Cut(given, "="); asGiven && joined {
 		word = "--" + name + "=" + value

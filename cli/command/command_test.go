@@ -102,7 +102,7 @@ func TestEveryCommand(t *testing.T) {
 		if words == nil && strings.Contains(string(onRealServer), "joule "+name) {
 			continue
 		}
-		if slices.Contains([]string{"server init", "server invite", "server join", "operator certs renew", "invite", "invitation list", "invitation revoke", "join", "leave"}, name) {
+		if slices.Contains([]string{"server init", "server invite", "server join", "operator certs renew", "invite", "invitation list", "host invitation list", "invitation revoke", "audit-log", "join", "leave"}, name) {
 			continue // they need real servers: see TestInitJoinRenew in cli/joule, and tools/freshmachine
 		}
 		if slices.Contains([]string{"deploy", "apps", "logs", "top", "scale", "rollback", "stop", "secret", "estimate", "mcp"}, strings.Fields(name)[0]) {

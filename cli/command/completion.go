@@ -47,8 +47,10 @@ func (b *builder) completion() *cli.Command {
 			if !ok {
 				return invalid("", "SHELL: must be bash, zsh or fish (got %q)", short(in.arg(0)))
 			}
-			_, err := io.WriteString(in.deps.Out, script)
-			return err
+			return in.value(map[string]string{"script": script}, func(w io.Writer) error {
+				_, err := io.WriteString(w, script)
+				return err
+			})
 		},
 	})
 }
