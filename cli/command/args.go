@@ -112,7 +112,7 @@ func (a *arranger) flag(given string, words []string) []string {
 			into = &a.globals
 		}
 	}
-	if f != nil { // urfave/cli refuses a flag that is given in both its short and its long form
+	if f != nil && name != f.Names()[0] { // urfave/cli refuses a flag that is given in both its short and its long form
 		word = "--" + f.Names()[0] + strings.TrimPrefix(strings.TrimLeft(word, "-"), name)
 	}
 	_, asGiven := f.(*cli.GenericFlag) // see verbatim
