@@ -163,7 +163,7 @@ func (b *builder) commands() []*cli.Command {
 		b.supplier(), b.host(), b.offer(), b.invite(), b.join(), b.leave(), b.lease(), b.pool(), b.service(), b.capacity(),
 		b.rate(), b.mint(), b.policy(), b.stake(), b.fine(), b.correction(), b.refund(), b.debt(), b.budget(),
 		b.approve(), b.auditLog(), b.access(), b.login(), b.logout(), b.status(), b.errors(),
-		b.whoami(), b.version(), b.completion(), completeCommand(),
+		b.mcp(), b.whoami(), b.version(), b.completion(), completeCommand(),
 		unlisted("log", b.auditLog()), unlisted("invitation", b.invitation()), unlisted("token", b.token()),
 	}
 	cmds = append(b.appCommands(), cmds...)

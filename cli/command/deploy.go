@@ -51,7 +51,7 @@ func (b *builder) appCommands() []*cli.Command {
 		b.command(leaf{name: "rollback", usage: "go back to the version that an app had before", args: []string{"APP"}, flags: rolloutFlags(), run: rollback,
 			description: "Its number of tasks, domains, prices, budget and suppliers stay. A second rollback undoes the first."}),
 		b.command(leaf{name: "stop", usage: "stop an app", args: []string{"APP"}, flags: []cli.Flag{customerFlag()}, run: stopApp}),
-		b.secret(), b.estimate(), b.mcp(),
+		b.secret(), b.estimate(),
 	}
 }
 
