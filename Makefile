@@ -132,6 +132,8 @@ gpu-kit: ## make a folder that compares GPU metering with nvidia-smi on any Linu
 
 .PHONY: demo
 demo: preflight-cluster build $(CLUSTER_TOOLS) ## run the main job end to end (ARGS="-crowd 0.137s -datacenter 1.003s -repeat 20 -load")
+	@# The demo overwrites only files that it has listed, and that of release c14ab20 kept no list.
+	@if [ -d build/demo/logs ] && [ ! -e build/demo/.joule-demo ]; then mv -v --backup=numbered -T build/demo build/demo.old; fi
 	bin/joule demo $(DEMO_PROGRAMS) $(ARGS)
 
 .PHONY: dev

@@ -60,6 +60,8 @@ func pauseWords(req *hostapi.PauseRequest, state *hostapi.PauseState) string {
 	switch {
 	case !state.Paused:
 		return "Resumed: this machine may take work again."
+	case state.TrafficCap:
+		return "This machine is " + state.Problem() + ". Raise that value to take work sooner."
 	case !req.Paused:
 		return "Resumed, but this machine stays yours until " + until + ", when the hours that you sell begin."
 	case state.Until.IsZero():

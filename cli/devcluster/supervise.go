@@ -57,8 +57,11 @@ func (p *Programs) Supervise(ctx context.Context, prefix string, body func(dir s
 func runSupervised(dir string, body func(dir string) error) error {
 	unix.CloseOnExec(errorFD)
 	supervisor := os.NewFile(errorFD, "supervisor")
+	parent := os.Getppid()
 	err := body(dir)
-	_ = os.RemoveAll(dir) // the supervisor does the same and reports an error, unless it was killed
+	if os.Getppid() != parent {
+		_ = os.RemoveAll(dir) // the supervisor was killed, and nobody is left to tell of an error
+	}
 	if err == nil {
 		return nil
 	}

@@ -40,6 +40,7 @@ func TestRealSMTPIsClosed(t *testing.T) {
 	}
 	n.ExpectServer("default", "198.51.100.1:2525", "mail")
 	n.ExpectServer("default", "10.77.0.1:25", "mail") // the supplier's own relay
+	n.ExpectServer("unfenced", "10.77.0.1:25", "mail")
 }
 
 // Two groups send far more than the limit, and together get no more than it allows.

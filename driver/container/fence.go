@@ -263,12 +263,17 @@ func (r *Runner) fenceGroup(ctx context.Context, container string, req *hostapi.
 	return nil
 }
 
-// closeSMTP closes the mail ports of a group that may reach every network.
+// closeSMTP closes the internet's mail ports to a group that may reach every network.
 func (r *Runner) closeSMTP(ctx context.Context, namespace string) error {
 	if namespace == "" || r.cfg.Isolation.OpenSMTP {
 		return nil
 	}
 	f := &fence{noSMTP: true}
+	for _, s := range slices.Concat(notPublic, r.cfg.Isolation.AllowNetworks) {
+		if p, err := parseNetwork(s); err == nil { // not everyNetwork
+			f.open = append(f.open, p)
+		}
+	}
 	if err := oci.InNetwork(namespace, func() error { return f.install(ctx) }); err != nil {
 		return fmt.Errorf("network: the group can't be kept from sending mail (sell.smtp): %w", err)
 	}

@@ -1,6 +1,7 @@
 package image
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"net"
@@ -49,6 +50,9 @@ func (g *guard) RoundTrip(req *http.Request) (*http.Response, error) {
 		return nil, &deniedError{fmt.Errorf("registry %q leads to %q, which isn't public: this host's supplier would have to list both (images.registries is %q)",
 			g.registry, host, g.cfg.Registries)}
 	case proxy != nil: // the supplier's, which looks the name up
+		if err := checkResolved(req.Context(), req.URL.Hostname()); err != nil {
+			return nil, err
+		}
 		t = g.open
 	}
 	resp, err := t.RoundTrip(req)
@@ -70,6 +74,20 @@ func (g *guard) RoundTrip(req *http.Request) (*http.Response, error) {
 		}{io.LimitReader(resp.Body, manifestBytesMax), resp.Body}
 	}
 	return resp, nil
+}
+
+// checkResolved refuses a name that this machine resolves to an address that isn't public.
+// It accepts a name that only the proxy can resolve.
+func checkResolved(ctx context.Context, name string) error {
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+	defer cancel()
+	addrs, _ := net.DefaultResolver.LookupNetIP(ctx, "ip", name)
+	for _, addr := range addrs {
+		if err := onlyPublic("", netip.AddrPortFrom(addr, 0).String(), nil); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // blobKey marks the context of requests for a blob, wherever redirects lead.

@@ -47,6 +47,9 @@ func (s *setup) chooseSubnet(ctx context.Context, nomadServers []string) (netip.
 	if err != nil || subnet == earlier {
 		return subnet, err
 	}
+	if ports, _ := os.ReadDir("/sys/class/net/" + bridgeName + "/brif"); len(ports) > 0 {
+		return subnet, fmt.Errorf("running tasks have addresses in %s, which this machine's network now uses too: run `joule pause`, wait until they have left, and join again", earlier)
+	}
 	s.Say("Tasks get addresses in %s, because this machine's network uses %s.", subnet, earlier)
 	if _, err := net.InterfaceByName(bridgeName); err == nil {
 		// Its address hides the machine's own network. CNI makes the bridge again.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"runtime"
 	"syscall"
 	"time"
 
@@ -96,6 +97,12 @@ func (s *shim) spawn() (pid int, err error) {
 	defer closeAll(created)
 	if err != nil {
 		return 0, err
+	}
+	// Ambient capabilities belong to a thread, and the task would inherit them.
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
+	if err := unix.Prctl(unix.PR_CAP_AMBIENT, unix.PR_CAP_AMBIENT_CLEAR_ALL, 0, 0, 0); err != nil {
+		return 0, fmt.Errorf("drop ambient capabilities: %w", err)
 	}
 	c := s.spec.Plain
 	pid, err = syscall.ForkExec(c.Path, c.Args, &syscall.ProcAttr{

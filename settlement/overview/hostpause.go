@@ -59,7 +59,7 @@ func (o *Overview) Resting(ctx context.Context) map[string]string {
 		switch {
 		case node.Pause != nil:
 			reasons[name] = "it is paused by its owner"
-		case !node.Open:
+		case !node.Open && node.Fault == "":
 			reasons[name] = "it is drained"
 		}
 	}
