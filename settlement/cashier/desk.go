@@ -33,7 +33,8 @@ type Payer interface {
 	// Check says why a payout can't be made, before it is claimed.
 	Check(it *Item) error
 	// Pay gets the payouts that are Claimed or Sent, and not held. It saves each as Sent before its money can
-	// leave, and as Paid or Failed only on evidence. It doesn't ask again for one that is Blocked to be paid.
+	// leave, and as Paid or Failed only on evidence. It doesn't ask again for one that is Blocked to be paid,
+	// but a signed transaction is still sent, since later ones wait for its nonce.
 	Pay(ctx context.Context, d *Desk, payouts []*Item) error
 	// InFlight reports whether a payout's money can still leave, whatever a person decides.
 	InFlight(tx *Tx, it *Item) bool

@@ -125,6 +125,7 @@ func TestM16_PayoutsWaitForAnOperator(t *testing.T) {
 	b.must(&ledger.Withdraw{Party: ledger.PartyCustomer, Name: "acme", Currency: ledger.USD, Amount: usd, Ref: "paid too"})
 	b.refused(&ledger.ConfirmRecovery{}, ledger.CodeInvalid)
 	b.must(&ledger.ConfirmRecovery{Why: "checked"})
+	b.refused(&ledger.CancelWithdrawal{Withdrawal: 2}, ledger.CodeClosed) // its claim may have been lost
 	b.must(&ledger.ClaimWithdrawal{Withdrawal: 2, Operator: "ann"})
 	if len(b.l.DuePayouts()) != 1 {
 		t.Errorf("got %v as due, want the supplier's payout", b.l.DuePayouts())

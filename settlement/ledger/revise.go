@@ -30,7 +30,7 @@ func (l *Ledger) Revised() bool { return l.revised }
 // SecondRevision includes ReviseRules, is proposed in the same way, and adds these rules:
 //
 //   - each giver of commands has idempotency keys of its own (rule M7);
-//   - nobody can claim the withdrawal of a customer who has a debt (rule M15).
+//   - nobody can claim the withdrawal of a party that has a debt or an open dispute (rule M15).
 type SecondRevision struct{}
 
 func (*SecondRevision) Kind() CommandKind { return KindSecondRevision }

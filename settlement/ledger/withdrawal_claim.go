@@ -79,6 +79,9 @@ func (l *Ledger) cancelWithdrawal(c *CancelWithdrawal) Result {
 	if res := l.checkNotHeld(); res.Code != CodeOK { // it may have been paid
 		return res
 	}
+	if last, ok := l.LastRecovery(); ok && uint32(w.ID) <= last.Withdrawals.Last {
+		return refuse(CodeClosed, "withdrawal %d is from before a recovery, and its money may be on its way: only an operator can give it back", w.ID)
+	}
 	if a := l.accounts.get(int(w.Account)); a.kind == accountCustomer && l.status(CustomerID(a.party)) == CustomerClosed {
 		return l.refuseInactive(CodeClosed, CustomerID(a.party))
 	}

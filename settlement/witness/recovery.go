@@ -26,9 +26,15 @@ func (w *Witness) Reconnecting(l *ledger.Ledger) bool {
 
 // recoveredWithin counts from when this server first saw the last recovery; mu is held.
 func (w *Witness) recoveredWithin(l *ledger.Ledger, span time.Duration, now time.Time) bool {
+	return w.noteRecovery(l, now) && now.Sub(w.recovered) < span
+}
+
+// noteRecovery reports whether there has been a recovery, and remembers when this server first
+// saw it. Followers note it too, so that a later leader doesn't take it for new; mu is held.
+func (w *Witness) noteRecovery(l *ledger.Ledger, now time.Time) bool {
 	last, ok := l.LastRecovery()
 	if ok && last.Epochs != w.recovery {
 		w.recovery, w.recovered = last.Epochs, now
 	}
-	return ok && now.Sub(w.recovered) < span
+	return ok
 }

@@ -145,6 +145,7 @@ func (w *Witness) Heartbeat(l *ledger.Ledger, host ledger.HostID, members []Memb
 	now := time.Now()
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	w.noteRecovery(l, now)
 	places = make([]Place, 0, len(members))
 	for _, m := range members {
 		at, ok := l.Place(m.Lease)
