@@ -128,7 +128,10 @@ func (w *world) checkLedger() {
 	w.t.Helper()
 	got := w.report(&joulev1.GetReportRequest{}).Total
 	want := proto.CloneOf(got)
-	want.ChargedNusd, want.FeeNusd, want.PaidNj, want.FeeNj, want.Leases = 0, 0, 0, 0, uint64(w.ledger.LeaseCount())
+	want.ChargedNusd, want.FeeNusd, want.PaidNj, want.FeeNj, want.Leases = 0, 0, 0, 0, 0
+	for id := w.ledger.NextLease(0); id <= w.ledger.LeaseCount(); id = w.ledger.NextLease(id) { // a recovery skips numbers
+		want.Leases++
+	}
 	usage := new(joulev1.Totals).Vector()
 	all, err := w.api.ListLeases(w.t.Context(), &joulev1.ListLeasesRequest{})
 	ok(w.t, err)
