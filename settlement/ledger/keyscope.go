@@ -58,6 +58,11 @@ func (l *Ledger) earlierResult(key scopedKey, input *InputHash) (Result, bool) {
 	if found || !l.revisedTwice {
 		return res, found
 	}
+	// A server that didn't know the others' versions yet has sent the command without its giver.
+	res, found = l.remembered(l.scopeKey("", key.given).stored, key.given, input)
+	if found && res.Code != CodeConflict {
+		return res, true
+	}
 	res, found = l.remembered(key.given, key.given, input)
 	if !found || res.Code != CodeConflict {
 		return res, found

@@ -59,3 +59,12 @@ func TestM7_KeysFromBeforeTheSecondRevision(t *testing.T) {
 	o.send("enforce/lost/1", o.order("enforce/lost/1", "ann", withdraw(9)), ledger.CodeOK, "")
 	o.wantBalance(790)
 }
+
+// A server that has just started may not know yet that all servers take orders.
+func TestM7_ARetryFindsTheCommandThatWentWithoutItsGiver(t *testing.T) {
+	o := newOffice(t, ledger.ApprovalPolicy{Operators: 2, Above: 100 * usd})
+	o.must(&ledger.SecondRevision{})
+	create := &ledger.CreateSupplier{Name: "lab1"}
+	o.send("k", create, ledger.CodeOK, "")
+	o.send("k", o.order("k", "ann", create), ledger.CodeOK, "")
+}

@@ -18,6 +18,10 @@ func (s *Server) submit(ctx context.Context, key string, cmd ledger.Command) (le
 		return ledger.Result{}, err
 	}
 	if !s.node.AllTakeOrders() {
+		// Catch up, since the leader may know more. If that fails, the command below reports why.
+		_ = s.node.Read(ctx, func(*ledger.Ledger) error { return nil })
+	}
+	if !s.node.AllTakeOrders() {
 		if cmd.Kind() > ledger.KindOrder {
 			return ledger.Result{}, fmt.Errorf("%w: one is older, or has not said its version yet", node.ErrOldServer)
 		}
