@@ -99,7 +99,7 @@ func readBackup(path string, verify bool) (_ *command.Backup, err error) {
 	if err != nil {
 		return nil, err
 	}
-	defer f.Close()
+	defer func() { _ = f.Close() }()
 	read := func(r io.Reader) (*backup.Meta, error) { return backup.Inspect(r) }
 	if verify {
 		read = backup.Verify
