@@ -40,7 +40,7 @@ func TestInstalledPrograms(t *testing.T) {
 			cmd.Dir = out
 			cmd.Env = append(os.Environ(), "PATH="+others+":"+os.Getenv("PATH"))
 			b, err := cmd.CombinedOutput()
-			if err != nil || !strings.Contains(string(b), "every check passed") {
+			if err != nil || !strings.Contains(string(b), "every balance was recomputed") {
 				t.Errorf("%s: %v\n%s", cmd, err, b)
 			}
 		})

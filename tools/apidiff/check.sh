@@ -17,7 +17,7 @@ exempt=(
 	-e '^- \./settlement/api/.*(Client|Handler)\.\w+: added$'
 	-e '^- \./cli/command\.Client\.\w+: added$'
 	# Constants that count kinds or versions.
-	-e '^- \S+(Count|Kinds|Version|VersionMax): value changed'
+	-e '^- \S+(Count|Kinds|KindLast|node\.Commands|Version|VersionMax): value changed'
 )
 if grep -vE "${exempt[@]}" "$work/changes"; then
 	echo "these changes break programs that were written for $release" >&2
