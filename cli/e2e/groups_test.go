@@ -31,7 +31,11 @@ func TestGroupsMeet(t *testing.T) {
 	f.running(t, db)
 	// The program's words come from whoever it is connected to.
 	const script = `for at in "$@"; do
-			exec 3<>/dev/tcp/$at && cat <&3 >> /alloc/heard
+			for try in {1..50}; do # a running task may not listen yet
+				exec 3<>/dev/tcp/$at && cat <&3 >> /alloc/heard && break
+				[ $NOMAD_NAMESPACE = acme ] || break
+				sleep 0.2
+			done
 		done; echo done >> /alloc/heard; sleep 600`
 	client := func(namespace, targets string) string {
 		_, alloc := f.submit(t, task{namespace: namespace, command: "/bin/bash", args: []string{"/local/run"}, kind: "service",
