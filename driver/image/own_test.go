@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/joulecloud/joule/tools/testneeds"
 )
 
 // What the host puts into a task's directory becomes the task's, at any time and
@@ -78,6 +80,7 @@ func TestOwner(t *testing.T) {
 // so one task can leave it no inotify instance, and no watch. Others get what is
 // theirs all the same. The test above runs again in a namespace without them.
 func TestOwnerWithoutInotify(t *testing.T) {
+	testneeds.Root(t)
 	self, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
