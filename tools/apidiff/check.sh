@@ -2,6 +2,10 @@
 # check.sh APIDIFF RELEASE fails if an exported identifier outside tools/ has changed incompatibly since RELEASE.
 set -euo pipefail
 apidiff=$1 release=$2
+if ! git cat-file -e "$release^{commit}" 2>/dev/null; then
+	echo "skipped: this checkout lacks the commit $release" >&2
+	exit 0
+fi
 module=$(go list -m)
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
