@@ -1,5 +1,5 @@
 # PostgreSQL 15 or later that outlives its hosts: a primary and synchronous standbys, each with
-# another supplier. docs/databases.md is its manual.
+# another supplier. docs/guides/customer/databases.md is its manual.
 #
 #   nomad var put nomad/jobs/postgres password=... replication_password=...
 #   nomad job run jobs/postgres.nomad.hcl

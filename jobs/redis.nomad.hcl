@@ -1,5 +1,5 @@
 # Redis 6.2 or later that outlives its hosts: a primary and replicas, each with another supplier.
-# docs/databases.md is its manual.
+# docs/guides/customer/databases.md is its manual.
 #
 #   nomad var put nomad/jobs/redis password=...
 #   nomad job run jobs/redis.nomad.hcl

@@ -31,27 +31,27 @@ var (
 	lineStart = regexp.MustCompile(`\n[ \t]*(?://|#)?[ \t]*`)
 )
 
-// rulesPage returns the rules that docs/rules.md has.
+// rulesPage returns the rules that docs/internals/rules.md has.
 func rulesPage(t *testing.T) []string {
 	t.Helper()
-	page, err := os.ReadFile(filepath.Join(root, "docs", "rules.md"))
+	page, err := os.ReadFile(filepath.Join(root, "docs", "internals", "rules.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	var rules []string
 	for _, m := range ruleRow.FindAllSubmatch(page, -1) {
 		if slices.Contains(rules, string(m[1])) {
-			t.Errorf("docs/rules.md has %s twice", m[1])
+			t.Errorf("docs/internals/rules.md has %s twice", m[1])
 		}
 		rules = append(rules, string(m[1]))
 	}
 	if len(rules) == 0 {
-		t.Fatal("docs/rules.md has no rules")
+		t.Fatal("docs/internals/rules.md has no rules")
 	}
 	return rules
 }
 
-// Every rule of docs/rules.md has a test that names it, by its own name
+// Every rule of docs/internals/rules.md has a test that names it, by its own name
 // (TestU1_SumsToTheTruth) or at the beginning of its comment, and every test
 // that names a rule names one of them. Tests that `make test` skips don't count for a rule.
 func TestEveryRuleHasATest(t *testing.T) {
@@ -84,7 +84,7 @@ func TestEveryRuleHasATest(t *testing.T) {
 	}
 	for rule, test := range named {
 		if !slices.Contains(rules, rule) {
-			t.Errorf("%s names rule %s, which is not in docs/rules.md", test, rule)
+			t.Errorf("%s names rule %s, which is not in docs/internals/rules.md", test, rule)
 		}
 	}
 }
@@ -99,7 +99,7 @@ func isLong(fn *ast.FuncDecl) bool {
 	return false
 }
 
-// Every rule that code, scripts and pages cite is in docs/rules.md.
+// Every rule that code, scripts and pages cite is in docs/internals/rules.md.
 func TestCitedRulesAreOnThePage(t *testing.T) {
 	rules := rulesPage(t)
 	kinds := []string{".go", ".md", ".txt", ".hcl", ".proto", ".pml"}
@@ -116,7 +116,7 @@ func TestCitedRulesAreOnThePage(t *testing.T) {
 			for _, rule := range ruleName.FindAllString(fmt.Sprintf("%s %s", m[1], m[2]), -1) {
 				cited++
 				if !slices.Contains(rules, rule) {
-					t.Errorf("%s cites rule %s, which is not in docs/rules.md", path, rule)
+					t.Errorf("%s cites rule %s, which is not in docs/internals/rules.md", path, rule)
 				}
 			}
 		}

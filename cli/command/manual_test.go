@@ -15,25 +15,25 @@ import (
 
 // manuals says on which page a command is, by the longest prefix of its words.
 var manuals = map[string]string{
-	"invite": "docs/supplier.md", "join": "docs/supplier.md", "leave": "docs/supplier.md",
-	"": "docs/operator.md",
+	"invite": "docs/reference/supplier-commands.md", "join": "docs/reference/supplier-commands.md", "leave": "docs/reference/supplier-commands.md",
+	"": "docs/reference/operator-commands.md",
 
-	"bill": "docs/customer.md", "balance": "docs/customer.md", "statement": "docs/customer.md", "budget": "docs/customer.md",
-	"lease list": "docs/customer.md", "lease explain": "docs/customer.md", "lease top-up": "docs/customer.md", "rate show": "docs/customer.md",
-	"pool": "docs/customer.md", "service": "docs/customer.md", "run": "docs/customer.md",
-	"withdraw request": "docs/customer.md", "withdraw list": "docs/customer.md", "withdraw cancel": "docs/customer.md", "withdraw address": "docs/customer.md", "notify": "docs/customer.md",
+	"bill": "docs/reference/customer-commands.md", "balance": "docs/reference/customer-commands.md", "statement": "docs/reference/customer-commands.md", "budget": "docs/reference/customer-commands.md",
+	"lease list": "docs/reference/customer-commands.md", "lease explain": "docs/reference/customer-commands.md", "lease top-up": "docs/reference/customer-commands.md", "rate show": "docs/reference/customer-commands.md",
+	"pool": "docs/reference/customer-commands.md", "service": "docs/reference/customer-commands.md", "run": "docs/reference/customer-commands.md",
+	"withdraw request": "docs/reference/customer-commands.md", "withdraw list": "docs/reference/customer-commands.md", "withdraw cancel": "docs/reference/customer-commands.md", "withdraw address": "docs/reference/customer-commands.md", "notify": "docs/reference/customer-commands.md",
 
-	"spend": "docs/customer.md", "invoice": "docs/customer.md", "earnings": "docs/supplier.md",
-	"pay": "docs/customer.md", "whoami": "docs/customer.md", "version": "docs/customer.md", "completion": "docs/customer.md",
+	"spend": "docs/reference/customer-commands.md", "invoice": "docs/reference/customer-commands.md", "earnings": "docs/reference/supplier-commands.md",
+	"pay": "docs/reference/customer-commands.md", "whoami": "docs/reference/customer-commands.md", "version": "docs/reference/customer-commands.md", "completion": "docs/reference/customer-commands.md",
 
-	"deploy": "docs/customer.md", "apps": "docs/customer.md", "logs": "docs/customer.md", "top": "docs/customer.md", "scale": "docs/customer.md",
-	"rollback": "docs/customer.md", "stop": "docs/customer.md", "secret": "docs/customer.md", "estimate": "docs/customer.md", "mcp": "docs/customer.md",
+	"deploy": "docs/reference/customer-commands.md", "apps": "docs/reference/customer-commands.md", "logs": "docs/reference/customer-commands.md", "top": "docs/reference/customer-commands.md", "scale": "docs/reference/customer-commands.md",
+	"rollback": "docs/reference/customer-commands.md", "stop": "docs/reference/customer-commands.md", "secret": "docs/reference/customer-commands.md", "estimate": "docs/reference/customer-commands.md", "mcp": "docs/reference/customer-commands.md",
 
-	"host": "docs/supplier.md", "offer": "docs/supplier.md", "supplier show": "docs/supplier.md",
-	"stake add": "docs/supplier.md", "stake unbond": "docs/supplier.md", "stake show": "docs/supplier.md",
-	"fine list": "docs/supplier.md", "fine show": "docs/supplier.md", "fine appeal": "docs/supplier.md",
-	"pause": "docs/supplier.md", "resume": "docs/supplier.md",
-	"hostd": "docs/supplier.md", "relay": "docs/supplier.md", "task": "docs/supplier.md", "doctor": "docs/supplier.md",
+	"host": "docs/reference/supplier-commands.md", "offer": "docs/reference/supplier-commands.md", "supplier show": "docs/reference/supplier-commands.md",
+	"stake add": "docs/reference/supplier-commands.md", "stake unbond": "docs/reference/supplier-commands.md", "stake show": "docs/reference/supplier-commands.md",
+	"fine list": "docs/reference/supplier-commands.md", "fine show": "docs/reference/supplier-commands.md", "fine appeal": "docs/reference/supplier-commands.md",
+	"pause": "docs/reference/supplier-commands.md", "resume": "docs/reference/supplier-commands.md",
+	"hostd": "docs/reference/supplier-commands.md", "relay": "docs/reference/supplier-commands.md", "task": "docs/reference/supplier-commands.md", "doctor": "docs/reference/supplier-commands.md",
 }
 
 func manualOf(command string) string {
@@ -92,7 +92,7 @@ func TestManualHasEveryCommand(t *testing.T) {
 		}
 	}
 	walk("", command.App(deps).Commands)
-	for _, page := range []string{"docs/customer.md", "docs/supplier.md", "docs/operator.md"} {
+	for _, page := range []string{"docs/reference/customer-commands.md", "docs/reference/supplier-commands.md", "docs/reference/operator-commands.md"} {
 		slices.SortFunc(rows[page], func(a, b []string) int { return strings.Compare(a[0], b[0]) })
 		manual.CheckGenerated(t, page, "commands", rows[page])
 	}

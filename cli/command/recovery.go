@@ -37,7 +37,7 @@ func writeRecoveryChecks(w io.Writer, since int64) error {
 func (b *builder) confirmRecovery() *cli.Command {
 	return b.command(leaf{
 		name: "confirm", usage: "let payouts go on, once you have checked what a restore or recovery lost", changing: true,
-		description: `docs/recovery.md lists the checks. Example: joule operator recovery confirm --why "compared with the bank and Stripe"`,
+		description: `docs/guides/operator/recovery.md lists the checks. Example: joule operator recovery confirm --why "compared with the bank and Stripe"`,
 		flags:       []cli.Flag{&cli.StringFlag{Name: "why", Usage: "`TEXT` that says what was checked (required)"}},
 		run:         confirmRecovery,
 	})

@@ -10,7 +10,7 @@ import (
 	"github.com/hashicorp/nomad/api"
 )
 
-// settlementPolicy is what docs/alarms.md asks for the settlement servers' token, and no more.
+// settlementPolicy is what docs/guides/operator/nomad.md asks for the settlement servers' token, and no more.
 const settlementPolicy = `node {
   policy = "write"
 }

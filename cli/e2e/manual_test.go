@@ -95,7 +95,15 @@ func TestManualCommands(t *testing.T) {
 	env, dir := append(env, buildahStorage(t)), t.TempDir()
 	// What belongs to the machine is below the test's directory.
 	here := strings.NewReplacer(append(ports, "/etc/joule", dir, "/var/lib/joule", filepath.Join(dir, "var"))...)
-	for _, page := range []string{"docs/customer.md", "docs/supplier.md", "docs/operator.md", "docs/gateway.md"} {
+	pages := []string{
+		"docs/start/customer.md",
+		"docs/guides/customer/jobs.md",
+		"docs/guides/supplier/manual-install.md",
+		"docs/start/operator.md",
+		"docs/guides/operator/production.md",
+		"docs/guides/operator/gateways.md",
+	}
+	for _, page := range pages {
 		t.Run(page, func(t *testing.T) {
 			commands := 0
 			for _, m := range pageBlock.FindAllStringSubmatch(manual.Page(t, page), -1) {

@@ -55,7 +55,7 @@ func agent(c *customer) {
 			return &mcp.ElicitResult{Action: "accept", Content: map[string]any{"confirm": agrees.Load()}}, nil
 		}})
 	all, changing := e.tools()
-	manual.CheckNames(c.T, "docs/apps.md", "tools", all)
+	manual.CheckNames(c.T, "docs/guides/customer/mcp.md", "tools", all)
 	if reading, n := c.openEditor(nil, "--read-only").tools(); n != 0 || len(reading) != len(all)-changing {
 		c.Errorf("--read-only has %v, of which %d change something", reading, n)
 	}

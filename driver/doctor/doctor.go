@@ -202,7 +202,7 @@ func checkConfig(_ context.Context, e *examination) {
 	var faults hostd.Faults
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		e.fail("file", "install the package, or write it: docs/supplier.md has an example; -config names another file", "%s: not there", e.opt.Config)
+		e.fail("file", "install the package, or write it: docs/guides/supplier/manual-install.md has an example; -config names another file", "%s: not there", e.opt.Config)
 		return
 	case errors.As(err, &faults):
 		for _, f := range faults {

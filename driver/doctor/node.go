@@ -135,7 +135,7 @@ func (e *examination) checkOfferedGPUs(n *node) {
 		case handsOut && d.Withheld != "":
 			e.warn(d.UUID, "add it to ignored_gpu_ids of Nomad's NVIDIA device plugin, then restart the Nomad client", "Nomad hands it out, and those tasks are refused: %s", d.Withheld)
 		case !handsOut && d.Withheld == "" && !divided && !e.cfg.GPU.AllowDevices:
-			e.warn(d.UUID, "run joule join, or set up the device plugin nomad-device-joule (docs/supplier.md), or name the card in gpu.exclude", "Nomad doesn't hand it out, so it earns nothing")
+			e.warn(d.UUID, "run joule join, or set up the device plugin nomad-device-joule (docs/guides/supplier/gpus.md), or name the card in gpu.exclude", "Nomad doesn't hand it out, so it earns nothing")
 		}
 	}
 }

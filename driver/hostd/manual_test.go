@@ -11,9 +11,9 @@ import (
 	"github.com/joulecloud/joule/cli/manual"
 )
 
-// docs/supplier.md has every key of hostd.hcl, and its default.
+// docs/reference/hostd-config.md has every key of hostd.hcl, and its default.
 func TestManualHasEveryKey(t *testing.T) {
-	manual.CheckNames(t, "docs/supplier.md", "hostd.hcl", manual.Keys(reflect.TypeFor[file]()))
+	manual.CheckNames(t, "docs/reference/hostd-config.md", "hostd.hcl", manual.Keys(reflect.TypeFor[file]()))
 	load := func(more string) Config {
 		path := filepath.Join(t.TempDir(), "hostd.hcl")
 		if err := os.WriteFile(path, []byte("data_dir = \"/x\"\nservers = [\"https://s1:7433\"]\n"+more), 0o600); err != nil {
@@ -27,13 +27,13 @@ func TestManualHasEveryKey(t *testing.T) {
 		return cfg
 	}
 	want := load("gpu {\n}\n")
-	got := load(manual.Defaults(t, "docs/supplier.md", "hostd.hcl"))
+	got := load(manual.Defaults(t, "docs/reference/hostd-config.md", "hostd.hcl"))
 	for _, list := range []*[]string{&got.Images.Insecure, &got.Images.LocalDirs, &got.Isolation.AllowNetworks, &got.Isolation.AllowPaths} {
 		if len(*list) == 0 {
 			*list = nil
 		}
 	}
 	if diff := cmp.Diff(want, got); diff != "" {
-		t.Errorf("defaults in docs/supplier.md that are not the code's (-code +page):\n%s", diff)
+		t.Errorf("defaults in docs/reference/hostd-config.md that are not the code's (-code +page):\n%s", diff)
 	}
 }

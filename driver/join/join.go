@@ -109,7 +109,7 @@ func lockMachine() (unlock func(), _ error) {
 	case os.Geteuid() != 0:
 		return nil, errors.New("this needs root: put sudo before the command")
 	case !exists("/run/systemd/system"):
-		return nil, errors.New("this machine doesn't run systemd: docs/supplier.md has the steps by hand")
+		return nil, errors.New("this machine doesn't run systemd: docs/guides/supplier/manual-install.md has the steps by hand")
 	case !exists(ConfigFile):
 		return nil, fmt.Errorf("%s is missing: install the package joule-host first", ConfigFile)
 	}

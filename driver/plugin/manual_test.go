@@ -16,7 +16,7 @@ import (
 
 var attributeLiteral = regexp.MustCompile(`"(\.[a-z][a-z_.]*)"`)
 
-// docs/customer.md has every attribute that a host can publish.
+// docs/reference/attributes.md has every attribute that a host can publish.
 func TestManualHasEveryAttribute(t *testing.T) {
 	memory, mig := uint64(1), true
 	fp := describe(&hostapi.HostInfo{
@@ -26,7 +26,7 @@ func TestManualHasEveryAttribute(t *testing.T) {
 		GPU: &hostapi.GPUInfo{Metering: "x", DriverVersion: "x", Problems: []string{"x"},
 			Devices: []hostapi.GPUDevice{{UUID: "a", Model: "x", MemoryMiB: &memory, MIG: &mig}}},
 	}, nil, nil)
-	manual.CheckNames(t, "docs/customer.md", "attributes", slices.Collect(maps.Keys(fp.Attributes)))
+	manual.CheckNames(t, "docs/reference/attributes.md", "attributes", slices.Collect(maps.Keys(fp.Attributes)))
 	// An attribute that the code knows and this host hasn't would be missed.
 	for _, file := range []string{"fingerprint.go", "gpu.go"} {
 		src, err := os.ReadFile(file)
@@ -52,9 +52,11 @@ func keysOf(s *nomadpb.Spec) (keys []string) {
 	return keys
 }
 
-// docs/jobs.md and docs/gateway.md have every key of a task's config.
+// The reference and the guides to pools and services have every key of a task's config.
 func TestManualHasEveryKey(t *testing.T) {
-	pages := manual.Page(t, "docs/jobs.md") + manual.Page(t, "docs/gateway.md")
+	pages := manual.Page(t, "docs/reference/job-config.md") +
+		manual.Page(t, "docs/guides/customer/pools.md") +
+		manual.Page(t, "docs/guides/customer/services.md")
 	keys := keysOf(taskConfigSpec())
 	if len(keys) < 80 {
 		t.Fatalf("got %d keys", len(keys))
@@ -62,7 +64,7 @@ func TestManualHasEveryKey(t *testing.T) {
 	slices.Sort(keys)
 	for _, key := range slices.Compact(keys) {
 		if !regexp.MustCompile("`[^`\n]*\\b" + key + "\\b[^`\n]*`").MatchString(pages) {
-			t.Errorf("docs/jobs.md is without %s", key)
+			t.Errorf("docs/reference/job-config.md is without %s", key)
 		}
 	}
 }

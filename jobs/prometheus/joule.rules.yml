@@ -1,6 +1,6 @@
 # Alarms for Joule's settlement servers, which Prometheus must scrape as the job "joule",
 # and for a cashier, as the job "joule-cashier".
-# docs/alarms.md has the setup.
+# docs/guides/operator/monitoring.md has the setup.
 groups:
   - name: joule-servers
     rules:

@@ -31,7 +31,7 @@ import (
 	"github.com/joulecloud/joule/settlement/vitals"
 )
 
-var _ = flag.Bool("update", false, "write the table in docs/alarms.md")
+var _ = flag.Bool("update", false, "write the table in docs/reference/alerts.md")
 
 func TestManualHasEveryAlarm(t *testing.T) {
 	var rows [][]string
@@ -41,7 +41,7 @@ func TestManualHasEveryAlarm(t *testing.T) {
 			t.Errorf("%s lacks a severity, a summary or an action", a.Alert)
 		}
 	}
-	manual.CheckGenerated(t, "docs/alarms.md", "alarms", rows)
+	manual.CheckGenerated(t, "docs/reference/alerts.md", "alarms", rows)
 }
 
 // drill is three servers whose Nomad and disks can be made to fail. s1 makes backups.

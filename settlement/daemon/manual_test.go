@@ -9,9 +9,9 @@ import (
 	"github.com/joulecloud/joule/cli/manual"
 )
 
-// docs/operator.md has every key of server.hcl, and its default.
+// docs/reference/server-config.md has every key of server.hcl, and its default.
 func TestManualHasEveryKey(t *testing.T) {
-	manual.CheckNames(t, "docs/operator.md", "server.hcl", manual.Keys(reflect.TypeFor[Config]()))
+	manual.CheckNames(t, "docs/reference/server-config.md", "server.hcl", manual.Keys(reflect.TypeFor[Config]()))
 	// What a file comes to, block by block.
 	resolved := func(text string) []any {
 		cfg, err := load(t, "data_dir = \"/x\"\n"+text)
@@ -40,8 +40,8 @@ func TestManualHasEveryKey(t *testing.T) {
 			fines, failover, limits, rate}
 	}
 	sources := "  source \"a\" {\n    url = \"https://a.example\"\n    path = \"x\"\n  }\n  source \"b\" {\n    url = \"https://b.example\"\n    path = \"x\"\n  }\n"
-	got := manual.Defaults(t, "docs/operator.md", "server.hcl", "rate", sources)
+	got := manual.Defaults(t, "docs/reference/server-config.md", "server.hcl", "rate", sources)
 	if diff := cmp.Diff(resolved("rate {\n"+sources+"}\n"), resolved(got), cmp.Exporter(func(reflect.Type) bool { return true })); diff != "" {
-		t.Errorf("defaults in docs/operator.md that are not the code's (-code +page):\n%s", diff)
+		t.Errorf("defaults in docs/reference/server-config.md that are not the code's (-code +page):\n%s", diff)
 	}
 }

@@ -75,7 +75,7 @@ rate {
 }
 
 # When a host is gone, and what the leader does then. Its token for Nomad needs
-# the ACL policy in docs/alarms.md.
+# the ACL policy in docs/guides/operator/nomad.md.
 failover {
   lost_after = "10s"   # for which a majority of the servers has not heard it; default: 10s, and 5s for a host of class datacenter
   purge      = true    # its Nomad node is purged, and its allocations start elsewhere at once; false: when Nomad's own timers say so

@@ -9,10 +9,10 @@ import (
 	"github.com/joulecloud/joule/cli/manual"
 )
 
-var _ = flag.Bool("update", false, "write the table in docs/operator.md")
+var _ = flag.Bool("update", false, "write the table in docs/reference/metrics.md")
 
-// docs/operator.md has every metric of a server.
+// docs/reference/metrics.md has every metric of a server.
 func TestManualHasEveryMetric(t *testing.T) {
-	manual.Metrics(t, "docs/operator.md", "metrics", func(to chan<- *prometheus.Desc) { (&collector{}).Describe(to) })
-	manual.Metrics(t, "docs/apps.md", "metrics", jobsCollector{}.Describe)
+	manual.Metrics(t, "docs/reference/metrics.md", "metrics", func(to chan<- *prometheus.Desc) { (&collector{}).Describe(to) })
+	manual.Metrics(t, "docs/guides/customer/logs-and-metrics.md", "metrics", jobsCollector{}.Describe)
 }

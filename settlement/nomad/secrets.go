@@ -38,7 +38,7 @@ func variablesError(err error) error {
 	case statusOf(err) == http.StatusNotFound:
 		return ErrNoSecret
 	case statusOf(err) == http.StatusForbidden:
-		return fmt.Errorf("%w: the operator must grant it the variables at %s* (docs/alarms.md)", ErrForbidden, secretsPath)
+		return fmt.Errorf("%w: the operator must grant it the variables at %s* (docs/guides/operator/nomad.md)", ErrForbidden, secretsPath)
 	}
 	return callError(err, "secrets")
 }

@@ -55,7 +55,7 @@ func recoveryAlert(a *alerts, l *ledger.Ledger) {
 	if r, _ := l.LastRecovery(); l.PayoutsHeld() {
 		a.add("recovery_unconfirmed", critical, about("money"),
 			"Payouts are on hold: the ledger was recovered, and may lack what was recorded after "+time.UnixMilli(int64(r.Since)).UTC().Format(time.RFC3339)+".",
-			"Check revoked tokens, paid withdrawals, deposits and invoices since then (docs/recovery.md). Then run `joule operator recovery confirm --why TEXT`.")
+			"Check revoked tokens, paid withdrawals, deposits and invoices since then (docs/guides/operator/recovery.md). Then run `joule operator recovery confirm --why TEXT`.")
 	}
 }
 

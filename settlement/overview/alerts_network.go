@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	serversApartMax = 200 * time.Millisecond // docs/servers.md has the same
+	serversApartMax = 200 * time.Millisecond // docs/internals/servers.md has the same
 	slowHostAfter   = 30 * time.Second       // a host also asks for a long slot lease while hostd restarts
 )
 

@@ -31,7 +31,7 @@ func (o *Overview) OperatorAlerts(ctx context.Context) (*joulev1.ListAlertsRespo
 	switch _, err := ping(ctx); {
 	case errors.Is(err, nomad.ErrForbidden):
 		a.add("nomad_refuses", critical, about("servers"), "Nomad refuses the token of "+o.src.Server+", so no new task starts through that server.",
-			"Put a valid token into its `nomad_token_file`; nothing has to restart. docs/alarms.md has the token's policy.")
+			"Put a valid token into its `nomad_token_file`; nothing has to restart. docs/guides/operator/nomad.md has the token's policy.")
 	case errors.Is(err, errSlow):
 		a.add("nomad_unreachable", warning, about("servers"), "Nomad hasn't answered "+o.src.Server+" within a second.", "If it lasts, check `nomad server members`.")
 	case err != nil:

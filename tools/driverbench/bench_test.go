@@ -92,7 +92,7 @@ func mono() int64 {
 	return ts.Nano()
 }
 
-// TestMeasure writes build/bench-driver.json; docs/performance.md has the figures. It
+// TestMeasure writes build/bench-driver.json; docs/internals/performance.md has the figures. It
 // is run by make bench-driver.
 func TestMeasure(t *testing.T) {
 	if *out == "" {

@@ -25,7 +25,7 @@ import (
 	"github.com/joulecloud/joule/settlement/tlsca"
 )
 
-// Config is cashier.hcl. docs/cashier.md explains the keys.
+// Config is cashier.hcl. docs/guides/operator/cashier.md explains the keys.
 type Config struct {
 	DataDir    string   `hcl:"data_dir"`
 	Servers    []string `hcl:"servers"`

@@ -19,7 +19,9 @@ import (
 
 // manualConfig returns the blocks of the manual as one configuration, with addresses on loopback, and makes its files.
 func manualConfig(t *testing.T) (text string) {
-	page, err := os.ReadFile("../../../docs/cashier.md")
+	setup, setupErr := os.ReadFile("../../../docs/guides/operator/cashier.md")
+	providers, providersErr := os.ReadFile("../../../docs/guides/operator/payment-providers.md")
+	page, err := append(setup, providers...), errors.Join(setupErr, providersErr)
 	for _, block := range regexp.MustCompile("(?s)```hcl(.*?)```").FindAllSubmatch(page, -1) {
 		text += regexp.MustCompile(`https://[^"]+`).ReplaceAllString(string(block[1]), "https://127.0.0.1:1")
 	}

@@ -1,4 +1,4 @@
-// Package program lets an operator's own program be a provider. docs/cashier.md has the interface.
+// Package program lets an operator's own program be a provider. docs/guides/operator/payment-providers.md has the interface.
 package program
 
 import (

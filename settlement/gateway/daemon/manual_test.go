@@ -9,9 +9,9 @@ import (
 	"github.com/joulecloud/joule/cli/manual"
 )
 
-var _ = flag.Bool("update", false, "write the table in docs/operator.md")
+var _ = flag.Bool("update", false, "write the table in docs/reference/metrics.md")
 
-// docs/operator.md has every metric of a gateway.
+// docs/reference/metrics.md has every metric of a gateway.
 func TestManualHasEveryMetric(t *testing.T) {
-	manual.Metrics(t, "docs/operator.md", "gateway metrics", func(to chan<- *prometheus.Desc) { (*collector)(nil).Describe(to) })
+	manual.Metrics(t, "docs/reference/metrics.md", "gateway metrics", func(to chan<- *prometheus.Desc) { (*collector)(nil).Describe(to) })
 }

@@ -3833,7 +3833,7 @@ func (x *GetPoolResponse) GetStandbyPriceNusdPerHour() int64 {
 	return 0
 }
 
-// PoolSize is what a pool is to have by its job's policy (see docs/capacity.md).
+// PoolSize is what a pool is to have by its job's policy (see docs/guides/customer/autoscaling.md).
 type PoolSize struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Active        uint32                 `protobuf:"varint,1,opt,name=active,proto3" json:"active,omitempty"`

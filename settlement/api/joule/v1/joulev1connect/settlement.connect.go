@@ -478,7 +478,7 @@ type SettlementServiceClient interface {
 	ListAccess(context.Context, *v1.ListAccessRequest) (*v1.ListAccessResponse, error)
 	WhoAmI(context.Context, *v1.WhoAmIRequest) (*v1.WhoAmIResponse, error)
 	// Orders and their approval. Under an approval policy, any call that changes money or a rule
-	// may fail with ERROR_REASON_SIGNATURE or ERROR_REASON_WAITING: see docs/approvals.md.
+	// may fail with ERROR_REASON_SIGNATURE or ERROR_REASON_WAITING: see docs/guides/operator/approvals.md.
 	SetApprovals(context.Context, *v1.SetApprovalsRequest) (*v1.SetApprovalsResponse, error)
 	SetBounds(context.Context, *v1.SetBoundsRequest) (*v1.SetBoundsResponse, error)
 	ApproveOrder(context.Context, *v1.ApproveOrderRequest) (*v1.OrderResponse, error)
@@ -2506,7 +2506,7 @@ type SettlementServiceHandler interface {
 	ListAccess(context.Context, *v1.ListAccessRequest) (*v1.ListAccessResponse, error)
 	WhoAmI(context.Context, *v1.WhoAmIRequest) (*v1.WhoAmIResponse, error)
 	// Orders and their approval. Under an approval policy, any call that changes money or a rule
-	// may fail with ERROR_REASON_SIGNATURE or ERROR_REASON_WAITING: see docs/approvals.md.
+	// may fail with ERROR_REASON_SIGNATURE or ERROR_REASON_WAITING: see docs/guides/operator/approvals.md.
 	SetApprovals(context.Context, *v1.SetApprovalsRequest) (*v1.SetApprovalsResponse, error)
 	SetBounds(context.Context, *v1.SetBoundsRequest) (*v1.SetBoundsResponse, error)
 	ApproveOrder(context.Context, *v1.ApproveOrderRequest) (*v1.OrderResponse, error)
