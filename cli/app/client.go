@@ -118,7 +118,8 @@ func (c *Client) Get(ctx context.Context, name string) (*App, error) {
 	}
 	for _, version := range history.Versions { // the newest may be an interrupted deploy's
 		if s := specOf(version); *version.Stable || *version.Stop {
-			if a.good = job; s != nil && s.version() != a.Spec.version() {
+			a.good = job
+			if s != nil && s.version() != a.Spec.version() {
 				a.good = version
 			}
 			break

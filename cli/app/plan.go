@@ -39,7 +39,8 @@ func (c *Client) Plan(ctx context.Context, old *App, s *Spec) (_ *Plan, err erro
 		return nil, err
 	}
 	group, s := p.job.TaskGroups[0], specOf(p.job)
-	if p.Changes = Changes(old.Spec, s); old.Running {
+	p.Changes = Changes(old.Spec, s)
+	if old.Running {
 		group.Count = new(s.count(*old.job.TaskGroups[0].Count))
 	}
 	if old.Spec != nil {
@@ -48,7 +49,8 @@ func (c *Client) Plan(ctx context.Context, old *App, s *Spec) (_ *Plan, err erro
 		}
 	}
 	if old.good != nil {
-		if p.job.Meta[previousMeta] = specOf(old.good).version(); p.job.Meta[previousMeta] == s.version() {
+		p.job.Meta[previousMeta] = specOf(old.good).version()
+		if p.job.Meta[previousMeta] == s.version() {
 			p.job.Meta[previousMeta] = old.good.Meta[previousMeta]
 		}
 	}

@@ -49,7 +49,8 @@ func (r *rollout) look(ctx context.Context) (done bool, err error) {
 	get("/v1/evaluation/"+r.registered.EvalID, &eval)
 	get(path, &current)
 	get(path+"/deployments", &deployments)
-	if get(path+"/allocations", &allocs); err != nil {
+	get(path+"/allocations", &allocs)
+	if err != nil {
 		return false, err
 	}
 	deployments = slices.DeleteFunc(deployments, func(d *api.Deployment) bool {
@@ -99,7 +100,8 @@ func (r *rollout) tell(allocs []*api.AllocationListStub) {
 				text, failed := describe(e, s)
 				if key := fmt.Sprint(a.ID, e.Time); text != "" && !r.told[key] {
 					r.told[key], r.progressed = true, time.Now()
-					if r.say(a.NodeName + ": " + text); failed {
+					r.say(a.NodeName + ": " + text)
+					if failed {
 						r.failures, r.cause = r.failures+1, text
 					}
 				}

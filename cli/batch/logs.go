@@ -108,7 +108,8 @@ func (c *logCursor) seek(files []api.AllocFileInfo) (size int64, err error) {
 		if n != next {
 			c.gap = fmt.Errorf("part of %s is missing: the command wrote faster than it could be fetched; raise --log-buffer, or write to /out with --out", c.stream)
 		}
-		if next = n + 1; n != c.file {
+		next = n + 1
+		if n != c.file {
 			c.file, c.offset = n, 0
 		}
 		if sizes[n] > c.offset {

@@ -56,7 +56,8 @@ func followLog(in *invocation, req *joulev1.ListOrdersRequest, resp *joulev1.Lis
 		if err := in.print(func(w io.Writer) error { return writeLog(w, resp.GetOrders(), in.json) }); err != nil {
 			return err
 		}
-		if req.AfterId = max(req.AfterId, resp.GetNextAfterId()); !resp.GetMore() {
+		req.AfterId = max(req.AfterId, resp.GetNextAfterId())
+		if !resp.GetMore() {
 			select {
 			case <-time.After(followEvery):
 			case <-in.c.Done():

@@ -71,7 +71,8 @@ func (f *billingFile) fill(req *joulev1.IssueInvoiceRequest) (err error) {
 // addressLines splits texts of several lines, and drops the empty lines that an export of customers has.
 func addressLines(texts []string) (lines []string) {
 	for line := range strings.Lines(strings.Join(texts, "\n")) {
-		if line = textfile.Trim(line); line != "" {
+		line = textfile.Trim(line)
+		if line != "" {
 			lines = append(lines, line)
 		}
 	}

@@ -164,7 +164,8 @@ func compareProviders(in *invocation) error {
 	for _, c := range all {
 		sums.Row(c.Provider, fmt.Sprint(c.Payments), c.ProviderSum, c.LedgerSum)
 		for _, d := range c.Differences {
-			if differences.Row(d.Ref, d.What, cmp.Or(d.Dismissed, "-")); d.Dismissed == "" {
+			differences.Row(d.Ref, d.What, cmp.Or(d.Dismissed, "-"))
+			if d.Dismissed == "" {
 				open++
 			}
 		}

@@ -58,7 +58,8 @@ func setApprovals(in *invocation) error {
 	p := cmp.Or(now.Approvals, &joulev1.ApprovalPolicy{})
 	if in.c.IsSet("operators") {
 		n, err := parseUint("--operators", in.c.String("operators"), 1, ledger.QuorumMax)
-		if p.Operators = uint32(n); err != nil {
+		p.Operators = uint32(n)
+		if err != nil {
 			return err
 		}
 	}

@@ -91,7 +91,8 @@ func deploy(in *invocation) (err error) {
 	if err := cmp.Or(err, in.readSettings(new(app.Default()))); err != nil { // before anything is built
 		return err
 	}
-	switch name = cmp.Or(in.c.String("name"), name); {
+	name = cmp.Or(in.c.String("name"), name)
+	switch {
 	case name == "" && source != "":
 		return invalid("", "--name: missing, and %q has no letters or digits to make one of", short(source))
 	case name == "":
@@ -132,7 +133,8 @@ func (d *deployment) setImage(s *app.Spec, source string) (err error) {
 	if _, refused := errors.AsType[*app.Error](err); refused {
 		return err
 	}
-	if s.PulledAt = ""; !strings.Contains(image, "@") {
+	s.PulledAt = ""
+	if !strings.Contains(image, "@") {
 		s.PulledAt = time.Now().UTC().Format(time.RFC3339)
 		d.hint("each host will take what the tag means at its time, since the registry didn't tell this machine: %v", err)
 	}
@@ -152,7 +154,8 @@ func (d *deployment) setImage(s *app.Spec, source string) (err error) {
 func (d *deployment) hintTypos(s *app.Spec) {
 	before := d.old.Spec.Settings()
 	for _, name := range d.repeated("unset") {
-		if name = textfile.Trim(name); before["env "+name]+before["secret "+name] == "" {
+		name = textfile.Trim(name)
+		if before["env "+name]+before["secret "+name] == "" {
 			d.hint("--unset: %s has no variable %q", d.name, short(name))
 		}
 	}
@@ -194,7 +197,8 @@ func (d *deployment) addSecrets(s *app.Spec) error {
 		case len(s.Suppliers) == 0:
 			s.Suppliers = allowed
 		case len(allowed) > 0:
-			if s.Suppliers = slices.DeleteFunc(slices.Clone(s.Suppliers), func(name string) bool { return !slices.Contains(allowed, name) }); len(s.Suppliers) == 0 {
+			s.Suppliers = slices.DeleteFunc(slices.Clone(s.Suppliers), func(name string) bool { return !slices.Contains(allowed, name) })
+			if len(s.Suppliers) == 0 {
 				return invalid("", "no supplier is left: secret %s is only for %s, which --only-suppliers or another secret rules out", uses[use], strings.Join(allowed, ", "))
 			}
 		}

@@ -109,7 +109,8 @@ func (in *invocation) readVariables(s *app.Spec) error {
 	}
 	for _, e := range in.repeated("env") {
 		name, value, ok := strings.Cut(e, "=")
-		if name = textfile.Trim(name); !ok || !secrets.IsVariable(name) || !utf8.ValidString(value) {
+		name = textfile.Trim(name)
+		if !ok || !secrets.IsVariable(name) || !utf8.ValidString(value) {
 			return invalid("", "--env: must be NAME=VALUE in UTF-8, the name of letters, digits and _ (got %q)", short(e))
 		}
 		s.Env[name] = value
@@ -158,7 +159,8 @@ func (in *invocation) readPlacement(s *app.Spec) error {
 		s.OnlySuppliers = slices.Sorted(slices.Values(app.List(text)))
 	}
 	in.given("network", &s.Network)
-	if s.Network = cmp.Or(s.Network, app.Default().Network); s.Network != "bridge" && s.Network != "none" {
+	s.Network = cmp.Or(s.Network, app.Default().Network)
+	if s.Network != "bridge" && s.Network != "none" {
 		return invalid("", "--network: must be bridge or none (got %q)", short(s.Network))
 	}
 	return nil

@@ -57,7 +57,8 @@ func (d *deployment) run(s *app.Spec) error {
 	if err != nil {
 		return err
 	}
-	switch d.show(plan); {
+	d.show(plan)
+	switch {
 	case plan.NoRoom != "":
 		return failed(exitUnavailable, "ask for less, or allow higher prices or more suppliers", "nothing was changed, since there is no room for %s: %s", d.name, plan.NoRoom)
 	case len(plan.Edits) > 0 && !d.c.Bool("yes"):
@@ -182,7 +183,8 @@ func (d *deployment) size(s *app.Spec, m *joulev1.JobMetrics) string {
 	tasks := slices.DeleteFunc(m.Tasks, func(t *joulev1.TaskMetrics) bool { return t.Leaving })
 	standby, hosts, suppliers := 0, map[string]bool{}, map[string]bool{}
 	for _, t := range tasks {
-		if hosts[t.Task.Host], suppliers[t.Task.Supplier] = true, true; t.Standby {
+		hosts[t.Task.Host], suppliers[t.Task.Supplier] = true, true
+		if t.Standby {
 			standby++
 		}
 	}
@@ -202,7 +204,8 @@ func highestPrice(tasks []*joulev1.TaskMetrics, slots int) (sum float64) {
 	surcharge := func(t *joulev1.TaskMetrics) int64 { return t.ActivePriceNusdPerHour - t.StandbyPriceNusdPerHour }
 	slices.SortFunc(tasks, func(a, b *joulev1.TaskMetrics) int { return cmp.Compare(surcharge(b), surcharge(a)) })
 	for i, t := range tasks {
-		if sum += float64(t.StandbyPriceNusdPerHour); i < slots {
+		sum += float64(t.StandbyPriceNusdPerHour)
+		if i < slots {
 			sum += float64(surcharge(t))
 		}
 	}

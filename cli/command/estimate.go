@@ -41,7 +41,8 @@ func estimate(in *invocation) error {
 	variables := map[string]string{}
 	for _, v := range in.repeated("var") {
 		name, value, ok := strings.Cut(v, "=")
-		if variables[name] = value; !ok || !labelPattern.MatchString(name) {
+		variables[name] = value
+		if !ok || !labelPattern.MatchString(name) {
 			return invalid("", "--var: must be NAME=VALUE (got %q)", short(v))
 		}
 	}

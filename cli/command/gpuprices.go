@@ -16,7 +16,8 @@ func parseGPUPrices(text string, req *joulev1.SetOfferRequest) error {
 	var models []ledger.GPUPrice
 	for part := range strings.SplitSeq(text, ",") {
 		model, price, ok := strings.Cut(part, "=")
-		if model = strings.TrimSpace(model); !ok || model == "" {
+		model = strings.TrimSpace(model)
+		if !ok || model == "" {
 			return invalid("", "--gpu: must be one price, or a list like H100=1.80,RTX 4090=0.42 (got %q)", short(text))
 		}
 		nusd, err := money.Parse(money.USD, "--gpu", strings.TrimSpace(price))

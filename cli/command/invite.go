@@ -80,7 +80,8 @@ func invite(in *invocation) error {
 	} else if err != nil {
 		return err
 	}
-	if made.Servers = resp.Servers; len(made.Servers) == 0 {
+	made.Servers = resp.Servers
+	if len(made.Servers) == 0 {
 		made.Servers = []string{in.c.String("addr")}
 	}
 	if made.CA, err = in.trustedPEM(); err != nil {

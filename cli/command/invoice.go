@@ -68,7 +68,8 @@ func runInvoice(in *invocation) error {
 	}
 	for i, v := range docs {
 		resp, err := call(in, Client.GetInvoice, &joulev1.GetInvoiceRequest{Number: v.Number})
-		if docs[i] = resp.GetInvoice(); err != nil {
+		docs[i] = resp.GetInvoice()
+		if err != nil {
 			return err
 		}
 	}
@@ -82,7 +83,8 @@ func inForce(v *joulev1.Invoice) bool { return v.Cancels == 0 && v.CancelledBy =
 func (in *invocation) invoices() (all []*joulev1.Invoice, _ error) {
 	for req := (&joulev1.ListInvoicesRequest{Customer: in.arg(0), Month: in.c.String("month")}); ; {
 		resp, err := call(in, Client.ListInvoices, req)
-		if all = append(all, resp.GetInvoices()...); !resp.GetMore() || len(resp.GetInvoices()) == 0 {
+		all = append(all, resp.GetInvoices()...)
+		if !resp.GetMore() || len(resp.GetInvoices()) == 0 {
 			return all, err
 		}
 		req.AfterNumber = uint32(all[len(all)-1].Number)

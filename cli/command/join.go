@@ -108,7 +108,8 @@ func joinHost(in *invocation) (err error) {
 		return in.explainSetup(err)
 	}
 	host, c := joined.Host, joined.Host.GetCondition()
-	if in.hintUnlistedCards(host); first != nil && first.StandbyPercent == 0 {
+	in.hintUnlistedCards(host)
+	if first != nil && first.StandbyPercent == 0 {
 		in.say("Tasks that only wait here to take over from another host pay nothing. `joule offer set %s --standby 30%%` charges them.", host.GetName())
 	}
 	switch {

@@ -85,7 +85,8 @@ func showLogs(in *invocation) error {
 			}
 			req.Cursor = resp.Cursor
 		}
-		if away = err != nil; !resp.GetMore() {
+		away = err != nil
+		if !resp.GetMore() {
 			in.sleep(300 * time.Millisecond)
 		}
 	}

@@ -119,7 +119,8 @@ func completeOffer(in *invocation, req *joulev1.SetOfferRequest) (dimension.Pric
 		if in.c.IsSet(dimension.Table[i].Name) {
 			continue
 		}
-		if offer[i] = nusd; i < dimension.Core {
+		offer[i] = nusd
+		if i < dimension.Core {
 			req.Prices.Set(i, nusd)
 		}
 	}

@@ -41,7 +41,8 @@ func pay(in *invocation) (err error) {
 		query.Set("amount", money.Number(money.USD, amount))
 		link.RawQuery = query.Encode()
 	}
-	if resp.Url = link.String(); in.deps.Browse != nil && !in.json {
+	resp.Url = link.String()
+	if in.deps.Browse != nil && !in.json {
 		in.deps.Browse(resp.Url)
 	}
 	return in.result(resp, 0, func(w io.Writer) error {

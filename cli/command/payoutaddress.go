@@ -54,7 +54,8 @@ func (in *invocation) owner() (*joulev1.GetPayoutAddressRequest, error) {
 		if err != nil {
 			return nil, err
 		}
-		if name, isSupplier = me.GetPerson().GetSubject(), me.GetPerson().GetRole() == "supplier"; name == "" {
+		name, isSupplier = me.GetPerson().GetSubject(), me.GetPerson().GetRole() == "supplier"
+		if name == "" {
 			return nil, invalid("", "withdraw address: needs --customer or --supplier, since this token is neither's")
 		}
 	}

@@ -119,7 +119,8 @@ func (in *invocation) filter(name string) (string, error) {
 // splitBy reads --by.
 func (in *invocation) splitBy(allowed ...string) (by []string, _ error) {
 	for name := range strings.SplitSeq(in.c.String("by"), ",") {
-		if name = strings.ToLower(strings.TrimSpace(name)); name == "service" || name == "app" { // each is a job
+		name = strings.ToLower(strings.TrimSpace(name))
+		if name == "service" || name == "app" { // each is a job
 			name = "job"
 		}
 		if !slices.Contains(allowed, name) || slices.Contains(by, name) {

@@ -94,7 +94,8 @@ func (r paymentsReport) fetch(in *invocation, period days) (all []*joulev1.Payme
 	}
 	for {
 		resp, err := call(in, Client.ListPayments, req)
-		if all = append(all, resp.GetPayments()...); !resp.GetMore() || len(resp.GetPayments()) == 0 {
+		all = append(all, resp.GetPayments()...)
+		if !resp.GetMore() || len(resp.GetPayments()) == 0 {
 			return slices.DeleteFunc(all, func(p *joulev1.Payment) bool { return !r.out && p.Kind == "payout" }), err
 		}
 		oldest := all[len(all)-1]

@@ -96,7 +96,8 @@ func runJob(in *invocation) error {
 		return err
 	}
 	var err error
-	if o.Budget = in.c.String("budget"); o.Budget != "" {
+	o.Budget = in.c.String("budget")
+	if o.Budget != "" {
 		if o.Budget, err = usdText("--budget", o.Budget); err != nil {
 			return err
 		}
@@ -178,7 +179,8 @@ func (in *invocation) readJobText(o *JobOptions) error {
 	}
 	for _, e := range *in.c.Generic("env").(*verbatim) {
 		name, value, ok := strings.Cut(e, "=")
-		if name = strings.TrimSpace(textfile.Trim(name)); !ok || name == "" {
+		name = strings.TrimSpace(textfile.Trim(name))
+		if !ok || name == "" {
 			return invalid("", "--env: want NAME=VALUE, got %q", short(e))
 		}
 		if !utf8.ValidString(e) {
@@ -186,10 +188,12 @@ func (in *invocation) readJobText(o *JobOptions) error {
 		}
 		o.Env[name] = value
 	}
-	if o.Label = in.c.String("label"); in.c.IsSet("label") && !labelPattern.MatchString(o.Label) {
+	o.Label = in.c.String("label")
+	if in.c.IsSet("label") && !labelPattern.MatchString(o.Label) {
 		return invalid("", "--label: must be 1 to 64 letters, digits, dots, dashes and underscores, a letter or digit first (got %q)", short(o.Label))
 	}
-	if o.Network = in.c.String("network"); in.c.IsSet("network") && !slices.Contains([]string{"bridge", "host", "none"}, o.Network) {
+	o.Network = in.c.String("network")
+	if in.c.IsSet("network") && !slices.Contains([]string{"bridge", "host", "none"}, o.Network) {
 		return invalid("", "--network: must be bridge, host or none (got %q)", short(o.Network))
 	}
 	return nil

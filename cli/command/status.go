@@ -112,7 +112,8 @@ func (s *status) verdict() string {
 		if a.Severity == joulev1.Severity_SEVERITY_CRITICAL {
 			mark = "WRONG  "
 		}
-		if lines = append(lines, "", mark+a.Text); a.Advice != "" {
+		lines = append(lines, "", mark+a.Text)
+		if a.Advice != "" {
 			lines = append(lines, "       "+a.Advice)
 		}
 	}

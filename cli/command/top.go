@@ -37,7 +37,8 @@ func top(in *invocation) error {
 	}
 	for ; in.c.Err() == nil; m, err = in.jobMetrics(c.Name, in.arg(0)) {
 		if err := in.print(func(w io.Writer) error {
-			if _, _ = io.WriteString(w, clearScreen); err != nil {
+			_, _ = io.WriteString(w, clearScreen)
+			if err != nil {
 				printError(w, err)
 				return nil
 			}

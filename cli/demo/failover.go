@@ -66,7 +66,8 @@ func (d *Scenario) failover(ctx context.Context) (*Failover, error) {
 	}
 	var before, after timedAnswer
 	for ok := false; !ok; before, after, ok = p.gap(serving.AllocID) {
-		if Sleep(ctx, 5*time.Millisecond); ctx.Err() != nil {
+		Sleep(ctx, 5*time.Millisecond)
+		if ctx.Err() != nil {
 			return nil, fmt.Errorf("the standby doesn't answer: %w; see %s", ctx.Err(), filepath.Join(d.Out, "logs"))
 		}
 	}
@@ -182,7 +183,8 @@ func (d *Scenario) LastMove(ctx context.Context) (*joulev1.SlotMove, error) {
 		if n := len(r.Moves); n > 0 && r.Moves[n-1].RunsUs != 0 {
 			return r.Moves[n-1], nil
 		}
-		if Sleep(ctx, 20*time.Millisecond); ctx.Err() != nil {
+		Sleep(ctx, 20*time.Millisecond)
+		if ctx.Err() != nil {
 			return nil, fmt.Errorf("no server says how the slot moved: %w", ctx.Err())
 		}
 	}
@@ -228,7 +230,8 @@ func (d *Scenario) checkPaidOnce(ctx context.Context, f *Failover) error {
 		if open <= 1 { // the dead host's: it ends once Nomad has given it up, too
 			break
 		}
-		if Sleep(ctx, 50*time.Millisecond); ctx.Err() != nil {
+		Sleep(ctx, 50*time.Millisecond)
+		if ctx.Err() != nil {
 			return fmt.Errorf("%d leases of the service are open: %w", open, ctx.Err())
 		}
 	}

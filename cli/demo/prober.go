@@ -127,7 +127,8 @@ func (p *Prober) WaitForTakeover(ctx context.Context, lost string, served []stri
 			}
 		}
 		p.mu.Unlock()
-		if Sleep(ctx, 5*time.Millisecond); ctx.Err() != nil {
+		Sleep(ctx, 5*time.Millisecond)
+		if ctx.Err() != nil {
 			return last, first, fmt.Errorf("nobody answers in its place: %w", ctx.Err())
 		}
 	}

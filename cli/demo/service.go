@@ -77,7 +77,8 @@ const (
 func streamWords(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "text/event-stream")
 	for i := range StreamWords {
-		if Sleep(r.Context(), wordEvery); r.Context().Err() != nil {
+		Sleep(r.Context(), wordEvery)
+		if r.Context().Err() != nil {
 			return
 		}
 		if _, err := fmt.Fprintf(w, "data: word %d\n\n", i+1); err != nil || http.NewResponseController(w).Flush() != nil {

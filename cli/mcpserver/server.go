@@ -26,7 +26,8 @@ const instructions = "Joule runs container images as HTTP services on suppliers'
 // Serve answers one client until it hangs up or ctx ends.
 func Serve(ctx context.Context, in io.Reader, out io.Writer, cfg Config) error {
 	s := &server{cfg, mcp.NewServer(&mcp.Implementation{Name: "joule", Version: cfg.Version}, &mcp.ServerOptions{Instructions: instructions})}
-	if s.addReadingTools(); !cfg.ReadOnly {
+	s.addReadingTools()
+	if !cfg.ReadOnly {
 		s.addChangingTools()
 	}
 	if err := s.mcp.Run(ctx, &mcp.IOTransport{Reader: io.NopCloser(in), Writer: unclosed{out}}); ctx.Err() == nil {
@@ -103,7 +104,8 @@ func confirm(req *mcp.CallToolRequest, a action) *mcp.CallToolResult {
 func progressOf(ctx context.Context, req *mcp.CallToolRequest) func(string) {
 	token, steps := req.Params.GetProgressToken(), 0.0
 	return func(text string) {
-		if steps++; token != nil {
+		steps++
+		if token != nil {
 			_ = req.Session.NotifyProgress(ctx, &mcp.ProgressNotificationParams{ProgressToken: token, Progress: steps, Message: text}) // the result has it too
 		}
 	}
@@ -122,7 +124,8 @@ type transcript struct {
 func (t *transcript) Write(p []byte) (int, error) {
 	first, _, _ := strings.Cut(string(p[:min(len(p), 200)]), "\n")
 	t.progress(first)
-	if t.text = append(t.text, p...); len(t.text) > transcriptMax {
+	t.text = append(t.text, p...)
+	if len(t.text) > transcriptMax {
 		t.text, t.cut = t.text[len(t.text)-transcriptMax:], true
 	}
 	return len(p), nil

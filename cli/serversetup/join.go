@@ -25,7 +25,8 @@ func (i Invitation) Token() string { return textfile.FormatToken(i) }
 // ParseInvitation finds a token in a text, also one that a mail program has broken into lines.
 func ParseInvitation(text string) (Invitation, error) {
 	i, _ := textfile.FindToken[Invitation](text)
-	if text = textfile.Trim(text); i.Secret == "" || i.Address == "" || !strings.HasPrefix(i.URL, "https://") {
+	text = textfile.Trim(text)
+	if i.Secret == "" || i.Address == "" || !strings.HasPrefix(i.URL, "https://") {
 		return i, fmt.Errorf("want all that `joule server invite` printed, got %d characters that begin with %.12q", len(text), text)
 	}
 	return i, nil

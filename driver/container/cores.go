@@ -52,7 +52,8 @@ func withinSold(cores string, sold []int) string {
 		return cores
 	}
 	list, _ := cgroup.ParseCores(cores)
-	if list = slices.DeleteFunc(list, func(c int) bool { return !slices.Contains(sold, c) }); len(list) == 0 {
+	list = slices.DeleteFunc(list, func(c int) bool { return !slices.Contains(sold, c) })
+	if len(list) == 0 {
 		list = sold
 	}
 	return cgroup.FormatCores(list)

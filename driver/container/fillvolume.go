@@ -104,7 +104,8 @@ func (f *volumeCopier) entry(name string, d fs.DirEntry, err error) error {
 	if err != nil {
 		return err
 	}
-	if f.left -= info.Size(); f.left < 0 {
+	f.left -= info.Size()
+	if f.left < 0 {
 		return errors.New("it is more than the task may hold of the disk")
 	}
 	switch info.Mode().Type() {

@@ -83,10 +83,12 @@ func (n *netGroups) leave(container string) {
 	var gone *netGroup
 	for path, g := range n.all {
 		if g.tasks[container] {
-			if delete(g.tasks, container); len(g.tasks) == 0 {
+			delete(g.tasks, container)
+			if len(g.tasks) == 0 {
 				gone = g
 				delete(n.all, path)
-				if n.past = append(n.past, g); len(n.past) > pastMax {
+				n.past = append(n.past, g)
+				if len(n.past) > pastMax {
 					n.past = n.past[1:]
 				}
 			}

@@ -97,7 +97,8 @@ func (r *Runner) ociTask(req *hostapi.StartRequest, containerID string) (*oci.Ta
 	}
 	var errs []error
 	if req.CPUHardLimit || iso.CPUHardLimit {
-		if t.CPUMilli = req.CPUMilli; t.CPUMilli == 0 {
+		t.CPUMilli = req.CPUMilli
+		if t.CPUMilli == 0 {
 			errs = append(errs, errors.New("cpu_hard_limit: Nomad doesn't say how much CPU the task has"))
 		}
 	}

@@ -105,7 +105,8 @@ func (s *streamTail) split(lines []LogLine, b []byte, position uint64) []LogLine
 		if n := len(s.partial); n == tailLineMax || n > tailLineMax-utf8.UTFMax && utf8.RuneStart(c) && c != '\n' {
 			lines = append(lines, s.finishLine())
 		}
-		if s.position = position + uint64(i) + 1; c == '\n' {
+		s.position = position + uint64(i) + 1
+		if c == '\n' {
 			lines = append(lines, s.finishLine())
 		} else {
 			s.partial = append(s.partial, c)

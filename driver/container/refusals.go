@@ -39,7 +39,8 @@ func (r *Refusals) Check(ctx context.Context, pid int, namespace string) (notice
 	if err != nil {
 		return "", err
 	}
-	if r.seen = sent; to == "" {
+	r.seen = sent
+	if to == "" {
 		return "", nil
 	}
 	r.notified = true

@@ -136,7 +136,8 @@ func parseNfacct(b []byte) (reply nfacctReply, err error) {
 	if err != nil || len(messages) == 0 || len(messages[0].Data) < sizeofNfgenmsg {
 		return reply, unix.EBADMSG
 	}
-	if b = messages[0].Data; messages[0].Header.Type == unix.NLMSG_ERROR {
+	b = messages[0].Data
+	if messages[0].Header.Type == unix.NLMSG_ERROR {
 		if code := int32(binary.NativeEndian.Uint32(b)); code != 0 {
 			return reply, unix.Errno(-code)
 		}

@@ -29,7 +29,8 @@ var ErrTooLarge = fmt.Errorf("more than %d GiB or %d files", MaxBytes>>30, MaxEn
 type quota struct{ bytes, entries int64 }
 
 func (q *quota) add(size int64) error {
-	if q.entries++; q.entries > MaxEntries || size < 0 || size > MaxBytes-q.bytes {
+	q.entries++
+	if q.entries > MaxEntries || size < 0 || size > MaxBytes-q.bytes {
 		return ErrTooLarge
 	}
 	q.bytes += size

@@ -63,7 +63,8 @@ var (
 // lastError finds the last error in a Nomad agent's output; "": there is none.
 func lastError(log string) (last string) {
 	for line := range strings.Lines(log) {
-		switch line = strings.TrimSpace(line); {
+		line = strings.TrimSpace(line)
+		switch {
 		case nomadError.MatchString(line) && !nomadProgress.MatchString(line):
 			last = strings.TrimPrefix(line, "==> ")
 		case strings.HasPrefix(line, "* ") && last != "": // one of a list of errors

@@ -33,7 +33,8 @@ func (d *daemon) inhibitSleep(ctx context.Context) {
 	for ctx.Err() == nil {
 		before := d.sleepFault.Swap("")
 		if err := d.around.inhibitSleep(ctx); err != nil {
-			if d.sleepFault.Store(err.Error()); before != err.Error() {
+			d.sleepFault.Store(err.Error())
+			if before != err.Error() {
 				d.log.Warn("the machine may go to sleep while tasks run", "error", err)
 			}
 		}

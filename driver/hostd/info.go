@@ -124,7 +124,8 @@ func (d *daemon) info(ctx context.Context) *hostapi.HostInfo {
 		UsersFault:      d.relays.usersFault(),
 	}
 	info.SleepFault, _ = d.sleepFault.Load().(string)
-	if info.Pause = d.pauseState(); info.Pause.Paused {
+	info.Pause = d.pauseState()
+	if info.Pause.Paused {
 		info.Problems = append(info.Problems, info.Pause.Problem())
 	}
 	if info.GPU != nil && d.cfg.GPU.Required {

@@ -101,7 +101,8 @@ func (t *task) enroll(p container.Proc) error {
 			return err
 		}
 		m.term = term
-		if until = term.Until(); state.Epoch == 0 && until != 0 {
+		until = term.Until()
+		if state.Epoch == 0 && until != 0 {
 			if err := term.Set(0); err != nil {
 				return err
 			}

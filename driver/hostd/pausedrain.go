@@ -89,7 +89,8 @@ func (d *daemon) drainForPauses(key ed25519.PrivateKey) {
 		if err != nil && wait == ownerEvery {
 			d.log.Warn("the servers can't be told of the owner's pause or its end, will try again", "error", err)
 		}
-		if wait = min(2*wait, drainRetryMax); err == nil {
+		wait = min(2*wait, drainRetryMax)
+		if err == nil {
 			wait = ownerEvery
 		}
 	}

@@ -90,7 +90,8 @@ func (w *readiness) observe(err error) {
 		w.fails = 0
 		return
 	}
-	if w.fails++; w.fails == 1 {
+	w.fails++
+	if w.fails == 1 {
 		w.since = time.Now()
 	}
 	limit, _ := w.pool.UnreadyLimit() // checked at the start

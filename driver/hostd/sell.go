@@ -27,13 +27,15 @@ func (f *sellFile) read(s *owner.Sell, faults *Faults) {
 		return
 	}
 	if f.Cores != nil {
-		if s.Cores = *f.Cores; s.Cores < 1 {
+		s.Cores = *f.Cores
+		if s.Cores < 1 {
 			faults.add("sell.cores: must be at least 1 (got %d)", s.Cores)
 		}
 	}
 	if f.Memory != nil {
 		n, err := parseBytes(*f.Memory)
-		if s.MemoryMiB = n >> 20; err != nil {
+		s.MemoryMiB = n >> 20
+		if err != nil {
 			faults.add("sell.memory: %v", err)
 		} else if n == 0 {
 			faults.add("sell.memory: must be above 0 (got %q)", *f.Memory)

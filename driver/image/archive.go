@@ -158,7 +158,8 @@ func openArchive(f *os.File) (*archive, error) {
 		if err != nil {
 			return nil, fmt.Errorf("read docker archive (it may be compressed with gzip or zstd): %w", err)
 		}
-		if names += len(h.Name) + len(h.Linkname) + 64; names > archiveNamesMax {
+		names += len(h.Name) + len(h.Linkname) + 64
+		if names > archiveNamesMax {
 			return nil, fmt.Errorf("read docker archive: the names of its files have more than %d MiB", archiveNamesMax>>20)
 		}
 		// The tar reader doesn't read ahead, so the file's offset is the start of the content.

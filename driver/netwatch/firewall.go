@@ -59,7 +59,8 @@ func (w *Watcher) compare(now *ruleset, f family, groups []*group) (missing []ru
 		}
 		for _, addr := range g.addrsOf(f) {
 			if g.Rules[addr] == nil {
-				if g.Rules[addr] = now.rulesFor(addr); g.Rules[addr] != nil {
+				g.Rules[addr] = now.rulesFor(addr)
+				if g.Rules[addr] != nil {
 					g.unsaved = true
 				}
 			}

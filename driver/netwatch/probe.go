@@ -108,7 +108,8 @@ func (w *Watcher) recordProbes(groups []*group, answered []bool, why []string) {
 			g.cutRounds = 0
 			continue
 		}
-		if g.cutRounds, g.cutBy = g.cutRounds+1, why[i]; g.cutRounds >= notifyRounds {
+		g.cutRounds, g.cutBy = g.cutRounds+1, why[i]
+		if g.cutRounds >= notifyRounds {
 			w.fault, w.faultAt = g.cutBy, time.Now()
 		}
 		if g.cutRounds == notifyRounds {

@@ -65,7 +65,8 @@ func (w *Watcher) settings(ctx context.Context, t *task, host hostDNS) machine.D
 	} else if g.forwarder == nil {
 		g.forwarder, err = startForwarder(ctx, g.path)
 	}
-	if d.Servers = []string{forwarderAddr}; err != nil {
+	d.Servers = []string{forwarderAddr}
+	if err != nil {
 		d.Servers = nil
 		if !t.noDNS {
 			t.notify(fmt.Sprintf("The host's DNS server is on its loopback, and the task can't reach it: %v. dns_servers in its config gives it others", err))

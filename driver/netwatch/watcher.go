@@ -56,7 +56,8 @@ type task struct {
 }
 
 func (t *task) notify(text string) {
-	if t.noticeCount++; t.noticeCount <= noticesMax {
+	t.noticeCount++
+	if t.noticeCount <= noticesMax {
 		t.notices = append(t.notices, text)
 	}
 }
@@ -114,7 +115,8 @@ func (w *Watcher) Leave(id string) {
 	}
 	delete(w.tasks, id)
 	if g := w.groups[t.Network]; g != nil {
-		if delete(g.tasks, id); len(g.tasks) == 0 && g.forwarder != nil {
+		delete(g.tasks, id)
+		if len(g.tasks) == 0 && g.forwarder != nil {
 			g.forwarder.close() // its sockets would keep the namespace alive
 			g.forwarder = nil
 		}
@@ -198,7 +200,8 @@ func (w *Watcher) endRound() map[string]func(*Control) {
 	for id, t := range w.tasks {
 		reason := ""
 		if g := w.groups[t.Network]; g != nil {
-			if g.save(); g.mustStop(t) {
+			g.save()
+			if g.mustStop(t) {
 				reason = "stopped: " + cutOff + g.cutBy
 			}
 		}

@@ -18,7 +18,8 @@ func (k *AppKeys) addTo(req *hostapi.StartRequest) (err error) {
 	if req.LogKeep, err = parseSize(k.LogKeep); err != nil || req.LogKeep != 0 && (req.LogKeep < 64<<10 || req.LogKeep > 64<<20) {
 		return fmt.Errorf(`log_keep: must be 0, or a size from "64k" to "64m" (got %q)`, k.LogKeep)
 	}
-	if req.AuthSecret = k.AuthSecret; k.AuthSecret != "" {
+	req.AuthSecret = k.AuthSecret
+	if k.AuthSecret != "" {
 		if err := secrets.CheckName(k.AuthSecret); err != nil {
 			return fmt.Errorf("auth_secret: %w", err)
 		}

@@ -111,7 +111,8 @@ func (cs *callers) serve(ctx context.Context, c *caller) {
 		}
 	}
 	cs.mu.Lock()
-	if c.state = (&hostapi.CallerState{Failures: map[string]string{}}); err != nil {
+	c.state = (&hostapi.CallerState{Failures: map[string]string{}})
+	if err != nil {
 		c.state.Error = err.Error()
 	}
 	cs.mu.Unlock()

@@ -125,7 +125,8 @@ func (u *uplinks) nextDial(g *gateway) (to hostapi.Gateway, ok bool) {
 	if g.listed && !u.leaving && u.ctx.Err() == nil {
 		return g.Gateway, true
 	}
-	if g.loops--; g.loops == 0 {
+	g.loops--
+	if g.loops == 0 {
 		delete(u.gateways, string(g.PublicKey))
 	}
 	return hostapi.Gateway{}, false
@@ -194,7 +195,8 @@ func (u *uplinks) closeIdle() int {
 	defer u.mu.Unlock()
 	all := u.links()
 	for _, l := range all {
-		if l.idleChecks++; l.Streams() > 0 {
+		l.idleChecks++
+		if l.Streams() > 0 {
 			l.idleChecks = 0
 		} else if l.idleChecks == idleChecksMax {
 			go func() { _ = l.Close() }() // removeLink closes it again

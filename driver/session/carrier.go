@@ -39,7 +39,8 @@ func (s *Sessions) openCarrier(ctx context.Context, srv *server) (carrier, error
 			context.AfterFunc(ctx, func() { _ = conn.Close() })
 			return frameCarrier{client}, nil
 		}
-		if _ = conn.Close(); !errors.Is(err, frames.ErrNotOffered) {
+		_ = conn.Close()
+		if !errors.Is(err, frames.ErrNotOffered) {
 			return nil, err
 		}
 	}

@@ -44,7 +44,8 @@ func clampInterval(ms int64) time.Duration {
 func (srv *server) setPoolSupport(yes bool) {
 	srv.mu.Lock()
 	defer srv.mu.Unlock()
-	if srv.say = hasNone; yes {
+	srv.say = hasNone
+	if yes {
 		srv.say = hasOne
 	}
 }

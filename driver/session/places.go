@@ -57,7 +57,8 @@ func (st *stream) forwardAck(ack *joulev1.HeartbeatAck) {
 // slots that it can't use until its session times out.
 func (st *stream) deaf(term time.Duration) bool {
 	const least = 5 // so that a pause of this process doesn't count
-	if st.unanswered++; st.unanswered == 1 {
+	st.unanswered++
+	if st.unanswered == 1 {
 		st.unansweredSince = time.Now()
 	}
 	waited := time.Since(st.unansweredSince)

@@ -49,7 +49,8 @@ func (g *gaps) beat(at int64, members bool) {
 // between its heartbeats, or what its links to the servers need, within TermMin and TermMax.
 func (t *Terms) Term() int64 {
 	g := &t.gaps
-	if g.recomputeIn--; g.recomputeIn <= 0 {
+	g.recomputeIn--
+	if g.recomputeIn <= 0 {
 		g.recomputeIn, g.term = recomputeEvery, TermMin
 		// A single long gap doesn't count.
 		if n := len(g.ring); n > 1 {

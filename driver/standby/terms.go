@@ -119,7 +119,8 @@ func (t *Terms) Update(next Member) (changed bool) {
 	if m == nil {
 		return false
 	}
-	if next.Epoch, next.GivenUp = m.Epoch, m.GivenUp; next == m.Member {
+	next.Epoch, next.GivenUp = m.Epoch, m.GivenUp
+	if next == m.Member {
 		return false
 	}
 	m.Member = next

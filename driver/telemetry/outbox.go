@@ -161,7 +161,8 @@ func (o *Outbox) nextBatch(url string) (*joulev1.TaskReports, map[*feed]progress
 		r, from := &joulev1.TaskReport{LeaseId: lease, LogKeepBytes: f.keep, Reading: f.reading}, max(sent.lines, f.dropped)
 		room -= 2 * lineOverhead
 		for _, line := range f.lines[from-f.dropped:] {
-			if room -= size(line); room < 0 {
+			room -= size(line)
+			if room < 0 {
 				break
 			}
 			if len(r.Lines) == 0 && from > sent.lines {

@@ -42,7 +42,8 @@ func (b *books) checkExtraBounds(e *ledger.Entry, x *extraBooks) {
 		for i, total := range totals {
 			d := dimension.Extra(i)
 			most := new(big.Int).SetUint64(min(x.agreed.MaxPerMs[i], d.MaxPerMs))
-			if most.Mul(most, new(big.Int).SetUint64(ms)); most.IsUint64() && total > most.Uint64() {
+			most.Mul(most, new(big.Int).SetUint64(ms))
+			if most.IsUint64() && total > most.Uint64() {
 				b.find(CheckCharges, e, "lease %d is billed %d %s of %s in %d ms, at most %s", e.Usage.Lease, total, d.Unit.Symbol, d.Name, ms, most)
 			}
 		}

@@ -34,7 +34,8 @@ func (a *auditor) orders(b *wire.Block) {
 			if o, named := env.Command.(*ledger.Order); named {
 				f.By = o.By
 			}
-			if a.r.Forged++; a.r.Forged <= FindingsMax {
+			a.r.Forged++
+			if a.r.Forged <= FindingsMax {
 				a.r.Forgeries = append(a.r.Forgeries, f)
 			}
 		}

@@ -76,7 +76,8 @@ func (b *Books) name(ctx context.Context) (string, error) {
 // Cluster returns the id of the cluster that the store belongs to.
 func (b *Books) Cluster() (id string, _ error) {
 	err := b.Store.Do(func(tx *Tx) {
-		if id, _ = pins.Get(tx, "cluster"); id == "" {
+		id, _ = pins.Get(tx, "cluster")
+		if id == "" {
 			tx.Fail(errors.New("no server has accepted the cashier yet"))
 		}
 	})
@@ -101,7 +102,8 @@ func orderKey(it *Item, variant int) string {
 func asWhy(text string) string {
 	const bytesMax = 256
 	text = strings.Join(strings.FieldsFunc(text, unicode.IsControl), " ")
-	if text = strings.ToValidUTF8(text[:min(len(text), bytesMax)], ""); text == "" {
+	text = strings.ToValidUTF8(text[:min(len(text), bytesMax)], "")
+	if text == "" {
 		return "no reason given"
 	}
 	return text
@@ -112,7 +114,8 @@ func (b *Books) openWithdrawals(ctx context.Context) (all []*joulev1.Withdrawal,
 	req := &joulev1.ListWithdrawalsRequest{OpenOnly: true}
 	for {
 		page, err := call(ctx, b.API.ListWithdrawals, req)
-		if all = append(all, page.GetWithdrawals()...); !page.GetMore() {
+		all = append(all, page.GetWithdrawals()...)
+		if !page.GetMore() {
 			return all, err
 		}
 		req.AfterId = all[len(all)-1].Id

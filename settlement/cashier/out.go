@@ -65,7 +65,8 @@ func (d *Desk) payouts(ctx context.Context, name string) (payouts []*Item, _ err
 	if err := d.Store.Do(func(tx *Tx) {
 		stopped = stoppedAccounts(tx)
 		for _, w := range withdrawals {
-			if byID[w.Id] = w; d.deskFor(w) == d {
+			byID[w.Id] = w
+			if d.deskFor(w) == d {
 				d.adopt(tx, w, name)
 			}
 		}

@@ -90,7 +90,8 @@ func (s *Store) Do(fn func(*Tx)) error {
 	}
 	defer func() { _ = bolt.Rollback() }()
 	tx := &Tx{bolt: bolt}
-	if fn(tx); tx.err != nil || !tx.written {
+	fn(tx)
+	if tx.err != nil || !tx.written {
 		return tx.err
 	}
 	if err := bolt.Commit(); err != nil {
@@ -145,7 +146,8 @@ func (tx *Tx) Save(list ...*Item) {
 		if old == nil || old.State != it.State || old.Held != it.Held || old.Note != it.Note {
 			tx.changed = append(tx.changed, *it)
 		}
-		if items.Put(tx, it.ID, it); it.Open() {
+		items.Put(tx, it.ID, it)
+		if it.Open() {
 			openItems.Put(tx, it.ID, it.Provider)
 		} else {
 			openItems.Delete(tx, it.ID)
@@ -178,7 +180,8 @@ func (t Table[T]) Put(tx *Tx, key string, row T) {
 	data, err := json.Marshal(row)
 	tx.Fail(err)
 	b, err := tx.bolt.CreateBucketIfNotExists([]byte(t))
-	if tx.Fail(err); err == nil && !slices.Equal(data, b.Get([]byte(key))) {
+	tx.Fail(err)
+	if err == nil && !slices.Equal(data, b.Get([]byte(key))) {
 		tx.written = true
 		tx.Fail(b.Put([]byte(key), data))
 	}
@@ -202,7 +205,8 @@ func (t Table[T]) All(tx *Tx) iter.Seq2[string, T] {
 		c := b.Cursor()
 		for key, data := c.First(); key != nil; key, data = c.Next() {
 			var row T
-			if tx.Fail(json.Unmarshal(data, &row)); tx.err != nil || !yield(string(key), row) {
+			tx.Fail(json.Unmarshal(data, &row))
+			if tx.err != nil || !yield(string(key), row) {
 				return
 			}
 		}

@@ -65,7 +65,8 @@ func (t *fallbackTransport) candidates() (ids []string, urls Servers) {
 	defer t.mu.Unlock()
 	urls = Servers{"": t.addr}
 	for id, at := range t.Known {
-		if at = learnable(at, t.addr); id != "" && at != "" && at != t.addr {
+		at = learnable(at, t.addr)
+		if id != "" && at != "" && at != t.addr {
 			urls[id] = at
 		}
 	}
@@ -122,7 +123,8 @@ func (t *fallbackTransport) learn(id string, resp *http.Response) {
 	named, servers := resp.Header.Values("Joule-Servers"), Servers{}
 	for _, s := range strings.FieldsFunc(strings.Join(named, ","), func(r rune) bool { return r == ',' }) { // a proxy may join them
 		id, at, _ := strings.Cut(strings.TrimSpace(s), " ")
-		if at = learnable(cmp.Or(at, t.Known[id]), t.addr); at != "" && at != t.addr && len(servers) < serversMax {
+		at = learnable(cmp.Or(at, t.Known[id]), t.addr)
+		if at != "" && at != t.addr && len(servers) < serversMax {
 			servers[id] = at
 		}
 	}

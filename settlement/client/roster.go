@@ -145,7 +145,8 @@ func (r *Roster) members() Servers {
 	all := Servers{}
 	for _, source := range slices.Sorted(maps.Keys(r.lists)) {
 		for id, url := range r.lists[source] {
-			if url = cmp.Or(url, all[id], r.learned[id]); url != "" {
+			url = cmp.Or(url, all[id], r.learned[id])
+			if url != "" {
 				all[id] = url
 			}
 		}

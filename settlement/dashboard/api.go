@@ -53,7 +53,8 @@ func newClients(api http.Handler) (joulev1connect.SettlementServiceClient, joule
 func call[Req, Resp any](v *visit, procedure func(context.Context, *Req) (*Resp, error), req *Req) *Resp {
 	if v.err == nil {
 		var resp *Resp
-		if resp, v.err = procedure(v.ctx, req); v.err == nil {
+		resp, v.err = procedure(v.ctx, req)
+		if v.err == nil {
 			return resp
 		}
 	}

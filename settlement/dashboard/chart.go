@@ -150,7 +150,8 @@ func gridSteps(highest int64) (step, steps int64) {
 	highest = max(highest, cent)
 	for power := int64(1); ; power *= 10 {
 		for _, factor := range []int64{1, 2, 5} {
-			if step = factor * power; (highest-1)/step < 5 {
+			step = factor * power
+			if (highest-1)/step < 5 {
 				return step, (highest-1)/step + 1
 			}
 		}

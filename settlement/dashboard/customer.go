@@ -46,7 +46,8 @@ func jobsPage(v *visit) page {
 	listed := map[string]bool{}
 	var budgets []*joulev1.Job
 	for _, j := range jobs.Jobs {
-		if listed[j.Name] = true; j.BudgetNusd > 0 {
+		listed[j.Name] = true
+		if j.BudgetNusd > 0 {
 			budgets = append(budgets, j)
 		}
 	}

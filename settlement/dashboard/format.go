@@ -109,7 +109,8 @@ func exact(c joulev1.Currency, n int64) string {
 // worth writes JOULE in dollars at a rate, or as JOULE where that isn't possible.
 func worth(nj, nusdPerJoule int64) string {
 	nusd := new(big.Int).Mul(big.NewInt(nj), big.NewInt(nusdPerJoule))
-	if nusd.Quo(nusd, big.NewInt(nano)); nusdPerJoule == 0 || !nusd.IsInt64() {
+	nusd.Quo(nusd, big.NewInt(nano))
+	if nusdPerJoule == 0 || !nusd.IsInt64() {
 		return joule(nj)
 	}
 	return usd(nusd.Int64())

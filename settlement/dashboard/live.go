@@ -123,7 +123,8 @@ func (s *streams) remove(person string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.total--
-	if s.byPerson[person]--; s.byPerson[person] == 0 {
+	s.byPerson[person]--
+	if s.byPerson[person] == 0 {
 		delete(s.byPerson, person)
 	}
 }

@@ -24,7 +24,8 @@ func (v *visit) jobLog(job string, shown []*joulev1.JobTask) (lines []*joulev1.L
 	}
 	lines, current := lines[max(len(lines)-logLines, 0):], false
 	for _, line := range lines {
-		if line.Text = textfile.TerminalLine(line.Text); len(line.Text) > logLineBytes {
+		line.Text = textfile.TerminalLine(line.Text)
+		if len(line.Text) > logLineBytes {
 			line.Text = strings.ToValidUTF8(line.Text[:logLineBytes], "") + "…"
 		}
 		current = current || slices.ContainsFunc(shown, func(t *joulev1.JobTask) bool { return t.LeaseId == line.LeaseId })

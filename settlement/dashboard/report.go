@@ -122,7 +122,8 @@ func reportPage(v *visit) page {
 	if dialect := v.Field("csv"); dialect != "" {
 		return page{instead: v.reportFile(req, dialect)}
 	}
-	if req.Top = reportGroups; slices.Contains(req.By, "day") {
+	req.Top = reportGroups
+	if slices.Contains(req.By, "day") {
 		req.Top = reportDailyGroups
 	}
 	groupings := []string{"day", "customer", "job", "supplier", "host"}

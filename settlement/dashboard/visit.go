@@ -67,7 +67,8 @@ func (d *dashboard) serve(w http.ResponseWriter, r *http.Request, rt route) {
 	defer cancel()
 	v, status := d.newVisit(ctx, r), http.StatusOK
 	if r.Method == http.MethodPost && v.err == nil {
-		if rt.post(v); v.err == nil {
+		rt.post(v)
+		if v.err == nil {
 			http.Redirect(w, r, r.URL.RequestURI(), http.StatusSeeOther)
 			return
 		}
@@ -135,7 +136,8 @@ func newest[Row interface{ GetId() uint32 }](v *visit, read func(after uint32) (
 	for after := uint32(0); ; {
 		part, more := read(after)
 		for _, row := range part {
-			if after = row.GetId(); before == 0 || after < before {
+			after = row.GetId()
+			if before == 0 || after < before {
 				rows = append(rows, row)
 			}
 		}

@@ -74,7 +74,8 @@ func (b *replayBody) commit() {
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.committed = true; b.reader == nil || b.reader.at == b.read {
+	b.committed = true
+	if b.reader == nil || b.reader.at == b.read {
 		b.freeBuffer()
 	}
 }
@@ -119,7 +120,8 @@ func (b *replayBody) readPart() (panicked error) {
 	b.changed.Broadcast()
 	behind := b.reader.at < b.read // a retry that hasn't caught up yet
 	b.read += n
-	if b.err = err; err != nil {
+	b.err = err
+	if err != nil {
 		defer func() { // it was the last part
 			if len(b.next) == 0 {
 				bodyBuffers.Put(b.buf)
@@ -172,7 +174,8 @@ func (t *attemptReader) Read(p []byte) (_ int, err error) {
 			return 0, errAttemptOver
 		case t.at < len(b.kept):
 			n := copy(p, b.kept[t.at:])
-			if t.at += n; b.committed && t.at == b.read {
+			t.at += n
+			if b.committed && t.at == b.read {
 				b.freeBuffer()
 			}
 			return n, nil

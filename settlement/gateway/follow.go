@@ -142,7 +142,8 @@ func (f *Follower) reportLoads(ctx context.Context, send func([]*joulev1.Service
 				continue
 			}
 			last[s.pool] = l
-			if size += proto.Size(l) + 4; size > loadBytes && len(loads) > 0 {
+			size += proto.Size(l) + 4
+			if size > loadBytes && len(loads) > 0 {
 				if send(loads) != nil {
 					return // Receive returns the cause
 				}

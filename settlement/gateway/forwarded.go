@@ -32,7 +32,8 @@ func (t TrustedProxies) contain(a netip.Addr) bool {
 // have made up everything before that.
 func (t TrustedProxies) client(r *http.Request) clientInfo {
 	c := clientInfo{addr: parseHop(r.RemoteAddr), host: r.Host, https: r.TLS != nil}
-	if c.proxied = t.contain(c.addr); !c.proxied {
+	c.proxied = t.contain(c.addr)
+	if !c.proxied {
 		return c
 	}
 	proxies := 0

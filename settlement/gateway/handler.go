@@ -129,7 +129,8 @@ func (h *Handler) begin() (end func()) {
 	return func() {
 		h.mu.Lock()
 		defer h.mu.Unlock()
-		if h.busy--; h.busy == 0 && h.drained != nil {
+		h.busy--
+		if h.busy == 0 && h.drained != nil {
 			close(h.drained)
 			h.drained = nil
 		}
@@ -171,7 +172,8 @@ func (h *Handler) admit(addr netip.Addr) (end func(), ok bool) {
 	return func() {
 		h.mu.Lock()
 		defer h.mu.Unlock()
-		if h.clients[from]--; h.clients[from] == 0 {
+		h.clients[from]--
+		if h.clients[from] == 0 {
 			delete(h.clients, from)
 		}
 	}, true

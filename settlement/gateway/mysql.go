@@ -208,7 +208,8 @@ func (c *mysqlConn) receive() ([]byte, error) {
 		return nil, err
 	}
 	n := head & 0xFFFFFF
-	if c.next = byte(head>>24) + 1; n > mysqlPacketMax {
+	c.next = byte(head>>24) + 1
+	if n > mysqlPacketMax {
 		return nil, fmt.Errorf("want a MySQL packet of at most %d bytes, got one of %d", mysqlPacketMax, n)
 	}
 	p := make([]byte, n)

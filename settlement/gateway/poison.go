@@ -33,7 +33,8 @@ func (s *service) awaitRepeat(ctx context.Context, tried []uint64, broke bool, w
 		case crashed == 0, spares >= 2:
 			return ""
 		default:
-			if left = s.restartWait() - waited - time.Since(began); left <= 0 || spares == 0 {
+			left = s.restartWait() - waited - time.Since(began)
+			if left <= 0 || spares == 0 {
 				return "the request may be what ended it: the service can't do without another task"
 			}
 		}

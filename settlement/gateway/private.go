@@ -57,7 +57,8 @@ func (v *view) applyCallers(m *joulev1.FollowResponse) {
 func (v *view) dropCaller(lease uint64) {
 	if c, ok := v.callers[lease]; ok {
 		delete(v.callers, lease)
-		if v.t.hosts[string(c.HostKey)]--; v.t.hosts[string(c.HostKey)] == 0 {
+		v.t.hosts[string(c.HostKey)]--
+		if v.t.hosts[string(c.HostKey)] == 0 {
 			delete(v.t.hosts, string(c.HostKey))
 		}
 	}

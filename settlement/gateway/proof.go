@@ -99,7 +99,8 @@ func (p *proofs) aliases(name string) (chain []string, err error) {
 	defer cancel()
 	for next := name; len(chain) < aliasesMax; {
 		next, err = p.resolver.LookupCNAME(ctx, next+".")
-		if next = plainName(next); err != nil || next == "" || next == name || slices.Contains(chain, next) {
+		next = plainName(next)
+		if err != nil || next == "" || next == name || slices.Contains(chain, next) {
 			break
 		}
 		chain = append(chain, next)

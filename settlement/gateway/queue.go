@@ -85,7 +85,8 @@ func (s *service) pick(now time.Time, c claim) *instance {
 
 // count adds n requests with a claim to a task's; mu of its service is held.
 func (in *instance) count(c claim, n int) {
-	if in.inFlight += n; c.upgrade {
+	in.inFlight += n
+	if c.upgrade {
 		in.upgrades += n
 	}
 }
@@ -194,8 +195,10 @@ func (s *service) dispatch(now time.Time) {
 			i++
 			continue
 		}
-		if w.assigned = s.pick(now, w.claim); w.assigned == nil {
-			if socketsFull = w.upgrade; !socketsFull {
+		w.assigned = s.pick(now, w.claim)
+		if w.assigned == nil {
+			socketsFull = w.upgrade
+			if !socketsFull {
 				break
 			}
 			continue

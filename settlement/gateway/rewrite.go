@@ -42,7 +42,8 @@ func dropHTTPUpgrades(in, out http.Header) {
 func headerList(h http.Header, name string) (values []string) {
 	for _, line := range h.Values(name) {
 		for v := range strings.SplitSeq(line, ",") {
-			if v = strings.TrimSpace(v); v != "" {
+			v = strings.TrimSpace(v)
+			if v != "" {
 				values = append(values, v)
 			}
 		}

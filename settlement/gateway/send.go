@@ -35,7 +35,8 @@ func (x *exchange) send(ctx context.Context, req *http.Request, in *instance, bo
 		}
 		return resp, true, nil
 	}
-	if sent = use.sent(); sent && !http2 && ctx.Err() == nil {
+	sent = use.sent()
+	if sent && !http2 && ctx.Err() == nil {
 		in.versions.failedHTTP1.Store(true)
 	}
 	closedWhileIdle := use.reusedWithoutAnswer() && x.idempotent(req)
@@ -91,7 +92,8 @@ func (u *connUse) gotConn(info httptrace.GotConnInfo) {
 	sent := u.sent()
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if u.conn, _ = info.Conn.(*countedConn); u.conn != nil {
+	u.conn, _ = info.Conn.(*countedConn)
+	if u.conn != nil {
 		u.before = u.conn.sent.Load()
 	}
 	u.sentOnce, u.reused = sent || u.conn == nil, info.Reused || info.WasIdle

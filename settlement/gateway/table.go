@@ -151,7 +151,8 @@ func (t *Table) put(id uint32, now *joulev1.Service) {
 	}
 	if old != nil {
 		for _, k := range old.spec.HostKeys {
-			if t.hosts[string(k)]--; t.hosts[string(k)] == 0 {
+			t.hosts[string(k)]--
+			if t.hosts[string(k)] == 0 {
 				delete(t.hosts, string(k))
 			}
 		}
@@ -161,7 +162,8 @@ func (t *Table) put(id uint32, now *joulev1.Service) {
 	}
 	if !slices.Equal(was, is) {
 		for _, n := range was {
-			if t.names[n] = slices.DeleteFunc(t.names[n], func(p uint32) bool { return p == id }); len(t.names[n]) == 0 {
+			t.names[n] = slices.DeleteFunc(t.names[n], func(p uint32) bool { return p == id })
+			if len(t.names[n]) == 0 {
 				delete(t.names, n)
 				if t.proofs != nil {
 					t.proofs.forget(n)

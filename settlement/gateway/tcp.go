@@ -138,7 +138,8 @@ func (s *Streams) passThrough(c net.Conn, svc *service, askForTLS bool) error {
 		return err
 	}
 	defer b.close()
-	if s.allowHandshake(b.conn); askForTLS {
+	s.allowHandshake(b.conn)
+	if askForTLS {
 		if err := askPostgresForTLS(b.conn); err != nil {
 			return err
 		}
@@ -190,7 +191,8 @@ func (c *peekConn) Read(b []byte) (int, error) {
 func (c *peekConn) peek(n int) []byte {
 	more := make([]byte, max(n-len(c.ahead), 0))
 	got, err := io.ReadFull(c.Conn, more)
-	if c.ahead = append(c.ahead, more[:got]...); err != nil {
+	c.ahead = append(c.ahead, more[:got]...)
+	if err != nil {
 		return nil
 	}
 	return c.ahead[:n]
@@ -205,7 +207,8 @@ func (c *peekConn) peekHello() (hello *tls.ClientHelloInfo, err error) {
 			hello = h
 			return nil, io.EOF
 		}}).Handshake()
-	if c.ahead = append(seen.Bytes(), c.ahead...); hello == nil {
+	c.ahead = append(seen.Bytes(), c.ahead...)
+	if hello == nil {
 		return nil, err
 	}
 	return hello, nil

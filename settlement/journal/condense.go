@@ -59,7 +59,8 @@ func (j *Journal) condense(ctx context.Context, ids []ledger.LeaseID, before led
 		if err != nil {
 			return nil, err
 		}
-		if last = next - 1; last < s.seq {
+		last = next - 1
+		if last < s.seq {
 			if s.entries, s.digest, err = j.upTo(ctx, last); err != nil {
 				return nil, err
 			}

@@ -159,7 +159,8 @@ func mergeKeys(w *pageWriter, which int, members []*keyFile, throttle func() err
 	var keys [groupOf]uint64 // the streams' next ones
 	ended := 0
 	look := func(i int) {
-		if keys[i] = streams[i].key; !streams[i].more {
+		keys[i] = streams[i].key
+		if !streams[i].more {
 			keys[i] = math.MaxUint64
 			ended++
 		}
@@ -242,7 +243,8 @@ func (s *keyStream) close() {
 func (s *keyStream) next() (err error) {
 	if len(s.rest) == 0 {
 		n := min(s.left, streamChunk)
-		if s.more = n > 0; !s.more {
+		s.more = n > 0
+		if !s.more {
 			return nil
 		}
 		if s.keysRead == nil {
@@ -256,7 +258,8 @@ func (s *keyStream) next() (err error) {
 	}
 	before, first := s.key, !s.more
 	s.key, s.word = binary.LittleEndian.Uint64(s.rest), binary.LittleEndian.Uint64(s.rest[8:])
-	if s.rest, s.more = s.rest[keySize:], true; !first && s.key <= before {
+	s.rest, s.more = s.rest[keySize:], true
+	if !first && s.key <= before {
 		return &indexError{s.keys.path, fmt.Sprintf("key %d follows key %d", s.key, before)}
 	}
 	if s.sums != nil {

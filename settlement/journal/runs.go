@@ -108,7 +108,8 @@ func mergeRuns(members []*keyFile, throttle func() error) (*rowList, error) {
 			if err != nil {
 				return nil, err
 			}
-			if all = ok; !all {
+			all = ok
+			if !all {
 				break
 			}
 			sum.addAll(entries)

@@ -87,7 +87,8 @@ func (l *Ledger) Approvers(now Time, id OrderID) (have []string, need int) {
 			have = append(have, o.By)
 		}
 	}
-	if need = l.controls.Approvals.Quorum(); r.Fine != 0 {
+	need = l.controls.Approvals.Quorum()
+	if r.Fine != 0 {
 		need = max(need, 2) // rule F3
 	}
 	return have, need
@@ -120,7 +121,8 @@ func (l *Ledger) vote(id OrderID, approval *Order) Result {
 	}
 	res.ID = uint64(r.Fine) // what an ApproveFine answers
 	if c, ok := approval.Command.(*Approve); ok {
-		if res.ID = uint64(id); c.Hash != CommandHash(r.Command) {
+		res.ID = uint64(id)
+		if c.Hash != CommandHash(r.Command) {
 			return refuse(CodeInvalid, "hash: the approval is for other values than order %d has", id)
 		}
 	}

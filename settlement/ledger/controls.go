@@ -127,11 +127,13 @@ func (l *Ledger) StakeShortfalls(cmd Command) (short []Stake) {
 	rate, _ := l.Rate()
 	switch c := cmd.(type) {
 	case *SetRate:
-		if rate.NUSDPerJoule = c.NUSDPerJoule; c.NUSDPerJoule <= 0 {
+		rate.NUSDPerJoule = c.NUSDPerJoule
+		if c.NUSDPerJoule <= 0 {
 			return nil
 		}
 	case *SetStakePolicy:
-		if policy = c.StakePolicy; c.BasePerHost < 0 {
+		policy = c.StakePolicy
+		if c.BasePerHost < 0 {
 			return nil
 		}
 	default:

@@ -24,7 +24,8 @@ func (c *SetCreditLine) Fields(f *Fields) {
 
 func (l *Ledger) setCreditLine(c *SetCreditLine) Result {
 	var ck check
-	if ck.text("why", c.Why, WhyBytesMax); c.Limit < 0 {
+	ck.text("why", c.Why, WhyBytesMax)
+	if c.Limit < 0 {
 		ck.failf("limit must be 0 (none) or above, got %d", c.Limit)
 	}
 	id, res := l.checkedCustomer(&ck, c.Customer)

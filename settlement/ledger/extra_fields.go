@@ -126,7 +126,8 @@ func width[T comparable](v []T) int {
 // writes the same bytes until they are used.
 func trimmed[T number](f *Fields, name string, v []T) {
 	at, n := f.offset(), uint8(width(v))
-	if Num(f, name, &n); int(n) > len(v) {
+	Num(f, name, &n)
+	if int(n) > len(v) {
 		f.fail(name, at, "has %d extra dimensions, more than this version knows", n)
 		return
 	}

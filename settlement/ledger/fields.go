@@ -117,7 +117,8 @@ func (f *Fields) Bool(name string, v *bool) {
 	}
 	at := f.In.Offset()
 	n := f.number(name, 1)
-	if *v = n == 1; n > 1 {
+	*v = n == 1
+	if n > 1 {
 		f.In.Fail(name, at, "must be 0 or 1, got %d", n)
 	}
 }

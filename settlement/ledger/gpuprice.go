@@ -44,7 +44,8 @@ func modelWords(name string) string {
 	})
 	var out strings.Builder
 	for _, word := range words {
-		if word = strings.ToLower(word); word != "ti" && word != "super" || out.Len() == 0 {
+		word = strings.ToLower(word)
+		if word != "ti" && word != "super" || out.Len() == 0 {
 			out.WriteByte(' ')
 		}
 		out.WriteString(word)
@@ -72,7 +73,8 @@ func (c *check) gpuPrices(models []GPUPrice, others NUSD) {
 		if words == " " || slices.Contains(seen, words) {
 			c.failf("gpu_prices.model must have a letter or digit and be listed once, got %s", quote(p.Model))
 		}
-		if seen = append(seen, words); p.Price < 0 || p.Price > others {
+		seen = append(seen, words)
+		if p.Price < 0 || p.Price > others {
 			c.failf("gpu_prices: %s must cost 0 to prices.gpu, %d nUSD, got %d", quote(p.Model), others, p.Price)
 		}
 	}
@@ -116,7 +118,8 @@ func (l *Ledger) CardPrice(id HostID, card string) NUSD {
 // pays their mean, rounded down. The job's max_price must allow the dearest.
 func (l *Ledger) offerFor(id HostID, cards []string) (pays, dearest Prices) {
 	pays = l.hosts.get(int(id)).offer
-	if dearest = pays; len(cards) == 0 {
+	dearest = pays
+	if len(cards) == 0 {
 		return pays, dearest
 	}
 	pays.GPU, dearest.GPU = 0, 0

@@ -5,7 +5,8 @@ package ledger
 
 func (c *SetOffer) modelFields(f *Fields) {
 	plain := c.withoutModels()
-	if nested(f, &plain, KindSetModelOffer); f.In != nil {
+	nested(f, &plain, KindSetModelOffer)
+	if f.In != nil {
 		*c = *plain
 		c.GPUPrices = new([]GPUPrice)
 	}
@@ -19,11 +20,13 @@ func (c SetOffer) withoutModels() *SetOffer {
 
 func (c *OpenLease) modelFields(f *Fields) {
 	plain := c.withoutModels()
-	if nested(f, &plain, KindOpenModelLease); f.In != nil {
+	nested(f, &plain, KindOpenModelLease)
+	if f.In != nil {
 		*c = *plain
 	}
 	at := f.offset()
-	if f.Texts("cards", &c.Cards); len(c.Cards) == 0 {
+	f.Texts("cards", &c.Cards)
+	if len(c.Cards) == 0 {
 		f.fail("cards", at, "must not be empty")
 	}
 }
@@ -36,7 +39,8 @@ func (c OpenLease) withoutModels() *OpenLease {
 // nested lists the kind and fields of a command inside one of the kind outer.
 func nested[C Command](f *Fields, cmd *C, outer CommandKind) {
 	kind, at := (*cmd).Kind(), f.offset()
-	if Num(f, "kind", &kind); f.In != nil {
+	Num(f, "kind", &kind)
+	if f.In != nil {
 		read, ok := NewCommand(kind).(C)
 		if !ok || kind == outer {
 			f.In.FailUnknown("kind", at, uint64(kind))

@@ -150,7 +150,8 @@ type invoices struct {
 func (t *invoices) add(v Invoice) {
 	v.Seller, v.Buyer, v.Lines = slices.Clone(v.Seller), slices.Clone(v.Buyer), slices.Clone(v.Lines)
 	i, row := t.rows.add()
-	if *row = v; t.byCustomer == nil {
+	*row = v
+	if t.byCustomer == nil {
 		t.byCustomer, t.cancelledBy = map[string][]InvoiceID{}, map[InvoiceID]InvoiceID{}
 	}
 	t.byCustomer[v.Customer] = append(t.byCustomer[v.Customer], InvoiceID(i))

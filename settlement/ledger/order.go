@@ -25,8 +25,10 @@ func (o *Order) Fields(f *Fields) {
 		kind = o.Command.Kind()
 	}
 	at := f.offset()
-	if Num(f, "kind", &kind); f.In != nil {
-		if o.Command = NewCommand(kind); o.Command == nil {
+	Num(f, "kind", &kind)
+	if f.In != nil {
+		o.Command = NewCommand(kind)
+		if o.Command == nil {
 			f.In.FailUnknown("kind", at, uint64(kind))
 			return
 		}
@@ -159,7 +161,8 @@ func (l *Ledger) applyOrder(key string, o *Order) Result {
 	if waits {
 		return l.enqueue(&record)
 	}
-	if res = l.execute(o); res.Code != CodeOK {
+	res = l.execute(o)
+	if res.Code != CodeOK {
 		return res
 	}
 	if _, ok := o.Command.(*ProposeFine); ok { // it is recorded now, and issued once it is approved

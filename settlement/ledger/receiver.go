@@ -127,7 +127,8 @@ func (l *Ledger) addReceiver(c *AddReceiver) Result {
 		if r.Removed {
 			continue
 		}
-		if active++; r.AddReceiver == *c {
+		active++
+		if r.AddReceiver == *c {
 			return refuse(CodeExists, "address %s is receiver %d already", quote(c.Address), r.ID)
 		}
 	}
@@ -163,7 +164,8 @@ func (l *Ledger) removeReceiver(c *RemoveReceiver) Result {
 
 func (l *Ledger) countTestMessage(c *CountTestMessage) Result {
 	return l.editReceiver(c.Receiver, func(r *Receiver) Result {
-		if r.Tests = r.Tests.plusOne(l.now); r.Tests.Count > TestsPerDayMax {
+		r.Tests = r.Tests.plusOne(l.now)
+		if r.Tests.Count > TestsPerDayMax {
 			return refuse(CodeForbidden, "receiver %d has had %d test messages today, which is the limit", r.ID, TestsPerDayMax)
 		}
 		r.LastMessage++

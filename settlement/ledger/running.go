@@ -18,7 +18,8 @@ func (r *runningLeases) addLease(c CustomerID, open bool) {
 		return
 	}
 	ends := r.ends.edit(int(c))
-	if link.prev = ends.last; ends.last == 0 {
+	link.prev = ends.last
+	if ends.last == 0 {
 		ends.first = uint32(id)
 	} else {
 		r.links.edit(int(ends.last)).next = uint32(id)

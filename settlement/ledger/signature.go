@@ -30,7 +30,8 @@ type Signature struct {
 // Fields implements Lister.
 func (s *Signature) Fields(f *Fields) {
 	signed, at := *s != Signature{}, f.offset()
-	if f.Bool("signed", &signed); !signed {
+	f.Bool("signed", &signed)
+	if !signed {
 		if f.In != nil {
 			*s = Signature{}
 		}
@@ -39,7 +40,8 @@ func (s *Signature) Fields(f *Fields) {
 	f.Raw("cluster", s.Cluster[:])
 	Num(f, "at", &s.At)
 	f.Raw("public_key", s.PublicKey[:])
-	if f.Raw("signature", s.Bytes[:]); *s == (Signature{}) {
+	f.Raw("signature", s.Bytes[:])
+	if *s == (Signature{}) {
 		f.fail("signed", at, "must be 0 without a signature")
 	}
 }

@@ -40,7 +40,8 @@ func (s *sparse[T]) restore(what string, rows []T, last int, validate func(*chec
 	var previous uint32
 	for _, row := range rows {
 		var ck check
-		if ck.within("id", uint64(row.rowID()), uint64(previous)+1, uint64(last)); ck.msg == "" {
+		ck.within("id", uint64(row.rowID()), uint64(previous)+1, uint64(last))
+		if ck.msg == "" {
 			validate(&ck, row)
 		}
 		if res, ok := ck.result(); !ok {

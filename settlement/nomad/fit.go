@@ -73,14 +73,16 @@ func needOf(job *api.Job, g *api.TaskGroup) (*Need, error) {
 		datacenters: job.Datacenters, distinct: map[string]int{}}
 	constraints := slices.Concat(job.Constraints, g.Constraints)
 	for _, t := range present(g.Tasks) {
-		if constraints = append(constraints, t.Constraints...); t.Driver != driver || t.Lifecycle != nil && !t.Lifecycle.Sidecar {
+		constraints = append(constraints, t.Constraints...)
+		if t.Driver != driver || t.Lifecycle != nil && !t.Lifecycle.Sidecar {
 			continue
 		}
 		if err := n.addTask(t); err != nil {
 			return nil, err
 		}
 	}
-	if n.Standby = count - n.Active; len(constraints)+len(n.tasks) > needConstraintsMax {
+	n.Standby = count - n.Active
+	if len(constraints)+len(n.tasks) > needConstraintsMax {
 		return nil, fmt.Errorf("want at most %d constraints and tasks, got %d", needConstraintsMax, len(constraints)+len(n.tasks))
 	}
 	n.constraints = n.compile(constraints, isNodeTarget)
@@ -138,8 +140,10 @@ func (n *Need) On(node *Node) (fit Fit, why string) {
 			t.mhz = t.cores * 1000 * node.room.totalMHz / max(node.Total.MilliCores, 1)
 		}
 		cards, why := t.freeCards(node)
-		if mhz, memory, gpus = mhz+t.mhz, memory+t.memoryMiB, gpus+t.gpus; t.gpus > 0 {
-			if fit.Room = min(fit.Room, len(cards)/gpus); fit.Room == 0 {
+		mhz, memory, gpus = mhz+t.mhz, memory+t.memoryMiB, gpus+t.gpus
+		if t.gpus > 0 {
+			fit.Room = min(fit.Room, len(cards)/gpus)
+			if fit.Room == 0 {
 				return fit, describeExclusion(why)
 			}
 		}
@@ -184,7 +188,8 @@ func (t *taskNeed) freeCards(node *Node) (free []string, lack string) {
 		if slices.ContainsFunc(t.cardConstraints, func(c constraint) bool { return !c.holds(card.model, true) }) {
 			continue
 		}
-		if suitable++; !card.taken {
+		suitable++
+		if !card.taken {
 			free = append(free, card.model)
 		}
 	}

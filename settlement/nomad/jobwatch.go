@@ -37,7 +37,8 @@ func (w *JobWatch) Next(ctx context.Context) ([]Group, error) {
 	opts := &api.QueryOptions{Namespace: api.AllNamespacesNamespace, Filter: `Type == "service"`, WaitIndex: w.index, WaitTime: watchWait}
 	stubs, meta, err := w.c.api.Jobs().List(opts.WithContext(listCtx))
 	if err != nil {
-		if w.index = 0; statusOf(err) == http.StatusForbidden {
+		w.index = 0
+		if statusOf(err) == http.StatusForbidden {
 			return nil, errors.New(`nomad refuses: the token's ACL policy must have the capability "list-jobs" in the customers' namespaces`)
 		}
 		return nil, callError(err, "list jobs")

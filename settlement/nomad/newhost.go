@@ -96,7 +96,8 @@ func (c *Client) TestTaskState(ctx context.Context, namespace, host string) (sta
 	}
 	for _, task := range allocs[0].TaskStates {
 		for _, e := range task.Events {
-			if event = e.DisplayMessage; e.Type == api.TaskDriverFailure || e.Type == api.TaskSetupFailure || e.Type == api.TaskTerminated {
+			event = e.DisplayMessage
+			if e.Type == api.TaskDriverFailure || e.Type == api.TaskSetupFailure || e.Type == api.TaskTerminated {
 				break
 			}
 		}

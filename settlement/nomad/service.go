@@ -206,7 +206,8 @@ func readNames(v any) ([]string, error) {
 	names := make([]string, len(list))
 	for i, v := range list {
 		name, _ := v.(string)
-		if names[i] = strings.ToLower(name); !isHostName(names[i]) {
+		names[i] = strings.ToLower(name)
+		if !isHostName(names[i]) {
 			return nil, fmt.Errorf(`service.names: must be host names such as "chat.example.com", got %v`, v)
 		}
 	}

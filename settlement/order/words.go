@@ -193,7 +193,8 @@ func prices(c *ledger.SetOffer) string {
 	for i, price := range c.Prices.Vector() {
 		if i >= dimension.Core {
 			change := c.Extra[i-dimension.Core]
-			if price = int64(change.Price); !change.Set {
+			price = int64(change.Price)
+			if !change.Set {
 				continue
 			}
 		}

@@ -50,8 +50,10 @@ func (o *Overview) silenceAlerts(ctx context.Context, a *alerts) (summary string
 	var silent []string
 	target := about("capacity")
 	if err := o.eachHost(ctx, 0, 0, o.nodesIfSilent(ctx), func(l *ledger.Ledger, h *host) bool {
-		if all.add(h); h.state == hostSilent {
-			if silent = append(silent, h.Name); len(silent) == 1 {
+		all.add(h)
+		if h.state == hostSilent {
+			silent = append(silent, h.Name)
+			if len(silent) == 1 {
 				supplier, _ := l.SupplierByID(h.Supplier)
 				target = &joulev1.Target{Kind: "host", Supplier: supplier.Name, Name: h.Name}
 			}

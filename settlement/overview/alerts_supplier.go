@@ -17,7 +17,8 @@ func (o *Overview) SupplierAlerts(ctx context.Context, name string) (*joulev1.Li
 	var account ledger.Account
 	var anyOwed bool
 	if err := o.src.Node.Read(ctx, func(l *ledger.Ledger) error {
-		if s, _ = l.Supplier(name); s.ID == 0 {
+		s, _ = l.Supplier(name)
+		if s.ID == 0 {
 			return missing("supplier", name)
 		}
 		stake, _ = l.Stake(s.ID)
@@ -55,7 +56,8 @@ func (o *Overview) hostAlerts(ctx context.Context, a *alerts, s ledger.Supplier)
 		a.add("nomad_unreachable", warning, nil, nomadTrouble(nomadErr), "Hosts' faults don't show meanwhile. Tell the operator if it lasts.")
 	}
 	err := o.eachHost(ctx, s.ID, 0, nodes, func(_ *ledger.Ledger, h *host) bool {
-		if all.add(h); hostWords[h.state].code != "" {
+		all.add(h)
+		if hostWords[h.state].code != "" {
 			troubled[h.state] = append(troubled[h.state], new(*h))
 		}
 		return true

@@ -107,7 +107,8 @@ func (c *cache[K, V]) run(t timing, e *entry[V], f *fetch[V], get func(context.C
 	ctx, cancel := context.WithTimeout(context.Background(), fetchTimeout)
 	defer cancel()
 	fresh := t.fresh
-	if f.value, f.err = get(ctx); f.err == nil && fresh > 0 {
+	f.value, f.err = get(ctx)
+	if f.err == nil && fresh > 0 {
 		fresh = max(fresh, min(restFactor*time.Since(f.began), 2*t.stale))
 	}
 	f.expires = time.Now().Add(fresh)

@@ -56,7 +56,8 @@ func (o *Overview) compare(ctx context.Context, own *ledger.Host, nodes map[stri
 	}
 	add := func(i int, model string, price int64, others []int64) {
 		n := len(others)
-		if slices.Sort(others); n == 0 || max(price, others[n-1]) == 0 {
+		slices.Sort(others)
+		if n == 0 || max(price, others[n-1]) == 0 {
 			return
 		}
 		low, high := others[(n-1)/2], others[n/2]

@@ -36,7 +36,8 @@ func (o *Overview) Customers(ctx context.Context, name string, page Page) (*joul
 
 func (o *Overview) customer(ctx context.Context, name string) (c ledger.Customer, err error) {
 	err = o.src.Node.Read(ctx, func(l *ledger.Ledger) error {
-		if c, _ = l.Customer(name); c.ID == 0 {
+		c, _ = l.Customer(name)
+		if c.ID == 0 {
 			return missing("customer", name)
 		}
 		return nil

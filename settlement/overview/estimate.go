@@ -82,7 +82,8 @@ func (q *quote) price(l *ledger.Ledger) (why string) {
 				return "dearer than max_price." + dimension.Table[i].Name
 			}
 		}
-		if q.active += cost; t.Pooled {
+		q.active += cost
+		if t.Pooled {
 			cost *= float64(host.StandbyPercent) / 100
 		}
 		q.standby += cost
@@ -102,7 +103,8 @@ func estimateGroup(need *nomad.Need, quotes []quote) *joulev1.GroupEstimate {
 		active := min(n, max(need.Active-room, 0))
 		room, cheapest = room+n, cheapest+float64(active)*q.active+float64(n-active)*q.standby
 	}
-	if g.Room = uint32(room); room == wanted {
+	g.Room = uint32(room)
+	if room == wanted {
 		allOn := func(q quote) float64 { return float64(need.Active)*q.active + float64(need.Standby)*q.standby }
 		median := (allOn(quotes[(len(quotes)-1)/2]) + allOn(quotes[len(quotes)/2])) / 2
 		rounded := func(nusd float64) *int64 { return new(int64(min(math.Round(nusd), 1<<62))) }

@@ -16,7 +16,8 @@ func (o *Overview) Funds(ctx context.Context, name string) (*joulev1.SupplierFun
 	var s ledger.Supplier
 	out := &joulev1.SupplierFunds{}
 	if err := o.src.Node.Read(ctx, func(l *ledger.Ledger) error {
-		if s, _ = l.Supplier(name); s.ID == 0 {
+		s, _ = l.Supplier(name)
+		if s.ID == 0 {
 			return missing("supplier", name)
 		}
 		stake, _ := l.Stake(s.ID)

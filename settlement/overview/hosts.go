@@ -17,10 +17,12 @@ func (o *Overview) Hosts(ctx context.Context, supplier, name string, page Page) 
 	var of ledger.Supplier
 	var only ledger.Host
 	if err := o.src.Node.Read(ctx, func(l *ledger.Ledger) error {
-		if of, _ = l.Supplier(supplier); supplier != "" && of.ID == 0 {
+		of, _ = l.Supplier(supplier)
+		if supplier != "" && of.ID == 0 {
 			return missing("supplier", supplier)
 		}
-		if only, _ = l.Host(name); name != "" && (only.ID == 0 || of.ID != 0 && only.Supplier != of.ID) {
+		only, _ = l.Host(name)
+		if name != "" && (only.ID == 0 || of.ID != 0 && only.Supplier != of.ID) {
 			return missing("host", name)
 		}
 		return nil
@@ -32,7 +34,8 @@ func (o *Overview) Hosts(ctx context.Context, supplier, name string, page Page) 
 	}
 	out, nodes := &joulev1.InspectHostsResponse{}, o.knownNodes(ctx)
 	err := o.eachHost(ctx, of.ID, ledger.HostID(page.After), nodes, func(l *ledger.Ledger, h *host) bool {
-		if out.More = len(out.Hosts) == page.Size; !out.More {
+		out.More = len(out.Hosts) == page.Size
+		if !out.More {
 			out.Hosts = append(out.Hosts, h.summary(l))
 		}
 		return !out.More && only.ID == 0

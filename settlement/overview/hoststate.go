@@ -70,7 +70,8 @@ func (o *Overview) eachHost(ctx context.Context, of ledger.SupplierID, after led
 			return false
 		}
 		after++
-		if h.Host, _ = l.HostByID(after); of != 0 && h.Supplier != of {
+		h.Host, _ = l.HostByID(after)
+		if of != 0 && h.Supplier != of {
 			return true
 		}
 		h.silent, h.heard = o.src.Heard(uint32(h.ID))

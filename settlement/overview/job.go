@@ -84,7 +84,8 @@ func (o *Overview) addClosedTasks(ctx context.Context, customer ledger.CustomerI
 	}
 	return o.scan(ctx, func(l *ledger.Ledger) bool {
 		if at, _ := l.Place(next); at.Closed {
-			if out.MoreClosed = len(out.ClosedTasks) == closedTasksMax; out.MoreClosed {
+			out.MoreClosed = len(out.ClosedTasks) == closedTasksMax
+			if out.MoreClosed {
 				return false
 			}
 			out.ClosedTasks = append(out.ClosedTasks, o.showTask(l, next))

@@ -137,7 +137,8 @@ func (w *workload) addStopped(l *ledger.Ledger) {
 
 func (w *workload) addNomad(ctx context.Context, jobs future[map[string]*nomad.Job], unplaced future[[]nomad.Unplaced]) {
 	live, err := jobs(ctx)
-	if w.nomadErr = err; err != nil {
+	w.nomadErr = err
+	if err != nil {
 		return
 	}
 	for name, j := range live {
@@ -155,7 +156,8 @@ func (w *workload) addNomad(ctx context.Context, jobs future[map[string]*nomad.J
 // readBooks fills in what a job has cost, and whether money keeps it from running.
 func (w *workload) readBooks(l *ledger.Ledger, j *job) {
 	c := w.customer
-	if j.Job, _ = l.JobByName(ledger.CustomerID(c.Id), j.name); j.Open > 0 {
+	j.Job, _ = l.JobByName(ledger.CustomerID(c.Id), j.name)
+	if j.Open > 0 {
 		return
 	}
 	last, _ := l.Lease(j.Last)

@@ -55,7 +55,8 @@ func (o *Overview) eachOpenFine(ctx context.Context, visit func(*ledger.Fine)) e
 	var f ledger.Fine
 	return o.fines.each(ctx, o, func(l *ledger.Ledger, id uint32) (exists, open bool) {
 		f, exists = l.Fine(ledger.FineID(id))
-		if open = exists && f.State < ledger.FineFinal; open {
+		open = exists && f.State < ledger.FineFinal
+		if open {
 			visit(&f)
 		}
 		return exists, open
@@ -81,8 +82,10 @@ func (o *Overview) queues(ctx context.Context) (*queues, error) {
 		}),
 		o.withdrawals.each(ctx, o, func(l *ledger.Ledger, id uint32) (exists, open bool) {
 			w, exists := l.Withdrawal(ledger.WithdrawalID(id))
-			if open = w.State == ledger.WithdrawalOpen; open {
-				if q.withdrawals = append(q.withdrawals, w.ID); len(q.withdrawals) == 1 {
+			open = w.State == ledger.WithdrawalOpen
+			if open {
+				q.withdrawals = append(q.withdrawals, w.ID)
+				if len(q.withdrawals) == 1 {
 					q.requested = w.Requested
 				}
 			}

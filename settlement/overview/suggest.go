@@ -28,7 +28,8 @@ func (o *Overview) Suggestions(ctx context.Context, supplier, name string, repor
 	out, nodes := &joulev1.SuggestOffersResponse{More: page.More}, o.knownNodes(ctx)
 	for _, h := range page.Hosts {
 		s := &joulev1.OfferSuggestion{Host: h}
-		if out.Suggestions = append(out.Suggestions, s); nodes[h.Name] == nil {
+		out.Suggestions = append(out.Suggestions, s)
+		if nodes[h.Name] == nil {
 			s.InUsePpm = week.inUsePPM(&nomad.Node{Host: h.Name})
 			continue
 		}
@@ -41,7 +42,8 @@ func (o *Overview) Suggestions(ctx context.Context, supplier, name string, repor
 		if err != nil {
 			return nil, err
 		}
-		if s.InUsePpm = week.inUsePPM(nodes[h.Name]); len(similar) > 0 {
+		s.InUsePpm = week.inUsePPM(nodes[h.Name])
+		if len(similar) > 0 {
 			s.SimilarInUsePpm = new(week.inUsePPM(similar...))
 		}
 	}

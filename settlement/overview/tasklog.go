@@ -24,7 +24,8 @@ func (o *Overview) TaskLog(ctx context.Context, id ledger.LeaseID) (*joulev1.Get
 	var le ledger.Lease
 	var c ledger.Customer
 	if err := o.src.Node.Read(ctx, func(l *ledger.Ledger) error {
-		if le, _ = l.Lease(id); le.ID == 0 {
+		le, _ = l.Lease(id)
+		if le.ID == 0 {
 			return &ledger.Error{Code: ledger.CodeNotFound, Msg: fmt.Sprintf("lease L%d does not exist", id)}
 		}
 		c, _ = l.CustomerByID(le.Customer)

@@ -22,7 +22,8 @@ var ibanLike = regexp.MustCompile(`^[A-Z]{2}[0-9O]{2}.*[0-9]{5}`)
 func checkIBAN(words []string) (_ string, fault error) {
 	iban := ""
 	for _, w := range words {
-		if iban += strings.ToUpper(w); !ibanLike.MatchString(iban) {
+		iban += strings.ToUpper(w)
+		if !ibanLike.MatchString(iban) {
 			continue
 		}
 		want := slices.IndexFunc(ibanCountries[:], func(list string) bool { return strings.Contains(list, iban[:2]) })
@@ -41,7 +42,8 @@ func checkIBAN(words []string) (_ string, fault error) {
 // CutIBAN returns the valid IBAN that a text begins with, without blanks, and what follows it; else "" and "".
 func CutIBAN(to string) (iban, rest string) {
 	for i, at := range word.FindAllStringIndex(to, -1) {
-		if iban += strings.ToUpper(to[at[0]:at[1]]); i == 0 && iban == "IBAN" {
+		iban += strings.ToUpper(to[at[0]:at[1]])
+		if i == 0 && iban == "IBAN" {
 			iban = ""
 		}
 		if checkedAs, _ := checkIBAN([]string{iban}); checkedAs != "" && !strings.Contains(to, "@") {

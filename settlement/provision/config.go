@@ -113,7 +113,8 @@ func eachFile(body *hclwrite.Body, visit func(body *hclwrite.Body, key, path str
 		}
 		var path string
 		expr, faults := hclsyntax.ParseExpression(body.GetAttribute(key).Expr().BuildTokens(nil).Bytes(), key, hcl.InitialPos)
-		if faults = faults.Extend(gohcl.DecodeExpression(expr, nil, &path)); faults.HasErrors() {
+		faults = faults.Extend(gohcl.DecodeExpression(expr, nil, &path))
+		if faults.HasErrors() {
 			return faults
 		}
 		if path == "" {

@@ -21,7 +21,8 @@ type folder struct {
 }
 
 func (f *folder) foldBlock(b *wire.Block) {
-	if f.last = DayOf(b.Time); f.block == 0 {
+	f.last = DayOf(b.Time)
+	if f.block == 0 {
 		f.first = f.last
 	}
 	for i := range b.Entries {

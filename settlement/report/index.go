@@ -56,7 +56,8 @@ func (x *Index) Close() error {
 
 func (x *Index) closeFile() error {
 	f := x.file
-	if x.file, x.batch = nil, nil; f == nil {
+	x.file, x.batch = nil, nil
+	if f == nil {
 		return nil
 	}
 	return f.db.Close()
@@ -83,7 +84,8 @@ func (x *Index) Run(ctx context.Context) {
 			if err == nil && time.Since(x.written) >= writeEvery {
 				err = x.write()
 			}
-			if pause = 3 * time.Since(began); x.batch.block >= last {
+			pause = 3 * time.Since(began)
+			if x.batch.block >= last {
 				pause = max(pause, followEvery)
 			}
 			return err
@@ -159,7 +161,8 @@ func (x *Index) step(last uint64) error {
 				return err
 			}
 			f.foldBlock(b)
-			if entries += 1 + len(b.Entries); b.Seq >= last || entries >= stepEntries || x.batch.size() >= x.batchMax {
+			entries += 1 + len(b.Entries)
+			if b.Seq >= last || entries >= stepEntries || x.batch.size() >= x.batchMax {
 				break
 			}
 		}
@@ -174,7 +177,8 @@ func (x *Index) step(last uint64) error {
 // write moves the batch to the file. The journal goes to disk first: a file that is ahead of
 // it after a loss of power would have to be rebuilt.
 func (x *Index) write() error {
-	if x.written = time.Now(); x.batch.size() == 0 {
+	x.written = time.Now()
+	if x.batch.size() == 0 {
 		return nil
 	}
 	if err := x.journal.Flush(); err != nil {
@@ -216,7 +220,8 @@ func (x *Index) readNow(ctx context.Context, last uint64, take func(*batch), ans
 	)
 	err := x.withTurn(ctx, func() error {
 		err := x.step(last)
-		if from, at = x.file, x.batch.block; err == nil && at >= last {
+		from, at = x.file, x.batch.block
+		if err == nil && at >= last {
 			take(x.batch)
 			t, err = from.begin(false)
 		}

@@ -85,7 +85,8 @@ func (l *lease) cost() int64 {
 		add(i, l.billed[i], price)
 		add(i, l.standby[i], price*l.standbyPercent/100)
 	}
-	if sum.Quo(&sum, factor.SetUint64(dimension.PerPriceMultiple)); !sum.IsInt64() {
+	sum.Quo(&sum, factor.SetUint64(dimension.PerPriceMultiple))
+	if !sum.IsInt64() {
 		return math.MaxInt64
 	}
 	return sum.Int64()

@@ -118,7 +118,8 @@ func (r *reader) topRows(ctx context.Context, q Query) ([]*Row, error) {
 		for _, part := range parts {
 			others[part.Period].subtract(&part.Sums)
 		}
-		if rows = append(rows, parts...); len(rows) > RowsMax {
+		rows = append(rows, parts...)
+		if len(rows) > RowsMax {
 			return nil, tooLarge(RowsMax)
 		}
 	}

@@ -97,7 +97,8 @@ func viewFor(filter, by By) (best view) {
 	for i, fields := range views {
 		has, leading := byPeriod, 0
 		for n, field := range fields {
-			if has |= field; leading == n && filter&field != 0 {
+			has |= field
+			if leading == n && filter&field != 0 {
 				leading++
 			}
 		}

@@ -35,7 +35,8 @@ func (s *Server) GetBill(ctx context.Context, r *joulev1.GetBillRequest) (*joule
 		if err != nil {
 			return nil, err
 		}
-		if out.More = more; !more || len(out.Leases) > 0 {
+		out.More = more
+		if !more || len(out.Leases) > 0 {
 			return out, nil
 		}
 		after = views[len(views)-1].ID

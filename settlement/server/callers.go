@@ -98,7 +98,8 @@ type sentCallers struct{ last *callerList }
 // diff returns messages with the callers that have come or gone since the last call.
 func (s *sentCallers) diff(now *callerList) (out []*joulev1.FollowResponse) {
 	before := cmp.Or(s.last, &callerList{})
-	if s.last = now; before == now {
+	s.last = now
+	if before == now {
 		return nil
 	}
 	message := func() *joulev1.FollowResponse {

@@ -92,7 +92,8 @@ func (s *Server) ListPayoutAddresses(ctx context.Context, r *joulev1.ListPayoutA
 	out := &joulev1.ListPayoutAddressesResponse{}
 	err = s.node.Read(ctx, func(l *ledger.Ledger) error {
 		for a := range l.PayoutAddresses(cur, ledger.AccountID(r.AfterId)) {
-			if out.More = len(out.Addresses) == limit; out.More {
+			out.More = len(out.Addresses) == limit
+			if out.More {
 				break
 			}
 			out.Addresses = append(out.Addresses, &joulev1.PayoutAddress{Account: names{l}.account(a.Account), To: a.To, AutoFromNj: a.AutoFrom})

@@ -56,7 +56,8 @@ func (f *frameStream) Send(m *joulev1.SessionDown) error { return f.frames.Write
 
 func (f *frameStream) Receive() (*joulev1.SessionUp, error) {
 	m, limit := &joulev1.SessionUp{}, f.limit
-	if f.received++; f.received <= 2 {
+	f.received++
+	if f.received <= 2 {
 		limit = greetingBytesMax
 	}
 	f.extendDeadline()

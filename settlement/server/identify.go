@@ -102,7 +102,8 @@ func (s *Server) resolveToken(c caller) caller {
 	if bearer {
 		fromFile = s.fileIdentity(c.token)
 		readErr = s.node.ReadHere(func(l *ledger.Ledger) {
-			if person, inLedger = l.PersonByToken(c.token); !inLedger {
+			person, inLedger = l.PersonByToken(c.token)
+			if !inLedger {
 				person, _ = l.Person(fromFile.Name)
 			}
 			anyPeople = l.PersonCount() > 0

@@ -29,7 +29,8 @@ func (s *Server) addInvoiceLines(ctx context.Context, cmd *ledger.IssueInvoice) 
 	var refunds []refund
 	err := s.readForIndex(ctx, func(l *ledger.Ledger) error {
 		c, ok := l.Customer(cmd.Customer)
-		if q.Of.Customer = c.ID; !ok {
+		q.Of.Customer = c.ID
+		if !ok {
 			return notFound("customer %q", cmd.Customer)
 		}
 		if l.Now() < end {

@@ -38,7 +38,8 @@ func (s *Server) recorded(ctx context.Context, r *joulev1.ListWithdrawalsRequest
 				if p.Account == 0 || wanted(p.Account) {
 					candidates = append(candidates, p)
 				}
-				if after, seen = p.Entry, seen+1; seen == payoutsPerRead {
+				after, seen = p.Entry, seen+1
+				if seen == payoutsPerRead {
 					return nil
 				}
 			}

@@ -109,7 +109,8 @@ func ledgerCredentials(c *joulev1.Credentials) (ledger.Credentials, error) {
 
 // bytes32 reads a hash or a key, which may be left out.
 func bytes32(field string, b []byte) (out [32]byte, err error) {
-	if copy(out[:], b); len(b) != 0 && len(b) != len(out) {
+	copy(out[:], b)
+	if len(b) != 0 && len(b) != len(out) {
 		err = invalid("%s: want %d bytes, got %d", field, len(out), len(b))
 	}
 	return out, err

@@ -83,7 +83,8 @@ func reportQuery(r *joulev1.GetReportRequest) (q report.Query, err error) {
 	if q.By&report.ByDay != 0 && q.By&report.ByMonth != 0 {
 		return q, invalid("by: want day or month, got both")
 	}
-	if q.Top = int(r.Top); r.Top > report.TopMax {
+	q.Top = int(r.Top)
+	if r.Top > report.TopMax {
 		return q, invalid("top: at most %d, got %d", report.TopMax, r.Top)
 	}
 	q.First, q.Last, err = parseDays(r.FirstDay, r.LastDay)

@@ -25,7 +25,8 @@ var errNoSecretsKey = refuse(joulev1.ErrorReason_ERROR_REASON_CLOSED, "this clus
 
 func (s *Server) customerByName(ctx context.Context, name string) (c ledger.Customer, err error) {
 	err = s.node.Read(ctx, func(l *ledger.Ledger) error {
-		if c, _ = l.Customer(name); c.ID == 0 {
+		c, _ = l.Customer(name)
+		if c.ID == 0 {
 			return notFound("customer %.64q", name)
 		}
 		return nil
@@ -179,7 +180,8 @@ func (s *Server) FetchSecrets(ctx context.Context, r *joulev1.FetchSecretsReques
 	var lease ledger.Lease
 	var supplier string
 	if err := s.node.Read(ctx, func(l *ledger.Ledger) error {
-		if lease, _ = l.Lease(ledger.LeaseID(r.LeaseId)); lease.Host != host.ID || lease.Reason != ledger.CloseNone {
+		lease, _ = l.Lease(ledger.LeaseID(r.LeaseId))
+		if lease.Host != host.ID || lease.Reason != ledger.CloseNone {
 			return notFound("open lease L%d of host %q", r.LeaseId, host.Name)
 		}
 		supplier = names{l}.supplier(host.Supplier)

@@ -96,7 +96,8 @@ func (s *Server) takeReport(ctx context.Context, host *ledger.Host, r *joulev1.T
 	var lease ledger.Lease
 	var customer string
 	find := func(l *ledger.Ledger) error {
-		if lease, _ = l.Lease(ledger.LeaseID(r.LeaseId)); lease.ID != 0 {
+		lease, _ = l.Lease(ledger.LeaseID(r.LeaseId))
+		if lease.ID != 0 {
 			customer = names{l}.customer(lease.Customer)
 		}
 		return nil

@@ -103,7 +103,8 @@ func (s *Server) addWebSession(ctx context.Context, key string, cmd ledger.Comma
 		return web, err
 	}
 	err = s.node.Read(ctx, func(l *ledger.Ledger) error {
-		if web, _ = l.WebSession(secretHash, l.Now()); web.ID == 0 {
+		web, _ = l.WebSession(secretHash, l.Now())
+		if web.ID == 0 {
 			return refuse(joulev1.ErrorReason_ERROR_REASON_CLOSED, "the sign-in that was made under key %q has ended", key)
 		}
 		return nil

@@ -128,7 +128,8 @@ func (d *Directory) Run(ctx context.Context) {
 	defer asks.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	if d.listed = d.source == nil; !d.listed {
+	d.listed = d.source == nil
+	if !d.listed {
 		asks.Go(func() { d.listJobs(ctx) })
 	}
 	for {
@@ -243,7 +244,8 @@ func (d *Directory) publish(next map[ledger.PoolID]*Service, now time.Time) {
 		if s == nil && d.services[id] == nil {
 			continue
 		}
-		if news = true; s == nil {
+		news = true
+		if s == nil {
 			delete(d.services, id)
 			continue
 		}
@@ -294,7 +296,8 @@ func (d *Directory) queryNomad(ctx context.Context, asks *sync.WaitGroup, now ti
 				a.serves, a.err = d.serviceOfEmptyPool(ctx, id)
 			} else {
 				var le ledger.Lease
-				if a.err = d.ledger.ReadHere(func(l *ledger.Ledger) { le, _ = l.Lease(newest) }); a.err == nil {
+				a.err = d.ledger.ReadHere(func(l *ledger.Ledger) { le, _ = l.Lease(newest) })
+				if a.err == nil {
 					a.serves, a.err = d.jobs.Service(ctx, le.Alloc, le.Task)
 				}
 			}
@@ -329,7 +332,8 @@ func (d *Directory) applyAnswer(ctx context.Context, a answer) {
 		p.due = time.Now().Add(policyPollEvery)
 	}
 	if a.lease == 0 {
-		if p.due = time.Now().Add(emptyPollEvery); p.serves == nil && len(p.members) == 0 {
+		p.due = time.Now().Add(emptyPollEvery)
+		if p.serves == nil && len(p.members) == 0 {
 			delete(d.pools, a.pool)
 		}
 	}
@@ -362,7 +366,8 @@ func (d *Directory) SetSurplus(id ledger.PoolID, leases []ledger.LeaseID) {
 	if slices.Equal(d.surplus[id], leases) {
 		return
 	}
-	if d.surplus[id] = leases; len(leases) == 0 {
+	d.surplus[id] = leases
+	if len(leases) == 0 {
 		delete(d.surplus, id)
 	}
 	if s := d.services[id]; s != nil {

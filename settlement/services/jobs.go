@@ -103,7 +103,8 @@ func (d *Directory) matchJobs(l *ledger.Ledger, now time.Time) {
 	indexes := make(map[ledger.PoolID]uint64, len(d.groups))
 	for _, g := range d.groups {
 		if id, _ := l.PoolOfGroup(g.Serves.Namespace, g.Serves.Job, g.Serves.Group); id != 0 {
-			if indexes[id] = g.Index; d.pools[id] == nil {
+			indexes[id] = g.Index
+			if d.pools[id] == nil {
 				d.pools[id] = &pool{}
 			}
 		}

@@ -65,7 +65,8 @@ func (s *Store) Read(r *joulev1.ReadLogRequest) (_ *joulev1.ReadLogResponse, err
 		}
 		overtaken := offset > 0 && seg.start > offset
 		if err := l.scan(seg, offset, func(_ int64, line *joulev1.LogLine) {
-			if newest = max(newest, line.UnixMs); wanted(line) {
+			newest = max(newest, line.UnixMs)
+			if wanted(line) {
 				line.AfterGap = line.AfterGap || overtaken && len(out.Lines) == 0
 				out.Lines = append(out.Lines, line)
 			}

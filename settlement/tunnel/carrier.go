@@ -102,7 +102,8 @@ func (c *conn) Write(b []byte) (int, error) {
 	for {
 		n, err := c.Stream.Write(b[:min(len(b), pieceBytes)])
 		total += n
-		if b = b[n:]; err != nil || len(b) == 0 {
+		b = b[n:]
+		if err != nil || len(b) == 0 {
 			return total, err
 		}
 	}

@@ -160,7 +160,8 @@ func (g *Gateway) remove(key ed25519.PublicKey, u *uplink) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	id := [ed25519.PublicKeySize]byte(key)
-	if g.hosts[id] = slices.DeleteFunc(g.hosts[id], func(o *uplink) bool { return o == u }); len(g.hosts[id]) == 0 {
+	g.hosts[id] = slices.DeleteFunc(g.hosts[id], func(o *uplink) bool { return o == u })
+	if len(g.hosts[id]) == 0 {
 		delete(g.hosts, id)
 	}
 }

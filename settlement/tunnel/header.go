@@ -42,7 +42,8 @@ func readHeader(r io.Reader) (h Header, _ error) {
 	if h.Lease == 0 || h.Epoch == 0 {
 		return h, fmt.Errorf("want a lease and an epoch, got %d and %d", h.Lease, h.Epoch)
 	}
-	if b = b[headerBytes:]; len(b) >= 2 && b[0] == markRaw {
+	b = b[headerBytes:]
+	if len(b) >= 2 && b[0] == markRaw {
 		if int(b[1]) > len(b[2:]) {
 			return h, fmt.Errorf("want a caller of %d bytes, got %d", b[1], len(b[2:]))
 		}

@@ -97,7 +97,8 @@ func (d *decoder) compactRecord(r *ledger.Record) {
 		b = b[n:]
 	}
 	d.off = len(d.b) - len(b)
-	if r.Extra = (ExtraClaim{}); head[0] == extraVersion {
+	r.Extra = (ExtraClaim{})
+	if head[0] == extraVersion {
 		r.Extra = d.extra()
 	}
 	// Field by field: a composite literal would be built on the stack and copied.
@@ -125,7 +126,8 @@ func recordLen(b []byte) int {
 	at := compactHead
 	for i := range recordNumbers {
 		n := int(lengths >> (4 * i) & 15)
-		if at += n; n > recordNumbers[i].most || at > len(b) || n > 0 && b[at-1] == 0 {
+		at += n
+		if n > recordNumbers[i].most || at > len(b) || n > 0 && b[at-1] == 0 {
 			return 0
 		}
 	}

@@ -153,7 +153,8 @@ func (w *Witness) Heartbeat(l *ledger.Ledger, host ledger.HostID, members []Memb
 			places = append(places, Place{Lease: m.Lease, Foreign: ok}) // one that isn't known may be new
 			continue
 		}
-		if w.record(host, m, asks, now); at.Closed {
+		w.record(host, m, asks, now)
+		if at.Closed {
 			places = append(places, Place{Lease: m.Lease})
 			continue
 		}

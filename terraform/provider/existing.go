@@ -67,7 +67,8 @@ func hostConflict(ctx context.Context, c api, m *hostModel) (*conflict, error) {
 	for _, h := range all {
 		attribute := "name"
 		if h.Name != m.Name.ValueString() {
-			if attribute = "public_key"; !bytes.Equal(h.PublicKey, key[:]) {
+			attribute = "public_key"
+			if !bytes.Equal(h.PublicKey, key[:]) {
 				continue
 			}
 		}

@@ -64,7 +64,8 @@ func (jouleProvider) Configure(ctx context.Context, req provider.ConfigureReques
 			resp.Diagnostics.AddAttributeError(path.Root("token_file"), "The token can't be read", err.Error())
 			return
 		}
-		if secret = textfile.Trim(string(text)); secret == "" {
+		secret = textfile.Trim(string(text))
+		if secret == "" {
 			resp.Diagnostics.AddAttributeError(path.Root("token_file"), "The token can't be read", file+" is empty.")
 			return
 		}

@@ -57,7 +57,8 @@ func (s *site) start(ctx context.Context, days, jobs int) (err error) {
 }
 
 func (s *site) close() (err error) {
-	if s.browser.CloseIdleConnections(); s.stop != nil {
+	s.browser.CloseIdleConnections()
+	if s.stop != nil {
 		err = s.stop()
 	}
 	return errors.Join(err, os.RemoveAll(s.dir))

@@ -78,7 +78,8 @@ func newPlan(rng *rand.Rand, n int, kinds []kind) plan {
 	p := plan{n: n, host: rng.IntN(hostCount), server: rng.IntN(3), way: rng.IntN(3), after: time.Duration(rng.Int64N(int64(betweenMax)))}
 	share, at := rng.Float64(), rng.IntN(sum)
 	for i := range kinds {
-		if at -= kinds[i].weight; at < 0 {
+		at -= kinds[i].weight
+		if at < 0 {
 			p.kind = &kinds[i]
 			break
 		}

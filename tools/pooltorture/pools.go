@@ -72,7 +72,8 @@ func (r *run) awaitPools(ctx context.Context) error {
 			if err == nil && int(resp.Pool.Held) == p.Active && int(resp.Pool.Ready) == standbys {
 				break
 			}
-			if pause(ctx, 200*time.Millisecond); ctx.Err() != nil {
+			pause(ctx, 200*time.Millisecond)
+			if ctx.Err() != nil {
 				return fmt.Errorf("pool %s isn't whole: %w; %s%s", p.Name, errors.Join(ctx.Err(), err), members(resp), r.allocations(p.Name))
 			}
 		}

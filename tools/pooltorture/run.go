@@ -168,7 +168,8 @@ func (r *run) breakAll(ctx context.Context) error {
 	rng, some, every := rand.New(rand.NewPCG(r.Seed, 0)), kinds, recoverEvery
 	if r.Only != "" {
 		every = 1
-		if some = slices.DeleteFunc(slices.Clone(kinds), func(k kind) bool { return k.name != r.Only }); len(some) == 0 {
+		some = slices.DeleteFunc(slices.Clone(kinds), func(k kind) bool { return k.name != r.Only })
+		if len(some) == 0 {
 			return fmt.Errorf("no fault is called %q", r.Only)
 		}
 	}
@@ -202,7 +203,8 @@ func (r *run) breakAll(ctx context.Context) error {
 			if err := r.awaitRecovery(ctx); err != nil {
 				return err
 			}
-			if overlap++; overlap > overlapMax {
+			overlap++
+			if overlap > overlapMax {
 				overlap = overlapMin
 			}
 			room = make(chan struct{}, overlap)

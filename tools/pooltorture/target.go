@@ -63,7 +63,8 @@ func (t *target) awaitHostd(ctx context.Context, oldPid int) error {
 		if err == nil && pid != oldPid {
 			return nil
 		}
-		if pause(ctx, 20*time.Millisecond); ctx.Err() != nil {
+		pause(ctx, 20*time.Millisecond)
+		if ctx.Err() != nil {
 			return errors.Join(errors.New("its hostd isn't there again"), err)
 		}
 	}
@@ -109,7 +110,8 @@ func (r *run) reserveTargets(ctx context.Context, p *plan) ([]*target, error) {
 			return free, nil
 		}
 		r.mu.Unlock()
-		if pause(ctx, 20*time.Millisecond); ctx.Err() != nil {
+		pause(ctx, 20*time.Millisecond)
+		if ctx.Err() != nil {
 			return nil, ctx.Err()
 		}
 	}

@@ -266,7 +266,8 @@ func (c *userGroup) ask() {
 		c.answers = append(c.answers, a)
 		return
 	}
-	if c.failed++; len(c.errors) < errorsKept {
+	c.failed++
+	if len(c.errors) < errorsKept {
 		c.errors = append(c.errors, err.Error())
 	}
 }

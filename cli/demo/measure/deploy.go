@@ -190,7 +190,8 @@ func (d *deploys) deploy(ctx context.Context, dir string, v demo.Version, meanwh
 		if err == nil {
 			job, _, err = d.Cluster.NomadAPI.Jobs().Info(c.job, (&api.QueryOptions{Namespace: "acme"}).WithContext(ctx))
 		}
-		if errs[i] = err; err == nil {
+		errs[i] = err
+		if err == nil {
 			wg.Go(func() { errs[i] = d.follow(ctx, c, v, *job.Version) })
 		}
 	}

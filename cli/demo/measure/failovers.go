@@ -100,7 +100,8 @@ func (m *failoverRun) run(ctx context.Context) error {
 		return err
 	}
 	for _, move := range f.OtherMoves {
-		if demo.Printf(m.Stdout, "%s\n", move); move.Wrong {
+		demo.Printf(m.Stdout, "%s\n", move)
+		if move.Wrong {
 			f.Wrong++
 		}
 	}
@@ -161,10 +162,12 @@ func (m *failoverRun) waitForTwoServing(ctx context.Context) (serving []string, 
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	for {
-		if serving = m.p.Serving(); len(serving) == 2 {
+		serving = m.p.Serving()
+		if len(serving) == 2 {
 			return serving, nil
 		}
-		if demo.Sleep(ctx, 10*time.Millisecond); ctx.Err() != nil {
+		demo.Sleep(ctx, 10*time.Millisecond)
+		if ctx.Err() != nil {
 			return nil, fmt.Errorf("%d instances answer, want 2", len(serving))
 		}
 	}

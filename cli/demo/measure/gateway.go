@@ -142,7 +142,8 @@ func (g *gatewayRun) measure(ctx context.Context, dir string) error {
 // loseHosts cuts one host after the other off for a while, and returns how many.
 func (g *gatewayRun) loseHosts(ctx context.Context) (n int) {
 	for {
-		if demo.Sleep(ctx, lostEvery/2+rand.N(lostEvery)); ctx.Err() != nil {
+		demo.Sleep(ctx, lostEvery/2+rand.N(lostEvery))
+		if ctx.Err() != nil {
 			return n
 		}
 		h := g.Cluster.Hosts[rand.IntN(len(g.Cluster.Hosts))]

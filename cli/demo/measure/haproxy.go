@@ -159,7 +159,8 @@ func waitForOK(ctx context.Context, url string) error {
 			}
 			err = errors.New(resp.Status)
 		}
-		if demo.Sleep(ctx, 50*time.Millisecond); ctx.Err() != nil {
+		demo.Sleep(ctx, 50*time.Millisecond)
+		if ctx.Err() != nil {
 			return err
 		}
 	}

@@ -78,7 +78,8 @@ func runUsers(ctx context.Context, addr string, uses []requestKind) map[string]*
 					r.Sent++
 					r.LongestMs = max(r.LongestMs, took)
 					if err != nil {
-						if r.Failed++; len(r.Errors) < errorsKept {
+						r.Failed++
+						if len(r.Errors) < errorsKept {
 							r.Errors = append(r.Errors, err.Error())
 						}
 					}
@@ -121,7 +122,8 @@ func checkStream(resp *http.Response) error {
 	n := 0
 	for s := bufio.NewScanner(resp.Body); s.Scan(); {
 		if text, ok := strings.CutPrefix(s.Text(), "data: "); ok {
-			if n++; text != fmt.Sprint("word ", n) {
+			n++
+			if text != fmt.Sprint("word ", n) {
 				return fmt.Errorf("got %q as word %d", text, n)
 			}
 		}

@@ -28,7 +28,8 @@ const serversMax = 100
 // Parse finds an invitation in a text, also one that a mail program has broken into lines.
 func Parse(text string) (*Invitation, error) {
 	i, _ := textfile.FindToken[Invitation](text)
-	if text = textfile.Trim(text); i.Secret == "" || len(i.Servers) == 0 {
+	text = textfile.Trim(text)
+	if i.Secret == "" || len(i.Servers) == 0 {
 		return nil, fmt.Errorf("want all that `joule invite` printed, got %d characters that begin with %.12q", len(text), text)
 	}
 	if len(i.Servers) > serversMax {

@@ -96,10 +96,12 @@ func (s *Schedule) Run(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
-		if s.record(made, err); err != nil {
+		s.record(made, err)
+		if err != nil {
 			s.Log.LogAttrs(ctx, slog.LevelError, "the scheduled backup failed", slog.Any("error", err))
 		}
-		if next = made.Add(s.Every); made.IsZero() {
+		next = made.Add(s.Every)
+		if made.IsZero() {
 			next = time.Now().Add(min(retryAfter, s.Every))
 		}
 	}
@@ -128,7 +130,8 @@ func (s *Schedule) backUp(ctx context.Context) (made time.Time, _ error) {
 	writing.Go(func() { w.CloseWithError(s.Write(ctx, w)) })
 	err := s.Store.Put(ctx, s.name(at), progressReader{r, s.noteProgress})
 	r.CloseWithError(err)
-	if writing.Wait(); err != nil {
+	writing.Wait()
+	if err != nil {
 		return made, fmt.Errorf("write %s: %w", s.name(at), err)
 	}
 	meta, err := s.read(ctx, at, backup.Verify)

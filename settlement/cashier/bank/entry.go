@@ -207,7 +207,8 @@ func (e *xmlEntry) identity(lines []line) (id string, unnamed bool) {
 		refs = append(refs, t.BankRef)
 	}
 	for _, ref := range refs {
-		if ref = strings.TrimSpace(ref); usableRef.MatchString(ref) && !strings.Contains(ref, "#") && ref != "NONREF" && ref != "NOTPROVIDED" {
+		ref = strings.TrimSpace(ref)
+		if usableRef.MatchString(ref) && !strings.Contains(ref, "#") && ref != "NONREF" && ref != "NOTPROVIDED" {
 			return ref, false
 		}
 	}

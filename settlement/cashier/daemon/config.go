@@ -95,7 +95,8 @@ func (d *Daemon) configureBooks(s *cashier.Settings) {
 	for _, url := range cfg.Servers {
 		others[url] = s.URL("servers", url)
 	}
-	if s.Want(len(cfg.Servers) > 0, "servers", "at least one", cfg.Servers); s.Err() == nil {
+	s.Want(len(cfg.Servers) > 0, "servers", "at least one", cfg.Servers)
+	if s.Err() == nil {
 		delete(others, cfg.Servers[0])
 		d.books.API, err = client.Dial(cfg.Servers[0], cfg.CAFile, client.WithTokenFrom(token.Get), client.WithConsistency("consistent"),
 			client.WithFallback(client.Fallback{Known: others, Learned: func(client.Servers) {}, Used: func(string) {}}))

@@ -73,7 +73,8 @@ func (d *Daemon) servePage(w http.ResponseWriter, r *http.Request, limits *pageL
 		status, p = http.StatusBadRequest, page{Problem: "This link names no customer. Use “Add money” in your dashboard."}
 	case p.Card && p.Amount != "":
 		var next string
-		if next, status, p.Problem = d.checkout(r.Context(), &p, &limits.checkouts); next != "" {
+		next, status, p.Problem = d.checkout(r.Context(), &p, &limits.checkouts)
+		if next != "" {
 			http.Redirect(w, r, next, status)
 			return
 		}

@@ -48,7 +48,8 @@ func (d *Daemon) Run(ctx context.Context, log *slog.Logger) (err error) {
 		reporting.Go(func() { d.keepReporting(running, server) })
 	}
 	d.cashier.Run(running)
-	if reporting.Wait(); ctx.Err() != nil {
+	reporting.Wait()
+	if ctx.Err() != nil {
 		return nil
 	}
 	return context.Cause(running)

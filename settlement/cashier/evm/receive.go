@@ -75,7 +75,8 @@ func (p *Provider) collect(ctx context.Context, d *cashier.Desk) (final uint64, 
 	var next, firstNew uint64
 	if err := d.Store.Do(func(tx *cashier.Tx) {
 		var begun bool
-		if next, begun = positions.Get(tx, nextBlock); !begun {
+		next, begun = positions.Get(tx, nextBlock)
+		if !begun {
 			positions.Put(tx, nextBlock, 0)
 			positions.Put(tx, firstNewBlock, final+1)
 		}
@@ -83,7 +84,8 @@ func (p *Provider) collect(ctx context.Context, d *cashier.Desk) (final uint64, 
 	}); err != nil {
 		return 0, err
 	}
-	if next = max(next, p.firstBlock); next < firstNew {
+	next = max(next, p.firstBlock)
+	if next < firstNew {
 		if err := p.collectOld(ctx, d, next, min(final, firstNew-1)); err != nil {
 			return 0, err
 		}
@@ -104,7 +106,8 @@ func (p *Provider) collectOld(ctx context.Context, d *cashier.Desk, first, last 
 		return d.Store.Do(func(tx *cashier.Tx) {
 			for _, t := range found {
 				old := p.payment(cashier.Deposit, t)
-				if old.Account = booked[t.ref]; old.Account+old.Held == "" {
+				old.Account = booked[t.ref]
+				if old.Account+old.Held == "" {
 					old.Held = "it is older than the cashier's store: find out whether it was sent back or booked by hand"
 				}
 				d.Receive(tx, old)

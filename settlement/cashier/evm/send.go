@@ -138,14 +138,16 @@ func (p *Provider) freeNonce(ctx context.Context, store *cashier.Store, claimed 
 	var foreign error
 	err = store.Do(func(tx *cashier.Tx) {
 		var known bool
-		if next, known = positions.Get(tx, nextNonce); pending > next && (known || pending > mined) {
+		next, known = positions.Get(tx, nextNonce)
+		if pending > next && (known || pending > mined) {
 			foreign = fmt.Errorf("wallet %s has sent transactions that the store doesn't know, with the nonces %d to %d", p.wallet.address, next, pending-1)
 		}
 		if pending > mined { // one that isn't mined may yet be dropped, and leave a gap
 			return
 		}
 		next = max(next, mined)
-		if positions.Put(tx, nextNonce, next); foreign != nil {
+		positions.Put(tx, nextNonce, next)
+		if foreign != nil {
 			for _, it := range claimed {
 				it.Held = foreign.Error() + ": find out whether they paid this"
 			}
@@ -181,7 +183,8 @@ func (p *Provider) start(ctx context.Context, store *cashier.Store, claimed []*c
 		if err == nil {
 			err = p.bindAndSend(ctx, store, t)
 		}
-		if nonce++; err != nil {
+		nonce++
+		if err != nil {
 			return err
 		}
 	}

@@ -163,7 +163,8 @@ func (r *reversal) payments() []cashier.Payment {
 		return nil
 	}
 	out := payment(cashier.Reversal, r.object, r.Amount, r.Object+" of "+r.PaymentIntent)
-	if out.Undoes = r.PaymentIntent; !returned {
+	out.Undoes = r.PaymentIntent
+	if !returned {
 		return []cashier.Payment{out}
 	}
 	back := out

@@ -118,7 +118,8 @@ func (p *Provider) lookUpAnnounced(ctx context.Context, d *cashier.Desk) error {
 	due := map[string]int{}
 	err := d.Store.Do(func(tx *cashier.Tx) {
 		for payment, events := range announced.All(tx) {
-			if due[payment] = events; len(due) == lookupsPerRound {
+			due[payment] = events
+			if len(due) == lookupsPerRound {
 				break
 			}
 		}

@@ -94,7 +94,8 @@ func (p *pool) chooseSurplus(members []member, busy map[ledger.LeaseID]uint32, n
 		}
 	}
 	slots = p.size.Active
-	if p.extra = 0; held > stay && stay < slots {
+	p.extra = 0
+	if held > stay && stay < slots {
 		p.extra = held - stay
 		slots = min(slots+p.extra, ledger.PoolSlotsMax)
 	}
@@ -127,7 +128,8 @@ func (p *pool) chooseSurplus(members []member, busy map[ledger.LeaseID]uint32, n
 		if s == nil {
 			s = &drainState{since: now}
 		}
-		if s.holds = m.holds; busy[m.lease] > 0 {
+		s.holds = m.holds
+		if busy[m.lease] > 0 {
 			s.idleSince = time.Time{}
 		} else if s.idleSince.IsZero() {
 			s.idleSince = now

@@ -73,7 +73,8 @@ func (c *Controller) applyCount(ctx context.Context, p *pool, s *services.Servic
 	}
 	want, held, holders := p.size.Count, map[string]bool{}, 0
 	for _, m := range members {
-		if held[m.alloc] = m.holds; m.holds {
+		held[m.alloc] = m.holds
+		if m.holds {
 			holders++
 		}
 	}

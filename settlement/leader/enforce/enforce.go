@@ -195,7 +195,8 @@ func (e *Enforcer) openLeases(ctx context.Context, suspects []suspect) (open map
 	for id, more := ledger.LeaseID(0), true; more && err == nil; {
 		err = e.d.Node.Read(ctx, func(l *ledger.Ledger) error {
 			for range leasesPerRead {
-				if id, more = l.NextOpenLease(id); !more {
+				id, more = l.NextOpenLease(id)
+				if !more {
 					break
 				}
 				if at, _ := l.Place(id); open[at.Host] != nil {

@@ -72,7 +72,8 @@ func (s *silences) tooMany(fell time.Time, sharePPM uint32) bool {
 	n, worst, lost := 0, ledger.SupplierID(0), map[ledger.SupplierID]int{}
 	for _, h := range s.silent {
 		if h.lastHeard.Sub(fell).Abs() <= massWindow {
-			if n, lost[h.supplier] = n+1, lost[h.supplier]+1; lost[h.supplier] > lost[worst] {
+			n, lost[h.supplier] = n+1, lost[h.supplier]+1
+			if lost[h.supplier] > lost[worst] {
 				worst = h.supplier
 			}
 		}
@@ -99,7 +100,8 @@ func (c *Controller) countSilentHosts(l *ledger.Ledger, now time.Time) {
 	c.silences = silences{at: now, hosts: len(last), ofSupplier: map[ledger.SupplierID]int{}, verdicts: map[time.Time]bool{}, massFailures: c.silences.massFailures}
 	for id, at := range last {
 		host, _ := l.HostByID(id)
-		if c.silences.ofSupplier[host.Supplier]++; silent[id] {
+		c.silences.ofSupplier[host.Supplier]++
+		if silent[id] {
 			c.silences.silent = append(c.silences.silent, silentHost{at, host.Supplier})
 		}
 	}

@@ -29,7 +29,8 @@ func (c *Controller) standbys(l *ledger.Ledger, id ledger.PoolID, now time.Time)
 func (c *Controller) rank(free []witness.Heard, p *pool, o *occupancy, now time.Time) {
 	flaws := func(h *witness.Heard) (n int) {
 		for _, flaw := range [...]bool{h.Trial, slices.Contains(p.surplus, h.Lease), now.Before(c.coolOffUntil[h.Host])} {
-			if n *= 2; flaw {
+			n *= 2
+			if flaw {
 				n++
 			}
 		}

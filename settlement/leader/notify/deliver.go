@@ -26,7 +26,8 @@ type delivery struct {
 // startDelivery gives each receiver a goroutine, so that a dead one holds nobody up.
 func (t *term) startDelivery(ctx context.Context, id uint32, now time.Time) {
 	d := cmp.Or(t.deliveries[id], &delivery{})
-	if t.deliveries[id] = d; d.busy.Load() || now.Before(d.retryAt) {
+	t.deliveries[id] = d
+	if d.busy.Load() || now.Before(d.retryAt) {
 		return
 	}
 	d.busy.Store(true)

@@ -77,7 +77,8 @@ func (t *term) round(ctx context.Context, now time.Time) error {
 			continue
 		}
 		queued, err := t.queue(ctx, &r, now)
-		if first = cmp.Or(first, err); queued || len(r.Outbox) > 0 {
+		first = cmp.Or(first, err)
+		if queued || len(r.Outbox) > 0 {
 			t.startDelivery(ctx, r.ID, now)
 		}
 	}

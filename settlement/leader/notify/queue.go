@@ -46,7 +46,8 @@ func (w *watch) update(r *ledger.Receiver, news overview.News, now time.Time) (d
 		if !present[cause].IsZero() {
 			continue
 		}
-		if gone[cause] = cmp.Or(w.goneSince[cause], now); !news.Partial && now.Sub(gone[cause]) >= quiet {
+		gone[cause] = cmp.Or(w.goneSince[cause], now)
+		if !news.Partial && now.Sub(gone[cause]) >= quiet {
 			over = append(over, cause)
 		}
 	}

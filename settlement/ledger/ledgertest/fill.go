@@ -67,7 +67,8 @@ func (f *filler) command(cmd ledger.Command) {
 	for i := range v.NumField() {
 		before := reflect.New(v.Field(i).Type()).Elem()
 		before.Set(v.Field(i))
-		if f.fill(v.Field(i)); cmd.Kind() != kind {
+		f.fill(v.Field(i))
+		if cmd.Kind() != kind {
 			v.Field(i).Set(before)
 		}
 	}

@@ -73,7 +73,8 @@ func Beater(ctx context.Context, in io.Reader, out io.Writer) error {
 		return err
 	}
 	b.tls = &tls.Config{RootCAs: roots, MinVersion: tls.VersionTLS13}
-	if b.tries = make(chan struct{}, 64); b.Layout.LeaderOnly {
+	b.tries = make(chan struct{}, 64)
+	if b.Layout.LeaderOnly {
 		b.tries = make(chan struct{}, b.Layout.Hosts())
 	}
 	for _, h := range b.hosts() {
@@ -110,7 +111,8 @@ func (b *beater) hosts() (all []*simulatedHost) {
 	}
 	for lease := 1; lease <= b.Layout.leases(); lease++ {
 		beat := &all[b.Layout.hostOf(lease)-1].beat
-		if beat.LeaseIds = append(beat.LeaseIds, uint64(lease)); lease <= 2*b.Layout.Slots {
+		beat.LeaseIds = append(beat.LeaseIds, uint64(lease))
+		if lease <= 2*b.Layout.Slots {
 			beat.Members = append(beat.Members, &joulev1.Member{LeaseId: uint64(lease), Ready: true})
 		}
 	}
@@ -159,10 +161,12 @@ func (b *beater) session(ctx context.Context, h *simulatedHost) (worked bool) {
 	b.tries <- struct{}{}
 	giveUp := time.AfterFunc(patience, cancel)
 	st, err := b.open(ctx)
-	if giveUp.Reset(patience); err == nil && b.Layout.Wire != Echo {
+	giveUp.Reset(patience)
+	if err == nil && b.Layout.Wire != Echo {
 		err = greet(st, h.id, h.key, make([]byte, 16))
 	}
-	if <-b.tries; !giveUp.Stop() || err != nil {
+	<-b.tries
+	if !giveUp.Stop() || err != nil {
 		return false
 	}
 	timer := time.NewTimer(0)
@@ -173,7 +177,8 @@ func (b *beater) session(ctx context.Context, h *simulatedHost) (worked bool) {
 			return worked
 		}
 		late, every := time.Since(due), b.interval(h)
-		if b.take(h, ack, late); !worked && (ack.Servers > 0 || len(h.beat.Members) == 0) {
+		b.take(h, ack, late)
+		if !worked && (ack.Servers > 0 || len(h.beat.Members) == 0) {
 			worked, due = true, due.Add(-rand.N(every)) // hosts don't beat in step
 			b.acknowledged.Add(1)
 		}

@@ -61,7 +61,8 @@ func Daemon(ctx context.Context, in io.Reader, out io.Writer) error {
 			err = n.Read(ctx, func(l *ledger.Ledger) error {
 				for id := range ledger.SlotID(slots) {
 					s, _ := l.Slot(id + 1)
-					if c.Changes += int(s.Epoch) - 1; int(s.Holder) > slots {
+					c.Changes += int(s.Epoch) - 1
+					if int(s.Holder) > slots {
 						c.AtStandbys++
 					}
 				}
@@ -79,7 +80,8 @@ func Daemon(ctx context.Context, in io.Reader, out io.Writer) error {
 			return m.HeapAlloc + m.StackInuse, nil
 		}),
 		"profile": op(func(path string) (bool, error) {
-			if pprof.StopCPUProfile(); path == "" {
+			pprof.StopCPUProfile()
+			if path == "" {
 				return false, nil
 			}
 			writeHeap(path + "-heap.pprof")

@@ -84,7 +84,8 @@ func (f *Fleet) startServers() error {
 
 func (f *Fleet) seed() error {
 	leader, err := f.c.findLeader()
-	if f.c.leader = leader; err == nil {
+	f.c.leader = leader
+	if err == nil {
 		err = f.c.servers[leader].call("seed", f.layout, nil)
 	}
 	if err == nil {
@@ -236,7 +237,8 @@ func (f *Fleet) RestartServers() (r Recovery, err error) {
 	if err = cmp.Or(err, f.startServers()); err == nil {
 		err = f.await(func(c hostCounts) bool { return c.Broken >= f.layout.Hosts() && c.Acknowledged == f.layout.Hosts() })
 	}
-	if r.Seconds = time.Since(began).Seconds(); err != nil {
+	r.Seconds = time.Since(began).Seconds()
+	if err != nil {
 		return r, err
 	}
 	<-time.After(guardTime)

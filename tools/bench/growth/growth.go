@@ -79,7 +79,8 @@ func Run(ctx context.Context, cfg Config) (_ *Result, err error) {
 			if lines, g.Costs[i], err = w.count(ctx, servers[i], r); err != nil {
 				return nil, fmt.Errorf("%s: %w", r.Command, err)
 			}
-			if g.Lines = lines; lines != g.Costs[0].lines {
+			g.Lines = lines
+			if lines != g.Costs[0].lines {
 				return nil, fmt.Errorf("%s: %d lines with %d leases, %d with %d", r.Command, g.Costs[0].lines, out.Leases[0], lines, out.Leases[i])
 			}
 		}

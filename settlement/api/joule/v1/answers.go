@@ -37,7 +37,8 @@ func (h *Histogram) Count() (n int64) {
 func (h *Histogram) Percentile(p int64) (time.Duration, bool) {
 	rank := (h.Count()*p + 99) / 100
 	for i, c := range h.GetCounts() {
-		if rank -= c; rank <= 0 && c > 0 && i < len(HistogramBoundsMs) {
+		rank -= c
+		if rank <= 0 && c > 0 && i < len(HistogramBoundsMs) {
 			return time.Duration(HistogramBoundsMs[i]) * time.Millisecond, true
 		}
 	}
@@ -71,7 +72,8 @@ func (a *Answers) CountStatus(code uint32, n int64) {
 	if !found {
 		a.Statuses = slices.Insert(a.Statuses, i, &StatusCount{Code: code})
 	}
-	if a.Statuses[i].Count += n; a.Statuses[i].Count == 0 {
+	a.Statuses[i].Count += n
+	if a.Statuses[i].Count == 0 {
 		a.Statuses = slices.Delete(a.Statuses, i, i+1)
 	}
 }
