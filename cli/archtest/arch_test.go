@@ -38,6 +38,9 @@ var outward = []string{"os", "io/fs", "net", "time", "math/rand", "math/rand/v2"
 // vocabulary is the table of dimensions, which every package may import.
 const vocabulary = "settlement/dimension"
 
+// helpers are small packages that every package may import, unless it is pure.
+var helpers = []string{"internal/atomicfile", "internal/durations"}
+
 var apis = []string{"settlement/api/joule/v1", "settlement/api/joule/v1/joulev1connect"}
 
 // table has every package. One that is not here fails the test.
@@ -212,6 +215,9 @@ var table = map[string]rule{
 	"driver/batchinit":          {ours: []string{"driver/dirstream"}, theirs: []string{"golang.org/x/sys/unix"}},
 	"driver/dirstream":          {},
 
+	"internal/atomicfile": {},
+	"internal/durations":  {},
+
 	"cli/output":   {},
 	"cli/outside":  {theirs: []string{"golang.org/x/sys/unix"}},
 	"cli/contexts": {ours: []string{"settlement/textfile"}},
@@ -298,7 +304,8 @@ func TestImports(t *testing.T) {
 			ours, isOurs := strings.CutPrefix(imp, module)
 			switch {
 			case isOurs:
-				if !slices.Contains(r.ours, ours) && ours != vocabulary {
+				free := ours == vocabulary || !r.pure && slices.Contains(helpers, ours)
+				if !free && !slices.Contains(r.ours, ours) {
 					t.Errorf("%s may not import %s", name, ours)
 				}
 			case isStandard(imp):

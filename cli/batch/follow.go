@@ -139,7 +139,10 @@ func (f *follower) poll(run context.Context) (*api.TaskEvent, error) {
 	default:
 		err = f.printPlacementFailure(ctx)
 	}
-	return nil, cmp.Or(err, f.checkWait(false))
+	if err != nil {
+		return nil, err
+	}
+	return nil, f.checkWait(false)
 }
 
 // latestAllocation returns this run's newest allocation, or an empty one if there is none.

@@ -170,10 +170,14 @@ func (in *invocation) printToken(secret string, outcome error) error {
 	if waiting != nil {
 		v["order_id"], v["state"] = waiting.Order, "waiting"
 	}
-	return cmp.Or(in.value(v, func(w io.Writer) error {
+	printSecret := func(w io.Writer) error {
 		_, err := fmt.Fprintln(w, secret)
 		return err
-	}), outcome)
+	}
+	if err := in.value(v, printSecret); err != nil {
+		return err
+	}
+	return outcome
 }
 
 func listAccess(in *invocation) error {

@@ -94,6 +94,8 @@ func writeFieldsAndTable(w io.Writer, f *output.Fields, t *output.Table) error {
 	if err := f.Write(w); err != nil || t.Empty() {
 		return err
 	}
-	_, err := fmt.Fprintln(w)
-	return cmp.Or(err, t.Write(w))
+	if _, err := fmt.Fprintln(w); err != nil {
+		return err
+	}
+	return t.Write(w)
 }

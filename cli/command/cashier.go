@@ -98,8 +98,10 @@ func writeBoth(first, second *output.Table) func(io.Writer) error {
 		if err := first.Write(w); err != nil || second.Empty() {
 			return err
 		}
-		_, err := fmt.Fprintln(w)
-		return cmp.Or(err, second.Write(w))
+		if _, err := fmt.Fprintln(w); err != nil {
+			return err
+		}
+		return second.Write(w)
 	}
 }
 

@@ -85,10 +85,15 @@ func deploy(in *invocation) (err error) {
 	if app.IsDir(source) && in.c.Bool("print") {
 		return invalid("deploy it, then use --name APP without IMAGE", "--print: needs an image, since it builds and pushes nothing")
 	} else if source != "" {
+		if err := app.CheckSource(source); err != nil {
+			return err
+		}
 		name, err = app.NameOf(source)
-		err = cmp.Or(app.CheckSource(source), err)
+		if err != nil {
+			return err
+		}
 	}
-	if err := cmp.Or(err, in.readSettings(new(app.Default()))); err != nil { // before anything is built
+	if err := in.readSettings(new(app.Default())); err != nil { // before anything is built
 		return err
 	}
 	name = cmp.Or(in.c.String("name"), name)
@@ -101,7 +106,10 @@ func deploy(in *invocation) (err error) {
 	return in.withApp(name, source == "", func(d *deployment) error {
 		s := *cmp.Or(d.old.Spec, new(app.Default()))
 		s.Name, s.Namespace = name, d.payer.Namespace
-		if err := cmp.Or(d.setImage(&s, source), in.readSettings(&s)); err != nil {
+		if err := d.setImage(&s, source); err != nil {
+			return err
+		}
+		if err := in.readSettings(&s); err != nil {
 			return err
 		}
 		d.hintTypos(&s)

@@ -62,7 +62,25 @@ func settingFlags() []cli.Flag {
 
 // readSettings changes s by the flags that are given. An empty value takes a setting away.
 func (in *invocation) readSettings(s *app.Spec) error {
-	return cmp.Or(in.readNumbers(s), in.readVariables(s), in.readCommand(s), in.readReadiness(s), in.readPlacement(s), in.readMoney(s), in.readDomains(s))
+	if err := in.readNumbers(s); err != nil {
+		return err
+	}
+	if err := in.readVariables(s); err != nil {
+		return err
+	}
+	if err := in.readCommand(s); err != nil {
+		return err
+	}
+	if err := in.readReadiness(s); err != nil {
+		return err
+	}
+	if err := in.readPlacement(s); err != nil {
+		return err
+	}
+	if err := in.readMoney(s); err != nil {
+		return err
+	}
+	return in.readDomains(s)
 }
 
 // given stores a flag's value, if it is set.

@@ -11,6 +11,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/joulecloud/joule/cli/output"
+	"github.com/joulecloud/joule/internal/durations"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/money"
 )
@@ -400,8 +401,8 @@ func showSchedule(in *invocation) error {
 	s := p.GetFines()
 	return in.result(s, 0, func(w io.Writer) error {
 		var f output.Fields
-		f.Add("final", "%s after it is issued or appealed", span(s.GetAppealMs()))
-		f.Add("repeats", "within %s", span(s.GetRepeatMs()))
+		f.Add("final", "%s after it is issued or appealed", durations.Exact(s.GetAppealMs()))
+		f.Add("repeats", "within %s", durations.Exact(s.GetRepeatMs()))
 		f.Add("cap", "%s of the required stake within 24 hours", money.FormatPPM(s.GetDayCapPpm()))
 		if err := f.Write(w); err != nil {
 			return err
@@ -412,7 +413,7 @@ func showSchedule(in *invocation) error {
 		t := output.NewTable(output.Column{Title: "REASON"}, output.Column{Title: "SHARE OF REQUIRED", Align: output.Right},
 			output.Column{Title: "GRACE", Align: output.Right}, output.Column{Title: "REPEAT", Align: output.Right}, output.Column{Title: "REMEDY"})
 		for _, r := range s.GetRules() {
-			t.Row(r.GetReason(), money.FormatPPM(r.GetSharePpm()), fmt.Sprint(r.GetGrace()), money.FormatPPM(r.GetRepeatPpm()), span(r.GetRemedyMs()))
+			t.Row(r.GetReason(), money.FormatPPM(r.GetSharePpm()), fmt.Sprint(r.GetGrace()), money.FormatPPM(r.GetRepeatPpm()), durations.Exact(r.GetRemedyMs()))
 		}
 		return t.Write(w)
 	})

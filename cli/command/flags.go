@@ -74,11 +74,3 @@ func parseMs(field, text string, least time.Duration) (uint64, error) {
 	}
 	return uint64(d.Milliseconds()), nil
 }
-
-// span prints milliseconds as a duration.
-func span(ms uint64) string {
-	if ms > math.MaxInt64/uint64(time.Millisecond) {
-		return fmt.Sprint(ms, " ms")
-	}
-	return (time.Duration(ms) * time.Millisecond).String()
-}

@@ -177,7 +177,7 @@ func (in *invocation) takeLogin(token string) {
 		return // an earlier run has replaced the token
 	}
 	credentials, secret, makeErr := in.credentials()
-	if err = cmp.Or(err, makeErr); err != nil {
+	if err := errors.Join(err, makeErr); err != nil {
 		in.say("You aren't logged in: %v", err)
 		return
 	}

@@ -1,7 +1,6 @@
 package command
 
 import (
-	"cmp"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -41,6 +40,9 @@ func (in *invocation) onlyNewLines() bool { return in.c.String("tail") == "0" &&
 func (in *invocation) logRequest() (*joulev1.ReadLogRequest, error) {
 	req := &joulev1.ReadLogRequest{Job: in.arg(0), Tail: 100}
 	ms, err := in.sinceMs()
+	if err != nil {
+		return nil, err
+	}
 	if ms > 0 {
 		req.SinceUnixMs, req.Tail = time.Now().UnixMilli()-int64(ms), 0
 	}
@@ -49,10 +51,13 @@ func (in *invocation) logRequest() (*joulev1.ReadLogRequest, error) {
 	} else if in.onlyNewLines() {
 		req.Tail = 1 // the API has no cursor without a line
 	} else if tail != "" {
-		n, tailErr := parseUint("--tail", tail, 1, uint32Max)
-		req.Tail, err = uint32(n), cmp.Or(err, tailErr)
+		n, err := parseUint("--tail", tail, 1, uint32Max)
+		if err != nil {
+			return nil, err
+		}
+		req.Tail = uint32(n)
 	}
-	if task := in.c.String("task"); task != "" && err == nil {
+	if task := in.c.String("task"); task != "" {
 		req.LeaseId, err = parseUint("--task", strings.TrimLeft(task, "Ll"), 1, math.MaxInt64)
 	}
 	if err != nil {
@@ -124,7 +129,9 @@ var (
 func writeLogLines(w io.Writer, lines []*joulev1.LogLine, asJSON bool) (err error) {
 	for _, line := range lines {
 		if asJSON {
-			err = cmp.Or(err, json.NewEncoder(w).Encode(message{line, units(0)}))
+			if err := json.NewEncoder(w).Encode(message{line, units(0)}); err != nil {
+				return err
+			}
 			continue
 		}
 		from := fmt.Sprint(moment(line.UnixMs), " ", leaseName(line.LeaseId), " ", output.Clean(line.Host))

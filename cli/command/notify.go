@@ -51,9 +51,12 @@ func addReceiver(in *invocation, channel string) error {
 }
 
 func listReceivers(in *invocation) error {
-	customer, supplier, whoseErr := in.whose()
+	customer, supplier, err := in.whose()
+	if err != nil {
+		return err
+	}
 	after, limit, err := in.page()
-	if err := cmp.Or(whoseErr, err); err != nil {
+	if err != nil {
 		return err
 	}
 	resp, err := call(in, Client.ListReceivers, &joulev1.ListReceiversRequest{Customer: customer, Supplier: supplier, PageSize: limit, AfterId: after})

@@ -1,7 +1,6 @@
 package command
 
 import (
-	"cmp"
 	"fmt"
 	"io"
 	"strings"
@@ -21,11 +20,13 @@ func (b *builder) suggestOffer() *cli.Command {
 			if err != nil {
 				return err
 			}
-			err = in.result(resp, 0, func(w io.Writer) (err error) {
+			err = in.result(resp, 0, func(w io.Writer) error {
 				for _, s := range resp.Suggestions {
-					err = cmp.Or(err, writeSuggestion(w, s))
+					if err := writeSuggestion(w, s); err != nil {
+						return err
+					}
 				}
-				return err
+				return nil
 			})
 			if err == nil && resp.More {
 				err = in.cut("there are more hosts: name the one to compare")
@@ -52,6 +53,8 @@ func writeSuggestion(w io.Writer, s *joulev1.OfferSuggestion) error {
 	for _, c := range h.GetComparisons() {
 		t.Row(strings.TrimSpace(c.Dimension+" "+c.GpuModel), usdNumber(c.Own), usdNumber(c.Lowest), usdNumber(c.Median), usdNumber(c.Highest))
 	}
-	_, err := fmt.Fprintln(w, output.Clean(line))
-	return cmp.Or(err, t.Write(w))
+	if _, err := fmt.Fprintln(w, output.Clean(line)); err != nil {
+		return err
+	}
+	return t.Write(w)
 }

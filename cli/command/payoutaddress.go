@@ -1,8 +1,6 @@
 package command
 
 import (
-	"cmp"
-
 	"github.com/urfave/cli/v2"
 
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
@@ -30,12 +28,15 @@ func whoseFlags() []cli.Flag {
 }
 
 func (in *invocation) whose() (customer, supplier string, _ error) {
-	customer, customerErr := in.filter("customer")
-	supplier, err := in.filter("supplier")
+	customer, err := in.filter("customer")
+	if err != nil {
+		return "", "", err
+	}
+	supplier, err = in.filter("supplier")
 	if customer != "" && supplier != "" {
 		err = invalid("", "--customer, --supplier: give at most one (got %q and %q)", short(customer), short(supplier))
 	}
-	return customer, supplier, cmp.Or(customerErr, err)
+	return customer, supplier, err
 }
 
 func ownerFlags() []cli.Flag {

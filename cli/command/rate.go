@@ -9,6 +9,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/joulecloud/joule/cli/output"
+	"github.com/joulecloud/joule/internal/durations"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/money"
 )
@@ -252,7 +253,7 @@ func setGuard(in *invocation) error {
 
 func guardWords(g *joulev1.RateGuard) string {
 	return fmt.Sprintf("stale after %s, doubtful beyond %s of the average over %s",
-		span(g.GetMaxAgeMs()), money.FormatPPM(g.GetDeviationPpm()), span(g.GetWindowMs()))
+		durations.Exact(g.GetMaxAgeMs()), money.FormatPPM(g.GetDeviationPpm()), durations.Exact(g.GetWindowMs()))
 }
 
 func setStakePolicy(in *invocation) error {
@@ -285,7 +286,7 @@ func setStakePolicy(in *invocation) error {
 
 func stakeWords(p *joulev1.StakePolicy) string {
 	return fmt.Sprintf("%s for each host and %s of the hourly value of open leases, unbonding takes %s",
-		amount(joule, p.GetBasePerHostNj()), money.FormatPPM(p.GetFactorPpm()), span(p.GetUnbondMs()))
+		amount(joule, p.GetBasePerHostNj()), money.FormatPPM(p.GetFactorPpm()), durations.Exact(p.GetUnbondMs()))
 }
 
 func showPolicy(in *invocation) error {
@@ -296,7 +297,7 @@ func showPolicy(in *invocation) error {
 	return in.result(p, 0, func(w io.Writer) error {
 		var f output.Fields
 		f.Add("fee", "%s", money.FormatPPM(p.GetFeePpm()))
-		f.Add("slice", "%s", span(uint64(p.GetSliceMs())))
+		f.Add("slice", "%s", durations.Exact(uint64(p.GetSliceMs())))
 		f.Add("rate guard", "%s", guardWords(p.GetGuard()))
 		f.Add("stake", "%s", stakeWords(p.GetStake()))
 		f.Add("fines", "%s; `joule fine schedule show` shows them", count(len(p.GetFines().GetRules()), "rule"))

@@ -1,7 +1,6 @@
 package command
 
 import (
-	"cmp"
 	"fmt"
 	"io"
 	"math/big"
@@ -160,7 +159,10 @@ func (r sumsReport) run(in *invocation) error {
 		asJSON = &joulev1.Earnings{Rows: resp.Rows, Total: resp.Total, Funds: funds}
 	}
 	return in.resultOrCSV(message{asJSON, units(0)}, csvtext.ReportRows(req.By, resp), func(w io.Writer) error {
-		return cmp.Or(writeReport(w, r.name, period, r.table(req.By, resp)), writeFunds(w, funds))
+		if err := writeReport(w, r.name, period, r.table(req.By, resp)); err != nil {
+			return err
+		}
+		return writeFunds(w, funds)
 	})
 }
 
@@ -212,6 +214,8 @@ func writeReport(w io.Writer, what string, period days, t *output.Table) error {
 	if t.Empty() {
 		what = "no " + what
 	}
-	_, err := fmt.Fprintf(w, "%s %s (UTC)\n", what, period)
-	return cmp.Or(err, t.Write(w))
+	if _, err := fmt.Fprintf(w, "%s %s (UTC)\n", what, period); err != nil {
+		return err
+	}
+	return t.Write(w)
 }

@@ -92,7 +92,13 @@ func runJob(in *invocation) error {
 	if err := in.readJobResources(&o); err != nil {
 		return err
 	}
-	if err := cmp.Or(in.readJobText(&o), in.readJobTimes(&o), in.readJobTransfers(&o)); err != nil {
+	if err := in.readJobText(&o); err != nil {
+		return err
+	}
+	if err := in.readJobTimes(&o); err != nil {
+		return err
+	}
+	if err := in.readJobTransfers(&o); err != nil {
 		return err
 	}
 	var err error

@@ -77,12 +77,21 @@ func (in *invocation) serverAt(name string) (serversetup.Server, error) {
 
 func (in *invocation) machine() (*serversetup.Machine, error) {
 	m := &serversetup.Machine{Bind: in.c.String("bind"), Check: func(ctx context.Context, path string) error { return in.deps.RunServer(ctx, path, true) }}
-	var errs [4]error
-	m.ConfigPath, errs[0] = filepath.Abs(in.c.String("config"))
-	m.DataDir, errs[1] = filepath.Abs(in.c.String("data-dir"))
-	m.Port, errs[2] = parseUint("--port", in.c.String("port"), 1, math.MaxUint16)
-	m.RaftPort, errs[3] = parseUint("--raft-port", in.c.String("raft-port"), 1, math.MaxUint16)
-	return m, cmp.Or(errs[:]...)
+	var err error
+	m.ConfigPath, err = filepath.Abs(in.c.String("config"))
+	if err != nil {
+		return nil, err
+	}
+	m.DataDir, err = filepath.Abs(in.c.String("data-dir"))
+	if err != nil {
+		return nil, err
+	}
+	m.Port, err = parseUint("--port", in.c.String("port"), 1, math.MaxUint16)
+	if err != nil {
+		return nil, err
+	}
+	m.RaftPort, err = parseUint("--raft-port", in.c.String("raft-port"), 1, math.MaxUint16)
+	return m, err
 }
 
 func initServer(in *invocation) error {

@@ -3,11 +3,11 @@ package command
 import (
 	"crypto/sha256"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 
+	"github.com/joulecloud/joule/internal/atomicfile"
 	"github.com/joulecloud/joule/settlement/client"
 )
 
@@ -31,13 +31,9 @@ func cacheServers(path string, s client.Servers) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err
 	}
-	f, err := os.CreateTemp(filepath.Dir(path), "new-")
+	text, err := json.Marshal(s)
 	if err != nil {
 		return err
 	}
-	defer func() { _ = os.Remove(f.Name()) }()
-	if err := errors.Join(json.NewEncoder(f).Encode(s), f.Close()); err != nil {
-		return err
-	}
-	return os.Rename(f.Name(), path)
+	return atomicfile.Write(path, text, 0o600)
 }

@@ -5,6 +5,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"html"
 	"io"
@@ -55,7 +56,7 @@ func pushWelcome(ctx context.Context, image, program string) error {
 	w := tar.NewWriter(&layer)
 	headerErr := w.WriteHeader(&tar.Header{Name: "joule", Mode: 0o755, Size: int64(len(body))})
 	_, err = w.Write(body)
-	if err := cmp.Or(headerErr, err, w.Close()); err != nil {
+	if err := errors.Join(headerErr, err, w.Close()); err != nil {
 		return err
 	}
 	img, err := mutate.ConfigFile(empty.Image, &v1.ConfigFile{OS: "linux", Architecture: runtime.GOARCH, RootFS: v1.RootFS{Type: "layers"},

@@ -38,8 +38,11 @@ func (t *task) watchReady(p container.Proc) {
 	for pause := probeFirst; ; pause = min(2*pause, every) {
 		if t.isFrozen() {
 			w.fails, w.since = 0, time.Now()
-		} else if w.observe(runProbe(t.d.ctx, probe)); w.ready && !repeats {
-			return
+		} else {
+			w.observe(runProbe(t.d.ctx, probe))
+			if w.ready && !repeats {
+				return
+			}
 		}
 		if w.ready {
 			pause = every

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/joulecloud/joule/driver/unmount"
+	"github.com/joulecloud/joule/internal/atomicfile"
 )
 
 func exists(path string) bool {
@@ -59,16 +60,11 @@ func (s *setup) put(path string, content []byte, mode fs.FileMode) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 		return err
 	}
-	f, err := os.OpenFile(path+".new", os.O_WRONLY|os.O_CREATE|os.O_TRUNC, mode)
-	if err != nil {
+	if err := atomicfile.Write(path, content, mode); err != nil {
 		return err
 	}
-	_, err = f.Write(content)
-	if err := errors.Join(err, f.Chmod(mode), f.Sync(), f.Close()); err != nil {
-		return errors.Join(err, os.Remove(f.Name()))
-	}
 	s.Say("  wrote %s", path)
-	return os.Rename(f.Name(), path)
+	return nil
 }
 
 // remove deletes files and directories.

@@ -8,6 +8,8 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+
+	"github.com/joulecloud/joule/internal/atomicfile"
 )
 
 // fsync is the system's, but in tests.
@@ -63,12 +65,8 @@ func put(f *os.File, path string, v any, sync func(*os.File) error) error {
 	if err == nil {
 		err = sync(f)
 	}
-	err = errors.Join(err, f.Close())
-	if err == nil {
-		err = os.Rename(f.Name(), path)
-	}
-	if err != nil {
-		return errors.Join(fmt.Errorf("write %s: %w", name, err), os.Remove(f.Name()))
+	if err := atomicfile.Commit(f, path, err); err != nil {
+		return fmt.Errorf("write %s: %w", name, err)
 	}
 	return nil
 }

@@ -14,7 +14,6 @@ import (
 	"fmt"
 	"maps"
 	"os"
-	"path/filepath"
 	"runtime"
 	"slices"
 	"strings"
@@ -24,6 +23,8 @@ import (
 	"github.com/hashicorp/hcl/v2/gohcl"
 	"github.com/hashicorp/hcl/v2/hclsimple"
 	"github.com/hashicorp/hcl/v2/hclwrite"
+
+	"github.com/joulecloud/joule/internal/atomicfile"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/textfile"
 )
@@ -278,24 +279,17 @@ func Append(path string, t Token) error {
 	if len(old) > 0 && old[len(old)-1] != '\n' {
 		old = append(old, '\n')
 	}
-	// Beside the file, then in its place: a server that reads it meanwhile
-	// sees the old one or the new one.
-	tmp, err := os.CreateTemp(filepath.Dir(path), ".tokens-*") // made with mode 0600
+	// A server that reads the file meanwhile sees the old one or the new one.
+	err = atomicfile.Fill(path, func(f *os.File) error {
+		if _, err := f.Write(append(old, t.HCL()...)); err != nil {
+			return err
+		}
+		if _, _, err := read(f.Name()); err != nil {
+			return errors.New(strings.ReplaceAll(err.Error(), f.Name(), path))
+		}
+		return nil
+	})
 	if err != nil {
-		return fmt.Errorf("add token: %w", err)
-	}
-	defer os.Remove(tmp.Name())
-	_, err = tmp.Write(append(old, t.HCL()...))
-	if err == nil {
-		err = tmp.Sync()
-	}
-	if err = errors.Join(err, tmp.Close()); err != nil {
-		return fmt.Errorf("add token: %w", err)
-	}
-	if _, _, err := read(tmp.Name()); err != nil {
-		return fmt.Errorf("add token: %w", errors.New(strings.ReplaceAll(err.Error(), tmp.Name(), path)))
-	}
-	if err := os.Rename(tmp.Name(), path); err != nil {
 		return fmt.Errorf("add token: %w", err)
 	}
 	return nil

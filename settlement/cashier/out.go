@@ -41,7 +41,7 @@ func (d *Desk) payOut(ctx context.Context, name string) error {
 			err = d.finish(ctx, it)
 		}
 	}
-	return cmp.Or(payErr, err)
+	return errors.Join(payErr, err)
 }
 
 // deskFor returns the desk that pays a withdrawal; nil leaves it to people.
@@ -57,7 +57,12 @@ func (c *Cashier) deskFor(w *joulev1.Withdrawal) *Desk {
 // payouts brings the desk's payouts up to date with the ledger, and returns those whose withdrawals are open.
 func (d *Desk) payouts(ctx context.Context, name string) (payouts []*Item, _ error) {
 	withdrawals, err := d.Books.openWithdrawals(ctx)
-	if err := cmp.Or(err, d.restoreClaims(ctx, withdrawals), d.checkNotRestored(ctx)); err != nil {
+	if err != nil {
+		return nil, err
+	}
+	claimsErr := d.restoreClaims(ctx, withdrawals)
+	restoredErr := d.checkNotRestored(ctx)
+	if err := errors.Join(claimsErr, restoredErr); err != nil {
 		return nil, err
 	}
 	byID := map[uint32]*joulev1.Withdrawal{}

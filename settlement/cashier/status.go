@@ -56,11 +56,14 @@ func (c *Cashier) Status() (Status, error) {
 	for _, it := range open {
 		status.Items = append(status.Items, lineOf(it))
 	}
-	err = cmp.Or(err, c.Store.Do(func(tx *Tx) {
+	if err != nil {
+		return status, err
+	}
+	err = c.Store.Do(func(tx *Tx) {
 		for _, d := range c.desks {
 			last, _ := comparisons.Get(tx, d.provider.Name())
 			status.Providers = append(status.Providers, ProviderStatus{d.provider.Name(), strings.ReplaceAll(d.trouble.Load().(string), "\n", "; "), last})
 		}
-	}))
+	})
 	return status, err
 }

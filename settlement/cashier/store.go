@@ -45,7 +45,7 @@ func OpenStore(dir string, log *slog.Logger) (*Store, error) {
 		return nil, fmt.Errorf("open %s: %w", path, err)
 	}
 	s := &Store{db, log}
-	if err := cmp.Or(s.Pin("format", storeFormat), Sync(dir)); err != nil {
+	if err := errors.Join(s.Pin("format", storeFormat), Sync(dir)); err != nil {
 		return nil, errors.Join(err, s.Close())
 	}
 	return s, nil

@@ -14,6 +14,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/joulecloud/joule/internal/atomicfile"
 	"github.com/joulecloud/joule/raftstore"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/node"
@@ -373,17 +374,5 @@ func readMembers(path string) []string {
 
 // WriteFile writes a small file whole or not at all, and makes it durable.
 func WriteFile(path string, content []byte) error {
-	tmp := path + ".new"
-	f, err := os.OpenFile(tmp, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
-	if err != nil {
-		return err
-	}
-	_, err = f.Write(content)
-	if err == nil {
-		err = f.Sync()
-	}
-	if err = errors.Join(err, f.Close()); err != nil {
-		return errors.Join(err, os.Remove(tmp))
-	}
-	return os.Rename(tmp, path)
+	return atomicfile.Write(path, content, 0o600)
 }

@@ -71,7 +71,7 @@ func (s *Mail) send(ctx context.Context, to *ledger.Receiver, m ledger.Message) 
 		return err
 	}
 	_, err = data.Write(s.compose(to, m))
-	if err := cmp.Or(err, data.Close()); err != nil {
+	if err := errors.Join(err, data.Close()); err != nil {
 		return err
 	}
 	_ = client.Quit() // the relay has taken the message

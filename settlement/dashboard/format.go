@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/joulecloud/joule/internal/durations"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/dimension"
 	"github.com/joulecloud/joule/settlement/invoice"
@@ -20,14 +21,14 @@ import (
 
 var templateFuncs = template.FuncMap{
 	"usd": usd, "joule": joule, "amount": amount, "exact": exact, "exactUSD": exactUSD, "exactJoule": exactJoule, "allDigits": allDigits, "worth": worth,
-	"count": count, "digits": digits, "grouped": grouped, "duration": duration, "moment": moment, "period": periodName,
+	"count": count, "digits": digits, "grouped": grouped, "duration": durations.Short, "moment": moment, "period": periodName,
 	"cores": cores, "gib": gib, "mainPrice": mainPrice, "priceUnit": priceUnit, "tone": tone, "sentence": sentence, "withCode": withCode, "some": some,
 	"customerURL": customerURL, "supplierURL": supplierURL, "jobURL": jobURL, "hostURL": hostURL, "targetURL": targetURL,
 	"newKey": rand.Text, "rounded": rounded, "invoiceTitle": invoice.Title, "invoiceRemark": invoice.Remark, "invoiceAmount": invoice.Signed, "percent": money.FormatPPM,
 	"processors": processors, "memory": memory,
 	"clock":   func(unixMs int64) string { return time.UnixMilli(unixMs).UTC().Format("2 Jan 15:04:05") },
 	"running": func(nusd int64) string { return withDollar(decimal(nusd, 4)) },
-	"ago":     func(ms int64) string { return duration(uint64(ms)) + " ago" },
+	"ago":     func(ms int64) string { return durations.Short(uint64(ms)) + " ago" },
 	"minus":   func(a, b int64) int64 { return a - b },
 	"last":    func(list any) any { v := reflect.ValueOf(list); return v.Index(v.Len() - 1).Interface() },
 }
@@ -122,19 +123,6 @@ func count(n any, one, several string) string {
 		return "1 " + one
 	}
 	return digits(n) + " " + several
-}
-
-func duration(ms uint64) string {
-	switch s := ms / 1000; {
-	case s < 60:
-		return fmt.Sprintf("%d.%d s", s, ms%1000/100)
-	case s < 3600:
-		return fmt.Sprintf("%d min %d s", s/60, s%60)
-	case s < 48*3600:
-		return fmt.Sprintf("%d h %d min", s/3600, s%3600/60)
-	default:
-		return fmt.Sprintf("%d days", s/(24*3600))
-	}
 }
 
 func moment(unixMs int64) string { return time.UnixMilli(unixMs).UTC().Format("2 Jan 2006, 15:04") }

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/joulecloud/joule/internal/durations"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 )
 
@@ -20,7 +21,7 @@ func TestFormats(t *testing.T) {
 		{usd(0), "$0.00"}, {usd(1), "<$0.0001"}, {usd(232_323), "$0.0002"}, {usd(5 * cent), "$0.05"}, {usd(999_995_000_000), "$1,000.00"},
 		{usd(-120 * nano), "−$120.00"}, {exactUSD(math.MaxInt64), "$9,223,372,036.854775807"}, {allDigits(cent), "0.010000000"},
 		{joule(24_082 * nano), "24,082 JOULE"}, {worth(24_082*nano, 5*cent), "$1,204.10"}, {worth(nano, 0), "1 JOULE"},
-		{duration(2321), "2.3 s"}, {duration(3_660_000), "1 h 1 min"}, {cores(20), "0.02"}, {some(strings.Fields("a b c d e")), "a, b, c and 2 more"},
+		{durations.Short(2321), "2.3 s"}, {durations.Short(3_660_000), "1 h 1 min"}, {cores(20), "0.02"}, {some(strings.Fields("a b c d e")), "a, b, c and 2 more"},
 		{mainPrice(&joulev1.HostSummary{Offer: &joulev1.Prices{GpuNusdPerHour: nano}, GpuPrices: &joulev1.GpuPrices{Models: make([]*joulev1.GpuPrice, 1)}}), "up to $1.00 a GPU"},
 		{processors(&joulev1.TaskReading{MilliCores: new(uint64(1500)), GpuBusyPercent: new(uint32(80))}), "1.50 cores, 80% GPU"},
 		{grouped("10350 ms × 360000000 nUSD/h = 1035000.123456"), "10,350 ms × 360,000,000 nUSD/h = 1,035,000.123456"},

@@ -1,7 +1,6 @@
 package nomad
 
 import (
-	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -92,7 +91,10 @@ func needOf(job *api.Job, g *api.TaskGroup) (*Need, error) {
 func (n *Need) addTask(t *api.Task) error {
 	var terms Task
 	pool, err := singleBlock(t.Config["pool"])
-	if err := cmp.Or(err, terms.readTerms(t.Config)); err != nil {
+	if err != nil {
+		return err
+	}
+	if err := terms.readTerms(t.Config); err != nil {
 		return err
 	}
 	if slots, ok := wholeNumber(pool["active"]); ok && slots > 0 {

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/joulecloud/joule/internal/durations"
 	"github.com/joulecloud/joule/settlement/dimension"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/money"
@@ -104,7 +105,7 @@ func describeRestriction(c *ledger.RestrictPayouts) string {
 func describeRules(cmd ledger.Command) string {
 	switch c := cmd.(type) {
 	case *ledger.OverrideRate:
-		return fmt.Sprintf("convert at rate %d for %s, whatever the guard says: %q", c.Rate, duration(c.ForMs), c.Why)
+		return fmt.Sprintf("convert at rate %d for %s, whatever the guard says: %q", c.Rate, durations.Exact(c.ForMs), c.Why)
 	case *ledger.Approve:
 		return fmt.Sprintf("approve order %d (hash %.8x)", c.Order, c.Hash)
 	case *ledger.RefuseOrder:
@@ -122,16 +123,16 @@ func Setting(cmd ledger.Command) (name, values string) {
 	case *ledger.SetRate:
 		return "the rate", usd(c.NUSDPerJoule) + " per JOULE"
 	case *ledger.SetPolicy:
-		return "the policy", fmt.Sprintf("fee %s, slice %s", money.FormatPPM(c.FeePPM), duration(uint64(c.SliceMs)))
+		return "the policy", fmt.Sprintf("fee %s, slice %s", money.FormatPPM(c.FeePPM), durations.Exact(uint64(c.SliceMs)))
 	case *ledger.SetRateGuard:
-		return "the rate guard", fmt.Sprintf("stale after %s, doubtful beyond %s of the average over %s", duration(c.MaxAgeMs), money.FormatPPM(c.DeviationPPM), duration(c.WindowMs))
+		return "the rate guard", fmt.Sprintf("stale after %s, doubtful beyond %s of the average over %s", durations.Exact(c.MaxAgeMs), money.FormatPPM(c.DeviationPPM), durations.Exact(c.WindowMs))
 	case *ledger.SetStakePolicy:
-		return "the stake policy", fmt.Sprintf("%s for each host and %s of the hourly value of open leases, unbonding takes %s", joule(c.BasePerHost), money.FormatPPM(c.FactorPPM), duration(c.UnbondMs))
+		return "the stake policy", fmt.Sprintf("%s for each host and %s of the hourly value of open leases, unbonding takes %s", joule(c.BasePerHost), money.FormatPPM(c.FactorPPM), durations.Exact(c.UnbondMs))
 	case *ledger.SetFineSchedule:
 		rules := join(c.Rules, func(r ledger.FineRule) string {
-			return fmt.Sprintf("%s %s (grace %d, repeats %s, remedy %s)", r.Reason, money.FormatPPM(r.SharePPM), r.Grace, money.FormatPPM(r.RepeatPPM), duration(r.RemedyMs))
+			return fmt.Sprintf("%s %s (grace %d, repeats %s, remedy %s)", r.Reason, money.FormatPPM(r.SharePPM), r.Grace, money.FormatPPM(r.RepeatPPM), durations.Exact(r.RemedyMs))
 		})
-		return "the fines", fmt.Sprintf("%s; appeal within %s, repeats within %s, at most %s a day", cmp.Or(rules, "none"), duration(c.AppealMs), duration(c.RepeatMs), money.FormatPPM(c.DayCapPPM))
+		return "the fines", fmt.Sprintf("%s; appeal within %s, repeats within %s, at most %s a day", cmp.Or(rules, "none"), durations.Exact(c.AppealMs), durations.Exact(c.RepeatMs), money.FormatPPM(c.DayCapPPM))
 	case *ledger.SetApprovals:
 		return "approvals", either(c.Quorum() == 1, "1 operator decides", fmt.Sprintf("%d operators for rules, access and money above %s", c.Operators, usd(c.Above))) + either(c.Signed, ", signed", ", not signed")
 	case *ledger.SetBounds:
@@ -240,10 +241,6 @@ func Amount(n int64, c ledger.Currency) string { return money.Format(money.Curre
 func usd(n ledger.NUSD) string { return Amount(int64(n), ledger.USD) }
 
 func joule(n ledger.NJ) string { return Amount(int64(n), ledger.JOULE) }
-
-func duration(ms uint64) string {
-	return either(ms > ledger.WindowMsMax, fmt.Sprint(ms, " ms"), (time.Duration(ms) * time.Millisecond).String())
-}
 
 func either(condition bool, then, otherwise string) string {
 	if condition {

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/joulecloud/joule/internal/durations"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/ledger"
 )
@@ -59,14 +60,14 @@ func (c *cashiers) addAlerts(a *alerts, l *ledger.Ledger, now time.Time) {
 			continue
 		}
 		if silent := now.Sub(r.at); silent > cashierSilence {
-			a.add("cashier_silent", critical, about("money"), fmt.Sprintf("The cashier %s has been silent for %s, so no payment is booked or made.", phrase(name), span(silent)),
+			a.add("cashier_silent", critical, about("money"), fmt.Sprintf("The cashier %s has been silent for %s, so no payment is booked or made.", phrase(name), durations.Rough(silent)),
 				"Read `journalctl -u joule-cashier` on its machine, and start it. If it is gone for good, revoke its access.")
 			continue
 		}
 		for _, p := range r.providers {
 			who := fmt.Sprintf("The cashier %s (%s)", phrase(name), phrase(p.Name))
 			if since, ok := r.failingSince[p.Name]; ok && r.at.Sub(since) >= cashierPatience {
-				a.add("cashier_trouble", critical, about("money"), fmt.Sprintf("%s has been failing for %s.", who, span(now.Sub(since))),
+				a.add("cashier_trouble", critical, about("money"), fmt.Sprintf("%s has been failing for %s.", who, durations.Rough(now.Sub(since))),
 					"`joule cashier status` on its machine shows the error. It keeps trying, so pay nothing by hand.")
 			}
 			if p.Held > 0 {

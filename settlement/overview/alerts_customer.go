@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/joulecloud/joule/internal/durations"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/ledger"
 )
@@ -84,6 +85,6 @@ func (w *workload) moneyAlerts(a *alerts, starved string) {
 	case c.Left == 0:
 		a.add(codeNoMoney, warning, self, "There is no money in the account, so no task can start.", w.adviceMoney())
 	case c.RunsOutUnixMs != 0 && lasts < moneyWarning:
-		a.add("money_low", warning, self, fmt.Sprintf("At %s an hour the money runs out in %s, and then all tasks stop.", dollars(c.CostNusdPerHour), span(lasts)), w.adviceMoney())
+		a.add("money_low", warning, self, fmt.Sprintf("At %s an hour the money runs out in %s, and then all tasks stop.", dollars(c.CostNusdPerHour), durations.Rough(lasts)), w.adviceMoney())
 	}
 }

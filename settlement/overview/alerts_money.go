@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/joulecloud/joule/internal/durations"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/order"
@@ -68,7 +69,7 @@ func rateAlerts(a *alerts, l *ledger.Ledger, exposure int64, now ledger.Time) {
 	case !set:
 		a.add("no_rate", critical, about("money"), "JOULE has no price yet, so no task can start.", "Set one with `joule rate set USD_PER_JOULE`, or add a `rate` block to server.hcl.")
 	case r.Paused == ledger.PauseStale:
-		a.add("rate_stale", critical, about("money"), "The price of JOULE is "+span(between(r.Newest.Set, now))+" old, so suppliers' pay waits.",
+		a.add("rate_stale", critical, about("money"), "The price of JOULE is "+durations.Rough(between(r.Newest.Set, now))+" old, so suppliers' pay waits.",
 			"The leader's log says which price sources fail. `joule rate set USD_PER_JOULE` sets a price by hand.")
 	case r.Paused == ledger.PauseDoubtful:
 		a.add("rate_doubtful", critical, about("money"), "The price of JOULE has jumped, so suppliers' pay waits.",
@@ -79,7 +80,7 @@ func rateAlerts(a *alerts, l *ledger.Ledger, exposure int64, now ledger.Time) {
 		a.add("treasury_low", warning, about("money"), "The treasury has no JOULE to pay suppliers with.", mint)
 	case treasury < float64(exposure)*day.Hours():
 		lasts := time.Duration(treasury / float64(exposure) * float64(time.Hour))
-		a.add("treasury_low", warning, about("money"), "The treasury's "+amount(r.Treasury, ledger.JOULE)+" may run out in "+span(lasts)+".", mint)
+		a.add("treasury_low", warning, about("money"), "The treasury's "+amount(r.Treasury, ledger.JOULE)+" may run out in "+durations.Rough(lasts)+".", mint)
 	}
 }
 
@@ -88,7 +89,7 @@ func (q *queues) orderAlerts(a *alerts, l *ledger.Ledger, now ledger.Time) {
 		r, _ := l.Order(id)
 		return alert("order_waits", warning, &joulev1.Target{Kind: "order", Number: uint64(id)},
 			fmt.Sprintf("An order of %s waits for approval: %s.", phrase(r.By), phrase(order.Describe(r.Command))),
-			fmt.Sprintf("Another operator decides with `joule approve %d`. It lapses in %s.", id, span(between(now, r.Lapses))))
+			fmt.Sprintf("Another operator decides with `joule approve %d`. It lapses in %s.", id, durations.Rough(between(now, r.Lapses))))
 	}, func(all *joulev1.Alert) {
 		all.Text, all.Advice = number(len(q.orders))+" orders wait for approval.", "`joule approve` lists them."
 	})
@@ -128,9 +129,9 @@ func (q *queues) withdrawalAlerts(a *alerts, l *ledger.Ledger, now ledger.Time) 
 			advice = fmt.Sprintf("%s has claimed it, and runs `joule withdraw confirm %d --ref REFERENCE` once it is paid.", phrase(by), w.ID)
 		}
 		return alert("withdrawal_waits", warning, &joulev1.Target{Kind: "withdrawal", Number: uint64(w.ID)},
-			fmt.Sprintf("%s asked for a payout of %s, %s ago.", path.Base(account.Name), amount(w.Amount, w.Currency), span(between(w.Requested, now))), advice)
+			fmt.Sprintf("%s asked for a payout of %s, %s ago.", path.Base(account.Name), amount(w.Amount, w.Currency), durations.Rough(between(w.Requested, now))), advice)
 	}, func(all *joulev1.Alert) {
-		all.Text = fmt.Sprintf("%s payouts wait, the oldest for %s.", number(len(waiting)), span(between(waiting[0].Requested, now)))
+		all.Text = fmt.Sprintf("%s payouts wait, the oldest for %s.", number(len(waiting)), durations.Rough(between(waiting[0].Requested, now)))
 		all.Advice = "`joule withdraw list --open` lists them. For each that nobody has claimed, run `joule withdraw claim NUMBER`, pay it, then run `joule withdraw confirm NUMBER --ref REFERENCE`."
 		if l.PayoutsHeld() {
 			all.Advice = "Don't pay them yet: some may have been paid before the recovery. `joule withdraw list --open` lists them."

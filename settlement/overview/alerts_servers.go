@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/joulecloud/joule/internal/durations"
 	"github.com/joulecloud/joule/settlement/cluster"
 	"github.com/joulecloud/joule/settlement/vitals"
 )
@@ -29,7 +30,7 @@ func (o *Overview) serverAlerts(a *alerts) (summary string) {
 		a.add("no_leader", critical, servers, "The servers have no leader, so nothing is booked and no new task starts.",
 			"Start the missing servers: `joule operator raft peers` names them. If most are lost for good, see `joule operator raft recover --help`.")
 	} else if st.ClockAhead.Abs() > clockWarning {
-		a.add("clock_off", warning, servers, "The clock of "+o.src.Server+" is "+span(st.ClockAhead.Abs())+" off the ledger's time.",
+		a.add("clock_off", warning, servers, "The clock of "+o.src.Server+" is "+durations.Rough(st.ClockAhead.Abs())+" off the ledger's time.",
 			"Check the time service of each server. If this clock is right, see `trust_clock` in server.hcl.")
 	}
 	if o.src.Cluster == nil {
@@ -48,7 +49,7 @@ func (o *Overview) serverAlerts(a *alerts) (summary string) {
 			a.add("server_unreachable", critical, servers, "Server "+name+" doesn't answer.",
 				"Start it again. If it is lost, add a new one and run `joule operator raft remove-peer "+name+"`.")
 		case p.DiskStalled > 0:
-			a.add("disk_stalled", critical, servers, "The disk of "+name+" has stalled for "+span(p.DiskStalled)+", so that server records nothing.",
+			a.add("disk_stalled", critical, servers, "The disk of "+name+" has stalled for "+durations.Rough(p.DiskStalled)+", so that server records nothing.",
 				"Check the disk of its data_dir, and the kernel's log. The server catches up by itself when the disk answers again.")
 		case led:
 			a.add("server_behind", warning, servers, "Server "+name+" doesn't keep up: "+phrase(p.Problem)+".", "That is usual just after its start. If it lasts, check its disk and network.")
@@ -99,7 +100,7 @@ func (o *Overview) machineAlerts(a *alerts) {
 		if left := c.NotAfter.Sub(now); left <= 0 {
 			a.add("certificate_ends", critical, servers, what+" has ended.", advice)
 		} else if left < certificateWarning {
-			a.add("certificate_ends", warning, servers, what+" ends in "+span(left)+".", advice)
+			a.add("certificate_ends", warning, servers, what+" ends in "+durations.Rough(left)+".", advice)
 		}
 	}
 	if v.Disk != nil {
@@ -115,7 +116,7 @@ func (o *Overview) machineAlerts(a *alerts) {
 	case b.Err != nil:
 		a.add("backup_failed", warning, servers, "The last backup of "+name+" failed: "+phrase(b.Err.Error())+".", backupAdvice)
 	case !b.Last.IsZero() && now.Sub(b.Last) > 2*b.Every:
-		a.add("backup_old", warning, servers, "The newest backup of "+name+" is "+span(now.Sub(b.Last))+" old.", backupAdvice)
+		a.add("backup_old", warning, servers, "The newest backup of "+name+" is "+durations.Rough(now.Sub(b.Last))+" old.", backupAdvice)
 	}
 }
 
@@ -126,7 +127,7 @@ func diskAlert(a *alerts, server string, d *vitals.Disk) {
 	case d.Free < diskCriticalBytes:
 		a.add("disk_low", critical, about("servers"), text+".", advice)
 	case d.DaysLeft > 0 && d.DaysLeft < diskWarningDays:
-		a.add("disk_low", warning, about("servers"), text+", and is full in "+span(time.Duration(d.DaysLeft*float64(day)))+" at this pace.", advice)
+		a.add("disk_low", warning, about("servers"), text+", and is full in "+durations.Rough(time.Duration(d.DaysLeft*float64(day)))+" at this pace.", advice)
 	case d.Free < min(d.Size/10, diskWarningBytes):
 		a.add("disk_low", warning, about("servers"), text+".", advice)
 	}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/joulecloud/joule/internal/durations"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/money"
@@ -116,7 +117,7 @@ func (o *Overview) fineAlerts(ctx context.Context, a *alerts, s ledger.Supplier)
 		}
 		a.add("offence_in_grace", warning, target(f),
 			fmt.Sprintf("There was no fine this time for %s, but %s within %s would cost %s of the required stake.", offences[rule.Reason],
-				count(rule.Grace-f.Plan.Prior, "more", "more"), span(between(0, ledger.Time(schedule.RepeatMs))), money.FormatPPM(rule.SharePPM)),
+				count(rule.Grace-f.Plan.Prior, "more", "more"), durations.Rough(between(0, ledger.Time(schedule.RepeatMs))), money.FormatPPM(rule.SharePPM)),
 			fmt.Sprintf("`joule fine show %d` says what happened. Before you switch a machine off, run `joule host drain NAME`.", f.ID))
 	}
 	return err

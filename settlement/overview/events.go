@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/joulecloud/joule/internal/durations"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/journal"
 	"github.com/joulecloud/joule/settlement/ledger"
@@ -81,7 +82,7 @@ var bearers = map[ledger.FaultSide]string{
 }
 
 func describeMove(l *ledger.Ledger, in ledger.Incident, why ledger.MoveReason) string {
-	to, gap := hostOf(l, in.Lease), span(between(in.Until, in.At))
+	to, gap := hostOf(l, in.Lease), durations.Rough(between(in.Until, in.At))
 	switch {
 	case why == ledger.MoveNeeded || in.From == 0:
 		return "grew by a task on " + to + ", which had stood by."

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/joulecloud/joule/internal/durations"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/nomad"
@@ -121,9 +122,9 @@ func (h *host) condition(supplier string) *joulev1.Condition {
 	case hostWorks:
 		return condition(severity, "works", count(h.OpenLeases, "task", "tasks"), "")
 	case hostSilent:
-		detail := "last heard " + span(h.silent) + " ago"
+		detail := "last heard " + durations.Rough(h.silent) + " ago"
 		if !h.heard {
-			detail = "not heard since this server started " + span(h.silent) + " ago"
+			detail = "not heard since this server started " + durations.Rough(h.silent) + " ago"
 		}
 		return condition(severity, "silent", detail,
 			"Check that the machine is on and online, then run `joule doctor` on it. If it is gone for good: `joule host retire "+h.Name+" --yes`.")

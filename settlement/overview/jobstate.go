@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/joulecloud/joule/internal/durations"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/nomad"
@@ -84,7 +85,7 @@ func (w *workload) judgeRunning(j *job) (_ *joulev1.Condition, code string) {
 		c.Severity, c.Summary = warning, "doesn't answer yet"
 	}
 	if j.crashes >= crashesOften {
-		c.Detail += fmt.Sprintf("; its tasks failed %d times in the last %s", j.crashes, span(crashWindow))
+		c.Detail += fmt.Sprintf("; its tasks failed %d times in the last %s", j.crashes, durations.Rough(crashWindow))
 		c.Severity, c.Advice, code = warning, adviceCrashes, codeFails
 	}
 	if queued := j.allocs().Queued; queued > 0 {
@@ -108,7 +109,7 @@ func (w *workload) judgeWaiting(j *job) (_ *joulev1.Condition, code string) {
 		if in >= day {
 			layout = "2 January"
 		}
-		return condition(idle, "next run "+n.NextRun.UTC().Format(layout), "in "+span(in), ""), ""
+		return condition(idle, "next run "+n.NextRun.UTC().Format(layout), "in "+durations.Rough(in), ""), ""
 	case n.Periodic:
 		return condition(idle, "between runs", "", ""), ""
 	case n.Parameterized:

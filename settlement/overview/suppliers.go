@@ -15,11 +15,13 @@ func (o *Overview) Suppliers(ctx context.Context, name string, page Page) (*joul
 	if err := o.src.Node.Read(ctx, func(l *ledger.Ledger) error {
 		if name == "" {
 			ids, out.More = page.ids(1, uint32(l.SupplierCount()))
-		} else if only, _ = l.Supplier(name); only.ID != 0 {
-			ids, _ = page.ids(uint32(only.ID), uint32(only.ID))
-		} else {
+			return nil
+		}
+		only, _ = l.Supplier(name)
+		if only.ID == 0 {
 			return missing("supplier", name)
 		}
+		ids, _ = page.ids(uint32(only.ID), uint32(only.ID))
 		return nil
 	}); err != nil || len(ids) == 0 {
 		return out, err

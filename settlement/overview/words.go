@@ -73,23 +73,6 @@ func dollars[N ~int64](n N) string { return amount(n, ledger.USD) }
 
 const day = 24 * time.Hour
 
-// span writes a duration in one unit.
-func span(d time.Duration) string {
-	switch {
-	case d >= 2*day:
-		return number(int(d.Round(day)/day)) + " days"
-	case d >= 2*time.Hour:
-		return fmt.Sprintf("%.0f hours", d.Hours())
-	case d >= 2*time.Minute:
-		return fmt.Sprintf("%.0f minutes", d.Minutes())
-	case d >= 5*time.Second:
-		return fmt.Sprintf("%.0f seconds", d.Seconds())
-	case d >= 100*time.Millisecond:
-		return fmt.Sprintf("%.1f s", d.Seconds())
-	}
-	return "less than 0.1 s"
-}
-
 func between(from, to ledger.Time) time.Duration {
 	return time.UnixMilli(int64(to)).Sub(time.UnixMilli(int64(from)))
 }

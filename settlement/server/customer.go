@@ -1,7 +1,6 @@
 package server
 
 import (
-	"cmp"
 	"context"
 
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
@@ -23,7 +22,10 @@ func (s *Server) ResumeCustomer(ctx context.Context, r *joulev1.ResumeCustomerRe
 
 // CloseCustomer implements SettlementServiceHandler.
 func (s *Server) CloseCustomer(ctx context.Context, r *joulev1.CloseCustomerRequest) (*joulev1.CloseCustomerResponse, error) {
-	if err := cmp.Or(textfile.CheckPasted("usd_to", r.UsdTo), textfile.CheckPasted("joule_to", r.JouleTo)); err != nil {
+	if err := textfile.CheckPasted("usd_to", r.UsdTo); err != nil {
+		return nil, invalid("%v", err)
+	}
+	if err := textfile.CheckPasted("joule_to", r.JouleTo); err != nil {
 		return nil, invalid("%v", err)
 	}
 	res, err := s.submit(ctx, r.Key, &ledger.CloseCustomer{Customer: r.Customer, Why: r.Why, USDTo: r.UsdTo, JouleTo: r.JouleTo})

@@ -17,9 +17,12 @@ type payerRequest interface {
 }
 
 func payerOf(r payerRequest) (ledger.Party, ledger.Currency, error) {
-	party, partyErr := ledgerParty("party", r.GetParty())
+	party, err := ledgerParty("party", r.GetParty())
+	if err != nil {
+		return 0, 0, err
+	}
 	cur, err := ledgerCurrency("currency", r.GetCurrency())
-	return party, cur, cmp.Or(partyErr, err)
+	return party, cur, err
 }
 
 // ownPayer restricts a payerRequest to the caller's own balance.
@@ -68,10 +71,13 @@ func (s *Server) payoutAddress(ctx context.Context, r payerRequest) (*joulev1.Pa
 // keep its words, since they are in old digests.
 func (s *Server) explainNoAddress(ctx context.Context, r *joulev1.RequestWithdrawalRequest, refusal error) error {
 	a, err := s.payoutAddress(ctx, r)
-	if err == nil && a.To == "" {
+	if err != nil {
+		return err
+	}
+	if a.To == "" {
 		return invalid("to: required, since %s has no remembered address: see `joule withdraw address set`", a.Account)
 	}
-	return cmp.Or(err, refusal)
+	return refusal
 }
 
 // checkDestinations refuses a command that sends money to a mistyped address. The ledger can't, since

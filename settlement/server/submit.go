@@ -1,7 +1,6 @@
 package server
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 
@@ -14,7 +13,10 @@ import (
 
 // submit runs a command of the caller's as an order, under the caller's name (rule O1).
 func (s *Server) submit(ctx context.Context, key string, cmd ledger.Command) (ledger.Result, error) {
-	if err := cmp.Or(checkPasted(cmd), checkDestinations(cmd)); err != nil {
+	if err := checkPasted(cmd); err != nil {
+		return ledger.Result{}, err
+	}
+	if err := checkDestinations(cmd); err != nil {
 		return ledger.Result{}, err
 	}
 	if !s.node.AllTakeOrders() {

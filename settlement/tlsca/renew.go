@@ -10,9 +10,9 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"path/filepath"
 	"time"
 
+	"github.com/joulecloud/joule/internal/atomicfile"
 	"github.com/joulecloud/joule/settlement/textfile"
 )
 
@@ -63,18 +63,12 @@ func Replace(path string, certPEM []byte) error {
 	if text, _ := textfile.Read(path); bytes.Contains(text, []byte("PRIVATE KEY")) {
 		return fmt.Errorf("%s has the key too: give that a file of its own", path)
 	}
-	f, err := os.CreateTemp(filepath.Dir(path), ".renewed-")
-	if err != nil {
-		return err
-	}
-	_, err = f.Write(certPEM)
-	if err = errors.Join(err, copyRights(f, old), f.Sync(), f.Close()); err == nil {
-		err = os.Rename(f.Name(), path)
-	}
-	if err != nil {
-		return errors.Join(err, os.Remove(f.Name()))
-	}
-	return nil
+	return atomicfile.Fill(path, func(f *os.File) error {
+		if _, err := f.Write(certPEM); err != nil {
+			return err
+		}
+		return copyRights(f, old)
+	})
 }
 
 func copyRights(to *os.File, from fs.FileInfo) error {

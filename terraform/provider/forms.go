@@ -14,6 +14,7 @@ import (
 	"github.com/hashicorp/terraform-plugin-framework/schema/validator"
 	"github.com/hashicorp/terraform-plugin-framework/types"
 
+	"github.com/joulecloud/joule/internal/durations"
 	"github.com/joulecloud/joule/settlement/money"
 )
 
@@ -30,7 +31,7 @@ var (
 	joules  = amount(money.Joule)
 	share   = textFormat[uint32]{"a share such as 2% or 0.25%", func(s string) (uint32, error) { return money.ParsePPM("it", s) }, money.FormatPPM}
 	factor  = textFormat[uint32]{"a share such as 150%", func(s string) (uint32, error) { return money.ParseFactor("it", s) }, money.FormatPPM}
-	period  = textFormat[uint64]{"a duration such as 90s or 72h", parsePeriod, printPeriod}
+	period  = textFormat[uint64]{"a duration such as 90s or 72h", parsePeriod, durations.Exact}
 	hostKey = textFormat[[ed25519.PublicKeySize]byte]{"a host's public key in hex or base64, as joule host key prints it", parseKey,
 		func(k [ed25519.PublicKeySize]byte) string { return hex.EncodeToString(k[:]) }}
 )
@@ -47,11 +48,6 @@ func parsePeriod(s string) (uint64, error) {
 		return 0, fmt.Errorf("it: must be whole milliseconds and not negative (got %q)", s)
 	}
 	return uint64(d.Milliseconds()), nil
-}
-
-func printPeriod(ms uint64) string {
-	const longest = uint64(1<<63-1) / uint64(time.Millisecond)
-	return (time.Duration(min(ms, longest)) * time.Millisecond).String()
 }
 
 func parseKey(s string) (key [ed25519.PublicKeySize]byte, err error) {

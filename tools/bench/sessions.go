@@ -1,7 +1,6 @@
 package bench
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -32,7 +31,10 @@ func newFleetFlags(name string, errw io.Writer) fleetFlags {
 
 func (f fleetFlags) writeReport(report any) error {
 	text, err := json.MarshalIndent(report, "", "  ")
-	if err := cmp.Or(err, os.MkdirAll(filepath.Dir(*f.path), 0o755)); err != nil {
+	if err != nil {
+		return err
+	}
+	if err := os.MkdirAll(filepath.Dir(*f.path), 0o755); err != nil {
 		return err
 	}
 	return os.WriteFile(*f.path, append(text, '\n'), 0o644)

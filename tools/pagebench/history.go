@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -80,7 +79,8 @@ func (h *history) submit(ctx context.Context, commands ...ledger.Command) (ids [
 			})
 		}
 		running.Wait()
-		ids, h.err = append(ids, made...), cmp.Or(h.err, cmp.Or(errs...))
+		ids = append(ids, made...)
+		h.err = errors.Join(h.err, errors.Join(errs...))
 	}
 	return ids
 }

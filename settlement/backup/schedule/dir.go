@@ -10,6 +10,8 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+
+	"github.com/joulecloud/joule/internal/atomicfile"
 )
 
 // Dir is a Store in a directory. It doesn't create the directory, so that a missing mount shows.
@@ -57,18 +59,10 @@ func (d Dir) Put(_ context.Context, name string, r io.Reader) error {
 	if err != nil {
 		return err
 	}
-	_, err = io.Copy(f, r)
-	if err = errors.Join(err, f.Sync(), f.Close()); err == nil {
-		err = os.Rename(partial, filepath.Join(d.Path, name))
-	}
-	if err != nil {
-		return errors.Join(err, os.Remove(partial))
-	}
-	dir, err := os.Open(d.Path)
-	if err != nil {
+	return atomicfile.FillVia(f, filepath.Join(d.Path, name), func(f *os.File) error {
+		_, err := io.Copy(f, r)
 		return err
-	}
-	return errors.Join(dir.Sync(), dir.Close())
+	})
 }
 
 // Open implements Store.

@@ -1,9 +1,9 @@
 package bank
 
 import (
-	"cmp"
 	"context"
 	"crypto/rand"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -88,6 +88,17 @@ func (p *Provider) Pay(_ context.Context, d *cashier.Desk, payouts []*cashier.It
 	return p.publish(d.Store)
 }
 
+// writeDraft puts a file and its name on disk.
+func (p *Provider) writeDraft(path string, text []byte) error {
+	if err := os.WriteFile(path, text, 0o640); err != nil {
+		return err
+	}
+	if err := cashier.Sync(path); err != nil {
+		return err
+	}
+	return cashier.Sync(p.outbox)
+}
+
 func (p *Provider) draft(store *cashier.Store, payouts []*cashier.Item) error {
 	now := time.Now().UTC()
 	id := "JOULE-" + now.Format("20060102-150405-") + rand.Text()[:8]
@@ -96,7 +107,7 @@ func (p *Provider) draft(store *cashier.Store, payouts []*cashier.Item) error {
 		return err
 	}
 	path := filepath.Join(p.outbox, draftPrefix+id)
-	if err := cmp.Or(os.WriteFile(path, text, 0o640), cashier.Sync(path), cashier.Sync(p.outbox)); err != nil {
+	if err := p.writeDraft(path, text); err != nil {
 		_ = os.Remove(path)
 		return err
 	}
@@ -122,9 +133,9 @@ func (p *Provider) publish(store *cashier.Store) error {
 			return err
 		}
 		if path := filepath.Join(p.outbox, f.Name()); known {
-			err = cmp.Or(err, os.Rename(path, filepath.Join(p.outbox, id+".xml")), cashier.Sync(p.outbox))
+			err = errors.Join(err, os.Rename(path, filepath.Join(p.outbox, id+".xml")), cashier.Sync(p.outbox))
 		} else {
-			err = cmp.Or(err, os.Remove(path))
+			err = errors.Join(err, os.Remove(path))
 		}
 	}
 	return err

@@ -154,15 +154,21 @@ func (p *Provider) freeNonce(ctx context.Context, store *cashier.Store, claimed 
 			tx.Save(claimed...)
 		}
 	})
-	return next, cmp.Or(err, foreign)
+	return next, errors.Join(err, foreign)
 }
 
 // start binds claimed payouts to nonces and sends them, as far as the wallet's coins go.
 func (p *Provider) start(ctx context.Context, store *cashier.Store, claimed []*cashier.Item, unmined []*transaction, mined, final uint64) error {
-	nonce, nonceErr := p.freeNonce(ctx, store, claimed, mined)
-	funds, fundsErr := p.read(ctx, "balanceOf(address)", word(p.wallet.address[:]))
+	nonce, err := p.freeNonce(ctx, store, claimed, mined)
+	if err != nil {
+		return err
+	}
+	funds, err := p.read(ctx, "balanceOf(address)", word(p.wallet.address[:]))
+	if err != nil {
+		return err
+	}
 	market, err := p.marketFees(ctx)
-	if err := cmp.Or(nonceErr, fundsErr, err); err != nil {
+	if err != nil {
 		return err
 	}
 	for _, t := range unmined {
@@ -177,7 +183,7 @@ func (p *Provider) start(ctx context.Context, store *cashier.Store, claimed []*c
 			batches = slices.AppendSeq(batches, slices.Chunk(batches[i], 1))
 			continue
 		} else if refused {
-			trouble = cmp.Or(trouble, fmt.Errorf("%s: %w", batches[i][0].ID, err))
+			trouble = errors.Join(trouble, fmt.Errorf("%s: %w", batches[i][0].ID, err))
 			continue
 		}
 		if err == nil {

@@ -1,7 +1,6 @@
 package program
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -22,11 +21,12 @@ func (*Provider) Check(*cashier.Item) error { return nil }
 func (*Provider) InFlight(*cashier.Tx, *cashier.Item) bool { return false }
 
 // Pay implements cashier.Payer.
-func (p *Provider) Pay(ctx context.Context, d *cashier.Desk, payouts []*cashier.Item) (first error) {
+func (p *Provider) Pay(ctx context.Context, d *cashier.Desk, payouts []*cashier.Item) error {
+	var failures []error // one payout's failure doesn't stop the others
 	for _, it := range payouts {
-		first = cmp.Or(first, p.advance(ctx, d, it))
+		failures = append(failures, p.advance(ctx, d, it))
 	}
-	return first
+	return errors.Join(failures...)
 }
 
 // advance asks what the provider knows of a payout, and pays only one that it has never heard of.

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/joulecloud/joule/internal/durations"
 	"github.com/joulecloud/joule/settlement/nomad"
 )
 
@@ -180,7 +181,7 @@ func (s *Size) Why() string {
 	case byJob:
 		warm += "as the job says"
 	case byHostFailures:
-		warm += fmt.Sprintf("a host fails every %s, and another is ready after %s", roughDuration(s.risk.Every), roughDuration(s.risk.Refill))
+		warm += fmt.Sprintf("a host fails every %s, and another is ready after %s", durations.Rough(s.risk.Every), durations.Rough(s.risk.Refill))
 	case bySupplierShare:
 		warm += "so many are one supplier's"
 	case whileIdle:
@@ -196,17 +197,4 @@ func amount(requests float64) string {
 		return "1 request"
 	}
 	return strings.TrimSuffix(fmt.Sprintf("%.1f", requests), ".0") + " requests"
-}
-
-// roughDuration formats a duration in one unit, such as "3 days".
-func roughDuration(d time.Duration) string {
-	switch {
-	case d >= 48*time.Hour:
-		return fmt.Sprintf("%.0f days", d.Hours()/24)
-	case d >= 2*time.Hour:
-		return fmt.Sprintf("%.0f hours", d.Hours())
-	case d >= 2*time.Minute:
-		return fmt.Sprintf("%.0f minutes", d.Minutes())
-	}
-	return fmt.Sprintf("%.0f seconds", d.Seconds())
 }

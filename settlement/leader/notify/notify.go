@@ -3,7 +3,6 @@
 package notify
 
 import (
-	"cmp"
 	"context"
 	"crypto/rand"
 	"log/slog"
@@ -77,7 +76,9 @@ func (t *term) round(ctx context.Context, now time.Time) error {
 			continue
 		}
 		queued, err := t.queue(ctx, &r, now)
-		first = cmp.Or(first, err)
+		if first == nil {
+			first = err
+		}
 		if queued || len(r.Outbox) > 0 {
 			t.startDelivery(ctx, r.ID, now)
 		}
@@ -87,5 +88,8 @@ func (t *term) round(ctx context.Context, now time.Time) error {
 
 func (t *term) submit(ctx context.Context, cmd ledger.Command) error {
 	res, err := t.Node.Submit(ctx, ledger.Envelope{Key: rand.Text(), Command: cmd})
-	return cmp.Or(err, res.Err())
+	if err != nil {
+		return err
+	}
+	return res.Err()
 }

@@ -2,9 +2,9 @@
 package payout
 
 import (
-	"cmp"
 	"context"
 	"crypto/rand"
+	"errors"
 	"log/slog"
 	"time"
 
@@ -42,10 +42,16 @@ func (r Requester) Run(ctx context.Context) {
 // RequestDue makes one pass. The ledger checks each request again, so a repeat does no harm.
 func (r Requester) RequestDue(ctx context.Context) error {
 	var due []ledger.PayoutAddress
-	first := r.Node.ReadHere(func(l *ledger.Ledger) { due = l.DuePayouts() })
+	if err := r.Node.ReadHere(func(l *ledger.Ledger) { due = l.DuePayouts() }); err != nil {
+		return err
+	}
+	var failures []error // one account's failure doesn't stop the others
 	for _, a := range due {
 		res, err := r.Node.Submit(ctx, ledger.Envelope{Key: rand.Text(), Command: &ledger.RequestDuePayout{Account: a.Account}})
-		first = cmp.Or(first, err, res.Err())
+		if err != nil {
+			return err
+		}
+		failures = append(failures, res.Err())
 	}
-	return first
+	return errors.Join(failures...)
 }

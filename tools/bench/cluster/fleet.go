@@ -159,7 +159,7 @@ func (f *Fleet) memory() (m memory, _ error) {
 	for i := range resident {
 		m.live, m.resident = m.live+live[i], m.resident+resident[i]
 	}
-	return m, cmp.Or(err, residentErr)
+	return m, errors.Join(err, residentErr)
 }
 
 func (f *Fleet) profile(name string) error {
@@ -195,16 +195,16 @@ func (f *Fleet) Measure(d time.Duration) (b Beats, err error) {
 	}
 	cpu := func(peers []*peer) float64 {
 		used, cpuErr := proc.TreeCPU(pids(peers)...)
-		err = cmp.Or(err, cpuErr)
+		err = errors.Join(err, cpuErr)
 		return used.Seconds()
 	}
 	_, err = ask[bool](f, f.c.clients, "hurry", nil)
 	<-time.After(3 * time.Second)
-	err = cmp.Or(err, f.profile("beats"))
+	err = errors.Join(err, f.profile("beats"))
 	servers, hosts := cpu(f.c.servers), cpu(f.c.clients)
 	each, measureErr := ask[Beats](f, f.c.clients, "measure", d)
 	servers, hosts = (cpu(f.c.servers)-servers)/d.Seconds(), (cpu(f.c.clients)-hosts)/d.Seconds()
-	err = cmp.Or(err, measureErr, f.profile(""))
+	err = errors.Join(err, measureErr, f.profile(""))
 	full, memoryErr := f.memory()
 	for _, one := range each {
 		b.PerS, b.P50Ms, b.P99Ms = b.PerS+one.PerS, max(b.P50Ms, one.P50Ms), max(b.P99Ms, one.P99Ms)
@@ -212,7 +212,7 @@ func (f *Fleet) Measure(d time.Duration) (b Beats, err error) {
 	sessions := int64(b.Servers * b.Hosts)
 	b.CPUUs, b.HostUs, b.BusyPart = 1e6*servers/b.PerS, 1e6*hosts/b.PerS, (servers+hosts)/float64(runtime.NumCPU())
 	b.Live, b.Resident = (full.live-f.empty.live)/sessions, (full.resident-f.empty.resident)/sessions
-	return b, cmp.Or(err, memoryErr)
+	return b, errors.Join(err, memoryErr)
 }
 
 // Recovery is how a fleet got over a failure.
@@ -228,13 +228,13 @@ const guardTime = 12 * time.Second
 func (f *Fleet) RestartServers() (r Recovery, err error) {
 	began := time.Now()
 	for _, p := range f.c.servers {
-		err = cmp.Or(err, p.cmd.Process.Kill())
+		err = errors.Join(err, p.cmd.Process.Kill())
 	}
 	for _, p := range f.c.servers {
 		_ = p.stop() // it says that it was killed
 	}
 	f.c.servers = nil
-	if err = cmp.Or(err, f.startServers()); err == nil {
+	if err = errors.Join(err, f.startServers()); err == nil {
 		err = f.await(func(c hostCounts) bool { return c.Broken >= f.layout.Hosts() && c.Acknowledged == f.layout.Hosts() })
 	}
 	r.Seconds = time.Since(began).Seconds()
@@ -254,11 +254,11 @@ func (f *Fleet) CutPower() (r Recovery, _ error) {
 	before, beforeErr := f.slots()
 	began := time.Now()
 	_, cutErr := ask[bool](f, f.c.clients, "cut", nil)
-	if err = cmp.Or(err, beforeErr, cutErr); err == nil {
+	if err = errors.Join(err, beforeErr, cutErr); err == nil {
 		err = f.await(func(c hostCounts) bool { return c.Promoted == f.layout.Slots })
 	}
 	r.Seconds = time.Since(began).Seconds()
 	after, afterErr := f.slots()
 	r.WrongMoves = after.Changes - (after.AtStandbys - before.AtStandbys)
-	return r, cmp.Or(err, afterErr, f.profile(""))
+	return r, errors.Join(err, afterErr, f.profile(""))
 }
