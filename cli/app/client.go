@@ -18,12 +18,17 @@ import (
 type Error struct {
 	Exit int
 	Text string
+	Hint string // what the user can do about it; may be empty
 }
 
 func (e *Error) Error() string { return e.Text }
 
 func failure(exit int, format string, args ...any) error {
-	return &Error{exit, fmt.Sprintf(format, args...)}
+	return hinted(exit, "", format, args...)
+}
+
+func hinted(exit int, hint, format string, args ...any) error {
+	return &Error{Exit: exit, Text: fmt.Sprintf(format, args...), Hint: hint}
 }
 
 func exitOf(err error) int {

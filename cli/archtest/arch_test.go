@@ -43,6 +43,14 @@ var helpers = []string{"internal/atomicfile", "internal/durations"}
 
 var apis = []string{"settlement/api/joule/v1", "settlement/api/joule/v1/joulev1connect"}
 
+var cliLibraries = []string{"github.com/urfave/cli/v2", "connectrpc.com/connect", "google.golang.org/protobuf"}
+
+// role returns what every package of commands may import, and more.
+func role(more ...string) []string {
+	common := []string{"cli/internal/frame", "cli/internal/render", "cli/output", "settlement/client", "settlement/money", "settlement/refusal", "settlement/textfile"}
+	return slices.Concat(common, apis, more)
+}
+
 // table has every package. One that is not here fails the test.
 var table = map[string]rule{
 	"settlement/ledger":                      {pure: true},
@@ -141,7 +149,7 @@ var table = map[string]rule{
 	"settlement/tasklog": {ours: apis[:1], theirs: []string{"google.golang.org/protobuf"}},
 	"driver/telemetry":   {ours: []string{apis[0], "driver/machine"}, theirs: []string{"google.golang.org/protobuf"}},
 	"cli/mcpserver":      {theirs: []string{"github.com/modelcontextprotocol/go-sdk"}},
-	"cli/app": {ours: []string{"driver/hostapi", "settlement/nomad", "settlement/refusal", "settlement/secrets"},
+	"cli/app": {ours: []string{apis[0], apis[1], "cli/internal/render", "cli/output", "driver/hostapi", "settlement/nomad", "settlement/refusal", "settlement/secrets"},
 		theirs: []string{"github.com/google/go-containerregistry", "github.com/hashicorp/hcl/v2", "github.com/hashicorp/nomad/api"}},
 
 	"internal/pattern": {},
@@ -223,10 +231,17 @@ var table = map[string]rule{
 	"cli/contexts": {ours: []string{"settlement/textfile"}},
 	"cli/sshkey":   {ours: []string{"settlement/order", "settlement/textfile"}, theirs: []string{"golang.org/x/crypto/ssh"}},
 	"cli/command": {
-		ours:   append([]string{"cli/app", "cli/mcpserver", "settlement/secrets", "settlement/nomad", "cli/contexts", "cli/serversetup", "settlement/cashier", "settlement/cashier/bank", "settlement/cashier/daemon", "driver/join/invitation", "settlement/tlsca", "cli/sshkey", "settlement/csvtext", "settlement/invoice", "settlement/ledger", "settlement/order", "settlement/wire", "cli/output", "driver/hostapi", "settlement/access", "settlement/money", "settlement/client", "settlement/refusal", "settlement/textfile"}, apis...),
-		theirs: []string{"github.com/mattn/go-shellwords", "github.com/hashicorp/hcl/v2", "github.com/urfave/cli/v2", "connectrpc.com/connect", "google.golang.org/protobuf"}},
-	"jobs":      {},
-	"cli/batch": {ours: []string{"cli/output", "settlement/refusal", "driver/batchinit", "driver/dirstream", "settlement/nomad"}, theirs: []string{"github.com/hashicorp/nomad/api"}},
+		ours: []string{apis[0], "cli/contexts", "cli/internal/admin", "cli/internal/apps", "cli/internal/billing", "cli/internal/frame", "cli/internal/hosts", "cli/internal/render",
+			"cli/mcpserver", "cli/output", "settlement/access", "settlement/ledger", "settlement/refusal", "settlement/textfile"},
+		theirs: cliLibraries},
+	"cli/internal/render":  {ours: []string{apis[0], "cli/output", "settlement/money"}, theirs: []string{"google.golang.org/protobuf"}},
+	"cli/internal/frame":   {ours: role("cli/app", "cli/contexts", "cli/sshkey", "driver/hostapi", "driver/join/invitation", "settlement/access", "settlement/csvtext", "settlement/ledger", "settlement/order", "settlement/tlsca", "settlement/wire"), theirs: cliLibraries},
+	"cli/internal/apps":    {ours: role("cli/app", "driver/hostapi", "settlement/nomad", "settlement/secrets"), theirs: append([]string{"github.com/mattn/go-shellwords"}, cliLibraries...)},
+	"cli/internal/billing": {ours: role("settlement/cashier", "settlement/csvtext", "settlement/invoice"), theirs: append([]string{"github.com/hashicorp/hcl/v2"}, cliLibraries...)},
+	"cli/internal/hosts":   {ours: role("cli/internal/billing", "driver/hostapi", "driver/join/invitation", "settlement/ledger"), theirs: cliLibraries},
+	"cli/internal/admin":   {ours: role("cli/serversetup", "cli/sshkey", "settlement/access", "settlement/cashier", "settlement/cashier/bank", "settlement/cashier/daemon", "settlement/ledger", "settlement/order", "settlement/tlsca", "settlement/wire"), theirs: cliLibraries},
+	"jobs":                 {},
+	"cli/batch":            {ours: []string{"cli/output", "settlement/refusal", "driver/batchinit", "driver/dirstream", "settlement/nomad"}, theirs: []string{"github.com/hashicorp/nomad/api"}},
 	"cli/devcluster": {
 		ours:   append([]string{"jobs", "driver/cgroup", "driver/doctor", "driver/hostapi", "driver/oci", "settlement/client", "settlement/loopback"}, apis...),
 		theirs: []string{"github.com/google/go-containerregistry", "github.com/hashicorp/nomad/api", "golang.org/x/sys/unix"}},

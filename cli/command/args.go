@@ -4,8 +4,10 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/joulecloud/joule/settlement/textfile"
 	"github.com/urfave/cli/v2"
+
+	"github.com/joulecloud/joule/cli/internal/frame"
+	"github.com/joulecloud/joule/settlement/textfile"
 )
 
 // arrange puts a command line into the order that urfave/cli reads: global
@@ -60,7 +62,8 @@ func (a *arranger) read(words []string) {
 		case isFlag(word):
 			words = a.flag(given, words)
 		default:
-			if a.word(word); a.raw {
+			a.word(word)
+			if a.raw {
 				a.rest = plainArgs(words)
 				return
 			}
@@ -108,7 +111,8 @@ func (a *arranger) flag(given string, words []string) []string {
 	}
 	into, f := &a.locals, find(a.flags, name)
 	if f == nil {
-		if f = find(a.globalFlags, name); f != nil || len(a.path) == 0 {
+		f = find(a.globalFlags, name)
+		if f != nil || len(a.path) == 0 {
 			into = &a.globals
 		}
 	}
@@ -119,7 +123,7 @@ func (a *arranger) flag(given string, words []string) []string {
 	if _, value, _ := strings.Cut(given, "="); asGiven && joined {
 		word = "--" + name + "=" + value
 	}
-	if _, isCSV := f.(optionalFlag); isCSV && !joined && len(words) > 0 && isExcelDialect(words[0]) {
+	if _, isCSV := f.(frame.OptionalFlag); isCSV && !joined && len(words) > 0 && frame.IsExcelDialect(words[0]) {
 		word, words = word+"="+words[0], words[1:]
 	}
 	*into = append(*into, word)

@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	"github.com/urfave/cli/v2"
+
+	"github.com/joulecloud/joule/cli/internal/frame"
 )
 
 // completeName is the hidden command that the shells' scripts call with the words typed so far.
@@ -38,16 +40,16 @@ complete -c joule -f -a '(__joule_complete)'
 `,
 }
 
-func (b *builder) completion() *cli.Command {
-	return b.command(leaf{
-		name: "completion", usage: "print a script that completes commands and flags in bash, zsh or fish", args: []string{"SHELL"},
-		description: "Load it in your shell's start-up file. Example: source <(joule completion bash)",
-		run: func(in *invocation) error {
-			script, ok := completionScripts[strings.ToLower(in.arg(0))]
+func completionCommand(b *frame.Builder) *cli.Command {
+	return b.Command(frame.Leaf{
+		Name: "completion", Usage: "print a script that completes commands and flags in bash, zsh or fish", Args: []string{"SHELL"},
+		Description: "Load it in your shell's start-up file. Example: source <(joule completion bash)",
+		Run: func(in *frame.Invocation) error {
+			script, ok := completionScripts[strings.ToLower(in.Arg(0))]
 			if !ok {
-				return invalid("", "SHELL: must be bash, zsh or fish (got %q)", short(in.arg(0)))
+				return frame.Invalidf("", "SHELL: must be bash, zsh or fish (got %q)", frame.Short(in.Arg(0)))
 			}
-			return in.value(map[string]string{"script": script}, func(w io.Writer) error {
+			return in.Value(map[string]string{"script": script}, func(w io.Writer) error {
 				_, err := io.WriteString(w, script)
 				return err
 			})

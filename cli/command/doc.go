@@ -1,5 +1,5 @@
-// Package command is the joule command line: one command per noun and verb,
-// for operators, customers, suppliers and the daemons.
+// Package command assembles the joule command line. The commands are in cli/internal: apps,
+// billing, hosts and admin, which share frame and render.
 //
 // Results go to standard output, and nothing else does; errors and hints go to
 // standard error as lines that begin with "joule: error:" and "joule: hint:".

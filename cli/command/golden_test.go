@@ -21,6 +21,7 @@ import (
 
 	"github.com/joulecloud/joule/cli/command"
 	"github.com/joulecloud/joule/cli/command/commandtest"
+	"github.com/joulecloud/joule/cli/internal/render"
 	"github.com/joulecloud/joule/cli/output"
 	"github.com/joulecloud/joule/driver/hostapi"
 	"github.com/joulecloud/joule/settlement/access"
@@ -363,7 +364,7 @@ func split(line string) []string {
 func oneLine(t *testing.T, m proto.Message) string {
 	t.Helper()
 	var buf bytes.Buffer
-	if err := output.JSON(&buf, command.PlainJSON(m)); err != nil {
+	if err := output.JSON(&buf, render.PlainJSON(m)); err != nil {
 		t.Fatal(err)
 	}
 	return strings.Join(strings.Fields(buf.String()), " ")

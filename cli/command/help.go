@@ -65,9 +65,3 @@ func commandsHelp(commands []*cli.Command) string {
 	}
 	return b.String()
 }
-
-// unlisted keeps a command's former spelling working, without showing it.
-func unlisted(name string, c *cli.Command) *cli.Command {
-	c.Name, c.Hidden = name, true
-	return c
-}

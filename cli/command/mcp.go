@@ -8,26 +8,27 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/joulecloud/joule/cli/internal/frame"
 	"github.com/joulecloud/joule/cli/mcpserver"
 )
 
-func (b *builder) mcp() *cli.Command {
-	return b.command(leaf{name: "mcp", usage: "serve a customer's commands to an editor's agent, by the Model Context Protocol", run: serveMCP,
-		description: "It speaks on standard input and output, and has the rights of your tokens.",
-		flags:       []cli.Flag{switchFlag("read-only", "offer only the tools that change nothing"), customerFlag()}})
+func mcpCommand(b *frame.Builder) *cli.Command {
+	return b.Command(frame.Leaf{Name: "mcp", Usage: "serve a customer's commands to an editor's agent, by the Model Context Protocol", Run: serveMCP,
+		Description: "It speaks on standard input and output, and has the rights of your tokens.",
+		Flags:       []cli.Flag{frame.SwitchFlag("read-only", "offer only the tools that change nothing"), frame.CustomerFlag()}})
 }
 
-func serveMCP(in *invocation) error {
+func serveMCP(in *frame.Invocation) error {
 	global := []string{"joule", "--output=text"}
 	for _, flag := range []string{"addr", "ca-file", "token-file", "context", "consistency", "timeout"} {
-		if in.onCommandLine(flag) {
-			global = append(global, "--"+flag+"="+in.c.String(flag))
+		if in.OnCommandLine(flag) {
+			global = append(global, "--"+flag+"="+in.CLI.String(flag))
 		}
 	}
-	return mcpserver.Serve(in.c.Context, in.deps.In, in.deps.Out, mcpserver.Config{Version: in.deps.Version, ReadOnly: in.c.Bool("read-only"), Customer: in.c.String("customer"),
+	return mcpserver.Serve(in.CLI.Context, in.Deps.In, in.Deps.Out, mcpserver.Config{Version: in.Deps.Version, ReadOnly: in.CLI.Bool("read-only"), Customer: in.CLI.String("customer"),
 		Run: func(ctx context.Context, args []string, out io.Writer) bool {
-			deps := in.deps
+			deps := in.Deps
 			deps.In, deps.Out, deps.Err, deps.Ask, deps.AskSecret = strings.NewReader(""), out, out, nil, nil
-			return Main(ctx, deps, slices.Concat(global, args)) == exitOK
+			return Main(ctx, deps, slices.Concat(global, args)) == frame.ExitOK
 		}})
 }

@@ -53,14 +53,3 @@ func (a *arranger) ownFlag(word string) int {
 	}
 	return 1
 }
-
-// verbatim collects a repeated flag's values. urfave/cli's own lists split them at commas and
-// trim their spaces.
-type verbatim []string
-
-func (v *verbatim) Set(text string) error {
-	*v = append(*v, text)
-	return nil
-}
-
-func (v *verbatim) String() string { return strings.Join(*v, " ") }

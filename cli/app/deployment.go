@@ -1,0 +1,172 @@
+package app
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/joulecloud/joule/cli/output"
+	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+	"github.com/joulecloud/joule/settlement/api/joule/v1/joulev1connect"
+	"github.com/joulecloud/joule/settlement/refusal"
+)
+
+// settlement is the settlement API.
+type settlement = joulev1connect.SettlementServiceClient
+
+// Deployment takes one app from its current settings to new ones. Run has the steps.
+type Deployment struct {
+	Name     string
+	Customer *joulev1.CustomerSummary
+	Old      *App // the app as Nomad has it now
+
+	Nomad      *Client
+	Settlement joulev1connect.SettlementServiceClient
+	Timeout    time.Duration     // of each call to a settlement server or a registry
+	Explain    func(error) error // adds hints to the error of a call to a settlement server
+
+	DryRun    bool // stop after showing the plan
+	Overwrite bool // undo what was edited in the job by hand
+
+	Progress io.Writer // gets the plan and the tasks' events
+	Hint     func(format string, args ...any)
+}
+
+// Outcome is the result of a deployment.
+type Outcome struct {
+	App     string   `json:"app"`
+	State   string   `json:"state"` // "planned", "answers", "runs" (not reached from here) or "stopped"
+	URL     string   `json:"url"`
+	Changes []Change `json:"changes"`
+	Summary string   `json:"-"` // a sentence for people
+}
+
+// Run deploys the settings s. If the new version doesn't work, it brings the old one back.
+func (d *Deployment) Run(ctx context.Context, s *Spec) (Outcome, error) {
+	if err := d.addSecrets(ctx, s); err != nil {
+		return Outcome{}, err
+	}
+	plan, err := d.Nomad.Plan(ctx, d.Old, s)
+	if err != nil {
+		return Outcome{}, err
+	}
+	d.showPlan(ctx, plan)
+	if err := d.checkPlan(plan); err != nil {
+		return Outcome{}, err
+	}
+	if d.DryRun {
+		out := d.outcome("planned", plan.Changes)
+		out.Summary = "nothing was changed: this was a dry run"
+		return out, nil
+	}
+
+	began := time.Now()
+	out, err := d.rollOut(ctx, s, plan, began)
+	if _, bad := errors.AsType[BadVersion](err); bad {
+		return Outcome{}, d.rollBack(ctx, s, plan, began, err)
+	}
+	return out, err
+}
+
+// JobFile returns the job that Run would submit, as HCL.
+func (d *Deployment) JobFile(ctx context.Context, s *Spec) ([]byte, error) {
+	if err := d.addSecrets(ctx, s); err != nil {
+		return nil, err
+	}
+	return s.HCL()
+}
+
+// Stop stops the app.
+func (d *Deployment) Stop(ctx context.Context) (Outcome, error) {
+	out := d.outcome("stopped", nil)
+	out.Summary = fmt.Sprintf("%s is stopped: its tasks finish their requests and end. `joule deploy --name %[1]s` starts it again, for as long as Nomad remembers it", d.Name)
+	return out, d.Nomad.Stop(ctx, d.Name, false)
+}
+
+func (d *Deployment) checkPlan(plan *Plan) error {
+	if plan.NoRoom != "" {
+		return hinted(refusal.ExitUnavailable, "ask for less, or allow higher prices or more suppliers",
+			"nothing was changed, since there is no room for %s: %s", d.Name, plan.NoRoom)
+	}
+	if len(plan.Edits) > 0 && !d.Overwrite {
+		return hinted(refusal.ExitConflict, "the same with --yes undoes that",
+			"nothing was changed, since the job of %s was edited by hand: %s", d.Name, strings.Join(plan.Edits, ", "))
+	}
+	return nil
+}
+
+// rollOut submits the job, waits for its tasks, and sends a request to the app's address.
+func (d *Deployment) rollOut(ctx context.Context, s *Spec, plan *Plan, began time.Time) (Outcome, error) {
+	if err := d.Nomad.Apply(ctx, plan, d.say); err != nil {
+		return Outcome{}, err
+	}
+	metrics, err := d.settledMetrics(ctx)
+	if err != nil {
+		return Outcome{}, fmt.Errorf("%s is deployed, but its address can't be looked up: %w", d.Name, err)
+	}
+
+	out := d.outcome("runs", plan.Changes)
+	where := ""
+	if urls := metrics.Job.Urls; len(urls) > 0 {
+		out.URL = urls[len(urls)-1] // after the customer's own names, which DNS may not know yet
+		where = " at " + out.URL
+		out.State, err = d.probe(ctx, out.URL+s.Health)
+		if err != nil {
+			return Outcome{}, err
+		}
+		d.hintDomains(s, out.URL)
+		awake, _ := d.metrics(ctx) // the request may have woken it
+		metrics = cmp.Or(awake, metrics)
+	} else {
+		d.Hint("it has no address, since no gateway is connected: ask the operator")
+	}
+	out.Summary = fmt.Sprintf("%s %s%s after %.0f s: %s", d.Name, out.State, where, time.Since(began).Seconds(), d.describeSize(s, metrics))
+	return out, nil
+}
+
+// probe returns the app's state after one request. Its only error is a BadVersion.
+func (d *Deployment) probe(ctx context.Context, url string) (state string, _ error) {
+	err := Probe(ctx, url)
+	if _, bad := errors.AsType[BadVersion](err); bad {
+		return "", err
+	}
+	if err != nil {
+		d.Hint("its tasks are ready, but this machine doesn't reach them: %v", err)
+		return "runs", nil
+	}
+	return "answers", nil
+}
+
+// rollBack restores the previous version, and returns the error that reports the failed deploy.
+func (d *Deployment) rollBack(ctx context.Context, s *Spec, plan *Plan, began time.Time, cause error) error {
+	result, err := d.Nomad.Undo(ctx, plan, d.say)
+	if err != nil {
+		result = "going back failed too: " + err.Error()
+	}
+	d.showLastOutput(ctx, began)
+	if old := d.Old.Spec; old != nil && old.SecretsVersion != 0 && old.SecretsVersion != s.SecretsVersion {
+		d.Hint("secrets don't go back: if a new value is the cause, set the old one again before a task restarts")
+	}
+	return fmt.Errorf("the new version of %s doesn't work: %w; %s", d.Name, cause, result)
+}
+
+func (d *Deployment) outcome(state string, changes []Change) Outcome {
+	return Outcome{App: d.Name, State: state, Changes: append([]Change{}, changes...)}
+}
+
+func (d *Deployment) say(text string) { _, _ = fmt.Fprintln(d.Progress, "  "+output.Clean(text)) }
+
+// ask makes one call to a settlement server.
+func ask[Req, Resp any](ctx context.Context, d *Deployment, method func(settlement, context.Context, *Req) (*Resp, error), req *Req) (*Resp, error) {
+	ctx, cancel := context.WithTimeout(ctx, d.Timeout)
+	defer cancel()
+	resp, err := method(d.Settlement, ctx, req)
+	if err != nil {
+		return nil, d.Explain(err)
+	}
+	return resp, nil
+}

@@ -1,0 +1,67 @@
+package admin
+
+import (
+	"fmt"
+	"io"
+	"strconv"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/joulecloud/joule/cli/internal/frame"
+	"github.com/joulecloud/joule/cli/output"
+	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+)
+
+func capacityCommand(b *frame.Builder) *cli.Command {
+	return b.Command(frame.Leaf{
+		Name: "capacity", Usage: "show what the hosts have, what is free, and what found no place",
+		Description: "By class and supplier, as Nomad counts it: cores that a job asked for are its own, whether it uses them or not.",
+		Run:         showCapacity,
+	})
+}
+
+func showCapacity(in *frame.Invocation) error {
+	resp, err := frame.Call(in, frame.Client.GetCapacity, &joulev1.GetCapacityRequest{})
+	if err != nil {
+		return err
+	}
+	err = in.Result(resp, 0, func(w io.Writer) error {
+		t := output.NewTable(output.Column{Title: "CLASS"}, output.Column{Title: "SUPPLIER"}, output.Column{Title: "HOSTS", Align: output.Right}, output.Column{Title: "CLOSED", Align: output.Right},
+			output.Column{Title: "OF"}, output.Column{Title: "TOTAL", Align: output.Right}, output.Column{Title: "USED", Align: output.Right},
+			output.Column{Title: "STANDBY", Align: output.Right}, output.Column{Title: "FREE", Align: output.Right})
+		for _, h := range resp.GetHosts() {
+			first := []string{h.GetClass(), h.GetSupplier(), fmt.Sprint(h.GetHosts()), fmt.Sprint(h.GetClosed())}
+			for _, of := range []struct {
+				name string
+				show func(*joulev1.Resources) string
+			}{
+				{"cores", func(r *joulev1.Resources) string {
+					return strconv.FormatFloat(float64(r.GetMilliCores())/1000, 'f', -1, 64)
+				}},
+				{"memory", func(r *joulev1.Resources) string { return fmt.Sprintf("%.1f GiB", float64(r.GetMemoryMib())/1024) }},
+				{"GPUs", func(r *joulev1.Resources) string { return fmt.Sprint(r.GetGpus()) }},
+			} {
+				if of.name == "GPUs" && h.GetTotal().GetGpus() == 0 {
+					continue
+				}
+				t.Row(append(first, of.name, of.show(h.GetTotal()), of.show(h.GetUsed()), of.show(h.GetStandby()), of.show(h.GetFree()))...)
+				first = []string{"", "", "", ""}
+			}
+		}
+		if err := t.Write(w); err != nil || len(resp.GetUnplaced()) == 0 {
+			return err
+		}
+		if _, err := fmt.Fprintln(w); err != nil {
+			return err
+		}
+		t = output.NewTable(output.Column{Title: "WAITS FOR A HOST"}, output.Column{Title: "NAMESPACE"}, output.Column{Title: "TASKS", Align: output.Right}, output.Column{Title: "WHY"})
+		for _, u := range resp.GetUnplaced() {
+			t.Row(u.GetJob()+"."+u.GetGroup(), u.GetNamespace(), fmt.Sprint(u.GetCount()), u.GetWhy())
+		}
+		return t.Write(w)
+	})
+	if err == nil && resp.GetMore() {
+		err = in.Incomplete("more work waits for a host: `nomad eval list -namespace '*' -status blocked` shows all")
+	}
+	return err
+}

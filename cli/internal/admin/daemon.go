@@ -1,0 +1,65 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/joulecloud/joule/cli/internal/frame"
+	"github.com/joulecloud/joule/cli/output"
+)
+
+// daemonCommand makes the command of one that runs by a configuration file. config says which.
+func daemonCommand(b *frame.Builder, run func(ctx context.Context, configPath string, check bool) error, l frame.Leaf, config string) *cli.Command {
+	l.Flags = []cli.Flag{
+		&cli.StringFlag{Name: "config", Usage: config},
+		&cli.BoolFlag{Name: "check", Usage: "only read and validate the configuration", DisableDefaultText: true},
+	}
+	l.Run = func(in *frame.Invocation) error { return runDaemon(in, run) }
+	return b.Command(l)
+}
+
+// runDaemon runs a daemon by its configuration, or with --check only validates it.
+func runDaemon(in *frame.Invocation, run func(ctx context.Context, configPath string, check bool) error) error {
+	config, err := in.Required("config")
+	if err != nil {
+		return err
+	}
+	if !in.CLI.Bool("check") {
+		return run(in.CLI.Context, config, false)
+	}
+	if err := run(in.CLI.Context, config, true); err != nil {
+		if _, said := errors.AsType[*frame.Fault](err); said {
+			return err
+		}
+		return frame.Invalid(err)
+	}
+	return in.Value(configShown{config, true}, func(w io.Writer) error {
+		_, err := fmt.Fprintf(w, "%s is valid\n", output.Clean(config))
+		return err
+	})
+}
+
+// configShown is the JSON of a daemon's --check.
+type configShown struct {
+	Config string `json:"config"`
+	Valid  bool   `json:"valid"`
+}
+
+func gatewayCommand(b *frame.Builder) *cli.Command {
+	return daemonCommand(b, b.Deps.RunGateway, frame.Leaf{Name: "gateway", Usage: "run a gateway, which leads users to services",
+		Description: "Example: joule gateway -config /etc/joule/gateway.hcl"}, "`FILE` that configures it (required)")
+}
+
+func hostdCommand(b *frame.Builder) *cli.Command {
+	return daemonCommand(b, b.Deps.RunHostd, frame.Leaf{Name: "hostd", Usage: "run a host's daemon",
+		Description: "Example: joule hostd -config /etc/joule/hostd.hcl"}, "`FILE` that configures it (required)")
+}
+
+func relayCommand(b *frame.Builder) *cli.Command {
+	return daemonCommand(b, b.Deps.RunRelay, frame.Leaf{Name: "relay", Usage: "carry users' connections from gateways to this host's tasks",
+		Description: "hostd starts it, or systemd. At a SIGHUP it starts itself anew, and ends once its last connection has. Example: joule relay -config /etc/joule/hostd.hcl"}, "`FILE` that configures the host's daemon (required)")
+}

@@ -1,0 +1,193 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/joulecloud/joule/cli/internal/frame"
+	"github.com/joulecloud/joule/cli/output"
+	"github.com/joulecloud/joule/cli/serversetup"
+	"github.com/joulecloud/joule/settlement/access"
+	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+	"github.com/joulecloud/joule/settlement/api/joule/v1/joulev1connect"
+	"github.com/joulecloud/joule/settlement/client"
+)
+
+func serverCommand(b *frame.Builder) *cli.Command {
+	c := daemonCommand(b, b.Deps.RunServer, frame.Leaf{Name: "server", Usage: "run one settlement server",
+		Description: "`joule server init`, `invite` and `join` set servers up. Example: joule server -config server.hcl"}, "`FILE` that configures it (required)")
+	c.Subcommands = []*cli.Command{
+		b.Command(frame.Leaf{
+			Name: "init", Usage: "make this machine the first server of a new cluster", Run: initServer,
+			Description: "It makes the cluster's authority, the server's certificate and configuration, and the first operator's token. " +
+				"Example: joule server init --address 10.0.0.1 --nomad https://nomad.example:4646 --nomad-token-file nomad.token",
+			Flags: append([]cli.Flag{addressFlag(),
+				&cli.StringFlag{Name: "name", Usage: "`NAME` of the server; default: the machine's"},
+				&cli.StringFlag{Name: "operator", Value: "admin", Usage: "`NAME` of the first operator"},
+				&cli.StringFlag{Name: "nomad", Usage: "`URL` of Nomad's API; default: this machine's"},
+				&cli.StringFlag{Name: "nomad-token-file", Usage: "`FILE` with the servers' token for Nomad; it is copied"},
+				&cli.StringFlag{Name: "nomad-ca-file", Usage: "`FILE` with Nomad's authority; it is copied"},
+				&cli.StringFlag{Name: "dir", Value: ".", Usage: "`DIRECTORY` that gets joule-ca.pem and joule-ca-key.pem, unless it has them"},
+			}, machineFlags()...),
+		}),
+		b.Command(frame.Leaf{
+			Name: "invite", Usage: "print a token with which another server joins", Args: []string{"NAME"}, Run: inviteServer,
+			Description: "The token works once, within an hour. Example: joule server invite s2 --address 10.0.0.2",
+			Flags:       []cli.Flag{addressFlag(), caFlag(), caKeyFlag()},
+		}),
+		b.Command(frame.Leaf{
+			Name: "join", Usage: "make this machine the server that was invited", Args: []string{"TOKEN"}, Wraps: true, Run: joinServer,
+			Description: "TOKEN may be @FILE. It fetches its certificate, and the inviting server's configuration with the files that this names.",
+			Flags:       machineFlags(),
+		}),
+	}
+	return c
+}
+
+func addressFlag() cli.Flag {
+	return &cli.StringFlag{Name: "address", Usage: "name or IP `ADDRESS` at which hosts, people and other servers reach it (required)"}
+}
+
+func machineFlags() []cli.Flag {
+	return []cli.Flag{
+		&cli.StringFlag{Name: "config", Value: serversetup.DefaultConfig, Usage: "`FILE` to write; what it sets already is kept"},
+		&cli.StringFlag{Name: "data-dir", Value: serversetup.DefaultDataDir, Usage: "empty `DIRECTORY` for the ledger"},
+		&cli.StringFlag{Name: "bind", Usage: "`IP` to listen on; default: the server's address, or all if that is a name"},
+		&cli.StringFlag{Name: "port", Value: "7433", Usage: "`PORT` of the API and the dashboard"},
+		&cli.StringFlag{Name: "raft-port", Value: "7434", Usage: "`PORT` for the other servers"},
+	}
+}
+
+func serverAt(in *frame.Invocation, name string) (serversetup.Server, error) {
+	address, err := in.Required("address")
+	if ip := net.ParseIP(address); ip.IsUnspecified() || ip == nil && strings.ContainsAny(address, " :/@*") {
+		err = frame.Invalidf("", "--address: want the server's host name or IP address, without a port (got %q)", frame.Short(address))
+	}
+	return serversetup.Server{Name: name, Address: address}, err
+}
+
+func machine(in *frame.Invocation) (*serversetup.Machine, error) {
+	m := &serversetup.Machine{Bind: in.CLI.String("bind"), Check: func(ctx context.Context, path string) error { return in.Deps.RunServer(ctx, path, true) }}
+	var err error
+	m.ConfigPath, err = filepath.Abs(in.CLI.String("config"))
+	if err != nil {
+		return nil, err
+	}
+	m.DataDir, err = filepath.Abs(in.CLI.String("data-dir"))
+	if err != nil {
+		return nil, err
+	}
+	m.Port, err = frame.ParseUint("--port", in.CLI.String("port"), 1, math.MaxUint16)
+	if err != nil {
+		return nil, err
+	}
+	m.RaftPort, err = frame.ParseUint("--raft-port", in.CLI.String("raft-port"), 1, math.MaxUint16)
+	return m, err
+}
+
+func initServer(in *frame.Invocation) error {
+	m, err := machine(in)
+	if err != nil {
+		return err
+	}
+	hostname, _ := os.Hostname() // without one, the certificate asks for a name
+	if m.Server, err = serverAt(in, cmp.Or(in.CLI.String("name"), hostname)); err != nil {
+		return err
+	}
+	secret, token, err := in.Deps.NewToken(in.CLI.String("operator"), access.Operator, "")
+	if err != nil {
+		return frame.Invalidf("", "--operator: %v", err)
+	}
+	err = m.Init(in.CLI.Context, serversetup.Cluster{AuthorityDir: in.CLI.String("dir"), Operator: token, Found: in.Deps.FoundCluster, Settings: map[string]string{
+		"nomad": in.CLI.String("nomad"), "nomad_token_file": in.CLI.String("nomad-token-file"), "nomad_ca_file": in.CLI.String("nomad-ca-file")}})
+	if err != nil {
+		return frame.Invalid(err)
+	}
+	authority := serversetup.AuthorityIn(in.CLI.String("dir"))
+	loggedIn := in.SaveFirstLogin(m.URL(), authority.CertFile, &joulev1.Person{Name: token.Name, Role: token.Role}, secret)
+	return startServer(in, m, map[string]any{"token": secret, "ca_file": authority.CertFile, "ca_key_file": authority.KeyFile}, func(f *output.Fields) {
+		f.Add("authority", "%s, which hosts and people need", authority.CertFile)
+		f.Add("its key", "%s: move it off this machine once the other servers have joined", authority.KeyFile)
+		f.Add("operator", "%s, with the token %s (shown only now)", token.Name, secret)
+		if !loggedIn {
+			f.Add("log in", "joule login %s --ca-file %s", m.URL(), authority.CertFile)
+		}
+		f.Add("next", "joule server invite NAME --address ADDRESS, for two more servers")
+	})
+}
+
+// startServer starts a server that is set up. It prints the result also if that fails, since it
+// may have a token.
+func startServer(in *frame.Invocation, m *serversetup.Machine, result map[string]any, more func(*output.Fields)) error {
+	started, err := m.Start(in.CLI.Context)
+	result["name"], result["url"], result["config"], result["started"] = m.Name, m.URL(), m.ConfigPath, started
+	return errors.Join(err, in.Value(result, func(w io.Writer) error {
+		var f output.Fields
+		f.Add("server", "%s at %s", m.Name, m.URL())
+		f.Add("configuration", "%s", m.ConfigPath)
+		if started {
+			f.Add("started", "by systemd; its log: journalctl -u joule-server")
+		} else {
+			f.Add("start it", "joule server --config %s", m.ConfigPath)
+		}
+		more(&f)
+		return f.Write(w)
+	}))
+}
+
+func inviteServer(in *frame.Invocation) error {
+	server, err := serverAt(in, in.Arg(0))
+	if err != nil {
+		return err
+	}
+	cert, key, err := serversetup.Authority{CertFile: in.CLI.String("ca"), KeyFile: in.CLI.String("ca-key")}.Certify(server)
+	if err != nil {
+		return frame.Invalid(err)
+	}
+	resp, err := operatorCall(in, joulev1connect.OperatorServiceClient.InviteServer, &joulev1.InviteServerRequest{CertPem: cert, KeyPem: key})
+	if err != nil {
+		return err
+	}
+	trusted, err := in.TrustedPEM()
+	if err != nil {
+		return err
+	}
+	token := serversetup.Invitation{Server: server, URL: resp.Url, CA: trusted, Secret: resp.Secret}.Token()
+	in.Hint("within an hour, on %s: joule server join TOKEN", server.Address)
+	return in.Value(map[string]any{"token": token, "expires_unix_ms": resp.ExpiresUnixMs}, func(w io.Writer) error {
+		_, err := fmt.Fprintln(w, token)
+		return err
+	})
+}
+
+func joinServer(in *frame.Invocation) error {
+	m, err := machine(in)
+	if err != nil {
+		return err
+	}
+	invitation, err := frame.PastedToken(in, serversetup.ParseInvitation)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(in.CLI.Context, in.Timeout)
+	defer cancel()
+	err = m.Join(ctx, invitation)
+	if _, away := errors.AsType[*client.UnreachableError](err); away {
+		return frame.Failf(frame.ExitUnavailable, "this machine must reach the inviting server's API", "%v", err)
+	} else if err != nil {
+		return frame.Invalid(err)
+	}
+	return startServer(in, m, map[string]any{}, func(f *output.Fields) {
+		f.Add("next", "it fetches the history, then votes: an operator sees that in `joule operator raft peers`")
+	})
+}

@@ -1,0 +1,209 @@
+package apps
+
+import (
+	"cmp"
+	"maps"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/mattn/go-shellwords"
+	"github.com/urfave/cli/v2"
+
+	"github.com/joulecloud/joule/cli/app"
+	"github.com/joulecloud/joule/cli/internal/frame"
+	"github.com/joulecloud/joule/cli/internal/render"
+	"github.com/joulecloud/joule/driver/hostapi"
+	"github.com/joulecloud/joule/settlement/nomad"
+	"github.com/joulecloud/joule/settlement/secrets"
+	"github.com/joulecloud/joule/settlement/textfile"
+)
+
+func repeatedFlag(name, usage string) cli.Flag {
+	return &cli.GenericFlag{Name: name, Value: &frame.Verbatim{}, Usage: usage}
+}
+
+func repeated(in *frame.Invocation, flag string) []string {
+	if values, ok := in.CLI.Generic(flag).(*frame.Verbatim); ok {
+		return *values
+	}
+	return nil
+}
+
+func countFlags() []cli.Flag {
+	return []cli.Flag{
+		frame.TextFlag("min", "smallest `NUMBER` of tasks, one standby included (default 2); with 0 the app sleeps without users"),
+		frame.TextFlag("max", "largest `NUMBER` of tasks (default 2)"),
+	}
+}
+
+func settingFlags() []cli.Flag {
+	return append(slices.Concat(countFlags(), appResources.flags()),
+		frame.TextFlag("port", "the `PORT` on which it serves HTTP, also given to it as $PORT; at first the one that the image exposes, or 8080"),
+		frame.TextFlag("health", "a `PATH` that answers 200 when it is ready; else it is ready once it listens"),
+		repeatedFlag("command", "`WORDS` in place of the image's CMD, with quotes as in a shell"),
+		repeatedFlag("env", "a variable, `NAME=VALUE`; may be repeated"),
+		repeatedFlag("secret", "a variable with a secret's value: `NAME`, or VARIABLE=NAME; may be repeated"),
+		repeatedFlag("unset", "take away the variable with this `NAME`; may be repeated"),
+		repeatedFlag("domain", "your own domain `NAMES`, with commas"),
+		frame.TextFlag("reach", "private `NAMES` of your other services that it uses, such as db.postgres.internal"),
+		frame.TextFlag("only-suppliers", "run only on the hosts of the suppliers with these `NAMES`"),
+		frame.TextFlag("auth-secret", "the `NAME` of a secret with USER:PASSWORD for a private registry"),
+		frame.TextFlag("log-keep", "`MIB` of its last output that the servers keep, up to 64; at first 4"),
+		frame.TextFlag("start-limit", "the `TIME` that a task may take to pull its image and get ready; at first 5m"),
+		&cli.StringFlag{Name: "network", EnvVars: frame.EnvVars("JOULE_NETWORK"), Usage: "`MODE`: bridge, with which it reaches the internet, or none; at first bridge"})
+}
+
+// readSettings changes s by the flags that are given. An empty value takes a setting away.
+func readSettings(in *frame.Invocation, s *app.Spec) error {
+	if err := readNumbers(in, s); err != nil {
+		return err
+	}
+	if err := readVariables(in, s); err != nil {
+		return err
+	}
+	if err := readCommand(in, s); err != nil {
+		return err
+	}
+	if err := readReadiness(in, s); err != nil {
+		return err
+	}
+	if err := readPlacement(in, s); err != nil {
+		return err
+	}
+	if err := readMoney(in, s); err != nil {
+		return err
+	}
+	return readDomains(in, s)
+}
+
+// given stores a flag's value, if it is set.
+func given(in *frame.Invocation, flag string, into *string) bool {
+	if in.CLI.IsSet(flag) {
+		*into = strings.TrimSpace(in.CLI.String(flag))
+	}
+	return in.CLI.IsSet(flag)
+}
+
+func readNumbers(in *frame.Invocation, s *app.Spec) error {
+	r, err := readResources(in, resources{s.CPU, s.MemoryMiB, s.GPUs, s.GPU}, appResources)
+	if err != nil {
+		return err
+	}
+	s.CPU, s.MemoryMiB, s.GPUs, s.GPU = r.cpu, r.memoryMiB, r.gpus, r.gpu
+	d := app.Default()
+	for _, n := range []numberFlag{
+		{"min", 0, 256, d.Min, &s.Min},
+		{"max", 1, 256, d.Max, &s.Max},
+		{"port", 1, 65535, d.Port, &s.Port},
+		{"log-keep", 0, 64, d.LogKeepMiB, &s.LogKeepMiB},
+	} {
+		if err := readNumber(in, n); err != nil {
+			return err
+		}
+	}
+	switch {
+	case !in.CLI.IsSet("max"):
+		s.Max = max(s.Min, s.Max)
+	case !in.CLI.IsSet("min"):
+		s.Min = min(s.Min, s.Max)
+	case s.Min > s.Max:
+		return frame.Invalidf("", "--min: must not be above --max, %d (got %d)", s.Max, s.Min)
+	}
+	return nil
+}
+
+func readVariables(in *frame.Invocation, s *app.Spec) error {
+	s.Env, s.Secrets = maps.Collect(maps.All(s.Env)), maps.Collect(maps.All(s.Secrets))
+	for _, name := range repeated(in, "unset") {
+		delete(s.Env, textfile.Trim(name))
+		delete(s.Secrets, textfile.Trim(name))
+	}
+	for _, e := range repeated(in, "env") {
+		name, value, ok := strings.Cut(e, "=")
+		name = textfile.Trim(name)
+		if !ok || !secrets.IsVariable(name) || !utf8.ValidString(value) {
+			return frame.Invalidf("", "--env: must be NAME=VALUE in UTF-8, the name of letters, digits and _ (got %q)", frame.Short(e))
+		}
+		s.Env[name] = value
+		delete(s.Secrets, name)
+	}
+	for _, e := range repeated(in, "secret") {
+		variable, name, err := secrets.ParseUse(textfile.Trim(e))
+		if err != nil {
+			return frame.Invalidf(hintSetSecret, "--secret: %v", err)
+		}
+		s.Secrets[variable] = name
+		delete(s.Env, variable)
+	}
+	if given(in, "auth-secret", &s.AuthSecret) && s.AuthSecret != "" && secrets.CheckName(s.AuthSecret) != nil {
+		return frame.Invalidf(hintSetSecret, "--auth-secret: must be a secret's name, not its value")
+	}
+	return nil
+}
+
+func readCommand(in *frame.Invocation, s *app.Spec) (err error) {
+	for _, text := range repeated(in, "command") {
+		parser := shellwords.NewParser()
+		if s.Command, err = parser.Parse(text); err != nil || parser.Position >= 0 || !utf8.ValidString(text) {
+			return frame.Invalidf(`no shell runs it, unless you write --command "sh -c '…'"`, "--command: must be words with matching quotes, and no ; & | < > outside them (got %q)", frame.Short(text))
+		}
+	}
+	return nil
+}
+
+func readReadiness(in *frame.Invocation, s *app.Spec) (err error) {
+	if given(in, "health", &s.Health) && s.Health != "" {
+		if _, err := url.ParseRequestURI(s.Health); err != nil || s.Health[0] != '/' {
+			return frame.Invalidf("", "--health: must be a path such as /healthz (got %q)", frame.Short(s.Health))
+		}
+	}
+	if text := ""; given(in, "start-limit", &text) {
+		if s.StartLimit, err = time.ParseDuration(cmp.Or(text, app.Default().StartLimit.String())); err != nil || s.StartLimit < 5*time.Second || s.StartLimit > 2*time.Hour {
+			return frame.Invalidf("", "--start-limit: must be a time from 5s to 2h (got %q)", frame.Short(text))
+		}
+	}
+	return nil
+}
+
+func readPlacement(in *frame.Invocation, s *app.Spec) error {
+	if text := ""; given(in, "only-suppliers", &text) {
+		s.OnlySuppliers = slices.Sorted(slices.Values(app.List(text)))
+	}
+	given(in, "network", &s.Network)
+	s.Network = cmp.Or(s.Network, app.Default().Network)
+	if s.Network != "bridge" && s.Network != "none" {
+		return frame.Invalidf("", "--network: must be bridge or none (got %q)", frame.Short(s.Network))
+	}
+	return nil
+}
+
+func readMoney(in *frame.Invocation, s *app.Spec) (err error) {
+	if given(in, "budget", &s.Budget) && s.Budget != "" {
+		if s.Budget, err = usdText("--budget", s.Budget); s.Budget == render.USDNumber(0) {
+			err = frame.Invalidf(`--budget "" takes the budget away`, "--budget: must be above 0")
+		}
+	}
+	if text := ""; given(in, "max-price", &text) && err == nil {
+		s.MaxPrice = map[string]string{}
+		err = readPrices(text, s.MaxPrice)
+	}
+	return err
+}
+
+func readDomains(in *frame.Invocation, s *app.Spec) (err error) {
+	if text := ""; given(in, "reach", &text) {
+		s.Reach = app.List(strings.ToLower(text))
+		if faults := (&hostapi.StartRequest{Reach: s.Reach}).CheckReach(); len(faults) > 0 {
+			return frame.Invalidf("", "--%v", faults[0])
+		}
+	}
+	if in.CLI.IsSet("domain") {
+		if s.Domains, err = nomad.ServiceNames(app.List(textfile.Trim(strings.Join(repeated(in, "domain"), ",")))); err != nil {
+			return frame.Invalidf("", "--domain: %v", err)
+		}
+	}
+	return nil
+}

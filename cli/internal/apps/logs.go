@@ -1,0 +1,121 @@
+package apps
+
+import (
+	"io"
+	"math"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/joulecloud/joule/cli/internal/frame"
+	"github.com/joulecloud/joule/cli/internal/render"
+	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+)
+
+func logsCommand(b *frame.Builder) *cli.Command {
+	return b.Command(frame.Leaf{Name: "logs", Usage: "show the output of all tasks of an app, also of those whose host is gone", Args: []string{"APP"}, NotFound: hintApps, Run: showLogs,
+		Description: "| marks standard output, ! standard error, and * a task's start and end. JSON has one object on each line.",
+		Flags: []cli.Flag{frame.SwitchFlag("follow", "wait for new lines until Ctrl-C", "f"),
+			&cli.StringFlag{Name: "tail", Aliases: []string{"n"}, Usage: "begin this `NUMBER` of lines before the end, or all; default 100, with --since all"},
+			frame.TextFlag("since", "only lines of the last `TIME`, such as 30m or 2d"), frame.TextFlag("task", "only the task with this `LEASE`"), frame.CustomerFlag()}})
+}
+
+// sinceMs reads --since, which may be in days too: logs are kept for 30.
+func sinceMs(in *frame.Invocation) (uint64, error) {
+	if number, inDays := strings.CutSuffix(in.CLI.String("since"), "d"); inDays {
+		if days, err := strconv.ParseUint(number, 10, 16); err == nil && days > 0 {
+			return days * 24 * uint64(time.Hour/time.Millisecond), nil
+		}
+	}
+	return in.DurationFlag("since", time.Second)
+}
+
+// onlyNewLines reports whether the command is to print nothing of what is there already.
+func onlyNewLines(in *frame.Invocation) bool {
+	return in.CLI.String("tail") == "0" && in.CLI.Bool("follow")
+}
+
+func logRequest(in *frame.Invocation) (*joulev1.ReadLogRequest, error) {
+	req := &joulev1.ReadLogRequest{Job: in.Arg(0), Tail: 100}
+	ms, err := sinceMs(in)
+	if err != nil {
+		return nil, err
+	}
+	if ms > 0 {
+		req.SinceUnixMs, req.Tail = time.Now().UnixMilli()-int64(ms), 0
+	}
+	if tail := in.CLI.String("tail"); tail == "all" {
+		req.Tail = 0
+	} else if onlyNewLines(in) {
+		req.Tail = 1 // the API has no cursor without a line
+	} else if tail != "" {
+		n, err := frame.ParseUint("--tail", tail, 1, frame.Uint32Max)
+		if err != nil {
+			return nil, err
+		}
+		req.Tail = uint32(n)
+	}
+	if task := in.CLI.String("task"); task != "" {
+		req.LeaseId, err = frame.ParseUint("--task", strings.TrimLeft(task, "Ll"), 1, math.MaxInt64)
+	}
+	if err != nil {
+		return nil, err
+	}
+	c, err := customer(in)
+	req.Customer = c.GetName()
+	return req, err
+}
+
+func showLogs(in *frame.Invocation) error {
+	req, err := logRequest(in)
+	if err != nil {
+		return err
+	}
+	for away, follow := false, in.CLI.Bool("follow"); ; {
+		resp, err := frame.Call(in, frame.Client.ReadLog, req)
+		switch {
+		case follow && in.CLI.Err() != nil:
+			return nil
+		case follow && frame.ExitCode(err) == frame.ExitUnavailable:
+			if !away {
+				in.Hint("waiting for a server: %v", err)
+			}
+		case err != nil:
+			return err
+		default:
+			if err := printLog(in, req, resp); err != nil || !follow && !resp.More {
+				return err
+			}
+			req.Cursor = resp.Cursor
+		}
+		away = err != nil
+		if !resp.GetMore() {
+			sleep(in, 300*time.Millisecond)
+		}
+	}
+}
+
+func printLog(in *frame.Invocation, req *joulev1.ReadLogRequest, resp *joulev1.ReadLogResponse) error {
+	if req.Cursor == "" && len(resp.Lines) == 0 {
+		if _, err := frame.Call(in, frame.Client.GetJob, &joulev1.GetJobRequest{Customer: req.Customer, Job: req.Job}); err != nil {
+			return err
+		}
+		in.Hint("there are no such lines. The servers keep the output of apps, and of other jobs that have log_keep in their config")
+	}
+	if req.Cursor == "" && onlyNewLines(in) {
+		return nil
+	}
+	return in.Print(func(w io.Writer) error { return render.WriteLogLines(w, resp.Lines, in.JSON) })
+}
+
+// sleep waits, and reports false if the command was interrupted.
+func sleep(in *frame.Invocation, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+		return true
+	case <-in.CLI.Done():
+		return false
+	}
+}

@@ -1,0 +1,118 @@
+package apps
+
+import (
+	"cmp"
+	"fmt"
+	"regexp"
+	"strconv"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/joulecloud/joule/cli/app"
+	"github.com/joulecloud/joule/cli/internal/frame"
+)
+
+// resources is what one task of `run` or `deploy` asks for.
+type resources struct {
+	cpu, memoryMiB int
+	gpus           int
+	gpu            string // a model, or app.AnyGPU; "": none
+}
+
+// resourceRules are a command's default and smallest values.
+type resourceRules struct{ usual, least resources }
+
+var (
+	runResources = resourceRules{usual: resources{cpu: 100, memoryMiB: 300}, least: resources{cpu: 1, memoryMiB: 10}}
+	appResources = resourceRules{usual: resources{cpu: app.Default().CPU, memoryMiB: app.Default().MemoryMiB}, least: resources{cpu: 20, memoryMiB: 16}}
+)
+
+const (
+	sizeMax = 1 << 30 // MHz or MiB
+	gpusMax = 1024
+)
+
+func (r resourceRules) sizeFlags() []cli.Flag {
+	return []cli.Flag{
+		frame.TextFlag("cpu", fmt.Sprintf("reserved CPU per task, in `MHZ` (default %d)", r.usual.cpu)),
+		frame.TextFlag("memory", fmt.Sprintf("memory limit per task, in `MIB` or such as 2GiB (default %d)", r.usual.memoryMiB)),
+	}
+}
+
+func (r resourceRules) flags() []cli.Flag {
+	return append(r.sizeFlags(),
+		frame.TextFlag("gpu", "GPU `MODEL`, such as H100, or any"),
+		frame.TextFlag("gpus", "`NUMBER` of GPUs per task (default 1 with --gpu)"),
+		frame.TextFlag("max-price", "highest `PRICES` to accept, in USD per hour: base=0.36,cpu=0.04,gpu=2.5,memory=0.01; hosts that charge for anything else, such as traffic (per GiB), are used only if it is named"),
+		frame.TextFlag("budget", "stop when it has cost this `AMOUNT` in USD; an app's versions count together"))
+}
+
+var modelPattern = regexp.MustCompile(`^(\w([\w .-]{0,60}\w)?)?$`)
+
+// readResources returns r as the given flags change it. An empty value restores the default.
+func readResources(in *frame.Invocation, r resources, rules resourceRules) (resources, error) {
+	for _, n := range []numberFlag{
+		{"cpu", rules.least.cpu, sizeMax, rules.usual.cpu, &r.cpu},
+		{"memory", rules.least.memoryMiB, sizeMax, rules.usual.memoryMiB, &r.memoryMiB},
+		{"gpus", 0, gpusMax, 0, &r.gpus},
+	} {
+		if err := readNumber(in, n); err != nil {
+			return r, err
+		}
+	}
+	modelGiven := in.CLI.IsSet("gpu")
+	if modelGiven {
+		r.gpu = strings.TrimSpace(in.CLI.String("gpu"))
+	}
+	switch {
+	case modelGiven && !modelPattern.MatchString(r.gpu):
+		return r, frame.Invalidf("", `--gpu: must be a model such as "RTX 4090", or any (got %q)`, frame.Short(r.gpu))
+	case modelGiven && r.gpu == "", !modelGiven && r.gpus == 0:
+		r.gpu, r.gpus = "", 0
+	default:
+		r.gpu, r.gpus = cmp.Or(r.gpu, app.AnyGPU), max(r.gpus, 1)
+	}
+	return r, nil
+}
+
+// numberFlag is a flag with a whole number.
+type numberFlag struct {
+	name               string
+	least, most, usual int
+	into               *int
+}
+
+// readNumber stores a flag's value, if it is given. An empty value is the default.
+func readNumber(in *frame.Invocation, n numberFlag) error {
+	if !in.CLI.IsSet(n.name) {
+		return nil
+	}
+	text, field := cmp.Or(strings.TrimSpace(in.CLI.String(n.name)), strconv.Itoa(n.usual)), "--"+n.name
+	switch n.name {
+	case "memory", "log-keep", "log-buffer":
+		text, field = inMiB(text), field+" (MiB)"
+	case "cpu":
+		field += " (MHz; a core has about 2500)"
+	}
+	value, err := frame.ParseUint(field, text, uint64(n.least), uint64(n.most))
+	if err == nil {
+		*n.into = int(value)
+	}
+	return err
+}
+
+var mibPattern = regexp.MustCompile(`(?i)^(\d{1,9}) ?([mg])i?b?$`)
+
+// inMiB turns "2GiB" and "512m" into a plain number, and leaves other text alone.
+func inMiB(text string) string {
+	m := mibPattern.FindStringSubmatch(text)
+	if m == nil {
+		return text
+	}
+	n, _ := strconv.Atoi(m[1])
+	if strings.EqualFold(m[2], "g") {
+		n <<= 10
+	}
+	return strconv.Itoa(n)
+}

@@ -1,0 +1,264 @@
+package apps
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/joulecloud/joule/cli/app"
+	"github.com/joulecloud/joule/cli/internal/frame"
+	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+	"github.com/joulecloud/joule/settlement/dimension"
+	"github.com/joulecloud/joule/settlement/money"
+	"github.com/joulecloud/joule/settlement/textfile"
+)
+
+func runCommand(b *frame.Builder) *cli.Command {
+	return b.Command(frame.Leaf{
+		Name: "run", Usage: "run a command of an image on the cheapest host that has room", Args: []string{"IMAGE", "[COMMAND…]"},
+		Description: "It is a batch job of Nomad's, which NOMAD_ADDR, NOMAD_TOKEN and NOMAD_NAMESPACE name as for nomad itself. While no host fits, it waits and says what is missing. " +
+			"From COMMAND on, flags are the command's. Ctrl-C, a closed pipe and a closed terminal stop it. The exit code is the command's, or 123 if output or files are incomplete, " +
+			"124 at a time limit, 125 if something else stopped it. Example: joule run --memory 2GiB --gpu any python:3.13 -- python -c 'print(1)'",
+		Flags: append(runResources.flags(),
+			frame.CustomerFlag(),
+			&cli.StringFlag{Name: "name", Usage: "of the job: a `NAME`; made up if unset"},
+			&cli.StringFlag{Name: "namespace", Usage: "the customer's `NAMESPACE` in Nomad; default: NOMAD_NAMESPACE, or that of your token's customer"},
+			&cli.StringFlag{Name: "gpu-model", Usage: "instead of --gpu, a regular `PATTERN` that the model matches, such as 'A100|H100'"},
+			&cli.GenericFlag{Name: "env", Value: &frame.Verbatim{}, Usage: "an environment variable, `NAME=VALUE`; may be repeated"},
+			&cli.StringFlag{Name: "label", Usage: "a `LABEL` for several runs: joule bill --job LABEL bills them together"},
+			&cli.StringFlag{Name: "network", Usage: "`MODE`: bridge (the internet), host or none; if unset, the host's where its supplier shares it, else none"},
+			&cli.BoolFlag{Name: "stdin", Aliases: []string{"i"}, Usage: "pass standard input to the command"},
+			&cli.StringFlag{Name: "in", Usage: "a `DIR` that is copied to /in before the command begins"},
+			&cli.StringFlag{Name: "out", Usage: "a `DIR` to which /out is copied when the command has ended"},
+			&cli.StringFlag{Name: "checkpoint", Usage: "a `DIR` that keeps a copy of /checkpoint, from which the command goes on after a lost host"},
+			&cli.StringFlag{Name: "checkpoint-every", Value: "30s", Usage: "the `TIME` between copies of /checkpoint"},
+			&cli.StringFlag{Name: "time-limit", Usage: "the `TIME` after which the command is stopped, such as 2h"},
+			&cli.StringFlag{Name: "max-wait", Usage: "the longest `TIME` to wait for the command to begin"},
+			&cli.StringFlag{Name: "log-buffer", Usage: "`MIB` of output that the host keeps until it is fetched (default 280)"},
+			&cli.BoolFlag{Name: "detach", Usage: "return once it is submitted"},
+		),
+		Run: runJob,
+	})
+}
+
+// submitted is the JSON output for a detached job.
+type submitted struct {
+	Job string `json:"job"`
+}
+
+func runJob(in *frame.Invocation) error {
+	if in.JSON && !in.CLI.Bool("detach") {
+		return frame.Invalidf("", "--output json: needs --detach, else the output is the command's")
+	}
+	o := frame.JobOptions{JobSpec: frame.JobSpec{Image: in.Arg(0), Command: in.Args[1:], Name: in.CLI.String("name"), Namespace: in.CLI.String("namespace"),
+		Env: map[string]string{}, MaxPrice: map[string]string{}}, Detach: in.CLI.Bool("detach")}
+	if err := readJobResources(in, &o); err != nil {
+		return err
+	}
+	if err := readJobText(in, &o); err != nil {
+		return err
+	}
+	if err := readJobTimes(in, &o); err != nil {
+		return err
+	}
+	if err := readJobTransfers(in, &o); err != nil {
+		return err
+	}
+	var err error
+	o.Budget = in.CLI.String("budget")
+	if o.Budget != "" {
+		if o.Budget, err = usdText("--budget", o.Budget); err != nil {
+			return err
+		}
+	}
+	if err := readPrices(in.CLI.String("max-price"), o.MaxPrice); err != nil {
+		return err
+	}
+	o.Cheapest, err = hostsByCost(in, &o)
+	if err != nil {
+		in.Hint("the hosts' prices aren't known, Nomad chooses by room alone: %v", err)
+	}
+	if err := findNamespace(in, &o, err == nil); err != nil {
+		return err
+	}
+	name, exit, err := in.Deps.RunJob(in.CLI.Context, o)
+	switch {
+	case err != nil:
+		return err
+	case o.Detach:
+		return in.Value(submitted{name}, func(w io.Writer) error {
+			_, err := fmt.Fprintln(w, name)
+			return err
+		})
+	case exit != 0:
+		return &frame.CommandEnded{Exit: exit}
+	}
+	return nil
+}
+
+func readJobResources(in *frame.Invocation, o *frame.JobOptions) error {
+	r, err := readResources(in, runResources.usual, runResources)
+	if err != nil {
+		return err
+	}
+	o.CPU, o.MemoryMiB, o.GPUs, o.GPUModel = r.cpu, r.memoryMiB, r.gpus, app.GPUPattern(r.gpu)
+	switch pattern := in.CLI.String("gpu-model"); {
+	case pattern == "":
+	case in.CLI.IsSet("gpu"):
+		return frame.Invalidf("", "--gpu, --gpu-model: give at most one")
+	case o.GPUs == 0:
+		return frame.Invalidf("", "--gpu-model: needs --gpus")
+	case modelPattern.MatchString(pattern) && !strings.Contains(pattern, "."):
+		o.GPUModel = app.GPUPattern(pattern)
+	default:
+		o.GPUModel = pattern
+	}
+	const usualLogBufferMiB = 280
+	o.LogBufferMiB = usualLogBufferMiB
+	return readNumber(in, numberFlag{"log-buffer", 10, sizeMax, usualLogBufferMiB, &o.LogBufferMiB})
+}
+
+// findNamespace takes the job's namespace from --customer, or from a customer's token if nothing
+// else names one. serverAnswers is false if the settlement server has failed already.
+func findNamespace(in *frame.Invocation, o *frame.JobOptions, serverAnswers bool) error {
+	named := in.CLI.IsSet("customer")
+	if named && o.Namespace != "" {
+		return frame.Invalidf("", "--customer, --namespace: give at most one")
+	}
+	if !named && (o.Namespace != "" || os.Getenv("NOMAD_NAMESPACE") != "" || !serverAnswers) {
+		return nil
+	}
+	customer, err := customer(in)
+	if err != nil && named {
+		return err
+	}
+	o.Namespace = customer.GetNamespace()
+	return nil
+}
+
+var labelPattern = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$`)
+
+// readJobText reads the variables, the label and the network. It refuses bytes that aren't
+// UTF-8, which Nomad's JSON would replace.
+func readJobText(in *frame.Invocation, o *frame.JobOptions) error {
+	for _, word := range o.Command {
+		if !utf8.ValidString(word) {
+			return frame.Invalidf("", "COMMAND: must be UTF-8 (got %q)", frame.Short(word))
+		}
+	}
+	for _, e := range *in.CLI.Generic("env").(*frame.Verbatim) {
+		name, value, ok := strings.Cut(e, "=")
+		name = strings.TrimSpace(textfile.Trim(name))
+		if !ok || name == "" {
+			return frame.Invalidf("", "--env: want NAME=VALUE, got %q", frame.Short(e))
+		}
+		if !utf8.ValidString(e) {
+			return frame.Invalidf("", "--env: must be UTF-8 (got %q)", frame.Short(e))
+		}
+		o.Env[name] = value
+	}
+	o.Label = in.CLI.String("label")
+	if in.CLI.IsSet("label") && !labelPattern.MatchString(o.Label) {
+		return frame.Invalidf("", "--label: must be 1 to 64 letters, digits, dots, dashes and underscores, a letter or digit first (got %q)", frame.Short(o.Label))
+	}
+	o.Network = in.CLI.String("network")
+	if in.CLI.IsSet("network") && !slices.Contains([]string{"bridge", "host", "none"}, o.Network) {
+		return frame.Invalidf("", "--network: must be bridge, host or none (got %q)", frame.Short(o.Network))
+	}
+	return nil
+}
+
+func readJobTimes(in *frame.Invocation, o *frame.JobOptions) error {
+	const most = 365 * 24 * time.Hour
+	read := func(flag string, into *time.Duration) (err error) {
+		text := in.CLI.String(flag)
+		if text == "" && !in.CLI.IsSet(flag) {
+			return nil
+		}
+		if *into, err = time.ParseDuration(text); err != nil || *into < time.Second || *into > most {
+			return frame.Invalidf("", "--%s: must be a time from 1s to 8760h, such as 30m (got %q)", flag, frame.Short(text))
+		}
+		return nil
+	}
+	return cmp.Or(read("time-limit", &o.TimeLimit), read("max-wait", &o.MaxWait), read("checkpoint-every", &o.CheckpointEvery))
+}
+
+// readJobTransfers reads the flags that need `joule run` to stay attached.
+func readJobTransfers(in *frame.Invocation, o *frame.JobOptions) error {
+	// The init and its requests count as the task's memory.
+	const leastMemoryMiB = 32
+	o.Stdin, o.In, o.Out, o.Checkpoint = in.CLI.Bool("stdin"), in.CLI.String("in"), in.CLI.String("out"), in.CLI.String("checkpoint")
+	for _, flag := range []string{"stdin", "in", "out", "checkpoint", "max-wait"} {
+		switch {
+		case !in.CLI.IsSet(flag), flag == "stdin" && !o.Stdin:
+		case in.CLI.String(flag) == "":
+			return frame.Invalidf("", "--%s: must not be empty", flag)
+		case o.Detach:
+			return frame.Invalidf("", "--%s: can't go with --detach, since joule run must stay for it", flag)
+		case flag != "max-wait" && o.MemoryMiB < leastMemoryMiB:
+			return frame.Invalidf("", "--memory: must be at least %d with --%s (got %d)", leastMemoryMiB, flag, o.MemoryMiB)
+		}
+	}
+	if in.CLI.IsSet("checkpoint-every") && o.Checkpoint == "" {
+		return frame.Invalidf("", "--checkpoint-every: needs --checkpoint")
+	}
+	return nil
+}
+
+// usdText validates an amount of USD and returns it in the format of a job file.
+func usdText(flag, text string) (string, error) {
+	n, err := money.Parse(money.USD, flag, text)
+	if err != nil {
+		return "", frame.Invalidf("", "%v", err)
+	}
+	return money.Number(money.USD, n), nil
+}
+
+func readPrices(text string, into map[string]string) error {
+	for _, part := range strings.FieldsFunc(text, func(r rune) bool { return r == ',' || r == ' ' }) {
+		of, amount, ok := strings.Cut(part, "=")
+		if names := dimension.Names(); !ok || !slices.Contains(names, of) {
+			last := len(names) - 1
+			return frame.Invalidf("", "--max-price: want %s= or %s= with an amount, got %q", strings.Join(names[:last], "=, "), names[last], frame.Short(part))
+		}
+		var err error
+		if into[of], err = usdText("--max-price", amount); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// hostsByCost lists the hosts that accept work, sorted by the job's hourly cost there at
+// full use.
+func hostsByCost(in *frame.Invocation, o *frame.JobOptions) ([]string, error) {
+	resp, err := frame.Call(in, frame.Client.ListHosts, &joulev1.ListHostsRequest{})
+	if err != nil {
+		return nil, err
+	}
+	hosts := slices.DeleteFunc(resp.GetHosts(), func(h *joulev1.Host) bool { return h.GetOffer() == nil || h.GetRetired() || h.GetRefused() != "" })
+	cost := func(h *joulev1.Host) (sum int64) {
+		const mhzOfCore = 2000
+		prices := h.GetOffer().Vector()
+		for i, granted := range dimension.Granted(int64(o.CPU)*1000/mhzOfCore, int64(o.MemoryMiB), int64(o.GPUs)) {
+			sum += prices[i] * granted / dimension.Table[i].Grain
+		}
+		return sum
+	}
+	slices.SortFunc(hosts, func(a, b *joulev1.Host) int {
+		return cmp.Or(cmp.Compare(cost(a), cost(b)), strings.Compare(a.GetName(), b.GetName()))
+	})
+	names := make([]string, len(hosts))
+	for i, h := range hosts {
+		names[i] = h.GetName()
+	}
+	return names, nil
+}

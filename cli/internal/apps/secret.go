@@ -1,0 +1,106 @@
+package apps
+
+import (
+	"cmp"
+	"io"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/joulecloud/joule/cli/app"
+	"github.com/joulecloud/joule/cli/internal/frame"
+	"github.com/joulecloud/joule/cli/internal/render"
+	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+	"github.com/joulecloud/joule/settlement/secrets"
+	"github.com/joulecloud/joule/settlement/textfile"
+)
+
+const hintSetSecret = "`joule secret set NAME` asks for a value; `joule secret list` has the names"
+
+func secretCommand(b *frame.Builder) *cli.Command {
+	return frame.Group("secret", "passwords and keys for tasks, kept out of their jobs",
+		b.Command(frame.Leaf{Name: "set", Usage: "store a secret from standard input, or ask for it", Args: []string{"NAME"}, Run: setSecret,
+			Description: "The owner of a host can read the secrets of the tasks that run there. Example: joule secret set API_KEY --only-suppliers west-dc < key.txt",
+			Flags:       []cli.Flag{frame.TextFlag("only-suppliers", `give it only to the hosts of the suppliers with these `+"`NAMES`"+`; "" lifts that`), frame.CustomerFlag()}}),
+		b.Command(frame.Leaf{Name: "list", Usage: "list secrets, without their values", Flags: []cli.Flag{frame.CustomerFlag()}, Run: listSecrets}),
+		b.Command(frame.Leaf{Name: "remove", Usage: "delete a secret; tasks that need it can't start any more", Args: []string{"NAME"},
+			Flags: []cli.Flag{frame.YesFlag("really delete it"), frame.CustomerFlag()}, Run: removeSecret}))
+}
+
+// secretValue reads text as people save it, without its last line break. It is never an argument,
+// which a shell's history would keep.
+func secretValue(in *frame.Invocation) (string, error) {
+	if in.Deps.AskSecret != nil {
+		return in.Deps.AskSecret(in.CLI.Context, "value of "+in.Arg(0)+": ")
+	}
+	const most = 4 * secrets.ValueBytesMax // in UTF-16 it is larger
+	b, err := io.ReadAll(io.LimitReader(in.Deps.In, most))
+	if err == nil && len(b) < most {
+		b, err = textfile.Decode(b)
+	}
+	value := strings.TrimSuffix(string(b), "\n")
+	if err != nil {
+		return "", frame.Invalidf("encode other data, as with base64", "the value must be text in UTF-8 or UTF-16")
+	} else if len(value) > secrets.ValueBytesMax {
+		return "", frame.Invalidf("", "the value may have %d KiB", secrets.ValueBytesMax>>10)
+	}
+	return value, nil
+}
+
+func setSecret(in *frame.Invocation) error {
+	if err := secrets.CheckName(in.Arg(0)); err != nil {
+		return frame.Invalidf("the value comes from standard input", "NAME: %v", err)
+	}
+	c, err := customer(in)
+	if err != nil {
+		return err
+	}
+	req := &joulev1.SetSecretRequest{Customer: c.Name, Name: in.Arg(0), OnlySuppliers: app.List(in.CLI.String("only-suppliers"))}
+	req.AnySupplier = in.CLI.IsSet("only-suppliers") && len(req.OnlySuppliers) == 0
+	if req.Value, err = secretValue(in); err != nil {
+		return err
+	}
+	s, err := frame.Call(in, frame.Client.SetSecret, req)
+	if err != nil {
+		return err
+	}
+	in.Hint("running tasks keep what they have, until `joule deploy --name APP --secret %s`", s.Name)
+	return in.Done(s, 0, "%s is stored. Whoever owns a host can read the secrets of the tasks on it: %s", s.Name,
+		cmp.Or(strings.Join(s.OnlySuppliers, ", "), "any supplier, unless --only-suppliers names some"))
+}
+
+func listSecrets(in *frame.Invocation) error {
+	c, err := customer(in)
+	if err != nil {
+		return err
+	}
+	resp, err := frame.Call(in, frame.Client.ListSecrets, &joulev1.ListSecretsRequest{Customer: c.Name})
+	if err != nil {
+		return err
+	}
+	if len(resp.Secrets) == 0 {
+		in.Hint("there is none: `joule secret set NAME` stores one")
+	}
+	return in.Result(resp, 0, func(w io.Writer) error {
+		t := render.ReportTable([]string{"secret", "suppliers", "changed"})
+		for _, s := range resp.Secrets {
+			t.Row(s.Name, cmp.Or(s.Fault, strings.Join(s.OnlySuppliers, ", "), "any"), render.Moment(s.ChangedUnixMs))
+		}
+		return t.Write(w)
+	})
+}
+
+func removeSecret(in *frame.Invocation) error {
+	if err := in.Confirmed("deleting a secret"); err != nil {
+		return err
+	}
+	c, err := customer(in)
+	if err != nil {
+		return err
+	}
+	s, err := frame.Call(in, frame.Client.RemoveSecret, &joulev1.RemoveSecretRequest{Customer: c.Name, Name: in.Arg(0)})
+	if err != nil {
+		return err
+	}
+	return in.Done(s, 0, "%s is deleted", s.Name)
+}

@@ -1,0 +1,119 @@
+package billing
+
+import (
+	"github.com/urfave/cli/v2"
+
+	"github.com/joulecloud/joule/cli/internal/frame"
+	"github.com/joulecloud/joule/cli/internal/render"
+	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+	"github.com/joulecloud/joule/settlement/money"
+)
+
+func payoutAddressCommand(b *frame.Builder) *cli.Command {
+	return frame.Group("address", "where payouts go",
+		b.Command(frame.Leaf{
+			Name: "set", Usage: "remember where payouts go, and from which balance they are automatic", Args: []string{"ADDRESS"}, Changing: true,
+			Description: "IBANs and 0x addresses are checked. Example: joule withdraw address set 'DE89 3704 0044 0532 0130 00' --auto-from 1000",
+			Flags:       append(ownerFlags(), &cli.StringFlag{Name: "auto-from", Usage: "request a supplier's whole balance once it is this many `JOULE`; default: never"}),
+			NotFound:    frame.HintAccounts, Run: setPayoutAddress,
+		}),
+		b.Command(frame.Leaf{Name: "remove", Usage: "forget the address, and end automatic payouts", Changing: true, Flags: ownerFlags(), NotFound: frame.HintAccounts, Run: setPayoutAddress}),
+		b.Command(frame.Leaf{Name: "show", Usage: "show the remembered address", Flags: ownerFlags(), NotFound: frame.HintAccounts, Run: showPayoutAddress}))
+}
+
+// whoseFlags let an operator act for a party.
+func whoseFlags() []cli.Flag {
+	return []cli.Flag{
+		&cli.StringFlag{Name: "customer", Usage: "for the customer with this `NAME`; default: the token's own"},
+		&cli.StringFlag{Name: "supplier", Usage: "for the supplier with this `NAME`; default: the token's own"},
+	}
+}
+
+func whose(in *frame.Invocation) (customer, supplier string, _ error) {
+	customer, err := filter(in, "customer")
+	if err != nil {
+		return "", "", err
+	}
+	supplier, err = filter(in, "supplier")
+	if customer != "" && supplier != "" {
+		err = frame.Invalidf("", "--customer, --supplier: give at most one (got %q and %q)", frame.Short(customer), frame.Short(supplier))
+	}
+	return customer, supplier, err
+}
+
+func ownerFlags() []cli.Flag {
+	return append(whoseFlags(), &cli.StringFlag{Name: "currency", Usage: "`CURRENCY` of the payouts; default: joule for a supplier, usd for a customer"})
+}
+
+// owner reads ownerFlags.
+func owner(in *frame.Invocation) (*joulev1.GetPayoutAddressRequest, error) {
+	customer, supplier, err := whose(in)
+	if err != nil {
+		return nil, err
+	}
+	name, isSupplier := customer+supplier, supplier != ""
+	if name == "" {
+		me, err := frame.Call(in, frame.Client.WhoAmI, &joulev1.WhoAmIRequest{})
+		if err != nil {
+			return nil, err
+		}
+		name, isSupplier = me.GetPerson().GetSubject(), me.GetPerson().GetRole() == "supplier"
+		if name == "" {
+			return nil, frame.Invalidf("", "withdraw address: needs --customer or --supplier, since this token is neither's")
+		}
+	}
+	of := &joulev1.GetPayoutAddressRequest{Party: joulev1.Party_PARTY_CUSTOMER, Name: name, Currency: render.USD}
+	if isSupplier {
+		of.Party, of.Currency = joulev1.Party_PARTY_SUPPLIER, render.Joule
+	}
+	if in.CLI.IsSet("currency") {
+		of.Currency, _, err = in.CurrencyFlag("currency")
+	}
+	return of, err
+}
+
+// setPayoutAddress forgets the address if the command has no argument.
+func setPayoutAddress(in *frame.Invocation) error {
+	of, err := owner(in)
+	if err != nil {
+		return err
+	}
+	req := &joulev1.SetPayoutAddressRequest{Party: of.Party, Name: of.Name, Currency: of.Currency, To: in.Arg(0)}
+	if in.CLI.IsSet("auto-from") {
+		if req.AutoFromNj, err = money.ParsePositive(money.Joule, "--auto-from", in.CLI.String("auto-from")); err != nil {
+			return err
+		}
+	}
+	req.Key = in.IdempotencyKey()
+	address, err := frame.Call(in, frame.Client.SetPayoutAddress, req)
+	if err != nil {
+		return err
+	}
+	return printAddress(in, address)
+}
+
+func showPayoutAddress(in *frame.Invocation) error {
+	of, err := owner(in)
+	if err != nil {
+		return err
+	}
+	address, err := frame.Call(in, frame.Client.GetPayoutAddress, of)
+	if err != nil {
+		return err
+	}
+	return printAddress(in, address)
+}
+
+func printAddress(in *frame.Invocation, a *joulev1.PayoutAddress) error {
+	if a.To == "" {
+		return in.Done(a, 0, "%s has no remembered address", a.Account)
+	}
+	checked, when := "not checked for typing errors", "on request"
+	if a.CheckedAs != "" {
+		checked = "checked as " + a.CheckedAs
+	}
+	if a.AutoFromNj > 0 {
+		when = "automatically from " + render.Amount(render.Joule, a.AutoFromNj)
+	}
+	return in.Done(a, 0, "payouts of %s go to %s (%s), %s", a.Account, a.To, checked, when)
+}

@@ -1,0 +1,135 @@
+package frame
+
+import (
+	"math"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+)
+
+// GlobalFlags returns the flags that every command takes.
+func GlobalFlags() []cli.Flag {
+	return []cli.Flag{
+		&cli.StringFlag{Name: "addr", Value: DefaultAddr, EnvVars: EnvVars("JOULE_ADDR"),
+			Usage: "settlement server's `URL`"},
+		&cli.StringFlag{Name: "ca-file", EnvVars: EnvVars("JOULE_CA_FILE"),
+			Usage: "`FILE` with the certificates to trust, PEM; the system's if unset"},
+		&cli.StringFlag{Name: "token-file", EnvVars: EnvVars("JOULE_TOKEN_FILE"),
+			Usage: "`FILE` with the token that says who you are; none is needed on the machine of a server without tokens"},
+		&cli.StringFlag{Name: "context", EnvVars: EnvVars("JOULE_CONTEXT"), Usage: "take those three from the login saved as `NAME`; default: the current one, unless an address is given"},
+		&cli.StringFlag{Name: "ssh-key", EnvVars: EnvVars("JOULE_SSH_KEY"), Usage: "`FILE` with the key that signs orders, if ssh-agent lacks it; default ~/.ssh/id_ed25519"},
+		&cli.StringFlag{Name: "consistency", Value: "default", EnvVars: EnvVars("JOULE_CONSISTENCY"),
+			Usage: "how fresh what is read must be, a `WORD`: stale (what this server has, even alone), default (what the leader has) or consistent (and a majority says that it leads)"},
+		&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Value: "text", EnvVars: EnvVars("JOULE_OUTPUT"),
+			Usage: "`FORMAT` of results: text or json"},
+		&cli.StringFlag{Name: "timeout", Value: "10s", EnvVars: EnvVars("JOULE_TIMEOUT"),
+			Usage: "how long to wait for the server, a `DURATION`"},
+	}
+}
+
+// EnvVars is a flag's environment variable; an empty one counts as unset, as
+// everywhere in a shell, while urfave/cli would take it for a value.
+func EnvVars(name string) []string {
+	if v, found := os.LookupEnv(name); found && v == "" {
+		return nil
+	}
+	return []string{name}
+}
+
+// TextFlag is a flag with a value and no default.
+func TextFlag(name, usage string) cli.Flag { return &cli.StringFlag{Name: name, Usage: usage} }
+
+// SwitchFlag is a flag without a value.
+func SwitchFlag(name, usage string, aliases ...string) cli.Flag {
+	return &cli.BoolFlag{Name: name, Usage: usage, Aliases: aliases, DisableDefaultText: true}
+}
+
+// WhyFlag is --why.
+func WhyFlag() cli.Flag {
+	return &cli.StringFlag{Name: "why", Usage: "`REASON`, kept for good (required)"}
+}
+
+// YesFlag is --yes.
+func YesFlag(usage string) cli.Flag {
+	return &cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: usage, DisableDefaultText: true}
+}
+
+// Confirmed refuses a command that moves others' money without --yes.
+func (in *Invocation) Confirmed(format string, args ...any) error {
+	if in.CLI.Bool("yes") {
+		return nil
+	}
+	return Invalidf("the same with --yes does it", "--yes: missing; "+format+" takes effect at once", args...)
+}
+
+// ConfirmedWhy is Confirmed, and also returns the required --why.
+func (in *Invocation) ConfirmedWhy(format string, args ...any) (why string, err error) {
+	if why, err = in.Required("why"); err != nil {
+		return "", err
+	}
+	return why, in.Confirmed(format, args...)
+}
+
+// PageFlags bound a list.
+func PageFlags(things string) []cli.Flag {
+	return []cli.Flag{
+		&cli.StringFlag{Name: "after", Value: "0", Usage: "only " + things + " with a larger `NUMBER`"},
+		&cli.StringFlag{Name: "limit", Value: "1000", Usage: "at most this `NUMBER` of " + things + ", up to 10000"},
+	}
+}
+
+// Page reads the flags of PageFlags.
+func (in *Invocation) Page() (after, limit uint32, err error) {
+	a, err := ParseUint("--after", in.CLI.String("after"), 0, math.MaxUint32)
+	if err != nil {
+		return 0, 0, err
+	}
+	l, err := ParseUint("--limit", in.CLI.String("limit"), 1, PageMax)
+	return uint32(a), uint32(l), err
+}
+
+// NumberArg reads the number of a withdrawal or a fine.
+func (in *Invocation) NumberArg(i int) (uint32, error) {
+	n, err := ParseUint(in.Leaf.Args[i], in.Arg(i), 1, math.MaxUint32)
+	return uint32(n), err
+}
+
+// DurationFlag reads a duration of whole milliseconds, from least on; 0 where
+// the flag isn't set.
+func (in *Invocation) DurationFlag(flag string, least time.Duration) (uint64, error) {
+	text := in.CLI.String(flag)
+	if text == "" {
+		return 0, nil
+	}
+	return ParseMs("--"+flag, text, least)
+}
+
+// ParseMs reads a duration of whole milliseconds that is not shorter than least.
+func ParseMs(field, text string, least time.Duration) (uint64, error) {
+	d, err := time.ParseDuration(text)
+	if err != nil || d < least || d%time.Millisecond != 0 {
+		return 0, Invalidf("", "%s: must be a duration of whole milliseconds such as 60s or 504h, at least %v (got %q)", field, least, Short(text))
+	}
+	return uint64(d.Milliseconds()), nil
+}
+
+// RequiredMs reads a required duration.
+func (in *Invocation) RequiredMs(flag string, least time.Duration) (uint64, error) {
+	if _, err := in.Required(flag); err != nil {
+		return 0, err
+	}
+	return in.DurationFlag(flag, least)
+}
+
+// Verbatim collects a repeated flag's values. urfave/cli's own lists split them at commas and
+// trim their spaces.
+type Verbatim []string
+
+func (v *Verbatim) Set(text string) error {
+	*v = append(*v, text)
+	return nil
+}
+
+func (v *Verbatim) String() string { return strings.Join(*v, " ") }

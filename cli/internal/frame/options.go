@@ -1,0 +1,59 @@
+package frame
+
+import (
+	"net"
+	"time"
+
+	"github.com/joulecloud/joule/driver/join/invitation"
+	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+)
+
+// JoinOptions are those of package join.
+type JoinOptions struct {
+	Invitation   *invitation.Invitation
+	Name         string
+	Offer        func() (*joulev1.SetOfferRequest, error)
+	ReplaceNomad func() error
+	Deadline     time.Duration
+	Force        bool
+	Say          func(format string, args ...any)
+}
+
+// JobOptions are the options of `joule run`.
+type JobOptions struct {
+	JobSpec
+	Detach bool
+}
+
+// JobSpec has the fields of batch.Spec, so that this package needn't import Nomad's API.
+type JobSpec struct {
+	Image          string
+	Command        []string
+	Name           string // "": generated
+	Namespace      string // "": the environment's
+	Env            map[string]string
+	CPU, MemoryMiB int
+	GPUs           int
+	GPUModel       string
+	MaxPrice       map[string]string // USD per hour, by dimension
+	Budget         string
+	Cheapest       []string // host names, cheapest first
+
+	Label               string // bills it with the other runs that have this label
+	Network             string // "none", "bridge" or "host"; "": what the host gives
+	LogBufferMiB        int    // of each stream that the host keeps
+	Stdin               bool
+	In, Out, Checkpoint string // directories of this machine; "": none
+	CheckpointEvery     time.Duration
+	TimeLimit, MaxWait  time.Duration // 0: none
+}
+
+// CertificateOptions say what is to be made. Name is the authority's or the
+// server's; CA and CAKey are an authority's files, for a server's.
+type CertificateOptions struct {
+	Dir, Name string
+	CA, CAKey string
+	DNS       []string
+	IPs       []net.IP
+	Validity  time.Duration
+}
