@@ -154,15 +154,15 @@ func PrintError(w io.Writer, err error) {
 		return
 	}
 	for line := range strings.SplitSeq(err.Error(), "\n") {
-		fmt.Fprintf(w, "joule: error: %s\n", output.Clean(line))
+		_, _ = fmt.Fprintf(w, "joule: error: %s\n", output.Clean(line))
 	}
 	if f, ok := errors.AsType[*Fault](err); ok {
 		for _, hint := range f.Hints {
-			fmt.Fprintf(w, "joule: hint: %s\n", output.Clean(hint))
+			_, _ = fmt.Fprintf(w, "joule: hint: %s\n", output.Clean(hint))
 		}
 	}
 	if e, ok := errors.AsType[*app.Error](err); ok && e.Hint != "" {
-		fmt.Fprintf(w, "joule: hint: %s\n", output.Clean(e.Hint))
+		_, _ = fmt.Fprintf(w, "joule: hint: %s\n", output.Clean(e.Hint))
 	}
 }
 
@@ -178,7 +178,7 @@ func (in *Invocation) Explain(err error) error {
 	_, untrusted := errors.AsType[*tls.CertificateVerificationError](err)
 	notSent := ok && dial.Op == "dial" || untrusted
 	switch {
-	case in.CLI.Context.Err() != nil:
+	case in.CLI.Err() != nil:
 		f.Code, f.Cause = ExitInternal, errors.New("interrupted")
 	case errors.Is(err, context.DeadlineExceeded) || connect.CodeOf(err) == connect.CodeDeadlineExceeded: // either side's clock
 		f.Code = ExitUnavailable

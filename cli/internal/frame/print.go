@@ -70,7 +70,7 @@ func (in *Invocation) Print(write func(io.Writer) error) error {
 
 // Hint tells the person something beside a result.
 func (in *Invocation) Hint(format string, args ...any) {
-	fmt.Fprintf(in.Deps.Err, "joule: hint: %s\n", output.Clean(fmt.Sprintf(format, args...)))
+	_, _ = fmt.Fprintf(in.Deps.Err, "joule: hint: %s\n", output.Clean(fmt.Sprintf(format, args...)))
 }
 
 // Incomplete says that the result just printed is only a part, and how to get the rest. Text says

@@ -18,9 +18,6 @@ import (
 	"github.com/joulecloud/joule/settlement/textfile"
 )
 
-// keyFileBytesMax bounds what is read of a file that should hold one key.
-const keyFileBytesMax = 4096
-
 func hostCommand(b *frame.Builder) *cli.Command {
 	cmds := []*cli.Command{
 		invitationCommand(b),
