@@ -199,3 +199,29 @@ func TestLinksResolve(t *testing.T) {
 		}
 	}
 }
+
+// namedPage finds the path of a page of the manual, unless it is the end of a longer path or URL.
+var namedPage = regexp.MustCompile(`(?:^|[^\w/-])(?:\.\./)*(docs/[\w/-]+\.md)`)
+
+// Every page that a message, comment, script or other page names is there.
+func TestNamedDocsExist(t *testing.T) {
+	named := 0
+	for path := range sources(t) {
+		text, err := os.ReadFile(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if !bytes.Contains(text, []byte("docs/")) {
+			continue
+		}
+		for _, m := range namedPage.FindAllSubmatch(text, -1) {
+			named++
+			if _, err := os.Stat(filepath.Join(root, string(m[1]))); err != nil {
+				t.Errorf("%s names %s, which is not there", path, m[1])
+			}
+		}
+	}
+	if named < 100 {
+		t.Errorf("found %d pages: the pattern misses them", named)
+	}
+}
