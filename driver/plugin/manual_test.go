@@ -52,18 +52,16 @@ func keysOf(s *nomadpb.Spec) (keys []string) {
 	return keys
 }
 
-// The reference and the guides to pools and services have every key of a task's config.
+// docs/reference/job-config.md has every key of a task's config.
 func TestManualHasEveryKey(t *testing.T) {
-	pages := manual.Page(t, "docs/reference/job-config.md") +
-		manual.Page(t, "docs/guides/customer/pools.md") +
-		manual.Page(t, "docs/guides/customer/services.md")
+	page := manual.Page(t, "docs/reference/job-config.md")
 	keys := keysOf(taskConfigSpec())
 	if len(keys) < 80 {
 		t.Fatalf("got %d keys", len(keys))
 	}
 	slices.Sort(keys)
 	for _, key := range slices.Compact(keys) {
-		if !regexp.MustCompile("`[^`\n]*\\b" + key + "\\b[^`\n]*`").MatchString(pages) {
+		if !regexp.MustCompile("`[^`\n]*\\b" + key + "\\b[^`\n]*`").MatchString(page) {
 			t.Errorf("docs/reference/job-config.md is without %s", key)
 		}
 	}
