@@ -1,0 +1,170 @@
+// Package admission decides whether a customer's job may go to Nomad. It does no I/O: the same job
+// and policy always give the same answer, so submitting a job again replaces no task.
+package admission
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/hashicorp/nomad/api"
+)
+
+// Driver is the only task driver that customers may use.
+const Driver = "joule"
+
+// Policy is what the operator allows customers' jobs.
+type Policy struct {
+	MaxPriority        int
+	AllowHostResources bool // host volumes, the host's network and static ports, where a supplier offers them
+}
+
+// DefaultPolicy suits a market of strangers.
+func DefaultPolicy() Policy { return Policy{MaxPriority: api.JobDefaultPriority} }
+
+// Refusal says which field of a job is not allowed, and why.
+type Refusal struct {
+	Field string // such as `group "web": task "app": driver`
+	Why   string
+}
+
+func (r *Refusal) Error() string { return r.Field + ": " + r.Why }
+
+func refuse(field, format string, args ...any) error {
+	return &Refusal{Field: field, Why: fmt.Sprintf(format, args...)}
+}
+
+// within returns the prefix of the fields in a named block.
+func within(block, name string) string { return fmt.Sprintf("%s %.64q: ", block, name) }
+
+// Admit checks a job, and adds the constraints that it needs. Its error is a *Refusal.
+func Admit(job *api.Job, p Policy) (warnings []string, _ error) {
+	if err := Check(job, p); err != nil {
+		return nil, err
+	}
+	for _, group := range job.TaskGroups {
+		requireGuardedDownloads(group)
+		if value(job.Type) == api.JobTypeBatch && mayLeaveRoomUnpaid(group) {
+			warnings = append(warnings, within("group", value(group.Name))+
+				"a task that ends early leaves its memory and GPUs reserved but unpaid, and the allocation is then stopped: give each long task its own group")
+		}
+	}
+	return warnings, nil
+}
+
+// Check is Admit for a job that Nomad has already, and that can't be changed.
+func Check(job *api.Job, p Policy) error {
+	if job == nil || value(job.ID) == "" {
+		return refuse("job", "needs an ID")
+	}
+	if kind := value(job.Type); !slices.Contains([]string{"", api.JobTypeService, api.JobTypeBatch}, kind) {
+		return refuse("type", `must be "service" or "batch" (got %.64q)`, kind)
+	}
+	if err := CheckPriority("priority", value(job.Priority), p); err != nil {
+		return err
+	}
+	if job.Multiregion != nil {
+		return refuse("multiregion", "isn't supported: submit the job to each region")
+	}
+	for _, group := range job.TaskGroups {
+		if group == nil {
+			return refuse("group", "must not be null")
+		}
+		if err := checkGroup(group, p); err != nil {
+			return prefixed(within("group", value(group.Name)), err)
+		}
+	}
+	return nil
+}
+
+// CheckPriority refuses the priority of a job or of an evaluation above the cap.
+func CheckPriority(field string, priority int, p Policy) error {
+	if priority > p.MaxPriority {
+		return refuse(field, "must be at most %d (got %d)", p.MaxPriority, priority)
+	}
+	return nil
+}
+
+func prefixed(prefix string, err error) error {
+	if r, ok := err.(*Refusal); ok {
+		return &Refusal{Field: prefix + r.Field, Why: r.Why}
+	}
+	return err
+}
+
+func checkGroup(group *api.TaskGroup, p Policy) error {
+	if count := value(group.Count); count < 0 || count > countMax {
+		return refuse("count", "must be from 0 to %d (got %d)", countMax, count)
+	}
+	if group.Consul != nil && *group.Consul != (api.Consul{}) {
+		return refuse("consul", "isn't supported: hosts have no Consul")
+	}
+	for name, volume := range group.Volumes {
+		if volume == nil || volume.Type == "csi" {
+			return refuse(within("volume", name)+"type", "CSI volumes aren't supported")
+		}
+	}
+	if len(group.Volumes) > 0 && !p.AllowHostResources {
+		return refuse("volume", "a host's volumes aren't for rent here: use ephemeral_disk")
+	}
+	if err := checkNetworks(group.Networks, p); err != nil {
+		return err
+	}
+	ports := portLabels(group.Networks)
+	if err := checkServices(group.Services, ports); err != nil {
+		return err
+	}
+	for _, task := range group.Tasks {
+		if task == nil {
+			return refuse("task", "must not be null")
+		}
+		if err := checkTask(task, ports, p); err != nil {
+			return prefixed(within("task", task.Name), err)
+		}
+	}
+	return checkLifecycles(group)
+}
+
+func checkTask(task *api.Task, ports []string, p Policy) error {
+	switch {
+	case task.Driver != Driver:
+		return refuse("driver", "must be %q (got %.64q)", Driver, task.Driver)
+	case task.CSIPluginConfig != nil:
+		return refuse("csi_plugin", "isn't supported")
+	case task.Kind != "":
+		return refuse("kind", "isn't supported (got %.64q)", task.Kind)
+	case task.Vault != nil:
+		return refuse("vault", "isn't supported: use `joule secret` or Nomad's variables")
+	case len(task.Secrets) > 0:
+		return refuse("secret", "isn't supported: use `joule secret` or Nomad's variables")
+	}
+	if mode, _ := task.Config["network_mode"].(string); mayBeHost(mode) && !p.AllowHostResources {
+		return refuse("config.network_mode", `the host's network isn't for rent here (got %.64q): give the group network { mode = "bridge" }`, mode)
+	}
+	if err := checkResources(task.Resources, p); err != nil {
+		return prefixed("resources.", err)
+	}
+	for _, artifact := range task.Artifacts {
+		if artifact == nil {
+			return refuse("artifact", "must not be null")
+		}
+		if err := CheckArtifact(value(artifact.GetterSource), artifact.GetterOptions); err != nil {
+			return err
+		}
+	}
+	return checkServices(task.Services, ports)
+}
+
+// mayBeHost reports whether a network mode is "host", or can become it when Nomad fills variables in.
+func mayBeHost(mode string) bool {
+	return strings.EqualFold(strings.TrimSpace(mode), "host") || strings.Contains(mode, "${")
+}
+
+// value returns what p points to, or the zero value.
+func value[T any](p *T) T {
+	if p == nil {
+		var zero T
+		return zero
+	}
+	return *p
+}

@@ -1,0 +1,61 @@
+package admission
+
+import (
+	"slices"
+
+	"github.com/hashicorp/nomad/api"
+)
+
+func checkNetworks(networks []*api.NetworkResource, p Policy) error {
+	for _, network := range networks {
+		switch {
+		case network == nil:
+			return refuse("network", "must not be null")
+		case !slices.Contains([]string{"", "bridge", "none", "host"}, network.Mode): // with "host", a task still has only a loopback
+			return refuse("network.mode", `must be "bridge" or "none" (got %.64q)`, network.Mode)
+		case len(network.ReservedPorts) > 0 && !p.AllowHostResources:
+			port := network.ReservedPorts[0]
+			return refuse("network: "+within("port", port.Label)+"static", "a host's own ports aren't for rent here (got %d): use `to`", port.Value)
+		}
+	}
+	return nil
+}
+
+func portLabels(networks []*api.NetworkResource) []string {
+	var labels []string
+	for _, network := range networks {
+		for _, port := range slices.Concat(network.DynamicPorts, network.ReservedPorts) {
+			labels = append(labels, port.Label)
+		}
+	}
+	return labels
+}
+
+// checkServices allows a Nomad service only the checks that connect to one of its group's ports. The
+// supplier's Nomad client runs them on the host's network, and would follow an HTTP redirect anywhere.
+func checkServices(services []*api.Service, ports []string) error {
+	for _, service := range services {
+		if service == nil {
+			return refuse("service", "must not be null")
+		}
+		field := within("service", service.Name)
+		if service.Connect != nil {
+			return refuse(field+"connect", "isn't supported: use Joule's private names")
+		}
+		for _, check := range service.Checks {
+			port := check.PortLabel
+			if port == "" {
+				port = service.PortLabel
+			}
+			switch {
+			case check.Type != "tcp":
+				return refuse(field+"check.type", `must be "tcp" (got %.64q): the driver's own readiness check speaks HTTP`, check.Type)
+			case service.Address != "":
+				return refuse(field+"address", "can't be combined with a check (got %.64q)", service.Address)
+			case !slices.Contains(ports, port):
+				return refuse(field+"check.port", "must name a port of the group (got %.64q)", port)
+			}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,55 @@
+package admission
+
+import (
+	"math"
+	"time"
+
+	"github.com/joulecloud/joule/settlement/money"
+)
+
+// Quota bounds what all jobs of one customer reserve together.
+type Quota struct {
+	Horizon time.Duration // the customer's money must pay for that long; 0: money sets no bound
+
+	Tasks, MemoryMiB, GPUs int64
+}
+
+// DefaultQuota lets the money decide.
+func DefaultQuota() Quota {
+	return Quota{Horizon: 10 * time.Minute, Tasks: 10_000, MemoryMiB: math.MaxInt64, GPUs: math.MaxInt64}
+}
+
+// Prices are the market's usual prices, in nUSD an hour.
+type Prices struct {
+	Task, Core, GiB, GPU float64
+}
+
+// Funds is a customer's money, and what room costs.
+type Funds struct {
+	NUSD   float64 // balance and holds
+	Prices Prices
+}
+
+// CheckQuota refuses a change after which a customer would reserve more than its quota or its money allows.
+func CheckQuota(after Room, q Quota, funds Funds) error {
+	switch {
+	case after.Tasks > q.Tasks:
+		return refuse("count", "your jobs would have %d tasks, and your quota is %d", after.Tasks, q.Tasks)
+	case after.MemoryMiB > q.MemoryMiB:
+		return refuse("resources.memory", "your jobs would reserve %d MiB, and your quota is %d", after.MemoryMiB, q.MemoryMiB)
+	case after.GPUs > q.GPUs:
+		return refuse("resources.device", "your jobs would reserve %d GPUs, and your quota is %d", after.GPUs, q.GPUs)
+	case q.Horizon == 0:
+		return nil
+	}
+	p := funds.Prices
+	perHour := float64(after.Tasks)*p.Task + float64(after.MHz)/MHzPerCore*p.Core + float64(after.MemoryMiB)/1024*p.GiB + float64(after.GPUs)*p.GPU
+	need := max(perHour*q.Horizon.Hours(), 1)
+	if funds.NUSD >= need {
+		return nil
+	}
+	return refuse("count, resources", "your jobs would reserve %d tasks, %d MHz, %d MiB and %d GPUs. At the hosts' median prices, %.0f minutes of that cost %s, and you have %s: add money, or ask for less",
+		after.Tasks, after.MHz, after.MemoryMiB, after.GPUs, q.Horizon.Minutes(), dollars(math.Ceil(need/1e5)*1e5), dollars(math.Floor(funds.NUSD/1e5)*1e5))
+}
+
+func dollars(nusd float64) string { return money.Format(money.USD, int64(min(nusd, 1e18))) }
