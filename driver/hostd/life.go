@@ -181,7 +181,7 @@ func (d *daemon) resumeStart(t *task, left recoveredShim) error {
 func (d *daemon) restoreFailed(t *task, left recoveredShim) error {
 	t.final = true // there is nothing to record
 	d.add(t)
-	t.end(*t.rec.Outcome)
+	t.end(*t.record().Outcome)
 	close(t.ready)
 	if left.p == nil {
 		close(t.finished)
@@ -209,10 +209,10 @@ func (t *task) adopt(then func(ctx context.Context), left recoveredShim) error {
 	if err := t.enroll(left.p); err != nil {
 		return err
 	}
+	ctx := t.startContext() // sets giveUp, which others may call once the task is listed
 	t.d.add(t)
 	t.publishService()
 	t.log.Info("task taken up", "lease", t.lease())
-	ctx := t.startContext()
 	t.d.wg.Go(func() {
 		defer t.giveUp()
 		then(ctx)

@@ -170,7 +170,9 @@ func (t *task) hold(ctx context.Context, p container.Proc) {
 	t.mu.Unlock()
 	if len(t.devices) > 0 {
 		// From before the start on: what a GPU used until then isn't the task's.
+		t.meterMu.Lock()
 		track := t.track(t.meter.SamplesSince)
+		t.meterMu.Unlock()
 		t.gpu.Store(track)
 		trackCtx, stop := context.WithCancel(t.d.ctx)
 		defer stop()

@@ -21,34 +21,37 @@ import (
 )
 
 // task is one invocation of a Nomad task, from the request until it is
-// destroyed.
+// destroyed. Its fields are grouped by what guards them. Take meterMu before mu.
 type task struct {
-	d   *daemon
-	id  string
-	dir string
-	log *slog.Logger
-
-	alloc, name string                   // Nomad's allocation and task
-	service     *hostapi.Service         // nil: it has none
-	strict      bool                     // its pool's fence is
-	pool        *hostapi.Pool            // nil: it is of none
-	reach       []string                 // the private names that it uses
-	memory      int64                    // MiB that it may grow to
-	login       *hostapi.Login           // its job's for the image's registry: in memory alone
-	devices     []string                 // UUIDs of the GPUs it holds until it has exited
-	gpu         atomic.Pointer[gpuTrack] // nil: it has none, or isn't launched yet
-
-	stage atomic.Uint32 // see lifecycle
-
+	// No lock: these are set before the daemon lists the task, and never change afterwards.
+	d           *daemon
+	id          string
+	dir         string
+	log         *slog.Logger
+	alloc, name string           // Nomad's allocation and task
+	service     *hostapi.Service // nil: it has none
+	strict      bool             // its pool's fence is
+	pool        *hostapi.Pool    // nil: it is of none
+	reach       []string         // the private names that it uses
+	memory      int64            // MiB that it may grow to
+	login       *hostapi.Login   // its job's for the image's registry: in memory alone
+	devices     []string         // UUIDs of the GPUs it holds until it has exited
+	giveUp      func()           // ends a start under way
 	// ready is closed when the start has come to an end: the task runs, or has
 	// exited, or start holds why there is no task.
 	ready    chan struct{}
-	start    error // set before ready is closed; then the task isn't listed any more
 	exited   chan struct{}
-	giveUp   func() // ends a start under way
-	expected bool   // the spool has word of its lease until outlast; set before the start
 	finished chan struct{}
 
+	// No lock: the starting goroutine writes start before it closes ready, and others read it only afterwards.
+	start error // if set, the task isn't listed any more
+
+	// No lock: each of these belongs to one goroutine.
+	expected  bool               // the starting goroutine's: the spool has word of its lease until outlast
+	refusals  container.Refusals // watchNotices'
+	allocGone int                // watchAllocs': looks in a row that didn't find its allocation
+
+	// mu guards this group. Before the task is listed, admit and resume use rec and proc without it.
 	mu      sync.Mutex
 	rec     record
 	proc    container.Proc // nil before the shim is launched
@@ -60,38 +63,31 @@ type task struct {
 	// in ms; nil: they don't say.
 	accounted *uint64
 
-	// meterMu orders the lease's records: it is held from a reading until the
-	// record with it is spooled.
+	// meterMu guards this group, including what meter points to. It also orders the
+	// lease's records: it is held from a reading until the record with it is spooled.
 	meterMu sync.Mutex
 	meter   *meter.Meter
-	final   bool   // the final record is spooled
-	base    uint64 // see spool.Update.Base
+	final   bool                        // the final record is spooled
+	base    uint64                      // see spool.Update.Base
+	probes  [dimension.Extras]readProbe // nil: not metered, or not opened yet
+	behind  bool                        // not all that it used under its epoch is in the spool
 
-	probes [dimension.Extras]readProbe // nil: not metered, or not opened yet. Guarded by meterMu.
-
-	// behind: not all that it used under its epoch is in the spool. Guarded by meterMu.
-	behind bool
-
-	recordWait recordWait
-
-	running atomic.Pointer[container.Running] // nil before it runs
-	member  atomic.Pointer[member]            // nil: its lease is of no pool, or isn't open yet
-	asked   atomic.Int64                      // when its status was last asked for, see reconcileStart
-
-	notices   notices
-	refusals  container.Refusals // watchNotices' own
-	killsTold atomic.Bool        // see checkOOMKills
-	gpuTold   atomic.Bool        // see checkGPUFault
-
-	allocGone int // looks in a row that didn't find its allocation, see watchAllocs
-
+	// These are atomic, or have a lock of their own.
+	stage      atomic.Uint32                     // see lifecycle
+	gpu        atomic.Pointer[gpuTrack]          // nil: it has none, or isn't launched yet
+	running    atomic.Pointer[container.Running] // nil before it runs
+	member     atomic.Pointer[member]            // nil: its lease is of no pool, or isn't open yet
+	asked      atomic.Int64                      // when its status was last asked for, see reconcileStart
+	killsTold  atomic.Bool                       // see checkOOMKills
+	gpuTold    atomic.Bool                       // see checkGPUFault
+	signalled  atomic.Bool                       // a stop, ours or Nomad's, has come as far as its signal
+	vacating   atomic.Bool                       // see vacate
+	nomadStops atomic.Bool                       // see awaitDrain
 	// ending is set by the first stop that we decided on ourselves: the command
 	// that asked for it and a start that finds it on disk may come at once.
-	ending atomic.Bool
-
-	signalled  atomic.Bool // a stop, ours or Nomad's, has come as far as its signal
-	vacating   atomic.Bool // see vacate
-	nomadStops atomic.Bool // see awaitDrain
+	ending     atomic.Bool
+	recordWait recordWait
+	notices    notices
 }
 
 func (d *daemon) newTask(rec record) *task {
