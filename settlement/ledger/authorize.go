@@ -1,29 +1,30 @@
 package ledger
 
 import (
-	"cmp"
 	"math"
+	"reflect"
+	"slices"
 )
 
 // sensitivity is what a command needs beside a role that may give it.
 type sensitivity uint8
 
 const (
-	needsNothing   sensitivity = iota
-	needsSignature             // of its giver, where the policy asks for signatures
-	needsQuorum                // and as many operators as the policy asks for
+	needsQuorum    sensitivity = iota // a signature, and as many operators as the policy asks for; the default
+	needsSignature                    // of its giver, where the policy asks for signatures
+	needsNothing
 )
 
 // Authorize checks who gives an order and its signature, and reports whether it must wait for
 // approval (rules O2, O3). It changes nothing. By is "" for a command without a name.
 func (l *Ledger) Authorize(now Time, key string, o *Order) (waits bool, _ Result) {
 	policy, needs := &l.controls.Approvals, l.sensitivityOf(o)
-	signed, quorum := policy.Signed && needs >= needsSignature, policy.Quorum() > 1 && needs == needsQuorum
+	signed, quorum := policy.Signed && needs != needsNothing, policy.Quorum() > 1 && needs == needsQuorum
 	if o.By == "" {
 		switch {
 		case signed:
 			return false, refuse(CodeSignature, "this command must be signed, and nobody has")
-		case policy.Quorum() > 1 && needs >= needsSignature:
+		case policy.Quorum() > 1 && needs != needsNothing:
 			return false, refuse(CodeForbidden, "this command must name who gave it")
 		}
 		return false, Result{}
@@ -44,7 +45,7 @@ func (l *Ledger) Authorize(now Time, key string, o *Order) (waits bool, _ Result
 // not let a lying server pass a cashier or a customer off as an operator.
 func (l *Ledger) checkGiver(now Time, o *Order, needs sensitivity) Result {
 	p, known := l.Person(o.By)
-	_, payment := l.paymentValue(Unwrap(o.Command))
+	payment := slices.Contains(typeOf(Unwrap(o.Command)).Givers, RoleCashier)
 	_, redirects := o.Command.(*SetPayoutAddress)
 	switch named := operatorOf(Unwrap(o.Command)); {
 	case p.Barred(now) != "":
@@ -63,8 +64,7 @@ func (l *Ledger) checkGiver(now Time, o *Order, needs sensitivity) Result {
 	return refuse(CodeForbidden, "this order is not for %ss", o.Role)
 }
 
-// sensitivityOf classifies an order. A command that isn't listed needs a quorum, so a new
-// one is safe until somebody decides otherwise.
+// sensitivityOf classifies an order by its command's description.
 func (l *Ledger) sensitivityOf(o *Order) sensitivity {
 	cmd := Unwrap(o.Command)
 	if l.isSelfService(o) {
@@ -73,41 +73,26 @@ func (l *Ledger) sensitivityOf(o *Order) sensitivity {
 		}
 		return needsNothing
 	}
-	if value, ok := l.valueOf(cmd); ok {
-		if value > l.controls.Approvals.Above && !l.confirmsOwnPayout(o) {
-			return needsQuorum
-		}
+	t := typeOf(cmd)
+	switch {
+	case t.needs != needsQuorum && (t.when == nil || t.when(l, o, cmd)):
+		return t.needs
+	case t.value != nil && t.value(l, cmd) <= l.controls.Approvals.Above:
 		return needsSignature
-	}
-	switch c := cmd.(type) {
-	case *OpenLease, *CloseLease, *ProposeRate, *IssueFine, *NoteRecovery, *StartRecovery, *SuspendSlot, *ActivateSlot, *SizePool, *FreeSlot, *GrantOvertime, *SetMemo, *OpenPool:
-		return needsNothing // the servers' own
-	case *CreateCustomer, *CreateSupplier, *EnrollHost, *RetireHost, *SetOffer, *TopUpLease, *Bond, *Unbond, *AppealFine, *IssueInvoice, *CancelInvoice:
-		return needsNothing // no money changes its owner
-	case *CreateInvitation, *RevokeInvitation, *JoinHost:
-		return needsNothing // as EnrollHost
-	case *RequestDuePayout, *ClaimWithdrawal:
-		return needsNothing // the owner has chosen amount and address
-	case *AddReceiver, *RemoveReceiver, *CountTestMessage, *QueueMessage, *AckMessage, *ForgetCauses:
-		return needsNothing // notifications move no money
-	case *CreateSignInLink, *StartWebSession, *EndWebSessions:
-		return needsNothing // a session's orders need the same signatures as its token's
-	case *Approve, *RefuseOrder, *ProposeFine, *SuspendCustomer, *ResumeCustomer:
-		return needsSignature
-	case *ApproveFine:
-		if l.ApprovedOrder(c) != 0 || c.Fine > l.FineCount() {
-			return needsSignature
-		}
-	case *RevokeAccess: // quick for a leaked token, but no operator may remove the others
-		if p, _ := l.Person(c.Name); p.Role != RoleOperator && p.Role != RoleAuditor {
-			return needsSignature
-		}
-	case *OverrideRate: // the feed's, when a price has returned to where it was
-		if o.By == "" && c.ForMs <= l.policy.Guard.WindowMs && l.IsBackFromDoubt() {
-			return needsNothing
-		}
 	}
 	return needsQuorum
+}
+
+// revokesLesserRole reports whether the person is neither operator nor auditor. Revoking a leaked
+// token must be quick, but no operator may remove the others.
+func (l *Ledger) revokesLesserRole(_ *Order, c *RevokeAccess) bool {
+	p, _ := l.Person(c.Name)
+	return p.Role != RoleOperator && p.Role != RoleAuditor
+}
+
+// isFeedOverride reports whether the feed overrides the guard after a price has returned to where it was.
+func (l *Ledger) isFeedOverride(o *Order, c *OverrideRate) bool {
+	return o.By == "" && c.ForMs <= l.policy.Guard.WindowMs && l.IsBackFromDoubt()
 }
 
 // isSelfService reports whether a person decides on their own payouts, or replaces their own
@@ -147,74 +132,44 @@ func (l *Ledger) ownerHasKey(o *Order) bool {
 	return false
 }
 
-// valueOf returns the most that a command takes from somebody or creates; ok is false for
-// commands that do neither.
-func (l *Ledger) valueOf(cmd Command) (value NUSD, ok bool) {
-	switch c := cmd.(type) {
-	case *Mint:
-		return l.inUSD(int64(c.Amount), JOULE), true
-	case *RequestWithdrawal:
-		return l.inUSD(c.Amount, c.Currency), true
-	case *CancelWithdrawal:
-		return l.paymentValue(&FailWithdrawal{Withdrawal: c.Withdrawal})
-	case *Correct:
-		for _, leg := range c.Legs {
-			value = plus(value, l.inUSD(leg.Amount, leg.Currency))
-		}
-		return value, true
-	case *CorrectDeposit:
-		return l.inUSD(cmp.Or(c.Amount, c.Deposited), c.Currency), true
-	case *WriteOff:
-		if customer, ok := l.Customer(c.Customer); ok && c.Amount == 0 {
-			return NUSD(l.debt(customer.ID)), true
-		}
-		return c.Amount, true
-	case *SetCreditLine:
-		customer, _ := l.Customer(c.Customer)
-		return max(c.Limit, customer.CreditLine), true
-	case *CloseCustomer:
-		for _, cur := range []Currency{USD, JOULE} {
-			left, _ := l.AccountByName("customer/"+c.Customer, cur)
-			value = plus(value, l.inUSD(left.Balance, cur))
-		}
-		return value, true
-	case *VoidFine:
-		f, _ := l.Fine(c.Fine)
-		return l.inUSD(int64(f.Plan.Taken()), JOULE), true
+func (l *Ledger) correctionValue(c *Correct) (value NUSD) {
+	for _, leg := range c.Legs {
+		value = plus(value, l.inUSD(leg.Amount, leg.Currency))
 	}
-	return l.paymentValue(cmd)
+	return value
 }
 
-// paymentValue is valueOf for a cashier's commands, which book payments in and out.
-func (l *Ledger) paymentValue(cmd Command) (value NUSD, ok bool) {
-	var withdrawals []WithdrawalID
-	switch c := cmd.(type) {
-	case *Deposit:
-		return l.inUSD(c.Amount, c.Currency), true
-	case *BuyStake:
-		return c.Paid, true
-	case *Bond:
-		return l.inUSD(int64(c.Amount), JOULE), c.From != BondEarnings
-	case *Withdraw:
-		return l.inUSD(c.Amount, c.Currency), true
-	case *SupplierDeposit:
-		return l.inUSD(int64(c.Amount), JOULE), true
-	case *ReversePayment:
-		return c.Amount, true
-	case *StartPayout:
-		return l.inUSD(c.Amount, c.Currency), true
-	case *RestrictPayouts:
-		return 0, true
-	case *ConfirmWithdrawal, *ConfirmBatch, *FailWithdrawal: // one that fails may have been paid
-		withdrawals = endedBy(cmd)
-	default:
-		return 0, false
+func (l *Ledger) writeOffValue(c *WriteOff) NUSD {
+	if customer, ok := l.Customer(c.Customer); ok && c.Amount == 0 {
+		return NUSD(l.debt(customer.ID))
 	}
-	for _, id := range withdrawals {
+	return c.Amount
+}
+
+func (l *Ledger) creditLineValue(c *SetCreditLine) NUSD {
+	customer, _ := l.Customer(c.Customer)
+	return max(c.Limit, customer.CreditLine)
+}
+
+func (l *Ledger) closingValue(c *CloseCustomer) (value NUSD) {
+	for _, cur := range []Currency{USD, JOULE} {
+		left, _ := l.AccountByName("customer/"+c.Customer, cur)
+		value = plus(value, l.inUSD(left.Balance, cur))
+	}
+	return value
+}
+
+func (l *Ledger) voidedValue(c *VoidFine) NUSD {
+	f, _ := l.Fine(c.Fine)
+	return l.inUSD(int64(f.Plan.Taken()), JOULE)
+}
+
+func (l *Ledger) withdrawalsValue(ids ...WithdrawalID) (value NUSD) {
+	for _, id := range ids {
 		w, _ := l.Withdrawal(id)
 		value = plus(value, l.inUSD(w.Amount, w.Currency))
 	}
-	return value, true
+	return value
 }
 
 // inUSD values an amount at the rate in force, rounded up. Without a rate, JOULE may be
@@ -230,31 +185,14 @@ func (l *Ledger) inUSD(amount int64, cur Currency) NUSD {
 	return NUSD(u128{}.addMul(uint64(amount), uint64(rate.NUSDPerJoule)).add(nano - 1).divSat(nano))
 }
 
-// operatorOf returns the operator that a command names in its own fields, or "".
+// operatorOf returns a command's field Operator, which must name its giver, or "" if it has none.
 func operatorOf(cmd Command) string {
-	switch c := cmd.(type) {
-	case *Correct:
-		return c.Operator
-	case *CorrectDeposit:
-		return c.Operator
-	case *WriteOff:
-		return c.Operator
-	case *OverrideRate:
-		return c.Operator
-	case *ProposeFine:
-		return c.Operator
-	case *ApproveFine:
-		return c.Operator
-	case *VoidFine:
-		return c.Operator
-	case *ClaimWithdrawal:
-		return c.Operator
-	case *StartPayout:
-		return c.Operator
-	case *ReversePayment:
-		return c.Operator
-	case *RefuseOrder:
-		return c.Operator
+	fields := reflect.Indirect(reflect.ValueOf(cmd))
+	if fields.Kind() != reflect.Struct {
+		return ""
+	}
+	if operator := fields.FieldByName("Operator"); operator.IsValid() {
+		return operator.String()
 	}
 	return ""
 }

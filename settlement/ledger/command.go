@@ -1,6 +1,10 @@
 package ledger
 
-import "github.com/joulecloud/joule/settlement/dimension"
+import (
+	"cmp"
+
+	"github.com/joulecloud/joule/settlement/dimension"
+)
 
 // Command is one of the types in the table below. The numbers given by Kind are
 // replicated: append only, never reuse; an unknown one stops the server
@@ -142,173 +146,180 @@ type Envelope struct {
 	Command Command
 }
 
-// commandType is what there is to know of a kind of command.
-type commandType struct {
-	create  func() Command                                  // the least command of the kind
-	keyed   func(l *Ledger, cmd Command) Result             // carries it out; nil for one without a key
-	keyless func(l *Ledger, key string, cmd Command) Result // carries it out, after checking that there is no key
-	once    CommandKind                                     // of the BookOnce that it can be in; 0: of none
-}
+// descriptions describes every kind of command once. Type command explains the fields.
+func descriptions() [KindLast + 1]describer {
+	return [KindLast + 1]describer{
+		KindCreateCustomer: command[CreateCustomer]{apply: (*Ledger).createCustomer, needs: needsNothing, pasted: "Namespace",
+			words: `create customer {{.Name}}, namespace {{quote .Namespace}}, paying in {{currency .PayIn}}`},
+		KindCreateSupplier: command[CreateSupplier]{apply: (*Ledger).createSupplier, needs: needsNothing, words: `create supplier {{.Name}}`},
+		KindEnrollHost: command[EnrollHost]{apply: (*Ledger).enrollHost, needs: needsNothing, givers: []Role{RoleSupplier},
+			words: `enroll {{class .Class}} host {{.Name}} of {{.Supplier}}, key {{printf "%.8x" .PublicKey}}`},
+		KindSetOffer: command[SetOffer]{apply: (*Ledger).setOffer, needs: needsNothing, givers: []Role{RoleSupplier},
+			words: `offer host {{.Host}} at {{prices .}}, standby {{.StandbyPercent}}%`},
+		KindSetRate: command[SetRate]{apply: (*Ledger).setRate, setting: "the rate", words: `{{usd .NUSDPerJoule}} per JOULE`},
+		KindSetPolicy: command[SetPolicy]{apply: (*Ledger).setPolicy, setting: "the policy",
+			words: `fee {{percent .FeePPM}}, slice {{duration32 .SliceMs}}`},
+		KindDeposit: command[Deposit]{apply: (*Ledger).deposit, givers: []Role{RoleCashier}, pasted: "Ref", once: KindBookOnce,
+			value: func(l *Ledger, c *Deposit) NUSD { return l.inUSD(c.Amount, c.Currency) },
+			words: `deposit {{amount .Amount .Currency}} for customer {{.Customer}}, reference {{quote .Ref}}`},
+		KindMint: command[Mint]{apply: (*Ledger).mint, pasted: "Ref", once: KindBookOnce,
+			value: func(l *Ledger, c *Mint) NUSD { return l.inUSD(int64(c.Amount), JOULE) },
+			words: `mint {{joule .Amount}}, reference {{quote .Ref}}`},
+		KindWithdraw: command[Withdraw]{apply: (*Ledger).withdraw, givers: []Role{RoleCashier}, pasted: "Ref", once: KindBookPayout,
+			value: func(l *Ledger, c *Withdraw) NUSD { return l.inUSD(c.Amount, c.Currency) },
+			words: `book a payout of {{amount .Amount .Currency}} to {{party .Party .Name}}, reference {{quote .Ref}}`},
+		KindOpenLease:  command[OpenLease]{apply: (*Ledger).openLease, needs: needsNothing},
+		KindTopUpLease: command[TopUpLease]{apply: (*Ledger).topUpLease, needs: needsNothing, words: `hold {{.Slices}} slices for lease L{{.Lease}}`},
+		KindCloseLease: command[CloseLease]{apply: (*Ledger).closeLease, needs: needsNothing, words: `close lease L{{.Lease}}`},
+		KindUsageBatch: command[UsageBatch]{keyless: (*Ledger).usageBatch},
 
-// commands has every kind of command. It is made in init, for what carries out a
-// BookOnce looks up here what is in it.
-var commands [KindLast + 1]commandType
+		KindProposeRate: command[ProposeRate]{apply: (*Ledger).proposeRate, needs: needsNothing},
+		KindOverrideRate: command[OverrideRate]{apply: (*Ledger).overrideRate, needs: needsNothing, when: (*Ledger).isFeedOverride,
+			words: `convert at rate {{.Rate}} for {{duration .ForMs}}, whatever the guard says: {{quote .Why}}`},
+		KindSetRateGuard: command[SetRateGuard]{apply: (*Ledger).setRateGuard, setting: "the rate guard",
+			words: `stale after {{duration .MaxAgeMs}}, doubtful beyond {{percent .DeviationPPM}} of the average over {{duration .WindowMs}}`},
+		KindRequestWithdrawal: command[RequestWithdrawal]{apply: (*Ledger).requestWithdrawal, pasted: "To",
+			value: func(l *Ledger, c *RequestWithdrawal) NUSD { return l.inUSD(c.Amount, c.Currency) },
+			words: `withdraw {{amount .Amount .Currency}} of {{party .Party .Name}} to {{if .To}}{{quote .To}}{{else}}the remembered address{{end}}`},
+		KindConfirmWithdrawal: command[ConfirmWithdrawal]{apply: (*Ledger).confirmWithdrawal, needs: needsSignature, givers: []Role{RoleCashier}, pasted: "Ref", once: KindBookPayout,
+			when:  func(l *Ledger, o *Order, _ *ConfirmWithdrawal) bool { return l.confirmsOwnPayout(o) },
+			value: func(l *Ledger, c *ConfirmWithdrawal) NUSD { return l.withdrawalsValue(c.Withdrawal) },
+			words: `confirm withdrawal {{.Withdrawal}} as paid, reference {{quote .Ref}}`},
+		KindFailWithdrawal: command[FailWithdrawal]{apply: (*Ledger).failWithdrawal, givers: []Role{RoleCashier}, // a withdrawal that fails may have been paid
+			value: func(l *Ledger, c *FailWithdrawal) NUSD { return l.withdrawalsValue(c.Withdrawal) },
+			words: `give withdrawal {{.Withdrawal}} back as failed: {{quote .Why}}`},
+		KindCorrect: command[Correct]{apply: (*Ledger).correct, value: (*Ledger).correctionValue, once: KindBookCorrection,
+			words: `correct entry {{.Entry}} of lease L{{.Lease}} by {{legs .Legs}}: {{quote .Why}}`},
+		KindSetStakePolicy: command[SetStakePolicy]{apply: (*Ledger).setStakePolicy, setting: "the stake policy",
+			words: `{{joule .BasePerHost}} for each host and {{percent .FactorPPM}} of the hourly value of open leases, unbonding takes {{duration .UnbondMs}}`},
+		KindBond: command[Bond]{apply: (*Ledger).bond, needs: needsNothing, givers: []Role{RoleCashier}, pasted: "Ref", once: KindBookOnce,
+			when:  func(_ *Ledger, _ *Order, c *Bond) bool { return c.From == BondEarnings },
+			value: func(l *Ledger, c *Bond) NUSD { return l.inUSD(int64(c.Amount), JOULE) },
+			words: `add {{joule .Amount}} to the stake of {{.Supplier}}, from {{bondSource .}}`},
+		KindUnbond: command[Unbond]{apply: (*Ledger).unbond, needs: needsNothing, givers: []Role{RoleSupplier},
+			words: `take {{joule .Amount}} out of the stake of {{.Supplier}}`},
+		KindSetFineSchedule: command[SetFineSchedule]{apply: (*Ledger).setFineSchedule, setting: "the fines",
+			words: `{{fineRules .Rules}}; appeal within {{duration .AppealMs}}, repeats within {{duration .RepeatMs}}, at most {{percent .DayCapPPM}} a day`},
+		KindIssueFine: command[IssueFine]{apply: (*Ledger).issueFine, needs: needsNothing, words: `fine {{offence .FineCase}}`},
+		KindProposeFine: command[ProposeFine]{apply: (*Ledger).proposeFine, needs: needsSignature,
+			words: `fine {{offence .FineCase}}: {{quote .Why}}`},
+		KindApproveFine: command[ApproveFine]{apply: (*Ledger).approveFine, needs: needsSignature,
+			when: func(l *Ledger, _ *Order, c *ApproveFine) bool {
+				return l.ApprovedOrder(c) != 0 || c.Fine > l.FineCount()
+			},
+			words: `approve fine {{.Fine}}`},
+		KindAppealFine: command[AppealFine]{apply: (*Ledger).appealFine, needs: needsNothing, givers: []Role{RoleSupplier},
+			words: `appeal fine {{.Fine}} of {{.Supplier}}: {{quote .Why}}`},
+		KindVoidFine: command[VoidFine]{apply: (*Ledger).voidFine, value: (*Ledger).voidedValue,
+			words: `void fine {{.Fine}}: {{quote .Why}}`},
+		KindTick: command[Tick]{keyless: (*Ledger).tick},
+		KindBuyStake: command[BuyStake]{apply: (*Ledger).buyStake, givers: []Role{RoleCashier}, pasted: "Ref", once: KindBookOnce,
+			value: func(_ *Ledger, c *BuyStake) NUSD { return c.Paid },
+			words: `buy stake for {{.Supplier}} with {{usd .Paid}}, reference {{quote .Ref}}`},
+		KindRetireHost: command[RetireHost]{apply: (*Ledger).retireHost, needs: needsNothing, givers: []Role{RoleSupplier},
+			words: `retire host {{.Host}}`},
+		KindOpenLeaseMore:   variant{KindOpenLease, func() Command { return &OpenLease{Slots: 1} }},
+		KindSetStandbyOffer: variant{KindSetOffer, func() Command { return &SetOffer{StandbyPercent: 1} }},
+		KindSuspendSlot:     command[SuspendSlot]{apply: (*Ledger).suspendSlot, needs: needsNothing},
+		KindActivateSlot:    command[ActivateSlot]{apply: (*Ledger).activateSlot, needs: needsNothing},
+		KindNoteRecovery:    command[NoteRecovery]{apply: (*Ledger).noteRecovery, needs: needsNothing},
+		KindBookOnce:        command[BookOnce]{apply: (*Ledger).bookOnce, least: func() Command { return &BookOnce{Command: new(Deposit)} }},
+		KindBookPayout:      variant{KindBookOnce, func() Command { return &BookOnce{Command: new(Withdraw)} }},
+		KindForgetRefusals:  command[ForgetRefusals]{keyless: (*Ledger).forgetRefusals},
+		KindCorrectDeposit: command[CorrectDeposit]{apply: (*Ledger).correctDeposit, once: KindBookCorrection,
+			value: func(l *Ledger, c *CorrectDeposit) NUSD { return l.inUSD(cmp.Or(c.Amount, c.Deposited), c.Currency) },
+			words: `move {{if .Amount}}{{amount .Amount .Currency}}{{else}}all that is left{{end}} of customer {{.Customer}}'s deposit ` +
+				`of {{amount .Deposited .Currency}} (entry {{.Entry}}) {{if .To}}to customer {{.To}}{{else}}back out{{end}}: {{quote .Why}}`},
+		KindBookCorrection: variant{KindBookOnce, func() Command { return &BookOnce{Command: new(Correct)} }},
+		KindMoveSlot:       variant{KindActivateSlot, func() Command { return &ActivateSlot{Why: MoveHostSilent} }},
+		KindSizePool:       command[SizePool]{apply: (*Ledger).sizePool, needs: needsNothing},
+		KindFreeSlot:       command[FreeSlot]{apply: (*Ledger).freeSlot, needs: needsNothing},
+		KindCompactBatch:   variant{KindUsageBatch, func() Command { return &UsageBatch{Records: []Record{{Compact: true}}} }},
+		KindGrantOvertime:  command[GrantOvertime]{apply: (*Ledger).grantOvertime, needs: needsNothing},
+		KindSetMemo:        command[SetMemo]{apply: (*Ledger).setMemo, needs: needsNothing},
+		KindOpenPool:       command[OpenPool]{apply: (*Ledger).openPool, needs: needsNothing},
+		KindRebalanceSlot:  variant{KindActivateSlot, func() Command { return &ActivateSlot{Why: MoveSpread} }},
+		KindReviseRules:    command[ReviseRules]{keyless: (*Ledger).reviseRules},
+		KindWriteOff: command[WriteOff]{apply: (*Ledger).writeOff, value: (*Ledger).writeOffValue,
+			words: `write off {{if .Amount}}{{usd .Amount}}{{else}}all{{end}} of customer {{.Customer}}'s debt: {{quote .Why}}`},
+		KindConfirmBatch: command[ConfirmBatch]{apply: (*Ledger).confirmBatch, givers: []Role{RoleCashier}, pasted: "Ref",
+			value: func(l *Ledger, c *ConfirmBatch) NUSD { return l.withdrawalsValue(c.Withdrawals...) },
+			words: `confirm withdrawals {{.Withdrawals}} as paid, reference {{quote .Ref}}`},
 
-func init() {
-	commands = [KindLast + 1]commandType{
-		KindCreateCustomer: keyed((*Ledger).createCustomer),
-		KindCreateSupplier: keyed((*Ledger).createSupplier),
-		KindEnrollHost:     keyed((*Ledger).enrollHost),
-		KindSetOffer:       keyed((*Ledger).setOffer),
-		KindSetRate:        keyed((*Ledger).setRate),
-		KindSetPolicy:      keyed((*Ledger).setPolicy),
-		KindDeposit:        keyed((*Ledger).deposit).in(KindBookOnce),
-		KindMint:           keyed((*Ledger).mint).in(KindBookOnce),
-		KindWithdraw:       keyed((*Ledger).withdraw).in(KindBookPayout),
-		KindOpenLease:      keyed((*Ledger).openLease),
-		KindTopUpLease:     keyed((*Ledger).topUpLease),
-		KindCloseLease:     keyed((*Ledger).closeLease),
-		KindUsageBatch:     keyless((*Ledger).usageBatch),
+		KindOrder: command[Order]{least: func() Command { return &Order{Command: new(Mint)} }}, // applyKeyed unwraps it
+		KindGrantAccess: command[GrantAccess]{apply: (*Ledger).grantAccess,
+			words: `give {{.Name}} access as {{.Role}}{{with .Subject}} {{.}}{{end}}: {{credentials .Credentials}}`},
+		KindRotateAccess: command[RotateAccess]{apply: (*Ledger).rotateAccess, words: `change the access of {{.Name}}: {{credentials .Credentials}}`},
+		KindRevokeAccess: command[RevokeAccess]{apply: (*Ledger).revokeAccess, needs: needsSignature, when: (*Ledger).revokesLesserRole,
+			words: `revoke the access of {{.Name}}`},
+		KindSetApprovals: command[SetApprovals]{apply: (*Ledger).setApprovals, setting: "approvals",
+			words: `{{if eq .Quorum 1}}1 operator decides{{else}}{{.Operators}} operators for rules, access and money above {{usd .Above}}{{end}}, ` +
+				`{{if not .Signed}}not {{end}}signed`},
+		KindSetBounds: command[SetBounds]{apply: (*Ledger).setBounds, setting: "bounds",
+			words: `{{if .RatePPM}}rates within {{percent .RatePPM}}{{else}}any rate{{end}}, suppliers may {{if .KeepSuppliers}}not {{end}}be left short of stake`},
+		KindApprove: command[Approve]{apply: (*Ledger).approveNothing, needs: needsSignature,
+			words: `approve order {{.Order}} (hash {{printf "%.8x" .Hash}})`},
+		KindRefuseOrder: command[RefuseOrder]{apply: (*Ledger).refuseOrder, needs: needsSignature,
+			words: `refuse order {{.Order}}: {{quote .Why}}`},
 
-		KindProposeRate:       keyed((*Ledger).proposeRate),
-		KindOverrideRate:      keyed((*Ledger).overrideRate),
-		KindSetRateGuard:      keyed((*Ledger).setRateGuard),
-		KindRequestWithdrawal: keyed((*Ledger).requestWithdrawal),
-		KindConfirmWithdrawal: keyed((*Ledger).confirmWithdrawal).in(KindBookPayout),
-		KindFailWithdrawal:    keyed((*Ledger).failWithdrawal),
-		KindCorrect:           keyed((*Ledger).correct).in(KindBookCorrection),
-		KindSetStakePolicy:    keyed((*Ledger).setStakePolicy),
-		KindBond:              keyed((*Ledger).bond).in(KindBookOnce),
-		KindUnbond:            keyed((*Ledger).unbond),
-		KindSetFineSchedule:   keyed((*Ledger).setFineSchedule),
-		KindIssueFine:         keyed((*Ledger).issueFine),
-		KindProposeFine:       keyed((*Ledger).proposeFine),
-		KindApproveFine:       keyed((*Ledger).approveFine),
-		KindAppealFine:        keyed((*Ledger).appealFine),
-		KindVoidFine:          keyed((*Ledger).voidFine),
-		KindTick:              keyless((*Ledger).tick),
-		KindBuyStake:          keyed((*Ledger).buyStake).in(KindBookOnce),
-		KindRetireHost:        keyed((*Ledger).retireHost),
-		KindOpenLeaseMore:     keyed((*Ledger).openLease).from(func() Command { return &OpenLease{Slots: 1} }),
-		KindSetStandbyOffer:   keyed((*Ledger).setOffer).from(func() Command { return &SetOffer{StandbyPercent: 1} }),
-		KindSuspendSlot:       keyed((*Ledger).suspendSlot),
-		KindActivateSlot:      keyed((*Ledger).activateSlot),
-		KindNoteRecovery:      keyed((*Ledger).noteRecovery),
-		KindBookOnce:          keyed((*Ledger).bookOnce).from(func() Command { return &BookOnce{Command: new(Deposit)} }),
-		KindBookPayout:        keyed((*Ledger).bookOnce).from(func() Command { return &BookOnce{Command: new(Withdraw)} }),
-		KindForgetRefusals:    keyless((*Ledger).forgetRefusals),
-		KindCorrectDeposit:    keyed((*Ledger).correctDeposit).in(KindBookCorrection),
-		KindBookCorrection:    keyed((*Ledger).bookOnce).from(func() Command { return &BookOnce{Command: new(Correct)} }),
-		KindMoveSlot:          keyed((*Ledger).activateSlot).from(func() Command { return &ActivateSlot{Why: MoveHostSilent} }),
-		KindSizePool:          keyed((*Ledger).sizePool),
-		KindFreeSlot:          keyed((*Ledger).freeSlot),
-		KindCompactBatch:      keyless((*Ledger).usageBatch).from(func() Command { return &UsageBatch{Records: []Record{{Compact: true}}} }),
-		KindGrantOvertime:     keyed((*Ledger).grantOvertime),
-		KindSetMemo:           keyed((*Ledger).setMemo),
-		KindOpenPool:          keyed((*Ledger).openPool),
-		KindRebalanceSlot:     keyed((*Ledger).activateSlot).from(func() Command { return &ActivateSlot{Why: MoveSpread} }),
-		KindReviseRules:       keyless((*Ledger).reviseRules),
-		KindWriteOff:          keyed((*Ledger).writeOff),
-		KindConfirmBatch:      keyed((*Ledger).confirmBatch),
+		KindCreateSignInLink: command[CreateSignInLink]{apply: (*Ledger).createSignInLink, needs: needsNothing}, // a session's orders need the same signatures as its token's
+		KindStartWebSession:  command[StartWebSession]{apply: (*Ledger).startWebSession, needs: needsNothing},
+		KindEndWebSessions:   command[EndWebSessions]{apply: (*Ledger).endWebSessions, needs: needsNothing},
 
-		KindOrder:        {create: func() Command { return &Order{Command: new(Mint)} }}, // applyKeyed unwraps it
-		KindGrantAccess:  keyed((*Ledger).grantAccess),
-		KindRotateAccess: keyed((*Ledger).rotateAccess),
-		KindRevokeAccess: keyed((*Ledger).revokeAccess),
-		KindSetApprovals: keyed((*Ledger).setApprovals),
-		KindSetBounds:    keyed((*Ledger).setBounds),
-		KindApprove:      keyed((*Ledger).approveNothing),
-		KindRefuseOrder:  keyed((*Ledger).refuseOrder),
+		KindIssueInvoice: command[IssueInvoice]{apply: (*Ledger).issueInvoice, needs: needsNothing,
+			words: `invoice customer {{.Customer}} for {{.Month}}`},
+		KindSuspendCustomer: command[SuspendCustomer]{apply: (*Ledger).suspendCustomer, needs: needsSignature,
+			words: `suspend customer {{.Customer}}: {{quote .Why}}`},
+		KindResumeCustomer: command[ResumeCustomer]{apply: (*Ledger).resumeCustomer, needs: needsSignature, words: `resume customer {{.Customer}}`},
+		KindCloseCustomer: command[CloseCustomer]{apply: (*Ledger).closeCustomer, value: (*Ledger).closingValue,
+			words: `close customer {{.Customer}}, paying back its USD to {{quote .USDTo}} and its JOULE to {{quote .JouleTo}}: {{quote .Why}}`},
+		KindSetCreditLine: command[SetCreditLine]{apply: (*Ledger).setCreditLine, value: (*Ledger).creditLineValue,
+			words: `set the credit line of customer {{.Customer}} to {{usd .Limit}}: {{quote .Why}}`},
 
-		KindCreateSignInLink: keyed((*Ledger).createSignInLink),
-		KindStartWebSession:  keyed((*Ledger).startWebSession),
-		KindEndWebSessions:   keyed((*Ledger).endWebSessions),
+		KindCreateInvitation: command[CreateInvitation]{apply: (*Ledger).createInvitation, needs: needsNothing, givers: []Role{RoleSupplier},
+			words: `invite hosts of {{.Supplier}}, at most {{.Uses}}`},
+		KindRevokeInvitation: command[RevokeInvitation]{apply: (*Ledger).revokeInvitation, needs: needsNothing,
+			words: `revoke invitation {{.Invitation}}`},
+		KindJoinHost: command[JoinHost]{apply: (*Ledger).joinHost, needs: needsNothing},
 
-		KindIssueInvoice:    keyed((*Ledger).issueInvoice),
-		KindSuspendCustomer: keyed((*Ledger).suspendCustomer),
-		KindResumeCustomer:  keyed((*Ledger).resumeCustomer),
-		KindCloseCustomer:   keyed((*Ledger).closeCustomer),
-		KindSetCreditLine:   keyed((*Ledger).setCreditLine),
+		KindSetPayoutAddress: command[SetPayoutAddress]{apply: (*Ledger).setPayoutAddress, pasted: "To",
+			words: `set the {{currency .Currency}} payout address of {{party .Party .Name}} to {{quote .To}}, ` +
+				`paid {{if .AutoFrom}}automatically from {{amount .AutoFrom .Currency}}{{else}}on request{{end}}`},
+		KindRequestDuePayout: command[RequestDuePayout]{apply: (*Ledger).requestDuePayout, needs: needsNothing}, // the owner has chosen amount and address
+		KindClaimWithdrawal: command[ClaimWithdrawal]{apply: (*Ledger).claimWithdrawal, needs: needsNothing, givers: []Role{RoleCashier},
+			words: `claim withdrawal {{.Withdrawal}}, to pay it`},
+		KindCancelWithdrawal: command[CancelWithdrawal]{apply: (*Ledger).cancelWithdrawal,
+			value: func(l *Ledger, c *CancelWithdrawal) NUSD { return l.withdrawalsValue(c.Withdrawal) },
+			words: `cancel withdrawal {{.Withdrawal}}`},
+		KindAddReceiver: command[AddReceiver]{apply: (*Ledger).addReceiver, needs: needsNothing, givers: []Role{RoleCustomer, RoleSupplier}, pasted: "Address",
+			words: `notify {{recipient .Party .Name}} by {{.Channel}}`},
+		KindRemoveReceiver: command[RemoveReceiver]{apply: (*Ledger).removeReceiver, needs: needsNothing, words: `remove receiver {{.Receiver}}`},
+		KindCountTestMessage: command[CountTestMessage]{apply: (*Ledger).countTestMessage, needs: needsNothing,
+			words: `send receiver {{.Receiver}} a test message`},
+		KindQueueMessage:   command[QueueMessage]{apply: (*Ledger).queueMessage, needs: needsNothing},
+		KindAckMessage:     command[AckMessage]{apply: (*Ledger).ackMessage, needs: needsNothing},
+		KindForgetCauses:   command[ForgetCauses]{apply: (*Ledger).forgetCauses, needs: needsNothing},
+		KindSetModelOffer:  variant{KindSetOffer, func() Command { return &SetOffer{GPUPrices: new([]GPUPrice)} }},
+		KindOpenModelLease: variant{KindOpenLease, func() Command { return &OpenLease{Cards: []string{""}} }},
 
-		KindCreateInvitation: keyed((*Ledger).createInvitation),
-		KindRevokeInvitation: keyed((*Ledger).revokeInvitation),
-		KindJoinHost:         keyed((*Ledger).joinHost),
+		KindStartPayout: command[StartPayout]{apply: (*Ledger).startPayout, givers: []Role{RoleCashier}, pasted: "To",
+			value: func(l *Ledger, c *StartPayout) NUSD { return l.inUSD(c.Amount, c.Currency) },
+			words: `pay withdrawal {{.Withdrawal}}: {{amount .Amount .Currency}} to {{quote .To}}`},
+		KindReversePayment: command[ReversePayment]{apply: (*Ledger).reversePayment, givers: []Role{RoleCashier}, pasted: "Ref",
+			value: func(_ *Ledger, c *ReversePayment) NUSD { return c.Amount },
+			words: `take back {{usd .Amount}} of customer {{.Customer}}'s payment {{deposits .Deposits}}, reference {{quote .Ref}}: {{quote .Why}}`},
+		KindSupplierDeposit: command[SupplierDeposit]{apply: (*Ledger).supplierDeposit, givers: []Role{RoleCashier}, pasted: "Ref",
+			value: func(l *Ledger, c *SupplierDeposit) NUSD { return l.inUSD(int64(c.Amount), JOULE) },
+			words: `deposit {{joule .Amount}} for supplier {{.Supplier}}, reference {{quote .Ref}}`},
+		KindCancelInvoice: command[CancelInvoice]{apply: (*Ledger).cancelInvoice, needs: needsNothing,
+			words: `cancel the invoice of customer {{.Customer}} for {{.Month}}`},
 
-		KindSetPayoutAddress: keyed((*Ledger).setPayoutAddress),
-		KindRequestDuePayout: keyed((*Ledger).requestDuePayout),
-		KindClaimWithdrawal:  keyed((*Ledger).claimWithdrawal),
-		KindCancelWithdrawal: keyed((*Ledger).cancelWithdrawal),
-		KindAddReceiver:      keyed((*Ledger).addReceiver),
-		KindRemoveReceiver:   keyed((*Ledger).removeReceiver),
-		KindCountTestMessage: keyed((*Ledger).countTestMessage),
-		KindQueueMessage:     keyed((*Ledger).queueMessage),
-		KindAckMessage:       keyed((*Ledger).ackMessage),
-		KindForgetCauses:     keyed((*Ledger).forgetCauses),
-		KindSetModelOffer:    keyed((*Ledger).setOffer).from(func() Command { return &SetOffer{GPUPrices: new([]GPUPrice)} }),
-		KindOpenModelLease:   keyed((*Ledger).openLease).from(func() Command { return &OpenLease{Cards: []string{""}} }),
-
-		KindStartPayout:     keyed((*Ledger).startPayout),
-		KindReversePayment:  keyed((*Ledger).reversePayment),
-		KindSupplierDeposit: keyed((*Ledger).supplierDeposit),
-		KindCancelInvoice:   keyed((*Ledger).cancelInvoice),
-
-		KindSecondRevision:   keyless((*Ledger).secondRevision),
-		KindRestrictPayouts:  keyed((*Ledger).restrictPayouts),
-		KindIssueCreditNotes: keyed((*Ledger).issueInvoice).from(func() Command { return &IssueInvoice{Credits: []Credit{{}}} }),
-		KindStartRecovery:    keyed((*Ledger).startRecovery),
-		KindConfirmRecovery:  keyed((*Ledger).confirmRecovery),
+		KindSecondRevision: command[SecondRevision]{keyless: (*Ledger).secondRevision},
+		KindRestrictPayouts: command[RestrictPayouts]{apply: (*Ledger).restrictPayouts, needs: needsSignature, givers: []Role{RoleCashier}, pasted: "Ref",
+			words: `{{restriction .}}`},
+		KindIssueCreditNotes: variant{KindIssueInvoice, func() Command { return &IssueInvoice{Credits: []Credit{{}}} }},
+		KindStartRecovery:    command[StartRecovery]{apply: (*Ledger).startRecovery, needs: needsNothing},
+		KindConfirmRecovery: command[ConfirmRecovery]{apply: (*Ledger).confirmRecovery,
+			words: `confirm the recovery and let payouts go on: {{quote .Why}}`},
 	}
-	registerExtraCommands()
-}
-
-// keyed is a command that do carries out, once per key (rule M7).
-func keyed[C any, P commandPointer[C]](do func(*Ledger, P) Result) commandType {
-	return commandType{
-		create: func() Command { return P(new(C)) },
-		keyed:  func(l *Ledger, cmd Command) Result { return do(l, cmd.(P)) },
-	}
-}
-
-// keyless is a command that has no key: do refuses one.
-func keyless[C any, P commandPointer[C]](do func(*Ledger, string, P) Result) commandType {
-	return commandType{
-		create:  func() Command { return P(new(C)) },
-		keyless: func(l *Ledger, key string, cmd Command) Result { return do(l, key, cmd.(P)) },
-	}
-}
-
-type commandPointer[C any] interface {
-	*C
-	Command
-}
-
-// in says of which kind a BookOnce of the command is.
-func (t commandType) in(once CommandKind) commandType {
-	t.once = once
-	return t
-}
-
-// from is for a kind that shares its type with another.
-func (t commandType) from(create func() Command) commandType {
-	t.create = create
-	return t
-}
-
-// typeOf returns what there is to know of a command; nothing of none.
-func typeOf(cmd Command) *commandType {
-	if cmd != nil {
-		if kind := cmd.Kind(); kind <= KindLast {
-			return &commands[kind]
-		}
-	}
-	return &commands[0]
-}
-
-// NewCommand returns the least command of a kind, to read one into; nil if this
-// version doesn't know the kind.
-func NewCommand(kind CommandKind) Command {
-	if kind > KindLast || commands[kind].create == nil {
-		return nil
-	}
-	return commands[kind].create()
 }

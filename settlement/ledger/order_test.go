@@ -3,6 +3,7 @@ package ledger_test
 import (
 	"bytes"
 	"fmt"
+	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -155,19 +156,26 @@ func TestO2_TwoForMoney(t *testing.T) {
 	}
 }
 
-// Rule O3: under signatures these commands, and no others, can be given without one. A new
-// kind of command fails here until somebody has decided.
+// Rule O3: under signatures the commands in testdata/unsigned.golden, and no others, can be given without one.
 func TestWhatNeedsNoSignature(t *testing.T) {
-	free := strings.Fields(`CreateCustomer CreateSupplier EnrollHost RetireHost SetOffer TopUpLease Unbond AppealFine IssueInvoice CancelInvoice CreateInvitation RevokeInvitation JoinHost
-		RequestDuePayout ClaimWithdrawal AddReceiver RemoveReceiver CountTestMessage QueueMessage AckMessage ForgetCauses
-		OpenLease CloseLease UsageBatch ProposeRate IssueFine Tick NoteRecovery StartRecovery ForgetRefusals ReviseRules SecondRevision
-		SuspendSlot ActivateSlot SizePool FreeSlot GrantOvertime SetMemo OpenPool CreateSignInLink StartWebSession EndWebSessions`)
+	const golden = "testdata/unsigned.golden"
+	var free []string
 	o := newOffice(t, ledger.ApprovalPolicy{Operators: 2, Above: 100 * usd, Signed: true})
 	for _, cmd := range ledgertest.Commands() {
-		name := strings.TrimPrefix(fmt.Sprintf("%T", cmd), "*ledger.")
-		if res := o.apply(cmd); name != "Order" && (res.Code == ledger.CodeSignature) == slices.Contains(free, name) {
-			t.Errorf("%s without a signature: got %v %q", name, res.Code, res.Msg)
+		if cmd.Kind() != ledger.KindOrder && o.apply(cmd).Code != ledger.CodeSignature {
+			free = append(free, strings.TrimPrefix(fmt.Sprintf("%T\n", cmd), "*ledger."))
 		}
+	}
+	slices.Sort(free)
+	got := strings.Join(slices.Compact(free), "")
+	if *update {
+		if err := os.WriteFile(golden, []byte(got), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+	want, err := os.ReadFile(golden)
+	if err != nil || got != string(want) {
+		t.Errorf("these need no signature, unlike %s (%v); if that is meant, run with -update:\n%s", golden, err, got)
 	}
 }
 

@@ -106,6 +106,24 @@ func TestEveryFieldIsShownAndCompared(t *testing.T) {
 	}
 }
 
+func TestEveryCommandsWordsRender(t *testing.T) {
+	for _, cmd := range ledgertest.Commands() {
+		d := ledger.DescriptionOf(cmd)
+		if d.Words == "" {
+			continue
+		}
+		_, empty := render(cmd)
+		ledgertest.FillCommand(cmd)
+		words, filled := render(cmd)
+		if !empty || !filled {
+			t.Errorf("%T: its template fails; got %q", cmd, words)
+		}
+		if d.MayNeedSignature && cmd.Kind() != ledger.KindBond && requestOf(cmd) == nil && requestOf(&ledger.BookOnce{Command: cmd}) == nil {
+			t.Errorf("%T: nobody can sign it: name its request's fields as its own, or add it to requestOf", cmd)
+		}
+	}
+}
+
 func leaves(v reflect.Value, path string, visit func(string, reflect.Value)) {
 	switch v.Kind() {
 	case reflect.Struct:

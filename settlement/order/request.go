@@ -2,9 +2,13 @@ package order
 
 import (
 	"cmp"
+	"reflect"
 	"slices"
+	"strings"
 
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/reflect/protoregistry"
 
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/ledger"
@@ -36,57 +40,44 @@ func Matches(request proto.Message, cmd ledger.Command) bool {
 // requestOf returns the request from which an honest server makes a command, without its key.
 // It returns nil for commands that are never signed.
 func requestOf(cmd ledger.Command) proto.Message {
-	switch c := cmd.(type) {
-	case *ledger.BookOnce:
-		return bookedRequestOf(c.Command)
-	case *ledger.CorrectDeposit:
-		if c.Amount == 0 {
-			return bookedRequestOf(c)
-		}
-	case *ledger.RequestWithdrawal:
-		return &joulev1.RequestWithdrawalRequest{Party: joulev1.Party(c.Party), Name: c.Name, Currency: joulev1.Currency(c.Currency), Amount: c.Amount, To: c.To}
-	case *ledger.SetPayoutAddress:
-		return &joulev1.SetPayoutAddressRequest{Party: joulev1.Party(c.Party), Name: c.Name, Currency: joulev1.Currency(c.Currency), To: c.To, AutoFromNj: c.AutoFrom}
-	case *ledger.StartPayout:
-		return &joulev1.StartPayoutRequest{WithdrawalId: uint32(c.Withdrawal), Currency: joulev1.Currency(c.Currency), Amount: c.Amount, To: c.To}
-	case *ledger.SupplierDeposit:
-		return &joulev1.SupplierDepositRequest{Supplier: c.Supplier, AmountNj: int64(c.Amount), Ref: c.Ref}
+	once, booked := cmd.(*ledger.BookOnce)
+	if booked {
+		cmd = once.Command
+	}
+	d := ledger.DescriptionOf(cmd)
+	correction, _ := cmd.(*ledger.CorrectDeposit)
+	movesRest := correction != nil && correction.Amount == 0 // a repeat finds nothing to move, so it needs no BookOnce
+	if !d.MayNeedSignature || booked != d.Bookable && !movesRest {
+		return nil
+	}
+	switch c := cmd.(type) { // the requests that aren't plain
 	case *ledger.ReversePayment:
 		r := &joulev1.ReversePaymentRequest{Customer: c.Customer, AmountNusd: int64(c.Amount), Ref: c.Ref, Why: c.Why}
 		for _, d := range c.Deposits {
 			r.Deposits = append(r.Deposits, &joulev1.ReversedDeposit{Ref: d.Ref, AmountNusd: int64(d.Amount)})
 		}
 		return r
-	case *ledger.RestrictPayouts:
-		return &joulev1.RestrictPayoutsRequest{Customer: c.Customer, Ref: c.Ref, AmountNusd: int64(c.Amount), UntilUnixMs: int64(c.Until)}
-	case *ledger.ConfirmRecovery:
-		return &joulev1.ConfirmRecoveryRequest{Why: c.Why}
-	case *ledger.CancelWithdrawal:
-		return &joulev1.CancelWithdrawalRequest{WithdrawalId: uint32(c.Withdrawal)}
 	case *ledger.ConfirmBatch:
 		r := &joulev1.ConfirmBatchRequest{Ref: c.Ref}
 		for _, id := range c.Withdrawals {
 			r.WithdrawalIds = append(r.WithdrawalIds, uint32(id))
 		}
 		return r
-	case *ledger.FailWithdrawal:
-		return &joulev1.FailWithdrawalRequest{WithdrawalId: uint32(c.Withdrawal), Why: c.Why}
 	case *ledger.WriteOff:
 		return &joulev1.WriteOffDebtRequest{Customer: c.Customer, AmountNusd: int64(c.Amount), Why: c.Why}
-	case *ledger.SuspendCustomer:
-		return &joulev1.SuspendCustomerRequest{Customer: c.Customer, Why: c.Why}
-	case *ledger.ResumeCustomer:
-		return &joulev1.ResumeCustomerRequest{Customer: c.Customer}
-	case *ledger.CloseCustomer:
-		return &joulev1.CloseCustomerRequest{Customer: c.Customer, Why: c.Why, UsdTo: c.USDTo, JouleTo: c.JouleTo}
-	case *ledger.SetCreditLine:
-		return &joulev1.SetCreditLineRequest{Customer: c.Customer, LimitNusd: int64(c.Limit), Why: c.Why}
-	case *ledger.SetRate:
-		return &joulev1.SetRateRequest{NusdPerJoule: int64(c.NUSDPerJoule)}
-	case *ledger.OverrideRate:
-		return &joulev1.OverrideRateRequest{RateId: uint32(c.Rate), ForMs: c.ForMs, Why: c.Why}
-	case *ledger.SetPolicy:
-		return &joulev1.SetPolicyRequest{FeePpm: c.FeePPM, SliceMs: c.SliceMs}
+	case *ledger.Bond:
+		if c.From == ledger.BondDeposit {
+			return &joulev1.BondRequest{Supplier: c.Supplier, AmountNj: int64(c.Amount), From: "deposit", Ref: c.Ref}
+		}
+		return nil
+	case *ledger.Correct:
+		r := &joulev1.CorrectLeaseRequest{LeaseId: uint64(c.Lease), Entry: c.Entry, Why: c.Why}
+		for _, l := range c.Legs {
+			r.Legs = append(r.Legs, &joulev1.CorrectionLeg{From: joulev1.Party(l.From), To: joulev1.Party(l.To), Currency: joulev1.Currency(l.Currency), Amount: l.Amount})
+		}
+		return r
+	case *ledger.CorrectDeposit:
+		return &joulev1.CorrectDepositRequest{Customer: c.Customer, Entry: c.Entry, ToCustomer: c.To, Amount: c.Amount, Why: c.Why}
 	case *ledger.SetRateGuard:
 		return &joulev1.SetRateGuardRequest{Guard: &joulev1.RateGuard{MaxAgeMs: c.MaxAgeMs, DeviationPpm: c.DeviationPPM, WindowMs: c.WindowMs}}
 	case *ledger.SetStakePolicy:
@@ -103,53 +94,66 @@ func requestOf(cmd ledger.Command) proto.Message {
 			offence.Evidence = append(offence.Evidence, &joulev1.Evidence{Entry: e.Entry, Hash: unlessZero(e.Hash[:])})
 		}
 		return &joulev1.ProposeFineRequest{Case: offence, Why: c.Why}
-	case *ledger.ApproveFine:
-		return &joulev1.ApproveFineRequest{FineId: uint32(c.Fine)}
-	case *ledger.VoidFine:
-		return &joulev1.VoidFineRequest{FineId: uint32(c.Fine), Why: c.Why}
 	case *ledger.GrantAccess:
 		return &joulev1.GrantAccessRequest{Name: c.Name, Role: c.Role.String(), Subject: c.Subject, Credentials: apiCredentials(&c.Credentials)}
 	case *ledger.RotateAccess:
 		return &joulev1.RotateAccessRequest{Name: c.Name, Credentials: apiCredentials(&c.Credentials)}
-	case *ledger.RevokeAccess:
-		return &joulev1.RevokeAccessRequest{Name: c.Name}
 	case *ledger.SetApprovals:
 		return &joulev1.SetApprovalsRequest{Policy: &joulev1.ApprovalPolicy{Operators: uint32(c.Operators), AboveNusd: int64(c.Above), Signed: c.Signed}}
 	case *ledger.SetBounds:
 		return &joulev1.SetBoundsRequest{Bounds: &joulev1.Bounds{RatePpm: c.RatePPM, KeepSuppliers: c.KeepSuppliers}}
 	case *ledger.Approve:
 		return &joulev1.ApproveOrderRequest{OrderId: uint32(c.Order), CommandSha256: c.Hash[:]}
-	case *ledger.RefuseOrder:
-		return &joulev1.RefuseOrderRequest{OrderId: uint32(c.Order), Why: c.Why}
 	}
-	return nil
+	return plainRequestOf(cmd)
 }
 
-// bookedRequestOf is requestOf for the commands that must come inside a BookOnce.
-func bookedRequestOf(cmd ledger.Command) proto.Message {
-	switch c := cmd.(type) {
-	case *ledger.Deposit:
-		return &joulev1.DepositRequest{Customer: c.Customer, Currency: joulev1.Currency(c.Currency), Amount: c.Amount, Ref: c.Ref}
-	case *ledger.Mint:
-		return &joulev1.MintRequest{AmountNj: int64(c.Amount), Ref: c.Ref}
-	case *ledger.Withdraw:
-		return &joulev1.WithdrawRequest{Party: joulev1.Party(c.Party), Name: c.Name, Currency: joulev1.Currency(c.Currency), Amount: c.Amount, Ref: c.Ref}
-	case *ledger.ConfirmWithdrawal:
-		return &joulev1.ConfirmWithdrawalRequest{WithdrawalId: uint32(c.Withdrawal), Ref: c.Ref}
-	case *ledger.Bond:
-		if c.From == ledger.BondDeposit {
-			return &joulev1.BondRequest{Supplier: c.Supplier, AmountNj: int64(c.Amount), From: "deposit", Ref: c.Ref}
+// plainRequestOf returns the request that is named after a command and has the same fields, except
+// for Operator. It returns nil if a field has no counterpart, since a server could set that field freely.
+func plainRequestOf(cmd ledger.Command) proto.Message {
+	v := reflect.ValueOf(cmd).Elem()
+	requestType, err := protoregistry.GlobalTypes.FindMessageByName(protoreflect.FullName("joule.v1." + v.Type().Name() + "Request"))
+	if err != nil {
+		return nil
+	}
+	request := requestType.New()
+	for field, value := range v.Fields() {
+		if field.Name == "Operator" {
+			continue
 		}
-	case *ledger.BuyStake:
-		return &joulev1.BuyStakeRequest{Supplier: c.Supplier, PaidNusd: int64(c.Paid), Ref: c.Ref}
-	case *ledger.Correct:
-		r := &joulev1.CorrectLeaseRequest{LeaseId: uint64(c.Lease), Entry: c.Entry, Why: c.Why}
-		for _, l := range c.Legs {
-			r.Legs = append(r.Legs, &joulev1.CorrectionLeg{From: joulev1.Party(l.From), To: joulev1.Party(l.To), Currency: joulev1.Currency(l.Currency), Amount: l.Amount})
+		target := counterpart(request.Descriptor().Fields(), field.Name)
+		if target == nil {
+			return nil
 		}
-		return r
-	case *ledger.CorrectDeposit:
-		return &joulev1.CorrectDepositRequest{Customer: c.Customer, Entry: c.Entry, ToCustomer: c.To, Amount: c.Amount, Why: c.Why}
+		switch from, to := value.Kind(), target.Kind(); {
+		case from == reflect.String && to == protoreflect.StringKind:
+			request.Set(target, protoreflect.ValueOfString(value.String()))
+		case from == reflect.Bool && to == protoreflect.BoolKind:
+			request.Set(target, protoreflect.ValueOfBool(value.Bool()))
+		case from == reflect.Int64 && to == protoreflect.Int64Kind:
+			request.Set(target, protoreflect.ValueOfInt64(value.Int()))
+		case from == reflect.Uint64 && to == protoreflect.Uint64Kind:
+			request.Set(target, protoreflect.ValueOfUint64(value.Uint()))
+		case from == reflect.Uint32 && to == protoreflect.Uint32Kind:
+			request.Set(target, protoreflect.ValueOfUint32(uint32(value.Uint())))
+		case from == reflect.Uint8 && to == protoreflect.EnumKind:
+			request.Set(target, protoreflect.ValueOfEnum(protoreflect.EnumNumber(value.Uint())))
+		default:
+			return nil
+		}
+	}
+	return request.Interface()
+}
+
+// counterpart returns the request's field for a command's field, or nil. Its name may end in a
+// unit: Amount is amount, amount_nj or amount_nusd.
+func counterpart(fields protoreflect.FieldDescriptors, name string) protoreflect.FieldDescriptor {
+	for _, unit := range []string{"", "Id", "Nj", "Nusd", "UnixMs"} {
+		for i := range fields.Len() {
+			if f := fields.Get(i); !f.IsList() && strings.EqualFold(f.JSONName(), name+unit) {
+				return f
+			}
+		}
 	}
 	return nil
 }

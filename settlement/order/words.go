@@ -5,7 +5,10 @@ package order
 import (
 	"cmp"
 	"fmt"
+	"strconv"
 	"strings"
+	"sync"
+	"text/template"
 	"time"
 
 	"github.com/joulecloud/joule/internal/durations"
@@ -18,74 +21,78 @@ import (
 // bytes say and not what a server says. Free text is quoted, and can't pass for other values.
 func Describe(cmd ledger.Command) string {
 	cmd = ledger.Unwrap(cmd)
-	return cmp.Or(describeMoney(cmd), describeRules(cmd), describeParties(cmd), fmt.Sprintf("%T%+v", cmd, cmd))
+	words, ok := render(cmd)
+	if !ok {
+		return fmt.Sprintf("%T%+v", cmd, cmd)
+	}
+	if name := ledger.DescriptionOf(cmd).Setting; name != "" {
+		return "set " + name + ": " + words
+	}
+	return words
 }
 
-func describeMoney(cmd ledger.Command) string {
-	switch c := cmd.(type) {
-	case *ledger.Deposit:
-		return fmt.Sprintf("deposit %s for customer %s, reference %q", Amount(c.Amount, c.Currency), c.Customer, c.Ref)
-	case *ledger.Mint:
-		return fmt.Sprintf("mint %s, reference %q", joule(c.Amount), c.Ref)
-	case *ledger.Withdraw:
-		return fmt.Sprintf("book a payout of %s to %s, reference %q", Amount(c.Amount, c.Currency), party(c.Party, c.Name), c.Ref)
-	case *ledger.RequestWithdrawal:
-		if c.To == "" {
-			return fmt.Sprintf("withdraw %s of %s to the remembered address", Amount(c.Amount, c.Currency), party(c.Party, c.Name))
-		}
-		return fmt.Sprintf("withdraw %s of %s to %q", Amount(c.Amount, c.Currency), party(c.Party, c.Name), c.To)
-	case *ledger.SetPayoutAddress:
-		return fmt.Sprintf("set the %s payout address of %s to %q, %s", either(c.Currency == ledger.JOULE, "JOULE", "USD"), party(c.Party, c.Name), c.To,
-			either(c.AutoFrom == 0, "paid on request", "paid automatically from "+Amount(c.AutoFrom, c.Currency)))
-	case *ledger.ClaimWithdrawal:
-		return fmt.Sprintf("claim withdrawal %d, to pay it", c.Withdrawal)
-	case *ledger.StartPayout:
-		return fmt.Sprintf("pay withdrawal %d: %s to %q", c.Withdrawal, Amount(c.Amount, c.Currency), c.To)
-	case *ledger.SupplierDeposit:
-		return fmt.Sprintf("deposit %s for supplier %s, reference %q", joule(c.Amount), c.Supplier, c.Ref)
-	case *ledger.ReversePayment:
-		deposits := join(c.Deposits, func(d ledger.ReversedDeposit) string { return fmt.Sprintf("%q (%s)", d.Ref, usd(d.Amount)) })
-		return fmt.Sprintf("take back %s of customer %s's payment %s, reference %q: %q", usd(c.Amount), c.Customer, deposits, c.Ref, c.Why)
-	case *ledger.RestrictPayouts:
-		return describeRestriction(c)
-	case *ledger.ConfirmRecovery:
-		return fmt.Sprintf("confirm the recovery and let payouts go on: %q", c.Why)
-	case *ledger.CancelWithdrawal:
-		return fmt.Sprintf("cancel withdrawal %d", c.Withdrawal)
-	case *ledger.ConfirmWithdrawal:
-		return fmt.Sprintf("confirm withdrawal %d as paid, reference %q", c.Withdrawal, c.Ref)
-	case *ledger.ConfirmBatch:
-		return fmt.Sprintf("confirm withdrawals %d as paid, reference %q", c.Withdrawals, c.Ref)
-	case *ledger.FailWithdrawal:
-		return fmt.Sprintf("give withdrawal %d back as failed: %q", c.Withdrawal, c.Why)
-	case *ledger.Correct:
-		legs := join(c.Legs, func(l ledger.CorrectionLeg) string {
-			return fmt.Sprintf("%s from %s to %s", Amount(l.Amount, l.Currency), party(l.From, ""), party(l.To, ""))
-		})
-		return fmt.Sprintf("correct entry %d of lease L%d by %s: %q", c.Entry, c.Lease, legs, c.Why)
-	case *ledger.CorrectDeposit:
-		return fmt.Sprintf("move %s of customer %s's deposit of %s (entry %d) %s: %q", either(c.Amount == 0, "all that is left", Amount(c.Amount, c.Currency)),
-			c.Customer, Amount(c.Deposited, c.Currency), c.Entry, either(c.To == "", "back out", "to customer "+c.To), c.Why)
-	case *ledger.WriteOff:
-		return fmt.Sprintf("write off %s of customer %s's debt: %q", either(c.Amount == 0, "all", usd(c.Amount)), c.Customer, c.Why)
-	case *ledger.Bond:
-		return fmt.Sprintf("add %s to the stake of %s, from %s", joule(c.Amount), c.Supplier, either(c.From == ledger.BondEarnings, "its earnings", fmt.Sprintf("deposit %q", c.Ref)))
-	case *ledger.Unbond:
-		return fmt.Sprintf("take %s out of the stake of %s", joule(c.Amount), c.Supplier)
-	case *ledger.BuyStake:
-		return fmt.Sprintf("buy stake for %s with %s, reference %q", c.Supplier, usd(c.Paid), c.Ref)
-	case *ledger.IssueFine:
-		return "fine " + offence(&c.FineCase)
-	case *ledger.ProposeFine:
-		return fmt.Sprintf("fine %s: %q", offence(&c.FineCase), c.Why)
-	case *ledger.ApproveFine:
-		return fmt.Sprintf("approve fine %d", c.Fine)
-	case *ledger.AppealFine:
-		return fmt.Sprintf("appeal fine %d of %s: %q", c.Fine, c.Supplier, c.Why)
-	case *ledger.VoidFine:
-		return fmt.Sprintf("void fine %d: %q", c.Fine, c.Why)
+// Setting returns which rule a command sets and its values in words; "" for other commands.
+func Setting(cmd ledger.Command) (name, values string) {
+	name = ledger.DescriptionOf(cmd).Setting
+	if name != "" {
+		values, _ = render(cmd)
 	}
-	return ""
+	return name, values
+}
+
+// render executes the template in a command's description. ok is false if there is none, or it fails.
+func render(cmd ledger.Command) (words string, ok bool) {
+	t := templates()[ledger.DescriptionOf(cmd).Words]
+	if t == nil {
+		return "", false
+	}
+	var b strings.Builder
+	err := t.Execute(&b, cmd)
+	return b.String(), err == nil
+}
+
+// templates returns the parsed words of all commands, by their text.
+var templates = sync.OnceValue(func() map[string]*template.Template {
+	parsed := map[string]*template.Template{}
+	for kind := range ledger.KindLast + 1 {
+		if words := ledger.DescriptionOf(ledger.NewCommand(kind)).Words; words != "" {
+			parsed[words] = template.Must(template.New("").Funcs(formats).Parse(words))
+		}
+	}
+	return parsed
+})
+
+// formats are the functions that a command's words may call.
+var formats = template.FuncMap{
+	"quote": strconv.Quote, "amount": Amount, "usd": usd, "joule": joule, "percent": money.FormatPPM, "duration": durations.Exact, "party": party,
+	"credentials": credentials, "offence": offence, "prices": prices, "restriction": describeRestriction, "deposits": deposits, "legs": legs, "fineRules": fineRules,
+
+	"duration32": func(ms uint32) string { return durations.Exact(uint64(ms)) },
+	"currency":   func(c ledger.Currency) string { return money.Currency(c).String() },
+	"class":      func(c ledger.Class) string { return either(c == ledger.ClassCrowd, "crowd", "datacenter") },
+	"recipient": func(p ledger.Party, name string) string {
+		return either(p == ledger.PartyTreasury, "the operators", party(p, name))
+	},
+	"bondSource": func(c *ledger.Bond) string {
+		return either(c.From == ledger.BondEarnings, "its earnings", fmt.Sprintf("deposit %q", c.Ref))
+	},
+}
+
+func deposits(list []ledger.ReversedDeposit) string {
+	return join(list, func(d ledger.ReversedDeposit) string { return fmt.Sprintf("%q (%s)", d.Ref, usd(d.Amount)) })
+}
+
+func legs(list []ledger.CorrectionLeg) string {
+	return join(list, func(l ledger.CorrectionLeg) string {
+		return fmt.Sprintf("%s from %s to %s", Amount(l.Amount, l.Currency), party(l.From, ""), party(l.To, ""))
+	})
+}
+
+func fineRules(list []ledger.FineRule) string {
+	rules := join(list, func(r ledger.FineRule) string {
+		return fmt.Sprintf("%s %s (grace %d, repeats %s, remedy %s)", r.Reason, money.FormatPPM(r.SharePPM), r.Grace, money.FormatPPM(r.RepeatPPM), durations.Exact(r.RemedyMs))
+	})
+	return cmp.Or(rules, "none")
 }
 
 func describeRestriction(c *ledger.RestrictPayouts) string {
@@ -100,93 +107,6 @@ func describeRestriction(c *ledger.RestrictPayouts) string {
 		return fmt.Sprintf("stop customer %s's payouts %s, reference %q", c.Customer, until, c.Ref)
 	}
 	return fmt.Sprintf("keep %s of customer %s's payment %q from being withdrawn %s", usd(c.Amount), c.Customer, c.Ref, until)
-}
-
-func describeRules(cmd ledger.Command) string {
-	switch c := cmd.(type) {
-	case *ledger.OverrideRate:
-		return fmt.Sprintf("convert at rate %d for %s, whatever the guard says: %q", c.Rate, durations.Exact(c.ForMs), c.Why)
-	case *ledger.Approve:
-		return fmt.Sprintf("approve order %d (hash %.8x)", c.Order, c.Hash)
-	case *ledger.RefuseOrder:
-		return fmt.Sprintf("refuse order %d: %q", c.Order, c.Why)
-	}
-	if name, values := Setting(cmd); name != "" {
-		return "set " + name + ": " + values
-	}
-	return ""
-}
-
-// Setting returns which rule a command sets and its values in words; "" for other commands.
-func Setting(cmd ledger.Command) (name, values string) {
-	switch c := cmd.(type) {
-	case *ledger.SetRate:
-		return "the rate", usd(c.NUSDPerJoule) + " per JOULE"
-	case *ledger.SetPolicy:
-		return "the policy", fmt.Sprintf("fee %s, slice %s", money.FormatPPM(c.FeePPM), durations.Exact(uint64(c.SliceMs)))
-	case *ledger.SetRateGuard:
-		return "the rate guard", fmt.Sprintf("stale after %s, doubtful beyond %s of the average over %s", durations.Exact(c.MaxAgeMs), money.FormatPPM(c.DeviationPPM), durations.Exact(c.WindowMs))
-	case *ledger.SetStakePolicy:
-		return "the stake policy", fmt.Sprintf("%s for each host and %s of the hourly value of open leases, unbonding takes %s", joule(c.BasePerHost), money.FormatPPM(c.FactorPPM), durations.Exact(c.UnbondMs))
-	case *ledger.SetFineSchedule:
-		rules := join(c.Rules, func(r ledger.FineRule) string {
-			return fmt.Sprintf("%s %s (grace %d, repeats %s, remedy %s)", r.Reason, money.FormatPPM(r.SharePPM), r.Grace, money.FormatPPM(r.RepeatPPM), durations.Exact(r.RemedyMs))
-		})
-		return "the fines", fmt.Sprintf("%s; appeal within %s, repeats within %s, at most %s a day", cmp.Or(rules, "none"), durations.Exact(c.AppealMs), durations.Exact(c.RepeatMs), money.FormatPPM(c.DayCapPPM))
-	case *ledger.SetApprovals:
-		return "approvals", either(c.Quorum() == 1, "1 operator decides", fmt.Sprintf("%d operators for rules, access and money above %s", c.Operators, usd(c.Above))) + either(c.Signed, ", signed", ", not signed")
-	case *ledger.SetBounds:
-		return "bounds", either(c.RatePPM == 0, "any rate", "rates within "+money.FormatPPM(c.RatePPM)) + ", suppliers " + either(c.KeepSuppliers, "may not", "may") + " be left short of stake"
-	}
-	return "", ""
-}
-
-func describeParties(cmd ledger.Command) string {
-	switch c := cmd.(type) {
-	case *ledger.CreateCustomer:
-		return fmt.Sprintf("create customer %s, namespace %q, paying in %s", c.Name, c.Namespace, money.Currency(c.PayIn))
-	case *ledger.SuspendCustomer:
-		return fmt.Sprintf("suspend customer %s: %q", c.Customer, c.Why)
-	case *ledger.ResumeCustomer:
-		return "resume customer " + c.Customer
-	case *ledger.CloseCustomer:
-		return fmt.Sprintf("close customer %s, paying back its USD to %q and its JOULE to %q: %q", c.Customer, c.USDTo, c.JouleTo, c.Why)
-	case *ledger.SetCreditLine:
-		return fmt.Sprintf("set the credit line of customer %s to %s: %q", c.Customer, usd(c.Limit), c.Why)
-	case *ledger.IssueInvoice:
-		return fmt.Sprintf("invoice customer %s for %s", c.Customer, c.Month)
-	case *ledger.CancelInvoice:
-		return fmt.Sprintf("cancel the invoice of customer %s for %s", c.Customer, c.Month)
-	case *ledger.CreateSupplier:
-		return "create supplier " + c.Name
-	case *ledger.EnrollHost:
-		return fmt.Sprintf("enroll %s host %s of %s, key %.8x", either(c.Class == ledger.ClassCrowd, "crowd", "datacenter"), c.Name, c.Supplier, c.PublicKey)
-	case *ledger.CreateInvitation:
-		return fmt.Sprintf("invite hosts of %s, at most %d", c.Supplier, c.Uses)
-	case *ledger.RevokeInvitation:
-		return fmt.Sprintf("revoke invitation %d", c.Invitation)
-	case *ledger.AddReceiver:
-		return fmt.Sprintf("notify %s by %s", either(c.Party == ledger.PartyTreasury, "the operators", party(c.Party, c.Name)), c.Channel)
-	case *ledger.RemoveReceiver:
-		return fmt.Sprintf("remove receiver %d", c.Receiver)
-	case *ledger.CountTestMessage:
-		return fmt.Sprintf("send receiver %d a test message", c.Receiver)
-	case *ledger.RetireHost:
-		return "retire host " + c.Host
-	case *ledger.SetOffer:
-		return fmt.Sprintf("offer host %s at %s, standby %d%%", c.Host, prices(c), c.StandbyPercent)
-	case *ledger.TopUpLease:
-		return fmt.Sprintf("hold %d slices for lease L%d", c.Slices, c.Lease)
-	case *ledger.CloseLease:
-		return fmt.Sprintf("close lease L%d", c.Lease)
-	case *ledger.GrantAccess:
-		return fmt.Sprintf("give %s access as %s: %s", c.Name, strings.TrimSpace(c.Role.String()+" "+c.Subject), credentials(&c.Credentials))
-	case *ledger.RotateAccess:
-		return fmt.Sprintf("change the access of %s: %s", c.Name, credentials(&c.Credentials))
-	case *ledger.RevokeAccess:
-		return "revoke the access of " + c.Name
-	}
-	return ""
 }
 
 func prices(c *ledger.SetOffer) string {

@@ -3,9 +3,12 @@ package server
 import (
 	"cmp"
 	"context"
+	"reflect"
 	"strings"
 
 	"connectrpc.com/connect"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/joulecloud/joule/settlement/access"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
@@ -36,47 +39,27 @@ const settlementPrefix = "/" + joulev1connect.SettlementServiceName + "/"
 
 // rules has the procedures that others than operators may call, too, and those
 // that only read. One that is not here changes something and is for operators
-// alone.
-var rules = map[string]rule{
-	settlementPrefix + "EnrollHost":        {supplier: own(func(r *joulev1.EnrollHostRequest) *string { return &r.Supplier })},
-	settlementPrefix + "SetOffer":          {supplier: ownHost(func(r *joulev1.SetOfferRequest) string { return r.Host })},
-	settlementPrefix + "RetireHost":        {supplier: ownHost(func(r *joulev1.RetireHostRequest) string { return r.Host })},
-	settlementPrefix + "DrainHost":         {supplier: ownHost(func(r *joulev1.DrainHostRequest) string { return r.Host })},
+// alone, unless its ledger command names other givers.
+var rules = withCommandRules(map[string]rule{
+	settlementPrefix + "DrainHost":         {supplier: ownByField("supplier")},
 	settlementPrefix + "TopUpLease":        {customer: ownLease(func(r *joulev1.TopUpLeaseRequest) uint64 { return r.LeaseId })},
 	settlementPrefix + "RequestWithdrawal": {customer: ownParty(joulev1.Party_PARTY_CUSTOMER), supplier: ownParty(joulev1.Party_PARTY_SUPPLIER)},
 	settlementPrefix + "Bond":              {supplier: ownBond, cashier: depositedBond},
-	settlementPrefix + "Unbond":            {supplier: own(func(r *joulev1.UnbondRequest) *string { return &r.Supplier })},
-	settlementPrefix + "AppealFine":        {supplier: own(func(r *joulev1.AppealFineRequest) *string { return &r.Supplier })},
 
-	settlementPrefix + "CreateInvitation": {supplier: own(func(r *joulev1.CreateInvitationRequest) *string { return &r.Supplier })},
 	settlementPrefix + "RevokeInvitation": {supplier: ownInvitation},
 	settlementPrefix + "ListInvitations":  {reads: true, supplier: own(func(r *joulev1.ListInvitationsRequest) *string { return &r.Supplier })},
 
 	settlementPrefix + "SetPayoutAddress": {customer: ownPayer(joulev1.Party_PARTY_CUSTOMER), supplier: ownPayer(joulev1.Party_PARTY_SUPPLIER)},
 	settlementPrefix + "GetPayoutAddress": {reads: true, cashier: anyone, customer: ownPayer(joulev1.Party_PARTY_CUSTOMER), supplier: ownPayer(joulev1.Party_PARTY_SUPPLIER)},
-	settlementPrefix + "ClaimWithdrawal":  {cashier: anyone},
 	settlementPrefix + "CancelWithdrawal": {customer: ownWithdrawal(ledger.PartyCustomer), supplier: ownWithdrawal(ledger.PartySupplier)},
 	settlementPrefix + "GetSupplierFunds": {reads: true, cashier: anyone, supplier: own(func(r *joulev1.GetSupplierFundsRequest) *string { return &r.Supplier })},
 	settlementPrefix + "SuggestOffers":    {reads: true, supplier: own(func(r *joulev1.SuggestOffersRequest) *string { return &r.Supplier })},
 	settlementPrefix + "RemoveReceiver":   {customer: ownReceiver(ledger.PartyCustomer), supplier: ownReceiver(ledger.PartySupplier)},
 	settlementPrefix + "TestReceiver":     {customer: ownReceiver(ledger.PartyCustomer), supplier: ownReceiver(ledger.PartySupplier)},
-	settlementPrefix + "AddReceiver": {customer: own(func(r *joulev1.AddReceiverRequest) *string { return &r.Customer }),
-		supplier: own(func(r *joulev1.AddReceiverRequest) *string { return &r.Supplier })},
 	settlementPrefix + "ListReceivers": {reads: true, customer: own(func(r *joulev1.ListReceiversRequest) *string { return &r.Customer }),
 		supplier: own(func(r *joulev1.ListReceiversRequest) *string { return &r.Supplier })},
 
-	settlementPrefix + "Deposit":           {cashier: anyone},
-	settlementPrefix + "BuyStake":          {cashier: anyone},
-	settlementPrefix + "Withdraw":          {cashier: anyone},
-	settlementPrefix + "ConfirmWithdrawal": {cashier: anyone},
-	settlementPrefix + "ConfirmBatch":      {cashier: anyone},
-	settlementPrefix + "FailWithdrawal":    {cashier: anyone},
-
 	settlementPrefix + "ReportCashier":       {cashier: anyone},
-	settlementPrefix + "StartPayout":         {cashier: anyone},
-	settlementPrefix + "ReversePayment":      {cashier: anyone},
-	settlementPrefix + "RestrictPayouts":     {cashier: anyone},
-	settlementPrefix + "SupplierDeposit":     {cashier: anyone},
 	settlementPrefix + "ListPayoutAddresses": {reads: true, cashier: anyone},
 	settlementPrefix + "GetPaymentLink":      {reads: true, cashier: anyone, customer: own(func(r *joulev1.GetPaymentLinkRequest) *string { return &r.Customer })},
 
@@ -167,6 +150,53 @@ var rules = map[string]rule{
 	joulev1connect.HostServiceOpenLeaseProcedure:  {host: true},
 	joulev1connect.HostServiceCloseLeaseProcedure: {host: true},
 	joulev1connect.HostServiceSessionProcedure:    {host: true},
+})
+
+// withCommandRules adds a rule for each ledger command that names its givers and has no rule yet.
+func withCommandRules(rules map[string]rule) map[string]rule {
+	for kind := range ledger.KindLast + 1 {
+		cmd := ledger.NewCommand(kind)
+		givers := ledger.DescriptionOf(cmd).Givers
+		if len(givers) == 0 {
+			continue
+		}
+		procedure := settlementPrefix + reflect.TypeOf(cmd).Elem().Name()
+		if _, listed := rules[procedure]; listed {
+			continue
+		}
+		var r rule
+		for _, role := range givers {
+			switch role {
+			case ledger.RoleCashier:
+				r.cashier = anyone
+			case ledger.RoleCustomer:
+				r.customer = ownByField("customer")
+			case ledger.RoleSupplier:
+				r.supplier = ownByField("supplier")
+			}
+		}
+		rules[procedure] = r
+	}
+	return rules
+}
+
+// ownByField restricts a request to the caller by its field "customer" or "supplier". A supplier's
+// request may name one of its hosts instead.
+func ownByField(party protoreflect.Name) scope {
+	return func(ctx context.Context, s *Server, req any, subject string) error {
+		m := req.(proto.Message).ProtoReflect()
+		fields := m.Descriptor().Fields()
+		if field := fields.ByName(party); field != nil {
+			name := m.Get(field).String()
+			err := restrict(&name, subject)
+			m.Set(field, protoreflect.ValueOfString(name))
+			return err
+		}
+		if field := fields.ByName("host"); field != nil && party == "supplier" {
+			return s.checkOwnHost(ctx, m.Get(field).String(), subject)
+		}
+		return forbidden("%s names no %s", m.Descriptor().Name(), party)
+	}
 }
 
 func forbidden(format string, args ...any) error {
@@ -229,17 +259,13 @@ func ownOrders(ctx context.Context, _ *Server, req any, _ string) error {
 	return restrict(&req.(*joulev1.ListOrdersRequest).By, callerOf(ctx).id.Name)
 }
 
-// ownHost restricts a request to the calling supplier's hosts.
-func ownHost[Req any](name func(*Req) string) scope {
-	return func(ctx context.Context, s *Server, req any, subject string) error {
-		host := name(req.(*Req))
-		return s.node.Read(ctx, func(l *ledger.Ledger) error {
-			if h, ok := l.Host(host); !ok || (names{l}).supplier(h.Supplier) != subject {
-				return notFound("host %q of supplier %q", host, subject)
-			}
-			return nil
-		})
-	}
+func (s *Server) checkOwnHost(ctx context.Context, host, supplier string) error {
+	return s.node.Read(ctx, func(l *ledger.Ledger) error {
+		if h, ok := l.Host(host); !ok || (names{l}).supplier(h.Supplier) != supplier {
+			return notFound("host %q of supplier %q", host, supplier)
+		}
+		return nil
+	})
 }
 
 // ownLease restricts a request to leases that the calling customer pays for.
