@@ -74,7 +74,7 @@ func (c *callers) dropEnded(l *ledger.Ledger) {
 }
 
 // registerCallers registers the callers that a heartbeat names, and tells their host of the gateways.
-func (s *Server) registerCallers(sess *session, beat *joulev1.Heartbeat) error {
+func (s *sessionServer) registerCallers(sess *session, beat *joulev1.Heartbeat) error {
 	ids := beat.CallerLeaseIds
 	if len(ids) == 0 {
 		return nil

@@ -168,7 +168,7 @@ func (s *Server) CloseLease(ctx context.Context, r *joulev1.CloseLeaseRequest) (
 	if err != nil {
 		return nil, err
 	}
-	s.sessions.command(host, &joulev1.LeaseCommand{LeaseId: r.LeaseId, Stop: joulev1.StopReason_STOP_REASON_OPERATOR})
+	s.hosts.sessions.command(host, &joulev1.LeaseCommand{LeaseId: r.LeaseId, Stop: joulev1.StopReason_STOP_REASON_OPERATOR})
 	return &joulev1.CloseLeaseResponse{}, nil
 }
 

@@ -47,7 +47,10 @@ func (a average) next(now time.Time, l *joulev1.ServiceLoad) average {
 // Demand returns a pool's load. It returns false if no gateway is connected, or one was
 // lost lately.
 func (s *Server) Demand(pool ledger.PoolID) (Demand, bool) {
-	gs, now := &s.gateways, time.Now()
+	return s.followers.gateways.demand(pool, time.Now())
+}
+
+func (gs *gateways) demand(pool ledger.PoolID, now time.Time) (Demand, bool) {
 	gs.mu.Lock()
 	defer gs.mu.Unlock()
 	d := Demand{Leases: map[ledger.LeaseID]uint32{}}
@@ -77,13 +80,15 @@ func (s *Server) Demand(pool ledger.PoolID) (Demand, bool) {
 }
 
 // Demands receives a value when gateways have reported loads. It is for one reader.
-func (s *Server) Demands() <-chan struct{} { return s.gateways.news }
+func (s *Server) Demands() <-chan struct{} { return s.followers.gateways.news }
 
 // DemandedPools returns the pools with new reports since the last call.
-func (s *Server) DemandedPools() []ledger.PoolID {
-	s.gateways.mu.Lock()
-	defer s.gateways.mu.Unlock()
-	out := slices.Collect(maps.Keys(s.gateways.changedPools))
-	clear(s.gateways.changedPools)
+func (s *Server) DemandedPools() []ledger.PoolID { return s.followers.gateways.takeChangedPools() }
+
+func (gs *gateways) takeChangedPools() []ledger.PoolID {
+	gs.mu.Lock()
+	defer gs.mu.Unlock()
+	out := slices.Collect(maps.Keys(gs.changedPools))
+	clear(gs.changedPools)
 	return out
 }

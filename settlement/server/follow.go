@@ -29,8 +29,25 @@ const (
 
 type followStream = connect.BidiStream[joulev1.FollowRequest, joulev1.FollowResponse]
 
+// gatewayServer serves gateways' streams: it sends them services and callers, and records their
+// loads. It has no lock of its own, because each field that changes has one.
+type gatewayServer struct {
+	cfg     *Config
+	node    Node
+	resolve func(caller) caller // checks a gateway's token again
+	log     *slog.Logger
+
+	gateways gateways
+	callers  callers
+	closing  chan struct{} // closed to end all streams
+}
+
 // Follow implements GatewayServiceHandler.
 func (s *Server) Follow(ctx context.Context, st *followStream) error {
+	return s.followers.follow(ctx, st)
+}
+
+func (s *gatewayServer) follow(ctx context.Context, st *followStream) error {
 	if s.cfg.Services == nil {
 		return refuse(joulev1.ErrorReason_ERROR_REASON_UNAVAILABLE, "this server knows of no services")
 	}
@@ -89,7 +106,7 @@ func ended(ctx context.Context) error {
 
 // streamServices sends a gateway every change of the services, and records its load
 // reports, until the stream ends.
-func (s *Server) streamServices(ctx context.Context, st *followStream, g *gateway, hasServices bool, received <-chan *joulev1.FollowRequest) error {
+func (s *gatewayServer) streamServices(ctx context.Context, st *followStream, g *gateway, hasServices bool, received <-chan *joulev1.FollowRequest) error {
 	alive := time.NewTicker(aliveEvery)
 	defer alive.Stop()
 	sent := sentServices{}
@@ -136,7 +153,7 @@ func (s *Server) streamServices(ctx context.Context, st *followStream, g *gatewa
 }
 
 // withoutHistory reports whether the ledger is empty.
-func (s *Server) withoutHistory() (empty bool) {
+func (s *gatewayServer) withoutHistory() (empty bool) {
 	_ = s.node.ReadHere(func(l *ledger.Ledger) { empty = l.EntryCount() == 0 }) // fails while blocks wait to be read
 	return empty
 }
@@ -211,14 +228,14 @@ func apiService(v *services.Service) *joulev1.Service {
 
 // ListServices implements SettlementServiceHandler.
 func (s *Server) ListServices(_ context.Context, r *joulev1.ListServicesRequest) (*joulev1.ListServicesResponse, error) {
-	out := &joulev1.ListServicesResponse{Domains: s.gateways.domains()}
+	out := &joulev1.ListServicesResponse{Domains: s.followers.gateways.domains()}
 	if s.cfg.Services == nil {
 		return out, nil
 	}
 	list, _, _ := s.cfg.Services.Services()
 	for _, v := range list {
 		if r.Customer == "" || r.Customer == v.Customer {
-			out.Services = append(out.Services, &joulev1.ServiceStatus{Service: apiService(v), Load: s.gateways.load(uint32(v.Pool))})
+			out.Services = append(out.Services, &joulev1.ServiceStatus{Service: apiService(v), Load: s.followers.gateways.load(uint32(v.Pool))})
 		}
 	}
 	return out, nil

@@ -29,7 +29,7 @@ func (s *Server) ServeFrames(conn *tls.Conn) {
 	st := &frameStream{conn: conn, frames: frames.New(conn), limit: s.cfg.Limits.SessionBytes}
 	st.extendDeadline()
 	addr, _, _ := net.SplitHostPort(conn.RemoteAddr().String())
-	err := s.runSession(context.WithValue(context.Background(), callerKey{}, caller{addr: addr}), st)
+	err := s.hosts.runSession(context.WithValue(context.Background(), callerKey{}, caller{addr: addr}), st)
 	if _, known := classify(err); err != nil && known {
 		_ = st.Send(&joulev1.SessionDown{Message: &joulev1.SessionDown_Refusal{Refusal: apiError(err)}}) // the host may be gone
 	}

@@ -196,7 +196,7 @@ func (gs *gateways) connected() (out []overview.Gateway) {
 }
 
 // sendGateways sends the list of gateways to a host that runs a service or a caller, if it has changed.
-func (s *Server) sendGateways(sess *session, members []*joulev1.Member) error {
+func (s *sessionServer) sendGateways(sess *session, members []*joulev1.Member) error {
 	if s.cfg.Services == nil {
 		return nil
 	}

@@ -88,15 +88,17 @@ func (s *Server) check(w http.ResponseWriter, r *http.Request, c node.Consistenc
 }
 
 // Sessions is how many hosts have a session here.
-func (s *Server) Sessions() int { return s.sessions.count() }
+func (s *Server) Sessions() int { return s.hosts.sessions.count() }
 
 // Silent is for how long a host has not been heard here, or this server runs,
 // where that is less.
-func (s *Server) Silent(host uint32) time.Duration { return s.sessions.silent(ledger.HostID(host)) }
+func (s *Server) Silent(host uint32) time.Duration {
+	return s.hosts.sessions.silent(ledger.HostID(host))
+}
 
 // Heard is Silent, with whether the host was heard here at all since this server
 // began.
 func (s *Server) Heard(host uint32) (silent time.Duration, ever bool) {
-	_, last := s.sessions.heard(ledger.HostID(host))
+	_, last := s.hosts.sessions.heard(ledger.HostID(host))
 	return s.Silent(host), !last.IsZero()
 }

@@ -23,10 +23,10 @@ func unauthenticated(format string, args ...any) error {
 	return refuse(joulev1.ErrorReason_ERROR_REASON_UNAUTHENTICATED, format, args...)
 }
 
-// host looks an enrolled host up.
-func (s *Server) host(ctx context.Context, name string) (ledger.Host, error) {
+// enrolledHost looks an enrolled host up.
+func enrolledHost(ctx context.Context, n Node, name string) (ledger.Host, error) {
 	var host ledger.Host
-	err := s.node.Read(ctx, func(l *ledger.Ledger) error {
+	err := n.Read(ctx, func(l *ledger.Ledger) error {
 		h, ok := l.Host(name)
 		if !ok {
 			return unauthenticated("host %q is not enrolled", name)
@@ -37,14 +37,14 @@ func (s *Server) host(ctx context.Context, name string) (ledger.Host, error) {
 	return host, err
 }
 
-// knownHost is host for who needs only its name and key, which never change: a host that
+// knownHost is enrolledHost for who needs only its name and key, which never change: a host that
 // this server knows has its session while no server leads, for its terms depend on it.
-func (s *Server) knownHost(ctx context.Context, name string) (host ledger.Host, err error) {
+func (s *sessionServer) knownHost(ctx context.Context, name string) (host ledger.Host, err error) {
 	known := false
 	if err := s.node.ReadHere(func(l *ledger.Ledger) { host, known = l.Host(name) }); err == nil && known {
 		return host, nil
 	}
-	return s.host(ctx, name)
+	return enrolledHost(ctx, s.node, name)
 }
 
 // authenticate checks a signed unary request of a host.
@@ -52,7 +52,7 @@ func (s *Server) authenticate(ctx context.Context, method string, auth *joulev1.
 	if auth == nil {
 		return ledger.Host{}, unauthenticated("auth: required")
 	}
-	host, err := s.host(ctx, auth.Host)
+	host, err := enrolledHost(ctx, s.node, auth.Host)
 	if err != nil {
 		return host, err
 	}

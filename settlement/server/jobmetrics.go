@@ -61,7 +61,7 @@ func (gs *gateways) metrics(pool ledger.PoolID) (out []*joulev1.ServiceMetrics) 
 
 // GetJobMetrics implements SettlementServiceHandler.
 func (s *Server) GetJobMetrics(ctx context.Context, r *joulev1.GetJobMetricsRequest) (*joulev1.GetJobMetricsResponse, error) {
-	return s.overview.Metrics(ctx, r.Customer, r.Job, s.gateways.metrics, s.taskReports.reading)
+	return s.overview.Metrics(ctx, r.Customer, r.Job, s.followers.gateways.metrics, s.taskReports.reading)
 }
 
 // jobMetricsPath has GetJobMetrics for a customer's Prometheus.

@@ -23,7 +23,7 @@ type members struct {
 // renewTerms acknowledges the epochs of a host's members at once, without asking the
 // leader. Once per ordinary heartbeat interval it adds the host's standing, or sends it in the
 // background if that needs the leader.
-func (s *Server) renewTerms(ctx context.Context, sess *session, beat *joulev1.Heartbeat) error {
+func (s *sessionServer) renewTerms(ctx context.Context, sess *session, beat *joulev1.Heartbeat) error {
 	if n, most := len(beat.Members), len(beat.LeaseIds); n > most {
 		return invalid("heartbeat: members: at most as many as lease_ids, %d, got %d", most, n)
 	}
@@ -79,5 +79,5 @@ func apiPlace(p witness.Place) *joulev1.Place {
 // SendPlace sends a member's place to its host, if that has a session here. If the message
 // is lost, the next acknowledgement carries the same.
 func (s *Server) SendPlace(host ledger.HostID, p witness.Place) {
-	s.sessions.tell(host, &joulev1.SessionDown{Message: &joulev1.SessionDown_Places{Places: &joulev1.Places{Places: []*joulev1.Place{apiPlace(p)}}}})
+	s.hosts.sessions.tell(host, &joulev1.SessionDown{Message: &joulev1.SessionDown_Places{Places: &joulev1.Places{Places: []*joulev1.Place{apiPlace(p)}}}})
 }

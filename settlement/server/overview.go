@@ -22,7 +22,7 @@ func (s *Server) UnfoldedOverview() *overview.Overview {
 func (s *Server) overviewSources() overview.Sources {
 	return overview.Sources{
 		Server: s.cfg.Name, PaymentPage: s.cfg.AddMoneyURL != "", Node: s.node, History: s.history, Witness: s.cfg.Witness, Nomad: s.cfg.Nomad, Cluster: s.cfg.Cluster, Services: s.cfg.Services,
-		TaskLogs: s.cfg.TaskLogs, Vitals: s.cfg.Vitals, Heard: s.Heard, Gateways: s.gateways.connected,
+		TaskLogs: s.cfg.TaskLogs, Vitals: s.cfg.Vitals, Heard: s.Heard, Gateways: s.followers.gateways.connected,
 		Now: func() time.Time { return s.now() },
 		GroupOf: func(stored string) string {
 			_, group := jobOf("", stored)

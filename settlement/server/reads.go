@@ -62,7 +62,7 @@ func (s *Server) ListHosts(ctx context.Context, r *joulev1.ListHostsRequest) (*j
 			v.Offer = joulev1.NewPrices(h.Offer.With(h.ExtraOffer))
 			v.GpuPrices = overview.GPUPrices(n.l, h.ID)
 		}
-		connected, last := s.sessions.heard(h.ID)
+		connected, last := s.hosts.sessions.heard(h.ID)
 		v.Connected = connected
 		if callerOf(ctx).id.Role == access.Customer { // who needn't know its supplier's affairs
 			if v.OpenLeases = 0; v.Refused != "" {
@@ -109,6 +109,6 @@ func (s *Server) GetStatus(ctx context.Context, _ *joulev1.GetStatusRequest) (*j
 		AppliedIndex: st.AppliedIndex, Entries: st.Entries, Digest: hex.EncodeToString(st.Digest[:]),
 		LedgerUnixMs: int64(st.LedgerTime), ClockAheadMs: st.ClockAhead.Milliseconds(), UnreadBlocks: st.Unread, RateNusdPerJoule: int64(st.Rates.InForce.NUSDPerJoule), RateId: uint32(st.Rates.InForce.ID),
 		FeePpm: st.Policy.FeePPM, SliceMs: st.Policy.SliceMs, UsdSum: usd, JouleSum: joule,
-		Sessions: uint32(s.sessions.count()),
+		Sessions: uint32(s.hosts.sessions.count()),
 	}, nil
 }

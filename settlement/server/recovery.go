@@ -72,7 +72,7 @@ func openUpTo(l *ledger.Ledger, last ledger.LeaseID) map[ledger.LeaseID]*doubted
 func (s *Server) checkDoubted(l *ledger.Ledger, doubted map[ledger.LeaseID]*doubtedLease) (ended []ledger.LeaseID) {
 	for id, d := range doubted {
 		lease, _ := l.Lease(id)
-		listed, known := s.sessions.listedLeases(lease.Host)
+		listed, known := s.hosts.sessions.listedLeases(lease.Host)
 		switch {
 		case lease.Reason != ledger.CloseNone, slices.Contains(listed, uint64(id)):
 			delete(doubted, id)

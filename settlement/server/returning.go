@@ -30,8 +30,10 @@ func (a *arrivals) ongoing(now time.Time) bool {
 }
 
 // HostsReturning reports whether many hosts are still connecting after this server's start.
-func (s *Server) HostsReturning() bool {
-	s.sessions.mu.Lock()
-	defer s.sessions.mu.Unlock()
-	return s.sessions.arrivals.ongoing(time.Now())
+func (s *Server) HostsReturning() bool { return s.hosts.sessions.returning() }
+
+func (ss *sessions) returning() bool {
+	ss.mu.Lock()
+	defer ss.mu.Unlock()
+	return ss.arrivals.ongoing(time.Now())
 }

@@ -125,7 +125,8 @@ func Default() Config {
 		Witness: witness.New(), ServerList: func() (uint64, int) { return 0, 1 }, Membership: func() *joulev1.Membership { return nil }}
 }
 
-// Server serves the services for people, hosts and operators. It is safe for concurrent use.
+// Server serves the API's calls. It hands hosts' sessions to a sessionServer and gateways' streams
+// to a gatewayServer. It is safe for concurrent use.
 type Server struct {
 	cfg      Config
 	node     Node
@@ -134,28 +135,26 @@ type Server struct {
 	tokens   Tokens
 	limiter  *limiter
 	arriving *pending.Room // calls whose bodies are being read
-	greeting *pending.Room // sessions before their proof
-	sessions *sessions
-	away     turnedAway
-	gateways gateways
-	callers  callers
 	overview *overview.Overview
 	payers   sync.Map // entry → ledger.AccountID, of the payouts whose account only the journal knows
-	closing  chan struct{}
 	now      func() time.Time
 	log      *slog.Logger
 
 	refusedLeases refusedLeases
-	membership    recentMembership
 	taskReports   taskReports
+
+	hosts     *sessionServer
+	followers *gatewayServer
 }
 
 // New returns a server; Handler gives what to serve.
 func New(cfg Config, n Node, h History, a Allocations, log *slog.Logger) *Server {
 	s := &Server{cfg: cfg, node: n, history: h, allocs: a, tokens: cfg.Tokens,
-		limiter:  newLimiter(cfg.Limits, time.Now),
-		arriving: pending.NewRoom(cfg.Limits.Requests), greeting: pending.NewRoom(cfg.Limits.Sessions),
-		sessions: newSessions(), gateways: newGateways(), closing: make(chan struct{}), now: time.Now, log: log}
+		limiter: newLimiter(cfg.Limits, time.Now), arriving: pending.NewRoom(cfg.Limits.Requests), now: time.Now, log: log}
+	s.followers = &gatewayServer{cfg: &s.cfg, node: n, resolve: s.resolve, log: log, gateways: newGateways(), closing: make(chan struct{})}
+	s.hosts = &sessionServer{cfg: &s.cfg, node: n, limiter: s.limiter, now: s.now, log: log,
+		greeting: pending.NewRoom(cfg.Limits.Sessions), sessions: newSessions(),
+		gateways: &s.followers.gateways, callers: &s.followers.callers}
 	s.overview = overview.New(s.overviewSources())
 	return s
 }
@@ -204,8 +203,8 @@ func (s *Server) Handler() http.Handler {
 
 // Close ends every session; their hosts and gateways connect again elsewhere. Call it once.
 func (s *Server) Close() {
-	close(s.closing)
-	s.sessions.close()
+	close(s.followers.closing)
+	s.hosts.sessions.close()
 }
 
 // errorInterceptor turns the errors of unary handlers into their form outside,

@@ -13,6 +13,7 @@ import (
 
 	"connectrpc.com/connect"
 
+	"github.com/joulecloud/joule/internal/pending"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/wire"
@@ -20,6 +21,25 @@ import (
 
 // handshakeTimeout bounds the time from a session's first byte to its proof.
 const handshakeTimeout = 10 * time.Second
+
+// sessionServer serves hosts' sessions: handshakes, heartbeats and usage batches. It has no lock
+// of its own, because each field that changes has one.
+type sessionServer struct {
+	cfg     *Config
+	node    Node
+	limiter *limiter
+	now     func() time.Time
+	log     *slog.Logger
+
+	greeting   *pending.Room // sessions before their proof
+	sessions   *sessions
+	away       turnedAway
+	membership recentMembership
+
+	// These belong to the gatewayServer. Hosts are told of the gateways, and name the callers.
+	gateways *gateways
+	callers  *callers
+}
 
 // stream has a session's messages, in frames or in HTTP/2.
 type stream interface {
@@ -180,10 +200,10 @@ func (ss *sessions) close() {
 
 // Session implements HostServiceHandler.
 func (s *Server) Session(ctx context.Context, st *connect.BidiStream[joulev1.SessionUp, joulev1.SessionDown]) error {
-	return s.runSession(ctx, httpStream{st})
+	return s.hosts.runSession(ctx, httpStream{st})
 }
 
-func (s *Server) runSession(ctx context.Context, st stream) error {
+func (s *sessionServer) runSession(ctx context.Context, st stream) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	sess, err := s.openSession(ctx, st, cancel)
@@ -201,7 +221,7 @@ func (s *Server) runSession(ctx context.Context, st stream) error {
 }
 
 // openSession authenticates a host and registers its session.
-func (s *Server) openSession(ctx context.Context, st stream, cancel context.CancelFunc) (_ *session, err error) {
+func (s *sessionServer) openSession(ctx context.Context, st stream, cancel context.CancelFunc) (_ *session, err error) {
 	name, sess := "", &session{cancel: cancel, stream: st, pace: pace{every: time.Second / time.Duration(s.cfg.Limits.BeatsPerSecond)}}
 	addr := callerOf(ctx).addr
 	leave := s.greeting.Enter(addr, cancel)
@@ -222,7 +242,7 @@ func (s *Server) openSession(ctx context.Context, st stream, cancel context.Canc
 	return sess, err
 }
 
-func (s *Server) welcome(ctx context.Context, sess *session) error {
+func (s *sessionServer) welcome(ctx context.Context, sess *session) error {
 	s.log.LogAttrs(ctx, slog.LevelInfo, "host connected", slog.String("host", sess.host.Name))
 	return sess.send(&joulev1.SessionDown{Message: &joulev1.SessionDown_Welcome{Welcome: &joulev1.Welcome{
 		Server: s.cfg.Name, ServerId: s.cfg.ID, HostId: uint32(sess.host.ID), UnixMs: s.now().UnixMilli(),
@@ -253,7 +273,7 @@ func (httpStream) interruptWith(ctx context.Context) (stop func()) {
 }
 
 // handshake authenticates the host: it signs our nonce. name is what it calls itself.
-func (s *Server) handshake(ctx context.Context, st stream, name *string) (ledger.Host, process, error) {
+func (s *sessionServer) handshake(ctx context.Context, st stream, name *string) (ledger.Host, process, error) {
 	var none ledger.Host
 	var run process
 	// The handshake is strictly alternating, so reading in place is enough; a
@@ -322,7 +342,7 @@ func receiveOne(ctx context.Context, st stream) (*joulev1.SessionUp, error) {
 
 // serve answers the host until either side ends the session. A batch is settled beside the
 // heartbeats: it waits to be committed while no server leads, and a host's terms can't.
-func (s *Server) serve(ctx context.Context, sess *session) error {
+func (s *sessionServer) serve(ctx context.Context, sess *session) error {
 	defer sess.stream.interruptWith(ctx)()
 	settling, failed := make(chan struct{}, 1), make(chan error, 1)
 	for {
@@ -370,7 +390,7 @@ func (s *session) over(failed <-chan error) error {
 	}
 }
 
-func (s *Server) handle(ctx context.Context, sess *session, m *joulev1.SessionUp) error {
+func (s *sessionServer) handle(ctx context.Context, sess *session, m *joulev1.SessionUp) error {
 	s.sessions.beat(sess.host.ID)
 	switch m := m.Message.(type) {
 	case *joulev1.SessionUp_Heartbeat:
@@ -393,7 +413,7 @@ func (s *Server) handle(ctx context.Context, sess *session, m *joulev1.SessionUp
 }
 
 // settle proposes a usage batch and acknowledges it once it is committed.
-func (s *Server) settle(ctx context.Context, sess *session, b *joulev1.UsageBatch) error {
+func (s *sessionServer) settle(ctx context.Context, sess *session, b *joulev1.UsageBatch) error {
 	ack := &joulev1.BatchAck{Number: b.Number}
 	var results []ledger.RecordResult
 	done, err := s.limiter.startBatch(len(b.Batch))
@@ -435,7 +455,7 @@ func (s *Server) settle(ctx context.Context, sess *session, b *joulev1.UsageBatc
 	return nil
 }
 
-func (s *Server) apply(ctx context.Context, sess *session, b *joulev1.UsageBatch) ([]ledger.RecordResult, error) {
+func (s *sessionServer) apply(ctx context.Context, sess *session, b *joulev1.UsageBatch) ([]ledger.RecordResult, error) {
 	cmd := &wire.SignedBatch{Batch: b.Batch}
 	if !wire.VerifyBatch(sess.host.PublicKey[:], b.Batch, b.Signature) {
 		return nil, refuse(joulev1.ErrorReason_ERROR_REASON_BAD_SIGNATURE,

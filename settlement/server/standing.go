@@ -12,7 +12,7 @@ import (
 )
 
 // acknowledgeHeartbeat sends a host its standing, after the stop commands that it may have missed.
-func (s *Server) acknowledgeHeartbeat(ctx context.Context, sess *session, beat *joulev1.Heartbeat) error {
+func (s *sessionServer) acknowledgeHeartbeat(ctx context.Context, sess *session, beat *joulev1.Heartbeat) error {
 	ack := &joulev1.HeartbeatAck{Number: beat.Number}
 	if !s.addGoodStanding(sess, beat, ack) {
 		if err := s.addLeadersStanding(ctx, sess, beat, ack); err != nil {
@@ -25,7 +25,7 @@ func (s *Server) acknowledgeHeartbeat(ctx context.Context, sess *session, beat *
 // addGoodStanding fills in the list of servers, and the host's standing if all is well. A lease that
 // was opened a moment ago may be unknown here, a stop taken back, and an offer not read yet after a
 // start: bad news is the leader's, or nobody's.
-func (s *Server) addGoodStanding(sess *session, beat *joulev1.Heartbeat, ack *joulev1.HeartbeatAck) bool {
+func (s *sessionServer) addGoodStanding(sess *session, beat *joulev1.Heartbeat, ack *joulev1.HeartbeatAck) bool {
 	ack.Membership = sess.servers.ifChanged(s.membership.get(s.cfg.Membership))
 	if s.node.Follows(followedWithin) {
 		_ = s.node.ReadHere(func(l *ledger.Ledger) {
@@ -39,7 +39,7 @@ func (s *Server) addGoodStanding(sess *session, beat *joulev1.Heartbeat, ack *jo
 
 // addLeadersStanding asks the leader, and sends the stop commands. It waits no longer than a
 // heartbeat: without answers, all hosts would connect anew in each long election.
-func (s *Server) addLeadersStanding(ctx context.Context, sess *session, beat *joulev1.Heartbeat, ack *joulev1.HeartbeatAck) error {
+func (s *sessionServer) addLeadersStanding(ctx context.Context, sess *session, beat *joulev1.Heartbeat, ack *joulev1.HeartbeatAck) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	var stops []*joulev1.LeaseCommand
@@ -56,7 +56,7 @@ func (s *Server) addLeadersStanding(ctx context.Context, sess *session, beat *jo
 
 // standingOf returns a host's offer, whether it would get a lease, and a stop command for each of its
 // leases that should no longer run, since the first one may have been lost.
-func (s *Server) standingOf(l *ledger.Ledger, sess *session, beat *joulev1.Heartbeat) (standing *joulev1.Standing, stops []*joulev1.LeaseCommand) {
+func (s *sessionServer) standingOf(l *ledger.Ledger, sess *session, beat *joulev1.Heartbeat) (standing *joulev1.Standing, stops []*joulev1.LeaseCommand) {
 	standing = &joulev1.Standing{Refused: l.Refused(sess.host.ID), CompactRecords: s.node.ReadCompact()}
 	if h, ok := l.HostByID(sess.host.ID); ok {
 		standing.Supplier = names{l}.supplier(h.Supplier)

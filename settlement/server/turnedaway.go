@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 	"log/slog"
+	"maps"
 	"strings"
 	"sync"
 	"time"
@@ -66,12 +67,12 @@ func reasonOf(err error) string {
 
 // TurnedAway is how many sessions of hosts were refused here, by their reasons. "strange
 // lease" are heartbeats that name another host's lease as a member of a pool.
-func (s *Server) TurnedAway() map[string]uint64 {
-	s.away.mu.Lock()
-	defer s.away.mu.Unlock()
-	out := make(map[string]uint64, len(s.away.counts))
-	for reason, n := range s.away.counts {
-		out[reason] = n
-	}
+func (s *Server) TurnedAway() map[string]uint64 { return s.hosts.away.byReason() }
+
+func (t *turnedAway) byReason() map[string]uint64 {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	out := make(map[string]uint64, len(t.counts))
+	maps.Copy(out, t.counts)
 	return out
 }
