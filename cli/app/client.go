@@ -80,7 +80,7 @@ func (c *Client) explain(err error) error {
 	case err == nil:
 		return nil
 	case !answered, strings.Contains(answer.Body(), "No cluster leader"):
-		return failure(refusal.ExitUnavailable, "Nomad doesn't answer at NOMAD_ADDR: %v", err)
+		return failure(refusal.ExitUnavailable, "Nomad is unreachable at NOMAD_ADDR: %v", err)
 	case answer.StatusCode() == http.StatusForbidden:
 		return failure(refusal.ExitForbidden, "Nomad refuses NOMAD_TOKEN: it needs read-job and submit-job in namespace %q", c.namespace)
 	case answer.StatusCode() == http.StatusNotFound:
@@ -116,7 +116,7 @@ func (c *Client) Get(ctx context.Context, name string) (*App, error) {
 	job := history.Versions[0]
 	a := &App{Spec: specOf(job), Running: !*job.Stop, job: job}
 	if a.Spec == nil {
-		return nil, failure(refusal.ExitConflict, "job %q isn't one that `joule deploy` can change: use `nomad job`, or another name", name)
+		return nil, failure(refusal.ExitConflict, "job %q wasn't created by `joule deploy`: use `nomad job`, or another name", name)
 	}
 	if previous := (&Spec{Name: name, Namespace: c.namespace, Terms: a.Spec.Terms}); json.Unmarshal([]byte(job.Meta[previousMeta]), previous) == nil {
 		a.Previous = previous

@@ -34,7 +34,7 @@ func (c *Client) Undo(ctx context.Context, p *Plan, say func(string)) (string, e
 	if err != nil || *good.Stop {
 		return "it is stopped again", err
 	}
-	return "the version before it goes on", c.follow(ctx, good, registered, say)
+	return "the previous version keeps running", c.follow(ctx, good, registered, say)
 }
 
 // replace registers job, unless somebody has given the app other settings than those of expected.
@@ -74,7 +74,7 @@ func (c *Client) follow(ctx context.Context, job *api.Job, registered api.JobReg
 		case done && err == nil:
 			return nil
 		case ctx.Err() != nil, exitOf(err) == refusal.ExitUnavailable && time.Since(answered) > nomadPatience:
-			return fmt.Errorf("stopped following, but the deploy goes on: `joule apps %s` shows how it is, and `joule stop %[1]s` ends its costs", *job.ID)
+			return fmt.Errorf("stopped watching, but the deploy continues: `joule apps %s` shows its status, and `joule stop %[1]s` stops it", *job.ID)
 		case err == nil:
 			answered = time.Now()
 		case exitOf(err) != refusal.ExitUnavailable:

@@ -83,7 +83,7 @@ func (d *Deployment) JobFile(ctx context.Context, s *Spec) ([]byte, error) {
 // Stop stops the app.
 func (d *Deployment) Stop(ctx context.Context) (Outcome, error) {
 	out := d.outcome("stopped", nil)
-	out.Summary = fmt.Sprintf("%s is stopped: its tasks finish their requests and end. `joule deploy --name %[1]s` starts it again, for as long as Nomad remembers it", d.Name)
+	out.Summary = fmt.Sprintf("%s is stopped: its tasks finish their requests and exit. `joule deploy --name %[1]s` restarts it until Nomad garbage-collects the job", d.Name)
 	return out, d.Nomad.Stop(ctx, d.Name, false)
 }
 
@@ -93,7 +93,7 @@ func (d *Deployment) checkPlan(plan *Plan) error {
 			"nothing was changed, since there is no room for %s: %s", d.Name, plan.NoRoom)
 	}
 	if len(plan.Edits) > 0 && !d.Overwrite {
-		return hinted(refusal.ExitConflict, "the same with --yes undoes that",
+		return hinted(refusal.ExitConflict, "add --yes to overwrite those edits",
 			"nothing was changed, since the job of %s was edited by hand: %s", d.Name, strings.Join(plan.Edits, ", "))
 	}
 	return nil
@@ -135,7 +135,7 @@ func (d *Deployment) probe(ctx context.Context, url string) (state string, _ err
 		return "", err
 	}
 	if err != nil {
-		d.Hint("its tasks are ready, but this machine doesn't reach them: %v", err)
+		d.Hint("its tasks are ready, but unreachable from this machine: %v", err)
 		return "runs", nil
 	}
 	return "answers", nil
@@ -145,11 +145,11 @@ func (d *Deployment) probe(ctx context.Context, url string) (state string, _ err
 func (d *Deployment) rollBack(ctx context.Context, s *Spec, plan *Plan, began time.Time, cause error) error {
 	result, err := d.Nomad.Undo(ctx, plan, d.say)
 	if err != nil {
-		result = "going back failed too: " + err.Error()
+		result = "the rollback failed too: " + err.Error()
 	}
 	d.showLastOutput(ctx, began)
 	if old := d.Old.Spec; old != nil && old.SecretsVersion != 0 && old.SecretsVersion != s.SecretsVersion {
-		d.Hint("secrets don't go back: if a new value is the cause, set the old one again before a task restarts")
+		d.Hint("secrets are not rolled back: if a new value is the cause, restore the old value before a task restarts")
 	}
 	return fmt.Errorf("the new version of %s doesn't work: %w; %s", d.Name, cause, result)
 }

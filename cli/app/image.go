@@ -69,7 +69,7 @@ func exposedPort(found *remote.Descriptor) int {
 func buildTag(repository, label string) (name.Tag, error) {
 	tag, err := name.NewTag(repository+":"+label, name.StrictValidation)
 	if err != nil || strings.HasPrefix(repository, "-") {
-		return tag, failure(refusal.ExitInvalid, "--registry or JOULE_REGISTRY: a directory's image needs a place that hosts can pull from, such as registry.example/acme (got %.100q)",
+		return tag, failure(refusal.ExitInvalid, "--registry or JOULE_REGISTRY: building a directory needs a registry that hosts can pull from, such as registry.example/acme (got %.100q)",
 			strings.TrimSuffix(repository, "/"+path.Base(repository)))
 	}
 	return tag, nil

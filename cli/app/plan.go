@@ -32,7 +32,7 @@ func (p *Plan) Outline() string { return outline(p.job) }
 // Plan works out what it takes to give an app these settings.
 func (c *Client) Plan(ctx context.Context, old *App, s *Spec) (_ *Plan, err error) {
 	if n := len(s.version()); n > versionBytesMax {
-		return nil, failure(refusal.ExitInvalid, "--env, --command: may have %d KiB together (got %d)", versionBytesMax>>10, n>>10)
+		return nil, failure(refusal.ExitInvalid, "--env, --command: must be at most %d KiB together (got %d)", versionBytesMax>>10, n>>10)
 	}
 	p := &Plan{old: old}
 	if p.job, err = c.jobOf(ctx, s); err != nil {

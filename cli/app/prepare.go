@@ -32,7 +32,7 @@ func (d *Deployment) SetImage(ctx context.Context, s *Spec, src Source) (err err
 		s.PulledAt = ""
 		s.Image, err = Unbuilt(repository)
 		if err == nil && d.Old.Spec == nil && !src.PortGiven {
-			d.Hint("a dry run builds nothing: the port will be the one that the image exposes, if it has one")
+			d.Hint("a dry run builds nothing: the port will be the image's exposed port, if it has one")
 		}
 		return err
 	case built:
@@ -52,7 +52,7 @@ func (d *Deployment) SetImage(ctx context.Context, s *Spec, src Source) (err err
 	s.PulledAt = ""
 	if !strings.Contains(image, "@") {
 		s.PulledAt = time.Now().UTC().Format(time.RFC3339)
-		d.Hint("each host will take what the tag means at its time, since the registry didn't tell this machine: %v", err)
+		d.Hint("each host will resolve the tag itself, because this machine couldn't get the digest from the registry: %v", err)
 	}
 	if _, digest, pinned := strings.Cut(image, "@"); !built || !pinned || !strings.HasSuffix(s.Image, digest) { // else the build changed nothing
 		s.Image = image
@@ -82,7 +82,7 @@ func (d *Deployment) addSecrets(ctx context.Context, s *Spec) error {
 	for _, use := range slices.Sorted(maps.Keys(uses)) {
 		i := slices.IndexFunc(resp.Secrets, func(secret *joulev1.Secret) bool { return secret.Name == uses[use] })
 		if i < 0 { // the name isn't repeated: it may be a value that was typed in its place
-			return hinted(refusal.ExitNotFound, "`joule secret set NAME` asks for a value; `joule secret list` has the names", "the secret for %s doesn't exist", use)
+			return hinted(refusal.ExitNotFound, "`joule secret set NAME` stores a secret; `joule secret list` lists the names", "the secret for %s doesn't exist", use)
 		}
 		if fault := resp.Secrets[i].Fault; fault != "" {
 			return failure(refusal.ExitInvalid, "%s", fault)

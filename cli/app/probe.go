@@ -38,11 +38,11 @@ func request(ctx context.Context, url string) error {
 	_ = resp.Body.Close()
 	switch reason := resp.Header.Get("Joule-Error"); {
 	case reason == "not-repeated":
-		return BadVersion("it broke off the request for " + url)
+		return BadVersion("it closed the connection during the request for " + url)
 	case resp.Header.Get("Joule-Instance") == "":
 		return errors.New(strings.TrimSpace(resp.Status + " " + reason))
 	case resp.StatusCode >= http.StatusInternalServerError:
-		return BadVersion(fmt.Sprintf("%s answers %s (--health names another path)", url, resp.Status))
+		return BadVersion(fmt.Sprintf("%s returns %s (--health sets another path)", url, resp.Status))
 	}
 	return nil
 }

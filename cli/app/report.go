@@ -40,7 +40,7 @@ func (d *Deployment) showPlan(ctx context.Context, plan *Plan) {
 	_, _ = fmt.Fprintln(d.Progress, d.Name+title)
 	_ = f.Write(d.Progress)
 	if plan.Rolling && plan.NoRoom == "" {
-		d.say("no host has room for one task more, so an old task ends before the first new one starts")
+		d.say("no host has room for an extra task, so an old task stops before the first new task starts")
 	}
 }
 
@@ -102,10 +102,10 @@ func (d *Deployment) describeSize(s *Spec, m *joulev1.JobMetrics) string {
 		}
 	}
 	if len(hosts) == 1 {
-		d.Hint("it runs on one host only: if that fails, users wait until another has started it")
+		d.Hint("it runs on one host only: if that host fails, users wait until another host has started the app")
 	}
-	text := fmt.Sprintf("%s on %s, %s by, at most %s USD an hour", render.Count(len(tasks), "task"), render.Count(len(suppliers), "supplier"),
-		cmp.Or(map[int]string{0: "none stands", 1: "1 stands"}[standby], fmt.Sprint(standby, " stand")), render.RoundedUp(highestPrice(tasks, max(len(tasks)-standby, 1))))
+	text := fmt.Sprintf("%s on %s, %d on standby, at most %s USD an hour", render.Count(len(tasks), "task"), render.Count(len(suppliers), "supplier"),
+		standby, render.RoundedUp(highestPrice(tasks, max(len(tasks)-standby, 1))))
 	if s.Max > 2 {
 		text += fmt.Sprintf(" until it grows, up to %d tasks", s.Max)
 	}

@@ -83,7 +83,7 @@ func (r *rollout) judge(status string, current *api.Job) (done bool, _ error) {
 	case status != api.DeploymentStatusFailed && time.Since(r.progressed) < s.StartLimit+time.Minute:
 		return false, nil
 	case s.Health != "":
-		return false, BadVersion(fmt.Sprintf("%s didn't answer 200 on port %d within %v (--health, --port, --start-limit)", s.Health, s.Port, s.StartLimit))
+		return false, BadVersion(fmt.Sprintf("%s didn't return 200 on port %d within %v (--health, --port, --start-limit)", s.Health, s.Port, s.StartLimit))
 	}
 	return false, BadVersion(fmt.Sprintf("nothing listened on port %d within %v (--port, --start-limit)", s.Port, s.StartLimit))
 }
@@ -114,9 +114,9 @@ func (r *rollout) tell(allocs []*api.AllocationListStub) {
 func (s *Spec) awaited() string {
 	what := fmt.Sprintf("nothing listens on port %d yet (--port)", s.Port)
 	if s.Health != "" {
-		what = fmt.Sprintf("%s doesn't answer 200 on port %d yet (--health, --port)", s.Health, s.Port)
+		what = fmt.Sprintf("%s doesn't return 200 on port %d yet (--health, --port)", s.Health, s.Port)
 	}
-	return fmt.Sprintf("it runs, but %s; it has %v for that, and `joule logs %s` shows its output", what, s.StartLimit, s.Name)
+	return fmt.Sprintf("it runs, but %s; it has %v to become ready, and `joule logs %s` shows its output", what, s.StartLimit, s.Name)
 }
 
 // describe words an event; "" for one that isn't worth telling.

@@ -11,7 +11,7 @@ func TestEventsNameFlagsAndNotNomadsCommands(t *testing.T) {
 	s := Default()
 	s.Name = "shop"
 	for e, want := range map[*api.TaskEvent]string{
-		{Type: api.TaskDriverMessage, DisplayMessage: "It runs, and is shown as pending until it is ready" + hint, Details: map[string]string{"code": "not_ready"}}: "it runs, but nothing listens on port 8080 yet (--port); it has 5m0s for that, and `joule logs shop` shows its output",
+		{Type: api.TaskDriverMessage, DisplayMessage: "It runs, and is shown as pending until it is ready" + hint, Details: map[string]string{"code": "not_ready"}}: "it runs, but nothing listens on port 8080 yet (--port); it has 5m0s to become ready, and `joule logs shop` shows its output",
 		{Type: api.TaskDriverMessage, DisplayMessage: "In any words", Details: map[string]string{"code": "standby"}}:                                                "",
 		{Type: api.TaskDriverFailure, DisplayMessage: "rpc error: code = Unknown desc = the task ended" + hint}:                                                     "the task ended",
 	} {

@@ -33,7 +33,7 @@ func CheckSource(source string) error {
 	info, err := os.Stat(source)
 	switch isFile := err == nil && !info.IsDir(); {
 	case isFile && (strings.HasSuffix(source, ".hcl") || strings.HasSuffix(source, ".nomad")):
-		return failure(refusal.ExitInvalid, "IMAGE: %.100q is a job file: `nomad job run` takes it", source)
+		return failure(refusal.ExitInvalid, "IMAGE: %.100q is a job file: submit it with `nomad job run`", source)
 	case isFile && (IsDir(source) || dockerfile(filepath.Dir(source)) == filepath.Clean(source)):
 		return failure(refusal.ExitInvalid, "IMAGE: %.100q is a file: give an image, or a directory with a Dockerfile, such as .", source)
 	case IsDir(source) && dockerfile(source) == "":

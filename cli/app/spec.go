@@ -60,7 +60,7 @@ var namePattern = regexp.MustCompile(`^[a-z0-9]+(-[a-z0-9]+)*$`)
 // CheckName accepts the names that are a part of an address as they are.
 func CheckName(name string) error {
 	if !namePattern.MatchString(name) || len(name) > 40 {
-		return fmt.Errorf("must be up to 40 small letters, digits and single dashes (got %.50q)", name)
+		return fmt.Errorf("must be up to 40 lowercase letters, digits and single dashes (got %.50q)", name)
 	}
 	return nil
 }

@@ -62,7 +62,7 @@ func (f *follower) run(ctx context.Context) (exit int, err error) {
 		err = errors.Join(err, f.attempt.finish())
 	}
 	if err == nil && f.repeated && f.spec.Checkpoint == "" {
-		err = failure(exitIncomplete, "%s ended with exit code %d, but it began more than once: standard output also holds what it wrote before", f.name, exit)
+		err = failure(exitIncomplete, "%s ended with exit code %d, but it started more than once: standard output includes the earlier attempts", f.name, exit)
 	}
 	return exit, err
 }
@@ -81,7 +81,7 @@ func (f *follower) watch(ctx context.Context) (*api.TaskEvent, error) {
 		case forbidden(err) || time.Since(answered) > outageMax:
 			return nil, failure(exitStopped, "%s can't be followed any more: %w", f.name, err)
 		default:
-			f.printStatus("Nomad doesn't answer, the job goes on: %v", err)
+			f.printStatus("Nomad is unreachable, the job keeps running: %v", err)
 			pause(ctx, time.Second)
 		}
 	}
@@ -198,7 +198,7 @@ func (f *follower) attach(ctx context.Context, a *api.AllocationListStub) error 
 	default:
 		_ = old.finish() // the new attempt replaces whatever the old one failed to deliver
 		f.repeated = f.repeated || old.wroteStdout
-		f.printStatus("%s: its host was lost or drained, it begins anew on %s", f.name, a.NodeName)
+		f.printStatus("%s: its host was lost or drained, restarting on %s", f.name, a.NodeName)
 	}
 	f.attempt, f.withdrawnAt = f.startAttempt(ctx, a.ID), time.Time{}
 	if hasEnded(a) {
@@ -213,7 +213,7 @@ func (f *follower) stdinConsumedError() error {
 
 func (f *follower) checkWait(began bool) error {
 	if limit := f.spec.MaxWait; !began && limit > 0 && time.Since(f.waitingSince) > limit {
-		return failure(exitTimeout, "%s was stopped: it didn't begin within --max-wait %v", f.name, limit)
+		return failure(exitTimeout, "%s was stopped: it didn't start within --max-wait %v", f.name, limit)
 	}
 	return nil
 }
@@ -244,7 +244,7 @@ func (f *follower) printPlacementFailure(ctx context.Context) error {
 func (f *follower) handleStartFailure(ctx context.Context, job *api.Job, why string) error {
 	switch {
 	case lacksBudget(why):
-		return failure(exitBudget, "%s can't begin: --budget is too small: %s", f.name, why)
+		return failure(exitBudget, "%s can't start: --budget is too small: %s", f.name, why)
 	case !lacksFunds(why):
 		return failure(exitCantBegin, "%s can't begin: %s", f.name, why)
 	}

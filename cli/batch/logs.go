@@ -60,7 +60,7 @@ func (a *attempt) copyLogs(ctx context.Context) error {
 		case err == nil && quiet >= logsSettle:
 			return errors.Join(out.gap, errs.gap)
 		case err != nil && (quiet > logsOutageMax || quiet > 4*logsSettle && httpStatus(err) == http.StatusNotFound):
-			return fmt.Errorf("output may be missing: the host no longer hands it over: %w", err)
+			return fmt.Errorf("output may be missing: the host no longer serves it: %w", err)
 		}
 		pause(ctx, logsSettle/2)
 	}

@@ -26,7 +26,7 @@ func (a *attempt) request(ctx context.Context, in io.Reader, out io.Writer, verb
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	if verb != batchinit.Stdin { // standard input may be idle for any time
-		dog := watchdog{time.AfterFunc(stallMax, func() { cancel(fmt.Errorf("nothing moved for %v", stallMax)) })}
+		dog := watchdog{time.AfterFunc(stallMax, func() { cancel(fmt.Errorf("no data was transferred for %v", stallMax)) })}
 		defer dog.Stop()
 		in, out = io.TeeReader(in, dog), io.MultiWriter(out, dog)
 	}

@@ -71,7 +71,7 @@ func (r *Runner) submit(ctx context.Context, s *Spec) (*submission, error) {
 	case ctx.Err() != nil:
 		return nil, context.Cause(ctx)
 	case err == nil && !*old.Stop && *old.Status != "dead":
-		return nil, fmt.Errorf("job %q runs already in namespace %q: leave --name out, or stop it", sub.name, s.Namespace)
+		return nil, fmt.Errorf("job %q is already running in namespace %q: omit --name, or stop the job", sub.name, s.Namespace)
 	case err == nil:
 		opts.ModifyIndex = *old.JobModifyIndex
 	}

@@ -138,7 +138,7 @@ func (a *attempt) fetchResults(ctx context.Context, d dir) error {
 	case err != nil && ctx.Err() != nil:
 		return errors.New("the task ended before its files were fetched")
 	case len(refused) > 0:
-		return fmt.Errorf("links that could lead out of it were left out (%d, such as %.200q); all else is there", len(refused), refused[0])
+		return fmt.Errorf("symlinks that could point outside it were skipped (%d, such as %.200q); everything else was copied", len(refused), refused[0])
 	}
 	return err
 }

@@ -15,7 +15,7 @@ import (
 const errorsName = "errors"
 
 func errorsCommand(b *frame.Builder) *cli.Command {
-	c := b.Command(frame.Leaf{Name: errorsName, Usage: "list the kinds of refusal, with their codes", Run: listErrors})
+	c := b.Command(frame.Leaf{Name: errorsName, Usage: "list the API's error reasons and their codes", Run: listErrors})
 	c.Hidden = true // found by `joule help errors` and --help
 	return c
 }

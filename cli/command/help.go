@@ -18,7 +18,7 @@ Try it on this machine (Linux):
 Customers:
   joule login URL              save your cluster's address and your token
   joule deploy IMAGE           put an app online
-  joule run IMAGE COMMAND      run a command to its end
+  joule run IMAGE COMMAND      run a batch command
   joule bill                   see what it cost
 
 Suppliers:
@@ -28,7 +28,7 @@ Suppliers:
 Operators:
   joule server init            start a cluster
   joule invite                 invite a supplier's machines
-  joule status                 see whether all is well
+  joule status                 check health and alerts
 
 joule --help lists all commands, and joule COMMAND --help explains one.
 `

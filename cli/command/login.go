@@ -24,8 +24,8 @@ import (
 
 func loginCommand(b *frame.Builder) *cli.Command {
 	return b.Command(frame.Leaf{
-		Name: "login", Usage: "save a cluster's address, certificate and token, for all later commands", Args: []string{"[URL]"},
-		Description: "It asks for the token unless --token-file is given. Without an address it lists the saved contexts, or makes that of --context the current one. " +
+		Name: "login", Usage: "save a cluster's address, CA certificate and token for later commands", Args: []string{"[URL]"},
+		Description: "Prompts for the token unless --token-file is given. Without a URL, lists the saved contexts, or switches to the context named by --context. " +
 			"Example: joule login https://s1:7433 --ca-file joule-ca.pem --context prod",
 		Flags: []cli.Flag{&cli.BoolFlag{Name: "web", Usage: "print a link that signs a browser in to the dashboard, with the current login", DisableDefaultText: true}},
 		Run:   login,
@@ -34,8 +34,8 @@ func loginCommand(b *frame.Builder) *cli.Command {
 
 func logoutCommand(b *frame.Builder) *cli.Command {
 	return b.Command(frame.Leaf{
-		Name: "logout", Usage: "forget the current context, or that of --context",
-		Description: "The token stays valid: `joule access rotate` or `revoke` ends it.",
+		Name: "logout", Usage: "remove the current context, or the context named by --context",
+		Description: "The token stays valid: `joule access rotate` or `revoke` invalidates it.",
 		Run: func(in *frame.Invocation) error {
 			name := cmp.Or(in.CLI.String("context"), in.Contexts().Current())
 			if err := in.Contexts().Remove(name); err != nil {
@@ -83,7 +83,7 @@ func login(in *frame.Invocation) error {
 		return err
 	}
 	if os.Getenv("JOULE_ADDR") != "" {
-		in.Hint("JOULE_ADDR is set, and wins over the current context: unset it, or give --context")
+		in.Hint("JOULE_ADDR is set and overrides the current context: unset it, or pass --context")
 	}
 	return in.Done(me, 0, "logged in to %s as %s (%s); the current context is %s", c.Addr, c.Person, c.Role, c.Name)
 }
@@ -125,7 +125,7 @@ func listContexts(in *frame.Invocation) error {
 // printSignInLink prints a link that signs one browser in as the caller.
 func printSignInLink(in *frame.Invocation) error {
 	if in.Arg(0) != "" {
-		return frame.Invalidf("first `joule login URL`, then `joule login --web`", "--web: is for the current login, and takes no URL (got %q)", frame.Short(in.Arg(0)))
+		return frame.Invalidf("first `joule login URL`, then `joule login --web`", "--web: uses the current login, and takes no URL (got %q)", frame.Short(in.Arg(0)))
 	}
 	in.Leaf.OneServer = true // the link must lead to a server that answers
 	code := access.NewSignInCode()

@@ -13,9 +13,9 @@ import (
 )
 
 func mcpCommand(b *frame.Builder) *cli.Command {
-	return b.Command(frame.Leaf{Name: "mcp", Usage: "serve a customer's commands to an editor's agent, by the Model Context Protocol", Run: serveMCP,
-		Description: "It speaks on standard input and output, and has the rights of your tokens.",
-		Flags:       []cli.Flag{frame.SwitchFlag("read-only", "offer only the tools that change nothing"), frame.CustomerFlag()}})
+	return b.Command(frame.Leaf{Name: "mcp", Usage: "serve the customer commands to an editor's agent over the Model Context Protocol", Run: serveMCP,
+		Description: "Uses standard input and output, and has the permissions of your tokens.",
+		Flags:       []cli.Flag{frame.SwitchFlag("read-only", "offer only read-only tools"), frame.CustomerFlag()}})
 }
 
 func serveMCP(in *frame.Invocation) error {

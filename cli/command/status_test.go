@@ -23,7 +23,7 @@ func TestStatusWatchOutlastsItsServer(t *testing.T) {
 	s := newScript(t)
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
-	steps := []struct{ want, thenFault string }{{"All is well.", "unavailable"}, {"Can't tell whether all is well", "none"}, {"All is well.", "none"}}
+	steps := []struct{ want, thenFault string }{{"Healthy", "unavailable"}, {"Health unknown", "none"}, {"Healthy", "none"}}
 	out := frames(func(frame string) {
 		if err := s.server.Fail("GetStatus", steps[0].thenFault); err != nil || !strings.HasPrefix(frame, steps[0].want) {
 			t.Errorf("got %q, %v, want %q first", frame, err, steps[0].want)

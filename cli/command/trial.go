@@ -18,7 +18,7 @@ func trialCommands(b *frame.Builder) []*cli.Command {
 			warnOfSavedLogin(b.Deps)
 			return b.Deps.RunDev(ctx, args)
 		}
-		commands = append(commands, passThrough(b, "dev", "run everything on this machine until Ctrl-C", run))
+		commands = append(commands, passThrough(b, "dev", "run a local cluster until Ctrl-C", run))
 	}
 	if b.Deps.RunDemo != nil {
 		commands = append(commands, passThrough(b, "demo", "run a job, and show its bill, a failover and a fine", b.Deps.RunDemo))

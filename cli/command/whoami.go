@@ -14,7 +14,7 @@ import (
 
 func whoamiCommand(b *frame.Builder) *cli.Command {
 	return b.Command(frame.Leaf{
-		Name: "whoami", Usage: "show your name and role, and the cluster that commands go to",
+		Name: "whoami", Usage: "show your name, your role and the current cluster",
 		Run: func(in *frame.Invocation) error {
 			me, err := frame.Call(in, frame.Client.WhoAmI, &joulev1.WhoAmIRequest{})
 			if err != nil {

@@ -58,20 +58,20 @@ const (
 func ParseOptions(args []string, help io.Writer) (Options, error) {
 	var o Options
 	fs := flag.NewFlagSet("joule demo", flag.ContinueOnError)
-	fs.DurationVar(&o.Crowd, "crowd", 2320*time.Millisecond, "how long the task runs on crowd hardware")
-	fs.DurationVar(&o.Datacenter, "datacenter", 4190*time.Millisecond, "how long the task runs on datacenter hardware")
-	fs.IntVar(&o.Repeat, "repeat", 1, "tasks on each class, all at once")
-	fs.BoolVar(&o.Load, "load", false, "run busy loops on every core meanwhile")
+	fs.DurationVar(&o.Crowd, "crowd", 2320*time.Millisecond, "how long the task runs on the crowd host")
+	fs.DurationVar(&o.Datacenter, "datacenter", 4190*time.Millisecond, "how long the task runs on the datacenter host")
+	fs.IntVar(&o.Repeat, "repeat", 1, "number of concurrent tasks on each host class")
+	fs.BoolVar(&o.Load, "load", false, "keep every core busy during the demo")
 	fs.StringVar(&o.Job, "job", "", "the job file (default: jobs/"+jobs.TwoSuppliersFile+", which is built in)")
 	fs.StringVar(&o.Out, "out", "build/demo", "directory for bill.json, logs and the journal")
-	fs.StringVar(&o.Serve, "serve", "", "be the service of the demo's second job at this `address`, and nothing else")
-	fs.IntVar(&o.Failovers, "failovers", 0, "have so many hosts and tasks of a service fail, and measure that, in place of the demo")
-	fs.DurationVar(&o.Gateway, "gateway", 0, "have users come through a gateway for so long while hosts are lost, in place of the demo")
-	fs.BoolVar(&o.Capacity, "capacity", false, "have the users of a service become ten times as many, fewer, and none, in place of the demo")
-	fs.IntVar(&o.Deploys, "deploys", 0, "deploy so many good and bad versions of a service while users come, in place of the demo")
-	fs.IntVar(&o.Database, "database", 0, "break the host of PostgreSQL's primary so many times while clients write, in place of the demo")
+	fs.StringVar(&o.Serve, "serve", "", "internal: run as the demo's sample service at this `address`")
+	fs.IntVar(&o.Failovers, "failovers", 0, "instead of the demo, measure this many failovers of a service")
+	fs.DurationVar(&o.Gateway, "gateway", 0, "instead of the demo, send requests through a gateway for this long while hosts fail")
+	fs.BoolVar(&o.Capacity, "capacity", false, "instead of the demo, measure autoscaling as a service's load grows tenfold, falls and stops")
+	fs.IntVar(&o.Deploys, "deploys", 0, "instead of the demo, deploy this many good and bad versions of a service under load")
+	fs.IntVar(&o.Database, "database", 0, "instead of the demo, fail the host of PostgreSQL's primary this many times while clients write")
 	o.Programs.Flags(fs)
-	if err := devcluster.ParseFlags(fs, args, help, "run a job, and show its bill, a failover and a fine", "It starts a cluster of its own on this machine, and stops it again. Example: joule demo --repeat 20 --load"); err != nil {
+	if err := devcluster.ParseFlags(fs, args, help, "run a job, and show its bill, a failover and a fine", "Starts a temporary cluster on this machine, and stops it afterwards. Example: joule demo --repeat 20 --load"); err != nil {
 		return o, err
 	}
 	return o, o.validate(fs.Args())
@@ -100,7 +100,7 @@ func (o *Options) validate(rest []string) error {
 		errs = append(errs, fmt.Errorf("-database: want 0 to %d, got %d", repeatMax, o.Database))
 	}
 	if len(rest) > 0 {
-		errs = append(errs, fmt.Errorf("surplus arguments: %q", rest))
+		errs = append(errs, fmt.Errorf("unexpected arguments: %q", rest))
 	}
 	return errors.Join(errs...)
 }

@@ -213,7 +213,7 @@ func address(want string) (string, error) {
 	}
 	ln, err := net.Listen("tcp", want)
 	if err != nil {
-		return "", fmt.Errorf("address %s can't be used (%w): name another one, or end the program that has it", want, err)
+		return "", fmt.Errorf("address %s can't be used (%w): choose another address, or stop the program that uses it", want, err)
 	}
 	defer ln.Close()
 	return ln.Addr().String(), nil

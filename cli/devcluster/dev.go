@@ -77,20 +77,20 @@ func parseDevOptions(args []string, out io.Writer) (*devOptions, error) {
 	fs := flag.NewFlagSet("joule dev", flag.ContinueOnError)
 	fs.StringVar(&o.settlement, "listen", "", "address of the settlement API (default "+devSettlementAddr+", or a free port if that is busy)")
 	fs.StringVar(&o.nomad, "nomad-listen", "", "address of the Nomad API (default "+devNomadAddr+", or a free port if that is busy)")
-	fs.IntVar(&o.servers, "servers", 1, "settlement servers: 1, 3 or 5, as one cluster")
-	fs.BoolVar(&o.tokens, "tokens", false, "let nobody call the settlement API without a token")
-	fs.BoolVar(&o.acls, "acls", false, "turn Nomad's ACLs on")
-	fs.Func("registry", "`address` of a registry that jobs may use beside the public ones, as 127.0.0.1:5000; more than once for more", func(addr string) error {
+	fs.IntVar(&o.servers, "servers", 1, "number of settlement servers: 1, 3 or 5")
+	fs.BoolVar(&o.tokens, "tokens", false, "require a token for the settlement API")
+	fs.BoolVar(&o.acls, "acls", false, "enable Nomad's ACLs")
+	fs.Func("registry", "`address` of an additional registry that jobs may use, such as 127.0.0.1:5000; may be repeated", func(addr string) error {
 		o.registries = append(o.registries, addr)
 		return nil
 	})
-	fs.BoolVar(&o.welcome, "welcome", false, "be the program of the sample image, and nothing else")
+	fs.BoolVar(&o.welcome, "welcome", false, "internal: run as the sample image's program")
 	o.Flags(fs)
-	if err := ParseFlags(fs, args, out, "run everything on this machine until Ctrl-C", "It starts a settlement server, Nomad, two hosts, a gateway and a registry, and funds the customer acme. Example: joule dev --servers 3 --tokens"); err != nil {
+	if err := ParseFlags(fs, args, out, "run a local cluster until Ctrl-C", "Starts a settlement server, Nomad, two hosts, a gateway and a registry, and funds the customer acme. Example: joule dev --servers 3 --tokens"); err != nil {
 		return nil, err
 	}
 	if fs.NArg() > 0 {
-		return nil, fmt.Errorf("surplus arguments: %q", fs.Args())
+		return nil, fmt.Errorf("unexpected arguments: %q", fs.Args())
 	}
 	if o.servers < 1 || o.servers > 7 || o.servers == 2 {
 		return nil, fmt.Errorf("-servers: want 1, 3, 5 or another number up to 7 but 2 (got %d)", o.servers)

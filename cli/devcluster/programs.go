@@ -38,7 +38,7 @@ func (p *Programs) Flags(fs *flag.FlagSet) {
 	fs.StringVar(&p.PluginDir, "plugin-dir", "", "directory with nomad-driver-joule and nothing else (default: plugins beside joule, or nomad-driver-joule itself there)")
 	fs.StringVar(&p.Nomad, "nomad", "", "nomad binary (default: on PATH)")
 	fs.StringVar(&p.Runtime, "runc", "", "runc binary (default: on PATH)")
-	fs.Func("runner", "how tasks run, a `word`: container, or process for no isolation (default: container where that works)", func(word string) error {
+	fs.Func("runner", "task runner `mode`: container, or process for no isolation (default: container if available)", func(word string) error {
 		if word != runnerContainer && word != runnerProcess {
 			return errors.New("must be container or process")
 		}
@@ -111,12 +111,12 @@ func (p *Programs) NomadVersion() (string, error) {
 	}
 	m := nomadVersion.FindSubmatch(out)
 	if m == nil {
-		return "", fmt.Errorf("-nomad: %s is no Nomad: its version is %q", p.Nomad, out)
+		return "", fmt.Errorf("-nomad: %s is not Nomad: its version is %q", p.Nomad, out)
 	}
 	major, _ := strconv.Atoi(string(m[2])) // both are digits, and beyond what an int holds is new
 	minor, _ := strconv.Atoi(string(m[3]))
 	if major < nomadMajor || major == nomadMajor && minor < nomadMinor {
-		return "", fmt.Errorf("-nomad: %s is version %s, it takes %d.%d or newer", p.Nomad, m[1], nomadMajor, nomadMinor)
+		return "", fmt.Errorf("-nomad: %s is version %s, but %d.%d or newer is required", p.Nomad, m[1], nomadMajor, nomadMinor)
 	}
 	return string(m[1]), nil
 }

@@ -157,7 +157,7 @@ func badVersions(c *customer) {
 	const odd = "$${a} ${NOMAD_JOB_NAME} %{if} \"\\n\n€"
 	c.deploy("shop", "--env", "PAGE="+odd, "--max", "1")
 	c.serves("shop", odd)
-	c.types(3, "no other version", "rollback", "shop")
+	c.types(3, "no previous version", "rollback", "shop")
 	c.types(2, "write --name shop", "deploy", "shop", "--dry-run")
 	c.types(0, `no variable "PAEG".*no service runs as db.postgers.internal`, "deploy", "--name", "shop", "--unset", "PAEG", "--reach", "db.postgers.internal", "--dry-run")
 	c.types(0, `→ "two"`, "deploy", "--name", "shop", "--env", "PAGE=two")
@@ -174,9 +174,9 @@ func badVersions(c *customer) {
 		}
 	}()
 	c.Cleanup(func() { <-left })
-	c.types(1, `! no database.*exit code 3; the version before it goes on`, "deploy", "--name", "shop", "--command", `sh -c 'printf "no database" >&2; exit 3'`)
-	c.types(1, `/ready didn't answer 200 on port 8080 within 5s.*goes on`, "deploy", "--name", "shop", "--env", "PAGE=three", "--health", "/ready", "--start-limit", "5s")
-	c.types(0, "2 tasks on 2 suppliers, 1 stands by, at most 0.36 USD", "scale", "shop", "--min", "2")
+	c.types(1, `! no database.*exit code 3; the previous version keeps running`, "deploy", "--name", "shop", "--command", `sh -c 'printf "no database" >&2; exit 3'`)
+	c.types(1, `/ready didn't return 200 on port 8080 within 5s.*keeps running`, "deploy", "--name", "shop", "--env", "PAGE=three", "--health", "/ready", "--start-limit", "5s")
+	c.types(0, "2 tasks on 2 suppliers, 1 on standby, at most 0.36 USD", "scale", "shop", "--min", "2")
 	close(done)
 	c.types(0, "2 tasks", "rollback", "shop")
 	c.serves("shop", odd)
@@ -185,7 +185,7 @@ func badVersions(c *customer) {
 func badFirstVersions(c *customer) {
 	c.types(3, "its registry has no", "deploy", c.image+"0")
 	c.types(7, "2 hosts without such a GPU", "deploy", c.image, "--gpu", "H100")
-	c.types(7, "2 hosts dearer than --max-price", "deploy", c.image, "--max-price", "base=0.1")
+	c.types(7, "2 hosts more expensive than --max-price", "deploy", c.image, "--max-price", "base=0.1")
 	c.types(1, "nonesuch.*costs nothing more", "deploy", c.image, "--command", "nonesuch")
 	c.types(1, "answers 500.*costs nothing more", "deploy", c.image, "--command",
 		`sh -c 'mkdir /tmp/cgi-bin; cd /tmp; printf "#!/bin/sh\necho Status: 500 Oops; echo" >cgi-bin/index.cgi; chmod +x cgi-bin/*; exec httpd -f -p 8080'`)
@@ -203,7 +203,7 @@ func keepsSecrets(c *customer) {
 	c.types(0, "word +west-dc", "secret", "list")
 	c.types(0, "secrets' version", "deploy", "--name", "safe")
 	c.setSecret("user:pass:word", "login")
-	c.types(0, "didn't tell this machine.*image as of.*shop.example.com. CNAME safe.acme.localhost.*safe answers",
+	c.types(0, "couldn't get the digest from the registry.*image as of.*shop.example.com. CNAME safe.acme.localhost.*safe answers",
 		"deploy", strings.Replace(c.image, "busybox", "private", 1), "--name", "safe", "--auth-secret", "login", "--domain", "Shop.example.com")
 	c.serves("safe", "barley")
 	c.types(2, "no supplier is left", "deploy", "--name", "safe", "--only-suppliers", "home-lab")
@@ -235,7 +235,7 @@ func editsAndRoom(c *customer) {
 	c.f.nomad(c.T, "job", "run", file)
 	c.soonSees("room for 0 of 2.*2 hosts without so much free CPU", "estimate", file)
 	c.types(5, "edited by hand: KillTimeout\n", "deploy", "--name", "big", "--env", "A=b")
-	c.types(0, "an old task ends before.*big answers", "deploy", "--name", "big", "--env", "A=b", "--yes")
+	c.types(0, "an old task stops before.*big answers", "deploy", "--name", "big", "--env", "A=b", "--yes")
 	c.serves("big", "edited")
 	c.types(0, "keeps its settings.*answers", "deploy", "--name", "big")
 	c.types(0, "stopped", "stop", "big")

@@ -186,7 +186,7 @@ func (r *tour) asCustomer() {
 	image := r.f.pushFiles(r.T, "page:1", map[string]string{"page": testProgram(r.T, "page")})
 	r.f.nomad(r.T, "job", "run", "-detach", r.file("job.hcl", strings.Replace(tourJobs[0], "IMAGE", image, 1)))
 	r.f.nomad(r.T, "job", "run", "-detach", filepath.Join("..", "..", "jobs", "clock.nomad.hcl"))
-	r.shows("#jobs", `run\.example\.com.*stands by`)
+	r.shows("#jobs", `run\.example\.com.*on standby`)
 	r.shows("#jobs", `clock\s+runs`)
 	r.changes(`#jobs tr:has(a[href$=clock]) [data-label=Today]`)
 	r.shows("h1", "enough until")
@@ -208,7 +208,7 @@ func (r *tour) asCustomer() {
 			succeed(r.T, h.PowerOff())
 		}
 	}
-	r.shows("#events", "from "+r.dead+" to desk-.: the host fell silent")
+	r.shows("#events", "from "+r.dead+" to desk-.: the host went offline")
 	r.shows("#tasks", "silent")
 	r.shows("#log", `started \(`+r.dead+`\)`)
 	r.requestUntil("web--chat--acme.run.example.com", `Requests\s+\d+ in the last minute.*× 200; p50`)
@@ -268,7 +268,7 @@ func (r *tour) asOperator() {
 	r.joule("deposit", "orbit", "2500", "--ref", "wire-4388")
 	r.shows(".alerts "+`a[href^="/orders/"]`, "decide")
 	r.check("operator")
-	r.visit("nav "+linkTo("/orders"), "operator-approvals", "1 order waits.*appealed")
+	r.visit("nav "+linkTo("/orders"), "operator-approvals", "1 admin command waits.*appealed")
 	r.visit("#waiting a", "operator-order", `customer/orbit.*\+\$2,500\.00`)
 	r.press("[value=approve]", kb.Enter)
 	r.shows("h1", "is done")
@@ -277,15 +277,15 @@ func (r *tour) asOperator() {
 	r.open("/customers/orbit/job?name=" + url.QueryEscape(sampledata.HostileJob))
 	r.shows("h1", regexp.QuoteMeta(sampledata.HostileJob))
 	r.check("operator-job")
-	r.visit(linkTo("/suppliers"), "operator-suppliers", "home-lab.*silent")
+	r.visit(linkTo("/suppliers"), "operator-suppliers", "home-lab.*offline")
 	r.visit(linkTo("/hosts"), "operator-hosts", "rack-1.*desk-2")
-	r.visit(linkTo("/money"), "operator-money", "in fees.*Payouts that wait")
+	r.visit(linkTo("/money"), "operator-money", "in fees.*Pending payouts")
 	r.visit("#waiting a", "operator-payout", "wallet-of-home-lab")
 	r.press("[name=ref]", "payout-0918"+kb.Enter)
 	r.shows("dl", "paid.*payout-0918")
 	r.open("/report?by=customer")
 	r.check("operator-report")
-	r.visit(linkTo("/capacity"), "operator-capacity", "found no place.*train")
+	r.visit(linkTo("/capacity"), "operator-capacity", "be placed.*train")
 	r.press(linkTo("/search"), kb.Enter)
 	r.press("[name=q]", "wire-4388"+kb.Enter)
 	r.shows(".hits", "orbit")
@@ -302,7 +302,7 @@ func (r *tour) asOperator() {
 		return nil
 	})
 	r.check("not-found")
-	r.visit(linkTo("/servers"), "operator-servers", "the books balance.*leads")
+	r.visit(linkTo("/servers"), "operator-servers", "the ledger balances.*leads")
 }
 
 func (r *tour) whileTheServerIsAway() {

@@ -36,14 +36,14 @@ func TestRunACommand(t *testing.T) {
 		t.Errorf("got %v: %q, want the command's own exit code 7, and what it wrote", err, stderr(err))
 	}
 
-	if _, err := run("--env", "PATH=/", image+"0").Output(); err == nil || !strings.Contains(stderr(err), "can't begin: ") {
+	if _, err := run("--env", "PATH=/", image+"0").Output(); err == nil || !strings.Contains(stderr(err), "can't start: ") {
 		t.Errorf("an image that isn't there: got %v: %q", err, stderr(err))
 	}
 
 	for want, args := range map[string][]string{
-		"dearer than --max-price": {"--max-price", "base=0.01", image},
-		"without such a GPU":      {"--gpus", "1", image},
-		"free memory":             {"--memory", "9000000", image},
+		"more expensive than --max-price": {"--max-price", "base=0.01", image},
+		"without such a GPU":              {"--gpus", "1", image},
+		"free memory":                     {"--memory", "9000000", image},
 	} {
 		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 		cmd := run(args...)

@@ -229,7 +229,7 @@ func TestRunCarriesEveryByte(t *testing.T) {
 			r.ends(130, "")
 			succeed(t, os.Remove(out+"/a"))
 		},
-		"link that leads out": func(t *testing.T) { u.command(t, "--out", t.TempDir(), "link=../x:/out/l").ends(123, "left out") },
+		"link that leads out": func(t *testing.T) { u.command(t, "--out", t.TempDir(), "link=../x:/out/l").ends(123, "were skipped") },
 		"no such directory":   func(t *testing.T) { u.command(t, "--in", t.TempDir()+"/none").ends(2, "--in") },
 		"no network":          func(t *testing.T) { u.command(t, "--network", "none", "interfaces").prints("1\n") },
 		"host's network":      func(t *testing.T) { u.command(t, "--network", "host").ends(0, "") },
@@ -282,7 +282,7 @@ func TestRunOnADrainedHost(t *testing.T) {
 	short.prints("began\n")
 
 	drain(&joulev1.DrainHostRequest{Host: first, DeadlineMs: 1})
-	long.ends(0, "begins anew on "+second)
+	long.ends(0, "restarting on "+second)
 	fed.ends(125, "can't be read twice")
 	if exists(dir + "/half") {
 		t.Error("the checkpoint keeps a file that the command removed")

@@ -245,7 +245,7 @@ func TestThreeProcesses(t *testing.T) {
 
 	// A backup from any of them.
 	s.run(1, "operator", "snapshot", "save", "joule.backup")
-	if out := s.run(0, "operator", "snapshot", "verify", "joule.backup"); !strings.Contains(out, "balances are right") {
+	if out := s.run(0, "operator", "snapshot", "verify", "joule.backup"); !strings.Contains(out, "balances are valid") {
 		t.Errorf("got %s", out)
 	}
 

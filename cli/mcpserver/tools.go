@@ -97,15 +97,15 @@ func (s *server) addReadingTools() {
 		func(in none) action { return run(s.line("apps", in, "")) })
 	addTool(s, "status", reads, "Show a running app's address, requests, status codes, latency, tasks' use, cost and failovers.",
 		func(in appInput) action { return run(s.line("top", in, "app")) })
-	addTool(s, "why_not_running", reads, "Say why an app doesn't run or answer, and what to do, with its last tasks and their last output.",
+	addTool(s, "why_not_running", reads, "Explain why an app isn't running or serving, and what to do, with its latest tasks and their recent output.",
 		func(in appInput) action { return run(s.line("apps", in, "app"), s.line("logs --tail=30", in, "app")) })
-	addTool(s, "logs", reads, "Read the output of all of an app's tasks, also of ended ones.",
+	addTool(s, "logs", reads, "Read the logs of all of an app's tasks, including finished tasks.",
 		func(in logsInput) action { return run(s.line("logs", in, "app")) })
-	addTool(s, "spend", reads, "Show what was charged, and the money that is left.", func(in spendInput) action {
+	addTool(s, "spend", reads, "Show the charges and the remaining balance.", func(in spendInput) action {
 		whose := append([]string{"--"}, strings.Fields(s.Customer)...)
 		return run(append(commandLine("spend", in, ""), whose...), append([]string{"balance"}, whose...))
 	})
-	addTool(s, "estimate", reads, "Say what a Nomad job file would cost, and why hosts don't fit.",
+	addTool(s, "estimate", reads, "Estimate what a Nomad job file would cost, and explain why hosts don't fit.",
 		func(in fileInput) action { return run(s.line("estimate", in, "file")) })
 	addTool(s, "list_secrets", reads, "List the names of stored secrets.",
 		func(in none) action { return run(s.line("secret list", in, "")) })
@@ -114,16 +114,16 @@ func (s *server) addReadingTools() {
 }
 
 func (s *server) addChangingTools() {
-	addTool(s, "deploy", changes, "Put an image online or change an app, which costs money until it is stopped. Settings that aren't given stay. A version that doesn't answer is taken back.",
+	addTool(s, "deploy", changes, "Deploy an image or update an app, which costs money until it is stopped. Omitted settings keep their values. A version that fails to become ready is rolled back.",
 		func(in deployInput) action { return run(s.line("deploy", in, "image")) })
 	addTool(s, "scale", changes, "Change the number or size of an app's tasks.",
 		func(in scaleInput) action { return run(s.line("scale", in, "app")) })
-	addTool(s, "rollback", changes, "Go back to an app's version before this one.",
+	addTool(s, "rollback", changes, "Roll an app back to its previous version.",
 		func(in appInput) action { return run(s.line("rollback", in, "app")) })
 	addTool(s, "stop", destroys, "Stop an app. The person is asked first.", func(in appInput) action {
 		return action{[][]string{s.line("stop", in, "app")}, fmt.Sprintf("Stop %.50q? It goes offline, and its tasks' files are lost.", in.App)}
 	})
 	addTool(s, "remove_secret", destroys, "Delete a secret. The person is asked first.", func(in secretInput) action {
-		return action{[][]string{s.line("secret remove --yes", in, "name")}, fmt.Sprintf("Delete the secret %.110q? Its value can't be brought back.", in.Name)}
+		return action{[][]string{s.line("secret remove --yes", in, "name")}, fmt.Sprintf("Delete the secret %.110q? Its value can't be recovered.", in.Name)}
 	})
 }

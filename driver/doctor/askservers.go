@@ -31,7 +31,7 @@ func (e *examination) askServers(ctx context.Context) bool {
 	case state.TakesWork:
 		e.ok("node", "the servers say that it gets work")
 	default:
-		e.fail("node", cmp.Or(c.GetAdvice(), "ask again in half a minute"), "the servers say that it gets no work: %s", cmp.Or(c.GetDetail(), c.GetSummary()))
+		e.fail("node", cmp.Or(c.GetAdvice(), "try again in 30 seconds"), "the servers say that it gets no work: %s", cmp.Or(c.GetDetail(), c.GetSummary()))
 	}
 	return true
 }

@@ -40,12 +40,12 @@ func checkCgroups(_ context.Context, e *examination) {
 		if host.Mode == cgroup.V2 {
 			advice = "echo +" + strings.Join(missing, " +") + " > " + cgroup.DefaultRoot + "/cgroup.subtree_control  # in a container delegate them to it (systemd: Delegate=yes)"
 		}
-		e.fail("controllers", advice, "no %s: tasks can't be held to their limits (there are %s)", strings.Join(missing, ", "), strings.Join(found, ", "))
+		e.fail("controllers", advice, "no %s: tasks' limits can't be enforced (there are %s)", strings.Join(missing, ", "), strings.Join(found, ", "))
 	} else {
 		e.ok("controllers", "%s", strings.Join(found, ", "))
 	}
 	if !slices.Contains(found, "cpuset") {
-		e.warn("cores", "mount the v1 controller, or "+toV2, "no cpuset: jobs that ask for cores of their own (resources { cores }) are refused here")
+		e.warn("cores", "mount the v1 controller, or "+toV2, "no cpuset: jobs that ask for dedicated cores (resources { cores }) are refused here")
 	}
 	if err := e.sys.MakeCgroup(); err != nil {
 		e.fail("delegation", "hostd needs to make cgroups at the root of each hierarchy: run it as root, outside containers, with "+cgroup.DefaultRoot+" mounted read-write",

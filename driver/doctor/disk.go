@@ -31,9 +31,9 @@ func checkClock(_ context.Context, e *examination) {
 	c, err := e.sys.Clock()
 	switch {
 	case err != nil:
-		e.warn("synchronised", advice, "can't be asked: %v", err)
+		e.warn("synchronised", advice, "can't be queried: %v", err)
 	case !c.Synced:
-		e.warn("synchronised", advice, "no: nothing keeps the clock right")
+		e.warn("synchronised", advice, "no: the clock is not synchronised")
 	case c.MaxError > clockErrorMax:
 		e.warn("synchronised", advice, "it may be off by %v", c.MaxError.Round(time.Millisecond))
 	default:
@@ -45,7 +45,7 @@ func checkDisk(_ context.Context, e *examination) {
 	if e.needsConfig("data_dir") {
 		return
 	}
-	data := keep{"data_dir", e.cfg.DataDir, freeGood, "usage that can't be recorded isn't paid", "the host key and unsent usage records are lost with the power"}
+	data := keep{"data_dir", e.cfg.DataDir, freeGood, "usage that can't be recorded isn't paid", "a power cut would lose the host key and unsent usage records"}
 	if at := data.examine(e); at != "" {
 		took, err := e.sys.SyncFile(e.sys.path(at))
 		switch {
@@ -57,13 +57,13 @@ func checkDisk(_ context.Context, e *examination) {
 			e.ok("data_dir fsync", "works, %.1f ms for 4 KiB", float64(took.Microseconds())/1000)
 		}
 	}
-	images := keep{"images.cache_dir", e.cfg.Images.CacheDir, freeGoodCache, "images and what tasks write need it", "images and what tasks write take memory from them"}
+	images := keep{"images.cache_dir", e.cfg.Images.CacheDir, freeGoodCache, "images and tasks' files need the space", "images and tasks' files use up the tasks' memory"}
 	if at := images.examine(e); at != "" {
 		const check = "images.cache_dir overlay"
 		if e.sys.UID != 0 {
-			e.none(check, "not tried: it takes root")
+			e.none(check, "skipped: needs root")
 		} else if err := e.sys.Overlay(e.sys.path(at)); err != nil {
-			e.fail(check, "set images.cache_dir to a local disk with ext4 or xfs", "tasks can't have their roots there: %s", oneLine(err))
+			e.fail(check, "set images.cache_dir to a local disk with ext4 or xfs", "tasks' root file systems can't be mounted there: %s", oneLine(err))
 		} else {
 			e.ok(check, "works")
 			checkIDs(e, at)
@@ -77,16 +77,16 @@ func checkIDs(e *examination, at string) {
 	const check = "images.cache_dir ids"
 	demand := e.cfg.Isolation.UserNamespace
 	if demand == "off" {
-		e.none(check, "not tried: isolation.user_namespace is \"off\"")
+		e.none(check, "skipped: isolation.user_namespace is \"off\"")
 		return
 	}
 	err := e.sys.MapIDs(e.sys.path(at))
 	const mend = "use Linux 5.19 or newer (Ubuntu 22.04: apt install linux-generic-hwe-22.04, and reboot), allow user namespaces, and have images.cache_dir on a local disk with ext4 or xfs"
 	switch {
 	case err == nil:
-		e.ok(check, "tasks can have ids of their own")
+		e.ok(check, "tasks can have their own user IDs")
 	case demand == "required" && !e.ownKernel:
-		e.fail(check, mend+"; or set isolation.user_namespace = \"auto\", which does without",
+		e.fail(check, mend+"; or set isolation.user_namespace = \"auto\", which runs without them",
 			"tasks can't have user namespaces, and isolation.user_namespace is \"required\": %s", oneLine(err))
 	default:
 		e.warn(check, mend, "tasks run without user namespaces: %s", oneLine(err))
@@ -114,10 +114,10 @@ func (k *keep) examine(e *examination) string {
 		e.fail(k.field, "mkdir -p -m 0700 "+k.dir, "%v", err)
 		return ""
 	case !info.IsDir():
-		e.fail(k.field, "move it away, or set "+k.field, "%s is no directory", at)
+		e.fail(k.field, "move it away, or set "+k.field, "%s is not a directory", at)
 		return ""
 	case at == k.dir && info.Mode().Perm()&0o022 != 0:
-		e.fail(k.field, "chmod 0700 "+k.dir, "%s: others may write it (mode %04o)", k.dir, info.Mode().Perm())
+		e.fail(k.field, "chmod 0700 "+k.dir, "%s: writable by others (mode %04o)", k.dir, info.Mode().Perm())
 		return ""
 	}
 	s, err := e.sys.Space(e.sys.path(at))

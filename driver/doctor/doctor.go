@@ -222,7 +222,7 @@ func checkConfig(_ context.Context, e *examination) {
 		e.warn("images.auth_file", "log in with a configuration that has no credsStore, and copy what it writes", "%s", strings.ReplaceAll(why, e.sys.Root, ""))
 	}
 	if info, err := e.sys.stat(e.opt.Config); err == nil && info.Mode().Perm()&0o022 != 0 {
-		e.warn("file", fmt.Sprintf("chmod go-w %s", e.opt.Config), "%s: others may write it (mode %04o)", e.opt.Config, info.Mode().Perm())
+		e.warn("file", fmt.Sprintf("chmod go-w %s", e.opt.Config), "%s: writable by others (mode %04o)", e.opt.Config, info.Mode().Perm())
 		return
 	}
 	e.ok("file", "%s: valid; host %s, class %s", e.opt.Config, cfg.Host, cfg.Class)
@@ -263,6 +263,6 @@ func (e *examination) needsConfig(check string) bool {
 	if e.have {
 		return false
 	}
-	e.none(check, "not looked at: the configuration can't be used")
+	e.none(check, "skipped: the configuration is invalid")
 	return true
 }

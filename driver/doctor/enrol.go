@@ -56,7 +56,7 @@ func (e *examination) checkOffer(ctx context.Context, enrolled bool) {
 	case e.running == nil:
 		e.none("offer", "not known until hostd runs")
 	case e.running.Offer == nil && !connected(e.running):
-		e.none("offer", "not known until a server hears hostd")
+		e.none("offer", "not known until hostd connects to a server")
 	case e.running.Offer == nil:
 		e.failNoOffer(ctx, "none: Nomad places no task here")
 	default:

@@ -62,7 +62,7 @@ func checkGPU(_ context.Context, e *examination) {
 		e.none("probe", "no %s", probeName)
 	}
 	for _, f := range faults {
-		e.warn("CDI", cdi.Generate("/etc/cdi/nvidia.yaml")+"  # writes it anew", "%s", f)
+		e.warn("CDI", cdi.Generate("/etc/cdi/nvidia.yaml")+"  # regenerates it", "%s", f)
 	}
 	switch stale := e.fault("gpu.cdi_dirs"); {
 	case stale != nil:

@@ -40,14 +40,14 @@ func checkKey(e *examination) {
 	key, err := hostd.ReadKey(e.sys.path(e.cfg.DataDir))
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		e.fail("host key", "joule host key --config "+e.configFile()+"  # makes one and prints its public half, by which the host is enrolled", "%s: none yet", path)
+		e.fail("host key", "joule host key --config "+e.configFile()+"  # creates a key and prints the public key, which enrolment needs", "%s: none yet", path)
 	case err != nil:
-		advice := "restore it from a backup; a new key must be enrolled anew"
+		advice := "restore it from a backup; a new key must be enrolled again"
 		if info, statErr := os.Lstat(e.sys.path(path)); statErr == nil && info.Mode().Perm()&0o077 != 0 {
-			advice = "chmod 0600 " + path + "  # who read it meanwhile can speak for this host: make and enrol a new one if that may be"
+			advice = "chmod 0600 " + path + "  # anyone who has read it can impersonate this host: if in doubt, create and enrol a new key"
 		}
 		e.fail("host key", advice, "%s", strings.ReplaceAll(oneLine(err), e.sys.Root, ""))
 	default:
-		e.ok("host key", "%s: Ed25519, mode 0600, public half %x", path, key.Public())
+		e.ok("host key", "%s: Ed25519, mode 0600, public key %x", path, key.Public())
 	}
 }

@@ -122,7 +122,7 @@ func checkInotify(e *examination) {
 		e.none("inotify", "not there, or not readable")
 	case n < inotifyFew:
 		e.warn("inotify", "sysctl -w fs.inotify.max_user_instances=8192  # and the same in /etc/sysctl.d",
-			"at most %d instances for root and all tasks together: one task can leave Nomad, systemd and the others none", n)
+			"at most %d instances for root and all tasks together: one task can use them all up and starve Nomad, systemd and other tasks", n)
 	default:
 		e.ok("inotify", "at most %d instances for root and all tasks together", n)
 	}
@@ -134,7 +134,7 @@ func checkMetering(_ context.Context, e *examination) {
 		e.warn("stamps", "run hostd with CAP_NET_ADMIN, CAP_BPF and CAP_PERFMON in the machine's first namespaces, on a kernel with CONFIG_PROC_EVENTS and CONFIG_BPF_SYSCALL; else bills carry a flag and may be late by milliseconds",
 			"%s", oneLine(err))
 	} else {
-		e.ok("stamps", "the kernel stamps exec and exit")
+		e.ok("stamps", "the kernel timestamps exec and exit")
 	}
 	for _, dir := range []string{"/sys/kernel/tracing", "/sys/kernel/debug/tracing"} {
 		if e.sys.exists(dir + "/events/sched/sched_process_exit") {

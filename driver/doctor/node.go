@@ -16,7 +16,7 @@ import (
 const (
 	hostAttribute = "driver.joule.host"
 	onlyJoule     = `write client { options { "driver.allowlist" = "joule" } } into the agent's configuration, then restart the Nomad client`
-	seeServers    = "see whether servers in the agent's client block can be reached from here, then restart the Nomad client"
+	seeServers    = "check that this machine can reach the servers in the agent's client block, then restart the Nomad client"
 )
 
 // node holds the fields of Nomad's /v1/node/ID that the checks use.
@@ -50,7 +50,7 @@ func (e *examination) getNode(ctx context.Context, id string) *node {
 	case err == nil:
 		return &n
 	case status == http.StatusForbidden:
-		e.warn("driver", "set NOMAD_TOKEN to a token with node:read", "can't be asked: %v", err)
+		e.warn("driver", "set NOMAD_TOKEN to a token with node:read", "can't be queried: %v", err)
 		e.checkWithoutToken()
 	case status == http.StatusNotFound:
 		e.fail("node", "restart the Nomad client", "Nomad doesn't know this node")
@@ -65,7 +65,7 @@ var allowlist = regexp.MustCompile(`(?m)^[^#/\n]*"driver\.(?:allow|white)list"\s
 // checkWithoutToken marks the node's state as unknown because Nomad requires a token, and
 // checks the allowed drivers in the agent's configuration files instead.
 func (e *examination) checkWithoutToken() {
-	e.report.Unknown = "Nomad wants a token to say whether it places tasks here"
+	e.report.Unknown = "Nomad needs a token to report whether it places tasks here"
 	e.checkAllowlist()
 }
 
@@ -87,16 +87,16 @@ func (e *examination) checkAllowlist() {
 		}
 	}
 	if len(files) > 0 && allowed != "joule" {
-		e.fail("other drivers", onlyJoule, "jobs with other drivers than joule can run here, unpaid: driver.allowlist in %s is %q", dir, allowed)
+		e.fail("other drivers", onlyJoule, "jobs with drivers other than joule can run here, unpaid: driver.allowlist in %s is %q", dir, allowed)
 	}
 }
 
 // checkScheduling says whether Nomad places tasks on the node.
 func (e *examination) checkScheduling(n *node) bool {
-	reopen := fmt.Sprintf("joule host drain %s --cancel  # once it is to work again", cmp.Or(e.cfg.Host, "NAME"))
+	reopen := fmt.Sprintf("joule host drain %s --cancel  # when it should work again", cmp.Or(e.cfg.Host, "NAME"))
 	switch {
 	case n.Status == "initializing":
-		e.fail("node", "ask again in half a minute", "the client is still registering with Nomad")
+		e.fail("node", "try again in 30 seconds", "the client is still registering with Nomad")
 	case n.Status != "" && n.Status != "ready":
 		e.fail("node", seeServers, "Nomad has this node as %s, and places no task here", n.Status)
 	case e.paused(): // a pause begins with a drain

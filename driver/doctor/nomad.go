@@ -66,7 +66,7 @@ func checkNomad(ctx context.Context, e *examination) {
 	}
 	e.checkNomadVersion(self.Config.Version.Version)
 	if !self.Config.Client.Enabled {
-		e.fail("client", "set enabled = true in the client block of this agent's configuration", "this agent is no client: it runs no tasks")
+		e.fail("client", "set enabled = true in the client block of this agent's configuration", "this agent is not a client: it runs no tasks")
 		return
 	}
 	if self.Config.PluginDir == "" {
@@ -110,7 +110,7 @@ func (e *examination) getNomad(ctx context.Context, path string, into any) (stat
 func (e *examination) checkNomadVersion(version string) {
 	switch {
 	case version == "":
-		e.warn("agent", "", "Nomad doesn't say its version")
+		e.warn("agent", "", "Nomad doesn't report its version")
 	case older(version, nomadLeast):
 		e.fail("agent", "upgrade Nomad to "+nomadNewest, "Nomad %s: at least %s is needed", version, nomadLeast)
 	default:
@@ -168,7 +168,7 @@ func (e *examination) checkPlugin(ctx context.Context, dir string) {
 	if err != nil {
 		advice := e.link(dir) + "  # then restart the Nomad client"
 		if _, lerr := os.Lstat(e.sys.path(path)); lerr == nil {
-			e.fail("plugin", advice, "%s leads nowhere", path)
+			e.fail("plugin", advice, "%s is a broken symlink", path)
 			return
 		}
 		e.fail("plugin", advice, "%s: not there", path)
@@ -179,7 +179,7 @@ func (e *examination) checkPlugin(ctx context.Context, dir string) {
 		e.fail("plugin", "chmod 0755 "+path, "%s isn't executable (mode %v)", path, mode)
 		return
 	case mode.Perm()&0o022 != 0:
-		e.fail("plugin", "chmod go-w "+path, "%s: others may write what runs as root (mode %04o)", path, mode.Perm())
+		e.fail("plugin", "chmod go-w "+path, "%s: runs as root, but is writable by others (mode %04o)", path, mode.Perm())
 		return
 	}
 	if parent, err := e.sys.stat(dir); err == nil && parent.Mode().Perm()&0o022 != 0 {
@@ -188,7 +188,7 @@ func (e *examination) checkPlugin(ctx context.Context, dir string) {
 	}
 	version, err := e.sys.PluginVersion(ctx, e.sys.path(path))
 	if err != nil {
-		e.warn("plugin", "install it from the package of this program, then restart the Nomad client", "%s doesn't tell its version: %v", path, err)
+		e.warn("plugin", "install it from the package of this program, then restart the Nomad client", "%s doesn't report its version: %v", path, err)
 		return
 	}
 	if version != e.sys.Version {
@@ -220,7 +220,7 @@ func (e *examination) checkDriver(n *node, open, configured bool) {
 		e.ok("driver", "healthy: Nomad places tasks on this host")
 	}
 	if v := n.Attributes["plugins.cni.version.bridge"]; v != "" {
-		e.ok("bridge", "groups can have networks of their own: CNI's bridge %s", v)
+		e.ok("bridge", "groups can have their own networks: CNI's bridge %s", v)
 	} else {
 		e.warn("bridge", `install containernetworking-plugins, set cni_path = "/usr/lib/cni" in the agent's client block and restart it`,
 			"Nomad finds no CNI plugins: jobs that want a network aren't placed here")

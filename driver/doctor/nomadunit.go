@@ -47,7 +47,7 @@ func (e *examination) failNoAgent(ctx context.Context, err error) {
 	case state == "failed", strings.HasPrefix(sub, "auto-restart"):
 		e.fail("agent", "correct what journalctl -u nomad names, then systemctl restart nomad", "the Nomad client has failed%s", last)
 	case state == "active", state == "activating":
-		e.fail("agent", "ask again in half a minute, then see journalctl -u nomad"+elsewhere, "the Nomad client is still starting, or doesn't answer: %v%s", err, last)
+		e.fail("agent", "try again in 30 seconds, then see journalctl -u nomad"+elsewhere, "the Nomad client is still starting, or doesn't answer: %v%s", err, last)
 	default:
 		e.fail("agent", "systemctl enable --now nomad"+elsewhere, "no Nomad agent: %v", err)
 	}

@@ -46,7 +46,7 @@ func checkRunning(ctx context.Context, e *examination) {
 		e.ok("isolation", "%s", iso.Tier())
 	}
 	if info.NetworkFault != "" {
-		e.fail("network", "let this machine's firewall forward what comes from Nomad's bridge, and the answers; this line goes once a task's network works, or after 10 minutes without one",
+		e.fail("network", "let this machine's firewall forward traffic from Nomad's bridge, and the replies; this finding clears when a task's network works, or after 10 minutes without such a task",
 			"tasks are cut off, and are stopped for it: %s", info.NetworkFault)
 	}
 	e.checkSessions(info)
@@ -61,10 +61,10 @@ func (e *examination) checkRelays(info *hostapi.HostInfo) {
 	}
 	switch fault := info.UsersFault; {
 	case fault == "" && len(info.Relays) > 0:
-		e.ok("users", "gateways are connected, %d connections of users", connections)
+		e.ok("users", "gateways are connected, %d user connections", connections)
 	case fault == "":
 	case len(info.Relays) > 0 && len(info.Relays[0].Gateways) > 0:
-		e.warn("users", "a way out of this machine's network to those addresses, or the operator's word on what is wrong there", "no user reaches its services: %s", fault)
+		e.warn("users", "allow outbound connections to those addresses, or ask the operator", "no user reaches its services: %s", fault)
 	case len(info.Relays) > 0:
 		e.warn("users", "the operator runs a joule gateway; nothing is to be done here", "no user reaches its services: %s", fault)
 	case e.hasUnit():
@@ -84,7 +84,7 @@ func (e *examination) reportProblems(info *hostapi.HostInfo) {
 		case strings.HasSuffix(p, "it has no offer"), strings.HasSuffix(p, "it is not enrolled"):
 			e.fail("problems", seeAbove+"about the servers", "%s", p)
 		case strings.HasSuffix(p, "it is retired"):
-			e.fail("problems", "a retired host stays so: enrol this machine under another name, with a new key", "%s", p)
+			e.fail("problems", "retirement is permanent: enrol this machine under another name, with a new key", "%s", p)
 		default:
 			problem, advice := p, untilSolved
 			for _, mark := range []string{": put the clock right", ": see joule "} {
@@ -136,9 +136,9 @@ func gpuAdvice(p string) (problem, advice string) {
 	case strings.Contains(p, "mismatch"):
 		return p, "reboot: NVIDIA's driver was upgraded, and the old one is still loaded"
 	case strings.Contains(p, "lost"):
-		return p, "reboot; if it comes again, see the card's power and slot"
+		return p, "reboot; if it happens again, check the card's power and slot"
 	}
-	return p, "nvidia-smi  # says what NVIDIA's driver makes of it"
+	return p, "nvidia-smi  # shows the NVIDIA driver's view"
 }
 
 func connected(info *hostapi.HostInfo) bool {
@@ -161,11 +161,11 @@ func (e *examination) checkSessions(info *hostapi.HostInfo) {
 	}
 	switch {
 	case sessions == 0:
-		e.fail("sessions", seeAbove+"about the servers", "none of %d servers hears this host: %s", len(info.Servers), strings.Join(faults, "; "))
+		e.fail("sessions", seeAbove+"about the servers", "connected to none of %d servers: %s", len(info.Servers), strings.Join(faults, "; "))
 	case len(faults) > 0:
-		e.warn("sessions", seeAbove+"about the servers", "%d of %d servers hear this host: %s", sessions, len(info.Servers), strings.Join(faults, "; "))
+		e.warn("sessions", seeAbove+"about the servers", "connected to %d of %d servers: %s", sessions, len(info.Servers), strings.Join(faults, "; "))
 	default:
-		e.ok("sessions", "every server hears this host")
+		e.ok("sessions", "connected to every server")
 	}
 }
 
@@ -194,5 +194,5 @@ func (e *examination) restartAdvice(pid int) string {
 	case pid > 0:
 		return fmt.Sprintf("kill %d && %s", pid, e.startAdvice())
 	}
-	return "end the process of joule hostd: the plugin starts it anew"
+	return "stop the joule hostd process: the plugin restarts it"
 }

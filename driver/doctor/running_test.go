@@ -27,7 +27,7 @@ func TestHostdsProblems(t *testing.T) {
 			"fail hostd / problems: runtime \"runc\": it fails: badly\n    until it is solved the host takes no tasks\n"},
 		{"one of two cards", hostapi.HostInfo{GPU: &hostapi.GPUInfo{Devices: []hostapi.GPUDevice{a}, Problems: []string{
 			"GPU 1 can't be asked: GPU is lost", "GPU GPU-b (RTX) is gone: reboot; if it doesn't come back, see the card's power and slot"}}},
-			"warn hostd / GPUs: GPU 1 can't be asked: GPU is lost\n    reboot; if it comes again, see the card's power and slot\n" +
+			"warn hostd / GPUs: GPU 1 can't be asked: GPU is lost\n    reboot; if it happens again, check the card's power and slot\n" +
 				"warn hostd / GPUs: GPU GPU-b (RTX) is gone\n    reboot; if it doesn't come back, see the card's power and slot\n"},
 		{"the only card is faulty", hostapi.HostInfo{GPU: &hostapi.GPUInfo{Devices: []hostapi.GPUDevice{{Withheld: "faulty"}},
 			Problems: []string{"GPU GPU-a has 7 uncorrectable memory errors: reset it, or replace it"}}},
@@ -51,9 +51,9 @@ func TestUsersOfServices(t *testing.T) {
 	}
 	for want, info := range map[string]hostapi.HostInfo{
 		"": {},
-		"ok hostd / users: gateways are connected, 3 connections of users\n":                                                                     {Relays: relay(g)},
+		"ok hostd / users: gateways are connected, 3 user connections\n":                                                                         {Relays: relay(g)},
 		"warn hostd / users: no user reaches its services: no relay runs\n    hostd starts one within seconds; see /d/relay.log if it doesn't\n": {UsersFault: "no relay runs"},
-		"warn hostd / users: no user reaches its services: none of 1 gateways can be reached\n    a way out of this machine's network to those addresses, or the operator's word on what is wrong there\n": {
+		"warn hostd / users: no user reaches its services: none of 1 gateways can be reached\n    allow outbound connections to those addresses, or ask the operator\n": {
 			UsersFault: "none of 1 gateways can be reached", Relays: relay(g)},
 		"warn hostd / users: no user reaches its services: none is named\n    the operator runs a joule gateway; nothing is to be done here\n": {UsersFault: "none is named", Relays: relay()},
 	} {

@@ -58,7 +58,7 @@ func checkRuntimes(ctx context.Context, e *examination) {
 			continue
 		}
 		if e.cfg.Isolation.Seccomp == "required" && !found.Seccomp {
-			faults = append(faults, fault{name, fmt.Sprintf("install a %s that is built with seccomp, or set isolation.seccomp = \"auto\", which does without", found.Name),
+			faults = append(faults, fault{name, fmt.Sprintf("install a %s that is built with seccomp, or set isolation.seccomp = \"auto\", which runs without it", found.Name),
 				fmt.Sprintf("version %s is built without seccomp, and isolation.seccomp is \"required\"", found.Version)})
 			continue
 		}

@@ -91,7 +91,7 @@ func (e *examination) server(ctx context.Context, addr string, key ed25519.Priva
 			return
 		}
 	} else if ip := net.ParseIP(u.Hostname()); u.Hostname() != "localhost" && (ip == nil || !ip.IsLoopback()) {
-		e.warn(addr+" TLS", "give the server a certificate and write https://", "none: anyone on the way can read what this host reports")
+		e.warn(addr+" TLS", "give the server a certificate and write https://", "none: anyone on the network path can read what this host reports")
 	}
 	_ = conn.Close() // it was only to see
 	e.ok(addr, "reachable in %.1f ms", float64(took.Microseconds())/1000)
@@ -166,9 +166,9 @@ func (e *examination) handshake(ctx context.Context, addr, name string, conn net
 	}
 	end := c.ConnectionState().PeerCertificates[0].NotAfter
 	if left := time.Until(end); left < certificateSoon {
-		e.warn(check, "tell the operator", "the certificate ends on %s", end.UTC().Format(time.DateOnly))
+		e.warn(check, "tell the operator", "the certificate expires on %s", end.UTC().Format(time.DateOnly))
 	} else {
-		e.ok(check, "certificate good until %s", end.UTC().Format(time.DateOnly))
+		e.ok(check, "certificate valid until %s", end.UTC().Format(time.DateOnly))
 	}
 	return c
 }
@@ -211,7 +211,7 @@ func (e *examination) ask(ctx context.Context, addr string, key ed25519.PrivateK
 	case refused.Reason == joulev1.ErrorReason_ERROR_REASON_NO_ALLOCATION:
 		e.ok(check, "as host %s", e.cfg.Host)
 	case refused.Reason == joulev1.ErrorReason_ERROR_REASON_NOT_LEADER, refused.Reason == joulev1.ErrorReason_ERROR_REASON_UNAVAILABLE:
-		e.warn(check, "try again; `joule status` shows whether the cluster has a leader and reaches Nomad", "can't be told now: %s", refused.Message)
+		e.warn(check, "try again; `joule status` shows whether the cluster has a leader and reaches Nomad", "can't be checked now: %s", refused.Message)
 	default:
 		e.ok(check, "as host %s (%s)", e.cfg.Host, refused.Message)
 	}

@@ -138,8 +138,8 @@ func TestServers(t *testing.T) {
 		not            string
 	}{
 		{"known host, plain on loopback", known.serve(t, nil), "", []string{"ok servers / S: reachable", "ok servers / S enrolled: as host dc-1"}, "warn"},
-		{"known host, TLS", known.serve(t, good), goodCA, []string{"ok servers / S TLS: certificate good until ", "ok servers / S enrolled"}, "fail"},
-		{"certificate ends soon", known.serve(t, soon), soonCA, []string{"warn servers / S TLS: the certificate ends on ", "ok servers / S enrolled"}, "fail"},
+		{"known host, TLS", known.serve(t, good), goodCA, []string{"ok servers / S TLS: certificate valid until ", "ok servers / S enrolled"}, "fail"},
+		{"certificate ends soon", known.serve(t, soon), soonCA, []string{"warn servers / S TLS: the certificate expires on ", "ok servers / S enrolled"}, "fail"},
 		{"certificate of another CA", known.serve(t, good), otherCA, []string{"fail servers / S TLS: ", "set ca_file in hostd.hcl to the certificate of the CA"}, "enrolled"},
 		{"certificate of the system's CAs", known.serve(t, good), "", []string{"fail servers / S TLS: ", "set ca_file in hostd.hcl"}, "enrolled"},
 		{"certificate is over", known.serve(t, over), overCA, []string{"fail servers / S TLS: ", "tell the operator; or is this host's clock wrong?"}, "enrolled"},
@@ -149,7 +149,7 @@ func TestServers(t *testing.T) {
 		{"TLS where there is none", strings.Replace(known.serve(t, nil), "http:", "https:", 1), goodCA, []string{"fail servers / S TLS: ", "is this the port of a settlement server that speaks TLS?"}, "enrolled"},
 		{"unknown host", hostService{reason: joulev1.ErrorReason_ERROR_REASON_UNAUTHENTICATED, message: `host "dc-1" is not enrolled`}.serve(t, nil), "",
 			[]string{`fail servers / S enrolled: no: host "dc-1" is not enrolled`, "joule --addr S host enroll dc-1 --supplier NAME --class crowd --public-key ", "joule --addr S offer set dc-1 "}, "ok servers / S enrolled"},
-		{"no leader", hostService{reason: joulev1.ErrorReason_ERROR_REASON_NOT_LEADER, message: "no leader"}.serve(t, nil), "", []string{"warn servers / S enrolled: can't be told now: no leader"}, "fail"},
+		{"no leader", hostService{reason: joulev1.ErrorReason_ERROR_REASON_NOT_LEADER, message: "no leader"}.serve(t, nil), "", []string{"warn servers / S enrolled: can't be checked now: no leader"}, "fail"},
 		{"another clock", hostService{reason: known.reason, date: time.Now().Add(-time.Hour)}.serve(t, nil), "", []string{"fail servers / S clock: this host's clock is 1h0m0s ahead of the settlement servers'", "put the clock right"}, "joule host enroll"},
 		{"a clock that drifts", hostService{reason: known.reason, date: time.Now().Add(-time.Minute)}.serve(t, nil), "", []string{"warn servers / S clock: this host's clock is 1m", "off the server's"}, "fail"},
 		{"nobody there", "http://" + quietAddr(t), "", []string{"fail servers / S: not reachable: ", "connection refused"}, "enrolled"},

@@ -118,7 +118,7 @@ func lockMachine() (unlock func(), _ error) {
 		return nil, err
 	}
 	if err := syscall.Flock(int(dir.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err != nil {
-		return nil, errors.Join(errors.New("another `joule join` or `joule leave` is at work"), dir.Close())
+		return nil, errors.Join(errors.New("another `joule join` or `joule leave` is running"), dir.Close())
 	}
 	return func() { _ = dir.Close() }, nil
 }

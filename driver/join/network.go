@@ -137,7 +137,7 @@ func reachNomad(ctx context.Context, servers []string) error {
 	if len(errs) == 0 {
 		return nil
 	}
-	return fmt.Errorf("this machine can't reach the operator's Nomad servers, which bring it tasks. Let it out to these TCP ports, without a proxy:\n%w", errors.Join(errs...))
+	return fmt.Errorf("this machine can't reach the operator's Nomad servers, which assign its tasks. Allow outbound connections to these TCP ports, without a proxy:\n%w", errors.Join(errs...))
 }
 
 // keepProxy gives hostd and the relay the proxy that this command was given. Without one, an

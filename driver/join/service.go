@@ -123,7 +123,7 @@ func (s *setup) drainAndRetire(ctx context.Context) (err error) {
 	if s.Force {
 		s.host = &joulev1.JoinedHost{Host: &joulev1.HostSummary{Name: s.cfg.Host}}
 		if info, err := hostapi.NewClient(s.cfg.Socket).Host(ctx); err == nil && info.Tasks > 0 && !info.Pause.Paused {
-			return errors.New("tasks still run here: end them with `joule pause`, and wait 20 seconds")
+			return errors.New("tasks still run here: stop them with `joule pause`, and wait 20 seconds")
 		}
 		return nil
 	}

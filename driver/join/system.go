@@ -122,7 +122,7 @@ func (s *setup) checkPrograms(ctx context.Context) error {
 	case len(packages) > 0:
 		return fmt.Errorf("programs are missing: apt install %s", strings.Join(packages, " "))
 	case nomadProgram(ctx) == "":
-		return errors.New("this machine has no Nomad 1.6 or later, which brings it tasks: the package joule-host has one")
+		return errors.New("this machine needs Nomad 1.6 or later to receive tasks: the package joule-host includes it")
 	case !exists(nomadDropIn) && (systemctl(ctx, "is-active", "--quiet", nomadUnit) == nil || systemctl(ctx, "is-enabled", "--quiet", nomadUnit) == nil):
 		return s.ReplaceNomad()
 	}

@@ -17,15 +17,15 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "The servers have no leader, so nothing is booked and no new task starts."
-          action: "Start the servers that `joule operator raft peers` misses. If most are lost for good, see `joule operator raft recover --help`."
+          summary: "The servers have no leader, so nothing is recorded and no new task starts."
+          action: "Start the servers that `joule operator raft peers` shows as missing. If a majority is permanently lost, see `joule operator raft recover --help`."
 
       - alert: JouleServerUnhealthy
         expr: min by (job, peer) (joule_cluster_peer_healthy) == 0
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "A server is unreachable, lags, or has other books."
+          summary: "A server is unreachable, lags, or has a different ledger."
           action: "`joule operator raft peers` says which. Start it, check its disk and network, or replace it."
 
       - alert: JouleCertificateEnds
@@ -33,15 +33,15 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "A certificate ends within 14 days."
-          action: "Renew the one that the label `file` names; for the servers, run `joule operator certs renew`. Nothing has to restart, but hosts fetch those of `nomad_clients` by `joule join`."
+          summary: "A certificate expires within 14 days."
+          action: "Renew the certificate that the label `file` names; for the servers, run `joule operator certs renew`. Nothing has to restart, but hosts fetch the `nomad_clients` certificates with `joule join`."
 
       - alert: JouleDiskLow
         expr: joule_disk_free_bytes < clamp(joule_disk_size_bytes / 10, 2 ^ 30, 20 * 2 ^ 30)
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "A server's disk has less free than a tenth (at least 1 GiB, at most 20)."
+          summary: "A server's disk has less than 10 % free (at least 1 GiB, at most 20)."
           action: "Enlarge the disk of `data_dir`. Delete nothing in it."
 
       - alert: JouleDiskFills
@@ -49,7 +49,7 @@ groups:
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: "A server's disk is full within 14 days."
+          summary: "A server's disk will be full within 14 days."
           action: "Enlarge the disk of `data_dir`, one server after the other."
 
       - alert: JouleNoBackups
@@ -91,7 +91,7 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "A server doesn't reach Nomad, so no new task starts through it."
+          summary: "A server can't reach Nomad, so no new task starts through it."
           action: "Check `nomad server members`. `joule status` on that server shows the error."
 
       - alert: JouleNomadRefusesToken
@@ -106,7 +106,7 @@ groups:
         expr: sum by (job, why) (increase(joule_server_leases_refused_total{why=~"unavailable|not_leader|overloaded|no_rate|no_allocation|wrong_node|not_found"}[30m])) > 5
         labels: {severity: warning}
         annotations:
-          summary: "Tasks are refused for a reason that customers and suppliers can't mend."
+          summary: "Tasks are refused for a reason that customers and suppliers can't fix."
           action: "Run `joule status`. If `why` is `not_found`, a namespace has no customer. If it is `no_allocation` or `wrong_node`, check that servers and hosts use the same Nomad."
 
       - alert: JouleHostsSilent
@@ -114,8 +114,8 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "More than a fifth of the hosts are silent."
-          action: "Check the servers' network and certificate, then `joule host list`. Retire the hosts that are gone for good."
+          summary: "More than a fifth of the hosts are offline."
+          action: "Check the servers' network and certificate, then `joule host list`. Retire the hosts that are permanently gone."
 
       - alert: JouleWorkUnplaced
         expr: max by (job) (joule_nomad_unplaced_allocations) > 0
@@ -139,8 +139,8 @@ groups:
         for: 10m
         labels: {severity: critical}
         annotations:
-          summary: "The rate is stale or doubtful, so suppliers' pay waits."
-          action: "Compare `joule rate list` with the market. Mend the sources, or use `joule rate override` or `joule rate set`."
+          summary: "The exchange rate is stale or doubtful, so payments to suppliers are delayed."
+          action: "Compare `joule rate list` with the market. Fix the price feeds, or use `joule rate override` or `joule rate set`."
 
       - alert: JouleTreasuryShort
         expr: max by (job) (joule_ledger_accrued_usd > joule_ledger_treasury_joule * joule_ledger_rate_usd_per_joule)
@@ -148,7 +148,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The treasury has too little JOULE for what suppliers have earned."
-          action: "Run `joule mint AMOUNT --ref REFERENCE`. What waits is then paid by itself."
+          action: "Run `joule mint AMOUNT --ref REFERENCE`. Pending earnings are then paid automatically."
 
       - alert: JouleTreasuryLow
         expr: min by (job) (joule_ledger_treasury_joule * joule_ledger_rate_usd_per_joule < 24 * joule_ledger_exposure_usd)
@@ -170,7 +170,7 @@ groups:
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: "An order waits for approval."
+          summary: "An admin command waits for approval."
           action: "Another operator decides with `joule approve`."
 
       - alert: JouleFineAppealed
@@ -187,15 +187,15 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "Prometheus can't read the cashier's metrics. While it is down, no payment is booked or made."
-          action: "Read `journalctl -u joule-cashier`, and start it. It catches up by itself."
+          summary: "Prometheus can't read the cashier's metrics. While it is down, no payment is recorded or made."
+          action: "Read `journalctl -u joule-cashier`, and start it. It catches up automatically."
 
       - alert: JouleCashierTrouble
         expr: joule_cashier_trouble == 1
         for: 15m
         labels: {severity: critical}
         annotations:
-          summary: "The cashier doesn't reach a provider or the servers, or can't pay."
+          summary: "The cashier can't reach a provider or the servers, or can't pay."
           action: "`joule cashier status` shows the error. It keeps trying, so pay nothing by hand."
 
       - alert: JouleCashierHolds
@@ -203,7 +203,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "A payment, or a difference between provider and ledger, waits for a person."
+          summary: "A payment, or a discrepancy between provider and ledger, needs a decision."
           action: "`joule cashier status` says why. Decide with `joule cashier assign`, `retry`, `confirm`, `fail` or `dismiss`."
 
       - alert: JouleCashierSlow
@@ -218,5 +218,5 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The certificate of the cashier's page and webhook ends within 14 days."
+          summary: "The certificate of the cashier's page and webhook expires within 14 days."
           action: "Replace its `cert_file` and `key_file`. Nothing has to restart."

@@ -46,7 +46,7 @@ func TestClientsLearnTheServers(t *testing.T) {
 		t.Fatal(err)
 	}
 	s.mustStop(given)
-	if err := joule("supplier create north"); err != nil || !strings.Contains(hints.String(), "of the same cluster answers") {
+	if err := joule("supplier create north"); err != nil || !strings.Contains(hints.String(), "of the same cluster") {
 		t.Errorf("without its server: got %v, %q", err, &hints)
 	}
 	for _, args := range []string{"status", "--consistency stale host list"} {

@@ -119,7 +119,7 @@ func TestFormsAndFiles(t *testing.T) {
 	operator.post("/withdrawals/4", "do", "claim").has(http.StatusOK, "being paid")
 
 	must(s.api.SetApprovals(t.Context(), &joulev1.SetApprovalsRequest{Key: "two", Policy: &joulev1.ApprovalPolicy{Operators: 2}}))
-	waits := operator.post("/fines/1", "do", "void", "why", "our fault").has(http.StatusOK, "You have agreed already")
+	waits := operator.post("/fines/1", "do", "void", "why", "our fault").has(http.StatusOK, "You have already approved")
 	operator.post(waits.Request.URL.Path, "do", "refuse", "why", "it wasn't").has(http.StatusOK, "is refused")
 
 	file := supplier.get("/suppliers/home-lab/report?by=job&csv=excel").has(http.StatusOK, "render")
@@ -169,7 +169,7 @@ func TestStream(t *testing.T) {
 		}
 		t.Fatalf("the stream has %q, want %q", lines.Text(), text)
 	}
-	await("data: <h1>No order waits")
+	await("data: <h1>No admin command waits")
 	await("event: unchanged")
 	s.grant("operator", "")
 	must(s.api.SetApprovals(t.Context(), &joulev1.SetApprovalsRequest{Key: "two", Policy: &joulev1.ApprovalPolicy{Operators: 2}}))

@@ -28,7 +28,7 @@ func ordersPage(v *visit) page {
 // orderPage isn't live: the server copies its ledger to work out a waiting order's effect.
 func orderPage(v *visit) page {
 	r := call(v, v.api.GetOrder, &joulev1.GetOrderRequest{OrderId: number[uint32](v, "number")})
-	return page{template: "order", Title: fmt.Sprintf("Order %d", r.Order.GetId()), Section: "Approvals", data: data{
+	return page{template: "order", Title: fmt.Sprintf("Admin command %d", r.Order.GetId()), Section: "Approvals", data: data{
 		"Order": r.Order, "Effect": r.Effect,
 		"Hash":   fmt.Sprintf("%x", sha256.Sum256(r.Order.GetCommand())),
 		"Agreed": r.Order.GetBy() == v.Person.Name || slices.Contains(r.Order.GetApprovedBy(), v.Person.Name),

@@ -23,7 +23,7 @@ func statusOf(err error) int { return refusal.Row{Connect: connect.CodeOf(err)}.
 // messageOf returns the API's own words for an error.
 func messageOf(err error) string {
 	if refusal.Detail(err).GetReason() == joulev1.ErrorReason_ERROR_REASON_SIGNATURE {
-		return "this needs the signature of your SSH key, which a browser can't give: use the joule command"
+		return "this needs an SSH signature, which a browser can't make: use the joule command"
 	}
 	if ce, ok := errors.AsType[*connect.Error](err); ok {
 		return ce.Message()
@@ -33,12 +33,12 @@ func messageOf(err error) string {
 
 var errorTitles = map[connect.Code]string{
 	connect.CodeNotFound:          "Not found",
-	connect.CodePermissionDenied:  "This page isn't for you",
+	connect.CodePermissionDenied:  "You don't have access to this page",
 	connect.CodeInvalidArgument:   "This can't be shown",
 	connect.CodeResourceExhausted: "The server is busy",
 }
 
 func errorPage(v *visit) page {
 	v.Customer, v.Supplier = "", ""
-	return page{template: "error", Title: cmp.Or(errorTitles[connect.CodeOf(v.err)], "No answer just now"), data: data{"Message": messageOf(v.err)}}
+	return page{template: "error", Title: cmp.Or(errorTitles[connect.CodeOf(v.err)], "Temporarily unavailable"), data: data{"Message": messageOf(v.err)}}
 }

@@ -16,19 +16,19 @@ var (
 	serviceLabels = []string{"app", "group", "gateway"}
 	taskLabels    = []string{"app", "lease", "host", "supplier"}
 
-	appRequests = prometheus.NewDesc("joule_app_requests_total", "Answers by HTTP status, the gateway's own 502 and 503 included.", []string{"app", "group", "gateway", "code"}, nil)
-	appLatency  = prometheus.NewDesc("joule_app_latency_seconds", "Histogram of the time until an answer's headers.", serviceLabels, nil)
-	appWait     = prometheus.NewDesc("joule_app_wait_seconds", "Histogram of the part of it spent waiting for a task.", serviceLabels, nil)
-	appInFlight = prometheus.NewDesc("joule_app_requests_in_flight", "Requests at tasks.", serviceLabels, nil)
+	appRequests = prometheus.NewDesc("joule_app_requests_total", "Responses by HTTP status, including the gateway's own 502 and 503.", []string{"app", "group", "gateway", "code"}, nil)
+	appLatency  = prometheus.NewDesc("joule_app_latency_seconds", "Histogram of the time to a response's headers.", serviceLabels, nil)
+	appWait     = prometheus.NewDesc("joule_app_wait_seconds", "Histogram of the time that requests wait for a task.", serviceLabels, nil)
+	appInFlight = prometheus.NewDesc("joule_app_requests_in_flight", "Requests in flight at tasks.", serviceLabels, nil)
 	appWaiting  = prometheus.NewDesc("joule_app_requests_waiting", "Requests that wait for a task.", serviceLabels, nil)
-	appSockets  = prometheus.NewDesc("joule_app_connections_open", "WebSockets, or a TCP service's connections from outside.", serviceLabels, nil)
-	appCost     = prometheus.NewDesc("joule_app_hourly_cost_usd", "What its tasks cost an hour, at their pace so far.", jobLabels, nil)
-	appCharged  = prometheus.NewDesc("joule_app_charged_usd_total", "What it has cost.", jobLabels, nil)
-	appFailover = prometheus.NewDesc("joule_app_last_failover_timestamp_seconds", "When a standby last took over from a failed task or host; 0: not among its last 20 events.", jobLabels, nil)
-	taskStandby = prometheus.NewDesc("joule_app_task_standby", "1 for a task that stands by, else 0.", taskLabels, nil)
+	appSockets  = prometheus.NewDesc("joule_app_connections_open", "Open WebSockets, or a TCP service's external connections.", serviceLabels, nil)
+	appCost     = prometheus.NewDesc("joule_app_hourly_cost_usd", "Hourly cost of the job's tasks, at their average usage so far.", jobLabels, nil)
+	appCharged  = prometheus.NewDesc("joule_app_charged_usd_total", "Total cost of the job.", jobLabels, nil)
+	appFailover = prometheus.NewDesc("joule_app_last_failover_timestamp_seconds", "When a standby last took over from a failed task or host; 0 if not among the pool's last 20 events.", jobLabels, nil)
+	taskStandby = prometheus.NewDesc("joule_app_task_standby", "1 for a standby task, otherwise 0.", taskLabels, nil)
 	taskCPU     = prometheus.NewDesc("joule_app_task_cpu_cores", "Cores in use.", taskLabels, nil)
-	taskMemory  = prometheus.NewDesc("joule_app_task_memory_bytes", "Memory in use, without the files' cache.", taskLabels, nil)
-	taskGPU     = prometheus.NewDesc("joule_app_task_gpu_busy_ratio", "Share of the time in which its GPUs were busy.", taskLabels, nil)
+	taskMemory  = prometheus.NewDesc("joule_app_task_memory_bytes", "Memory in use, excluding the page cache.", taskLabels, nil)
+	taskGPU     = prometheus.NewDesc("joule_app_task_gpu_busy_ratio", "Share of the time that the task's GPUs were busy.", taskLabels, nil)
 )
 
 // JobsHandler serves one customer's figures in Prometheus's formats.

@@ -28,7 +28,7 @@ var fitCases = [][2]string{
 	{`"Resources": {"Cores": 4}`, "without so much free CPU"},
 	{`"Constraints": [{"Operand": "distinct_hosts"}]`, "1 []"},
 	{constrained("attr.driver.joule.supplier", "distinct_property", "3"), "3 []"},
-	{constrained("attr.driver.joule.price.gpu", "<=", "9"), "dearer than --max-price"},
+	{constrained("attr.driver.joule.price.gpu", "<=", "9"), "more expensive than --max-price"},
 	{constrained("attr.driver.joule.price.gpu", "<=", "10"), "5 []"},
 	{constrained("attr.driver.joule.supplier", "set_contains_any", "a, west-dc"), "5 []"},
 	{constrained("attr.driver.joule.supplier", "set_contains", "a, west-dc"), "of another supplier"},

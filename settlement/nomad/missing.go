@@ -64,7 +64,7 @@ func describeExclusion(why string) string {
 	case why == "disk":
 		return "without so much free disk"
 	case strings.HasPrefix(why, "${attr.driver.joule.price."):
-		return "dearer than --max-price"
+		return "more expensive than --max-price"
 	case strings.HasPrefix(why, "${attr.driver.joule.charges."):
 		name, _, _ := strings.Cut(strings.TrimPrefix(why, "${attr.driver.joule.charges."), "}")
 		return "with a price for " + name + ", which --max-price doesn't name"

@@ -58,7 +58,7 @@ func about(kind string) *joulev1.Target { return &joulev1.Target{Kind: kind} }
 func (o *Overview) outageAlerts() (a alerts) {
 	a.unfolded = o.src.Unfolded
 	if st := o.src.Node.Status(); !st.Leader && st.LeaderAddr == "" {
-		a.add("no_leader", critical, nil, "The servers have no leader: no new task starts, and these figures may be old.", "Tell the operator if it lasts.")
+		a.add("no_leader", critical, nil, "The servers have no leader: no new task starts, and these figures may be old.", "Tell the operator if this persists.")
 	}
 	return a
 }

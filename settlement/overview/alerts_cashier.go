@@ -60,15 +60,15 @@ func (c *cashiers) addAlerts(a *alerts, l *ledger.Ledger, now time.Time) {
 			continue
 		}
 		if silent := now.Sub(r.at); silent > cashierSilence {
-			a.add("cashier_silent", critical, about("money"), fmt.Sprintf("The cashier %s has been silent for %s, so no payment is booked or made.", phrase(name), durations.Rough(silent)),
-				"Read `journalctl -u joule-cashier` on its machine, and start it. If it is gone for good, revoke its access.")
+			a.add("cashier_silent", critical, about("money"), fmt.Sprintf("The cashier %s has been unreachable for %s, so no payment is recorded or made.", phrase(name), durations.Rough(silent)),
+				"Read `journalctl -u joule-cashier` on its machine, and start it. If it is permanently gone, revoke its access.")
 			continue
 		}
 		for _, p := range r.providers {
 			who := fmt.Sprintf("The cashier %s (%s)", phrase(name), phrase(p.Name))
 			if since, ok := r.failingSince[p.Name]; ok && r.at.Sub(since) >= cashierPatience {
 				a.add("cashier_trouble", critical, about("money"), fmt.Sprintf("%s has been failing for %s.", who, durations.Rough(now.Sub(since))),
-					"`joule cashier status` on its machine shows the error. It keeps trying, so pay nothing by hand.")
+					"`joule cashier status` on its machine shows the error. The cashier keeps retrying, so pay nothing by hand.")
 			}
 			if p.Held > 0 {
 				a.add("cashier_holds", warning, about("money"), who+" holds "+count(p.Held, "payment", "payments")+" for a person to decide.",

@@ -62,7 +62,7 @@ func (o *Overview) CustomerAlerts(ctx context.Context, name string) (*joulev1.Li
 		})
 	}
 	if w.nomadErr != nil {
-		a.add("nomad_unreachable", warning, nil, nomadTrouble(w.nomadErr), "Running tasks go on, but new ones may not start. Tell the operator if it lasts.")
+		a.add("nomad_unreachable", warning, nil, nomadTrouble(w.nomadErr), "Running tasks continue, but new tasks may not start. Tell the operator if this persists.")
 	}
 	pace := ""
 	if w.customer.CostNusdPerHour > 0 {
@@ -79,7 +79,7 @@ func (w *workload) moneyAlerts(a *alerts, starved string) {
 	case w.barred():
 		a.add("customer_"+c.Status, critical, self, "The account is "+c.Status+", so no task can run.", adviceResume)
 	case c.DebtNusd > 0:
-		a.add("debt", critical, self, "No new task starts until a debt of "+dollars(c.DebtNusd)+" is paid: a payment or credit line was taken back.", w.adviceMoney())
+		a.add("debt", critical, self, "No new task starts until a debt of "+dollars(c.DebtNusd)+" is paid: a payment was reversed or a credit line was lowered.", w.adviceMoney())
 	case starved != "":
 		a.add(codeNoMoney, critical, self, "The money has run out, so "+starved+" can't run.", w.adviceMoney())
 	case c.Left == 0:

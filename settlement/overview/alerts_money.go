@@ -62,18 +62,18 @@ func recoveryAlert(a *alerts, l *ledger.Ledger) {
 
 // rateAlerts adds what keeps suppliers from being paid. exposure is the most that they earn an hour, in nUSD.
 func rateAlerts(a *alerts, l *ledger.Ledger, exposure int64, now ledger.Time) {
-	const mint = "Create more with `joule mint AMOUNT --ref REFERENCE`; what waits is then paid by itself."
+	const mint = "Create more with `joule mint AMOUNT --ref REFERENCE`; pending earnings are then paid automatically."
 	r, set := l.RateState()
 	treasury := worth(l, int64(r.Treasury), ledger.JOULE)
 	switch {
 	case !set:
-		a.add("no_rate", critical, about("money"), "JOULE has no price yet, so no task can start.", "Set one with `joule rate set USD_PER_JOULE`, or add a `rate` block to server.hcl.")
+		a.add("no_rate", critical, about("money"), "There is no exchange rate yet, so no task can start.", "Set one with `joule rate set USD_PER_JOULE`, or add a `rate` block to server.hcl.")
 	case r.Paused == ledger.PauseStale:
-		a.add("rate_stale", critical, about("money"), "The price of JOULE is "+durations.Rough(between(r.Newest.Set, now))+" old, so suppliers' pay waits.",
-			"The leader's log says which price sources fail. `joule rate set USD_PER_JOULE` sets a price by hand.")
+		a.add("rate_stale", critical, about("money"), "The exchange rate is "+durations.Rough(between(r.Newest.Set, now))+" old, so payments to suppliers are delayed.",
+			"The leader's log shows which price feeds fail. `joule rate set USD_PER_JOULE` sets a rate by hand.")
 	case r.Paused == ledger.PauseDoubtful:
-		a.add("rate_doubtful", critical, about("money"), "The price of JOULE has jumped, so suppliers' pay waits.",
-			fmt.Sprintf("Compare `joule rate list` with the market. If the price is right: `joule rate override %d --for 1h --why REASON --yes`.", r.Newest.ID))
+		a.add("rate_doubtful", critical, about("money"), "The exchange rate has jumped, so payments to suppliers are delayed.",
+			fmt.Sprintf("Compare `joule rate list` with the market. If the rate is right: `joule rate override %d --for 1h --why REASON --yes`.", r.Newest.ID))
 	case float64(r.Accrued) > treasury:
 		a.add("treasury_short", critical, about("money"), "The treasury has too little JOULE: suppliers wait for "+dollars(r.Accrued)+".", mint)
 	case r.Treasury == 0:
@@ -88,10 +88,10 @@ func (q *queues) orderAlerts(a *alerts, l *ledger.Ledger, now ledger.Time) {
 	fold(a, q.orders, func(id ledger.OrderID) *joulev1.Alert {
 		r, _ := l.Order(id)
 		return alert("order_waits", warning, &joulev1.Target{Kind: "order", Number: uint64(id)},
-			fmt.Sprintf("An order of %s waits for approval: %s.", phrase(r.By), phrase(order.Describe(r.Command))),
-			fmt.Sprintf("Another operator decides with `joule approve %d`. It lapses in %s.", id, durations.Rough(between(now, r.Lapses))))
+			fmt.Sprintf("An admin command from %s waits for approval: %s.", phrase(r.By), phrase(order.Describe(r.Command))),
+			fmt.Sprintf("Another operator decides with `joule approve %d`. It expires in %s.", id, durations.Rough(between(now, r.Lapses))))
 	}, func(all *joulev1.Alert) {
-		all.Text, all.Advice = number(len(q.orders))+" orders wait for approval.", "`joule approve` lists them."
+		all.Text, all.Advice = number(len(q.orders))+" admin commands wait for approval.", "`joule approve` lists them."
 	})
 }
 
@@ -120,11 +120,11 @@ func (q *queues) withdrawalAlerts(a *alerts, l *ledger.Ledger, now ledger.Time) 
 	}
 	fold(a, waiting, func(w ledger.Withdrawal) *joulev1.Alert {
 		account, _ := l.Account(w.Account)
-		advice := fmt.Sprintf("`joule withdraw claim %d` reserves it for you and says where to. Pay it, then run `joule withdraw confirm %[1]d --ref REFERENCE`.", w.ID)
+		advice := fmt.Sprintf("`joule withdraw claim %d` reserves it for you and shows the destination. Pay it, then run `joule withdraw confirm %[1]d --ref REFERENCE`.", w.ID)
 		if l.PayoutsHeld() {
 			advice = fmt.Sprintf("Don't pay it yet: it may have been paid before the recovery. If it was, run `joule withdraw confirm %d --ref REFERENCE`.", w.ID)
 		} else if by := l.StartedBy(w.ID); by != "" {
-			advice = "Don't pay it: " + phrase(by) + " does so by itself. `joule cashier status` on its machine says what it waits for."
+			advice = "Don't pay it: " + phrase(by) + " pays it automatically. `joule cashier status` on its machine shows what it waits for."
 		} else if by := l.ClaimedBy(w.ID); by != "" {
 			advice = fmt.Sprintf("%s has claimed it, and runs `joule withdraw confirm %d --ref REFERENCE` once it is paid.", phrase(by), w.ID)
 		}

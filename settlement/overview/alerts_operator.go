@@ -23,8 +23,8 @@ func (o *Overview) OperatorAlerts(ctx context.Context) (*joulev1.ListAlertsRespo
 		err = o.moneyAlerts(ctx, &a)
 	}
 	if err != nil {
-		a.add("ledger_unread", critical, about("servers"), o.src.Server+" can't read its ledger, so nothing is known of money and hosts.",
-			"After a start it waits for a leader. If there is one, read the server's log.")
+		a.add("ledger_unread", critical, about("servers"), o.src.Server+" can't read its ledger, so the state of money and hosts is unknown.",
+			"After a start, the server waits for a leader. If there is a leader, read the server's log.")
 	}
 	o.slowHostAlerts(&a)
 	o.machineAlerts(&a)
@@ -33,9 +33,9 @@ func (o *Overview) OperatorAlerts(ctx context.Context) (*joulev1.ListAlertsRespo
 		a.add("nomad_refuses", critical, about("servers"), "Nomad refuses the token of "+o.src.Server+", so no new task starts through that server.",
 			"Put a valid token into its `nomad_token_file`; nothing has to restart. docs/guides/operator/nomad.md has the token's policy.")
 	case errors.Is(err, errSlow):
-		a.add("nomad_unreachable", warning, about("servers"), "Nomad hasn't answered "+o.src.Server+" within a second.", "If it lasts, check `nomad server members`.")
+		a.add("nomad_unreachable", warning, about("servers"), "Nomad hasn't answered "+o.src.Server+" within a second.", "If this persists, check `nomad server members`.")
 	case err != nil:
-		a.add("nomad_unreachable", critical, about("servers"), o.src.Server+" doesn't reach Nomad, so no new task starts through that server.",
+		a.add("nomad_unreachable", critical, about("servers"), o.src.Server+" can't reach Nomad, so no new task starts through that server.",
 			"Check `nomad server members`, and `nomad` in server.hcl. The error: "+phrase(err.Error())+".")
 	default:
 		waits, _ := unplaced(ctx)
@@ -63,17 +63,17 @@ func (o *Overview) silenceAlerts(ctx context.Context, a *alerts) (summary string
 		return "", err
 	}
 	if len(silent) > 0 {
-		severity, advice := warning, "Tasks move to other hosts by themselves. `joule host list` shows since when, and whom to ask."
+		severity, advice := warning, "Tasks move to other hosts automatically. `joule host list` shows each host's supplier and when it was last seen."
 		if 2*len(silent) > all.hosts {
-			severity, advice = critical, "When most hosts are silent, check the servers' own network and certificates first. `joule doctor` on a host says what it can't reach."
+			severity, advice = critical, "When most hosts are offline, check the servers' own network and certificates first. `joule doctor` on a host shows what it can't reach."
 		}
 		if a.unfolded {
 			for _, name := range silent {
-				a.add("host_silent", severity, &joulev1.Target{Kind: "host", Name: name}, name+" is silent.", advice)
+				a.add("host_silent", severity, &joulev1.Target{Kind: "host", Name: name}, name+" is offline.", advice)
 			}
 			return all.summary(), nil
 		}
-		a.add("host_silent", severity, target, count(len(silent), "host is", "hosts are")+" silent: "+few(silent)+".", advice)
+		a.add("host_silent", severity, target, count(len(silent), "host is", "hosts are")+" offline: "+few(silent)+".", advice)
 	}
 	return all.summary(), nil
 }

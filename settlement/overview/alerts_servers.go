@@ -27,8 +27,8 @@ func (o *Overview) serverAlerts(a *alerts) (summary string) {
 	servers, st := about("servers"), o.src.Node.Status()
 	led := st.Leader || st.LeaderAddr != "" || o.ledByAnother()
 	if !led {
-		a.add("no_leader", critical, servers, "The servers have no leader, so nothing is booked and no new task starts.",
-			"Start the missing servers: `joule operator raft peers` names them. If most are lost for good, see `joule operator raft recover --help`.")
+		a.add("no_leader", critical, servers, "The servers have no leader, so nothing is recorded and no new task starts.",
+			"Start the missing servers: `joule operator raft peers` names them. If a majority is permanently lost, see `joule operator raft recover --help`.")
 	} else if st.ClockAhead.Abs() > clockWarning {
 		a.add("clock_off", warning, servers, "The clock of "+o.src.Server+" is "+durations.Rough(st.ClockAhead.Abs())+" off the ledger's time.",
 			"Check the time service of each server. If this clock is right, see `trust_clock` in server.hcl.")
@@ -43,26 +43,26 @@ func (o *Overview) serverAlerts(a *alerts) (summary string) {
 		case p.Healthy:
 			healthy++
 		case p.Diverged:
-			a.add("server_diverged", critical, servers, "The books of "+name+" differ from those of "+o.src.Server+".",
-				"The server that differs from the majority stops by itself. Move its data_dir away, keep it for `joule audit`, and start the server with an empty one.")
+			a.add("server_diverged", critical, servers, "The ledger of "+name+" differs from the ledger of "+o.src.Server+".",
+				"The server that differs from the majority stops automatically. Move its data_dir away, keep it for `joule audit`, and start the server with an empty data_dir.")
 		case p.Unreachable():
 			a.add("server_unreachable", critical, servers, "Server "+name+" doesn't answer.",
 				"Start it again. If it is lost, add a new one and run `joule operator raft remove-peer "+name+"`.")
 		case p.DiskStalled > 0:
 			a.add("disk_stalled", critical, servers, "The disk of "+name+" has stalled for "+durations.Rough(p.DiskStalled)+", so that server records nothing.",
-				"Check the disk of its data_dir, and the kernel's log. The server catches up by itself when the disk answers again.")
+				"Check the disk of its data_dir, and the kernel's log. The server catches up automatically when the disk responds again.")
 		case led:
-			a.add("server_behind", warning, servers, "Server "+name+" doesn't keep up: "+phrase(p.Problem)+".", "That is usual just after its start. If it lasts, check its disk and network.")
+			a.add("server_behind", warning, servers, "Server "+name+" is lagging: "+phrase(p.Problem)+".", "This is normal just after a start. If it persists, check the server's disk and network.")
 		}
 	}
 	backsUp := func(p cluster.Peer) bool { return p.BacksUp || !p.Healthy } // or is unknown
 	if o.src.Now().Sub(o.began) > noBackupsAfter && !slices.ContainsFunc(peers, backsUp) {
-		a.add("no_backups", warning, servers, "No server makes backups.", "Add a `backup` block to the server.hcl of at least one.")
+		a.add("no_backups", warning, servers, "No server makes backups.", "Add a `backup` block to the server.hcl of at least one server.")
 	}
 	if len(peers) == 1 {
-		return "1 server keeps the books."
+		return "1 settlement server."
 	}
-	return fmt.Sprintf("%d of %d servers agree.", healthy, len(peers))
+	return fmt.Sprintf("%d of %d servers healthy.", healthy, len(peers))
 }
 
 // ledByAnother reports whether this server's disk has stalled and another server says that it
@@ -78,13 +78,13 @@ func (o *Overview) ledByAnother() bool {
 
 var certificateNames = map[string]string{
 	"cert_file":       "The API's certificate",
-	"raft_cert_file":  "The certificate between servers",
-	"raft_ca_file":    "The servers' certificate authority",
+	"raft_cert_file":  "The server-to-server certificate",
+	"raft_ca_file":    "The servers' CA certificate",
 	"nomad_cert_file": "The certificate for Nomad",
-	"nomad_ca_file":   "Nomad's certificate authority",
+	"nomad_ca_file":   "Nomad's CA certificate",
 
 	"nomad_clients.cert_file": "The hosts' certificate for Nomad",
-	"nomad_clients.ca_file":   "The authority by which hosts check Nomad",
+	"nomad_clients.ca_file":   "The CA certificate with which hosts verify Nomad",
 }
 
 // machineAlerts adds what runs out on this server's own machine.
@@ -93,14 +93,14 @@ func (o *Overview) machineAlerts(a *alerts) {
 	for _, c := range v.Certificates {
 		what, advice := certificateNames[c.Key]+" on "+name, "Renew it on each server, in the file that `"+c.Key+"` names. Nothing has to restart."
 		if c.Key == "raft_cert_file" {
-			advice = "Run `joule operator certs renew` where the authority's key is. Nothing has to restart."
+			advice = "Run `joule operator certs renew` on the machine with the CA key. Nothing has to restart."
 		} else if strings.HasPrefix(c.Key, "nomad_clients.") {
 			advice = "Renew it on each server, in the file that `" + c.Key + "` names. Then every supplier must run `joule join` on each host."
 		}
 		if left := c.NotAfter.Sub(now); left <= 0 {
-			a.add("certificate_ends", critical, servers, what+" has ended.", advice)
+			a.add("certificate_ends", critical, servers, what+" has expired.", advice)
 		} else if left < certificateWarning {
-			a.add("certificate_ends", warning, servers, what+" ends in "+durations.Rough(left)+".", advice)
+			a.add("certificate_ends", warning, servers, what+" expires in "+durations.Rough(left)+".", advice)
 		}
 	}
 	if v.Disk != nil {
@@ -121,13 +121,13 @@ func (o *Overview) machineAlerts(a *alerts) {
 }
 
 func diskAlert(a *alerts, server string, d *vitals.Disk) {
-	const advice = "Enlarge the disk of its data_dir: a server stops when that is full. Delete nothing in data_dir."
+	const advice = "Enlarge the disk of its data_dir: a server stops when the disk is full. Delete nothing in data_dir."
 	text := fmt.Sprintf("The disk of %s has %.1f of %.0f GiB free", server, float64(d.Free)/(1<<30), float64(d.Size)/(1<<30))
 	switch {
 	case d.Free < diskCriticalBytes:
 		a.add("disk_low", critical, about("servers"), text+".", advice)
 	case d.DaysLeft > 0 && d.DaysLeft < diskWarningDays:
-		a.add("disk_low", warning, about("servers"), text+", and is full in "+durations.Rough(time.Duration(d.DaysLeft*float64(day)))+" at this pace.", advice)
+		a.add("disk_low", warning, about("servers"), text+", and will be full in "+durations.Rough(time.Duration(d.DaysLeft*float64(day)))+" at this rate.", advice)
 	case d.Free < min(d.Size/10, diskWarningBytes):
 		a.add("disk_low", warning, about("servers"), text+".", advice)
 	}

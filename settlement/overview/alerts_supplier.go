@@ -54,7 +54,7 @@ func (o *Overview) hostAlerts(ctx context.Context, a *alerts, s ledger.Supplier)
 	nodes, nomadErr := o.askNodes()(ctx)
 	if nomadErr != nil {
 		nodes = nil
-		a.add("nomad_unreachable", warning, nil, nomadTrouble(nomadErr), "Hosts' faults don't show meanwhile. Tell the operator if it lasts.")
+		a.add("nomad_unreachable", warning, nil, nomadTrouble(nomadErr), "Host faults can't be shown meanwhile. Tell the operator if this persists.")
 	}
 	err := o.eachHost(ctx, s.ID, 0, nodes, func(_ *ledger.Ledger, h *host) bool {
 		all.add(h)
@@ -68,12 +68,12 @@ func (o *Overview) hostAlerts(ctx context.Context, a *alerts, s ledger.Supplier)
 		fold(a, hosts, func(h *host) *joulev1.Alert {
 			c, loss := h.condition(s.Name), "gets no new work"
 			if h.state == hostSilent {
-				loss = "is silent and earns nothing"
+				loss = "is offline and earns nothing"
 			}
 			return alert(words.code, c.Severity, &joulev1.Target{Kind: "host", Supplier: s.Name, Name: h.Name}, fmt.Sprintf("%s %s: %s.", h.Name, loss, c.Detail), c.Advice)
 		}, func(all *joulev1.Alert) {
 			all.Text = fmt.Sprintf("%s hosts %s and get no new work: %s.", number(len(hosts)), words.many, namesOf(hosts, func(h *host) string { return h.Name }))
-			all.Advice = "Begin with " + hosts[0].Name + ". " + all.Advice
+			all.Advice = "Start with " + hosts[0].Name + ". " + all.Advice
 		})
 	}
 	return &all, err
@@ -127,7 +127,7 @@ func (o *Overview) fineAlerts(ctx context.Context, a *alerts, s ledger.Supplier)
 func (o *Overview) payAlert(ctx context.Context, a *alerts, name string, account ledger.AccountID) {
 	waitsFor := "the operator's treasury has JOULE again"
 	if o.src.Node.Status().Rates.Paused != ledger.PauseNone {
-		waitsFor = "there is a reliable price of JOULE again"
+		waitsFor = "there is a reliable exchange rate again"
 	}
 	text := "Earnings may have to wait until " + waitsFor + "."
 	if owed, err := o.owed.ask(o.timing, struct{}{}, o.src.Owed)(ctx); err == nil {
@@ -136,5 +136,5 @@ func (o *Overview) payAlert(ctx context.Context, a *alerts, name string, account
 		}
 		text = "Earnings of " + dollars(owed[account]) + " wait until " + waitsFor + "."
 	}
-	a.add("pay_waits", warning, &joulev1.Target{Kind: "supplier", Supplier: name}, text, "Nothing is lost: they are paid by themselves then.")
+	a.add("pay_waits", warning, &joulev1.Target{Kind: "supplier", Supplier: name}, text, "Nothing is lost: they will be paid automatically.")
 }

@@ -72,7 +72,7 @@ func TestAlertsWhenPayWaits(t *testing.T) {
 	wantAlerts(t, must(w.o.SupplierAlerts(ctx, "lab")), "WARNING pay_waits: Earnings of $0.36 wait until the operator's treasury has JOULE again.")
 	w.do(&ledger.ProposeRate{NUSDPerJoule: usd / 20})
 	w.run(lease, time.Hour, false)
-	wantAlerts(t, must(w.o.OperatorAlerts(ctx)), "CRITICAL rate_stale: The price of JOULE is 60 minutes old, so suppliers' pay waits.")
+	wantAlerts(t, must(w.o.OperatorAlerts(ctx)), "CRITICAL rate_stale: The exchange rate is 60 minutes old, so payments to suppliers are delayed.")
 }
 
 func TestAlertsAboutServers(t *testing.T) {
@@ -82,13 +82,13 @@ func TestAlertsAboutServers(t *testing.T) {
 		Certificates: []vitals.Certificate{{Key: "raft_cert_file", NotAfter: w.now.Add(9 * day)}, {Key: "cert_file", NotAfter: w.now.Add(90 * day)}}}
 	w.silent[2] = time.Minute
 	got := must(w.o.OperatorAlerts(t.Context()))
-	wantAlerts(t, got, "CRITICAL server_diverged: The books of s3 differ from those of s1.",
-		"WARNING server_behind: Server s2 doesn't keep up: 2000 entries behind.",
-		"WARNING host_silent: 1 host is silent: h2.",
-		"WARNING certificate_ends: The certificate between servers on s1 ends in 9 days.",
-		"WARNING disk_low: The disk of s1 has 30.0 of 100 GiB free, and is full in 6 days at this pace.",
+	wantAlerts(t, got, "CRITICAL server_diverged: The ledger of s3 differs from the ledger of s1.",
+		"WARNING server_behind: Server s2 is lagging: 2000 entries behind.",
+		"WARNING host_silent: 1 host is offline: h2.",
+		"WARNING certificate_ends: The server-to-server certificate on s1 expires in 9 days.",
+		"WARNING disk_low: The disk of s1 has 30.0 of 100 GiB free, and will be full in 6 days at this rate.",
 		"WARNING backup_old: The newest backup of s1 is 3 days old.")
-	if want := "1 of 3 servers agree. 1 of 2 hosts are heard. No task runs."; got.Summary != want {
+	if want := "1 of 3 servers healthy. 1 of 2 hosts online. No task runs."; got.Summary != want {
 		t.Errorf("got %q, want %q", got.Summary, want)
 	}
 }
@@ -118,7 +118,7 @@ func TestAlertsFollowACashier(t *testing.T) {
 	report(3*time.Minute, true)
 	wantAlerts(t, must(w.o.CashierAlerts(ctx)), "CRITICAL cashier_trouble: The cashier till (stripe) has been failing for 3 minutes.", holds)
 	w.now = w.now.Add(10 * time.Minute)
-	wantAlerts(t, must(w.o.OperatorAlerts(ctx)), "CRITICAL cashier_silent: The cashier till has been silent for 10 minutes, so no payment is booked or made.")
+	wantAlerts(t, must(w.o.OperatorAlerts(ctx)), "CRITICAL cashier_silent: The cashier till has been unreachable for 10 minutes, so no payment is recorded or made.")
 	w.do(&ledger.RevokeAccess{Name: "till"})
 	wantAlerts(t, must(w.o.OperatorAlerts(ctx)))
 }

@@ -79,7 +79,7 @@ func (q *quote) price(l *ledger.Ledger) (why string) {
 		}
 		for i, most := range t.MaxPrices {
 			if limited := most > 0 || i >= dimension.Core && t.MaxPrices != (dimension.Prices{}); limited && prices[i] > most {
-				return "dearer than max_price." + dimension.Table[i].Name
+				return "more expensive than max_price." + dimension.Table[i].Name
 			}
 		}
 		q.active += cost

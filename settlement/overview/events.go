@@ -59,7 +59,7 @@ func describeClose(l *ledger.Ledger, le *ledger.Lease) string {
 	host := hostOf(l, le.ID)
 	switch le.Reason {
 	case ledger.CloseHostLost:
-		return "lost a task on " + host + ": the host stayed silent. The time after its last report isn't charged."
+		return "lost a task on " + host + ": the host stayed offline. The time after its last report isn't charged."
 	case ledger.CloseOperator:
 		return "was stopped on " + host + " by an operator."
 	}
@@ -67,17 +67,17 @@ func describeClose(l *ledger.Ledger, le *ledger.Lease) string {
 }
 
 var causes = map[ledger.MoveReason]string{
-	ledger.MoveHostSilent: "the host fell silent",
+	ledger.MoveHostSilent: "the host went offline",
 	ledger.MoveTaskEnded:  "the task ended",
 	ledger.MoveNotReady:   "the task failed its readiness check",
 	ledger.MoveLeaving:    "the task was about to be stopped",
 	ledger.MovePromoted:   "somebody asked for it",
 	ledger.MoveDrill:      "it was a drill",
-	ledger.MoveSpread:     "that spreads it over more hosts and suppliers",
+	ledger.MoveSpread:     "this spreads it over more hosts and suppliers",
 }
 
 var bearers = map[ledger.FaultSide]string{
-	ledger.SideSupplier: "The supplier bears it.",
+	ledger.SideSupplier: "The supplier is responsible.",
 	ledger.SideWorkload: "The cause is in the job.",
 }
 
@@ -85,9 +85,9 @@ func describeMove(l *ledger.Ledger, in ledger.Incident, why ledger.MoveReason) s
 	to, gap := hostOf(l, in.Lease), durations.Rough(between(in.Until, in.At))
 	switch {
 	case why == ledger.MoveNeeded || in.From == 0:
-		return "grew by a task on " + to + ", which had stood by."
+		return "grew by a task on " + to + ", which had been a standby."
 	case in.From == in.Lease:
-		return fmt.Sprintf("went on running on %s after a gap of %s, which isn't charged.", to, gap)
+		return fmt.Sprintf("resumed on %s after a gap of %s, which isn't charged.", to, gap)
 	}
 	moved := join(": ", "moved from "+hostOf(l, in.From)+" to "+to, causes[why])
 	if why.Side() == ledger.SideNone && between(in.Until, in.At) < 100*time.Millisecond {

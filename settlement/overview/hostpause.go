@@ -23,7 +23,7 @@ func (h *host) paused(now time.Time) bool {
 }
 
 func (h *host) pauseCondition() *joulev1.Condition {
-	detail := "its owner has the machine"
+	detail := "its owner is using the machine"
 	if h.silent >= silentAfter {
 		detail = "it is switched off or offline"
 	}
@@ -32,7 +32,7 @@ func (h *host) pauseCondition() *joulev1.Condition {
 		if time.Until(until) > 25*time.Hour { // its monthly traffic is used up
 			layout = "2 January"
 		}
-		return condition(idle, "paused until "+until.Format(layout), detail, "It then takes work again by itself.")
+		return condition(idle, "paused until "+until.Format(layout), detail, "It then takes work again automatically.")
 	}
 	return condition(idle, "paused", detail, "To take work again, run `joule resume` on the machine.")
 }

@@ -20,16 +20,16 @@ func TestHostsSayWhatIsWrong(t *testing.T) {
 	w.do(&ledger.RetireHost{Host: "retired"})
 	w.nodes[1].Fault, w.silent[3], w.nodes[3].Open, w.nodes[5].Host = "data_dir: /var/lib/joule is full", 4*time.Minute, false, "another"
 	wantLines(t, must(w.o.Hosts(ctx, "lab", "", firstPage)).Hosts, func(h *joulev1.HostSummary) string { return show(h.Condition) },
-		"OK works: 1 task", "CRITICAL disk full: data_dir: /var/lib/joule is full; 1 task goes on", "CRITICAL silent: last heard 4 minutes ago",
-		"IDLE drained: it takes no new work", "IDLE retired", "CRITICAL not connected: Nomad, which places the tasks, doesn't reach it", "WARNING no offer: it has no prices")
+		"OK works: 1 task", "CRITICAL disk full: data_dir: /var/lib/joule is full; 1 task keeps running", "CRITICAL silent: last seen 4 minutes ago",
+		"IDLE drained: it takes no new work", "IDLE retired", "CRITICAL not connected: Nomad, which places the tasks, can't reach it", "WARNING no offer: it has no prices")
 	if page := must(w.o.Hosts(ctx, "", "", Page{After: 1, Size: 2})); len(page.Hosts) != 2 || page.Hosts[0].Id != 2 || !page.More {
 		t.Errorf("got %v", page)
 	}
 
 	w.do(&ledger.SetStakePolicy{StakePolicy: ledger.StakePolicy{BasePerHost: 200 * joule, UnbondMs: 86_400_000}})
-	wantAlerts(t, must(w.o.SupplierAlerts(ctx, "lab")), "CRITICAL host_silent: silent is silent and earns nothing: last heard 4 minutes ago.",
+	wantAlerts(t, must(w.o.SupplierAlerts(ctx, "lab")), "CRITICAL host_silent: silent is offline and earns nothing: last seen 4 minutes ago.",
 		"CRITICAL stake_short: The stake is 1,200.00 JOULE short, so no host gets new work.", "WARNING host_no_offer: new gets no new work: it has no prices.")
-	wantLines(t, must(w.o.Suppliers(ctx, "", firstPage)).Suppliers, func(s *joulev1.SupplierSummary) string { return show(s.Hosts) }, "CRITICAL 1 is silent, 1 has no prices, 4 lack stake")
+	wantLines(t, must(w.o.Suppliers(ctx, "", firstPage)).Suppliers, func(s *joulev1.SupplierSummary) string { return show(s.Hosts) }, "CRITICAL 1 is offline, 1 has no prices, 4 lack stake")
 }
 
 func TestPricesAreComparedWithSimilarHosts(t *testing.T) {

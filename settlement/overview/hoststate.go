@@ -41,11 +41,11 @@ var hostWords = [hostStates]struct {
 }{
 	hostWorks:      {good, "", "works", "work"},
 	hostReady:      {idle, "", "waits for work", "wait for work"},
-	hostSilent:     {critical, "host_silent", "is silent", "are silent"},
-	hostUnheard:    {idle, "", "isn't heard yet", "aren't heard yet"},
+	hostSilent:     {critical, "host_silent", "is offline", "are offline"},
+	hostUnheard:    {idle, "", "hasn't connected yet", "haven't connected yet"},
 	hostNoOffer:    {warning, "host_no_offer", "has no prices", "have no prices"},
 	hostStakeShort: {critical, "", "lacks stake", "lack stake"}, // the alert is about the stake
-	hostNotInNomad: {critical, "host_not_in_nomad", "is out of Nomad's reach", "are out of Nomad's reach"},
+	hostNotInNomad: {critical, "host_not_in_nomad", "is unreachable for Nomad", "are unreachable for Nomad"},
 	hostUnhealthy:  {critical, "host_unhealthy", "has a fault", "have a fault"},
 	hostDrained:    {idle, "", "is drained", "are drained"},
 	hostPaused:     {idle, "", "is paused", "are paused"},
@@ -117,17 +117,17 @@ func (h *host) judge(l *ledger.Ledger, nodesKnown bool, now time.Time) hostState
 }
 
 func (h *host) condition(supplier string) *joulev1.Condition {
-	severity, goOn := hostWords[h.state].severity, some(h.OpenLeases, "task goes on", "tasks go on")
+	severity, goOn := hostWords[h.state].severity, some(h.OpenLeases, "task keeps running", "tasks keep running")
 	switch h.state {
 	case hostWorks:
 		return condition(severity, "works", count(h.OpenLeases, "task", "tasks"), "")
 	case hostSilent:
-		detail := "last heard " + durations.Rough(h.silent) + " ago"
+		detail := "last seen " + durations.Rough(h.silent) + " ago"
 		if !h.heard {
-			detail = "not heard since this server started " + durations.Rough(h.silent) + " ago"
+			detail = "not seen since this server started " + durations.Rough(h.silent) + " ago"
 		}
 		return condition(severity, "silent", detail,
-			"Check that the machine is on and online, then run `joule doctor` on it. If it is gone for good: `joule host retire "+h.Name+" --yes`.")
+			"Check that the machine is on and online, then run `joule doctor` on it. If it is permanently gone: `joule host retire "+h.Name+" --yes`.")
 	case hostUnheard:
 		return condition(severity, "not heard yet", "this server has just started", "")
 	case hostNoOffer:
@@ -135,14 +135,14 @@ func (h *host) condition(supplier string) *joulev1.Condition {
 	case hostStakeShort:
 		return condition(severity, "stake short", join("; ", "the stake covers no further task", goOn), stakeAdvice(supplier))
 	case hostNotInNomad:
-		return condition(severity, "not connected", "Nomad, which places the tasks, doesn't reach it", "Check that the service `nomad` runs on the machine, then run `joule doctor` on it.")
+		return condition(severity, "not connected", "Nomad, which places the tasks, can't reach it", "Check that the service `nomad` runs on the machine, then run `joule doctor` on it.")
 	case hostUnhealthy:
 		fault := phrase(h.node.Fault)
 		summary, advice := nameFault(fault)
 		return condition(severity, summary, join("; ", fault, goOn), advice)
 	case hostDrained:
 		if h.node.Aside {
-			return condition(severity, "comes back", "it was silent, and gets work again soon", "")
+			return condition(severity, "comes back", "it was offline, and gets work again soon", "")
 		}
 		return condition(severity, "drained", cmp.Or(goOn, "it takes no new work"), fmt.Sprintf("To take work again: `joule host drain %s --cancel`.", h.Name))
 	case hostPaused:
@@ -158,7 +158,7 @@ func nameFault(fault string) (summary, advice string) {
 	const doctor = "Run `joule doctor` on the machine: it says what to do."
 	switch {
 	case strings.Contains(fault, " is full"):
-		return "disk full", "Make room on its disk. It then takes work again by itself."
+		return "disk full", "Free up space on its disk. It then takes work again automatically."
 	case strings.Contains(fault, "clock"):
 		return "clock is off", doctor
 	case strings.Contains(fault, "GPU"):
@@ -168,5 +168,5 @@ func nameFault(fault string) (summary, advice string) {
 }
 
 func stakeAdvice(supplier string) string {
-	return "Add stake out of the earnings with `joule stake add " + supplier + " AMOUNT`, or buy some from the operator."
+	return "Add stake from your earnings with `joule stake add " + supplier + " AMOUNT`, or buy some from the operator."
 }

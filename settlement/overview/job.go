@@ -160,9 +160,9 @@ func (o *Overview) showGroups(ctx context.Context, j *job, groups map[string]gro
 		switch {
 		case sizes[name] != nil:
 			sized, _ := sizes[name](ctx)
-			why = join(": ", "it follows its users", phrase(sized.GetSize().GetWhy()))
+			why = join(": ", "autoscaled", phrase(sized.GetSize().GetWhy()))
 		case g.slots > 0:
-			why = fmt.Sprintf("the job keeps %d active; any others stand by to take over", g.slots)
+			why = fmt.Sprintf("the job keeps %d active; any others are standbys", g.slots)
 		case g.tasks == taskCounts{}:
 			why = ""
 		}

@@ -51,7 +51,7 @@ func (t *taskCounts) add(standby, silent bool) {
 }
 
 func (t taskCounts) String() string {
-	return join(", ", some(t.active, "task", "tasks"), some(t.standby, "stands by", "stand by"), some(t.silent, "on a silent host", "on silent hosts"))
+	return join(", ", some(t.active, "task", "tasks"), some(t.standby, "on standby", "on standby"), some(t.silent, "on an offline host", "on offline hosts"))
 }
 
 func (o *Overview) isSilent(id ledger.HostID) bool {

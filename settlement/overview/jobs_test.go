@@ -35,7 +35,7 @@ func TestJobsSayHowTheyAreDoing(t *testing.T) {
 
 	wantLines(t, must(w.o.Jobs(ctx, "acme")).Jobs, func(j *joulev1.Job) string {
 		return fmt.Sprint(j.Name, " ", dollars(j.CostNusdPerHour), " ", show(j.Condition), " ", j.Urls)
-	}, "web $0.45 OK answers: 1 task, 1 stands by [http://m.web.acme.b.test:8080 https://m--web--acme.a.test]",
+	}, "web $0.45 OK answers: 1 task, 1 on standby [http://m.web.acme.b.test:8080 https://m--web--acme.a.test]",
 		"crash $0.00 CRITICAL fails: no such 'file' []",
 		"nightly $0.00 IDLE next run 02:00 UTC: in 13 hours []",
 		"tight $0.00 CRITICAL budget used up: $0.36 of $0.36 []",
@@ -45,7 +45,7 @@ func TestJobsSayHowTheyAreDoing(t *testing.T) {
 
 	w.silent[1] = time.Minute
 	web := must(w.o.Job(ctx, "acme", "web", 0))
-	wantLines(t, web.Groups, func(g *joulev1.JobGroup) string { return g.Size + "; " + g.Why }, "1 stands by, 1 on a silent host; it follows its users: 3 requests at once")
+	wantLines(t, web.Groups, func(g *joulev1.JobGroup) string { return g.Size + "; " + g.Why }, "1 on standby, 1 on an offline host; autoscaled: 3 requests at once")
 	wantLines(t, web.OpenTasks, func(task *joulev1.JobTask) string { return task.Host + " " + show(task.Condition) },
 		"h2 IDLE stands by: at 25% of the price", "h1 CRITICAL host silent: paid up to its last report")
 }
@@ -98,8 +98,8 @@ func TestEventsOutliveTheServer(t *testing.T) {
 	w.do(&ledger.CloseLease{Lease: holder, Reason: ledger.CloseHostLost})
 	for range 2 {
 		wantLines(t, must(w.o.Events(ctx, "acme", "chat")).Events, (*joulev1.Event).GetText,
-			"lost a task on h1: the host stayed silent. The time after its last report isn't charged.",
-			"moved from h1 to h2: the host fell silent. The gap of 0.5 s isn't charged. The supplier bears it.")
+			"lost a task on h1: the host stayed offline. The time after its last report isn't charged.",
+			"moved from h1 to h2: the host went offline. The gap of 0.5 s isn't charged. The supplier is responsible.")
 		if all := must(w.o.Events(ctx, "acme", "")).Events; len(all) != ledger.IncidentsKept || all[0].Job != "chat" || all[len(all)-1].Job != "noisy" {
 			t.Errorf("got %v", all)
 		}
@@ -178,7 +178,7 @@ func TestTasksThatKeepFailingAreReportedThoughStandbysTakeOver(t *testing.T) {
 		epoch := uint32(i + 1)
 		w.do(&ledger.SuspendSlot{Slot: 1, Epoch: epoch}, &ledger.ActivateSlot{Slot: 1, After: epoch, Lease: leases[epoch%2], Until: w.ms() - 10, Why: why})
 	}
-	wantAlerts(t, must(w.o.CustomerAlerts(ctx, "acme")), "WARNING job_fails: shop fails: 1 task, 1 stands by; its tasks failed 3 times in the last 10 minutes.")
+	wantAlerts(t, must(w.o.CustomerAlerts(ctx, "acme")), "WARNING job_fails: shop fails: 1 task, 1 on standby; its tasks failed 3 times in the last 10 minutes.")
 	w.now = w.now.Add(8 * time.Minute)
 	wantAlerts(t, must(w.o.CustomerAlerts(ctx, "acme")))
 }

@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	adviceBudget  = "To let it go on, raise its budget: by `joule deploy --name APP --budget AMOUNT`, or as `budget` in a job's file."
-	adviceCrashes = "Its log says how they ended: `joule logs APP`. If a new version is the cause: `joule rollback APP`."
+	adviceBudget  = "To let it continue, raise its budget with `joule deploy --name APP --budget AMOUNT`, or with `budget` in the job file."
+	adviceCrashes = "The log shows why the tasks exited: `joule logs APP`. If a new version is the cause: `joule rollback APP`."
 	adviceResume  = "Ask the operator to resume the account."
 	adviceNoHost  = "It starts as soon as a host fits. To find one sooner, ask for less or allow a higher price."
 )
@@ -49,7 +49,7 @@ func (w *workload) judge(j *job) (_ *joulev1.Condition, code string) {
 	case j.tasks.silent > 0:
 		return condition(warning, "host silent", j.tasks.String(), ""), ""
 	case stopped:
-		return condition(warning, "stopped", "the money had run out", "There is money again: run the job anew."), ""
+		return condition(warning, "stopped", "the money had run out", "There is money again: resubmit the job."), ""
 	case w.nomadErr != nil:
 		return condition(idle, "no task runs", "", ""), ""
 	}
@@ -58,9 +58,9 @@ func (w *workload) judge(j *job) (_ *joulev1.Condition, code string) {
 
 func (w *workload) adviceMoney() string {
 	if w.paymentPage {
-		return "Add money in the dashboard, or by `joule pay " + w.customer.Name + "`."
+		return "Add money in the dashboard, or with `joule pay " + w.customer.Name + "`."
 	}
-	return "Add money: the operator books your payment."
+	return "Add money: the operator records your payment."
 }
 
 // barred reports whether the customer is suspended or closed.
@@ -73,7 +73,7 @@ func (w *workload) judgeRunning(j *job) (_ *joulev1.Condition, code string) {
 		c.Severity, c.Summary = idle, "stands by"
 	case len(j.services) == 0:
 	case len(w.gateways) == 0:
-		return condition(warning, "can't be reached", c.Detail+"; no gateway leads users to it", "Ask the operator to run a gateway."), codeUnreachable
+		return condition(warning, "can't be reached", c.Detail+"; no gateway routes users to it", "Ask the operator to run a gateway."), codeUnreachable
 	case slices.ContainsFunc(j.services, answers):
 		c.Summary = "answers"
 		if down := j.groupsDown(); len(down) > 0 {
@@ -99,7 +99,7 @@ func (w *workload) judgeRunning(j *job) (_ *joulev1.Condition, code string) {
 func (w *workload) judgeWaiting(j *job) (_ *joulev1.Condition, code string) {
 	switch n := j.nomad; {
 	case n.Failure != "":
-		return condition(critical, "fails", phrase(n.Failure), "Mend the job and run it again. If a task has run, its output may say more."), codeFails
+		return condition(critical, "fails", phrase(n.Failure), "Fix the job and run it again. If a task has run, its output may say more."), codeFails
 	case j.allocs().Starting > 0:
 		return condition(good, "starts", count(j.allocs().Starting, "task", "tasks"), ""), ""
 	case j.tasks.silent > 0:

@@ -21,7 +21,7 @@ func TestNewsFollowEachHostAndPayout(t *testing.T) {
 	w.do(request, request, request, &ledger.ConfirmWithdrawal{Withdrawal: 1, Ref: "wire"}, &ledger.CancelWithdrawal{Withdrawal: 2})
 	wantLines(t, must(w.o.News(t.Context(), ledger.PartySupplier, "lab")).Notices, func(n Notice) string { return n.Cause + ": " + n.Code },
 		"host h3: host_silent", "host h4: host_silent", "host h5: host_silent", "host h6: host_silent", "payout 1: payout_paid", "payout 2: payout_failed")
-	if got := fmt.Sprint(must(w.o.News(t.Context(), ledger.PartyTreasury, ""))); !strings.Contains(got, "h6 is silent") || !strings.Contains(got, "withdraw claim 3") || strings.Contains(got, "payout_paid") {
+	if got := fmt.Sprint(must(w.o.News(t.Context(), ledger.PartyTreasury, ""))); !strings.Contains(got, "h6 is offline") || !strings.Contains(got, "withdraw claim 3") || strings.Contains(got, "payout_paid") {
 		t.Errorf("operators: got %s", got)
 	}
 	if f := must(w.o.Funds(t.Context(), "lab")); f.RequestedNj != 7 || f.PayableNj != balance(w.l, "supplier/lab", ledger.JOULE) {

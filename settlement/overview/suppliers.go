@@ -90,7 +90,7 @@ func (f *fleet) summary() string {
 	if f.hosts == 0 {
 		return "No host is enrolled."
 	}
-	return number(f.heard) + " of " + count(f.hosts, "host is", "hosts are") + " heard. " + tasksRun(f.running)
+	return number(f.heard) + " of " + count(f.hosts, "host", "hosts") + " online. " + tasksRun(f.running)
 }
 
 func tasksRun(n uint32) string {

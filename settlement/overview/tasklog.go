@@ -37,7 +37,7 @@ func (o *Overview) TaskLog(ctx context.Context, id ledger.LeaseID) (*joulev1.Get
 		return kept, nil
 	}
 	if o.isSilent(le.Host) {
-		return &joulev1.GetTaskLogResponse{Unavailable: "The output is on the task's host, which is silent."}, nil
+		return &joulev1.GetTaskLogResponse{Unavailable: "The output is on the task's host, which is offline."}, nil
 	}
 	ask := func(stream string) future[[]byte] {
 		return askNomad(o, &o.logs, logKey{le.Alloc, le.Task, stream}, func(n Nomad, ctx context.Context) ([]byte, error) {
@@ -56,7 +56,7 @@ func (o *Overview) TaskLog(ctx context.Context, id ledger.LeaseID) (*joulev1.Get
 	case errors.Is(err, nomad.ErrNoAllocation) && le.Reason == ledger.CloseNone:
 		out.Unavailable = "The task has no output yet."
 	case errors.Is(err, nomad.ErrNoAllocation):
-		out.Unavailable = "The task has ended, and its host keeps the output no longer."
+		out.Unavailable = "The task has ended, and its host no longer keeps the output."
 	default:
 		out.Unavailable = "The output can't be read from the task's host now."
 	}

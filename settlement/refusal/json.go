@@ -38,7 +38,7 @@ func (strictJSON) Unmarshal(b []byte, v any) error {
 		return fmt.Errorf("%T is no message", v)
 	}
 	if len(b) == 0 {
-		return errors.New("an empty body is no JSON object: send {}")
+		return errors.New("an empty body is not a JSON object: send {}")
 	}
 	return protojson.Unmarshal(b, m)
 }

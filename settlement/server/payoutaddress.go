@@ -75,7 +75,7 @@ func (s *Server) explainNoAddress(ctx context.Context, r *joulev1.RequestWithdra
 		return err
 	}
 	if a.To == "" {
-		return invalid("to: required, since %s has no remembered address: see `joule withdraw address set`", a.Account)
+		return invalid("to: required, since %s has no saved address: see `joule withdraw address set`", a.Account)
 	}
 	return refusal
 }

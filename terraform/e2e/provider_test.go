@@ -171,7 +171,7 @@ output "told" {
 
 	// What stays is said before anything happens.
 	code, out := w.run("plan", "-no-color", "-destroy")
-	if code != 0 || !strings.Contains(out, "never forgets a customer") || !strings.Contains(out, "retired for good") {
+	if code != 0 || !strings.Contains(out, "never deletes a customer") || !strings.Contains(out, "retired permanently") {
 		t.Errorf("the plan to destroy doesn't say what stays: %d %s", code, out)
 	}
 	w.must("destroy", "-no-color", "-auto-approve")
@@ -180,7 +180,7 @@ output "told" {
 	}
 	w.must("import", "-no-color", "joule_supplier.west", "west-dc")
 	code, out = w.run("apply", "-no-color", "-auto-approve")
-	if code == 0 || !strings.Contains(out, "was retired, which is for good") {
+	if code == 0 || !strings.Contains(out, "was retired permanently") {
 		t.Errorf("a retired host came back: %d %s", code, out)
 	}
 }

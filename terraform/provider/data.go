@@ -84,15 +84,15 @@ func newHosts() datasource.DataSource {
 	}
 	return &dataSource[hostsModel]{
 		name: "hosts", notFoundAttribute: "supplier",
-		schema: schema.Schema{Description: "Hosts as they are now.", Attributes: map[string]schema.Attribute{
-			"supplier": schema.StringAttribute{Optional: true, Description: "Only this supplier's. Default: everybody's."},
+		schema: schema.Schema{Description: "The enrolled hosts and their current state.", Attributes: map[string]schema.Attribute{
+			"supplier": schema.StringAttribute{Optional: true, Description: "Only this supplier's hosts. Default: all hosts."},
 			"hosts": schema.ListNestedAttribute{Computed: true, NestedObject: schema.NestedAttributeObject{Attributes: map[string]schema.Attribute{
-				"name": computed("Its name."), "supplier": computed("Who owns it."), "class": computed("crowd or datacenter."),
-				"offer":       schema.SingleNestedAttribute{Computed: true, Description: "What it asks, in USD an hour unless noted; null: it has no offer.", Attributes: prices},
-				"connected":   schema.BoolAttribute{Computed: true, Description: "It has a session with the server that was asked."},
-				"open_leases": schema.Int64Attribute{Computed: true, Description: "How many leases it has."},
-				"retired":     schema.BoolAttribute{Computed: true, Description: "It gets no more leases."},
-				"refused":     computed("Why it gets no new lease; empty: it does."),
+				"name": computed("The host's name."), "supplier": computed("The supplier who owns the host."), "class": computed("crowd or datacenter."),
+				"offer":       schema.SingleNestedAttribute{Computed: true, Description: "The host's prices, in USD an hour unless noted; null if it has no offer.", Attributes: prices},
+				"connected":   schema.BoolAttribute{Computed: true, Description: "Whether the host is connected to the server that was queried."},
+				"open_leases": schema.Int64Attribute{Computed: true, Description: "Number of open leases."},
+				"retired":     schema.BoolAttribute{Computed: true, Description: "Whether the host is retired."},
+				"refused":     computed("Why the host gets no new leases; empty if it does get them."),
 			}}},
 		}},
 		read: func(ctx context.Context, c api, m *hostsModel) error {
@@ -125,10 +125,10 @@ type balanceModel struct {
 func newBalance() datasource.DataSource {
 	return &dataSource[balanceModel]{
 		name: "balance", notFoundAttribute: "account",
-		schema: schema.Schema{Description: "What an account has now.", Attributes: map[string]schema.Attribute{
-			"account": schema.StringAttribute{Required: true, Description: "Its name, such as customer/acme or supplier/west-dc; joule balance lists all."},
-			"usd":     schema.StringAttribute{Computed: true, Description: "Its dollars; null: it holds none."},
-			"joule":   schema.StringAttribute{Computed: true, Description: "Its JOULE; null: it holds none."},
+		schema: schema.Schema{Description: "An account's current balances.", Attributes: map[string]schema.Attribute{
+			"account": schema.StringAttribute{Required: true, Description: "The account's name, such as customer/acme or supplier/west-dc; joule balance lists all."},
+			"usd":     schema.StringAttribute{Computed: true, Description: "The USD balance; null if the account holds no USD."},
+			"joule":   schema.StringAttribute{Computed: true, Description: "The JOULE balance; null if the account holds no JOULE."},
 		}},
 		read: func(ctx context.Context, c api, m *balanceModel) error {
 			resp, err := c.ListAccounts(ctx, &joulev1.ListAccountsRequest{Name: m.Account.ValueString()})
@@ -162,13 +162,13 @@ func newPriceEstimate() datasource.DataSource {
 	}
 	return &dataSource[estimateModel]{
 		name: "price_estimate", notFoundAttribute: "class",
-		schema: schema.Schema{Description: "What a task costs an hour at the cheapest host that gets leases now, if it uses its cores fully. Whether that host has room is not looked at.", Attributes: map[string]schema.Attribute{
-			"milli_cores":  size("Thousandths of a core that it uses.", true),
-			"memory_mib":   size("MiB of memory that it reserves.", true),
-			"gpus":         size("GPUs that it holds. Default: 0.", false),
+		schema: schema.Schema{Description: "A task's hourly cost at full CPU use on the cheapest host that currently takes leases. Does not check that the host has room.", Attributes: map[string]schema.Attribute{
+			"milli_cores":  size("CPU that the task uses, in thousandths of a core.", true),
+			"memory_mib":   size("MiB of memory that the task reserves.", true),
+			"gpus":         size("Number of GPUs. Default: 0.", false),
 			"class":        schema.StringAttribute{Optional: true, Description: "Only hosts of this class: crowd or datacenter."},
-			"host":         schema.StringAttribute{Computed: true, Description: "The cheapest host; null: none gets leases now."},
-			"usd_per_hour": schema.StringAttribute{Computed: true, Description: "What it asks for the task, in USD; null: none gets leases now."},
+			"host":         schema.StringAttribute{Computed: true, Description: "The cheapest host; null if no host takes leases."},
+			"usd_per_hour": schema.StringAttribute{Computed: true, Description: "The task's hourly cost on that host, in USD; null if no host takes leases."},
 		}},
 		read: func(ctx context.Context, c api, m *estimateModel) error {
 			all, err := allHosts(ctx, c, "")
@@ -199,8 +199,8 @@ type hostKeyModel struct {
 func newHostKey() datasource.DataSource {
 	return &dataSource[hostKeyModel]{
 		name: "host_key", notFoundAttribute: "file",
-		schema: schema.Schema{Description: "A host's public key, from a file that may be made in the same apply.", Attributes: map[string]schema.Attribute{
-			"file":       schema.StringAttribute{Required: true, Description: "File with what joule host key printed."},
+		schema: schema.Schema{Description: "A host's public key, from a file that may be created in the same apply.", Attributes: map[string]schema.Attribute{
+			"file":       schema.StringAttribute{Required: true, Description: "File with the output of joule host key."},
 			"public_key": schema.StringAttribute{Computed: true, Description: "The key in hex."},
 		}},
 		read: func(_ context.Context, _ api, m *hostKeyModel) error {

@@ -37,7 +37,7 @@ func existsConflict(kind, attribute, id, what string) *conflict {
 
 func retiredConflict(attribute, host string) *conflict {
 	return &conflict{attribute, "The host is retired",
-		fmt.Sprintf("Host %q was retired, which is for good: remove it from the configuration, or enrol the machine under another name, with a new key.", host)}
+		fmt.Sprintf("Host %q was retired permanently: remove it from the configuration, or enrol the machine under another name, with a new key.", host)}
 }
 
 func customerConflict(ctx context.Context, c api, m *customerModel) (*conflict, error) {
@@ -48,7 +48,7 @@ func customerConflict(ctx context.Context, c api, m *customerModel) (*conflict, 
 	}
 	// Older servers refuse this query. The ledger then reports the conflict at apply time.
 	if owner, err := c.GetCustomer(ctx, &joulev1.GetCustomerRequest{Namespace: m.Namespace.ValueString()}); err == nil && owner.Namespace == m.Namespace.ValueString() {
-		return existsConflict("customer", "namespace", owner.Name, fmt.Sprintf("The namespace %q belongs to customer %q, for good", owner.Namespace, owner.Name)), nil
+		return existsConflict("customer", "namespace", owner.Name, fmt.Sprintf("The namespace %q belongs permanently to customer %q", owner.Namespace, owner.Name)), nil
 	}
 	return nil, nil
 }

@@ -109,5 +109,5 @@ func (immutable) PlanModifyString(_ context.Context, req planmodifier.StringRequ
 		return
 	}
 	resp.Diagnostics.AddAttributeError(req.Path, "The ledger can't change this",
-		fmt.Sprintf("It is %s there, and the configuration has %s. Put the old value back, or give the new one a resource of its own.", req.StateValue, req.PlanValue))
+		fmt.Sprintf("The ledger has %s, and the configuration has %s. Restore the old value, or create a separate resource for the new value.", req.StateValue, req.PlanValue))
 }

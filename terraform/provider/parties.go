@@ -37,11 +37,11 @@ func newCustomer() resource.Resource {
 	return &resourceType[customerModel]{
 		name: "customer", findConflict: customerConflict,
 		schema: schema.Schema{Description: "A customer: a Nomad namespace with a balance.", Attributes: map[string]schema.Attribute{
-			"name":      immutableString("Its name in the ledger."),
+			"name":      immutableString("The name in the ledger."),
 			"namespace": immutableString("The Nomad namespace whose jobs it pays for."),
 			"pay_in":    payIn,
 		}},
-		destroyWarning: "The ledger never forgets a customer. It stays there with its balance, and can still run jobs; Terraform only stops to manage it.",
+		destroyWarning: "The ledger never deletes a customer. The customer keeps its balance and can still run jobs; Terraform only stops managing it.",
 		create: func(ctx context.Context, c api, m *customerModel) error {
 			name, namespace, payIn := m.Name.ValueString(), m.Namespace.ValueString(), m.PayIn.ValueString()
 			return callIdempotent(ctx, func(key string) error {
@@ -86,10 +86,10 @@ type supplierModel struct {
 func newSupplier() resource.Resource {
 	return &resourceType[supplierModel]{
 		name: "supplier", findConflict: supplierConflict,
-		schema: schema.Schema{Description: "A supplier: who owns hosts.", Attributes: map[string]schema.Attribute{
-			"name": immutableString("Its name in the ledger."),
+		schema: schema.Schema{Description: "A supplier: an owner of hosts.", Attributes: map[string]schema.Attribute{
+			"name": immutableString("The name in the ledger."),
 		}},
-		destroyWarning: "The ledger never forgets a supplier. It stays there with its balance and stake; Terraform only stops to manage it.",
+		destroyWarning: "The ledger never deletes a supplier. The supplier keeps its balance and stake; Terraform only stops managing it.",
 		create: func(ctx context.Context, c api, m *supplierModel) error {
 			name := m.Name.ValueString()
 			return callIdempotent(ctx, func(key string) error {
@@ -115,14 +115,14 @@ type hostModel struct {
 func newHost() resource.Resource {
 	return &resourceType[hostModel]{
 		name: "host", findConflict: hostConflict, hostAttribute: "name",
-		schema: schema.Schema{Description: "A supplier's machine. Destroying it retires it.", Attributes: map[string]schema.Attribute{
-			"name":     immutableString("The name that it is enrolled under."),
-			"supplier": immutableString("The supplier who owns it."),
+		schema: schema.Schema{Description: "A supplier's machine. Destroying the resource retires the host.", Attributes: map[string]schema.Attribute{
+			"name":     immutableString("The name to enroll the host under."),
+			"supplier": immutableString("The supplier who owns the host."),
 			"class":    immutableString("crowd or datacenter.", stringvalidator.OneOf("crowd", "datacenter")),
-			"public_key": schema.StringAttribute{Required: true, Description: "Its public key, as joule host key prints it on the machine.",
+			"public_key": schema.StringAttribute{Required: true, Description: "The host's public key, as printed by joule host key on the machine.",
 				Validators: []validator.String{hostKey}, PlanModifiers: []planmodifier.String{hostKey, immutable{}}},
 		}},
-		destroyWarning: "The host is retired for good: it gets no more leases, and its name stays taken. Leases that it has go on to their ends.",
+		destroyWarning: "The host is retired permanently: it gets no new leases, and its name can't be reused. Its open leases run to completion.",
 		create: func(ctx context.Context, c api, m *hostModel) error {
 			name, supplier, class, public := m.Name.ValueString(), m.Supplier.ValueString(), m.Class.ValueString(), hostKey.value(m.PublicKey)
 			return callIdempotent(ctx, func(key string) error {

@@ -39,8 +39,8 @@ func (jouleProvider) Schema(_ context.Context, _ provider.SchemaRequest, resp *p
 		Description: "Customers, suppliers, hosts, offers and policies of a Joule settlement cluster.",
 		Attributes: map[string]schema.Attribute{
 			"address":    schema.StringAttribute{Optional: true, Description: "URL of a settlement server. Default: JOULE_ADDR, then http://127.0.0.1:7433."},
-			"ca_file":    schema.StringAttribute{Optional: true, Description: "File with the certificate of the servers' authority. Default: JOULE_CA_FILE, then the system's authorities."},
-			"token_file": schema.StringAttribute{Optional: true, Description: "File with the token to call with. It is read at each run, and never kept in the state. Default: JOULE_TOKEN_FILE, then no token."},
+			"ca_file":    schema.StringAttribute{Optional: true, Description: "File with the servers' CA certificate. Default: JOULE_CA_FILE, then the system's CAs."},
+			"token_file": schema.StringAttribute{Optional: true, Description: "File with the API token. It is read on each run, and never stored in the state. Default: JOULE_TOKEN_FILE, then no token."},
 		},
 	}
 }

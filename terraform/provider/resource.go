@@ -185,7 +185,7 @@ func (k *resourceType[M]) try(ctx context.Context, diags *diag.Diagnostics, call
 // explain turns an error into a diagnostic's summary and detail, with advice.
 func explain(err error) (summary, detail string) {
 	if unanswered(err) {
-		return "No settlement server answers", err.Error() + "\n\nWhether it happened is not known. Apply again: nothing is made twice, and the plan names what has to be imported."
+		return "No settlement server answers", err.Error() + "\n\nThe change may or may not have taken effect. Apply again: nothing is created twice, and the plan names what has to be imported."
 	}
 	var refused *client.Error
 	if errors.As(err, &refused) {

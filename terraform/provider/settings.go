@@ -36,7 +36,7 @@ func newOffer() resource.Resource {
 	attributes := map[string]schema.Attribute{
 		"host": immutableString("The host's name."),
 		"standby_percent": schema.Int64Attribute{Optional: true, Computed: true, Default: int64default.StaticInt64(0),
-			Description: "The share of these prices that time on standby costs, in per cent. Default: 0.", Validators: []validator.Int64{int64validator.Between(0, 100)}},
+			Description: "Standby price, as a percentage of these prices. Default: 0.", Validators: []validator.Int64{int64validator.Between(0, 100)}},
 	}
 	for i, f := range new(pricesModel).fields() {
 		a := formattedString(usd, f.inOffer+" Default: 0.")
@@ -45,8 +45,8 @@ func newOffer() resource.Resource {
 	}
 	return &resourceType[offerModel]{
 		name: "offer", findConflict: offerConflict, hostAttribute: "host",
-		schema:         schema.Schema{Description: "What a host asks for. New leases take it as it is then.", Attributes: attributes},
-		destroyWarning: "An offer can't be taken back: it stays in force until the host has another, or is retired.",
+		schema:         schema.Schema{Description: "A host's prices. Each new lease uses the prices at its start.", Attributes: attributes},
+		destroyWarning: "An offer can't be deleted: it stays in force until it is replaced or the host is retired.",
 		create:         setOffer, update: setOffer,
 		read: func(ctx context.Context, c api, m *offerModel) (bool, error) {
 			h, err := hostNamed(ctx, c, m.Host.ValueString())
@@ -96,7 +96,7 @@ func setOffer(ctx context.Context, c api, m *offerModel) error {
 }
 
 // policyDestroyWarning tells the user that a destroy leaves a policy in force.
-const policyDestroyWarning = "A policy can't be taken back: it stays in force until another is set."
+const policyDestroyWarning = "A policy can't be deleted: it stays in force until it is replaced."
 
 // policyID is the id under which the one policy of a kind is imported.
 const policyID = "policy"
@@ -122,10 +122,10 @@ func newStakePolicy() resource.Resource {
 	}
 	return &resourceType[stakePolicyModel]{
 		name: "stake_policy",
-		schema: schema.Schema{Description: "The stake that is asked of suppliers. There is one policy in a cluster.", Attributes: map[string]schema.Attribute{
+		schema: schema.Schema{Description: "The stake that suppliers must hold. A cluster has one stake policy.", Attributes: map[string]schema.Attribute{
 			"base_per_host": formattedString(joules, "Stake for each enrolled host."),
-			"factor":        formattedString(factor, "Stake for open leases, of their hourly value; 100% is an hour's."),
-			"unbond":        formattedString(period, "How long an unbonding takes, in which the stake can still be fined."),
+			"factor":        formattedString(factor, "Stake for open leases, as a share of their hourly value."),
+			"unbond":        formattedString(period, "The unbonding period, during which the stake can still be fined."),
 		}},
 		destroyWarning: policyDestroyWarning, create: set, update: set, fromImportID: importPolicy[stakePolicyModel],
 		read: func(ctx context.Context, c api, m *stakePolicyModel) (bool, error) {
@@ -153,10 +153,10 @@ func newRateGuard() resource.Resource {
 	}
 	return &resourceType[rateGuardModel]{
 		name: "rate_guard",
-		schema: schema.Schema{Description: "When the price of a JOULE is not converted with. There is one guard in a cluster.", Attributes: map[string]schema.Attribute{
-			"max_age":   formattedString(period, "An older rate is stale; 0s: none ever is."),
-			"deviation": formattedString(share, "A rate further from the average is doubtful; 0%: none ever is."),
-			"window":    formattedString(period, "The time that the average is of."),
+		schema: schema.Schema{Description: "When a stale or outlying exchange rate pauses conversion. A cluster has one guard.", Attributes: map[string]schema.Attribute{
+			"max_age":   formattedString(period, "Age after which a rate is stale; 0s disables the check."),
+			"deviation": formattedString(share, "Largest allowed deviation from the average; 0% disables the check."),
+			"window":    formattedString(period, "The averaging window."),
 		}},
 		destroyWarning: policyDestroyWarning, create: set, update: set, fromImportID: importPolicy[rateGuardModel],
 		read: func(ctx context.Context, c api, m *rateGuardModel) (bool, error) {
@@ -196,18 +196,18 @@ func newFineSchedule() resource.Resource {
 	}
 	return &resourceType[fineScheduleModel]{
 		name: "fine_schedule",
-		schema: schema.Schema{Description: "What fines come to. There is one schedule in a cluster.", Attributes: map[string]schema.Attribute{
+		schema: schema.Schema{Description: "The schedule of fines. A cluster has one schedule.", Attributes: map[string]schema.Attribute{
 			"appeal":  formattedString(period, "A fine is final after this time."),
 			"repeat":  formattedString(period, "Offences within this time count as repeats."),
-			"day_cap": formattedString(share, "The most of the required stake that is fined within 24 hours."),
-			"rules": schema.MapNestedAttribute{Required: true, Description: "By the reason: equivocation, host lost or breach. A reason without a rule can't be fined.",
+			"day_cap": formattedString(share, "Maximum share of the required stake that can be fined in 24 hours."),
+			"rules": schema.MapNestedAttribute{Required: true, Description: "Rules by reason: equivocation, host lost or breach. A reason without a rule can't be fined.",
 				Validators: []validator.Map{mapvalidator.KeysAre(stringvalidator.OneOf("equivocation", "host lost", "breach"))},
 				NestedObject: schema.NestedAttributeObject{Attributes: map[string]schema.Attribute{
-					"share": formattedString(share, "Of the required stake."),
-					"grace": schema.Int64Attribute{Required: true, Description: "So many offences within the time of repeats cost nothing.",
+					"share": formattedString(share, "The fine, as a share of the required stake."),
+					"grace": schema.Int64Attribute{Required: true, Description: "Number of offences within the repeat window that are not fined.",
 						Validators: []validator.Int64{int64validator.Between(0, 1<<32-1)}},
-					"repeat": formattedString(factor, "Each further one costs this share of the one before."),
-					"remedy": formattedString(period, "The harmed customer gets what this much of the lease is worth, at most the fine."),
+					"repeat": formattedString(factor, "Each further fine is this share of the previous fine."),
+					"remedy": formattedString(period, "The harmed customer receives the lease's value for this duration, up to the amount of the fine."),
 				}}},
 		}},
 		destroyWarning: policyDestroyWarning, create: set, update: set, fromImportID: importPolicy[fineScheduleModel],

@@ -61,7 +61,7 @@ func runCashier(m *machine) {
 	m.run("! runuser -u joule-cashier -- ls /etc/joule/server && ! runuser -u joule-server -- ls /etc/joule/cashier", "")
 	m.run("dpkg -i joule-server*.deb", "")
 	m.await("joule cashier status", "withdrawal/1 +payout +sent")
-	m.await("joule status", "All is well.\n3 of 3 servers")
+	m.await("joule status", "Healthy.\n3 of 3 servers")
 }
 
 // hostsLife has a machine join, be mended, restart, leave while it works, and join again.

@@ -18,10 +18,10 @@ import (
 	"github.com/joulecloud/joule/settlement/order"
 )
 
-const hintPeople = "`joule access list` lists the people; those of a tokens_file are changed in that file"
+const hintPeople = "`joule access list` lists the users; users from a tokens_file are changed in that file"
 
 func roleFlag() cli.Flag {
-	return &cli.StringFlag{Name: "role", Usage: "`ROLE`: operator (everything), auditor (reads everything), cashier (books payments), customer or supplier (what is their own), or gateway (where services run) (required)"}
+	return &cli.StringFlag{Name: "role", Usage: "`ROLE`: operator (full access), auditor (read-only), cashier (records payments), customer or supplier (own data only), or gateway (reads service routes) (required)"}
 }
 
 func role(in *frame.Invocation) (access.Role, error) {
@@ -39,19 +39,19 @@ func role(in *frame.Invocation) (access.Role, error) {
 func accessCommand(b *frame.Builder) *cli.Command {
 	credentials := func(more ...cli.Flag) []cli.Flag {
 		return append(more,
-			&cli.StringFlag{Name: "expires", Usage: "the access ends after this `TIME`: a day (2027-03-31), a moment, or a duration (90d, 12h)"},
-			&cli.StringFlag{Name: "public-key", Usage: "`FILE` with the Ed25519 SSH key that signs this person's orders, such as id_ed25519.pub"})
+			&cli.StringFlag{Name: "expires", Usage: "expiry `TIME`: a date (2027-03-31), a timestamp, or a duration (90d, 12h)"},
+			&cli.StringFlag{Name: "public-key", Usage: "`FILE` with the Ed25519 SSH key that signs this user's admin commands, such as id_ed25519.pub"})
 	}
-	return frame.Group("access", "people and programs in the ledger, with their roles and tokens",
+	return frame.Group("access", "manage users, roles and tokens",
 		b.Command(frame.Leaf{
-			Name: "create", Usage: "add a person, and print their token once", Args: []string{"NAME"}, Changing: true,
-			Description: "It holds on all servers at once. They keep only the token's hash. Example: joule access create ann --role auditor --expires 90d",
+			Name: "create", Usage: "add a user and print their token once", Args: []string{"NAME"}, Changing: true,
+			Description: "Takes effect on all servers at once. The servers store only the token's hash. Example: joule access create ann --role auditor --expires 90d",
 			Flags:       credentials(roleFlag(), &cli.StringFlag{Name: "subject", Usage: "the customer's or supplier's `NAME`"}),
-			NotFound:    frame.HintAccounts, Exists: "`joule access rotate NAME` gives a person a new token; a revoked name stays taken", Run: createAccess,
+			NotFound:    frame.HintAccounts, Exists: "`joule access rotate NAME` gives a user a new token; a revoked name can't be reused", Run: createAccess,
 		}),
-		b.Command(frame.Leaf{Name: "list", Usage: "list who has access", Flags: frame.PageFlags("people"), Run: listAccess}),
+		b.Command(frame.Leaf{Name: "list", Usage: "list users and their roles", Flags: frame.PageFlags("people"), Run: listAccess}),
 		b.Command(frame.Leaf{
-			Name: "revoke", Usage: "end a person's access for good", Args: []string{"NAME"}, Changing: true, NotFound: hintPeople,
+			Name: "revoke", Usage: "revoke a user's access permanently", Args: []string{"NAME"}, Changing: true, NotFound: hintPeople,
 			Run: func(in *frame.Invocation) error {
 				resp, err := frame.Call(in, frame.Client.RevokeAccess, &joulev1.RevokeAccessRequest{Key: in.IdempotencyKey(), Name: in.Arg(0)})
 				if err != nil {
@@ -61,8 +61,8 @@ func accessCommand(b *frame.Builder) *cli.Command {
 			},
 		}),
 		b.Command(frame.Leaf{
-			Name: "rotate", Usage: "replace a person's token, and print the new one once", Args: []string{"NAME"}, Changing: true,
-			Description: "The old token ends at once; one in a tokens_file must be deleted there. Anybody may rotate their own. Example: joule access rotate ann --keep-token --expires 90d",
+			Name: "rotate", Usage: "replace a user's token and print the new token once", Args: []string{"NAME"}, Changing: true,
+			Description: "The old token stops working at once; a token in a tokens_file must be deleted there. Users may rotate their own tokens. Example: joule access rotate ann --keep-token --expires 90d",
 			Flags:       credentials(&cli.BoolFlag{Name: "keep-token", Usage: "change only the key or the expiry", DisableDefaultText: true}),
 			NotFound:    hintPeople, Run: rotateAccess,
 		}),
@@ -107,7 +107,7 @@ func rotateAccess(in *frame.Invocation) error {
 	case 0:
 		return in.Login.SaveToken(secret)
 	case frame.ExitWaiting, frame.ExitUnavailable:
-		in.Hint("your context still has the old token; once the order is done, give the new one to `joule login URL`")
+		in.Hint("your context still has the old token; after approval, run `joule login URL` with the new token")
 	}
 	return err
 }
@@ -118,10 +118,10 @@ func printToken(in *frame.Invocation, secret string, outcome error) error {
 	waiting := frame.WaitingOrder(outcome)
 	switch {
 	case waiting != nil:
-		in.Hint("%s; the token works once it is done: joule approve %d", waiting.Message, waiting.Order)
+		in.Hint("%s; the token works after approval: joule approve %d", waiting.Message, waiting.Order)
 		outcome = &frame.CommandEnded{Exit: frame.ExitWaiting}
 	case frame.ExitCode(outcome) == frame.ExitUnavailable:
-		outcome = frame.Failf(frame.ExitUnavailable, "the token works only if the order was carried out: `joule audit-log` shows that", "%v", outcome)
+		outcome = frame.Failf(frame.ExitUnavailable, "the token works only if the command was executed: check `joule audit-log`", "%v", outcome)
 	case outcome != nil:
 		return outcome
 	}
@@ -160,7 +160,7 @@ func listAccess(in *frame.Invocation) error {
 		return t.Write(w)
 	})
 	if resp.More {
-		return errors.Join(err, in.Incomplete("there are more people: --after %d", after+limit))
+		return errors.Join(err, in.Incomplete("there are more users: --after %d", after+limit))
 	}
 	return err
 }

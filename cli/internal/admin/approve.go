@@ -24,15 +24,15 @@ const hashDigits = 32
 
 func approveCommand(b *frame.Builder) *cli.Command {
 	return b.Command(frame.Leaf{
-		Name: "approve", Usage: "list the orders that wait for approval, or show one and decide", Args: []string{"[NUMBER]"}, Changing: true,
-		Description: "With NUMBER it shows what the order would do, and at a terminal asks. Examples: joule approve 7; joule approve 7 --refuse --why 'no such invoice'",
+		Name: "approve", Usage: "list, approve or refuse admin commands that wait for approval", Args: []string{"[NUMBER]"}, Changing: true,
+		Description: "With NUMBER, shows what the command would do and, in a terminal, asks for confirmation. Examples: joule approve 7; joule approve 7 --refuse --why 'no such invoice'",
 		Flags: []cli.Flag{
-			frame.YesFlag("approve without being asked"),
-			&cli.StringFlag{Name: "hash", Usage: "approve only if the order has this `HASH`, which was shown with it"},
-			&cli.BoolFlag{Name: "refuse", Usage: "end the order without carrying it out", DisableDefaultText: true},
-			&cli.StringFlag{Name: "why", Usage: "`REASON` for --refuse, kept for good"},
+			frame.YesFlag("approve without a prompt"),
+			&cli.StringFlag{Name: "hash", Usage: "approve only if the command still has the `HASH` that was shown"},
+			&cli.BoolFlag{Name: "refuse", Usage: "refuse the command instead of approving it", DisableDefaultText: true},
+			&cli.StringFlag{Name: "why", Usage: "`REASON` for --refuse, stored permanently"},
 		},
-		NotFound: "`joule approve` lists the orders that wait", Run: approve,
+		NotFound: "`joule approve` lists the pending commands", Run: approve,
 	})
 }
 
@@ -58,13 +58,13 @@ func approve(in *frame.Invocation) error {
 	// have another approved.
 	cmd, err := wire.DecodeCommand(resp.GetOrder().GetCommand())
 	if err != nil {
-		return frame.Failf(frame.ExitInternal, "upgrade this program", "order %d can't be read: %v", id, err)
+		return frame.Failf(frame.ExitInternal, "upgrade this program", "admin command %d can't be read: %v", id, err)
 	}
 	resp.Order.Text = order.Describe(cmd)
 	sum := sha256.Sum256(resp.Order.Command)
 	hash := hex.EncodeToString(sum[:])
 	if want := strings.ToLower(in.CLI.String("hash")); in.CLI.IsSet("hash") && (len(want) < hashDigits || !strings.HasPrefix(hash, want)) {
-		return frame.Invalidf("", "--hash: order %d has %s (got %q)", id, hash[:hashDigits], frame.Short(want))
+		return frame.Invalidf("", "--hash: admin command %d has %s (got %q)", id, hash[:hashDigits], frame.Short(want))
 	}
 	if !in.JSON || !in.CLI.Bool("yes") {
 		if err := in.Result(resp, 0, func(w io.Writer) error { return writeOrder(w, resp) }); err != nil {
@@ -75,8 +75,8 @@ func approve(in *frame.Invocation) error {
 		if resp.Order.State != "waiting" {
 			return nil
 		}
-		if !in.CanAsk() || !in.AskYes("Approve order %d?", id) {
-			in.Hint("it goes on waiting; to decide: joule approve %d --yes --hash %s, or --refuse --why REASON", id, hash[:hashDigits])
+		if !in.CanAsk() || !in.AskYes("Approve admin command %d?", id) {
+			in.Hint("it is still pending; to decide: joule approve %d --yes --hash %s, or --refuse --why REASON", id, hash[:hashDigits])
 			return nil
 		}
 	}
@@ -84,7 +84,7 @@ func approve(in *frame.Invocation) error {
 	if err != nil {
 		return err
 	}
-	return in.Done(done, 0, "order %d: %s", id, orderState(done.GetOrder()))
+	return in.Done(done, 0, "admin command %d: %s", id, orderState(done.GetOrder()))
 }
 
 func refuseOrder(in *frame.Invocation, id uint32) error {
@@ -96,7 +96,7 @@ func refuseOrder(in *frame.Invocation, id uint32) error {
 	if err != nil {
 		return err
 	}
-	return in.Done(resp, 0, "order %d is refused: %s", id, resp.GetOrder().GetText())
+	return in.Done(resp, 0, "admin command %d is refused: %s", id, resp.GetOrder().GetText())
 }
 
 func listWaiting(in *frame.Invocation) error {
@@ -105,7 +105,7 @@ func listWaiting(in *frame.Invocation) error {
 		return err
 	}
 	if len(resp.Orders) == 0 {
-		return in.Done(resp, 0, "no order waits for approval")
+		return in.Done(resp, 0, "no admin command waits for approval")
 	}
 	err = in.Result(resp, 0, func(w io.Writer) error {
 		t := output.NewTable(output.Column{Title: "NUMBER", Align: output.Right}, output.Column{Title: "BY"}, output.Column{Title: "LAPSES"}, output.Column{Title: "MISSING", Align: output.Right}, output.Column{Title: "ORDER"})
@@ -115,7 +115,7 @@ func listWaiting(in *frame.Invocation) error {
 		return t.Write(w)
 	})
 	if resp.More {
-		return errors.Join(err, in.Incomplete("more orders wait: joule audit-log --after %d", resp.NextAfterId))
+		return errors.Join(err, in.Incomplete("more commands are pending: joule audit-log --after %d", resp.NextAfterId))
 	}
 	return err
 }
@@ -135,7 +135,7 @@ func orderState(o *joulev1.Order) string {
 func writeOrder(w io.Writer, r *joulev1.GetOrderResponse) error {
 	o, effect := r.Order, r.GetEffect()
 	var f output.Fields
-	f.Add(fmt.Sprint("order ", o.Id), "%s", o.Text)
+	f.Add(fmt.Sprint("command ", o.Id), "%s", o.Text)
 	f.Add("given", "%s by %s (%s%s)", render.Moment(o.UnixMs), o.By, o.Role, signedMark(o))
 	f.Add("state", "%s", orderState(o))
 	if effect != nil {

@@ -31,9 +31,9 @@ func auditError(r *frame.AuditReport) error {
 
 func auditCommand(b *frame.Builder) *cli.Command {
 	return b.Command(frame.Leaf{
-		Name: "audit", Slow: "auditing", Usage: "re-derive every balance from a journal, offline", Args: []string{"DIR"},
-		Description: "DIR is a server's data_dir, or its journal alone; nothing is written to it, and the server may run. Exit code 1 when anything is wrong;\nan unfinished block at the very end, of a server that runs or was killed, is only noted.",
-		Flags:       []cli.Flag{&cli.StringFlag{Name: "archive", Usage: "the `PATH` of the directory that old history has moved to, or of a server.hcl with its history block"}},
+		Name: "audit", Slow: "auditing", Usage: "recompute every balance from a journal, offline", Args: []string{"DIR"},
+		Description: "DIR is a server's data_dir, or only its journal. The audit writes nothing, so the server may keep running. The exit code is 1 if a check fails.\nAn incomplete last block, from a running or killed server, is reported but is not an error.",
+		Flags:       []cli.Flag{&cli.StringFlag{Name: "archive", Usage: "`PATH` of the history archive, or of a server.hcl with a history block"}},
 		Run: func(in *frame.Invocation) error {
 			report, err := in.Deps.RunAudit(in.CLI.Context, in.Arg(0), in.CLI.String("archive"))
 			if err != nil {

@@ -19,12 +19,12 @@ const followEvery = time.Second
 
 func auditLogCommand(b *frame.Builder) *cli.Command {
 	return b.Command(frame.Leaf{
-		Name: "audit-log", Usage: "show who gave which admin command and when, oldest first",
+		Name: "audit-log", Usage: "show the audit log of admin commands, oldest first",
 		Description: frame.PeriodHelp + "Example: joule audit-log --by ann --since 2026-11-30",
-		Flags: append(frame.PageFlags("orders"),
-			&cli.StringFlag{Name: "by", Usage: "only the orders of this `NAME`"},
-			&cli.StringFlag{Name: "since", Usage: "only orders at this `TIME` or later"},
-			&cli.BoolFlag{Name: "follow", Usage: "go on with new orders until Ctrl-C; JSON is one order a line", DisableDefaultText: true}),
+		Flags: append(frame.PageFlags("commands"),
+			&cli.StringFlag{Name: "by", Usage: "only commands from the user with this `NAME`"},
+			&cli.StringFlag{Name: "since", Usage: "only commands at or after this `TIME`"},
+			&cli.BoolFlag{Name: "follow", Usage: "follow new commands until Ctrl-C; JSON has one command per line", DisableDefaultText: true}),
 		Run: showLog,
 	})
 }
@@ -44,12 +44,12 @@ func showLog(in *frame.Invocation) (err error) {
 	case in.CLI.Bool("follow"):
 		return followLog(in, req, resp)
 	case len(resp.Orders) == 0:
-		return in.Done(resp, 0, "no orders")
+		return in.Done(resp, 0, "no admin commands")
 	}
 	if err := in.Result(resp, 0, func(w io.Writer) error { return writeLog(w, resp.Orders, false) }); err != nil || !resp.More {
 		return err
 	}
-	return in.Incomplete("there are more orders: --after %d", resp.NextAfterId)
+	return in.Incomplete("there are more admin commands: --after %d", resp.NextAfterId)
 }
 
 // followLog prints the first page and polls for more. It outlasts elections and restarts.

@@ -14,8 +14,8 @@ import (
 
 func capacityCommand(b *frame.Builder) *cli.Command {
 	return b.Command(frame.Leaf{
-		Name: "capacity", Usage: "show what the hosts have, what is free, and what found no place",
-		Description: "By class and supplier, as Nomad counts it: cores that a job asked for are its own, whether it uses them or not.",
+		Name: "capacity", Usage: "show total and free capacity, and work that can't be placed",
+		Description: "Grouped by class and supplier, as Nomad counts it: reserved cores count as taken even when they are idle.",
 		Run:         showCapacity,
 	})
 }

@@ -17,35 +17,35 @@ import (
 	"github.com/joulecloud/joule/settlement/textfile"
 )
 
-const hintCashierStatus = "`joule cashier status` lists what waits for a person"
+const hintCashierStatus = "`joule cashier status` lists the payments that need a decision"
 
 func cashierCommand(b *frame.Builder) *cli.Command {
-	c := daemonCommand(b, b.Deps.RunCashier, frame.Leaf{Name: "cashier", Usage: "run the cashier, which books payments and pays withdrawals",
-		Description: "`joule cashier status`, `import`, `compare`, `assign`, `retry`, `dismiss`, `confirm` and `fail` talk to it on its machine. " +
-			"Example: joule cashier -config /etc/joule/cashier.hcl"}, "`FILE` that configures it (required)")
+	c := daemonCommand(b, b.Deps.RunCashier, frame.Leaf{Name: "cashier", Usage: "run the cashier, which records payments and pays withdrawals",
+		Description: "Run `joule cashier status`, `import`, `compare`, `assign`, `retry`, `dismiss`, `confirm` and `fail` on the cashier's machine. " +
+			"Example: joule cashier -config /etc/joule/cashier.hcl"}, "configuration `FILE` (required)")
 	id := []string{"ID"}
 	for _, l := range []frame.Leaf{
-		{Name: "status", Usage: "show the providers, and every payment that is open or waits for a person", Run: cashierStatus},
-		{Name: "import", Usage: "book a bank's statements (camt.053); repeats are harmless", Args: []string{"FILE", "[FILE…]"}, Run: importStatements},
-		{Name: "compare", Usage: "compare each provider's own list with the ledger now", Run: compareProviders},
-		{Name: "assign", Usage: "say whose a held deposit is", Args: []string{"ID", "ACCOUNT"},
+		{Name: "status", Usage: "show the providers, and payments that are open or need a decision", Run: cashierStatus},
+		{Name: "import", Usage: "import bank statements (camt.053); duplicates are ignored", Args: []string{"FILE", "[FILE…]"}, Run: importStatements},
+		{Name: "compare", Usage: "reconcile each provider's records with the ledger now", Run: compareProviders},
+		{Name: "assign", Usage: "assign a held deposit to an account", Args: []string{"ID", "ACCOUNT"},
 			Description: "Example: joule cashier assign bank:2026-11-30:4711 customer/acme",
 			Run:         decide(cashier.Assign, func(in *frame.Invocation) (string, error) { return in.Arg(1), nil })},
-		{Name: "retry", Usage: "try a held payment again", Args: id, Flags: []cli.Flag{frame.YesFlag("confirm that a payout hasn't been paid")},
+		{Name: "retry", Usage: "retry a held payment", Args: id, Flags: []cli.Flag{frame.YesFlag("confirm that a payout hasn't been paid")},
 			Run: decide(cashier.Retry, func(in *frame.Invocation) (string, error) {
 				return "", in.Confirmed("a payout that was paid would be paid twice, and retrying %s", in.Arg(0))
 			})},
-		{Name: "dismiss", Usage: "close a held payment or a difference without booking anything", Args: id, Flags: []cli.Flag{frame.WhyFlag()},
+		{Name: "dismiss", Usage: "dismiss a held payment or a discrepancy without recording anything", Args: id, Flags: []cli.Flag{frame.WhyFlag()},
 			Run: decide(cashier.Dismiss, func(in *frame.Invocation) (string, error) { return in.Required("why") })},
-		{Name: "confirm", Usage: "say that a payout was paid", Args: id,
+		{Name: "confirm", Usage: "mark a payout as paid", Args: id,
 			Flags: []cli.Flag{&cli.StringFlag{Name: "ref", Usage: "the payment's `REFERENCE` (required)"}},
 			Run:   decide(cashier.Confirm, func(in *frame.Invocation) (string, error) { return in.Required("ref") })},
-		{Name: "fail", Usage: "say that a payout will never be paid, and give it back", Args: id, Flags: []cli.Flag{frame.WhyFlag(), frame.YesFlag("confirm that the money can't leave any more")},
+		{Name: "fail", Usage: "mark a payout as failed and return the money to the balance", Args: id, Flags: []cli.Flag{frame.WhyFlag(), frame.YesFlag("confirm that the payout can no longer be paid")},
 			Run: decide(cashier.Fail, func(in *frame.Invocation) (string, error) {
 				return in.ConfirmedWhy("if it is paid after all its owner has the money twice, and giving %s back", in.Arg(0))
 			})},
 	} {
-		l.Flags = append(l.Flags, &cli.StringFlag{Name: "config", Value: "/etc/joule/cashier.hcl", Usage: "`FILE` that configures the cashier"})
+		l.Flags = append(l.Flags, &cli.StringFlag{Name: "config", Value: "/etc/joule/cashier.hcl", Usage: "the cashier's configuration `FILE`"})
 		c.Subcommands = append(c.Subcommands, b.Command(l))
 	}
 	return c
@@ -144,7 +144,7 @@ func importStatements(in *frame.Invocation) error {
 		}
 		more, err := askCashier(in, daemon.Import, file)
 		if err != nil && in.CLI.NArg() > 1 {
-			return frame.Failf(frame.ExitCode(err), "the files before it are imported; a repeat of them is harmless", "%s: %v", path, err)
+			return frame.Failf(frame.ExitCode(err), "the earlier files were imported; importing them again is harmless", "%s: %v", path, err)
 		} else if err != nil {
 			return err
 		}
@@ -177,5 +177,5 @@ func compareProviders(in *frame.Invocation) error {
 	if err := in.Value(map[string]any{"comparisons": all}, writeBoth(sums, differences)); err != nil || open == 0 {
 		return err
 	}
-	return frame.Failf(frame.ExitInternal, hintCashierStatus, "differences that nobody has dismissed: %d", open)
+	return frame.Failf(frame.ExitInternal, hintCashierStatus, "unresolved discrepancies: %d", open)
 }

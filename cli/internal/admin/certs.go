@@ -20,10 +20,10 @@ import (
 
 func renewCertsCommand(b *frame.Builder) *cli.Command {
 	return b.Command(frame.Leaf{
-		Name: "renew", Usage: "renew the certificates of all servers while they run", Run: renewCerts,
-		Description: "The authority's key stays on this machine. Each server keeps its key and names. Example: joule operator certs renew",
+		Name: "renew", Usage: "renew all servers' certificates without a restart", Run: renewCerts,
+		Description: "The CA key stays on this machine. Each server keeps its key and names. Example: joule operator certs renew",
 		Flags: []cli.Flag{caFlag(), caKeyFlag(), certDaysFlag(),
-			&cli.StringFlag{Name: "file", Usage: "renew only the certificate in this `FILE`, such as one that has expired"}},
+			&cli.StringFlag{Name: "file", Usage: "renew only the certificate in this `FILE`, for example after it has expired"}},
 	})
 }
 

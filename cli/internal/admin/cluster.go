@@ -23,7 +23,7 @@ import (
 // The hints that more than one command gives.
 const (
 	hintPeers = "`joule operator raft peers` lists the servers"
-	hintYes   = "--yes says that you mean it"
+	hintYes   = "add --yes to confirm"
 )
 
 // chunkBytes is the size of a piece of a backup on its way.
@@ -33,24 +33,24 @@ func operatorCommand(b *frame.Builder) *cli.Command {
 	raft := []*cli.Command{
 		b.Command(frame.Leaf{Name: "peers", Usage: "list the servers of the cluster", Run: listPeers}),
 		b.Command(frame.Leaf{
-			Name: "remove-peer", Usage: "take a server out of the cluster", Args: []string{"SERVER"}, NotFound: hintPeers,
-			Description: "SERVER is a name, an id or an address. Any server may be asked, best one that stays. Example: joule operator raft remove-peer s3 --yes",
+			Name: "remove-peer", Usage: "remove a server from the cluster", Args: []string{"SERVER"}, NotFound: hintPeers,
+			Description: "SERVER is a name, an ID or an address. Send the command to any server, preferably one that stays. Example: joule operator raft remove-peer s3 --yes",
 			Flags: []cli.Flag{
 				&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do it", DisableDefaultText: true},
-				&cli.BoolFlag{Name: "force", Usage: "even if the rest has no majority of healthy servers", DisableDefaultText: true},
+				&cli.BoolFlag{Name: "force", Usage: "remove it even if no healthy majority remains", DisableDefaultText: true},
 			},
 			Run: removePeer,
 		}),
 	}
 	if b.Deps.Recover != nil {
 		raft = append(raft, b.Command(frame.Leaf{
-			Name: "recover", Usage: "make the servers that are left the whole cluster, after the loss of a majority",
-			Description: "The server must be stopped. What only the lost servers had is lost. With --peers the same file is given on each server " +
-				"in it; without it the server is alone from now on, and the others join it with empty data directories. " +
+			Name: "recover", Usage: "rebuild the cluster from the surviving servers after losing quorum",
+			Description: "Stop the server first. Data that only the lost servers had is lost. With --peers, run this with the same file on every server " +
+				"that it lists. Without --peers, this server becomes the only member, and the others rejoin with empty data directories. " +
 				"Example: joule operator raft recover --config server.hcl --yes",
 			Flags: []cli.Flag{
-				&cli.StringFlag{Name: "config", Usage: "`FILE` that configures the server (required)"},
-				&cli.StringFlag{Name: "peers", Usage: "`FILE` with the servers of the cluster from now on: [{\"id\": \"…\", \"address\": \"HOST:PORT\"}]"},
+				&cli.StringFlag{Name: "config", Usage: "the server's configuration `FILE` (required)"},
+				&cli.StringFlag{Name: "peers", Usage: "`FILE` that lists the new cluster's servers: [{\"id\": \"…\", \"address\": \"HOST:PORT\"}]"},
 				&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do it", DisableDefaultText: true},
 			},
 			Run: recoverCluster,
@@ -58,29 +58,29 @@ func operatorCommand(b *frame.Builder) *cli.Command {
 	}
 	snapshot := []*cli.Command{
 		b.Command(frame.Leaf{
-			Name: "save", Slow: "saving the backup", Usage: "save the ledger and its whole history to a file", Args: []string{"FILE"},
-			Description: "FILE is never overwritten. Any server may be asked. Example: joule operator snapshot save joule.backup",
+			Name: "save", Slow: "saving the backup", Usage: "back up the ledger and its whole history to a file", Args: []string{"FILE"},
+			Description: "FILE is never overwritten. Any server can make the backup. Example: joule operator snapshot save joule.backup",
 			Run:         saveSnapshot,
 		}),
 	}
 	if b.Deps.Backup != nil {
 		snapshot = append(snapshot,
-			b.Command(frame.Leaf{Name: "inspect", Slow: "reading the backup", Usage: "show what a file says of itself", Args: []string{"FILE"},
+			b.Command(frame.Leaf{Name: "inspect", Slow: "reading the backup", Usage: "show a backup's metadata", Args: []string{"FILE"},
 				Run: func(in *frame.Invocation) error { return showBackup(in, false) }}),
-			b.Command(frame.Leaf{Name: "verify", Usage: "check a file: sums, chain of blocks, digest, balances", Args: []string{"FILE"},
+			b.Command(frame.Leaf{Name: "verify", Usage: "verify a backup's checksums, block chain, digest and balances", Args: []string{"FILE"},
 				Run: func(in *frame.Invocation) error { return showBackup(in, true) }}))
 	}
 	snapshot = append(snapshot, b.Command(frame.Leaf{
-		Name: "restore", Slow: "restoring the backup", Usage: "bring a file into a cluster that has no history yet", Args: []string{"FILE"},
-		Description: "Any server may be asked. Example: joule operator snapshot restore joule.backup --yes --timeout 10m",
+		Name: "restore", Slow: "restoring the backup", Usage: "restore a backup into an empty cluster", Args: []string{"FILE"},
+		Description: "Any server can take the backup. Example: joule operator snapshot restore joule.backup --yes --timeout 10m",
 		Flags:       []cli.Flag{&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do it", DisableDefaultText: true}},
 		Run:         restoreSnapshot,
 	}))
-	return frame.Group("operator", "run the settlement servers", tokenCommand(b),
-		frame.Group("raft", "the servers of the cluster", raft...),
-		frame.Group("certs", "the servers' certificates", renewCertsCommand(b)),
+	return frame.Group("operator", "manage the settlement servers", tokenCommand(b),
+		frame.Group("raft", "manage the cluster's Raft peers", raft...),
+		frame.Group("certs", "manage server certificates", renewCertsCommand(b)),
 		frame.Group("snapshot", "backups", snapshot...),
-		frame.Group("recovery", "what follows a restore or the loss of a majority", confirmRecoveryCommand(b)))
+		frame.Group("recovery", "finish a restore or a quorum recovery", confirmRecoveryCommand(b)))
 }
 
 // operatorCall makes one call of the operators' service within --timeout.
@@ -183,7 +183,7 @@ func saveSnapshot(in *frame.Invocation) (err error) {
 	}
 	path := in.Arg(0)
 	if _, err := os.Lstat(path); err == nil {
-		return frame.Conflict(fmt.Errorf("%s: there already, and never overwritten", path))
+		return frame.Conflict(fmt.Errorf("%s: already exists, and is never overwritten", path))
 	}
 	ctx, _, cancel := progressing(in)
 	defer cancel()
@@ -251,7 +251,7 @@ func showBackup(in *frame.Invocation, verify bool) error {
 		f.Add("ledger time", "%s", render.Moment(m.LedgerUnixMs))
 		f.Add("content", "%d journal entries, %d accounts, %d leases", m.Entries, m.Accounts, m.Leases)
 		if m.Verified {
-			f.Add("verdict", "sums, chain of blocks, digest and balances are right")
+			f.Add("verdict", "checksums, block chain, digest and balances are valid")
 		}
 		return f.Write(w)
 	})

@@ -20,12 +20,12 @@ import (
 
 func policyApprovalsCommand(b *frame.Builder) *cli.Command {
 	return b.Command(frame.Leaf{
-		Name: "approvals", Usage: "set how many operators must agree on money and rules", Changing: true,
-		Description: "Flags that are left out keep their values. Example: joule policy approvals --operators 2 --above 100 --signed",
+		Name: "approvals", Usage: "set how many operators must approve changes to money and rules", Changing: true,
+		Description: "Omitted flags keep their values. Example: joule policy approvals --operators 2 --above 100 --signed",
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "operators", Usage: "`NUMBER` of operators that must agree, the giver included; 1: nothing waits"},
-			&cli.StringFlag{Name: "above", Usage: "money up to this value in `USD` needs no approval"},
-			&cli.BoolFlag{Name: "signed", Usage: "orders on money and rules must be signed with SSH keys; --signed=false ends that", DisableDefaultText: true},
+			&cli.StringFlag{Name: "operators", Usage: "`NUMBER` of operators who must agree, including the requester; 1 disables approvals"},
+			&cli.StringFlag{Name: "above", Usage: "amounts up to this value in `USD` need no approval"},
+			&cli.BoolFlag{Name: "signed", Usage: "require SSH signatures on changes to money and rules; --signed=false turns this off", DisableDefaultText: true},
 		},
 		Insufficient: "joule access create NAME --role operator --public-key FILE", Run: setApprovals,
 	})
@@ -33,11 +33,11 @@ func policyApprovalsCommand(b *frame.Builder) *cli.Command {
 
 func policyBoundsCommand(b *frame.Builder) *cli.Command {
 	return b.Command(frame.Leaf{
-		Name: "bounds", Usage: "have the ledger refuse rates and stake policies that look mistyped", Changing: true,
-		Description: "Flags that are left out keep their values. Example: joule policy bounds --rate 25% --keep-suppliers",
+		Name: "bounds", Usage: "set sanity checks that reject mistyped exchange rates and stake policies", Changing: true,
+		Description: "Omitted flags keep their values. Example: joule policy bounds --rate 25% --keep-suppliers",
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "rate", Usage: "the higher of an old and a new rate may exceed the lower by this `SHARE`; 0%: no bound"},
-			&cli.BoolFlag{Name: "keep-suppliers", Usage: "no rate or policy may leave a supplier short of stake; --keep-suppliers=false ends that", DisableDefaultText: true},
+			&cli.StringFlag{Name: "rate", Usage: "largest `SHARE` by which the higher of the old and new rates may exceed the lower; 0% disables the check"},
+			&cli.BoolFlag{Name: "keep-suppliers", Usage: "reject a rate or policy that leaves a supplier short of stake; --keep-suppliers=false turns this off", DisableDefaultText: true},
 		},
 		Run: setBounds,
 	})
@@ -46,7 +46,7 @@ func policyBoundsCommand(b *frame.Builder) *cli.Command {
 // policyToChange returns the policies in force, for a command that needs one of the flags.
 func policyToChange(in *frame.Invocation, flags ...string) (*joulev1.GetPolicyResponse, error) {
 	if !slices.ContainsFunc(flags, in.CLI.IsSet) {
-		return nil, frame.Invalidf("`joule policy show` shows what is in force", "one of --%s is required", strings.Join(flags, ", --"))
+		return nil, frame.Invalidf("`joule policy show` shows the current policy", "one of --%s is required", strings.Join(flags, ", --"))
 	}
 	return frame.Call(in, frame.Client.GetPolicy, &joulev1.GetPolicyRequest{})
 }
@@ -74,7 +74,7 @@ func setApprovals(in *frame.Invocation) error {
 	}
 	resp, err := frame.Call(in, frame.Client.SetApprovals, &joulev1.SetApprovalsRequest{Key: in.IdempotencyKey(), Policy: p})
 	if in.CLI.Bool("signed") && (err == nil || frame.WaitingOrder(err) != nil) {
-		in.Hint("nothing gets past signatures, so keep more than %d operators with keys: with too few left, no rule can ever change", p.Operators)
+		in.Hint("signatures can't be bypassed, so keep more than %d operators with keys: with too few left, no rule can ever change", p.Operators)
 	}
 	if err != nil {
 		return err
@@ -132,7 +132,7 @@ func confirmSlips(in *frame.Invocation, req *joulev1.CheckSlipsRequest) error {
 	for _, warning := range resp.Warnings {
 		_, _ = fmt.Fprintf(in.Deps.Err, "joule: warning: %s\n", output.Clean(warning))
 	}
-	if !in.AskYes("Set it all the same?") {
+	if !in.AskYes("Set it anyway?") {
 		return frame.Invalidf("", "not confirmed: nothing has changed")
 	}
 	return nil

@@ -16,7 +16,7 @@ import (
 func daemonCommand(b *frame.Builder, run func(ctx context.Context, configPath string, check bool) error, l frame.Leaf, config string) *cli.Command {
 	l.Flags = []cli.Flag{
 		&cli.StringFlag{Name: "config", Usage: config},
-		&cli.BoolFlag{Name: "check", Usage: "only read and validate the configuration", DisableDefaultText: true},
+		&cli.BoolFlag{Name: "check", Usage: "validate the configuration and exit", DisableDefaultText: true},
 	}
 	l.Run = func(in *frame.Invocation) error { return runDaemon(in, run) }
 	return b.Command(l)
@@ -50,16 +50,16 @@ type configShown struct {
 }
 
 func gatewayCommand(b *frame.Builder) *cli.Command {
-	return daemonCommand(b, b.Deps.RunGateway, frame.Leaf{Name: "gateway", Usage: "run a gateway, which leads users to services",
-		Description: "Example: joule gateway -config /etc/joule/gateway.hcl"}, "`FILE` that configures it (required)")
+	return daemonCommand(b, b.Deps.RunGateway, frame.Leaf{Name: "gateway", Usage: "run a gateway, which routes users' requests to services",
+		Description: "Example: joule gateway -config /etc/joule/gateway.hcl"}, "configuration `FILE` (required)")
 }
 
 func hostdCommand(b *frame.Builder) *cli.Command {
-	return daemonCommand(b, b.Deps.RunHostd, frame.Leaf{Name: "hostd", Usage: "run a host's daemon",
-		Description: "Example: joule hostd -config /etc/joule/hostd.hcl"}, "`FILE` that configures it (required)")
+	return daemonCommand(b, b.Deps.RunHostd, frame.Leaf{Name: "hostd", Usage: "run the host daemon",
+		Description: "Example: joule hostd -config /etc/joule/hostd.hcl"}, "configuration `FILE` (required)")
 }
 
 func relayCommand(b *frame.Builder) *cli.Command {
-	return daemonCommand(b, b.Deps.RunRelay, frame.Leaf{Name: "relay", Usage: "carry users' connections from gateways to this host's tasks",
-		Description: "hostd starts it, or systemd. At a SIGHUP it starts itself anew, and ends once its last connection has. Example: joule relay -config /etc/joule/hostd.hcl"}, "`FILE` that configures the host's daemon (required)")
+	return daemonCommand(b, b.Deps.RunRelay, frame.Leaf{Name: "relay", Usage: "relay connections from gateways to this host's tasks",
+		Description: "Started by hostd or systemd. On SIGHUP it starts a new process, and the old process exits after its last connection closes. Example: joule relay -config /etc/joule/hostd.hcl"}, "hostd's configuration `FILE` (required)")
 }

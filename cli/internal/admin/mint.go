@@ -13,7 +13,7 @@ func mintCommand(b *frame.Builder) *cli.Command {
 	return b.Command(frame.Leaf{
 		Name: "mint", Usage: "create JOULE in the treasury", Args: []string{"AMOUNT"}, Changing: true,
 		Description:  "AMOUNT is in JOULE. Example: joule mint 1000 --ref genesis",
-		Flags:        []cli.Flag{&cli.StringFlag{Name: "ref", Usage: "outside `REFERENCE`, such as a decision's number, which is booked once (required)"}},
+		Flags:        []cli.Flag{&cli.StringFlag{Name: "ref", Usage: "unique external `REFERENCE`, such as a decision's number (required)"}},
 		Insufficient: "at most 9000000000 JOULE may ever exist",
 		Run: func(in *frame.Invocation) error {
 			n, err := money.ParsePositive(money.Joule, "AMOUNT", in.Arg(0))

@@ -17,10 +17,10 @@ import (
 )
 
 func rateCommand(b *frame.Builder) *cli.Command {
-	return frame.Group("rate", "the price of one JOULE",
+	return frame.Group("rate", "manage the exchange rate (USD per JOULE)",
 		b.Command(frame.Leaf{
-			Name: "set", Usage: "set the rate", Args: []string{"USD_PER_JOULE"}, Changing: true,
-			Description: "A rate set by hand is in force at once. At a terminal, one that looks mistyped is asked about first. Example: joule rate set 0.05",
+			Name: "set", Usage: "set the exchange rate", Args: []string{"USD_PER_JOULE"}, Changing: true,
+			Description: "A manual rate takes effect at once. In a terminal, a rate that looks mistyped needs confirmation. Example: joule rate set 0.05",
 			Flags:       []cli.Flag{frame.YesFlag("don't ask")},
 			Run: func(in *frame.Invocation) error {
 				n, err := money.ParsePositive(money.USD, "USD_PER_JOULE", in.Arg(0))
@@ -37,9 +37,9 @@ func rateCommand(b *frame.Builder) *cli.Command {
 				return in.Done(resp, 0, "rate %d set: %s per JOULE", resp.GetRateId(), render.Amount(render.USD, n))
 			},
 		}),
-		b.Command(frame.Leaf{Name: "show", Usage: "show the rate in force, and whether anything converts", Run: showRate}),
+		b.Command(frame.Leaf{Name: "show", Usage: "show the current exchange rate, and whether conversion is paused", Run: showRate}),
 		b.Command(frame.Leaf{
-			Name: "list", Usage: "list rates, newest first",
+			Name: "list", Usage: "list exchange rates, newest first",
 			Flags: []cli.Flag{
 				&cli.StringFlag{Name: "before", Value: "0", Usage: "only rates with a smaller `NUMBER`"},
 				&cli.StringFlag{Name: "limit", Value: "1000", Usage: "at most this `NUMBER` of rates, up to 10000"},
@@ -47,10 +47,10 @@ func rateCommand(b *frame.Builder) *cli.Command {
 			Run: listRates,
 		}),
 		b.Command(frame.Leaf{
-			Name: "override", Usage: "let conversion go on at the newest rate, stale or doubtful as it is", Args: []string{"RATE"}, Changing: true,
-			Description: "A newer rate ends it. Example: joule rate override 12 --for 1h --why 'the exchange moved, I checked' --yes",
-			Flags: []cli.Flag{&cli.StringFlag{Name: "for", Usage: "for this `DURATION` (required)"}, frame.WhyFlag(),
-				frame.YesFlag("really convert at it (required)")},
+			Name: "override", Usage: "resume conversion at the newest rate, even if it is stale or doubtful", Args: []string{"RATE"}, Changing: true,
+			Description: "A newer rate cancels the override. Example: joule rate override 12 --for 1h --why 'the exchange moved, I checked' --yes",
+			Flags: []cli.Flag{&cli.StringFlag{Name: "for", Usage: "`DURATION` of the override (required)"}, frame.WhyFlag(),
+				frame.YesFlag("confirm the override (required)")},
 			Run: overrideRate,
 		}))
 }
@@ -157,13 +157,13 @@ func overrideRate(in *frame.Invocation) error {
 	if err != nil {
 		return err
 	}
-	return in.Done(resp, 0, "conversion goes on at rate %d until %s", id, render.Moment(resp.GetUntilUnixMs()))
+	return in.Done(resp, 0, "conversion continues at rate %d until %s", id, render.Moment(resp.GetUntilUnixMs()))
 }
 
 func policyCommand(b *frame.Builder) *cli.Command {
-	return frame.Group("policy", "the operator's parameters",
+	return frame.Group("policy", "manage fees, stakes, approvals and other market rules",
 		b.Command(frame.Leaf{
-			Name: "set", Usage: "set the parameters of leases opened from now on", Changing: true,
+			Name: "set", Usage: "set the fee and the hold duration for new leases", Changing: true,
 			Description: "Both parameters are set together. Example: joule policy set --fee 2% --slice 60s",
 			Flags: []cli.Flag{
 				&cli.StringFlag{Name: "fee", Usage: "`SHARE` of suppliers' JOULE kept as the fee, such as 2% (required)"},
@@ -172,28 +172,28 @@ func policyCommand(b *frame.Builder) *cli.Command {
 			Run: setPolicy,
 		}),
 		b.Command(frame.Leaf{
-			Name: "guard", Usage: "set when a proposed rate may not convert", Changing: true,
+			Name: "guard", Usage: "set when a stale or outlying exchange rate pauses conversion", Changing: true,
 			Description: "All parameters are set together. Example: joule policy guard --max-age 6m --deviation 1.5% --window 18m",
 			Flags: []cli.Flag{
-				&cli.StringFlag{Name: "max-age", Usage: "an older rate is stale: `DURATION`; 0s: none ever is (required)"},
-				&cli.StringFlag{Name: "deviation", Usage: "a rate further from the average is doubtful: `SHARE`; 0%: none ever is (required)"},
-				&cli.StringFlag{Name: "window", Usage: "`DURATION` of the average (required)"},
+				&cli.StringFlag{Name: "max-age", Usage: "`DURATION` after which a rate is stale; 0s disables the check (required)"},
+				&cli.StringFlag{Name: "deviation", Usage: "`SHARE` by which a rate may deviate from the average; 0% disables the check (required)"},
+				&cli.StringFlag{Name: "window", Usage: "`DURATION` of the averaging window (required)"},
 			},
 			Run: setGuard,
 		}),
 		b.Command(frame.Leaf{
-			Name: "stake", Usage: "set what suppliers must have at stake", Changing: true,
+			Name: "stake", Usage: "set the stake that suppliers must hold", Changing: true,
 			Description: "All parameters are set together. Example: joule policy stake --base 100 --factor 200% --unbond 504h",
 			Flags: []cli.Flag{
-				&cli.StringFlag{Name: "base", Usage: "JOULE for each enrolled host: `AMOUNT` (required)"},
-				&cli.StringFlag{Name: "factor", Usage: "and this `SHARE` of the hourly value of the open leases; 100%: an hour's value (required)"},
-				&cli.StringFlag{Name: "unbond", Usage: "`DURATION` of an unbonding, in which the stake can still be fined (required)"},
-				frame.YesFlag("don't ask, even if suppliers would be short of stake"),
+				&cli.StringFlag{Name: "base", Usage: "`AMOUNT` of JOULE per enrolled host (required)"},
+				&cli.StringFlag{Name: "factor", Usage: "additional stake, as a `SHARE` of the open leases' hourly value (required)"},
+				&cli.StringFlag{Name: "unbond", Usage: "`DURATION` of unbonding, during which the stake can still be fined (required)"},
+				frame.YesFlag("skip the prompt, even if suppliers would be short of stake"),
 			},
 			Run: setStakePolicy,
 		}),
 		policyApprovalsCommand(b), policyBoundsCommand(b),
-		b.Command(frame.Leaf{Name: "show", Usage: "show the parameters in force", Run: showPolicy}))
+		b.Command(frame.Leaf{Name: "show", Usage: "show the current policy", Run: showPolicy}))
 }
 
 func setPolicy(in *frame.Invocation) error {

@@ -38,9 +38,9 @@ func writeRecoveryChecks(w io.Writer, since int64) error {
 
 func confirmRecoveryCommand(b *frame.Builder) *cli.Command {
 	return b.Command(frame.Leaf{
-		Name: "confirm", Usage: "let payouts go on, once you have checked what a restore or recovery lost", Changing: true,
+		Name: "confirm", Usage: "resume payouts after you have checked what a restore or recovery lost", Changing: true,
 		Description: `docs/guides/operator/recovery.md lists the checks. Example: joule operator recovery confirm --why "compared with the bank and Stripe"`,
-		Flags:       []cli.Flag{&cli.StringFlag{Name: "why", Usage: "`TEXT` that says what was checked (required)"}},
+		Flags:       []cli.Flag{&cli.StringFlag{Name: "why", Usage: "`TEXT` that describes what you checked (required)"}},
 		Run:         confirmRecovery,
 	})
 }
@@ -54,5 +54,5 @@ func confirmRecovery(in *frame.Invocation) error {
 	if err != nil {
 		return err
 	}
-	return in.Done(resp, 0, "the recovery is confirmed: payouts go on")
+	return in.Done(resp, 0, "the recovery is confirmed: payouts resume")
 }

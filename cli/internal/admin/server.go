@@ -25,29 +25,29 @@ import (
 
 func serverCommand(b *frame.Builder) *cli.Command {
 	c := daemonCommand(b, b.Deps.RunServer, frame.Leaf{Name: "server", Usage: "run one settlement server",
-		Description: "`joule server init`, `invite` and `join` set servers up. Example: joule server -config server.hcl"}, "`FILE` that configures it (required)")
+		Description: "`joule server init`, `invite` and `join` set servers up. Example: joule server -config server.hcl"}, "configuration `FILE` (required)")
 	c.Subcommands = []*cli.Command{
 		b.Command(frame.Leaf{
 			Name: "init", Usage: "make this machine the first server of a new cluster", Run: initServer,
-			Description: "It makes the cluster's authority, the server's certificate and configuration, and the first operator's token. " +
+			Description: "Creates the cluster's CA, the server's certificate and configuration, and the first operator's token. " +
 				"Example: joule server init --address 10.0.0.1 --nomad https://nomad.example:4646 --nomad-token-file nomad.token",
 			Flags: append([]cli.Flag{addressFlag(),
-				&cli.StringFlag{Name: "name", Usage: "`NAME` of the server; default: the machine's"},
+				&cli.StringFlag{Name: "name", Usage: "`NAME` of the server (default: the hostname)"},
 				&cli.StringFlag{Name: "operator", Value: "admin", Usage: "`NAME` of the first operator"},
-				&cli.StringFlag{Name: "nomad", Usage: "`URL` of Nomad's API; default: this machine's"},
-				&cli.StringFlag{Name: "nomad-token-file", Usage: "`FILE` with the servers' token for Nomad; it is copied"},
-				&cli.StringFlag{Name: "nomad-ca-file", Usage: "`FILE` with Nomad's authority; it is copied"},
-				&cli.StringFlag{Name: "dir", Value: ".", Usage: "`DIRECTORY` that gets joule-ca.pem and joule-ca-key.pem, unless it has them"},
+				&cli.StringFlag{Name: "nomad", Usage: "`URL` of Nomad's API (default: the local agent)"},
+				&cli.StringFlag{Name: "nomad-token-file", Usage: "`FILE` with the servers' Nomad token; it is copied"},
+				&cli.StringFlag{Name: "nomad-ca-file", Usage: "`FILE` with Nomad's CA certificate; it is copied"},
+				&cli.StringFlag{Name: "dir", Value: ".", Usage: "`DIRECTORY` for joule-ca.pem and joule-ca-key.pem; existing files are reused"},
 			}, machineFlags()...),
 		}),
 		b.Command(frame.Leaf{
-			Name: "invite", Usage: "print a token with which another server joins", Args: []string{"NAME"}, Run: inviteServer,
+			Name: "invite", Usage: "print a join token for another server", Args: []string{"NAME"}, Run: inviteServer,
 			Description: "The token works once, within an hour. Example: joule server invite s2 --address 10.0.0.2",
 			Flags:       []cli.Flag{addressFlag(), caFlag(), caKeyFlag()},
 		}),
 		b.Command(frame.Leaf{
-			Name: "join", Usage: "make this machine the server that was invited", Args: []string{"TOKEN"}, Wraps: true, Run: joinServer,
-			Description: "TOKEN may be @FILE. It fetches its certificate, and the inviting server's configuration with the files that this names.",
+			Name: "join", Usage: "join a cluster as an invited server", Args: []string{"TOKEN"}, Wraps: true, Run: joinServer,
+			Description: "TOKEN may be @FILE. Fetches this server's certificate, the inviting server's configuration, and the files that the configuration refers to.",
 			Flags:       machineFlags(),
 		}),
 	}
@@ -55,16 +55,16 @@ func serverCommand(b *frame.Builder) *cli.Command {
 }
 
 func addressFlag() cli.Flag {
-	return &cli.StringFlag{Name: "address", Usage: "name or IP `ADDRESS` at which hosts, people and other servers reach it (required)"}
+	return &cli.StringFlag{Name: "address", Usage: "DNS name or IP `ADDRESS` at which hosts, users and other servers reach this server (required)"}
 }
 
 func machineFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.StringFlag{Name: "config", Value: serversetup.DefaultConfig, Usage: "`FILE` to write; what it sets already is kept"},
+		&cli.StringFlag{Name: "config", Value: serversetup.DefaultConfig, Usage: "configuration `FILE` to write; existing settings are kept"},
 		&cli.StringFlag{Name: "data-dir", Value: serversetup.DefaultDataDir, Usage: "empty `DIRECTORY` for the ledger"},
-		&cli.StringFlag{Name: "bind", Usage: "`IP` to listen on; default: the server's address, or all if that is a name"},
+		&cli.StringFlag{Name: "bind", Usage: "`IP` to listen on (default: --address, or all interfaces if --address is a DNS name)"},
 		&cli.StringFlag{Name: "port", Value: "7433", Usage: "`PORT` of the API and the dashboard"},
-		&cli.StringFlag{Name: "raft-port", Value: "7434", Usage: "`PORT` for the other servers"},
+		&cli.StringFlag{Name: "raft-port", Value: "7434", Usage: "`PORT` for traffic between servers"},
 	}
 }
 
@@ -116,7 +116,7 @@ func initServer(in *frame.Invocation) error {
 	authority := serversetup.AuthorityIn(in.CLI.String("dir"))
 	loggedIn := in.SaveFirstLogin(m.URL(), authority.CertFile, &joulev1.Person{Name: token.Name, Role: token.Role}, secret)
 	return startServer(in, m, map[string]any{"token": secret, "ca_file": authority.CertFile, "ca_key_file": authority.KeyFile}, func(f *output.Fields) {
-		f.Add("authority", "%s, which hosts and people need", authority.CertFile)
+		f.Add("CA", "%s, which hosts and users need", authority.CertFile)
 		f.Add("its key", "%s: move it off this machine once the other servers have joined", authority.KeyFile)
 		f.Add("operator", "%s, with the token %s (shown only now)", token.Name, secret)
 		if !loggedIn {
@@ -188,6 +188,6 @@ func joinServer(in *frame.Invocation) error {
 		return frame.Invalid(err)
 	}
 	return startServer(in, m, map[string]any{}, func(f *output.Fields) {
-		f.Add("next", "it fetches the history, then votes: an operator sees that in `joule operator raft peers`")
+		f.Add("next", "it fetches the history, then becomes a voter: check with `joule operator raft peers`")
 	})
 }

@@ -18,9 +18,9 @@ import (
 
 func statusCommand(b *frame.Builder) *cli.Command {
 	return b.Command(frame.Leaf{
-		Name: "status", Usage: "show whether all is well, or what to do; then a server's state", OneServer: true,
-		Description: "Customers, suppliers and cashiers see what concerns them. The exit code is 0 whenever the server answers; scripts read all_well in the JSON.",
-		Flags:       []cli.Flag{&cli.BoolFlag{Name: "watch", Usage: "keep it up to date until Ctrl-C; JSON is one status a line", DisableDefaultText: true}},
+		Name: "status", Usage: "show health, alerts and the server's state", OneServer: true,
+		Description: "Customers, suppliers and cashiers see only their own alerts. The exit code is 0 whenever the server responds; scripts should read all_well in the JSON.",
+		Flags:       []cli.Flag{&cli.BoolFlag{Name: "watch", Usage: "refresh until Ctrl-C; JSON has one status per line", DisableDefaultText: true}},
 		Run: func(in *frame.Invocation) error {
 			st, err := readStatus(in)
 			switch {
@@ -89,17 +89,17 @@ func (s *status) MarshalJSON() ([]byte, error) {
 func (s *status) headline() string {
 	switch waiting := len(s.health.GetAlerts()); {
 	case s.health == nil:
-		return fmt.Sprintf("Can't tell whether all is well: %s, version %s, gives no alerts (%v).", s.server.Server, s.server.Version, s.unknown)
+		return fmt.Sprintf("Health unknown: %s, version %s, reports no alerts (%v).", s.server.Server, s.server.Version, s.unknown)
 	case s.problems() == 1:
-		return "1 thing is wrong."
+		return "1 problem."
 	case s.problems() > 1:
-		return fmt.Sprintf("%d things are wrong.", s.problems())
+		return fmt.Sprintf("%d problems.", s.problems())
 	case waiting == 1:
-		return "All is well. 1 thing needs a look."
+		return "Healthy, with 1 warning."
 	case waiting > 1:
-		return fmt.Sprintf("All is well. %d things need a look.", waiting)
+		return fmt.Sprintf("Healthy, with %d warnings.", waiting)
 	}
-	return "All is well."
+	return "Healthy."
 }
 
 // verdict is the part of the text that comes from the alerts.
@@ -169,7 +169,7 @@ func writeFrame(w io.Writer, st *status, away error, asJSON, redraw bool) error 
 		b.WriteString(frame.ClearScreen)
 	}
 	if away != nil {
-		b.WriteString(output.Clean("Can't tell whether all is well: "+away.Error()) + "\n")
+		b.WriteString(output.Clean("Health unknown: "+away.Error()) + "\n")
 	} else if err := st.write(&b); err != nil {
 		return err
 	}
@@ -215,7 +215,7 @@ const clockOff = 10 * time.Second
 func clockWords(aheadMs int64) string {
 	switch d := (time.Duration(aheadMs) * time.Millisecond).Round(time.Second); {
 	case d > clockOff:
-		return fmt.Sprintf("; this server's clock is %s AHEAD: put it right, or see trust_clock", d)
+		return fmt.Sprintf("; this server's clock is %s AHEAD: correct it, or see trust_clock", d)
 	case d < -clockOff:
 		return fmt.Sprintf("; this server's clock is %s BEHIND", -d)
 	}

@@ -16,21 +16,21 @@ const daysMax = 36_500
 
 func tlsCommand(b *frame.Builder) *cli.Command {
 	dir := &cli.StringFlag{Name: "dir", Value: ".", Usage: "`DIRECTORY` for the files, which are never overwritten"}
-	return frame.Group("tls", "certificates of the settlement servers",
-		frame.Group("ca", "the cluster's own certificate authority",
+	return frame.Group("tls", "create TLS certificates for the settlement servers",
+		frame.Group("ca", "manage the cluster's certificate authority (CA)",
 			b.Command(frame.Leaf{
-				Name: "create", Usage: "make an authority: joule-ca.pem and joule-ca-key.pem",
-				Description: "Keep the key off the servers: whoever has it can join the cluster. Example: joule tls ca create",
+				Name: "create", Usage: "create a CA: joule-ca.pem and joule-ca-key.pem",
+				Description: "Keep the key off the servers: anyone who has it can join the cluster. Example: joule tls ca create",
 				Flags: []cli.Flag{dir,
-					&cli.StringFlag{Name: "name", Value: "Joule settlement", Usage: "`NAME` of the authority"},
-					&cli.StringFlag{Name: "days", Value: "3650", Usage: "`N` days that it is valid"},
+					&cli.StringFlag{Name: "name", Value: "Joule settlement", Usage: "`NAME` of the CA"},
+					&cli.StringFlag{Name: "days", Value: "3650", Usage: "validity, in `N` days"},
 				},
 				Run: createCA,
 			})),
-		frame.Group("cert", "the servers' certificates",
+		frame.Group("cert", "manage server certificates",
 			b.Command(frame.Leaf{
-				Name: "create", Usage: "make a server's certificate: SERVER.pem and SERVER-key.pem", Args: []string{"SERVER"},
-				Description: "It serves the API under the names and addresses given, and Raft among the servers. " +
+				Name: "create", Usage: "create a server certificate: SERVER.pem and SERVER-key.pem", Args: []string{"SERVER"},
+				Description: "The certificate covers the API at the given names and addresses, and Raft between the servers. " +
 					"Example: joule tls cert create s1 --dns s1.example --ip 10.0.0.1",
 				Flags: []cli.Flag{dir,
 					caFlag(), caKeyFlag(),
@@ -43,15 +43,15 @@ func tlsCommand(b *frame.Builder) *cli.Command {
 }
 
 func caFlag() cli.Flag {
-	return &cli.StringFlag{Name: "ca", Value: "joule-ca.pem", Usage: "the authority's `FILE`"}
+	return &cli.StringFlag{Name: "ca", Value: "joule-ca.pem", Usage: "CA certificate `FILE`"}
 }
 
 func caKeyFlag() cli.Flag {
-	return &cli.StringFlag{Name: "ca-key", Value: "joule-ca-key.pem", Usage: "the authority's key `FILE`, mode 0600"}
+	return &cli.StringFlag{Name: "ca-key", Value: "joule-ca-key.pem", Usage: "CA key `FILE`, mode 0600"}
 }
 
 func certDaysFlag() cli.Flag {
-	return &cli.StringFlag{Name: "days", Value: "365", Usage: "`N` days that it is valid"}
+	return &cli.StringFlag{Name: "days", Value: "365", Usage: "validity, in `N` days"}
 }
 
 func validity(in *frame.Invocation) (time.Duration, error) {
@@ -72,7 +72,7 @@ func createCA(in *frame.Invocation) error {
 	if err != nil {
 		return frame.Invalid(err)
 	}
-	return printCertificate(in, "authority", made)
+	return printCertificate(in, "CA", made)
 }
 
 func createCert(in *frame.Invocation) error {
@@ -84,7 +84,7 @@ func createCert(in *frame.Invocation) error {
 	for i, text := range in.CLI.StringSlice("ip") {
 		ip := net.ParseIP(text)
 		if ip == nil {
-			return frame.Invalidf("", "--ip: value %d is no IP address (got %q)", i+1, frame.Short(text))
+			return frame.Invalidf("", "--ip: value %d is not an IP address (got %q)", i+1, frame.Short(text))
 		}
 		o.IPs = append(o.IPs, ip)
 	}

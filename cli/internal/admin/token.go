@@ -11,15 +11,15 @@ import (
 )
 
 func tokenCommand(b *frame.Builder) *cli.Command {
-	return frame.Group("token", "entries for the servers' tokens_file; see also access",
+	return frame.Group("token", "create entries for the servers' tokens_file; see also `joule access`",
 		b.Command(frame.Leaf{
-			Name: "create", Usage: "make a token, print it once, and the entry for the servers' tokens_file", Args: []string{"NAME"},
-			Description: "NAME is the person or program who gets it; an operator's acts under it. The token itself is kept nowhere. " +
-				"Servers read a changed tokens_file by themselves. Example: joule operator token create acme-ci --role customer --subject acme --file /etc/joule/tokens.hcl",
+			Name: "create", Usage: "create a token, and print it once with its tokens_file entry", Args: []string{"NAME"},
+			Description: "NAME is the user or program that gets the token; an operator's commands are logged under it. The token itself is not stored. " +
+				"Servers reload a changed tokens_file automatically. Example: joule operator token create acme-ci --role customer --subject acme --file /etc/joule/tokens.hcl",
 			Flags: []cli.Flag{
 				roleFlag(),
 				&cli.StringFlag{Name: "subject", Usage: "the customer's or supplier's `NAME`"},
-				&cli.StringFlag{Name: "file", Usage: "append the entry to this tokens `FILE`, made with mode 0600 if needed"},
+				&cli.StringFlag{Name: "file", Usage: "append the entry to this tokens `FILE`, created with mode 0600 if needed"},
 			},
 			Run: createToken,
 		}))

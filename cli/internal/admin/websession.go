@@ -16,7 +16,7 @@ import (
 
 func webSessionsCommand(b *frame.Builder) *cli.Command {
 	return b.Command(frame.Leaf{
-		Name: "sessions", Usage: "list the browsers that are signed in as you, or as a person", Args: []string{"[NAME]"}, NotFound: hintPeople,
+		Name: "sessions", Usage: "list your dashboard sessions, or another user's", Args: []string{"[NAME]"}, NotFound: hintPeople,
 		Run: func(in *frame.Invocation) error {
 			resp, err := frame.Call(in, frame.Client.ListWebSessions, &joulev1.ListWebSessionsRequest{Person: in.Arg(0)})
 			if err != nil {
@@ -38,10 +38,10 @@ func webSessionsCommand(b *frame.Builder) *cli.Command {
 
 func signOutCommand(b *frame.Builder) *cli.Command {
 	return b.Command(frame.Leaf{
-		Name: "sign-out", Usage: "end your web sessions and unused links, or a person's", Args: []string{"[NAME]"}, Changing: true,
+		Name: "sign-out", Usage: "revoke your dashboard sessions and unused sign-in links, or another user's", Args: []string{"[NAME]"}, Changing: true,
 		Description: "The token stays valid. Example: joule access sign-out ann --session 7",
-		Flags:       []cli.Flag{&cli.StringFlag{Name: "session", Usage: "end only the session with this `NUMBER`"}},
-		NotFound:    "`joule access sessions NAME` lists a person's sessions",
+		Flags:       []cli.Flag{&cli.StringFlag{Name: "session", Usage: "revoke only the session with this `NUMBER`"}},
+		NotFound:    "`joule access sessions NAME` lists a user's sessions",
 		Run: func(in *frame.Invocation) (err error) {
 			req, ended := &joulev1.EndWebSessionsRequest{Key: in.IdempotencyKey(), Person: in.Arg(0)}, "no browser is signed in as "+cmp.Or(in.Arg(0), "you")
 			if in.CLI.IsSet("session") {

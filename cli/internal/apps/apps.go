@@ -15,7 +15,7 @@ import (
 )
 
 func appsCommand(b *frame.Builder) *cli.Command {
-	return b.Command(frame.Leaf{Name: "apps", Usage: "list apps and other jobs, or say how one is doing and why", Args: []string{"[APP]"}, Flags: []cli.Flag{frame.CustomerFlag()}, NotFound: hintApps,
+	return b.Command(frame.Leaf{Name: "apps", Usage: "list apps and other jobs, or show the status of one", Args: []string{"[APP]"}, Flags: []cli.Flag{frame.CustomerFlag()}, NotFound: hintApps,
 		Description: "`joule deploy --name APP --print` shows an app's settings.",
 		Run: func(in *frame.Invocation) error {
 			c, err := customer(in)
@@ -45,7 +45,7 @@ func listApps(in *frame.Invocation, customer string) error {
 		return t.Write(w)
 	})
 	if err == nil && resp.More {
-		err = in.Incomplete("these are the %d dearest: `joule spend --by job` has all", len(resp.Jobs))
+		err = in.Incomplete("these are the %d most expensive: `joule spend --by job` lists all", len(resp.Jobs))
 	}
 	return err
 }

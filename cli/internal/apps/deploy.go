@@ -15,7 +15,7 @@ import (
 	"github.com/joulecloud/joule/settlement/textfile"
 )
 
-const hintApps = "`joule apps` lists what runs"
+const hintApps = "`joule apps` lists the apps"
 
 // customer returns the one whom --customer names, or the only one whom the token can see.
 func customer(in *frame.Invocation) (*joulev1.CustomerSummary, error) {
@@ -31,19 +31,19 @@ func customer(in *frame.Invocation) (*joulev1.CustomerSummary, error) {
 
 func deployCommands(b *frame.Builder) []*cli.Command {
 	rolloutFlags := func() []cli.Flag {
-		return []cli.Flag{frame.SwitchFlag("dry-run", "only show what would change"), frame.YesFlag("also undo what was changed in its job by hand"), frame.CustomerFlag()}
+		return []cli.Flag{frame.SwitchFlag("dry-run", "only show what would change"), frame.YesFlag("also overwrite manual edits to the app's job"), frame.CustomerFlag()}
 	}
 	return []*cli.Command{
-		b.Command(frame.Leaf{Name: "deploy", Usage: "put an image or a directory with a Dockerfile online, or change an app", Args: []string{"[IMAGE]"}, Run: deploy,
-			Description: "Settings that aren't given stay as they are; an empty value takes one away. It returns when the new version answers, and goes back if it doesn't. " +
-				"NOMAD_ADDR and NOMAD_TOKEN name Nomad. Example: joule deploy registry.example/shop:7 --port 8080",
-			Flags: slices.Concat([]cli.Flag{frame.TextFlag("name", "the app's `NAME`; default: the image's or directory's")}, settingFlags(), []cli.Flag{
-				&cli.StringFlag{Name: "registry", EnvVars: frame.EnvVars("JOULE_REGISTRY"), Usage: "the `PLACE` to which a directory's image is pushed, such as registry.example/acme"},
-				frame.SwitchFlag("print", "only write the job's HCL")}, rolloutFlags())}),
+		b.Command(frame.Leaf{Name: "deploy", Usage: "deploy an image or a directory with a Dockerfile, or update an app", Args: []string{"[IMAGE]"}, Run: deploy,
+			Description: "Omitted settings keep their values; an empty value clears a setting. Waits until the new version is ready, and rolls back if it fails. " +
+				"Reaches Nomad through NOMAD_ADDR and NOMAD_TOKEN. Example: joule deploy registry.example/shop:7 --port 8080",
+			Flags: slices.Concat([]cli.Flag{frame.TextFlag("name", "the app's `NAME` (default: the name of the image or directory)")}, settingFlags(), []cli.Flag{
+				&cli.StringFlag{Name: "registry", EnvVars: frame.EnvVars("JOULE_REGISTRY"), Usage: "`REGISTRY` to push a built image to, such as registry.example/acme"},
+				frame.SwitchFlag("print", "print the job's HCL instead of deploying")}, rolloutFlags())}),
 		b.Command(frame.Leaf{Name: "scale", Usage: "change the number or size of an app's tasks", Args: []string{"APP"}, Flags: slices.Concat(countFlags(), appResources.sizeFlags(), rolloutFlags()), Run: scale,
 			Description: "Example: joule scale shop --min 2 --max 10"}),
-		b.Command(frame.Leaf{Name: "rollback", Usage: "go back to the version that an app had before", Args: []string{"APP"}, Flags: rolloutFlags(), Run: rollback,
-			Description: "Its number of tasks, domains, prices, budget and suppliers stay. A second rollback undoes the first."}),
+		b.Command(frame.Leaf{Name: "rollback", Usage: "roll an app back to its previous version", Args: []string{"APP"}, Flags: rolloutFlags(), Run: rollback,
+			Description: "Keeps the current task count, domains, prices, budget and suppliers. A second rollback undoes the first."}),
 		b.Command(frame.Leaf{Name: "stop", Usage: "stop an app", Args: []string{"APP"}, Flags: []cli.Flag{frame.CustomerFlag()}, Run: stopApp}),
 	}
 }
@@ -99,7 +99,7 @@ func deploy(in *frame.Invocation) error {
 	name = cmp.Or(in.CLI.String("name"), name)
 	switch {
 	case name == "" && source.Image != "":
-		return frame.Invalidf("", "--name: missing, and %q has no letters or digits to make one of", frame.Short(source.Image))
+		return frame.Invalidf("", "--name: missing, and %q has no letters or digits to derive a name from", frame.Short(source.Image))
 	case name == "":
 		return frame.Invalidf("joule deploy IMAGE, or joule deploy --name APP to keep its image", "IMAGE: missing")
 	}
@@ -171,7 +171,7 @@ func scale(in *frame.Invocation) error {
 func rollback(in *frame.Invocation) error {
 	return withRunningApp(in, func(d *app.Deployment) error {
 		if d.Old.Previous == nil {
-			return frame.Failf(frame.ExitNotFound, "", "%s has had no other version", d.Name)
+			return frame.Failf(frame.ExitNotFound, "", "%s has no previous version", d.Name)
 		}
 		return runDeployment(in, d, d.Old.Previous)
 	})

@@ -34,26 +34,26 @@ func repeated(in *frame.Invocation, flag string) []string {
 
 func countFlags() []cli.Flag {
 	return []cli.Flag{
-		frame.TextFlag("min", "smallest `NUMBER` of tasks, one standby included (default 2); with 0 the app sleeps without users"),
-		frame.TextFlag("max", "largest `NUMBER` of tasks (default 2)"),
+		frame.TextFlag("min", "minimum `NUMBER` of tasks, including one standby (default 2); 0 scales to zero when idle"),
+		frame.TextFlag("max", "maximum `NUMBER` of tasks (default 2)"),
 	}
 }
 
 func settingFlags() []cli.Flag {
 	return append(slices.Concat(countFlags(), appResources.flags()),
-		frame.TextFlag("port", "the `PORT` on which it serves HTTP, also given to it as $PORT; at first the one that the image exposes, or 8080"),
-		frame.TextFlag("health", "a `PATH` that answers 200 when it is ready; else it is ready once it listens"),
-		repeatedFlag("command", "`WORDS` in place of the image's CMD, with quotes as in a shell"),
-		repeatedFlag("env", "a variable, `NAME=VALUE`; may be repeated"),
-		repeatedFlag("secret", "a variable with a secret's value: `NAME`, or VARIABLE=NAME; may be repeated"),
-		repeatedFlag("unset", "take away the variable with this `NAME`; may be repeated"),
-		repeatedFlag("domain", "your own domain `NAMES`, with commas"),
-		frame.TextFlag("reach", "private `NAMES` of your other services that it uses, such as db.postgres.internal"),
-		frame.TextFlag("only-suppliers", "run only on the hosts of the suppliers with these `NAMES`"),
+		frame.TextFlag("port", "the app's HTTP `PORT`, also passed as $PORT (default: the image's exposed port, or 8080)"),
+		frame.TextFlag("health", "readiness check: a `PATH` that returns 200 (default: ready once the port is open)"),
+		repeatedFlag("command", "`COMMAND` that replaces the image's CMD, with shell-style quoting"),
+		repeatedFlag("env", "environment variable, as `NAME=VALUE`; may be repeated"),
+		repeatedFlag("secret", "environment variable from a secret, as `NAME` or VARIABLE=NAME; may be repeated"),
+		repeatedFlag("unset", "remove the environment variable with this `NAME`; may be repeated"),
+		repeatedFlag("domain", "custom domain `NAMES`, comma-separated"),
+		frame.TextFlag("reach", "private `NAMES` of your other services that the app connects to, such as db.postgres.internal"),
+		frame.TextFlag("only-suppliers", "run only on hosts of the suppliers with these `NAMES`"),
 		frame.TextFlag("auth-secret", "the `NAME` of a secret with USER:PASSWORD for a private registry"),
-		frame.TextFlag("log-keep", "`MIB` of its last output that the servers keep, up to 64; at first 4"),
-		frame.TextFlag("start-limit", "the `TIME` that a task may take to pull its image and get ready; at first 5m"),
-		&cli.StringFlag{Name: "network", EnvVars: frame.EnvVars("JOULE_NETWORK"), Usage: "`MODE`: bridge, with which it reaches the internet, or none; at first bridge"})
+		frame.TextFlag("log-keep", "`MIB` of recent logs that the servers keep, up to 64 (default 4)"),
+		frame.TextFlag("start-limit", "`TIME` allowed for a task to pull its image and become ready (default 5m)"),
+		&cli.StringFlag{Name: "network", EnvVars: frame.EnvVars("JOULE_NETWORK"), Usage: "network `MODE`: bridge (internet access) or none (default bridge)"})
 }
 
 // readSettings changes s by the flags that are given. An empty value takes a setting away.
@@ -183,7 +183,7 @@ func readPlacement(in *frame.Invocation, s *app.Spec) error {
 func readMoney(in *frame.Invocation, s *app.Spec) (err error) {
 	if given(in, "budget", &s.Budget) && s.Budget != "" {
 		if s.Budget, err = usdText("--budget", s.Budget); s.Budget == render.USDNumber(0) {
-			err = frame.Invalidf(`--budget "" takes the budget away`, "--budget: must be above 0")
+			err = frame.Invalidf(`--budget "" removes the budget`, "--budget: must be above 0")
 		}
 	}
 	if text := ""; given(in, "max-price", &text) && err == nil {

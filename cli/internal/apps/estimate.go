@@ -16,9 +16,9 @@ import (
 )
 
 func estimateCommand(b *frame.Builder) *cli.Command {
-	return b.Command(frame.Leaf{Name: "estimate", Usage: "say what a job file would cost on the hosts that fit now", Args: []string{"FILE"}, Run: estimate,
-		Description: "Each task counts as using the processor time that it reserves. Traffic and disk are left out. A month is 730 hours. Nomad reads the file: see joule deploy.",
-		Flags:       []cli.Flag{repeatedFlag("var", "a variable of the file, `NAME=VALUE`; may be repeated"), frame.CustomerFlag()}})
+	return b.Command(frame.Leaf{Name: "estimate", Usage: "estimate a job file's cost on the hosts that fit it now", Args: []string{"FILE"}, Run: estimate,
+		Description: "Assumes that each task uses all its reserved CPU. Excludes traffic and disk. A month is 730 hours. Nomad parses the file, so NOMAD_ADDR and NOMAD_TOKEN apply.",
+		Flags:       []cli.Flag{repeatedFlag("var", "job file variable, as `NAME=VALUE`; may be repeated"), frame.CustomerFlag()}})
 }
 
 func estimate(in *frame.Invocation) error {

@@ -15,11 +15,11 @@ import (
 )
 
 func logsCommand(b *frame.Builder) *cli.Command {
-	return b.Command(frame.Leaf{Name: "logs", Usage: "show the output of all tasks of an app, also of those whose host is gone", Args: []string{"APP"}, NotFound: hintApps, Run: showLogs,
+	return b.Command(frame.Leaf{Name: "logs", Usage: "show the logs of an app's tasks, including tasks on lost hosts", Args: []string{"APP"}, NotFound: hintApps, Run: showLogs,
 		Description: "| marks standard output, ! standard error, and * a task's start and end. JSON has one object on each line.",
-		Flags: []cli.Flag{frame.SwitchFlag("follow", "wait for new lines until Ctrl-C", "f"),
-			&cli.StringFlag{Name: "tail", Aliases: []string{"n"}, Usage: "begin this `NUMBER` of lines before the end, or all; default 100, with --since all"},
-			frame.TextFlag("since", "only lines of the last `TIME`, such as 30m or 2d"), frame.TextFlag("task", "only the task with this `LEASE`"), frame.CustomerFlag()}})
+		Flags: []cli.Flag{frame.SwitchFlag("follow", "follow new lines until Ctrl-C", "f"),
+			&cli.StringFlag{Name: "tail", Aliases: []string{"n"}, Usage: "`NUMBER` of recent lines to show, or all (default 100; all with --since)"},
+			frame.TextFlag("since", "only lines from the last `TIME`, such as 30m or 2d"), frame.TextFlag("task", "only the task with this `LEASE`"), frame.CustomerFlag()}})
 }
 
 // sinceMs reads --since, which may be in days too: logs are kept for 30.
@@ -102,7 +102,7 @@ func printLog(in *frame.Invocation, req *joulev1.ReadLogRequest, resp *joulev1.R
 		if _, err := frame.Call(in, frame.Client.GetJob, &joulev1.GetJobRequest{Customer: req.Customer, Job: req.Job}); err != nil {
 			return err
 		}
-		in.Hint("there are no such lines. The servers keep the output of apps, and of other jobs that have log_keep in their config")
+		in.Hint("no matching lines. The servers keep the logs of apps, and of other jobs that set log_keep in their config")
 	}
 	if req.Cursor == "" && onlyNewLines(in) {
 		return nil

@@ -16,25 +16,25 @@ import (
 const hintPools = "`joule pool list` lists the pools"
 
 func poolCommand(b *frame.Builder) *cli.Command {
-	customer := &cli.StringFlag{Name: "customer", Usage: "only this customer's: `NAME`"}
+	customer := &cli.StringFlag{Name: "customer", Usage: "only for the customer with this `NAME`"}
 	move := []cli.Flag{customer,
 		&cli.StringFlag{Name: "slot", Value: "1", Usage: "`NUMBER` of the slot"},
-		&cli.StringFlag{Name: "to", Usage: "the standby that gets it: a `LEASE`; the best one if unset"},
+		&cli.StringFlag{Name: "to", Usage: "`LEASE` of the standby to promote (default: the best standby)"},
 	}
-	return frame.Group("pool", "task groups whose members take over from each other",
+	return frame.Group("pool", "manage failover pools and their standbys",
 		b.Command(frame.Leaf{Name: "list", Usage: "list the pools that have open leases", Flags: []cli.Flag{customer}, Run: listPools}),
 		b.Command(frame.Leaf{
-			Name: "status", Usage: "show a pool's members, and how its slots changed hands", Args: []string{"JOB[.GROUP]"},
+			Name: "status", Usage: "show a pool's members and its failover history", Args: []string{"JOB[.GROUP]"},
 			Description: "Example: joule pool status llm.serve", Flags: []cli.Flag{customer}, NotFound: hintPools, Run: poolStatus,
 		}),
 		b.Command(frame.Leaf{
-			Name: "promote", Usage: "give a slot to a standby", Args: []string{"JOB[.GROUP]"},
-			Description: "Its holder stands by from then on. Example: joule pool promote llm.serve --to L12", Flags: move, NotFound: hintPools,
+			Name: "promote", Usage: "promote a standby to a slot", Args: []string{"JOB[.GROUP]"},
+			Description: "The slot's current holder becomes a standby. Example: joule pool promote llm.serve --to L12", Flags: move, NotFound: hintPools,
 			Run: func(in *frame.Invocation) error { return moveSlot(in, false) },
 		}),
 		b.Command(frame.Leaf{
-			Name: "drill", Usage: "rehearse a failover of a slot, and measure it", Args: []string{"JOB[.GROUP]"},
-			Description: "A standby takes the slot over, without a fine for anybody; one that fails to loses its lease. Example: joule pool drill llm.serve", Flags: move, NotFound: hintPools,
+			Name: "drill", Usage: "run and time a test failover of a slot", Args: []string{"JOB[.GROUP]"},
+			Description: "A standby takes over the slot, and nobody is fined. A standby that fails to take over loses its lease. Example: joule pool drill llm.serve", Flags: move, NotFound: hintPools,
 			Run: func(in *frame.Invocation) error { return moveSlot(in, true) },
 		}))
 }
@@ -72,7 +72,7 @@ func listPools(in *frame.Invocation) error {
 		return t.Write(w)
 	})
 	if err == nil && resp.GetMore() {
-		err = in.Incomplete("there are more pools: --customer NAME shows those of one customer")
+		err = in.Incomplete("there are more pools: --customer NAME shows one customer's pools")
 	}
 	return err
 }
@@ -91,7 +91,7 @@ func poolStatus(in *frame.Invocation) error {
 		text := fmt.Sprintf("%s: %d of %s held, %d of %s ready\n", output.Clean(p.GetJob()+"."+p.GetGroup()),
 			p.GetHeld(), render.Count(uint64(p.GetSlots()), "slot"), p.GetReady(), render.Count(uint64(p.GetStandbys()), "standby"))
 		if s := resp.GetSize(); s != nil {
-			text += fmt.Sprintf("follows its users: %s\n", output.Clean(s.GetWhy()))
+			text += fmt.Sprintf("autoscaling: %s\n", output.Clean(s.GetWhy()))
 		}
 		if resp.GetPriceNusdPerHour() > 0 {
 			text += fmt.Sprintf("costs at most %s an hour, of which %s for standbys\n", render.Amount(render.USD, resp.GetPriceNusdPerHour()), render.Amount(render.USD, resp.GetStandbyPriceNusdPerHour()))
@@ -101,7 +101,7 @@ func poolStatus(in *frame.Invocation) error {
 		}
 		t := output.NewTable(output.Column{Title: "LEASE"}, output.Column{Title: "STATE"}, output.Column{Title: "SLOT", Align: output.Right},
 			output.Column{Title: "EPOCH", Align: output.Right}, output.Column{Title: "HOST"}, output.Column{Title: "SUPPLIER"},
-			output.Column{Title: "HEARD", Align: output.Right}, output.Column{Title: "TERM", Align: output.Right})
+			output.Column{Title: "LAST SEEN", Align: output.Right}, output.Column{Title: "SLOT LEASE", Align: output.Right})
 		for _, m := range resp.GetMembers() {
 			heard, term, slot, epoch := "never", "", "", ""
 			if m.GetHeardMs() >= 0 {
@@ -185,5 +185,5 @@ func moveSlot(in *frame.Invocation, drill bool) error {
 		return err
 	}
 	m := resp.GetMove()
-	return in.Done(resp, 0, "slot %d of %s is %s's now, under epoch %d: it took over in %s", m.GetSlot(), in.Arg(0), render.LeaseName(m.GetToLease()), m.GetEpoch(), moveDuration(m))
+	return in.Done(resp, 0, "slot %d of %s moved to %s, epoch %d: the takeover took %s", m.GetSlot(), in.Arg(0), render.LeaseName(m.GetToLease()), m.GetEpoch(), moveDuration(m))
 }

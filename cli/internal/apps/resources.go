@@ -44,8 +44,8 @@ func (r resourceRules) flags() []cli.Flag {
 	return append(r.sizeFlags(),
 		frame.TextFlag("gpu", "GPU `MODEL`, such as H100, or any"),
 		frame.TextFlag("gpus", "`NUMBER` of GPUs per task (default 1 with --gpu)"),
-		frame.TextFlag("max-price", "highest `PRICES` to accept, in USD per hour: base=0.36,cpu=0.04,gpu=2.5,memory=0.01; hosts that charge for anything else, such as traffic (per GiB), are used only if it is named"),
-		frame.TextFlag("budget", "stop when it has cost this `AMOUNT` in USD; an app's versions count together"))
+		frame.TextFlag("max-price", "highest `PRICES` to accept, in USD per hour: base=0.36,cpu=0.04,gpu=2.5,memory=0.01; hosts that charge for an unlisted item, such as traffic (per GiB), are excluded"),
+		frame.TextFlag("budget", "stop after spending this `AMOUNT` in USD, counted across all of an app's versions"))
 }
 
 var modelPattern = regexp.MustCompile(`^(\w([\w .-]{0,60}\w)?)?$`)

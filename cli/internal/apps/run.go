@@ -23,27 +23,27 @@ import (
 
 func runCommand(b *frame.Builder) *cli.Command {
 	return b.Command(frame.Leaf{
-		Name: "run", Usage: "run a command of an image on the cheapest host that has room", Args: []string{"IMAGE", "[COMMAND…]"},
-		Description: "It is a batch job of Nomad's, which NOMAD_ADDR, NOMAD_TOKEN and NOMAD_NAMESPACE name as for nomad itself. While no host fits, it waits and says what is missing. " +
-			"From COMMAND on, flags are the command's. Ctrl-C, a closed pipe and a closed terminal stop it. The exit code is the command's, or 123 if output or files are incomplete, " +
+		Name: "run", Usage: "run a command in a container on the cheapest host that has room", Args: []string{"IMAGE", "[COMMAND…]"},
+		Description: "Submits a Nomad batch job, using NOMAD_ADDR, NOMAD_TOKEN and NOMAD_NAMESPACE. If no host fits, waits and shows what is missing. " +
+			"Flags after COMMAND go to the command. Ctrl-C, a closed pipe or a closed terminal stops the job. The exit code is the command's, or 123 if output or files are incomplete, " +
 			"124 at a time limit, 125 if something else stopped it. Example: joule run --memory 2GiB --gpu any python:3.13 -- python -c 'print(1)'",
 		Flags: append(runResources.flags(),
 			frame.CustomerFlag(),
-			&cli.StringFlag{Name: "name", Usage: "of the job: a `NAME`; made up if unset"},
-			&cli.StringFlag{Name: "namespace", Usage: "the customer's `NAMESPACE` in Nomad; default: NOMAD_NAMESPACE, or that of your token's customer"},
-			&cli.StringFlag{Name: "gpu-model", Usage: "instead of --gpu, a regular `PATTERN` that the model matches, such as 'A100|H100'"},
-			&cli.GenericFlag{Name: "env", Value: &frame.Verbatim{}, Usage: "an environment variable, `NAME=VALUE`; may be repeated"},
-			&cli.StringFlag{Name: "label", Usage: "a `LABEL` for several runs: joule bill --job LABEL bills them together"},
-			&cli.StringFlag{Name: "network", Usage: "`MODE`: bridge (the internet), host or none; if unset, the host's where its supplier shares it, else none"},
+			&cli.StringFlag{Name: "name", Usage: "job `NAME` (default: generated)"},
+			&cli.StringFlag{Name: "namespace", Usage: "the customer's Nomad `NAMESPACE` (default: NOMAD_NAMESPACE, or the namespace of your token's customer)"},
+			&cli.StringFlag{Name: "gpu-model", Usage: "regular expression `PATTERN` for the GPU model, such as 'A100|H100'; replaces --gpu"},
+			&cli.GenericFlag{Name: "env", Value: &frame.Verbatim{}, Usage: "environment variable, as `NAME=VALUE`; may be repeated"},
+			&cli.StringFlag{Name: "label", Usage: "`LABEL` that groups runs: joule bill --job LABEL bills them together"},
+			&cli.StringFlag{Name: "network", Usage: "network `MODE`: bridge (internet access), host or none (default: host if the supplier allows it, otherwise none)"},
 			&cli.BoolFlag{Name: "stdin", Aliases: []string{"i"}, Usage: "pass standard input to the command"},
-			&cli.StringFlag{Name: "in", Usage: "a `DIR` that is copied to /in before the command begins"},
-			&cli.StringFlag{Name: "out", Usage: "a `DIR` to which /out is copied when the command has ended"},
-			&cli.StringFlag{Name: "checkpoint", Usage: "a `DIR` that keeps a copy of /checkpoint, from which the command goes on after a lost host"},
-			&cli.StringFlag{Name: "checkpoint-every", Value: "30s", Usage: "the `TIME` between copies of /checkpoint"},
-			&cli.StringFlag{Name: "time-limit", Usage: "the `TIME` after which the command is stopped, such as 2h"},
-			&cli.StringFlag{Name: "max-wait", Usage: "the longest `TIME` to wait for the command to begin"},
-			&cli.StringFlag{Name: "log-buffer", Usage: "`MIB` of output that the host keeps until it is fetched (default 280)"},
-			&cli.BoolFlag{Name: "detach", Usage: "return once it is submitted"},
+			&cli.StringFlag{Name: "in", Usage: "`DIR` to copy to /in before the command starts"},
+			&cli.StringFlag{Name: "out", Usage: "`DIR` to copy /out to after the command exits"},
+			&cli.StringFlag{Name: "checkpoint", Usage: "`DIR` for a copy of /checkpoint, from which the command resumes if its host is lost"},
+			&cli.StringFlag{Name: "checkpoint-every", Value: "30s", Usage: "`TIME` between copies of /checkpoint"},
+			&cli.StringFlag{Name: "time-limit", Usage: "stop the command after this `TIME`, such as 2h"},
+			&cli.StringFlag{Name: "max-wait", Usage: "maximum `TIME` to wait for the command to start"},
+			&cli.StringFlag{Name: "log-buffer", Usage: "`MIB` of output that the host buffers until it is fetched (default 280)"},
+			&cli.BoolFlag{Name: "detach", Usage: "return as soon as the job is submitted"},
 		),
 		Run: runJob,
 	})
@@ -56,7 +56,7 @@ type submitted struct {
 
 func runJob(in *frame.Invocation) error {
 	if in.JSON && !in.CLI.Bool("detach") {
-		return frame.Invalidf("", "--output json: needs --detach, else the output is the command's")
+		return frame.Invalidf("", "--output json: needs --detach, because standard output otherwise carries the command's output")
 	}
 	o := frame.JobOptions{JobSpec: frame.JobSpec{Image: in.Arg(0), Command: in.Args[1:], Name: in.CLI.String("name"), Namespace: in.CLI.String("namespace"),
 		Env: map[string]string{}, MaxPrice: map[string]string{}}, Detach: in.CLI.Bool("detach")}
@@ -84,7 +84,7 @@ func runJob(in *frame.Invocation) error {
 	}
 	o.Cheapest, err = hostsByCost(in, &o)
 	if err != nil {
-		in.Hint("the hosts' prices aren't known, Nomad chooses by room alone: %v", err)
+		in.Hint("the hosts' prices are unknown, so Nomad chooses by free capacity alone: %v", err)
 	}
 	if err := findNamespace(in, &o, err == nil); err != nil {
 		return err
@@ -202,7 +202,7 @@ func readJobTransfers(in *frame.Invocation, o *frame.JobOptions) error {
 		case in.CLI.String(flag) == "":
 			return frame.Invalidf("", "--%s: must not be empty", flag)
 		case o.Detach:
-			return frame.Invalidf("", "--%s: can't go with --detach, since joule run must stay for it", flag)
+			return frame.Invalidf("", "--%s: can't be combined with --detach, because it needs joule run to keep running", flag)
 		case flag != "max-wait" && o.MemoryMiB < leastMemoryMiB:
 			return frame.Invalidf("", "--memory: must be at least %d with --%s (got %d)", leastMemoryMiB, flag, o.MemoryMiB)
 		}

@@ -15,16 +15,16 @@ import (
 	"github.com/joulecloud/joule/settlement/textfile"
 )
 
-const hintSetSecret = "`joule secret set NAME` asks for a value; `joule secret list` has the names"
+const hintSetSecret = "`joule secret set NAME` stores a secret; `joule secret list` lists the names"
 
 func secretCommand(b *frame.Builder) *cli.Command {
-	return frame.Group("secret", "passwords and keys for tasks, kept out of their jobs",
-		b.Command(frame.Leaf{Name: "set", Usage: "store a secret from standard input, or ask for it", Args: []string{"NAME"}, Run: setSecret,
+	return frame.Group("secret", "manage passwords and keys for tasks, stored outside their jobs",
+		b.Command(frame.Leaf{Name: "set", Usage: "store a secret from standard input or a prompt", Args: []string{"NAME"}, Run: setSecret,
 			Description: "The owner of a host can read the secrets of the tasks that run there. Example: joule secret set API_KEY --only-suppliers west-dc < key.txt",
-			Flags:       []cli.Flag{frame.TextFlag("only-suppliers", `give it only to the hosts of the suppliers with these `+"`NAMES`"+`; "" lifts that`), frame.CustomerFlag()}}),
+			Flags:       []cli.Flag{frame.TextFlag("only-suppliers", `release it only to hosts of the suppliers with these `+"`NAMES`"+`; "" removes the restriction`), frame.CustomerFlag()}}),
 		b.Command(frame.Leaf{Name: "list", Usage: "list secrets, without their values", Flags: []cli.Flag{frame.CustomerFlag()}, Run: listSecrets}),
-		b.Command(frame.Leaf{Name: "remove", Usage: "delete a secret; tasks that need it can't start any more", Args: []string{"NAME"},
-			Flags: []cli.Flag{frame.YesFlag("really delete it"), frame.CustomerFlag()}, Run: removeSecret}))
+		b.Command(frame.Leaf{Name: "remove", Usage: "delete a secret; tasks that need it can no longer start", Args: []string{"NAME"},
+			Flags: []cli.Flag{frame.YesFlag("confirm the deletion"), frame.CustomerFlag()}, Run: removeSecret}))
 }
 
 // secretValue reads text as people save it, without its last line break. It is never an argument,
@@ -40,9 +40,9 @@ func secretValue(in *frame.Invocation) (string, error) {
 	}
 	value := strings.TrimSuffix(string(b), "\n")
 	if err != nil {
-		return "", frame.Invalidf("encode other data, as with base64", "the value must be text in UTF-8 or UTF-16")
+		return "", frame.Invalidf("encode binary data first, for example with base64", "the value must be text in UTF-8 or UTF-16")
 	} else if len(value) > secrets.ValueBytesMax {
-		return "", frame.Invalidf("", "the value may have %d KiB", secrets.ValueBytesMax>>10)
+		return "", frame.Invalidf("", "the value must be at most %d KiB", secrets.ValueBytesMax>>10)
 	}
 	return value, nil
 }
@@ -64,7 +64,7 @@ func setSecret(in *frame.Invocation) error {
 	if err != nil {
 		return err
 	}
-	in.Hint("running tasks keep what they have, until `joule deploy --name APP --secret %s`", s.Name)
+	in.Hint("running tasks keep the old value until `joule deploy --name APP --secret %s`", s.Name)
 	return in.Done(s, 0, "%s is stored. Whoever owns a host can read the secrets of the tasks on it: %s", s.Name,
 		cmp.Or(strings.Join(s.OnlySuppliers, ", "), "any supplier, unless --only-suppliers names some"))
 }
@@ -79,7 +79,7 @@ func listSecrets(in *frame.Invocation) error {
 		return err
 	}
 	if len(resp.Secrets) == 0 {
-		in.Hint("there is none: `joule secret set NAME` stores one")
+		in.Hint("no secrets: `joule secret set NAME` stores one")
 	}
 	return in.Result(resp, 0, func(w io.Writer) error {
 		t := render.ReportTable([]string{"secret", "suppliers", "changed"})

@@ -17,11 +17,11 @@ import (
 const hintServices = "`joule service list` lists the services"
 
 func serviceCommand(b *frame.Builder) *cli.Command {
-	customer := &cli.StringFlag{Name: "customer", Usage: "only this customer's: `NAME`"}
-	return frame.Group("service", "what pools serve to users, and at which address",
-		b.Command(frame.Leaf{Name: "list", Usage: "list the services, with what gateways do for them", Flags: []cli.Flag{customer}, Run: listServices}),
+	customer := &cli.StringFlag{Name: "customer", Usage: "only for the customer with this `NAME`"}
+	return frame.Group("service", "inspect services and their addresses",
+		b.Command(frame.Leaf{Name: "list", Usage: "list services and their gateway traffic", Flags: []cli.Flag{customer}, Run: listServices}),
 		b.Command(frame.Leaf{
-			Name: "status", Usage: "show a service's addresses, and who answers", Args: []string{"JOB[.GROUP]"},
+			Name: "status", Usage: "show a service's addresses and the tasks that serve it", Args: []string{"JOB[.GROUP]"},
 			Description: "Example: joule service status llm.serve", Flags: []cli.Flag{customer}, NotFound: hintServices, Run: serviceStatus,
 		}))
 }
@@ -71,13 +71,13 @@ func listServices(in *frame.Invocation) error {
 		if err := t.Write(w); err != nil || len(resp.GetDomains()) > 0 {
 			return err
 		}
-		_, err := fmt.Fprintln(w, "\nno gateway is connected: nobody is led to them (joule gateway)")
+		_, err := fmt.Fprintln(w, "\nno gateway is connected, so users can't reach them (joule gateway)")
 		return err
 	})
 }
 
 var slotStates = map[joulev1.SlotState]string{
-	joulev1.SlotState_SLOT_STATE_UNSPECIFIED: "not heard",
+	joulev1.SlotState_SLOT_STATE_UNSPECIFIED: "unknown",
 	joulev1.SlotState_SLOT_STATE_WAITING:     "getting ready",
 	joulev1.SlotState_SLOT_STATE_RUNNING:     "running",
 	joulev1.SlotState_SLOT_STATE_LATE:        "late",
@@ -113,7 +113,7 @@ func serviceStatus(in *frame.Invocation) error {
 
 func writeService(w io.Writer, v *joulev1.ServiceStatus, domains []string) error {
 	s, l := v.GetService(), v.GetLoad()
-	repeated := "those that are safe to repeat"
+	repeated := "idempotent requests"
 	if s.GetRetryAll() {
 		repeated = "all"
 	} else if s.GetRetryNever() {
@@ -123,7 +123,7 @@ func writeService(w io.Writer, v *joulev1.ServiceStatus, domains []string) error
 	if n := l.GetWebsockets(); n > 0 {
 		sockets = ", " + render.Count(uint64(n), "WebSocket")
 	}
-	load := fmt.Sprintf("%s, %s; %d in flight, %d waiting%s; repeated elsewhere: %s", render.Count(l.GetRequests(), "request"), render.Count(l.GetRepeats(), "repeat"), l.GetInFlight(), l.GetWaiting(), sockets, repeated)
+	load := fmt.Sprintf("%s, %s; %d in flight, %d waiting%s; retried elsewhere: %s", render.Count(l.GetRequests(), "request"), render.Count(l.GetRepeats(), "repeat"), l.GetInFlight(), l.GetWaiting(), sockets, repeated)
 	if s.GetTcp() {
 		load = fmt.Sprintf("%s; %d open from outside, %d from tasks, %d waiting", render.Count(l.GetRequests(), "TCP connection"), l.GetWebsockets(), l.GetInFlight(), l.GetWaiting())
 	}

@@ -15,9 +15,9 @@ import (
 )
 
 func topCommand(b *frame.Builder) *cli.Command {
-	return b.Command(frame.Leaf{Name: "top", Usage: "show an app's requests, latency, use, cost and failovers", Args: []string{"APP"}, NotFound: hintApps, Run: top,
-		Description: "At a terminal it stays live until Ctrl-C. Prometheus gets the same at /metrics/jobs of any server.",
-		Flags:       []cli.Flag{frame.SwitchFlag("once", "print it once"), frame.CustomerFlag()}})
+	return b.Command(frame.Leaf{Name: "top", Usage: "show an app's requests, latency, resource use, cost and failovers", Args: []string{"APP"}, NotFound: hintApps, Run: top,
+		Description: "In a terminal, refreshes until Ctrl-C. Every server exports the same figures for Prometheus at /metrics/jobs.",
+		Flags:       []cli.Flag{frame.SwitchFlag("once", "print once and exit"), frame.CustomerFlag()}})
 }
 
 func jobMetrics(in *frame.Invocation, customer, job string) (*joulev1.JobMetrics, error) {

@@ -17,9 +17,9 @@ import (
 func balanceCommand(b *frame.Builder) *cli.Command {
 	return b.Command(frame.Leaf{
 		Name: "balance", Usage: "show balances, now or at an earlier time", Args: []string{"[NAME]"},
-		Description: "NAME is an account (customer/acme, treasury) or whoever owns some (acme); without it every account is shown. " +
+		Description: "NAME is an account (customer/acme, treasury), or a customer or supplier (acme). Without NAME, shows every account. " +
 			"Example: joule balance acme --at 2026-11-01T12:00:00Z",
-		Flags: []cli.Flag{&cli.StringFlag{Name: "at", Usage: "balances at this `TIME` (the beginning of a day, 2026-11-01, in UTC, or a moment in RFC 3339), with all that happened at it"}},
+		Flags: []cli.Flag{&cli.StringFlag{Name: "at", Usage: "show balances as of this `TIME`, inclusive: a date (2026-11-01, meaning 00:00 UTC) or an RFC 3339 timestamp"}},
 
 		NotFound: frame.HintAccounts, Run: balance,
 	})
@@ -36,7 +36,7 @@ func balance(in *frame.Invocation) error {
 	}
 	return in.Result(all, 0, func(w io.Writer) error {
 		if len(all.GetAccounts()) == 0 {
-			_, err := fmt.Fprintln(w, "no accounts then")
+			_, err := fmt.Fprintln(w, "no accounts at that time")
 			return err
 		}
 		if err := accountTable(all.GetAccounts(), "").Write(w); err != nil {
@@ -86,8 +86,8 @@ func trimPrefix(name, prefix string) string { return strings.TrimPrefix(name, pr
 
 func statementCommand(b *frame.Builder) *cli.Command {
 	return b.Command(frame.Leaf{
-		Name: "statement", Slow: "reading the journal", OwnParty: true, Usage: "list what moved the balances of an account, a customer or a supplier", Args: []string{"ACCOUNT"},
-		Description: "ACCOUNT is a full name, such as customer/acme, or a customer's or supplier's: all its accounts. " +
+		Name: "statement", Slow: "reading the journal", OwnParty: true, Usage: "list the transactions of an account, a customer or a supplier", Args: []string{"ACCOUNT"},
+		Description: "ACCOUNT is a full account name, such as customer/acme, or a customer or supplier, which selects all its accounts. " +
 			frame.PeriodHelp + "Example: joule statement west-dc --from 2026-11-01 --to 2026-11-30",
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "currency", Usage: "only balances in this `CURRENCY`: usd or joule"},

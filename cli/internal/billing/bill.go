@@ -16,14 +16,14 @@ import (
 
 func billCommand(b *frame.Builder) *cli.Command {
 	return b.Command(frame.Leaf{
-		Name: "bill", Slow: "adding up the bill", OwnParty: true, Usage: "show what a customer was charged for its leases, and the proof", Args: []string{"CUSTOMER"},
-		Description: "With --from and --to it is what was charged in that period, and stays so once it is over. " + frame.PeriodHelp +
+		Name: "bill", Slow: "adding up the bill", OwnParty: true, Usage: "show a customer's charges per lease, with a proof of the total", Args: []string{"CUSTOMER"},
+		Description: "With --from and --to, shows the charges of that period, which are final once the period is over. " + frame.PeriodHelp +
 			"Example: joule bill acme --job two-suppliers --from 2026-11-01 --to 2026-11-30",
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "job", Usage: "only leases of this job with its dispatched and periodic runs, or of the runs with this label: `NAME`"},
+			&cli.StringFlag{Name: "job", Usage: "only leases of the job or run label with this `NAME`, including dispatched and periodic runs"},
 			frame.FromFlag("what was charged"), frame.ToFlag(),
 			&cli.StringFlag{Name: "after", Value: "0", Usage: "only leases with a larger `NUMBER`"},
-			&cli.StringFlag{Name: "limit", Value: "10000", Usage: "at most this `NUMBER` of leases, up to 10000; sums and proof are of those shown"},
+			&cli.StringFlag{Name: "limit", Value: "10000", Usage: "at most this `NUMBER` of leases, up to 10000; totals and proof cover only those shown"},
 		},
 		NotFound: "`joule customer list` lists the customers",
 		Run:      bill,

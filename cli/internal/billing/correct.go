@@ -17,7 +17,7 @@ import (
 
 // entryFlag names an entry, which a command shows.
 func entryFlag(shows string) cli.Flag {
-	return &cli.StringFlag{Name: "entry", Usage: "sequence `NUMBER` of the journal entry that is put right; `joule " + shows + "` shows them (required)"}
+	return &cli.StringFlag{Name: "entry", Usage: "sequence `NUMBER` of the journal entry to correct; `joule " + shows + "` shows them (required)"}
 }
 
 func entry(in *frame.Invocation) (uint64, error) {
@@ -29,26 +29,26 @@ func entry(in *frame.Invocation) (uint64, error) {
 }
 
 func correctionCommand(b *frame.Builder) *cli.Command {
-	return frame.Group("correction", "putting right what a lease was charged or paid, or where a deposit went; nothing is edited",
+	return frame.Group("correction", "correct a lease's charges or a deposit by posting new entries",
 		b.Command(frame.Leaf{
 			Name: "make", Usage: "move money between a lease's customer, its supplier and the treasury", Args: []string{"LEASE"}, Changing: true,
-			Description: "All legs move or none. Example: joule correction make L12 --entry 4711 --leg supplier:treasury:1.5:joule --leg treasury:customer:0.08:usd --why 'metered twice' --yes",
+			Description: "All legs are posted atomically. Example: joule correction make L12 --entry 4711 --leg supplier:treasury:1.5:joule --leg treasury:customer:0.08:usd --why 'metered twice' --yes",
 			Flags: []cli.Flag{entryFlag("lease explain"),
 				&cli.StringSliceFlag{Name: "leg", Usage: "`FROM:TO:AMOUNT:CURRENCY`, between customer, supplier and treasury; up to 4 (required)"},
-				frame.WhyFlag(), frame.YesFlag("really move it (required)")},
+				frame.WhyFlag(), frame.YesFlag("confirm the correction (required)")},
 			NotFound: frame.HintLeases, Insufficient: frame.HintAccounts, Run: makeCorrection,
 		}),
 		b.Command(frame.Leaf{
-			Name: "deposit", Usage: "move a deposit to the customer whose it is, or back out", Args: []string{"CUSTOMER"}, Changing: true,
-			Description: "CUSTOMER is who got it. What was too little is a deposit of its own, with a reference such as pay_123/2. " +
+			Name: "deposit", Usage: "move a deposit to the right customer, or reverse it", Args: []string{"CUSTOMER"}, Changing: true,
+			Description: "CUSTOMER is the customer who received the deposit. If the deposit was too small, make another, with a reference such as pay_123/2. " +
 				"For a chargeback give --out and --amount: USD that the customer has spent becomes its debt. " +
 				"Example: joule correction deposit acme --entry 4711 --to solar --why 'typed the wrong name' --yes",
 			Flags: []cli.Flag{entryFlag("statement CUSTOMER"),
-				&cli.StringFlag{Name: "to", Usage: "the customer whose it is: `NAME`"},
-				&cli.BoolFlag{Name: "out", Usage: "back out, for it was too much", DisableDefaultText: true},
-				&cli.StringFlag{Name: "amount", Usage: "only this `AMOUNT` of it, in its currency; default all that the customer still has of it"},
-				&cli.StringFlag{Name: "ref", Usage: "outside `REFERENCE` of the refund or chargeback, which is recorded once; needs --out and --amount"},
-				frame.WhyFlag(), frame.YesFlag("really move it (required)")},
+				&cli.StringFlag{Name: "to", Usage: "`NAME` of the customer who should have received it"},
+				&cli.BoolFlag{Name: "out", Usage: "reverse the deposit", DisableDefaultText: true},
+				&cli.StringFlag{Name: "amount", Usage: "only this `AMOUNT`, in the deposit's currency (default: all that the customer has left of it)"},
+				&cli.StringFlag{Name: "ref", Usage: "unique external `REFERENCE` of the refund or chargeback; needs --out and --amount"},
+				frame.WhyFlag(), frame.YesFlag("confirm the correction (required)")},
 			NotFound: "`joule customer list` lists the customers", Run: correctDeposit,
 			Insufficient: frame.HintAccounts + "; with --out and --amount, USD that was spent becomes the customer's debt",
 		}),
@@ -59,10 +59,10 @@ func correctionCommand(b *frame.Builder) *cli.Command {
 
 func refundCommand(b *frame.Builder) *cli.Command {
 	return b.Command(frame.Leaf{
-		Name: "refund", Usage: "give a lease's customer back what it paid, out of the treasury", Args: []string{"LEASE", "AMOUNT"}, Changing: true,
-		Description: "A correction of one leg. Example: joule refund L12 0.25 --entry 4711 --why 'the disk was slow' --yes",
+		Name: "refund", Usage: "refund a lease's customer from the treasury", Args: []string{"LEASE", "AMOUNT"}, Changing: true,
+		Description: "A refund is a correction with one leg. Example: joule refund L12 0.25 --entry 4711 --why 'the disk was slow' --yes",
 		Flags: []cli.Flag{entryFlag("lease explain"), &cli.StringFlag{Name: "currency", Value: "usd", Usage: "`CURRENCY` of AMOUNT: usd or joule"},
-			frame.WhyFlag(), frame.YesFlag("really refund it (required)")},
+			frame.WhyFlag(), frame.YesFlag("confirm the refund (required)")},
 		NotFound: frame.HintLeases, Insufficient: frame.HintAccounts, Run: refund,
 	})
 }
@@ -127,7 +127,7 @@ func reverseDeposit(in *frame.Invocation, req *joulev1.CorrectDepositRequest) er
 	}
 	found := page.GetPayments()
 	if len(found) == 0 || found[0].Entry != req.Entry || found[0].Amount <= 0 || found[0].Currency != render.USD {
-		return frame.Invalidf("`joule statement CUSTOMER` shows the entries", "--entry: %d is no deposit in USD of customer %q", req.Entry, req.Customer)
+		return frame.Invalidf("`joule statement CUSTOMER` shows the entries", "--entry: %d is not a USD deposit of customer %q", req.Entry, req.Customer)
 	}
 	ref := in.CLI.String("ref")
 	resp, err := frame.Call(in, frame.Client.ReversePayment, &joulev1.ReversePaymentRequest{Key: req.Key, Customer: req.Customer, AmountNusd: req.Amount, Ref: ref, Why: req.Why,
@@ -254,7 +254,7 @@ func listCorrections(in *frame.Invocation) error {
 
 func budgetCommand(b *frame.Builder) *cli.Command {
 	return b.Command(frame.Leaf{
-		Name: "budget", OwnParty: true, Usage: "show what a job has cost, and what its budget leaves", Args: []string{"CUSTOMER", "JOB"},
+		Name: "budget", OwnParty: true, Usage: "show a job's cost and remaining budget", Args: []string{"CUSTOMER", "JOB"},
 		Description: "Example: joule budget acme llm", NotFound: "`joule lease list --customer CUSTOMER` shows the jobs", Run: showBudget,
 	})
 }

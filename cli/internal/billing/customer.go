@@ -13,12 +13,12 @@ import (
 )
 
 func customerCommand(b *frame.Builder) *cli.Command {
-	g := frame.Group("customer", "who pays",
+	g := frame.Group("customer", "manage customers, who pay for jobs",
 		b.Command(frame.Leaf{
 			Name: "create", Usage: "create a customer for a Nomad namespace", Args: []string{"NAME"}, Changing: true,
 			Description: "Example: joule customer create acme --namespace acme",
 			Flags: []cli.Flag{
-				&cli.StringFlag{Name: "namespace", Usage: "`NAMESPACE` of Nomad whose jobs this customer pays for (required)"},
+				&cli.StringFlag{Name: "namespace", Usage: "Nomad `NAMESPACE` whose jobs this customer pays for (required)"},
 				&cli.StringFlag{Name: "pay-in", Value: "usd", Usage: "`CURRENCY` of the balance that leases are paid from: usd or joule"},
 			},
 			Run: createCustomer,
@@ -62,14 +62,14 @@ func ListParties(in *frame.Invocation, prefix string) error {
 
 func depositCommand(b *frame.Builder) *cli.Command {
 	return b.Command(frame.Leaf{
-		Name: "deposit", Usage: "bring a customer's money in", Args: []string{"CUSTOMER", "AMOUNT"}, Changing: true,
+		Name: "deposit", Usage: "record a customer's deposit", Args: []string{"CUSTOMER", "AMOUNT"}, Changing: true,
 		Description: "Example: joule deposit acme 100 --ref pay_123",
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "ref", Usage: "outside `REFERENCE`, such as a payment's id, which is booked once (required)"},
+			&cli.StringFlag{Name: "ref", Usage: "unique external `REFERENCE`, such as a payment ID (required)"},
 			&cli.StringFlag{Name: "currency", Value: "usd", Usage: "`CURRENCY` of AMOUNT: usd or joule"},
 		},
 		NotFound:     "`joule customer list` lists the customers; joule customer create NAME --namespace NAMESPACE makes one",
-		Insufficient: "JOULE can only come back in that was withdrawn before; `joule balance external` shows how much",
+		Insufficient: "only JOULE that was withdrawn earlier can be deposited; `joule balance external` shows how much",
 		Run:          deposit,
 	})
 }

@@ -14,25 +14,25 @@ import (
 // customerTermsCommand returns the commands about a customer's status and credit line.
 func customerTermsCommand(b *frame.Builder) (commands []*cli.Command) {
 	for _, l := range []frame.Leaf{{
-		Name: "show", Usage: "show a customer's status, money and credit line", Run: showCustomer,
+		Name: "show", Usage: "show a customer's status, balance and credit line", Run: showCustomer,
 		Description: "Example: joule customer show acme",
 	}, {
-		Name: "suspend", Usage: "stop a customer's tasks, and refuse new ones and withdrawals", Changing: true, Run: suspendCustomer,
+		Name: "suspend", Usage: "stop a customer's tasks, and block new tasks and withdrawals", Changing: true, Run: suspendCustomer,
 		Description: "Example: joule customer suspend acme --why 'unpaid invoice' --yes",
-		Flags:       []cli.Flag{frame.WhyFlag(), frame.YesFlag("really stop its tasks (required)")},
+		Flags:       []cli.Flag{frame.WhyFlag(), frame.YesFlag("confirm stopping its tasks (required)")},
 	}, {
 		Name: "resume", Usage: "let a suspended or closed customer run tasks again", Changing: true, Run: resumeCustomer,
 		Description: "Example: joule customer resume acme",
 	}, {
-		Name: "close", Usage: "close a customer's account, and pay back what is left", Changing: true, Run: closeCustomer,
+		Name: "close", Usage: "close a customer's account and pay out the remaining balance", Changing: true, Run: closeCustomer,
 		Description:  "Example: joule customer close acme --usd-to DE02120300000000202051 --why 'gave notice' --yes",
 		Insufficient: "`joule customer show CUSTOMER` shows what is still open",
-		Flags: []cli.Flag{&cli.StringFlag{Name: "usd-to", Usage: "`DESTINATION` of the USD that is left"},
-			&cli.StringFlag{Name: "joule-to", Usage: "`DESTINATION` of the JOULE that is left"}, frame.WhyFlag(), frame.YesFlag("really close it (required)")},
+		Flags: []cli.Flag{&cli.StringFlag{Name: "usd-to", Usage: "`DESTINATION` for the remaining USD"},
+			&cli.StringFlag{Name: "joule-to", Usage: "`DESTINATION` for the remaining JOULE"}, frame.WhyFlag(), frame.YesFlag("confirm closing the lease (required)")},
 	}, {
-		Name: "credit", Usage: "let a customer spend up to AMOUNT USD more than it has paid", Args: []string{"AMOUNT"}, Changing: true, Run: setCreditLine,
-		Description: "What it has spent beyond a lowered line becomes its debt. Example: joule customer credit acme 500 --why 'contract 17' --yes",
-		Flags:       []cli.Flag{frame.WhyFlag(), frame.YesFlag("really set it (required)")},
+		Name: "credit", Usage: "set a customer's credit line to AMOUNT USD", Args: []string{"AMOUNT"}, Changing: true, Run: setCreditLine,
+		Description: "If you lower the line, spending above the new limit becomes debt. Example: joule customer credit acme 500 --why 'contract 17' --yes",
+		Flags:       []cli.Flag{frame.WhyFlag(), frame.YesFlag("confirm the credit line (required)")},
 	}} {
 		l.Args, l.NotFound = append([]string{"CUSTOMER"}, l.Args...), "`joule customer list` lists the customers"
 		commands = append(commands, b.Command(l))

@@ -13,13 +13,13 @@ import (
 )
 
 func debtCommand(b *frame.Builder) *cli.Command {
-	return frame.Group("debt", "what customers owe for payments that were taken back",
-		b.Command(frame.Leaf{Name: "list", Usage: "list the customers who owe something", Run: listDebts}),
+	return frame.Group("debt", "manage customers' debts from reversed payments",
+		b.Command(frame.Leaf{Name: "list", Usage: "list customers with debts", Run: listDebts}),
 		b.Command(frame.Leaf{
-			Name: "write-off", Usage: "book a customer's debt as a loss", Args: []string{"CUSTOMER"}, Changing: true,
+			Name: "write-off", Usage: "write off a customer's debt", Args: []string{"CUSTOMER"}, Changing: true,
 			Description: "Example: joule debt write-off acme --why 'stolen card' --yes",
-			Flags: []cli.Flag{&cli.StringFlag{Name: "amount", Usage: "only this `AMOUNT` of USD; default the whole debt"},
-				frame.WhyFlag(), frame.YesFlag("really give it up (required)")},
+			Flags: []cli.Flag{&cli.StringFlag{Name: "amount", Usage: "only this `AMOUNT` of USD (default: the whole debt)"},
+				frame.WhyFlag(), frame.YesFlag("confirm the write-off (required)")},
 			NotFound: hintDebts, Insufficient: hintDebts, Run: writeOffDebt,
 		}))
 }

@@ -81,7 +81,7 @@ func leaseFields(l *joulev1.Lease) *output.Fields {
 	f.Add("supplier", "%s, host %s, class %s", l.GetSupplier(), l.GetHost(), l.GetClass())
 	f.Add("task", "%s, allocation %s, invocation %s", taskName(l), l.GetAllocId(), l.GetInvocation())
 	if earlier := l.GetRerunOfAllocId(); earlier != "" {
-		f.Add("ran again", "it began before in allocation %s", earlier)
+		f.Add("ran again", "it first started in allocation %s", earlier)
 	}
 	f.Add("opened", "%s", render.Moment(l.GetOpenedUnixMs()))
 	f.Add("closed", "%s", render.Moment(l.GetClosedUnixMs()))
@@ -100,7 +100,7 @@ func leaseFields(l *joulev1.Lease) *output.Fields {
 	case len(l.GetQuality()) > 0:
 		f.Add("records", "%d, quality: %s", l.GetLastSeq(), strings.Join(l.GetQuality(), ", "))
 	default:
-		f.Add("records", "%d, every boundary stamped by the kernel", l.GetLastSeq())
+		f.Add("records", "%d, all timestamped by the kernel", l.GetLastSeq())
 	}
 	f.Add("hold", "%s", render.Amount(render.PayIn(l), l.GetHold()))
 	if l.GetBudgetNusd() != 0 {

@@ -28,7 +28,7 @@ func writeFunds(w io.Writer, f *joulev1.SupplierFunds) error {
 	if f == nil {
 		return nil
 	}
-	_, err := fmt.Fprintf(w, "\npayable now: %s\nheld:        %s in requested payouts, %s in fines that aren't final, %s not converted yet\nat stake:    %s, and %s on its way back\n",
+	_, err := fmt.Fprintf(w, "\npayable now: %s\nheld:        %s in requested payouts, %s in fines that aren't final, %s not converted yet\nat stake:    %s, and %s unbonding\n",
 		render.Amount(render.Joule, f.PayableNj), render.Amount(render.Joule, f.RequestedNj), render.Amount(render.Joule, f.FinedNj), render.Amount(render.USD, f.OwedNusd), render.Amount(render.Joule, f.BondedNj), render.Amount(render.Joule, f.UnbondingNj))
 	return err
 }

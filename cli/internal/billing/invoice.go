@@ -19,15 +19,15 @@ import (
 func invoiceCommand(b *frame.Builder) *cli.Command {
 	return b.Command(frame.Leaf{
 		Name: "invoice", Slow: "reading the invoices", Usage: "list, show or issue invoices and credit notes", Args: []string{"[CUSTOMER]"}, Changing: true,
-		Description: "With CUSTOMER and --month it shows that month's documents; otherwise it lists them. " +
-			"Without CUSTOMER, --billing drafts all that the month lacks. To correct a wrong address or tax rule, --cancel, then issue again. " +
+		Description: "With CUSTOMER and --month, shows that month's documents; otherwise lists documents. " +
+			"Without CUSTOMER, --billing drafts all the month's missing invoices. To correct a wrong address or tax rule, --cancel, then issue again. " +
 			"Example: joule invoice acme --month 2026-11 --html",
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "month", Usage: "this `MONTH` in UTC, such as 2026-11"},
 			&cli.StringFlag{Name: "billing", Usage: "if the month isn't invoiced yet, draft it with the addresses and tax rule in this `FILE`"},
-			&cli.StringFlag{Name: "cancel", Usage: "draft the cancellation of CUSTOMER's month, for this `REASON`, which the customer reads"},
+			&cli.StringFlag{Name: "cancel", Usage: "draft a cancellation of CUSTOMER's month; the customer sees this `REASON`"},
 			frame.YesFlag("issue the draft; it can never be changed"),
-			&cli.BoolFlag{Name: "html", Usage: "print a web page, for paper or PDF", DisableDefaultText: true},
+			&cli.BoolFlag{Name: "html", Usage: "print HTML, for paper or PDF", DisableDefaultText: true},
 			frame.CSVFlag(),
 		},
 		Run: frame.WithCSV(runInvoice),
@@ -44,7 +44,7 @@ func runInvoice(in *frame.Invocation) error {
 		}
 	}
 	if in.CLI.Bool("html") && in.CLI.IsSet("csv") {
-		return frame.Invalidf("", "--html: not together with --csv")
+		return frame.Invalidf("", "--html: can't be combined with --csv")
 	}
 	if in.CLI.IsSet("cancel") {
 		return cancelInvoice(in)
@@ -109,7 +109,7 @@ func issueInvoice(in *frame.Invocation) error {
 		return err
 	}
 	if req.Draft {
-		defer in.Hint("this is a draft; the same with --yes issues it for good")
+		defer in.Hint("this is a draft; add --yes to issue it permanently")
 	}
 	return printInvoices(in, resp.GetInvoices())
 }
@@ -119,7 +119,7 @@ func cancelInvoice(in *frame.Invocation) error {
 		return frame.Invalidf("", "--cancel: needs CUSTOMER")
 	}
 	if in.CLI.IsSet("billing") {
-		return frame.Invalidf("cancel first, then issue again", "--cancel: not together with --billing")
+		return frame.Invalidf("cancel first, then issue again", "--cancel: can't be combined with --billing")
 	}
 	req := &joulev1.CancelInvoiceRequest{Key: in.IdempotencyKey(), Customer: in.Arg(0), Month: in.CLI.String("month"), Why: in.CLI.String("cancel"), Draft: !in.CLI.Bool("yes")}
 	resp, err := frame.Call(in, frame.Client.CancelInvoice, req)
@@ -127,7 +127,7 @@ func cancelInvoice(in *frame.Invocation) error {
 		return err
 	}
 	if req.Draft {
-		defer in.Hint("this is a draft; the same with --yes issues it for good")
+		defer in.Hint("this is a draft; add --yes to issue it permanently")
 	} else {
 		defer in.Hint("--billing FILE now invoices the month again")
 	}

@@ -79,7 +79,7 @@ func invoiceMonth(in *frame.Invocation, issued []*joulev1.Invoice) error {
 	case len(docs) == 0:
 		defer in.Hint("nothing is left to invoice for %s", in.CLI.String("month"))
 	case !in.CLI.Bool("yes"):
-		defer in.Hint("these are drafts; the same with --yes issues them for good")
+		defer in.Hint("these are drafts; add --yes to issue them permanently")
 	}
 	if in.CLI.Bool("html") {
 		return printInvoices(in, docs)
@@ -113,7 +113,7 @@ func submitInvoices(in *frame.Invocation, requests []*joulev1.IssueInvoiceReques
 		case err != nil:
 			hint := "nothing was issued"
 			if !draft {
-				hint = "the same command issues those that are left"
+				hint = "run the command again to issue the rest"
 			}
 			return nil, frame.Failf(frame.ExitCode(err), hint, "customer %s: %v", req.Customer, err)
 		}

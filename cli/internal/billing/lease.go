@@ -14,21 +14,21 @@ import (
 )
 
 func leaseCommand(b *frame.Builder) *cli.Command {
-	return frame.Group("lease", "one task on one host at fixed prices",
+	return frame.Group("lease", "inspect and manage leases: one task on one host at fixed prices",
 		b.Command(frame.Leaf{
 			Name: "list", Usage: "list leases, oldest first",
 			Flags: []cli.Flag{
-				&cli.StringFlag{Name: "customer", Usage: "only this customer's: `NAME`"},
-				&cli.StringFlag{Name: "supplier", Usage: "only this supplier's: `NAME`"},
-				&cli.StringFlag{Name: "host", Usage: "only on this host: `NAME`"},
-				&cli.BoolFlag{Name: "open", Usage: "only those still open", DisableDefaultText: true},
+				&cli.StringFlag{Name: "customer", Usage: "only for the customer with this `NAME`"},
+				&cli.StringFlag{Name: "supplier", Usage: "only for the supplier with this `NAME`"},
+				&cli.StringFlag{Name: "host", Usage: "only on the host with this `NAME`"},
+				&cli.BoolFlag{Name: "open", Usage: "only open leases", DisableDefaultText: true},
 				&cli.StringFlag{Name: "after", Value: "0", Usage: "only leases with a larger `NUMBER`"},
 				&cli.StringFlag{Name: "limit", Value: "1000", Usage: "at most this `NUMBER` of leases, up to 10000"},
 			},
 			NotFound: frame.HintAccounts + ", `joule host list` every host", Run: listLeases,
 		}),
 		b.Command(frame.Leaf{
-			Name: "explain", Usage: "show every number of a lease's charge, with the arithmetic", Args: []string{"LEASE"},
+			Name: "explain", Usage: "show how a lease's charge was calculated", Args: []string{"LEASE"},
 			Description: "Example: joule lease explain L12",
 			Flags: []cli.Flag{
 				&cli.StringFlag{Name: "after", Value: "0", Usage: "only journal entries after the one with this sequence `NUMBER`"},
@@ -39,13 +39,13 @@ func leaseCommand(b *frame.Builder) *cli.Command {
 		b.Command(frame.Leaf{
 			Name: "top-up", Usage: "raise a lease's hold from its customer's balance", Args: []string{"LEASE"}, Changing: true,
 			Description: "Example: joule lease top-up L12 --slices 10",
-			Flags:       []cli.Flag{&cli.StringFlag{Name: "slices", Usage: "`NUMBER` of slices that the hold shall cover (required)"}},
+			Flags:       []cli.Flag{&cli.StringFlag{Name: "slices", Usage: "`NUMBER` of slices (hold periods) that the hold should cover (required)"}},
 			NotFound:    frame.HintLeases, Insufficient: frame.HintDeposit, Run: topUpLease,
 		}),
 		b.Command(frame.Leaf{
-			Name: "close", Usage: "end a lease at its last known usage and release its hold", Args: []string{"LEASE"}, Changing: true,
+			Name: "close", Usage: "close a lease at its last known usage and release its hold", Args: []string{"LEASE"}, Changing: true,
 			Description: "The task is stopped. Example: joule lease close L12 --yes",
-			Flags:       []cli.Flag{&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "really close it (required)", DisableDefaultText: true}},
+			Flags:       []cli.Flag{&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "confirm closing the lease (required)", DisableDefaultText: true}},
 			NotFound:    frame.HintLeases, Run: closeLease,
 		}))
 }

@@ -19,17 +19,17 @@ func notifyCommand(b *frame.Builder) *cli.Command {
 	add := func(channel, arg, usage, example string) *cli.Command {
 		return b.Command(frame.Leaf{
 			Name: channel, Usage: usage, Args: []string{arg}, Changing: true, Flags: whoseFlags(), NotFound: frame.HintAccounts, Exists: hintReceivers,
-			Description: "An operator who names nobody gets the operators' alerts. Example: joule notify add " + channel + " " + example,
+			Description: "Without --customer or --supplier, an operator subscribes to the operators' alerts. Example: joule notify add " + channel + " " + example,
 			Run:         func(in *frame.Invocation) error { return addReceiver(in, channel) },
 		})
 	}
-	return frame.Group("notify", "be told of trouble, fines and payouts",
+	return frame.Group("notify", "manage notifications of alerts, fines and payouts",
 		frame.Group("add", "add a receiver",
-			add("mail", "ADDRESS", "have notifications sent by mail", "ann@example.com"),
-			add("webhook", "URL", "have notifications posted, and print the secret of their signatures", "https://example.com/joule")),
-		b.Command(frame.Leaf{Name: "list", Usage: "list receivers, and how many messages wait for each", Flags: append(whoseFlags(), frame.PageFlags("receivers")...), NotFound: frame.HintAccounts, Run: listReceivers}),
-		b.Command(frame.Leaf{Name: "remove", Usage: "send a receiver nothing more", Args: []string{"NUMBER"}, Changing: true, NotFound: hintReceivers, Run: removeReceiver}),
-		b.Command(frame.Leaf{Name: "test", Usage: "send a receiver a test message now", Args: []string{"NUMBER"}, NotFound: hintReceivers, Run: testReceiver}))
+			add("mail", "ADDRESS", "send notifications by email", "ann@example.com"),
+			add("webhook", "URL", "send notifications to a webhook, and print its signing secret", "https://example.com/joule")),
+		b.Command(frame.Leaf{Name: "list", Usage: "list receivers and their queued messages", Flags: append(whoseFlags(), frame.PageFlags("receivers")...), NotFound: frame.HintAccounts, Run: listReceivers}),
+		b.Command(frame.Leaf{Name: "remove", Usage: "remove a receiver", Args: []string{"NUMBER"}, Changing: true, NotFound: hintReceivers, Run: removeReceiver}),
+		b.Command(frame.Leaf{Name: "test", Usage: "send a test message to a receiver", Args: []string{"NUMBER"}, NotFound: hintReceivers, Run: testReceiver}))
 }
 
 func notified(r *joulev1.Receiver) string {
@@ -66,7 +66,7 @@ func listReceivers(in *frame.Invocation) error {
 		return err
 	}
 	err = in.Result(resp, 0, func(w io.Writer) error {
-		t := render.ReportTable([]string{"receiver", "for", "by", "address", "last taken"}, "WAITING")
+		t := render.ReportTable([]string{"receiver", "for", "by", "address", "last delivered"}, "WAITING")
 		for _, r := range resp.Receivers {
 			t.Row(render.IDName(r.Id), notified(r), r.Channel, r.Address, render.Moment(r.LastTakenUnixMs), fmt.Sprint(r.Waiting))
 		}
@@ -100,7 +100,7 @@ func testReceiver(in *frame.Invocation) error {
 		return err
 	}
 	if resp.Failure != "" {
-		return fmt.Errorf("receiver %d didn't take the test message: %s", id, output.Clean(resp.Failure))
+		return fmt.Errorf("receiver %d didn't accept the test message: %s", id, output.Clean(resp.Failure))
 	}
-	return in.Done(resp, 0, "receiver %d took the test message", id)
+	return in.Done(resp, 0, "receiver %d accepted the test message", id)
 }

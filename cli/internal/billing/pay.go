@@ -17,7 +17,7 @@ import (
 func payCommand(b *frame.Builder) *cli.Command {
 	return b.Command(frame.Leaf{
 		Name: "pay", OwnParty: true, Usage: "add money to a customer's balance, in a browser", Args: []string{"CUSTOMER", "[AMOUNT]"}, NotFound: frame.HintAccounts, Run: pay,
-		Description: "It prints a link, and opens it on a desktop. With an amount in USD the link leads to a card payment; without, to all ways to pay. Example: joule pay acme 50",
+		Description: "Prints a payment link, and opens it on a desktop. With an amount in USD, the link starts a card payment; without, it shows all payment methods. Example: joule pay acme 50",
 	})
 }
 
@@ -36,7 +36,7 @@ func pay(in *frame.Invocation) (err error) {
 	}
 	link, err := url.Parse(resp.Url)
 	if err != nil || link.Scheme != "https" {
-		return frame.Failf(frame.ExitNotFound, "ask your operator how to add money", "the servers name no page for payments (add_money_url)")
+		return frame.Failf(frame.ExitNotFound, "ask your operator how to add money", "the servers have no payment page configured (add_money_url)")
 	}
 	if query := link.Query(); amount > 0 {
 		query.Set("amount", money.Number(money.USD, amount))

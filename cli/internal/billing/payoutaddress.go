@@ -10,22 +10,22 @@ import (
 )
 
 func payoutAddressCommand(b *frame.Builder) *cli.Command {
-	return frame.Group("address", "where payouts go",
+	return frame.Group("address", "manage the saved payout address",
 		b.Command(frame.Leaf{
-			Name: "set", Usage: "remember where payouts go, and from which balance they are automatic", Args: []string{"ADDRESS"}, Changing: true,
-			Description: "IBANs and 0x addresses are checked. Example: joule withdraw address set 'DE89 3704 0044 0532 0130 00' --auto-from 1000",
-			Flags:       append(ownerFlags(), &cli.StringFlag{Name: "auto-from", Usage: "request a supplier's whole balance once it is this many `JOULE`; default: never"}),
+			Name: "set", Usage: "save a payout address, and optionally a threshold for automatic payouts", Args: []string{"ADDRESS"}, Changing: true,
+			Description: "IBANs and 0x addresses are validated. Example: joule withdraw address set 'DE89 3704 0044 0532 0130 00' --auto-from 1000",
+			Flags:       append(ownerFlags(), &cli.StringFlag{Name: "auto-from", Usage: "pay out a supplier's whole balance when it reaches this many `JOULE` (default: never)"}),
 			NotFound:    frame.HintAccounts, Run: setPayoutAddress,
 		}),
-		b.Command(frame.Leaf{Name: "remove", Usage: "forget the address, and end automatic payouts", Changing: true, Flags: ownerFlags(), NotFound: frame.HintAccounts, Run: setPayoutAddress}),
-		b.Command(frame.Leaf{Name: "show", Usage: "show the remembered address", Flags: ownerFlags(), NotFound: frame.HintAccounts, Run: showPayoutAddress}))
+		b.Command(frame.Leaf{Name: "remove", Usage: "remove the saved address and stop automatic payouts", Changing: true, Flags: ownerFlags(), NotFound: frame.HintAccounts, Run: setPayoutAddress}),
+		b.Command(frame.Leaf{Name: "show", Usage: "show the saved address", Flags: ownerFlags(), NotFound: frame.HintAccounts, Run: showPayoutAddress}))
 }
 
 // whoseFlags let an operator act for a party.
 func whoseFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.StringFlag{Name: "customer", Usage: "for the customer with this `NAME`; default: the token's own"},
-		&cli.StringFlag{Name: "supplier", Usage: "for the supplier with this `NAME`; default: the token's own"},
+		&cli.StringFlag{Name: "customer", Usage: "for the customer with this `NAME` (default: your own)"},
+		&cli.StringFlag{Name: "supplier", Usage: "for the supplier with this `NAME` (default: your own)"},
 	}
 }
 
@@ -42,7 +42,7 @@ func whose(in *frame.Invocation) (customer, supplier string, _ error) {
 }
 
 func ownerFlags() []cli.Flag {
-	return append(whoseFlags(), &cli.StringFlag{Name: "currency", Usage: "`CURRENCY` of the payouts; default: joule for a supplier, usd for a customer"})
+	return append(whoseFlags(), &cli.StringFlag{Name: "currency", Usage: "`CURRENCY` of the payouts (default: joule for a supplier, usd for a customer)"})
 }
 
 // owner reads ownerFlags.
@@ -59,7 +59,7 @@ func owner(in *frame.Invocation) (*joulev1.GetPayoutAddressRequest, error) {
 		}
 		name, isSupplier = me.GetPerson().GetSubject(), me.GetPerson().GetRole() == "supplier"
 		if name == "" {
-			return nil, frame.Invalidf("", "withdraw address: needs --customer or --supplier, since this token is neither's")
+			return nil, frame.Invalidf("", "withdraw address: needs --customer or --supplier, because this token belongs to neither")
 		}
 	}
 	of := &joulev1.GetPayoutAddressRequest{Party: joulev1.Party_PARTY_CUSTOMER, Name: name, Currency: render.USD}
@@ -106,7 +106,7 @@ func showPayoutAddress(in *frame.Invocation) error {
 
 func printAddress(in *frame.Invocation, a *joulev1.PayoutAddress) error {
 	if a.To == "" {
-		return in.Done(a, 0, "%s has no remembered address", a.Account)
+		return in.Done(a, 0, "%s has no saved address", a.Account)
 	}
 	checked, when := "not checked for typing errors", "on request"
 	if a.CheckedAs != "" {

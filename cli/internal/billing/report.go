@@ -19,21 +19,21 @@ import (
 )
 
 func reportCommand(b *frame.Builder) *cli.Command {
-	return frame.Group("report", "the books of a month, as a table, JSON or CSV",
-		sumsCommand(b, sumsReport{name: "revenue", usage: "sum what was charged, earned and kept as fees", by: "customer",
+	return frame.Group("report", "print monthly accounting reports as a table, JSON or CSV",
+		sumsCommand(b, sumsReport{name: "revenue", usage: "report charges, earnings and fees", by: "customer",
 			example: "report revenue --month 2026-11 --by customer,day --csv",
 			columns: []sumColumn{chargedUSD, earnedUSD, feeUSD, paidJoule, feeJoule, refundedUSD, refundedJoule, takenBackJoule}}),
-		sumsCommand(b, sumsReport{name: "usage", usage: "sum what was used", by: "customer", example: "report usage --month 2026-11 --by host", columns: usageColumns()}),
+		sumsCommand(b, sumsReport{name: "usage", usage: "report resource usage", by: "customer", example: "report usage --month 2026-11 --by host", columns: usageColumns()}),
 		paymentsReportCommand(b, depositsReport), paymentsReportCommand(b, payoutsReport), balancesReportCommand(b))
 }
 
 func spendCommand(b *frame.Builder) *cli.Command {
-	return sumsCommand(b, sumsReport{name: "spend", usage: "sum what a customer was charged, by day or job", party: "customer", by: "day", example: "spend --by job --month 2026-11",
+	return sumsCommand(b, sumsReport{name: "spend", usage: "show a customer's spending by day or job", party: "customer", by: "day", example: "spend --by job --month 2026-11",
 		columns: []sumColumn{taskHours, chargedUSD, chargedJoule, refundedUSD, refundedJoule}})
 }
 
 func earningsCommand(b *frame.Builder) *cli.Command {
-	return sumsCommand(b, sumsReport{name: "earnings", usage: "sum what a supplier has earned, by day, host or job", party: "supplier", by: "day", example: "earnings --by host --month 2026-11",
+	return sumsCommand(b, sumsReport{name: "earnings", usage: "show a supplier's earnings by day, host or job", party: "supplier", by: "day", example: "earnings --by host --month 2026-11",
 		columns: []sumColumn{taskHours, earnedUSD, paidJoule, takenBackJoule}})
 }
 
@@ -92,11 +92,11 @@ var reportFilters = []string{"customer", "job", "supplier", "host"}
 
 func sumsCommand(b *frame.Builder, r sumsReport) *cli.Command {
 	l := frame.Leaf{Name: r.name, Usage: r.usage, Description: "Example: joule " + r.example, Run: frame.WithCSV(r.run)}
-	flags := []cli.Flag{&cli.StringFlag{Name: "by", Value: r.by, Usage: "split by this `LIST` of day, month, customer, job (or service), supplier, host"}}
+	flags := []cli.Flag{&cli.StringFlag{Name: "by", Value: r.by, Usage: "group by this `LIST` of day, month, customer, job (or service), supplier, host"}}
 	for _, name := range reportFilters {
 		if name == r.party {
 			l.Args = []string{"[" + strings.ToUpper(name) + "]"}
-			l.Description = fmt.Sprintf("A %s needn't give its name; an operator who gives none sees all. %s", name, l.Description)
+			l.Description = fmt.Sprintf("A %s can omit its own name; an operator who omits the name sees everyone. %s", name, l.Description)
 		} else {
 			flags = append(flags, filterFlag(name))
 		}

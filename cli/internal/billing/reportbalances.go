@@ -14,8 +14,8 @@ import (
 
 func balancesReportCommand(b *frame.Builder) *cli.Command {
 	return b.Command(frame.Leaf{
-		Name: "balances", Usage: "list each account's balance at the start and at the end",
-		Description: "Accounts that are empty at both are left out. Example: joule report balances --month 2026-11",
+		Name: "balances", Usage: "list each account's opening and closing balance",
+		Description: "Omits accounts where both are zero. Example: joule report balances --month 2026-11",
 		Flags:       reportFlags(), Run: frame.WithCSV(reportBalances),
 	})
 }

@@ -19,8 +19,8 @@ type days struct{ from, to int64 }
 
 func reportFlags(more ...cli.Flag) []cli.Flag {
 	return append(more,
-		&cli.StringFlag{Name: "month", Usage: "this `MONTH` in UTC, such as 2026-11; default the current one"},
-		&cli.StringFlag{Name: "from", Usage: "instead from this `DAY` or month on"},
+		&cli.StringFlag{Name: "month", Usage: "`MONTH` in UTC, such as 2026-11 (default: the current month)"},
+		&cli.StringFlag{Name: "from", Usage: "start at this `DAY` or month; replaces --month"},
 		&cli.StringFlag{Name: "to", Usage: "up to the end of this `DAY` or month"},
 		frame.CSVFlag())
 }
@@ -47,11 +47,11 @@ func readDays(in *frame.Invocation) (d days, err error) {
 		month, err := month(in)
 		return days{month.UnixMilli(), month.AddDate(0, 1, 0).UnixMilli()}, err
 	case in.CLI.IsSet("month"):
-		return d, frame.Invalidf("", "--month: not together with --from or --to (got %q)", frame.Short(in.CLI.String("month")))
+		return d, frame.Invalidf("", "--month: can't be combined with --from or --to (got %q)", frame.Short(in.CLI.String("month")))
 	case d.from%dayMs != 0:
-		return d, frame.Invalidf("", "--from: reports are of whole days in UTC (got %q)", in.CLI.String("from"))
+		return d, frame.Invalidf("", "--from: reports cover whole days in UTC (got %q)", in.CLI.String("from"))
 	case d.to%dayMs != 0:
-		return d, frame.Invalidf("", "--to: reports are of whole days in UTC (got %q)", in.CLI.String("to"))
+		return d, frame.Invalidf("", "--to: reports cover whole days in UTC (got %q)", in.CLI.String("to"))
 	}
 	return d, nil
 }

@@ -23,15 +23,15 @@ type paymentsReport struct {
 }
 
 var (
-	depositsReport = paymentsReport{"deposits", "list or sum the money that came in, for stakes too, less what was taken back", false}
-	payoutsReport  = paymentsReport{"payouts", "list or sum the money that was paid out", true}
+	depositsReport = paymentsReport{"deposits", "report incoming payments, including stakes, net of reversals", false}
+	payoutsReport  = paymentsReport{"payouts", "report outgoing payments", true}
 )
 
 func paymentsReportCommand(b *frame.Builder, r paymentsReport) *cli.Command {
 	return b.Command(frame.Leaf{
 		Name: r.name, Usage: r.usage, Run: frame.WithCSV(r.run),
 		Description: "Example: joule report " + r.name + " --month 2026-11 --by account",
-		Flags: reportFlags(&cli.StringFlag{Name: "by", Usage: "sum by this `LIST` of day, month, account, customer, supplier; default: list each payment"},
+		Flags: reportFlags(&cli.StringFlag{Name: "by", Usage: "group by this `LIST` of day, month, account, customer, supplier (default: list each payment)"},
 			filterFlag("customer"), filterFlag("supplier")),
 	})
 }

@@ -23,27 +23,27 @@ const (
 // partyFlags say whose balance money comes from.
 func partyFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.StringFlag{Name: "customer", Usage: "from this customer's balance: `NAME` (default: your own)"},
-		&cli.StringFlag{Name: "supplier", Usage: "from this supplier's balance: `NAME` (default: your own)"},
+		&cli.StringFlag{Name: "customer", Usage: "from the balance of the customer with this `NAME` (default: your own)"},
+		&cli.StringFlag{Name: "supplier", Usage: "from the balance of the supplier with this `NAME` (default: your own)"},
 		&cli.BoolFlag{Name: "treasury", Usage: "from the treasury", DisableDefaultText: true},
 		&cli.StringFlag{Name: "currency", Usage: "`CURRENCY` of AMOUNT: usd or joule (required)"},
 	}
 }
 
 func withdrawCommand(b *frame.Builder) *cli.Command {
-	return frame.Group("withdraw", "take money out",
+	return frame.Group("withdraw", "request and manage payouts",
 		b.Command(frame.Leaf{
-			Name: "request", Usage: "take an amount off a balance, to be paid out", Args: []string{"AMOUNT"}, Changing: true,
-			Description: "Once it is paid, `withdraw confirm` books it; `withdraw fail` gives it back. " +
+			Name: "request", Usage: "request a payout from a balance", Args: []string{"AMOUNT"}, Changing: true,
+			Description: "After paying, record it with `withdraw confirm`; `withdraw fail` returns the money to the balance. " +
 				"Example: joule withdraw request 12.5 --supplier west-dc --currency joule --to 'account 4711'",
-			Flags:    append(partyFlags(), &cli.StringFlag{Name: "to", Usage: "`DESTINATION` outside; default: the remembered address"}),
+			Flags:    append(partyFlags(), &cli.StringFlag{Name: "to", Usage: "external `DESTINATION` (default: the saved address)"}),
 			NotFound: frame.HintAccounts, Insufficient: frame.HintAccounts, Run: requestWithdrawal,
 		}),
 		cancelWithdrawalCommand(b), payoutAddressCommand(b), claimWithdrawalCommand(b), releasePayoutsCommand(b),
 		b.Command(frame.Leaf{
-			Name: "confirm", Usage: "say that a requested withdrawal was paid out", Args: []string{"NUMBER"}, Changing: true,
+			Name: "confirm", Usage: "mark a requested withdrawal as paid", Args: []string{"NUMBER"}, Changing: true,
 			Description: "Example: joule withdraw confirm 3 --ref wire_3",
-			Flags:       []cli.Flag{&cli.StringFlag{Name: "ref", Usage: "outside `REFERENCE` of the payment, which is booked once (required)"}},
+			Flags:       []cli.Flag{&cli.StringFlag{Name: "ref", Usage: "unique external `REFERENCE` of the payment (required)"}},
 			NotFound:    hintWithdrawals, Exists: hintBatch,
 			Run: func(in *frame.Invocation) error {
 				id, err := in.NumberArg(0)
@@ -62,16 +62,16 @@ func withdrawCommand(b *frame.Builder) *cli.Command {
 			},
 		}),
 		b.Command(frame.Leaf{
-			Name: "confirm-batch", Usage: "say that one payment paid several requested withdrawals", Args: []string{"NUMBER", "[NUMBER…]"}, Changing: true,
-			Description: "All are confirmed or none. To add some to a payment that is booked, also name one that was confirmed with it. " +
+			Name: "confirm-batch", Usage: "mark several requested withdrawals as paid by one payment", Args: []string{"NUMBER", "[NUMBER…]"}, Changing: true,
+			Description: "Confirms all or none. To add withdrawals to a recorded payment, also name a withdrawal that it already covers. " +
 				"Example: joule withdraw confirm-batch 3 4 7 --ref 0xfeed",
-			Flags:    []cli.Flag{&cli.StringFlag{Name: "ref", Usage: "outside `REFERENCE` of the payment, which is booked once (required)"}},
+			Flags:    []cli.Flag{&cli.StringFlag{Name: "ref", Usage: "unique external `REFERENCE` of the payment (required)"}},
 			NotFound: hintWithdrawals, Exists: hintBatch, Run: confirmBatch,
 		}),
 		b.Command(frame.Leaf{
-			Name: "fail", Usage: "say that a requested withdrawal could not be paid out, and give it back", Args: []string{"NUMBER"}, Changing: true,
+			Name: "fail", Usage: "mark a requested withdrawal as failed, and return the money to the balance", Args: []string{"NUMBER"}, Changing: true,
 			Description: "Example: joule withdraw fail 3 --why 'account closed' --yes",
-			Flags:       []cli.Flag{frame.WhyFlag(), frame.YesFlag("really give it back (required)")},
+			Flags:       []cli.Flag{frame.WhyFlag(), frame.YesFlag("confirm returning the money (required)")},
 			NotFound:    hintWithdrawals,
 			Run: func(in *frame.Invocation) error {
 				id, err := in.NumberArg(0)
@@ -91,15 +91,15 @@ func withdrawCommand(b *frame.Builder) *cli.Command {
 		}),
 		b.Command(frame.Leaf{
 			Name: "list", Usage: "list withdrawals, oldest first", Args: []string{"[NAME]"},
-			Description: "NAME is a customer, a supplier or an account, such as treasury. Payments that were booked once they had left come after the requested ones.",
+			Description: "NAME is a customer, a supplier or an account, such as treasury. Payments entered with `withdraw record` are listed after the requested withdrawals.",
 			Flags: append(frame.PageFlags("withdrawals"), &cli.StringFlag{Name: "after-entry", Value: "0", Usage: "only recorded payments with a larger entry `NUMBER`"},
-				&cli.BoolFlag{Name: "open", Usage: "only those neither confirmed nor failed", DisableDefaultText: true}),
+				&cli.BoolFlag{Name: "open", Usage: "only open withdrawals", DisableDefaultText: true}),
 			NotFound: frame.HintAccounts, Run: listWithdrawals,
 		}),
 		b.Command(frame.Leaf{
-			Name: "record", Usage: "book money that has left already", Args: []string{"AMOUNT"}, Changing: true,
+			Name: "record", Usage: "record a payout that was already made", Args: []string{"AMOUNT"}, Changing: true,
 			Description: "Example: joule withdraw record 12.5 --supplier west-dc --currency joule --ref wire_1",
-			Flags:       append(partyFlags(), &cli.StringFlag{Name: "ref", Usage: "outside `REFERENCE` of the payment, which is booked once (required)"}),
+			Flags:       append(partyFlags(), &cli.StringFlag{Name: "ref", Usage: "unique external `REFERENCE` of the payment (required)"}),
 			NotFound:    frame.HintAccounts, Insufficient: frame.HintAccounts, Run: recordWithdrawal,
 			Exists: "if one payment paid several parties, give each part a reference of its own, such as REFERENCE/2",
 		}))

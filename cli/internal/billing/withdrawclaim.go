@@ -10,8 +10,8 @@ import (
 
 func cancelWithdrawalCommand(b *frame.Builder) *cli.Command {
 	return b.Command(frame.Leaf{
-		Name: "cancel", Usage: "take back a withdrawal that nobody has begun to pay", Args: []string{"NUMBER"}, Changing: true, NotFound: hintWithdrawals,
-		Description: "This also ends automatic payouts to its address. Example: joule withdraw cancel 3",
+		Name: "cancel", Usage: "cancel a withdrawal that nobody has started to pay", Args: []string{"NUMBER"}, Changing: true, NotFound: hintWithdrawals,
+		Description: "Also stops automatic payouts to its address. Example: joule withdraw cancel 3",
 		Run: func(in *frame.Invocation) error {
 			id, err := in.NumberArg(0)
 			if err != nil {
@@ -28,8 +28,8 @@ func cancelWithdrawalCommand(b *frame.Builder) *cli.Command {
 
 func claimWithdrawalCommand(b *frame.Builder) *cli.Command {
 	return b.Command(frame.Leaf{
-		Name: "claim", Usage: "say that you are about to pay a withdrawal, so that nobody cancels it or pays it too", Args: []string{"NUMBER"}, Changing: true, NotFound: hintWithdrawals,
-		Description: "Pay only if this succeeds. `withdraw confirm` or `withdraw fail` ends the claim. Example: joule withdraw claim 3",
+		Name: "claim", Usage: "claim a withdrawal before paying it, so that nobody else cancels or pays it", Args: []string{"NUMBER"}, Changing: true, NotFound: hintWithdrawals,
+		Description: "Pay only if this succeeds. `withdraw confirm` or `withdraw fail` releases the claim. Example: joule withdraw claim 3",
 		Run: func(in *frame.Invocation) error {
 			id, err := in.NumberArg(0)
 			if err != nil {

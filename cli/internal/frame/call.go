@@ -60,7 +60,7 @@ func Dial[C any](in *Invocation, with func(addr, caFile string, opts ...client.O
 	}
 	if c, err = with(in.CLI.String("addr"), in.CLI.String("ca-file"), opts...); err != nil {
 		return c, &Fault{Code: ExitInvalid, Cause: err,
-			Hints: []string{"--addr names the server, such as " + DefaultAddr + "; --ca-file the certificates to trust"}}
+			Hints: []string{"--addr sets the server, such as " + DefaultAddr + "; --ca-file sets the CA certificates to trust"}}
 	}
 	return c, nil
 }

@@ -58,7 +58,7 @@ func (b *Builder) Command(l Leaf) *cli.Command {
 	flags := l.Flags
 	if l.Changing {
 		flags = append(flags, &cli.StringFlag{Name: "key",
-			Usage: "idempotency `KEY`: repeated with the same key and values, it happens once; default random"})
+			Usage: "idempotency `KEY`: a retry with the same key and values takes effect only once (default: random)"})
 	}
 	return &cli.Command{
 		Name: l.Name, Usage: l.Usage, Description: l.Description, ArgsUsage: l.argsUsage(),

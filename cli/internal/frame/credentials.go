@@ -48,7 +48,7 @@ func (in *Invocation) Expiry() (int64, error) {
 		at = now.AddDate(0, 0, int(days)).UnixMilli()
 	}
 	if at <= now.UnixMilli() {
-		return 0, Invalidf("", "--expires: must be in the future: a day such as %s, a moment, or a duration such as 90d (got %q)", now.AddDate(0, 3, 0).Format(time.DateOnly), Short(text))
+		return 0, Invalidf("", "--expires: must be in the future: a date such as %s, a timestamp, or a duration such as 90d (got %q)", now.AddDate(0, 3, 0).Format(time.DateOnly), Short(text))
 	}
 	return at, nil
 }

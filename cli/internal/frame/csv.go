@@ -28,7 +28,7 @@ func (*optionalValue) IsBoolFlag() bool { return true }
 // CSVFlag is --csv.
 func CSVFlag() cli.Flag {
 	return OptionalFlag{&cli.GenericFlag{Name: "csv", Value: new(optionalValue),
-		Usage: "print CSV; --csv=excel for Excel, --csv=excel-de where it wants semicolons and decimal commas"}}
+		Usage: "print CSV; --csv=excel for Excel, --csv=excel-de for Excel with semicolons and decimal commas"}}
 }
 
 // IsExcelDialect reports whether the word after --csv is its value. A customer called "excel" goes before the flag.

@@ -50,9 +50,9 @@ func Exits() []Exit {
 		{ExitNotFound, "not found"},
 		{ExitForbidden, "not authenticated or not allowed"},
 		{ExitConflict, "exists already, or the key was used with other values"},
-		{ExitInsufficient, "insufficient funds or stake, too dear, no offer, no rate, or closed"},
+		{ExitInsufficient, "insufficient funds or stake, price too high, no offer, no exchange rate, or closed"},
 		{ExitUnavailable, "server unreachable, without a leader, overloaded or too slow"},
-		{ExitWaiting, "the order waits for approval"},
+		{ExitWaiting, "the command waits for approval"},
 	}
 }
 
@@ -183,11 +183,11 @@ func (in *Invocation) Explain(err error) error {
 	case errors.Is(err, context.DeadlineExceeded) || connect.CodeOf(err) == connect.CodeDeadlineExceeded: // either side's clock
 		f.Code = ExitUnavailable
 		f.Cause = fmt.Errorf("no answer from settlement server %s within %v", in.CLI.String("addr"), in.Timeout)
-		f.Hints = append(f.Hints, "--timeout waits longer; `joule operator raft peers` shows which servers are missing")
+		f.Hints = append(f.Hints, "raise --timeout to wait longer; `joule operator raft peers` shows which servers are missing")
 	case notSent:
 		hint := "start a server with `joule dev` or `joule server -config FILE`, or name another with --addr"
 		if untrusted {
-			hint = "--ca-file FILE, or JOULE_CA_FILE, names the certificate of the authority that signed the server's; on a host it is ca_file in hostd.hcl"
+			hint = "set --ca-file FILE or JOULE_CA_FILE to the certificate of the CA that signed the server's certificate; on a host, see ca_file in hostd.hcl"
 		}
 		f.Hints = append(f.Hints, hint)
 	default:
@@ -209,7 +209,7 @@ func (in *Invocation) repeatHints() []string {
 	if in.key == "" {
 		return nil
 	}
-	return []string{fmt.Sprintf("it may have happened or not; repeated with --key %s it happens once at most", in.key)}
+	return []string{fmt.Sprintf("the command may or may not have taken effect; retry safely with --key %s", in.key)}
 }
 
 func (in *Invocation) refusalHints(reason joulev1.ErrorReason) []string {
@@ -227,19 +227,19 @@ func (in *Invocation) refusalHints(reason joulev1.ErrorReason) []string {
 	case joulev1.ErrorReason_ERROR_REASON_EXISTS:
 		return one(in.Leaf.Exists)
 	case joulev1.ErrorReason_ERROR_REASON_CONFLICT:
-		return one("a key belongs to one command and its values: leave --key out for a fresh one")
+		return one("a key belongs to one command and its values: omit --key to get a new key")
 	case joulev1.ErrorReason_ERROR_REASON_NO_RATE:
 		return one("joule rate set USD_PER_JOULE")
 	case joulev1.ErrorReason_ERROR_REASON_NO_OFFER:
 		return one("joule offer set HOST --base USD --cpu USD --gpu USD --memory USD")
 	case joulev1.ErrorReason_ERROR_REASON_UNAUTHENTICATED:
-		return one("`joule login`, --token-file FILE or JOULE_TOKEN_FILE says who you are; an operator makes tokens with `joule access create`")
+		return one("authenticate with `joule login`, --token-file FILE or JOULE_TOKEN_FILE; an operator creates tokens with `joule access create`")
 	case joulev1.ErrorReason_ERROR_REASON_STAKE:
 		return one("`joule supplier show SUPPLIER` shows stake and what is required; joule stake add SUPPLIER AMOUNT")
 	case joulev1.ErrorReason_ERROR_REASON_OVERLOADED:
-		return one("nothing has happened: try again a little later; --timeout lets it wait longer by itself")
+		return one("nothing has changed: try again shortly, or raise --timeout to keep retrying for longer")
 	case joulev1.ErrorReason_ERROR_REASON_NOT_LEADER, joulev1.ErrorReason_ERROR_REASON_UNAVAILABLE:
-		return append([]string{"`joule status` shows the leader; try again in a few seconds; where there is none, `joule operator raft peers` shows which servers are missing"}, in.repeatHints()...)
+		return append([]string{"`joule status` shows the leader; try again in a few seconds; if there is no leader, `joule operator raft peers` shows which servers are missing"}, in.repeatHints()...)
 	}
 	return nil
 }

@@ -15,17 +15,17 @@ func GlobalFlags() []cli.Flag {
 		&cli.StringFlag{Name: "addr", Value: DefaultAddr, EnvVars: EnvVars("JOULE_ADDR"),
 			Usage: "settlement server's `URL`"},
 		&cli.StringFlag{Name: "ca-file", EnvVars: EnvVars("JOULE_CA_FILE"),
-			Usage: "`FILE` with the certificates to trust, PEM; the system's if unset"},
+			Usage: "PEM `FILE` with the CA certificates to trust (default: the system's)"},
 		&cli.StringFlag{Name: "token-file", EnvVars: EnvVars("JOULE_TOKEN_FILE"),
-			Usage: "`FILE` with the token that says who you are; none is needed on the machine of a server without tokens"},
-		&cli.StringFlag{Name: "context", EnvVars: EnvVars("JOULE_CONTEXT"), Usage: "take those three from the login saved as `NAME`; default: the current one, unless an address is given"},
-		&cli.StringFlag{Name: "ssh-key", EnvVars: EnvVars("JOULE_SSH_KEY"), Usage: "`FILE` with the key that signs orders, if ssh-agent lacks it; default ~/.ssh/id_ed25519"},
+			Usage: "`FILE` with your API token; not needed on the machine of a server without tokens"},
+		&cli.StringFlag{Name: "context", EnvVars: EnvVars("JOULE_CONTEXT"), Usage: "use the address, CA and token of the saved login with this `NAME` (default: the current context, unless an address is given)"},
+		&cli.StringFlag{Name: "ssh-key", EnvVars: EnvVars("JOULE_SSH_KEY"), Usage: "SSH key `FILE` for signing admin commands, if ssh-agent lacks the key (default ~/.ssh/id_ed25519)"},
 		&cli.StringFlag{Name: "consistency", Value: "default", EnvVars: EnvVars("JOULE_CONSISTENCY"),
-			Usage: "how fresh what is read must be, a `WORD`: stale (what this server has, even alone), default (what the leader has) or consistent (and a majority says that it leads)"},
+			Usage: "read consistency `MODE`: stale (any server, even without a leader), default (the leader's state) or consistent (leadership confirmed by a majority)"},
 		&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Value: "text", EnvVars: EnvVars("JOULE_OUTPUT"),
-			Usage: "`FORMAT` of results: text or json"},
+			Usage: "output `FORMAT`: text or json"},
 		&cli.StringFlag{Name: "timeout", Value: "10s", EnvVars: EnvVars("JOULE_TIMEOUT"),
-			Usage: "how long to wait for the server, a `DURATION`"},
+			Usage: "`DURATION` to wait for the server"},
 	}
 }
 
@@ -48,7 +48,7 @@ func SwitchFlag(name, usage string, aliases ...string) cli.Flag {
 
 // WhyFlag is --why.
 func WhyFlag() cli.Flag {
-	return &cli.StringFlag{Name: "why", Usage: "`REASON`, kept for good (required)"}
+	return &cli.StringFlag{Name: "why", Usage: "`REASON`, stored permanently (required)"}
 }
 
 // YesFlag is --yes.
@@ -61,7 +61,7 @@ func (in *Invocation) Confirmed(format string, args ...any) error {
 	if in.CLI.Bool("yes") {
 		return nil
 	}
-	return Invalidf("the same with --yes does it", "--yes: missing; "+format+" takes effect at once", args...)
+	return Invalidf("add --yes to confirm", "--yes: missing; "+format+" takes effect at once", args...)
 }
 
 // ConfirmedWhy is Confirmed, and also returns the required --why.

@@ -21,7 +21,7 @@ const (
 	HintAccounts = "`joule balance` lists every account"
 	HintHosts    = "`joule host list` lists every host"
 	HintLeases   = "`joule lease list` lists the leases"
-	HintDeposit  = "joule deposit CUSTOMER AMOUNT --ref REF brings money in; `joule balance` shows what is there"
+	HintDeposit  = "joule deposit CUSTOMER AMOUNT --ref REF adds money; `joule balance` shows the balances"
 )
 
 // PageMax is the largest page that a server gives.

@@ -11,7 +11,7 @@ import (
 
 // CustomerFlag is --customer.
 func CustomerFlag() cli.Flag {
-	return &cli.StringFlag{Name: "customer", Usage: "the customer's `NAME`, which only operators need to give"}
+	return &cli.StringFlag{Name: "customer", Usage: "the customer's `NAME`; only operators need to give it"}
 }
 
 // OwnParty returns the role ("customer" or "supplier") and the name of the party that the token

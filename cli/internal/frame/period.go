@@ -7,8 +7,8 @@ import (
 )
 
 // PeriodHelp explains the formats of --from, --to and other time flags.
-const PeriodHelp = "A time is a day (2026-11-30), a month (2026-11) or a moment (2026-11-30 12:00, or RFC 3339 with a zone); " +
-	"days and months are whole, and UTC's unless a zone is given. "
+const PeriodHelp = "A time is a day (2026-11-30), a month (2026-11) or a timestamp (2026-11-30 12:00, or RFC 3339 with a zone); " +
+	"days and months count in full, and times are UTC unless a zone is given. "
 
 // FromFlag is --from; what names the things that it selects.
 func FromFlag(what string) cli.Flag {
@@ -17,7 +17,7 @@ func FromFlag(what string) cli.Flag {
 
 // ToFlag is --to.
 func ToFlag() cli.Flag {
-	return &cli.StringFlag{Name: "to", Usage: "and up to this `TIME`: the end of a day or month, or before a moment"}
+	return &cli.StringFlag{Name: "to", Usage: "up to this `TIME`: through the end of a day or month, or until just before a timestamp"}
 }
 
 // Period reads --from and --to.

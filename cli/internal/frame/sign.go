@@ -25,12 +25,12 @@ func signatureDemand(err error) *joulev1.SignatureDemand {
 func (in *Invocation) sign(req order.Request, demand *joulev1.SignatureDemand) (context.Context, error) {
 	if in.Login != nil {
 		if err := in.Login.PinCluster(demand.ClusterId); err != nil {
-			return nil, Failf(ExitForbidden, "if the cluster was really made anew, run `joule login` with its URL again", "nothing is signed: %v", err)
+			return nil, Failf(ExitForbidden, "if the cluster really was recreated, run `joule login` with its URL again", "nothing is signed: %v", err)
 		}
 	}
 	signer, release, err := sshkey.Find(demand.PublicKey, in.CLI.String("ssh-key"), in.AskSecret)
 	if err != nil {
-		return nil, Failf(ExitForbidden, "`ssh-add` puts a key into the agent; --ssh-key FILE names one", "this order must be signed by %s: %v", demand.By, err)
+		return nil, Failf(ExitForbidden, "add a key to the agent with `ssh-add`, or pass --ssh-key FILE", "this command must be signed by %s: %v", demand.By, err)
 	}
 	defer release()
 	header, err := order.Sign(signer, req, demand)

@@ -24,9 +24,9 @@ type doctorShown struct {
 
 func doctorCommand(b *frame.Builder) *cli.Command {
 	return b.Command(frame.Leaf{
-		Name: "doctor", Slow: "examining this machine", Usage: "examine this machine as a host, and say what to do",
-		Description: "It changes nothing. NOMAD_ADDR and NOMAD_TOKEN name the local Nomad agent as they do for nomad itself; --timeout bounds each question. The exit code is 1 when a check fails. Example: joule doctor -config /etc/joule/hostd.hcl",
-		Flags:       []cli.Flag{&cli.StringFlag{Name: "config", Value: defaultHostdConfig, Usage: "`FILE` that configures the host's daemon"}},
+		Name: "doctor", Slow: "examining this machine", Usage: "check this machine's setup as a host, and suggest fixes",
+		Description: "Changes nothing. Reaches the local Nomad agent through NOMAD_ADDR and NOMAD_TOKEN; --timeout limits each check. The exit code is 1 if a check fails. Example: joule doctor -config /etc/joule/hostd.hcl",
+		Flags:       []cli.Flag{&cli.StringFlag{Name: "config", Value: defaultHostdConfig, Usage: "hostd's configuration `FILE`"}},
 		Run: func(in *frame.Invocation) error {
 			config, err := in.Required("config")
 			if err != nil {

@@ -24,9 +24,9 @@ const hintFines = "`joule fine list` lists the fines"
 func caseFlags() []cli.Flag {
 	return []cli.Flag{
 		&cli.StringFlag{Name: "lease", Usage: "the `LEASE` whose customer was harmed"},
-		&cli.StringFlag{Name: "supplier", Usage: "the supplier's `NAME`; the lease's if unset"},
+		&cli.StringFlag{Name: "supplier", Usage: "the supplier's `NAME` (default: the lease's supplier)"},
 		&cli.StringFlag{Name: "reason", Usage: "`REASON`: equivocation, 'host lost' or breach (required)"},
-		&cli.StringSliceFlag{Name: "evidence", Usage: "`ENTRY[:HASH]`: a journal entry's sequence, and the hash of the usage record in it, hex; may be repeated (required)"},
+		&cli.StringSliceFlag{Name: "evidence", Usage: "`ENTRY[:HASH]`: a journal entry's sequence number, and the hex hash of its usage record; may be repeated (required)"},
 	}
 }
 
@@ -45,39 +45,39 @@ func fineCommand(b *frame.Builder) *cli.Command {
 				return fineDone(in, f)
 			}})
 	}
-	return frame.Group("fine", "penalties out of suppliers' stakes",
+	return frame.Group("fine", "manage fines against suppliers",
 		b.Command(frame.Leaf{
 			Name: "list", Usage: "list fines, oldest first", Run: listFines, NotFound: frame.HintSuppliers,
-			Flags: append(frame.PageFlags("fines"), &cli.StringFlag{Name: "supplier", Usage: "only this supplier's: `NAME`"},
-				&cli.BoolFlag{Name: "open", Usage: "only those that are not final, voided or lapsed", DisableDefaultText: true}),
+			Flags: append(frame.PageFlags("fines"), &cli.StringFlag{Name: "supplier", Usage: "only for the supplier with this `NAME`"},
+				&cli.BoolFlag{Name: "open", Usage: "only fines that are not final, voided or lapsed", DisableDefaultText: true}),
 		}),
-		b.Command(frame.Leaf{Name: "show", Usage: "show a fine with all that its amount follows from", Args: []string{"NUMBER"}, NotFound: hintFines, Run: showFine}),
+		b.Command(frame.Leaf{Name: "show", Usage: "show a fine and how its amount was calculated", Args: []string{"NUMBER"}, NotFound: hintFines, Run: showFine}),
 		b.Command(frame.Leaf{
-			Name: "simulate", Usage: "show what a fine would come to now; nothing changes",
+			Name: "simulate", Usage: "calculate a fine without issuing it",
 			Description: "Example: joule fine simulate --lease L12 --reason 'host lost' --evidence 4711",
-			Flags:       append(caseFlags(), &cli.BoolFlag{Name: "manual", Usage: "as one that operators propose and approve", DisableDefaultText: true}),
+			Flags:       append(caseFlags(), &cli.BoolFlag{Name: "manual", Usage: "calculate it as a fine that operators propose and approve", DisableDefaultText: true}),
 			NotFound:    frame.HintLeases, Run: simulateFine,
 		}),
 		b.Command(frame.Leaf{
-			Name: "issue", Usage: "fine for what the ledger itself has seen", Changing: true,
-			Description: "`joule fine offences` lists what it has seen. Example: joule fine issue --lease L12 --reason equivocation --evidence 4711:ab… --yes",
-			Flags:       append(caseFlags(), frame.YesFlag("really fine (required)")), NotFound: frame.HintLeases, Run: issueFine,
+			Name: "issue", Usage: "issue a fine for an offence that the ledger recorded", Changing: true,
+			Description: "`joule fine offences` lists the offences. Example: joule fine issue --lease L12 --reason equivocation --evidence 4711:ab… --yes",
+			Flags:       append(caseFlags(), frame.YesFlag("confirm the fine (required)")), NotFound: frame.HintLeases, Run: issueFine,
 		}),
 		b.Command(frame.Leaf{
-			Name: "propose", Usage: "ask for a fine that a second operator must approve", Changing: true,
+			Name: "propose", Usage: "propose a fine for a second operator to approve", Changing: true,
 			Description: "Example: joule fine propose --supplier west-dc --reason breach --evidence 4711 --why 'sold a disk with data'",
 			Flags:       append(caseFlags(), frame.WhyFlag()), NotFound: frame.HintLeases, Run: proposeFine,
 		}),
 		one("approve", "issue a fine that another operator proposed", "Example: joule fine approve 3 --yes",
-			[]cli.Flag{frame.YesFlag("really fine (required)")}, func(in *frame.Invocation, id uint32) (*joulev1.Fine, error) {
+			[]cli.Flag{frame.YesFlag("confirm the fine (required)")}, func(in *frame.Invocation, id uint32) (*joulev1.Fine, error) {
 				if err := in.Confirmed("approving fine %d", id); err != nil {
 					return nil, err
 				}
 				resp, err := frame.Call(in, frame.Client.ApproveFine, &joulev1.ApproveFineRequest{Key: in.IdempotencyKey(), FineId: id})
 				return resp.GetFine(), err
 			}),
-		one("appeal", "contest a fine within its window", "Example: joule fine appeal 3 --supplier west-dc --why 'the power was cut'",
-			[]cli.Flag{frame.WhyFlag(), &cli.StringFlag{Name: "supplier", Usage: "the fined supplier's `NAME`; a supplier's token says it"}},
+		one("appeal", "appeal a fine within its appeal window", "Example: joule fine appeal 3 --supplier west-dc --why 'the power was cut'",
+			[]cli.Flag{frame.WhyFlag(), &cli.StringFlag{Name: "supplier", Usage: "the fined supplier's `NAME` (default: your own)"}},
 			func(in *frame.Invocation, id uint32) (*joulev1.Fine, error) {
 				why, err := in.Required("why")
 				if err != nil {
@@ -86,8 +86,8 @@ func fineCommand(b *frame.Builder) *cli.Command {
 				resp, err := frame.Call(in, frame.Client.AppealFine, &joulev1.AppealFineRequest{Key: in.IdempotencyKey(), FineId: id, Supplier: in.CLI.String("supplier"), Why: why})
 				return resp.GetFine(), err
 			}),
-		one("void", "take back a fine that is not final, or a proposal", "What was taken goes back. Example: joule fine void 3 --why 'the network was ours' --yes",
-			[]cli.Flag{frame.WhyFlag(), frame.YesFlag("really void it (required)")}, func(in *frame.Invocation, id uint32) (*joulev1.Fine, error) {
+		one("void", "void a proposal, or a fine that is not final", "The supplier gets the money back. Example: joule fine void 3 --why 'the network was ours' --yes",
+			[]cli.Flag{frame.WhyFlag(), frame.YesFlag("confirm voiding the fine (required)")}, func(in *frame.Invocation, id uint32) (*joulev1.Fine, error) {
 				why, err := in.ConfirmedWhy("voiding fine %d", id)
 				if err != nil {
 					return nil, err
@@ -96,8 +96,8 @@ func fineCommand(b *frame.Builder) *cli.Command {
 				return resp.GetFine(), err
 			}),
 		b.Command(frame.Leaf{
-			Name: "offences", Usage: "list the ledger's own evidence, oldest first",
-			Flags: append(frame.PageFlags("offences"), &cli.BoolFlag{Name: "open", Usage: "only those without a fine", DisableDefaultText: true}), Run: listOffences,
+			Name: "offences", Usage: "list the offences that the ledger recorded, oldest first",
+			Flags: append(frame.PageFlags("offences"), &cli.BoolFlag{Name: "open", Usage: "only offences without a fine", DisableDefaultText: true}), Run: listOffences,
 		}),
 		scheduleCommand(b))
 }
@@ -191,7 +191,7 @@ func simulateFine(in *frame.Invocation) error {
 		return f.Write(w)
 	})
 	if err == nil && resp.GetPlan().GetRequiredNj() == 0 {
-		in.Hint("no stake is required, and a fine is a share of that: none can be issued until `joule policy stake` has set it")
+		in.Hint("a fine is a share of the required stake, and no stake is required: set one with `joule policy stake` first")
 	}
 	return err
 }
@@ -308,16 +308,16 @@ func listOffences(in *frame.Invocation) error {
 }
 
 func scheduleCommand(b *frame.Builder) *cli.Command {
-	return frame.Group("schedule", "what fines come to",
-		b.Command(frame.Leaf{Name: "show", Usage: "show the schedule in force", Run: showSchedule}),
+	return frame.Group("schedule", "manage the schedule of fines",
+		b.Command(frame.Leaf{Name: "show", Usage: "show the current schedule", Run: showSchedule}),
 		b.Command(frame.Leaf{
-			Name: "set", Usage: "publish the schedule of fines from now on", Changing: true,
-			Description: "Everything is set together; a reason without a rule can't be fined. " +
+			Name: "set", Usage: "publish a new schedule of fines", Changing: true,
+			Description: "Replaces the whole schedule; a reason without a rule can't be fined. " +
 				"Example: joule fine schedule set --appeal 168h --repeat 720h --day-cap 50% --rule 'host lost:share=5%,grace=2,repeat=150%,remedy=1h'",
 			Flags: []cli.Flag{
 				&cli.StringFlag{Name: "appeal", Usage: "a fine is final after this `DURATION` (required)"},
 				&cli.StringFlag{Name: "repeat", Usage: "offences within this `DURATION` count as repeats (required)"},
-				&cli.StringFlag{Name: "day-cap", Usage: "`SHARE` of the required stake that is fined within 24 hours at most (required)"},
+				&cli.StringFlag{Name: "day-cap", Usage: "maximum `SHARE` of the required stake that can be fined in 24 hours (required)"},
 				&cli.StringSliceFlag{Name: "rule", Usage: "`REASON:share=SHARE,grace=N,repeat=SHARE,remedy=DURATION`; may be repeated"},
 			},
 			Run: setSchedule,

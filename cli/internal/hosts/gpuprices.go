@@ -31,7 +31,7 @@ func parseGPUPrices(text string, req *joulev1.SetOfferRequest) error {
 		req.Prices.GpuNusdPerHour = max(req.Prices.GpuNusdPerHour, nusd)
 	}
 	if req.Prices.GpuNusdPerHour == 0 {
-		return frame.Invalidf("", "--gpu: would make every card free, also those that it doesn't list: write --gpu 0 for that (got %q)", frame.Short(text))
+		return frame.Invalidf("", "--gpu: would make every card free, including unlisted models: write --gpu 0 if you mean that (got %q)", frame.Short(text))
 	}
 	if err := ledger.CheckGPUPrices(models, ledger.NUSD(req.Prices.GpuNusdPerHour)); err != nil { // an invitation is used much later
 		return frame.Invalidf("", "--gpu: %v", err)
@@ -54,7 +54,7 @@ func gpuPricesText(p *joulev1.GpuPrices) string {
 // hintUnlistedCards names a host's cards that none of its models matches, as after a typing error.
 func hintUnlistedCards(in *frame.Invocation, h *joulev1.HostSummary) {
 	for _, card := range unlistedCards(h) {
-		in.Hint("no model in --gpu matches the card %q, so it costs %s USD an hour; a model is some whole words of that name", card, render.USDNumber(h.GetOffer().GetGpuNusdPerHour()))
+		in.Hint("no model in --gpu matches the card %q, so it costs %s USD an hour; a model must match whole words of the card's name", card, render.USDNumber(h.GetOffer().GetGpuNusdPerHour()))
 	}
 }
 

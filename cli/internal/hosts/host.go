@@ -22,7 +22,7 @@ func hostCommand(b *frame.Builder) *cli.Command {
 	cmds := []*cli.Command{
 		invitationCommand(b),
 		b.Command(frame.Leaf{
-			Name: "enroll", Usage: "give a supplier a host", Args: []string{"NAME"}, Changing: true,
+			Name: "enroll", Usage: "enroll a host for a supplier", Args: []string{"NAME"}, Changing: true,
 			Description: "Example: joule host enroll dc-1 --supplier west-dc --class datacenter --public-key @dc-1.pub",
 			Flags: []cli.Flag{
 				&cli.StringFlag{Name: "supplier", Usage: "`NAME` of the supplier who owns it (required)"},
@@ -33,27 +33,27 @@ func hostCommand(b *frame.Builder) *cli.Command {
 			Run:      enrollHost,
 		}),
 		b.Command(frame.Leaf{
-			Name: "retire", Usage: "take a host out of service for good", Args: []string{"NAME"}, Changing: true,
-			Description: "It gets no more leases; those that it has go on to their ends, and then no stake is asked for it. Its name stays taken. " +
+			Name: "retire", Usage: "retire a host permanently", Args: []string{"NAME"}, Changing: true,
+			Description: "The host gets no new leases. Once its open leases close, it needs no stake. Its name can't be reused. " +
 				"Example: joule host retire dc-1 --yes",
-			Flags: []cli.Flag{frame.YesFlag("really retire it (required)")}, NotFound: frame.HintHosts, Run: retireHost,
+			Flags: []cli.Flag{frame.YesFlag("confirm retiring the host (required)")}, NotFound: frame.HintHosts, Run: retireHost,
 		}),
 		b.Command(frame.Leaf{
-			Name: "drain", Usage: "move a host's work to others, before you stop it", Args: []string{"NAME"},
-			Description: "Slots of pools go to their standbys first, and nobody is fined. Batch tasks have until the deadline to end; those that it cuts off begin anew elsewhere. Example: joule host drain dc-1 --deadline 30m",
+			Name: "drain", Usage: "move a host's work to other hosts before you stop it", Args: []string{"NAME"},
+			Description: "Pool slots move to their standbys first, and nobody is fined. Batch tasks that are still running at the deadline restart elsewhere. Example: joule host drain dc-1 --deadline 30m",
 			Flags: []cli.Flag{
-				&cli.StringFlag{Name: "deadline", Value: "1h", Usage: "the `TIME` after which what still runs there is stopped"},
-				&cli.BoolFlag{Name: "cancel", Usage: "end that: the host takes work again"},
+				&cli.StringFlag{Name: "deadline", Value: "1h", Usage: "`TIME` after which the remaining tasks are stopped"},
+				&cli.BoolFlag{Name: "cancel", Usage: "cancel the drain, so that the host takes work again"},
 			},
 			NotFound: frame.HintHosts, Run: drainHost,
 		}),
-		b.Command(frame.Leaf{Name: "list", Usage: "list hosts, their offers and when they were last heard", Run: listHosts}),
+		b.Command(frame.Leaf{Name: "list", Usage: "list hosts, their offers and when they were last seen", Run: listHosts}),
 	}
 	if b.Deps.PublicKey != nil {
 		cmds = append(cmds, b.Command(frame.Leaf{
-			Name: "key", Usage: "print this host's public key, making the key where there is none",
+			Name: "key", Usage: "print this host's public key, creating the key if needed",
 			Description: "Example: joule host key --config /etc/joule/hostd.hcl",
-			Flags:       []cli.Flag{&cli.StringFlag{Name: "config", Usage: "`FILE` that configures the host's daemon (required)"}},
+			Flags:       []cli.Flag{&cli.StringFlag{Name: "config", Usage: "hostd's configuration `FILE` (required)"}},
 			Run:         hostKey,
 		}))
 	}
@@ -104,7 +104,7 @@ func drainHost(in *frame.Invocation) error {
 	text := in.CLI.String("deadline")
 	deadline, err := time.ParseDuration(text)
 	if err != nil || deadline < time.Second {
-		return frame.Invalidf("", "--deadline: must be a time from 1s on, such as 30m (got %q)", frame.Short(text))
+		return frame.Invalidf("", "--deadline: must be a duration of at least 1s, such as 30m (got %q)", frame.Short(text))
 	}
 	cancel := in.CLI.Bool("cancel")
 	resp, err := frame.Call(in, frame.Client.DrainHost, &joulev1.DrainHostRequest{Host: in.Arg(0), DeadlineMs: deadline.Milliseconds(), Cancel: cancel})
@@ -114,9 +114,9 @@ func drainHost(in *frame.Invocation) error {
 	case cancel:
 		return in.Done(resp, 0, "host %s takes work again", in.Arg(0))
 	case resp.GetOpenLeases() == 0:
-		return in.Done(resp, 0, "host %s is empty, and gets nothing new; --cancel has it take work again", in.Arg(0))
+		return in.Done(resp, 0, "host %s is drained and gets no new work; --cancel undoes this", in.Arg(0))
 	}
-	return in.Done(resp, 0, "host %s gets nothing new, and what runs there moves away within %s: %s now",
+	return in.Done(resp, 0, "host %s gets no new work, and its tasks move away within %s: %s now",
 		in.Arg(0), text, render.Count(uint64(resp.GetOpenLeases()), "open lease"))
 }
 
@@ -187,7 +187,7 @@ func listHosts(in *frame.Invocation) error {
 	}
 	return in.Result(resp, 0, func(w io.Writer) error {
 		t := output.NewTable(output.Column{Title: "HOST"}, output.Column{Title: "SUPPLIER"}, output.Column{Title: "CLASS"},
-			output.Column{Title: "SESSION"}, output.Column{Title: "LAST HEARD"}, output.Column{Title: "HEARTBEAT", Align: output.Right},
+			output.Column{Title: "SESSION"}, output.Column{Title: "LAST SEEN"}, output.Column{Title: "HEARTBEAT", Align: output.Right},
 			output.Column{Title: "OPEN LEASES", Align: output.Right}, output.Column{Title: "OFFER USD/H"}, output.Column{Title: "NEW LEASES"})
 		for _, h := range resp.GetHosts() {
 			session, offer, more := "no", "none", "yes"

@@ -23,24 +23,24 @@ import (
 
 func inviteCommand(b *frame.Builder) *cli.Command {
 	return b.Command(frame.Leaf{
-		Name: "invite", Usage: "print an invitation, with which machines join by `joule join`", Run: invite,
-		Description: "Prices are the hosts' first offer; without them `joule join` asks. Example: joule invite --supplier home-lab --uses 40 --cpu 0.04 --memory 0.005",
+		Name: "invite", Usage: "create an invitation for `joule join`", Run: invite,
+		Description: "The prices become each host's first offer; without them, `joule join` prompts for prices. Example: joule invite --supplier home-lab --uses 40 --cpu 0.04 --memory 0.005",
 		NotFound:    "`joule supplier create NAME` makes a supplier",
 		Flags: append([]cli.Flag{
-			&cli.StringFlag{Name: "supplier", Usage: "`NAME` of the supplier that the hosts earn for; default: your own"},
+			&cli.StringFlag{Name: "supplier", Usage: "`NAME` of the supplier who owns the hosts (default: your own)"},
 			&cli.StringFlag{Name: "class", Value: "crowd", Usage: "`CLASS` of the hosts: crowd or datacenter"},
 			&cli.StringFlag{Name: "uses", Value: "1", Usage: "`NUMBER` of machines"},
-			&cli.StringFlag{Name: "for", Value: "7d", Usage: "`TIME` for which it works"},
-			&cli.StringFlag{Name: "login", Usage: "also give the supplier access under this `NAME`, and log the machine's root in with it"},
+			&cli.StringFlag{Name: "for", Value: "7d", Usage: "`TIME` until the invitation expires"},
+			&cli.StringFlag{Name: "login", Usage: "also create a supplier login with this `NAME`, and log the machine's root user in with it"},
 		}, offerFlags()...),
 	})
 }
 
 func invitationCommand(b *frame.Builder) *cli.Command {
-	return frame.Group("invitation", "invitations of `joule invite`",
+	return frame.Group("invitation", "list and revoke invitations from `joule invite`",
 		b.Command(frame.Leaf{Name: "list", Usage: "list invitations, and how often each was used", Run: listInvitations,
-			Flags: append(frame.PageFlags("invitations"), &cli.StringFlag{Name: "supplier", Usage: "only those of the supplier with this `NAME`"})}),
-		b.Command(frame.Leaf{Name: "revoke", Usage: "let no more machines use an invitation", Args: []string{"NUMBER"}, Changing: true, Run: revokeInvitation,
+			Flags: append(frame.PageFlags("invitations"), &cli.StringFlag{Name: "supplier", Usage: "only for the supplier with this `NAME`"})}),
+		b.Command(frame.Leaf{Name: "revoke", Usage: "revoke an invitation", Args: []string{"NUMBER"}, Changing: true, Run: revokeInvitation,
 			NotFound: "`joule host invitation list` has the numbers"}))
 }
 
@@ -51,7 +51,7 @@ func invitationTerms(in *frame.Invocation) (*joulev1.CreateInvitationRequest, er
 		return nil, err
 	}
 	if uses > 1 && in.CLI.IsSet("login") {
-		return nil, frame.Invalidf("", "--login: is for one machine, since it can withdraw the supplier's money (got --uses %d)", uses)
+		return nil, frame.Invalidf("", "--login: works for one machine only, because the login can withdraw the supplier's money (got --uses %d)", uses)
 	}
 	text := in.CLI.String("for")
 	life, _ := time.ParseDuration(text)
@@ -77,7 +77,7 @@ func invite(in *frame.Invocation) error {
 	req.SecretSha256 = hash[:]
 	resp, err := frame.Call(in, frame.Client.CreateInvitation, req)
 	if frame.ExitCode(err) == frame.ExitInvalid && req.Supplier == "" { // a supplier's token would have named it
-		return frame.Invalidf("`joule supplier list` lists them", "--supplier: missing, and this token is no supplier's")
+		return frame.Invalidf("`joule supplier list` lists them", "--supplier: missing, and this token doesn't belong to a supplier")
 	} else if err != nil {
 		return err
 	}

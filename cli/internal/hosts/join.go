@@ -21,11 +21,11 @@ import (
 func joinCommand(b *frame.Builder) *cli.Command {
 	return b.Command(frame.Leaf{
 		Name: "join", Usage: "make this machine a host, and run a paid test task", Args: []string{"[INVITATION]"}, Wraps: true, Run: joinHost,
-		Description: "INVITATION is what `joule invite` printed, or @FILE. Without one it checks a host and mends what differs. " +
-			"Prices replace those of the invitation; later, `joule offer set` changes them.",
+		Description: "INVITATION is the output of `joule invite`, or @FILE. Without it, checks an existing host and repairs its setup. " +
+			"Price flags override the invitation's prices; change them later with `joule offer set`.",
 		Exists: "choose another --name",
 		Flags: append([]cli.Flag{
-			&cli.StringFlag{Name: "name", Usage: "`NAME` of the host; default: the machine's"},
+			&cli.StringFlag{Name: "name", Usage: "`NAME` of the host (default: the hostname)"},
 			&cli.BoolFlag{Name: "replace-nomad", Usage: "take over a Nomad agent that runs here", DisableDefaultText: true},
 		}, offerFlags()...),
 	})
@@ -33,10 +33,10 @@ func joinCommand(b *frame.Builder) *cli.Command {
 
 func leaveCommand(b *frame.Builder) *cli.Command {
 	return b.Command(frame.Leaf{
-		Name: "leave", Usage: "move this host's work away, retire it, and undo `joule join`", Run: leaveCluster,
-		Description: "Earnings and stake stay the supplier's. Example: joule leave --yes --deadline 10m",
-		Flags: []cli.Flag{frame.YesFlag("leave without being asked"), &cli.StringFlag{Name: "deadline", Value: "1h", Usage: "`TIME` that running tasks get to end"},
-			&cli.BoolFlag{Name: "force", Usage: "only clean this machine, if its cluster is gone; unsent usage is lost", DisableDefaultText: true}},
+		Name: "leave", Usage: "drain and retire this host, and undo `joule join`", Run: leaveCluster,
+		Description: "The supplier keeps its earnings and stake. Example: joule leave --yes --deadline 10m",
+		Flags: []cli.Flag{frame.YesFlag("leave without a prompt"), &cli.StringFlag{Name: "deadline", Value: "1h", Usage: "`TIME` that running tasks get to finish"},
+			&cli.BoolFlag{Name: "force", Usage: "only clean up this machine, for when its cluster is gone; unsent usage is lost", DisableDefaultText: true}},
 	})
 }
 
@@ -65,7 +65,7 @@ func joinHost(in *frame.Invocation) (err error) {
 		return err
 	}
 	if invited == nil && (in.CLI.IsSet("name") || len(offerFlagValues(in)) > 0) {
-		return frame.Invalidf("`joule offer set` changes a host's prices", "INVITATION: missing, and --name and prices go with one")
+		return frame.Invalidf("`joule offer set` changes a host's prices", "INVITATION: missing, but --name and the price flags need it")
 	}
 	var first *joulev1.SetOfferRequest // nil on a machine that has joined before
 	joined, err := in.Deps.Join(in.CLI.Context, frame.JoinOptions{Invitation: invited, Name: in.CLI.String("name"), Say: sayTo(in),
@@ -74,7 +74,7 @@ func joinHost(in *frame.Invocation) (err error) {
 			return first, err
 		},
 		ReplaceNomad: func() error {
-			const situation = "the service nomad is already in use here, and would give up its present work"
+			const situation = "the nomad service is already in use here, and would lose its current work"
 			if in.CLI.Bool("replace-nomad") || in.CanAsk() && in.AskYes("Take it over? (%s)", situation) {
 				return nil
 			}
@@ -89,7 +89,7 @@ func joinHost(in *frame.Invocation) (err error) {
 	host, c := joined.Host, joined.Host.GetCondition()
 	hintUnlistedCards(in, host)
 	if first != nil && first.StandbyPercent == 0 {
-		say(in, "Tasks that only wait here to take over from another host pay nothing. `joule offer set %s --standby 30%%` charges them.", host.GetName())
+		say(in, "Standby tasks on this host pay nothing. To charge them, run `joule offer set %s --standby 30%%`.", host.GetName())
 	}
 	switch {
 	case joined.TakesWork:
@@ -113,7 +113,7 @@ func explainSetup(in *frame.Invocation, err error) error {
 	case refused:
 		return in.Explain(err)
 	}
-	return frame.Failf(frame.ExitInternal, "then run the command again: it goes on where it stopped", "%v", err)
+	return frame.Failf(frame.ExitInternal, "then run the command again: it resumes where it stopped", "%v", err)
 }
 
 // firstOffer takes prices from the invitation and the flags, or else asks for them.
@@ -125,7 +125,7 @@ func firstOffer(in *frame.Invocation, invited *invitation.Invitation) (*joulev1.
 		return parseOffer(values)
 	}
 	if !in.CanAsk() {
-		return nil, frame.Invalidf("run the command again with yours in USD an hour, such as --cpu 0.04 --memory 0.005 --gpu 0.40", "the invitation has no prices")
+		return nil, frame.Invalidf("run the command again with your prices in USD an hour, such as --cpu 0.04 --memory 0.005 --gpu 0.40", "the invitation has no prices")
 	}
 	for _, q := range [][3]string{{"cpu", "one busy core", "0.04"}, {"memory", "one GiB of memory", "0.005"}, {"gpu", "one GPU, if there is any", "0.40"}} {
 		for {
@@ -176,8 +176,8 @@ func leaveCluster(in *frame.Invocation) error {
 	if err != nil {
 		return err
 	}
-	if in.CLI.Bool("yes") || !in.CanAsk() || !in.AskYes("Retire this host for good? Joining again takes a new invitation.") {
-		if err := in.Confirmed("this retires the host for good"); err != nil {
+	if in.CLI.Bool("yes") || !in.CanAsk() || !in.AskYes("Retire this host permanently? Joining again needs a new invitation.") {
+		if err := in.Confirmed("this retires the host permanently"); err != nil {
 			return err
 		}
 	}
@@ -189,7 +189,7 @@ func leaveCluster(in *frame.Invocation) error {
 		say(in, "You are still logged in here. Run `joule logout` before you give the machine away.")
 	}
 	if left.Host.GetSupplier() == "" {
-		return in.Done(left, 0, "Done: this machine is no host any more. The cluster wasn't told: `joule host retire %s --yes` does that.", left.Host.GetName())
+		return in.Done(left, 0, "Done: this machine is no longer a host. The cluster wasn't told: run `joule host retire %s --yes` to tell it.", left.Host.GetName())
 	}
 	return in.Done(left, 0, "Done: %s has left. What it has earned stays with %s.", left.Host.GetName(), left.Host.GetSupplier())
 }

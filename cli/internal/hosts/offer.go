@@ -24,14 +24,14 @@ func offerFlags() (flags []cli.Flag) {
 		}
 		flags = append(flags, &cli.StringFlag{Name: d.Name, Usage: usage})
 	}
-	return append(flags, &cli.StringFlag{Name: "standby", Usage: "`PERCENT` of these prices for time on standby, whole, up to 100%"})
+	return append(flags, &cli.StringFlag{Name: "standby", Usage: "standby price, as a whole `PERCENT` of these prices, up to 100%"})
 }
 
 func offerCommand(b *frame.Builder) *cli.Command {
-	return frame.Group("offer", "what a host asks",
+	return frame.Group("offer", "manage hosts' prices",
 		b.Command(frame.Leaf{
 			Name: "set", Usage: "set the prices of a host's future leases", Args: []string{"HOST"}, Changing: true,
-			Description: "What isn't given stays as it is; in a host's first offer it is 0, free. Example: joule offer set dc-1 --base 0.01 --cpu 0.04 --gpu 2.50 --memory 0.005",
+			Description: "Omitted prices keep their values; in a host's first offer they are 0 (free). Example: joule offer set dc-1 --base 0.01 --cpu 0.04 --gpu 2.50 --memory 0.005",
 			Flags:       offerFlags(), NotFound: frame.HintHosts, Run: setOffer,
 		}), suggestOfferCommand(b))
 }
@@ -164,7 +164,7 @@ func percent(field, text string) (uint32, error) {
 		return 0, err
 	}
 	if ppm%10_000 != 0 {
-		return 0, frame.Invalidf("", "%s: must be whole per cents (got %q)", field, frame.Short(text))
+		return 0, frame.Invalidf("", "%s: must be a whole percentage (got %q)", field, frame.Short(text))
 	}
 	return ppm / 10_000, nil
 }

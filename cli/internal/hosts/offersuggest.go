@@ -15,7 +15,7 @@ import (
 
 func suggestOfferCommand(b *frame.Builder) *cli.Command {
 	return b.Command(frame.Leaf{
-		Name: "suggest", Usage: "show what similar hosts ask, and how much they are in use", Args: []string{"[HOST]"}, NotFound: frame.HintHosts,
+		Name: "suggest", Usage: "show the prices and utilisation of similar hosts", Args: []string{"[HOST]"}, NotFound: frame.HintHosts,
 		Description: "Similar hosts have the same class and GPU models, and take work. Example: joule offer suggest gpu-1",
 		Run: func(in *frame.Invocation) error {
 			resp, err := frame.Call(in, frame.Client.SuggestOffers, &joulev1.SuggestOffersRequest{Host: in.Arg(0)})
@@ -49,7 +49,7 @@ func writeSuggestion(w io.Writer, s *joulev1.OfferSuggestion) error {
 	case h.GetTotal() == nil:
 		line += "it isn't connected, so its hardware is unknown"
 	default:
-		line += "no host like it takes work"
+		line += "no similar host takes work"
 	}
 	t := render.ReportTable([]string{"USD for"}, "THIS HOST", "THEIR LOWEST", "MEDIAN", "HIGHEST")
 	for _, c := range h.GetComparisons() {

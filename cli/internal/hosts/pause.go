@@ -14,14 +14,14 @@ import (
 )
 
 func hostdConfigFlag() cli.Flag {
-	return &cli.StringFlag{Name: "config", Value: defaultHostdConfig, Usage: "`FILE` that configures the host's daemon"}
+	return &cli.StringFlag{Name: "config", Value: defaultHostdConfig, Usage: "hostd's configuration `FILE`"}
 }
 
 func pauseCommand(b *frame.Builder) *cli.Command {
 	return b.Command(frame.Leaf{
-		Name: "pause", Usage: "have this machine to yourself within 20 seconds",
-		Description: "Its tasks move to other hosts, and there is no fine. The pause lasts through restarts. Example: joule pause --until 23:00",
-		Flags:       []cli.Flag{&cli.StringFlag{Name: "until", Usage: "`TIME` of day at which it takes work again; default: when you resume"}, hostdConfigFlag()},
+		Name: "pause", Usage: "stop selling this machine's time, and free it within 20 seconds",
+		Description: "Tasks move to other hosts, and there is no fine. The pause survives restarts. Example: joule pause --until 23:00",
+		Flags:       []cli.Flag{&cli.StringFlag{Name: "until", Usage: "`TIME` of day to resume at (default: when you run `joule resume`)"}, hostdConfigFlag()},
 		Run: func(in *frame.Invocation) error {
 			if in.CLI.IsSet("until") && in.CLI.String("until") == "" {
 				return frame.Invalidf("", `until: must be a time of day such as "23:00" (got "")`)
@@ -33,8 +33,8 @@ func pauseCommand(b *frame.Builder) *cli.Command {
 
 func resumeCommand(b *frame.Builder) *cli.Command {
 	return b.Command(frame.Leaf{
-		Name: "resume", Usage: "end this machine's pause", Flags: []cli.Flag{hostdConfigFlag()},
-		Description: "It takes work again within the hours that it is sold, unless it is drained.",
+		Name: "resume", Usage: "resume selling this machine's time", Flags: []cli.Flag{hostdConfigFlag()},
+		Description: "The machine takes work again during its selling hours, unless it is drained.",
 		Run:         func(in *frame.Invocation) error { return setPause(in, &hostapi.PauseRequest{}) },
 	})
 }

@@ -13,30 +13,30 @@ import (
 )
 
 func stakeCommand(b *frame.Builder) *cli.Command {
-	return frame.Group("stake", "suppliers' deposits, which fines are taken from",
+	return frame.Group("stake", "manage suppliers' stakes (security deposits)",
 		b.Command(frame.Leaf{
 			Name: "add", OwnParty: true, Usage: "add to a supplier's stake", Args: []string{"SUPPLIER", "AMOUNT"}, Changing: true,
 			Description: "AMOUNT is in JOULE. Example: joule stake add west-dc 5000",
 			Flags: []cli.Flag{
-				&cli.StringFlag{Name: "from", Value: "earnings", Usage: "`SOURCE`: earnings (the supplier's balance) or deposit (outside; only what was withdrawn before can come back)"},
-				&cli.StringFlag{Name: "ref", Usage: "outside `REFERENCE` of a deposit, which is booked once"},
+				&cli.StringFlag{Name: "from", Value: "earnings", Usage: "`SOURCE`: earnings (the supplier's balance) or deposit (external JOULE, at most what was withdrawn earlier)"},
+				&cli.StringFlag{Name: "ref", Usage: "unique external `REFERENCE` of a deposit"},
 			},
-			NotFound: frame.HintSuppliers, Insufficient: "`joule balance SUPPLIER` shows what there is to bond", Run: addStake,
+			NotFound: frame.HintSuppliers, Insufficient: "`joule balance SUPPLIER` shows the available balance", Run: addStake,
 		}),
 		b.Command(frame.Leaf{
-			Name: "buy", Usage: "give a supplier stake for USD that came from outside", Args: []string{"SUPPLIER", "USD"}, Changing: true,
-			Description: "The treasury gives JOULE for it at the rate in force. So a new supplier can begin. Example: joule stake buy west-dc 250 --ref pay_77",
-			Flags:       []cli.Flag{&cli.StringFlag{Name: "ref", Usage: "outside `REFERENCE` of the payment, which is booked once (required)"}},
+			Name: "buy", Usage: "buy stake for a supplier with an external USD payment", Args: []string{"SUPPLIER", "USD"}, Changing: true,
+			Description: "The treasury sells the JOULE at the current exchange rate, so a new supplier can start without earnings. Example: joule stake buy west-dc 250 --ref pay_77",
+			Flags:       []cli.Flag{&cli.StringFlag{Name: "ref", Usage: "unique external `REFERENCE` of the payment (required)"}},
 			NotFound:    frame.HintSuppliers, Insufficient: "`joule balance treasury` shows what the treasury has; joule mint makes more", Run: buyStake,
 		}),
 		b.Command(frame.Leaf{
-			Name: "unbond", OwnParty: true, Usage: "begin to take stake back", Args: []string{"SUPPLIER", "AMOUNT"}, Changing: true,
-			Description: "AMOUNT is in JOULE. It arrives after the policy's delay, and can be fined until then. Example: joule stake unbond west-dc 100 --yes",
-			Flags:       []cli.Flag{frame.YesFlag("really begin it (required)")},
+			Name: "unbond", OwnParty: true, Usage: "start withdrawing stake", Args: []string{"SUPPLIER", "AMOUNT"}, Changing: true,
+			Description: "AMOUNT is in JOULE. It is released after the unbonding period, and can be fined until then. Example: joule stake unbond west-dc 100 --yes",
+			Flags:       []cli.Flag{frame.YesFlag("confirm the unbonding (required)")},
 			NotFound:    frame.HintSuppliers, Insufficient: "`joule stake show SUPPLIER` shows what is at stake", Run: unbond,
 		}),
 		b.Command(frame.Leaf{
-			Name: "show", OwnParty: true, Usage: "show a supplier's stake, what is required, and what is on its way back", Args: []string{"SUPPLIER"},
+			Name: "show", OwnParty: true, Usage: "show a supplier's current, required and unbonding stake", Args: []string{"SUPPLIER"},
 			NotFound: frame.HintSuppliers, Run: showSupplier,
 		}))
 }
@@ -51,7 +51,7 @@ func addStake(in *frame.Invocation) error {
 		return frame.Invalidf("", "--from: must be earnings or deposit (got %q)", frame.Short(from))
 	}
 	if (from == "deposit") != (in.CLI.String("ref") != "") {
-		return frame.Invalidf("", "--ref: belongs to --from deposit, and only to it")
+		return frame.Invalidf("", "--ref: is required with --from deposit, and not allowed otherwise")
 	}
 	resp, err := frame.Call(in, frame.Client.Bond, &joulev1.BondRequest{Key: in.IdempotencyKey(), Supplier: in.Arg(0), AmountNj: n,
 		From: from, Ref: in.CLI.String("ref")})
@@ -113,7 +113,7 @@ func showSupplier(in *frame.Invocation) error {
 		if short := s.GetRequiredNj() - s.GetBondedNj(); short > 0 {
 			f.Add("required", "%s: SHORT by %s, no new leases", render.Amount(render.Joule, s.GetRequiredNj()), render.Amount(render.Joule, short))
 		} else {
-			f.Add("required", "%s: in order", render.Amount(render.Joule, s.GetRequiredNj()))
+			f.Add("required", "%s: sufficient", render.Amount(render.Joule, s.GetRequiredNj()))
 		}
 		f.Add("exposure", "%s an hour over %s", render.Amount(render.USD, s.GetExposureNusd()), render.Count(uint64(resp.GetOpenLeases()), "open lease"))
 		f.Add("hosts", "%d", s.GetHosts())

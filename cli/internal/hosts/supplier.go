@@ -9,7 +9,7 @@ import (
 )
 
 func supplierCommand(b *frame.Builder) *cli.Command {
-	return frame.Group("supplier", "who owns hosts",
+	return frame.Group("supplier", "manage suppliers, who own hosts",
 		b.Command(frame.Leaf{
 			Name: "create", Usage: "create a supplier", Args: []string{"NAME"}, Changing: true,
 			Description: "Example: joule supplier create west-dc",

@@ -22,12 +22,12 @@ func taskCommand(b *frame.Builder) *cli.Command {
 	flags := func() []cli.Flag {
 		return []cli.Flag{hostdConfigFlag()}
 	}
-	return frame.Group("task", "what runs on this machine",
-		b.Command(frame.Leaf{Name: "list", Usage: "list the tasks that this machine's daemon knows", Flags: flags(), Run: listTasks}),
+	return frame.Group("task", "manage the tasks on this machine",
+		b.Command(frame.Leaf{Name: "list", Usage: "list the tasks on this machine", Flags: flags(), Run: listTasks}),
 		b.Command(frame.Leaf{
-			Name: "freeze", Usage: "stop a task where it is", Args: []string{"TASK"}, Flags: flags(),
-			Description: "It keeps its memory and uses no CPU; its time is recorded as standby, which is not charged, until it is thawed. TASK is its lease, such as L12, or as `joule task list` " +
-				"names it. Example: joule task freeze L12",
+			Name: "freeze", Usage: "freeze a running task", Args: []string{"TASK"}, Flags: flags(),
+			Description: "A frozen task keeps its memory and uses no CPU. Its time is recorded as standby, which is not charged. TASK is a lease, such as L12, or a name that `joule task list` " +
+				"shows. Example: joule task freeze L12",
 			Run: func(in *frame.Invocation) error {
 				return turn(in, "frozen", func(ctx context.Context, h frame.Hostd, id string) (*hostapi.TaskStatus, error) {
 					return h.Freeze(ctx, id)
@@ -35,7 +35,7 @@ func taskCommand(b *frame.Builder) *cli.Command {
 			},
 		}),
 		b.Command(frame.Leaf{
-			Name: "thaw", Usage: "let a frozen task go on", Args: []string{"TASK"}, Flags: flags(),
+			Name: "thaw", Usage: "resume a frozen task", Args: []string{"TASK"}, Flags: flags(),
 			Description: "Example: joule task thaw L12",
 			Run: func(in *frame.Invocation) error {
 				return turn(in, "running", func(ctx context.Context, h frame.Hostd, id string) (*hostapi.TaskStatus, error) {
@@ -108,7 +108,7 @@ func hostd(in *frame.Invocation, ask func(ctx context.Context, h frame.Hostd) er
 	case isRefusal && refused.Code == hostapi.ErrUnavailable:
 		return &frame.Fault{Code: frame.ExitUnavailable, Cause: err}
 	case away, errors.Is(err, context.DeadlineExceeded):
-		return &frame.Fault{Code: frame.ExitUnavailable, Cause: fmt.Errorf("this machine's daemon doesn't answer: %w", err),
+		return &frame.Fault{Code: frame.ExitUnavailable, Cause: fmt.Errorf("hostd on this machine doesn't respond: %w", err),
 			Hints: []string{"joule doctor -config " + config + " examines this machine"}}
 	}
 	return err

@@ -18,7 +18,7 @@ func RoleOf(p *joulev1.Person) string { return strings.TrimSpace(p.GetRole() + "
 
 // OwedWords describes earnings that are not paid yet, and what they wait for.
 func OwedWords(nusd int64, waitsFor string) string {
-	until := map[string]string{"treasury": "once the treasury has JOULE", "rate": "once a rate is in force again"}[waitsFor]
+	until := map[string]string{"treasury": "once the treasury has JOULE", "rate": "once there is a valid exchange rate again"}[waitsFor]
 	if until == "" {
 		until = "later: `joule rate show` says what it waits for"
 	}

@@ -22,7 +22,7 @@ func (d *Daemon) metrics() http.Handler {
 			measure(registry, p, status.Items)
 		}
 		if d.certificate != nil {
-			registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "joule_cashier_certificate_expiry_timestamp_seconds", Help: "When the certificate in cert_file ends, Unix time."},
+			registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "joule_cashier_certificate_expiry_timestamp_seconds", Help: "When the certificate in cert_file expires, Unix time."},
 				func() float64 { return float64(d.certificate.NotAfter().Unix()) }))
 		}
 		promhttp.HandlerFor(registry, promhttp.HandlerOpts{}).ServeHTTP(w, r)
@@ -46,7 +46,7 @@ func measure(registry *prometheus.Registry, p cashier.ProviderStatus, open []cas
 	gauge := func(name, help string, value float64) {
 		registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help, ConstLabels: prometheus.Labels{"provider": p.Name}}, func() float64 { return value }))
 	}
-	gauge("joule_cashier_held", "Payments and differences that wait for a person.", held)
-	gauge("joule_cashier_oldest_seconds", "The longest that another open payment has been in its state.", oldest)
-	gauge("joule_cashier_trouble", "1 if the last round, or the daily comparison, has failed.", trouble)
+	gauge("joule_cashier_held", "Payments and discrepancies that need a decision.", held)
+	gauge("joule_cashier_oldest_seconds", "Longest time that any other open payment has been in its current state.", oldest)
+	gauge("joule_cashier_trouble", "1 if the last round, or the daily reconciliation, has failed.", trouble)
 }

@@ -97,7 +97,7 @@ func (d *Daemon) checkout(ctx context.Context, p *page, limit *checkoutLimit) (n
 		return "", http.StatusBadRequest, err.Error()
 	}
 	if !limit.allow(p.Customer) {
-		return "", http.StatusTooManyRequests, "Too many payments were begun. Try again in a minute."
+		return "", http.StatusTooManyRequests, "Too many payments were started. Try again in a minute."
 	}
 	takesUSD, err := d.books.TakesUSD(ctx, p.Customer)
 	if err == nil && !takesUSD {
@@ -110,7 +110,7 @@ func (d *Daemon) checkout(ctx context.Context, p *page, limit *checkoutLimit) (n
 	}
 	if err != nil {
 		d.cashier.Log.Error("no Checkout session", "customer", p.Customer, "error", err)
-		return "", http.StatusBadGateway, "Card payments don't work just now. Nothing was charged; try again later."
+		return "", http.StatusBadGateway, "Card payments are unavailable right now. Nothing was charged; try again later."
 	}
 	return next, http.StatusSeeOther, ""
 }

@@ -27,10 +27,10 @@ func desc(name, help string, labels ...string) *prometheus.Desc {
 
 var (
 	descHosts    = desc("hosts", "Hosts that are connected.")
-	descServers  = desc("servers", "Settlement servers that are heard.")
-	descPanics   = desc("panics_total", "Internal errors that cost a request; the log has the stack of each.")
+	descServers  = desc("servers", "Settlement servers that are connected.")
+	descPanics   = desc("panics_total", "Internal errors that failed a request; the log has the stack of each.")
 	descRequests = desc("requests_total", "Requests of a service's users.", "customer", "service")
-	descRepeats  = desc("repeats_total", "Tries of requests after the first one.", "customer", "service")
+	descRepeats  = desc("repeats_total", "Retries of requests.", "customer", "service")
 	descFailures = desc("failures_total", "Requests that no task answered.", "customer", "service")
 	descInFlight = desc("in_flight", "Requests that tasks work on.", "customer", "service")
 	descSockets  = desc("websockets", "WebSockets and other upgraded connections that are open.", "customer", "service")
