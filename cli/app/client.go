@@ -38,7 +38,7 @@ func exitOf(err error) int {
 	return 0
 }
 
-// Client changes the apps of one namespace, with the customer's own Nomad token.
+// Client changes the apps of one namespace through Nomad's API.
 type Client struct {
 	nomad     *api.Client
 	namespace string
@@ -47,7 +47,11 @@ type Client struct {
 
 // Connect finds Nomad by the same environment variables as the nomad command. timeout bounds each call.
 func Connect(namespace string, timeout time.Duration) (*Client, error) {
-	cfg := api.DefaultConfig()
+	return ConnectTo(api.DefaultConfig(), namespace, timeout)
+}
+
+// ConnectTo is Connect for the API that cfg names.
+func ConnectTo(cfg *api.Config, namespace string, timeout time.Duration) (*Client, error) {
 	cfg.Namespace = namespace
 	nomad, err := api.NewClient(cfg)
 	if err != nil {
@@ -80,7 +84,15 @@ func (c *Client) explain(err error) error {
 	case err == nil:
 		return nil
 	case !answered, strings.Contains(answer.Body(), "No cluster leader"):
-		return failure(refusal.ExitUnavailable, "Nomad is unreachable at NOMAD_ADDR: %v", err)
+		return failure(refusal.ExitUnavailable, "Nomad is unreachable at %s: %v", c.nomad.Address(), err)
+	case answer.StatusCode() == http.StatusServiceUnavailable, answer.StatusCode() == http.StatusTooManyRequests:
+		return failure(refusal.ExitUnavailable, "%s", answer.Body())
+	case answer.StatusCode() == http.StatusPaymentRequired:
+		return failure(refusal.ExitInsufficient, "%s", answer.Body())
+	case answer.StatusCode() == http.StatusUnprocessableEntity: // Joule's admission
+		return failure(refusal.ExitInvalid, "%s", answer.Body())
+	case answer.StatusCode() == http.StatusForbidden && answer.Body() != api.PermissionDeniedErrorContent && strings.HasPrefix(answer.Body(), api.PermissionDeniedErrorContent):
+		return failure(refusal.ExitForbidden, "%s", answer.Body())
 	case answer.StatusCode() == http.StatusForbidden:
 		return failure(refusal.ExitForbidden, "Nomad refuses NOMAD_TOKEN: it needs read-job and submit-job in namespace %q", c.namespace)
 	case answer.StatusCode() == http.StatusNotFound:

@@ -56,6 +56,11 @@ func httpStatus(err error) int {
 	return 0
 }
 
+// isAdmissionRefusal reports whether a status is one with which Joule's servers refuse a job.
+func isAdmissionRefusal(status int) bool {
+	return status == http.StatusUnprocessableEntity || status == http.StatusPaymentRequired
+}
+
 // forbidden reports whether Nomad refused the token. Streaming calls report that only in
 // the error's text.
 func forbidden(err error) bool {

@@ -29,7 +29,11 @@ type Runner struct {
 
 // New returns a runner that finds Nomad by the same environment variables as the nomad CLI.
 func New(in io.Reader, out, err io.Writer) (*Runner, error) {
-	cfg := api.DefaultConfig()
+	return NewAt(api.DefaultConfig(), in, out, err)
+}
+
+// NewAt returns a runner for the API that cfg names.
+func NewAt(cfg *api.Config, in io.Reader, out, err io.Writer) (*Runner, error) {
 	client, cerr := api.NewClient(cfg)
 	if cerr != nil {
 		return nil, fmt.Errorf("NOMAD_ADDR: %w", cerr)
@@ -79,6 +83,9 @@ func (r *Runner) submit(ctx context.Context, s *Spec) (*submission, error) {
 	registering, cancel := context.WithTimeout(context.WithoutCancel(ctx), callTimeout)
 	defer cancel()
 	resp, _, err := r.nomad.Jobs().RegisterOpts(j, opts, sub.writeOptions(registering))
+	if answer, ok := errors.AsType[api.UnexpectedResponseError](err); ok && isAdmissionRefusal(answer.StatusCode()) {
+		return nil, failure(exitCantBegin, "%s", answer.Body())
+	}
 	if err != nil {
 		return nil, fmt.Errorf("submit the job to Nomad: %w", err)
 	}

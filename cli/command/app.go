@@ -72,7 +72,7 @@ func App(deps Deps) *cli.App {
 
 func allCommands(b *frame.Builder) []*cli.Command {
 	own := []*cli.Command{
-		loginCommand(b), logoutCommand(b), whoamiCommand(b), versionCommand(b),
+		loginCommand(b), logoutCommand(b), whoamiCommand(b), envCommand(b), versionCommand(b),
 		completionCommand(b), completeCommand(), errorsCommand(b), mcpCommand(b),
 	}
 	return slices.Concat(own, apps.Commands(b), billing.Commands(b), hosts.Commands(b), admin.Commands(b), trialCommands(b))

@@ -13,6 +13,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/joulecloud/joule/cli/contexts"
 	"github.com/joulecloud/joule/cli/internal/frame"
 	"github.com/joulecloud/joule/cli/internal/render"
 	"github.com/joulecloud/joule/cli/output"
@@ -24,8 +25,8 @@ import (
 
 func loginCommand(b *frame.Builder) *cli.Command {
 	return b.Command(frame.Leaf{
-		Name: "login", Usage: "save a cluster's address, CA certificate and token for later commands", Args: []string{"[URL]"},
-		Description: "Prompts for the token unless --token-file is given. Without a URL, lists the saved contexts, or switches to the context named by --context. " +
+		Name: "login", Usage: "save a cluster's address, CA certificate and token for later commands", Args: []string{"[URL|INVITATION]"}, Wraps: true,
+		Description: "An invitation has all that it needs. With a URL, prompts for the token unless --token-file is given. With neither, lists the saved contexts, or switches to the context named by --context. " +
 			"Example: joule login https://s1:7433 --ca-file joule-ca.pem --context prod",
 		Flags: []cli.Flag{&cli.BoolFlag{Name: "web", Usage: "print a link that signs a browser in to the dashboard, with the current login", DisableDefaultText: true}},
 		Run:   login,
@@ -49,6 +50,9 @@ func logoutCommand(b *frame.Builder) *cli.Command {
 func login(in *frame.Invocation) error {
 	if in.CLI.Bool("web") {
 		return printSignInLink(in)
+	}
+	if isInvitation(in.Args) {
+		return acceptInvitation(in)
 	}
 	name := in.CLI.String("context")
 	if in.Arg(0) == "" && !in.OnCommandLine("addr") {
@@ -82,6 +86,10 @@ func login(in *frame.Invocation) error {
 	if err := in.Contexts().Use(c.Name); err != nil {
 		return err
 	}
+	return reportLogin(in, me, c)
+}
+
+func reportLogin(in *frame.Invocation, me *joulev1.WhoAmIResponse, c *contexts.Context) error {
 	if os.Getenv("JOULE_ADDR") != "" {
 		in.Hint("JOULE_ADDR is set and overrides the current context: unset it, or pass --context")
 	}

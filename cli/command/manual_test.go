@@ -24,7 +24,7 @@ var manuals = map[string]string{
 	"withdraw request": "docs/reference/customer-commands.md", "withdraw list": "docs/reference/customer-commands.md", "withdraw cancel": "docs/reference/customer-commands.md", "withdraw address": "docs/reference/customer-commands.md", "notify": "docs/reference/customer-commands.md",
 
 	"spend": "docs/reference/customer-commands.md", "invoice": "docs/reference/customer-commands.md", "earnings": "docs/reference/supplier-commands.md",
-	"pay": "docs/reference/customer-commands.md", "whoami": "docs/reference/customer-commands.md", "version": "docs/reference/customer-commands.md", "completion": "docs/reference/customer-commands.md",
+	"pay": "docs/reference/customer-commands.md", "env": "docs/reference/customer-commands.md", "whoami": "docs/reference/customer-commands.md", "version": "docs/reference/customer-commands.md", "completion": "docs/reference/customer-commands.md",
 
 	"deploy": "docs/reference/customer-commands.md", "apps": "docs/reference/customer-commands.md", "logs": "docs/reference/customer-commands.md", "top": "docs/reference/customer-commands.md", "scale": "docs/reference/customer-commands.md",
 	"rollback": "docs/reference/customer-commands.md", "stop": "docs/reference/customer-commands.md", "secret": "docs/reference/customer-commands.md", "estimate": "docs/reference/customer-commands.md", "mcp": "docs/reference/customer-commands.md",

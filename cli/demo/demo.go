@@ -14,6 +14,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -379,13 +380,20 @@ func (d *Scenario) command(ctx context.Context, output io.Writer, name string, a
 		path = d.Programs.Nomad
 	}
 	cmd := exec.CommandContext(ctx, path, args...)
-	cmd.Env = append(d.Cluster.Env(), "NOMAD_CLI_NO_COLOR=1", "NOMAD_CLI_SHOW_HINTS=false")
+	env := d.Cluster.FrontEnv("acme")
+	if slices.ContainsFunc(args, isPlainJob) {
+		env = d.Cluster.Env()
+	}
+	cmd.Env = append(env, "NOMAD_CLI_NO_COLOR=1", "NOMAD_CLI_SHOW_HINTS=false")
 	cmd.Stdout, cmd.Stderr = output, output
 	if err := cmd.Run(); err != nil {
 		return fmt.Errorf("%s: %w", strings.Join(shown, " "), errors.Join(ctx.Err(), err))
 	}
 	return nil
 }
+
+// isPlainJob reports whether a file is the job without Joule, which only Nomad's own address takes.
+func isPlainJob(file string) bool { return filepath.Base(file) == jobs.DeployPlainFile }
 
 // jobDir is where built-in jobs are written. That is never beside a job file of the user's.
 func (d *Scenario) jobDir() string { return cmp.Or(d.dir, filepath.Dir(d.Job)) }

@@ -55,6 +55,7 @@ type Config struct {
 	Reachable      []string // more addresses that hosts with networks of their own reach
 	Tokens         bool     // settlement answers nobody without one
 	TLS            bool     // its servers have certificates
+	Unmanaged      bool     // its servers have no management token, so customers reach Nomad directly
 	NoACLs         bool     // Nomad answers everybody
 	SettlementAddr string   // host:port; "" takes a free port
 	NomadAddr      string   // of the Nomad server's API; "" takes a free port

@@ -181,12 +181,12 @@ func (o *devOptions) printHints(ctx context.Context, c *Cluster, image string, o
 	if o.tokens {
 		env += "JOULE_TOKEN_FILE=" + c.TokenFile() + " "
 	}
-	nomadEnv := ""
-	if o.nomad != devNomadAddr {
-		nomadEnv = "NOMAD_ADDR=" + c.NomadURL() + " "
+	nomadEnv := "NOMAD_ADDR=" + c.SettlementURL() + " "
+	if o.tokens {
+		nomadEnv += "NOMAD_TOKEN=$(cat " + c.TokenFile() + ") "
 	}
 	if o.acls {
-		nomadEnv += "NOMAD_TOKEN=" + c.NomadToken + " "
+		say(out, "Nomad's own address is for its operator: NOMAD_ADDR=%s NOMAD_TOKEN=%s nomad node status\n", c.NomadURL(), c.NomadToken)
 	}
 	job := filepath.Join("jobs", jobs.ClockFile)
 	if _, err := os.Stat(job); err != nil { // not in a checkout
@@ -204,7 +204,7 @@ func (o *devOptions) printHints(ctx context.Context, c *Cluster, image string, o
 	}
 	deploy := ""
 	if o.Reduced == "" {
-		deploy = fmt.Sprintf(deployHint, nomadEnv+env+short(o.Joule), image)
+		deploy = fmt.Sprintf(deployHint, env+short(o.Joule), image)
 	}
 	_, _ = fmt.Fprintf(out, devHints, trimSpace(link), env+short(o.Joule), nomadEnv+short(o.Nomad), job, deploy)
 	return nil

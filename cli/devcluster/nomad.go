@@ -180,8 +180,10 @@ func (h *Host) Hostd() *hostapi.Client { return h.hostd }
 // CreateCustomer makes a customer, its Nomad namespace of the same name, and
 // its first deposit, in nUSD; 0: none.
 func (c *Cluster) CreateCustomer(ctx context.Context, name string, nusd int64) error {
-	if _, err := c.NomadAPI.Namespaces().Register(&api.Namespace{Name: name}, (&api.WriteOptions{}).WithContext(ctx)); err != nil {
-		return fmt.Errorf("make namespace %q: %w", name, err)
+	if c.cfg.Unmanaged {
+		if _, err := c.NomadAPI.Namespaces().Register(&api.Namespace{Name: name}, (&api.WriteOptions{}).WithContext(ctx)); err != nil {
+			return fmt.Errorf("make namespace %q: %w", name, err)
+		}
 	}
 	if _, err := c.API.CreateCustomer(ctx, &joulev1.CreateCustomerRequest{Key: "dev-customer-" + name, Name: name, Namespace: name}); err != nil {
 		return fmt.Errorf("create customer %q: %w", name, err)

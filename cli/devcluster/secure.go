@@ -1,6 +1,7 @@
 package devcluster
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net"
@@ -8,9 +9,11 @@ import (
 	"path/filepath"
 
 	"github.com/hashicorp/nomad/api"
+
+	"github.com/joulecloud/joule/internal/atomicfile"
 )
 
-// settlementPolicy is what docs/guides/operator/nomad.md asks for the settlement servers' token, and no more.
+// settlementPolicy is what docs/guides/operator/nomad.md asks for servers without a management token, and no more.
 const settlementPolicy = `node {
   policy = "write"
 }
@@ -29,7 +32,7 @@ func (c *Cluster) aclBlock() string {
 	return fmt.Sprintf("acl {\n  enabled = %t\n}\n", !c.cfg.NoACLs)
 }
 
-// bootstrapACLs makes Nomad's management token, and the settlement servers' own.
+// bootstrapACLs makes Nomad's management token, and gives the settlement servers theirs.
 func (c *Cluster) bootstrapACLs(ctx context.Context) error {
 	if c.cfg.NoACLs {
 		return nil
@@ -45,11 +48,19 @@ func (c *Cluster) bootstrapACLs(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	secret, err := c.NewNomadToken(ctx, "settlement", settlementPolicy)
-	if err != nil {
-		return err
+	secret := c.NomadToken
+	if c.cfg.Unmanaged {
+		secret, err = c.NewNomadToken(ctx, "settlement", settlementPolicy)
+		if err != nil {
+			return err
+		}
 	}
-	return os.WriteFile(c.nomadTokenFile(), []byte(secret+"\n"), 0o600)
+	return c.SetServersNomadToken(secret)
+}
+
+// SetServersNomadToken writes the settlement servers' nomad_token_file, which they read again by themselves.
+func (c *Cluster) SetServersNomadToken(secret string) error {
+	return atomicfile.Write(c.nomadTokenFile(), []byte(secret+"\n"), 0o600)
 }
 
 // NewNomadToken makes a policy with these rules, and returns a token that has it.
@@ -110,4 +121,20 @@ func (c *Cluster) GatewayAccess() string {
 func (c *Cluster) Env() []string {
 	return append(environment(), "JOULE_ADDR="+c.SettlementURL(), "JOULE_CA_FILE="+c.CAFile(), "JOULE_TOKEN_FILE="+c.TokenFile(),
 		"NOMAD_ADDR="+c.NomadURL(), "NOMAD_TOKEN="+c.NomadToken, "XDG_CACHE_HOME="+filepath.Join(c.cfg.Dir, tmpDir))
+}
+
+// FrontEnv is Env for commands that reach Nomad through the first settlement server, in a customer's namespace.
+func (c *Cluster) FrontEnv(namespace string) []string {
+	return append(c.Env(), "NOMAD_ADDR="+c.SettlementURL(), "NOMAD_CACERT="+c.CAFile(), "NOMAD_TOKEN="+c.operatorToken(), "NOMAD_NAMESPACE="+namespace)
+}
+
+// Front returns a client of Nomad's API at the first settlement server. token is a Joule token; "": the operator's.
+func (c *Cluster) Front(token string) (*api.Client, error) {
+	return api.NewClient(&api.Config{Address: c.SettlementURL(), SecretID: cmp.Or(token, c.operatorToken()), TLSConfig: &api.TLSConfig{CACert: c.CAFile()}})
+}
+
+// operatorToken returns "" if the servers have no tokens.
+func (c *Cluster) operatorToken() string {
+	secret, _ := os.ReadFile(c.TokenFile())
+	return string(trimSpace(secret))
 }

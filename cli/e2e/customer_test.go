@@ -58,9 +58,7 @@ func newCustomer(t *testing.T, f *fixture) *customer {
 	token, err := c.command("access", "create", "shopkeeper", "--role", "customer", "--subject", "acme").Output()
 	succeed(t, err)
 	c.token = strings.TrimSpace(string(token))
-	nomadToken, err := f.cluster.NewNomadToken(t.Context(), "acme", `namespace "acme" { capabilities = ["read-job", "submit-job"] }`)
-	succeed(t, err)
-	c.env = append(c.env, "JOULE_TOKEN_FILE="+c.write("token", c.token), "NOMAD_TOKEN="+nomadToken, "JOULE_NETWORK=none", "JOULE_REGISTRY=registry.invalid/acme")
+	c.env = append(c.env, "JOULE_TOKEN_FILE="+c.write("token", c.token), "NOMAD_ADDR=", "NOMAD_TOKEN=", "JOULE_NETWORK=none", "JOULE_REGISTRY=registry.invalid/acme")
 	return c
 }
 

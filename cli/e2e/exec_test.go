@@ -24,7 +24,7 @@ func TestExecTTY(t *testing.T) {
 	f.running(t, alloc)
 	cmd := exec.CommandContext(t.Context(), "script", "-qec",
 		fmt.Sprintf("%s alloc exec -t -i %s /bin/sh -c 'tty; echo done'", f.programs.Nomad, alloc), "/dev/null")
-	cmd.Env = append(f.cluster.Env(), "NOMAD_NAMESPACE=acme")
+	cmd.Env = f.cluster.FrontEnv("acme")
 	out, err := cmd.CombinedOutput()
 	if err != nil || !strings.Contains(string(out), "/dev/pts/") || !strings.Contains(string(out), "done") {
 		t.Errorf("got %v: %q, want a /dev/pts terminal and done", err, out)

@@ -176,7 +176,7 @@ func startFixture(p devcluster.Programs, bridge bool) (f *fixture, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 90*time.Second)
 	defer cancel()
 	f.cluster, err = devcluster.Start(ctx, devcluster.Config{
-		Dir: f.dir, LogDir: filepath.Join(f.dir, "logs"), Out: io.Discard, Hosts: hosts, TLS: true, Tokens: true, ServerExtra: finesOn,
+		Dir: f.dir, LogDir: filepath.Join(f.dir, "logs"), Out: io.Discard, Hosts: hosts, TLS: true, Tokens: true, ServerExtra: finesOn + trusting,
 		Programs: p, Registries: []string{f.registry.Listener.Addr().String()},
 	})
 	if err != nil {
@@ -270,6 +270,7 @@ type task struct {
 	config    map[string]any
 	kind      string // default batch
 	mutate    func(*api.Job)
+	direct    bool // it goes to Nomad's own address, past Joule's admission
 }
 
 func sleepFor(d time.Duration) task {
@@ -277,6 +278,18 @@ func sleepFor(d time.Duration) task {
 }
 
 func pointer[T any](v T) *T { return &v }
+
+// front returns a client of Nomad's API at the settlement server. token is a Joule token; "": the operator's.
+func (f *fixture) front(t *testing.T, token string) *api.Client {
+	t.Helper()
+	client, err := f.cluster.Front(token)
+	succeed(t, err)
+	t.Cleanup(client.Close)
+	return client
+}
+
+// trusting lets tests use hosts' volumes and networks.
+const trusting = "tenants {\n  allow_host_resources = true\n}\n"
 
 // submit registers the job and returns its id once it has an allocation.
 func (f *fixture) submit(t *testing.T, spec task) (job, alloc string) {
@@ -312,7 +325,11 @@ func (f *fixture) submit(t *testing.T, spec task) (job, alloc string) {
 	if spec.mutate != nil {
 		spec.mutate(j)
 	}
-	if _, _, err := f.cluster.NomadAPI.Jobs().Register(j, &api.WriteOptions{Namespace: spec.namespace}); err != nil {
+	door := f.cluster.NomadAPI
+	if !spec.direct {
+		door = f.front(t, "")
+	}
+	if _, _, err := door.Jobs().Register(j, &api.WriteOptions{Namespace: spec.namespace}); err != nil {
 		t.Fatalf("register job: %v", err)
 	}
 	t.Cleanup(func() {
@@ -493,7 +510,7 @@ func (f *fixture) spoolEmpty(t *testing.T, h *devcluster.Host) {
 func (f *fixture) nomad(t *testing.T, args ...string) string {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), f.programs.Nomad, args...)
-	cmd.Env = append(f.cluster.Env(), "NOMAD_NAMESPACE=acme")
+	cmd.Env = f.cluster.FrontEnv("acme")
 	out, err := cmd.CombinedOutput()
 	if err != nil {
 		t.Fatalf("nomad %s: %v\n%s", strings.Join(args, " "), err, out)

@@ -48,10 +48,8 @@ func dev(t *testing.T) (env, ports []string) {
 		}
 		_ = log.Close()
 	})
-	token := ""
 	eventually(t, 2*time.Minute, "development cluster", func() error {
 		out, err := os.ReadFile(log.Name())
-		token = string(regexp.MustCompile(`NOMAD_TOKEN=\S+`).Find(out))
 		if m := regexp.MustCompile(`gateway +\S+(:\d+)\n +registry +\S+(:\d+)`).FindStringSubmatch(string(out)); m != nil {
 			ports = []string{":7480", m[1], ":7450", m[2]}
 		}
@@ -61,7 +59,7 @@ func dev(t *testing.T) (env, ports []string) {
 		return err
 	})
 	path := filepath.Dir(p.Joule) + ":" + filepath.Dir(p.Nomad) + ":" + os.Getenv("PATH")
-	return []string{"PATH=" + path, "HOME=" + t.TempDir(), "JOULE_ADDR=http://" + settlement, "NOMAD_ADDR=http://" + nomad, token,
+	return []string{"PATH=" + path, "HOME=" + t.TempDir(), "JOULE_ADDR=http://" + settlement, "NOMAD_ADDR=http://" + settlement,
 		"JOULE_NETWORK=none"}, ports // bridges are bridgeCluster's
 }
 

@@ -30,7 +30,7 @@ func (r redisPool) submit(generation int) {
 	succeed(r.T, err)
 	cmd := exec.CommandContext(r.Context(), r.f.programs.Nomad, "job", "run", "-detach", "-namespace", "acme",
 		"-var", "image=", "-var", "public=true", "-var", fmt.Sprint("generation=", generation), file)
-	cmd.Env = r.f.cluster.Env()
+	cmd.Env = r.f.cluster.FrontEnv("acme")
 	if out, err := cmd.CombinedOutput(); err != nil {
 		r.Fatalf("%v: %s", err, out)
 	}

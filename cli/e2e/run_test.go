@@ -24,7 +24,7 @@ func TestRunACommand(t *testing.T) {
 	image := f.pushFiles(t, "run:1", map[string]string{"escape": f.programs.Joule}) // what the image runs
 	run := func(args ...string) *exec.Cmd {
 		cmd := exec.CommandContext(t.Context(), f.programs.Joule, append([]string{"run", "--memory", "32"}, args...)...)
-		cmd.Env = append(f.cluster.Env(), "NOMAD_NAMESPACE=acme")
+		cmd.Env = f.cluster.FrontEnv("acme")
 		return cmd
 	}
 	out, err := run(image, "--", "--version").Output()

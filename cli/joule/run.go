@@ -12,9 +12,9 @@ import (
 	"github.com/joulecloud/joule/cli/command"
 )
 
-// runJob runs a command on the Nomad cluster that the environment names.
+// runJob runs a command as a Nomad job.
 func runJob(ctx context.Context, o command.JobOptions) (name string, exit int, err error) {
-	r, err := batch.New(os.Stdin, os.Stdout, os.Stderr)
+	r, err := batch.NewAt(o.Nomad, os.Stdin, os.Stdout, os.Stderr)
 	if err != nil {
 		return "", 0, command.Invalid(err)
 	}

@@ -62,6 +62,7 @@ type Config struct {
 	Failover *FailoverConfig `hcl:"failover,block"`
 	Backup   *BackupConfig   `hcl:"backup,block"`
 	History  *HistoryConfig  `hcl:"history,block"`
+	Tenants  *TenantsConfig  `hcl:"tenants,block"`
 	Notify   *NotifyConfig   `hcl:"notify,block"`
 
 	NomadClients *NomadClientsConfig `hcl:"nomad_clients,block"`
@@ -171,7 +172,8 @@ func (c *Config) Validate() error {
 	errs = append(errs, c.Rate.validate(), c.validateAddMoneyURL(), err, finesErr, failoverErr)
 	_, backupErr := c.backupSchedule()
 	_, historyErr := c.history()
-	errs = append(errs, backupErr, historyErr)
+	_, tenantsErr := c.Tenants.read()
+	errs = append(errs, backupErr, historyErr, tenantsErr)
 	return textfile.Join(errs...)
 }
 

@@ -113,6 +113,10 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 	if cfg.TaskLogsMiB > 0 {
 		sc.TaskLogs = taskLogs
 	}
+	p.tenants, err = cfg.serveTenants(&sc, n, allocs, log)
+	if err != nil {
+		return err
+	}
 	p.server = server.New(sc, n, n.Journal(), allocs, log)
 	loops, err := p.background(&cfg)
 	if err != nil {

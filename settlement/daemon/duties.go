@@ -8,6 +8,7 @@ import (
 
 	"github.com/joulecloud/joule/settlement/cluster"
 	"github.com/joulecloud/joule/settlement/courier"
+	"github.com/joulecloud/joule/settlement/internal/tenants"
 	"github.com/joulecloud/joule/settlement/leader"
 	"github.com/joulecloud/joule/settlement/leader/capacity"
 	"github.com/joulecloud/joule/settlement/leader/enforce"
@@ -34,6 +35,7 @@ type parts struct {
 	witness   *witness.Witness
 	directory *services.Directory
 	nomad     *nomad.Client
+	tenants   *tenants.Tenants
 	courier   courier.Courier
 	failover  *failover.Controller // set by background
 	log       *slog.Logger
@@ -76,7 +78,7 @@ func (p *parts) background(cfg *Config) ([]func(context.Context), error) {
 	notifier := notify.Notifier{Node: p.node, News: p.server.UnfoldedOverview().News, Send: p.courier.Send, Log: p.log}
 
 	duties := []leader.Duty{p.failover.Run, scaler.Run, evictor.Run, enforcer.Run, rollouts.Run, p.directory.OpenPools, payouts.Run, notifier.Run,
-		p.server.CloseEndedLeases}
+		p.server.CloseEndedLeases, p.tenants.Enforce}
 	if cfg.Rate != nil {
 		prices, err := p.rateFeed(cfg.Rate)
 		if err != nil {
@@ -89,7 +91,7 @@ func (p *parts) background(cfg *Config) ([]func(context.Context), error) {
 	p.agent.Witness(p.server.Silent)
 	p.agent.SetController(p.failover)
 	p.agent.SetSizes(scaler.Sized)
-	return []func(context.Context){p.openWitness, p.directory.Run, evictor.Observe, func(ctx context.Context) { loop.Run(ctx, duties...) }}, nil
+	return []func(context.Context){p.openWitness, p.directory.Run, evictor.Observe, p.tenants.Watch, func(ctx context.Context) { loop.Run(ctx, duties...) }}, nil
 }
 
 func (p *parts) capacity() *capacity.Controller {

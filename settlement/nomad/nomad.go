@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/nomad/api"
+
 	"github.com/joulecloud/joule/settlement/dimension"
 	"github.com/joulecloud/joule/settlement/money"
 )
@@ -72,6 +73,7 @@ type Task struct {
 // Client asks a Nomad API. It is safe for concurrent use.
 type Client struct {
 	api     *api.Client
+	bare    http.RoundTripper // without the token
 	timeout time.Duration
 }
 

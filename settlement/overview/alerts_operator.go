@@ -28,6 +28,9 @@ func (o *Overview) OperatorAlerts(ctx context.Context) (*joulev1.ListAlertsRespo
 	}
 	o.slowHostAlerts(&a)
 	o.machineAlerts(&a)
+	if o.src.TenantAlerts != nil {
+		a.list = append(a.list, o.src.TenantAlerts()...)
+	}
 	switch _, err := ping(ctx); {
 	case errors.Is(err, nomad.ErrForbidden):
 		a.add("nomad_refuses", critical, about("servers"), "Nomad refuses the token of "+o.src.Server+", so no new task starts through that server.",

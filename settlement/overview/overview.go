@@ -72,6 +72,8 @@ type Sources struct {
 	TaskLogs    *tasklog.Store // may be nil
 	PaymentPage bool           // customers can add money by themselves
 
+	TenantAlerts func() []*joulev1.Alert // jobs that hold room without paying; may be nil
+
 	Now      func() time.Time
 	Vitals   func() vitals.Report
 	Heard    func(host uint32) (silent time.Duration, ever bool)

@@ -20,7 +20,7 @@ func (s *Server) CreateCustomer(ctx context.Context, r *joulev1.CreateCustomerRe
 	if err != nil {
 		return nil, err
 	}
-	return &joulev1.CreateCustomerResponse{CustomerId: uint32(res.ID)}, nil
+	return &joulev1.CreateCustomerResponse{CustomerId: uint32(res.ID), NomadError: s.setUpInNomad(ctx, r.Namespace)}, nil
 }
 
 // CreateSupplier implements SettlementServiceHandler.

@@ -17,6 +17,7 @@ import (
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/api/joule/v1/joulev1connect"
 	"github.com/joulecloud/joule/settlement/courier"
+	"github.com/joulecloud/joule/settlement/internal/front"
 	"github.com/joulecloud/joule/settlement/journal"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/node"
@@ -112,6 +113,10 @@ type Config struct {
 	Secrets    SecretStore
 	SecretsKey *secrets.Key // nil: secrets are refused
 
+	NomadAPI       func(http.ResponseWriter, *http.Request, front.Caller) // serves /v1/; nil: nothing
+	SetUpNamespace func(ctx context.Context, namespace string) error      // in Nomad, for a new customer; may be nil
+	TenantAlerts   func() []*joulev1.Alert                                // may be nil
+
 	Provisioner Provisioner // nil: this server has no certificate of a cluster
 
 	Cluster Cluster // nil: this server is alone and has nothing to say of others
@@ -196,6 +201,9 @@ func (s *Server) Handler() http.Handler {
 	}
 	if s.cfg.JobMetrics != nil {
 		outer.Handle("GET "+jobMetricsPath, s.limited(http.HandlerFunc(s.serveJobMetrics)))
+	}
+	if s.cfg.NomadAPI != nil {
+		outer.Handle("/v1/", http.NewCrossOriginProtection().Handler(http.HandlerFunc(s.serveNomadAPI)))
 	}
 	outer.Handle("/", s.onlyIfMeant(s.limited(refusal.Handler(mux))))
 	return outer

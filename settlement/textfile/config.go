@@ -35,14 +35,29 @@ func ReadConfig(path string, bytesMax int64) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+	if err := checkText(path, b, bytesMax); err != nil {
+		return nil, err
+	}
+	return b, nil
+}
+
+// CheckConfig is the check of ReadConfig, for a text that comes from no file. Its errors begin with name.
+func CheckConfig(name string, text []byte, bytesMax int64) error {
+	if int64(len(text)) > bytesMax {
+		return fmt.Errorf("%s: has more than %d bytes", name, bytesMax)
+	}
+	return checkText(name, text, bytesMax)
+}
+
+func checkText(name string, b []byte, bytesMax int64) error {
 	if most := min(bytesMax/2, signsMax); countSigns(b) > most {
-		return nil, fmt.Errorf("%s: has more than %d words and signs", path, most)
+		return fmt.Errorf("%s: has more than %d words and signs", name, most)
 	}
 	line, fault := checkConfig(b)
 	if fault != nil {
-		return nil, fmt.Errorf("%s:%d: %w", path, line, fault)
+		return fmt.Errorf("%s:%d: %w", name, line, fault)
 	}
-	return b, nil
+	return nil
 }
 
 func checkConfig(b []byte) (line int, _ error) {

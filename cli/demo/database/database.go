@@ -56,7 +56,7 @@ func Submit(ctx context.Context, c *devcluster.Cluster, nomad, dir string, flags
 	}
 	args := append([]string{"job", "run", "-detach", "-namespace", Customer, "-var", "image=", "-var", "public=true"}, flags...)
 	cmd := exec.CommandContext(ctx, nomad, append(args, file)...)
-	cmd.Env = c.Env()
+	cmd.Env = c.FrontEnv(Customer)
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return nil, fmt.Errorf("nomad job run: %w: %s", err, out)
 	}

@@ -36,7 +36,7 @@ func deployCommands(b *frame.Builder) []*cli.Command {
 	return []*cli.Command{
 		b.Command(frame.Leaf{Name: "deploy", Usage: "deploy an image or a directory with a Dockerfile, or update an app", Args: []string{"[IMAGE]"}, Run: deploy,
 			Description: "Omitted settings keep their values; an empty value clears a setting. Waits until the new version is ready, and rolls back if it fails. " +
-				"Reaches Nomad through NOMAD_ADDR and NOMAD_TOKEN. Example: joule deploy registry.example/shop:7 --port 8080",
+				"Example: joule deploy registry.example/shop:7 --port 8080",
 			Flags: slices.Concat([]cli.Flag{frame.TextFlag("name", "the app's `NAME` (default: the name of the image or directory)")}, settingFlags(), []cli.Flag{
 				&cli.StringFlag{Name: "registry", EnvVars: frame.EnvVars("JOULE_REGISTRY"), Usage: "`REGISTRY` to push a built image to, such as registry.example/acme"},
 				frame.SwitchFlag("print", "print the job's HCL instead of deploying")}, rolloutFlags())}),
@@ -57,7 +57,7 @@ func withApp(in *frame.Invocation, name string, mustExist bool, do func(*app.Dep
 	if err != nil {
 		return err
 	}
-	nomad, err := app.Connect(payer.Namespace, in.Timeout)
+	nomad, err := app.ConnectTo(in.NomadConfig(), payer.Namespace, in.Timeout)
 	if err != nil {
 		return err
 	}

@@ -38,7 +38,7 @@ func estimate(in *frame.Invocation) error {
 	if err != nil {
 		return err
 	}
-	nomad, err := app.Connect(c.Namespace, in.Timeout)
+	nomad, err := app.ConnectTo(in.NomadConfig(), c.Namespace, in.Timeout)
 	if err != nil {
 		return err
 	}

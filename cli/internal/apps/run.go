@@ -89,6 +89,7 @@ func runJob(in *frame.Invocation) error {
 	if err := findNamespace(in, &o, err == nil); err != nil {
 		return err
 	}
+	o.Nomad = in.NomadConfig()
 	name, exit, err := in.Deps.RunJob(in.CLI.Context, o)
 	switch {
 	case err != nil:

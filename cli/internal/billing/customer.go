@@ -15,10 +15,10 @@ import (
 func customerCommand(b *frame.Builder) *cli.Command {
 	g := frame.Group("customer", "manage customers, who pay for jobs",
 		b.Command(frame.Leaf{
-			Name: "create", Usage: "create a customer for a Nomad namespace", Args: []string{"NAME"}, Changing: true,
-			Description: "Example: joule customer create acme --namespace acme",
+			Name: "create", Usage: "create a customer, with its namespace and policy in Nomad", Args: []string{"NAME"}, Changing: true,
+			Description: "Example: joule customer create acme",
 			Flags: []cli.Flag{
-				&cli.StringFlag{Name: "namespace", Usage: "Nomad `NAMESPACE` whose jobs this customer pays for (required)"},
+				&cli.StringFlag{Name: "namespace", Usage: "Nomad `NAMESPACE` whose jobs this customer pays for (default: the customer's name)"},
 				&cli.StringFlag{Name: "pay-in", Value: "usd", Usage: "`CURRENCY` of the balance that leases are paid from: usd or joule"},
 			},
 			Run: createCustomer,
@@ -27,14 +27,18 @@ func customerCommand(b *frame.Builder) *cli.Command {
 			Name: "list", Usage: "list customers and their balances",
 			Run: func(in *frame.Invocation) error { return ListParties(in, "customer/") },
 		}))
+	g.Subcommands = append(g.Subcommands, inviteCustomerCommand(b))
 	g.Subcommands = append(g.Subcommands, customerTermsCommand(b)...)
 	return g
 }
 
 func createCustomer(in *frame.Invocation) error {
-	namespace, err := in.Required("namespace")
-	if err != nil {
-		return err
+	namespace := in.Arg(0)
+	if in.CLI.IsSet("namespace") {
+		var err error
+		if namespace, err = in.Required("namespace"); err != nil {
+			return err
+		}
 	}
 	currency, name, err := in.CurrencyFlag("pay-in")
 	if err != nil {
@@ -45,6 +49,7 @@ func createCustomer(in *frame.Invocation) error {
 	if err != nil {
 		return err
 	}
+	hintNamespace(in, namespace, resp)
 	return in.Done(resp, 0, "customer %s created: id %d, namespace %s, pays in %s",
 		in.Arg(0), resp.GetCustomerId(), namespace, name)
 }

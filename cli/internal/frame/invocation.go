@@ -6,6 +6,7 @@ import (
 	"math"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -41,6 +42,8 @@ type Invocation struct {
 
 	Login  *contexts.Context // that the global flags were filled from; may be nil
 	Secret string            // the token, where no file has it yet
+
+	usedServer atomic.Pointer[string] // that has answered in place of --addr
 }
 
 // Arg returns an argument, or "" for one that was left out.

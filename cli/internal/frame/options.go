@@ -4,6 +4,8 @@ import (
 	"net"
 	"time"
 
+	"github.com/hashicorp/nomad/api"
+
 	"github.com/joulecloud/joule/driver/join/invitation"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 )
@@ -22,6 +24,7 @@ type JoinOptions struct {
 // JobOptions are the options of `joule run`.
 type JobOptions struct {
 	JobSpec
+	Nomad  *api.Config // where the job is submitted
 	Detach bool
 }
 

@@ -18,7 +18,10 @@ func (in *Invocation) fallback(addr string) client.Option {
 	path := filepath.Join(in.Deps.CacheDir, fmt.Sprintf("servers-%.8x.json", sha256.Sum256([]byte(addr))))
 	f := client.Fallback{
 		Learned: func(s client.Servers) { _ = cacheServers(path, s) },
-		Used:    func(url string) { in.Hint("%s is unreachable; using %s of the same cluster", addr, url) },
+		Used: func(url string) {
+			in.usedServer.Store(&url)
+			in.Hint("%s is unreachable; using %s of the same cluster", addr, url)
+		},
 	}
 	if text, err := os.ReadFile(path); err == nil {
 		_ = json.Unmarshal(text, &f.Known)

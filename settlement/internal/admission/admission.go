@@ -26,6 +26,7 @@ func DefaultPolicy() Policy { return Policy{MaxPriority: api.JobDefaultPriority}
 type Refusal struct {
 	Field string // such as `group "web": task "app": driver`
 	Why   string
+	Funds bool // more money would resolve it
 }
 
 func (r *Refusal) Error() string { return r.Field + ": " + r.Why }
@@ -87,7 +88,7 @@ func CheckPriority(field string, priority int, p Policy) error {
 
 func prefixed(prefix string, err error) error {
 	if r, ok := err.(*Refusal); ok {
-		return &Refusal{Field: prefix + r.Field, Why: r.Why}
+		return &Refusal{Field: prefix + r.Field, Why: r.Why, Funds: r.Funds}
 	}
 	return err
 }
@@ -95,9 +96,6 @@ func prefixed(prefix string, err error) error {
 func checkGroup(group *api.TaskGroup, p Policy) error {
 	if count := value(group.Count); count < 0 || count > countMax {
 		return refuse("count", "must be from 0 to %d (got %d)", countMax, count)
-	}
-	if group.Consul != nil && *group.Consul != (api.Consul{}) {
-		return refuse("consul", "isn't supported: hosts have no Consul")
 	}
 	for name, volume := range group.Volumes {
 		if volume == nil || volume.Type == "csi" {

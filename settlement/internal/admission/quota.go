@@ -1,6 +1,7 @@
 package admission
 
 import (
+	"fmt"
 	"math"
 	"time"
 
@@ -48,8 +49,9 @@ func CheckQuota(after Room, q Quota, funds Funds) error {
 	if funds.NUSD >= need {
 		return nil
 	}
-	return refuse("count, resources", "your jobs would reserve %d tasks, %d MHz, %d MiB and %d GPUs. At the hosts' median prices, %.0f minutes of that cost %s, and you have %s: add money, or ask for less",
+	why := fmt.Sprintf("your jobs would reserve %d tasks, %d MHz, %d MiB and %d GPUs. At the hosts' median prices, %.0f minutes of that cost %s, and you have %s: add money, or ask for less",
 		after.Tasks, after.MHz, after.MemoryMiB, after.GPUs, q.Horizon.Minutes(), dollars(math.Ceil(need/1e5)*1e5), dollars(math.Floor(funds.NUSD/1e5)*1e5))
+	return &Refusal{Field: "count, resources", Why: why, Funds: true}
 }
 
 func dollars(nusd float64) string { return money.Format(money.USD, int64(min(nusd, 1e18))) }

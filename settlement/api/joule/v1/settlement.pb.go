@@ -7,11 +7,12 @@
 package joulev1
 
 import (
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
+
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -90,8 +91,10 @@ func (x *CreateCustomerRequest) GetPayIn() Currency {
 }
 
 type CreateCustomerResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	CustomerId    uint32                 `protobuf:"varint,1,opt,name=customer_id,json=customerId,proto3" json:"customer_id,omitempty"`
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	CustomerId uint32                 `protobuf:"varint,1,opt,name=customer_id,json=customerId,proto3" json:"customer_id,omitempty"`
+	// Why the customer's namespace and policy are not in Nomad yet; empty if they are.
+	NomadError    string `protobuf:"bytes,2,opt,name=nomad_error,json=nomadError,proto3" json:"nomad_error,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -131,6 +134,13 @@ func (x *CreateCustomerResponse) GetCustomerId() uint32 {
 		return x.CustomerId
 	}
 	return 0
+}
+
+func (x *CreateCustomerResponse) GetNomadError() string {
+	if x != nil {
+		return x.NomadError
+	}
+	return ""
 }
 
 type CreateSupplierRequest struct {
@@ -4865,10 +4875,12 @@ const file_joule_v1_settlement_proto_rawDesc = "" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1c\n" +
 	"\tnamespace\x18\x03 \x01(\tR\tnamespace\x12)\n" +
-	"\x06pay_in\x18\x04 \x01(\x0e2\x12.joule.v1.CurrencyR\x05payIn\"9\n" +
+	"\x06pay_in\x18\x04 \x01(\x0e2\x12.joule.v1.CurrencyR\x05payIn\"Z\n" +
 	"\x16CreateCustomerResponse\x12\x1f\n" +
 	"\vcustomer_id\x18\x01 \x01(\rR\n" +
-	"customerId\"=\n" +
+	"customerId\x12\x1f\n" +
+	"\vnomad_error\x18\x02 \x01(\tR\n" +
+	"nomadError\"=\n" +
 	"\x15CreateSupplierRequest\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\"9\n" +

@@ -1,0 +1,70 @@
+package frame
+
+import (
+	"context"
+	"net/http"
+	"os"
+	"path/filepath"
+
+	"github.com/hashicorp/nomad/api"
+
+	"errors"
+
+	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+)
+
+// NomadConfig says where the command reaches Nomad's API. That is the settlement server, with the Joule token,
+// unless NOMAD_ADDR or NOMAD_TOKEN is set or the server doesn't serve it.
+func (in *Invocation) NomadConfig() *api.Config {
+	if os.Getenv("NOMAD_ADDR") == "" && os.Getenv("NOMAD_TOKEN") == "" {
+		if cfg, err := in.FrontConfig(); err == nil {
+			return cfg
+		}
+	}
+	return api.DefaultConfig()
+}
+
+// FrontConfig returns how Nomad's clients reach the settlement server, once that has answered as Nomad does.
+func (in *Invocation) FrontConfig() (*api.Config, error) {
+	// This call applies the saved login, and finds another server if the first one is down.
+	if _, err := Call(in, Client.WhoAmI, &joulev1.WhoAmIRequest{}); err != nil {
+		return nil, err
+	}
+	token, err := in.Token()
+	if err != nil {
+		return nil, err
+	}
+	cfg := &api.Config{Address: in.serverURL(), SecretID: token, Namespace: os.Getenv("NOMAD_NAMESPACE"), TLSConfig: &api.TLSConfig{}}
+	if file := in.CLI.String("ca-file"); file != "" {
+		cfg.TLSConfig.CACert, err = filepath.Abs(file)
+		if err != nil {
+			return nil, err
+		}
+	}
+	nomad, err := api.NewClient(cfg)
+	if err != nil {
+		return nil, Invalid(err)
+	}
+	defer nomad.Close()
+
+	ctx, cancel := context.WithTimeout(in.CLI.Context, in.Timeout)
+	defer cancel()
+	var regions []string
+	_, err = nomad.Raw().Query("/v1/regions", &regions, (&api.QueryOptions{}).WithContext(ctx))
+	answer, _ := errors.AsType[api.UnexpectedResponseError](err)
+	switch answer.StatusCode() {
+	case http.StatusNotFound, http.StatusNotImplemented: // a server of c14ab20, or one without a management token
+		return nil, Failf(ExitNotFound, "ask the operator for NOMAD_ADDR and NOMAD_TOKEN", "%s doesn't serve Nomad's API", cfg.Address)
+	case http.StatusForbidden:
+		return nil, Failf(ExitForbidden, "", "%s", answer.Body())
+	}
+	return cfg, nil // the command's own call reports any other error
+}
+
+// serverURL returns the server that has answered the command's calls.
+func (in *Invocation) serverURL() string {
+	if used := in.usedServer.Load(); used != nil {
+		return *used
+	}
+	return in.CLI.String("addr")
+}

@@ -1,0 +1,195 @@
+package front
+
+import (
+	"encoding/json"
+	"net/http"
+	"net/url"
+	"regexp"
+	"strconv"
+	"strings"
+
+	"github.com/hashicorp/nomad/api"
+
+	"github.com/joulecloud/joule/settlement/internal/admission"
+	"github.com/joulecloud/joule/settlement/internal/tenants"
+)
+
+// The checks of the calls that start tasks.
+
+// ownJobID matches the IDs that customers may give. Nomad makes the others of jobID, for runs of a job.
+var ownJobID = regexp.MustCompile(`^[^/]+(/run-[^/]+)?$`)
+
+// admit applies the admission rules and the quota to a job that a customer has sent.
+func (r *request) admit(job *api.Job) error {
+	warnings, err := admission.Admit(job, r.Tenants.Policy)
+	if err != nil {
+		return err
+	}
+	if !ownJobID.MatchString(*job.ID) || r.id != "" && r.id != *job.ID {
+		return &admission.Refusal{Field: "ID", Why: "must have no slash, and be the one in the request's path (got " + strconv.Quote(*job.ID) + ")"}
+	}
+	if job.Namespace != nil {
+		if err := r.checkNamespace(*job.Namespace); err != nil {
+			return err
+		}
+	}
+	job.Namespace, job.Region = &r.customer.Namespace, nil
+	job.ParentID, job.Dispatched, job.Payload = nil, false, nil // only Nomad makes runs of a job
+	if len(warnings) > 0 {
+		r.editAnswer = addWarnings(warnings)
+	}
+	return r.Tenants.CheckQuota(r.in.Context(), r.customer, job, false)
+}
+
+func addWarnings(warnings []string) func([]byte) ([]byte, error) {
+	return editObject(func(answer map[string]json.RawMessage) (err error) {
+		var text string
+		_ = json.Unmarshal(answer["Warnings"], &text) // there may be none
+		answer["Warnings"], err = json.Marshal(strings.TrimSpace(text + "\n* " + strings.Join(warnings, "\n* ")))
+		return err
+	})
+}
+
+// editObject returns an editor of answers that are JSON objects.
+func editObject(edit func(map[string]json.RawMessage) error) func([]byte) ([]byte, error) {
+	return func(body []byte) ([]byte, error) {
+		answer := map[string]json.RawMessage{}
+		if err := json.Unmarshal(body, &answer); err != nil {
+			return nil, err
+		}
+		if err := edit(answer); err != nil {
+			return nil, err
+		}
+		return json.Marshal(answer)
+	}
+}
+
+func register(r *request) error {
+	var req api.JobRegisterRequest
+	if err := r.decode(&req); err != nil {
+		return err
+	}
+	if err := admission.CheckPriority("eval-priority", req.EvalPriority, r.Tenants.Policy); err != nil {
+		return err
+	}
+	if err := r.admit(req.Job); err != nil {
+		return err
+	}
+	req.WriteRequest, req.PolicyOverride = api.WriteRequest{}, false
+	r.path = "/v1/jobs" // in job/ID, Nomad could take the ID's end for another route
+	return r.encode(req)
+}
+
+func plan(r *request) error {
+	var req api.JobPlanRequest
+	if err := r.decode(&req); err != nil {
+		return err
+	}
+	if err := r.admit(req.Job); err != nil {
+		return err
+	}
+	req.WriteRequest, req.PolicyOverride = api.WriteRequest{}, false
+	return r.encode(req)
+}
+
+func validate(r *request) error {
+	var req api.JobValidateRequest
+	if err := r.decode(&req); err != nil {
+		return err
+	}
+	if err := r.admit(req.Job); err != nil {
+		return err
+	}
+	req.WriteRequest = api.WriteRequest{}
+	return r.encode(req)
+}
+
+func deregister(r *request) error {
+	for _, text := range r.query["eval_priority"] {
+		priority, _ := strconv.Atoi(text) // Nomad refuses what is no number
+		if err := admission.CheckPriority("eval-priority", priority, r.Tenants.Policy); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// admitStored is admit for a job that Nomad has already. It may have come with a Nomad token.
+func (r *request) admitStored(job *api.Job, another bool) error {
+	if err := admission.Check(job, r.Tenants.Policy); err != nil {
+		return err
+	}
+	if err := admission.CheckGuarded(job); err != nil {
+		return err
+	}
+	return r.Tenants.CheckQuota(r.in.Context(), r.customer, job, another)
+}
+
+// readJob reads the request's job, or a part of it such as "/versions".
+func (r *request) readJob(part string, into any) error {
+	err := r.read("/v1/job/"+url.PathEscape(r.id)+part, nil, into)
+	if tenants.Status(err) == http.StatusNotFound {
+		return refuse(http.StatusNotFound, "job not found")
+	}
+	return err
+}
+
+// launch checks a dispatch, or a forced run of a periodic job.
+func launch(r *request) error {
+	var job api.Job
+	if err := r.readJob("", &job); err != nil {
+		return err
+	}
+	return r.admitStored(&job, true)
+}
+
+func revert(r *request) error {
+	var req struct {
+		JobID               string
+		JobVersion          uint64
+		EnforcePriorVersion *uint64
+	}
+	if err := r.decode(&req); err != nil {
+		return err
+	}
+	var history api.JobVersionsResponse
+	if err := r.readJob("/versions", &history); err != nil {
+		return err
+	}
+	for _, job := range history.Versions {
+		if *job.Version != req.JobVersion {
+			continue
+		}
+		if err := r.admitStored(job, false); err != nil {
+			return err
+		}
+		return r.encode(req)
+	}
+	return refuse(http.StatusNotFound, "job %q has no version %d", r.id, req.JobVersion)
+}
+
+func scale(r *request) error {
+	var req api.ScalingRequest
+	if err := r.decode(&req); err != nil {
+		return err
+	}
+	req.WriteRequest, req.PolicyOverride = api.WriteRequest{}, false
+	if req.Count == nil { // only an event
+		return r.encode(req)
+	}
+	var job api.Job
+	if err := r.readJob("", &job); err != nil {
+		return err
+	}
+	group := job.LookupTaskGroup(req.Target["Group"])
+	if group == nil {
+		return refuse(http.StatusBadRequest, "job %q has no group %.64q", r.id, req.Target["Group"])
+	}
+	if *req.Count > int64(*group.Count) {
+		group.Count = new(int(*req.Count))
+		if err := r.admitStored(&job, false); err != nil {
+			return err
+		}
+	}
+	return r.encode(req)
+}

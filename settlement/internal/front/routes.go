@@ -1,0 +1,93 @@
+package front
+
+import (
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// route is a part of Nomad's HTTP API that customers may use.
+type route struct {
+	methods string
+	path    string               // a regular expression below /v1/; its one group is the object's ID
+	check   func(*request) error // nil: confining the call to the namespace is enough
+	public  bool                 // the answer belongs to no customer
+}
+
+const (
+	get   = "GET"
+	put   = "PUT POST"
+	erase = "DELETE"
+
+	// Nomad picks a job's route by the path's end, so a job's ID may have slashes only in these forms.
+	jobID  = `([^/]+(?:/(?:run|dispatch|periodic)-[^/]+)*)`
+	uuid   = `([0-9a-f-]{36})`
+	anyKey = `(.+)`
+)
+
+// routes lists everything that customers may call. The first match counts.
+var routes = []route{
+	{methods: get, path: `status/leader`, check: hideLeader, public: true},
+	{methods: get, path: `regions`, public: true},
+	{methods: get, path: `namespaces`, check: listOwnNamespace},
+	{methods: get, path: `namespace/([^/]+)`, check: ownNamespace},
+
+	{methods: get, path: `jobs`},
+	{methods: put, path: `jobs`, check: register},
+	{methods: put, path: `jobs/parse`, check: parse},
+	{methods: put, path: `validate/job`, check: validate},
+	{methods: get, path: `job/` + jobID + `/(?:allocations|evaluations|summary|versions|deployments|deployment|scale|services|submission)`},
+	{methods: put, path: `job/` + jobID + `/plan`, check: plan},
+	{methods: put, path: `job/` + jobID + `/revert`, check: revert},
+	{methods: put, path: `job/` + jobID + `/scale`, check: scale},
+	{methods: put, path: `job/` + jobID + `/(?:dispatch|periodic/force)`, check: launch},
+	{methods: put, path: `job/` + jobID + `/(?:evaluate|stable)`},
+	{methods: get, path: `job/` + jobID},
+	{methods: put, path: `job/` + jobID, check: register},
+	{methods: erase, path: `job/` + jobID, check: deregister},
+	{methods: get, path: `scaling/policies`},
+	{methods: get, path: `scaling/policy/` + uuid, check: own("scaling/policy")},
+
+	{methods: get, path: `allocations`},
+	{methods: get, path: `allocation/` + uuid + `(?:/checks|/services)?`, check: own("allocation")},
+	{methods: put, path: `allocation/` + uuid + `/stop`, check: own("allocation")},
+	{methods: get, path: `client/allocation/` + uuid + `/(?:stats|checks|exec)`, check: own("allocation")},
+	{methods: put, path: `client/allocation/` + uuid + `/(?:restart|signal)`, check: own("allocation")},
+	{methods: get, path: `client/fs/(?:ls|stat|readat|cat|stream|logs)/` + uuid, check: own("allocation")},
+
+	{methods: get, path: `evaluations`},
+	{methods: get, path: `evaluation/` + uuid + `(?:/allocations)?`, check: own("evaluation")},
+	{methods: get, path: `deployments`},
+	{methods: get, path: `deployment/(?:allocations/)?` + uuid, check: own("deployment")},
+	{methods: put, path: `deployment/(?:fail|pause|promote|unblock)/` + uuid, check: own("deployment")},
+
+	{methods: get, path: `services`},
+	{methods: get, path: `service/([^/]+)`},
+	{methods: get, path: `vars`, check: hideSecrets},
+	{methods: get + " " + erase, path: `var/` + anyKey, check: notASecret},
+	{methods: put, path: `var/` + anyKey, check: putVariable},
+	{methods: put, path: `search(?:/fuzzy)?`, check: search},
+	{methods: get, path: `event/stream`, check: ownEvents},
+}
+
+var patterns = func() (compiled []*regexp.Regexp) {
+	for _, r := range routes {
+		compiled = append(compiled, regexp.MustCompile(`^/v1/`+r.path+`$`))
+	}
+	return compiled
+}()
+
+// findRoute returns a call's route and the ID in its path; nil if customers may not make the call.
+func findRoute(method, path string) (_ *route, id string) {
+	for i, pattern := range patterns {
+		match := pattern.FindStringSubmatch(path)
+		if match == nil || !slices.Contains(strings.Fields(routes[i].methods), method) {
+			continue
+		}
+		if len(match) > 1 {
+			id = match[1]
+		}
+		return &routes[i], id
+	}
+	return nil, ""
+}

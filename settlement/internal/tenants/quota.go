@@ -1,0 +1,121 @@
+package tenants
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/hashicorp/nomad/api"
+
+	"github.com/joulecloud/joule/settlement/internal/admission"
+	"github.com/joulecloud/joule/settlement/ledger"
+)
+
+// jobsMax bounds a customer's live jobs, since even a job without tasks takes room in Nomad's servers.
+const jobsMax = 10_000
+
+// CheckQuota returns an *admission.Refusal unless the customer may run the job, in place of the version that
+// runs now. With another set, the job comes on top of that. A change that reserves no more always passes.
+func (t *Tenants) CheckQuota(ctx context.Context, c ledger.Customer, job *api.Job, another bool) error {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	if c.Status != ledger.CustomerActive {
+		return &admission.Refusal{Field: "customer", Why: fmt.Sprintf("%s is %s: ask the operator", c.Name, c.Status)}
+	}
+	allocs, err := t.allocations(ctx, c.Namespace)
+	if err != nil {
+		return err
+	}
+	var others, replaced admission.Room
+	for _, a := range allocs {
+		if a.JobID == *job.ID && !another {
+			replaced = replaced.Plus(a.reserved())
+		} else {
+			others = others.Plus(a.reserved())
+		}
+	}
+	demand := admission.Demand(job)
+	if replaced.Tasks > 0 && demand.Within(replaced) {
+		return nil
+	}
+
+	jobs, err := t.liveJobs(ctx, c.Namespace)
+	if err != nil {
+		return err
+	}
+	if len(jobs) >= jobsMax {
+		return &admission.Refusal{Field: "job", Why: fmt.Sprintf("you have %d jobs that run or wait, which is the limit", len(jobs))}
+	}
+	quota, own := t.Quotas[c.Name]
+	if !own {
+		quota = t.Quota
+	}
+	for _, group := range job.TaskGroups {
+		if s := group.Scaling; s != nil && s.Max != nil && *s.Max > quota.Tasks {
+			return &admission.Refusal{Field: "scaling.max", Why: fmt.Sprintf("your quota is %d tasks (got %d)", quota.Tasks, *s.Max)}
+		}
+	}
+	funds, err := t.funds(ctx, c)
+	if err != nil {
+		return err
+	}
+	return admission.CheckQuota(others.Plus(demand), quota, funds)
+}
+
+// Solvent reports whether a customer is active and has any money. What is free of charge needs that.
+func (t *Tenants) Solvent(ctx context.Context, c ledger.Customer) (bool, error) {
+	funds, err := t.funds(ctx, c)
+	return c.Status == ledger.CustomerActive && funds.NUSD > 0, err
+}
+
+// funds reads a customer's money as the leader has it, so that a deposit counts at once.
+func (t *Tenants) funds(ctx context.Context, c ledger.Customer) (admission.Funds, error) {
+	prices, err := t.prices.get(5*time.Second, t.medianPrices)
+	if err != nil {
+		return admission.Funds{}, err
+	}
+	funds := admission.Funds{Prices: prices}
+	err = t.ledger.Read(ctx, func(l *ledger.Ledger) error {
+		free, _ := l.AccountByName("customer/"+c.Name, c.PayIn)
+		held, _ := l.AccountByName("hold/"+c.Name, c.PayIn)
+		funds.NUSD = float64(free.Balance) + float64(held.Balance)
+		if c.PayIn == ledger.JOULE {
+			rate, _ := l.Rate()
+			funds.NUSD *= float64(rate.NUSDPerJoule) / 1e9
+		}
+		return nil
+	})
+	return funds, err
+}
+
+// medianPrices returns the middle offer of each dimension, among the hosts that charge for it. Of two
+// in the middle it takes the lower.
+func (t *Tenants) medianPrices() (admission.Prices, error) {
+	var task, core, gib, gpu []ledger.NUSD
+	var id ledger.HostID
+	err := t.scan(func(l *ledger.Ledger) bool {
+		id++
+		h, ok := l.HostByID(id)
+		if h.HasOffer && !h.Retired {
+			task = append(task, h.Offer.Base)
+			core = append(core, h.Offer.CPU)
+			gib = append(gib, h.Offer.Memory)
+			gpu = append(gpu, h.Offer.GPU)
+			for _, model := range l.GPUPrices(id) {
+				gpu = append(gpu, model.Price)
+			}
+		}
+		return ok
+	})
+	return admission.Prices{Task: median(task), Core: median(core), GiB: median(gib), GPU: median(gpu)}, err
+}
+
+func median(prices []ledger.NUSD) float64 {
+	prices = slices.DeleteFunc(prices, func(p ledger.NUSD) bool { return p == 0 })
+	if len(prices) == 0 {
+		return 0
+	}
+	slices.Sort(prices)
+	return float64(prices[(len(prices)-1)/2])
+}
