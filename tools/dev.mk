@@ -237,6 +237,10 @@ bench-growth: ## measure reads while the history grows and their answers don't: 
 	CGO_ENABLED=0 $(GO) build -o bin/ ./tools/bench/joule-bench
 	bin/joule-bench growth $(ARGS)
 
+.PHONY: bench-front
+bench-front: build tools ## time `nomad job run` to a running task, through Joule and directly; needs root
+	$(GO) test -v -count=1 -run TestFrontBesideDirect ./cli/e2e -args -front-runs 21
+
 .PHONY: bench-pages
 bench-pages: ## time the dashboard's pages at a million leases and at a tenth of them (ARGS="-days 100 -jobs 1000")
 	$(GO) run ./tools/pagebench $(ARGS)

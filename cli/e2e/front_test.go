@@ -221,7 +221,7 @@ func hasNoMoney(s *stranger) {
 	}
 	token, _, err := s.f.cluster.NomadAPI.ACLTokens().Create(&api.ACLToken{Type: "client", Policies: []string{"joule-customer-broke"}}, nil)
 	succeed(s.T, err)
-	s.writeJob("squat", "#job", "type = \"system\"\npriority = 100", "#task", waitsForever)
+	s.writeJob("squat", "#job", "priority = 100", "#task", waitsForever)
 	s.types(0, "", fmt.Sprintf("NOMAD_ADDR=%s NOMAD_TOKEN=%s nomad job run -detach -namespace broke squat.hcl", s.f.cluster.NomadURL(), token.SecretID))
 	eventually(s.T, 2*nomadWait, "the culprit in the status", func() error {
 		if out := s.f.operator(s.T, "status"); !strings.Contains(out, `"squat" of customer broke`) {
@@ -244,7 +244,7 @@ func isSuspended(s *stranger) {
 
 func (s *stranger) awaitStopped(job string) {
 	s.Helper()
-	eventually(s.T, 3*time.Minute, job+" stopped", func() error {
+	eventually(s.T, nomadWait, job+" stopped", func() error {
 		got, _, err := s.f.cluster.NomadAPI.Jobs().Info(job, &api.QueryOptions{Namespace: s.name})
 		if err == nil && !*got.Stop {
 			return errors.New("it is " + *got.Status)

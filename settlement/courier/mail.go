@@ -150,7 +150,17 @@ func (s *Mail) compose(to *ledger.Receiver, m ledger.Message) []byte {
 		b.WriteString(header + "\r\n")
 	}
 	body := quotedprintable.NewWriter(&b) // a buffer can't fail
-	_, _ = fmt.Fprintf(body, "%s\n\nThis mail is for %s. `joule notify remove %d` ends these mails.\n", m.Text, cmp.Or(to.Name, "the operators"), to.ID)
+	_, _ = fmt.Fprintln(body, m.Text)
+	if to.ID != 0 { // see SendOnce
+		_, _ = fmt.Fprintf(body, "\nThis mail is for %s. `joule notify remove %d` ends these mails.\n", cmp.Or(to.Name, "the operators"), to.ID)
+	}
 	_ = body.Close()
 	return b.Bytes()
+}
+
+// SendOnce mails a text to an address that isn't a receiver of notifications. Its first line is the subject.
+func (s *Mail) SendOnce(ctx context.Context, address, text string) error {
+	to := &ledger.Receiver{AddReceiver: ledger.AddReceiver{Channel: ledger.ChannelMail, Address: address}}
+	now := time.Now()
+	return s.send(ctx, to, ledger.Message{Number: uint64(now.UnixNano()), Queued: ledger.Time(now.UnixMilli()), Text: text})
 }

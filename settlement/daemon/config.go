@@ -36,6 +36,7 @@ type Config struct {
 
 	Dashboard   bool   `hcl:"dashboard,optional"`     // web pages at the API's address
 	AddMoneyURL string `hcl:"add_money_url,optional"` // where their "Add money" leads
+	SignUpURL   string `hcl:"sign_up_url,optional"`   // the dashboard's public address; set, it lets visitors create accounts
 
 	SecretsKeyFile string `hcl:"secrets_key_file,optional"` // encrypts customers' secrets; mode 0600
 	TaskLogsMiB    int    `hcl:"task_logs_mib,optional"`    // of disk for jobs' output
@@ -173,7 +174,7 @@ func (c *Config) Validate() error {
 	_, backupErr := c.backupSchedule()
 	_, historyErr := c.history()
 	_, tenantsErr := c.Tenants.read()
-	errs = append(errs, backupErr, historyErr, tenantsErr)
+	errs = append(errs, backupErr, historyErr, tenantsErr, c.validateSignUp())
 	return textfile.Join(errs...)
 }
 

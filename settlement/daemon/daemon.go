@@ -134,7 +134,7 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 		return fmt.Errorf("listen: %w", err)
 	}
 	hs := &http.Server{
-		Handler:           pending.BodyDeadline(cfg.withDashboard(ctx, p.server.Handler(), log), server.BodyTimeout),
+		Handler:           pending.BodyDeadline(cfg.withDashboard(ctx, p.server.Handler(), p.signUp(&cfg, sc.SecretsKey), log), server.BodyTimeout),
 		Protocols:         new(http.Protocols),
 		ReadHeaderTimeout: 10 * time.Second,
 		IdleTimeout:       2 * time.Minute,

@@ -13,11 +13,11 @@ import (
 
 // withDashboard adds the dashboard's pages to the API, unless they are turned off. Their streams
 // end with ctx.
-func (c *Config) withDashboard(ctx context.Context, api http.Handler, log *slog.Logger) http.Handler {
+func (c *Config) withDashboard(ctx context.Context, api http.Handler, signUp dashboard.SignUp, log *slog.Logger) http.Handler {
 	if !c.Dashboard {
 		return api
 	}
-	return dashboard.Handler(api, dashboard.Config{Closing: ctx.Done()}, log)
+	return dashboard.Handler(api, dashboard.Config{Closing: ctx.Done(), SignUp: signUp}, log)
 }
 
 func (c *Config) validateAddMoneyURL() error {

@@ -18,6 +18,7 @@ import (
 // Config holds the dashboard's settings.
 type Config struct {
 	Closing <-chan struct{} // closing it ends all streams, so that the server can shut down
+	SignUp  SignUp          // nil: visitors can't create accounts
 }
 
 type dashboard struct {
@@ -77,6 +78,10 @@ func Handler(api http.Handler, cfg Config, log *slog.Logger) http.Handler {
 	mux.Handle("GET /static/", protect(serveStatic))
 	mux.Handle("GET "+signInPath, protect(d.showSignIn))
 	mux.Handle("POST "+signInPath, protect(d.signIn))
+	if cfg.SignUp != nil {
+		mux.Handle("GET "+signUpPath, protect(d.showSignUp))
+		mux.Handle("POST "+signUpPath, protect(d.signUp))
+	}
 	for path, rt := range routes {
 		serve := protect(func(w http.ResponseWriter, r *http.Request) { d.serve(w, r, rt) })
 		mux.Handle("GET "+path, serve)

@@ -52,7 +52,7 @@ var localPath = regexp.MustCompile(`^/[a-z][\w./?=&%+,:@~-]*$`)
 func (v *visit) afterSignIn() string { return cmp.Or(localPath.FindString(v.Field("next")), "/") }
 
 func signInPage(v *visit, code string) page {
-	return page{template: "sign-in", Title: "Sign in", data: data{"Code": code, "Next": v.afterSignIn(),
+	return page{template: "sign-in", Title: "Sign in", data: data{"Code": code, "Next": v.afterSignIn(), "SignUp": v.cfg.SignUp != nil,
 		// Browsers leave the cookie out when a link on another site leads here.
 		"MaybeSignedIn": v.r.Header.Get("Sec-Fetch-Site") == "cross-site"}}
 }

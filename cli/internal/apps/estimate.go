@@ -17,7 +17,7 @@ import (
 
 func estimateCommand(b *frame.Builder) *cli.Command {
 	return b.Command(frame.Leaf{Name: "estimate", Usage: "estimate a job file's cost on the hosts that fit it now", Args: []string{"FILE"}, Run: estimate,
-		Description: "Assumes that each task uses all its reserved CPU. Excludes traffic and disk. A month is 730 hours. Nomad parses the file, so NOMAD_ADDR and NOMAD_TOKEN apply.",
+		Description: "Assumes that each task uses all its reserved CPU. Excludes traffic and disk. A month is 730 hours.",
 		Flags:       []cli.Flag{repeatedFlag("var", "job file variable, as `NAME=VALUE`; may be repeated"), frame.CustomerFlag()}})
 }
 

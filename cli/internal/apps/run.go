@@ -24,7 +24,7 @@ import (
 func runCommand(b *frame.Builder) *cli.Command {
 	return b.Command(frame.Leaf{
 		Name: "run", Usage: "run a command in a container on the cheapest host that has room", Args: []string{"IMAGE", "[COMMAND…]"},
-		Description: "Submits a Nomad batch job, using NOMAD_ADDR, NOMAD_TOKEN and NOMAD_NAMESPACE. If no host fits, waits and shows what is missing. " +
+		Description: "Submits a Nomad batch job. If no host fits, waits and shows what is missing. " +
 			"Flags after COMMAND go to the command. Ctrl-C, a closed pipe or a closed terminal stops the job. The exit code is the command's, or 123 if output or files are incomplete, " +
 			"124 at a time limit, 125 if something else stopped it. Example: joule run --memory 2GiB --gpu any python:3.13 -- python -c 'print(1)'",
 		Flags: append(runResources.flags(),

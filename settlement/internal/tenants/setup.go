@@ -72,6 +72,18 @@ func (t *Tenants) SetUp(ctx context.Context, namespace string) error {
 	return nil
 }
 
+// HasNamespace reports whether Nomad has a namespace of this name.
+func (t *Tenants) HasNamespace(ctx context.Context, name string) (bool, error) {
+	if err := t.Managed(ctx); err != nil { // a limited token may not see it
+		return false, err
+	}
+	_, _, err := t.nomad.Namespaces().Info(name, query(ctx, ""))
+	if Status(err) == http.StatusNotFound {
+		return false, nil
+	}
+	return true, err
+}
+
 // tokenLifetime is within the 24 hours that Nomad allows by default. A token is used for half of it,
 // so that a stream that begins late still has hours.
 const tokenLifetime = 12 * time.Hour
