@@ -108,6 +108,9 @@ func TestEveryCommand(t *testing.T) {
 		if slices.Contains([]string{"deploy", "apps", "logs", "top", "scale", "rollback", "stop", "secret", "estimate", "mcp"}, strings.Fields(name)[0]) {
 			continue // they need Nomad and hosts: see TestCustomersDay in cli/e2e
 		}
+		if name == "env" || name == "customer invite" {
+			continue // they need Nomad: see TestFrontDoor in cli/e2e
+		}
 		if name == "pay" || strings.HasPrefix(name, "cashier") {
 			continue // they need a real cashier: see tools/cashiertorture
 		}

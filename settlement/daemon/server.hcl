@@ -19,6 +19,24 @@ metrics_public = false
 # Web pages at the API's address, and where their "Add money" leads.
 dashboard     = true
 add_money_url = "https://pay.example.com/joule"
+# Lets visitors create accounts. It needs secrets_key_file and notify.mail.
+# sign_up_url = "https://joule.example.com"
+
+# What customers' jobs may ask for. It should be the same on every server.
+tenants {
+  max_priority         = 50
+  allow_host_resources = false   # host volumes, static ports and the host's network
+  unpaid_limit         = "10m"   # how long an allocation may hold room that no lease pays for
+
+  quota "*" {
+    paid_for = "10m"   # how long a customer's money must pay for what its jobs reserve
+    tasks    = 10000
+  }
+  quota "acme" {
+    memory_mib = 1048576
+    gpus       = 64
+  }
+}
 
 # Customers' secrets are encrypted with this key; their apps' last output may take so much disk.
 secrets_key_file = "/etc/joule/secrets.key"
