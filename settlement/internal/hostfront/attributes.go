@@ -1,0 +1,75 @@
+package hostfront
+
+import (
+	"strconv"
+	"strings"
+
+	"github.com/joulecloud/joule/settlement/dimension"
+	"github.com/joulecloud/joule/settlement/internal/admission"
+	"github.com/joulecloud/joule/settlement/ledger"
+	"github.com/joulecloud/joule/settlement/money"
+	"github.com/joulecloud/joule/settlement/nomad"
+)
+
+const (
+	driverName      = "joule"
+	driverAttribute = "driver." + driverName
+
+	supplierAttribute = driverAttribute + ".supplier"
+	classAttribute    = driverAttribute + ".class"
+	pricePrefix       = driverAttribute + ".price."
+	chargesPrefix     = driverAttribute + ".charges."
+	// retiredAttribute is set while a retired host finishes its tasks. Its driver is then unhealthy.
+	retiredAttribute = driverAttribute + ".retired"
+)
+
+var classNames = map[ledger.Class]string{ledger.ClassCrowd: "crowd", ledger.ClassDatacenter: "datacenter"}
+
+// LedgerAttributes returns the node attributes that state the ledger's facts about a host, in the driver's
+// format. The value "" stands for an attribute that is not set.
+func LedgerAttributes(l *ledger.Ledger, h ledger.Host) map[string]string {
+	supplier, _ := l.SupplierByID(h.Supplier)
+	attributes := map[string]string{nomad.HostAttribute: h.Name, supplierAttribute: supplier.Name, classAttribute: classNames[h.Class]}
+	for i, nusd := range h.Offer.With(h.ExtraOffer) {
+		var price, charges string
+		if h.HasOffer {
+			price, charges = money.Number(money.USD, nusd), strconv.FormatBool(nusd != 0)
+		}
+		attributes[pricePrefix+dimension.Table[i].Name] = price
+		if i >= dimension.Core {
+			attributes[chargesPrefix+dimension.Table[i].Name] = charges
+		}
+	}
+	return attributes
+}
+
+// wantedAttributes returns all attributes that the front sets on the host's node.
+func (l *Link) wantedAttributes() (attributes map[string]string, _ error) {
+	err := l.front.ledger.ReadHere(func(state *ledger.Ledger) {
+		h, _ := state.Host(l.host.name)
+		attributes = LedgerAttributes(state, h)
+		attributes[admission.GuardedDownloadsAttribute] = "true"
+		attributes[retiredAttribute] = ""
+		if h.Retired {
+			attributes[retiredAttribute] = "true"
+		}
+	})
+	return attributes, err
+}
+
+// overwriteAttributes replaces the host's claims with the wanted attributes, and removes other drivers'.
+func overwriteAttributes(attributes object, wanted map[string]string) {
+	for name := range attributes {
+		ours := name == driverAttribute || strings.HasPrefix(name, driverAttribute+".")
+		if strings.HasPrefix(name, "driver.") && !ours {
+			delete(attributes, name)
+		}
+	}
+	for name, value := range wanted {
+		if value == "" {
+			delete(attributes, name)
+		} else {
+			attributes[name] = value
+		}
+	}
+}
