@@ -114,6 +114,7 @@ type Scenario struct {
 	ServersStarted time.Time
 	leases         int    // how many the job makes
 	dir            string // for job files; "": beside Job
+	program        string // see ServeProgram
 }
 
 // Prepare finds the programs and the job file, and removes the last demo's output.
@@ -163,8 +164,15 @@ func (d *Scenario) runIn(ctx context.Context, dir string) (err error) {
 	}
 	d.dir = dir
 	d.Programs.SayReduced(d.Stdout)
+	program, stopServing, err := ServeProgram(d.Programs.Joule)
+	if err != nil {
+		return err
+	}
+	defer stopServing()
+	d.program = program
 	d.Cluster, err = devcluster.StartServers(ctx, devcluster.Config{
 		Dir: dir, LogDir: filepath.Join(d.Out, "logs"), Programs: d.Programs, Hosts: devcluster.TwoHosts(), ServerExtra: finesOn, Out: d.Stdout,
+		Reachable: []string{program},
 	})
 	if err != nil {
 		return err

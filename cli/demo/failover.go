@@ -32,12 +32,7 @@ type Failover struct {
 func (d *Scenario) failover(ctx context.Context) (*Failover, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	addr, stopOffer, err := ServeProgram(d.Programs.Joule)
-	if err != nil {
-		return nil, err
-	}
-	defer stopOffer()
-	if err := d.RunService(ctx, addr); err != nil {
+	if err := d.RunService(ctx, d.program); err != nil {
 		return nil, err
 	}
 	began := time.Now()

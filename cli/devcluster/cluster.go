@@ -13,6 +13,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -34,6 +35,7 @@ type HostSpec struct {
 
 	Enrolled   bool // Config.Dir already has its key, and a ledger that knows it
 	OwnNetwork bool // it reaches the others over its Link alone
+	Direct     bool // its Nomad client connects to Nomad itself, not through hostd
 
 	HostdExtra  string // lines for hostd.hcl
 	AgentExtra  string // lines for the Nomad client's configuration
@@ -52,7 +54,7 @@ type Config struct {
 	GatewayDomain  string   // below which a gateway has the services' addresses; "": there is none
 	GatewayTCP     bool     // that gateway has a port for TCP services
 	GatewayAddr    string   // for its users; "" takes a free port
-	Reachable      []string // more addresses that hosts with networks of their own reach
+	Reachable      []string // more addresses that hosts reach, also from networks of their own and for artifacts
 	Tokens         bool     // settlement answers nobody without one
 	TLS            bool     // its servers have certificates
 	Unmanaged      bool     // its servers have no management token, so customers reach Nomad directly
@@ -62,6 +64,8 @@ type Config struct {
 	Hosts          []HostSpec
 	Registries     []string  // that images may come from; nil: hostd's default
 	Out            io.Writer // progress
+
+	HeartbeatGrace time.Duration // how long Nomad waits for a node's late heartbeat; 0: Nomad's default
 }
 
 // TwoHosts are two suppliers' hosts, without offers.
@@ -99,6 +103,8 @@ type Host struct {
 	dir   string
 	http  string
 	hostd *hostapi.Client
+
+	nomadLink string // where hostd serves the Nomad client
 }
 
 // SettlementURL is the address of the first server's API.
@@ -238,7 +244,10 @@ func (c *Cluster) process(name string, args ...string) *Process {
 func (c *Cluster) enrol(ctx context.Context, spec HostSpec) error {
 	h := &Host{HostSpec: spec, dir: filepath.Join(c.cfg.Dir, spec.Name)}
 	if spec.OwnNetwork {
-		addrs := append([]string{c.nomadRPC}, c.cfg.Reachable...)
+		addrs := slices.Clone(c.cfg.Reachable)
+		if spec.Direct {
+			addrs = append(addrs, c.nomadRPC)
+		}
 		for _, s := range c.Servers {
 			addrs = append(addrs, s.listen)
 		}
@@ -268,6 +277,11 @@ func (c *Cluster) enrol(ctx context.Context, spec HostSpec) error {
 	}
 	if err != nil {
 		return err
+	}
+	if !spec.Direct {
+		if err := c.configureNomadLink(h); err != nil {
+			return err
+		}
 	}
 	if !spec.Enrolled {
 		if err := c.register(ctx, h); err != nil {

@@ -1,12 +1,14 @@
 package devcluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"net"
 	"os"
 	"path/filepath"
+	"time"
 
 	"github.com/hashicorp/nomad/api"
 
@@ -58,8 +60,12 @@ server {
   enabled          = true
   bootstrap_expect = 1
   raft_multiplier  = 1
+  heartbeat_grace  = %q
 }
-`, filepath.Join(dir, "data"), httpHost, httpPort, rpcPort, serf)
+limits {
+  rpc_max_conns_per_client = 0 # a settlement server has one for each host
+}
+`, filepath.Join(dir, "data"), httpHost, httpPort, rpcPort, serf, cmp.Or(c.cfg.HeartbeatGrace, 10*time.Second))
 	if err != nil {
 		return err
 	}
@@ -135,7 +141,7 @@ plugin "nomad-driver-joule" {
     hostd_binary = %q
   }
 }
-%s`, h.Name, filepath.Join(h.dir, "nomad"), c.cfg.PluginDir, httpPort, rpcPort, c.nomadRPC, h.ClientExtra, h.ConfigFile(), c.cfg.Joule, h.AgentExtra)
+%s`, h.Name, filepath.Join(h.dir, "nomad"), c.cfg.PluginDir, httpPort, rpcPort, cmp.Or(h.nomadLink, c.nomadRPC), h.ClientExtra, h.ConfigFile(), c.cfg.Joule, h.AgentExtra)
 	if err != nil {
 		return err
 	}

@@ -109,7 +109,7 @@ func (c *Cluster) startServers(ctx context.Context) error {
 
 // others are the addresses that a server needs.
 func (c *Cluster) others(of *Server) []string {
-	addrs := []string{c.nomadHTTP}
+	addrs := []string{c.nomadHTTP, c.nomadRPC}
 	for _, s := range c.Servers {
 		if s != of {
 			addrs = append(addrs, s.listen, s.raft)

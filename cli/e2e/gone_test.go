@@ -22,7 +22,9 @@ const replacedWithin = 16 * time.Second
 // again it has stopped what it ran, is paid for it, and gets work as before.
 func TestSilentHostIsReplaced(t *testing.T) {
 	besideOthers(t)
-	f := ownCluster(t, devcluster.Config{Hosts: devcluster.TwoHosts()})
+	hosts := devcluster.TwoHosts()
+	hosts[1].Direct = true // only such a host reaches Nomad without its hostd
+	f := ownCluster(t, devcluster.Config{Hosts: hosts})
 	for name, tt := range map[string]struct {
 		host  int
 		lives bool

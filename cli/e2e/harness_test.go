@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"io"
 	"log"
+	"net/http"
 	"net/http/httptest"
 	"os"
 	"os/exec"
@@ -45,6 +46,7 @@ type fixture struct {
 	dir      string
 	programs devcluster.Programs
 	registry *httptest.Server // the hosts get images from it
+	files    *httptest.Server // and artifacts; see serveArtifacts
 	network  *network         // of the first host, for groups' namespaces
 	volume   string           // a host volume of the first host: "shelf"
 	jobs     atomic.Int64
@@ -150,6 +152,7 @@ func startFixture(p devcluster.Programs, bridge bool) (f *fixture, err error) {
 		return f, err
 	}
 	f.registry = httptest.NewServer(registry.New(registry.Logger(log.New(io.Discard, "", 0))))
+	f.files = httptest.NewServer(http.HandlerFunc(serveArtifacts))
 	f.network = &network{missing: "needs bridgeCluster"}
 	if bridge {
 		if f.network, err = newNetwork(); err != nil {
@@ -175,8 +178,13 @@ func startFixture(p devcluster.Programs, bridge bool) (f *fixture, err error) {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), 90*time.Second)
 	defer cancel()
+	var grace time.Duration
+	if bridge { // TestCrashMatrix stops the only settlement server, which carries the nodes' heartbeats
+		grace = *outage + time.Minute
+	}
 	f.cluster, err = devcluster.Start(ctx, devcluster.Config{
 		Dir: f.dir, LogDir: filepath.Join(f.dir, "logs"), Out: io.Discard, Hosts: hosts, TLS: true, Tokens: true, ServerExtra: finesOn + trusting,
+		HeartbeatGrace: grace, Reachable: []string{f.files.Listener.Addr().String()},
 		Programs: p, Registries: []string{f.registry.Listener.Addr().String()},
 	})
 	if err != nil {
@@ -246,6 +254,9 @@ func (f *fixture) stop() error {
 	}
 	if f.registry != nil {
 		f.registry.Close()
+	}
+	if f.files != nil {
+		f.files.Close()
 	}
 	if f.observer != nil {
 		errs = append(errs, f.observer.Stop())

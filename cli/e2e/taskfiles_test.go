@@ -3,8 +3,6 @@ package e2e
 import (
 	"errors"
 	"fmt"
-	"net/http"
-	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -64,8 +62,6 @@ func owner(info os.FileInfo) uint32 { return info.Sys().(*syscall.Stat_t).Uid }
 // environment; and the changes of a template reach the task as the job says.
 func TestArtifactsTemplatesAndEnvironment(t *testing.T) {
 	f := plainCluster.take(t)
-	files := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { fmt.Fprintf(w, "artifact %s\n", r.URL.Path) }))
-	defer files.Close()
 	const script = `trap 'cat /local/template > /alloc/changed' USR1
 		{ cat /local/given/model.bin; cat /local/template; stat -c %a /secrets/key; cat /secrets/key; echo "$GREETING $FROM_TEMPLATE $NOMAD_META_color"
 		pwd; id -u; id -g; echo $NOMAD_ALLOC_DIR $NOMAD_TASK_DIR $NOMAD_SECRETS_DIR; echo path $PATH; } > /alloc/out 2>&1
@@ -84,7 +80,7 @@ func TestArtifactsTemplatesAndEnvironment(t *testing.T) {
 			m.User = "1234:4321"
 			m.Env = map[string]string{"GREETING": "hello ${NOMAD_TASK_NAME}"}
 			m.Meta = map[string]string{"color": "green"}
-			m.Artifacts = []*api.TaskArtifact{{GetterSource: pointer(files.URL + "/model.bin"), RelativeDest: pointer("local/given")}}
+			m.Artifacts = []*api.TaskArtifact{{GetterSource: pointer(f.files.URL + "/model.bin"), RelativeDest: pointer("local/given")}}
 			m.Templates = []*api.Template{
 				{EmbeddedTmpl: pointer(`{{ with nomadVar "nomad/jobs" }}word {{ .word }}{{ end }}` + "\n"), DestPath: pointer("local/template"),
 					ChangeMode: pointer("signal"), ChangeSignal: pointer("SIGUSR1")},

@@ -44,6 +44,7 @@ type agentPlugin struct{ Name string }
 func checkNomad(ctx context.Context, e *examination) {
 	ctx, cancel := context.WithTimeout(ctx, e.opt.Timeout)
 	defer cancel()
+	e.checkNomadLink()
 	var self agentSelf
 	status, err := e.getNomad(ctx, "/v1/agent/self", &self)
 	switch {

@@ -270,7 +270,8 @@ type HostInfo struct {
 	Supplier        string            `json:"supplier,omitempty"`    // whose the host is; "": not known yet
 	Offer           *Prices           `json:"offer,omitempty"`       // of the next leases; nil: none, or not known yet
 	Servers         []ServerInfo      `json:"servers"`
-	SpoolRecords    int               `json:"spool_records"` // not yet acknowledged
+	NomadLinkFault  string            `json:"nomad_link_fault,omitempty"` // why the Nomad client's connection can't be carried
+	SpoolRecords    int               `json:"spool_records"`              // not yet acknowledged
 	Tasks           int               `json:"tasks"`
 	Pid             int               `json:"pid"`
 	StandIn         bool              `json:"stand_in,omitempty"` // the plugin started it: it gives way to any other

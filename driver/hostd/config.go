@@ -45,6 +45,9 @@ type Config struct {
 	GPU              GPUConfig
 	Sell             owner.Sell
 
+	NomadLink     string   // where the Nomad client reaches hostd; "": it connects to Nomad directly
+	ArtifactHosts []string // private hosts from which jobs may download artifacts
+
 	File string // that it was read from; "": none
 }
 
@@ -63,6 +66,8 @@ type file struct {
 	Socket           string   `hcl:"socket,optional"`
 	Shim             string   `hcl:"shim,optional"`
 	Checkpoint       *string  `hcl:"checkpoint"`
+	NomadLink        string   `hcl:"nomad_link,optional"`
+	ArtifactHosts    []string `hcl:"artifact_hosts,optional"`
 
 	Images    *imagesFile    `hcl:"images,block"`
 	Isolation *isolationFile `hcl:"isolation,block"`
@@ -100,6 +105,7 @@ func Load(path string) (Config, error) {
 	}
 	cfg.DataDir, cfg.Servers, cfg.CAFile = f.DataDir, f.Servers, f.CAFile
 	cfg.AllowHostRoot, cfg.AllowHostNetwork, cfg.Socket, cfg.Shim = f.AllowHostRoot, f.AllowHostNetwork, f.Socket, f.Shim
+	cfg.NomadLink, cfg.ArtifactHosts = f.NomadLink, f.ArtifactHosts
 	if f.Host != nil {
 		cfg.Host = *f.Host
 	}
@@ -213,6 +219,7 @@ func (c *Config) validate() Faults {
 		bad("shim: must be an absolute path (got %q)", c.Shim)
 	}
 	c.GPU.validate(bad)
+	c.validateNomadLink(bad)
 	if c.Checkpoint < checkpointMin || c.Checkpoint > checkpointMax {
 		bad("checkpoint: must be from %v to %v (got %v)", checkpointMin, checkpointMax, c.Checkpoint)
 	}

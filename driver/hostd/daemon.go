@@ -19,6 +19,7 @@ import (
 
 	"github.com/joulecloud/joule/driver/container"
 	"github.com/joulecloud/joule/driver/hostapi"
+	"github.com/joulecloud/joule/driver/internal/nomadlink"
 	"github.com/joulecloud/joule/driver/machine"
 	"github.com/joulecloud/joule/driver/release"
 	"github.com/joulecloud/joule/driver/session"
@@ -48,6 +49,8 @@ type daemon struct {
 	health   Health
 	networks leakedNetworks
 	boot     string
+
+	nomadLink *nomadlink.Port // nil: see Config.NomadLink
 
 	ctx     context.Context // ends when hostd does
 	cancel  context.CancelCauseFunc
@@ -200,6 +203,7 @@ func run(ctx context.Context, cfg Config, r runner, around surroundings, log *sl
 		log.Error("roots of tasks that are no more can't all be removed", "error", err)
 	}
 	d.wg.Go(func() { d.sessions.Run(d.ctx) })
+	d.startNomadLink()
 	d.wg.Go(func() { d.todos.run(d.ctx) })
 	d.wg.Go(d.checkpoints)
 	limits := container.Limits{DiskMax: cfg.Isolation.DiskMax, CacheDir: cfg.Images.CacheDir, Cores: around.cores}

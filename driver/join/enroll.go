@@ -155,6 +155,7 @@ func (s *setup) forgetCluster(context.Context) error {
 	file.Body().SetAttributeValue("servers", stringList(nil))
 	file.Body().RemoveAttribute("host")
 	file.Body().RemoveAttribute("ca_file")
+	file.Body().RemoveAttribute("nomad_link")
 	block(file.Body(), "images").SetAttributeValue("local_dirs", stringList(slices.DeleteFunc(s.cfg.Images.LocalDirs, func(dir string) bool { return dir == testImageDir })))
 	data := func(name string) string { return filepath.Join(s.cfg.DataDir, name) }
 	if err := s.remove(data("tasks"), data("spool.db"), data("servers.json"), data("pause.json"), data("pause-drain.json"), data(hostd.KeyFile), caFile); err != nil {

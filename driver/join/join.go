@@ -43,6 +43,7 @@ type setup struct {
 	cluster *hostcall.Caller
 	host    *joulev1.JoinedHost
 	cfg     hostd.Config
+	nomad   *joulev1.NomadClient
 }
 
 // step brings one part of the machine into shape, and takes that back. undo may be nil.
@@ -57,6 +58,7 @@ var steps = []step{
 	{(*setup).keepProxy, (*setup).removeProxy},
 	{(*setup).writeTestImage, (*setup).removeImages},
 	{(*setup).describeGPUs, (*setup).removeGPUSpec},
+	{apply: (*setup).chooseNomadRoute},
 	{(*setup).startHostd, (*setup).stopHostd},
 	{(*setup).startNomad, (*setup).removeNomad},
 	{(*setup).awaitReady, (*setup).drainAndRetire},

@@ -16,7 +16,6 @@ import (
 	"github.com/hashicorp/hcl/v2/hclwrite"
 	"github.com/zclconf/go-cty/cty"
 
-	"github.com/joulecloud/joule/driver/hostcall"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 )
 
@@ -174,14 +173,7 @@ func (s *setup) nomadFiles(ctx context.Context, client *joulev1.NomadClient) (ma
 }
 
 func (s *setup) startNomad(ctx context.Context) error {
-	client, err := hostcall.Call(ctx, s.cluster, hostcall.API.GetNomadClient, s.cluster.Request("GetNomadClient"))
-	if err != nil {
-		return err
-	}
-	if err := reachNomad(ctx, client.Servers); err != nil {
-		return err
-	}
-	files, err := s.nomadFiles(ctx, client)
+	files, err := s.nomadFiles(ctx, s.nomad)
 	if err != nil {
 		return err
 	}
@@ -192,6 +184,11 @@ func (s *setup) startNomad(ctx context.Context) error {
 			mode = 0o600
 		}
 		if err := s.put(path, files[path], mode); err != nil {
+			return err
+		}
+	}
+	if s.nomad.Link { // a host that connected directly has these
+		if err := s.remove(nomadDir+"/ca.pem", nomadDir+"/cert.pem", nomadDir+"/key.pem"); err != nil {
 			return err
 		}
 	}

@@ -117,6 +117,11 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 	if err != nil {
 		return err
 	}
+	sc.NoDirectHosts = cfg.NomadClients.forbidsDirect()
+	sc.HostFront, err = cfg.hostFront(n, newHosts{allocs, cfg.NomadClients})
+	if err != nil {
+		return err
+	}
 	p.server = server.New(sc, n, n.Journal(), allocs, log)
 	loops, err := p.background(&cfg)
 	if err != nil {
@@ -124,7 +129,7 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 	}
 	var running sync.WaitGroup
 	defer func() { fail(nil); running.Wait() }()
-	for _, loop := range append(loops, sc.Reports.Run, taskLogs.Run) {
+	for _, loop := range append(loops, sc.Reports.Run, taskLogs.Run, sc.HostFront.Run) {
 		running.Go(func() { loop(ctx) })
 	}
 	running.Go(func() { runBackups(ctx, backups, n, version, log) })

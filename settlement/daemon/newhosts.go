@@ -14,14 +14,15 @@ import (
 	"github.com/joulecloud/joule/settlement/tlsca"
 )
 
-// NomadClientsConfig is what `joule join` configures hosts' Nomad clients with.
+// NomadClientsConfig says how hosts' Nomad clients reach Nomad: through this server, or directly.
 type NomadClientsConfig struct {
 	Servers    []string `hcl:"servers,optional"` // default: as Nomad's servers know each other
 	Region     string   `hcl:"region,optional"`  // default: Nomad's only one
 	Datacenter string   `hcl:"datacenter,optional"`
 	CAFile     string   `hcl:"ca_file,optional"`
-	CertFile   string   `hcl:"cert_file,optional"` // every host gets it, with its key
+	CertFile   string   `hcl:"cert_file,optional"` // every directly connected host gets it, with its key
 	KeyFile    string   `hcl:"key_file,optional"`
+	Direct     *bool    `hcl:"direct,optional"` // hosts may be set up to connect directly; default: true
 }
 
 // read returns what the block sets. It reads the files each time, so they can be renewed.

@@ -29,6 +29,7 @@ type Node struct {
 	Pause    *Pause // nil: it isn't paused
 	Down     bool   // its owner has switched it off during a pause
 	Aside    bool   // see SetAside
+	Direct   bool   // its client connects to Nomad itself, not through a settlement server
 	GPUs     int    // that the driver has found; Total counts those of Nomad's device plugin
 	GPUModel string
 
@@ -80,6 +81,7 @@ func describeNode(s *api.NodeListStub, d *api.DriverInfo, allocs []*api.Allocati
 	n := Node{Host: d.Attributes[HostAttribute], Open: d.Healthy && s.SchedulingEligibility == api.NodeSchedulingEligible && !s.Drain,
 		Total: Amount{MilliCores: int64(has.Cpu.TotalCpuCores) * 1000, MemoryMiB: has.Memory.MemoryMB}, Allocs: map[string]Amount{}}
 	n.Aside, n.GPUModel = isAside(s), d.Attributes["driver.joule.gpu.model"]
+	n.Direct = d.Attributes["driver.joule.guarded_downloads"] == "" // only the settlement servers set it
 	n.GPUs, _ = strconv.Atoi(d.Attributes["driver.joule.gpu.count"])
 	n.Pause, n.Down = pauseOf(s), s.Status != api.NodeStatusReady
 	if !d.Healthy {

@@ -63,6 +63,8 @@ type Task struct {
 
 	Secrets []string // that the job names
 
+	Constraints []api.Constraint // on the driver's attributes; see UnmetConstraint
+
 	Slots uint16 // that the group's pool is to have; 0: the job asks for none
 	Count int    // of the group
 	// Scaled: the pool's size follows what it has to do, Slots is only what it begins with.
@@ -169,6 +171,7 @@ func describe(alloc *api.Allocation, node *api.Node, task string) (*Task, error)
 		Secrets:   secretsOf(spec.Config),
 		Host:      node.Attributes[HostAttribute],
 	}
+	t.Constraints = driverConstraints(alloc)
 	cores, err := strconv.ParseUint(node.Attributes["cpu.numcores"], 10, 16)
 	if err != nil || cores == 0 {
 		return nil, fmt.Errorf("%w: node %s: attribute cpu.numcores is %q", ErrUnreachable, node.ID, node.Attributes["cpu.numcores"])

@@ -43,6 +43,7 @@ func (o *Overview) OperatorAlerts(ctx context.Context) (*joulev1.ListAlertsRespo
 	default:
 		waits, _ := unplaced(ctx)
 		unplacedAlerts(&a, waits)
+		o.directHostsAlert(ctx, &a)
 	}
 	return a.response(servers, hosts), ctx.Err()
 }

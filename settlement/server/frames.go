@@ -37,7 +37,7 @@ func (s *Server) ServeFrames(conn *tls.Conn) {
 
 // frameStream is the server's end of a session in frames.
 type frameStream struct {
-	conn     *tls.Conn
+	conn     net.Conn
 	frames   *frames.Conn
 	limit    int
 	received int
@@ -69,6 +69,6 @@ func (f *frameStream) Receive() (*joulev1.SessionUp, error) {
 }
 
 func (f *frameStream) interruptWith(ctx context.Context) func() {
-	stop := context.AfterFunc(ctx, func() { _ = f.conn.NetConn().Close() })
+	stop := context.AfterFunc(ctx, func() { closeNow(f.conn) })
 	return func() { stop() }
 }

@@ -91,6 +91,9 @@ func (s *Server) openLease(ctx context.Context, host *ledger.Host, r *joulev1.Op
 		return nil, refuse(joulev1.ErrorReason_ERROR_REASON_WRONG_NODE,
 			"allocation %s is placed on host %q, not on %q", r.AllocId, task.Host, host.Name)
 	}
+	if err := s.checkConstraints(ctx, host, task); err != nil {
+		return nil, err
+	}
 	job, group := terms(task)
 	cmd := &ledger.OpenLease{
 		Host: host.Name, Namespace: task.Namespace, Job: job, Group: markRerun(group, task.RerunOf), Task: task.Name,

@@ -76,7 +76,7 @@ func (s *Server) GetNomadClient(ctx context.Context, r *joulev1.HostRequest) (*j
 	if err != nil {
 		return nil, fromNomad(err)
 	}
-	return client, nil
+	return s.chooseNomadRoute(ctx, client, r.CanLink)
 }
 
 // LeaveCluster implements JoinServiceHandler.

@@ -17,7 +17,9 @@ import (
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/api/joule/v1/joulev1connect"
 	"github.com/joulecloud/joule/settlement/courier"
+	"github.com/joulecloud/joule/settlement/frames"
 	"github.com/joulecloud/joule/settlement/internal/front"
+	"github.com/joulecloud/joule/settlement/internal/hostfront"
 	"github.com/joulecloud/joule/settlement/journal"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/node"
@@ -117,6 +119,9 @@ type Config struct {
 	SetUpNamespace func(ctx context.Context, namespace string) error      // in Nomad, for a new customer; may be nil
 	TenantAlerts   func() []*joulev1.Alert                                // may be nil
 
+	HostFront     *hostfront.Front // nil: hosts connect to Nomad directly
+	NoDirectHosts bool             // no host is given Nomad's addresses and certificate
+
 	Provisioner Provisioner // nil: this server has no certificate of a cluster
 
 	Cluster Cluster // nil: this server is alone and has nothing to say of others
@@ -204,6 +209,9 @@ func (s *Server) Handler() http.Handler {
 	}
 	if s.cfg.NomadAPI != nil {
 		outer.Handle("/v1/", http.NewCrossOriginProtection().Handler(http.HandlerFunc(s.serveNomadAPI)))
+	}
+	if s.cfg.HostFront != nil {
+		outer.HandleFunc("GET "+frames.NomadLinkPath, s.hosts.serveNomadLink)
 	}
 	outer.Handle("/", s.onlyIfMeant(s.limited(refusal.Handler(mux))))
 	return outer

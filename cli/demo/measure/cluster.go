@@ -21,12 +21,13 @@ type scenario struct{ demo.Scenario }
 func cuttableHosts(agent string) (hosts []devcluster.HostSpec) {
 	for i, supplier := range []string{"home-lab", "west-dc", "home-lab", "west-dc"} {
 		hosts = append(hosts, devcluster.HostSpec{Name: fmt.Sprint("h", i+1), Supplier: supplier, Class: "crowd", OwnNetwork: true,
-			Offer: &joulev1.Prices{BaseNusdPerHour: 360_000_000}, AgentExtra: agent})
+			Offer: &joulev1.Prices{BaseNusdPerHour: 360_000_000}, AgentExtra: agent, Direct: agent == rawExec})
 	}
 	return hosts
 }
 
-// rawExec lets a Nomad client run tasks without Joule, for comparison.
+// rawExec lets a Nomad client run tasks without Joule, for comparison. Such a client must connect to Nomad
+// directly, since the settlement servers hide other drivers.
 const rawExec = "plugin \"raw_exec\" {\n  config {\n    enabled = true\n  }\n}\n"
 
 // withCluster runs a demo on three servers and the hosts of cfg, which can fetch the joule

@@ -7,11 +7,12 @@
 package joulev1
 
 import (
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
+
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -24,6 +25,7 @@ const (
 type HostRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Auth          *HostAuth              `protobuf:"bytes,1,opt,name=auth,proto3" json:"auth,omitempty"`
+	CanLink       bool                   `protobuf:"varint,2,opt,name=can_link,json=canLink,proto3" json:"can_link,omitempty"` // of GetNomadClient: the host supports NomadClient.link
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -63,6 +65,13 @@ func (x *HostRequest) GetAuth() *HostAuth {
 		return x.Auth
 	}
 	return nil
+}
+
+func (x *HostRequest) GetCanLink() bool {
+	if x != nil {
+		return x.CanLink
+	}
+	return false
 }
 
 type JoinHostRequest struct {
@@ -227,6 +236,7 @@ type NomadClient struct {
 	CaPem         []byte                 `protobuf:"bytes,5,opt,name=ca_pem,json=caPem,proto3" json:"ca_pem,omitempty"` // empty: Nomad has no TLS
 	CertPem       []byte                 `protobuf:"bytes,6,opt,name=cert_pem,json=certPem,proto3" json:"cert_pem,omitempty"`
 	KeyPem        []byte                 `protobuf:"bytes,7,opt,name=key_pem,json=keyPem,proto3" json:"key_pem,omitempty"`
+	Link          bool                   `protobuf:"varint,8,opt,name=link,proto3" json:"link,omitempty"` // the client connects through hostd and a settlement server; servers and certificates are empty
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -308,6 +318,13 @@ func (x *NomadClient) GetKeyPem() []byte {
 		return x.KeyPem
 	}
 	return nil
+}
+
+func (x *NomadClient) GetLink() bool {
+	if x != nil {
+		return x.Link
+	}
+	return false
 }
 
 type TestTask struct {
@@ -930,9 +947,10 @@ var File_joule_v1_join_proto protoreflect.FileDescriptor
 
 const file_joule_v1_join_proto_rawDesc = "" +
 	"\n" +
-	"\x13joule/v1/join.proto\x12\bjoule.v1\x1a\x17joule/v1/gpuprice.proto\x1a\x13joule/v1/host.proto\x1a\x17joule/v1/overview.proto\"5\n" +
+	"\x13joule/v1/join.proto\x12\bjoule.v1\x1a\x17joule/v1/gpuprice.proto\x1a\x13joule/v1/host.proto\x1a\x17joule/v1/overview.proto\"P\n" +
 	"\vHostRequest\x12&\n" +
-	"\x04auth\x18\x01 \x01(\v2\x12.joule.v1.HostAuthR\x04auth\"\xff\x01\n" +
+	"\x04auth\x18\x01 \x01(\v2\x12.joule.v1.HostAuthR\x04auth\x12\x19\n" +
+	"\bcan_link\x18\x02 \x01(\bR\acanLink\"\xff\x01\n" +
 	"\x0fJoinHostRequest\x12\x16\n" +
 	"\x06secret\x18\x01 \x01(\tR\x06secret\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1d\n" +
@@ -948,7 +966,7 @@ const file_joule_v1_join_proto_rawDesc = "" +
 	"\x04host\x18\x01 \x01(\v2\x15.joule.v1.HostSummaryR\x04host\x12\x1d\n" +
 	"\n" +
 	"takes_work\x18\x02 \x01(\bR\ttakesWork\x12\x1b\n" +
-	"\theld_back\x18\x03 \x01(\bR\bheldBack\"\xbe\x01\n" +
+	"\theld_back\x18\x03 \x01(\bR\bheldBack\"\xd2\x01\n" +
 	"\vNomadClient\x12\x18\n" +
 	"\aservers\x18\x01 \x03(\tR\aservers\x12\x16\n" +
 	"\x06region\x18\x02 \x01(\tR\x06region\x12\x1e\n" +
@@ -958,7 +976,8 @@ const file_joule_v1_join_proto_rawDesc = "" +
 	"\x04acls\x18\x04 \x01(\bR\x04acls\x12\x15\n" +
 	"\x06ca_pem\x18\x05 \x01(\fR\x05caPem\x12\x19\n" +
 	"\bcert_pem\x18\x06 \x01(\fR\acertPem\x12\x17\n" +
-	"\akey_pem\x18\a \x01(\fR\x06keyPem\"t\n" +
+	"\akey_pem\x18\a \x01(\fR\x06keyPem\x12\x12\n" +
+	"\x04link\x18\b \x01(\bR\x04link\"t\n" +
 	"\bTestTask\x12\x14\n" +
 	"\x05state\x18\x01 \x01(\tR\x05state\x12\x16\n" +
 	"\x06detail\x18\x02 \x01(\tR\x06detail\x12\x17\n" +
