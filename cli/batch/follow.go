@@ -246,7 +246,7 @@ func (f *follower) handleStartFailure(ctx context.Context, job *api.Job, why str
 	case lacksBudget(why):
 		return failure(exitBudget, "%s can't start: --budget is too small: %s", f.name, why)
 	case !lacksFunds(why):
-		return failure(exitCantBegin, "%s can't begin: %s", f.name, why)
+		return failure(exitCantBegin, "%s can't start: %s", f.name, why)
 	}
 	f.printStatus("%s waits: %s", f.name, why)
 	if f.retryAt.IsZero() {

@@ -198,8 +198,7 @@ func (d *Scenario) runIn(ctx context.Context, dir string) (err error) {
 func (d *Scenario) play(ctx context.Context) (*Bill, error) {
 	Printf(d.Stdout, "\n")
 	err := d.commands(ctx, [][]string{
-		{"nomad", "namespace", "apply", "acme"},
-		{"joule", "customer", "create", "--namespace", "acme", "acme"},
+		{"joule", "customer", "create", "acme"},
 		{"joule", "deposit", "--ref", "pay_123", "acme", "5"},
 		{"joule", "mint", "--ref", "genesis", "1000"},
 		{"joule", "rate", "set", "0.05"},

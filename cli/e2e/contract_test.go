@@ -64,6 +64,7 @@ func TestNoFunds(t *testing.T) {
 	}
 	spec := sleepFor(time.Second)
 	spec.namespace = "broke"
+	spec.direct = true // admission would refuse it
 	_, alloc := f.submit(t, spec)
 	failsWith(t, f, alloc, `customer "broke"`, "USD")
 	if ls := f.leases(t, alloc); len(ls) != 0 {
@@ -85,6 +86,7 @@ func TestFundsRunOut(t *testing.T) {
 	}
 	spec := sleepFor(50 * time.Second)
 	spec.namespace = "frugal"
+	spec.direct = true // admission would refuse it
 	_, alloc := f.submit(t, spec)
 	lease := f.closed(t, alloc)
 	if lease.Reason != "funds" {

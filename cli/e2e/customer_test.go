@@ -185,7 +185,7 @@ func badFirstVersions(c *customer) {
 	c.types(7, "2 hosts without such a GPU", "deploy", c.image, "--gpu", "H100")
 	c.types(7, "2 hosts more expensive than --max-price", "deploy", c.image, "--max-price", "base=0.1")
 	c.types(1, "nonesuch.*costs nothing more", "deploy", c.image, "--command", "nonesuch")
-	c.types(1, "answers 500.*costs nothing more", "deploy", c.image, "--command",
+	c.types(1, "returns 500.*costs nothing more", "deploy", c.image, "--command",
 		`sh -c 'mkdir /tmp/cgi-bin; cd /tmp; printf "#!/bin/sh\necho Status: 500 Oops; echo" >cgi-bin/index.cgi; chmod +x cgi-bin/*; exec httpd -f -p 8080'`)
 	c.types(3, `no app "busybox"`, "stop", "busybox")
 	c.types(3, "nonesuch", "logs", "nonesuch")

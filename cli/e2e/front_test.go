@@ -230,7 +230,7 @@ func hasNoMoney(s *stranger) {
 		return nil
 	})
 	s.awaitStopped("squat")
-	s.nomad(0, "Joule stopped the job: twice", "job scale-status -verbose squat")
+	s.nomad(0, "Joule stopped the job: twice", "job scaling-events -verbose squat")
 }
 
 func isSuspended(s *stranger) {

@@ -43,7 +43,7 @@ func TestRunACommand(t *testing.T) {
 	for want, args := range map[string][]string{
 		"more expensive than --max-price": {"--max-price", "base=0.01", image},
 		"without such a GPU":              {"--gpus", "1", image},
-		"free memory":                     {"--memory", "9000000", image},
+		"free memory":                     {"--memory", "2000000", image},
 	} {
 		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 		cmd := run(args...)

@@ -58,8 +58,7 @@ func runCluster(ctx context.Context, o demo.Options, out io.Writer, cfg devclust
 // setUp creates a customer with money, and starts the hosts.
 func (d *scenario) setUp(ctx context.Context) error {
 	for _, step := range [][]string{
-		{"nomad", "namespace", "apply", "acme"},
-		{"joule", "customer", "create", "--namespace", "acme", "acme"},
+		{"joule", "customer", "create", "acme"},
 		{"joule", "deposit", "--ref", "pay_123", "acme", "100"},
 		{"joule", "mint", "--ref", "genesis", "1000"},
 		{"joule", "rate", "set", "0.05"},

@@ -108,7 +108,7 @@ func (e *enforcer) stopAllocations(ctx context.Context, job *idleJob) error {
 	return errors.Join(errs...)
 }
 
-// stopJob stops a job. It leaves the reason as a scaling event, which `nomad job scale-status -verbose` shows.
+// stopJob stops a job. It leaves the reason as a scaling event, which `nomad job scaling-events -verbose` shows.
 func (e *enforcer) stopJob(ctx context.Context, key jobKey, why string) error {
 	e.log.WarnContext(ctx, "stopping a job", "job", key.String(), "why", why)
 	if job, _, err := e.nomad.Jobs().Info(key.id, query(ctx, key.namespace)); err == nil && len(job.TaskGroups) > 0 {

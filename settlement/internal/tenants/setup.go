@@ -30,6 +30,12 @@ namespace %q {
 }
 `
 
+// hostVolumeRules are added where the operator allows host resources.
+const hostVolumeRules = `host_volume "*" {
+  policy = "write"
+}
+`
+
 // nomadName matches the names that Nomad allows for namespaces and policies.
 var nomadName = regexp.MustCompile(`^[a-zA-Z0-9-]{1,128}$`)
 
@@ -66,6 +72,9 @@ func (t *Tenants) SetUp(ctx context.Context, namespace string) error {
 		return nil
 	}
 	policy := &api.ACLPolicy{Name: PolicyName(namespace), Description: "A customer of Joule", Rules: fmt.Sprintf(policyRules, namespace)}
+	if t.Policy.AllowHostResources {
+		policy.Rules += hostVolumeRules
+	}
 	if _, err := t.nomad.ACLPolicies().Upsert(policy, write(ctx, "")); err != nil {
 		return fmt.Errorf("write Nomad's policy %s: %w", policy.Name, err)
 	}
