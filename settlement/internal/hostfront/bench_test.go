@@ -3,6 +3,7 @@ package hostfront
 import (
 	"bufio"
 	"crypto/tls"
+	"flag"
 	"fmt"
 	"io"
 	"math/rand/v2"
@@ -21,11 +22,24 @@ import (
 )
 
 const (
-	benchHosts = 2000
-	// benchHeartbeat is Nomad's shortest interval. With this many nodes it would ask for 40 to 80 s.
-	benchHeartbeat = 10 * time.Second
-	frontVariable  = "JOULE_BENCH_FRONT"
+	benchHosts    = 2000
+	frontVariable = "JOULE_BENCH_FRONT"
 )
+
+// Nomad asks 2,000 nodes for a heartbeat every 40 to 80 s, because max_heartbeats_per_second is 50.
+var benchHeartbeat = flag.Duration("heartbeat", 40*time.Second, "the simulated clients' interval")
+
+// pingEvery has a session ping as Nomad's clients and servers do.
+func pingEvery(session *yamux.Session) {
+	const interval = 30 * time.Second
+	time.Sleep(rand.N(interval))
+	for {
+		if _, err := session.Ping(); err != nil {
+			return
+		}
+		time.Sleep(interval)
+	}
+}
 
 func benchName(i int) string { return fmt.Sprintf("h%04d", i) }
 
@@ -53,7 +67,7 @@ func BenchmarkIdleClients(b *testing.B) {
 	ln, err := tls.Listen("tcp", "127.0.0.1:0", config)
 	must(b, err)
 	defer func() { _ = ln.Close() }()
-	peers := exec.CommandContext(b.Context(), os.Args[0], "-test.run=^TestBenchmarkPeers$")
+	peers := exec.CommandContext(b.Context(), os.Args[0], "-test.run=^TestBenchmarkPeers$", "-heartbeat", benchHeartbeat.String())
 	peers.Env, peers.Stderr = append(os.Environ(), frontVariable+"="+ln.Addr().String()), os.Stderr
 	out, err := peers.StdoutPipe()
 	must(b, err)
@@ -122,16 +136,17 @@ func TestBenchmarkPeers(t *testing.T) {
 		_, err = h.call("Node.Register", h.registration())
 		must(t, err)
 		go func() { _, _ = h.call("Node.GetClientAllocs", object{"NodeID": h.node}) }()
+		go pingEvery(h.session)
 		go func() {
-			time.Sleep(rand.N(benchHeartbeat))
-			for range time.Tick(benchHeartbeat) {
+			time.Sleep(rand.N(*benchHeartbeat))
+			for {
 				if _, err := h.heartbeat(); err != nil {
-					panic(err)
+					return // the benchmark counts the links that are left
 				}
+				time.Sleep(*benchHeartbeat)
 			}
 		}()
 	}
-	time.Sleep(benchHeartbeat) // until the first heartbeats are due
 	fmt.Println("ready")
 	_, _ = io.Copy(io.Discard, os.Stdin)
 }
@@ -142,8 +157,9 @@ func stubNomad(conn net.Conn, config *tls.Config) {
 	conn = tls.Server(conn, config)
 	_ = expectMode(conn, modeMultiplex)
 	session, _ := yamux.Server(conn, yamuxConfig())
+	go pingEvery(session)
 	server := object{"RPCAdvertiseAddr": "10.0.0.1:4647", "Datacenter": "dc1", "RPCMajorVersion": 0, "RPCMinorVersion": 0}
-	reply, _ := encode(object{"HeartbeatTTL": benchHeartbeat, "LeaderRPCAddr": "10.0.0.1:4647", "NumNodes": benchHosts, "Servers": []any{server, server, server},
+	reply, _ := encode(object{"HeartbeatTTL": *benchHeartbeat, "LeaderRPCAddr": "10.0.0.1:4647", "NumNodes": benchHosts, "Servers": []any{server, server, server},
 		"SchedulingEligibility": "eligible", "EvalIDs": nil, "EvalCreateIndex": 0, "NodeModifyIndex": 0, "Features": 0, "Index": 0, "KnownLeader": false})
 	for conn, err := session.Accept(); err == nil; conn, err = session.Accept() {
 		go func() {

@@ -86,7 +86,7 @@ func (l *Link) serveHost(conn net.Conn) error {
 	if err := expectMode(conn, modeMultiplex); err != nil {
 		return err
 	}
-	session, err := yamux.Server(conn, yamuxConfig())
+	session, err := yamux.Server(&frameJoiner{Conn: conn}, yamuxConfig())
 	if err != nil {
 		return err
 	}

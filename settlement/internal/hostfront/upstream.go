@@ -4,11 +4,13 @@ import (
 	"bufio"
 	"context"
 	"crypto/tls"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
 	"math/rand/v2"
 	"net"
+	"slices"
 	"sync"
 	"time"
 
@@ -129,9 +131,7 @@ func greet(conn net.Conn, settings Settings) (*upstream, error) {
 	if _, err := conn.Write([]byte{modeMultiplex}); err != nil {
 		return nil, err
 	}
-	config := yamuxConfig()
-	config.EnableKeepAlive = false // the kernel probes this connection
-	session, err := yamux.Client(conn, config)
+	session, err := yamux.Client(&frameJoiner{Conn: conn}, yamuxConfig())
 	if err != nil {
 		return nil, err
 	}
@@ -146,7 +146,28 @@ func greet(conn net.Conn, settings Settings) (*upstream, error) {
 func yamuxConfig() *yamux.Config {
 	config := yamux.DefaultConfig()
 	config.LogOutput = io.Discard
+	config.EnableKeepAlive = false // the kernel probes both connections
 	return config
+}
+
+// frameJoiner sends a yamux frame's header and body in one write, which halves the packets.
+type frameJoiner struct {
+	net.Conn
+	header []byte // of a frame whose body is the next write
+}
+
+func (c *frameJoiner) Write(b []byte) (int, error) {
+	const headerSize, typeData = 12, 0
+	if len(c.header) > 0 {
+		_, err := c.Conn.Write(slices.Concat(c.header, b))
+		c.header = c.header[:0]
+		return len(b), err
+	}
+	if len(b) == headerSize && b[1] == typeData && binary.BigEndian.Uint32(b[8:]) > 0 {
+		c.header = append(c.header, b...)
+		return len(b), nil
+	}
+	return c.Conn.Write(b)
 }
 
 // upstream is a connection to a Nomad server. Each link has its own, because Nomad reaches a node through
