@@ -39,6 +39,7 @@ func TestArtifactsCannotReachTheHost(t *testing.T) {
 		f.files.URL + "/page?checksum=file:" + private.URL: "must be a digest",
 	} {
 		spec := sleepFor(0)
+		spec.direct = true // admission would refuse some of these
 		spec.mutate = func(j *api.Job) {
 			j.TaskGroups[0].Tasks[0].Artifacts = []*api.TaskArtifact{{GetterSource: &source}}
 		}
