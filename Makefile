@@ -104,7 +104,7 @@ deb: release-programs $(TOOLS)/nfpm ## make the Debian packages of a supplier's 
 	export SOURCE_DATE_EPOCH=$$(git log -1 --format=%ct) VERSION=$(VERSION) ARCH=$$($(GO) env GOARCH) BIN=$(RELEASE); \
 		$(TOOLS)/nfpm -config tools/nfpm/nfpm.yaml -target build/joule_$(VERSION)_$$ARCH.deb && \
 		$(TOOLS)/nfpm -config tools/nfpm/nfpm.yaml -with tools/nfpm/host/nfpm.yaml -target build/joule-host_$(VERSION)_$$ARCH.deb && \
-		$(TOOLS)/nfpm -config tools/nfpm/server/nfpm.yaml -target build/joule-server_$(VERSION)_$$ARCH.deb
+		$(TOOLS)/nfpm -config tools/nfpm/server/nfpm.yaml -with tools/nfpm/server/nomad.yaml -target build/joule-server_$(VERSION)_$$ARCH.deb
 
 PLATFORMS := linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64 windows/arm64
 

@@ -48,6 +48,7 @@ type Cluster struct {
 	AuthorityDir string            // has the authority, or gets a new one
 	Operator     access.Token      // the first
 	Settings     map[string]string // keys of server.hcl; files that they name are copied
+	Gateway      *Gateway          // nil: none
 	Found        func(ctx context.Context, configPath string) error
 }
 
@@ -70,6 +71,11 @@ func (m *Machine) Init(ctx context.Context, c Cluster) (err error) {
 		if err := access.Append(tokens, c.Operator); err != nil {
 			return nil, err
 		}
+		if c.Gateway != nil {
+			if err := m.writeGateway(ctx, c.Gateway, authority.CertFile, tokens); err != nil {
+				return nil, err
+			}
+		}
 		secretsKey := filepath.Join(tempDir, "secrets.key")
 		if err := writeNew(secretsKey, []byte(rand.Text()+rand.Text()+"\n")); err != nil {
 			return nil, err
@@ -77,14 +83,23 @@ func (m *Machine) Init(ctx context.Context, c Cluster) (err error) {
 		shared := provision.NewConfig()
 		shared.Default("raft_ca_file", authority.CertFile)
 		shared.Default("tokens_file", tokens)
-		shared.Default("secrets_key_file", secretsKey)
 		for key, value := range c.Settings {
 			shared.Default(key, value)
 		}
+		shared.Default("secrets_key_file", secretsKey)
 		files, err := shared.Pack()
-		if err == nil {
-			files.CertPem, files.KeyPem, err = authority.Certify(m.Server)
+		if err != nil {
+			return nil, err
 		}
-		return files, err
+		files.CertPem, files.KeyPem, err = authority.Certify(m.Server)
+		if err != nil || m.namesNomad || namesNomad(shared) {
+			return files, err
+		}
+		// Without a Nomad of its own, the server uses the local agent, which may be what has taken the ports.
+		m.NoNomad = m.canRunNomad()
+		if m.NoNomad != nil {
+			return files, nil
+		}
+		return files, addNomad(files, tempDir)
 	}, c.Found)
 }

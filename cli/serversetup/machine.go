@@ -1,5 +1,6 @@
 // Package serversetup makes a machine a settlement server: the first of a cluster, or one that was
 // invited. It writes server.hcl, and a directory "server" beside it for the files that this names.
+// It also sets up the Nomad server and the gateway that run beside the settlement server.
 package serversetup
 
 import (
@@ -38,6 +39,13 @@ type Machine struct {
 	Port, RaftPort      uint64
 
 	Check func(ctx context.Context, configPath string) error // as `joule server --check`
+
+	RunsNomad, RunsGateway bool // what Init or Join has set up beside the settlement server
+	// NoNomad is why Init set no Nomad server up, although the operator named no Nomad.
+	NoNomad error
+
+	namesNomad bool     // server.hcl described a Nomad before the setup
+	madeDirs   []string // outside filesDir
 }
 
 func hostPort(host string, port uint64) string {
@@ -65,13 +73,14 @@ func (m *Machine) setUp(ctx context.Context, source func(tempDir string) (*joule
 	if err != nil {
 		return err
 	}
+	m.namesNomad = namesNomad(config)
 	if err := errors.Join(os.MkdirAll(filepath.Dir(m.ConfigPath), 0o755), os.Mkdir(m.filesDir(), 0o700)); err != nil {
 		return err
 	}
 	tempDir := filepath.Join(m.filesDir(), ".setup")
 	defer func() {
 		if err != nil {
-			err = errors.Join(err, os.RemoveAll(m.filesDir()), m.emptyDataDir())
+			err = errors.Join(err, os.RemoveAll(m.filesDir()), m.emptyDataDir(), m.removeMadeDirs())
 		}
 	}()
 	if err := errors.Join(os.Mkdir(tempDir, 0o700), os.MkdirAll(filepath.Dir(m.DataDir), 0o755), os.MkdirAll(m.DataDir, 0o700)); err != nil {
@@ -86,6 +95,9 @@ func (m *Machine) setUp(ctx context.Context, source func(tempDir string) (*joule
 		return err
 	}
 	if err := m.Check(ctx, draft); err != nil {
+		return err
+	}
+	if err := m.writeNomad(files.Peers); err != nil {
 		return err
 	}
 	if finish != nil {

@@ -31,6 +31,7 @@ var ErrDamaged = errors.New("the backup is damaged")
 type Handler struct {
 	Meta  func(*Meta) error
 	State func(io.Reader) error // the reader ends with the state
+	Nomad func(io.Reader) error // only if the backup has Nomad's state
 	Block func(encoded []byte) error
 }
 
@@ -60,8 +61,8 @@ func readMeta(h *tar.Header, r io.Reader) (*Meta, error) {
 	if err := json.Unmarshal(text, m); err != nil {
 		return nil, fmt.Errorf("read backup: %s: %w", metaName, err)
 	}
-	if m.Format != formatVersion {
-		return nil, fmt.Errorf("read backup: its format is %d, this program knows %d: upgrade it", m.Format, formatVersion)
+	if m.Format != formatVersion && m.Format != formatWithNomad {
+		return nil, fmt.Errorf("read backup: its format is %d, this program knows %d: upgrade it", m.Format, formatWithNomad)
 	}
 	return m, nil
 }
@@ -174,6 +175,10 @@ func (x *reader) next() error {
 		x.state = true
 		if x.h.State != nil {
 			err = x.h.State(body)
+		}
+	case head.Name == nomadName && x.state && head.Size == x.meta.NomadBytes:
+		if x.h.Nomad != nil {
+			err = x.h.Nomad(body)
 		}
 	case x.state && strings.HasPrefix(head.Name, partPrefix):
 		err = x.blocks(body)

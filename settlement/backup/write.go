@@ -46,6 +46,10 @@ type Meta struct {
 	Accounts     uint32 `json:"accounts"`
 	Leases       uint64 `json:"leases"`
 	StateBytes   int64  `json:"state_bytes"`
+
+	NomadBytes int64   `json:"nomad_bytes,omitempty"` // of Nomad's state; 0: the backup doesn't have it
+	NomadError string  `json:"nomad_error,omitempty"` // why Nomad's state is missing, if it belongs in the backup
+	nomad      *[]byte // what WithNomad found; a pointer keeps Meta comparable
 }
 
 // Source is what a backup is made of; it must hold still.
@@ -67,6 +71,9 @@ func Write(w io.Writer, m Meta, src Source) error {
 	m.Format, m.Block, m.Digest = formatVersion, src.Block, fmt.Sprintf("%x", src.Digest)
 	m.Entries, m.LedgerUnixMs, m.StateBytes = src.State.EntryCount, int64(src.State.Now), size.n
 	m.Accounts, m.Leases = uint32(src.State.Balances.Count), src.State.Leases.Count
+	if m.nomad != nil {
+		m.Format = formatWithNomad
+	}
 	if m.Created == "" {
 		m.Created = time.Now().UTC().Format(time.RFC3339)
 	}
@@ -86,6 +93,9 @@ func Write(w io.Writer, m Meta, src Source) error {
 		a.err = wire.WriteState(a, src.State, src.Extra)
 	}
 	a.end()
+	if m.nomad != nil {
+		a.file(nomadName, *m.nomad)
+	}
 	if err := a.journal(src); err != nil {
 		return err
 	}

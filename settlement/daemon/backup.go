@@ -117,12 +117,12 @@ func checkStore(block, dir string, s3 *S3Config) (err error) {
 }
 
 // runBackups backs a node up by a schedule, which may be nil, until ctx ends.
-func runBackups(ctx context.Context, s *schedule.Schedule, n *node.Node, version string, log *slog.Logger) {
+func runBackups(ctx context.Context, s *schedule.Schedule, n *node.Node, nomad backup.NomadState, version string, log *slog.Logger) {
 	if s == nil || n.WaitLeader(ctx) != nil {
 		return
 	}
 	s.Log, s.Write = log, func(ctx context.Context, w io.Writer) error {
-		return n.Backup(ctx, w, backup.Meta{Server: s.Server, Program: version})
+		return n.Backup(ctx, w, backup.Meta{Server: s.Server, Program: version}.WithNomad(ctx, nomad))
 	}
 	s.Run(ctx)
 }

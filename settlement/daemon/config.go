@@ -67,6 +67,7 @@ type Config struct {
 	Notify   *NotifyConfig   `hcl:"notify,block"`
 
 	NomadClients *NomadClientsConfig `hcl:"nomad_clients,block"`
+	NomadServer  *NomadServerConfig  `hcl:"nomad_server,block"`
 
 	path string // of the file that it was loaded from
 
@@ -174,7 +175,7 @@ func (c *Config) Validate() error {
 	_, backupErr := c.backupSchedule()
 	_, historyErr := c.history()
 	_, tenantsErr := c.Tenants.read()
-	errs = append(errs, backupErr, historyErr, tenantsErr, c.validateSignUp())
+	errs = append(errs, backupErr, historyErr, tenantsErr, c.validateSignUp(), c.validateNomadServer())
 	return textfile.Join(errs...)
 }
 

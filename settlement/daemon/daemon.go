@@ -122,17 +122,19 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 	if err != nil {
 		return err
 	}
+	nomadLoops := cfg.administerNomad(&sc, allocs, p.tenants, log)
 	p.server = server.New(sc, n, n.Journal(), allocs, log)
 	loops, err := p.background(&cfg)
 	if err != nil {
 		return err
 	}
+	loops = append(loops, nomadLoops...)
 	var running sync.WaitGroup
 	defer func() { fail(nil); running.Wait() }()
 	for _, loop := range append(loops, sc.Reports.Run, taskLogs.Run, sc.HostFront.Run) {
 		running.Go(func() { loop(ctx) })
 	}
-	running.Go(func() { runBackups(ctx, backups, n, version, log) })
+	running.Go(func() { runBackups(ctx, backups, n, sc.NomadState, version, log) })
 
 	ln, err := net.Listen("tcp", cfg.Listen)
 	if err != nil {

@@ -67,7 +67,8 @@ func (c *Config) CheckFiles() error {
 	_, clientsErr := c.NomadClients.read()
 	_, notifyErr := c.Notify.courier()
 	_, secretsErr := c.secretsKey()
-	errs := []error{nomadErr, secretsErr, notifyErr, clientsErr, peerErr, apiErr, c.Backup.checkFiles(), c.History.checkFiles()}
+	_, nomadServerErr := c.nomadServerTLS()
+	errs := []error{nomadErr, nomadServerErr, secretsErr, notifyErr, clientsErr, peerErr, apiErr, c.Backup.checkFiles(), c.History.checkFiles()}
 	if c.TokensFile != "" {
 		if _, err := access.Load(c.TokensFile); err != nil {
 			errs = append(errs, fmt.Errorf("tokens_file: %w", err))

@@ -178,7 +178,16 @@ limits {
 #   servers    = ["nomad.example:4647"]
 #   region     = "global"
 #   datacenter = "dc1"
+#   direct     = true   # false: hosts connect only through the settlement servers
 #   ca_file    = "/etc/joule/server/nomad-agent-ca.pem"
 #   cert_file  = "/etc/joule/server/global-client-nomad.pem"
 #   key_file   = "/etc/joule/server/global-client-nomad-key.pem"
+# }
+
+# Says that Nomad serves this cluster alone: the servers bootstrap its ACLs with nomad_token_file, and
+# backups and restores include its state. `joule server init` writes this block.
+# nomad_server {
+#   cert_file       = "/etc/joule/server/nomad-server.pem"
+#   key_file        = "/etc/joule/server/nomad-server-key.pem"
+#   gossip_key_file = "/etc/joule/server/nomad-gossip.key"   # only passed on to servers that join
 # }

@@ -111,7 +111,7 @@ func (o operatorService) SaveSnapshot(ctx context.Context, _ *joulev1.SaveSnapsh
 		return err
 	}
 	w := bufio.NewWriterSize(chunks{out}, chunkBytes)
-	if err := b.Backup(ctx, w, backup.Meta{Server: o.cfg.Name, Program: o.cfg.Version}); err != nil {
+	if err := b.Backup(ctx, w, backup.Meta{Server: o.cfg.Name, Program: o.cfg.Version}.WithNomad(ctx, o.cfg.NomadState)); err != nil {
 		return err
 	}
 	return w.Flush()
@@ -139,7 +139,9 @@ func (o operatorService) RestoreSnapshot(ctx context.Context, in *connect.Client
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, f.Close(), os.Remove(f.Name())) }()
+	withoutNomad := false
 	for in.Receive() {
+		withoutNomad = withoutNomad || in.Msg().WithoutNomad
 		if _, err := f.Write(in.Msg().Chunk); err != nil {
 			return nil, err
 		}
@@ -156,6 +158,10 @@ func (o operatorService) RestoreSnapshot(ctx context.Context, in *connect.Client
 	}
 	o.log.LogAttrs(ctx, slog.LevelWarn, "an operator restores a backup", slog.Uint64("block", meta.Block), slog.String("digest", meta.Digest),
 		slog.String("created", meta.Created), slog.String("by", meta.Server))
+	nomadNote, err := o.restoreNomad(ctx, f, meta, withoutNomad)
+	if err != nil {
+		return nil, err
+	}
 	index, err := c.Restore(ctx, f.Name())
 	switch {
 	case errors.Is(err, node.ErrHistory), errors.Is(err, node.ErrRestoring):
@@ -163,5 +169,5 @@ func (o operatorService) RestoreSnapshot(ctx context.Context, in *connect.Client
 	case err != nil:
 		return nil, err
 	}
-	return &joulev1.RestoreSnapshotResponse{Block: meta.Block, Digest: meta.Digest, Index: index, LostAfterUnixMs: &meta.LedgerUnixMs}, nil
+	return &joulev1.RestoreSnapshotResponse{Block: meta.Block, Digest: meta.Digest, Index: index, LostAfterUnixMs: &meta.LedgerUnixMs, NomadNote: nomadNote}, nil
 }

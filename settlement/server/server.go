@@ -16,6 +16,7 @@ import (
 	"github.com/joulecloud/joule/internal/pending"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/api/joule/v1/joulev1connect"
+	"github.com/joulecloud/joule/settlement/backup"
 	"github.com/joulecloud/joule/settlement/courier"
 	"github.com/joulecloud/joule/settlement/frames"
 	"github.com/joulecloud/joule/settlement/internal/front"
@@ -119,8 +120,9 @@ type Config struct {
 	SetUpNamespace func(ctx context.Context, namespace string) error      // in Nomad, for a new customer; may be nil
 	TenantAlerts   func() []*joulev1.Alert                                // may be nil
 
-	HostFront     *hostfront.Front // nil: hosts connect to Nomad directly
-	NoDirectHosts bool             // no host is given Nomad's addresses and certificate
+	HostFront     *hostfront.Front  // nil: hosts connect to Nomad directly
+	NoDirectHosts bool              // no host is given Nomad's addresses and certificate
+	NomadState    backup.NomadState // nil: backups leave Nomad out
 
 	Provisioner Provisioner // nil: this server has no certificate of a cluster
 

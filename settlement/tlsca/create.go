@@ -1,6 +1,7 @@
 package tlsca
 
 import (
+	"cmp"
 	"crypto"
 	"crypto/ecdsa"
 	"crypto/elliptic"
@@ -83,6 +84,7 @@ type CertOptions struct {
 	DNS      []string
 	IPs      []net.IP
 	Validity time.Duration
+	Role     string // the DNS name by which peers recognise the holder's role; "": ServerRole
 }
 
 // Validate reports every fault, each naming the field and the value.
@@ -136,7 +138,7 @@ func CreateCert(dir, caFile, caKeyFile string, o CertOptions) (*Created, error) 
 		NotAfter:     notAfter,
 		KeyUsage:     x509.KeyUsageDigitalSignature,
 		ExtKeyUsage:  []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
-		DNSNames:     []string{ServerRole, "localhost"},
+		DNSNames:     []string{cmp.Or(o.Role, ServerRole), "localhost"},
 		IPAddresses:  []net.IP{net.IPv4(127, 0, 0, 1), net.IPv6loopback},
 	}
 	for _, name := range o.DNS {

@@ -61,7 +61,8 @@ func runCashier(m *machine) {
 	m.run("! runuser -u joule-cashier -- ls /etc/joule/server && ! runuser -u joule-server -- ls /etc/joule/cashier", "")
 	m.run("dpkg -i joule-server*.deb", "")
 	m.await("joule cashier status", "withdrawal/1 +payout +sent")
-	m.await("joule status", "Healthy.\n3 of 3 servers")
+	m.await("joule status", "Healthy, with 2 warnings.\n3 of 3 servers")
+	m.run("joule status --output json", "nomad_unmanaged.*nomad_exposed") // this test's Nomad is the operator's own
 }
 
 // hostsLife has a machine join, be mended, restart, leave while it works, and join again.
@@ -84,7 +85,7 @@ func hostsLife(operator, host *machine, person string) {
 
 	// A network in the bridge's range appears.
 	host.run("ip route add blackhole 172.26.70.0/24; joule join; grep subnet /etc/joule/nomad/client.hcl", "Tasks get addresses in.*172.26.240.0/20")
-	host.run("iptables -A OUTPUT -p tcp --dport 4647 -j REJECT; ! joule join; iptables -F OUTPUT", `can't reach.*:4647`)
+	host.run("iptables -A OUTPUT -p tcp --dport 4647 -j REJECT; joule join; iptables -F OUTPUT", "takes work") // it needs no way to Nomad
 	// An upgrade leaves no old program running, although this machine has no /bin/kill.
 	host.run("dpkg -i ./joule-*.deb", "")
 	host.await(`! ls -l /proc/*/exe 2>/dev/null | grep -E '(joule|nomad).*deleted'`, "")

@@ -73,8 +73,9 @@ func operatorCommand(b *frame.Builder) *cli.Command {
 	snapshot = append(snapshot, b.Command(frame.Leaf{
 		Name: "restore", Slow: "restoring the backup", Usage: "restore a backup into an empty cluster", Args: []string{"FILE"},
 		Description: "Any server can take the backup. Example: joule operator snapshot restore joule.backup --yes --timeout 10m",
-		Flags:       []cli.Flag{&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do it", DisableDefaultText: true}},
-		Run:         restoreSnapshot,
+		Flags: []cli.Flag{&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do it", DisableDefaultText: true},
+			&cli.BoolFlag{Name: "without-nomad", Usage: "restore only the ledger, and leave Nomad's state as it is", DisableDefaultText: true}},
+		Run: restoreSnapshot,
 	}))
 	return frame.Group("operator", "manage the settlement servers", tokenCommand(b),
 		frame.Group("raft", "manage the cluster's Raft peers", raft...),
@@ -219,6 +220,9 @@ func saveSnapshot(in *frame.Invocation) (err error) {
 	if err := renameNew(tmp.Name(), path, os.Link); err != nil {
 		return err
 	}
+	if saved, err := in.Deps.Backup(path, false); err == nil && saved.NomadError != "" {
+		in.Hint("the backup has the ledger but not Nomad's state: %s", saved.NomadError)
+	}
 	return in.Value(struct {
 		File  string `json:"file"`
 		Bytes int64  `json:"bytes"`
@@ -250,6 +254,12 @@ func showBackup(in *frame.Invocation, verify bool) error {
 		f.Add("digest", "%s", m.Digest)
 		f.Add("ledger time", "%s", render.Moment(m.LedgerUnixMs))
 		f.Add("content", "%d journal entries, %d accounts, %d leases", m.Entries, m.Accounts, m.Leases)
+		if m.NomadBytes > 0 {
+			f.Add("Nomad's state", "%d bytes, encrypted with the servers' secrets_key_file", m.NomadBytes)
+		}
+		if m.NomadError != "" {
+			f.Add("Nomad's state", "missing: %s", m.NomadError)
+		}
 		if m.Verified {
 			f.Add("verdict", "checksums, block chain, digest and balances are valid")
 		}
@@ -282,7 +292,7 @@ func restoreSnapshot(in *frame.Invocation) error {
 		n, rerr := r.Read(buf)
 		if n > 0 {
 			in.Progressed()
-			if err := s.Send(&joulev1.RestoreSnapshotRequest{Chunk: buf[:n]}); err != nil {
+			if err := s.Send(&joulev1.RestoreSnapshotRequest{Chunk: buf[:n], WithoutNomad: in.CLI.Bool("without-nomad")}); err != nil {
 				break // the answer says why
 			}
 		}
@@ -297,6 +307,9 @@ func restoreSnapshot(in *frame.Invocation) error {
 	resp, err := s.CloseAndReceive()
 	if err != nil {
 		return in.Explain(client.Rebuild(in.CLI.String("addr"), err))
+	}
+	if resp.NomadNote != "" {
+		in.Hint("%s", resp.NomadNote)
 	}
 	return in.Result(resp, 0, func(w io.Writer) error {
 		if _, err := fmt.Fprintf(w, "restored block %d, digest %s\n", resp.GetBlock(), output.Clean(resp.GetDigest())); err != nil {

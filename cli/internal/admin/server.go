@@ -10,6 +10,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -30,15 +31,19 @@ func serverCommand(b *frame.Builder) *cli.Command {
 		b.Command(frame.Leaf{
 			Name: "init", Usage: "make this machine the first server of a new cluster", Run: initServer,
 			Description: "Creates the cluster's CA, the server's certificate and configuration, and the first operator's token. " +
-				"Example: joule server init --address 10.0.0.1 --nomad https://nomad.example:4646 --nomad-token-file nomad.token",
-			Flags: append([]cli.Flag{addressFlag(),
+				"With the package joule-server, it also starts a Nomad server, unless you name your own Nomad. " +
+				"Example: joule server init --address 10.0.0.1 --domain run.example.com --rate 0.05 --mint 1000000 --test-funds 10",
+			Flags: slices.Concat([]cli.Flag{addressFlag(),
 				&cli.StringFlag{Name: "name", Usage: "`NAME` of the server (default: the hostname)"},
 				&cli.StringFlag{Name: "operator", Value: "admin", Usage: "`NAME` of the first operator"},
-				&cli.StringFlag{Name: "nomad", Usage: "`URL` of Nomad's API (default: the local agent)"},
+				&cli.StringFlag{Name: "nomad", Usage: "`URL` of your own Nomad's API (default: the local agent, or else the package's Nomad server)"},
 				&cli.StringFlag{Name: "nomad-token-file", Usage: "`FILE` with the servers' Nomad token; it is copied"},
 				&cli.StringFlag{Name: "nomad-ca-file", Usage: "`FILE` with Nomad's CA certificate; it is copied"},
 				&cli.StringFlag{Name: "dir", Value: ".", Usage: "`DIRECTORY` for joule-ca.pem and joule-ca-key.pem; existing files are reused"},
-			}, machineFlags()...),
+				&cli.StringFlag{Name: "secrets-key-file", Usage: "`FILE` with the secrets key of a cluster whose backup you will restore; it is copied (default: a new key)"},
+				&cli.StringFlag{Name: "domain", Usage: "also run a gateway, which serves apps below this `DOMAIN`"},
+				&cli.StringFlag{Name: "acme-email", Usage: "serve apps over HTTPS: accept the terms of Let's Encrypt, with this contact `ADDRESS` (default: plain HTTP)"},
+			}, marketFlags(), machineFlags()),
 		}),
 		b.Command(frame.Leaf{
 			Name: "invite", Usage: "print a join token for another server", Args: []string{"NAME"}, Run: inviteServer,
@@ -108,41 +113,78 @@ func initServer(in *frame.Invocation) error {
 	if err != nil {
 		return frame.Invalidf("", "--operator: %v", err)
 	}
-	err = m.Init(in.CLI.Context, serversetup.Cluster{AuthorityDir: in.CLI.String("dir"), Operator: token, Found: in.Deps.FoundCluster, Settings: map[string]string{
-		"nomad": in.CLI.String("nomad"), "nomad_token_file": in.CLI.String("nomad-token-file"), "nomad_ca_file": in.CLI.String("nomad-ca-file")}})
+	gateway, err := firstGateway(in)
+	if err != nil {
+		return err
+	}
+	market, err := readMarket(in, m)
+	if err != nil {
+		return err
+	}
+	err = m.Init(in.CLI.Context, serversetup.Cluster{Gateway: gateway, AuthorityDir: in.CLI.String("dir"), Operator: token, Found: in.Deps.FoundCluster, Settings: map[string]string{
+		"nomad": in.CLI.String("nomad"), "nomad_token_file": in.CLI.String("nomad-token-file"), "nomad_ca_file": in.CLI.String("nomad-ca-file"),
+		"secrets_key_file": in.CLI.String("secrets-key-file")}})
 	if err != nil {
 		return frame.Invalid(err)
 	}
 	authority := serversetup.AuthorityIn(in.CLI.String("dir"))
 	loggedIn := in.SaveFirstLogin(m.URL(), authority.CertFile, &joulev1.Person{Name: token.Name, Role: token.Role}, secret)
-	return startServer(in, m, map[string]any{"token": secret, "ca_file": authority.CertFile, "ca_key_file": authority.KeyFile}, func(f *output.Fields) {
+	return startServer(in, m, map[string]any{"token": secret, "ca_file": authority.CertFile, "ca_key_file": authority.KeyFile}, func(f *output.Fields, started bool) (err error) {
 		f.Add("CA", "%s, which hosts and users need", authority.CertFile)
 		f.Add("its key", "%s: move it off this machine once the other servers have joined", authority.KeyFile)
 		f.Add("operator", "%s, with the token %s (shown only now)", token.Name, secret)
 		if !loggedIn {
 			f.Add("log in", "joule login %s --ca-file %s", m.URL(), authority.CertFile)
 		}
+		if gateway != nil {
+			f.Add("gateway", "point *.%s at this machine; its configuration is %s", gateway.Domain, m.GatewayConfigPath())
+		}
+		if started {
+			err = market.open(in, m.URL(), authority.CertFile, secret, f)
+		}
 		f.Add("next", "joule server invite NAME --address ADDRESS, for two more servers")
+		return err
 	})
 }
 
-// startServer starts a server that is set up. It prints the result also if that fails, since it
-// may have a token.
-func startServer(in *frame.Invocation, m *serversetup.Machine, result map[string]any, more func(*output.Fields)) error {
-	started, err := m.Start(in.CLI.Context)
+// firstGateway returns the gateway that the flags of `joule server init` ask for, or nil.
+func firstGateway(in *frame.Invocation) (*serversetup.Gateway, error) {
+	g := &serversetup.Gateway{Domain: in.CLI.String("domain"), ACMEEmail: in.CLI.String("acme-email"),
+		Check: func(ctx context.Context, path string) error { return in.Deps.RunGateway(ctx, path, true) }}
+	if g.Domain != "" {
+		return g, nil
+	}
+	if g.ACMEEmail != "" {
+		return nil, frame.Invalidf("", "--acme-email: needs --domain")
+	}
+	return nil, nil
+}
+
+// startServer starts a server that is set up, and then calls finish. It prints the result also if either
+// fails, since the result may have a token.
+func startServer(in *frame.Invocation, m *serversetup.Machine, result map[string]any, finish func(f *output.Fields, started bool) error) error {
+	started, startErr := m.Start(in.CLI.Context)
 	result["name"], result["url"], result["config"], result["started"] = m.Name, m.URL(), m.ConfigPath, started
-	return errors.Join(err, in.Value(result, func(w io.Writer) error {
-		var f output.Fields
-		f.Add("server", "%s at %s", m.Name, m.URL())
-		f.Add("configuration", "%s", m.ConfigPath)
-		if started {
-			f.Add("started", "by systemd; its log: journalctl -u joule-server")
-		} else {
-			f.Add("start it", "joule server --config %s", m.ConfigPath)
-		}
-		more(&f)
-		return f.Write(w)
-	}))
+	result["runs_nomad"], result["runs_gateway"] = m.RunsNomad, m.RunsGateway
+	var f output.Fields
+	f.Add("server", "%s at %s", m.Name, m.URL())
+	f.Add("configuration", "%s", m.ConfigPath)
+	if started {
+		f.Add("started", "by systemd; its log: journalctl -u joule-server")
+	} else {
+		f.Add("start it", "joule server --config %s", m.ConfigPath)
+	}
+	if !started && m.RunsGateway {
+		f.Add("and", "joule gateway --config %s", m.GatewayConfigPath())
+	}
+	if m.RunsNomad {
+		f.Add("Nomad", "a server on this machine; its log: journalctl -u joule-nomad")
+	}
+	if m.NoNomad != nil {
+		f.Add("Nomad", "your own agent at 127.0.0.1:4646. No Nomad server was set up: %v", m.NoNomad)
+	}
+	finishErr := finish(&f, started)
+	return errors.Join(startErr, finishErr, in.Value(result, f.Write))
 }
 
 func inviteServer(in *frame.Invocation) error {
@@ -187,7 +229,8 @@ func joinServer(in *frame.Invocation) error {
 	} else if err != nil {
 		return frame.Invalid(err)
 	}
-	return startServer(in, m, map[string]any{}, func(f *output.Fields) {
+	return startServer(in, m, map[string]any{}, func(f *output.Fields, _ bool) error {
 		f.Add("next", "it fetches the history, then becomes a voter: check with `joule operator raft peers`")
+		return nil
 	})
 }

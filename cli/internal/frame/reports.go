@@ -96,6 +96,8 @@ type Backup struct {
 	Accounts     uint32 `json:"accounts"`
 	Leases       uint64 `json:"leases"`
 	Verified     bool   `json:"verified"`
+	NomadBytes   int64  `json:"nomad_bytes,omitempty"`
+	NomadError   string `json:"nomad_error,omitempty"`
 }
 
 // Recovery is what a recovery from the loss of a majority did.

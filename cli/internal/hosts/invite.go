@@ -25,9 +25,10 @@ func inviteCommand(b *frame.Builder) *cli.Command {
 	return b.Command(frame.Leaf{
 		Name: "invite", Usage: "create an invitation for `joule join`", Run: invite,
 		Description: "The prices become each host's first offer; without them, `joule join` prompts for prices. Example: joule invite --supplier home-lab --uses 40 --cpu 0.04 --memory 0.005",
-		NotFound:    "`joule supplier create NAME` makes a supplier",
+		NotFound:    "`joule supplier create NAME` makes a supplier, and so does --create-supplier",
 		Flags: append([]cli.Flag{
 			&cli.StringFlag{Name: "supplier", Usage: "`NAME` of the supplier who owns the hosts (default: your own)"},
+			&cli.BoolFlag{Name: "create-supplier", Usage: "create the supplier if it doesn't exist", DisableDefaultText: true},
 			&cli.StringFlag{Name: "class", Value: "crowd", Usage: "`CLASS` of the hosts: crowd or datacenter"},
 			&cli.StringFlag{Name: "uses", Value: "1", Usage: "`NUMBER` of machines"},
 			&cli.StringFlag{Name: "for", Value: "7d", Usage: "`TIME` until the invitation expires"},
@@ -76,6 +77,9 @@ func invite(in *frame.Invocation) error {
 	hash := sha256.Sum256([]byte(made.Secret))
 	req.SecretSha256 = hash[:]
 	resp, err := frame.Call(in, frame.Client.CreateInvitation, req)
+	if frame.ExitCode(err) == frame.ExitNotFound && in.CLI.Bool("create-supplier") {
+		resp, err = inviteNewSupplier(in, req)
+	}
 	if frame.ExitCode(err) == frame.ExitInvalid && req.Supplier == "" { // a supplier's token would have named it
 		return frame.Invalidf("`joule supplier list` lists them", "--supplier: missing, and this token doesn't belong to a supplier")
 	} else if err != nil {
@@ -105,6 +109,17 @@ func invite(in *frame.Invocation) error {
 		_, err := fmt.Fprintln(w, made)
 		return err
 	})
+}
+
+// inviteNewSupplier creates the supplier that an invitation names, and then the invitation.
+func inviteNewSupplier(in *frame.Invocation, req *joulev1.CreateInvitationRequest) (*joulev1.CreateInvitationResponse, error) {
+	_, err := frame.Call(in, frame.Client.CreateSupplier, &joulev1.CreateSupplierRequest{Key: in.Deps.NewKey(), Name: req.Supplier})
+	if err != nil {
+		return nil, err
+	}
+	in.Hint("created the supplier %s", req.Supplier)
+	req.Key = in.Deps.NewKey()
+	return frame.Call(in, frame.Client.CreateInvitation, req)
 }
 
 func reachableFromAfar(server string) bool {

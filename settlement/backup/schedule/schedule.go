@@ -139,6 +139,9 @@ func (s *Schedule) backUp(ctx context.Context) (made time.Time, _ error) {
 		return made, errors.Join(fmt.Errorf("verify %s: %w", s.name(at), err), s.Store.Delete(ctx, s.name(at)))
 	}
 	s.Log.LogAttrs(ctx, slog.LevelInfo, "backup written and verified", slog.String("name", s.name(at)), slog.Uint64("block", meta.Block))
+	if meta.NomadError != "" {
+		return at, fmt.Errorf("%s has the ledger but not Nomad's state, so older backups are kept: %s", s.name(at), meta.NomadError)
+	}
 	if err := s.prune(ctx, meta.Block); err != nil {
 		return at, fmt.Errorf("%s is good, but old backups can't be deleted: %w", s.name(at), err)
 	}

@@ -29,6 +29,7 @@ until token=$(nomad acl bootstrap -t '{{.SecretID}}'); do sleep 1; done
 echo "export NOMAD_TOKEN=$token" >>.profile && . ./.profile
 nomad acl policy apply settlement - <<END
 node { policy = "write" }
+agent { policy = "read" }
 namespace "*" { capabilities = ["read-job", "list-jobs", "read-logs", "scale-job"] }
 namespace "joule-test" { capabilities = ["read-job", "list-jobs", "submit-job"] }
 END

@@ -8,7 +8,8 @@ maintainer: The Joule Authors
 description: |
   settlement server of a Joule cloud
   The joule command, and a service that keeps the ledger and serves the API
-  and the dashboard. A second service, off at first, runs the cashier.
+  and the dashboard. Further services, off by default, run a gateway
+  and the cashier.
 license: Apache-2.0
 depends:
   - passwd
@@ -33,6 +34,12 @@ contents:
     file_info: {mode: 0644}
   - src: tools/nfpm/server/joule-cashier.service
     dst: /usr/lib/systemd/system/joule-cashier.service
+    file_info: {mode: 0644}
+  - src: tools/nfpm/server/joule-nomad.service
+    dst: /usr/lib/systemd/system/joule-nomad.service
+    file_info: {mode: 0644}
+  - src: tools/nfpm/server/joule-gateway.service
+    dst: /usr/lib/systemd/system/joule-gateway.service
     file_info: {mode: 0644}
   - src: tools/nfpm/files/copyright
     dst: /usr/share/doc/joule-server/copyright

@@ -7,11 +7,12 @@
 package joulev1
 
 import (
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
+
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -460,6 +461,7 @@ func (x *SaveSnapshotResponse) GetChunk() []byte {
 type RestoreSnapshotRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Chunk         []byte                 `protobuf:"bytes,1,opt,name=chunk,proto3" json:"chunk,omitempty"`
+	WithoutNomad  bool                   `protobuf:"varint,2,opt,name=without_nomad,json=withoutNomad,proto3" json:"without_nomad,omitempty"` // in any message: restore only the ledger
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -501,12 +503,20 @@ func (x *RestoreSnapshotRequest) GetChunk() []byte {
 	return nil
 }
 
+func (x *RestoreSnapshotRequest) GetWithoutNomad() bool {
+	if x != nil {
+		return x.WithoutNomad
+	}
+	return false
+}
+
 type RestoreSnapshotResponse struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
 	Block           uint64                 `protobuf:"varint,1,opt,name=block,proto3" json:"block,omitempty"`
 	Digest          string                 `protobuf:"bytes,2,opt,name=digest,proto3" json:"digest,omitempty"` // hex
 	Index           uint64                 `protobuf:"varint,3,opt,name=index,proto3" json:"index,omitempty"`
 	LostAfterUnixMs *int64                 `protobuf:"varint,4,opt,name=lost_after_unix_ms,json=lostAfterUnixMs,proto3,oneof" json:"lost_after_unix_ms,omitempty"` // the time of the backup's last command; payouts are on hold until ConfirmRecovery
+	NomadNote       string                 `protobuf:"bytes,5,opt,name=nomad_note,json=nomadNote,proto3" json:"nomad_note,omitempty"`                              // what became of Nomad's state; empty if neither the backup nor the cluster has its own Nomad
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -567,6 +577,13 @@ func (x *RestoreSnapshotResponse) GetLostAfterUnixMs() int64 {
 		return *x.LostAfterUnixMs
 	}
 	return 0
+}
+
+func (x *RestoreSnapshotResponse) GetNomadNote() string {
+	if x != nil {
+		return x.NomadNote
+	}
+	return ""
 }
 
 type InviteServerRequest struct {
@@ -917,14 +934,17 @@ const file_joule_v1_operator_proto_rawDesc = "" +
 	"\x06voters\x18\x03 \x01(\rR\x06voters\"\x15\n" +
 	"\x13SaveSnapshotRequest\",\n" +
 	"\x14SaveSnapshotResponse\x12\x14\n" +
-	"\x05chunk\x18\x01 \x01(\fR\x05chunk\".\n" +
+	"\x05chunk\x18\x01 \x01(\fR\x05chunk\"S\n" +
 	"\x16RestoreSnapshotRequest\x12\x14\n" +
-	"\x05chunk\x18\x01 \x01(\fR\x05chunk\"\xa6\x01\n" +
+	"\x05chunk\x18\x01 \x01(\fR\x05chunk\x12#\n" +
+	"\rwithout_nomad\x18\x02 \x01(\bR\fwithoutNomad\"\xc5\x01\n" +
 	"\x17RestoreSnapshotResponse\x12\x14\n" +
 	"\x05block\x18\x01 \x01(\x04R\x05block\x12\x16\n" +
 	"\x06digest\x18\x02 \x01(\tR\x06digest\x12\x14\n" +
 	"\x05index\x18\x03 \x01(\x04R\x05index\x120\n" +
-	"\x12lost_after_unix_ms\x18\x04 \x01(\x03H\x00R\x0flostAfterUnixMs\x88\x01\x01B\x15\n" +
+	"\x12lost_after_unix_ms\x18\x04 \x01(\x03H\x00R\x0flostAfterUnixMs\x88\x01\x01\x12\x1d\n" +
+	"\n" +
+	"nomad_note\x18\x05 \x01(\tR\tnomadNoteB\x15\n" +
 	"\x13_lost_after_unix_ms\"I\n" +
 	"\x13InviteServerRequest\x12\x19\n" +
 	"\bcert_pem\x18\x01 \x01(\fR\acertPem\x12\x17\n" +

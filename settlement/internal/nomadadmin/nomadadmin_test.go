@@ -1,0 +1,182 @@
+package nomadadmin
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"encoding/json"
+	"fmt"
+	"log/slog"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/nomad/api"
+
+	"github.com/joulecloud/joule/settlement/loopback"
+	"github.com/joulecloud/joule/settlement/tlsca"
+)
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+const agentConfig = `
+data_dir             = "%[1]s/data"
+bind_addr            = "127.0.0.1"
+disable_update_check = true
+advertise {
+  http = "127.0.0.1"
+  rpc  = "127.0.0.1"
+  serf = "127.0.0.1"
+}
+ports {
+  http = %[2]s
+  rpc  = %[3]s
+  serf = %[4]s
+}
+server {
+  enabled          = true
+  bootstrap_expect = 1
+}
+acl { enabled = true }
+consul {
+  auto_advertise   = false
+  server_auto_join = false
+}
+tls {
+  rpc                    = true
+  verify_server_hostname = true
+  ca_file                = "%[1]s/joule-ca.pem"
+  cert_file              = "%[1]s/nomad.pem"
+  key_file               = "%[1]s/nomad-key.pem"
+}
+`
+
+// startNomad starts a Nomad cluster of one server, and bootstraps it with token.
+func startNomad(t *testing.T, token string) *Servers {
+	program, err := exec.LookPath("../../../build/bin/nomad")
+	if err != nil {
+		program, err = exec.LookPath("nomad")
+	}
+	if err != nil || testing.Short() {
+		t.Skip("needs Nomad: make tools")
+	}
+	dir := t.TempDir()
+	ca, err := tlsca.CreateCA(dir, "test", tlsca.CAValidity)
+	must(t, err)
+	cert, err := tlsca.CreateCert(dir, ca.CertFile, ca.KeyFile, tlsca.CertOptions{Name: "nomad", Role: "server.global.nomad", Validity: tlsca.CertValidity})
+	must(t, err)
+	roots, err := tlsca.ReadPool("ca", ca.CertFile)
+	must(t, err)
+	pair, err := tlsca.ReadPair("", cert.CertFile, cert.KeyFile)
+	must(t, err)
+	var ports [3]string
+	for i := range ports {
+		addr, err := loopback.Reserve()
+		must(t, err)
+		ports[i] = strings.TrimPrefix(addr, "127.0.0.1:")
+	}
+	config := filepath.Join(dir, "agent.hcl")
+	must(t, os.WriteFile(config, fmt.Appendf(nil, agentConfig, dir, ports[0], ports[1], ports[2]), 0o600))
+	agent := exec.CommandContext(t.Context(), program, "agent", "-config", config)
+	agent.Env = []string{"PATH=" + os.Getenv("PATH")}
+	must(t, agent.Start())
+	t.Cleanup(func() { _ = agent.Wait() })
+
+	client, err := api.NewClient(&api.Config{Address: "http://127.0.0.1:" + ports[0], SecretID: token})
+	must(t, err)
+	s := &Servers{
+		API: client, Log: slog.New(slog.DiscardHandler),
+		Token:      func() (string, error) { return token, nil },
+		SecretsKey: func() (string, error) { return "the secrets key of both clusters", nil },
+		SetToken: func(next string) error {
+			token = next
+			client.SetSecretID(next)
+			return nil
+		},
+		TLS: func() (*tls.Config, error) {
+			return &tls.Config{MinVersion: tls.VersionTLS12, RootCAs: roots, Certificates: []tls.Certificate{*pair}, ServerName: "server.global.nomad"}, nil
+		},
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	s.Bootstrap(ctx)
+	must(t, ctx.Err())
+	return s
+}
+
+func TestStateMovesToAnotherCluster(t *testing.T) {
+	const oldToken = "11111111-1111-1111-1111-111111111111"
+	old := startNomad(t, oldToken)
+	variable := &api.Variable{Path: "shop", Items: api.VariableItems{"sign": "open"}}
+	var err error
+	for range 100 { // the leader creates the keyring in the background
+		_, _, err = old.API.Variables().Create(variable, nil)
+		if err == nil {
+			break
+		}
+		time.Sleep(100 * time.Millisecond)
+	}
+	must(t, err)
+	saved, err := old.Save(t.Context())
+	must(t, err)
+	if bytes.Contains(saved, []byte(oldToken)) {
+		t.Error("the saved state shows the management token")
+	}
+
+	fresh := startNomad(t, "22222222-2222-2222-2222-222222222222")
+	stranger := *fresh
+	stranger.SecretsKey = func() (string, error) { return "another key", nil }
+	if _, err := stranger.Restore(t.Context(), saved); err == nil || !strings.Contains(err.Error(), "another secrets_key_file") {
+		t.Errorf("with another key: got %v", err)
+	}
+	for _, wantNewToken := range []bool{true, false} { // it can be repeated if the ledger's restore fails
+		newToken, err := fresh.Restore(t.Context(), saved)
+		must(t, err)
+		if newToken != wantNewToken {
+			t.Errorf("newToken: got %t, want %t", newToken, wantNewToken)
+		}
+		restored, _, err := fresh.API.Variables().Read("shop", nil)
+		must(t, err)
+		if restored.Items["sign"] != "open" {
+			t.Errorf("the variable has %v", restored.Items)
+		}
+	}
+
+	var self agent
+	_, err = fresh.API.Raw().Query("/v1/agent/self", &self, nil)
+	must(t, err)
+	self.Config.Addresses.RPC, self.Config.Addresses.Serf = "10.0.0.1", "10.0.0.1"
+	if got := fmt.Sprint(self.exposure()); got != "[its gossip listens on 10.0.0.1 without encryption]" {
+		t.Errorf("this Nomad, if it listened on a network: got %s", got)
+	}
+	watcher := &Watcher{Server: "s1", API: fresh.API, Unmanaged: func(context.Context) bool { return true }}
+	if alerts := watcher.look(t.Context()); len(alerts) != 1 || alerts[0].Code != "nomad_unmanaged" {
+		t.Errorf("on loopback, without a management token: got %v", alerts)
+	}
+}
+
+func TestExposure(t *testing.T) {
+	const server = `"Server": {"Enabled": true}, `
+	for _, tt := range []struct{ config, want string }{
+		{server + `"Addresses": {"HTTP": "127.0.0.1 ::1", "RPC": "127.0.0.1"}`, ""},
+		{server + `"Addresses": {"HTTP": "127.0.0.1", "RPC": "10.0.0.1"}, "TLSConfig": {"EnableRPC": true}`, "its ACLs are off"},
+		{server + `"Addresses": {"RPC": "0.0.0.0"}, "ACL": {"Enabled": true}`, "its RPC listens on 0.0.0.0 without mutual TLS"},
+		{server + `"Addresses": {"RPC": "::"}, "ACL": {"Enabled": true}, "TLSConfig": {"EnableRPC": true, "RPCUpgradeMode": true}`, "its RPC listens on :: without mutual TLS"},
+		{`"Addresses": {"HTTP": "10.0.0.1", "RPC": "10.0.0.1"}, "ACL": {"Enabled": true}, "TLSConfig": {"EnableHTTP": true}`, "its HTTP API listens on 10.0.0.1 without mutual TLS"},
+		{`"Addresses": {"HTTP": "10.0.0.1"}, "ACL": {"Enabled": true}, "TLSConfig": {"EnableHTTP": true, "VerifyHTTPSClient": true}`, ""},
+	} {
+		var self agent
+		must(t, json.Unmarshal([]byte(`{"config": {`+tt.config+`}}`), &self))
+		if got := strings.Join(self.exposure(), "; "); got != tt.want {
+			t.Errorf("%s: got %q, want %q", tt.config, got, tt.want)
+		}
+	}
+}

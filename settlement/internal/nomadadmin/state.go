@@ -1,0 +1,121 @@
+package nomadadmin
+
+import (
+	"bytes"
+	"context"
+	"crypto/aes"
+	"crypto/cipher"
+	"crypto/hkdf"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+)
+
+// header has what Nomad's snapshot is useless without. Saved state is this as one line of JSON, followed
+// by the snapshot, and encrypted as a whole.
+type header struct {
+	Token    string    `json:"token"`     // a management token in the snapshot
+	RootKeys []rootKey `json:"root_keys"` // decrypt variables and sign workload identities
+}
+
+// transferTimeout bounds the transfer of a snapshot, so that a Nomad that hangs doesn't stop the ledger's backups.
+const transferTimeout = 3 * time.Minute
+
+// Save returns Nomad's state, encrypted. Auditors may download backups, and the state has Nomad's tokens
+// and customers' jobs.
+func (s *Servers) Save(ctx context.Context) ([]byte, error) {
+	ctx, cancel := context.WithTimeout(ctx, transferTimeout)
+	defer cancel()
+	aead, err := s.cipher()
+	if err != nil {
+		return nil, err
+	}
+	token, err := s.Token()
+	if err != nil {
+		return nil, err
+	}
+	stream, err := s.API.Operator().Snapshot(query(ctx))
+	if err != nil {
+		return nil, fmt.Errorf("take Nomad's snapshot: %w", err)
+	}
+	defer func() { _ = stream.Close() }()
+	snapshot, err := io.ReadAll(stream) // the client checks Nomad's checksum
+	if err != nil {
+		return nil, fmt.Errorf("read Nomad's snapshot: %w", err)
+	}
+	// After the snapshot, so that a key from a rotation in between isn't missing.
+	keys, err := s.rootKeys(ctx, token)
+	if err != nil {
+		return nil, fmt.Errorf("read Nomad's keyring: %w", err)
+	}
+	line, err := json.Marshal(header{Token: token, RootKeys: keys})
+	if err != nil {
+		return nil, err
+	}
+	return aead.Seal(nil, nil, bytes.Join([][]byte{line, snapshot}, []byte("\n")), nil), nil
+}
+
+// Restore replaces Nomad's state with what Save returned. Nomad's tokens are part of that state, so this
+// server takes the saved management token over. newToken reports that it differs from the former one.
+func (s *Servers) Restore(ctx context.Context, saved []byte) (newToken bool, err error) {
+	ctx, cancel := context.WithTimeout(ctx, transferTimeout)
+	defer cancel()
+	aead, err := s.cipher()
+	if err != nil {
+		return false, err
+	}
+	plain, err := aead.Open(nil, nil, saved, nil)
+	if err != nil {
+		return false, errors.New("it was encrypted with another secrets_key_file: give the servers that of the old cluster")
+	}
+	line, snapshot, _ := bytes.Cut(plain, []byte("\n"))
+	var h header
+	if err := json.Unmarshal(line, &h); err != nil {
+		return false, err
+	}
+	token, err := s.Token()
+	if err != nil {
+		return false, err
+	}
+	if err := s.bootstrap(ctx); err != nil { // a restore may directly follow the first start
+		return false, fmt.Errorf("reach Nomad: %w", err)
+	}
+	// The keys go first, since the scheduler needs them as soon as it has the jobs.
+	for _, key := range h.RootKeys {
+		if err := s.addRootKey(ctx, token, key); err != nil {
+			return false, fmt.Errorf("add a key to Nomad's keyring: %w", err)
+		}
+	}
+	// Writing the present token shows that the file can be replaced, while nothing is lost yet.
+	if h.Token != token {
+		if err := s.SetToken(token); err != nil {
+			return false, fmt.Errorf("nomad_token_file: %w", err)
+		}
+	}
+	if _, err := s.API.Operator().SnapshotRestore(bytes.NewReader(snapshot), write(ctx)); err != nil {
+		return false, fmt.Errorf("restore Nomad's snapshot: %w", err)
+	}
+	if h.Token == token {
+		return false, nil
+	}
+	return true, s.SetToken(h.Token)
+}
+
+func (s *Servers) cipher() (cipher.AEAD, error) {
+	text, err := s.SecretsKey()
+	if err != nil {
+		return nil, err
+	}
+	key, err := hkdf.Key(sha256.New, []byte(text), nil, "joule nomad backup v1", 32)
+	if err != nil {
+		return nil, err
+	}
+	block, err := aes.NewCipher(key)
+	if err != nil {
+		return nil, err
+	}
+	return cipher.NewGCMWithRandomNonce(block)
+}

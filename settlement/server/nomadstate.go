@@ -1,0 +1,44 @@
+package server
+
+import (
+	"context"
+	"io"
+	"os"
+
+	"github.com/joulecloud/joule/settlement/backup"
+)
+
+// restoreNomad restores Nomad's part of a verified backup, and returns what the operator should know of it.
+// It runs before the ledger's restore, which can't be repeated.
+func (o operatorService) restoreNomad(ctx context.Context, file *os.File, meta *backup.Meta, skip bool) (note string, err error) {
+	switch {
+	case meta.NomadBytes == 0 && o.cfg.NomadState == nil:
+		return "", nil
+	case meta.NomadBytes == 0:
+		return "the backup doesn't have Nomad's state: customers must submit their jobs and secrets again", nil
+	case skip:
+		return "Nomad's state was left as it is", nil
+	case o.cfg.NomadState == nil:
+		return "Nomad's state was left as it is, because server.hcl has no nomad_server block", nil
+	}
+	if _, err := file.Seek(0, io.SeekStart); err != nil {
+		return "", err
+	}
+	var saved []byte
+	_, err = backup.Read(file, backup.Handler{Nomad: func(r io.Reader) (err error) {
+		saved, err = io.ReadAll(r)
+		return err
+	}})
+	if err != nil {
+		return "", err
+	}
+	// A restore that stops half way could leave this server with a token that Nomad no longer knows.
+	newToken, err := o.cfg.NomadState.Restore(context.WithoutCancel(ctx), saved)
+	if err != nil {
+		return "", invalid("snapshot: can't restore Nomad's state: %v. The ledger is unchanged; --without-nomad restores it alone", err)
+	}
+	if newToken && len(o.cfg.Cluster.Peers()) > 1 {
+		return "restored Nomad's state, with its management token: copy the nomad_token_file of " + o.cfg.Name + " to the other servers", nil
+	}
+	return "restored Nomad's state", nil
+}

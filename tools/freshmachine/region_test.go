@@ -1,0 +1,105 @@
+package freshmachine
+
+import (
+	"bytes"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"testing"
+)
+
+// commandsMax is how many commands lead from bare machines to a paying customer's first request.
+// Installing the package on a machine isn't counted.
+const commandsMax = 10
+
+// webImage is where the host has the customer's image, since the test's network has no registry.
+const webImage = "/var/lib/joule/test-image/web.tar"
+
+func TestRegion(t *testing.T) {
+	n := newNetwork(t)
+	var servers []*machine
+	for range 3 {
+		servers = append(servers, n.newMachine(t, "bookworm", "joule-server"))
+	}
+	host := n.newMachine(t, "bookworm", "joule-host")
+	for _, m := range append(servers, host) {
+		m.run(install, "")
+	}
+	first := servers[0]
+	commands := 0
+	typeAt := func(m *machine, command, pattern string) string {
+		t.Helper()
+		commands++
+		t.Logf("%2d. %s: %.110s", commands, m.ip, command)
+		return m.run(command, pattern)
+	}
+
+	t.Log(typeAt(first, "joule server init --name s1 --address 10.77.0.1 --domain run.test --rate 0.05 --mint 1000000 --test-funds 10", ".*joule-nomad.*"))
+	for i, name := range []string{"s2", "s3"} {
+		invitation := typeAt(first, "joule server invite "+name+" --address "+servers[i+1].ip, token)
+		typeAt(servers[i+1], "joule server join "+invitation, "joule-nomad")
+	}
+	invitation := typeAt(first, "joule invite --supplier home-lab --create-supplier --cpu 0.04 --memory 0.005", token)
+	typeAt(host, "joule join "+invitation, `earned 0\.0+[1-9]`)
+	writeWebImage(t, host.root+webImage)
+	invitation = typeAt(first, "joule customer invite acme --deposit 20 --ref pay_1", token)
+	const customer = "HOME=/root/acme "
+	typeAt(host, customer+"joule login "+invitation, "acme")
+	t.Log(typeAt(host, customer+"joule deploy docker-archive:"+webImage+" --name web --port 8080", ".*"))
+
+	const request = `bash -c 'exec 3<>/dev/tcp/10.77.0.1/80; printf "GET / HTTP/1.0\r\nHost: web.acme.run.test\r\n\r\n" >&3; cat <&3'`
+	host.await(request, "200 OK.*Who serves me")
+	first.await("joule lease list", `acme`)
+	if commands > commandsMax {
+		t.Errorf("it took %d commands, want at most %d", commands, commandsMax)
+	}
+
+	first.await(asNomadAdmin+"operator raft list-peers", `(true.*){3}`)
+	first.await("joule status", "3 of 3 servers")
+	first.run("joule status >status || :; cat status; ! grep -iE 'strangers|management token|directly' status", "")
+	first.run(asNomadAdmin+"operator scheduler get-config", `Preemption System Scheduler += false`)
+	first.run("! runuser -u joule-nomad -- ls /etc/joule/server && ! runuser -u joule-gateway -- ls /etc/joule/server", "")
+	host.run("! bash -c ': </dev/tcp/10.77.0.1/4646' && ! ls /etc/joule/nomad/*.pem", "")
+
+	restoreRegion(servers)
+}
+
+// asNomadAdmin begins a nomad command on a server.
+const asNomadAdmin = "NOMAD_TOKEN=$(cat /etc/joule/server/nomad.token) /usr/lib/joule/nomad "
+
+// restoreRegion loses all servers, and brings the ledger, a job and a variable back from a backup.
+func restoreRegion(servers []*machine) {
+	first := servers[0]
+	first.run(asNomadAdmin+"var put -namespace acme shop sign=open-all-night", "")
+	first.run("joule operator snapshot save backup; joule operator snapshot verify backup", `Nomad's state +\d+ bytes`)
+	first.run(`! zcat backup | grep -aF -e "$(cat /etc/joule/server/nomad.token)" -e state.bin`, "")
+	first.run("cp /etc/joule/server/secrets.key .", "")
+	for _, m := range servers {
+		m.run("apt-get purge -y -q joule-server; rm -rf /var/lib/joule-* .config/joule", "")
+	}
+
+	first.run(install+"; joule server init --name s1 --address 10.77.0.1 --secrets-key-file secrets.key", "joule-nomad")
+	first.await("joule operator raft peers", "leader")
+	first.await(asNomadAdmin+"acl token self", "management")
+	first.run("cd /etc/joule/server; cp secrets.key right; echo another-key-of-at-least-26-characters >secrets.key", "")
+	first.run("! joule operator snapshot restore backup --yes", "another secrets_key_file.*--without-nomad")
+	first.run("cat /etc/joule/server/right >/etc/joule/server/secrets.key; joule operator snapshot restore backup --yes", "restored Nomad's state")
+	first.await(asNomadAdmin+"var get -namespace acme shop", "open-all-night")
+	first.await(asNomadAdmin+"job status -namespace acme", "web")
+	first.await("joule customer list", "acme")
+}
+
+// writeWebImage writes the image of a web server, as `docker save` would.
+func writeWebImage(t *testing.T, path string) {
+	dir := t.TempDir()
+	build := exec.CommandContext(t.Context(), "go", "build", "-o", filepath.Join(dir, "web"), "../../cli/e2e/testdata/page")
+	build.Env = append(os.Environ(), "CGO_ENABLED=0")
+	if out, err := build.CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, bytes.TrimSpace(out))
+	}
+	shell(t, `cd '%s'; tar -cf layer.tar web; sum=$(sha256sum layer.tar | cut -d' ' -f1)
+		echo '{"os":"linux","architecture":"%s","config":{"Entrypoint":["/web"]},"rootfs":{"type":"layers","diff_ids":["sha256:'$sum'"]}}' >config.json
+		echo '[{"Config":"config.json","RepoTags":["web:latest"],"Layers":["layer.tar"]}]' >manifest.json
+		tar -cf '%s' manifest.json config.json layer.tar`, dir, runtime.GOARCH, path)
+}
