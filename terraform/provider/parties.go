@@ -44,10 +44,16 @@ func newCustomer() resource.Resource {
 		destroyWarning: "The ledger never deletes a customer. The customer keeps its balance and can still run jobs; Terraform only stops managing it.",
 		create: func(ctx context.Context, c api, m *customerModel) error {
 			name, namespace, payIn := m.Name.ValueString(), m.Namespace.ValueString(), m.PayIn.ValueString()
-			return callIdempotent(ctx, func(key string) error {
-				_, err := c.CreateCustomer(ctx, &joulev1.CreateCustomerRequest{Key: key, Name: name, Namespace: namespace, PayIn: currencies[payIn]})
+			var nomadError string
+			err := callIdempotent(ctx, func(key string) error {
+				resp, err := c.CreateCustomer(ctx, &joulev1.CreateCustomerRequest{Key: key, Name: name, Namespace: namespace, PayIn: currencies[payIn]})
+				nomadError = resp.GetNomadError()
 				return err
 			})
+			if nomadError != "" {
+				return &warning{"The Nomad namespace " + namespace + " isn't set up", nomadError + "\n\nSee docs/guides/operator/nomad.md."}
+			}
+			return err
 		},
 		read: func(ctx context.Context, c api, m *customerModel) (bool, error) {
 			customer, err := c.GetCustomer(ctx, &joulev1.GetCustomerRequest{Customer: m.Name.ValueString()})

@@ -165,6 +165,10 @@ func (k *resourceType[M]) try(ctx context.Context, diags *diag.Diagnostics, call
 	if err == nil {
 		return true
 	}
+	if w, ok := errors.AsType[*warning](err); ok {
+		diags.AddWarning(w.summary, w.detail)
+		return true
+	}
 	tflog.Debug(ctx, "refused", map[string]any{"resource": k.name, "error": err.Error()})
 	summary, detail := explain(err)
 	var refused *client.Error
@@ -181,6 +185,11 @@ func (k *resourceType[M]) try(ctx context.Context, diags *diag.Diagnostics, call
 	diags.AddError(summary, detail)
 	return false
 }
+
+// warning is returned by a call that succeeded, but left something for the user to do.
+type warning struct{ summary, detail string }
+
+func (w *warning) Error() string { return w.summary }
 
 // explain turns an error into a diagnostic's summary and detail, with advice.
 func explain(err error) (summary, detail string) {

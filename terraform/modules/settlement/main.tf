@@ -20,6 +20,37 @@ locals {
     ]))
   } }
 
+  own_nomad = var.nomad_servers != null
+  units     = local.own_nomad ? "joule-nomad.service joule-server.service" : "joule-server.service"
+
+  nomad_blocks = <<-EOT
+    nomad_server {
+      cert_file = "${var.config_dir}/global-server-nomad.pem"
+      key_file  = "${var.config_dir}/global-server-nomad-key.pem"
+    }
+
+    nomad_clients {
+      direct    = false
+      ca_file   = "${var.config_dir}/nomad-agent-ca.pem"
+      cert_file = "${var.config_dir}/global-client-nomad.pem"
+      key_file  = "${var.config_dir}/global-client-nomad-key.pem"
+    }
+  EOT
+
+  nomad_files = { for name, s in var.servers : name => {
+    "${var.config_dir}/nomad-server.hcl" = templatefile("${path.module}/nomad.hcl.tftpl", {
+      name       = name
+      address    = s.address
+      data_dir   = "/var/lib/joule-nomad-server"
+      config_dir = var.config_dir
+      peers      = [for host in values(local.hosts) : "${host}:4648"]
+    })
+    "/etc/systemd/system/joule-nomad.service" = templatefile("${path.module}/joule-nomad.service.tftpl", {
+      program    = var.nomad_servers.program
+      config_dir = var.config_dir
+    })
+  } if local.own_nomad }
+
   # null is left out: joule's own default holds.
   settings = { for name, s in var.servers : name => {
     name             = name
@@ -29,8 +60,9 @@ locals {
     raft_addr        = "${local.hosts[name]}:${s.raft_port}"
     bootstrap_expect = length(var.servers)
     retry_join       = length(var.servers) > 1 ? local.peers : null
-    nomad            = var.nomad
-    nomad_token_file = var.nomad_token_file
+    nomad            = local.own_nomad ? "http://127.0.0.1:4646" : var.nomad
+    nomad_token_file = local.own_nomad ? coalesce(var.nomad_token_file, "${var.config_dir}/nomad.token") : var.nomad_token_file
+    secrets_key_file = local.own_nomad ? "${var.config_dir}/secrets.key" : null
     tokens_file      = local.tls ? "${var.config_dir}/tokens.hcl" : null
     cert_file        = local.tls ? local.certificates[name].cert : null
     key_file         = local.tls ? local.certificates[name].key : null
@@ -39,17 +71,17 @@ locals {
     raft_key_file    = local.tls ? local.certificates[name].key : null
   } }
 
-  files = { for name, s in var.servers : name => {
+  files = { for name, s in var.servers : name => merge(try(local.nomad_files[name], {}), {
     "${var.config_dir}/server.hcl" = templatefile("${path.module}/server.hcl.tftpl", {
       settings = local.settings[name]
-      more     = trimspace(var.more_config)
+      more     = trimspace(join("\n", [local.own_nomad ? local.nomad_blocks : "", var.more_config]))
     })
     "/etc/systemd/system/joule-server.service" = templatefile("${path.module}/joule-server.service.tftpl", {
       config   = "${var.config_dir}/server.hcl"
       data_dir = s.data_dir
       own_disk = s.data_disk != null
     })
-  } }
+  }) }
 
   install = var.package == null ? [] : [
     # The package is a supplier's: its daemons have no business on a settlement server.
@@ -77,12 +109,13 @@ locals {
     url           = local.inner_urls[name]
     others        = [for other, url in local.inner_urls : url if other != name]
     curl_options  = local.tls ? "--cacert '${local.certificates[name].ca}'" : ""
+    units         = local.units
     ready_timeout = var.ready_timeout
   }) }
 
   cloud_init = { for name in keys(var.servers) : name => join("\n", ["#cloud-config", yamlencode({
     write_files = [for path, content in local.files[name] : { path = path, content = content, permissions = "0644" }]
     # One command: what follows a step that failed must not run.
-    runcmd = [join(" && ", concat(local.install, local.mount[name], ["systemctl daemon-reload", "systemctl enable --now joule-server.service"]))]
+    runcmd = [join(" && ", concat(local.install, local.mount[name], ["systemctl daemon-reload", "systemctl enable --now ${local.units}"]))]
   })]) }
 }

@@ -57,7 +57,7 @@ variable "nomad" {
 }
 
 variable "nomad_token_file" {
-  description = "Path on the servers of a file (mode 0600) with a token for Nomad: node write, and read-job, list-jobs, scale-job and read-logs in all namespaces. The file is yours to bring there."
+  description = "Path on the servers of a file (mode 0600) with a management token for Nomad. The file is yours to bring there."
   type        = string
   default     = null
 
@@ -113,5 +113,18 @@ variable "ready_timeout" {
   validation {
     condition     = var.ready_timeout >= 1 && floor(var.ready_timeout) == var.ready_timeout
     error_message = "ready_timeout: want a whole number of seconds, 1 or more."
+  }
+}
+
+variable "nomad_servers" {
+  description = "Runs a private Nomad server beside each settlement server, in place of the Nomad that the variable nomad names. program: Nomad on the servers; the package joule-server has the default."
+  type = object({
+    program = optional(string, "/usr/lib/joule/nomad")
+  })
+  default = null
+
+  validation {
+    condition     = var.nomad_servers == null || can(regex("^/[A-Za-z0-9._/-]+$", var.nomad_servers.program))
+    error_message = "nomad_servers: program must be an absolute path of letters, digits, dots, underscores and dashes."
   }
 }

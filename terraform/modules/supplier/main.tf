@@ -2,14 +2,17 @@ locals {
   ca_file = "${var.config_dir}/joule-ca.pem"
   config  = "${var.config_dir}/hostd.hcl"
 
+  link = var.nomad_link ? "127.0.0.1:647" : null
+
   # null is left out: joule's own default holds.
   settings = { for name, h in var.hosts : name => {
-    host     = name
-    class    = h.class
-    data_dir = var.data_dir
-    servers  = var.servers
-    ca_file  = var.ca_certificate == null ? null : local.ca_file
-    runtimes = var.runtimes
+    host       = name
+    class      = h.class
+    data_dir   = var.data_dir
+    servers    = var.servers
+    ca_file    = var.ca_certificate == null ? null : local.ca_file
+    runtimes   = var.runtimes
+    nomad_link = local.link
   } }
 
   files = { for name in keys(var.hosts) : name => merge(
@@ -18,7 +21,7 @@ locals {
         settings = local.settings[name]
         more     = trimspace(var.more_config)
       })
-      "${var.nomad_config_dir}/joule.hcl" = templatefile("${path.module}/nomad.hcl.tftpl", { config = local.config })
+      "${var.nomad_config_dir}/joule.hcl" = templatefile("${path.module}/nomad.hcl.tftpl", { config = local.config, link = local.link })
     },
     var.ca_certificate == null ? {} : { (local.ca_file) = var.ca_certificate },
   ) }

@@ -128,3 +128,10 @@ variable "package" {
     error_message = "package: sha256 must be 64 hexadecimal digits in lower case, as sha256sum prints them."
   }
 }
+
+variable "nomad_link" {
+  description = "Connects each Nomad client through hostd and the settlement servers, so that hosts need no address or certificate of Nomad's servers."
+  type        = bool
+  default     = false
+  nullable    = false
+}
