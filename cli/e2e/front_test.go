@@ -162,8 +162,11 @@ func usesTheNomadCLI(s *stranger) {
 	stream := s.shell(`eval "$(joule env)"; nomad operator api /v1/event/stream`)
 	succeed(s.T, stream.Start())
 	s.f.operator(s.T, "access", "revoke", "ann")
-	ended := make(chan error, 1)
-	go func() { ended <- stream.Wait() }()
+	ended := make(chan struct{})
+	go func() {
+		_ = stream.Wait() // it may or may not report the broken stream
+		close(ended)
+	}()
 	select {
 	case <-ended:
 	case <-time.After(nomadWait):

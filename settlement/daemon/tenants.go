@@ -105,6 +105,7 @@ func (c *Config) serveTenants(sc *server.Config, n *node.Node, client *nomad.Cli
 		return nil, err
 	}
 	t := tenants.New(cfg, c.Name, client.API(), n, log)
+	client.UseHostTokens(t.HostToken)
 	api := &front.Front{Tenants: t, Ledger: n, Nomad: client.API(), Transport: client.Transport(), Log: log}
 	sc.NomadAPI, sc.SetUpNamespace, sc.TenantAlerts = api.Serve, t.SetUp, t.Alerts
 	return t, nil

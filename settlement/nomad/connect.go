@@ -44,7 +44,7 @@ func Connect(c Config) (*Client, error) {
 	if err != nil {
 		return nil, fmt.Errorf("nomad address %q: %w", c.Address, err)
 	}
-	return &Client{api: client, bare: transport{next, nil}, timeout: 5 * time.Second}, nil
+	return &Client{api: client, bare: transport{next, nil}, token: c.Token, timeout: 5 * time.Second}, nil
 }
 
 // newTransport reads the TLS files: first the environment's, then those of c.
@@ -83,11 +83,13 @@ type transport struct {
 
 // RoundTrip implements http.RoundTripper.
 func (t transport) RoundTrip(r *http.Request) (*http.Response, error) {
-	if t.token != nil {
-		if token := t.token(); token != "" {
-			r = r.Clone(r.Context())
-			r.Header.Set("X-Nomad-Token", token)
-		}
+	token, given := r.Context().Value(tokenKey{}).(string)
+	if !given && t.token != nil {
+		token = t.token()
+	}
+	if token != "" {
+		r = r.Clone(r.Context())
+		r.Header.Set("X-Nomad-Token", token)
 	}
 	resp, err := t.Transport.RoundTrip(r)
 	return resp, withAdvice(err)

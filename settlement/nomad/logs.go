@@ -15,6 +15,10 @@ import (
 func (c *Client) LogTail(ctx context.Context, namespace, alloc, task, stream string, size int) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.timeout)
 	defer cancel()
+	ctx, err := c.forHost(ctx, namespace)
+	if err != nil {
+		return nil, err
+	}
 	// AllocFS().Logs would first dial the address that the supplier's node advertises, and send it our token.
 	body, err := c.api.Raw().Response("/v1/client/fs/logs/"+url.PathEscape(alloc), (&api.QueryOptions{Namespace: namespace,
 		Params: map[string]string{"task": task, "type": stream, "plain": "true", "origin": "end", "offset": strconv.Itoa(size)}}).WithContext(ctx))

@@ -120,7 +120,11 @@ func (c *Client) Reaches(ctx context.Context, host string) (bool, error) {
 	err := c.eachNode(ctx, host, func(ctx context.Context, n *api.NodeListStub) error {
 		ctx, cancel := context.WithTimeout(ctx, reachTimeout)
 		defer cancel()
-		_, err := c.api.Nodes().Stats(n.ID, (&api.QueryOptions{}).WithContext(ctx))
+		ctx, err := c.forHost(ctx, "")
+		if err != nil {
+			return err
+		}
+		_, err = c.api.Nodes().Stats(n.ID, (&api.QueryOptions{}).WithContext(ctx))
 		reached = reached || err == nil
 		if statusOf(err) == http.StatusForbidden {
 			return err

@@ -100,7 +100,7 @@ func (r *request) editResponse(resp *http.Response) error {
 		}
 	}
 	if resp.StatusCode == http.StatusForbidden {
-		r.Tenants.Refused(r.customer.Namespace)
+		r.Tenants.Refused(r.scope, r.customer.Namespace)
 	}
 	if resp.StatusCode != http.StatusOK || r.editAnswer == nil {
 		return nil

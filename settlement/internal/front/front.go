@@ -18,6 +18,8 @@ import (
 
 	"github.com/hashicorp/nomad/api"
 
+	"cmp"
+
 	"github.com/joulecloud/joule/settlement/access"
 	"github.com/joulecloud/joule/settlement/internal/admission"
 	"github.com/joulecloud/joule/settlement/internal/tenants"
@@ -104,7 +106,7 @@ func (f *Front) serve(w http.ResponseWriter, r *http.Request, who Caller) error 
 	if err := f.Tenants.Managed(r.Context()); err != nil {
 		return err
 	}
-	req := &request{Front: f, in: r, out: w, path: r.URL.Path, query: r.URL.Query(), id: id}
+	req := &request{Front: f, in: r, out: w, path: r.URL.Path, query: r.URL.Query(), id: id, scope: cmp.Or(matched.scope, tenants.AllOfNamespace)}
 	if err := req.cleanQuery(); err != nil {
 		return err
 	}
@@ -167,7 +169,8 @@ type request struct {
 	id    string // of the job, allocation or other object in the path
 
 	customer ledger.Customer // zero on a public route
-	token    string          // Nomad's, for the customer's namespace
+	scope    tenants.Scope
+	token    string // Nomad's, for the customer's namespace
 
 	editAnswer func([]byte) ([]byte, error) // changes a successful answer; may be nil
 	afterwards func()                       // runs once the answer is sent; may be nil
@@ -225,7 +228,7 @@ func (r *request) findCustomer(who Caller) error {
 		return err
 	}
 	r.query.Set("namespace", r.customer.Namespace)
-	r.token, err = r.Tenants.Token(r.in.Context(), r.customer.Namespace)
+	r.token, err = r.Tenants.Token(r.in.Context(), r.scope, r.customer.Namespace)
 	return err
 }
 

@@ -128,7 +128,7 @@ func (r *request) admitStored(job *api.Job, another bool) error {
 // readJob reads the request's job, or a part of it such as "/versions".
 func (r *request) readJob(part string, into any) error {
 	err := r.read("/v1/job/"+url.PathEscape(r.id)+part, nil, into)
-	if tenants.Status(err) == http.StatusNotFound {
+	if tenants.StatusOf(err) == http.StatusNotFound {
 		return refuse(http.StatusNotFound, "job not found")
 	}
 	return err

@@ -24,7 +24,7 @@ func own(kind string) func(*request) error {
 			Target    map[string]string // a scaling policy has its namespace here
 		}
 		err := r.read("/v1/"+kind+"/"+r.id, nil, &object)
-		if err != nil && tenants.Status(err) != http.StatusNotFound {
+		if err != nil && tenants.StatusOf(err) != http.StatusNotFound {
 			return err
 		}
 		if object.Namespace != r.customer.Namespace && object.Target["Namespace"] != r.customer.Namespace {

@@ -79,7 +79,7 @@ type sizer struct {
 	locals map[string]hclsyntax.Expression // those whose size isn't known yet
 	sizes  map[string]int                  // of "var.NAME" and "local.NAME"
 	total  int                             // of all variables
-	depth int // of the locals that are being sized
+	depth  int                             // of the locals that are being sized
 	err    error                           // the first construct without a bound
 }
 

@@ -4,6 +4,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/joulecloud/joule/settlement/internal/tenants"
 )
 
 // route is a part of Nomad's HTTP API that customers may use.
@@ -11,6 +13,7 @@ type route struct {
 	methods string
 	path    string               // a regular expression below /v1/; its one group is the object's ID
 	check   func(*request) error // nil: confining the call to the namespace is enough
+	scope   tenants.Scope        // of the token that Nomad gets; zero: the whole namespace
 	public  bool                 // the answer belongs to no customer
 }
 
@@ -49,11 +52,16 @@ var routes = []route{
 	{methods: get, path: `scaling/policy/` + uuid, check: own("scaling/policy")},
 
 	{methods: get, path: `allocations`},
-	{methods: get, path: `allocation/` + uuid + `(?:/checks|/services)?`, check: own("allocation")},
+	{methods: get, path: `allocation/` + uuid + `(?:/services)?`, check: own("allocation")},
 	{methods: put, path: `allocation/` + uuid + `/stop`, check: own("allocation")},
-	{methods: get, path: `client/allocation/` + uuid + `/(?:stats|checks|exec)`, check: own("allocation")},
-	{methods: put, path: `client/allocation/` + uuid + `/(?:restart|signal)`, check: own("allocation")},
-	{methods: get, path: `client/fs/(?:ls|stat|readat|cat|stream|logs)/` + uuid, check: own("allocation")},
+
+	// These reach the task's host.
+	{methods: get, path: `(?:client/)?allocation/` + uuid + `/checks`, check: own("allocation"), scope: tenants.Status},
+	{methods: get, path: `client/allocation/` + uuid + `/stats`, check: own("allocation"), scope: tenants.Status},
+	{methods: get, path: `client/allocation/` + uuid + `/exec`, check: own("allocation"), scope: tenants.Processes},
+	{methods: put, path: `client/allocation/` + uuid + `/(?:restart|signal)`, check: own("allocation"), scope: tenants.Processes},
+	{methods: get, path: `client/fs/(?:ls|stat|readat|cat|stream)/` + uuid, check: own("allocation"), scope: tenants.Files},
+	{methods: get, path: `client/fs/logs/` + uuid, check: own("allocation"), scope: tenants.Logs},
 
 	{methods: get, path: `evaluations`},
 	{methods: get, path: `evaluation/` + uuid + `(?:/allocations)?`, check: own("evaluation")},

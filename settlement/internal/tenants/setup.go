@@ -2,7 +2,6 @@ package tenants
 
 import (
 	"context"
-	"crypto/sha256"
 	"errors"
 	"fmt"
 	"net/http"
@@ -15,8 +14,7 @@ import (
 )
 
 // policyRules is what a customer may do in its namespace. The variables below joule/ hold encrypted secrets.
-const policyRules = `# Written by joule server, which replaces it.
-namespace %q {
+const policyRules = `namespace %q {
   capabilities = ["list-jobs", "parse-job", "read-job", "submit-job", "dispatch-job", "scale-job", "read-job-scaling",
     "list-scaling-policies", "read-scaling-policy", "read-logs", "read-fs", "alloc-exec", "alloc-lifecycle"]
   variables {
@@ -39,14 +37,6 @@ const hostVolumeRules = `host_volume "*" {
 // nomadName matches the names that Nomad allows for namespaces and policies.
 var nomadName = regexp.MustCompile(`^[a-zA-Z0-9-]{1,128}$`)
 
-// PolicyName returns the name of a namespace's policy in Nomad.
-func PolicyName(namespace string) string {
-	if name := "joule-customer-" + namespace; nomadName.MatchString(name) {
-		return name
-	}
-	return fmt.Sprintf("joule-hashed-%x", sha256.Sum256([]byte(namespace)))
-}
-
 // SetUp creates a customer's namespace if it is missing, and writes its policy.
 func (t *Tenants) SetUp(ctx context.Context, namespace string) error {
 	if !nomadName.MatchString(namespace) {
@@ -62,7 +52,7 @@ func (t *Tenants) SetUp(ctx context.Context, namespace string) error {
 		return ErrNotManaged
 	}
 	_, _, err = t.nomad.Namespaces().Info(namespace, query(ctx, ""))
-	if Status(err) == http.StatusNotFound {
+	if StatusOf(err) == http.StatusNotFound {
 		_, err = t.nomad.Namespaces().Register(&api.Namespace{Name: namespace, Description: "A customer of Joule"}, write(ctx, ""))
 	}
 	if err != nil {
@@ -71,14 +61,7 @@ func (t *Tenants) SetUp(ctx context.Context, namespace string) error {
 	if r == noACLs {
 		return nil
 	}
-	policy := &api.ACLPolicy{Name: PolicyName(namespace), Description: "A customer of Joule", Rules: fmt.Sprintf(policyRules, namespace)}
-	if t.Policy.AllowHostResources {
-		policy.Rules += hostVolumeRules
-	}
-	if _, err := t.nomad.ACLPolicies().Upsert(policy, write(ctx, "")); err != nil {
-		return fmt.Errorf("write Nomad's policy %s: %w", policy.Name, err)
-	}
-	return nil
+	return t.writePolicy(ctx, AllOfNamespace, namespace)
 }
 
 // HasNamespace reports whether Nomad has a namespace of this name.
@@ -87,52 +70,10 @@ func (t *Tenants) HasNamespace(ctx context.Context, name string) (bool, error) {
 		return false, err
 	}
 	_, _, err := t.nomad.Namespaces().Info(name, query(ctx, ""))
-	if Status(err) == http.StatusNotFound {
+	if StatusOf(err) == http.StatusNotFound {
 		return false, nil
 	}
 	return true, err
-}
-
-// tokenLifetime is within the 24 hours that Nomad allows by default. A token is used for half of it,
-// so that a stream that begins late still has hours.
-const tokenLifetime = 12 * time.Hour
-
-// Token returns a Nomad token for one namespace; "" if Nomad has no ACLs. It never leaves this server's memory.
-func (t *Tenants) Token(ctx context.Context, namespace string) (string, error) {
-	entry, _ := t.tokens.LoadOrStore(namespace, &cached[string]{})
-	return entry.(*cached[string]).get(tokenLifetime/2, func() (string, error) {
-		if err := t.SetUp(ctx, namespace); err != nil {
-			return "", err
-		}
-		if r, err := t.ownRights(ctx); err != nil || r == noACLs {
-			return "", err
-		}
-		ctx, cancel := context.WithTimeout(ctx, callTimeout)
-		defer cancel()
-		token, _, err := t.nomad.ACLTokens().Create(&api.ACLToken{
-			Name: "joule server " + t.server + " for " + namespace, Type: "client",
-			Policies: []string{PolicyName(namespace)}, ExpirationTTL: tokenLifetime,
-		}, write(ctx, ""))
-		if err != nil {
-			return "", fmt.Errorf("create a Nomad token for %s: %w", namespace, err)
-		}
-		return token.SecretID, nil
-	})
-}
-
-// Refused notes that Nomad has refused a namespace's token, as it does after a restore of its state.
-// The next request gets a new one, but a customer can't have one made more often than every 10 s.
-func (t *Tenants) Refused(namespace string) {
-	entry, found := t.tokens.Load(namespace)
-	if !found {
-		return
-	}
-	c := entry.(*cached[string])
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if time.Since(c.fetched) > 10*time.Second {
-		c.fetched = time.Time{}
-	}
 }
 
 // repair sets up the customers whose namespace or policy is missing, and turns preemption off.
@@ -178,7 +119,7 @@ func (t *Tenants) missing(ctx context.Context, r rights) ([]string, error) {
 	}
 	var missing []string
 	for namespace, c := range customers {
-		complete := hasNamespace[namespace] && (r == noACLs || hasPolicy[PolicyName(namespace)])
+		complete := hasNamespace[namespace] && (r == noACLs || hasPolicy[AllOfNamespace.policyName(namespace)])
 		if !complete && c.Status != ledger.CustomerClosed && nomadName.MatchString(namespace) {
 			missing = append(missing, namespace)
 		}

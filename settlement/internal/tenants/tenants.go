@@ -48,7 +48,7 @@ type Tenants struct {
 
 	rights cached[rights]
 	prices cached[admission.Prices]
-	tokens sync.Map // namespace → *cached[string]
+	tokens sync.Map // tokenKey → *cached[string]
 	watch  watch
 }
 
@@ -82,7 +82,7 @@ func (t *Tenants) ownRights(ctx context.Context) (rights, error) {
 			return noACLs, nil
 		case err == nil && self.Type == "management":
 			return management, nil
-		case err == nil, Status(err) == http.StatusForbidden, Status(err) == http.StatusNotFound:
+		case err == nil, StatusOf(err) == http.StatusForbidden, StatusOf(err) == http.StatusNotFound:
 			return limited, nil
 		}
 		return limited, fmt.Errorf("ask Nomad for this server's rights: %w", err)
@@ -98,8 +98,8 @@ func (t *Tenants) Managed(ctx context.Context) error {
 	return err
 }
 
-// Status returns the HTTP status of an error from Nomad, or 0.
-func Status(err error) int {
+// StatusOf returns the HTTP status of an error from Nomad, or 0.
+func StatusOf(err error) int {
 	if answer, ok := errors.AsType[api.UnexpectedResponseError](err); ok {
 		return answer.StatusCode()
 	}
