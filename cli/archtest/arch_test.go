@@ -80,7 +80,7 @@ var table = map[string]rule{
 	"settlement/internal/nomadadmin": {ours: apis[:1], theirs: []string{"github.com/hashicorp/nomad/api", "github.com/hashicorp/go-msgpack/v2"}},
 	"settlement/internal/tenants":    {ours: []string{apis[0], "settlement/internal/admission", "settlement/ledger", "settlement/nomad"}, theirs: []string{"github.com/hashicorp/nomad/api"}},
 	"settlement/internal/front": {ours: []string{"settlement/access", "settlement/internal/admission", "settlement/internal/tenants", "settlement/ledger", "settlement/textfile"},
-		theirs: []string{"github.com/hashicorp/hcl/v2", "github.com/hashicorp/nomad/api"}},
+		theirs: []string{"github.com/hashicorp/hcl/v2", "github.com/hashicorp/nomad/api", "github.com/zclconf/go-cty"}},
 	"settlement/internal/hostfront": {ours: []string{"keepalive", "settlement/internal/admission", "settlement/ledger", "settlement/money", "settlement/nomad"},
 		theirs: []string{"github.com/hashicorp/go-msgpack/v2", "github.com/hashicorp/yamux", "golang.org/x/time/rate"}},
 	"settlement/internal/signup": {ours: []string{"settlement/access", "settlement/courier", "settlement/ledger", "settlement/secrets"}, theirs: []string{"connectrpc.com/connect"}},

@@ -107,8 +107,8 @@ const waitsForever = `template {
 
 func TestFrontDoor(t *testing.T) {
 	besideOthers(t)
-	f := ownCluster(t, devcluster.Config{Hosts: devcluster.TwoHosts()[:1], ServerExtra: `tenants {
-  unpaid_limit = "6s"
+	f := ownCluster(t, devcluster.Config{Hosts: devcluster.TwoHosts(), ServerExtra: `tenants {
+  unpaid_limit = "20s"
   quota "small" { tasks = 1 }
 }
 `})
@@ -186,7 +186,7 @@ func meetsAdmission(s *stranger) {
 	} {
 		s.writeJob("bad", c.old, c.new)
 		s.nomad(1, c.want, "job run bad.hcl 2>&1 | tr '\\n' ' ' | grep . && exit 1")
-		s.nomad(255, "Error during plan", "job plan bad.hcl")
+		s.nomad(0, "Joule (refuses|would refuse) the job|your namespace", "job plan bad.hcl 2>&1 | tr '\\n' ' '")
 	}
 	s.writeJob("ok")
 	s.nomad(1, "eval-priority", "job run -detach -eval-priority 99 ok.hcl")
@@ -208,6 +208,9 @@ func meetsItsQuota(s *stranger) {
 	s.nomad(0, "", "job run one.hcl")
 	s.nomad(1, "quota", "job run two.hcl")
 	s.nomad(1, "quota", "job scale -detach one 2")
+	s.writeJob("one", "ephemeral_disk", "count = 0\nephemeral_disk", "memory = 32", "memory = 64000000")
+	s.nomad(1, "402", "job run -detach -preserve-counts one.hcl")
+	s.writeJob("one")
 	s.nomad(0, "", "job run -detach one.hcl") // replacing a job takes no more
 }
 
@@ -224,7 +227,7 @@ func hasNoMoney(s *stranger) {
 	}
 	token, _, err := s.f.cluster.NomadAPI.ACLTokens().Create(&api.ACLToken{Type: "client", Policies: []string{"joule-customer-broke"}}, nil)
 	succeed(s.T, err)
-	s.writeJob("squat", "#job", "priority = 100", "#task", waitsForever)
+	s.writeJob("squat", "#job", "priority = 100\nconstraint { distinct_hosts = true }", "ephemeral_disk", "count = 2\nephemeral_disk", "#task", waitsForever)
 	s.types(0, "", fmt.Sprintf("NOMAD_ADDR=%s NOMAD_TOKEN=%s nomad job run -detach -namespace broke squat.hcl", s.f.cluster.NomadURL(), token.SecretID))
 	eventually(s.T, 2*nomadWait, "the culprit in the status", func() error {
 		if out := s.f.operator(s.T, "status"); !strings.Contains(out, `"squat" of customer broke`) {
@@ -233,7 +236,7 @@ func hasNoMoney(s *stranger) {
 		return nil
 	})
 	s.awaitStopped("squat")
-	s.nomad(0, "Joule stopped the job: twice", "job scaling-events -verbose squat")
+	s.nomad(0, "Joule stopped the job: it held room", "job scaling-events -verbose squat")
 }
 
 func isSuspended(s *stranger) {
@@ -247,7 +250,7 @@ func isSuspended(s *stranger) {
 
 func (s *stranger) awaitStopped(job string) {
 	s.Helper()
-	eventually(s.T, nomadWait, job+" stopped", func() error {
+	eventually(s.T, 2*nomadWait, job+" stopped", func() error {
 		got, _, err := s.f.cluster.NomadAPI.Jobs().Info(job, &api.QueryOptions{Namespace: s.name})
 		if err == nil && !*got.Stop {
 			return errors.New("it is " + *got.Status)

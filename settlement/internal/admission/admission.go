@@ -7,6 +7,9 @@ import (
 	"slices"
 	"strings"
 
+	"cmp"
+	"time"
+
 	"github.com/hashicorp/nomad/api"
 )
 
@@ -71,7 +74,7 @@ func Check(job *api.Job, p Policy) error {
 		if group == nil {
 			return refuse("group", "must not be null")
 		}
-		if err := checkGroup(group, p); err != nil {
+		if err := checkGroup(job, group, p); err != nil {
 			return prefixed(within("group", value(group.Name)), err)
 		}
 	}
@@ -93,9 +96,20 @@ func prefixed(prefix string, err error) error {
 	return err
 }
 
-func checkGroup(group *api.TaskGroup, p Policy) error {
+// shutdownDelayMax bounds how long a stopped allocation keeps its room.
+const shutdownDelayMax = 5 * time.Minute
+
+func checkGroup(job *api.Job, group *api.TaskGroup, p Policy) error {
 	if count := value(group.Count); count < 0 || count > countMax {
 		return refuse("count", "must be from 0 to %d (got %d)", countMax, count)
+	}
+	// Canaries come on top of the count, and Nomad's scheduler keeps a list of them all in memory.
+	most := max(value(group.Count), 3)
+	if canary := value(cmp.Or(value(group.Update).Canary, value(job.Update).Canary)); canary > most {
+		return refuse("update.canary", "must be at most %d (got %d)", most, canary)
+	}
+	if delay := value(group.ShutdownDelay); delay > shutdownDelayMax {
+		return refuse("shutdown_delay", "must be at most %v (got %v)", shutdownDelayMax, delay)
 	}
 	for name, volume := range group.Volumes {
 		if volume == nil || volume.Type == "csi" {
@@ -127,6 +141,8 @@ func checkTask(task *api.Task, ports []string, p Policy) error {
 	switch {
 	case task.Driver != Driver:
 		return refuse("driver", "must be %q (got %.64q)", Driver, task.Driver)
+	case task.ShutdownDelay > shutdownDelayMax:
+		return refuse("shutdown_delay", "must be at most %v (got %v)", shutdownDelayMax, task.ShutdownDelay)
 	case task.CSIPluginConfig != nil:
 		return refuse("csi_plugin", "isn't supported")
 	case task.Kind != "":

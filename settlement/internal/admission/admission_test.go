@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 
+	"time"
+
 	"github.com/hashicorp/nomad/api"
 )
 
@@ -57,6 +59,9 @@ func TestRefusalsNameTheField(t *testing.T) {
 		{"group", false, func(j job, _ group, _ task) { j.TaskGroups = append(j.TaskGroups, nil) }},
 		{`group "web": count`, false, func(_ job, g group, _ task) { g.Count = new(1 << 40) }},
 		{`group "web": task "app": driver`, false, func(_ job, _ group, t task) { t.Driver = "raw_exec" }},
+		{"update.canary", false, func(j job, _ group, _ task) { j.Update = &api.UpdateStrategy{Canary: new(1 << 30)} }},
+		{"shutdown_delay", false, func(_ job, g group, _ task) { g.ShutdownDelay = new(time.Hour) }},
+		{"shutdown_delay", false, func(_ job, _ group, t task) { t.ShutdownDelay = time.Hour }},
 		{"csi_plugin", false, func(_ job, _ group, t task) { t.CSIPluginConfig = &api.TaskCSIPluginConfig{} }},
 		{"vault", false, func(_ job, _ group, t task) { t.Vault = &api.Vault{} }},
 		{`volume "d": type`, false, func(_ job, g group, _ task) { g.Volumes = map[string]*api.VolumeRequest{"d": {Type: "csi"}} }},

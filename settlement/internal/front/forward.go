@@ -71,7 +71,10 @@ func (r *request) forward() error {
 			}
 		},
 		ModifyResponse: r.editResponse,
-		ErrorHandler:   r.fail,
+		ErrorHandler: func(w http.ResponseWriter, in *http.Request, err error) {
+			r.finish()
+			r.fail(w, in, err)
+		},
 	}
 	proxy.ServeHTTP(r.out, r.in)
 	return nil
@@ -102,14 +105,18 @@ func (r *request) editResponse(resp *http.Response) error {
 	if resp.StatusCode == http.StatusForbidden {
 		r.Tenants.Refused(r.scope, r.customer.Namespace)
 	}
-	if resp.StatusCode != http.StatusOK || r.editAnswer == nil {
+	edits := r.editAnswer != nil && resp.StatusCode == http.StatusOK
+	if !edits && r.afterwards == nil {
 		return nil
 	}
 	body, err := io.ReadAll(resp.Body)
 	if err := errors.Join(err, resp.Body.Close()); err != nil {
 		return err
 	}
-	body, err = r.editAnswer(body)
+	r.finish() // before the caller reads, which it may never do
+	if edits {
+		body, err = r.editAnswer(body)
+	}
 	resp.Body, resp.ContentLength = io.NopCloser(bytes.NewReader(body)), int64(len(body))
 	resp.Header.Set("Content-Length", strconv.Itoa(len(body)))
 	return err

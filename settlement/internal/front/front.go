@@ -173,12 +173,13 @@ type request struct {
 	token    string // Nomad's, for the customer's namespace
 
 	editAnswer func([]byte) ([]byte, error) // changes a successful answer; may be nil
-	afterwards func()                       // runs once the answer is sent; may be nil
+	afterwards func()                       // runs once Nomad has answered in full; may be nil
 }
 
 func (r *request) finish() {
 	if r.afterwards != nil {
 		r.afterwards()
+		r.afterwards = nil
 	}
 }
 
@@ -241,8 +242,7 @@ func (r *request) checkNamespace(asked string) error {
 	return denied("your namespace is %q (got %.64q)", r.customer.Namespace, asked)
 }
 
-// takeTurn lets one changing call per customer proceed at a time. That bounds the memory for their bodies,
-// and each quota check sees the jobs before it.
+// takeTurn lets one changing call per customer proceed at a time. That bounds the memory for their bodies.
 func (r *request) takeTurn() (done func(), _ error) {
 	entry, _ := r.writers.LoadOrStore(r.customer.Namespace, make(chan struct{}, 1))
 	turn := entry.(chan struct{})

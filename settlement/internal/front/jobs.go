@@ -10,6 +10,8 @@ import (
 
 	"github.com/hashicorp/nomad/api"
 
+	"errors"
+
 	"github.com/joulecloud/joule/settlement/internal/admission"
 	"github.com/joulecloud/joule/settlement/internal/tenants"
 )
@@ -72,6 +74,15 @@ func register(r *request) error {
 	if err := admission.CheckPriority("eval-priority", req.EvalPriority, r.Tenants.Policy); err != nil {
 		return err
 	}
+	if req.PreserveResources {
+		return &admission.Refusal{Field: "preserve-resources", Why: "isn't supported"}
+	}
+	if req.PreserveCounts {
+		if err := r.copyCounts(req.Job); err != nil {
+			return err
+		}
+		req.PreserveCounts = false
+	}
 	if err := r.admit(req.Job); err != nil {
 		return err
 	}
@@ -80,12 +91,35 @@ func register(r *request) error {
 	return r.encode(req)
 }
 
+// copyCounts does what PreserveCounts asks of Nomad, so that the quota sees the counts that will apply.
+func (r *request) copyCounts(job *api.Job) error {
+	if err := admission.Check(job, r.Tenants.Policy); err != nil {
+		return err
+	}
+	var stored api.Job
+	err := r.read("/v1/job/"+url.PathEscape(*job.ID), nil, &stored)
+	if err != nil && tenants.StatusOf(err) != http.StatusNotFound {
+		return err
+	}
+	for _, old := range stored.TaskGroups {
+		for _, group := range job.TaskGroups {
+			if group.Name != nil && *group.Name == *old.Name {
+				group.Count = old.Count
+			}
+		}
+	}
+	return nil
+}
+
 func plan(r *request) error {
 	var req api.JobPlanRequest
 	if err := r.decode(&req); err != nil {
 		return err
 	}
-	if err := r.admit(req.Job); err != nil {
+	err := r.admit(req.Job)
+	if refusal, ok := errors.AsType[*admission.Refusal](err); ok && refusal.Funds { // a plan costs nothing
+		r.editAnswer = addWarnings([]string{"Joule would refuse the job: " + refusal.Error()})
+	} else if err != nil {
 		return err
 	}
 	req.WriteRequest, req.PolicyOverride = api.WriteRequest{}, false

@@ -9,6 +9,10 @@ import (
 	"github.com/hashicorp/hcl/v2/hclsyntax"
 	"github.com/hashicorp/nomad/api"
 
+	"regexp"
+
+	"github.com/zclconf/go-cty/cty"
+
 	"github.com/joulecloud/joule/settlement/textfile"
 )
 
@@ -28,12 +32,6 @@ func parse(r *request) error {
 	}
 	r.parsing.Lock()
 	r.afterwards = r.parsing.Unlock
-	// Read here in full, so that a caller who reads slowly doesn't keep others waiting.
-	r.editAnswer = func(body []byte) ([]byte, error) {
-		r.finish()
-		r.afterwards = nil
-		return body, nil
-	}
 	return r.encode(api.JobsParseRequest{JobHCL: req.JobHCL, Variables: req.Variables, Canonicalize: req.Canonicalize})
 }
 
@@ -49,6 +47,7 @@ func checkJobFile(job, variables string) error {
 	s := &sizer{locals: map[string]hclsyntax.Expression{}, sizes: map[string]int{}}
 	for name, value := range values.Attributes {
 		s.sizes["var."+name] = s.expression(value.Expr, 0)
+		s.checkValue(value)
 	}
 	for _, block := range file.Blocks {
 		s.declare(block)
@@ -71,8 +70,8 @@ func parseHCL(name, text string) (*hclsyntax.Body, error) {
 }
 
 // plainFunctions return no more than a few times their arguments, however deeply they are nested.
-var plainFunctions = []string{"abs", "ceil", "chomp", "coalesce", "compact", "concat", "contains", "element", "floor", "keys", "length", "list", "lookup",
-	"lower", "map", "max", "merge", "min", "set", "substr", "trim", "trimprefix", "trimspace", "trimsuffix", "upper", "values"}
+var plainFunctions = []string{"chomp", "coalesce", "compact", "concat", "contains", "element", "keys", "length", "list", "lookup",
+	"lower", "map", "merge", "set", "substr", "trim", "trimprefix", "trimspace", "trimsuffix", "upper", "values"}
 
 // sizer finds an upper bound of what a job file evaluates to, in bytes. Sizes stop growing at expandedMax.
 type sizer struct {
@@ -94,11 +93,36 @@ func (s *sizer) declare(block *hclsyntax.Block) {
 		}
 	case block.Type == "variable" && len(block.Labels) == 1:
 		s.addVariable(block.Labels[0], s.body(block.Body, 0))
+		if value := block.Body.Attributes["default"]; value != nil {
+			s.checkValue(value)
+		}
 	case block.Type == "variables":
 		for name, attribute := range block.Body.Attributes {
 			s.addVariable(name, s.expression(attribute.Expr, 0))
 		}
 	}
+}
+
+// hugeNumber matches a text that HCL would convert to a number with a thousand digits or more.
+var hugeNumber = regexp.MustCompile(`^[+-]?[\d.]+[eEpP][+-]?\d{4,}$`)
+
+// checkValue refuses a variable's value that the variable's type could turn into such a number. The value must
+// have been sized.
+func (s *sizer) checkValue(value *hclsyntax.Attribute) {
+	if s.err != nil {
+		return
+	}
+	evaluated, diagnostics := value.Expr.Value(nil)
+	if diagnostics.HasErrors() {
+		s.refuse(value, "a variable's value that isn't a constant")
+		return
+	}
+	_ = cty.Walk(evaluated, func(_ cty.Path, v cty.Value) (bool, error) {
+		if v.Type() == cty.String && v.IsKnown() && !v.IsNull() && hugeNumber.MatchString(v.AsString()) {
+			s.refuse(value, "a number with such an exponent")
+		}
+		return true, nil
+	})
 }
 
 func (s *sizer) addVariable(name string, size int) {
@@ -145,15 +169,32 @@ func (s *sizer) expression(e hclsyntax.Expression, item int) int {
 				s.refuse(node, "the function "+node.Name)
 			}
 		case *hclsyntax.BinaryOpExpr:
-			if node.Op == hclsyntax.OpMultiply || node.Op == hclsyntax.OpDivide {
-				s.refuse(node, "multiplication or division") // a product can have any number of digits
+			if node.Op.Type == cty.Number { // a short text such as "1e600000000" is a number of any length
+				s.refuse(node, "arithmetic")
 			}
+		case *hclsyntax.UnaryOpExpr:
+			if _, literal := node.Val.(*hclsyntax.LiteralValueExpr); node.Op.Type == cty.Number && !literal {
+				s.refuse(node, "arithmetic")
+			}
+		case *hclsyntax.IndexExpr:
+			s.refuse(node, "a computed index")
 		case *hclsyntax.ScopeTraversalExpr:
 			size = min(size+s.reference(node, item), expandedMax)
+			s.checkSteps(node, node.Traversal)
+		case *hclsyntax.RelativeTraversalExpr:
+			s.checkSteps(node, node.Traversal)
 		}
 		return nil
 	})
 	return size
+}
+
+func (s *sizer) checkSteps(node hclsyntax.Node, steps hcl.Traversal) {
+	for _, step := range steps {
+		if index, ok := step.(hcl.TraverseIndex); ok && index.Key.Type() == cty.String && hugeNumber.MatchString(index.Key.AsString()) {
+			s.refuse(node, "a number with such an exponent")
+		}
+	}
 }
 
 // reference returns the size of what a name stands for.

@@ -48,7 +48,10 @@ func TestFilesWithoutABoundAreRefused(t *testing.T) {
 		"function":         {job: `a = range(1e9)`, want: "job file:1: Joule's servers don't evaluate the function range"},
 		"loop":             {job: `a = "%{ for x in [1] }y%{ endfor }"`, want: "for expression"},
 		"loop in variable": {variables: `a = [for x in [1] : x]`, want: "variables:1"},
-		"product":          {job: `a = 1e99 * 1e99`, want: "multiplication"},
+		"product":          {job: `a = 1e99 * 1e99`, want: "arithmetic"},
+		"text as a number": {job: `a = "x${-"1e6${"00000000"}"}"`, want: "arithmetic"},
+		"typed variable":   {job: "variable \"n\" {\ntype = number\n}\n", variables: `n = ["1e6${"00000000"}"]`, want: "exponent"},
+		"text as an index": {job: `a = [1]["1e600000000"]`, want: "exponent"},
 		"long sum":         {job: "a = 1" + strings.Repeat(" + 1", 5000), want: "job file:1"},
 		"JSON":             {job: `{"job": {}}`, want: "job file:1"},
 	} {

@@ -207,6 +207,7 @@ func (l *Link) answer(name string, raw []byte) ([]byte, error) {
 	if err := decode(raw, &request); err != nil || request == nil {
 		return nil, denied("the request is not an object")
 	}
+	delete(request, "Filter") // no client needs one, and Nomad can take exponential time to parse it
 	if m.writesNode {
 		if err := l.host.nodeWrites.Wait(l.ctx); err != nil {
 			return nil, err

@@ -177,6 +177,8 @@ func (l *Link) rewriteNode(node object, wanted map[string]string) error {
 		checkElements(node["Drivers"]),
 		checkElements(node["HostVolumes"]),
 		checkElements(node["HostNetworks"]),
+		checkElements(child(node["Resources"])["Networks"]),
+		checkElements(child(node["Reserved"])["Networks"]),
 		checkElements(resources["Networks"]),
 		checkElements(resources["NodeNetworks"]),
 		checkElements(resources["Devices"], "Instances"),
@@ -188,6 +190,9 @@ func (l *Link) rewriteNode(node object, wanted map[string]string) error {
 		delete(node, field)
 	}
 	node["Name"] = l.host.name
+	if text(node["Status"]) != "ready" { // a node that began as down would escape checkNoOtherNode
+		node["Status"] = "initializing"
+	}
 	overwriteAttributes(attributes, wanted)
 
 	driver := child(child(node["Drivers"])[driverName])

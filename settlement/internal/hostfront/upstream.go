@@ -16,6 +16,8 @@ import (
 
 	"github.com/hashicorp/yamux"
 
+	"strings"
+
 	"github.com/joulecloud/joule/keepalive"
 )
 
@@ -131,7 +133,10 @@ func greet(conn net.Conn, settings Settings) (*upstream, error) {
 	if _, err := conn.Write([]byte{modeMultiplex}); err != nil {
 		return nil, err
 	}
-	session, err := yamux.Client(&frameJoiner{Conn: conn}, yamuxConfig())
+	// A frozen Nomad server's kernel still answers probes. Its hosts must move to another within heartbeat_grace.
+	config := yamuxConfig()
+	config.EnableKeepAlive, config.KeepAliveInterval, config.ConnectionWriteTimeout = true, time.Minute, 30*time.Second
+	session, err := yamux.Client(&frameJoiner{Conn: conn}, config)
 	if err != nil {
 		return nil, err
 	}
@@ -218,7 +223,7 @@ func (e nomadError) Error() string { return string(e) }
 
 func (u *upstream) close() { _ = u.session.Close() }
 
-// call returns the encoded reply. It closes the connection after any error but a nomadError.
+// call returns the encoded reply. It closes the connection if that is of no more use.
 func (u *upstream) call(method string, request object) ([]byte, error) {
 	request["Region"] = u.region // Nomad would forward any other region's calls, past our checks
 	delete(request, "Forwarded")
@@ -230,6 +235,9 @@ func (u *upstream) call(method string, request object) ([]byte, error) {
 	if err != nil {
 		u.close()
 		return nil, err
+	}
+	if strings.Contains(h.Error, "No cluster leader") { // the server may be cut off, and the next link may get another
+		u.close()
 	}
 	if h.Error != "" {
 		return nil, nomadError(h.Error)

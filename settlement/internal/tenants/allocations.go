@@ -12,23 +12,26 @@ import (
 // allocation is an entry of Nomad's list. Nomad's own type for it lacks the tasks' lifecycles.
 type allocation struct {
 	ID, Namespace, JobID, NodeID string
+	DesiredStatus                string
 	AllocatedResources           struct {
 		Tasks          map[string]api.AllocatedTaskResources
 		TaskLifecycles map[string]*api.TaskLifecycle
 	}
 }
 
-// allocations lists the allocations that hold room and are meant to.
+// allocations lists the allocations that hold room. One that was told to stop holds it until its client has done that.
 func (t *Tenants) allocations(ctx context.Context, namespace string) ([]allocation, error) {
 	q := query(ctx, namespace)
 	q.Params = map[string]string{"resources": "true", "task_states": "false"}
-	q.Filter = `DesiredStatus == "run" and (ClientStatus == "running" or ClientStatus == "pending")`
+	q.Filter = `ClientStatus == "running" or ClientStatus == "pending"`
 	var list []allocation
 	if _, err := t.nomad.Raw().Query("/v1/allocations", &list, q); err != nil {
 		return nil, fmt.Errorf("list allocations: %w", err)
 	}
 	return list, nil
 }
+
+func (a *allocation) stopping() bool { return a.DesiredStatus != api.AllocDesiredStatusRun }
 
 func (a *allocation) reserved() admission.Room {
 	var sum admission.Group

@@ -17,7 +17,7 @@ import (
 // Enforce is a duty of the leader. It holds jobs to the rules whether they came through Joule or with a
 // Nomad token, until ctx ends.
 func (t *Tenants) Enforce(ctx context.Context) {
-	e := &enforcer{Tenants: t, strikes: map[jobKey]time.Time{}}
+	e := &enforcer{Tenants: t}
 	var rounds sync.WaitGroup
 	rounds.Go(func() { t.repeat(ctx, "can't set customers up in Nomad", t.repair) })
 	rounds.Go(func() { t.repeat(ctx, "can't stop jobs that don't pay", e.round) })
@@ -26,8 +26,7 @@ func (t *Tenants) Enforce(ctx context.Context) {
 
 type enforcer struct {
 	*Tenants
-	judged  time.Time            // the survey that the last round acted on
-	strikes map[jobKey]time.Time // when a job's unpaid allocations were last stopped
+	judged time.Time // the survey that the last round acted on
 }
 
 func (e *enforcer) round(ctx context.Context) error {
@@ -64,48 +63,41 @@ func (e *enforcer) stopSuspended(ctx context.Context) error {
 }
 
 // stopIdle stops the allocations that have been unpaid for too long. The cause may be their host, so Nomad may
-// replace them once. If the replacements are unpaid too, and hold more than the job pays for, the job is stopped.
+// replace them. A job that stays unpaid all the same is stopped.
 func (e *enforcer) stopIdle(ctx context.Context) error {
 	idle, at := e.watch.last()
 	if !at.After(e.judged) || time.Since(at) > 2*pauseMax {
 		return nil
 	}
 	e.judged = at
-	maps.DeleteFunc(e.strikes, func(_ jobKey, struck time.Time) bool { return time.Since(struck) > 6*e.UnpaidLimit })
-
 	var errs []error
 	for _, job := range idle {
-		if job.longest() < e.UnpaidLimit {
-			continue
+		stopJobs := map[string]bool{} // the job and its unpaid runs
+		for _, a := range job.allocs {
+			switch {
+			case a.stopping():
+			case job.mustStop(e.UnpaidLimit) && a.unpaidFor >= e.UnpaidLimit/10: // a job that was repaired gets time to start
+				stopJobs[job.id], stopJobs[a.JobID] = true, true
+			case a.unpaidFor >= e.UnpaidLimit:
+				errs = append(errs, e.stopAllocation(ctx, job, a.ID))
+			}
 		}
-		struck, before := e.strikes[job.jobKey]
-		again := before && time.Since(struck) >= e.UnpaidLimit
-		mostlyUnpaid := job.unpaid.MemoryMiB > job.paid.MemoryMiB || job.unpaid.GPUs > job.paid.GPUs
-		if again && mostlyUnpaid {
-			why := fmt.Sprintf("twice, it held room for %s without a running task that pays for it", durations.Rough(e.UnpaidLimit))
-			errs = append(errs, e.stopJob(ctx, job.jobKey, why))
-			continue
+		for id := range stopJobs {
+			why := fmt.Sprintf("it held room for %s without running tasks that pay for it", durations.Rough(job.mostlyUnpaid))
+			errs = append(errs, e.stopJob(ctx, jobKey{job.namespace, id}, why))
 		}
-		if !before || again {
-			e.strikes[job.jobKey] = time.Now()
-		}
-		errs = append(errs, e.stopAllocations(ctx, job))
 	}
 	return errors.Join(errs...)
 }
 
-func (e *enforcer) stopAllocations(ctx context.Context, job *idleJob) error {
-	var errs []error
-	for id, unpaid := range job.allocs {
-		if unpaid < e.UnpaidLimit {
-			continue
-		}
-		e.log.WarnContext(ctx, "stopping an allocation that holds room without paying", "customer", job.customer, "job", job.id, "allocation", id)
-		if _, err := e.nomad.Allocations().Stop(&api.Allocation{ID: id}, query(ctx, job.namespace)); err != nil {
-			errs = append(errs, fmt.Errorf("stop allocation %s: %w", id, err))
-		}
+func (e *enforcer) stopAllocation(ctx context.Context, job *idleJob, id string) error {
+	e.log.WarnContext(ctx, "stopping an allocation that holds room without paying", "customer", job.customer, "job", job.id, "allocation", id)
+	q := query(ctx, job.namespace)
+	q.Params = map[string]string{"no_shutdown_delay": "true"}
+	if _, err := e.nomad.Allocations().Stop(&api.Allocation{ID: id}, q); err != nil {
+		return fmt.Errorf("stop allocation %s: %w", id, err)
 	}
-	return errors.Join(errs...)
+	return nil
 }
 
 // stopJob stops a job. It leaves the reason as a scaling event, which `nomad job scaling-events -verbose` shows.
@@ -115,7 +107,7 @@ func (e *enforcer) stopJob(ctx context.Context, key jobKey, why string) error {
 		// The job is stopped whether or not Nomad takes the note.
 		_, _, _ = e.nomad.Jobs().Scale(key.id, *job.TaskGroups[0].Name, nil, "Joule stopped the job: "+why, true, nil, write(ctx, key.namespace))
 	}
-	if _, _, err := e.nomad.Jobs().Deregister(key.id, false, write(ctx, key.namespace)); err != nil {
+	if _, _, err := e.nomad.Jobs().DeregisterOpts(key.id, &api.DeregisterOptions{NoShutdownDelay: true}, write(ctx, key.namespace)); err != nil {
 		return fmt.Errorf("stop job %s: %w", key, err)
 	}
 	return nil

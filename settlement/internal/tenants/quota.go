@@ -29,6 +29,9 @@ func (t *Tenants) CheckQuota(ctx context.Context, c ledger.Customer, job *api.Jo
 	}
 	var others, replaced admission.Room
 	for _, a := range allocs {
+		if a.stopping() {
+			continue
+		}
 		if a.JobID == *job.ID && !another {
 			replaced = replaced.Plus(a.reserved())
 		} else {

@@ -13,28 +13,6 @@ import (
 	"github.com/joulecloud/joule/settlement/nomad"
 )
 
-// jobKey names a job among all namespaces.
-type jobKey struct{ namespace, id string }
-
-func (k jobKey) String() string { return k.namespace + "/" + k.id }
-
-// idleJob is a job with allocations that hold room which no lease pays for.
-type idleJob struct {
-	jobKey
-	customer string
-	allocs   map[string]time.Duration // how long each has been unpaid
-	unpaid   admission.Room           // what those reserve
-	paid     admission.Room           // what the job's open leases pay for
-}
-
-// longest returns how long the job's oldest such allocation has been unpaid.
-func (j *idleJob) longest() (d time.Duration) {
-	for _, unpaid := range j.allocs {
-		d = max(d, unpaid)
-	}
-	return d
-}
-
 // watch is what the last survey found. Every server keeps it, so that `joule status` can ask any of them,
 // and a new leader starts no clock again.
 type watch struct {
@@ -42,9 +20,7 @@ type watch struct {
 	at   time.Time
 	idle []*idleJob // never changed, only replaced
 
-	// unpaid grows while an allocation is unpaid, and shrinks while it is paid. So a lease for a
-	// moment now and then doesn't reset it. Only survey uses it.
-	unpaid map[string]time.Duration
+	clocks clocks // only survey uses them
 }
 
 func (w *watch) last() (idle []*idleJob, at time.Time) {
@@ -104,7 +80,7 @@ func (t *Tenants) survey(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	isHost, err := t.hostNodes(ctx, allocs, paid)
+	suppliers, err := t.suppliersOfNodes(ctx, allocs, paid)
 	if err != nil {
 		return err
 	}
@@ -112,39 +88,8 @@ func (t *Tenants) survey(ctx context.Context) error {
 	now := time.Now()
 	_, before := t.watch.last()
 	passed := min(now.Sub(before), 2*pauseMax) // an outage of the servers counts as a minute
-	unpaid := map[string]time.Duration{}
-	jobs := map[jobKey]*idleJob{}
-	var idle []*idleJob
-	for _, a := range allocs {
-		c, isCustomer := customers[a.Namespace]
-		if !isCustomer {
-			continue
-		}
-		key := jobKey{a.Namespace, a.JobID}
-		if jobs[key] == nil {
-			jobs[key] = &idleJob{jobKey: key, customer: c.Name, allocs: map[string]time.Duration{}}
-		}
-		job := jobs[key]
-		job.paid = job.paid.Plus(paid[a.ID])
-		debt, seen := t.watch.unpaid[a.ID]
-		if paid[a.ID].Covers(a.reserved()) || !isHost[a.NodeID] {
-			if debt > passed {
-				unpaid[a.ID] = debt - passed
-			}
-			continue
-		}
-		if seen {
-			debt += passed
-		}
-		unpaid[a.ID] = debt
-		if len(job.allocs) == 0 {
-			idle = append(idle, job)
-		}
-		job.allocs[a.ID] = debt
-		job.unpaid = job.unpaid.Plus(a.reserved())
-	}
+	idle := t.watch.clocks.advance(passed, market{allocs, paid, customers, suppliers})
 
-	t.watch.unpaid = unpaid
 	t.watch.mu.Lock()
 	defer t.watch.mu.Unlock()
 	t.watch.idle, t.watch.at = idle, now
@@ -167,9 +112,9 @@ func (t *Tenants) paidRoom() (map[string]admission.Room, error) {
 	return paid, err
 }
 
-// hostNodes returns the nodes that are Joule's hosts. An operator's Nomad may have others, whose room isn't
-// for rent. If every allocation is paid for, it asks nothing.
-func (t *Tenants) hostNodes(ctx context.Context, allocs []allocation, paid map[string]admission.Room) (map[string]bool, error) {
+// suppliersOfNodes returns the suppliers of Joule's hosts. An operator's Nomad may have other nodes, whose room
+// isn't for rent. If every allocation is paid for, it asks nothing.
+func (t *Tenants) suppliersOfNodes(ctx context.Context, allocs []allocation, paid map[string]admission.Room) (map[string]string, error) {
 	allPaid := true
 	for _, a := range allocs {
 		allPaid = allPaid && paid[a.ID].Covers(a.reserved())
@@ -181,10 +126,11 @@ func (t *Tenants) hostNodes(ctx context.Context, allocs []allocation, paid map[s
 	if err != nil {
 		return nil, fmt.Errorf("list nodes: %w", err)
 	}
-	isHost := map[string]bool{}
+	suppliers := map[string]string{}
 	for _, n := range nodes {
-		driver := n.Drivers[admission.Driver]
-		isHost[n.ID] = driver != nil && driver.Attributes[nomad.HostAttribute] != ""
+		if driver := n.Drivers[admission.Driver]; driver != nil && driver.Attributes[nomad.HostAttribute] != "" {
+			suppliers[n.ID] = driver.Attributes["driver.joule.supplier"]
+		}
 	}
-	return isHost, nil
+	return suppliers, nil
 }

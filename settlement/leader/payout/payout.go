@@ -48,10 +48,7 @@ func (r Requester) RequestDue(ctx context.Context) error {
 	var failures []error // one account's failure doesn't stop the others
 	for _, a := range due {
 		res, err := r.Node.Submit(ctx, ledger.Envelope{Key: rand.Text(), Command: &ledger.RequestDuePayout{Account: a.Account}})
-		if err != nil {
-			return err
-		}
-		failures = append(failures, res.Err())
+		failures = append(failures, err, res.Err())
 	}
 	return errors.Join(failures...)
 }

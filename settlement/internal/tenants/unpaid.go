@@ -1,0 +1,143 @@
+package tenants
+
+import (
+	"cmp"
+	"time"
+
+	"github.com/joulecloud/joule/settlement/internal/admission"
+	"github.com/joulecloud/joule/settlement/ledger"
+	"github.com/joulecloud/joule/settlement/nomad"
+)
+
+// jobKey names a job among all namespaces.
+type jobKey struct{ namespace, id string }
+
+func (k jobKey) String() string { return k.namespace + "/" + k.id }
+
+// market is what a survey has read.
+type market struct {
+	allocs    []allocation
+	paid      map[string]admission.Room  // by allocation
+	customers map[string]ledger.Customer // by namespace
+	suppliers map[string]string          // by node
+}
+
+// idleJob is a job, with all its runs, whose allocations hold room that no lease pays for.
+type idleJob struct {
+	jobKey
+	customer string
+	allocs   []idleAlloc
+	unpaid   admission.Room // what those reserve
+	paid     admission.Room // what the job's open leases pay for
+
+	mostlyUnpaid time.Duration // how long it has paid for less than half of its room
+	suppliers    int           // on whose hosts it was unpaid in that time
+}
+
+type idleAlloc struct {
+	allocation
+	unpaidFor time.Duration
+}
+
+// longest returns how long the job, or its oldest such allocation, has been unpaid.
+func (j *idleJob) longest() time.Duration {
+	d := j.mostlyUnpaid
+	for _, a := range j.allocs {
+		d = max(d, a.unpaidFor)
+	}
+	return d
+}
+
+// patience multiplies the limit where the cause may well be honest: a prestart task that downloads for a
+// larger task, or a single supplier whose hosts don't start the job.
+const patience = 6
+
+// clocks run forward while room is unpaid, and backward while it is paid. So a lease for a moment now and then
+// resets none of them. The zero value has no clock.
+type clocks struct {
+	allocs map[string]time.Duration
+	jobs   map[jobKey]*jobClock // a job has one too, since its customer can replace allocations at will
+}
+
+type jobClock struct {
+	unpaidFor time.Duration
+	suppliers map[string]bool
+}
+
+// advance moves the clocks by the time since the last survey, and returns the jobs that are unpaid now.
+func (c *clocks) advance(passed time.Duration, m market) (idle []*idleJob) {
+	allocs := map[string]time.Duration{}
+	jobs := map[jobKey]*idleJob{}
+	for _, a := range m.allocs {
+		customer, isCustomer := m.customers[a.Namespace]
+		if !isCustomer {
+			continue
+		}
+		key := jobKey{a.Namespace, cmp.Or(nomad.ParentOf(a.JobID), a.JobID)}
+		if jobs[key] == nil {
+			jobs[key] = &idleJob{jobKey: key, customer: customer.Name}
+		}
+		job, paid := jobs[key], m.paid[a.ID]
+		job.paid = job.paid.Plus(paid)
+
+		unpaidFor, seen := c.allocs[a.ID]
+		if _, onHost := m.suppliers[a.NodeID]; !onHost || paid.Covers(a.reserved()) {
+			if unpaidFor > passed {
+				allocs[a.ID] = unpaidFor - passed
+			}
+			continue
+		}
+		if seen {
+			unpaidFor += slowedFor(paid, passed)
+		}
+		allocs[a.ID] = unpaidFor
+		if len(job.allocs) == 0 {
+			idle = append(idle, job)
+		}
+		job.allocs = append(job.allocs, idleAlloc{a, unpaidFor})
+		job.unpaid = job.unpaid.Plus(a.reserved())
+	}
+	c.allocs = allocs
+	c.advanceJobs(passed, idle, m)
+	return idle
+}
+
+// slowedFor returns the time that counts against an allocation whose leases pay for this much.
+func slowedFor(paid admission.Room, passed time.Duration) time.Duration {
+	if paid.Tasks > 0 {
+		return passed / patience
+	}
+	return passed
+}
+
+func (c *clocks) advanceJobs(passed time.Duration, idle []*idleJob, m market) {
+	next := map[jobKey]*jobClock{}
+	for _, job := range idle {
+		if job.unpaid.MemoryMiB <= job.paid.MemoryMiB && job.unpaid.GPUs <= job.paid.GPUs {
+			continue
+		}
+		clock := c.jobs[job.jobKey]
+		if clock == nil {
+			clock = &jobClock{suppliers: map[string]bool{}}
+		} else {
+			clock.unpaidFor += slowedFor(job.paid, passed)
+		}
+		for _, a := range job.allocs {
+			clock.suppliers[m.suppliers[a.NodeID]] = true
+		}
+		next[job.jobKey] = clock
+		job.mostlyUnpaid, job.suppliers = clock.unpaidFor, len(clock.suppliers)
+	}
+	for key, clock := range c.jobs {
+		if next[key] == nil && clock.unpaidFor > passed {
+			clock.unpaidFor -= passed
+			next[key] = clock
+		}
+	}
+	c.jobs = next
+}
+
+// mustStop reports whether the whole job is to be stopped. Two suppliers can't both be at fault.
+func (j *idleJob) mustStop(limit time.Duration) bool {
+	return j.mostlyUnpaid >= patience*limit || j.mostlyUnpaid >= 2*limit && j.suppliers > 1
+}
