@@ -37,7 +37,9 @@ func (c *Client) forHost(ctx context.Context, namespace string) (context.Context
 	withOwn := WithToken(ctx, c.token())
 	self, _, err := c.api.ACLTokens().Self((&api.QueryOptions{}).WithContext(withOwn))
 	switch {
-	case err == nil && self.Type != "management", statusOf(err)/100 == 4:
+	case err == nil && self.Type != "management":
+		return withOwn, nil
+	case statusOf(err) == http.StatusForbidden, statusOf(err) == http.StatusNotFound: // Nomad doesn't know the token
 		return withOwn, nil
 	case err != nil && strings.Contains(err.Error(), "ACL support disabled"):
 		return withOwn, nil

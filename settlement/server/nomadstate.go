@@ -4,9 +4,32 @@ import (
 	"context"
 	"io"
 	"os"
+	"time"
 
+	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/backup"
+	"github.com/joulecloud/joule/settlement/ledger"
+	"github.com/joulecloud/joule/settlement/node"
 )
+
+// metaWithNomad begins a backup with Nomad's state. While it waits for Nomad, it sends empty chunks, since the
+// client gives up on a silent server.
+func (o operatorService) metaWithNomad(ctx context.Context, out chunks) (backup.Meta, error) {
+	done := make(chan backup.Meta, 1)
+	go func() {
+		done <- backup.Meta{Server: o.cfg.Name, Program: o.cfg.Version}.WithNomad(ctx, o.cfg.NomadState)
+	}()
+	for {
+		select {
+		case meta := <-done:
+			return meta, nil
+		case <-time.After(time.Second):
+		}
+		if _, err := out.Write(nil); err != nil {
+			return backup.Meta{}, err
+		}
+	}
+}
 
 // restoreNomad restores Nomad's part of a verified backup, and returns what the operator should know of it.
 // It runs before the ledger's restore, which can't be repeated.
@@ -19,7 +42,14 @@ func (o operatorService) restoreNomad(ctx context.Context, file *os.File, meta *
 	case skip:
 		return "Nomad's state was left as it is", nil
 	case o.cfg.NomadState == nil:
-		return "Nomad's state was left as it is, because server.hcl has no nomad_server block", nil
+		return "", invalid("snapshot: has Nomad's state, but this server runs no Nomad of its own (server.hcl has no nomad_server block): --without-nomad restores only the ledger")
+	}
+	// A server that is just joining has no history yet, but shares the Nomad of a cluster that has.
+	if err := o.node.Read(node.WithConsistency(ctx, node.Leader), func(*ledger.Ledger) error { return nil }); err != nil {
+		return "", err
+	}
+	if o.node.Status().Block > 0 {
+		return "", refuse(joulev1.ErrorReason_ERROR_REASON_EXISTS, "%v", node.ErrHistory)
 	}
 	if _, err := file.Seek(0, io.SeekStart); err != nil {
 		return "", err

@@ -110,8 +110,12 @@ func (o operatorService) SaveSnapshot(ctx context.Context, _ *joulev1.SaveSnapsh
 	if err != nil {
 		return err
 	}
+	meta, err := o.metaWithNomad(ctx, chunks{out})
+	if err != nil {
+		return err
+	}
 	w := bufio.NewWriterSize(chunks{out}, chunkBytes)
-	if err := b.Backup(ctx, w, backup.Meta{Server: o.cfg.Name, Program: o.cfg.Version}.WithNomad(ctx, o.cfg.NomadState)); err != nil {
+	if err := b.Backup(ctx, w, meta); err != nil {
 		return err
 	}
 	return w.Flush()

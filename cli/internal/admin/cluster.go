@@ -192,7 +192,7 @@ func saveSnapshot(in *frame.Invocation) (err error) {
 	if err != nil {
 		return in.Explain(client.Rebuild(in.CLI.String("addr"), err))
 	}
-	defer s.Close()
+	defer func() { _ = s.Close() }()
 	tmp, err := os.CreateTemp(filepath.Dir(path), ".joule-backup-")
 	if err != nil {
 		return frame.Invalid(err)
@@ -275,7 +275,7 @@ func restoreSnapshot(in *frame.Invocation) error {
 	if err != nil {
 		return frame.Invalid(err)
 	}
-	defer f.Close()
+	defer func() { _ = f.Close() }()
 	c, err := operatorClient(in)
 	if err != nil {
 		return err

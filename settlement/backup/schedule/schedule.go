@@ -142,7 +142,7 @@ func (s *Schedule) backUp(ctx context.Context) (made time.Time, _ error) {
 	if meta.NomadError != "" {
 		return at, fmt.Errorf("%s has the ledger but not Nomad's state, so older backups are kept: %s", s.name(at), meta.NomadError)
 	}
-	if err := s.prune(ctx, meta.Block); err != nil {
+	if err := s.prune(ctx, meta); err != nil {
 		return at, fmt.Errorf("%s is good, but old backups can't be deleted: %w", s.name(at), err)
 	}
 	return at, nil
@@ -150,13 +150,22 @@ func (s *Schedule) backUp(ctx context.Context) (made time.Time, _ error) {
 
 // prune deletes the backups beyond Keep. It spares those with more blocks than the newest: after
 // a disaster, an empty server of the same name must not delete what it is to be restored from.
-func (s *Schedule) prune(ctx context.Context, newestBlock uint64) error {
+// Backups that were made while Nomad was down don't count, so they push out none with Nomad's state.
+func (s *Schedule) prune(ctx context.Context, newest *backup.Meta) error {
 	times, err := s.stored(ctx)
-	for _, at := range times[min(s.Keep, len(times)):] {
+	kept := 0
+	for _, at := range times {
+		if kept < s.Keep && newest.NomadBytes == 0 {
+			kept++
+			continue
+		}
 		meta, readErr := s.read(ctx, at, backup.Inspect)
-		if readErr != nil {
+		switch {
+		case readErr != nil:
 			err = errors.Join(err, fmt.Errorf("%s: %w", s.name(at), readErr))
-		} else if meta.Block <= newestBlock {
+		case kept < s.Keep && meta.NomadError == "":
+			kept++
+		case kept >= s.Keep && meta.Block <= newest.Block:
 			err = errors.Join(err, s.Store.Delete(ctx, s.name(at)))
 		}
 	}

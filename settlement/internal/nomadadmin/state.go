@@ -12,6 +12,8 @@ import (
 	"fmt"
 	"io"
 	"time"
+
+	"github.com/joulecloud/joule/settlement/nomad"
 )
 
 // header has what Nomad's snapshot is useless without. Saved state is this as one line of JSON, followed
@@ -80,6 +82,13 @@ func (s *Servers) Restore(ctx context.Context, saved []byte) (newToken bool, err
 	if err != nil {
 		return false, err
 	}
+	// An earlier try may have failed after Nomad had replaced its state, and with it the tokens.
+	if h.Token != token && s.isManagementToken(ctx, h.Token) {
+		if err := s.SetToken(h.Token); err != nil {
+			return false, fmt.Errorf("nomad_token_file: %w", err)
+		}
+		token, newToken = h.Token, true
+	}
 	if err := s.bootstrap(ctx); err != nil { // a restore may directly follow the first start
 		return false, fmt.Errorf("reach Nomad: %w", err)
 	}
@@ -99,9 +108,16 @@ func (s *Servers) Restore(ctx context.Context, saved []byte) (newToken bool, err
 		return false, fmt.Errorf("restore Nomad's snapshot: %w", err)
 	}
 	if h.Token == token {
-		return false, nil
+		return newToken, nil
 	}
 	return true, s.SetToken(h.Token)
+}
+
+func (s *Servers) isManagementToken(ctx context.Context, token string) bool {
+	q := query(nomad.WithToken(ctx, token)) // or the transport would send the server's own
+	q.AuthToken = token
+	self, _, err := s.API.ACLTokens().Self(q)
+	return err == nil && self.Type == "management"
 }
 
 func (s *Servers) cipher() (cipher.AEAD, error) {

@@ -4,6 +4,9 @@ import (
 	"cmp"
 	"time"
 
+	"maps"
+	"slices"
+
 	"github.com/joulecloud/joule/settlement/internal/admission"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/nomad"
@@ -30,8 +33,8 @@ type idleJob struct {
 	unpaid   admission.Room // what those reserve
 	paid     admission.Room // what the job's open leases pay for
 
-	mostlyUnpaid time.Duration // how long it has paid for less than half of its room
-	suppliers    int           // on whose hosts it was unpaid in that time
+	mostlyUnpaid   time.Duration // how long it has paid for less than half of its room
+	secondSupplier time.Duration // how long that was so on the hosts of the supplier with the second longest time
 }
 
 type idleAlloc struct {
@@ -61,7 +64,7 @@ type clocks struct {
 
 type jobClock struct {
 	unpaidFor time.Duration
-	suppliers map[string]bool
+	suppliers map[string]time.Duration
 }
 
 // advance moves the clocks by the time since the last survey, and returns the jobs that are unpaid now.
@@ -116,17 +119,23 @@ func (c *clocks) advanceJobs(passed time.Duration, idle []*idleJob, m market) {
 		if job.unpaid.MemoryMiB <= job.paid.MemoryMiB && job.unpaid.GPUs <= job.paid.GPUs {
 			continue
 		}
-		clock := c.jobs[job.jobKey]
+		clock, counted := c.jobs[job.jobKey], slowedFor(job.paid, passed)
 		if clock == nil {
-			clock = &jobClock{suppliers: map[string]bool{}}
-		} else {
-			clock.unpaidFor += slowedFor(job.paid, passed)
+			clock, counted = &jobClock{suppliers: map[string]time.Duration{}}, 0
 		}
+		clock.unpaidFor += counted
+		seen := map[string]bool{}
 		for _, a := range job.allocs {
-			clock.suppliers[m.suppliers[a.NodeID]] = true
+			seen[m.suppliers[a.NodeID]] = true
+		}
+		for supplier := range seen {
+			clock.suppliers[supplier] += counted
 		}
 		next[job.jobKey] = clock
-		job.mostlyUnpaid, job.suppliers = clock.unpaidFor, len(clock.suppliers)
+		job.mostlyUnpaid = clock.unpaidFor
+		if times := slices.Sorted(maps.Values(clock.suppliers)); len(times) > 1 {
+			job.secondSupplier = times[len(times)-2]
+		}
 	}
 	for key, clock := range c.jobs {
 		if next[key] == nil && clock.unpaidFor > passed {
@@ -137,7 +146,7 @@ func (c *clocks) advanceJobs(passed time.Duration, idle []*idleJob, m market) {
 	c.jobs = next
 }
 
-// mustStop reports whether the whole job is to be stopped. Two suppliers can't both be at fault.
+// mustStop reports whether the whole job is to be stopped. If two suppliers haven't started it, the fault is its own.
 func (j *idleJob) mustStop(limit time.Duration) bool {
-	return j.mostlyUnpaid >= patience*limit || j.mostlyUnpaid >= 2*limit && j.suppliers > 1
+	return j.mostlyUnpaid >= patience*limit || j.mostlyUnpaid >= 2*limit && j.secondSupplier >= limit/2
 }

@@ -29,6 +29,15 @@ func TestWhenUnpaidRoomEnds(t *testing.T) {
 		"replaces its allocation before the limit": {func(m int) state {
 			return state{fmt.Sprint(m / 9), "j", fmt.Sprint("n", 1+m/9%2), admission.Room{}}
 		}, never, 20},
+		"starts slowly after one supplier has withheld it": {func(m int) state {
+			switch {
+			case m < 20:
+				return state{fmt.Sprint(m / 10), "j", "n1", admission.Room{}}
+			case m < 23:
+				return state{"third", "j", "n2", admission.Room{}}
+			}
+			return state{"third", "j", "n2", whole}
+		}, never, never},
 		"is periodic": {func(m int) state {
 			return state{fmt.Sprint(m / 5), fmt.Sprint("j/periodic-", m/5), fmt.Sprint("n", 1+m/5%2), admission.Room{}}
 		}, never, 20},
