@@ -129,7 +129,7 @@ func TestPackagedConfig(t *testing.T) {
 	if diags.HasErrors() {
 		t.Fatal(diags)
 	}
-	added := []string{"runner", "sell.bandwidth", "sell.smtp", "sell.traffic"}
+	added := []string{"artifact_hosts", "nomad_link", "runner", "sell.bandwidth", "sell.smtp", "sell.traffic"}
 	keys := slices.DeleteFunc(keysOf(reflect.TypeFor[file]()), func(key string) bool { return slices.Contains(added, key) })
 	if diff := cmp.Diff(keys, keysIn(f.Body.(*hclsyntax.Body))); diff != "" {
 		t.Errorf("keys (-there are +named):\n%s", diff)

@@ -44,7 +44,7 @@ func Connect(c Config) (*Client, error) {
 	if err != nil {
 		return nil, fmt.Errorf("nomad address %q: %w", c.Address, err)
 	}
-	return &Client{api: client, bare: transport{next, nil}, token: c.Token, timeout: 5 * time.Second}, nil
+	return &Client{api: client, bare: transport{next, nil}, tokens: &tokenSources{own: c.Token}, timeout: 5 * time.Second}, nil
 }
 
 // newTransport reads the TLS files: first the environment's, then those of c.

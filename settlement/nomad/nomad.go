@@ -74,11 +74,10 @@ type Task struct {
 
 // Client asks a Nomad API. It is safe for concurrent use.
 type Client struct {
-	api       *api.Client
-	bare      http.RoundTripper                                           // without the token
-	token     func() string                                               // the server's own; may be nil
-	hostToken func(ctx context.Context, namespace string) (string, error) // see UseHostTokens
-	timeout   time.Duration
+	api     *api.Client
+	bare    http.RoundTripper // without the token
+	tokens  *tokenSources
+	timeout time.Duration
 }
 
 // Task looks one task of an allocation up. Its errors wrap one of the

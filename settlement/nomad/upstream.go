@@ -14,10 +14,15 @@ func (c *Client) API() *api.Client { return c.api }
 // Transport reaches Nomad's HTTP API with the server's certificate, and adds no token.
 func (c *Client) Transport() http.RoundTripper { return c.bare }
 
+type tokenSources struct {
+	own     func() string                                               // the server's; may be nil
+	forHost func(ctx context.Context, namespace string) (string, error) // nil until UseHostTokens
+}
+
 // UseHostTokens says where the client gets a token for the calls that Nomad passes on to a host, token and all.
 // That token may only read the logs in a namespace, or for "" only the nodes. Call it before any other method.
 func (c *Client) UseHostTokens(get func(ctx context.Context, namespace string) (string, error)) {
-	c.hostToken = get
+	c.tokens.forHost = get
 }
 
 // tokenKey is the context's key of a token that replaces the server's own.
@@ -30,11 +35,11 @@ func WithToken(ctx context.Context, token string) context.Context {
 
 // forHost returns the context for a call that reaches a host. It never carries a management token.
 func (c *Client) forHost(ctx context.Context, namespace string) (context.Context, error) {
-	if c.hostToken == nil {
+	if c.tokens.forHost == nil {
 		return ctx, nil
 	}
 	// The token's file may change at any time, so the token that is examined is the one that is used.
-	withOwn := WithToken(ctx, c.token())
+	withOwn := WithToken(ctx, c.tokens.own())
 	self, _, err := c.api.ACLTokens().Self((&api.QueryOptions{}).WithContext(withOwn))
 	switch {
 	case err == nil && self.Type != "management":
@@ -46,7 +51,7 @@ func (c *Client) forHost(ctx context.Context, namespace string) (context.Context
 	case err != nil:
 		return nil, callError(err, "read the token's rights")
 	}
-	token, err := c.hostToken(ctx, namespace)
+	token, err := c.tokens.forHost(ctx, namespace)
 	if err != nil {
 		return nil, callError(err, "create a token")
 	}
