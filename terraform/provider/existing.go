@@ -48,7 +48,7 @@ func customerConflict(ctx context.Context, c api, m *customerModel) (*conflict, 
 	}
 	// Older servers refuse this query. The ledger then reports the conflict at apply time.
 	if owner, err := c.GetCustomer(ctx, &joulev1.GetCustomerRequest{Namespace: m.Namespace.ValueString()}); err == nil && owner.Namespace == m.Namespace.ValueString() {
-		return existsConflict("customer", "namespace", owner.Name, fmt.Sprintf("The namespace %q belongs permanently to customer %q", owner.Namespace, owner.Name)), nil
+		return existsConflict("customer", "namespace", owner.Name, fmt.Sprintf("The namespace %q belongs to customer %q", owner.Namespace, owner.Name)), nil
 	}
 	return nil, nil
 }
