@@ -109,7 +109,10 @@ func TestFrontDoor(t *testing.T) {
 	besideOthers(t)
 	f := ownCluster(t, devcluster.Config{Hosts: devcluster.TwoHosts(), ServerExtra: `tenants {
   unpaid_limit = "20s"
-  quota "small" { tasks = 1 }
+  quota "small" {
+    tasks      = 1
+    memory_mib = 1024
+  }
 }
 `})
 	story := func(name, usd string, tell func(*stranger)) func(*testing.T) {
@@ -208,8 +211,8 @@ func meetsItsQuota(s *stranger) {
 	s.nomad(0, "", "job run one.hcl")
 	s.nomad(1, "quota", "job run two.hcl")
 	s.nomad(1, "quota", "job scale -detach one 2")
-	s.writeJob("one", "ephemeral_disk", "count = 0\nephemeral_disk", "memory = 32", "memory = 64000000")
-	s.nomad(1, "402", "job run -detach -preserve-counts one.hcl")
+	s.writeJob("one", "ephemeral_disk", "count = 0\nephemeral_disk", "memory = 32", "memory = 2048")
+	s.nomad(1, "resources.memory", "job run -detach -preserve-counts one.hcl")
 	s.writeJob("one")
 	s.nomad(0, "", "job run -detach one.hcl") // replacing a job takes no more
 }
