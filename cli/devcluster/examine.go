@@ -105,7 +105,7 @@ func makeStateDir(prefix string) (string, error) {
 // defaultInterface returns the interface of the default route, or the loopback if there is none.
 // Nomad's own search needs the program ip and a default route.
 func defaultInterface() string {
-	routes, _ := os.ReadFile("/proc/net/route")
+	routes, _ := os.ReadFile("/proc/thread-self/net/route")
 	for line := range strings.Lines(string(routes)) {
 		// The columns are: interface, destination, gateway, flags, references, use, metric, mask.
 		f := strings.Fields(line)

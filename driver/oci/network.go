@@ -42,7 +42,14 @@ func inThread(do func() error) error {
 	done := make(chan error, 1)
 	go func() {
 		runtime.LockOSThread()
-		done <- do()
+		if unix.Gettid() != unix.Getpid() {
+			done <- do()
+			return
+		}
+		// The main thread can't exit, and /proc/self/net shows its network. While this goroutine
+		// holds it, the next one gets another thread.
+		defer runtime.UnlockOSThread()
+		done <- inThread(do)
 	}()
 	return <-done
 }
