@@ -51,18 +51,19 @@ func (f *fixture) members(t *testing.T, h *devcluster.Host, fault time.Duration)
 	}
 	// The last is frozen as soon as it runs: it could end while the long one gets its network.
 	for _, m := range slices.Backward(all) {
-		m.lease = f.begun(t, m.alloc)
+		m.lease = f.executed(t, m.alloc)
 		m.container = hostapi.ContainerID(m.alloc + "/main/" + m.lease.Invocation)
 		if m.name == "frozen" {
 			m.freeze(t, h)
 		}
+		f.begun(t, m.alloc)
 	}
 	return all
 }
 
-// begun waits for the allocation's lease and for its task's first instruction.
+// executed waits for the allocation's lease and for its task's first instruction.
 // The task may be over by then.
-func (f *fixture) begun(t *testing.T, alloc string) *joulev1.Lease {
+func (f *fixture) executed(t *testing.T, alloc string) *joulev1.Lease {
 	t.Helper()
 	var lease *joulev1.Lease
 	eventually(t, nomadWait, "lease", func() error {
@@ -71,9 +72,17 @@ func (f *fixture) begun(t *testing.T, alloc string) *joulev1.Lease {
 			return fmt.Errorf("%d leases", len(ls))
 		}
 		lease = ls[0]
-		if _, err := f.seen(hostapi.ContainerID(alloc+"/main/"+lease.Invocation), "sleep"); err != nil {
-			return err
-		}
+		_, err := f.seen(hostapi.ContainerID(alloc+"/main/"+lease.Invocation), "sleep")
+		return err
+	})
+	return lease
+}
+
+// begun is executed, and also waits until Nomad knows of the start. That can take seconds on a busy machine.
+func (f *fixture) begun(t *testing.T, alloc string) *joulev1.Lease {
+	t.Helper()
+	lease := f.executed(t, alloc)
+	eventually(t, nomadWait, "start in Nomad", func() error {
 		// An agent that dies before it has noted the start runs the task anew.
 		a, _, err := f.cluster.NomadAPI.Allocations().Info(alloc, nil)
 		if err == nil && (a.TaskStates["main"] == nil || a.TaskStates["main"].State == "pending") {
