@@ -225,7 +225,7 @@ func (h *client) registration() object {
 	return object{"Node": object{
 		"ID": h.node, "SecretID": h.secret, "Name": "other", "Datacenter": "dc1", "NodePool": "gateways", "HTTPAddr": "example.invalid:4646",
 		"Attributes": claims(), "Drivers": object{"joule": driver(), "docker": driver()},
-		"NodeResources": object{"Cpu": object{"CpuShares": 1000}, "Memory": object{"MemoryMB": 1000}, "Disk": object{"DiskMB": 1000},
+		"NodeResources": object{"Cpu": object{"CpuShares": 1000, "TotalCpuCores": 1, "ReservableCpuCores": []any{0}}, "Memory": object{"MemoryMB": 1000}, "Disk": object{"DiskMB": 1000},
 			"Networks": []any{object{"Mode": "host", "Device": "lo", "IP": "127.0.0.1", "CIDR": "127.0.0.1/32"}}},
 	}}
 }
