@@ -170,7 +170,7 @@ func (d *Desk) submit(it *Item, key string, give func() error) (done bool, _ err
 	case reasonOf(err) == joulev1.ErrorReason_ERROR_REASON_WAITING:
 		it.Note, d.askedAt[key] = err.Error(), time.Now()
 	case refusedForGood(err):
-		it.Held = fmt.Sprint("the ledger refuses: ", err)
+		it.Held = fmt.Sprint(ledgerRefuses, err)
 	default:
 		return err == nil, err
 	}

@@ -80,6 +80,7 @@ func (d *Desk) book(ctx context.Context, it *Item) error {
 		if first := tx.Item(tx.Item(it.Undoes).Undoes); first != nil && !slices.Contains(first.Returns, it.ID) {
 			first.Returns = append(first.Returns, it.ID)
 			tx.Save(first)
+			retryShortReversals(tx, first, it.Amount)
 		}
 	})
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"fmt"
+	"strings"
 
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 )
@@ -12,8 +13,9 @@ import (
 // refunded. The cashier then splits the reversal: it records what is left, and holds the excess for a person.
 
 const (
-	excessSuffix = ":excess"
-	returnedNote = "the provider has returned it"
+	excessSuffix  = ":excess"
+	returnedNote  = "the provider has returned it"
+	ledgerRefuses = "the ledger refuses: "
 )
 
 // split lowers a reversal's amount, and holds the excess as an item of its own.
@@ -29,6 +31,22 @@ func (d *Desk) split(it *Item, amount int64) error {
 		}
 		tx.Save(it, excess)
 	})
+}
+
+// retryShortReversals ends the hold of a payment's reversals for which too little of it was left, as far as
+// the amount that has come back covers them. A pending refund often fails because of a dispute.
+func retryShortReversals(tx *Tx, payment *Item, returned int64) {
+	var covered []*Item
+	for id := range openItems.All(tx) {
+		it := tx.Item(id)
+		wasShort := strings.HasSuffix(it.ID, excessSuffix) || strings.HasPrefix(it.Held, ledgerRefuses)
+		if it.Kind == Reversal && it.Undoes == payment.ID && it.Held != "" && wasShort && it.Amount <= returned {
+			returned -= it.Amount
+			it.Held = ""
+			covered = append(covered, it)
+		}
+	}
+	tx.Save(covered...)
 }
 
 // recorded is what the ledger has of one customer's payments, by reference.

@@ -34,6 +34,30 @@ func TestDisputeOfSpentMoney(t *testing.T) {
 	w.audit()
 }
 
+// The dispute arrives while a refund has taken a part of the payment, or all of it. Then the refund fails.
+func TestRefundFailsAfterADispute(t *testing.T) {
+	w := newWorld(t)
+	s := newStripe(w)
+	w.runCashier(s.config)
+	for _, refunded := range []int64{100, 1000} {
+		session := s.checkout(w.link("acme", 1000))
+		s.deliver(s.pay("completed", session, 1000, "usd"))
+		w.awaitBalance("customer/acme", usd, 10*unit)
+		refund := s.reverse("refunds", session, refunded)
+		s.deliver(s.change("refund.created", refund, nil))
+		w.awaitBalance("customer/acme", usd, (1000-refunded)*cent)
+		s.deliver(s.chargeBack(s.reverse("disputes", session, 1000)))
+		w.noted("left of")
+
+		s.deliver(s.change("refund.failed", refund, object{"status": "failed"}))
+		w.until("nothing is open", func() bool { return len(w.status().Items) == 0 })
+		if got := w.balance("customer/acme", usd); got != 0 {
+			t.Fatalf("after a failed refund of %d cents, acme keeps %d nUSD of a disputed payment", refunded, got)
+		}
+	}
+	w.cashier(0, "compare")
+}
+
 func TestBadCardPaymentsAndDifferences(t *testing.T) {
 	w := newWorld(t)
 	s, metrics := newStripe(w), must(loopback.Reserve())
