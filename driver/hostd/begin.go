@@ -41,6 +41,7 @@ func (t *task) begin(ctx context.Context) {
 
 // carryOn runs a task whose lease is open.
 func (t *task) carryOn(ctx context.Context, l *launch) {
+	t.yieldSlotUntil(l.done)
 	p, err := l.wait()
 	if err == nil {
 		err = t.permit(ctx, p)

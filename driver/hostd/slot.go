@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"time"
 
 	"github.com/joulecloud/joule/driver/container"
 	"github.com/joulecloud/joule/driver/hostapi"
@@ -152,6 +153,31 @@ func (t *task) leaveSlot(p container.Proc, m *member, st *standby.State) error {
 		t.d.wg.Go(func() { t.stopFor("it wasn't ready any more, and another task has its slot", 0) })
 	}
 	return nil
+}
+
+// yieldSlotUntil gives up the slot of a task that doesn't run yet whenever the leader asks for it, until
+// done is closed. A download can take an hour, and a ready standby must not wait for that.
+func (t *task) yieldSlotUntil(done <-chan struct{}) {
+	m := t.member.Load()
+	if m == nil {
+		return
+	}
+	for {
+		var retry <-chan time.Time
+		st := t.d.terms.state(t.lease())
+		if epoch := max(st.Quit, st.Asked); epoch > t.record().GivenUp {
+			if err := t.renounce(epoch); err != nil {
+				t.log.Error("the slot of a starting task can't be given up, will try again", "error", err)
+				retry = time.After(reconcileRetry)
+			}
+		}
+		select {
+		case <-m.changed:
+		case <-retry:
+		case <-done:
+			return
+		}
+	}
 }
 
 // renounce gives up an epoch under which the task doesn't run.
