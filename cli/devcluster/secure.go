@@ -23,6 +23,9 @@ namespace "*" {
     path "joule/secrets/*" {
       capabilities = ["read", "list", "write", "destroy"]
     }
+    path "joule/keys/*" {
+      capabilities = ["read", "list", "write", "destroy"]
+    }
   }
 }
 `

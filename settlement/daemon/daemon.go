@@ -71,6 +71,7 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 		return err
 	}
 	sc.Secrets, sc.JobMetrics = allocs, metrics.JobsHandler
+	sc.APIKeys = allocs
 	if sc.SecretsKey, err = cfg.secretsKey(); err != nil {
 		return err
 	}

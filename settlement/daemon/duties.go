@@ -91,7 +91,8 @@ func (p *parts) background(cfg *Config) ([]func(context.Context), error) {
 	p.agent.Witness(p.server.Silent)
 	p.agent.SetController(p.failover)
 	p.agent.SetSizes(scaler.Sized)
-	return []func(context.Context){p.openWitness, p.directory.Run, evictor.Observe, p.tenants.Watch, func(ctx context.Context) { loop.Run(ctx, duties...) }}, nil
+	followKeys := func(ctx context.Context) { p.directory.FollowAPIKeys(ctx, p.nomad.WatchAPIKeys().Next) }
+	return []func(context.Context){p.openWitness, p.directory.Run, followKeys, evictor.Observe, p.tenants.Watch, func(ctx context.Context) { loop.Run(ctx, duties...) }}, nil
 }
 
 func (p *parts) capacity() *capacity.Controller {

@@ -1,6 +1,10 @@
 package gateway
 
-import "sync"
+import (
+	"sync"
+
+	"golang.org/x/time/rate"
+)
 
 // customer holds the quotas that one customer's services share on this gateway.
 type customer struct {
@@ -8,7 +12,8 @@ type customer struct {
 
 	mu      sync.Mutex
 	waiting int
-	kept    int64 // bytes of bodies
+	kept    int64                     // bytes of bodies
+	rates   map[keyHash]*rate.Limiter // of its API keys
 }
 
 // acquireQueueSlot reserves a place for a waiting request; false if the quota is used up.

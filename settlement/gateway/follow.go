@@ -91,6 +91,7 @@ func (f *Follower) follow(ctx context.Context, v *view) (heard bool, _ error) {
 	}
 	defer func() { _ = st.CloseResponse() }()
 	hello := proto.CloneOf(f.Hello)
+	hello.ChecksKeys = true
 	hello.HasServices = len(f.Table.all()) > 0
 	if err := st.Send(&joulev1.FollowRequest{Message: &joulev1.FollowRequest_Hello{Hello: hello}}); err != nil {
 		if _, rerr := st.Receive(); rerr != nil {

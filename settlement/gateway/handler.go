@@ -86,6 +86,11 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		refuse(w, r, &failure{http.StatusNotFound, "unknown-service", fmt.Errorf("%.253q is a TCP service: connect to one of this gateway's TCP ports", name)})
 		return
 	}
+	key, refused := svc.authorize(r, w.Header())
+	if refused != nil {
+		refuse(w, r, refused)
+		return
+	}
 	defer h.begin()()
 	client := h.proxies.client(r)
 	end, ok := h.admit(client.addr)
@@ -107,6 +112,9 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	down := &download{ResponseWriter: w, svc: svc, control: control, stall: h.limits.Stall, up: up, panics: h.panics, multiplexed: r.ProtoMajor != 1}
 	defer down.finish()
 	x := &exchange{arrived: time.Now(), svc: svc, limits: &h.limits, prefer: preferred(r), upload: up, download: down, client: client, panics: h.panics, trailers: &r.Trailer}
+	if key != "" {
+		x.key, x.avoid = key, avoided(r)
+	}
 	defer func() {
 		if x.answer != nil {
 			_ = x.answer.Close() // ReverseProxy doesn't after a panic or a failed upgrade
@@ -230,8 +238,9 @@ func (h *Handler) fail(w http.ResponseWriter, r *http.Request, err error) {
 func refuse(w http.ResponseWriter, r *http.Request, f *failure) {
 	w.Header().Set("Joule-Error", f.reason)
 	if t := baseMediaType(r.Header); t == mediaGRPC || t == mediaGRPCWeb || t == mediaGRPCWebText {
-		const unknown, unimplemented, unavailable = 2, 12, 14
-		code := map[int]int{http.StatusNotFound: unimplemented, http.StatusServiceUnavailable: unavailable, http.StatusTooManyRequests: unavailable}[f.status]
+		const unknown, unimplemented, unavailable, unauthenticated = 2, 12, 14, 16
+		code := map[int]int{http.StatusNotFound: unimplemented, http.StatusServiceUnavailable: unavailable, http.StatusTooManyRequests: unavailable,
+			http.StatusUnauthorized: unauthenticated}[f.status]
 		if code == 0 {
 			code = unknown
 		}

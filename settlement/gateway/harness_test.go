@@ -208,7 +208,8 @@ func (f *fixture) say() {
 	s := &joulev1.Service{Pool: 1, Customer: f.service.Customer, Address: f.service.Address, Names: f.service.Names, MaxConcurrency: f.service.MaxConcurrency,
 		RetryAll: f.service.RetryAll, Affinity: f.service.Affinity, Slots: f.service.Slots, HostKeys: f.service.HostKeys,
 		Members: f.service.Members, WaitMs: f.service.WaitMs, StartMs: f.service.StartMs, MaxWebsockets: f.service.MaxWebsockets, RetryNever: f.service.RetryNever,
-		Namespace: f.service.Customer, Tcp: f.service.Tcp, Passthrough: f.service.Passthrough, Private: f.service.Private}
+		Namespace: f.service.Customer, Tcp: f.service.Tcp, Passthrough: f.service.Passthrough, Private: f.service.Private,
+		RequireKey: f.service.RequireKey, Keys: f.service.Keys, KeysVersion: f.service.KeysVersion}
 	f.mu.Unlock()
 	f.server.apply(&joulev1.FollowResponse{Services: []*joulev1.Service{s}, Whole: true})
 }

@@ -16,6 +16,7 @@ func rewrite(r *httputil.ProxyRequest) {
 	r.Out.URL.Scheme, r.Out.URL.Host = "http", "task"
 	r.Out.URL.RawQuery = r.In.URL.RawQuery // as the user wrote it
 	exchangeOf(r.In.Context()).client.setHeaders(r.Out.Header)
+	replaceKey(r.Out.Header, exchangeOf(r.In.Context()).key)
 	dropHTTPUpgrades(r.In.Header, r.Out.Header)
 }
 

@@ -32,7 +32,8 @@ type service struct {
 	gone         bool
 	demand       demand
 	surges       *surgeNotifier
-	callers      map[string]*counts // by JOB.GROUP
+	callers      map[string]*counts  // by JOB.GROUP
+	keys         map[keyHash]*apiKey // nil: not needed, or not known yet
 }
 
 // demand counts a service's requests, queued and in flight.
@@ -75,6 +76,7 @@ func (s *service) update(t Tunnels, rules *joulev1.Service) {
 		}
 	}
 	s.spec, s.changed = rules, make(chan struct{})
+	s.updateKeys(rules)
 	var next []*instance
 	for _, slot := range rules.Slots {
 		i := slices.IndexFunc(s.instances, func(in *instance) bool { return in.lease == slot.LeaseId && in.epoch == slot.Epoch })
@@ -160,14 +162,14 @@ func (s *service) load(last *joulev1.ServiceLoad) (*joulev1.ServiceLoad, bool) {
 			l.Slots = append(l.Slots, &joulev1.SlotLoad{LeaseId: in.lease, InFlight: uint32(in.inFlight + in.sockets)})
 		}
 	}
-	l.Callers = s.callerLoads()
+	l.Callers, l.Keys = s.callerLoads(), s.keyLoads()
 	slices.SortFunc(l.Slots, func(a, b *joulev1.SlotLoad) int { return cmp.Compare(a.LeaseId, b.LeaseId) })
 	l.Answers = s.answers.snapshot()
 	if last == nil {
 		last = &joulev1.ServiceLoad{}
 	}
 	same := l.InFlight == last.InFlight && l.Waiting == last.Waiting && l.BusyMs == last.BusyMs && l.Requests == last.Requests && l.Failures == last.Failures &&
-		l.InBytes == last.InBytes && l.OutBytes == last.OutBytes && l.Websockets == last.Websockets &&
+		l.InBytes == last.InBytes && l.OutBytes == last.OutBytes && l.Websockets == last.Websockets && limitedRequests(l) == limitedRequests(last) &&
 		l.Answers.GetLatency().Count() == last.Answers.GetLatency().Count()
 	return l, !same
 }

@@ -248,6 +248,7 @@ func mergeReports(reports []*joulev1.Service, live bool) *joulev1.Service {
 	out := &joulev1.Service{Pool: newest.Pool, Customer: newest.Customer, Namespace: newest.Namespace, Job: newest.Job, Group: newest.Group, Address: newest.Address, FlatAddress: newest.FlatAddress,
 		Names: newest.Names, MaxConcurrency: newest.MaxConcurrency, RetryAll: newest.RetryAll, Affinity: newest.Affinity,
 		MaxWebsockets: newest.MaxWebsockets, RetryNever: newest.RetryNever, WaitMs: newest.WaitMs, StartMs: newest.StartMs, Members: mergeMembers(reports)}
+	mergeKeys(out, reports)
 	keys := map[string]bool{}
 	for _, s := range reports {
 		// Older servers don't know these keys.

@@ -18,6 +18,8 @@ type exchange struct {
 	svc      *service
 	limits   *Limits
 	prefer   uint64 // the lease that answered this browser before; 0: any
+	avoid    uint64 // see claim
+	key      string // the name of its API key; "": none
 	upload   *upload
 	download *download
 	client   clientInfo
@@ -53,7 +55,7 @@ func (f *failure) Unwrap() error { return f.err }
 // and a repeat is safe.
 func (transport) RoundTrip(req *http.Request) (*http.Response, error) {
 	x := exchangeOf(req.Context())
-	x.claim = claim{prefer: x.prefer, upgrade: req.Header.Get("Upgrade") != ""}
+	x.claim = claim{prefer: x.prefer, avoid: x.avoid, upgrade: req.Header.Get("Upgrade") != ""}
 	var body *replayBody
 	if req.Body != nil && req.Body != http.NoBody {
 		body = newReplayBody(req.Body, x.svc.customer, x.limits.KeepBytes)

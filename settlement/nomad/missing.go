@@ -53,6 +53,10 @@ func describeExclusion(why string) string {
 		return "whose joule is too old for files, standard input and time limits"
 	case strings.HasPrefix(why, "${attr.driver.joule.apps}"):
 		return "whose joule is too old for apps"
+	case strings.HasPrefix(why, "${attr.driver.joule.serving}"):
+		return "whose joule is too old for models, API keys and maps"
+	case strings.HasPrefix(why, "${attr.driver.joule.cache_"):
+		return "whose cache is too small for the image and models"
 	case strings.HasPrefix(why, "${attr.driver.joule.supplier}"):
 		return "of another supplier"
 	case why == api.ConstraintDistinctHosts:

@@ -91,5 +91,20 @@ func secretsOf(config map[string]any) (names []string) {
 	if name, _ := config["auth_secret"].(string); secrets.CheckName(name) == nil {
 		names = append(names, name)
 	}
+	return append(names, modelSecrets(config)...)
+}
+
+// modelSecrets returns the secrets that a task's model mounts name.
+func modelSecrets(config map[string]any) (names []string) {
+	for _, key := range []string{"mount", "mounts"} {
+		mounts, _ := config[key].([]any)
+		for _, entry := range mounts[:min(len(mounts), secrets.CountMax)] {
+			mount, _ := entry.(map[string]any)
+			name, _ := mount["auth_secret"].(string)
+			if secrets.CheckName(name) == nil {
+				names = append(names, name)
+			}
+		}
+	}
 	return names
 }

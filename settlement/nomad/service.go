@@ -26,6 +26,7 @@ type Service struct {
 	TCP            bool          // it takes connections, not HTTP requests
 	Passthrough    bool          // its tasks end TLS themselves
 	Private        bool          // only its customer's tasks reach it
+	RequireKey     bool          // gateways pass only requests with an API key
 	Active         uint16        // tasks that answer at the same time, unless Scaling says otherwise
 	Scaling        *Scaling      // nil: its pool has the size that the job says
 }
@@ -126,6 +127,9 @@ func readService(config map[string]any) (*Service, error) {
 	if s.Affinity, err = readSwitch(block, "affinity"); err != nil {
 		return nil, err
 	}
+	if s.RequireKey, err = readSwitch(block, "require_key"); err != nil {
+		return nil, err
+	}
 	if err := s.readProtocol(block); err != nil {
 		return nil, err
 	}
@@ -169,7 +173,7 @@ func (s *Service) readProtocol(block map[string]any) (err error) {
 	case !s.TCP:
 		return nil
 	}
-	for _, key := range []string{"retry", "affinity", "max_websockets"} {
+	for _, key := range []string{"retry", "affinity", "max_websockets", "require_key"} {
 		if v := block[key]; v != nil {
 			return fmt.Errorf(`service.%s: is for HTTP: leave it out with protocol = "tcp", got %v`, key, v)
 		}

@@ -122,6 +122,9 @@ var rules = withCommandRules(map[string]rule{
 
 	settlementPrefix + "ReadLog":       {reads: true, private: true, customer: own(func(r *joulev1.ReadLogRequest) *string { return &r.Customer })},
 	settlementPrefix + "GetJobMetrics": {reads: true, customer: own(func(r *joulev1.GetJobMetricsRequest) *string { return &r.Customer })},
+	settlementPrefix + "CreateApiKey":  {customer: own(func(r *joulev1.CreateApiKeyRequest) *string { return &r.Customer })},
+	settlementPrefix + "RevokeApiKey":  {customer: own(func(r *joulev1.RevokeApiKeyRequest) *string { return &r.Customer })},
+	settlementPrefix + "ListApiKeys":   {reads: true, customer: own(func(r *joulev1.ListApiKeysRequest) *string { return &r.Customer })},
 	settlementPrefix + "SetSecret":     {customer: own(func(r *joulev1.SetSecretRequest) *string { return &r.Customer })},
 	settlementPrefix + "RemoveSecret":  {customer: own(func(r *joulev1.RemoveSecretRequest) *string { return &r.Customer })},
 	settlementPrefix + "ListSecrets":   {reads: true, customer: own(func(r *joulev1.ListSecretsRequest) *string { return &r.Customer })},

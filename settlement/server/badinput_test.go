@@ -327,9 +327,9 @@ func TestBadInputToEveryProcedure(t *testing.T) {
 // An invoice needs a month that is over (see TestInvoicesOfAMonth). A cashier's report has no key (see TestCashiersReport).
 
 // Certificates need an authority (see package provision). A test message is sent at every call.
-// An estimate needs Nomad, and a secret is removed only once (see TestCustomersDay).
+// An estimate needs Nomad, and a secret is removed only once (see TestCustomersDay). API keys are in Nomad (see TestModelServing).
 // A confirmation needs a recovery (see tools/servertorture).
-var unlisted = []string{"ConfirmRecovery", "EstimateJob", "RemoveSecret", "TestReceiver", "IssueInvoice", "CancelInvoice", "ReportCashier", "InviteServer", "AcceptServerInvitation", "GetCertificate", "InstallCertificate", "RemovePeer", "MoveSlot", "ApproveOrder", "RefuseOrder"}
+var unlisted = []string{"ConfirmRecovery", "EstimateJob", "RemoveSecret", "CreateApiKey", "RevokeApiKey", "ListApiKeys", "TestReceiver", "IssueInvoice", "CancelInvoice", "ReportCashier", "InviteServer", "AcceptServerInvitation", "GetCertificate", "InstallCertificate", "RemovePeer", "MoveSlot", "ApproveOrder", "RefuseOrder"}
 
 // harmless are fields that may well have the value that hostile gives them.
 var harmless = []string{

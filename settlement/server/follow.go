@@ -114,6 +114,9 @@ func (s *gatewayServer) streamServices(ctx context.Context, st *followStream, g 
 	var sentCallers sentCallers
 	for {
 		list, whole, changed := s.cfg.Services.Services()
+		if !g.checksKeys {
+			list = withoutKeyed(list)
+		}
 		whole = whole || !hasServices && s.withoutHistory()
 		callers, callersChanged := s.callers.list()
 		for _, m := range append(sentCallers.diff(callers), sent.diff(list, whole)...) {
@@ -174,7 +177,7 @@ func (s *sentServices) diff(list []*services.Service, whole bool) []*joulev1.Fol
 		if s.services[v.Pool] == v {
 			continue
 		}
-		m.Services = append(m.Services, apiService(v))
+		m.Services = append(m.Services, forGateway(v))
 		if len(m.Services) == servicesInMessage {
 			out = append(out, m)
 			m = &joulev1.FollowResponse{}
@@ -211,6 +214,7 @@ var memberStates = map[services.MemberState]joulev1.MemberState{
 func apiService(v *services.Service) *joulev1.Service {
 	out := &joulev1.Service{Pool: uint32(v.Pool), Customer: v.Customer, Namespace: v.Namespace, Job: v.Job, Group: v.Group, Address: v.Address, FlatAddress: v.Flat,
 		Names: v.Names, MaxConcurrency: v.MaxConcurrency, RetryAll: v.RetryAll, Affinity: v.Affinity, Tcp: v.TCP, Passthrough: v.Passthrough, Private: v.Private,
+		RequireKey:    v.RequireKey,
 		MaxWebsockets: v.MaxWebSockets, RetryNever: v.RetryNever, WaitMs: uint32(v.Wait.Milliseconds()), StartMs: uint32(v.Start.Milliseconds())}
 	for i, state := range v.States {
 		out.Members = append(out.Members, &joulev1.ServiceMember{LeaseId: uint64(v.Members[i]), State: memberStates[state]})

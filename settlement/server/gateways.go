@@ -41,6 +41,7 @@ type gateways struct {
 type gateway struct {
 	*joulev1.Gateway
 	domain       string
+	checksKeys   bool
 	forUsers     overview.Gateway
 	loads        map[uint32]*joulev1.ServiceLoad // by pool
 	means        map[uint32]average
@@ -85,6 +86,7 @@ func (gs *gateways) add(h *joulev1.GatewayHello) (g *gateway, end func(), err er
 	g = &gateway{Gateway: h.Gateway, domain: strings.ToLower(h.Domain), loads: map[uint32]*joulev1.ServiceLoad{}, means: map[uint32]average{}}
 	g.baselines, g.connected = map[uint32][]baseline{}, time.Now()
 	g.forUsers = overview.Gateway{Domain: g.domain, PlainHTTP: h.PlainHttp, ACME: h.Acme, Port: h.Port, TCP: h.TcpPorts, MySQL: h.MysqlPorts}
+	g.checksKeys = h.ChecksKeys
 	gs.known[key] = g
 	if old == nil || old.Address != g.Address {
 		gs.version++

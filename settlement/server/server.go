@@ -115,6 +115,7 @@ type Config struct {
 	TaskLogs   *tasklog.Store                                    // nil: tasks' output isn't kept
 	Secrets    SecretStore
 	SecretsKey *secrets.Key // nil: secrets are refused
+	APIKeys    APIKeyStore  // nil: API keys are refused
 
 	NomadAPI       func(http.ResponseWriter, *http.Request, front.Caller) // serves /v1/; nil: nothing
 	SetUpNamespace func(ctx context.Context, namespace string) error      // in Nomad, for a new customer; may be nil

@@ -15,6 +15,7 @@ import (
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/node"
+	"github.com/joulecloud/joule/settlement/nomad"
 	"github.com/joulecloud/joule/settlement/tasklog"
 )
 
@@ -22,6 +23,7 @@ const (
 	reportBytesPerSecond = 1 << 20          // of one host: logs share a disk with Raft
 	readingTTL           = 25 * time.Second // hosts send one every 10 s
 	lastLinesFor         = 15 * time.Minute // after a lease's end
+	labelLogBytes        = 64 << 20         // of all runs with one label
 )
 
 // taskReports has the latest readings of tasks, and how much each host has sent in this second.
@@ -121,6 +123,11 @@ func (s *Server) takeReport(ctx context.Context, host *ledger.Host, r *joulev1.T
 	}
 	for _, line := range lines {
 		line.LeaseId, line.Host, line.UnixMs = r.LeaseId, host.Name, min(line.UnixMs, now.UnixMilli())
+	}
+	if label := nomad.LabelOf(lease.Job); label != "" { // a sweep's output is also read by its label
+		if err := s.cfg.TaskLogs.Append(customer, label, labelLogBytes, lines); err != nil {
+			return err
+		}
 	}
 	return s.cfg.TaskLogs.Append(customer, lease.Job, r.LogKeepBytes, lines)
 }

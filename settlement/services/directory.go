@@ -73,6 +73,9 @@ type Directory struct {
 	whole    bool
 	changed  chan struct{}
 	surplus  map[ledger.PoolID][]ledger.LeaseID // see SetSurplus
+
+	apiKeys        map[string][]nomad.APIKey // by namespace
+	apiKeysVersion uint64
 }
 
 // pool tracks a pool that has open members, or whose job has a service.
@@ -249,7 +252,7 @@ func (d *Directory) publish(next map[ledger.PoolID]*Service, now time.Time) {
 			delete(d.services, id)
 			continue
 		}
-		d.services[id] = s.withSurplus(d.surplus[id])
+		d.services[id] = d.withAPIKeys(s.withSurplus(d.surplus[id]))
 	}
 	for id, s := range d.services {
 		if again := s.withCurrentStates(d.witness, now); again != s {

@@ -20,6 +20,9 @@ type Service struct {
 	Keys     [][32]byte // of all hosts with a member, standbys too
 	Members  []ledger.LeaseID
 	States   []MemberState // of Members
+
+	APIKeys        []nomad.APIKey // that it accepts, if it requires one
+	APIKeysVersion uint64         // 0: they aren't known yet
 }
 
 // Slot is a held slot, as this server sees it.

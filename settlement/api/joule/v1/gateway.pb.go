@@ -224,6 +224,7 @@ type GatewayHello struct {
 	// It has services from earlier. A server without history may be waiting for a restore, and
 	// doesn't tell such a gateway that its empty list is whole.
 	HasServices   bool `protobuf:"varint,9,opt,name=has_services,json=hasServices,proto3" json:"has_services,omitempty"`
+	ChecksKeys    bool `protobuf:"varint,10,opt,name=checks_keys,json=checksKeys,proto3" json:"checks_keys,omitempty"` // it knows require_key; other gateways aren't sent such services
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -321,6 +322,13 @@ func (x *GatewayHello) GetHasServices() bool {
 	return false
 }
 
+func (x *GatewayHello) GetChecksKeys() bool {
+	if x != nil {
+		return x.ChecksKeys
+	}
+	return false
+}
+
 // GatewayLoads reports the services whose load has changed: at once after a surge, otherwise
 // within 2 seconds. A message has at most 64 KiB.
 type GatewayLoads struct {
@@ -384,6 +392,7 @@ type ServiceLoad struct {
 	Websockets    uint32                 `protobuf:"varint,11,opt,name=websockets,proto3" json:"websockets,omitempty"`       // open now; in_flight and busy_ms leave them out, slots count them
 	Answers       *Answers               `protobuf:"bytes,12,opt,name=answers,proto3" json:"answers,omitempty"`              // only in a gateway's report
 	Callers       []*CallerLoad          `protobuf:"bytes,20,rep,name=callers,proto3" json:"callers,omitempty"`
+	Keys          []*KeyLoad             `protobuf:"bytes,21,rep,name=keys,proto3" json:"keys,omitempty"` // only in a gateway's report
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -509,6 +518,82 @@ func (x *ServiceLoad) GetCallers() []*CallerLoad {
 	return nil
 }
 
+func (x *ServiceLoad) GetKeys() []*KeyLoad {
+	if x != nil {
+		return x.Keys
+	}
+	return nil
+}
+
+// KeyLoad counts the requests with one API key.
+type KeyLoad struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	CreatedUnixMs int64                  `protobuf:"varint,2,opt,name=created_unix_ms,json=createdUnixMs,proto3" json:"created_unix_ms,omitempty"` // tells it from a revoked key of that name
+	Requests      uint64                 `protobuf:"varint,3,opt,name=requests,proto3" json:"requests,omitempty"`
+	Limited       uint64                 `protobuf:"varint,4,opt,name=limited,proto3" json:"limited,omitempty"` // refused by its rate limit
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *KeyLoad) Reset() {
+	*x = KeyLoad{}
+	mi := &file_joule_v1_gateway_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *KeyLoad) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*KeyLoad) ProtoMessage() {}
+
+func (x *KeyLoad) ProtoReflect() protoreflect.Message {
+	mi := &file_joule_v1_gateway_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use KeyLoad.ProtoReflect.Descriptor instead.
+func (*KeyLoad) Descriptor() ([]byte, []int) {
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *KeyLoad) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *KeyLoad) GetCreatedUnixMs() int64 {
+	if x != nil {
+		return x.CreatedUnixMs
+	}
+	return 0
+}
+
+func (x *KeyLoad) GetRequests() uint64 {
+	if x != nil {
+		return x.Requests
+	}
+	return 0
+}
+
+func (x *KeyLoad) GetLimited() uint64 {
+	if x != nil {
+		return x.Limited
+	}
+	return 0
+}
+
 // CallerLoad is what one group's tasks have exchanged with a service by its private name.
 type CallerLoad struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -522,7 +607,7 @@ type CallerLoad struct {
 
 func (x *CallerLoad) Reset() {
 	*x = CallerLoad{}
-	mi := &file_joule_v1_gateway_proto_msgTypes[4]
+	mi := &file_joule_v1_gateway_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -534,7 +619,7 @@ func (x *CallerLoad) String() string {
 func (*CallerLoad) ProtoMessage() {}
 
 func (x *CallerLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_gateway_proto_msgTypes[4]
+	mi := &file_joule_v1_gateway_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -547,7 +632,7 @@ func (x *CallerLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallerLoad.ProtoReflect.Descriptor instead.
 func (*CallerLoad) Descriptor() ([]byte, []int) {
-	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{4}
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *CallerLoad) GetName() string {
@@ -591,7 +676,7 @@ type PrivateCaller struct {
 
 func (x *PrivateCaller) Reset() {
 	*x = PrivateCaller{}
-	mi := &file_joule_v1_gateway_proto_msgTypes[5]
+	mi := &file_joule_v1_gateway_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -603,7 +688,7 @@ func (x *PrivateCaller) String() string {
 func (*PrivateCaller) ProtoMessage() {}
 
 func (x *PrivateCaller) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_gateway_proto_msgTypes[5]
+	mi := &file_joule_v1_gateway_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -616,7 +701,7 @@ func (x *PrivateCaller) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrivateCaller.ProtoReflect.Descriptor instead.
 func (*PrivateCaller) Descriptor() ([]byte, []int) {
-	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{5}
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *PrivateCaller) GetLeaseId() uint64 {
@@ -659,7 +744,7 @@ type Answers struct {
 
 func (x *Answers) Reset() {
 	*x = Answers{}
-	mi := &file_joule_v1_gateway_proto_msgTypes[6]
+	mi := &file_joule_v1_gateway_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -671,7 +756,7 @@ func (x *Answers) String() string {
 func (*Answers) ProtoMessage() {}
 
 func (x *Answers) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_gateway_proto_msgTypes[6]
+	mi := &file_joule_v1_gateway_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -684,7 +769,7 @@ func (x *Answers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Answers.ProtoReflect.Descriptor instead.
 func (*Answers) Descriptor() ([]byte, []int) {
-	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{6}
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Answers) GetStatuses() []*StatusCount {
@@ -718,7 +803,7 @@ type StatusCount struct {
 
 func (x *StatusCount) Reset() {
 	*x = StatusCount{}
-	mi := &file_joule_v1_gateway_proto_msgTypes[7]
+	mi := &file_joule_v1_gateway_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -730,7 +815,7 @@ func (x *StatusCount) String() string {
 func (*StatusCount) ProtoMessage() {}
 
 func (x *StatusCount) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_gateway_proto_msgTypes[7]
+	mi := &file_joule_v1_gateway_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -743,7 +828,7 @@ func (x *StatusCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusCount.ProtoReflect.Descriptor instead.
 func (*StatusCount) Descriptor() ([]byte, []int) {
-	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{7}
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *StatusCount) GetCode() uint32 {
@@ -772,7 +857,7 @@ type Histogram struct {
 
 func (x *Histogram) Reset() {
 	*x = Histogram{}
-	mi := &file_joule_v1_gateway_proto_msgTypes[8]
+	mi := &file_joule_v1_gateway_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -784,7 +869,7 @@ func (x *Histogram) String() string {
 func (*Histogram) ProtoMessage() {}
 
 func (x *Histogram) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_gateway_proto_msgTypes[8]
+	mi := &file_joule_v1_gateway_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -797,7 +882,7 @@ func (x *Histogram) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Histogram.ProtoReflect.Descriptor instead.
 func (*Histogram) Descriptor() ([]byte, []int) {
-	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{8}
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Histogram) GetCounts() []int64 {
@@ -824,7 +909,7 @@ type SlotLoad struct {
 
 func (x *SlotLoad) Reset() {
 	*x = SlotLoad{}
-	mi := &file_joule_v1_gateway_proto_msgTypes[9]
+	mi := &file_joule_v1_gateway_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -836,7 +921,7 @@ func (x *SlotLoad) String() string {
 func (*SlotLoad) ProtoMessage() {}
 
 func (x *SlotLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_gateway_proto_msgTypes[9]
+	mi := &file_joule_v1_gateway_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -849,7 +934,7 @@ func (x *SlotLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlotLoad.ProtoReflect.Descriptor instead.
 func (*SlotLoad) Descriptor() ([]byte, []int) {
-	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{9}
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *SlotLoad) GetLeaseId() uint64 {
@@ -883,7 +968,7 @@ type FollowResponse struct {
 
 func (x *FollowResponse) Reset() {
 	*x = FollowResponse{}
-	mi := &file_joule_v1_gateway_proto_msgTypes[10]
+	mi := &file_joule_v1_gateway_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -895,7 +980,7 @@ func (x *FollowResponse) String() string {
 func (*FollowResponse) ProtoMessage() {}
 
 func (x *FollowResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_gateway_proto_msgTypes[10]
+	mi := &file_joule_v1_gateway_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -908,7 +993,7 @@ func (x *FollowResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FollowResponse.ProtoReflect.Descriptor instead.
 func (*FollowResponse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{10}
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *FollowResponse) GetServices() []*Service {
@@ -977,13 +1062,16 @@ type Service struct {
 	Tcp            bool                   `protobuf:"varint,19,opt,name=tcp,proto3" json:"tcp,omitempty"`                                          // it takes connections, not HTTP requests
 	Passthrough    bool                   `protobuf:"varint,20,opt,name=passthrough,proto3" json:"passthrough,omitempty"`                          // its tasks end TLS themselves
 	Private        bool                   `protobuf:"varint,21,opt,name=private,proto3" json:"private,omitempty"`                                  // only its customer's tasks reach it
+	RequireKey     bool                   `protobuf:"varint,22,opt,name=require_key,json=requireKey,proto3" json:"require_key,omitempty"`          // users need an API key
+	Keys           []*ServiceKey          `protobuf:"bytes,23,rep,name=keys,proto3" json:"keys,omitempty"`                                         // only for gateways
+	KeysVersion    uint64                 `protobuf:"varint,24,opt,name=keys_version,json=keysVersion,proto3" json:"keys_version,omitempty"`       // a higher one is newer; 0: this server doesn't know the keys
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Service) Reset() {
 	*x = Service{}
-	mi := &file_joule_v1_gateway_proto_msgTypes[11]
+	mi := &file_joule_v1_gateway_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -995,7 +1083,7 @@ func (x *Service) String() string {
 func (*Service) ProtoMessage() {}
 
 func (x *Service) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_gateway_proto_msgTypes[11]
+	mi := &file_joule_v1_gateway_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1008,7 +1096,7 @@ func (x *Service) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Service.ProtoReflect.Descriptor instead.
 func (*Service) Descriptor() ([]byte, []int) {
-	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{11}
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Service) GetPool() uint32 {
@@ -1158,6 +1246,96 @@ func (x *Service) GetPrivate() bool {
 	return false
 }
 
+func (x *Service) GetRequireKey() bool {
+	if x != nil {
+		return x.RequireKey
+	}
+	return false
+}
+
+func (x *Service) GetKeys() []*ServiceKey {
+	if x != nil {
+		return x.Keys
+	}
+	return nil
+}
+
+func (x *Service) GetKeysVersion() uint64 {
+	if x != nil {
+		return x.KeysVersion
+	}
+	return 0
+}
+
+// ServiceKey is an API key that a service accepts.
+type ServiceKey struct {
+	state             protoimpl.MessageState `protogen:"open.v1"`
+	Name              string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Sha256            []byte                 `protobuf:"bytes,2,opt,name=sha256,proto3" json:"sha256,omitempty"`
+	RequestsPerMinute uint32                 `protobuf:"varint,3,opt,name=requests_per_minute,json=requestsPerMinute,proto3" json:"requests_per_minute,omitempty"` // 0: no limit
+	CreatedUnixMs     int64                  `protobuf:"varint,4,opt,name=created_unix_ms,json=createdUnixMs,proto3" json:"created_unix_ms,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
+}
+
+func (x *ServiceKey) Reset() {
+	*x = ServiceKey{}
+	mi := &file_joule_v1_gateway_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ServiceKey) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ServiceKey) ProtoMessage() {}
+
+func (x *ServiceKey) ProtoReflect() protoreflect.Message {
+	mi := &file_joule_v1_gateway_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ServiceKey.ProtoReflect.Descriptor instead.
+func (*ServiceKey) Descriptor() ([]byte, []int) {
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *ServiceKey) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *ServiceKey) GetSha256() []byte {
+	if x != nil {
+		return x.Sha256
+	}
+	return nil
+}
+
+func (x *ServiceKey) GetRequestsPerMinute() uint32 {
+	if x != nil {
+		return x.RequestsPerMinute
+	}
+	return 0
+}
+
+func (x *ServiceKey) GetCreatedUnixMs() int64 {
+	if x != nil {
+		return x.CreatedUnixMs
+	}
+	return 0
+}
+
 type ServiceMember struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	LeaseId       uint64                 `protobuf:"varint,1,opt,name=lease_id,json=leaseId,proto3" json:"lease_id,omitempty"`
@@ -1168,7 +1346,7 @@ type ServiceMember struct {
 
 func (x *ServiceMember) Reset() {
 	*x = ServiceMember{}
-	mi := &file_joule_v1_gateway_proto_msgTypes[12]
+	mi := &file_joule_v1_gateway_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1180,7 +1358,7 @@ func (x *ServiceMember) String() string {
 func (*ServiceMember) ProtoMessage() {}
 
 func (x *ServiceMember) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_gateway_proto_msgTypes[12]
+	mi := &file_joule_v1_gateway_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1193,7 +1371,7 @@ func (x *ServiceMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceMember.ProtoReflect.Descriptor instead.
 func (*ServiceMember) Descriptor() ([]byte, []int) {
-	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{12}
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ServiceMember) GetLeaseId() uint64 {
@@ -1225,7 +1403,7 @@ type ServiceSlot struct {
 
 func (x *ServiceSlot) Reset() {
 	*x = ServiceSlot{}
-	mi := &file_joule_v1_gateway_proto_msgTypes[13]
+	mi := &file_joule_v1_gateway_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1237,7 +1415,7 @@ func (x *ServiceSlot) String() string {
 func (*ServiceSlot) ProtoMessage() {}
 
 func (x *ServiceSlot) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_gateway_proto_msgTypes[13]
+	mi := &file_joule_v1_gateway_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1250,7 +1428,7 @@ func (x *ServiceSlot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceSlot.ProtoReflect.Descriptor instead.
 func (*ServiceSlot) Descriptor() ([]byte, []int) {
-	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{13}
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ServiceSlot) GetSlot() uint32 {
@@ -1311,7 +1489,7 @@ type ListServicesRequest struct {
 
 func (x *ListServicesRequest) Reset() {
 	*x = ListServicesRequest{}
-	mi := &file_joule_v1_gateway_proto_msgTypes[14]
+	mi := &file_joule_v1_gateway_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1323,7 +1501,7 @@ func (x *ListServicesRequest) String() string {
 func (*ListServicesRequest) ProtoMessage() {}
 
 func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_gateway_proto_msgTypes[14]
+	mi := &file_joule_v1_gateway_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1336,7 +1514,7 @@ func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesRequest.ProtoReflect.Descriptor instead.
 func (*ListServicesRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{14}
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ListServicesRequest) GetCustomer() string {
@@ -1356,7 +1534,7 @@ type ListServicesResponse struct {
 
 func (x *ListServicesResponse) Reset() {
 	*x = ListServicesResponse{}
-	mi := &file_joule_v1_gateway_proto_msgTypes[15]
+	mi := &file_joule_v1_gateway_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1368,7 +1546,7 @@ func (x *ListServicesResponse) String() string {
 func (*ListServicesResponse) ProtoMessage() {}
 
 func (x *ListServicesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_gateway_proto_msgTypes[15]
+	mi := &file_joule_v1_gateway_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1381,7 +1559,7 @@ func (x *ListServicesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesResponse.ProtoReflect.Descriptor instead.
 func (*ListServicesResponse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{15}
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ListServicesResponse) GetServices() []*ServiceStatus {
@@ -1409,7 +1587,7 @@ type ServiceStatus struct {
 
 func (x *ServiceStatus) Reset() {
 	*x = ServiceStatus{}
-	mi := &file_joule_v1_gateway_proto_msgTypes[16]
+	mi := &file_joule_v1_gateway_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1421,7 +1599,7 @@ func (x *ServiceStatus) String() string {
 func (*ServiceStatus) ProtoMessage() {}
 
 func (x *ServiceStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_gateway_proto_msgTypes[16]
+	mi := &file_joule_v1_gateway_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1434,7 +1612,7 @@ func (x *ServiceStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceStatus.ProtoReflect.Descriptor instead.
 func (*ServiceStatus) Descriptor() ([]byte, []int) {
-	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{16}
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ServiceStatus) GetService() *Service {
@@ -1459,7 +1637,7 @@ const file_joule_v1_gateway_proto_rawDesc = "" +
 	"\rFollowRequest\x12.\n" +
 	"\x05hello\x18\x01 \x01(\v2\x16.joule.v1.GatewayHelloH\x00R\x05hello\x12.\n" +
 	"\x05loads\x18\x02 \x01(\v2\x16.joule.v1.GatewayLoadsH\x00R\x05loadsB\t\n" +
-	"\amessage\"\x95\x02\n" +
+	"\amessage\"\xb6\x02\n" +
 	"\fGatewayHello\x12+\n" +
 	"\agateway\x18\x01 \x01(\v2\x11.joule.v1.GatewayR\agateway\x12\x16\n" +
 	"\x06domain\x18\x02 \x01(\tR\x06domain\x12\x18\n" +
@@ -1471,9 +1649,12 @@ const file_joule_v1_gateway_proto_rawDesc = "" +
 	"\ttcp_ports\x18\a \x03(\rR\btcpPorts\x12\x1f\n" +
 	"\vmysql_ports\x18\b \x03(\rR\n" +
 	"mysqlPorts\x12!\n" +
-	"\fhas_services\x18\t \x01(\bR\vhasServices\";\n" +
+	"\fhas_services\x18\t \x01(\bR\vhasServices\x12\x1f\n" +
+	"\vchecks_keys\x18\n" +
+	" \x01(\bR\n" +
+	"checksKeys\";\n" +
 	"\fGatewayLoads\x12+\n" +
-	"\x05loads\x18\x01 \x03(\v2\x15.joule.v1.ServiceLoadR\x05loads\"\xa2\x03\n" +
+	"\x05loads\x18\x01 \x03(\v2\x15.joule.v1.ServiceLoadR\x05loads\"\xc9\x03\n" +
 	"\vServiceLoad\x12\x12\n" +
 	"\x04pool\x18\x01 \x01(\rR\x04pool\x12\x1b\n" +
 	"\tin_flight\x18\x02 \x01(\rR\binFlight\x12\x18\n" +
@@ -1490,7 +1671,13 @@ const file_joule_v1_gateway_proto_rawDesc = "" +
 	"websockets\x18\v \x01(\rR\n" +
 	"websockets\x12+\n" +
 	"\aanswers\x18\f \x01(\v2\x11.joule.v1.AnswersR\aanswers\x12.\n" +
-	"\acallers\x18\x14 \x03(\v2\x14.joule.v1.CallerLoadR\acallers\"z\n" +
+	"\acallers\x18\x14 \x03(\v2\x14.joule.v1.CallerLoadR\acallers\x12%\n" +
+	"\x04keys\x18\x15 \x03(\v2\x11.joule.v1.KeyLoadR\x04keys\"{\n" +
+	"\aKeyLoad\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12&\n" +
+	"\x0fcreated_unix_ms\x18\x02 \x01(\x03R\rcreatedUnixMs\x12\x1a\n" +
+	"\brequests\x18\x03 \x01(\x04R\brequests\x12\x18\n" +
+	"\alimited\x18\x04 \x01(\x04R\alimited\"z\n" +
 	"\n" +
 	"CallerLoad\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12 \n" +
@@ -1523,7 +1710,7 @@ const file_joule_v1_gateway_proto_rawDesc = "" +
 	"membership\x18\x04 \x01(\v2\x14.joule.v1.MembershipR\n" +
 	"membership\x121\n" +
 	"\acallers\x18\x05 \x03(\v2\x17.joule.v1.PrivateCallerR\acallers\x12!\n" +
-	"\fcallers_gone\x18\x06 \x03(\x04R\vcallersGone\"\xfb\x04\n" +
+	"\fcallers_gone\x18\x06 \x03(\x04R\vcallersGone\"\xe9\x05\n" +
 	"\aService\x12\x12\n" +
 	"\x04pool\x18\x01 \x01(\rR\x04pool\x12\x1a\n" +
 	"\bcustomer\x18\x02 \x01(\tR\bcustomer\x12\x1c\n" +
@@ -1547,7 +1734,17 @@ const file_joule_v1_gateway_proto_rawDesc = "" +
 	"retryNever\x12\x10\n" +
 	"\x03tcp\x18\x13 \x01(\bR\x03tcp\x12 \n" +
 	"\vpassthrough\x18\x14 \x01(\bR\vpassthrough\x12\x18\n" +
-	"\aprivate\x18\x15 \x01(\bR\aprivate\"W\n" +
+	"\aprivate\x18\x15 \x01(\bR\aprivate\x12\x1f\n" +
+	"\vrequire_key\x18\x16 \x01(\bR\n" +
+	"requireKey\x12(\n" +
+	"\x04keys\x18\x17 \x03(\v2\x14.joule.v1.ServiceKeyR\x04keys\x12!\n" +
+	"\fkeys_version\x18\x18 \x01(\x04R\vkeysVersion\"\x90\x01\n" +
+	"\n" +
+	"ServiceKey\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
+	"\x06sha256\x18\x02 \x01(\fR\x06sha256\x12.\n" +
+	"\x13requests_per_minute\x18\x03 \x01(\rR\x11requestsPerMinute\x12&\n" +
+	"\x0fcreated_unix_ms\x18\x04 \x01(\x03R\rcreatedUnixMs\"W\n" +
 	"\rServiceMember\x12\x19\n" +
 	"\blease_id\x18\x01 \x01(\x04R\aleaseId\x12+\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x15.joule.v1.MemberStateR\x05state\"\xc6\x01\n" +
@@ -1594,7 +1791,7 @@ func file_joule_v1_gateway_proto_rawDescGZIP() []byte {
 }
 
 var file_joule_v1_gateway_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_joule_v1_gateway_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
+var file_joule_v1_gateway_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
 var file_joule_v1_gateway_proto_goTypes = []any{
 	(MemberState)(0),             // 0: joule.v1.MemberState
 	(SlotState)(0),               // 1: joule.v1.SlotState
@@ -1602,50 +1799,54 @@ var file_joule_v1_gateway_proto_goTypes = []any{
 	(*GatewayHello)(nil),         // 3: joule.v1.GatewayHello
 	(*GatewayLoads)(nil),         // 4: joule.v1.GatewayLoads
 	(*ServiceLoad)(nil),          // 5: joule.v1.ServiceLoad
-	(*CallerLoad)(nil),           // 6: joule.v1.CallerLoad
-	(*PrivateCaller)(nil),        // 7: joule.v1.PrivateCaller
-	(*Answers)(nil),              // 8: joule.v1.Answers
-	(*StatusCount)(nil),          // 9: joule.v1.StatusCount
-	(*Histogram)(nil),            // 10: joule.v1.Histogram
-	(*SlotLoad)(nil),             // 11: joule.v1.SlotLoad
-	(*FollowResponse)(nil),       // 12: joule.v1.FollowResponse
-	(*Service)(nil),              // 13: joule.v1.Service
-	(*ServiceMember)(nil),        // 14: joule.v1.ServiceMember
-	(*ServiceSlot)(nil),          // 15: joule.v1.ServiceSlot
-	(*ListServicesRequest)(nil),  // 16: joule.v1.ListServicesRequest
-	(*ListServicesResponse)(nil), // 17: joule.v1.ListServicesResponse
-	(*ServiceStatus)(nil),        // 18: joule.v1.ServiceStatus
-	(*Gateway)(nil),              // 19: joule.v1.Gateway
-	(*Membership)(nil),           // 20: joule.v1.Membership
+	(*KeyLoad)(nil),              // 6: joule.v1.KeyLoad
+	(*CallerLoad)(nil),           // 7: joule.v1.CallerLoad
+	(*PrivateCaller)(nil),        // 8: joule.v1.PrivateCaller
+	(*Answers)(nil),              // 9: joule.v1.Answers
+	(*StatusCount)(nil),          // 10: joule.v1.StatusCount
+	(*Histogram)(nil),            // 11: joule.v1.Histogram
+	(*SlotLoad)(nil),             // 12: joule.v1.SlotLoad
+	(*FollowResponse)(nil),       // 13: joule.v1.FollowResponse
+	(*Service)(nil),              // 14: joule.v1.Service
+	(*ServiceKey)(nil),           // 15: joule.v1.ServiceKey
+	(*ServiceMember)(nil),        // 16: joule.v1.ServiceMember
+	(*ServiceSlot)(nil),          // 17: joule.v1.ServiceSlot
+	(*ListServicesRequest)(nil),  // 18: joule.v1.ListServicesRequest
+	(*ListServicesResponse)(nil), // 19: joule.v1.ListServicesResponse
+	(*ServiceStatus)(nil),        // 20: joule.v1.ServiceStatus
+	(*Gateway)(nil),              // 21: joule.v1.Gateway
+	(*Membership)(nil),           // 22: joule.v1.Membership
 }
 var file_joule_v1_gateway_proto_depIdxs = []int32{
 	3,  // 0: joule.v1.FollowRequest.hello:type_name -> joule.v1.GatewayHello
 	4,  // 1: joule.v1.FollowRequest.loads:type_name -> joule.v1.GatewayLoads
-	19, // 2: joule.v1.GatewayHello.gateway:type_name -> joule.v1.Gateway
+	21, // 2: joule.v1.GatewayHello.gateway:type_name -> joule.v1.Gateway
 	5,  // 3: joule.v1.GatewayLoads.loads:type_name -> joule.v1.ServiceLoad
-	11, // 4: joule.v1.ServiceLoad.slots:type_name -> joule.v1.SlotLoad
-	8,  // 5: joule.v1.ServiceLoad.answers:type_name -> joule.v1.Answers
-	6,  // 6: joule.v1.ServiceLoad.callers:type_name -> joule.v1.CallerLoad
-	9,  // 7: joule.v1.Answers.statuses:type_name -> joule.v1.StatusCount
-	10, // 8: joule.v1.Answers.latency:type_name -> joule.v1.Histogram
-	10, // 9: joule.v1.Answers.wait:type_name -> joule.v1.Histogram
-	13, // 10: joule.v1.FollowResponse.services:type_name -> joule.v1.Service
-	20, // 11: joule.v1.FollowResponse.membership:type_name -> joule.v1.Membership
-	7,  // 12: joule.v1.FollowResponse.callers:type_name -> joule.v1.PrivateCaller
-	15, // 13: joule.v1.Service.slots:type_name -> joule.v1.ServiceSlot
-	14, // 14: joule.v1.Service.members:type_name -> joule.v1.ServiceMember
-	0,  // 15: joule.v1.ServiceMember.state:type_name -> joule.v1.MemberState
-	1,  // 16: joule.v1.ServiceSlot.state:type_name -> joule.v1.SlotState
-	18, // 17: joule.v1.ListServicesResponse.services:type_name -> joule.v1.ServiceStatus
-	13, // 18: joule.v1.ServiceStatus.service:type_name -> joule.v1.Service
-	5,  // 19: joule.v1.ServiceStatus.load:type_name -> joule.v1.ServiceLoad
-	2,  // 20: joule.v1.GatewayService.Follow:input_type -> joule.v1.FollowRequest
-	12, // 21: joule.v1.GatewayService.Follow:output_type -> joule.v1.FollowResponse
-	21, // [21:22] is the sub-list for method output_type
-	20, // [20:21] is the sub-list for method input_type
-	20, // [20:20] is the sub-list for extension type_name
-	20, // [20:20] is the sub-list for extension extendee
-	0,  // [0:20] is the sub-list for field type_name
+	12, // 4: joule.v1.ServiceLoad.slots:type_name -> joule.v1.SlotLoad
+	9,  // 5: joule.v1.ServiceLoad.answers:type_name -> joule.v1.Answers
+	7,  // 6: joule.v1.ServiceLoad.callers:type_name -> joule.v1.CallerLoad
+	6,  // 7: joule.v1.ServiceLoad.keys:type_name -> joule.v1.KeyLoad
+	10, // 8: joule.v1.Answers.statuses:type_name -> joule.v1.StatusCount
+	11, // 9: joule.v1.Answers.latency:type_name -> joule.v1.Histogram
+	11, // 10: joule.v1.Answers.wait:type_name -> joule.v1.Histogram
+	14, // 11: joule.v1.FollowResponse.services:type_name -> joule.v1.Service
+	22, // 12: joule.v1.FollowResponse.membership:type_name -> joule.v1.Membership
+	8,  // 13: joule.v1.FollowResponse.callers:type_name -> joule.v1.PrivateCaller
+	17, // 14: joule.v1.Service.slots:type_name -> joule.v1.ServiceSlot
+	16, // 15: joule.v1.Service.members:type_name -> joule.v1.ServiceMember
+	15, // 16: joule.v1.Service.keys:type_name -> joule.v1.ServiceKey
+	0,  // 17: joule.v1.ServiceMember.state:type_name -> joule.v1.MemberState
+	1,  // 18: joule.v1.ServiceSlot.state:type_name -> joule.v1.SlotState
+	20, // 19: joule.v1.ListServicesResponse.services:type_name -> joule.v1.ServiceStatus
+	14, // 20: joule.v1.ServiceStatus.service:type_name -> joule.v1.Service
+	5,  // 21: joule.v1.ServiceStatus.load:type_name -> joule.v1.ServiceLoad
+	2,  // 22: joule.v1.GatewayService.Follow:input_type -> joule.v1.FollowRequest
+	13, // 23: joule.v1.GatewayService.Follow:output_type -> joule.v1.FollowResponse
+	23, // [23:24] is the sub-list for method output_type
+	22, // [22:23] is the sub-list for method input_type
+	22, // [22:22] is the sub-list for extension type_name
+	22, // [22:22] is the sub-list for extension extendee
+	0,  // [0:22] is the sub-list for field type_name
 }
 
 func init() { file_joule_v1_gateway_proto_init() }
@@ -1664,7 +1865,7 @@ func file_joule_v1_gateway_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_joule_v1_gateway_proto_rawDesc), len(file_joule_v1_gateway_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   17,
+			NumMessages:   19,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -4869,7 +4869,7 @@ var File_joule_v1_settlement_proto protoreflect.FileDescriptor
 
 const file_joule_v1_settlement_proto_rawDesc = "" +
 	"\n" +
-	"\x19joule/v1/settlement.proto\x12\bjoule.v1\x1a\x12joule/v1/app.proto\x1a\x16joule/v1/cashier.proto\x1a\x17joule/v1/customer.proto\x1a\x16joule/v1/gateway.proto\x1a\x17joule/v1/gpuprice.proto\x1a\x13joule/v1/host.proto\x1a\x16joule/v1/invoice.proto\x1a\x13joule/v1/join.proto\x1a\x14joule/v1/money.proto\x1a\x15joule/v1/notify.proto\x1a\x15joule/v1/orders.proto\x1a\x17joule/v1/overview.proto\x1a\x15joule/v1/payout.proto\x1a\x15joule/v1/report.proto\x1a\x14joule/v1/stake.proto\x1a\x19joule/v1/websession.proto\"\x86\x01\n" +
+	"\x19joule/v1/settlement.proto\x12\bjoule.v1\x1a\x15joule/v1/apikey.proto\x1a\x12joule/v1/app.proto\x1a\x16joule/v1/cashier.proto\x1a\x17joule/v1/customer.proto\x1a\x16joule/v1/gateway.proto\x1a\x17joule/v1/gpuprice.proto\x1a\x13joule/v1/host.proto\x1a\x16joule/v1/invoice.proto\x1a\x13joule/v1/join.proto\x1a\x14joule/v1/money.proto\x1a\x15joule/v1/notify.proto\x1a\x15joule/v1/orders.proto\x1a\x17joule/v1/overview.proto\x1a\x15joule/v1/payout.proto\x1a\x15joule/v1/report.proto\x1a\x14joule/v1/stake.proto\x1a\x19joule/v1/websession.proto\"\x86\x01\n" +
 	"\x15CreateCustomerRequest\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1c\n" +
@@ -5282,7 +5282,7 @@ const file_joule_v1_settlement_proto_rawDesc = "" +
 	"\x06cancel\x18\x03 \x01(\bR\x06cancel\"4\n" +
 	"\x11DrainHostResponse\x12\x1f\n" +
 	"\vopen_leases\x18\x01 \x01(\rR\n" +
-	"openLeases2\xcdE\n" +
+	"openLeases2\xa9G\n" +
 	"\x11SettlementService\x12S\n" +
 	"\x0eCreateCustomer\x12\x1f.joule.v1.CreateCustomerRequest\x1a .joule.v1.CreateCustomerResponse\x12V\n" +
 	"\x0fSuspendCustomer\x12 .joule.v1.SuspendCustomerRequest\x1a!.joule.v1.SuspendCustomerResponse\x12S\n" +
@@ -5405,7 +5405,10 @@ const file_joule_v1_settlement_proto_rawDesc = "" +
 	"\vEstimateJob\x12\x1c.joule.v1.EstimateJobRequest\x1a\x1d.joule.v1.EstimateJobResponse\x129\n" +
 	"\tSetSecret\x12\x1a.joule.v1.SetSecretRequest\x1a\x10.joule.v1.Secret\x12?\n" +
 	"\fRemoveSecret\x12\x1d.joule.v1.RemoveSecretRequest\x1a\x10.joule.v1.Secret\x12J\n" +
-	"\vListSecrets\x12\x1c.joule.v1.ListSecretsRequest\x1a\x1d.joule.v1.ListSecretsResponse\x12D\n" +
+	"\vListSecrets\x12\x1c.joule.v1.ListSecretsRequest\x1a\x1d.joule.v1.ListSecretsResponse\x12M\n" +
+	"\fCreateApiKey\x12\x1d.joule.v1.CreateApiKeyRequest\x1a\x1e.joule.v1.CreateApiKeyResponse\x12?\n" +
+	"\fRevokeApiKey\x12\x1d.joule.v1.RevokeApiKeyRequest\x1a\x10.joule.v1.ApiKey\x12J\n" +
+	"\vListApiKeys\x12\x1c.joule.v1.ListApiKeysRequest\x1a\x1d.joule.v1.ListApiKeysResponse\x12D\n" +
 	"\tGetReport\x12\x1a.joule.v1.GetReportRequest\x1a\x1b.joule.v1.GetReportResponse\x12M\n" +
 	"\fListPayments\x12\x1d.joule.v1.ListPaymentsRequest\x1a\x1e.joule.v1.ListPaymentsResponse\x12;\n" +
 	"\x06Search\x12\x17.joule.v1.SearchRequest\x1a\x18.joule.v1.SearchResponse\x12M\n" +
@@ -5591,98 +5594,104 @@ var file_joule_v1_settlement_proto_goTypes = []any{
 	(*SetSecretRequest)(nil),            // 159: joule.v1.SetSecretRequest
 	(*RemoveSecretRequest)(nil),         // 160: joule.v1.RemoveSecretRequest
 	(*ListSecretsRequest)(nil),          // 161: joule.v1.ListSecretsRequest
-	(*GetReportRequest)(nil),            // 162: joule.v1.GetReportRequest
-	(*ListPaymentsRequest)(nil),         // 163: joule.v1.ListPaymentsRequest
-	(*SearchRequest)(nil),               // 164: joule.v1.SearchRequest
-	(*IssueInvoiceRequest)(nil),         // 165: joule.v1.IssueInvoiceRequest
-	(*CancelInvoiceRequest)(nil),        // 166: joule.v1.CancelInvoiceRequest
-	(*ListInvoicesRequest)(nil),         // 167: joule.v1.ListInvoicesRequest
-	(*GetInvoiceRequest)(nil),           // 168: joule.v1.GetInvoiceRequest
-	(*SuspendCustomerResponse)(nil),     // 169: joule.v1.SuspendCustomerResponse
-	(*ResumeCustomerResponse)(nil),      // 170: joule.v1.ResumeCustomerResponse
-	(*CloseCustomerResponse)(nil),       // 171: joule.v1.CloseCustomerResponse
-	(*SetCreditLineResponse)(nil),       // 172: joule.v1.SetCreditLineResponse
-	(*RequestWithdrawalResponse)(nil),   // 173: joule.v1.RequestWithdrawalResponse
-	(*ConfirmWithdrawalResponse)(nil),   // 174: joule.v1.ConfirmWithdrawalResponse
-	(*ConfirmBatchResponse)(nil),        // 175: joule.v1.ConfirmBatchResponse
-	(*FailWithdrawalResponse)(nil),      // 176: joule.v1.FailWithdrawalResponse
-	(*Withdrawal)(nil),                  // 177: joule.v1.Withdrawal
-	(*ReversePaymentResponse)(nil),      // 178: joule.v1.ReversePaymentResponse
-	(*RestrictPayoutsResponse)(nil),     // 179: joule.v1.RestrictPayoutsResponse
-	(*ConfirmRecoveryResponse)(nil),     // 180: joule.v1.ConfirmRecoveryResponse
-	(*SupplierDepositResponse)(nil),     // 181: joule.v1.SupplierDepositResponse
-	(*PayoutAddress)(nil),               // 182: joule.v1.PayoutAddress
-	(*AddReceiverResponse)(nil),         // 183: joule.v1.AddReceiverResponse
-	(*Receiver)(nil),                    // 184: joule.v1.Receiver
-	(*TestReceiverResponse)(nil),        // 185: joule.v1.TestReceiverResponse
-	(*OverrideRateResponse)(nil),        // 186: joule.v1.OverrideRateResponse
-	(*SetRateGuardResponse)(nil),        // 187: joule.v1.SetRateGuardResponse
-	(*CorrectLeaseResponse)(nil),        // 188: joule.v1.CorrectLeaseResponse
-	(*CorrectDepositResponse)(nil),      // 189: joule.v1.CorrectDepositResponse
-	(*WriteOffDebtResponse)(nil),        // 190: joule.v1.WriteOffDebtResponse
-	(*SetStakePolicyResponse)(nil),      // 191: joule.v1.SetStakePolicyResponse
-	(*BondResponse)(nil),                // 192: joule.v1.BondResponse
-	(*UnbondResponse)(nil),              // 193: joule.v1.UnbondResponse
-	(*BuyStakeResponse)(nil),            // 194: joule.v1.BuyStakeResponse
-	(*RetireHostResponse)(nil),          // 195: joule.v1.RetireHostResponse
-	(*SetFineScheduleResponse)(nil),     // 196: joule.v1.SetFineScheduleResponse
-	(*IssueFineResponse)(nil),           // 197: joule.v1.IssueFineResponse
-	(*ProposeFineResponse)(nil),         // 198: joule.v1.ProposeFineResponse
-	(*ApproveFineResponse)(nil),         // 199: joule.v1.ApproveFineResponse
-	(*AppealFineResponse)(nil),          // 200: joule.v1.AppealFineResponse
-	(*VoidFineResponse)(nil),            // 201: joule.v1.VoidFineResponse
-	(*ListRatesResponse)(nil),           // 202: joule.v1.ListRatesResponse
-	(*ListWithdrawalsResponse)(nil),     // 203: joule.v1.ListWithdrawalsResponse
-	(*ListPayoutAddressesResponse)(nil), // 204: joule.v1.ListPayoutAddressesResponse
-	(*ReportCashierResponse)(nil),       // 205: joule.v1.ReportCashierResponse
-	(*GetPaymentLinkResponse)(nil),      // 206: joule.v1.GetPaymentLinkResponse
-	(*SupplierFunds)(nil),               // 207: joule.v1.SupplierFunds
-	(*ListReceiversResponse)(nil),       // 208: joule.v1.ListReceiversResponse
-	(*SuggestOffersResponse)(nil),       // 209: joule.v1.SuggestOffersResponse
-	(*ListCorrectionsResponse)(nil),     // 210: joule.v1.ListCorrectionsResponse
-	(*GetBudgetResponse)(nil),           // 211: joule.v1.GetBudgetResponse
-	(*GetSupplierResponse)(nil),         // 212: joule.v1.GetSupplierResponse
-	(*SimulateFineResponse)(nil),        // 213: joule.v1.SimulateFineResponse
-	(*GetFineResponse)(nil),             // 214: joule.v1.GetFineResponse
-	(*ListFinesResponse)(nil),           // 215: joule.v1.ListFinesResponse
-	(*ListOffencesResponse)(nil),        // 216: joule.v1.ListOffencesResponse
-	(*ListServicesResponse)(nil),        // 217: joule.v1.ListServicesResponse
-	(*AccessResponse)(nil),              // 218: joule.v1.AccessResponse
-	(*ListAccessResponse)(nil),          // 219: joule.v1.ListAccessResponse
-	(*WhoAmIResponse)(nil),              // 220: joule.v1.WhoAmIResponse
-	(*SetApprovalsResponse)(nil),        // 221: joule.v1.SetApprovalsResponse
-	(*SetBoundsResponse)(nil),           // 222: joule.v1.SetBoundsResponse
-	(*OrderResponse)(nil),               // 223: joule.v1.OrderResponse
-	(*GetOrderResponse)(nil),            // 224: joule.v1.GetOrderResponse
-	(*ListOrdersResponse)(nil),          // 225: joule.v1.ListOrdersResponse
-	(*CheckSlipsResponse)(nil),          // 226: joule.v1.CheckSlipsResponse
-	(*CreateInvitationResponse)(nil),    // 227: joule.v1.CreateInvitationResponse
-	(*Invitation)(nil),                  // 228: joule.v1.Invitation
-	(*ListInvitationsResponse)(nil),     // 229: joule.v1.ListInvitationsResponse
-	(*CreateSignInLinkResponse)(nil),    // 230: joule.v1.CreateSignInLinkResponse
-	(*StartWebSessionResponse)(nil),     // 231: joule.v1.StartWebSessionResponse
-	(*ListWebSessionsResponse)(nil),     // 232: joule.v1.ListWebSessionsResponse
-	(*EndWebSessionsResponse)(nil),      // 233: joule.v1.EndWebSessionsResponse
-	(*ListAlertsResponse)(nil),          // 234: joule.v1.ListAlertsResponse
-	(*ListCustomersResponse)(nil),       // 235: joule.v1.ListCustomersResponse
-	(*ListSuppliersResponse)(nil),       // 236: joule.v1.ListSuppliersResponse
-	(*InspectHostsResponse)(nil),        // 237: joule.v1.InspectHostsResponse
-	(*ListJobsResponse)(nil),            // 238: joule.v1.ListJobsResponse
-	(*GetJobResponse)(nil),              // 239: joule.v1.GetJobResponse
-	(*ListEventsResponse)(nil),          // 240: joule.v1.ListEventsResponse
-	(*GetTaskLogResponse)(nil),          // 241: joule.v1.GetTaskLogResponse
-	(*ReadLogResponse)(nil),             // 242: joule.v1.ReadLogResponse
-	(*GetJobMetricsResponse)(nil),       // 243: joule.v1.GetJobMetricsResponse
-	(*EstimateJobResponse)(nil),         // 244: joule.v1.EstimateJobResponse
-	(*Secret)(nil),                      // 245: joule.v1.Secret
-	(*ListSecretsResponse)(nil),         // 246: joule.v1.ListSecretsResponse
-	(*GetReportResponse)(nil),           // 247: joule.v1.GetReportResponse
-	(*ListPaymentsResponse)(nil),        // 248: joule.v1.ListPaymentsResponse
-	(*SearchResponse)(nil),              // 249: joule.v1.SearchResponse
-	(*IssueInvoiceResponse)(nil),        // 250: joule.v1.IssueInvoiceResponse
-	(*CancelInvoiceResponse)(nil),       // 251: joule.v1.CancelInvoiceResponse
-	(*ListInvoicesResponse)(nil),        // 252: joule.v1.ListInvoicesResponse
-	(*GetInvoiceResponse)(nil),          // 253: joule.v1.GetInvoiceResponse
+	(*CreateApiKeyRequest)(nil),         // 162: joule.v1.CreateApiKeyRequest
+	(*RevokeApiKeyRequest)(nil),         // 163: joule.v1.RevokeApiKeyRequest
+	(*ListApiKeysRequest)(nil),          // 164: joule.v1.ListApiKeysRequest
+	(*GetReportRequest)(nil),            // 165: joule.v1.GetReportRequest
+	(*ListPaymentsRequest)(nil),         // 166: joule.v1.ListPaymentsRequest
+	(*SearchRequest)(nil),               // 167: joule.v1.SearchRequest
+	(*IssueInvoiceRequest)(nil),         // 168: joule.v1.IssueInvoiceRequest
+	(*CancelInvoiceRequest)(nil),        // 169: joule.v1.CancelInvoiceRequest
+	(*ListInvoicesRequest)(nil),         // 170: joule.v1.ListInvoicesRequest
+	(*GetInvoiceRequest)(nil),           // 171: joule.v1.GetInvoiceRequest
+	(*SuspendCustomerResponse)(nil),     // 172: joule.v1.SuspendCustomerResponse
+	(*ResumeCustomerResponse)(nil),      // 173: joule.v1.ResumeCustomerResponse
+	(*CloseCustomerResponse)(nil),       // 174: joule.v1.CloseCustomerResponse
+	(*SetCreditLineResponse)(nil),       // 175: joule.v1.SetCreditLineResponse
+	(*RequestWithdrawalResponse)(nil),   // 176: joule.v1.RequestWithdrawalResponse
+	(*ConfirmWithdrawalResponse)(nil),   // 177: joule.v1.ConfirmWithdrawalResponse
+	(*ConfirmBatchResponse)(nil),        // 178: joule.v1.ConfirmBatchResponse
+	(*FailWithdrawalResponse)(nil),      // 179: joule.v1.FailWithdrawalResponse
+	(*Withdrawal)(nil),                  // 180: joule.v1.Withdrawal
+	(*ReversePaymentResponse)(nil),      // 181: joule.v1.ReversePaymentResponse
+	(*RestrictPayoutsResponse)(nil),     // 182: joule.v1.RestrictPayoutsResponse
+	(*ConfirmRecoveryResponse)(nil),     // 183: joule.v1.ConfirmRecoveryResponse
+	(*SupplierDepositResponse)(nil),     // 184: joule.v1.SupplierDepositResponse
+	(*PayoutAddress)(nil),               // 185: joule.v1.PayoutAddress
+	(*AddReceiverResponse)(nil),         // 186: joule.v1.AddReceiverResponse
+	(*Receiver)(nil),                    // 187: joule.v1.Receiver
+	(*TestReceiverResponse)(nil),        // 188: joule.v1.TestReceiverResponse
+	(*OverrideRateResponse)(nil),        // 189: joule.v1.OverrideRateResponse
+	(*SetRateGuardResponse)(nil),        // 190: joule.v1.SetRateGuardResponse
+	(*CorrectLeaseResponse)(nil),        // 191: joule.v1.CorrectLeaseResponse
+	(*CorrectDepositResponse)(nil),      // 192: joule.v1.CorrectDepositResponse
+	(*WriteOffDebtResponse)(nil),        // 193: joule.v1.WriteOffDebtResponse
+	(*SetStakePolicyResponse)(nil),      // 194: joule.v1.SetStakePolicyResponse
+	(*BondResponse)(nil),                // 195: joule.v1.BondResponse
+	(*UnbondResponse)(nil),              // 196: joule.v1.UnbondResponse
+	(*BuyStakeResponse)(nil),            // 197: joule.v1.BuyStakeResponse
+	(*RetireHostResponse)(nil),          // 198: joule.v1.RetireHostResponse
+	(*SetFineScheduleResponse)(nil),     // 199: joule.v1.SetFineScheduleResponse
+	(*IssueFineResponse)(nil),           // 200: joule.v1.IssueFineResponse
+	(*ProposeFineResponse)(nil),         // 201: joule.v1.ProposeFineResponse
+	(*ApproveFineResponse)(nil),         // 202: joule.v1.ApproveFineResponse
+	(*AppealFineResponse)(nil),          // 203: joule.v1.AppealFineResponse
+	(*VoidFineResponse)(nil),            // 204: joule.v1.VoidFineResponse
+	(*ListRatesResponse)(nil),           // 205: joule.v1.ListRatesResponse
+	(*ListWithdrawalsResponse)(nil),     // 206: joule.v1.ListWithdrawalsResponse
+	(*ListPayoutAddressesResponse)(nil), // 207: joule.v1.ListPayoutAddressesResponse
+	(*ReportCashierResponse)(nil),       // 208: joule.v1.ReportCashierResponse
+	(*GetPaymentLinkResponse)(nil),      // 209: joule.v1.GetPaymentLinkResponse
+	(*SupplierFunds)(nil),               // 210: joule.v1.SupplierFunds
+	(*ListReceiversResponse)(nil),       // 211: joule.v1.ListReceiversResponse
+	(*SuggestOffersResponse)(nil),       // 212: joule.v1.SuggestOffersResponse
+	(*ListCorrectionsResponse)(nil),     // 213: joule.v1.ListCorrectionsResponse
+	(*GetBudgetResponse)(nil),           // 214: joule.v1.GetBudgetResponse
+	(*GetSupplierResponse)(nil),         // 215: joule.v1.GetSupplierResponse
+	(*SimulateFineResponse)(nil),        // 216: joule.v1.SimulateFineResponse
+	(*GetFineResponse)(nil),             // 217: joule.v1.GetFineResponse
+	(*ListFinesResponse)(nil),           // 218: joule.v1.ListFinesResponse
+	(*ListOffencesResponse)(nil),        // 219: joule.v1.ListOffencesResponse
+	(*ListServicesResponse)(nil),        // 220: joule.v1.ListServicesResponse
+	(*AccessResponse)(nil),              // 221: joule.v1.AccessResponse
+	(*ListAccessResponse)(nil),          // 222: joule.v1.ListAccessResponse
+	(*WhoAmIResponse)(nil),              // 223: joule.v1.WhoAmIResponse
+	(*SetApprovalsResponse)(nil),        // 224: joule.v1.SetApprovalsResponse
+	(*SetBoundsResponse)(nil),           // 225: joule.v1.SetBoundsResponse
+	(*OrderResponse)(nil),               // 226: joule.v1.OrderResponse
+	(*GetOrderResponse)(nil),            // 227: joule.v1.GetOrderResponse
+	(*ListOrdersResponse)(nil),          // 228: joule.v1.ListOrdersResponse
+	(*CheckSlipsResponse)(nil),          // 229: joule.v1.CheckSlipsResponse
+	(*CreateInvitationResponse)(nil),    // 230: joule.v1.CreateInvitationResponse
+	(*Invitation)(nil),                  // 231: joule.v1.Invitation
+	(*ListInvitationsResponse)(nil),     // 232: joule.v1.ListInvitationsResponse
+	(*CreateSignInLinkResponse)(nil),    // 233: joule.v1.CreateSignInLinkResponse
+	(*StartWebSessionResponse)(nil),     // 234: joule.v1.StartWebSessionResponse
+	(*ListWebSessionsResponse)(nil),     // 235: joule.v1.ListWebSessionsResponse
+	(*EndWebSessionsResponse)(nil),      // 236: joule.v1.EndWebSessionsResponse
+	(*ListAlertsResponse)(nil),          // 237: joule.v1.ListAlertsResponse
+	(*ListCustomersResponse)(nil),       // 238: joule.v1.ListCustomersResponse
+	(*ListSuppliersResponse)(nil),       // 239: joule.v1.ListSuppliersResponse
+	(*InspectHostsResponse)(nil),        // 240: joule.v1.InspectHostsResponse
+	(*ListJobsResponse)(nil),            // 241: joule.v1.ListJobsResponse
+	(*GetJobResponse)(nil),              // 242: joule.v1.GetJobResponse
+	(*ListEventsResponse)(nil),          // 243: joule.v1.ListEventsResponse
+	(*GetTaskLogResponse)(nil),          // 244: joule.v1.GetTaskLogResponse
+	(*ReadLogResponse)(nil),             // 245: joule.v1.ReadLogResponse
+	(*GetJobMetricsResponse)(nil),       // 246: joule.v1.GetJobMetricsResponse
+	(*EstimateJobResponse)(nil),         // 247: joule.v1.EstimateJobResponse
+	(*Secret)(nil),                      // 248: joule.v1.Secret
+	(*ListSecretsResponse)(nil),         // 249: joule.v1.ListSecretsResponse
+	(*CreateApiKeyResponse)(nil),        // 250: joule.v1.CreateApiKeyResponse
+	(*ApiKey)(nil),                      // 251: joule.v1.ApiKey
+	(*ListApiKeysResponse)(nil),         // 252: joule.v1.ListApiKeysResponse
+	(*GetReportResponse)(nil),           // 253: joule.v1.GetReportResponse
+	(*ListPaymentsResponse)(nil),        // 254: joule.v1.ListPaymentsResponse
+	(*SearchResponse)(nil),              // 255: joule.v1.SearchResponse
+	(*IssueInvoiceResponse)(nil),        // 256: joule.v1.IssueInvoiceResponse
+	(*CancelInvoiceResponse)(nil),       // 257: joule.v1.CancelInvoiceResponse
+	(*ListInvoicesResponse)(nil),        // 258: joule.v1.ListInvoicesResponse
+	(*GetInvoiceResponse)(nil),          // 259: joule.v1.GetInvoiceResponse
 }
 var file_joule_v1_settlement_proto_depIdxs = []int32{
 	66,  // 0: joule.v1.CreateCustomerRequest.pay_in:type_name -> joule.v1.Currency
@@ -5843,132 +5852,138 @@ var file_joule_v1_settlement_proto_depIdxs = []int32{
 	159, // 155: joule.v1.SettlementService.SetSecret:input_type -> joule.v1.SetSecretRequest
 	160, // 156: joule.v1.SettlementService.RemoveSecret:input_type -> joule.v1.RemoveSecretRequest
 	161, // 157: joule.v1.SettlementService.ListSecrets:input_type -> joule.v1.ListSecretsRequest
-	162, // 158: joule.v1.SettlementService.GetReport:input_type -> joule.v1.GetReportRequest
-	163, // 159: joule.v1.SettlementService.ListPayments:input_type -> joule.v1.ListPaymentsRequest
-	164, // 160: joule.v1.SettlementService.Search:input_type -> joule.v1.SearchRequest
-	165, // 161: joule.v1.SettlementService.IssueInvoice:input_type -> joule.v1.IssueInvoiceRequest
-	166, // 162: joule.v1.SettlementService.CancelInvoice:input_type -> joule.v1.CancelInvoiceRequest
-	167, // 163: joule.v1.SettlementService.ListInvoices:input_type -> joule.v1.ListInvoicesRequest
-	168, // 164: joule.v1.SettlementService.GetInvoice:input_type -> joule.v1.GetInvoiceRequest
-	1,   // 165: joule.v1.SettlementService.CreateCustomer:output_type -> joule.v1.CreateCustomerResponse
-	169, // 166: joule.v1.SettlementService.SuspendCustomer:output_type -> joule.v1.SuspendCustomerResponse
-	170, // 167: joule.v1.SettlementService.ResumeCustomer:output_type -> joule.v1.ResumeCustomerResponse
-	171, // 168: joule.v1.SettlementService.CloseCustomer:output_type -> joule.v1.CloseCustomerResponse
-	172, // 169: joule.v1.SettlementService.SetCreditLine:output_type -> joule.v1.SetCreditLineResponse
-	3,   // 170: joule.v1.SettlementService.CreateSupplier:output_type -> joule.v1.CreateSupplierResponse
-	5,   // 171: joule.v1.SettlementService.EnrollHost:output_type -> joule.v1.EnrollHostResponse
-	7,   // 172: joule.v1.SettlementService.SetOffer:output_type -> joule.v1.SetOfferResponse
-	9,   // 173: joule.v1.SettlementService.SetRate:output_type -> joule.v1.SetRateResponse
-	11,  // 174: joule.v1.SettlementService.SetPolicy:output_type -> joule.v1.SetPolicyResponse
-	13,  // 175: joule.v1.SettlementService.Deposit:output_type -> joule.v1.DepositResponse
-	15,  // 176: joule.v1.SettlementService.Mint:output_type -> joule.v1.MintResponse
-	17,  // 177: joule.v1.SettlementService.Withdraw:output_type -> joule.v1.WithdrawResponse
-	19,  // 178: joule.v1.SettlementService.TopUpLease:output_type -> joule.v1.TopUpLeaseResponse
-	21,  // 179: joule.v1.SettlementService.CloseLease:output_type -> joule.v1.CloseLeaseResponse
-	173, // 180: joule.v1.SettlementService.RequestWithdrawal:output_type -> joule.v1.RequestWithdrawalResponse
-	174, // 181: joule.v1.SettlementService.ConfirmWithdrawal:output_type -> joule.v1.ConfirmWithdrawalResponse
-	175, // 182: joule.v1.SettlementService.ConfirmBatch:output_type -> joule.v1.ConfirmBatchResponse
-	176, // 183: joule.v1.SettlementService.FailWithdrawal:output_type -> joule.v1.FailWithdrawalResponse
-	177, // 184: joule.v1.SettlementService.ClaimWithdrawal:output_type -> joule.v1.Withdrawal
-	177, // 185: joule.v1.SettlementService.StartPayout:output_type -> joule.v1.Withdrawal
-	178, // 186: joule.v1.SettlementService.ReversePayment:output_type -> joule.v1.ReversePaymentResponse
-	179, // 187: joule.v1.SettlementService.RestrictPayouts:output_type -> joule.v1.RestrictPayoutsResponse
-	180, // 188: joule.v1.SettlementService.ConfirmRecovery:output_type -> joule.v1.ConfirmRecoveryResponse
-	181, // 189: joule.v1.SettlementService.SupplierDeposit:output_type -> joule.v1.SupplierDepositResponse
-	177, // 190: joule.v1.SettlementService.CancelWithdrawal:output_type -> joule.v1.Withdrawal
-	182, // 191: joule.v1.SettlementService.SetPayoutAddress:output_type -> joule.v1.PayoutAddress
-	183, // 192: joule.v1.SettlementService.AddReceiver:output_type -> joule.v1.AddReceiverResponse
-	184, // 193: joule.v1.SettlementService.RemoveReceiver:output_type -> joule.v1.Receiver
-	185, // 194: joule.v1.SettlementService.TestReceiver:output_type -> joule.v1.TestReceiverResponse
-	186, // 195: joule.v1.SettlementService.OverrideRate:output_type -> joule.v1.OverrideRateResponse
-	187, // 196: joule.v1.SettlementService.SetRateGuard:output_type -> joule.v1.SetRateGuardResponse
-	188, // 197: joule.v1.SettlementService.CorrectLease:output_type -> joule.v1.CorrectLeaseResponse
-	189, // 198: joule.v1.SettlementService.CorrectDeposit:output_type -> joule.v1.CorrectDepositResponse
-	190, // 199: joule.v1.SettlementService.WriteOffDebt:output_type -> joule.v1.WriteOffDebtResponse
-	191, // 200: joule.v1.SettlementService.SetStakePolicy:output_type -> joule.v1.SetStakePolicyResponse
-	192, // 201: joule.v1.SettlementService.Bond:output_type -> joule.v1.BondResponse
-	193, // 202: joule.v1.SettlementService.Unbond:output_type -> joule.v1.UnbondResponse
-	194, // 203: joule.v1.SettlementService.BuyStake:output_type -> joule.v1.BuyStakeResponse
-	195, // 204: joule.v1.SettlementService.RetireHost:output_type -> joule.v1.RetireHostResponse
-	196, // 205: joule.v1.SettlementService.SetFineSchedule:output_type -> joule.v1.SetFineScheduleResponse
-	197, // 206: joule.v1.SettlementService.IssueFine:output_type -> joule.v1.IssueFineResponse
-	198, // 207: joule.v1.SettlementService.ProposeFine:output_type -> joule.v1.ProposeFineResponse
-	199, // 208: joule.v1.SettlementService.ApproveFine:output_type -> joule.v1.ApproveFineResponse
-	200, // 209: joule.v1.SettlementService.AppealFine:output_type -> joule.v1.AppealFineResponse
-	201, // 210: joule.v1.SettlementService.VoidFine:output_type -> joule.v1.VoidFineResponse
-	23,  // 211: joule.v1.SettlementService.ListAccounts:output_type -> joule.v1.ListAccountsResponse
-	26,  // 212: joule.v1.SettlementService.ListHosts:output_type -> joule.v1.ListHostsResponse
-	29,  // 213: joule.v1.SettlementService.ListLeases:output_type -> joule.v1.ListLeasesResponse
-	32,  // 214: joule.v1.SettlementService.ExplainLease:output_type -> joule.v1.ExplainLeaseResponse
-	38,  // 215: joule.v1.SettlementService.GetBill:output_type -> joule.v1.GetBillResponse
-	41,  // 216: joule.v1.SettlementService.GetStatement:output_type -> joule.v1.GetStatementResponse
-	44,  // 217: joule.v1.SettlementService.GetStatus:output_type -> joule.v1.GetStatusResponse
-	46,  // 218: joule.v1.SettlementService.GetPolicy:output_type -> joule.v1.GetPolicyResponse
-	202, // 219: joule.v1.SettlementService.ListRates:output_type -> joule.v1.ListRatesResponse
-	203, // 220: joule.v1.SettlementService.ListWithdrawals:output_type -> joule.v1.ListWithdrawalsResponse
-	204, // 221: joule.v1.SettlementService.ListPayoutAddresses:output_type -> joule.v1.ListPayoutAddressesResponse
-	205, // 222: joule.v1.SettlementService.ReportCashier:output_type -> joule.v1.ReportCashierResponse
-	206, // 223: joule.v1.SettlementService.GetPaymentLink:output_type -> joule.v1.GetPaymentLinkResponse
-	182, // 224: joule.v1.SettlementService.GetPayoutAddress:output_type -> joule.v1.PayoutAddress
-	207, // 225: joule.v1.SettlementService.GetSupplierFunds:output_type -> joule.v1.SupplierFunds
-	208, // 226: joule.v1.SettlementService.ListReceivers:output_type -> joule.v1.ListReceiversResponse
-	209, // 227: joule.v1.SettlementService.SuggestOffers:output_type -> joule.v1.SuggestOffersResponse
-	210, // 228: joule.v1.SettlementService.ListCorrections:output_type -> joule.v1.ListCorrectionsResponse
-	211, // 229: joule.v1.SettlementService.GetBudget:output_type -> joule.v1.GetBudgetResponse
-	212, // 230: joule.v1.SettlementService.GetSupplier:output_type -> joule.v1.GetSupplierResponse
-	213, // 231: joule.v1.SettlementService.SimulateFine:output_type -> joule.v1.SimulateFineResponse
-	214, // 232: joule.v1.SettlementService.GetFine:output_type -> joule.v1.GetFineResponse
-	215, // 233: joule.v1.SettlementService.ListFines:output_type -> joule.v1.ListFinesResponse
-	216, // 234: joule.v1.SettlementService.ListOffences:output_type -> joule.v1.ListOffencesResponse
-	48,  // 235: joule.v1.SettlementService.ListPools:output_type -> joule.v1.ListPoolsResponse
-	51,  // 236: joule.v1.SettlementService.GetPool:output_type -> joule.v1.GetPoolResponse
-	56,  // 237: joule.v1.SettlementService.MoveSlot:output_type -> joule.v1.MoveSlotResponse
-	217, // 238: joule.v1.SettlementService.ListServices:output_type -> joule.v1.ListServicesResponse
-	64,  // 239: joule.v1.SettlementService.DrainHost:output_type -> joule.v1.DrainHostResponse
-	58,  // 240: joule.v1.SettlementService.GetCustomer:output_type -> joule.v1.GetCustomerResponse
-	60,  // 241: joule.v1.SettlementService.GetCapacity:output_type -> joule.v1.GetCapacityResponse
-	218, // 242: joule.v1.SettlementService.GrantAccess:output_type -> joule.v1.AccessResponse
-	218, // 243: joule.v1.SettlementService.RotateAccess:output_type -> joule.v1.AccessResponse
-	218, // 244: joule.v1.SettlementService.RevokeAccess:output_type -> joule.v1.AccessResponse
-	219, // 245: joule.v1.SettlementService.ListAccess:output_type -> joule.v1.ListAccessResponse
-	220, // 246: joule.v1.SettlementService.WhoAmI:output_type -> joule.v1.WhoAmIResponse
-	221, // 247: joule.v1.SettlementService.SetApprovals:output_type -> joule.v1.SetApprovalsResponse
-	222, // 248: joule.v1.SettlementService.SetBounds:output_type -> joule.v1.SetBoundsResponse
-	223, // 249: joule.v1.SettlementService.ApproveOrder:output_type -> joule.v1.OrderResponse
-	223, // 250: joule.v1.SettlementService.RefuseOrder:output_type -> joule.v1.OrderResponse
-	224, // 251: joule.v1.SettlementService.GetOrder:output_type -> joule.v1.GetOrderResponse
-	225, // 252: joule.v1.SettlementService.ListOrders:output_type -> joule.v1.ListOrdersResponse
-	226, // 253: joule.v1.SettlementService.CheckSlips:output_type -> joule.v1.CheckSlipsResponse
-	227, // 254: joule.v1.SettlementService.CreateInvitation:output_type -> joule.v1.CreateInvitationResponse
-	228, // 255: joule.v1.SettlementService.RevokeInvitation:output_type -> joule.v1.Invitation
-	229, // 256: joule.v1.SettlementService.ListInvitations:output_type -> joule.v1.ListInvitationsResponse
-	230, // 257: joule.v1.SettlementService.CreateSignInLink:output_type -> joule.v1.CreateSignInLinkResponse
-	231, // 258: joule.v1.SettlementService.StartWebSession:output_type -> joule.v1.StartWebSessionResponse
-	232, // 259: joule.v1.SettlementService.ListWebSessions:output_type -> joule.v1.ListWebSessionsResponse
-	233, // 260: joule.v1.SettlementService.EndWebSessions:output_type -> joule.v1.EndWebSessionsResponse
-	234, // 261: joule.v1.SettlementService.ListAlerts:output_type -> joule.v1.ListAlertsResponse
-	235, // 262: joule.v1.SettlementService.ListCustomers:output_type -> joule.v1.ListCustomersResponse
-	236, // 263: joule.v1.SettlementService.ListSuppliers:output_type -> joule.v1.ListSuppliersResponse
-	237, // 264: joule.v1.SettlementService.InspectHosts:output_type -> joule.v1.InspectHostsResponse
-	238, // 265: joule.v1.SettlementService.ListJobs:output_type -> joule.v1.ListJobsResponse
-	239, // 266: joule.v1.SettlementService.GetJob:output_type -> joule.v1.GetJobResponse
-	240, // 267: joule.v1.SettlementService.ListEvents:output_type -> joule.v1.ListEventsResponse
-	241, // 268: joule.v1.SettlementService.GetTaskLog:output_type -> joule.v1.GetTaskLogResponse
-	242, // 269: joule.v1.SettlementService.ReadLog:output_type -> joule.v1.ReadLogResponse
-	243, // 270: joule.v1.SettlementService.GetJobMetrics:output_type -> joule.v1.GetJobMetricsResponse
-	244, // 271: joule.v1.SettlementService.EstimateJob:output_type -> joule.v1.EstimateJobResponse
-	245, // 272: joule.v1.SettlementService.SetSecret:output_type -> joule.v1.Secret
-	245, // 273: joule.v1.SettlementService.RemoveSecret:output_type -> joule.v1.Secret
-	246, // 274: joule.v1.SettlementService.ListSecrets:output_type -> joule.v1.ListSecretsResponse
-	247, // 275: joule.v1.SettlementService.GetReport:output_type -> joule.v1.GetReportResponse
-	248, // 276: joule.v1.SettlementService.ListPayments:output_type -> joule.v1.ListPaymentsResponse
-	249, // 277: joule.v1.SettlementService.Search:output_type -> joule.v1.SearchResponse
-	250, // 278: joule.v1.SettlementService.IssueInvoice:output_type -> joule.v1.IssueInvoiceResponse
-	251, // 279: joule.v1.SettlementService.CancelInvoice:output_type -> joule.v1.CancelInvoiceResponse
-	252, // 280: joule.v1.SettlementService.ListInvoices:output_type -> joule.v1.ListInvoicesResponse
-	253, // 281: joule.v1.SettlementService.GetInvoice:output_type -> joule.v1.GetInvoiceResponse
-	165, // [165:282] is the sub-list for method output_type
-	48,  // [48:165] is the sub-list for method input_type
+	162, // 158: joule.v1.SettlementService.CreateApiKey:input_type -> joule.v1.CreateApiKeyRequest
+	163, // 159: joule.v1.SettlementService.RevokeApiKey:input_type -> joule.v1.RevokeApiKeyRequest
+	164, // 160: joule.v1.SettlementService.ListApiKeys:input_type -> joule.v1.ListApiKeysRequest
+	165, // 161: joule.v1.SettlementService.GetReport:input_type -> joule.v1.GetReportRequest
+	166, // 162: joule.v1.SettlementService.ListPayments:input_type -> joule.v1.ListPaymentsRequest
+	167, // 163: joule.v1.SettlementService.Search:input_type -> joule.v1.SearchRequest
+	168, // 164: joule.v1.SettlementService.IssueInvoice:input_type -> joule.v1.IssueInvoiceRequest
+	169, // 165: joule.v1.SettlementService.CancelInvoice:input_type -> joule.v1.CancelInvoiceRequest
+	170, // 166: joule.v1.SettlementService.ListInvoices:input_type -> joule.v1.ListInvoicesRequest
+	171, // 167: joule.v1.SettlementService.GetInvoice:input_type -> joule.v1.GetInvoiceRequest
+	1,   // 168: joule.v1.SettlementService.CreateCustomer:output_type -> joule.v1.CreateCustomerResponse
+	172, // 169: joule.v1.SettlementService.SuspendCustomer:output_type -> joule.v1.SuspendCustomerResponse
+	173, // 170: joule.v1.SettlementService.ResumeCustomer:output_type -> joule.v1.ResumeCustomerResponse
+	174, // 171: joule.v1.SettlementService.CloseCustomer:output_type -> joule.v1.CloseCustomerResponse
+	175, // 172: joule.v1.SettlementService.SetCreditLine:output_type -> joule.v1.SetCreditLineResponse
+	3,   // 173: joule.v1.SettlementService.CreateSupplier:output_type -> joule.v1.CreateSupplierResponse
+	5,   // 174: joule.v1.SettlementService.EnrollHost:output_type -> joule.v1.EnrollHostResponse
+	7,   // 175: joule.v1.SettlementService.SetOffer:output_type -> joule.v1.SetOfferResponse
+	9,   // 176: joule.v1.SettlementService.SetRate:output_type -> joule.v1.SetRateResponse
+	11,  // 177: joule.v1.SettlementService.SetPolicy:output_type -> joule.v1.SetPolicyResponse
+	13,  // 178: joule.v1.SettlementService.Deposit:output_type -> joule.v1.DepositResponse
+	15,  // 179: joule.v1.SettlementService.Mint:output_type -> joule.v1.MintResponse
+	17,  // 180: joule.v1.SettlementService.Withdraw:output_type -> joule.v1.WithdrawResponse
+	19,  // 181: joule.v1.SettlementService.TopUpLease:output_type -> joule.v1.TopUpLeaseResponse
+	21,  // 182: joule.v1.SettlementService.CloseLease:output_type -> joule.v1.CloseLeaseResponse
+	176, // 183: joule.v1.SettlementService.RequestWithdrawal:output_type -> joule.v1.RequestWithdrawalResponse
+	177, // 184: joule.v1.SettlementService.ConfirmWithdrawal:output_type -> joule.v1.ConfirmWithdrawalResponse
+	178, // 185: joule.v1.SettlementService.ConfirmBatch:output_type -> joule.v1.ConfirmBatchResponse
+	179, // 186: joule.v1.SettlementService.FailWithdrawal:output_type -> joule.v1.FailWithdrawalResponse
+	180, // 187: joule.v1.SettlementService.ClaimWithdrawal:output_type -> joule.v1.Withdrawal
+	180, // 188: joule.v1.SettlementService.StartPayout:output_type -> joule.v1.Withdrawal
+	181, // 189: joule.v1.SettlementService.ReversePayment:output_type -> joule.v1.ReversePaymentResponse
+	182, // 190: joule.v1.SettlementService.RestrictPayouts:output_type -> joule.v1.RestrictPayoutsResponse
+	183, // 191: joule.v1.SettlementService.ConfirmRecovery:output_type -> joule.v1.ConfirmRecoveryResponse
+	184, // 192: joule.v1.SettlementService.SupplierDeposit:output_type -> joule.v1.SupplierDepositResponse
+	180, // 193: joule.v1.SettlementService.CancelWithdrawal:output_type -> joule.v1.Withdrawal
+	185, // 194: joule.v1.SettlementService.SetPayoutAddress:output_type -> joule.v1.PayoutAddress
+	186, // 195: joule.v1.SettlementService.AddReceiver:output_type -> joule.v1.AddReceiverResponse
+	187, // 196: joule.v1.SettlementService.RemoveReceiver:output_type -> joule.v1.Receiver
+	188, // 197: joule.v1.SettlementService.TestReceiver:output_type -> joule.v1.TestReceiverResponse
+	189, // 198: joule.v1.SettlementService.OverrideRate:output_type -> joule.v1.OverrideRateResponse
+	190, // 199: joule.v1.SettlementService.SetRateGuard:output_type -> joule.v1.SetRateGuardResponse
+	191, // 200: joule.v1.SettlementService.CorrectLease:output_type -> joule.v1.CorrectLeaseResponse
+	192, // 201: joule.v1.SettlementService.CorrectDeposit:output_type -> joule.v1.CorrectDepositResponse
+	193, // 202: joule.v1.SettlementService.WriteOffDebt:output_type -> joule.v1.WriteOffDebtResponse
+	194, // 203: joule.v1.SettlementService.SetStakePolicy:output_type -> joule.v1.SetStakePolicyResponse
+	195, // 204: joule.v1.SettlementService.Bond:output_type -> joule.v1.BondResponse
+	196, // 205: joule.v1.SettlementService.Unbond:output_type -> joule.v1.UnbondResponse
+	197, // 206: joule.v1.SettlementService.BuyStake:output_type -> joule.v1.BuyStakeResponse
+	198, // 207: joule.v1.SettlementService.RetireHost:output_type -> joule.v1.RetireHostResponse
+	199, // 208: joule.v1.SettlementService.SetFineSchedule:output_type -> joule.v1.SetFineScheduleResponse
+	200, // 209: joule.v1.SettlementService.IssueFine:output_type -> joule.v1.IssueFineResponse
+	201, // 210: joule.v1.SettlementService.ProposeFine:output_type -> joule.v1.ProposeFineResponse
+	202, // 211: joule.v1.SettlementService.ApproveFine:output_type -> joule.v1.ApproveFineResponse
+	203, // 212: joule.v1.SettlementService.AppealFine:output_type -> joule.v1.AppealFineResponse
+	204, // 213: joule.v1.SettlementService.VoidFine:output_type -> joule.v1.VoidFineResponse
+	23,  // 214: joule.v1.SettlementService.ListAccounts:output_type -> joule.v1.ListAccountsResponse
+	26,  // 215: joule.v1.SettlementService.ListHosts:output_type -> joule.v1.ListHostsResponse
+	29,  // 216: joule.v1.SettlementService.ListLeases:output_type -> joule.v1.ListLeasesResponse
+	32,  // 217: joule.v1.SettlementService.ExplainLease:output_type -> joule.v1.ExplainLeaseResponse
+	38,  // 218: joule.v1.SettlementService.GetBill:output_type -> joule.v1.GetBillResponse
+	41,  // 219: joule.v1.SettlementService.GetStatement:output_type -> joule.v1.GetStatementResponse
+	44,  // 220: joule.v1.SettlementService.GetStatus:output_type -> joule.v1.GetStatusResponse
+	46,  // 221: joule.v1.SettlementService.GetPolicy:output_type -> joule.v1.GetPolicyResponse
+	205, // 222: joule.v1.SettlementService.ListRates:output_type -> joule.v1.ListRatesResponse
+	206, // 223: joule.v1.SettlementService.ListWithdrawals:output_type -> joule.v1.ListWithdrawalsResponse
+	207, // 224: joule.v1.SettlementService.ListPayoutAddresses:output_type -> joule.v1.ListPayoutAddressesResponse
+	208, // 225: joule.v1.SettlementService.ReportCashier:output_type -> joule.v1.ReportCashierResponse
+	209, // 226: joule.v1.SettlementService.GetPaymentLink:output_type -> joule.v1.GetPaymentLinkResponse
+	185, // 227: joule.v1.SettlementService.GetPayoutAddress:output_type -> joule.v1.PayoutAddress
+	210, // 228: joule.v1.SettlementService.GetSupplierFunds:output_type -> joule.v1.SupplierFunds
+	211, // 229: joule.v1.SettlementService.ListReceivers:output_type -> joule.v1.ListReceiversResponse
+	212, // 230: joule.v1.SettlementService.SuggestOffers:output_type -> joule.v1.SuggestOffersResponse
+	213, // 231: joule.v1.SettlementService.ListCorrections:output_type -> joule.v1.ListCorrectionsResponse
+	214, // 232: joule.v1.SettlementService.GetBudget:output_type -> joule.v1.GetBudgetResponse
+	215, // 233: joule.v1.SettlementService.GetSupplier:output_type -> joule.v1.GetSupplierResponse
+	216, // 234: joule.v1.SettlementService.SimulateFine:output_type -> joule.v1.SimulateFineResponse
+	217, // 235: joule.v1.SettlementService.GetFine:output_type -> joule.v1.GetFineResponse
+	218, // 236: joule.v1.SettlementService.ListFines:output_type -> joule.v1.ListFinesResponse
+	219, // 237: joule.v1.SettlementService.ListOffences:output_type -> joule.v1.ListOffencesResponse
+	48,  // 238: joule.v1.SettlementService.ListPools:output_type -> joule.v1.ListPoolsResponse
+	51,  // 239: joule.v1.SettlementService.GetPool:output_type -> joule.v1.GetPoolResponse
+	56,  // 240: joule.v1.SettlementService.MoveSlot:output_type -> joule.v1.MoveSlotResponse
+	220, // 241: joule.v1.SettlementService.ListServices:output_type -> joule.v1.ListServicesResponse
+	64,  // 242: joule.v1.SettlementService.DrainHost:output_type -> joule.v1.DrainHostResponse
+	58,  // 243: joule.v1.SettlementService.GetCustomer:output_type -> joule.v1.GetCustomerResponse
+	60,  // 244: joule.v1.SettlementService.GetCapacity:output_type -> joule.v1.GetCapacityResponse
+	221, // 245: joule.v1.SettlementService.GrantAccess:output_type -> joule.v1.AccessResponse
+	221, // 246: joule.v1.SettlementService.RotateAccess:output_type -> joule.v1.AccessResponse
+	221, // 247: joule.v1.SettlementService.RevokeAccess:output_type -> joule.v1.AccessResponse
+	222, // 248: joule.v1.SettlementService.ListAccess:output_type -> joule.v1.ListAccessResponse
+	223, // 249: joule.v1.SettlementService.WhoAmI:output_type -> joule.v1.WhoAmIResponse
+	224, // 250: joule.v1.SettlementService.SetApprovals:output_type -> joule.v1.SetApprovalsResponse
+	225, // 251: joule.v1.SettlementService.SetBounds:output_type -> joule.v1.SetBoundsResponse
+	226, // 252: joule.v1.SettlementService.ApproveOrder:output_type -> joule.v1.OrderResponse
+	226, // 253: joule.v1.SettlementService.RefuseOrder:output_type -> joule.v1.OrderResponse
+	227, // 254: joule.v1.SettlementService.GetOrder:output_type -> joule.v1.GetOrderResponse
+	228, // 255: joule.v1.SettlementService.ListOrders:output_type -> joule.v1.ListOrdersResponse
+	229, // 256: joule.v1.SettlementService.CheckSlips:output_type -> joule.v1.CheckSlipsResponse
+	230, // 257: joule.v1.SettlementService.CreateInvitation:output_type -> joule.v1.CreateInvitationResponse
+	231, // 258: joule.v1.SettlementService.RevokeInvitation:output_type -> joule.v1.Invitation
+	232, // 259: joule.v1.SettlementService.ListInvitations:output_type -> joule.v1.ListInvitationsResponse
+	233, // 260: joule.v1.SettlementService.CreateSignInLink:output_type -> joule.v1.CreateSignInLinkResponse
+	234, // 261: joule.v1.SettlementService.StartWebSession:output_type -> joule.v1.StartWebSessionResponse
+	235, // 262: joule.v1.SettlementService.ListWebSessions:output_type -> joule.v1.ListWebSessionsResponse
+	236, // 263: joule.v1.SettlementService.EndWebSessions:output_type -> joule.v1.EndWebSessionsResponse
+	237, // 264: joule.v1.SettlementService.ListAlerts:output_type -> joule.v1.ListAlertsResponse
+	238, // 265: joule.v1.SettlementService.ListCustomers:output_type -> joule.v1.ListCustomersResponse
+	239, // 266: joule.v1.SettlementService.ListSuppliers:output_type -> joule.v1.ListSuppliersResponse
+	240, // 267: joule.v1.SettlementService.InspectHosts:output_type -> joule.v1.InspectHostsResponse
+	241, // 268: joule.v1.SettlementService.ListJobs:output_type -> joule.v1.ListJobsResponse
+	242, // 269: joule.v1.SettlementService.GetJob:output_type -> joule.v1.GetJobResponse
+	243, // 270: joule.v1.SettlementService.ListEvents:output_type -> joule.v1.ListEventsResponse
+	244, // 271: joule.v1.SettlementService.GetTaskLog:output_type -> joule.v1.GetTaskLogResponse
+	245, // 272: joule.v1.SettlementService.ReadLog:output_type -> joule.v1.ReadLogResponse
+	246, // 273: joule.v1.SettlementService.GetJobMetrics:output_type -> joule.v1.GetJobMetricsResponse
+	247, // 274: joule.v1.SettlementService.EstimateJob:output_type -> joule.v1.EstimateJobResponse
+	248, // 275: joule.v1.SettlementService.SetSecret:output_type -> joule.v1.Secret
+	248, // 276: joule.v1.SettlementService.RemoveSecret:output_type -> joule.v1.Secret
+	249, // 277: joule.v1.SettlementService.ListSecrets:output_type -> joule.v1.ListSecretsResponse
+	250, // 278: joule.v1.SettlementService.CreateApiKey:output_type -> joule.v1.CreateApiKeyResponse
+	251, // 279: joule.v1.SettlementService.RevokeApiKey:output_type -> joule.v1.ApiKey
+	252, // 280: joule.v1.SettlementService.ListApiKeys:output_type -> joule.v1.ListApiKeysResponse
+	253, // 281: joule.v1.SettlementService.GetReport:output_type -> joule.v1.GetReportResponse
+	254, // 282: joule.v1.SettlementService.ListPayments:output_type -> joule.v1.ListPaymentsResponse
+	255, // 283: joule.v1.SettlementService.Search:output_type -> joule.v1.SearchResponse
+	256, // 284: joule.v1.SettlementService.IssueInvoice:output_type -> joule.v1.IssueInvoiceResponse
+	257, // 285: joule.v1.SettlementService.CancelInvoice:output_type -> joule.v1.CancelInvoiceResponse
+	258, // 286: joule.v1.SettlementService.ListInvoices:output_type -> joule.v1.ListInvoicesResponse
+	259, // 287: joule.v1.SettlementService.GetInvoice:output_type -> joule.v1.GetInvoiceResponse
+	168, // [168:288] is the sub-list for method output_type
+	48,  // [48:168] is the sub-list for method input_type
 	48,  // [48:48] is the sub-list for extension type_name
 	48,  // [48:48] is the sub-list for extension extendee
 	0,   // [0:48] is the sub-list for field type_name
@@ -5979,6 +5994,7 @@ func file_joule_v1_settlement_proto_init() {
 	if File_joule_v1_settlement_proto != nil {
 		return
 	}
+	file_joule_v1_apikey_proto_init()
 	file_joule_v1_app_proto_init()
 	file_joule_v1_cashier_proto_init()
 	file_joule_v1_customer_proto_init()

@@ -361,6 +361,15 @@ const (
 	// SettlementServiceListSecretsProcedure is the fully-qualified name of the SettlementService's
 	// ListSecrets RPC.
 	SettlementServiceListSecretsProcedure = "/joule.v1.SettlementService/ListSecrets"
+	// SettlementServiceCreateApiKeyProcedure is the fully-qualified name of the SettlementService's
+	// CreateApiKey RPC.
+	SettlementServiceCreateApiKeyProcedure = "/joule.v1.SettlementService/CreateApiKey"
+	// SettlementServiceRevokeApiKeyProcedure is the fully-qualified name of the SettlementService's
+	// RevokeApiKey RPC.
+	SettlementServiceRevokeApiKeyProcedure = "/joule.v1.SettlementService/RevokeApiKey"
+	// SettlementServiceListApiKeysProcedure is the fully-qualified name of the SettlementService's
+	// ListApiKeys RPC.
+	SettlementServiceListApiKeysProcedure = "/joule.v1.SettlementService/ListApiKeys"
 	// SettlementServiceGetReportProcedure is the fully-qualified name of the SettlementService's
 	// GetReport RPC.
 	SettlementServiceGetReportProcedure = "/joule.v1.SettlementService/GetReport"
@@ -512,6 +521,10 @@ type SettlementServiceClient interface {
 	SetSecret(context.Context, *v1.SetSecretRequest) (*v1.Secret, error)
 	RemoveSecret(context.Context, *v1.RemoveSecretRequest) (*v1.Secret, error)
 	ListSecrets(context.Context, *v1.ListSecretsRequest) (*v1.ListSecretsResponse, error)
+	// API keys guard a customer's services at the gateways. They aren't in the ledger either.
+	CreateApiKey(context.Context, *v1.CreateApiKeyRequest) (*v1.CreateApiKeyResponse, error)
+	RevokeApiKey(context.Context, *v1.RevokeApiKeyRequest) (*v1.ApiKey, error)
+	ListApiKeys(context.Context, *v1.ListApiKeysRequest) (*v1.ListApiKeysResponse, error)
 	// History, for the dashboard and `joule report`.
 	GetReport(context.Context, *v1.GetReportRequest) (*v1.GetReportResponse, error)
 	ListPayments(context.Context, *v1.ListPaymentsRequest) (*v1.ListPaymentsResponse, error)
@@ -1193,6 +1206,24 @@ func NewSettlementServiceClient(httpClient connect.HTTPClient, baseURL string, o
 			connect.WithSchema(settlementServiceMethods.ByName("ListSecrets")),
 			connect.WithClientOptions(opts...),
 		),
+		createApiKey: connect.NewClient[v1.CreateApiKeyRequest, v1.CreateApiKeyResponse](
+			httpClient,
+			baseURL+SettlementServiceCreateApiKeyProcedure,
+			connect.WithSchema(settlementServiceMethods.ByName("CreateApiKey")),
+			connect.WithClientOptions(opts...),
+		),
+		revokeApiKey: connect.NewClient[v1.RevokeApiKeyRequest, v1.ApiKey](
+			httpClient,
+			baseURL+SettlementServiceRevokeApiKeyProcedure,
+			connect.WithSchema(settlementServiceMethods.ByName("RevokeApiKey")),
+			connect.WithClientOptions(opts...),
+		),
+		listApiKeys: connect.NewClient[v1.ListApiKeysRequest, v1.ListApiKeysResponse](
+			httpClient,
+			baseURL+SettlementServiceListApiKeysProcedure,
+			connect.WithSchema(settlementServiceMethods.ByName("ListApiKeys")),
+			connect.WithClientOptions(opts...),
+		),
 		getReport: connect.NewClient[v1.GetReportRequest, v1.GetReportResponse](
 			httpClient,
 			baseURL+SettlementServiceGetReportProcedure,
@@ -1350,6 +1381,9 @@ type settlementServiceClient struct {
 	setSecret           *connect.Client[v1.SetSecretRequest, v1.Secret]
 	removeSecret        *connect.Client[v1.RemoveSecretRequest, v1.Secret]
 	listSecrets         *connect.Client[v1.ListSecretsRequest, v1.ListSecretsResponse]
+	createApiKey        *connect.Client[v1.CreateApiKeyRequest, v1.CreateApiKeyResponse]
+	revokeApiKey        *connect.Client[v1.RevokeApiKeyRequest, v1.ApiKey]
+	listApiKeys         *connect.Client[v1.ListApiKeysRequest, v1.ListApiKeysResponse]
 	getReport           *connect.Client[v1.GetReportRequest, v1.GetReportResponse]
 	listPayments        *connect.Client[v1.ListPaymentsRequest, v1.ListPaymentsResponse]
 	search              *connect.Client[v1.SearchRequest, v1.SearchResponse]
@@ -2349,6 +2383,33 @@ func (c *settlementServiceClient) ListSecrets(ctx context.Context, req *v1.ListS
 	return nil, err
 }
 
+// CreateApiKey calls joule.v1.SettlementService.CreateApiKey.
+func (c *settlementServiceClient) CreateApiKey(ctx context.Context, req *v1.CreateApiKeyRequest) (*v1.CreateApiKeyResponse, error) {
+	response, err := c.createApiKey.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// RevokeApiKey calls joule.v1.SettlementService.RevokeApiKey.
+func (c *settlementServiceClient) RevokeApiKey(ctx context.Context, req *v1.RevokeApiKeyRequest) (*v1.ApiKey, error) {
+	response, err := c.revokeApiKey.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// ListApiKeys calls joule.v1.SettlementService.ListApiKeys.
+func (c *settlementServiceClient) ListApiKeys(ctx context.Context, req *v1.ListApiKeysRequest) (*v1.ListApiKeysResponse, error) {
+	response, err := c.listApiKeys.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
 // GetReport calls joule.v1.SettlementService.GetReport.
 func (c *settlementServiceClient) GetReport(ctx context.Context, req *v1.GetReportRequest) (*v1.GetReportResponse, error) {
 	response, err := c.getReport.CallUnary(ctx, connect.NewRequest(req))
@@ -2540,6 +2601,10 @@ type SettlementServiceHandler interface {
 	SetSecret(context.Context, *v1.SetSecretRequest) (*v1.Secret, error)
 	RemoveSecret(context.Context, *v1.RemoveSecretRequest) (*v1.Secret, error)
 	ListSecrets(context.Context, *v1.ListSecretsRequest) (*v1.ListSecretsResponse, error)
+	// API keys guard a customer's services at the gateways. They aren't in the ledger either.
+	CreateApiKey(context.Context, *v1.CreateApiKeyRequest) (*v1.CreateApiKeyResponse, error)
+	RevokeApiKey(context.Context, *v1.RevokeApiKeyRequest) (*v1.ApiKey, error)
+	ListApiKeys(context.Context, *v1.ListApiKeysRequest) (*v1.ListApiKeysResponse, error)
 	// History, for the dashboard and `joule report`.
 	GetReport(context.Context, *v1.GetReportRequest) (*v1.GetReportResponse, error)
 	ListPayments(context.Context, *v1.ListPaymentsRequest) (*v1.ListPaymentsResponse, error)
@@ -3217,6 +3282,24 @@ func NewSettlementServiceHandler(svc SettlementServiceHandler, opts ...connect.H
 		connect.WithSchema(settlementServiceMethods.ByName("ListSecrets")),
 		connect.WithHandlerOptions(opts...),
 	)
+	settlementServiceCreateApiKeyHandler := connect.NewUnaryHandlerSimple(
+		SettlementServiceCreateApiKeyProcedure,
+		svc.CreateApiKey,
+		connect.WithSchema(settlementServiceMethods.ByName("CreateApiKey")),
+		connect.WithHandlerOptions(opts...),
+	)
+	settlementServiceRevokeApiKeyHandler := connect.NewUnaryHandlerSimple(
+		SettlementServiceRevokeApiKeyProcedure,
+		svc.RevokeApiKey,
+		connect.WithSchema(settlementServiceMethods.ByName("RevokeApiKey")),
+		connect.WithHandlerOptions(opts...),
+	)
+	settlementServiceListApiKeysHandler := connect.NewUnaryHandlerSimple(
+		SettlementServiceListApiKeysProcedure,
+		svc.ListApiKeys,
+		connect.WithSchema(settlementServiceMethods.ByName("ListApiKeys")),
+		connect.WithHandlerOptions(opts...),
+	)
 	settlementServiceGetReportHandler := connect.NewUnaryHandlerSimple(
 		SettlementServiceGetReportProcedure,
 		svc.GetReport,
@@ -3481,6 +3564,12 @@ func NewSettlementServiceHandler(svc SettlementServiceHandler, opts ...connect.H
 			settlementServiceRemoveSecretHandler.ServeHTTP(w, r)
 		case SettlementServiceListSecretsProcedure:
 			settlementServiceListSecretsHandler.ServeHTTP(w, r)
+		case SettlementServiceCreateApiKeyProcedure:
+			settlementServiceCreateApiKeyHandler.ServeHTTP(w, r)
+		case SettlementServiceRevokeApiKeyProcedure:
+			settlementServiceRevokeApiKeyHandler.ServeHTTP(w, r)
+		case SettlementServiceListApiKeysProcedure:
+			settlementServiceListApiKeysHandler.ServeHTTP(w, r)
 		case SettlementServiceGetReportProcedure:
 			settlementServiceGetReportHandler.ServeHTTP(w, r)
 		case SettlementServiceListPaymentsProcedure:
@@ -3942,6 +4031,18 @@ func (UnimplementedSettlementServiceHandler) RemoveSecret(context.Context, *v1.R
 
 func (UnimplementedSettlementServiceHandler) ListSecrets(context.Context, *v1.ListSecretsRequest) (*v1.ListSecretsResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.ListSecrets is not implemented"))
+}
+
+func (UnimplementedSettlementServiceHandler) CreateApiKey(context.Context, *v1.CreateApiKeyRequest) (*v1.CreateApiKeyResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.CreateApiKey is not implemented"))
+}
+
+func (UnimplementedSettlementServiceHandler) RevokeApiKey(context.Context, *v1.RevokeApiKeyRequest) (*v1.ApiKey, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.RevokeApiKey is not implemented"))
+}
+
+func (UnimplementedSettlementServiceHandler) ListApiKeys(context.Context, *v1.ListApiKeysRequest) (*v1.ListApiKeysResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.ListApiKeys is not implemented"))
 }
 
 func (UnimplementedSettlementServiceHandler) GetReport(context.Context, *v1.GetReportRequest) (*v1.GetReportResponse, error) {
