@@ -133,7 +133,7 @@ client {
   }
   # Two clients share this machine's cores.
   cpu_total_compute = 16000
-  gc_max_allocs     = 1000
+  max_kill_timeout  = "10m" # as on a joined host
 %s}
 plugin "nomad-driver-joule" {
   config {

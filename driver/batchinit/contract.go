@@ -43,4 +43,7 @@ type Config struct {
 	AwaitRelease bool          `json:"await_release,omitempty"`
 	Stdin        bool          `json:"stdin,omitempty"`
 	TimeLimit    time.Duration `json:"time_limit_ns,omitempty"`
+	// WorkerPort makes the task a worker of `joule map`, which runs the command for each request to this port.
+	// Hosts with driver.joule.serving know it.
+	WorkerPort int `json:"worker_port,omitempty"`
 }

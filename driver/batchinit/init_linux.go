@@ -19,6 +19,8 @@ const killGrace = 10 * time.Second
 func Main(args []string, run func(args []string) int) (exit int) {
 	var err error
 	switch config := os.Getenv(ConfigVariable); {
+	case len(args) > 2 && args[0] == workerFlag:
+		exit, err = 1, runWorker(args[1], args[2:])
 	case config == "":
 		return run(args)
 	case len(args) > 1 && args[0] == Flag:
@@ -26,7 +28,7 @@ func Main(args []string, run func(args []string) int) (exit int) {
 			exit = 1
 		}
 	default:
-		exit, err = supervise(config, func() int { return run(args) })
+		exit, err = supervise(config, args, run)
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "joule-init:", err)
@@ -34,10 +36,13 @@ func Main(args []string, run func(args []string) int) (exit int) {
 	return exit
 }
 
-func supervise(config string, run func() int) (exit int, err error) {
+func supervise(config string, args []string, run func([]string) int) (exit int, err error) {
 	var c Config
 	if err := errors.Join(json.Unmarshal([]byte(config), &c), os.Unsetenv(ConfigVariable)); err != nil {
 		return ExitAbandoned, fmt.Errorf("%s: %w", ConfigVariable, err)
+	}
+	if c.WorkerPort != 0 { // in a child, since run reaps all of the init's children
+		return run(append([]string{Program, workerFlag, fmt.Sprint(c.WorkerPort)}, args...)), nil
 	}
 	endStdin := func() {}
 	if c.Stdin {
@@ -52,7 +57,7 @@ func supervise(config string, run func() int) (exit int, err error) {
 	if c.AwaitStart && !control.await(control.start, idleTimeout) {
 		return ExitAbandoned, fmt.Errorf("joule run sent nothing for %v: the command was not started", idleTimeout)
 	}
-	exit, err = runWithin(c.TimeLimit, run)
+	exit, err = runWithin(c.TimeLimit, func() int { return run(args) })
 	if !c.AwaitRelease {
 		return exit, err
 	}

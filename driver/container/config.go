@@ -42,6 +42,9 @@ type Images struct {
 	Registries []string
 	Insecure   []string
 	LocalDirs  []string
+
+	SizeByDisk    bool  // a large disk raises CacheLimit
+	DownloadLimit int64 // bytes for one customer in a day; 0: twice the cache's size
 }
 
 // Isolation configures how tasks are isolated from the host and from each other.
@@ -59,7 +62,9 @@ type Isolation struct {
 }
 
 // DefaultImages returns the default settings, which allow every registry.
-func DefaultImages() Images { return Images{CacheLimit: 20 << 30, Registries: []string{"*"}} }
+func DefaultImages() Images {
+	return Images{CacheLimit: 20 << 30, SizeByDisk: true, Registries: []string{"*"}}
+}
 
 // DefaultIsolation returns settings that trust no customer. A supplier whose host lacks a
 // feature must opt out explicitly.
@@ -98,6 +103,7 @@ func (c *Config) Store() image.Config {
 	return image.Config{
 		Dir: c.Images.CacheDir, RunDir: c.RunDir(), LimitBytes: c.Images.CacheLimit, AuthFile: c.Images.AuthFile,
 		Registries: c.Images.Registries, Insecure: c.Images.Insecure, LocalDirs: c.Images.LocalDirs,
+		SizeByDisk: c.Images.SizeByDisk, DownloadBytes: c.Images.DownloadLimit,
 	}
 }
 

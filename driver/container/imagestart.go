@@ -27,6 +27,7 @@ type imageStart struct {
 	task    *oci.Task // without the settings from its image
 	group   *cgroup.Group
 	runtime oci.Found
+	models  []*image.Image // pinned, in the order of req.Models
 }
 
 // launch creates the task's container. It speculatively uses the image that the reference
@@ -37,6 +38,7 @@ func (s *imageStart) launch(ctx context.Context, paid <-chan struct{}, note func
 	if guess := s.guess(); guess != nil {
 		p, err := s.launchGuess(ctx, guess, paid, note)
 		s.store.Release(guess)
+		s.releaseModels()
 		if !errors.Is(err, image.ErrNotCached) {
 			return p, err
 		}
@@ -58,18 +60,30 @@ func (s *imageStart) launch(ctx context.Context, paid <-chan struct{}, note func
 		return nil, err
 	}
 	defer s.store.Release(im)
+	defer s.releaseModels()
+	if err := s.pullModels(ctx, note); err != nil {
+		return nil, err
+	}
 	s.noteNetwork(note)
 	return asProc(s.launchImage(ctx, im, false))
 }
 
 // guess returns the cached image that the reference last resolved to, or nil. It never
-// guesses for a task with volumes, which could be filled from the wrong image.
+// guesses for a task with volumes, which could be filled from the wrong image. With an image,
+// it also pins the task's models, which must all be cached.
 func (s *imageStart) guess() *image.Image {
 	ref, err := imageRef(s.req)
 	if err != nil || len(s.req.Volumes) > 0 || s.r.checkImage(s.req) != nil {
 		return nil
 	}
-	return s.store.Latest(ref)
+	if !s.holdCachedModels() {
+		return nil
+	}
+	im := s.store.Latest(ref)
+	if im == nil {
+		s.releaseModels()
+	}
+	return im
 }
 
 // launchGuess launches the guessed image while it asks the registry for the right one, and
@@ -160,6 +174,9 @@ func (s *imageStart) prepare(ctx context.Context, im *image.Image, t *oci.Task, 
 		return err
 	}
 	fromImage(t, s.req, &im.Config)
+	if len(s.models) > 0 {
+		setModelVariables(t.Env, s.req.Models[0].TaskPath, s.models[0].Paths())
+	}
 	if len(t.Args) == 0 {
 		return fmt.Errorf("command: must not be empty: image %q has no command of its own", s.req.Image)
 	}
@@ -185,7 +202,7 @@ func (s *imageStart) prepare(ctx context.Context, im *image.Image, t *oci.Task, 
 	if err := s.r.mountResolvConf(ctx, s.id, s.req, t); err != nil {
 		return err
 	}
-	if err := s.r.makeRoot(ctx, s.store, im, s.id, s.req, t, mapIDs); err != nil || !mapIDs {
+	if err := s.r.makeRoot(ctx, s.store, im, s.models, s.id, s.req, t, mapIDs); err != nil || !mapIDs {
 		return err
 	}
 	if t.NetworkPath != "" {

@@ -32,7 +32,7 @@ func (r *Runner) Check(req *hostapi.StartRequest, containerID string) error {
 	rt, err := r.choose(ctx, req.Runtime)
 	errs := []error{err, r.checkDevices(req.Devices), r.checkFence(t, rt, req.Image != ""), checkProbe(req, rt)}
 	_, volumesErr := r.cfg.Isolation.checkVolumes(req)
-	errs = append(errs, volumesErr, checkJobKeys(&req.JobKeys, req.Image != ""))
+	errs = append(errs, volumesErr, checkJobKeys(&req.JobKeys, req.Image != ""), checkModels(req, t))
 	for _, v := range req.Volumes {
 		t.Mounts = append(t.Mounts, oci.Mount{Source: "/", Target: v.TaskPath}) // only to validate the target
 	}

@@ -75,7 +75,7 @@ func (PlainRunner) Check(req *hostapi.StartRequest, _ string) error {
 		"service":         req.Service != nil,
 		"reach":           len(req.Reach) > 0,
 		"devices":         len(req.Devices) > 0,
-		"volumes":         len(req.Volumes)+len(req.Mounts)+len(req.Tmpfs) > 0,
+		"volumes":         len(req.Volumes)+len(req.Mounts)+len(req.Tmpfs)+len(req.Models) > 0,
 		"cap_add":         len(req.CapAdd) > 0,
 		"sysctl":          len(req.Sysctls) > 0,
 		"readonly_rootfs": req.ReadOnlyRoot,

@@ -41,7 +41,7 @@ func pull(ctx context.Context, images *image.Store, req *hostapi.StartRequest, c
 	began := time.Now()
 	var lastReport time.Time
 	waits := ""
-	im, err := images.Pull(ctx, image.Request{Ref: ref, TaskDir: filepath.Dir(req.LocalDir), Cached: cached, Progress: func(p image.Progress) {
+	im, err := images.Pull(ctx, image.Request{Ref: ref, TaskDir: filepath.Dir(req.LocalDir), Cached: cached, Customer: req.JobNamespace, Progress: func(p image.Progress) {
 		// Called by one goroutine at a time.
 		if p.Waits != nil && waits == "" {
 			waits = p.Waits.Error()

@@ -33,6 +33,7 @@ type Info struct {
 	Images   string            // why tasks with images can't run where others can; "": they can
 	Network  string            // see hostapi.HostInfo.NetworkFault
 	Metering string            // see hostapi.HostInfo
+	CacheMiB int64             // what the image cache may hold; 0: there is none
 	hostapi.Isolation
 }
 
@@ -180,6 +181,9 @@ func (r *Runner) detect(ctx context.Context) {
 	}
 	r.retryCache()
 	r.keepRoom()
+	if s := r.images(); s != nil {
+		info.CacheMiB = s.Usage().LimitBytes >> 20
+	}
 	if err := r.cache.Load().err; err != nil && !r.cfg.AllowHostRoot {
 		problem(err)
 	} else if err != nil {

@@ -15,7 +15,7 @@ import (
 
 // makeRoot mounts a task's root from its image. It also makes the bind mounts that the
 // runtime can't: id-mapped ones, and those whose paths tasks could change.
-func (r *Runner) makeRoot(ctx context.Context, images *image.Store, im *image.Image, containerID string, req *hostapi.StartRequest, t *oci.Task, mapIDs bool) error {
+func (r *Runner) makeRoot(ctx context.Context, images *image.Store, im *image.Image, models []*image.Image, containerID string, req *hostapi.StartRequest, t *oci.Task, mapIDs bool) error {
 	opt := image.RootOptions{MapIDs: mapIDs, IDs: numericIDs(t)}
 	var bound []int // their places in t.Mounts
 	for i, m := range t.Mounts {
@@ -23,6 +23,11 @@ func (r *Runner) makeRoot(ctx context.Context, images *image.Store, im *image.Im
 			bound = append(bound, i)
 			opt.Binds = append(opt.Binds, image.Bind{Source: m.Source, Below: m.Below, ReadOnly: m.ReadOnly, Own: m.Source == req.SecretsDir && m.Below == ""})
 		}
+	}
+	for i, m := range models {
+		bound = append(bound, len(t.Mounts))
+		t.Mounts = append(t.Mounts, oci.Mount{Target: req.Models[i].TaskPath, ReadOnly: true})
+		opt.Binds = append(opt.Binds, image.Bind{Model: m, ReadOnly: true})
 	}
 	if mapIDs {
 		opt.Binds = append(opt.Binds, image.Bind{Source: "/sys", Plain: true, ReadOnly: true})

@@ -12,6 +12,7 @@ type EventCode string
 const (
 	EventLeaseOpened  EventCode = "lease_opened"
 	EventImage        EventCode = "image"         // the image was pulled or found in the cache
+	EventModel        EventCode = "model"         // a model is being downloaded, or has arrived
 	EventServiceOnly  EventCode = "service_only"  // the task has no network but its service
 	EventNotReady     EventCode = "not_ready"     // the task runs, but its readiness check hasn't passed
 	EventStandby      EventCode = "standby"       // the task is ready, and has no slot
@@ -24,6 +25,7 @@ const (
 var eventOpenings = map[EventCode]string{
 	EventLeaseOpened:  "Lease ",
 	EventImage:        "Image ",
+	EventModel:        "Model ",
 	EventServiceOnly:  "Users reach the task by its service",
 	EventNotReady:     "It runs, and is shown as pending until it is ready",
 	EventStandby:      "Standing by",

@@ -56,6 +56,8 @@ type StartRequest struct {
 	AllocID    string `json:"alloc_id"`
 	Task       string `json:"task"`
 	Invocation string `json:"invocation"`
+	// JobNamespace stands for the customer; "" from older plugins.
+	JobNamespace string `json:"job_namespace,omitempty"`
 
 	// What to run. Without an image, Command is a program of the host's own.
 	// With one, Entrypoint (nil: the image's) comes before Command and Args, and
@@ -265,6 +267,7 @@ type HostInfo struct {
 	Isolation       Isolation         `json:"isolation"`
 	Metering        string            `json:"metering"`              // MeteringStamped or MeteringClock
 	DiskMax         int64             `json:"disk_max_mib"`          // what a task may hold of the disk at most
+	CacheMiB        int64             `json:"cache_mib,omitempty"`   // what the cache of images and models may hold
 	ClockFault      string            `json:"clock_fault,omitempty"` // one of Problems: the servers refuse this host's clock
 	Problems        []string          `json:"problems"`              // why tasks cannot run, in plain words; empty: healthy
 	Supplier        string            `json:"supplier,omitempty"`    // whose the host is; "": not known yet

@@ -4,6 +4,7 @@ package hostapi
 type JobKeys struct {
 	Volumes     []Volume          `json:"volumes,omitempty"`
 	Tmpfs       []Tmpfs           `json:"tmpfs,omitempty"`
+	Models      []Model           `json:"models,omitempty"`
 	ShmBytes    int64             `json:"shm_bytes,omitempty"` // size of /dev/shm; 0: 64 MiB
 	Groups      []string          `json:"groups,omitempty"`    // names or ids, besides the user's own
 	Labels      map[string]string `json:"labels,omitempty"`

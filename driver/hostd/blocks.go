@@ -18,6 +18,8 @@ type imagesFile struct {
 	Registries []string `hcl:"registries,optional"`
 	Insecure   []string `hcl:"insecure_registries,optional"`
 	LocalDirs  []string `hcl:"local_dirs,optional"`
+
+	DownloadLimit *string `hcl:"download_limit"`
 }
 
 type isolationFile struct {
@@ -39,6 +41,13 @@ func (f *imagesFile) read(c *container.Images, faults *Faults) {
 	if f.Registries != nil {
 		c.Registries = f.Registries
 	}
+	if f.DownloadLimit != nil {
+		n, err := parseBytes(*f.DownloadLimit)
+		if err != nil || n == 0 {
+			faults.add("images.download_limit: must be a size above 0, such as \"200GiB\" (got %q)", *f.DownloadLimit)
+		}
+		c.DownloadLimit = n
+	}
 	if f.CacheLimit == nil {
 		return
 	}
@@ -47,7 +56,7 @@ func (f *imagesFile) read(c *container.Images, faults *Faults) {
 		faults.add("images.cache_limit: %v", err)
 		return
 	}
-	c.CacheLimit = n
+	c.CacheLimit, c.SizeByDisk = n, false
 }
 
 func (f *isolationFile) read(c *container.Isolation, faults *Faults) {

@@ -129,7 +129,7 @@ func TestPackagedConfig(t *testing.T) {
 	if diags.HasErrors() {
 		t.Fatal(diags)
 	}
-	added := []string{"artifact_hosts", "nomad_link", "runner", "sell.bandwidth", "sell.smtp", "sell.traffic"}
+	added := []string{"artifact_hosts", "images.download_limit", "nomad_link", "runner", "sell.bandwidth", "sell.smtp", "sell.traffic"}
 	keys := slices.DeleteFunc(keysOf(reflect.TypeFor[file]()), func(key string) bool { return slices.Contains(added, key) })
 	if diff := cmp.Diff(keys, keysIn(f.Body.(*hclsyntax.Body))); diff != "" {
 		t.Errorf("keys (-there are +named):\n%s", diff)
@@ -143,6 +143,7 @@ func TestPackagedConfig(t *testing.T) {
 	// These have no default, or one that depends on the machine.
 	want.DataDir, want.Host, want.Servers, want.CAFile, want.Socket, want.Shim = got.DataDir, got.Host, got.Servers, got.CAFile, got.Socket, got.Shim
 	want.Images.CacheDir, want.Images.AuthFile, want.Isolation.CapAllow = got.Images.CacheDir, got.Images.AuthFile, got.Isolation.CapAllow
+	want.Images.SizeByDisk = false
 	want.GPU.Set, want.GPU.Probe, want.Sell = true, got.GPU.Probe, got.Sell
 	if diff := cmp.Diff(want, got, cmpopts.EquateEmpty()); diff != "" {
 		t.Errorf("values (-default +named):\n%s", diff)

@@ -108,6 +108,7 @@ func (d *daemon) info(ctx context.Context) *hostapi.HostInfo {
 		Isolation:       r.Isolation,
 		Metering:        r.Metering,
 		DiskMax:         d.cfg.Isolation.DiskMax >> 20,
+		CacheMiB:        r.CacheMiB,
 		NomadLinkFault:  d.nomadLinkFault(),
 		ClockFault:      d.clockFault(),
 		Problems:        d.problems(r),

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"slices"
 	"strings"
 
 	"github.com/joulecloud/joule/driver/hostapi"
@@ -12,7 +13,8 @@ import (
 // addSecrets puts the job's secrets into a copy of its request, so that task.json never has them.
 // Servers give them only for an open lease, so it waits for paid.
 func (t *task) addSecrets(ctx context.Context, req *hostapi.StartRequest, paid <-chan struct{}) error {
-	if len(req.Secrets) == 0 && req.AuthSecret == "" {
+	private := slices.ContainsFunc(req.Models, func(m hostapi.Model) bool { return m.AuthSecret != "" })
+	if len(req.Secrets) == 0 && req.AuthSecret == "" && !private {
 		return nil
 	}
 	select {
@@ -25,6 +27,13 @@ func (t *task) addSecrets(ctx context.Context, req *hostapi.StartRequest, paid <
 	values, err := t.d.sessions.FetchSecrets(ctx, t.lease())
 	if err != nil {
 		return fmt.Errorf("secrets: %w", err)
+	}
+	req.Models = slices.Clone(req.Models)
+	for i, m := range req.Models {
+		req.Models[i].Token = values[m.AuthSecret]
+		if m.AuthSecret != "" && values[m.AuthSecret] == "" {
+			return fmt.Errorf("mount.auth_secret: the servers sent no value for %q: write the name out in the job, without ${…}", m.AuthSecret)
+		}
 	}
 	env := map[string]string{}
 	maps.Copy(env, req.Env)

@@ -12,7 +12,8 @@
 //	<dir>/partial/<hex>-<hex>  a layer as it comes from one registry
 //	<dir>/layers/<hex>/fs/     an unpacked layer in overlayfs's own form
 //	<dir>/layers/<hex>/layer.json
-//	<dir>/images/<hex>.json    an image: its layers and configuration
+//	<dir>/layers/file-<hex>/   a model's file, and the origins that have sent it (see model.go)
+//	<dir>/images/<hex>.json    an image or a model: its layers, and its configuration or paths
 //	<dir>/roots/<id>/          a task's root: which layers, its upper directory
 //	<dir>/tmp/                 what is being made or removed
 //

@@ -2,7 +2,6 @@ package image
 
 import (
 	"context"
-	"crypto/sha256"
 	"encoding/hex"
 	"errors"
 	"fmt"
@@ -36,9 +35,10 @@ func (s *Store) download(ctx context.Context, fl *flight, l layerSource, room fu
 	if err != nil {
 		return nil, fmt.Errorf("make file for a layer: %w", err)
 	}
-	d := &transfer{layerSource: l, f: f, got: func(n int64) { fl.bytesDone.Add(n) }, room: room, retry: s.retry, await: fl.backOff}
+	d := s.newTransfer(fl, l, f)
+	d.f, d.room = f, room
 	if err := d.run(ctx); err != nil {
-		return nil, errors.Join(fmt.Errorf("layer sha256:%s: %w", l.digest, err), f.Close())
+		return nil, errors.Join(fmt.Errorf("%s: %w", l.describe(), err), f.Close())
 	}
 	if _, err := f.Seek(0, io.SeekStart); err != nil {
 		return nil, errors.Join(err, f.Close())
@@ -46,14 +46,26 @@ func (s *Store) download(ctx context.Context, fl *flight, l layerSource, room fu
 	return f, nil
 }
 
+// newTransfer returns a download that writes a layer's bytes to out, once and in order.
+func (s *Store) newTransfer(fl *flight, l layerSource, out io.Writer) *transfer {
+	return &transfer{
+		layerSource: l, out: out, retry: s.retry, await: fl.backOff,
+		got:   func(n int64) { fl.bytesDone.Add(n) },
+		room:  func(int64) error { return nil },
+		count: func(n int64) error { return s.allowances.check(fl.customer, n, true, time.Now()) },
+	}
+}
+
 // transfer is a download under way.
 type transfer struct {
 	layerSource
-	f    *os.File
-	sum  hash.Hash
-	have int64
-	got  func(int64)
-	room func(int64) error
+	out   io.Writer
+	f     *os.File          // out, if the transfer can start again; nil: it is a stream
+	count func(int64) error // is told of the bytes that arrive, and may refuse them
+	sum   hash.Hash
+	have  int64
+	got   func(int64)
+	room  func(int64) error
 
 	retry time.Duration
 	// await waits before a busy registry is asked again; false: there is no time.
@@ -94,6 +106,8 @@ func (d *transfer) run(ctx context.Context) error {
 			continue
 		case errors.As(err, &denied), errors.Is(err, unix.ENOSPC), errors.Is(err, ErrFull):
 			return err
+		case d.f == nil && errors.As(err, &digest):
+			return err
 		case errors.Is(err, errNoRange):
 			// Or it has less of the layer than it said: that doesn't end by itself.
 			if again++; again >= triesInVain {
@@ -126,7 +140,10 @@ func (d *transfer) run(ctx context.Context) error {
 
 // recall takes in what is there already.
 func (d *transfer) recall() error {
-	d.sum = sha256.New()
+	d.sum = d.newHash()
+	if d.f == nil {
+		return nil
+	}
 	n, err := io.Copy(d.sum, d.f)
 	if err != nil {
 		return fmt.Errorf("read what is there of it: %w", err)
@@ -142,7 +159,7 @@ func (d *transfer) recall() error {
 // restart throws away what is there.
 func (d *transfer) restart() error {
 	d.got(-d.have)
-	d.sum, d.have = sha256.New(), 0
+	d.sum, d.have = d.newHash(), 0
 	if err := d.f.Truncate(0); err != nil {
 		return err
 	}
@@ -159,7 +176,7 @@ func (d *transfer) fetch(ctx context.Context) error {
 	defer cancel(nil)
 	silent := time.AfterFunc(silenceMax, func() { cancel(errSilent) })
 	defer silent.Stop()
-	body, err := d.open(ctx, d.have)
+	body, err := d.openRest(ctx, func() { silent.Reset(silenceMax) })
 	if err != nil {
 		return err
 	}
@@ -175,7 +192,10 @@ func (d *transfer) fetch(ctx context.Context) error {
 			if err := d.room(d.have + int64(n)); err != nil {
 				return err
 			}
-			if _, err := d.f.Write(buf[:n]); err != nil {
+			if err := d.count(int64(n)); err != nil {
+				return err
+			}
+			if _, err := d.out.Write(buf[:n]); err != nil {
 				return err
 			}
 			d.sum.Write(buf[:n])

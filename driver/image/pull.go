@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/joulecloud/joule/driver/statefile"
+	"github.com/joulecloud/joule/internal/model"
 )
 
 // Request asks for an image.
@@ -27,6 +28,18 @@ type Request struct {
 	// Progress is told how far the pull is, every second while it fetches. It must
 	// not block. nil: nobody asks.
 	Progress func(Progress)
+
+	Model    *Model // asks for this instead of Ref
+	Customer string // whose download allowance the pull uses, and who may then use the model; "": not known
+}
+
+// subject names what is asked for, in errors.
+func (r *Request) subject() string {
+	if r.Model == nil {
+		return fmt.Sprintf("image %q", r.Ref.text)
+	}
+	source, _ := model.Parse(r.Model.Source) // the pull reports the error
+	return fmt.Sprintf("model %q", source.Short())
 }
 
 // Progress is how far a pull is.
@@ -49,6 +62,7 @@ type Image struct {
 	// What the pull had to do: nothing, when it was all in the cache.
 	Fetched Progress
 	id      string
+	files   []modelFile
 }
 
 // ErrNotCached is returned by Pull for an image that would have to be fetched first.
@@ -70,14 +84,15 @@ func enter(ctx context.Context, slots chan struct{}) (leave func(), err error) {
 
 // flight is a pull that one or more callers wait for.
 type flight struct {
-	cancel  context.CancelFunc
-	done    chan struct{}
-	slots   chan struct{} // layers being fetched and unpacked at once
-	waiters int           // guarded by Store.mu
-	listen  []func(Progress)
-	held    []string // layers that it has pinned; guarded by Store.mu
-	image   *Image
-	err     error
+	customer string // who began it
+	cancel   context.CancelFunc
+	done     chan struct{}
+	slots    chan struct{} // layers being fetched and unpacked at once
+	waiters  int           // guarded by Store.mu
+	listen   []func(Progress)
+	held     []string // layers that it has pinned; guarded by Store.mu
+	image    *Image
+	err      error
 
 	layers, layersDone atomic.Int64
 	bytes, bytesDone   atomic.Int64
@@ -121,18 +136,21 @@ func (s *Store) Pull(ctx context.Context, req Request) (*Image, error) {
 		return nil, err
 	}
 	name := req.Ref.key(req.TaskDir)
+	if req.Model != nil {
+		name = req.Model.key(req.Customer)
+	}
 	if req.Cached {
 		name = "cached " + name
 	}
 	s.mu.Lock()
 	if s.closed {
 		s.mu.Unlock()
-		return nil, fmt.Errorf("image %q: %w", req.Ref.text, ErrClosed)
+		return nil, fmt.Errorf("%s: %w", req.subject(), ErrClosed)
 	}
 	f := s.flights[name]
 	if f == nil {
 		flightCtx, cancel := context.WithCancel(context.Background())
-		f = &flight{cancel: cancel, done: make(chan struct{}), slots: make(chan struct{}, layersAtOnce)}
+		f = &flight{customer: req.Customer, cancel: cancel, done: make(chan struct{}), slots: make(chan struct{}, layersAtOnce)}
 		s.flights[name] = f
 		go s.fly(flightCtx, f, name, req)
 	}
@@ -162,10 +180,10 @@ func (s *Store) Pull(ctx context.Context, req Request) (*Image, error) {
 		if f.image != nil { // it came at the same moment
 			s.images[f.image.id].pins--
 		}
-		return nil, fmt.Errorf("image %q: %w", req.Ref.text, f.withLastError(context.Cause(ctx)))
+		return nil, fmt.Errorf("%s: %w", req.subject(), f.withLastError(context.Cause(ctx)))
 	}
 	if f.err != nil {
-		return nil, fmt.Errorf("image %q: %w", req.Ref.text, f.err)
+		return nil, fmt.Errorf("%s: %w", req.subject(), f.err)
 	}
 	im := *f.image
 	return &im, nil
@@ -229,6 +247,9 @@ func (s *Store) tell(f *flight, stop <-chan struct{}) {
 // pull finds out what the reference means and gets what is missing of it. The
 // image is pinned once.
 func (s *Store) pull(ctx context.Context, f *flight, req Request) (*Image, error) {
+	if req.Model != nil {
+		return s.pullModel(ctx, f, req.Model)
+	}
 	key := req.Ref.key(req.TaskDir)
 	if req.Ref.registry != nil && req.Ref.pinned() {
 		if im := s.cached(key, req.Ref); im != nil {
@@ -288,6 +309,11 @@ func (s *Store) fetch(ctx context.Context, f *flight, m *manifest, none bool) er
 		}
 	}
 	s.mu.Unlock()
+	if len(missing) > 0 && missing[0].partial != "" {
+		if err := s.allowances.check(f.customer, bytes, false, time.Now()); err != nil {
+			return err
+		}
+	}
 	f.bytes.Store(bytes)
 	f.layers.Store(int64(len(missing)))
 
@@ -341,7 +367,10 @@ func (s *Store) layer(ctx context.Context, f *flight, l layerSource) error {
 		case there:
 			return nil
 		case others == nil:
-			return s.make(ctx, f, l)
+			if err := s.make(ctx, f, l); err != nil {
+				return err
+			}
+			return s.markOrigin(l)
 		}
 		select {
 		case <-others:
@@ -358,13 +387,18 @@ func (s *Store) make(ctx context.Context, f *flight, l layerSource) (err error) 
 		return err
 	}
 	defer leave()
+	if l.isFile() {
+		return s.makeFile(ctx, f, l)
+	}
 	var r io.ReadCloser
-	if l.partial != "" {
-		var done func()
+	if s.streams(l) {
+		r = s.stream(ctx, f, l)
+	} else if l.partial != "" {
+		var done func(bool)
 		if r, done, err = s.fetchBlob(ctx, f, l); err != nil {
 			return err
 		}
-		defer done()
+		defer done(false)
 	} else {
 		if r, err = l.open(ctx, 0); err != nil {
 			return fmt.Errorf("layer sha256:%s: %w", l.diffID, err)
@@ -372,11 +406,13 @@ func (s *Store) make(ctx context.Context, f *flight, l layerSource) (err error) 
 		f.bytesDone.Add(l.size)
 	}
 	defer r.Close()
-	leave, err = enter(ctx, s.slots)
-	if err != nil {
-		return err
+	if !s.streams(l) { // a slow registry must not hold a place that other pulls need
+		leave, err := enter(ctx, s.slots)
+		if err != nil {
+			return err
+		}
+		defer leave()
 	}
-	defer leave()
 
 	var taken int64
 	defer func() {
@@ -401,16 +437,16 @@ func (s *Store) make(ctx context.Context, f *flight, l layerSource) (err error) 
 		return context.Cause(ctx)
 	})
 	if err != nil {
-		return fmt.Errorf("layer sha256:%s: %w", l.diffID, err)
+		return fmt.Errorf("%s: %w", l.describe(), err)
 	}
-	if u.diffID != l.diffID {
+	if u.diffID != l.diffID && !l.archive { // the stream has checked an archive's digest
 		return fmt.Errorf("layer sha256:%s: unpacked it has digest sha256:%s", l.diffID, u.diffID)
 	}
 	return s.placeLayer(f, tmp, l.diffID, u)
 }
 
-// fetchBlob downloads a layer. done removes the download.
-func (s *Store) fetchBlob(ctx context.Context, f *flight, l layerSource) (io.ReadCloser, func(), error) {
+// fetchBlob downloads a layer. done removes the download, unless the caller has moved it into a layer.
+func (s *Store) fetchBlob(ctx context.Context, f *flight, l layerSource) (_ io.ReadCloser, done func(moved bool), _ error) {
 	s.mu.Lock()
 	taken := s.partial[l.partial] // ours now
 	delete(s.partial, l.partial)
@@ -429,7 +465,11 @@ func (s *Store) fetchBlob(ctx context.Context, f *flight, l layerSource) (io.Rea
 	}
 	file, err := s.download(ctx, f, l, room)
 	if err == nil {
-		return file, func() {
+		return file, func(moved bool) {
+			if moved {
+				s.release(taken - l.size)
+				return
+			}
 			s.release(taken)
 			if err := os.Remove(file.Name()); err != nil {
 				s.log.Error("download can't be removed", "file", file.Name(), "error", err)

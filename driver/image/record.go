@@ -27,6 +27,7 @@ type imageRecord struct {
 	Refs    map[string]time.Time `json:"refs"` // what it was last found under, and when
 	// Indexes has the hex digest of the index that led here, for those of Refs that had one.
 	Indexes map[string]string `json:"indexes,omitempty"`
+	Files   []modelFile       `json:"files,omitempty"` // of a model
 }
 
 // tagged is the hex digest that a registry had for one of Refs.
@@ -40,6 +41,9 @@ func (r *imageRecord) bytes() int64 {
 		for _, v := range list {
 			n += len(v) + 16
 		}
+	}
+	for _, f := range r.Files {
+		n += len(f.Path) + len(f.Layer) + len(f.Name) + 48
 	}
 	for key := range r.Refs {
 		n += len(key) + 64
@@ -121,7 +125,7 @@ func (s *Store) Latest(ref Ref) *Image {
 func (s *Store) pin(im *imageState, ref Ref) *Image {
 	im.pins++
 	s.touch(im)
-	return &Image{Ref: ref.text, ID: "sha256:" + im.rec.ID, Config: im.rec.Config, id: im.rec.ID}
+	return &Image{Ref: ref.text, ID: "sha256:" + im.rec.ID, Config: im.rec.Config, id: im.rec.ID, files: im.rec.Files}
 }
 
 // keep stores the image's record and returns the image. The flight holds its

@@ -32,8 +32,9 @@ func (e *deniedError) Error() string { return e.err.Error() }
 func (e *deniedError) Unwrap() error { return e.err }
 
 // permitted checks the supplier's list of registries.
-func (c *Config) permitted(reg name.Registry) error {
-	host := reg.RegistryStr()
+func (c *Config) permitted(reg name.Registry) error { return c.permittedHost(reg.RegistryStr()) }
+
+func (c *Config) permittedHost(host string) error {
 	if c.listed(host) || slices.Contains(c.Registries, anyRegistry) && public(host) {
 		return nil
 	}
@@ -64,26 +65,9 @@ func public(host string) bool {
 // fromRegistry asks a registry what an image is made of. It returns errUnchanged if the
 // reference still has the hex digest known, which may be "".
 func (c *Config) fromRegistry(ctx context.Context, ref Ref, known string) (*manifest, error) {
-	opts := []name.Option{}
-	for _, r := range c.Insecure {
-		if r == ref.registry.Context().RegistryStr() {
-			opts = append(opts, name.Insecure)
-		}
-	}
-	r, err := name.ParseReference(ref.text, opts...)
+	r, tr, err := c.connect(ctx, ref)
 	if err != nil {
 		return nil, err
-	}
-	auth, err := c.auth(r.Context())
-	if err != nil {
-		return nil, &deniedError{err}
-	}
-	if ref.login != nil {
-		auth = ref.login.authenticator()
-	}
-	tr, err := transport.NewWithContext(ctx, r.Context().Registry, auth, newGuard(c, r.Context().RegistryStr()), []string{r.Context().Scope(transport.PullScope)})
-	if err != nil {
-		return nil, classify(explainNoImage(r, err))
 	}
 	how := []remote.Option{remote.WithContext(ctx), remote.WithTransport(tr)}
 	if err := checkChanged(r, known, how); err != nil {
@@ -116,6 +100,32 @@ func (c *Config) fromRegistry(ctx context.Context, ref Ref, known string) (*mani
 	}
 	out.tagged = desc.Digest.Hex
 	return out, nil
+}
+
+// connect logs in to a reference's registry.
+func (c *Config) connect(ctx context.Context, ref Ref) (name.Reference, http.RoundTripper, error) {
+	opts := []name.Option{}
+	for _, r := range c.Insecure {
+		if r == ref.registry.Context().RegistryStr() {
+			opts = append(opts, name.Insecure)
+		}
+	}
+	r, err := name.ParseReference(ref.text, opts...)
+	if err != nil {
+		return nil, nil, err
+	}
+	auth, err := c.auth(r.Context())
+	if err != nil {
+		return nil, nil, &deniedError{err}
+	}
+	if ref.login != nil {
+		auth = ref.login.authenticator()
+	}
+	tr, err := transport.NewWithContext(ctx, r.Context().Registry, auth, newGuard(c, r.Context().RegistryStr()), []string{r.Context().Scope(transport.PullScope)})
+	if err != nil {
+		return nil, nil, classify(explainNoImage(r, err))
+	}
+	return r, tr, nil
 }
 
 // checkChanged asks by HEAD, since Docker Hub counts each GET of a manifest as a pull. nil means

@@ -21,9 +21,10 @@ import (
 const (
 	upperDir  = "upper"
 	workDir   = "work"
-	mergedDir = "root"  // the task's root file system
-	bindsDir  = "binds" // what is mounted into it
-	lowersDir = "lower" // layers seen through the user namespace, while the root is mounted
+	modelsDir = "models" // hard links to the files of its models, in the cache
+	mergedDir = "root"   // the task's root file system
+	bindsDir  = "binds"  // what is mounted into it
+	lowersDir = "lower"  // layers seen through the user namespace, while the root is mounted
 )
 
 // rootRecord is a task's root's file: it says what the task uses, whoever asks.
@@ -34,6 +35,7 @@ type rootRecord struct {
 	Layers  []string `json:"layers"`
 	IDs     IDs      `json:"ids"`
 	Owned   []string `json:"owned,omitempty"` // see owner
+	Models  []string `json:"models,omitempty"`
 }
 
 // RootOptions say how a root is made.
@@ -57,6 +59,8 @@ type Bind struct {
 	// Own: the directory is the task's alone. Where its file system can't show
 	// the task's ids, what is in it is given to the task instead.
 	Own bool
+	// Model is mounted instead of Source, and stays in the cache until Unmount.
+	Model *Image
 }
 
 // Root is a mounted root.
@@ -88,6 +92,11 @@ func (s *Store) Mount(im *Image, id string, opt RootOptions) (*Root, error) {
 		return nil, fmt.Errorf("mount root of %q: %w", id, os.ErrExist)
 	}
 	rec.Layers = slices.Clone(s.images[im.id].rec.Layers)
+	for _, b := range opt.Binds {
+		if b.Model != nil {
+			rec.Models = append(rec.Models, b.Model.id)
+		}
+	}
 	s.roots[id] = rec
 	s.mu.Unlock()
 	root, err := s.mount(rec, opt)
@@ -103,6 +112,15 @@ func (s *Store) mount(rec *rootRecord, opt RootOptions) (*Root, error) {
 	// own must: the way there is open to all, the last directory to it alone.
 	if err := errors.Join(os.MkdirAll(dir, 0o700), passable(filepath.Dir(s.cfg.RunDir), s.cfg.RunDir, filepath.Dir(run)), os.Mkdir(run, 0o700)); err != nil {
 		return nil, err
+	}
+	opt.Binds = slices.Clone(opt.Binds)
+	for i := range opt.Binds {
+		if b := &opt.Binds[i]; b.Model != nil {
+			b.Source = filepath.Join(dir, modelsDir, strconv.Itoa(i))
+			if err := s.linkModel(b.Model, b.Source); err != nil {
+				return nil, err
+			}
+		}
 	}
 	given := insideOwned(opt.Binds)
 	var release func()

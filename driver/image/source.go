@@ -1,9 +1,14 @@
 package image
 
 import (
+	"cmp"
 	"context"
+	"crypto/sha1" //nolint:gosec // see newHash
+	"crypto/sha256"
+	"encoding/hex"
 	"errors"
 	"fmt"
+	"hash"
 	"io"
 	"path"
 	"path/filepath"
@@ -109,6 +114,35 @@ type layerSource struct {
 	// partial is the file that the bytes are kept in while they come, to resume. ""
 	// is for a layer that is here.
 	partial string
+
+	// Of a model's parts:
+	origin  string // the hash of the repository or URL that it comes from
+	label   string // for errors
+	archive bool   // a tar archive, rather than one file
+	git     bool   // digest is Git's SHA-1 of the blob
+}
+
+// isFile reports whether the layer is one file of a model.
+func (l *layerSource) isFile() bool { return l.origin != "" && !l.archive }
+
+// describe names the layer in errors.
+func (l *layerSource) describe() string {
+	return cmp.Or(l.label, "layer sha256:"+cmp.Or(l.digest, l.diffID))
+}
+
+// newHash returns the hash that gives digest.
+func (l *layerSource) newHash() hash.Hash {
+	if !l.git {
+		return sha256.New()
+	}
+	h := sha1.New() //nolint:gosec // a hub has no other hash of small files
+	_, _ = fmt.Fprintf(h, "blob %d\x00", l.size)
+	return h
+}
+
+// emptyMatches reports whether digest is that of no bytes.
+func (l *layerSource) emptyMatches() bool {
+	return hex.EncodeToString(l.newHash().Sum(nil)) == l.digest
 }
 
 // newManifest puts together what a source found, and checks it.

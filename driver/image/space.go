@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 )
 
@@ -134,7 +135,7 @@ func (s *Store) evictLayer() bool {
 // mounted says whether a task's root is made of the image. The caller holds mu.
 func (s *Store) mounted(image string) bool {
 	for _, r := range s.roots {
-		if r.Image == image {
+		if r.Image == image || slices.Contains(r.Models, image) {
 			return true
 		}
 	}

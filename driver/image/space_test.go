@@ -24,7 +24,7 @@ func (s *server) pushNoise(tb testing.TB, repo string, seed uint64, n int) strin
 // task uses never does.
 func TestLimitAndLeastRecentUse(t *testing.T) {
 	srv := newServer(t)
-	s := newStore(t, allow(srv), func(c *Config) { c.LimitBytes = 24 << 20 }) // three of 5 MiB, and a fourth twice: downloaded and unpacked
+	s := newStore(t, allow(srv), func(c *Config) { c.LimitBytes = 19 << 20 }) // three of 5 MiB
 	refs := map[string]string{}
 	pull := func(n string, seed uint64) *Image {
 		t.Helper()
@@ -95,7 +95,7 @@ func TestTooLargeForTheCache(t *testing.T) {
 	// In use, it makes no room.
 	again := s.mustPull(t, srv.host+"/small:1")
 	mustMount(t, s, again, "task", RootOptions{})
-	if _, err := s.Pull(t.Context(), Request{Ref: mustRef(t, srv.pushNoise(t, "other:1", 3, 4<<20))}); !errors.Is(err, ErrFull) {
+	if _, err := s.Pull(t.Context(), Request{Ref: mustRef(t, srv.pushNoise(t, "other:1", 3, 7<<20+1<<19))}); !errors.Is(err, ErrFull) {
 		t.Errorf("got %v, want ErrFull", err)
 	}
 }

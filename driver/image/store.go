@@ -1,6 +1,7 @@
 package image
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -43,6 +44,9 @@ type Config struct {
 	Insecure   []string // registries that are spoken to without TLS
 	LocalDirs  []string // absolute directories that oci: and docker-archive: images may lie in
 	Platform   v1.Platform
+
+	SizeByDisk    bool  // LimitBytes is the least: a large disk raises it
+	DownloadBytes int64 // for one customer in a day; 0: twice the cache's limit
 }
 
 // HostPlatform is this machine's.
@@ -63,7 +67,8 @@ type Store struct {
 	aside []string       // see load
 	gone  sync.WaitGroup // until that is removed
 
-	watches watches // of all owners
+	watches    watches // of all owners
+	allowances allowances
 
 	mu      sync.Mutex
 	closed  bool  // no more pulls
@@ -146,6 +151,10 @@ func Open(cfg Config, log *slog.Logger) (*Store, error) {
 	if err := s.load(); err != nil {
 		return nil, errors.Join(fmt.Errorf("open image cache: %w", err), s.Close())
 	}
+	if cfg.SizeByDisk {
+		s.sizeByDisk()
+	}
+	s.allowances.limit, s.allowances.full = cmp.Or(cfg.DownloadBytes, 2*s.cfg.LimitBytes), map[string]time.Time{}
 	return s, nil
 }
 

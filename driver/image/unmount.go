@@ -39,8 +39,10 @@ func (s *Store) Unmount(id string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.roots, id)
-	if im := s.images[rec.Image]; im != nil {
-		s.touch(im)
+	for _, id := range append([]string{rec.Image}, rec.Models...) {
+		if im := s.images[id]; im != nil {
+			s.touch(im)
+		}
 	}
 	return nil
 }

@@ -96,6 +96,9 @@ client {
 
   bridge_network_subnet = {{quote .Subnet}}
 
+  # A stopped task may finish long requests, such as a model's generation.
+  max_kill_timeout = "10m"
+
   server_join {
     retry_join     = [{{range .Servers}}{{quote .}}, {{end}}]
     retry_interval = "3s"

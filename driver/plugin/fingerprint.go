@@ -160,6 +160,7 @@ func describe(info *hostapi.HostInfo, err error, last *nomadpb.FingerprintRespon
 	if !info.Pause.Until.IsZero() {
 		set(".paused_until", info.Pause.Until.Format(time.RFC3339))
 	}
+	cacheAttributes(info.CacheMiB, fp.Attributes)
 	if info.DiskMax > 0 {
 		fp.Attributes[attrPrefix+".disk_max_mib"] = intAttr(info.DiskMax)
 	}

@@ -32,6 +32,11 @@ type MountKey struct {
 		Bytes int64  `codec:"size"`
 		Mode  uint32 `codec:"mode"`
 	} `codec:"tmpfs_options"`
+
+	// Of a model:
+	Include    []string `codec:"include"`
+	Endpoint   string   `codec:"endpoint"`
+	AuthSecret string   `codec:"auth_secret"`
 }
 
 // volumeDirs are a task's directories on the host.
@@ -138,7 +143,7 @@ func (k *PeerKeys) jobVolumes(dirs volumeDirs) ([]hostapi.Volume, error) {
 	for i, m := range slices.Concat(k.Mount, k.Mounts) {
 		field := fmt.Sprintf("mount[%d]", i)
 		switch {
-		case m.Type == "tmpfs":
+		case m.Type == "tmpfs", m.Type == "model":
 		case m.Type == "" || m.Type == "volume":
 			v, err := m.dockerVolume(dirs)
 			if err != nil {
@@ -147,7 +152,7 @@ func (k *PeerKeys) jobVolumes(dirs volumeDirs) ([]hostapi.Volume, error) {
 			}
 			add(field, v)
 		case m.Type != "bind":
-			faults = append(faults, fmt.Errorf("%s: type must be \"bind\", \"volume\" or \"tmpfs\" (got %q)", field, m.Type))
+			faults = append(faults, fmt.Errorf("%s: type must be \"bind\", \"volume\", \"tmpfs\" or \"model\" (got %q)", field, m.Type))
 		case m.Source == "":
 			faults = append(faults, fmt.Errorf("%s: a bind mount must have a source, such as \"local/conf\"", field))
 		default:

@@ -120,7 +120,8 @@ func (k *PeerKeys) validate(image string) error {
 	}
 	_, volumesErr := k.jobVolumes(volumeDirs{})
 	_, tmpfsErr := k.jobTmpfs()
-	return errors.Join(append(faults, volumesErr, tmpfsErr, k.checkUnsupported())...)
+	_, modelsErr := k.jobModels()
+	return errors.Join(append(faults, volumesErr, tmpfsErr, modelsErr, k.checkUnsupported())...)
 }
 
 func (l *LoggingKey) name() string {
@@ -148,6 +149,9 @@ func (k *PeerKeys) applyTo(req *hostapi.StartRequest, dirs volumeDirs) error {
 		return err
 	}
 	if req.Tmpfs, err = k.jobTmpfs(); err != nil {
+		return err
+	}
+	if req.Models, err = k.jobModels(); err != nil {
 		return err
 	}
 	if req.ShmBytes, err = parseSize(k.ShmSize); err != nil {

@@ -15,7 +15,7 @@ func taskConfigSpec() *nomadpb.Spec {
 		"pool": nomadplugin.Block("pool", attrsOf(map[string][]string{
 			"number": {"active"}, "string": {"ready_http", "ready_file", "ready_log", "fence", "on_promote", "restart_after", "standby", "report_dir"}})),
 		"service": nomadplugin.Block("service", attrsOf(map[string][]string{
-			"number": {"port", "max_concurrency", "max_websockets"}, "list(string)": {"names"}, "string": {"retry", "wait", "protocol"}, "bool": {"affinity", "passthrough", "private"}})),
+			"number": {"port", "max_concurrency", "max_websockets"}, "list(string)": {"names"}, "string": {"retry", "wait", "protocol"}, "bool": {"affinity", "passthrough", "private", "require_key"}})),
 		"auth": nomadplugin.Block("auth", attrsOf(map[string][]string{
 			"string": {"username", "password", "email", "server_address"}, "bool": {"tls_verify"}})),
 		"healthchecks": nomadplugin.Block("healthchecks", attrsOf(map[string][]string{"bool": {"disable"}})),
@@ -76,6 +76,9 @@ func mountSpec() *nomadpb.Spec {
 		"target":        nomadplugin.Attr("target", "string"),
 		"source":        nomadplugin.Attr("source", "string"),
 		"readonly":      nomadplugin.Attr("readonly", "bool"),
+		"include":       nomadplugin.Attr("include", "list(string)"),
+		"endpoint":      nomadplugin.Attr("endpoint", "string"),
+		"auth_secret":   nomadplugin.Attr("auth_secret", "string"),
 		"bind_options":  block("bind_options", map[string][]string{"string": {"propagation"}}),
 		"tmpfs_options": block("tmpfs_options", map[string][]string{"number": {"size", "mode"}}),
 		"volume_options": nomadplugin.Block("volume_options", nomadplugin.Fields(map[string]*nomadpb.Spec{

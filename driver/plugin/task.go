@@ -234,6 +234,7 @@ func startRequest(cfg *nomadpb.TaskConfig) (*hostapi.StartRequest, error) {
 		MemoryMax:  max(mem.GetMemoryMaxMb(), hostapi.NoLimit),
 		Mounts:     mounts,
 
+		JobNamespace: cfg.Namespace,
 		Image:        tc.Image,
 		Entrypoint:   stringList(tc.Entrypoint),
 		Runtime:      tc.Runtime,
@@ -269,6 +270,9 @@ func startRequest(cfg *nomadpb.TaskConfig) (*hostapi.StartRequest, error) {
 		d, err := tc.pullTimeout()
 		if err != nil {
 			return nil, err
+		}
+		if tc.PullTimeout == "" && len(req.Models) > 0 {
+			d = modelPullDefault
 		}
 		req.PullMs = d.Milliseconds()
 	}
