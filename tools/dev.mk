@@ -204,6 +204,11 @@ demo-deploy: build $(CLUSTER_TOOLS) ## deploy good and bad versions of a service
 	@$(call need,haproxy,haproxy)
 	bin/joule demo $(DEMO_PROGRAMS) -deploys $(or $(DEPLOYS),10)
 
+.PHONY: demo-model
+demo-model: build tools ## serve a model from a mock hub: with a key, from zero, streaming, through a lost host, and its bill (MIB=1024); needs root
+	@$(call need,busybox,busybox-static)
+	$(GO) test -v -count=1 -timeout 20m -run TestDemoModel ./cli/e2e -args -demo-model $(or $(MIB),1024)
+
 .PHONY: demo-capacity
 demo-capacity: build $(CLUSTER_TOOLS) ## make a service's users ten times as many, fewer, and none: build/demo/capacity.json and capacity.svg
 	bin/joule demo $(DEMO_PROGRAMS) -capacity
@@ -240,6 +245,16 @@ bench-growth: ## measure reads while the history grows and their answers don't: 
 .PHONY: bench-front
 bench-front: build tools ## time `nomad job run` to a running task, through Joule and directly; needs root
 	$(GO) test -v -count=1 -run TestFrontBesideDirect ./cli/e2e -args -front-runs 21
+
+.PHONY: bench-map
+bench-map: build tools ## map 100,000 inputs while hosts are killed, beside a parameterized Nomad job: build/bench-map.json (ARGS="-map-inputs 20000"); needs root
+	@$(call need,busybox,busybox-static)
+	$(GO) test -v -count=1 -timeout 60m -run TestBenchMap ./cli/e2e -args -bench-map $(CURDIR)/build/bench-map.json $(ARGS)
+
+.PHONY: bench-model
+bench-model: build tools ## measure a model's disk use, and starts with it cached: build/bench-model.json (ARGS="-model-mib 256"); needs root
+	@$(call need,busybox,busybox-static)
+	$(GO) test -v -count=1 -timeout 20m -run TestBenchModel ./cli/e2e -args -bench-model $(CURDIR)/build/bench-model.json $(ARGS)
 
 .PHONY: bench-pages
 bench-pages: ## time the dashboard's pages at a million leases and at a tenth of them (ARGS="-days 100 -jobs 1000")

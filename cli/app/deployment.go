@@ -114,7 +114,7 @@ func (d *Deployment) rollOut(ctx context.Context, s *Spec, plan *Plan, began tim
 	if urls := metrics.Job.Urls; len(urls) > 0 {
 		out.URL = urls[len(urls)-1] // after the customer's own names, which DNS may not know yet
 		where = " at " + out.URL
-		out.State, err = d.probe(ctx, out.URL+s.Health)
+		out.State, err = d.probe(ctx, out.URL+s.Health, s.RequireKey)
 		if err != nil {
 			return Outcome{}, err
 		}
@@ -129,8 +129,14 @@ func (d *Deployment) rollOut(ctx context.Context, s *Spec, plan *Plan, began tim
 }
 
 // probe returns the app's state after one request. Its only error is a BadVersion.
-func (d *Deployment) probe(ctx context.Context, url string) (state string, _ error) {
+func (d *Deployment) probe(ctx context.Context, url string, requireKey bool) (state string, _ error) {
 	err := Probe(ctx, url)
+	if requireKey && errors.Is(err, errNeedsKey) {
+		return "runs", nil
+	}
+	if requireKey && err == nil {
+		return "", BadVersion("it answers requests without a key: the operator must upgrade the settlement servers before --require-key works")
+	}
 	if _, bad := errors.AsType[BadVersion](err); bad {
 		return "", err
 	}

@@ -2,6 +2,7 @@ package app
 
 import (
 	"bytes"
+	"cmp"
 	_ "embed"
 	"fmt"
 	"maps"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/hashicorp/hcl/v2/hclwrite"
 
+	"github.com/joulecloud/joule/driver/hostapi"
 	"github.com/joulecloud/joule/settlement/dimension"
 	"github.com/joulecloud/joule/settlement/nomad"
 )
@@ -26,25 +28,39 @@ const AnyGPU = "any"
 // A model matches whole words, so that A10 isn't A100.
 const gpuPrefix, gpuSuffix = `(?i)\b`, `\b`
 
-// killTimeout is how long a stopped task may finish its requests.
-const killTimeout = 20 * time.Second
-
 // jobData is what the template gets.
 type jobData struct {
 	*Spec
-	Count         int
-	KillTimeout   time.Duration
-	ProgressLimit time.Duration // Nomad wants it above the start limit and the kill timeout
-	Constraints   [][3]string   // the driver's attribute, operator, value
-	SecretUses    []string
-	Variables     map[string]string
-	GPUPattern    string
+	Count          int
+	KillTimeout    time.Duration
+	ProgressLimit  time.Duration // Nomad wants it above the start limit and the kill timeout
+	Constraints    [][3]string   // the driver's attribute, operator, value
+	SecretUses     []string
+	Variables      map[string]string
+	GPUPattern     string
+	IdleText       string
+	MaxConcurrency int    // 0: the default
+	Sizes          string // "": they rule no host out
 }
 
 // HCL returns the app's job file.
 func (s *Spec) HCL() ([]byte, error) {
+	killTimeout := cmp.Or(s.Drain, usualDrain)
 	d := jobData{Spec: s, Count: s.count(2), KillTimeout: killTimeout, ProgressLimit: max(s.StartLimit, killTimeout) + time.Second,
 		Constraints: s.constraints(), Variables: map[string]string{"PORT": fmt.Sprint(s.Port)}}
+	d.IdleText = cmp.Or(s.Idle, usualIdle).String()
+	if strings.HasSuffix(d.IdleText, "m0s") {
+		d.IdleText = strings.TrimSuffix(d.IdleText, "0s")
+	}
+	if s.Concurrency != usualConcurrency {
+		d.MaxConcurrency = s.Concurrency
+	}
+	if _, ok := hostapi.CacheConstraint(s.ImageBytes + s.ModelBytes); ok {
+		d.Sizes = fmt.Sprint(s.ImageBytes, s.ModelBytes)
+	}
+	if s.Workers {
+		d.Count = 1
+	}
 	maps.Copy(d.Variables, s.Env)
 	for _, variable := range slices.Sorted(maps.Keys(s.Secrets)) {
 		d.SecretUses = append(d.SecretUses, strings.TrimSuffix(variable+"="+s.Secrets[variable], "="+variable))
@@ -65,6 +81,12 @@ func (s *Spec) count(n int) int { return min(max(n, s.Min, 1), s.Max) }
 // constraints keep Nomad from choosing hosts that would be refused.
 func (s *Spec) constraints() [][3]string {
 	out := [][3]string{{"apps", ">=", "1"}}
+	if s.RequireKey || len(s.Models) > 0 {
+		out = append(out, [3]string{"serving", ">=", "1"})
+	}
+	if c, ok := hostapi.CacheConstraint(s.ImageBytes + s.ModelBytes); ok {
+		out = append(out, c)
+	}
 	if len(s.Suppliers) > 0 {
 		out = append(out, [3]string{"supplier", "set_contains_any", strings.Join(s.Suppliers, ",")})
 	}

@@ -31,18 +31,26 @@ func ShortImage(text string) string { return digest.ReplaceAllString(text, "$1")
 // bytes. port is the image's only exposed TCP port, or 0. An error that is no *Error means that the
 // registry doesn't tell this machine; hosts may still get the image.
 func Resolve(ctx context.Context, image string) (pinned string, port int, _ error) {
+	pinned, found, err := resolve(ctx, image)
+	if err != nil {
+		return pinned, 0, err
+	}
+	return pinned, exposedPort(found), nil
+}
+
+func resolve(ctx context.Context, image string) (pinned string, _ *remote.Descriptor, _ error) {
 	ref, err := name.ParseReference(image)
 	if err != nil {
-		return image, 0, err
+		return image, nil, err
 	}
 	found, err := remote.Get(ref, remote.WithContext(ctx), remote.WithAuthFromKeychain(authn.DefaultKeychain))
 	if refused, ok := errors.AsType[*transport.Error](err); ok && refused.StatusCode == http.StatusNotFound {
-		return image, 0, failure(refusal.ExitNotFound, "IMAGE: its registry has no %s", image)
+		return image, nil, failure(refusal.ExitNotFound, "IMAGE: its registry has no %s", image)
 	} else if err != nil {
-		return image, 0, err
+		return image, nil, err
 	}
 	tagged, _, _ := strings.Cut(image, "@")
-	return tagged + "@" + found.Digest.String(), exposedPort(found), nil
+	return tagged + "@" + found.Digest.String(), found, nil
 }
 
 func exposedPort(found *remote.Descriptor) int {
@@ -90,7 +98,8 @@ func Build(ctx context.Context, dir, repository string, log io.Writer) (image st
 	}
 	image = tag.String()
 	dir, _ = filepath.Abs(dir)
-	builder, build, push := "buildah", []string{"build", "--layers"}, []string{"push"}
+	// With one time for all files, a fresh checkout gives the same layers, which hosts have already.
+	builder, build, push := "buildah", []string{"build", "--layers", "--timestamp", "0"}, []string{"push"}
 	if _, err := exec.LookPath(builder); err != nil {
 		builder, build = "docker", build[:1]
 	} else if host, _, _ := net.SplitHostPort(tag.RegistryStr()); host == "localhost" || net.ParseIP(host).IsLoopback() {

@@ -45,11 +45,15 @@ func (d *Deployment) SetImage(ctx context.Context, s *Spec, src Source) (err err
 	}
 	ctx, cancel := context.WithTimeout(ctx, d.Timeout)
 	defer cancel()
-	image, port, err := Resolve(ctx, source)
+	image, found, err := resolve(ctx, source)
 	if _, refused := errors.AsType[*Error](err); refused {
 		return err
 	}
-	s.PulledAt = ""
+	port := 0
+	s.PulledAt, s.ImageBytes = "", 0
+	if err == nil {
+		port, s.ImageBytes = exposedPort(found), layerBytes(found)
+	}
 	if !strings.Contains(image, "@") {
 		s.PulledAt = time.Now().UTC().Format(time.RFC3339)
 		d.Hint("each host will resolve the tag itself, because this machine couldn't get the digest from the registry: %v", err)
@@ -65,12 +69,23 @@ func (d *Deployment) SetImage(ctx context.Context, s *Spec, src Source) (err err
 	return nil
 }
 
+// SecretsSuppliers checks that the secrets of s exist, and returns the suppliers that may have them all; none: any may.
+func (d *Deployment) SecretsSuppliers(ctx context.Context, s *Spec) ([]string, error) {
+	err := d.addSecrets(ctx, s)
+	return s.Suppliers, err
+}
+
 // addSecrets checks that the app's secrets exist, and keeps it to the suppliers that may have them.
 func (d *Deployment) addSecrets(ctx context.Context, s *Spec) error {
 	s.Suppliers, s.SecretsVersion = s.OnlySuppliers, 0
 	uses := maps.Collect(maps.All(s.Secrets))
 	if s.AuthSecret != "" {
 		uses["--auth-secret"] = s.AuthSecret
+	}
+	for _, m := range s.Models {
+		if m.AuthSecret != "" {
+			uses["the model at "+m.TaskPath] = m.AuthSecret
+		}
 	}
 	if len(uses) == 0 {
 		return nil

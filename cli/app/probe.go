@@ -10,13 +10,15 @@ import (
 	"time"
 )
 
+var errNeedsKey = errors.New("the gateway asks for an API key")
+
 // Probe requests an app's URL as a user would. It returns a BadVersion if the app's own answer is a
 // server error each time. Other errors say nothing about the app.
 func Probe(ctx context.Context, url string) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
 	defer cancel()
 	for try := 1; ; try++ { // a gateway may hear of the app a moment later
-		if err = request(ctx, url); err == nil || try == 4 || !pause(ctx, time.Second) {
+		if err = request(ctx, url); err == nil || errors.Is(err, errNeedsKey) || try == 4 || !pause(ctx, time.Second) {
 			return err
 		}
 	}
@@ -39,6 +41,8 @@ func request(ctx context.Context, url string) error {
 	switch reason := resp.Header.Get("Joule-Error"); {
 	case reason == "not-repeated":
 		return BadVersion("it closed the connection during the request for " + url)
+	case reason == "invalid-key":
+		return errNeedsKey
 	case resp.Header.Get("Joule-Instance") == "":
 		return errors.New(strings.TrimSpace(resp.Status + " " + reason))
 	case resp.StatusCode >= http.StatusInternalServerError:

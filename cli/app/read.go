@@ -1,10 +1,12 @@
 package app
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/hashicorp/nomad/api"
 
@@ -23,9 +25,13 @@ type taskConfig struct {
 		ReadyHTTP string `json:"ready_http"`
 	}
 	Service []struct {
-		Port  int
-		Names []string
+		Port           int
+		Names          []string
+		Wait           string
+		MaxConcurrency int  `json:"max_concurrency"`
+		RequireKey     bool `json:"require_key"`
 	}
+	Mount []mountConfig
 }
 
 // specOf is the inverse of HCL; nil if the job isn't an app. It reads the job itself, not a note of
@@ -43,6 +49,11 @@ func specOf(job *api.Job) *Spec {
 		Terms: Terms{Min: int(*g.Scaling.Min), Max: int(*g.Scaling.Max), OnlySuppliers: List(job.Meta["joule_suppliers"])}}
 	s.SecretsVersion, _ = strconv.ParseUint(job.Meta["joule_secrets"], 10, 64)
 	s.PulledAt = job.Meta["joule_pulled"]
+	_, _ = fmt.Sscan(job.Meta["joule_sizes"], &s.ImageBytes, &s.ModelBytes) // most jobs have none
+	s.Idle, _ = time.ParseDuration(fmt.Sprint(g.Scaling.Policy["idle"]))
+	if task.KillTimeout != nil {
+		s.Drain = *task.KillTimeout
+	}
 	s.readConfig(&config)
 	s.readResources(task.Resources)
 	if len(g.Networks) > 0 {
@@ -76,6 +87,8 @@ func (s *Spec) readConfig(c *taskConfig) {
 			s.Command = append(s.Command, nomad.ArgText(word))
 		}
 	}
+	s.Wait, _ = time.ParseDuration(c.Service[0].Wait)
+	s.Concurrency, s.RequireKey, s.Models = cmp.Or(c.Service[0].MaxConcurrency, usualConcurrency), c.Service[0].RequireKey, readModels(c.Mount)
 	s.Reach, s.Secrets = c.Reach, map[string]string{}
 	for _, entry := range c.Secrets {
 		if variable, name, err := secrets.ParseUse(entry); err == nil {

@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/joulecloud/joule/driver/hostapi"
 )
 
 // Spec has an app's settings. Its JSON is stored in the next version's job.
@@ -33,6 +35,14 @@ type Spec struct {
 	GPU       string `json:"gpu,omitempty"` // a model, or "any"
 	GPUs      int    `json:"gpus,omitempty"`
 
+	Concurrency int             `json:"concurrency,omitempty"` // requests that a task takes at once
+	Models      []hostapi.Model `json:"models,omitempty"`
+	// What a host's cache must hold; 0: not known.
+	ImageBytes int64 `json:"image_bytes,omitempty"`
+	ModelBytes int64 `json:"model_bytes,omitempty"`
+
+	Workers bool `json:"-"` // it is a map's pool: see MakeWorkers
+
 	Terms `json:"-"`
 
 	// From the secrets as they are now:
@@ -48,12 +58,23 @@ type Terms struct {
 	Budget        string            // USD; "": none
 	OnlySuppliers []string
 	LogKeepMiB    int
+	RequireKey    bool
+	Idle          time.Duration // of low load, before tasks stop
+	Wait          time.Duration // of a request for a task; 0: the gateway's default
+	Drain         time.Duration // for a stopped task to finish its requests
 }
 
 // Default returns the settings of a new app.
 func Default() Spec {
-	return Spec{Port: 8080, StartLimit: 5 * time.Minute, Network: "bridge", CPU: 250, MemoryMiB: 256, Terms: Terms{Min: 2, Max: 2, LogKeepMiB: 4}}
+	return Spec{Port: 8080, StartLimit: 5 * time.Minute, Network: "bridge", CPU: 250, MemoryMiB: 256, Concurrency: usualConcurrency,
+		Terms: Terms{Min: 2, Max: 2, LogKeepMiB: 4, Idle: usualIdle, Drain: usualDrain}}
 }
+
+const (
+	usualConcurrency = 32 // that of a job which doesn't say
+	usualIdle        = time.Minute
+	usualDrain       = 5 * time.Minute
+)
 
 var namePattern = regexp.MustCompile(`^[a-z0-9]+(-[a-z0-9]+)*$`)
 
@@ -90,6 +111,7 @@ func (s *Spec) Settings() map[string]string {
 	if !slices.Equal(s.Suppliers, s.OnlySuppliers) {
 		out["secrets' suppliers"] = strings.Join(s.Suppliers, ", ")
 	}
+	s.addServingSettings(out)
 	out["command"] = strings.Trim(fmt.Sprintf("%q", s.Command), "[]")
 	for name, value := range s.Env {
 		out["env "+name] = fmt.Sprintf("%q", value)
@@ -102,6 +124,24 @@ func (s *Spec) Settings() map[string]string {
 	}
 	maps.DeleteFunc(out, func(_, value string) bool { return value == "" })
 	return out
+}
+
+// addServingSettings adds the models, and the settings for requests that differ from their defaults.
+func (s *Spec) addServingSettings(out map[string]string) {
+	for _, m := range s.Models {
+		out["model "+m.TaskPath] = describeModel(&m)
+	}
+	if s.RequireKey {
+		out["require-key"] = "true"
+	}
+	if s.Concurrency != 0 && s.Concurrency != usualConcurrency {
+		out["concurrency"] = fmt.Sprint(s.Concurrency)
+	}
+	for name, d := range map[string][2]time.Duration{"idle": {s.Idle, usualIdle}, "wait": {s.Wait, 0}, "drain": {s.Drain, usualDrain}} {
+		if d[0] != 0 && d[0] != d[1] {
+			out[name] = d[0].String()
+		}
+	}
 }
 
 // Changes compares two specs; from may be nil.

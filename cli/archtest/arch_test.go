@@ -85,7 +85,7 @@ var table = map[string]rule{
 		theirs: []string{"github.com/hashicorp/go-msgpack/v2", "github.com/hashicorp/yamux", "golang.org/x/time/rate"}},
 	"settlement/internal/signup": {ours: []string{"settlement/access", "settlement/courier", "settlement/ledger", "settlement/secrets"}, theirs: []string{"connectrpc.com/connect"}},
 	"settlement/services":        {ours: []string{"settlement/ledger", "settlement/nomad", "settlement/witness"}},
-	"settlement/gateway":         {ours: append([]string{"internal/pending", "settlement/client", "settlement/tunnel"}, apis...), theirs: []string{"github.com/miekg/dns", "golang.org/x/net/http/httpguts", "google.golang.org/protobuf"}},
+	"settlement/gateway":         {ours: append([]string{"internal/pending", "settlement/client", "settlement/tunnel"}, apis...), theirs: []string{"github.com/miekg/dns", "golang.org/x/net/http/httpguts", "golang.org/x/time/rate", "google.golang.org/protobuf"}},
 	"settlement/gateway/daemon": {ours: append([]string{"keepalive", "settlement/access", "settlement/client", "settlement/gateway", "settlement/reload", "settlement/textfile", "settlement/tlsca", "settlement/tunnel"}, apis[:1]...),
 		theirs: []string{"github.com/hashicorp/hcl/v2", "github.com/prometheus/client_golang", "golang.org/x/crypto/acme"}},
 	"settlement/leader/capacity":  {ours: []string{"settlement/ledger", "settlement/nomad", "settlement/services", "settlement/witness"}},
@@ -157,15 +157,16 @@ var table = map[string]rule{
 	"settlement/tasklog": {ours: apis[:1], theirs: []string{"google.golang.org/protobuf"}},
 	"driver/telemetry":   {ours: []string{apis[0], "driver/machine"}, theirs: []string{"google.golang.org/protobuf"}},
 	"cli/mcpserver":      {theirs: []string{"github.com/modelcontextprotocol/go-sdk"}},
-	"cli/app": {ours: []string{apis[0], apis[1], "cli/internal/render", "cli/output", "driver/hostapi", "settlement/nomad", "settlement/refusal", "settlement/secrets"},
+	"cli/app": {ours: []string{apis[0], apis[1], "internal/model", "driver/batchinit", "cli/internal/render", "cli/output", "driver/hostapi", "settlement/nomad", "settlement/refusal", "settlement/secrets"},
 		theirs: []string{"github.com/google/go-containerregistry", "github.com/hashicorp/hcl/v2", "github.com/hashicorp/nomad/api"}},
 
+	"internal/model":   {},
 	"internal/pattern": {},
 	"internal/pending": {},
 	"keepalive":        {theirs: []string{"golang.org/x/net/proxy", "golang.org/x/sys/unix"}},
 	"raftstore":        {ours: []string{"internal/pending", "keepalive"}, theirs: []string{"github.com/hashicorp/raft", "github.com/hashicorp/go-hclog", "golang.org/x/sys/unix"}},
 
-	"driver/hostapi":   {ours: []string{"internal/pattern"}},
+	"driver/hostapi":   {ours: []string{"internal/model", "internal/pattern"}},
 	"driver/release":   {},
 	"driver/statefile": {},
 	"driver/shared":    {theirs: []string{"golang.org/x/sys/unix"}},
@@ -183,7 +184,7 @@ var table = map[string]rule{
 	"driver/standby":   {pure: true, ours: []string{"settlement/wire"}},
 	"driver/oci": {ours: []string{"driver/unmount"}, theirs: []string{"github.com/containerd/go-runc", "github.com/moby/profiles/seccomp",
 		"github.com/opencontainers/runtime-spec", "golang.org/x/sys/unix"}},
-	"driver/image": {ours: []string{"keepalive", "driver/machine", "driver/nofollow", "driver/statefile", "driver/unmount", "settlement/textfile"}, theirs: []string{"github.com/google/go-containerregistry", "github.com/klauspost/compress", "golang.org/x/sys/unix"}},
+	"driver/image": {ours: []string{"internal/model", "keepalive", "driver/diskuse", "driver/machine", "driver/nofollow", "driver/statefile", "driver/unmount", "settlement/textfile"}, theirs: []string{"github.com/google/go-containerregistry", "github.com/klauspost/compress", "golang.org/x/sys/unix"}},
 	"driver/shim": {
 		ours:   []string{"driver/cgroup", "driver/machine", "driver/nofollow", "driver/procevent", "driver/oci", "driver/shared", "driver/statefile"},
 		theirs: []string{"golang.org/x/sys/unix", "github.com/containerd/go-runc"}},
@@ -192,7 +193,7 @@ var table = map[string]rule{
 	"driver/netwatch": {ours: []string{"driver/machine", "driver/oci", "driver/statefile"}, theirs: []string{"github.com/miekg/dns", "golang.org/x/net/netutil"}},
 	"driver/machine":  {theirs: []string{"golang.org/x/sys/unix"}},
 	"driver/container": {
-		ours: []string{"driver/netwatch", "driver/hostapi", "driver/cdi", "driver/cgroup", "driver/diskuse", "driver/gpu", "driver/image", "driver/machine", "driver/nofollow", "driver/oci",
+		ours: []string{"internal/model", "driver/netwatch", "driver/hostapi", "driver/cdi", "driver/cgroup", "driver/diskuse", "driver/gpu", "driver/image", "driver/machine", "driver/nofollow", "driver/oci",
 			"driver/procevent", "driver/shim", "driver/tasknet"},
 		theirs: []string{"github.com/google/go-containerregistry/pkg/v1", "golang.org/x/sys/unix"}},
 	"driver/hostd": {
@@ -243,14 +244,15 @@ var table = map[string]rule{
 		ours: []string{apis[0], "cli/contexts", "cli/internal/admin", "cli/internal/apps", "cli/internal/billing", "cli/internal/frame", "cli/internal/hosts", "cli/internal/render",
 			"cli/mcpserver", "cli/output", "settlement/access", "settlement/ledger", "settlement/refusal", "settlement/textfile"},
 		theirs: cliLibraries},
+	"cli/internal/mapper":  {theirs: []string{"golang.org/x/sys/windows", "golang.org/x/text"}},
 	"cli/internal/render":  {ours: []string{apis[0], "cli/output", "settlement/money"}, theirs: []string{"google.golang.org/protobuf"}},
 	"cli/internal/frame":   {ours: role("cli/app", "cli/contexts", "cli/sshkey", "driver/hostapi", "driver/join/invitation", "settlement/access", "settlement/csvtext", "settlement/ledger", "settlement/order", "settlement/tlsca", "settlement/wire"), theirs: append([]string{"github.com/hashicorp/nomad/api"}, cliLibraries...)},
-	"cli/internal/apps":    {ours: role("cli/app", "driver/hostapi", "settlement/nomad", "settlement/secrets"), theirs: append([]string{"github.com/mattn/go-shellwords"}, cliLibraries...)},
+	"cli/internal/apps":    {ours: role("cli/app", "cli/internal/mapper", "internal/model", "driver/hostapi", "settlement/nomad", "settlement/secrets"), theirs: append([]string{"github.com/mattn/go-shellwords"}, cliLibraries...)},
 	"cli/internal/billing": {ours: role("settlement/access", "settlement/cashier", "settlement/csvtext", "settlement/invoice"), theirs: append([]string{"github.com/hashicorp/hcl/v2"}, cliLibraries...)},
 	"cli/internal/hosts":   {ours: role("cli/internal/billing", "driver/hostapi", "driver/join/invitation", "settlement/ledger"), theirs: cliLibraries},
 	"cli/internal/admin":   {ours: role("cli/serversetup", "cli/sshkey", "settlement/access", "settlement/cashier", "settlement/cashier/bank", "settlement/cashier/daemon", "settlement/ledger", "settlement/order", "settlement/tlsca", "settlement/wire"), theirs: cliLibraries},
 	"jobs":                 {},
-	"cli/batch":            {ours: []string{"cli/output", "settlement/refusal", "driver/batchinit", "driver/dirstream", "settlement/nomad"}, theirs: []string{"github.com/hashicorp/nomad/api"}},
+	"cli/batch":            {ours: []string{"driver/hostapi", "cli/output", "settlement/refusal", "driver/batchinit", "driver/dirstream", "settlement/nomad"}, theirs: []string{"github.com/hashicorp/nomad/api"}},
 	"cli/devcluster": {
 		ours:   append([]string{"jobs", "driver/cgroup", "driver/doctor", "driver/hostapi", "driver/oci", "settlement/client", "settlement/loopback"}, apis...),
 		theirs: []string{"github.com/google/go-containerregistry", "github.com/hashicorp/nomad/api", "golang.org/x/sys/unix"}},
@@ -270,7 +272,7 @@ var table = map[string]rule{
 }
 
 // testSupport are packages that only tests import.
-var testSupport = []string{"cli/archtest", "cli/e2e", "cli/manual", "tools/freshmachine", "tools/proxybench", "tools/pooltorture", "tools/pooltorture/beat", "tools/pooltorture/beater", "tools/driverbench", "tools/vm", "tools/longtest", "tools/testneeds", "cli/command/commandtest", "driver/session/sessiontest",
+var testSupport = []string{"cli/archtest", "cli/e2e", "internal/model/hubtest", "cli/manual", "tools/freshmachine", "tools/proxybench", "tools/pooltorture", "tools/pooltorture/beat", "tools/pooltorture/beater", "tools/driverbench", "tools/vm", "tools/longtest", "tools/testneeds", "cli/command/commandtest", "driver/session/sessiontest",
 	"driver/container/nettest", "driver/machine/machinetest", "driver/gpu/nvmlstub", "driver/nomadplugin/agenttest",
 	"driver/procevent/tracetest", "keepalive/keepalivetest", "raftstore/faultfs", "tools/sim", "tools/servertorture", "settlement/ledger/ledgertest", "terraform/e2e",
 	"tools/cashiertorture", "settlement/cashier/internal/cashiertest", "tools/wandemo", "tools/upgrade", "tools/upgrade/replay"}

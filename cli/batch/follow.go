@@ -116,6 +116,8 @@ func (f *follower) poll(run context.Context) (*api.TaskEvent, error) {
 	if wanted && !hasEnded(last) {
 		if began {
 			f.waitingSince = time.Now()
+		} else {
+			f.printDownload(last)
 		}
 		return nil, f.checkWait(began)
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/nomad/api"
 
 	"github.com/joulecloud/joule/driver/batchinit"
+	"github.com/joulecloud/joule/driver/hostapi"
 	"github.com/joulecloud/joule/settlement/dimension"
 	"github.com/joulecloud/joule/settlement/nomad"
 )
@@ -39,6 +40,15 @@ type Spec struct {
 	In, Out, Checkpoint string // directories of this machine; "": none
 	CheckpointEvery     time.Duration
 	TimeLimit, MaxWait  time.Duration // 0: none
+
+	Secrets    map[string]string // their names, by variable
+	AuthSecret string            // with the registry's login; "": none
+	Suppliers  []string          // that may have the secrets; none: all
+	Reach      []string          // private names
+	Models     []hostapi.Model
+	ModelBytes int64         // 0: not known
+	PullLimit  time.Duration // 0: the host's default
+	KeepOutput bool          // on the servers
 }
 
 // fetches reports whether files come back from the task.
@@ -82,6 +92,7 @@ func (s *Spec) job() *api.Job {
 		task.Env[name] = nomad.LiteralEnv(value)
 	}
 	s.addInit(task)
+	s.addAccess(task)
 	task.Resources = &api.Resources{CPU: &s.CPU, MemoryMB: &s.MemoryMiB}
 	if s.GPUs > 0 {
 		n := uint64(s.GPUs)

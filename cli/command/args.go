@@ -75,7 +75,10 @@ func (a *arranger) read(words []string) {
 	}
 }
 
-func (a *arranger) isRun() bool { return slices.Equal(a.path, []string{"run"}) }
+// isRun reports whether the command takes an image and then another program's command line.
+func (a *arranger) isRun() bool {
+	return len(a.path) == 1 && (a.path[0] == "run" || a.path[0] == "map")
+}
 
 // word takes the next command of the path or an argument.
 func (a *arranger) word(word string) {

@@ -56,7 +56,7 @@ func ownFixture(t *testing.T) (f *fixture) {
 // startCluster starts the fixture's cluster, set up as the docs recommend.
 func (f *fixture) startCluster(t *testing.T, cfg devcluster.Config) {
 	t.Helper()
-	cfg.Dir, cfg.LogDir, cfg.Out, cfg.Programs, cfg.Registries = f.dir, filepath.Join(f.dir, "logs"), io.Discard, f.programs, []string{f.registry.Listener.Addr().String()}
+	cfg.Dir, cfg.LogDir, cfg.Out, cfg.Programs, cfg.Registries = f.dir, filepath.Join(f.dir, "logs"), io.Discard, f.programs, append(cfg.Registries, f.registry.Listener.Addr().String())
 	cfg.TLS, cfg.Tokens, cfg.ServerExtra = true, true, finesOn+cfg.ServerExtra
 	var err error
 	f.cluster, err = devcluster.Start(t.Context(), cfg)

@@ -228,11 +228,11 @@ func keepsSecrets(c *customer) {
 func editsAndRoom(c *customer) {
 	// Each host has 16,000 MHz, so there is no room for a third task.
 	hcl := c.types(0, "", "deploy", c.image, "--name", "big", "--cpu", "8500", "--command", servePage, "--env", "PAGE=printed", "--print")
-	file := c.write("big.hcl", strings.NewReplacer(`"20s"`, `"7s"`, "printed", "edited").Replace(hcl))
+	file := c.write("big.hcl", strings.NewReplacer(`"2s"`, `"7s"`, "printed", "edited").Replace(hcl))
 	c.types(0, "fits on 2 hosts.*cheapest +0.36 USD an hour, 262.80 a month", "estimate", c.write("windows.hcl", "\ufeff"+strings.ReplaceAll(hcl, "\n", "\r\n")))
 	c.f.nomad(c.T, "job", "run", file)
 	c.soonSees("room for 0 of 2.*2 hosts without so much free CPU", "estimate", file)
-	c.types(5, "edited by hand: KillTimeout\n", "deploy", "--name", "big", "--env", "A=b")
+	c.types(5, "edited by hand: RestartPolicy.Delay", "deploy", "--name", "big", "--env", "A=b")
 	c.types(0, "an old task stops before.*big answers", "deploy", "--name", "big", "--env", "A=b", "--yes")
 	c.serves("big", "edited")
 	c.types(0, "keeps its settings.*answers", "deploy", "--name", "big")

@@ -10,7 +10,7 @@ import (
 // Commands returns the package's top-level commands, without those whose dependencies are missing.
 func Commands(b *frame.Builder) []*cli.Command {
 	commands := []*cli.Command{
-		appsCommand(b), logsCommand(b), topCommand(b), secretCommand(b), estimateCommand(b), poolCommand(b), serviceCommand(b),
+		appsCommand(b), logsCommand(b), topCommand(b), secretCommand(b), keyCommand(b), mapCommand(b), estimateCommand(b), poolCommand(b), serviceCommand(b),
 	}
 	commands = append(commands, deployCommands(b)...)
 	if b.Deps.RunJob != nil {

@@ -112,6 +112,9 @@ func deploy(in *frame.Invocation) error {
 		if err := readSettings(in, &s); err != nil {
 			return err
 		}
+		if err := pinModels(in, &s); err != nil {
+			return err
+		}
 		hintTypos(in, d, &s)
 		if in.CLI.Bool("print") {
 			return printJob(in, d, &s)
@@ -191,6 +194,9 @@ func runDeployment(in *frame.Invocation, d *app.Deployment, s *app.Spec) error {
 	out, err := d.Run(in.CLI.Context, s)
 	if err != nil {
 		return err
+	}
+	if s.RequireKey {
+		hintKeys(in, d)
 	}
 	return printOutcome(in, out)
 }

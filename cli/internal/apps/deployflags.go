@@ -40,7 +40,7 @@ func countFlags() []cli.Flag {
 }
 
 func settingFlags() []cli.Flag {
-	return append(slices.Concat(countFlags(), appResources.flags()),
+	return append(slices.Concat(countFlags(), servingFlags(), appResources.flags(), modelFlags()),
 		frame.TextFlag("port", "the app's HTTP `PORT`, also passed as $PORT (default: the image's exposed port, or 8080)"),
 		frame.TextFlag("health", "readiness check: a `PATH` that returns 200 (default: ready once the port is open)"),
 		repeatedFlag("command", "`COMMAND` that replaces the image's CMD, with shell-style quoting"),
@@ -52,7 +52,7 @@ func settingFlags() []cli.Flag {
 		frame.TextFlag("only-suppliers", "run only on hosts of the suppliers with these `NAMES`"),
 		frame.TextFlag("auth-secret", "the `NAME` of a secret with USER:PASSWORD for a private registry"),
 		frame.TextFlag("log-keep", "`MIB` of recent logs that the servers keep, up to 64 (default 4)"),
-		frame.TextFlag("start-limit", "`TIME` allowed for a task to pull its image and become ready (default 5m)"),
+		frame.TextFlag("start-limit", "`TIME` allowed for a task to download its image and models and become ready (default 5m, or 1h with --model)"),
 		&cli.StringFlag{Name: "network", EnvVars: frame.EnvVars("JOULE_NETWORK"), Usage: "network `MODE`: bridge (internet access) or none (default bridge)"})
 }
 
@@ -68,6 +68,12 @@ func readSettings(in *frame.Invocation, s *app.Spec) error {
 		return err
 	}
 	if err := readReadiness(in, s); err != nil {
+		return err
+	}
+	if err := readServing(in, s); err != nil {
+		return err
+	}
+	if err := readModels(in, s); err != nil {
 		return err
 	}
 	if err := readPlacement(in, s); err != nil {
@@ -130,6 +136,11 @@ func readVariables(in *frame.Invocation, s *app.Spec) error {
 		s.Env[name] = value
 		delete(s.Secrets, name)
 	}
+	return readSecrets(in, s)
+}
+
+func readSecrets(in *frame.Invocation, s *app.Spec) error {
+	s.Secrets = maps.Collect(maps.All(s.Secrets))
 	for _, e := range repeated(in, "secret") {
 		variable, name, err := secrets.ParseUse(textfile.Trim(e))
 		if err != nil {

@@ -27,7 +27,7 @@ func runCommand(b *frame.Builder) *cli.Command {
 		Description: "Submits a Nomad batch job. If no host fits, waits and shows what is missing. " +
 			"Flags after COMMAND go to the command. Ctrl-C, a closed pipe or a closed terminal stops the job. The exit code is the command's, or 123 if output or files are incomplete, " +
 			"124 at a time limit, 125 if something else stopped it. Example: joule run --memory 2GiB --gpu any python:3.13 -- python -c 'print(1)'",
-		Flags: append(runResources.flags(),
+		Flags: append(slices.Concat(runResources.flags(), accessFlags()),
 			frame.CustomerFlag(),
 			&cli.StringFlag{Name: "name", Usage: "job `NAME` (default: generated)"},
 			&cli.StringFlag{Name: "namespace", Usage: "the customer's Nomad `NAMESPACE` (default: NOMAD_NAMESPACE, or the namespace of your token's customer)"},
@@ -43,7 +43,7 @@ func runCommand(b *frame.Builder) *cli.Command {
 			&cli.StringFlag{Name: "time-limit", Usage: "stop the command after this `TIME`, such as 2h"},
 			&cli.StringFlag{Name: "max-wait", Usage: "maximum `TIME` to wait for the command to start"},
 			&cli.StringFlag{Name: "log-buffer", Usage: "`MIB` of output that the host buffers until it is fetched (default 280)"},
-			&cli.BoolFlag{Name: "detach", Usage: "return as soon as the job is submitted"},
+			&cli.BoolFlag{Name: "detach", Usage: "return as soon as the job is submitted; joule logs JOB or joule logs LABEL shows the output"},
 		),
 		Run: runJob,
 	})
@@ -89,6 +89,10 @@ func runJob(in *frame.Invocation) error {
 	if err := findNamespace(in, &o, err == nil); err != nil {
 		return err
 	}
+	if err := readJobAccess(in, &o); err != nil {
+		return err
+	}
+	o.KeepOutput = o.Detach
 	o.Nomad = in.NomadConfig()
 	name, exit, err := in.Deps.RunJob(in.CLI.Context, o)
 	switch {

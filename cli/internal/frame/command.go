@@ -43,6 +43,7 @@ type Leaf struct {
 	Flags                    []cli.Flag
 	Wraps                    bool   // its argument is so long that a shell may get it in pieces
 	OwnParty                 bool   // its first argument may be left out by that party's own token
+	OwnOutput                bool   // it has a flag --output, so the global one must come before the command
 	Slow                     string // what a terminal shows while it works; "": nothing
 	Changing                 bool   // has --key
 	OneServer                bool   // asks about the server at --addr, for which no other can answer

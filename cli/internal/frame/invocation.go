@@ -89,7 +89,11 @@ func (in *Invocation) Synopsis() string {
 
 func (in *Invocation) checkGlobals() error {
 	var faults []error
-	switch format := in.CLI.String("output"); format {
+	globals := in.CLI
+	if in.Leaf.OwnOutput {
+		globals = in.CLI.Lineage()[1]
+	}
+	switch format := globals.String("output"); format {
 	case "text":
 	case "json":
 		in.JSON = true

@@ -6,6 +6,7 @@ import (
 
 	"github.com/hashicorp/nomad/api"
 
+	"github.com/joulecloud/joule/driver/hostapi"
 	"github.com/joulecloud/joule/driver/join/invitation"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 )
@@ -49,6 +50,15 @@ type JobSpec struct {
 	In, Out, Checkpoint string // directories of this machine; "": none
 	CheckpointEvery     time.Duration
 	TimeLimit, MaxWait  time.Duration // 0: none
+
+	Secrets    map[string]string // their names, by variable
+	AuthSecret string            // with the registry's login; "": none
+	Suppliers  []string          // that may have the secrets; none: all
+	Reach      []string          // private names
+	Models     []hostapi.Model
+	ModelBytes int64         // 0: not known
+	PullLimit  time.Duration // 0: the host's default
+	KeepOutput bool          // on the servers
 }
 
 // CertificateOptions say what is to be made. Name is the authority's or the

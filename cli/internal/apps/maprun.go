@@ -1,0 +1,266 @@
+package apps
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/joulecloud/joule/cli/app"
+	"github.com/joulecloud/joule/cli/internal/frame"
+	"github.com/joulecloud/joule/cli/internal/mapper"
+	"github.com/joulecloud/joule/cli/internal/render"
+	"github.com/joulecloud/joule/cli/output"
+	"github.com/joulecloud/joule/internal/durations"
+	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+)
+
+const (
+	mapPollEvery = 2 * time.Second
+	// mapLogEvery is how many polls lie between two lines of progress that don't go to a terminal.
+	mapLogEvery = 5
+	// mapEmptyPolls is for how many polls a pool may have no task before a failed start ends the map.
+	mapEmptyPolls   = 3
+	mapCleanUpLimit = 30 * time.Second
+	exitInterrupted = 130
+)
+
+// mapRun is one run of `joule map`: it starts the pool, shows progress, and removes the pool.
+type mapRun struct {
+	in      *frame.Invocation
+	m       *mapper.Map
+	total   int64 // -1: not known
+	began   time.Time
+	earlier mapper.Tally // the records of earlier runs
+
+	d   *app.Deployment
+	job *joulev1.Job // as last seen; nil: not known
+
+	mu sync.Mutex // for standard error
+}
+
+func done(t mapper.Tally) int64 { return t.Succeeded + t.Failed }
+
+func (r *mapRun) run(d *app.Deployment, s *app.Spec, pool mapper.Pool) (err error) {
+	ctx, abort := context.WithCancelCause(r.in.CLI.Context)
+	defer abort(nil)
+	r.d, s.Name, s.Namespace = d, d.Name, d.Customer.Namespace
+	plan, err := r.plan(ctx, s)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, r.removePool()) }()
+	pool.Key, err = r.newKey(ctx)
+	if err != nil {
+		return err
+	}
+	r.say(fmt.Sprintf("%s: starting up to %s", d.Name, render.Count(s.Max, "worker")))
+	if n := done(r.earlier); n > 0 {
+		r.say(fmt.Sprintf("resuming after %s", render.Count(int(n), "input")))
+	}
+	var background sync.WaitGroup
+	defer background.Wait()
+	defer abort(nil)
+	background.Go(func() {
+		err := d.Nomad.Apply(ctx, plan, func(event string) { r.say("  " + event) })
+		if err != nil && done(r.m.Tally()) == done(r.earlier) { // once workers answer, their failures are retried
+			abort(fmt.Errorf("the workers don't start: %w", err))
+		}
+	})
+	address, err := r.awaitAddress(ctx)
+	if err != nil {
+		return err
+	}
+	background.Go(func() { abort(r.watch(ctx)) })
+	pool.URL = address + pool.URL
+	return r.m.Run(ctx, pool)
+}
+
+func (r *mapRun) plan(ctx context.Context, s *app.Spec) (*app.Plan, error) {
+	port := s.Port
+	if err := r.d.SetImage(ctx, s, app.Source{Image: r.in.Arg(0), PortGiven: true}); err != nil {
+		return nil, err
+	}
+	s.Port = port // the image's exposed port doesn't count
+	if err := pinModels(r.in, s); err != nil {
+		return nil, err
+	}
+	return r.d.PlanWorkers(ctx, s)
+}
+
+// newKey replaces the key that only this pool accepts.
+func (r *mapRun) newKey(ctx context.Context) (string, error) {
+	if err := r.revokeKey(ctx); err != nil {
+		return "", err
+	}
+	resp, err := frame.Call(r.in, frame.Client.CreateApiKey, &joulev1.CreateApiKeyRequest{Customer: r.d.Customer.Name, Name: r.d.Name, Job: r.d.Name})
+	return resp.GetSecret(), err
+}
+
+func (r *mapRun) revokeKey(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, r.in.Timeout)
+	defer cancel()
+	_, err := r.in.Client.RevokeApiKey(ctx, &joulev1.RevokeApiKeyRequest{Customer: r.d.Customer.Name, Name: r.d.Name})
+	if frame.ExitCode(err) == frame.ExitNotFound {
+		return nil
+	}
+	return err
+}
+
+// poll updates r.job, and reports whether that worked.
+func (r *mapRun) poll(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, r.in.Timeout)
+	defer cancel()
+	resp, err := r.in.Client.GetJob(ctx, &joulev1.GetJobRequest{Customer: r.d.Customer.Name, Job: r.d.Name})
+	if err == nil {
+		r.job = resp.Job
+	}
+	return err == nil
+}
+
+func pause(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
+
+func (r *mapRun) awaitAddress(ctx context.Context) (string, error) {
+	const limit = time.Minute
+	for began := time.Now(); pause(ctx, 200*time.Millisecond); {
+		if r.poll(ctx) && len(r.job.Urls) > 0 {
+			return strings.TrimSuffix(r.job.Urls[len(r.job.Urls)-1], "/"), nil
+		}
+		if time.Since(began) > limit {
+			return "", frame.Failf(frame.ExitUnavailable, "ask the operator", "the workers have no address after %v: no gateway seems to be connected", limit)
+		}
+	}
+	return "", context.Cause(ctx)
+}
+
+// watch shows progress until ctx ends. It returns an error if no worker can start any more, as when the budget is spent.
+func (r *mapRun) watch(ctx context.Context) error {
+	terminal := frame.IsTerminal(r.in.Deps.Err)
+	if terminal {
+		defer r.write("\r\x1b[K")
+	}
+	last, lastAt, progressed := done(r.m.Tally()), time.Now(), r.began
+	rate, empty := 0.0, 0
+	for polls := 1; pause(ctx, mapPollEvery); polls++ {
+		known := r.poll(ctx)
+		tally := r.m.Tally()
+		if done(tally) > last {
+			progressed = time.Now()
+		}
+		weight := max(1/float64(polls), 0.2) // a moving average over about five polls
+		rate += weight * (float64(done(tally)-last)/time.Since(lastAt).Seconds() - rate)
+		last, lastAt = done(tally), time.Now()
+		if terminal {
+			r.write("\r\x1b[K" + r.progress(tally, rate))
+		} else if polls%mapLogEvery == 0 {
+			r.say(r.progress(tally, rate))
+		}
+		empty++
+		if !known || r.job.OpenLeases > 0 {
+			empty = 0
+		}
+		if empty < mapEmptyPolls {
+			continue
+		}
+		why, _ := r.d.Nomad.StartFailure(ctx, r.d.Name, progressed.Add(-2*mapPollEvery)) // the next poll asks again
+		if why != "" {
+			return fmt.Errorf("no worker can start: %s", why)
+		}
+	}
+	return nil
+}
+
+func (r *mapRun) progress(t mapper.Tally, rate float64) string {
+	text := fmt.Sprint(done(t))
+	if r.total >= 0 {
+		text += fmt.Sprint(" of ", r.total)
+	}
+	text += fmt.Sprintf(" done, %d failed, %.1f/s, %s, %s USD", t.Failed, rate, render.Count(int(r.job.GetOpenLeases()), "worker"), render.RoundedUp(float64(r.job.GetChargedNusd())))
+	const slowest = 0.001 // inputs a second
+	if r.total >= 0 && rate > slowest {
+		text += ", " + durations.Rough(time.Duration(min(float64(r.total-done(t))/rate, 1e9)*float64(time.Second))) + " left"
+	}
+	return text
+}
+
+func (r *mapRun) write(text string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	_, _ = io.WriteString(r.in.Deps.Err, text)
+}
+
+func (r *mapRun) say(text string) {
+	if frame.IsTerminal(r.in.Deps.Err) {
+		r.write("\r\x1b[K")
+	}
+	r.write(output.Clean(text) + "\n")
+}
+
+// removePool stops the workers and revokes their key, also after Ctrl-C. It waits for their final charges.
+func (r *mapRun) removePool() error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.in.CLI.Context), mapCleanUpLimit)
+	defer cancel()
+	err := r.d.Nomad.Stop(ctx, r.d.Name, true)
+	if frame.ExitCode(err) == frame.ExitNotFound {
+		err = nil
+	}
+	err = errors.Join(err, r.revokeKey(ctx))
+	if err != nil {
+		return fmt.Errorf("%s wasn't removed, but scales to zero by itself: %w", r.d.Name, err)
+	}
+	for r.poll(ctx) && r.job.OpenLeases > 0 {
+		pause(ctx, 200*time.Millisecond)
+	}
+	return nil
+}
+
+// mapSummary is the JSON form of a map's result.
+type mapSummary struct {
+	Job         string           `json:"job"`
+	Finished    bool             `json:"finished"`
+	Succeeded   int64            `json:"succeeded"`
+	Failed      int64            `json:"failed"`
+	Failures    []mapper.Failure `json:"failures"`     // the first ones
+	ChargedNusd *int64           `json:"charged_nusd"` // null: not known
+}
+
+// report prints the summary, and returns the command's error.
+func (r *mapRun) report(err error) error {
+	t, file := r.m.Tally(), r.in.CLI.String("output")
+	text := fmt.Sprintf("%s in %s, %d failed", render.Count(int(t.Succeeded), "result"), file, t.Failed)
+	if r.job != nil {
+		text += fmt.Sprintf("; %.0f s, %s USD (joule bill --job %s)", time.Since(r.began).Seconds(), render.RoundedUp(float64(r.job.ChargedNusd)), r.d.Name)
+	}
+	if err == nil || done(t) > 0 {
+		summary := mapSummary{Job: r.m.Job(), Finished: r.m.Finished(), Succeeded: t.Succeeded, Failed: t.Failed, Failures: append([]mapper.Failure{}, t.Failures...)}
+		if r.job != nil {
+			summary.ChargedNusd = &r.job.ChargedNusd
+		}
+		err = errors.Join(err, r.in.Value(summary, func(w io.Writer) error {
+			_, err := fmt.Fprintln(w, output.Clean(text))
+			return err
+		}))
+	}
+	for _, f := range t.Failures {
+		r.say(fmt.Sprintf("failed: %s: %.200s", f.Input, strings.Join(strings.Fields(f.Error), " ")))
+	}
+	switch {
+	case err != nil && r.in.CLI.Err() != nil:
+		return frame.Failf(exitInterrupted, "the same command resumes it", "interrupted")
+	case err != nil && done(t) > 0:
+		r.in.Hint("the same command resumes it; --budget counts all of its runs")
+	case err == nil && t.Failed > 0:
+		return frame.Failf(frame.ExitInternal, "jq -c 'select(.error)' "+file+" lists them all", "%s failed", render.Count(int(t.Failed), "input"))
+	}
+	return err
+}
