@@ -29,6 +29,9 @@ type rollout struct {
 	progressed time.Time       // at the last of them
 	failures   int
 	cause      string // of the last failure
+
+	healthy   int       // tasks of its deployment
+	healthyAt time.Time // when that number last changed
 }
 
 // look reports whether the rollout has succeeded.
@@ -60,11 +63,26 @@ func (r *rollout) look(ctx context.Context) (done bool, err error) {
 	r.tell(allocs)
 	status := api.DeploymentStatusPending
 	if len(deployments) > 0 {
-		status = deployments[0].Status
+		status = r.statusOf(deployments[0])
 	} else if eval.Status == api.EvalStatusComplete && !slices.ContainsFunc(allocs, isPending) { // no task had to change
 		status = api.DeploymentStatusSuccessful
 	}
 	return r.judge(status, current)
+}
+
+// statusOf returns a deployment's status. Nomad's own deadline must lie above the drain time, so this fails a
+// deployment sooner: once a task is unhealthy, and none has become healthy within the start limit.
+func (r *rollout) statusOf(d *api.Deployment) string {
+	const leastLimit = 20 * time.Second // leaves time to replace a task that its host has failed
+	s := specOf(r.job)
+	group := cmp.Or(d.TaskGroups[s.Name], &api.DeploymentState{})
+	if r.healthyAt.IsZero() || group.HealthyAllocs != r.healthy {
+		r.healthy, r.healthyAt = group.HealthyAllocs, time.Now()
+	}
+	if d.Status == api.DeploymentStatusRunning && group.UnhealthyAllocs > 0 && time.Since(r.healthyAt) > max(s.StartLimit, leastLimit) {
+		return api.DeploymentStatusFailed
+	}
+	return d.Status
 }
 
 func isPending(a *api.AllocationListStub) bool {
