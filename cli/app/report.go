@@ -19,9 +19,13 @@ import (
 func (d *Deployment) showPlan(ctx context.Context, plan *Plan) {
 	var f output.Fields
 	for _, c := range plan.Changes {
-		text := cmp.Or(c.To, "(none)")
+		unset := "(none)"
+		if slices.Contains([]string{"concurrency", "idle", "wait", "drain"}, c.Setting) {
+			unset = "(default)"
+		}
+		text := cmp.Or(c.To, unset)
 		if d.Old.Spec != nil {
-			text = cmp.Or(c.From, "(none)") + " → " + text
+			text = cmp.Or(c.From, unset) + " → " + text
 		}
 		f.Add("  "+c.Setting, "%s", ShortImage(text))
 	}

@@ -61,6 +61,10 @@ type (
 		AuthSecret    *string  `json:"auth_secret,omitempty" jsonschema:"the secret with the login of a private registry"`
 		LogKeep       *int     `json:"log_keep,omitempty" jsonschema:"MiB of its last output that are kept, up to 64"`
 		StartLimit    *string  `json:"start_limit,omitempty" jsonschema:"how long a task may take to get ready, such as 20m"`
+		Model         []string `json:"model,omitempty" jsonschema:"models to mount at /models/NAME, such as hf://ORG/NAME or hf://ORG/NAME/*Q4_K_M.gguf"`
+		ModelSecret   *string  `json:"model_secret,omitempty" jsonschema:"the secret with the token of a private model"`
+		Concurrency   *int     `json:"concurrency,omitempty" jsonschema:"requests that one task takes at once"`
+		RequireKey    *bool    `json:"require_key,omitempty" jsonschema:"refuse requests without an API key, which the person creates with joule key create"`
 	}
 )
 

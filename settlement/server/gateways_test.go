@@ -91,12 +91,15 @@ func helloOf(name string) *joulev1.GatewayHello {
 }
 
 // serve makes a pool of one slot on two hosts that serves users.
-func (f *fixture) serve() (one, two *member) {
+func (f *fixture) serve() (one, two *member) { return f.serveWith(func(*nomad.Service) {}) }
+
+func (f *fixture) serveWith(change func(*nomad.Service)) (one, two *member) {
 	f.allocs.mu.Lock()
 	f.allocs.services = map[string]*nomad.Service{}
 	for alloc, host := range map[string]string{"p1": "h1", "p2": "h2"} {
 		f.allocs.tasks[alloc] = &nomad.Task{Namespace: "acme", Job: "llm", Group: "serve", Name: "main", Host: host, MilliCores: 2000, MemoryMiB: 64, Slots: 1, Count: 2}
 		f.allocs.services[alloc] = &nomad.Service{Namespace: "acme", Job: "llm", Group: "serve", Port: 80, Names: []string{"chat.example.com"}, MaxConcurrency: 4}
+		change(f.allocs.services[alloc])
 	}
 	f.allocs.mu.Unlock()
 	return f.play("h1", f.key, "p1"), f.play("h2", f.other, "p2")

@@ -226,7 +226,7 @@ func (r *mapRun) removePool() error {
 
 // mapSummary is the JSON form of a map's result.
 type mapSummary struct {
-	Job         string           `json:"job"`
+	Job         string           `json:"job"` // "": no pool was started
 	Finished    bool             `json:"finished"`
 	Succeeded   int64            `json:"succeeded"`
 	Failed      int64            `json:"failed"`
@@ -242,9 +242,9 @@ func (r *mapRun) report(err error) error {
 		text += fmt.Sprintf("; %.0f s, %s USD (joule bill --job %s)", time.Since(r.began).Seconds(), render.RoundedUp(float64(r.job.ChargedNusd)), r.d.Name)
 	}
 	if err == nil || done(t) > 0 {
-		summary := mapSummary{Job: r.m.Job(), Finished: r.m.Finished(), Succeeded: t.Succeeded, Failed: t.Failed, Failures: append([]mapper.Failure{}, t.Failures...)}
+		summary := mapSummary{Finished: r.m.Finished(), Succeeded: t.Succeeded, Failed: t.Failed, Failures: append([]mapper.Failure{}, t.Failures...)}
 		if r.job != nil {
-			summary.ChargedNusd = &r.job.ChargedNusd
+			summary.Job, summary.ChargedNusd = r.d.Name, &r.job.ChargedNusd
 		}
 		err = errors.Join(err, r.in.Value(summary, func(w io.Writer) error {
 			_, err := fmt.Fprintln(w, output.Clean(text))

@@ -87,8 +87,8 @@ func openOutput(name string, nextInput func() (input, error, bool)) (*output, er
 	if err == nil {
 		err = o.readRecords(nextInput)
 	}
-	if err == nil {
-		err = o.readState(resumed)
+	if err == nil && resumed { // otherwise the output was removed in order to start again
+		err = o.readState()
 	}
 	if err == nil {
 		err = o.rewriteState()
@@ -132,7 +132,7 @@ func (o *output) readRecords(nextInput func() (input, error, bool)) error {
 func (o *output) statePath() string { return o.file.Name() + stateSuffix }
 
 // readState takes over an earlier run's job and early results. It skips lines that a crash has torn.
-func (o *output) readState(resumed bool) error {
+func (o *output) readState() error {
 	data, err := os.ReadFile(o.statePath())
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -140,9 +140,6 @@ func (o *output) readState(resumed bool) error {
 	job, rest, _ := bytes.Cut(data, []byte("\n"))
 	if bytes.HasPrefix(job, []byte(jobPrefix)) {
 		o.job = string(job)
-	}
-	if !resumed { // the output was removed in order to start again
-		return err
 	}
 	for line := range bytes.Lines(rest) {
 		number, text, _ := bytes.Cut(line, []byte(" "))

@@ -3,6 +3,7 @@ package mapper
 import (
 	"bytes"
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
@@ -160,6 +161,8 @@ func (s *sender) request(ctx context.Context, in *input, avoid string) (*http.Re
 	req.Host = s.host
 	req.Header.Set("Authorization", "Bearer "+s.Key)
 	req.Header.Set("Content-Type", in.contentType())
+	// This lets the gateway reuse its connections to the workers, and repeat the request if one is lost.
+	req.Header.Set("Idempotency-Key", rand.Text())
 	req.Header.Set("User-Agent", "joule-map")
 	if avoid != "" {
 		req.Header.Set("Joule-Avoid", avoid)
