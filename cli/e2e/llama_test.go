@@ -76,7 +76,9 @@ func (u *modelUser) imageOfProgram(program string) string {
 	succeed(u.T, err)
 	img, err := remote.Image(ref)
 	succeed(u.T, err)
-	img, err = mutate.Config(img, v1.Config{Entrypoint: []string{"/bin/" + loader, "--library-path", "/bin", "/bin/server", "--threads", "1"}, WorkingDir: "/bin"})
+	// Small batches keep llama.cpp from BLAS, which loads libraries that ldd doesn't list.
+	entrypoint := []string{"/bin/" + loader, "--library-path", "/bin", "/bin/server", "--threads", "1", "--ubatch-size", "16"}
+	img, err = mutate.Config(img, v1.Config{Entrypoint: entrypoint, WorkingDir: "/bin"})
 	succeed(u.T, err, remote.Write(ref, img))
 	return ref.String()
 }
