@@ -141,7 +141,7 @@ dev: preflight-cluster build $(CLUSTER_TOOLS) ## keep a whole cluster running un
 	bin/joule dev $(DEMO_PROGRAMS) $(ARGS)
 
 .PHONY: test
-test: preflight-cluster build tools $(if $(CONTAINERS),cdi-hooks) ## run the tests: unit, property, golden, end to end (docs/internals/development.md)
+test: preflight-cluster build tools $(TOOLS)/litewitness $(if $(CONTAINERS),cdi-hooks) ## run the tests: unit, property, golden, end to end (docs/internals/development.md)
 	@$(call go_test,$(PACKAGES)) -p $(TEST_JOBS) -parallel 4 -timeout 15m
 	$(GO) test -vet=off -timeout 20m -count=1 ./cli/e2e $(ARGS)
 

@@ -28,6 +28,12 @@ $(TOOLS)/nvidia-cdi-hook-%: tools/cdihook/%/go.mod tools/cdihook/%/go.sum
 	cd $(<D) && $(GO) build -ldflags '$(PROBE_LDFLAGS)' -o ../../../$@ github.com/NVIDIA/nvidia-container-toolkit/cmd/nvidia-cdi-hook
 	@touch $@
 
+# The stock witness and its admin tool, for the tests of receipts.
+$(TOOLS)/litewitness: tools/witness/go.mod tools/witness/go.sum
+	@echo "building litewitness"
+	cd tools/witness && $(GO) build -o ../../$(TOOLS)/ tool
+	@touch $@
+
 AXE_SHA256 := 29348999450cdf2849a8e70b7912fc2da85a849da39c0d0d5394f51d4a9ed95c
 
 build/axe.min.js:

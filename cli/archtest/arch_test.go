@@ -43,6 +43,8 @@ var helpers = []string{"internal/atomicfile", "internal/durations"}
 
 var apis = []string{"settlement/api/joule/v1", "settlement/api/joule/v1/joulev1connect"}
 
+var logLibraries = []string{"filippo.io/torchwood", "golang.org/x/mod/sumdb"}
+
 var cliLibraries = []string{"github.com/urfave/cli/v2", "connectrpc.com/connect", "google.golang.org/protobuf"}
 
 // role returns what every package of commands may import, and more.
@@ -64,7 +66,7 @@ var table = map[string]rule{
 	"settlement/report":                      {ours: []string{"settlement/journal", "settlement/ledger", "settlement/nomad", "settlement/wire"}, theirs: []string{"go.etcd.io/bbolt"}},
 	"settlement/csvtext":                     {ours: []string{"settlement/api/joule/v1", "settlement/money"}},
 	"settlement/invoice":                     {ours: []string{"settlement/api/joule/v1", "settlement/csvtext", "settlement/money"}},
-	"settlement/audit":                       {ours: []string{"settlement/order", "settlement/ledger", "settlement/wire", "settlement/journal"}},
+	"settlement/audit":                       {ours: []string{"internal/receipt", "internal/receipt/seal", "settlement/order", "settlement/ledger", "settlement/wire", "settlement/journal"}, theirs: logLibraries},
 	"settlement/node":                        {ours: []string{"raftstore", "settlement/backup", "settlement/ledger", "settlement/wire", "settlement/journal"}},
 	"settlement/nomad":                       {ours: []string{"internal/pattern", "settlement/secrets", "keepalive", "settlement/money", "settlement/reload", "settlement/tlsca"}, theirs: []string{"github.com/hashicorp/nomad/api"}},
 	"settlement/api/joule/v1":                {theirs: []string{"google.golang.org/protobuf"}},
@@ -73,9 +75,9 @@ var table = map[string]rule{
 	"settlement/access":                      {ours: []string{"settlement/ledger", "settlement/textfile"}, theirs: []string{"github.com/hashicorp/hcl/v2"}},
 	"settlement/order":                       {ours: []string{"settlement/api/joule/v1", "settlement/dimension", "settlement/ledger", "settlement/money", "settlement/wire"}, theirs: []string{"golang.org/x/crypto/ssh", "google.golang.org/protobuf"}},
 	"settlement/server": {
-		ours:   append([]string{"settlement/internal/front", "settlement/internal/hostfront", "settlement/internal/signup", "internal/pending", "settlement/frames", "settlement/secrets", "settlement/tasklog", "settlement/order", "settlement/access", "settlement/courier", "settlement/invoice", "settlement/payee", "settlement/ledger", "settlement/wire", "settlement/bill", "settlement/journal", "settlement/backup", "settlement/cluster", "settlement/leader/failover", "settlement/node", "settlement/nomad", "settlement/money", "settlement/refusal", "settlement/report", "settlement/services", "settlement/textfile", "settlement/witness", "settlement/overview", "settlement/vitals"}, apis...),
+		ours:   append([]string{"internal/receipt", "internal/receipt/notary", "settlement/internal/front", "settlement/internal/hostfront", "settlement/internal/signup", "internal/pending", "settlement/frames", "settlement/secrets", "settlement/tasklog", "settlement/order", "settlement/access", "settlement/courier", "settlement/invoice", "settlement/payee", "settlement/ledger", "settlement/wire", "settlement/bill", "settlement/journal", "settlement/backup", "settlement/cluster", "settlement/leader/failover", "settlement/node", "settlement/nomad", "settlement/money", "settlement/refusal", "settlement/report", "settlement/services", "settlement/textfile", "settlement/witness", "settlement/overview", "settlement/vitals"}, apis...),
 		theirs: []string{"google.golang.org/protobuf", "connectrpc.com/connect"}},
-	"settlement/dashboard":           {ours: append([]string{"settlement/access", "settlement/csvtext", "settlement/invoice", "settlement/money", "settlement/refusal", "settlement/textfile"}, apis...), theirs: []string{"connectrpc.com/connect"}},
+	"settlement/dashboard":           {ours: append([]string{"internal/receipt", "internal/receipt/pinned", "settlement/access", "settlement/csvtext", "settlement/invoice", "settlement/money", "settlement/refusal", "settlement/textfile"}, apis...), theirs: []string{"connectrpc.com/connect"}},
 	"settlement/internal/admission":  {ours: []string{"settlement/money"}, theirs: []string{"github.com/hashicorp/nomad/api"}},
 	"settlement/internal/nomadadmin": {ours: []string{apis[0], "settlement/nomad"}, theirs: []string{"github.com/hashicorp/nomad/api", "github.com/hashicorp/go-msgpack/v2"}},
 	"settlement/internal/tenants":    {ours: []string{apis[0], "settlement/internal/admission", "settlement/ledger", "settlement/nomad"}, theirs: []string{"github.com/hashicorp/nomad/api"}},
@@ -121,7 +123,7 @@ var table = map[string]rule{
 		ours:   append([]string{"raftstore", "settlement/backup", "settlement/leader/capacity", "settlement/leader/failover", "settlement/journal", "settlement/ledger", "settlement/node", "settlement/refusal", "settlement/witness"}, apis...),
 		theirs: []string{"connectrpc.com/connect"}},
 	"settlement/daemon": {
-		ours: []string{"settlement/internal/admission", "settlement/internal/front", "settlement/internal/hostfront", "settlement/internal/nomadadmin", "settlement/internal/signup", "settlement/internal/tenants", "internal/pending", "settlement/frames", "settlement/secrets", "settlement/tasklog", apis[0], "raftstore", "settlement/access", "settlement/leader", "settlement/leader/capacity", "settlement/cluster", "settlement/leader/enforce", "settlement/leader/evict", "settlement/leader/failover", "settlement/journal", "settlement/metrics", "settlement/leader/silence", "settlement/tlsca", "settlement/ledger", "settlement/money", "settlement/node", "settlement/nomad",
+		ours: []string{"internal/receipt/notary", "settlement/internal/admission", "settlement/internal/front", "settlement/internal/hostfront", "settlement/internal/nomadadmin", "settlement/internal/signup", "settlement/internal/tenants", "internal/pending", "settlement/frames", "settlement/secrets", "settlement/tasklog", apis[0], "raftstore", "settlement/access", "settlement/leader", "settlement/leader/capacity", "settlement/cluster", "settlement/leader/enforce", "settlement/leader/evict", "settlement/leader/failover", "settlement/journal", "settlement/metrics", "settlement/leader/silence", "settlement/tlsca", "settlement/ledger", "settlement/money", "settlement/node", "settlement/nomad",
 			"settlement/dashboard", "settlement/provision", "settlement/courier", "settlement/leader/notify", "settlement/leader/payout", "settlement/leader/rate", "settlement/leader/rate/feed", "settlement/reload", "settlement/report", "settlement/leader/rollout", "settlement/server", "settlement/services", "settlement/textfile", "settlement/backup", "settlement/backup/schedule", "settlement/vitals", "settlement/witness"},
 		theirs: []string{"github.com/hashicorp/hcl/v2"}},
 
@@ -148,9 +150,16 @@ var table = map[string]rule{
 	"tools/bench/postgres": {ours: []string{"tools/bench/proc", "tools/bench/workload", "settlement/ledger"},
 		theirs: []string{"github.com/jackc/pgx/v5"}},
 	"tools/bench/cluster": {
-		ours: append([]string{"settlement/frames", "settlement/daemon", "raftstore", "tools/bench/proc", "tools/bench/workload", "settlement/client",
+		ours: append([]string{"internal/receipt/notary", "settlement/frames", "settlement/daemon", "raftstore", "tools/bench/proc", "tools/bench/workload", "settlement/client",
 			"settlement/ledger", "settlement/loopback", "settlement/node", "settlement/nomad", "settlement/server", "settlement/tlsca", "settlement/wire"}, apis...),
 		theirs: []string{"connectrpc.com/connect"}},
+
+	"internal/receipt":        {pure: true, ours: []string{"settlement/wire"}, theirs: logLibraries},
+	"internal/receipt/seal":   {ours: []string{"internal/receipt", "settlement/bill", "settlement/ledger", "settlement/wire"}, theirs: logLibraries},
+	"internal/receipt/pinned": {ours: []string{apis[0], "internal/receipt", "settlement/textfile"}, theirs: logLibraries},
+	"internal/receipt/notary": {ours: append([]string{"internal/receipt", "internal/receipt/seal", "settlement/journal", "settlement/ledger", "settlement/wire"}, apis...),
+		theirs: append([]string{"go.etcd.io/bbolt"}, logLibraries...)},
+	"driver/internal/paycheck": {ours: []string{apis[0], "driver/machine", "driver/statefile", "internal/receipt", "internal/receipt/pinned", "settlement/wire"}},
 
 	"settlement/secrets": {},
 	"settlement/frames":  {ours: apis[:1], theirs: []string{"golang.org/x/sys/unix", "golang.org/x/time/rate", "google.golang.org/protobuf"}},
@@ -197,7 +206,7 @@ var table = map[string]rule{
 			"driver/procevent", "driver/shim", "driver/tasknet"},
 		theirs: []string{"github.com/google/go-containerregistry/pkg/v1", "golang.org/x/sys/unix"}},
 	"driver/hostd": {
-		ours: append([]string{"internal/pending", "keepalive", "driver/internal/nomadlink", "driver/telemetry", "driver/container", "driver/hostapi", "driver/cdi", "driver/diskuse", "driver/gpu", "driver/image", "driver/machine", "driver/meter", "driver/oci", "driver/owner", "driver/hostcall", "driver/release", "driver/shim",
+		ours: append([]string{"driver/internal/paycheck", "internal/pending", "keepalive", "driver/internal/nomadlink", "driver/telemetry", "driver/container", "driver/hostapi", "driver/cdi", "driver/diskuse", "driver/gpu", "driver/image", "driver/machine", "driver/meter", "driver/oci", "driver/owner", "driver/hostcall", "driver/release", "driver/shim",
 			"driver/spool", "driver/session", "driver/standby", "driver/statefile", "driver/traffic", "settlement/textfile", "settlement/wire"}, apis...),
 		theirs: []string{"github.com/hashicorp/hcl/v2", "golang.org/x/sys/unix"}},
 	"driver/internal/nomadlink": {ours: []string{"driver/machine", "driver/session"}},
@@ -241,14 +250,14 @@ var table = map[string]rule{
 	"cli/contexts": {ours: []string{"settlement/textfile"}},
 	"cli/sshkey":   {ours: []string{"settlement/order", "settlement/textfile"}, theirs: []string{"golang.org/x/crypto/ssh"}},
 	"cli/command": {
-		ours: []string{apis[0], "cli/contexts", "cli/internal/admin", "cli/internal/apps", "cli/internal/billing", "cli/internal/frame", "cli/internal/hosts", "cli/internal/render",
+		ours: []string{"internal/receipt", "internal/receipt/pinned", apis[0], "cli/contexts", "cli/internal/admin", "cli/internal/apps", "cli/internal/billing", "cli/internal/frame", "cli/internal/hosts", "cli/internal/render",
 			"cli/mcpserver", "cli/output", "settlement/access", "settlement/ledger", "settlement/refusal", "settlement/textfile"},
 		theirs: cliLibraries},
 	"cli/internal/mapper":  {theirs: []string{"golang.org/x/sys/windows", "golang.org/x/text"}},
 	"cli/internal/render":  {ours: []string{apis[0], "cli/output", "settlement/money"}, theirs: []string{"google.golang.org/protobuf"}},
-	"cli/internal/frame":   {ours: role("cli/app", "cli/contexts", "cli/sshkey", "driver/hostapi", "driver/join/invitation", "settlement/access", "settlement/csvtext", "settlement/ledger", "settlement/order", "settlement/tlsca", "settlement/wire"), theirs: append([]string{"github.com/hashicorp/nomad/api"}, cliLibraries...)},
+	"cli/internal/frame":   {ours: role("internal/receipt", "internal/receipt/pinned", "cli/app", "cli/contexts", "cli/sshkey", "driver/hostapi", "driver/join/invitation", "settlement/access", "settlement/csvtext", "settlement/ledger", "settlement/order", "settlement/tlsca", "settlement/wire"), theirs: append([]string{"github.com/hashicorp/nomad/api"}, cliLibraries...)},
 	"cli/internal/apps":    {ours: role("cli/app", "cli/internal/mapper", "internal/model", "driver/hostapi", "settlement/nomad", "settlement/secrets"), theirs: append([]string{"github.com/mattn/go-shellwords"}, cliLibraries...)},
-	"cli/internal/billing": {ours: role("settlement/access", "settlement/cashier", "settlement/csvtext", "settlement/invoice"), theirs: append([]string{"github.com/hashicorp/hcl/v2"}, cliLibraries...)},
+	"cli/internal/billing": {ours: role("internal/receipt", "internal/receipt/pinned", "settlement/access", "settlement/cashier", "settlement/csvtext", "settlement/invoice"), theirs: append([]string{"github.com/hashicorp/hcl/v2"}, cliLibraries...)},
 	"cli/internal/hosts":   {ours: role("cli/internal/billing", "driver/hostapi", "driver/join/invitation", "settlement/ledger"), theirs: cliLibraries},
 	"cli/internal/admin":   {ours: role("cli/serversetup", "cli/sshkey", "settlement/access", "settlement/cashier", "settlement/cashier/bank", "settlement/cashier/daemon", "settlement/ledger", "settlement/order", "settlement/tlsca", "settlement/wire"), theirs: cliLibraries},
 	"jobs":                 {},

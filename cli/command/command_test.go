@@ -108,6 +108,9 @@ func TestEveryCommand(t *testing.T) {
 		if slices.Contains([]string{"deploy", "apps", "logs", "top", "scale", "rollback", "stop", "secret", "key", "map", "estimate", "mcp"}, strings.Fields(name)[0]) {
 			continue // they need Nomad and hosts: see TestCustomersDay in cli/e2e
 		}
+		if name == "receipt" || name == "verify" {
+			continue // they need real servers: see TestReceipts in cli/joule
+		}
 		if name == "env" || name == "customer invite" {
 			continue // they need Nomad: see TestFrontDoor in cli/e2e
 		}

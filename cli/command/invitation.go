@@ -74,6 +74,7 @@ func acceptInvitation(in *frame.Invocation) error {
 	if err := in.Contexts().Use(name); err != nil {
 		return err
 	}
+	in.Login, in.Secret = login, secret
 	return reportLogin(in, me, login)
 }
 

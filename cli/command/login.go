@@ -90,6 +90,7 @@ func login(in *frame.Invocation) error {
 }
 
 func reportLogin(in *frame.Invocation, me *joulev1.WhoAmIResponse, c *contexts.Context) error {
+	pinReceiptKeys(in)
 	if os.Getenv("JOULE_ADDR") != "" {
 		in.Hint("JOULE_ADDR is set and overrides the current context: unset it, or pass --context")
 	}

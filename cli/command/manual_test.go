@@ -23,6 +23,8 @@ var manuals = map[string]string{
 	"pool": "docs/reference/customer-commands.md", "service": "docs/reference/customer-commands.md", "run": "docs/reference/customer-commands.md",
 	"withdraw request": "docs/reference/customer-commands.md", "withdraw list": "docs/reference/customer-commands.md", "withdraw cancel": "docs/reference/customer-commands.md", "withdraw address": "docs/reference/customer-commands.md", "notify": "docs/reference/customer-commands.md",
 
+	"receipt": "docs/reference/customer-commands.md", "verify": "docs/reference/customer-commands.md",
+
 	"spend": "docs/reference/customer-commands.md", "invoice": "docs/reference/customer-commands.md", "earnings": "docs/reference/supplier-commands.md",
 	"pay": "docs/reference/customer-commands.md", "env": "docs/reference/customer-commands.md", "whoami": "docs/reference/customer-commands.md", "version": "docs/reference/customer-commands.md", "completion": "docs/reference/customer-commands.md",
 

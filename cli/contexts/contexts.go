@@ -4,6 +4,7 @@
 //	current                      the name of the current context
 //	contexts/NAME/context.json   the address, and who is logged in
 //	contexts/NAME/ca.pem, token  if the cluster needs them
+//	contexts/NAME/receipts/      the keys that sign its receipts, and the last checkpoint seen
 package contexts
 
 import (
@@ -127,6 +128,9 @@ func (c *Context) CAFile() string { return ifExists(filepath.Join(c.dir, "ca.pem
 
 // TokenFile returns the path of the saved token, or "".
 func (c *Context) TokenFile() string { return ifExists(filepath.Join(c.dir, "token")) }
+
+// ReceiptsDir returns the directory of what is pinned of the cluster's log of receipts.
+func (c *Context) ReceiptsDir() string { return filepath.Join(c.dir, "receipts") }
 
 // Save stores the context with a copy of caFile and the token. Either may be "".
 func (c *Context) Save(caFile, token string) (err error) {

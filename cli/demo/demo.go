@@ -186,7 +186,10 @@ func (d *Scenario) runIn(ctx context.Context, dir string) (err error) {
 		return err
 	}
 	// The history stays behind, to be audited by anyone.
-	if err := d.commands(ctx, [][]string{{"joule", "audit", journal}}); err != nil {
+	if err := d.commands(ctx, [][]string{{"joule", "audit", journal, "--receipt", filepath.Join(d.Out, receiptFile)}}); err != nil {
+		return err
+	}
+	if err := d.verifyOffline(ctx); err != nil {
 		return err
 	}
 	d.printSummary(bill)
@@ -226,6 +229,9 @@ func (d *Scenario) play(ctx context.Context) (*Bill, error) {
 	}
 	bill.Fine, err = d.awaitFine(ctx)
 	if err != nil {
+		return nil, err
+	}
+	if err := d.saveReceipts(ctx, bill); err != nil {
 		return nil, err
 	}
 	return bill, WriteJSON(filepath.Join(d.Out, "bill.json"), bill)

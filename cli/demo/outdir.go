@@ -16,6 +16,7 @@ const manifestFile = ".joule-demo"
 // outputNames are all that any demo writes into the output directory.
 var outputNames = []string{
 	"logs", "journal", "bill.json", "failover.json", "gateway.json", "deploy.json", "database.json", "capacity.json", "capacity.svg",
+	receiptFile, policyFile,
 }
 
 // clearOutput removes the last demo's files from dir. It fails if a demo would overwrite others.

@@ -36,6 +36,7 @@ func (d *Scenario) printSummary(bill *Bill) {
 	line("fine", "%s paid %s for the lost host, %s of it from its stake", bill.Fine.Supplier, joule(bill.Fine.TakenNJ), joule(bill.Fine.FromStakeNJ))
 	line("compensation", "acme received %s of the fine", joule(bill.Fine.RemedyNJ))
 	line("audit", "every balance was recomputed from %s", filepath.Join(d.Out, "journal"))
+	line("receipts", "the bill was verified offline, after the cluster had stopped")
 	Printf(d.Stdout, "everything is stopped; the bill is in %s\n", filepath.Join(d.Out, "bill.json"))
 }
 

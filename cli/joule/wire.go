@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"encoding/base64"
 	"encoding/hex"
 	"errors"
 	"fmt"
@@ -60,7 +61,19 @@ func runAudit(ctx context.Context, dir, archivePath string) (_ *command.AuditRep
 	if err != nil {
 		return nil, err
 	}
+	out := auditReport(r)
+	out.CheckSigned = func(name string, text []byte) error {
+		err := r.CheckSigned(name, text)
+		updated := auditReport(r)
+		out.Checks, out.Findings = updated.Checks, updated.Findings
+		return err
+	}
+	return out, nil
+}
+
+func auditReport(r *audit.Report) *command.AuditReport {
 	out := &command.AuditReport{
+		Log: r.Log, Seals: r.Seals, Root: base64.StdEncoding.EncodeToString(r.Root[:]),
 		Dir: r.Dir, Blocks: r.Blocks, Commands: r.Commands, Entries: r.Entries, Transfers: r.Transfers,
 		Leases: r.Leases, Records: r.Records, FromUnixMs: int64(r.From), ToUnixMs: int64(r.To),
 		Digest: hex.EncodeToString(r.Digest[:]), SHA256Blocks: r.Blocks - r.ByBLAKE3, BLAKE3Blocks: r.ByBLAKE3, Note: r.Note,
@@ -82,7 +95,7 @@ func runAudit(ctx context.Context, dir, archivePath string) (_ *command.AuditRep
 	for _, f := range r.Findings {
 		out.Findings = append(out.Findings, command.AuditFinding(f))
 	}
-	return out, nil
+	return out
 }
 
 // userDir returns our directory in the user's cache or configuration; "": the user has none.

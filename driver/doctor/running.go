@@ -36,6 +36,7 @@ func checkRunning(ctx context.Context, e *examination) {
 	}
 	e.reportProblems(info)
 	e.checkPauseAndSleep(info)
+	e.checkReceipts(info)
 	if info.ImagesFault != "" && !e.alreadyReported(info.ImagesFault) {
 		e.fail("images", seeAbove+"about the disk; tasks without an image run on", "%s", info.ImagesFault)
 	}

@@ -254,6 +254,8 @@ type HostInfo struct {
 	Pause      PauseState `json:"pause,omitzero"`
 	SleepFault string     `json:"sleep_fault,omitempty"` // why hostd last failed to keep the machine awake
 
+	ReceiptFaults []string `json:"receipt_faults,omitempty"` // leases that aren't in the signed log, or weren't paid in full
+
 	ProtocolVersion int               `json:"protocol_version"`
 	Version         string            `json:"version"`
 	Host            string            `json:"host"`

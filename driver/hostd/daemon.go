@@ -2,6 +2,7 @@ package hostd
 
 import (
 	"context"
+	"crypto/ed25519"
 	"crypto/rand"
 	"errors"
 	"fmt"
@@ -15,6 +16,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/joulecloud/joule/driver/internal/paycheck"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 
 	"github.com/joulecloud/joule/driver/container"
@@ -50,6 +52,7 @@ type daemon struct {
 	networks leakedNetworks
 	boot     string
 
+	paycheck  *paycheck.Checker
 	nomadLink *nomadlink.Port // nil: see Config.NomadLink
 
 	ctx     context.Context // ends when hostd does
@@ -159,6 +162,7 @@ func run(ctx context.Context, cfg Config, r runner, around surroundings, log *sl
 		terms:   newTerms(),
 		relays:  newRelays(),
 	}
+	d.paycheck = paycheck.New(filepath.Join(cfg.DataDir, "receipts"), key.Public().(ed25519.PublicKey), around.now, log)
 	d.loadPause()
 	d.loadTraffic()
 	d.gpus.sold = cfg.Sell.GPUs
@@ -215,6 +219,7 @@ func run(ctx context.Context, cfg Config, r runner, around surroundings, log *sl
 	d.wg.Go(d.keepTraffic)
 	d.wg.Go(func() { d.drainForPauses(key) })
 	d.wg.Go(d.keepAwake)
+	d.wg.Go(func() { d.paycheck.Run(d.ctx, d.sessions) })
 	d.wg.Go(func() { d.outbox.Run(d.ctx, d.sessions) })
 	d.wg.Go(d.superviseRelay)
 	d.wg.Go(func() { d.gpus.run(d.ctx) })
@@ -335,6 +340,7 @@ func (d *daemon) Leases() []wire.LeaseID {
 func (d *daemon) Pending(limit int) ([]wire.Record, error) {
 	rs, err := d.spool.Pending(limit)
 	d.fatal(err)
+	d.paycheck.Expect(rs)
 	return rs, err
 }
 

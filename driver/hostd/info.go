@@ -126,6 +126,7 @@ func (d *daemon) info(ctx context.Context) *hostapi.HostInfo {
 		UsersFault:      d.relays.usersFault(),
 	}
 	info.SleepFault, _ = d.sleepFault.Load().(string)
+	info.ReceiptFaults = d.paycheck.Faults()
 	info.Pause = d.pauseState()
 	if info.Pause.Paused {
 		info.Problems = append(info.Problems, info.Pause.Problem())

@@ -132,6 +132,7 @@ func (st *stream) sendBatch() error {
 		<-st.s.sending
 		return nil
 	}
+	records = nextBatch(records)
 	st.flight = records
 	st.batch++
 	st.late.Reset(st.s.cfg.Silence)

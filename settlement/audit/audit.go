@@ -9,6 +9,7 @@ import (
 	"reflect"
 	"slices"
 
+	"github.com/joulecloud/joule/internal/receipt/seal"
 	"github.com/joulecloud/joule/settlement/journal"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/wire"
@@ -25,7 +26,11 @@ func RunWith(ctx context.Context, dir string, archive journal.Archive) (*Report,
 	if _, err := os.Stat(dir); err != nil {
 		return nil, fmt.Errorf("audit journal: %w", err)
 	}
-	a := &auditor{r: newReport(dir), replay: ledger.New(), signers: map[Signer]int{}}
+	signed, err := readServersCheckpoint(dir)
+	if err != nil {
+		return nil, fmt.Errorf("audit journal: %w", err)
+	}
+	a := &auditor{r: newReport(dir), replay: ledger.New(), sealer: seal.New(), signers: map[Signer]int{}}
 	a.books.init(a.r)
 	last := ""
 	ctx, fetched := journal.CountFetches(ctx)
@@ -63,6 +68,11 @@ func RunWith(ctx context.Context, dir string, archive journal.Archive) (*Report,
 		a.r.note("%d bytes were fetched from the archive", n)
 	}
 	a.finish()
+	if signed != nil {
+		if err := a.r.CheckSigned("the server's checkpoint", signed); err != nil {
+			a.r.find(CheckSeals, 0, 0, "%v", err)
+		}
+	}
 	return a.r, nil
 }
 
@@ -70,6 +80,7 @@ func RunWith(ctx context.Context, dir string, archive journal.Archive) (*Report,
 type auditor struct {
 	r      *Report
 	books  books
+	sealer *seal.Sealer
 	replay *ledger.Ledger // nil: it parted from the journal
 
 	seq     uint64
@@ -110,6 +121,7 @@ func (a *auditor) block(f journal.Frame) {
 	a.signatures(b)
 	a.orders(b)
 	a.invoices(b.Seq)
+	a.seals(b)
 }
 
 // chain checks the block's place. After a fault it goes on from what the block

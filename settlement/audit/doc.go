@@ -31,6 +31,7 @@
 //   - slots: each has one holder at a time, under epochs that grow, and nobody is
 //     paid for longer than it held one (rules S1, S2)
 //   - signatures: each usage batch was signed by the key of its host
+//   - seals: the log of receipts, recomputed, has the root that the server had signed
 //
 // An audit proves that a journal is right in itself. That it is the cluster's
 // history is shown by its digest, which every server can be asked for.

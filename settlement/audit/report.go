@@ -25,10 +25,11 @@ const (
 	CheckFines       = "fines"
 	CheckSlots       = "slots"
 	CheckSignatures  = "signatures"
+	CheckSeals       = "seals"
 )
 
 var checks = [...]string{CheckFiles, CheckChain, CheckReplay, CheckBalances, CheckRoutes, CheckCharges, CheckConversions,
-	CheckRates, CheckWithdrawals, CheckCorrections, CheckStakes, CheckFines, CheckSlots, CheckSignatures}
+	CheckRates, CheckWithdrawals, CheckCorrections, CheckStakes, CheckFines, CheckSlots, CheckSignatures, CheckSeals}
 
 // FindingsMax is how many findings of one check a report carries in full; the
 // verdict counts all of them.
@@ -51,6 +52,11 @@ type Report struct {
 	Signers   []Signer
 	Forged    uint64
 	Forgeries []Forgery // the first FindingsMax of them
+
+	Log   string // the name of the log of receipts that the journal gives
+	Seals uint64
+	Root  [32]byte
+	log   logHistory
 
 	Accounts []Balance // by id
 	Sums     []Sum     // per currency
@@ -99,7 +105,7 @@ func (r *Report) OK() bool {
 }
 
 func newReport(dir string) *Report {
-	r := &Report{Dir: dir}
+	r := &Report{Dir: dir, log: logHistory{origins: map[string]bool{}}}
 	for _, c := range checks {
 		r.Verdicts = append(r.Verdicts, Verdict{Check: c})
 	}

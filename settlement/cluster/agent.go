@@ -10,6 +10,7 @@ import (
 
 	"github.com/joulecloud/joule/raftstore"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+	"github.com/joulecloud/joule/settlement/api/joule/v1/joulev1connect"
 	"github.com/joulecloud/joule/settlement/leader/capacity"
 	"github.com/joulecloud/joule/settlement/leader/failover"
 	"github.com/joulecloud/joule/settlement/ledger"
@@ -84,6 +85,8 @@ type Agent struct {
 	outsider int                             // rounds in which the leader did not know this server
 
 	leaderless int // rounds without a leader; Run's alone
+
+	seals joulev1connect.SealServiceHandler // nil: not known yet
 
 	list       serverList
 	controller *failover.Controller // nil: not known yet

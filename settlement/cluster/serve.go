@@ -40,6 +40,7 @@ func (a *Agent) handler() http.Handler {
 			a.log.LogAttrs(ctx, slog.LevelError, "panic in handler", slog.String("procedure", spec.Procedure), slog.Any("panic", p))
 			return connect.NewError(connect.CodeInternal, errors.New("internal error"))
 		})))
+	mux.Handle(joulev1connect.NewSealServiceHandler(&service{a}, connect.WithReadMaxBytes(callBytes), connect.WithInterceptors(refusal.Seen(), peerErrors{})))
 	return limited(refusal.Handler(mux))
 }
 

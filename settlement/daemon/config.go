@@ -66,6 +66,8 @@ type Config struct {
 	Tenants  *TenantsConfig  `hcl:"tenants,block"`
 	Notify   *NotifyConfig   `hcl:"notify,block"`
 
+	Witnesses []WitnessConfig `hcl:"witness,block"`
+
 	NomadClients *NomadClientsConfig `hcl:"nomad_clients,block"`
 	NomadServer  *NomadServerConfig  `hcl:"nomad_server,block"`
 
@@ -176,7 +178,8 @@ func (c *Config) Validate() error {
 	_, historyErr := c.history()
 	_, tenantsErr := c.Tenants.read()
 	errs = append(errs, backupErr, historyErr, tenantsErr, c.validateSignUp(), c.validateNomadServer())
-	return textfile.Join(errs...)
+	_, witnessesErr := c.witnesses()
+	return textfile.Join(append(errs, witnessesErr)...)
 }
 
 func isLoopback(host string) bool {

@@ -124,12 +124,16 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 		return err
 	}
 	nomadLoops := cfg.administerNomad(&sc, allocs, p.tenants, log)
+	if err := p.serveReceipts(&cfg, &sc); err != nil {
+		return err
+	}
 	p.server = server.New(sc, n, n.Journal(), allocs, log)
 	loops, err := p.background(&cfg)
 	if err != nil {
 		return err
 	}
 	loops = append(loops, nomadLoops...)
+	loops = append(loops, p.notary.Run)
 	var running sync.WaitGroup
 	defer func() { fail(nil); running.Wait() }()
 	for _, loop := range append(loops, sc.Reports.Run, taskLogs.Run, sc.HostFront.Run) {

@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/joulecloud/joule/internal/receipt/notary"
 	"github.com/joulecloud/joule/settlement/cluster"
 	"github.com/joulecloud/joule/settlement/courier"
 	"github.com/joulecloud/joule/settlement/internal/tenants"
@@ -36,6 +37,7 @@ type parts struct {
 	directory *services.Directory
 	nomad     *nomad.Client
 	tenants   *tenants.Tenants
+	notary    *notary.Notary
 	courier   courier.Courier
 	failover  *failover.Controller // set by background
 	log       *slog.Logger
@@ -79,6 +81,7 @@ func (p *parts) background(cfg *Config) ([]func(context.Context), error) {
 
 	duties := []leader.Duty{p.failover.Run, scaler.Run, evictor.Run, enforcer.Run, rollouts.Run, p.directory.OpenPools, payouts.Run, notifier.Run,
 		p.server.CloseEndedLeases, p.tenants.Enforce}
+	duties = append(duties, p.notary.SealWhenDue)
 	if cfg.Rate != nil {
 		prices, err := p.rateFeed(cfg.Rate)
 		if err != nil {

@@ -191,3 +191,10 @@ limits {
 #   key_file        = "/etc/joule/server/nomad-server-key.pem"
 #   gossip_key_file = "/etc/joule/server/nomad-gossip.key"   # only passed on to servers that join
 # }
+
+# An outsider who cosigns the log of receipts, with a stock witness such as litewitness. There may be
+# several blocks; give every server the same.
+# witness {
+#   url = "https://witness.example"
+#   key = "witness.example+HASH+KEY"   # its verifier key
+# }

@@ -25,6 +25,7 @@ type dashboard struct {
 	cfg      Config
 	api      joulev1connect.SettlementServiceClient
 	operator joulev1connect.OperatorServiceClient
+	receipts joulev1connect.ReceiptServiceClient
 	streams  streams
 	log      *slog.Logger
 }
@@ -62,6 +63,10 @@ var routes = map[string]route{
 	"/suppliers/{supplier}/stake":        {show: stakePage},
 	"/suppliers/{supplier}/payouts":      {payoutsPage, changePayouts},
 
+	"/customers/{customer}/receipts/{month}": {show: monthReceiptsPage},
+	"/suppliers/{supplier}/receipts/{month}": {show: monthReceiptsPage},
+	"/leases/{number}/receipt":               {show: leaseReceiptPage},
+
 	"/report":            {show: reportPage},
 	"/leases/{number}":   {show: leasePage},
 	"/invoices/{number}": {show: invoicePage},
@@ -73,6 +78,7 @@ var routes = map[string]route{
 func Handler(api http.Handler, cfg Config, log *slog.Logger) http.Handler {
 	d := &dashboard{cfg: cfg, log: log}
 	d.api, d.operator = newClients(api)
+	d.receipts = newReceiptClient(api)
 	mux := http.NewServeMux()
 	mux.Handle("/", api)
 	mux.Handle("GET /static/", protect(serveStatic))

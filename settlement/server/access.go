@@ -140,6 +140,11 @@ var rules = withCommandRules(map[string]rule{
 	joulev1connect.OperatorServiceGetCertificateProcedure:         {reads: true},
 	joulev1connect.OperatorServiceAcceptServerInvitationProcedure: {invited: true},
 
+	joulev1connect.ReceiptServiceGetLogProcedure:          {reads: true, people: true},
+	joulev1connect.ReceiptServiceGetHostReceiptsProcedure: {host: true},
+	joulev1connect.ReceiptServiceGetReceiptsProcedure: {reads: true, customer: own(func(r *joulev1.GetReceiptsRequest) *string { return &r.Customer }),
+		supplier: own(func(r *joulev1.GetReceiptsRequest) *string { return &r.Supplier })},
+
 	joulev1connect.GatewayServiceFollowProcedure: {gateway: true},
 
 	joulev1connect.JoinServiceJoinHostProcedure:       {invited: true},

@@ -9,6 +9,7 @@ import (
 
 	"connectrpc.com/connect"
 
+	"github.com/joulecloud/joule/internal/receipt/notary"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/journal"
 	"github.com/joulecloud/joule/settlement/leader/failover"
@@ -59,8 +60,10 @@ func classify(err error) (reason joulev1.ErrorReason, ok bool) {
 		return joulev1.ErrorReason_ERROR_REASON_NO_ALLOCATION, true
 	case errors.Is(err, nomad.ErrNotWanted):
 		return joulev1.ErrorReason_ERROR_REASON_ALLOCATION_STOPPED, true
-	case errors.Is(err, nomad.ErrBadTerms), errors.Is(err, report.ErrTooLarge):
+	case errors.Is(err, nomad.ErrBadTerms), errors.Is(err, report.ErrTooLarge), errors.Is(err, notary.ErrPage):
 		return joulev1.ErrorReason_ERROR_REASON_INVALID, true
+	case errors.Is(err, notary.ErrUnavailable):
+		return joulev1.ErrorReason_ERROR_REASON_UNAVAILABLE, true
 	case errors.Is(err, failover.ErrNoSlot):
 		return joulev1.ErrorReason_ERROR_REASON_NOT_FOUND, true
 	case errors.Is(err, failover.ErrNoStandby):

@@ -14,6 +14,7 @@ import (
 	"connectrpc.com/connect"
 
 	"github.com/joulecloud/joule/internal/pending"
+	"github.com/joulecloud/joule/internal/receipt/notary"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/api/joule/v1/joulev1connect"
 	"github.com/joulecloud/joule/settlement/backup"
@@ -125,6 +126,8 @@ type Config struct {
 	NoDirectHosts bool              // no host is given Nomad's addresses and certificate
 	NomadState    backup.NomadState // nil: backups leave Nomad out
 
+	Notary *notary.Notary // nil: it hands out no receipts
+
 	Provisioner Provisioner // nil: this server has no certificate of a cluster
 
 	Cluster Cluster // nil: this server is alone and has nothing to say of others
@@ -199,6 +202,7 @@ func (s *Server) Handler() http.Handler {
 	mux.Handle(joulev1connect.NewTaskServiceHandler(s, opts...))
 	mux.Handle(joulev1connect.NewGatewayServiceHandler(s, opts...))
 	mux.Handle(joulev1connect.NewOperatorServiceHandler(operatorService{s}, opts...))
+	mux.Handle(joulev1connect.NewReceiptServiceHandler(receiptService{s}, opts...))
 	outer := http.NewServeMux()
 	// Whoever restarts or replaces servers has no token.
 	outer.Handle("GET /healthz", probe(s.health))

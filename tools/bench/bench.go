@@ -31,6 +31,7 @@ type Config struct {
 	Cluster  bool
 	Postgres bool
 	Profiles string // directory for CPU profiles; "": none
+	Seals    bool   // the servers derive the log of receipts
 
 	// Program starts this program again as one of the cluster's processes.
 	Program []string
@@ -127,7 +128,7 @@ func (r *Report) together(ctx context.Context, cfg Config, log io.Writer) (err e
 	}
 	if cfg.Cluster {
 		say(log, "cluster: opening %d leases on three servers", cfg.Leases)
-		c, err = cluster.Start(ctx, cluster.Config{Program: cfg.Program, Spec: spec, Servers: 3, Clients: 2, Profiles: cfg.Profiles})
+		c, err = cluster.Start(ctx, cluster.Config{Program: cfg.Program, Spec: spec, Servers: 3, Clients: 2, Profiles: cfg.Profiles, Seals: cfg.Seals})
 		if err != nil {
 			return fmt.Errorf("cluster: %w", err)
 		}

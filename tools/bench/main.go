@@ -108,6 +108,7 @@ func parse(args []string, errw io.Writer) (cfg Config, path string, err error) {
 	noCluster := fs.Bool("no-cluster", false, "leave out the cluster")
 	noPostgres := fs.Bool("no-postgres", false, "leave out PostgreSQL")
 	fs.StringVar(&cfg.Profiles, "profiles", "", "directory for the servers' CPU profiles")
+	fs.BoolVar(&cfg.Seals, "seals", false, "the servers also derive the log of receipts; they catch up in PostgreSQL's turns, so add -no-postgres")
 	fs.StringVar(&path, "out", "build/bench.json", "where the report goes")
 	if err := fs.Parse(args); err != nil {
 		return cfg, "", err

@@ -25,6 +25,8 @@ func auditError(r *frame.AuditReport) error {
 		return frame.Failf(frame.ExitInternal, "", "audit of %s: %s", r.Dir, render.Count(findings, "finding"))
 	case stopped:
 		return frame.Failf(frame.ExitInternal, "", "audit of %s: a check could not be finished", r.Dir)
+	case r.Forged > 0:
+		return frame.Failf(frame.ExitInternal, "", "audit of %s: %s in the log", r.Dir, render.Count(r.Forged, "forged command"))
 	}
 	return nil
 }
@@ -32,12 +34,27 @@ func auditError(r *frame.AuditReport) error {
 func auditCommand(b *frame.Builder) *cli.Command {
 	return b.Command(frame.Leaf{
 		Name: "audit", Slow: "auditing", Usage: "recompute every balance from a journal, offline", Args: []string{"DIR"},
-		Description: "DIR is a server's data_dir, or only its journal. The audit writes nothing, so the server may keep running. The exit code is 1 if a check fails.\nAn incomplete last block, from a running or killed server, is reported but is not an error.",
-		Flags:       []cli.Flag{&cli.StringFlag{Name: "archive", Usage: "`PATH` of the history archive, or of a server.hcl with a history block"}},
-		Run: func(in *frame.Invocation) error {
+		Description: "DIR is a server's data_dir, or only its journal. The audit writes nothing, so the server may keep running. The exit code is 1 if a check fails, or if the log has a forged command.\nAn incomplete last block, from a running or killed server, is reported but is not an error.",
+		Flags: []cli.Flag{
+			&cli.StringFlag{Name: "archive", Usage: "`PATH` of the history archive, or of a server.hcl with a history block"},
+			&cli.StringFlag{Name: "receipt", Usage: "also check that this journal gives the log that a receipt or checkpoint in `FILE` is of"},
+		},
+		Run: func(in *frame.Invocation) (err error) {
+			var signed []byte
+			if in.CLI.IsSet("receipt") {
+				signed, err = frame.ReadReceipt(in.CLI.String("receipt"))
+				if err != nil {
+					return err
+				}
+			}
 			report, err := in.Deps.RunAudit(in.CLI.Context, in.Arg(0), in.CLI.String("archive"))
 			if err != nil {
 				return err
+			}
+			if in.CLI.IsSet("receipt") && report.CheckSigned != nil {
+				if err := report.CheckSigned(in.CLI.String("receipt"), signed); err != nil {
+					return frame.Invalid(err)
+				}
 			}
 			if err := in.Value(report, func(w io.Writer) error { return writeAudit(w, report) }); err != nil {
 				return err
@@ -78,6 +95,9 @@ func writeAudit(w io.Writer, r *frame.AuditReport) error {
 	totals.Add("time", "%s to %s", render.Moment(r.FromUnixMs), render.Moment(r.ToUnixMs))
 	totals.Add("digest", "%s", r.Digest)
 	totals.Add("proof", "%s", provenBy(r))
+	if r.Log != "" {
+		totals.Add("receipts", "%s of log %s, root %s", render.Count(r.Seals, "seal"), r.Log, r.Root)
+	}
 	if r.Note != "" {
 		totals.Add("note", "%s", r.Note)
 	}

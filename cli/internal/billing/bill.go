@@ -16,14 +16,14 @@ import (
 
 func billCommand(b *frame.Builder) *cli.Command {
 	return b.Command(frame.Leaf{
-		Name: "bill", Slow: "adding up the bill", OwnParty: true, Usage: "show a customer's charges per lease, with a proof of the total", Args: []string{"CUSTOMER"},
+		Name: "bill", Slow: "adding up the bill", OwnParty: true, Usage: "show a customer's charges per lease, and check them against signed receipts", Args: []string{"CUSTOMER"},
 		Description: "With --from and --to, shows the charges of that period, which are final once the period is over. " + frame.PeriodHelp +
 			"Example: joule bill acme --job two-suppliers --from 2026-11-01 --to 2026-11-30",
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "job", Usage: "only leases of the job or run label with this `NAME`, including dispatched and periodic runs"},
 			frame.FromFlag("what was charged"), frame.ToFlag(),
 			&cli.StringFlag{Name: "after", Value: "0", Usage: "only leases with a larger `NUMBER`"},
-			&cli.StringFlag{Name: "limit", Value: "10000", Usage: "at most this `NUMBER` of leases, up to 10000; totals and proof cover only those shown"},
+			&cli.StringFlag{Name: "limit", Value: "10000", Usage: "at most this `NUMBER` of leases, up to 10000; totals cover only those shown"},
 		},
 		NotFound: "`joule customer list` lists the customers",
 		Run:      bill,
@@ -48,7 +48,15 @@ func bill(in *frame.Invocation) error {
 	if err != nil {
 		return err
 	}
-	if err := in.Result(resp, 0, func(w io.Writer) error { return WriteBill(w, resp) }); err != nil {
+	proof, contradiction := proveBill(in, resp, from, to)
+	err = in.Result(resp, 0, func(w io.Writer) error {
+		if err := WriteBill(w, resp); err != nil {
+			return err
+		}
+		_, err := fmt.Fprintln(w, "proof:", output.Clean(proof))
+		return err
+	})
+	if err != nil {
 		return err
 	}
 	if resp.GetMore() && len(resp.GetLeases()) > 0 {
@@ -56,7 +64,10 @@ func bill(in *frame.Invocation) error {
 			return err
 		}
 	}
-	return checkProof(resp)
+	if err := checkProof(resp); err != nil {
+		return err
+	}
+	return contradiction
 }
 
 // checkProof fails for a bill that does not add up.
@@ -73,8 +84,8 @@ func checkProof(b *joulev1.GetBillResponse) error {
 	return nil
 }
 
-// WriteBill prints a bill for people: its leases, the sums per supplier, the
-// proof.
+// WriteBill prints a bill for people: its leases, the sums per supplier, and the
+// server's own check of them.
 func WriteBill(w io.Writer, b *joulev1.GetBillResponse) error {
 	if len(b.GetLeases()) == 0 {
 		if _, err := fmt.Fprintf(w, "no leases of %s\n", output.Clean(b.GetCustomer())); err != nil {
@@ -191,10 +202,10 @@ func writeProof(w io.Writer, b *joulev1.GetBillResponse) error {
 		verdict = "less by " + render.Amount(render.USD, -d) + ", which funds lacked"
 	}
 	var f output.Fields
-	f.Add("proof: charged", "%s, recomputed from usage and prices %s: %s",
+	f.Add("server's check: charged", "%s, recomputed from usage and prices %s: %s",
 		render.Amount(render.USD, b.GetChargedNusd()), render.Amount(render.USD, p.GetRecomputedNusd()), verdict)
-	f.Add("proof: balances", "sum to %s and %s: %s", render.Amount(render.USD, p.GetUsdSum()), render.Amount(render.Joule, p.GetJouleSum()),
+	f.Add("server's check: balances", "sum to %s and %s: %s", render.Amount(render.USD, p.GetUsdSum()), render.Amount(render.Joule, p.GetJouleSum()),
 		render.SumsVerdict(p.GetUsdSum(), p.GetJouleSum()))
-	f.Add("proof: digest", "%s over %d journal entries", p.GetDigest(), p.GetEntries())
+	f.Add("server's check: digest", "%s over %d journal entries", p.GetDigest(), p.GetEntries())
 	return f.Write(w)
 }

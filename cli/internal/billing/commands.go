@@ -12,7 +12,7 @@ func Commands(b *frame.Builder) []*cli.Command {
 	commands := []*cli.Command{
 		customerCommand(b), payCommand(b), depositCommand(b), withdrawCommand(b), balanceCommand(b), budgetCommand(b),
 		billCommand(b), statementCommand(b), leaseCommand(b), spendCommand(b), earningsCommand(b), reportCommand(b), invoiceCommand(b),
-		correctionCommand(b), refundCommand(b), debtCommand(b), notifyCommand(b),
+		correctionCommand(b), refundCommand(b), debtCommand(b), notifyCommand(b), receiptCommand(b), verifyCommand(b),
 	}
 	return commands
 }

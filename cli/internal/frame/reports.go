@@ -32,6 +32,12 @@ type AuditReport struct {
 	Signers   []AuditSigner  `json:"signers"`
 	Forged    uint64         `json:"forged"`
 	Forgeries []AuditForgery `json:"forgeries"` // the first 100
+
+	Log   string `json:"log"` // of receipts, as the journal gives it
+	Seals uint64 `json:"seals"`
+	Root  string `json:"root"` // base64
+	// CheckSigned adds a finding unless the journal gives the root of a receipt or a checkpoint. It may be nil.
+	CheckSigned func(name string, text []byte) error `json:"-"`
 }
 
 // AuditSigner is an SSH key with the number of orders and approvals that it signed.

@@ -32,6 +32,7 @@ type Config struct {
 	Servers  int
 	Clients  int    // processes
 	Profiles string // directory for CPU profiles of the servers; "": none
+	Seals    bool   // the servers derive the log of receipts
 }
 
 // Load is one measured run.
@@ -102,7 +103,7 @@ func (c *Cluster) startServers() error {
 		peers = append(peers, raftstore.Peer{ID: fmt.Sprintf("s%d", i+1), Addr: addrs[2*i]})
 	}
 	for i, p := range peers {
-		cfg := serverConfig{Name: p.ID, Dir: filepath.Join(c.dir, p.ID), TLS: c.tls, Listen: addrs[2*i+1], Peers: peers, Profiles: c.cfg.Profiles}
+		cfg := serverConfig{Name: p.ID, Dir: filepath.Join(c.dir, p.ID), TLS: c.tls, Listen: addrs[2*i+1], Peers: peers, Profiles: c.cfg.Profiles, Seals: c.cfg.Seals}
 		s, err := spawn(p.ID, c.cfg.Program, "server", cfg)
 		if err != nil {
 			return err

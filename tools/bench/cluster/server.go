@@ -15,8 +15,10 @@ import (
 	"path/filepath"
 	"runtime"
 	"runtime/pprof"
+	"sync"
 	"time"
 
+	"github.com/joulecloud/joule/internal/receipt/notary"
 	"github.com/joulecloud/joule/raftstore"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/node"
@@ -35,6 +37,7 @@ type serverConfig struct {
 	Listen   string           `json:"listen"`
 	Peers    []raftstore.Peer `json:"peers"`
 	Profiles string           `json:"profiles,omitempty"` // directory for CPU profiles
+	Seals    bool             `json:"seals,omitempty"`
 }
 
 // Server is the part of this program that is one settlement server: the
@@ -69,6 +72,13 @@ func Server(ctx context.Context, in io.Reader, out io.Writer) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, n.Close()) }()
+	if cfg.Seals {
+		stop, err := startSealing(ctx, &cfg, n, log)
+		if err != nil {
+			return err
+		}
+		defer stop()
+	}
 	allocs, err := nomad.NewClient("http://127.0.0.1:1", "")
 	if err != nil {
 		return err
@@ -239,4 +249,17 @@ func writeHeap(path string) {
 	runtime.GC()
 	_ = pprof.Lookup("heap").WriteTo(f, 0)
 	_ = f.Close()
+}
+
+// startSealing derives the log of receipts as `joule server` does. The server signs it alone.
+func startSealing(ctx context.Context, cfg *serverConfig, n *node.Node, log *slog.Logger) (stop func(), _ error) {
+	alone := func() []notary.Voter { return []notary.Voter{{ID: cfg.Name}} }
+	sealer, err := notary.New(notary.Config{Dir: cfg.Dir, Name: cfg.Name, Node: n, Voters: alone, Log: log})
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	var running sync.WaitGroup
+	running.Go(func() { sealer.Run(ctx) })
+	return func() { cancel(); running.Wait() }, nil
 }

@@ -1,0 +1,71 @@
+package daemon
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/joulecloud/joule/internal/receipt/notary"
+	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+	"github.com/joulecloud/joule/settlement/server"
+	"github.com/joulecloud/joule/settlement/textfile"
+)
+
+// WitnessConfig is a witness block of server.hcl: an outsider who cosigns the log of receipts.
+type WitnessConfig struct {
+	URL string `hcl:"url"`
+	Key string `hcl:"key"`
+}
+
+// witnessesMax keeps a checkpoint within what witnesses and verifiers accept.
+const witnessesMax = 16
+
+// witnesses returns the witness blocks, or every fault of them.
+func (c *Config) witnesses() ([]notary.Witness, error) {
+	var all []notary.Witness
+	var errs []error
+	for i, block := range c.Witnesses {
+		w := notary.Witness{URL: textfile.Trim(block.URL), Key: textfile.Trim(block.Key)}
+		if err := w.Validate(); err != nil {
+			errs = append(errs, fmt.Errorf("witness[%d].%w", i, err))
+		}
+		if slices.ContainsFunc(all, func(other notary.Witness) bool { return other.Key == w.Key }) {
+			errs = append(errs, fmt.Errorf("witness[%d].key: an earlier block has %q too", i, w.Key))
+		}
+		all = append(all, w)
+	}
+	if len(all) > witnessesMax {
+		errs = append(errs, fmt.Errorf("witness: want at most %d blocks, got %d", witnessesMax, len(all)))
+	}
+	return all, errors.Join(errs...)
+}
+
+// serveReceipts makes the notary, and connects it to the API and the other servers.
+func (p *parts) serveReceipts(cfg *Config, sc *server.Config) error {
+	witnesses, err := cfg.witnesses()
+	if err != nil {
+		return err
+	}
+	p.notary, err = notary.New(notary.Config{Dir: cfg.DataDir, Name: cfg.Name, Node: p.node, Voters: p.voters, Witnesses: witnesses, Log: p.log})
+	if err != nil {
+		return err
+	}
+	p.agent.SetSealService(p.notary)
+	others := sc.TenantAlerts
+	sc.Notary = p.notary
+	sc.TenantAlerts = func() []*joulev1.Alert { return slices.Concat(others(), p.notary.Alerts()) }
+	return nil
+}
+
+func (p *parts) voters() (voters []notary.Voter) {
+	for _, peer := range p.node.Store().Peers() {
+		switch {
+		case peer.Nonvoter:
+		case peer.ID == p.agent.ID():
+			voters = append(voters, notary.Voter{ID: peer.ID})
+		default:
+			voters = append(voters, notary.Voter{ID: peer.ID, Client: p.agent.SealClient(peer.Addr)})
+		}
+	}
+	return voters
+}
