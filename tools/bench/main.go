@@ -117,9 +117,9 @@ func parse(args []string, errw io.Writer) (cfg Config, path string, err error) {
 		return cfg, "", fmt.Errorf("unexpected argument %q", fs.Arg(0))
 	}
 	if *quick {
-		profiles := cfg.Profiles
+		profiles, seals := cfg.Profiles, cfg.Seals
 		cfg = Quick()
-		cfg.Profiles = profiles
+		cfg.Profiles, cfg.Seals = profiles, seals
 	}
 	if *large != 0 {
 		cfg.Alone[len(cfg.Alone)-1], cfg.Accounts = *large, *large

@@ -169,6 +169,9 @@ func appendSignature(signed []byte, s note.Signature) []byte {
 // round has a checkpoint signed, and reports whether every server and witness did.
 func (p *publisher) round(ctx context.Context, head torchwood.Checkpoint) bool {
 	voters := p.cfg.Voters()
+	if len(voters) == 0 {
+		return false // this server hasn't joined yet
+	}
 	answers := p.ask(ctx, voters, head.N)
 	servers, err := p.learnKeys(voters, answers)
 	var checkpoints, lists []string
