@@ -16,13 +16,17 @@ const modelPullDefault = time.Hour
 // jobModels converts the mount blocks of type "model".
 func (k *PeerKeys) jobModels() (models []hostapi.Model, _ error) {
 	for i, m := range slices.Concat(k.Mount, k.Mounts) {
+		var include []string
+		if m.Include != nil {
+			include = *m.Include
+		}
 		if m.Type != "model" {
-			if len(m.Include) > 0 || m.Endpoint != "" || m.AuthSecret != "" {
+			if len(include) > 0 || m.Endpoint != "" || m.AuthSecret != "" {
 				return nil, fmt.Errorf("mount[%d]: include, endpoint and auth_secret need type = \"model\" (got %q)", i, m.Type)
 			}
 			continue
 		}
-		model := hostapi.Model{Source: m.Source, Endpoint: m.Endpoint, Include: m.Include, TaskPath: m.Target, AuthSecret: m.AuthSecret}
+		model := hostapi.Model{Source: m.Source, Endpoint: m.Endpoint, Include: include, TaskPath: m.Target, AuthSecret: m.AuthSecret}
 		if err := model.Validate(); err != nil {
 			return nil, fmt.Errorf("mount[%d].%w", i, err)
 		}

@@ -34,9 +34,9 @@ type MountKey struct {
 	} `codec:"tmpfs_options"`
 
 	// Of a model:
-	Include    []string `codec:"include"`
-	Endpoint   string   `codec:"endpoint"`
-	AuthSecret string   `codec:"auth_secret"`
+	Include    *[]string `codec:"include"` // a pointer, so that the type stays comparable
+	Endpoint   string    `codec:"endpoint"`
+	AuthSecret string    `codec:"auth_secret"`
 }
 
 // volumeDirs are a task's directories on the host.
