@@ -252,6 +252,10 @@ bench-growth: ## measure reads while the history grows and their answers don't: 
 bench-front: build tools ## time `nomad job run` to a running task, through Joule and directly; needs root
 	$(GO) test -v -count=1 -run TestFrontBesideDirect ./cli/e2e -args -front-runs 21
 
+.PHONY: bench-market
+bench-market: build tools ## place jobs on 100 and 1,000 simulated hosts, beside plain Nomad: build/bench-market.json
+	$(GO) test -v -count=1 -timeout 30m -run TestBenchMarket ./cli/e2e -args -bench-market $(CURDIR)/build/bench-market.json
+
 .PHONY: bench-map
 bench-map: build tools ## map 100,000 inputs while hosts are killed, beside a parameterized Nomad job: build/bench-map.json (ARGS="-map-inputs 20000"); needs root
 	@$(call need,busybox,busybox-static)

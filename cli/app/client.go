@@ -11,6 +11,7 @@ import (
 
 	"github.com/hashicorp/nomad/api"
 
+	"github.com/joulecloud/joule/settlement/nomad"
 	"github.com/joulecloud/joule/settlement/refusal"
 )
 
@@ -177,19 +178,24 @@ func (c *Client) Outline(ctx context.Context, hcl []byte, variables map[string]s
 	if err != nil {
 		return "", err
 	}
-	return outline(job), nil
+	return Outline(job), nil
 }
 
-func outline(job *api.Job) string {
-	out := &api.Job{Type: job.Type, Datacenters: job.Datacenters, Constraints: job.Constraints}
+// Outline returns as JSON the parts of a job that an estimate needs.
+func Outline(job *api.Job) string {
+	out := &api.Job{Type: job.Type, Datacenters: job.Datacenters, Constraints: job.Constraints, Spreads: job.Spreads,
+		Meta: map[string]string{nomad.MaxHourlyMeta: job.Meta[nomad.MaxHourlyMeta], nomad.MaxStandbyHourlyMeta: job.Meta[nomad.MaxStandbyHourlyMeta]}}
 	for _, g := range job.TaskGroups {
-		group := &api.TaskGroup{Name: g.Name, Count: g.Count, Scaling: g.Scaling, Constraints: g.Constraints}
+		group := &api.TaskGroup{Name: g.Name, Count: g.Count, Scaling: g.Scaling, Constraints: g.Constraints, Spreads: g.Spreads, EphemeralDisk: g.EphemeralDisk}
 		for _, t := range g.Tasks {
-			group.AddTask(&api.Task{Driver: t.Driver, Lifecycle: t.Lifecycle, Constraints: t.Constraints, Resources: t.Resources,
-				Config: map[string]any{"image": t.Config["image"], "pool": t.Config["pool"], "max_price": t.Config["max_price"]}})
+			config := map[string]any{}
+			for _, key := range []string{"image", "pool", "max_price", "network_mode", "cpu_hard_limit"} {
+				config[key] = t.Config[key]
+			}
+			group.AddTask(&api.Task{Driver: t.Driver, Lifecycle: t.Lifecycle, Constraints: t.Constraints, Resources: t.Resources, Config: config})
 		}
 		out.AddTaskGroup(group)
 	}
-	b, _ := json.Marshal(out) // it came from JSON
+	b, _ := json.Marshal(out) // plain fields can't fail
 	return string(b)
 }

@@ -50,6 +50,9 @@ func (d *Deployment) Run(ctx context.Context, s *Spec) (Outcome, error) {
 	if err := d.addSecrets(ctx, s); err != nil {
 		return Outcome{}, err
 	}
+	if err := d.addPriceCap(ctx, s); err != nil {
+		return Outcome{}, err
+	}
 	plan, err := d.Nomad.Plan(ctx, d.Old, s)
 	if err != nil {
 		return Outcome{}, err
@@ -75,6 +78,9 @@ func (d *Deployment) Run(ctx context.Context, s *Spec) (Outcome, error) {
 // JobFile returns the job that Run would submit, as HCL.
 func (d *Deployment) JobFile(ctx context.Context, s *Spec) ([]byte, error) {
 	if err := d.addSecrets(ctx, s); err != nil {
+		return nil, err
+	}
+	if err := d.addPriceCap(ctx, s); err != nil {
 		return nil, err
 	}
 	return s.HCL()

@@ -27,7 +27,7 @@ type Plan struct {
 }
 
 // Outline returns the job for an estimate.
-func (p *Plan) Outline() string { return outline(p.job) }
+func (p *Plan) Outline() string { return Outline(p.job) }
 
 // Plan works out what it takes to give an app these settings.
 func (c *Client) Plan(ctx context.Context, old *App, s *Spec) (_ *Plan, err error) {
@@ -125,6 +125,9 @@ func differing(prefix string, fields []*api.FieldDiff, objects []*api.ObjectDiff
 		}
 	}
 	for _, o := range objects {
+		if slices.ContainsFunc(o.Fields, func(f *api.FieldDiff) bool { return nomad.IsPlacement(f.Old) || nomad.IsPlacement(f.New) }) {
+			continue // the servers' own
+		}
 		if o.Type == "Edited" {
 			names = append(names, differing(prefix+o.Name+".", o.Fields, o.Objects)...)
 		} else if o.Type != "None" {

@@ -48,6 +48,7 @@ func specOf(job *api.Job) *Spec {
 	s := &Spec{Name: *job.ID, Namespace: *job.Namespace, StartLimit: *g.Update.HealthyDeadline, Network: "none", Env: map[string]string{},
 		Terms: Terms{Min: int(*g.Scaling.Min), Max: int(*g.Scaling.Max), OnlySuppliers: List(job.Meta["joule_suppliers"])}}
 	s.SecretsVersion, _ = strconv.ParseUint(job.Meta["joule_secrets"], 10, 64)
+	s.MaxHourly, s.MaxStandbyHourly = job.Meta[nomad.MaxHourlyMeta], job.Meta[nomad.MaxStandbyHourlyMeta]
 	s.PulledAt = job.Meta["joule_pulled"]
 	_, _ = fmt.Sscan(job.Meta["joule_sizes"], &s.ImageBytes, &s.ModelBytes) // most jobs have none
 	s.Idle, _ = time.ParseDuration(fmt.Sprint(g.Scaling.Policy["idle"]))

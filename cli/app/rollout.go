@@ -11,12 +11,16 @@ import (
 	"github.com/hashicorp/nomad/api"
 
 	"github.com/joulecloud/joule/driver/hostapi"
+	"github.com/joulecloud/joule/settlement/nomad"
 	"github.com/joulecloud/joule/settlement/refusal"
 )
 
 // failuresMax is how often new tasks may fail before the version is given up. Nomad would wait for
-// its deadline. A single failure may be the host's.
+// its deadline. A single failure may be the host's. A host that can't start a task counts once.
 const failuresMax = 2
+
+// elsewhereWait is how long the servers and Nomad get to try a task that couldn't start on another host.
+const elsewhereWait = 15 * time.Second
 
 // rollout judges a registered job by Nomad's deployments and allocations.
 type rollout struct {
@@ -32,6 +36,9 @@ type rollout struct {
 
 	healthy   int       // tasks of its deployment
 	healthyAt time.Time // when that number last changed
+
+	cantStart map[string]time.Time // when a task first failed to start, by node
+	started   map[string]bool      // nodes with a new task that hasn't failed
 }
 
 // look reports whether the rollout has succeeded.
@@ -96,7 +103,7 @@ func (r *rollout) judge(status string, current *api.Job) (done bool, _ error) {
 		return false, failure(refusal.ExitConflict, "somebody else has deployed or stopped %s meanwhile", s.Name)
 	case status == api.DeploymentStatusSuccessful:
 		return true, nil
-	case r.failures >= failuresMax, status == api.DeploymentStatusFailed && r.cause != "":
+	case r.failures >= failuresMax, r.cantStartAnywhere(), status == api.DeploymentStatusFailed && r.cause != "":
 		return false, BadVersion(r.cause)
 	case status != api.DeploymentStatusFailed && time.Since(r.progressed) < s.StartLimit+time.Minute:
 		return false, nil
@@ -109,9 +116,13 @@ func (r *rollout) judge(status string, current *api.Job) (done bool, _ error) {
 // tell passes on the news of the rollout's tasks, and counts their failures.
 func (r *rollout) tell(allocs []*api.AllocationListStub) {
 	s := specOf(r.job)
+	clear(r.started)
 	for _, a := range allocs {
 		if a.CreateIndex < r.registered.JobModifyIndex || a.DesiredStatus != api.AllocDesiredStatusRun {
 			continue
+		}
+		if a.ClientStatus != api.AllocClientStatusFailed {
+			r.started[a.NodeID] = true
 		}
 		for _, state := range a.TaskStates {
 			for _, e := range state.Events {
@@ -120,12 +131,37 @@ func (r *rollout) tell(allocs []*api.AllocationListStub) {
 					r.told[key], r.progressed = true, time.Now()
 					r.say(a.NodeName + ": " + text)
 					if failed {
-						r.failures, r.cause = r.failures+1, text
+						r.count(a, e, text)
 					}
 				}
 			}
 		}
 	}
+}
+
+// count adds a failure. Repeated failures to start on one host say nothing more about the version.
+func (r *rollout) count(a *api.AllocationListStub, e *api.TaskEvent, cause string) {
+	r.cause = cause
+	if e.Type == api.TaskTerminated || nomad.EndedUnready(cause) {
+		r.failures++
+	} else if _, known := r.cantStart[a.NodeID]; !known {
+		r.cantStart[a.NodeID] = time.Now()
+	}
+}
+
+// cantStartAnywhere reports whether hosts fail to start the version, and none has a task that is on its way.
+func (r *rollout) cantStartAnywhere() bool {
+	for node := range r.started {
+		if _, failed := r.cantStart[node]; !failed {
+			return false
+		}
+	}
+	for _, since := range r.cantStart {
+		if len(r.cantStart) >= failuresMax || time.Since(since) > elsewhereWait {
+			return true
+		}
+	}
+	return false
 }
 
 // awaited says what a running task still has to do, since a wrong port otherwise shows only at the start limit.

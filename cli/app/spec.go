@@ -62,6 +62,9 @@ type Terms struct {
 	Idle          time.Duration // of low load, before tasks stop
 	Wait          time.Duration // of a request for a task; 0: the gateway's default
 	Drain         time.Duration // for a stopped task to finish its requests
+
+	MaxHourly        string // the price cap per task, in USD an hour, or nomad.NoPriceCap; "": the default
+	MaxStandbyHourly string // only the default cap has one
 }
 
 // Default returns the settings of a new app.
@@ -112,6 +115,7 @@ func (s *Spec) Settings() map[string]string {
 		out["secrets' suppliers"] = strings.Join(s.Suppliers, ", ")
 	}
 	s.addServingSettings(out)
+	out["max-hourly"], out["max-hourly on standby"] = s.MaxHourly, s.MaxStandbyHourly
 	out["command"] = strings.Trim(fmt.Sprintf("%q", s.Command), "[]")
 	for name, value := range s.Env {
 		out["env "+name] = fmt.Sprintf("%q", value)

@@ -44,12 +44,3 @@ func whyFailed(a *api.AllocationListStub) string {
 	}
 	return cmp.Or(a.ClientDescription, "Nomad doesn't say why")
 }
-
-// lacksBudget recognizes the ledger's refusal of a job whose budget is too small. Nomad passes a
-// failed start on as text, without a code. The ledger's words never change, since digests cover them.
-func lacksBudget(why string) bool { return strings.Contains(why, " left of its budget of ") }
-
-// lacksFunds recognizes the ledger's refusals that a deposit would resolve.
-func lacksFunds(why string) bool {
-	return !lacksBudget(why) && (strings.Contains(why, "slice of this task needs") || strings.Contains(why, `" owes `))
-}

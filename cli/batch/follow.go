@@ -24,6 +24,8 @@ const (
 
 // follower watches a job until its command has ended, and determines the run's result.
 type follower struct {
+	cantStart string // why it is being tried on another host
+
 	*submission
 	abort          context.CancelCauseFunc // stops the job and fails the run
 	stdin          io.Reader
@@ -133,7 +135,7 @@ func (f *follower) poll(run context.Context) (*api.TaskEvent, error) {
 	case wanted && began:
 		return nil, failure(exitStopped, "%s was stopped: %s", f.name, whyFailed(last))
 	case wanted:
-		err = f.handleStartFailure(ctx, job, whyFailed(last))
+		err = f.handleStartFailure(ctx, job, last)
 	case began && f.spec.Stdin:
 		return nil, f.stdinConsumedError()
 	case *job.Status == "dead":
@@ -191,6 +193,7 @@ func (f *follower) attach(ctx context.Context, a *api.AllocationListStub) error 
 	case restarted && f.spec.transfers():
 		return failure(exitStopped, "%s was stopped: somebody restarted its task in Nomad", f.name)
 	case old == nil:
+		f.cantStart = ""
 		f.printStatus("%s: runs on %s", f.name, a.NodeName)
 	case old.alloc == a.ID:
 		f.repeated = f.repeated || restarted
@@ -229,11 +232,14 @@ func (f *follower) failDeadJob(ctx context.Context, last *api.AllocationListStub
 	return failure(exitStopped, "%s was stopped, and Nomad doesn't start it again: %s", f.name, cmp.Or(last.DesiredDescription, "it has no allocation"))
 }
 
-// printPlacementFailure prints why Nomad finds no host.
+// printPlacementFailure prints why Nomad finds no host. It fails a run that couldn't start, and has no host left to try.
 func (f *follower) printPlacementFailure(ctx context.Context) error {
 	evals, _, err := f.nomad.Jobs().Evaluations(f.name, f.queryOptions(ctx))
 	for _, e := range evals {
 		if why := nomad.Missing(e.FailedTGAllocs); why != "" && e.ModifyIndex >= f.index {
+			if f.cantStart != "" && !lacksOnlyRoom(e.FailedTGAllocs) {
+				return failure(exitCantBegin, "%s can't start: %s", f.name, f.cantStart)
+			}
 			f.printStatus("%s waits for a host: %s", f.name, why)
 			break
 		}
@@ -241,13 +247,19 @@ func (f *follower) printPlacementFailure(ctx context.Context) error {
 	return err
 }
 
-// handleStartFailure fails the run of a command that didn't begin. If a deposit would help,
-// it resubmits the job with backoff instead.
-func (f *follower) handleStartFailure(ctx context.Context, job *api.Job, why string) error {
+// handleStartFailure tries a command that didn't begin on another host, or fails the run. If a deposit
+// would help, it resubmits the job with backoff instead.
+func (f *follower) handleStartFailure(ctx context.Context, job *api.Job, failed *api.AllocationListStub) error {
+	why := whyFailed(failed)
 	switch {
-	case lacksBudget(why):
+	case nomad.LacksBudget(why):
 		return failure(exitBudget, "%s can't start: --budget is too small: %s", f.name, why)
-	case !lacksFunds(why):
+	case failed.ClientStatus == api.AllocClientStatusPending:
+		return nil // the task has failed, and its allocation is about to
+	case !nomad.LacksFunds(why):
+		if retried, err := f.retryElsewhere(ctx, job, failed); retried || err != nil {
+			return err
+		}
 		return failure(exitCantBegin, "%s can't start: %s", f.name, why)
 	}
 	f.printStatus("%s waits: %s", f.name, why)

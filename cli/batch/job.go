@@ -31,7 +31,8 @@ type Spec struct {
 	GPUModel       string            // a regular expression; "": any
 	MaxPrice       map[string]string // USD per hour, by dimension
 	Budget         string            // USD; "": none
-	Cheapest       []string          // host names, cheapest first
+	MaxHourly      string            // the price cap in USD; "": none
+	Cheapest       []string          // host names, cheapest first; Joule's servers use their own ranking instead
 
 	Label               string // bills it with the other runs that have this label
 	Network             string // "none", "bridge" or "host"; "": what the host gives
@@ -59,8 +60,6 @@ func (s *Spec) transfers() bool { return s.Stdin || s.In != "" || s.fetches() }
 
 const (
 	taskName = "main"
-	// preferredHostsMax is how many of the cheapest hosts get an affinity.
-	preferredHostsMax = 100
 	// runMeta is the key of the job's metadata that tells runs of one name apart. Without it Nomad
 	// would take a repeated command for the job that it has completed already.
 	runMeta = "joule_run"
@@ -70,9 +69,9 @@ const (
 	killTimeout = 30 * time.Second
 )
 
-// job builds the Nomad job. The job waits in Nomad's queue until a host within MaxPrice has
+// Job builds the Nomad job. The job waits in Nomad's queue until a host within MaxPrice has
 // room.
-func (s *Spec) job() *api.Job {
+func (s *Spec) Job() *api.Job {
 	id := strings.ToLower(rand.Text()[:8])
 	name := cmp.Or(s.Name, "run-"+id)
 	if s.Label != "" {
@@ -131,12 +130,11 @@ func (s *Spec) job() *api.Job {
 	if s.Budget != "" {
 		task.Config["budget"] = s.Budget
 	}
-	// The first half is preferred twice as much.
-	cheap := s.Cheapest[:min(len(s.Cheapest), preferredHostsMax)]
-	for i, hosts := range [][]string{cheap[:(len(cheap)+1)/2], cheap[(len(cheap)+1)/2:]} {
-		if len(hosts) > 0 {
-			j.AddAffinity(api.NewAffinity("${attr.driver.joule.host}", "set_contains_any", strings.Join(hosts, ","), int8(100/(i+1))))
-		}
+	if s.MaxHourly != "" {
+		j.Meta[nomad.MaxHourlyMeta] = s.MaxHourly
+	}
+	if len(s.Cheapest) > 0 { // for a Nomad that is reached directly
+		group.Affinities = []*api.Affinity{nomad.EveryHostAffinity(), nomad.HostAffinity("best", s.Cheapest[:1], 100), nomad.HostAffinity("good", s.Cheapest, 10)}
 	}
 	return j.AddTaskGroup(group)
 }

@@ -64,7 +64,7 @@ func (r *Runner) Submit(ctx context.Context, s *Spec) (name string, err error) {
 
 func (r *Runner) submit(ctx context.Context, s *Spec) (*submission, error) {
 	s.Namespace = cmp.Or(s.Namespace, r.namespace)
-	j := s.job()
+	j := s.Job()
 	sub := &submission{nomad: r.nomad, spec: s, name: *j.ID, runID: j.Meta[runMeta]}
 	asking, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()

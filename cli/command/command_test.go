@@ -111,6 +111,9 @@ func TestEveryCommand(t *testing.T) {
 		if name == "receipt" || name == "verify" {
 			continue // they need real servers: see TestReceipts in cli/joule
 		}
+		if name == "market" {
+			continue // it needs Nomad and hosts: see TestMarket in cli/e2e
+		}
 		if name == "env" || name == "customer invite" {
 			continue // they need Nomad: see TestFrontDoor in cli/e2e
 		}

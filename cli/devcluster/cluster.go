@@ -50,6 +50,7 @@ type Config struct {
 
 	Servers        int      // of settlement, which are one cluster; 0: one
 	ServerExtra    string   // lines for server.hcl
+	Measure        bool     // servers challenge the hosts, which share this machine and would disturb each other
 	ServerNetworks bool     // each server reaches the others over its Link alone
 	GatewayDomain  string   // below which a gateway has the services' addresses; "": there is none
 	GatewayTCP     bool     // that gateway has a port for TCP services

@@ -132,6 +132,9 @@ func (c *Cluster) together() string {
 	if c.cfg.Tokens {
 		fmt.Fprintf(&b, "tokens_file = %q\n", filepath.Join(c.cfg.Dir, "tokens.hcl"))
 	}
+	if !c.cfg.Measure {
+		b.WriteString("market {\n  measure_every = \"0s\"\n}\n")
+	}
 	if !c.cfg.NoACLs {
 		b.WriteString(fileKey("nomad_token_file", c.nomadTokenFile()))
 	}

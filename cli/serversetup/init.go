@@ -49,6 +49,7 @@ type Cluster struct {
 	Operator     access.Token      // the first
 	Settings     map[string]string // keys of server.hcl; files that they name are copied
 	Gateway      *Gateway          // nil: none
+	Fines        bool              // are issued, not only simulated
 	Found        func(ctx context.Context, configPath string) error
 }
 
@@ -87,6 +88,9 @@ func (m *Machine) Init(ctx context.Context, c Cluster) (err error) {
 			shared.Default(key, value)
 		}
 		shared.Default("secrets_key_file", secretsKey)
+		if c.Fines {
+			shared.SetInBlock("fines", "mode", "on")
+		}
 		files, err := shared.Pack()
 		if err != nil {
 			return nil, err

@@ -22,7 +22,9 @@ package hostapi
 import (
 	"time"
 
+	"cmp"
 	"github.com/joulecloud/joule/settlement/dimension"
+	"strings"
 )
 
 // Version is the version of this protocol; hostd answers it in HostInfo.
@@ -248,6 +250,8 @@ const StandInName = "joule-stand-in"
 
 // HostInfo is what the plugin publishes in its fingerprint.
 type HostInfo struct {
+	CPUHardLimit bool `json:"cpu_hard_limit,omitempty"` // no task gets more CPU than it reserves
+
 	// OnlineSince is since when settlement servers answer without a break; zero: none has yet.
 	OnlineSince time.Time `json:"online_since,omitzero"`
 
@@ -345,6 +349,15 @@ type GPUDevice struct {
 	Parent    string  `json:"parent,omitempty"` // of a MIG device: its GPU
 	// Withheld is why no task gets it; "": it is for sale.
 	Withheld string `json:"withheld,omitempty"`
+}
+
+// NameInNomad returns the model under which Nomad knows the device.
+func (d *GPUDevice) NameInNomad() string {
+	model := cmp.Or(d.Model, "unknown") // Nomad drops a plugin that sends a group without a name
+	if d.Parent != "" && !strings.Contains(model, "MIG") {
+		model += " MIG"
+	}
+	return model
 }
 
 // Isolation is what keeps tasks with an image from the host, with the runtime

@@ -23,6 +23,7 @@ import (
 	"github.com/joulecloud/joule/driver/hostapi"
 	"github.com/joulecloud/joule/driver/internal/nomadlink"
 	"github.com/joulecloud/joule/driver/machine"
+	"github.com/joulecloud/joule/driver/owner"
 	"github.com/joulecloud/joule/driver/release"
 	"github.com/joulecloud/joule/driver/session"
 	"github.com/joulecloud/joule/driver/spool"
@@ -92,6 +93,10 @@ func Run(ctx context.Context, cfg Config, log *slog.Logger) error {
 		return err
 	}
 	tasks.Cores, around.cores = cores, cores
+	around.machine, err = owner.ReadMachine("")
+	if err != nil {
+		log.Warn("this machine's cores and memory are unknown, so it can't be measured", "error", err)
+	}
 	if cfg.PlainProcesses {
 		log.Warn("tasks run as plain processes, without isolation: don't sell this host to strangers")
 	}
@@ -103,6 +108,7 @@ type surroundings struct {
 	openWait time.Duration    // for a settlement server to open a lease
 	now      func() time.Time // the wall clock: it may be stepped at any time
 	cores    []int            // that tasks may run on; nil: all
+	machine  *owner.Machine   // nil: unknown
 
 	allocEvery time.Duration // between looks for the tasks' allocations
 
@@ -218,6 +224,7 @@ func run(ctx context.Context, cfg Config, r runner, around surroundings, log *sl
 	d.wg.Go(d.watchPause)
 	d.wg.Go(d.keepTraffic)
 	d.wg.Go(func() { d.drainForPauses(key) })
+	d.wg.Go(func() { d.answerChallenges(key) })
 	d.wg.Go(d.keepAwake)
 	d.wg.Go(func() { d.paycheck.Run(d.ctx, d.sessions) })
 	d.wg.Go(func() { d.outbox.Run(d.ctx, d.sessions) })

@@ -19,6 +19,7 @@ import (
 	"github.com/joulecloud/joule/driver/container"
 	"github.com/joulecloud/joule/driver/hostapi"
 	"github.com/joulecloud/joule/driver/machine"
+	"github.com/joulecloud/joule/driver/owner"
 	"github.com/joulecloud/joule/driver/session/sessiontest"
 	"github.com/joulecloud/joule/driver/shim"
 	"github.com/joulecloud/joule/settlement/wire"
@@ -369,6 +370,8 @@ func (p *fakeProc) Spec() *shim.Spec {
 
 // rig is a hostd, what it runs on, and a settlement server.
 type rig struct {
+	machine *owner.Machine // nil: unknown
+
 	inhibitors atomic.Int32 // that hostd holds
 
 	free, uncollected time.Duration // see surroundings
@@ -452,6 +455,7 @@ func (r *rig) start() *rig {
 			r.t.Errorf("a task went from %q to %q", from, to)
 		}
 	}}
+	around.machine = r.machine
 	go func() { ended <- run(ctx, r.cfg, r.runner, around, log) }()
 	var once sync.Once
 	var err error

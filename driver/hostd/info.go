@@ -106,6 +106,7 @@ func (d *daemon) info(ctx context.Context) *hostapi.HostInfo {
 		HostRoot:        d.cfg.AllowHostRoot,
 		HostNetwork:     d.cfg.AllowHostNetwork,
 		Isolation:       r.Isolation,
+		CPUHardLimit:    d.cfg.Isolation.CPUHardLimit,
 		Metering:        r.Metering,
 		DiskMax:         d.cfg.Isolation.DiskMax >> 20,
 		CacheMiB:        r.CacheMiB,

@@ -127,3 +127,20 @@ func (d *daemon) admitMemory(req *hostapi.StartRequest) error {
 	}
 	return nil
 }
+
+// admitReservation refuses a task whose memory the machine doesn't have, whatever Nomad was told. The caller holds d.mu.
+func (d *daemon) admitReservation(req *hostapi.StartRequest) error {
+	if d.around.machine == nil {
+		return nil
+	}
+	left := d.around.machine.MemoryMiB
+	for _, t := range d.tasks {
+		if !t.hasExited() && (t.alloc != req.AllocID || t.name != req.Task) {
+			left -= t.reserved
+		}
+	}
+	if req.MemoryMiB > left {
+		return apiError(hostapi.ErrRefused, "memory: host %q has %d MiB left of the machine's %d (got %d)", d.cfg.Host, max(left, 0), d.around.machine.MemoryMiB, req.MemoryMiB)
+	}
+	return nil
+}

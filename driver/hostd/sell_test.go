@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/joulecloud/joule/driver/hostapi"
+	"github.com/joulecloud/joule/driver/owner"
 )
 
 func TestSellBlock(t *testing.T) {
@@ -30,6 +31,22 @@ func TestSellLimitsMemory(t *testing.T) {
 	}{{60, 0, false}, {41, 0, true}, {10, 41, true}, {10, hostapi.NoLimit, true}, {40, 0, false}} {
 		req := request(i + 1)
 		req.MemoryMiB, req.MemoryMax = tt.memory, tt.most
+		if _, err := r.client.Start(t.Context(), req); isCode(err, hostapi.ErrRefused) != tt.refused {
+			t.Errorf("%+v: got %v", tt, err)
+		}
+	}
+}
+
+func TestTasksNeedTheMachinesMemory(t *testing.T) {
+	r := newRig(t)
+	r.machine = &owner.Machine{MemoryMiB: 100}
+	r.start()
+	for i, tt := range []struct {
+		memory  int64
+		refused bool
+	}{{512_000, true}, {60, false}, {41, true}, {40, false}} {
+		req := request(i + 1)
+		req.MemoryMiB = tt.memory
 		if _, err := r.client.Start(t.Context(), req); isCode(err, hostapi.ErrRefused) != tt.refused {
 			t.Errorf("%+v: got %v", tt, err)
 		}

@@ -84,6 +84,9 @@ func (d *daemon) admit(req *hostapi.StartRequest) (*task, error) {
 	if p := d.pauseState(); p.Paused {
 		return nil, apiError(hostapi.ErrRefused, "host %q is %s", d.cfg.Host, p.Problem())
 	}
+	if err := d.admitReservation(req); err != nil {
+		return nil, err
+	}
 	if err := d.admitMemory(req); err != nil {
 		return nil, err
 	}

@@ -34,6 +34,7 @@ type task struct {
 	pool        *hostapi.Pool    // nil: it is of none
 	reach       []string         // the private names that it uses
 	memory      int64            // MiB that it may grow to
+	reserved    int64            // MiB
 	login       *hostapi.Login   // its job's for the image's registry: in memory alone
 	devices     []string         // UUIDs of the GPUs it holds until it has exited
 	giveUp      func()           // ends a start under way
@@ -102,6 +103,7 @@ func (d *daemon) newTask(rec record) *task {
 		pool:     rec.Request.Pool,
 		reach:    rec.Request.Reach,
 		memory:   memoryLimit(&rec.Request),
+		reserved: rec.Request.MemoryMiB,
 		devices:  rec.Request.Devices,
 		log:      d.log.With("task", rec.Request.ID),
 		ready:    make(chan struct{}),

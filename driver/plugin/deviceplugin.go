@@ -1,14 +1,14 @@
 package plugin
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 	"sync/atomic"
 
 	"google.golang.org/protobuf/proto"
+
+	"strings"
 
 	"github.com/joulecloud/joule/driver/gpu"
 	"github.com/joulecloud/joule/driver/hostapi"
@@ -85,10 +85,7 @@ func deviceGroups(info *hostapi.GPUInfo) (groups []*devicepb.DeviceGroup) {
 		if d.Withheld != "" || slices.Contains(info.WithoutSpec, d.UUID) || d.MIG != nil && *d.MIG {
 			continue
 		}
-		model := cmp.Or(d.Model, "unknown") // Nomad drops a plugin that sends a group without a name
-		if d.Parent != "" && !strings.Contains(model, "MIG") {
-			model += " MIG"
-		}
+		model := d.NameInNomad()
 		i := slices.IndexFunc(groups, func(g *devicepb.DeviceGroup) bool { return g.DeviceName == model })
 		if i < 0 {
 			i, groups = len(groups), append(groups, &devicepb.DeviceGroup{Vendor: "nvidia", DeviceType: "gpu", DeviceName: model,

@@ -143,6 +143,7 @@ func describe(info *hostapi.HostInfo, err error, last *nomadpb.FingerprintRespon
 	flag(".host_network", info.HostNetwork)
 	flag(".isolation.user_namespace", info.Isolation.UserNamespace)
 	flag(".isolation.seccomp", info.Isolation.Seccomp)
+	flag(".isolation.cpu_hard_limit", info.CPUHardLimit)
 	set(".isolation", info.Isolation.Tier())
 	// A hostd that is older than the plugin doesn't say.
 	if info.Metering != "" {

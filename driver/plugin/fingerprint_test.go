@@ -48,6 +48,7 @@ var crowdAttrs = map[string]string{
 	"driver.joule.batch_init":               "1",
 	"driver.joule.host_network":             "false",
 	"driver.joule.isolation":                "weak",
+	"driver.joule.isolation.cpu_hard_limit": "false",
 	"driver.joule.isolation.seccomp":        "false",
 	"driver.joule.isolation.user_namespace": "false",
 }

@@ -113,6 +113,7 @@ func (a *auditor) block(f journal.Frame) {
 	// Keys are enrolled before they sign: entries of this block come after its
 	// batches only where the batch was refused.
 	a.books.block = b.Seq
+	a.books.noteRevision(b.Envelopes)
 	for i := range b.Entries {
 		a.r.Entries++
 		a.books.entry(&b.Entries[i])

@@ -147,7 +147,35 @@ func (b *books) plan(f *ledger.FineIssued, s *staker, now ledger.Time) ledger.Fi
 	if remedy.Sign() > 0 {
 		p.Remedy = min(p.Taken(), nj(ceilDiv(remedy.Mul(remedy, nano), big.NewInt(int64(b.rates.all[b.rates.inForce])))))
 	}
+	if p.Remedy > 0 && b.stakes.revisedTwice {
+		p.Remedy = min(p.Remedy, b.uncompensated(p.Lease, s))
+	}
 	return p
+}
+
+// uncompensated returns what a lease's customer has paid, less refunds and earlier remedies.
+func (b *books) uncompensated(id ledger.LeaseID, s *staker) ledger.NJ {
+	l, refunded := b.leases[id], max(b.corrected[id].toCustomer, 0)
+	lost := new(big.Int).Sub(l.gross.big(), big.NewInt(refunded))
+	if l.PayIn == ledger.USD {
+		lost.Mul(big.NewInt(max(l.charged-refunded, 0)), nano)
+		lost = ceilDiv(lost, big.NewInt(int64(b.rates.all[b.rates.inForce])))
+	}
+	for _, earlier := range s.fines {
+		if f := &b.stakes.fines[earlier-1]; f.Plan.Lease == id && f.state != ledger.FineVoided {
+			lost.Sub(lost, big.NewInt(int64(f.Plan.Remedy)))
+		}
+	}
+	return max(nj(lost), 0)
+}
+
+// noteRevision looks for the revision that bounds remedies, which makes no entry.
+func (b *books) noteRevision(commands []ledger.Envelope) {
+	for _, env := range commands {
+		if _, is := env.Command.(*ledger.SecondRevision); is && env.Key == "" {
+			b.stakes.revisedTwice = true
+		}
+	}
 }
 
 func ppm(v *big.Int, share uint32) *big.Int {

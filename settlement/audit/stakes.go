@@ -11,14 +11,16 @@ import (
 
 // stakeBooks are what suppliers have at stake, and how they were fined.
 type stakeBooks struct {
-	policy     ledger.StakePolicy
-	schedule   ledger.FineSchedule
-	suppliers  map[ledger.SupplierID]*staker
-	unbondings []unbonding // by id, from 1
-	fines      []fine      // by id, from 1
-	evidence   map[uint64]ledger.FineID
-	retired    map[ledger.HostID]bool
-	open       map[ledger.HostID]int // leases
+	policy       ledger.StakePolicy
+	earned       ledger.EarnedStake
+	revisedTwice bool // remedies are bounded by what the customer paid
+	schedule     ledger.FineSchedule
+	suppliers    map[ledger.SupplierID]*staker
+	unbondings   []unbonding // by id, from 1
+	fines        []fine      // by id, from 1
+	evidence     map[uint64]ledger.FineID
+	retired      map[ledger.HostID]bool
+	open         map[ledger.HostID]int // leases
 }
 
 type staker struct {
@@ -94,8 +96,13 @@ func (b *books) staked(e *ledger.Entry, l *agreed) {
 		b.find(CheckStakes, e, "lease %d opens on host %d, which is retired", l.ID, l.Host)
 	}
 	b.stakes.open[l.Host]++
+	first := s.exposure.Sign() == 0
 	s.exposure.Add(s.exposure, hourly(l))
-	need, have := b.required(s.hosts, s.exposure), b.balanceOf("stake/"+s.name)
+	toStake := new(big.Int).Sub(s.exposure, big.NewInt(int64(b.stakes.earned.Starter)))
+	if toStake.Sign() < 0 || first && b.stakes.earned.SharePPM > 0 { // rule F6
+		toStake.SetInt64(0)
+	}
+	need, have := b.required(s.hosts, toStake), b.balanceOf("stake/"+s.name)
 	if big.NewInt(have).Cmp(need) < 0 {
 		b.find(CheckStakes, e, "lease %d opens with %d nJ at stake of supplier %q, %s are asked", l.ID, have, s.name, need)
 	}
@@ -106,6 +113,8 @@ func (b *books) stakeFact(e *ledger.Entry) bool {
 	switch f := e.Fact.(type) {
 	case *ledger.StakePolicySet:
 		b.stakes.policy = f.StakePolicy
+	case *ledger.EarnedStakeSet:
+		b.stakes.earned = f.EarnedStake
 	case *ledger.StakeBought:
 		b.stakeBought(e, f)
 	case *ledger.HostRetired:

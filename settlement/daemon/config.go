@@ -64,6 +64,7 @@ type Config struct {
 	Backup   *BackupConfig   `hcl:"backup,block"`
 	History  *HistoryConfig  `hcl:"history,block"`
 	Tenants  *TenantsConfig  `hcl:"tenants,block"`
+	Market   *MarketConfig   `hcl:"market,block"`
 	Notify   *NotifyConfig   `hcl:"notify,block"`
 
 	Witnesses []WitnessConfig `hcl:"witness,block"`
@@ -177,7 +178,8 @@ func (c *Config) Validate() error {
 	_, backupErr := c.backupSchedule()
 	_, historyErr := c.history()
 	_, tenantsErr := c.Tenants.read()
-	errs = append(errs, backupErr, historyErr, tenantsErr, c.validateSignUp(), c.validateNomadServer())
+	_, _, marketErr := c.Market.read()
+	errs = append(errs, backupErr, historyErr, tenantsErr, marketErr, c.validateSignUp(), c.validateNomadServer())
 	_, witnessesErr := c.witnesses()
 	return textfile.Join(append(errs, witnessesErr)...)
 }

@@ -114,7 +114,10 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 	if cfg.TaskLogsMiB > 0 {
 		sc.TaskLogs = taskLogs
 	}
-	p.tenants, err = cfg.serveTenants(&sc, n, allocs, log)
+	if err := p.openMarket(&cfg, &sc); err != nil {
+		return err
+	}
+	p.tenants, err = cfg.serveTenants(&sc, n, allocs, p.market, log)
 	if err != nil {
 		return err
 	}

@@ -9,6 +9,8 @@ import (
 	"github.com/joulecloud/joule/internal/receipt/notary"
 	"github.com/joulecloud/joule/settlement/cluster"
 	"github.com/joulecloud/joule/settlement/courier"
+	"github.com/joulecloud/joule/settlement/internal/market"
+	"github.com/joulecloud/joule/settlement/internal/reliability"
 	"github.com/joulecloud/joule/settlement/internal/tenants"
 	"github.com/joulecloud/joule/settlement/leader"
 	"github.com/joulecloud/joule/settlement/leader/capacity"
@@ -38,6 +40,9 @@ type parts struct {
 	nomad     *nomad.Client
 	tenants   *tenants.Tenants
 	notary    *notary.Notary
+	market    *market.Market
+	starts    *reliability.Starts
+	judge     *reliability.Judge
 	courier   courier.Courier
 	failover  *failover.Controller // set by background
 	log       *slog.Logger
@@ -60,7 +65,7 @@ func (p *parts) background(cfg *Config) ([]func(context.Context), error) {
 	loop := leader.New(p.node.LeaderTerm)
 	p.failover, err = failover.New(failover.Default(), failover.Deps{
 		Node: p.node, Witness: p.witness, LeaderSince: loop.Since, HostsReturning: p.server.HostsReturning, VotersStableFor: p.agent.VotersStableFor, Notify: p.server.SendPlace,
-		RoundTrip: p.agent.MajorityRoundTrip,
+		RoundTrip: p.agent.MajorityRoundTrip, ServingCost: market.ServingCost, FellSilent: p.judge.HostFellSilent,
 		Ask: func(ctx context.Context, q []witness.Question) ([][]witness.Answer, int) {
 			return p.agent.Terms(ctx, p.witness, q)
 		},
@@ -82,6 +87,7 @@ func (p *parts) background(cfg *Config) ([]func(context.Context), error) {
 	duties := []leader.Duty{p.failover.Run, scaler.Run, evictor.Run, enforcer.Run, rollouts.Run, p.directory.OpenPools, payouts.Run, notifier.Run,
 		p.server.CloseEndedLeases, p.tenants.Enforce}
 	duties = append(duties, p.notary.SealWhenDue)
+	duties = append(duties, p.marketDuties()...)
 	if cfg.Rate != nil {
 		prices, err := p.rateFeed(cfg.Rate)
 		if err != nil {
@@ -95,7 +101,7 @@ func (p *parts) background(cfg *Config) ([]func(context.Context), error) {
 	p.agent.SetController(p.failover)
 	p.agent.SetSizes(scaler.Sized)
 	followKeys := func(ctx context.Context) { p.directory.FollowAPIKeys(ctx, p.nomad.WatchAPIKeys().Next) }
-	return []func(context.Context){p.openWitness, p.directory.Run, followKeys, evictor.Observe, p.tenants.Watch, func(ctx context.Context) { loop.Run(ctx, duties...) }}, nil
+	return []func(context.Context){p.openWitness, p.directory.Run, followKeys, evictor.Observe, p.tenants.Watch, p.starts.Run, func(ctx context.Context) { loop.Run(ctx, duties...) }}, nil
 }
 
 func (p *parts) capacity() *capacity.Controller {

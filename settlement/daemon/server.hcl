@@ -38,6 +38,12 @@ tenants {
   }
 }
 
+# Idle hosts prove their cores and memory at random times. The same on every server.
+market {
+  measure_every       = "24h"   # on average; "0s": never
+  require_measurement = false   # true: a host that hasn't answered may sell only 2 cores and 2 GiB
+}
+
 # Customers' secrets are encrypted with this key; their apps' last output may take so much disk.
 secrets_key_file = "/etc/joule/secrets.key"
 task_logs_mib    = 2048

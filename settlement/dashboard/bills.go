@@ -5,7 +5,9 @@ import (
 	"slices"
 
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+	"github.com/joulecloud/joule/settlement/dimension"
 	"github.com/joulecloud/joule/settlement/invoice"
+	"strings"
 )
 
 func billsPage(v *visit) page {
@@ -50,4 +52,16 @@ func leasePage(v *visit) page {
 	id := number[uint64](v, "number")
 	explained := call(v, v.api.ExplainLease, &joulev1.ExplainLeaseRequest{LeaseId: id, AfterSeq: number[uint64](v, "after"), PageSize: overviewRows})
 	return page{template: "lease", Title: fmt.Sprintf("Lease L%d", id), Live: true, data: data{"Explained": explained, "Log": v.taskLog(id)}}
+}
+
+// otherUsage names what a lease was charged for beside the usage that a bill has columns for.
+func otherUsage(l *joulev1.Lease) string {
+	var parts []string
+	for i := dimension.Memory; i < dimension.Count; i++ {
+		used := l.Billed.Vector()[i] + l.Standby.Vector()[i]
+		if d := &dimension.Table[i]; used > 0 && l.Prices.Vector()[i] > 0 {
+			parts = append(parts, fmt.Sprintf("%s %s of %s", digits(used), d.Unit.Symbol, d.Name))
+		}
+	}
+	return strings.Join(parts, ", ")
 }

@@ -43,6 +43,7 @@ var routes = map[string]route{
 	"/hosts":                {show: hostsPage},
 	"/money":                {show: moneyPage},
 	"/capacity":             {show: capacityPage},
+	"/market":               {show: marketPage},
 	"/servers":              {show: serversPage},
 	"/orders":               {show: ordersPage},
 	"/orders/{number}":      {orderPage, decideOrder},
@@ -53,6 +54,7 @@ var routes = map[string]route{
 	"/customers/{customer}/jobs":          {show: jobsPage},
 	"/customers/{customer}/job":           {show: jobPage}, // its name may be "..", so that is in the query
 	"/customers/{customer}/report":        {show: reportPage},
+	"/customers/{customer}/market":        {show: marketPage},
 	"/customers/{customer}/bills":         {show: billsPage},
 	"/customers/{customer}/bills/{month}": {show: billPage},
 
@@ -60,6 +62,7 @@ var routes = map[string]route{
 	"/suppliers/{supplier}/hosts":        {show: hostsPage},
 	"/suppliers/{supplier}/hosts/{host}": {show: hostPage},
 	"/suppliers/{supplier}/report":       {show: reportPage},
+	"/suppliers/{supplier}/market":       {show: marketPage},
 	"/suppliers/{supplier}/stake":        {show: stakePage},
 	"/suppliers/{supplier}/payouts":      {payoutsPage, changePayouts},
 

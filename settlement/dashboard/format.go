@@ -26,11 +26,13 @@ var templateFuncs = template.FuncMap{
 	"customerURL": customerURL, "supplierURL": supplierURL, "jobURL": jobURL, "hostURL": hostURL, "targetURL": targetURL,
 	"newKey": rand.Text, "rounded": rounded, "invoiceTitle": invoice.Title, "invoiceRemark": invoice.Remark, "invoiceAmount": invoice.Signed, "percent": money.FormatPPM,
 	"processors": processors, "memory": memory,
-	"clock":   func(unixMs int64) string { return time.UnixMilli(unixMs).UTC().Format("2 Jan 15:04:05") },
-	"running": func(nusd int64) string { return withDollar(decimal(nusd, 4)) },
-	"ago":     func(ms int64) string { return durations.Short(uint64(ms)) + " ago" },
-	"minus":   func(a, b int64) int64 { return a - b },
-	"last":    func(list any) any { v := reflect.ValueOf(list); return v.Index(v.Len() - 1).Interface() },
+	"clock":      func(unixMs int64) string { return time.UnixMilli(unixMs).UTC().Format("2 Jan 15:04:05") },
+	"running":    func(nusd int64) string { return withDollar(decimal(nusd, 4)) },
+	"ago":        func(ms int64) string { return durations.Short(uint64(ms)) + " ago" },
+	"share":      func(share float64) string { return fmt.Sprintf("%.0f %%", 100*share) },
+	"otherUsage": otherUsage,
+	"minus":      func(a, b int64) int64 { return a - b },
+	"last":       func(list any) any { v := reflect.ValueOf(list); return v.Index(v.Len() - 1).Interface() },
 }
 
 const (

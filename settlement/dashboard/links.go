@@ -51,12 +51,12 @@ var (
 
 func customerNav(name string) []link {
 	base := customerURL(name)
-	return []link{{"Overview", base}, {"Jobs", base + "/jobs"}, {"Spend", base + "/report"}, {"Bills", base + "/bills"}}
+	return []link{{"Overview", base}, {"Jobs", base + "/jobs"}, {"Spend", base + "/report"}, {"Bills", base + "/bills"}, {"Market", base + "/market"}}
 }
 
 func supplierNav(name string) []link {
 	base := supplierURL(name)
-	return []link{{"Overview", base}, {"Hosts", base + "/hosts"}, {"Earnings", base + "/report"}, {"Stake", base + "/stake"}, {"Payouts", base + "/payouts"}}
+	return []link{{"Overview", base}, {"Hosts", base + "/hosts"}, {"Market", base + "/market"}, {"Earnings", base + "/report"}, {"Stake", base + "/stake"}, {"Payouts", base + "/payouts"}}
 }
 
 // Nav returns the links of the header. The first is the visitor's home page.
@@ -67,10 +67,10 @@ func (v *visit) Nav() []link {
 	case "supplier":
 		return supplierNav(v.Person.Subject)
 	case "cashier":
-		return []link{{"Money", "/money"}}
+		return []link{{"Money", "/money"}, {"Market", "/market"}}
 	}
 	return []link{{"Overview", "/"}, {"Customers", "/customers"}, {"Suppliers", "/suppliers"}, {"Hosts", "/hosts"}, {"Money", "/money"},
-		{"Approvals", "/orders"}, {"Capacity", "/capacity"}, {"Servers", "/servers"}, {"Search", "/search"}}
+		{"Approvals", "/orders"}, {"Market", "/market"}, {"Capacity", "/capacity"}, {"Servers", "/servers"}, {"Search", "/search"}}
 }
 
 // PartyNav returns a customer's or supplier's own links, for an operator who looks at their pages.

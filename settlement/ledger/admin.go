@@ -295,6 +295,7 @@ func (l *Ledger) enrollHost(c *EnrollHost) Result {
 		return refuse(CodeExists, "public_key %x belongs to host %q", c.PublicKey, l.hostName(other))
 	}
 	id := addHost(l, host{supplier: sup, class: c.Class, publicKey: c.PublicKey}, c.Name)
+	l.inheritFaults(id, sup)
 	l.note(&HostEnrolled{ID: id, Name: c.Name, Supplier: sup, Class: c.Class, PublicKey: c.PublicKey})
 	return Result{ID: uint64(id)}
 }

@@ -57,6 +57,8 @@ func (l *Ledger) Capture() *Capture {
 		started:     slices.Clone(l.started),
 		gpuOffers:   slices.Clone(l.gpuOffers),
 		receivers:   slices.Clone(l.receivers),
+		hostRecords: slices.Clone(l.hostRecords),
+		earnedStake: l.earnedStake,
 		invoices:    invoices{rows: l.invoices.rows.capture()},
 		recoveries:  l.recoveries,
 		payoutsHeld: l.payoutsHeld,

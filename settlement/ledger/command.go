@@ -122,9 +122,16 @@ const (
 	KindStartRecovery    CommandKind = 98
 	KindConfirmRecovery  CommandKind = 99
 
+	KindRecordMeasurement CommandKind = 100
+	KindRecordFault       CommandKind = 101
+	KindSetQuarantine     CommandKind = 102
+	KindSetEarnedStake    CommandKind = 103
+	KindBuildStakes       CommandKind = 104
+	KindCheaperSlot       CommandKind = 105 // an ActivateSlot for MoveCheaper
+
 	// KindLast is the highest kind that this version knows; a new command takes the next.
 	// Each extra dimension has three kinds, which dimension.Table names.
-	KindLast = max(KindConfirmRecovery, dimension.LastKind)
+	KindLast = max(KindCheaperSlot, dimension.LastKind)
 )
 
 // OfUsage says whether commands of the kind are usage batches.
@@ -139,7 +146,7 @@ func (k CommandKind) OfUsage() bool {
 
 // Envelope is a command with its idempotency key (rule M7). The key is 1 to
 // KeyBytesMax bytes for every command but five that have none: UsageBatch, whose
-// records carry their own sequence, and Tick, ForgetRefusals, ReviseRules and
+// records carry their own sequence, and Tick, ForgetRefusals, BuildStakes, ReviseRules and
 // SecondRevision, which do at any time only what is due then.
 type Envelope struct {
 	Key     string
@@ -321,5 +328,13 @@ func descriptions() [KindLast + 1]describer {
 		KindStartRecovery:    command[StartRecovery]{apply: (*Ledger).startRecovery, needs: needsNothing},
 		KindConfirmRecovery: command[ConfirmRecovery]{apply: (*Ledger).confirmRecovery,
 			words: `confirm the recovery and let payouts go on: {{quote .Why}}`},
+
+		KindRecordMeasurement: command[RecordMeasurement]{apply: (*Ledger).recordMeasurement, needs: needsNothing},
+		KindRecordFault:       command[RecordFault]{apply: (*Ledger).recordFault, needs: needsNothing},
+		KindSetQuarantine:     command[SetQuarantine]{apply: (*Ledger).setQuarantine, needs: needsNothing},
+		KindSetEarnedStake: command[SetEarnedStake]{apply: (*Ledger).setEarnedStake, setting: "earned stake",
+			words: `{{if .SharePPM}}{{percent .SharePPM}} of earnings build the stake, leases worth {{usd .Starter}} an hour need none{{else}}off{{end}}`},
+		KindBuildStakes: command[BuildStakes]{keyless: (*Ledger).buildStakes},
+		KindCheaperSlot: variant{KindActivateSlot, func() Command { return &ActivateSlot{Why: MoveCheaper} }},
 	}
 }

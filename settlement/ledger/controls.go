@@ -141,7 +141,7 @@ func (l *Ledger) StakeShortfalls(cmd Command) (short []Stake) {
 	}
 	for id := range l.SupplierCount() {
 		s, _ := l.Stake(id + 1)
-		if required := policy.required(s.Hosts, s.Exposure, rate.NUSDPerJoule); s.Required <= s.Bonded && s.Bonded < required {
+		if required := policy.required(s.Hosts, l.exposureToStake(s.Exposure), rate.NUSDPerJoule); s.Required <= s.Bonded && s.Bonded < required {
 			s.Required = required
 			short = append(short, s)
 		}

@@ -97,6 +97,7 @@ func (l *Ledger) pay(id LeaseID, le *LeaseRow, from AccountID, nj NJ, rate *Rate
 	if net := nj - fee; net > 0 {
 		l.transfer(&Transfer{Debit: from, Credit: le.supplier, Amount: int64(net), Reason: reason, Lease: id, Rate: rate.ID})
 		le.Paid += net
+		l.countEarnings(le, net)
 	}
 	if fee > 0 {
 		l.transfer(&Transfer{Debit: from, Credit: feesJoule, Amount: int64(fee), Reason: ReasonFee, Lease: id, Rate: rate.ID})

@@ -52,6 +52,7 @@ const (
 	EntryExtraUsage      EntryKind = 43
 	EntryCustomerStatus  EntryKind = 44
 	EntryRecoveryStarted EntryKind = 45
+	EntryEarnedStake     EntryKind = 46
 )
 
 // Reason is why a transfer was made. Replicated: append only.
@@ -188,6 +189,7 @@ var facts = [...]func() Fact{
 	EntryExtraUsage:      factOf[ExtraUsage],
 	EntryCustomerStatus:  factOf[CustomerStatusSet],
 	EntryRecoveryStarted: factOf[Recovery],
+	EntryEarnedStake:     factOf[EarnedStakeSet],
 }
 
 func factOf[F any, P interface {

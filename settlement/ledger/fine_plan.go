@@ -182,6 +182,24 @@ func (l *Ledger) reckon(p *FinePlan, rule *FineRule, le *LeaseRow, now Time) {
 	if remedy > 0 {
 		p.Remedy = min(p.Taken(), NJ(jouleFor(remedy, 0, l.rate().NUSDPerJoule)))
 	}
+	if remedy > 0 && l.revisedTwice {
+		p.Remedy = min(p.Remedy, l.uncompensated(p, le))
+	}
+}
+
+// uncompensated returns what a fine's customer has paid for the lease, less refunds and earlier remedies.
+func (l *Ledger) uncompensated(p *FinePlan, le *LeaseRow) NJ {
+	refunded := max(l.corrected[p.Lease].toCustomer, 0)
+	lost := le.Paid + le.Fee - NJ(refunded)
+	if le.PayIn == USD {
+		lost = NJ(jouleFor(max(le.Charged-NUSD(refunded), 0), 0, l.rate().NUSDPerJoule))
+	}
+	for _, id := range l.finesOf[p.Supplier] {
+		if f := l.fines.get(int(id)); f.Plan.Lease == p.Lease && f.State != FineVoided {
+			lost -= f.Plan.Remedy
+		}
+	}
+	return max(lost, 0)
 }
 
 // share is ppm millionths of v, rounded down; MaxInt64 where that is less.

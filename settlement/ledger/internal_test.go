@@ -380,7 +380,7 @@ func TestCaptureKnowsEveryField(t *testing.T) {
 	captured := []string{"now", "revised", "losses", "policy", "rates", "texts", "accounts", "withdrawing", "escrow", "customers", "suppliers", "hosts",
 		"jobNames", "leases", "leaseTerms", "keys", "turned", "refused", "entryCount", "inForce", "pause", "pauseSince", "override", "convertNext",
 		"pools", "slots", "tenures", "members", "devices", "handovers", "withdrawals", "corrections", "unbondings", "fines", "offences", "marks", "extras", "controls", "people", "orders", "web", "invoices", "invitations", "addresses", "claimed", "started", "gpuOffers", "receivers",
-		"revisedTwice", "restrictions", "recoveries", "payoutsHeld"}
+		"revisedTwice", "restrictions", "recoveries", "payoutsHeld", "hostRecords", "earnedStake"}
 	typ := reflect.TypeFor[Ledger]()
 	for i := range typ.NumField() {
 		name := typ.Field(i).Name
@@ -394,7 +394,7 @@ func TestCaptureKnowsEveryField(t *testing.T) {
 // look at them, and fill cache lines as they were laid out to.
 func TestRowsAreLaidOut(t *testing.T) {
 	for typ, size := range map[reflect.Type]uintptr{
-		reflect.TypeFor[account](): 16, reflect.TypeFor[customer](): 24, reflect.TypeFor[supplier](): 32, reflect.TypeFor[host](): 88 + 8*dimension.Extras,
+		reflect.TypeFor[account](): 16, reflect.TypeFor[customer](): 24, reflect.TypeFor[supplier](): 40, reflect.TypeFor[host](): 96 + 8*dimension.Extras,
 		reflect.TypeFor[job](): 16, reflect.TypeFor[jobName](): 16, reflect.TypeFor[LeaseRow](): 5 * 64, reflect.TypeFor[leaseTerms](): 32,
 		reflect.TypeFor[keyRow](): 64,
 	} {

@@ -408,6 +408,7 @@ func addLease[T string | []byte](l *Ledger, row *LeaseRow, terms *leaseTerms, al
 	sums.held += le.HeldNUSD
 	if le.Reason == CloseNone {
 		l.hosts.edit(int(le.Host)).openLeases++
+		l.hosts.edit(int(le.Host)).openMemory += uint64(le.Resources.MemoryMiB)
 		value, _ := hourly(le.Resources, &le.Prices)
 		l.suppliers.edit(int(h.supplier)).exposure += value
 	}
@@ -528,6 +529,7 @@ func (l *Ledger) end(id LeaseID, le *LeaseRow, reason CloseReason) {
 	l.indexClose(id, le)
 	h := l.hosts.edit(int(le.Host))
 	h.openLeases--
+	h.openMemory -= uint64(le.Resources.MemoryMiB)
 	value, _ := hourly(le.Resources, &le.Prices)
 	l.suppliers.edit(int(h.supplier)).exposure -= value
 	if h.retired {

@@ -89,6 +89,8 @@ type Ledger struct {
 	started      sparse[StartedPayout]
 	gpuOffers    sparse[GPUOffer]
 	receivers    sparse[Receiver]
+	hostRecords  sparse[HostRecord]
+	earnedStake  EarnedStake
 	restrictions []RestrictPayouts // sorted by customer, then reference
 
 	recoveries  []Recovery // replaced, never changed
@@ -127,6 +129,7 @@ type customer struct {
 type supplier struct {
 	texts     textRef // name
 	exposure  NUSD    // an hour's value of its open leases
+	earned    NJ      // since the last BuildStakes
 	joule     AccountID
 	stake     AccountID // 0: not opened yet
 	unbonding AccountID // 0: not opened yet
@@ -140,6 +143,7 @@ type host struct {
 	publicKey  [32]byte
 	supplier   SupplierID
 	openLeases uint32
+	openMemory uint64 // MiB, of the open leases
 	class      Class
 	hasOffer   bool
 	retired    bool // gets no more leases

@@ -16,11 +16,12 @@ const (
 	MoveNeeded     MoveReason = 8  // nobody held it: the pool has more to do
 	MoveStarting   MoveReason = 9  // its holder was still starting when another member was ready
 	MoveSpread     MoveReason = 10 // its holder shared a host or a supplier with another holder
+	MoveCheaper    MoveReason = 11 // a ready standby serves for less
 )
 
 // String returns the reason in plain words.
 func (r MoveReason) String() string {
-	return nameOf(r, "host silent", "task ended", "not ready", "leaving", "promoted", "drill", "returned", "needed", "starting", "spread")
+	return nameOf(r, "host silent", "task ended", "not ready", "leaving", "promoted", "drill", "returned", "needed", "starting", "spread", "cheaper")
 }
 
 // since returns the version that introduced the reason (see Requires). An unknown reason
@@ -35,6 +36,8 @@ func (r MoveReason) since() CommandKind {
 		return KindSizePool
 	case r <= MoveSpread:
 		return KindRebalanceSlot
+	case r == MoveCheaper:
+		return KindCheaperSlot
 	}
 	return KindLast
 }
@@ -43,7 +46,7 @@ func (r MoveReason) since() CommandKind {
 // expire first.
 func (r MoveReason) given() bool {
 	switch r {
-	case MoveTaskEnded, MoveNotReady, MoveLeaving, MovePromoted, MoveDrill, MoveStarting, MoveSpread:
+	case MoveTaskEnded, MoveNotReady, MoveLeaving, MovePromoted, MoveDrill, MoveStarting, MoveSpread, MoveCheaper:
 		return true
 	}
 	return false

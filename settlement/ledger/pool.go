@@ -139,6 +139,8 @@ func (c *ActivateSlot) Kind() CommandKind {
 		return KindActivateSlot
 	case MoveStarting, MoveSpread:
 		return KindRebalanceSlot
+	case MoveCheaper:
+		return KindCheaperSlot
 	}
 	return KindMoveSlot
 }
@@ -362,8 +364,8 @@ func (l *Ledger) suspendSlot(c *SuspendSlot) Result {
 // activateSlot checks in this order: the reason; the slot; the epoch; whether the
 // slot may change hands; the lease; the moment.
 func (l *Ledger) activateSlot(c *ActivateSlot) Result {
-	if c.Why > MoveSpread {
-		return refuse(CodeInvalid, "why must be at most %d, got %d", MoveSpread, c.Why)
+	if c.Why > MoveCheaper {
+		return refuse(CodeInvalid, "why must be at most %d, got %d", MoveCheaper, c.Why)
 	}
 	s, ok := rowOf(&l.slots, c.Slot)
 	switch {

@@ -21,6 +21,10 @@ func FromState(st *State) (*Ledger, error) {
 	if err := st.Policy.validate(); err != nil {
 		return nil, fmt.Errorf("restore policy: %w", err)
 	}
+	if res, ok := st.EarnedStake.validate(); !ok {
+		return nil, fmt.Errorf("restore earned stake: %w", res.Err())
+	}
+	l.earnedStake = st.EarnedStake
 	if err := l.restoreRecoveries(st); err != nil {
 		return nil, err
 	}
@@ -91,6 +95,9 @@ func FromState(st *State) (*Ledger, error) {
 		l.gpuOffers.restore("GPU offer", st.GPUOffers, l.hosts.len(), l.checkGPUOffer),
 		l.receivers.restore("receiver", st.Receivers, len(st.Receivers), checkReceiver),
 	); err != nil {
+		return nil, err
+	}
+	if err := l.hostRecords.restore("host record", st.HostRecords, l.hosts.len(), l.checkHostRecord); err != nil {
 		return nil, err
 	}
 	if err := l.restoreRestrictions(st.Restrictions); err != nil {
@@ -184,7 +191,10 @@ func (l *Ledger) restoreSupplier(_ int, s *SupplierState) error {
 	if _, dup := supplierNamed(l, s.Name); dup || !within(s.Name, NameBytesMax) {
 		return fmt.Errorf("name %.99q: out of range or there twice", s.Name)
 	}
-	addSupplier(l, supplier{joule: s.Joule, stake: s.Stake, unbonding: s.Unbonding}, s.Name)
+	if s.Earned < 0 || s.Earned > 0 && l.earnedStake.SharePPM == 0 {
+		return fmt.Errorf("earned %d", s.Earned)
+	}
+	addSupplier(l, supplier{joule: s.Joule, stake: s.Stake, unbonding: s.Unbonding, earned: s.Earned}, s.Name)
 	return nil
 }
 

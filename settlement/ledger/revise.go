@@ -30,7 +30,8 @@ func (l *Ledger) Revised() bool { return l.revised }
 // SecondRevision includes ReviseRules, is proposed in the same way, and adds these rules:
 //
 //   - each giver of commands has idempotency keys of its own (rule M7);
-//   - nobody can claim the withdrawal of a party that has a debt or an open dispute (rule M15).
+//   - nobody can claim the withdrawal of a party that has a debt or an open dispute (rule M15);
+//   - a remedy is at most what the customer has paid for the lease (rule F4).
 type SecondRevision struct{}
 
 func (*SecondRevision) Kind() CommandKind { return KindSecondRevision }

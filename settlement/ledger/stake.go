@@ -133,7 +133,11 @@ func (l *Ledger) staked(id SupplierID, value NUSD) (Result, bool) {
 	if value > math.MaxInt64-s.exposure {
 		return refuse(CodeOverflow, "the leases of supplier %q are worth more than %s an hour", l.supplierName(id), money(math.MaxInt64, USD)), false
 	}
-	need, have := l.required(s.hosts, s.exposure+value), l.bonded(s)
+	exposure := l.exposureToStake(s.exposure + value)
+	if l.earnedStake.SharePPM > 0 && s.exposure == 0 {
+		exposure = 0 // or a large machine could never begin to earn its stake
+	}
+	need, have := l.required(s.hosts, exposure), l.bonded(s)
 	if have < need {
 		return refuse(CodeStake, "supplier %q has %s at stake, %s are asked for its %d hosts and leases worth %s an hour with this one",
 			l.supplierName(id), money(int64(have), JOULE), money(int64(need), JOULE), s.hosts, money(int64(s.exposure+value), USD)), false
@@ -283,7 +287,7 @@ func (l *Ledger) Stake(id SupplierID) (Stake, bool) {
 		return Stake{}, false
 	}
 	return Stake{Supplier: id, Bonded: l.bonded(&s), Unbonding: l.balanceOr0(s.unbonding),
-		Required: l.required(s.hosts, s.exposure), Hosts: s.hosts, Exposure: s.exposure}, true
+		Required: l.required(s.hosts, l.exposureToStake(s.exposure)), Hosts: s.hosts, Exposure: s.exposure}, true
 }
 
 // UnbondingCount returns how many unbondings there are; ids run from 1 to it.

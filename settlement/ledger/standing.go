@@ -3,11 +3,12 @@ package ledger
 import "fmt"
 
 // Refused says why a host gets no new lease, whatever the lease: it is retired,
-// has no offer, or its supplier's stake doesn't cover another one (rule F1). "" for
+// quarantined, has no offer, or its supplier's stake doesn't cover another one (rule F1). "" for
 // one that gets them. Amounts are left out, for they move with the rate, and hosts
 // hand this on to Nomad, which stores each change.
 func (l *Ledger) Refused(id HostID) string {
 	h, ok := rowOf(&l.hosts, id)
+	record, _ := l.HostRecord(id)
 	switch {
 	case !ok:
 		return "it is not enrolled"
@@ -15,6 +16,8 @@ func (l *Ledger) Refused(id HostID) string {
 		return "it is retired"
 	case !h.hasOffer:
 		return "it has no offer"
+	case record.Quarantine == Quarantined:
+		return "it is quarantined, because it kept failing: see joule market"
 	case len(l.rates) == 0:
 		return "" // that is not its supplier's to mend
 	}

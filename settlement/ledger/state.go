@@ -79,6 +79,9 @@ type State struct {
 	Reductions      bool // some credit note names the invoice that it reduces
 	Recoveries      []Recovery
 	PayoutsHeld     bool
+
+	HostRecords []HostRecord
+	EarnedStake EarnedStake
 }
 
 // Fields lists all that is not in a table.
@@ -126,6 +129,7 @@ func (c *CustomerState) Fields(f *Fields) {
 type SupplierState struct {
 	Name                    []byte
 	Joule, Stake, Unbonding AccountID
+	Earned                  NJ // since the last BuildStakes
 }
 
 func (s *SupplierState) Fields(f *Fields) {
@@ -275,6 +279,8 @@ func (l *Ledger) State() *State {
 	st.StartedPayouts = append(st.StartedPayouts, l.started...)
 	st.GPUOffers = append(st.GPUOffers, l.gpuOffers...)
 	st.Receivers = append(st.Receivers, l.receivers...)
+	st.HostRecords = append(st.HostRecords, l.hostRecords...)
+	st.EarnedStake = l.earnedStake
 	st.RevisedTwice, st.SharedKeyOrders = l.revisedTwice, l.orders.shared
 	st.Restrictions = append(st.Restrictions, l.restrictions...)
 	st.Reductions = l.hasReductions()
@@ -286,7 +292,7 @@ func (l *Ledger) State() *State {
 		*out = CustomerState{Name: l.texts.text(c.texts, 0), Namespace: l.texts.text(c.texts, 1), PayIn: c.payIn, First: c.first, Owed: c.owed, Credit: c.credit, Status: c.status}
 	})
 	st.Suppliers = tableOf(&l.suppliers, func(_ int, s *supplier, out *SupplierState) {
-		*out = SupplierState{Name: l.texts.text(s.texts, 0), Joule: s.joule, Stake: s.stake, Unbonding: s.unbonding}
+		*out = SupplierState{Name: l.texts.text(s.texts, 0), Joule: s.joule, Stake: s.stake, Unbonding: s.unbonding, Earned: s.earned}
 	})
 	st.Hosts = tableOf(&l.hosts, func(_ int, h *host, out *HostState) {
 		*out = HostState{Name: l.texts.text(h.texts, 0), Supplier: h.supplier, Class: h.class, PublicKey: h.publicKey, Offer: h.offer, HasOffer: h.hasOffer, Retired: h.retired}

@@ -74,6 +74,8 @@ type Host struct {
 	OpenLeases uint32
 	Retired    bool
 
+	OpenMemoryMiB uint64 // of its open leases
+
 	StandbyPercent uint8 // of Offer, for time on standby (rule S3)
 }
 
@@ -234,7 +236,7 @@ func (l *Ledger) HostByID(id HostID) (Host, bool) {
 		return Host{}, false
 	}
 	return Host{ID: id, Name: l.hostName(id), Supplier: h.supplier, Class: h.class, PublicKey: h.publicKey,
-		Offer: h.offer, ExtraOffer: h.extraOffer, HasOffer: h.hasOffer, OpenLeases: h.openLeases, Retired: h.retired,
+		Offer: h.offer, ExtraOffer: h.extraOffer, HasOffer: h.hasOffer, OpenLeases: h.openLeases, OpenMemoryMiB: h.openMemory, Retired: h.retired,
 		StandbyPercent: h.standbyPercent}, true
 }
 

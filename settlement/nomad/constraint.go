@@ -12,8 +12,9 @@ import (
 )
 
 const (
-	nodeID    = "${node.unique.id}"
-	cardModel = "${device.model}"
+	nodeID         = "${node.unique.id}"
+	cardModel      = "${device.model}"
+	supplierTarget = "${attr.driver.joule.supplier}"
 )
 
 // constraint is a job's constraint, judged as Nomad's scheduler does.

@@ -17,7 +17,7 @@ func driverConstraints(alloc *api.Allocation) []api.Constraint {
 	}
 	var found []api.Constraint
 	for _, c := range present(all) {
-		if strings.Contains(c.LTarget+c.RTarget, "${attr.driver.joule.") {
+		if strings.Contains(c.LTarget+c.RTarget, "${attr.driver.joule.") && !IsPlacement(c.RTarget) {
 			found = append(found, *c)
 		}
 	}

@@ -20,6 +20,9 @@ type Need struct {
 	Active, Standby, MaxCount int
 	Unchecked                 []string // constraints on what Nomad's list of nodes doesn't have
 
+	Cap              PriceCap
+	SpreadsSuppliers bool // the group asks for an even spread over suppliers
+
 	tasks       []taskNeed
 	constraints []constraint
 	distinct    map[string]int // how many allocations may share a value, by the constraint's target
@@ -32,6 +35,7 @@ type taskNeed struct {
 	cardConstraints       []constraint
 	maxPrices             dimension.Prices
 	hostRoot, pooled      bool
+	demand                Demand
 }
 
 // Limits of an estimate, which tries every constraint on every host.
@@ -47,7 +51,7 @@ func ParseNeeds(text string) (needs []*Need, _ error) {
 		return nil, fmt.Errorf("want a service or batch job of at most %d groups, got a %s job of %d", needGroupsMax, valueOr(job.Type, "service"), len(job.TaskGroups))
 	}
 	for _, g := range present(job.TaskGroups) {
-		n, err := needOf(&job, g)
+		n, err := NeedOf(&job, g)
 		if err != nil {
 			return nil, fmt.Errorf("group %.64q: %w", valueOr(g.Name, ""), err)
 		}
@@ -66,17 +70,25 @@ func present[T any](list []*T) []*T {
 	return slices.DeleteFunc(slices.Clone(list), func(p *T) bool { return p == nil })
 }
 
-func needOf(job *api.Job, g *api.TaskGroup) (*Need, error) {
+// NeedOf reads one group of a job. It ignores the servers' shortlist.
+func NeedOf(job *api.Job, g *api.TaskGroup) (*Need, error) {
+	limit, err := PriceCapOf(job)
+	if err != nil {
+		return nil, err
+	}
 	count := min(max(valueOr(g.Count, 1), 1), 1<<20) // one that sleeps is priced awake
 	n := &Need{Group: valueOr(g.Name, ""), Active: count, MaxCount: max(count, int(valueOr(valueOr(g.Scaling, api.ScalingPolicy{}).Max, 0))),
-		datacenters: job.Datacenters, distinct: map[string]int{}}
-	constraints := slices.Concat(job.Constraints, g.Constraints)
+		datacenters: job.Datacenters, distinct: map[string]int{}, Cap: limit}
+	for _, s := range present(slices.Concat(job.Spreads, g.Spreads)) {
+		n.SpreadsSuppliers = n.SpreadsSuppliers || s.Attribute == supplierTarget && len(s.SpreadTarget) == 0
+	}
+	constraints := slices.DeleteFunc(present(slices.Concat(job.Constraints, g.Constraints)), func(c *api.Constraint) bool { return IsPlacement(c.RTarget) })
 	for _, t := range present(g.Tasks) {
 		constraints = append(constraints, t.Constraints...)
 		if t.Driver != driver || t.Lifecycle != nil && !t.Lifecycle.Sidecar {
 			continue
 		}
-		if err := n.addTask(t); err != nil {
+		if err := n.addTask(g, t); err != nil {
 			return nil, err
 		}
 	}
@@ -88,7 +100,7 @@ func needOf(job *api.Job, g *api.TaskGroup) (*Need, error) {
 	return n, nil
 }
 
-func (n *Need) addTask(t *api.Task) error {
+func (n *Need) addTask(g *api.TaskGroup, t *api.Task) error {
 	var terms Task
 	pool, err := singleBlock(t.Config["pool"])
 	if err != nil {
@@ -103,13 +115,14 @@ func (n *Need) addTask(t *api.Task) error {
 	r := valueOr(t.Resources, api.Resources{})
 	bounded := func(v *int, missing int) int64 { return int64(min(max(valueOr(v, missing), 0), 1<<24)) }
 	need := taskNeed{mhz: bounded(r.CPU, 100), cores: bounded(r.Cores, 0), memoryMiB: bounded(r.MemoryMB, 300), maxPrices: terms.MaxPrices,
-		hostRoot: t.Config["image"] == nil, pooled: pool != nil}
+		hostRoot: t.Config["image"] == nil, pooled: pool != nil, demand: demandOf(g, t)}
 	for _, d := range present(r.Devices) {
 		need.gpus += int(min(valueOr(d.Count, 1), 1<<10))
+		constraints := slices.Clone(d.Constraints)
 		if model := path.Base(d.Name); model != "gpu" { // vendor/gpu/model
-			d.Constraints = append(d.Constraints, api.NewConstraint(cardModel, "=", model))
+			constraints = append(constraints, api.NewConstraint(cardModel, "=", model))
 		}
-		need.cardConstraints = append(need.cardConstraints, n.compile(d.Constraints, func(target string) bool { return target == cardModel })...)
+		need.cardConstraints = append(need.cardConstraints, n.compile(constraints, func(target string) bool { return target == cardModel })...)
 	}
 	n.tasks = append(n.tasks, need)
 	return nil
@@ -127,6 +140,7 @@ type TaskFit struct {
 	Cards                 []string // models
 	MaxPrices             dimension.Prices
 	Pooled                bool
+	Demand                Demand
 }
 
 // On fits the group onto a node. If it doesn't fit, why completes "3 hosts …".
@@ -138,9 +152,7 @@ func (n *Need) On(node *Node) (fit Fit, why string) {
 	var gpus int
 	fit.Room = n.Active + n.Standby
 	for _, t := range n.tasks {
-		if t.cores > 0 {
-			t.mhz = t.cores * 1000 * node.room.totalMHz / max(node.Total.MilliCores, 1)
-		}
+		t.mhz = t.mhzOn(node)
 		cards, why := t.freeCards(node)
 		mhz, memory, gpus = mhz+t.mhz, memory+t.memoryMiB, gpus+t.gpus
 		if t.gpus > 0 {
@@ -149,7 +161,7 @@ func (n *Need) On(node *Node) (fit Fit, why string) {
 				return fit, describeExclusion(why)
 			}
 		}
-		fit.Tasks = append(fit.Tasks, TaskFit{t.mhz * node.Total.MilliCores / max(node.room.totalMHz, 1), t.memoryMiB, cards[:t.gpus], t.maxPrices, t.pooled})
+		fit.Tasks = append(fit.Tasks, TaskFit{t.mhz * node.Total.MilliCores / max(node.room.totalMHz, 1), t.memoryMiB, cards[:t.gpus], t.maxPrices, t.pooled, t.demand})
 	}
 	switch {
 	case memory > node.room.memoryMiB:
@@ -159,6 +171,17 @@ func (n *Need) On(node *Node) (fit Fit, why string) {
 	}
 	fit.Room = min(fit.Room, int(node.room.memoryMiB/max(memory, 1)), int(node.room.mhz/max(mhz, 1)))
 	return fit, ""
+}
+
+func (t *taskNeed) mhzOn(node *Node) int64 {
+	if t.cores > 0 {
+		return t.cores * 1000 * node.room.totalMHz / max(node.Total.MilliCores, 1)
+	}
+	return t.mhz
+}
+
+func (t *taskNeed) suits(c card) bool {
+	return !slices.ContainsFunc(t.cardConstraints, func(rule constraint) bool { return !rule.holds(c.model, true) })
 }
 
 func (n *Need) ruledOut(node *Node) string {
@@ -184,10 +207,13 @@ func (n *Need) ruledOut(node *Node) string {
 
 // freeCards returns the models of the free cards that suit the task, and Nomad's word for a lack of them.
 func (t *taskNeed) freeCards(node *Node) (free []string, lack string) {
+	if t.gpus == 0 {
+		return nil, ""
+	}
 	suitable := 0
 	for _, id := range slices.Sorted(maps.Keys(node.room.cards)) {
 		card := node.room.cards[id]
-		if slices.ContainsFunc(t.cardConstraints, func(c constraint) bool { return !c.holds(card.model, true) }) {
+		if !t.suits(card) {
 			continue
 		}
 		suitable++
@@ -211,44 +237,4 @@ func (n *Need) Place(node *Node, want int, placed map[string]int) int {
 		placed[target+node.room.values[target]] += want
 	}
 	return want
-}
-
-// room is what a node has left, and what constraints can ask about it.
-type room struct {
-	totalMHz, mhz, memoryMiB int64
-	cards                    map[string]card   // by UUID
-	values                   map[string]string // by a constraint's target
-}
-
-type card struct {
-	model string
-	taken bool
-}
-
-func roomOf(s *api.NodeListStub, allocs []*api.AllocationListStub) room {
-	has, kept := s.NodeResources, valueOr(s.ReservedResources, api.NodeReservedResources{})
-	r := room{totalMHz: has.Cpu.CpuShares, mhz: has.Cpu.CpuShares - int64(kept.Cpu.CpuShares), memoryMiB: has.Memory.MemoryMB - int64(kept.Memory.MemoryMB),
-		cards: map[string]card{}, values: map[string]string{
-			nodeID: s.ID, "${node.unique.name}": s.Name, "${node.datacenter}": s.Datacenter, "${node.class}": s.NodeClass, "${node.pool}": s.NodePool}}
-	for name, value := range s.Drivers[driver].Attributes {
-		r.values["${attr."+name+"}"] = value
-	}
-	for _, d := range has.Devices {
-		for _, in := range d.Instances {
-			if d.Type == "gpu" && in.Healthy {
-				r.cards[in.ID] = card{model: d.Name}
-			}
-		}
-	}
-	for _, a := range allocs {
-		for _, t := range valueOr(a.AllocatedResources, api.AllocatedResources{}).Tasks {
-			r.mhz, r.memoryMiB = r.mhz-t.Cpu.CpuShares, r.memoryMiB-t.Memory.MemoryMB
-			for _, d := range t.Devices {
-				for _, id := range d.DeviceIDs {
-					r.cards[id] = card{d.Name, true}
-				}
-			}
-		}
-	}
-	return r
 }

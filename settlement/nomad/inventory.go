@@ -20,18 +20,21 @@ func (a *Amount) Add(b Amount) {
 
 // Node is a Nomad node that has the joule driver, and is ready or paused.
 type Node struct {
-	Host   string
-	Open   bool // it takes work
-	Total  Amount
-	Allocs map[string]Amount // by the id of each allocation that is there
+	ID       string
+	Host     string
+	Supplier string // as its attribute says
+	Open     bool   // it takes work
+	Total    Amount
+	Allocs   map[string]Amount // by the id of each allocation that is there
 
-	Fault    string // why the driver is unhealthy, in its own words; "": it is healthy
-	Pause    *Pause // nil: it isn't paused
-	Down     bool   // its owner has switched it off during a pause
-	Aside    bool   // see SetAside
-	Direct   bool   // its client connects to Nomad itself, not through a settlement server
-	GPUs     int    // that the driver has found; Total counts those of Nomad's device plugin
-	GPUModel string
+	Fault     string // why the driver is unhealthy, in its own words; "": it is healthy
+	Pause     *Pause // nil: it isn't paused
+	Down      bool   // its owner has switched it off during a pause
+	Aside     bool   // see SetAside
+	Direct    bool   // its client connects to Nomad itself, not through a settlement server
+	GPUs      int    // that the driver has found; Total counts those of Nomad's device plugin
+	GPUModel  string
+	Throttles bool // no task gets more CPU than it reserves
 
 	room room
 }
@@ -54,7 +57,7 @@ func (c *Client) Nodes(ctx context.Context) ([]Node, error) {
 	if err != nil {
 		return nil, callError(err, "list nodes")
 	}
-	allocs, _, err := c.api.Allocations().List((&api.QueryOptions{Namespace: api.AllNamespacesNamespace, Params: resources,
+	allocs, _, err := c.api.Allocations().List((&api.QueryOptions{Namespace: api.AllNamespacesNamespace, Params: map[string]string{"resources": "true", "task_states": "false"},
 		Filter: `ClientStatus == "running" or ClientStatus == "pending"`}).WithContext(ctx))
 	if err != nil {
 		return nil, callError(err, "list allocations")
@@ -82,6 +85,8 @@ func describeNode(s *api.NodeListStub, d *api.DriverInfo, allocs []*api.Allocati
 		Total: Amount{MilliCores: int64(has.Cpu.TotalCpuCores) * 1000, MemoryMiB: has.Memory.MemoryMB}, Allocs: map[string]Amount{}}
 	n.Aside, n.GPUModel = isAside(s), d.Attributes["driver.joule.gpu.model"]
 	n.Direct = d.Attributes["driver.joule.guarded_downloads"] == "" // only the settlement servers set it
+	n.ID, n.Supplier = s.ID, d.Attributes["driver.joule.supplier"]
+	n.Throttles = d.Attributes["driver.joule.isolation.cpu_hard_limit"] == "true"
 	n.GPUs, _ = strconv.Atoi(d.Attributes["driver.joule.gpu.count"])
 	n.Pause, n.Down = pauseOf(s), s.Status != api.NodeStatusReady
 	if !d.Healthy {

@@ -43,6 +43,10 @@ func describeExclusion(why string) string {
 	switch {
 	case why == "missing drivers":
 		return "can't take work of joule's now (joule host list says why)"
+	case strings.Contains(why, cappedMark):
+		return "more expensive than the job's price cap (--max-hourly), or full"
+	case strings.Contains(why, shortlistMark):
+		return "not on the job's shortlist"
 	case why == "missing devices":
 		return "without such a GPU"
 	case strings.HasPrefix(why, "devices"):

@@ -33,6 +33,13 @@ func (c *Client) ClientSettings(ctx context.Context) (s ClientSettings, err erro
 	return s, callError(err, "list Nomad's servers")
 }
 
+const (
+	// TestCustomer pays for hosts' test tasks.
+	TestCustomer = "joule-test"
+	// TestImage is where `joule join` leaves the test task's image.
+	TestImage = "/var/lib/joule/test-image/test.tar"
+)
+
 // TestJob is the name of a host's test job. Its budget bounds what the host earns by all its tries.
 func TestJob(host string) string { return "test-" + host }
 
@@ -42,7 +49,7 @@ func (c *Client) StartTestTask(ctx context.Context, namespace, host string) erro
 	ctx, cancel := context.WithTimeout(ctx, c.timeout)
 	defer cancel()
 	task := api.NewTask("test", "joule").Require(&api.Resources{CPU: new(100), MemoryMB: new(64)})
-	task.Config = map[string]any{"image": "docker-archive:/var/lib/joule/test-image/test.tar", "budget": "0.10"}
+	task.Config = map[string]any{"image": "docker-archive:" + TestImage, "budget": "0.10"}
 	if c.hasFreeGPU(ctx, host) {
 		task.Resources.Devices = []*api.RequestedDevice{{Name: "nvidia/gpu", Count: new(uint64(1))}}
 	}

@@ -58,6 +58,8 @@ type Task struct {
 	// What the customer's job allows, in nUSD; 0 is no limit.
 	MaxPrices  dimension.Prices
 	BudgetNUSD int64
+	Cap        PriceCap // on the price of Demand
+	Demand     Demand
 	// MaxPerMs holds the value of each extra dimension's LimitKey; 0: not given.
 	MaxPerMs [dimension.Extras]uint64
 
@@ -211,6 +213,10 @@ func describe(alloc *api.Allocation, node *api.Node, task string) (*Task, error)
 	t.Scaled = serves != nil && serves.Scaling != nil
 	if t.Slots > 0 {
 		t.Rollout = rolloutOf(alloc, spec)
+	}
+	t.Demand = demandOf(groupOf(alloc.Job, alloc.TaskGroup), spec)
+	if t.Cap, err = PriceCapOf(alloc.Job); err != nil {
+		return nil, fmt.Errorf("%w: job %q: %w", ErrBadTerms, alloc.JobID, err)
 	}
 	if err := t.readTerms(spec.Config); err != nil {
 		return nil, fmt.Errorf("%w: job %q task %q: %w", ErrBadTerms, alloc.JobID, task, err)

@@ -82,6 +82,8 @@ func requestOf(cmd ledger.Command) proto.Message {
 		return &joulev1.SetRateGuardRequest{Guard: &joulev1.RateGuard{MaxAgeMs: c.MaxAgeMs, DeviationPpm: c.DeviationPPM, WindowMs: c.WindowMs}}
 	case *ledger.SetStakePolicy:
 		return &joulev1.SetStakePolicyRequest{Policy: &joulev1.StakePolicy{BasePerHostNj: int64(c.BasePerHost), FactorPpm: c.FactorPPM, UnbondMs: c.UnbondMs}}
+	case *ledger.SetEarnedStake:
+		return &joulev1.SetEarnedStakeRequest{SharePpm: c.SharePPM, StarterNusd: int64(c.Starter)}
 	case *ledger.SetFineSchedule:
 		s := &joulev1.FineSchedule{AppealMs: c.AppealMs, RepeatMs: c.RepeatMs, DayCapPpm: c.DayCapPPM}
 		for _, r := range c.Rules {

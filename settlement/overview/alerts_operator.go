@@ -22,6 +22,9 @@ func (o *Overview) OperatorAlerts(ctx context.Context) (*joulev1.ListAlertsRespo
 	if err == nil {
 		err = o.moneyAlerts(ctx, &a)
 	}
+	if err == nil {
+		err = o.faultAlerts(ctx, &a, 0)
+	}
 	if err != nil {
 		a.add("ledger_unread", critical, about("servers"), o.src.Server+" can't read its ledger, so the state of money and hosts is unknown.",
 			"After a start, the server waits for a leader. If there is a leader, read the server's log.")

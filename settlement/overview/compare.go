@@ -11,8 +11,8 @@ import (
 	"github.com/joulecloud/joule/settlement/nomad"
 )
 
-// market is what the hosts that are like one host ask: those of its class that take work.
-type market struct {
+// rivals is what the hosts that are like one host ask: those of its class that take work.
+type rivals struct {
 	similar []*nomad.Node            // that have the same GPU models
 	asked   [dimension.Count][]int64 // by those
 	cards   map[string][]int64       // for each of the host's models, by all that have it
@@ -27,8 +27,8 @@ func modelsOf(n *nomad.Node) []string {
 	return strings.Split(n.GPUModel, ", ")
 }
 
-func (o *Overview) marketOf(ctx context.Context, own *ledger.Host, nodes map[string]*nomad.Node) (*market, error) {
-	m, models := &market{cards: map[string][]int64{}, own: map[string]int64{}}, modelsOf(nodes[own.Name])
+func (o *Overview) rivalsOf(ctx context.Context, own *ledger.Host, nodes map[string]*nomad.Node) (*rivals, error) {
+	m, models := &rivals{cards: map[string][]int64{}, own: map[string]int64{}}, modelsOf(nodes[own.Name])
 	return m, o.eachHost(ctx, 0, 0, nodes, func(l *ledger.Ledger, h *host) bool {
 		rival := (h.state == hostWorks || h.state == hostReady) && h.ID != own.ID && h.Class == own.Class
 		for _, model := range models {
@@ -50,7 +50,7 @@ func (o *Overview) marketOf(ctx context.Context, own *ledger.Host, nodes map[str
 
 // compare adds what similar hosts ask, and returns those with the same GPU models.
 func (o *Overview) compare(ctx context.Context, own *ledger.Host, nodes map[string]*nomad.Node, out *joulev1.HostSummary) ([]*nomad.Node, error) {
-	m, err := o.marketOf(ctx, own, nodes)
+	m, err := o.rivalsOf(ctx, own, nodes)
 	if err != nil {
 		return nil, err
 	}

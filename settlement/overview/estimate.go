@@ -3,14 +3,12 @@ package overview
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"maps"
 	"math"
 	"slices"
 
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
-	"github.com/joulecloud/joule/settlement/dimension"
-	"github.com/joulecloud/joule/settlement/ledger"
+	"github.com/joulecloud/joule/settlement/internal/market"
 	"github.com/joulecloud/joule/settlement/nomad"
 )
 
@@ -23,72 +21,63 @@ type quote struct {
 
 // Estimate prices a job's groups, each as if it were alone.
 func (o *Overview) Estimate(ctx context.Context, needs []*nomad.Need) (*joulev1.EstimateJobResponse, error) {
-	nodes, err := o.askNodes()(ctx)
+	byHost, err := o.marketNodes(ctx)
 	if err != nil {
-		return nil, fmt.Errorf("%w: only it knows which hosts have room", nomad.ErrUnreachable)
+		return nil, err
 	}
+	nodes := slices.Collect(maps.Values(byHost))
 	out := &joulev1.EstimateJobResponse{}
 	for _, need := range needs {
-		var fitting, quotes []quote
-		ruledOut := map[string]int{}
-		for _, node := range nodes {
-			if ctx.Err() != nil {
-				return nil, ctx.Err()
-			}
-			if fit, why := need.On(node); why != "" {
-				ruledOut[why]++
-			} else {
-				fitting = append(fitting, quote{node: node, fit: fit})
-			}
+		ranked, err := o.ranker().Rank(need, nodes, "")
+		if err != nil || ctx.Err() != nil {
+			return nil, cmp.Or(err, ctx.Err())
 		}
-		if err := each(ctx, o, fitting, func(l *ledger.Ledger, q quote) {
-			if why := q.price(l); why != "" {
-				ruledOut[why]++
-			} else {
-				quotes = append(quotes, q)
-			}
-		}); err != nil {
-			return nil, err
+		quotes := make([]quote, len(ranked.Quotes))
+		for i, q := range ranked.Quotes {
+			quotes[i] = atReservation(q)
 		}
 		g := estimateGroup(need, quotes)
-		for _, why := range slices.Sorted(maps.Keys(ruledOut)) {
-			g.RuledOut = append(g.RuledOut, count(ruledOut[why], "host", "hosts")+" "+why)
+		for _, why := range slices.Sorted(maps.Keys(ranked.RuledOut)) {
+			g.RuledOut = append(g.RuledOut, count(ranked.RuledOut[why], "host", "hosts")+" "+why)
+		}
+		g.Ranking = bestCosts(ranked.Quotes)
+		if err := o.addDefaultCap(g, need, ranked, nodes); err != nil {
+			return nil, err
 		}
 		out.Groups = append(out.Groups, g)
 	}
 	return out, nil
 }
 
-// price fills the costs in, or returns why the ledger would refuse the host.
-func (q *quote) price(l *ledger.Ledger) (why string) {
-	host, _ := l.Host(q.node.Host)
-	if !host.HasOffer || l.Refused(host.ID) != "" {
-		return "without prices or stake"
+// addDefaultCap derives the cap from the hosts that have room, or if none has, from those that are full.
+func (o *Overview) addDefaultCap(g *joulev1.GroupEstimate, need *nomad.Need, ranked *market.Ranking, nodes []*nomad.Node) (err error) {
+	if len(ranked.Quotes) == 0 {
+		emptied := make([]*nomad.Node, len(nodes))
+		for i, node := range nodes {
+			emptied[i] = node.Emptied()
+		}
+		ranked, err = o.ranker().Rank(need, emptied, "")
 	}
-	for _, t := range q.fit.Tasks {
-		prices, cost := dimension.Prices{int64(host.Offer.Base), int64(host.Offer.CPU), 0, int64(host.Offer.Memory)}, 0.0
-		for i, granted := range dimension.Granted(t.MilliCores, t.MemoryMiB, 0) {
-			cost += float64(prices[i]) * float64(granted) / float64(dimension.Table[i].Grain)
-		}
-		for _, model := range t.Cards {
-			price := int64(l.CardPrice(host.ID, model))
-			cost, prices[dimension.GPU] = cost+float64(price), max(prices[dimension.GPU], price)
-		}
-		for i, price := range host.ExtraOffer {
-			prices[dimension.Core+i] = int64(price)
-		}
-		for i, most := range t.MaxPrices {
-			if limited := most > 0 || i >= dimension.Core && t.MaxPrices != (dimension.Prices{}); limited && prices[i] > most {
-				return "more expensive than max_price." + dimension.Table[i].Name
-			}
-		}
+	if err == nil && len(ranked.Quotes) > 0 {
+		limit := ranked.DefaultCap(need)
+		g.MaxHourlyNusd, g.MaxStandbyHourlyNusd = limit.Active, limit.Standby
+	}
+	return err
+}
+
+// atReservation prices an allocation that uses just the CPU that it reserves, and no traffic or disk.
+func atReservation(ranked *market.Quote) quote {
+	q := quote{node: ranked.Node, fit: ranked.Fit}
+	offer := ranked.Host.Offer
+	for i, t := range q.fit.Tasks {
+		cost := float64(offer.Base) + float64(offer.CPU)*float64(t.MilliCores)/1000 + float64(offer.Memory)*float64(t.MemoryMiB)/1024 + ranked.CardPrices[i]
 		q.active += cost
 		if t.Pooled {
-			cost *= float64(host.StandbyPercent) / 100
+			cost *= float64(ranked.Host.StandbyPercent) / 100
 		}
 		q.standby += cost
 	}
-	return ""
+	return q
 }
 
 func estimateGroup(need *nomad.Need, quotes []quote) *joulev1.GroupEstimate {

@@ -73,6 +73,7 @@ var causes = map[ledger.MoveReason]string{
 	ledger.MoveLeaving:    "the task was about to be stopped",
 	ledger.MovePromoted:   "somebody asked for it",
 	ledger.MoveDrill:      "it was a drill",
+	ledger.MoveCheaper:    "it serves for less there",
 	ledger.MoveSpread:     "this spreads it over more hosts and suppliers",
 }
 

@@ -25,6 +25,7 @@ const (
 	hostSilent
 	hostUnheard // this server has only just started
 	hostNoOffer
+	hostQuarantined
 	hostStakeShort
 	hostNotInNomad
 	hostUnhealthy
@@ -39,22 +40,24 @@ var hostWords = [hostStates]struct {
 	severity        joulev1.Severity
 	code, one, many string
 }{
-	hostWorks:      {good, "", "works", "work"},
-	hostReady:      {idle, "", "waits for work", "wait for work"},
-	hostSilent:     {critical, "host_silent", "is offline", "are offline"},
-	hostUnheard:    {idle, "", "hasn't connected yet", "haven't connected yet"},
-	hostNoOffer:    {warning, "host_no_offer", "has no prices", "have no prices"},
-	hostStakeShort: {critical, "", "lacks stake", "lack stake"}, // the alert is about the stake
-	hostNotInNomad: {critical, "host_not_in_nomad", "is unreachable for Nomad", "are unreachable for Nomad"},
-	hostUnhealthy:  {critical, "host_unhealthy", "has a fault", "have a fault"},
-	hostDrained:    {idle, "", "is drained", "are drained"},
-	hostPaused:     {idle, "", "is paused", "are paused"},
-	hostRetired:    {idle, "", "is retired", "are retired"},
+	hostWorks:       {good, "", "works", "work"},
+	hostReady:       {idle, "", "waits for work", "wait for work"},
+	hostSilent:      {critical, "host_silent", "is offline", "are offline"},
+	hostUnheard:     {idle, "", "hasn't connected yet", "haven't connected yet"},
+	hostNoOffer:     {warning, "host_no_offer", "has no prices", "have no prices"},
+	hostQuarantined: {critical, "host_quarantined", "is quarantined", "are quarantined"},
+	hostStakeShort:  {critical, "", "lacks stake", "lack stake"}, // the alert is about the stake
+	hostNotInNomad:  {critical, "host_not_in_nomad", "is unreachable for Nomad", "are unreachable for Nomad"},
+	hostUnhealthy:   {critical, "host_unhealthy", "has a fault", "have a fault"},
+	hostDrained:     {idle, "", "is drained", "are drained"},
+	hostPaused:      {idle, "", "is paused", "are paused"},
+	hostRetired:     {idle, "", "is retired", "are retired"},
 }
 
 // host is a host as the ledger, this server's sessions and Nomad know it.
 type host struct {
 	ledger.Host
+	record ledger.HostRecord
 	state  hostState
 	silent time.Duration
 	heard  bool        // since this server started
@@ -76,6 +79,7 @@ func (o *Overview) eachHost(ctx context.Context, of ledger.SupplierID, after led
 			return true
 		}
 		h.silent, h.heard = o.src.Heard(uint32(h.ID))
+		h.record, _ = l.HostRecord(h.ID)
 		h.node = nodes[h.Name]
 		h.state = h.judge(l, nodes != nil, now)
 		return visit(l, &h)
@@ -100,6 +104,8 @@ func (h *host) judge(l *ledger.Ledger, nodesKnown bool, now time.Time) hostState
 		return hostSilent
 	case !h.HasOffer:
 		return hostNoOffer
+	case h.record.Quarantine == ledger.Quarantined:
+		return hostQuarantined
 	case l.Refused(h.ID) != "":
 		return hostStakeShort
 	case !h.heard:
@@ -132,6 +138,8 @@ func (h *host) condition(supplier string) *joulev1.Condition {
 		return condition(severity, "not heard yet", "this server has just started", "")
 	case hostNoOffer:
 		return condition(severity, "no offer", "it has no prices", "Set its prices, in dollars an hour: `joule offer set "+h.Name+" --cpu USD --memory USD`.")
+	case hostQuarantined:
+		return h.quarantineCondition()
 	case hostStakeShort:
 		return condition(severity, "stake short", join("; ", "the stake covers no further task", goOn), stakeAdvice(supplier))
 	case hostNotInNomad:

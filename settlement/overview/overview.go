@@ -14,6 +14,7 @@ import (
 
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/cluster"
+	"github.com/joulecloud/joule/settlement/internal/market"
 	"github.com/joulecloud/joule/settlement/journal"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/node"
@@ -71,6 +72,8 @@ type Sources struct {
 
 	TaskLogs    *tasklog.Store // may be nil
 	PaymentPage bool           // customers can add money by themselves
+
+	Market market.Rules
 
 	TenantAlerts func() []*joulev1.Alert // jobs that hold room without paying; may be nil
 

@@ -57,6 +57,15 @@ func (c Config) Default(key, value string) {
 	}
 }
 
+// SetInBlock sets a key of a block without labels, which it adds if need be.
+func (c Config) SetInBlock(name, key, value string) {
+	block := c.file.Body().FirstMatchingBlock(name, nil)
+	if block == nil {
+		block = c.file.Body().AppendNewBlock(name, nil)
+	}
+	block.Body().SetAttributeValue(key, cty.StringVal(value))
+}
+
 // SetList sets a key to a list of strings.
 func (c Config) SetList(key string, values []string) {
 	var list []cty.Value

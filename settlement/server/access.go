@@ -129,6 +129,7 @@ var rules = withCommandRules(map[string]rule{
 	settlementPrefix + "RemoveSecret":  {customer: own(func(r *joulev1.RemoveSecretRequest) *string { return &r.Customer })},
 	settlementPrefix + "ListSecrets":   {reads: true, customer: own(func(r *joulev1.ListSecretsRequest) *string { return &r.Customer })},
 	settlementPrefix + "EstimateJob":   {reads: true, customer: anyone},
+	settlementPrefix + "GetMarket":     {reads: true, cashier: ofNoSupplier, customer: ofNoSupplier, supplier: own(func(r *joulev1.GetMarketRequest) *string { return &r.Supplier })},
 	jobMetricsPath:                     {reads: true},
 
 	joulev1connect.TaskServiceReportTasksProcedure:  {host: true},
@@ -153,6 +154,7 @@ var rules = withCommandRules(map[string]rule{
 	joulev1connect.JoinServiceStartTestTaskProcedure:  {host: true},
 	joulev1connect.JoinServiceGetTestTaskProcedure:    {host: true},
 	joulev1connect.JoinServiceVacateHostProcedure:     {host: true},
+	joulev1connect.JoinServiceChallengeProcedure:      {host: true},
 	joulev1connect.JoinServiceLeaveClusterProcedure:   {host: true},
 
 	joulev1connect.HostServiceOpenLeaseProcedure:  {host: true},

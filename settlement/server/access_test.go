@@ -112,7 +112,7 @@ func TestEveryProcedureAndRole(t *testing.T) {
 	f := start(t)
 	f.world()
 	tokens := f.withTokens()
-	who := map[string]string{"ConfirmRecovery": "", "EstimateJob": "auditor customer", "RemoveSecret": "customer", "CreateApiKey": "customer", "RevokeApiKey": "customer", "ListApiKeys": "auditor customer", "IssueInvoice": "", "CancelInvoice": "", "ReportCashier": "cashier", "InviteServer": "", "InstallCertificate": "", "GetCertificate": "auditor", "RemovePeer": "", "MoveSlot": "customer", "TestReceiver": "customer supplier", "ApproveOrder": "", "RefuseOrder": ""} // see unlisted
+	who := map[string]string{"ConfirmRecovery": "", "EstimateJob": "auditor customer", "GetMarket": "auditor cashier customer supplier", "RemoveSecret": "customer", "CreateApiKey": "customer", "RevokeApiKey": "customer", "ListApiKeys": "auditor customer", "IssueInvoice": "", "CancelInvoice": "", "ReportCashier": "cashier", "InviteServer": "", "InstallCertificate": "", "GetCertificate": "auditor", "RemovePeer": "", "MoveSlot": "customer", "TestReceiver": "customer supplier", "ApproveOrder": "", "RefuseOrder": ""} // see unlisted
 	for _, g := range f.good() {
 		who[g.name[strings.IndexByte(g.name, '/')+1:]] = g.who
 	}

@@ -80,6 +80,7 @@ func (f *fixture) good() []goodRequest {
 		{"ResumeCustomer", &joulev1.ResumeCustomerRequest{Key: "c3", Customer: "globex"}, ""},
 		{"SetCreditLine", &joulev1.SetCreditLineRequest{Key: "c4", Customer: "globex", LimitNusd: 5, Why: "contract"}, ""},
 		{"WriteOffDebt", &joulev1.WriteOffDebtRequest{Key: "g41", Customer: "debtor", AmountNusd: 1, Why: "gone"}, ""},
+		{"SetEarnedStake", &joulev1.SetEarnedStakeRequest{Key: "earned", SharePpm: 200_000, StarterNusd: 1_000_000_000}, ""},
 		{"SetStakePolicy", &joulev1.SetStakePolicyRequest{Key: "g18", Policy: &joulev1.StakePolicy{BasePerHostNj: 1000, FactorPpm: 1_000_000, UnbondMs: 86_400_000}}, ""},
 		{"Bond", &joulev1.BondRequest{Key: "g19", Supplier: "lab", AmountNj: 100, From: "earnings"}, "cashier supplier"},
 		{"BuyStake", &joulev1.BuyStakeRequest{Key: "g28", Supplier: "lab", PaidNusd: 1_000_000, Ref: "pay"}, "cashier"},
@@ -327,9 +328,9 @@ func TestBadInputToEveryProcedure(t *testing.T) {
 // An invoice needs a month that is over (see TestInvoicesOfAMonth). A cashier's report has no key (see TestCashiersReport).
 
 // Certificates need an authority (see package provision). A test message is sent at every call.
-// An estimate needs Nomad, and a secret is removed only once (see TestCustomersDay). API keys are in Nomad (see TestModelServing).
+// An estimate and the market need Nomad, and a secret is removed only once (see TestCustomersDay). API keys are in Nomad (see TestModelServing).
 // A confirmation needs a recovery (see tools/servertorture).
-var unlisted = []string{"ConfirmRecovery", "EstimateJob", "RemoveSecret", "CreateApiKey", "RevokeApiKey", "ListApiKeys", "TestReceiver", "IssueInvoice", "CancelInvoice", "ReportCashier", "InviteServer", "AcceptServerInvitation", "GetCertificate", "InstallCertificate", "RemovePeer", "MoveSlot", "ApproveOrder", "RefuseOrder"}
+var unlisted = []string{"ConfirmRecovery", "EstimateJob", "GetMarket", "RemoveSecret", "CreateApiKey", "RevokeApiKey", "ListApiKeys", "TestReceiver", "IssueInvoice", "CancelInvoice", "ReportCashier", "InviteServer", "AcceptServerInvitation", "GetCertificate", "InstallCertificate", "RemovePeer", "MoveSlot", "ApproveOrder", "RefuseOrder"}
 
 // harmless are fields that may well have the value that hostile gives them.
 var harmless = []string{

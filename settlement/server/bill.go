@@ -103,6 +103,7 @@ func (s *Server) fold(ctx context.Context, read condense, ids []ledger.LeaseID, 
 func (n names) folded(v *ledger.Lease, f *bill.Lease) *joulev1.Lease {
 	out := n.lease(v)
 	out.Billed, out.Refused = joulev1.NewTotals(f.Usage.Billed.With(f.ExtraUsage.Billed)), joulev1.NewTotals(f.Usage.Refused.With(f.ExtraUsage.Refused))
+	out.Standby = totalsIfAny(f.Usage.Standby.With(f.ExtraUsage.Standby))
 	out.Bounds, out.Quality = boundNames(f.Usage.Bounds), qualityNames(f.Usage.Quality)
 	out.PaidNj, out.FeeNj = int64(f.PaidNJ), int64(f.FeeNJ)
 	out.UnconvertedNusd, out.LastSeq = int64(f.Accrued), f.Usage.Seq

@@ -138,6 +138,9 @@ func (n names) billLine(v *ledger.Lease, before, after *bill.Lease, ended bool) 
 	out.FeeNj -= was.FeeNj
 	out.Refunded -= was.Refunded
 	out.Billed = subtract(out.Billed, was.Billed)
+	if was.Standby != nil {
+		out.Standby = subtract(out.Standby, was.Standby)
+	}
 	out.Refused = subtract(out.Refused, was.Refused)
 	return out, nil
 }

@@ -174,6 +174,7 @@ func (n names) lease(v *ledger.Lease) *joulev1.Lease {
 		UnconvertedNusd: int64(v.UnconvertedNUSD), FeePpm: v.FeePPM, RateId: uint32(v.LastRate),
 		PayIn: joulev1.Currency(v.PayIn), LastSeq: v.LastSeq, BudgetNusd: int64(v.Budget),
 	}
+	out.Standby, out.StandbyPercent = totalsIfAny(v.Standby.With(v.ExtraUsage.Standby)), uint32(v.StandbyPercent)
 	if v.Reason != ledger.CloseNone {
 		out.State = "closed"
 	}
@@ -181,4 +182,12 @@ func (n names) lease(v *ledger.Lease) *joulev1.Lease {
 		out.RateNusdPerJoule = int64(r.NUSDPerJoule)
 	}
 	return out
+}
+
+// totalsIfAny returns nil for no usage.
+func totalsIfAny(usage dimension.Totals) *joulev1.Totals {
+	if usage == (dimension.Totals{}) {
+		return nil
+	}
+	return joulev1.NewTotals(usage)
 }

@@ -62,7 +62,7 @@ func notesOn(l *ledger.Ledger, cmd ledger.Command) (notes []string) {
 	policy, controls := l.Policy(), l.Controls()
 	inForce := []ledger.Command{&ledger.SetPolicy{FeePPM: policy.FeePPM, SliceMs: policy.SliceMs}, &ledger.SetRateGuard{RateGuard: policy.Guard},
 		&ledger.SetStakePolicy{StakePolicy: policy.Stake}, &ledger.SetFineSchedule{FineSchedule: policy.Fines},
-		&ledger.SetApprovals{ApprovalPolicy: controls.Approvals}, &ledger.SetBounds{Bounds: controls.Bounds}}
+		&ledger.SetApprovals{ApprovalPolicy: controls.Approvals}, &ledger.SetBounds{Bounds: controls.Bounds}, &ledger.SetEarnedStake{EarnedStake: l.EarnedStake()}}
 	if rate, ok := l.Rate(); ok {
 		inForce = append(inForce, &ledger.SetRate{NUSDPerJoule: rate.NUSDPerJoule})
 	}

@@ -122,6 +122,8 @@ func (n names) fact(out *joulev1.JournalEntry, fact ledger.Fact) {
 		say("debt written off", "%d nUSD of %s by %s: %s", f.Amount, n.customer(f.Customer), f.Operator, f.Why)
 	case *ledger.StakePolicySet:
 		say("stake policy set", "base %s per host, factor %d ppm, unbonding %d ms", nj(f.BasePerHost), f.FactorPPM, f.UnbondMs)
+	case *ledger.EarnedStakeSet:
+		say("earned stake set", "share %d ppm, starter %d nUSD an hour", f.SharePPM, f.Starter)
 	case *ledger.StakeBought:
 		out.RateId = uint32(f.Rate)
 		say("stake bought", "%s for %s: %d nUSD", nj(f.Amount), n.supplier(f.Supplier), f.Paid)

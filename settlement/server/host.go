@@ -102,8 +102,14 @@ func (s *Server) openLease(ctx context.Context, host *ledger.Host, r *joulev1.Op
 		MaxPrices: ledger.PricesOf(task.MaxPrices),
 		Budget:    ledger.NUSD(task.BudgetNUSD), Devices: task.Devices, Slots: task.Slots, Extra: extraLimits(task, host.ExtraOffer),
 	}
+	if err := s.limitLease(ctx, cmd, task); err != nil {
+		return nil, err
+	}
 	res, err := s.openWithCards(ctx, host.ID, cmd, task.Cards)
 	if err != nil {
+		return nil, err
+	}
+	if err := s.recheckCap(ctx, host, res.Lease.Lease, task); err != nil {
 		return nil, err
 	}
 	if task.Slots > 0 && !task.Scaled {

@@ -20,6 +20,9 @@ func (s *Server) GetPolicy(ctx context.Context, _ *joulev1.GetPolicyRequest) (*j
 		out.FeePpm, out.SliceMs = p.FeePPM, p.SliceMs
 		out.Guard = &joulev1.RateGuard{MaxAgeMs: p.Guard.MaxAgeMs, DeviationPpm: p.Guard.DeviationPPM, WindowMs: p.Guard.WindowMs}
 		out.Stake = &joulev1.StakePolicy{BasePerHostNj: int64(p.Stake.BasePerHost), FactorPpm: p.Stake.FactorPPM, UnbondMs: p.Stake.UnbondMs}
+		if earned := l.EarnedStake(); earned.SharePPM > 0 {
+			out.EarnedStake = &joulev1.EarnedStake{SharePpm: earned.SharePPM, StarterNusd: int64(earned.Starter)}
+		}
 		out.Fines = &joulev1.FineSchedule{AppealMs: p.Fines.AppealMs, RepeatMs: p.Fines.RepeatMs, DayCapPpm: p.Fines.DayCapPPM}
 		for _, r := range p.Fines.Rules {
 			out.Fines.Rules = append(out.Fines.Rules, &joulev1.FineRule{Reason: r.Reason.String(), SharePpm: r.SharePPM,

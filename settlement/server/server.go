@@ -20,8 +20,10 @@ import (
 	"github.com/joulecloud/joule/settlement/backup"
 	"github.com/joulecloud/joule/settlement/courier"
 	"github.com/joulecloud/joule/settlement/frames"
+	"github.com/joulecloud/joule/settlement/internal/examiner"
 	"github.com/joulecloud/joule/settlement/internal/front"
 	"github.com/joulecloud/joule/settlement/internal/hostfront"
+	"github.com/joulecloud/joule/settlement/internal/market"
 	"github.com/joulecloud/joule/settlement/journal"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/node"
@@ -121,6 +123,9 @@ type Config struct {
 	NomadAPI       func(http.ResponseWriter, *http.Request, front.Caller) // serves /v1/; nil: nothing
 	SetUpNamespace func(ctx context.Context, namespace string) error      // in Nomad, for a new customer; may be nil
 	TenantAlerts   func() []*joulev1.Alert                                // may be nil
+
+	Market   market.Rules
+	Examiner *examiner.Examiner // nil: hosts aren't measured
 
 	HostFront     *hostfront.Front  // nil: hosts connect to Nomad directly
 	NoDirectHosts bool              // no host is given Nomad's addresses and certificate

@@ -10,7 +10,7 @@ import (
 )
 
 // testCustomer pays for new hosts' test tasks, if the operator has created it.
-const testCustomer = "joule-test"
+const testCustomer = nomad.TestCustomer
 
 // withGPU is the detail of a paid test task that had a GPU.
 const withGPU = "on a GPU"

@@ -150,7 +150,8 @@ func TestForms(t *testing.T) {
 	}
 	for _, name := range []string{"state", "state under the revised rules", "state with extra dimensions", "state with extra dimensions and orders", "state with extra dimensions, orders and web sessions",
 		"state with extra dimensions, orders, web sessions, memos and started payouts",
-		"state with extra dimensions, orders, web sessions, memos, started payouts and scoped keys"} {
+		"state with extra dimensions, orders, web sessions, memos, started payouts and scoped keys",
+		"state with extra dimensions, orders, web sessions, memos, started payouts, scoped keys and a market"} {
 		st := fullState()
 		st.Revised = name != "state"
 		for i := range st.Pools {
@@ -174,6 +175,9 @@ func TestForms(t *testing.T) {
 		if !strings.Contains(name, "scoped") {
 			st.RevisedTwice, st.SharedKeyOrders, st.Restrictions, st.Reductions = false, 0, nil, false
 			st.Recoveries, st.PayoutsHeld = nil, false
+		}
+		if !strings.Contains(name, "market") {
+			st.HostRecords, st.EarnedStake = nil, ledger.EarnedStake{}
 		}
 		if !strings.Contains(name, "web") {
 			st.Invitations = nil

@@ -10,6 +10,8 @@ import (
 // versionOf is the version that a state needs.
 func versionOf(st *ledger.State) byte {
 	switch {
+	case len(st.HostRecords) > 0, st.EarnedStake != ledger.EarnedStake{}:
+		return snapshotMarket
 	case st.RevisedTwice, len(st.Restrictions) > 0, st.Reductions, len(st.Recoveries) > 0:
 		return snapshotScoped
 	case slices.ContainsFunc(st.Pools, func(p ledger.Pool) bool { return p.Memo.Version > 0 }), len(st.StartedPayouts) > 0:
@@ -82,6 +84,13 @@ func contentsOf(st *ledger.State, version byte) *contents {
 			ledger.Num(f, "reduces", &v.Reduces)
 		}
 	}
+	supplier := (*ledger.SupplierState).Fields
+	if version >= snapshotMarket {
+		supplier = func(s *ledger.SupplierState, f *ledger.Fields) {
+			s.Fields(f)
+			ledger.Num(f, "earned", &s.Earned)
+		}
+	}
 	balance := func(b *int64, f *ledger.Fields) { ledger.Num(f, "balance", b) }
 	c := &contents{st: st, version: version,
 		lists: []table{
@@ -105,7 +114,7 @@ func contentsOf(st *ledger.State, version byte) *contents {
 		streams: []table{
 			stream("accounts", &st.Balances, new(int64), balance),
 			stream("customers", &st.Customers, new(ledger.CustomerState), customer),
-			stream("suppliers", &st.Suppliers, new(ledger.SupplierState), (*ledger.SupplierState).Fields),
+			stream("suppliers", &st.Suppliers, new(ledger.SupplierState), supplier),
 			stream("hosts", &st.Hosts, new(ledger.HostState), (*ledger.HostState).Fields),
 			stream("jobs", &st.Jobs, new(ledger.JobState), (*ledger.JobState).Fields),
 			stream("leases", &st.Leases, &ledger.LeaseState{Row: new(ledger.LeaseRow)}, (*ledger.LeaseState).Fields),
@@ -139,6 +148,9 @@ func contentsOf(st *ledger.State, version byte) *contents {
 	if version >= snapshotScoped {
 		c.pools = append(c.pools, list("restrictions", &st.Restrictions, (*ledger.RestrictPayouts).Fields))
 		c.pools = append(c.pools, list("recoveries", &st.Recoveries, (*ledger.Recovery).Fields))
+	}
+	if version >= snapshotMarket {
+		c.pools = append(c.pools, list("host records", &st.HostRecords, (*ledger.HostRecord).Fields))
 	}
 	return c
 }
@@ -182,6 +194,9 @@ func (h secondHead) Fields(f *ledger.Fields) {
 		ledger.Num(f, "shared_key_orders", &h.st.SharedKeyOrders)
 		f.Bool("reductions", &h.st.Reductions)
 		f.Bool("payouts_held", &h.st.PayoutsHeld)
+	}
+	if h.version >= snapshotMarket {
+		h.st.EarnedStake.Fields(f)
 	}
 }
 

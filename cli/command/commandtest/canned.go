@@ -134,6 +134,13 @@ func (s *Server) SetRateGuard(ctx context.Context, req *joulev1.SetRateGuardRequ
 	})
 }
 
+// SetEarnedStake implements the API.
+func (s *Server) SetEarnedStake(ctx context.Context, req *joulev1.SetEarnedStakeRequest) (*joulev1.SetEarnedStakeResponse, error) {
+	return answer(ctx, s, "SetEarnedStake", req, func() *joulev1.SetEarnedStakeResponse {
+		return &joulev1.SetEarnedStakeResponse{}
+	})
+}
+
 // SetStakePolicy implements the API.
 func (s *Server) SetStakePolicy(ctx context.Context, req *joulev1.SetStakePolicyRequest) (*joulev1.SetStakePolicyResponse, error) {
 	return answer(ctx, s, "SetStakePolicy", req, func() *joulev1.SetStakePolicyResponse {

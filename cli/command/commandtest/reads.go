@@ -81,6 +81,13 @@ func owns(name, account string) bool {
 	return account == name || owner == name
 }
 
+// EstimateJob implements the API. It knows no price, so a run says nothing of one.
+func (s *Server) EstimateJob(ctx context.Context, _ *joulev1.EstimateJobRequest) (*joulev1.EstimateJobResponse, error) {
+	return answer(ctx, s, "EstimateJob", &joulev1.EstimateJobRequest{}, func() *joulev1.EstimateJobResponse {
+		return &joulev1.EstimateJobResponse{Groups: []*joulev1.GroupEstimate{{Ranking: []*joulev1.HostCost{{Host: "crowd-1"}, {Host: "dc-1"}}}}}
+	})
+}
+
 // ListHosts implements the API.
 func (s *Server) ListHosts(ctx context.Context, req *joulev1.ListHostsRequest) (*joulev1.ListHostsResponse, error) {
 	defer s.mu.Unlock()

@@ -23,6 +23,7 @@ const testCustomer = "joule-test"
 // gave: nothing is minted by default, and a backup can be restored only into a ledger without history.
 type market struct {
 	rateNUSD, mintNJ, testFundsNUSD int64
+	earnedStake                     bool
 }
 
 func marketFlags() []cli.Flag {
@@ -30,11 +31,16 @@ func marketFlags() []cli.Flag {
 		&cli.StringFlag{Name: "rate", Usage: "set the exchange rate to this `USD_PER_JOULE`"},
 		&cli.StringFlag{Name: "mint", Usage: "create this `AMOUNT` of JOULE, from which suppliers are paid"},
 		&cli.StringFlag{Name: "test-funds", Usage: "create the customer joule-test, and record this `AMOUNT` of your own USD for new hosts' test tasks"},
+		frame.SwitchFlag("earned-stake", "recommended: suppliers begin without JOULE, a share of their earnings builds their stake, and fines are on"),
 	}
 }
 
 func readMarket(in *frame.Invocation, m *serversetup.Machine) (market, error) {
-	var out market
+	out := market{earnedStake: in.CLI.Bool("earned-stake")}
+	if out.earnedStake && !m.Supervised() {
+		return out, frame.Invalidf("start the server yourself, then use `joule policy earned-stake` and `joule policy stake`",
+			"--earned-stake: needs a running server, and only the package joule-server under systemd starts one")
+	}
 	for _, flag := range []struct {
 		name string
 		unit money.Currency
@@ -79,6 +85,13 @@ func (m market) open(in *frame.Invocation, url, caFile, token string, f *output.
 			return fmt.Errorf("--mint: %w", err)
 		}
 		f.Add("minted", "%s, with the reference genesis", render.Amount(render.Joule, m.mintNJ))
+	}
+	if m.earnedStake {
+		words, err := recommendStakes(in)
+		if err != nil {
+			return fmt.Errorf("--earned-stake: %w", err)
+		}
+		f.Add("stakes", "%s; fines are on", words)
 	}
 	if m.testFundsNUSD > 0 {
 		if err := fundTests(in, m.testFundsNUSD); err != nil {

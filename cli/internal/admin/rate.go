@@ -192,7 +192,7 @@ func policyCommand(b *frame.Builder) *cli.Command {
 			},
 			Run: setStakePolicy,
 		}),
-		policyApprovalsCommand(b), policyBoundsCommand(b),
+		policyEarnedStakeCommand(b), policyApprovalsCommand(b), policyBoundsCommand(b),
 		b.Command(frame.Leaf{Name: "show", Usage: "show the current policy", Run: showPolicy}))
 }
 
@@ -294,6 +294,9 @@ func showPolicy(in *frame.Invocation) error {
 		f.Add("slice", "%s", durations.Exact(uint64(p.GetSliceMs())))
 		f.Add("rate guard", "%s", guardWords(p.GetGuard()))
 		f.Add("stake", "%s", stakeWords(p.GetStake()))
+		if p.GetEarnedStake() != nil {
+			f.Add("earned stake", "%s", earnedStakeWords(p.GetEarnedStake()))
+		}
 		f.Add("fines", "%s; `joule fine schedule show` shows them", render.Count(len(p.GetFines().GetRules()), "rule"))
 		f.Add("approvals", "%s", approvalWords(p.GetApprovals()))
 		f.Add("bounds", "%s", boundsWords(p.GetBounds()))

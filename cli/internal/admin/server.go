@@ -121,7 +121,7 @@ func initServer(in *frame.Invocation) error {
 	if err != nil {
 		return err
 	}
-	err = m.Init(in.CLI.Context, serversetup.Cluster{Gateway: gateway, AuthorityDir: in.CLI.String("dir"), Operator: token, Found: in.Deps.FoundCluster, Settings: map[string]string{
+	err = m.Init(in.CLI.Context, serversetup.Cluster{Gateway: gateway, Fines: market.earnedStake, AuthorityDir: in.CLI.String("dir"), Operator: token, Found: in.Deps.FoundCluster, Settings: map[string]string{
 		"nomad": in.CLI.String("nomad"), "nomad_token_file": in.CLI.String("nomad-token-file"), "nomad_ca_file": in.CLI.String("nomad-ca-file"),
 		"secrets_key_file": in.CLI.String("secrets-key-file")}})
 	if err != nil {
@@ -141,6 +141,9 @@ func initServer(in *frame.Invocation) error {
 		}
 		if started {
 			err = market.open(in, m.URL(), authority.CertFile, secret, f)
+		}
+		if !market.earnedStake {
+			f.Add("stakes", "none are required, and fines are only simulated. Among strangers, --earned-stake is recommended: docs/guides/stakes.md")
 		}
 		f.Add("next", "joule server invite NAME --address ADDRESS, for two more servers")
 		return err

@@ -201,6 +201,10 @@ func readMoney(in *frame.Invocation, s *app.Spec) (err error) {
 		s.MaxPrice = map[string]string{}
 		err = readPrices(text, s.MaxPrice)
 	}
+	if in.CLI.IsSet("max-hourly") && err == nil {
+		s.MaxStandbyHourly = ""
+		s.MaxHourly, err = readMaxHourly(in)
+	}
 	return err
 }
 

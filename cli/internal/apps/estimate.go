@@ -17,8 +17,9 @@ import (
 
 func estimateCommand(b *frame.Builder) *cli.Command {
 	return b.Command(frame.Leaf{Name: "estimate", Usage: "estimate a job file's cost on the hosts that fit it now", Args: []string{"FILE"}, Run: estimate,
-		Description: "Assumes that each task uses all its reserved CPU. Excludes traffic and disk. A month is 730 hours.",
-		Flags:       []cli.Flag{repeatedFlag("var", "job file variable, as `NAME=VALUE`; may be repeated"), frame.CustomerFlag()}})
+		Description: "The sums assume that each task uses its reserved CPU, and exclude traffic and disk. A month is 730 hours. " +
+			"The ranking of hosts counts at least one busy core, 1 GiB of traffic an hour, and the disk.",
+		Flags: []cli.Flag{repeatedFlag("var", "job file variable, as `NAME=VALUE`; may be repeated"), frame.CustomerFlag()}})
 }
 
 func estimate(in *frame.Invocation) error {
@@ -51,7 +52,23 @@ func estimate(in *frame.Invocation) error {
 	if err != nil {
 		return err
 	}
-	return in.Result(resp, 0, func(w io.Writer) error { return estimateFields(resp.Groups).Write(w) })
+	return in.Result(resp, 0, func(w io.Writer) error { return writeEstimate(w, resp.Groups) })
+}
+
+func writeEstimate(w io.Writer, groups []*joulev1.GroupEstimate) error {
+	if err := estimateFields(groups).Write(w); err != nil {
+		return err
+	}
+	for _, g := range groups {
+		if len(g.Ranking) == 0 {
+			continue
+		}
+		_, _ = fmt.Fprintf(w, "\nThe best hosts for one task of %s:\n", output.Clean(g.Group))
+		if err := render.WriteRanking(w, g.Ranking); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func estimateFields(groups []*joulev1.GroupEstimate) *output.Fields {

@@ -15,7 +15,6 @@ import (
 
 	"github.com/joulecloud/joule/cli/app"
 	"github.com/joulecloud/joule/cli/internal/frame"
-	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/dimension"
 	"github.com/joulecloud/joule/settlement/money"
 	"github.com/joulecloud/joule/settlement/textfile"
@@ -82,9 +81,12 @@ func runJob(in *frame.Invocation) error {
 	if err := readPrices(in.CLI.String("max-price"), o.MaxPrice); err != nil {
 		return err
 	}
-	o.Cheapest, err = hostsByCost(in, &o)
+	if o.MaxHourly, err = readMaxHourly(in); err != nil {
+		return err
+	}
+	err = quoteRun(in, &o)
 	if err != nil {
-		in.Hint("the hosts' prices are unknown, so Nomad chooses by free capacity alone: %v", err)
+		in.Hint("the hosts' prices are unknown, so the run gets no default price cap: %v", err)
 	}
 	if err := findNamespace(in, &o, err == nil); err != nil {
 		return err
@@ -240,30 +242,4 @@ func readPrices(text string, into map[string]string) error {
 		}
 	}
 	return nil
-}
-
-// hostsByCost lists the hosts that accept work, sorted by the job's hourly cost there at
-// full use.
-func hostsByCost(in *frame.Invocation, o *frame.JobOptions) ([]string, error) {
-	resp, err := frame.Call(in, frame.Client.ListHosts, &joulev1.ListHostsRequest{})
-	if err != nil {
-		return nil, err
-	}
-	hosts := slices.DeleteFunc(resp.GetHosts(), func(h *joulev1.Host) bool { return h.GetOffer() == nil || h.GetRetired() || h.GetRefused() != "" })
-	cost := func(h *joulev1.Host) (sum int64) {
-		const mhzOfCore = 2000
-		prices := h.GetOffer().Vector()
-		for i, granted := range dimension.Granted(int64(o.CPU)*1000/mhzOfCore, int64(o.MemoryMiB), int64(o.GPUs)) {
-			sum += prices[i] * granted / dimension.Table[i].Grain
-		}
-		return sum
-	}
-	slices.SortFunc(hosts, func(a, b *joulev1.Host) int {
-		return cmp.Or(cmp.Compare(cost(a), cost(b)), strings.Compare(a.GetName(), b.GetName()))
-	})
-	names := make([]string, len(hosts))
-	for i, h := range hosts {
-		names[i] = h.GetName()
-	}
-	return names, nil
 }

@@ -96,23 +96,13 @@ func WriteBill(w io.Writer, b *joulev1.GetBillResponse) error {
 	open := 0
 	var waiting int64
 	refunds := b.GetRefundedNusd() != 0 || b.GetRefundedNj() != 0
-	columns := []output.Column{{Title: "LEASE"}, {Title: "HOST"}, {Title: "SUPPLIER"}, {Title: "CLASS"}, {Title: "WALL MS", Align: output.Right},
-		{Title: "CPU MS", Align: output.Right}, {Title: "PRICE USD/H"}, {Title: "CHARGED USD", Align: output.Point},
-		{Title: "PAID JOULE", Align: output.Point}, {Title: "RATE", Align: output.Right}}
-	if refunds {
-		columns = append(columns, output.Column{Title: "REFUNDED"})
-	}
-	t := output.NewTable(columns...)
 	for _, l := range b.GetLeases() {
-		t.Row(render.LeaseName(l.GetId()), l.GetHost(), l.GetSupplier(), l.GetClass(),
-			fmt.Sprint(l.GetBilled().GetWallMs()), fmt.Sprint(l.GetBilled().GetCpuMs()), render.Prices(l.GetPrices()),
-			render.USDNumber(l.GetChargedNusd()), render.JouleNumber(l.GetPaidNj()), render.RateName(l.GetRateId()), refunded(l))
 		if l.GetState() == "open" {
 			open++
 		}
 		waiting += l.GetUnconvertedNusd()
 	}
-	if err := t.Write(w); err != nil {
+	if err := billTable(b).Write(w); err != nil {
 		return err
 	}
 	if _, err := fmt.Fprintln(w); err != nil {

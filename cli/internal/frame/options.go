@@ -41,6 +41,7 @@ type JobSpec struct {
 	GPUModel       string
 	MaxPrice       map[string]string // USD per hour, by dimension
 	Budget         string
+	MaxHourly      string
 	Cheapest       []string // host names, cheapest first
 
 	Label               string // bills it with the other runs that have this label

@@ -10,7 +10,7 @@ import (
 // Commands returns the package's top-level commands, without those whose dependencies are missing.
 func Commands(b *frame.Builder) []*cli.Command {
 	commands := []*cli.Command{
-		supplierCommand(b), hostCommand(b), offerCommand(b), stakeCommand(b), fineCommand(b),
+		supplierCommand(b), hostCommand(b), offerCommand(b), stakeCommand(b), fineCommand(b), marketCommand(b),
 		inviteCommand(b), joinCommand(b), leaveCommand(b),
 		frame.Unlisted("invitation", invitationCommand(b)),
 	}

@@ -120,6 +120,9 @@ func appendValue(b []byte, v protoreflect.Value, field protoreflect.FieldDescrip
 		return strconv.AppendInt(b, v.Int(), 10), nil
 	case protoreflect.Uint32Kind, protoreflect.Fixed32Kind, protoreflect.Uint64Kind, protoreflect.Fixed64Kind:
 		return strconv.AppendUint(b, v.Uint(), 10), nil
+	case protoreflect.DoubleKind:
+		number, err := json.Marshal(v.Float())
+		return append(b, number...), err
 	case protoreflect.StringKind:
 		return AppendString(b, v.String())
 	case protoreflect.BytesKind:

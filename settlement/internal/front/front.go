@@ -39,12 +39,19 @@ type Caller struct {
 type Front struct {
 	Tenants   *tenants.Tenants
 	Ledger    tenants.Ledger
+	Market    Market
 	Nomad     *api.Client       // sends the server's own token
 	Transport http.RoundTripper // to Nomad; adds no token
 	Log       *slog.Logger
 
 	writers sync.Map   // namespace → chan struct{}: see request.takeTurn
 	parsing sync.Mutex // Nomad parses one job file at a time for us
+}
+
+// Market adds the placement to an admitted job.
+type Market interface {
+	Place(ctx context.Context, job *api.Job) error
+	PlaceForPlan(ctx context.Context, job *api.Job) error
 }
 
 // statusError is a refusal with its HTTP status. The nomad CLI shows its text.

@@ -14,6 +14,7 @@ import (
 
 	"github.com/joulecloud/joule/settlement/internal/admission"
 	"github.com/joulecloud/joule/settlement/internal/tenants"
+	"github.com/joulecloud/joule/settlement/nomad"
 )
 
 // The checks of the calls that start tasks.
@@ -29,6 +30,9 @@ func (r *request) admit(job *api.Job) error {
 	}
 	if !ownJobID.MatchString(*job.ID) || r.id != "" && r.id != *job.ID {
 		return &admission.Refusal{Field: "ID", Why: "must have no slash, and be the one in the request's path (got " + strconv.Quote(*job.ID) + ")"}
+	}
+	if _, err := nomad.PriceCapOf(job); err != nil {
+		return &admission.Refusal{Field: "job", Why: err.Error()}
 	}
 	if job.Namespace != nil {
 		if err := r.checkNamespace(*job.Namespace); err != nil {
@@ -86,6 +90,9 @@ func register(r *request) error {
 	if err := r.admit(req.Job); err != nil {
 		return err
 	}
+	if err := r.Market.Place(r.in.Context(), req.Job); err != nil {
+		return err
+	}
 	req.WriteRequest, req.PolicyOverride = api.WriteRequest{}, false
 	r.path = "/v1/jobs" // in job/ID, Nomad could take the ID's end for another route
 	return r.encode(req)
@@ -120,6 +127,9 @@ func plan(r *request) error {
 	if refusal, ok := errors.AsType[*admission.Refusal](err); ok && refusal.Funds { // a plan costs nothing
 		r.editAnswer = addWarnings([]string{"Joule would refuse the job: " + refusal.Error()})
 	} else if err != nil {
+		return err
+	}
+	if err := r.Market.PlaceForPlan(r.in.Context(), req.Job); err != nil {
 		return err
 	}
 	req.WriteRequest, req.PolicyOverride = api.WriteRequest{}, false

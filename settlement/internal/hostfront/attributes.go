@@ -1,6 +1,8 @@
 package hostfront
 
 import (
+	"fmt"
+	"maps"
 	"strconv"
 	"strings"
 
@@ -19,6 +21,9 @@ const (
 	classAttribute    = driverAttribute + ".class"
 	pricePrefix       = driverAttribute + ".price."
 	chargesPrefix     = driverAttribute + ".charges."
+	speedAttribute    = driverAttribute + ".measured.speed"
+	coresAttribute    = driverAttribute + ".measured.cores"
+	memoryAttribute   = driverAttribute + ".measured.memory_mib"
 	// retiredAttribute is set while a retired host finishes its tasks. Its driver is then unhealthy.
 	retiredAttribute = driverAttribute + ".retired"
 )
@@ -40,7 +45,36 @@ func LedgerAttributes(l *ledger.Ledger, h ledger.Host) map[string]string {
 			attributes[chargesPrefix+dimension.Table[i].Name] = charges
 		}
 	}
+	maps.Copy(attributes, measuredAttributes(l, h.ID))
 	return attributes
+}
+
+// measuredAttributes returns the results of a host's challenges. They are rounded, because each change is a write to Nomad's Raft log.
+func measuredAttributes(l *ledger.Ledger, id ledger.HostID) map[string]string {
+	attributes := map[string]string{speedAttribute: "", coresAttribute: "", memoryAttribute: ""}
+	record, _ := l.HostRecord(id)
+	if record.MeasuredAt != 0 {
+		attributes[speedAttribute] = strconv.FormatFloat(float64(record.Speed)/ledger.ReferenceSpeed, 'f', 1, 64)
+		attributes[coresAttribute] = strconv.FormatUint((record.MilliCores()+500)/1000, 10)
+	}
+	if record.MemoryMiB > 0 {
+		attributes[memoryAttribute] = strconv.FormatUint(uint64(record.MemoryMiB), 10)
+	}
+	return attributes
+}
+
+// capMemory lowers a node's memory to what its leases may have, so that Nomad doesn't place more there.
+func capMemory(resources object, wanted map[string]string) {
+	proved, err := strconv.ParseUint(wanted[memoryAttribute], 10, 32)
+	memory := child(resources["Memory"])
+	if err != nil || memory == nil {
+		return
+	}
+	_, most := (&ledger.HostRecord{MemoryMiB: uint32(proved)}).Cap()
+	claimed, err := strconv.ParseUint(fmt.Sprint(memory["MemoryMB"]), 10, 64)
+	if err != nil || claimed > uint64(most) {
+		memory["MemoryMB"] = int64(most)
+	}
 }
 
 // wantedAttributes returns all attributes that the front sets on the host's node.

@@ -194,6 +194,7 @@ func (l *Link) rewriteNode(node object, wanted map[string]string) error {
 		node["Status"] = "initializing"
 	}
 	overwriteAttributes(attributes, wanted)
+	capMemory(resources, wanted)
 
 	driver := child(child(node["Drivers"])[driverName])
 	if driver == nil {

@@ -36,6 +36,10 @@ type Deps struct {
 	RoundTrip func() time.Duration
 	// Notify sends a member's new place to its host, if the host is connected to this server.
 	Notify func(host ledger.HostID, p witness.Place)
+	// ServingCost returns what it costs extra to have a member serve. It may be nil.
+	ServingCost func(l *ledger.Ledger, member ledger.LeaseID) float64
+	// FellSilent is told of each host that loses a slot by its own fault. It may be nil.
+	FellSilent func(host ledger.HostID)
 }
 
 // Controller moves slots.
@@ -83,7 +87,7 @@ type slot struct {
 	epoch        uint32
 	busy         bool // a command is being committed
 	why          ledger.MoveReason
-	requested    ledger.MoveReason // the reason of a requested move: MovePromoted, MoveDrill or MoveSpread
+	requested    ledger.MoveReason // the reason of a requested move: MovePromoted, MoveDrill, MoveSpread or MoveCheaper
 	to           ledger.LeaseID    // the requested successor; 0: the best standby
 	pinned       bool              // somebody has promoted its holder, so it isn't moved for the spread
 	surplus      bool              // the holder releases it if the pool has too many holders

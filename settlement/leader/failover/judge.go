@@ -58,7 +58,7 @@ func (c *Controller) planPool(l *ledger.Ledger, id ledger.PoolID, p *pool, f *ro
 		// does: whatever makes the slot move may hit its neighbours, too.
 		holder, _ := l.Place(row.Holder)
 		occupied.addToSupplier(holder.Host, -1)
-		c.rank(free, p, occupied, now)
+		c.rank(l, free, p, occupied, now)
 		occupied.addToSupplier(holder.Host, 1)
 		j := slotPlanner{c: c, l: l, row: &row, s: s, f: f, now: now, sized: sized, surplus: surplus > 0}
 		st, ask := j.nextStep(free)
@@ -96,7 +96,7 @@ func (c *Controller) slotState(at ledger.SlotID, epoch uint32, now time.Time) *s
 	}
 	s := &slot{epoch: epoch, seen: now}
 	s.pinned = old != nil && old.why == ledger.MovePromoted
-	if old != nil && !old.busy && old.requested != ledger.MoveSpread { // else this epoch is what was wanted
+	if old != nil && !old.busy && !isOptional(old.requested) { // else this epoch is what was wanted
 		s.requested, s.to = old.requested, old.to
 	}
 	c.slots[at] = s
@@ -137,7 +137,7 @@ func (j *slotPlanner) nextStep(free []witness.Heard) (_ *step, ask bool) {
 		s.answers, s.voters = nil, 0 // they may be of another list of servers
 	}
 	next := pick(free, s.to)
-	if s.requested == ledger.MoveSpread && (next == nil || row.Suspended) { // it must not hold up a failover
+	if isOptional(s.requested) && (next == nil || row.Suspended) { // it must not hold up a failover
 		s.requested, s.to, next = ledger.MoveUnsaid, 0, pick(free, 0)
 	}
 	give := func(why ledger.MoveReason, until ledger.Time) (*step, bool) {
@@ -264,7 +264,7 @@ func (j *slotPlanner) requestRelease(h *witness.Heard, next *witness.Heard) {
 	case now.Before(s.backoffUntil):
 	case s.releaseAsked.IsZero():
 		s.releaseAsked, s.why, s.move.Suspected = now, why, now
-		c.instruct(row, h, witness.Place{GiveUp: true, Unhurried: why == ledger.MoveSpread})
+		c.instruct(row, h, witness.Place{GiveUp: true, Unhurried: isOptional(why)})
 	case h.Draining: // a fenced task finishes its requests before it gives the slot up
 		s.releaseAsked = now
 	case now.Sub(s.releaseAsked) > releaseTimeout:

@@ -113,7 +113,7 @@ func (c *Controller) commitStep(ctx context.Context, st step, s *slot) {
 	inTime, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	res, err := c.d.Node.Submit(inTime, ledger.Envelope{Key: rand.Text(), Command: cmd})
-	if err != nil && cmd.Kind() == ledger.KindRebalanceSlot {
+	if err != nil && (cmd.Kind() == ledger.KindRebalanceSlot || cmd.Kind() == ledger.KindCheaperSlot) {
 		// During an upgrade, older servers don't know this reason. The slot is given up, and must move.
 		st.why = ledger.MovePromoted
 		c.commitStep(ctx, st, s)
@@ -161,6 +161,9 @@ func (c *Controller) recordMove(ctx context.Context, st step, s *slot, epoch uin
 	s.requested, s.to = ledger.MoveUnsaid, 0
 	if st.why == ledger.MoveHostSilent {
 		c.coolOffUntil[st.from] = m.Activated.Add(c.cfg.CoolOff)
+	}
+	if st.why == ledger.MoveHostSilent && c.d.FellSilent != nil {
+		c.d.FellSilent(st.from)
 	}
 	c.announceCommit(ctx)
 	c.d.Notify(st.host, witness.Place{Lease: st.to, Epoch: epoch})

@@ -50,14 +50,15 @@ func (o *occupancy) crowding(host ledger.HostID) int {
 
 // spread asks for one slot to move to a standby whose host or supplier holds fewer, so that
 // one failure costs fewer slots (rule S5). Each such move lowers the crowding, so they come
-// to an end. It waits while anything else is going on in the pool.
+// to an end. Where no move lowers it, a slot goes to a cheaper standby that doesn't raise it.
+// spread waits while anything else is going on in the pool.
 func (c *Controller) spread(l *ledger.Ledger, id ledger.PoolID, p *pool, now time.Time) {
 	if now.Before(p.spreadAt) {
 		return
 	}
 	p.spreadAt = now.Add(spreadEvery)
 	slots := l.SlotsOf(id, nil)
-	if len(slots) < 2 || len(p.surplus) > 0 || c.anyMember(p, now, func(h *witness.Heard) bool { return h.Trial || h.Leaving }) {
+	if len(p.members) <= len(slots) || len(p.surplus) > 0 || c.anyMember(p, now, func(h *witness.Heard) bool { return h.Trial || h.Leaving }) {
 		return
 	}
 	free := slices.DeleteFunc(c.standbys(l, id, now), func(h witness.Heard) bool {
@@ -66,7 +67,7 @@ func (c *Controller) spread(l *ledger.Ledger, id ledger.PoolID, p *pool, now tim
 	o := occupancyOf(l, p)
 	var from *slot
 	var to ledger.LeaseID
-	best := 0
+	best, bestSaving, forCost := 0, 0.0, c.mayMoveForCost(l, p, free)
 	for _, at := range slots {
 		row, _ := l.Slot(at)
 		s := c.slotState(at, row.Epoch, now)
@@ -79,13 +80,20 @@ func (c *Controller) spread(l *ledger.Ledger, id ledger.PoolID, p *pool, now tim
 		holder, _ := l.Place(row.Holder)
 		o.add(holder.Host, -1)
 		for i := range free {
-			if gain := o.crowding(holder.Host) - o.crowding(free[i].Host); gain > best {
-				from, to, best = s, free[i].Lease, gain
+			gain, saving := o.crowding(holder.Host)-o.crowding(free[i].Host), 0.0
+			if forCost && gain >= best {
+				saving = c.saving(l, row.Holder, free[i].Lease)
+			}
+			if gain > best || gain == best && saving > bestSaving {
+				from, to, best, bestSaving = s, free[i].Lease, gain, saving
 			}
 		}
 		o.add(holder.Host, 1)
 	}
-	if from != nil {
+	switch {
+	case best > 0:
 		from.requested, from.to = ledger.MoveSpread, to
+	case bestSaving > 0:
+		from.requested, from.to = ledger.MoveCheaper, to
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/joulecloud/joule/settlement/internal/market"
 	"github.com/joulecloud/joule/settlement/leader/failover"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/witness"
@@ -26,6 +27,7 @@ func (u upgrading) Submit(ctx context.Context, env ledger.Envelope) (ledger.Resu
 
 // S5, T4: which slots move in a minute without a fault, and why. Each member is written as its
 // host, whose first letter is the supplier, and what it says. The first members hold the slots.
+// Supplier x asks ten times as much as the others.
 func TestPlannedMoves(t *testing.T) {
 	for _, tc := range []struct {
 		slots        uint16
@@ -46,6 +48,14 @@ func TestPlannedMoves(t *testing.T) {
 		{slots: 1, members: "a1:starting b1", old: true, want: "L1>L2 promoted, none;"},
 		{slots: 1, members: "a1:unready b1 a1:ahead", want: "L1>L3 not ready, workload;"},
 		{slots: 1, members: "a1:unready b1:trial a1", want: "L1>L3 not ready, workload;"},
+		{slots: 1, members: "x1 a1", want: "L1>L2 cheaper, none;"},
+		{slots: 1, members: "a1 x1"},
+		{slots: 1, members: "x1 a1:trial"},
+		{slots: 1, members: "x1 a1:ahead"},
+		{slots: 2, members: "x1 a1 a2"},
+		{slots: 2, members: "x1 a1 b1", want: "L1>L3 cheaper, none;"},
+		{slots: 1, members: "a1:unready x1 b1", want: "L1>L3 not ready, workload;"},
+		{slots: 1, members: "a1 b1 x1", promote: true, want: "L1>L3 promoted, none;"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			w := newWorld(t, 1, 0, 1)
@@ -55,9 +65,13 @@ func TestPlannedMoves(t *testing.T) {
 			var members []witness.Member
 			for i, word := range strings.Fields(tc.members) {
 				host, state, _ := strings.Cut(word, ":")
+				prices := ledger.Prices{Base: 1e8}
+				if host[0] == 'x' {
+					prices.Base *= 10
+				}
 				for _, cmd := range []ledger.Command{&ledger.CreateSupplier{Name: host[:1]},
 					&ledger.EnrollHost{Name: host, Supplier: host[:1], Class: ledger.ClassCrowd, PublicKey: [32]byte{host[0], host[1]}},
-					&ledger.SetOffer{Host: host, Prices: ledger.Prices{Base: 1e9}},
+					&ledger.SetOffer{Host: host, Prices: prices, StandbyPercent: 50},
 					&ledger.OpenLease{Host: host, Namespace: "acme", Job: "j", Group: "g", Task: "t", Alloc: fmt.Sprint(i), Invocation: "i", Resources: ledger.Resources{MilliCores: 1000}, Slots: tc.slots},
 				} {
 					_, _ = s.Submit(t.Context(), ledger.Envelope{Key: fmt.Sprint(i, "-", cmd.Kind()), Command: cmd}) // a host may be there already
@@ -68,6 +82,7 @@ func TestPlannedMoves(t *testing.T) {
 				}
 			}
 			deps := failover.Deps{Node: s, Witness: wit, LeaderSince: func(time.Duration) time.Time { return time.Unix(0, 0) }, Ask: w.ask, VotersStableFor: func() time.Duration { return time.Hour }, Notify: func(ledger.HostID, witness.Place) {}}
+			deps.ServingCost = market.ServingCost
 			if tc.old {
 				deps.Node = upgrading{s}
 			}

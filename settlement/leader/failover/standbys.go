@@ -24,9 +24,9 @@ func (c *Controller) standbys(l *ledger.Ledger, id ledger.PoolID, now time.Time)
 }
 
 // rank sorts standbys, best first. One that runs under a lost epoch comes first. Then it avoids, in this order: less progress, versions on trial, surplus
-// members, hosts that failed lately, hosts and suppliers that hold many slots, and
+// members, hosts that failed lately, hosts and suppliers that hold many slots, higher costs, and
 // long terms, which make the next failover slow. Ties go to the one that has been ready longest.
-func (c *Controller) rank(free []witness.Heard, p *pool, o *occupancy, now time.Time) {
+func (c *Controller) rank(l *ledger.Ledger, free []witness.Heard, p *pool, o *occupancy, now time.Time) {
 	flaws := func(h *witness.Heard) (n int) {
 		for _, flaw := range [...]bool{h.Trial, slices.Contains(p.surplus, h.Lease), now.Before(c.coolOffUntil[h.Host])} {
 			n *= 2
@@ -36,9 +36,13 @@ func (c *Controller) rank(free []witness.Heard, p *pool, o *occupancy, now time.
 		}
 		return n
 	}
+	costs := make(map[ledger.LeaseID]float64, len(free))
+	for _, h := range free {
+		costs[h.Lease] = c.servingCost(l, h.Lease)
+	}
 	slices.SortFunc(free, func(a, b witness.Heard) int {
 		return cmp.Or(cmp.Compare(b.Epoch, a.Epoch), cmp.Compare(b.Progress, a.Progress), cmp.Compare(flaws(&a), flaws(&b)), cmp.Compare(o.crowding(a.Host), o.crowding(b.Host)),
-			cmp.Compare(a.Term/time.Second, b.Term/time.Second), a.Since.Compare(b.Since), cmp.Compare(a.Lease, b.Lease))
+			cmp.Compare(costs[a.Lease], costs[b.Lease]), cmp.Compare(a.Term/time.Second, b.Term/time.Second), a.Since.Compare(b.Since), cmp.Compare(a.Lease, b.Lease))
 	})
 }
 

@@ -1,4 +1,4 @@
-// Package payout requests the payouts that suppliers have made automatic.
+// Package payout builds suppliers' stakes from their earnings, and requests the payouts that they have made automatic.
 package payout
 
 import (
@@ -11,7 +11,11 @@ import (
 	"github.com/joulecloud/joule/settlement/ledger"
 )
 
-const interval = 10 * time.Second
+const (
+	interval = 10 * time.Second
+	// buildEvery is how often earnings go into stakes. Each time adds an entry for each supplier that is building.
+	buildEvery = time.Minute
+)
 
 // Node is the ledger on the Raft log.
 type Node interface {
@@ -27,16 +31,31 @@ type Requester struct {
 
 // Run requests what is due until ctx ends.
 func (r Requester) Run(ctx context.Context) {
-	for {
+	for built := (time.Time{}); ; {
 		select {
 		case <-ctx.Done():
 			return
 		case <-time.After(interval):
 		}
+		if time.Since(built) >= buildEvery {
+			built = time.Now()
+			if err := r.buildStakes(ctx); err != nil && ctx.Err() == nil {
+				r.Log.Warn("can't add earnings to stakes", "error", err)
+			}
+		}
 		if err := r.RequestDue(ctx); err != nil && ctx.Err() == nil {
 			r.Log.Warn("can't request an automatic payout", "error", err)
 		}
 	}
+}
+
+func (r Requester) buildStakes(ctx context.Context) error {
+	due := false
+	if err := r.Node.ReadHere(func(l *ledger.Ledger) { due = l.StakesToBuild() }); err != nil || !due {
+		return err
+	}
+	res, err := r.Node.Submit(ctx, ledger.Envelope{Command: &ledger.BuildStakes{}})
+	return errors.Join(err, res.Err())
 }
 
 // RequestDue makes one pass. The ledger checks each request again, so a repeat does no harm.

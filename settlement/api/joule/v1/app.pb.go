@@ -1382,8 +1382,12 @@ type GroupEstimate struct {
 	MedianNusdPerHour   *int64                 `protobuf:"varint,8,opt,name=median_nusd_per_hour,json=medianNusdPerHour,proto3,oneof" json:"median_nusd_per_hour,omitempty"`       // with all tasks at the median host's prices
 	RuledOut            []string               `protobuf:"bytes,9,rep,name=ruled_out,json=ruledOut,proto3" json:"ruled_out,omitempty"`                                             // "3 hosts without such a GPU"
 	Unchecked           []string               `protobuf:"bytes,10,rep,name=unchecked,proto3" json:"unchecked,omitempty"`                                                          // constraints that only Nomad can judge
-	unknownFields       protoimpl.UnknownFields
-	sizeCache           protoimpl.SizeCache
+	Ranking             []*HostCost            `protobuf:"bytes,11,rep,name=ranking,proto3" json:"ranking,omitempty"`                                                              // the ten best hosts; these prices include a busy core, traffic and disk
+	// The price cap that `joule run` and `joule deploy` give each task by default; 0: no host could take it.
+	MaxHourlyNusd        int64 `protobuf:"varint,12,opt,name=max_hourly_nusd,json=maxHourlyNusd,proto3" json:"max_hourly_nusd,omitempty"`
+	MaxStandbyHourlyNusd int64 `protobuf:"varint,13,opt,name=max_standby_hourly_nusd,json=maxStandbyHourlyNusd,proto3" json:"max_standby_hourly_nusd,omitempty"`
+	unknownFields        protoimpl.UnknownFields
+	sizeCache            protoimpl.SizeCache
 }
 
 func (x *GroupEstimate) Reset() {
@@ -1486,11 +1490,32 @@ func (x *GroupEstimate) GetUnchecked() []string {
 	return nil
 }
 
+func (x *GroupEstimate) GetRanking() []*HostCost {
+	if x != nil {
+		return x.Ranking
+	}
+	return nil
+}
+
+func (x *GroupEstimate) GetMaxHourlyNusd() int64 {
+	if x != nil {
+		return x.MaxHourlyNusd
+	}
+	return 0
+}
+
+func (x *GroupEstimate) GetMaxStandbyHourlyNusd() int64 {
+	if x != nil {
+		return x.MaxStandbyHourlyNusd
+	}
+	return 0
+}
+
 var File_joule_v1_app_proto protoreflect.FileDescriptor
 
 const file_joule_v1_app_proto_rawDesc = "" +
 	"\n" +
-	"\x12joule/v1/app.proto\x12\bjoule.v1\x1a\x16joule/v1/gateway.proto\x1a\x13joule/v1/host.proto\x1a\x17joule/v1/overview.proto\"V\n" +
+	"\x12joule/v1/app.proto\x12\bjoule.v1\x1a\x16joule/v1/gateway.proto\x1a\x13joule/v1/host.proto\x1a\x15joule/v1/market.proto\x1a\x17joule/v1/overview.proto\"V\n" +
 	"\x12ReportTasksRequest\x12&\n" +
 	"\x04auth\x18\x01 \x01(\v2\x12.joule.v1.HostAuthR\x04auth\x12\x18\n" +
 	"\areports\x18\x02 \x01(\fR\areports\"\x15\n" +
@@ -1590,7 +1615,7 @@ const file_joule_v1_app_proto_rawDesc = "" +
 	"\x12EstimateJobRequest\x12\x1b\n" +
 	"\tnomad_job\x18\x01 \x01(\tR\bnomadJob\"F\n" +
 	"\x13EstimateJobResponse\x12/\n" +
-	"\x06groups\x18\x01 \x03(\v2\x17.joule.v1.GroupEstimateR\x06groups\"\xfd\x02\n" +
+	"\x06groups\x18\x01 \x03(\v2\x17.joule.v1.GroupEstimateR\x06groups\"\x8a\x04\n" +
 	"\rGroupEstimate\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x12\x16\n" +
 	"\x06active\x18\x02 \x01(\rR\x06active\x12\x18\n" +
@@ -1602,7 +1627,10 @@ const file_joule_v1_app_proto_rawDesc = "" +
 	"\x14median_nusd_per_hour\x18\b \x01(\x03H\x01R\x11medianNusdPerHour\x88\x01\x01\x12\x1b\n" +
 	"\truled_out\x18\t \x03(\tR\bruledOut\x12\x1c\n" +
 	"\tunchecked\x18\n" +
-	" \x03(\tR\tuncheckedB\x19\n" +
+	" \x03(\tR\tunchecked\x12,\n" +
+	"\aranking\x18\v \x03(\v2\x12.joule.v1.HostCostR\aranking\x12&\n" +
+	"\x0fmax_hourly_nusd\x18\f \x01(\x03R\rmaxHourlyNusd\x125\n" +
+	"\x17max_standby_hourly_nusd\x18\r \x01(\x03R\x14maxStandbyHourlyNusdB\x19\n" +
 	"\x17_cheapest_nusd_per_hourB\x17\n" +
 	"\x15_median_nusd_per_hour2\xa8\x01\n" +
 	"\vTaskService\x12J\n" +
@@ -1651,6 +1679,7 @@ var file_joule_v1_app_proto_goTypes = []any{
 	(*Event)(nil),                 // 25: joule.v1.Event
 	(*Answers)(nil),               // 26: joule.v1.Answers
 	(*JobTask)(nil),               // 27: joule.v1.JobTask
+	(*HostCost)(nil),              // 28: joule.v1.HostCost
 }
 var file_joule_v1_app_proto_depIdxs = []int32{
 	23, // 0: joule.v1.ReportTasksRequest.auth:type_name -> joule.v1.HostAuth
@@ -1670,15 +1699,16 @@ var file_joule_v1_app_proto_depIdxs = []int32{
 	27, // 14: joule.v1.TaskMetrics.task:type_name -> joule.v1.JobTask
 	5,  // 15: joule.v1.TaskMetrics.reading:type_name -> joule.v1.TaskReading
 	22, // 16: joule.v1.EstimateJobResponse.groups:type_name -> joule.v1.GroupEstimate
-	0,  // 17: joule.v1.TaskService.ReportTasks:input_type -> joule.v1.ReportTasksRequest
-	6,  // 18: joule.v1.TaskService.FetchSecrets:input_type -> joule.v1.FetchSecretsRequest
-	1,  // 19: joule.v1.TaskService.ReportTasks:output_type -> joule.v1.ReportTasksResponse
-	7,  // 20: joule.v1.TaskService.FetchSecrets:output_type -> joule.v1.FetchSecretsResponse
-	19, // [19:21] is the sub-list for method output_type
-	17, // [17:19] is the sub-list for method input_type
-	17, // [17:17] is the sub-list for extension type_name
-	17, // [17:17] is the sub-list for extension extendee
-	0,  // [0:17] is the sub-list for field type_name
+	28, // 17: joule.v1.GroupEstimate.ranking:type_name -> joule.v1.HostCost
+	0,  // 18: joule.v1.TaskService.ReportTasks:input_type -> joule.v1.ReportTasksRequest
+	6,  // 19: joule.v1.TaskService.FetchSecrets:input_type -> joule.v1.FetchSecretsRequest
+	1,  // 20: joule.v1.TaskService.ReportTasks:output_type -> joule.v1.ReportTasksResponse
+	7,  // 21: joule.v1.TaskService.FetchSecrets:output_type -> joule.v1.FetchSecretsResponse
+	20, // [20:22] is the sub-list for method output_type
+	18, // [18:20] is the sub-list for method input_type
+	18, // [18:18] is the sub-list for extension type_name
+	18, // [18:18] is the sub-list for extension extendee
+	0,  // [0:18] is the sub-list for field type_name
 }
 
 func init() { file_joule_v1_app_proto_init() }
@@ -1688,6 +1718,7 @@ func file_joule_v1_app_proto_init() {
 	}
 	file_joule_v1_gateway_proto_init()
 	file_joule_v1_host_proto_init()
+	file_joule_v1_market_proto_init()
 	file_joule_v1_overview_proto_init()
 	file_joule_v1_app_proto_msgTypes[5].OneofWrappers = []any{}
 	file_joule_v1_app_proto_msgTypes[22].OneofWrappers = []any{}

@@ -1850,6 +1850,8 @@ type Lease struct {
 	BudgetNusd       int64                  `protobuf:"varint,31,opt,name=budget_nusd,json=budgetNusd,proto3" json:"budget_nusd,omitempty"`
 	Refunded         int64                  `protobuf:"varint,32,opt,name=refunded,proto3" json:"refunded,omitempty"`                                      // by corrections, in pay_in's currency; in a bill and where a lease is explained
 	RerunOfAllocId   string                 `protobuf:"bytes,33,opt,name=rerun_of_alloc_id,json=rerunOfAllocId,proto3" json:"rerun_of_alloc_id,omitempty"` // the allocation in which this batch task began before, as on a drained or lost host
+	Standby          *Totals                `protobuf:"bytes,34,opt,name=standby,proto3" json:"standby,omitempty"`                                         // usage on standby, which costs standby_percent of the prices; absent: none
+	StandbyPercent   uint32                 `protobuf:"varint,35,opt,name=standby_percent,json=standbyPercent,proto3" json:"standby_percent,omitempty"`
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -2113,6 +2115,20 @@ func (x *Lease) GetRerunOfAllocId() string {
 		return x.RerunOfAllocId
 	}
 	return ""
+}
+
+func (x *Lease) GetStandby() *Totals {
+	if x != nil {
+		return x.Standby
+	}
+	return nil
+}
+
+func (x *Lease) GetStandbyPercent() uint32 {
+	if x != nil {
+		return x.StandbyPercent
+	}
+	return 0
 }
 
 type ExplainLeaseRequest struct {
@@ -3418,6 +3434,7 @@ type GetPolicyResponse struct {
 	Fines         *FineSchedule          `protobuf:"bytes,5,opt,name=fines,proto3" json:"fines,omitempty"`
 	Approvals     *ApprovalPolicy        `protobuf:"bytes,6,opt,name=approvals,proto3" json:"approvals,omitempty"`
 	Bounds        *Bounds                `protobuf:"bytes,7,opt,name=bounds,proto3" json:"bounds,omitempty"`
+	EarnedStake   *EarnedStake           `protobuf:"bytes,8,opt,name=earned_stake,json=earnedStake,proto3" json:"earned_stake,omitempty"` // absent: off
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3497,6 +3514,13 @@ func (x *GetPolicyResponse) GetApprovals() *ApprovalPolicy {
 func (x *GetPolicyResponse) GetBounds() *Bounds {
 	if x != nil {
 		return x.Bounds
+	}
+	return nil
+}
+
+func (x *GetPolicyResponse) GetEarnedStake() *EarnedStake {
+	if x != nil {
+		return x.EarnedStake
 	}
 	return nil
 }
@@ -4869,7 +4893,7 @@ var File_joule_v1_settlement_proto protoreflect.FileDescriptor
 
 const file_joule_v1_settlement_proto_rawDesc = "" +
 	"\n" +
-	"\x19joule/v1/settlement.proto\x12\bjoule.v1\x1a\x15joule/v1/apikey.proto\x1a\x12joule/v1/app.proto\x1a\x16joule/v1/cashier.proto\x1a\x17joule/v1/customer.proto\x1a\x16joule/v1/gateway.proto\x1a\x17joule/v1/gpuprice.proto\x1a\x13joule/v1/host.proto\x1a\x16joule/v1/invoice.proto\x1a\x13joule/v1/join.proto\x1a\x14joule/v1/money.proto\x1a\x15joule/v1/notify.proto\x1a\x15joule/v1/orders.proto\x1a\x17joule/v1/overview.proto\x1a\x15joule/v1/payout.proto\x1a\x15joule/v1/report.proto\x1a\x14joule/v1/stake.proto\x1a\x19joule/v1/websession.proto\"\x86\x01\n" +
+	"\x19joule/v1/settlement.proto\x12\bjoule.v1\x1a\x15joule/v1/apikey.proto\x1a\x12joule/v1/app.proto\x1a\x16joule/v1/cashier.proto\x1a\x17joule/v1/customer.proto\x1a\x16joule/v1/gateway.proto\x1a\x17joule/v1/gpuprice.proto\x1a\x13joule/v1/host.proto\x1a\x16joule/v1/invoice.proto\x1a\x13joule/v1/join.proto\x1a\x15joule/v1/market.proto\x1a\x14joule/v1/money.proto\x1a\x15joule/v1/notify.proto\x1a\x15joule/v1/orders.proto\x1a\x17joule/v1/overview.proto\x1a\x15joule/v1/payout.proto\x1a\x15joule/v1/report.proto\x1a\x14joule/v1/stake.proto\x1a\x19joule/v1/websession.proto\"\x86\x01\n" +
 	"\x15CreateCustomerRequest\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1c\n" +
@@ -5001,7 +5025,7 @@ const file_joule_v1_settlement_proto_rawDesc = "" +
 	"\bafter_id\x18\x06 \x01(\x04R\aafterId\"Q\n" +
 	"\x12ListLeasesResponse\x12'\n" +
 	"\x06leases\x18\x01 \x03(\v2\x0f.joule.v1.LeaseR\x06leases\x12\x12\n" +
-	"\x04more\x18\x02 \x01(\bR\x04more\"\xf0\a\n" +
+	"\x04more\x18\x02 \x01(\bR\x04more\"\xc5\b\n" +
 	"\x05Lease\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1a\n" +
 	"\bcustomer\x18\x02 \x01(\tR\bcustomer\x12\x1a\n" +
@@ -5039,7 +5063,9 @@ const file_joule_v1_settlement_proto_rawDesc = "" +
 	"\vbudget_nusd\x18\x1f \x01(\x03R\n" +
 	"budgetNusd\x12\x1a\n" +
 	"\brefunded\x18  \x01(\x03R\brefunded\x12)\n" +
-	"\x11rerun_of_alloc_id\x18! \x01(\tR\x0ererunOfAllocId\"j\n" +
+	"\x11rerun_of_alloc_id\x18! \x01(\tR\x0ererunOfAllocId\x12*\n" +
+	"\astandby\x18\" \x01(\v2\x10.joule.v1.TotalsR\astandby\x12'\n" +
+	"\x0fstandby_percent\x18# \x01(\rR\x0estandbyPercent\"j\n" +
 	"\x13ExplainLeaseRequest\x12\x19\n" +
 	"\blease_id\x18\x01 \x01(\x04R\aleaseId\x12\x1b\n" +
 	"\tafter_seq\x18\x02 \x01(\x04R\bafterSeq\x12\x1b\n" +
@@ -5167,7 +5193,7 @@ const file_joule_v1_settlement_proto_rawDesc = "" +
 	"\bsessions\x18\x0f \x01(\rR\bsessions\x12$\n" +
 	"\x0eclock_ahead_ms\x18\x10 \x01(\x03R\fclockAheadMs\x12#\n" +
 	"\runread_blocks\x18\x11 \x01(\x04R\funreadBlocks\"\x12\n" +
-	"\x10GetPolicyRequest\"\xaf\x02\n" +
+	"\x10GetPolicyRequest\"\xe9\x02\n" +
 	"\x11GetPolicyResponse\x12\x17\n" +
 	"\afee_ppm\x18\x01 \x01(\rR\x06feePpm\x12\x19\n" +
 	"\bslice_ms\x18\x02 \x01(\rR\asliceMs\x12)\n" +
@@ -5175,7 +5201,8 @@ const file_joule_v1_settlement_proto_rawDesc = "" +
 	"\x05stake\x18\x04 \x01(\v2\x15.joule.v1.StakePolicyR\x05stake\x12,\n" +
 	"\x05fines\x18\x05 \x01(\v2\x16.joule.v1.FineScheduleR\x05fines\x126\n" +
 	"\tapprovals\x18\x06 \x01(\v2\x18.joule.v1.ApprovalPolicyR\tapprovals\x12(\n" +
-	"\x06bounds\x18\a \x01(\v2\x10.joule.v1.BoundsR\x06bounds\".\n" +
+	"\x06bounds\x18\a \x01(\v2\x10.joule.v1.BoundsR\x06bounds\x128\n" +
+	"\fearned_stake\x18\b \x01(\v2\x15.joule.v1.EarnedStakeR\vearnedStake\".\n" +
 	"\x10ListPoolsRequest\x12\x1a\n" +
 	"\bcustomer\x18\x01 \x01(\tR\bcustomer\"M\n" +
 	"\x11ListPoolsResponse\x12$\n" +
@@ -5282,7 +5309,7 @@ const file_joule_v1_settlement_proto_rawDesc = "" +
 	"\x06cancel\x18\x03 \x01(\bR\x06cancel\"4\n" +
 	"\x11DrainHostResponse\x12\x1f\n" +
 	"\vopen_leases\x18\x01 \x01(\rR\n" +
-	"openLeases2\xa9G\n" +
+	"openLeases2\xc4H\n" +
 	"\x11SettlementService\x12S\n" +
 	"\x0eCreateCustomer\x12\x1f.joule.v1.CreateCustomerRequest\x1a .joule.v1.CreateCustomerResponse\x12V\n" +
 	"\x0fSuspendCustomer\x12 .joule.v1.SuspendCustomerRequest\x1a!.joule.v1.SuspendCustomerResponse\x12S\n" +
@@ -5322,7 +5349,8 @@ const file_joule_v1_settlement_proto_rawDesc = "" +
 	"\fCorrectLease\x12\x1d.joule.v1.CorrectLeaseRequest\x1a\x1e.joule.v1.CorrectLeaseResponse\x12S\n" +
 	"\x0eCorrectDeposit\x12\x1f.joule.v1.CorrectDepositRequest\x1a .joule.v1.CorrectDepositResponse\x12M\n" +
 	"\fWriteOffDebt\x12\x1d.joule.v1.WriteOffDebtRequest\x1a\x1e.joule.v1.WriteOffDebtResponse\x12S\n" +
-	"\x0eSetStakePolicy\x12\x1f.joule.v1.SetStakePolicyRequest\x1a .joule.v1.SetStakePolicyResponse\x125\n" +
+	"\x0eSetStakePolicy\x12\x1f.joule.v1.SetStakePolicyRequest\x1a .joule.v1.SetStakePolicyResponse\x12S\n" +
+	"\x0eSetEarnedStake\x12\x1f.joule.v1.SetEarnedStakeRequest\x1a .joule.v1.SetEarnedStakeResponse\x125\n" +
 	"\x04Bond\x12\x15.joule.v1.BondRequest\x1a\x16.joule.v1.BondResponse\x12;\n" +
 	"\x06Unbond\x12\x17.joule.v1.UnbondRequest\x1a\x18.joule.v1.UnbondResponse\x12A\n" +
 	"\bBuyStake\x12\x19.joule.v1.BuyStakeRequest\x1a\x1a.joule.v1.BuyStakeResponse\x12G\n" +
@@ -5402,7 +5430,8 @@ const file_joule_v1_settlement_proto_rawDesc = "" +
 	"GetTaskLog\x12\x1b.joule.v1.GetTaskLogRequest\x1a\x1c.joule.v1.GetTaskLogResponse\x12>\n" +
 	"\aReadLog\x12\x18.joule.v1.ReadLogRequest\x1a\x19.joule.v1.ReadLogResponse\x12P\n" +
 	"\rGetJobMetrics\x12\x1e.joule.v1.GetJobMetricsRequest\x1a\x1f.joule.v1.GetJobMetricsResponse\x12J\n" +
-	"\vEstimateJob\x12\x1c.joule.v1.EstimateJobRequest\x1a\x1d.joule.v1.EstimateJobResponse\x129\n" +
+	"\vEstimateJob\x12\x1c.joule.v1.EstimateJobRequest\x1a\x1d.joule.v1.EstimateJobResponse\x12D\n" +
+	"\tGetMarket\x12\x1a.joule.v1.GetMarketRequest\x1a\x1b.joule.v1.GetMarketResponse\x129\n" +
 	"\tSetSecret\x12\x1a.joule.v1.SetSecretRequest\x1a\x10.joule.v1.Secret\x12?\n" +
 	"\fRemoveSecret\x12\x1d.joule.v1.RemoveSecretRequest\x1a\x10.joule.v1.Secret\x12J\n" +
 	"\vListSecrets\x12\x1c.joule.v1.ListSecretsRequest\x1a\x1d.joule.v1.ListSecretsResponse\x12M\n" +
@@ -5509,189 +5538,194 @@ var file_joule_v1_settlement_proto_goTypes = []any{
 	(*FineSchedule)(nil),                // 74: joule.v1.FineSchedule
 	(*ApprovalPolicy)(nil),              // 75: joule.v1.ApprovalPolicy
 	(*Bounds)(nil),                      // 76: joule.v1.Bounds
-	(*SuspendCustomerRequest)(nil),      // 77: joule.v1.SuspendCustomerRequest
-	(*ResumeCustomerRequest)(nil),       // 78: joule.v1.ResumeCustomerRequest
-	(*CloseCustomerRequest)(nil),        // 79: joule.v1.CloseCustomerRequest
-	(*SetCreditLineRequest)(nil),        // 80: joule.v1.SetCreditLineRequest
-	(*RequestWithdrawalRequest)(nil),    // 81: joule.v1.RequestWithdrawalRequest
-	(*ConfirmWithdrawalRequest)(nil),    // 82: joule.v1.ConfirmWithdrawalRequest
-	(*ConfirmBatchRequest)(nil),         // 83: joule.v1.ConfirmBatchRequest
-	(*FailWithdrawalRequest)(nil),       // 84: joule.v1.FailWithdrawalRequest
-	(*ClaimWithdrawalRequest)(nil),      // 85: joule.v1.ClaimWithdrawalRequest
-	(*StartPayoutRequest)(nil),          // 86: joule.v1.StartPayoutRequest
-	(*ReversePaymentRequest)(nil),       // 87: joule.v1.ReversePaymentRequest
-	(*RestrictPayoutsRequest)(nil),      // 88: joule.v1.RestrictPayoutsRequest
-	(*ConfirmRecoveryRequest)(nil),      // 89: joule.v1.ConfirmRecoveryRequest
-	(*SupplierDepositRequest)(nil),      // 90: joule.v1.SupplierDepositRequest
-	(*CancelWithdrawalRequest)(nil),     // 91: joule.v1.CancelWithdrawalRequest
-	(*SetPayoutAddressRequest)(nil),     // 92: joule.v1.SetPayoutAddressRequest
-	(*AddReceiverRequest)(nil),          // 93: joule.v1.AddReceiverRequest
-	(*RemoveReceiverRequest)(nil),       // 94: joule.v1.RemoveReceiverRequest
-	(*TestReceiverRequest)(nil),         // 95: joule.v1.TestReceiverRequest
-	(*OverrideRateRequest)(nil),         // 96: joule.v1.OverrideRateRequest
-	(*SetRateGuardRequest)(nil),         // 97: joule.v1.SetRateGuardRequest
-	(*CorrectLeaseRequest)(nil),         // 98: joule.v1.CorrectLeaseRequest
-	(*CorrectDepositRequest)(nil),       // 99: joule.v1.CorrectDepositRequest
-	(*WriteOffDebtRequest)(nil),         // 100: joule.v1.WriteOffDebtRequest
-	(*SetStakePolicyRequest)(nil),       // 101: joule.v1.SetStakePolicyRequest
-	(*BondRequest)(nil),                 // 102: joule.v1.BondRequest
-	(*UnbondRequest)(nil),               // 103: joule.v1.UnbondRequest
-	(*BuyStakeRequest)(nil),             // 104: joule.v1.BuyStakeRequest
-	(*RetireHostRequest)(nil),           // 105: joule.v1.RetireHostRequest
-	(*SetFineScheduleRequest)(nil),      // 106: joule.v1.SetFineScheduleRequest
-	(*IssueFineRequest)(nil),            // 107: joule.v1.IssueFineRequest
-	(*ProposeFineRequest)(nil),          // 108: joule.v1.ProposeFineRequest
-	(*ApproveFineRequest)(nil),          // 109: joule.v1.ApproveFineRequest
-	(*AppealFineRequest)(nil),           // 110: joule.v1.AppealFineRequest
-	(*VoidFineRequest)(nil),             // 111: joule.v1.VoidFineRequest
-	(*ListRatesRequest)(nil),            // 112: joule.v1.ListRatesRequest
-	(*ListWithdrawalsRequest)(nil),      // 113: joule.v1.ListWithdrawalsRequest
-	(*ListPayoutAddressesRequest)(nil),  // 114: joule.v1.ListPayoutAddressesRequest
-	(*ReportCashierRequest)(nil),        // 115: joule.v1.ReportCashierRequest
-	(*GetPaymentLinkRequest)(nil),       // 116: joule.v1.GetPaymentLinkRequest
-	(*GetPayoutAddressRequest)(nil),     // 117: joule.v1.GetPayoutAddressRequest
-	(*GetSupplierFundsRequest)(nil),     // 118: joule.v1.GetSupplierFundsRequest
-	(*ListReceiversRequest)(nil),        // 119: joule.v1.ListReceiversRequest
-	(*SuggestOffersRequest)(nil),        // 120: joule.v1.SuggestOffersRequest
-	(*ListCorrectionsRequest)(nil),      // 121: joule.v1.ListCorrectionsRequest
-	(*GetBudgetRequest)(nil),            // 122: joule.v1.GetBudgetRequest
-	(*GetSupplierRequest)(nil),          // 123: joule.v1.GetSupplierRequest
-	(*SimulateFineRequest)(nil),         // 124: joule.v1.SimulateFineRequest
-	(*GetFineRequest)(nil),              // 125: joule.v1.GetFineRequest
-	(*ListFinesRequest)(nil),            // 126: joule.v1.ListFinesRequest
-	(*ListOffencesRequest)(nil),         // 127: joule.v1.ListOffencesRequest
-	(*ListServicesRequest)(nil),         // 128: joule.v1.ListServicesRequest
-	(*GrantAccessRequest)(nil),          // 129: joule.v1.GrantAccessRequest
-	(*RotateAccessRequest)(nil),         // 130: joule.v1.RotateAccessRequest
-	(*RevokeAccessRequest)(nil),         // 131: joule.v1.RevokeAccessRequest
-	(*ListAccessRequest)(nil),           // 132: joule.v1.ListAccessRequest
-	(*WhoAmIRequest)(nil),               // 133: joule.v1.WhoAmIRequest
-	(*SetApprovalsRequest)(nil),         // 134: joule.v1.SetApprovalsRequest
-	(*SetBoundsRequest)(nil),            // 135: joule.v1.SetBoundsRequest
-	(*ApproveOrderRequest)(nil),         // 136: joule.v1.ApproveOrderRequest
-	(*RefuseOrderRequest)(nil),          // 137: joule.v1.RefuseOrderRequest
-	(*GetOrderRequest)(nil),             // 138: joule.v1.GetOrderRequest
-	(*ListOrdersRequest)(nil),           // 139: joule.v1.ListOrdersRequest
-	(*CheckSlipsRequest)(nil),           // 140: joule.v1.CheckSlipsRequest
-	(*CreateInvitationRequest)(nil),     // 141: joule.v1.CreateInvitationRequest
-	(*RevokeInvitationRequest)(nil),     // 142: joule.v1.RevokeInvitationRequest
-	(*ListInvitationsRequest)(nil),      // 143: joule.v1.ListInvitationsRequest
-	(*CreateSignInLinkRequest)(nil),     // 144: joule.v1.CreateSignInLinkRequest
-	(*StartWebSessionRequest)(nil),      // 145: joule.v1.StartWebSessionRequest
-	(*ListWebSessionsRequest)(nil),      // 146: joule.v1.ListWebSessionsRequest
-	(*EndWebSessionsRequest)(nil),       // 147: joule.v1.EndWebSessionsRequest
-	(*ListAlertsRequest)(nil),           // 148: joule.v1.ListAlertsRequest
-	(*ListCustomersRequest)(nil),        // 149: joule.v1.ListCustomersRequest
-	(*ListSuppliersRequest)(nil),        // 150: joule.v1.ListSuppliersRequest
-	(*InspectHostsRequest)(nil),         // 151: joule.v1.InspectHostsRequest
-	(*ListJobsRequest)(nil),             // 152: joule.v1.ListJobsRequest
-	(*GetJobRequest)(nil),               // 153: joule.v1.GetJobRequest
-	(*ListEventsRequest)(nil),           // 154: joule.v1.ListEventsRequest
-	(*GetTaskLogRequest)(nil),           // 155: joule.v1.GetTaskLogRequest
-	(*ReadLogRequest)(nil),              // 156: joule.v1.ReadLogRequest
-	(*GetJobMetricsRequest)(nil),        // 157: joule.v1.GetJobMetricsRequest
-	(*EstimateJobRequest)(nil),          // 158: joule.v1.EstimateJobRequest
-	(*SetSecretRequest)(nil),            // 159: joule.v1.SetSecretRequest
-	(*RemoveSecretRequest)(nil),         // 160: joule.v1.RemoveSecretRequest
-	(*ListSecretsRequest)(nil),          // 161: joule.v1.ListSecretsRequest
-	(*CreateApiKeyRequest)(nil),         // 162: joule.v1.CreateApiKeyRequest
-	(*RevokeApiKeyRequest)(nil),         // 163: joule.v1.RevokeApiKeyRequest
-	(*ListApiKeysRequest)(nil),          // 164: joule.v1.ListApiKeysRequest
-	(*GetReportRequest)(nil),            // 165: joule.v1.GetReportRequest
-	(*ListPaymentsRequest)(nil),         // 166: joule.v1.ListPaymentsRequest
-	(*SearchRequest)(nil),               // 167: joule.v1.SearchRequest
-	(*IssueInvoiceRequest)(nil),         // 168: joule.v1.IssueInvoiceRequest
-	(*CancelInvoiceRequest)(nil),        // 169: joule.v1.CancelInvoiceRequest
-	(*ListInvoicesRequest)(nil),         // 170: joule.v1.ListInvoicesRequest
-	(*GetInvoiceRequest)(nil),           // 171: joule.v1.GetInvoiceRequest
-	(*SuspendCustomerResponse)(nil),     // 172: joule.v1.SuspendCustomerResponse
-	(*ResumeCustomerResponse)(nil),      // 173: joule.v1.ResumeCustomerResponse
-	(*CloseCustomerResponse)(nil),       // 174: joule.v1.CloseCustomerResponse
-	(*SetCreditLineResponse)(nil),       // 175: joule.v1.SetCreditLineResponse
-	(*RequestWithdrawalResponse)(nil),   // 176: joule.v1.RequestWithdrawalResponse
-	(*ConfirmWithdrawalResponse)(nil),   // 177: joule.v1.ConfirmWithdrawalResponse
-	(*ConfirmBatchResponse)(nil),        // 178: joule.v1.ConfirmBatchResponse
-	(*FailWithdrawalResponse)(nil),      // 179: joule.v1.FailWithdrawalResponse
-	(*Withdrawal)(nil),                  // 180: joule.v1.Withdrawal
-	(*ReversePaymentResponse)(nil),      // 181: joule.v1.ReversePaymentResponse
-	(*RestrictPayoutsResponse)(nil),     // 182: joule.v1.RestrictPayoutsResponse
-	(*ConfirmRecoveryResponse)(nil),     // 183: joule.v1.ConfirmRecoveryResponse
-	(*SupplierDepositResponse)(nil),     // 184: joule.v1.SupplierDepositResponse
-	(*PayoutAddress)(nil),               // 185: joule.v1.PayoutAddress
-	(*AddReceiverResponse)(nil),         // 186: joule.v1.AddReceiverResponse
-	(*Receiver)(nil),                    // 187: joule.v1.Receiver
-	(*TestReceiverResponse)(nil),        // 188: joule.v1.TestReceiverResponse
-	(*OverrideRateResponse)(nil),        // 189: joule.v1.OverrideRateResponse
-	(*SetRateGuardResponse)(nil),        // 190: joule.v1.SetRateGuardResponse
-	(*CorrectLeaseResponse)(nil),        // 191: joule.v1.CorrectLeaseResponse
-	(*CorrectDepositResponse)(nil),      // 192: joule.v1.CorrectDepositResponse
-	(*WriteOffDebtResponse)(nil),        // 193: joule.v1.WriteOffDebtResponse
-	(*SetStakePolicyResponse)(nil),      // 194: joule.v1.SetStakePolicyResponse
-	(*BondResponse)(nil),                // 195: joule.v1.BondResponse
-	(*UnbondResponse)(nil),              // 196: joule.v1.UnbondResponse
-	(*BuyStakeResponse)(nil),            // 197: joule.v1.BuyStakeResponse
-	(*RetireHostResponse)(nil),          // 198: joule.v1.RetireHostResponse
-	(*SetFineScheduleResponse)(nil),     // 199: joule.v1.SetFineScheduleResponse
-	(*IssueFineResponse)(nil),           // 200: joule.v1.IssueFineResponse
-	(*ProposeFineResponse)(nil),         // 201: joule.v1.ProposeFineResponse
-	(*ApproveFineResponse)(nil),         // 202: joule.v1.ApproveFineResponse
-	(*AppealFineResponse)(nil),          // 203: joule.v1.AppealFineResponse
-	(*VoidFineResponse)(nil),            // 204: joule.v1.VoidFineResponse
-	(*ListRatesResponse)(nil),           // 205: joule.v1.ListRatesResponse
-	(*ListWithdrawalsResponse)(nil),     // 206: joule.v1.ListWithdrawalsResponse
-	(*ListPayoutAddressesResponse)(nil), // 207: joule.v1.ListPayoutAddressesResponse
-	(*ReportCashierResponse)(nil),       // 208: joule.v1.ReportCashierResponse
-	(*GetPaymentLinkResponse)(nil),      // 209: joule.v1.GetPaymentLinkResponse
-	(*SupplierFunds)(nil),               // 210: joule.v1.SupplierFunds
-	(*ListReceiversResponse)(nil),       // 211: joule.v1.ListReceiversResponse
-	(*SuggestOffersResponse)(nil),       // 212: joule.v1.SuggestOffersResponse
-	(*ListCorrectionsResponse)(nil),     // 213: joule.v1.ListCorrectionsResponse
-	(*GetBudgetResponse)(nil),           // 214: joule.v1.GetBudgetResponse
-	(*GetSupplierResponse)(nil),         // 215: joule.v1.GetSupplierResponse
-	(*SimulateFineResponse)(nil),        // 216: joule.v1.SimulateFineResponse
-	(*GetFineResponse)(nil),             // 217: joule.v1.GetFineResponse
-	(*ListFinesResponse)(nil),           // 218: joule.v1.ListFinesResponse
-	(*ListOffencesResponse)(nil),        // 219: joule.v1.ListOffencesResponse
-	(*ListServicesResponse)(nil),        // 220: joule.v1.ListServicesResponse
-	(*AccessResponse)(nil),              // 221: joule.v1.AccessResponse
-	(*ListAccessResponse)(nil),          // 222: joule.v1.ListAccessResponse
-	(*WhoAmIResponse)(nil),              // 223: joule.v1.WhoAmIResponse
-	(*SetApprovalsResponse)(nil),        // 224: joule.v1.SetApprovalsResponse
-	(*SetBoundsResponse)(nil),           // 225: joule.v1.SetBoundsResponse
-	(*OrderResponse)(nil),               // 226: joule.v1.OrderResponse
-	(*GetOrderResponse)(nil),            // 227: joule.v1.GetOrderResponse
-	(*ListOrdersResponse)(nil),          // 228: joule.v1.ListOrdersResponse
-	(*CheckSlipsResponse)(nil),          // 229: joule.v1.CheckSlipsResponse
-	(*CreateInvitationResponse)(nil),    // 230: joule.v1.CreateInvitationResponse
-	(*Invitation)(nil),                  // 231: joule.v1.Invitation
-	(*ListInvitationsResponse)(nil),     // 232: joule.v1.ListInvitationsResponse
-	(*CreateSignInLinkResponse)(nil),    // 233: joule.v1.CreateSignInLinkResponse
-	(*StartWebSessionResponse)(nil),     // 234: joule.v1.StartWebSessionResponse
-	(*ListWebSessionsResponse)(nil),     // 235: joule.v1.ListWebSessionsResponse
-	(*EndWebSessionsResponse)(nil),      // 236: joule.v1.EndWebSessionsResponse
-	(*ListAlertsResponse)(nil),          // 237: joule.v1.ListAlertsResponse
-	(*ListCustomersResponse)(nil),       // 238: joule.v1.ListCustomersResponse
-	(*ListSuppliersResponse)(nil),       // 239: joule.v1.ListSuppliersResponse
-	(*InspectHostsResponse)(nil),        // 240: joule.v1.InspectHostsResponse
-	(*ListJobsResponse)(nil),            // 241: joule.v1.ListJobsResponse
-	(*GetJobResponse)(nil),              // 242: joule.v1.GetJobResponse
-	(*ListEventsResponse)(nil),          // 243: joule.v1.ListEventsResponse
-	(*GetTaskLogResponse)(nil),          // 244: joule.v1.GetTaskLogResponse
-	(*ReadLogResponse)(nil),             // 245: joule.v1.ReadLogResponse
-	(*GetJobMetricsResponse)(nil),       // 246: joule.v1.GetJobMetricsResponse
-	(*EstimateJobResponse)(nil),         // 247: joule.v1.EstimateJobResponse
-	(*Secret)(nil),                      // 248: joule.v1.Secret
-	(*ListSecretsResponse)(nil),         // 249: joule.v1.ListSecretsResponse
-	(*CreateApiKeyResponse)(nil),        // 250: joule.v1.CreateApiKeyResponse
-	(*ApiKey)(nil),                      // 251: joule.v1.ApiKey
-	(*ListApiKeysResponse)(nil),         // 252: joule.v1.ListApiKeysResponse
-	(*GetReportResponse)(nil),           // 253: joule.v1.GetReportResponse
-	(*ListPaymentsResponse)(nil),        // 254: joule.v1.ListPaymentsResponse
-	(*SearchResponse)(nil),              // 255: joule.v1.SearchResponse
-	(*IssueInvoiceResponse)(nil),        // 256: joule.v1.IssueInvoiceResponse
-	(*CancelInvoiceResponse)(nil),       // 257: joule.v1.CancelInvoiceResponse
-	(*ListInvoicesResponse)(nil),        // 258: joule.v1.ListInvoicesResponse
-	(*GetInvoiceResponse)(nil),          // 259: joule.v1.GetInvoiceResponse
+	(*EarnedStake)(nil),                 // 77: joule.v1.EarnedStake
+	(*SuspendCustomerRequest)(nil),      // 78: joule.v1.SuspendCustomerRequest
+	(*ResumeCustomerRequest)(nil),       // 79: joule.v1.ResumeCustomerRequest
+	(*CloseCustomerRequest)(nil),        // 80: joule.v1.CloseCustomerRequest
+	(*SetCreditLineRequest)(nil),        // 81: joule.v1.SetCreditLineRequest
+	(*RequestWithdrawalRequest)(nil),    // 82: joule.v1.RequestWithdrawalRequest
+	(*ConfirmWithdrawalRequest)(nil),    // 83: joule.v1.ConfirmWithdrawalRequest
+	(*ConfirmBatchRequest)(nil),         // 84: joule.v1.ConfirmBatchRequest
+	(*FailWithdrawalRequest)(nil),       // 85: joule.v1.FailWithdrawalRequest
+	(*ClaimWithdrawalRequest)(nil),      // 86: joule.v1.ClaimWithdrawalRequest
+	(*StartPayoutRequest)(nil),          // 87: joule.v1.StartPayoutRequest
+	(*ReversePaymentRequest)(nil),       // 88: joule.v1.ReversePaymentRequest
+	(*RestrictPayoutsRequest)(nil),      // 89: joule.v1.RestrictPayoutsRequest
+	(*ConfirmRecoveryRequest)(nil),      // 90: joule.v1.ConfirmRecoveryRequest
+	(*SupplierDepositRequest)(nil),      // 91: joule.v1.SupplierDepositRequest
+	(*CancelWithdrawalRequest)(nil),     // 92: joule.v1.CancelWithdrawalRequest
+	(*SetPayoutAddressRequest)(nil),     // 93: joule.v1.SetPayoutAddressRequest
+	(*AddReceiverRequest)(nil),          // 94: joule.v1.AddReceiverRequest
+	(*RemoveReceiverRequest)(nil),       // 95: joule.v1.RemoveReceiverRequest
+	(*TestReceiverRequest)(nil),         // 96: joule.v1.TestReceiverRequest
+	(*OverrideRateRequest)(nil),         // 97: joule.v1.OverrideRateRequest
+	(*SetRateGuardRequest)(nil),         // 98: joule.v1.SetRateGuardRequest
+	(*CorrectLeaseRequest)(nil),         // 99: joule.v1.CorrectLeaseRequest
+	(*CorrectDepositRequest)(nil),       // 100: joule.v1.CorrectDepositRequest
+	(*WriteOffDebtRequest)(nil),         // 101: joule.v1.WriteOffDebtRequest
+	(*SetStakePolicyRequest)(nil),       // 102: joule.v1.SetStakePolicyRequest
+	(*SetEarnedStakeRequest)(nil),       // 103: joule.v1.SetEarnedStakeRequest
+	(*BondRequest)(nil),                 // 104: joule.v1.BondRequest
+	(*UnbondRequest)(nil),               // 105: joule.v1.UnbondRequest
+	(*BuyStakeRequest)(nil),             // 106: joule.v1.BuyStakeRequest
+	(*RetireHostRequest)(nil),           // 107: joule.v1.RetireHostRequest
+	(*SetFineScheduleRequest)(nil),      // 108: joule.v1.SetFineScheduleRequest
+	(*IssueFineRequest)(nil),            // 109: joule.v1.IssueFineRequest
+	(*ProposeFineRequest)(nil),          // 110: joule.v1.ProposeFineRequest
+	(*ApproveFineRequest)(nil),          // 111: joule.v1.ApproveFineRequest
+	(*AppealFineRequest)(nil),           // 112: joule.v1.AppealFineRequest
+	(*VoidFineRequest)(nil),             // 113: joule.v1.VoidFineRequest
+	(*ListRatesRequest)(nil),            // 114: joule.v1.ListRatesRequest
+	(*ListWithdrawalsRequest)(nil),      // 115: joule.v1.ListWithdrawalsRequest
+	(*ListPayoutAddressesRequest)(nil),  // 116: joule.v1.ListPayoutAddressesRequest
+	(*ReportCashierRequest)(nil),        // 117: joule.v1.ReportCashierRequest
+	(*GetPaymentLinkRequest)(nil),       // 118: joule.v1.GetPaymentLinkRequest
+	(*GetPayoutAddressRequest)(nil),     // 119: joule.v1.GetPayoutAddressRequest
+	(*GetSupplierFundsRequest)(nil),     // 120: joule.v1.GetSupplierFundsRequest
+	(*ListReceiversRequest)(nil),        // 121: joule.v1.ListReceiversRequest
+	(*SuggestOffersRequest)(nil),        // 122: joule.v1.SuggestOffersRequest
+	(*ListCorrectionsRequest)(nil),      // 123: joule.v1.ListCorrectionsRequest
+	(*GetBudgetRequest)(nil),            // 124: joule.v1.GetBudgetRequest
+	(*GetSupplierRequest)(nil),          // 125: joule.v1.GetSupplierRequest
+	(*SimulateFineRequest)(nil),         // 126: joule.v1.SimulateFineRequest
+	(*GetFineRequest)(nil),              // 127: joule.v1.GetFineRequest
+	(*ListFinesRequest)(nil),            // 128: joule.v1.ListFinesRequest
+	(*ListOffencesRequest)(nil),         // 129: joule.v1.ListOffencesRequest
+	(*ListServicesRequest)(nil),         // 130: joule.v1.ListServicesRequest
+	(*GrantAccessRequest)(nil),          // 131: joule.v1.GrantAccessRequest
+	(*RotateAccessRequest)(nil),         // 132: joule.v1.RotateAccessRequest
+	(*RevokeAccessRequest)(nil),         // 133: joule.v1.RevokeAccessRequest
+	(*ListAccessRequest)(nil),           // 134: joule.v1.ListAccessRequest
+	(*WhoAmIRequest)(nil),               // 135: joule.v1.WhoAmIRequest
+	(*SetApprovalsRequest)(nil),         // 136: joule.v1.SetApprovalsRequest
+	(*SetBoundsRequest)(nil),            // 137: joule.v1.SetBoundsRequest
+	(*ApproveOrderRequest)(nil),         // 138: joule.v1.ApproveOrderRequest
+	(*RefuseOrderRequest)(nil),          // 139: joule.v1.RefuseOrderRequest
+	(*GetOrderRequest)(nil),             // 140: joule.v1.GetOrderRequest
+	(*ListOrdersRequest)(nil),           // 141: joule.v1.ListOrdersRequest
+	(*CheckSlipsRequest)(nil),           // 142: joule.v1.CheckSlipsRequest
+	(*CreateInvitationRequest)(nil),     // 143: joule.v1.CreateInvitationRequest
+	(*RevokeInvitationRequest)(nil),     // 144: joule.v1.RevokeInvitationRequest
+	(*ListInvitationsRequest)(nil),      // 145: joule.v1.ListInvitationsRequest
+	(*CreateSignInLinkRequest)(nil),     // 146: joule.v1.CreateSignInLinkRequest
+	(*StartWebSessionRequest)(nil),      // 147: joule.v1.StartWebSessionRequest
+	(*ListWebSessionsRequest)(nil),      // 148: joule.v1.ListWebSessionsRequest
+	(*EndWebSessionsRequest)(nil),       // 149: joule.v1.EndWebSessionsRequest
+	(*ListAlertsRequest)(nil),           // 150: joule.v1.ListAlertsRequest
+	(*ListCustomersRequest)(nil),        // 151: joule.v1.ListCustomersRequest
+	(*ListSuppliersRequest)(nil),        // 152: joule.v1.ListSuppliersRequest
+	(*InspectHostsRequest)(nil),         // 153: joule.v1.InspectHostsRequest
+	(*ListJobsRequest)(nil),             // 154: joule.v1.ListJobsRequest
+	(*GetJobRequest)(nil),               // 155: joule.v1.GetJobRequest
+	(*ListEventsRequest)(nil),           // 156: joule.v1.ListEventsRequest
+	(*GetTaskLogRequest)(nil),           // 157: joule.v1.GetTaskLogRequest
+	(*ReadLogRequest)(nil),              // 158: joule.v1.ReadLogRequest
+	(*GetJobMetricsRequest)(nil),        // 159: joule.v1.GetJobMetricsRequest
+	(*EstimateJobRequest)(nil),          // 160: joule.v1.EstimateJobRequest
+	(*GetMarketRequest)(nil),            // 161: joule.v1.GetMarketRequest
+	(*SetSecretRequest)(nil),            // 162: joule.v1.SetSecretRequest
+	(*RemoveSecretRequest)(nil),         // 163: joule.v1.RemoveSecretRequest
+	(*ListSecretsRequest)(nil),          // 164: joule.v1.ListSecretsRequest
+	(*CreateApiKeyRequest)(nil),         // 165: joule.v1.CreateApiKeyRequest
+	(*RevokeApiKeyRequest)(nil),         // 166: joule.v1.RevokeApiKeyRequest
+	(*ListApiKeysRequest)(nil),          // 167: joule.v1.ListApiKeysRequest
+	(*GetReportRequest)(nil),            // 168: joule.v1.GetReportRequest
+	(*ListPaymentsRequest)(nil),         // 169: joule.v1.ListPaymentsRequest
+	(*SearchRequest)(nil),               // 170: joule.v1.SearchRequest
+	(*IssueInvoiceRequest)(nil),         // 171: joule.v1.IssueInvoiceRequest
+	(*CancelInvoiceRequest)(nil),        // 172: joule.v1.CancelInvoiceRequest
+	(*ListInvoicesRequest)(nil),         // 173: joule.v1.ListInvoicesRequest
+	(*GetInvoiceRequest)(nil),           // 174: joule.v1.GetInvoiceRequest
+	(*SuspendCustomerResponse)(nil),     // 175: joule.v1.SuspendCustomerResponse
+	(*ResumeCustomerResponse)(nil),      // 176: joule.v1.ResumeCustomerResponse
+	(*CloseCustomerResponse)(nil),       // 177: joule.v1.CloseCustomerResponse
+	(*SetCreditLineResponse)(nil),       // 178: joule.v1.SetCreditLineResponse
+	(*RequestWithdrawalResponse)(nil),   // 179: joule.v1.RequestWithdrawalResponse
+	(*ConfirmWithdrawalResponse)(nil),   // 180: joule.v1.ConfirmWithdrawalResponse
+	(*ConfirmBatchResponse)(nil),        // 181: joule.v1.ConfirmBatchResponse
+	(*FailWithdrawalResponse)(nil),      // 182: joule.v1.FailWithdrawalResponse
+	(*Withdrawal)(nil),                  // 183: joule.v1.Withdrawal
+	(*ReversePaymentResponse)(nil),      // 184: joule.v1.ReversePaymentResponse
+	(*RestrictPayoutsResponse)(nil),     // 185: joule.v1.RestrictPayoutsResponse
+	(*ConfirmRecoveryResponse)(nil),     // 186: joule.v1.ConfirmRecoveryResponse
+	(*SupplierDepositResponse)(nil),     // 187: joule.v1.SupplierDepositResponse
+	(*PayoutAddress)(nil),               // 188: joule.v1.PayoutAddress
+	(*AddReceiverResponse)(nil),         // 189: joule.v1.AddReceiverResponse
+	(*Receiver)(nil),                    // 190: joule.v1.Receiver
+	(*TestReceiverResponse)(nil),        // 191: joule.v1.TestReceiverResponse
+	(*OverrideRateResponse)(nil),        // 192: joule.v1.OverrideRateResponse
+	(*SetRateGuardResponse)(nil),        // 193: joule.v1.SetRateGuardResponse
+	(*CorrectLeaseResponse)(nil),        // 194: joule.v1.CorrectLeaseResponse
+	(*CorrectDepositResponse)(nil),      // 195: joule.v1.CorrectDepositResponse
+	(*WriteOffDebtResponse)(nil),        // 196: joule.v1.WriteOffDebtResponse
+	(*SetStakePolicyResponse)(nil),      // 197: joule.v1.SetStakePolicyResponse
+	(*SetEarnedStakeResponse)(nil),      // 198: joule.v1.SetEarnedStakeResponse
+	(*BondResponse)(nil),                // 199: joule.v1.BondResponse
+	(*UnbondResponse)(nil),              // 200: joule.v1.UnbondResponse
+	(*BuyStakeResponse)(nil),            // 201: joule.v1.BuyStakeResponse
+	(*RetireHostResponse)(nil),          // 202: joule.v1.RetireHostResponse
+	(*SetFineScheduleResponse)(nil),     // 203: joule.v1.SetFineScheduleResponse
+	(*IssueFineResponse)(nil),           // 204: joule.v1.IssueFineResponse
+	(*ProposeFineResponse)(nil),         // 205: joule.v1.ProposeFineResponse
+	(*ApproveFineResponse)(nil),         // 206: joule.v1.ApproveFineResponse
+	(*AppealFineResponse)(nil),          // 207: joule.v1.AppealFineResponse
+	(*VoidFineResponse)(nil),            // 208: joule.v1.VoidFineResponse
+	(*ListRatesResponse)(nil),           // 209: joule.v1.ListRatesResponse
+	(*ListWithdrawalsResponse)(nil),     // 210: joule.v1.ListWithdrawalsResponse
+	(*ListPayoutAddressesResponse)(nil), // 211: joule.v1.ListPayoutAddressesResponse
+	(*ReportCashierResponse)(nil),       // 212: joule.v1.ReportCashierResponse
+	(*GetPaymentLinkResponse)(nil),      // 213: joule.v1.GetPaymentLinkResponse
+	(*SupplierFunds)(nil),               // 214: joule.v1.SupplierFunds
+	(*ListReceiversResponse)(nil),       // 215: joule.v1.ListReceiversResponse
+	(*SuggestOffersResponse)(nil),       // 216: joule.v1.SuggestOffersResponse
+	(*ListCorrectionsResponse)(nil),     // 217: joule.v1.ListCorrectionsResponse
+	(*GetBudgetResponse)(nil),           // 218: joule.v1.GetBudgetResponse
+	(*GetSupplierResponse)(nil),         // 219: joule.v1.GetSupplierResponse
+	(*SimulateFineResponse)(nil),        // 220: joule.v1.SimulateFineResponse
+	(*GetFineResponse)(nil),             // 221: joule.v1.GetFineResponse
+	(*ListFinesResponse)(nil),           // 222: joule.v1.ListFinesResponse
+	(*ListOffencesResponse)(nil),        // 223: joule.v1.ListOffencesResponse
+	(*ListServicesResponse)(nil),        // 224: joule.v1.ListServicesResponse
+	(*AccessResponse)(nil),              // 225: joule.v1.AccessResponse
+	(*ListAccessResponse)(nil),          // 226: joule.v1.ListAccessResponse
+	(*WhoAmIResponse)(nil),              // 227: joule.v1.WhoAmIResponse
+	(*SetApprovalsResponse)(nil),        // 228: joule.v1.SetApprovalsResponse
+	(*SetBoundsResponse)(nil),           // 229: joule.v1.SetBoundsResponse
+	(*OrderResponse)(nil),               // 230: joule.v1.OrderResponse
+	(*GetOrderResponse)(nil),            // 231: joule.v1.GetOrderResponse
+	(*ListOrdersResponse)(nil),          // 232: joule.v1.ListOrdersResponse
+	(*CheckSlipsResponse)(nil),          // 233: joule.v1.CheckSlipsResponse
+	(*CreateInvitationResponse)(nil),    // 234: joule.v1.CreateInvitationResponse
+	(*Invitation)(nil),                  // 235: joule.v1.Invitation
+	(*ListInvitationsResponse)(nil),     // 236: joule.v1.ListInvitationsResponse
+	(*CreateSignInLinkResponse)(nil),    // 237: joule.v1.CreateSignInLinkResponse
+	(*StartWebSessionResponse)(nil),     // 238: joule.v1.StartWebSessionResponse
+	(*ListWebSessionsResponse)(nil),     // 239: joule.v1.ListWebSessionsResponse
+	(*EndWebSessionsResponse)(nil),      // 240: joule.v1.EndWebSessionsResponse
+	(*ListAlertsResponse)(nil),          // 241: joule.v1.ListAlertsResponse
+	(*ListCustomersResponse)(nil),       // 242: joule.v1.ListCustomersResponse
+	(*ListSuppliersResponse)(nil),       // 243: joule.v1.ListSuppliersResponse
+	(*InspectHostsResponse)(nil),        // 244: joule.v1.InspectHostsResponse
+	(*ListJobsResponse)(nil),            // 245: joule.v1.ListJobsResponse
+	(*GetJobResponse)(nil),              // 246: joule.v1.GetJobResponse
+	(*ListEventsResponse)(nil),          // 247: joule.v1.ListEventsResponse
+	(*GetTaskLogResponse)(nil),          // 248: joule.v1.GetTaskLogResponse
+	(*ReadLogResponse)(nil),             // 249: joule.v1.ReadLogResponse
+	(*GetJobMetricsResponse)(nil),       // 250: joule.v1.GetJobMetricsResponse
+	(*EstimateJobResponse)(nil),         // 251: joule.v1.EstimateJobResponse
+	(*GetMarketResponse)(nil),           // 252: joule.v1.GetMarketResponse
+	(*Secret)(nil),                      // 253: joule.v1.Secret
+	(*ListSecretsResponse)(nil),         // 254: joule.v1.ListSecretsResponse
+	(*CreateApiKeyResponse)(nil),        // 255: joule.v1.CreateApiKeyResponse
+	(*ApiKey)(nil),                      // 256: joule.v1.ApiKey
+	(*ListApiKeysResponse)(nil),         // 257: joule.v1.ListApiKeysResponse
+	(*GetReportResponse)(nil),           // 258: joule.v1.GetReportResponse
+	(*ListPaymentsResponse)(nil),        // 259: joule.v1.ListPaymentsResponse
+	(*SearchResponse)(nil),              // 260: joule.v1.SearchResponse
+	(*IssueInvoiceResponse)(nil),        // 261: joule.v1.IssueInvoiceResponse
+	(*CancelInvoiceResponse)(nil),       // 262: joule.v1.CancelInvoiceResponse
+	(*ListInvoicesResponse)(nil),        // 263: joule.v1.ListInvoicesResponse
+	(*GetInvoiceResponse)(nil),          // 264: joule.v1.GetInvoiceResponse
 }
 var file_joule_v1_settlement_proto_depIdxs = []int32{
 	66,  // 0: joule.v1.CreateCustomerRequest.pay_in:type_name -> joule.v1.Currency
@@ -5711,282 +5745,288 @@ var file_joule_v1_settlement_proto_depIdxs = []int32{
 	71,  // 14: joule.v1.Lease.billed:type_name -> joule.v1.Totals
 	71,  // 15: joule.v1.Lease.refused:type_name -> joule.v1.Totals
 	66,  // 16: joule.v1.Lease.pay_in:type_name -> joule.v1.Currency
-	30,  // 17: joule.v1.ExplainLeaseResponse.lease:type_name -> joule.v1.Lease
-	34,  // 18: joule.v1.ExplainLeaseResponse.cost:type_name -> joule.v1.CostLine
-	35,  // 19: joule.v1.ExplainLeaseResponse.conversions:type_name -> joule.v1.Conversion
-	36,  // 20: joule.v1.ExplainLeaseResponse.entries:type_name -> joule.v1.JournalEntry
-	33,  // 21: joule.v1.ExplainLeaseResponse.gpu_use:type_name -> joule.v1.GPUUse
-	66,  // 22: joule.v1.JournalEntry.currency:type_name -> joule.v1.Currency
-	30,  // 23: joule.v1.GetBillResponse.leases:type_name -> joule.v1.Lease
-	39,  // 24: joule.v1.GetBillResponse.suppliers:type_name -> joule.v1.SupplierSum
-	65,  // 25: joule.v1.GetBillResponse.proof:type_name -> joule.v1.GetBillResponse.Proof
-	66,  // 26: joule.v1.GetStatementRequest.currency:type_name -> joule.v1.Currency
-	36,  // 27: joule.v1.GetStatementResponse.entries:type_name -> joule.v1.JournalEntry
-	42,  // 28: joule.v1.GetStatementResponse.accounts:type_name -> joule.v1.StatementAccount
-	66,  // 29: joule.v1.StatementAccount.currency:type_name -> joule.v1.Currency
-	72,  // 30: joule.v1.GetPolicyResponse.guard:type_name -> joule.v1.RateGuard
-	73,  // 31: joule.v1.GetPolicyResponse.stake:type_name -> joule.v1.StakePolicy
-	74,  // 32: joule.v1.GetPolicyResponse.fines:type_name -> joule.v1.FineSchedule
-	75,  // 33: joule.v1.GetPolicyResponse.approvals:type_name -> joule.v1.ApprovalPolicy
-	76,  // 34: joule.v1.GetPolicyResponse.bounds:type_name -> joule.v1.Bounds
-	49,  // 35: joule.v1.ListPoolsResponse.pools:type_name -> joule.v1.Pool
-	49,  // 36: joule.v1.GetPoolResponse.pool:type_name -> joule.v1.Pool
-	53,  // 37: joule.v1.GetPoolResponse.members:type_name -> joule.v1.PoolMember
-	54,  // 38: joule.v1.GetPoolResponse.moves:type_name -> joule.v1.SlotMove
-	52,  // 39: joule.v1.GetPoolResponse.size:type_name -> joule.v1.PoolSize
-	54,  // 40: joule.v1.MoveSlotResponse.move:type_name -> joule.v1.SlotMove
-	66,  // 41: joule.v1.GetCustomerResponse.pay_in:type_name -> joule.v1.Currency
-	61,  // 42: joule.v1.GetCapacityResponse.hosts:type_name -> joule.v1.CapacityOfHosts
-	62,  // 43: joule.v1.GetCapacityResponse.unplaced:type_name -> joule.v1.UnplacedWork
-	70,  // 44: joule.v1.CapacityOfHosts.total:type_name -> joule.v1.Resources
-	70,  // 45: joule.v1.CapacityOfHosts.used:type_name -> joule.v1.Resources
-	70,  // 46: joule.v1.CapacityOfHosts.standby:type_name -> joule.v1.Resources
-	70,  // 47: joule.v1.CapacityOfHosts.free:type_name -> joule.v1.Resources
-	0,   // 48: joule.v1.SettlementService.CreateCustomer:input_type -> joule.v1.CreateCustomerRequest
-	77,  // 49: joule.v1.SettlementService.SuspendCustomer:input_type -> joule.v1.SuspendCustomerRequest
-	78,  // 50: joule.v1.SettlementService.ResumeCustomer:input_type -> joule.v1.ResumeCustomerRequest
-	79,  // 51: joule.v1.SettlementService.CloseCustomer:input_type -> joule.v1.CloseCustomerRequest
-	80,  // 52: joule.v1.SettlementService.SetCreditLine:input_type -> joule.v1.SetCreditLineRequest
-	2,   // 53: joule.v1.SettlementService.CreateSupplier:input_type -> joule.v1.CreateSupplierRequest
-	4,   // 54: joule.v1.SettlementService.EnrollHost:input_type -> joule.v1.EnrollHostRequest
-	6,   // 55: joule.v1.SettlementService.SetOffer:input_type -> joule.v1.SetOfferRequest
-	8,   // 56: joule.v1.SettlementService.SetRate:input_type -> joule.v1.SetRateRequest
-	10,  // 57: joule.v1.SettlementService.SetPolicy:input_type -> joule.v1.SetPolicyRequest
-	12,  // 58: joule.v1.SettlementService.Deposit:input_type -> joule.v1.DepositRequest
-	14,  // 59: joule.v1.SettlementService.Mint:input_type -> joule.v1.MintRequest
-	16,  // 60: joule.v1.SettlementService.Withdraw:input_type -> joule.v1.WithdrawRequest
-	18,  // 61: joule.v1.SettlementService.TopUpLease:input_type -> joule.v1.TopUpLeaseRequest
-	20,  // 62: joule.v1.SettlementService.CloseLease:input_type -> joule.v1.CloseLeaseRequest
-	81,  // 63: joule.v1.SettlementService.RequestWithdrawal:input_type -> joule.v1.RequestWithdrawalRequest
-	82,  // 64: joule.v1.SettlementService.ConfirmWithdrawal:input_type -> joule.v1.ConfirmWithdrawalRequest
-	83,  // 65: joule.v1.SettlementService.ConfirmBatch:input_type -> joule.v1.ConfirmBatchRequest
-	84,  // 66: joule.v1.SettlementService.FailWithdrawal:input_type -> joule.v1.FailWithdrawalRequest
-	85,  // 67: joule.v1.SettlementService.ClaimWithdrawal:input_type -> joule.v1.ClaimWithdrawalRequest
-	86,  // 68: joule.v1.SettlementService.StartPayout:input_type -> joule.v1.StartPayoutRequest
-	87,  // 69: joule.v1.SettlementService.ReversePayment:input_type -> joule.v1.ReversePaymentRequest
-	88,  // 70: joule.v1.SettlementService.RestrictPayouts:input_type -> joule.v1.RestrictPayoutsRequest
-	89,  // 71: joule.v1.SettlementService.ConfirmRecovery:input_type -> joule.v1.ConfirmRecoveryRequest
-	90,  // 72: joule.v1.SettlementService.SupplierDeposit:input_type -> joule.v1.SupplierDepositRequest
-	91,  // 73: joule.v1.SettlementService.CancelWithdrawal:input_type -> joule.v1.CancelWithdrawalRequest
-	92,  // 74: joule.v1.SettlementService.SetPayoutAddress:input_type -> joule.v1.SetPayoutAddressRequest
-	93,  // 75: joule.v1.SettlementService.AddReceiver:input_type -> joule.v1.AddReceiverRequest
-	94,  // 76: joule.v1.SettlementService.RemoveReceiver:input_type -> joule.v1.RemoveReceiverRequest
-	95,  // 77: joule.v1.SettlementService.TestReceiver:input_type -> joule.v1.TestReceiverRequest
-	96,  // 78: joule.v1.SettlementService.OverrideRate:input_type -> joule.v1.OverrideRateRequest
-	97,  // 79: joule.v1.SettlementService.SetRateGuard:input_type -> joule.v1.SetRateGuardRequest
-	98,  // 80: joule.v1.SettlementService.CorrectLease:input_type -> joule.v1.CorrectLeaseRequest
-	99,  // 81: joule.v1.SettlementService.CorrectDeposit:input_type -> joule.v1.CorrectDepositRequest
-	100, // 82: joule.v1.SettlementService.WriteOffDebt:input_type -> joule.v1.WriteOffDebtRequest
-	101, // 83: joule.v1.SettlementService.SetStakePolicy:input_type -> joule.v1.SetStakePolicyRequest
-	102, // 84: joule.v1.SettlementService.Bond:input_type -> joule.v1.BondRequest
-	103, // 85: joule.v1.SettlementService.Unbond:input_type -> joule.v1.UnbondRequest
-	104, // 86: joule.v1.SettlementService.BuyStake:input_type -> joule.v1.BuyStakeRequest
-	105, // 87: joule.v1.SettlementService.RetireHost:input_type -> joule.v1.RetireHostRequest
-	106, // 88: joule.v1.SettlementService.SetFineSchedule:input_type -> joule.v1.SetFineScheduleRequest
-	107, // 89: joule.v1.SettlementService.IssueFine:input_type -> joule.v1.IssueFineRequest
-	108, // 90: joule.v1.SettlementService.ProposeFine:input_type -> joule.v1.ProposeFineRequest
-	109, // 91: joule.v1.SettlementService.ApproveFine:input_type -> joule.v1.ApproveFineRequest
-	110, // 92: joule.v1.SettlementService.AppealFine:input_type -> joule.v1.AppealFineRequest
-	111, // 93: joule.v1.SettlementService.VoidFine:input_type -> joule.v1.VoidFineRequest
-	22,  // 94: joule.v1.SettlementService.ListAccounts:input_type -> joule.v1.ListAccountsRequest
-	25,  // 95: joule.v1.SettlementService.ListHosts:input_type -> joule.v1.ListHostsRequest
-	28,  // 96: joule.v1.SettlementService.ListLeases:input_type -> joule.v1.ListLeasesRequest
-	31,  // 97: joule.v1.SettlementService.ExplainLease:input_type -> joule.v1.ExplainLeaseRequest
-	37,  // 98: joule.v1.SettlementService.GetBill:input_type -> joule.v1.GetBillRequest
-	40,  // 99: joule.v1.SettlementService.GetStatement:input_type -> joule.v1.GetStatementRequest
-	43,  // 100: joule.v1.SettlementService.GetStatus:input_type -> joule.v1.GetStatusRequest
-	45,  // 101: joule.v1.SettlementService.GetPolicy:input_type -> joule.v1.GetPolicyRequest
-	112, // 102: joule.v1.SettlementService.ListRates:input_type -> joule.v1.ListRatesRequest
-	113, // 103: joule.v1.SettlementService.ListWithdrawals:input_type -> joule.v1.ListWithdrawalsRequest
-	114, // 104: joule.v1.SettlementService.ListPayoutAddresses:input_type -> joule.v1.ListPayoutAddressesRequest
-	115, // 105: joule.v1.SettlementService.ReportCashier:input_type -> joule.v1.ReportCashierRequest
-	116, // 106: joule.v1.SettlementService.GetPaymentLink:input_type -> joule.v1.GetPaymentLinkRequest
-	117, // 107: joule.v1.SettlementService.GetPayoutAddress:input_type -> joule.v1.GetPayoutAddressRequest
-	118, // 108: joule.v1.SettlementService.GetSupplierFunds:input_type -> joule.v1.GetSupplierFundsRequest
-	119, // 109: joule.v1.SettlementService.ListReceivers:input_type -> joule.v1.ListReceiversRequest
-	120, // 110: joule.v1.SettlementService.SuggestOffers:input_type -> joule.v1.SuggestOffersRequest
-	121, // 111: joule.v1.SettlementService.ListCorrections:input_type -> joule.v1.ListCorrectionsRequest
-	122, // 112: joule.v1.SettlementService.GetBudget:input_type -> joule.v1.GetBudgetRequest
-	123, // 113: joule.v1.SettlementService.GetSupplier:input_type -> joule.v1.GetSupplierRequest
-	124, // 114: joule.v1.SettlementService.SimulateFine:input_type -> joule.v1.SimulateFineRequest
-	125, // 115: joule.v1.SettlementService.GetFine:input_type -> joule.v1.GetFineRequest
-	126, // 116: joule.v1.SettlementService.ListFines:input_type -> joule.v1.ListFinesRequest
-	127, // 117: joule.v1.SettlementService.ListOffences:input_type -> joule.v1.ListOffencesRequest
-	47,  // 118: joule.v1.SettlementService.ListPools:input_type -> joule.v1.ListPoolsRequest
-	50,  // 119: joule.v1.SettlementService.GetPool:input_type -> joule.v1.GetPoolRequest
-	55,  // 120: joule.v1.SettlementService.MoveSlot:input_type -> joule.v1.MoveSlotRequest
-	128, // 121: joule.v1.SettlementService.ListServices:input_type -> joule.v1.ListServicesRequest
-	63,  // 122: joule.v1.SettlementService.DrainHost:input_type -> joule.v1.DrainHostRequest
-	57,  // 123: joule.v1.SettlementService.GetCustomer:input_type -> joule.v1.GetCustomerRequest
-	59,  // 124: joule.v1.SettlementService.GetCapacity:input_type -> joule.v1.GetCapacityRequest
-	129, // 125: joule.v1.SettlementService.GrantAccess:input_type -> joule.v1.GrantAccessRequest
-	130, // 126: joule.v1.SettlementService.RotateAccess:input_type -> joule.v1.RotateAccessRequest
-	131, // 127: joule.v1.SettlementService.RevokeAccess:input_type -> joule.v1.RevokeAccessRequest
-	132, // 128: joule.v1.SettlementService.ListAccess:input_type -> joule.v1.ListAccessRequest
-	133, // 129: joule.v1.SettlementService.WhoAmI:input_type -> joule.v1.WhoAmIRequest
-	134, // 130: joule.v1.SettlementService.SetApprovals:input_type -> joule.v1.SetApprovalsRequest
-	135, // 131: joule.v1.SettlementService.SetBounds:input_type -> joule.v1.SetBoundsRequest
-	136, // 132: joule.v1.SettlementService.ApproveOrder:input_type -> joule.v1.ApproveOrderRequest
-	137, // 133: joule.v1.SettlementService.RefuseOrder:input_type -> joule.v1.RefuseOrderRequest
-	138, // 134: joule.v1.SettlementService.GetOrder:input_type -> joule.v1.GetOrderRequest
-	139, // 135: joule.v1.SettlementService.ListOrders:input_type -> joule.v1.ListOrdersRequest
-	140, // 136: joule.v1.SettlementService.CheckSlips:input_type -> joule.v1.CheckSlipsRequest
-	141, // 137: joule.v1.SettlementService.CreateInvitation:input_type -> joule.v1.CreateInvitationRequest
-	142, // 138: joule.v1.SettlementService.RevokeInvitation:input_type -> joule.v1.RevokeInvitationRequest
-	143, // 139: joule.v1.SettlementService.ListInvitations:input_type -> joule.v1.ListInvitationsRequest
-	144, // 140: joule.v1.SettlementService.CreateSignInLink:input_type -> joule.v1.CreateSignInLinkRequest
-	145, // 141: joule.v1.SettlementService.StartWebSession:input_type -> joule.v1.StartWebSessionRequest
-	146, // 142: joule.v1.SettlementService.ListWebSessions:input_type -> joule.v1.ListWebSessionsRequest
-	147, // 143: joule.v1.SettlementService.EndWebSessions:input_type -> joule.v1.EndWebSessionsRequest
-	148, // 144: joule.v1.SettlementService.ListAlerts:input_type -> joule.v1.ListAlertsRequest
-	149, // 145: joule.v1.SettlementService.ListCustomers:input_type -> joule.v1.ListCustomersRequest
-	150, // 146: joule.v1.SettlementService.ListSuppliers:input_type -> joule.v1.ListSuppliersRequest
-	151, // 147: joule.v1.SettlementService.InspectHosts:input_type -> joule.v1.InspectHostsRequest
-	152, // 148: joule.v1.SettlementService.ListJobs:input_type -> joule.v1.ListJobsRequest
-	153, // 149: joule.v1.SettlementService.GetJob:input_type -> joule.v1.GetJobRequest
-	154, // 150: joule.v1.SettlementService.ListEvents:input_type -> joule.v1.ListEventsRequest
-	155, // 151: joule.v1.SettlementService.GetTaskLog:input_type -> joule.v1.GetTaskLogRequest
-	156, // 152: joule.v1.SettlementService.ReadLog:input_type -> joule.v1.ReadLogRequest
-	157, // 153: joule.v1.SettlementService.GetJobMetrics:input_type -> joule.v1.GetJobMetricsRequest
-	158, // 154: joule.v1.SettlementService.EstimateJob:input_type -> joule.v1.EstimateJobRequest
-	159, // 155: joule.v1.SettlementService.SetSecret:input_type -> joule.v1.SetSecretRequest
-	160, // 156: joule.v1.SettlementService.RemoveSecret:input_type -> joule.v1.RemoveSecretRequest
-	161, // 157: joule.v1.SettlementService.ListSecrets:input_type -> joule.v1.ListSecretsRequest
-	162, // 158: joule.v1.SettlementService.CreateApiKey:input_type -> joule.v1.CreateApiKeyRequest
-	163, // 159: joule.v1.SettlementService.RevokeApiKey:input_type -> joule.v1.RevokeApiKeyRequest
-	164, // 160: joule.v1.SettlementService.ListApiKeys:input_type -> joule.v1.ListApiKeysRequest
-	165, // 161: joule.v1.SettlementService.GetReport:input_type -> joule.v1.GetReportRequest
-	166, // 162: joule.v1.SettlementService.ListPayments:input_type -> joule.v1.ListPaymentsRequest
-	167, // 163: joule.v1.SettlementService.Search:input_type -> joule.v1.SearchRequest
-	168, // 164: joule.v1.SettlementService.IssueInvoice:input_type -> joule.v1.IssueInvoiceRequest
-	169, // 165: joule.v1.SettlementService.CancelInvoice:input_type -> joule.v1.CancelInvoiceRequest
-	170, // 166: joule.v1.SettlementService.ListInvoices:input_type -> joule.v1.ListInvoicesRequest
-	171, // 167: joule.v1.SettlementService.GetInvoice:input_type -> joule.v1.GetInvoiceRequest
-	1,   // 168: joule.v1.SettlementService.CreateCustomer:output_type -> joule.v1.CreateCustomerResponse
-	172, // 169: joule.v1.SettlementService.SuspendCustomer:output_type -> joule.v1.SuspendCustomerResponse
-	173, // 170: joule.v1.SettlementService.ResumeCustomer:output_type -> joule.v1.ResumeCustomerResponse
-	174, // 171: joule.v1.SettlementService.CloseCustomer:output_type -> joule.v1.CloseCustomerResponse
-	175, // 172: joule.v1.SettlementService.SetCreditLine:output_type -> joule.v1.SetCreditLineResponse
-	3,   // 173: joule.v1.SettlementService.CreateSupplier:output_type -> joule.v1.CreateSupplierResponse
-	5,   // 174: joule.v1.SettlementService.EnrollHost:output_type -> joule.v1.EnrollHostResponse
-	7,   // 175: joule.v1.SettlementService.SetOffer:output_type -> joule.v1.SetOfferResponse
-	9,   // 176: joule.v1.SettlementService.SetRate:output_type -> joule.v1.SetRateResponse
-	11,  // 177: joule.v1.SettlementService.SetPolicy:output_type -> joule.v1.SetPolicyResponse
-	13,  // 178: joule.v1.SettlementService.Deposit:output_type -> joule.v1.DepositResponse
-	15,  // 179: joule.v1.SettlementService.Mint:output_type -> joule.v1.MintResponse
-	17,  // 180: joule.v1.SettlementService.Withdraw:output_type -> joule.v1.WithdrawResponse
-	19,  // 181: joule.v1.SettlementService.TopUpLease:output_type -> joule.v1.TopUpLeaseResponse
-	21,  // 182: joule.v1.SettlementService.CloseLease:output_type -> joule.v1.CloseLeaseResponse
-	176, // 183: joule.v1.SettlementService.RequestWithdrawal:output_type -> joule.v1.RequestWithdrawalResponse
-	177, // 184: joule.v1.SettlementService.ConfirmWithdrawal:output_type -> joule.v1.ConfirmWithdrawalResponse
-	178, // 185: joule.v1.SettlementService.ConfirmBatch:output_type -> joule.v1.ConfirmBatchResponse
-	179, // 186: joule.v1.SettlementService.FailWithdrawal:output_type -> joule.v1.FailWithdrawalResponse
-	180, // 187: joule.v1.SettlementService.ClaimWithdrawal:output_type -> joule.v1.Withdrawal
-	180, // 188: joule.v1.SettlementService.StartPayout:output_type -> joule.v1.Withdrawal
-	181, // 189: joule.v1.SettlementService.ReversePayment:output_type -> joule.v1.ReversePaymentResponse
-	182, // 190: joule.v1.SettlementService.RestrictPayouts:output_type -> joule.v1.RestrictPayoutsResponse
-	183, // 191: joule.v1.SettlementService.ConfirmRecovery:output_type -> joule.v1.ConfirmRecoveryResponse
-	184, // 192: joule.v1.SettlementService.SupplierDeposit:output_type -> joule.v1.SupplierDepositResponse
-	180, // 193: joule.v1.SettlementService.CancelWithdrawal:output_type -> joule.v1.Withdrawal
-	185, // 194: joule.v1.SettlementService.SetPayoutAddress:output_type -> joule.v1.PayoutAddress
-	186, // 195: joule.v1.SettlementService.AddReceiver:output_type -> joule.v1.AddReceiverResponse
-	187, // 196: joule.v1.SettlementService.RemoveReceiver:output_type -> joule.v1.Receiver
-	188, // 197: joule.v1.SettlementService.TestReceiver:output_type -> joule.v1.TestReceiverResponse
-	189, // 198: joule.v1.SettlementService.OverrideRate:output_type -> joule.v1.OverrideRateResponse
-	190, // 199: joule.v1.SettlementService.SetRateGuard:output_type -> joule.v1.SetRateGuardResponse
-	191, // 200: joule.v1.SettlementService.CorrectLease:output_type -> joule.v1.CorrectLeaseResponse
-	192, // 201: joule.v1.SettlementService.CorrectDeposit:output_type -> joule.v1.CorrectDepositResponse
-	193, // 202: joule.v1.SettlementService.WriteOffDebt:output_type -> joule.v1.WriteOffDebtResponse
-	194, // 203: joule.v1.SettlementService.SetStakePolicy:output_type -> joule.v1.SetStakePolicyResponse
-	195, // 204: joule.v1.SettlementService.Bond:output_type -> joule.v1.BondResponse
-	196, // 205: joule.v1.SettlementService.Unbond:output_type -> joule.v1.UnbondResponse
-	197, // 206: joule.v1.SettlementService.BuyStake:output_type -> joule.v1.BuyStakeResponse
-	198, // 207: joule.v1.SettlementService.RetireHost:output_type -> joule.v1.RetireHostResponse
-	199, // 208: joule.v1.SettlementService.SetFineSchedule:output_type -> joule.v1.SetFineScheduleResponse
-	200, // 209: joule.v1.SettlementService.IssueFine:output_type -> joule.v1.IssueFineResponse
-	201, // 210: joule.v1.SettlementService.ProposeFine:output_type -> joule.v1.ProposeFineResponse
-	202, // 211: joule.v1.SettlementService.ApproveFine:output_type -> joule.v1.ApproveFineResponse
-	203, // 212: joule.v1.SettlementService.AppealFine:output_type -> joule.v1.AppealFineResponse
-	204, // 213: joule.v1.SettlementService.VoidFine:output_type -> joule.v1.VoidFineResponse
-	23,  // 214: joule.v1.SettlementService.ListAccounts:output_type -> joule.v1.ListAccountsResponse
-	26,  // 215: joule.v1.SettlementService.ListHosts:output_type -> joule.v1.ListHostsResponse
-	29,  // 216: joule.v1.SettlementService.ListLeases:output_type -> joule.v1.ListLeasesResponse
-	32,  // 217: joule.v1.SettlementService.ExplainLease:output_type -> joule.v1.ExplainLeaseResponse
-	38,  // 218: joule.v1.SettlementService.GetBill:output_type -> joule.v1.GetBillResponse
-	41,  // 219: joule.v1.SettlementService.GetStatement:output_type -> joule.v1.GetStatementResponse
-	44,  // 220: joule.v1.SettlementService.GetStatus:output_type -> joule.v1.GetStatusResponse
-	46,  // 221: joule.v1.SettlementService.GetPolicy:output_type -> joule.v1.GetPolicyResponse
-	205, // 222: joule.v1.SettlementService.ListRates:output_type -> joule.v1.ListRatesResponse
-	206, // 223: joule.v1.SettlementService.ListWithdrawals:output_type -> joule.v1.ListWithdrawalsResponse
-	207, // 224: joule.v1.SettlementService.ListPayoutAddresses:output_type -> joule.v1.ListPayoutAddressesResponse
-	208, // 225: joule.v1.SettlementService.ReportCashier:output_type -> joule.v1.ReportCashierResponse
-	209, // 226: joule.v1.SettlementService.GetPaymentLink:output_type -> joule.v1.GetPaymentLinkResponse
-	185, // 227: joule.v1.SettlementService.GetPayoutAddress:output_type -> joule.v1.PayoutAddress
-	210, // 228: joule.v1.SettlementService.GetSupplierFunds:output_type -> joule.v1.SupplierFunds
-	211, // 229: joule.v1.SettlementService.ListReceivers:output_type -> joule.v1.ListReceiversResponse
-	212, // 230: joule.v1.SettlementService.SuggestOffers:output_type -> joule.v1.SuggestOffersResponse
-	213, // 231: joule.v1.SettlementService.ListCorrections:output_type -> joule.v1.ListCorrectionsResponse
-	214, // 232: joule.v1.SettlementService.GetBudget:output_type -> joule.v1.GetBudgetResponse
-	215, // 233: joule.v1.SettlementService.GetSupplier:output_type -> joule.v1.GetSupplierResponse
-	216, // 234: joule.v1.SettlementService.SimulateFine:output_type -> joule.v1.SimulateFineResponse
-	217, // 235: joule.v1.SettlementService.GetFine:output_type -> joule.v1.GetFineResponse
-	218, // 236: joule.v1.SettlementService.ListFines:output_type -> joule.v1.ListFinesResponse
-	219, // 237: joule.v1.SettlementService.ListOffences:output_type -> joule.v1.ListOffencesResponse
-	48,  // 238: joule.v1.SettlementService.ListPools:output_type -> joule.v1.ListPoolsResponse
-	51,  // 239: joule.v1.SettlementService.GetPool:output_type -> joule.v1.GetPoolResponse
-	56,  // 240: joule.v1.SettlementService.MoveSlot:output_type -> joule.v1.MoveSlotResponse
-	220, // 241: joule.v1.SettlementService.ListServices:output_type -> joule.v1.ListServicesResponse
-	64,  // 242: joule.v1.SettlementService.DrainHost:output_type -> joule.v1.DrainHostResponse
-	58,  // 243: joule.v1.SettlementService.GetCustomer:output_type -> joule.v1.GetCustomerResponse
-	60,  // 244: joule.v1.SettlementService.GetCapacity:output_type -> joule.v1.GetCapacityResponse
-	221, // 245: joule.v1.SettlementService.GrantAccess:output_type -> joule.v1.AccessResponse
-	221, // 246: joule.v1.SettlementService.RotateAccess:output_type -> joule.v1.AccessResponse
-	221, // 247: joule.v1.SettlementService.RevokeAccess:output_type -> joule.v1.AccessResponse
-	222, // 248: joule.v1.SettlementService.ListAccess:output_type -> joule.v1.ListAccessResponse
-	223, // 249: joule.v1.SettlementService.WhoAmI:output_type -> joule.v1.WhoAmIResponse
-	224, // 250: joule.v1.SettlementService.SetApprovals:output_type -> joule.v1.SetApprovalsResponse
-	225, // 251: joule.v1.SettlementService.SetBounds:output_type -> joule.v1.SetBoundsResponse
-	226, // 252: joule.v1.SettlementService.ApproveOrder:output_type -> joule.v1.OrderResponse
-	226, // 253: joule.v1.SettlementService.RefuseOrder:output_type -> joule.v1.OrderResponse
-	227, // 254: joule.v1.SettlementService.GetOrder:output_type -> joule.v1.GetOrderResponse
-	228, // 255: joule.v1.SettlementService.ListOrders:output_type -> joule.v1.ListOrdersResponse
-	229, // 256: joule.v1.SettlementService.CheckSlips:output_type -> joule.v1.CheckSlipsResponse
-	230, // 257: joule.v1.SettlementService.CreateInvitation:output_type -> joule.v1.CreateInvitationResponse
-	231, // 258: joule.v1.SettlementService.RevokeInvitation:output_type -> joule.v1.Invitation
-	232, // 259: joule.v1.SettlementService.ListInvitations:output_type -> joule.v1.ListInvitationsResponse
-	233, // 260: joule.v1.SettlementService.CreateSignInLink:output_type -> joule.v1.CreateSignInLinkResponse
-	234, // 261: joule.v1.SettlementService.StartWebSession:output_type -> joule.v1.StartWebSessionResponse
-	235, // 262: joule.v1.SettlementService.ListWebSessions:output_type -> joule.v1.ListWebSessionsResponse
-	236, // 263: joule.v1.SettlementService.EndWebSessions:output_type -> joule.v1.EndWebSessionsResponse
-	237, // 264: joule.v1.SettlementService.ListAlerts:output_type -> joule.v1.ListAlertsResponse
-	238, // 265: joule.v1.SettlementService.ListCustomers:output_type -> joule.v1.ListCustomersResponse
-	239, // 266: joule.v1.SettlementService.ListSuppliers:output_type -> joule.v1.ListSuppliersResponse
-	240, // 267: joule.v1.SettlementService.InspectHosts:output_type -> joule.v1.InspectHostsResponse
-	241, // 268: joule.v1.SettlementService.ListJobs:output_type -> joule.v1.ListJobsResponse
-	242, // 269: joule.v1.SettlementService.GetJob:output_type -> joule.v1.GetJobResponse
-	243, // 270: joule.v1.SettlementService.ListEvents:output_type -> joule.v1.ListEventsResponse
-	244, // 271: joule.v1.SettlementService.GetTaskLog:output_type -> joule.v1.GetTaskLogResponse
-	245, // 272: joule.v1.SettlementService.ReadLog:output_type -> joule.v1.ReadLogResponse
-	246, // 273: joule.v1.SettlementService.GetJobMetrics:output_type -> joule.v1.GetJobMetricsResponse
-	247, // 274: joule.v1.SettlementService.EstimateJob:output_type -> joule.v1.EstimateJobResponse
-	248, // 275: joule.v1.SettlementService.SetSecret:output_type -> joule.v1.Secret
-	248, // 276: joule.v1.SettlementService.RemoveSecret:output_type -> joule.v1.Secret
-	249, // 277: joule.v1.SettlementService.ListSecrets:output_type -> joule.v1.ListSecretsResponse
-	250, // 278: joule.v1.SettlementService.CreateApiKey:output_type -> joule.v1.CreateApiKeyResponse
-	251, // 279: joule.v1.SettlementService.RevokeApiKey:output_type -> joule.v1.ApiKey
-	252, // 280: joule.v1.SettlementService.ListApiKeys:output_type -> joule.v1.ListApiKeysResponse
-	253, // 281: joule.v1.SettlementService.GetReport:output_type -> joule.v1.GetReportResponse
-	254, // 282: joule.v1.SettlementService.ListPayments:output_type -> joule.v1.ListPaymentsResponse
-	255, // 283: joule.v1.SettlementService.Search:output_type -> joule.v1.SearchResponse
-	256, // 284: joule.v1.SettlementService.IssueInvoice:output_type -> joule.v1.IssueInvoiceResponse
-	257, // 285: joule.v1.SettlementService.CancelInvoice:output_type -> joule.v1.CancelInvoiceResponse
-	258, // 286: joule.v1.SettlementService.ListInvoices:output_type -> joule.v1.ListInvoicesResponse
-	259, // 287: joule.v1.SettlementService.GetInvoice:output_type -> joule.v1.GetInvoiceResponse
-	168, // [168:288] is the sub-list for method output_type
-	48,  // [48:168] is the sub-list for method input_type
-	48,  // [48:48] is the sub-list for extension type_name
-	48,  // [48:48] is the sub-list for extension extendee
-	0,   // [0:48] is the sub-list for field type_name
+	71,  // 17: joule.v1.Lease.standby:type_name -> joule.v1.Totals
+	30,  // 18: joule.v1.ExplainLeaseResponse.lease:type_name -> joule.v1.Lease
+	34,  // 19: joule.v1.ExplainLeaseResponse.cost:type_name -> joule.v1.CostLine
+	35,  // 20: joule.v1.ExplainLeaseResponse.conversions:type_name -> joule.v1.Conversion
+	36,  // 21: joule.v1.ExplainLeaseResponse.entries:type_name -> joule.v1.JournalEntry
+	33,  // 22: joule.v1.ExplainLeaseResponse.gpu_use:type_name -> joule.v1.GPUUse
+	66,  // 23: joule.v1.JournalEntry.currency:type_name -> joule.v1.Currency
+	30,  // 24: joule.v1.GetBillResponse.leases:type_name -> joule.v1.Lease
+	39,  // 25: joule.v1.GetBillResponse.suppliers:type_name -> joule.v1.SupplierSum
+	65,  // 26: joule.v1.GetBillResponse.proof:type_name -> joule.v1.GetBillResponse.Proof
+	66,  // 27: joule.v1.GetStatementRequest.currency:type_name -> joule.v1.Currency
+	36,  // 28: joule.v1.GetStatementResponse.entries:type_name -> joule.v1.JournalEntry
+	42,  // 29: joule.v1.GetStatementResponse.accounts:type_name -> joule.v1.StatementAccount
+	66,  // 30: joule.v1.StatementAccount.currency:type_name -> joule.v1.Currency
+	72,  // 31: joule.v1.GetPolicyResponse.guard:type_name -> joule.v1.RateGuard
+	73,  // 32: joule.v1.GetPolicyResponse.stake:type_name -> joule.v1.StakePolicy
+	74,  // 33: joule.v1.GetPolicyResponse.fines:type_name -> joule.v1.FineSchedule
+	75,  // 34: joule.v1.GetPolicyResponse.approvals:type_name -> joule.v1.ApprovalPolicy
+	76,  // 35: joule.v1.GetPolicyResponse.bounds:type_name -> joule.v1.Bounds
+	77,  // 36: joule.v1.GetPolicyResponse.earned_stake:type_name -> joule.v1.EarnedStake
+	49,  // 37: joule.v1.ListPoolsResponse.pools:type_name -> joule.v1.Pool
+	49,  // 38: joule.v1.GetPoolResponse.pool:type_name -> joule.v1.Pool
+	53,  // 39: joule.v1.GetPoolResponse.members:type_name -> joule.v1.PoolMember
+	54,  // 40: joule.v1.GetPoolResponse.moves:type_name -> joule.v1.SlotMove
+	52,  // 41: joule.v1.GetPoolResponse.size:type_name -> joule.v1.PoolSize
+	54,  // 42: joule.v1.MoveSlotResponse.move:type_name -> joule.v1.SlotMove
+	66,  // 43: joule.v1.GetCustomerResponse.pay_in:type_name -> joule.v1.Currency
+	61,  // 44: joule.v1.GetCapacityResponse.hosts:type_name -> joule.v1.CapacityOfHosts
+	62,  // 45: joule.v1.GetCapacityResponse.unplaced:type_name -> joule.v1.UnplacedWork
+	70,  // 46: joule.v1.CapacityOfHosts.total:type_name -> joule.v1.Resources
+	70,  // 47: joule.v1.CapacityOfHosts.used:type_name -> joule.v1.Resources
+	70,  // 48: joule.v1.CapacityOfHosts.standby:type_name -> joule.v1.Resources
+	70,  // 49: joule.v1.CapacityOfHosts.free:type_name -> joule.v1.Resources
+	0,   // 50: joule.v1.SettlementService.CreateCustomer:input_type -> joule.v1.CreateCustomerRequest
+	78,  // 51: joule.v1.SettlementService.SuspendCustomer:input_type -> joule.v1.SuspendCustomerRequest
+	79,  // 52: joule.v1.SettlementService.ResumeCustomer:input_type -> joule.v1.ResumeCustomerRequest
+	80,  // 53: joule.v1.SettlementService.CloseCustomer:input_type -> joule.v1.CloseCustomerRequest
+	81,  // 54: joule.v1.SettlementService.SetCreditLine:input_type -> joule.v1.SetCreditLineRequest
+	2,   // 55: joule.v1.SettlementService.CreateSupplier:input_type -> joule.v1.CreateSupplierRequest
+	4,   // 56: joule.v1.SettlementService.EnrollHost:input_type -> joule.v1.EnrollHostRequest
+	6,   // 57: joule.v1.SettlementService.SetOffer:input_type -> joule.v1.SetOfferRequest
+	8,   // 58: joule.v1.SettlementService.SetRate:input_type -> joule.v1.SetRateRequest
+	10,  // 59: joule.v1.SettlementService.SetPolicy:input_type -> joule.v1.SetPolicyRequest
+	12,  // 60: joule.v1.SettlementService.Deposit:input_type -> joule.v1.DepositRequest
+	14,  // 61: joule.v1.SettlementService.Mint:input_type -> joule.v1.MintRequest
+	16,  // 62: joule.v1.SettlementService.Withdraw:input_type -> joule.v1.WithdrawRequest
+	18,  // 63: joule.v1.SettlementService.TopUpLease:input_type -> joule.v1.TopUpLeaseRequest
+	20,  // 64: joule.v1.SettlementService.CloseLease:input_type -> joule.v1.CloseLeaseRequest
+	82,  // 65: joule.v1.SettlementService.RequestWithdrawal:input_type -> joule.v1.RequestWithdrawalRequest
+	83,  // 66: joule.v1.SettlementService.ConfirmWithdrawal:input_type -> joule.v1.ConfirmWithdrawalRequest
+	84,  // 67: joule.v1.SettlementService.ConfirmBatch:input_type -> joule.v1.ConfirmBatchRequest
+	85,  // 68: joule.v1.SettlementService.FailWithdrawal:input_type -> joule.v1.FailWithdrawalRequest
+	86,  // 69: joule.v1.SettlementService.ClaimWithdrawal:input_type -> joule.v1.ClaimWithdrawalRequest
+	87,  // 70: joule.v1.SettlementService.StartPayout:input_type -> joule.v1.StartPayoutRequest
+	88,  // 71: joule.v1.SettlementService.ReversePayment:input_type -> joule.v1.ReversePaymentRequest
+	89,  // 72: joule.v1.SettlementService.RestrictPayouts:input_type -> joule.v1.RestrictPayoutsRequest
+	90,  // 73: joule.v1.SettlementService.ConfirmRecovery:input_type -> joule.v1.ConfirmRecoveryRequest
+	91,  // 74: joule.v1.SettlementService.SupplierDeposit:input_type -> joule.v1.SupplierDepositRequest
+	92,  // 75: joule.v1.SettlementService.CancelWithdrawal:input_type -> joule.v1.CancelWithdrawalRequest
+	93,  // 76: joule.v1.SettlementService.SetPayoutAddress:input_type -> joule.v1.SetPayoutAddressRequest
+	94,  // 77: joule.v1.SettlementService.AddReceiver:input_type -> joule.v1.AddReceiverRequest
+	95,  // 78: joule.v1.SettlementService.RemoveReceiver:input_type -> joule.v1.RemoveReceiverRequest
+	96,  // 79: joule.v1.SettlementService.TestReceiver:input_type -> joule.v1.TestReceiverRequest
+	97,  // 80: joule.v1.SettlementService.OverrideRate:input_type -> joule.v1.OverrideRateRequest
+	98,  // 81: joule.v1.SettlementService.SetRateGuard:input_type -> joule.v1.SetRateGuardRequest
+	99,  // 82: joule.v1.SettlementService.CorrectLease:input_type -> joule.v1.CorrectLeaseRequest
+	100, // 83: joule.v1.SettlementService.CorrectDeposit:input_type -> joule.v1.CorrectDepositRequest
+	101, // 84: joule.v1.SettlementService.WriteOffDebt:input_type -> joule.v1.WriteOffDebtRequest
+	102, // 85: joule.v1.SettlementService.SetStakePolicy:input_type -> joule.v1.SetStakePolicyRequest
+	103, // 86: joule.v1.SettlementService.SetEarnedStake:input_type -> joule.v1.SetEarnedStakeRequest
+	104, // 87: joule.v1.SettlementService.Bond:input_type -> joule.v1.BondRequest
+	105, // 88: joule.v1.SettlementService.Unbond:input_type -> joule.v1.UnbondRequest
+	106, // 89: joule.v1.SettlementService.BuyStake:input_type -> joule.v1.BuyStakeRequest
+	107, // 90: joule.v1.SettlementService.RetireHost:input_type -> joule.v1.RetireHostRequest
+	108, // 91: joule.v1.SettlementService.SetFineSchedule:input_type -> joule.v1.SetFineScheduleRequest
+	109, // 92: joule.v1.SettlementService.IssueFine:input_type -> joule.v1.IssueFineRequest
+	110, // 93: joule.v1.SettlementService.ProposeFine:input_type -> joule.v1.ProposeFineRequest
+	111, // 94: joule.v1.SettlementService.ApproveFine:input_type -> joule.v1.ApproveFineRequest
+	112, // 95: joule.v1.SettlementService.AppealFine:input_type -> joule.v1.AppealFineRequest
+	113, // 96: joule.v1.SettlementService.VoidFine:input_type -> joule.v1.VoidFineRequest
+	22,  // 97: joule.v1.SettlementService.ListAccounts:input_type -> joule.v1.ListAccountsRequest
+	25,  // 98: joule.v1.SettlementService.ListHosts:input_type -> joule.v1.ListHostsRequest
+	28,  // 99: joule.v1.SettlementService.ListLeases:input_type -> joule.v1.ListLeasesRequest
+	31,  // 100: joule.v1.SettlementService.ExplainLease:input_type -> joule.v1.ExplainLeaseRequest
+	37,  // 101: joule.v1.SettlementService.GetBill:input_type -> joule.v1.GetBillRequest
+	40,  // 102: joule.v1.SettlementService.GetStatement:input_type -> joule.v1.GetStatementRequest
+	43,  // 103: joule.v1.SettlementService.GetStatus:input_type -> joule.v1.GetStatusRequest
+	45,  // 104: joule.v1.SettlementService.GetPolicy:input_type -> joule.v1.GetPolicyRequest
+	114, // 105: joule.v1.SettlementService.ListRates:input_type -> joule.v1.ListRatesRequest
+	115, // 106: joule.v1.SettlementService.ListWithdrawals:input_type -> joule.v1.ListWithdrawalsRequest
+	116, // 107: joule.v1.SettlementService.ListPayoutAddresses:input_type -> joule.v1.ListPayoutAddressesRequest
+	117, // 108: joule.v1.SettlementService.ReportCashier:input_type -> joule.v1.ReportCashierRequest
+	118, // 109: joule.v1.SettlementService.GetPaymentLink:input_type -> joule.v1.GetPaymentLinkRequest
+	119, // 110: joule.v1.SettlementService.GetPayoutAddress:input_type -> joule.v1.GetPayoutAddressRequest
+	120, // 111: joule.v1.SettlementService.GetSupplierFunds:input_type -> joule.v1.GetSupplierFundsRequest
+	121, // 112: joule.v1.SettlementService.ListReceivers:input_type -> joule.v1.ListReceiversRequest
+	122, // 113: joule.v1.SettlementService.SuggestOffers:input_type -> joule.v1.SuggestOffersRequest
+	123, // 114: joule.v1.SettlementService.ListCorrections:input_type -> joule.v1.ListCorrectionsRequest
+	124, // 115: joule.v1.SettlementService.GetBudget:input_type -> joule.v1.GetBudgetRequest
+	125, // 116: joule.v1.SettlementService.GetSupplier:input_type -> joule.v1.GetSupplierRequest
+	126, // 117: joule.v1.SettlementService.SimulateFine:input_type -> joule.v1.SimulateFineRequest
+	127, // 118: joule.v1.SettlementService.GetFine:input_type -> joule.v1.GetFineRequest
+	128, // 119: joule.v1.SettlementService.ListFines:input_type -> joule.v1.ListFinesRequest
+	129, // 120: joule.v1.SettlementService.ListOffences:input_type -> joule.v1.ListOffencesRequest
+	47,  // 121: joule.v1.SettlementService.ListPools:input_type -> joule.v1.ListPoolsRequest
+	50,  // 122: joule.v1.SettlementService.GetPool:input_type -> joule.v1.GetPoolRequest
+	55,  // 123: joule.v1.SettlementService.MoveSlot:input_type -> joule.v1.MoveSlotRequest
+	130, // 124: joule.v1.SettlementService.ListServices:input_type -> joule.v1.ListServicesRequest
+	63,  // 125: joule.v1.SettlementService.DrainHost:input_type -> joule.v1.DrainHostRequest
+	57,  // 126: joule.v1.SettlementService.GetCustomer:input_type -> joule.v1.GetCustomerRequest
+	59,  // 127: joule.v1.SettlementService.GetCapacity:input_type -> joule.v1.GetCapacityRequest
+	131, // 128: joule.v1.SettlementService.GrantAccess:input_type -> joule.v1.GrantAccessRequest
+	132, // 129: joule.v1.SettlementService.RotateAccess:input_type -> joule.v1.RotateAccessRequest
+	133, // 130: joule.v1.SettlementService.RevokeAccess:input_type -> joule.v1.RevokeAccessRequest
+	134, // 131: joule.v1.SettlementService.ListAccess:input_type -> joule.v1.ListAccessRequest
+	135, // 132: joule.v1.SettlementService.WhoAmI:input_type -> joule.v1.WhoAmIRequest
+	136, // 133: joule.v1.SettlementService.SetApprovals:input_type -> joule.v1.SetApprovalsRequest
+	137, // 134: joule.v1.SettlementService.SetBounds:input_type -> joule.v1.SetBoundsRequest
+	138, // 135: joule.v1.SettlementService.ApproveOrder:input_type -> joule.v1.ApproveOrderRequest
+	139, // 136: joule.v1.SettlementService.RefuseOrder:input_type -> joule.v1.RefuseOrderRequest
+	140, // 137: joule.v1.SettlementService.GetOrder:input_type -> joule.v1.GetOrderRequest
+	141, // 138: joule.v1.SettlementService.ListOrders:input_type -> joule.v1.ListOrdersRequest
+	142, // 139: joule.v1.SettlementService.CheckSlips:input_type -> joule.v1.CheckSlipsRequest
+	143, // 140: joule.v1.SettlementService.CreateInvitation:input_type -> joule.v1.CreateInvitationRequest
+	144, // 141: joule.v1.SettlementService.RevokeInvitation:input_type -> joule.v1.RevokeInvitationRequest
+	145, // 142: joule.v1.SettlementService.ListInvitations:input_type -> joule.v1.ListInvitationsRequest
+	146, // 143: joule.v1.SettlementService.CreateSignInLink:input_type -> joule.v1.CreateSignInLinkRequest
+	147, // 144: joule.v1.SettlementService.StartWebSession:input_type -> joule.v1.StartWebSessionRequest
+	148, // 145: joule.v1.SettlementService.ListWebSessions:input_type -> joule.v1.ListWebSessionsRequest
+	149, // 146: joule.v1.SettlementService.EndWebSessions:input_type -> joule.v1.EndWebSessionsRequest
+	150, // 147: joule.v1.SettlementService.ListAlerts:input_type -> joule.v1.ListAlertsRequest
+	151, // 148: joule.v1.SettlementService.ListCustomers:input_type -> joule.v1.ListCustomersRequest
+	152, // 149: joule.v1.SettlementService.ListSuppliers:input_type -> joule.v1.ListSuppliersRequest
+	153, // 150: joule.v1.SettlementService.InspectHosts:input_type -> joule.v1.InspectHostsRequest
+	154, // 151: joule.v1.SettlementService.ListJobs:input_type -> joule.v1.ListJobsRequest
+	155, // 152: joule.v1.SettlementService.GetJob:input_type -> joule.v1.GetJobRequest
+	156, // 153: joule.v1.SettlementService.ListEvents:input_type -> joule.v1.ListEventsRequest
+	157, // 154: joule.v1.SettlementService.GetTaskLog:input_type -> joule.v1.GetTaskLogRequest
+	158, // 155: joule.v1.SettlementService.ReadLog:input_type -> joule.v1.ReadLogRequest
+	159, // 156: joule.v1.SettlementService.GetJobMetrics:input_type -> joule.v1.GetJobMetricsRequest
+	160, // 157: joule.v1.SettlementService.EstimateJob:input_type -> joule.v1.EstimateJobRequest
+	161, // 158: joule.v1.SettlementService.GetMarket:input_type -> joule.v1.GetMarketRequest
+	162, // 159: joule.v1.SettlementService.SetSecret:input_type -> joule.v1.SetSecretRequest
+	163, // 160: joule.v1.SettlementService.RemoveSecret:input_type -> joule.v1.RemoveSecretRequest
+	164, // 161: joule.v1.SettlementService.ListSecrets:input_type -> joule.v1.ListSecretsRequest
+	165, // 162: joule.v1.SettlementService.CreateApiKey:input_type -> joule.v1.CreateApiKeyRequest
+	166, // 163: joule.v1.SettlementService.RevokeApiKey:input_type -> joule.v1.RevokeApiKeyRequest
+	167, // 164: joule.v1.SettlementService.ListApiKeys:input_type -> joule.v1.ListApiKeysRequest
+	168, // 165: joule.v1.SettlementService.GetReport:input_type -> joule.v1.GetReportRequest
+	169, // 166: joule.v1.SettlementService.ListPayments:input_type -> joule.v1.ListPaymentsRequest
+	170, // 167: joule.v1.SettlementService.Search:input_type -> joule.v1.SearchRequest
+	171, // 168: joule.v1.SettlementService.IssueInvoice:input_type -> joule.v1.IssueInvoiceRequest
+	172, // 169: joule.v1.SettlementService.CancelInvoice:input_type -> joule.v1.CancelInvoiceRequest
+	173, // 170: joule.v1.SettlementService.ListInvoices:input_type -> joule.v1.ListInvoicesRequest
+	174, // 171: joule.v1.SettlementService.GetInvoice:input_type -> joule.v1.GetInvoiceRequest
+	1,   // 172: joule.v1.SettlementService.CreateCustomer:output_type -> joule.v1.CreateCustomerResponse
+	175, // 173: joule.v1.SettlementService.SuspendCustomer:output_type -> joule.v1.SuspendCustomerResponse
+	176, // 174: joule.v1.SettlementService.ResumeCustomer:output_type -> joule.v1.ResumeCustomerResponse
+	177, // 175: joule.v1.SettlementService.CloseCustomer:output_type -> joule.v1.CloseCustomerResponse
+	178, // 176: joule.v1.SettlementService.SetCreditLine:output_type -> joule.v1.SetCreditLineResponse
+	3,   // 177: joule.v1.SettlementService.CreateSupplier:output_type -> joule.v1.CreateSupplierResponse
+	5,   // 178: joule.v1.SettlementService.EnrollHost:output_type -> joule.v1.EnrollHostResponse
+	7,   // 179: joule.v1.SettlementService.SetOffer:output_type -> joule.v1.SetOfferResponse
+	9,   // 180: joule.v1.SettlementService.SetRate:output_type -> joule.v1.SetRateResponse
+	11,  // 181: joule.v1.SettlementService.SetPolicy:output_type -> joule.v1.SetPolicyResponse
+	13,  // 182: joule.v1.SettlementService.Deposit:output_type -> joule.v1.DepositResponse
+	15,  // 183: joule.v1.SettlementService.Mint:output_type -> joule.v1.MintResponse
+	17,  // 184: joule.v1.SettlementService.Withdraw:output_type -> joule.v1.WithdrawResponse
+	19,  // 185: joule.v1.SettlementService.TopUpLease:output_type -> joule.v1.TopUpLeaseResponse
+	21,  // 186: joule.v1.SettlementService.CloseLease:output_type -> joule.v1.CloseLeaseResponse
+	179, // 187: joule.v1.SettlementService.RequestWithdrawal:output_type -> joule.v1.RequestWithdrawalResponse
+	180, // 188: joule.v1.SettlementService.ConfirmWithdrawal:output_type -> joule.v1.ConfirmWithdrawalResponse
+	181, // 189: joule.v1.SettlementService.ConfirmBatch:output_type -> joule.v1.ConfirmBatchResponse
+	182, // 190: joule.v1.SettlementService.FailWithdrawal:output_type -> joule.v1.FailWithdrawalResponse
+	183, // 191: joule.v1.SettlementService.ClaimWithdrawal:output_type -> joule.v1.Withdrawal
+	183, // 192: joule.v1.SettlementService.StartPayout:output_type -> joule.v1.Withdrawal
+	184, // 193: joule.v1.SettlementService.ReversePayment:output_type -> joule.v1.ReversePaymentResponse
+	185, // 194: joule.v1.SettlementService.RestrictPayouts:output_type -> joule.v1.RestrictPayoutsResponse
+	186, // 195: joule.v1.SettlementService.ConfirmRecovery:output_type -> joule.v1.ConfirmRecoveryResponse
+	187, // 196: joule.v1.SettlementService.SupplierDeposit:output_type -> joule.v1.SupplierDepositResponse
+	183, // 197: joule.v1.SettlementService.CancelWithdrawal:output_type -> joule.v1.Withdrawal
+	188, // 198: joule.v1.SettlementService.SetPayoutAddress:output_type -> joule.v1.PayoutAddress
+	189, // 199: joule.v1.SettlementService.AddReceiver:output_type -> joule.v1.AddReceiverResponse
+	190, // 200: joule.v1.SettlementService.RemoveReceiver:output_type -> joule.v1.Receiver
+	191, // 201: joule.v1.SettlementService.TestReceiver:output_type -> joule.v1.TestReceiverResponse
+	192, // 202: joule.v1.SettlementService.OverrideRate:output_type -> joule.v1.OverrideRateResponse
+	193, // 203: joule.v1.SettlementService.SetRateGuard:output_type -> joule.v1.SetRateGuardResponse
+	194, // 204: joule.v1.SettlementService.CorrectLease:output_type -> joule.v1.CorrectLeaseResponse
+	195, // 205: joule.v1.SettlementService.CorrectDeposit:output_type -> joule.v1.CorrectDepositResponse
+	196, // 206: joule.v1.SettlementService.WriteOffDebt:output_type -> joule.v1.WriteOffDebtResponse
+	197, // 207: joule.v1.SettlementService.SetStakePolicy:output_type -> joule.v1.SetStakePolicyResponse
+	198, // 208: joule.v1.SettlementService.SetEarnedStake:output_type -> joule.v1.SetEarnedStakeResponse
+	199, // 209: joule.v1.SettlementService.Bond:output_type -> joule.v1.BondResponse
+	200, // 210: joule.v1.SettlementService.Unbond:output_type -> joule.v1.UnbondResponse
+	201, // 211: joule.v1.SettlementService.BuyStake:output_type -> joule.v1.BuyStakeResponse
+	202, // 212: joule.v1.SettlementService.RetireHost:output_type -> joule.v1.RetireHostResponse
+	203, // 213: joule.v1.SettlementService.SetFineSchedule:output_type -> joule.v1.SetFineScheduleResponse
+	204, // 214: joule.v1.SettlementService.IssueFine:output_type -> joule.v1.IssueFineResponse
+	205, // 215: joule.v1.SettlementService.ProposeFine:output_type -> joule.v1.ProposeFineResponse
+	206, // 216: joule.v1.SettlementService.ApproveFine:output_type -> joule.v1.ApproveFineResponse
+	207, // 217: joule.v1.SettlementService.AppealFine:output_type -> joule.v1.AppealFineResponse
+	208, // 218: joule.v1.SettlementService.VoidFine:output_type -> joule.v1.VoidFineResponse
+	23,  // 219: joule.v1.SettlementService.ListAccounts:output_type -> joule.v1.ListAccountsResponse
+	26,  // 220: joule.v1.SettlementService.ListHosts:output_type -> joule.v1.ListHostsResponse
+	29,  // 221: joule.v1.SettlementService.ListLeases:output_type -> joule.v1.ListLeasesResponse
+	32,  // 222: joule.v1.SettlementService.ExplainLease:output_type -> joule.v1.ExplainLeaseResponse
+	38,  // 223: joule.v1.SettlementService.GetBill:output_type -> joule.v1.GetBillResponse
+	41,  // 224: joule.v1.SettlementService.GetStatement:output_type -> joule.v1.GetStatementResponse
+	44,  // 225: joule.v1.SettlementService.GetStatus:output_type -> joule.v1.GetStatusResponse
+	46,  // 226: joule.v1.SettlementService.GetPolicy:output_type -> joule.v1.GetPolicyResponse
+	209, // 227: joule.v1.SettlementService.ListRates:output_type -> joule.v1.ListRatesResponse
+	210, // 228: joule.v1.SettlementService.ListWithdrawals:output_type -> joule.v1.ListWithdrawalsResponse
+	211, // 229: joule.v1.SettlementService.ListPayoutAddresses:output_type -> joule.v1.ListPayoutAddressesResponse
+	212, // 230: joule.v1.SettlementService.ReportCashier:output_type -> joule.v1.ReportCashierResponse
+	213, // 231: joule.v1.SettlementService.GetPaymentLink:output_type -> joule.v1.GetPaymentLinkResponse
+	188, // 232: joule.v1.SettlementService.GetPayoutAddress:output_type -> joule.v1.PayoutAddress
+	214, // 233: joule.v1.SettlementService.GetSupplierFunds:output_type -> joule.v1.SupplierFunds
+	215, // 234: joule.v1.SettlementService.ListReceivers:output_type -> joule.v1.ListReceiversResponse
+	216, // 235: joule.v1.SettlementService.SuggestOffers:output_type -> joule.v1.SuggestOffersResponse
+	217, // 236: joule.v1.SettlementService.ListCorrections:output_type -> joule.v1.ListCorrectionsResponse
+	218, // 237: joule.v1.SettlementService.GetBudget:output_type -> joule.v1.GetBudgetResponse
+	219, // 238: joule.v1.SettlementService.GetSupplier:output_type -> joule.v1.GetSupplierResponse
+	220, // 239: joule.v1.SettlementService.SimulateFine:output_type -> joule.v1.SimulateFineResponse
+	221, // 240: joule.v1.SettlementService.GetFine:output_type -> joule.v1.GetFineResponse
+	222, // 241: joule.v1.SettlementService.ListFines:output_type -> joule.v1.ListFinesResponse
+	223, // 242: joule.v1.SettlementService.ListOffences:output_type -> joule.v1.ListOffencesResponse
+	48,  // 243: joule.v1.SettlementService.ListPools:output_type -> joule.v1.ListPoolsResponse
+	51,  // 244: joule.v1.SettlementService.GetPool:output_type -> joule.v1.GetPoolResponse
+	56,  // 245: joule.v1.SettlementService.MoveSlot:output_type -> joule.v1.MoveSlotResponse
+	224, // 246: joule.v1.SettlementService.ListServices:output_type -> joule.v1.ListServicesResponse
+	64,  // 247: joule.v1.SettlementService.DrainHost:output_type -> joule.v1.DrainHostResponse
+	58,  // 248: joule.v1.SettlementService.GetCustomer:output_type -> joule.v1.GetCustomerResponse
+	60,  // 249: joule.v1.SettlementService.GetCapacity:output_type -> joule.v1.GetCapacityResponse
+	225, // 250: joule.v1.SettlementService.GrantAccess:output_type -> joule.v1.AccessResponse
+	225, // 251: joule.v1.SettlementService.RotateAccess:output_type -> joule.v1.AccessResponse
+	225, // 252: joule.v1.SettlementService.RevokeAccess:output_type -> joule.v1.AccessResponse
+	226, // 253: joule.v1.SettlementService.ListAccess:output_type -> joule.v1.ListAccessResponse
+	227, // 254: joule.v1.SettlementService.WhoAmI:output_type -> joule.v1.WhoAmIResponse
+	228, // 255: joule.v1.SettlementService.SetApprovals:output_type -> joule.v1.SetApprovalsResponse
+	229, // 256: joule.v1.SettlementService.SetBounds:output_type -> joule.v1.SetBoundsResponse
+	230, // 257: joule.v1.SettlementService.ApproveOrder:output_type -> joule.v1.OrderResponse
+	230, // 258: joule.v1.SettlementService.RefuseOrder:output_type -> joule.v1.OrderResponse
+	231, // 259: joule.v1.SettlementService.GetOrder:output_type -> joule.v1.GetOrderResponse
+	232, // 260: joule.v1.SettlementService.ListOrders:output_type -> joule.v1.ListOrdersResponse
+	233, // 261: joule.v1.SettlementService.CheckSlips:output_type -> joule.v1.CheckSlipsResponse
+	234, // 262: joule.v1.SettlementService.CreateInvitation:output_type -> joule.v1.CreateInvitationResponse
+	235, // 263: joule.v1.SettlementService.RevokeInvitation:output_type -> joule.v1.Invitation
+	236, // 264: joule.v1.SettlementService.ListInvitations:output_type -> joule.v1.ListInvitationsResponse
+	237, // 265: joule.v1.SettlementService.CreateSignInLink:output_type -> joule.v1.CreateSignInLinkResponse
+	238, // 266: joule.v1.SettlementService.StartWebSession:output_type -> joule.v1.StartWebSessionResponse
+	239, // 267: joule.v1.SettlementService.ListWebSessions:output_type -> joule.v1.ListWebSessionsResponse
+	240, // 268: joule.v1.SettlementService.EndWebSessions:output_type -> joule.v1.EndWebSessionsResponse
+	241, // 269: joule.v1.SettlementService.ListAlerts:output_type -> joule.v1.ListAlertsResponse
+	242, // 270: joule.v1.SettlementService.ListCustomers:output_type -> joule.v1.ListCustomersResponse
+	243, // 271: joule.v1.SettlementService.ListSuppliers:output_type -> joule.v1.ListSuppliersResponse
+	244, // 272: joule.v1.SettlementService.InspectHosts:output_type -> joule.v1.InspectHostsResponse
+	245, // 273: joule.v1.SettlementService.ListJobs:output_type -> joule.v1.ListJobsResponse
+	246, // 274: joule.v1.SettlementService.GetJob:output_type -> joule.v1.GetJobResponse
+	247, // 275: joule.v1.SettlementService.ListEvents:output_type -> joule.v1.ListEventsResponse
+	248, // 276: joule.v1.SettlementService.GetTaskLog:output_type -> joule.v1.GetTaskLogResponse
+	249, // 277: joule.v1.SettlementService.ReadLog:output_type -> joule.v1.ReadLogResponse
+	250, // 278: joule.v1.SettlementService.GetJobMetrics:output_type -> joule.v1.GetJobMetricsResponse
+	251, // 279: joule.v1.SettlementService.EstimateJob:output_type -> joule.v1.EstimateJobResponse
+	252, // 280: joule.v1.SettlementService.GetMarket:output_type -> joule.v1.GetMarketResponse
+	253, // 281: joule.v1.SettlementService.SetSecret:output_type -> joule.v1.Secret
+	253, // 282: joule.v1.SettlementService.RemoveSecret:output_type -> joule.v1.Secret
+	254, // 283: joule.v1.SettlementService.ListSecrets:output_type -> joule.v1.ListSecretsResponse
+	255, // 284: joule.v1.SettlementService.CreateApiKey:output_type -> joule.v1.CreateApiKeyResponse
+	256, // 285: joule.v1.SettlementService.RevokeApiKey:output_type -> joule.v1.ApiKey
+	257, // 286: joule.v1.SettlementService.ListApiKeys:output_type -> joule.v1.ListApiKeysResponse
+	258, // 287: joule.v1.SettlementService.GetReport:output_type -> joule.v1.GetReportResponse
+	259, // 288: joule.v1.SettlementService.ListPayments:output_type -> joule.v1.ListPaymentsResponse
+	260, // 289: joule.v1.SettlementService.Search:output_type -> joule.v1.SearchResponse
+	261, // 290: joule.v1.SettlementService.IssueInvoice:output_type -> joule.v1.IssueInvoiceResponse
+	262, // 291: joule.v1.SettlementService.CancelInvoice:output_type -> joule.v1.CancelInvoiceResponse
+	263, // 292: joule.v1.SettlementService.ListInvoices:output_type -> joule.v1.ListInvoicesResponse
+	264, // 293: joule.v1.SettlementService.GetInvoice:output_type -> joule.v1.GetInvoiceResponse
+	172, // [172:294] is the sub-list for method output_type
+	50,  // [50:172] is the sub-list for method input_type
+	50,  // [50:50] is the sub-list for extension type_name
+	50,  // [50:50] is the sub-list for extension extendee
+	0,   // [0:50] is the sub-list for field type_name
 }
 
 func init() { file_joule_v1_settlement_proto_init() }
@@ -6003,6 +6043,7 @@ func file_joule_v1_settlement_proto_init() {
 	file_joule_v1_host_proto_init()
 	file_joule_v1_invoice_proto_init()
 	file_joule_v1_join_proto_init()
+	file_joule_v1_market_proto_init()
 	file_joule_v1_money_proto_init()
 	file_joule_v1_notify_proto_init()
 	file_joule_v1_orders_proto_init()

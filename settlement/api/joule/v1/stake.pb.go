@@ -170,6 +170,156 @@ func (*SetStakePolicyResponse) Descriptor() ([]byte, []int) {
 	return file_joule_v1_stake_proto_rawDescGZIP(), []int{2}
 }
 
+// EarnedStake lets a supplier begin without JOULE. Its first lease needs no stake, and neither do
+// leases worth starter_nusd an hour. A share of its earnings then builds the stake.
+type EarnedStake struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	SharePpm      uint32                 `protobuf:"varint,1,opt,name=share_ppm,json=sharePpm,proto3" json:"share_ppm,omitempty"` // 0: the policy is off
+	StarterNusd   int64                  `protobuf:"varint,2,opt,name=starter_nusd,json=starterNusd,proto3" json:"starter_nusd,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EarnedStake) Reset() {
+	*x = EarnedStake{}
+	mi := &file_joule_v1_stake_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EarnedStake) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EarnedStake) ProtoMessage() {}
+
+func (x *EarnedStake) ProtoReflect() protoreflect.Message {
+	mi := &file_joule_v1_stake_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EarnedStake.ProtoReflect.Descriptor instead.
+func (*EarnedStake) Descriptor() ([]byte, []int) {
+	return file_joule_v1_stake_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *EarnedStake) GetSharePpm() uint32 {
+	if x != nil {
+		return x.SharePpm
+	}
+	return 0
+}
+
+func (x *EarnedStake) GetStarterNusd() int64 {
+	if x != nil {
+		return x.StarterNusd
+	}
+	return 0
+}
+
+type SetEarnedStakeRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Key           string                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	SharePpm      uint32                 `protobuf:"varint,2,opt,name=share_ppm,json=sharePpm,proto3" json:"share_ppm,omitempty"`
+	StarterNusd   int64                  `protobuf:"varint,3,opt,name=starter_nusd,json=starterNusd,proto3" json:"starter_nusd,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetEarnedStakeRequest) Reset() {
+	*x = SetEarnedStakeRequest{}
+	mi := &file_joule_v1_stake_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetEarnedStakeRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetEarnedStakeRequest) ProtoMessage() {}
+
+func (x *SetEarnedStakeRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_joule_v1_stake_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetEarnedStakeRequest.ProtoReflect.Descriptor instead.
+func (*SetEarnedStakeRequest) Descriptor() ([]byte, []int) {
+	return file_joule_v1_stake_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *SetEarnedStakeRequest) GetKey() string {
+	if x != nil {
+		return x.Key
+	}
+	return ""
+}
+
+func (x *SetEarnedStakeRequest) GetSharePpm() uint32 {
+	if x != nil {
+		return x.SharePpm
+	}
+	return 0
+}
+
+func (x *SetEarnedStakeRequest) GetStarterNusd() int64 {
+	if x != nil {
+		return x.StarterNusd
+	}
+	return 0
+}
+
+type SetEarnedStakeResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetEarnedStakeResponse) Reset() {
+	*x = SetEarnedStakeResponse{}
+	mi := &file_joule_v1_stake_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetEarnedStakeResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetEarnedStakeResponse) ProtoMessage() {}
+
+func (x *SetEarnedStakeResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_joule_v1_stake_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetEarnedStakeResponse.ProtoReflect.Descriptor instead.
+func (*SetEarnedStakeResponse) Descriptor() ([]byte, []int) {
+	return file_joule_v1_stake_proto_rawDescGZIP(), []int{5}
+}
+
 // Stake is what a supplier has at stake and what is asked of it.
 type Stake struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -184,7 +334,7 @@ type Stake struct {
 
 func (x *Stake) Reset() {
 	*x = Stake{}
-	mi := &file_joule_v1_stake_proto_msgTypes[3]
+	mi := &file_joule_v1_stake_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -196,7 +346,7 @@ func (x *Stake) String() string {
 func (*Stake) ProtoMessage() {}
 
 func (x *Stake) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_stake_proto_msgTypes[3]
+	mi := &file_joule_v1_stake_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -209,7 +359,7 @@ func (x *Stake) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Stake.ProtoReflect.Descriptor instead.
 func (*Stake) Descriptor() ([]byte, []int) {
-	return file_joule_v1_stake_proto_rawDescGZIP(), []int{3}
+	return file_joule_v1_stake_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Stake) GetBondedNj() int64 {
@@ -261,7 +411,7 @@ type Unbonding struct {
 
 func (x *Unbonding) Reset() {
 	*x = Unbonding{}
-	mi := &file_joule_v1_stake_proto_msgTypes[4]
+	mi := &file_joule_v1_stake_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -273,7 +423,7 @@ func (x *Unbonding) String() string {
 func (*Unbonding) ProtoMessage() {}
 
 func (x *Unbonding) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_stake_proto_msgTypes[4]
+	mi := &file_joule_v1_stake_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -286,7 +436,7 @@ func (x *Unbonding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Unbonding.ProtoReflect.Descriptor instead.
 func (*Unbonding) Descriptor() ([]byte, []int) {
-	return file_joule_v1_stake_proto_rawDescGZIP(), []int{4}
+	return file_joule_v1_stake_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Unbonding) GetId() uint32 {
@@ -337,7 +487,7 @@ type BondRequest struct {
 
 func (x *BondRequest) Reset() {
 	*x = BondRequest{}
-	mi := &file_joule_v1_stake_proto_msgTypes[5]
+	mi := &file_joule_v1_stake_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -349,7 +499,7 @@ func (x *BondRequest) String() string {
 func (*BondRequest) ProtoMessage() {}
 
 func (x *BondRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_stake_proto_msgTypes[5]
+	mi := &file_joule_v1_stake_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -362,7 +512,7 @@ func (x *BondRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BondRequest.ProtoReflect.Descriptor instead.
 func (*BondRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_stake_proto_rawDescGZIP(), []int{5}
+	return file_joule_v1_stake_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *BondRequest) GetKey() string {
@@ -409,7 +559,7 @@ type BondResponse struct {
 
 func (x *BondResponse) Reset() {
 	*x = BondResponse{}
-	mi := &file_joule_v1_stake_proto_msgTypes[6]
+	mi := &file_joule_v1_stake_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -421,7 +571,7 @@ func (x *BondResponse) String() string {
 func (*BondResponse) ProtoMessage() {}
 
 func (x *BondResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_stake_proto_msgTypes[6]
+	mi := &file_joule_v1_stake_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -434,7 +584,7 @@ func (x *BondResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BondResponse.ProtoReflect.Descriptor instead.
 func (*BondResponse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_stake_proto_rawDescGZIP(), []int{6}
+	return file_joule_v1_stake_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *BondResponse) GetStake() *Stake {
@@ -457,7 +607,7 @@ type BuyStakeRequest struct {
 
 func (x *BuyStakeRequest) Reset() {
 	*x = BuyStakeRequest{}
-	mi := &file_joule_v1_stake_proto_msgTypes[7]
+	mi := &file_joule_v1_stake_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -469,7 +619,7 @@ func (x *BuyStakeRequest) String() string {
 func (*BuyStakeRequest) ProtoMessage() {}
 
 func (x *BuyStakeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_stake_proto_msgTypes[7]
+	mi := &file_joule_v1_stake_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -482,7 +632,7 @@ func (x *BuyStakeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BuyStakeRequest.ProtoReflect.Descriptor instead.
 func (*BuyStakeRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_stake_proto_rawDescGZIP(), []int{7}
+	return file_joule_v1_stake_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *BuyStakeRequest) GetKey() string {
@@ -522,7 +672,7 @@ type BuyStakeResponse struct {
 
 func (x *BuyStakeResponse) Reset() {
 	*x = BuyStakeResponse{}
-	mi := &file_joule_v1_stake_proto_msgTypes[8]
+	mi := &file_joule_v1_stake_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -534,7 +684,7 @@ func (x *BuyStakeResponse) String() string {
 func (*BuyStakeResponse) ProtoMessage() {}
 
 func (x *BuyStakeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_stake_proto_msgTypes[8]
+	mi := &file_joule_v1_stake_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -547,7 +697,7 @@ func (x *BuyStakeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BuyStakeResponse.ProtoReflect.Descriptor instead.
 func (*BuyStakeResponse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_stake_proto_rawDescGZIP(), []int{8}
+	return file_joule_v1_stake_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *BuyStakeResponse) GetStake() *Stake {
@@ -569,7 +719,7 @@ type RetireHostRequest struct {
 
 func (x *RetireHostRequest) Reset() {
 	*x = RetireHostRequest{}
-	mi := &file_joule_v1_stake_proto_msgTypes[9]
+	mi := &file_joule_v1_stake_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -581,7 +731,7 @@ func (x *RetireHostRequest) String() string {
 func (*RetireHostRequest) ProtoMessage() {}
 
 func (x *RetireHostRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_stake_proto_msgTypes[9]
+	mi := &file_joule_v1_stake_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -594,7 +744,7 @@ func (x *RetireHostRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetireHostRequest.ProtoReflect.Descriptor instead.
 func (*RetireHostRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_stake_proto_rawDescGZIP(), []int{9}
+	return file_joule_v1_stake_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *RetireHostRequest) GetKey() string {
@@ -621,7 +771,7 @@ type RetireHostResponse struct {
 
 func (x *RetireHostResponse) Reset() {
 	*x = RetireHostResponse{}
-	mi := &file_joule_v1_stake_proto_msgTypes[10]
+	mi := &file_joule_v1_stake_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -633,7 +783,7 @@ func (x *RetireHostResponse) String() string {
 func (*RetireHostResponse) ProtoMessage() {}
 
 func (x *RetireHostResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_stake_proto_msgTypes[10]
+	mi := &file_joule_v1_stake_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -646,7 +796,7 @@ func (x *RetireHostResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetireHostResponse.ProtoReflect.Descriptor instead.
 func (*RetireHostResponse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_stake_proto_rawDescGZIP(), []int{10}
+	return file_joule_v1_stake_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *RetireHostResponse) GetOpenLeases() uint32 {
@@ -674,7 +824,7 @@ type UnbondRequest struct {
 
 func (x *UnbondRequest) Reset() {
 	*x = UnbondRequest{}
-	mi := &file_joule_v1_stake_proto_msgTypes[11]
+	mi := &file_joule_v1_stake_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -686,7 +836,7 @@ func (x *UnbondRequest) String() string {
 func (*UnbondRequest) ProtoMessage() {}
 
 func (x *UnbondRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_stake_proto_msgTypes[11]
+	mi := &file_joule_v1_stake_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -699,7 +849,7 @@ func (x *UnbondRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnbondRequest.ProtoReflect.Descriptor instead.
 func (*UnbondRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_stake_proto_rawDescGZIP(), []int{11}
+	return file_joule_v1_stake_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *UnbondRequest) GetKey() string {
@@ -733,7 +883,7 @@ type UnbondResponse struct {
 
 func (x *UnbondResponse) Reset() {
 	*x = UnbondResponse{}
-	mi := &file_joule_v1_stake_proto_msgTypes[12]
+	mi := &file_joule_v1_stake_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -745,7 +895,7 @@ func (x *UnbondResponse) String() string {
 func (*UnbondResponse) ProtoMessage() {}
 
 func (x *UnbondResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_stake_proto_msgTypes[12]
+	mi := &file_joule_v1_stake_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -758,7 +908,7 @@ func (x *UnbondResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnbondResponse.ProtoReflect.Descriptor instead.
 func (*UnbondResponse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_stake_proto_rawDescGZIP(), []int{12}
+	return file_joule_v1_stake_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *UnbondResponse) GetUnbonding() *Unbonding {
@@ -784,7 +934,7 @@ type GetSupplierRequest struct {
 
 func (x *GetSupplierRequest) Reset() {
 	*x = GetSupplierRequest{}
-	mi := &file_joule_v1_stake_proto_msgTypes[13]
+	mi := &file_joule_v1_stake_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -796,7 +946,7 @@ func (x *GetSupplierRequest) String() string {
 func (*GetSupplierRequest) ProtoMessage() {}
 
 func (x *GetSupplierRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_stake_proto_msgTypes[13]
+	mi := &file_joule_v1_stake_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -809,7 +959,7 @@ func (x *GetSupplierRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetSupplierRequest.ProtoReflect.Descriptor instead.
 func (*GetSupplierRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_stake_proto_rawDescGZIP(), []int{13}
+	return file_joule_v1_stake_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *GetSupplierRequest) GetSupplier() string {
@@ -834,7 +984,7 @@ type GetSupplierResponse struct {
 
 func (x *GetSupplierResponse) Reset() {
 	*x = GetSupplierResponse{}
-	mi := &file_joule_v1_stake_proto_msgTypes[14]
+	mi := &file_joule_v1_stake_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -846,7 +996,7 @@ func (x *GetSupplierResponse) String() string {
 func (*GetSupplierResponse) ProtoMessage() {}
 
 func (x *GetSupplierResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_stake_proto_msgTypes[14]
+	mi := &file_joule_v1_stake_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -859,7 +1009,7 @@ func (x *GetSupplierResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetSupplierResponse.ProtoReflect.Descriptor instead.
 func (*GetSupplierResponse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_stake_proto_rawDescGZIP(), []int{14}
+	return file_joule_v1_stake_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *GetSupplierResponse) GetSupplier() string {
@@ -925,7 +1075,7 @@ type FineRule struct {
 
 func (x *FineRule) Reset() {
 	*x = FineRule{}
-	mi := &file_joule_v1_stake_proto_msgTypes[15]
+	mi := &file_joule_v1_stake_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -937,7 +1087,7 @@ func (x *FineRule) String() string {
 func (*FineRule) ProtoMessage() {}
 
 func (x *FineRule) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_stake_proto_msgTypes[15]
+	mi := &file_joule_v1_stake_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -950,7 +1100,7 @@ func (x *FineRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FineRule.ProtoReflect.Descriptor instead.
 func (*FineRule) Descriptor() ([]byte, []int) {
-	return file_joule_v1_stake_proto_rawDescGZIP(), []int{15}
+	return file_joule_v1_stake_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *FineRule) GetReason() string {
@@ -1001,7 +1151,7 @@ type FineSchedule struct {
 
 func (x *FineSchedule) Reset() {
 	*x = FineSchedule{}
-	mi := &file_joule_v1_stake_proto_msgTypes[16]
+	mi := &file_joule_v1_stake_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1013,7 +1163,7 @@ func (x *FineSchedule) String() string {
 func (*FineSchedule) ProtoMessage() {}
 
 func (x *FineSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_stake_proto_msgTypes[16]
+	mi := &file_joule_v1_stake_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1026,7 +1176,7 @@ func (x *FineSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FineSchedule.ProtoReflect.Descriptor instead.
 func (*FineSchedule) Descriptor() ([]byte, []int) {
-	return file_joule_v1_stake_proto_rawDescGZIP(), []int{16}
+	return file_joule_v1_stake_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *FineSchedule) GetAppealMs() uint64 {
@@ -1067,7 +1217,7 @@ type SetFineScheduleRequest struct {
 
 func (x *SetFineScheduleRequest) Reset() {
 	*x = SetFineScheduleRequest{}
-	mi := &file_joule_v1_stake_proto_msgTypes[17]
+	mi := &file_joule_v1_stake_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1079,7 +1229,7 @@ func (x *SetFineScheduleRequest) String() string {
 func (*SetFineScheduleRequest) ProtoMessage() {}
 
 func (x *SetFineScheduleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_stake_proto_msgTypes[17]
+	mi := &file_joule_v1_stake_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1092,7 +1242,7 @@ func (x *SetFineScheduleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetFineScheduleRequest.ProtoReflect.Descriptor instead.
 func (*SetFineScheduleRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_stake_proto_rawDescGZIP(), []int{17}
+	return file_joule_v1_stake_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *SetFineScheduleRequest) GetKey() string {
@@ -1117,7 +1267,7 @@ type SetFineScheduleResponse struct {
 
 func (x *SetFineScheduleResponse) Reset() {
 	*x = SetFineScheduleResponse{}
-	mi := &file_joule_v1_stake_proto_msgTypes[18]
+	mi := &file_joule_v1_stake_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1129,7 +1279,7 @@ func (x *SetFineScheduleResponse) String() string {
 func (*SetFineScheduleResponse) ProtoMessage() {}
 
 func (x *SetFineScheduleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_stake_proto_msgTypes[18]
+	mi := &file_joule_v1_stake_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1142,7 +1292,7 @@ func (x *SetFineScheduleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetFineScheduleResponse.ProtoReflect.Descriptor instead.
 func (*SetFineScheduleResponse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_stake_proto_rawDescGZIP(), []int{18}
+	return file_joule_v1_stake_proto_rawDescGZIP(), []int{21}
 }
 
 // FineCase is an offence: who, what, and how that is known.
@@ -1158,7 +1308,7 @@ type FineCase struct {
 
 func (x *FineCase) Reset() {
 	*x = FineCase{}
-	mi := &file_joule_v1_stake_proto_msgTypes[19]
+	mi := &file_joule_v1_stake_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1170,7 +1320,7 @@ func (x *FineCase) String() string {
 func (*FineCase) ProtoMessage() {}
 
 func (x *FineCase) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_stake_proto_msgTypes[19]
+	mi := &file_joule_v1_stake_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1183,7 +1333,7 @@ func (x *FineCase) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FineCase.ProtoReflect.Descriptor instead.
 func (*FineCase) Descriptor() ([]byte, []int) {
-	return file_joule_v1_stake_proto_rawDescGZIP(), []int{19}
+	return file_joule_v1_stake_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *FineCase) GetSupplier() string {
@@ -1225,7 +1375,7 @@ type Evidence struct {
 
 func (x *Evidence) Reset() {
 	*x = Evidence{}
-	mi := &file_joule_v1_stake_proto_msgTypes[20]
+	mi := &file_joule_v1_stake_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1237,7 +1387,7 @@ func (x *Evidence) String() string {
 func (*Evidence) ProtoMessage() {}
 
 func (x *Evidence) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_stake_proto_msgTypes[20]
+	mi := &file_joule_v1_stake_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1250,7 +1400,7 @@ func (x *Evidence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Evidence.ProtoReflect.Descriptor instead.
 func (*Evidence) Descriptor() ([]byte, []int) {
-	return file_joule_v1_stake_proto_rawDescGZIP(), []int{20}
+	return file_joule_v1_stake_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Evidence) GetEntry() uint64 {
@@ -1291,7 +1441,7 @@ type FinePlan struct {
 
 func (x *FinePlan) Reset() {
 	*x = FinePlan{}
-	mi := &file_joule_v1_stake_proto_msgTypes[21]
+	mi := &file_joule_v1_stake_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1303,7 +1453,7 @@ func (x *FinePlan) String() string {
 func (*FinePlan) ProtoMessage() {}
 
 func (x *FinePlan) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_stake_proto_msgTypes[21]
+	mi := &file_joule_v1_stake_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1316,7 +1466,7 @@ func (x *FinePlan) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinePlan.ProtoReflect.Descriptor instead.
 func (*FinePlan) Descriptor() ([]byte, []int) {
-	return file_joule_v1_stake_proto_rawDescGZIP(), []int{21}
+	return file_joule_v1_stake_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *FinePlan) GetSupplier() string {
@@ -1446,7 +1596,7 @@ type Fine struct {
 
 func (x *Fine) Reset() {
 	*x = Fine{}
-	mi := &file_joule_v1_stake_proto_msgTypes[22]
+	mi := &file_joule_v1_stake_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1458,7 +1608,7 @@ func (x *Fine) String() string {
 func (*Fine) ProtoMessage() {}
 
 func (x *Fine) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_stake_proto_msgTypes[22]
+	mi := &file_joule_v1_stake_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1471,7 +1621,7 @@ func (x *Fine) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fine.ProtoReflect.Descriptor instead.
 func (*Fine) Descriptor() ([]byte, []int) {
-	return file_joule_v1_stake_proto_rawDescGZIP(), []int{22}
+	return file_joule_v1_stake_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Fine) GetId() uint32 {
@@ -1575,7 +1725,7 @@ type IssueFineRequest struct {
 
 func (x *IssueFineRequest) Reset() {
 	*x = IssueFineRequest{}
-	mi := &file_joule_v1_stake_proto_msgTypes[23]
+	mi := &file_joule_v1_stake_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1587,7 +1737,7 @@ func (x *IssueFineRequest) String() string {
 func (*IssueFineRequest) ProtoMessage() {}
 
 func (x *IssueFineRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_stake_proto_msgTypes[23]
+	mi := &file_joule_v1_stake_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1600,7 +1750,7 @@ func (x *IssueFineRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IssueFineRequest.ProtoReflect.Descriptor instead.
 func (*IssueFineRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_stake_proto_rawDescGZIP(), []int{23}
+	return file_joule_v1_stake_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *IssueFineRequest) GetKey() string {
@@ -1626,7 +1776,7 @@ type IssueFineResponse struct {
 
 func (x *IssueFineResponse) Reset() {
 	*x = IssueFineResponse{}
-	mi := &file_joule_v1_stake_proto_msgTypes[24]
+	mi := &file_joule_v1_stake_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1638,7 +1788,7 @@ func (x *IssueFineResponse) String() string {
 func (*IssueFineResponse) ProtoMessage() {}
 
 func (x *IssueFineResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_stake_proto_msgTypes[24]
+	mi := &file_joule_v1_stake_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1651,7 +1801,7 @@ func (x *IssueFineResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IssueFineResponse.ProtoReflect.Descriptor instead.
 func (*IssueFineResponse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_stake_proto_rawDescGZIP(), []int{24}
+	return file_joule_v1_stake_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *IssueFineResponse) GetFine() *Fine {
@@ -1672,7 +1822,7 @@ type ProposeFineRequest struct {
 
 func (x *ProposeFineRequest) Reset() {
 	*x = ProposeFineRequest{}
-	mi := &file_joule_v1_stake_proto_msgTypes[25]
+	mi := &file_joule_v1_stake_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1684,7 +1834,7 @@ func (x *ProposeFineRequest) String() string {
 func (*ProposeFineRequest) ProtoMessage() {}
 
 func (x *ProposeFineRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_stake_proto_msgTypes[25]
+	mi := &file_joule_v1_stake_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1697,7 +1847,7 @@ func (x *ProposeFineRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProposeFineRequest.ProtoReflect.Descriptor instead.
 func (*ProposeFineRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_stake_proto_rawDescGZIP(), []int{25}
+	return file_joule_v1_stake_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ProposeFineRequest) GetKey() string {
@@ -1730,7 +1880,7 @@ type ProposeFineResponse struct {
 
 func (x *ProposeFineResponse) Reset() {
 	*x = ProposeFineResponse{}
-	mi := &file_joule_v1_stake_proto_msgTypes[26]
+	mi := &file_joule_v1_stake_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1742,7 +1892,7 @@ func (x *ProposeFineResponse) String() string {
 func (*ProposeFineResponse) ProtoMessage() {}
 
 func (x *ProposeFineResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_stake_proto_msgTypes[26]
+	mi := &file_joule_v1_stake_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1755,7 +1905,7 @@ func (x *ProposeFineResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProposeFineResponse.ProtoReflect.Descriptor instead.
 func (*ProposeFineResponse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_stake_proto_rawDescGZIP(), []int{26}
+	return file_joule_v1_stake_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ProposeFineResponse) GetFine() *Fine {
@@ -1775,7 +1925,7 @@ type ApproveFineRequest struct {
 
 func (x *ApproveFineRequest) Reset() {
 	*x = ApproveFineRequest{}
-	mi := &file_joule_v1_stake_proto_msgTypes[27]
+	mi := &file_joule_v1_stake_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1787,7 +1937,7 @@ func (x *ApproveFineRequest) String() string {
 func (*ApproveFineRequest) ProtoMessage() {}
 
 func (x *ApproveFineRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_stake_proto_msgTypes[27]
+	mi := &file_joule_v1_stake_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1800,7 +1950,7 @@ func (x *ApproveFineRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApproveFineRequest.ProtoReflect.Descriptor instead.
 func (*ApproveFineRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_stake_proto_rawDescGZIP(), []int{27}
+	return file_joule_v1_stake_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ApproveFineRequest) GetKey() string {
@@ -1826,7 +1976,7 @@ type ApproveFineResponse struct {
 
 func (x *ApproveFineResponse) Reset() {
 	*x = ApproveFineResponse{}
-	mi := &file_joule_v1_stake_proto_msgTypes[28]
+	mi := &file_joule_v1_stake_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1838,7 +1988,7 @@ func (x *ApproveFineResponse) String() string {
 func (*ApproveFineResponse) ProtoMessage() {}
 
 func (x *ApproveFineResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_stake_proto_msgTypes[28]
+	mi := &file_joule_v1_stake_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1851,7 +2001,7 @@ func (x *ApproveFineResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApproveFineResponse.ProtoReflect.Descriptor instead.
 func (*ApproveFineResponse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_stake_proto_rawDescGZIP(), []int{28}
+	return file_joule_v1_stake_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ApproveFineResponse) GetFine() *Fine {
@@ -1873,7 +2023,7 @@ type AppealFineRequest struct {
 
 func (x *AppealFineRequest) Reset() {
 	*x = AppealFineRequest{}
-	mi := &file_joule_v1_stake_proto_msgTypes[29]
+	mi := &file_joule_v1_stake_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1885,7 +2035,7 @@ func (x *AppealFineRequest) String() string {
 func (*AppealFineRequest) ProtoMessage() {}
 
 func (x *AppealFineRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_stake_proto_msgTypes[29]
+	mi := &file_joule_v1_stake_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1898,7 +2048,7 @@ func (x *AppealFineRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppealFineRequest.ProtoReflect.Descriptor instead.
 func (*AppealFineRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_stake_proto_rawDescGZIP(), []int{29}
+	return file_joule_v1_stake_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *AppealFineRequest) GetKey() string {
@@ -1938,7 +2088,7 @@ type AppealFineResponse struct {
 
 func (x *AppealFineResponse) Reset() {
 	*x = AppealFineResponse{}
-	mi := &file_joule_v1_stake_proto_msgTypes[30]
+	mi := &file_joule_v1_stake_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1950,7 +2100,7 @@ func (x *AppealFineResponse) String() string {
 func (*AppealFineResponse) ProtoMessage() {}
 
 func (x *AppealFineResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_stake_proto_msgTypes[30]
+	mi := &file_joule_v1_stake_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1963,7 +2113,7 @@ func (x *AppealFineResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppealFineResponse.ProtoReflect.Descriptor instead.
 func (*AppealFineResponse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_stake_proto_rawDescGZIP(), []int{30}
+	return file_joule_v1_stake_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *AppealFineResponse) GetFine() *Fine {
@@ -1984,7 +2134,7 @@ type VoidFineRequest struct {
 
 func (x *VoidFineRequest) Reset() {
 	*x = VoidFineRequest{}
-	mi := &file_joule_v1_stake_proto_msgTypes[31]
+	mi := &file_joule_v1_stake_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1996,7 +2146,7 @@ func (x *VoidFineRequest) String() string {
 func (*VoidFineRequest) ProtoMessage() {}
 
 func (x *VoidFineRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_stake_proto_msgTypes[31]
+	mi := &file_joule_v1_stake_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2009,7 +2159,7 @@ func (x *VoidFineRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VoidFineRequest.ProtoReflect.Descriptor instead.
 func (*VoidFineRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_stake_proto_rawDescGZIP(), []int{31}
+	return file_joule_v1_stake_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *VoidFineRequest) GetKey() string {
@@ -2042,7 +2192,7 @@ type VoidFineResponse struct {
 
 func (x *VoidFineResponse) Reset() {
 	*x = VoidFineResponse{}
-	mi := &file_joule_v1_stake_proto_msgTypes[32]
+	mi := &file_joule_v1_stake_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2054,7 +2204,7 @@ func (x *VoidFineResponse) String() string {
 func (*VoidFineResponse) ProtoMessage() {}
 
 func (x *VoidFineResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_stake_proto_msgTypes[32]
+	mi := &file_joule_v1_stake_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2067,7 +2217,7 @@ func (x *VoidFineResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VoidFineResponse.ProtoReflect.Descriptor instead.
 func (*VoidFineResponse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_stake_proto_rawDescGZIP(), []int{32}
+	return file_joule_v1_stake_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *VoidFineResponse) GetFine() *Fine {
@@ -2088,7 +2238,7 @@ type SimulateFineRequest struct {
 
 func (x *SimulateFineRequest) Reset() {
 	*x = SimulateFineRequest{}
-	mi := &file_joule_v1_stake_proto_msgTypes[33]
+	mi := &file_joule_v1_stake_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2100,7 +2250,7 @@ func (x *SimulateFineRequest) String() string {
 func (*SimulateFineRequest) ProtoMessage() {}
 
 func (x *SimulateFineRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_stake_proto_msgTypes[33]
+	mi := &file_joule_v1_stake_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2113,7 +2263,7 @@ func (x *SimulateFineRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SimulateFineRequest.ProtoReflect.Descriptor instead.
 func (*SimulateFineRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_stake_proto_rawDescGZIP(), []int{33}
+	return file_joule_v1_stake_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *SimulateFineRequest) GetCase() *FineCase {
@@ -2139,7 +2289,7 @@ type SimulateFineResponse struct {
 
 func (x *SimulateFineResponse) Reset() {
 	*x = SimulateFineResponse{}
-	mi := &file_joule_v1_stake_proto_msgTypes[34]
+	mi := &file_joule_v1_stake_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2151,7 +2301,7 @@ func (x *SimulateFineResponse) String() string {
 func (*SimulateFineResponse) ProtoMessage() {}
 
 func (x *SimulateFineResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_stake_proto_msgTypes[34]
+	mi := &file_joule_v1_stake_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2164,7 +2314,7 @@ func (x *SimulateFineResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SimulateFineResponse.ProtoReflect.Descriptor instead.
 func (*SimulateFineResponse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_stake_proto_rawDescGZIP(), []int{34}
+	return file_joule_v1_stake_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *SimulateFineResponse) GetPlan() *FinePlan {
@@ -2183,7 +2333,7 @@ type GetFineRequest struct {
 
 func (x *GetFineRequest) Reset() {
 	*x = GetFineRequest{}
-	mi := &file_joule_v1_stake_proto_msgTypes[35]
+	mi := &file_joule_v1_stake_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2195,7 +2345,7 @@ func (x *GetFineRequest) String() string {
 func (*GetFineRequest) ProtoMessage() {}
 
 func (x *GetFineRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_stake_proto_msgTypes[35]
+	mi := &file_joule_v1_stake_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2208,7 +2358,7 @@ func (x *GetFineRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetFineRequest.ProtoReflect.Descriptor instead.
 func (*GetFineRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_stake_proto_rawDescGZIP(), []int{35}
+	return file_joule_v1_stake_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *GetFineRequest) GetFineId() uint32 {
@@ -2227,7 +2377,7 @@ type GetFineResponse struct {
 
 func (x *GetFineResponse) Reset() {
 	*x = GetFineResponse{}
-	mi := &file_joule_v1_stake_proto_msgTypes[36]
+	mi := &file_joule_v1_stake_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2239,7 +2389,7 @@ func (x *GetFineResponse) String() string {
 func (*GetFineResponse) ProtoMessage() {}
 
 func (x *GetFineResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_stake_proto_msgTypes[36]
+	mi := &file_joule_v1_stake_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2252,7 +2402,7 @@ func (x *GetFineResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetFineResponse.ProtoReflect.Descriptor instead.
 func (*GetFineResponse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_stake_proto_rawDescGZIP(), []int{36}
+	return file_joule_v1_stake_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *GetFineResponse) GetFine() *Fine {
@@ -2274,7 +2424,7 @@ type ListFinesRequest struct {
 
 func (x *ListFinesRequest) Reset() {
 	*x = ListFinesRequest{}
-	mi := &file_joule_v1_stake_proto_msgTypes[37]
+	mi := &file_joule_v1_stake_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2286,7 +2436,7 @@ func (x *ListFinesRequest) String() string {
 func (*ListFinesRequest) ProtoMessage() {}
 
 func (x *ListFinesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_stake_proto_msgTypes[37]
+	mi := &file_joule_v1_stake_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2299,7 +2449,7 @@ func (x *ListFinesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListFinesRequest.ProtoReflect.Descriptor instead.
 func (*ListFinesRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_stake_proto_rawDescGZIP(), []int{37}
+	return file_joule_v1_stake_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ListFinesRequest) GetSupplier() string {
@@ -2340,7 +2490,7 @@ type ListFinesResponse struct {
 
 func (x *ListFinesResponse) Reset() {
 	*x = ListFinesResponse{}
-	mi := &file_joule_v1_stake_proto_msgTypes[38]
+	mi := &file_joule_v1_stake_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2352,7 +2502,7 @@ func (x *ListFinesResponse) String() string {
 func (*ListFinesResponse) ProtoMessage() {}
 
 func (x *ListFinesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_stake_proto_msgTypes[38]
+	mi := &file_joule_v1_stake_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2365,7 +2515,7 @@ func (x *ListFinesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListFinesResponse.ProtoReflect.Descriptor instead.
 func (*ListFinesResponse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_stake_proto_rawDescGZIP(), []int{38}
+	return file_joule_v1_stake_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *ListFinesResponse) GetFines() []*Fine {
@@ -2397,7 +2547,7 @@ type Offence struct {
 
 func (x *Offence) Reset() {
 	*x = Offence{}
-	mi := &file_joule_v1_stake_proto_msgTypes[39]
+	mi := &file_joule_v1_stake_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2409,7 +2559,7 @@ func (x *Offence) String() string {
 func (*Offence) ProtoMessage() {}
 
 func (x *Offence) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_stake_proto_msgTypes[39]
+	mi := &file_joule_v1_stake_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2422,7 +2572,7 @@ func (x *Offence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Offence.ProtoReflect.Descriptor instead.
 func (*Offence) Descriptor() ([]byte, []int) {
-	return file_joule_v1_stake_proto_rawDescGZIP(), []int{39}
+	return file_joule_v1_stake_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *Offence) GetId() uint32 {
@@ -2478,7 +2628,7 @@ type ListOffencesRequest struct {
 
 func (x *ListOffencesRequest) Reset() {
 	*x = ListOffencesRequest{}
-	mi := &file_joule_v1_stake_proto_msgTypes[40]
+	mi := &file_joule_v1_stake_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2490,7 +2640,7 @@ func (x *ListOffencesRequest) String() string {
 func (*ListOffencesRequest) ProtoMessage() {}
 
 func (x *ListOffencesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_stake_proto_msgTypes[40]
+	mi := &file_joule_v1_stake_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2503,7 +2653,7 @@ func (x *ListOffencesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListOffencesRequest.ProtoReflect.Descriptor instead.
 func (*ListOffencesRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_stake_proto_rawDescGZIP(), []int{40}
+	return file_joule_v1_stake_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *ListOffencesRequest) GetOpenOnly() bool {
@@ -2537,7 +2687,7 @@ type ListOffencesResponse struct {
 
 func (x *ListOffencesResponse) Reset() {
 	*x = ListOffencesResponse{}
-	mi := &file_joule_v1_stake_proto_msgTypes[41]
+	mi := &file_joule_v1_stake_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2549,7 +2699,7 @@ func (x *ListOffencesResponse) String() string {
 func (*ListOffencesResponse) ProtoMessage() {}
 
 func (x *ListOffencesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_stake_proto_msgTypes[41]
+	mi := &file_joule_v1_stake_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2562,7 +2712,7 @@ func (x *ListOffencesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListOffencesResponse.ProtoReflect.Descriptor instead.
 func (*ListOffencesResponse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_stake_proto_rawDescGZIP(), []int{41}
+	return file_joule_v1_stake_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ListOffencesResponse) GetOffences() []*Offence {
@@ -2592,7 +2742,15 @@ const file_joule_v1_stake_proto_rawDesc = "" +
 	"\x15SetStakePolicyRequest\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12-\n" +
 	"\x06policy\x18\x02 \x01(\v2\x15.joule.v1.StakePolicyR\x06policy\"\x18\n" +
-	"\x16SetStakePolicyResponse\"\xa3\x01\n" +
+	"\x16SetStakePolicyResponse\"M\n" +
+	"\vEarnedStake\x12\x1b\n" +
+	"\tshare_ppm\x18\x01 \x01(\rR\bsharePpm\x12!\n" +
+	"\fstarter_nusd\x18\x02 \x01(\x03R\vstarterNusd\"i\n" +
+	"\x15SetEarnedStakeRequest\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x1b\n" +
+	"\tshare_ppm\x18\x02 \x01(\rR\bsharePpm\x12!\n" +
+	"\fstarter_nusd\x18\x03 \x01(\x03R\vstarterNusd\"\x18\n" +
+	"\x16SetEarnedStakeResponse\"\xa3\x01\n" +
 	"\x05Stake\x12\x1b\n" +
 	"\tbonded_nj\x18\x01 \x01(\x03R\bbondedNj\x12!\n" +
 	"\funbonding_nj\x18\x02 \x01(\x03R\vunbondingNj\x12\x1f\n" +
@@ -2783,78 +2941,81 @@ func file_joule_v1_stake_proto_rawDescGZIP() []byte {
 	return file_joule_v1_stake_proto_rawDescData
 }
 
-var file_joule_v1_stake_proto_msgTypes = make([]protoimpl.MessageInfo, 42)
+var file_joule_v1_stake_proto_msgTypes = make([]protoimpl.MessageInfo, 45)
 var file_joule_v1_stake_proto_goTypes = []any{
 	(*StakePolicy)(nil),             // 0: joule.v1.StakePolicy
 	(*SetStakePolicyRequest)(nil),   // 1: joule.v1.SetStakePolicyRequest
 	(*SetStakePolicyResponse)(nil),  // 2: joule.v1.SetStakePolicyResponse
-	(*Stake)(nil),                   // 3: joule.v1.Stake
-	(*Unbonding)(nil),               // 4: joule.v1.Unbonding
-	(*BondRequest)(nil),             // 5: joule.v1.BondRequest
-	(*BondResponse)(nil),            // 6: joule.v1.BondResponse
-	(*BuyStakeRequest)(nil),         // 7: joule.v1.BuyStakeRequest
-	(*BuyStakeResponse)(nil),        // 8: joule.v1.BuyStakeResponse
-	(*RetireHostRequest)(nil),       // 9: joule.v1.RetireHostRequest
-	(*RetireHostResponse)(nil),      // 10: joule.v1.RetireHostResponse
-	(*UnbondRequest)(nil),           // 11: joule.v1.UnbondRequest
-	(*UnbondResponse)(nil),          // 12: joule.v1.UnbondResponse
-	(*GetSupplierRequest)(nil),      // 13: joule.v1.GetSupplierRequest
-	(*GetSupplierResponse)(nil),     // 14: joule.v1.GetSupplierResponse
-	(*FineRule)(nil),                // 15: joule.v1.FineRule
-	(*FineSchedule)(nil),            // 16: joule.v1.FineSchedule
-	(*SetFineScheduleRequest)(nil),  // 17: joule.v1.SetFineScheduleRequest
-	(*SetFineScheduleResponse)(nil), // 18: joule.v1.SetFineScheduleResponse
-	(*FineCase)(nil),                // 19: joule.v1.FineCase
-	(*Evidence)(nil),                // 20: joule.v1.Evidence
-	(*FinePlan)(nil),                // 21: joule.v1.FinePlan
-	(*Fine)(nil),                    // 22: joule.v1.Fine
-	(*IssueFineRequest)(nil),        // 23: joule.v1.IssueFineRequest
-	(*IssueFineResponse)(nil),       // 24: joule.v1.IssueFineResponse
-	(*ProposeFineRequest)(nil),      // 25: joule.v1.ProposeFineRequest
-	(*ProposeFineResponse)(nil),     // 26: joule.v1.ProposeFineResponse
-	(*ApproveFineRequest)(nil),      // 27: joule.v1.ApproveFineRequest
-	(*ApproveFineResponse)(nil),     // 28: joule.v1.ApproveFineResponse
-	(*AppealFineRequest)(nil),       // 29: joule.v1.AppealFineRequest
-	(*AppealFineResponse)(nil),      // 30: joule.v1.AppealFineResponse
-	(*VoidFineRequest)(nil),         // 31: joule.v1.VoidFineRequest
-	(*VoidFineResponse)(nil),        // 32: joule.v1.VoidFineResponse
-	(*SimulateFineRequest)(nil),     // 33: joule.v1.SimulateFineRequest
-	(*SimulateFineResponse)(nil),    // 34: joule.v1.SimulateFineResponse
-	(*GetFineRequest)(nil),          // 35: joule.v1.GetFineRequest
-	(*GetFineResponse)(nil),         // 36: joule.v1.GetFineResponse
-	(*ListFinesRequest)(nil),        // 37: joule.v1.ListFinesRequest
-	(*ListFinesResponse)(nil),       // 38: joule.v1.ListFinesResponse
-	(*Offence)(nil),                 // 39: joule.v1.Offence
-	(*ListOffencesRequest)(nil),     // 40: joule.v1.ListOffencesRequest
-	(*ListOffencesResponse)(nil),    // 41: joule.v1.ListOffencesResponse
+	(*EarnedStake)(nil),             // 3: joule.v1.EarnedStake
+	(*SetEarnedStakeRequest)(nil),   // 4: joule.v1.SetEarnedStakeRequest
+	(*SetEarnedStakeResponse)(nil),  // 5: joule.v1.SetEarnedStakeResponse
+	(*Stake)(nil),                   // 6: joule.v1.Stake
+	(*Unbonding)(nil),               // 7: joule.v1.Unbonding
+	(*BondRequest)(nil),             // 8: joule.v1.BondRequest
+	(*BondResponse)(nil),            // 9: joule.v1.BondResponse
+	(*BuyStakeRequest)(nil),         // 10: joule.v1.BuyStakeRequest
+	(*BuyStakeResponse)(nil),        // 11: joule.v1.BuyStakeResponse
+	(*RetireHostRequest)(nil),       // 12: joule.v1.RetireHostRequest
+	(*RetireHostResponse)(nil),      // 13: joule.v1.RetireHostResponse
+	(*UnbondRequest)(nil),           // 14: joule.v1.UnbondRequest
+	(*UnbondResponse)(nil),          // 15: joule.v1.UnbondResponse
+	(*GetSupplierRequest)(nil),      // 16: joule.v1.GetSupplierRequest
+	(*GetSupplierResponse)(nil),     // 17: joule.v1.GetSupplierResponse
+	(*FineRule)(nil),                // 18: joule.v1.FineRule
+	(*FineSchedule)(nil),            // 19: joule.v1.FineSchedule
+	(*SetFineScheduleRequest)(nil),  // 20: joule.v1.SetFineScheduleRequest
+	(*SetFineScheduleResponse)(nil), // 21: joule.v1.SetFineScheduleResponse
+	(*FineCase)(nil),                // 22: joule.v1.FineCase
+	(*Evidence)(nil),                // 23: joule.v1.Evidence
+	(*FinePlan)(nil),                // 24: joule.v1.FinePlan
+	(*Fine)(nil),                    // 25: joule.v1.Fine
+	(*IssueFineRequest)(nil),        // 26: joule.v1.IssueFineRequest
+	(*IssueFineResponse)(nil),       // 27: joule.v1.IssueFineResponse
+	(*ProposeFineRequest)(nil),      // 28: joule.v1.ProposeFineRequest
+	(*ProposeFineResponse)(nil),     // 29: joule.v1.ProposeFineResponse
+	(*ApproveFineRequest)(nil),      // 30: joule.v1.ApproveFineRequest
+	(*ApproveFineResponse)(nil),     // 31: joule.v1.ApproveFineResponse
+	(*AppealFineRequest)(nil),       // 32: joule.v1.AppealFineRequest
+	(*AppealFineResponse)(nil),      // 33: joule.v1.AppealFineResponse
+	(*VoidFineRequest)(nil),         // 34: joule.v1.VoidFineRequest
+	(*VoidFineResponse)(nil),        // 35: joule.v1.VoidFineResponse
+	(*SimulateFineRequest)(nil),     // 36: joule.v1.SimulateFineRequest
+	(*SimulateFineResponse)(nil),    // 37: joule.v1.SimulateFineResponse
+	(*GetFineRequest)(nil),          // 38: joule.v1.GetFineRequest
+	(*GetFineResponse)(nil),         // 39: joule.v1.GetFineResponse
+	(*ListFinesRequest)(nil),        // 40: joule.v1.ListFinesRequest
+	(*ListFinesResponse)(nil),       // 41: joule.v1.ListFinesResponse
+	(*Offence)(nil),                 // 42: joule.v1.Offence
+	(*ListOffencesRequest)(nil),     // 43: joule.v1.ListOffencesRequest
+	(*ListOffencesResponse)(nil),    // 44: joule.v1.ListOffencesResponse
 }
 var file_joule_v1_stake_proto_depIdxs = []int32{
 	0,  // 0: joule.v1.SetStakePolicyRequest.policy:type_name -> joule.v1.StakePolicy
-	3,  // 1: joule.v1.BondResponse.stake:type_name -> joule.v1.Stake
-	3,  // 2: joule.v1.BuyStakeResponse.stake:type_name -> joule.v1.Stake
-	3,  // 3: joule.v1.RetireHostResponse.stake:type_name -> joule.v1.Stake
-	4,  // 4: joule.v1.UnbondResponse.unbonding:type_name -> joule.v1.Unbonding
-	3,  // 5: joule.v1.UnbondResponse.stake:type_name -> joule.v1.Stake
-	3,  // 6: joule.v1.GetSupplierResponse.stake:type_name -> joule.v1.Stake
-	4,  // 7: joule.v1.GetSupplierResponse.unbondings:type_name -> joule.v1.Unbonding
-	15, // 8: joule.v1.FineSchedule.rules:type_name -> joule.v1.FineRule
-	16, // 9: joule.v1.SetFineScheduleRequest.schedule:type_name -> joule.v1.FineSchedule
-	20, // 10: joule.v1.FineCase.evidence:type_name -> joule.v1.Evidence
-	19, // 11: joule.v1.Fine.case:type_name -> joule.v1.FineCase
-	21, // 12: joule.v1.Fine.plan:type_name -> joule.v1.FinePlan
-	19, // 13: joule.v1.IssueFineRequest.case:type_name -> joule.v1.FineCase
-	22, // 14: joule.v1.IssueFineResponse.fine:type_name -> joule.v1.Fine
-	19, // 15: joule.v1.ProposeFineRequest.case:type_name -> joule.v1.FineCase
-	22, // 16: joule.v1.ProposeFineResponse.fine:type_name -> joule.v1.Fine
-	22, // 17: joule.v1.ApproveFineResponse.fine:type_name -> joule.v1.Fine
-	22, // 18: joule.v1.AppealFineResponse.fine:type_name -> joule.v1.Fine
-	22, // 19: joule.v1.VoidFineResponse.fine:type_name -> joule.v1.Fine
-	19, // 20: joule.v1.SimulateFineRequest.case:type_name -> joule.v1.FineCase
-	21, // 21: joule.v1.SimulateFineResponse.plan:type_name -> joule.v1.FinePlan
-	22, // 22: joule.v1.GetFineResponse.fine:type_name -> joule.v1.Fine
-	22, // 23: joule.v1.ListFinesResponse.fines:type_name -> joule.v1.Fine
-	20, // 24: joule.v1.Offence.evidence:type_name -> joule.v1.Evidence
-	39, // 25: joule.v1.ListOffencesResponse.offences:type_name -> joule.v1.Offence
+	6,  // 1: joule.v1.BondResponse.stake:type_name -> joule.v1.Stake
+	6,  // 2: joule.v1.BuyStakeResponse.stake:type_name -> joule.v1.Stake
+	6,  // 3: joule.v1.RetireHostResponse.stake:type_name -> joule.v1.Stake
+	7,  // 4: joule.v1.UnbondResponse.unbonding:type_name -> joule.v1.Unbonding
+	6,  // 5: joule.v1.UnbondResponse.stake:type_name -> joule.v1.Stake
+	6,  // 6: joule.v1.GetSupplierResponse.stake:type_name -> joule.v1.Stake
+	7,  // 7: joule.v1.GetSupplierResponse.unbondings:type_name -> joule.v1.Unbonding
+	18, // 8: joule.v1.FineSchedule.rules:type_name -> joule.v1.FineRule
+	19, // 9: joule.v1.SetFineScheduleRequest.schedule:type_name -> joule.v1.FineSchedule
+	23, // 10: joule.v1.FineCase.evidence:type_name -> joule.v1.Evidence
+	22, // 11: joule.v1.Fine.case:type_name -> joule.v1.FineCase
+	24, // 12: joule.v1.Fine.plan:type_name -> joule.v1.FinePlan
+	22, // 13: joule.v1.IssueFineRequest.case:type_name -> joule.v1.FineCase
+	25, // 14: joule.v1.IssueFineResponse.fine:type_name -> joule.v1.Fine
+	22, // 15: joule.v1.ProposeFineRequest.case:type_name -> joule.v1.FineCase
+	25, // 16: joule.v1.ProposeFineResponse.fine:type_name -> joule.v1.Fine
+	25, // 17: joule.v1.ApproveFineResponse.fine:type_name -> joule.v1.Fine
+	25, // 18: joule.v1.AppealFineResponse.fine:type_name -> joule.v1.Fine
+	25, // 19: joule.v1.VoidFineResponse.fine:type_name -> joule.v1.Fine
+	22, // 20: joule.v1.SimulateFineRequest.case:type_name -> joule.v1.FineCase
+	24, // 21: joule.v1.SimulateFineResponse.plan:type_name -> joule.v1.FinePlan
+	25, // 22: joule.v1.GetFineResponse.fine:type_name -> joule.v1.Fine
+	25, // 23: joule.v1.ListFinesResponse.fines:type_name -> joule.v1.Fine
+	23, // 24: joule.v1.Offence.evidence:type_name -> joule.v1.Evidence
+	42, // 25: joule.v1.ListOffencesResponse.offences:type_name -> joule.v1.Offence
 	26, // [26:26] is the sub-list for method output_type
 	26, // [26:26] is the sub-list for method input_type
 	26, // [26:26] is the sub-list for extension type_name
@@ -2873,7 +3034,7 @@ func file_joule_v1_stake_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_joule_v1_stake_proto_rawDesc), len(file_joule_v1_stake_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   42,
+			NumMessages:   45,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

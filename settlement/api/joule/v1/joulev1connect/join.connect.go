@@ -51,6 +51,8 @@ const (
 	JoinServiceLeaveClusterProcedure = "/joule.v1.JoinService/LeaveCluster"
 	// JoinServiceVacateHostProcedure is the fully-qualified name of the JoinService's VacateHost RPC.
 	JoinServiceVacateHostProcedure = "/joule.v1.JoinService/VacateHost"
+	// JoinServiceChallengeProcedure is the fully-qualified name of the JoinService's Challenge RPC.
+	JoinServiceChallengeProcedure = "/joule.v1.JoinService/Challenge"
 )
 
 // JoinServiceClient is a client for the joule.v1.JoinService service.
@@ -67,6 +69,8 @@ type JoinServiceClient interface {
 	// VacateHost drains the host at once for its owner's pause, or ends that drain and no other.
 	// The signed body is id, a blank, and end as "true" or "false".
 	VacateHost(context.Context, *v1.VacateHostRequest) (*v1.VacateHostResponse, error)
+	// Challenge measures the host's cores and memory. hostd repeats it with the same server until no step is left.
+	Challenge(context.Context, *v1.ChallengeRequest) (*v1.ChallengeResponse, error)
 }
 
 // NewJoinServiceClient constructs a client for the joule.v1.JoinService service. By default, it
@@ -122,6 +126,12 @@ func NewJoinServiceClient(httpClient connect.HTTPClient, baseURL string, opts ..
 			connect.WithSchema(joinServiceMethods.ByName("VacateHost")),
 			connect.WithClientOptions(opts...),
 		),
+		challenge: connect.NewClient[v1.ChallengeRequest, v1.ChallengeResponse](
+			httpClient,
+			baseURL+JoinServiceChallengeProcedure,
+			connect.WithSchema(joinServiceMethods.ByName("Challenge")),
+			connect.WithClientOptions(opts...),
+		),
 	}
 }
 
@@ -134,6 +144,7 @@ type joinServiceClient struct {
 	getTestTask    *connect.Client[v1.HostRequest, v1.TestTask]
 	leaveCluster   *connect.Client[v1.LeaveClusterRequest, v1.JoinedHost]
 	vacateHost     *connect.Client[v1.VacateHostRequest, v1.VacateHostResponse]
+	challenge      *connect.Client[v1.ChallengeRequest, v1.ChallengeResponse]
 }
 
 // JoinHost calls joule.v1.JoinService.JoinHost.
@@ -199,6 +210,15 @@ func (c *joinServiceClient) VacateHost(ctx context.Context, req *v1.VacateHostRe
 	return nil, err
 }
 
+// Challenge calls joule.v1.JoinService.Challenge.
+func (c *joinServiceClient) Challenge(ctx context.Context, req *v1.ChallengeRequest) (*v1.ChallengeResponse, error) {
+	response, err := c.challenge.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
 // JoinServiceHandler is an implementation of the joule.v1.JoinService service.
 type JoinServiceHandler interface {
 	// JoinHost enrolls a machine. A repeat with the same key returns the same host.
@@ -213,6 +233,8 @@ type JoinServiceHandler interface {
 	// VacateHost drains the host at once for its owner's pause, or ends that drain and no other.
 	// The signed body is id, a blank, and end as "true" or "false".
 	VacateHost(context.Context, *v1.VacateHostRequest) (*v1.VacateHostResponse, error)
+	// Challenge measures the host's cores and memory. hostd repeats it with the same server until no step is left.
+	Challenge(context.Context, *v1.ChallengeRequest) (*v1.ChallengeResponse, error)
 }
 
 // NewJoinServiceHandler builds an HTTP handler from the service implementation. It returns the path
@@ -264,6 +286,12 @@ func NewJoinServiceHandler(svc JoinServiceHandler, opts ...connect.HandlerOption
 		connect.WithSchema(joinServiceMethods.ByName("VacateHost")),
 		connect.WithHandlerOptions(opts...),
 	)
+	joinServiceChallengeHandler := connect.NewUnaryHandlerSimple(
+		JoinServiceChallengeProcedure,
+		svc.Challenge,
+		connect.WithSchema(joinServiceMethods.ByName("Challenge")),
+		connect.WithHandlerOptions(opts...),
+	)
 	return "/joule.v1.JoinService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
 		case JoinServiceJoinHostProcedure:
@@ -280,6 +308,8 @@ func NewJoinServiceHandler(svc JoinServiceHandler, opts ...connect.HandlerOption
 			joinServiceLeaveClusterHandler.ServeHTTP(w, r)
 		case JoinServiceVacateHostProcedure:
 			joinServiceVacateHostHandler.ServeHTTP(w, r)
+		case JoinServiceChallengeProcedure:
+			joinServiceChallengeHandler.ServeHTTP(w, r)
 		default:
 			http.NotFound(w, r)
 		}
@@ -315,4 +345,8 @@ func (UnimplementedJoinServiceHandler) LeaveCluster(context.Context, *v1.LeaveCl
 
 func (UnimplementedJoinServiceHandler) VacateHost(context.Context, *v1.VacateHostRequest) (*v1.VacateHostResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.JoinService.VacateHost is not implemented"))
+}
+
+func (UnimplementedJoinServiceHandler) Challenge(context.Context, *v1.ChallengeRequest) (*v1.ChallengeResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.JoinService.Challenge is not implemented"))
 }

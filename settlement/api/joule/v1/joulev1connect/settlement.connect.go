@@ -140,6 +140,9 @@ const (
 	// SettlementServiceSetStakePolicyProcedure is the fully-qualified name of the SettlementService's
 	// SetStakePolicy RPC.
 	SettlementServiceSetStakePolicyProcedure = "/joule.v1.SettlementService/SetStakePolicy"
+	// SettlementServiceSetEarnedStakeProcedure is the fully-qualified name of the SettlementService's
+	// SetEarnedStake RPC.
+	SettlementServiceSetEarnedStakeProcedure = "/joule.v1.SettlementService/SetEarnedStake"
 	// SettlementServiceBondProcedure is the fully-qualified name of the SettlementService's Bond RPC.
 	SettlementServiceBondProcedure = "/joule.v1.SettlementService/Bond"
 	// SettlementServiceUnbondProcedure is the fully-qualified name of the SettlementService's Unbond
@@ -352,6 +355,9 @@ const (
 	// SettlementServiceEstimateJobProcedure is the fully-qualified name of the SettlementService's
 	// EstimateJob RPC.
 	SettlementServiceEstimateJobProcedure = "/joule.v1.SettlementService/EstimateJob"
+	// SettlementServiceGetMarketProcedure is the fully-qualified name of the SettlementService's
+	// GetMarket RPC.
+	SettlementServiceGetMarketProcedure = "/joule.v1.SettlementService/GetMarket"
 	// SettlementServiceSetSecretProcedure is the fully-qualified name of the SettlementService's
 	// SetSecret RPC.
 	SettlementServiceSetSecretProcedure = "/joule.v1.SettlementService/SetSecret"
@@ -431,6 +437,7 @@ type SettlementServiceClient interface {
 	CorrectDeposit(context.Context, *v1.CorrectDepositRequest) (*v1.CorrectDepositResponse, error)
 	WriteOffDebt(context.Context, *v1.WriteOffDebtRequest) (*v1.WriteOffDebtResponse, error)
 	SetStakePolicy(context.Context, *v1.SetStakePolicyRequest) (*v1.SetStakePolicyResponse, error)
+	SetEarnedStake(context.Context, *v1.SetEarnedStakeRequest) (*v1.SetEarnedStakeResponse, error)
 	Bond(context.Context, *v1.BondRequest) (*v1.BondResponse, error)
 	Unbond(context.Context, *v1.UnbondRequest) (*v1.UnbondResponse, error)
 	BuyStake(context.Context, *v1.BuyStakeRequest) (*v1.BuyStakeResponse, error)
@@ -517,6 +524,7 @@ type SettlementServiceClient interface {
 	ReadLog(context.Context, *v1.ReadLogRequest) (*v1.ReadLogResponse, error)
 	GetJobMetrics(context.Context, *v1.GetJobMetricsRequest) (*v1.GetJobMetricsResponse, error)
 	EstimateJob(context.Context, *v1.EstimateJobRequest) (*v1.EstimateJobResponse, error)
+	GetMarket(context.Context, *v1.GetMarketRequest) (*v1.GetMarketResponse, error)
 	// Secrets aren't in the ledger, so these take no key.
 	SetSecret(context.Context, *v1.SetSecretRequest) (*v1.Secret, error)
 	RemoveSecret(context.Context, *v1.RemoveSecretRequest) (*v1.Secret, error)
@@ -760,6 +768,12 @@ func NewSettlementServiceClient(httpClient connect.HTTPClient, baseURL string, o
 			httpClient,
 			baseURL+SettlementServiceSetStakePolicyProcedure,
 			connect.WithSchema(settlementServiceMethods.ByName("SetStakePolicy")),
+			connect.WithClientOptions(opts...),
+		),
+		setEarnedStake: connect.NewClient[v1.SetEarnedStakeRequest, v1.SetEarnedStakeResponse](
+			httpClient,
+			baseURL+SettlementServiceSetEarnedStakeProcedure,
+			connect.WithSchema(settlementServiceMethods.ByName("SetEarnedStake")),
 			connect.WithClientOptions(opts...),
 		),
 		bond: connect.NewClient[v1.BondRequest, v1.BondResponse](
@@ -1188,6 +1202,12 @@ func NewSettlementServiceClient(httpClient connect.HTTPClient, baseURL string, o
 			connect.WithSchema(settlementServiceMethods.ByName("EstimateJob")),
 			connect.WithClientOptions(opts...),
 		),
+		getMarket: connect.NewClient[v1.GetMarketRequest, v1.GetMarketResponse](
+			httpClient,
+			baseURL+SettlementServiceGetMarketProcedure,
+			connect.WithSchema(settlementServiceMethods.ByName("GetMarket")),
+			connect.WithClientOptions(opts...),
+		),
 		setSecret: connect.NewClient[v1.SetSecretRequest, v1.Secret](
 			httpClient,
 			baseURL+SettlementServiceSetSecretProcedure,
@@ -1307,6 +1327,7 @@ type settlementServiceClient struct {
 	correctDeposit      *connect.Client[v1.CorrectDepositRequest, v1.CorrectDepositResponse]
 	writeOffDebt        *connect.Client[v1.WriteOffDebtRequest, v1.WriteOffDebtResponse]
 	setStakePolicy      *connect.Client[v1.SetStakePolicyRequest, v1.SetStakePolicyResponse]
+	setEarnedStake      *connect.Client[v1.SetEarnedStakeRequest, v1.SetEarnedStakeResponse]
 	bond                *connect.Client[v1.BondRequest, v1.BondResponse]
 	unbond              *connect.Client[v1.UnbondRequest, v1.UnbondResponse]
 	buyStake            *connect.Client[v1.BuyStakeRequest, v1.BuyStakeResponse]
@@ -1378,6 +1399,7 @@ type settlementServiceClient struct {
 	readLog             *connect.Client[v1.ReadLogRequest, v1.ReadLogResponse]
 	getJobMetrics       *connect.Client[v1.GetJobMetricsRequest, v1.GetJobMetricsResponse]
 	estimateJob         *connect.Client[v1.EstimateJobRequest, v1.EstimateJobResponse]
+	getMarket           *connect.Client[v1.GetMarketRequest, v1.GetMarketResponse]
 	setSecret           *connect.Client[v1.SetSecretRequest, v1.Secret]
 	removeSecret        *connect.Client[v1.RemoveSecretRequest, v1.Secret]
 	listSecrets         *connect.Client[v1.ListSecretsRequest, v1.ListSecretsResponse]
@@ -1711,6 +1733,15 @@ func (c *settlementServiceClient) WriteOffDebt(ctx context.Context, req *v1.Writ
 // SetStakePolicy calls joule.v1.SettlementService.SetStakePolicy.
 func (c *settlementServiceClient) SetStakePolicy(ctx context.Context, req *v1.SetStakePolicyRequest) (*v1.SetStakePolicyResponse, error) {
 	response, err := c.setStakePolicy.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// SetEarnedStake calls joule.v1.SettlementService.SetEarnedStake.
+func (c *settlementServiceClient) SetEarnedStake(ctx context.Context, req *v1.SetEarnedStakeRequest) (*v1.SetEarnedStakeResponse, error) {
+	response, err := c.setEarnedStake.CallUnary(ctx, connect.NewRequest(req))
 	if response != nil {
 		return response.Msg, err
 	}
@@ -2356,6 +2387,15 @@ func (c *settlementServiceClient) EstimateJob(ctx context.Context, req *v1.Estim
 	return nil, err
 }
 
+// GetMarket calls joule.v1.SettlementService.GetMarket.
+func (c *settlementServiceClient) GetMarket(ctx context.Context, req *v1.GetMarketRequest) (*v1.GetMarketResponse, error) {
+	response, err := c.getMarket.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
 // SetSecret calls joule.v1.SettlementService.SetSecret.
 func (c *settlementServiceClient) SetSecret(ctx context.Context, req *v1.SetSecretRequest) (*v1.Secret, error) {
 	response, err := c.setSecret.CallUnary(ctx, connect.NewRequest(req))
@@ -2511,6 +2551,7 @@ type SettlementServiceHandler interface {
 	CorrectDeposit(context.Context, *v1.CorrectDepositRequest) (*v1.CorrectDepositResponse, error)
 	WriteOffDebt(context.Context, *v1.WriteOffDebtRequest) (*v1.WriteOffDebtResponse, error)
 	SetStakePolicy(context.Context, *v1.SetStakePolicyRequest) (*v1.SetStakePolicyResponse, error)
+	SetEarnedStake(context.Context, *v1.SetEarnedStakeRequest) (*v1.SetEarnedStakeResponse, error)
 	Bond(context.Context, *v1.BondRequest) (*v1.BondResponse, error)
 	Unbond(context.Context, *v1.UnbondRequest) (*v1.UnbondResponse, error)
 	BuyStake(context.Context, *v1.BuyStakeRequest) (*v1.BuyStakeResponse, error)
@@ -2597,6 +2638,7 @@ type SettlementServiceHandler interface {
 	ReadLog(context.Context, *v1.ReadLogRequest) (*v1.ReadLogResponse, error)
 	GetJobMetrics(context.Context, *v1.GetJobMetricsRequest) (*v1.GetJobMetricsResponse, error)
 	EstimateJob(context.Context, *v1.EstimateJobRequest) (*v1.EstimateJobResponse, error)
+	GetMarket(context.Context, *v1.GetMarketRequest) (*v1.GetMarketResponse, error)
 	// Secrets aren't in the ledger, so these take no key.
 	SetSecret(context.Context, *v1.SetSecretRequest) (*v1.Secret, error)
 	RemoveSecret(context.Context, *v1.RemoveSecretRequest) (*v1.Secret, error)
@@ -2836,6 +2878,12 @@ func NewSettlementServiceHandler(svc SettlementServiceHandler, opts ...connect.H
 		SettlementServiceSetStakePolicyProcedure,
 		svc.SetStakePolicy,
 		connect.WithSchema(settlementServiceMethods.ByName("SetStakePolicy")),
+		connect.WithHandlerOptions(opts...),
+	)
+	settlementServiceSetEarnedStakeHandler := connect.NewUnaryHandlerSimple(
+		SettlementServiceSetEarnedStakeProcedure,
+		svc.SetEarnedStake,
+		connect.WithSchema(settlementServiceMethods.ByName("SetEarnedStake")),
 		connect.WithHandlerOptions(opts...),
 	)
 	settlementServiceBondHandler := connect.NewUnaryHandlerSimple(
@@ -3264,6 +3312,12 @@ func NewSettlementServiceHandler(svc SettlementServiceHandler, opts ...connect.H
 		connect.WithSchema(settlementServiceMethods.ByName("EstimateJob")),
 		connect.WithHandlerOptions(opts...),
 	)
+	settlementServiceGetMarketHandler := connect.NewUnaryHandlerSimple(
+		SettlementServiceGetMarketProcedure,
+		svc.GetMarket,
+		connect.WithSchema(settlementServiceMethods.ByName("GetMarket")),
+		connect.WithHandlerOptions(opts...),
+	)
 	settlementServiceSetSecretHandler := connect.NewUnaryHandlerSimple(
 		SettlementServiceSetSecretProcedure,
 		svc.SetSecret,
@@ -3416,6 +3470,8 @@ func NewSettlementServiceHandler(svc SettlementServiceHandler, opts ...connect.H
 			settlementServiceWriteOffDebtHandler.ServeHTTP(w, r)
 		case SettlementServiceSetStakePolicyProcedure:
 			settlementServiceSetStakePolicyHandler.ServeHTTP(w, r)
+		case SettlementServiceSetEarnedStakeProcedure:
+			settlementServiceSetEarnedStakeHandler.ServeHTTP(w, r)
 		case SettlementServiceBondProcedure:
 			settlementServiceBondHandler.ServeHTTP(w, r)
 		case SettlementServiceUnbondProcedure:
@@ -3558,6 +3614,8 @@ func NewSettlementServiceHandler(svc SettlementServiceHandler, opts ...connect.H
 			settlementServiceGetJobMetricsHandler.ServeHTTP(w, r)
 		case SettlementServiceEstimateJobProcedure:
 			settlementServiceEstimateJobHandler.ServeHTTP(w, r)
+		case SettlementServiceGetMarketProcedure:
+			settlementServiceGetMarketHandler.ServeHTTP(w, r)
 		case SettlementServiceSetSecretProcedure:
 			settlementServiceSetSecretHandler.ServeHTTP(w, r)
 		case SettlementServiceRemoveSecretProcedure:
@@ -3735,6 +3793,10 @@ func (UnimplementedSettlementServiceHandler) WriteOffDebt(context.Context, *v1.W
 
 func (UnimplementedSettlementServiceHandler) SetStakePolicy(context.Context, *v1.SetStakePolicyRequest) (*v1.SetStakePolicyResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.SetStakePolicy is not implemented"))
+}
+
+func (UnimplementedSettlementServiceHandler) SetEarnedStake(context.Context, *v1.SetEarnedStakeRequest) (*v1.SetEarnedStakeResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.SetEarnedStake is not implemented"))
 }
 
 func (UnimplementedSettlementServiceHandler) Bond(context.Context, *v1.BondRequest) (*v1.BondResponse, error) {
@@ -4019,6 +4081,10 @@ func (UnimplementedSettlementServiceHandler) GetJobMetrics(context.Context, *v1.
 
 func (UnimplementedSettlementServiceHandler) EstimateJob(context.Context, *v1.EstimateJobRequest) (*v1.EstimateJobResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.EstimateJob is not implemented"))
+}
+
+func (UnimplementedSettlementServiceHandler) GetMarket(context.Context, *v1.GetMarketRequest) (*v1.GetMarketResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.GetMarket is not implemented"))
 }
 
 func (UnimplementedSettlementServiceHandler) SetSecret(context.Context, *v1.SetSecretRequest) (*v1.Secret, error) {

@@ -1,0 +1,50 @@
+package apps
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/joulecloud/joule/cli/app"
+	"github.com/joulecloud/joule/cli/batch"
+	"github.com/joulecloud/joule/cli/internal/frame"
+	"github.com/joulecloud/joule/cli/internal/render"
+	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+	"github.com/joulecloud/joule/settlement/money"
+	"github.com/joulecloud/joule/settlement/nomad"
+)
+
+// readMaxHourly returns the value of --max-hourly as a job has it; "" asks for the default.
+func readMaxHourly(in *frame.Invocation) (string, error) {
+	text := strings.TrimSpace(in.CLI.String("max-hourly"))
+	if text == "" || strings.EqualFold(text, nomad.NoPriceCap) {
+		return strings.ToLower(text), nil
+	}
+	nusd, err := money.ParsePositive(money.USD, "--max-hourly", text)
+	if err != nil {
+		return "", frame.Invalidf("--max-hourly none removes the cap", "%v", err)
+	}
+	return money.Number(money.USD, nusd), nil
+}
+
+// quoteRun asks the servers what a run would cost, shows that, and derives the default price cap from it.
+func quoteRun(in *frame.Invocation, o *frame.JobOptions) error {
+	spec := batch.Spec(o.JobSpec)
+	resp, err := frame.Call(in, frame.Client.EstimateJob, &joulev1.EstimateJobRequest{NomadJob: app.Outline(spec.Job())})
+	if err != nil || len(resp.Groups) == 0 {
+		return err
+	}
+	quote := resp.Groups[0]
+	for _, host := range quote.Ranking {
+		o.Cheapest = append(o.Cheapest, host.Host)
+	}
+	if o.MaxHourly != "" || len(o.MaxPrice) > 0 || quote.MaxHourlyNusd == 0 {
+		return nil
+	}
+	o.MaxHourly = money.Number(money.USD, quote.MaxHourlyNusd)
+	price := ""
+	if len(quote.Ranking) > 0 {
+		price = fmt.Sprintf("about %s USD an hour when busy, ", render.RoundedUp(float64(quote.Ranking[0].PriceNusdPerHour)))
+	}
+	_, _ = fmt.Fprintf(in.Deps.Err, "price: %scapped at %s (--max-hourly)\n", price, render.RoundedUp(float64(quote.MaxHourlyNusd)))
+	return nil
+}

@@ -1,0 +1,139 @@
+package market
+
+import (
+	"slices"
+	"time"
+
+	"github.com/hashicorp/nomad/api"
+
+	"github.com/joulecloud/joule/settlement/nomad"
+)
+
+const (
+	// newSpares is how many hosts a new shortlist has beyond those that the group needs. Nomad uses
+	// them for replacements and scaling.
+	newSpares = 6
+	// growthSparesMax bounds the further spares of a group that may scale up.
+	growthSparesMax = 26
+	// laterSpares replace newSpares while tasks run. The affinity can't change then, so Nomad takes any of them.
+	laterSpares = 3
+	// sameCost is the ratio of costs below which Nomad's bin packing may decide.
+	sameCost = 1.02
+)
+
+// groupState is a group beside its allocations.
+type groupState struct {
+	namespace string
+	group     *api.TaskGroup
+	need      *nomad.Need
+	live      []*api.AllocationListStub
+	replaced  bool     // Nomad replaces all of them, or there are none
+	avoided   []string // hosts
+}
+
+// proposal is a shortlist with the ranking behind it.
+type proposal struct {
+	ranking          *Ranking
+	preferred, spare []*Quote
+	kept             []string // the hosts of the allocations that stay
+	avoided          []string
+	market           []string // all hosts
+}
+
+// propose ranks the hosts for a group. With minSpares it widens a shortlist on which Nomad found no room.
+func (m *Market) propose(g *groupState, nodes []*nomad.Node, minSpares int) (*proposal, error) {
+	p := &proposal{avoided: g.avoided}
+	liveOn := map[string]int{}
+	for _, a := range g.live {
+		liveOn[a.NodeID]++
+	}
+	var candidates, running []*nomad.Node
+	for _, node := range nodes {
+		p.market = append(p.market, node.Host)
+		if g.replaced && liveOn[node.ID] > 0 {
+			node = withRoomForOne(g.need, node)
+		}
+		if !g.replaced {
+			running = append(running, slices.Repeat([]*nomad.Node{node}, liveOn[node.ID])...)
+		}
+		delete(liveOn, node.ID)
+		if !slices.Contains(g.avoided, node.Host) {
+			candidates = append(candidates, node)
+		}
+	}
+	for _, node := range running {
+		p.kept = append(p.kept, node.Host)
+	}
+	for _, a := range g.live {
+		if !g.replaced && liveOn[a.NodeID] > 0 { // its node is disconnected
+			p.kept = append(p.kept, a.NodeName)
+		}
+	}
+
+	var err error
+	p.ranking, err = m.Rank(g.need, candidates, g.namespace)
+	if err != nil {
+		return nil, err
+	}
+	m.warm.prefer(g, p.ranking.Quotes, time.Now())
+	count := g.need.Active + g.need.Standby
+	spares := laterSpares
+	if g.replaced {
+		spares = newSpares + min(g.need.MaxCount-count, growthSparesMax)
+	}
+	p.preferred, p.spare = choose(g.need, p.ranking.Quotes, running, max(count-len(p.kept), 0), max(spares, minSpares))
+	m.warm.remember(g, slices.Concat(p.kept, hostsOf(p.preferred)), time.Now())
+	return p, nil
+}
+
+// withRoomForOne returns a node whose old allocation makes way for a new one.
+func withRoomForOne(need *nomad.Need, node *nomad.Node) *nomad.Node {
+	if _, whyNot := need.On(node); whyNot == "" {
+		return node
+	}
+	return node.Emptied()
+}
+
+// listed returns the hosts that Nomad may use. In a small market that is all of them, including those
+// that are full now, except the ones that the job rules out. So it is when there is no room anywhere.
+func (p *proposal) listed() (hosts []string, all bool) {
+	const smallMarket = 1 + newSpares
+	hosts = slices.Concat(p.kept, hostsOf(p.preferred), hostsOf(p.spare))
+	if len(p.market) <= smallMarket || !slices.ContainsFunc(p.ranking.Quotes, func(q *Quote) bool { return !slices.Contains(hosts, q.Host.Name) }) {
+		ruledOut := slices.Concat(p.ranking.AboveCap, p.avoided)
+		if len(ruledOut) == 0 {
+			return nil, true
+		}
+		hosts = append(hosts, hostsOf(p.ranking.Quotes)...)
+	}
+	slices.Sort(hosts)
+	return slices.Compact(hosts), false
+}
+
+// apply writes the proposal into the group.
+func (p *proposal) apply(g *groupState) {
+	hosts, all := p.listed()
+	setShortlist(g.group, &nomad.Shortlist{Hosts: hosts, Avoided: p.avoided, Capped: len(p.ranking.AboveCap) > 0})
+	if all {
+		setShortlist(g.group, nil)
+		hosts = hostsOf(p.ranking.Quotes)
+	}
+	if g.replaced {
+		best := hostsOf(p.equallyGood())
+		spare := slices.DeleteFunc(slices.Clone(hosts), func(host string) bool { return slices.Contains(best, host) })
+		setAffinities(g.group, nomad.HostAffinity("spare", spare, -100))
+	}
+}
+
+// equallyGood returns the preferred hosts. If those cost the same, it adds all others that do.
+func (p *proposal) equallyGood() []*Quote {
+	if len(p.preferred) == 0 {
+		return nil
+	}
+	best := p.ranking.Quotes[0]
+	differs := func(q *Quote) bool { return q.Cost > sameCost*best.Cost || q.Demoted != best.Demoted }
+	if slices.ContainsFunc(p.preferred, differs) {
+		return p.preferred
+	}
+	return slices.DeleteFunc(slices.Clone(p.ranking.Quotes), differs)
+}

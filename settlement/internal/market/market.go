@@ -1,0 +1,179 @@
+package market
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/hashicorp/nomad/api"
+
+	"github.com/joulecloud/joule/settlement/nomad"
+)
+
+// Market steers customers' jobs. It is safe for concurrent use.
+type Market struct {
+	Ranker
+	nomad     *api.Client
+	inventory inventory
+	warm      warmHosts
+	log       *slog.Logger
+}
+
+// New returns a market. client sends the server's own token.
+func New(r Ranker, client *nomad.Client, log *slog.Logger) *Market {
+	return &Market{Ranker: r, nomad: client.API(), inventory: inventory{list: client.Nodes}, log: log}
+}
+
+// placeTimeout bounds what placement adds to a submission.
+const placeTimeout = 5 * time.Second
+
+// Place adds the placement to a job that is about to be registered. A job that Nomad has already keeps
+// its placement unless tasks are added or replaced anyway, so submitting it again changes nothing.
+func (m *Market) Place(ctx context.Context, job *api.Job) error {
+	ctx, cancel := context.WithTimeout(ctx, placeTimeout)
+	defer cancel()
+	stored, err := m.runningVersion(ctx, job)
+	if err != nil {
+		return err
+	}
+	copyPlacement(job, stored)
+	if err := m.place(ctx, job, stored != nil); err != nil {
+		m.log.WarnContext(ctx, "a job is placed without a new ranking", "namespace", *job.Namespace, "job", *job.ID, "error", err)
+	}
+	return nil
+}
+
+// PlaceForPlan is Place for a dry run. The plan shows only the customer's own changes, and it finds
+// room wherever the leader would after renewing the shortlist.
+func (m *Market) PlaceForPlan(ctx context.Context, job *api.Job) error {
+	ctx, cancel := context.WithTimeout(ctx, placeTimeout)
+	defer cancel()
+	stored, err := m.runningVersion(ctx, job)
+	if err != nil {
+		return err
+	}
+	copyPlacement(job, stored)
+	if !slices.ContainsFunc(job.TaskGroups, func(g *api.TaskGroup) bool { return nomad.ShortlistOf(g) != nil }) {
+		return nil
+	}
+	plan, _, err := m.nomad.Jobs().Plan(job, false, write(ctx, *job.Namespace))
+	if err == nil && len(plan.FailedTGAllocs) > 0 {
+		for _, group := range job.TaskGroups {
+			setShortlist(group, nil)
+		}
+	}
+	return nil // the caller's own plan reports an invalid job
+}
+
+// runningVersion returns the job as Nomad has it, or nil if it is new or stopped.
+func (m *Market) runningVersion(ctx context.Context, job *api.Job) (*api.Job, error) {
+	stored, _, err := m.nomad.Jobs().Info(*job.ID, query(ctx, *job.Namespace))
+	if isNotFound(err) || err == nil && *stored.Stop {
+		return nil, nil
+	}
+	return stored, err
+}
+
+func isNotFound(err error) bool {
+	answer, ok := errors.AsType[api.UnexpectedResponseError](err)
+	return ok && answer.StatusCode() == http.StatusNotFound
+}
+
+func (m *Market) place(ctx context.Context, job *api.Job, exists bool) error {
+	var updates map[string]*api.DesiredUpdates
+	var allocs []*api.AllocationListStub
+	if exists {
+		plan, _, err := m.nomad.Jobs().Plan(job, true, write(ctx, *job.Namespace))
+		if err != nil || plan.Diff == nil || plan.Diff.Type == "None" {
+			return err
+		}
+		if plan.Annotations != nil {
+			updates = plan.Annotations.DesiredTGUpdates
+		}
+		allocs, _, err = m.nomad.Jobs().Allocations(*job.ID, false, query(ctx, *job.Namespace))
+		if err != nil {
+			return err
+		}
+	}
+	nodes, err := m.inventory.current(ctx)
+	if err != nil {
+		return err
+	}
+	how := methodOf(job)
+	for _, group := range job.TaskGroups {
+		g, err := stateOf(job, group, allocs)
+		if err != nil {
+			return err
+		}
+		change := &api.DesiredUpdates{}
+		if updates[*group.Name] != nil {
+			change = updates[*group.Name]
+		}
+		g.replaced = g.replaced || change.DestructiveUpdate+change.Canary > 0
+		if err := m.placeGroup(g, how, nodes, change.Place > 0); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (m *Market) placeGroup(g *groupState, how method, nodes []*nomad.Node, grows bool) error {
+	if how != byShortlist {
+		setShortlist(g.group, nil)
+	}
+	switch {
+	case how == unsteered && g.replaced:
+		setAffinities(g.group)
+	case how == byLadder && g.replaced:
+		ranking, err := m.Rank(g.need, nodes, g.namespace)
+		if err != nil {
+			return err
+		}
+		m.warm.prefer(g, ranking.Quotes, time.Now())
+		setAffinities(g.group, ladder(ranking.Quotes)...)
+	case how == byShortlist && (g.replaced || grows && isSteered(g.group)):
+		p, err := m.propose(g, nodes, 0)
+		if err != nil {
+			return err
+		}
+		p.apply(g)
+		m.inventory.claim(g.need, p.preferred)
+	}
+	return nil
+}
+
+// isSteered reports whether a group came through Place.
+func isSteered(group *api.TaskGroup) bool {
+	return slices.ContainsFunc(group.Affinities, isOurAffinity)
+}
+
+func stateOf(job *api.Job, group *api.TaskGroup, allocs []*api.AllocationListStub) (*groupState, error) {
+	if group.Name == nil {
+		return nil, errors.New("a group has no name")
+	}
+	need, err := nomad.NeedOf(job, group)
+	if err != nil {
+		return nil, fmt.Errorf("group %q: %w", *group.Name, err)
+	}
+	g := &groupState{namespace: *job.Namespace, group: group, need: need}
+	for _, a := range allocs {
+		ended := slices.Contains([]string{api.AllocClientStatusComplete, api.AllocClientStatusFailed, api.AllocClientStatusLost}, a.ClientStatus)
+		if a.TaskGroup == *group.Name && a.DesiredStatus == api.AllocDesiredStatusRun && !ended {
+			g.live = append(g.live, a)
+		}
+	}
+	g.replaced = len(g.live) == 0
+	return g, nil
+}
+
+func query(ctx context.Context, namespace string) *api.QueryOptions {
+	return (&api.QueryOptions{Namespace: namespace}).WithContext(ctx)
+}
+
+func write(ctx context.Context, namespace string) *api.WriteOptions {
+	return (&api.WriteOptions{Namespace: namespace}).WithContext(ctx)
+}

@@ -1,0 +1,265 @@
+package market
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/joulecloud/joule/settlement/dimension"
+	"github.com/joulecloud/joule/settlement/ledger"
+	"github.com/joulecloud/joule/settlement/nomad"
+)
+
+// Quote is what one allocation of a group would cost on a host. Amounts are nUSD an hour.
+type Quote struct {
+	Host     ledger.Host
+	Supplier string
+	Record   ledger.HostRecord
+	Node     *nomad.Node
+	Fit      nomad.Fit
+
+	Terms      Terms
+	CardPrices []float64 // of each task
+	Standby    float64   // the price on standby; that of the terms for a task without a pool
+	Speed      float64
+	Pace       float64 // the share of the wanted CPU that the host lets the task use
+	Penalty    float64
+	Unproved   bool // the node offers more than the challenges have shown
+	Cost       float64
+	Demoted    string // why it ranks last; "": it doesn't
+}
+
+// Measured reports whether the host's speed is known.
+func (q *Quote) Measured() bool { return q.Record.MeasuredAt != 0 }
+
+// Why hosts are ruled out, completing "3 hosts …".
+const (
+	whyOffline     = "offline"
+	whyQuarantined = "in quarantine"
+	whyNoLease     = "without prices or stake"
+	whyUnproved    = "that haven't proved so much memory"
+	whyAboveCap    = "more expensive than the job's price cap"
+)
+
+// Ranking has the hosts on which a group can run, best first.
+type Ranking struct {
+	Quotes   []*Quote
+	RuledOut map[string]int // how many hosts, by the reason
+	AboveCap []string       // the hosts that only the job's price cap rules out
+}
+
+// Ledger is this server's replica.
+type Ledger interface {
+	ReadHere(fn func(*ledger.Ledger)) error
+}
+
+// Ranker ranks hosts. It is safe for concurrent use.
+type Ranker struct {
+	Rules
+	Ledger Ledger
+	Online func(ledger.HostID) bool
+	// FailedFor reports whether a customer's task lately failed to start because of the host. It may be nil.
+	FailedFor func(namespace, host string) bool
+}
+
+// hostsPerRead bounds the work under one hold of the ledger's lock.
+const hostsPerRead = 512
+
+// Rank ranks the nodes that have room for a group of the customer with this namespace.
+func (r *Ranker) Rank(need *nomad.Need, nodes []*nomad.Node, namespace string) (*Ranking, error) {
+	ranking := &Ranking{RuledOut: map[string]int{}}
+	fitting := make([]Quote, 0, len(nodes))
+	for _, node := range nodes {
+		fit, why := need.On(node)
+		if why != "" {
+			ranking.RuledOut[why]++
+			continue
+		}
+		fitting = append(fitting, Quote{Node: node, Fit: fit})
+	}
+	for chunk := range slices.Chunk(fitting, hostsPerRead) {
+		err := r.Ledger.ReadHere(func(l *ledger.Ledger) {
+			for i := range chunk {
+				ranking.add(&chunk[i], r.quote(l, need, &chunk[i]))
+			}
+		})
+		if err != nil {
+			return nil, err
+		}
+	}
+	assumed := assumedSpeed(ranking.Quotes)
+	for _, q := range ranking.Quotes {
+		q.reckon(need, assumed)
+		if r.FailedFor != nil && r.FailedFor(namespace, q.Host.Name) {
+			q.Demoted = "one of your tasks couldn't start there lately"
+		}
+	}
+	slices.SortFunc(ranking.Quotes, compareQuotes)
+	return ranking, nil
+}
+
+func (r *Ranking) add(q *Quote, whyNot string) {
+	if whyNot == "" {
+		r.Quotes = append(r.Quotes, q)
+		return
+	}
+	r.RuledOut[whyNot]++
+	if whyNot == whyAboveCap {
+		r.AboveCap = append(r.AboveCap, q.Host.Name)
+	}
+}
+
+func compareQuotes(a, b *Quote) int {
+	if order := cmp.Compare(min(len(a.Demoted), 1), min(len(b.Demoted), 1)); order != 0 {
+		return order
+	}
+	if order := cmp.Compare(a.Cost, b.Cost); order != 0 {
+		return order
+	}
+	return cmp.Compare(a.Host.ID, b.Host.ID)
+}
+
+// quote fills in what the ledger knows, or returns why the host would get no lease.
+func (r *Ranker) quote(l *ledger.Ledger, need *nomad.Need, q *Quote) (whyNot string) {
+	q.Host, _ = l.Host(q.Node.Host)
+	q.Record, _ = l.HostRecord(q.Host.ID)
+	maxMilliCores, maxMemoryMiB := r.Cap(&q.Record)
+	var lease ledger.Resources
+	for _, task := range q.Fit.Tasks {
+		lease.MilliCores += uint32(min(q.Node.Total.MilliCores, int64(maxMilliCores)))
+		lease.MemoryMiB += uint32(task.MemoryMiB)
+		lease.GPUs += uint32(len(task.Cards))
+	}
+	switch {
+	case q.Record.Quarantine == ledger.Quarantined:
+		return whyQuarantined
+	case !q.Host.HasOffer || q.Host.Retired || !l.StakeCovers(&q.Host, lease):
+		return whyNoLease
+	case !r.Online(q.Host.ID):
+		return whyOffline
+	case q.Host.OpenMemoryMiB+uint64(lease.MemoryMiB) > uint64(maxMemoryMiB):
+		return whyUnproved
+	}
+	if whyNot := q.price(l, need.Cap); whyNot != "" {
+		return whyNot
+	}
+	supplier, _ := l.SupplierByID(q.Host.Supplier)
+	q.Supplier = supplier.Name
+	q.Penalty = 1 / Reliability(&q.Record, l.Now())
+	q.Unproved = q.Node.Total.MilliCores > int64(maxMilliCores) || q.Node.Total.MemoryMiB > int64(maxMemoryMiB)
+	if q.Unproved {
+		q.Penalty *= unprovedPenalty
+	}
+	if q.Record.Quarantine == ledger.OnTrial {
+		q.Demoted = "it is on trial after a quarantine"
+	}
+	return ""
+}
+
+// price adds up the tasks' prices, or returns which limit of the job they exceed.
+func (q *Quote) price(l *ledger.Ledger, limit nomad.PriceCap) (whyNot string) {
+	for _, task := range q.Fit.Tasks {
+		prices := q.Host.Offer.With(q.Host.ExtraOffer)
+		prices[dimension.GPU] = 0
+		for _, model := range task.Cards {
+			prices[dimension.GPU] = max(prices[dimension.GPU], int64(l.CardPrice(q.Host.ID, model)))
+		}
+		for i, most := range task.MaxPrices {
+			limited := most > 0 || i >= dimension.Core && task.MaxPrices != (dimension.Prices{})
+			if limited && prices[i] > most {
+				return "more expensive than max_price." + dimension.Table[i].Name
+			}
+		}
+		cards := cardsPrice(l, q.Host.ID, task.Cards)
+		q.CardPrices = append(q.CardPrices, cards)
+		terms := termsOf(prices, task.Demand, cards)
+		for i, term := range terms {
+			q.Terms[i] += term
+		}
+		standby, capped := terms.Sum(), 0.0
+		if task.Pooled {
+			standby *= float64(q.Host.StandbyPercent) / 100
+			capped = standby
+		}
+		q.Standby += standby
+		if !limit.Allows(terms.Sum(), capped) {
+			return whyAboveCap
+		}
+	}
+	return ""
+}
+
+// assumedSpeed returns the speed of hosts that weren't measured.
+func assumedSpeed(quotes []*Quote) float64 {
+	var speeds []float64
+	for _, q := range quotes {
+		if q.Measured() {
+			speeds = append(speeds, speedOf(&q.Record))
+		}
+	}
+	if len(speeds) == 0 {
+		return 1
+	}
+	return unmeasuredShare * Median(speeds)
+}
+
+// Median sorts values, and returns the upper one of the middle two; 0 if there are none.
+func Median(values []float64) float64 {
+	if len(values) == 0 {
+		return 0
+	}
+	slices.Sort(values)
+	return values[len(values)/2]
+}
+
+// reckon works out the cost of an hour's work.
+func (q *Quote) reckon(need *nomad.Need, assumedSpeed float64) {
+	var reserved, wanted float64
+	gpus := 0
+	for _, task := range q.Fit.Tasks {
+		reserved += task.Demand.Reserved
+		wanted += task.Demand.Cores
+		gpus += len(task.Cards)
+	}
+	switch {
+	case gpus > 0:
+		q.Speed = 1 // no challenge measures GPUs
+	case q.Measured():
+		q.Speed = speedOf(&q.Record)
+	default:
+		q.Speed = assumedSpeed
+	}
+	q.Pace = 1
+	if q.Node.Throttles {
+		q.Pace = reserved / wanted
+	}
+	active := q.Terms.Sum() - q.Terms[dimension.CPU]*(1-q.Pace)
+	mean := (float64(need.Active)*active + float64(need.Standby)*q.Standby) / float64(need.Active+need.Standby)
+	q.Cost = max(mean, 1) / q.Speed / q.Pace * q.Penalty // a free host is ranked by the other terms
+}
+
+// capFactor is how far prices may rise above a quote before the default cap stops them.
+const capFactor = 2
+
+// DefaultCap returns the price cap for a group that has none. It allows twice the price of the hosts that
+// the group would get, or of the median host if that is more, so that a replacement finds room.
+func (r *Ranking) DefaultCap(need *nomad.Need) nomad.PriceCap {
+	var prices, standbyPrices []float64
+	for _, q := range r.Quotes {
+		prices = append(prices, q.Terms.Sum())
+		standbyPrices = append(standbyPrices, q.Standby)
+	}
+	active, standby := Median(prices), Median(standbyPrices)
+	preferred, _ := choose(need, r.Quotes, nil, min(need.Active+need.Standby, shortlistCountMax), 0)
+	for _, q := range preferred {
+		active = max(active, q.Terms.Sum())
+		standby = max(standby, q.Standby)
+	}
+	standby = max(standby, active/8) // hosts that charge nothing for standbys mustn't rule out all others
+	return nomad.PriceCap{Active: roundUpCap(capFactor * active), Standby: roundUpCap(capFactor * standby)}
+}
+
+// roundUpCap rounds up to a hundredth of a cent.
+func roundUpCap(nusd float64) int64 {
+	const step = 100_000
+	return (int64(min(nusd, 1<<60))/step + 1) * step
+}

@@ -1,0 +1,214 @@
+package market
+
+import (
+	"context"
+	"encoding/json"
+	"net/url"
+	"slices"
+
+	"github.com/hashicorp/nomad/api"
+
+	"github.com/joulecloud/joule/settlement/nomad"
+)
+
+// jobKey names a job.
+type jobKey struct{ namespace, id string }
+
+// storedJob is a job as Nomad has it.
+type storedJob struct {
+	*api.Job
+	raw    json.RawMessage // with the fields that this version of Nomad's client doesn't know
+	allocs []*api.AllocationListStub
+}
+
+// A renewal changes a group's placement, and reports whether it did.
+type renewal func(job *storedJob, g *groupState, nodes []*nomad.Node) (bool, error)
+
+// renew applies a renewal to each group of a job that has a shortlist or could have one. If any changes,
+// it registers the job again.
+func (m *Market) renew(ctx context.Context, key jobKey, change renewal) error {
+	ctx, cancel := context.WithTimeout(ctx, placeTimeout)
+	defer cancel()
+	job, err := m.renewable(ctx, key)
+	if job == nil {
+		return err
+	}
+	nodes, err := m.inventory.current(ctx)
+	if err != nil {
+		return err
+	}
+	changed := false
+	for _, group := range job.TaskGroups {
+		g, err := stateOf(job.Job, group, job.allocs)
+		if err != nil || !isSteered(group) {
+			continue // a job with bad terms gets no lease, and its tasks' events say why
+		}
+		g.avoided = nomad.AvoidedHosts(group)
+		renewed, err := change(job, g, nodes)
+		if err != nil {
+			return err
+		}
+		changed = changed || renewed
+	}
+	if !changed {
+		return nil
+	}
+	return m.register(ctx, job)
+}
+
+// renewable reads a job, and returns nil unless a new version would do nothing but move its placement.
+func (m *Market) renewable(ctx context.Context, key jobKey) (*storedJob, error) {
+	job := &storedJob{}
+	_, err := m.nomad.Raw().Query("/v1/job/"+url.PathEscape(key.id), &job.raw, query(ctx, key.namespace))
+	if isNotFound(err) {
+		return nil, nil
+	}
+	if err == nil {
+		err = json.Unmarshal(job.raw, &job.Job)
+	}
+	if err != nil {
+		return nil, err
+	}
+	isRun := job.ParentID != nil && *job.ParentID != ""
+	if *job.Stop || isRun || methodOf(job.Job) != byShortlist || !slices.ContainsFunc(job.TaskGroups, isSteered) {
+		return nil, nil
+	}
+	deployment, _, err := m.nomad.Jobs().LatestDeployment(key.id, query(ctx, key.namespace))
+	if err != nil {
+		return nil, err
+	}
+	if deployment != nil && deployment.JobVersion == *job.Version && isHalted(deployment) {
+		return nil, nil
+	}
+	job.allocs, _, err = m.nomad.Jobs().Allocations(key.id, false, query(ctx, key.namespace))
+	if err != nil || *job.Type == api.JobTypeBatch && slices.ContainsFunc(job.allocs, job.hasFinished) {
+		return nil, err
+	}
+	return job, nil
+}
+
+// isHalted reports whether a new version would start a rollout again that has failed or was paused.
+func isHalted(d *api.Deployment) bool {
+	return d.Status == api.DeploymentStatusFailed || d.Status == api.DeploymentStatusPaused
+}
+
+// hasFinished reports whether an allocation of this version has done its work, which a new version would repeat.
+func (j *storedJob) hasFinished(a *api.AllocationListStub) bool {
+	if a.JobVersion != *j.Version || len(a.TaskStates) == 0 {
+		return false
+	}
+	for _, state := range a.TaskStates {
+		if !nomad.EndedByItself(state) || state.Failed {
+			return false
+		}
+	}
+	return true
+}
+
+// register writes the groups' constraints and affinities into the job's own JSON, and submits that.
+// Nomad refuses it if the job has changed since it was read.
+func (m *Market) register(ctx context.Context, job *storedJob) error {
+	var fields map[string]json.RawMessage
+	if err := json.Unmarshal(job.raw, &fields); err != nil {
+		return err
+	}
+	var groups []map[string]json.RawMessage
+	if err := json.Unmarshal(fields["TaskGroups"], &groups); err != nil {
+		return err
+	}
+	for i, group := range job.TaskGroups {
+		groups[i]["Constraints"], _ = json.Marshal(group.Constraints) // plain fields can't fail
+		groups[i]["Affinities"], _ = json.Marshal(group.Affinities)
+	}
+	fields["TaskGroups"], _ = json.Marshal(groups)
+	request := map[string]any{"Job": fields, "EnforceIndex": true, "JobModifyIndex": *job.JobModifyIndex}
+	_, err := m.nomad.Raw().Write("/v1/jobs", request, &api.JobRegisterResponse{}, write(ctx, *job.Namespace))
+	return err
+}
+
+// widenFactor is by how much a shortlist grows on which Nomad found no room, though the ranking did.
+// Nomad then knows something that the ranking doesn't, such as a constraint on a node's metadata.
+const widenFactor = 8
+
+// unblock renews the shortlist of a group that waits for a host, if a host outside it has room.
+func (m *Market) unblock(g *groupState, nodes []*nomad.Node) (bool, error) {
+	old := nomad.ShortlistOf(g.group)
+	if old == nil {
+		return false, nil
+	}
+	p, err := m.propose(g, nodes, 0)
+	if err != nil {
+		return false, err
+	}
+	isListed := func(q *Quote) bool { return slices.Contains(old.Hosts, q.Host.Name) }
+	if !slices.ContainsFunc(p.ranking.Quotes, func(q *Quote) bool { return !isListed(q) }) {
+		return false, nil
+	}
+	if slices.ContainsFunc(p.ranking.Quotes, isListed) {
+		if p, err = m.propose(g, nodes, widenFactor*len(old.Hosts)); err != nil {
+			return false, err
+		}
+	}
+	p.apply(g)
+	return true, nil
+}
+
+// retry moves a group away from the host on which an allocation couldn't start.
+func (m *Market) retry(job *storedJob, g *groupState, nodes []*nomad.Node, failed *api.AllocationListStub) (bool, error) {
+	if failed.TaskGroup != *g.group.Name || failed.JobVersion != *job.Version {
+		return false, nil
+	}
+	isBatch := *job.Type == api.JobTypeBatch
+	if isBatch && slices.ContainsFunc(job.allocs, func(a *api.AllocationListStub) bool { return a.CreateIndex > failed.CreateIndex }) {
+		return false, nil // Nomad has rescheduled it
+	}
+	at := slices.IndexFunc(nodes, func(n *nomad.Node) bool { return n.ID == failed.NodeID })
+	why, _ := nomad.StartFailure(failed)
+	if at < 0 || slices.Contains(g.avoided, nodes[at].Host) {
+		return false, nil
+	}
+	if !nomad.AboveCap(why) { // else the ranking leaves the host out for as long as it is too expensive
+		g.avoided = append(g.avoided, nodes[at].Host)
+	}
+	p, err := m.propose(g, nodes, 0)
+	if err != nil {
+		return false, err
+	}
+	if nomad.AboveCap(why) && !slices.Contains(p.ranking.AboveCap, nodes[at].Host) {
+		return false, nil
+	}
+	if !nomad.AboveCap(why) && (len(g.avoided) >= nomad.StartTries || len(p.ranking.Quotes) == 0) {
+		return false, nil
+	}
+	before := nomad.ShortlistOf(g.group)
+	p.apply(g)
+	return before == nil || *before.Constraint() != *nomad.ShortlistOf(g.group).Constraint(), nil
+}
+
+// staleFactor is how much more a shortlist's best spare host may cost than the best host of the market.
+const staleFactor = 2
+
+// refresh renews the shortlist of a running service whose spare hosts are gone, full or expensive.
+func (m *Market) refresh(job *storedJob, g *groupState, nodes []*nomad.Node) (bool, error) {
+	old := nomad.ShortlistOf(g.group)
+	if old == nil || slices.ContainsFunc(g.live, isInRollout) || len(job.allocs) == 0 && countOf(g.group) > 0 {
+		return false, nil
+	}
+	g.avoided = nil // a host gets another chance at the next renewal
+	p, err := m.propose(g, nodes, 0)
+	if err != nil {
+		return false, err
+	}
+	unused := slices.DeleteFunc(slices.Clone(p.ranking.Quotes), func(q *Quote) bool { return slices.Contains(p.kept, q.Host.Name) })
+	listed := slices.IndexFunc(unused, func(q *Quote) bool { return slices.Contains(old.Hosts, q.Host.Name) })
+	if len(unused) == 0 || listed >= 0 && unused[listed].Cost <= staleFactor*unused[0].Cost {
+		return false, nil
+	}
+	p.apply(g)
+	return true, nil
+}
+
+// isInRollout reports whether an allocation is still starting, or is a canary that waits for its promotion.
+func isInRollout(a *api.AllocationListStub) bool {
+	return a.ClientStatus == api.AllocClientStatusPending || a.DeploymentStatus != nil && a.DeploymentStatus.Canary
+}

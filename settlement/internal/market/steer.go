@@ -1,0 +1,142 @@
+package market
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"time"
+
+	"github.com/hashicorp/nomad/api"
+
+	"github.com/joulecloud/joule/settlement/nomad"
+)
+
+const (
+	// roundEvery is the shortest time between two looks at the jobs that wait.
+	roundEvery = 500 * time.Millisecond
+	// waitMax is the longest time between two looks at a job that stays blocked.
+	waitMax = 15 * time.Second
+	// retryAfter leaves a failed start to its `joule run` first, which retries at once.
+	retryAfter = 3 * time.Second
+	// retryWithin is the age from which a failed start is left alone.
+	retryWithin = 5 * time.Minute
+	// refreshEvery is how often each service's shortlist is checked.
+	refreshEvery = 10 * time.Minute
+)
+
+// Steering is the leader's duty of renewing shortlists.
+type Steering struct {
+	Market *Market
+	// Managed returns nil if this server may change customers' jobs.
+	Managed func(context.Context) error
+	// FailedStarts returns the allocations that lately couldn't start.
+	FailedStarts func() []*api.AllocationListStub
+
+	blocked   map[string]*backoff // by evaluation
+	retried   map[string]bool     // by allocation
+	refreshed time.Time
+	toRefresh []jobKey
+}
+
+type backoff struct {
+	wait time.Duration
+	next time.Time
+}
+
+// Run renews shortlists until ctx ends.
+func (s *Steering) Run(ctx context.Context) {
+	s.blocked, s.retried, s.refreshed, s.toRefresh = map[string]*backoff{}, map[string]bool{}, time.Now(), nil
+	logged := ""
+	for pause := roundEvery; ; {
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(pause):
+		}
+		if s.Managed(ctx) != nil {
+			pause = waitMax // package tenants reports it
+			continue
+		}
+		began := time.Now()
+		evals, _, err := s.Market.nomad.Evaluations().List(filtered(ctx, `Status == "blocked"`))
+		pause = min(max(roundEvery, restFactor*time.Since(began)), waitMax)
+		if err == nil {
+			err = errors.Join(s.unblock(ctx, evals), s.retry(ctx), s.refresh(ctx))
+		}
+		if err != nil && ctx.Err() == nil && err.Error() != logged {
+			logged = err.Error()
+			s.Market.log.WarnContext(ctx, "can't renew a job's shortlist", "error", err)
+		}
+	}
+}
+
+func filtered(ctx context.Context, filter string) *api.QueryOptions {
+	q := query(ctx, api.AllNamespacesNamespace)
+	q.Filter = filter
+	return q
+}
+
+func (s *Steering) unblock(ctx context.Context, evals []*api.Evaluation) (err error) {
+	still := map[string]*backoff{}
+	for _, eval := range evals {
+		b := s.blocked[eval.ID]
+		if b == nil {
+			b = &backoff{}
+		}
+		still[eval.ID] = b
+		if time.Now().Before(b.next) {
+			continue
+		}
+		b.wait = min(max(2*b.wait, roundEvery), waitMax)
+		b.next = time.Now().Add(b.wait)
+		err = errors.Join(err, s.Market.renew(ctx, jobKey{eval.Namespace, eval.JobID}, func(job *storedJob, g *groupState, nodes []*nomad.Node) (bool, error) {
+			if eval.CreateIndex < *job.JobModifyIndex { // Nomad has yet to look at the newest version
+				return false, nil
+			}
+			return s.Market.unblock(g, nodes)
+		}))
+	}
+	s.blocked = still
+	return err
+}
+
+func (s *Steering) retry(ctx context.Context) (err error) {
+	listed := map[string]bool{}
+	for _, failed := range s.FailedStarts() {
+		listed[failed.ID] = true
+		why, at := nomad.StartFailure(failed)
+		age := time.Since(at)
+		if s.retried[failed.ID] || age < retryAfter || age > retryWithin || nomad.LacksFunds(why) || nomad.LacksBudget(why) {
+			continue
+		}
+		failure := s.Market.renew(ctx, jobKey{failed.Namespace, failed.JobID}, func(job *storedJob, g *groupState, nodes []*nomad.Node) (bool, error) {
+			return s.Market.retry(job, g, nodes, failed)
+		})
+		s.retried[failed.ID] = failure == nil
+		err = errors.Join(err, failure)
+	}
+	maps.DeleteFunc(s.retried, func(id string, _ bool) bool { return !listed[id] })
+	return err
+}
+
+// refreshesPerRound keeps a pass over all services from delaying the jobs that wait.
+const refreshesPerRound = 10
+
+func (s *Steering) refresh(ctx context.Context) (err error) {
+	if len(s.toRefresh) == 0 && time.Since(s.refreshed) > refreshEvery {
+		s.refreshed = time.Now()
+		jobs, _, err := s.Market.nomad.Jobs().List(filtered(ctx, `Type == "service" and Stop == false`))
+		if err != nil {
+			return err
+		}
+		for _, job := range jobs {
+			s.toRefresh = append(s.toRefresh, jobKey{job.Namespace, job.ID})
+		}
+	}
+	n := min(len(s.toRefresh), refreshesPerRound)
+	for _, key := range s.toRefresh[:n] {
+		err = errors.Join(err, s.Market.renew(ctx, key, s.Market.refresh))
+	}
+	s.toRefresh = s.toRefresh[n:]
+	return err
+}

@@ -1,0 +1,88 @@
+package market
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+)
+
+const (
+	// warmFor is how long a host probably keeps a model that it was given.
+	warmFor = 24 * time.Hour
+	// coldPenalty is how much more a host that has the models may cost, and still be preferred.
+	coldPenalty = 1.25
+	// warmMax bounds the pairs of a host and a customer's models that a server remembers.
+	warmMax = 100_000
+)
+
+// warmHosts remembers where this server lately placed each customer's models. Hosts don't publish their caches,
+// since that would tell others what customers run. A restart forgets everything, which only costs downloads.
+type warmHosts struct {
+	mu     sync.Mutex
+	placed map[warmKey]time.Time
+	swept  time.Time
+}
+
+type warmKey struct {
+	models [sha256.Size]byte // with the customer's namespace
+	host   string
+}
+
+// modelsOf identifies a group's model mounts; ok is false if it has none.
+func modelsOf(g *groupState) (id [sha256.Size]byte, ok bool) {
+	var sources []string
+	for _, task := range g.group.Tasks {
+		for _, key := range []string{"mount", "mounts"} {
+			mounts, _ := task.Config[key].([]any)
+			for _, entry := range mounts {
+				mount, _ := entry.(map[string]any)
+				if source, _ := mount["source"].(string); mount["type"] == "model" {
+					sources = append(sources, source)
+				}
+			}
+		}
+	}
+	slices.Sort(sources)
+	return sha256.Sum256(fmt.Appendf(nil, "%q %q", g.namespace, sources)), len(sources) > 0
+}
+
+// remember notes that hosts have, or are about to get, a group's models.
+func (w *warmHosts) remember(g *groupState, hosts []string, now time.Time) {
+	models, ok := modelsOf(g)
+	if !ok {
+		return
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.placed == nil {
+		w.placed = map[warmKey]time.Time{}
+	}
+	if now.Sub(w.swept) > time.Hour {
+		maps.DeleteFunc(w.placed, func(_ warmKey, at time.Time) bool { return now.Sub(at) > warmFor })
+		w.swept = now
+	}
+	for _, host := range hosts {
+		if len(w.placed) < warmMax {
+			w.placed[warmKey{models, host}] = now
+		}
+	}
+}
+
+// prefer raises the cost of the hosts that would have to download a group's models, and sorts the quotes again.
+func (w *warmHosts) prefer(g *groupState, quotes []*Quote, now time.Time) {
+	models, ok := modelsOf(g)
+	if !ok {
+		return
+	}
+	w.mu.Lock()
+	for _, q := range quotes {
+		if now.Sub(w.placed[warmKey{models, q.Host.Name}]) > warmFor {
+			q.Cost *= coldPenalty
+		}
+	}
+	w.mu.Unlock()
+	slices.SortFunc(quotes, compareQuotes)
+}

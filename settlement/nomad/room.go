@@ -1,0 +1,88 @@
+package nomad
+
+import (
+	"maps"
+
+	"github.com/hashicorp/nomad/api"
+)
+
+// room is what a node has left, and what constraints can ask about it.
+type room struct {
+	totalMHz, mhz, memoryMiB int64
+	emptyMHz, emptyMiB       int64             // without allocations
+	cards                    map[string]card   // by UUID
+	values                   map[string]string // by a constraint's target
+}
+
+type card struct {
+	model string
+	taken bool
+}
+
+func roomOf(s *api.NodeListStub, allocs []*api.AllocationListStub) room {
+	has, kept := s.NodeResources, valueOr(s.ReservedResources, api.NodeReservedResources{})
+	r := room{totalMHz: has.Cpu.CpuShares, mhz: has.Cpu.CpuShares - int64(kept.Cpu.CpuShares), memoryMiB: has.Memory.MemoryMB - int64(kept.Memory.MemoryMB),
+		cards: map[string]card{}, values: map[string]string{
+			nodeID: s.ID, "${node.unique.name}": s.Name, "${node.datacenter}": s.Datacenter, "${node.class}": s.NodeClass, "${node.pool}": s.NodePool}}
+	r.emptyMHz, r.emptyMiB = r.mhz, r.memoryMiB
+	for name, value := range s.Drivers[driver].Attributes {
+		r.values["${attr."+name+"}"] = value
+	}
+	for _, d := range has.Devices {
+		for _, in := range d.Instances {
+			if d.Type == "gpu" && in.Healthy {
+				r.cards[in.ID] = card{model: d.Name}
+			}
+		}
+	}
+	for _, a := range allocs {
+		for _, t := range valueOr(a.AllocatedResources, api.AllocatedResources{}).Tasks {
+			r.mhz, r.memoryMiB = r.mhz-t.Cpu.CpuShares, r.memoryMiB-t.Memory.MemoryMB
+			for _, d := range t.Devices {
+				for _, id := range d.DeviceIDs {
+					r.cards[id] = card{d.Name, true}
+				}
+			}
+		}
+	}
+	return r
+}
+
+// Taken returns a copy of a node that has one more allocation of the group.
+func (n *Need) Taken(node *Node) *Node {
+	after := *node
+	after.room.cards = maps.Clone(node.room.cards)
+	for _, t := range n.tasks {
+		after.room.mhz -= t.mhzOn(node)
+		after.room.memoryMiB -= t.memoryMiB
+		left := t.gpus
+		for id, c := range after.room.cards {
+			if left > 0 && !c.taken && t.suits(c) {
+				after.room.cards[id] = card{model: c.model, taken: true}
+				left--
+			}
+		}
+	}
+	return &after
+}
+
+// Emptied returns a copy of a node without its allocations.
+func (n *Node) Emptied() *Node {
+	empty := *n
+	empty.room.mhz, empty.room.memoryMiB = n.room.emptyMHz, n.room.emptyMiB
+	empty.room.cards = map[string]card{}
+	for id, c := range n.room.cards {
+		empty.room.cards[id] = card{model: c.model}
+	}
+	return &empty
+}
+
+// Free returns what a node has left, and the models of its free GPUs.
+func (n *Node) Free() (milliCores, memoryMiB int64, cards []string) {
+	for _, c := range n.room.cards {
+		if !c.taken {
+			cards = append(cards, c.model)
+		}
+	}
+	return max(n.room.mhz, 0) * n.Total.MilliCores / max(n.room.totalMHz, 1), max(n.room.memoryMiB, 0), cards
+}

@@ -1,0 +1,78 @@
+package nomad
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/hashicorp/nomad/api"
+)
+
+// StartTries is on how many hosts a task that can't start is tried.
+const StartTries = 3
+
+// StartFailure returns why the driver couldn't start an allocation of which no task ever ran, and
+// when. It returns "" for any other allocation.
+func StartFailure(a *api.AllocationListStub) (why string, at time.Time) {
+	if a.ClientStatus != api.AllocClientStatusFailed || HasStarted(a) {
+		return "", at
+	}
+	for _, state := range a.TaskStates {
+		for _, e := range present(valueOr(state, api.TaskState{}).Events) {
+			if e.Type == api.TaskDriverFailure || e.Type == api.TaskSetupFailure {
+				why = e.DisplayMessage
+			}
+		}
+	}
+	if _, plain, wrapped := strings.Cut(why, " desc = "); wrapped { // by gRPC
+		why = plain
+	}
+	if EndedUnready(why) {
+		return "", at
+	}
+	return why, time.Unix(0, a.ModifyTime)
+}
+
+// EndedUnready reports whether a driver's failure is that of a program which ran, but ended before it was ready.
+func EndedUnready(why string) bool { return strings.Contains(why, " before it was ready") }
+
+// HasStarted reports whether any task of an allocation has run.
+func HasStarted(a *api.AllocationListStub) bool {
+	for _, state := range a.TaskStates {
+		if state != nil && !state.StartedAt.IsZero() {
+			return true
+		}
+	}
+	return false
+}
+
+// Nomad passes a failed start on as text, without a code. The functions below recognize the
+// ledger's refusals, whose words never change because digests cover them.
+
+// LacksBudget reports whether a start failed because the job's budget is too small.
+func LacksBudget(why string) bool { return strings.Contains(why, " left of its budget of ") }
+
+// LacksFunds reports whether a deposit would resolve a failed start.
+func LacksFunds(why string) bool {
+	return !LacksBudget(why) && (strings.Contains(why, "slice of this task needs") || strings.Contains(why, `" owes `))
+}
+
+// AboveCapWords are in the servers' refusal of a lease that costs more than its job's price cap.
+const AboveCapWords = "the job's price cap"
+
+// AboveCap reports whether a start failed because of the job's price cap or its max_price.
+func AboveCap(why string) bool {
+	return strings.Contains(why, AboveCapWords) || strings.Contains(why, "the job's max_price")
+}
+
+// StartedSince reports whether a task has started on a node after a time.
+func (c *Client) StartedSince(ctx context.Context, node string, since time.Time) (bool, error) {
+	ctx, cancel := context.WithTimeout(ctx, c.timeout)
+	defer cancel()
+	opts := &api.QueryOptions{Namespace: api.AllNamespacesNamespace, Filter: fmt.Sprintf("NodeID == %q", node)}
+	allocs, _, err := c.api.Allocations().List(opts.WithContext(ctx))
+	started := slices.ContainsFunc(allocs, func(a *api.AllocationListStub) bool { return a.CreateTime > since.UnixNano() && HasStarted(a) })
+	return started, callError(err, "list a node's allocations")
+}

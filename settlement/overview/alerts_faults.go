@@ -1,0 +1,52 @@
+package overview
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+	"github.com/joulecloud/joule/settlement/internal/reliability"
+	"github.com/joulecloud/joule/settlement/ledger"
+)
+
+// faultNews is how long an alert names a host's last fault.
+const faultNews = time.Hour
+
+// faultAlerts adds the hosts of a supplier, or with 0 of all, that lately failed a start or a challenge. A supplier's
+// own hosts in quarantine have an alert for their state. Outages have theirs while the host is offline.
+func (o *Overview) faultAlerts(ctx context.Context, a *alerts, of ledger.SupplierID) error {
+	type failing struct {
+		host     ledger.Host
+		supplier string
+		record   ledger.HostRecord
+	}
+	var hosts []failing
+	err := o.eachHost(ctx, of, 0, nil, func(l *ledger.Ledger, h *host) bool {
+		quarantined := h.record.Quarantine == ledger.Quarantined
+		recent := between(h.record.FaultAt, o.now()) < faultNews && h.record.LastFault != "" && !h.record.WasOutage
+		if !h.Retired && (quarantined && of == 0 || recent && !quarantined) {
+			supplier, _ := l.SupplierByID(h.Supplier)
+			hosts = append(hosts, failing{h.Host, supplier.Name, h.record})
+		}
+		return true
+	})
+	fold(a, hosts, func(f failing) *joulev1.Alert {
+		state := "ranks lower"
+		if f.record.Quarantine == ledger.Quarantined {
+			state = "is quarantined"
+		}
+		return alert("host_failing", warning, &joulev1.Target{Kind: "host", Supplier: f.supplier, Name: f.host.Name},
+			fmt.Sprintf("%s %s: %s.", f.host.Name, state, phrase(f.record.LastFault)),
+			"Tasks go to other hosts automatically. `joule doctor` on the machine checks it, and `joule market --supplier "+f.supplier+"` shows its rank.")
+	}, func(all *joulev1.Alert) {
+		all.Text = fmt.Sprintf("%s hosts have lately failed tasks or challenges: %s.", number(len(hosts)), namesOf(hosts, func(f failing) string { return f.host.Name }))
+	})
+	return err
+}
+
+func (h *host) quarantineCondition() *joulev1.Condition {
+	trial := moment(ledger.Time(reliability.TrialAt(&h.record).UnixMilli()))
+	return condition(critical, "quarantined", "it is quarantined, because it kept failing; the last time, "+phrase(h.record.LastFault),
+		"Run `joule doctor` on the machine. At "+trial+" it gets a test task, and takes work again if that runs.")
+}

@@ -1,0 +1,90 @@
+package server
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+	"github.com/joulecloud/joule/settlement/internal/market"
+	"github.com/joulecloud/joule/settlement/ledger"
+	"github.com/joulecloud/joule/settlement/money"
+	"github.com/joulecloud/joule/settlement/nomad"
+)
+
+// limitLease holds a new lease to what its host has proved (rule H1), and to its job's price cap (rule H4).
+func (s *Server) limitLease(ctx context.Context, cmd *ledger.OpenLease, task *nomad.Task) error {
+	return s.node.Read(ctx, func(l *ledger.Ledger) error {
+		if opened, repeat := l.LeaseByKey(cmd.Alloc, cmd.Task, cmd.Invocation); repeat {
+			cmd.Resources.MilliCores = opened.Resources.MilliCores
+			return nil
+		}
+		host, _ := l.Host(cmd.Host)
+		record, _ := l.HostRecord(host.ID)
+		maxMilliCores, maxMemoryMiB := s.cfg.Market.Cap(&record)
+		cmd.Resources.MilliCores = min(cmd.Resources.MilliCores, maxMilliCores)
+		switch {
+		case record.Quarantine == ledger.Quarantined:
+			return refuse(joulev1.ErrorReason_ERROR_REASON_CLOSED, "host %q is quarantined", host.Name)
+		case cmd.Resources.MemoryMiB > maxMemoryMiB || host.OpenMemoryMiB >= uint64(maxMemoryMiB):
+			// The task itself isn't added to the others: after a restart, its last lease may still be open.
+			return refuse(joulev1.ErrorReason_ERROR_REASON_WRONG_NODE, "host %q has proved memory for %d MiB of tasks: it has %d, and this task needs %d",
+				host.Name, maxMemoryMiB, host.OpenMemoryMiB, cmd.Resources.MemoryMiB)
+		}
+		if model := unreportedCard(&record, task.Cards); model != "" {
+			return refuse(joulev1.ErrorReason_ERROR_REASON_WRONG_NODE, "Nomad gives the task a %q, but NVML on host %q hasn't reported that card", model, host.Name)
+		}
+		active, standby := market.OfferedPrice(l, &host, task)
+		return checkCap(host.Name, task.Cap, active, standby)
+	})
+}
+
+// unreportedCard returns the model of a card that is missing from a measured host's record, or "".
+func unreportedCard(record *ledger.HostRecord, models []string) string {
+	if record.MeasuredAt == 0 && len(record.GPUs) == 0 {
+		return ""
+	}
+	reported := slices.Clone(record.GPUs)
+	for _, model := range models {
+		at := slices.IndexFunc(reported, func(card ledger.GPUCard) bool { return card.Model == model })
+		if at < 0 {
+			return model
+		}
+		reported = slices.Delete(reported, at, at+1)
+	}
+	return ""
+}
+
+// recheckCap closes a lease whose supplier raised its prices between limitLease and the opening.
+func (s *Server) recheckCap(ctx context.Context, host *ledger.Host, id ledger.LeaseID, task *nomad.Task) error {
+	if task.Cap == (nomad.PriceCap{}) {
+		return nil
+	}
+	var tooDear error
+	err := s.node.Read(ctx, func(l *ledger.Ledger) error {
+		lease, _ := l.Lease(id)
+		active, standby := market.LeasePrice(&lease, task.Demand)
+		tooDear = checkCap(host.Name, task.Cap, active, standby)
+		return nil
+	})
+	if err != nil || tooDear == nil {
+		return err
+	}
+	_, err = s.propose(ctx, derivedKey("close", host.Name, fmt.Sprint(id)), &ledger.CloseLease{Lease: id, Reason: ledger.CloseNotRun, Host: host.ID})
+	if err != nil {
+		return err
+	}
+	return tooDear
+}
+
+func checkCap(host string, limit nomad.PriceCap, active, standby float64) error {
+	if limit.Allows(active, standby) {
+		return nil
+	}
+	price, most, state := active, limit.Active, ""
+	if limit.Allows(active, 0) {
+		price, most, state = standby, limit.Standby, " on standby"
+	}
+	return refuse(joulev1.ErrorReason_ERROR_REASON_TOO_DEAR, "host %q asks %s an hour for this task%s, and %s is %s (--max-hourly)",
+		host, money.Format(money.USD, int64(min(price, 1<<62))), state, nomad.AboveCapWords, money.Format(money.USD, most))
+}
