@@ -89,7 +89,7 @@ func (m *marketTest) raisedPriceIsRefused() {
 	m.f.operator(m.T, "offer", "set", "fair", "--base", "0.10")
 }
 
-// failingHostIsQuarantined lets the cheapest host refuse the image, for three customers.
+// failingHostIsQuarantined lets the cheapest host refuse the image, for several customers.
 func (m *marketTest) failingHostIsQuarantined() {
 	host := m.f.cluster.Hosts[0]
 	config, err := os.ReadFile(host.ConfigFile())

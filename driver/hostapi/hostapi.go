@@ -20,11 +20,11 @@
 package hostapi
 
 import (
+	"cmp"
+	"strings"
 	"time"
 
-	"cmp"
 	"github.com/joulecloud/joule/settlement/dimension"
-	"strings"
 )
 
 // Version is the version of this protocol; hostd answers it in HostInfo.

@@ -36,14 +36,15 @@ func (d *daemon) answerChallenges(key ed25519.PrivateKey) {
 	report := &joulev1.ChallengeReport{Cores: uint32(cmp.Or(len(d.around.cores), len(m.Cores))), MemoryMib: uint32(cmp.Or(d.cfg.Sell.MemoryMiB, m.MemoryMiB))}
 	caller := &hostcall.Caller{Host: d.cfg.Host, Key: key, CAFile: d.cfg.CAFile}
 	var askAt, restUntil time.Time
+	cardsSent := true
 	for machine.Sleep(d.ctx, measureTick) {
 		cards := d.gpuCards()
 		if len(cards) > 0 && !slices.EqualFunc(cards, report.Gpus, func(a, b *joulev1.GpuCard) bool { return proto.Equal(a, b) }) {
-			report.Gpus, askAt = cards, time.Time{}
+			report.Gpus, askAt, cardsSent = cards, time.Time{}, false
 		}
 		idle := d.isIdle() && time.Now().After(restUntil)
 		server := d.firstConnectedServer()
-		if time.Now().Before(askAt) || !idle && !askAt.IsZero() || server == "" {
+		if time.Now().Before(askAt) || !idle && cardsSent || server == "" {
 			continue
 		}
 		if !slices.Contains(caller.Servers, server) {
@@ -52,6 +53,7 @@ func (d *daemon) answerChallenges(key ed25519.PrivateKey) {
 		report.Idle = idle
 		wait, worked, err := d.takeExam(caller, proto.CloneOf(report))
 		askAt = time.Now().Add(min(max(wait, measureRestMin), measureRestMax))
+		cardsSent = cardsSent || err == nil && wait > measureRestMin // a server that can't take them yet asks for the shortest wait
 		restUntil = time.Now().Add(measureRestFactor * worked)
 		switch {
 		case err != nil:

@@ -4,11 +4,10 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"sync/atomic"
 
 	"google.golang.org/protobuf/proto"
-
-	"strings"
 
 	"github.com/joulecloud/joule/driver/gpu"
 	"github.com/joulecloud/joule/driver/hostapi"

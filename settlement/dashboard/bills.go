@@ -3,11 +3,11 @@ package dashboard
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/dimension"
 	"github.com/joulecloud/joule/settlement/invoice"
-	"strings"
 )
 
 func billsPage(v *visit) page {

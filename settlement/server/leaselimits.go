@@ -60,21 +60,21 @@ func (s *Server) recheckCap(ctx context.Context, host *ledger.Host, id ledger.Le
 	if task.Cap == (nomad.PriceCap{}) {
 		return nil
 	}
-	var tooDear error
+	var aboveCap error
 	err := s.node.Read(ctx, func(l *ledger.Ledger) error {
 		lease, _ := l.Lease(id)
 		active, standby := market.LeasePrice(&lease, task.Demand)
-		tooDear = checkCap(host.Name, task.Cap, active, standby)
+		aboveCap = checkCap(host.Name, task.Cap, active, standby)
 		return nil
 	})
-	if err != nil || tooDear == nil {
+	if err != nil || aboveCap == nil {
 		return err
 	}
 	_, err = s.propose(ctx, derivedKey("close", host.Name, fmt.Sprint(id)), &ledger.CloseLease{Lease: id, Reason: ledger.CloseNotRun, Host: host.ID})
 	if err != nil {
 		return err
 	}
-	return tooDear
+	return aboveCap
 }
 
 func checkCap(host string, limit nomad.PriceCap, active, standby float64) error {

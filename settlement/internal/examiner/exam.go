@@ -52,6 +52,7 @@ type exam struct {
 	speed    uint32
 	fillSeed challenge.Seed
 	blocks   int
+	wasLate  bool // its first walk; the network may have stalled
 }
 
 // ask returns the challenge of the exam's step, and starts the clock.
@@ -112,6 +113,10 @@ func (x *exam) answer(record *ledger.HostRecord, report *joulev1.ChallengeReport
 		}
 		return nil
 	default:
+		if took > walkTimeMax && !x.wasLate {
+			x.wasLate = true
+			return nil
+		}
 		w := challenge.Walk{Seed: x.seed, Blocks: x.blocks}
 		if took > walkTimeMax || len(report.Answers) != 1 || !w.CheckSome(x.fillSeed, report.Answers[0], mathrand.IntN) {
 			result.MemoryMiB = min(leastMemoryMiB, uint32(x.blocks/challenge.BlocksPerMiB))

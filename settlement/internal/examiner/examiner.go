@@ -118,6 +118,9 @@ func (e *Examiner) begin(ctx context.Context, state *hostState, host *ledger.Hos
 	for _, card := range report.Gpus {
 		x.gpus = append(x.gpus, ledger.GPUCard{Model: card.GetModel(), MemoryMiB: card.GetMemoryMib()})
 	}
+	if len(x.gpus) == 0 {
+		x.gpus = record.GPUs // NVML may not have answered yet
+	}
 	now := e.now()
 	if !slices.Equal(x.gpus, record.GPUs) {
 		if now.Sub(state.gpusAt) < restMin {

@@ -5,6 +5,7 @@
 package front
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -17,8 +18,6 @@ import (
 	"time"
 
 	"github.com/hashicorp/nomad/api"
-
-	"cmp"
 
 	"github.com/joulecloud/joule/settlement/access"
 	"github.com/joulecloud/joule/settlement/internal/admission"

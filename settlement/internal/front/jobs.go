@@ -2,6 +2,7 @@ package front
 
 import (
 	"encoding/json"
+	"errors"
 	"net/http"
 	"net/url"
 	"regexp"
@@ -9,8 +10,6 @@ import (
 	"strings"
 
 	"github.com/hashicorp/nomad/api"
-
-	"errors"
 
 	"github.com/joulecloud/joule/settlement/internal/admission"
 	"github.com/joulecloud/joule/settlement/internal/tenants"

@@ -146,6 +146,7 @@ func (r *Ranker) quote(l *ledger.Ledger, need *nomad.Need, q *Quote) (whyNot str
 	q.Supplier = supplier.Name
 	q.Penalty = 1 / Reliability(&q.Record, l.Now())
 	q.Unproved = q.Node.Total.MilliCores > int64(maxMilliCores) || q.Node.Total.MemoryMiB > int64(maxMemoryMiB)
+	q.Unproved = q.Unproved || q.Measured() && q.Record.MemoryMiB == 0
 	if q.Unproved {
 		q.Penalty *= unprovedPenalty
 	}

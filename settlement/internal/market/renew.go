@@ -136,6 +136,8 @@ func (m *Market) unblock(g *groupState, nodes []*nomad.Node) (bool, error) {
 	if old == nil {
 		return false, nil
 	}
+	// Nomad may place the group at any moment. The affinity and the listed hosts stay, so that such a task isn't replaced.
+	g.replaced = false
 	p, err := m.propose(g, nodes, 0)
 	if err != nil {
 		return false, err
@@ -149,6 +151,7 @@ func (m *Market) unblock(g *groupState, nodes []*nomad.Node) (bool, error) {
 			return false, err
 		}
 	}
+	p.kept = append(p.kept, old.Hosts...)
 	p.apply(g)
 	return true, nil
 }
@@ -163,22 +166,19 @@ func (m *Market) retry(job *storedJob, g *groupState, nodes []*nomad.Node, faile
 		return false, nil // Nomad has rescheduled it
 	}
 	at := slices.IndexFunc(nodes, func(n *nomad.Node) bool { return n.ID == failed.NodeID })
-	why, _ := nomad.StartFailure(failed)
 	if at < 0 || slices.Contains(g.avoided, nodes[at].Host) {
 		return false, nil
-	}
-	if !nomad.AboveCap(why) { // else the ranking leaves the host out for as long as it is too expensive
-		g.avoided = append(g.avoided, nodes[at].Host)
 	}
 	p, err := m.propose(g, nodes, 0)
 	if err != nil {
 		return false, err
 	}
-	if nomad.AboveCap(why) && !slices.Contains(p.ranking.AboveCap, nodes[at].Host) {
-		return false, nil
-	}
-	if !nomad.AboveCap(why) && (len(g.avoided) >= nomad.StartTries || len(p.ranking.Quotes) == 0) {
-		return false, nil
+	if !slices.Contains(p.ranking.AboveCap, nodes[at].Host) { // else the ranking leaves it out for as long as it is too expensive
+		g.avoided = append(g.avoided, nodes[at].Host)
+		p, err = m.propose(g, nodes, 0)
+		if err != nil || len(g.avoided) >= nomad.StartTries || len(p.ranking.Quotes) == 0 {
+			return false, err
+		}
 	}
 	before := nomad.ShortlistOf(g.group)
 	p.apply(g)

@@ -20,8 +20,8 @@ const (
 	// startWeight is what a failed start weighs beside an outage.
 	startWeight = ledger.WholeFault / 10
 	// startsPerCustomer bounds the failed starts of one customer that count against one host in a day. A customer
-	// can stage them, for example with a registry that refuses one host.
-	startsPerCustomer = 3
+	// can stage them, for example with a registry that refuses one host, so a quarantine takes two customers.
+	startsPerCustomer = quarantineStarts - 1
 	// outageSpan is the time within which all of a host's lost slots and leases are one outage.
 	outageSpan = 15 * time.Minute
 	day        = 24 * time.Hour

@@ -20,6 +20,7 @@ type world struct {
 	starts []FailedStart
 	works  bool   // other tasks start on the host
 	test   string // the state of its test task
+	event  string // and its last event
 }
 
 func (w *world) ReadHere(fn func(*ledger.Ledger)) error {
@@ -35,7 +36,7 @@ func (w *world) StartedSince(context.Context, string, time.Time) (bool, error) {
 func (w *world) StartTestTask(context.Context, string, string) error           { return nil }
 
 func (w *world) TestTaskState(context.Context, string, string) (state, event string, err error) {
-	return w.test, "", nil
+	return w.test, w.event, nil
 }
 
 func newWorld(t *testing.T) *world {
@@ -66,17 +67,17 @@ func (w *world) after(d time.Duration, want ledger.Quarantine) ledger.HostRecord
 	return record
 }
 
-func (w *world) failStarts(n int) {
+func (w *world) failStarts(namespace string, n int) {
 	for range n {
-		w.starts = append(w.starts, FailedStart{Alloc: fmt.Sprint(len(w.starts)), Namespace: "acme", Host: "h", Why: "no\nimage", At: w.now})
+		w.starts = append(w.starts, FailedStart{Alloc: fmt.Sprint(len(w.starts)), Namespace: namespace, Host: "h", Why: "no\nimage", At: w.now})
 	}
 }
 
 func TestH3_ATestTaskEndsTheQuarantine(t *testing.T) {
 	w := newWorld(t)
-	w.failStarts(2)
+	w.failStarts("acme", 2)
 	w.after(time.Second, ledger.NotQuarantined)
-	w.failStarts(1)
+	w.failStarts("other", 1)
 	w.after(time.Second, ledger.Quarantined)
 
 	w.test = "failed"
@@ -93,13 +94,15 @@ func TestH3_ATestTaskEndsTheQuarantine(t *testing.T) {
 
 func TestH3_ACustomerCanStageLittle(t *testing.T) {
 	w := newWorld(t)
-	w.works = true
-	w.failStarts(100)
+	w.failStarts("acme", 100)
 	w.after(time.Second, ledger.NotQuarantined)
 	w.j.reset() // another leader
-	if record := w.after(time.Second, ledger.NotQuarantined); record.Faults != 300 {
-		t.Errorf("got %+v, want three tenths of a fault", record)
+	if record := w.after(time.Second, ledger.NotQuarantined); record.Faults != 200 {
+		t.Errorf("got %+v, want two tenths of a fault", record)
 	}
+	w.works = true
+	w.failStarts("accomplice", 100)
+	w.after(time.Second, ledger.NotQuarantined)
 }
 
 func TestH2_OneOutageIsOneFault(t *testing.T) {
@@ -117,4 +120,16 @@ func TestH2_OneOutageIsOneFault(t *testing.T) {
 	}
 	w.j.HostFellSilent(1)
 	w.after(time.Hour, ledger.Quarantined)
+}
+
+func TestH3_AnExcuseIsNoPassedTest(t *testing.T) {
+	w := newWorld(t)
+	w.failStarts("acme", 2)
+	w.failStarts("other", 1)
+	w.after(time.Second, ledger.Quarantined)
+	w.test, w.event = "failed", "no image "+nomad.TestImage
+	for range 4 {
+		w.after(11*time.Minute, ledger.OnTrial)
+	}
+	w.after(day, ledger.NotQuarantined)
 }

@@ -103,8 +103,8 @@ func (j *Judge) runTrials(ctx context.Context, now time.Time) error {
 	return err
 }
 
-// try starts a host's test task, or looks at it, and returns the host's next state. Where no test is
-// possible, the quarantine just ends.
+// try starts a host's test task, or looks at it, and returns the host's next state. Where the servers can't
+// submit a test, the quarantine just ends.
 func (j *Judge) try(ctx context.Context, s *suspect, namespace string, now time.Time) (ledger.Quarantine, error) {
 	if namespace == "" {
 		return ledger.NotQuarantined, nil
@@ -119,12 +119,15 @@ func (j *Judge) try(ctx context.Context, s *suspect, namespace string, now time.
 	}
 	state, event, err := j.Hosts.TestTaskState(ctx, namespace, s.name)
 	noTest := nomad.LacksFunds(event) || nomad.LacksBudget(event) || state == "failed" && strings.Contains(event, nomad.TestImage)
+	onTrialFor := now.Sub(time.UnixMilli(int64(s.record.QuarantinedAt)))
 	switch {
 	case err != nil:
 		return ledger.OnTrial, err
-	case state == "complete", noTest: // a host that wasn't set up by `joule join` has no test image
+	case state == "complete", noTest && onTrialFor > day:
 		return ledger.NotQuarantined, nil
-	case state == "failed", now.Sub(time.UnixMilli(int64(s.record.QuarantinedAt))) > trialMax:
+	case noTest: // that may be true, since only `joule join` installs the test image, but it is the host's word
+		return ledger.OnTrial, nil
+	case state == "failed", onTrialFor > trialMax:
 		return ledger.Quarantined, nil
 	}
 	return ledger.OnTrial, nil

@@ -107,7 +107,7 @@ func (s *Starts) look(ctx context.Context) error {
 		why, at := nomad.StartFailure(a)
 		_, known := proved[a.ID]
 		nextProof[a.ID] = s.nextProof[a.ID]
-		if known || time.Now().Before(nextProof[a.ID]) || nomad.LacksFunds(why) || nomad.LacksBudget(why) || nomad.AboveCap(why) {
+		if known || time.Now().Before(nextProof[a.ID]) || nomad.LacksFunds(why) || nomad.LacksBudget(why) {
 			continue
 		}
 		nextProof[a.ID] = time.Now().Add(time.Since(at) / 4)
@@ -149,7 +149,8 @@ func (s *Starts) hostAtFault(ctx context.Context, failed *api.AllocationListStub
 		return ""
 	}
 	host := node.Attributes[nomad.HostAttribute]
-	if allocs[at].JobVersion == failed.JobVersion {
+	why, _ := nomad.StartFailure(failed)
+	if allocs[at].JobVersion == failed.JobVersion && !nomad.AboveCap(why) { // a retry avoids a host that only pretends to be too expensive
 		return host
 	}
 	started, _, err := s.Nomad.Allocations().Info(allocs[at].ID, opts)
