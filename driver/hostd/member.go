@@ -245,6 +245,8 @@ func (t *task) reconcileSlot(p container.Proc, m *member) time.Duration {
 		}
 	case t.deposed(st.GivenUp):
 		t.stopSoon("it has lost its slot, and restarts as a standby")
+	case st.Epoch == 0 && t.frozenBeforeReady(p, m, &st):
+		t.stopSoon("it was frozen before it was ready, and has lost its slot")
 	case st.Epoch == 0:
 		if t.pool.RunningStandbys() || !st.Ready || st.Leaving || st.Trial || st.Draining || t.isFrozen() {
 			return reconcileIdle

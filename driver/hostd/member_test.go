@@ -1,6 +1,7 @@
 package hostd
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"path/filepath"
@@ -279,6 +280,24 @@ func TestGivingASlotUpUnready(t *testing.T) {
 				r.isAt(req, 0, true)
 			})
 		}
+	}
+}
+
+// A fenced task whose term lapses while it starts is frozen. If it then loses its slot, it could never get ready.
+func TestFrozenBeforeReadyIsRestarted(t *testing.T) {
+	r := newPoolRig(t, 3).start()
+	r.runner.unready = errors.New("loading")
+	req := pooled(1, hostapi.Pool{ReadyHTTP: "http://127.0.0.1/", Fence: hostapi.FenceStrict})
+	r.run(req)
+	r.isAt(req, 3, false)
+	r.srv.Set(func(h *sessiontest.Hooks) { h.Beat = func(*joulev1.Heartbeat) bool { return false } })
+	r.isAt(req, 0, true)
+	r.srv.Put(r.lease(req), sessiontest.Place{Epoch: 3, GiveUp: true})
+	r.srv.Set(func(h *sessiontest.Hooks) { h.Beat = nil })
+	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+	defer cancel()
+	if _, err := r.client.Wait(ctx, req.ID); err != nil {
+		t.Fatalf("it wasn't stopped: %v", err)
 	}
 }
 

@@ -226,6 +226,16 @@ func (t *task) freezeStandby(p container.Proc) error {
 	return nil
 }
 
+// frozenBeforeReady reports whether a fenced task's term has lapsed while it was starting. Without a slot it
+// can't become ready, and it may not go on with its work. The kernel is asked, because the shim may have frozen it.
+func (t *task) frozenBeforeReady(p container.Proc, m *member, st *standby.State) bool {
+	if m.term == nil || st.Ready || t.record().WasReady {
+		return false
+	}
+	frozen, err := p.Frozen()
+	return err == nil && frozen
+}
+
 // deposed reports whether a task that has given up this epoch (0: none) must end. A fenced
 // holder is frozen in the middle of its work, and would go on with that if it ran as a standby.
 func (t *task) deposed(givenUp uint32) bool {
