@@ -31,6 +31,10 @@ func (d *Deployment) PlanWorkers(ctx context.Context, s *Spec) (*Plan, error) {
 	if err := d.addSecrets(ctx, s); err != nil {
 		return nil, err
 	}
+	d.Old.Running = false // earlier workers are purged
+	if err := d.addPriceCap(ctx, s); err != nil {
+		return nil, err
+	}
 	if d.Old.Spec != nil {
 		if err := d.Nomad.Stop(ctx, d.Name, true); err != nil && exitOf(err) != refusal.ExitNotFound {
 			return nil, err

@@ -54,6 +54,7 @@ func (d *Scenario) failover(ctx context.Context) (*Failover, error) {
 	if err != nil {
 		return nil, err
 	}
+	d.awaitCharge(ctx, serving.AllocID)
 	Printf(d.Stdout, "$ # the host that runs the service loses its power\n")
 	died := time.Now()
 	if err := host.PowerOff(); err != nil {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"time"
 
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
@@ -54,4 +55,16 @@ func (d *Scenario) awaitFine(ctx context.Context) (*Fine, error) {
 		Sleep(ctx, 100*time.Millisecond)
 	}
 	return nil, fmt.Errorf("wait for the fine of the lost host's supplier: it is %s: %w; see %s", state, ctx.Err(), filepath.Join(d.Out, "logs"))
+}
+
+// awaitCharge waits until an allocation has cost something, because a customer is only compensated for what it has paid.
+func (d *Scenario) awaitCharge(ctx context.Context, alloc string) {
+	charged := func(l *joulev1.Lease) bool { return l.AllocId == alloc && l.ChargedNusd > 0 }
+	for ctx.Err() == nil {
+		r, err := d.Cluster.API.ListLeases(ctx, &joulev1.ListLeasesRequest{PageSize: 10_000})
+		if err == nil && slices.ContainsFunc(r.Leases, charged) {
+			return
+		}
+		Sleep(ctx, 100*time.Millisecond)
+	}
 }

@@ -72,8 +72,9 @@ func (f *fixture) holdings(t *testing.T, h *devcluster.Host) (v holdings, err er
 			v.mounts++
 		}
 	}
-	walkErr := filepath.WalkDir(h.DataDir(), func(_ string, d os.DirEntry, err error) error {
-		if err == nil && !d.IsDir() {
+	walkErr := filepath.WalkDir(h.DataDir(), func(path string, d os.DirEntry, err error) error {
+		isPayCheckState := filepath.Base(filepath.Dir(path)) == "receipts" && filepath.Ext(path) != ".receipt" // one file, from the first seal on
+		if err == nil && !d.IsDir() && !isPayCheckState {
 			v.dataFiles++
 		}
 		return nil

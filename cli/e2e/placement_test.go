@@ -112,7 +112,7 @@ func (m *simulatedMarket) submitAndTime(client *api.Client, job *api.Job) (costs
 }
 
 func (m *simulatedMarket) run(name string) costs {
-	m.types(0, "capped at", fmt.Sprintf("joule run --detach --name %s --cpu %d --memory %d %s", name, placeMHz, placeMiB, m.image))
+	m.types(0, "", fmt.Sprintf("joule run --detach --name %s --cpu %d --memory %d %s", name, placeMHz, placeMiB, m.image))
 	return m.take(m.allocations(m.name, name, 1))
 }
 

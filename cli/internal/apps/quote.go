@@ -41,6 +41,9 @@ func quoteRun(in *frame.Invocation, o *frame.JobOptions) error {
 		return nil
 	}
 	o.MaxHourly = money.Number(money.USD, quote.MaxHourlyNusd)
+	if o.Detach {
+		return nil // scripts take all its output as the job's name
+	}
 	price := ""
 	if len(quote.Ranking) > 0 {
 		price = fmt.Sprintf("about %s USD an hour when busy, ", render.RoundedUp(float64(quote.Ranking[0].PriceNusdPerHour)))
