@@ -81,7 +81,10 @@ func (m *marketTest) cheapMemberServes() {
 func (m *marketTest) raisedPriceIsRefused() {
 	m.f.operator(m.T, "offer", "set", "fair", "--base", "900", "--standby", "100%")
 	m.nomad(0, "", `alloc signal -s SIGKILL "$(nomad job allocs -t '{{range .}}{{if eq .NodeName "fair"}}{{.ID}}{{end}}{{end}}' shop)"`)
-	m.operatorSees(`price cap`, "status", "--customer", m.name)
+	eventually(m.T, time.Minute, "word of the price cap", func() error {
+		_, err := outcomeIs(m.shell("joule status || true"), 0, "price cap")
+		return err
+	})
 	if bill := m.types(0, `STANDBY MS`, "joule bill"); regexp.MustCompile(`base 900`).MatchString(bill) {
 		m.Errorf("a lease has opened at the raised price:\n%s", bill)
 	}
