@@ -80,6 +80,7 @@ func (m *marketTest) cheapMemberServes() {
 // raisedPriceIsRefused has a supplier raise its price and restart its task.
 func (m *marketTest) raisedPriceIsRefused() {
 	m.f.operator(m.T, "offer", "set", "fair", "--base", "900", "--standby", "100%")
+	m.f.operator(m.T, "offer", "set", "cheap", "--base", "900") // or the replacement would go there
 	m.nomad(0, "", `alloc signal -s SIGKILL "$(nomad job allocs -t '{{range .}}{{if eq .NodeName "fair"}}{{.ID}}{{end}}{{end}}' shop)"`)
 	eventually(m.T, time.Minute, "word of the price cap", func() error {
 		_, err := outcomeIs(m.shell("joule status || true"), 0, "price cap")
@@ -89,6 +90,7 @@ func (m *marketTest) raisedPriceIsRefused() {
 		m.Errorf("a lease has opened at the raised price:\n%s", bill)
 	}
 	m.types(0, "", "joule stop shop")
+	m.f.operator(m.T, "offer", "set", "cheap", "--base", "0.001")
 	m.f.operator(m.T, "offer", "set", "fair", "--base", "0.10")
 }
 
