@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/hashicorp/nomad/api"
@@ -39,6 +40,7 @@ func (d *Scenario) failover(ctx context.Context) (*Failover, error) {
 	if err := d.WaitForPool(ctx, 1, 1); err != nil {
 		return nil, err
 	}
+	d.awaitHolder(ctx, d.Cluster.Hosts[0].Name) // the cheaper host, to which the slot would otherwise move at any moment
 	if err := d.joule(ctx, "pool", "status", "service.web"); err != nil {
 		return nil, err
 	}
@@ -237,4 +239,16 @@ func (d *Scenario) checkPaidOnce(ctx context.Context, f *Failover) error {
 	}
 	Printf(d.Stdout, "the slot's time is paid once: %d ms to both suppliers together, of %.0f ms\n\n", f.PaidMs, f.ElapsedMs)
 	return nil
+}
+
+// awaitHolder waits until a host holds the service's slot, and the standby is ready.
+func (d *Scenario) awaitHolder(ctx context.Context, host string) {
+	holds := func(m *joulev1.PoolMember) bool { return m.Host == host && m.State == "active" }
+	for ctx.Err() == nil {
+		r, err := d.Cluster.API.GetPool(ctx, &joulev1.GetPoolRequest{Job: "service"})
+		if err == nil && r.Pool.Ready == 1 && slices.ContainsFunc(r.Members, holds) {
+			return
+		}
+		Sleep(ctx, 50*time.Millisecond)
+	}
 }

@@ -20,7 +20,7 @@ type marketTest struct {
 func TestMarket(t *testing.T) {
 	besideOthers(t)
 	small := "sell {\n  memory = \"1100MiB\"\n}\n" // keeps the memory challenge short
-	f := ownCluster(t, devcluster.Config{Measure: true, Hosts: []devcluster.HostSpec{
+	f := ownCluster(t, devcluster.Config{Measure: true, GatewayDomain: "localhost", Hosts: []devcluster.HostSpec{
 		{Name: "cheap", Supplier: "home", Class: "crowd", HostdExtra: small},
 		{Name: "fair", Supplier: "lab", Class: "crowd", HostdExtra: small},
 		{Name: "dear", Supplier: "west", Class: "crowd", HostdExtra: small},

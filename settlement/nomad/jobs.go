@@ -18,6 +18,7 @@ type Job struct {
 	Parameterized bool
 	NextRun       time.Time // of a periodic job; zero: none is known
 	Failure       string    // why its newest task failed, while none runs
+	Capped        string    // why its price cap has refused its newest task, while others run
 	RunFailure    string    // why the last finished run of a periodic job failed
 }
 
@@ -67,6 +68,11 @@ func (c *Client) Jobs(ctx context.Context, namespace string) (map[string]*Job, e
 		case tried > 0 && running == 0 && j.Failure == "":
 			details++
 			j.Failure = c.lastFailure(s.ID, opts)
+		case tried > 0 && running > 0:
+			details++
+			if why := c.lastFailure(s.ID, opts); AboveCap(why) {
+				j.Capped = why
+			}
 		}
 	}
 	return jobs, nil

@@ -53,7 +53,7 @@ func (o *Overview) CustomerAlerts(ctx context.Context, name string) (*joulev1.Li
 		}
 		if cond, code := w.judge(j); code != "" && len(codes) == 0 {
 			if code == codeNoHost {
-				cond.Detail = join("; ", some(j.Open, "task runs, but it wants more", "tasks run, but it wants more"), j.whyUnplaced(""))
+				cond.Detail = join("; ", some(j.Open, "task runs, but it wants more", "tasks run, but it wants more"), j.whyUnplaced(""), phrase(j.nomad.Capped))
 			}
 			found[code] = append(found[code], finding{j.name, cond})
 		}

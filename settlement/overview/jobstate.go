@@ -101,6 +101,10 @@ func (w *workload) judgeRunning(j *job) (_ *joulev1.Condition, code string) {
 		c.Detail += fmt.Sprintf("; its tasks failed %d times in the last %s", j.crashes, durations.Rough(crashWindow))
 		c.Severity, c.Advice, code = warning, adviceCrashes, codeFails
 	}
+	if j.nomad != nil && j.nomad.Capped != "" {
+		c.Detail += "; a replacement can't start: " + phrase(j.nomad.Capped)
+		c.Severity, c.Advice, code = warning, adviceNoHost, codeNoHost
+	}
 	if queued := j.allocs().Queued; queued > 0 {
 		c.Detail += "; " + join(": ", count(queued, "more waits for a host", "more wait for a host"), j.whyUnplaced(""))
 		c.Severity, c.Advice, code = warning, adviceNoHost, codeNoHost

@@ -187,8 +187,8 @@ func awaitSeals(in *frame.Invocation, log *frame.ReceiptLog, req *joulev1.GetRec
 			}
 		}
 		select {
-		case <-in.CLI.Context.Done():
-			return nil, in.CLI.Context.Err()
+		case <-in.CLI.Done():
+			return nil, in.CLI.Err()
 		case <-time.After(time.Second):
 		}
 	}

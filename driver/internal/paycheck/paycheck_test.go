@@ -50,7 +50,11 @@ func newCluster(t *testing.T) *cluster {
 	case err := <-ended:
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { <-ended })
+	t.Cleanup(func() {
+		if err := <-ended; err != nil {
+			t.Log(err)
+		}
+	})
 
 	sc := session.Default()
 	sc.Host, sc.Class, sc.Version, sc.Key, sc.Servers = "h", "crowd", "test", c.key, []string{c.url}
