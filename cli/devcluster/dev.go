@@ -127,7 +127,7 @@ func (o *devOptions) run(ctx context.Context, dir string, out io.Writer) (err er
 	hosts[1].Offer = &joulev1.Prices{BaseNusdPerHour: 900_000_000, CpuNusdPerHour: 90_000_000, MemoryNusdPerHour: 10_000_000}
 	for i := range hosts {
 		hosts[i].ClientExtra = cniPath(cniDirs)
-		hosts[i].AllowNetworks = []string{bridgeAddress} // for the bucket
+		hosts[i].AllowNetwork = bridgeAddress // for the bucket
 	}
 	var gateway, registry string
 	for usual, addr := range map[string]*string{devSettlementAddr: &o.settlement, devNomadAddr: &o.nomad, devGatewayAddr: &gateway, devRegistryAddr: &registry} {
