@@ -49,7 +49,11 @@ func (v *inventory) current(ctx context.Context) ([]*nomad.Node, error) {
 	mustWait := v.took < quickListing || age > staleAfter+v.took
 	if v.listing == nil && (mustWait || age > restFactor*v.took) {
 		v.listing = make(chan struct{})
-		go v.fetch(context.WithoutCancel(ctx))
+		delay := placementLag // a large listing would take Nomad's time from the job that is being submitted
+		if mustWait {
+			delay = 0
+		}
+		time.AfterFunc(delay, func() { v.fetch(context.WithoutCancel(ctx)) })
 	}
 	listing := v.listing
 	v.mu.Unlock()
