@@ -128,32 +128,46 @@ func (s *Store) checkAccess(ctx context.Context, f *flight, l layerSource, serve
 		return nil
 	}
 	_, err := os.Stat(s.originMark(l))
-	if err != nil { // the bytes came from elsewhere: this origin must show that it has them
-		f.bytes.Add(l.size)
-		f.layers.Add(1)
-		if err := s.newTransfer(f, l, io.Discard).run(ctx); err != nil {
-			return err
-		}
-		f.layersDone.Add(1)
-		return s.markOrigin(l)
-	}
-	if served {
+	switch {
+	case err != nil: // the bytes came from elsewhere
+		return s.proveAccess(ctx, f, l)
+	case served:
 		return nil
+	case l.size <= 1:
+		return s.proveAccess(ctx, f, l)
 	}
-	return s.retryBriefly(ctx, f, func() error {
-		body, err := l.open(ctx, max(l.size-1, 0))
+	ranges := true
+	err = s.retryBriefly(ctx, f, func() error {
+		body, err := l.open(ctx, l.size-1)
 		if err == nil {
 			return body.Close()
 		}
 		if errors.Is(err, errNoRange) {
+			ranges = false
 			return nil
 		}
 		return err
 	})
+	if err == nil && !ranges { // such an answer could be a login page
+		return s.proveAccess(ctx, f, l)
+	}
+	return err
 }
 
+// proveAccess has the origin send all of a layer, and checks its digest.
+func (s *Store) proveAccess(ctx context.Context, f *flight, l layerSource) error {
+	f.bytes.Add(l.size)
+	f.layers.Add(1)
+	if err := s.newTransfer(f, l, io.Discard).run(ctx); err != nil {
+		return err
+	}
+	f.layersDone.Add(1)
+	return s.markOrigin(l)
+}
+
+// originMark includes the size that the origin has named, so that another page at the same address doesn't pass.
 func (s *Store) originMark(l layerSource) string {
-	return s.path(layersDir, l.diffID, "from-"+l.origin)
+	return s.path(layersDir, l.diffID, fmt.Sprintf("from-%s-%d", l.origin, l.size))
 }
 
 // markOrigin records that an origin has sent all of a layer's bytes. The flight holds the layer.

@@ -436,6 +436,9 @@ func (s *Store) make(ctx context.Context, f *flight, l layerSource) (err error) 
 		taken += n
 		return context.Cause(ctx)
 	})
+	if err == nil && l.archive { // a decompressor may stop before the stream's verdict, or take its error for the end
+		_, err = io.Copy(io.Discard, r)
+	}
 	if err != nil {
 		return fmt.Errorf("%s: %w", l.describe(), err)
 	}

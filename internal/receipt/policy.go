@@ -128,6 +128,11 @@ func (p *Policy) OpenKeys(origin string, signed []byte) ([]byte, error) {
 	if !ok {
 		return nil, malformed("%.40q is no list of keys", text)
 	}
+	for line := range strings.Lines(string(lines)) {
+		if fields := strings.Fields(line); len(fields) != 2 || fields[0] != "log" || !strings.HasPrefix(fields[1], origin+"+") {
+			return nil, malformed("%.60q is no key of log %s", line, origin)
+		}
+	}
 	return lines, nil
 }
 

@@ -61,7 +61,7 @@ func isTornRecord(text []byte) bool {
 }
 
 func (r *record) matches(in *input) bool {
-	return r.Checksum == in.checksum() && (r.File == "") == (in.file == "")
+	return r.Checksum == in.checksum() && r.File == string([]rune(in.file)) // JSON replaces invalid bytes in the same way
 }
 
 // name says which input the record is for.

@@ -133,6 +133,8 @@ func (s *sender) try(ctx context.Context, in *input, r *record, avoid string) (_
 		return failed, worker, errors.New("no result within the time limit")
 	case err != nil:
 		return lost, worker, fmt.Errorf("the connection broke: %w", err)
+	case worker == "" && isProxyRefusal(resp):
+		return rejected, "", fmt.Errorf("%s: %s", resp.Status, excerpt(body))
 	case worker == "":
 		return gatewayVerdict(resp.Header.Get("Joule-Error")), "", fmt.Errorf("%s: %s", resp.Status, excerpt(body))
 	}
@@ -168,6 +170,11 @@ func (s *sender) request(ctx context.Context, in *input, avoid string) (*http.Re
 		req.Header.Set("Joule-Avoid", avoid)
 	}
 	return req, nil
+}
+
+// isProxyRefusal reports whether something before the gateway has refused this input for its size.
+func isProxyRefusal(resp *http.Response) bool {
+	return resp.StatusCode == http.StatusRequestEntityTooLarge && resp.Header.Get("Joule-Error") == ""
 }
 
 // gatewayVerdict judges a refusal by the code in its Joule-Error header.

@@ -117,10 +117,19 @@ func (l *Log) Advance(state *joulev1.LogState) (*receipt.Policy, error) {
 	return l.adopt(state, text)
 }
 
-// Repin replaces the policy by the one that the server suggests, on its word alone. A log that keeps
-// its name must still be consistent with what was seen.
+// Repin replaces the servers' keys by those that the server suggests, on its word alone. The pinned witnesses
+// stay. A log that keeps its name must still be consistent with what was seen.
 func (l *Log) Repin(state *joulev1.LogState) (*receipt.Policy, error) {
-	return l.adopt(state, []byte(state.GetPolicy()))
+	if l.policy == nil {
+		return l.adopt(state, []byte(state.GetPolicy()))
+	}
+	var keys []byte
+	for line := range strings.Lines(state.GetPolicy()) {
+		if fields := strings.Fields(line); len(fields) > 1 && fields[0] == "log" {
+			keys = fmt.Appendf(keys, "log %s\n", fields[1])
+		}
+	}
+	return l.adopt(state, replaceKeys(l.policy, keys))
 }
 
 // replaceKeys replaces a policy's `log` lines, and keeps the rest.
