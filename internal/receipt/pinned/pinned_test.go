@@ -58,6 +58,12 @@ func TestPinsFollowServers(t *testing.T) {
 			t.Fatalf("%+v: got %v and\n%s", step, err, got)
 		}
 	}
+	_, otherLog, err := note.GenerateKey(rand.Reader, "joule/other")
+	_, err = must(Open(dir)).Advance(&joulev1.LogState{Checkpoint: sign(torchwood.Checkpoint{Origin: origin}.String(), "bcd"),
+		Keys: sign(receipt.KeysHeader+keys("bcd")+"log "+must(otherLog, err)+"\n", "bcd")})
+	if got := string(must(Open(dir)).PolicyText()); err != nil || strings.Contains(got, otherLog) {
+		t.Errorf("the servers have offered the key of another log: got %v and\n%s", err, got)
+	}
 	if files := PolicyFiles(dir); len(files) != 3 || !strings.HasSuffix(files[0], policyFile) {
 		t.Errorf("got %q, want the policy and two former ones", files)
 	}
