@@ -126,7 +126,7 @@ func (l *Log) Repin(state *joulev1.LogState) (*receipt.Policy, error) {
 	var keys []byte
 	for line := range strings.Lines(state.GetPolicy()) {
 		if fields := strings.Fields(line); len(fields) > 1 && fields[0] == "log" {
-			keys = fmt.Appendf(keys, "log %s\n", fields[1])
+			keys = fmt.Appendln(keys, strings.TrimSpace(line))
 		}
 	}
 	return l.adopt(state, replaceKeys(l.policy, keys))
