@@ -86,7 +86,7 @@ func (m *marketTest) raisedPriceIsRefused() {
 		_, err := outcomeIs(m.shell("joule status || true"), 0, "price cap")
 		return err
 	})
-	if bill := m.types(0, `STANDBY MS`, "joule bill"); regexp.MustCompile(`base 900`).MatchString(bill) {
+	if bill := m.types(0, `\+ standby +\d+`, "joule bill"); regexp.MustCompile(`base 900`).MatchString(bill) {
 		m.Errorf("a lease has opened at the raised price:\n%s", bill)
 	}
 	m.types(0, "", "joule stop shop")
