@@ -73,8 +73,8 @@ func (f *fixture) holdings(t *testing.T, h *devcluster.Host) (v holdings, err er
 		}
 	}
 	walkErr := filepath.WalkDir(h.DataDir(), func(path string, d os.DirEntry, err error) error {
-		isPayCheckState := filepath.Base(filepath.Dir(path)) == "receipts" && filepath.Ext(path) != ".receipt" // one file, from the first seal on
-		if err == nil && !d.IsDir() && !isPayCheckState {
+		isPayCheck := filepath.Base(filepath.Dir(path)) == "receipts" // written a minute later, also for earlier tests' leases
+		if err == nil && !d.IsDir() && !isPayCheck {
 			v.dataFiles++
 		}
 		return nil
