@@ -170,7 +170,8 @@ func seed(ctx context.Context, n *node.Node, spec workload.Spec) error {
 		return err
 	}
 	for env := range spec.Setup() {
-		if envs = append(envs, env); len(envs) == seedCommands {
+		envs = append(envs, env)
+		if len(envs) == seedCommands {
 			if err := flush(); err != nil {
 				return err
 			}
