@@ -26,6 +26,12 @@ const (
 	RedisFile        = "redis.nomad.hcl"         // Redis with replicas
 )
 
+// Postgres returns the text of PostgresFile.
+func Postgres() []byte {
+	b, _ := files.ReadFile(PostgresFile) // it is embedded
+	return b
+}
+
 // Write writes a file into dir and returns its path.
 func Write(name, dir string) (string, error) {
 	b, err := files.ReadFile(name)

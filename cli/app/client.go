@@ -96,6 +96,8 @@ func (c *Client) explain(err error) error {
 		return failure(refusal.ExitForbidden, "%s", answer.Body())
 	case answer.StatusCode() == http.StatusForbidden:
 		return failure(refusal.ExitForbidden, "Nomad refuses NOMAD_TOKEN: it needs read-job and submit-job in namespace %q", c.namespace)
+	case answer.StatusCode() == http.StatusConflict:
+		return failure(refusal.ExitConflict, "%s", answer.Body())
 	case answer.StatusCode() == http.StatusNotFound:
 		return failure(refusal.ExitNotFound, "Nomad: %s", answer.Body())
 	case strings.Contains(answer.Body(), api.RegisterEnforceIndexErrPrefix):
@@ -143,7 +145,7 @@ func (c *Client) Get(ctx context.Context, name string) (*App, error) {
 			break
 		}
 	}
-	if a.good == nil && (*job.Version > 0 || *job.TaskGroups[0].Count == 0) { // in doubt, a failed deploy must not remove an app
+	if a.good == nil && (*job.Version > 0 || a.Spec.Schedule != "" || *job.TaskGroups[0].Count == 0) { // in doubt, a failed deploy must not remove an app
 		a.good = job
 	}
 	return a, nil

@@ -68,6 +68,9 @@ const (
 
 // follow waits until a registered job has been rolled out.
 func (c *Client) follow(ctx context.Context, job *api.Job, registered api.JobRegisterResponse, say func(string)) error {
+	if job.IsPeriodic() {
+		return nil
+	}
 	r := &rollout{client: c, job: job, registered: registered, say: say, told: map[string]bool{}, cantStart: map[string]time.Time{}, started: map[string]bool{}, progressed: time.Now()}
 	for answered := time.Now(); ; {
 		switch done, err := r.look(ctx); {

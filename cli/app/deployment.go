@@ -32,6 +32,8 @@ type Deployment struct {
 	DryRun    bool // stop after showing the plan
 	Overwrite bool // undo what was edited in the job by hand
 
+	SkipRelease bool // don't run the release command
+
 	Progress io.Writer // gets the plan and the tasks' events
 	Hint     func(format string, args ...any)
 }
@@ -39,7 +41,7 @@ type Deployment struct {
 // Outcome is the result of a deployment.
 type Outcome struct {
 	App     string   `json:"app"`
-	State   string   `json:"state"` // "planned", "answers", "runs" (not reached from here) or "stopped"
+	State   string   `json:"state"` // "planned", "answers", "runs" (not reached from here), "scheduled" or "stopped"
 	URL     string   `json:"url"`
 	Changes []Change `json:"changes"`
 	Summary string   `json:"-"` // a sentence for people
@@ -53,6 +55,7 @@ func (d *Deployment) Run(ctx context.Context, s *Spec) (Outcome, error) {
 	if err := d.addPriceCap(ctx, s); err != nil {
 		return Outcome{}, err
 	}
+	d.addPublicURL(ctx, s)
 	plan, err := d.Nomad.Plan(ctx, d.Old, s)
 	if err != nil {
 		return Outcome{}, err
@@ -66,6 +69,14 @@ func (d *Deployment) Run(ctx context.Context, s *Spec) (Outcome, error) {
 		out.Summary = "nothing was changed: this was a dry run"
 		return out, nil
 	}
+
+	if d.needsRelease(s) {
+		if err := d.runRelease(ctx, s); err != nil {
+			return Outcome{}, err
+		}
+	}
+	me, _ := ask(ctx, d, settlement.WhoAmI, &joulev1.WhoAmIRequest{}) // else the release has no name
+	plan.recordRelease(me.GetPerson().GetName())
 
 	began := time.Now()
 	out, err := d.rollOut(ctx, s, plan, began)
@@ -83,6 +94,7 @@ func (d *Deployment) JobFile(ctx context.Context, s *Spec) ([]byte, error) {
 	if err := d.addPriceCap(ctx, s); err != nil {
 		return nil, err
 	}
+	d.addPublicURL(ctx, s)
 	return s.HCL()
 }
 
@@ -110,6 +122,12 @@ func (d *Deployment) rollOut(ctx context.Context, s *Spec, plan *Plan, began tim
 	if err := d.Nomad.Apply(ctx, plan, d.say); err != nil {
 		return Outcome{}, err
 	}
+	if s.Schedule != "" {
+		out := d.outcome("scheduled", plan.Changes)
+		next, _ := plan.job.Periodic.Next(time.Now().UTC()) // Nomad has accepted the schedule
+		out.Summary = fmt.Sprintf("%s is scheduled: its next run is at %s", d.Name, next.Format("2006-01-02 15:04 UTC"))
+		return out, nil
+	}
 	metrics, err := d.settledMetrics(ctx)
 	if err != nil {
 		return Outcome{}, fmt.Errorf("%s is deployed, but its address can't be looked up: %w", d.Name, err)
@@ -127,7 +145,7 @@ func (d *Deployment) rollOut(ctx context.Context, s *Spec, plan *Plan, began tim
 		d.hintDomains(s, out.URL)
 		awake, _ := d.metrics(ctx) // the request may have woken it
 		metrics = cmp.Or(awake, metrics)
-	} else {
+	} else if s.Serves() {
 		d.Hint("it has no address, since no gateway is connected: ask the operator")
 	}
 	out.Summary = fmt.Sprintf("%s %s%s after %.0f s: %s", d.Name, out.State, where, time.Since(began).Seconds(), d.describeSize(s, metrics))

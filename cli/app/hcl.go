@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	_ "embed"
+	"encoding/json"
 	"fmt"
 	"maps"
 	"regexp"
@@ -32,6 +33,8 @@ const gpuPrefix, gpuSuffix = `(?i)\b`, `\b`
 type jobData struct {
 	*Spec
 	Count          int
+	Batch, Once    bool
+	ReleaseText    string
 	KillTimeout    time.Duration
 	ProgressLimit  time.Duration // Nomad wants it above the start limit and the kill timeout
 	Constraints    [][3]string   // the driver's attribute, operator, value
@@ -60,6 +63,17 @@ func (s *Spec) HCL() ([]byte, error) {
 	}
 	if s.Workers {
 		d.Count = 1
+	}
+	d.Batch, d.Once = s.isBatch(), s.once
+	if d.Batch {
+		d.Count = 1
+	}
+	if !s.Serves() {
+		delete(d.Variables, "PORT")
+	}
+	if len(s.Release) > 0 {
+		text, _ := json.Marshal(s.Release) // strings can't fail
+		d.ReleaseText = string(text)
 	}
 	maps.Copy(d.Variables, s.Env)
 	for _, variable := range slices.Sorted(maps.Keys(s.Secrets)) {

@@ -1,6 +1,7 @@
 package app
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -92,20 +93,30 @@ func Unbuilt(repository string) (image string, _ error) {
 // Build builds a directory's Dockerfile with buildah, or else docker, and pushes the image to a
 // repository. Each build has a tag of its own, so that the registry keeps it for a rollback.
 func Build(ctx context.Context, dir, repository string, log io.Writer) (image string, _ error) {
+	return build(ctx, Source{Image: dir, Dockerfile: dockerfile(dir)}, repository, log)
+}
+
+func build(ctx context.Context, src Source, repository string, log io.Writer) (image string, _ error) {
 	tag, err := buildTag(repository, time.Now().UTC().Format("20060102-150405"))
 	if err != nil {
 		return "", err
 	}
 	image = tag.String()
-	dir, _ = filepath.Abs(dir)
+	dir, _ := filepath.Abs(src.Image)
+	file, _ := filepath.Abs(src.Dockerfile)
 	// With one time for all files, a fresh checkout gives the same layers, which hosts have already.
-	builder, build, push := "buildah", []string{"build", "--layers", "--timestamp", "0"}, []string{"push"}
+	// OCI's format would ignore SHELL and ONBUILD.
+	builder, build, push := "buildah", []string{"build", "--layers", "--timestamp", "0", "--format", "docker"}, []string{"push"}
 	if _, err := exec.LookPath(builder); err != nil {
 		builder, build = "docker", build[:1]
 	} else if host, _, _ := net.SplitHostPort(tag.RegistryStr()); host == "localhost" || net.ParseIP(host).IsLoopback() {
 		push = append(push, "--tls-verify=false") // as docker does by itself
 	}
-	for _, args := range [][]string{append(build, "--file", dockerfile(dir), "--tag", image, dir), append(push, image)} {
+	for arg := range strings.FieldsFuncSeq(src.BuildArgs, func(r rune) bool { return r == 0 }) {
+		build = append(build, "--build-arg="+arg)
+	}
+	build = append(build, "--platform="+cmp.Or(src.Platform, "linux/amd64"))
+	for _, args := range [][]string{append(build, "--file", file, "--tag", image, dir), append(push, image)} {
 		cmd := exec.CommandContext(ctx, builder, args...)
 		cmd.Stdout, cmd.Stderr = log, log
 		if err := cmd.Run(); errors.Is(err, exec.ErrNotFound) {

@@ -65,6 +65,9 @@ func (c *Client) Plan(ctx context.Context, old *App, s *Spec) (_ *Plan, err erro
 // findRoom sets Rolling and NoRoom. full reports that there are hosts which lack only free resources.
 func (c *Client) findRoom(ctx context.Context, p *Plan) (full bool, _ error) {
 	group := p.job.TaskGroups[0]
+	if p.job.IsPeriodic() { // it needs room only when it runs
+		return false, nil
+	}
 	p.Rolling, group.Update.Canary, group.Update.AutoPromote = false, new(1), new(true)
 	plan, err := c.dryRun(ctx, p.job)
 	if len(plan.FailedTGAllocs) > 0 && p.old.Running && *group.Count > 1 {
@@ -85,6 +88,7 @@ func (c *Client) jobOf(ctx context.Context, s *Spec) (*api.Job, error) {
 	if err == nil {
 		// The task's own value hides the job's: the old version's variables stay out of the new one's environment.
 		job.TaskGroups[0].Tasks[0].SetMeta(previousMeta, "")
+		job.TaskGroups[0].Tasks[0].SetMeta(releasesMeta, "")
 	}
 	return job, err
 }
@@ -111,10 +115,10 @@ func (c *Client) edits(ctx context.Context, a *App) (names []string, _ error) {
 			names = append(names, differing("", t.Fields, t.Objects)...)
 		}
 	}
-	if policy := a.job.TaskGroups[0].Scaling.Policy; len(policy) != 1 || policy["idle"] != job.TaskGroups[0].Scaling.Policy["idle"] {
+	if scaling := a.job.TaskGroups[0].Scaling; a.Spec.Serves() && (len(scaling.Policy) != 1 || scaling.Policy["idle"] != job.TaskGroups[0].Scaling.Policy["idle"]) {
 		names = append(names, "Scaling") // older versions of Nomad leave it out of their diff
 	}
-	ours := []string{"Count", "Stop", "Meta[" + previousMeta + "]", "Update.Canary", "Update.AutoPromote"}
+	ours := []string{"Count", "Stop", "Meta[" + previousMeta + "]", "Meta[" + releasesMeta + "]", "Update.Canary", "Update.AutoPromote"}
 	return slices.DeleteFunc(names, func(name string) bool { return slices.Contains(ours, name) || strings.HasPrefix(name, "Scaling.") }), nil
 }
 

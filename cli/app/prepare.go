@@ -20,6 +20,11 @@ type Source struct {
 	Image     string // an image's name, or a directory with a Dockerfile; "" keeps the app's image
 	Registry  string // where a directory's image is pushed
 	PortGiven bool   // the user names the port, so the image's exposed port doesn't matter
+
+	// For a directory:
+	Dockerfile string // "": the directory's
+	Platform   string // "": linux/amd64
+	BuildArgs  string // each NAME=VALUE or NAME, separated by NUL
 }
 
 // SetImage builds the image if the source is a directory, and pins it to its digest in s.
@@ -27,6 +32,12 @@ func (d *Deployment) SetImage(ctx context.Context, s *Spec, src Source) (err err
 	source := src.Image
 	built := IsDir(source)
 	repository := strings.TrimSuffix(src.Registry, "/") + "/" + d.Name
+	if built {
+		src.Dockerfile = cmp.Or(src.Dockerfile, dockerfile(source))
+		if files := privateFiles(source, src.Dockerfile); len(files) > 0 {
+			d.Hint("the build copies %s, and strangers' hosts can read the image: list them in .dockerignore, and use `joule secret import`", strings.Join(files, ", "))
+		}
+	}
 	switch {
 	case built && d.DryRun:
 		s.PulledAt = ""
@@ -36,7 +47,7 @@ func (d *Deployment) SetImage(ctx context.Context, s *Spec, src Source) (err err
 		}
 		return err
 	case built:
-		source, err = Build(ctx, source, repository, d.Progress)
+		source, err = build(ctx, src, repository, d.Progress)
 	default:
 		err = d.Old.CheckImage(source)
 	}
@@ -67,6 +78,34 @@ func (d *Deployment) SetImage(ctx context.Context, s *Spec, src Source) (err err
 		d.Hint("the image exposes port %d, but the app keeps %d: --port changes that", port, s.Port)
 	}
 	return nil
+}
+
+// addPublicURL finds the address that the health check carries: the app's own domain, or the one at the gateways.
+func (d *Deployment) addPublicURL(ctx context.Context, s *Spec) {
+	s.PublicURL = ""
+	if s.Health == "" {
+		return
+	}
+	if d.Old.Running && d.Old.Spec.version() == s.version() && slices.Equal(d.Old.Spec.Domains, s.Domains) {
+		s.PublicURL = d.Old.Spec.PublicURL // another value would replace the tasks
+		return
+	}
+	if m, _ := d.metrics(ctx); len(m.GetJob().GetUrls()) > 0 && d.Old.Running && slices.Equal(d.Old.Spec.Domains, s.Domains) {
+		s.PublicURL = m.Job.Urls[0]
+		return
+	}
+	resp, _ := ask(ctx, d, settlement.ListServices, &joulev1.ListServicesRequest{Customer: d.Customer.Name})
+	if len(resp.GetDomains()) == 0 {
+		return
+	}
+	scheme, host := "https://", s.Name+"."+s.Namespace+"."+resp.Domains[0]
+	if resp.Domains[0] == "localhost" {
+		scheme = "http://"
+	}
+	if i := slices.IndexFunc(s.Domains, func(name string) bool { return !strings.HasPrefix(name, "*") }); i >= 0 {
+		host = s.Domains[i]
+	}
+	s.PublicURL = scheme + host
 }
 
 // SecretsSuppliers checks that the secrets of s exist, and returns the suppliers that may have them all; none: any may.

@@ -19,6 +19,7 @@ type taskConfig struct {
 	Image, Command, Budget string
 	Args, Secrets, Reach   []string
 	AuthSecret             string              `json:"auth_secret"`
+	PullLimit              string              `json:"image_pull_timeout"`
 	LogKeep                string              `json:"log_keep"`
 	MaxPrice               []map[string]string `json:"max_price"`
 	Pool                   []struct {
@@ -41,21 +42,33 @@ func specOf(job *api.Job) *Spec {
 		return nil
 	}
 	g, task := job.TaskGroups[0], job.TaskGroups[0].Tasks[0]
-	var config taskConfig
-	if b, err := json.Marshal(task.Config); err != nil || json.Unmarshal(b, &config) != nil || len(config.Pool) != 1 || len(config.Service) != 1 || g.Scaling == nil || g.Update == nil {
+	config, err := configOf(task)
+	serves := len(config.Pool)+len(config.Service) > 0
+	if err != nil || serves && (len(config.Pool) != 1 || len(config.Service) != 1 || g.Scaling == nil || g.Update == nil) {
 		return nil
 	}
-	s := &Spec{Name: *job.ID, Namespace: *job.Namespace, StartLimit: *g.Update.HealthyDeadline, Network: "none", Env: map[string]string{},
-		Terms: Terms{Min: int(*g.Scaling.Min), Max: int(*g.Scaling.Max), OnlySuppliers: List(job.Meta["joule_suppliers"])}}
+	s := &Spec{Name: *job.ID, Namespace: *job.Namespace, Port: Default().Port, Network: "none", Env: map[string]string{},
+		Terms: Terms{Min: *g.Count, Max: *g.Count, OnlySuppliers: List(job.Meta["joule_suppliers"])}}
 	s.SecretsVersion, _ = strconv.ParseUint(job.Meta["joule_secrets"], 10, 64)
 	s.MaxHourly, s.MaxStandbyHourly = job.Meta[nomad.MaxHourlyMeta], job.Meta[nomad.MaxStandbyHourlyMeta]
 	s.PulledAt = job.Meta["joule_pulled"]
 	_, _ = fmt.Sscan(job.Meta["joule_sizes"], &s.ImageBytes, &s.ModelBytes) // most jobs have none
-	s.Idle, _ = time.ParseDuration(fmt.Sprint(g.Scaling.Policy["idle"]))
+	s.PublicURL = job.Meta["joule_url"]
+	_ = json.Unmarshal([]byte(job.Meta["joule_release"]), &s.Release) // most jobs have none
+	s.StartLimit, _ = time.ParseDuration(config.PullLimit)
+	switch {
+	case serves:
+		s.StartLimit, s.Min, s.Max = *g.Update.HealthyDeadline, int(*g.Scaling.Min), int(*g.Scaling.Max)
+		s.Idle, _ = time.ParseDuration(fmt.Sprint(g.Scaling.Policy["idle"]))
+	case job.Periodic != nil && job.Periodic.Spec != nil:
+		s.Schedule = *job.Periodic.Spec
+	default:
+		s.Worker = true
+	}
 	if task.KillTimeout != nil {
 		s.Drain = *task.KillTimeout
 	}
-	s.readConfig(&config)
+	s.readConfig(config)
 	s.readResources(task.Resources)
 	if len(g.Networks) > 0 {
 		s.Network = "bridge"
@@ -66,20 +79,33 @@ func specOf(job *api.Job) *Spec {
 		}
 	}
 	for name, value := range task.Env {
-		if name != "PORT" || value != fmt.Sprint(s.Port) {
+		if !serves || name != "PORT" || value != fmt.Sprint(s.Port) {
 			s.Env[name] = nomad.EnvText(value)
 		}
 	}
 	return s
 }
 
+func configOf(task *api.Task) (*taskConfig, error) {
+	config := &taskConfig{}
+	b, _ := json.Marshal(task.Config) // it came from JSON
+	return config, json.Unmarshal(b, config)
+}
+
 // List splits text at commas and blanks.
 func List(text string) []string { return strings.Fields(strings.ReplaceAll(text, ",", " ")) }
 
 func (s *Spec) readConfig(c *taskConfig) {
-	s.Image, s.AuthSecret, s.Budget, s.Port, s.Domains = c.Image, c.AuthSecret, c.Budget, c.Service[0].Port, c.Service[0].Names
+	s.Image, s.AuthSecret, s.Budget = c.Image, c.AuthSecret, c.Budget
+	s.Concurrency, s.Models = usualConcurrency, readModels(c.Mount)
+	if len(c.Service) > 0 && len(c.Pool) > 0 {
+		service := c.Service[0]
+		s.Port, s.Domains, s.RequireKey = service.Port, service.Names, service.RequireKey
+		s.Concurrency = cmp.Or(service.MaxConcurrency, usualConcurrency)
+		s.Wait, _ = time.ParseDuration(service.Wait)
+		_, s.Health, _ = strings.Cut(nomad.ArgText(c.Pool[0].ReadyHTTP), fmt.Sprint("http://127.0.0.1:", s.Port))
+	}
 	s.LogKeepMiB, _ = strconv.Atoi(strings.TrimSuffix(c.LogKeep, "m"))
-	_, s.Health, _ = strings.Cut(nomad.ArgText(c.Pool[0].ReadyHTTP), fmt.Sprint("http://127.0.0.1:", s.Port))
 	if len(c.MaxPrice) > 0 {
 		s.MaxPrice = c.MaxPrice[0]
 	}
@@ -88,8 +114,6 @@ func (s *Spec) readConfig(c *taskConfig) {
 			s.Command = append(s.Command, nomad.ArgText(word))
 		}
 	}
-	s.Wait, _ = time.ParseDuration(c.Service[0].Wait)
-	s.Concurrency, s.RequireKey, s.Models = cmp.Or(c.Service[0].MaxConcurrency, usualConcurrency), c.Service[0].RequireKey, readModels(c.Mount)
 	s.Reach, s.Secrets = c.Reach, map[string]string{}
 	for _, entry := range c.Secrets {
 		if variable, name, err := secrets.ParseUse(entry); err == nil {

@@ -35,7 +35,7 @@ func (d *Deployment) showPlan(ctx context.Context, plan *Plan) {
 	} else if len(plan.Changes) == 0 {
 		title = " keeps its settings"
 	}
-	if resp, err := ask(ctx, d, settlement.EstimateJob, &joulev1.EstimateJobRequest{NomadJob: plan.Outline()}); err == nil && resp.Groups[0].MedianNusdPerHour != nil {
+	if resp, err := ask(ctx, d, settlement.EstimateJob, &joulev1.EstimateJobRequest{NomadJob: plan.Outline()}); err == nil && resp.Groups[0].MedianNusdPerHour != nil && !plan.job.IsPeriodic() {
 		f.Add("  cost", "about %s at the hosts' median prices", render.HourAndMonth(*resp.Groups[0].MedianNusdPerHour))
 		if text := d.runway(*resp.Groups[0].MedianNusdPerHour); text != "" {
 			f.Add("  money", "%s", text)
@@ -105,12 +105,12 @@ func (d *Deployment) describeSize(s *Spec, m *joulev1.JobMetrics) string {
 			standby++
 		}
 	}
-	if len(hosts) == 1 {
+	if len(hosts) == 1 && s.Serves() {
 		d.Hint("it runs on one host only: if that host fails, users wait until another host has started the app")
 	}
 	text := fmt.Sprintf("%s on %s, %d on standby, at most %s USD an hour", render.Count(len(tasks), "task"), render.Count(len(suppliers), "supplier"),
 		standby, render.RoundedUp(highestPrice(tasks, max(len(tasks)-standby, 1))))
-	if s.Max > 2 {
+	if s.Max > 2 && s.Serves() {
 		text += fmt.Sprintf(" until it grows, up to %d tasks", s.Max)
 	}
 	return text

@@ -32,6 +32,7 @@ type rollout struct {
 	told       map[string]bool // events
 	progressed time.Time       // at the last of them
 	failures   int
+	finding    string // a colon, then what a task last did instead of passing its check
 	cause      string // of the last failure
 
 	healthy   int       // tasks of its deployment
@@ -107,10 +108,12 @@ func (r *rollout) judge(status string, current *api.Job) (done bool, _ error) {
 		return false, BadVersion(r.cause)
 	case status != api.DeploymentStatusFailed && time.Since(r.progressed) < s.StartLimit+time.Minute:
 		return false, nil
+	case !s.Serves():
+		return false, BadVersion(fmt.Sprintf("its tasks didn't start within %v (--start-limit)", s.StartLimit))
 	case s.Health != "":
-		return false, BadVersion(fmt.Sprintf("%s didn't return 200 on port %d within %v (--health, --port, --start-limit)", s.Health, s.Port, s.StartLimit))
+		return false, BadVersion(fmt.Sprintf("%s didn't return 200 on port %d within %v%s (--health, --port, --start-limit)", s.Health, s.Port, s.StartLimit, r.finding))
 	}
-	return false, BadVersion(fmt.Sprintf("nothing listened on port %d within %v (--port, --start-limit)", s.Port, s.StartLimit))
+	return false, BadVersion(fmt.Sprintf("nothing listened on port %d within %v%s (--port, --start-limit)", s.Port, s.StartLimit, r.finding))
 }
 
 // tell passes on the news of the rollout's tasks, and counts their failures.
@@ -130,6 +133,9 @@ func (r *rollout) tell(allocs []*api.AllocationListStub) {
 				if key := fmt.Sprint(a.ID, e.Time); text != "" && !r.told[key] {
 					r.told[key], r.progressed = true, time.Now()
 					r.say(a.NodeName + ": " + text)
+					if hostapi.EventCode(e.Details[hostapi.EventCodeKey]) == hostapi.EventCheckFailed {
+						r.finding = ": " + strings.TrimPrefix(text, hostapi.EventCheckFailed.Text(""))
+					}
 					if failed {
 						r.count(a, e, text)
 					}
@@ -186,7 +192,7 @@ func describe(e *api.TaskEvent, s *Spec) (text string, failed bool) {
 		switch hostapi.EventCode(e.Details[hostapi.EventCodeKey]) {
 		case hostapi.EventNotReady:
 			return s.awaited(), false
-		case hostapi.EventNotice, hostapi.EventModel, "": // hosts of c14ab20 send no codes
+		case hostapi.EventNotice, hostapi.EventCheckFailed, hostapi.EventModel, "": // hosts of c14ab20 send no codes
 			return text, false
 		}
 	case api.TaskDriverFailure, api.TaskSetupFailure, api.TaskFailedValidation:

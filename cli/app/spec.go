@@ -27,8 +27,14 @@ type Spec struct {
 	Port       int               `json:"port"`
 	Health     string            `json:"health,omitempty"` // a path; "": it is ready once it listens
 	StartLimit time.Duration     `json:"start_limit"`
-	Network    string            `json:"network"`         // "bridge" or "none"
-	Reach      []string          `json:"reach,omitempty"` // private names
+	Network    string            `json:"network"`            // "bridge" or "none"
+	Reach      []string          `json:"reach,omitempty"`    // private names
+	Release    []string          `json:"release,omitempty"`  // a command that runs before a new version
+	Schedule   string            `json:"schedule,omitempty"` // as in cron; "": it runs all the time
+	Worker     bool              `json:"worker,omitempty"`   // it has no port
+	PublicURL  string            `json:"-"`                  // that the health check carries
+
+	once bool // it is the job of a release command
 
 	CPU       int    `json:"cpu"` // MHz
 	MemoryMiB int    `json:"memory_mib"`
@@ -66,6 +72,11 @@ type Terms struct {
 	MaxHourly        string // the price cap per task, in USD an hour, or nomad.NoPriceCap; "": the default
 	MaxStandbyHourly string // only the default cap has one
 }
+
+// Serves reports whether the app gets requests.
+func (s *Spec) Serves() bool { return !s.Worker && !s.isBatch() }
+
+func (s *Spec) isBatch() bool { return s.once || s.Schedule != "" }
 
 // Default returns the settings of a new app.
 func Default() Spec {
@@ -115,6 +126,10 @@ func (s *Spec) Settings() map[string]string {
 		out["secrets' suppliers"] = strings.Join(s.Suppliers, ", ")
 	}
 	s.addServingSettings(out)
+	out["schedule"], out["release"] = s.Schedule, strings.Trim(fmt.Sprintf("%q", s.Release), "[]")
+	if !s.Serves() {
+		out["port"] = ""
+	}
 	out["max-hourly"], out["max-hourly on standby"] = s.MaxHourly, s.MaxStandbyHourly
 	out["command"] = strings.Trim(fmt.Sprintf("%q", s.Command), "[]")
 	for name, value := range s.Env {

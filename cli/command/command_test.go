@@ -105,7 +105,7 @@ func TestEveryCommand(t *testing.T) {
 		if slices.Contains([]string{"server init", "server invite", "server join", "operator certs renew", "invite", "invitation list", "host invitation list", "invitation revoke", "audit-log", "join", "leave"}, name) {
 			continue // they need real servers: see TestInitJoinRenew in cli/joule, and tools/freshmachine
 		}
-		if slices.Contains([]string{"deploy", "apps", "logs", "top", "scale", "rollback", "stop", "secret", "key", "map", "estimate", "mcp"}, strings.Fields(name)[0]) {
+		if slices.Contains([]string{"deploy", "apps", "logs", "top", "scale", "rollback", "releases", "exec", "db", "stop", "secret", "key", "map", "estimate", "mcp"}, strings.Fields(name)[0]) {
 			continue // they need Nomad and hosts: see TestCustomersDay in cli/e2e
 		}
 		if name == "receipt" || name == "verify" {
@@ -190,7 +190,7 @@ func TestFlags(t *testing.T) {
 	leaves(app, func(words []string, c *cli.Command) {
 		for _, f := range c.Flags {
 			name := f.Names()[0]
-			if env := f.(cli.DocGenerationFlag).GetEnvVars(); len(env) > 0 && (c.Name != "deploy" && c.Name != "map" || name != "registry" && name != "network") {
+			if env := f.(cli.DocGenerationFlag).GetEnvVars(); len(env) > 0 && name != "bucket" && (c.Name != "deploy" && c.Name != "map" || name != "registry" && name != "network") {
 				t.Errorf("%s --%s: environment variables: got %q, want none", strings.Join(words, " "), name, env)
 			}
 			if globals[name] && (c.Name != "map" || name != "output") { // see Leaf.OwnOutput

@@ -37,6 +37,8 @@ type HostSpec struct {
 	OwnNetwork bool // it reaches the others over its Link alone
 	Direct     bool // its Nomad client connects to Nomad itself, not through hostd
 
+	AllowNetwork string // a private network that its tasks may reach
+
 	HostdExtra  string // lines for hostd.hcl
 	AgentExtra  string // lines for the Nomad client's configuration
 	ClientExtra string // lines for its client block
@@ -271,8 +273,8 @@ func (c *Cluster) enrol(ctx context.Context, spec HostSpec) error {
 	}
 	err := writeFile(h.ConfigFile(), "host            = %q\nclass           = %q\ndata_dir        = %q\nservers         = [%s]\n"+
 		"%s\nallow_host_root = true\nallow_host_network = true\nshim            = %q\n"+
-		"isolation {\n  user_namespace = \"auto\"\n  seccomp        = \"auto\" # a runc that make built may have none\n}\n%s",
-		spec.Name, spec.Class, h.DataDir(), quoted(c.serverURLs()), runner, c.cfg.Shim, fileKey("ca_file", c.CAFile())+spec.HostdExtra)
+		"isolation {\n  user_namespace = \"auto\"\n  seccomp        = \"auto\" # a runc that make built may have none\n  allow_networks = [%s]\n}\n%s",
+		spec.Name, spec.Class, h.DataDir(), quoted(c.serverURLs()), runner, c.cfg.Shim, quoted(strings.Fields(spec.AllowNetwork)), fileKey("ca_file", c.CAFile())+spec.HostdExtra)
 	if err == nil && c.cfg.Registries != nil {
 		err = appendFile(h.ConfigFile(), "images {\n  registries = [%s]\n}\n", quoted(c.cfg.Registries))
 	}

@@ -86,7 +86,7 @@ func parseDevOptions(args []string, out io.Writer) (*devOptions, error) {
 	})
 	fs.BoolVar(&o.welcome, "welcome", false, "internal: run as the sample image's program")
 	o.Flags(fs)
-	if err := ParseFlags(fs, args, out, "run a local cluster until Ctrl-C", "Starts a settlement server, Nomad, two hosts, a gateway and a registry, and funds the customer acme. Example: joule dev --servers 3 --tokens"); err != nil {
+	if err := ParseFlags(fs, args, out, "run a local cluster until Ctrl-C", "Starts a settlement server, Nomad, two hosts, a gateway, a registry and a bucket, and funds the customer acme. Example: joule dev --servers 3 --tokens"); err != nil {
 		return nil, err
 	}
 	if fs.NArg() > 0 {
@@ -127,6 +127,7 @@ func (o *devOptions) run(ctx context.Context, dir string, out io.Writer) (err er
 	hosts[1].Offer = &joulev1.Prices{BaseNusdPerHour: 900_000_000, CpuNusdPerHour: 90_000_000, MemoryNusdPerHour: 10_000_000}
 	for i := range hosts {
 		hosts[i].ClientExtra = cniPath(cniDirs)
+		hosts[i].AllowNetwork = bridgeAddress // for the bucket
 	}
 	var gateway, registry string
 	for usual, addr := range map[string]*string{devSettlementAddr: &o.settlement, devNomadAddr: &o.nomad, devGatewayAddr: &gateway, devRegistryAddr: &registry} {
@@ -143,6 +144,11 @@ func (o *devOptions) run(ctx context.Context, dir string, out io.Writer) (err er
 		return err
 	}
 	defer func() { err = errors.Join(err, served.Close()) }()
+	bucket, bucketEnv, err := serveBucket(startCtx, dir)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, bucket.Close()) }()
 	c, err := Start(startCtx, Config{
 		Dir: dir, LogDir: filepath.Join(dir, "logs"), Programs: o.Programs, Hosts: hosts, Registries: append(o.registries, registry, "*"),
 		Servers: o.servers, Tokens: o.tokens, NoACLs: !o.acls, SettlementAddr: o.settlement, NomadAddr: o.nomad,
@@ -156,8 +162,8 @@ func (o *devOptions) run(ctx context.Context, dir string, out io.Writer) (err er
 	if err := errors.Join(c.Seed(startCtx), pushWelcome(startCtx, image, o.Joule)); err != nil {
 		return err
 	}
-	_, _ = fmt.Fprintf(out, "\nready after %.1f s\n\n  settlement  %s\n  Nomad       %s  (a web page as well)\n  gateway     http://%s\n  registry    %s\n  logs        %s\n\n",
-		time.Since(started).Seconds(), c.SettlementURL(), c.NomadURL(), gateway, registry, c.cfg.LogDir)
+	_, _ = fmt.Fprintf(out, "\nready after %.1f s\n\n  settlement  %s\n  Nomad       %s  (a web page as well)\n  gateway     http://%s\n  registry    %s\n  bucket      . %s  (for joule db create)\n  logs        %s\n\n",
+		time.Since(started).Seconds(), c.SettlementURL(), c.NomadURL(), gateway, registry, bucketEnv, c.cfg.LogDir)
 	if err := o.printHints(startCtx, c, image, out); err != nil {
 		return err
 	}

@@ -192,7 +192,7 @@ func (r *tour) asCustomer() {
 	r.shows("h1", "enough until")
 	r.check("customer")
 	r.visit("#jobs "+linkTo("=clock"), "customer-job-with-log", `Budget.*Log.*\d\d:\d\d:\d\d`)
-	r.changes("h1")
+	r.changes(".lead")
 	r.visit(`#tasks a`, "customer-lease", `ms × [\d,]+ nUSD/h`)
 
 	r.f.nomad(r.T, "job", "run", "-detach", r.file("job.hcl", tourJobs[1]))

@@ -6,6 +6,8 @@ import (
 	"context"
 	"io"
 	"strings"
+	"sync"
+	"time"
 
 	"github.com/modelcontextprotocol/go-sdk/mcp"
 )
@@ -72,6 +74,7 @@ func addTool[In any](s *server, name string, e effect, description string, plan 
 			}
 		}
 		out, ok := &transcript{progress: progressOf(ctx, req)}, true
+		defer keepAlive(ctx, out.progress)()
 		for _, args := range a.commands {
 			ok = ok && s.Run(ctx, args, out)
 		}
@@ -103,11 +106,34 @@ func confirm(req *mcp.CallToolRequest, a action) *mcp.CallToolResult {
 // progressOf returns a function that passes output on at once, so that clients wait for a long deploy.
 func progressOf(ctx context.Context, req *mcp.CallToolRequest) func(string) {
 	token, steps := req.Params.GetProgressToken(), 0.0
+	var mu sync.Mutex
 	return func(text string) {
+		mu.Lock()
+		defer mu.Unlock()
 		steps++
 		if token != nil {
 			_ = req.Session.NotifyProgress(ctx, &mcp.ProgressNotificationParams{ProgressToken: token, Progress: steps, Message: text}) // the result has it too
 		}
+	}
+}
+
+// keepAlive reports progress every few seconds until stop is called, since clients give a silent tool up.
+func keepAlive(ctx context.Context, progress func(string)) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		for {
+			select {
+			case <-time.After(3 * time.Second):
+				progress("still working")
+			case <-ctx.Done():
+				return
+			}
+		}
+	})
+	return func() {
+		cancel()
+		wg.Wait()
 	}
 }
 

@@ -48,6 +48,10 @@ type (
 		Port          *int     `json:"port,omitempty" jsonschema:"on which it serves HTTP"`
 		Health        *string  `json:"health,omitempty" jsonschema:"a path that answers 200 when it is ready"`
 		Command       *string  `json:"command,omitempty" jsonschema:"in place of the image's CMD, quoted as in a shell"`
+		DB            *string  `json:"db,omitempty" jsonschema:"the database whose DATABASE_URL it gets"`
+		Release       *string  `json:"release,omitempty" jsonschema:"a command that runs once before each new version, such as a migration"`
+		Worker        *bool    `json:"worker,omitempty" jsonschema:"it has no port"`
+		Schedule      *string  `json:"schedule,omitempty" jsonschema:"when it runs to its end, as in cron and in UTC"`
 		Env           []string `json:"env,omitempty" jsonschema:"variables, each NAME=VALUE; not for passwords"`
 		Secret        []string `json:"secret,omitempty" jsonschema:"stored secrets that become variables, each NAME or VARIABLE=NAME"`
 		Unset         []string `json:"unset,omitempty" jsonschema:"variables to take away"`

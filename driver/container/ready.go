@@ -8,7 +8,9 @@ import (
 	"net/http"
 	"net/url"
 	"os"
+	"slices"
 	"strconv"
+	"strings"
 	"syscall"
 	"time"
 
@@ -31,15 +33,44 @@ const probeWait = time.Second
 func (p *process) Probe(req *hostapi.StartRequest, from LogMarks) Probe {
 	switch k := req.Pool; {
 	case k.ReadyHTTP != "":
-		return func(ctx context.Context) error { return probeHTTP(ctx, k.ReadyHTTP, p.Pid) }
+		public, _ := url.Parse(req.Env[publicURLVariable]) // without one, the check names the loopback
+		return func(ctx context.Context) error {
+			return p.explainRefusal(req, probeHTTPAs(ctx, k.ReadyHTTP, public, p.Pid))
+		}
 	case k.ReadyFile != "":
 		return func(context.Context) error { return probeFile(k.ReadyFile, p.Pid) }
 	case k.ReadyLog != "":
 		return newLogProbe(req, from).probe
 	case req.Service != nil:
-		return func(ctx context.Context) error { return probePort(ctx, req.Service.Port, p.Pid) }
+		return func(ctx context.Context) error { return p.explainRefusal(req, probePort(ctx, req.Service.Port, p.Pid)) }
 	}
 	return func(context.Context) error { return nil }
+}
+
+// publicURLVariable has the job's metadata joule_url. As a key of the task's config, older hosts would refuse it.
+const publicURLVariable = "NOMAD_META_joule_url"
+
+// finding is a failed probe that shows what the task does instead.
+type finding struct {
+	error
+	text string
+}
+
+func (f finding) Finding() string { return f.text }
+func (f finding) Unwrap() error   { return f.error }
+
+// explainRefusal adds the task's ports to a refused connection, if its service's port isn't among them.
+func (p *process) explainRefusal(req *hostapi.StartRequest, err error) error {
+	const shownMax = 5
+	if req.Service == nil || !errors.Is(err, syscall.ECONNREFUSED) {
+		return err
+	}
+	ports, _ := tasknet.Listening(p.Pid) // the refusal alone must do
+	if len(ports) == 0 || slices.Contains(ports, uint16(req.Service.Port)) {
+		return err
+	}
+	list := strings.Trim(fmt.Sprint(ports[:min(len(ports), shownMax)]), "[]")
+	return finding{err, fmt.Sprintf("it listens on port %s, and not on %d", list, req.Service.Port)}
 }
 
 // checkProbe refuses a probe or service that can't work with the task's runtime or log
@@ -77,6 +108,11 @@ func probePort(ctx context.Context, port int, pid func() (int, error)) (first er
 
 // probeHTTP checks that a loopback URL answers 200 in a process's network.
 func probeHTTP(ctx context.Context, address string, pid func() (int, error)) error {
+	return probeHTTPAs(ctx, address, nil, pid)
+}
+
+// probeHTTPAs is probeHTTP with the headers that a gateway adds to a request for public, which may be nil.
+func probeHTTPAs(ctx context.Context, address string, public *url.URL, pid func() (int, error)) error {
 	u, err := url.Parse(address)
 	if err != nil {
 		return err
@@ -108,13 +144,19 @@ func probeHTTP(ctx context.Context, address string, pid func() (int, error)) err
 	if err != nil {
 		return err
 	}
+	if public != nil && public.Host != "" {
+		req.Host = public.Host
+		req.Header.Set("X-Forwarded-Host", public.Host)
+		req.Header.Set("X-Forwarded-Proto", public.Scheme)
+	}
 	resp, err := client.Do(req)
 	if err != nil {
 		return shortError(err)
 	}
 	_ = resp.Body.Close() // nobody reads it
 	if resp.StatusCode != http.StatusOK {
-		return fmt.Errorf("it answered %s", resp.Status)
+		status := strings.TrimSpace(fmt.Sprint(resp.StatusCode, " ", http.StatusText(resp.StatusCode)))
+		return finding{fmt.Errorf("it answered %s", resp.Status), "the health check got " + status}
 	}
 	return nil
 }

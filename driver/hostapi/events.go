@@ -15,6 +15,7 @@ const (
 	EventModel        EventCode = "model"         // a model is being downloaded, or has arrived
 	EventServiceOnly  EventCode = "service_only"  // the task has no network but its service
 	EventNotReady     EventCode = "not_ready"     // the task runs, but its readiness check hasn't passed
+	EventCheckFailed  EventCode = "check_failed"  // what a starting task does instead of passing that check
 	EventStandby      EventCode = "standby"       // the task is ready, and has no slot
 	EventSlotTaken    EventCode = "slot_taken"    // the task serves
 	EventSlotReleased EventCode = "slot_released" // the task is a standby again
@@ -28,6 +29,7 @@ var eventOpenings = map[EventCode]string{
 	EventModel:        "Model ",
 	EventServiceOnly:  "Users reach the task by its service",
 	EventNotReady:     "It runs, and is shown as pending until it is ready",
+	EventCheckFailed:  "Not ready: ",
 	EventStandby:      "Standing by",
 	EventSlotTaken:    "Active: ",
 	EventSlotReleased: "Gave its slot up",

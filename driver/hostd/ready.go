@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/joulecloud/joule/driver/container"
@@ -80,6 +81,7 @@ type readiness struct {
 	fails int       // in a row
 	since time.Time // the first of those failures
 
+	findings    []string      // that the customer has been told
 	notifyAfter time.Duration // how long the task is unready before the next notice
 }
 
@@ -93,6 +95,7 @@ func (w *readiness) observe(err error) {
 		w.fails = 0
 		return
 	}
+	w.tellFinding(err)
 	w.fails++
 	if w.fails == 1 {
 		w.since = time.Now()
@@ -113,6 +116,20 @@ func (w *readiness) observe(err error) {
 		w.t.notify(w.unreadyMessage(w.notifyAfter, err))
 		w.notifyAfter *= 4
 	}
+}
+
+// tellFinding tells the customer at once what a starting task does instead of passing its check.
+func (w *readiness) tellFinding(err error) {
+	const findingsMax = 3 // Nomad keeps ten events
+	finding, ok := errors.AsType[interface {
+		error
+		Finding() string
+	}](err)
+	if !ok || len(w.findings) == findingsMax || slices.Contains(w.findings, finding.Finding()) || w.t.record().WasReady {
+		return
+	}
+	w.findings = append(w.findings, finding.Finding())
+	w.t.notify(hostapi.EventCheckFailed.Text(finding.Finding()))
 }
 
 // set stores the readiness on disk, then reports it to the servers.

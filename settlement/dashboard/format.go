@@ -95,6 +95,17 @@ func exactJoule(nj int64) string { return withJoule(digits(money.Number(money.Jo
 // allDigits writes all nine decimals, so that a bill's columns line up.
 func allDigits(n int64) string { return decimal(n, money.Decimals) }
 
+// Dollars writes an amount on a bill: in cents, or with all digits if the visitor has asked for them.
+func (v *visit) Dollars(n int64) string {
+	switch {
+	case v.Field("exact") != "":
+		return allDigits(n)
+	case n > 0 && n < cent/2:
+		return "<0.01"
+	}
+	return decimal(n, 2)
+}
+
 func amount(c joulev1.Currency, n int64) string {
 	if c == joulev1.Currency_CURRENCY_JOULE {
 		return joule(n)

@@ -19,6 +19,7 @@ type Job struct {
 	NextRun       time.Time // of a periodic job; zero: none is known
 	Failure       string    // why its newest task failed, while none runs
 	Capped        string    // why its price cap has refused its newest task, while others run
+	RunFailure    string    // why the last finished run of a periodic job failed
 }
 
 // Allocs counts allocations by their state.
@@ -63,6 +64,7 @@ func (c *Client) Jobs(ctx context.Context, namespace string) (map[string]*Job, e
 		case s.Periodic:
 			details++
 			j.NextRun = c.nextRun(s.ID, opts)
+			j.RunFailure = c.lastRunFailure(s.ID, opts)
 		case tried > 0 && running == 0 && j.Failure == "":
 			details++
 			j.Failure = c.lastFailure(s.ID, opts)

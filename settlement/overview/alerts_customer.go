@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/joulecloud/joule/internal/dbstatus"
 	"github.com/joulecloud/joule/internal/durations"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/ledger"
@@ -18,6 +19,12 @@ const codeBudgetLow = "budget_low"
 var jobAlerts = []struct{ code, one, many string }{
 	{codeBudgetGone, "has used up its budget", "have used up their budgets"},
 	{codeFails, "fails", "fail"},
+	{codeRunFailed, "failed in its last run", "failed in their last runs"},
+	{dbstatus.CodeDown, "is down", "are down"},
+	{dbstatus.CodeMember, "has a failed copy", "have failed copies"},
+	{dbstatus.CodeBackup, "has no good backup", "have no good backups"},
+	{dbstatus.CodeDisk, "is running out of disk", "are running out of disk"},
+	{dbstatus.CodeRestored, "was restored", "were restored"},
 	{codeNoHost, "finds no host", "find no host"},
 	{codeUnreachable, "can't be reached", "can't be reached"},
 	{codeBudgetLow, "has nearly used up its budget", "have nearly used up their budgets"},
@@ -40,7 +47,11 @@ func (o *Overview) CustomerAlerts(ctx context.Context, name string) (*joulev1.Li
 	found, running := map[string][]finding{}, 0
 	for _, j := range w.sorted() {
 		running += j.tasks.active + j.tasks.standby
-		if cond, code := w.judge(j); code != "" {
+		conditions, codes := w.databaseFindings(j)
+		for i, code := range codes {
+			found[code] = append(found[code], finding{j.name, conditions[i]})
+		}
+		if cond, code := w.judge(j); code != "" && len(codes) == 0 {
 			if code == codeNoHost {
 				cond.Detail = join("; ", some(j.Open, "task runs, but it wants more", "tasks run, but it wants more"), j.whyUnplaced(""), phrase(j.nomad.Capped))
 			}

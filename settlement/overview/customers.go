@@ -56,6 +56,7 @@ func (o *Overview) summarize(ctx context.Context, id ledger.CustomerID, visit fu
 		p, ok := l.NextPace(id, last)
 		if ok {
 			last = p.Lease
+			o.addOvertime(l, &p)
 			out.OpenLeases++
 			out.CostNusdPerHour = plus(out.CostNusdPerHour, p.Cost)
 			visit(l, p)
@@ -83,4 +84,20 @@ func worth(l *ledger.Ledger, n int64, cur ledger.Currency) float64 {
 		return float64(n) * float64(rate.NUSDPerJoule) / 1e9
 	}
 	return float64(n)
+}
+
+// addOvertime corrects the pace of a task that runs without a slot, and so costs the full prices.
+func (o *Overview) addOvertime(l *ledger.Ledger, p *ledger.Pace) {
+	if !p.Standby {
+		return
+	}
+	if report, _ := o.src.Witness.LastReport(p.Lease); !report.Overtime {
+		return
+	}
+	le, _ := l.Lease(p.Lease)
+	p.Price, _ = le.PriceRange()
+	if ms := le.Billed.WallMs + le.Standby.WallMs; ms > 0 {
+		hours := float64(ms) / float64(time.Hour.Milliseconds())
+		p.Cost = max(p.Cost, ledger.NUSD(min(float64(le.ChargedNUSD)/hours, float64(p.Price))))
+	}
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/joulecloud/joule/internal/dbstatus"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/nomad"
@@ -34,6 +35,7 @@ type job struct {
 	nomad    *nomad.Job // nil: Nomad has ended it, or doesn't say
 	unplaced []nomad.Unplaced
 	services []*services.Service
+	database dbstatus.Database
 }
 
 // taskCounts counts open leases.
@@ -101,6 +103,7 @@ func (o *Overview) workload(ctx context.Context, c ledger.Customer, visit func(*
 		}
 		j.tasks.add(p.Standby, o.isSilent(p.Host))
 		j.cost, j.price, j.suppliers[p.Supplier] = plus(j.cost, p.Cost), plus(j.price, p.Price), true
+		o.addMember(j, p)
 		if visit != nil {
 			visit(l, j, p)
 		}

@@ -16,6 +16,7 @@ import (
 const (
 	adviceBudget  = "To let it continue, raise its budget with `joule deploy --name APP --budget AMOUNT`, or with `budget` in the job file."
 	adviceCrashes = "The log shows why the tasks exited: `joule logs APP`. If a new version is the cause: `joule rollback APP`."
+	adviceRun     = "`joule logs APP` shows the run's output."
 	adviceResume  = "Ask the operator to resume the account."
 	adviceNoHost  = "It starts as soon as a host fits. To find one sooner, ask for less or allow a higher price."
 )
@@ -26,11 +27,23 @@ const (
 	codeBudgetGone  = "budget_used"
 	codeNoHost      = "job_unplaced"
 	codeFails       = "job_fails"
+	codeRunFailed   = "job_run_failed"
 	codeUnreachable = "job_unreachable"
 )
 
 // judge returns a job's condition, and the code of its alert if the customer should act.
 func (w *workload) judge(j *job) (_ *joulev1.Condition, code string) {
+	c, code := w.judgeTasks(j)
+	if found, codes := w.databaseFindings(j); len(found) > 0 {
+		return found[0], codes[0]
+	}
+	if j.nomad != nil && j.nomad.RunFailure != "" && c.Severity < warning {
+		return condition(warning, "last run failed", phrase(j.nomad.RunFailure)+"; "+c.Summary, adviceRun), codeRunFailed
+	}
+	return c, code
+}
+
+func (w *workload) judgeTasks(j *job) (_ *joulev1.Condition, code string) {
 	if j.tasks.active+j.tasks.standby > 0 {
 		return w.judgeRunning(j)
 	}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"os"
 	"slices"
 
 	"github.com/urfave/cli/v2"
@@ -37,13 +38,13 @@ func deployCommands(b *frame.Builder) []*cli.Command {
 		b.Command(frame.Leaf{Name: "deploy", Usage: "deploy an image or a directory with a Dockerfile, or update an app", Args: []string{"[IMAGE]"}, Run: deploy,
 			Description: "Omitted settings keep their values; an empty value clears a setting. Waits until the new version is ready, and rolls back if it fails. " +
 				"Example: joule deploy registry.example/shop:7 --port 8080",
-			Flags: slices.Concat([]cli.Flag{frame.TextFlag("name", "the app's `NAME` (default: the name of the image or directory)")}, settingFlags(), []cli.Flag{
+			Flags: slices.Concat([]cli.Flag{frame.TextFlag("name", "the app's `NAME` (default: the name of the image or directory)")}, settingFlags(), kindFlags(), buildFlags(), []cli.Flag{
 				&cli.StringFlag{Name: "registry", EnvVars: frame.EnvVars("JOULE_REGISTRY"), Usage: "`REGISTRY` to push a built image to, such as registry.example/acme"},
 				frame.SwitchFlag("print", "print the job's HCL instead of deploying")}, rolloutFlags())}),
 		b.Command(frame.Leaf{Name: "scale", Usage: "change the number or size of an app's tasks", Args: []string{"APP"}, Flags: slices.Concat(countFlags(), appResources.sizeFlags(), rolloutFlags()), Run: scale,
 			Description: "Example: joule scale shop --min 2 --max 10"}),
-		b.Command(frame.Leaf{Name: "rollback", Usage: "roll an app back to its previous version", Args: []string{"APP"}, Flags: rolloutFlags(), Run: rollback,
-			Description: "Keeps the current task count, domains, prices, budget and suppliers. A second rollback undoes the first."}),
+		b.Command(frame.Leaf{Name: "rollback", Usage: "roll an app back to an earlier version", Args: []string{"APP", "[VERSION]"}, Flags: rolloutFlags(), Run: rollback,
+			Description: "Without VERSION, returns to the last different image or configuration, at the current size. Keeps the current task count, domains, prices, budget and suppliers. A second rollback undoes the first."}),
 		b.Command(frame.Leaf{Name: "stop", Usage: "stop an app", Args: []string{"APP"}, Flags: []cli.Flag{frame.CustomerFlag()}, Run: stopApp}),
 	}
 }
@@ -88,7 +89,10 @@ func withRunningApp(in *frame.Invocation, do func(*app.Deployment) error) error 
 }
 
 func deploy(in *frame.Invocation) error {
-	source := app.Source{Image: in.Arg(0), Registry: in.CLI.String("registry"), PortGiven: in.CLI.IsSet("port")}
+	source, err := readSource(in)
+	if err != nil {
+		return err
+	}
 	name, err := nameOfSource(in, source.Image)
 	if err != nil {
 		return err
@@ -112,7 +116,13 @@ func deploy(in *frame.Invocation) error {
 		if err := readSettings(in, &s); err != nil {
 			return err
 		}
+		if err := checkKind(in, d.Old.Spec, &s); err != nil {
+			return err
+		}
 		if err := pinModels(in, &s); err != nil {
+			return err
+		}
+		if err := attachDatabase(in, d, &s); err != nil {
 			return err
 		}
 		hintTypos(in, d, &s)
@@ -131,7 +141,11 @@ func nameOfSource(in *frame.Invocation, source string) (string, error) {
 	if app.IsDir(source) && in.CLI.Bool("print") {
 		return "", frame.Invalidf("deploy it, then use --name APP without IMAGE", "--print: needs an image, since it builds and pushes nothing")
 	}
-	if err := app.CheckSource(source); err != nil {
+	if file := in.CLI.String("dockerfile"); file != "" {
+		if _, err := os.Stat(file); err != nil {
+			return "", frame.Invalidf("", "--dockerfile: %v", err)
+		}
+	} else if err := app.CheckSource(source); err != nil {
 		return "", err
 	}
 	return app.NameOf(source)
@@ -167,16 +181,10 @@ func scale(in *frame.Invocation) error {
 		if err := readNumbers(in, &s); err != nil {
 			return err
 		}
-		return runDeployment(in, d, &s)
-	})
-}
-
-func rollback(in *frame.Invocation) error {
-	return withRunningApp(in, func(d *app.Deployment) error {
-		if d.Old.Previous == nil {
-			return frame.Failf(frame.ExitNotFound, "", "%s has no previous version", d.Name)
+		if err := checkKind(in, d.Old.Spec, &s); err != nil {
+			return err
 		}
-		return runDeployment(in, d, d.Old.Previous)
+		return runDeployment(in, d, &s)
 	})
 }
 
@@ -186,6 +194,7 @@ func stopApp(in *frame.Invocation) error {
 		if err != nil {
 			return err
 		}
+		hintUsers(in, d.Nomad, d.Name)
 		return printOutcome(in, out)
 	})
 }

@@ -45,6 +45,7 @@ func settingFlags() []cli.Flag {
 		frame.TextFlag("health", "readiness check: a `PATH` that returns 200 (default: ready once the port is open)"),
 		repeatedFlag("command", "`COMMAND` that replaces the image's CMD, with shell-style quoting"),
 		repeatedFlag("env", "environment variable, as `NAME=VALUE`; may be repeated"),
+		repeatedFlag("env-file", "`FILE` with environment variables, in the format of .env; may be repeated"),
 		repeatedFlag("secret", "environment variable from a secret, as `NAME` or VARIABLE=NAME; may be repeated"),
 		repeatedFlag("unset", "remove the environment variable with this `NAME`; may be repeated"),
 		repeatedFlag("domain", "custom domain `NAMES`, comma-separated"),
@@ -61,7 +62,14 @@ func readSettings(in *frame.Invocation, s *app.Spec) error {
 	if err := readNumbers(in, s); err != nil {
 		return err
 	}
+	if err := readKind(in, s); err != nil {
+		return err
+	}
+	portBefore := s.Env["PORT"]
 	if err := readVariables(in, s); err != nil {
+		return err
+	}
+	if err := reconcilePort(in, s, portBefore); err != nil {
 		return err
 	}
 	if err := readCommand(in, s); err != nil {
@@ -127,6 +135,14 @@ func readVariables(in *frame.Invocation, s *app.Spec) error {
 		delete(s.Env, textfile.Trim(name))
 		delete(s.Secrets, textfile.Trim(name))
 	}
+	for _, path := range repeated(in, "env-file") {
+		values, err := readEnvFile(path)
+		if err != nil {
+			return err
+		}
+		maps.Copy(s.Env, values)
+		maps.DeleteFunc(s.Env, func(name, _ string) bool { return s.Secrets[name] != "" }) // a file of defaults must not replace a secret
+	}
 	for _, e := range repeated(in, "env") {
 		name, value, ok := strings.Cut(e, "=")
 		name = textfile.Trim(name)
@@ -155,11 +171,18 @@ func readSecrets(in *frame.Invocation, s *app.Spec) error {
 	return nil
 }
 
-func readCommand(in *frame.Invocation, s *app.Spec) (err error) {
-	for _, text := range repeated(in, "command") {
+func readCommand(in *frame.Invocation, s *app.Spec) error {
+	if err := readWords(in, "command", &s.Command); err != nil {
+		return err
+	}
+	return readWords(in, "release", &s.Release)
+}
+
+func readWords(in *frame.Invocation, flag string, into *[]string) (err error) {
+	for _, text := range repeated(in, flag) {
 		parser := shellwords.NewParser()
-		if s.Command, err = parser.Parse(text); err != nil || parser.Position >= 0 || !utf8.ValidString(text) {
-			return frame.Invalidf(`no shell runs it, unless you write --command "sh -c '…'"`, "--command: must be words with matching quotes, and no ; & | < > outside them (got %q)", frame.Short(text))
+		if *into, err = parser.Parse(text); err != nil || parser.Position >= 0 || !utf8.ValidString(text) {
+			return frame.Invalidf(`no shell runs it, unless you write --`+flag+` "sh -c '…'"`, "--%s: must be words with matching quotes, and no ; & | < > outside them (got %q)", flag, frame.Short(text))
 		}
 	}
 	return nil

@@ -91,7 +91,7 @@ func readNumber(in *frame.Invocation, n numberFlag) error {
 	}
 	text, field := cmp.Or(strings.TrimSpace(in.CLI.String(n.name)), strconv.Itoa(n.usual)), "--"+n.name
 	switch n.name {
-	case "memory", "log-keep", "log-buffer":
+	case "memory", "disk", "log-keep", "log-buffer":
 		text, field = inMiB(text), field+" (MiB)"
 	case "cpu":
 		field += " (MHz; a core has about 2500)"

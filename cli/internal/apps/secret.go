@@ -22,6 +22,8 @@ func secretCommand(b *frame.Builder) *cli.Command {
 		b.Command(frame.Leaf{Name: "set", Usage: "store a secret from standard input or a prompt", Args: []string{"NAME"}, Run: setSecret,
 			Description: "The owner of a host can read the secrets of the tasks that run there. Example: joule secret set API_KEY --only-suppliers west-dc < key.txt",
 			Flags:       []cli.Flag{frame.TextFlag("only-suppliers", `release it only to hosts of the suppliers with these `+"`NAMES`"+`; "" removes the restriction`), frame.CustomerFlag()}}),
+		b.Command(frame.Leaf{Name: "import", Usage: "store each variable of a .env file as a secret", Args: []string{"FILE"}, Run: importSecrets,
+			Flags: []cli.Flag{frame.TextFlag("only-suppliers", "release them only to hosts of the suppliers with these `NAMES`"), frame.CustomerFlag()}}),
 		b.Command(frame.Leaf{Name: "list", Usage: "list secrets, without their values", Flags: []cli.Flag{frame.CustomerFlag()}, Run: listSecrets}),
 		b.Command(frame.Leaf{Name: "remove", Usage: "delete a secret; tasks that need it can no longer start", Args: []string{"NAME"},
 			Flags: []cli.Flag{frame.YesFlag("confirm the deletion"), frame.CustomerFlag()}, Run: removeSecret}))
@@ -91,6 +93,14 @@ func listSecrets(in *frame.Invocation) error {
 }
 
 func removeSecret(in *frame.Invocation) error {
+	var users []string
+	_ = withNomad(in, func(_ string, nomad *app.Client) (err error) { // a token may lack the right to read jobs
+		users, err = nomad.UsersOfSecret(in.CLI.Context, in.Arg(0))
+		return err
+	})
+	if len(users) > 0 {
+		in.Hint("%s is needed by %s: no new task starts without it, also after a failover", frame.Short(in.Arg(0)), strings.Join(users, ", "))
+	}
 	if err := in.Confirmed("deleting a secret"); err != nil {
 		return err
 	}

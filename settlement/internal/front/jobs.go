@@ -92,6 +92,11 @@ func register(r *request) error {
 	if err := r.Market.Place(r.in.Context(), req.Job); err != nil {
 		return err
 	}
+	if !hasTasks(req.Job) {
+		if err := r.guardOnlyCopy(*req.Job.ID); err != nil {
+			return err
+		}
+	}
 	req.WriteRequest, req.PolicyOverride = api.WriteRequest{}, false
 	r.path = "/v1/jobs" // in job/ID, Nomad could take the ID's end for another route
 	return r.encode(req)
@@ -154,7 +159,7 @@ func deregister(r *request) error {
 			return err
 		}
 	}
-	return nil
+	return r.guardOnlyCopy(r.id)
 }
 
 // admitStored is admit for a job that Nomad has already. It may have come with a Nomad token.
@@ -227,6 +232,11 @@ func scale(r *request) error {
 	group := job.LookupTaskGroup(req.Target["Group"])
 	if group == nil {
 		return refuse(http.StatusBadRequest, "job %q has no group %.64q", r.id, req.Target["Group"])
+	}
+	if *req.Count == 0 {
+		if err := r.guardOnlyCopy(r.id); err != nil {
+			return err
+		}
 	}
 	if *req.Count > int64(*group.Count) {
 		group.Count = new(int(*req.Count))

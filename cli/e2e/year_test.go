@@ -1,0 +1,188 @@
+package e2e
+
+import (
+	"cmp"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/nomad/api"
+
+	"github.com/joulecloud/joule/cli/demo/database"
+	"github.com/joulecloud/joule/cli/devcluster"
+	"github.com/joulecloud/joule/tools/longtest"
+)
+
+// startWithDatabase starts a cluster with a bucket on the host "store", and creates the database "pg" on two other
+// hosts. Two more hosts are spare.
+func startWithDatabase(t *testing.T) *customer {
+	longtest.Only(t)
+	needsPostgres(t)
+	if _, err := exec.LookPath("pgbackrest"); err != nil {
+		t.Skip("needs pgbackrest")
+	}
+	cfg := devcluster.Config{GatewayDomain: "localhost"}
+	for _, name := range []string{"store", "h1", "h2", "h3", "h4"} {
+		cfg.Hosts = append(cfg.Hosts, devcluster.HostSpec{Name: name, Supplier: name + "-lab", Class: "crowd"})
+	}
+	cfg.Hosts[0].ClientExtra = "  memory_total_mb = 1000\n" // too small for a copy of the database
+	f := ownCluster(t, cfg)
+	c := newCustomer(t, f)
+	t.Cleanup(func() {
+		if t.Failed() {
+			t.Log((&postgres{f: f}).logs())
+		}
+	})
+
+	program := filepath.Join(c.dir, "bucket")
+	build := exec.Command("go", "build", "-o", program, "./testdata/bucket")
+	build.Env = append(os.Environ(), "CGO_ENABLED=0")
+	succeed(t, build.Run())
+	image := f.pushImageOf(t, "bucket:1", []string{"/bin/bucket"}, map[string]string{"bucket": program})
+	task := api.NewTask("bucket", "joule").Require(&api.Resources{CPU: new(100), MemoryMB: new(500)})
+	task.Config = map[string]any{"image": image, "pool": []any{map[string]any{"active": 1}},
+		"service": []any{map[string]any{"port": 9000, "protocol": "tcp", "private": true}}}
+	job := api.NewServiceJob("bucket", "bucket", "global", 50).AddTaskGroup(api.NewTaskGroup("s3", 1).AddTask(task))
+	job.Constrain(api.NewConstraint("${attr.driver.joule.host}", "=", "store"))
+	_, _, err := f.front(t, c.token).Jobs().Register(job, &api.WriteOptions{Namespace: "acme"})
+	succeed(t, err)
+	c.soonSees("bucket +answers", "apps")
+	c.env = append(c.env, "JOULE_BUCKET=https://s3.bucket.internal/backups", "AWS_ACCESS_KEY_ID=key", "AWS_SECRET_ACCESS_KEY=secret",
+		"AWS_CA_BUNDLE="+cmp.Or(database.TaskLogs(f.dir, "bucket.stdout.0")...))
+	c.step(0, "pg runs", "db", "create", "pg", "--image", "host", "--copies", "2", "--cpu", "100", "--disk", "1000", "--restore-after", "5")
+	return c
+}
+
+// step is types with a line in the test's log.
+func (c *customer) step(exit int, pattern string, args ...string) string {
+	c.Helper()
+	began := time.Now()
+	out := c.types(exit, pattern, args...)
+	c.Logf("joule %.70s took %.0f s", strings.Join(args, " "), time.Since(began).Seconds())
+	return out
+}
+
+// pgbenchImage has pgbench, psql and their libraries, and BusyBox.
+func pgbenchImage(c *customer) string {
+	busybox, _ := exec.LookPath("busybox")
+	files := map[string]string{"busybox": busybox, "sh": "busybox", "httpd": "busybox", "sleep": "busybox", "mkdir": "busybox", "chmod": "busybox"}
+	for _, name := range []string{"psql", "pgbench"} {
+		path, err := database.Program(name)
+		succeed(c.T, err)
+		libraries, err := exec.Command("ldd", path).Output()
+		succeed(c.T, err)
+		for _, library := range regexp.MustCompile(`/\S+`).FindAllString(string(libraries), -1) {
+			files[filepath.Base(library)] = library
+			if strings.HasPrefix(filepath.Base(library), "ld-") {
+				files["loader"] = library
+			}
+		}
+		files[name+".elf"] = path
+		files[name] = c.write(name, "#!/bin/sh\nexec /bin/loader --library-path /bin /bin/"+name+".elf \"$@\"\n")
+	}
+	return c.f.pushImageOf(c.T, "pgbench:1", nil, files)
+}
+
+// pgbench is the application: its initialisation is the migration, and its clients are the worker.
+func TestApplicationForAYear(t *testing.T) {
+	c := startWithDatabase(t)
+	image := pgbenchImage(c)
+	deploy := func(exit int, pattern, name string, flags ...string) {
+		c.step(exit, pattern, append([]string{"deploy", image, "--name", name, "--db", "pg", "--cpu", "50", "--memory", "64", "--only-suppliers", "store-lab"}, flags...)...)
+	}
+	deploy(0, "done in.*web answers", "web", "--command", servePage, "--env-file", c.write(".env", "\ufeffexport PAGE='good'\r\n"), "--health", "/",
+		"--release", `sh -c 'pgbench -i -I dtp $DATABASE_URL'`)
+	deploy(0, "nightly is scheduled", "nightly", "--schedule", "*/10 * * * * * *", "--command", "sh -c 'exit 3'")
+	deploy(0, "load runs", "load", "--worker", "--command",
+		`sh -c 'echo "insert into pgbench_history (mtime) values (clock_timestamp())" >/tmp/sql; while :; do pgbench -n -f /tmp/sql -R 20 -T 600 $DATABASE_URL; sleep 1; done'`)
+	c.types(1, "no such column.*release command failed.*exit code 4", "deploy", "--name", "web", "--env", "PAGE=never", "--release", "sh -c 'echo no such column; exit 4'")
+	c.step(0, "web answers", "deploy", "--name", "web", "--env", "PAGE=bad", "--release", "")
+	c.step(0, "web answers", "scale", "web", "--max", "3")
+	c.step(0, "web answers", "rollback", "web")
+	c.types(0, `v4 .*shopkeeper +env PAGE.*v3 .*max 3.*v1 .*first release`, "releases", "web")
+	c.types(0, "^good app_web\n$", "exec", "web", "sh", "-c", `echo $PAGE $(psql -Atc 'select session_user' $DATABASE_URL)`)
+	c.soonSees("last run failed.*exit code 3", "apps", "nightly")
+	c.types(2, "used by load, nightly, web", "db", "destroy", "pg")
+	c.types(0, "stopped", "stop", "nightly")
+
+	sql := func(db, text string) string { return strings.TrimSpace(c.types(0, "", "db", "connect", db, text)) }
+	status := c.types(0, "", "db", "status", "pg")
+	sql("pg", "select pg_sleep(3)")
+	lostAt := time.Now()
+	for _, h := range c.f.cluster.Hosts[1:] {
+		if strings.Contains(status, " "+h.Name+" ") {
+			succeed(t, h.PowerOff())
+		}
+	}
+	eventually(t, 3*time.Minute, "restored database", func() error {
+		_, err := outcomeIs(c.command("db", "status", "pg"), 0, `Any commits after .* are lost.*last backup:? +20.*synchronous standby`)
+		return err
+	})
+	back := time.Since(lostAt)
+	last, err := strconv.ParseFloat(sql("pg", fmt.Sprintf("select extract(epoch from max(mtime::timestamptz)) from pgbench_history where mtime < to_timestamp(%d)", lostAt.Unix()+1)), 64)
+	succeed(t, err)
+	lost := lostAt.Sub(time.UnixMilli(int64(last * 1000)))
+	t.Logf("it was whole again after %v, and lost %v of commits", back, lost)
+	if lost > 10*time.Second {
+		t.Errorf("lost %v of commits", lost)
+	}
+	c.soonSees("pg was restored", "status")
+	c.types(0, "stopped", "stop", "load")
+
+	sql("pg", "create table marks as select 'before' as mark")
+	moment := sql("pg", "select clock_timestamp()")
+	sql("pg", "insert into marks values ('after')")
+	c.step(0, "then runs", "db", "restore", "pg", "--to", moment, "--name", "then")
+	if got := sql("then", "table marks"); got != "before" {
+		t.Errorf("at %s: got the rows %q", moment, got)
+	}
+}
+
+func TestDatabaseKeepsItsData(t *testing.T) {
+	c := startWithDatabase(t)
+	has := func(want ...string) {
+		t.Helper()
+		if got := strings.Fields(c.types(0, "", "db", "connect", "pg", "table kept")); !slices.Equal(got, want) {
+			t.Fatalf("got the rows %v, want %v", got, want)
+		}
+	}
+	standbyLetsGo(c, pgbenchImage(c))
+	c.types(0, "", "db", "connect", "pg", "create table kept as select 42 n")
+	c.step(0, "is stopped", "db", "stop", "pg")
+	c.step(0, "pg runs", "db", "start", "pg")
+	has("42")
+	c.step(0, "pg runs", "db", "upgrade", "pg", "--image", "host")
+	has("42")
+	c.types(0, "", "db", "connect", "pg", "insert into kept values (43)")
+	c.step(0, "pg runs", "db", "upgrade", "pg", "--undo", "--confirm", "pg")
+	has("42")
+	eventually(t, 2*time.Minute, "rehearsal", func() error {
+		_, err := outcomeIs(c.command("db", "status", "pg"), 0, `last rehearsal:? +20`)
+		return err
+	})
+	c.step(0, "destroyed", "db", "destroy", "pg", "--confirm", "pg")
+
+	c.step(0, "no backups", "db", "create", "pg", "--bucket", "", "--image", "host", "--copies", "2", "--cpu", "100", "--disk", "1000")
+	c.types(5, "only copies", "db", "stop", "pg")
+	if _, _, err := c.f.front(t, c.token).Jobs().Deregister("pg", false, &api.WriteOptions{Namespace: "acme"}); err == nil || !strings.Contains(err.Error(), "only copies") {
+		t.Errorf("nomad job stop: got %v", err)
+	}
+}
+
+// Both tasks take a lock, and the frozen one must lose it. The health check passes only with the app's host name.
+func standbyLetsGo(c *customer, image string) {
+	const script = `mkdir /tmp/cgi-bin; echo "$CGI" >/tmp/cgi-bin/up; chmod +x /tmp/cgi-bin/up
+psql -qc "select pg_advisory_lock_shared(7)" -c "\\! httpd -p $PORT -h /tmp; sleep 1000" $DATABASE_URL`
+	const check = "#!/bin/sh\ncase $HTTP_HOST in turns.*) printf 'Content-Type: text/plain\\r\\n\\r\\nok';; *) printf 'Status: 400 Bad Request\\r\\n\\r\\n';; esac"
+	c.step(0, "turns answers", "deploy", image, "--name", "turns", "--db", "pg", "--cpu", "50", "--memory", "64", "--only-suppliers", "store-lab",
+		"--health", "/cgi-bin/up", "--start-limit", "30s", "--env", "CGI="+check, "--env", "SCRIPT="+script, "--command", `sh -c 'eval "$SCRIPT"'`)
+	c.soonSees("^1\n$", "db", "connect", "pg", "select count(*) from pg_locks where locktype = 'advisory'")
+	c.types(0, "stopped", "stop", "turns")
+}

@@ -1,0 +1,407 @@
+package apps
+
+import (
+	"cmp"
+	"crypto/rand"
+	"fmt"
+	"io"
+	"maps"
+	"os"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/joulecloud/joule/cli/app"
+	"github.com/joulecloud/joule/cli/internal/frame"
+	"github.com/joulecloud/joule/cli/internal/postgres"
+	"github.com/joulecloud/joule/cli/output"
+	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+	"github.com/joulecloud/joule/settlement/textfile"
+)
+
+// The default images. PostgreSQL's official image has no pgBackRest.
+const (
+	plainImage  = "postgres:17"
+	backupImage = "timescale/timescaledb-ha:pg17-oss"
+)
+
+func dbCommand(b *frame.Builder) *cli.Command {
+	leaf := func(name, usage, description string, run func(*frame.Invocation, *postgres.Database) error, flags ...cli.Flag) *cli.Command {
+		args := []string{"NAME"}
+		if name == "connect" {
+			args = append(args, "[SQL]")
+		}
+		return b.Command(frame.Leaf{Name: name, Usage: usage, Description: description, Args: args, Flags: append(flags, frame.CustomerFlag()),
+			Run: func(in *frame.Invocation) error {
+				return withDatabase(in, in.Arg(0), func(d *postgres.Database) error { return run(in, d) })
+			}})
+	}
+	image := func() cli.Flag {
+		return frame.TextFlag("image", "`IMAGE` with PostgreSQL 15 or later, and pgBackRest for a bucket; host uses the hosts' own")
+	}
+	bucket := func() cli.Flag {
+		return &cli.StringFlag{Name: "bucket", EnvVars: frame.EnvVars("JOULE_BUCKET"),
+			Usage: "`URL` for continuous backups: s3://BUCKET or https://HOST/BUCKET, with the key in AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"}
+	}
+	confirm := func() cli.Flag {
+		return frame.TextFlag("confirm", "the database's `NAME` again, to confirm the loss of data")
+	}
+	return frame.Group("db", "manage PostgreSQL databases and their backups",
+		b.Command(frame.Leaf{Name: "create", Usage: "create a replicated PostgreSQL database", Args: []string{"NAME"}, Run: createDatabase,
+			Description: "Example: joule db create shop-db --bucket s3://acme-backups",
+			Flags: []cli.Flag{bucket(), image(), frame.TextFlag("copies", "`NUMBER` of copies, each with another supplier (default 3)"),
+				frame.TextFlag("cpu", "reserved CPU per copy, in `MHZ` (default 1000)"), frame.TextFlag("memory", "memory per copy, in `MIB` (default 1024)"),
+				frame.TextFlag("disk", "disk per copy, in `MIB` (default 10000)"), frame.SwitchFlag("public", "accept clients from the internet"),
+				frame.TextFlag("restore-after", "`SECONDS` without any copy after which it restores its backup (default 60)"),
+				frame.TextFlag("from", "start from the backups at this `URL`, with their password in JOULE_BACKUP_PASSWORD"), frame.CustomerFlag()}}),
+		b.Command(frame.Leaf{Name: "list", Usage: "list databases", Flags: []cli.Flag{frame.CustomerFlag()}, Run: listDatabases}),
+		leaf("status", "show a database's copies, disk and backups", "", showDatabase),
+		leaf("connect", "open psql in the primary, or run SQL there", `Example: joule db connect shop-db "select count(*) from orders"`, connectDatabase),
+		leaf("backup", "make a backup now, or give a database a bucket", "", backUpDatabase, bucket(), image()),
+		leaf("restore", "create another database from a database's backups", "Example: joule db restore shop-db --to '2026-11-05 14:30:00' --name shop-then", restoreDatabase,
+			frame.TextFlag("to", "`TIME` to restore, in UTC unless it has a zone, or how long ago, such as 20m (default: the latest)"),
+			frame.TextFlag("name", "`NAME` of the new database (default: NAME-restored)")),
+		leaf("upgrade", "move a database to another version of PostgreSQL", "The database is offline while it is dumped and loaded. If that fails, the old version returns.", upgradeDatabase,
+			image(), frame.SwitchFlag("minor", "the major version stays: replace one copy at a time, without downtime"),
+			frame.SwitchFlag("undo", "return to the image and the data from before the upgrade"), confirm()),
+		leaf("stop", "stop a database, and keep its data in its bucket", "", stopDatabase),
+		leaf("start", "start a stopped database", "", startDatabase),
+		leaf("destroy", "delete a database and its passwords", "Its backups stay in the bucket.", destroyDatabase, confirm()))
+}
+
+// withDatabases runs do with the customer's databases.
+func withDatabases(in *frame.Invocation, do func(*postgres.Client) error) error {
+	return withNomad(in, func(customer string, nomad *app.Client) error {
+		return do(&postgres.Client{Nomad: nomad,
+			Say:  func(text string) { _, _ = fmt.Fprintln(in.Deps.Err, "  "+output.Clean(text)) },
+			Pool: func(job string) ([]*joulev1.PoolMember, error) { return poolMembers(in, customer, job) }})
+	})
+}
+
+func withDatabase(in *frame.Invocation, name string, do func(*postgres.Database) error) error {
+	if err := app.CheckName(name); err != nil {
+		return frame.Invalidf("", "the database's name: %v", err)
+	}
+	return withDatabases(in, func(c *postgres.Client) error {
+		d, err := c.Find(in.CLI.Context, name)
+		if err != nil {
+			return err
+		}
+		if d == nil {
+			return frame.Failf(frame.ExitNotFound, "`joule db list` lists the databases", "there is no database %q", name)
+		}
+		return do(d)
+	})
+}
+
+func createDatabase(in *frame.Invocation) error {
+	if err := app.CheckName(in.Arg(0)); err != nil {
+		return frame.Invalidf("", "NAME: %v", err)
+	}
+	return withDatabases(in, func(c *postgres.Client) error {
+		d := c.New(in.Arg(0))
+		for setting, n := range map[string]numberFlag{
+			"count": {name: "copies", least: 2, most: 3, usual: 3}, "cpu": {name: "cpu", least: 100, most: sizeMax, usual: 1000},
+			"memory": {name: "memory", least: 384, most: sizeMax, usual: 1024}, "disk": {name: "disk", least: 500, most: sizeMax, usual: 10000},
+			"restore_after": {name: "restore-after", least: 5, most: sizeMax, usual: 60},
+		} {
+			n.into = new(n.usual)
+			if err := readNumber(in, n); err != nil {
+				return err
+			}
+			d.Settings[setting] = strconv.Itoa(*n.into)
+		}
+		d.Settings["public"], d.Settings["image"] = strconv.FormatBool(in.CLI.Bool("public")), plainImage
+		if err := readBucket(in, d); err != nil {
+			return err
+		}
+		if err := d.Create(in.CLI.Context); err != nil {
+			return err
+		}
+		hintBackups(in, d)
+		return databaseDone(in, d, "runs: `joule deploy IMAGE --db "+d.Name+"` connects an app")
+	})
+}
+
+func hintBackups(in *frame.Invocation, d *postgres.Database) {
+	if d.Bucket() == "" {
+		in.Hint("it has no backups: if all its hosts fail or your money runs out, its data is lost for good, and it can't be stopped. `joule db backup %s --bucket URL` changes that", d.Name)
+		return
+	}
+	in.Hint("its encrypted backups go to %s. To read them without this cluster, keep a copy of backup_password from `nomad var get nomad/jobs/%s`", d.Bucket(), d.Name)
+}
+
+var bucketPattern = regexp.MustCompile(`^https://[\w.-]+(:\d{1,5})?(/[\w.-]+)+$`)
+
+// bucketURL reads a flag with a bucket's URL, and returns it in the form https://HOST/BUCKET/PATH.
+func bucketURL(in *frame.Invocation, flag, region string) (string, error) {
+	text := strings.TrimRight(in.CLI.String(flag), "/")
+	if path, ok := strings.CutPrefix(text, "s3://"); ok {
+		endpoint := cmp.Or(os.Getenv("AWS_ENDPOINT_URL_S3"), os.Getenv("AWS_ENDPOINT_URL"), "https://s3."+region+".amazonaws.com")
+		text = strings.TrimRight(endpoint, "/") + "/" + path
+	}
+	if text != "" && !bucketPattern.MatchString(text) {
+		return "", frame.Invalidf("", "--%s: must be s3://BUCKET or https://HOST/BUCKET, optionally with a path of letters, digits and .-_ (got %q)", flag, frame.Short(text))
+	}
+	return text, nil
+}
+
+// readBucket reads --bucket, --from and --image, and the bucket's key from the environment.
+func readBucket(in *frame.Invocation, d *postgres.Database) error {
+	env := func(name string) string { return textfile.Trim(os.Getenv(name)) }
+	region := cmp.Or(env("AWS_REGION"), env("AWS_DEFAULT_REGION"), "us-east-1")
+	bucket, err := bucketURL(in, "bucket", region)
+	if err != nil {
+		return err
+	}
+	source, err := bucketURL(in, "from", region)
+	if err != nil {
+		return err
+	}
+	if bucket+source != "" && d.Settings["image"] == plainImage {
+		d.Settings["image"] = backupImage
+	}
+	if image := in.CLI.String("image"); image != "" {
+		d.Settings["image"] = databaseImage(image)
+	}
+	if bucket+source == "" {
+		return nil
+	}
+	d.Items["bucket_key"], d.Items["bucket_secret"], d.Items["bucket_region"] = env("AWS_ACCESS_KEY_ID"), env("AWS_SECRET_ACCESS_KEY"), region
+	if d.Items["bucket_key"] == "" || d.Items["bucket_secret"] == "" {
+		return frame.Invalidf("use a key for this bucket alone: the database's hosts can read it", "AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY: missing")
+	}
+	if source != "" && env("JOULE_BACKUP_PASSWORD") == "" {
+		return frame.Invalidf("", "JOULE_BACKUP_PASSWORD: missing, and --from needs it")
+	}
+	d.Items["backup_password"] = cmp.Or(d.Items["backup_password"], env("JOULE_BACKUP_PASSWORD"), rand.Text())
+	if file := env("AWS_CA_BUNDLE"); file != "" {
+		pem, err := textfile.Read(file)
+		if err != nil {
+			return frame.Invalidf("", "AWS_CA_BUNDLE: %v", err)
+		}
+		d.Items["bucket_ca"] = string(pem)
+	}
+	d.Settings["source"] = source
+	if bucket != "" {
+		d.SetBucket(bucket)
+	}
+	return nil
+}
+
+func databaseImage(image string) string {
+	if image == "host" {
+		return ""
+	}
+	return image
+}
+
+func databaseDone(in *frame.Invocation, d *postgres.Database, text string) error {
+	return in.Value(map[string]any{"database": d.Name, "running": d.Running(), "private_name": postgres.PrivateName(d.Name), "bucket": d.Bucket()}, func(w io.Writer) error {
+		_, err := fmt.Fprintln(w, d.Name, text)
+		return err
+	})
+}
+
+func needsBucket(d *postgres.Database, what string) error {
+	if d.Bucket() != "" {
+		return nil
+	}
+	return frame.Failf(frame.ExitConflict, "`joule db backup "+d.Name+" --bucket URL` gives it one", "nothing was changed: %s has no bucket, so %s", d.Name, what)
+}
+
+func connectDatabase(in *frame.Invocation, d *postgres.Database) error {
+	alloc, err := d.Primary(in.CLI.Context)
+	if err != nil {
+		return err
+	}
+	command := postgres.Command("shell")
+	if in.Arg(1) != "" {
+		command = append(command, "-Atc", in.Arg(1))
+	}
+	return attach(in, d.Nomad, app.Session{Allocation: alloc, Task: postgres.Task, Command: command})
+}
+
+func backUpDatabase(in *frame.Invocation, d *postgres.Database) error {
+	if d.Bucket() != "" {
+		if in.CLI.IsSet("image") || in.CLI.String("bucket") != os.Getenv("JOULE_BUCKET") && in.CLI.IsSet("bucket") {
+			return frame.Failf(frame.ExitConflict, "", "--bucket, --image: %s has the bucket %s already", d.Name, d.Bucket())
+		}
+		if err := d.Run(in.CLI.Context, "", "backup"); err != nil {
+			return err
+		}
+		return databaseDone(in, d, "is backed up")
+	}
+	before := maps.Clone(d.Settings)
+	if err := readBucket(in, d); err != nil {
+		return err
+	}
+	if err := needsBucket(d, "it has no backups"); err != nil {
+		return err
+	}
+	if err := d.Change(in.CLI.Context, before); err != nil {
+		return err
+	}
+	hintBackups(in, d)
+	return databaseDone(in, d, "is backed up continuously")
+}
+
+// restoreTime reads --to.
+func restoreTime(text string, now time.Time) (time.Time, error) {
+	if text == "" {
+		return time.Time{}, nil
+	}
+	if ago, err := time.ParseDuration(strings.TrimSuffix(text, " ago")); err == nil && ago > 0 {
+		return now.Add(-ago), nil
+	}
+	plain := strings.Replace(strings.TrimSuffix(strings.ToUpper(text), " UTC"), "T", " ", 1)
+	for _, clock := range []string{" 15:04:05", " 15:04"} {
+		for _, zone := range []string{"", "Z07:00", "Z07", "Z0700", " Z07:00", " Z0700"} {
+			if t, err := time.Parse(time.DateOnly+clock+zone, plain); err == nil && !t.After(now) {
+				return t, nil
+			}
+		}
+	}
+	return time.Time{}, frame.Invalidf("", "--to: must be a past time such as '2026-11-05 14:30:00' in UTC, or 20m (got %q)", frame.Short(text))
+}
+
+func restoreDatabase(in *frame.Invocation, d *postgres.Database) error {
+	to, err := restoreTime(in.CLI.String("to"), time.Now())
+	if err != nil {
+		return err
+	}
+	name := cmp.Or(in.CLI.String("name"), d.Name+"-restored")
+	if err := app.CheckName(name); err != nil {
+		return frame.Invalidf("", "--name: %v", err)
+	}
+	if err := needsBucket(d, "it has no backups"); err != nil {
+		return err
+	}
+	restored, err := d.Restore(in.CLI.Context, name, to)
+	if err != nil {
+		return err
+	}
+	return databaseDone(in, restored, "runs: `joule deploy --name APP --db "+name+"` moves an app to it")
+}
+
+func confirmLoss(in *frame.Invocation, d *postgres.Database, loss string) error {
+	if in.CLI.String("confirm") == d.Name {
+		return nil
+	}
+	return frame.Invalidf("add --confirm "+d.Name, "--confirm: must name the database, since %s", loss)
+}
+
+func upgradeDatabase(in *frame.Invocation, d *postgres.Database) (err error) {
+	ctx, image := in.CLI.Context, in.CLI.String("image")
+	switch {
+	case in.CLI.Bool("undo"):
+		if err := confirmLoss(in, d, "it loses every commit after the upgrade"); err != nil {
+			return err
+		}
+		err = d.Undo(ctx)
+	case image == "":
+		return frame.Invalidf("", "--image: missing")
+	case in.CLI.Bool("minor"):
+		before := maps.Clone(d.Settings)
+		d.Settings["image"] = databaseImage(image)
+		err = d.Change(ctx, before)
+	default:
+		if err := needsBucket(d, "an upgrade would have no way back"); err != nil {
+			return err
+		}
+		err = d.Upgrade(ctx, databaseImage(image))
+		if err == nil {
+			in.Hint("`joule db upgrade %s --undo` returns to the old version, with the data as of now", d.Name)
+		}
+	}
+	if err != nil {
+		return err
+	}
+	return databaseDone(in, d, "runs "+cmp.Or(d.Settings["image"], "the hosts' PostgreSQL"))
+}
+
+func stopDatabase(in *frame.Invocation, d *postgres.Database) error {
+	if err := needsBucket(d, "a stop would destroy its only copies"); err != nil {
+		return err
+	}
+	if d.Running() {
+		if err := d.Stop(in.CLI.Context); err != nil {
+			return err
+		}
+	}
+	hintUsers(in, d.Nomad, d.Name)
+	return databaseDone(in, d, "is stopped and costs nothing. Its data is in its bucket, and `joule db start "+d.Name+"` brings it back")
+}
+
+func startDatabase(in *frame.Invocation, d *postgres.Database) error {
+	if !d.Running() {
+		if err := d.Apply(in.CLI.Context); err != nil {
+			return err
+		}
+	}
+	return databaseDone(in, d, "runs")
+}
+
+func destroyDatabase(in *frame.Invocation, d *postgres.Database) error {
+	loss := "this deletes the only copies of the data of " + d.Name
+	if d.Bucket() != "" {
+		loss = "this deletes every copy of " + d.Name + ", and the password of its backups at " + d.Bucket()
+	}
+	users, err := d.Nomad.UsersOfJob(in.CLI.Context, d.Name)
+	if err != nil {
+		return err
+	}
+	if len(users) > 0 {
+		loss += ". It is used by " + strings.Join(users, ", ")
+	}
+	if err := confirmLoss(in, d, loss); err != nil {
+		return err
+	}
+	if err := d.Destroy(in.CLI.Context); err != nil {
+		return err
+	}
+	return databaseDone(in, d, "is destroyed")
+}
+
+// attachDatabase reads --db. It gives the app a role, and stores its DATABASE_URL as a secret.
+func attachDatabase(in *frame.Invocation, deployment *app.Deployment, s *app.Spec) error {
+	const variable, prefix = "DATABASE_URL", "db_"
+	name := ""
+	if !given(in, "db", &name) {
+		return nil
+	}
+	before := s.Secrets[variable]
+	if old, attached := strings.CutPrefix(before, prefix); attached {
+		old, _, _ = strings.Cut(old, "_")
+		s.Reach = slices.DeleteFunc(slices.Clone(s.Reach), func(to string) bool { return to == postgres.PrivateName(old) })
+		delete(s.Secrets, variable)
+	}
+	if name == "" {
+		return nil
+	}
+	return withDatabase(in, name, func(d *postgres.Database) error {
+		s.Reach = slices.Compact(slices.Sorted(slices.Values(append(slices.Clone(s.Reach), postgres.PrivateName(name)))))
+		delete(s.Env, variable)
+		// A new database with an old name has other passwords, so its generation is a part of the secret's name.
+		secret := prefix + name + "_" + d.Items["generation"] + s.Name
+		if before == secret {
+			s.Secrets[variable] = secret
+			return nil
+		}
+		if deployment.DryRun || in.CLI.Bool("print") {
+			in.Hint("a deploy also creates the app's role in %s, and sets %s", name, variable)
+			return nil
+		}
+		url, err := d.Grant(in.CLI.Context, s.Name)
+		if err != nil {
+			return err
+		}
+		s.Secrets[variable] = secret
+		_, err = frame.Call(in, frame.Client.SetSecret, &joulev1.SetSecretRequest{Customer: deployment.Customer.Name, Name: secret, Value: url})
+		return err
+	})
+}

@@ -1,0 +1,113 @@
+package apps
+
+import (
+	"io"
+	"os"
+	"strings"
+
+	"github.com/hashicorp/nomad/api"
+	"github.com/urfave/cli/v2"
+	"golang.org/x/term"
+
+	"github.com/joulecloud/joule/cli/app"
+	"github.com/joulecloud/joule/cli/internal/frame"
+	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+)
+
+func execCommand(b *frame.Builder) *cli.Command {
+	return b.Command(frame.Leaf{Name: "exec", Usage: "open a shell, or run a command, in a serving task of an app", Args: []string{"APP", "[COMMAND…]"},
+		Description: "Exits with the command's exit code. Example: joule exec shop ls -l /app", Flags: []cli.Flag{frame.CustomerFlag()}, Run: execInApp})
+}
+
+func execInApp(in *frame.Invocation) error {
+	return withRunningApp(in, func(d *app.Deployment) error {
+		alloc, err := servingAllocation(in, d)
+		if err != nil {
+			return err
+		}
+		if alloc == "" {
+			return frame.Failf(frame.ExitUnavailable, "`joule apps "+d.Name+"` says why", "no task of %s is serving", d.Name)
+		}
+		command := in.Args[1:]
+		if len(command) == 0 {
+			command = []string{"sh", "-c", "if command -v bash >/dev/null; then exec bash; fi; exec sh"}
+		}
+		return attach(in, d.Nomad, app.Session{Allocation: alloc, Task: "app", Command: command})
+	})
+}
+
+// servingAllocation returns an allocation whose task runs and isn't frozen, or "".
+func servingAllocation(in *frame.Invocation, d *app.Deployment) (string, error) {
+	if d.Old.Spec.Serves() {
+		members, err := poolMembers(in, d.Customer.Name, d.Name)
+		for _, m := range members {
+			if m.State == "active" {
+				return m.Allocation, nil
+			}
+		}
+		return "", err
+	}
+	var allocs []*api.AllocationListStub
+	_, err := d.Nomad.Read(in.CLI.Context, "/v1/job/"+d.Name+"/allocations", &allocs)
+	for _, a := range allocs {
+		if a.ClientStatus == api.AllocClientStatusRunning && a.DesiredStatus == api.AllocDesiredStatusRun {
+			return a.ID, nil
+		}
+	}
+	return "", err
+}
+
+// poolMembers returns the members of a job's pool; none if it has no open lease.
+func poolMembers(in *frame.Invocation, customer, job string) ([]*joulev1.PoolMember, error) {
+	resp, err := frame.Call(in, frame.Client.GetPool, &joulev1.GetPoolRequest{Customer: customer, Job: job})
+	if frame.ExitCode(err) == frame.ExitNotFound {
+		return nil, nil
+	}
+	return resp.GetMembers(), err
+}
+
+// attach connects a command in a task to this process's streams, with a terminal if these are one.
+func attach(in *frame.Invocation, nomad *app.Client, s app.Session) error {
+	s.In, s.Out, s.Err = in.Deps.In, in.Deps.Out, in.Deps.Err
+	if s.In == nil {
+		s.In = io.MultiReader()
+	}
+	if file, ok := s.In.(*os.File); ok && term.IsTerminal(int(file.Fd())) && frame.IsTerminal(s.Out) {
+		state, err := term.MakeRaw(int(file.Fd()))
+		if err != nil {
+			return err
+		}
+		defer func() { _ = term.Restore(int(file.Fd()), state) }()
+		sizes := make(chan api.TerminalSize, 1)
+		if width, height, err := term.GetSize(int(os.Stdout.Fd())); err == nil {
+			sizes <- api.TerminalSize{Width: width, Height: height}
+		}
+		s.Sizes = sizes
+	}
+	exit, err := nomad.Exec(in.CLI.Context, s)
+	if err == nil && exit != 0 {
+		return &frame.CommandEnded{Exit: exit}
+	}
+	return err
+}
+
+// withNomad runs do with the customer's name and its part of Nomad's API.
+func withNomad(in *frame.Invocation, do func(customer string, nomad *app.Client) error) error {
+	payer, err := customer(in)
+	if err != nil {
+		return err
+	}
+	nomad, err := app.ConnectTo(in.NomadConfig(), payer.Namespace, in.Timeout)
+	if err != nil {
+		return err
+	}
+	defer nomad.Close()
+	return do(payer.Name, nomad)
+}
+
+// hintUsers names the running jobs that need a job which has just been stopped.
+func hintUsers(in *frame.Invocation, nomad *app.Client, job string) {
+	if users, _ := nomad.UsersOfJob(in.CLI.Context, job); len(users) > 0 {
+		in.Hint("%s is still needed by %s", job, strings.Join(users, ", "))
+	}
+}

@@ -1,0 +1,55 @@
+package apps
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/joulecloud/joule/cli/app"
+	"github.com/joulecloud/joule/cli/internal/frame"
+	"github.com/joulecloud/joule/cli/internal/render"
+)
+
+func releasesCommand(b *frame.Builder) *cli.Command {
+	return b.Command(frame.Leaf{Name: "releases", Usage: "list an app's versions: who deployed what, and when", Args: []string{"APP"},
+		Flags: []cli.Flag{frame.CustomerFlag()}, Run: listReleases})
+}
+
+func listReleases(in *frame.Invocation) error {
+	return withApp(in, in.Arg(0), true, func(d *app.Deployment) error {
+		releases := d.Old.Releases()
+		slices.Reverse(releases)
+		return in.Value(map[string]any{"releases": releases}, func(w io.Writer) error {
+			t := render.ReportTable([]string{"version", "when", "by", "changed"})
+			for _, r := range releases {
+				t.Row(fmt.Sprint("v", r.Number), whenKnown(r.At), cmp.Or(r.By, "not known"), cmp.Or(strings.Join(r.Changed, ", "), "-"))
+			}
+			return t.Write(w)
+		})
+	})
+}
+
+func rollback(in *frame.Invocation) (err error) {
+	var number uint64
+	if in.Arg(1) != "" {
+		number, err = frame.ParseUint("VERSION", strings.TrimLeft(in.Arg(1), "vV"), 1, sizeMax)
+		if err != nil {
+			return err
+		}
+	}
+	return withRunningApp(in, func(d *app.Deployment) error {
+		s := d.Old.RollbackTarget(int(number))
+		if s == nil && number == 0 {
+			return frame.Failf(frame.ExitNotFound, "", "%s has no previous version", d.Name)
+		}
+		if s == nil {
+			return frame.Failf(frame.ExitNotFound, "`joule releases "+d.Name+"` lists the versions", "%s has no version %d", d.Name, number)
+		}
+		d.SkipRelease = true // an old migration may not fit the new schema
+		return runDeployment(in, d, s)
+	})
+}

@@ -1,0 +1,186 @@
+// Package postgres manages the databases of `joule db`. A database is jobs/postgres.nomad.hcl under a name of its
+// own, and a Nomad variable with its passwords and settings, which outlives the job.
+package postgres
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"net/url"
+	"strings"
+	"time"
+
+	"github.com/hashicorp/nomad/api"
+
+	"github.com/joulecloud/joule/cli/app"
+	"github.com/joulecloud/joule/internal/dbstatus"
+	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+	"github.com/joulecloud/joule/settlement/refusal"
+)
+
+// Task is the name of a member's task.
+const Task = "postgres"
+
+const variablePrefix = "nomad/jobs/"
+
+// Client manages one customer's databases.
+type Client struct {
+	Nomad *app.Client
+	Pool  func(job string) ([]*joulev1.PoolMember, error)
+	Say   func(string) // gets progress
+}
+
+// Database is one database.
+type Database struct {
+	*Client
+	Name     string
+	Settings map[string]string // the job file's variables
+	Items    map[string]string // of the Nomad variable
+
+	job   *api.Job // nil: Nomad has none
+	index uint64   // of the Nomad variable
+}
+
+func fail(exit int, hint, format string, args ...any) error {
+	return &app.Error{Exit: exit, Hint: hint, Text: fmt.Sprintf(format, args...)}
+}
+
+// Find looks a database up. It returns nil if there is none.
+func (c *Client) Find(ctx context.Context, name string) (*Database, error) {
+	var v api.Variable
+	found, err := c.Nomad.Read(ctx, "/v1/var/"+variablePrefix+name, &v)
+	if !found || v.Items["replication_password"] == "" {
+		return nil, err
+	}
+	d := &Database{Client: c, Name: name, Items: v.Items, index: v.ModifyIndex, Settings: map[string]string{}}
+	_ = json.Unmarshal([]byte(v.Items["settings"]), &d.Settings) // `nomad job run` stores none
+	if _, err := c.Nomad.Read(ctx, "/v1/job/"+name, &d.job); err != nil {
+		return nil, err
+	}
+	if d.job != nil && len(d.Settings) == 0 {
+		d.readSettings()
+	}
+	return d, nil
+}
+
+// readSettings takes the settings from a job that was submitted by hand.
+func (d *Database) readSettings() {
+	group := d.job.TaskGroups[0]
+	task := group.Tasks[0]
+	image, _ := task.Config["image"].(string)
+	d.Settings = map[string]string{"image": image, "bucket": task.Env["BUCKET"], "count": cmp.Or(d.job.Meta["joule_copies"], fmt.Sprint(*group.Count)),
+		"cpu": fmt.Sprint(*task.Resources.CPU), "memory": fmt.Sprint(*task.Resources.MemoryMB), "disk": fmt.Sprint(*group.EphemeralDisk.SizeMB),
+		"public": fmt.Sprint(strings.Contains(fmt.Sprint(task.Config["service"]), "private:false"))}
+}
+
+// List returns all databases, by name.
+func (c *Client) List(ctx context.Context) (list []*Database, _ error) {
+	var variables []api.VariableMetadata
+	if _, err := c.Nomad.Read(ctx, "/v1/vars?prefix="+variablePrefix, &variables); err != nil {
+		return nil, err
+	}
+	for _, v := range variables {
+		name := strings.TrimPrefix(v.Path, variablePrefix)
+		if app.CheckName(name) != nil {
+			continue
+		}
+		d, err := c.Find(ctx, name)
+		if err != nil {
+			return nil, err
+		}
+		if d != nil {
+			list = append(list, d)
+		}
+	}
+	return list, nil
+}
+
+// Running reports whether the database is meant to run.
+func (d *Database) Running() bool {
+	return d.job != nil && !*d.job.Stop && *d.job.TaskGroups[0].Count > 0
+}
+
+// Bucket returns the URL of its backups, or "".
+func (d *Database) Bucket() string { return d.Settings["bucket"] }
+
+// PrivateName returns the name by which tasks reach a database.
+func PrivateName(database string) string { return "db." + database + ".internal" }
+
+// Member is a task of a database.
+type Member struct {
+	dbstatus.Member
+	Pool *joulev1.PoolMember
+}
+
+// Members returns the members that are connected and have reported.
+func (d *Database) Members() (members []Member, all dbstatus.Database, _ error) {
+	pool, err := d.Pool(d.Name)
+	for _, p := range pool {
+		if m, ok := dbstatus.Parse(p.GetStatus()); ok && p.State != "silent" && p.State != "leaving" {
+			members, all = append(members, Member{m, p}), append(all, m)
+		}
+	}
+	return members, all, err
+}
+
+// Primary returns the allocation of the primary. It waits a moment for a failover.
+func (d *Database) Primary(ctx context.Context) (string, error) {
+	if !d.Running() {
+		return "", fail(refusal.ExitConflict, "`joule db start "+d.Name+"` starts it", "%s is stopped", d.Name)
+	}
+	for began := time.Now(); time.Since(began) < 10*time.Second && ctx.Err() == nil; pause(ctx, pollEvery) {
+		members, _, err := d.Members()
+		if err != nil {
+			return "", err
+		}
+		for _, m := range members {
+			if m.Pool.Slot != 0 && (m.Role == dbstatus.Primary || m.Role == dbstatus.Blocked) {
+				return m.Pool.Allocation, nil
+			}
+		}
+	}
+	return "", fail(refusal.ExitUnavailable, "`joule db status "+d.Name+"` says why", "%s has no primary", d.Name)
+}
+
+// Command returns the command line that runs a function of the job's script, or one of PostgreSQL's programs.
+func Command(words ...string) []string {
+	return append([]string{"/bin/bash", "/local/pgbackrest.sh"}, words...)
+}
+
+// Run runs Command in the primary.
+func (d *Database) Run(ctx context.Context, input string, words ...string) error {
+	alloc, err := d.Primary(ctx)
+	if err != nil {
+		return err
+	}
+	var out bytes.Buffer
+	exit, err := d.Nomad.Exec(ctx, app.Session{Allocation: alloc, Task: Task, Command: Command(words...), In: strings.NewReader(input), Out: &out, Err: &out})
+	if err == nil && exit != 0 {
+		return fmt.Errorf("%s in the primary of %s: %.1000s", words[0], d.Name, strings.Join(strings.Fields(out.String()), " "))
+	}
+	return err
+}
+
+// grantSQL takes a role and its password. Apps share the database "app". Whatever they create belongs to the role
+// "app", so that a worker can use the tables of a migration.
+const grantSQL = `set log_statement = none; set log_min_error_statement = panic; set lock_timeout = '30s';
+select 'create role app' where to_regrole('app') is null \gexec
+select 'create database app owner app' where not exists (select from pg_database where datname = 'app') \gexec
+select 'create role %[1]s login in role app' where to_regrole('%[1]s') is null \gexec
+alter role %[1]s password '%[2]s';
+alter role %[1]s set role = app;
+`
+
+// Grant gives an app a role of its own, and returns its DATABASE_URL. The result is the same every time.
+func (d *Database) Grant(ctx context.Context, appName string) (string, error) {
+	role := "app_" + strings.ReplaceAll(appName, "-", "_")
+	mac := hmac.New(sha256.New, []byte(d.Items["password"]))
+	mac.Write([]byte(role))
+	password := fmt.Sprintf("%x", mac.Sum(nil)[:16])
+	u := url.URL{Scheme: "postgres", User: url.UserPassword(role, password), Host: PrivateName(d.Name) + ":5432", Path: "app", RawQuery: "sslmode=disable"}
+	return u.String(), d.Run(ctx, fmt.Sprintf(grantSQL, role, password), "psql", "-Xq", "-v", "ON_ERROR_STOP=1")
+}

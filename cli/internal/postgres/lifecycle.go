@@ -1,0 +1,335 @@
+package postgres
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"net/url"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/hashicorp/nomad/api"
+
+	"github.com/joulecloud/joule/cli/app"
+	"github.com/joulecloud/joule/internal/dbstatus"
+	"github.com/joulecloud/joule/jobs"
+	"github.com/joulecloud/joule/settlement/nomad"
+	"github.com/joulecloud/joule/settlement/refusal"
+)
+
+const (
+	pollEvery = 300 * time.Millisecond
+	waitMax   = 2 * time.Hour // a member gives a restore one hour
+)
+
+func pause(ctx context.Context, d time.Duration) {
+	select {
+	case <-time.After(d):
+	case <-ctx.Done():
+	}
+}
+
+func newGeneration() string { return strings.ToLower(rand.Text()[:6]) + "-" }
+
+// New returns a database that doesn't exist yet.
+func (c *Client) New(name string) *Database {
+	return &Database{Client: c, Name: name, Settings: map[string]string{},
+		Items: map[string]string{"password": rand.Text(), "replication_password": rand.Text(), "generation": newGeneration()}}
+}
+
+// SetBucket gives the database a directory of its own below a URL.
+func (d *Database) SetBucket(base string) {
+	d.Settings["bucket"] = fmt.Sprintf("%s/%s-%s%s", base, d.Name, newGeneration(), time.Now().UTC().Format("20060102"))
+}
+
+// successor returns a database with the passwords and size of d, that starts from the backups of d.
+func (d *Database) successor(name string) *Database {
+	next := &Database{Client: d.Client, Name: name, Settings: maps.Clone(d.Settings), Items: maps.Clone(d.Items)}
+	next.Items["generation"] = newGeneration()
+	for _, key := range []string{"stopped", "take_over", "before_upgrade"} {
+		delete(next.Items, key)
+	}
+	next.Settings["source"], next.Settings["source_time"], next.Settings["import_from"] = d.Bucket(), "", ""
+	next.SetBucket(d.Bucket()[:strings.LastIndex(d.Bucket(), "/")])
+	return next
+}
+
+func encode(settings map[string]string) string {
+	b, _ := json.Marshal(settings) // strings can't fail
+	return string(b)
+}
+
+// save stores the Nomad variable, unless somebody else has changed it.
+func (d *Database) save(ctx context.Context) error {
+	d.Items["settings"] = encode(d.Settings)
+	var saved api.Variable
+	err := d.Nomad.Write(ctx, fmt.Sprintf("/v1/var/%s%s?cas=%d", variablePrefix, d.Name, d.index), api.Variable{Items: d.Items}, &saved)
+	if err != nil { // a conflict's answer has the variable's passwords
+		if e, ok := errors.AsType[*app.Error](err); ok && strings.Contains(e.Text, `"Items"`) {
+			return fail(refusal.ExitConflict, "", "the variable %s%s exists, or has just been changed", variablePrefix, d.Name)
+		}
+		return err
+	}
+	d.index = saved.ModifyIndex
+	return nil
+}
+
+// plan returns the job for the settings, if hosts have room for it.
+func (d *Database) plan(ctx context.Context) (*api.Job, error) {
+	u, err := url.Parse(cmp.Or(d.Bucket(), d.Settings["source"]))
+	if err == nil && strings.HasSuffix(u.Hostname(), ".internal") && strings.Count(u.Hostname(), ".") == 2 {
+		d.Settings["reach"] = u.Hostname()
+	}
+	job, err := d.Nomad.Parse(ctx, jobs.Postgres(), d.Settings)
+	if err != nil {
+		return nil, err
+	}
+	job.ID, job.Name, job.Namespace = &d.Name, &d.Name, nil
+	if d.Running() {
+		return job, nil
+	}
+	for try := 1; ; try++ { // tasks that are ending hold their room for some seconds
+		var plan api.JobPlanResponse
+		if err := d.Nomad.Write(ctx, "/v1/job/"+d.Name+"/plan", api.JobPlanRequest{Job: job}, &plan); err != nil || len(plan.FailedTGAllocs) == 0 {
+			return job, err
+		}
+		if try == 5 {
+			return nil, fail(refusal.ExitUnavailable, "each copy needs another supplier; --copies 2 is the least", "there is no room for %s: %s", d.Name, nomad.Missing(plan.FailedTGAllocs))
+		}
+		pause(ctx, time.Second)
+	}
+}
+
+// Apply stores the settings, runs the job, and waits until all its copies work.
+func (d *Database) Apply(ctx context.Context) error {
+	job, err := d.plan(ctx)
+	if err != nil {
+		return err
+	}
+	if err := d.save(ctx); err != nil {
+		return err
+	}
+	if err := d.Nomad.Write(ctx, "/v1/jobs", api.JobRegisterRequest{Job: job}, nil); err != nil {
+		return err
+	}
+	d.job = job
+	return d.await(ctx)
+}
+
+// Create is Apply for a new database. It removes one that fails to start.
+func (d *Database) Create(ctx context.Context) error {
+	taken, err := d.Nomad.Read(ctx, "/v1/job/"+d.Name, &api.Job{})
+	if err != nil {
+		return err
+	}
+	if taken {
+		return fail(refusal.ExitConflict, "", "a job named %s exists already", d.Name)
+	}
+	err = d.Apply(ctx)
+	if _, failed := errors.AsType[startFailure](err); failed || err != nil && d.index != 0 && d.job == nil {
+		return errors.Join(fmt.Errorf("%s wasn't created: %w", d.Name, err), d.Destroy(ctx))
+	}
+	return err
+}
+
+// startFailure is why a member can't start.
+type startFailure string
+
+func (e startFailure) Error() string { return string(e) }
+
+// await waits until every copy runs the current job and can take over, and until the primary has made a backup.
+func (d *Database) await(ctx context.Context) error {
+	copies, _ := strconv.Atoi(d.Settings["count"])
+	said := map[uint64]string{}
+	for began := time.Now(); time.Since(began) < waitMax && ctx.Err() == nil; pause(ctx, pollEvery) {
+		current, err := d.currentAllocations(ctx)
+		if _, failed := errors.AsType[startFailure](err); failed {
+			return err
+		}
+		members, _, _ := d.Members() // after an error, the next round asks again
+		var working dbstatus.Database
+		for _, m := range members {
+			if !current[m.Pool.Allocation] {
+				continue
+			}
+			if m.Role == dbstatus.Failed || m.Fault != "" {
+				return startFailure(m.Text)
+			}
+			if said[m.Pool.LeaseId] != m.Text {
+				said[m.Pool.LeaseId] = m.Text
+				d.Say(m.Pool.Host + ": " + m.Text)
+			}
+			working = append(working, m.Member)
+		}
+		primary := working.Primary()
+		if primary != nil && working.Count(dbstatus.Standby) >= copies-1 && (d.Bucket() == "" || !primary.Backup.IsZero()) {
+			return nil
+		}
+	}
+	return fmt.Errorf("stopped watching: `joule db status %s` shows how it continues", d.Name)
+}
+
+// currentAllocations returns the IDs of the allocations of the job's current version.
+func (d *Database) currentAllocations(ctx context.Context) (map[string]bool, error) {
+	const failuresMax = 4 // a member also ends when it loses its slot
+	var job api.Job
+	var allocs []*api.AllocationListStub
+	if found, err := d.Nomad.Read(ctx, "/v1/job/"+d.Name, &job); !found {
+		return nil, err
+	}
+	_, err := d.Nomad.Read(ctx, "/v1/job/"+d.Name+"/allocations", &allocs)
+	current, failures := map[string]bool{}, 0
+	for _, a := range allocs {
+		if a.JobVersion != *job.Version || a.CreateIndex < *job.CreateIndex || a.DesiredStatus != api.AllocDesiredStatusRun {
+			continue
+		}
+		current[a.ID] = true
+		for _, e := range cmp.Or(a.TaskStates[Task], &api.TaskState{}).Events {
+			if e.Type == api.TaskDriverFailure || e.Type == api.TaskSetupFailure {
+				failures++
+			}
+			if failures == failuresMax {
+				return nil, startFailure(e.DisplayMessage)
+			}
+		}
+	}
+	return current, err
+}
+
+// Stop puts every commit into the bucket, and ends the tasks. Nomad keeps a job that is scaled to zero.
+func (d *Database) Stop(ctx context.Context) error {
+	_, all, err := d.Members()
+	if err != nil {
+		return err
+	}
+	if primary := all.Primary(); primary != nil && (primary.Backup.IsZero() || primary.Fault != "") {
+		if err := d.Run(ctx, "", "backup"); err != nil {
+			return err
+		}
+	}
+	if err := d.Run(ctx, "", "close"); err != nil {
+		return err
+	}
+	var copies []string
+	for _, m := range all {
+		copies = append(copies, m.Copy)
+	}
+	scale := api.ScalingRequest{Count: new(int64(0)), Target: map[string]string{"Group": "db"}, Message: "joule db stop"}
+	if err := d.Nomad.Write(ctx, "/v1/job/"+d.Name+"/scale", scale, nil); err != nil {
+		return err
+	}
+	d.job.TaskGroups[0].Count = new(0)
+	d.Items["stopped"] = strings.Join(copies, " ")
+	return errors.Join(d.save(ctx), d.awaitEnd(ctx))
+}
+
+// awaitEnd waits until no connected task of the database is left.
+func (d *Database) awaitEnd(ctx context.Context) error {
+	for began := time.Now(); time.Since(began) < time.Minute && ctx.Err() == nil; pause(ctx, pollEvery) {
+		members, err := d.Pool(d.Name)
+		left := 0
+		for _, m := range members {
+			if m.State != "silent" {
+				left++
+			}
+		}
+		if err == nil && left == 0 {
+			break
+		}
+	}
+	return ctx.Err()
+}
+
+// Change is Apply for a database that has had the settings before. It returns to them if a member fails.
+func (d *Database) Change(ctx context.Context, before map[string]string) error {
+	err := d.Apply(ctx)
+	if _, failed := errors.AsType[startFailure](err); !failed {
+		return err
+	}
+	d.Say("a copy failed, so the change is undone")
+	d.Settings = before
+	return errors.Join(err, d.Apply(ctx))
+}
+
+func (d *Database) purge(ctx context.Context) error {
+	if err := d.Nomad.Delete(ctx, fmt.Sprintf("/v1/job/%s?purge=true&joule_confirm=%[1]s", d.Name)); err != nil {
+		return err
+	}
+	d.job = nil
+	return d.awaitEnd(ctx)
+}
+
+// Destroy removes the job and its passwords. It leaves the backups in the bucket.
+func (d *Database) Destroy(ctx context.Context) error {
+	if err := d.purge(ctx); err != nil {
+		return err
+	}
+	return d.Nomad.Delete(ctx, "/v1/var/"+variablePrefix+d.Name)
+}
+
+// Restore creates another database from the backups, as of a time; zero: as of their end.
+func (d *Database) Restore(ctx context.Context, name string, to time.Time) (*Database, error) {
+	next := d.successor(name)
+	if !to.IsZero() {
+		next.Settings["source_time"] = to.UTC().Format("2006-01-02 15:04:05.000000") + "+00"
+	}
+	if _, all, _ := d.Members(); all.Primary() != nil {
+		if err := d.Run(ctx, "", "flush"); err != nil {
+			return nil, err
+		}
+	}
+	return next, next.Create(ctx)
+}
+
+// Upgrade stops the database, and loads a dump of it into a new image. If that fails, it goes back.
+func (d *Database) Upgrade(ctx context.Context, image string) error {
+	old := d.successor(d.Name + "-old")
+	old.Settings["count"], old.Settings["bucket"], old.Settings["public"] = "1", "", "false"
+	if _, err := old.plan(ctx); err != nil {
+		return err
+	}
+	if err := d.Stop(ctx); err != nil {
+		return err
+	}
+	d.Say("stopped; " + old.Name + " restores it for the dump")
+	if err := old.Create(ctx); err != nil {
+		return errors.Join(err, d.Apply(ctx))
+	}
+	next := d.successor(d.Name)
+	next.Items["before_upgrade"] = encode(d.Settings)
+	next.Settings["image"], next.Settings["source"], next.Settings["import_from"] = image, "", PrivateName(old.Name)
+	err := d.replaceBy(ctx, next)
+	if ctx.Err() != nil {
+		return fmt.Errorf("%w. Then destroy %s", err, old.Name)
+	}
+	cleanErr := old.Destroy(ctx)
+	if err == nil {
+		return cleanErr
+	}
+	d.Say("the upgrade failed, and is undone")
+	return errors.Join(fmt.Errorf("the upgrade failed: %w", err), cleanErr, d.Undo(ctx))
+}
+
+// Undo returns to the image and the data from before the last upgrade.
+func (d *Database) Undo(ctx context.Context) error {
+	before := *d
+	before.Settings = nil
+	if json.Unmarshal([]byte(d.Items["before_upgrade"]), &before.Settings) != nil {
+		return fail(refusal.ExitNotFound, "", "%s has no upgrade to undo", d.Name)
+	}
+	return d.replaceBy(ctx, before.successor(d.Name))
+}
+
+func (d *Database) replaceBy(ctx context.Context, next *Database) error {
+	if err := d.purge(ctx); err != nil {
+		return err
+	}
+	next.index = d.index
+	*d = *next
+	return d.Apply(ctx)
+}

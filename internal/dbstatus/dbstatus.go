@@ -1,0 +1,172 @@
+// Package dbstatus reads the status lines of the members of jobs/postgres.nomad.hcl, and finds what is wrong
+// with their database. A line is a sentence for people, followed by facts in brackets:
+//
+//	copy fd5fa4e0: primary; commits wait for 12a5688a [role=primary disk=40/2000 backup=1766748000]
+package dbstatus
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// The roles that programs tell apart. Members on their way to one of these report others.
+const (
+	Primary = "primary"
+	Blocked = "blocked" // a primary whose commits wait for a standby
+	Standby = "standby" // it can take over
+	Failed  = "failed"
+)
+
+// Member is what one member says of itself.
+type Member struct {
+	Copy, Role, Text     string
+	DiskUsed, DiskSize   int64  // MiB; 0: unknown
+	Fault                string // "archive", "backup" or "rehearsal"; Text has the reason
+	HasBucket            bool   // only a primary says
+	Backup, Rehearsed    time.Time
+	Restored, RestoredTo time.Time // when it restored the backup by itself, and that backup's last commit
+}
+
+// Parse reads a status line. It reports false for the line of another job.
+func Parse(line string) (m Member, ok bool) {
+	at := strings.LastIndex(line, " [role=")
+	if at < 0 || !strings.HasSuffix(line, "]") {
+		return m, false
+	}
+	m.Copy, m.Text, _ = strings.Cut(strings.TrimPrefix(line[:at], "copy "), ": ")
+	for fact := range strings.FieldsSeq(line[at+2 : len(line)-1]) {
+		key, value, _ := strings.Cut(fact, "=")
+		first, second, _ := strings.Cut(value, "/")
+		switch key {
+		case "role":
+			m.Role = value
+		case "fault":
+			m.Fault = value
+		case "disk":
+			m.DiskUsed, m.DiskSize = number(first), number(second)
+		case "backup":
+			m.HasBucket, m.Backup = true, moment(value)
+		case "rehearsed":
+			m.Rehearsed = moment(value)
+		case "restored":
+			m.Restored, m.RestoredTo = moment(first), moment(second)
+		}
+	}
+	return m, true
+}
+
+func number(text string) int64 {
+	n, err := strconv.ParseUint(text, 10, 36)
+	if err != nil {
+		return 0
+	}
+	return int64(n)
+}
+
+func moment(unix string) time.Time {
+	if number(unix) == 0 {
+		return time.Time{}
+	}
+	return time.Unix(number(unix), 0).UTC()
+}
+
+// Database is the members that are connected.
+type Database []Member
+
+// Primary returns the primary, whether or not its commits wait; nil if there is none.
+func (d Database) Primary() *Member {
+	for i := range d {
+		if d[i].Role == Primary || d[i].Role == Blocked {
+			return &d[i]
+		}
+	}
+	return nil
+}
+
+// Count returns how many members have a role.
+func (d Database) Count(role string) (n int) {
+	for _, m := range d {
+		if m.Role == role {
+			n++
+		}
+	}
+	return n
+}
+
+// Rehearsed returns when a restore was last rehearsed; zero if no member knows.
+func (d Database) Rehearsed() (last time.Time) {
+	for _, m := range d {
+		if m.Rehearsed.After(last) {
+			last = m.Rehearsed
+		}
+	}
+	return last
+}
+
+// Problem is something that a database's owner should know.
+type Problem struct {
+	Code, Summary, Detail string
+	Down                  bool // clients can't commit
+}
+
+// The codes of problems, which are also those of their alerts.
+const (
+	CodeDown     = "database_down"
+	CodeMember   = "database_member_failed"
+	CodeBackup   = "database_backup"
+	CodeDisk     = "database_disk"
+	CodeRestored = "database_restored"
+)
+
+const (
+	backupAgeMax    = 3 * time.Hour  // one is due every hour
+	rehearsalAgeMax = 72 * time.Hour // one is due every day
+	restoreNews     = 24 * time.Hour
+	diskPercentMax  = 80
+)
+
+// Problems returns what is wrong, the most urgent first.
+func (d Database) Problems(now time.Time) (problems []Problem) {
+	add := func(code, summary, detail string) {
+		problems = append(problems, Problem{Code: code, Summary: summary, Detail: detail, Down: code == CodeDown})
+	}
+	primary := d.Primary()
+	switch {
+	case len(d) == 0:
+		return nil
+	case primary == nil:
+		add(CodeDown, "no primary", d[0].Text)
+	case primary.Role == Blocked:
+		add(CodeDown, "can't commit", "the primary has no standby")
+	}
+	for _, m := range d {
+		if m.Role == Failed {
+			add(CodeMember, "a copy failed", m.Text)
+		}
+		if m.Fault != "" {
+			add(CodeBackup, "backups fail", m.Text)
+		}
+	}
+	if primary != nil && !primary.Backup.IsZero() && now.Sub(primary.Backup) > backupAgeMax {
+		add(CodeBackup, "backup is old", "the last backup is from "+When(primary.Backup))
+	}
+	if last := d.Rehearsed(); !last.IsZero() && now.Sub(last) > rehearsalAgeMax {
+		add(CodeBackup, "backup is untested", "a restore was last rehearsed at "+When(last))
+	}
+	for _, m := range d {
+		if m.DiskSize > 0 && m.DiskUsed*100 > m.DiskSize*diskPercentMax {
+			add(CodeDisk, "disk is nearly full", fmt.Sprintf("copy %s uses %d of %d MiB", m.Copy, m.DiskUsed, m.DiskSize))
+		}
+	}
+	for _, m := range d {
+		if now.Sub(m.Restored) < restoreNews {
+			add(CodeRestored, "restored", fmt.Sprintf("all copies were lost, and it restored its backup at %s. Any commits after %s are lost", When(m.Restored), When(m.RestoredTo)))
+		}
+	}
+	return problems
+}
+
+// When formats a time for these texts.
+func When(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05 UTC") }

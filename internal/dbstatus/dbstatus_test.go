@@ -1,0 +1,47 @@
+package dbstatus
+
+import (
+	"math/rand/v2"
+	"slices"
+	"testing"
+	"time"
+)
+
+func TestProblems(t *testing.T) {
+	const standby = "copy b: synchronous standby [role=standby disk=40/2000]"
+	for primary, want := range map[string][]string{
+		"copy a: primary [role=primary disk=40/2000 backup=999000]": nil,
+		"copy a: primary [role=primary ]":                           nil,
+		"copy a: primary [role=primary backup=900000]":              {CodeBackup},
+		"copy a: primary [role=primary backup=0 fault=archive]":     {CodeBackup},
+		"copy a: primary [role=primary rehearsed=1]":                {CodeBackup},
+		"copy a: primary [role=primary disk=1900/2000]":             {CodeDisk},
+		"copy a: primary [role=primary restored=999000/998000]":     {CodeRestored},
+		"copy a: primary [role=blocked]":                            {CodeDown},
+		"copy a: can't start: [role=primary] [role=failed]":         {CodeDown, CodeMember},
+	} {
+		a, _ := Parse(primary)
+		b, _ := Parse(standby)
+		var got []string
+		for _, p := range (Database{a, b}).Problems(time.Unix(1_000_000, 0)) {
+			got = append(got, p.Code)
+		}
+		if !slices.Equal(got, want) {
+			t.Errorf("%s: got %v, want %v", primary, got, want)
+		}
+	}
+}
+
+func TestParseSurvivesAnyLine(t *testing.T) {
+	parts := []string{" [role=", "]", "copy ", ": ", "/", " disk=", " restored=", "99999999999999999999", "-1", "7"}
+	random := rand.New(rand.NewPCG(1, 2))
+	for range 20_000 {
+		line := ""
+		for range random.IntN(9) {
+			line += parts[random.IntN(len(parts))]
+		}
+		if m, _ := Parse(line); m.DiskUsed < 0 || m.DiskSize < 0 {
+			t.Fatalf("%q: got %+v", line, m)
+		}
+	}
+}
