@@ -88,11 +88,18 @@ variable "reach" {
   description = "The private name of the bucket's server, if it is one of your services."
 }
 
+variable "guard" {
+  type        = bool
+  default     = false
+  description = "Whether Joule's servers refuse `nomad job stop`. `joule db` sets it, and has its own stop."
+}
+
 job "postgres" {
   meta {
     joule_copies = var.count
-    # With this, Joule's servers stop the job only for `joule db destroy`.
-    joule_only_copy = var.bucket == ""
+    joule_guard  = var.guard
+    # After `nomad job stop`, a host gives its old copy to the next member there.
+    joule_keep_data = !var.guard
   }
 
   group "db" {
@@ -175,7 +182,7 @@ job "postgres" {
       }
 
       dynamic "template" {
-        for_each = ["password", "replication_password", "take_over", "generation", "stopped",
+        for_each = ["password", "replication_password", "take_over", "generation", "stopped", "closed",
         "backup_password", "bucket_key", "bucket_secret", "bucket_region", "bucket_ca"]
         content {
           destination = "secrets/${template.value}"
@@ -284,8 +291,8 @@ locals {
 
     start() {
       as joining starting
-      install -m 600 /local/pg_hba.conf $run/
       rm -rf $PGDATA/postmaster.pid $PGDATA/pg_replslot/*
+      backups gate
       touch $PGDATA/standby.signal
       # Recovery must not aim at a timeline that this copy has heard of and never reached.
       for history in $(ls -r $PGDATA/pg_wal | grep '\.history$'); do
@@ -344,7 +351,7 @@ locals {
       stop
       as restoring restoring the backup
       backups recover "$1" "$2" $home/new >$run/recovered 2>$run/error & wait $! || give_up "the restore failed: $(last_error)"
-      if [[ $lineage ]] && ! was_stopped; then echo "$(date +%s) $(<$run/recovered)" >$home/restored; fi
+      if [[ $lineage ]] && ! was_stopped; then echo "$(date +%s) $(<$run/recovered) $missed_at" >$home/restored; fi
       new_name $home/copy; read -r copy <$home/copy
       if [[ -d $PGDATA ]]; then mv $PGDATA "$home/abandoned-$(date +%s)"; fi
       mv $home/new $PGDATA
@@ -363,7 +370,8 @@ locals {
       local newest
       newest=$(backups newest 2>$run/error) || { silent_since=''; as failed "no primary, and the bucket can't be read: $(last_error)"; return 1; }
       [[ $newest == *backup* ]] || { silent_since=''; return 0; }
-      [[ $silent_since && $newest == "$silent_archive" && $listed == "$silent_memo" ]] || silent_since=$SECONDS silent_archive=$newest silent_memo=$listed
+      [[ $silent_since && $newest == "$silent_archive" && $listed == "$silent_memo" ]] ||
+        silent_since=$SECONDS missed_at=$EPOCHSECONDS silent_archive=$newest silent_memo=$listed
     }
 
     may_restore() {
@@ -558,7 +566,7 @@ locals {
     }
 
     may_lead() { # Without a memo anybody may, but the first holder gets a head start.
-      has "$listed" "$copy" || [[ $forced == "$copy" || $restored ]] || { [[ ! $lineage ]] && ((epoch || SECONDS > 60)); }
+      has "$listed" "$copy" || [[ $forced == "$copy" || $restored ]] || { [[ ! $lineage ]] && ((epoch || SECONDS > 15)); }
     }
     may_hold() { may_lead || may_restore; }
 
@@ -569,7 +577,7 @@ locals {
       [[ $(</secrets/$key) ]] || { echo "the variable nomad/jobs/$NOMAD_JOB_ID has no $key" >&2; exit 1; }
     done
     asking='' rewound='' stuck=0 stuck_at='' behind='it may lack commits'
-    fresh='' failures=0 restored='' silent_since='' silent_archive='' silent_memo=''
+    fresh='' failures=0 restored='' silent_since='' missed_at='' silent_archive='' silent_memo=''
     major=$(postgres -V | sed 's/^[^0-9]*\([0-9]*\).*/\1/')
     if [[ $BUCKET$SOURCE ]] && ! command -v pgbackrest >/dev/null; then give_up "the image has no pgbackrest"; fi
     backups watch &
@@ -753,13 +761,15 @@ locals {
         fi
         [[ ! -e $home/rehearse ]] || facts+=" rehearsed=$(<$home/rehearse)"
         [[ ! -e $home/restored ]] || facts+=" restored=$(tr ' ' / <$home/restored)"
-        if [[ -e $run/closed ]] && (($(age $run/closed) > 120)); then open; fi
+        if [[ -e $run/pg_hba.conf ]] && gate && is_closed; then facts+=" closed=1"; fi
         printf '%s\n' "$facts" "$problem" >$run/facts.new; mv $run/facts.new $run/facts
         sleep 2
       done
     }
 
     shell() { # psql, in the apps' database if there is one, and as their shared role
+      ! is_closed || { echo "the database is stopped" >&2; return 1; }
+      export PGAPPNAME=joule-db-connect
       [[ ! $(ask "select 1 from pg_database where datname = 'app'") ]] || export PGDATABASE=app PGOPTIONS='-c role=app'
       exec psql -X "$@"
     }
@@ -772,14 +782,25 @@ locals {
         sleep 0.1
       done
     }
-    close() { # Ends clients' sessions, and refuses new ones for two minutes.
-      date +%s >$run/closed
-      { echo 'host all replicator all scram-sha-256'; echo 'host all all all reject'; cat /local/pg_hba.conf; } >$run/pg_hba.conf
-      ask 'select pg_reload_conf(), pg_sleep(0.5)' >/dev/null
-      ask "select pg_terminate_backend(pid, 5000) from pg_stat_activity where client_addr is not null and backend_type = 'client backend'" >/dev/null
-      flush || { open; return 1; }
+    gate() { # Refuses new clients while the job's variable has "closed". Every member does, so a failover opens nothing.
+      local rules; rules=$(</local/pg_hba.conf)
+      [[ ! $(</secrets/closed) ]] || rules=$'# closed\nhost all replicator all scram-sha-256\nhost all all all reject\n'$rules
+      [[ ! -e $run/pg_hba.conf || $rules != "$(<$run/pg_hba.conf)" ]] || return 0
+      (umask 077; echo "$rules" >$run/pg_hba.conf.$$) && mv $run/pg_hba.conf.$$ $run/pg_hba.conf || return 1
+      [[ ! -e $PGDATA/postmaster.pid ]] || pg_ctl reload -s
     }
-    open() { cat /local/pg_hba.conf >$run/pg_hba.conf; ask 'select pg_reload_conf()' >/dev/null; rm -f $run/closed; }
+    is_closed() { local line; read -r line <$run/pg_hba.conf; [[ $line == '# closed' ]]; }
+    seal() { # Ends the sessions of a closed database, and puts all of it into the bucket.
+      local clients="from pg_stat_activity where backend_type = 'client backend' and usename <> 'replicator'
+        and (client_addr is not null or application_name = 'joule-db-connect')"
+      is_closed || { echo "it isn't closed to clients" >&2; return 1; }
+      ask "select pg_terminate_backend(pid, 5000) $clients" >/dev/null
+      [[ $BUCKET ]] || return 0
+      backup
+      [[ $(ask "select count(*) $clients") == 0 ]] || { echo "a client is still connected" >&2; return 1; }
+      SECONDS=0
+      flush
+    }
 
     "$@"
   EOT

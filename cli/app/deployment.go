@@ -32,7 +32,9 @@ type Deployment struct {
 	DryRun    bool // stop after showing the plan
 	Overwrite bool // undo what was edited in the job by hand
 
-	SkipRelease bool // don't run the release command
+	Detach bool // return once Nomad has the job; Nomad reverts a version that fails
+
+	skipRelease bool // don't run the release command
 
 	Progress io.Writer // gets the plan and the tasks' events
 	Hint     func(format string, args ...any)
@@ -41,7 +43,7 @@ type Deployment struct {
 // Outcome is the result of a deployment.
 type Outcome struct {
 	App     string   `json:"app"`
-	State   string   `json:"state"` // "planned", "answers", "runs" (not reached from here), "scheduled" or "stopped"
+	State   string   `json:"state"` // "planned", "answers", "runs" (not reached from here), "scheduled", "submitted" or "stopped"
 	URL     string   `json:"url"`
 	Changes []Change `json:"changes"`
 	Summary string   `json:"-"` // a sentence for people
@@ -75,15 +77,52 @@ func (d *Deployment) Run(ctx context.Context, s *Spec) (Outcome, error) {
 			return Outcome{}, err
 		}
 	}
-	me, _ := ask(ctx, d, settlement.WhoAmI, &joulev1.WhoAmIRequest{}) // else the release has no name
-	plan.recordRelease(me.GetPerson().GetName())
+
+	if d.Detach {
+		_, err := d.Nomad.replace(ctx, plan.old.job, plan.job)
+		if err == nil {
+			d.record(ctx, s, plan)
+		}
+		return d.outcome("submitted", plan.Changes), err
+	}
 
 	began := time.Now()
 	out, err := d.rollOut(ctx, s, plan, began)
 	if _, bad := errors.AsType[BadVersion](err); bad {
 		return Outcome{}, d.rollBack(ctx, s, plan, began, err)
 	}
+	if err == nil {
+		d.record(ctx, s, plan)
+	}
 	return out, err
+}
+
+// record is recordRelease for a deploy that has succeeded whether or not that does.
+func (d *Deployment) record(ctx context.Context, s *Spec, plan *Plan) {
+	if s.Workers {
+		return
+	}
+	if err := d.recordRelease(ctx, plan); err != nil {
+		d.Hint("`joule releases` won't know who deployed this version: %v", err)
+	}
+}
+
+// Rollback deploys the release with a number, or for 0 the last different one: see App.RollbackTarget.
+func (d *Deployment) Rollback(ctx context.Context, number int) (*Spec, Outcome, error) {
+	releases, err := d.Nomad.Releases(ctx, d.Old)
+	if err != nil {
+		return nil, Outcome{}, err
+	}
+	s := d.Old.RollbackTarget(releases, number)
+	if s == nil && number == 0 {
+		return nil, Outcome{}, failure(refusal.ExitNotFound, "%s has no previous version", d.Name)
+	}
+	if s == nil {
+		return nil, Outcome{}, hinted(refusal.ExitNotFound, "`joule releases "+d.Name+"` lists the versions", "%s has no version %d", d.Name, number)
+	}
+	d.skipRelease = true // an old migration may not fit the new schema
+	out, err := d.Run(ctx, s)
+	return s, out, err
 }
 
 // JobFile returns the job that Run would submit, as HCL.

@@ -88,7 +88,6 @@ func (c *Client) jobOf(ctx context.Context, s *Spec) (*api.Job, error) {
 	if err == nil {
 		// The task's own value hides the job's: the old version's variables stay out of the new one's environment.
 		job.TaskGroups[0].Tasks[0].SetMeta(previousMeta, "")
-		job.TaskGroups[0].Tasks[0].SetMeta(releasesMeta, "")
 	}
 	return job, err
 }
@@ -104,22 +103,31 @@ func (c *Client) edits(ctx context.Context, a *App) (names []string, _ error) {
 	if err != nil {
 		return nil, err
 	}
+	names, err = c.Differences(ctx, job)
+	if err != nil {
+		return nil, err
+	}
+	if scaling := a.job.TaskGroups[0].Scaling; a.Spec.Serves() && (len(scaling.Policy) != 1 || scaling.Policy["idle"] != job.TaskGroups[0].Scaling.Policy["idle"]) {
+		names = append(names, "Scaling") // older versions of Nomad leave it out of their diff
+	}
+	ours := []string{"Count", "Stop", "Meta[" + previousMeta + "]", "Update.Canary", "Update.AutoPromote"}
+	return slices.DeleteFunc(names, func(name string) bool { return slices.Contains(ours, name) || strings.HasPrefix(name, "Scaling.") }), nil
+}
+
+// Differences names the fields in which a job differs from the one that Nomad has.
+func (c *Client) Differences(ctx context.Context, job *api.Job) ([]string, error) {
 	plan, err := c.dryRun(ctx, job)
 	if err != nil {
 		return nil, err
 	}
-	names = differing("", plan.Diff.Fields, plan.Diff.Objects)
+	names := differing("", plan.Diff.Fields, plan.Diff.Objects)
 	for _, g := range plan.Diff.TaskGroups {
 		names = append(names, differing("", g.Fields, g.Objects)...)
 		for _, t := range g.Tasks {
 			names = append(names, differing("", t.Fields, t.Objects)...)
 		}
 	}
-	if scaling := a.job.TaskGroups[0].Scaling; a.Spec.Serves() && (len(scaling.Policy) != 1 || scaling.Policy["idle"] != job.TaskGroups[0].Scaling.Policy["idle"]) {
-		names = append(names, "Scaling") // older versions of Nomad leave it out of their diff
-	}
-	ours := []string{"Count", "Stop", "Meta[" + previousMeta + "]", "Meta[" + releasesMeta + "]", "Update.Canary", "Update.AutoPromote"}
-	return slices.DeleteFunc(names, func(name string) bool { return slices.Contains(ours, name) || strings.HasPrefix(name, "Scaling.") }), nil
+	return names, nil
 }
 
 func differing(prefix string, fields []*api.FieldDiff, objects []*api.ObjectDiff) (names []string) {

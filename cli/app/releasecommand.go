@@ -17,11 +17,11 @@ import (
 
 // needsRelease reports whether the release command must run before s is deployed.
 func (d *Deployment) needsRelease(s *Spec) bool {
-	if len(s.Release) == 0 || d.SkipRelease {
+	if len(s.Release) == 0 || d.skipRelease || d.Detach {
 		return false
 	}
 	old := d.Old.Spec
-	return !d.Old.Running || !sameProgram(old, s) || old.SecretsVersion != s.SecretsVersion || old.PulledAt != s.PulledAt
+	return !d.Old.Running || !old.SameProgram(s) || old.SecretsVersion != s.SecretsVersion || old.PulledAt != s.PulledAt
 }
 
 // runRelease runs the release command as a batch job, with the new version's image, variables and private names.

@@ -19,13 +19,39 @@ import (
 // bridgeAddress is this machine's address on Nomad's bridge, which appears with the first group that has a network.
 const bridgeAddress = "172.26.64.1"
 
+// bucket is the S3 server of `joule dev`.
+type bucket struct {
+	addr   string // the one port of this machine that tasks reach; "": there is no bucket
+	hint   string // how to use it, or why there is none
+	server io.Closer
+}
+
+// startBucket starts the bucket if it can. A cluster is useful without one.
+func (o *devOptions) startBucket(ctx context.Context, dir string) *bucket {
+	if o.Reduced != "" || cniPath(cniDirs) == "" {
+		return &bucket{hint: "none: it needs containers, and containernetworking-plugins"}
+	}
+	b, err := serveBucket(ctx, dir)
+	if err != nil {
+		return &bucket{hint: "none: " + err.Error()}
+	}
+	return b
+}
+
+func (b *bucket) close() error {
+	if b.server == nil {
+		return nil
+	}
+	return b.server.Close()
+}
+
 // serveBucket runs an S3 server that tasks with a network reach, and writes the variables for `joule db create`
-// into the returned file.
-func serveBucket(ctx context.Context, dir string) (_ io.Closer, envFile string, _ error) {
+// into a file.
+func serveBucket(ctx context.Context, dir string) (*bucket, error) {
 	key := rand.Text()
 	server, certificate, err := devbucket.New(bridgeAddress, key)
 	if err != nil {
-		return nil, "", err
+		return nil, err
 	}
 	config := net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) (err error) {
 		controlErr := c.Control(func(fd uintptr) { err = unix.SetsockoptInt(int(fd), unix.IPPROTO_IP, unix.IP_FREEBIND, 1) })
@@ -33,14 +59,14 @@ func serveBucket(ctx context.Context, dir string) (_ io.Closer, envFile string, 
 	}}
 	ln, err := config.Listen(ctx, "tcp4", bridgeAddress+":0")
 	if err != nil {
-		return nil, "", fmt.Errorf("bucket: %w", err)
+		return nil, err
 	}
 	caFile := filepath.Join(dir, "bucket.pem")
-	envFile = filepath.Join(dir, "bucket.env")
+	envFile := filepath.Join(dir, "bucket.env")
 	env := fmt.Sprintf("export JOULE_BUCKET=https://%s/backups AWS_ACCESS_KEY_ID=%s AWS_SECRET_ACCESS_KEY=%[2]s AWS_CA_BUNDLE=%s\n", ln.Addr(), key, caFile)
 	if err := errors.Join(os.WriteFile(caFile, certificate, 0o644), os.WriteFile(envFile, []byte(env), 0o644)); err != nil {
-		return nil, "", errors.Join(err, ln.Close())
+		return nil, errors.Join(err, ln.Close())
 	}
 	go func() { _ = server.ServeTLS(ln, "", "") }() // ends with Close
-	return server, envFile, nil
+	return &bucket{addr: ln.Addr().String(), hint: ". " + envFile + "  (for joule db create)", server: server}, nil
 }

@@ -37,7 +37,7 @@ type HostSpec struct {
 	OwnNetwork bool // it reaches the others over its Link alone
 	Direct     bool // its Nomad client connects to Nomad itself, not through hostd
 
-	AllowNetwork string // a private network that its tasks may reach
+	AllowNetwork string // a private network, or an address and port, that its tasks may reach
 
 	HostdExtra  string // lines for hostd.hcl
 	AgentExtra  string // lines for the Nomad client's configuration

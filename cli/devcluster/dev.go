@@ -125,9 +125,11 @@ func (o *devOptions) run(ctx context.Context, dir string, out io.Writer) (err er
 	hosts := TwoHosts()
 	hosts[0].Offer = &joulev1.Prices{BaseNusdPerHour: 360_000_000, CpuNusdPerHour: 40_000_000, MemoryNusdPerHour: 5_000_000}
 	hosts[1].Offer = &joulev1.Prices{BaseNusdPerHour: 900_000_000, CpuNusdPerHour: 90_000_000, MemoryNusdPerHour: 10_000_000}
+	bucket := o.startBucket(startCtx, dir)
+	defer func() { err = errors.Join(err, bucket.close()) }()
 	for i := range hosts {
 		hosts[i].ClientExtra = cniPath(cniDirs)
-		hosts[i].AllowNetwork = bridgeAddress // for the bucket
+		hosts[i].AllowNetwork = bucket.addr
 	}
 	var gateway, registry string
 	for usual, addr := range map[string]*string{devSettlementAddr: &o.settlement, devNomadAddr: &o.nomad, devGatewayAddr: &gateway, devRegistryAddr: &registry} {
@@ -144,11 +146,6 @@ func (o *devOptions) run(ctx context.Context, dir string, out io.Writer) (err er
 		return err
 	}
 	defer func() { err = errors.Join(err, served.Close()) }()
-	bucket, bucketEnv, err := serveBucket(startCtx, dir)
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, bucket.Close()) }()
 	c, err := Start(startCtx, Config{
 		Dir: dir, LogDir: filepath.Join(dir, "logs"), Programs: o.Programs, Hosts: hosts, Registries: append(o.registries, registry, "*"),
 		Servers: o.servers, Tokens: o.tokens, NoACLs: !o.acls, SettlementAddr: o.settlement, NomadAddr: o.nomad,
@@ -162,8 +159,8 @@ func (o *devOptions) run(ctx context.Context, dir string, out io.Writer) (err er
 	if err := errors.Join(c.Seed(startCtx), pushWelcome(startCtx, image, o.Joule)); err != nil {
 		return err
 	}
-	_, _ = fmt.Fprintf(out, "\nready after %.1f s\n\n  settlement  %s\n  Nomad       %s  (a web page as well)\n  gateway     http://%s\n  registry    %s\n  bucket      . %s  (for joule db create)\n  logs        %s\n\n",
-		time.Since(started).Seconds(), c.SettlementURL(), c.NomadURL(), gateway, registry, bucketEnv, c.cfg.LogDir)
+	_, _ = fmt.Fprintf(out, "\nready after %.1f s\n\n  settlement  %s\n  Nomad       %s  (a web page as well)\n  gateway     http://%s\n  registry    %s\n  bucket      %s\n  logs        %s\n\n",
+		time.Since(started).Seconds(), c.SettlementURL(), c.NomadURL(), gateway, registry, bucket.hint, c.cfg.LogDir)
 	if err := o.printHints(startCtx, c, image, out); err != nil {
 		return err
 	}

@@ -215,6 +215,8 @@ func (r *tour) asCustomer() {
 	r.shows("#tasks", `cores\s+\d+ of \d+ MiB`)
 	r.check("customer-job")
 
+	r.manageApp()
+
 	r.visit(linkTo("/report"), "customer-spend", "spent in the last 30 days")
 	now := time.Now().UTC()
 	r.joule("invoice", "acme", "--month", now.AddDate(0, 0, -now.Day()).Format("2006-01"), "--billing", r.file("billing.hcl", tourBilling), "--yes")
@@ -231,6 +233,27 @@ func (r *tour) asCustomer() {
 	r.press("#everywhere", kb.Enter)
 	r.shows("h1", "Sign in")
 	r.check("sign-in")
+}
+
+// manageApp rolls an app back, scales it and stops it.
+func (r *tour) manageApp() {
+	image := r.f.pushImageOf(r.T, "shop:1", []string{"/bin/page"}, map[string]string{"page": testProgram(r.T, "page")})
+	deploy := []string{"deploy", "--name", "shop", "--customer", "acme", "--network", "none", "--min", "1", "--max", "1", "--max-hourly", "none", "--only-suppliers", "west-dc"}
+	r.joule(append(deploy, "--env", "COLOUR=crimson", image)...)
+	r.joule(append(deploy, "--env", "FLAVOUR=vanilla")...)
+	r.open("/customers/acme/job?name=shop")
+	if page := r.shows("main", `shop answers.*Image.*shop:1@sha256.*COLOUR, FLAVOUR.*v2.*env FLAVOUR.*v1.*first release`); strings.Contains(page, "crimson") {
+		r.Error("the page shows a variable's value")
+	}
+	r.check("customer-app")
+	r.press("#rollback button", kb.Enter)
+	r.shows("#releases", `v3.*env FLAVOUR removed\s+acme-team`)
+	r.press("#scale [name=min]", kb.ArrowUp+kb.Enter)
+	r.shows(".notice", "must be from 2 to 256")
+	r.press("#scale [name=max]", kb.ArrowUp+kb.Enter)
+	r.shows("#releases", `v4.*max 2`)
+	r.press("#stop input", " "+kb.Tab+kb.Enter)
+	r.shows("h1", "shop (stopped|ended)")
 }
 
 func (r *tour) asSupplier() {

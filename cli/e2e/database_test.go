@@ -12,6 +12,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/hashicorp/nomad/api"
+
 	"github.com/joulecloud/joule/cli/demo/database"
 	"github.com/joulecloud/joule/cli/demo/measure"
 	"github.com/joulecloud/joule/cli/devcluster"
@@ -142,6 +144,30 @@ func TestPostgresPrimaryComesBack(t *testing.T) {
 	if err != nil || h.Lost() > 0 || h.TwoPrimaries() > 0 || len(h.Primaries) < 2 || len(h.Acknowledged) == 0 {
 		t.Errorf("got %+v, %v", h, err)
 	}
+	p.outlivesNomadStop()
+}
+
+// The job file has no guard, and after a stop its members find their copies on the hosts.
+func (p *postgres) outlivesNomadStop() {
+	jobs, in := p.f.cluster.NomadAPI.Jobs(), &api.WriteOptions{Namespace: database.Customer}
+	job, _, err := jobs.Info(database.Job, &api.QueryOptions{Namespace: database.Customer})
+	succeed(p.T, err)
+	stop := exec.CommandContext(p.Context(), p.f.programs.Nomad, "job", "stop", "-detach", database.Job)
+	stop.Env = p.f.cluster.FrontEnv(database.Customer)
+	_, err = outcomeIs(stop, 0, "")
+	succeed(p.T, err)
+	eventually(p.T, time.Minute, "end of the members", func() error {
+		pool, _ := p.f.cluster.API.GetPool(p.Context(), &joulev1.GetPoolRequest{Customer: database.Customer, Job: database.Job})
+		if len(pool.GetMembers()) > 0 {
+			return fmt.Errorf("%v are left", pool.Members)
+		}
+		return nil
+	})
+	_, _, err = jobs.Register(job, in)
+	succeed(p.T, err)
+	p.whole()
+	_, err = p.Query(p.Context(), "table diverged")
+	succeed(p.T, err)
 }
 
 // A standby that lacks commits doesn't take over, even as the last member, until its customer says so.

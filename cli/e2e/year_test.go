@@ -7,7 +7,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -54,9 +53,17 @@ func startWithDatabase(t *testing.T) *customer {
 	_, _, err := f.front(t, c.token).Jobs().Register(job, &api.WriteOptions{Namespace: "acme"})
 	succeed(t, err)
 	c.soonSees("bucket +answers", "apps")
+	t.Cleanup(func() { // before the bucket ends, or the primary tries to archive until it is killed
+		for _, name := range []string{"pg", "then"} {
+			destroy := exec.Command(f.programs.Joule, "db", "destroy", name, "--confirm", name)
+			destroy.Env = c.env
+			_ = destroy.Run() // it may not exist
+		}
+	})
 	c.env = append(c.env, "JOULE_BUCKET=https://s3.bucket.internal/backups", "AWS_ACCESS_KEY_ID=key", "AWS_SECRET_ACCESS_KEY=secret",
 		"AWS_CA_BUNDLE="+cmp.Or(database.TaskLogs(f.dir, "bucket.stdout.0")...))
-	c.step(0, "pg runs", "db", "create", "pg", "--image", "host", "--copies", "2", "--cpu", "100", "--disk", "1000", "--restore-after", "5")
+	c.types(2, "--image: backups need pgBackRest", "db", "create", "pg")
+	c.step(0, "key goes to the database's hosts.*pg runs", "db", "create", "pg", "--image", "host", "--copies", "2", "--cpu", "100", "--disk", "1000", "--restore-after", "5")
 	return c
 }
 
@@ -97,17 +104,25 @@ func TestApplicationForAYear(t *testing.T) {
 	deploy := func(exit int, pattern, name string, flags ...string) {
 		c.step(exit, pattern, append([]string{"deploy", image, "--name", name, "--db", "pg", "--cpu", "50", "--memory", "64", "--only-suppliers", "store-lab"}, flags...)...)
 	}
+	standbyLetsGo(c, image)
 	deploy(0, "done in.*web answers", "web", "--command", servePage, "--env-file", c.write(".env", "\ufeffexport PAGE='good'\r\n"), "--health", "/",
 		"--release", `sh -c 'pgbench -i -I dtp $DATABASE_URL'`)
 	deploy(0, "nightly is scheduled", "nightly", "--schedule", "*/10 * * * * * *", "--command", "sh -c 'exit 3'")
 	deploy(0, "load runs", "load", "--worker", "--command",
 		`sh -c 'echo "insert into pgbench_history (mtime) values (clock_timestamp())" >/tmp/sql; while :; do pgbench -n -f /tmp/sql -R 20 -T 600 $DATABASE_URL; sleep 1; done'`)
+	c.types(0, `variable PORT is "3000", but requests go to port 8080`, "deploy", "--name", "web", "--env", "PORT=3000", "--dry-run")
+	c.types(0, "--secret API_KEY", "secret", "import", c.write("secret.env", "# keys\r\nexport API_KEY=\"a b\"\r\n"))
 	c.types(1, "no such column.*release command failed.*exit code 4", "deploy", "--name", "web", "--env", "PAGE=never", "--release", "sh -c 'echo no such column; exit 4'")
 	c.step(0, "web answers", "deploy", "--name", "web", "--env", "PAGE=bad", "--release", "")
 	c.step(0, "web answers", "scale", "web", "--max", "3")
 	c.step(0, "web answers", "rollback", "web")
 	c.types(0, `v4 .*shopkeeper +env PAGE.*v3 .*max 3.*v1 .*first release`, "releases", "web")
 	c.types(0, "^good app_web\n$", "exec", "web", "sh", "-c", `echo $PAGE $(psql -Atc 'select session_user' $DATABASE_URL)`)
+	job, _, err := c.f.front(t, c.token).Jobs().Info("web", &api.QueryOptions{Namespace: "acme"})
+	succeed(t, err)
+	if meta := fmt.Sprint(job.Meta); strings.Contains(meta, "good") {
+		t.Errorf("hosts can read the first release's variables: %s", meta)
+	}
 	c.soonSees("last run failed.*exit code 3", "apps", "nightly")
 	c.types(2, "used by load, nightly, web", "db", "destroy", "pg")
 	c.types(0, "stopped", "stop", "nightly")
@@ -122,7 +137,7 @@ func TestApplicationForAYear(t *testing.T) {
 		}
 	}
 	eventually(t, 3*time.Minute, "restored database", func() error {
-		_, err := outcomeIs(c.command("db", "status", "pg"), 0, `Any commits after .* are lost.*last backup:? +20.*synchronous standby`)
+		_, err := outcomeIs(c.command("db", "status", "pg"), 0, `lost at most \S+ of commits.*last backup:? +20.*synchronous standby`)
 		return err
 	})
 	back := time.Since(lostAt)
@@ -133,7 +148,12 @@ func TestApplicationForAYear(t *testing.T) {
 	if lost > 10*time.Second {
 		t.Errorf("lost %v of commits", lost)
 	}
-	c.soonSees("pg was restored", "status")
+	reported, err := time.ParseDuration(regexp.MustCompile(`lost at most (\S+)`).FindStringSubmatch(c.soonSees("pg was restored.*lost at most", "status"))[1])
+	succeed(t, err)
+	t.Logf("its alert says at most %v", reported)
+	if reported < lost {
+		t.Errorf("the alert says at most %v, but it lost %v", reported, lost)
+	}
 	c.types(0, "stopped", "stop", "load")
 
 	sql("pg", "create table marks as select 'before' as mark")
@@ -145,41 +165,11 @@ func TestApplicationForAYear(t *testing.T) {
 	}
 }
 
-func TestDatabaseKeepsItsData(t *testing.T) {
-	c := startWithDatabase(t)
-	has := func(want ...string) {
-		t.Helper()
-		if got := strings.Fields(c.types(0, "", "db", "connect", "pg", "table kept")); !slices.Equal(got, want) {
-			t.Fatalf("got the rows %v, want %v", got, want)
-		}
-	}
-	standbyLetsGo(c, pgbenchImage(c))
-	c.types(0, "", "db", "connect", "pg", "create table kept as select 42 n")
-	c.step(0, "is stopped", "db", "stop", "pg")
-	c.step(0, "pg runs", "db", "start", "pg")
-	has("42")
-	c.step(0, "pg runs", "db", "upgrade", "pg", "--image", "host")
-	has("42")
-	c.types(0, "", "db", "connect", "pg", "insert into kept values (43)")
-	c.step(0, "pg runs", "db", "upgrade", "pg", "--undo", "--confirm", "pg")
-	has("42")
-	eventually(t, 2*time.Minute, "rehearsal", func() error {
-		_, err := outcomeIs(c.command("db", "status", "pg"), 0, `last rehearsal:? +20`)
-		return err
-	})
-	c.step(0, "destroyed", "db", "destroy", "pg", "--confirm", "pg")
-
-	c.step(0, "no backups", "db", "create", "pg", "--bucket", "", "--image", "host", "--copies", "2", "--cpu", "100", "--disk", "1000")
-	c.types(5, "only copies", "db", "stop", "pg")
-	if _, _, err := c.f.front(t, c.token).Jobs().Deregister("pg", false, &api.WriteOptions{Namespace: "acme"}); err == nil || !strings.Contains(err.Error(), "only copies") {
-		t.Errorf("nomad job stop: got %v", err)
-	}
-}
-
 // Both tasks take a lock, and the frozen one must lose it. The health check passes only with the app's host name.
 func standbyLetsGo(c *customer, image string) {
 	const script = `mkdir /tmp/cgi-bin; echo "$CGI" >/tmp/cgi-bin/up; chmod +x /tmp/cgi-bin/up
-psql -qc "select pg_advisory_lock_shared(7)" -c "\\! httpd -p $PORT -h /tmp; sleep 1000" $DATABASE_URL`
+session() { echo "select pg_advisory_lock_shared(7);"; echo "\\! httpd -p $PORT -h /tmp"; while echo "select;"; do sleep 0.2; done; }
+while :; do session | psql -qo /dev/null $DATABASE_URL; sleep 0.2; done`
 	const check = "#!/bin/sh\ncase $HTTP_HOST in turns.*) printf 'Content-Type: text/plain\\r\\n\\r\\nok';; *) printf 'Status: 400 Bad Request\\r\\n\\r\\n';; esac"
 	c.step(0, "turns answers", "deploy", image, "--name", "turns", "--db", "pg", "--cpu", "50", "--memory", "64", "--only-suppliers", "store-lab",
 		"--health", "/cgi-bin/up", "--start-limit", "30s", "--env", "CGI="+check, "--env", "SCRIPT="+script, "--command", `sh -c 'eval "$SCRIPT"'`)

@@ -14,6 +14,7 @@ import (
 	"github.com/joulecloud/joule/cli/demo"
 	"github.com/joulecloud/joule/cli/demo/measure"
 	"github.com/joulecloud/joule/cli/devcluster"
+	"github.com/joulecloud/joule/cli/internal/webapps"
 	"github.com/joulecloud/joule/driver/doctor"
 	"github.com/joulecloud/joule/driver/hostapi"
 	"github.com/joulecloud/joule/driver/hostd"
@@ -50,6 +51,7 @@ func runServer(ctx context.Context, configPath string, check bool) error {
 	if check {
 		return cfg.CheckFiles()
 	}
+	cfg.ManageApps(webapps.Apps{})
 	endByItsFaults()
 	return daemon.Run(ctx, cfg, release.Version(), log, nil)
 }

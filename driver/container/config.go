@@ -87,6 +87,9 @@ func (c *Isolation) Validate(bad func(string, ...any)) {
 		bad("isolation.disk_max: must be at least \"1MiB\" (got %d bytes)", c.DiskMax)
 	}
 	for i, n := range c.AllowNetworks {
+		if _, ok := parsePort(n); ok {
+			continue
+		}
 		if _, err := parseNetwork(n); err != nil && n != everyNetwork {
 			bad("isolation.allow_networks[%d]: %v", i, err)
 		}

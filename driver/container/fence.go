@@ -46,6 +46,12 @@ func parseNetwork(s string) (netip.Prefix, error) {
 	return p.Masked(), nil
 }
 
+// parsePort reads "192.168.1.7:9000".
+func parsePort(s string) (_ netip.AddrPort, ok bool) {
+	to, err := netip.ParseAddrPort(s)
+	return to, err == nil && to.Port() != 0 && to.Addr().Zone() == ""
+}
+
 // A fence is the firewall of a group's network namespace. It blocks outgoing connections to
 // this host, the host's networks, and any other non-public network that a supplier may
 // have. Replies pass, so a task's own ports stay reachable. The rules live in the namespace
@@ -53,9 +59,10 @@ func parseNetwork(s string) (netip.Prefix, error) {
 // namespace.
 type fence struct {
 	closed []netip.Prefix
-	open   []netip.Prefix // exceptions to closed
-	dns    []netip.Addr   // open for DNS only
-	noSMTP bool           // mail ports are closed, except in open and peers
+	open   []netip.Prefix   // exceptions to closed
+	ports  []netip.AddrPort // exceptions for one TCP port
+	dns    []netip.Addr     // open for DNS only
+	noSMTP bool             // mail ports are closed, except in open and peers
 
 	// Of the same customer's groups on this host:
 	peers    []netip.Addr // open
@@ -70,6 +77,10 @@ func (c *Isolation) fence() (*fence, error) {
 		f.closed = append(f.closed, netip.MustParsePrefix(s))
 	}
 	for _, s := range c.AllowNetworks {
+		if port, ok := parsePort(s); ok {
+			f.ports = append(f.ports, port)
+			continue
+		}
 		p, err := parseNetwork(s)
 		if err != nil {
 			return nil, err
@@ -125,6 +136,11 @@ func (f *fence) rules(v6 bool) string {
 	for _, p := range f.open {
 		if p.Addr().Is6() == v6 {
 			rule("-d %s -j ACCEPT", p)
+		}
+	}
+	for _, to := range f.ports {
+		if to.Addr().Is6() == v6 {
+			rule("-d %s -p tcp --dport %d -j ACCEPT", to.Addr(), to.Port())
 		}
 	}
 	for _, a := range f.peers {

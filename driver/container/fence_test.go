@@ -55,6 +55,17 @@ COMMIT
 	}
 }
 
+func TestFenceOpensOnePort(t *testing.T) {
+	f, err := (&Isolation{AllowNetworks: []string{"172.26.64.1:9000"}}).fence()
+	if err != nil {
+		t.Fatal(err)
+	}
+	rules := f.rules(false)
+	if len(f.open) > 0 || !strings.Contains(rules, "-d 172.26.64.1 -p tcp --dport 9000 -j ACCEPT") || strings.Contains(f.rules(true), "9000") {
+		t.Errorf("got the open networks %v and\n%s", f.open, rules)
+	}
+}
+
 // Whatever this machine's addresses are, they are closed, and so is what isn't public.
 func TestFenceCloses(t *testing.T) {
 	f, err := (&Isolation{AllowNetworks: []string{"192.168.1.7/24", "fd00::1"}}).fence()

@@ -70,6 +70,9 @@ func (t *task) prepare(ctx context.Context) error {
 	t.setStage(requested)
 	t.d.todos.cancel(t.id)
 	t.d.replace(ctx, t)
+	if err := t.inheritData(ctx); err != nil {
+		return t.removeAfter(apiError(hostapi.ErrUnavailable, "take over the data of the former allocation: %v", err))
+	}
 	if err := t.waitForDevices(ctx); err != nil {
 		return t.removeAfter(apiError(hostapi.ErrUnavailable, "%v", err))
 	}

@@ -74,23 +74,9 @@ func (t *task) setFrozenStage(frozen bool) {
 	switch now := stage(t.stage.Load()); {
 	case now == running && frozen:
 		t.setStage(standingBy)
-		t.resetConnections()
+		t.resetConnectionsSoon()
 	case now == standingBy && !frozen:
 		t.setStage(running)
-	}
-}
-
-// resetConnections resets a frozen task's outgoing connections, so that a database releases the task's locks.
-func (t *task) resetConnections() {
-	p, ok := t.process().(interface{ ResetConnections() (int, error) })
-	if !ok {
-		return
-	}
-	n, err := p.ResetConnections()
-	if err != nil && !t.hasExited() {
-		t.log.Warn("the frozen task's connections can't be reset", "error", err)
-	} else if n > 0 {
-		t.log.Info("the frozen task's outgoing connections are reset", "connections", n)
 	}
 }
 

@@ -75,6 +75,7 @@ type task struct {
 
 	// These are atomic, or have a lock of their own.
 	stage      atomic.Uint32                     // see lifecycle
+	freezes    atomic.Uint64                     // how often it has been frozen
 	gpu        atomic.Pointer[gpuTrack]          // nil: it has none, or isn't launched yet
 	running    atomic.Pointer[container.Running] // nil before it runs
 	member     atomic.Pointer[member]            // nil: its lease is of no pool, or isn't open yet

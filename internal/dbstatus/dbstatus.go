@@ -25,8 +25,10 @@ type Member struct {
 	DiskUsed, DiskSize   int64  // MiB; 0: unknown
 	Fault                string // "archive", "backup" or "rehearsal"; Text has the reason
 	HasBucket            bool   // only a primary says
+	Closed               bool   // it refuses clients, for `joule db stop` or an upgrade
 	Backup, Rehearsed    time.Time
 	Restored, RestoredTo time.Time // when it restored the backup by itself, and that backup's last commit
+	Missed               time.Time // when it found the former primary gone
 }
 
 // Parse reads a status line. It reports false for the line of another job.
@@ -51,7 +53,10 @@ func Parse(line string) (m Member, ok bool) {
 		case "rehearsed":
 			m.Rehearsed = moment(value)
 		case "restored":
-			m.Restored, m.RestoredTo = moment(first), moment(second)
+			to, missed, _ := strings.Cut(second, "/")
+			m.Restored, m.RestoredTo, m.Missed = moment(first), moment(to), moment(missed)
+		case "closed":
+			m.Closed = true
 		}
 	}
 	return m, true
@@ -114,6 +119,7 @@ type Problem struct {
 // The codes of problems, which are also those of their alerts.
 const (
 	CodeDown     = "database_down"
+	CodeClosed   = "database_closed"
 	CodeMember   = "database_member_failed"
 	CodeBackup   = "database_backup"
 	CodeDisk     = "database_disk"
@@ -138,6 +144,8 @@ func (d Database) Problems(now time.Time) (problems []Problem) {
 		return nil
 	case primary == nil:
 		add(CodeDown, "no primary", d[0].Text)
+	case primary.Closed:
+		add(CodeClosed, "stopped", "it refuses clients until `joule db start`. Its copies keep running, and are charged")
 	case primary.Role == Blocked:
 		add(CodeDown, "can't commit", "the primary has no standby")
 	}
@@ -162,10 +170,20 @@ func (d Database) Problems(now time.Time) (problems []Problem) {
 	}
 	for _, m := range d {
 		if now.Sub(m.Restored) < restoreNews {
-			add(CodeRestored, "restored", fmt.Sprintf("all copies were lost, and it restored its backup at %s. Any commits after %s are lost", When(m.Restored), When(m.RestoredTo)))
+			add(CodeRestored, "restored", m.loss())
 		}
 	}
 	return problems
+}
+
+// loss says what a restore has cost. The former primary can have committed only until it was missed.
+func (m *Member) loss() string {
+	text := "all copies were lost, and it restored its backup at " + When(m.Restored)
+	if m.RestoredTo.IsZero() || m.Missed.Before(m.RestoredTo) {
+		return text + ". How many commits it lost is not known"
+	}
+	most := m.Missed.Sub(m.RestoredTo) + time.Second // both are rounded down
+	return fmt.Sprintf("%s. It lost at most %v of commits: any after %s", text, most, When(m.RestoredTo))
 }
 
 // When formats a time for these texts.

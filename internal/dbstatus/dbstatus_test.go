@@ -3,6 +3,7 @@ package dbstatus
 import (
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 )
@@ -42,6 +43,19 @@ func TestParseSurvivesAnyLine(t *testing.T) {
 		}
 		if m, _ := Parse(line); m.DiskUsed < 0 || m.DiskSize < 0 {
 			t.Fatalf("%q: got %+v", line, m)
+		}
+	}
+}
+
+func TestRestoreSaysWhatWasLost(t *testing.T) {
+	for facts, want := range map[string]string{
+		"restored=1000/900/912": "It lost at most 13s of commits: any after 1970-01-01 00:15:00 UTC",
+		"restored=1000//912":    "How many commits it lost is not known",
+		"closed=1":              "it refuses clients",
+	} {
+		m, _ := Parse("copy fd5fa4e0: primary [role=primary " + facts + "]")
+		if got := (Database{m}).Problems(time.Unix(1001, 0)); len(got) != 1 || !strings.Contains(got[0].Detail, want) {
+			t.Errorf("%s: got %v, want %q", facts, got, want)
 		}
 	}
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/hashicorp/hcl/v2/hclsimple"
 
+	"github.com/joulecloud/joule/internal/appcontrol"
 	"github.com/joulecloud/joule/settlement/leader/enforce"
 	"github.com/joulecloud/joule/settlement/node"
 	"github.com/joulecloud/joule/settlement/textfile"
@@ -72,7 +73,8 @@ type Config struct {
 	NomadClients *NomadClientsConfig `hcl:"nomad_clients,block"`
 	NomadServer  *NomadServerConfig  `hcl:"nomad_server,block"`
 
-	path string // of the file that it was loaded from
+	path string          // of the file that it was loaded from
+	apps appcontrol.Apps // for the dashboard; may be nil
 
 	enforce *enforce.Config     // of tests, instead of Fines
 	opened  func(*node.Node)    // of tests, which write to the log past the API

@@ -7,9 +7,13 @@ import (
 	"net/http"
 	"net/url"
 
+	"github.com/joulecloud/joule/internal/appcontrol"
 	"github.com/joulecloud/joule/settlement/dashboard"
 	"github.com/joulecloud/joule/settlement/textfile"
 )
+
+// ManageApps lets the dashboard show and change apps.
+func (c *Config) ManageApps(apps appcontrol.Apps) { c.apps = apps }
 
 // withDashboard adds the dashboard's pages to the API, unless they are turned off. Their streams
 // end with ctx.
@@ -17,7 +21,7 @@ func (c *Config) withDashboard(ctx context.Context, api http.Handler, signUp das
 	if !c.Dashboard {
 		return api
 	}
-	return dashboard.Handler(api, dashboard.Config{Closing: ctx.Done(), SignUp: signUp}, log)
+	return dashboard.Handler(api, dashboard.Config{Closing: ctx.Done(), SignUp: signUp, Apps: c.apps}, log)
 }
 
 func (c *Config) validateAddMoneyURL() error {

@@ -12,6 +12,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/joulecloud/joule/internal/appcontrol"
 	"github.com/joulecloud/joule/settlement/api/joule/v1/joulev1connect"
 )
 
@@ -19,6 +20,7 @@ import (
 type Config struct {
 	Closing <-chan struct{} // closing it ends all streams, so that the server can shut down
 	SignUp  SignUp          // nil: visitors can't create accounts
+	Apps    appcontrol.Apps // nil: an app's page is that of any job
 }
 
 type dashboard struct {
@@ -26,6 +28,7 @@ type dashboard struct {
 	api      joulev1connect.SettlementServiceClient
 	operator joulev1connect.OperatorServiceClient
 	receipts joulev1connect.ReceiptServiceClient
+	nomad    *http.Client
 	streams  streams
 	log      *slog.Logger
 }
@@ -52,7 +55,7 @@ var routes = map[string]route{
 
 	"/customers/{customer}":               {show: customerPage},
 	"/customers/{customer}/jobs":          {show: jobsPage},
-	"/customers/{customer}/job":           {show: jobPage}, // its name may be "..", so that is in the query
+	"/customers/{customer}/job":           {jobPage, changeApp}, // its name may be "..", so that is in the query
 	"/customers/{customer}/report":        {show: reportPage},
 	"/customers/{customer}/market":        {show: marketPage},
 	"/customers/{customer}/bills":         {show: billsPage},
@@ -82,6 +85,7 @@ func Handler(api http.Handler, cfg Config, log *slog.Logger) http.Handler {
 	d := &dashboard{cfg: cfg, log: log}
 	d.api, d.operator = newClients(api)
 	d.receipts = newReceiptClient(api)
+	d.nomad = &http.Client{Transport: toNomad{inProcess{api}}}
 	mux := http.NewServeMux()
 	mux.Handle("/", api)
 	mux.Handle("GET /static/", protect(serveStatic))

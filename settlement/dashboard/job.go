@@ -29,7 +29,7 @@ func jobPage(v *visit) page {
 		}
 	}
 	return page{template: "job", Title: name, Section: "Jobs", Live: true, data: data{
-		"Database": v.database(job.Job), "Detail": job, "Tasks": tasks, "Lines": lines, "Log": oneTask,
+		"App": v.app(), "Database": v.database(job.Job), "Detail": job, "Tasks": tasks, "Lines": lines, "Log": oneTask,
 		"HTTP": metrics.Traffic(false), "TCP": metrics.Traffic(true), "Readings": readings,
 		"Chart":  v.chart(&joulev1.GetReportRequest{Job: name}, ""),
 		"Events": call(v, v.api.ListEvents, &joulev1.ListEventsRequest{Customer: v.Customer, Job: name}).Events,

@@ -21,6 +21,7 @@ var jobAlerts = []struct{ code, one, many string }{
 	{codeFails, "fails", "fail"},
 	{codeRunFailed, "failed in its last run", "failed in their last runs"},
 	{dbstatus.CodeDown, "is down", "are down"},
+	{dbstatus.CodeClosed, "is stopped, and still charged", "are stopped, and still charged"},
 	{dbstatus.CodeMember, "has a failed copy", "have failed copies"},
 	{dbstatus.CodeBackup, "has no good backup", "have no good backups"},
 	{dbstatus.CodeDisk, "is running out of disk", "are running out of disk"},

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/http"
 
+	"github.com/joulecloud/joule/internal/appcontrol"
 	"github.com/joulecloud/joule/settlement/access"
 	"github.com/joulecloud/joule/settlement/internal/front"
 	"github.com/joulecloud/joule/settlement/ledger"
@@ -49,7 +50,8 @@ func (s *Server) admitToNomad(r *http.Request) (c caller, done func(), err error
 	if err != nil {
 		return c, nil, err
 	}
-	if c.web != (ledger.WebSession{}) {
+	forPage := appcontrol.IsForDashboard(r.Context()) && !c.web.Link
+	if c.web != (ledger.WebSession{}) && !forPage {
 		return c, nil, unauthenticated("a dashboard session is no token for Nomad's API")
 	}
 	done, err = s.limiter.start(work{key: "Nomad's API for " + c.key, exempt: c.exempt, unknown: true})

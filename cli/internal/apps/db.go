@@ -23,11 +23,10 @@ import (
 	"github.com/joulecloud/joule/settlement/textfile"
 )
 
-// The default images. PostgreSQL's official image has no pgBackRest.
-const (
-	plainImage  = "postgres:17"
-	backupImage = "timescale/timescaledb-ha:pg17-oss"
-)
+// plainImage is the default image. It has no pgBackRest.
+const plainImage = "postgres:17"
+
+const hintImage = "add --image with one that has it: docs/guides/customer/databases.md shows a Dockerfile of two lines"
 
 func dbCommand(b *frame.Builder) *cli.Command {
 	leaf := func(name, usage, description string, run func(*frame.Invocation, *postgres.Database) error, flags ...cli.Flag) *cli.Command {
@@ -50,9 +49,10 @@ func dbCommand(b *frame.Builder) *cli.Command {
 	confirm := func() cli.Flag {
 		return frame.TextFlag("confirm", "the database's `NAME` again, to confirm the loss of data")
 	}
+	yes := func() cli.Flag { return frame.YesFlag("also overwrite manual edits to the database's job") }
 	return frame.Group("db", "manage PostgreSQL databases and their backups",
 		b.Command(frame.Leaf{Name: "create", Usage: "create a replicated PostgreSQL database", Args: []string{"NAME"}, Run: createDatabase,
-			Description: "Example: joule db create shop-db --bucket s3://acme-backups",
+			Description: "Example: joule db create shop-db --bucket s3://acme-backups --image registry.example/acme/postgres:17",
 			Flags: []cli.Flag{bucket(), image(), frame.TextFlag("copies", "`NUMBER` of copies, each with another supplier (default 3)"),
 				frame.TextFlag("cpu", "reserved CPU per copy, in `MHZ` (default 1000)"), frame.TextFlag("memory", "memory per copy, in `MIB` (default 1024)"),
 				frame.TextFlag("disk", "disk per copy, in `MIB` (default 10000)"), frame.SwitchFlag("public", "accept clients from the internet"),
@@ -61,14 +61,14 @@ func dbCommand(b *frame.Builder) *cli.Command {
 		b.Command(frame.Leaf{Name: "list", Usage: "list databases", Flags: []cli.Flag{frame.CustomerFlag()}, Run: listDatabases}),
 		leaf("status", "show a database's copies, disk and backups", "", showDatabase),
 		leaf("connect", "open psql in the primary, or run SQL there", `Example: joule db connect shop-db "select count(*) from orders"`, connectDatabase),
-		leaf("backup", "make a backup now, or give a database a bucket", "", backUpDatabase, bucket(), image()),
+		leaf("backup", "make a backup now, or give a database a bucket", "", backUpDatabase, bucket(), image(), yes()),
 		leaf("restore", "create another database from a database's backups", "Example: joule db restore shop-db --to '2026-11-05 14:30:00' --name shop-then", restoreDatabase,
 			frame.TextFlag("to", "`TIME` to restore, in UTC unless it has a zone, or how long ago, such as 20m (default: the latest)"),
 			frame.TextFlag("name", "`NAME` of the new database (default: NAME-restored)")),
 		leaf("upgrade", "move a database to another version of PostgreSQL", "The database is offline while it is dumped and loaded. If that fails, the old version returns.", upgradeDatabase,
 			image(), frame.SwitchFlag("minor", "the major version stays: replace one copy at a time, without downtime"),
-			frame.SwitchFlag("undo", "return to the image and the data from before the upgrade"), confirm()),
-		leaf("stop", "stop a database, and keep its data in its bucket", "", stopDatabase),
+			frame.SwitchFlag("undo", "return to the image and the data from before the upgrade"), confirm(), yes()),
+		leaf("stop", "stop a database, and keep its data", "With a bucket, its tasks end. Without one, it refuses clients, and its copies keep running.", stopDatabase),
 		leaf("start", "start a stopped database", "", startDatabase),
 		leaf("destroy", "delete a database and its passwords", "Its backups stay in the bucket.", destroyDatabase, confirm()))
 }
@@ -76,7 +76,7 @@ func dbCommand(b *frame.Builder) *cli.Command {
 // withDatabases runs do with the customer's databases.
 func withDatabases(in *frame.Invocation, do func(*postgres.Client) error) error {
 	return withNomad(in, func(customer string, nomad *app.Client) error {
-		return do(&postgres.Client{Nomad: nomad,
+		return do(&postgres.Client{Nomad: nomad, Overwrite: in.CLI.Bool("yes"),
 			Say:  func(text string) { _, _ = fmt.Fprintln(in.Deps.Err, "  "+output.Clean(text)) },
 			Pool: func(job string) ([]*joulev1.PoolMember, error) { return poolMembers(in, customer, job) }})
 	})
@@ -119,8 +119,16 @@ func createDatabase(in *frame.Invocation) error {
 		if err := readBucket(in, d); err != nil {
 			return err
 		}
+		if d.Bucket()+d.Settings["source"] != "" && d.Settings["image"] == plainImage {
+			return frame.Invalidf(hintImage, "--image: backups need pgBackRest, which %s lacks", plainImage)
+		}
 		if err := d.Create(in.CLI.Context); err != nil {
 			return err
+		}
+		if d.Settings["source"] != "" {
+			if err := d.ResetPassword(in.CLI.Context); err != nil {
+				return err
+			}
 		}
 		hintBackups(in, d)
 		return databaseDone(in, d, "runs: `joule deploy IMAGE --db "+d.Name+"` connects an app")
@@ -129,11 +137,13 @@ func createDatabase(in *frame.Invocation) error {
 
 func hintBackups(in *frame.Invocation, d *postgres.Database) {
 	if d.Bucket() == "" {
-		in.Hint("it has no backups: if all its hosts fail or your money runs out, its data is lost for good, and it can't be stopped. `joule db backup %s --bucket URL` changes that", d.Name)
+		in.Hint("it has no backups: if all its hosts fail or your money runs out, its data is lost permanently, and a stop doesn't end its charges. `joule db backup %s --bucket URL` changes that", d.Name)
 		return
 	}
 	in.Hint("its encrypted backups go to %s. To read them without this cluster, keep a copy of backup_password from `nomad var get nomad/jobs/%s`", d.Bucket(), d.Name)
 }
+
+const hintKey = "the bucket's key goes to the database's hosts, whose owners can read it: use a key for this bucket alone, and turn on the bucket's versioning"
 
 var bucketPattern = regexp.MustCompile(`^https://[\w.-]+(:\d{1,5})?(/[\w.-]+)+$`)
 
@@ -162,9 +172,6 @@ func readBucket(in *frame.Invocation, d *postgres.Database) error {
 	if err != nil {
 		return err
 	}
-	if bucket+source != "" && d.Settings["image"] == plainImage {
-		d.Settings["image"] = backupImage
-	}
 	if image := in.CLI.String("image"); image != "" {
 		d.Settings["image"] = databaseImage(image)
 	}
@@ -173,7 +180,7 @@ func readBucket(in *frame.Invocation, d *postgres.Database) error {
 	}
 	d.Items["bucket_key"], d.Items["bucket_secret"], d.Items["bucket_region"] = env("AWS_ACCESS_KEY_ID"), env("AWS_SECRET_ACCESS_KEY"), region
 	if d.Items["bucket_key"] == "" || d.Items["bucket_secret"] == "" {
-		return frame.Invalidf("use a key for this bucket alone: the database's hosts can read it", "AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY: missing")
+		return frame.Invalidf(hintKey, "AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY: missing")
 	}
 	if source != "" && env("JOULE_BACKUP_PASSWORD") == "" {
 		return frame.Invalidf("", "JOULE_BACKUP_PASSWORD: missing, and --from needs it")
@@ -186,6 +193,7 @@ func readBucket(in *frame.Invocation, d *postgres.Database) error {
 		}
 		d.Items["bucket_ca"] = string(pem)
 	}
+	in.Hint(hintKey)
 	d.Settings["source"] = source
 	if bucket != "" {
 		d.SetBucket(bucket)
@@ -215,7 +223,10 @@ func needsBucket(d *postgres.Database, what string) error {
 }
 
 func connectDatabase(in *frame.Invocation, d *postgres.Database) error {
-	alloc, err := d.Primary(in.CLI.Context)
+	if err := d.CheckRunning(); err != nil {
+		return err
+	}
+	primary, err := d.Primary(in.CLI.Context)
 	if err != nil {
 		return err
 	}
@@ -223,7 +234,7 @@ func connectDatabase(in *frame.Invocation, d *postgres.Database) error {
 	if in.Arg(1) != "" {
 		command = append(command, "-Atc", in.Arg(1))
 	}
-	return attach(in, d.Nomad, app.Session{Allocation: alloc, Task: postgres.Task, Command: command})
+	return attach(in, d.Nomad, app.Session{Allocation: primary.Allocation, Task: postgres.Task, Command: command})
 }
 
 func backUpDatabase(in *frame.Invocation, d *postgres.Database) error {
@@ -236,6 +247,9 @@ func backUpDatabase(in *frame.Invocation, d *postgres.Database) error {
 		}
 		return databaseDone(in, d, "is backed up")
 	}
+	if err := checkChange(in, d); err != nil {
+		return err
+	}
 	before := maps.Clone(d.Settings)
 	if err := readBucket(in, d); err != nil {
 		return err
@@ -243,11 +257,24 @@ func backUpDatabase(in *frame.Invocation, d *postgres.Database) error {
 	if err := needsBucket(d, "it has no backups"); err != nil {
 		return err
 	}
+	if d.Settings["image"] == before["image"] {
+		if err := d.Run(in.CLI.Context, "", "pgbackrest", "version"); err != nil {
+			return frame.Invalidf(hintImage, "nothing was changed, since backups need pgBackRest: %v", err)
+		}
+	}
 	if err := d.Change(in.CLI.Context, before); err != nil {
 		return err
 	}
 	hintBackups(in, d)
 	return databaseDone(in, d, "is backed up continuously")
+}
+
+// checkChange refuses to replace the job of a database that is stopped, or that was edited by hand.
+func checkChange(in *frame.Invocation, d *postgres.Database) error {
+	if err := d.CheckRunning(); err != nil {
+		return err
+	}
+	return d.CheckEdits(in.CLI.Context)
 }
 
 // restoreTime reads --to.
@@ -306,10 +333,14 @@ func upgradeDatabase(in *frame.Invocation, d *postgres.Database) (err error) {
 	case image == "":
 		return frame.Invalidf("", "--image: missing")
 	case in.CLI.Bool("minor"):
-		before := maps.Clone(d.Settings)
-		d.Settings["image"] = databaseImage(image)
-		err = d.Change(ctx, before)
+		if err := checkChange(in, d); err != nil {
+			return err
+		}
+		err = d.UpgradeMinor(ctx, databaseImage(image))
 	default:
+		if err := checkChange(in, d); err != nil {
+			return err
+		}
 		if err := needsBucket(d, "an upgrade would have no way back"); err != nil {
 			return err
 		}
@@ -325,23 +356,23 @@ func upgradeDatabase(in *frame.Invocation, d *postgres.Database) (err error) {
 }
 
 func stopDatabase(in *frame.Invocation, d *postgres.Database) error {
-	if err := needsBucket(d, "a stop would destroy its only copies"); err != nil {
+	if err := d.Stop(in.CLI.Context); err != nil {
 		return err
 	}
-	if d.Running() {
-		if err := d.Stop(in.CLI.Context); err != nil {
-			return err
-		}
-	}
 	hintUsers(in, d.Nomad, d.Name)
+	if d.HasTasks() {
+		in.Hint("`joule db start %s`, then `joule db backup %[1]s --bucket URL`, makes a stop free", d.Name)
+		return databaseDone(in, d, "is stopped, and refuses clients. It has no bucket, so its copies keep running with the data, and are still charged")
+	}
+	if d.Bucket() == "" {
+		return databaseDone(in, d, "is stopped already")
+	}
 	return databaseDone(in, d, "is stopped and costs nothing. Its data is in its bucket, and `joule db start "+d.Name+"` brings it back")
 }
 
 func startDatabase(in *frame.Invocation, d *postgres.Database) error {
-	if !d.Running() {
-		if err := d.Apply(in.CLI.Context); err != nil {
-			return err
-		}
+	if err := d.Start(in.CLI.Context); err != nil {
+		return err
 	}
 	return databaseDone(in, d, "runs")
 }

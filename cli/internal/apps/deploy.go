@@ -126,6 +126,7 @@ func deploy(in *frame.Invocation) error {
 			return err
 		}
 		hintTypos(in, d, &s)
+		hintPort(in, &s)
 		if in.CLI.Bool("print") {
 			return printJob(in, d, &s)
 		}

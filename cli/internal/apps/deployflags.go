@@ -65,11 +65,7 @@ func readSettings(in *frame.Invocation, s *app.Spec) error {
 	if err := readKind(in, s); err != nil {
 		return err
 	}
-	portBefore := s.Env["PORT"]
 	if err := readVariables(in, s); err != nil {
-		return err
-	}
-	if err := reconcilePort(in, s, portBefore); err != nil {
 		return err
 	}
 	if err := readCommand(in, s); err != nil {

@@ -81,19 +81,13 @@ func checkKind(in *frame.Invocation, old, s *app.Spec) error {
 	return nil
 }
 
-// reconcilePort makes a variable PORT the app's port, and refuses one that contradicts --port.
-func reconcilePort(in *frame.Invocation, s *app.Spec, before string) error {
+// hintPort warns of a variable PORT that isn't the app's port. That is no error: the app may ignore the variable.
+func hintPort(in *frame.Invocation, s *app.Spec) {
 	text, isSet := s.Env["PORT"]
-	if !isSet || !s.Serves() || text == before && !in.CLI.IsSet("port") {
-		return nil
+	if isSet && s.Serves() && strings.TrimSpace(text) != strconv.Itoa(s.Port) {
+		in.Hint("the variable PORT is %q, but requests go to port %d. If the app listens on $PORT, it will never be ready: "+
+			"use --unset PORT with --port, which sets both", frame.Short(text), s.Port)
 	}
-	port, err := strconv.ParseUint(strings.TrimSpace(text), 10, 16)
-	if err != nil || port == 0 || in.CLI.IsSet("port") && int(port) != s.Port {
-		return frame.Invalidf("give only --port, which also sets PORT; --unset PORT removes an earlier value", "--port and the variable PORT contradict each other: %d and %q", s.Port, frame.Short(text))
-	}
-	s.Port = int(port)
-	delete(s.Env, "PORT")
-	return nil
 }
 
 // readSource reads where the image comes from, and how a directory is built.

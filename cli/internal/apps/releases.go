@@ -21,7 +21,15 @@ func releasesCommand(b *frame.Builder) *cli.Command {
 
 func listReleases(in *frame.Invocation) error {
 	return withApp(in, in.Arg(0), true, func(d *app.Deployment) error {
-		releases := d.Old.Releases()
+		releases, err := d.Nomad.Releases(in.CLI.Context, d.Old)
+		if err != nil {
+			return err
+		}
+		for _, r := range releases {
+			for name := range r.Spec.Env {
+				r.Spec.Env[name] = "(hidden)" // an old value may be a password
+			}
+		}
 		slices.Reverse(releases)
 		return in.Value(map[string]any{"releases": releases}, func(w io.Writer) error {
 			t := render.ReportTable([]string{"version", "when", "by", "changed"})
@@ -42,14 +50,13 @@ func rollback(in *frame.Invocation) (err error) {
 		}
 	}
 	return withRunningApp(in, func(d *app.Deployment) error {
-		s := d.Old.RollbackTarget(int(number))
-		if s == nil && number == 0 {
-			return frame.Failf(frame.ExitNotFound, "", "%s has no previous version", d.Name)
+		s, out, err := d.Rollback(in.CLI.Context, int(number))
+		if err != nil {
+			return err
 		}
-		if s == nil {
-			return frame.Failf(frame.ExitNotFound, "`joule releases "+d.Name+"` lists the versions", "%s has no version %d", d.Name, number)
+		if s.RequireKey {
+			hintKeys(in, d)
 		}
-		d.SkipRelease = true // an old migration may not fit the new schema
-		return runDeployment(in, d, s)
+		return printOutcome(in, out)
 	})
 }

@@ -10,6 +10,7 @@ import (
 	"crypto/sha256"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"net/url"
 	"strings"
 	"time"
@@ -25,13 +26,18 @@ import (
 // Task is the name of a member's task.
 const Task = "postgres"
 
-const variablePrefix = "nomad/jobs/"
+const (
+	variablePrefix = "nomad/jobs/"
+	copiesMeta     = "joule_copies" // the job file of c14ab20 lacks it, and the functions that Run needs
+)
 
 // Client manages one customer's databases.
 type Client struct {
 	Nomad *app.Client
 	Pool  func(job string) ([]*joulev1.PoolMember, error)
 	Say   func(string) // gets progress
+
+	Overwrite bool // undo what was edited in a job by hand
 }
 
 // Database is one database.
@@ -61,20 +67,25 @@ func (c *Client) Find(ctx context.Context, name string) (*Database, error) {
 	if _, err := c.Nomad.Read(ctx, "/v1/job/"+name, &d.job); err != nil {
 		return nil, err
 	}
-	if d.job != nil && len(d.Settings) == 0 {
+	if d.job != nil {
 		d.readSettings()
 	}
 	return d, nil
 }
 
-// readSettings takes the settings from a job that was submitted by hand.
+// readSettings takes the settings from the job, which may have been submitted by hand.
 func (d *Database) readSettings() {
 	group := d.job.TaskGroups[0]
 	task := group.Tasks[0]
 	image, _ := task.Config["image"].(string)
-	d.Settings = map[string]string{"image": image, "bucket": task.Env["BUCKET"], "count": cmp.Or(d.job.Meta["joule_copies"], fmt.Sprint(*group.Count)),
+	maps.Copy(d.Settings, map[string]string{"image": image, "bucket": task.Env["BUCKET"], "count": cmp.Or(d.job.Meta[copiesMeta], fmt.Sprint(*group.Count)),
 		"cpu": fmt.Sprint(*task.Resources.CPU), "memory": fmt.Sprint(*task.Resources.MemoryMB), "disk": fmt.Sprint(*group.EphemeralDisk.SizeMB),
-		"public": fmt.Sprint(strings.Contains(fmt.Sprint(task.Config["service"]), "private:false"))}
+		"public": fmt.Sprint(strings.Contains(fmt.Sprint(task.Config["service"]), "private:false"))})
+	for _, name := range []string{"max_lag", "standby_timeout", "restore_after"} {
+		if value := task.Env[strings.ToUpper(name)]; value != "" {
+			d.Settings[name] = value
+		}
+	}
 }
 
 // List returns all databases, by name.
@@ -99,9 +110,20 @@ func (c *Client) List(ctx context.Context) (list []*Database, _ error) {
 	return list, nil
 }
 
-// Running reports whether the database is meant to run.
-func (d *Database) Running() bool {
+// HasTasks reports whether the database's job asks for tasks.
+func (d *Database) HasTasks() bool {
 	return d.job != nil && !*d.job.Stop && *d.job.TaskGroups[0].Count > 0
+}
+
+// Running reports whether the database is meant to serve clients.
+func (d *Database) Running() bool { return d.HasTasks() && d.Items["closed"] == "" }
+
+// CheckRunning refuses a database that is stopped.
+func (d *Database) CheckRunning() error {
+	if d.Running() {
+		return nil
+	}
+	return fail(refusal.ExitConflict, "`joule db start "+d.Name+"` starts it", "%s is stopped", d.Name)
 }
 
 // Bucket returns the URL of its backups, or "".
@@ -127,23 +149,27 @@ func (d *Database) Members() (members []Member, all dbstatus.Database, _ error) 
 	return members, all, err
 }
 
-// Primary returns the allocation of the primary. It waits a moment for a failover.
-func (d *Database) Primary(ctx context.Context) (string, error) {
-	if !d.Running() {
-		return "", fail(refusal.ExitConflict, "`joule db start "+d.Name+"` starts it", "%s is stopped", d.Name)
+// Primary returns the primary. It waits a moment for a failover.
+func (d *Database) Primary(ctx context.Context) (*joulev1.PoolMember, error) {
+	if !d.HasTasks() {
+		return nil, d.CheckRunning()
+	}
+	if d.job.Meta[copiesMeta] == "" {
+		return nil, fail(refusal.ExitConflict, "`nomad job run` with the current jobs/postgres.nomad.hcl updates it, one copy at a time",
+			"%s runs a job file from before `joule db`", d.Name)
 	}
 	for began := time.Now(); time.Since(began) < 10*time.Second && ctx.Err() == nil; pause(ctx, pollEvery) {
 		members, _, err := d.Members()
 		if err != nil {
-			return "", err
+			return nil, err
 		}
 		for _, m := range members {
 			if m.Pool.Slot != 0 && (m.Role == dbstatus.Primary || m.Role == dbstatus.Blocked) {
-				return m.Pool.Allocation, nil
+				return m.Pool, nil
 			}
 		}
 	}
-	return "", fail(refusal.ExitUnavailable, "`joule db status "+d.Name+"` says why", "%s has no primary", d.Name)
+	return nil, fail(refusal.ExitUnavailable, "`joule db status "+d.Name+"` says why", "%s has no primary", d.Name)
 }
 
 // Command returns the command line that runs a function of the job's script, or one of PostgreSQL's programs.
@@ -153,16 +179,22 @@ func Command(words ...string) []string {
 
 // Run runs Command in the primary.
 func (d *Database) Run(ctx context.Context, input string, words ...string) error {
-	alloc, err := d.Primary(ctx)
+	primary, err := d.Primary(ctx)
 	if err != nil {
 		return err
 	}
 	var out bytes.Buffer
-	exit, err := d.Nomad.Exec(ctx, app.Session{Allocation: alloc, Task: Task, Command: Command(words...), In: strings.NewReader(input), Out: &out, Err: &out})
+	exit, err := d.Nomad.Exec(ctx, app.Session{Allocation: primary.Allocation, Task: Task, Command: Command(words...), In: strings.NewReader(input), Out: &out, Err: &out})
 	if err == nil && exit != 0 {
 		return fmt.Errorf("%s in the primary of %s: %.1000s", words[0], d.Name, strings.Join(strings.Fields(out.String()), " "))
 	}
 	return err
+}
+
+// ResetPassword gives the role postgres the password in the variable. Somebody else's backups bring their own.
+func (d *Database) ResetPassword(ctx context.Context) error {
+	const sql = "set log_statement = none;\n\\set password `cat /secrets/password`\nalter role postgres password :'password';\n"
+	return d.Run(ctx, sql, "psql", "-Xq", "-v", "ON_ERROR_STOP=1")
 }
 
 // grantSQL takes a role and its password. Apps share the database "app". Whatever they create belongs to the role
@@ -177,6 +209,9 @@ alter role %[1]s set role = app;
 
 // Grant gives an app a role of its own, and returns its DATABASE_URL. The result is the same every time.
 func (d *Database) Grant(ctx context.Context, appName string) (string, error) {
+	if err := d.CheckRunning(); err != nil {
+		return "", err
+	}
 	role := "app_" + strings.ReplaceAll(appName, "-", "_")
 	mac := hmac.New(sha256.New, []byte(d.Items["password"]))
 	mac.Write([]byte(role))

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"maps"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -47,13 +48,20 @@ func (d *Database) SetBucket(base string) {
 	d.Settings["bucket"] = fmt.Sprintf("%s/%s-%s%s", base, d.Name, newGeneration(), time.Now().UTC().Format("20060102"))
 }
 
-// successor returns a database with the passwords and size of d, that starts from the backups of d.
-func (d *Database) successor(name string) *Database {
-	next := &Database{Client: d.Client, Name: name, Settings: maps.Clone(d.Settings), Items: maps.Clone(d.Items)}
+// with returns a database with the passwords of d and other settings. No copy of d counts as one of its copies.
+func (d *Database) with(settings map[string]string) *Database {
+	next := &Database{Client: d.Client, Name: d.Name, Settings: maps.Clone(settings), Items: maps.Clone(d.Items)}
 	next.Items["generation"] = newGeneration()
-	for _, key := range []string{"stopped", "take_over", "before_upgrade"} {
+	for _, key := range []string{"closed", "stopped", "take_over", "before_upgrade"} {
 		delete(next.Items, key)
 	}
+	return next
+}
+
+// successor returns a database with the passwords and size of d, that starts from the backups of d.
+func (d *Database) successor(name string) *Database {
+	next := d.with(d.Settings)
+	next.Name = name
 	next.Settings["source"], next.Settings["source_time"], next.Settings["import_from"] = d.Bucket(), "", ""
 	next.SetBucket(d.Bucket()[:strings.LastIndex(d.Bucket(), "/")])
 	return next
@@ -79,19 +87,45 @@ func (d *Database) save(ctx context.Context) error {
 	return nil
 }
 
-// plan returns the job for the settings, if hosts have room for it.
-func (d *Database) plan(ctx context.Context) (*api.Job, error) {
+// render returns the job for the settings.
+func (d *Database) render(ctx context.Context) (*api.Job, error) {
 	u, err := url.Parse(cmp.Or(d.Bucket(), d.Settings["source"]))
 	if err == nil && strings.HasSuffix(u.Hostname(), ".internal") && strings.Count(u.Hostname(), ".") == 2 {
 		d.Settings["reach"] = u.Hostname()
 	}
+	d.Settings["guard"] = "true"
 	job, err := d.Nomad.Parse(ctx, jobs.Postgres(), d.Settings)
 	if err != nil {
 		return nil, err
 	}
 	job.ID, job.Name, job.Namespace = &d.Name, &d.Name, nil
-	if d.Running() {
-		return job, nil
+	return job, nil
+}
+
+// CheckEdits refuses a job that the settings don't account for, unless that may be overwritten.
+func (d *Database) CheckEdits(ctx context.Context) error {
+	if d.job == nil || d.Overwrite {
+		return nil
+	}
+	job, err := d.render(ctx)
+	if err != nil {
+		return err
+	}
+	edits, err := d.Nomad.Differences(ctx, job)
+	ours := []string{"Count", "Stop", "Meta[joule_guard]", "Meta[joule_keep_data]"}
+	edits = slices.DeleteFunc(edits, func(name string) bool { return slices.Contains(ours, name) })
+	if len(edits) == 0 {
+		return err
+	}
+	return fail(refusal.ExitConflict, "add --yes to overwrite those edits",
+		"nothing was changed, since the job of %s was edited by hand, or is from another version of Joule: %s", d.Name, strings.Join(slices.Compact(edits), ", "))
+}
+
+// plan is render, if hosts have room for the job.
+func (d *Database) plan(ctx context.Context) (*api.Job, error) {
+	job, err := d.render(ctx)
+	if err != nil || d.HasTasks() {
+		return job, err
 	}
 	for try := 1; ; try++ { // tasks that are ending hold their room for some seconds
 		var plan api.JobPlanResponse
@@ -111,6 +145,10 @@ func (d *Database) Apply(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	return d.submit(ctx, job)
+}
+
+func (d *Database) submit(ctx context.Context, job *api.Job) error {
 	if err := d.save(ctx); err != nil {
 		return err
 	}
@@ -121,16 +159,20 @@ func (d *Database) Apply(ctx context.Context) error {
 	return d.await(ctx)
 }
 
-// Create is Apply for a new database. It removes one that fails to start.
-func (d *Database) Create(ctx context.Context) error {
+func (d *Database) checkNameFree(ctx context.Context) error {
 	taken, err := d.Nomad.Read(ctx, "/v1/job/"+d.Name, &api.Job{})
-	if err != nil {
-		return err
-	}
 	if taken {
 		return fail(refusal.ExitConflict, "", "a job named %s exists already", d.Name)
 	}
-	err = d.Apply(ctx)
+	return err
+}
+
+// Create is Apply for a new database. It removes one that fails to start.
+func (d *Database) Create(ctx context.Context) error {
+	if err := d.checkNameFree(ctx); err != nil {
+		return err
+	}
+	err := d.Apply(ctx)
 	if _, failed := errors.AsType[startFailure](err); failed || err != nil && d.index != 0 && d.job == nil {
 		return errors.Join(fmt.Errorf("%s wasn't created: %w", d.Name, err), d.Destroy(ctx))
 	}
@@ -190,42 +232,17 @@ func (d *Database) currentAllocations(ctx context.Context) (map[string]bool, err
 		}
 		current[a.ID] = true
 		for _, e := range cmp.Or(a.TaskStates[Task], &api.TaskState{}).Events {
-			if e.Type == api.TaskDriverFailure || e.Type == api.TaskSetupFailure {
-				failures++
+			if e.Type != api.TaskDriverFailure && e.Type != api.TaskSetupFailure {
+				continue
 			}
-			if failures == failuresMax {
-				return nil, startFailure(e.DisplayMessage)
+			failures++
+			if failures == failuresMax || a.ClientStatus == api.AllocClientStatusFailed {
+				_, why, _ := strings.Cut(e.DisplayMessage, " desc = ")
+				return nil, startFailure(cmp.Or(why, e.DisplayMessage))
 			}
 		}
 	}
 	return current, err
-}
-
-// Stop puts every commit into the bucket, and ends the tasks. Nomad keeps a job that is scaled to zero.
-func (d *Database) Stop(ctx context.Context) error {
-	_, all, err := d.Members()
-	if err != nil {
-		return err
-	}
-	if primary := all.Primary(); primary != nil && (primary.Backup.IsZero() || primary.Fault != "") {
-		if err := d.Run(ctx, "", "backup"); err != nil {
-			return err
-		}
-	}
-	if err := d.Run(ctx, "", "close"); err != nil {
-		return err
-	}
-	var copies []string
-	for _, m := range all {
-		copies = append(copies, m.Copy)
-	}
-	scale := api.ScalingRequest{Count: new(int64(0)), Target: map[string]string{"Group": "db"}, Message: "joule db stop"}
-	if err := d.Nomad.Write(ctx, "/v1/job/"+d.Name+"/scale", scale, nil); err != nil {
-		return err
-	}
-	d.job.TaskGroups[0].Count = new(0)
-	d.Items["stopped"] = strings.Join(copies, " ")
-	return errors.Join(d.save(ctx), d.awaitEnd(ctx))
 }
 
 // awaitEnd waits until no connected task of the database is left.
@@ -284,52 +301,4 @@ func (d *Database) Restore(ctx context.Context, name string, to time.Time) (*Dat
 		}
 	}
 	return next, next.Create(ctx)
-}
-
-// Upgrade stops the database, and loads a dump of it into a new image. If that fails, it goes back.
-func (d *Database) Upgrade(ctx context.Context, image string) error {
-	old := d.successor(d.Name + "-old")
-	old.Settings["count"], old.Settings["bucket"], old.Settings["public"] = "1", "", "false"
-	if _, err := old.plan(ctx); err != nil {
-		return err
-	}
-	if err := d.Stop(ctx); err != nil {
-		return err
-	}
-	d.Say("stopped; " + old.Name + " restores it for the dump")
-	if err := old.Create(ctx); err != nil {
-		return errors.Join(err, d.Apply(ctx))
-	}
-	next := d.successor(d.Name)
-	next.Items["before_upgrade"] = encode(d.Settings)
-	next.Settings["image"], next.Settings["source"], next.Settings["import_from"] = image, "", PrivateName(old.Name)
-	err := d.replaceBy(ctx, next)
-	if ctx.Err() != nil {
-		return fmt.Errorf("%w. Then destroy %s", err, old.Name)
-	}
-	cleanErr := old.Destroy(ctx)
-	if err == nil {
-		return cleanErr
-	}
-	d.Say("the upgrade failed, and is undone")
-	return errors.Join(fmt.Errorf("the upgrade failed: %w", err), cleanErr, d.Undo(ctx))
-}
-
-// Undo returns to the image and the data from before the last upgrade.
-func (d *Database) Undo(ctx context.Context) error {
-	before := *d
-	before.Settings = nil
-	if json.Unmarshal([]byte(d.Items["before_upgrade"]), &before.Settings) != nil {
-		return fail(refusal.ExitNotFound, "", "%s has no upgrade to undo", d.Name)
-	}
-	return d.replaceBy(ctx, before.successor(d.Name))
-}
-
-func (d *Database) replaceBy(ctx context.Context, next *Database) error {
-	if err := d.purge(ctx); err != nil {
-		return err
-	}
-	next.index = d.index
-	*d = *next
-	return d.Apply(ctx)
 }

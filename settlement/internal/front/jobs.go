@@ -93,7 +93,7 @@ func register(r *request) error {
 		return err
 	}
 	if !hasTasks(req.Job) {
-		if err := r.guardOnlyCopy(*req.Job.ID); err != nil {
+		if err := r.guardStop(*req.Job.ID); err != nil {
 			return err
 		}
 	}
@@ -159,7 +159,7 @@ func deregister(r *request) error {
 			return err
 		}
 	}
-	return r.guardOnlyCopy(r.id)
+	return r.guardStop(r.id)
 }
 
 // admitStored is admit for a job that Nomad has already. It may have come with a Nomad token.
@@ -211,6 +211,11 @@ func revert(r *request) error {
 		if err := r.admitStored(job, false); err != nil {
 			return err
 		}
+		if !hasTasks(job) {
+			if err := r.guardStop(r.id); err != nil {
+				return err
+			}
+		}
 		return r.encode(req)
 	}
 	return refuse(http.StatusNotFound, "job %q has no version %d", r.id, req.JobVersion)
@@ -234,7 +239,7 @@ func scale(r *request) error {
 		return refuse(http.StatusBadRequest, "job %q has no group %.64q", r.id, req.Target["Group"])
 	}
 	if *req.Count == 0 {
-		if err := r.guardOnlyCopy(r.id); err != nil {
+		if err := r.guardStop(r.id); err != nil {
 			return err
 		}
 	}

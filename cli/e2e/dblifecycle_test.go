@@ -1,0 +1,152 @@
+package e2e
+
+import (
+	"encoding/json"
+	"os"
+	"runtime"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-containerregistry/pkg/name"
+	v1 "github.com/google/go-containerregistry/pkg/v1"
+	"github.com/google/go-containerregistry/pkg/v1/empty"
+	"github.com/google/go-containerregistry/pkg/v1/mutate"
+	"github.com/google/go-containerregistry/pkg/v1/remote"
+	"github.com/google/go-containerregistry/pkg/v1/tarball"
+	"github.com/hashicorp/nomad/api"
+)
+
+// hasRows checks the table "kept" of a database.
+func (c *customer) hasRows(db string, want ...string) {
+	c.Helper()
+	if got := strings.Fields(c.types(0, "", "db", "connect", db, "select n from kept order by n")); !slices.Equal(got, want) {
+		c.Fatalf("%s has the rows %v, want %v", db, got, want)
+	}
+}
+
+// refusesNomadStop checks that Nomad's API can't end the tasks of the database "pg".
+func (c *customer) refusesNomadStop() {
+	c.Helper()
+	jobs, in := c.f.front(c.T, c.token).Jobs(), &api.WriteOptions{Namespace: "acme"}
+	_, _, stopErr := jobs.Deregister("pg", false, in)
+	_, _, scaleErr := jobs.Scale("pg", "db", new(0), "", false, nil, in)
+	for _, err := range []error{stopErr, scaleErr} {
+		if err == nil || !strings.Contains(err.Error(), "joule db stop pg") {
+			c.Fatalf("a stop through Nomad's API: got %v", err)
+		}
+	}
+}
+
+// newerPostgres returns an image of the root file system in $NEWER_POSTGRES, which tools/postgres-root.sh makes.
+// Without one, it returns the hosts' own version.
+func newerPostgres(c *customer) string {
+	file := os.Getenv("NEWER_POSTGRES")
+	if file == "" {
+		c.Log("NEWER_POSTGRES isn't set, so the upgrade keeps the major version")
+		return "host"
+	}
+	layer, err := tarball.LayerFromFile(file)
+	succeed(c.T, err)
+	img, err := mutate.ConfigFile(empty.Image, &v1.ConfigFile{OS: "linux", Architecture: runtime.GOARCH})
+	succeed(c.T, err)
+	img, err = mutate.AppendLayers(img, layer)
+	succeed(c.T, err)
+	ref, err := name.ParseReference(c.f.registry.Listener.Addr().String() + "/postgres:newer")
+	succeed(c.T, err)
+	succeed(c.T, remote.Write(ref, img))
+	return ref.String()
+}
+
+func TestDatabaseUpgrades(t *testing.T) {
+	c := startWithDatabase(t)
+	newer := newerPostgres(c)
+	version := func() string { return c.types(0, "", "db", "connect", "pg", "show server_version_num")[:2] }
+	first := version()
+	c.types(0, "", "db", "connect", "pg", "create table kept as select 1 n")
+
+	c.step(0, "pg runs", "db", "upgrade", "pg", "--image", newer)
+	if now := version(); newer != "host" && now <= first {
+		t.Fatalf("it went from version %s to %s", first, now)
+	}
+	c.types(0, "", "db", "connect", "pg", "insert into kept values (2)")
+
+	// A failed upgrade returns to the version that it began with, and not to the one before that.
+	c.step(1, "the upgrade failed", "db", "upgrade", "pg", "--image", c.image)
+	c.hasRows("pg", "1", "2")
+	c.types(3, "no upgrade to undo", "db", "upgrade", "pg", "--undo", "--confirm", "pg")
+
+	c.step(0, "pg runs", "db", "upgrade", "pg", "--image", newer)
+	c.types(0, "", "db", "connect", "pg", "insert into kept values (3)")
+	c.types(2, "loses every commit after the upgrade", "db", "upgrade", "pg", "--undo")
+	c.step(0, "pg runs", "db", "upgrade", "pg", "--undo", "--confirm", "pg")
+	c.hasRows("pg", "1", "2")
+}
+
+func TestDatabaseKeepsItsData(t *testing.T) {
+	c := startWithDatabase(t)
+	c.refusesNomadStop()
+	c.types(0, "", "db", "connect", "pg", "create table kept (n int)")
+	acknowledged := c.insertUntilRefused()
+	c.step(0, "is stopped and costs nothing", "db", "stop", "pg")
+	last := <-acknowledged
+	c.step(0, "pg runs", "db", "start", "pg")
+	c.types(0, "^pg:? +runs\n", "db", "status", "pg") // and no alert says that commits were lost
+	c.types(0, "^t\n$", "db", "connect", "pg", "select max(n) >= "+last+" from kept")
+	c.types(0, "", "db", "connect", "pg", "delete from kept; insert into kept values (42)")
+	eventually(t, 3*time.Minute, "rehearsal", func() error {
+		_, err := outcomeIs(c.command("db", "status", "pg"), 0, `last rehearsal:? +20`)
+		return err
+	})
+
+	// Only the bucket and its password are left.
+	c.step(0, "is backed up", "db", "backup", "pg")
+	var status struct{ Bucket string }
+	succeed(t, json.Unmarshal([]byte(c.types(0, "", "--output", "json", "db", "status", "pg")), &status))
+	variable, _, err := c.f.front(t, c.token).Variables().Read("nomad/jobs/pg", &api.QueryOptions{Namespace: "acme"})
+	succeed(t, err)
+	c.step(0, "destroyed", "db", "destroy", "pg", "--confirm", "pg")
+	c.env = append(c.env, "JOULE_BACKUP_PASSWORD="+variable.Items["backup_password"])
+	c.step(0, "key goes to the database's hosts.*no backups", "db", "create", "pg", "--from", status.Bucket, "--bucket", "",
+		"--image", "host", "--copies", "2", "--cpu", "100", "--disk", "1000")
+	c.hasRows("pg", "42")
+
+	c.refusesNomadStop()
+	c.step(0, "still charged", "db", "stop", "pg")
+	c.types(5, "pg is stopped", "db", "connect", "pg", "table kept")
+	c.soonSees("refuses clients", "status")
+	c.step(0, "pg runs", "db", "start", "pg")
+	c.hasRows("pg", "42")
+
+	c.editJob("pg")
+	c.types(5, "edited by hand.*ProgressDeadline", "db", "backup", "pg")
+	c.types(5, "edited by hand.*ProgressDeadline", "db", "upgrade", "pg", "--minor", "--image", "host")
+	c.step(0, "is backed up continuously", "db", "backup", "pg", "--yes")
+	c.step(0, "pg runs", "db", "upgrade", "pg", "--minor", "--image", "host")
+	c.hasRows("pg", "42")
+}
+
+// insertUntilRefused commits rising numbers in one session, and delivers the last one that was acknowledged.
+func (c *customer) insertUntilRefused() <-chan string {
+	last := make(chan string, 1)
+	cmd := c.command("db", "connect", "pg")
+	cmd.Stdin = strings.NewReader("\\pset tuples_only\n\\set QUIET on\ninsert into kept select coalesce(max(n), 0) + 1 from kept returning n \\watch 0.02\n")
+	go func() {
+		out, _ := cmd.Output() // the stop ends the session
+		numbers := strings.Fields("none " + string(out))
+		last <- numbers[len(numbers)-1]
+	}()
+	c.soonSees("^t\n$", "db", "connect", "pg", "select count(*) > 3 from kept")
+	return last
+}
+
+// editJob changes a job by hand, in a way that keeps its tasks.
+func (c *customer) editJob(id string) {
+	jobs := c.f.front(c.T, c.token).Jobs()
+	job, _, err := jobs.Info(id, &api.QueryOptions{Namespace: "acme"})
+	succeed(c.T, err)
+	job.TaskGroups[0].Update.ProgressDeadline = new(3 * time.Hour)
+	_, _, err = jobs.Register(job, &api.WriteOptions{Namespace: "acme"})
+	succeed(c.T, err)
+}

@@ -1,0 +1,84 @@
+package postgres
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+
+	"github.com/joulecloud/joule/settlement/refusal"
+)
+
+// UpgradeMinor replaces one copy at a time with another image.
+func (d *Database) UpgradeMinor(ctx context.Context, image string) error {
+	before := maps.Clone(d.Settings)
+	d.Settings["image"] = image
+	if err := d.Change(ctx, before); err != nil {
+		return err
+	}
+	delete(d.Items, "before_upgrade") // or an undo that is meant for this upgrade would return to older data
+	return d.save(ctx)
+}
+
+// Upgrade stops the database, and loads a dump of it into a new image. The new version refuses clients until all
+// its copies work and it has a backup, so a failed upgrade can return to the old version without losing a commit.
+func (d *Database) Upgrade(ctx context.Context, image string) error {
+	old := d.successor(d.Name + "-old")
+	old.Settings["count"], old.Settings["bucket"], old.Settings["public"] = "1", "", "false"
+	if err := old.checkNameFree(ctx); err != nil {
+		return err
+	}
+	if err := d.Stop(ctx); err != nil {
+		return err
+	}
+	d.Say("stopped; " + old.Name + " restores it for the dump")
+	if err := old.Create(ctx); err != nil {
+		return errors.Join(err, d.Start(ctx))
+	}
+
+	back := d.with(d.Settings)
+	next := d.successor(d.Name)
+	next.Items["before_upgrade"], next.Items["closed"] = encode(d.Settings), "true"
+	next.Settings["image"], next.Settings["source"], next.Settings["import_from"] = image, "", PrivateName(old.Name)
+	err := d.replaceBy(ctx, next)
+	if ctx.Err() != nil {
+		return fmt.Errorf("%w. Once it has a primary, destroy %s and run `joule db start %s`", ctx.Err(), old.Name, d.Name)
+	}
+	cleanErr := old.Destroy(ctx)
+	if err == nil {
+		return errors.Join(d.open(ctx), cleanErr)
+	}
+	d.Say("the upgrade failed, so the old version returns")
+	return errors.Join(fmt.Errorf("the upgrade failed: %w", err), cleanErr, d.replaceBy(ctx, back))
+}
+
+// Undo returns to the image and the data from before the last upgrade.
+func (d *Database) Undo(ctx context.Context) error {
+	var before map[string]string
+	if json.Unmarshal([]byte(d.Items["before_upgrade"]), &before) != nil {
+		return fail(refusal.ExitNotFound, "", "%s has no upgrade to undo", d.Name)
+	}
+	if err := d.CheckEdits(ctx); err != nil {
+		return err
+	}
+	if err := d.Stop(ctx); err != nil { // the new version may be broken, and the loss is confirmed
+		d.Say("the new version gets no last backup: " + err.Error())
+	}
+	d.Say("the backups of the new version stay at " + d.Bucket())
+	return d.replaceBy(ctx, d.with(before))
+}
+
+// replaceBy ends the tasks of d, and starts next in its place. It fails if somebody else has changed d, since
+// they may have started it.
+func (d *Database) replaceBy(ctx context.Context, next *Database) error {
+	if err := d.save(ctx); err != nil {
+		return err
+	}
+	if err := d.purge(ctx); err != nil {
+		return err
+	}
+	next.index = d.index
+	*d = *next
+	return d.Apply(ctx)
+}
