@@ -250,6 +250,7 @@ func (r *tour) manageApp() {
 	r.shows("#releases", `v3.*env FLAVOUR removed\s+acme-team`)
 	r.press("#scale [name=min]", kb.ArrowUp+kb.Enter)
 	r.shows(".notice", "must be from 2 to 256")
+	r.takeConsole() // the status 400
 	r.press("#scale [name=max]", kb.ArrowUp+kb.Enter)
 	r.shows("#releases", `v4.*max 2`)
 	r.press("#stop input", " "+kb.Tab+kb.Enter)
