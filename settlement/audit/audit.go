@@ -123,6 +123,7 @@ func (a *auditor) block(f journal.Frame) {
 	a.orders(b)
 	a.invoices(b.Seq)
 	a.seals(b)
+	a.forget(b)
 }
 
 // chain checks the block's place. After a fault it goes on from what the block
@@ -252,7 +253,6 @@ func (a *auditor) signatures(b *wire.Block) {
 // finish compares the ends.
 func (a *auditor) finish() {
 	a.r.Digest = a.digest
-	a.r.Leases = uint64(len(a.books.leases))
 	a.books.report(a.r)
 	if a.replay == nil {
 		return

@@ -260,7 +260,7 @@ func TestAuditOfARightJournal(t *testing.T) {
 			t.Errorf("the script has no entry of kind %d", k)
 		}
 	}
-	if le, _ := w.l.Lease(2); le.ChargedNUSD >= le.CostNUSD {
+	if le, _ := script().l.Lease(2); le.ChargedNUSD >= le.CostNUSD {
 		t.Errorf("the script's second lease lacks no funds: %+v", le)
 	}
 
@@ -268,7 +268,12 @@ func TestAuditOfARightJournal(t *testing.T) {
 	if !r.OK() || len(r.Findings) > 0 {
 		t.Fatalf("got findings %v, verdicts %+v", r.Findings, r.Verdicts)
 	}
-	if r.Blocks != uint64(len(w.blocks)) || r.Entries != w.l.EntryCount() || r.Leases != w.l.State().Leases.Count || r.Batches == 0 || r.Records < r.Batches {
+	st := w.l.State()
+	opened := st.Leases.Count
+	for _, run := range st.Gone.Leases {
+		opened += uint64(run.Last - run.First + 1)
+	}
+	if r.Blocks != uint64(len(w.blocks)) || r.Entries != w.l.EntryCount() || r.Leases != opened || r.Batches == 0 || r.Records < r.Batches {
 		t.Errorf("counts: got %+v", r)
 	}
 	if r.Digest != w.blocks[len(w.blocks)-1].Digest || r.To != w.now {

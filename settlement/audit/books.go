@@ -39,6 +39,8 @@ type books struct {
 	legs           int        // of a correction, to come next
 	leg            expected   // what they have in common
 	links          []link
+	recalls        []recall
+	lastDropped    ledger.LeaseID // the highest that leases no longer has
 }
 
 type accountName struct {
@@ -119,6 +121,8 @@ func (b *books) entry(e *ledger.Entry) {
 		b.extraUsage(e, f)
 	case *ledger.LeaseClosed:
 		b.closed(e, f)
+	case *ledger.LeaseRecalled:
+		b.recalled(e, f)
 	case *ledger.DebtWrittenOff:
 		b.writtenOff(e, f)
 	case *ledger.RecoveryNoted:

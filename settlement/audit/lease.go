@@ -32,6 +32,7 @@ type lease struct {
 	standbyPercent uint8 // of the prices; 0 without a pool
 	// It ended with a charge in JOULE that waits for a rate.
 	deferred bool
+	recalled bool // the ledger keeps its totals for corrections
 
 	cost     sum   // ⌊exact cost⌋ of the usage, nUSD
 	held     int64 // in PayIn
@@ -90,7 +91,7 @@ func (b *books) touch(l *lease) {
 
 func (b *books) opened(e *ledger.Entry, f *ledger.LeaseOpened) {
 	b.r.checked(CheckCharges)
-	if _, ok := b.leases[f.ID]; ok || f.ID == 0 {
+	if _, ok := b.leases[f.ID]; ok || f.ID <= b.lastDropped {
 		b.find(CheckCharges, e, "lease %d is opened twice", f.ID)
 		return
 	}
@@ -106,6 +107,7 @@ func (b *books) opened(e *ledger.Entry, f *ledger.LeaseOpened) {
 	l := &lease{agreed: agreed{ID: f.ID, Customer: f.Customer, Host: f.Host, Prices: f.Prices, Resources: f.Resources, FeePPM: f.FeePPM, PayIn: f.PayIn,
 		Budget: f.Budget}}
 	b.leases[f.ID] = l
+	b.r.Leases++
 	b.staked(e, &l.agreed)
 	b.touch(l)
 }

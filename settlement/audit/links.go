@@ -29,8 +29,8 @@ type link struct {
 
 // checkLinks goes through the journal again, if there is anything to look up.
 func (a *auditor) checkLinks(ctx context.Context, frames iter.Seq2[journal.Frame, error]) error {
-	links := a.books.links
-	if len(links) == 0 {
+	links, recalled := a.books.links, a.books.recalledTotals()
+	if len(links)+len(recalled) == 0 {
 		return nil
 	}
 	slices.SortStableFunc(links, func(x, y link) int { return cmp.Compare(x.entry, y.entry) })
@@ -43,11 +43,14 @@ func (a *auditor) checkLinks(ctx context.Context, frames iter.Seq2[journal.Frame
 			return err // the first pass got further: an archive can fail in between
 		}
 		read++
-		if err != nil || len(links) == 0 {
+		if err != nil || len(links)+len(recalled) == 0 {
 			break // what can't be read was found the first time
 		}
 		entries := f.Block.Entries
 		for i := range entries {
+			if totals := recalled[entries[i].LeaseID()]; totals != nil {
+				addToTotals(totals, &entries[i])
+			}
 			for len(links) > 0 && links[0].entry <= entries[i].Seq {
 				if l := &links[0]; l.entry == entries[i].Seq {
 					a.checkLink(l, &entries[i])
@@ -56,6 +59,7 @@ func (a *auditor) checkLinks(ctx context.Context, frames iter.Seq2[journal.Frame
 			}
 		}
 	}
+	a.checkRecalls(recalled)
 	return nil
 }
 

@@ -9,7 +9,8 @@ import (
 // rateBooks are the history of rates, and whether they may convert (rule M6).
 type rateBooks struct {
 	all      map[ledger.RateID]ledger.NUSD
-	history  []rateRow // in the order of their ids
+	history  []rateRow // the newest, in the order of their ids
+	dropped  int       // how many came before those
 	guard    ledger.RateGuard
 	override ledger.Time // until then the newest may convert whatever it is; 0: no override
 	inForce  ledger.RateID
@@ -21,6 +22,20 @@ type rateRow struct {
 	set      ledger.Time
 	proposed bool
 	doubtful bool
+}
+
+// ratesMax is how many rates an average looks back over at most.
+const ratesMax = 4096
+
+func (r *rateBooks) count() int { return r.dropped + len(r.history) }
+
+// trim drops the rates that neither an average nor a conversion can need.
+func (r *rateBooks) trim() {
+	for len(r.history) > ratesMax && r.dropped+1 < int(r.inForce) {
+		r.dropped++
+		r.history = r.history[1:]
+		delete(r.all, ledger.RateID(r.dropped))
+	}
 }
 
 // pause is why nothing converts at a time.
@@ -48,14 +63,14 @@ func (b *books) goOn(e *ledger.Entry) {
 	switch {
 	case !ok && want != b.rates.said:
 		b.find(CheckRates, e, "conversion has the state %d since the entry before, and nothing says so", want)
-	case ok && (change.Paused != want || want == b.rates.said || int(change.Rate) != len(b.rates.history)):
+	case ok && (change.Paused != want || want == b.rates.said || int(change.Rate) != b.rates.count()):
 		b.find(CheckRates, e, "the entry says that conversion has the state %d at rate %d; it had %d and has %d at rate %d",
-			change.Paused, change.Rate, b.rates.said, want, len(b.rates.history))
+			change.Paused, change.Rate, b.rates.said, want, b.rates.count())
 	}
 	if want != b.rates.said {
 		b.rates.said = want
 		if want == ledger.PauseNone {
-			b.rates.inForce = ledger.RateID(len(b.rates.history))
+			b.rates.inForce = ledger.RateID(b.rates.count())
 		}
 	}
 }
@@ -63,8 +78,8 @@ func (b *books) goOn(e *ledger.Entry) {
 // addRate takes a rate into the history.
 func (b *books) addRate(e *ledger.Entry, id ledger.RateID, row rateRow) {
 	b.r.checked(CheckRates)
-	if int(id) != len(b.rates.history)+1 || row.nusd <= 0 {
-		b.find(CheckRates, e, "rate %d of %d nUSD per JOULE follows rate %d", id, row.nusd, len(b.rates.history))
+	if int(id) != b.rates.count()+1 || row.nusd <= 0 {
+		b.find(CheckRates, e, "rate %d of %d nUSD per JOULE follows rate %d", id, row.nusd, b.rates.count())
 		return
 	}
 	row.set = e.Time
@@ -74,6 +89,7 @@ func (b *books) addRate(e *ledger.Entry, id ledger.RateID, row rateRow) {
 	if b.rates.pause(e.Time) == ledger.PauseNone {
 		b.rates.inForce = id
 	}
+	b.rates.trim()
 }
 
 // proposed checks what the guard made of a proposed rate.
@@ -96,10 +112,8 @@ func (b *books) proposed(e *ledger.Entry, f *ledger.RateProposed) {
 }
 
 // average is the time-weighted average of the rates over the guard's window
-// before now, rounded down; 0 if no rate was the newest for any time in it. The
-// ledger looks back over 4,096 rates at most.
+// before now, rounded down; 0 if no rate was the newest for any time in it.
 func (b *books) average(now ledger.Time) ledger.NUSD {
-	const ratesMax = 4096
 	from := now - ledger.Time(b.rates.guard.WindowMs)
 	sum, weights := new(big.Int), new(big.Int)
 	h := b.rates.history
@@ -129,8 +143,8 @@ func (b *books) rateFact(e *ledger.Entry) bool {
 		b.proposed(e, f)
 	case *ledger.RateOverridden:
 		b.r.checked(CheckRates)
-		newest := len(b.rates.history)
-		if int(f.Rate) != newest || newest == 0 || !b.rates.history[newest-1].proposed || f.Until <= e.Time || f.Operator == "" || f.Why == "" {
+		newest := b.rates.count()
+		if int(f.Rate) != newest || newest == 0 || !b.rates.history[len(b.rates.history)-1].proposed || f.Until <= e.Time || f.Operator == "" || f.Why == "" {
 			b.find(CheckRates, e, "operator %q overrides rate %d of %d until %d: %q", f.Operator, f.Rate, newest, f.Until, f.Why)
 			return true
 		}
@@ -139,7 +153,7 @@ func (b *books) rateFact(e *ledger.Entry) bool {
 	case *ledger.RateGuardSet:
 		b.rates.guard = f.RateGuard
 		if b.rates.pause(e.Time) == ledger.PauseNone {
-			b.rates.inForce = ledger.RateID(len(b.rates.history))
+			b.rates.inForce = ledger.RateID(b.rates.count())
 		}
 	case *ledger.ConversionChanged: // see goOn
 	default:

@@ -31,6 +31,8 @@ type Lease struct {
 	ExtraPrices ledger.ExtraPrices
 	ExtraUsage  ledger.ExtraUsage // the last one
 
+	Forgotten *ledger.LeaseForgotten // nil for most leases
+
 	// What came after the charges, and is in none of the sums above.
 	Corrections []*ledger.CorrectionMade
 	Refunded    int64     // by corrections to the customer less what they took from it, in the payer's currency
@@ -67,6 +69,8 @@ func Fold(entries []ledger.Entry) (*Lease, error) {
 			l.ExtraPrices = e.Fact.(*ledger.ExtraAgreed).Prices
 		case ledger.EntryExtraUsage:
 			l.ExtraUsage = *e.Fact.(*ledger.ExtraUsage)
+		case ledger.EntryLeaseForgotten:
+			l.Forgotten = e.Fact.(*ledger.LeaseForgotten)
 		case ledger.EntryCorrection:
 			l.Corrections = append(l.Corrections, e.Fact.(*ledger.CorrectionMade))
 		case ledger.EntryTransfer:

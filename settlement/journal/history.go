@@ -51,6 +51,29 @@ func (j *Journal) EntriesOfAccounts(ctx context.Context, ids []ledger.AccountID,
 	})
 }
 
+// Entry returns one entry; false if the journal doesn't have it.
+func (j *Journal) Entry(ctx context.Context, seq uint64) (ledger.Entry, bool, error) {
+	s, err := j.shape()
+	if err != nil || seq == 0 || seq > s.entries {
+		return ledger.Entry{}, false, err
+	}
+	block, err := j.blockOfEntry(s, seq)
+	if err != nil {
+		return ledger.Entry{}, false, err
+	}
+	read := reader{j: j}
+	defer read.close()
+	b, err := read.block(ctx, block)
+	if err != nil {
+		return ledger.Entry{}, false, err
+	}
+	at := slices.IndexFunc(b.Entries, func(e ledger.Entry) bool { return e.Seq == seq })
+	if at < 0 {
+		return ledger.Entry{}, false, nil
+	}
+	return b.Entries[at], true, nil
+}
+
 func sortedKeys[ID ~uint32 | ~uint64](ids []ID) []uint64 {
 	out := make([]uint64, len(ids))
 	for i, id := range ids {

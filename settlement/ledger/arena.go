@@ -10,32 +10,82 @@ import (
 // needs more.
 const chunkBytes = 1 << 16
 
-// arena keeps the ledger's texts: records of one or more strings, which are
-// added and never change or go. Its chunks hold no pointers, so they cost the
-// collector nothing, and a capture shares them without copying.
+// arena keeps the ledger's texts: records of one or more strings, which never
+// change. Its chunks hold no pointers, so they cost the collector nothing, and a
+// capture shares them without copying.
+//
+// A chunk is freed with its last record. Records that will probably be dropped have chunks of
+// their own, and one that stays after all is moved out, so that it doesn't keep its chunk.
 type arena struct {
-	chunks [][]byte // in full length from the start; none is ever replaced
-	used   int      // bytes of the last chunk
+	chunks           [][]byte // in full length from the start; nil: freed
+	uses             []chunkUse
+	lasting, passing cursor
+	borrowed         bool // chunks and uses are another arena's: see fork
 }
+
+type chunkUse struct {
+	records int32
+	passing bool
+}
+
+// cursor is where the next record goes.
+type cursor struct{ chunk, free int }
 
 // textRef is where a record begins: its chunk's number and, in the low 16 bits,
 // the offset in it.
 type textRef uint64
 
 // add keeps a record, which appendText made.
-func (a *arena) add(record []byte) textRef {
-	if n := len(a.chunks); n == 0 || len(a.chunks[n-1])-a.used < len(record) {
-		a.chunks = append(a.chunks, make([]byte, max(chunkBytes, len(record))))
-		a.used = 0
+func (a *arena) add(record []byte) textRef { return a.put(&a.lasting, record) }
+
+// addPassing keeps a record that will probably be dropped.
+func (a *arena) addPassing(record []byte) textRef { return a.put(&a.passing, record) }
+
+func (a *arena) put(c *cursor, record []byte) textRef {
+	if a.borrowed {
+		*a = arena{chunks: slices.Clone(a.chunks), uses: slices.Clone(a.uses)}
 	}
-	last := len(a.chunks) - 1
-	at := a.used
-	a.used += copy(a.chunks[last][at:], record)
-	return textRef(last<<16 | at)
+	if c.free < len(record) || a.chunks[c.chunk] == nil {
+		*c = cursor{chunk: len(a.chunks), free: max(chunkBytes, len(record))}
+		a.chunks = append(a.chunks, make([]byte, c.free))
+		a.uses = append(a.uses, chunkUse{passing: c == &a.passing})
+	}
+	chunk := a.chunks[c.chunk]
+	at := len(chunk) - c.free
+	c.free -= copy(chunk[at:], record)
+	a.uses[c.chunk].records++
+	return textRef(c.chunk<<16 | at)
+}
+
+// drop lets go of a record.
+func (a *arena) drop(r textRef) {
+	use := &a.uses[r>>16]
+	use.records--
+	if use.records == 0 {
+		a.chunks[r>>16] = nil
+	}
+}
+
+func (a *arena) isPassing(r textRef) bool { return a.uses[r>>16].passing }
+
+// keep moves a passing record of some strings among the lasting ones.
+func (a *arena) keep(r textRef, strings int) textRef {
+	moved := a.add(a.prefix(r, strings))
+	a.drop(r)
+	return moved
+}
+
+// prefix returns the first strings of a record, with their lengths.
+func (a *arena) prefix(r textRef, strings int) []byte {
+	b, n := a.from(r), 0
+	for range strings {
+		n += 2 + int(binary.LittleEndian.Uint16(b[n:]))
+	}
+	return b[:n]
 }
 
 // view returns the texts as they are now, for reading.
-func (a *arena) view() arena { return arena{chunks: slices.Clip(a.chunks)} }
+func (a *arena) view() arena { return arena{chunks: slices.Clone(a.chunks)} }
 
 // from is what is kept from a record on: the record, and what follows it. The
 // strings carry their lengths, so a record that begins with the bytes of some

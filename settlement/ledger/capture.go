@@ -64,6 +64,11 @@ func (l *Ledger) Capture() *Capture {
 		payoutsHeld: l.payoutsHeld,
 		marks:       slices.Clip(l.marks),
 		keys:        l.keys.capture(),
+		unsorted:    l.unsorted.capture(),
+		brief:       [2]keyTable{l.brief[0].capture(), l.brief[1].capture()},
+		forgetting:  l.forgetting,
+		ratePages:   slices.Clip(l.ratePages),
+		recalled:    slices.Clone(l.recalled),
 		turned:      l.turned,
 		refused:     [2]keyTable{l.refused[0].capture(), l.refused[1].capture()},
 

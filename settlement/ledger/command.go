@@ -129,9 +129,12 @@ const (
 	KindBuildStakes       CommandKind = 104
 	KindCheaperSlot       CommandKind = 105 // an ActivateSlot for MoveCheaper
 
+	KindForget      CommandKind = 106
+	KindRecallLease CommandKind = 107
+
 	// KindLast is the highest kind that this version knows; a new command takes the next.
 	// Each extra dimension has three kinds, which dimension.Table names.
-	KindLast = max(KindCheaperSlot, dimension.LastKind)
+	KindLast = max(KindRecallLease, dimension.LastKind)
 )
 
 // OfUsage says whether commands of the kind are usage batches.
@@ -145,8 +148,8 @@ func (k CommandKind) OfUsage() bool {
 }
 
 // Envelope is a command with its idempotency key (rule M7). The key is 1 to
-// KeyBytesMax bytes for every command but five that have none: UsageBatch, whose
-// records carry their own sequence, and Tick, ForgetRefusals, BuildStakes, ReviseRules and
+// KeyBytesMax bytes for every command but those that have none: UsageBatch, whose
+// records carry their own sequence, and Tick, Forget, ForgetRefusals, BuildStakes, ReviseRules and
 // SecondRevision, which do at any time only what is due then.
 type Envelope struct {
 	Key     string
@@ -175,13 +178,13 @@ func descriptions() [KindLast + 1]describer {
 		KindWithdraw: command[Withdraw]{apply: (*Ledger).withdraw, givers: []Role{RoleCashier}, pasted: "Ref", once: KindBookPayout,
 			value: func(l *Ledger, c *Withdraw) NUSD { return l.inUSD(c.Amount, c.Currency) },
 			words: `book a payout of {{amount .Amount .Currency}} to {{party .Party .Name}}, reference {{quote .Ref}}`},
-		KindOpenLease:  command[OpenLease]{apply: (*Ledger).openLease, needs: needsNothing},
+		KindOpenLease:  command[OpenLease]{apply: (*Ledger).openLease, brief: true, needs: needsNothing},
 		KindTopUpLease: command[TopUpLease]{apply: (*Ledger).topUpLease, needs: needsNothing, words: `hold {{.Slices}} slices for lease L{{.Lease}}`},
-		KindCloseLease: command[CloseLease]{apply: (*Ledger).closeLease, needs: needsNothing, words: `close lease L{{.Lease}}`},
+		KindCloseLease: command[CloseLease]{apply: (*Ledger).closeLease, brief: true, needs: needsNothing, words: `close lease L{{.Lease}}`},
 		KindUsageBatch: command[UsageBatch]{keyless: (*Ledger).usageBatch},
 
-		KindProposeRate: command[ProposeRate]{apply: (*Ledger).proposeRate, needs: needsNothing},
-		KindOverrideRate: command[OverrideRate]{apply: (*Ledger).overrideRate, needs: needsNothing, when: (*Ledger).isFeedOverride,
+		KindProposeRate: command[ProposeRate]{apply: (*Ledger).proposeRate, brief: true, needs: needsNothing},
+		KindOverrideRate: command[OverrideRate]{apply: (*Ledger).overrideRate, brief: true, needs: needsNothing, when: (*Ledger).isFeedOverride,
 			words: `convert at rate {{.Rate}} for {{duration .ForMs}}, whatever the guard says: {{quote .Why}}`},
 		KindSetRateGuard: command[SetRateGuard]{apply: (*Ledger).setRateGuard, setting: "the rate guard",
 			words: `stale after {{duration .MaxAgeMs}}, doubtful beyond {{percent .DeviationPPM}} of the average over {{duration .WindowMs}}`},
@@ -227,8 +230,8 @@ func descriptions() [KindLast + 1]describer {
 			words: `retire host {{.Host}}`},
 		KindOpenLeaseMore:   variant{KindOpenLease, func() Command { return &OpenLease{Slots: 1} }},
 		KindSetStandbyOffer: variant{KindSetOffer, func() Command { return &SetOffer{StandbyPercent: 1} }},
-		KindSuspendSlot:     command[SuspendSlot]{apply: (*Ledger).suspendSlot, needs: needsNothing},
-		KindActivateSlot:    command[ActivateSlot]{apply: (*Ledger).activateSlot, needs: needsNothing},
+		KindSuspendSlot:     command[SuspendSlot]{apply: (*Ledger).suspendSlot, brief: true, needs: needsNothing},
+		KindActivateSlot:    command[ActivateSlot]{apply: (*Ledger).activateSlot, brief: true, needs: needsNothing},
 		KindNoteRecovery:    command[NoteRecovery]{apply: (*Ledger).noteRecovery, needs: needsNothing},
 		KindBookOnce:        command[BookOnce]{apply: (*Ledger).bookOnce, least: func() Command { return &BookOnce{Command: new(Deposit)} }},
 		KindBookPayout:      variant{KindBookOnce, func() Command { return &BookOnce{Command: new(Withdraw)} }},
@@ -239,12 +242,12 @@ func descriptions() [KindLast + 1]describer {
 				`of {{amount .Deposited .Currency}} (entry {{.Entry}}) {{if .To}}to customer {{.To}}{{else}}back out{{end}}: {{quote .Why}}`},
 		KindBookCorrection: variant{KindBookOnce, func() Command { return &BookOnce{Command: new(Correct)} }},
 		KindMoveSlot:       variant{KindActivateSlot, func() Command { return &ActivateSlot{Why: MoveHostSilent} }},
-		KindSizePool:       command[SizePool]{apply: (*Ledger).sizePool, needs: needsNothing},
-		KindFreeSlot:       command[FreeSlot]{apply: (*Ledger).freeSlot, needs: needsNothing},
+		KindSizePool:       command[SizePool]{apply: (*Ledger).sizePool, brief: true, needs: needsNothing},
+		KindFreeSlot:       command[FreeSlot]{apply: (*Ledger).freeSlot, brief: true, needs: needsNothing},
 		KindCompactBatch:   variant{KindUsageBatch, func() Command { return &UsageBatch{Records: []Record{{Compact: true}}} }},
-		KindGrantOvertime:  command[GrantOvertime]{apply: (*Ledger).grantOvertime, needs: needsNothing},
-		KindSetMemo:        command[SetMemo]{apply: (*Ledger).setMemo, needs: needsNothing},
-		KindOpenPool:       command[OpenPool]{apply: (*Ledger).openPool, needs: needsNothing},
+		KindGrantOvertime:  command[GrantOvertime]{apply: (*Ledger).grantOvertime, brief: true, needs: needsNothing},
+		KindSetMemo:        command[SetMemo]{apply: (*Ledger).setMemo, brief: true, needs: needsNothing},
+		KindOpenPool:       command[OpenPool]{apply: (*Ledger).openPool, brief: true, needs: needsNothing},
 		KindRebalanceSlot:  variant{KindActivateSlot, func() Command { return &ActivateSlot{Why: MoveSpread} }},
 		KindReviseRules:    command[ReviseRules]{keyless: (*Ledger).reviseRules},
 		KindWriteOff: command[WriteOff]{apply: (*Ledger).writeOff, value: (*Ledger).writeOffValue,
@@ -269,9 +272,9 @@ func descriptions() [KindLast + 1]describer {
 		KindRefuseOrder: command[RefuseOrder]{apply: (*Ledger).refuseOrder, needs: needsSignature,
 			words: `refuse order {{.Order}}: {{quote .Why}}`},
 
-		KindCreateSignInLink: command[CreateSignInLink]{apply: (*Ledger).createSignInLink, needs: needsNothing}, // a session's orders need the same signatures as its token's
-		KindStartWebSession:  command[StartWebSession]{apply: (*Ledger).startWebSession, needs: needsNothing},
-		KindEndWebSessions:   command[EndWebSessions]{apply: (*Ledger).endWebSessions, needs: needsNothing},
+		KindCreateSignInLink: command[CreateSignInLink]{apply: (*Ledger).createSignInLink, brief: true, needs: needsNothing}, // a session's orders need the same signatures as its token's
+		KindStartWebSession:  command[StartWebSession]{apply: (*Ledger).startWebSession, brief: true, needs: needsNothing},
+		KindEndWebSessions:   command[EndWebSessions]{apply: (*Ledger).endWebSessions, brief: true, needs: needsNothing},
 
 		KindIssueInvoice: command[IssueInvoice]{apply: (*Ledger).issueInvoice, needs: needsNothing,
 			words: `invoice customer {{.Customer}} for {{.Month}}`},
@@ -303,9 +306,9 @@ func descriptions() [KindLast + 1]describer {
 		KindRemoveReceiver: command[RemoveReceiver]{apply: (*Ledger).removeReceiver, needs: needsNothing, words: `remove receiver {{.Receiver}}`},
 		KindCountTestMessage: command[CountTestMessage]{apply: (*Ledger).countTestMessage, needs: needsNothing,
 			words: `send receiver {{.Receiver}} a test message`},
-		KindQueueMessage:   command[QueueMessage]{apply: (*Ledger).queueMessage, needs: needsNothing},
-		KindAckMessage:     command[AckMessage]{apply: (*Ledger).ackMessage, needs: needsNothing},
-		KindForgetCauses:   command[ForgetCauses]{apply: (*Ledger).forgetCauses, needs: needsNothing},
+		KindQueueMessage:   command[QueueMessage]{apply: (*Ledger).queueMessage, brief: true, needs: needsNothing},
+		KindAckMessage:     command[AckMessage]{apply: (*Ledger).ackMessage, brief: true, needs: needsNothing},
+		KindForgetCauses:   command[ForgetCauses]{apply: (*Ledger).forgetCauses, brief: true, needs: needsNothing},
 		KindSetModelOffer:  variant{KindSetOffer, func() Command { return &SetOffer{GPUPrices: new([]GPUPrice)} }},
 		KindOpenModelLease: variant{KindOpenLease, func() Command { return &OpenLease{Cards: []string{""}} }},
 
@@ -329,12 +332,15 @@ func descriptions() [KindLast + 1]describer {
 		KindConfirmRecovery: command[ConfirmRecovery]{apply: (*Ledger).confirmRecovery,
 			words: `confirm the recovery and let payouts go on: {{quote .Why}}`},
 
-		KindRecordMeasurement: command[RecordMeasurement]{apply: (*Ledger).recordMeasurement, needs: needsNothing},
+		KindRecordMeasurement: command[RecordMeasurement]{apply: (*Ledger).recordMeasurement, brief: true, needs: needsNothing},
 		KindRecordFault:       command[RecordFault]{apply: (*Ledger).recordFault, needs: needsNothing},
 		KindSetQuarantine:     command[SetQuarantine]{apply: (*Ledger).setQuarantine, needs: needsNothing},
 		KindSetEarnedStake: command[SetEarnedStake]{apply: (*Ledger).setEarnedStake, setting: "earned stake",
 			words: `{{if .SharePPM}}{{percent .SharePPM}} of earnings build the stake, leases worth {{usd .Starter}} an hour need none{{else}}off{{end}}`},
 		KindBuildStakes: command[BuildStakes]{keyless: (*Ledger).buildStakes},
 		KindCheaperSlot: variant{KindActivateSlot, func() Command { return &ActivateSlot{Why: MoveCheaper} }},
+
+		KindForget:      command[Forget]{keyless: (*Ledger).forget},
+		KindRecallLease: command[RecallLease]{apply: (*Ledger).recallLease, brief: true, needs: needsNothing},
 	}
 }

@@ -43,7 +43,7 @@ func (l *Ledger) confirmBatch(c *ConfirmBatch) Result {
 		extends = true
 	}
 	key := referenceKey(payout, c.Ref)
-	if k, booked := keyNamed(l, &l.keys, key); booked && !extends {
+	if k, booked := l.lastingKey(key); booked && !extends {
 		return bookedBefore(payout, c.Ref, k)
 	} else if !booked {
 		addKey(l, &l.keys, &keyRow{id: l.entryCount + 1}, key, "")

@@ -113,11 +113,11 @@ func (l *Ledger) checkBounds(cmd Command) Result {
 // lastManualRate returns the last rate that was set by hand, else the first rate, else 0.
 func (l *Ledger) lastManualRate() NUSD {
 	for i := range slices.Backward(l.rates) {
-		if !l.rates[i].Proposed || i == 0 {
+		if !l.rates[i].Proposed || l.rates[i].ID == 1 {
 			return l.rates[i].NUSDPerJoule
 		}
 	}
-	return 0
+	return l.forgetting.ManualRate
 }
 
 // StakeShortfalls returns the suppliers that have enough stake now, and would get no more

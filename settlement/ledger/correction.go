@@ -135,13 +135,13 @@ func (l *Ledger) correct(c *Correct) Result {
 	if res, ok := c.validate(); !ok {
 		return res
 	}
-	if !l.leases.has(uint64(c.Lease)) {
-		return refuse(CodeNotFound, "lease %d not found", c.Lease)
+	le, ok := l.correctable(c.Lease)
+	if !ok {
+		return l.noLease(c.Lease)
 	}
 	if c.Entry == 0 || c.Entry > l.entryCount {
 		return refuse(CodeNotFound, "entry %d not found, the last is %d", c.Entry, l.entryCount)
 	}
-	le := l.leases.get(int(c.Lease))
 	sums := l.corrected[c.Lease]
 	transfers := make([]Transfer, 0, CorrectionLegsMax)
 	left := make(map[AccountID]int64, 2*CorrectionLegsMax) // never ranged over

@@ -4,12 +4,13 @@ import "slices"
 
 // command describes the command type C. Only apply is required: by default a command is for
 // operators and needs a quorum, so a new one is safe until somebody decides otherwise.
-// Journals replay by needs, when, value and a cashier among givers: don't change them after a release.
+// Journals replay by brief, needs, when, value and a cashier among givers: don't change them after a release.
 type command[C any] struct {
 	apply   func(*Ledger, *C) Result         // carries it out, once per key (rule M7)
 	keyless func(*Ledger, string, *C) Result // replaces apply for a command without a key, and refuses one
 	least   func() Command                   // see NewCommand; nil: the zero value
 	once    CommandKind                      // the kind of BookOnce that can hold it
+	brief   bool                             // its key expires unless it is in an Order: see Forget
 
 	needs sensitivity                    // needsNothing suits the servers' own commands, and those in which no money changes its owner
 	when  func(*Ledger, *Order, *C) bool // limits needs to some orders; for the others, value decides
@@ -50,6 +51,7 @@ type commandType struct {
 	keyed   func(*Ledger, Command) Result
 	keyless func(*Ledger, string, Command) Result
 	once    CommandKind
+	brief   bool
 	needs   sensitivity
 	when    func(*Ledger, *Order, Command) bool
 	value   func(*Ledger, Command) NUSD
@@ -59,7 +61,7 @@ type commandType struct {
 type describer interface{ commandType() commandType }
 
 func (c command[C]) commandType() commandType {
-	t := commandType{create: c.least, once: c.once, needs: c.needs}
+	t := commandType{create: c.least, once: c.once, brief: c.brief, needs: c.needs}
 	t.Description = Description{Givers: c.givers, Words: c.words, Setting: c.setting, Pasted: c.pasted, Bookable: c.once != 0}
 	if c.least == nil {
 		t.create = func() Command { return any(new(C)).(Command) }

@@ -17,12 +17,14 @@ const DeviceBytesMax = 128
 type device struct {
 	texts textRef // its UUID
 	lease LeaseID
+	host  HostID // of the lease, which may be forgotten
 }
 
 // Device is a device and the lease that had it last.
 type Device struct {
 	UUID  string
 	Lease LeaseID
+	Host  HostID // of the lease; 0 before the first Forget
 }
 
 func (d *Device) Fields(f *Fields) {
@@ -77,10 +79,10 @@ func deviceNamed[T string | []byte](l *Ledger, uuid T) (row int, ok bool) {
 	return lookUp(l, &l.deviceIndex, uuid, func(row int) []byte { return l.texts.from(l.devices.get(row).texts) })
 }
 
-func addDevice[T string | []byte](l *Ledger, uuid T, lease LeaseID) {
+func addDevice[T string | []byte](l *Ledger, uuid T, lease LeaseID, host HostID) {
 	record := appendText(l.newRecord(), uuid)
 	i, d := l.devices.add()
-	*d = device{texts: l.texts.add(record), lease: lease}
+	*d = device{texts: l.texts.add(record), lease: lease, host: host}
 	l.deviceIndex.add(l.hash(record), i)
 }
 
@@ -91,11 +93,11 @@ func (l *Ledger) checkDevices(host HostID, uuids []string) (Result, bool) {
 		if !ok {
 			continue
 		}
-		le := l.leases.get(int(l.devices.get(i).lease))
-		owner := l.hosts.get(int(le.Host))
-		moved := le.Reason != CloseNone && (owner.retired || owner.supplier == l.hosts.get(int(host)).supplier)
-		if le.Host != host && !moved {
-			return refuse(CodeForbidden, "device %s belongs to host %q", quote(uuid), l.hostName(le.Host)), false
+		d := l.devices.get(i)
+		owner := l.hosts.get(int(d.host))
+		moved := !l.lists.open.has(uint64(d.lease)) && (owner.retired || owner.supplier == l.hosts.get(int(host)).supplier)
+		if d.host != host && !moved {
+			return refuse(CodeForbidden, "device %s belongs to host %q", quote(uuid), l.hostName(d.host)), false
 		}
 	}
 	return Result{}, true
@@ -104,22 +106,25 @@ func (l *Ledger) checkDevices(host HostID, uuids []string) (Result, bool) {
 // takeDevices gives the devices to a lease that is being opened.
 func (l *Ledger) takeDevices(id LeaseID, uuids []string) {
 	l.note(&DevicesTaken{Lease: id, Devices: uuids})
+	host := l.leases.get(int(id)).Host
 	for _, uuid := range uuids {
 		i, ok := deviceNamed(l, uuid)
 		if !ok {
-			addDevice(l, uuid, id)
+			addDevice(l, uuid, id, host)
 			continue
 		}
 		d := l.devices.edit(i)
-		if l.leases.get(int(d.lease)).Reason == CloseNone {
+		if l.lists.open.has(uint64(d.lease)) {
 			l.addTaken(&DeviceTaken{Lease: d.lease, At: l.now})
 		}
-		d.lease = id
+		d.lease, d.host = id, host
 	}
 }
 
 func (l *Ledger) addTaken(t *DeviceTaken) {
-	_, row := l.handovers.add()
+	l.ownMaps()
+	i, row := l.handovers.add()
+	l.handoversOf[t.Lease] = append(l.handoversOf[t.Lease], i)
 	if *row = *t; l.leases.get(int(t.Lease)).Reason == CloseNone {
 		l.takenFrom[t.Lease] = append(l.takenFrom[t.Lease], t.At)
 	}
@@ -144,17 +149,26 @@ func (l *Ledger) cutDevices(id LeaseID, le *LeaseRow) {
 // stateOfDevices adds the devices, and when they were taken from whom.
 func (l *Ledger) stateOfDevices(st *State) {
 	for _, d := range l.devices.all() {
-		st.Devices = append(st.Devices, Device{UUID: string(l.texts.text(d.texts, 0)), Lease: d.lease})
+		out := Device{UUID: string(l.texts.text(d.texts, 0)), Lease: d.lease}
+		if l.Forgets() {
+			out.Host = d.host
+		}
+		st.Devices = append(st.Devices, out)
 	}
 	st.DevicesTaken = rowsOf(&l.handovers)
 }
 
 func (l *Ledger) restoreDevices(st *State) error {
 	for i, d := range st.Devices {
-		if _, dup := deviceNamed(l, d.UUID); dup || !within([]byte(d.UUID), DeviceBytesMax) || !l.leases.has(uint64(d.Lease)) {
+		le, kept := l.leaseRow(d.Lease)
+		if kept && !l.Forgets() {
+			d.Host = le.Host
+		}
+		known := kept && d.Host == le.Host || l.Forgotten(d.Lease) && l.hosts.has(int(d.Host))
+		if _, dup := deviceNamed(l, d.UUID); dup || !within([]byte(d.UUID), DeviceBytesMax) || !known {
 			return fmt.Errorf("restore device %d: %.200q of lease %d", i+1, d.UUID, d.Lease)
 		}
-		addDevice(l, d.UUID, d.Lease)
+		addDevice(l, d.UUID, d.Lease, d.Host)
 	}
 	for i, t := range st.DevicesTaken {
 		if !l.leases.has(uint64(t.Lease)) || t.At > l.now || t.At < l.leases.get(int(t.Lease)).Opened {

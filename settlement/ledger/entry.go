@@ -53,6 +53,9 @@ const (
 	EntryCustomerStatus  EntryKind = 44
 	EntryRecoveryStarted EntryKind = 45
 	EntryEarnedStake     EntryKind = 46
+	EntryLeaseForgotten  EntryKind = 47
+	EntryRatesForgotten  EntryKind = 48
+	EntryLeaseRecalled   EntryKind = 49
 )
 
 // Reason is why a transfer was made. Replicated: append only.
@@ -190,6 +193,9 @@ var facts = [...]func() Fact{
 	EntryCustomerStatus:  factOf[CustomerStatusSet],
 	EntryRecoveryStarted: factOf[Recovery],
 	EntryEarnedStake:     factOf[EarnedStakeSet],
+	EntryLeaseForgotten:  factOf[LeaseForgotten],
+	EntryRatesForgotten:  factOf[RatesForgotten],
+	EntryLeaseRecalled:   factOf[LeaseRecalled],
 }
 
 func factOf[F any, P interface {

@@ -77,13 +77,14 @@ func (l *Ledger) offend(lease LeaseID, reason FineReason, hash Hash) {
 }
 
 func (l *Ledger) addOffence(o *Offence) {
+	l.ownMaps()
 	i, row := l.offences.add()
 	*row = *o
 	l.offenceIndex[offenceKey{o.Lease, o.Reason}] = i
 }
 
 // OffenceCount returns how many offences the ledger has seen; they are numbered
-// from 1 in the order in which it did.
+// from 1 in the order in which it did. An offence is forgotten with its lease.
 func (l *Ledger) OffenceCount() uint32 { return uint32(l.offences.len()) }
 
 // OffenceByNumber returns an offence, with the fine that was issued for it.

@@ -56,6 +56,7 @@ func (l *Ledger) extraOf(id LeaseID) *ExtraLease {
 }
 
 func (l *Ledger) addExtra(x *ExtraLease) {
+	l.ownMaps()
 	i, row := l.extras.add()
 	*row = *x
 	l.hasExtra.add(uint64(x.Lease))

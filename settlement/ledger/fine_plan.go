@@ -89,6 +89,9 @@ func (l *Ledger) planFine(c *FineCase, now Time) (p FinePlan, res Result) {
 	}
 	var le *LeaseRow
 	if c.Lease != 0 {
+		if l.Forgotten(c.Lease) {
+			return p, refuse(CodeEvidence, "lease %d ended too long ago to be fined for: name only its supplier", c.Lease)
+		}
 		if !l.leases.has(uint64(c.Lease)) {
 			return p, refuse(CodeNotFound, "lease %d not found", c.Lease)
 		}

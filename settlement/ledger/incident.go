@@ -52,6 +52,7 @@ func (l *Ledger) indexClose(id LeaseID, le *LeaseRow) {
 
 // indexTenure must see each slot's tenures in order. One that begins with its lease is no incident.
 func (l *Ledger) indexTenure(id TenureID) {
+	l.ownMaps()
 	t := l.tenures.get(int(id))
 	le := l.leases.get(int(t.Lease))
 	before, _ := rowOf(&l.tenures, l.incidents.lastTenure[t.Slot])
@@ -82,5 +83,15 @@ func (l *Ledger) Incidents(customer CustomerID, job string) []Incident {
 		}
 		key.job = uint32(row)
 	}
-	return slices.Clone(l.incidents.latest[key])
+	var list []Incident
+	for _, in := range l.incidents.latest[key] {
+		if l.Forgotten(in.Lease) || l.Forgotten(in.From) && l.outlived(in.At) {
+			continue
+		}
+		if l.Forgotten(in.From) { // the slot had been free for weeks
+			in.From, in.Until = 0, 0
+		}
+		list = append(list, in)
+	}
+	return list
 }

@@ -7,7 +7,7 @@ const (
 
 // index finds rows by a key of theirs: an extendible hash table without
 // pointers. It holds numbers of rows, and of each key a part of its hash; the
-// keys themselves are the rows'. Nothing is ever taken out.
+// keys themselves are the rows'.
 //
 // It grows by splitting one part of at most partMax slots at a time, so no
 // command waits for the whole of a large index to be made anew. There is no
@@ -17,6 +17,7 @@ type index struct {
 	parts []*indexPart // by the first bits of the hash; one that has split less often than others is there several times
 	bits  uint         // log₂ of how many parts
 	n     int
+	base  *index // has the rows from before a fork
 }
 
 type indexPart struct {
@@ -29,7 +30,12 @@ func (x *index) part(hash uint32) *indexPart { return x.parts[hash>>(32-x.bits)]
 
 // find returns the row with the hash that is the one looked for.
 func (x *index) find(hash uint32, is func(row int) bool) (row int, ok bool) {
-	if x.n == 0 {
+	if x.base != nil {
+		if row, ok := x.base.find(hash, is); ok {
+			return row, true
+		}
+	}
+	if x.parts == nil {
 		return 0, false
 	}
 	slots := x.part(hash).slots
@@ -54,6 +60,29 @@ func (x *index) add(hash uint32, row int) {
 	}
 	p.put(uint64(hash)<<32 | uint64(uint32(row)))
 	x.n++
+}
+
+// remove takes out a row that is there.
+func (x *index) remove(hash uint32, row int) {
+	p := x.part(hash)
+	mask := uint32(len(p.slots) - 1)
+	i := hash & mask
+	for p.slots[i] != uint64(hash)<<32|uint64(uint32(row)) {
+		if p.slots[i] == 0 {
+			panic("ledger: an index lacks a row")
+		}
+		i = (i + 1) & mask
+	}
+	p.slots[i] = 0
+	p.n--
+	x.n--
+	// A search ends at a free slot, so the rows behind this one are placed again.
+	for i = (i + 1) & mask; p.slots[i] != 0; i = (i + 1) & mask {
+		slot := p.slots[i]
+		p.slots[i] = 0
+		p.n--
+		p.put(slot)
+	}
 }
 
 func (p *indexPart) put(slot uint64) {

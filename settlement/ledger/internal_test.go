@@ -376,16 +376,17 @@ func TestRestoreRefusesWhatNoLedgerCanBe(t *testing.T) {
 func TestCaptureKnowsEveryField(t *testing.T) {
 	followsFromTheRest := []string{"seed", "incidents", "customerNames", "namespaces", "supplierNames", "hostNames", "hostKeys",
 		"jobs", "jobIndex", "leaseIndex", "pending", "deferred", "lists", "running", "payouts", "lent", "credited", "refusals", "entries", "usages", "records", "taken", "touched", "scratch", "input",
-		"corrected", "depositsMoved", "poolIndex", "deviceIndex", "takenFrom", "offenceIndex", "evidenceUsed", "unbondingsOf", "finesOf", "due", "extraRows", "hasExtra"}
+		"corrected", "depositsMoved", "poolIndex", "deviceIndex", "takenFrom", "offenceIndex", "evidenceUsed", "unbondingsOf", "finesOf", "due", "extraRows", "hasExtra",
+		"handoversOf", "withdrawalsOf", "forked", "sharesMaps"}
 	captured := []string{"now", "revised", "losses", "policy", "rates", "texts", "accounts", "withdrawing", "escrow", "customers", "suppliers", "hosts",
 		"jobNames", "leases", "leaseTerms", "keys", "turned", "refused", "entryCount", "inForce", "pause", "pauseSince", "override", "convertNext",
 		"pools", "slots", "tenures", "members", "devices", "handovers", "withdrawals", "corrections", "unbondings", "fines", "offences", "marks", "extras", "controls", "people", "orders", "web", "invoices", "invitations", "addresses", "claimed", "started", "gpuOffers", "receivers",
-		"revisedTwice", "restrictions", "recoveries", "payoutsHeld", "hostRecords", "earnedStake"}
+		"revisedTwice", "restrictions", "recoveries", "payoutsHeld", "hostRecords", "earnedStake", "forgetting", "ratePages", "recalled", "unsorted", "brief"}
 	typ := reflect.TypeFor[Ledger]()
 	for i := range typ.NumField() {
 		name := typ.Field(i).Name
 		if slices.Contains(followsFromTheRest, name) == slices.Contains(captured, name) {
-			t.Errorf("field %s: capture it in Capture, or rebuild it in FromState, and list it here", name)
+			t.Errorf("field %s: capture it in Capture, or rebuild it in FromState; see to it in Fork; and list it here", name)
 		}
 	}
 }
@@ -395,7 +396,7 @@ func TestCaptureKnowsEveryField(t *testing.T) {
 func TestRowsAreLaidOut(t *testing.T) {
 	for typ, size := range map[reflect.Type]uintptr{
 		reflect.TypeFor[account](): 16, reflect.TypeFor[customer](): 24, reflect.TypeFor[supplier](): 40, reflect.TypeFor[host](): 96 + 8*dimension.Extras,
-		reflect.TypeFor[job](): 16, reflect.TypeFor[jobName](): 16, reflect.TypeFor[LeaseRow](): 5 * 64, reflect.TypeFor[leaseTerms](): 32,
+		reflect.TypeFor[job](): 16, reflect.TypeFor[jobName](): 48, reflect.TypeFor[LeaseRow](): 5 * 64, reflect.TypeFor[leaseTerms](): 64,
 		reflect.TypeFor[keyRow](): 64,
 	} {
 		if typ.Size() != size {

@@ -37,7 +37,7 @@ func (f *Fields) hash(cmd Command) InputHash {
 }
 
 // applyKeyed carries a command out at most once per key (rule M7). A success is
-// remembered for ever. A refusal has changed nothing, so it leaves the key unused;
+// remembered for ever, unless the command is brief (see Forget). A refusal has changed nothing, so it leaves the key unused;
 // only before ReviseRules is it remembered too (see ForgetRefusals).
 func (l *Ledger) applyKeyed(env *Envelope) Result {
 	if n := len(env.Key); n == 0 || n > KeyBytesMax {
@@ -61,6 +61,11 @@ func (l *Ledger) applyKeyed(env *Envelope) Result {
 		res = l.applyOrder(env.Key, order)
 	default:
 		res = l.applyUnnamed(env.Key, cmd)
+	}
+	if res.Code == CodeOK && !named && typeOf(cmd).brief && l.Forgets() {
+		row := keyRowOf(&input, &res)
+		addKey(l, &l.brief[0], &row, key.stored, res.Msg)
+		return res
 	}
 	if res.Code == CodeOK || !l.revised && res.Code != CodeWaiting {
 		l.remember(key.stored, &input, &res)
@@ -105,15 +110,18 @@ type keyTable struct {
 	rows  narrow[keyRow]
 	texts arena
 	index index
+	moved int // the first rows, which sortKeys has taken out
 }
 
-func (t *keyTable) capture() keyTable { return keyTable{rows: t.rows.view(), texts: t.texts.view()} }
+func (t *keyTable) capture() keyTable {
+	return keyTable{rows: t.rows.view(), texts: t.texts.view(), moved: t.moved}
+}
 
 // keyNamed finds a key's row in a table. After ReviseRules it passes over the old
 // refusals. Their rows stay, because leases refer to other rows by number.
 func keyNamed[T string | []byte](l *Ledger, t *keyTable, key T) (*keyRow, bool) {
 	i, ok := lookUp(l, &t.index, key, func(row int) []byte {
-		if k := t.rows.get(row); k.code == CodeOK || !l.revised {
+		if k := t.rows.get(row); row > t.moved && (k.code == CodeOK || !l.revised) {
 			return t.texts.from(k.texts)
 		}
 		return nil
@@ -135,17 +143,30 @@ func addKey[T string | []byte](l *Ledger, t *keyTable, row *keyRow, key, msg T) 
 }
 
 // keyTables are all tables that a key can be in; it is in one.
-func (l *Ledger) keyTables() [3]*keyTable {
-	return [...]*keyTable{&l.keys, &l.refused[0], &l.refused[1]}
+func (l *Ledger) keyTables() [6]*keyTable {
+	return [...]*keyTable{&l.keys, &l.refused[0], &l.refused[1], &l.unsorted, &l.brief[0], &l.brief[1]}
+}
+
+// lastingKey finds a key or a reference among those that don't expire.
+func (l *Ledger) lastingKey(key string) (*keyRow, bool) {
+	if k, ok := keyNamed(l, &l.keys, key); ok {
+		return k, true
+	}
+	return keyNamed(l, &l.unsorted, key)
+}
+
+func keyRowOf(input *InputHash, res *Result) keyRow {
+	row := keyRow{input: *input, id: res.ID, code: res.Code}
+	if g := res.Lease; g != nil {
+		row.granted, row.hold = true, g.Hold
+	}
+	return row
 }
 
 // remember keeps what came of a key: a success for ever, a refusal until it is
 // forgotten.
 func (l *Ledger) remember(key string, input *InputHash, res *Result) {
-	row := keyRow{input: *input, id: res.ID, code: res.Code}
-	if g := res.Lease; g != nil {
-		row.granted, row.hold = true, g.Hold
-	}
+	row := keyRowOf(input, res)
 	t := &l.keys
 	switch {
 	case res.Code == CodeOK:

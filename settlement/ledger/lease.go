@@ -58,7 +58,8 @@ type leaseTerms struct {
 	closed    Time
 	firstHold int64
 	sliceMs   uint32
-	key       uint32 // row of the key that it was opened under, which has its input
+	key       uint32    // row of the key that it was opened under, until the first Forget
+	input     InputHash // of its OpenLease
 }
 
 // The texts of a lease's record. The first three are its natural key.
@@ -67,6 +68,7 @@ const (
 	leaseTask
 	leaseInvocation
 	leaseGroup
+	leaseTexts // how many there are
 )
 
 // leaseEpoch is the epoch of every lease without a pool: such a lease is its
@@ -248,7 +250,7 @@ func (l *Ledger) openLease(c *OpenLease) Result {
 	}
 	if id, ok := leaseKeyed(l, c.Alloc, c.Task, c.Invocation); ok {
 		terms := l.leaseTerms.get(int(id))
-		if l.keys.rows.get(int(terms.key)).input != l.inputOf(c) {
+		if terms.input != l.inputOf(c) {
 			return refuse(CodeConflict, "lease %d was opened for alloc %q, task %q, invocation %q with other values",
 				id, c.Alloc, c.Task, c.Invocation)
 		}
@@ -304,7 +306,7 @@ func (l *Ledger) openLease(c *OpenLease) Result {
 		job = addJob(l, cust, c.Job)
 	}
 	row.Job = uint32(job)
-	terms := leaseTerms{sliceMs: l.policy.SliceMs, key: uint32(l.keys.rows.len() + 1)}
+	terms := leaseTerms{sliceMs: l.policy.SliceMs, key: uint32(l.keys.rows.len() + 1), input: l.inputOf(c)}
 	id := addLease(l, &row, &terms, c.Alloc, c.Task, c.Invocation, c.Group)
 	le := l.leases.edit(int(id))
 	l.note(&LeaseOpened{ID: id, Customer: cust, Host: hostID,
@@ -393,7 +395,7 @@ func addLease[T string | []byte](l *Ledger, row *LeaseRow, terms *leaseTerms, al
 	*le = *row
 	_, t := l.leaseTerms.add()
 	*t = *terms
-	t.texts = l.texts.add(record)
+	t.texts = l.texts.addPassing(record)
 	l.leaseIndex.add(l.hash(record[:key]), i)
 	l.lists.addLease(le.Job, le.Reason == CloseNone)
 	l.running.addLease(le.Customer, le.Reason == CloseNone)
@@ -422,6 +424,9 @@ func addLease[T string | []byte](l *Ledger, row *LeaseRow, terms *leaseTerms, al
 }
 
 func (l *Ledger) granted(id LeaseID, hold int64) Result {
+	if l.Forgotten(id) { // the key of a top-up outlives its lease
+		return Result{ID: uint64(id), Lease: &LeaseGrant{Lease: id, Hold: hold}}
+	}
 	le, epoch := l.leases.get(int(id)), uint32(leaseEpoch)
 	if le.Member != 0 {
 		epoch = l.members.get(int(le.Member)).FirstEpoch
@@ -458,7 +463,7 @@ func (l *Ledger) topUpLease(c *TopUpLease) Result {
 	}
 	le, ok := l.lease(c.Lease)
 	if !ok {
-		return refuse(CodeNotFound, "lease %d not found", c.Lease)
+		return l.noLease(c.Lease)
 	}
 	if le.Reason != CloseNone {
 		return refuse(CodeClosed, "lease %d has ended", c.Lease)
@@ -494,7 +499,7 @@ func (l *Ledger) closeLease(c *CloseLease) Result {
 	}
 	le, ok := l.lease(c.Lease)
 	if !ok {
-		return refuse(CodeNotFound, "lease %d not found", c.Lease)
+		return l.noLease(c.Lease)
 	}
 	if c.Host != 0 && c.Host != le.Host {
 		return refuse(CodeForbidden, "lease %d is not of host %d", c.Lease, c.Host)
@@ -521,6 +526,7 @@ func (l *Ledger) end(id LeaseID, le *LeaseRow, reason CloseReason) {
 	if le.Member != 0 {
 		l.leave(le)
 	}
+	l.ownMaps()
 	delete(l.takenFrom, id)
 	le.Reason = reason
 	l.leaseTerms.edit(int(id)).closed = l.now
@@ -585,4 +591,4 @@ func (l *Ledger) inPayIn(le *LeaseRow, amount NUSD) int64 {
 }
 
 // rate is the rate in force; a lease is only opened when there is one.
-func (l *Ledger) rate() *Rate { return &l.rates[l.inForce-1] }
+func (l *Ledger) rate() *Rate { return l.rateAt(l.inForce) }

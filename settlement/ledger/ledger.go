@@ -6,7 +6,13 @@ import "hash/maphash"
 type Ledger struct {
 	now    Time
 	policy Policy
-	rates  []Rate // rates[i] has ID i+1
+	rates  []Rate // that aren't forgotten: see rateAt
+
+	forgetting Forgetting
+	ratePages  []uint64 // the entries that have the forgotten rates, RatesPerPage in each
+	recalled   sparse[RecallLease]
+	forked     bool // see Fork
+	sharesMaps bool // see ownMaps
 
 	revised      bool // see ReviseRules
 	revisedTwice bool // see SecondRevision
@@ -63,11 +69,13 @@ type Ledger struct {
 	deviceIndex index
 	handovers   narrow[DeviceTaken]
 	takenFrom   map[LeaseID][]Time // of them, those of open leases; never ranged over
+	handoversOf map[LeaseID][]int  // their rows; never ranged over
 
-	withdrawals numbered[Withdrawal, [32]Withdrawal]
-	payouts     narrow[Payout] // follows from keys, so no snapshot has it
-	corrections wide[Correction]
-	corrected   map[LeaseID]corrected // what corrections sum up to
+	withdrawals   numbered[Withdrawal, [32]Withdrawal]
+	withdrawalsOf map[AccountID][]WithdrawalID // never ranged over
+	payouts       narrow[Payout]               // follows from keys, so no snapshot has it
+	corrections   wide[Correction]
+	corrected     map[LeaseID]corrected // what corrections sum up to
 
 	depositsMoved map[uint64]int64 // by corrections, of the deposit in an entry
 
@@ -99,7 +107,9 @@ type Ledger struct {
 	due   dueHeap
 	marks []Mark
 
-	keys     keyTable
+	keys     keyTable    // that are kept for ever
+	unsorted keyTable    // from before the first Forget: see sortKeys
+	brief    [2]keyTable // that expire: since the last turn of Forget, and before
 	turned   Time        // when refusals were last forgotten; 0: never
 	refused  [2]keyTable // since then, and before
 	refusals int         // among keys, from when turned was 0
@@ -159,6 +169,8 @@ type job struct {
 type jobName struct {
 	texts    textRef // name
 	customer CustomerID
+	pooled   bool // it has a pool
+	past     JobPast
 }
 
 // policyDefault is in force until the first SetPolicy.
@@ -194,6 +206,8 @@ func empty() *Ledger {
 		extraRows:     make(map[LeaseID]uint32),
 		depositsMoved: make(map[uint64]int64),
 		takenFrom:     make(map[LeaseID][]Time),
+		handoversOf:   make(map[LeaseID][]int),
+		withdrawalsOf: make(map[AccountID][]WithdrawalID),
 		unbondingsOf:  make(map[SupplierID][]UnbondingID),
 		finesOf:       make(map[SupplierID][]FineID),
 		offenceIndex:  make(map[offenceKey]int),

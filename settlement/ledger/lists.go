@@ -14,15 +14,15 @@ type leaseLists struct {
 	next  numbered[uint32, [256]uint32] // by lease: the next of its job; 0: none
 	prev  numbered[uint32, [256]uint32] // by lease: the previous of its job; 0: none
 	// under are the jobs with a slash in their names, such as PARENT/dispatch-….
-	under []uint32
+	under idSet
 }
 
 type jobLeases struct{ first, last, n, open uint32 }
 
 func (x *leaseLists) addJob(row int, name []byte) {
-	x.ofJob.add()
+	x.ofJob.addAt(row)
 	if bytes.IndexByte(name, '/') >= 0 {
-		x.under = append(x.under, uint32(row))
+		x.under.add(uint64(row))
 	}
 }
 
@@ -50,16 +50,37 @@ func (x *leaseLists) closeLease(id LeaseID, job uint32) {
 	x.open.remove(uint64(id))
 }
 
+// removeLease unlinks a closed lease.
+func (x *leaseLists) removeLease(id int, job uint32) {
+	j, prev, next := x.ofJob.edit(int(job)), *x.prev.get(id), *x.next.get(id)
+	if prev == 0 {
+		j.first = next
+	} else {
+		*x.next.edit(int(prev)) = next
+	}
+	if next == 0 {
+		j.last = prev
+	} else {
+		*x.prev.edit(int(next)) = prev
+	}
+	j.n--
+	x.prev.remove(id)
+	x.next.remove(id)
+}
+
 // NextOpenLease returns the first lease above after that is open; false: none is.
 func (l *Ledger) NextOpenLease(after LeaseID) (LeaseID, bool) {
 	id, ok := l.lists.open.next(uint64(after) + 1)
 	return LeaseID(id), ok
 }
 
-// LeasesBefore returns the number of the last lease that was opened before a time, or 0.
+// LeasesBefore returns the number of the last lease that was opened before a time, or 0. If it
+// returns a forgotten lease, the answer is that lease or an earlier one.
 func (l *Ledger) LeasesBefore(t Time) LeaseID {
-	count := sort.Search(l.leases.len(), func(i int) bool { return l.leases.slab.get(i+1).Opened >= t })
-	return LeaseID(l.leases.gaps.number(count))
+	rows := &l.leases.slab
+	gone := rows.gone.last()
+	count := sort.Search(rows.len()-gone, func(i int) bool { return rows.get(gone+i+1).Opened >= t })
+	return LeaseID(l.leases.gaps.number(gone + count))
 }
 
 // CustomerOf returns a lease's customer, or 0 if there is no such lease.
@@ -112,7 +133,7 @@ func (l *Ledger) PreviousOfJob(id LeaseID) LeaseID {
 func (l *Ledger) JobsUnder(customer CustomerID, name string) []string {
 	prefix := []byte(name + "/")
 	var out []string
-	for _, row := range l.lists.under {
+	for row, ok := l.lists.under.next(0); ok; row, ok = l.lists.under.next(row + 1) {
 		n := l.jobNames.get(int(row))
 		if text := l.texts.text(n.texts, 0); n.customer == customer && bytes.HasPrefix(text, prefix) {
 			out = append(out, string(text))

@@ -128,10 +128,15 @@ func addHost[T string | []byte](l *Ledger, row host, name T) HostID {
 }
 
 func addJob[T string | []byte](l *Ledger, customer CustomerID, name T) (row int) {
+	return putJob(l, l.jobs.firstFree(), customer, name)
+}
+
+// putJob stores a job under a number that is free, or the next one.
+func putJob[T string | []byte](l *Ledger, row int, customer CustomerID, name T) int {
 	key := jobKey(l.newRecord(), customer, name)
-	row, _ = l.jobs.add()
-	_, n := l.jobNames.add()
-	*n = jobName{customer: customer, texts: l.texts.add(key[4:])}
+	l.jobs.addAt(row)
+	n := l.jobNames.addAt(row)
+	*n = jobName{customer: customer, texts: l.texts.addPassing(key[4:])}
 	l.jobIndex.add(l.hash(key), row)
 	l.lists.addJob(row, l.texts.text(n.texts, 0))
 	return row

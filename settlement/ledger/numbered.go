@@ -77,8 +77,30 @@ func (t *numbered[T, P]) has(id uint64) bool {
 	if id == 0 || id > uint64(t.last()) {
 		return false
 	}
-	_, ok := t.gaps.position(int(id))
-	return ok
+	position, ok := t.gaps.position(int(id))
+	return ok && !t.slab.gone.has(uint64(position))
+}
+
+// had reports whether a row with the number was removed.
+func (t *numbered[T, P]) had(id uint64) bool {
+	if id > uint64(t.last()) {
+		return false
+	}
+	position, ok := t.gaps.position(int(id))
+	return ok && t.slab.gone.has(uint64(position))
+}
+
+// remove takes the number of a row that exists.
+func (t *numbered[T, P]) remove(id int) {
+	position, _ := t.gaps.position(id)
+	t.slab.remove(position)
+}
+
+// from returns the lowest number of a row that is at least id, which must be above 0. If there is
+// none, the result is above last.
+func (t *numbered[T, P]) from(id int) int {
+	position, _ := t.gaps.position(id)
+	return t.gaps.number(t.slab.next(position - 1))
 }
 
 // find returns a copy of a row.
@@ -101,7 +123,7 @@ func (t *numbered[T, P]) next(after uint64) uint64 {
 	return uint64(t.gaps.number(position))
 }
 
-func (t *numbered[T, P]) len() int { return t.slab.len() }
+func (t *numbered[T, P]) len() int { return t.slab.count() }
 
 // all yields every row with its number, for reading.
 func (t *numbered[T, P]) all() iter.Seq2[int, *T] {

@@ -106,7 +106,7 @@ func (l *Ledger) bookOnce(c *BookOnce) Result {
 		return typeOf(c.Command).keyed(l, c.Command) // says again what is so, and changes nothing
 	}
 	key := referenceKey(what, ref)
-	if k, ok := keyNamed(l, &l.keys, key); ok {
+	if k, ok := l.lastingKey(key); ok {
 		if what == correction {
 			return refuse(CodeExists, "why: the same correction was made before, as entry %d: if it is meant once more, say so here", k.id)
 		}
@@ -127,7 +127,7 @@ func (l *Ledger) bookOnce(c *BookOnce) Result {
 // once calls book unless the reference was booked before. It is for commands that need no BookOnce.
 func (l *Ledger) once(what, ref string, book func() Result) Result {
 	key := referenceKey(what, ref)
-	if k, booked := keyNamed(l, &l.keys, key); booked {
+	if k, booked := l.lastingKey(key); booked {
 		return bookedBefore(what, ref, k)
 	}
 	row := keyRow{id: l.entryCount + 1}
@@ -140,7 +140,7 @@ func (l *Ledger) once(what, ref string, book func() Result) Result {
 
 // PaymentEntry returns the first entry of the payment that came in under a reference.
 func (l *Ledger) PaymentEntry(ref string) (uint64, bool) {
-	if k, ok := keyNamed(l, &l.keys, referenceKey("payment", ref)); ok {
+	if k, ok := l.lastingKey(referenceKey("payment", ref)); ok {
 		return k.id, true
 	}
 	return 0, false

@@ -126,6 +126,7 @@ func newOrders() orders {
 }
 
 func (l *Ledger) addOrder(r *OrderRecord) OrderID {
+	l.ownMaps()
 	i, row := l.orders.rows.add()
 	*row = *r
 	id := OrderID(i)
@@ -208,7 +209,7 @@ func (l *Ledger) execute(o *Order) Result {
 }
 
 // Rehearse carries a command out as if it were approved, and returns its result and
-// entries. It is for a copy of the ledger, to show what an order would do.
+// entries. It is for a copy or Fork of the ledger, to show what an order would do.
 func (l *Ledger) Rehearse(now Time, cmd Command) (Result, []Entry) {
 	l.begin(now)
 	res := l.execute(&Order{Command: cmd})
@@ -232,7 +233,10 @@ func (l *Ledger) WaitingOrders(now Time) []OrderID {
 // KeyUsed reports whether a command without a giver, or any from before SecondRevision, was carried
 // out or queued under an idempotency key. For an order, use Answered.
 func (l *Ledger) KeyUsed(key string) bool {
-	_, shared := keyNamed(l, &l.keys, key)
-	_, scoped := keyNamed(l, &l.keys, l.scopeKey("", key).stored)
-	return shared || scoped || l.orders.byKey[key] != 0
+	stored := l.scopeKey("", key).stored
+	_, shared := l.lastingKey(key)
+	_, scoped := l.lastingKey(stored)
+	_, today := keyNamed(l, &l.brief[0], stored)
+	_, earlier := keyNamed(l, &l.brief[1], stored)
+	return shared || scoped || today || earlier || l.orders.byKey[key] != 0
 }

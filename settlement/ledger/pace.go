@@ -18,6 +18,9 @@ const paceAfterMs = 1000
 // that an earlier call has returned; that one may have closed since.
 func (l *Ledger) NextPace(customer CustomerID, after LeaseID) (Pace, bool) {
 	id := l.running.first(customer)
+	if l.Forgotten(after) {
+		return Pace{}, false
+	}
 	if after != 0 {
 		id = l.running.next(after)
 	}

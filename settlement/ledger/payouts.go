@@ -2,8 +2,10 @@ package ledger
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"iter"
+	"slices"
 	"sort"
 )
 
@@ -35,18 +37,41 @@ func (l *Ledger) addPayout(w *Withdraw, reference *keyRow) {
 	if l.revised {
 		binary.LittleEndian.PutUint32(reference.input[:], uint32(account))
 	}
+	if l.Forgets() {
+		reference.input[payoutMark] = 1
+	}
 }
 
-// restorePayouts finds the payouts among the keys. The row after a reference is the
-// key of the command that booked it. If that confirmed a requested withdrawal, it has
-// the withdrawal's id, and the reference is left out.
+// payoutMark is the byte of a reference's input that is 1 for a recorded payout, since the first Forget.
+const payoutMark = 4
+
+// isPayout reports whether a row of keys is the reference of a recorded payout. Before the first
+// Forget, the row after a reference is the key of the command that booked it. If that confirmed a
+// requested withdrawal, it has the withdrawal's id.
+func (l *Ledger) isPayout(t *keyTable, i int) bool {
+	row := t.rows.get(i)
+	switch {
+	case !bytes.HasPrefix(t.texts.text(row.texts, 0), []byte(referencePrefix+payout)):
+		return false
+	case t == &l.keys && l.Forgets():
+		return row.input[payoutMark] == 1
+	}
+	return i < t.rows.len() && t.rows.get(i+1).id == 0
+}
+
+// restorePayouts finds the payouts among the keys.
 func (l *Ledger) restorePayouts() {
-	prefix := []byte(referencePrefix + payout)
-	for i := 1; i < l.keys.rows.len(); i++ {
-		row := l.keys.rows.get(i)
-		if bytes.HasPrefix(l.keys.texts.text(row.texts, 0), prefix) && l.keys.rows.get(i+1).id == 0 {
-			_, p := l.payouts.add()
-			*p = Payout{Entry: row.id, Account: AccountID(binary.LittleEndian.Uint32(row.input[:]))}
+	var found []Payout
+	for _, t := range [...]*keyTable{&l.keys, &l.unsorted} {
+		for i, row := range t.rows.all() {
+			if l.isPayout(t, i) {
+				found = append(found, Payout{Entry: row.id, Account: AccountID(binary.LittleEndian.Uint32(row.input[:]))})
+			}
 		}
+	}
+	slices.SortStableFunc(found, func(a, b Payout) int { return cmp.Compare(a.Entry, b.Entry) })
+	for _, payout := range found {
+		_, p := l.payouts.add()
+		*p = payout
 	}
 }

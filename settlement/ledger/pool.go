@@ -250,6 +250,8 @@ func addPool[T string | []byte](l *Ledger, job uint32, group T) PoolID {
 	i, p := l.pools.add()
 	*p = pool{job: job, epoch: l.firstEpoch(), texts: l.texts.add(key[4:])}
 	l.poolIndex.add(l.hash(key), i)
+	l.jobNames.edit(int(job)).pooled = true
+	l.keepJobName(job)
 	return PoolID(i)
 }
 

@@ -165,7 +165,7 @@ func (l *Ledger) proposeRate(c *ProposeRate) Result {
 }
 
 func (l *Ledger) addRate(rate Rate) Result {
-	rate.ID, rate.Set = RateID(len(l.rates)+1), l.now
+	rate.ID, rate.Set = l.RateCount()+1, l.now
 	l.rates = append(l.rates, rate)
 	if rate.Proposed {
 		l.note(&RateProposed{ID: rate.ID, NUSDPerJoule: rate.NUSDPerJoule, Average: rate.Average, Doubtful: rate.Doubtful})
@@ -293,13 +293,13 @@ func (l *Ledger) overrideRate(c *OverrideRate) Result {
 	if res, ok := ck.result(); !ok {
 		return res
 	}
-	newest := RateID(len(l.rates))
+	newest := l.RateCount()
 	switch {
 	case c.Rate == 0 || c.Rate > newest:
 		return refuse(CodeNotFound, "rate %d not found", c.Rate)
 	case c.Rate != newest:
 		return refuse(CodeClosed, "rate %d is not the newest, that is rate %d", c.Rate, newest)
-	case !l.rates[newest-1].Proposed:
+	case !l.rateAt(newest).Proposed:
 		return refuse(CodeInvalid, "rate %d was set by hand: nothing is held against it", c.Rate)
 	}
 	l.override = override{rate: c.Rate, until: later(l.now, c.ForMs)}
@@ -339,5 +339,5 @@ func (l *Ledger) RateState() (RateState, bool) {
 // NewestRate returns the last rate of the history, in force or doubtful.
 func (l *Ledger) NewestRate() (Rate, bool) { return l.RateByID(l.RateCount()) }
 
-// RateCount returns how many rates there are; ids run from 1 to it.
-func (l *Ledger) RateCount() RateID { return RateID(len(l.rates)) }
+// RateCount returns how many rates there have been; ids run from 1 to it.
+func (l *Ledger) RateCount() RateID { return l.ratesForgotten() + RateID(len(l.rates)) }

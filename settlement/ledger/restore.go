@@ -28,6 +28,9 @@ func FromState(st *State) (*Ledger, error) {
 	if err := l.restoreRecoveries(st); err != nil {
 		return nil, err
 	}
+	if err := l.restoreGone(st); err != nil {
+		return nil, err
+	}
 	if err := l.restoreRates(st); err != nil {
 		return nil, err
 	}
@@ -50,6 +53,9 @@ func FromState(st *State) (*Ledger, error) {
 	}
 	skipPooled()
 	if err := restoreTable("lease", &st.Leases, func(id int, le *LeaseState) error {
+		if l.Forgets() { // jobs' numbers are used again
+			return l.restoreLease(le)
+		}
 		if le.Row.Job == jobs+1 {
 			jobs++
 			skipPooled()
@@ -64,7 +70,7 @@ func FromState(st *State) (*Ledger, error) {
 	for _, h := range l.hosts.all() {
 		l.releaseHost(h)
 	}
-	if int(jobs) != l.jobs.len() {
+	if int(jobs) != l.jobs.len() && !l.Forgets() {
 		return nil, fmt.Errorf("restore jobs: %d of %d have leases", jobs, l.jobs.len())
 	}
 	if err := l.restoreTables(st); err != nil {
@@ -103,12 +109,19 @@ func FromState(st *State) (*Ledger, error) {
 	if err := l.restoreRestrictions(st.Restrictions); err != nil {
 		return nil, err
 	}
+	if err := l.restoreForgetting(st); err != nil {
+		return nil, err
+	}
 	l.restorePayouts()
 	l.restoreIncidents()
+	if l.Forgets() {
+		return l, nil
+	}
 	for id, t := range l.leaseTerms.all() {
 		if t.key == 0 || l.keys.rows.get(int(t.key)).id != uint64(id) || !l.keys.rows.get(int(t.key)).granted {
 			return nil, fmt.Errorf("restore lease %d: it was not opened under key %d", id, t.key)
 		}
+		l.leaseTerms.edit(id).input = l.keys.rows.get(int(t.key)).input
 	}
 	return l, nil
 }
@@ -212,8 +225,7 @@ func (l *Ledger) restoreJob(_ int, j *JobState) error {
 	if _, dup := jobNamed(l, j.Customer, j.Name); dup || !within(j.Name, NomadNameBytesMax) || j.Customer == 0 || j.Customer > l.CustomerCount() {
 		return fmt.Errorf("name %.300q of customer %d: out of range or there twice", j.Name, j.Customer)
 	}
-	addJob(l, j.Customer, j.Name)
-	return nil
+	return l.restoreJobPast(putJob(l, l.jobs.len()+1, j.Customer, j.Name), j.Past)
 }
 
 func (l *Ledger) restoreLease(s *LeaseState) error {
@@ -228,9 +240,9 @@ func (l *Ledger) restoreLease(s *LeaseState) error {
 		return fmt.Errorf("customer %d: not there", le.Customer)
 	case le.Host == 0 || le.Host > l.HostCount():
 		return fmt.Errorf("host %d: not there", le.Host)
-	case int(le.Job) > l.jobs.len() || l.jobNames.get(int(le.Job)).customer != le.Customer:
+	case !l.jobs.has(int(le.Job)) || l.jobNames.get(int(le.Job)).customer != le.Customer:
 		return fmt.Errorf("job %d: not one of customer %d", le.Job, le.Customer)
-	case len(l.rates) == 0 || le.LastRate > RateID(len(l.rates)):
+	case len(l.rates) == 0 || le.LastRate > l.RateCount():
 		return fmt.Errorf("rate %d: not there", le.LastRate)
 	case le.PayIn != USD && le.PayIn != JOULE, le.Deferred && le.PayIn != JOULE:
 		return fmt.Errorf("currency %d", le.PayIn)
@@ -256,7 +268,7 @@ func (l *Ledger) restoreLease(s *LeaseState) error {
 		return fmt.Errorf("sums of job %d leave int64", le.Job)
 	}
 	le.Slice = slice
-	addLease(l, le, &leaseTerms{closed: s.Closed, firstHold: s.FirstHold, sliceMs: s.SliceMs, key: s.Key}, s.Alloc, s.Task, s.Invocation, s.Group)
+	addLease(l, le, &leaseTerms{closed: s.Closed, firstHold: s.FirstHold, sliceMs: s.SliceMs, key: s.Key, input: s.Input}, s.Alloc, s.Task, s.Invocation, s.Group)
 	return nil
 }
 
@@ -285,10 +297,10 @@ func (l *Ledger) restoreKey(into *keyTable, k *KeyState) error {
 			return fmt.Errorf("%.99q is out of range or there twice", k.Key)
 		}
 	}
-	if len(k.Msg) > textMax || k.Granted && (k.Code != CodeOK || len(k.Msg) > 0 || !l.leases.has(k.ID)) || !k.Granted && k.Hold != 0 {
+	if len(k.Msg) > textMax || k.Granted && (k.Code != CodeOK || len(k.Msg) > 0 || !l.everHad(LeaseID(k.ID))) || !k.Granted && k.Hold != 0 {
 		return fmt.Errorf("%.99q: result %d of %d bytes, a grant of lease %d: %v", k.Key, k.Code, len(k.Msg), k.ID, k.Granted)
 	}
-	if into == &l.keys && k.Code != CodeOK {
+	if (into == &l.keys || into == &l.unsorted) && k.Code != CodeOK {
 		l.refusals++
 	}
 	addKey(l, into, &keyRow{input: k.Input, id: k.ID, hold: k.Hold, code: k.Code, granted: k.Granted}, k.Key, k.Msg)

@@ -20,7 +20,7 @@ func (l *Ledger) stateOfPools(st *State) {
 // from; that they agree with each other is Verify's.
 func (l *Ledger) restorePools(st *State) error {
 	for i, p := range st.Pools {
-		if _, dup := poolNamed(l, p.Job, p.Group); dup || p.ID != PoolID(i+1) || p.Job == 0 || int(p.Job) > l.jobs.len() ||
+		if _, dup := poolNamed(l, p.Job, p.Group); dup || p.ID != PoolID(i+1) || !l.jobs.has(int(p.Job)) ||
 			!within([]byte(p.Group), NomadNameBytesMax) || p.Slots == 0 && !p.Sized || p.Slots > PoolSlotsMax || !ValidMemo(p.Memo.Text) || p.Memo.Version == 0 && p.Memo.Text != "" {
 			return fmt.Errorf("restore pool %d: %+v", i+1, p)
 		}
@@ -80,8 +80,8 @@ func (l *Ledger) restoreMember(id int, m *Member) error {
 	if le.Member != 0 || m.Reported > m.Last || m.Claimed.below(&m.Billed, KnownAll) || le.Claimed.below(&m.Claimed, KnownAll) || le.Billed.below(&m.Billed, KnownAll) {
 		return bad()
 	}
-	_, row := l.members.add()
+	number, row := l.members.add()
 	*row = *m
-	le.Member, le.StandbyPercent = uint32(id), m.StandbyPercent
+	le.Member, le.StandbyPercent = uint32(number), m.StandbyPercent
 	return nil
 }

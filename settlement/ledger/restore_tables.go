@@ -21,7 +21,7 @@ func (l *Ledger) stateOfTables(st *State) {
 
 // rowsOf copies a table.
 func rowsOf[T any, P page[T]](s *slab[T, P]) []T {
-	rows := make([]T, 0, s.len())
+	rows := make([]T, 0, s.count())
 	for _, row := range s.all() {
 		rows = append(rows, *row)
 	}
@@ -42,12 +42,12 @@ func (p *Policy) validate() error {
 
 func (l *Ledger) restoreRates(st *State) error {
 	for i, r := range st.Rates {
-		if r.ID != RateID(i+1) || r.NUSDPerJoule <= 0 || r.Average < 0 || r.Set < 0 || r.Set > st.Now || i > 0 && r.Set < st.Rates[i-1].Set {
+		if r.ID != l.ratesForgotten()+RateID(i+1) || r.NUSDPerJoule <= 0 || r.Average < 0 || r.Set < 0 || r.Set > st.Now || i > 0 && r.Set < st.Rates[i-1].Set {
 			return fmt.Errorf("restore rate %d: %+v", i+1, r)
 		}
 	}
-	n := RateID(len(st.Rates))
-	if st.InForce > n || n > 0 && st.InForce == 0 || st.OverrideRate > n || st.Paused > PauseDoubtful ||
+	n := l.ratesForgotten() + RateID(len(st.Rates))
+	if st.InForce > n || n > 0 && st.InForce <= l.ratesForgotten() || st.OverrideRate > n || st.Paused > PauseDoubtful ||
 		st.PausedSince < 0 || st.PausedSince > st.Now || n == 0 && st.Paused != PauseNone {
 		return fmt.Errorf("restore rates: %d in force of %d, %d overridden, paused %d since %d", st.InForce, n, st.OverrideRate, st.Paused, st.PausedSince)
 	}
@@ -112,6 +112,7 @@ func (l *Ledger) restoreWithdrawal(id WithdrawalID, w *Withdrawal) error {
 	}
 	_, row := l.withdrawals.add()
 	*row = *w
+	l.listWithdrawal(row)
 	return nil
 }
 
@@ -125,13 +126,12 @@ func (l *Ledger) restoreCorrection(id CorrectionID, c *Correction) error {
 		return nil
 	}
 	again := Correct{Lease: c.Lease, Entry: c.Corrects, Legs: c.Legs, Operator: c.Operator, Why: c.Why}
-	if res, ok := again.validate(); !ok || c.ID != id || !l.leases.has(uint64(c.Lease)) || c.Deposit != (DepositMoved{}) {
+	if res, ok := again.validate(); !ok || c.ID != id || !l.everHad(c.Lease) || c.Deposit != (DepositMoved{}) {
 		return fmt.Errorf("restore correction %d: %+v: %s", id, *c, res.Msg)
 	}
 	// What was allowed when it was made need not be the bound of today: only
 	// the sums themselves matter.
-	le := *l.leases.get(int(c.Lease))
-	le.Charged, le.Paid, le.Fee = math.MaxInt64, math.MaxInt64, 0
+	le := LeaseRow{Charged: math.MaxInt64, Paid: math.MaxInt64}
 	sums := l.corrected[c.Lease]
 	for i := range c.Legs {
 		if !sums.add(&c.Legs[i], &le) {
@@ -153,7 +153,7 @@ func (l *Ledger) restoreFine(id FineID, f *Fine) error {
 	}
 	switch {
 	case !ok, f.ID != id, f.State < FineProposedState, f.State > FineLapsed, !f.issued() && f.Issued != 0, f.Issued < 0, f.Issued > l.now,
-		f.Case.Lease != 0 && !l.leases.has(uint64(f.Case.Lease)), p.Customer > l.CustomerCount(), p.Remedy > 0 && p.Customer == 0,
+		f.Case.Lease != 0 && !l.everHad(f.Case.Lease), p.Customer > l.CustomerCount(), p.Remedy > 0 && p.Customer == 0,
 		min(p.FromEarnings, p.FromStake, p.FromUnbonding, p.Remedy) < 0,
 		p.FromEarnings > JouleSupplyMax, p.FromStake > JouleSupplyMax-p.FromEarnings,
 		p.FromUnbonding > JouleSupplyMax-p.FromEarnings-p.FromStake, p.Remedy > p.Taken():

@@ -39,6 +39,10 @@ type slab[T any, P page[T]] struct {
 	open   int    // captures that were not released
 	spares []*P
 	old    []*P // replaced while a capture is open
+
+	gone     idSet // rows that were removed; a page with no other is nil
+	ahead    []Run // rows that a restore has yet to pass over
+	borrowed bool  // pages and gens are another slab's: see fork
 }
 
 // rows is how many a page has, to the compiler a constant.
@@ -48,28 +52,46 @@ func (s *slab[T, P]) rows() uint {
 }
 
 func (s *slab[T, P]) add() (id int, row *T) {
-	if uint(s.n)%s.rows() == 0 {
-		if len(s.pages)%sparePart == 0 && len(s.spares) < sparesMax {
-			var zero P
-			p := new(P)
-			*p = zero // a write to every byte: the kernel gives the memory now
-			s.spares = append(s.spares, p)
-		}
-		s.pages = append(s.pages, new(P))
-		s.gens = append(s.gens, s.gen)
-	}
-	s.n++
-	return s.n, s.edit(s.n)
+	s.growTo(s.n + 1)
+	id = s.n
+	row = s.fill(id)
+	s.passGone()
+	return id, row
 }
 
-// get returns row id, which must be within 1 and len, for reading.
+// growTo raises the highest number, and makes no page.
+func (s *slab[T, P]) growTo(n int) {
+	s.own()
+	s.n = n
+	for uint(len(s.pages))*s.rows() < uint(n) {
+		s.pages = append(s.pages, nil)
+		s.gens = append(s.gens, s.gen)
+	}
+}
+
+// fill is edit for a row that may have no page.
+func (s *slab[T, P]) fill(id int) *T {
+	at := uint(id-1) / s.rows()
+	if s.pages[at] != nil {
+		return s.edit(id)
+	}
+	if at%sparePart == 0 && len(s.spares) <= min(s.count()/int(s.rows())/sparePart, sparesMax-1) {
+		var zero P
+		p := new(P)
+		*p = zero // a write to every byte: the kernel gives the memory now
+		s.spares = append(s.spares, p)
+	}
+	s.pages[at], s.gens[at] = new(P), s.gen
+	return s.edit(id)
+}
+
+// get returns row id, which must exist, for reading.
 func (s *slab[T, P]) get(id int) *T {
 	i := uint(id - 1)
 	return &(*s.pages[i/s.rows()])[i%s.rows()]
 }
 
-// edit returns row id, which must be within 1 and len, for reading and
-// writing.
+// edit returns row id, which must exist, for reading and writing.
 func (s *slab[T, P]) edit(id int) *T {
 	i := uint(id - 1)
 	at := i / s.rows()
@@ -80,6 +102,7 @@ func (s *slab[T, P]) edit(id int) *T {
 }
 
 func (s *slab[T, P]) unshare(i uint) {
+	s.own()
 	var p *P
 	if n := len(s.spares); n > 0 {
 		p, s.spares = s.spares[n-1], s.spares[:n-1]
@@ -98,7 +121,7 @@ func (s *slab[T, P]) unshare(i uint) {
 func (s *slab[T, P]) capture() slab[T, P] {
 	s.gen++
 	s.open++
-	return slab[T, P]{pages: slices.Clone(s.pages), n: s.n}
+	return slab[T, P]{pages: slices.Clone(s.pages), n: s.n, gone: s.gone.clone()}
 }
 
 // release ends one capture. With the last one, the pages that were replaced
@@ -115,12 +138,13 @@ func (s *slab[T, P]) release() {
 // don't change once they are added, and needs no release.
 func (s *slab[T, P]) view() slab[T, P] { return slab[T, P]{pages: slices.Clip(s.pages), n: s.n} }
 
+// len returns the highest number that a row has had.
 func (s *slab[T, P]) len() int { return s.n }
 
 // all yields every row, for reading.
 func (s *slab[T, P]) all() iter.Seq2[int, *T] {
 	return func(yield func(int, *T) bool) {
-		for id := 1; id <= s.n; id++ {
+		for id := s.next(0); id <= s.n; id = s.next(id) {
 			if !yield(id, s.get(id)) {
 				return
 			}
@@ -133,6 +157,7 @@ func (s *slab[T, P]) all() iter.Seq2[int, *T] {
 type idSet struct {
 	words, summary []uint64
 	n              int
+	borrowed       bool // words and summary are another set's: see fork
 }
 
 func (s *idSet) has(id uint64) bool {
@@ -144,6 +169,7 @@ func (s *idSet) add(id uint64) {
 	if s.has(id) {
 		return
 	}
+	s.own()
 	w := id >> 6
 	for uint64(len(s.words)) <= w {
 		s.words = append(s.words, 0)
@@ -160,6 +186,7 @@ func (s *idSet) remove(id uint64) {
 	if !s.has(id) {
 		return
 	}
+	s.own()
 	w := id >> 6
 	s.words[w] &^= 1 << (id & 63)
 	if s.words[w] == 0 {

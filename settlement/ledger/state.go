@@ -47,7 +47,7 @@ type State struct {
 	Customers Table[CustomerState]
 	Suppliers Table[SupplierState]
 	Hosts     Table[HostState]
-	Jobs      Table[JobState] // in the order of their first leases
+	Jobs      Table[JobState] // in the order of their numbers
 	Leases    Table[LeaseState]
 	Keys      Table[KeyState]
 
@@ -82,6 +82,14 @@ type State struct {
 
 	HostRecords []HostRecord
 	EarnedStake EarnedStake
+
+	// All below is empty before the first Forget.
+	Forgetting   Forgetting
+	Gone         Gone
+	RatePages    []uint64 // see EntryOfRate
+	Recalled     []RecallLease
+	UnsortedKeys Table[KeyState]
+	BriefKeys    [2]Table[KeyState]
 }
 
 // Fields lists all that is not in a table.
@@ -182,6 +190,7 @@ func (h *HostState) Fields(f *Fields) {
 type JobState struct {
 	Customer CustomerID
 	Name     []byte
+	Past     JobPast
 }
 
 func (j *JobState) Fields(f *Fields) {
@@ -197,7 +206,8 @@ type LeaseState struct {
 	Closed                         Time
 	FirstHold                      int64
 	SliceMs                        uint32
-	Key                            uint32 // number of the key that it was opened under
+	Key                            uint32    // number of the key that it was opened under; 0 since the first Forget
+	Input                          InputHash // of its OpenLease, since the first Forget
 }
 
 // Fields lists the row's too.
@@ -270,6 +280,7 @@ func (k *KeyState) Fields(f *Fields) {
 func (l *Ledger) State() *State {
 	st := &State{Now: l.now, EntryCount: l.entryCount, Policy: l.policy, Revised: l.revised, Rates: append([]Rate(nil), l.rates...)}
 	l.stateOfTables(st)
+	l.stateOfForgetting(st)
 	l.stateOfExtras(st)
 	l.stateOfOrders(st)
 	l.stateOfWebSessions(st)
@@ -298,30 +309,39 @@ func (l *Ledger) State() *State {
 		*out = HostState{Name: l.texts.text(h.texts, 0), Supplier: h.supplier, Class: h.class, PublicKey: h.publicKey, Offer: h.offer, HasOffer: h.hasOffer, Retired: h.retired}
 	})
 	st.Jobs = tableOf(&l.jobNames, func(_ int, n *jobName, out *JobState) {
-		*out = JobState{Customer: n.customer, Name: l.texts.text(n.texts, 0)}
+		*out = JobState{Customer: n.customer, Name: l.texts.text(n.texts, 0), Past: n.past}
 	})
 	st.Leases = tableOf(&l.leases.slab, func(position int, le *LeaseRow, out *LeaseState) {
 		t := l.leaseTerms.slab.get(position)
 		text := func(i int) []byte { return l.texts.text(t.texts, i) }
 		*out = LeaseState{Row: le, Group: text(leaseGroup), Task: text(leaseTask), Alloc: text(leaseAlloc), Invocation: text(leaseInvocation),
 			Closed: t.closed, FirstHold: t.firstHold, SliceMs: t.sliceMs, Key: t.key}
+		if l.Forgets() {
+			out.Key, out.Input = 0, t.input
+		}
 	})
 	st.Keys, st.Turned, st.Refused = l.keys.state(), l.turned, [2]Table[KeyState]{l.refused[0].state(), l.refused[1].state()}
 	return st
 }
 
 func (t *keyTable) state() Table[KeyState] {
-	return tableOf(&t.rows, func(_ int, k *keyRow, out *KeyState) {
+	return tableAfter(&t.rows, t.moved, func(_ int, k *keyRow, out *KeyState) {
 		*out = KeyState{Key: t.texts.text(k.texts, 0), Input: k.input, Code: k.code, Msg: t.texts.text(k.texts, 1), ID: k.id, Granted: k.granted, Hold: k.hold}
 	})
 }
 
 // tableOf is a slab as a table of what fill makes of its rows.
 func tableOf[R, T any, P page[R]](s *slab[R, P], fill func(id int, row *R, out *T)) Table[T] {
-	return Table[T]{Count: uint64(s.len()), Rows: func(yield func(*T) bool) {
+	return tableAfter(s, 0, fill)
+}
+
+// tableAfter is tableOf without the first rows, of which none may be removed.
+func tableAfter[R, T any, P page[R]](s *slab[R, P], skipped int, fill func(id int, row *R, out *T)) Table[T] {
+	return Table[T]{Count: uint64(s.count() - skipped), Rows: func(yield func(*T) bool) {
 		var out T
-		for id, row := range s.all() {
-			if fill(id, row, &out); !yield(&out) {
+		for id := s.next(skipped); id <= s.len(); id = s.next(id) {
+			fill(id, s.get(id), &out)
+			if !yield(&out) {
 				return
 			}
 		}

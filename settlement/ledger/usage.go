@@ -155,6 +155,11 @@ func (l *Ledger) record(host HostID, r *Record) RecordResult {
 	le, ok := l.lease(r.Lease)
 	member := ok && le.Member != 0
 	switch {
+	case !ok && l.Forgotten(r.Lease):
+		res.Status = RecordLeaseClosed
+		if !r.Final {
+			res.Stop = CloseOperator // the task still runs, and why its lease ended is in the journal
+		}
 	case !r.wellFormed(), r.Epoch != leaseEpoch && !member:
 		res.Status = RecordInvalid
 	case !ok:

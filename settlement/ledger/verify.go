@@ -59,10 +59,12 @@ func (l *Ledger) Verify() error {
 		return fmt.Errorf("verify accrued: balance %d of %d leases, want %d of %d", got, l.pending.n, accrued, waiting)
 	}
 	for i, j := range l.jobs.all() {
+		past := &l.jobNames.get(i).past
+		sums[i].charged += past.Charged
 		if *j != sums[i] {
 			return fmt.Errorf("verify job %d: %+v, its leases have %+v", i, *j, sums[i])
 		}
-		if b := budgets[i]; b > 0 && j.charged+j.held > b {
+		if b := budgets[i]; b > 0 && past.Leases == 0 && j.charged+j.held > b {
 			return fmt.Errorf("verify job %d: charged %d and held %d exceed the budget %d", i, j.charged, j.held, b)
 		}
 	}
@@ -151,8 +153,8 @@ func (l *Ledger) verifyLease(id LeaseID, le *LeaseRow) error {
 		if le.Paid+le.Fee != 0 || le.Charged != le.Unconverted {
 			return fmt.Errorf("paid %d for %d without a rate", le.Paid+le.Fee, le.Charged-le.Unconverted)
 		}
-	} else if !le.ManyRates {
-		nj, rem, ok := gross(le.Charged-le.Unconverted, 0, l.rates[le.LastRate-1].NUSDPerJoule)
+	} else if rate, kept := l.RateByID(le.LastRate); kept && !le.ManyRates {
+		nj, rem, ok := gross(le.Charged-le.Unconverted, 0, rate.NUSDPerJoule)
 		if !ok || nj != le.Paid+le.Fee || rem != le.Carry {
 			return fmt.Errorf("converted %d to %d nJ and carry %d, want %d and %d",
 				le.Charged-le.Unconverted, le.Paid+le.Fee, le.Carry, nj, rem)
@@ -180,6 +182,9 @@ func (l *Ledger) verifyIndexes() error {
 		}
 		if n := l.jobNames.get(int(l.leases.get(i).Job)); n.customer != l.leases.get(i).Customer {
 			return fmt.Errorf("verify lease %d: of customer %d, its job of %d", i, l.leases.get(i).Customer, n.customer)
+		}
+		if l.Forgets() {
+			continue
 		}
 		if k := l.keys.rows.get(int(t.key)); !k.granted || k.id != uint64(i) {
 			return fmt.Errorf("verify lease %d: its key was given %d", i, k.id)
@@ -219,7 +224,7 @@ func (l *Ledger) verifyIndexes() error {
 		index *index
 		rows  int
 	}{{&l.customerNames, l.customers.len()}, {&l.namespaces, l.customers.len()}, {&l.supplierNames, l.suppliers.len()},
-		{&l.hostNames, l.hosts.len()}, {&l.hostKeys, l.hosts.len()}, {&l.jobIndex, l.jobs.len()}, {&l.leaseIndex, l.leases.len()}} {
+		{&l.hostNames, l.hosts.len()}, {&l.hostKeys, l.hosts.len()}, {&l.jobIndex, l.jobs.count()}, {&l.leaseIndex, l.leases.len()}} {
 		if x.index.n != x.rows {
 			return fmt.Errorf("verify index %d: %d rows, want %d", i, x.index.n, x.rows)
 		}
@@ -236,6 +241,9 @@ func (l *Ledger) verifyKeys() error {
 			return fmt.Errorf("verify keys %d: %d are found of %d", n, t.index.n, t.rows.len())
 		}
 		for i, k := range t.rows.all() {
+			if i <= t.moved {
+				continue
+			}
 			if l.revised && k.code != CodeOK { // no key finds it any more
 				refusals++
 				continue
@@ -249,7 +257,7 @@ func (l *Ledger) verifyKeys() error {
 			switch {
 			case n == 0 && k.code != CodeOK:
 				refusals++
-			case n > 0 && (k.code == CodeOK || l.turned == 0):
+			case (n == 1 || n == 2) && (k.code == CodeOK || l.turned == 0):
 				return fmt.Errorf("verify keys %d: key %d with result %d, forgotten at %d", n, i, k.code, l.turned)
 			}
 		}

@@ -86,7 +86,7 @@ func (l *Ledger) verifyDue() error {
 			return fmt.Errorf("verify offence %d: its lease and reason find %d", i, got)
 		}
 	}
-	if n := len(l.rates); n > 0 && l.inForce == 0 || int(l.inForce) > n {
+	if n := int(l.RateCount()); n > 0 && l.inForce <= l.ratesForgotten() || int(l.inForce) > n {
 		return fmt.Errorf("verify rates: rate %d of %d is in force", l.inForce, n)
 	}
 	return nil

@@ -157,8 +157,10 @@ func (l *Ledger) Now() Time { return l.now }
 // RateState); false if none was ever set.
 func (l *Ledger) Rate() (Rate, bool) { return l.RateByID(l.inForce) }
 
-// RateByID returns a rate.
-func (l *Ledger) RateByID(id RateID) (Rate, bool) { return row(l.rates, id) }
+// RateByID returns a rate that isn't forgotten: see EntryOfRate.
+func (l *Ledger) RateByID(id RateID) (Rate, bool) {
+	return row(l.rates, id-min(id, l.ratesForgotten()))
+}
 
 // Policy returns the parameters in force. Its rules may not be changed.
 func (l *Ledger) Policy() Policy { return l.policy }
@@ -258,7 +260,7 @@ func (l *Ledger) LeaseByKey(alloc, task, invocation string) (Lease, bool) {
 	return l.Lease(id)
 }
 
-// Lease returns a lease.
+// Lease returns a lease that isn't Forgotten.
 func (l *Ledger) Lease(id LeaseID) (Lease, bool) {
 	if !l.leases.has(uint64(id)) {
 		return Lease{}, false

@@ -200,18 +200,19 @@ type Job struct {
 	Charged, Held NUSD
 	Leases, Open  uint32
 	Budget        NUSD    // by its last lease; 0: none
-	Last          LeaseID // its newest; 0: none
+	Last          LeaseID // its newest that isn't forgotten; 0: none
 }
 
-// JobByName returns a customer's job; false if it never had a lease.
+// JobByName returns a customer's job; false if it never had a lease, or is forgotten.
 func (l *Ledger) JobByName(customer CustomerID, name string) (Job, bool) {
 	i, ok := jobNamed(l, customer, name)
 	if !ok {
 		return Job{}, false
 	}
 	j, of := l.jobs.get(i), l.lists.ofJob.get(i)
-	out := Job{Charged: j.charged, Held: j.held, Leases: of.n, Open: of.open, Last: LeaseID(of.last)}
-	if of.n > 0 {
+	past := &l.jobNames.get(i).past
+	out := Job{Charged: j.charged, Held: j.held, Leases: past.Leases + of.n, Open: of.open, Last: LeaseID(of.last), Budget: past.Budget}
+	if out.Last > past.Last {
 		out.Budget = l.leases.get(int(of.last)).Budget
 	}
 	return out, true

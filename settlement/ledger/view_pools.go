@@ -38,9 +38,9 @@ func (l *Ledger) Place(id LeaseID) (Place, bool) {
 // returns them by their numbers, from 1 to it.
 func (l *Ledger) MemberCount() uint32 { return uint32(l.members.len()) }
 
-// MemberLease returns the lease of a member.
+// MemberLease returns the lease of a member, or 0 if that is forgotten.
 func (l *Ledger) MemberLease(n uint32) LeaseID {
-	if n == 0 || n > l.MemberCount() {
+	if !l.members.has(int(n)) {
 		return 0
 	}
 	return l.members.get(int(n)).Lease

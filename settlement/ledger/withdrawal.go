@@ -1,6 +1,9 @@
 package ledger
 
-import "fmt"
+import (
+	"fmt"
+	"slices"
+)
 
 // Party is whose balance a withdrawal takes.
 type Party uint8
@@ -233,6 +236,7 @@ func (l *Ledger) requestWithdrawal(c *RequestWithdrawal) Result {
 	i, row := l.withdrawals.add()
 	id := WithdrawalID(i)
 	*row = Withdrawal{ID: id, Account: from, Currency: c.Currency, Amount: c.Amount, To: c.To, State: WithdrawalOpen, Requested: l.now}
+	l.listWithdrawal(row)
 	l.note(&WithdrawalRequested{ID: id, Account: from, Currency: c.Currency, Amount: c.Amount, To: c.To})
 	l.transfer(&Transfer{Debit: from, Credit: to, Amount: c.Amount, Reason: ReasonWithdrawRequest, Ref: ref("withdrawal", id)})
 	return Result{ID: uint64(id)}
@@ -296,8 +300,25 @@ func (l *Ledger) Withdrawal(id WithdrawalID) (Withdrawal, bool) {
 
 // rowOf returns a copy of a slab's row.
 func rowOf[ID ~uint32, T any, P page[T]](s *slab[T, P], id ID) (row T, ok bool) {
-	if id == 0 || int64(id) > int64(s.len()) {
+	if !s.has(int(id)) {
 		return row, false
 	}
 	return *s.get(int(id)), true
+}
+
+func (l *Ledger) listWithdrawal(w *Withdrawal) {
+	l.withdrawalsOf[w.Account] = append(l.withdrawalsOf[w.Account], w.ID)
+}
+
+// NextWithdrawalOf returns the first withdrawal above after that one of some accounts pays, or a
+// number above WithdrawalCount.
+func (l *Ledger) NextWithdrawalOf(accounts []Account, after WithdrawalID) WithdrawalID {
+	next := l.WithdrawalCount() + 1
+	for _, a := range accounts {
+		own := l.withdrawalsOf[a.ID]
+		if at, _ := slices.BinarySearch(own, after+1); at < len(own) {
+			next = min(next, own[at])
+		}
+	}
+	return next
 }

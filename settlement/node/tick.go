@@ -23,6 +23,7 @@ const ticksMax = 64
 func (n *Node) runTicks(ctx context.Context) {
 	ticker := time.NewTicker(tickInterval)
 	defer ticker.Stop()
+	began := time.Now()
 	for {
 		select {
 		case <-ctx.Done():
@@ -35,6 +36,32 @@ func (n *Node) runTicks(ctx context.Context) {
 		}
 		if n.isDue((*ledger.Ledger).RefusalsDue) && n.allForget() {
 			n.tick(ctx, &ledger.ForgetRefusals{})
+		}
+		if time.Since(began) >= forgetAfter {
+			n.forget(ctx)
+		}
+	}
+}
+
+// forgetAfter is how long after its start a server leaves the ledger as it found it, so that data
+// can be looked at without being changed, and hosts reconnect first.
+const forgetAfter = time.Minute
+
+// forget proposes the daily round of ledger.Forget. It begins only once every server knows the
+// command, since nobody asks for it.
+func (n *Node) forget(ctx context.Context) {
+	for range ticksMax {
+		if !n.isDue((*ledger.Ledger).ForgetDue) {
+			return
+		}
+		n.machine.mu.RLock()
+		began := n.machine.ledger.Forgets()
+		n.machine.mu.RUnlock()
+		if !began && n.peers != nil && !n.peers.AllApply(uint32(ledger.KindRecallLease)) {
+			return
+		}
+		if !n.tick(ctx, &ledger.Forget{}) {
+			return
 		}
 	}
 }

@@ -54,6 +54,11 @@ func (o *Overview) Job(ctx context.Context, customer, name string, before ledger
 	}); err != nil {
 		return nil, err
 	}
+	if j.Leases == 0 && j.nomad == nil && o.src.PastJob != nil {
+		if j.Job, err = o.src.PastJob(ctx, c.ID, name); err != nil {
+			return nil, err
+		}
+	}
 	if j.Leases == 0 && j.nomad == nil {
 		if w.nomadErr != nil && name != "" {
 			return nil, fmt.Errorf("%w: job %.140q has had no task, and only Nomad knows whether it exists", nomad.ErrUnreachable, name)
@@ -72,10 +77,11 @@ func (o *Overview) addClosedTasks(ctx context.Context, customer ledger.CustomerI
 	next := j.Last
 	if before != 0 {
 		var from ledger.Lease
+		var forgotten bool
 		if err := o.src.Node.ReadHere(func(l *ledger.Ledger) {
 			from, _ = l.Lease(before)
-			next = l.PreviousOfJob(before)
-		}); err != nil {
+			next, forgotten = l.PreviousOfJob(before), l.Forgotten(before)
+		}); err != nil || forgotten { // the list ends with the leases that the ledger has
 			return err
 		}
 		if from.Customer != customer || from.Job != j.name {

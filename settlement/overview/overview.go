@@ -83,6 +83,8 @@ type Sources struct {
 	Gateways func() []Gateway
 	GroupOf  func(stored string) string                                      // a lease's group as its job names it
 	Owed     func(context.Context) (map[ledger.AccountID]ledger.NUSD, error) // to suppliers, by their accounts
+
+	PastJob func(context.Context, ledger.CustomerID, string) (ledger.Job, error) // sums up a job that the ledger has forgotten; may be nil
 }
 
 // Overview answers the procedures of overview.proto. It is safe for concurrent use.

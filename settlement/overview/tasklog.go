@@ -23,15 +23,20 @@ type logKey struct{ alloc, task, stream string }
 func (o *Overview) TaskLog(ctx context.Context, id ledger.LeaseID) (*joulev1.GetTaskLogResponse, error) {
 	var le ledger.Lease
 	var c ledger.Customer
+	var forgotten bool
 	if err := o.src.Node.Read(ctx, func(l *ledger.Ledger) error {
 		le, _ = l.Lease(id)
-		if le.ID == 0 {
+		forgotten = l.Forgotten(id)
+		if le.ID == 0 && !forgotten {
 			return &ledger.Error{Code: ledger.CodeNotFound, Msg: fmt.Sprintf("lease L%d does not exist", id)}
 		}
 		c, _ = l.CustomerByID(le.Customer)
 		return nil
 	}); err != nil {
 		return nil, err
+	}
+	if forgotten {
+		return &joulev1.GetTaskLogResponse{Unavailable: "The task ended weeks ago, and its output is no longer kept."}, nil
 	}
 	if kept := o.keptLog(c.Name, &le); kept.Stdout+kept.Stderr != "" {
 		return kept, nil

@@ -21,7 +21,7 @@ import (
 
 // bucketName names the file's format. Raise the number when keys, values or their meaning
 // change: servers then rebuild their files.
-var bucketName = fmt.Appendf(nil, "format 2, %d dimensions", dimension.Count)
+var bucketName = fmt.Appendf(nil, "format 3, %d dimensions", dimension.Count)
 
 // errDamaged says that the file must be rebuilt.
 var errDamaged = errors.New("the file is damaged or out of date")

@@ -99,6 +99,7 @@ func (f *folder) opened(o *ledger.LeaseOpened) {
 	f.lease(o.ID).sums.Leases++
 	f.name(Name{Of: ByJob, Text: job, Owner: uint32(o.Customer)})
 	f.records.put(appendUints(allocKey(o.Alloc), uint64(o.ID)), nil)
+	f.records.put(jobLeaseKey(o.Customer, o.Job, o.ID), nil)
 }
 
 func (f *folder) usage(u *ledger.Usage) {

@@ -16,6 +16,7 @@ const (
 	tagRef        = 'r' // reference in lower case, entry → Payment
 	tagName       = 'n' // name in lower case, Name
 	tagAlloc      = 'o' // the beginning of an allocation's id, lease
+	tagJob        = 'j' // customer, job as the ledger names it, lease
 )
 
 func idKey[ID ~uint32 | ~uint64](tag byte, id ID) []byte {

@@ -292,8 +292,12 @@ func ownSuppliersLease[Req any](id func(*Req) uint64) scope {
 func leaseOf[Req any](id func(*Req) uint64, owner func(names, *ledger.Lease) string) scope {
 	return func(ctx context.Context, s *Server, req any, subject string) error {
 		lease := ledger.LeaseID(id(req.(*Req)))
+		v, err := s.anyLease(ctx, lease)
+		if err != nil {
+			return err
+		}
 		return s.node.Read(ctx, func(l *ledger.Ledger) error {
-			if v, ok := l.Lease(lease); !ok || owner(names{l}, &v) != subject {
+			if owner(names{l}, &v) != subject {
 				return notFound("lease L%d", lease)
 			}
 			return nil

@@ -17,11 +17,7 @@ func (s *Server) ExplainLease(ctx context.Context, r *joulev1.ExplainLeaseReques
 		return nil, err
 	}
 	id := ledger.LeaseID(r.LeaseId)
-	var view ledger.Lease
-	err = s.node.Read(ctx, func(l *ledger.Ledger) (err error) {
-		view, err = knownLease(l, id)
-		return err
-	})
+	view, err := s.anyLease(ctx, id)
 	if err != nil {
 		return nil, err
 	}
@@ -53,11 +49,20 @@ func (s *Server) ExplainLease(ctx context.Context, r *joulev1.ExplainLeaseReques
 			out.GpuUse = &joulev1.GPUUse{BusyMs: last.GPUBusyMs, EnergyMj: last.GPUEnergyMJ}
 		}
 	}
+	used := []ledger.RateID{view.LastRate}
+	for _, c := range folded[0].Conversions {
+		used = append(used, c.Rate)
+	}
+	rates, err := s.rates(ctx, used)
+	if err != nil {
+		return nil, err
+	}
 	return out, s.node.Read(ctx, func(l *ledger.Ledger) error {
 		n := names{l}
 		out.Lease = n.folded(&view, folded[0])
+		out.Lease.RateNusdPerJoule = int64(rates[view.LastRate].NUSDPerJoule)
 		for _, c := range folded[0].Conversions {
-			rate, _ := l.RateByID(c.Rate)
+			rate := rates[c.Rate]
 			out.Conversions = append(out.Conversions, &joulev1.Conversion{
 				RateId: uint32(c.Rate), RateNusdPerJoule: int64(rate.NUSDPerJoule), ChargedNusd: int64(c.USD),
 				PaidNj: int64(c.PaidNJ), FeeNj: int64(c.FeeNJ), Arithmetic: bill.JouleArithmetic(c, rate.NUSDPerJoule)})

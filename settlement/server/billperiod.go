@@ -5,7 +5,6 @@ import (
 	"encoding/hex"
 	"fmt"
 	"math"
-	"slices"
 
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/bill"
@@ -64,7 +63,7 @@ func (s *Server) bill(ctx context.Context, r *joulev1.GetBillRequest, views []le
 		Proof: &joulev1.GetBillResponse_Proof{Digest: hex.EncodeToString(con.Digest[:]), Entries: con.Entries}}
 	out.Proof.UsdSum, out.Proof.JouleSum = s.node.Sums()
 	sums := map[string]*joulev1.SupplierSum{}
-	return out, s.node.Read(ctx, func(l *ledger.Ledger) error {
+	err = s.node.Read(ctx, func(l *ledger.Ledger) error {
 		for i := range views {
 			if folded[i].Opened == nil {
 				continue // opened after the period
@@ -80,6 +79,10 @@ func (s *Server) bill(ctx context.Context, r *joulev1.GetBillRequest, views []le
 		}
 		return nil
 	})
+	if err != nil {
+		return nil, err
+	}
+	return out, s.addOldRates(ctx, out.Leases)
 }
 
 // billedLease is a lease's line of a bill.
@@ -113,7 +116,7 @@ func (n names) billLine(v *ledger.Lease, before, after *bill.Lease, ended bool) 
 		out.Hold, out.RateId, out.RateNusdPerJoule = after.Held, 0, 0
 		if k := len(after.Conversions); k > 0 {
 			rate, _ := n.l.RateByID(after.Conversions[k-1].Rate)
-			out.RateId, out.RateNusdPerJoule = uint32(rate.ID), int64(rate.NUSDPerJoule)
+			out.RateId, out.RateNusdPerJoule = uint32(after.Conversions[k-1].Rate), int64(rate.NUSDPerJoule)
 		}
 		if after.Closed == nil {
 			out.State, out.Reason, out.ClosedUnixMs = "open", "", 0
@@ -186,7 +189,8 @@ func (s *Server) leasesToBill(ctx context.Context, r *joulev1.GetBillRequest, af
 	if to == 0 {
 		to = math.MaxInt64
 	}
-	var list leaseList
+	p := period{from: from, to: to}
+	var ofOneJob bool
 	corrected := map[ledger.LeaseID]bool{}
 	err = s.node.Read(ctx, func(l *ledger.Ledger) error {
 		c, ok := l.Customer(r.Customer)
@@ -201,37 +205,33 @@ func (s *Server) leasesToBill(ctx context.Context, r *joulev1.GetBillRequest, af
 			}
 		}
 		job, _ := l.JobByName(c.ID, r.Job)
-		switch {
-		case r.Job != "" && (from == 0 || job.Leases < leasesPerRead):
-			list = ofJobs(c.ID, r.Job)
-		default:
-			list = s.periodCandidates(c.ID, from, to, l.LeasesBefore(from), l.LeasesBefore(to))
-		}
-		list.skip = func(l *ledger.Ledger, id ledger.LeaseID) bool {
-			return l.CustomerOf(id) != c.ID || l.ChargedForGoodBefore(id, from) && !corrected[id]
-		}
+		ofOneJob = r.Job != "" && (from == 0 || job.Leases < leasesPerRead)
+		p.customer, p.lastForgotten = c.ID, l.LastForgotten()
 		return nil
 	})
 	if err != nil {
 		return nil, false, err
 	}
+	if p.before, err = s.leasesBefore(ctx, from); err != nil {
+		return nil, false, err
+	}
+	if p.last, err = s.leasesBefore(ctx, to); err != nil {
+		return nil, false, err
+	}
+	var list leaseList
+	switch {
+	case !ofOneJob:
+		list = s.periodCandidates(p)
+	case p.lastForgotten == 0:
+		list = ofJobs(p.customer, r.Job)
+	default:
+		list = s.jobCandidates(p, r.Job)
+	}
+	list.skip = func(l *ledger.Ledger, id ledger.LeaseID) bool {
+		return l.CustomerOf(id) != p.customer || l.ChargedForGoodBefore(id, from) && !corrected[id]
+	}
 	return s.leases(ctx, list, after, limit, func(v *ledger.Lease) bool {
-		return ofJob(r.Job, v) && v.Opened < to
+		settled := v.PayIn != ledger.JOULE && v.Closed != 0 && v.Closed < from && !corrected[v.ID]
+		return v.Customer == p.customer && !settled && ofJob(r.Job, v) && v.Opened < to
 	})
-}
-
-// periodCandidates lists the leases that may be on a customer's bill for a period: those up
-// to id before that have entries in it, then those up to id last, which were opened in it.
-func (s *Server) periodCandidates(c ledger.CustomerID, from, to ledger.Time, before, last ledger.LeaseID) leaseList {
-	return leaseList{history: func(ctx context.Context, after ledger.LeaseID) ([]ledger.LeaseID, error) {
-		if after < before {
-			ids, err := s.history.LeasesActive(ctx, from, to, after, before+1, leasesPerRead)
-			if err != nil || len(ids) > 0 {
-				return ids, err
-			}
-		}
-		ids, err := s.history.LeasesOfCustomer(ctx, c, max(after, before), leasesPerRead)
-		within, _ := slices.BinarySearch(ids, last+1)
-		return ids[:within], err
-	}}
 }

@@ -16,7 +16,7 @@ const (
 	shortfallsShown = 20
 )
 
-// effectOf carries a command out on a copy of the ledger, and returns what it did.
+// effectOf carries a command out on a fork of the ledger, and returns what it did.
 func effectOf(scratch *ledger.Ledger, now ledger.Time, cmd ledger.Command) *joulev1.Effect {
 	out := &joulev1.Effect{Notes: notesOn(scratch, cmd), Warnings: slipsOf(scratch, cmd)}
 	res, entries := scratch.Rehearse(now, cmd)
@@ -51,8 +51,9 @@ func notesOn(l *ledger.Ledger, cmd ledger.Command) (notes []string) {
 	case *ledger.ConfirmBatch:
 		withdrawals = c.Withdrawals
 	case *ledger.OverrideRate:
-		rate, _ := l.RateByID(c.Rate)
-		notes = append(notes, fmt.Sprintf("rate %d is %s per JOULE", c.Rate, order.Amount(int64(rate.NUSDPerJoule), ledger.USD)))
+		if rate, ok := l.RateByID(c.Rate); ok {
+			notes = append(notes, fmt.Sprintf("rate %d is %s per JOULE", c.Rate, order.Amount(int64(rate.NUSDPerJoule), ledger.USD)))
+		}
 	}
 	for _, id := range withdrawals {
 		if w, ok := l.Withdrawal(id); ok {

@@ -124,6 +124,12 @@ func (n names) fact(out *joulev1.JournalEntry, fact ledger.Fact) {
 		say("stake policy set", "base %s per host, factor %d ppm, unbonding %d ms", nj(f.BasePerHost), f.FactorPPM, f.UnbondMs)
 	case *ledger.EarnedStakeSet:
 		say("earned stake set", "share %d ppm, starter %d nUSD an hour", f.SharePPM, f.Starter)
+	case *ledger.LeaseForgotten:
+		say("lease forgotten", "only the journal has it now: charged %d nUSD, last converted at rate %d", f.Charged, f.LastRate)
+	case *ledger.LeaseRecalled:
+		say("lease recalled", "L%d of %s on %s, for a correction", f.Lease, n.customer(f.Customer), n.host(f.Host))
+	case *ledger.RatesForgotten:
+		say("rates forgotten", "only the journal has %d more rates now", len(f.Rates))
 	case *ledger.StakeBought:
 		out.RateId = uint32(f.Rate)
 		say("stake bought", "%s for %s: %d nUSD", nj(f.Amount), n.supplier(f.Supplier), f.Paid)

@@ -26,7 +26,7 @@ func (s *Server) addInvoiceLines(ctx context.Context, cmd *ledger.IssueInvoice) 
 		}
 	}
 	q := report.Query{First: report.DayOf(cmd.Month.Start()), Last: report.DayOf(end - 1), By: report.ByJob, Top: invoiceJobsMax}
-	var refunds []refund
+	var corrections []ledger.Correction
 	err := s.readForIndex(ctx, func(l *ledger.Ledger) error {
 		c, ok := l.Customer(cmd.Customer)
 		q.Of.Customer = c.ID
@@ -36,9 +36,13 @@ func (s *Server) addInvoiceLines(ctx context.Context, cmd *ledger.IssueInvoice) 
 		if l.Now() < end {
 			return invalid("month: %s is not over yet in UTC", cmd.Month)
 		}
-		refunds = refundsOf(l, c.ID, cmd.Month)
+		corrections = correctionsIn(l, cmd.Month)
 		return nil
 	})
+	if err != nil {
+		return err
+	}
+	refunds, err := s.refundsOf(ctx, q.Of.Customer, cmd.Month, corrections)
 	if err != nil {
 		return err
 	}
@@ -109,16 +113,34 @@ type refund struct {
 	nusd    *big.Int     // JOULE are valued at the lease's average rate
 }
 
-// refundsOf returns a customer's refunds in a month, without the months of their charges.
-func refundsOf(l *ledger.Ledger, customer ledger.CustomerID, month ledger.Month) []refund {
-	var refunds []refund
+// correctionsIn returns a month's corrections of leases, newest first.
+func correctionsIn(l *ledger.Ledger, month ledger.Month) (corrections []ledger.Correction) {
 	for id := l.CorrectionCount(); id > 0; id-- {
 		c, _ := l.Correction(id)
 		if c.At < month.Start() {
 			break
 		}
-		v, ok := l.Lease(c.Lease)
-		if !ok || v.Customer != customer || c.At >= month.End() {
+		if c.Lease != 0 && c.At < month.End() {
+			corrections = append(corrections, c)
+		}
+	}
+	return corrections
+}
+
+// refundsOf returns a customer's refunds among a month's corrections, without the months of their charges.
+func (s *Server) refundsOf(ctx context.Context, customer ledger.CustomerID, month ledger.Month, corrections []ledger.Correction) ([]refund, error) {
+	ids := make([]ledger.LeaseID, len(corrections))
+	for i := range corrections {
+		ids[i] = corrections[i].Lease
+	}
+	leases, err := s.findLeases(ctx, ids)
+	if err != nil {
+		return nil, err
+	}
+	var refunds []refund
+	for _, c := range corrections {
+		v := leases[c.Lease]
+		if v.Customer != customer {
 			continue
 		}
 		nusd := big.NewInt(gainOfCustomer(c.Legs))
@@ -130,7 +152,7 @@ func refundsOf(l *ledger.Ledger, customer ledger.CustomerID, month ledger.Month)
 			refunds = append(refunds, refund{lease: c.Lease, job: v.Job, entry: c.Corrects, charged: month, nusd: nusd})
 		}
 	}
-	return refunds
+	return refunds, nil
 }
 
 func gainOfCustomer(legs []ledger.CorrectionLeg) (gain int64) {

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -19,16 +20,16 @@ const leasesPerRead = 8192
 type leaseList struct {
 	history func(ctx context.Context, after ledger.LeaseID) ([]ledger.LeaseID, error)
 	ledger  func(l *ledger.Ledger, after ledger.LeaseID) []ledger.LeaseID
-	// skip rules a candidate out before its whole lease is read; nil: none.
+	// skip rules a candidate that the ledger has out before its whole lease is read; nil: none.
 	skip func(*ledger.Ledger, ledger.LeaseID) bool
 }
 
 // leases returns the first leases of a list that want accepts, and whether there are more.
 // It releases the ledger's lock between batches.
 func (s *Server) leases(ctx context.Context, list leaseList, after ledger.LeaseID, limit int, want func(*ledger.Lease) bool) (page []ledger.Lease, more bool, err error) {
-	for {
-		var ids []ledger.LeaseID
-		if list.history != nil {
+	var ids []ledger.LeaseID // that are yet to be looked at
+	for len(page) <= limit {
+		if len(ids) == 0 && list.history != nil {
 			if ids, err = list.history(ctx, after); err != nil {
 				return nil, false, fmt.Errorf("list leases from the journal: %w", err)
 			}
@@ -36,31 +37,37 @@ func (s *Server) leases(ctx context.Context, list leaseList, after ledger.LeaseI
 				return page, false, nil
 			}
 		}
+		var forgotten []ledger.LeaseID
+		began, kept := after, len(page)
 		err = s.part(ctx, func(l *ledger.Ledger) error {
-			if list.ledger != nil {
+			if len(ids) == 0 {
 				ids = list.ledger(l, after)
 			}
-			for _, id := range ids {
-				if list.skip != nil && list.skip(l, id) {
-					continue
+			for len(ids) > 0 && len(page) <= limit && len(forgotten) < recallBatch {
+				after, ids = ids[0], ids[1:]
+				if l.Forgotten(after) {
+					forgotten = append(forgotten, after)
+				} else if list.skip == nil || !list.skip(l, after) {
+					if v, ok := l.Lease(after); ok && want(&v) {
+						page = append(page, v)
+					}
 				}
-				v, ok := l.Lease(id)
-				if !ok || !want(&v) {
-					continue
-				}
-				if len(page) == limit {
-					more = true
-					return nil
-				}
-				page = append(page, v)
 			}
 			return nil
 		})
-		if err != nil || more || len(ids) == 0 {
-			return page, more, err
+		if err != nil || after == began {
+			return page, false, err
 		}
-		after = ids[len(ids)-1]
+		past, err := s.pastLeases(ctx, forgotten)
+		if err != nil {
+			return nil, false, err
+		}
+		page = append(page, slices.DeleteFunc(past, func(v ledger.Lease) bool { return !want(&v) })...)
+		if len(forgotten) > 0 {
+			slices.SortFunc(page[kept:], func(a, b ledger.Lease) int { return cmp.Compare(a.ID, b.ID) })
+		}
 	}
+	return page[:limit], true, nil
 }
 
 // ListLeases implements SettlementServiceHandler.
@@ -82,12 +89,16 @@ func (s *Server) ListLeases(ctx context.Context, r *joulev1.ListLeasesRequest) (
 		return nil, err
 	}
 	out := &joulev1.ListLeasesResponse{More: more}
-	return out, s.node.Read(ctx, func(l *ledger.Ledger) error {
+	err = s.node.Read(ctx, func(l *ledger.Ledger) error {
 		for i := range page {
 			out.Leases = append(out.Leases, names{l}.lease(&page[i]))
 		}
 		return nil
 	})
+	if err != nil {
+		return nil, err
+	}
+	return out, s.addOldRates(ctx, out.Leases)
 }
 
 // leaseFilter says which leases are listed; zero values filter nothing.

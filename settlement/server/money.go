@@ -161,7 +161,13 @@ func (n names) withdrawal(id ledger.WithdrawalID) *joulev1.Withdrawal {
 // ListWithdrawals implements SettlementServiceHandler.
 func (s *Server) ListWithdrawals(ctx context.Context, r *joulev1.ListWithdrawalsRequest) (*joulev1.ListWithdrawalsResponse, error) {
 	var of []ledger.Account
-	page, more, err := listBy(ctx, s, (*ledger.Ledger).NextWithdrawal, r.AfterId, r.PageSize, func(l *ledger.Ledger) (uint32, error) {
+	next := (*ledger.Ledger).NextWithdrawal
+	if r.Account != "" {
+		next = func(l *ledger.Ledger, after ledger.WithdrawalID) ledger.WithdrawalID {
+			return l.NextWithdrawalOf(of, after)
+		}
+	}
+	page, more, err := listBy(ctx, s, next, r.AfterId, r.PageSize, func(l *ledger.Ledger) (uint32, error) {
 		if of = accountsNamed(ctx, l, r.Account, 0); r.Account != "" && len(of) == 0 {
 			return 0, notFound("account %q", r.Account)
 		}
@@ -204,6 +210,9 @@ func (s *Server) CorrectLease(ctx context.Context, r *joulev1.CorrectLeaseReques
 		cmd.Legs = append(cmd.Legs, ledger.CorrectionLeg{From: from, To: to, Currency: cur, Amount: leg.GetAmount()})
 	}
 	if err := s.checkEntryOfLease(ctx, cmd.Entry, cmd.Lease); err != nil {
+		return nil, err
+	}
+	if err := s.recall(ctx, cmd.Lease); err != nil {
 		return nil, err
 	}
 	res, err := s.submit(ctx, r.Key, &ledger.BookOnce{Command: cmd})
@@ -312,7 +321,7 @@ func (n names) correction(id ledger.CorrectionID) *joulev1.Correction {
 // ListCorrections implements SettlementServiceHandler.
 func (s *Server) ListCorrections(ctx context.Context, r *joulev1.ListCorrectionsRequest) (*joulev1.ListCorrectionsResponse, error) {
 	page, more, err := list(ctx, s, r.AfterId, r.PageSize, func(l *ledger.Ledger) (uint32, error) {
-		if r.LeaseId != 0 {
+		if r.LeaseId != 0 && !l.Forgotten(ledger.LeaseID(r.LeaseId)) {
 			if _, err := knownLease(l, ledger.LeaseID(r.LeaseId)); err != nil {
 				return 0, err
 			}
@@ -331,6 +340,7 @@ func (s *Server) ListCorrections(ctx context.Context, r *joulev1.ListCorrections
 // GetBudget implements SettlementServiceHandler.
 func (s *Server) GetBudget(ctx context.Context, r *joulev1.GetBudgetRequest) (*joulev1.GetBudgetResponse, error) {
 	out := &joulev1.GetBudgetResponse{Customer: r.Customer, Job: r.Job}
+	var unknownTo ledger.CustomerID
 	err := s.node.Read(ctx, func(l *ledger.Ledger) error {
 		c, ok := l.Customer(r.Customer)
 		if !ok {
@@ -342,12 +352,22 @@ func (s *Server) GetBudget(ctx context.Context, r *joulev1.GetBudgetRequest) (*j
 			j, ok = l.JobByName(c.ID, parent)
 		}
 		if !ok {
-			return notFound("job %q of customer %q", r.Job, r.Customer)
+			unknownTo = c.ID
 		}
 		out.ChargedNusd, out.HeldNusd = int64(j.Charged), int64(j.Held)
 		out.Leases, out.OpenLeases, out.BudgetNusd = j.Leases, j.Open, int64(j.Budget)
 		return nil
 	})
+	if err == nil && unknownTo != 0 {
+		past, err := s.pastJob(ctx, unknownTo, out.Job)
+		if err != nil {
+			return nil, err
+		}
+		if past.Leases == 0 {
+			return nil, notFound("job %q of customer %q", r.Job, r.Customer)
+		}
+		out.ChargedNusd, out.Leases = int64(past.Charged), past.Leases
+	}
 	if out.BudgetNusd != 0 {
 		out.LeftNusd = out.BudgetNusd - out.ChargedNusd - out.HeldNusd
 	}

@@ -92,7 +92,7 @@ func (s *Server) GetOrder(ctx context.Context, r *joulev1.GetOrderRequest) (*jou
 	record, shown, err := s.readOrder(ctx, r.OrderId)
 	out := &joulev1.GetOrderResponse{Order: shown}
 	if now := s.node.Now(); err == nil && record.StateAt(now) == ledger.OrderWaiting {
-		err = s.node.WithCopy(ctx, func(l *ledger.Ledger) { out.Effect = effectOf(l, now, record.Action("an.approver")) })
+		err = s.node.ReadHere(func(l *ledger.Ledger) { out.Effect = effectOf(l.Fork(), now, record.Action("an.approver")) })
 	}
 	return out, err
 }

@@ -101,7 +101,8 @@ func (s *Server) ListRates(ctx context.Context, r *joulev1.ListRatesRequest) (*j
 		return nil, err
 	}
 	out := &joulev1.ListRatesResponse{State: &joulev1.RateState{}}
-	return out, s.node.Read(ctx, func(l *ledger.Ledger) error {
+	var ids []ledger.RateID
+	err = s.node.Read(ctx, func(l *ledger.Ledger) error {
 		if state, ok := l.RateState(); ok {
 			out.State = &joulev1.RateState{Newest: apiRate(&state.Newest), Paused: pauseName(state.Paused),
 				SinceUnixMs: int64(state.Since), OverrideUntilUnixMs: int64(state.OverrideUntil)}
@@ -116,17 +117,23 @@ func (s *Server) ListRates(ctx context.Context, r *joulev1.ListRatesRequest) (*j
 		if r.BeforeId != 0 {
 			id = min(id, ledger.RateID(r.BeforeId-1))
 		}
-		for ; id > 0; id-- {
-			if len(out.Rates) == limit {
-				out.More = true
-				return nil
-			}
-			if rate, ok := l.RateByID(id); ok {
-				out.Rates = append(out.Rates, apiRate(&rate))
-			}
+		for ; id > 0 && len(ids) < limit; id-- {
+			ids = append(ids, id)
 		}
+		out.More = id > 0
 		return nil
 	})
+	if err != nil {
+		return nil, err
+	}
+	rates, err := s.rates(ctx, ids)
+	if err != nil {
+		return nil, err
+	}
+	for _, id := range ids {
+		out.Rates = append(out.Rates, apiRate(new(rates[id])))
+	}
+	return out, nil
 }
 
 func pauseName(p ledger.PauseReason) string {

@@ -22,6 +22,7 @@ const hitsMax = 50
 // search collects the hits for a text.
 type search struct {
 	text           string // in lower case
+	leases         map[ledger.LeaseID]ledger.Lease
 	exact, partial []*joulev1.SearchHit
 }
 
@@ -49,14 +50,27 @@ func (s *Server) Search(ctx context.Context, r *joulev1.SearchRequest) (*joulev1
 		return &joulev1.SearchResponse{}, err
 	}
 	q := search{text: strings.ToLower(text)}
-	if err := s.readForIndex(ctx, func(l *ledger.Ledger) error { q.addNumbered(names{l}); return nil }); err != nil {
+	if err := s.readForIndex(ctx, func(*ledger.Ledger) error { return nil }); err != nil {
 		return nil, err
 	}
 	found, err := s.cfg.Reports.Search(ctx, text, hitsMax+1)
 	if err != nil {
 		return nil, err
 	}
-	if err := s.part(ctx, func(l *ledger.Ledger) error { q.addFound(names{l}, &found); return nil }); err != nil {
+	kind, number := q.number()
+	ids := found.Leases
+	if strings.HasPrefix("lease", kind) {
+		ids = append(slices.Clip(ids), ledger.LeaseID(number))
+	}
+	if q.leases, err = s.findLeases(ctx, ids); err != nil {
+		return nil, err
+	}
+	err = s.part(ctx, func(l *ledger.Ledger) error {
+		q.addNumbered(names{l}, kind, number)
+		q.addFound(names{l}, &found)
+		return nil
+	})
+	if err != nil {
 		return nil, err
 	}
 	for first, more := uint32(1), true; more; first += rowsPerRead {
@@ -71,29 +85,36 @@ func (s *Server) Search(ctx context.Context, r *joulev1.SearchRequest) (*joulev1
 // numberPattern matches "12", "#12", "l12", "fine 12" and "withdrawal/12".
 var numberPattern = regexp.MustCompile(`^([a-z]*)[ /#-]*([0-9]+)$`)
 
-// numbered has the things that are known by a number. hit returns nil if there is none.
+// numbered has the things besides leases that are known by a number. hit returns nil if there is none.
 var numbered = []struct {
 	kind string
 	hit  func(names, uint32) *joulev1.SearchHit
 }{
-	{"lease", func(n names, id uint32) *joulev1.SearchHit { return n.leaseHit(ledger.LeaseID(id)) }},
 	{"fine", names.fineHit},
 	{"order", names.orderHit},
 	{"withdrawal", names.withdrawalHit},
 	{"invoice", names.invoiceHit},
 }
 
-func (s *search) addNumbered(n names) {
+// number returns the text's number, or 0, and the beginning of the kind of thing that it names.
+func (s *search) number() (kind string, number uint32) {
 	m := numberPattern.FindStringSubmatch(s.text)
 	if m == nil {
-		return
+		return "", 0
 	}
-	number, err := strconv.ParseUint(m[2], 10, 32)
+	n, err := strconv.ParseUint(m[2], 10, 32)
 	if err != nil {
-		return
+		return "", 0
+	}
+	return m[1], uint32(n)
+}
+
+func (s *search) addNumbered(n names, kind string, number uint32) {
+	if v, ok := s.leases[ledger.LeaseID(number)]; ok && strings.HasPrefix("lease", kind) {
+		s.exact = append(s.exact, n.leaseHit(&v))
 	}
 	for _, thing := range numbered {
-		if hit := thing.hit(n, uint32(number)); hit != nil && strings.HasPrefix(thing.kind, m[1]) {
+		if hit := thing.hit(n, number); hit != nil && strings.HasPrefix(thing.kind, kind) {
 			s.exact = append(s.exact, hit)
 		}
 	}
@@ -104,8 +125,8 @@ func (s *search) addFound(n names, found *report.Found) {
 		s.add(name.Text, n.nameHit(name))
 	}
 	for _, id := range found.Leases {
-		if v, ok := n.l.Lease(id); ok && strings.HasPrefix(strings.ToLower(v.Alloc), s.text) {
-			s.add(v.Alloc, n.leaseHit(id))
+		if v, ok := s.leases[id]; ok && strings.HasPrefix(strings.ToLower(v.Alloc), s.text) {
+			s.add(v.Alloc, n.leaseHit(&v))
 		}
 	}
 	for _, p := range found.Payments {
@@ -155,13 +176,9 @@ func (n names) nameHit(name report.Name) *joulev1.SearchHit {
 	return &joulev1.SearchHit{Target: &joulev1.Target{Kind: "job", Customer: owner, Name: name.Text}, Title: "Job " + name.Text, Detail: "of " + owner}
 }
 
-func (n names) leaseHit(id ledger.LeaseID) *joulev1.SearchHit {
-	v, ok := n.l.Lease(id)
-	if !ok {
-		return nil
-	}
-	t := &joulev1.Target{Kind: "lease", Customer: n.customer(v.Customer), Supplier: n.supplier(v.Supplier), Number: uint64(id)}
-	return &joulev1.SearchHit{Target: t, Title: fmt.Sprintf("Lease L%d", id), Detail: fmt.Sprintf("job %s of %s, on %s", v.Job, t.Customer, n.host(v.Host))}
+func (n names) leaseHit(v *ledger.Lease) *joulev1.SearchHit {
+	t := &joulev1.Target{Kind: "lease", Customer: n.customer(v.Customer), Supplier: n.supplier(v.Supplier), Number: uint64(v.ID)}
+	return &joulev1.SearchHit{Target: t, Title: fmt.Sprintf("Lease L%d", v.ID), Detail: fmt.Sprintf("job %s of %s, on %s", v.Job, t.Customer, n.host(v.Host))}
 }
 
 func (n names) fineHit(id uint32) *joulev1.SearchHit {

@@ -57,7 +57,7 @@ type Node interface {
 	AllTakeOrders() bool
 	// AllTakeWebSessions says whether every server knows the commands of web sessions.
 	AllTakeWebSessions() bool
-	// WithCopy runs fn on a copy of the ledger, which fn may change.
+	// WithCopy runs fn on a copy of the ledger, which fn may change. Ledger.Fork is far cheaper.
 	WithCopy(ctx context.Context, fn func(*ledger.Ledger)) error
 	// Now is the time that a command would get. It takes the ledger's lock: don't call it within a read.
 	Now() ledger.Time

@@ -82,7 +82,7 @@ func (s *Server) precheck(ctx context.Context, key string, o *ledger.Order) erro
 		return err
 	}
 	var res ledger.Result
-	if err := s.node.WithCopy(ctx, func(l *ledger.Ledger) { res, _ = l.Rehearse(now, o.Command) }); err != nil {
+	if err := s.node.ReadHere(func(l *ledger.Ledger) { res, _ = l.Fork().Rehearse(now, o.Command) }); err != nil {
 		return err
 	}
 	return res.Err()

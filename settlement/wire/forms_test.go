@@ -99,9 +99,17 @@ func fullState() *ledger.State {
 	st := new(ledger.State)
 	v := reflect.ValueOf(st).Elem()
 	for i := range v.NumField() {
-		if f := v.Field(i); !strings.HasPrefix(f.Type().String(), "ledger.Table[") && v.Type().Field(i).Name != "Refused" {
+		if f := v.Field(i); !strings.Contains(f.Type().String(), "ledger.Table[") {
 			ledgertest.Fill(f.Addr().Interface())
 		}
+	}
+	var devices []struct { // as they were when their forms were pinned
+		UUID  string
+		Lease ledger.LeaseID
+	}
+	ledgertest.Fill(&devices)
+	for i, d := range devices {
+		st.Devices[i].UUID, st.Devices[i].Lease = d.UUID, d.Lease
 	}
 	st.Balances, st.Customers, st.Suppliers, st.Hosts = fullTable[int64](), fullTable[ledger.CustomerState](), fullTable[ledger.SupplierState](), fullTable[ledger.HostState]()
 	st.Jobs, st.Leases, st.Keys = fullTable[ledger.JobState](), fullTable[ledger.LeaseState](), fullTable[ledger.KeyState]()
@@ -151,7 +159,8 @@ func TestForms(t *testing.T) {
 	for _, name := range []string{"state", "state under the revised rules", "state with extra dimensions", "state with extra dimensions and orders", "state with extra dimensions, orders and web sessions",
 		"state with extra dimensions, orders, web sessions, memos and started payouts",
 		"state with extra dimensions, orders, web sessions, memos, started payouts and scoped keys",
-		"state with extra dimensions, orders, web sessions, memos, started payouts, scoped keys and a market"} {
+		"state with extra dimensions, orders, web sessions, memos, started payouts, scoped keys and a market",
+		"state with extra dimensions, orders, web sessions, memos, started payouts, scoped keys, a market and forgetting"} {
 		st := fullState()
 		st.Revised = name != "state"
 		for i := range st.Pools {
@@ -185,6 +194,11 @@ func TestForms(t *testing.T) {
 			st.WebSessions, st.LastWebSession, st.CustomerTerms = nil, 0, false
 		} else {
 			st.Invoices = fullTable[ledger.Invoice]()
+		}
+		if strings.Contains(name, "forgetting") {
+			st.UnsortedKeys, st.BriefKeys = st.Keys, st.Refused
+		} else {
+			st.Forgetting = ledger.Forgetting{}
 		}
 		var b bytes.Buffer
 		if err := wire.WriteState(&b, st, nil); err != nil {

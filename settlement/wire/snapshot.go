@@ -41,6 +41,7 @@ const (
 	snapshotMemos    = 11 // adds pools' memos and started payouts
 	snapshotScoped   = 12 // adds the second revision, restrictions of payouts, recoveries, and the invoices that credit notes reduce
 	snapshotMarket   = 13 // adds the records of hosts, and earned stake
+	snapshotForgets  = 14 // leaves out what is forgotten
 )
 
 // ErrSnapshotDigest is returned for a snapshot whose bytes are not those that
@@ -188,9 +189,9 @@ func (s *snapshotReader) read() (*ledger.Ledger, []byte, error) {
 		return nil, nil, fmt.Errorf("magic is %q, want %q", magic[:len(snapshotMagic)], snapshotMagic)
 	}
 	version := magic[len(snapshotMagic)]
-	if version < snapshotVersion || version > snapshotMarket {
+	if version < snapshotVersion || version > snapshotForgets {
 		return nil, nil, &DecodeError{What: "snapshot", Field: "version", Offset: len(snapshotMagic),
-			Reason: fmt.Sprintf("got %d, want %d to %d", version, snapshotVersion, snapshotMarket), err: ErrUnknownVersion}
+			Reason: fmt.Sprintf("got %d, want %d to %d", version, snapshotVersion, snapshotForgets), err: ErrUnknownVersion}
 	}
 	st := new(ledger.State)
 	c := contentsOf(st, version)

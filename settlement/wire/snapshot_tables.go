@@ -10,6 +10,8 @@ import (
 // versionOf is the version that a state needs.
 func versionOf(st *ledger.State) byte {
 	switch {
+	case st.Forgetting.Turned != 0:
+		return snapshotForgets
 	case len(st.HostRecords) > 0, st.EarnedStake != ledger.EarnedStake{}:
 		return snapshotMarket
 	case st.RevisedTwice, len(st.Restrictions) > 0, st.Reductions, len(st.Recoveries) > 0:
@@ -91,6 +93,21 @@ func contentsOf(st *ledger.State, version byte) *contents {
 			ledger.Num(f, "earned", &s.Earned)
 		}
 	}
+	job, lease, device := (*ledger.JobState).Fields, (*ledger.LeaseState).Fields, (*ledger.Device).Fields
+	if version >= snapshotForgets {
+		job = func(j *ledger.JobState, f *ledger.Fields) {
+			j.Fields(f)
+			j.Past.Fields(f)
+		}
+		lease = func(s *ledger.LeaseState, f *ledger.Fields) {
+			s.Fields(f)
+			f.Raw("input", s.Input[:])
+		}
+		device = func(d *ledger.Device, f *ledger.Fields) {
+			d.Fields(f)
+			ledger.Num(f, "host", &d.Host)
+		}
+	}
 	balance := func(b *int64, f *ledger.Fields) { ledger.Num(f, "balance", b) }
 	c := &contents{st: st, version: version,
 		lists: []table{
@@ -108,7 +125,7 @@ func contentsOf(st *ledger.State, version byte) *contents {
 			list("tenures", &st.Tenures, (*ledger.Tenure).Fields),
 			list("members", &st.Members, (*ledger.Member).Fields),
 			list("standbys", &st.Standbys, (*ledger.StandbyOffered).Fields),
-			list("devices", &st.Devices, (*ledger.Device).Fields),
+			list("devices", &st.Devices, device),
 			list("taken", &st.DevicesTaken, (*ledger.DeviceTaken).Fields),
 		},
 		streams: []table{
@@ -116,8 +133,8 @@ func contentsOf(st *ledger.State, version byte) *contents {
 			stream("customers", &st.Customers, new(ledger.CustomerState), customer),
 			stream("suppliers", &st.Suppliers, new(ledger.SupplierState), supplier),
 			stream("hosts", &st.Hosts, new(ledger.HostState), (*ledger.HostState).Fields),
-			stream("jobs", &st.Jobs, new(ledger.JobState), (*ledger.JobState).Fields),
-			stream("leases", &st.Leases, &ledger.LeaseState{Row: new(ledger.LeaseRow)}, (*ledger.LeaseState).Fields),
+			stream("jobs", &st.Jobs, new(ledger.JobState), job),
+			stream("leases", &st.Leases, &ledger.LeaseState{Row: new(ledger.LeaseRow)}, lease),
 			stream("keys", &st.Keys, new(ledger.KeyState), (*ledger.KeyState).Fields),
 		},
 		refused: []table{
@@ -152,7 +169,26 @@ func contentsOf(st *ledger.State, version byte) *contents {
 	if version >= snapshotMarket {
 		c.pools = append(c.pools, list("host records", &st.HostRecords, (*ledger.HostRecord).Fields))
 	}
+	if version >= snapshotForgets {
+		c.addForgetting(st)
+	}
 	return c
+}
+
+func (c *contents) addForgetting(st *ledger.State) {
+	run, key := (*ledger.Run).Fields, (*ledger.KeyState).Fields
+	c.pools = append(c.pools,
+		list("forgotten leases", &st.Gone.Leases, run),
+		list("forgotten jobs", &st.Gone.Jobs, run),
+		list("forgotten members", &st.Gone.Members, run),
+		list("forgotten tenures", &st.Gone.Tenures, run),
+		list("forgotten offences", &st.Gone.Offences, run),
+		list("forgotten rates", &st.RatePages, func(entry *uint64, f *ledger.Fields) { ledger.Num(f, "entry", entry) }),
+		list("recalled leases", &st.Recalled, (*ledger.RecallLease).Fields))
+	c.last = append(c.last,
+		stream("unsorted keys", &st.UnsortedKeys, new(ledger.KeyState), key),
+		stream("brief keys", &st.BriefKeys[0], new(ledger.KeyState), key),
+		stream("earlier brief keys", &st.BriefKeys[1], new(ledger.KeyState), key))
 }
 
 // Fields lists the head: what is in no table, and how many rows the tables have
@@ -197,6 +233,9 @@ func (h secondHead) Fields(f *ledger.Fields) {
 	}
 	if h.version >= snapshotMarket {
 		h.st.EarnedStake.Fields(f)
+	}
+	if h.version >= snapshotForgets {
+		h.st.Forgetting.Fields(f)
 	}
 }
 

@@ -29,6 +29,8 @@ var (
 	soakOut   = flag.String("soak", "", "run the soak, and write its plots and samples into this directory")
 	soakDays  = flag.Int("days", 31, "of the soak")
 	soakTasks = flag.Int("tasks", 2, "long tasks of the soak, each on a host of its own")
+
+	soakLeases = flag.Int("leases", 10_000, "a day, in a soak of 70 days or more")
 )
 
 const (
@@ -53,8 +55,8 @@ type soak struct {
 }
 
 func TestSoak(t *testing.T) {
-	if *soakOut == "" {
-		t.Skip("takes minutes: make soak")
+	if *soakOut == "" || *soakDays >= settledDay {
+		t.Skip("takes minutes: make soak, with fewer than 70 days")
 	}
 	if *soakDays < 1 || *soakTasks < 1 {
 		t.Fatalf("-days, -tasks: want at least 1, got %d and %d", *soakDays, *soakTasks)

@@ -96,7 +96,10 @@ func (j *Judge) recordOutages(ctx context.Context, now time.Time) error {
 	j.mu.Unlock()
 	err := j.Node.ReadHere(func(l *ledger.Ledger) {
 		for ; j.nextOffence <= l.OffenceCount(); j.nextOffence++ {
-			offence, _ := l.OffenceByNumber(j.nextOffence)
+			offence, kept := l.OffenceByNumber(j.nextOffence)
+			if !kept {
+				continue
+			}
 			place, _ := l.Place(offence.Lease)
 			outages[place.Host] = fmt.Sprintf("%s, on lease L%d", offence.Reason, offence.Lease)
 		}

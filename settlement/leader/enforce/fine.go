@@ -29,7 +29,13 @@ func (e *Enforcer) fines(ctx context.Context) error {
 			return nil
 		}
 		for n := e.next; n <= l.OffenceCount() && len(due) < offencesPerRound; n++ {
-			o, _ := l.OffenceByNumber(n)
+			o, kept := l.OffenceByNumber(n)
+			if !kept { // its evidence was void
+				if n == e.next {
+					e.next++
+				}
+				continue
+			}
 			p, err := l.SimulateFine(l.Now(), caseOf(&o), false)
 			if n == e.next && (o.Fine != 0 || void(l, &o)) {
 				e.next++
