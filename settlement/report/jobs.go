@@ -48,3 +48,9 @@ func (x *Index) LeasesOfJob(ctx context.Context, customer ledger.CustomerID, job
 	slices.Sort(ids)
 	return ids[:min(limit, len(ids))], err
 }
+
+// JobTotal returns the sums of a customer's job up to a day, without the runs that have it as their label.
+func (x *Index) JobTotal(ctx context.Context, customer ledger.CustomerID, job string, last Day) (Sums, error) {
+	_, total, err := x.Report(ctx, Query{Of: Group{Customer: customer, Job: job}, Last: last, exactJob: true})
+	return total, err
+}

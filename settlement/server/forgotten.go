@@ -226,15 +226,15 @@ func (s *Server) recall(ctx context.Context, id ledger.LeaseID) error {
 // pastJob sums up a job that the ledger doesn't have. It has no leases if it never existed.
 func (s *Server) pastJob(ctx context.Context, customer ledger.CustomerID, name string) (ledger.Job, error) {
 	var someForgotten bool
-	q := report.Query{Of: report.Group{Customer: customer, Job: name}}
-	err := s.node.ReadHere(func(l *ledger.Ledger) { someForgotten, q.Last = l.LastForgotten() != 0, report.DayOf(l.Now()) })
+	var today report.Day
+	err := s.node.ReadHere(func(l *ledger.Ledger) { someForgotten, today = l.LastForgotten() != 0, report.DayOf(l.Now()) })
 	if err != nil || !someForgotten || name == "" || checkText("job", name) != nil {
 		return ledger.Job{}, err
 	}
 	if s.cfg.Reports == nil {
 		return ledger.Job{}, fmt.Errorf("%w: it keeps no index", report.ErrUnavailable)
 	}
-	_, total, err := s.cfg.Reports.Report(ctx, q)
+	total, err := s.cfg.Reports.JobTotal(ctx, customer, name, today)
 	if err != nil {
 		return ledger.Job{}, err
 	}
