@@ -149,3 +149,8 @@ func (w *world) live(r *rand.Rand, steps int) {
 		}
 	}
 }
+
+func (w *world) ReadHere(fn func(*ledger.Ledger)) error {
+	fn(w.ledger)
+	return nil
+}
