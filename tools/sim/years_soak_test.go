@@ -70,8 +70,7 @@ func TestSoakOfYears(t *testing.T) {
 	if out.HeapGrowth > flatWithin || out.SnapshotGrowth > flatWithin {
 		t.Errorf("the heap has grown by a factor of %.3f, and the snapshot by %.3f", out.HeapGrowth, out.SnapshotGrowth)
 	}
-	y.restart()
-	out.SameHash = !t.Failed()
+	out.SameHash = y.restart()
 	save("restored")
 	y.must(y.node.Close())
 	y.node = nil
@@ -112,8 +111,8 @@ func (y *years) sample(number int) yearSample {
 	return s
 }
 
-// restart starts the server from a snapshot, and compares its state's hash.
-func (y *years) restart() {
+// restart starts the server from a snapshot, and reports whether its state has the same hash.
+func (y *years) restart() bool {
 	y.stopServing()
 	y.submit(&ledger.Tick{})
 	y.must(y.node.Store().TakeSnapshot(y.t.Context()))
@@ -128,6 +127,7 @@ func (y *years) restart() {
 	if before != after {
 		y.t.Errorf("the restored server has the hash %x, want %x", after, before)
 	}
+	return before == after
 }
 
 // audit returns the largest live heap in each half of the audit's time, in MB.
