@@ -3,6 +3,7 @@ package front
 import (
 	"net/http"
 	"net/url"
+	"slices"
 
 	"github.com/hashicorp/nomad/api"
 
@@ -10,14 +11,17 @@ import (
 )
 
 // A job whose metadata has guardMeta = "true" is a database of `joule db`: its tasks have commits that no backup
-// has. A call that would stop them all must name the job in confirmParameter.
+// has. A call that would stop all tasks of a group must name the job in confirmParameter.
 const (
 	guardMeta        = "joule_guard"
 	confirmParameter = "joule_confirm"
 )
 
 // guardStop refuses to stop all tasks of such a job without that confirmation.
-func (r *request) guardStop(id string) error {
+func (r *request) guardStop(id string) error { return r.guardChange(id, &api.Job{}) }
+
+// guardChange is guardStop for a call that replaces the job with next.
+func (r *request) guardChange(id string, next *api.Job) error {
 	var job api.Job
 	err := r.read("/v1/job/"+url.PathEscape(id), nil, &job)
 	if tenants.StatusOf(err) == http.StatusNotFound {
@@ -26,22 +30,28 @@ func (r *request) guardStop(id string) error {
 	if err != nil {
 		return err
 	}
-	if job.Meta[guardMeta] != "true" || !hasTasks(&job) || r.query.Get(confirmParameter) == id {
+	if job.Meta[guardMeta] != "true" || !endsGroup(&job, next) || r.query.Get(confirmParameter) == id {
 		return nil
 	}
 	return refuse(http.StatusConflict, "nothing was stopped: the tasks of %[1]s have the only copies of its latest data. "+
 		"`joule db stop %[1]s` keeps the data, and `joule db destroy %[1]s --confirm %[1]s` deletes it", id)
 }
 
-// hasTasks reports whether a job asks for any task.
-func hasTasks(job *api.Job) bool {
+// endsGroup reports whether replacing stored with next would end all tasks of a group.
+func endsGroup(stored, next *api.Job) bool {
+	kept := groupsWithTasks(next)
+	return slices.ContainsFunc(groupsWithTasks(stored), func(name string) bool { return !slices.Contains(kept, name) })
+}
+
+// groupsWithTasks returns the names of the groups that ask for any task.
+func groupsWithTasks(job *api.Job) (names []string) {
 	if job.Stop != nil && *job.Stop {
-		return false
+		return nil
 	}
 	for _, group := range job.TaskGroups {
-		if group.Count == nil || *group.Count > 0 {
-			return true
+		if group.Name != nil && (group.Count == nil || *group.Count > 0) {
+			names = append(names, *group.Name)
 		}
 	}
-	return false
+	return names
 }

@@ -92,10 +92,8 @@ func register(r *request) error {
 	if err := r.Market.Place(r.in.Context(), req.Job); err != nil {
 		return err
 	}
-	if !hasTasks(req.Job) {
-		if err := r.guardStop(*req.Job.ID); err != nil {
-			return err
-		}
+	if err := r.guardChange(*req.Job.ID, req.Job); err != nil {
+		return err
 	}
 	req.WriteRequest, req.PolicyOverride = api.WriteRequest{}, false
 	r.path = "/v1/jobs" // in job/ID, Nomad could take the ID's end for another route
@@ -211,10 +209,8 @@ func revert(r *request) error {
 		if err := r.admitStored(job, false); err != nil {
 			return err
 		}
-		if !hasTasks(job) {
-			if err := r.guardStop(r.id); err != nil {
-				return err
-			}
+		if err := r.guardChange(r.id, job); err != nil {
+			return err
 		}
 		return r.encode(req)
 	}
