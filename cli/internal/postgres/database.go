@@ -49,6 +49,8 @@ type Database struct {
 
 	job   *api.Job // nil: Nomad has none
 	index uint64   // of the Nomad variable
+
+	displaced bool // another job has its name
 }
 
 func fail(exit int, hint, format string, args ...any) error {
@@ -57,6 +59,15 @@ func fail(exit int, hint, format string, args ...any) error {
 
 // Find looks a database up. It returns nil if there is none.
 func (c *Client) Find(ctx context.Context, name string) (*Database, error) {
+	d, err := c.read(ctx, name)
+	if d != nil && d.displaced {
+		return nil, fail(refusal.ExitConflict, "`nomad job stop -purge "+name+"` removes that job", "another job has taken the name of the database %s", name)
+	}
+	return d, err
+}
+
+// read is Find, but also returns a database whose name another job has taken.
+func (c *Client) read(ctx context.Context, name string) (*Database, error) {
 	var v api.Variable
 	found, err := c.Nomad.Read(ctx, "/v1/var/"+variablePrefix+name, &v)
 	if !found || v.Items["replication_password"] == "" {
@@ -67,16 +78,32 @@ func (c *Client) Find(ctx context.Context, name string) (*Database, error) {
 	if _, err := c.Nomad.Read(ctx, "/v1/job/"+name, &d.job); err != nil {
 		return nil, err
 	}
+	if d.job != nil && memberTask(d.job) == nil {
+		d.job, d.displaced = nil, true
+	}
 	if d.job != nil {
 		d.readSettings()
 	}
 	return d, nil
 }
 
+// memberTask returns the task that runs PostgreSQL, or nil if the job is no database.
+func memberTask(job *api.Job) *api.Task {
+	if len(job.TaskGroups) == 0 || *job.TaskGroups[0].Name != "db" {
+		return nil
+	}
+	for _, task := range job.TaskGroups[0].Tasks {
+		if task.Name == Task {
+			return task
+		}
+	}
+	return nil
+}
+
 // readSettings takes the settings from the job, which may have been submitted by hand.
 func (d *Database) readSettings() {
 	group := d.job.TaskGroups[0]
-	task := group.Tasks[0]
+	task := memberTask(d.job)
 	image, _ := task.Config["image"].(string)
 	maps.Copy(d.Settings, map[string]string{"image": image, "bucket": task.Env["BUCKET"], "count": cmp.Or(d.job.Meta[copiesMeta], fmt.Sprint(*group.Count)),
 		"cpu": fmt.Sprint(*task.Resources.CPU), "memory": fmt.Sprint(*task.Resources.MemoryMB), "disk": fmt.Sprint(*group.EphemeralDisk.SizeMB),
@@ -99,7 +126,7 @@ func (c *Client) List(ctx context.Context) (list []*Database, _ error) {
 		if app.CheckName(name) != nil {
 			continue
 		}
-		d, err := c.Find(ctx, name)
+		d, err := c.read(ctx, name)
 		if err != nil {
 			return nil, err
 		}

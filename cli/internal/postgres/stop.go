@@ -117,7 +117,6 @@ func (d *Database) Start(ctx context.Context) error {
 	if d.HasTasks() {
 		return d.open(ctx)
 	}
-	delete(d.Items, "closed")
 	if err := d.restartTasks(ctx); err != nil {
 		return err
 	}

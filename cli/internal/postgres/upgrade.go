@@ -80,5 +80,8 @@ func (d *Database) replaceBy(ctx context.Context, next *Database) error {
 	}
 	next.index = d.index
 	*d = *next
+	if err := d.save(ctx); err != nil { // if the plan fails, `joule db start` must find these settings
+		return err
+	}
 	return d.Apply(ctx)
 }
