@@ -34,7 +34,7 @@ type Deployment struct {
 
 	Detach bool // return once Nomad has the job; Nomad reverts a version that fails
 
-	skipRelease bool // don't run the release command
+	SkipRelease bool // don't run the release command
 
 	Progress io.Writer // gets the plan and the tasks' events
 	Hint     func(format string, args ...any)
@@ -120,7 +120,7 @@ func (d *Deployment) Rollback(ctx context.Context, number int) (*Spec, Outcome, 
 	if s == nil {
 		return nil, Outcome{}, hinted(refusal.ExitNotFound, "`joule releases "+d.Name+"` lists the versions", "%s has no version %d", d.Name, number)
 	}
-	d.skipRelease = true // an old migration may not fit the new schema
+	d.SkipRelease = true // an old migration may not fit the new schema
 	out, err := d.Run(ctx, s)
 	return s, out, err
 }

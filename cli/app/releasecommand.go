@@ -17,7 +17,7 @@ import (
 
 // needsRelease reports whether the release command must run before s is deployed.
 func (d *Deployment) needsRelease(s *Spec) bool {
-	if len(s.Release) == 0 || d.skipRelease || d.Detach {
+	if len(s.Release) == 0 || d.SkipRelease || d.Detach {
 		return false
 	}
 	old := d.Old.Spec

@@ -178,6 +178,7 @@ func scale(in *frame.Invocation) error {
 		return frame.Invalidf("joule scale APP --min 2 --max 10", "--min, --max, --cpu, --memory: give at least one")
 	}
 	return withRunningApp(in, func(d *app.Deployment) error {
+		d.SkipRelease = true // even if a secret has changed
 		s := *d.Old.Spec
 		if err := readNumbers(in, &s); err != nil {
 			return err
