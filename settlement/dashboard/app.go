@@ -31,10 +31,14 @@ func (v *visit) app() *appcontrol.App {
 
 // changeApp rolls an app back, scales it or stops it.
 func changeApp(v *visit) {
-	if v.cfg.Apps == nil {
-		v.fail(connect.CodeUnimplemented, "this server can't change apps")
+	if !v.Is("customer") {
+		v.fail(connect.CodePermissionDenied, "only the customer can change its apps here")
+		return
 	}
 	target := v.appTarget()
+	if v.err == nil && v.cfg.Apps == nil {
+		v.fail(connect.CodeUnimplemented, "this server can't change apps")
+	}
 	release, least, most := number[uint32](v, "release"), number[uint32](v, "min"), number[uint32](v, "max")
 	if v.err != nil {
 		return

@@ -92,6 +92,14 @@ func TestVisitorsHaveTheirOwnRights(t *testing.T) {
 	}
 	supplier.post("/suppliers/home-lab/payouts", "amount", "1", "to", "mine").has(http.StatusForbidden, "not yours")
 	auditor.post("/fines/1", "do", "void", "why", "x").has(http.StatusForbidden, "not for auditors")
+
+	operator := s.signIn("operator", "")
+	for _, do := range []string{"stop", "scale", "rollback"} {
+		operator.post("/customers/acme/job?name=chat", "do", do).has(http.StatusForbidden, "the customer can change its apps")
+		if got := customer.post("/customers/acme/job?name=chat", "do", do).StatusCode; got != http.StatusForbidden && got != http.StatusNotFound {
+			t.Errorf("%s of another customer's app: %d", do, got)
+		}
+	}
 }
 
 func TestFormsAndFiles(t *testing.T) {

@@ -54,6 +54,9 @@ func (s *Server) admitToNomad(r *http.Request) (c caller, done func(), err error
 	if c.web != (ledger.WebSession{}) && !forPage {
 		return c, nil, unauthenticated("a dashboard session is no token for Nomad's API")
 	}
+	if forPage && c.id.Role != access.Customer && r.Method != http.MethodGet {
+		return c, nil, unauthenticated("only a customer's dashboard session can change jobs")
+	}
 	done, err = s.limiter.start(work{key: "Nomad's API for " + c.key, exempt: c.exempt, unknown: true})
 	return c, done, err
 }
