@@ -111,6 +111,9 @@ func checkGroup(job *api.Job, group *api.TaskGroup, p Policy) error {
 	if delay := value(group.ShutdownDelay); delay > shutdownDelayMax {
 		return refuse("shutdown_delay", "must be at most %v (got %v)", shutdownDelayMax, delay)
 	}
+	if keepsData(job, group) && !slices.ContainsFunc(slices.Concat(job.Constraints, group.Constraints), separatesHosts) {
+		return refuse("meta."+keepDataMeta, "needs constraint { distinct_hosts = true }, or allocations on one host would take each other's data")
+	}
 	for name, volume := range group.Volumes {
 		if volume == nil || volume.Type == "csi" {
 			return refuse(within("volume", name)+"type", "CSI volumes aren't supported")

@@ -37,6 +37,13 @@ func helper(hook string, r api.Resources) func(*api.Job, *api.TaskGroup, *api.Ta
 	}
 }
 
+func keepData(operator, limit string) func(*api.Job, *api.TaskGroup, *api.Task) {
+	return func(j *api.Job, g *api.TaskGroup, _ *api.Task) {
+		j.SetMeta(keepDataMeta, "true")
+		g.Constrain(api.NewConstraint("${attr.driver.joule.supplier}", operator, limit))
+	}
+}
+
 func TestRefusalsNameTheField(t *testing.T) {
 	type job = *api.Job
 	type group = *api.TaskGroup
@@ -55,6 +62,11 @@ func TestRefusalsNameTheField(t *testing.T) {
 		{"type", false, func(j job, _ group, _ task) { j.Type = new("system") }},
 		{"type", false, func(j job, _ group, _ task) { j.Type = new("sysbatch") }},
 		{"priority", false, func(j job, _ group, _ task) { j.Priority = new(51) }},
+		{"", false, keepData("distinct_hosts", "true")},
+		{"", false, keepData("distinct_property", "")},
+		{keepDataMeta, false, keepData("distinct_property", "2")},
+		{keepDataMeta, false, keepData("distinct_hosts", "false")},
+		{keepDataMeta, false, func(_ job, _ group, t task) { t.SetMeta(keepDataMeta, "true") }},
 		{"multiregion", false, func(j job, _ group, _ task) { j.Multiregion = &api.Multiregion{} }},
 		{"group", false, func(j job, _ group, _ task) { j.TaskGroups = append(j.TaskGroups, nil) }},
 		{`group "web": count`, false, func(_ job, g group, _ task) { g.Count = new(1 << 40) }},
