@@ -65,8 +65,10 @@ func startChromium(t *testing.T, certFile string, resolverRules ...string) conte
 	key := sha256.Sum256(cert.RawSubjectPublicKeyInfo)
 	home, err := os.MkdirTemp("", "joule-chromium-")
 	succeed(t, err)
+	self, err := os.Executable()
+	succeed(t, err)
 	ctx, kill := chromedp.NewExecAllocator(context.WithoutCancel(t.Context()), append(chromedp.DefaultExecAllocatorOptions[:],
-		chromedp.ExecPath(needChromium(t)), chromedp.UserDataDir(home), chromedp.Env("HOME="+home, "TMPDIR="+home), chromedp.DisableGPU,
+		chromedp.ExecPath(self), chromedp.Env(launchVariable+"="+needChromium(t), "HOME="+home, "TMPDIR="+home), chromedp.UserDataDir(home), chromedp.DisableGPU,
 		chromedp.Flag("disable-quic", true), chromedp.Flag("disable-component-update", true),
 		chromedp.Flag("host-resolver-rules", strings.Join(append(resolverRules, "MAP * ~NOTFOUND", "EXCLUDE 127.0.0.1"), ", ")),
 		chromedp.Flag("ignore-certificate-errors-spki-list", base64.StdEncoding.EncodeToString(key[:])))...)
