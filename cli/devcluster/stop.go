@@ -17,6 +17,10 @@ import (
 // stopTimeout bounds the whole of Stop.
 const stopTimeout = 40 * time.Second
 
+// serverStopTimeout is above what a settlement server may take after a network fault: 5 s for
+// running calls, 2 s for proposals, and 10 s for a Raft call to a peer.
+const serverStopTimeout = 30 * time.Second
+
 // Stop ends everything that the cluster started: jobs, tasks, agents, hostd
 // processes, then mounts and cgroups that Nomad leaves behind. It removes no
 // files. It is safe to call on a cluster that started only in part.
@@ -41,7 +45,7 @@ func (c *Cluster) Stop() error {
 	}
 	for _, s := range c.Servers {
 		if s.Process != nil {
-			errs = append(errs, s.Stop(10*time.Second))
+			errs = append(errs, s.Stop(serverStopTimeout))
 		}
 		if s.Link != nil {
 			errs = append(errs, s.Link.close())

@@ -245,6 +245,7 @@ func editsAndRoom(c *customer) {
 func outlivesItsHost(c *customer) {
 	c.types(0, "no database", "logs", "shop", "--since", "2d")
 	follow := c.command("logs", "shop", "-f", "--output", "json")
+	follow.Stderr = c.Output()
 	out, err := follow.StdoutPipe()
 	succeed(c.T, cmp.Or(err, follow.Start()))
 	defer func() { _ = follow.Process.Kill(); _ = follow.Wait() }()

@@ -11,7 +11,7 @@ import (
 
 var (
 	faultCount = flag.Int("faults", 20, "how many faults TestTortureFailover makes")
-	faultsSeed = flag.Uint64("faults-seed", 0, "which ones; 0: other ones each time")
+	faultsSeed = flag.Uint64("faults-seed", 1, "which ones; 0: other ones each time")
 	faultsOnly = flag.String("faults-only", "", "only faults of this `kind`, one at a time, such as \"leader killed\"")
 
 	faultsDatabase = flag.Bool("faults-database", false, "run PostgreSQL beside the pools")

@@ -7,6 +7,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"io"
 	"math/rand/v2"
 	"net"
 	"net/http"
@@ -252,9 +253,18 @@ func Rebuild(addr string, err error) error {
 			}
 		}
 	}
-	var netErr net.Error
-	if ce.Code() == connect.CodeUnavailable || errors.As(err, &netErr) && ce.Code() != connect.CodeCanceled {
+	if ce.Code() == connect.CodeUnavailable || connectionFailed(ce) {
 		return &UnreachableError{Addr: addr, Cause: ce.Unwrap()}
 	}
 	return err
+}
+
+// connectionFailed reports whether a call failed in the network. The error's code doesn't tell:
+// Connect calls a reset connection canceled, and a truncated answer unknown.
+func connectionFailed(err error) bool {
+	if errors.Is(err, context.Canceled) {
+		return false
+	}
+	var netErr net.Error
+	return errors.As(err, &netErr) || errors.Is(err, io.ErrUnexpectedEOF)
 }
