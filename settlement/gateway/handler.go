@@ -264,7 +264,7 @@ func refuse(w http.ResponseWriter, r *http.Request, f *failure) {
 // buffers are reused by the copying of answers.
 type buffers struct{ pool sync.Pool }
 
-const bufferBytes = 32 << 10
+const bufferBytes = 64 << 10
 
 func (b *buffers) Get() []byte {
 	if p, ok := b.pool.Get().(*[bufferBytes]byte); ok {

@@ -38,7 +38,9 @@ type instance struct {
 
 	pooled *http.Transport // HTTP/1.1, which reuses connections
 	fresh  *http.Transport // HTTP/1.1, with a new connection for each request
+	brief  *http.Transport // HTTP/1.1, which reuses connections for briefIdle
 	http2  *http.Transport // without TLS
+	reuse  reusePolicy     // whether to use brief instead of fresh
 
 	versions taskVersions
 
@@ -91,6 +93,16 @@ func newInstance(t Tunnels, s *joulev1.ServiceSlot) *instance {
 	in.pooled.Protocols.SetHTTP1(true)
 	in.fresh.Protocols.SetHTTP1(true)
 	in.fresh.MaxIdleConnsPerHost = -1 // unlike DisableKeepAlives, this adds no header to requests
+	in.brief = transport()
+	in.brief.Protocols.SetHTTP1(true)
+	in.brief.IdleConnTimeout = briefIdle
+	in.brief.DialContext = func(ctx context.Context, network, addr string) (net.Conn, error) {
+		c, err := dial(ctx, network, addr)
+		if counted, ok := c.(*countedConn); ok {
+			counted.closedByTask = in.reuse.distrust
+		}
+		return c, err
+	}
 	in.http2.Protocols.SetUnencryptedHTTP2(true)
 	in.versions.http1, in.versions.http2 = newVersionProbe(greetHTTP1), newVersionProbe(greetHTTP2)
 	return in
@@ -104,6 +116,7 @@ func (in *instance) abort() {
 
 func (in *instance) closeIdle() {
 	in.pooled.CloseIdleConnections()
+	in.brief.CloseIdleConnections()
 	in.http2.CloseIdleConnections()
 }
 
@@ -112,6 +125,9 @@ type countedConn struct {
 	net.Conn
 	panics *panics
 	sent   atomic.Int64
+
+	closed       atomic.Bool // by the gateway
+	closedByTask func()      // may be nil
 }
 
 // shrink frees the buffers of an idle connection.
@@ -124,7 +140,11 @@ func (c *countedConn) shrink() {
 
 func (c *countedConn) Read(b []byte) (_ int, err error) {
 	defer c.panics.catch(&err)
-	return c.Conn.Read(b)
+	n, err := c.Conn.Read(b)
+	if err != nil && c.closedByTask != nil && !c.closed.Load() {
+		c.closedByTask()
+	}
+	return n, err
 }
 
 // Write counts first, because the task may get bytes of a write that fails or hasn't returned yet.
@@ -136,5 +156,6 @@ func (c *countedConn) Write(b []byte) (_ int, err error) {
 
 func (c *countedConn) Close() (err error) {
 	defer c.panics.catch(&err)
+	c.closed.Store(true)
 	return c.Conn.Close()
 }

@@ -7,14 +7,15 @@ import (
 	"net/http/httptrace"
 	"strings"
 	"sync"
+	"time"
 )
 
 // send picks a connection to a task and sends a request on it. If that fails, sent says
 // whether the task may have carried the request out.
 //
 // A task may close an idle connection while a request is on its way. Over HTTP/1.1 that looks
-// the same as a task that read the request and then died. So only requests that can be sent
-// again use idle connections, and all others get a new one.
+// the same as a task that read the request and then died. So requests that can't be sent again
+// get a new connection, unless reusePolicy finds the risk small.
 func (x *exchange) send(ctx context.Context, req *http.Request, in *instance, body *replayBody) (_ *http.Response, sent bool, err error) {
 	defer x.panics.catch(&err)
 	http2, err := in.needsHTTP2(ctx, req)
@@ -22,11 +23,14 @@ func (x *exchange) send(ctx context.Context, req *http.Request, in *instance, bo
 		return nil, false, err
 	}
 	first, second := in.fresh, in.fresh
+	small := req.ContentLength >= 0 && req.ContentLength <= int64(x.limits.KeepBytes)
 	switch {
 	case http2:
 		first, second = in.http2, in.http2
-	case x.idempotent(req) && req.ContentLength >= 0 && req.ContentLength <= int64(x.limits.KeepBytes):
+	case small && x.idempotent(req):
 		first = in.pooled
+	case small && !x.claim.upgrade && !x.svc.retryNever() && in.reuse.allows(time.Now()):
+		first = in.brief
 	}
 	resp, use, err := x.sendBy(ctx, first, req, body)
 	if err == nil {
@@ -39,7 +43,7 @@ func (x *exchange) send(ctx context.Context, req *http.Request, in *instance, bo
 	if sent && !http2 && ctx.Err() == nil {
 		in.versions.failedHTTP1.Store(true)
 	}
-	closedWhileIdle := use.reusedWithoutAnswer() && x.idempotent(req)
+	closedWhileIdle := use.reusedWithoutAnswer() && (x.idempotent(req) || !sent)
 	if http2 && unprocessed(err) {
 		sent, closedWhileIdle = false, true
 	}

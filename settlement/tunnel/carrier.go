@@ -15,8 +15,8 @@ import (
 
 const (
 	// pieceBytes is the most that a stream sends before another gets a turn. With its header it
-	// fills two TLS records.
-	pieceBytes = 32<<10 - frameHeader
+	// fills a batch.
+	pieceBytes = batchBytes - frameHeader
 	// backlog is how many streams may wait for the other end at once.
 	backlog = 256
 	// writeWait bounds one write, and the answer to a ping, on a slow line. A dead line is

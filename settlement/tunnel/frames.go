@@ -3,21 +3,28 @@ package tunnel
 import (
 	"encoding/binary"
 	"net"
-	"sync"
 	"time"
 
 	"github.com/joulecloud/joule/keepalive"
 )
 
 // framed sits between yamux and TLS. It joins a frame's header and payload, which yamux
-// writes separately, into one write. It also replaces yamux's window updates with those of
-// window.
+// writes separately, and sends frames in batches. It also replaces yamux's window updates with
+// those of window.
 type framed struct {
 	net.Conn
 	budget *budget // for the windows of its streams
-	mu     sync.Mutex
-	held   bool // buf has a header that waits for its payload
-	buf    []byte
+	out    *batcher
+
+	// Only yamux's sending goroutine uses these.
+	header [frameHeader]byte
+	held   bool // header waits for its payload
+
+	extended time.Time // when the reading goroutine last set its deadline
+}
+
+func newFramed(c net.Conn, budget *budget) *framed {
+	return &framed{Conn: c, budget: budget, out: newBatcher(c)}
 }
 
 // The carrier's header: version, type, flags, stream, length.
@@ -35,48 +42,51 @@ func (f *framed) reset(stream uint32) { f.writeControl(flagReset, stream, 0) }
 func (f *framed) grant(stream, bytes uint32) { f.writeControl(0, stream, bytes) }
 
 func (f *framed) writeControl(flag byte, stream, bytes uint32) {
-	b := make([]byte, frameHeader)
+	var b [frameHeader]byte
 	b[1], b[3] = frameOfWindow, flag
 	binary.BigEndian.PutUint32(b[4:], stream)
 	binary.BigEndian.PutUint32(b[8:], bytes)
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	_, _ = f.Conn.Write(b) // a failed write breaks every stream anyway
+	_ = f.out.add(b[:], nil) // a failed write breaks every stream anyway
 }
 
 // Read fails once nothing has arrived for keepalive.Limit, which ends the connection. A
 // living one is never silent for so long, since the carrier pings.
 func (f *framed) Read(b []byte) (int, error) {
-	_ = f.SetReadDeadline(time.Now().Add(keepalive.Limit)) // fails only if the read does too
+	const slack = 100 * time.Millisecond // setting a deadline costs more than reading the clock
+	if time.Since(f.extended) > slack {
+		f.extended = time.Now()
+		_ = f.SetReadDeadline(f.extended.Add(keepalive.Limit)) // fails only if the read does too
+	}
 	return f.Conn.Read(b)
 }
 
 func (f *framed) Write(b []byte) (int, error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if !f.held {
-		if len(b) == frameHeader && b[1] == frameOfData && binary.BigEndian.Uint32(b[8:]) > 0 {
-			f.buf, f.held = append(f.buf[:0], b...), true
-			return len(b), nil
-		}
-		if len(b) == frameHeader && b[1] == frameOfWindow {
-			return f.writeFlagsOnly(b)
-		}
-		return f.Conn.Write(b)
+	var err error
+	switch {
+	case f.held:
+		f.held = false
+		err = f.out.add(f.header[:], b)
+	case len(b) == frameHeader && b[1] == frameOfData && binary.BigEndian.Uint32(b[8:]) > 0:
+		f.header, f.held = [frameHeader]byte(b), true
+	case len(b) == frameHeader && b[1] == frameOfWindow:
+		err = f.writeFlagsOnly([frameHeader]byte(b))
+	default:
+		err = f.out.add(b, nil)
 	}
-	f.held = false
-	f.buf = append(f.buf, b...)
-	n, err := f.Conn.Write(f.buf)
-	return max(n-frameHeader, 0), err
+	if err != nil {
+		return 0, err
+	}
+	return len(b), nil
 }
 
 // writeFlagsOnly forwards a yamux window frame with its increment cleared, for the sake of
 // its flags (SYN, FIN). It drops one without flags.
-func (f *framed) writeFlagsOnly(b []byte) (int, error) {
-	if binary.BigEndian.Uint16(b[2:]) == 0 {
-		return len(b), nil
+func (f *framed) writeFlagsOnly(frame [frameHeader]byte) error {
+	if binary.BigEndian.Uint16(frame[2:]) == 0 {
+		return nil
 	}
-	f.buf = append(f.buf[:0], b...)
-	clear(f.buf[8:])
-	return f.Conn.Write(f.buf)
+	clear(frame[8:])
+	return f.out.add(frame[:], nil)
 }
+
+func (f *framed) Close() error { return f.out.close() }

@@ -116,10 +116,10 @@ func (g *Gateway) handshake(c *tls.Conn) (*uplink, ed25519.PublicKey, error) {
 		return nil, nil, err
 	}
 	_ = c.SetDeadline(time.Time{})
-	wire := &framed{Conn: c, budget: newBudget(connectionBudget, g.windows)}
+	wire := newFramed(c, newBudget(connectionBudget, g.windows))
 	session, err := yamux.Client(wire, carrierConfig(gatewayCloseWait))
 	if err != nil {
-		return nil, nil, err
+		return nil, nil, errors.Join(err, wire.Close())
 	}
 	if g.answer == nil { // nobody would read the streams that the host opens
 		if err := session.GoAway(); err != nil {

@@ -72,7 +72,7 @@ func Dial(ctx context.Context, addr string, gateway ed25519.PublicKey, host ed25
 	if err != nil {
 		return fail(err)
 	}
-	c := tls.Client(raw, cfg)
+	c := tls.Client(&corked{Conn: raw}, cfg)
 	if err := c.HandshakeContext(ctx); err != nil {
 		_ = raw.Close()
 		return fail(err)
@@ -87,10 +87,10 @@ func Dial(ctx context.Context, addr string, gateway ed25519.PublicKey, host ed25
 		_ = c.Close()
 		return fail(err)
 	}
-	wire := &framed{Conn: c, budget: newBudget(connectionBudget, nil)}
+	wire := newFramed(c, newBudget(connectionBudget, nil))
 	session, err := yamux.Server(wire, carrierConfig(hostCloseWait))
 	if err != nil {
-		_ = c.Close()
+		_ = wire.Close()
 		return fail(err)
 	}
 	u := &Uplink{session: session, wire: wire, incoming: make(chan incoming)}

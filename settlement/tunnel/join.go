@@ -2,7 +2,6 @@ package tunnel
 
 import (
 	"errors"
-	"io"
 	"net"
 	"sync"
 	"syscall"
@@ -27,9 +26,9 @@ func Join(user, task net.Conn) (fromUser, toUser int64) {
 	go func() {
 		defer close(userEnded)
 		defer end()
-		_, _ = io.Copy(t, user) // how it ended doesn't matter: it is over
+		_ = carry(t, user, func(int) {}) // how it ended doesn't matter: it is over
 	}()
-	toUser, err := io.Copy(user, t)
+	err := carry(user, t, func(n int) { toUser += int64(n) })
 	if err != nil || t.wasReset() { // the task broke off, and so does its answer
 		select {
 		case <-userEnded:

@@ -49,8 +49,21 @@ func Splice(ctx context.Context, client, server net.Conn, count func(toServer, t
 
 // pass copies one direction, and then ends it.
 func pass(to, from net.Conn, count func(int)) error {
-	buf := make([]byte, 4<<10)
-	for {
+	err := carry(to, from, count)
+	if err == nil {
+		closeWrite(to)
+	}
+	return err
+}
+
+var pieces = sync.Pool{New: func() any { return new([pieceBytes]byte) }}
+
+// carry copies until from ends. It holds a large buffer only while data arrives fast, since
+// most connections are idle or carry small messages.
+func carry(to io.Writer, from io.Reader, count func(int)) error {
+	small := make([]byte, 4<<10)
+	var large *[pieceBytes]byte
+	for buf := small; ; {
 		n, err := from.Read(buf)
 		if n > 0 {
 			count(n)
@@ -58,15 +71,17 @@ func pass(to, from net.Conn, count func(int)) error {
 				return err
 			}
 		}
-		if errors.Is(err, io.EOF) {
-			closeWrite(to)
+		switch {
+		case errors.Is(err, io.EOF):
 			return nil
-		}
-		if err != nil {
+		case err != nil:
 			return err
-		}
-		if n == len(buf) && n < pieceBytes { // most connections never need a large buffer
-			buf = make([]byte, pieceBytes)
+		case n == len(small) && large == nil:
+			large = pieces.Get().(*[pieceBytes]byte)
+			buf = large[:]
+		case n < len(small) && large != nil:
+			pieces.Put(large)
+			large, buf = nil, small
 		}
 	}
 }

@@ -10,9 +10,11 @@ import (
 // bytes per round trip. So it grows while the reader waits for data, and shrinks while the
 // reader lags. Small windows also stay in the processor's cache.
 const (
-	windowMin   = 64 << 10
-	windowFirst = 256 << 10 // the carrier's
-	windowMax   = 4 << 20   // 80 MB/s at 50 ms
+	windowFirst = 256 << 10 // the carrier's, and the smallest
+	windowMax   = 8 << 20   // 80 MB/s at 100 ms
+	// grantMax is the most that is read before the sender hears of it. Until then, that part of
+	// the window is unused.
+	grantMax = 256 << 10
 	// Growth above windowFirst is charged to the connection's budget and to the gateway's.
 	connectionBudget = 32 << 20
 	gatewayBudget    = 128 << 20
@@ -72,13 +74,13 @@ func (w *window) consume(n int, after time.Duration, all bool, r *budget) (grant
 	w.read += int64(n)
 	w.waited = w.waited || after >= time.Duration(w.size)*waitPerByte
 	w.keptUp = w.keptUp || all
-	if w.closed || w.read+w.size-w.granted < w.size/2 {
+	if w.closed || w.read+w.size-w.granted < min(w.size/2, grantMax) {
 		return 0
 	}
 	switch {
 	case w.waited && w.size < windowMax && r.reserve(extra(2*w.size)-extra(w.size)):
 		w.size *= 2
-	case !w.waited && !w.keptUp && w.size > windowMin:
+	case !w.waited && !w.keptUp && w.size > windowFirst:
 		r.release(extra(w.size) - extra(w.size/2))
 		w.size /= 2
 	}
@@ -93,7 +95,7 @@ func (w *window) consume(n int, after time.Duration, all bool, r *budget) (grant
 func (w *window) shouldShrink() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.read-w.shrunk < windowMin {
+	if w.read-w.shrunk < windowFirst {
 		return false
 	}
 	w.shrunk = w.read

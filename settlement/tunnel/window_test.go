@@ -110,21 +110,17 @@ func TestWindow(t *testing.T) {
 	read(windowFirst, slow, true, 3*windowFirst)            // and again
 	read(2*windowFirst, slow, true, 2*windowFirst)          // there is no room for more
 	read(2*windowFirst, quick, true, 2*windowFirst)         // he keeps up without a wait
-	read(windowFirst, quick, false, 0)
-	read(windowFirst, quick, false, 0) // he lags behind: half the window, all of which is under way
+	read(windowFirst, quick, false, 0)                      // he lags behind: half the window, all of which is under way
 	if w.size != 2*windowFirst || all.left.Load() != 2*windowFirst || r.left.Load() != 7*windowFirst {
 		t.Errorf("got a window of %d, %d and %d left", w.size, all.left.Load(), r.left.Load())
 	}
-	read(windowFirst, quick, false, 0) // and half of that
-	read(windowFirst/2, quick, false, 0)
-	read(windowFirst/4, quick, false, 0)
-	read(windowFirst/8, quick, false, windowFirst/8) // it is as small as it gets
-	if w.size != windowMin {
-		t.Errorf("the window of a reader who always lags behind is %d, want %d", w.size, windowMin)
+	read(windowFirst, quick, false, 0)
+	read(windowFirst, quick, false, 0)               // and half of that
+	read(windowFirst/2, quick, false, windowFirst/2) // it is as small as it gets
+	if w.size != windowFirst {
+		t.Errorf("the window of a reader who always lags behind is %d, want %d", w.size, windowFirst)
 	}
-	read(2*windowMin, slow, true, 3*windowMin)
-	read(4*windowMin, slow, true, 6*windowMin)
-	read(8*windowMin, slow, true, 12*windowMin)
+	read(windowFirst, slow, true, 2*windowFirst)
 	w.close(r)
 	w.close(r)
 	if all.left.Load() != 3*windowFirst || r.left.Load() != 8*windowFirst {

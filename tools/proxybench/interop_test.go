@@ -45,7 +45,7 @@ func behindGateway(t *testing.T, server string, stdin []byte) (*bench, netip.Add
 	b.run(task)
 	at := netip.MustParseAddrPort(b.reserve())
 	b.names = []string{at.Addr().String()} // the suites' clients send what they dial as Host
-	b.gateway(at.String(), b.settlement(), task.Process.Pid)
+	b.gateway(at.String(), b.reserve(), b.settlement(), task.Process.Pid)
 	awaitTask(t, at)
 	return b, at
 }

@@ -8,6 +8,7 @@ import (
 	"io"
 	"net"
 	"strconv"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -20,12 +21,20 @@ type loaded struct {
 	lasted time.Duration
 }
 
-// load has users ask for a page over and over, each on a connection of his own. It is as
+const browserHeaders = "Host: " + host + "\r\nUser-Agent: Mozilla/5.0 (X11; Linux x86_64; rv:140.0) Gecko/20100101 Firefox/140.0\r\n" +
+	"Accept: text/html,application/xhtml+xml,application/xml;q=0.9,*/*;q=0.8\r\nAccept-Language: en-US,en;q=0.5\r\nAccept-Encoding: gzip, deflate\r\nCookie: session=0123456789abcdef\r\n"
+
+// The requests that are measured. The POST has no Idempotency-Key, so the gateway may not repeat it.
+var (
+	getSmall  = []byte("GET / HTTP/1.1\r\n" + browserHeaders + "\r\n")
+	getBig    = []byte("GET /big HTTP/1.1\r\n" + browserHeaders + "\r\n")
+	postSmall = []byte("POST / HTTP/1.1\r\n" + browserHeaders + "Content-Type: text/plain\r\nContent-Length: 200\r\n\r\n" + strings.Repeat("x", 200))
+)
+
+// load has users send a request over and over, each on one connection. It is as
 // simple as it can be, so that the processors are left to what is measured.
-func load(t *testing.T, addr, path string, users int, long time.Duration) (sum loaded) {
+func load(t *testing.T, addr string, request []byte, users int, long time.Duration) (sum loaded) {
 	t.Helper()
-	request := []byte("GET " + path + " HTTP/1.1\r\nHost: " + host + "\r\nUser-Agent: Mozilla/5.0 (X11; Linux x86_64; rv:140.0) Gecko/20100101 Firefox/140.0\r\n" +
-		"Accept: text/html,application/xhtml+xml,application/xml;q=0.9,*/*;q=0.8\r\nAccept-Language: en-US,en;q=0.5\r\nAccept-Encoding: gzip, deflate\r\nCookie: session=0123456789abcdef\r\n\r\n")
 	began := time.Now()
 	got := make([]loaded, users)
 	errs := make([]error, users)
@@ -35,7 +44,7 @@ func load(t *testing.T, addr, path string, users int, long time.Duration) (sum l
 	}
 	wg.Wait()
 	if err := errors.Join(errs...); err != nil {
-		t.Fatalf("%s%s: %v", addr, path, err)
+		t.Fatalf("%s, %.12s: %v", addr, request, err)
 	}
 	sum.lasted = time.Since(began)
 	for _, g := range got {
@@ -50,7 +59,7 @@ func (l *loaded) use(addr string, request []byte, until time.Time) error {
 		return err
 	}
 	defer func() { _ = c.Close() }()
-	_ = c.SetDeadline(until.Add(10 * time.Second))
+	_ = c.SetDeadline(until.Add(time.Minute))
 	r := bufio.NewReaderSize(c, 64<<10)
 	for {
 		began := time.Now()

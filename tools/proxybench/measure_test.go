@@ -26,7 +26,7 @@ var (
 	rounds  = flag.Int("rounds", 7, "how often each is measured, in turn")
 	each    = flag.Duration("each", 700*time.Millisecond, "how long requests are counted in a round; the other parts take half of that")
 	users   = flag.Int("users", 32, "how many users there are at once")
-	only    = flag.String("only", "", "measure only those whose name has this `text`, besides the task alone and nginx")
+	only    = flag.String("only", "", "measure only those whose name matches this `regexp`, besides the task alone and nginx")
 	down    = flag.Bool("downloads", true, "measure downloads, too")
 	profile = flag.String("profile", "", "have the programs of Go leave CPU profiles in this `directory`")
 )
@@ -40,6 +40,8 @@ type Figures struct {
 	CPUMicros   float64 `json:"cpu_us_per_request"` // of all processes of the way
 	RelayMicros float64 `json:"relay_cpu_us_per_request,omitempty"`
 	OfNginx     float64 `json:"cpu_of_nginx"` // as a multiple of nginx's, in the same round
+	PostMicros  float64 `json:"cpu_us_per_post"`
+	PostOfGet   float64 `json:"post_cpu_of_get"`
 	MBPerSecond float64 `json:"mb_per_second"`
 	CPUPerMB    float64 `json:"cpu_us_per_mb"`
 }
@@ -51,11 +53,12 @@ type Report struct {
 	Rounds  int       `json:"rounds"`
 	Users   int       `json:"users"`
 	Ways    []Figures `json:"ways"`
+	Distant []Distant `json:"distant_downloads"`
 }
 
 // sample is one round of one way.
 type sample struct {
-	p50, p99, rate, cpu, relay, mb, mbCPU float64
+	p50, p99, rate, cpu, relay, post, mb, mbCPU float64
 }
 
 // TestMeasure is run by make bench-gateway.
@@ -63,6 +66,7 @@ func TestMeasure(t *testing.T) {
 	if *out == "" {
 		t.Skip("measures only with -out FILE (make bench-gateway)")
 	}
+	requireOwnNetwork(t)
 	ways := start(t)
 	got := make([][]sample, len(ways))
 	for round := range *rounds {
@@ -88,8 +92,13 @@ func TestMeasure(t *testing.T) {
 			CPUMicros:   median(func(_ int, s sample) float64 { return s.cpu }),
 			RelayMicros: median(func(_ int, s sample) float64 { return s.relay }),
 			OfNginx:     median(func(n int, s sample) float64 { return s.cpu / got[1][n].cpu }),
+			PostMicros:  median(func(_ int, s sample) float64 { return s.post }),
+			PostOfGet:   median(func(_ int, s sample) float64 { return s.post / max(s.cpu, 1) }),
 			MBPerSecond: median(func(_ int, s sample) float64 { return s.mb }),
 			CPUPerMB:    median(func(_ int, s sample) float64 { return s.mbCPU })})
+	}
+	if *down {
+		r.Distant = measureDistant(t)
 	}
 	b, err := json.MarshalIndent(r, "", "  ")
 	if err == nil {
@@ -107,22 +116,27 @@ func TestMeasure(t *testing.T) {
 func measure(t *testing.T, w way) sample {
 	t.Helper()
 	var s sample
-	alone := load(t, w.addr, "/", 1, *each/2)
+	alone := load(t, w.addr, getSmall, 1, *each/2)
 	slices.Sort(alone.took)
 	s.p50, s.p99 = quantile(alone.took, 0.5), quantile(alone.took, 0.99)
 
 	before, relay := cpu(t, w.pids), cpu(t, w.relay)
-	many := load(t, w.addr, "/", *users, *each)
+	many := load(t, w.addr, getSmall, *users, *each)
 	n := float64(len(many.took))
 	s.rate = n / many.lasted.Seconds()
 	s.relay = (cpu(t, w.relay) - relay) / n
 	s.cpu = (cpu(t, w.pids)-before)/n + s.relay
 
+	load(t, w.addr, postSmall, *users, *each/2) // the gateway reuses connections only for a busy task
+	before = cpu(t, w.pids) + cpu(t, w.relay)
+	posts := load(t, w.addr, postSmall, *users, *each)
+	s.post = (cpu(t, w.pids) + cpu(t, w.relay) - before) / float64(len(posts.took))
+
 	if !*down {
 		return s
 	}
 	before = cpu(t, w.pids) + cpu(t, w.relay)
-	big := load(t, w.addr, "/big", 2, *each/2)
+	big := load(t, w.addr, getBig, 2, *each/2)
 	mb := float64(big.bytes) / 1e6
 	s.mb = mb / big.lasted.Seconds()
 	s.mbCPU = (cpu(t, w.pids) + cpu(t, w.relay) - before) / mb
@@ -147,15 +161,18 @@ func quantile(d []time.Duration, q float64) float64 {
 func (r *Report) print(w io.Writer) {
 	_, _ = fmt.Fprintf(w, "\n%s; %d rounds, medians; latency of one user, the rest with %d\n", r.Machine, r.Rounds, r.Users)
 	tab := tabwriter.NewWriter(w, 0, 8, 2, ' ', tabwriter.AlignRight)
-	_, _ = fmt.Fprintln(tab, "\tadded p50 ms\tadded p99 ms\trequests/s\tcpu µs/request\tx nginx\tMB/s\tcpu µs/MB\t")
+	_, _ = fmt.Fprintln(tab, "\tadded p50 ms\tadded p99 ms\trequests/s\tcpu µs/request\tx nginx\tPOST/GET\tMB/s\tcpu µs/MB\t")
 	for _, f := range r.Ways {
-		_, _ = fmt.Fprintf(tab, "%s\t%.3f\t%.3f\t%.0f\t%.1f\t%.2f\t%.0f\t%.0f\t\n", f.Name, f.AddedP50Ms, f.AddedP99Ms, f.PerSecond, f.CPUMicros, f.OfNginx, f.MBPerSecond, f.CPUPerMB)
+		_, _ = fmt.Fprintf(tab, "%s\t%.3f\t%.3f\t%.0f\t%.1f\t%.2f\t%.2f\t%.0f\t%.0f\t\n", f.Name, f.AddedP50Ms, f.AddedP99Ms, f.PerSecond, f.CPUMicros, f.OfNginx, f.PostOfGet, f.MBPerSecond, f.CPUPerMB)
 	}
 	_ = tab.Flush()
 	for _, f := range r.Ways {
 		if f.RelayMicros > 0 {
 			_, _ = fmt.Fprintf(w, "of %s the relay's part is %.1f µs a request\n", f.Name, f.RelayMicros)
 		}
+	}
+	for _, d := range r.Distant {
+		_, _ = fmt.Fprintf(w, "one download over %v of round trip, %s: %.1f MB/s, %.2f of plain TCP\n", distantRoundTrip, d.Name, d.MBPerSecond, d.OfTCP)
 	}
 }
 

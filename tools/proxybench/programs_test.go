@@ -2,6 +2,7 @@ package proxybench
 
 import (
 	"bufio"
+	"bytes"
 	"context"
 	"crypto/ed25519"
 	"errors"
@@ -89,7 +90,7 @@ func accept(ln net.Listener) {
 	}
 }
 
-// serve answers requests without a body.
+// serve answers requests, and discards their bodies.
 func serve(c net.Conn) {
 	defer func() { _ = c.Close() }()
 	page := func(n int) []byte {
@@ -98,7 +99,7 @@ func serve(c net.Conn) {
 	small, big := page(smallBytes), page(bigBytes)
 	r := bufio.NewReader(c)
 	for {
-		large := false
+		large, bodyBytes := false, 0
 		for first := true; ; first = false {
 			line, err := r.ReadSlice('\n')
 			if err != nil {
@@ -110,6 +111,12 @@ func serve(c net.Conn) {
 			if len(line) <= 2 {
 				break
 			}
+			if n := len(lengthHeader); len(line) > n && bytes.EqualFold(line[:n], lengthHeader) {
+				bodyBytes, _ = strconv.Atoi(string(bytes.TrimSpace(line[n:])))
+			}
+		}
+		if _, err := r.Discard(bodyBytes); err != nil {
+			return
 		}
 		if !large {
 			if _, err := c.Write(small); err != nil {

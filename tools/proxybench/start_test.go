@@ -12,7 +12,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"runtime"
+	"regexp"
 	"strings"
 	"sync"
 	"testing"
@@ -50,21 +50,16 @@ type way struct {
 // start starts everything. The first way is the task's own, the second nginx's.
 func start(t *testing.T) []way {
 	t.Helper()
-	if os.Geteuid() != 0 {
-		t.Fatal("the task needs a network of its own, which takes root")
-	}
-	joule, err := filepath.Abs("../../bin/joule")
-	if err != nil {
-		t.Fatal(err)
-	}
-	b := &bench{t: t, dir: t.TempDir(), joule: joule, told: make(chan struct{})}
+	b := newBench(t)
 	at, pid := b.task()
 	settlement := b.settlement()
-	ways := []way{{name: "no proxy", addr: at}, b.nginx(at), b.haproxy(at)}
+	ways := []way{{name: "no proxy", addr: at}, b.nginx(at), b.haproxy(at), b.caddy(at), b.frp(at, b.reserve())}
 	if *profile != "" {
-		if *profile, err = filepath.Abs(*profile); err != nil {
+		dir, err := filepath.Abs(*profile)
+		if err != nil {
 			t.Fatal(err)
 		}
+		*profile = dir
 	}
 	for _, own := range []struct {
 		name string
@@ -77,10 +72,10 @@ func start(t *testing.T) []way {
 		cmd, addr := b.own(nil, own.args...)
 		ways = append(ways, way{name: own.name, addr: addr, pids: []int{cmd.Process.Pid}})
 	}
-	ways = append(ways, b.gateway(b.reserve(), settlement, pid))
+	ways = append(ways, b.gateway(b.reserve(), b.reserve(), settlement, pid))
 	kept := ways[:2]
 	for _, w := range ways[2:] {
-		if strings.Contains(w.name, *only) {
+		if regexp.MustCompile(*only).MatchString(w.name) {
 			kept = append(kept, w)
 		}
 	}
@@ -88,6 +83,18 @@ func start(t *testing.T) []way {
 		b.answers(w.addr)
 	}
 	return kept
+}
+
+func newBench(t *testing.T) *bench {
+	t.Helper()
+	if os.Geteuid() != 0 {
+		t.Fatal("the task needs a network of its own, which takes root")
+	}
+	joule, err := filepath.Abs("../../bin/joule")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return &bench{t: t, dir: t.TempDir(), joule: joule, told: make(chan struct{})}
 }
 
 type bench struct {
@@ -211,69 +218,8 @@ func (b *bench) write(name, format string, args ...any) string {
 	return path
 }
 
-// Both keep connections to the task open, and write no log of requests: the gateway
-// doesn't either.
-const (
-	nginxConfig = `daemon off;
-worker_processes %d;
-pid %s/nginx.pid;
-error_log stderr;
-events { worker_connections 2048; }
-http {
-  access_log off;
-  keepalive_requests 1000000000;
-  client_body_temp_path %[2]s/body; proxy_temp_path %[2]s/proxy; fastcgi_temp_path %[2]s/fastcgi; uwsgi_temp_path %[2]s/uwsgi; scgi_temp_path %[2]s/scgi;
-  upstream task { server %[3]s; keepalive 1000; keepalive_requests 1000000000; }
-  server {
-    listen %[4]s;
-    location / {
-      proxy_pass http://task;
-      proxy_http_version 1.1;
-      proxy_max_temp_file_size 0;
-      proxy_set_header Connection "";
-      proxy_set_header Host $host;
-      proxy_set_header X-Forwarded-For $remote_addr;
-      proxy_set_header X-Forwarded-Host $host;
-      proxy_set_header X-Forwarded-Proto $scheme;
-    }
-  }
-}
-`
-	haproxyConfig = `global
-  maxconn 2000
-  nbthread %d
-defaults
-  mode http
-  option forwardfor
-  http-reuse always
-  timeout connect 5s
-  timeout client 60s
-  timeout server 60s
-frontend users
-  bind %s
-  default_backend task
-backend task
-  server task %s
-`
-)
-
-func (b *bench) nginx(at string) way {
-	addr := b.reserve()
-	file := b.write("nginx.conf", nginxConfig, runtime.NumCPU(), b.dir, at, addr)
-	cmd := b.run(exec.Command("/usr/sbin/nginx", "-c", file, "-p", b.dir, "-e", "stderr"))
-	return way{name: "nginx", addr: addr, pids: []int{cmd.Process.Pid}}
-}
-
-func (b *bench) haproxy(at string) way {
-	addr := b.reserve()
-	file := b.write("haproxy.cfg", haproxyConfig, runtime.NumCPU(), addr, at)
-	cmd := b.run(exec.Command("/usr/sbin/haproxy", "-db", "-f", file))
-	return way{name: "HAProxy", addr: addr, pids: []int{cmd.Process.Pid}}
-}
-
 // gateway starts `joule gateway`, and `joule relay` on what it takes for a host.
-func (b *bench) gateway(addr, settlement string, task int) way {
-	hosts := b.reserve()
+func (b *bench) gateway(addr, hosts, settlement string, task int) way {
 	data := filepath.Join(b.dir, "data")
 	b.hostd(data, task)
 	// The relay is first, so that it ends last: it would wait for the gateway's connections.

@@ -20,6 +20,7 @@ import (
 	"github.com/joulecloud/joule/cli/devcluster"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/client"
+	"github.com/joulecloud/joule/tools/internal/wan"
 )
 
 //go:embed job.hcl
@@ -78,7 +79,7 @@ func (o *options) validate() error {
 type scenario struct {
 	demo.Scenario
 	opts  options
-	lines map[string]*line // by the name of the host or server
+	lines map[string]*wan.Line // by the name of the host or server
 }
 
 func run(ctx context.Context, o options) (err error) {
@@ -110,7 +111,7 @@ func run(ctx context.Context, o options) (err error) {
 	}
 	defer func() { err = errors.Join(err, cluster.Stop()) }()
 	o.Job = filepath.Join(dir, "wan.hcl")
-	s := &scenario{Scenario: demo.Scenario{Options: o.Options, Stdout: os.Stdout, Cluster: cluster}, opts: o, lines: map[string]*line{}}
+	s := &scenario{Scenario: demo.Scenario{Options: o.Options, Stdout: os.Stdout, Cluster: cluster}, opts: o, lines: map[string]*wan.Line{}}
 	if err := s.startPools(ctx, program); err != nil {
 		return err
 	}
@@ -149,7 +150,7 @@ func (s *scenario) startPools(ctx context.Context, program string) error {
 func (s *scenario) openLines(ctx context.Context) error {
 	loss := s.opts.lossPercent / 100
 	for _, h := range s.Cluster.Hosts {
-		l, err := openLine(h.Agent.Pid(), nil, s.opts.roundTrip, loss)
+		l, err := wan.Open(h.Agent.Pid(), nil, s.opts.roundTrip, loss)
 		if err != nil {
 			return err
 		}
@@ -173,7 +174,7 @@ func (s *scenario) openLines(ctx context.Context) error {
 				others = append(others, port)
 			}
 		}
-		l, err := openLine(server.Pid(), others, s.opts.serversApart, loss)
+		l, err := wan.Open(server.Pid(), others, s.opts.serversApart, loss)
 		if err != nil {
 			return err
 		}
@@ -184,7 +185,7 @@ func (s *scenario) openLines(ctx context.Context) error {
 
 func (s *scenario) closeLines() {
 	for _, l := range s.lines {
-		l.close()
+		l.Close()
 	}
 }
 

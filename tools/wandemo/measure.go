@@ -99,7 +99,7 @@ func (s *scenario) measureQuiet(ctx context.Context, r *report) error {
 	users.Wait()
 	var dropped, passed int64
 	for _, l := range s.lines {
-		dropped, passed = dropped+l.dropped.Load(), passed+l.passed.Load()
+		dropped, passed = dropped+l.Dropped.Load(), passed+l.Passed.Load()
 	}
 	r.LossPercent = 100 * float64(dropped) / float64(dropped+passed)
 	for _, group := range groups {
@@ -178,8 +178,8 @@ func (s *scenario) measureFailover(ctx context.Context, group string, r *report)
 		return fmt.Errorf("%s answers, and is no member of the pool", holder.AllocID)
 	}
 	host, term := pool.Members[i].Host, pool.Members[i].TermMs
-	s.lines[host].cut.Store(true)
-	defer s.lines[host].cut.Store(false)
+	s.lines[host].Cut.Store(true)
+	defer s.lines[host].Cut.Store(false)
 	cut := time.Now()
 	successor, err := s.request(ctx, http.MethodGet, group) // the gateway repeats it on the standby
 	if err != nil {

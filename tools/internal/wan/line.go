@@ -1,4 +1,5 @@
-package main
+// Package wan gives a network namespace the delay and loss of a long line.
+package wan
 
 import (
 	"fmt"
@@ -15,28 +16,29 @@ import (
 	"github.com/joulecloud/joule/driver/oci"
 )
 
-// line delays and drops the packets on the loopback of one network namespace. It routes them out
+// Line delays and drops the packets on the loopback of one network namespace. It routes them out
 // through a tun device and writes them back later, so the kernel's own TCP meets the loss. That
 // needs no netem.
-type line struct {
+type Line struct {
+	Cut     atomic.Bool  // drop every packet
+	Dropped atomic.Int64 // packets lost by chance
+	Passed  atomic.Int64
+
 	tun     *os.File
 	oneWay  time.Duration
 	loss    float64
-	cut     atomic.Bool
-	dropped atomic.Int64
-	passed  atomic.Int64
 	running sync.WaitGroup
 }
 
 const (
 	tunName    = "wan0"
-	packetsMax = 4096 // on the line at once
+	packetsMax = 16384 // on the line at once
 )
 
-// openLine puts a line into the network namespace of a process. It carries the TCP connections
+// Open puts a line into the network namespace of a process. It carries the TCP connections
 // to the ports, or all if there are none.
-func openLine(pid int, ports []string, roundTrip time.Duration, loss float64) (*line, error) {
-	l := &line{oneWay: roundTrip / 2, loss: loss}
+func Open(pid int, ports []string, roundTrip time.Duration, loss float64) (*Line, error) {
+	l := &Line{oneWay: roundTrip / 2, loss: loss}
 	err := oci.InNetwork(fmt.Sprintf("/proc/%d/ns/net", pid), func() (err error) {
 		l.tun, err = openTun()
 		if err != nil {
@@ -46,7 +48,7 @@ func openLine(pid int, ports []string, roundTrip time.Duration, loss float64) (*
 		return divert(ports)
 	})
 	if err != nil {
-		l.close()
+		l.Close()
 		return nil, fmt.Errorf("delay the network of process %d: %w", pid, err)
 	}
 	return l, nil
@@ -78,7 +80,7 @@ func divert(ports []string) error {
 			return err
 		}
 	}
-	script := []string{"link set " + tunName + " up", "route add 127.0.0.1 dev " + tunName + " src 127.0.0.1 table 100",
+	script := []string{"link set " + tunName + " txqueuelen 16384 up", "route add 127.0.0.1 dev " + tunName + " src 127.0.0.1 table 100",
 		"rule add pref 100 table local", "rule del pref 0"}
 	for _, port := range ports {
 		script = append(script, "rule add pref 10 iif lo ipproto tcp dport "+port+" table 100", "rule add pref 10 iif lo ipproto tcp sport "+port+" table 100")
@@ -94,7 +96,7 @@ func divert(ports []string) error {
 	return nil
 }
 
-func (l *line) start() {
+func (l *Line) start() {
 	type packet struct {
 		bytes []byte
 		due   time.Time
@@ -108,25 +110,27 @@ func (l *line) start() {
 			switch {
 			case err != nil:
 				return
-			case l.cut.Load():
+			case l.Cut.Load():
 			case rand.Float64() < l.loss:
-				l.dropped.Add(1)
+				l.Dropped.Add(1)
 			default:
-				l.passed.Add(1)
+				l.Passed.Add(1)
 				queue <- packet{append([]byte(nil), buf[:n]...), time.Now().Add(l.oneWay)}
 			}
 		}
 	})
 	l.running.Go(func() {
 		for p := range queue {
-			<-time.After(time.Until(p.due))
+			if wait := time.Until(p.due); wait > 0 {
+				<-time.After(wait)
+			}
 			_, _ = l.tun.Write(p.bytes) // one more lost packet
 		}
 	})
 }
 
-// close removes the tun device, and with it the route: packets take the loopback again.
-func (l *line) close() {
+// Close removes the tun device, and with it the route: packets take the loopback again.
+func (l *Line) Close() {
 	if l.tun != nil {
 		_ = l.tun.Close()
 	}
