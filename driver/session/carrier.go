@@ -34,7 +34,9 @@ func (s *Sessions) openCarrier(ctx context.Context, srv *server) (carrier, error
 		}
 		inTime, cancel := context.WithTimeout(ctx, handshakeMax)
 		defer cancel()
-		client, err := frames.Handshake(inTime, conn, s.tls.Get(), u.Hostname())
+		config := s.tls.Get().Clone()
+		config.ClientSessionCache = srv.ticket
+		client, err := frames.Handshake(inTime, conn, config, u.Hostname())
 		if err == nil {
 			context.AfterFunc(ctx, func() { _ = conn.Close() })
 			return frameCarrier{client}, nil

@@ -2,6 +2,7 @@ package session
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"io/fs"
 	"maps"
@@ -23,7 +24,7 @@ func (s *Sessions) list() []*server {
 
 func (s *Sessions) add(url string) *server {
 	url = strings.TrimRight(url, "/")
-	srv := &server{
+	srv := &server{ticket: tls.NewLRUClientSessionCache(1),
 		url:    url,
 		client: joulev1connect.NewHostServiceClient(&http.Client{Transport: s.transport}, url),
 		wake:   make(chan struct{}, 1),

@@ -131,6 +131,7 @@ type server struct {
 	client joulev1connect.HostServiceClient
 	wake   chan struct{}
 	beat   chan struct{}
+	ticket tls.ClientSessionCache // to resume the last TLS session
 
 	mu     sync.Mutex
 	status Status

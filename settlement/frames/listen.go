@@ -16,6 +16,7 @@ const handshakeMax = 10 * time.Second
 func Listen(ln net.Listener, config *tls.Config, serve func(*tls.Conn)) net.Listener {
 	l := &listener{Listener: paced(ln), config: config.Clone(), serve: serve, others: make(chan accepted)}
 	l.config.NextProtos = append([]string{Protocol}, config.NextProtos...)
+	l.config.GetConfigForClient = (&resumption{base: l.config.Clone()}).configFor
 	ctx, cancel := context.WithCancel(context.Background())
 	l.closed, l.cancel = ctx.Done(), cancel
 	go func() {

@@ -13,7 +13,7 @@ import (
 const (
 	// acceptsPerCore is how many new connections a second get a TLS handshake, which with a host's proof
 	// takes about half a millisecond. Thousands at once would starve heartbeats and Raft.
-	acceptsPerCore = 200
+	acceptsPerCore = 500
 	acceptBurst    = 200
 	// queuedMax is the wait in the kernel's queue after which a host is about to give up.
 	queuedMax = 2500 * time.Millisecond

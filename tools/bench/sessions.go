@@ -1,6 +1,7 @@
 package bench
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -106,7 +107,7 @@ func failures(ctx context.Context, program string, args []string, out, errw io.W
 			return fmt.Errorf("%s: %w", c.name, err)
 		}
 		report[c.name] = r
-		_, _ = fmt.Fprintf(out, "%-48s over after %6.2f s, %d wrong moves\n", c.name, r.Seconds, r.WrongMoves)
+		_, _ = fmt.Fprintf(out, "%-48s over after %6.2f s, for hosts with pools after %.2f s, %d wrong moves\n", c.name, r.Seconds, cmp.Or(r.PoolSeconds, r.Seconds), r.WrongMoves)
 	}
 	return flags.writeReport(report)
 }

@@ -33,20 +33,22 @@ type beaterConfig struct {
 type beater struct {
 	beaterConfig
 	tls *tls.Config
-	// tries bounds the handshakes under way, unless there is only one server. Real hosts have
+	// tries bounds the handshakes of hosts without pools, unless there is only one server. Real hosts have
 	// processors of their own. Here, 30,000 tries at once leave none the time to finish.
 	tries chan struct{}
 
 	powerCut                       atomic.Bool // of the holders
 	fullPace                       atomic.Bool // see interval
 	acknowledged, promoted, broken atomic.Int64
+	poolHostsBack                  atomic.Int64
 
 	mu sync.Mutex
 	ms []float64 // from when each heartbeat was due until its answer; nil: not measured
 }
 
-// hostCounts are hosts whose session works, standbys whose new epoch is renewed, and sessions that broke.
-type hostCounts struct{ Acknowledged, Promoted, Broken int }
+// hostCounts are hosts whose session works, standbys whose new epoch is renewed, sessions that broke,
+// and sessions of hosts with pools that have replaced a broken one.
+type hostCounts struct{ Acknowledged, Promoted, Broken, PoolHostsBack int }
 
 type sessionStream interface {
 	Send(*joulev1.SessionUp) error
@@ -58,6 +60,10 @@ type simulatedHost struct {
 	key      ed25519.PrivateKey
 	beat     joulev1.Heartbeat
 	promoted map[uint64]bool
+	ticket   tls.ClientSessionCache
+	broke    bool // it has lost a session
+
+	unreachable bool // its last try reached no server
 }
 
 // Beater is the part of this program that is many hosts.
@@ -82,7 +88,7 @@ func Beater(ctx context.Context, in io.Reader, out io.Writer) error {
 	}
 	return serve(ctx, io.MultiReader(dec.Buffered(), in), out, map[string]func(context.Context, json.RawMessage) (any, error){
 		"counts": op(func(any) (hostCounts, error) {
-			return hostCounts{int(b.acknowledged.Load()), int(b.promoted.Load()), int(b.broken.Load())}, nil
+			return hostCounts{int(b.acknowledged.Load()), int(b.promoted.Load()), int(b.broken.Load()), int(b.poolHostsBack.Load())}, nil
 		}),
 		"hurry": op(func(any) (bool, error) { return b.fullPace.Swap(true), nil }),
 		"cut":   op(func(any) (bool, error) { return b.powerCut.Swap(true), nil }),
@@ -107,7 +113,8 @@ func (b *beater) swapSamples(next []float64) (last []float64) {
 
 func (b *beater) hosts() (all []*simulatedHost) {
 	for id := range ledger.HostID(b.Layout.Hosts()) {
-		all = append(all, &simulatedHost{id: id + 1, key: workload.HostKey(id + 1), beat: joulev1.Heartbeat{TermMs: b.Layout.TermMs}, promoted: map[uint64]bool{}})
+		all = append(all, &simulatedHost{id: id + 1, key: workload.HostKey(id + 1), beat: joulev1.Heartbeat{TermMs: b.Layout.TermMs}, promoted: map[uint64]bool{},
+			ticket: tls.NewLRUClientSessionCache(1)})
 	}
 	for lease := 1; lease <= b.Layout.leases(); lease++ {
 		beat := &all[b.Layout.hostOf(lease)-1].beat
@@ -121,20 +128,24 @@ func (b *beater) hosts() (all []*simulatedHost) {
 
 // keep makes one session after the other.
 func (b *beater) keep(ctx context.Context, h *simulatedHost) {
-	const pauseMin, pauseMax = 50 * time.Millisecond, 2 * time.Second
+	const pauseMin, pauseMax, pauseWithPools = 50 * time.Millisecond, 2 * time.Second, 100 * time.Millisecond
 	<-time.After(rand.N(time.Duration(b.Layout.Hosts()) * 3 * time.Millisecond)) // the first time isn't measured
 	for pause := pauseMin; ctx.Err() == nil; pause = min(2*pause, pauseMax) {
 		if b.session(ctx, h) {
 			pause = pauseMin
+			h.broke = true
 			b.broken.Add(1)
 			b.acknowledged.Add(-1)
+		}
+		if h.unreachable && len(h.beat.Members) > 0 {
+			pause = min(pause, pauseWithPools)
 		}
 		<-time.After(pause/2 + rand.N(pause/2))
 	}
 }
 
 // open connects on the host's own connection, which ends with ctx.
-func (b *beater) open(ctx context.Context) (sessionStream, error) {
+func (b *beater) open(ctx context.Context, h *simulatedHost) (sessionStream, error) {
 	if b.Layout.Wire == HTTP2 {
 		hc, err := client.HTTPClient("https://"+b.Addr, b.CA)
 		if err != nil {
@@ -143,6 +154,7 @@ func (b *beater) open(ctx context.Context) (sessionStream, error) {
 		return joulev1connect.NewHostServiceClient(hc, "https://"+b.Addr).Session(ctx)
 	}
 	conn, err := (&net.Dialer{}).DialContext(ctx, "tcp", b.Addr)
+	h.unreachable = err != nil
 	if err != nil {
 		return nil, err
 	}
@@ -150,7 +162,9 @@ func (b *beater) open(ctx context.Context) (sessionStream, error) {
 	if b.Layout.Wire == Echo {
 		return dialEcho(ctx, conn, b.tls)
 	}
-	return frames.Handshake(context.Background(), conn, b.tls, "127.0.0.1")
+	config := b.tls.Clone()
+	config.ClientSessionCache = h.ticket
+	return frames.Handshake(context.Background(), conn, config, "127.0.0.1")
 }
 
 // session reports whether a heartbeat was acknowledged before it broke.
@@ -158,14 +172,19 @@ func (b *beater) session(ctx context.Context, h *simulatedHost) (worked bool) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	const patience = 5 * time.Second
-	b.tries <- struct{}{}
+	waits := len(h.beat.Members) == 0
+	if waits {
+		b.tries <- struct{}{}
+	}
 	giveUp := time.AfterFunc(patience, cancel)
-	st, err := b.open(ctx)
+	st, err := b.open(ctx, h)
 	giveUp.Reset(patience)
 	if err == nil && b.Layout.Wire != Echo {
 		err = greet(st, h.id, h.key, make([]byte, 16))
 	}
-	<-b.tries
+	if waits {
+		<-b.tries
+	}
 	if !giveUp.Stop() || err != nil {
 		return false
 	}
@@ -181,6 +200,9 @@ func (b *beater) session(ctx context.Context, h *simulatedHost) (worked bool) {
 		if !worked && (ack.Servers > 0 || len(h.beat.Members) == 0) {
 			worked, due = true, due.Add(-rand.N(every)) // hosts don't beat in step
 			b.acknowledged.Add(1)
+			if h.broke && len(h.beat.Members) > 0 {
+				b.poolHostsBack.Add(1)
+			}
 		}
 		due = due.Add(late.Truncate(every) + every)
 		timer.Reset(time.Until(due))

@@ -217,8 +217,9 @@ func (f *Fleet) Measure(d time.Duration) (b Beats, err error) {
 
 // Recovery is how a fleet got over a failure.
 type Recovery struct {
-	Seconds    float64 `json:"seconds"`
-	WrongMoves int     `json:"wrong_moves"` // new epochs that the failure didn't call for, since the fleet's start
+	Seconds     float64 `json:"seconds"`
+	PoolSeconds float64 `json:"pool_hosts_seconds,omitempty"` // after a restart, until the hosts with pools are back
+	WrongMoves  int     `json:"wrong_moves"`                  // new epochs that the failure didn't call for, since the fleet's start
 }
 
 // guardTime is longer than the servers hold failovers back after the last host has come.
@@ -234,7 +235,12 @@ func (f *Fleet) RestartServers() (r Recovery, err error) {
 		_ = p.stop() // it says that it was killed
 	}
 	f.c.servers = nil
-	if err = errors.Join(err, f.startServers()); err == nil {
+	err = errors.Join(err, f.startServers())
+	if poolHosts := f.layout.Holders + f.layout.Standbys; err == nil && poolHosts > 0 {
+		err = f.await(func(c hostCounts) bool { return c.PoolHostsBack >= poolHosts })
+		r.PoolSeconds = time.Since(began).Seconds()
+	}
+	if err == nil {
 		err = f.await(func(c hostCounts) bool { return c.Broken >= f.layout.Hosts() && c.Acknowledged == f.layout.Hosts() })
 	}
 	r.Seconds = time.Since(began).Seconds()
