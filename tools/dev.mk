@@ -256,6 +256,10 @@ bench-front: build tools ## time `nomad job run` to a running task, through Joul
 bench-market: build tools ## place jobs on 100 and 1,000 simulated hosts, beside plain Nomad: build/bench-market.json
 	$(GO) test -v -count=1 -timeout 30m -run TestBenchMarket ./cli/e2e -args -bench-market $(CURDIR)/build/bench-market.json
 
+.PHONY: bench-region
+bench-region: build tools ## run jobs on 1,000 and 10,000 simulated hosts, with real Nomad and settlement servers: build/bench-region.json (ARGS="-region-hosts 100")
+	$(GO) test -v -count=1 -timeout 60m -run TestBenchRegion ./cli/e2e -args -bench-region $(CURDIR)/build/bench-region.json $(ARGS)
+
 .PHONY: bench-map
 bench-map: build tools ## map 100,000 inputs while hosts are killed, beside a parameterized Nomad job: build/bench-map.json (ARGS="-map-inputs 20000"); needs root
 	@$(call need,busybox,busybox-static)
@@ -276,9 +280,14 @@ bench-driver: build tools ## measure the driver: a table and build/bench-driver.
 	$(GO) test ./tools/driverbench -run TestMeasure -v -count=1 -timeout 20m -args -out $(CURDIR)/build/bench-driver.json $(ARGS)
 
 .PHONY: bench-gateway
-bench-gateway: build ## measure the gateway beside nginx and HAProxy: a table and build/bench/gateway.json (ARGS="-rounds 9 -profile build/bench")
-	@$(call need,nginx haproxy,nginx-light haproxy)
-	@$(GO) test ./tools/proxybench -run TestMeasure -v -count=1 -timeout 10m -args -out $(CURDIR)/build/bench/gateway.json $(ARGS)
+bench-gateway: build $(TOOLS)/frps ## measure the gateway beside nginx, HAProxy, Caddy and frp: a table and build/bench/gateway.json (ARGS="-rounds 9 -profile build/bench"); needs root
+	@$(call need,nginx haproxy caddy ip,nginx-light haproxy caddy iproute2)
+	@$(GO) test ./tools/proxybench -exec 'unshare --net' -run TestMeasure -v -count=1 -timeout 15m -args -out $(CURDIR)/build/bench/gateway.json $(ARGS)
+
+$(TOOLS)/frps: tools/frp/go.mod tools/frp/go.sum
+	@echo "building frp"
+	cd tools/frp && $(GO) build -o ../../$(TOOLS)/ tool
+	@touch $@
 
 # Static checks and generated code
 

@@ -10,8 +10,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/hashicorp/go-msgpack/v2/codec"
-
 	"github.com/joulecloud/joule/driver/hostapi"
 	"github.com/joulecloud/joule/driver/session"
 	"github.com/joulecloud/joule/driver/standby"
@@ -38,16 +36,25 @@ func (f *fixture) addSimulatedHost(t *testing.T, name string, nusdPerHour int64)
 	succeed(t, err)
 	f.setBasePrice(t, name, nusdPerHour)
 
-	cfg := session.Default()
-	cfg.Host, cfg.Class, cfg.Version, cfg.Key = name, "crowd", "0.1.0", private
-	cfg.Servers, cfg.CAFile = []string{f.cluster.SettlementURL()}, f.cluster.CAFile()
-	cfg.Incarnation, cfg.BootID = [16]byte(public), [16]byte(public)
-	sessions, err := session.New(cfg, idleHost{}, slog.New(slog.DiscardHandler))
+	sessions, err := f.newSessions(name, private, idleHost{})
 	succeed(t, err)
 	var running sync.WaitGroup
 	running.Go(func() { sessions.Run(t.Context()) })
 	t.Cleanup(running.Wait)
-	f.registerNode(t, name, fmt.Sprintf("%x-%x-%x-%x-%x", public[:4], public[4:6], public[6:8], public[8:10], public[10:16]))
+	f.registerNode(t, name, nodeID(public))
+}
+
+func nodeID(key ed25519.PublicKey) string {
+	return fmt.Sprintf("%x-%x-%x-%x-%x", key[:4], key[4:6], key[6:8], key[8:10], key[10:16])
+}
+
+func (f *fixture) newSessions(name string, key ed25519.PrivateKey, host session.Host) (*session.Sessions, error) {
+	cfg := session.Default()
+	cfg.Host, cfg.Class, cfg.Version, cfg.Key = name, "crowd", "0.1.0", key
+	cfg.Servers, cfg.CAFile = []string{f.cluster.SettlementURL()}, f.cluster.CAFile()
+	_, _ = rand.Read(cfg.BootID[:]) // it never fails
+	cfg.Incarnation = cfg.BootID
+	return session.New(cfg, host, slog.New(slog.DiscardHandler))
 }
 
 func (f *fixture) setBasePrice(t *testing.T, host string, nusdPerHour int64) {
@@ -56,41 +63,33 @@ func (f *fixture) setBasePrice(t *testing.T, host string, nusdPerHour int64) {
 	succeed(t, err)
 }
 
-// registerNode calls Nomad's RPC as a client does.
-func (f *fixture) registerNode(t *testing.T, name, id string) {
-	t.Helper()
+// simulatedNode is what a host's Nomad client registers.
+func simulatedNode(name, id string) map[string]any {
 	type object = map[string]any
 	attributes := object{"driver.joule": "1", "driver.joule.host": name, "driver.joule.supplier": name, "driver.joule.class": "crowd",
-		"driver.joule.apps": "1", "driver.joule.batch_init": "1", "driver.joule.host_root": "true", "kernel.name": "linux", "nomad.version": "1.6.2"}
+		"driver.joule.apps": "1", "driver.joule.batch_init": "1", "driver.joule.host_root": "true", "kernel.name": "linux", "nomad.version": "1.6.2",
+		"cpu.numcores": fmt.Sprint(placesPerHost), "cpu.totalcompute": fmt.Sprint(placesPerHost * placeMHz)}
 	cores := make([]int, placesPerHost)
 	for i := range cores {
 		cores[i] = i
 	}
-	node := object{"ID": id, "SecretID": id, "Name": name, "Datacenter": "dc1", "Status": "ready", "Attributes": attributes,
+	return object{"ID": id, "SecretID": id, "Name": name, "Datacenter": "dc1", "Status": "ready", "Attributes": attributes,
 		"Drivers": object{"joule": object{"Detected": true, "Healthy": true, "Attributes": attributes}},
 		"NodeResources": object{
 			"Cpu":    object{"CpuShares": placesPerHost * placeMHz, "TotalCpuCores": len(cores), "ReservableCpuCores": cores},
 			"Memory": object{"MemoryMB": placesPerHost * placeMiB}, "Disk": object{"DiskMB": 100_000},
 			"Networks": []any{object{"Mode": "host", "Device": "lo", "IP": "127.0.0.1", "CIDR": "127.0.0.1/32"}}}}
+}
 
+// registerNode calls Nomad's RPC as a client does.
+func (f *fixture) registerNode(t *testing.T, name, id string) {
+	t.Helper()
 	server, err := f.cluster.NomadAPI.Status().Leader()
 	succeed(t, err)
 	conn, err := new(net.Dialer).DialContext(t.Context(), "tcp", server)
 	succeed(t, err)
 	defer func() { _ = conn.Close() }()
-	const plainRPC = 1
-	_, err = conn.Write([]byte{plainRPC})
-	succeed(t, err)
-	handle := &codec.MsgpackHandle{}
-	encoder, decoder := codec.NewEncoder(conn, handle), codec.NewDecoder(conn, handle)
-	succeed(t, encoder.Encode(object{"ServiceMethod": "Node.Register", "Seq": 1}))
-	succeed(t, encoder.Encode(object{"Region": "global", "Node": node}))
-	var reply struct{ Error string }
-	succeed(t, decoder.Decode(&reply))
-	succeed(t, decoder.Decode(new(any)))
-	if reply.Error != "" {
-		t.Fatalf("register the node of %s: %s", name, reply.Error)
-	}
+	succeed(t, newNomadStream(conn).call("Node.Register", map[string]any{"Node": simulatedNode(name, id)}, &struct{}{}))
 }
 
 // idleHost implements session.Host.
