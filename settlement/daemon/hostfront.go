@@ -20,6 +20,8 @@ func (c *Config) hostFront(l hostfront.Ledger, hosts newHosts) (*hostfront.Front
 	return hostfront.New(l, hostfront.Nomad{
 		Settings: hosts.rpcSettings,
 		Token:    func() string { return cmp.Or(token.Get(), os.Getenv("NOMAD_TOKEN")) },
+
+		FollowAllocations: hosts.FollowAllocations,
 	}), nil
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/ed25519"
 	"errors"
+	"io"
 	"net"
 	"net/http"
 	"sync/atomic"
@@ -141,7 +142,8 @@ func (c *countedConn) shrink() {
 func (c *countedConn) Read(b []byte) (_ int, err error) {
 	defer c.panics.catch(&err)
 	n, err := c.Conn.Read(b)
-	if err != nil && c.closedByTask != nil && !c.closed.Load() {
+	tunnelBroke := errors.Is(err, io.ErrUnexpectedEOF)
+	if err != nil && !tunnelBroke && c.closedByTask != nil && !c.closed.Load() {
 		c.closedByTask()
 	}
 	return n, err

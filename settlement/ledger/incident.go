@@ -85,7 +85,7 @@ func (l *Ledger) Incidents(customer CustomerID, job string) []Incident {
 	}
 	var list []Incident
 	for _, in := range l.incidents.latest[key] {
-		if l.Forgotten(in.Lease) || l.Forgotten(in.From) && l.outlived(in.At) {
+		if l.Forgotten(in.Lease) || l.LastForgotten() != 0 && l.outlived(in.At) {
 			continue
 		}
 		if l.Forgotten(in.From) { // the slot had been free for weeks

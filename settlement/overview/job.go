@@ -54,9 +54,13 @@ func (o *Overview) Job(ctx context.Context, customer, name string, before ledger
 	}); err != nil {
 		return nil, err
 	}
-	if j.Leases == 0 && j.nomad == nil && o.src.PastJob != nil {
-		if j.Job, err = o.src.PastJob(ctx, c.ID, name); err != nil {
+	if j.Leases == 0 && o.src.PastJob != nil {
+		past, err := o.src.PastJob(ctx, c.ID, name)
+		if err != nil && j.nomad == nil { // a deploy must be able to follow its new job without the index
 			return nil, err
+		}
+		if past.Leases > 0 {
+			j.Job = past
 		}
 	}
 	if j.Leases == 0 && j.nomad == nil {

@@ -281,7 +281,13 @@ func (s *Server) checkOwnHost(ctx context.Context, host, supplier string) error 
 // ownLease restricts a request to leases that the calling customer pays for.
 // Others' are as good as not there.
 func ownLease[Req any](id func(*Req) uint64) scope {
-	return leaseOf(id, func(n names, v *ledger.Lease) string { return n.customer(v.Customer) })
+	check := leaseOf(id, func(n names, v *ledger.Lease) string { return n.customer(v.Customer) })
+	return func(ctx context.Context, s *Server, req any, subject string) error {
+		if err := s.checkNotOthersPast(ctx, ledger.LeaseID(id(req.(*Req))), subject); err != nil {
+			return err
+		}
+		return check(ctx, s, req, subject)
+	}
 }
 
 // ownSuppliersLease is ownLease for suppliers.

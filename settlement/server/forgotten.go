@@ -26,6 +26,25 @@ func (s *Server) anyLease(ctx context.Context, id ledger.LeaseID) (ledger.Lease,
 	return v, err
 }
 
+// checkNotOthersPast refuses another customer's forgotten lease by the journal's index, so that a
+// stranger can't make the server fetch its history from the archive.
+func (s *Server) checkNotOthersPast(ctx context.Context, id ledger.LeaseID, customer string) error {
+	var forgotten bool
+	var c ledger.Customer
+	err := s.node.ReadHere(func(l *ledger.Ledger) {
+		forgotten = l.Forgotten(id)
+		c, _ = l.Customer(customer)
+	})
+	if err != nil || !forgotten {
+		return err
+	}
+	own, err := s.history.LeasesOfCustomer(ctx, c.ID, id-1, 1)
+	if err == nil && (len(own) == 0 || own[0] != id) {
+		return notFound("lease L%d", id)
+	}
+	return err
+}
+
 // findLeases returns those of some leases that exist, also the forgotten ones.
 func (s *Server) findLeases(ctx context.Context, ids []ledger.LeaseID) (map[ledger.LeaseID]ledger.Lease, error) {
 	found := make(map[ledger.LeaseID]ledger.Lease, len(ids))

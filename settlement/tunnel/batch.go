@@ -116,6 +116,9 @@ func (b *batcher) close() error {
 	select {
 	case <-b.done:
 	case <-time.After(closeGrace):
+		if b.cork != nil {
+			_ = b.cork.Close() // or TLS's goodbye would wait behind the batch
+		}
 	}
 	return b.conn.Close()
 }

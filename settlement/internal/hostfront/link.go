@@ -36,6 +36,8 @@ type Link struct {
 	ctx    context.Context
 	cancel context.CancelCauseFunc
 
+	hadNoAllocs atomic.Bool // in Nomad's last list for the node
+
 	mu         sync.Mutex
 	node       string                // the ID of the host's node; "": not known yet
 	registered map[string]string     // the ledger's attributes, as that node has them in Nomad

@@ -30,7 +30,7 @@ var methods = map[string]method{
 	"Node.UpdateDrain":     {check: (*Link).checkDrain, writesNode: true},
 	"Node.EmitEvents":      {check: (*Link).checkEvents, maxBytes: 64 << 10, writesNode: true},
 	"Node.GetNode":         {check: (*Link).checkNodeID},
-	"Node.GetClientAllocs": {check: (*Link).checkNodeID},
+	"Node.GetClientAllocs": {check: (*Link).checkNodeID, call: (*Link).getClientAllocs},
 
 	"Node.UpdateAlloc":     {check: (*Link).checkAllocUpdates, maxBytes: 8 << 20},
 	"Alloc.GetAllocs":      {call: (*Link).getAllocs},
