@@ -69,7 +69,7 @@ type nomadStream struct {
 	decoder *codec.Decoder
 }
 
-var nomadCodec = &codec.MsgpackHandle{BasicHandle: codec.BasicHandle{DecodeOptions: codec.DecodeOptions{RawToString: true}}}
+var nomadCodec = &codec.MsgpackHandle{}
 
 // The first byte of a connection to Nomad's RPC port, and of a stream in it.
 const (

@@ -26,6 +26,9 @@ func (d *Database) Stop(ctx context.Context) error {
 	if _, err := d.Primary(ctx); err != nil {
 		return err
 	}
+	if err := d.awaitDeployment(ctx); err != nil {
+		return err
+	}
 	wasOpen := d.Running()
 	d.Items["closed"] = "true"
 	if err := d.save(ctx); err != nil {
@@ -50,6 +53,21 @@ func (d *Database) Stop(ctx context.Context) error {
 	}
 	d.job.TaskGroups[0].Count = new(0)
 	return d.awaitEnd(ctx)
+}
+
+// awaitDeployment waits for the end of the job's deployment, during which Nomad refuses to scale it.
+func (d *Database) awaitDeployment(ctx context.Context) error {
+	for began := time.Now(); time.Since(began) < time.Minute; pause(ctx, pollEvery) {
+		var last api.Deployment
+		if _, err := d.Nomad.Read(ctx, "/v1/job/"+d.Name+"/deployment", &last); err != nil {
+			return err
+		}
+		switch last.Status {
+		case "", api.DeploymentStatusSuccessful, api.DeploymentStatusFailed, api.DeploymentStatusCancelled:
+			return nil
+		}
+	}
+	return fail(refusal.ExitUnavailable, "`joule db status "+d.Name+"` shows each copy", "%s wasn't stopped: Nomad is still replacing its copies", d.Name)
 }
 
 // seal ends the clients' sessions and backs the database up. It returns the names of the copies.
