@@ -58,6 +58,7 @@ type window struct {
 	size    int64
 	read    int64 // all that was read
 	granted int64 // all that the other end may send
+	charged int64 // to the budget
 	shrunk  int64 // the value of read when the buffer was last freed
 	closed  bool
 
@@ -78,15 +79,19 @@ func (w *window) consume(n int, after time.Duration, all bool, r *budget) (grant
 		return 0
 	}
 	switch {
-	case w.waited && w.size < windowMax && r.reserve(extra(2*w.size)-extra(w.size)):
+	case w.waited && w.size < windowMax && r.reserve(max(extra(2*w.size)-w.charged, 0)):
 		w.size *= 2
+		w.charged = max(w.charged, extra(w.size))
 	case !w.waited && !w.keptUp && w.size > windowFirst:
-		r.release(extra(w.size) - extra(w.size/2))
 		w.size /= 2
 	}
 	w.waited, w.keptUp = false, false
 	more := max(w.read+w.size-w.granted, 0)
 	w.granted += more
+	// After the window has shrunk, the sender may still use what it was granted before.
+	needed := extra(w.granted - w.read)
+	r.release(w.charged - needed)
+	w.charged = needed
 	return uint32(more)
 }
 
@@ -111,6 +116,6 @@ func (w *window) close(r *budget) {
 	defer w.mu.Unlock()
 	if !w.closed {
 		w.closed = true
-		r.release(extra(w.size))
+		r.release(w.charged)
 	}
 }

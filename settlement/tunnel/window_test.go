@@ -111,7 +111,7 @@ func TestWindow(t *testing.T) {
 	read(2*windowFirst, slow, true, 2*windowFirst)          // there is no room for more
 	read(2*windowFirst, quick, true, 2*windowFirst)         // he keeps up without a wait
 	read(windowFirst, quick, false, 0)                      // he lags behind: half the window, all of which is under way
-	if w.size != 2*windowFirst || all.left.Load() != 2*windowFirst || r.left.Load() != 7*windowFirst {
+	if w.size != 2*windowFirst || all.left.Load() != windowFirst || r.left.Load() != 6*windowFirst {
 		t.Errorf("got a window of %d, %d and %d left", w.size, all.left.Load(), r.left.Load())
 	}
 	read(windowFirst, quick, false, 0)
