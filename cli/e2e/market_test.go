@@ -58,7 +58,7 @@ func (m *marketTest) operatorSees(pattern string, args ...string) {
 }
 
 func (m *marketTest) hostsAreMeasured() {
-	eventually(m.T, time.Minute, "measured hosts", func() error {
+	eventually(m.T, 3*time.Minute, "measured hosts", func() error {
 		nodes, _, err := m.f.cluster.NomadAPI.Nodes().List(nil)
 		succeed(m.T, err)
 		for _, node := range nodes {

@@ -124,3 +124,11 @@ func (r countedReader) ReadAt(b []byte, off int64) (int, error) {
 	r.fs.read.Add(1)
 	return r.Reader.ReadAt(b, off)
 }
+
+// ReadHere implements server.Node.
+func (w *world) ReadHere(fn func(*ledger.Ledger)) error {
+	w.mu.RLock()
+	defer w.mu.RUnlock()
+	fn(w.ledger)
+	return nil
+}
