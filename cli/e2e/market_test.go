@@ -17,8 +17,8 @@ type marketTest struct {
 	image string
 }
 
+// It runs alone, since a host must answer its challenges in time.
 func TestMarket(t *testing.T) {
-	besideOthers(t)
 	small := "sell {\n  memory = \"1100MiB\"\n}\n" // keeps the memory challenge short
 	f := ownCluster(t, devcluster.Config{Measure: true, GatewayDomain: "localhost", Hosts: []devcluster.HostSpec{
 		{Name: "cheap", Supplier: "home", Class: "crowd", HostdExtra: small},
