@@ -208,6 +208,12 @@ func TestRemovedServer(t *testing.T) {
 		}
 		return nil
 	})
+	b.eventually("see the other server as healthy", func() error {
+		if p := b.peer(leader, b.all[other].id); !p.Healthy {
+			return fmt.Errorf("%+v", p)
+		}
+		return nil
+	})
 	// Without the other one there would be no majority.
 	for _, on := range []int{leader, other} {
 		if _, _, err := b.all[on].agent.Remove(t.Context(), b.all[other].id, false); !errors.Is(err, cluster.ErrQuorum) {
