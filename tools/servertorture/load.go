@@ -128,6 +128,9 @@ func (l *load) operate(ctx context.Context, r *rand.Rand, account string, id int
 			}
 			return err
 		default:
+			// Only these reads promise linearizability: a paused leader may answer a default one after it has been replaced.
+			ctx, call := connect.NewClientContext(ctx)
+			call.RequestHeader().Set("Joule-Consistency", "consistent")
 			resp, err := api.ListAccounts(ctx, &joulev1.ListAccountsRequest{Prefix: "customer/" + account})
 			if err != nil {
 				return err
