@@ -31,7 +31,8 @@ type recall struct {
 	entry, block uint64
 }
 
-// recalled takes that word for now, so that the lease's corrections can be checked against it.
+// recalled records the totals that a LeaseRecalled entry claims, so that the lease's corrections can be
+// checked against them.
 func (b *books) recalled(e *ledger.Entry, f *ledger.LeaseRecalled) {
 	b.r.checked(CheckCorrections)
 	b.recalls = append(b.recalls, recall{LeaseRecalled: *f, entry: e.Seq, block: b.block})
