@@ -180,11 +180,11 @@ func far(t *testing.T, to string, late time.Duration) (addr string) {
 	return ln.Addr().String()
 }
 
-// A reader who keeps up isn't held back by a long way.
+// On a long link, the sender may get further ahead of a reader that keeps up than the first
+// window allows. `make bench-gateway` measures the resulting speed.
 func TestLongWay(t *testing.T) {
 	p := newPair(t)
-	const roundTrip = 100 * time.Millisecond
-	p.addr = far(t, p.addr, roundTrip/2)
+	p.addr = far(t, p.addr, 100*time.Millisecond)
 	var sent atomic.Int64
 	go answering(p.dial(t), &sent)
 	c, err := p.g.To(public(p.key)).Open(t.Context(), 1, 1)
@@ -192,14 +192,16 @@ func TestLongWay(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = c.Close() }()
-	const bytes = 48 << 20
-	began := time.Now()
-	if _, err := io.CopyN(io.Discard, c, bytes); err != nil {
-		t.Fatal(err)
-	}
-	trips := float64(time.Since(began)) / float64(roundTrip)
-	t.Logf("%d MiB in %.1f round trips", bytes>>20, trips)
-	if most := float64(bytes) / windowFirst / 3; trips > most {
-		t.Errorf("%d MiB took %.1f round trips, want less than %.0f", bytes>>20, trips, most)
+	const wantAhead = 2 * windowFirst
+	var read int64
+	for sent.Load()-read <= wantAhead {
+		if read > 100*windowFirst {
+			t.Fatalf("after %d bytes, the sender has never been more than %d bytes ahead", read, wantAhead)
+		}
+		n, err := io.CopyN(io.Discard, c, 32<<10)
+		if err != nil {
+			t.Fatal(err)
+		}
+		read += n
 	}
 }
