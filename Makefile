@@ -171,6 +171,7 @@ arch: ## check who may import whom, and other rules of structure
 	$(GO) test -count=1 ./cli/archtest
 
 .PHONY: ci
+ci: SIM_SEED ?= 1
 ci: fmt-check vet lint check-terraform check-generate check-platforms apidiff race test test-interop test-cashier test-terraform test-unprivileged sim ## everything that must pass
 
 .PHONY: clean

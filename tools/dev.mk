@@ -146,7 +146,7 @@ $(TOOLS)/tofu: tools/tofu/go.mod tools/tofu/go.sum
 
 .PHONY: sim
 sim: ## run simulated clusters on broken networks and disks (SIM_TIME=1m, SIM_SEED=n for one again)
-	SIM_TIME=$(or $(SIM_TIME),1m) SIM_SEED=$(SIM_SEED) $(GO) test -v -count=1 -timeout 0 -run TestSimulation ./tools/sim | grep -v -e '--- PASS: TestSimulation/' -e '=== RUN'
+	SIM_TIME=$(or $(SIM_TIME),1m) SIM_SEED=$(or $(SIM_SEED),$$RANDOM$$RANDOM) $(GO) test -v -count=1 -timeout 0 -run TestSimulation ./tools/sim | grep -v -e '--- PASS: TestSimulation/' -e '=== RUN'
 
 .PHONY: soak
 soak: ## run three servers for a month of virtual time: build/soak/soak.svg and soak.csv (DAYS=31 TASKS=2); from DAYS=70 on, one server with LEASES=10000 a day: soak.json
@@ -163,7 +163,7 @@ sim-capacity: ## simulate a day of many pools that follow their users (POOLS=100
 
 .PHONY: torture
 torture: ## break three real servers under load (ROUNDS=200, TORTURE_SEED=n); needs root
-	ROUNDS=$(or $(ROUNDS),200) TORTURE_SEED=$(TORTURE_SEED) $(GO) test -v -count=1 -timeout 0 -run TestTorture ./tools/servertorture
+	ROUNDS=$(or $(ROUNDS),200) TORTURE_SEED=$(or $(TORTURE_SEED),$$RANDOM$$RANDOM) $(GO) test -v -count=1 -timeout 0 -run TestTorture ./tools/servertorture
 
 .PHONY: torture-failover
 torture-failover: build tools ## break hosts, networks and servers under pools of tasks (N=1000, SEED=n, DATABASE=1); needs root

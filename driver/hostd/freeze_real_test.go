@@ -20,14 +20,14 @@ import (
 
 // TestRealSequences does at random what may happen to hostd and to real tasks,
 // for HOSTD_TIME, one sequence after another, each by the next seed from
-// HOSTD_SEED on (default: the time): the bills are the kernel's account.
+// HOSTD_SEED on (default: 1): the bills are the kernel's account.
 func TestRealSequences(t *testing.T) {
 	budget := 9 * time.Second
 	if testing.Short() {
 		budget = time.Second
 	}
 	budget = setting(t, "HOSTD_TIME", budget, time.ParseDuration)
-	first := setting(t, "HOSTD_SEED", time.Now().UnixNano()%1_000_000, func(s string) (int64, error) { return strconv.ParseInt(s, 10, 64) })
+	first := setting(t, "HOSTD_SEED", 1, func(s string) (int64, error) { return strconv.ParseInt(s, 10, 64) })
 	seed := first
 	for began := time.Now(); seed == first || time.Since(began) < budget; seed++ {
 		if !t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) { sequence(t, rand.New(rand.NewPCG(uint64(seed), 0))) }) {

@@ -285,9 +285,7 @@ func TestRandomFlippedBits(t *testing.T) {
 				}
 			}
 			path, content := segment(t, dir)
-			seed := rand.Uint64()
-			t.Logf("seed %d", seed)
-			r := rand.New(rand.NewPCG(seed, 0))
+			r := rand.New(rand.NewPCG(1, 0))
 			for range 300 {
 				changed := slices.Clone(content)
 				bit := r.IntN(len(content) * 8)

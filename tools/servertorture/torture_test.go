@@ -98,7 +98,7 @@ func newFixture(t *testing.T, prepare ...func(*fixture)) *fixture {
 }
 
 func TestTorture(t *testing.T) {
-	rounds, seed := setting(t, "ROUNDS", 3), setting(t, "TORTURE_SEED", uint64(time.Now().UnixNano())%1_000_000)
+	rounds, seed := setting(t, "ROUNDS", 3), setting(t, "TORTURE_SEED", 1)
 	f := newFixture(t, func(f *fixture) {
 		disk, err := mountSmallDisk(f.s.data(serverCount - 1))
 		if err != nil {

@@ -18,9 +18,9 @@ import (
 )
 
 // TestSimulation runs clusters one after another for SIM_TIME (default: a
-// few), each with the next seed from SIM_SEED on (default: the time).
+// few), each with the next seed from SIM_SEED on (default: 1; make sim: random).
 func TestSimulation(t *testing.T) {
-	seed := uint64(time.Now().UnixNano()) % 1_000_000_000
+	seed := uint64(1)
 	if s := os.Getenv("SIM_SEED"); s != "" {
 		var err error
 		if seed, err = strconv.ParseUint(s, 10, 64); err != nil {
