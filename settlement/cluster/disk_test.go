@@ -7,7 +7,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -35,7 +34,8 @@ func newHangingBoxes(t *testing.T) (b *boxes, hang func(i int) (release func()))
 	b = newBoxes(t, 3, func(c *cluster.Config, n *node.Config) {
 		log := &hangingLog{LogStore: n.Raft.LogStore}
 		logs.Store(c.ID, log)
-		n.Raft.LogStore, n.Raft.StallAfter = log, time.Second
+		n.Raft.LogStore = log
+		keepLeader(c, n)
 	})
 	b.put(0, "before")
 	return b, func(i int) func() {

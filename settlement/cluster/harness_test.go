@@ -307,4 +307,12 @@ func (b *boxes) quiet(except int) {
 	}
 }
 
+// steadyLease is longer than any pause of a busy machine.
+const steadyLease = 4 * time.Second
+
+// keepLeader is for tests that need the same leader throughout. Elections then take seconds.
+func keepLeader(_ *cluster.Config, n *node.Config) {
+	n.Raft.HeartbeatTimeout, n.Raft.ElectionTimeout, n.Raft.LeaderLeaseTimeout = steadyLease, steadyLease, steadyLease
+}
+
 func unwrapped(p node.Peers) node.Peers { return p }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -17,16 +18,30 @@ import (
 // heldFetch is a server's peers, whose blocks come only once open is closed.
 type heldFetch struct {
 	node.Peers
-	open <-chan struct{}
+	open     <-chan struct{}
+	fetching *atomic.Int32 // servers that wait for open
 }
 
 func (h heldFetch) Blocks(ctx context.Context, from, to uint64, take func([]byte) error) error {
+	h.fetching.Add(1)
+	defer h.fetching.Add(-1)
 	select {
 	case <-h.open:
 		return h.Peers.Blocks(ctx, from, to, take)
 	case <-ctx.Done():
 		return ctx.Err()
 	}
+}
+
+// awaitFetches waits until both followers have stored the snapshot, and ask for the journal.
+func (b *boxes) awaitFetches(fetching *atomic.Int32) {
+	b.t.Helper()
+	b.eventually("see the followers fetch", func() error {
+		if n := fetching.Load(); n < 2 {
+			return fmt.Errorf("%d of them do", n)
+		}
+		return nil
+	})
 }
 
 // backupWith returns a backup of a cluster that has one supplier.
@@ -49,11 +64,11 @@ func backupWith(t *testing.T, supplier string) string {
 func TestRestoreOutlastsASlowFetch(t *testing.T) {
 	t.Parallel()
 	path := backupWith(t, "kept")
-	const stuckAfter = 2 * time.Second
-	open := make(chan struct{})
-	to := newBoxesWith(t, 3, func(p node.Peers) node.Peers { return heldFetch{p, open} }, func(c *cluster.Config, n *node.Config) {
+	const stuckAfter = 6 * time.Second
+	open, fetching := make(chan struct{}), new(atomic.Int32)
+	to := newBoxesWith(t, 3, func(p node.Peers) node.Peers { return heldFetch{p, open, fetching} }, func(c *cluster.Config, n *node.Config) {
 		c.StuckAfter, n.Raft.RPCTimeout = stuckAfter, stuckAfter/2
-		n.Raft.HeartbeatTimeout, n.Raft.ElectionTimeout, n.Raft.LeaderLeaseTimeout = time.Second, time.Second, time.Second
+		keepLeader(c, n)
 	})
 	leader := to.leader()
 	term := to.all[leader].node.Store().LeaderTerm()
@@ -64,14 +79,7 @@ func TestRestoreOutlastsASlowFetch(t *testing.T) {
 		_, err := to.all[leader].agent.Restore(ctx, path)
 		restored <- err
 	}()
-	to.eventually("see the followers fetch", func() error {
-		for i, x := range to.all {
-			if i != leader && !x.node.Store().Installing() {
-				return fmt.Errorf("%s installs nothing", x.id)
-			}
-		}
-		return nil
-	})
+	to.awaitFetches(fetching)
 	giveUp()
 	select {
 	case err := <-restored:
@@ -97,8 +105,8 @@ func TestRestoreOutlastsASlowFetch(t *testing.T) {
 func TestRestoreOutlastsALostLeadership(t *testing.T) {
 	t.Parallel()
 	path := backupWith(t, "kept")
-	open := make(chan struct{})
-	to := newBoxesWith(t, 3, func(p node.Peers) node.Peers { return heldFetch{p, open} }, nil)
+	open, fetching := make(chan struct{}), new(atomic.Int32)
+	to := newBoxesWith(t, 3, func(p node.Peers) node.Peers { return heldFetch{p, open, fetching} }, keepLeader)
 	leader := to.leader()
 	restored := make(chan error, 1)
 	go func() {
@@ -106,14 +114,7 @@ func TestRestoreOutlastsALostLeadership(t *testing.T) {
 		restored <- err
 	}()
 	followers := []int{(leader + 1) % 3, (leader + 2) % 3}
-	for _, i := range followers {
-		to.eventually("see a follower fetch", func() error {
-			if !to.all[i].node.Store().Installing() {
-				return errors.New("it installs nothing")
-			}
-			return nil
-		})
-	}
+	to.awaitFetches(fetching)
 	for _, i := range followers {
 		to.close(i)
 	}

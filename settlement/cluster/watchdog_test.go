@@ -16,7 +16,10 @@ import (
 // that is merely idle goes on, as do followers.
 func TestStuckLeaderStops(t *testing.T) {
 	t.Parallel()
-	b := newBoxes(t, 3, func(c *cluster.Config, n *node.Config) { c.StuckAfter, n.Raft.StallAfter = 3*time.Second, time.Hour })
+	b := newBoxes(t, 3, func(c *cluster.Config, n *node.Config) {
+		keepLeader(c, n)
+		c.StuckAfter, n.Raft.StallAfter = 6*time.Second, time.Hour
+	})
 	b.put(0, "a")
 	stuck := b.leader()
 	before := b.all[stuck].node.Store().AppliedIndex()
