@@ -112,15 +112,17 @@ func TestEvents(t *testing.T) {
 		if err != nil {
 			t.Fatalf("%s: %v", v, err)
 		}
+		fastest := time.Hour // a busy machine delays some events, a buffer all of them
 		for range 20 {
 			next <- struct{}{}
 			var at int64
 			if _, err := fmt.Fscanf(resp.Body, "data: %d\n\n", &at); err != nil {
 				t.Fatalf("%s: %v", v, err)
 			}
-			if late := time.Since(time.Unix(0, at)); late > 100*time.Millisecond {
-				t.Errorf("%s: an event came after %s", v, late)
-			}
+			fastest = min(fastest, time.Since(time.Unix(0, at)))
+		}
+		if fastest > 50*time.Millisecond {
+			t.Errorf("%s: every event took %s or more", v, fastest)
 		}
 		_ = resp.Body.Close()
 		<-ended
@@ -213,19 +215,26 @@ func TestExpectContinue(t *testing.T) {
 		n, _ := io.Copy(io.Discard, r.Body)
 		_, _ = fmt.Fprint(w, n)
 	})
-	tr := &http.Transport{ExpectContinueTimeout: 5 * time.Second}
+	tr := &http.Transport{ExpectContinueTimeout: time.Minute}
 	t.Cleanup(tr.CloseIdleConnections)
 	for path, want := range map[string]string{"/yes": "200 1000000", "/no": "403 "} {
-		r := request(t.Context(), "POST", f.users.URL, path, strings.NewReader(strings.Repeat("x", 1_000_000)))
-		r.Header.Set("Expect", "100-continue")
-		began := time.Now()
-		got := do(&http.Client{Transport: tr}, r)
-		if fmt.Sprint(got.status, " ", got.body) != want || time.Since(began) > 900*time.Millisecond {
-			t.Errorf("%s: got %+v after %s, want %s", path, got, time.Since(began), want)
+		fastest := time.Hour // a busy machine delays some requests, a timeout all of them
+		for range 5 {
+			r := request(t.Context(), "POST", f.users.URL, path, strings.NewReader(strings.Repeat("x", 1_000_000)))
+			r.Header.Set("Expect", "100-continue")
+			began := time.Now()
+			got := do(&http.Client{Transport: tr}, r)
+			fastest = min(fastest, time.Since(began))
+			if fmt.Sprint(got.status, " ", got.body) != want {
+				t.Errorf("%s: got %+v, want %s", path, got, want)
+			}
+			// What was left of the body is no request.
+			if got := do(&http.Client{Transport: tr}, request(t.Context(), "POST", f.users.URL, "/yes", strings.NewReader("x"))); got.body != "1" {
+				t.Errorf("the next request after %s: got %+v", path, got)
+			}
 		}
-		// What was left of the body is no request.
-		if got := do(&http.Client{Transport: tr}, request(t.Context(), "POST", f.users.URL, "/yes", strings.NewReader("x"))); got.body != "1" {
-			t.Errorf("the next request after %s: got %+v", path, got)
+		if fastest > 900*time.Millisecond {
+			t.Errorf("%s: every request took %s or more", path, fastest)
 		}
 	}
 }

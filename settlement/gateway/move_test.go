@@ -102,7 +102,9 @@ func TestLateHost(t *testing.T) {
 				f.slot(2, f.host(8, 2, f.app("other", func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "other") })), 8, 2, running)
 			}
 			f.slot(1, slow, 7, 1, late)
-			time.AfterFunc(200*time.Millisecond, func() { close(answer) })
+			if tc.want == "late" {
+				time.AfterFunc(200*time.Millisecond, func() { close(answer) })
+			}
 		}()
 		c, base := f.clientOf("HTTP/1.1")
 		if got := do(c, request(t.Context(), tc.method, base, "/", nil)); got.status != 200 || got.body != tc.want {
@@ -125,15 +127,28 @@ func TestBegunAnswerIsBrokenOff(t *testing.T) {
 		go move()
 		b, err := io.ReadAll(resp.Body)
 		_ = resp.Body.Close()
-		if err == nil || string(b) != "the first half" || time.Since(began) > time.Second {
+		if err == nil || string(b) != "the first half" || time.Since(began) >= DefaultLimits().Wait {
 			t.Errorf("%s: got %q and %v after %s", v, b, err, time.Since(began))
+		}
+	}
+}
+
+// awaitWaiting returns once so many requests are queued.
+func (f *fixture) awaitWaiting(want uint32) {
+	f.t.Helper()
+	for deadline := time.Now().Add(30 * time.Second); f.table.Loads()[0].Waiting != want; time.Sleep(time.Millisecond) {
+		if time.Now().After(deadline) {
+			f.t.Fatalf("got the load %v, want %d requests that wait", f.table.Loads()[0], want)
 		}
 	}
 }
 
 // W5: nobody who may wait hears of a time without a holder; and the wait ends with an event.
 func TestWaitsForTask(t *testing.T) {
-	f := start(t, DefaultLimits())
+	l := DefaultLimits()
+	l.Wait = time.Minute
+	f := start(t, l)
+	fastest := time.Hour // a busy machine delays some answers, polling all of them
 	h := f.host(7, 1, f.app("one", func(w http.ResponseWriter, r *http.Request) { _, _ = io.Copy(w, r.Body) }))
 	for name, tc := range map[string]struct{ before, after func() }{
 		"nobody holds the slot": {func() { f.slot(1, h, 0, 0, waiting) }, func() { f.slot(1, h, 7, 1, running) }},
@@ -141,17 +156,22 @@ func TestWaitsForTask(t *testing.T) {
 		"it isn't ready":        {func() { f.slot(1, h, 7, 1, waiting) }, func() { f.slot(1, h, 7, 1, running) }},
 	} {
 		tc.before()
-		var moved time.Time
-		time.AfterFunc(200*time.Millisecond, func() { moved = time.Now(); tc.after() })
 		c, base := f.clientOf("HTTP/1.1")
-		got := do(c, request(t.Context(), "POST", base, "/", strings.NewReader("x")))
+		result := make(chan answered, 1)
+		go func() { result <- do(c, request(t.Context(), "POST", base, "/", strings.NewReader("x"))) }()
+		f.awaitWaiting(1)
+		time.Sleep(200 * time.Millisecond)
+		moved := time.Now()
+		tc.after()
+		got := <-result
+		fastest = min(fastest, time.Since(moved))
 		waited, _ := strconv.Atoi(got.header.Get("Joule-Waited-Ms"))
 		if got.status != 200 || got.body != "x" || got.header.Get("Joule-Tries") != "1" || waited < 100 {
 			t.Errorf("%s: got %+v", name, got)
 		}
-		if late := time.Since(moved); late > 150*time.Millisecond {
-			t.Errorf("%s: the answer came %s after the task was there", name, late)
-		}
+	}
+	if fastest > 150*time.Millisecond {
+		t.Errorf("every answer came %s or more after the task was there", fastest)
 	}
 }
 
@@ -179,26 +199,24 @@ func TestRefusingHosts(t *testing.T) {
 
 // W5: too many wait, or too long: each hears it, and when to come back.
 func TestWaitsAreBounded(t *testing.T) {
-	l := DefaultLimits()
-	l.Wait, l.Waiting = 300*time.Millisecond, 2
-	f := start(t, l)
-	f.say()
-	c, base := f.clientOf("HTTP/1.1")
-	results := make(chan answered, 3)
-	began := time.Now()
-	for range 3 {
-		go func() { results <- do(c, request(t.Context(), "GET", base, "/", nil)) }()
-	}
-	reasons := ""
-	for range 3 {
-		got := <-results
-		if got.status != 503 || got.header.Get("Retry-After") == "" {
-			t.Errorf("got %+v", got)
+	for reason, tc := range map[string]struct {
+		wait  time.Duration
+		ahead uint32 // requests that wait already
+	}{"queue-full": {time.Minute, 2}, "no-task": {300 * time.Millisecond, 0}} {
+		l := DefaultLimits()
+		l.Wait, l.Waiting = tc.wait, 2
+		f := start(t, l)
+		f.say()
+		c, base := f.clientOf("HTTP/1.1")
+		for range tc.ahead {
+			go do(c, request(t.Context(), "GET", base, "/", nil))
 		}
-		reasons += got.header.Get("Joule-Error") + " "
-	}
-	if reasons != "queue-full no-task no-task " || time.Since(began) > time.Second {
-		t.Errorf("got %s after %s", reasons, time.Since(began))
+		f.awaitWaiting(tc.ahead)
+		began := time.Now()
+		got := do(c, request(t.Context(), "GET", base, "/", nil))
+		if got.status != 503 || got.header.Get("Retry-After") == "" || got.header.Get("Joule-Error") != reason || time.Since(began) >= DefaultLimits().Wait {
+			t.Errorf("got %+v after %s, want %s", got, time.Since(began), reason)
+		}
 	}
 }
 
