@@ -63,7 +63,7 @@ func TestRealBandwidthLimit(t *testing.T) {
 	for range 2 { // as after each check
 		inNetwork(t, n.Host, func() error { return limitBandwidth(t.Context(), "bridge", limit) })
 	}
-	received := make(chan int)
+	received, reading := make(chan int), make(chan struct{})
 	go func() {
 		total := 0
 		for buf := make([]byte, packet); ; {
@@ -71,6 +71,9 @@ func TestRealBandwidthLimit(t *testing.T) {
 			if err != nil {
 				received <- total
 				return
+			}
+			if total == 0 {
+				close(reading)
 			}
 			total += size
 		}
@@ -86,6 +89,10 @@ func TestRealBandwidthLimit(t *testing.T) {
 		})
 	}
 	allowed := int(limit * (1.1 + time.Since(began).Seconds())) // it starts with a second's worth
+	select {
+	case <-reading: // a deadline that has passed would hide what has arrived
+	case <-time.After(time.Minute):
+	}
 	_ = sink.SetReadDeadline(time.Now().Add(300 * time.Millisecond))
 	if got := <-received; got == 0 || got > allowed {
 		t.Errorf("%d bytes arrived, want up to %d", got, allowed)

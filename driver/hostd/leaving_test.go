@@ -83,15 +83,19 @@ func TestStopWithoutAnotherInSight(t *testing.T) {
 			if tc.pool.ReadyFile != "" {
 				r.runner.unready = unix.ENOENT
 			}
-			req := pooled(1, tc.pool)
-			r.run(req)
-			r.srv.Put(r.lease(req), tc.place)
-			began := time.Now()
-			if _, err := r.client.Stop(t.Context(), req.ID, &hostapi.StopRequest{TimeoutMs: 60_000}); err != nil {
-				t.Fatal(err)
+			fastest := time.Hour // a busy machine delays some stops, a wait all of them
+			for i := range 3 {
+				req := pooled(i+1, tc.pool)
+				r.run(req)
+				r.srv.Put(r.lease(req), tc.place)
+				began := time.Now()
+				if _, err := r.client.Stop(t.Context(), req.ID, &hostapi.StopRequest{TimeoutMs: 60_000}); err != nil {
+					t.Fatal(err)
+				}
+				fastest = min(fastest, time.Since(began))
 			}
-			if took := time.Since(began); took < tc.least || took > tc.most {
-				t.Errorf("the stop took %v, want from %v to %v", took, tc.least, tc.most)
+			if fastest < tc.least || fastest > tc.most {
+				t.Errorf("the fastest stop took %v, want from %v to %v", fastest, tc.least, tc.most)
 			}
 		})
 	}

@@ -3,6 +3,7 @@ package hostd
 import (
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -126,19 +127,20 @@ func TestOrderlyEndIsNoFailover(t *testing.T) {
 			if info, err := r.client.Host(t.Context()); err != nil || info.TermMs < 500 || info.TermMs > 10_000 {
 				t.Errorf("got a term of %d ms, %v, want from 500 ms to 10 s", info.TermMs, err)
 			}
-			longest := uint32(0)
+			var longest atomic.Uint32
 			r.srv.Set(func(h *sessiontest.Hooks) {
-				h.Beat = func(hb *joulev1.Heartbeat) bool { longest = max(longest, hb.GetTermMs()); return answers }
+				h.Beat = func(hb *joulev1.Heartbeat) bool {
+					longest.Store(max(longest.Load(), hb.GetTermMs()))
+					return answers
+				}
 			})
 			began := time.Now()
 			if err := r.stop(); err != nil {
 				t.Fatal(err)
 			}
 			took := time.Since(began)
+			r.await("a heartbeat that asks for 10 s", func() bool { return longest.Load() == 10_000 }) // the server may read it late
 			r.srv.Set(func(h *sessiontest.Hooks) { h.Beat = nil })
-			if longest != 10_000 {
-				t.Errorf("the last heartbeats asked for %d ms, want 10000 ms", longest)
-			}
 			if took > 5*time.Second || !answers && took < 250*time.Millisecond {
 				t.Errorf("the end took %v", took)
 			}

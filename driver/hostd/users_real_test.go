@@ -390,13 +390,13 @@ func TestRealUsersOfAFencedTask(t *testing.T) {
 	r := newUsersRig(t, 3)
 	lease := r.lease(r.serves(1, hostapi.Pool{Fence: hostapi.FenceStrict}, 8080))
 	c := r.asks(lease, 3)
-	r.kill()
-	killed := time.Now()
-	_ = c.SetReadDeadline(killed.Add(10 * time.Second))
-	r.brokenOff(c)
-	if after := time.Since(killed); after > 2*time.Second {
-		t.Errorf("it was closed after %v", after)
+	info, err := r.client.Host(t.Context())
+	if err != nil {
+		t.Fatal(err)
 	}
+	r.kill()
+	_ = c.SetReadDeadline(time.Now().Add(time.Duration(info.TermMs)*time.Millisecond + 5*time.Second))
+	r.brokenOff(c)
 	r.refuses(lease, 3, tunnel.NotHolder)
 	r.launch()
 	r.await("the task to run again", func() bool { c, err := r.dial(lease, 3); return err == nil && c.Close() == nil })

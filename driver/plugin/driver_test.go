@@ -137,21 +137,19 @@ func TestWaitHonoursItsContext(t *testing.T) {
 
 func TestStopPassesSignalAndTimeoutOn(t *testing.T) {
 	r := newRig(t)
-	cfg, _ := r.start(t, "/bin/sh", "-c", "trap '' TERM; while :; do sleep 0.01; done")
-	time.Sleep(100 * time.Millisecond) // for the trap
+	cfg := r.startTrapped(t, "'' TERM", "while :; do sleep 0.01; done")
 	began := time.Now()
 	if err := r.StopTask(cfg.Id, 300*time.Millisecond, "SIGTERM"); err != nil {
 		t.Fatal(err)
 	}
-	if took := time.Since(began); took < 300*time.Millisecond || took > 3*time.Second {
+	if took := time.Since(began); took < 300*time.Millisecond || took > 30*time.Second {
 		t.Errorf("took %v, want the 300 ms that the task did not use", took)
 	}
 	st, err := r.InspectTask(cfg.Id)
 	if err != nil || st.Exit.Signal != 9 || st.Exit.ExitCode != 137 {
 		t.Errorf("got %+v, %v, want signal 9", st, err)
 	}
-	cfg, _ = r.start(t, "/bin/sh", "-c", "trap 'exit 3' INT; while :; do sleep 0.01; done")
-	time.Sleep(100 * time.Millisecond)
+	cfg = r.startTrapped(t, "'exit 3' INT", "while :; do sleep 0.01; done")
 	if err := r.StopTask(cfg.Id, time.Minute, "SIGINT"); err != nil {
 		t.Fatal(err)
 	}

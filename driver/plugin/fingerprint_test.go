@@ -81,15 +81,11 @@ func TestFingerprintOverTheWire(t *testing.T) {
 	r := newRig(t)
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	began := time.Now()
 	ch, err := r.Fingerprint(ctx)
 	if err != nil {
 		t.Fatal(err)
 	}
-	fp := within(t, 3*time.Second, ch, "first fingerprint")
-	if took := time.Since(began); took > time.Second {
-		t.Errorf("took %v, want it at once", took)
-	}
+	fp := within(t, fingerprintEvery*9/10, ch, "first fingerprint") // it doesn't wait for the timer
 	if fp.Health != nomadpb.FingerprintResponse_HEALTHY || fp.HealthDescription != healthy {
 		t.Errorf("got %+v, want healthy", fp)
 	}

@@ -187,6 +187,18 @@ func (r *rig) start(t *testing.T, command string, args ...string) (*nomadpb.Task
 	return cfg, h
 }
 
+// startTrapped starts a shell script, and returns once its trap is set.
+func (r *rig) startTrapped(t *testing.T, trap, script string) *nomadpb.TaskConfig {
+	t.Helper()
+	set := filepath.Join(t.TempDir(), "set")
+	cfg, _ := r.start(t, "/bin/sh", "-c", "trap "+trap+"; : >"+set+"; "+script)
+	eventually(t, "the trap", func() bool {
+		_, err := os.Stat(set)
+		return err == nil
+	})
+	return cfg
+}
+
 func succeeded(x *nomadplugin.ExitResult) bool {
 	return x.ExitCode == 0 && x.Signal == 0 && x.Err == nil
 }
@@ -205,10 +217,10 @@ func within[T any](t *testing.T, d time.Duration, ch <-chan T, what string) T {
 // eventually polls, for effects that have no event of their own.
 func eventually(t *testing.T, what string, ok func() bool) {
 	t.Helper()
-	for end := time.Now().Add(10 * time.Second); time.Now().Before(end); time.Sleep(5 * time.Millisecond) {
+	for end := time.Now().Add(time.Minute); time.Now().Before(end); time.Sleep(5 * time.Millisecond) {
 		if ok() {
 			return
 		}
 	}
-	t.Fatalf("%s: not within 10s", what)
+	t.Fatalf("%s: not within a minute", what)
 }

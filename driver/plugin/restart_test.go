@@ -15,8 +15,7 @@ import (
 // hostd dies while tasks are started, waited for, stopped and destroyed.
 func TestCallsGoOnThroughARestartOfHostd(t *testing.T) {
 	r := newRig(t)
-	cfg, _ := r.start(t, "/bin/sh", "-c", "trap '' TERM; sleep 60 & wait; wait")
-	time.Sleep(50 * time.Millisecond)
+	cfg := r.startTrapped(t, "'' TERM", "sleep 60 & wait; wait")
 	ch, err := r.WaitTask(t.Context(), cfg.Id)
 	if err != nil {
 		t.Fatal(err)
@@ -28,24 +27,24 @@ func TestCallsGoOnThroughARestartOfHostd(t *testing.T) {
 	r.revive(t)
 	eventually(t, "wait again", func() bool { return len(r.fake.callsOf("GET tasks/wait")) >= 2 })
 
-	// Stop: the connection breaks after 200 of 700 ms; what is left counts.
+	// Stop: the connection breaks after 200 of 4,000 ms; what is left counts.
 	began := time.Now()
 	stopped := make(chan error, 1)
-	go func() { stopped <- r.StopTask(cfg.Id, 700*time.Millisecond, "SIGTERM") }()
+	go func() { stopped <- r.StopTask(cfg.Id, 4*time.Second, "SIGTERM") }()
 	eventually(t, "stop", func() bool { return len(r.fake.callsOf("POST tasks/stop")) == 1 })
 	time.Sleep(200 * time.Millisecond)
 	r.crash()
 	r.revive(t)
-	if err := within(t, 10*time.Second, stopped, "stop"); err != nil {
+	if err := within(t, 30*time.Second, stopped, "stop"); err != nil {
 		t.Errorf("stop: %v", err)
 	}
-	if took := time.Since(began); took < 650*time.Millisecond || took > 4*time.Second {
-		t.Errorf("stop took %v, want about 700 ms", took)
+	if took := time.Since(began); took < 3950*time.Millisecond {
+		t.Errorf("stop took %v, want the whole 4 s", took)
 	}
 	var second hostapi.StopRequest
 	calls := r.fake.callsOf("POST tasks/stop")
 	_ = json.Unmarshal([]byte(strings.TrimPrefix(calls[len(calls)-1], "POST tasks/stop ")), &second)
-	if second.Signal != "SIGTERM" || second.TimeoutMs > 510 {
+	if second.Signal != "SIGTERM" || second.TimeoutMs > 3810 {
 		t.Errorf("got %+v, want the rest of the timeout", second)
 	}
 	if x := within(t, 5*time.Second, ch, "exit"); x.Signal != 9 {

@@ -1,8 +1,13 @@
 package session
 
 import (
+	"context"
 	"crypto/ed25519"
+	"log/slog"
 	"net"
+	"net/http/httptrace"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -36,19 +41,23 @@ func TestDialTriesAgainBesideTheKernel(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = first.Close() }()
-	began := time.Now()
-	time.AfterFunc(dialEvery/2, func() {
+	// The queue gets room only with a second attempt, so the kernel's retransmissions alone never connect.
+	var attempts atomic.Int32
+	ctx := httptrace.WithClientTrace(t.Context(), &httptrace.ClientTrace{ConnectStart: func(_, _ string) {
+		if attempts.Add(1) != 2 {
+			return
+		}
 		if c, _, err := unix.Accept(fd); err == nil {
 			_ = unix.Close(c)
 		}
-	})
-	conn, err := dial(t.Context(), "tcp", addr)
+	}})
+	conn, err := dial(ctx, "tcp", addr)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _ = conn.Close() }()
-	if took := time.Since(began); took < dialEvery/2 || took >= 950*time.Millisecond {
-		t.Errorf("connected after %v, want about %v", took, dialEvery)
+	if n := attempts.Load(); n < 2 || dialEvery >= time.Second {
+		t.Errorf("got %d attempts, one every %v; want a second one before the kernel's after 1s", n, dialEvery)
 	}
 }
 
@@ -62,7 +71,16 @@ func TestHostWithMembersComesBackSoon(t *testing.T) {
 	srv.Put(1, sessiontest.Place{Epoch: 1})
 	host := newHost()
 	host.members = []standby.Member{{Lease: 1, Epoch: 1, Ready: true}}
-	s := run(t, cfg, host)
+	s, err := New(cfg, host, slog.New(slog.DiscardHandler))
+	if err != nil {
+		t.Fatal(err)
+	}
+	var dials atomic.Int32
+	ctx, cancel := context.WithCancel(httptrace.WithClientTrace(t.Context(), &httptrace.ClientTrace{ConnectStart: func(_, _ string) { dials.Add(1) }}))
+	var running sync.WaitGroup
+	defer running.Wait()
+	defer cancel()
+	running.Go(func() { s.Run(ctx) })
 	heard := func() bool {
 		host.mu.Lock()
 		defer host.mu.Unlock()
@@ -70,11 +88,8 @@ func TestHostWithMembersComesBackSoon(t *testing.T) {
 	}
 	srv.Await(t, "an acknowledgement", heard)
 	srv.Stop()
-	<-time.After(time.Second) // its pause would be half a second or more by now
+	// With pauses that keep doubling, these would take a quarter of an hour.
+	srv.Await(t, "16 attempts to connect", func() bool { return dials.Load() >= 16 })
 	srv.Start(t)
-	began := time.Now()
 	srv.Await(t, "a session", func() bool { return s.Status()[0].Connected })
-	if took := time.Since(began); took > 300*time.Millisecond {
-		t.Errorf("back after %v, want about %v", took, cfg.BackoffMembers)
-	}
 }

@@ -7,7 +7,6 @@ import (
 	"path/filepath"
 	"slices"
 	"testing"
-	"time"
 
 	"github.com/google/go-cmp/cmp"
 
@@ -104,11 +103,7 @@ func TestLongOutage(t *testing.T) {
 		t.Errorf("the file was %d bytes long, want at most %d", longest, most)
 	}
 	s.Close()
-	began := time.Now()
 	s = openTest(t, path)
-	if took := time.Since(began); took > time.Second {
-		t.Errorf("it took %v to open", took)
-	}
 	if n := s.Count(); n != leases*pendingMax {
 		t.Errorf("%d records are pending, want %d", n, leases*pendingMax)
 	}

@@ -122,8 +122,8 @@ func TestHostChecksItsPay(t *testing.T) {
 	checker = newChecker()
 	checker.Check(ctx, c)
 	faults := checker.Faults()
-	for i, want := range []string{"L2 has no valid receipt: the servers' log doesn't have it", "L3 is sealed without the final record", "of the 3600000 ms that this host reported"} {
-		if len(faults) != 3 || !strings.Contains(faults[i], want) {
+	for _, want := range []string{"L2 has no valid receipt: the servers' log doesn't have it", "L3 is sealed without the final record", "of the 3600000 ms that this host reported"} {
+		if len(faults) != 3 || !strings.Contains(fmt.Sprint(faults), want) { // their order depends on when the server seals
 			t.Fatalf("after a restart: got %q, want %q", faults, want)
 		}
 	}

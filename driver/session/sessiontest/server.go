@@ -273,10 +273,10 @@ func (s *Server) open() []*stream {
 }
 
 // Await waits until ok, which is tried after each change. It fails the test
-// after ten seconds.
+// after a minute.
 func (s *Server) Await(t testing.TB, what string, ok func() bool) {
 	t.Helper()
-	limit := time.After(10 * time.Second)
+	limit := time.After(time.Minute)
 	for {
 		s.mu.Lock()
 		changed := s.changed
