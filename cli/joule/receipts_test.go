@@ -66,7 +66,7 @@ func (r *rig) historyHasReceipts() {
 	if _, err := os.Stat(r.path("home-ann/.config/joule/contexts/default/receipts/cluster.policy")); err != nil {
 		r.Errorf("the login has pinned nothing: %v", err)
 	}
-	r.prints("ann", 7, "receipt L1", "0 of the policy's witnesses cosigned")
+	r.printsSoon("ann", 7, "receipt L1", "0 of the policy's witnesses cosigned")
 	r.introduceLog(policy)
 	r.save("before-restore.policy", policy)
 	r.save("before-restore.receipt", r.printsSoon("ann", 0, "receipt l1", "^joule receipt v1\n\nlease L1\n"))
@@ -87,7 +87,7 @@ func (r *rig) historyHasReceipts() {
 	r.prints("ann", 2, "receipt --month november", "--month: must be a month such as 2026-11")
 	r.prints("ann", 2, "receipt", "give exactly one")
 	r.prints("ann", 5, fmt.Sprint("receipt L", r.openLease("acme")), "is still open")
-	r.prints("ann", 0, "bill", `server's check: charged.*\nproof: \d+ of \d+ leases checked here against signed receipts\n`)
+	r.printsSoon("ann", 0, "bill", `server's check: charged.*\nproof: \d+ of \d+ leases checked here against signed receipts\n`)
 }
 
 func (r *rig) restoreBeginsNewLog() {

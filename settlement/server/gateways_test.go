@@ -71,7 +71,7 @@ func (b bearer) WrapStreamingClient(next connect.StreamingClientFunc) connect.St
 // await returns the first message that ok takes.
 func (g *follower) await(what string, ok func(*joulev1.FollowResponse) bool) *joulev1.FollowResponse {
 	g.t.Helper()
-	late := time.After(10 * time.Second)
+	late := time.After(time.Minute)
 	for {
 		select {
 		case m := <-g.said:

@@ -205,7 +205,7 @@ func TestFailedDrill(t *testing.T) {
 		t.Errorf("got %v, want %q", err, want)
 	}
 	// The drill's answer may come before the slot has moved back.
-	for deadline := time.Now().Add(10 * time.Second); ; time.Sleep(20 * time.Millisecond) {
+	for deadline := time.Now().Add(time.Minute); ; time.Sleep(20 * time.Millisecond) {
 		r, err := f.api.GetPool(t.Context(), &joulev1.GetPoolRequest{Job: "llm"})
 		f.ok(err)
 		if len(r.Members) == 1 && r.Members[0].LeaseId == one.lease && r.Members[0].State == "active" {

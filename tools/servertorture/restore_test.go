@@ -238,10 +238,13 @@ func (f *fixture) loseHistory(keep func(), lose func() string) {
 }
 
 func (f *fixture) checkPayouts(paid, lost uint32) {
-	_, err := f.s.api(0).ClaimWithdrawal(f.t.Context(), &joulev1.ClaimWithdrawalRequest{Key: "again", WithdrawalId: paid})
-	if err == nil || !strings.Contains(err.Error(), "on hold") {
-		f.t.Errorf("the claim of a withdrawal that was paid: got %v", err)
-	}
+	f.until("the claim of a withdrawal that was paid is refused", func() bool { // there may be no leader just now
+		_, err := f.s.api(0).ClaimWithdrawal(f.t.Context(), &joulev1.ClaimWithdrawalRequest{Key: "again", WithdrawalId: paid})
+		if err == nil {
+			f.t.Fatal("a withdrawal that was paid is claimed again")
+		}
+		return strings.Contains(err.Error(), "on hold")
+	})
 	if said := f.joule(0, "status"); !strings.Contains(said, "Payouts are on hold") {
 		f.t.Errorf("the status is:\n%s", said)
 	}

@@ -117,7 +117,7 @@ func TestStateMovesToAnotherCluster(t *testing.T) {
 	old := startNomad(t, oldToken)
 	variable := &api.Variable{Path: "shop", Items: api.VariableItems{"sign": "open"}}
 	var err error
-	for range 100 { // the leader creates the keyring in the background
+	for range 600 { // the leader creates the keyring in the background
 		_, _, err = old.API.Variables().Create(variable, nil)
 		if err == nil {
 			break

@@ -83,7 +83,8 @@ func (o *Office) grant(url, role string) joulev1connect.SettlementServiceClient 
 	return Must(client.Dial(url, "", client.WithToken(token)))
 }
 
-// Start runs a cashier on the store in a directory, in place of the one that runs. It waits for the first round.
+// Start runs a cashier on the store in a directory, in place of the one that runs. It waits for the first round,
+// and for the daily comparison that a new store begins with.
 func (o *Office) Start(dir string, providers ...cashier.Provider) {
 	o.stop()
 	log := slog.New(slog.DiscardHandler)
@@ -102,6 +103,14 @@ func (o *Office) Start(dir string, providers ...cashier.Provider) {
 		_ = store.Close()
 	}
 	o.Cleanup(o.stop)
+	o.Until("each provider is compared", func() bool {
+		for _, p := range Must(c.Status()).Providers {
+			if p.Compared.At.IsZero() {
+				return false
+			}
+		}
+		return true
+	})
 	o.Rounds(1)
 }
 

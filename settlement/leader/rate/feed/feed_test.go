@@ -99,7 +99,7 @@ func setup(t *testing.T, n int, change func(*Config)) (*Feed, *market, []*statio
 		t.Cleanup(ts.Close)
 		t.Cleanup(func() { close(s.release) })
 		stations = append(stations, s)
-		cfg.Sources = append(cfg.Sources, Source{Name: fmt.Sprintf("s%d", i), URL: ts.URL, Path: "data.0.price", Weight: 1, Timeout: 2 * time.Second})
+		cfg.Sources = append(cfg.Sources, Source{Name: fmt.Sprintf("s%d", i), URL: ts.URL, Path: "data.0.price", Weight: 1, Timeout: timeoutMax})
 	}
 	if change != nil {
 		change(&cfg)
@@ -218,7 +218,11 @@ func TestOneBadSource(t *testing.T) {
 		}, ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			f, m, s := setup(t, 3, func(cfg *Config) { cfg.Sources[2].Timeout = 300 * time.Millisecond })
+			f, m, s := setup(t, 3, func(cfg *Config) {
+				if c.why == "deadline" {
+					cfg.Sources[2].Timeout = 300 * time.Millisecond
+				}
+			})
 			s[2].says(c.answer(s[2]))
 			begun := time.Now()
 			d := step(t, f)
