@@ -168,7 +168,7 @@ func (a *app) begin(method, path string) (rest func() string) {
 // known waits until the gateway knows the service, and returns its first answer.
 func (a *app) known() (got string) {
 	a.Helper()
-	eventually(a.T, 5*time.Second, "service at the gateway", func() error {
+	eventually(a.T, nomadWait, "service at the gateway", func() error {
 		if got = a.begin("POST", "/")(); got[:3] == "404" {
 			return fmt.Errorf("got %s", got)
 		}

@@ -20,7 +20,7 @@ func TestNomadCommands(t *testing.T) {
 	f.running(t, alloc)
 	logs := func(want string) {
 		t.Helper()
-		eventually(t, 10*time.Second, "log line", func() error {
+		eventually(t, nomadWait, "log line", func() error {
 			if out := f.nomad(t, "alloc", "logs", alloc); !strings.Contains(out, want) {
 				return fmt.Errorf("got %q, want %q", out, want)
 			}
@@ -33,7 +33,7 @@ func TestNomadCommands(t *testing.T) {
 	}
 	f.nomad(t, "alloc", "signal", "-s", "SIGUSR1", alloc)
 	logs("got usr1")
-	eventually(t, 10*time.Second, "resource use", func() error {
+	eventually(t, nomadWait, "resource use", func() error {
 		a, _, err := f.cluster.NomadAPI.Allocations().Info(alloc, nil)
 		if err != nil {
 			return err

@@ -250,7 +250,7 @@ func (r *tour) manageApp() {
 	r.shows("#releases", `v3.*env FLAVOUR removed\s+acme-team`)
 	r.press("#scale [name=min]", kb.ArrowUp+kb.Enter)
 	r.shows(".notice", "must be from 2 to 256")
-	r.takeConsole() // the status 400
+	r.awaitConsole("400")
 	r.press("#scale [name=max]", kb.ArrowUp+kb.Enter)
 	r.shows("#releases", `v4.*max 2`)
 	r.press("#stop input", " "+kb.Tab+kb.Enter)
@@ -319,14 +319,20 @@ func (r *tour) asOperator() {
 	r.shows("#events", "was stopped on desk-. by an operator")
 	r.open("/leases/999999")
 	r.shows("h1", "Not found")
+	r.awaitConsole("404")
+	r.check("not-found")
+	r.visit(linkTo("/servers"), "operator-servers", "the ledger balances.*leads")
+}
+
+// awaitConsole takes the message that Chromium logs for a page with an error status. It may come after the page.
+func (r *tour) awaitConsole(status string) {
+	r.Helper()
 	eventually(r.T, nomadWait, "message of the console", func() error {
-		if got := r.takeConsole(); len(got) != 1 || !strings.Contains(got[0], "404") {
+		if got := r.takeConsole(); len(got) != 1 || !strings.Contains(got[0], status) {
 			return fmt.Errorf("it says %q", got)
 		}
 		return nil
 	})
-	r.check("not-found")
-	r.visit(linkTo("/servers"), "operator-servers", "the ledger balances.*leads")
 }
 
 func (r *tour) whileTheServerIsAway() {

@@ -136,7 +136,10 @@ func usesTheNomadCLI(s *stranger) {
 	s.nomad(0, "All tasks successfully allocated", "job plan web.hcl") // 0: admission has changed nothing
 	s.nomad(0, `Namespace += ann.*running`, "job status web")
 	s.types(0, `ID += web`, `eval "$(joule env)"; unset NOMAD_NAMESPACE; nomad status web`)
-	s.nomad(0, "hello from ann", "alloc logs -job web")
+	eventually(s.T, nomadWait, "the task's log", func() error { // a running task may not have written yet
+		_, err := outcomeIs(s.shell(`eval "$(joule env)"; nomad alloc logs -job web`), 0, "hello from ann")
+		return err
+	})
 	s.nomad(0, "in ann", `alloc exec -i=false -t=false -job web /bin/sh -c 'echo in $NOMAD_NAMESPACE'`)
 	s.nomad(0, `Client Status += running`, `alloc status $(nomad job allocs -t '{{(index . 0).ID}}' web)`)
 	s.nomad(0, "Evaluation ID", "job scale -detach web 2")
@@ -333,6 +336,11 @@ func keepAsking(t *testing.T, address string) (stop func() (pages map[string]int
 	return func() (map[string]int, []error) {
 		close(stopping)
 		<-stopped
+		page, err := ask() // the loop may have been starved since the last change
+		pages[page]++
+		if err != nil {
+			failed = append(failed, err)
+		}
 		return pages, failed
 	}
 }

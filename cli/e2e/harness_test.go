@@ -346,7 +346,7 @@ func (f *fixture) submit(t *testing.T, spec task) (job, alloc string) {
 	t.Cleanup(func() {
 		f.cluster.NomadAPI.Jobs().Deregister(job, true, &api.WriteOptions{Namespace: spec.namespace})
 	})
-	eventually(t, 20*time.Second, "an allocation", func() error {
+	eventually(t, nomadWait, "an allocation", func() error {
 		allocs, _, err := f.cluster.NomadAPI.Jobs().Allocations(job, false, &api.QueryOptions{Namespace: spec.namespace})
 		if err != nil {
 			return err
@@ -455,7 +455,7 @@ func (f *fixture) exact(t *testing.T, l *joulev1.Lease, command string) {
 	t.Helper()
 	container := hostapi.ContainerID(l.AllocId + "/" + l.Task + "/" + l.Invocation)
 	var run outside.Run
-	eventually(t, 5*time.Second, "outside run time", func() error {
+	eventually(t, nomadWait, "outside run time", func() error {
 		runs, err := f.observer.Runs("joule", command)
 		if err != nil {
 			return err

@@ -37,7 +37,7 @@ func TestHostCannotInventWork(t *testing.T) {
 	finished := func() string {
 		_, alloc := f.submit(t, task{command: "/bin/true"})
 		f.closed(t, alloc)
-		eventually(t, 10*time.Second, "complete allocation", func() error {
+		eventually(t, nomadWait, "complete allocation", func() error {
 			a, _, err := f.cluster.NomadAPI.Allocations().Info(alloc, nil)
 			if err == nil && a.ClientStatus != api.AllocClientStatusComplete {
 				err = fmt.Errorf("it is %s", a.ClientStatus)

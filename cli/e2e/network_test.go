@@ -227,7 +227,7 @@ func TestBridgeNetwork(t *testing.T) {
 		}})
 	f.says(t, alloc, "alloc/heard", "hello from main\n")
 	var a *api.Allocation
-	eventually(t, 10*time.Second, "network status", func() (err error) {
+	eventually(t, nomadWait, "network status", func() (err error) {
 		// The client tells the server of it a moment later.
 		if a, _, err = f.cluster.NomadAPI.Allocations().Info(alloc, nil); err == nil && a.NetworkStatus == nil {
 			err = errors.New("none yet")

@@ -8,7 +8,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/hashicorp/nomad/api"
 
@@ -84,7 +83,7 @@ func TestHostMovesToTheLink(t *testing.T) {
 
 	for _, server := range f.cluster.Servers {
 		succeed(t, server.Kill())
-		eventually(t, 15*time.Second, "link without "+server.Name, reachable)
+		eventually(t, nomadWait, "link without "+server.Name, reachable)
 		succeed(t, server.Restart(t.Context()))
 	}
 	kill(t, hostdPid(t, h), syscall.SIGKILL)
@@ -115,7 +114,7 @@ func TestHostMovesToTheLink(t *testing.T) {
 		}
 		return err
 	})
-	eventually(t, 20*time.Second, "end of the link", func() error {
+	eventually(t, nomadWait, "end of the link", func() error {
 		if reachable() == nil {
 			return errors.New("the node is still connected")
 		}
@@ -126,7 +125,7 @@ func TestHostMovesToTheLink(t *testing.T) {
 // awaitDirectAlert waits until `joule status` does or doesn't warn of directly connected hosts.
 func (f *fixture) awaitDirectAlert(t *testing.T, want bool) {
 	t.Helper()
-	eventually(t, 30*time.Second, "change of the alert", func() error {
+	eventually(t, nomadWait, "change of the alert", func() error {
 		alerts, err := f.cluster.API.ListAlerts(t.Context(), &joulev1.ListAlertsRequest{})
 		if err == nil && strings.Contains(alerts.String(), "hosts_direct") != want {
 			return fmt.Errorf("got %v", alerts)

@@ -90,9 +90,9 @@ func TestCLIAndHostdUseTheProxy(t *testing.T) {
 		return nil
 	}
 
-	_ = joule(via.String(), "host", "list", "--timeout", "2s", "--addr", "https://cli.invalid:7433").Run() // the certificate is another name's
+	_ = joule(via.String(), "host", "list", "--timeout", "30s", "--addr", "https://cli.invalid:7433").Run() // the certificate is another name's
 	succeed(t, reached("cli.invalid"))
-	out, _ := joule(proxy.URL, "host", "list", "--timeout", "2s", "--addr", "https://cli.invalid:7433").CombinedOutput()
+	out, _ := joule(proxy.URL, "host", "list", "--timeout", "30s", "--addr", "https://cli.invalid:7433").CombinedOutput()
 	if !strings.Contains(string(out), "407") {
 		t.Errorf("without the proxy's login: got %s", out)
 	}

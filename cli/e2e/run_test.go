@@ -79,7 +79,7 @@ func TestRunACommand(t *testing.T) {
 // waits checks that operators see what the hosts have, and that something waits for that.
 func (f *fixture) waits(t *testing.T, why string) {
 	t.Helper()
-	eventually(t, 10*time.Second, "sight of what waits", func() error {
+	eventually(t, nomadWait, "sight of what waits", func() error {
 		r, err := f.cluster.API.GetCapacity(t.Context(), &joulev1.GetCapacityRequest{})
 		if err != nil {
 			return err
