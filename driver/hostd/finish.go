@@ -213,14 +213,20 @@ func (d *daemon) checkpointEvery() time.Duration {
 func (d *daemon) checkpoint() {
 	tasks, every := d.list(), d.checkpointEvery()
 	updates, of := make([]spool.Update, 0, len(tasks)), make([]*task, 0, len(tasks))
+	var provisional []*wire.Record
 	for _, t := range tasks {
 		if !t.meterMu.TryLock() {
 			continue
 		}
-		u, ok := t.checkpoint(every)
+		// A provisional record must not reach the ledger before a pending one of an earlier epoch.
+		mayBeProvisional := d.spool.Count() == 0 && len(provisional) < wire.ProvisionalRecordsMax
+		u, ok := t.checkpoint(every, mayBeProvisional)
 		if !ok {
 			t.meterMu.Unlock()
 			continue
+		}
+		if u.Provisional {
+			provisional = append(provisional, u.Record)
 		}
 		// Until its record is stored no later one may be made.
 		defer t.meterMu.Unlock()
@@ -241,13 +247,14 @@ func (d *daemon) checkpoint() {
 	for _, t := range of {
 		t.behind = false
 	}
+	d.sendProvisional(provisional)
 	d.sessions.Wake()
 }
 
 // checkpoint counts up to now. false: there is nothing to record. If the record can
 // wait for the next checkpoint, only the meter is stored, so a host that reboots is still
 // paid up to here. The caller holds meterMu.
-func (t *task) checkpoint(next time.Duration) (spool.Update, bool) {
+func (t *task) checkpoint(next time.Duration, mayBeProvisional bool) (spool.Update, bool) {
 	if t.meter == nil || t.final || (t.meter.State != meter.Active && t.meter.State != meter.Standby) {
 		return spool.Update{}, false
 	}
@@ -267,9 +274,14 @@ func (t *task) checkpoint(next time.Duration) (spool.Update, bool) {
 		return spool.Update{}, false
 	}
 	u := spool.Update{Lease: t.lease(), Base: t.base}
-	if t.recordWait.lasts(next) && !t.behind && t.d.ctx.Err() == nil {
+	mayDelay := !t.behind && t.d.ctx.Err() == nil
+	switch {
+	case mayDelay && t.recordWait.lasts(next):
 		u.State, err = encodeState(t.meter, false)
-	} else {
+	case mayDelay && mayBeProvisional && t.recordWait.allowsProvisional(next):
+		u.Record, u.Provisional = t.usageRecord(false), true
+		u.State, err = encodeState(t.meter, false)
+	default:
 		u, err = t.update(false)
 	}
 	if err != nil {

@@ -231,24 +231,24 @@ func (t *task) update(final bool) (spool.Update, error) {
 		return spool.Update{}, err
 	}
 	t.recordWait.restart()
-	u, g := t.meter.Usage(), t.meter.GPUUsage()
-	return spool.Update{
-		Lease: t.lease(),
-		Record: &wire.Record{
-			Epoch:   u.Epoch,
-			Known:   u.Known,
-			Final:   final,
-			Active:  u.Active,
-			Standby: u.Standby,
-			Quality: u.Quality,
-			Extra:   t.meter.ExtraUsage(),
+	return spool.Update{Lease: t.lease(), Record: t.usageRecord(final), State: state, Base: t.base}, nil
+}
 
-			GPUBusyMs:   g.BusyMs,
-			GPUEnergyMJ: g.EnergyMJ,
-		},
-		State: state,
-		Base:  t.base,
-	}, nil
+// usageRecord returns the meter's totals as a record. The caller holds meterMu.
+func (t *task) usageRecord(final bool) *wire.Record {
+	u, g := t.meter.Usage(), t.meter.GPUUsage()
+	return &wire.Record{
+		Epoch:   u.Epoch,
+		Known:   u.Known,
+		Final:   final,
+		Active:  u.Active,
+		Standby: u.Standby,
+		Quality: u.Quality,
+		Extra:   t.meter.ExtraUsage(),
+
+		GPUBusyMs:   g.BusyMs,
+		GPUEnergyMJ: g.EnergyMJ,
+	}
 }
 
 // held is what the lease reserves: what settlement granted, which is what the

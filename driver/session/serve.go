@@ -64,6 +64,10 @@ func (st *stream) serve(ctx context.Context) (worked bool, err error) {
 			}
 		case <-st.srv.wake:
 			st.dirty = true
+		case <-st.srv.provisional:
+			if err := st.sendProvisional(); err != nil {
+				return worked, err
+			}
 		case <-st.paused.C:
 			st.pausing = false
 		case <-st.late.C:
@@ -136,12 +140,15 @@ func (st *stream) sendBatch() error {
 	st.flight = records
 	st.batch++
 	st.late.Reset(st.s.cfg.Silence)
+	batch := st.sign(records)
+	batch.Number = st.batch
+	return st.bidi.Send(&joulev1.SessionUp{Message: &joulev1.SessionUp_UsageBatch{UsageBatch: batch}})
+}
+
+// sign returns the records as a batch with the host's signature.
+func (st *stream) sign(records []wire.Record) *joulev1.UsageBatch {
 	batch := wire.AppendBatch(make([]byte, 0, wire.BatchSize(len(records))), st.hostID, st.s.cfg.BootID, records)
-	return st.bidi.Send(&joulev1.SessionUp{Message: &joulev1.SessionUp_UsageBatch{UsageBatch: &joulev1.UsageBatch{
-		Number:    st.batch,
-		Batch:     batch,
-		Signature: ed25519.Sign(st.s.cfg.Key, wire.BatchSigningBytes(batch)),
-	}}})
+	return &joulev1.UsageBatch{Batch: batch, Signature: ed25519.Sign(st.s.cfg.Key, wire.BatchSigningBytes(batch))}
 }
 
 // release ends the batch under way, if there is one.
@@ -227,6 +234,9 @@ func (st *stream) takeBatchAck(ack *joulev1.BatchAck) (useful bool, err error) {
 			o := Outcome{Lease: sent[i].Lease, Seq: sent[i].Seq, Status: status}
 			if i < len(ack.GetWaitMs()) {
 				o.Wait = time.Duration(ack.GetWaitMs()[i]) * time.Millisecond
+			}
+			if i < len(ack.GetProvisionalMs()) {
+				o.Provisional = time.Duration(ack.GetProvisionalMs()[i]) * time.Millisecond
 			}
 			settled = append(settled, o)
 		}

@@ -30,6 +30,8 @@ func (s *Sessions) add(url string) *server {
 		wake:   make(chan struct{}, 1),
 		beat:   make(chan struct{}, 1),
 		status: Status{URL: url, Err: errors.New("not tried yet")},
+
+		provisional: make(chan struct{}, 1),
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()

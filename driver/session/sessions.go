@@ -79,6 +79,8 @@ type Outcome struct {
 	Seq    uint64
 	Status joulev1.RecordStatus
 	Wait   time.Duration // after this record, in which the lease needs no other
+	// Provisional is the time after this record in which provisional records are enough.
+	Provisional time.Duration
 }
 
 // Status is the state of the session to one server.
@@ -124,6 +126,8 @@ type Sessions struct {
 
 	last    atomic.Uint64 // session's number
 	members atomic.Bool   // the host has some
+
+	provisional atomic.Pointer[[]wire.Record] // the latest
 }
 
 type server struct {
@@ -132,6 +136,8 @@ type server struct {
 	wake   chan struct{}
 	beat   chan struct{}
 	ticket tls.ClientSessionCache // to resume the last TLS session
+
+	provisional chan struct{} // there are new provisional records
 
 	mu     sync.Mutex
 	status Status

@@ -30,6 +30,8 @@ type stream struct {
 	server string // who is at the other end
 	pace   heartbeatIntervals
 
+	keepsProvisional bool // the server does
+
 	beat    uint64 // number of the last heartbeat
 	batch   uint64 // number of the last batch
 	flight  []wire.Record
@@ -189,6 +191,7 @@ func (st *stream) greet(ctx context.Context) error {
 		st.srv.tells(serverClock{time.UnixMilli(w.GetUnixMs()), sinceBoot()})
 	}
 	st.pace = intervalsOf(w)
+	st.keepsProvisional = w.GetKeepsProvisional()
 	st.srv.setPoolSupport(st.pace.members > 0)
 	st.limitSilence(false)
 	if w.GetCheckpointMs() > 0 {

@@ -80,6 +80,9 @@ type Update struct {
 	Lease wire.LeaseID
 	// Record is spooled, unless it is nil. Put sets its Seq, Prev and Hash.
 	Record *wire.Record
+	// Provisional says that Record continues the chain but is never pending. The lease's next
+	// record must include its totals.
+	Provisional bool
 	// State replaces the lease's stored state; nil leaves it.
 	State []byte
 	// Base is the sequence that counts as the lease's last one if the spool
@@ -170,7 +173,9 @@ func (s *Spool) Put(updates ...Update) error {
 				r.Hash = wire.HashRecord(record)
 				chain.Seq, chain.Hash = r.Seq, r.Hash
 				filled[i] = r
-				b.add(&entry{kind: kindRecord, lease: r.Lease, seq: r.Seq, data: record})
+				if !u.Provisional {
+					b.add(&entry{kind: kindRecord, lease: r.Lease, seq: r.Seq, data: record})
+				}
 			}
 			b.setChain(u.Lease, chain)
 		}

@@ -4,6 +4,8 @@ const (
 	recordWaitMaxMs = 60_000
 	// unreportedShare bounds what a dead host loses to one part in so many of the lease's pay.
 	unreportedShare = 1000
+	// provisionalShare keeps a young lease's running bill from lagging by more than half its age.
+	provisionalShare = 2
 	// ampleSlices is the share of free money below which a lease reports at the usual pace, since
 	// others may soon reclaim its hold.
 	ampleSlices = 10
@@ -14,12 +16,34 @@ const (
 // RecordWaitMs returns how long after its record seq a lease needs no other (rule U8). It is
 // advice to the host and moves no money. 0 asks for the usual pace.
 func (l *Ledger) RecordWaitMs(id LeaseID, seq uint64) uint32 {
+	wait := l.safeDelayMs(id, seq, unreportedShare)
+	if wait == 0 {
+		return 0
+	}
+	le := l.leases.get(int(id))
+	if most := l.sliceAtMost(le); most > 0 {
+		sliceMs := l.leaseTerms.get(int(id)).sliceMs
+		wait = min(wait, uint64(u128{}.addMul(uint64(l.costOf(id, le)/unreportedShare), uint64(sliceMs)).divSat(uint64(most))))
+	}
+	return uint32(wait - min(wait, recordTravelMs))
+}
+
+// ProvisionalMs returns how long after its record seq a lease's records may stay out of the
+// ledger (rule U9). Like RecordWaitMs, it is advice to the host.
+func (l *Ledger) ProvisionalMs(id LeaseID, seq uint64) uint32 {
+	delay := l.safeDelayMs(id, seq, provisionalShare)
+	return uint32(delay - min(delay, recordTravelMs))
+}
+
+// safeDelayMs returns how long the ledger can do without a lease's next record: at most the
+// lease's age divided by ageDivisor, and only while the customer's money certainly lasts.
+func (l *Ledger) safeDelayMs(id LeaseID, seq, ageDivisor uint64) uint64 {
 	if !l.leases.has(uint64(id)) {
 		return 0
 	}
 	le := l.leases.get(int(id))
-	wait := min((le.Billed.WallMs+le.Standby.WallMs)/unreportedShare, recordWaitMaxMs)
-	if wait <= recordTravelMs || le.LastSeq != seq || le.Reason != CloseNone || le.Stop != CloseNone {
+	delay := min((le.Billed.WallMs+le.Standby.WallMs)/ageDivisor, recordWaitMaxMs)
+	if delay <= recordTravelMs || le.LastSeq != seq || le.Reason != CloseNone || le.Stop != CloseNone {
 		return 0
 	}
 	if l.owed(id, le) > 0 || !l.covers(le, int64(le.Slice)) || l.share(le)/ampleSlices < le.Slice {
@@ -27,14 +51,10 @@ func (l *Ledger) RecordWaitMs(id LeaseID, seq uint64) uint32 {
 	}
 	// The hold must still have its minimum when the next record arrives.
 	sliceMs := l.leaseTerms.get(int(id)).sliceMs
-	wait = min(wait, uint64(sliceMs-min(sliceMs, holdMinMs)))
-	if most := l.sliceAtMost(le); most > 0 {
-		wait = min(wait, uint64(u128{}.addMul(uint64(l.costOf(id, le)/unreportedShare), uint64(sliceMs)).divSat(uint64(most))))
-	}
-	// Reports and invoices count a charge for the day on which it is booked.
+	delay = min(delay, uint64(sliceMs-min(sliceMs, holdMinMs)))
+	// Reports and invoices count a charge for the day on which it is recorded.
 	const day = 24 * hourMs
-	wait = min(wait, day-uint64(l.now)%day)
-	return uint32(wait - min(wait, recordTravelMs))
+	return min(delay, day-uint64(l.now)%day)
 }
 
 // sliceAtMost is the most that a slice costs in the lease's present state. A standby that becomes

@@ -68,3 +68,34 @@ func TestU8_TheBoundIsOnPay(t *testing.T) {
 		t.Errorf("got %d ms, want nearly a thousandth of the CPU time", got)
 	}
 }
+
+// Records may stay out of the ledger only for half of the lease's age, while the money is ample,
+// and not past midnight.
+func TestU9_ProvisionalRecordsNeedAmpleMoney(t *testing.T) {
+	const day, perMs = 86_400_000, 1000
+	for name, tt := range map[string]struct {
+		fundedMs, ageMs, beforeMidnightMs int64
+		want                              uint32
+	}{
+		"just started":   {day, 1000, day / 2, 0},
+		"young":          {day, 10_000, day / 2, 4500},
+		"older":          {day, 600_000, day / 2, 49_500},
+		"little money":   {300_000, 10_000, day / 2, 0},
+		"nearly the end": {day, 600_000, 1500, 1000},
+	} {
+		t.Run(name, func(t *testing.T) {
+			b := newBench(t, ledger.USD, ledger.Prices{Base: perMs * 3_600_000})
+			b.must(&ledger.ReviseRules{})
+			b.must(&ledger.Mint{Amount: 1_000_000 * joule, Ref: "r"})
+			b.must(&ledger.Deposit{Customer: "acme", Currency: ledger.USD, Amount: tt.fundedMs * perMs, Ref: "paid"})
+			b.now = (b.now/day+2)*day - ledger.Time(tt.beforeMidnightMs+tt.ageMs)
+			id := b.open("a", func(*ledger.OpenLease) {})
+			b.now += ledger.Time(tt.ageMs)
+			record := b.record(id, ledger.Totals{WallMs: uint64(tt.ageMs)}, false)
+			b.l.Apply(b.now, &ledger.Envelope{Command: &ledger.UsageBatch{Host: 1, Records: []ledger.Record{record}}})
+			if got := b.l.ProvisionalMs(id, record.Seq); got != tt.want {
+				t.Errorf("got %d ms, want %d", got, tt.want)
+			}
+		})
+	}
+}

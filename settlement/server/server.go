@@ -176,6 +176,7 @@ func New(cfg Config, n Node, h History, a Allocations, log *slog.Logger) *Server
 	s.hosts = &sessionServer{cfg: &s.cfg, node: n, limiter: s.limiter, now: s.now, log: log,
 		greeting: pending.NewRoom(cfg.Limits.Sessions), sessions: newSessions(),
 		gateways: &s.followers.gateways, callers: &s.followers.callers}
+	s.hosts.lifetime, s.hosts.shutDown = context.WithCancel(context.Background())
 	s.overview = overview.New(s.overviewSources())
 	return s
 }
@@ -232,6 +233,7 @@ func (s *Server) Handler() http.Handler {
 // Close ends every session; their hosts and gateways connect again elsewhere. Call it once.
 func (s *Server) Close() {
 	close(s.followers.closing)
+	s.hosts.shutDown()
 	s.hosts.sessions.close()
 }
 

@@ -31,6 +31,9 @@ type sessionServer struct {
 	now     func() time.Time
 	log     *slog.Logger
 
+	lifetime context.Context // ends when the server closes
+	shutDown context.CancelFunc
+
 	greeting   *pending.Room // sessions before their proof
 	sessions   *sessions
 	away       turnedAway
@@ -66,7 +69,8 @@ type session struct {
 	servers sentMembership
 	offer   lastOffer
 
-	lastBeat atomic.Pointer[joulev1.Heartbeat]
+	lastBeat    atomic.Pointer[joulev1.Heartbeat]
+	provisional provisionalBatches
 
 	sendMu sync.Mutex // stream.Send is not safe for concurrent use
 	stream stream
@@ -213,6 +217,7 @@ func (s *sessionServer) runSession(ctx context.Context, st stream) error {
 	defer sess.release()
 	defer sess.end()
 	defer s.sessions.remove(sess)
+	defer sess.provisional.expire()
 	if err = s.welcome(ctx, sess); err == nil {
 		err = s.serve(ctx, sess)
 		s.log.Info("host disconnected", "host", sess.host.Name, "cause", err)
@@ -247,7 +252,7 @@ func (s *sessionServer) welcome(ctx context.Context, sess *session) error {
 	return sess.send(&joulev1.SessionDown{Message: &joulev1.SessionDown_Welcome{Welcome: &joulev1.Welcome{
 		Server: s.cfg.Name, ServerId: s.cfg.ID, HostId: uint32(sess.host.ID), UnixMs: s.now().UnixMilli(),
 		HeartbeatMs: s.cfg.Heartbeat.Milliseconds(), CheckpointMs: s.cfg.Checkpoint.Milliseconds(),
-		MemberHeartbeatMs: s.cfg.MemberHeartbeat.Milliseconds()}}})
+		MemberHeartbeatMs: s.cfg.MemberHeartbeat.Milliseconds(), KeepsProvisional: true}}})
 }
 
 func (httpStream) interruptWith(ctx context.Context) (stop func()) {
@@ -408,6 +413,8 @@ func (s *sessionServer) handle(ctx context.Context, sess *session, m *joulev1.Se
 			return s.acknowledgeHeartbeat(ctx, sess, m.Heartbeat)
 		}
 		return s.renewTerms(ctx, sess, m.Heartbeat)
+	case *joulev1.SessionUp_ProvisionalBatch:
+		return s.keepProvisional(sess, m.ProvisionalBatch)
 	}
 	return invalid("session: unexpected message %T", m.Message)
 }
@@ -429,7 +436,7 @@ func (s *sessionServer) settle(ctx context.Context, sess *session, b *joulev1.Us
 		s.log.LogAttrs(ctx, slog.LevelWarn, "usage batch refused",
 			slog.String("host", sess.host.Name), slog.Any("error", err))
 	}
-	ack.WaitMs = s.recordWaits(results)
+	s.allowDelays(ack, results)
 	ack.Statuses = make([]joulev1.RecordStatus, len(results))
 	for i := range results {
 		ack.Statuses[i] = joulev1.RecordStatus(results[i].Status)
@@ -456,6 +463,19 @@ func (s *sessionServer) settle(ctx context.Context, sess *session, b *joulev1.Us
 }
 
 func (s *sessionServer) apply(ctx context.Context, sess *session, b *joulev1.UsageBatch) ([]ledger.RecordResult, error) {
+	cmd, err := checkBatch(sess, b)
+	if err != nil {
+		return nil, err
+	}
+	res, err := s.node.Submit(ctx, ledger.Envelope{Command: cmd})
+	if err != nil {
+		return nil, err
+	}
+	return res.Records, res.Err()
+}
+
+// checkBatch returns a batch as a command, if the session's host has signed it and it is well formed.
+func checkBatch(sess *session, b *joulev1.UsageBatch) (*wire.SignedBatch, error) {
 	cmd := &wire.SignedBatch{Batch: b.Batch}
 	if !wire.VerifyBatch(sess.host.PublicKey[:], b.Batch, b.Signature) {
 		return nil, refuse(joulev1.ErrorReason_ERROR_REASON_BAD_SIGNATURE,
@@ -470,9 +490,5 @@ func (s *sessionServer) apply(ctx context.Context, sess *session, b *joulev1.Usa
 			"usage batch %d: host_id is %d, this session's is %d", b.Number, host, sess.host.ID)
 	}
 	copy(cmd.Signature[:], b.Signature)
-	res, err := s.node.Submit(ctx, ledger.Envelope{Command: cmd})
-	if err != nil {
-		return nil, err
-	}
-	return res.Records, res.Err()
+	return cmd, nil
 }

@@ -159,7 +159,8 @@ func (s *Server) greet(st *stream) (host string, err error) {
 	key, known := s.keys[hello.GetHost()]
 	hook := s.hooks.Hello
 	welcome := &joulev1.Welcome{Server: "test", ServerId: s.addr, HostId: 1,
-		HeartbeatMs: s.hooks.HeartbeatMs, MemberHeartbeatMs: s.hooks.MemberHeartbeatMs, CheckpointMs: s.hooks.CheckpointMs}
+		HeartbeatMs: s.hooks.HeartbeatMs, MemberHeartbeatMs: s.hooks.MemberHeartbeatMs, CheckpointMs: s.hooks.CheckpointMs,
+		KeepsProvisional: s.hooks.ProvisionalMs > 0}
 	s.mu.Unlock()
 	if hook != nil {
 		if err := hook(hello); err != nil {
@@ -221,8 +222,26 @@ func (s *Server) take(ctx context.Context, st *stream, host string, m *joulev1.S
 		return s.sendGateways(st, false)
 	case *joulev1.SessionUp_UsageBatch:
 		return s.takeBatch(ctx, st, host, m.UsageBatch)
+	case *joulev1.SessionUp_ProvisionalBatch:
+		s.keepProvisional(host, m.ProvisionalBatch)
+		return nil
 	}
 	return fmt.Errorf("unexpected %T", m.GetMessage())
+}
+
+func (s *Server) keepProvisional(host string, ub *joulev1.UsageBatch) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	var b wire.UsageBatch
+	err := wire.DecodeBatch(ub.GetBatch(), &b)
+	if err != nil || !wire.VerifyBatch(s.keys[host], ub.GetBatch(), ub.GetSignature()) {
+		s.violation("bad provisional batch: %v", err)
+		return
+	}
+	for _, r := range b.Records {
+		s.leases[r.Lease].Provisional = r
+	}
+	s.note()
 }
 
 func (s *Server) takeBatch(ctx context.Context, st *stream, host string, ub *joulev1.UsageBatch) error {
@@ -258,6 +277,7 @@ func (s *Server) takeBatch(ctx context.Context, st *stream, host string, ub *jou
 				status = s.judge(host, &b.Records[i])
 			}
 			ack.Statuses, ack.WaitMs = append(ack.Statuses, status), append(ack.WaitMs, s.hooks.WaitMs)
+			ack.ProvisionalMs = append(ack.ProvisionalMs, s.hooks.ProvisionalMs)
 		}
 		s.note()
 		s.mu.Unlock()

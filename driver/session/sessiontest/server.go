@@ -63,6 +63,7 @@ type Server struct {
 type Hooks struct {
 	HeartbeatMs, CheckpointMs int64
 	WaitMs                    uint32          // after each record
+	ProvisionalMs             uint32          // the same; 0: the server is too old for provisional records
 	GPUs                      uint32          // granted to each lease
 	Prices                    *joulev1.Prices // of each lease; nil: a base price alone
 
@@ -96,6 +97,17 @@ type Lease struct {
 	Accepted []wire.Record // in order
 	Statuses map[joulev1.RecordStatus]int
 	Beats    int // heartbeats that named it
+
+	Provisional wire.Record // the latest that the server was sent
+}
+
+// CommitProvisional applies a lease's latest provisional record, as a server does for a silent host.
+func (s *Server) CommitProvisional(id wire.LeaseID) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	l := s.leases[id]
+	s.judge(l.Host, &l.Provisional)
+	s.note()
 }
 
 // Epochs are what the lease was active for under each epoch.

@@ -863,6 +863,7 @@ type SessionUp struct {
 	//	*SessionUp_Proof
 	//	*SessionUp_Heartbeat
 	//	*SessionUp_UsageBatch
+	//	*SessionUp_ProvisionalBatch
 	Message       isSessionUp_Message `protobuf_oneof:"message"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -941,6 +942,15 @@ func (x *SessionUp) GetUsageBatch() *UsageBatch {
 	return nil
 }
 
+func (x *SessionUp) GetProvisionalBatch() *UsageBatch {
+	if x != nil {
+		if x, ok := x.Message.(*SessionUp_ProvisionalBatch); ok {
+			return x.ProvisionalBatch
+		}
+	}
+	return nil
+}
+
 type isSessionUp_Message interface {
 	isSessionUp_Message()
 }
@@ -961,6 +971,12 @@ type SessionUp_UsageBatch struct {
 	UsageBatch *UsageBatch `protobuf:"bytes,4,opt,name=usage_batch,json=usageBatch,proto3,oneof"`
 }
 
+type SessionUp_ProvisionalBatch struct {
+	// Records that the server keeps in memory, and commits only if the host falls silent. They
+	// get no acknowledgement. At most 32 KiB, and only after Welcome.keeps_provisional.
+	ProvisionalBatch *UsageBatch `protobuf:"bytes,5,opt,name=provisional_batch,json=provisionalBatch,proto3,oneof"`
+}
+
 func (*SessionUp_Hello) isSessionUp_Message() {}
 
 func (*SessionUp_Proof) isSessionUp_Message() {}
@@ -968,6 +984,8 @@ func (*SessionUp_Proof) isSessionUp_Message() {}
 func (*SessionUp_Heartbeat) isSessionUp_Message() {}
 
 func (*SessionUp_UsageBatch) isSessionUp_Message() {}
+
+func (*SessionUp_ProvisionalBatch) isSessionUp_Message() {}
 
 type SessionDown struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1321,10 +1339,11 @@ type Welcome struct {
 	MemberHeartbeatMs int64                  `protobuf:"varint,5,opt,name=member_heartbeat_ms,json=memberHeartbeatMs,proto3" json:"member_heartbeat_ms,omitempty"` // how often it should beat while it has members of pools; 0: this server has no say in pools
 	// Which server this is, among those whose acknowledgements are counted: its random id,
 	// since names may repeat. Empty: its name.
-	ServerId      string `protobuf:"bytes,6,opt,name=server_id,json=serverId,proto3" json:"server_id,omitempty"`
-	UnixMs        int64  `protobuf:"varint,7,opt,name=unix_ms,json=unixMs,proto3" json:"unix_ms,omitempty"` // the server's clock
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	ServerId         string `protobuf:"bytes,6,opt,name=server_id,json=serverId,proto3" json:"server_id,omitempty"`
+	UnixMs           int64  `protobuf:"varint,7,opt,name=unix_ms,json=unixMs,proto3" json:"unix_ms,omitempty"`                               // the server's clock
+	KeepsProvisional bool   `protobuf:"varint,8,opt,name=keeps_provisional,json=keepsProvisional,proto3" json:"keeps_provisional,omitempty"` // the server accepts SessionUp.provisional_batch
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *Welcome) Reset() {
@@ -1404,6 +1423,13 @@ func (x *Welcome) GetUnixMs() int64 {
 		return x.UnixMs
 	}
 	return 0
+}
+
+func (x *Welcome) GetKeepsProvisional() bool {
+	if x != nil {
+		return x.KeepsProvisional
+	}
+	return false
 }
 
 // Heartbeat says that the host lives and which leases it has, so that the server
@@ -2198,7 +2224,9 @@ type BatchAck struct {
 	Error    *Error                 `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
 	Statuses []RecordStatus         `protobuf:"varint,4,rep,packed,name=statuses,proto3,enum=joule.v1.RecordStatus" json:"statuses,omitempty"`
 	// For each record, how long after it its lease needs no other. 0 or absent: until the next checkpoint.
-	WaitMs        []uint32 `protobuf:"varint,5,rep,packed,name=wait_ms,json=waitMs,proto3" json:"wait_ms,omitempty"`
+	WaitMs []uint32 `protobuf:"varint,5,rep,packed,name=wait_ms,json=waitMs,proto3" json:"wait_ms,omitempty"`
+	// For each record, how long after it the lease's records may be provisional. 0 or absent: none may be.
+	ProvisionalMs []uint32 `protobuf:"varint,6,rep,packed,name=provisional_ms,json=provisionalMs,proto3" json:"provisional_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2257,6 +2285,13 @@ func (x *BatchAck) GetStatuses() []RecordStatus {
 func (x *BatchAck) GetWaitMs() []uint32 {
 	if x != nil {
 		return x.WaitMs
+	}
+	return nil
+}
+
+func (x *BatchAck) GetProvisionalMs() []uint32 {
+	if x != nil {
+		return x.ProvisionalMs
 	}
 	return nil
 }
@@ -2597,13 +2632,14 @@ const file_joule_v1_host_proto_rawDesc = "" +
 	"milliCores\x12\x1d\n" +
 	"\n" +
 	"memory_mib\x18\x02 \x01(\rR\tmemoryMib\x12\x12\n" +
-	"\x04gpus\x18\x03 \x01(\rR\x04gpus\"\xd6\x01\n" +
+	"\x04gpus\x18\x03 \x01(\rR\x04gpus\"\x9b\x02\n" +
 	"\tSessionUp\x12'\n" +
 	"\x05hello\x18\x01 \x01(\v2\x0f.joule.v1.HelloH\x00R\x05hello\x12'\n" +
 	"\x05proof\x18\x02 \x01(\v2\x0f.joule.v1.ProofH\x00R\x05proof\x123\n" +
 	"\theartbeat\x18\x03 \x01(\v2\x13.joule.v1.HeartbeatH\x00R\theartbeat\x127\n" +
 	"\vusage_batch\x18\x04 \x01(\v2\x14.joule.v1.UsageBatchH\x00R\n" +
-	"usageBatchB\t\n" +
+	"usageBatch\x12C\n" +
+	"\x11provisional_batch\x18\x05 \x01(\v2\x14.joule.v1.UsageBatchH\x00R\x10provisionalBatchB\t\n" +
 	"\amessage\"\xb8\x03\n" +
 	"\vSessionDown\x123\n" +
 	"\tchallenge\x18\x01 \x01(\v2\x13.joule.v1.ChallengeH\x00R\tchallenge\x12-\n" +
@@ -2624,7 +2660,7 @@ const file_joule_v1_host_proto_rawDesc = "" +
 	"\tChallenge\x12\x14\n" +
 	"\x05nonce\x18\x01 \x01(\fR\x05nonce\"%\n" +
 	"\x05Proof\x12\x1c\n" +
-	"\tsignature\x18\x01 \x01(\fR\tsignature\"\xe8\x01\n" +
+	"\tsignature\x18\x01 \x01(\fR\tsignature\"\x95\x02\n" +
 	"\aWelcome\x12\x16\n" +
 	"\x06server\x18\x01 \x01(\tR\x06server\x12\x17\n" +
 	"\ahost_id\x18\x02 \x01(\rR\x06hostId\x12!\n" +
@@ -2632,7 +2668,8 @@ const file_joule_v1_host_proto_rawDesc = "" +
 	"\rcheckpoint_ms\x18\x04 \x01(\x03R\fcheckpointMs\x12.\n" +
 	"\x13member_heartbeat_ms\x18\x05 \x01(\x03R\x11memberHeartbeatMs\x12\x1b\n" +
 	"\tserver_id\x18\x06 \x01(\tR\bserverId\x12\x17\n" +
-	"\aunix_ms\x18\a \x01(\x03R\x06unixMs\"\xb5\x01\n" +
+	"\aunix_ms\x18\a \x01(\x03R\x06unixMs\x12+\n" +
+	"\x11keeps_provisional\x18\b \x01(\bR\x10keepsProvisional\"\xb5\x01\n" +
 	"\tHeartbeat\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x1b\n" +
 	"\tlease_ids\x18\x03 \x03(\x04R\bleaseIds\x12*\n" +
@@ -2699,12 +2736,13 @@ const file_joule_v1_host_proto_rawDesc = "" +
 	"UsageBatch\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x14\n" +
 	"\x05batch\x18\x02 \x01(\fR\x05batch\x12\x1c\n" +
-	"\tsignature\x18\x03 \x01(\fR\tsignature\"\x9c\x01\n" +
+	"\tsignature\x18\x03 \x01(\fR\tsignature\"\xc3\x01\n" +
 	"\bBatchAck\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12%\n" +
 	"\x05error\x18\x03 \x01(\v2\x0f.joule.v1.ErrorR\x05error\x122\n" +
 	"\bstatuses\x18\x04 \x03(\x0e2\x16.joule.v1.RecordStatusR\bstatuses\x12\x17\n" +
-	"\await_ms\x18\x05 \x03(\rR\x06waitMsJ\x04\b\x02\x10\x03\"S\n" +
+	"\await_ms\x18\x05 \x03(\rR\x06waitMs\x12%\n" +
+	"\x0eprovisional_ms\x18\x06 \x03(\rR\rprovisionalMsJ\x04\b\x02\x10\x03\"S\n" +
 	"\fLeaseCommand\x12\x19\n" +
 	"\blease_id\x18\x01 \x01(\x04R\aleaseId\x12(\n" +
 	"\x04stop\x18\x02 \x01(\x0e2\x14.joule.v1.StopReasonR\x04stop\"\x91\x01\n" +
@@ -2838,38 +2876,39 @@ var file_joule_v1_host_proto_depIdxs = []int32{
 	15, // 6: joule.v1.SessionUp.proof:type_name -> joule.v1.Proof
 	17, // 7: joule.v1.SessionUp.heartbeat:type_name -> joule.v1.Heartbeat
 	26, // 8: joule.v1.SessionUp.usage_batch:type_name -> joule.v1.UsageBatch
-	14, // 9: joule.v1.SessionDown.challenge:type_name -> joule.v1.Challenge
-	16, // 10: joule.v1.SessionDown.welcome:type_name -> joule.v1.Welcome
-	19, // 11: joule.v1.SessionDown.heartbeat_ack:type_name -> joule.v1.HeartbeatAck
-	27, // 12: joule.v1.SessionDown.batch_ack:type_name -> joule.v1.BatchAck
-	28, // 13: joule.v1.SessionDown.lease_command:type_name -> joule.v1.LeaseCommand
-	23, // 14: joule.v1.SessionDown.places:type_name -> joule.v1.Places
-	24, // 15: joule.v1.SessionDown.gateways:type_name -> joule.v1.Gateways
-	30, // 16: joule.v1.SessionDown.refusal:type_name -> joule.v1.Error
-	18, // 17: joule.v1.Heartbeat.members:type_name -> joule.v1.Member
-	29, // 18: joule.v1.HeartbeatAck.standing:type_name -> joule.v1.Standing
-	22, // 19: joule.v1.HeartbeatAck.places:type_name -> joule.v1.Place
-	20, // 20: joule.v1.HeartbeatAck.membership:type_name -> joule.v1.Membership
-	21, // 21: joule.v1.Membership.servers:type_name -> joule.v1.ServerAddress
-	22, // 22: joule.v1.Places.places:type_name -> joule.v1.Place
-	25, // 23: joule.v1.Gateways.gateways:type_name -> joule.v1.Gateway
-	30, // 24: joule.v1.BatchAck.error:type_name -> joule.v1.Error
-	0,  // 25: joule.v1.BatchAck.statuses:type_name -> joule.v1.RecordStatus
-	1,  // 26: joule.v1.LeaseCommand.stop:type_name -> joule.v1.StopReason
-	9,  // 27: joule.v1.Standing.offer:type_name -> joule.v1.Prices
-	2,  // 28: joule.v1.Error.reason:type_name -> joule.v1.ErrorReason
-	31, // 29: joule.v1.Error.sign:type_name -> joule.v1.SignatureDemand
-	4,  // 30: joule.v1.HostService.OpenLease:input_type -> joule.v1.OpenLeaseRequest
-	7,  // 31: joule.v1.HostService.CloseLease:input_type -> joule.v1.HostCloseLeaseRequest
-	11, // 32: joule.v1.HostService.Session:input_type -> joule.v1.SessionUp
-	5,  // 33: joule.v1.HostService.OpenLease:output_type -> joule.v1.OpenLeaseResponse
-	8,  // 34: joule.v1.HostService.CloseLease:output_type -> joule.v1.HostCloseLeaseResponse
-	12, // 35: joule.v1.HostService.Session:output_type -> joule.v1.SessionDown
-	33, // [33:36] is the sub-list for method output_type
-	30, // [30:33] is the sub-list for method input_type
-	30, // [30:30] is the sub-list for extension type_name
-	30, // [30:30] is the sub-list for extension extendee
-	0,  // [0:30] is the sub-list for field type_name
+	26, // 9: joule.v1.SessionUp.provisional_batch:type_name -> joule.v1.UsageBatch
+	14, // 10: joule.v1.SessionDown.challenge:type_name -> joule.v1.Challenge
+	16, // 11: joule.v1.SessionDown.welcome:type_name -> joule.v1.Welcome
+	19, // 12: joule.v1.SessionDown.heartbeat_ack:type_name -> joule.v1.HeartbeatAck
+	27, // 13: joule.v1.SessionDown.batch_ack:type_name -> joule.v1.BatchAck
+	28, // 14: joule.v1.SessionDown.lease_command:type_name -> joule.v1.LeaseCommand
+	23, // 15: joule.v1.SessionDown.places:type_name -> joule.v1.Places
+	24, // 16: joule.v1.SessionDown.gateways:type_name -> joule.v1.Gateways
+	30, // 17: joule.v1.SessionDown.refusal:type_name -> joule.v1.Error
+	18, // 18: joule.v1.Heartbeat.members:type_name -> joule.v1.Member
+	29, // 19: joule.v1.HeartbeatAck.standing:type_name -> joule.v1.Standing
+	22, // 20: joule.v1.HeartbeatAck.places:type_name -> joule.v1.Place
+	20, // 21: joule.v1.HeartbeatAck.membership:type_name -> joule.v1.Membership
+	21, // 22: joule.v1.Membership.servers:type_name -> joule.v1.ServerAddress
+	22, // 23: joule.v1.Places.places:type_name -> joule.v1.Place
+	25, // 24: joule.v1.Gateways.gateways:type_name -> joule.v1.Gateway
+	30, // 25: joule.v1.BatchAck.error:type_name -> joule.v1.Error
+	0,  // 26: joule.v1.BatchAck.statuses:type_name -> joule.v1.RecordStatus
+	1,  // 27: joule.v1.LeaseCommand.stop:type_name -> joule.v1.StopReason
+	9,  // 28: joule.v1.Standing.offer:type_name -> joule.v1.Prices
+	2,  // 29: joule.v1.Error.reason:type_name -> joule.v1.ErrorReason
+	31, // 30: joule.v1.Error.sign:type_name -> joule.v1.SignatureDemand
+	4,  // 31: joule.v1.HostService.OpenLease:input_type -> joule.v1.OpenLeaseRequest
+	7,  // 32: joule.v1.HostService.CloseLease:input_type -> joule.v1.HostCloseLeaseRequest
+	11, // 33: joule.v1.HostService.Session:input_type -> joule.v1.SessionUp
+	5,  // 34: joule.v1.HostService.OpenLease:output_type -> joule.v1.OpenLeaseResponse
+	8,  // 35: joule.v1.HostService.CloseLease:output_type -> joule.v1.HostCloseLeaseResponse
+	12, // 36: joule.v1.HostService.Session:output_type -> joule.v1.SessionDown
+	34, // [34:37] is the sub-list for method output_type
+	31, // [31:34] is the sub-list for method input_type
+	31, // [31:31] is the sub-list for extension type_name
+	31, // [31:31] is the sub-list for extension extendee
+	0,  // [0:31] is the sub-list for field type_name
 }
 
 func init() { file_joule_v1_host_proto_init() }
@@ -2883,6 +2922,7 @@ func file_joule_v1_host_proto_init() {
 		(*SessionUp_Proof)(nil),
 		(*SessionUp_Heartbeat)(nil),
 		(*SessionUp_UsageBatch)(nil),
+		(*SessionUp_ProvisionalBatch)(nil),
 	}
 	file_joule_v1_host_proto_msgTypes[9].OneofWrappers = []any{
 		(*SessionDown_Challenge)(nil),
