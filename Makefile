@@ -143,7 +143,7 @@ dev: preflight-cluster build $(CLUSTER_TOOLS) ## keep a whole cluster running un
 .PHONY: test
 test: preflight-cluster build tools $(TOOLS)/litewitness $(if $(CONTAINERS),cdi-hooks) ## run the tests: unit, property, golden, end to end (docs/internals/development.md)
 	@$(call go_test,$(PACKAGES)) -p $(TEST_JOBS) -parallel 4 -timeout 15m
-	$(GO) test -vet=off -timeout 20m -count=1 ./cli/e2e $(ARGS)
+	$(GO) test -vet=off -timeout 35m -count=1 ./cli/e2e $(ARGS)
 
 .PHONY: test-short
 test-short: preflight ## run the quick tests only

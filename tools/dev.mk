@@ -149,8 +149,8 @@ sim: ## run simulated clusters on broken networks and disks (SIM_TIME=1m, SIM_SE
 	SIM_TIME=$(or $(SIM_TIME),1m) SIM_SEED=$(or $(SIM_SEED),$$RANDOM$$RANDOM) $(GO) test -v -count=1 -timeout 0 -run TestSimulation ./tools/sim | grep -v -e '--- PASS: TestSimulation/' -e '=== RUN'
 
 .PHONY: soak
-soak: ## run three servers for a month of virtual time: build/soak/soak.svg and soak.csv (DAYS=31 TASKS=2); from DAYS=70 on, one server with LEASES=10000 a day: soak.json
-	$(GO) test -v -count=1 -cpu 1 -timeout 0 -run TestSoak ./tools/sim -args -soak $(CURDIR)/build/soak -days $(or $(DAYS),31) -tasks $(or $(TASKS),2) -leases $(or $(LEASES),10000)
+soak: ## run three servers for a month of virtual time: build/soak/soak.svg and soak.csv (DAYS=31 TASKS=2, LENGTH=30m for short leases); from DAYS=70 on, one server with LEASES=10000 a day: soak.json
+	$(GO) test -v -count=1 -cpu 1 -timeout 0 -run TestSoak ./tools/sim -args -soak $(CURDIR)/build/soak -days $(or $(DAYS),31) -tasks $(or $(TASKS),2) -length $(or $(LENGTH),0) -leases $(or $(LEASES),10000)
 
 .PHONY: sim-failover
 sim-failover: ## run pools of hosts in virtual time, on broken networks (HOSTS=10000 MINUTES=1 takes minutes, HOSTS=18 MINUTES=60 half of one; SEEDS=1, SEED=n for one again)

@@ -43,16 +43,7 @@ func TestThreeServersWithTokens(t *testing.T) {
 	_, alloc := f.submit(t, sleepFor(8*time.Second))
 	lease := f.running(t, alloc)
 
-	var leader *devcluster.Server
-	eventually(t, 20*time.Second, "leader", func() error {
-		for _, s := range f.cluster.Servers {
-			if st, err := s.API.GetStatus(t.Context(), &joulev1.GetStatusRequest{}); err == nil && st.Leader {
-				leader = s
-				return nil
-			}
-		}
-		return fmt.Errorf("none leads")
-	})
+	leader := f.leader(t)
 	if err := leader.Kill(); err != nil {
 		t.Fatal(err)
 	}
@@ -86,4 +77,20 @@ func TestThreeServersWithTokens(t *testing.T) {
 			t.Errorf("the bill from %s without a token: got %s, %v", s.URL, out, err)
 		}
 	}
+}
+
+// leader waits until a server leads, and returns it.
+func (f *fixture) leader(t *testing.T) *devcluster.Server {
+	t.Helper()
+	var leader *devcluster.Server
+	eventually(t, 20*time.Second, "leader", func() error {
+		for _, s := range f.cluster.Servers {
+			if st, err := s.API.GetStatus(t.Context(), &joulev1.GetStatusRequest{}); err == nil && st.Leader {
+				leader = s
+				return nil
+			}
+		}
+		return fmt.Errorf("none leads")
+	})
+	return leader
 }

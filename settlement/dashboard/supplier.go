@@ -101,13 +101,11 @@ func contestFine(v *visit) {
 }
 
 func payoutsPage(v *visit) page {
-	requests, earlier := newest(v, func(after uint32) ([]*joulev1.Withdrawal, bool) {
-		r := call(v, v.api.ListWithdrawals, &joulev1.ListWithdrawalsRequest{Account: "supplier/" + v.Supplier, AfterId: after})
-		return r.Withdrawals, r.More
-	})
+	requests := call(v, v.api.ListWithdrawals, &joulev1.ListWithdrawalsRequest{
+		Account: "supplier/" + v.Supplier, NewestFirst: true, BeforeId: number[uint32](v, "before"), PageSize: rowsPerPage})
 	account := v.supplierAccount()
 	return page{template: "payouts", Title: "Payouts", Section: "Payouts", Live: true, data: data{
-		"Account": account, "Everything": money.Number(money.Joule, account.BalanceNj), "Rate": v.rate(), "Requests": requests, "Earlier": earlier,
+		"Account": account, "Everything": money.Number(money.Joule, account.BalanceNj), "Rate": v.rate(), "Requests": requests.Withdrawals, "Earlier": requests.More,
 		"Address":  call(v, v.api.GetPayoutAddress, &joulev1.GetPayoutAddressRequest{Party: joulev1.Party_PARTY_SUPPLIER, Name: v.Supplier, Currency: joulev1.Currency_CURRENCY_JOULE}),
 		"Payments": call(v, v.api.ListPayments, &joulev1.ListPaymentsRequest{Supplier: v.Supplier}),
 	}}

@@ -322,3 +322,20 @@ func (l *Ledger) NextWithdrawalOf(accounts []Account, after WithdrawalID) Withdr
 	}
 	return next
 }
+
+// LatestWithdrawalsOf returns at most limit withdrawals that some accounts pay, newest first.
+// Unless before is 0, only those below it count.
+func (l *Ledger) LatestWithdrawalsOf(accounts []Account, before WithdrawalID, limit int) []WithdrawalID {
+	var latest []WithdrawalID
+	for _, a := range accounts {
+		own := l.withdrawalsOf[a.ID]
+		if before != 0 {
+			end, _ := slices.BinarySearch(own, before)
+			own = own[:end]
+		}
+		latest = append(latest, own[max(len(own)-limit, 0):]...)
+	}
+	slices.Sort(latest)
+	slices.Reverse(latest)
+	return latest[:min(len(latest), limit)]
+}

@@ -108,3 +108,30 @@ func TestTheLeaderForgetsRefusals(t *testing.T) {
 		t.Fatal(err)
 	}
 }
+
+// The first Forget would stop a server that doesn't know the command, so it waits for the upgrade.
+func TestM17_ForgettingBeginsOnceEveryServerKnowsIt(t *testing.T) {
+	peers := &olderPeers{lacking: ledger.KindForget}
+	n, _ := openWith(t, Config{DataDir: t.TempDir(), Peers: peers})
+	t.Cleanup(func() { _ = n.Close() })
+	res, err := n.Submit(t.Context(), ledger.Envelope{Key: "rate", Command: &ledger.SetRate{NUSDPerJoule: 50_000_000}})
+	if err != nil || res.Code != ledger.CodeOK {
+		t.Fatalf("got %+v, %v", res, err)
+	}
+	n.clock.mu.Lock()
+	wall := n.clock.wall
+	n.clock.trusted = true
+	n.clock.wall = func() time.Time { return wall().Add(2 * ledger.BriefKeyMs * time.Millisecond) }
+	n.clock.mu.Unlock()
+	for _, upgraded := range []bool{false, true} {
+		peers.upgraded.Store(upgraded)
+		n.forget(t.Context())
+		var began bool
+		if err := n.ReadHere(func(l *ledger.Ledger) { began = l.Forgets() }); err != nil {
+			t.Fatal(err)
+		}
+		if began != upgraded {
+			t.Errorf("all servers upgraded: %t, but forgetting has begun: %t", upgraded, began)
+		}
+	}
+}

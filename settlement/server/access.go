@@ -281,33 +281,17 @@ func (s *Server) checkOwnHost(ctx context.Context, host, supplier string) error 
 // ownLease restricts a request to leases that the calling customer pays for.
 // Others' are as good as not there.
 func ownLease[Req any](id func(*Req) uint64) scope {
-	check := leaseOf(id, func(n names, v *ledger.Lease) string { return n.customer(v.Customer) })
-	return func(ctx context.Context, s *Server, req any, subject string) error {
-		if err := s.checkNotOthersPast(ctx, ledger.LeaseID(id(req.(*Req))), subject); err != nil {
-			return err
-		}
-		return check(ctx, s, req, subject)
-	}
+	return leaseOf(id, func(name string) *joulev1.ListLeasesRequest { return &joulev1.ListLeasesRequest{Customer: name} })
 }
 
 // ownSuppliersLease is ownLease for suppliers.
 func ownSuppliersLease[Req any](id func(*Req) uint64) scope {
-	return leaseOf(id, func(n names, v *ledger.Lease) string { return n.supplier(v.Supplier) })
+	return leaseOf(id, func(name string) *joulev1.ListLeasesRequest { return &joulev1.ListLeasesRequest{Supplier: name} })
 }
 
-func leaseOf[Req any](id func(*Req) uint64, owner func(names, *ledger.Lease) string) scope {
+func leaseOf[Req any](id func(*Req) uint64, owner func(subject string) *joulev1.ListLeasesRequest) scope {
 	return func(ctx context.Context, s *Server, req any, subject string) error {
-		lease := ledger.LeaseID(id(req.(*Req)))
-		v, err := s.anyLease(ctx, lease)
-		if err != nil {
-			return err
-		}
-		return s.node.Read(ctx, func(l *ledger.Ledger) error {
-			if owner(names{l}, &v) != subject {
-				return notFound("lease L%d", lease)
-			}
-			return nil
-		})
+		return s.checkOwnLease(ctx, ledger.LeaseID(id(req.(*Req))), owner(subject))
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"fmt"
+	"slices"
 
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/bill"
@@ -26,23 +27,47 @@ func (s *Server) anyLease(ctx context.Context, id ledger.LeaseID) (ledger.Lease,
 	return v, err
 }
 
-// checkNotOthersPast refuses another customer's forgotten lease by the journal's index, so that a
-// stranger can't make the server fetch its history from the archive.
-func (s *Server) checkNotOthersPast(ctx context.Context, id ledger.LeaseID, customer string) error {
-	var forgotten bool
-	var c ledger.Customer
-	err := s.node.ReadHere(func(l *ledger.Ledger) {
-		forgotten = l.Forgotten(id)
-		c, _ = l.Customer(customer)
+// checkOwnLease refuses a lease that isn't of the customer or the supplier that owner names.
+func (s *Server) checkOwnLease(ctx context.Context, id ledger.LeaseID, owner *joulev1.ListLeasesRequest) error {
+	var filter leaseFilter
+	err := s.node.Read(ctx, func(l *ledger.Ledger) error {
+		var unknown error
+		filter, unknown = newLeaseFilter(l, owner)
+		if unknown != nil || filter.customer == 0 && filter.supplier == 0 {
+			return notFound("lease L%d", id)
+		}
+		return nil
 	})
-	if err != nil || !forgotten {
+	if err != nil {
 		return err
 	}
-	own, err := s.history.LeasesOfCustomer(ctx, c.ID, id-1, 1)
-	if err == nil && (len(own) == 0 || own[0] != id) {
+	own, err := s.ownsLease(ctx, &filter, id)
+	if err == nil && !own {
 		return notFound("lease L%d", id)
 	}
 	return err
+}
+
+// ownsLease reports whether a lease is of the filter's customer, or else of its supplier. For a
+// forgotten lease it asks the journal's index, so nobody can make the server fetch another
+// party's history from the archive.
+func (s *Server) ownsLease(ctx context.Context, owner *leaseFilter, id ledger.LeaseID) (bool, error) {
+	var own, forgotten bool
+	err := s.node.ReadHere(func(l *ledger.Ledger) {
+		lease, kept := l.Lease(id)
+		own = kept && owner.matches(&lease)
+		forgotten = l.Forgotten(id)
+	})
+	if err != nil || !forgotten {
+		return own, err
+	}
+	var next []ledger.LeaseID
+	if owner.customer != 0 {
+		next, err = s.history.LeasesOfCustomer(ctx, owner.customer, id-1, 1)
+	} else {
+		next, err = s.history.LeasesOfHosts(ctx, owner.hosts, id-1, 1)
+	}
+	return slices.Contains(next, id), err
 }
 
 // findLeases returns those of some leases that exist, also the forgotten ones.

@@ -129,9 +129,15 @@ func correctionsIn(l *ledger.Ledger, month ledger.Month) (corrections []ledger.C
 
 // refundsOf returns a customer's refunds among a month's corrections, without the months of their charges.
 func (s *Server) refundsOf(ctx context.Context, customer ledger.CustomerID, month ledger.Month, corrections []ledger.Correction) ([]refund, error) {
-	ids := make([]ledger.LeaseID, len(corrections))
-	for i := range corrections {
-		ids[i] = corrections[i].Lease
+	var ids []ledger.LeaseID
+	for _, c := range corrections {
+		own, err := s.ownsLease(ctx, &leaseFilter{customer: customer}, c.Lease)
+		if err != nil {
+			return nil, err
+		}
+		if own {
+			ids = append(ids, c.Lease)
+		}
 	}
 	leases, err := s.findLeases(ctx, ids)
 	if err != nil {
@@ -139,8 +145,8 @@ func (s *Server) refundsOf(ctx context.Context, customer ledger.CustomerID, mont
 	}
 	var refunds []refund
 	for _, c := range corrections {
-		v := leases[c.Lease]
-		if v.Customer != customer {
+		v, own := leases[c.Lease]
+		if !own {
 			continue
 		}
 		nusd := big.NewInt(gainOfCustomer(c.Legs))

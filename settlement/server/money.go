@@ -160,6 +160,9 @@ func (n names) withdrawal(id ledger.WithdrawalID) *joulev1.Withdrawal {
 
 // ListWithdrawals implements SettlementServiceHandler.
 func (s *Server) ListWithdrawals(ctx context.Context, r *joulev1.ListWithdrawalsRequest) (*joulev1.ListWithdrawalsResponse, error) {
+	if r.NewestFirst || r.BeforeId != 0 {
+		return s.latestWithdrawals(ctx, r)
+	}
 	var of []ledger.Account
 	next := (*ledger.Ledger).NextWithdrawal
 	if r.Account != "" {

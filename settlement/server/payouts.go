@@ -13,6 +13,35 @@ import (
 // payoutsPerRead bounds how many payouts are looked at while commands wait.
 const payoutsPerRead = 1 << 16
 
+// latestWithdrawals lists an account's withdrawals from its newest one, at a cost that doesn't
+// grow with their number.
+func (s *Server) latestWithdrawals(ctx context.Context, r *joulev1.ListWithdrawalsRequest) (*joulev1.ListWithdrawalsResponse, error) {
+	switch {
+	case !r.NewestFirst:
+		return nil, invalid("before_id: %d needs newest_first", r.BeforeId)
+	case r.Account == "" || r.OpenOnly || r.AfterId != 0 || r.AfterEntry != 0:
+		return nil, invalid("newest_first: needs account, and can't be combined with open_only, after_id or after_entry")
+	}
+	limit, err := pageSize(r.PageSize)
+	if err != nil {
+		return nil, err
+	}
+	out := &joulev1.ListWithdrawalsResponse{}
+	err = s.node.Read(ctx, func(l *ledger.Ledger) error {
+		accounts := accountsNamed(ctx, l, r.Account, 0)
+		if len(accounts) == 0 {
+			return notFound("account %q", r.Account)
+		}
+		ids := l.LatestWithdrawalsOf(accounts, ledger.WithdrawalID(r.BeforeId), limit+1)
+		out.More = len(ids) > limit
+		for _, id := range ids[:min(len(ids), limit)] {
+			out.Withdrawals = append(out.Withdrawals, names{l}.withdrawal(id))
+		}
+		return nil
+	})
+	return out, err
+}
+
 // recorded returns a page of the payments that had left when they were booked: those
 // of the accounts, or all if there are none. The ledger says which entries they are,
 // so the journal is read for the page's own lines.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"strings"
 	"testing"
 
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
@@ -77,5 +78,40 @@ func TestWithdrawalsReadOnlyTheirPage(t *testing.T) {
 			f.open()
 			check(tt.firstCall)
 		})
+	}
+}
+
+func TestWithdrawalsNewestFirst(t *testing.T) {
+	f := start(t)
+	f.world()
+	for i := range 5 {
+		_, err := f.api.RequestWithdrawal(t.Context(), &joulev1.RequestWithdrawalRequest{Key: fmt.Sprint("w", i),
+			Party: joulev1.Party_PARTY_CUSTOMER, Name: "acme", Currency: joulev1.Currency_CURRENCY_USD, Amount: 10_000_000, To: "bank"})
+		f.ok(err)
+	}
+	for _, tt := range []struct {
+		account string
+		before  uint32
+		want    string
+	}{
+		{"acme", 0, "[5 4] more: true"},
+		{"acme", 3, "[2 1] more: false"},
+		{"acme", 1, "[] more: false"},
+		{"lab", 0, "[] more: false"},
+		{"nobody", 0, `account "nobody"`},
+		{"", 0, "newest_first: needs account"},
+	} {
+		r, err := f.api.ListWithdrawals(t.Context(), &joulev1.ListWithdrawalsRequest{Account: tt.account, NewestFirst: true, BeforeId: tt.before, PageSize: 2})
+		var ids []uint32
+		for _, w := range r.GetWithdrawals() {
+			ids = append(ids, w.Id)
+		}
+		got := fmt.Sprint(ids, " more: ", r.GetMore())
+		if err != nil {
+			got = err.Error()
+		}
+		if !strings.Contains(got, tt.want) {
+			t.Errorf("account %q before %d: got %s, want %s", tt.account, tt.before, got, tt.want)
+		}
 	}
 }

@@ -2,7 +2,10 @@ package sim
 
 import (
 	"context"
+	"crypto/sha256"
+	"errors"
 	"fmt"
+	"log/slog"
 	"net/http"
 	"testing"
 
@@ -11,6 +14,7 @@ import (
 
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/api/joule/v1/joulev1connect"
+	"github.com/joulecloud/joule/settlement/journal"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/nomad"
 	api "github.com/joulecloud/joule/settlement/server"
@@ -82,12 +86,21 @@ func TestM17_ForgottenLeasesReadTheSame(t *testing.T) {
 	if err != nil || len(found.Hits) == 0 || found.Hits[0].Title != "Lease L1" {
 		t.Errorf("search: got %v, %v", found, err)
 	}
+	y.compareInvoices()
 	y.restart()
 	y.audit()
 }
 
-// checkOwners asks for forgotten leases as each customer.
+// checkOwners asks for forgotten leases as each customer and supplier.
 func (y *years) checkOwners() {
+	y.submit(&ledger.CreateSupplier{Name: "idle"})
+	for supplier, own := range map[string]bool{"lab": true, "idle": false} {
+		y.submit(&ledger.GrantAccess{Name: supplier, Role: ledger.RoleSupplier, Subject: supplier, Credentials: ledger.Credentials{TokenHash: sha256.Sum256([]byte(supplier))}})
+		_, err := y.as(supplier).ListCorrections(y.t.Context(), &joulev1.ListCorrectionsRequest{LeaseId: 1})
+		if own && err != nil || !own && connect.CodeOf(err) != connect.CodeNotFound {
+			y.t.Errorf("supplier %s asks for a lease of lab: got %v", supplier, err)
+		}
+	}
 	for id := range uint64(6) {
 		r := &joulev1.ExplainLeaseRequest{LeaseId: id + 1}
 		all, err := y.as("operator").ExplainLease(y.t.Context(), r)
@@ -97,6 +110,38 @@ func (y *years) checkOwners() {
 			if own := customer == all.Lease.Customer; own && err != nil || !own && connect.CodeOf(err) != connect.CodeNotFound {
 				y.t.Errorf("%s asks for a lease of %s: got %v", customer, all.Lease.Customer, err)
 			}
+		}
+	}
+}
+
+// withoutArchive is a journal whose old files can't be read, while its indexes can.
+type withoutArchive struct{ *journal.Journal }
+
+func (withoutArchive) Sums(context.Context, []ledger.LeaseID, ledger.Time) (*journal.Condensed, error) {
+	return nil, errors.New("the archive is unreachable")
+}
+
+// compareInvoices drafts the invoices of the month of the forgotten leases, and of the month of
+// their correction. Only the corrected lease's customer needs the archive for that.
+func (y *years) compareInvoices() {
+	y.clock.Store(y.began.AddDate(0, 2, 1).UnixMilli())
+	y.submit(&ledger.Tick{})
+	twin := y.neverForgetting()
+	offline := api.New(y.apiConfig, y.node, withoutArchive{y.node.Journal()}, y, slog.New(slog.DiscardHandler))
+	corrected, err := y.api.ExplainLease(y.t.Context(), &joulev1.ExplainLeaseRequest{LeaseId: 1})
+	y.must(err)
+	for _, customer := range tenants {
+		r := &joulev1.IssueInvoiceRequest{Customer: customer, Seller: []string{"Joule"}, Buyer: []string{customer}, Draft: true,
+			Tax: &joulev1.TaxRule{Name: "VAT", RatePpm: 190_000}}
+		for _, month := range []string{"2030-01", "2030-02"} {
+			r.Month = month
+			if got := sameAnswer(y, twin, (*api.Server).IssueInvoice, r); len(got.Invoices) == 0 {
+				y.t.Errorf("%s has no invoice for %s", customer, month)
+			}
+		}
+		_, err := offline.IssueInvoice(y.t.Context(), r)
+		if needsArchive := customer == corrected.Lease.Customer; needsArchive != (err != nil) {
+			y.t.Errorf("the invoice of %s without the archive: got %v", customer, err)
 		}
 	}
 }

@@ -13,6 +13,9 @@ import (
 // checkpoint is how often a host reads its meters.
 const checkpoint = 2 * time.Second
 
+// provisionalMax is the longest that a server lets a lease's records be provisional.
+const provisionalMax = 4 * checkpoint
+
 func (s *soak) openForBusiness() {
 	s.submit(&ledger.CreateCustomer{Name: "acme", Namespace: "acme", PayIn: ledger.USD})
 	s.submit(&ledger.CreateSupplier{Name: "lab"})
@@ -74,6 +77,9 @@ func (h *soakHost) run(ctx context.Context, lease ledger.LeaseID, length time.Du
 		wait = checkpoint
 		_ = n.ReadHere(func(l *ledger.Ledger) { // as a server answers
 			wait = max(wait, (time.Duration(l.RecordWaitMs(lease, last.Seq)) * time.Millisecond).Truncate(checkpoint))
+			// The provisional records in between never reach the journal.
+			provisional := min(time.Duration(l.ProvisionalMs(lease, last.Seq))*time.Millisecond, provisionalMax)
+			wait = max(wait, provisional.Truncate(checkpoint))
 			if le, _ := l.Lease(lease); le.LastSeq == last.Seq && le.Billed != last.Active {
 				h.t.Errorf("lease %d is billed %+v of %+v", lease, le.Billed, last.Active)
 			}

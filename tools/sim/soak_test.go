@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -30,6 +31,7 @@ var (
 	soakDays  = flag.Int("days", 31, "of the soak")
 	soakTasks = flag.Int("tasks", 2, "long tasks of the soak, each on a host of its own")
 
+	soakLength = flag.Duration("length", 0, "of each of those tasks; 0: 20 to 40 days")
 	soakLeases = flag.Int("leases", 10_000, "a day, in a soak of 70 days or more")
 )
 
@@ -72,9 +74,10 @@ func TestSoak(t *testing.T) {
 		s.openForBusiness()
 		ctx, stop := context.WithCancel(t.Context())
 		var hosts sync.WaitGroup
+		shortest, longest := cmp.Or(*soakLength, 20*day), cmp.Or(*soakLength, 40*day)
 		for i := range *soakTasks {
 			h := s.enroll(i + 1)
-			hosts.Go(func() { h.work(ctx, 20*day, 40*day, 0) })
+			hosts.Go(func() { h.work(ctx, shortest, longest, 0) })
 		}
 		batch := s.enroll(*soakTasks + 1)
 		hosts.Go(func() { batch.work(ctx, 2*time.Second, 10*time.Second, time.Hour) })

@@ -57,6 +57,8 @@ type years struct {
 	random *rand.Rand
 	opened int
 	tasks  sync.Map // allocation → *nomad.Task, while its host asks for a lease
+
+	apiConfig api.Config
 }
 
 // sessionHost is a host with a session.
@@ -77,6 +79,7 @@ func startYears(t *testing.T, withReports bool) *years {
 	if withReports {
 		cfg.Reports = report.New(filepath.Join(y.dir, "reports.db"), y.node.Journal(), log)
 	}
+	y.apiConfig = cfg
 	y.api = api.New(cfg, y.node, y.node.Journal(), y, log)
 	y.web = httptest.NewUnstartedServer(y.api.Handler())
 	y.web.EnableHTTP2 = true
@@ -352,5 +355,5 @@ func (y *years) neverForgetting() *api.Server {
 		}
 		l.TakeEntries()
 	}
-	return api.New(api.Default(), remembering{y.node, l}, y.node.Journal(), y, slog.New(slog.DiscardHandler))
+	return api.New(y.apiConfig, remembering{y.node, l}, y.node.Journal(), y, slog.New(slog.DiscardHandler))
 }

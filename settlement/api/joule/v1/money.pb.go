@@ -708,12 +708,16 @@ func (x *FailWithdrawalResponse) GetWithdrawal() *Withdrawal {
 }
 
 type ListWithdrawalsRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Account       string                 `protobuf:"bytes,1,opt,name=account,proto3" json:"account,omitempty"`                          // that pays: its full name, or a customer or supplier; empty: all
-	OpenOnly      bool                   `protobuf:"varint,2,opt,name=open_only,json=openOnly,proto3" json:"open_only,omitempty"`       // only those neither confirmed nor failed
-	PageSize      uint32                 `protobuf:"varint,3,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`       // default 1000, at most 10000
-	AfterId       uint32                 `protobuf:"varint,4,opt,name=after_id,json=afterId,proto3" json:"after_id,omitempty"`          // withdrawals with a larger id
-	AfterEntry    uint64                 `protobuf:"varint,5,opt,name=after_entry,json=afterEntry,proto3" json:"after_entry,omitempty"` // payments with a larger entry
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	Account    string                 `protobuf:"bytes,1,opt,name=account,proto3" json:"account,omitempty"`                          // that pays: its full name, or a customer or supplier; empty: all
+	OpenOnly   bool                   `protobuf:"varint,2,opt,name=open_only,json=openOnly,proto3" json:"open_only,omitempty"`       // only those neither confirmed nor failed
+	PageSize   uint32                 `protobuf:"varint,3,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`       // default 1000, at most 10000
+	AfterId    uint32                 `protobuf:"varint,4,opt,name=after_id,json=afterId,proto3" json:"after_id,omitempty"`          // withdrawals with a larger id
+	AfterEntry uint64                 `protobuf:"varint,5,opt,name=after_entry,json=afterEntry,proto3" json:"after_entry,omitempty"` // payments with a larger entry
+	// Lists one account's withdrawals newest first, without recorded payments. It can't be
+	// combined with open_only, after_id or after_entry.
+	NewestFirst   bool   `protobuf:"varint,6,opt,name=newest_first,json=newestFirst,proto3" json:"newest_first,omitempty"`
+	BeforeId      uint32 `protobuf:"varint,7,opt,name=before_id,json=beforeId,proto3" json:"before_id,omitempty"` // with newest_first: withdrawals with a smaller id; 0: from the newest
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -779,6 +783,20 @@ func (x *ListWithdrawalsRequest) GetAfterId() uint32 {
 func (x *ListWithdrawalsRequest) GetAfterEntry() uint64 {
 	if x != nil {
 		return x.AfterEntry
+	}
+	return 0
+}
+
+func (x *ListWithdrawalsRequest) GetNewestFirst() bool {
+	if x != nil {
+		return x.NewestFirst
+	}
+	return false
+}
+
+func (x *ListWithdrawalsRequest) GetBeforeId() uint32 {
+	if x != nil {
+		return x.BeforeId
 	}
 	return 0
 }
@@ -2567,14 +2585,16 @@ const file_joule_v1_money_proto_rawDesc = "" +
 	"\x16FailWithdrawalResponse\x124\n" +
 	"\n" +
 	"withdrawal\x18\x01 \x01(\v2\x14.joule.v1.WithdrawalR\n" +
-	"withdrawal\"\xa8\x01\n" +
+	"withdrawal\"\xe8\x01\n" +
 	"\x16ListWithdrawalsRequest\x12\x18\n" +
 	"\aaccount\x18\x01 \x01(\tR\aaccount\x12\x1b\n" +
 	"\topen_only\x18\x02 \x01(\bR\bopenOnly\x12\x1b\n" +
 	"\tpage_size\x18\x03 \x01(\rR\bpageSize\x12\x19\n" +
 	"\bafter_id\x18\x04 \x01(\rR\aafterId\x12\x1f\n" +
 	"\vafter_entry\x18\x05 \x01(\x04R\n" +
-	"afterEntry\"\xc1\x01\n" +
+	"afterEntry\x12!\n" +
+	"\fnewest_first\x18\x06 \x01(\bR\vnewestFirst\x12\x1b\n" +
+	"\tbefore_id\x18\a \x01(\rR\bbeforeId\"\xc1\x01\n" +
 	"\x17ListWithdrawalsResponse\x126\n" +
 	"\vwithdrawals\x18\x01 \x03(\v2\x14.joule.v1.WithdrawalR\vwithdrawals\x12\x12\n" +
 	"\x04more\x18\x02 \x01(\bR\x04more\x125\n" +
