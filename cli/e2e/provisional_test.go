@@ -13,7 +13,7 @@ import (
 
 // A host that hangs between two commits is paid up to its last checkpoint, even if the leader
 // dies with it.
-func TestU9_SilentHostIsPaidToItsLastCheckpoint(t *testing.T) {
+func TestU9_HungHostIsPaidToItsLastCheckpoint(t *testing.T) {
 	longtest.Only(t)
 	besideOthers(t)
 	f := ownCluster(t, devcluster.Config{Servers: 3, Hosts: devcluster.TwoHosts()})

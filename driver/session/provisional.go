@@ -5,8 +5,8 @@ import (
 	"github.com/joulecloud/joule/settlement/wire"
 )
 
-// SendProvisional sends records to every server, which commits them only if the host falls
-// silent (rule U9). Nothing acknowledges them. It takes at most wire.ProvisionalRecordsMax
+// SendProvisional sends records to every server, which commits them only if the host becomes
+// unreachable (rule U9). Nothing acknowledges them. It takes at most wire.ProvisionalRecordsMax
 // records, keeps the slice, and doesn't block.
 func (s *Sessions) SendProvisional(records []wire.Record) {
 	s.provisional.Store(&records)

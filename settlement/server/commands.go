@@ -155,6 +155,7 @@ func (s *Server) TopUpLease(ctx context.Context, r *joulev1.TopUpLeaseRequest) (
 // task at once when it has a session here, else at its next heartbeat.
 func (s *Server) CloseLease(ctx context.Context, r *joulev1.CloseLeaseRequest) (*joulev1.CloseLeaseResponse, error) {
 	lease := ledger.LeaseID(r.LeaseId)
+	s.hosts.commitBeforeClosing(ctx, lease)
 	if _, err := s.submit(ctx, r.Key, &ledger.CloseLease{Lease: lease, Reason: ledger.CloseOperator}); err != nil {
 		return nil, err
 	}

@@ -15,35 +15,35 @@ import (
 const (
 	// checkpointsPerCommit is how many checkpoints of a young lease share one journal entry.
 	checkpointsPerCommit = 4
-	// provisionalCommitTimeout bounds the attempts to commit a silent host's batches. It outlasts an election.
-	provisionalCommitTimeout = time.Minute
+	// provisionalCommitTimeout bounds one attempt to commit a host's batches.
+	provisionalCommitTimeout = 5 * time.Second
 )
 
-// provisionalBatches are a session's latest provisional batches (rule U9). They stay in memory,
-// unread, until the host stops sending them or the session ends.
+// provisionalBatches are a host's latest provisional batches (rule U9). They outlast its
+// session, and stay in memory until the ledger has their usage.
 type provisionalBatches struct {
+	host  ledger.Host
+	timer *time.Timer // runs checkProvisional while there are batches
+
 	mu sync.Mutex
 	// batches has the newest first. The second one covers a lease whose regular record was lost
 	// at the last checkpoint.
 	batches [2]*joulev1.UsageBatch
-	timer   *time.Timer
+
+	committing sync.Mutex
 }
 
-// take returns the batches and forgets them.
-func (p *provisionalBatches) take() [2]*joulev1.UsageBatch {
+func (p *provisionalBatches) latest() [2]*joulev1.UsageBatch {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	batches := p.batches
-	clear(p.batches[:])
-	return batches
+	return p.batches
 }
 
-// expire commits the batches without waiting for the timer.
-func (p *provisionalBatches) expire() {
+func (p *provisionalBatches) drop(b *joulev1.UsageBatch) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.batches[0] != nil {
-		p.timer.Reset(0)
+	if i := slices.Index(p.batches[:], b); i >= 0 {
+		p.batches[i] = nil
 	}
 }
 
@@ -53,71 +53,112 @@ func (s *sessionServer) provisionalPeriod() time.Duration {
 	return checkpointsPerCommit*s.cfg.Checkpoint + s.cfg.Checkpoint/2
 }
 
-// keepProvisional stores a batch, and postpones the commit.
-func (s *sessionServer) keepProvisional(sess *session, b *joulev1.UsageBatch) error {
-	if size := len(b.Batch) + len(b.Signature); size > wire.ProvisionalBytesMax {
-		return invalid("provisional_batch: at most %d bytes, got %d", wire.ProvisionalBytesMax, size)
+// keepProvisional stores a batch unread. It ignores one that is too large for the host's open
+// leases, so a host can't fill the server's memory.
+func (s *sessionServer) keepProvisional(sess *session, b *joulev1.UsageBatch) {
+	var host ledger.Host
+	_ = s.node.ReadHere(func(l *ledger.Ledger) { host, _ = l.HostByID(sess.host.ID) }) // fails only while the node starts or stops
+	records := min(int(host.OpenLeases), wire.ProvisionalRecordsMax)
+	if len(b.Batch) > wire.BatchSize(0)+records*wire.RecordSizeMax || len(b.Signature) != len(wire.SignedBatch{}.Signature) {
+		return
 	}
-	p := &sess.provisional
+	if sess.provisional == nil {
+		sess.provisional = s.provisionalOf(sess.host)
+	}
+	p := sess.provisional
 	p.mu.Lock()
-	defer p.mu.Unlock()
 	p.batches[1] = p.batches[0]
 	p.batches[0] = &joulev1.UsageBatch{Batch: b.Batch, Signature: b.Signature} // without unknown fields
-	if p.timer == nil {
-		p.timer = time.AfterFunc(s.provisionalPeriod(), func() { s.commitProvisional(sess) })
-		return nil
-	}
-	p.timer.Reset(s.provisionalPeriod())
-	return nil
+	p.mu.Unlock()
+	p.timer.Reset(livelyFor(s.cfg.Heartbeat))
 }
 
-// commitProvisional commits those of a session's batches that the ledger still lacks. Every
-// server that the host was connected to does so, and a repeated record changes nothing (rule U3).
-func (s *sessionServer) commitProvisional(sess *session) {
-	ctx, cancel := context.WithTimeout(s.lifetime, provisionalCommitTimeout)
-	defer cancel()
-	for _, b := range sess.provisional.take() {
-		if b == nil {
+// provisionalOf returns a host's batches, which all its sessions share.
+func (s *sessionServer) provisionalOf(host ledger.Host) *provisionalBatches {
+	p := &provisionalBatches{host: host}
+	p.timer = time.AfterFunc(time.Hour, func() { s.checkProvisional(p) })
+	p.timer.Stop()
+	shared, _ := s.provisional.LoadOrStore(host.ID, p)
+	return shared.(*provisionalBatches)
+}
+
+// checkProvisional commits the batches of a host that this server no longer hears. A connected
+// host sends regular records itself, however long they take, so a slow cluster gets no extra work.
+func (s *sessionServer) checkProvisional(p *provisionalBatches) {
+	if s.lifetime.Err() != nil {
+		return
+	}
+	lively := livelyFor(s.cfg.Heartbeat)
+	if s.sessions.silent(p.host.ID) >= lively {
+		s.commitProvisional(s.lifetime, p.host.ID)
+	}
+	for _, b := range p.latest() {
+		if b != nil && s.hasNewUsage(b) {
+			p.timer.Reset(lively)
 			return
 		}
-		err := s.commitIfNew(ctx, sess, b)
-		if err != nil && s.lifetime.Err() == nil {
-			s.log.LogAttrs(ctx, slog.LevelWarn, "provisional usage batch not committed",
-				slog.String("host", sess.host.Name), slog.Any("error", err))
-		}
+		p.drop(b)
 	}
 }
 
-// commitIfNew tries to commit a batch until the ledger has its usage, or ctx ends.
-func (s *sessionServer) commitIfNew(ctx context.Context, sess *session, b *joulev1.UsageBatch) error {
-	var decoded ledger.UsageBatch
-	if err := wire.DecodeBatch(b.Batch, &decoded); err != nil {
+// commitBeforeClosing tries to commit a lease's provisional usage, which the closed lease would refuse.
+func (s *sessionServer) commitBeforeClosing(ctx context.Context, id ledger.LeaseID) {
+	var lease ledger.Lease
+	_ = s.node.ReadHere(func(l *ledger.Ledger) { lease, _ = l.Lease(id) }) // the close reports what is wrong
+	s.commitProvisional(ctx, lease.Host)
+}
+
+// commitProvisional tries to commit those of a host's batches that the ledger lacks. Several
+// servers may do so at once, since a repeated record changes nothing (rule U3).
+func (s *sessionServer) commitProvisional(ctx context.Context, host ledger.HostID) {
+	stored, ok := s.provisional.Load(host)
+	if !ok {
+		return
+	}
+	p := stored.(*provisionalBatches)
+	p.committing.Lock()
+	defer p.committing.Unlock()
+	ctx, cancel := context.WithTimeout(ctx, provisionalCommitTimeout)
+	defer cancel()
+	for _, b := range p.latest() {
+		if b == nil || !s.hasNewUsage(b) {
+			continue
+		}
+		cmd, err := checkBatch(&p.host, b)
+		if err != nil {
+			s.log.LogAttrs(ctx, slog.LevelWarn, "provisional usage batch refused", slog.String("host", p.host.Name), slog.Any("error", err))
+			p.drop(b)
+			continue
+		}
+		if s.submitProvisional(ctx, cmd) != nil {
+			return // the next check tries again
+		}
+		p.drop(b)
+	}
+}
+
+// submitProvisional proposes a batch, within the same limit as regular batches.
+func (s *sessionServer) submitProvisional(ctx context.Context, cmd *wire.SignedBatch) error {
+	done, err := s.limiter.startBatch(len(cmd.Batch))
+	if err != nil {
 		return err
 	}
-	for ctx.Err() == nil && s.hasNewUsage(&decoded) {
-		cmd, err := checkBatch(sess, b)
-		if err != nil {
-			return err
-		}
-		res, err := s.node.Submit(ctx, ledger.Envelope{Command: cmd})
-		if err == nil {
-			return res.Err()
-		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(retryBatch):
-		}
-	}
-	return ctx.Err()
+	defer done()
+	_, err = s.node.Submit(ctx, ledger.Envelope{Command: cmd})
+	return err
 }
 
-// hasNewUsage reports whether a batch has a later record than this server's ledger for one of the host's open leases.
-func (s *sessionServer) hasNewUsage(b *ledger.UsageBatch) bool {
-	isNew := false
-	_ = s.node.ReadHere(func(l *ledger.Ledger) { // fails only while the node starts or stops
-		isNew = slices.ContainsFunc(b.Records, func(r ledger.Record) bool {
+// hasNewUsage reports whether a batch has a later record of an open lease than this server's ledger.
+func (s *sessionServer) hasNewUsage(b *joulev1.UsageBatch) bool {
+	var decoded ledger.UsageBatch
+	if wire.DecodeBatch(b.Batch, &decoded) != nil {
+		return false
+	}
+	isNew := true // unless the ledger can be read
+	_ = s.node.ReadHere(func(l *ledger.Ledger) {
+		isNew = slices.ContainsFunc(decoded.Records, func(r ledger.Record) bool {
 			lease, ok := l.Lease(r.Lease)
-			return ok && lease.Host == b.Host && lease.Reason == ledger.CloseNone && lease.LastSeq < r.Seq
+			return ok && lease.Host == decoded.Host && lease.Reason == ledger.CloseNone && lease.LastSeq < r.Seq
 		})
 	})
 	return isNew

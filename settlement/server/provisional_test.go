@@ -1,13 +1,15 @@
 package server_test
 
 import (
-	"strings"
+	"context"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/ledger"
+	"github.com/joulecloud/joule/settlement/node"
 	"github.com/joulecloud/joule/settlement/nomad"
 	"github.com/joulecloud/joule/settlement/server"
 	"github.com/joulecloud/joule/settlement/wire"
@@ -19,12 +21,12 @@ type youngLease struct {
 	id ledger.LeaseID
 }
 
-func startYoungLease(t *testing.T, checkpoint time.Duration) youngLease {
+func startYoungLease(t *testing.T, heartbeat time.Duration, behind func(*node.Node) server.Node) youngLease {
 	var ahead atomic.Int64
 	ahead.Store(int64(time.Until(time.Now().Truncate(24 * time.Hour))))
-	f := &fixture{t: t, dir: t.TempDir(), allocs: &allocations{tasks: map[string]*nomad.Task{}},
+	f := &fixture{t: t, dir: t.TempDir(), allocs: &allocations{tasks: map[string]*nomad.Task{}}, behind: behind,
 		clock:     func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) },
-		configure: func(cfg *server.Config) { cfg.Checkpoint = checkpoint }}
+		configure: func(cfg *server.Config) { cfg.Heartbeat = heartbeat }}
 	f.open()
 	t.Cleanup(f.close)
 	f.world()
@@ -46,14 +48,15 @@ func (y youngLease) sendProvisional(batch, signature []byte) {
 	y.f.ok(y.stream.Send(&joulev1.SessionUp{Message: message}))
 }
 
-// ping returns once the server has handled everything that was sent before, or has ended the session.
-func (y youngLease) ping() error {
-	// If the session has ended, Receive says why.
-	_ = y.stream.Send(&joulev1.SessionUp{Message: &joulev1.SessionUp_Heartbeat{Heartbeat: &joulev1.Heartbeat{Number: 1}}})
+// ping returns once the server has handled everything that was sent before.
+func (y youngLease) ping() {
+	y.f.t.Helper()
+	y.f.ok(y.stream.Send(&joulev1.SessionUp{Message: &joulev1.SessionUp_Heartbeat{Heartbeat: &joulev1.Heartbeat{Number: 1}}}))
 	for {
 		m, err := y.stream.Receive()
-		if err != nil || m.GetHeartbeatAck() != nil {
-			return err
+		y.f.ok(err)
+		if m.GetHeartbeatAck() != nil {
+			return
 		}
 	}
 }
@@ -79,7 +82,7 @@ func (y youngLease) awaitSeq(want uint64) {
 }
 
 func TestU9_AcknowledgementAllowsFourCheckpoints(t *testing.T) {
-	y := startYoungLease(t, 2*time.Second)
+	y := startYoungLease(t, time.Hour, nil)
 	batch := y.record(100)
 	ack := y.send(batch, y.sign(batch))
 	if len(ack.ProvisionalMs) != 1 || ack.ProvisionalMs[0] != 9000 || ack.WaitMs != nil {
@@ -87,16 +90,11 @@ func TestU9_AcknowledgementAllowsFourCheckpoints(t *testing.T) {
 	}
 }
 
-func TestU9_LastRecordIsCommittedWhenTheSessionEnds(t *testing.T) {
-	y := startYoungLease(t, time.Hour)
-	for _, seq := range []uint64{10, 11, 12} {
-		batch := y.record(seq)
-		y.sendProvisional(batch, y.sign(batch))
-	}
-	y.f.ok(y.ping())
-	if seq := y.lastSeq(); seq != 0 {
-		t.Errorf("record %d was committed while the host was connected", seq)
-	}
+// The server keeps trying until the record is committed.
+func TestU9_UnreachableHostIsPaidForItsLastRecord(t *testing.T) {
+	y := startYoungLease(t, 10*time.Millisecond, func(n *node.Node) server.Node { return &failingNode{Node: n} })
+	batch := y.record(12)
+	y.sendProvisional(batch, y.sign(batch))
 	y.f.ok(y.stream.CloseRequest())
 	y.awaitSeq(12)
 	const nusdPerMs = 100
@@ -105,30 +103,45 @@ func TestU9_LastRecordIsCommittedWhenTheSessionEnds(t *testing.T) {
 	}
 }
 
-func TestU9_LastRecordIsCommittedWhenTheHostFallsSilent(t *testing.T) {
-	y := startYoungLease(t, 10*time.Millisecond)
-	batch := y.record(10)
-	y.sendProvisional(batch, y.sign(batch))
-	y.awaitSeq(10)
+// failingNode refuses the first usage batches, as a server without a leader does.
+type failingNode struct {
+	*node.Node
+	failures atomic.Int32
 }
 
-func TestU9_ForgedProvisionalRecordMovesNoMoney(t *testing.T) {
-	y := startYoungLease(t, time.Hour)
-	honest, forged := y.record(10), y.record(200)
-	y.sendProvisional(honest, y.sign(honest))
-	y.sendProvisional(forged, y.f.signBy(forged))
-	y.f.ok(y.stream.CloseRequest())
-	y.awaitSeq(10)
+func (n *failingNode) Submit(ctx context.Context, env ledger.Envelope) (ledger.Result, error) {
+	_, isBatch := env.Command.(*wire.SignedBatch)
+	if isBatch && n.failures.Add(1) <= 3 {
+		return ledger.Result{}, context.DeadlineExceeded
+	}
+	return n.Node.Submit(ctx, env)
 }
 
-func TestU9_ProvisionalBatchesAreSmall(t *testing.T) {
-	y := startYoungLease(t, time.Hour)
-	signature := make([]byte, 64)
-	largestHonest := wire.BatchSize(0) + wire.ProvisionalRecordsMax*wire.RecordSizeMax
-	y.sendProvisional(make([]byte, largestHonest), signature)
-	y.f.ok(y.ping())
-	y.sendProvisional(make([]byte, wire.ProvisionalBytesMax), signature)
-	if err := y.ping(); err == nil || !strings.Contains(err.Error(), "provisional_batch: at most 32768 bytes") {
-		t.Errorf("got %v, want a refusal that names the limit", err)
+// A connected host's records stay out of the journal until an operator closes the lease. Then the
+// latest one that is genuine and of a possible size counts.
+func TestU9_ClosingALeaseCommitsItsLatestGenuineRecord(t *testing.T) {
+	for name, sendLast := range map[string]func(youngLease){
+		"honest": func(youngLease) {},
+		"forged": func(y youngLease) { y.sendProvisional(y.record(200), y.f.signBy(y.record(200))) },
+		"more records than leases": func(y youngLease) {
+			record := ledger.Record{Lease: y.id, Seq: 200, Epoch: 1, Known: ledger.KnownAll}
+			batch := y.batch(slices.Repeat([]ledger.Record{record}, 10)...)
+			y.sendProvisional(batch, y.sign(batch))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			y := startYoungLease(t, time.Hour, nil)
+			for _, seq := range []uint64{10, 11, 12} {
+				y.sendProvisional(y.record(seq), y.sign(y.record(seq)))
+			}
+			sendLast(y)
+			y.ping()
+			if seq := y.lastSeq(); seq != 0 {
+				t.Errorf("record %d was committed while the host was connected", seq)
+			}
+			_, err := y.f.api.CloseLease(t.Context(), &joulev1.CloseLeaseRequest{Key: "close", LeaseId: uint64(y.id)})
+			y.f.ok(err)
+			y.awaitSeq(12)
+		})
 	}
 }

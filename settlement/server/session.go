@@ -39,6 +39,8 @@ type sessionServer struct {
 	away       turnedAway
 	membership recentMembership
 
+	provisional sync.Map // ledger.HostID → *provisionalBatches
+
 	// These belong to the gatewayServer. Hosts are told of the gateways, and name the callers.
 	gateways *gateways
 	callers  *callers
@@ -70,7 +72,7 @@ type session struct {
 	offer   lastOffer
 
 	lastBeat    atomic.Pointer[joulev1.Heartbeat]
-	provisional provisionalBatches
+	provisional *provisionalBatches // nil until the host sends one
 
 	sendMu sync.Mutex // stream.Send is not safe for concurrent use
 	stream stream
@@ -217,7 +219,6 @@ func (s *sessionServer) runSession(ctx context.Context, st stream) error {
 	defer sess.release()
 	defer sess.end()
 	defer s.sessions.remove(sess)
-	defer sess.provisional.expire()
 	if err = s.welcome(ctx, sess); err == nil {
 		err = s.serve(ctx, sess)
 		s.log.Info("host disconnected", "host", sess.host.Name, "cause", err)
@@ -414,7 +415,8 @@ func (s *sessionServer) handle(ctx context.Context, sess *session, m *joulev1.Se
 		}
 		return s.renewTerms(ctx, sess, m.Heartbeat)
 	case *joulev1.SessionUp_ProvisionalBatch:
-		return s.keepProvisional(sess, m.ProvisionalBatch)
+		s.keepProvisional(sess, m.ProvisionalBatch)
+		return nil
 	}
 	return invalid("session: unexpected message %T", m.Message)
 }
@@ -463,7 +465,7 @@ func (s *sessionServer) settle(ctx context.Context, sess *session, b *joulev1.Us
 }
 
 func (s *sessionServer) apply(ctx context.Context, sess *session, b *joulev1.UsageBatch) ([]ledger.RecordResult, error) {
-	cmd, err := checkBatch(sess, b)
+	cmd, err := checkBatch(&sess.host, b)
 	if err != nil {
 		return nil, err
 	}
@@ -474,20 +476,20 @@ func (s *sessionServer) apply(ctx context.Context, sess *session, b *joulev1.Usa
 	return res.Records, res.Err()
 }
 
-// checkBatch returns a batch as a command, if the session's host has signed it and it is well formed.
-func checkBatch(sess *session, b *joulev1.UsageBatch) (*wire.SignedBatch, error) {
+// checkBatch returns a batch as a command, if the host has signed it and it is well formed.
+func checkBatch(from *ledger.Host, b *joulev1.UsageBatch) (*wire.SignedBatch, error) {
 	cmd := &wire.SignedBatch{Batch: b.Batch}
-	if !wire.VerifyBatch(sess.host.PublicKey[:], b.Batch, b.Signature) {
+	if !wire.VerifyBatch(from.PublicKey[:], b.Batch, b.Signature) {
 		return nil, refuse(joulev1.ErrorReason_ERROR_REASON_BAD_SIGNATURE,
-			"usage batch %d: signature is not of host %q", b.Number, sess.host.Name)
+			"usage batch %d: signature is not of host %q", b.Number, from.Name)
 	}
 	host, _, err := wire.CheckBatch(b.Batch)
 	if err != nil {
 		return nil, refuse(joulev1.ErrorReason_ERROR_REASON_MALFORMED, "usage batch %d: %v", b.Number, err)
 	}
-	if host != sess.host.ID {
+	if host != from.ID {
 		return nil, refuse(joulev1.ErrorReason_ERROR_REASON_FORBIDDEN,
-			"usage batch %d: host_id is %d, this session's is %d", b.Number, host, sess.host.ID)
+			"usage batch %d: host_id is %d, this session's is %d", b.Number, host, from.ID)
 	}
 	copy(cmd.Signature[:], b.Signature)
 	return cmd, nil

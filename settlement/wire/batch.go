@@ -54,11 +54,8 @@ func DecodeBatch(b []byte, into *UsageBatch) error {
 // HeartbeatLeasesMax is how many leases a host names in a heartbeat at most.
 const HeartbeatLeasesMax = 4096
 
-// Limits of a provisional batch, which every server keeps in memory.
-const (
-	ProvisionalRecordsMax = 128
-	ProvisionalBytesMax   = 32 << 10 // with its signature
-)
+// ProvisionalRecordsMax limits a provisional batch, which every server keeps in memory.
+const ProvisionalRecordsMax = 128
 
 // SignedBatch is a ledger.UsageBatch on its way into the log, still as its host
 // sent it: there it encodes to the same bytes. CheckBatch must have passed it.

@@ -121,9 +121,19 @@ func (withoutArchive) Sums(context.Context, []ledger.LeaseID, ledger.Time) (*jou
 	return nil, errors.New("the archive is unreachable")
 }
 
+// draftInvoice leaves out the time of issue, which differs from call to call.
+func draftInvoice(s *api.Server, ctx context.Context, r *joulev1.IssueInvoiceRequest) (*joulev1.IssueInvoiceResponse, error) {
+	out, err := s.IssueInvoice(ctx, r)
+	for _, invoice := range out.GetInvoices() {
+		invoice.IssuedUnixMs = 0
+	}
+	return out, err
+}
+
 // compareInvoices drafts the invoices of the month of the forgotten leases, and of the month of
 // their correction. Only the corrected lease's customer needs the archive for that.
 func (y *years) compareInvoices() {
+	y.runDay(50, leasesAtOnce) // so that February costs each customer a cent
 	y.clock.Store(y.began.AddDate(0, 2, 1).UnixMilli())
 	y.submit(&ledger.Tick{})
 	twin := y.neverForgetting()
@@ -135,7 +145,7 @@ func (y *years) compareInvoices() {
 			Tax: &joulev1.TaxRule{Name: "VAT", RatePpm: 190_000}}
 		for _, month := range []string{"2030-01", "2030-02"} {
 			r.Month = month
-			if got := sameAnswer(y, twin, (*api.Server).IssueInvoice, r); len(got.Invoices) == 0 {
+			if got := sameAnswer(y, twin, draftInvoice, r); len(got.Invoices) == 0 {
 				y.t.Errorf("%s has no invoice for %s", customer, month)
 			}
 		}

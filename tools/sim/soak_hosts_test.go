@@ -77,7 +77,7 @@ func (h *soakHost) run(ctx context.Context, lease ledger.LeaseID, length time.Du
 		wait = checkpoint
 		_ = n.ReadHere(func(l *ledger.Ledger) { // as a server answers
 			wait = max(wait, (time.Duration(l.RecordWaitMs(lease, last.Seq)) * time.Millisecond).Truncate(checkpoint))
-			// The provisional records in between never reach the journal.
+			// Provisional records never reach the journal, so they aren't simulated.
 			provisional := min(time.Duration(l.ProvisionalMs(lease, last.Seq))*time.Millisecond, provisionalMax)
 			wait = max(wait, provisional.Truncate(checkpoint))
 			if le, _ := l.Lease(lease); le.LastSeq == last.Seq && le.Billed != last.Active {

@@ -101,7 +101,7 @@ type Lease struct {
 	Provisional wire.Record // the latest that the server was sent
 }
 
-// CommitProvisional applies a lease's latest provisional record, as a server does for a silent host.
+// CommitProvisional applies a lease's latest provisional record, as a server does for an unreachable host.
 func (s *Server) CommitProvisional(id wire.LeaseID) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

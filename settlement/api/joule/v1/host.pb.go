@@ -972,8 +972,8 @@ type SessionUp_UsageBatch struct {
 }
 
 type SessionUp_ProvisionalBatch struct {
-	// Records that the server keeps in memory, and commits only if the host falls silent. They
-	// get no acknowledgement. At most 32 KiB, and only after Welcome.keeps_provisional.
+	// Records that the server keeps in memory, and commits only if the host becomes unreachable.
+	// They get no acknowledgement. At most 128, and only after Welcome.keeps_provisional.
 	ProvisionalBatch *UsageBatch `protobuf:"bytes,5,opt,name=provisional_batch,json=provisionalBatch,proto3,oneof"`
 }
 
