@@ -3,6 +3,7 @@ package server
 import (
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/ledger"
+	"github.com/joulecloud/joule/settlement/wire"
 )
 
 // allowDelays tells the host how long each record's lease needs no other record (rule U8), and
@@ -25,7 +26,7 @@ func (s *sessionServer) allowDelays(ack *joulev1.BatchAck, results []ledger.Reco
 			}
 			waitMs := l.RecordWaitMs(r.Lease, r.Seq)
 			set(&ack.WaitMs, i, waitMs)
-			if waitMs < provisionalMaxMs {
+			if waitMs < provisionalMaxMs && i < wire.ProvisionalRecordsMax {
 				set(&ack.ProvisionalMs, i, min(l.ProvisionalMs(r.Lease, r.Seq), provisionalMaxMs))
 			}
 		}
