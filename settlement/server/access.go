@@ -281,17 +281,17 @@ func (s *Server) checkOwnHost(ctx context.Context, host, supplier string) error 
 // ownLease restricts a request to leases that the calling customer pays for.
 // Others' are as good as not there.
 func ownLease[Req any](id func(*Req) uint64) scope {
-	return leaseOf(id, func(name string) *joulev1.ListLeasesRequest { return &joulev1.ListLeasesRequest{Customer: name} })
+	return leaseOf(id, ledger.PartyCustomer)
 }
 
 // ownSuppliersLease is ownLease for suppliers.
 func ownSuppliersLease[Req any](id func(*Req) uint64) scope {
-	return leaseOf(id, func(name string) *joulev1.ListLeasesRequest { return &joulev1.ListLeasesRequest{Supplier: name} })
+	return leaseOf(id, ledger.PartySupplier)
 }
 
-func leaseOf[Req any](id func(*Req) uint64, owner func(subject string) *joulev1.ListLeasesRequest) scope {
+func leaseOf[Req any](id func(*Req) uint64, owner ledger.Party) scope {
 	return func(ctx context.Context, s *Server, req any, subject string) error {
-		return s.checkOwnLease(ctx, ledger.LeaseID(id(req.(*Req))), owner(subject))
+		return s.checkOwnLease(ctx, ledger.LeaseID(id(req.(*Req))), owner, subject)
 	}
 }
 

@@ -27,13 +27,21 @@ func (s *Server) anyLease(ctx context.Context, id ledger.LeaseID) (ledger.Lease,
 	return v, err
 }
 
-// checkOwnLease refuses a lease that isn't of the customer or the supplier that owner names.
-func (s *Server) checkOwnLease(ctx context.Context, id ledger.LeaseID, owner *joulev1.ListLeasesRequest) error {
-	var filter leaseFilter
+// checkOwnLease refuses a lease that isn't the named customer's or supplier's own.
+func (s *Server) checkOwnLease(ctx context.Context, id ledger.LeaseID, party ledger.Party, name string) error {
+	var owner leaseFilter
 	err := s.node.Read(ctx, func(l *ledger.Ledger) error {
-		var unknown error
-		filter, unknown = newLeaseFilter(l, owner)
-		if unknown != nil || filter.customer == 0 && filter.supplier == 0 {
+		known := false
+		if party == ledger.PartyCustomer {
+			var c ledger.Customer
+			c, known = l.Customer(name)
+			owner.customer = c.ID
+		} else {
+			var supplier ledger.Supplier
+			supplier, known = l.Supplier(name)
+			owner.supplier = supplier.ID
+		}
+		if !known {
 			return notFound("lease L%d", id)
 		}
 		return nil
@@ -41,7 +49,7 @@ func (s *Server) checkOwnLease(ctx context.Context, id ledger.LeaseID, owner *jo
 	if err != nil {
 		return err
 	}
-	own, err := s.ownsLease(ctx, &filter, id)
+	own, err := s.ownsLease(ctx, &owner, id)
 	if err == nil && !own {
 		return notFound("lease L%d", id)
 	}
@@ -53,10 +61,14 @@ func (s *Server) checkOwnLease(ctx context.Context, id ledger.LeaseID, owner *jo
 // party's history from the archive.
 func (s *Server) ownsLease(ctx context.Context, owner *leaseFilter, id ledger.LeaseID) (bool, error) {
 	var own, forgotten bool
+	var hosts []ledger.HostID
 	err := s.node.ReadHere(func(l *ledger.Ledger) {
 		lease, kept := l.Lease(id)
 		own = kept && owner.matches(&lease)
 		forgotten = l.Forgotten(id)
+		if forgotten && owner.supplier != 0 {
+			hosts = hostsOf(l, owner.supplier)
+		}
 	})
 	if err != nil || !forgotten {
 		return own, err
@@ -65,7 +77,7 @@ func (s *Server) ownsLease(ctx context.Context, owner *leaseFilter, id ledger.Le
 	if owner.customer != 0 {
 		next, err = s.history.LeasesOfCustomer(ctx, owner.customer, id-1, 1)
 	} else {
-		next, err = s.history.LeasesOfHosts(ctx, owner.hosts, id-1, 1)
+		next, err = s.history.LeasesOfHosts(ctx, hosts, id-1, 1)
 	}
 	return slices.Contains(next, id), err
 }

@@ -127,11 +127,7 @@ func newLeaseFilter(l *ledger.Ledger, r *joulev1.ListLeasesRequest) (leaseFilter
 			return f, notFound("supplier %q", r.Supplier)
 		}
 		f.supplier = s.ID
-		for id := ledger.HostID(1); id <= l.HostCount(); id++ {
-			if h, _ := l.HostByID(id); h.Supplier == s.ID {
-				f.hosts = append(f.hosts, id)
-			}
-		}
+		f.hosts = hostsOf(l, s.ID)
 	}
 	if r.Host != "" {
 		h, ok := l.Host(r.Host)
@@ -141,6 +137,16 @@ func newLeaseFilter(l *ledger.Ledger, r *joulev1.ListLeasesRequest) (leaseFilter
 		f.host, f.hosts = h.ID, []ledger.HostID{h.ID}
 	}
 	return f, nil
+}
+
+// hostsOf returns all of a supplier's hosts, also the retired ones.
+func hostsOf(l *ledger.Ledger, supplier ledger.SupplierID) (hosts []ledger.HostID) {
+	for id := ledger.HostID(1); id <= l.HostCount(); id++ {
+		if h, _ := l.HostByID(id); h.Supplier == supplier {
+			hosts = append(hosts, id)
+		}
+	}
+	return hosts
 }
 
 func (f *leaseFilter) matches(v *ledger.Lease) bool {

@@ -90,7 +90,7 @@ func (s *sessionServer) checkProvisional(p *provisionalBatches) {
 	}
 	lively := livelyFor(s.cfg.Heartbeat)
 	if s.sessions.silent(p.host.ID) >= lively {
-		s.commitProvisional(s.lifetime, p.host.ID)
+		_ = s.commitProvisional(s.lifetime, p.host.ID) // the next check tries again
 	}
 	for _, b := range p.latest() {
 		if b != nil && s.hasNewUsage(b) {
@@ -105,15 +105,17 @@ func (s *sessionServer) checkProvisional(p *provisionalBatches) {
 func (s *sessionServer) commitBeforeClosing(ctx context.Context, id ledger.LeaseID) {
 	var lease ledger.Lease
 	_ = s.node.ReadHere(func(l *ledger.Ledger) { lease, _ = l.Lease(id) }) // the close reports what is wrong
-	s.commitProvisional(ctx, lease.Host)
+	if err := s.commitProvisional(ctx, lease.Host); err != nil {
+		s.log.LogAttrs(ctx, slog.LevelWarn, "closing a lease without its provisional usage", slog.Uint64("lease", uint64(id)), slog.Any("error", err))
+	}
 }
 
 // commitProvisional tries to commit those of a host's batches that the ledger lacks. Several
 // servers may do so at once, since a repeated record changes nothing (rule U3).
-func (s *sessionServer) commitProvisional(ctx context.Context, host ledger.HostID) {
+func (s *sessionServer) commitProvisional(ctx context.Context, host ledger.HostID) error {
 	stored, ok := s.provisional.Load(host)
 	if !ok {
-		return
+		return nil
 	}
 	p := stored.(*provisionalBatches)
 	p.committing.Lock()
@@ -130,11 +132,12 @@ func (s *sessionServer) commitProvisional(ctx context.Context, host ledger.HostI
 			p.drop(b)
 			continue
 		}
-		if s.submitProvisional(ctx, cmd) != nil {
-			return // the next check tries again
+		if err := s.submitProvisional(ctx, cmd); err != nil {
+			return err
 		}
 		p.drop(b)
 	}
+	return nil
 }
 
 // submitProvisional proposes a batch, within the same limit as regular batches.

@@ -26,6 +26,7 @@ func (s *sessionServer) allowDelays(ack *joulev1.BatchAck, results []ledger.Reco
 			}
 			waitMs := l.RecordWaitMs(r.Lease, r.Seq)
 			set(&ack.WaitMs, i, waitMs)
+			// The host couldn't use the permission for more leases, and each one costs CPU time here.
 			if waitMs < provisionalMaxMs && i < wire.ProvisionalRecordsMax {
 				set(&ack.ProvisionalMs, i, min(l.ProvisionalMs(r.Lease, r.Seq), provisionalMaxMs))
 			}

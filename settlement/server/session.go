@@ -416,7 +416,7 @@ func (s *sessionServer) handle(ctx context.Context, sess *session, m *joulev1.Se
 		return s.renewTerms(ctx, sess, m.Heartbeat)
 	case *joulev1.SessionUp_ProvisionalBatch:
 		s.keepProvisional(sess, m.ProvisionalBatch)
-		return nil
+		return sess.pace.wait(ctx, time.Now())
 	}
 	return invalid("session: unexpected message %T", m.Message)
 }
