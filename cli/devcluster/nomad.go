@@ -134,6 +134,9 @@ client {
   # Two clients share this machine's cores.
   cpu_total_compute = 16000
   max_kill_timeout  = "10m" # as on a joined host
+  # Ended tasks keep their output, however full other programs have made the disk.
+  gc_disk_usage_threshold  = 100
+  gc_inode_usage_threshold = 100
 %s}
 plugin "nomad-driver-joule" {
   config {

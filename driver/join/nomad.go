@@ -99,6 +99,10 @@ client {
   # A stopped task may finish long requests, such as a model's generation.
   max_kill_timeout = "10m"
 
+  # Above these percentages, Nomad deletes an ended task's output at once.
+  gc_disk_usage_threshold  = 95
+  gc_inode_usage_threshold = 95
+
   server_join {
     retry_join     = [{{range .Servers}}{{quote .}}, {{end}}]
     retry_interval = "3s"

@@ -3,6 +3,10 @@
 client {
   max_kill_timeout = "10m" # a stopped task may finish long requests
 
+  # Above these percentages, Nomad deletes an ended task's output at once.
+  gc_disk_usage_threshold  = 95
+  gc_inode_usage_threshold = 95
+
   options {
     "driver.allowlist" = "joule"
   }
