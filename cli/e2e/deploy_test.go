@@ -54,10 +54,11 @@ func TestServicesInDailyLife(t *testing.T) {
 }
 
 func neverReady(a *app) {
-	a.job.Update.HealthyDeadline, a.job.Update.ProgressDeadline = new(20*time.Second), new(21*time.Second)
 	a.run("1", 0)
 	a.deployed(successful)
 	defer a.user("POST", "1")()
+	// Only the bad version gets a short deadline: on a busy machine, a good one can miss it too.
+	a.job.Update.HealthyDeadline, a.job.Update.ProgressDeadline = new(20*time.Second), new(21*time.Second)
 	a.run("2", time.Hour)
 	a.deployed(successful, failed, successful)
 	for _, m := range a.members("active", "standing by").Moves {
