@@ -55,23 +55,24 @@ func TestPoolFollowsItsUsers(t *testing.T) {
 		}
 		return time.Since(began)
 	}
-	pool := func(what string, held, standbys uint32) {
+	// Nomad may never get to a single standby before the pool is scaled to zero, so more are allowed.
+	pool := func(what string, held, leastStandbys, mostStandbys uint32) {
 		t.Helper()
 		eventually(t, time.Minute, what, func() error {
 			r, err := f.cluster.API.GetPool(t.Context(), &joulev1.GetPoolRequest{Job: job})
-			if err == nil && (r.Pool.Held != held || r.Pool.Standbys != standbys) {
+			if err == nil && (r.Pool.Held != held || r.Pool.Standbys < leastStandbys || r.Pool.Standbys > mostStandbys) {
 				err = fmt.Errorf("it has %v", r)
 			}
 			return err
 		})
 	}
 	visit()
-	pool("pool that stands by", 0, 1)
+	pool("pool that stands by", 0, 1, 2)
 	t.Logf("woken from standby: %s", visit())
-	pool("pool that stands by again", 0, 1)
-	pool("pool without tasks", 0, 0)
+	pool("pool that stands by again", 0, 1, 2)
+	pool("pool without tasks", 0, 0, 0)
 	t.Logf("started for a request: %s", visit())
-	pool("pool as its policy has it", 1, 1)
+	pool("pool as its policy has it", 1, 1, 1)
 
 	// Nomad never finds a task healthy whose job changes before the task's first word has
 	// reached its servers, and scales nothing until the deployment's deadline.

@@ -23,9 +23,8 @@ import (
 const successful, failed = api.DeploymentStatusSuccessful, api.DeploymentStatusFailed
 
 // D1, D2, D3, S4, S5, W5, W9: services in use, with real Nomad, hosts and gateway. The cases
-// mostly wait, so they run side by side.
+// mostly wait, so they run side by side. Together they need both cores, so no other test runs beside them.
 func TestServicesInDailyLife(t *testing.T) {
-	busyCluster.afterAll(t) // it starts many tasks too, and others' bursts would make its hosts late
 	f := ownCluster(t, devcluster.Config{Hosts: devcluster.TwoHosts(), GatewayDomain: gatewayDomain})
 	image := f.appImage(t)
 	var wg sync.WaitGroup

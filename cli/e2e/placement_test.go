@@ -185,17 +185,18 @@ func (m *simulatedMarket) checkNothingIsReplaced() {
 	}
 }
 
-func (m *simulatedMarket) checkRatios(figures marketFigures) {
+func (m *simulatedMarket) checkRatios(figures marketFigures, mostForRuns float64) {
 	m.Logf("%+v", figures)
-	if figures.RunRatio > 1.1 || figures.DeployRatio > 1.3 || figures.PlainJobRatio > 1.3 {
-		m.Errorf("want at most 1.1 for runs, and 1.3 for deploys and plain jobs")
+	if figures.RunRatio > mostForRuns || figures.DeployRatio > 1.3 || figures.PlainJobRatio > 1.3 {
+		m.Errorf("want at most %g for runs, and 1.3 for deploys and plain jobs", mostForRuns)
 	}
 }
 
 func TestPlacementByCost(t *testing.T) {
 	besideOthers(t)
 	m := newSimulatedMarket(t, 40)
-	m.checkRatios(m.measure(3))
+	// On a busy machine a job can be ranked on an older listing of the hosts, and here one job is a third of all.
+	m.checkRatios(m.measure(3), 1.3)
 	m.writeJob("estimated")
 	m.types(0, `RANK +HOST +BASE +PRICE +SPEED +PACE +PENALTY +COST\s+1 +host-`, "joule estimate estimated.hcl")
 	m.checkNothingIsReplaced()
@@ -216,7 +217,7 @@ func TestBenchMarket(t *testing.T) {
 		t.Run(fmt.Sprint(hosts, " hosts"), func(t *testing.T) {
 			m := newSimulatedMarket(t, hosts)
 			figures := m.measure(15)
-			m.checkRatios(figures)
+			m.checkRatios(figures, 1.1)
 			m.checkNothingIsReplaced()
 			results.Sizes = append(results.Sizes, figures)
 			results.RunRatio = max(results.RunRatio, figures.RunRatio)

@@ -2,9 +2,10 @@ package e2e
 
 import (
 	"flag"
-	"fmt"
 	"log"
 	"os"
+	"runtime"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -26,97 +27,104 @@ var (
 	// CNI's bridge and iptables chains belong to the machine, so only one cluster may use them.
 	bridgeCluster = &sharedCluster{bridge: true}
 
-	// ownClusters limits how many tests run their own cluster at once, so that two cores keep up.
-	ownClusters = make(chan struct{}, 2)
+	// places has one for each cluster that may run at once; -parallel sets their number.
+	places chan struct{}
 )
 
 func TestMain(m *testing.M) {
-	// A test that waits for its turn counts as running, so the default would leave clusters idle.
-	if err := flag.Set("test.parallel", "1000"); err != nil {
-		log.Fatal(err)
-	}
+	// With more clusters, two cores are always busy and the tests' timeouts expire.
+	setFlag("test.parallel", strconv.Itoa(max(3, runtime.NumCPU())))
 	if d := os.Getenv("OUTAGE"); d != "" { // make test-long OUTAGE=10m
-		if err := flag.Set("outage", d); err != nil {
-			log.Fatalf("OUTAGE=%s: %v", d, err)
-		}
+		setFlag("outage", d)
 	}
-	code := m.Run()
-	if !stopSharedClusters() {
-		code = 1
+	flag.Parse()
+	clusters, err := strconv.Atoi(flag.Lookup("test.parallel").Value.String())
+	if err != nil || clusters < 1 {
+		log.Fatal("-parallel must be a positive number")
 	}
-	os.Exit(code)
+	places = make(chan struct{}, clusters)
+	// Package testing counts a test that waits for its turn as running, so its own limit is lifted.
+	setFlag("test.parallel", "1000")
+	m.Run()
 }
 
-// sharedCluster is a cluster that tests use one after the other. The first of them starts it.
+func setFlag(name, value string) {
+	if err := flag.Set(name, value); err != nil {
+		log.Fatalf("-%s=%s: %v", name, value, err)
+	}
+}
+
+// sharedCluster is a cluster that tests use one after the other. The first of them starts it, and
+// the last one stops it.
 type sharedCluster struct {
-	bridge bool           // its first host can make bridge networks
-	tests  sync.WaitGroup // those that wait for their turn or have it
+	bridge bool         // its first host can make bridge networks
+	tests  atomic.Int64 // those that wait for their turn or have it
 
-	mu  sync.Mutex // held by the test whose turn it is
-	f   *fixture
-	err error // of the start
-}
-
-// afterAll makes the test parallel and waits until all tests of the cluster have ended.
-func (s *sharedCluster) afterAll(t *testing.T) {
-	t.Helper()
-	parallel(t)
-	if flag.Lookup("test.parallel").Value.String() != "1" { // else they couldn't run meanwhile
-		s.tests.Wait()
-	}
+	mu sync.Mutex // held by the test whose turn it is
+	f  *fixture
 }
 
 // take makes the test parallel, and returns the cluster when it is the test's turn.
 func (s *sharedCluster) take(t *testing.T) *fixture {
 	t.Helper()
+	programsOrSkip(t)
 	s.tests.Add(1)
-	t.Cleanup(s.tests.Done)
 	parallel(t)
-	return s.lock(t)
+	return s.awaitTurn(t)
 }
 
-// lock returns the cluster, and keeps other tests off it until this one ends.
+// lock returns the cluster for a test that runs alone.
 func (s *sharedCluster) lock(t *testing.T) *fixture {
 	t.Helper()
-	s.mu.Lock()
-	t.Cleanup(s.mu.Unlock)
-	if s.f == nil && s.err == nil {
-		s.f, s.err = startFixture(programsOrSkip(t), s.bridge)
-	}
-	succeed(t, s.err)
-	t.Cleanup(func() {
-		if t.Failed() {
-			s.f.complaints(t.Output())
-		}
-	})
-	return s.f
+	programsOrSkip(t)
+	s.tests.Add(1)
+	return s.awaitTurn(t)
 }
 
-// stopSharedClusters stops those that were started, and reports whether all stopped cleanly.
-func stopSharedClusters() bool {
-	var wg sync.WaitGroup
-	var failed atomic.Bool
-	for _, s := range []*sharedCluster{plainCluster, poolCluster, busyCluster, bridgeCluster} {
-		if s.f == nil || s.err != nil {
-			continue
-		}
-		wg.Go(func() {
-			if err := s.f.stop(); err != nil {
-				fmt.Fprintln(os.Stderr, "stop the cluster:", err)
-				failed.Store(true)
-			}
-		})
+// awaitTurn returns the cluster, and keeps other tests off it until this one ends.
+func (s *sharedCluster) awaitTurn(t *testing.T) *fixture {
+	t.Helper()
+	s.mu.Lock()
+	t.Cleanup(func() { s.endTurn(t) })
+	if s.f != nil {
+		return s.f
 	}
-	wg.Wait()
-	return !failed.Load()
+	places <- struct{}{}
+	f, err := startFixture(programsOrSkip(t), s.bridge)
+	if err != nil {
+		<-places
+		t.Fatal(err)
+	}
+	s.f = f
+	return f
+}
+
+func (s *sharedCluster) endTurn(t *testing.T) {
+	defer s.mu.Unlock()
+	waiting := s.tests.Add(-1)
+	if s.f == nil {
+		return
+	}
+	if t.Failed() {
+		s.f.complaints(t.Output())
+	}
+	// A failed test may have left a host broken, so the next one gets a new cluster.
+	if waiting > 0 && !t.Failed() {
+		return
+	}
+	if err := s.f.stop(); err != nil {
+		t.Errorf("stop the cluster: %v", err)
+	}
+	s.f = nil
+	<-places
 }
 
 // besideOthers makes the test parallel and waits until the machine has room for its cluster.
 func besideOthers(t *testing.T) {
 	t.Helper()
 	parallel(t)
-	ownClusters <- struct{}{}
-	t.Cleanup(func() { <-ownClusters })
+	places <- struct{}{}
+	t.Cleanup(func() { <-places })
 }
 
 // parallel builds the test programs before it calls t.Parallel, so that the compiler doesn't
