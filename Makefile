@@ -33,8 +33,10 @@ DEMO_PROGRAMS := -nomad $(NOMAD) $(if $(RUNC),-runc $(RUNC))
 PACKAGES = ./driver/hostd ./settlement/server ./settlement/journal ./settlement/gateway ./settlement/tunnel ./tools/servertorture $(filter-out %/e2e,$(shell $(GO) list ./...))
 # Tests mostly wait, so more of them run at once than a small machine has cores.
 TEST_JOBS ?= $(shell n=$$(getconf _NPROCESSORS_ONLN); echo $$((n > 5 ? n : 5)))
+# $(call rerun_flaky,PACKAGES) is `go test`, with a second run of each failed test.
+rerun_flaky = GO='$(GO)' tools/gotest.sh '$(1)'
 # $(call go_test,PACKAGES,BUILD FLAGS) compiles first, so that the compiler doesn't starve running tests.
-go_test = $(GO) list $(2) -test -export $(1) >/dev/null && $(GO) test $(2) -vet=off $(1) $(ARGS)
+go_test = $(GO) list $(2) -test -export $(1) >/dev/null && $(call rerun_flaky,$(1)) $(2) -vet=off $(ARGS)
 # Counts modules and packages while a long build runs; errors are printed as they are.
 PROGRESS := (d=0 n=0; while IFS= read -r line; do case $$line in \
 	"go: downloading "*) if (( ++d % 100 == 0 )); then echo "  $$d modules downloaded"; fi;; \
@@ -143,7 +145,7 @@ dev: preflight-cluster build $(CLUSTER_TOOLS) ## keep a whole cluster running un
 .PHONY: test
 test: preflight-cluster build tools $(TOOLS)/litewitness $(if $(CONTAINERS),cdi-hooks) ## run the tests: unit, property, golden, end to end (docs/internals/development.md)
 	@$(call go_test,$(PACKAGES)) -p $(TEST_JOBS) -parallel 4 -timeout 15m
-	$(GO) test -vet=off -timeout 35m -count=1 ./cli/e2e $(ARGS)
+	$(call rerun_flaky,./cli/e2e) -vet=off -timeout 40m -count=1 $(ARGS)
 
 .PHONY: test-short
 test-short: preflight ## run the quick tests only

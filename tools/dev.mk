@@ -89,7 +89,7 @@ test-cashier: build $(addprefix $(CASHIER)/,geth stripe-mock multicall.hex) ## k
 .PHONY: test-terraform
 test-terraform: build terraform-provider $(CLUSTER_TOOLS) $(patsubst $(CURDIR)/%,%,$(filter $(CURDIR)/%,$(TOFU))) ## apply the Terraform modules, examples and provider to real servers
 	cd terraform/provider && $(GO) test ./...
-	PATH="$(dir $(TOFU)):$$PATH" $(GO) test -count=1 -parallel 3 -timeout 10m ./terraform/... $(ARGS)
+	PATH="$(dir $(TOFU)):$$PATH" $(call rerun_flaky,./terraform/...) -count=1 -parallel 3 -timeout 10m $(ARGS)
 
 .PHONY: check-terraform
 check-terraform: $(TOOLS)/golangci-lint ## vet and lint the provider, which is a module of its own

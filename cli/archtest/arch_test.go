@@ -295,7 +295,7 @@ var table = map[string]rule{
 var testSupport = []string{"cli/archtest", "cli/e2e", "internal/model/hubtest", "cli/manual", "tools/freshmachine", "tools/proxybench", "tools/pooltorture", "tools/pooltorture/beat", "tools/pooltorture/beater", "tools/driverbench", "tools/vm", "tools/longtest", "tools/testneeds", "cli/command/commandtest", "driver/session/sessiontest",
 	"driver/container/nettest", "driver/machine/machinetest", "driver/gpu/nvmlstub", "driver/nomadplugin/agenttest",
 	"driver/procevent/tracetest", "keepalive/keepalivetest", "raftstore/faultfs", "tools/sim", "tools/servertorture", "settlement/ledger/ledgertest", "terraform/e2e",
-	"tools/cashiertorture", "settlement/cashier/internal/cashiertest", "tools/wandemo", "tools/internal/wan", "tools/upgrade", "tools/upgrade/replay"}
+	"tools/cashiertorture", "settlement/cashier/internal/cashiertest", "tools/wandemo", "tools/internal/wan", "tools/internal/gotest", "tools/upgrade", "tools/upgrade/replay"}
 
 type goPackage struct {
 	ImportPath string
