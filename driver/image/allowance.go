@@ -1,6 +1,7 @@
 package image
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"sync"
@@ -11,6 +12,9 @@ import (
 
 // allowancePeriod is the time in which a customer's download allowance refills.
 const allowancePeriod = 24 * time.Hour
+
+// errOverAllowance ends the text of a refusal by check.
+var errOverAllowance = errors.New("this would exceed that")
 
 // allowances limit what each customer makes this host download. Downloads aren't billed, so without a limit a
 // customer could fill the supplier's line for free.
@@ -36,7 +40,7 @@ func (a *allowances) check(customer string, n int64, take bool, now time.Time) e
 	share := min(float64(n)/float64(a.limit), 2)
 	full = full.Add(time.Duration(share * float64(allowancePeriod)))
 	if full.Sub(now) > allowancePeriod {
-		return &deniedError{fmt.Errorf("this host downloads at most %d MiB a day for one customer (images.download_limit), and this would exceed that", a.limit>>20)}
+		return &deniedError{fmt.Errorf("this host downloads at most %d MiB a day for one customer (images.download_limit), and %w", a.limit>>20, errOverAllowance)}
 	}
 	if take {
 		a.full[customer] = full

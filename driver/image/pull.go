@@ -182,6 +182,9 @@ func (s *Store) Pull(ctx context.Context, req Request) (*Image, error) {
 		}
 		return nil, fmt.Errorf("%s: %w", req.subject(), f.withLastError(context.Cause(ctx)))
 	}
+	if errors.Is(f.err, errOverAllowance) && f.customer != req.Customer {
+		return s.Pull(ctx, req) // this customer has its own allowance
+	}
 	if f.err != nil {
 		return nil, fmt.Errorf("%s: %w", req.subject(), f.err)
 	}
