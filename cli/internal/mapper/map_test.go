@@ -139,6 +139,18 @@ func TestRetries(t *testing.T) {
 	}
 }
 
+// A balancer accepts connections while its gateways are down, and then drops them.
+func TestOutageFailsNoInput(t *testing.T) {
+	f := newFixture(t, "a\n")
+	f.before = func(_ http.ResponseWriter, _ *http.Request, _ string, try int) bool {
+		if try <= 2+lostRetries {
+			panic(http.ErrAbortHandler)
+		}
+		return false
+	}
+	f.want(`line 1="A"`)
+}
+
 func TestResumeRepeatsNoFinishedInput(t *testing.T) {
 	f := newFixture(t, "a\nslow\nc\nd\n")
 	f.before = func(_ http.ResponseWriter, r *http.Request, body string, try int) bool {
