@@ -259,7 +259,9 @@ func (r *rig) save(name, text string) {
 func (r *rig) write(cmd ledger.Command) (id uint64) {
 	r.Helper()
 	env := ledger.Envelope{Command: cmd}
-	if _, keyless := cmd.(*ledger.UsageBatch); !keyless {
+	switch cmd.(type) {
+	case *ledger.UsageBatch, *ledger.Forget: // these have no key
+	default:
 		env.Key = rand.Text()
 	}
 	r.eventually("write to the log", func() error {

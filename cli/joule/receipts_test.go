@@ -4,6 +4,7 @@ import (
 	"crypto/ed25519"
 	"crypto/x509"
 	"encoding/pem"
+	"errors"
 	"flag"
 	"fmt"
 	"os"
@@ -26,7 +27,7 @@ import (
 
 var keepReceipts = flag.String("keep-receipts", "", "a directory for the files of TestReceipts, as a release's test vectors")
 
-// Five weeks of history on one server are restored into three servers, with the
+// Six weeks of history on one server are restored into three servers, with the
 // stock witness. Then its leader lies, and at last its operator does.
 func TestReceipts(t *testing.T) {
 	if testing.Short() {
@@ -36,13 +37,14 @@ func TestReceipts(t *testing.T) {
 	for range sampledata.Hosts {
 		r.hostKeys = append(r.hostKeys, ed25519.NewKeyFromSeed(slices.Repeat([]byte{byte(len(r.hostKeys))}, ed25519.SeedSize)))
 	}
-	r.ok(sampledata.Write(t.Context(), r.cfgs[0].DataDir, "s1", r.hostKeys))
+	r.ok(sampledata.WriteDays(t.Context(), 42, r.cfgs[0].DataDir, "s1", r.hostKeys))
 	r.start(0)
 	r.grant("ann", ledger.RoleCustomer, "acme")
 	r.grant("olga", ledger.RoleCustomer, "orbit")
 	r.grant("hal", ledger.RoleSupplier, "home-lab")
 
 	r.historyHasReceipts()
+	r.forgottenLeaseKeepsItsReceipt()
 	r.restoreBeginsNewLog()
 	lease := r.threeServersSign()
 	r.leaderLies(lease)
@@ -88,6 +90,22 @@ func (r *rig) historyHasReceipts() {
 	r.prints("ann", 2, "receipt", "give exactly one")
 	r.prints("ann", 5, fmt.Sprint("receipt L", r.openLease("acme")), "is still open")
 	r.printsSoon("ann", 0, "bill", `server's check: charged.*\nproof: \d+ of \d+ leases checked here against signed receipts\n`)
+}
+
+// L1 is acme's and L5 is orbit's. They stay forgotten for the rest of the test.
+func (r *rig) forgottenLeaseKeepsItsReceipt() {
+	before, _, _ := strings.Cut(r.printsSoon("ann", 0, "receipt L1", "lease L1\n"), "\npaid ")
+	r.eventually("the ledger forgets L5", func() error {
+		r.write(&ledger.Forget{})
+		var forgotten bool
+		r.ok(r.leader.Load().ReadHere(func(l *ledger.Ledger) { forgotten = l.Forgotten(1) && l.Forgotten(5) }))
+		if !forgotten {
+			return errors.New("it is kept")
+		}
+		return nil
+	})
+	r.printsSoon("ann", 0, "receipt L1", "^"+regexp.QuoteMeta(before))
+	r.prints("ann", 3, "receipt L5", "lease L5 not found")
 }
 
 func (r *rig) restoreBeginsNewLog() {

@@ -24,7 +24,6 @@ import (
 const HostileJob = `=1+1,"</title><img/src=x/onerror=alert(1)>&csv=excel#../a-very-long-name-without-any-place-to-break-a-line`
 
 const (
-	days = 35
 	unit = 1_000_000_000 // a dollar or a JOULE
 	cent = unit / 100
 )
@@ -46,6 +45,11 @@ var jobs = []struct {
 
 // Write fills the data directory of a lone server of this name. keys has a key for each of Hosts.
 func Write(ctx context.Context, dataDir, server string, keys []ed25519.PrivateKey) error {
+	return WriteDays(ctx, 35, dataDir, server, keys)
+}
+
+// WriteDays is Write for a history of another length.
+func WriteDays(ctx context.Context, days int, dataDir, server string, keys []ed25519.PrivateKey) error {
 	w := &writer{ctx: ctx, keys: keys, random: rand.New(rand.NewPCG(1, 1))}
 	today := time.Now().UTC().Truncate(24 * time.Hour)
 	w.setClock(today.AddDate(0, 0, -days))
@@ -59,7 +63,7 @@ func Write(ctx context.Context, dataDir, server string, keys []ed25519.PrivateKe
 	w.err = w.node.WaitLeader(ctx)
 	w.openForBusiness()
 	for day := range days {
-		w.runDay(today.AddDate(0, 0, day-days), 0.55+0.45*float64(day)/days)
+		w.runDay(today.AddDate(0, 0, day-days), 0.55+0.45*float64(day)/float64(days))
 		if day == days/2 {
 			w.movePayments()
 		}
