@@ -35,7 +35,7 @@ func TestRegion(t *testing.T) {
 		return m.run(command, pattern)
 	}
 
-	t.Log(typeAt(first, "joule server init --name s1 --address 10.77.0.1 --domain run.test --rate 0.05 --mint 1000000 --test-funds 10", ".*joule-nomad.*"))
+	t.Log(typeAt(first, "joule server init --name s1 --address 10.77.0.1 --domain run.test --rate 0.05 --mint 1000000 --test-funds 10 --earned-stake", ".*joule-nomad.*"))
 	for i, name := range []string{"s2", "s3"} {
 		invitation := typeAt(first, "joule server invite "+name+" --address "+servers[i+1].ip, token)
 		typeAt(servers[i+1], "joule server join "+invitation, "joule-nomad")
@@ -58,6 +58,7 @@ func TestRegion(t *testing.T) {
 	first.await(asNomadAdmin+"operator raft list-peers", `(true.*){3}`)
 	first.await("joule status", "3 of 3 servers")
 	first.run("joule status >status || :; cat status; ! grep -iE 'strangers|management token|directly' status", "")
+	first.await("joule stake show home-lab", `stake +0\.0*[1-9]`) // it began without JOULE
 	first.run(asNomadAdmin+"operator scheduler get-config", `Preemption System Scheduler += false`)
 	first.run("! runuser -u joule-nomad -- ls /etc/joule/server && ! runuser -u joule-gateway -- ls /etc/joule/server", "")
 	host.run("! bash -c ': </dev/tcp/10.77.0.1/4646' && ! ls /etc/joule/nomad/*.pem", "")
