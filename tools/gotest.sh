@@ -8,27 +8,51 @@ set -uo pipefail
 read -ra packages <<<"$1"
 shift
 go=${GO:-go}
+rerun=${RERUN:-1}
 most_reruns=8
-# Load doesn't explain these, or they hide which tests have run.
-final='^panic: |^fatal error: |WARNING: DATA RACE|not linearizable|\[(build|setup) failed\]$'
+# Crashes, data races, leftovers on the machine, and whatever the tests of safety find.
+final=(
+	-e '(^|[[:space:]])(panic|fatal error): '
+	-e 'WARNING: DATA RACE'
+	-e '^FAIL: '
+	-e '^--- FAIL: TestTorture'
+	-e '^FAIL[[:space:]].*/(tools/sim|tools/[a-z]*torture|settlement/cashier)[/[:space:]]'
+)
+
+# Whoever selects or repeats tests wants to see them fail.
+for flag; do
+	case $flag in
+	-count=1) ;;
+	-count* | -run* | -failfast*) rerun=0 ;;
+	esac
+done
 
 log=$(mktemp)
 trap 'rm -f "$log"' EXIT
 "$go" test "${packages[@]}" "$@" 2>&1 | tee "$log" && exit 0
-if [ "${RERUN:-1}" = 0 ] || grep -aqE "$final" "$log"; then
+if [ "$rerun" = 0 ] || grep -aqE "${final[@]}" "$log"; then
 	exit 1
 fi
 
-# Each line is "PACKAGE TEST". awk fails if a package failed outside its tests.
+# Each line is "PACKAGE TEST". awk fails for a package without a failed test, or one that didn't run to its end.
 failed=$(awk '
 	/^--- FAIL: / { tests[++n] = $3 }
-	/^FAIL\t/ { if (n == 0) exit 1; for (i = 1; i <= n; i++) print $2, tests[i]; n = 0 }' "$log") || exit 1
+	/^FAIL$/ { finished = 1 }
+	/^FAIL\t/ {
+		if (n == 0 || !finished) exit 1
+		for (i = 1; i <= n; i++) print $2, tests[i]
+		n = finished = 0
+	}' "$log") || exit 1
 if [ -z "$failed" ] || [ "$(wc -l <<<"$failed")" -gt "$most_reruns" ]; then
 	exit 1
 fi
 
 while read -r package name; do
 	echo "running $name of $package again, alone"
-	"$go" test "$package" -count=1 -run "^$name\$" "$@" </dev/null || exit 1
+	# A test that skips this time hasn't passed.
+	if ! "$go" test "$package" -v -count=1 -run "^$name\$" "$@" </dev/null >"$log" 2>&1 || ! grep -aq "^--- PASS: $name " "$log"; then
+		cat "$log"
+		exit 1
+	fi
 done <<<"$failed"
 sed 's/^/FLAKY (failed above, passed alone): /' <<<"$failed"

@@ -45,7 +45,6 @@ const (
 	failed            // a worker has failed, and another may not
 	lost              // the worker went away
 	unsent            // no worker got the input
-	cutOff            // the connection broke before any answer, as it does at a balancer whose gateways are down
 )
 
 type sender struct {
@@ -79,17 +78,8 @@ func (s *sender) process(ctx context.Context, in *input) (*record, error) {
 	r := newRecord(in)
 	began := time.Now()
 	failures, losses, avoid := 0, 0, ""
-	lastAnswered := s.answered.Load()
 	for pause := s.pause; ; pause = min(2*pause, pauseMax) {
 		v, worker, err := s.try(ctx, in, r, avoid)
-		if v == cutOff { // the input is suspected only while others get answers
-			answered := s.answered.Load()
-			v = unsent
-			if answered != lastAnswered {
-				v = lost
-			}
-			lastAnswered = answered
-		}
 		if v == succeeded {
 			return r, nil
 		}
@@ -141,8 +131,6 @@ func (s *sender) try(ctx context.Context, in *input, r *record, avoid string) (_
 		return unsent, "", err
 	case errors.Is(err, context.DeadlineExceeded):
 		return failed, worker, errors.New("no result within the time limit")
-	case err != nil && resp == nil:
-		return cutOff, "", fmt.Errorf("the connection broke: %w", err)
 	case err != nil:
 		return lost, worker, fmt.Errorf("the connection broke: %w", err)
 	case worker == "" && isProxyRefusal(resp):

@@ -22,19 +22,37 @@ func TestSample(t *testing.T) {
 	runs, _ := os.ReadFile("runs")
 	os.WriteFile("runs", append(runs, 'x'), 0o600)
 	switch mode, first := os.Getenv("MODE"), len(runs) == 0; {
-	case mode == "broken", mode == "flaky" && first:
-		t.Run("case", func(t *testing.T) { t.Error("too late") })
+	case mode == "good", mode == "fails after its tests":
 	case mode == "panics" && first:
 		panic("once")
-	case mode == "not linearizable" && first:
-		t.Error("the history is not linearizable")
+	case mode == "its program panics" && first:
+		t.Error("it printed\npanic: once")
+	case mode == "broken", first:
+		t.Run("case", func(t *testing.T) { t.Error("too late") })
+	case mode == "skips the second time":
+		t.Skip()
+	}
+}
+
+func TestLater(t *testing.T) {
+	if os.Getenv("MODE") == "dies later" {
+		os.Exit(1)
+	}
+}
+
+func TestTorture(t *testing.T) {
+	if os.Getenv("MODE") == "torture fails too" {
+		t.Error("a write is lost")
 	}
 }
 
 func TestMain(m *testing.M) {
 	code := m.Run()
-	if os.Getenv("MODE") == "fails at the end" {
+	switch os.Getenv("MODE") {
+	case "fails after its tests":
 		code = 1
+	case "changes the machine":
+		println("FAIL: the machine changed")
 	}
 	os.Exit(code)
 }
@@ -52,24 +70,31 @@ func TestOnlyFailedTestsRunAgain(t *testing.T) {
 		}
 	}
 	for _, c := range []struct {
-		mode, rerun string
-		passes      bool
-		runs        int
+		mode, flag, rerun string
+		passes            bool
+		runs              int
 	}{
-		{"good", "1", true, 1},
-		{"flaky", "1", true, 2},
-		{"flaky", "0", false, 1},
-		{"broken", "1", false, 2},
-		{"panics", "1", false, 1},
-		{"not linearizable", "1", false, 1},
-		{"fails at the end", "1", false, 1},
+		{"good", "-count=1", "1", true, 1},
+		{"flaky", "-count=1", "1", true, 2},
+		{"flaky", "-count=1", "0", false, 1},
+		{"flaky", "-count=3", "1", false, 3},
+		{"flaky", "-failfast", "1", false, 1},
+		{"flaky", "-run=Sample", "1", false, 1},
+		{"broken", "-count=1", "1", false, 2},
+		{"skips the second time", "-count=1", "1", false, 2},
+		{"panics", "-count=1", "1", false, 1},
+		{"its program panics", "-count=1", "1", false, 1},
+		{"dies later", "-count=1", "1", false, 1},
+		{"torture fails too", "-count=1", "1", false, 1},
+		{"changes the machine", "-count=1", "1", false, 1},
+		{"fails after its tests", "-count=1", "1", false, 1},
 	} {
-		t.Run(fmt.Sprintf("%s RERUN=%s", c.mode, c.rerun), func(t *testing.T) {
+		t.Run(fmt.Sprintf("%s %s RERUN=%s", c.mode, c.flag, c.rerun), func(t *testing.T) {
 			runsFile := filepath.Join(dir, "runs")
 			if err := os.WriteFile(runsFile, nil, 0o600); err != nil {
 				t.Fatal(err)
 			}
-			cmd := exec.CommandContext(t.Context(), "bash", "gotest.sh", "./...", "-vet=off", "-count=1")
+			cmd := exec.CommandContext(t.Context(), "bash", "gotest.sh", "./...", "-vet=off", c.flag)
 			cmd.Dir = dir
 			cmd.Env = append(os.Environ(), "MODE="+c.mode, "RERUN="+c.rerun)
 			out, failure := cmd.CombinedOutput()
