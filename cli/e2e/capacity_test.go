@@ -55,7 +55,7 @@ func TestPoolFollowsItsUsers(t *testing.T) {
 		}
 		return time.Since(began)
 	}
-	// Nomad may never get to a single standby before the pool is scaled to zero, so more are allowed.
+	// Nomad may scale from two standbys straight to zero, so two are allowed.
 	pool := func(what string, held, leastStandbys, mostStandbys uint32) {
 		t.Helper()
 		eventually(t, time.Minute, what, func() error {

@@ -16,6 +16,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -224,6 +225,8 @@ func (f *fixture) customer(ctx context.Context, name string, nusd int64) error {
 	return f.cluster.CreateCustomer(ctx, name, nusd)
 }
 
+var complaint = regexp.MustCompile(`WARN|ERROR|panic: |fatal error: `)
+
 // complaints prints what the cluster's processes warned of last.
 func (f *fixture) complaints(out io.Writer) {
 	logs, _ := filepath.Glob(filepath.Join(f.dir, "logs", "*.log"))
@@ -237,12 +240,12 @@ func (f *fixture) complaints(out io.Writer) {
 			if strings.Contains(line, "client.host_stats") {
 				continue // Nomad warns of every mount that goes while it looks
 			}
-			if strings.Contains(line, "WARN") || strings.Contains(line, "ERROR") {
+			if complaint.MatchString(line) {
 				lines = append(lines, "  "+line)
 			}
 		}
 		if len(lines) > 0 {
-			fmt.Fprintf(out, "%s warned %d times, last:\n%s", filepath.Base(path), len(lines), strings.Join(lines[max(0, len(lines)-40):], ""))
+			fmt.Fprintf(out, "%s warned %d times, last:\n%s", filepath.Base(path), len(lines), strings.Join(lines[max(0, len(lines)-10):], ""))
 		}
 	}
 }

@@ -195,7 +195,7 @@ func (m *simulatedMarket) checkRatios(figures marketFigures, mostForRuns float64
 func TestPlacementByCost(t *testing.T) {
 	besideOthers(t)
 	m := newSimulatedMarket(t, 40)
-	// On a busy machine a job can be ranked on an older listing of the hosts, and here one job is a third of all.
+	// On a busy machine a job can be ranked on an older listing of the hosts, and with three runs one such job can exceed 1.1.
 	m.checkRatios(m.measure(3), 1.3)
 	m.writeJob("estimated")
 	m.types(0, `RANK +HOST +BASE +PRICE +SPEED +PACE +PENALTY +COST\s+1 +host-`, "joule estimate estimated.hcl")

@@ -27,7 +27,7 @@ var (
 	// CNI's bridge and iptables chains belong to the machine, so only one cluster may use them.
 	bridgeCluster = &sharedCluster{bridge: true}
 
-	// places has one for each cluster that may run at once; -parallel sets their number.
+	// places is a semaphore that limits how many clusters run at once; -parallel sets its size.
 	places chan struct{}
 )
 
@@ -67,9 +67,9 @@ type sharedCluster struct {
 // take makes the test parallel, and returns the cluster when it is the test's turn.
 func (s *sharedCluster) take(t *testing.T) *fixture {
 	t.Helper()
-	programsOrSkip(t)
+	preparePrograms(t)
 	s.tests.Add(1)
-	parallel(t)
+	t.Parallel()
 	return s.awaitTurn(t)
 }
 
@@ -122,19 +122,19 @@ func (s *sharedCluster) endTurn(t *testing.T) {
 // besideOthers makes the test parallel and waits until the machine has room for its cluster.
 func besideOthers(t *testing.T) {
 	t.Helper()
-	parallel(t)
+	preparePrograms(t)
+	t.Parallel()
 	places <- struct{}{}
 	t.Cleanup(func() { <-places })
 }
 
-// parallel builds the test programs before it calls t.Parallel, so that the compiler doesn't
-// take the cores from running clusters.
-func parallel(t *testing.T) {
+// preparePrograms builds the test programs. Tests call it before t.Parallel, so that the compiler
+// doesn't take the cores from running clusters.
+func preparePrograms(t *testing.T) {
 	t.Helper()
 	programsOrSkip(t)
 	_, err := testPrograms()
 	succeed(t, err)
-	t.Parallel()
 }
 
 // sideBySide runs subtests at the same time and waits for them.
