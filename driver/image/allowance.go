@@ -13,8 +13,8 @@ import (
 // allowancePeriod is the time in which a customer's download allowance refills.
 const allowancePeriod = 24 * time.Hour
 
-// errOverAllowance ends the text of a refusal by check.
-var errOverAllowance = errors.New("this would exceed that")
+// errOverAllowance means that a customer has spent its download allowance.
+var errOverAllowance = errors.New("download allowance exceeded")
 
 // allowances limit what each customer makes this host download. Downloads aren't billed, so without a limit a
 // customer could fill the supplier's line for free.
@@ -40,7 +40,7 @@ func (a *allowances) check(customer string, n int64, take bool, now time.Time) e
 	share := min(float64(n)/float64(a.limit), 2)
 	full = full.Add(time.Duration(share * float64(allowancePeriod)))
 	if full.Sub(now) > allowancePeriod {
-		return &deniedError{fmt.Errorf("this host downloads at most %d MiB a day for one customer (images.download_limit), and %w", a.limit>>20, errOverAllowance)}
+		return &deniedError{fmt.Errorf("%w: this host downloads at most %d MiB a day for one customer (images.download_limit)", errOverAllowance, a.limit>>20)}
 	}
 	if take {
 		a.full[customer] = full

@@ -5,12 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -22,6 +24,7 @@ type fixture struct {
 	t             *testing.T
 	input, output string
 	before        func(w http.ResponseWriter, r *http.Request, body string, try int) (answered bool)
+	drop          atomic.Int64 // how many new connections are closed at once
 
 	mu    sync.Mutex
 	tries map[string]int
@@ -61,7 +64,13 @@ func (f *fixture) open() (*Map, error) {
 }
 
 func (f *fixture) runMap(ctx context.Context, m *Map) error {
-	gateway := httptest.NewServer(f)
+	gateway := httptest.NewUnstartedServer(f)
+	gateway.Config.ConnState = func(conn net.Conn, state http.ConnState) {
+		if state == http.StateNew && f.drop.Add(-1) >= 0 {
+			_ = conn.Close()
+		}
+	}
+	gateway.Start()
 	defer gateway.Close()
 	return errors.Join(m.Run(ctx, Pool{URL: gateway.URL, InFlight: 8, Retries: 1, TimeLimit: time.Minute, Patience: time.Minute}), m.Close())
 }
@@ -142,13 +151,24 @@ func TestRetries(t *testing.T) {
 // A balancer accepts connections while its gateways are down, and then drops them.
 func TestOutageFailsNoInput(t *testing.T) {
 	f := newFixture(t, "a\n")
-	f.before = func(_ http.ResponseWriter, _ *http.Request, _ string, try int) bool {
-		if try <= 2+lostRetries {
+	f.drop.Store(2 * (2 + lostRetries)) // more than the input's tries, each with its probe
+	f.want(`line 1="A"`)
+}
+
+func TestInputThatBreaksItsConnectionFails(t *testing.T) {
+	f := newFixture(t, "a\nbreaks\n")
+	f.before = func(_ http.ResponseWriter, _ *http.Request, body string, _ int) bool {
+		if body == "breaks" {
 			panic(http.ErrAbortHandler)
 		}
 		return false
 	}
-	f.want(`line 1="A"`)
+	if err := f.run(); err != nil {
+		t.Fatal(err)
+	}
+	if data, _ := os.ReadFile(f.output); !strings.Contains(string(data), "the connection broke") {
+		t.Errorf("got %s", data)
+	}
 }
 
 func TestResumeRepeatsNoFinishedInput(t *testing.T) {

@@ -30,10 +30,11 @@ type Pool struct {
 const (
 	// lostRetries are the extra retries of an input whose worker disappears. It is usually the host's fault, but the
 	// input may also crash each worker that gets it.
-	lostRetries = 3
-	retryPause  = 100 * time.Millisecond
-	pauseMax    = 2 * time.Second
-	errorBytes  = 2000 // of a worker's error that are kept
+	lostRetries  = 3
+	retryPause   = 100 * time.Millisecond
+	pauseMax     = 2 * time.Second
+	probeTimeout = 5 * time.Second
+	errorBytes   = 2000 // of a worker's error that are kept
 )
 
 // verdict is what one request says about its input.
@@ -127,10 +128,12 @@ func (s *sender) try(ctx context.Context, in *input, r *record, avoid string) (_
 		_ = resp.Body.Close()
 	}
 	switch {
-	case err != nil && !connected.Load():
+	case err != nil && !connected.Load(), errors.Is(err, context.Canceled):
 		return unsent, "", err
 	case errors.Is(err, context.DeadlineExceeded):
 		return failed, worker, errors.New("no result within the time limit")
+	case err != nil && !s.gatewayAnswers(ctx): // a balancer accepts connections even while its gateways are down
+		return unsent, "", err
 	case err != nil:
 		return lost, worker, fmt.Errorf("the connection broke: %w", err)
 	case worker == "" && isProxyRefusal(resp):
@@ -149,6 +152,19 @@ func (s *sender) try(ctx context.Context, in *input, r *record, avoid string) (_
 		return failed, worker, s.workerError(resp.Status, body)
 	}
 	return rejected, worker, s.workerError(resp.Status, body)
+}
+
+// gatewayAnswers sends `OPTIONS *`, which reaches no worker.
+func (s *sender) gatewayAnswers(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), probeTimeout) // the input's time limit may be nearly over
+	defer cancel()
+	probe := &http.Request{Method: http.MethodOptions, Host: s.host, URL: &url.URL{Scheme: s.address.Scheme, Host: s.address.Host, Opaque: "*"}}
+	resp, err := s.client.Do(probe.WithContext(ctx))
+	if err != nil {
+		return false
+	}
+	_ = resp.Body.Close()
+	return true
 }
 
 func (s *sender) request(ctx context.Context, in *input, avoid string) (*http.Request, error) {
