@@ -26,6 +26,7 @@ type Node struct {
 	Open     bool   // it takes work
 	Total    Amount
 	Allocs   map[string]Amount // by the id of each allocation that is there
+	Jobs     map[JobID]int     // how many of these each job has
 
 	Fault     string // why the driver is unhealthy, in its own words; "": it is healthy
 	Pause     *Pause // nil: it isn't paused
@@ -38,6 +39,9 @@ type Node struct {
 
 	room room
 }
+
+// JobID names a job in a region.
+type JobID struct{ Namespace, ID string }
 
 // Unplaced is a job's group that Nomad has no node for.
 type Unplaced struct {
@@ -82,7 +86,7 @@ func (c *Client) Nodes(ctx context.Context) ([]Node, error) {
 func describeNode(s *api.NodeListStub, d *api.DriverInfo, allocs []*api.AllocationListStub) Node {
 	has := s.NodeResources
 	n := Node{Host: d.Attributes[HostAttribute], Open: d.Healthy && s.SchedulingEligibility == api.NodeSchedulingEligible && !s.Drain,
-		Total: Amount{MilliCores: int64(has.Cpu.TotalCpuCores) * 1000, MemoryMiB: has.Memory.MemoryMB}, Allocs: map[string]Amount{}}
+		Total: Amount{MilliCores: int64(has.Cpu.TotalCpuCores) * 1000, MemoryMiB: has.Memory.MemoryMB}, Allocs: map[string]Amount{}, Jobs: map[JobID]int{}}
 	n.Aside, n.GPUModel = isAside(s), d.Attributes["driver.joule.gpu.model"]
 	n.Direct = d.Attributes["driver.joule.guarded_downloads"] == "" // only the settlement servers set it
 	n.ID, n.Supplier = s.ID, d.Attributes["driver.joule.supplier"]
@@ -115,6 +119,7 @@ func describeNode(s *api.NodeListStub, d *api.DriverInfo, allocs []*api.Allocati
 			}
 		}
 		n.Allocs[a.ID] = sum
+		n.Jobs[JobID{a.Namespace, a.JobID}]++
 	}
 	return n
 }

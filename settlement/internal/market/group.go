@@ -23,12 +23,12 @@ const (
 
 // groupState is a group beside its allocations.
 type groupState struct {
-	namespace string
-	group     *api.TaskGroup
-	need      *nomad.Need
-	live      []*api.AllocationListStub
-	replaced  bool     // Nomad replaces all of them, or there are none
-	avoided   []string // hosts
+	job      nomad.JobID
+	group    *api.TaskGroup
+	need     *nomad.Need
+	live     []*api.AllocationListStub
+	replaced bool     // Nomad replaces all of them, or there are none
+	avoided  []string // hosts
 }
 
 // proposal is a shortlist with the ranking behind it.
@@ -71,7 +71,7 @@ func (m *Market) propose(g *groupState, nodes []*nomad.Node, minSpares int) (*pr
 	}
 
 	var err error
-	p.ranking, err = m.Rank(g.need, candidates, g.namespace)
+	p.ranking, err = m.Rank(g.need, candidates, g.job.Namespace)
 	if err != nil {
 		return nil, err
 	}

@@ -40,6 +40,8 @@ type claim struct {
 	at   time.Time
 	host string
 	need *nomad.Need
+	job  nomad.JobID
+	had  int // allocations of the job on the host before this one
 }
 
 // current returns the nodes.
@@ -90,7 +92,7 @@ func (v *inventory) fetch(ctx context.Context) {
 		return
 	}
 	v.nodes, v.listed, v.took = nodes, began, time.Since(began)
-	v.claims = slices.DeleteFunc(v.claims, func(c claim) bool { return c.at.Before(began.Add(-placementLag)) })
+	v.claims = slices.DeleteFunc(v.claims, func(c claim) bool { return c.at.Before(began.Add(-placementLag)) || v.isListed(c) })
 	for _, c := range v.claims {
 		v.subtract(c)
 	}
@@ -99,14 +101,20 @@ func (v *inventory) fetch(ctx context.Context) {
 func compareHost(node *nomad.Node, host string) int { return strings.Compare(node.Host, host) }
 
 // claim takes the room of one allocation from each quote's host, until a listing shows the allocations.
-func (v *inventory) claim(need *nomad.Need, quotes []*Quote) {
+func (v *inventory) claim(g *groupState, quotes []*Quote) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	for _, q := range quotes {
-		c := claim{at: time.Now(), host: q.Node.Host, need: need}
+		c := claim{at: time.Now(), host: q.Node.Host, need: g.need, job: g.job, had: q.Node.Jobs[g.job]}
 		v.claims = append(v.claims, c)
 		v.subtract(c)
 	}
+}
+
+// isListed reports whether the listing has a claim's allocation already.
+func (v *inventory) isListed(c claim) bool {
+	i, found := slices.BinarySearchFunc(v.nodes, c.host, compareHost)
+	return found && v.nodes[i].Jobs[c.job] > c.had
 }
 
 func (v *inventory) subtract(c claim) {

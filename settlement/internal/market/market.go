@@ -129,7 +129,7 @@ func (m *Market) placeGroup(g *groupState, how method, nodes []*nomad.Node, grow
 	case how == unsteered && g.replaced:
 		setAffinities(g.group)
 	case how == byLadder && g.replaced:
-		ranking, err := m.Rank(g.need, nodes, g.namespace)
+		ranking, err := m.Rank(g.need, nodes, g.job.Namespace)
 		if err != nil {
 			return err
 		}
@@ -141,7 +141,7 @@ func (m *Market) placeGroup(g *groupState, how method, nodes []*nomad.Node, grow
 			return err
 		}
 		p.apply(g)
-		m.inventory.claim(g.need, p.preferred)
+		m.inventory.claim(g, p.preferred)
 	}
 	return nil
 }
@@ -159,7 +159,7 @@ func stateOf(job *api.Job, group *api.TaskGroup, allocs []*api.AllocationListStu
 	if err != nil {
 		return nil, fmt.Errorf("group %q: %w", *group.Name, err)
 	}
-	g := &groupState{namespace: *job.Namespace, group: group, need: need}
+	g := &groupState{job: nomad.JobID{Namespace: *job.Namespace, ID: *job.ID}, group: group, need: need}
 	for _, a := range allocs {
 		ended := slices.Contains([]string{api.AllocClientStatusComplete, api.AllocClientStatusFailed, api.AllocClientStatusLost}, a.ClientStatus)
 		if a.TaskGroup == *group.Name && a.DesiredStatus == api.AllocDesiredStatusRun && !ended {

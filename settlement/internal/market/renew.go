@@ -11,9 +11,6 @@ import (
 	"github.com/joulecloud/joule/settlement/nomad"
 )
 
-// jobKey names a job.
-type jobKey struct{ namespace, id string }
-
 // storedJob is a job as Nomad has it.
 type storedJob struct {
 	*api.Job
@@ -26,7 +23,7 @@ type renewal func(job *storedJob, g *groupState, nodes []*nomad.Node) (bool, err
 
 // renew applies a renewal to each group of a job that has a shortlist or could have one. If any changes,
 // it registers the job again.
-func (m *Market) renew(ctx context.Context, key jobKey, change renewal) error {
+func (m *Market) renew(ctx context.Context, key nomad.JobID, change renewal) error {
 	ctx, cancel := context.WithTimeout(ctx, placeTimeout)
 	defer cancel()
 	job, err := m.renewable(ctx, key)
@@ -57,9 +54,9 @@ func (m *Market) renew(ctx context.Context, key jobKey, change renewal) error {
 }
 
 // renewable reads a job, and returns nil unless a new version would do nothing but move its placement.
-func (m *Market) renewable(ctx context.Context, key jobKey) (*storedJob, error) {
+func (m *Market) renewable(ctx context.Context, key nomad.JobID) (*storedJob, error) {
 	job := &storedJob{}
-	_, err := m.nomad.Raw().Query("/v1/job/"+url.PathEscape(key.id), &job.raw, query(ctx, key.namespace))
+	_, err := m.nomad.Raw().Query("/v1/job/"+url.PathEscape(key.ID), &job.raw, query(ctx, key.Namespace))
 	if isNotFound(err) {
 		return nil, nil
 	}
@@ -73,14 +70,14 @@ func (m *Market) renewable(ctx context.Context, key jobKey) (*storedJob, error) 
 	if *job.Stop || isRun || methodOf(job.Job) != byShortlist || !slices.ContainsFunc(job.TaskGroups, isSteered) {
 		return nil, nil
 	}
-	deployment, _, err := m.nomad.Jobs().LatestDeployment(key.id, query(ctx, key.namespace))
+	deployment, _, err := m.nomad.Jobs().LatestDeployment(key.ID, query(ctx, key.Namespace))
 	if err != nil {
 		return nil, err
 	}
 	if deployment != nil && deployment.JobVersion == *job.Version && isHalted(deployment) {
 		return nil, nil
 	}
-	job.allocs, _, err = m.nomad.Jobs().Allocations(key.id, false, query(ctx, key.namespace))
+	job.allocs, _, err = m.nomad.Jobs().Allocations(key.ID, false, query(ctx, key.Namespace))
 	if err != nil || *job.Type == api.JobTypeBatch && slices.ContainsFunc(job.allocs, job.hasFinished) {
 		return nil, err
 	}

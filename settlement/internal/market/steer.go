@@ -35,7 +35,7 @@ type Steering struct {
 	blocked   map[string]*backoff // by evaluation
 	retried   map[string]bool     // by allocation
 	refreshed time.Time
-	toRefresh []jobKey
+	toRefresh []nomad.JobID
 }
 
 type backoff struct {
@@ -89,7 +89,7 @@ func (s *Steering) unblock(ctx context.Context, evals []*api.Evaluation) (err er
 		}
 		b.wait = min(max(2*b.wait, roundEvery), waitMax)
 		b.next = time.Now().Add(b.wait)
-		err = errors.Join(err, s.Market.renew(ctx, jobKey{eval.Namespace, eval.JobID}, func(job *storedJob, g *groupState, nodes []*nomad.Node) (bool, error) {
+		err = errors.Join(err, s.Market.renew(ctx, nomad.JobID{Namespace: eval.Namespace, ID: eval.JobID}, func(job *storedJob, g *groupState, nodes []*nomad.Node) (bool, error) {
 			if eval.CreateIndex < *job.JobModifyIndex { // Nomad has yet to look at the newest version
 				return false, nil
 			}
@@ -109,7 +109,7 @@ func (s *Steering) retry(ctx context.Context) (err error) {
 		if s.retried[failed.ID] || age < retryAfter || age > retryWithin || nomad.LacksFunds(why) || nomad.LacksBudget(why) {
 			continue
 		}
-		failure := s.Market.renew(ctx, jobKey{failed.Namespace, failed.JobID}, func(job *storedJob, g *groupState, nodes []*nomad.Node) (bool, error) {
+		failure := s.Market.renew(ctx, nomad.JobID{Namespace: failed.Namespace, ID: failed.JobID}, func(job *storedJob, g *groupState, nodes []*nomad.Node) (bool, error) {
 			return s.Market.retry(job, g, nodes, failed)
 		})
 		s.retried[failed.ID] = failure == nil
@@ -130,7 +130,7 @@ func (s *Steering) refresh(ctx context.Context) (err error) {
 			return err
 		}
 		for _, job := range jobs {
-			s.toRefresh = append(s.toRefresh, jobKey{job.Namespace, job.ID})
+			s.toRefresh = append(s.toRefresh, nomad.JobID{Namespace: job.Namespace, ID: job.ID})
 		}
 	}
 	n := min(len(s.toRefresh), refreshesPerRound)

@@ -46,7 +46,7 @@ func modelsOf(g *groupState) (id [sha256.Size]byte, ok bool) {
 		}
 	}
 	slices.Sort(sources)
-	return sha256.Sum256(fmt.Appendf(nil, "%q %q", g.namespace, sources)), len(sources) > 0
+	return sha256.Sum256(fmt.Appendf(nil, "%q %q", g.job.Namespace, sources)), len(sources) > 0
 }
 
 // remember notes that hosts have, or are about to get, a group's models.

@@ -7,12 +7,13 @@ import (
 	"github.com/hashicorp/nomad/api"
 
 	"github.com/joulecloud/joule/settlement/ledger"
+	"github.com/joulecloud/joule/settlement/nomad"
 )
 
 func TestHostsWithTheModelArePreferred(t *testing.T) {
 	group := func(namespace, source string) *groupState {
 		task := &api.Task{Config: map[string]any{"mount": []any{map[string]any{"type": "model", "source": source}}}}
-		return &groupState{namespace: namespace, group: &api.TaskGroup{Tasks: []*api.Task{task}}}
+		return &groupState{job: nomad.JobID{Namespace: namespace}, group: &api.TaskGroup{Tasks: []*api.Task{task}}}
 	}
 	var w warmHosts
 	now := time.Now()
