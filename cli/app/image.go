@@ -25,6 +25,11 @@ import (
 
 var digest = regexp.MustCompile(`(sha256:[0-9a-f]{12})[0-9a-f]{52}`)
 
+// hostFile matches an image that the driver reads from a file on its host.
+var hostFile = regexp.MustCompile(`^(oci|oci-archive|docker-archive):`)
+
+var errHostFile = errors.New("the image is a file on the hosts, and has no registry")
+
 // ShortImage abbreviates the digests in a text.
 func ShortImage(text string) string { return digest.ReplaceAllString(text, "$1") }
 
@@ -40,6 +45,9 @@ func Resolve(ctx context.Context, image string) (pinned string, port int, _ erro
 }
 
 func resolve(ctx context.Context, image string) (pinned string, _ *remote.Descriptor, _ error) {
+	if hostFile.MatchString(image) {
+		return image, nil, errHostFile
+	}
 	ref, err := name.ParseReference(image)
 	if err != nil {
 		return image, nil, err

@@ -67,7 +67,9 @@ func (d *Deployment) SetImage(ctx context.Context, s *Spec, src Source) (err err
 	}
 	if !strings.Contains(image, "@") {
 		s.PulledAt = time.Now().UTC().Format(time.RFC3339)
-		d.Hint("each host will resolve the tag itself, because this machine couldn't get the digest from the registry: %v", err)
+		if !errors.Is(err, errHostFile) {
+			d.Hint("each host will resolve the tag itself, because this machine couldn't get the digest from the registry: %v", err)
+		}
 	}
 	if _, digest, pinned := strings.Cut(image, "@"); !built || !pinned || !strings.HasSuffix(s.Image, digest) { // else the build changed nothing
 		s.Image = image

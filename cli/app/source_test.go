@@ -29,3 +29,11 @@ func TestSourceIsNeverMistakenForAStrangersImage(t *testing.T) {
 		}
 	}
 }
+
+func TestNoRegistryIsAskedForAHostsFile(t *testing.T) {
+	for _, image := range []string{"docker-archive:/srv/web.tar", "oci:/srv/web:7", "oci-archive:local/web.tar"} {
+		if got, _, err := Resolve(t.Context(), image); got != image || !errors.Is(err, errHostFile) {
+			t.Errorf("%s: got %s, %v", image, got, err)
+		}
+	}
+}
