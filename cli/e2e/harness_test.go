@@ -245,7 +245,7 @@ func (f *fixture) complaints(out io.Writer) {
 			}
 		}
 		if len(lines) > 0 {
-			fmt.Fprintf(out, "%s warned %d times, last:\n%s", filepath.Base(path), len(lines), strings.Join(lines[max(0, len(lines)-10):], ""))
+			_, _ = fmt.Fprintf(out, "%s warned %d times, last:\n%s", filepath.Base(path), len(lines), strings.Join(lines[max(0, len(lines)-10):], ""))
 		}
 	}
 }
