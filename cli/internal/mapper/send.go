@@ -112,11 +112,11 @@ func (s *sender) process(ctx context.Context, in *input) (*record, error) {
 
 // try makes one request, and stores a result in r. It returns the worker that answered, if any.
 func (s *sender) try(ctx context.Context, in *input, r *record, avoid string) (_ verdict, worker string, _ error) {
-	ctx, cancel := context.WithTimeout(ctx, s.TimeLimit)
+	limited, cancel := context.WithTimeout(ctx, s.TimeLimit)
 	defer cancel()
 	var connected atomic.Bool
-	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { connected.Store(true) }})
-	req, err := s.request(ctx, in, avoid)
+	limited = httptrace.WithClientTrace(limited, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { connected.Store(true) }})
+	req, err := s.request(limited, in, avoid)
 	if err != nil {
 		return rejected, "", err
 	}
@@ -128,12 +128,12 @@ func (s *sender) try(ctx context.Context, in *input, r *record, avoid string) (_
 		_ = resp.Body.Close()
 	}
 	switch {
-	case err != nil && !connected.Load(), errors.Is(err, context.Canceled):
+	case err != nil && !connected.Load():
+		return unsent, "", err
+	case err != nil && !s.gatewayAnswers(ctx): // a balancer accepts connections even while its gateways are down
 		return unsent, "", err
 	case errors.Is(err, context.DeadlineExceeded):
 		return failed, worker, errors.New("no result within the time limit")
-	case err != nil && !s.gatewayAnswers(ctx): // a balancer accepts connections even while its gateways are down
-		return unsent, "", err
 	case err != nil:
 		return lost, worker, fmt.Errorf("the connection broke: %w", err)
 	case worker == "" && isProxyRefusal(resp):
@@ -156,7 +156,7 @@ func (s *sender) try(ctx context.Context, in *input, r *record, avoid string) (_
 
 // gatewayAnswers sends `OPTIONS *`, which reaches no worker.
 func (s *sender) gatewayAnswers(ctx context.Context) bool {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), probeTimeout) // the input's time limit may be nearly over
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	probe := &http.Request{Method: http.MethodOptions, Host: s.host, URL: &url.URL{Scheme: s.address.Scheme, Host: s.address.Host, Opaque: "*"}}
 	resp, err := s.client.Do(probe.WithContext(ctx))
