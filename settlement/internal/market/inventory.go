@@ -41,7 +41,7 @@ type claim struct {
 	host string
 	need *nomad.Need
 	job  nomad.JobID
-	had  int // allocations of the job on the host before this one
+	had  int // the job's allocations on the host, in the listing that it was ranked on
 }
 
 // current returns the nodes.
@@ -111,7 +111,8 @@ func (v *inventory) claim(g *groupState, quotes []*Quote) {
 	}
 }
 
-// isListed reports whether the listing has a claim's allocation already.
+// isListed reports whether the listing has a claim's allocation already. Nomad usually places all
+// allocations of a submission at once, so one stands for all on its host.
 func (v *inventory) isListed(c claim) bool {
 	i, found := slices.BinarySearchFunc(v.nodes, c.host, compareHost)
 	return found && v.nodes[i].Jobs[c.job] > c.had
