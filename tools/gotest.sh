@@ -10,10 +10,12 @@ shift
 go=${GO:-go}
 rerun=${RERUN:-1}
 most_reruns=8
-# Crashes, data races, leftovers on the machine, and whatever the tests of safety find.
+# Panics, data races, an overcharge, changed settings of the machine, and the tests of random faults and of the cashier.
 final=(
 	-e '(^|[[:space:]])(panic|fatal error): '
+	-e 'panic in a '
 	-e 'WARNING: DATA RACE'
+	-e ': overpaid by '
 	-e '^FAIL: '
 	-e '^--- FAIL: TestTorture'
 	-e '^FAIL[[:space:]].*/(tools/sim|tools/[a-z]*torture|settlement/cashier)[/[:space:]]'
@@ -29,8 +31,13 @@ done
 
 log=$(mktemp)
 trap 'rm -f "$log"' EXIT
-"$go" test "${packages[@]}" "$@" 2>&1 | tee "$log" && exit 0
-if [ "$rerun" = 0 ] || grep -aqE "${final[@]}" "$log"; then
+"$go" test "${packages[@]}" "$@" 2>&1 | tee "$log"
+case ${PIPESTATUS[*]} in
+'0 0') exit 0 ;;
+'1 0') ;;
+*) exit 1 ;; # go was killed, or the log is incomplete
+esac
+if [ "$rerun" = 0 ] || [ "$(tail -n 1 "$log")" != FAIL ] || grep -aqE "${final[@]}" "$log"; then
 	exit 1
 fi
 
@@ -42,7 +49,8 @@ failed=$(awk '
 		if (n == 0 || !finished) exit 1
 		for (i = 1; i <= n; i++) print $2, tests[i]
 		n = finished = 0
-	}' "$log") || exit 1
+	}
+	END { if (n > 0) exit 1 }' "$log") || exit 1
 if [ -z "$failed" ] || [ "$(wc -l <<<"$failed")" -gt "$most_reruns" ]; then
 	exit 1
 fi

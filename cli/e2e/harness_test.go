@@ -225,9 +225,9 @@ func (f *fixture) customer(ctx context.Context, name string, nusd int64) error {
 	return f.cluster.CreateCustomer(ctx, name, nusd)
 }
 
-var complaint = regexp.MustCompile(`WARN|ERROR|panic: |fatal error: `)
+var crashLine = regexp.MustCompile(`panic: |panic in a |fatal error: `)
 
-// complaints prints what the cluster's processes warned of last.
+// complaints prints what the cluster's processes warned of last, and all their panics.
 func (f *fixture) complaints(out io.Writer) {
 	logs, _ := filepath.Glob(filepath.Join(f.dir, "logs", "*.log"))
 	for _, path := range logs {
@@ -240,7 +240,9 @@ func (f *fixture) complaints(out io.Writer) {
 			if strings.Contains(line, "client.host_stats") {
 				continue // Nomad warns of every mount that goes while it looks
 			}
-			if complaint.MatchString(line) {
+			if crashLine.MatchString(line) {
+				_, _ = fmt.Fprint(out, filepath.Base(path), ": ", line)
+			} else if strings.Contains(line, "WARN") || strings.Contains(line, "ERROR") {
 				lines = append(lines, "  "+line)
 			}
 		}
