@@ -438,7 +438,7 @@ func (s *sessionServer) settle(ctx context.Context, sess *session, b *joulev1.Us
 		s.log.LogAttrs(ctx, slog.LevelWarn, "usage batch refused",
 			slog.String("host", sess.host.Name), slog.Any("error", err))
 	}
-	s.allowDelays(ack, results)
+	s.allowDelays(ctx, ack, b.Batch, results)
 	ack.Statuses = make([]joulev1.RecordStatus, len(results))
 	for i := range results {
 		ack.Statuses[i] = joulev1.RecordStatus(results[i].Status)
