@@ -11,9 +11,9 @@ import (
 )
 
 const (
-	// quickListing is the longest listing that each submission waits for. In a larger market,
-	// submissions use the last listing while the next is fetched.
-	quickListing = 10 * time.Millisecond
+	// smallMarket is the most nodes for which each submission waits for a listing. In a larger
+	// market, submissions use the last listing while the next is fetched.
+	smallMarket = 100
 	// restFactor keeps the listings of a large market to a tenth of the time.
 	restFactor = 10
 	// staleAfter is the age from which a listing isn't used.
@@ -48,7 +48,7 @@ type claim struct {
 func (v *inventory) current(ctx context.Context) ([]*nomad.Node, error) {
 	v.mu.Lock()
 	age := time.Since(v.listed)
-	mustWait := v.took < quickListing || age > staleAfter+v.took
+	mustWait := len(v.nodes) <= smallMarket || age > staleAfter+v.took
 	if v.listing == nil && (mustWait || age > restFactor*v.took) {
 		v.listing = make(chan struct{})
 		delay := placementLag // a large listing would take Nomad's time from the job that is being submitted

@@ -1,16 +1,40 @@
 package market
 
 import (
+	"context"
 	"encoding/json"
 	"net/http"
 	"net/http/httptest"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/nomad/api"
 
 	"github.com/joulecloud/joule/settlement/nomad"
 )
+
+// However slowly Nomad answers, a small market is listed for each submission, and a large one isn't.
+func TestOnlyALargeMarketUsesAnOldListing(t *testing.T) {
+	for nodes, want := range map[int]int{smallMarket: 2, smallMarket + 1: 1} {
+		synctest.Test(t, func(t *testing.T) {
+			listings := 0
+			v := &inventory{list: func(context.Context) ([]nomad.Node, error) {
+				listings++
+				time.Sleep(time.Second)
+				return make([]nomad.Node, nodes), nil
+			}}
+			for range 2 {
+				if _, err := v.current(t.Context()); err != nil {
+					t.Fatal(err)
+				}
+			}
+			if listings != want {
+				t.Errorf("%d nodes were listed %d times, want %d", nodes, listings, want)
+			}
+		})
+	}
+}
 
 // A claim takes room until a listing shows its allocation, and isn't counted beside that.
 func TestClaimedRoomCountsOnce(t *testing.T) {
