@@ -60,7 +60,7 @@ const (
 
 // runCapacity varies the number of a service's users and reports how its pool follows.
 func runCapacity(ctx context.Context, o demo.Options, out io.Writer) error {
-	return withCluster(ctx, o, out, devcluster.Config{GatewayDomain: gatewayDomain, Hosts: cuttableHosts("")}, func(d *scenario, dir, program string) error {
+	return withCluster(ctx, o, out, devcluster.Config{GatewayDomain: gatewayDomain, Hosts: cuttableHosts()}, func(d *scenario, dir, program string) error {
 		return (&capacityRun{scenario: d}).run(ctx, dir, program)
 	})
 }
@@ -83,12 +83,17 @@ func (c *capacityRun) run(ctx context.Context, dir, program string) error {
 	if err := c.Command(ctx, "nomad", "job", "run", "-detach", "-var", "program="+demo.ProgramURL(program), job); err != nil {
 		return err
 	}
+	if err := c.waitFor(ctx, "auto", time.Minute, func(p *joulev1.Pool) bool { return p.Ready > 0 }); err != nil {
+		return err
+	}
+	// Without users, the pool would go idle before both of its tasks are ready.
+	c.users = newUserGroup(c.Cluster.Gateway.Addr, "auto")
+	defer c.users.resize(0)
+	c.users.resize(fewUsers)
 	if err := c.waitFor(ctx, "auto", time.Minute, func(p *joulev1.Pool) bool { return p.Held == 1 && p.Ready == 1 }); err != nil {
 		return err
 	}
 	demo.Sleep(ctx, time.Until(c.ServersStarted.Add(demo.ServerWarmUp)))
-	c.users = newUserGroup(c.Cluster.Gateway.Addr, "auto")
-	defer c.users.resize(0)
 	sampling, stop := context.WithCancel(ctx)
 	sampled := make(chan struct{})
 	go func() { defer close(sampled); c.sample(sampling) }()
@@ -104,7 +109,6 @@ func (c *capacityRun) run(ctx context.Context, dir, program string) error {
 // varyUsers raises the number of users tenfold, lowers it to none, and then wakes the pool.
 func (c *capacityRun) varyUsers(ctx context.Context) error {
 	demo.Printf(c.Stdout, "$ # %d users, then %d, %d again, none, and one who comes back\n", fewUsers, manyUsers, fewUsers)
-	c.users.resize(fewUsers)
 	demo.Sleep(ctx, phase)
 	jump := time.Now()
 	c.users.resize(manyUsers)

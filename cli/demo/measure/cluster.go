@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/joulecloud/joule/cli/demo"
@@ -17,18 +18,29 @@ import (
 type scenario struct{ demo.Scenario }
 
 // cuttableHosts returns four hosts of two suppliers, each behind a link that can be cut.
-// agent is added to their Nomad clients' configuration.
-func cuttableHosts(agent string) (hosts []devcluster.HostSpec) {
+func cuttableHosts() (hosts []devcluster.HostSpec) {
 	for i, supplier := range []string{"home-lab", "west-dc", "home-lab", "west-dc"} {
 		hosts = append(hosts, devcluster.HostSpec{Name: fmt.Sprint("h", i+1), Supplier: supplier, Class: "crowd", OwnNetwork: true,
-			Offer: &joulev1.Prices{BaseNusdPerHour: 360_000_000}, AgentExtra: agent, Direct: agent == rawExec})
+			Offer: &joulev1.Prices{BaseNusdPerHour: 360_000_000}})
 	}
 	return hosts
 }
 
-// rawExec lets a Nomad client run tasks without Joule, for comparison. Such a client must connect to Nomad
-// directly, since the settlement servers hide other drivers.
-const rawExec = "plugin \"raw_exec\" {\n  config {\n    enabled = true\n  }\n}\n"
+// twinPrefix begins the name of a host's twin.
+const twinPrefix = "plain-"
+
+// withTwins adds a twin for each host, which runs tasks without Joule for comparison. A twin connects
+// to Nomad directly, since the settlement servers hide other drivers. Joule's jobs have artifacts, so
+// admission keeps them off the twins.
+func withTwins(hosts []devcluster.HostSpec) []devcluster.HostSpec {
+	const rawExec = "plugin \"raw_exec\" {\n  config {\n    enabled = true\n  }\n}\n"
+	all := slices.Clone(hosts)
+	for _, h := range hosts {
+		all = append(all, devcluster.HostSpec{Name: twinPrefix + h.Name, Supplier: "plain", Class: h.Class, Offer: h.Offer,
+			OwnNetwork: true, Direct: true, AgentExtra: rawExec})
+	}
+	return all
+}
 
 // withCluster runs a demo on three servers and the hosts of cfg, which can fetch the joule
 // program from the address program. It stops everything afterwards.

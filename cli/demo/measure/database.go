@@ -63,7 +63,7 @@ func runDatabase(ctx context.Context, o demo.Options, out io.Writer) error {
 	if err != nil {
 		return err
 	}
-	hosts := cuttableHosts("")
+	hosts := cuttableHosts()
 	for i := range hosts {
 		hosts[i].Supplier = fmt.Sprint("lab", i+1)
 	}

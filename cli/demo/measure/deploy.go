@@ -24,7 +24,7 @@ type Deploys struct {
 	Served
 	HostsDrained int `json:"hosts_drained"`
 	HostsLost    int `json:"hosts_lost"`
-	// Plain is the same service on the same hosts at the same time, with Nomad's own health
+	// Plain is the same service on the hosts' twins at the same time, with Nomad's own health
 	// checks behind HAProxy; absent where there is no HAProxy.
 	Plain *Served `json:"plain_nomad_haproxy,omitempty"`
 }
@@ -67,7 +67,7 @@ type deploys struct {
 
 // runDeploys deploys o.Deploys versions of a service that is in use.
 func runDeploys(ctx context.Context, o demo.Options, out io.Writer) error {
-	return withCluster(ctx, o, out, devcluster.Config{GatewayDomain: gatewayDomain, Hosts: cuttableHosts(rawExec)}, func(d *scenario, dir, program string) error {
+	return withCluster(ctx, o, out, devcluster.Config{GatewayDomain: gatewayDomain, Hosts: withTwins(cuttableHosts())}, func(d *scenario, dir, program string) error {
 		return (&deploys{scenario: d}).run(ctx, dir, program)
 	})
 }
@@ -87,7 +87,9 @@ func (d *deploys) run(ctx context.Context, dir, program string) error {
 	if d.report.Plain != nil {
 		var backends []backend
 		for _, h := range d.Cluster.Hosts {
-			backends = append(backends, backend{h, h.Agent.Pid(), plainPort})
+			if h.Direct {
+				backends = append(backends, backend{h, h.Agent.Pid(), plainPort})
+			}
 		}
 		// Sessions of a server that is down stay: it may be finishing its requests.
 		addr, stop, err := startHAProxy(ctx, dir, backends, "")
@@ -113,7 +115,7 @@ func (d *deploys) run(ctx context.Context, dir, program string) error {
 	return errors.Join(err, d.finish())
 }
 
-// round deploys one version, and drains or loses a host that holds a slot meanwhile.
+// round deploys one version. Meanwhile it drains or loses a host that holds a slot, and that host's twin.
 func (d *deploys) round(ctx context.Context, dir string, i int) error {
 	r := rounds[i%len(rounds)]
 	return d.deploy(ctx, dir, demo.Version(fmt.Sprintf("%d-%s", i+1, r.kind)), func(ctx context.Context) error {
@@ -125,38 +127,48 @@ func (d *deploys) round(ctx context.Context, dir string, i int) error {
 		if err != nil || len(pool.Members) == 0 {
 			return errors.Join(err, errors.New("no holder of a slot is known"))
 		}
-		host, err := d.hostNamed(pool.Members[0].Host)
-		if err != nil {
-			return err
+		name := pool.Members[0].Host
+		var hosts []*devcluster.Host
+		for _, h := range d.Cluster.Hosts {
+			if h.Name == name || h.Name == twinPrefix+name {
+				hosts = append(hosts, h)
+			}
 		}
 		if r.drain {
-			return d.drain(ctx, host)
+			demo.Printf(d.Stdout, "$ # %s is drained\n\n", name)
+			return d.drain(ctx, hosts)
 		}
-		demo.Printf(d.Stdout, "$ # %s is lost for %s\n\n", host.Name, lostFor)
-		for _, c := range d.contenders {
-			c.tally.hostLost()
-		}
-		d.report.HostsLost++
-		host.Link.Set(false, false)
-		demo.Sleep(ctx, lostFor)
-		host.Link.Set(true, true)
+		demo.Printf(d.Stdout, "$ # %s is lost for %s\n\n", name, lostFor)
+		d.lose(ctx, hosts)
 		return nil
 	})
 }
 
-func (d *deploys) hostNamed(name string) (*devcluster.Host, error) {
-	i := slices.IndexFunc(d.Cluster.Hosts, func(h *devcluster.Host) bool { return h.Name == name })
-	if i < 0 {
-		return nil, fmt.Errorf("no host is called %q", name)
+// lose cuts hosts off for a while.
+func (d *deploys) lose(ctx context.Context, hosts []*devcluster.Host) {
+	for _, c := range d.contenders {
+		c.tally.hostLost()
 	}
-	return d.Cluster.Hosts[i], nil
+	d.report.HostsLost++
+	for _, h := range hosts {
+		h.Link.Set(false, false)
+	}
+	demo.Sleep(ctx, lostFor)
+	for _, h := range hosts {
+		h.Link.Set(true, true)
+	}
 }
 
-// drain empties a host, and then lets it take work again.
-func (d *deploys) drain(ctx context.Context, h *devcluster.Host) error {
-	demo.Printf(d.Stdout, "$ # %s is drained\n\n", h.Name)
+// drain empties hosts at the same time, and then lets them take work again.
+func (d *deploys) drain(ctx context.Context, hosts []*devcluster.Host) error {
 	d.report.HostsDrained++
-	return d.drainHost(ctx, h)
+	var wg sync.WaitGroup
+	errs := make([]error, len(hosts))
+	for i, h := range hosts {
+		wg.Go(func() { errs[i] = d.drainHost(ctx, h) })
+	}
+	wg.Wait()
+	return errors.Join(errs...)
 }
 
 func (d *scenario) drainHost(ctx context.Context, h *devcluster.Host) error {
@@ -169,7 +181,7 @@ func (d *scenario) drainHost(ctx context.Context, h *devcluster.Host) error {
 		if err != nil {
 			return fmt.Errorf("drain of %s: %w", h.Name, err)
 		}
-		draining = slices.ContainsFunc(nodes, func(n *api.NodeListStub) bool { return n.Drain })
+		draining = slices.ContainsFunc(nodes, func(n *api.NodeListStub) bool { return n.Name == h.Name && n.Drain })
 	}
 	_, err := d.Cluster.API.DrainHost(ctx, &joulev1.DrainHostRequest{Host: h.Name, Cancel: true})
 	return err

@@ -60,12 +60,12 @@ type failoverRun struct {
 
 // runFailovers runs o.Failovers failovers and reports them.
 func runFailovers(ctx context.Context, o demo.Options, out io.Writer) error {
-	hosts := cuttableHosts(rawExec)
+	hosts := cuttableHosts()
 	for i := range hosts { // with a supplier each, no slot moves for the spread while a gap is measured
 		hosts[i].Supplier = "owner-of-" + hosts[i].Name
 	}
 	// No node is purged: what Nomad does by itself is shown beside it.
-	return withCluster(ctx, o, out, devcluster.Config{ServerExtra: "failover {\n  purge = false\n}\n", Hosts: hosts}, func(d *scenario, _, program string) error {
+	return withCluster(ctx, o, out, devcluster.Config{ServerExtra: "failover {\n  purge = false\n}\n", Hosts: withTwins(hosts)}, func(d *scenario, _, program string) error {
 		return (&failoverRun{scenario: d, program: program}).run(ctx)
 	})
 }

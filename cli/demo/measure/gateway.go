@@ -42,7 +42,7 @@ const (
 // runGateway sends requests to two services for o.Gateway, while their hosts are cut off in
 // turn. The hosts have no open port.
 func runGateway(ctx context.Context, o demo.Options, out io.Writer) error {
-	return withCluster(ctx, o, out, devcluster.Config{GatewayDomain: gatewayDomain, Hosts: cuttableHosts("")}, func(d *scenario, dir, program string) error {
+	return withCluster(ctx, o, out, devcluster.Config{GatewayDomain: gatewayDomain, Hosts: cuttableHosts()}, func(d *scenario, dir, program string) error {
 		return (&gatewayRun{d}).run(ctx, dir, program)
 	})
 }

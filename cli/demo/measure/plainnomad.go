@@ -10,8 +10,8 @@ import (
 	"github.com/joulecloud/joule/cli/demo"
 )
 
-// plainRuns is how many outages are measured on plain Nomad. Each takes half a minute.
-const plainRuns = 3
+// plainRunsMax is the most outages that are measured on plain Nomad. Each takes half a minute.
+const plainRunsMax = 3
 
 // measurePlainNomad runs the same service as a Nomad job without a pool, cuts its hosts
 // off, and measures the outages.
@@ -28,7 +28,8 @@ func (m *failoverRun) measurePlainNomad(ctx context.Context) (Gaps, error) {
 		return Gaps{}, err
 	}
 	var gaps []float64
-	for i := range plainRuns {
+	runs := min(1+m.Failovers/10, plainRunsMax)
+	for i := range runs {
 		gap, err := m.measurePlainOutage(ctx)
 		if err != nil {
 			return Gaps{}, fmt.Errorf("on Nomad alone, %d: %w", i+1, err)
