@@ -55,24 +55,37 @@ func TestPoolFollowsItsUsers(t *testing.T) {
 		}
 		return time.Since(began)
 	}
-	// Nomad may scale from two standbys straight to zero, so two are allowed.
-	pool := func(what string, held, leastStandbys, mostStandbys uint32) {
+	pool := func(held, standbys uint32) error {
+		r, err := f.cluster.API.GetPool(t.Context(), &joulev1.GetPoolRequest{Job: job})
+		if err == nil && (r.Pool.Held != held || r.Pool.Standbys != standbys) {
+			err = fmt.Errorf("it has %v", r)
+		}
+		return err
+	}
+	// Nomad refuses a new count during a deployment. If users left before it ended, the pool could
+	// go from two tasks straight to none. So they stay until then.
+	inUse := func() {
 		t.Helper()
-		eventually(t, time.Minute, what, func() error {
-			r, err := f.cluster.API.GetPool(t.Context(), &joulev1.GetPoolRequest{Job: job})
-			if err == nil && (r.Pool.Held != held || r.Pool.Standbys < leastStandbys || r.Pool.Standbys > mostStandbys) {
-				err = fmt.Errorf("it has %v", r)
+		eventually(t, nomadWait, "pool as its policy has it", func() error {
+			visit()
+			if err := pool(1, 1); err != nil {
+				return err
+			}
+			d, _, err := f.cluster.NomadAPI.Jobs().LatestDeployment(job, inAcme)
+			if err == nil && (d == nil || d.Status != successful || d.TaskGroups["main"].DesiredTotal != 2) {
+				err = fmt.Errorf("its deployment is %+v", d)
 			}
 			return err
 		})
 	}
-	visit()
-	pool("pool that stands by", 0, 1, 2)
+	inUse()
+	eventually(t, time.Minute, "pool that stands by", func() error { return pool(0, 1) })
 	t.Logf("woken from standby: %s", visit())
-	pool("pool that stands by again", 0, 1, 2)
-	pool("pool without tasks", 0, 0, 0)
+	inUse()
+	eventually(t, time.Minute, "pool that stands by again", func() error { return pool(0, 1) })
+	eventually(t, time.Minute, "pool without tasks", func() error { return pool(0, 0) })
 	t.Logf("started for a request: %s", visit())
-	pool("pool as its policy has it", 1, 1, 1)
+	inUse()
 
 	// Nomad never finds a task healthy whose job changes before the task's first word has
 	// reached its servers, and scales nothing until the deployment's deadline.

@@ -2,11 +2,9 @@ package e2e
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"testing"
@@ -15,10 +13,8 @@ import (
 	"github.com/hashicorp/nomad/api"
 
 	"github.com/joulecloud/joule/cli/demo/database"
-	"github.com/joulecloud/joule/cli/demo/measure"
 	"github.com/joulecloud/joule/cli/devcluster"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
-	"github.com/joulecloud/joule/tools/longtest"
 )
 
 // postgres is jobs/postgres.nomad.hcl on three hosts that can be cut off.
@@ -35,7 +31,8 @@ func needsPostgres(t *testing.T) {
 	}
 }
 
-func startPostgres(t *testing.T) *postgres {
+// startPostgres gives flags to `nomad job run`.
+func startPostgres(t *testing.T, flags ...string) *postgres {
 	t.Helper()
 	needsPostgres(t)
 	besideOthers(t)
@@ -44,7 +41,7 @@ func startPostgres(t *testing.T) *postgres {
 		cfg.Hosts = append(cfg.Hosts, devcluster.HostSpec{Name: fmt.Sprint("h", i), Supplier: fmt.Sprint("lab", i), Class: "crowd", OwnNetwork: true})
 	}
 	f := ownCluster(t, cfg)
-	db, err := database.Submit(t.Context(), f.cluster, f.programs.Nomad, t.TempDir(), "-var", "max_lag=2MB")
+	db, err := database.Submit(t.Context(), f.cluster, f.programs.Nomad, t.TempDir(), append(flags, "-var", "max_lag=2MB")...)
 	succeed(t, err)
 	p := &postgres{t, db, f}
 	t.Cleanup(func() {
@@ -172,8 +169,8 @@ func (p *postgres) outlivesNomadStop() {
 
 // A standby that lacks commits doesn't take over, even as the last member, until its customer says so.
 func TestPostgresStandbyTooFarBehind(t *testing.T) {
-	longtest.Only(t)
-	p := startPostgres(t)
+	// A standby whose replay is paused can't reconnect, so the primary must not drop it for being slow.
+	p := startPostgres(t, "-var", "standby_timeout=10min")
 	members := p.whole()
 	slow := members[2]
 	p.session(slow)("select pg_wal_replay_pause()")
@@ -195,16 +192,4 @@ func TestPostgresStandbyTooFarBehind(t *testing.T) {
 	p.whole()
 	_, err := p.Query(t.Context(), "create table again ()")
 	succeed(t, err)
-}
-
-func TestDemoDatabase(t *testing.T) {
-	longtest.Only(t)
-	needsPostgres(t)
-	p, out := programsOrSkip(t), t.TempDir()
-	printed, err := exec.CommandContext(t.Context(), p.Joule, "demo", "-nomad", p.Nomad, "-runc", p.Runtime, "-out", out, "-database", "5").CombinedOutput()
-	text, _ := os.ReadFile(filepath.Join(out, "database.json"))
-	var r measure.Database
-	if err != nil || json.Unmarshal(text, &r) != nil || r.Lost+r.TwoPrimaries > 0 || r.Primaries < 6 {
-		t.Fatalf("%v\n%s\n%s", err, printed, text)
-	}
 }

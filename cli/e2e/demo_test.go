@@ -18,7 +18,7 @@ import (
 // runDemo runs `joule demo` as make does and returns what it printed and left.
 func runDemo(t *testing.T, args ...string) (output string, bill demo.Bill) {
 	t.Helper()
-	p := programsOrSkip(t)
+	p := programsEvenIfShort(t)
 	root, err := moduleRoot()
 	if err != nil {
 		t.Fatal(err)
@@ -38,11 +38,16 @@ func runDemo(t *testing.T, args ...string) (output string, bill demo.Bill) {
 	if err := json.Unmarshal(j, &bill); err != nil {
 		t.Fatal(err)
 	}
-	if _, why, skipped := strings.Cut(string(b), "not measured from outside: "); skipped {
-		t.Logf("not measured from outside: %.120s", why)
-	} else if bill.Leases[0].OutsideWallMs == 0 {
-		t.Error("bill.json lacks the run times that were measured from outside")
-	}
+	t.Run("run times are measured from outside", func(t *testing.T) {
+		if _, why, found := strings.Cut(string(b), "not measured from outside: "); found {
+			t.Skipf("needs the kernel's trace of processes: %.120s", why)
+		}
+		for _, l := range bill.Leases {
+			if d := float64(l.WallMs) - l.OutsideWallMs; l.OutsideWallMs == 0 || math.Abs(d) > 1 {
+				t.Errorf("lease %d on %s: billed %d ms, outside %.3f ms: %+.3f ms apart", l.LeaseID, l.Host, l.WallMs, l.OutsideWallMs, d)
+			}
+		}
+	})
 	return strings.ReplaceAll(string(b), out, "build/demo"), bill
 }
 
@@ -66,9 +71,6 @@ func checkBill(t *testing.T, bill demo.Bill, leases int) {
 	paid := map[string]int64{}
 	var charged, fees int64
 	for _, l := range bill.Leases {
-		if d := float64(l.WallMs) - l.OutsideWallMs; l.OutsideWallMs != 0 && math.Abs(d) > 1 {
-			t.Errorf("lease %d on %s: billed %d ms, outside %.3f ms: %+.3f ms apart", l.LeaseID, l.Host, l.WallMs, l.OutsideWallMs, d)
-		}
 		cost := new(big.Rat)
 		for _, part := range []struct {
 			quantity uint64
@@ -112,7 +114,8 @@ func checkBill(t *testing.T, bill demo.Bill, leases int) {
 
 // The transcript in the README is what the demo prints, but for the numbers.
 func TestDemoPrintsTheREADMETranscript(t *testing.T) {
-	besideOthers(t)
+	programsEvenIfShort(t)
+	takePlace(t)
 	output, bill := runDemo(t)
 	checkBill(t, bill, 2)
 	root, err := moduleRoot()
@@ -159,6 +162,7 @@ func shapes(text string) []string {
 
 // Very short tasks, many at once, on a machine that is busy.
 func TestDemoOfManyShortTasksUnderLoad(t *testing.T) {
+	skipIfShort(t)
 	_, bill := runDemo(t, "-crowd", "0.037s", "-datacenter", "0.403s", "-repeat", "8", "-load")
 	checkBill(t, bill, 16)
 }

@@ -1,11 +1,8 @@
 package e2e
 
 import (
-	"encoding/json"
 	"fmt"
-	"os"
 	"os/exec"
-	"path/filepath"
 	"strings"
 	"sync"
 	"syscall"
@@ -14,10 +11,8 @@ import (
 
 	"github.com/hashicorp/nomad/api"
 
-	"github.com/joulecloud/joule/cli/demo/measure"
 	"github.com/joulecloud/joule/cli/devcluster"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
-	"github.com/joulecloud/joule/tools/longtest"
 )
 
 const successful, failed = api.DeploymentStatusSuccessful, api.DeploymentStatusFailed
@@ -257,16 +252,4 @@ func daemonsEnd(a *app) {
 	a.must(h.Agent.Start())
 	a.deployed(successful, successful)
 	a.members("active")
-}
-
-// D1, D2: `make demo-deploy` with a slow, a crashing and a good version, a lost and a drained host.
-func TestDemoDeploy(t *testing.T) {
-	longtest.Only(t) // TestServicesInDailyLife has such deploys one by one
-	p, out := programsOrSkip(t), t.TempDir()
-	printed, err := exec.CommandContext(t.Context(), p.Joule, "demo", "-nomad", p.Nomad, "-runc", p.Runtime, "-out", out, "-deploys", "3").CombinedOutput()
-	text, _ := os.ReadFile(filepath.Join(out, "deploy.json"))
-	var r measure.Deploys
-	if err != nil || json.Unmarshal(text, &r) != nil || r.Requests < 500 || len(r.Deployments) != 3 || r.HostsLost != 1 || r.HostsDrained != 1 {
-		t.Fatalf("%v\n%s\n%s", err, printed, text)
-	}
 }

@@ -21,9 +21,6 @@ import (
 // directory is below the returned one.
 func plainDemo(t *testing.T, out string) (cmd *exec.Cmd, tmp string) {
 	t.Helper()
-	if testing.Short() {
-		t.Skip("needs a whole cluster: not with -short")
-	}
 	p, err := builtPrograms()
 	if errors.Is(err, errNeeds) {
 		t.Skip(err)
@@ -52,7 +49,7 @@ func wantNothingLeft(t *testing.T, tmp string) {
 }
 
 func TestDemoWithoutContainers(t *testing.T) {
-	besideOthers(t)
+	takePlace(t)
 	out := t.TempDir()
 	notes := filepath.Join(out, "notes.txt")
 	succeed(t, os.WriteFile(notes, []byte("mine"), 0o644))
@@ -77,7 +74,7 @@ func TestDemoWithoutContainers(t *testing.T) {
 }
 
 func TestCrashedDemoLeavesNothing(t *testing.T) {
-	besideOthers(t)
+	takePlace(t)
 	cmd, tmp := plainDemo(t, t.TempDir())
 	var stderr strings.Builder
 	cmd.Stderr = &stderr

@@ -345,14 +345,12 @@ func keepAsking(t *testing.T, address string) (stop func() (pages map[string]int
 	}
 }
 
-var frontRuns = flag.Int("front-runs", 0, "how often TestFrontBesideDirect starts a job each way; 0 skips it")
+var frontRuns = flag.Int("front-runs", 1, "how often TestFrontBesideDirect starts a job each way")
 
 // TestFrontBesideDirect measures `nomad job run` until its task runs, directly and through the front in turn.
 // It is `make bench-front`.
 func TestFrontBesideDirect(t *testing.T) {
-	if *frontRuns == 0 {
-		t.Skip("make bench-front runs it")
-	}
+	besideOthers(t)
 	f := ownCluster(t, devcluster.Config{Hosts: devcluster.TwoHosts()})
 	s := invite(t, f, "ann", "50")
 	ways := map[string]string{

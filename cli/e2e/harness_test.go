@@ -98,9 +98,21 @@ var builtPrograms = sync.OnceValues(func() (p devcluster.Programs, err error) {
 // programsOrSkip returns the programs, or skips a test that can't have a cluster.
 func programsOrSkip(t *testing.T) devcluster.Programs {
 	t.Helper()
+	skipIfShort(t)
+	return programsEvenIfShort(t)
+}
+
+// skipIfShort leaves a test to `make test-full`.
+func skipIfShort(t *testing.T) {
+	t.Helper()
 	if testing.Short() {
-		t.Skip("needs a whole cluster: not with -short")
+		t.Skip("starts a whole cluster")
 	}
+}
+
+// programsEvenIfShort is programsOrSkip for the tests of the main job, which `make test` runs.
+func programsEvenIfShort(t *testing.T) devcluster.Programs {
+	t.Helper()
 	p, err := programs()
 	if errors.Is(err, errNeeds) {
 		t.Skip(err)

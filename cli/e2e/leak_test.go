@@ -56,9 +56,18 @@ func (f *fixture) holdings(t *testing.T, h *devcluster.Host) (v holdings, err er
 	if listErr != nil {
 		return v, listErr
 	}
+	// The pay check runs once a minute. It then writes three files of its own, and may keep the receipt of an earlier test's lease.
+	receipts := filepath.Join(h.DataDir(), "receipts")
+	unrelated := map[string]bool{}
+	for _, name := range []string{"state.json", "cluster.policy", "checkpoint"} {
+		unrelated[filepath.Join(receipts, name)] = true
+	}
 	ours := map[string]bool{}
 	for _, l := range r.Leases {
 		ours[hostapi.ContainerID(l.AllocId+"/"+l.Task+"/"+l.Invocation)] = true
+		if !strings.HasPrefix(l.Job, strings.ToLower(t.Name())) {
+			unrelated[filepath.Join(receipts, fmt.Sprintf("L%d.receipt", l.Id))] = true
+		}
 	}
 	for _, group := range append(list(cgroup.DefaultRoot+"/joule/*"), list(cgroup.DefaultRoot+"/*/joule/*")...) {
 		if ours[filepath.Base(group)] {
@@ -73,8 +82,7 @@ func (f *fixture) holdings(t *testing.T, h *devcluster.Host) (v holdings, err er
 		}
 	}
 	walkErr := filepath.WalkDir(h.DataDir(), func(path string, d os.DirEntry, err error) error {
-		isPayCheck := filepath.Base(filepath.Dir(path)) == "receipts" // written a minute later, also for earlier tests' leases
-		if err == nil && !d.IsDir() && !isPayCheck {
+		if err == nil && !d.IsDir() && !unrelated[path] {
 			v.dataFiles++
 		}
 		return nil

@@ -31,16 +31,19 @@ except openai.AuthenticationError:
     print("refused")
 `
 
-// TestLlamaCpp runs jobs/model.nomad.hcl with the real server and client, where they are installed.
+// TestLlamaCpp runs jobs/model.nomad.hcl with the real server and client.
 func TestLlamaCpp(t *testing.T) {
-	server, err := exec.LookPath("llama-server")
-	if err != nil || exec.Command("python3", "-c", "import gguf, openai").Run() != nil {
-		t.Skip("needs llama-server on PATH, and python3 with gguf and openai")
+	skipIfShort(t)
+	bin, err := filepath.Abs("../../build/llama/bin")
+	succeed(t, err)
+	server, python := filepath.Join(bin, "llama-server"), filepath.Join(bin, "python3")
+	if !exists(server) {
+		t.Skip("needs llama.cpp: tools/install-test-needs.sh")
 	}
 	besideOthers(t)
 	u := newModelUser(t, devcluster.TwoHosts()[:1])
 	file := filepath.Join(u.dir, "tiny.gguf")
-	_, err = outcomeIs(exec.Command("python3", "testdata/tinymodel.py", file), 0, "")
+	_, err = outcomeIs(exec.Command(python, "testdata/tinymodel.py", file), 0, "")
 	weights, readErr := os.ReadFile(file)
 	succeed(t, err, readErr)
 	commit := u.hub.Push("org/tiny", hubtest.Repo{Files: map[string]hubtest.Content{"tiny.gguf": bytes.NewReader(weights)}})
@@ -51,7 +54,7 @@ func TestLlamaCpp(t *testing.T) {
 	deploy.Env = append(slices.Clone(u.f.cluster.Env()), "NOMAD_ADDR="+u.f.cluster.NomadURL(), "NOMAD_TOKEN="+u.f.cluster.NomadToken, "NOMAD_CACERT=")
 	_, err = outcomeIs(deploy, 0, "")
 	succeed(t, err)
-	_, err = outcomeIs(exec.Command("python3", "-c", openAIClient, u.f.cluster.Gateway.Addr, key), 0, "words: [2-8]\nrefused")
+	_, err = outcomeIs(exec.Command(python, "-c", openAIClient, u.f.cluster.Gateway.Addr, key), 0, "words: [2-8]\nrefused")
 	succeed(t, err)
 }
 

@@ -13,7 +13,6 @@ import (
 
 	"github.com/joulecloud/joule/cli/devcluster"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
-	"github.com/joulecloud/joule/tools/longtest"
 )
 
 // numbered writes an input file of n lines {"n":1} …, and returns it with the path for its output.
@@ -125,7 +124,6 @@ func mapsInputs(u *modelUser) {
 }
 
 func TestMapEnds(t *testing.T) {
-	longtest.Only(t)
 	besideOthers(t)
 	u := newModelUser(t, devcluster.TwoHosts())
 	sideBySide(t, map[string]func(*testing.T){

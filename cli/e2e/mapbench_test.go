@@ -1,7 +1,6 @@
 package e2e
 
 import (
-	"encoding/json"
 	"flag"
 	"fmt"
 	"io/fs"
@@ -22,34 +21,27 @@ import (
 )
 
 var (
-	benchMapOut    = flag.String("bench-map", "", "the file that TestBenchMap writes; without one it is skipped")
-	benchMapInputs = flag.Int("map-inputs", 100_000, "how many inputs TestBenchMap sends while hosts are killed")
-	benchModelOut  = flag.String("bench-model", "", "the file that TestBenchModel writes; without one it is skipped")
-	benchModelMiB  = flag.Int64("model-mib", 2048, "the size of TestBenchModel's model")
+	benchMapInputs     = flag.Int("map-inputs", 300, "how many inputs TestBenchMap sends while hosts are killed")
+	benchMapTakes      = flag.Duration("map-takes", time.Second, "how long each of those takes, so that a small map outlasts the kills")
+	benchMapDispatches = flag.Int("map-dispatches", 4, "how many inputs it gives to a parameterized job, for comparison")
+	benchModelMiB      = flag.Int64("model-mib", 32, "the size of TestBenchModel's model")
+	benchModelStarts   = flag.Int("model-starts", 1, "how many starts it times with the model, and how many without")
 )
-
-func writeFigures(t *testing.T, file string, figures map[string]any) {
-	text, err := json.MarshalIndent(figures, "", "  ")
-	succeed(t, err, os.WriteFile(file, append(text, '\n'), 0o644))
-	fmt.Printf("%s\n", text)
-}
 
 // TestBenchMap is `make bench-map`. A map's rate counts its whole time, from the start of its pool to the removal.
 func TestBenchMap(t *testing.T) {
-	if *benchMapOut == "" {
-		t.Skip("make bench-map runs it")
-	}
+	besideOthers(t)
 	u := newModelUser(t, append(devcluster.TwoHosts(),
 		devcluster.HostSpec{Name: "crowd-2", Supplier: "attic", Class: "crowd"}, devcluster.HostSpec{Name: "crowd-3", Supplier: "garage", Class: "crowd"}))
 	n := *benchMapInputs
-	dispatched := u.dispatchRate(100)
+	dispatched := u.dispatchRate(*benchMapDispatches)
 	small, large := u.measureMap("small", n, 2), u.measureMap("large", 10*n, 0)
 	figures := map[string]any{
 		"inputs": n, "hosts_killed": 2, "lost": small.lost + large.lost, "duplicated": small.duplicated + large.duplicated,
 		"inputs_per_second": small.rate, "dispatches_per_second": dispatched, "ratio_dispatch": small.rate / dispatched,
 		"inputs_per_second_tenfold": large.rate, "client_mib": small.mib, "client_mib_tenfold": large.mib, "ratio_memory": large.mib / small.mib,
 	}
-	writeFigures(t, *benchMapOut, figures)
+	writeFigures(t, figures)
 	if figures["lost"] != 0 || figures["duplicated"] != 0 {
 		t.Error("results are lost or duplicated")
 	}
@@ -67,7 +59,11 @@ func (u *modelUser) measureMap(name string, n, kills int) (f mapFigures) {
 	const recordBytes = 54
 	input, output := u.numbered(name, n)
 	began := time.Now()
-	cmd, said := u.startMap(u.embed(input, output, "--max", "4", "--concurrency", "16"), output, 1)
+	flags := []string{"--max", "4", "--concurrency", "16"}
+	if kills > 0 && *benchMapTakes > 0 {
+		flags = append(flags, "--env", "TAKES="+benchMapTakes.String())
+	}
+	cmd, said := u.startMap(u.embed(input, output, flags...), output, 1)
 	peak := make(chan float64)
 	go func() { // the exit status would include this process's memory from before the exec
 		mib := 0.0
@@ -107,7 +103,7 @@ func (u *modelUser) dispatchRate(n int) (rate float64) {
 	_, _, err := jobs.Register(job, write)
 	succeed(u.T, err)
 	total := 0
-	for _, round := range []int{8, n} {
+	for _, round := range []int{min(8, n), n} {
 		began := time.Now()
 		total += round
 		for i := range round {
@@ -128,9 +124,7 @@ func (u *modelUser) dispatchRate(n int) (rate float64) {
 
 // TestBenchModel is `make bench-model`: the disk that a model's download takes, and the start of later tasks.
 func TestBenchModel(t *testing.T) {
-	if *benchModelOut == "" {
-		t.Skip("make bench-model runs it")
-	}
+	besideOthers(t)
 	u := newModelUser(t, devcluster.TwoHosts()[:1])
 	size := *benchModelMiB << 20
 	source := "hf://acme/large@" + u.hub.Push("acme/large", hubtest.Repo{Files: map[string]hubtest.Content{"w.gguf": hubtest.Weights{Bytes: size}}})
@@ -148,13 +142,17 @@ func TestBenchModel(t *testing.T) {
 	succeed(t, <-ended)
 	sent := u.hub.Sent.Load()
 	var with, without []float64
-	for range 11 {
+	for range *benchModelStarts {
 		with, without = append(with, u.startTime("--model", source)), append(without, u.startTime())
 	}
 	slices.Sort(with)
 	slices.Sort(without)
-	writeFigures(t, *benchModelOut, map[string]any{"model_mib": *benchModelMiB, "ratio_peak_disk": float64(peak) / float64(size),
-		"bytes_fetched_later": u.hub.Sent.Load() - sent, "start_ms_with_model": with[5], "start_ms_without": without[5]})
+	fetchedLater := u.hub.Sent.Load() - sent
+	if fetchedLater != 0 {
+		t.Errorf("later tasks fetched %d bytes, want none", fetchedLater)
+	}
+	writeFigures(t, map[string]any{"model_mib": *benchModelMiB, "ratio_peak_disk": float64(peak) / float64(size),
+		"bytes_fetched_later": fetchedLater, "start_ms_with_model": with[len(with)/2], "start_ms_without": without[len(without)/2]})
 }
 
 // startTime runs a task, and returns the ms from its arrival at the host to its start.

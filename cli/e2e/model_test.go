@@ -17,7 +17,7 @@ import (
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 )
 
-var demoModelMiB = flag.Int64("demo-model", 0, "MiB of weights with which TestDemoModel runs; 0 skips it")
+var demoModelMiB = flag.Int64("demo-model", 16, "MiB of weights with which TestDemoModel runs")
 
 // modelUser is a customer with a model server's image, on a cluster that may download from a mock hub.
 type modelUser struct {
@@ -182,9 +182,7 @@ func runsWithAModel(u *modelUser) {
 
 // TestDemoModel is `make demo-model`.
 func TestDemoModel(t *testing.T) {
-	if *demoModelMiB == 0 {
-		t.Skip("make demo-model runs it")
-	}
+	besideOthers(t)
 	u := newModelUser(t, devcluster.TwoHosts())
 	u.shows = true
 	size := *demoModelMiB << 20

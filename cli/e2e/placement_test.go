@@ -7,8 +7,6 @@ import (
 	"maps"
 	"math"
 	"math/rand/v2"
-	"os"
-	"path/filepath"
 	"slices"
 	"testing"
 	"time"
@@ -18,7 +16,10 @@ import (
 	"github.com/joulecloud/joule/cli/devcluster"
 )
 
-var benchMarket = flag.String("bench-market", "", "run TestBenchMarket, and write its figures to this file")
+var (
+	marketHosts  = flag.String("market-hosts", "40", "the numbers of hosts that TestPlacementByCost measures")
+	marketRounds = flag.Int("market-rounds", 3, "how many jobs of each kind it submits")
+)
 
 // simulatedMarket has simulated hosts with log-normal prices, of whose places 30 % are taken.
 type simulatedMarket struct {
@@ -185,27 +186,16 @@ func (m *simulatedMarket) checkNothingIsReplaced() {
 	}
 }
 
-func (m *simulatedMarket) checkRatios(figures marketFigures, mostForRuns float64) {
+func (m *simulatedMarket) checkRatios(figures marketFigures) {
 	m.Logf("%+v", figures)
-	if figures.RunRatio > mostForRuns || figures.DeployRatio > 1.3 || figures.PlainJobRatio > 1.3 {
-		m.Errorf("want at most %g for runs, and 1.3 for deploys and plain jobs", mostForRuns)
+	if figures.RunRatio > 1.1 || figures.DeployRatio > 1.3 || figures.PlainJobRatio > 1.3 {
+		m.Error("want at most 1.1 for runs, and 1.3 for deploys and plain jobs")
 	}
 }
 
+// TestPlacementByCost is also `make bench-market`, with more hosts and rounds.
 func TestPlacementByCost(t *testing.T) {
 	besideOthers(t)
-	m := newSimulatedMarket(t, 40)
-	// On a busy machine a job can be ranked on an older listing of the hosts, and with three runs one such job can exceed 1.1.
-	m.checkRatios(m.measure(3), 1.3)
-	m.writeJob("estimated")
-	m.types(0, `RANK +HOST +BASE +PRICE +SPEED +PACE +PENALTY +COST\s+1 +host-`, "joule estimate estimated.hcl")
-	m.checkNothingIsReplaced()
-}
-
-func TestBenchMarket(t *testing.T) {
-	if *benchMarket == "" {
-		t.Skip("make bench-market runs it")
-	}
 	var results struct {
 		RunRatio       float64         `json:"run_ratio"` // each is the worst of all sizes
 		DeployRatio    float64         `json:"deploy_ratio"`
@@ -213,11 +203,13 @@ func TestBenchMarket(t *testing.T) {
 		PlaceTimeRatio float64         `json:"place_time_ratio"`
 		Sizes          []marketFigures `json:"sizes"`
 	}
-	for _, hosts := range []int{100, 1000} {
+	for _, hosts := range numbers(t, *marketHosts) {
 		t.Run(fmt.Sprint(hosts, " hosts"), func(t *testing.T) {
 			m := newSimulatedMarket(t, hosts)
-			figures := m.measure(15)
-			m.checkRatios(figures, 1.1)
+			figures := m.measure(*marketRounds)
+			m.checkRatios(figures)
+			m.writeJob("estimated")
+			m.types(0, `RANK +HOST +BASE +PRICE +SPEED +PACE +PENALTY +COST\s+1 +host-`, "joule estimate estimated.hcl")
 			m.checkNothingIsReplaced()
 			results.Sizes = append(results.Sizes, figures)
 			results.RunRatio = max(results.RunRatio, figures.RunRatio)
@@ -226,8 +218,5 @@ func TestBenchMarket(t *testing.T) {
 			results.PlaceTimeRatio = max(results.PlaceTimeRatio, figures.PlaceTimeRatio)
 		})
 	}
-	text, err := json.MarshalIndent(results, "", "  ")
-	succeed(t, err)
-	succeed(t, os.MkdirAll(filepath.Dir(*benchMarket), 0o755))
-	succeed(t, os.WriteFile(*benchMarket, append(text, '\n'), 0o644))
+	writeFigures(t, results)
 }

@@ -8,13 +8,11 @@ import (
 
 	"github.com/joulecloud/joule/cli/devcluster"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
-	"github.com/joulecloud/joule/tools/longtest"
 )
 
 // A host that hangs between two commits is paid up to its last checkpoint, even if the leader
 // dies with it.
 func TestU9_HungHostIsPaidToItsLastCheckpoint(t *testing.T) {
-	longtest.Only(t)
 	besideOthers(t)
 	f := ownCluster(t, devcluster.Config{Servers: 3, Hosts: devcluster.TwoHosts()})
 	host := f.cluster.Hosts[0]

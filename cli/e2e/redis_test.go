@@ -14,7 +14,6 @@ import (
 	"github.com/joulecloud/joule/cli/devcluster"
 	"github.com/joulecloud/joule/jobs"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
-	"github.com/joulecloud/joule/tools/longtest"
 )
 
 // redisPool is jobs/redis.nomad.hcl on three suppliers' hosts.
@@ -75,7 +74,6 @@ func (r redisPool) shows(n int, status string) (hosts []*devcluster.Host) {
 // A write survives its primary's host. When all copies are lost, no empty member takes over until
 // the customer raises the generation.
 func TestRedisOutlivesItsHost(t *testing.T) {
-	longtest.Only(t)
 	if _, err := exec.LookPath("redis-server"); err != nil {
 		t.Skip("needs redis-server")
 	}

@@ -4,15 +4,10 @@ import (
 	"context"
 	"crypto/ed25519"
 	"crypto/rand"
-	"encoding/json"
 	"flag"
 	"fmt"
 	"math"
-	"os"
-	"path/filepath"
 	"slices"
-	"strconv"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -28,8 +23,8 @@ import (
 )
 
 var (
-	benchRegion = flag.String("bench-region", "", "run TestBenchRegion, and write its figures to this file")
-	regionHosts = flag.String("region-hosts", "1000,10000", "the numbers of hosts that TestBenchRegion measures")
+	regionHosts = flag.String("region-hosts", "20", "the numbers of hosts that TestBenchRegion measures")
+	regionJobs  = flag.Int("region-jobs", 20, "how many jobs it submits at once; its other phases are in proportion")
 )
 
 const (
@@ -233,7 +228,8 @@ type regionFigures struct {
 }
 
 func (r *region) measure(hosts int) regionFigures {
-	const jobs, idle = 500, 20 * time.Second
+	jobs := *regionJobs
+	idle := time.Duration(jobs) * 40 * time.Millisecond
 	figures := regionFigures{Hosts: hosts}
 	cpu, memory := r.cpuMs(), r.residentKiB()
 	r.addHosts(hosts)
@@ -249,7 +245,7 @@ func (r *region) measure(hosts int) regionFigures {
 	figures.IdleCPUMicros = r.cpuMs().since(cpu, float64(hosts)*idle.Seconds()/1000)
 	figures.ResidentKiB = r.residentKiB().since(memory, float64(hosts))
 
-	starts, _ := r.runJobs("calm-", 30, 500*time.Millisecond)
+	starts, _ := r.runJobs("calm-", max(jobs*6/100, 1), 500*time.Millisecond)
 	figures.StartP50Ms = round2(starts[len(starts)/2].Seconds() * 1000)
 	figures.StartMaxMs = round2(starts[len(starts)-1].Seconds() * 1000)
 
@@ -262,16 +258,13 @@ func (r *region) measure(hosts int) regionFigures {
 	return figures
 }
 
+// TestBenchRegion is `make bench-region`.
 func TestBenchRegion(t *testing.T) {
-	if *benchRegion == "" {
-		t.Skip("make bench-region runs it")
-	}
+	besideOthers(t)
 	var files unix.Rlimit
 	succeed(t, unix.Getrlimit(unix.RLIMIT_NOFILE, &files))
 	var results []regionFigures
-	for size := range strings.SplitSeq(*regionHosts, ",") {
-		wanted, err := strconv.Atoi(size)
-		succeed(t, err)
+	for _, wanted := range numbers(t, *regionHosts) {
 		hosts := min(wanted, int(min(files.Max, math.MaxInt32))*9/10/filesPerHost)
 		t.Run(fmt.Sprint(hosts, " hosts"), func(t *testing.T) {
 			figures := newRegion(t).measure(hosts)
@@ -282,8 +275,5 @@ func TestBenchRegion(t *testing.T) {
 			results = append(results, figures)
 		})
 	}
-	text, err := json.MarshalIndent(results, "", "  ")
-	succeed(t, err)
-	succeed(t, os.MkdirAll(filepath.Dir(*benchRegion), 0o755))
-	succeed(t, os.WriteFile(*benchRegion, append(text, '\n'), 0o644))
+	writeFigures(t, results)
 }

@@ -123,6 +123,11 @@ func (s *sharedCluster) endTurn(t *testing.T) {
 func besideOthers(t *testing.T) {
 	t.Helper()
 	preparePrograms(t)
+	takePlace(t)
+}
+
+// takePlace is besideOthers for a test that needs none of the test programs.
+func takePlace(t *testing.T) {
 	t.Parallel()
 	places <- struct{}{}
 	t.Cleanup(func() { <-places })

@@ -3,7 +3,6 @@ package e2e
 import (
 	"cmp"
 	"fmt"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
@@ -16,17 +15,16 @@ import (
 
 	"github.com/joulecloud/joule/cli/demo/database"
 	"github.com/joulecloud/joule/cli/devcluster"
-	"github.com/joulecloud/joule/tools/longtest"
 )
 
 // startWithDatabase starts a cluster with a bucket on the host "store", and creates the database "pg" on two other
 // hosts. Two more hosts are spare.
 func startWithDatabase(t *testing.T) *customer {
-	longtest.Only(t)
 	needsPostgres(t)
 	if _, err := exec.LookPath("pgbackrest"); err != nil {
 		t.Skip("needs pgbackrest")
 	}
+	besideOthers(t)
 	cfg := devcluster.Config{GatewayDomain: "localhost"}
 	for _, name := range []string{"store", "h1", "h2", "h3", "h4"} {
 		cfg.Hosts = append(cfg.Hosts, devcluster.HostSpec{Name: name, Supplier: name + "-lab", Class: "crowd"})
@@ -40,11 +38,7 @@ func startWithDatabase(t *testing.T) *customer {
 		}
 	})
 
-	program := filepath.Join(c.dir, "bucket")
-	build := exec.Command("go", "build", "-o", program, "./testdata/bucket")
-	build.Env = append(os.Environ(), "CGO_ENABLED=0")
-	succeed(t, build.Run())
-	image := f.pushImageOf(t, "bucket:1", []string{"/bin/bucket"}, map[string]string{"bucket": program})
+	image := f.pushImageOf(t, "bucket:1", []string{"/bin/bucket"}, map[string]string{"bucket": testProgram(t, "bucket")})
 	task := api.NewTask("bucket", "joule").Require(&api.Resources{CPU: new(100), MemoryMB: new(500)})
 	task.Config = map[string]any{"image": image, "pool": []any{map[string]any{"active": 1}},
 		"service": []any{map[string]any{"port": 9000, "protocol": "tcp", "private": true}}}

@@ -21,7 +21,11 @@ import (
 // and an audit. At ten times the leases none of it may cost more for each, nor take more
 // memory.
 func BenchmarkHistory(b *testing.B) {
-	for _, leases := range []int{20_000, 200_000} {
+	sizes := []int{20_000, 200_000}
+	if testing.Short() {
+		sizes = []int{2000}
+	}
+	for _, leases := range sizes {
 		dir := b.TempDir()
 		m := newBenched(b, dir, workload.Sized(leases))
 		for _, f := range workload.Sized(leases).Feeds(recordHash) {

@@ -9,7 +9,10 @@ import (
 
 // One customer has a million leases in 100 jobs, 20,000 of them open, on one supplier's 10,000 hosts.
 func BenchmarkMillionLeases(b *testing.B) {
-	const hosts, leases = 10_000, 1_000_000
+	hosts, leases := 10_000, 1_000_000
+	if testing.Short() {
+		hosts, leases = 100, 10_000
+	}
 	w, ctx := newWorld(b), b.Context()
 	w.o.timing = defaultTiming
 	w.do(&ledger.Deposit{Customer: "acme", Currency: ledger.USD, Amount: 1_000_000 * usd, Ref: "much"})

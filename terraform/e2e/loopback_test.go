@@ -50,7 +50,7 @@ func below(t *testing.T, dir string) []string {
 func TestLoopbackCluster(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
-		t.Skip("needs a whole cluster: not with -short")
+		t.Skip("starts a whole cluster")
 	}
 	testneeds.Root(t)
 	nomad, runc := tool(t, "nomad"), tool(t, "runc")

@@ -71,8 +71,11 @@ type world struct {
 }
 
 func newWorld(t *testing.T) *world {
-	if _, err := os.Stat(program); err != nil || testing.Short() {
-		t.Skip("needs bin/joule (make build), and no -short")
+	if testing.Short() {
+		t.Skip("starts a server and a cashier")
+	}
+	if _, err := os.Stat(program); err != nil {
+		t.Skip("needs bin/joule: make build")
 	}
 	t.Parallel()
 	listen := must(loopback.Reserve())

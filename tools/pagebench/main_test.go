@@ -1,13 +1,12 @@
 package main
 
-import (
-	"testing"
+import "testing"
 
-	"github.com/joulecloud/joule/tools/longtest"
-)
-
+// TestEveryPageAnswers is `make bench-pages` on a short history.
 func TestEveryPageAnswers(t *testing.T) {
-	longtest.Only(t)
+	if testing.Short() {
+		t.Skip("starts two servers")
+	}
 	if err := run(t.Context(), t.Output(), 10, 5, 1, 0); err != nil {
 		t.Fatal(err)
 	}

@@ -140,8 +140,11 @@ func startCluster(t *testing.T) *cluster {
 	if err != nil {
 		program, _ = filepath.Abs("../../../build/bin/nomad")
 	}
-	if _, err := os.Stat(program); err != nil || testing.Short() {
-		t.Skip("needs a Nomad server (make tools), and not -short")
+	if testing.Short() {
+		t.Skip("starts Nomad")
+	}
+	if _, err := os.Stat(program); err != nil {
+		t.Skip("needs Nomad: make tools")
 	}
 	dir := t.TempDir()
 	nomad := func(args string) *exec.Cmd {

@@ -65,7 +65,10 @@ func startNomad(t *testing.T, token string) *Servers {
 	if err != nil {
 		program, err = exec.LookPath("nomad")
 	}
-	if err != nil || testing.Short() {
+	if testing.Short() {
+		t.Skip("starts Nomad")
+	}
+	if err != nil {
 		t.Skip("needs Nomad: make tools")
 	}
 	dir := t.TempDir()
