@@ -33,15 +33,16 @@ DEMO_PROGRAMS := -nomad $(NOMAD) $(if $(RUNC),-runc $(RUNC))
 PACKAGES = ./driver/hostd ./settlement/server ./settlement/journal ./settlement/gateway ./settlement/tunnel ./tools/servertorture $(filter-out %/e2e,$(shell $(GO) list ./...))
 # Tests mostly wait, so more of them run at once than a small machine has cores.
 TEST_JOBS ?= $(shell n=$$(getconf _NPROCESSORS_ONLN); echo $$((n > 5 ? n : 5)))
-# $(call rerun_flaky,PACKAGES) is `go test`, with a second run of each failed test.
-rerun_flaky = GO='$(GO)' tools/gotest.sh '$(1)'
-# $(call go_test,PACKAGES,BUILD FLAGS) compiles first, so that the compiler doesn't starve running tests.
-go_test = $(GO) list $(2) -test -export $(1) >/dev/null && $(call rerun_flaky,$(1)) $(2) -vet=off $(ARGS)
+PACKAGE_FLAGS = -vet=off -p $(TEST_JOBS) -parallel 4 -timeout 15m
+# gotest is `go test` with a line of progress every 30 s. It adds each test's outcome to RESULTS, if that is set.
+GOTEST = GO='$(GO)' $(CURDIR)/$(TOOLS)/gotest run -results '$(abspath $(RESULTS))' --
+# $(call compile_tests,PACKAGES,BUILD FLAGS) comes before a run, so that the compiler doesn't starve running tests.
+compile_tests = $(GO) list $(2) -v -test -export $(1) 2>&1 >/dev/null | $(PROGRESS)
 # Counts modules and packages while a long build runs; errors are printed as they are.
 PROGRESS := (d=0 n=0; while IFS= read -r line; do case $$line in \
 	"go: downloading "*) if (( ++d % 100 == 0 )); then echo "  $$d modules downloaded"; fi;; \
 	*[!A-Za-z0-9._/~@+-]*) echo "$$line";; \
-	*) if (( ++n % 200 == 0 )); then echo "  $$n packages compiled"; fi;; esac; done)
+	*) if (( ++n % 100 == 0 )); then echo "  $$n packages compiled"; fi;; esac; done)
 
 LIST_TARGETS := awk -F ':.*\#\# ' '/^[a-z0-9-]+:.*\#\# / { printf "  %-19s %s\n", $$1, $$2 }'
 
@@ -60,8 +61,9 @@ preflight-cluster: preflight
 
 .PHONY: build
 build: preflight ## build our binaries (BIN=bin VERSION=0.1.0)
-	CGO_ENABLED=0 $(GO) build -ldflags '$(LDFLAGS)' -o $(BIN)/ ./cli/joule ./driver/joule-shim
-	CGO_ENABLED=0 $(GO) build -ldflags '$(LDFLAGS)' -o $(BIN)/plugins/ ./driver/nomad-driver-joule
+	@echo "building Joule: 2 minutes the first time, then seconds"
+	@CGO_ENABLED=0 $(GO) build -v -ldflags '$(LDFLAGS)' -o $(BIN)/ ./cli/joule ./driver/joule-shim 2>&1 | $(PROGRESS)
+	@CGO_ENABLED=0 $(GO) build -v -ldflags '$(LDFLAGS)' -o $(BIN)/plugins/ ./driver/nomad-driver-joule 2>&1 | $(PROGRESS)
 	@if command -v "$$($(GO) env CC)" >/dev/null; then \
 		CGO_ENABLED=1 $(GO) build -ldflags '$(PROBE_LDFLAGS)' -o $(BIN)/ ./driver/joule-gpu-probe; \
 	else echo "no C compiler: joule-gpu-probe is not built, and GPUs are not metered"; fi
@@ -71,12 +73,12 @@ tools: $(CLUSTER_TOOLS) $(TOOLS)/nfpm ## build nfpm, and Nomad and runc where PA
 
 $(TOOLS)/nomad: tools/nomad/go.mod tools/nomad/go.sum
 	@echo "building Nomad v1.6.2, for PATH has none: once, 3 to 10 minutes"
-	cd tools/nomad && $(GO) build -v -o ../../$@ github.com/hashicorp/nomad 2>&1 | $(PROGRESS)
+	@cd tools/nomad && $(GO) build -v -o ../../$@ github.com/hashicorp/nomad 2>&1 | $(PROGRESS)
 	@touch $@
 
 $(TOOLS)/runc: tools/runc/go.mod tools/runc/go.sum
-	@echo "building runc $(if $(RUNC_TAGS),with,without) seccomp$(if $(RUNC_TAGS),, (it takes libseccomp-dev and pkg-config))"
-	cd tools/runc && $(GO) build -v $(RUNC_TAGS) -o ../../$@ github.com/opencontainers/runc 2>&1 | $(PROGRESS)
+	@echo "building runc $(if $(RUNC_TAGS),with,without) seccomp$(if $(RUNC_TAGS),, (which takes libseccomp-dev and pkg-config)): once, half a minute"
+	@cd tools/runc && $(GO) build -v $(RUNC_TAGS) -o ../../$@ github.com/opencontainers/runc 2>&1 | $(PROGRESS)
 	@touch $@
 
 $(TOOLS)/nfpm: tools/nfpm/go.mod tools/nfpm/go.sum tools/nfpm/main.go
@@ -136,20 +138,37 @@ gpu-kit: ## make a folder that compares GPU metering with nvidia-smi on any Linu
 demo: preflight-cluster build $(CLUSTER_TOOLS) ## run the main job end to end (ARGS="-crowd 0.137s -datacenter 1.003s -repeat 20 -load")
 	@# The demo overwrites only files that it has listed, and that of release c14ab20 kept no list.
 	@if [ -d build/demo/logs ] && [ ! -e build/demo/.joule-demo ]; then mv -v --backup=numbered -T build/demo build/demo.old; fi
+	@echo "running the demo: half a minute"
 	bin/joule demo $(DEMO_PROGRAMS) $(ARGS)
 
 .PHONY: dev
 dev: preflight-cluster build $(CLUSTER_TOOLS) ## keep a whole cluster running until Ctrl-C
 	bin/joule dev $(DEMO_PROGRAMS) $(ARGS)
 
+$(TOOLS)/gotest: $(wildcard tools/internal/gotest/*.go)
+	@$(GO) build -o $@ ./tools/internal/gotest
+	@touch $@
+
 .PHONY: test
-test: preflight-cluster build tools $(TOOLS)/litewitness $(if $(CONTAINERS),cdi-hooks) ## run the tests: unit, property, golden, end to end (docs/internals/development.md)
-	@$(call go_test,$(PACKAGES)) -p $(TEST_JOBS) -parallel 4 -timeout 15m
-	$(call rerun_flaky,./cli/e2e) -vet=off -timeout 40m -count=1 $(ARGS)
+test: RESULTS := build/test.json
+test: preflight-cluster build $(CLUSTER_TOOLS) $(TOOLS)/gotest ## run the quick tests of every package, and the main job end to end
+	@rm -f $(RESULTS)
+	@echo "compiling the tests: 3 minutes the first time, then seconds"
+	@$(call compile_tests,./...)
+	@echo "testing the packages: 4 minutes on two cores"
+	@$(GOTEST) $(PACKAGES) $(PACKAGE_FLAGS) -short $(ARGS)
+	@echo "testing a job, its bill, a failover and a receipt, on real clusters: 1 minute"
+	@$(GOTEST) ./cli/e2e -vet=off -short -count=1 $(ARGS)
+	@$(TOOLS)/gotest summary $(RESULTS)
+
+.PHONY: test-full
+test-full: preflight-cluster ## install what is missing, and run every other test and check; needs root on Debian (docs/internals/development.md)
+	@tools/test-full.sh
 
 .PHONY: test-short
-test-short: preflight ## run the quick tests only
-	@$(call go_test,$(PACKAGES)) -p $(TEST_JOBS) -parallel 4 -short
+test-short: preflight $(TOOLS)/gotest ## run the quick tests of every package, which need no Nomad
+	@$(call compile_tests,$(PACKAGES))
+	@$(GOTEST) $(PACKAGES) $(PACKAGE_FLAGS) -short $(ARGS)
 
 .PHONY: terraform-provider
 terraform-provider: ## build the Terraform provider: bin/terraform-provider-joule
@@ -173,8 +192,7 @@ arch: ## check who may import whom, and other rules of structure
 	$(GO) test -count=1 ./cli/archtest
 
 .PHONY: ci
-ci: SIM_SEED ?= 1
-ci: fmt-check vet lint check-terraform check-generate check-platforms apidiff race test test-interop test-cashier test-terraform test-unprivileged sim ## everything that must pass
+ci: test test-full ## everything that must pass
 
 .PHONY: clean
 clean: ## remove what was built, but for the tools

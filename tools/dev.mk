@@ -9,6 +9,23 @@ need = (PATH=$$PATH:/usr/sbin; if type -P $(1) >/dev/null; then :; \
 
 # More tests
 
+.PHONY: test-packages
+test-packages: build tools $(TOOLS)/gotest $(TOOLS)/litewitness cdi-hooks ## run every package's tests, the slow ones too
+	@$(call compile_tests,$(PACKAGES))
+	@$(GOTEST) $(PACKAGES) $(PACKAGE_FLAGS) $(ARGS)
+
+# The last release, whose programs and data must keep working.
+RELEASED := bbded222
+RELEASED_PLUGIN := $(TOOLS)/nomad-driver-joule-$(RELEASED)
+
+$(RELEASED_PLUGIN):
+	source=$$(mktemp -d) && trap 'rm -rf "$$source"' EXIT && git archive $(RELEASED) | tar -x -C "$$source" && \
+		CGO_ENABLED=0 $(GO) build -C "$$source" -o $(CURDIR)/$@ ./driver/nomad-driver-joule
+
+.PHONY: test-e2e
+test-e2e: build tools $(TOOLS)/gotest build/axe.min.js $(RELEASED_PLUGIN) ## run the end-to-end tests, with small runs of the demos and benchmarks that need a cluster; needs root
+	@$(GOTEST) ./cli/e2e -vet=off -timeout 40m -count=1 $(ARGS) -args -plugin-before $(CURDIR)/$(RELEASED_PLUGIN)
+
 .PHONY: test-long
 test-long: build tools ## run the packages that use tools/longtest, with their long tests and sizes (OUTAGE=3m)
 	JOULE_TEST_LONG=1 $(GO) test -v -count=1 -p 1 -timeout 60m \
@@ -58,6 +75,11 @@ test-fresh: deb $(ROOTS)/bookworm $(ROOTS)/trixie ## install servers and hosts o
 	@$(call need,systemd-nspawn ip,systemd-container iproute2)
 	$(GO) test -v -count=1 -timeout 30m ./tools/freshmachine $(ARGS) -args -roots $(abspath $(ROOTS)) -version $(VERSION)
 
+.PHONY: test-bare
+test-bare: ## run the README's two commands in a fresh clone, on a bare Debian 12 with Go, gcc and make (CACHES=1 lends it Go's caches); needs root
+	@$(call need,debootstrap,debootstrap)
+	GO='$(GO)' tools/freshmachine/newcomer.sh $(ROOTS)/newcomer
+
 INTEROP := build/interop
 
 $(INTEROP)/connectconformance: tools/interop/go.mod tools/interop/go.sum
@@ -66,8 +88,8 @@ $(INTEROP)/connectconformance: tools/interop/go.mod tools/interop/go.sum
 	@touch $@
 
 .PHONY: test-interop
-test-interop: build $(INTEROP)/connectconformance ## run the test suites of gRPC and Connect through a gateway and a relay; needs root
-	$(GO) test -v -count=1 -timeout 10m -run TestInterop ./tools/proxybench -args -suites $(CURDIR)/$(INTEROP)
+test-interop: build $(TOOLS)/gotest $(INTEROP)/connectconformance ## run the test suites of gRPC and Connect through a gateway and a relay; needs root
+	$(GOTEST) -count=1 -timeout 10m -run TestInterop ./tools/proxybench -args -suites $(CURDIR)/$(INTEROP)
 
 CASHIER := build/cashier
 
@@ -83,13 +105,13 @@ $(CASHIER)/multicall.hex: $(wildcard tools/cashiertorture/token/*)
 	mkdir -p $(@D) && cp $^ $(@D) && cd $(@D) && npm install --silent --ignore-scripts --no-audit && node build.js
 
 .PHONY: test-cashier
-test-cashier: build $(addprefix $(CASHIER)/,geth stripe-mock multicall.hex) ## kill a cashier at every step, beside stripe-mock and geth (PAYMENTS=40 in, and as many out)
-	$(GO) test -v -count=1 -timeout 30m ./tools/cashiertorture $(ARGS) -args -tools $(CURDIR)/$(CASHIER) -payments $(or $(PAYMENTS),40)
+test-cashier: build $(TOOLS)/gotest $(addprefix $(CASHIER)/,geth stripe-mock multicall.hex) ## kill a cashier at every step, beside stripe-mock and geth (PAYMENTS=40 in, and as many out)
+	$(GOTEST) -v -count=1 -timeout 30m ./tools/cashiertorture $(ARGS) -args -tools $(CURDIR)/$(CASHIER) -payments $(or $(PAYMENTS),40)
 
 .PHONY: test-terraform
-test-terraform: build terraform-provider $(CLUSTER_TOOLS) $(patsubst $(CURDIR)/%,%,$(filter $(CURDIR)/%,$(TOFU))) ## apply the Terraform modules, examples and provider to real servers
-	cd terraform/provider && $(GO) test ./...
-	PATH="$(dir $(TOFU)):$$PATH" $(call rerun_flaky,./terraform/...) -count=1 -parallel 3 -timeout 10m $(ARGS)
+test-terraform: build $(TOOLS)/gotest terraform-provider $(CLUSTER_TOOLS) $(patsubst $(CURDIR)/%,%,$(filter $(CURDIR)/%,$(TOFU))) ## apply the Terraform modules, examples and provider to real servers
+	cd terraform/provider && $(GOTEST) ./...
+	PATH="$(dir $(TOFU)):$$PATH" $(GOTEST) ./terraform/... -count=1 -parallel 3 -timeout 10m $(ARGS)
 
 .PHONY: check-terraform
 check-terraform: $(TOOLS)/golangci-lint ## vet and lint the provider, which is a module of its own
@@ -114,20 +136,17 @@ test-v1: ## the same with v1 alone
 test-v2 test-v1: test-%: build tools $(VM)/debian.ext4
 	$(GO) test -v -count=1 -timeout 40m -run TestMachine ./tools/vm -args -cgroups $* -disk $(CURDIR)/$(VM) $(ARGS)
 
-.PHONY: test-skips
-test-skips: build tools ## list the tests that skip here, and what each is missing
-	@$(GO) test -v -timeout 20m ./... 2>&1 | awk '/^ *--- SKIP/ { name = $$3; getline; sub(/^ */, ""); print name ": " $$0; n++ } END { print n + 0 " tests skip" }'
-
 # The packages below RACE_DIRS whose own code starts goroutines or synchronises them.
 RACE_DIRS := driver/hostd settlement raftstore driver/container driver/plugin driver/relay driver/session driver/spool tools/sim
 RACE_PACKAGES = $(shell grep -rlE --include='*.go' --exclude='*_test.go' --exclude-dir=testdata '^\s*go |"sync(/atomic)?"' $(RACE_DIRS:%=./%) | xargs dirname | uniq)
 
-# Tests with real containers are left to `make test`: they take minutes, mostly in other processes.
+# Tests with real containers are left to `make test-packages`: they take minutes, mostly in other processes.
 # No more packages run at once than there are cores: starved Raft leaders lose their leases.
 .PHONY: race
 race: export GORACE := atexit_sleep_ms=0
-race: ## run the tests of what has goroutines under the race detector
-	@$(call go_test,$(RACE_PACKAGES),-race) -short -skip '^Test(\w+_)?Real[A-Z]' -timeout 15m
+race: $(TOOLS)/gotest ## run the tests of what has goroutines under the race detector
+	@$(call compile_tests,$(RACE_PACKAGES),-race)
+	@$(GOTEST) $(RACE_PACKAGES) -race -vet=off -short -skip '^Test(\w+_)?Real[A-Z]' -timeout 15m $(ARGS)
 
 .PHONY: runsc
 runsc: $(TOOLS)/runsc ## build gVisor's runsc from the module proxy, for the tests of sandboxed tasks (3 minutes)
@@ -149,8 +168,8 @@ sim: ## run simulated clusters on broken networks and disks (SIM_TIME=1m, SIM_SE
 	SIM_TIME=$(or $(SIM_TIME),1m) SIM_SEED=$(or $(SIM_SEED),$$RANDOM$$RANDOM) $(GO) test -v -count=1 -timeout 0 -run TestSimulation ./tools/sim | grep -v -e '--- PASS: TestSimulation/' -e '=== RUN'
 
 .PHONY: soak
-soak: ## run three servers for a month of virtual time: build/soak/soak.svg and soak.csv (DAYS=31 TASKS=2, LENGTH=30m for short leases); from DAYS=70 on, one server with LEASES=10000 a day: soak.json
-	$(GO) test -v -count=1 -cpu 1 -timeout 0 -run TestSoak ./tools/sim -args -soak $(CURDIR)/build/soak -days $(or $(DAYS),31) -tasks $(or $(TASKS),2) -length $(or $(LENGTH),0) -leases $(or $(LEASES),10000)
+soak: $(TOOLS)/gotest ## run three servers for a month of virtual time: build/soak/soak.svg and soak.csv (DAYS=31 TASKS=2, LENGTH=30m for short leases); from DAYS=70 on, one server with LEASES=10000 a day: soak.json
+	$(GOTEST) -v -count=1 -cpu 1 -timeout 0 -run TestSoak ./tools/sim -args -soak $(CURDIR)/build/soak -days $(or $(DAYS),31) -tasks $(or $(TASKS),2) -length $(or $(LENGTH),0) -leases $(or $(LEASES),10000)
 
 .PHONY: sim-failover
 sim-failover: ## run pools of hosts in virtual time, on broken networks (HOSTS=10000 MINUTES=1 takes minutes, HOSTS=18 MINUTES=60 half of one; SEEDS=1, SEED=n for one again)
@@ -254,35 +273,40 @@ bench-front: build tools ## time `nomad job run` to a running task, through Joul
 
 .PHONY: bench-market
 bench-market: build tools ## place jobs on 100 and 1,000 simulated hosts, beside plain Nomad: build/bench-market.json
-	$(GO) test -v -count=1 -timeout 30m -run TestBenchMarket ./cli/e2e -args -bench-market $(CURDIR)/build/bench-market.json
+	$(GO) test -v -count=1 -timeout 30m -run TestPlacementByCost ./cli/e2e -args -market-hosts 100,1000 -market-rounds 15 -figures $(CURDIR)/build/bench-market.json
 
 .PHONY: bench-region
 bench-region: build tools ## run jobs on 1,000 and 10,000 simulated hosts, with real Nomad and settlement servers: build/bench-region.json (ARGS="-region-hosts 100")
-	$(GO) test -v -count=1 -timeout 60m -run TestBenchRegion ./cli/e2e -args -bench-region $(CURDIR)/build/bench-region.json $(ARGS)
+	$(GO) test -v -count=1 -timeout 60m -run TestBenchRegion ./cli/e2e -args -region-hosts 1000,10000 -region-jobs 500 -figures $(CURDIR)/build/bench-region.json $(ARGS)
 
 .PHONY: bench-map
 bench-map: build tools ## map 100,000 inputs while hosts are killed, beside a parameterized Nomad job: build/bench-map.json (ARGS="-map-inputs 20000"); needs root
 	@$(call need,busybox,busybox-static)
-	$(GO) test -v -count=1 -timeout 60m -run TestBenchMap ./cli/e2e -args -bench-map $(CURDIR)/build/bench-map.json $(ARGS)
+	$(GO) test -v -count=1 -timeout 60m -run TestBenchMap ./cli/e2e -args -map-inputs 100000 -map-takes 0 -map-dispatches 100 -figures $(CURDIR)/build/bench-map.json $(ARGS)
 
 .PHONY: bench-model
 bench-model: build tools ## measure a model's disk use, and starts with it cached: build/bench-model.json (ARGS="-model-mib 256"); needs root
 	@$(call need,busybox,busybox-static)
-	$(GO) test -v -count=1 -timeout 20m -run TestBenchModel ./cli/e2e -args -bench-model $(CURDIR)/build/bench-model.json $(ARGS)
+	$(GO) test -v -count=1 -timeout 20m -run TestBenchModel ./cli/e2e -args -model-mib 2048 -model-starts 11 -figures $(CURDIR)/build/bench-model.json $(ARGS)
+
+.PHONY: bench-go
+bench-go: $(TOOLS)/gotest ## run the Go benchmarks that the manual cites (ARGS="-short -benchtime 1x")
+	$(GOTEST) -v -p 1 -run '^$$' -bench '^Benchmark(DryRun|Follow|GroupRecord|History|IdleClients|MillionLeases|PackedRead)$$' \
+		$(addprefix ./settlement/,ledger report journal node internal/hostfront overview) $(ARGS)
 
 .PHONY: bench-pages
 bench-pages: ## time the dashboard's pages at a million leases and at a tenth of them (ARGS="-days 100 -jobs 1000")
 	$(GO) run ./tools/pagebench $(ARGS)
 
 .PHONY: bench-driver
-bench-driver: build tools ## measure the driver: a table and build/bench-driver.json (ARGS="-starts 100 -tasks 200 -window 60s")
+bench-driver: build tools $(TOOLS)/gotest ## measure the driver: a table and build/bench-driver.json (ARGS="-starts 100 -tasks 200 -window 60s")
 	@$(call need,podman,podman) || echo "pulls are measured without a comparison"
-	$(GO) test ./tools/driverbench -run TestMeasure -v -count=1 -timeout 20m -args -out $(CURDIR)/build/bench-driver.json $(ARGS)
+	$(GOTEST) ./tools/driverbench -run TestMeasure -v -count=1 -timeout 20m -args -out $(CURDIR)/build/bench-driver.json $(ARGS)
 
 .PHONY: bench-gateway
-bench-gateway: build $(TOOLS)/frps ## measure the gateway beside nginx, HAProxy, Caddy and frp: a table and build/bench/gateway.json (ARGS="-rounds 9 -profile build/bench"); needs root
+bench-gateway: build $(TOOLS)/gotest $(TOOLS)/frps ## measure the gateway beside nginx, HAProxy, Caddy and frp: a table and build/bench/gateway.json (ARGS="-rounds 9 -profile build/bench"); needs root
 	@$(call need,nginx haproxy caddy ip,nginx-light haproxy caddy iproute2)
-	@$(GO) test ./tools/proxybench -exec 'unshare --net' -run TestMeasure -v -count=1 -timeout 15m -args -out $(CURDIR)/build/bench/gateway.json $(ARGS)
+	@$(GOTEST) ./tools/proxybench -exec 'unshare --net' -run TestMeasure -v -count=1 -timeout 15m -args -out $(CURDIR)/build/bench/gateway.json $(ARGS)
 
 $(TOOLS)/frps: tools/frp/go.mod tools/frp/go.sum
 	@echo "building frp"
@@ -313,7 +337,7 @@ $(TOOLS)/apidiff: tools/apidiff/go.mod tools/apidiff/go.sum
 
 .PHONY: apidiff
 apidiff: $(TOOLS)/apidiff ## check that the exported Go identifiers of the last release still work
-	tools/apidiff/check.sh $(CURDIR)/$(TOOLS)/apidiff c14ab20
+	tools/apidiff/check.sh $(CURDIR)/$(TOOLS)/apidiff $(RELEASED)
 
 .PHONY: fmt-check
 fmt-check:

@@ -1,16 +1,13 @@
-// Package gotest tests tools/gotest.sh.
-package gotest
+package main
 
 import (
-	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
 )
 
-// sample is a package whose test notes each of its runs in the file "runs".
+// sample is a package whose tests behave as $MODE says. TestSample notes each of its runs in the file "runs".
 const sample = `package sample
 
 import (
@@ -18,97 +15,136 @@ import (
 	"testing"
 )
 
+var mode = os.Getenv("MODE")
+
 func TestSample(t *testing.T) {
 	runs, _ := os.ReadFile("runs")
 	os.WriteFile("runs", append(runs, 'x'), 0o600)
-	switch mode, first := os.Getenv("MODE"), len(runs) == 0; {
-	case mode == "good", mode == "fails after its tests":
-	case mode == "panics" && first:
-		panic("once")
-	case mode == "its program panics" && first:
-		t.Error("it printed\npanic: once")
-	case mode == "broken", first:
+	t.Log("chatter")
+	switch {
+	case mode == "fails once" && len(runs) == 0:
 		t.Run("case", func(t *testing.T) { t.Error("too late") })
-	case mode == "skips the second time":
-		t.Skip()
+	case mode == "panics":
+		panic("out of range")
+	case mode == "exits":
+		os.Exit(3)
 	}
 }
 
-func TestLater(t *testing.T) {
-	if os.Getenv("MODE") == "dies later" {
-		os.Exit(1)
+func TestFirewall(t *testing.T) {
+	t.Log("looking for it")
+	if mode != "has everything" {
+		t.Skip("needs iptables: apt-get install iptables")
 	}
 }
 
-func TestTorture(t *testing.T) {
-	if os.Getenv("MODE") == "torture fails too" {
-		t.Error("a write is lost")
-	}
+func TestSlow(t *testing.T) {
+	t.Run("case", func(t *testing.T) { t.Skip("takes minutes") })
 }
 
 func TestMain(m *testing.M) {
 	code := m.Run()
-	switch os.Getenv("MODE") {
-	case "fails after its tests":
+	if mode == "fails after its tests" {
 		code = 1
-	case "changes the machine":
-		println("FAIL: the machine changed")
 	}
 	os.Exit(code)
 }
 `
 
-func TestOnlyFailedTestsRunAgain(t *testing.T) {
-	script, err := os.ReadFile("../../gotest.sh")
-	if err != nil {
+// enterSample makes the sample the current directory.
+func enterSample(t *testing.T) {
+	t.Chdir(t.TempDir())
+	write(t, "go.mod", "module sample\n")
+	write(t, "sample_test.go", sample)
+}
+
+func write(t *testing.T, name, text string) {
+	t.Helper()
+	if err := os.WriteFile(name, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	dir := t.TempDir()
-	for name, text := range map[string]string{"go.mod": "module sample\n", "sample_test.go": sample, "gotest.sh": string(script)} {
-		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
-			t.Fatal(err)
-		}
-	}
-	for _, c := range []struct {
-		mode, flag, rerun string
-		passes            bool
-		runs              int
-	}{
-		{"good", "-count=1", "1", true, 1},
-		{"flaky", "-count=1", "1", true, 2},
-		{"flaky", "-count=1", "0", false, 1},
-		{"flaky", "-count=3", "1", false, 3},
-		{"flaky", "-failfast", "1", false, 1},
-		{"flaky", "-run=Sample", "1", false, 1},
-		{"broken", "-count=1", "1", false, 2},
-		{"skips the second time", "-count=1", "1", false, 2},
-		{"panics", "-count=1", "1", false, 1},
-		{"its program panics", "-count=1", "1", false, 1},
-		{"dies later", "-count=1", "1", false, 1},
-		{"torture fails too", "-count=1", "1", false, 1},
-		{"changes the machine", "-count=1", "1", false, 1},
-		{"fails after its tests", "-count=1", "1", false, 1},
+}
+
+func gotest(args ...string) (string, error) {
+	var out strings.Builder
+	err := dispatch(args, &out)
+	return out.String(), err
+}
+
+func runSample(t *testing.T, mode string) (string, error) {
+	t.Setenv("MODE", mode)
+	return gotest("run", "-results", "results", "--", "-vet=off", "-count=1", "./...")
+}
+
+func TestEveryFailureIsFinal(t *testing.T) {
+	for mode, want := range map[string]string{
+		"fails once":            "too late",
+		"panics":                "panic: out of range",
+		"exits":                 "chatter",
+		"fails after its tests": "FAIL\tsample",
 	} {
-		t.Run(fmt.Sprintf("%s %s RERUN=%s", c.mode, c.flag, c.rerun), func(t *testing.T) {
-			runsFile := filepath.Join(dir, "runs")
-			if err := os.WriteFile(runsFile, nil, 0o600); err != nil {
+		t.Run(mode, func(t *testing.T) {
+			enterSample(t)
+			out, err := runSample(t, mode)
+			if err == nil || !strings.Contains(out, want) {
+				t.Errorf("got %v, want an error and %q in:\n%s", err, want, out)
+			}
+			if runs, _ := os.ReadFile("runs"); len(runs) != 1 {
+				t.Errorf("the test ran %d times, want once", len(runs))
+			}
+			if _, err := runSample(t, "good"); err != nil {
 				t.Fatal(err)
 			}
-			cmd := exec.CommandContext(t.Context(), "bash", "gotest.sh", "./...", "-vet=off", c.flag)
-			cmd.Dir = dir
-			cmd.Env = append(os.Environ(), "MODE="+c.mode, "RERUN="+c.rerun)
-			out, failure := cmd.CombinedOutput()
-			runs, err := os.ReadFile(runsFile)
-			if err != nil {
-				t.Fatal(err)
-			}
-			if (failure == nil) != c.passes || len(runs) != c.runs {
-				t.Errorf("got %v after %d runs, want success %t after %d:\n%s", failure, len(runs), c.passes, c.runs, out)
-			}
-			named := strings.Contains(string(out), "FLAKY (failed above, passed alone): sample TestSample")
-			if named != (c.passes && c.runs == 2) {
-				t.Errorf("the test is named as flaky: %t\n%s", named, out)
+			if out, err := gotest("summary", "results"); err == nil {
+				t.Errorf("a later pass hides the failure: %s", out)
 			}
 		})
+	}
+}
+
+func TestBuildErrorIsShown(t *testing.T) {
+	enterSample(t)
+	write(t, "broken.go", "package sample\n\nvar _ = unknown\n")
+	out, err := runSample(t, "good")
+	if err == nil || !strings.Contains(out, "undefined: unknown") {
+		t.Errorf("got %v:\n%s", err, out)
+	}
+}
+
+func TestSkipsAreAccountedFor(t *testing.T) {
+	enterSample(t)
+	out, err := runSample(t, "good")
+	if err != nil || !strings.HasPrefix(out, "ok  \tsample") || strings.Contains(out, "chatter") {
+		t.Fatalf("got %v:\n%s", err, out)
+	}
+	const summary = "2 passed, 0 failed, 2 skipped: 1 for lack of iptables; 1 left to `make test-full`\n"
+	if out, err := gotest("summary", "results"); err != nil || out != summary {
+		t.Errorf("got %q, %v, want %q", out, err, summary)
+	}
+
+	write(t, "allowed", "# a comment\n\nsample TestSlow/case it takes a day\n")
+	out, err = gotest("noskips", "results", "allowed")
+	if err == nil || !strings.Contains(out, "MUST NOT BE SKIPPED: sample TestFirewall: needs iptables") {
+		t.Errorf("got %v:\n%s", err, out)
+	}
+	if _, err := runSample(t, "has everything"); err != nil {
+		t.Fatal(err)
+	}
+	const listed = "skipped: sample TestSlow/case: it takes a day\n3 passed, 0 failed, 1 skipped\n"
+	if out, err := gotest("noskips", "results", "allowed"); err != nil || out != listed {
+		t.Errorf("after a run that passed: got %q, %v, want %q", out, err, listed)
+	}
+
+	write(t, "allowed", "sample TestSlow/case\n")
+	if _, err := gotest("noskips", "results", "allowed"); err == nil || !strings.Contains(err.Error(), "allowed:1") {
+		t.Errorf("a line without a reason: got %v", err)
+	}
+}
+
+func TestNoTestsIsNoSuccess(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "results")
+	write(t, file, "")
+	if out, err := gotest("summary", file); err == nil {
+		t.Errorf("got %q and no error", out)
 	}
 }

@@ -1,0 +1,49 @@
+#!/usr/bin/env bash
+# Installs the programs that `make test-full` needs and this machine lacks. It starts no service.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+
+packages=(
+	iproute2 iptables containernetworking-plugins # tasks' networks
+	libseccomp-dev pkg-config                     # runc is built with seccomp, as on real hosts
+	busybox-static buildah curl                   # images with a shell, and the manual's Dockerfile
+	git openssh-client procps python3 systemd zsh fish
+	chromium # the dashboard's tour
+	postgresql postgresql-client pgbackrest redis-server mariadb-client-core mariadb-server-core
+	nginx-light haproxy caddy # what the gateway is compared with
+	spin                      # the model of failovers
+)
+command -v npm >/dev/null || packages+=(npm)
+
+missing=()
+for package in "${packages[@]}"; do
+	[ "$(dpkg-query -W -f '${db:Status-Status}' "$package" 2>/dev/null)" = installed ] || missing+=("$package")
+done
+if [ ${#missing[@]} -gt 0 ]; then
+	echo "installing Debian's ${missing[*]}: up to 3 minutes"
+	policy=/usr/sbin/policy-rc.d # forbids packages to start their services
+	if [ ! -e $policy ]; then
+		trap 'rm $policy' EXIT
+		printf '#!/bin/sh\nexit 101\n' >$policy
+		chmod +x $policy
+	fi
+	apt-get update -q
+	DEBIAN_FRONTEND=noninteractive apt-get install -y -q --no-install-recommends "${missing[@]}"
+fi
+
+# promtool comes with all of Prometheus on Debian 12, so it is only unpacked.
+if ! command -v promtool >/dev/null && [ ! -x build/bin/promtool ]; then
+	echo "unpacking promtool"
+	mkdir -p build/promtool
+	apt-cache show prometheus >/dev/null 2>&1 || apt-get update -q
+	(cd build/promtool && { apt-get download -q promtool 2>/dev/null || apt-get download -q prometheus; } && dpkg -x ./*.deb .)
+	install -D build/promtool/usr/bin/promtool build/bin/promtool
+	rm -r build/promtool
+fi
+
+# Debian 12 has neither llama.cpp nor the Python packages that its test needs.
+if [ ! -x build/llama/bin/llama-server ]; then
+	command -v micromamba >/dev/null || { echo "make test-full needs micromamba, to install llama.cpp from conda-forge" >&2; exit 1; }
+	echo "installing llama.cpp from conda-forge: 1 minute"
+	micromamba create -y -q -p "$PWD/build/llama" --override-channels -c conda-forge 'llama.cpp=*=cpu*' gguf openai
+fi
