@@ -292,7 +292,7 @@ var table = map[string]rule{
 }
 
 // testSupport are packages that only tests import.
-var testSupport = []string{"cli/archtest", "cli/e2e", "internal/model/hubtest", "cli/manual", "tools/freshmachine", "tools/proxybench", "tools/pooltorture", "tools/pooltorture/beat", "tools/pooltorture/beater", "tools/driverbench", "tools/vm", "tools/longtest", "tools/testneeds", "cli/command/commandtest", "driver/session/sessiontest",
+var testSupport = []string{"cli/archtest", "cli/e2e", "internal/model/hubtest", "internal/testseed", "cli/manual", "tools/freshmachine", "tools/proxybench", "tools/pooltorture", "tools/pooltorture/beat", "tools/pooltorture/beater", "tools/driverbench", "tools/vm", "tools/longtest", "tools/testneeds", "cli/command/commandtest", "driver/session/sessiontest",
 	"driver/container/nettest", "driver/machine/machinetest", "driver/gpu/nvmlstub", "driver/nomadplugin/agenttest",
 	"driver/procevent/tracetest", "keepalive/keepalivetest", "raftstore/faultfs", "tools/sim", "tools/servertorture", "settlement/ledger/ledgertest", "terraform/e2e",
 	"tools/cashiertorture", "settlement/cashier/internal/cashiertest", "tools/wandemo", "tools/internal/wan", "tools/internal/gotest", "tools/upgrade", "tools/upgrade/replay"}

@@ -6,7 +6,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"sync"
 	"testing"
 	"time"
@@ -16,21 +15,22 @@ import (
 	"github.com/joulecloud/joule/driver/machine"
 	"github.com/joulecloud/joule/driver/session/sessiontest"
 	"github.com/joulecloud/joule/driver/shim"
+	"github.com/joulecloud/joule/internal/testseed"
 )
 
 // TestRealSequences does at random what may happen to hostd and to real tasks,
 // for HOSTD_TIME, one sequence after another, each by the next seed from
-// HOSTD_SEED on (default: 1): the bills are the kernel's account.
+// HOSTD_SEED on (default: see testseed): the bills are the kernel's account.
 func TestRealSequences(t *testing.T) {
 	budget := 9 * time.Second
 	if testing.Short() {
 		budget = time.Second
 	}
 	budget = setting(t, "HOSTD_TIME", budget, time.ParseDuration)
-	first := setting(t, "HOSTD_SEED", 1, func(s string) (int64, error) { return strconv.ParseInt(s, 10, 64) })
+	first := testseed.Get(t, "HOSTD_SEED")
 	seed := first
 	for began := time.Now(); seed == first || time.Since(began) < budget; seed++ {
-		if !t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) { sequence(t, rand.New(rand.NewPCG(uint64(seed), 0))) }) {
+		if !t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) { sequence(t, rand.New(rand.NewPCG(seed, 0))) }) {
 			t.Fatalf("again: HOSTD_SEED=%d HOSTD_TIME=1s go test -v -run TestRealSequences ./driver/hostd", seed)
 		}
 	}

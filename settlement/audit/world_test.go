@@ -12,6 +12,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"github.com/joulecloud/joule/internal/testseed"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/wire"
 )
@@ -285,7 +286,7 @@ func TestRandomFlippedBits(t *testing.T) {
 				}
 			}
 			path, content := segment(t, dir)
-			r := rand.New(rand.NewPCG(1, 0))
+			r := rand.New(rand.NewPCG(testseed.Get(t), 0))
 			for range 300 {
 				changed := slices.Clone(content)
 				bit := r.IntN(len(content) * 8)

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/joulecloud/joule/internal/testseed"
 	"github.com/joulecloud/joule/settlement/access"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/client"
@@ -30,7 +31,9 @@ func TestKilledAtEveryStep(t *testing.T) {
 	w.tighten()
 	w.arm(true)
 	w.runCashier(s.config + c.config)
-	stop := w.killAtRandom()
+	seed := testseed.Get(t)
+	random := rand.New(rand.NewPCG(seed, 0))
+	stop := w.killAtRandom(rand.New(rand.NewPCG(seed, 1)))
 	defer stop()
 
 	var undone, reorganised int64
@@ -38,7 +41,7 @@ func TestKilledAtEveryStep(t *testing.T) {
 	for i := range *payments {
 		customer := fmt.Sprint("c", i/5)
 		kept := s.story(i, customer, func(event []byte) {
-			if late = append(late, event); rand.N(2) == 0 {
+			if late = append(late, event); random.IntN(2) == 0 {
 				s.deliver(event, event)
 			}
 		})
@@ -92,7 +95,7 @@ func TestKilledAtEveryStep(t *testing.T) {
 }
 
 // killAtRandom also hits the moments between calls, such as a write to the store.
-func (w *world) killAtRandom() (stop func()) {
+func (w *world) killAtRandom(random *rand.Rand) (stop func()) {
 	ctx, cancel := context.WithCancel(w.Context())
 	var running sync.WaitGroup
 	running.Go(func() {
@@ -100,7 +103,7 @@ func (w *world) killAtRandom() (stop func()) {
 			select {
 			case <-ctx.Done():
 				return
-			case <-time.After(rand.N(2 * time.Second)):
+			case <-time.After(time.Duration(random.Int64N(int64(2 * time.Second)))):
 				w.kill()
 			}
 		}

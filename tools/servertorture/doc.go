@@ -14,7 +14,7 @@
 //
 // restore_test.go loses the newest history while hosts run, by a restore or a recovery.
 //
-// ROUNDS says how many rounds (make torture: 200), TORTURE_SEED which ones (default 1; make torture: random).
+// ROUNDS says how many rounds (make torture: 200), TORTURE_SEED which ones (default: see testseed; make torture: random).
 // The hosts' side is the real spool and the real sessions; Nomad's answers come
 // from a stand-in, since its agents are tried in cli/e2e. It needs root, for the
 // namespaces and the disk; they are removed with everything else.

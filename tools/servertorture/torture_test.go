@@ -16,6 +16,7 @@ import (
 
 	"github.com/anishathalye/porcupine"
 
+	"github.com/joulecloud/joule/internal/testseed"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/api/joule/v1/joulev1connect"
 	"github.com/joulecloud/joule/settlement/audit"
@@ -98,7 +99,7 @@ func newFixture(t *testing.T, prepare ...func(*fixture)) *fixture {
 }
 
 func TestTorture(t *testing.T) {
-	rounds, seed := setting(t, "ROUNDS", 3), setting(t, "TORTURE_SEED", 1)
+	rounds, seed := setting(t, "ROUNDS", 3), testseed.Get(t, "TORTURE_SEED")
 	f := newFixture(t, func(f *fixture) {
 		disk, err := mountSmallDisk(f.s.data(serverCount - 1))
 		if err != nil {

@@ -7,26 +7,20 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"os"
-	"strconv"
 	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/joulecloud/joule/internal/testseed"
 	"github.com/joulecloud/joule/settlement/ledger"
 )
 
 // TestSimulation runs clusters one after another for SIM_TIME (default: a
-// few), each with the next seed from SIM_SEED on (default: 1; make sim: random).
+// few), each with the next seed from SIM_SEED on (default: see testseed; make sim: random).
 func TestSimulation(t *testing.T) {
-	seed := uint64(1)
-	if s := os.Getenv("SIM_SEED"); s != "" {
-		var err error
-		if seed, err = strconv.ParseUint(s, 10, 64); err != nil {
-			t.Fatalf("SIM_SEED: %v", err)
-		}
-	}
+	seed := testseed.Get(t, "SIM_SEED")
 	budget := 10 * time.Second
 	if testing.Short() {
 		budget = 2 * time.Second

@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/joulecloud/joule/internal/testseed"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/witness"
 )
@@ -23,7 +24,7 @@ func number(name string, otherwise uint64) uint64 {
 // S1, T1: whatever breaks, two members never run one slot; and with a standby left, the slot
 // is hardly ever without one.
 func TestS1_T1_OneHolderWhateverBreaks(t *testing.T) {
-	from := number("SIM_SEED", 1)
+	from := testseed.Get(t, "SIM_SEED")
 	pools := int(number("SIM_HOSTS", 18)) / 3
 	length := time.Duration(number("SIM_MINUTES", 3)) * time.Minute
 	seeds := number("SIM_SEEDS", 6)
