@@ -19,8 +19,13 @@
 // So exits come from the first of these that works: BPF (CAP_BPF and
 // CAP_PERFMON, Linux 5.8), taskstats (CAP_NET_ADMIN, Linux 5.19), the connector
 // (CAP_NET_ADMIN), our own clock. The connector's exit event is late since the
-// kernel sends it after it has torn down memory and namespaces. Execs come from
-// the connector or our own clock. Stamps by our own clock say so.
+// kernel sends it after it has torn down memory and namespaces. Stamps by our own
+// clock say so.
+//
+// Execs come from BPF, the connector or our own clock. The connector reads the clock a
+// few calls after the tracepoint, and is late by milliseconds if the process loses its
+// core in between. So with BPF, the connector only wakes the watcher.
+// BenchmarkStartStampsUnderLoad measures both.
 //
 // Nobody sleeps on an exit: who is woken by it takes the core from the process
 // before the kernel is through with it. The stamp waits in a word (BPF) or in a
@@ -32,9 +37,10 @@
 //
 // The cost falls on every process of the host that exits: about 0.2 µs for each
 // watcher by BPF, up to 1 µs by taskstats. Socket filters keep a watcher from
-// being woken for other processes' events.
+// being woken for other processes' events. The program for the exec is attached only
+// until the exec.
 //
-// The program is put together and loaded by hand since there is a shim per task: with
+// The programs are put together and loaded by hand since there is a shim per task: with
 // github.com/cilium/ebpf 0.22 an idle one had 1.32 MiB of its own instead of 1.16,
 // 5.4 instead of 4.1 with what it shares, and joule-shim 6.7 MB instead of 4.6.
 package procevent

@@ -15,12 +15,11 @@ import (
 // wait is the last thread's exit. A second word is for the other processes of its
 // cgroup. Nothing is sent and nobody is woken.
 type bpfExit struct {
-	mapFd, progFd, linkFd int
-	page                  []byte
-	cgroup                uint64 // the cgroup's id; 0: not known, the second word stays 0
+	*probe
+	cgroup uint64 // the cgroup's id; 0: not known, the second word stays 0
 }
 
-// The instructions and helpers of linux/bpf.h that the program uses.
+// The instructions and helpers of linux/bpf.h that the programs use.
 const (
 	insnCall       = 0x85
 	insnExit       = 0x95
@@ -31,7 +30,10 @@ const (
 	insnJeqReg     = 0x1d
 	insnJneReg     = 0x5d
 	insnJeqImm     = 0x15
+	insnJneImm     = 0x55
 	insnLdImm64    = 0x18
+	insnLoad       = 0x79 // dst = *(u64 *)(src + off)
+	insnStoreImm32 = 0x62 // *(u32 *)(dst + off) = imm
 	insnStoreReg32 = 0x63 // *(u32 *)(dst + off) = src
 	insnStoreReg   = 0x7b // *(u64 *)(dst + off) = src
 	pseudoMapFd    = 1
@@ -131,9 +133,15 @@ func bpf[T any](cmd int, attr *T) (int, error) {
 
 func address(b []byte) uint64 { return uint64(uintptr(unsafe.Pointer(&b[0]))) }
 
-// openBPFExit attaches the program; it needs CAP_BPF and CAP_PERFMON.
-func openBPFExit(pid int, cgroup string) (_ *bpfExit, err error) {
-	x := &bpfExit{mapFd: -1, progFd: -1, linkFd: -1, cgroup: cgroupID(cgroup)}
+// A probe is a program on a raw tracepoint, with a map of two words that we can read.
+type probe struct {
+	mapFd, progFd, linkFd int
+	page                  []byte
+}
+
+// attachProbe loads a program and attaches it; it needs CAP_BPF and CAP_PERFMON.
+func attachProbe(tracepoint string, program func(mapFd int) []byte) (_ *probe, err error) {
+	x := &probe{mapFd: -1, progFd: -1, linkFd: -1}
 	defer func() {
 		if err != nil {
 			x.close()
@@ -145,7 +153,7 @@ func openBPFExit(pid int, cgroup string) (_ *bpfExit, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("create bpf map: %w", err)
 	}
-	insns, license := exitProgram(uint32(pid), x.cgroup, x.mapFd), []byte("Apache-2.0\x00")
+	insns, license := program(x.mapFd), []byte("Apache-2.0\x00")
 	x.progFd, err = bpf(unix.BPF_PROG_LOAD, &bpfProgLoad{
 		progType: unix.BPF_PROG_TYPE_RAW_TRACEPOINT, insnCount: uint32(len(insns) / 8),
 		insns: address(insns), license: address(license),
@@ -159,13 +167,22 @@ func openBPFExit(pid int, cgroup string) (_ *bpfExit, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("map bpf map: %w", err)
 	}
-	name := []byte("sched_process_exit\x00")
+	name := []byte(tracepoint + "\x00")
 	x.linkFd, err = bpf(unix.BPF_RAW_TRACEPOINT_OPEN, &bpfRawTracepoint{name: address(name), progFd: uint32(x.progFd)})
 	runtime.KeepAlive(name)
 	if err != nil {
 		return nil, fmt.Errorf("attach bpf program: %w", err)
 	}
 	return x, nil
+}
+
+func openBPFExit(pid int, cgroup string) (*bpfExit, error) {
+	id := cgroupID(cgroup)
+	p, err := attachProbe("sched_process_exit", func(mapFd int) []byte { return exitProgram(uint32(pid), id, mapFd) })
+	if err != nil {
+		return nil, err
+	}
+	return &bpfExit{probe: p, cgroup: id}, nil
 }
 
 // stamp returns the last thread's exit; the process has been waited for.
@@ -213,7 +230,7 @@ func (x *ExitWord) Load() uint64 { return atomic.LoadUint64((*uint64)(unsafe.Poi
 // Close lets go of the word.
 func (x *ExitWord) Close() error { return unix.Munmap(x.page) }
 
-func (x *bpfExit) close() {
+func (x *probe) close() {
 	for _, fd := range []int{x.linkFd, x.progFd, x.mapFd} {
 		if fd >= 0 {
 			_ = unix.Close(fd)

@@ -55,6 +55,7 @@ type Watcher struct {
 	pid     int
 	pidfd   int
 	conn    *connector
+	exec    *probe     // nil: the connector's stamp counts
 	exit    exitSource // nil: none but the connector
 	shared  bool       // there may be others in its cgroup
 	reasons error
@@ -78,6 +79,13 @@ func Watch(pid int, opt Options) (*Watcher, error) {
 	if err := w.openExit(opt); err != nil {
 		w.reasons = errors.Join(w.reasons, err)
 	}
+	// If BPF failed for the exit, Missing already says why.
+	if w.conn != nil && w.ExitWordFD() >= 0 {
+		w.exec, err = openBPFExec(pid)
+		if err != nil {
+			w.reasons = errors.Join(w.reasons, fmt.Errorf("bpf for the exec: %w", err))
+		}
+	}
 	return w, nil
 }
 
@@ -89,7 +97,7 @@ func Stamps() bool {
 		return false
 	}
 	defer w.Close()
-	return w.conn != nil // exits have other sources besides, execs have none
+	return w.conn != nil // exits have other sources besides, execs need it
 }
 
 // exitSource tells when the process exited, once it has been waited for.
@@ -139,7 +147,8 @@ func (w *Watcher) Exec(timeout time.Duration) (Stamp, error) {
 	for deadline := time.Now().Add(timeout); ; {
 		w.conn.drain()
 		if w.conn.exec != 0 {
-			s := Stamp{MonoNs: w.conn.exec, Source: SourceConnector}
+			s := w.execStamp()
+			w.closeExec()      // every exec on the host runs the program
 			if w.exit != nil { // exits come from there: hear no more of this one's
 				w.conn.close()
 				w.conn = nil
@@ -157,6 +166,24 @@ func (w *Watcher) Exec(timeout time.Duration) (Stamp, error) {
 		if err != nil && !errors.Is(err, unix.EINTR) {
 			return Stamp{}, fmt.Errorf("wait for an exec of %d: %w", w.pid, err)
 		}
+	}
+}
+
+// execStamp returns the best stamp of the exec that the connector has reported. The
+// kernel passes the tracepoint before it calls the connector (exec_binprm in fs/exec.c).
+func (w *Watcher) execStamp() Stamp {
+	if w.exec != nil {
+		if ns := int64(native.Uint64(w.exec.page)); ns != 0 {
+			return Stamp{MonoNs: ns, Source: SourceBPF}
+		}
+	}
+	return Stamp{MonoNs: w.conn.exec, Source: SourceConnector}
+}
+
+func (w *Watcher) closeExec() {
+	if w.exec != nil {
+		w.exec.close()
+		w.exec = nil
 	}
 }
 
@@ -218,6 +245,7 @@ func (w *Watcher) last(now int64) Stamp {
 // Close ends the subscriptions.
 func (w *Watcher) Close() {
 	_ = unix.Close(w.pidfd)
+	w.closeExec()
 	if w.conn != nil {
 		w.conn.close()
 	}

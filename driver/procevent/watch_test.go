@@ -136,26 +136,29 @@ func measure(t *testing.T, opt Options, runs int, args ...string) {
 	x50, xMax := quantiles(exits)
 	t.Logf("%d runs of %v: exec (%s) off by p50 %v max %v; exit (%s) off by p50 %v max %v",
 		runs, args, execSrc, e50, eMax, exitSrc, x50, xMax)
-	// A run may lose its core between the kernel's two stamps, which lie a µs
-	// apart: rarely, so that two in a test are a fault.
+	if !opt.NoBPF && max(eMax, xMax) > time.Millisecond {
+		t.Errorf("the worst exec is off by %v and the worst exit by %v, want every one within 1 ms", eMax, xMax)
+	}
+	// Without BPF, a run may lose its core between the tracepoint and the connector's stamp,
+	// which lie a µs apart: rarely, so that two in a test are a fault.
 	late := 0
 	for i := range execs {
 		if max(execs[i].Abs(), exits[i].Abs()) > time.Millisecond {
 			late++
 		}
 	}
-	if kernel := execSrc == SourceConnector && exitSrc != SourceConnector && exitSrc != SourceClock; kernel && late > max(1, runs/30) {
+	if execSrc == SourceConnector && exitSrc == SourceTaskstats && late > 1 {
 		t.Errorf("%d of %d runs are off by more than 1 ms", late, runs)
 	}
 }
 
 func TestStampsMatchTheTracepoints(t *testing.T) {
-	needRoot(t)
+	needBPF(t)
 	measure(t, Options{}, 30, "/bin/sleep", "0.005")
 }
 
 func TestStampsMatchTheTracepointsUnderBusyLoops(t *testing.T) {
-	needRoot(t)
+	needBPF(t)
 	busy(t, 4)
 	measure(t, Options{}, 15, "/bin/sleep", "0.005")
 }

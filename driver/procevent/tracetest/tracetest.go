@@ -102,6 +102,14 @@ func (o *Observer) Events(tb testing.TB, pid int) []Event {
 	return out
 }
 
+// Clear discards what was recorded so far.
+func (o *Observer) Clear(tb testing.TB) {
+	tb.Helper()
+	if err := os.WriteFile(filepath.Join(o.dir, "trace"), nil, 0o644); err != nil {
+		tb.Fatalf("clear trace: %v", err)
+	}
+}
+
 // Run returns the first exec and the last exit recorded of the process pid.
 func (o *Observer) Run(tb testing.TB, pid int) (execNs, exitNs int64) {
 	tb.Helper()
