@@ -44,13 +44,17 @@ type fixture struct {
 	service *joulev1.Service
 }
 
+func testService() *joulev1.Service {
+	return &joulev1.Service{Pool: 1, Customer: "acme", Address: "serve.llm.acme", Names: []string{"chat.example.com"}, MaxConcurrency: 32}
+}
+
 func start(t testing.TB, limits Limits) *fixture {
 	t.Helper()
 	_, key, err := ed25519.GenerateKey(nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	f := &fixture{t: t, key: key, service: &joulev1.Service{Pool: 1, Customer: "acme", Address: "serve.llm.acme", Names: []string{"chat.example.com"}, MaxConcurrency: 32}}
+	f := &fixture{t: t, key: key, service: testService()}
 	if f.tunnels, err = tunnel.NewGateway(key, func(k ed25519.PublicKey) bool { return f.table.Known(k) }); err != nil {
 		t.Fatal(err)
 	}

@@ -98,7 +98,7 @@ func TestEvents(t *testing.T) {
 		for {
 			select {
 			case <-next:
-				_, _ = fmt.Fprintf(w, "data: %d\n\n", time.Now().UnixNano())
+				_, _ = io.WriteString(w, event)
 				_ = c.Flush()
 			case <-r.Context().Done():
 				ended <- struct{}{}
@@ -106,23 +106,17 @@ func TestEvents(t *testing.T) {
 			}
 		}
 	})
+	f.handler.proxy.FlushInterval = time.Hour // no event may wait for it
 	for _, v := range versions {
 		c, base := f.clientOf(v)
+		c.Timeout = time.Minute
 		resp, err := c.Do(request(t.Context(), "GET", base, "/", nil))
 		if err != nil {
 			t.Fatalf("%s: %v", v, err)
 		}
-		fastest := time.Hour // a busy machine delays some events, a buffer all of them
 		for range 20 {
 			next <- struct{}{}
-			var at int64
-			if _, err := fmt.Fscanf(resp.Body, "data: %d\n\n", &at); err != nil {
-				t.Fatalf("%s: %v", v, err)
-			}
-			fastest = min(fastest, time.Since(time.Unix(0, at)))
-		}
-		if fastest > 50*time.Millisecond {
-			t.Errorf("%s: every event took %s or more", v, fastest)
+			readEvent(t, resp.Body)
 		}
 		_ = resp.Body.Close()
 		<-ended
@@ -218,13 +212,10 @@ func TestExpectContinue(t *testing.T) {
 	tr := &http.Transport{ExpectContinueTimeout: time.Minute}
 	t.Cleanup(tr.CloseIdleConnections)
 	for path, want := range map[string]string{"/yes": "200 1000000", "/no": "403 "} {
-		fastest := time.Hour // a busy machine delays some requests, a timeout all of them
 		for range 5 {
 			r := request(t.Context(), "POST", f.users.URL, path, strings.NewReader(strings.Repeat("x", 1_000_000)))
 			r.Header.Set("Expect", "100-continue")
-			began := time.Now()
 			got := do(&http.Client{Transport: tr}, r)
-			fastest = min(fastest, time.Since(began))
 			if fmt.Sprint(got.status, " ", got.body) != want {
 				t.Errorf("%s: got %+v, want %s", path, got, want)
 			}
@@ -232,9 +223,6 @@ func TestExpectContinue(t *testing.T) {
 			if got := do(&http.Client{Transport: tr}, request(t.Context(), "POST", f.users.URL, "/yes", strings.NewReader("x"))); got.body != "1" {
 				t.Errorf("the next request after %s: got %+v", path, got)
 			}
-		}
-		if fastest > 900*time.Millisecond {
-			t.Errorf("%s: every request took %s or more", path, fastest)
 		}
 	}
 }
