@@ -72,26 +72,35 @@ func Dial(ctx context.Context, addr string, gateway ed25519.PublicKey, host ed25
 	if err != nil {
 		return fail(err)
 	}
+	u, err := newUplink(ctx, raw, cfg)
+	if err != nil {
+		return fail(err)
+	}
+	return u, nil
+}
+
+// newUplink does the handshake on a connection to a gateway. It closes the connection if that fails.
+func newUplink(ctx context.Context, raw net.Conn, cfg *tls.Config) (*Uplink, error) {
 	c := tls.Client(&corked{Conn: raw}, cfg)
 	if err := c.HandshakeContext(ctx); err != nil {
 		_ = raw.Close()
-		return fail(err)
+		return nil, err
 	}
 	// The gateway first answers whether it accepts this host.
 	stop := context.AfterFunc(ctx, func() { _ = c.SetDeadline(time.Unix(1, 0)) })
-	err = readAnswer(c)
+	err := readAnswer(c)
 	if !stop() && err == nil {
 		err = ctx.Err()
 	}
 	if err != nil {
 		_ = c.Close()
-		return fail(err)
+		return nil, err
 	}
 	wire := newFramed(c, newBudget(connectionBudget, nil))
 	session, err := yamux.Server(wire, carrierConfig(hostCloseWait))
 	if err != nil {
 		_ = wire.Close()
-		return fail(err)
+		return nil, err
 	}
 	u := &Uplink{session: session, wire: wire, incoming: make(chan incoming)}
 	u.done.Go(u.serve)

@@ -129,6 +129,33 @@ func TestWindow(t *testing.T) {
 	read(10*windowFirst, slow, true, 0)
 }
 
+// passLate copies a connection, and delays every byte.
+func passLate(to, from net.Conn, late time.Duration) {
+	type part struct {
+		b  []byte
+		at time.Time
+	}
+	parts := make(chan part, 1<<16)
+	go func() {
+		defer func() { _ = to.Close() }()
+		for p := range parts {
+			time.Sleep(time.Until(p.at))
+			if _, err := to.Write(p.b); err != nil {
+				_ = from.Close()
+			}
+		}
+	}()
+	defer close(parts)
+	for {
+		b := make([]byte, 64<<10)
+		n, err := from.Read(b)
+		if err != nil {
+			return
+		}
+		parts <- part{b[:n], time.Now().Add(late)}
+	}
+}
+
 // far is a way on which every byte takes a while, however many there are.
 func far(t *testing.T, to string, late time.Duration) (addr string) {
 	t.Helper()
@@ -137,31 +164,6 @@ func far(t *testing.T, to string, late time.Duration) (addr string) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = ln.Close() })
-	type part struct {
-		b  []byte
-		at time.Time
-	}
-	pass := func(to, from net.Conn) {
-		parts := make(chan part, 1<<16)
-		go func() {
-			defer func() { _ = to.Close() }()
-			for p := range parts {
-				time.Sleep(time.Until(p.at))
-				if _, err := to.Write(p.b); err != nil {
-					_ = from.Close()
-				}
-			}
-		}()
-		defer close(parts)
-		for {
-			b := make([]byte, 64<<10)
-			n, err := from.Read(b)
-			if err != nil {
-				return
-			}
-			parts <- part{b[:n], time.Now().Add(late)}
-		}
-	}
 	go func() {
 		for {
 			near, err := ln.Accept()
@@ -173,15 +175,15 @@ func far(t *testing.T, to string, late time.Duration) (addr string) {
 				_ = near.Close()
 				return
 			}
-			go pass(away, near)
-			go pass(near, away)
+			go passLate(away, near, late)
+			go passLate(near, away, late)
 		}
 	}()
 	return ln.Addr().String()
 }
 
 // On a long link, the sender may get further ahead of a reader that keeps up than the first
-// window allows. `make bench-gateway` measures the resulting speed.
+// window allows. TestRoundTrips checks the resulting speed.
 func TestLongWay(t *testing.T) {
 	p := newPair(t)
 	p.addr = far(t, p.addr, 100*time.Millisecond)
