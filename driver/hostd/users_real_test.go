@@ -385,7 +385,7 @@ func TestRealGatewayRestarts(t *testing.T) {
 }
 
 // A fenced task is out of its users' reach once its term is over, though no hostd is there to
-// say so.
+// say so. The relay's TestStreamsEndWithTheSlotLease checks the exact moment.
 func TestRealUsersOfAFencedTask(t *testing.T) {
 	r := newUsersRig(t, 3)
 	lease := r.lease(r.serves(1, hostapi.Pool{Fence: hostapi.FenceStrict}, 8080))

@@ -21,6 +21,7 @@ const lapsedEvery = 100 * time.Millisecond
 type tasks struct {
 	log     *slog.Logger
 	limit   bandwidth
+	boot    func() int64  // CLOCK_BOOTTIME in ns
 	drained chan struct{} // has one element after a draining task's last stream has ended
 
 	mu      sync.Mutex
@@ -32,7 +33,8 @@ type tasks struct {
 type task struct {
 	hostapi.ServedTask
 	pid     func() (int, error)
-	term    *shim.Term // nil: it may be reached for as long as it runs
+	term    *shim.Term   // nil: it may be reached for as long as it runs
+	boot    func() int64 // the clock of term
 	traffic *traffic.Counter
 	streams map[*stream]bool
 	gone    chan struct{} // closed once it isn't served any more
@@ -42,7 +44,7 @@ type task struct {
 type stream struct{ user, task net.Conn }
 
 func newTasks(log *slog.Logger) *tasks {
-	return &tasks{log: log, drained: make(chan struct{}, 1), all: map[uint64]*task{}, changed: make(chan struct{})}
+	return &tasks{log: log, boot: machine.Boot, drained: make(chan struct{}, 1), all: map[uint64]*task{}, changed: make(chan struct{})}
 }
 
 // replace sets the tasks that may be served. It closes the streams of tasks that have lost
@@ -74,7 +76,7 @@ func (ts *tasks) replace(now []hostapi.ServedTask) {
 }
 
 func (ts *tasks) newTask(s hostapi.ServedTask) *task {
-	t := &task{ServedTask: s, pid: shim.PidIn(s.Dir), streams: map[*stream]bool{}, gone: make(chan struct{})}
+	t := &task{ServedTask: s, pid: shim.PidIn(s.Dir), boot: ts.boot, streams: map[*stream]bool{}, gone: make(chan struct{})}
 	if !t.holdsSlot() {
 		return t
 	}
@@ -121,7 +123,7 @@ func (t *task) lapsed() bool {
 		return false
 	}
 	until := t.term.Until()
-	return until != 0 && until <= machine.Boot()
+	return until != 0 && until <= t.boot()
 }
 
 // watch closes a fenced task's streams at the end of its term.
@@ -139,7 +141,7 @@ func (ts *tasks) watch(t *task) {
 			t.abortStreams()
 			ts.mu.Unlock()
 		}
-		left := time.Duration(t.term.Until() - machine.Boot())
+		left := time.Duration(t.term.Until() - t.boot())
 		if left <= 0 { // it is over, or the task isn't fenced now
 			left = lapsedEvery
 		}
