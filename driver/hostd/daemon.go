@@ -116,6 +116,7 @@ type surroundings struct {
 	probeEvery  time.Duration // between questions whether a task is ready
 	unreadyFrom time.Duration // that its customer is told that it isn't
 
+	successorWait  time.Duration // for another member to take the slot of one that is stopped
 	overtimeAfter  time.Duration // without a slot, before a member costs the host's prices
 	uncollectedFor time.Duration // before a member is stopped whose start Nomad never heard of
 
@@ -127,7 +128,7 @@ type surroundings struct {
 
 func system() surroundings {
 	return surroundings{openWait: openWait, now: time.Now, allocEvery: allocEvery, slotWait: slotWait, probeEvery: probeEvery, unreadyFrom: unreadyFrom,
-		overtimeAfter: overtimeAfter, uncollectedFor: uncollectedFor, vacateStep: vacateStep, inhibitSleep: machine.InhibitSleep}
+		successorWait: successorWait, overtimeAfter: overtimeAfter, uncollectedFor: uncollectedFor, vacateStep: vacateStep, inhibitSleep: machine.InhibitSleep}
 }
 
 func run(ctx context.Context, cfg Config, r runner, around surroundings, log *slog.Logger) (err error) {

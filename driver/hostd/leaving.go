@@ -53,7 +53,7 @@ func (t *task) prepareStop(timeout time.Duration) time.Duration {
 // limit of a start.
 func (t *task) awaitSuccessor(m *member) {
 	last := time.Now().Add(t.rollout().Start)
-	for wait, stays := successorWait, uint64(0); ; wait = stayWait {
+	for wait, stays := t.d.around.successorWait, uint64(0); ; wait = stayWait {
 		select {
 		case <-time.After(wait):
 		case <-m.free:

@@ -1,6 +1,7 @@
 package hostd
 
 import (
+	"context"
 	"testing"
 	"time"
 
@@ -68,34 +69,37 @@ func TestStopWithoutAnotherInSight(t *testing.T) {
 		epoch uint32
 		pool  hostapi.Pool
 		place sessiontest.Place
-		least time.Duration
-		most  time.Duration
+		waits bool
 	}{
-		"alone":                 {3, hostapi.Pool{}, sessiontest.Place{Epoch: 3, Alone: true}, 0, successorWait / 2},
-		"nobody says anything":  {3, hostapi.Pool{}, sessiontest.Place{Epoch: 3}, successorWait, 10 * time.Second},
-		"its end frees a slot":  {3, hostapi.Pool{Fence: hostapi.FenceStrict}, sessiontest.Place{Epoch: 3}, 0, successorWait / 2},
-		"it stands by":          {0, hostapi.Pool{}, sessiontest.Place{}, 0, successorWait / 2},
-		"it gets ready at best": {0, hostapi.Pool{ReadyFile: "/x"}, sessiontest.Place{}, 0, successorWait / 2},
+		"alone":                 {3, hostapi.Pool{}, sessiontest.Place{Epoch: 3, Alone: true}, false},
+		"nobody says anything":  {3, hostapi.Pool{}, sessiontest.Place{Epoch: 3}, true},
+		"its end frees a slot":  {3, hostapi.Pool{Fence: hostapi.FenceStrict}, sessiontest.Place{Epoch: 3}, false},
+		"it stands by":          {0, hostapi.Pool{}, sessiontest.Place{}, false},
+		"it gets ready at best": {0, hostapi.Pool{ReadyFile: "/x"}, sessiontest.Place{}, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			r := newPoolRig(t, tc.epoch).start()
+			r := newPoolRig(t, tc.epoch)
+			if !tc.waits {
+				r.successorWait = time.Hour
+			}
+			r.start()
 			if tc.pool.ReadyFile != "" {
 				r.runner.unready = unix.ENOENT
 			}
-			fastest := time.Hour // a busy machine delays some stops, a wait all of them
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
 			for i := range 3 {
 				req := pooled(i+1, tc.pool)
 				r.run(req)
 				r.srv.Put(r.lease(req), tc.place)
 				began := time.Now()
-				if _, err := r.client.Stop(t.Context(), req.ID, &hostapi.StopRequest{TimeoutMs: 60_000}); err != nil {
+				if _, err := r.client.Stop(ctx, req.ID, &hostapi.StopRequest{TimeoutMs: time.Hour.Milliseconds()}); err != nil {
 					t.Fatal(err)
 				}
-				fastest = min(fastest, time.Since(began))
-			}
-			if fastest < tc.least || fastest > tc.most {
-				t.Errorf("the fastest stop took %v, want from %v to %v", fastest, tc.least, tc.most)
+				if took := time.Since(began); tc.waits && took < successorWait {
+					t.Errorf("the stop took %v, want at least %v", took, successorWait)
+				}
 			}
 		})
 	}
