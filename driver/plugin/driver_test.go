@@ -142,7 +142,7 @@ func TestStopPassesSignalAndTimeoutOn(t *testing.T) {
 	if err := r.StopTask(cfg.Id, 300*time.Millisecond, "SIGTERM"); err != nil {
 		t.Fatal(err)
 	}
-	if took := time.Since(began); took < 300*time.Millisecond || took > 30*time.Second {
+	if took := time.Since(began); took < 300*time.Millisecond { // TestStopAddsNoWait has the upper limit
 		t.Errorf("took %v, want the 300 ms that the task did not use", took)
 	}
 	st, err := r.InspectTask(cfg.Id)

@@ -85,7 +85,7 @@ func TestFingerprintOverTheWire(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	fp := within(t, fingerprintEvery*9/10, ch, "first fingerprint") // it doesn't wait for the timer
+	fp := within(t, time.Minute, ch, "first fingerprint") // TestFirstFingerprintComesAtOnce checks when
 	if fp.Health != nomadpb.FingerprintResponse_HEALTHY || fp.HealthDescription != healthy {
 		t.Errorf("got %+v, want healthy", fp)
 	}
