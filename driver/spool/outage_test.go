@@ -1,10 +1,12 @@
 package spool
 
 import (
+	"fmt"
 	"log/slog"
 	"maps"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"testing"
 
@@ -103,7 +105,16 @@ func TestLongOutage(t *testing.T) {
 		t.Errorf("the file was %d bytes long, want at most %d", longest, most)
 	}
 	s.Close()
-	s = openTest(t, path)
+	// The time that opening takes must not grow with the outage: it reads the file once, and syncs little.
+	syncs := 0
+	fdatasync = func(int) error {
+		syncs++
+		return nil
+	}
+	read := bytesReadBy(t, func() { s = openTest(t, path) })
+	if most := s.file.size + blockSize; read > most || syncs > 2 {
+		t.Errorf("opening read %d bytes and synced %d times, want at most %d bytes and 2 syncs", read, syncs, most)
+	}
 	if n := s.Count(); n != leases*pendingMax {
 		t.Errorf("%d records are pending, want %d", n, leases*pendingMax)
 	}
@@ -124,6 +135,26 @@ func TestLongOutage(t *testing.T) {
 			t.Errorf("what the server knows of lease %d (-want +got):\n%s", j+1, diff)
 		}
 	}
+}
+
+// bytesReadBy returns how many bytes the system calls of fn read, by the kernel's count.
+func bytesReadBy(t *testing.T, fn func()) int64 {
+	t.Helper()
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
+	count := func() (n int64) {
+		b, err := os.ReadFile("/proc/thread-self/io")
+		if err != nil {
+			t.Skipf("needs the kernel's I/O accounting: %v", err)
+		}
+		if _, err := fmt.Sscanf(string(b), "rchar: %d", &n); err != nil {
+			t.Fatal(err)
+		}
+		return n
+	}
+	before := count()
+	fn()
+	return count() - before
 }
 
 // A record stays for as long as no later one says all that it does: the server

@@ -239,7 +239,7 @@ func TestModel(t *testing.T) {
 				id := lease.Draw(t, "lease")
 				n := rapid.IntRange(0, len(records[id])).Draw(t, "records")
 				if n == 0 {
-					t.Skip("acknowledges nothing")
+					return
 				}
 				if err := s.Ack(Acked{id, records[id][n-1].Seq}); err != nil {
 					t.Fatal(err)
@@ -251,7 +251,7 @@ func TestModel(t *testing.T) {
 				id := lease.Draw(t, "lease")
 				// A lease is only forgotten when it is over: its sequences don't come back.
 				if len(records[id]) > 0 {
-					t.Skip("has records")
+					return
 				}
 				if err := s.Forget(id); err != nil {
 					t.Fatal(err)
