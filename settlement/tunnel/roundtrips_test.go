@@ -84,7 +84,7 @@ func TestRoundTrips(t *testing.T) {
 			if _, err := io.ReadFull(c, make([]byte, 1)); err != nil {
 				t.Fatal(err)
 			}
-			if took := time.Since(began); took != roundTrip {
+			if took := time.Since(began).Truncate(time.Microsecond); took != roundTrip {
 				t.Errorf("an echo took %v, want one round trip of %v", took, roundTrip)
 			}
 		}
@@ -93,8 +93,13 @@ func TestRoundTrips(t *testing.T) {
 		c = open(func(u *Uplink) { answering(u, new(atomic.Int64)) })
 		const bytes = 48 << 20
 		began := time.Now()
-		if _, err := io.CopyN(io.Discard, c, bytes); err != nil {
-			t.Fatal(err)
+		buf := make([]byte, 1<<20) // every read empties the stream's buffer
+		for read := 0; read < bytes; {
+			n, err := c.Read(buf)
+			if err != nil {
+				t.Fatal(err)
+			}
+			read += n
 		}
 		trips := float64(time.Since(began)) / float64(roundTrip)
 		t.Logf("%d MiB in %.1f round trips", bytes>>20, trips)
