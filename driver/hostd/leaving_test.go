@@ -15,7 +15,9 @@ import (
 // A task that Nomad stops first lets another have its slot. Only then is it signalled, and
 // it runs as long as it takes to end, billed as standing by.
 func TestStopMakesWayForAnother(t *testing.T) {
-	r := newPoolRig(t, 3).start()
+	r := newPoolRig(t, 3)
+	r.successorWait = time.Hour // only a free slot ends the wait
+	r.start()
 	req := pooled(1, hostapi.Pool{})
 	_, p := r.run(req)
 	signalled := make(chan unix.Signal, 9)

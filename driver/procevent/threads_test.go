@@ -1,9 +1,13 @@
 package procevent
 
 import (
+	"bytes"
+	"fmt"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"runtime"
+	"strconv"
 	"testing"
 	"time"
 
@@ -25,7 +29,13 @@ func threads(mode string) {
 	switch mode {
 	case "leader-exits-first":
 		go func() {
+			for !leaderHasExited() {
+				time.Sleep(time.Millisecond)
+			}
 			time.Sleep(40 * time.Millisecond)
+			if err := os.WriteFile(os.Args[3], fmt.Append(nil, machine.Mono()), 0o600); err != nil {
+				os.Exit(9)
+			}
 			os.Exit(3)
 		}()
 		_, _, _ = unix.RawSyscall(unix.SYS_EXIT, 0, 0, 0) // this thread only
@@ -40,10 +50,16 @@ func threads(mode string) {
 	os.Exit(8)
 }
 
+func leaderHasExited() bool {
+	stat, err := os.ReadFile("/proc/self/stat")
+	return err == nil && bytes.Contains(stat, []byte(") Z "))
+}
+
 func TestLeaderThreadExitsFirst(t *testing.T) {
 	needRoot(t)
 	obs := tracetest.New(t)
-	cmd, open := gated(t, "/proc/self/exe", "threads", "leader-exits-first")
+	lastSign := filepath.Join(t.TempDir(), "last") // the last thread writes the time there before it exits
+	cmd, open := gated(t, "/proc/self/exe", "threads", "leader-exits-first", lastSign)
 	w, err := Watch(cmd.Process.Pid, Options{})
 	if err != nil {
 		t.Fatal(err)
@@ -67,11 +83,16 @@ func TestLeaderThreadExitsFirst(t *testing.T) {
 			}
 		}
 	}
-	if after := time.Duration(end.MonoNs - leader); after < 30*time.Millisecond {
+	if after := time.Duration(end.MonoNs - leader); after < 40*time.Millisecond {
 		t.Errorf("got an exit %v after the leader's, want the last thread's, 40 ms after it", after)
 	}
-	if ago := time.Duration(now - end.MonoNs); ago < 0 || ago > 30*time.Millisecond {
-		t.Errorf("got an exit %v ago, want the last thread's", ago)
+	b, err := os.ReadFile(lastSign)
+	if err != nil {
+		t.Fatal(err)
+	}
+	alive, err := strconv.ParseInt(string(b), 10, 64)
+	if err != nil || end.MonoNs < alive || end.MonoNs > now {
+		t.Errorf("got an exit at %d, want the last thread's, from %d to %d (%v)", end.MonoNs, alive, now, err)
 	}
 	if !end.Kernel() {
 		t.Errorf("got source %q, want the kernel's", end.Source)
