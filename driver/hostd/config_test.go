@@ -391,7 +391,7 @@ func TestHostKey(t *testing.T) {
 // A file that is none of ours, or a generated one, is refused soon, and in few words.
 func TestManyFaults(t *testing.T) {
 	if testing.Short() {
-		t.Skip("parses 100,000 keys")
+		t.Skip("takes too long for -short")
 	}
 	cpuTime := func() time.Duration { // unlike wall time, it doesn't grow on a busy machine
 		var u syscall.Rusage

@@ -249,7 +249,7 @@ func TestSequenceGoesOnWhateverTheClock(t *testing.T) {
 // order; TestRealSequences kills it.
 func TestAnySequenceSumsToTheTruth(t *testing.T) {
 	if testing.Short() {
-		t.Skip("starts many daemons: not with -short")
+		t.Skip("takes too long for -short")
 	}
 	rapid.Check(t, func(rt *rapid.T) {
 		r := newRig(t)

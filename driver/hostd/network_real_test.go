@@ -36,6 +36,7 @@ func TestRealTaskWithoutTheHostsNetwork(t *testing.T) {
 
 // What a task sees of interfaces in /sys are those of its own network, not the host's.
 func TestRealSysOfOwnNetwork(t *testing.T) {
+	nettest.NeedFirewall(t)
 	r := newImageRig(t, "isolation {\n  allow_networks = [\"*\"]\n}\n")
 	ref := r.push("app:1", v1.Config{Entrypoint: []string{"/bin/escape"}}, nil)
 	group, _ := nettest.Namespace(t)

@@ -454,7 +454,7 @@ func TestRealKill9OfShim(t *testing.T) {
 
 func TestRealStartLatency(t *testing.T) {
 	if testing.Short() {
-		t.Skip("needs a few seconds")
+		t.Skip("takes too long for -short")
 	}
 	r := newRealRig(t)
 	var exec, reply []time.Duration

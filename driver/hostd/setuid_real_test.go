@@ -30,8 +30,11 @@ func TestRealNoSetUIDRootWithinReach(t *testing.T) {
 	}
 
 	info, err := r.client.Host(t.Context())
-	if err != nil || !info.Isolation.Seccomp {
-		t.Skipf("the rest needs a runc with seccomp (%v)", err)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if !info.Isolation.Seccomp {
+		t.Skip("needs a runc with seccomp")
 	}
 	req = r.imageTask(2, ref, "setuid", "/data/x")
 	req.Volumes = []hostapi.Volume{{HostPath: shared, TaskPath: "/data"}}

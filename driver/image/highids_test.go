@@ -86,7 +86,7 @@ func TestHighOwnersOfSecrets(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := os.Chown(filepath.Join(dir, "key"), 100000, 0); err != nil {
-		t.Skip(err)
+		t.Skipf("needs root, to give a file to user 100000: %v", err)
 	}
 	fd, err := unix.Open(dir, unix.O_PATH|unix.O_DIRECTORY, 0)
 	if err != nil {

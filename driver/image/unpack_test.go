@@ -56,7 +56,7 @@ func TestUnpackCannotLeaveTheLayer(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			outside := filepath.Join(string(filepath.Separator), "outside")
 			if _, err := os.Lstat(outside); err == nil {
-				t.Skipf("%s exists", outside)
+				t.Skipf("needs a machine without %s", outside)
 			}
 			_, dir, err := unpackInto(t, tarOf(t, tt.entries...))
 			if tt.refused == "" && err != nil || tt.refused != "" && (err == nil || !strings.Contains(err.Error(), tt.refused)) {

@@ -13,7 +13,7 @@ import (
 // at its start would not start at all. Built as the Makefile builds it.
 func TestLazyBinding(t *testing.T) {
 	if testing.Short() {
-		t.Skip("needs to link the probe")
+		t.Skip("takes too long for -short")
 	}
 	if _, err := exec.LookPath("gcc"); err != nil {
 		t.Skip("needs gcc")

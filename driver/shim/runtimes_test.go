@@ -50,7 +50,7 @@ func TestOtherRuntimes(t *testing.T) {
 			if err != nil {
 				if name == "crun" && strings.Contains(err.Error(), "hybrid mode not supported") {
 					<-p.Done()
-					t.Skipf("crun refuses this host: %v", err)
+					t.Skipf("needs cgroup v2 for crun: %v", err)
 				}
 				t.Fatalf("started: %v\n%s", err, logOf(x.dir))
 			}

@@ -35,6 +35,9 @@ func TestDialTask(t *testing.T) {
 		t.Errorf("the host's own network: got %v, want a refusal", err)
 	}
 
+	if _, err := exec.LookPath("ip"); err != nil {
+		t.Skip("needs ip")
+	}
 	namespace, _ := nettest.Namespace(t)
 	task := exec.Command("cat")
 	in, err := task.StdinPipe()

@@ -27,7 +27,7 @@ type programs struct {
 func newPrograms(t *testing.T) *programs {
 	t.Helper()
 	if testing.Short() {
-		t.Skip("starts a database")
+		t.Skip("takes too long for -short")
 	}
 	t.Parallel()
 	p := &programs{t: t, dir: t.TempDir()}

@@ -124,7 +124,7 @@ func (c haltingConn) Read(b []byte) (int, error) {
 // A client may stand still in the middle of an upload and a download, without answering pings.
 func TestHaltedClientGoesOn(t *testing.T) {
 	if testing.Short() {
-		t.Skip("pauses for 35 s")
+		t.Skip("takes too long for -short")
 	}
 	t.Parallel()
 	const size = 16 << 20

@@ -29,7 +29,7 @@ func openStream(t *testing.T) (gateway, host net.Conn, u *Uplink) {
 // The end of an answer waits for a user who pauses, long after the task has closed.
 func TestClosedStreamWaitsForItsReader(t *testing.T) {
 	if testing.Short() {
-		t.Skip("pauses for 32 s")
+		t.Skip("takes too long for -short")
 	}
 	t.Parallel()
 	gateway, host, _ := openStream(t)

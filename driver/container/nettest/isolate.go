@@ -27,7 +27,9 @@ func Isolate(t *testing.T) bool {
 		t.Fatalf("%v:\n%s", err, out)
 	}
 	if bytes.Contains(out, []byte("--- SKIP")) {
-		t.Skipf("%s", out)
+		_, missing, _ := bytes.Cut(out, []byte("needs "))
+		missing, _, _ = bytes.Cut(missing, []byte("\n"))
+		t.Skipf("needs %s", missing)
 	}
 	return false
 }

@@ -25,8 +25,8 @@ type Network struct {
 	Path map[string]string // of each group's namespace
 }
 
-// New creates a Network. The groups are at 10.77.0.2 and up, their host at 10.77.0.1.
-func New(t *testing.T, groups ...string) *Network {
+// NeedFirewall skips the test unless it can set up a task's network and its firewall.
+func NeedFirewall(t *testing.T) {
 	t.Helper()
 	testneeds.Root(t)
 	for _, program := range []string{"ip", "iptables-restore", "ip6tables-restore"} {
@@ -34,6 +34,12 @@ func New(t *testing.T, groups ...string) *Network {
 			t.Skip("needs ip and iptables: ", err)
 		}
 	}
+}
+
+// New creates a Network. The groups are at 10.77.0.2 and up, their host at 10.77.0.1.
+func New(t *testing.T, groups ...string) *Network {
+	t.Helper()
+	NeedFirewall(t)
 	n := &Network{t: t, Path: map[string]string{}}
 	n.Host, _ = Namespace(t)
 	n.Run(n.Host, `ip link set lo up; ip link add bridge type bridge; ip link set bridge up; ip addr add 10.77.0.1/24 dev bridge
