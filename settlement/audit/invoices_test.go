@@ -34,7 +34,7 @@ func (w *world) revisedTwice() *world {
 	count := w.l.InvoiceCount()
 	charges, _ := w.l.Invoice(count - 1)
 	refunds, _ := w.l.Invoice(count)
-	w.do(&ledger.SecondRevision{}).must(10)
+	w.do(&ledger.SecondRevision{Unamended: true}).must(10)
 	restrict := &ledger.RestrictPayouts{Customer: "payer", Ref: "du_2:open", Until: ledger.UntilLifted}
 	return w.do(ledgertest.Signed(w.l.Controls().Cluster, w.l.Now(), fmt.Sprint("key-", w.keys+1), "ann", restrict),
 		&ledger.CancelInvoice{Customer: "acme", Month: charges.Month, Why: "moved again"},

@@ -17,7 +17,7 @@ type Capture struct{ frozen Ledger }
 // is all that has to be kept.
 func (l *Ledger) Capture() *Capture {
 	return &Capture{frozen: Ledger{
-		now: l.now, policy: l.policy, entryCount: l.entryCount, revised: l.revised, revisedTwice: l.revisedTwice,
+		now: l.now, policy: l.policy, entryCount: l.entryCount, revised: l.revised, revisedTwice: l.revisedTwice, amended: l.amended,
 		rates:       slices.Clip(l.rates),
 		inForce:     l.inForce,
 		pause:       l.pause,

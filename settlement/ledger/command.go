@@ -132,9 +132,11 @@ const (
 	KindForget      CommandKind = 106
 	KindRecallLease CommandKind = 107
 
+	KindAmendedRevision CommandKind = 108 // a SecondRevision with its amendment
+
 	// KindLast is the highest kind that this version knows; a new command takes the next.
 	// Each extra dimension has three kinds, which dimension.Table names.
-	KindLast = max(KindRecallLease, dimension.LastKind)
+	KindLast = max(KindAmendedRevision, dimension.LastKind)
 )
 
 // OfUsage says whether commands of the kind are usage batches.
@@ -324,7 +326,7 @@ func descriptions() [KindLast + 1]describer {
 		KindCancelInvoice: command[CancelInvoice]{apply: (*Ledger).cancelInvoice, needs: needsNothing,
 			words: `cancel the invoice of customer {{.Customer}} for {{.Month}}`},
 
-		KindSecondRevision: command[SecondRevision]{keyless: (*Ledger).secondRevision},
+		KindSecondRevision: command[SecondRevision]{keyless: (*Ledger).secondRevision, least: func() Command { return &SecondRevision{Unamended: true} }},
 		KindRestrictPayouts: command[RestrictPayouts]{apply: (*Ledger).restrictPayouts, needs: needsSignature, givers: []Role{RoleCashier}, pasted: "Ref",
 			words: `{{restriction .}}`},
 		KindIssueCreditNotes: variant{KindIssueInvoice, func() Command { return &IssueInvoice{Credits: []Credit{{}}} }},
@@ -342,5 +344,7 @@ func descriptions() [KindLast + 1]describer {
 
 		KindForget:      command[Forget]{keyless: (*Ledger).forget},
 		KindRecallLease: command[RecallLease]{apply: (*Ledger).recallLease, brief: true, needs: needsNothing},
+
+		KindAmendedRevision: variant{KindSecondRevision, func() Command { return new(SecondRevision) }},
 	}
 }

@@ -3,6 +3,7 @@ package ledger
 import (
 	"cmp"
 	"container/heap"
+	"slices"
 )
 
 // tickMax bounds how much falls due in one Tick; the next goes on.
@@ -36,8 +37,8 @@ func (a dueItem) compare(b dueItem) int {
 	return cmp.Or(cmp.Compare(a.at, b.at), cmp.Compare(a.kind, b.kind), cmp.Compare(a.id, b.id))
 }
 
-// dueHeap has the first to fall due on top. An item whose row has moved on since
-// stays in it, and is passed over when it is popped.
+// dueHeap has the first to fall due on top. Before the amendment of SecondRevision, it also
+// keeps the ends that fines had earlier.
 type dueHeap []dueItem
 
 func (h *dueHeap) push(x dueItem) { heap.Push(h, x) }
@@ -54,6 +55,31 @@ func (h *dueHeap) Pop() any {
 	x := (*h)[last]
 	*h = (*h)[:last]
 	return x
+}
+
+// currentlyDue returns one item for each open unbonding and fine, as a restore does. The items are
+// sorted, and so form a heap.
+func (l *Ledger) currentlyDue() dueHeap {
+	var due dueHeap
+	for _, u := range l.unbondings.all() {
+		if !u.Ended {
+			due = append(due, dueItem{at: u.Matures, kind: dueUnbonding, id: uint32(u.ID)})
+		}
+	}
+	for _, f := range l.fines.all() {
+		if f.State <= FineAppealed {
+			due = append(due, dueItem{at: f.Ends, kind: dueFine, id: uint32(f.ID)})
+		}
+	}
+	slices.SortFunc(due, dueItem.compare)
+	return due
+}
+
+// cancelEnd takes an open fine out of the heap. It must precede a change of the fine's end.
+func (l *Ledger) cancelEnd(f *Fine) {
+	if l.amended {
+		heap.Remove(&l.due, slices.Index(l.due, dueItem{at: f.Ends, kind: dueFine, id: uint32(f.ID)}))
+	}
 }
 
 // tick does what is due (rule F5).

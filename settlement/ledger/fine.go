@@ -341,6 +341,7 @@ func (l *Ledger) approveFine(c *ApproveFine) Result {
 	if res.Code != CodeOK {
 		return res
 	}
+	l.cancelEnd(f)
 	l.issue(c.Fine, plan, c.Operator)
 	return Result{ID: uint64(c.Fine)}
 }
@@ -418,6 +419,7 @@ func (l *Ledger) appealFine(c *AppealFine) Result {
 	case f.State != FineInEscrow:
 		return refuse(CodeClosed, "fine %d is %s: only one that was issued can be appealed, once", c.Fine, f.State)
 	}
+	l.cancelEnd(f)
 	f.State, f.Appeal, f.Ends = FineAppealed, c.Why, later(l.now, l.policy.Fines.AppealMs)
 	l.due.push(dueItem{at: f.Ends, kind: dueFine, id: uint32(c.Fine)})
 	l.note(&FineChanged{ID: c.Fine, State: f.State, By: c.Supplier, Why: c.Why, FinalAt: f.Ends})
@@ -435,6 +437,7 @@ func (l *Ledger) voidFine(c *VoidFine) Result {
 	if res.Code != CodeOK {
 		return res
 	}
+	l.cancelEnd(f)
 	f.State, f.By, f.ByWhy, f.Ends = FineVoided, c.Operator, c.Why, l.now
 	l.note(&FineChanged{ID: c.Fine, State: f.State, By: c.Operator, Why: c.Why, FinalAt: f.Ends})
 	if f.Plan.Taken() == 0 {

@@ -16,6 +16,7 @@ type Ledger struct {
 
 	revised      bool // see ReviseRules
 	revisedTwice bool // see SecondRevision
+	amended      bool // see SecondRevision
 
 	inForce     RateID // the newest that ever was free to convert; 0: no rate yet
 	pause       PauseReason

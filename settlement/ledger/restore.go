@@ -2,6 +2,7 @@ package ledger
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"math"
 )
@@ -15,6 +16,10 @@ func FromState(st *State) (*Ledger, error) {
 	if st.RevisedTwice && !st.Revised || !st.RevisedTwice && st.SharedKeyOrders > 0 || uint64(st.SharedKeyOrders) > st.Orders.Count {
 		return nil, fmt.Errorf("restore ledger: revised is %v, revised_twice is %v after %d of %d orders", st.Revised, st.RevisedTwice, st.SharedKeyOrders, st.Orders.Count)
 	}
+	if st.Amended && !st.RevisedTwice {
+		return nil, errors.New("restore ledger: amended without the second revision")
+	}
+	l.amended = st.Amended
 	if st.Now < 0 {
 		return nil, fmt.Errorf("restore ledger: now is %d", st.Now)
 	}

@@ -23,6 +23,11 @@ func (l *Ledger) stateOfForgetting(st *State) {
 func (l *Ledger) restoreGone(st *State) error {
 	p, gone := st.Forgetting, &st.Gone
 	if p.Turned == 0 {
+		rows := len(gone.Leases) + len(gone.Jobs) + len(gone.Members) + len(gone.Tenures) + len(gone.Offences) + len(st.RatePages) + len(st.Recalled)
+		keys := max(st.UnsortedKeys.Count, st.BriefKeys[0].Count, st.BriefKeys[1].Count)
+		if p != (Forgetting{}) || rows > 0 || keys > 0 {
+			return errors.New("restore forgetting: something is forgotten before the first Forget")
+		}
 		return nil
 	}
 	if p.Turned < 0 || p.Turned > st.Now || !st.RevisedTwice || p.Next > math.MaxUint32 || p.ManualRate < 0 || p.Next == 0 && st.UnsortedKeys.Count > 0 {

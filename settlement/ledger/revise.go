@@ -32,20 +32,40 @@ func (l *Ledger) Revised() bool { return l.revised }
 //   - each giver of commands has idempotency keys of its own (rule M7);
 //   - nobody can claim the withdrawal of a party that has a debt or an open dispute (rule M15);
 //   - a remedy is at most what the customer has paid for the lease (rule F4).
-type SecondRevision struct{}
+//
+// Its amendment is a kind of its own, KindAmendedRevision, which may follow the unamended one:
+//
+//   - a fine falls due only at its current end (rule F5). Without the amendment, a Tick also sees
+//     the ends that a fine had before an approval, an appeal or a void. No snapshot has those
+//     ends, so a restored ledger may end fines in another order.
+type SecondRevision struct {
+	Unamended bool // as servers that don't know KindAmendedRevision apply it
+}
 
-func (*SecondRevision) Kind() CommandKind { return KindSecondRevision }
+func (c *SecondRevision) Kind() CommandKind {
+	if c.Unamended {
+		return KindSecondRevision
+	}
+	return KindAmendedRevision
+}
 
 func (*SecondRevision) Fields(*Fields) {}
 
-func (l *Ledger) secondRevision(key string, _ *SecondRevision) Result {
+func (l *Ledger) secondRevision(key string, c *SecondRevision) Result {
 	res := l.reviseRules(key, nil)
 	if res.Code == CodeOK && !l.revisedTwice {
 		l.revisedTwice = true
 		l.orders.shared = l.OrderCount()
+	}
+	if res.Code == CodeOK && !c.Unamended && !l.amended {
+		l.amended = true
+		l.due = l.currentlyDue()
 	}
 	return res
 }
 
 // RevisedTwice reports whether a SecondRevision was applied.
 func (l *Ledger) RevisedTwice() bool { return l.revisedTwice }
+
+// Amended reports whether a SecondRevision with its amendment was applied.
+func (l *Ledger) Amended() bool { return l.amended }

@@ -83,6 +83,8 @@ type State struct {
 	HostRecords []HostRecord
 	EarnedStake EarnedStake
 
+	Amended bool // see SecondRevision
+
 	// All below is empty before the first Forget.
 	Forgetting   Forgetting
 	Gone         Gone
@@ -293,6 +295,7 @@ func (l *Ledger) State() *State {
 	st.HostRecords = append(st.HostRecords, l.hostRecords...)
 	st.EarnedStake = l.earnedStake
 	st.RevisedTwice, st.SharedKeyOrders = l.revisedTwice, l.orders.shared
+	st.Amended = l.amended
 	st.Restrictions = append(st.Restrictions, l.restrictions...)
 	st.Reductions = l.hasReductions()
 	st.Recoveries, st.PayoutsHeld = slices.Clone(l.recoveries), l.payoutsHeld

@@ -81,6 +81,9 @@ func (l *Ledger) verifyDue() error {
 			return fmt.Errorf("verify due: fine %d is not among them", f.ID)
 		}
 	}
+	if want := len(l.currentlyDue()); l.amended && len(l.due) != want {
+		return fmt.Errorf("verify due: %d items for %d open unbondings and fines", len(l.due), want)
+	}
 	for i, o := range l.offences.all() {
 		if got := l.offenceIndex[offenceKey{o.Lease, o.Reason}]; got != i {
 			return fmt.Errorf("verify offence %d: its lease and reason find %d", i, got)

@@ -11,14 +11,16 @@ import (
 // new cluster stays without history and can take a backup.
 func (n *Node) reviseRules(ctx context.Context) error {
 	n.machine.mu.RLock()
-	once, twice := n.machine.ledger.Revised(), n.machine.ledger.RevisedTwice()
+	once, twice, amended := n.machine.ledger.Revised(), n.machine.ledger.RevisedTwice(), n.machine.ledger.Amended()
 	n.machine.mu.RUnlock()
 	var revision ledger.Command
 	switch {
-	case twice || !n.store.IsLeader():
+	case amended || !n.store.IsLeader():
 		return nil
-	case n.peers == nil || n.peers.AllApply(uint32(ledger.KindSecondRevision)):
+	case n.peers == nil || n.peers.AllApply(uint32(ledger.KindAmendedRevision)):
 		revision = &ledger.SecondRevision{}
+	case !twice && n.peers.AllApply(uint32(ledger.KindSecondRevision)):
+		revision = &ledger.SecondRevision{Unamended: true}
 	case !once && n.peers.AllApply(uint32(ledger.KindReviseRules)):
 		revision = &ledger.ReviseRules{}
 	default:

@@ -58,3 +58,23 @@ func TestKeysAreScopedOnceEveryServerKnowsHow(t *testing.T) {
 	create("bob", "second", ledger.CodeOK)
 	create("ann", "first", ledger.CodeOK)
 }
+
+func TestRevisionIsAmendedOnceEveryServerKnowsHow(t *testing.T) {
+	peers := &olderPeers{lacking: ledger.KindAmendedRevision}
+	n, _ := openWith(t, Config{DataDir: t.TempDir(), Peers: peers})
+	t.Cleanup(func() { _ = n.Close() })
+	for _, upgraded := range []bool{false, true} {
+		peers.upgraded.Store(upgraded)
+		if _, err := n.Submit(t.Context(), ledger.Envelope{Command: &ledger.Tick{}}); err != nil {
+			t.Fatal(err)
+		}
+		err := n.ReadHere(func(l *ledger.Ledger) {
+			if !l.RevisedTwice() || l.Amended() != upgraded {
+				t.Errorf("upgraded is %v: revised twice is %v, amended is %v", upgraded, l.RevisedTwice(), l.Amended())
+			}
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+}

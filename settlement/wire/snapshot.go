@@ -42,6 +42,7 @@ const (
 	snapshotScoped   = 12 // adds the second revision, restrictions of payouts, recoveries, and the invoices that credit notes reduce
 	snapshotMarket   = 13 // adds the records of hosts, and earned stake
 	snapshotForgets  = 14 // leaves out what is forgotten
+	snapshotAmended  = 15 // adds the amendment of the second revision
 )
 
 // ErrSnapshotDigest is returned for a snapshot whose bytes are not those that
@@ -189,9 +190,9 @@ func (s *snapshotReader) read() (*ledger.Ledger, []byte, error) {
 		return nil, nil, fmt.Errorf("magic is %q, want %q", magic[:len(snapshotMagic)], snapshotMagic)
 	}
 	version := magic[len(snapshotMagic)]
-	if version < snapshotVersion || version > snapshotForgets {
+	if version < snapshotVersion || version > snapshotAmended {
 		return nil, nil, &DecodeError{What: "snapshot", Field: "version", Offset: len(snapshotMagic),
-			Reason: fmt.Sprintf("got %d, want %d to %d", version, snapshotVersion, snapshotForgets), err: ErrUnknownVersion}
+			Reason: fmt.Sprintf("got %d, want %d to %d", version, snapshotVersion, snapshotAmended), err: ErrUnknownVersion}
 	}
 	st := new(ledger.State)
 	c := contentsOf(st, version)

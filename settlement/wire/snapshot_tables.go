@@ -10,6 +10,8 @@ import (
 // versionOf is the version that a state needs.
 func versionOf(st *ledger.State) byte {
 	switch {
+	case st.Amended:
+		return snapshotAmended
 	case st.Forgetting.Turned != 0:
 		return snapshotForgets
 	case len(st.HostRecords) > 0, st.EarnedStake != ledger.EarnedStake{}:
@@ -236,6 +238,9 @@ func (h secondHead) Fields(f *ledger.Fields) {
 	}
 	if h.version >= snapshotForgets {
 		h.st.Forgetting.Fields(f)
+	}
+	if h.version >= snapshotAmended {
+		f.Bool("amended", &h.st.Amended)
 	}
 }
 
