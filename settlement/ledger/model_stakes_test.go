@@ -259,6 +259,9 @@ func (m *model) issue(f *modelFine) {
 	if worth.Sign() > 0 {
 		f.remedy = least(f.taken, ceil(frac(new(big.Int).Mul(worth, bi(1_000_000_000)), bi(m.rate()))))
 	}
+	if worth.Sign() > 0 && m.revision >= 2 {
+		f.remedy = least(f.remedy, m.uncompensated(f))
+	}
 }
 
 func (m *model) void(f *modelFine) {

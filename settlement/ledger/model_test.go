@@ -13,6 +13,7 @@ import (
 // speed. It decides what a command should have done; it makes no entries.
 type model struct {
 	now       int64
+	revision  int                 // of the rules: how many of revisions are in force
 	bal       map[string]*big.Int // "customer/acme 1": name and currency
 	fee       int64
 	slice     int64
@@ -147,7 +148,10 @@ func (m *model) need(le *modelLease, v *big.Int) *big.Int {
 	return ceil(mulRat(total, 1_000_000_000).Quo(mulRat(total, 1_000_000_000), frac(bi(m.rate()), bi(1))))
 }
 
-func (m *model) room(le *modelLease) *big.Int {
+func (m *model) room(le *modelLease) *big.Int { return most(m.budgetLeft(le), bi(0)) }
+
+// budgetLeft is negative if the job has used more than this lease's budget.
+func (m *model) budgetLeft(le *modelLease) *big.Int {
 	if le.budget == nil {
 		return new(big.Int).Lsh(bi(1), 200)
 	}
@@ -157,7 +161,7 @@ func (m *model) room(le *modelLease) *big.Int {
 			left = sub(sub(left, o.charged), o.held)
 		}
 	}
-	return most(left, bi(0))
+	return left
 }
 
 func (m *model) raise(le *modelLease, want *big.Int) {
@@ -312,11 +316,11 @@ func (m *model) open(c *ledger.OpenLease) ledger.Code {
 	if need := m.required(h.supplier, add(m.exposure(h.supplier), le.hourly())); m.get("stake/"+h.supplier, ledger.JOULE).Cmp(need) < 0 {
 		return ledger.CodeStake
 	}
-	if m.room(le).Cmp(slice) < 0 || m.get("customer/"+le.customer, le.payIn).Cmp(m.need(le, slice)) < 0 {
+	if _, enough := m.spares(le, m.minimum(le)); !enough || m.debt(le.customer).Sign() > 0 {
 		return ledger.CodeInsufficient
 	}
 	m.leases = append(m.leases, le)
-	m.raise(le, slice)
+	m.refill(le, slice)
 	return ledger.CodeOK
 }
 
@@ -368,9 +372,9 @@ func (m *model) usage(host ledger.HostID, r *ledger.Record) (ledger.RecordStatus
 	owed, slice := le.owed(), sliceOf(le.slice, le.res, le.prices)
 	covers := func(v *big.Int) bool { return le.held.Cmp(v) >= 0 && le.hold.Cmp(m.need(le, v)) >= 0 }
 	if r.Final || le.stop {
-		m.raise(le, owed)
+		m.coverOwed(le)
 	} else if !covers(add(owed, slice)) {
-		m.raise(le, add(owed, add(slice, slice)))
+		m.refill(le, add(slice, slice))
 	}
 	charged := m.charge(le)
 	if r.Final {
@@ -381,7 +385,7 @@ func (m *model) usage(host ledger.HostID, r *ledger.Record) (ledger.RecordStatus
 		m.end(le, reason)
 		return ledger.RecordAccepted, charged, false
 	}
-	le.stop = le.stop || le.owed().Sign() > 0 && !le.deferred || !covers(add(le.owed(), slice))
+	le.stop = le.stop || le.owed().Sign() > 0 && !le.deferred || !covers(add(le.owed(), m.minimum(le)))
 	return ledger.RecordAccepted, charged, le.stop
 }
 

@@ -214,10 +214,12 @@ func (d *driver) correctDeposit() {
 	if c.Amount == 0 {
 		v = least(left, have)
 	}
-	if v.Sign() == 0 || v.Cmp(least(left, have)) > 0 {
+	lends := m.revision > 0 && dep.cur == ledger.USD && c.To == ""
+	if v.Sign() == 0 || v.Cmp(left) > 0 || v.Cmp(have) > 0 && !lends {
 		d.check(c, ledger.CodeInsufficient)
 		return
 	}
+	m.move("owed/"+dep.customer, from, dep.cur, most(sub(v, have), bi(0)))
 	dep.moved += v.Int64()
 	m.move(from, to, dep.cur, v)
 	d.check(c, ledger.CodeOK)

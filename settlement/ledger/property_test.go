@@ -16,7 +16,8 @@ import (
 // Random commands, valid and not, against the slow model: the same codes,
 // charges, balances and leases. Every invariant holds after each command; a
 // replay gives the same digest; a ledger that went through snapshots on the way
-// goes on exactly like one that did not.
+// goes on exactly like one that did not. The model knows the money of every
+// revision of the rules; TestModelOfEveryCommand has the other commands.
 func TestModel(t *testing.T) { rapid.Check(t, checkModel) }
 
 type driver struct {
@@ -29,6 +30,8 @@ type driver struct {
 	last  map[ledger.LeaseID]ledger.Record // the host's own totals
 	sent  map[ledger.LeaseID]ledger.Record // what it told of them
 	n     int
+
+	putOff bool // some fine was approved or appealed
 
 	captured []*ledger.Capture
 	bytes    [][]byte // of the ledger when it was captured
@@ -82,7 +85,8 @@ func (d *driver) apply(cmd ledger.Command) ledger.Result {
 	batch := wire.CommandBatch{Time: ledger.Time(d.m.now), Envelopes: []ledger.Envelope{env}}
 	seq := uint64(len(d.log) + 1)
 	d.log = append(d.log, batch)
-	if rapid.IntRange(0, 9).Draw(d.t, "snapshot") == 0 {
+	// Before the amendment, a restore loses the earlier ends of fines: see TestF5_OldJournalsKeepTheirOrder.
+	if rapid.IntRange(0, 9).Draw(d.t, "snapshot") == 0 && (d.l.Amended() || !d.putOff) {
 		d.twin = throughSnapshot(d.t, d.twin)
 	}
 	switch rapid.IntRange(0, 9).Draw(d.t, "capture") {
@@ -99,6 +103,9 @@ func (d *driver) apply(cmd ledger.Command) ledger.Result {
 	res := d.l.Apply(batch.Time, &batch.Envelopes[0])
 	blk.Results, blk.Entries = []ledger.Result{res}, d.l.TakeEntries()
 	d.m.took(blk.Entries)
+	if kind := cmd.Kind(); res.Code == ledger.CodeOK && (kind == ledger.KindApproveFine || kind == ledger.KindAppealFine) {
+		d.putOff = true
+	}
 	wire.AppendBlock(nil, d.block[0], &blk)
 	d.block[0] = blk.Digest
 	if d.block[0] != d.block[1] {
@@ -112,6 +119,7 @@ func (d *driver) apply(cmd ledger.Command) ledger.Result {
 
 func (d *driver) check(cmd ledger.Command, want ledger.Code) ledger.Result {
 	res := d.apply(cmd)
+	d.m.collectDebts()
 	if res.Code != want {
 		d.t.Fatalf("%T %+v: got %v %q, want %v", cmd, cmd, res.Code, res.Msg, want)
 	}
@@ -136,6 +144,9 @@ func (d *driver) setUp() {
 		d.apply(&ledger.EnrollHost{Name: "h" + n, Supplier: n, Class: ledger.ClassCrowd, PublicKey: [32]byte{byte(i + 1)}})
 		d.m.hosts["h"+n] = &modelHost{id: ledger.HostID(i + 1), supplier: n}
 	}
+	if rapid.IntRange(0, 3).Draw(d.t, "revised") > 0 {
+		d.revise()
+	}
 	// So that most runs get to usage; some still begin with nothing.
 	if rapid.IntRange(0, 9).Draw(d.t, "furnished") > 0 {
 		d.setRate()
@@ -157,7 +168,7 @@ func (d *driver) host() string { return rapid.SampledFrom([]string{"ha", "hb"}).
 func (d *driver) step() {
 	d.m.now += rapid.SampledFrom([]int64{0, 0, 1, 500, 2000, 30_000}).Draw(d.t, "later")
 	d.m.begin()
-	switch op := rapid.IntRange(0, 39).Draw(d.t, "op"); op {
+	switch op := rapid.IntRange(0, 41).Draw(d.t, "op"); op {
 	case 0:
 		d.setRate()
 	case 1:
@@ -181,6 +192,10 @@ func (d *driver) step() {
 		d.topUp()
 	case 11:
 		d.close()
+	case 40:
+		d.revise()
+	case 41:
+		d.writeOff()
 	default:
 		switch {
 		case op < 16 || len(d.m.leases) == 0:
@@ -298,7 +313,7 @@ func (d *driver) close() {
 	case le.reason != 0:
 		d.check(c, ledger.CodeClosed)
 	default:
-		d.m.raise(le, le.owed())
+		d.m.coverOwed(le)
 		d.m.charge(le)
 		d.m.end(le, c.Reason)
 		if c.Reason == ledger.CloseHostLost {
