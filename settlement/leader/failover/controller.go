@@ -182,8 +182,9 @@ func (c *Controller) reconcile(ctx context.Context) {
 		if c.d.Witness.Reconnecting(l) {
 			return // the members that held the slots last may not have reported yet
 		}
-		for id, p := range c.pools {
-			if now.Before(p.due) || !c.pruneMembers(l, id, p) {
+		for _, id := range c.duePools(now) {
+			p := c.pools[id]
+			if !c.pruneMembers(l, id, p) {
 				continue
 			}
 			s, q := c.planPool(l, id, p, &f, now)
@@ -199,8 +200,22 @@ func (c *Controller) reconcile(ctx context.Context) {
 	}
 	if len(questions) > 0 && !c.querying {
 		c.querying = true
+		// A query may not have room for all, so the slots that have waited longest go first.
+		slices.SortStableFunc(questions, func(a, b witness.Question) int { return c.slots[a.Slot].askedAt.Compare(c.slots[b.Slot].askedAt) })
 		c.inFlight.Go(func() { c.queryServers(ctx, questions) })
 	}
+}
+
+// duePools returns the pools to reconcile, by their ids. The order matters, because one pool's
+// holder can reveal a mass failure that keeps the next pool's slot in place.
+func (c *Controller) duePools(now time.Time) (ids []ledger.PoolID) {
+	for id, p := range c.pools {
+		if !now.Before(p.due) {
+			ids = append(ids, id)
+		}
+	}
+	slices.Sort(ids)
+	return ids
 }
 
 // trackNewMembers adds the leases that have joined pools since the last call.

@@ -73,7 +73,7 @@ func (s *silences) tooMany(fell time.Time, sharePPM uint32) bool {
 	for _, h := range s.silent {
 		if h.lastHeard.Sub(fell).Abs() <= massWindow {
 			n, lost[h.supplier] = n+1, lost[h.supplier]+1
-			if lost[h.supplier] > lost[worst] {
+			if lost[h.supplier] > lost[worst] || lost[h.supplier] == lost[worst] && h.supplier < worst {
 				worst = h.supplier
 			}
 		}

@@ -134,8 +134,8 @@ func TestSilentHostsAreReplaced(t *testing.T) {
 	}
 	var gaps []time.Duration
 	const rounds = 6 // of few gaps the usual one would be a matter of luck
-	for range rounds {
-		gaps = append(gaps, replaceSilentHosts(t)...)
+	for seed := range uint64(rounds) {
+		gaps = append(gaps, replaceSilentHosts(t, 1+seed)...)
 	}
 	sum := time.Duration(0)
 	for _, gap := range gaps {
@@ -149,9 +149,9 @@ func TestSilentHostsAreReplaced(t *testing.T) {
 
 // replaceSilentHosts returns how long each slot was without a holder whose host fell silent
 // by itself.
-func replaceSilentHosts(t *testing.T) (gaps []time.Duration) {
+func replaceSilentHosts(t *testing.T, seed uint64) (gaps []time.Duration) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 1, 10, 3)
+		w := newWorld(t, seed, 10, 3)
 		defer w.close()
 		// Until then the servers may have granted long terms before their start.
 		time.AfterFunc(witness.TermMax+time.Second, func() {

@@ -2,8 +2,8 @@ package failover_test
 
 import (
 	"cmp"
-	"container/heap"
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -28,7 +28,7 @@ import (
 // world is a settlement cluster and its hosts. mu holds all that isn't the product's own.
 type world struct {
 	t     *testing.T
-	rnd   *rand.Rand
+	seed  uint64
 	began time.Time
 	// members are those of each pool, on hosts next to each other.
 	members int
@@ -42,79 +42,6 @@ type world struct {
 	cut     map[[2]int]bool // host and server: what the host says is lost; -1-host and server: what it hears
 
 	wan wan // zero: all are on a LAN
-}
-
-// queue has what happens on the network, in order: a goroutine and its timers for each
-// message would take most of the simulation's time.
-type queue struct {
-	mu    sync.Mutex
-	all   events
-	woken chan struct{} // something comes before what was next
-}
-
-type event struct {
-	at time.Time
-	do func()
-}
-
-type events []event
-
-func (q events) Len() int           { return len(q) }
-func (q events) Less(i, j int) bool { return q[i].at.Before(q[j].at) }
-func (q events) Swap(i, j int)      { q[i], q[j] = q[j], q[i] }
-func (q *events) Push(e any)        { *q = append(*q, e.(event)) }
-func (q *events) Pop() any {
-	last := len(*q) - 1
-	e := (*q)[last]
-	(*q)[last] = event{}
-	*q = (*q)[:last]
-	return e
-}
-
-// grain is as exactly as the network keeps time: what happens in one grain costs one step
-// of the clock.
-const grain = 200 * time.Microsecond
-
-// after has something happen after a while.
-func (q *queue) after(d time.Duration, do func()) {
-	at := time.Now().Add(d + grain - 1).Truncate(grain)
-	q.mu.Lock()
-	heap.Push(&q.all, event{at, do})
-	first := q.all[0].at.Equal(at)
-	q.mu.Unlock()
-	if first {
-		select {
-		case q.woken <- struct{}{}:
-		default:
-		}
-	}
-}
-
-// run has everything happen until done.
-func (q *queue) run(done <-chan struct{}) {
-	timer := time.NewTimer(0)
-	defer timer.Stop()
-	for {
-		q.mu.Lock()
-		wait := time.Hour
-		if len(q.all) > 0 {
-			wait = time.Until(q.all[0].at)
-		}
-		if wait <= 0 {
-			e := heap.Pop(&q.all).(event)
-			q.mu.Unlock()
-			e.do()
-			continue
-		}
-		q.mu.Unlock()
-		timer.Reset(wait)
-		select {
-		case <-timer.C:
-		case <-q.woken:
-		case <-done:
-			return
-		}
-	}
 }
 
 // entry is a committed command.
@@ -163,7 +90,9 @@ func (s *server) leaderTerm() uint64 {
 
 // Submit implements failover.Node: a command is committed by a majority after a while.
 func (s *server) Submit(_ context.Context, env ledger.Envelope) (ledger.Result, error) {
-	time.Sleep(time.Duration(2+s.w.rnd.IntN(8))*time.Millisecond + s.w.serversApart())
+	hash := ledger.CommandHash(env.Command)
+	extra := s.w.dice(int(binary.LittleEndian.Uint32(hash[:]))).Int64N(int64(7 * time.Millisecond))
+	time.Sleep(2*time.Millisecond + time.Duration(extra) + s.w.serversApart())
 	s.w.mu.Lock()
 	if s.w.leader != s.id {
 		s.w.mu.Unlock()
@@ -193,30 +122,43 @@ func (s *server) start() {
 		RoundTrip:       s.w.serversApart,
 		VotersStableFor: func() time.Duration { return time.Hour },
 		Notify: func(h ledger.HostID, p witness.Place) {
-			s.w.queue.after(s.w.delayOn(-int(h), s.id), func() { s.w.hosts[h-1].hear(s.id, nil, []witness.Place{p}) })
+			s.w.queue.after(s.w.delayOn(-int(h), s.id), int(h)-1, func() { s.w.hosts[h-1].hear(s.id, nil, []witness.Place{p}) })
 		}}, slog.New(slog.DiscardHandler))
 	if err != nil {
 		panic(err)
 	}
 	var wg sync.WaitGroup
-	wg.Go(func() { loop.Run(ctx, c.Run) })
 	wg.Go(func() {
+		awaitPhase(10*s.id + phaseLeader)
+		loop.Run(ctx, func(ctx context.Context) {
+			awaitPhase(10*s.id + phaseController)
+			c.Run(ctx)
+		})
+	})
+	wg.Go(func() {
+		awaitPhase(10*s.id + phaseFollower)
 		time.Sleep(100 * time.Millisecond)
 		s.apply() // it reads up before it acknowledges anything
 		wit.Open()
 		for ctx.Err() == nil {
-			time.Sleep(time.Duration(10+s.w.rnd.IntN(80)) * time.Millisecond)
+			time.Sleep(time.Duration(10+s.w.dice().IntN(80)) * time.Millisecond)
 			if s.paused.left() <= 0 {
 				s.apply()
 			}
 		}
 	})
-	s.stop = func() { cancel(); wg.Wait() }
+	s.stop = func() {
+		phase := currentPhase()
+		cancel()
+		wg.Wait()
+		awaitPhase(phase)
+	}
 }
 
 // ask is what the leader's questions to the others come to.
 func (w *world) ask(ctx context.Context, questions []witness.Question) (answers [][]witness.Answer, voters int) {
-	time.Sleep(w.serversApart() / 2)
+	jitter := time.Duration(1 + w.dice().IntN(1000)) // out of the controller's phase
+	time.Sleep(jitter + w.serversApart()/2)
 	for _, s := range w.servers {
 		if s.paused.left() <= 0 {
 			_ = s.ReadHere(func(l *ledger.Ledger) { answers = append(answers, s.witness.Load().Answer(l, questions)) })
@@ -267,7 +209,7 @@ func (h *host) beat() {
 			members = append(members, witness.Member{Lease: m.Lease, Epoch: m.Epoch, Ready: m.Ready, GivenUp: m.GivenUp, Leaving: m.Leaving})
 		}
 		h.mu.Unlock()
-		h.w.queue.after(h.w.delayOn(h.id, s), func() { h.exchange(s, b, term, members) })
+		h.w.queue.after(h.w.delayOn(h.id, s), h.id, func() { h.exchange(s, b, term, members) })
 	}
 }
 
@@ -275,7 +217,7 @@ func (h *host) beat() {
 func (h *host) exchange(to int, b standby.Beat, term time.Duration, members []witness.Member) {
 	s := h.w.servers[to]
 	if left := s.paused.left(); left > 0 { // in its queue
-		h.w.queue.after(left, func() { h.exchange(to, b, term, members) })
+		h.w.queue.after(left, h.id, func() { h.exchange(to, b, term, members) })
 		return
 	}
 	if h.w.isCut(h.id, to) {
@@ -290,7 +232,7 @@ func (h *host) exchange(to int, b standby.Beat, term time.Duration, members []wi
 	if counts {
 		ack.Servers = uint32(len(h.w.servers))
 	}
-	h.w.queue.after(h.w.delayOn(-1-h.id, to), func() { h.hear(to, ack, places) })
+	h.w.queue.after(h.w.delayOn(-1-h.id, to), h.id, func() { h.hear(to, ack, places) })
 }
 
 var serverNames = [...]string{"0", "1", "2"}
@@ -348,13 +290,11 @@ func (w *world) alone(h *host) {
 	}
 }
 
-func (w *world) delay() time.Duration {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if w.rnd.IntN(200) == 0 {
-		return time.Duration(w.rnd.IntN(400)) * time.Millisecond
+func lanDelay(dice *rand.Rand) time.Duration {
+	if dice.IntN(200) == 0 {
+		return time.Duration(dice.IntN(400)) * time.Millisecond
 	}
-	return time.Duration(w.rnd.IntN(15_000)) * time.Microsecond
+	return time.Duration(dice.IntN(15_000)) * time.Microsecond
 }
 
 func (w *world) isCut(from, to int) bool {
@@ -365,7 +305,7 @@ func (w *world) isCut(from, to int) bool {
 
 // newWorld has pools of as many members each, on hosts of their own.
 func newWorld(t *testing.T, seed uint64, pools, members int) *world {
-	w := &world{t: t, members: members, rnd: rand.New(&locked{s: rand.NewPCG(seed, 1)}), began: time.Now(), cut: map[[2]int]bool{}, queue: queue{woken: make(chan struct{}, 1)}}
+	w := &world{t: t, members: members, seed: seed, began: time.Now(), cut: map[[2]int]bool{}, queue: queue{woken: make(chan struct{}, 1)}}
 	for i := range 3 {
 		s := &server{w: w, id: i, ledger: ledger.New()}
 		w.servers = append(w.servers, s)
@@ -403,39 +343,29 @@ func newWorld(t *testing.T, seed uint64, pools, members int) *world {
 	return w
 }
 
-// locked makes a source safe for concurrent use.
-type locked struct {
-	mu sync.Mutex
-	s  rand.Source
-}
-
-func (l *locked) Uint64() uint64 {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.s.Uint64()
-}
-
 // run has the world go on for a time, with a fault now and then, and watches every slot.
 func (w *world) run(length time.Duration, faults bool) (held, looks int) {
 	done := make(chan struct{})
 	var wg sync.WaitGroup
-	wg.Go(func() { w.queue.run(done) })
 	for _, h := range w.hosts {
 		var beat func()
 		beat = func() {
 			h.beat()
-			w.queue.after(100*time.Millisecond, beat)
+			w.queue.after(100*time.Millisecond, h.id, beat)
 		}
-		w.queue.after(time.Duration(w.rnd.IntN(100))*time.Millisecond, beat)
+		w.queue.after(time.Duration(w.dice(h.id).IntN(100))*time.Millisecond, h.id, beat)
 	}
+	wg.Go(func() { w.queue.run(done) })
 	if faults {
 		wg.Go(func() {
+			awaitPhase(phaseFaults)
+			dice := w.dice()
 			for {
 				select {
 				case <-done:
 					return
-				case <-time.After(time.Duration(w.rnd.IntN(4000)) * time.Millisecond):
-					w.fault()
+				case <-time.After(time.Duration(dice.IntN(4000)) * time.Millisecond):
+					w.fault(dice)
 				}
 			}
 		})
@@ -454,14 +384,14 @@ func (w *world) run(length time.Duration, faults bool) (held, looks int) {
 }
 
 // fault breaks something for a while.
-func (w *world) fault() {
-	h, s := w.hosts[w.rnd.IntN(len(w.hosts))], w.servers[w.rnd.IntN(len(w.servers))]
-	long := time.Duration(w.rnd.IntN(5000)) * time.Millisecond
-	switch w.rnd.IntN(6) {
+func (w *world) fault(dice *rand.Rand) {
+	h, s := w.hosts[dice.IntN(len(w.hosts))], w.servers[dice.IntN(len(w.servers))]
+	long := time.Duration(dice.IntN(5000)) * time.Millisecond
+	switch dice.IntN(6) {
 	case 0:
 		h.silent.set(time.Now().Add(long))
 	case 1, 2: // the host is cut off from every server, in one direction or both
-		way := w.rnd.IntN(3)
+		way := dice.IntN(3)
 		for to := range w.servers {
 			w.cutFor(long, way != 0, way != 1, h.id, to)
 		}
@@ -472,7 +402,7 @@ func (w *world) fault() {
 		w.leader = s.id
 		w.mu.Unlock()
 	case 5:
-		if w.rnd.IntN(2) == 0 {
+		if dice.IntN(2) == 0 {
 			s.paused.set(time.Now().Add(long / 2))
 			return
 		}
@@ -498,7 +428,7 @@ func (w *world) cutFor(long time.Duration, up, down bool, host, to int) {
 		}
 	}
 	set(true)
-	time.AfterFunc(long, func() { set(false) })
+	w.queue.after(long, host, func() { set(false) })
 }
 
 func (w *world) close() {

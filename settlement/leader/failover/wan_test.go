@@ -34,14 +34,14 @@ func (w *world) serversApart() time.Duration {
 // delayOn returns how long a message takes. On a long line messages stay in order, as with TCP,
 // and a lost one is sent again when the next one has been acknowledged.
 func (w *world) delayOn(from, to int) time.Duration {
-	lan := w.delay()
+	dice := w.dice(from, to)
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.wan.roundTrip == 0 {
-		return lan
+		return lanDelay(dice)
 	}
 	delay := w.wan.roundTrip / 2
-	for w.rnd.Float64() < w.wan.loss {
+	for dice.Float64() < w.wan.loss {
 		delay += 100*time.Millisecond + w.wan.roundTrip*5/4
 	}
 	line := [2]int{from, to}
