@@ -37,7 +37,8 @@ const muxPending = 512
 type Mux struct {
 	listener  net.Listener
 	advertise net.Addr
-	tls       *tls.Config // nil: plain TCP
+	connect   func(ctx context.Context, addr string) (net.Conn, error) // nil: over TCP
+	tls       *tls.Config                                              // nil: plain TCP
 	raft      muxSide
 	peer      muxSide
 	pending   *pending.Room
@@ -66,20 +67,34 @@ func ListenMux(bind, advertise string, tlsConf *tls.Config) (*Mux, error) {
 	if err != nil {
 		return nil, fmt.Errorf("listen for the other servers: %w", err)
 	}
-	m := &Mux{
-		listener: l, advertise: l.Addr(), tls: tlsConf,
-		pending: pending.NewRoom(muxPending), closing: make(chan struct{}),
-		conns: map[net.Conn]struct{}{}, named: map[string]bool{},
-	}
+	m := newMux(l)
+	m.tls = tlsConf
 	if advertise != "" {
 		m.advertise = hostPort(advertise)
 	} else if a, ok := l.Addr().(*net.TCPAddr); ok && a.IP.IsUnspecified() {
 		l.Close()
 		return nil, fmt.Errorf("listen for the other servers: they can't dial %q, so an address to advertise must be set", bind)
 	}
-	m.raft, m.peer = muxSide{m: m, conns: make(chan *muxConn), down: make(chan struct{})}, muxSide{m: m, conns: make(chan *muxConn), down: make(chan struct{})}
 	m.done.Go(m.accept)
 	return m, nil
+}
+
+// NewMux is ListenMux without TLS on a network of the caller's, such as one in a test's virtual time.
+func NewMux(l net.Listener, connect func(ctx context.Context, addr string) (net.Conn, error)) *Mux {
+	m := newMux(l)
+	m.connect = connect
+	m.done.Go(m.accept)
+	return m
+}
+
+func newMux(l net.Listener) *Mux {
+	m := &Mux{
+		listener: l, advertise: l.Addr(),
+		pending: pending.NewRoom(muxPending), closing: make(chan struct{}),
+		conns: map[net.Conn]struct{}{}, named: map[string]bool{},
+	}
+	m.raft, m.peer = muxSide{m: m, conns: make(chan *muxConn), down: make(chan struct{})}, muxSide{m: m, conns: make(chan *muxConn), down: make(chan struct{})}
+	return m
 }
 
 // Addr is the address that the others dial.
@@ -109,7 +124,10 @@ func (m *Mux) Close() error {
 	return err
 }
 
-func (m *Mux) dial(ctx context.Context, addr string, kind byte) (net.Conn, error) {
+func (m *Mux) open(ctx context.Context, addr string) (net.Conn, error) {
+	if m.connect != nil {
+		return m.connect(ctx, addr)
+	}
 	conf := m.tls
 	if conf != nil && conf.GetConfigForClient != nil {
 		current, err := conf.GetConfigForClient(new(tls.ClientHelloInfo))
@@ -118,7 +136,11 @@ func (m *Mux) dial(ctx context.Context, addr string, kind byte) (net.Conn, error
 		}
 		conf = cmp.Or(current, conf)
 	}
-	conn, err := dialPeer(ctx, addr, conf)
+	return dialPeer(ctx, addr, conf)
+}
+
+func (m *Mux) dial(ctx context.Context, addr string, kind byte) (net.Conn, error) {
+	conn, err := m.open(ctx, addr)
 	if err != nil {
 		return nil, err
 	}

@@ -6,7 +6,9 @@ import (
 	"fmt"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -16,33 +18,36 @@ import (
 	"github.com/joulecloud/joule/settlement/node"
 )
 
-// hangingLog is a log whose appends wait while its lock is held.
+// hangingLog is a log whose appends wait until hung is closed. Virtual time would stand still for a mutex.
 type hangingLog struct {
 	raftstore.LogStore
-	hung sync.RWMutex
+	hung atomic.Pointer[chan struct{}]
 }
 
 func (h *hangingLog) StoreLogs(logs []*raft.Log) error {
-	h.hung.RLock()
-	defer h.hung.RUnlock()
+	if hung := h.hung.Load(); hung != nil {
+		<-*hung
+	}
 	return h.LogStore.StoreLogs(logs)
 }
 
 // newHangingBoxes starts three servers. hang blocks one's log until the returned function is called.
-func newHangingBoxes(t *testing.T) (b *boxes, hang func(i int) (release func())) {
+func newHangingBoxes(t *testing.T, change func(*cluster.Config, *node.Config)) (b *boxes, hang func(i int) (release func())) {
 	var logs sync.Map
 	b = newBoxes(t, 3, func(c *cluster.Config, n *node.Config) {
 		log := &hangingLog{LogStore: n.Raft.LogStore}
 		logs.Store(c.ID, log)
-		n.Raft.LogStore = log
-		keepLeader(c, n)
+		n.Raft.LogStore, n.Raft.StallAfter = log, time.Second
+		if change != nil {
+			change(c, n)
+		}
 	})
 	b.put(0, "before")
 	return b, func(i int) func() {
 		log, _ := logs.Load(b.all[i].id)
-		lock := &log.(*hangingLog).hung
-		lock.Lock()
-		release := sync.OnceFunc(lock.Unlock)
+		hung := make(chan struct{})
+		log.(*hangingLog).hung.Store(&hung)
+		release := sync.OnceFunc(func() { close(hung) })
 		t.Cleanup(release)
 		return release
 	}
@@ -58,9 +63,10 @@ func (b *boxes) namesDisk(at, hung int) {
 	})
 }
 
-func TestLeaderWithHungDiskHandsOver(t *testing.T) {
-	t.Parallel()
-	b, hang := newHangingBoxes(t)
+func TestLeaderWithHungDiskHandsOver(t *testing.T) { inVirtualTime(t, leaderWithHungDiskHandsOver) }
+
+func leaderWithHungDiskHandsOver(t *testing.T) {
+	b, hang := newHangingBoxes(t, nil)
 	hung := b.leader()
 	other := (hung + 1) % 3
 	release := hang(hung)
@@ -90,8 +96,11 @@ func TestLeaderWithHungDiskHandsOver(t *testing.T) {
 
 // With a follower's disk hung too, no other server could commit anything.
 func TestNoHandOverWithoutAMajorityOfDisks(t *testing.T) {
-	t.Parallel()
-	b, hang := newHangingBoxes(t)
+	inVirtualTime(t, noHandOverWithoutAMajorityOfDisks)
+}
+
+func noHandOverWithoutAMajorityOfDisks(t *testing.T) {
+	b, hang := newHangingBoxes(t, nil)
 	leader := b.leader()
 	follower, healthy := (leader+1)%3, (leader+2)%3
 	releaseFollower := hang(follower)

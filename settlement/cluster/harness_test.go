@@ -89,6 +89,11 @@ func (b *boxes) log(i int) *slog.Logger {
 func (b *boxes) listen(i int) {
 	b.t.Helper()
 	x := b.all[i]
+	if n, virtual := networks.Load(b.t); virtual {
+		x.addr = fmt.Sprint("127.0.0.1:", i+1)
+		x.mux = n.(*network).listen(x.addr)
+		return
+	}
 	var err error
 	if x.mux, err = raftstore.ListenMux(x.addr, "", nil); err != nil {
 		b.t.Fatal(err)
@@ -305,14 +310,6 @@ func (b *boxes) quiet(except int) {
 		default:
 		}
 	}
-}
-
-// steadyLease is longer than any pause of a busy machine.
-const steadyLease = 4 * time.Second
-
-// keepLeader is for tests that need the same leader throughout. Elections then take seconds.
-func keepLeader(_ *cluster.Config, n *node.Config) {
-	n.Raft.HeartbeatTimeout, n.Raft.ElectionTimeout, n.Raft.LeaderLeaseTimeout = steadyLease, steadyLease, steadyLease
 }
 
 func unwrapped(p node.Peers) node.Peers { return p }

@@ -61,14 +61,15 @@ func backupWith(t *testing.T, supplier string) string {
 
 // The followers need longer for the journal than the leader's lease, a call's timeout and the
 // watchdog allow, and the operator gives up waiting.
-func TestRestoreOutlastsASlowFetch(t *testing.T) {
-	t.Parallel()
+func TestRestoreOutlastsASlowFetch(t *testing.T) { inVirtualTime(t, restoreOutlastsASlowFetch) }
+
+func restoreOutlastsASlowFetch(t *testing.T) {
 	path := backupWith(t, "kept")
-	const stuckAfter = 6 * time.Second
+	const stuckAfter = 2 * time.Second
 	open, fetching := make(chan struct{}), new(atomic.Int32)
 	to := newBoxesWith(t, 3, func(p node.Peers) node.Peers { return heldFetch{p, open, fetching} }, func(c *cluster.Config, n *node.Config) {
 		c.StuckAfter, n.Raft.RPCTimeout = stuckAfter, stuckAfter/2
-		keepLeader(c, n)
+		n.Raft.HeartbeatTimeout, n.Raft.ElectionTimeout, n.Raft.LeaderLeaseTimeout = time.Second, time.Second, time.Second
 	})
 	leader := to.leader()
 	term := to.all[leader].node.Store().LeaderTerm()
@@ -103,10 +104,13 @@ func TestRestoreOutlastsASlowFetch(t *testing.T) {
 
 // Both followers are restarted while they fetch the journal, so the leader loses its majority.
 func TestRestoreOutlastsALostLeadership(t *testing.T) {
-	t.Parallel()
+	inVirtualTime(t, restoreOutlastsALostLeadership)
+}
+
+func restoreOutlastsALostLeadership(t *testing.T) {
 	path := backupWith(t, "kept")
 	open, fetching := make(chan struct{}), new(atomic.Int32)
-	to := newBoxesWith(t, 3, func(p node.Peers) node.Peers { return heldFetch{p, open, fetching} }, keepLeader)
+	to := newBoxesWith(t, 3, func(p node.Peers) node.Peers { return heldFetch{p, open, fetching} }, nil)
 	leader := to.leader()
 	restored := make(chan error, 1)
 	go func() {

@@ -14,11 +14,11 @@ import (
 // A leader that applies nothing stops and says so, though it still has its
 // followers: once it is gone another leads, and what waited for it happens. One
 // that is merely idle goes on, as do followers.
-func TestStuckLeaderStops(t *testing.T) {
-	t.Parallel()
-	b := newBoxes(t, 3, func(c *cluster.Config, n *node.Config) {
-		keepLeader(c, n)
-		c.StuckAfter, n.Raft.StallAfter = 6*time.Second, time.Hour
+func TestStuckLeaderStops(t *testing.T) { inVirtualTime(t, stuckLeaderStops) }
+
+func stuckLeaderStops(t *testing.T) {
+	b, hang := newHangingBoxes(t, func(c *cluster.Config, n *node.Config) {
+		c.StuckAfter, n.Raft.StallAfter = 3*time.Second, time.Hour
 	})
 	b.put(0, "a")
 	stuck := b.leader()
@@ -31,14 +31,8 @@ func TestStuckLeaderStops(t *testing.T) {
 	})
 	b.quiet(-1)
 
-	// A reader that never ends holds everything up. The leader is kept from handing over,
-	// as it would be without a majority of working disks.
-	release, held := make(chan struct{}), make(chan error, 1)
-	releaseOnce := sync.OnceFunc(func() { close(release) })
-	t.Cleanup(releaseOnce)
-	go func() {
-		held <- b.all[stuck].node.Read(node.WithConsistency(t.Context(), node.Stale), func(*ledger.Ledger) error { <-release; return nil })
-	}()
+	// The leader is kept from handing over, as it would be without a majority of working disks.
+	release := hang(stuck)
 	waits := make(chan error, 1)
 	other := (stuck + 1) % 3
 	go func() {
@@ -56,14 +50,30 @@ func TestStuckLeaderStops(t *testing.T) {
 	if err := b.told(stuck); !strings.Contains(err.Error(), "leads but has applied nothing") || !strings.Contains(err.Error(), "a restart lets another server lead") {
 		t.Errorf("got %v", err)
 	}
-	releaseOnce()
-	if err := <-held; err != nil {
-		t.Error(err)
-	}
+	release()
 	b.close(stuck)
 	if err := <-waits; err != nil {
 		t.Errorf("what waited for it: %v", err)
 	}
 	b.mustHave(other, "waits")
 	b.quiet(stuck)
+}
+
+// A reader that never ends holds the ledger's lock, for which virtual time would stand still. A
+// single server stays the leader however slow the machine is.
+func TestLeaderStuckBehindAReaderStops(t *testing.T) {
+	t.Parallel()
+	b := newBoxes(t, 1, func(c *cluster.Config, n *node.Config) { c.StuckAfter, n.Raft.StallAfter = 3*time.Second, time.Hour })
+	b.put(0, "a")
+	var waits sync.WaitGroup
+	defer waits.Wait()
+	err := b.all[0].node.ReadHere(func(*ledger.Ledger) {
+		waits.Go(func() { b.put(0, "waits") })
+		if err := b.told(0); !strings.Contains(err.Error(), "leads but has applied nothing") {
+			t.Errorf("got %v", err)
+		}
+	})
+	if err != nil {
+		t.Error(err)
+	}
 }
