@@ -4,7 +4,8 @@
 // one, restarts. After each round everything is healed and checked:
 //
 //   - every call is answered in the end, and each account's history of deposits,
-//     withdrawals and reads is linearizable (porcupine);
+//     withdrawals and reads is linearizable (porcupine), except that a default read
+//     may miss the commands of a Raft term that some server didn't know yet (reads.go);
 //   - every usage record that the hosts put in their spools is settled, while their
 //     daemons, too, die and come back; every server's leases have what each host
 //     recorded last, no more and no less, and no host is told to stop a task;

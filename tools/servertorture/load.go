@@ -18,7 +18,7 @@ import (
 
 // What a client does with its account.
 type input struct {
-	kind   byte // 'd'eposit, 'w'ithdraw, 'r'ead
+	kind   byte // 'd'eposit, 'w'ithdraw, a consistent 'r'ead, a default read on the 'l'eader's word
 	amount int64
 }
 
@@ -52,6 +52,8 @@ type load struct {
 	apis  []joulev1connect.SettlementServiceClient
 	round int
 	clock atomic.Int64
+
+	reigns reigns // of noteTerms
 
 	mu      sync.Mutex
 	history map[string][]porcupine.Operation
@@ -103,7 +105,7 @@ func (l *load) client(ctx context.Context, stop <-chan struct{}, account string,
 		default:
 		}
 		key := fmt.Sprintf("%s-c%d-%d", account, id, n)
-		if !l.operate(ctx, r, account, id, key, input{kind: "ddwrr"[r.IntN(5)], amount: 1 + r.Int64N(1000)}) {
+		if !l.operate(ctx, r, account, id, key, input{kind: "ddwrl"[r.IntN(5)], amount: 1 + r.Int64N(1000)}) {
 			return
 		}
 	}
@@ -128,9 +130,10 @@ func (l *load) operate(ctx context.Context, r *rand.Rand, account string, id int
 			}
 			return err
 		default:
-			// Only these reads promise linearizability: a paused leader may answer a default one after it has been replaced.
 			ctx, call := connect.NewClientContext(ctx)
-			call.RequestHeader().Set("Joule-Consistency", "consistent")
+			if in.kind == 'r' {
+				call.RequestHeader().Set("Joule-Consistency", "consistent")
+			}
 			resp, err := api.ListAccounts(ctx, &joulev1.ListAccountsRequest{Prefix: "customer/" + account})
 			if err != nil {
 				return err
@@ -159,7 +162,7 @@ func (l *load) operate(ctx context.Context, r *rand.Rand, account string, id int
 	l.mu.Lock()
 	l.calls++
 	l.history[account] = append(l.history[account], porcupine.Operation{ClientId: id, Input: in, Call: called, Output: out, Return: l.clock.Add(1)})
-	if in.kind != 'r' {
+	if in.kind == 'd' || in.kind == 'w' {
 		l.acked[key] = !out.refused
 	}
 	switch {

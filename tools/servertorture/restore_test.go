@@ -37,7 +37,6 @@ func TestTortureRestoreUnderLoad(t *testing.T) {
 }
 
 func TestTortureRecoverUnderLoad(t *testing.T) {
-	longtest.Only(t)
 	f := newFixture(t)
 	f.loseHistory(func() { f.s.kill(0) }, func() string {
 		f.s.kill(1)
@@ -50,12 +49,11 @@ func TestTortureRecoverUnderLoad(t *testing.T) {
 }
 
 // A backup with 100 MB of history is restored over links of 16 Mbit/s, which takes the followers
-// longer than the leader's watchdog would wait.
+// longer than the leader's watchdog would wait. The usual run has 4 MB, which outlast the leader's lease.
 func TestTortureRestoreOverASlowLink(t *testing.T) {
-	longtest.Only(t)
 	f := newFixture(t)
 	file := filepath.Join(f.dir, "backup")
-	deposits := f.writeLongBackup(file, 100<<20)
+	deposits := f.writeLongBackup(file, longtest.Size[int64](4<<20, 100<<20))
 	f.wipe(0, 1, 2)
 	for i := range serverCount {
 		f.must(run(f.lan.in(i, "tc", "qdisc", "add", "dev", "eth0", "root", "tbf", "rate", "16mbit", "burst", "64k", "latency", "200ms")...))

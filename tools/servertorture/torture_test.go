@@ -6,6 +6,7 @@ import (
 	"maps"
 	"math/rand/v2"
 	"net"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -45,6 +46,25 @@ func setting(t *testing.T, name string, otherwise uint64) uint64 {
 	return n
 }
 
+// binary is the joule program of all tests.
+var binary string
+
+var buildOnce = sync.OnceValues(func() ([]byte, error) {
+	build := exec.Command("go", "build", "-trimpath", "-ldflags=-w", "-o", binary, "github.com/joulecloud/joule/cli/joule")
+	build.Env = append(os.Environ(), "CGO_ENABLED=0") // as `make build`, which has compiled the packages
+	return build.CombinedOutput()
+})
+
+func TestMain(m *testing.M) {
+	dir, err := os.MkdirTemp("", "servertorture")
+	if err != nil {
+		panic(err)
+	}
+	defer func() { _ = os.RemoveAll(dir) }()
+	binary = filepath.Join(dir, "joule")
+	m.Run()
+}
+
 // fixture is a cluster that lives through all rounds.
 type fixture struct {
 	t      *testing.T
@@ -70,10 +90,7 @@ func newFixture(t *testing.T, prepare ...func(*fixture)) *fixture {
 	}
 	t.Cleanup(l.remove)
 	dir := t.TempDir()
-	binary := filepath.Join(dir, "joule")
-	build := exec.Command("go", "build", "-trimpath", "-ldflags=-w", "-o", binary, "github.com/joulecloud/joule/cli/joule")
-	build.Env = append(os.Environ(), "CGO_ENABLED=0") // as `make build`, which has compiled the packages
-	if out, err := build.CombinedOutput(); err != nil {
+	if out, err := buildOnce(); err != nil {
 		t.Fatalf("build: %v\n%s", err, out)
 	}
 	s, err := newServers(l, binary, dir)
@@ -191,9 +208,22 @@ func (f *fixture) round(n int, seed uint64) {
 		}
 		hosts = append(hosts, h)
 	}
+	var clients []*http.Client
+	for i := range serverCount {
+		clients = append(clients, f.s.http(i))
+	}
+	f.until("all servers are in one Raft term", func() bool {
+		ld.noteTerms(ctx, clients)
+		return len(ld.reigns) > 0
+	})
 	stop := make(chan struct{})
 	var running sync.WaitGroup
 	running.Go(func() { ld.run(ctx, stop, seed) })
+	running.Go(func() {
+		for wait(stop, 100*time.Millisecond) {
+			ld.noteTerms(ctx, clients)
+		}
+	})
 	for i, h := range hosts {
 		running.Go(func() { h.run(ctx, stop, seed+uint64(i)) })
 	}
@@ -219,9 +249,11 @@ func (f *fixture) round(n int, seed uint64) {
 	maps.Copy(f.acked, ld.acked)
 	f.done["calls"] += ld.calls
 	for account, history := range ld.history {
-		switch res, _ := porcupine.CheckOperationsVerbose(model, history, 20*time.Second); res {
+		res, stale := ld.reigns.check(history)
+		f.done["default reads from a replaced leader"] += stale
+		switch res {
 		case porcupine.Illegal:
-			f.t.Errorf("account %s: the history of %d calls is not linearizable: %+v", account, len(history), history)
+			f.t.Errorf("account %s: the history of %d calls is not linearizable: %+v\nRaft terms: %+v", account, len(history), history, ld.reigns)
 		case porcupine.Unknown:
 			f.done["histories too long to check"]++
 		default:
