@@ -33,7 +33,10 @@ DEMO_PROGRAMS := -nomad $(NOMAD) $(if $(RUNC),-runc $(RUNC))
 PACKAGES = ./driver/hostd ./settlement/server ./settlement/journal ./settlement/gateway ./settlement/tunnel ./tools/servertorture $(filter-out %/e2e,$(shell $(GO) list ./...))
 # Tests mostly wait, so more of them run at once than a small machine has cores.
 TEST_JOBS ?= $(shell n=$$(getconf _NPROCESSORS_ONLN); echo $$((n > 5 ? n : 5)))
-PACKAGE_FLAGS = -vet=off -p $(TEST_JOBS) -parallel 4 -timeout 15m
+PACKAGE_FLAGS = -vet=off -p $(TEST_JOBS) -parallel 4 -count=1 -timeout 15m
+# The seed of all random tests. Property tests, which use rapid, read it under another name.
+export JOULE_TEST_SEED ?= 1
+export RAPID_SEED := $(JOULE_TEST_SEED)
 # gotest is `go test` with a line of progress every 30 s. It adds each test's outcome to RESULTS, if that is set.
 GOTEST = GO='$(GO)' $(CURDIR)/$(TOOLS)/gotest run -results '$(abspath $(RESULTS))' --
 # $(call compile_tests,PACKAGES,BUILD FLAGS) comes before a run, so that the compiler doesn't starve running tests.
@@ -163,7 +166,7 @@ test: preflight-cluster build $(CLUSTER_TOOLS) $(TOOLS)/gotest ## run the quick 
 
 .PHONY: test-full
 test-full: preflight-cluster ## install what is missing, and run every other test and check; needs root on Debian (docs/internals/development.md)
-	@tools/test-full.sh
+	@tools/test-full.sh $(SEED)
 
 .PHONY: test-short
 test-short: preflight $(TOOLS)/gotest ## run the quick tests of every package, which need no Nomad

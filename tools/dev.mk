@@ -34,7 +34,7 @@ test-long: build tools ## run the packages that use tools/longtest, with their l
 .PHONY: test-unprivileged
 test-unprivileged: build tools ## run the demo and the short tests as an ordinary user, and as root with a container's restrictions; needs root
 	for who in user container; do \
-		tools/unprivileged.sh $$who bash -ec 'make demo ARGS="-out $$TMPDIR/demo"; make test-short ARGS=-count=1'; done
+		tools/unprivileged.sh $$who bash -ec 'make demo ARGS="-out $$TMPDIR/demo"; make test-short'; done
 
 # NVIDIA's container hook, for the tests of GPU tasks: a current one, and one that reads the bundle.
 .PHONY: cdi-hooks
@@ -146,7 +146,7 @@ RACE_PACKAGES = $(shell grep -rlE --include='*.go' --exclude='*_test.go' --exclu
 race: export GORACE := atexit_sleep_ms=0
 race: $(TOOLS)/gotest ## run the tests of what has goroutines under the race detector
 	@$(call compile_tests,$(RACE_PACKAGES),-race)
-	@$(GOTEST) $(RACE_PACKAGES) -race -vet=off -short -skip '^Test(\w+_)?Real[A-Z]' -timeout 15m $(ARGS)
+	@$(GOTEST) $(RACE_PACKAGES) -race -vet=off -count=1 -short -skip '^Test(\w+_)?Real[A-Z]' -timeout 15m $(ARGS)
 
 .PHONY: runsc
 runsc: $(TOOLS)/runsc ## build gVisor's runsc from the module proxy, for the tests of sandboxed tasks (3 minutes)

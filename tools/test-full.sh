@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# `make test-full`: every check and test beyond `make test`. It goes on after a failure, and lists all
-# failures at the end. A skipped test is a failure, unless tools/allowed-skips.txt names it.
+# test-full.sh [SEED] is `make test-full`: every check and test beyond `make test`. It goes on after a failure,
+# and lists all failures at the end. A skipped test is a failure, unless tools/allowed-skips.txt names it.
 set -uo pipefail
 cd "$(dirname "$0")/.."
 
@@ -11,8 +11,8 @@ fi
 tools/install-test-needs.sh || exit 1
 
 # Each commit tries other random cases, and always the same ones.
-export JOULE_TEST_SEED=${JOULE_TEST_SEED:-$((0x$(git rev-parse HEAD | cut -c1-7)))}
-echo "JOULE_TEST_SEED=$JOULE_TEST_SEED"
+export JOULE_TEST_SEED=${1:-$((0x$(git rev-parse HEAD | cut -c1-7)))}
+echo "random tests take the seed $JOULE_TEST_SEED"
 export RESULTS=build/test-full.json
 rm -f "$RESULTS"
 
@@ -55,6 +55,6 @@ step '10 s' sim-failover HOSTS=18 MINUTES=2 SEED="$JOULE_TEST_SEED"
 step '10 s' sim-capacity POOLS=100
 step '30 s' model ARGS=quick
 
-printf '\n%s\nJOULE_TEST_SEED=%s\n' "$report" "$JOULE_TEST_SEED"
+printf '\n%s\nto repeat with the same seeds: make test-full SEED=%s\n' "$report" "$JOULE_TEST_SEED"
 build/bin/gotest noskips "$RESULTS" tools/allowed-skips.txt || status=1
 exit $status

@@ -6,12 +6,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/joulecloud/joule/internal/testseed"
 	"github.com/joulecloud/joule/tools/pooltorture"
 )
 
 var (
 	faultCount = flag.Int("faults", 20, "how many faults TestTortureFailover makes")
-	faultsSeed = flag.Uint64("faults-seed", 1, "which ones; 0: other ones each time")
+	faultsSeed = flag.Int64("faults-seed", -1, "which ones; 0: other ones each time; -1: JOULE_TEST_SEED")
 	faultsOnly = flag.String("faults-only", "", "only faults of this `kind`, one at a time, such as \"leader killed\"")
 
 	faultsDatabase = flag.Bool("faults-database", false, "run PostgreSQL beside the pools")
@@ -22,8 +23,11 @@ var (
 // servers are broken at random, by the word of the tasks themselves.
 func TestTortureFailover(t *testing.T) {
 	p := programsOrSkip(t)
-	o := pooltorture.Options{Faults: *faultCount, Seed: *faultsSeed, Only: *faultsOnly, Database: *faultsDatabase, Out: *faultsOut, Programs: p, Log: t.Output(), Beater: testProgram(t, "beater")}
-	if o.Seed == 0 {
+	o := pooltorture.Options{Faults: *faultCount, Seed: uint64(*faultsSeed), Only: *faultsOnly, Database: *faultsDatabase, Out: *faultsOut, Programs: p, Log: t.Output(), Beater: testProgram(t, "beater")}
+	if *faultsSeed < 0 {
+		o.Seed = testseed.Get(t)
+	}
+	if *faultsSeed == 0 {
 		o.Seed = uint64(time.Now().UnixNano()) % 1_000_000
 	}
 	if o.Out == "" {

@@ -19,6 +19,8 @@ exempt=(
 	-e "^- (\\./|package $module/)tools/"
 	# The API may gain procedures.
 	-e '^- \./settlement/api/.*(Client|Handler)\.\w+: added$'
+	# The number of commands grows.
+	-e '^- \./settlement/(ledger\.KindLast|node\.Commands): value changed'
 )
 if grep -vE "${exempt[@]}" "$work/changes"; then
 	echo "these changes break programs that were written for $release" >&2
