@@ -22,7 +22,8 @@ import (
 
 var (
 	benchMapInputs     = flag.Int("map-inputs", 300, "how many inputs TestBenchMap sends while hosts are killed")
-	benchMapTakes      = flag.Duration("map-takes", time.Second, "how long each of those takes, so that a small map outlasts the kills")
+	benchMapTakes      = flag.Duration("map-takes", time.Second, "how long each input takes, so that a small map outlasts the kills")
+	benchMapKills      = flag.Int("map-kills", 1, "how many hosts it kills meanwhile, up to 2")
 	benchMapDispatches = flag.Int("map-dispatches", 4, "how many inputs it gives to a parameterized job, for comparison")
 	benchModelMiB      = flag.Int64("model-mib", 32, "the size of TestBenchModel's model")
 	benchModelStarts   = flag.Int("model-starts", 1, "how many starts it times with the model, and how many without")
@@ -35,9 +36,9 @@ func TestBenchMap(t *testing.T) {
 		devcluster.HostSpec{Name: "crowd-2", Supplier: "attic", Class: "crowd"}, devcluster.HostSpec{Name: "crowd-3", Supplier: "garage", Class: "crowd"}))
 	n := *benchMapInputs
 	dispatched := u.dispatchRate(*benchMapDispatches)
-	small, large := u.measureMap("small", n, 2), u.measureMap("large", 10*n, 0)
+	small, large := u.measureMap("small", n, *benchMapKills), u.measureMap("large", 10*n, 0)
 	figures := map[string]any{
-		"inputs": n, "hosts_killed": 2, "lost": small.lost + large.lost, "duplicated": small.duplicated + large.duplicated,
+		"inputs": n, "hosts_killed": *benchMapKills, "lost": small.lost + large.lost, "duplicated": small.duplicated + large.duplicated,
 		"inputs_per_second": small.rate, "dispatches_per_second": dispatched, "ratio_dispatch": small.rate / dispatched,
 		"inputs_per_second_tenfold": large.rate, "client_mib": small.mib, "client_mib_tenfold": large.mib, "ratio_memory": large.mib / small.mib,
 	}

@@ -224,10 +224,14 @@ func (d *deploys) deploy(ctx context.Context, dir string, v demo.Version, meanwh
 
 // follow waits until the deployment of a job's version has succeeded, or that of its revert.
 func (d *deploys) follow(ctx context.Context, c *contender, v demo.Version, number uint64) error {
+	state := "not there"
 	for began := time.Now(); ; demo.Sleep(ctx, 200*time.Millisecond) {
 		all, _, err := d.Cluster.NomadAPI.Jobs().Deployments(c.job, false, (&api.QueryOptions{Namespace: "acme"}).WithContext(ctx))
 		if err != nil {
-			return fmt.Errorf("job %s: %w", c.job, err)
+			return fmt.Errorf("job %s, whose deployment is %q: %w", c.job, state, err)
+		}
+		if len(all) > 0 {
+			state = all[0].StatusDescription
 		}
 		own := slices.IndexFunc(all, func(a *api.Deployment) bool { return a.JobVersion == number })
 		if own >= 0 && all[0].Status == api.DeploymentStatusSuccessful { // the newest comes first
