@@ -53,7 +53,7 @@ func rulesPage(t *testing.T) []string {
 
 // Every rule of docs/internals/rules.md has a test that names it, by its own name
 // (TestU1_SumsToTheTruth) or at the beginning of its comment, and every test
-// that names a rule names one of them. Tests that `make test` skips don't count for a rule.
+// that names a rule names one of them. Tests that only `make test-long` runs don't count for a rule.
 func TestEveryRuleHasATest(t *testing.T) {
 	named, tested := map[string]string{}, map[string]bool{}
 	for _, p := range packages(t) {
@@ -79,7 +79,7 @@ func TestEveryRuleHasATest(t *testing.T) {
 	rules := rulesPage(t)
 	for _, rule := range rules {
 		if !tested[rule] {
-			t.Errorf("rule %s has no test in `make test` that names it: call the one that would fail without it Test%s_WhatHolds", rule, rule)
+			t.Errorf("rule %s has no test in `make test-full` that names it: call the one that would fail without it Test%s_WhatHolds", rule, rule)
 		}
 	}
 	for rule, test := range named {
