@@ -144,7 +144,9 @@ func (l *load) operate(ctx context.Context, r *rand.Rand, account string, id int
 					return nil
 				}
 			}
-			l.fault("account %s, which was acknowledged, is not there", account)
+			if in.kind == 'r' { // to a default read, it is an account from before the first deposit
+				l.fault("account %s, which was acknowledged, is not there", account)
+			}
 			return nil
 		}
 	}

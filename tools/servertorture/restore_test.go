@@ -156,7 +156,7 @@ func ask[Req, Resp any](f *fixture, method func(joulev1connect.SettlementService
 	ctx, cancel := context.WithTimeout(f.t.Context(), patience)
 	defer cancel()
 	ld := f.newLoad(0)
-	if !ld.call(ctx, rand.New(rand.NewPCG(rand.Uint64(), 0)), "", func(ctx context.Context, api joulev1connect.SettlementServiceClient, _ string) (err error) {
+	if !ld.call(ctx, rand.New(rand.NewPCG(f.seed, f.asked.Add(1))), "", func(ctx context.Context, api joulev1connect.SettlementServiceClient, _ string) (err error) {
 		resp, err = method(api, ctx, req)
 		return err
 	}) {
@@ -180,11 +180,11 @@ func (f *fixture) loseHistory(keep func(), lose func() string) {
 	defer running.Wait()
 	defer stop()
 	var hosts []*runningHost
-	for _, name := range []string{"first", "second"} {
+	for i, name := range []string{"first", "second"} {
 		h, err := newRunningHost(ctx, f.newLoad(0), f.dir, name, f.allocs, f.urls)
 		f.must(err)
 		hosts = append(hosts, h)
-		running.Go(func() { h.run(ctx) })
+		running.Go(func() { h.run(ctx, f.seed+uint64(i)) })
 		f.until("the member of "+name+" has started", func() bool { return h.member().lease != 0 })
 	}
 	successor := hosts[1]

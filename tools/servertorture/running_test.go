@@ -50,16 +50,17 @@ func newRunningHost(ctx context.Context, ld *load, dir, name string, allocs *pla
 }
 
 // run has tasks until end is called, and sends their records until ctx ends.
-func (h *runningHost) run(ctx context.Context) {
+func (h *runningHost) run(ctx context.Context, seed uint64) {
 	defer h.leave()
 	var tasks sync.WaitGroup
 	defer tasks.Wait()
 	member := h.start(ctx, true)
 	tasks.Go(func() { h.meter(ctx, member, time.Hour) })
-	for range tasksPerHost {
+	for i := range uint64(tasksPerHost) {
+		r := rand.New(rand.NewPCG(seed, i))
 		tasks.Go(func() {
 			for wait(h.ending, recordEvery) && ctx.Err() == nil {
-				h.meter(ctx, h.start(ctx, false), 200*time.Millisecond+rand.N(time.Second))
+				h.meter(ctx, h.start(ctx, false), time.Duration(200+r.IntN(1000))*time.Millisecond)
 			}
 		})
 	}

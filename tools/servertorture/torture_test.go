@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -46,11 +47,11 @@ func setting(t *testing.T, name string, otherwise uint64) uint64 {
 	return n
 }
 
-// binary is the joule program of all tests.
-var binary string
+// program is the joule binary of all tests.
+var program string
 
 var buildOnce = sync.OnceValues(func() ([]byte, error) {
-	build := exec.Command("go", "build", "-trimpath", "-ldflags=-w", "-o", binary, "github.com/joulecloud/joule/cli/joule")
+	build := exec.Command("go", "build", "-trimpath", "-ldflags=-w", "-o", program, "github.com/joulecloud/joule/cli/joule")
 	build.Env = append(os.Environ(), "CGO_ENABLED=0") // as `make build`, which has compiled the packages
 	return build.CombinedOutput()
 })
@@ -61,7 +62,7 @@ func TestMain(m *testing.M) {
 		panic(err)
 	}
 	defer func() { _ = os.RemoveAll(dir) }()
-	binary = filepath.Join(dir, "joule")
+	program = filepath.Join(dir, "joule")
 	m.Run()
 }
 
@@ -76,6 +77,8 @@ type fixture struct {
 	urls   []string // the servers, as the hosts reach them
 	acked  map[string]bool
 	done   map[string]int
+	seed   uint64
+	asked  atomic.Uint64 // calls of ask
 }
 
 // newFixture starts three servers, and gives them a customer. prepare runs before they start.
@@ -93,11 +96,11 @@ func newFixture(t *testing.T, prepare ...func(*fixture)) *fixture {
 	if out, err := buildOnce(); err != nil {
 		t.Fatalf("build: %v\n%s", err, out)
 	}
-	s, err := newServers(l, binary, dir)
+	s, err := newServers(l, program, dir)
 	if err != nil {
 		t.Fatal(err)
 	}
-	f := &fixture{t: t, lan: l, s: s, dir: dir, acked: map[string]bool{}, done: map[string]int{}}
+	f := &fixture{t: t, seed: testseed.Get(t, "TORTURE_SEED"), lan: l, s: s, dir: dir, acked: map[string]bool{}, done: map[string]int{}}
 	for _, p := range prepare {
 		p(f)
 	}
@@ -116,7 +119,7 @@ func newFixture(t *testing.T, prepare ...func(*fixture)) *fixture {
 }
 
 func TestTorture(t *testing.T) {
-	rounds, seed := setting(t, "ROUNDS", 3), testseed.Get(t, "TORTURE_SEED")
+	rounds := setting(t, "ROUNDS", 3)
 	f := newFixture(t, func(f *fixture) {
 		disk, err := mountSmallDisk(f.s.data(serverCount - 1))
 		if err != nil {
@@ -125,6 +128,7 @@ func TestTorture(t *testing.T) {
 		t.Cleanup(disk.unmount)
 		f.disk = disk
 	})
+	seed := f.seed
 	t.Logf("TORTURE_SEED=%d", seed)
 	for round := range int(rounds) {
 		if f.round(round, seed+uint64(round)); t.Failed() {
