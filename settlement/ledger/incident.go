@@ -88,7 +88,8 @@ func (l *Ledger) Incidents(customer CustomerID, job string) []Incident {
 		if l.Forgotten(in.Lease) || l.LastForgotten() != 0 && l.outlived(in.At) {
 			continue
 		}
-		if l.Forgotten(in.From) { // the slot had been free for weeks
+		// The slot had been free for weeks. If its last holder is forgotten, a restore finds an earlier one.
+		if l.Forgotten(in.From) || l.LastForgotten() != 0 && l.now-in.Until >= KeptMsMin {
 			in.From, in.Until = 0, 0
 		}
 		list = append(list, in)
