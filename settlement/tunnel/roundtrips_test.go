@@ -21,7 +21,7 @@ func inOwnProcess(t *testing.T) bool {
 	if os.Getenv(inside) != "" {
 		return true
 	}
-	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.v", "-test.timeout=5m", "-test.run=^"+t.Name()+"$")
+	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.v", "-test.timeout=2m", "-test.run=^"+t.Name()+"$")
 	cmd.Env = append(os.Environ(), inside+"=1")
 	out, err := cmd.CombinedOutput()
 	t.Logf("%s", out)
@@ -84,7 +84,7 @@ func TestRoundTrips(t *testing.T) {
 			if _, err := io.ReadFull(c, make([]byte, 1)); err != nil {
 				t.Fatal(err)
 			}
-			if took := time.Since(began).Truncate(time.Microsecond); took != roundTrip {
+			if took := time.Since(began); took != roundTrip {
 				t.Errorf("an echo took %v, want one round trip of %v", took, roundTrip)
 			}
 		}
@@ -93,7 +93,7 @@ func TestRoundTrips(t *testing.T) {
 		c = open(func(u *Uplink) { answering(u, new(atomic.Int64)) })
 		const bytes = 48 << 20
 		began := time.Now()
-		buf := make([]byte, 1<<20) // every read empties the stream's buffer
+		buf := make([]byte, 2*windowMax) // every read empties the stream's buffer, so the reader never lags
 		for read := 0; read < bytes; {
 			n, err := c.Read(buf)
 			if err != nil {

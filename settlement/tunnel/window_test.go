@@ -139,7 +139,7 @@ func passLate(to, from net.Conn, late time.Duration) {
 	go func() {
 		defer func() { _ = to.Close() }()
 		for p := range parts {
-			time.Sleep(max(time.Until(p.at), time.Nanosecond)) // in virtual time, the reader takes each part before the next comes
+			time.Sleep(time.Until(p.at))
 			if _, err := to.Write(p.b); err != nil {
 				_ = from.Close()
 			}
