@@ -7,7 +7,7 @@ packages=(
 	iproute2 iptables containernetworking-plugins # tasks' networks
 	libseccomp-dev pkg-config                     # runc is built with seccomp, as on real hosts
 	busybox-static buildah curl                   # images with a shell, and the manual's Dockerfile
-	git openssh-client procps python3 systemd zsh fish
+	git openssh-client procps python3 systemd zsh fish crun
 	chromium # the dashboard's tour
 	postgresql postgresql-client pgbackrest redis-server mariadb-client-core mariadb-server-core
 	nginx-light haproxy caddy # what the gateway is compared with
