@@ -10,7 +10,7 @@ need = (PATH=$$PATH:/usr/sbin; if type -P $(1) >/dev/null; then :; \
 # More tests
 
 .PHONY: test-packages
-test-packages: build tools $(TOOLS)/gotest $(TOOLS)/litewitness cdi-hooks ## run every package's tests, the slow ones too
+test-packages: build tools $(TOOLS)/gotest $(TOOLS)/litewitness $(TOOLS)/runsc cdi-hooks ## run every package's tests, the slow ones too
 	@$(call compile_tests,$(PACKAGES))
 	@$(GOTEST) $(PACKAGES) $(PACKAGE_FLAGS) $(ARGS)
 
@@ -293,6 +293,10 @@ bench-model: build tools ## measure a model's disk use, and starts with it cache
 bench-go: $(TOOLS)/gotest ## run the Go benchmarks that the manual cites (ARGS="-short -benchtime 1x")
 	$(GOTEST) -v -p 1 -run '^$$' -bench '^Benchmark(DryRun|Follow|GroupRecord|History|IdleClients|MillionLeases|PackedRead)$$' \
 		$(addprefix ./settlement/,ledger report journal node internal/hostfront overview) $(ARGS)
+
+.PHONY: bench-starts
+bench-starts: $(TOOLS)/gotest ## compare the timestamps of starts with the kernel's trace, under load (STARTS=100000); needs root
+	$(GOTEST) -v ./driver/procevent -run '^$$' -bench StartStampsUnderLoad -benchtime $(or $(STARTS),100000)x -timeout 30m
 
 .PHONY: bench-pages
 bench-pages: ## time the dashboard's pages at a million leases and at a tenth of them (ARGS="-days 100 -jobs 1000")

@@ -1,7 +1,12 @@
 #!/usr/bin/env bash
-# Installs the programs that `make test-full` needs and this machine lacks. It starts no service.
+# Installs the programs that `make test-full` needs and this machine lacks. It leaves no service running or enabled.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+
+if [ ! -x build/llama/bin/llama-server ] && ! command -v micromamba >/dev/null; then
+	echo "make test-full needs micromamba, to install llama.cpp from conda-forge" >&2
+	exit 1
+fi
 
 packages=(
 	iproute2 iptables containernetworking-plugins # tasks' networks
@@ -10,8 +15,8 @@ packages=(
 	git openssh-client procps python3 systemd zsh fish crun
 	chromium # the dashboard's tour
 	postgresql postgresql-client pgbackrest redis-server mariadb-client-core mariadb-server-core
-	nginx-light haproxy caddy # what the gateway is compared with
-	spin                      # the model of failovers
+	nginx-light haproxy caddy podman # what the gateway and the driver are compared with
+	spin                             # the model of failovers
 )
 command -v npm >/dev/null || packages+=(npm)
 
@@ -28,7 +33,13 @@ if [ ${#missing[@]} -gt 0 ]; then
 		chmod +x $policy
 	fi
 	apt-get update -q
-	DEBIAN_FRONTEND=noninteractive apt-get install -y -q --no-install-recommends "${missing[@]}"
+	DEBIAN_FRONTEND=noninteractive apt-get install -y -q --no-install-recommends --no-remove "${missing[@]}"
+	for package in "${missing[@]}"; do
+		case $package in
+		postgresql | redis-server | nginx-light | haproxy | caddy) systemctl disable "${package%-light}" ;;
+		libseccomp-dev | pkg-config) rm -f build/bin/runc ;; # it was built without seccomp
+		esac
+	done
 fi
 
 # promtool comes with all of Prometheus on Debian 12, so it is only unpacked.
@@ -43,7 +54,6 @@ fi
 
 # Debian 12 has neither llama.cpp nor the Python packages that its test needs.
 if [ ! -x build/llama/bin/llama-server ]; then
-	command -v micromamba >/dev/null || { echo "make test-full needs micromamba, to install llama.cpp from conda-forge" >&2; exit 1; }
 	echo "installing llama.cpp from conda-forge: 1 minute"
 	micromamba create -y -q -p "$PWD/build/llama" --override-channels -c conda-forge 'llama.cpp=*=cpu*' gguf openai
 fi

@@ -21,7 +21,7 @@ func TestLinkToAServer(t *testing.T) {
 	}
 	l, err := newLink(nil, addr)
 	if err != nil {
-		t.Skip(err)
+		t.Skip("needs network namespaces: ", err)
 	}
 	t.Cleanup(func() {
 		if err := l.close(); err != nil {

@@ -26,8 +26,9 @@ type postgres struct {
 
 func needsPostgres(t *testing.T) {
 	t.Helper()
+	skipIfShort(t)
 	if _, err := database.Program("postgres"); err != nil {
-		t.Skip(err)
+		t.Skip("needs PostgreSQL: ", err)
 	}
 }
 

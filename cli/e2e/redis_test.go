@@ -74,6 +74,7 @@ func (r redisPool) shows(n int, status string) (hosts []*devcluster.Host) {
 // A write survives its primary's host. When all copies are lost, no empty member takes over until
 // the customer raises the generation.
 func TestRedisOutlivesItsHost(t *testing.T) {
+	skipIfShort(t)
 	if _, err := exec.LookPath("redis-server"); err != nil {
 		t.Skip("needs redis-server")
 	}

@@ -88,7 +88,7 @@ func (l *Ledger) Incidents(customer CustomerID, job string) []Incident {
 		if l.Forgotten(in.Lease) || l.LastForgotten() != 0 && l.outlived(in.At) {
 			continue
 		}
-		// The slot had been free for weeks. If its last holder is forgotten, a restore finds an earlier one.
+		// A last holder that ended this long ago may be forgotten, and a restore would find an earlier one in its place.
 		if l.Forgotten(in.From) || l.LastForgotten() != 0 && l.now-in.Until >= KeptMsMin {
 			in.From, in.Until = 0, 0
 		}

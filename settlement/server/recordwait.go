@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
@@ -11,13 +12,13 @@ import (
 )
 
 // catchUpMax is the longest that an acknowledgement waits for this server's ledger.
-const catchUpMax = 500 * time.Millisecond
+const catchUpMax = time.Second
 
 // allowDelays tells the host how long each record's lease needs no other record (rule U8), and
 // how long provisional records are enough (rule U9). A list of zeros is left out.
 func (s *sessionServer) allowDelays(ctx context.Context, ack *joulev1.BatchAck, batch []byte, results []ledger.RecordResult) {
-	if len(results) == 0 || len(results) == 1 && endsLease(batch) {
-		return // a host's next batch shouldn't wait for nothing
+	if !worthCatchingUp(batch, results) {
+		return
 	}
 	// A follower has the leader's results before it has applied the batch itself, so it catches up first.
 	ctx, cancel := context.WithTimeout(node.WithConsistency(ctx, node.Leader), catchUpMax)
@@ -48,8 +49,17 @@ func (s *sessionServer) allowDelays(ctx context.Context, ack *joulev1.BatchAck, 
 	})
 }
 
-// endsLease reports whether a batch's first record is its lease's last.
-func endsLease(batch []byte) bool {
+// worthCatchingUp reports whether a batch's acknowledgement may wait for this server's ledger. The
+// host's next batch waits too, and so does the command to stop a task.
+func worthCatchingUp(batch []byte, results []ledger.RecordResult) bool {
+	accepted := func(r ledger.RecordResult) bool { return r.Status == ledger.RecordAccepted }
+	stops := func(r ledger.RecordResult) bool { return r.Stop != ledger.CloseNone }
+	if !slices.ContainsFunc(results, accepted) || slices.ContainsFunc(results, stops) {
+		return false
+	}
+	if len(results) > 1 {
+		return true // a final record comes in a batch of its own
+	}
 	var decoded ledger.UsageBatch
-	return wire.DecodeBatch(batch, &decoded) == nil && len(decoded.Records) > 0 && decoded.Records[0].Final
+	return wire.DecodeBatch(batch, &decoded) == nil && !decoded.Records[0].Final
 }

@@ -21,13 +21,17 @@ const root = "../.."
 
 // releases are the commits from which a cluster may be upgraded, with the last kind of
 // command that each knows.
-var releases = map[string]ledger.CommandKind{"928f6b0": ledger.KindCorrectDeposit, "a36814a": ledger.KindCompactBatch}
+var releases = map[string]ledger.CommandKind{"928f6b0": ledger.KindCorrectDeposit, "a36814a": ledger.KindCompactBatch,
+	"c14ab20": ledger.KindCancelInvoice, "bbded222": ledger.KindRecallLease}
 
 // Whatever a new server would propose beside a released one, both make the same block of
 // it. The test takes the release's kept journal, which has every kind of command, and
 // varies each field. A changed bound shows even if no value falls between the old and
 // the new one, because refusals name their bounds.
 func TestReleasesDecideAlike(t *testing.T) {
+	if testing.Short() {
+		t.Skip("compiles each release's ledger")
+	}
 	for commit, version := range releases {
 		t.Run(commit, func(t *testing.T) {
 			released := checkOut(t, commit)
