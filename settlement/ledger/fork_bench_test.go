@@ -11,7 +11,11 @@ import (
 
 // BenchmarkDryRun rehearses a deposit on a fork and on a copy, of a small and a large ledger.
 func BenchmarkDryRun(b *testing.B) {
-	for _, leases := range []int{5000, 500_000} {
+	sizes := []int{5000, 500_000}
+	if testing.Short() {
+		sizes = sizes[:1]
+	}
+	for _, leases := range sizes {
 		w := newBench(b, ledger.USD, ledger.Prices{Base: 1})
 		w.must(&ledger.Deposit{Customer: "acme", Currency: ledger.USD, Amount: usd, Ref: "first"})
 		for i := range leases {

@@ -75,7 +75,8 @@ func TestSoakOfYears(t *testing.T) {
 	y.must(y.node.Close())
 	y.node = nil
 	out.AuditHeapMB = y.audit()
-	if out.AuditHeapMB[1] > out.AuditHeapMB[0]*1.25 {
+	const sampledFrom = 100_000 // leases; a smaller audit ends before its heap has been sampled
+	if y.opened >= sampledFrom && out.AuditHeapMB[1] > out.AuditHeapMB[0]*1.25 {
 		t.Errorf("the audit's heap grows: %v MB", out.AuditHeapMB)
 	}
 	save("audited")

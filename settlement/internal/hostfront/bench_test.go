@@ -67,7 +67,11 @@ func BenchmarkIdleClients(b *testing.B) {
 	ln, err := tls.Listen("tcp", "127.0.0.1:0", config)
 	must(b, err)
 	defer func() { _ = ln.Close() }()
-	peers := exec.CommandContext(b.Context(), os.Args[0], "-test.run=^TestBenchmarkPeers$", "-heartbeat", benchHeartbeat.String())
+	heartbeat := *benchHeartbeat
+	if testing.Short() {
+		heartbeat = 2 * time.Second // the clients take that long to start
+	}
+	peers := exec.CommandContext(b.Context(), os.Args[0], "-test.run=^TestBenchmarkPeers$", "-heartbeat", heartbeat.String())
 	peers.Env, peers.Stderr = append(os.Environ(), frontVariable+"="+ln.Addr().String()), os.Stderr
 	out, err := peers.StdoutPipe()
 	must(b, err)

@@ -13,11 +13,11 @@ import (
 // The baseline charges exactly what our rules say, lone and replicated, and
 // leaves nothing behind.
 func TestBaselineChargesWhatTheRulesSay(t *testing.T) {
-	if err := postgres.Installed(); err != nil {
-		t.Skip(err)
-	}
 	if testing.Short() {
 		t.Skip("starts three database servers")
+	}
+	if err := postgres.Installed(); err != nil {
+		t.Skip("needs PostgreSQL 15: ", err)
 	}
 	n, each := 5000, 300*time.Millisecond
 	if v, _ := strconv.Atoi(os.Getenv("BIG")); v > 0 {
