@@ -158,7 +158,7 @@ test: preflight-cluster build $(CLUSTER_TOOLS) $(TOOLS)/gotest ## run the quick 
 	@rm -f $(RESULTS)
 	@echo "compiling the tests: 3 minutes the first time, then seconds"
 	@$(call compile_tests,./...)
-	@echo "testing the packages: 4 minutes on two cores"
+	@echo "testing the packages: 4 to 5 minutes on two cores"
 	@$(GOTEST) $(PACKAGES) $(PACKAGE_FLAGS) -short $(ARGS)
 	@echo "testing a job, its bill, a failover and a receipt, on real clusters: 1 minute"
 	@$(GOTEST) ./cli/e2e -vet=off -short -count=1 $(ARGS)

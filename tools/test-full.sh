@@ -32,13 +32,13 @@ step() {
 }
 
 step '2 minutes' -k fmt-check vet lint check-terraform check-generate check-platforms apidiff
-step '4 minutes' race RESULTS=
+step '6 minutes' race RESULTS=
 step '9 minutes' test-packages
 step '20 minutes' test-e2e
 step '15 s' test-interop
 step '1 minute' test-cashier
 step '2 minutes' test-terraform
-step '6 minutes' test-unprivileged RESULTS=
+step '9 minutes' test-unprivileged RESULTS=
 step '1 minute' sim SIM_SEED="$JOULE_TEST_SEED"
 
 # Small runs of the demos and benchmarks that aren't among the tests above. Their figures mean nothing.
@@ -50,7 +50,7 @@ step '30 s' bench-driver ARGS='-starts 3 -freezes 5 -tasks 5 -image-mib 4 -windo
 step '30 s' bench-gateway ARGS='-rounds 1 -each 100ms'
 step '30 s' bench-go ARGS='-short -benchtime 1x'
 step '10 s' bench-starts STARTS=1000
-step '10 s' soak DAYS=3
+step '30 s' soak DAYS=3
 step '10 s' soak DAYS=70 LEASES=50
 step '10 s' sim-failover HOSTS=18 MINUTES=2 SEED="$JOULE_TEST_SEED"
 step '10 s' sim-capacity POOLS=100
