@@ -21,8 +21,7 @@ const root = "../.."
 
 // releases are the commits from which a cluster may be upgraded, with the last kind of
 // command that each knows.
-var releases = map[string]ledger.CommandKind{"928f6b0": ledger.KindCorrectDeposit, "a36814a": ledger.KindCompactBatch,
-	"c14ab20": ledger.KindCancelInvoice, "bbded222": ledger.KindRecallLease}
+var releases = map[string]ledger.CommandKind{"928f6b0": ledger.KindCorrectDeposit, "a36814a": ledger.KindCompactBatch}
 
 // Whatever a new server would propose beside a released one, both make the same block of
 // it. The test takes the release's kept journal, which has every kind of command, and

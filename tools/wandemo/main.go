@@ -125,8 +125,7 @@ func run(ctx context.Context, o options) (err error) {
 // startPools starts the hosts and the job. They fetch the program before their lines are slow.
 func (s *scenario) startPools(ctx context.Context, program string) error {
 	for _, step := range [][]string{
-		{"nomad", "namespace", "apply", "acme"},
-		{"joule", "customer", "create", "--namespace", "acme", "acme"},
+		{"joule", "customer", "create", "acme"},
 		{"joule", "deposit", "--ref", "pay_123", "acme", "100"},
 		{"joule", "mint", "--ref", "genesis", "1000"},
 		{"joule", "rate", "set", "0.05"},
