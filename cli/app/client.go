@@ -11,6 +11,7 @@ import (
 
 	"github.com/hashicorp/nomad/api"
 
+	"github.com/joulecloud/joule/cli/internal/jobspec"
 	"github.com/joulecloud/joule/settlement/nomad"
 	"github.com/joulecloud/joule/settlement/refusal"
 )
@@ -168,7 +169,7 @@ func (c *Client) Stop(ctx context.Context, name string, purge bool) error {
 func (c *Client) parse(ctx context.Context, hcl []byte, variables map[string]string) (job *api.Job, _ error) {
 	var file strings.Builder
 	for name, value := range variables {
-		file.WriteString(name + " = " + quote(value) + "\n")
+		file.WriteString(name + " = " + jobspec.Quote(value) + "\n")
 	}
 	err := c.put(ctx, "/v1/jobs/parse", api.JobsParseRequest{JobHCL: string(hcl), Variables: file.String(), Canonicalize: true}, &job)
 	return job, err

@@ -14,7 +14,7 @@ import (
 	"github.com/joulecloud/joule/settlement/secrets"
 )
 
-// taskConfig is the part of a task's config that the template writes. Nomad stores a block as a list.
+// taskConfig is the part of a task's config that an app has. Nomad stores a block as a list.
 type taskConfig struct {
 	Image, Command, Budget string
 	Args, Secrets, Reach   []string

@@ -143,19 +143,15 @@ var table = map[string]rule{
 			"settlement/api/joule/v1", "settlement/api/joule/v1/joulev1connect", "settlement/client", "settlement/order", "settlement/reload", "settlement/textfile", "settlement/tlsca"},
 		theirs: []string{"github.com/hashicorp/hcl/v2", "github.com/prometheus/client_golang", "golang.org/x/crypto/ssh"}},
 
-	"tools/bench": {ours: []string{"tools/bench/alone", "tools/bench/cluster", "tools/bench/growth", "tools/bench/postgres",
-		"tools/bench/workload"}, theirs: []string{"golang.org/x/sys/unix"}},
+	"tools/bench":             {ours: []string{"tools/bench/cluster", "tools/bench/postgres", "tools/bench/workload"}},
 	"tools/sampledata":        {ours: []string{"raftstore", "settlement/ledger", "settlement/node", "settlement/wire"}},
-	"tools/pagebench":         {ours: []string{"raftstore", "settlement/api/joule/v1", "settlement/client", "settlement/daemon", "settlement/ledger", "settlement/loopback", "settlement/node"}},
 	"tools/bench/joule-bench": {ours: []string{"tools/bench"}},
 	"tools/bench/workload":    {ours: []string{"settlement/ledger"}},
 	"tools/bench/proc":        {theirs: []string{"golang.org/x/sys/unix"}},
-	"tools/bench/alone":       {ours: []string{"tools/bench/proc", "tools/bench/workload", "settlement/ledger", "settlement/wire"}},
-	"tools/bench/growth":      {ours: []string{"settlement/api/joule/v1", "settlement/journal", "settlement/ledger", "settlement/server", "settlement/wire"}},
 	"tools/bench/postgres": {ours: []string{"tools/bench/proc", "tools/bench/workload", "settlement/ledger"},
 		theirs: []string{"github.com/jackc/pgx/v5"}},
 	"tools/bench/cluster": {
-		ours: append([]string{"internal/receipt/notary", "settlement/frames", "settlement/daemon", "raftstore", "tools/bench/proc", "tools/bench/workload", "settlement/client",
+		ours: append([]string{"internal/receipt/notary", "settlement/frames", "raftstore", "tools/bench/proc", "tools/bench/workload", "settlement/client",
 			"settlement/ledger", "settlement/loopback", "settlement/node", "settlement/nomad", "settlement/server", "settlement/tlsca", "settlement/wire"}, apis...),
 		theirs: []string{"connectrpc.com/connect"}},
 
@@ -166,13 +162,14 @@ var table = map[string]rule{
 		theirs: append([]string{"go.etcd.io/bbolt"}, logLibraries...)},
 	"driver/internal/paycheck": {ours: []string{apis[0], "driver/machine", "driver/statefile", "internal/receipt", "internal/receipt/pinned", "settlement/wire"}},
 
-	"settlement/secrets": {},
-	"settlement/frames":  {ours: apis[:1], theirs: []string{"golang.org/x/sys/unix", "golang.org/x/time/rate", "google.golang.org/protobuf"}},
-	"settlement/tasklog": {ours: apis[:1], theirs: []string{"google.golang.org/protobuf"}},
-	"driver/telemetry":   {ours: []string{apis[0], "driver/machine"}, theirs: []string{"google.golang.org/protobuf"}},
-	"cli/mcpserver":      {theirs: []string{"github.com/modelcontextprotocol/go-sdk"}},
-	"cli/app": {ours: []string{"settlement/money", apis[0], apis[1], "internal/model", "driver/batchinit", "cli/internal/render", "cli/output", "driver/hostapi", "settlement/nomad", "settlement/refusal", "settlement/secrets"},
-		theirs: []string{"github.com/moby/patternmatcher", "github.com/google/go-containerregistry", "github.com/hashicorp/hcl/v2", "github.com/hashicorp/nomad/api"}},
+	"settlement/secrets":   {},
+	"settlement/frames":    {ours: apis[:1], theirs: []string{"golang.org/x/sys/unix", "golang.org/x/time/rate", "google.golang.org/protobuf"}},
+	"settlement/tasklog":   {ours: apis[:1], theirs: []string{"google.golang.org/protobuf"}},
+	"driver/telemetry":     {ours: []string{apis[0], "driver/machine"}, theirs: []string{"google.golang.org/protobuf"}},
+	"cli/mcpserver":        {theirs: []string{"github.com/modelcontextprotocol/go-sdk"}},
+	"cli/internal/jobspec": {ours: []string{"driver/hostapi", "settlement/nomad"}, theirs: []string{"github.com/hashicorp/hcl/v2", "github.com/hashicorp/nomad/api"}},
+	"cli/app": {ours: []string{"cli/internal/jobspec", "settlement/money", apis[0], apis[1], "internal/model", "driver/batchinit", "cli/internal/render", "cli/output", "driver/hostapi", "settlement/nomad", "settlement/refusal", "settlement/secrets"},
+		theirs: []string{"github.com/moby/patternmatcher", "github.com/google/go-containerregistry", "github.com/hashicorp/nomad/api"}},
 
 	"internal/appcontrol":    {ours: apis[:2]},
 	"cli/internal/webapps":   {ours: []string{"cli/app", "internal/appcontrol", "settlement/refusal"}, theirs: []string{"connectrpc.com/connect", "github.com/hashicorp/nomad/api"}},
@@ -272,7 +269,7 @@ var table = map[string]rule{
 	"cli/internal/hosts":   {ours: role("cli/internal/billing", "driver/hostapi", "driver/join/invitation", "settlement/ledger"), theirs: cliLibraries},
 	"cli/internal/admin":   {ours: role("cli/serversetup", "cli/sshkey", "settlement/access", "settlement/cashier", "settlement/cashier/bank", "settlement/cashier/daemon", "settlement/ledger", "settlement/order", "settlement/tlsca", "settlement/wire"), theirs: cliLibraries},
 	"jobs":                 {},
-	"cli/batch":            {ours: []string{"driver/hostapi", "cli/output", "settlement/refusal", "driver/batchinit", "driver/dirstream", "settlement/nomad"}, theirs: []string{"github.com/hashicorp/nomad/api"}},
+	"cli/batch":            {ours: []string{"cli/internal/jobspec", "driver/hostapi", "cli/output", "settlement/refusal", "driver/batchinit", "driver/dirstream", "settlement/nomad"}, theirs: []string{"github.com/hashicorp/nomad/api"}},
 	"cli/devcluster": {
 		ours:   append([]string{"cli/internal/devbucket", "jobs", "driver/cgroup", "driver/doctor", "driver/hostapi", "driver/oci", "settlement/client", "settlement/loopback"}, apis...),
 		theirs: []string{"github.com/google/go-containerregistry", "github.com/hashicorp/nomad/api", "golang.org/x/sys/unix"}},
@@ -292,7 +289,7 @@ var table = map[string]rule{
 }
 
 // testSupport are packages that only tests import.
-var testSupport = []string{"cli/archtest", "cli/e2e", "internal/model/hubtest", "internal/testseed", "cli/manual", "tools/freshmachine", "tools/proxybench", "tools/pooltorture", "tools/pooltorture/beat", "tools/pooltorture/beater", "tools/driverbench", "tools/vm", "tools/longtest", "tools/testneeds", "cli/command/commandtest", "driver/session/sessiontest",
+var testSupport = []string{"cli/archtest", "cli/e2e", "internal/model/hubtest", "internal/testseed", "cli/manual", "tools/freshmachine", "tools/internal/interop", "tools/pooltorture", "tools/pooltorture/beat", "tools/pooltorture/beater", "tools/bench/growth", "tools/vm", "tools/longtest", "tools/testneeds", "cli/command/commandtest", "driver/session/sessiontest",
 	"driver/container/nettest", "driver/machine/machinetest", "driver/gpu/nvmlstub", "driver/nomadplugin/agenttest",
 	"driver/procevent/tracetest", "keepalive/keepalivetest", "raftstore/faultfs", "tools/sim", "tools/servertorture", "settlement/ledger/ledgertest", "terraform/e2e",
 	"tools/cashiertorture", "settlement/cashier/internal/cashiertest", "tools/wandemo", "tools/internal/wan", "tools/internal/gotest", "tools/upgrade", "tools/upgrade/replay"}

@@ -12,9 +12,9 @@ import (
 
 	"github.com/hashicorp/nomad/api"
 
+	"github.com/joulecloud/joule/cli/internal/jobspec"
 	"github.com/joulecloud/joule/driver/batchinit"
 	"github.com/joulecloud/joule/driver/hostapi"
-	"github.com/joulecloud/joule/settlement/dimension"
 	"github.com/joulecloud/joule/settlement/nomad"
 )
 
@@ -67,6 +67,8 @@ const (
 	retryMeta = "joule_retry"
 	// killTimeout gives a stopped task time to hand its files over. Nomad's clients allow no more by default.
 	killTimeout = 30 * time.Second
+	// detachedLogKeep is how much of a detached run's output the servers keep. Its host may remove its own copy at any time.
+	detachedLogKeep = "16m"
 )
 
 // Job builds the Nomad job. The job waits in Nomad's queue until a host within MaxPrice has
@@ -77,78 +79,37 @@ func (s *Spec) Job() *api.Job {
 	if s.Label != "" {
 		name = nomad.LabelledJob(s.Label, cmp.Or(s.Name, id))
 	}
-	task := api.NewTask(taskName, "joule")
-	task.Config = map[string]any{"image": s.Image}
-	if len(s.Command) > 0 {
-		words := make([]string, len(s.Command))
-		for i, word := range s.Command {
-			words[i] = nomad.LiteralArg(word)
-		}
-		task.Config["command"], task.Config["args"] = words[0], words[1:]
-	}
-	task.Env = map[string]string{}
-	for name, value := range s.Env {
-		task.Env[name] = nomad.LiteralEnv(value)
-	}
+	spec := s.jobSpec(name)
+	job, group, task := spec.Job()
+	job.Region, job.Priority = new("global"), new(50)
+	job.SetMeta(runMeta, id)
+	job.Constraints = spec.PriceConstraints()
+	task.Constraints = spec.HostConstraints()
 	s.addInit(task)
-	s.addAccess(task)
-	task.Resources = &api.Resources{CPU: &s.CPU, MemoryMB: &s.MemoryMiB}
-	if s.GPUs > 0 {
-		n := uint64(s.GPUs)
-		d := &api.RequestedDevice{Name: "nvidia/gpu", Count: &n}
-		if s.GPUModel != "" {
-			d.Constraints = []*api.Constraint{api.NewConstraint("${device.model}", "regexp", s.GPUModel)}
-		}
-		task.Resources.Devices = []*api.RequestedDevice{d}
-	}
-	zero, fail := 0, "fail"
-	group := api.NewTaskGroup("run", 1).AddTask(task)
-	group.RestartPolicy = &api.RestartPolicy{Attempts: &zero, Mode: &fail}
-	group.ReschedulePolicy = &api.ReschedulePolicy{Attempts: &zero, Unlimited: new(bool)}
+
 	// One more file is the one being written. Nomad wants more disk reserved than a log may take.
 	files := (s.LogBufferMiB+logFileMiB-1)/logFileMiB + 1
 	task.LogConfig = &api.LogConfig{MaxFiles: &files, MaxFileSizeMB: new(logFileMiB)}
 	group.EphemeralDisk = &api.EphemeralDisk{SizeMB: new((files + 1) * logFileMiB)}
-	s.addNetwork(group, task)
-
-	j := api.NewBatchJob(name, name, "global", 50)
-	j.Namespace, j.Datacenters = &s.Namespace, []string{"*"}
-	j.Meta = map[string]string{runMeta: id, nomad.DollarMeta: "$"}
-	if len(s.MaxPrice) > 0 {
-		task.Config["max_price"] = []map[string]any{{}}
-		// The ledger refuses a host that charges for an extra dimension which max_price doesn't name.
-		for _, name := range dimension.Names()[dimension.Core:] {
-			if s.MaxPrice[name] == "" {
-				j.Constrain(api.NewConstraint(fmt.Sprintf("${attr.driver.joule.charges.%s}", name), "!=", "true"))
-			}
-		}
-	}
-	for of, most := range s.MaxPrice {
-		task.Config["max_price"].([]map[string]any)[0][of] = most
-		j.Constrain(api.NewConstraint(fmt.Sprintf("${attr.driver.joule.price.%s}", of), "<=", most))
-	}
-	if s.Budget != "" {
-		task.Config["budget"] = s.Budget
-	}
-	if s.MaxHourly != "" {
-		j.Meta[nomad.MaxHourlyMeta] = s.MaxHourly
-	}
 	if len(s.Cheapest) > 0 { // for a Nomad that is reached directly
 		group.Affinities = []*api.Affinity{nomad.EveryHostAffinity(), nomad.HostAffinity("best", s.Cheapest[:1], 100), nomad.HostAffinity("good", s.Cheapest, 10)}
 	}
-	return j.AddTaskGroup(group)
+	return job
 }
 
-func (s *Spec) addNetwork(group *api.TaskGroup, task *api.Task) {
-	switch s.Network {
-	case "bridge":
-		group.Networks = []*api.NetworkResource{{Mode: "bridge"}}
-	case "host":
-		task.Config["network_mode"] = "host"
-		task.Constrain(api.NewConstraint("${attr.driver.joule.host_network}", "=", "true"))
-	case "none":
-		task.Config["network_mode"] = "none"
+func (s *Spec) jobSpec(name string) *jobspec.Spec {
+	spec := &jobspec.Spec{
+		Name: name, Namespace: s.Namespace, GroupName: "run", TaskName: taskName, Batch: true,
+		Image: s.Image, Command: s.Command, Env: s.Env, PullLimit: s.PullLimit, Network: s.Network,
+		CPU: s.CPU, MemoryMiB: s.MemoryMiB, GPUs: s.GPUs, GPUPattern: s.GPUModel,
+		MaxPrice: s.MaxPrice, Budget: s.Budget, MaxHourly: s.MaxHourly,
+		Secrets: s.Secrets, AuthSecret: s.AuthSecret, Suppliers: s.Suppliers, Reach: s.Reach,
+		Models: s.Models, CacheBytes: s.ModelBytes,
 	}
+	if s.KeepOutput {
+		spec.LogKeep = detachedLogKeep
+	}
+	return spec
 }
 
 // addInit puts the driver's init before the command, where the run needs it. Other runs work on
@@ -159,7 +120,7 @@ func (s *Spec) addInit(task *api.Task) {
 	}
 	config, _ := json.Marshal(batchinit.Config{AwaitStart: s.transfers(), AwaitRelease: s.fetches(), Stdin: s.Stdin, TimeLimit: s.TimeLimit}) // plain fields can't fail
 	task.Env[batchinit.ConfigVariable] = string(config)
-	task.Constrain(api.NewConstraint("${attr.driver.joule.batch_init}", ">=", fmt.Sprint(batchinit.Version)))
+	task.Constrain(jobspec.Require("batch_init", ">=", fmt.Sprint(batchinit.Version)))
 	volumes := []string{}
 	for _, d := range s.dirs() {
 		volumes = append(volumes, "local/"+d.name+":"+d.remote())
