@@ -89,7 +89,7 @@ $(INTEROP)/connectconformance: tools/interop/go.mod tools/interop/go.sum
 
 .PHONY: test-interop
 test-interop: build $(TOOLS)/gotest $(INTEROP)/connectconformance ## run the test suites of gRPC and Connect through a gateway and a relay; needs root
-	$(GOTEST) -count=1 -timeout 10m -run TestInterop ./tools/proxybench -args -suites $(CURDIR)/$(INTEROP)
+	$(GOTEST) -count=1 -timeout 10m -run TestInterop ./tools/internal/interop -args -suites $(CURDIR)/$(INTEROP)
 
 CASHIER := build/cashier
 
@@ -246,30 +246,10 @@ demo-database: build $(CLUSTER_TOOLS) ## kill, cut off and drain PostgreSQL's ho
 	bin/joule demo $(DEMO_PROGRAMS) -database $(or $(FAULTS),20)
 
 .PHONY: bench
-bench: ## measure settlement beside PostgreSQL 15: a table and build/bench.json (ARGS="-quick", "-no-postgres", ...)
+bench: ## measure settlement beside PostgreSQL 15: build/bench.json (ARGS="-quick", "-no-postgres", ...)
 	@$(if $(findstring -no-postgres,$(ARGS)),,$(call need,$(PG15),postgresql-15 postgresql-client-15))
 	CGO_ENABLED=0 $(GO) build -o bin/ ./tools/bench/joule-bench
 	bin/joule-bench $(ARGS)
-
-.PHONY: bench-sessions
-bench-sessions: ## measure how many hosts three servers hear: a table and build/bench-sessions.json (ARGS="-each 10s")
-	CGO_ENABLED=0 $(GO) build -o bin/ ./tools/bench/joule-bench
-	bin/joule-bench sessions $(ARGS)
-
-.PHONY: bench-failures
-bench-failures: ## time a large supplier's power cut and a restart of all servers: build/bench-failures.json
-	CGO_ENABLED=0 $(GO) build -o bin/ ./tools/bench/joule-bench
-	bin/joule-bench failures $(ARGS)
-	$(GO) test -run '^$$' -bench LostHost -benchtime 50x ./settlement/leader/enforce
-
-.PHONY: bench-growth
-bench-growth: ## measure reads while the history grows and their answers don't: a table and build/bench-growth.json (ARGS="-leases 5000 -segment 200000")
-	CGO_ENABLED=0 $(GO) build -o bin/ ./tools/bench/joule-bench
-	bin/joule-bench growth $(ARGS)
-
-.PHONY: bench-front
-bench-front: build tools ## time `nomad job run` to a running task, through Joule and directly; needs root
-	$(GO) test -v -count=1 -run TestFrontBesideDirect ./cli/e2e -args -front-runs 21
 
 .PHONY: bench-market
 bench-market: build tools ## place jobs on 100 and 1,000 simulated hosts, beside plain Nomad: build/bench-market.json
@@ -289,33 +269,9 @@ bench-model: build tools ## measure a model's disk use, and starts with it cache
 	@$(call need,busybox,busybox-static)
 	$(GO) test -v -count=1 -timeout 20m -run TestBenchModel ./cli/e2e -args -model-mib 2048 -model-starts 11 -figures $(CURDIR)/build/bench-model.json $(ARGS)
 
-.PHONY: bench-go
-bench-go: $(TOOLS)/gotest ## run the Go benchmarks that the manual cites (ARGS="-short -benchtime 1x")
-	$(GOTEST) -v -p 1 -run '^$$' -bench '^Benchmark(DryRun|Follow|GroupRecord|History|IdleClients|MillionLeases|PackedRead)$$' \
-		$(addprefix ./settlement/,ledger report journal node internal/hostfront overview) $(ARGS)
-
 .PHONY: bench-starts
 bench-starts: $(TOOLS)/gotest ## compare the timestamps of starts with the kernel's trace, under load (STARTS=100000); needs root
 	$(GOTEST) -v ./driver/procevent -run '^$$' -bench StartStampsUnderLoad -benchtime $(or $(STARTS),100000)x -timeout 30m
-
-.PHONY: bench-pages
-bench-pages: ## time the dashboard's pages at a million leases and at a tenth of them (ARGS="-days 100 -jobs 1000")
-	$(GO) run ./tools/pagebench $(ARGS)
-
-.PHONY: bench-driver
-bench-driver: build tools $(TOOLS)/gotest ## measure the driver: a table and build/bench-driver.json (ARGS="-starts 100 -tasks 200 -window 60s")
-	@$(call need,podman,podman) || echo "pulls are measured without a comparison"
-	$(GOTEST) ./tools/driverbench -run TestMeasure -v -count=1 -timeout 20m -args -out $(CURDIR)/build/bench-driver.json $(ARGS)
-
-.PHONY: bench-gateway
-bench-gateway: build $(TOOLS)/gotest $(TOOLS)/frps ## measure the gateway beside nginx, HAProxy, Caddy and frp: a table and build/bench/gateway.json (ARGS="-rounds 9 -profile build/bench"); needs root
-	@$(call need,nginx haproxy caddy ip,nginx-light haproxy caddy iproute2)
-	@$(GOTEST) ./tools/proxybench -exec 'unshare --net' -run TestMeasure -v -count=1 -timeout 15m -args -out $(CURDIR)/build/bench/gateway.json $(ARGS)
-
-$(TOOLS)/frps: tools/frp/go.mod tools/frp/go.sum
-	@echo "building frp"
-	cd tools/frp && $(GO) build -o ../../$(TOOLS)/ tool
-	@touch $@
 
 # Static checks and generated code
 

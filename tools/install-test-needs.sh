@@ -15,8 +15,8 @@ packages=(
 	git openssh-client procps python3 systemd zsh fish crun
 	chromium # the dashboard's tour
 	postgresql postgresql-client pgbackrest redis-server mariadb-client-core mariadb-server-core
-	nginx-light haproxy caddy podman # what the gateway and the driver are compared with
-	spin                             # the model of failovers
+	nginx-light haproxy # what the demos compare the gateway with
+	spin                # the model of failovers
 )
 command -v npm >/dev/null || packages+=(npm)
 
@@ -36,7 +36,7 @@ if [ ${#missing[@]} -gt 0 ]; then
 	DEBIAN_FRONTEND=noninteractive apt-get install -y -q --no-install-recommends --no-remove "${missing[@]}"
 	for package in "${missing[@]}"; do
 		case $package in
-		postgresql | redis-server | nginx-light | haproxy | caddy) systemctl disable "${package%-light}" ;;
+		postgresql | redis-server | nginx-light | haproxy) systemctl disable "${package%-light}" ;;
 		libseccomp-dev | pkg-config) rm -f build/bin/runc ;; # it was built without seccomp
 		esac
 	done

@@ -43,12 +43,6 @@ step '1 minute' sim SIM_SEED="$JOULE_TEST_SEED"
 
 # Small runs of the demos and benchmarks that aren't among the tests above. Their figures mean nothing.
 step '1 minute' demo-wan TIME=10s ARGS='-failovers 2 -failover-max 5s'
-step '10 s' bench-sessions ARGS='-hosts 200 -each 1s'
-step '30 s' bench-failures ARGS='-hosts 1000'
-step '10 s' bench-growth ARGS='-leases 500 -segment 20000 -each 10ms'
-step '30 s' bench-driver ARGS='-starts 3 -freezes 5 -tasks 5 -image-mib 4 -window 1s'
-step '30 s' bench-gateway ARGS='-rounds 1 -each 100ms'
-step '30 s' bench-go ARGS='-short -benchtime 1x'
 step '10 s' bench-starts STARTS=1000
 step '30 s' soak DAYS=3
 step '10 s' soak DAYS=70 LEASES=50

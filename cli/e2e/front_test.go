@@ -2,7 +2,6 @@ package e2e
 
 import (
 	"errors"
-	"flag"
 	"fmt"
 	"io"
 	"net/http"
@@ -343,37 +342,4 @@ func keepAsking(t *testing.T, address string) (stop func() (pages map[string]int
 		}
 		return pages, failed
 	}
-}
-
-var frontRuns = flag.Int("front-runs", 1, "how often TestFrontBesideDirect starts a job each way")
-
-// TestFrontBesideDirect measures `nomad job run` until its task runs, directly and through the front in turn.
-// It is `make bench-front`.
-func TestFrontBesideDirect(t *testing.T) {
-	besideOthers(t)
-	f := ownCluster(t, devcluster.Config{Hosts: devcluster.TwoHosts()})
-	s := invite(t, f, "ann", "50")
-	ways := map[string]string{
-		"direct": fmt.Sprintf("export NOMAD_ADDR=%s NOMAD_TOKEN=%s NOMAD_NAMESPACE=ann\n", f.cluster.NomadURL(), f.cluster.NomadToken),
-		"front":  s.types(0, "", "joule env"),
-	}
-	took := map[string][]time.Duration{}
-	for i := range *frontRuns {
-		for way, env := range ways {
-			job := fmt.Sprint(way, i)
-			s.writeJob(job)
-			began := time.Now()
-			s.types(0, "", env+"nomad job run -detach "+job+".hcl")
-			eventually(t, nomadWait, "a running task", func() error {
-				allocs, _, err := f.cluster.NomadAPI.Jobs().Allocations(job, false, &api.QueryOptions{Namespace: "ann"})
-				if len(allocs) == 0 || allocs[0].ClientStatus != api.AllocClientStatusRunning {
-					return errors.Join(err, errors.New("none yet"))
-				}
-				took[way] = append(took[way], allocs[0].TaskStates["t"].StartedAt.Sub(began))
-				return nil
-			})
-		}
-	}
-	median := func(way string) time.Duration { return slices.Sorted(slices.Values(took[way]))[*frontRuns/2] }
-	t.Logf("median of %d: direct %v, front %v, ratio %.3f", *frontRuns, median("direct"), median("front"), float64(median("front"))/float64(median("direct")))
 }

@@ -106,12 +106,8 @@ func probePort(ctx context.Context, port int, pid func() (int, error)) (first er
 	return first
 }
 
-// probeHTTP checks that a loopback URL answers 200 in a process's network.
-func probeHTTP(ctx context.Context, address string, pid func() (int, error)) error {
-	return probeHTTPAs(ctx, address, nil, pid)
-}
-
-// probeHTTPAs is probeHTTP with the headers that a gateway adds to a request for public, which may be nil.
+// probeHTTPAs checks that a loopback URL answers 200 in a process's network. It sends the headers that a gateway
+// adds to a request for public, which may be nil.
 func probeHTTPAs(ctx context.Context, address string, public *url.URL, pid func() (int, error)) error {
 	u, err := url.Parse(address)
 	if err != nil {

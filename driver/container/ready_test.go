@@ -70,7 +70,7 @@ func TestReadyHTTP(t *testing.T) {
 		"http://" + closed.Addr().String() + "/ok": "connection refused",
 	} {
 		got := ""
-		if err := probeHTTP(t.Context(), address, self); err != nil {
+		if err := probeHTTPAs(t.Context(), address, nil, self); err != nil {
 			got = err.Error()
 		}
 		if got != want {
@@ -78,7 +78,7 @@ func TestReadyHTTP(t *testing.T) {
 		}
 	}
 	gone := func() (int, error) { return 0, os.ErrProcessDone }
-	if err := probeHTTP(t.Context(), base+"/ok", gone); !errors.Is(err, os.ErrProcessDone) {
+	if err := probeHTTPAs(t.Context(), base+"/ok", nil, gone); !errors.Is(err, os.ErrProcessDone) {
 		t.Errorf("a task that is gone: got %v", err)
 	}
 }
@@ -101,10 +101,10 @@ func TestReadyHTTPInTheTasksNetwork(t *testing.T) {
 		t.Fatal(err)
 	}
 	address := serve(t, func() (net.Listener, error) { return l, nil }) + "/ok"
-	if err := probeHTTP(t.Context(), address, func() (int, error) { return tid, nil }); err != nil {
+	if err := probeHTTPAs(t.Context(), address, nil, func() (int, error) { return tid, nil }); err != nil {
 		t.Errorf("inside: got %v", err)
 	}
-	if err := probeHTTP(t.Context(), address, self(t)); err == nil {
+	if err := probeHTTPAs(t.Context(), address, nil, self(t)); err == nil {
 		t.Error("it answered from outside, too: this shows nothing")
 	}
 }

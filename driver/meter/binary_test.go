@@ -1,7 +1,6 @@
 package meter
 
 import (
-	"encoding/json"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
@@ -45,22 +44,6 @@ func FuzzUnmarshalBinary(f *testing.F) {
 		var second Meter
 		if err := second.UnmarshalBinary(again); err != nil || !cmp.Equal(m, second) {
 			t.Errorf("got %+v then %+v, %v", m, second, err)
-		}
-	})
-}
-
-func BenchmarkEncode(b *testing.B) {
-	m := New(Held{MemoryMiB: 64})
-	_ = m.Start(Reading{MonoNs: 1e15, CPUUsec: 1e9, CPUKnown: true}, Active, 1)
-	_ = m.Checkpoint(Reading{MonoNs: 2e15, CPUUsec: 2e9, CPUKnown: true})
-	b.Run("binary", func(b *testing.B) {
-		for b.Loop() {
-			_, _ = m.AppendBinary(nil)
-		}
-	})
-	b.Run("json", func(b *testing.B) {
-		for b.Loop() {
-			_, _ = json.Marshal(m)
 		}
 	})
 }

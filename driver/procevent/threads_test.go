@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"runtime"
 	"strconv"
@@ -115,41 +114,5 @@ func TestExitOfAForkingTask(t *testing.T) {
 	d, _, _ := watchOnce(t, obs, Options{}, "/bin/sh", "-c", "sleep 0.05 & /bin/true; exec /bin/sleep 0.01")
 	if max(d.exec.Abs(), d.exit.Abs()) > time.Millisecond {
 		t.Errorf("got exec off by %v, exit off by %v, want within 1 ms", d.exec, d.exit)
-	}
-}
-
-// What 200 listening watchers cost each process that exits on the host.
-func BenchmarkExitBeside200Watchers(b *testing.B) {
-	needRoot(b)
-	for _, tt := range []struct {
-		name string
-		n    int
-		opt  Options
-	}{
-		{"alone", 0, Options{}},
-		{"bpf", 200, Options{NoConnector: true}},
-		{"taskstats", 200, Options{NoConnector: true, NoBPF: true}},
-	} {
-		b.Run(tt.name, func(b *testing.B) {
-			for range tt.n {
-				w, err := Watch(os.Getpid(), tt.opt)
-				if err != nil {
-					b.Fatal(err)
-				}
-				defer w.Close()
-				if w.exit == nil {
-					b.Skipf("needs an exit source: %v", w.Missing())
-				}
-			}
-			var cpu int64
-			for b.Loop() {
-				cmd := exec.Command("/bin/true")
-				if err := cmd.Run(); err != nil {
-					b.Fatal(err)
-				}
-				cpu += int64(cmd.ProcessState.SystemTime())
-			}
-			b.ReportMetric(float64(cpu)/float64(b.N), "sys-ns/op")
-		})
 	}
 }

@@ -169,38 +169,6 @@ func TestFileStaysSmall(t *testing.T) {
 	}
 }
 
-// BenchmarkCheckpoint is what 200 tasks cost from their checkpoint to its
-// acknowledgement.
-func BenchmarkCheckpoint(b *testing.B) {
-	s := openTest(b, filepath.Join(b.TempDir(), "spool.db"))
-	const tasks = 200
-	records, updates, acked := make([]wire.Record, tasks), make([]Update, tasks), make([]Acked, tasks)
-	state := bytes.Repeat([]byte{7}, 130)
-	var before, after unix.Rusage
-	_ = unix.Getrusage(unix.RUSAGE_SELF, &before)
-	for b.Loop() {
-		for i := range records {
-			records[i] = record(1)
-			updates[i] = Update{Lease: wire.LeaseID(i + 1), Record: &records[i], State: state}
-		}
-		if err := s.Put(updates...); err != nil {
-			b.Fatal(err)
-		}
-		for i, r := range pending(b, s, 1024) {
-			acked[i] = Acked{r.Lease, r.Seq}
-		}
-		if err := s.Ack(acked...); err != nil {
-			b.Fatal(err)
-		}
-		if s.Count() != 0 {
-			b.Fatal("records are left")
-		}
-	}
-	_ = unix.Getrusage(unix.RUSAGE_SELF, &after)
-	used := after.Utime.Nano() + after.Stime.Nano() - before.Utime.Nano() - before.Stime.Nano()
-	b.ReportMetric(float64(used)/float64(b.N*tasks), "cpu-ns/record")
-}
-
 // Rule U7: a record is on disk before it can be sent. A power failure leaves the
 // file as it was when it was last synced.
 func TestU7_OnDiskBeforeItIsPending(t *testing.T) {

@@ -102,18 +102,3 @@ func TestNames(t *testing.T) {
 		t.Error("a service that is gone keeps its names or hosts")
 	}
 }
-
-// Thousands of services cost a change no more than a few do.
-func BenchmarkHear(b *testing.B) {
-	table := NewTable("run.example", DefaultLimits(), nowhere{})
-	v := table.addView()
-	v.connected()
-	for i := range uint32(5000) {
-		v.apply(whole(said(i+1, uint64(i+1), 1, running)))
-	}
-	epoch := uint32(1)
-	for b.Loop() {
-		epoch++
-		v.apply(&joulev1.FollowResponse{Services: []*joulev1.Service{said(7, uint64(epoch), epoch, running)}})
-	}
-}

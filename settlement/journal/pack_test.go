@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"maps"
 	"math"
@@ -305,31 +304,4 @@ func TestDamagedPackedFiles(t *testing.T) {
 			}
 		}
 	}
-}
-
-// BenchmarkPackedRead reads single blocks at random, and a run of them, from a file in each form.
-func BenchmarkPackedRead(b *testing.B) {
-	const run = 10_000
-	_, encoded := journal.NewChain(4 * run)
-	j := filled(b, b.TempDir(), journal.Options{SegmentBytes: int64(len(slices.Concat(encoded[:run]...))), Archive: schedule.Dir{Path: b.TempDir()}}, encoded)
-	measure := func(form string) {
-		for _, blocks := range []int{1, run} {
-			b.Run(fmt.Sprint(form, "/", blocks), func(b *testing.B) {
-				for b.Loop() {
-					left := blocks
-					for _, err := range j.Blocks(uint64(1 + rand.IntN(run-blocks+1))) {
-						if left--; err != nil || left == 0 {
-							noError(b, err)
-							break
-						}
-					}
-				}
-			})
-		}
-	}
-	measure("plain")
-	noError(b, j.Compress(b.Context()))
-	measure("compressed")
-	noError(b, packAll(b.Context(), j))
-	measure("archived")
 }

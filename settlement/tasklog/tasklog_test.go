@@ -127,16 +127,3 @@ func TestBounds(t *testing.T) {
 		t.Errorf("after all has expired: %d bytes, files %v", s.used, files(dir))
 	}
 }
-
-// A tail costs the same in a log of ten times the size.
-func BenchmarkTail(b *testing.B) {
-	for _, lines := range []int{43_000, 430_000} {
-		s := must(Open(b.TempDir(), 1<<30))
-		add(s, "acme", keepMax, 1, lines)
-		b.Run(fmt.Sprint(lines), func(b *testing.B) {
-			for b.Loop() {
-				read(s, "acme", &joulev1.ReadLogRequest{Tail: 5000})
-			}
-		})
-	}
-}

@@ -514,15 +514,3 @@ func TestAnswers(t *testing.T) {
 		t.Errorf("a long message: got %v, %d bytes are left", err, b.Len())
 	}
 }
-
-func BenchmarkOpen(b *testing.B) {
-	p := newPair(b)
-	go echo(p.dial(b))
-	for b.Loop() {
-		c, err := p.g.To(public(p.key)).Open(b.Context(), 1, 1)
-		if err != nil {
-			b.Fatal(err)
-		}
-		_ = c.Close()
-	}
-}

@@ -1,216 +1,200 @@
-// Package bench measures settlement: the ledger alone, three servers under
-// load, and PostgreSQL doing the same postings in the same run.
+// Package bench is `make bench`: it measures how many usage records three servers settle, beside PostgreSQL.
+//
+// Both sides get the same leases and records in turn, in an order that defeats caches. Every lease's charge is then
+// checked by an independent calculation. The cluster is three processes with mutual TLS and fsync, and two more
+// simulate the hosts. Leases are written directly to the log, and the servers' background check of the journal is off.
+// PostgreSQL uses one statement per batch, warm connections, fsync and synchronous commit. It does less work: no
+// replication, hash chain, bounds, holds or signatures.
 package bench
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
+	"flag"
 	"fmt"
 	"io"
+	"os"
+	"path/filepath"
 	"slices"
 	"syscall"
 	"time"
 
-	"github.com/joulecloud/joule/tools/bench/alone"
 	"github.com/joulecloud/joule/tools/bench/cluster"
 	"github.com/joulecloud/joule/tools/bench/postgres"
 	"github.com/joulecloud/joule/tools/bench/workload"
 )
 
-// Config says what is measured, and for how long.
-type Config struct {
-	Alone    []int         // leases of the ledgers that are measured alone; the snapshot is of the last
-	Leases   int           // of the cluster and of PostgreSQL
-	Accounts int           // of the ledger whose restore is measured; 0: none
-	Each     time.Duration // of each measurement
-	Rounds   int           // of cluster and PostgreSQL in turn
-	Batches  []int         // records in a batch, one run each
-	InFlight int           // batches of 1,024 on their way to the cluster at once; of smaller ones as many records
-	Expect   int           // records/s that the prepared batches last for
-	Commands int           // small commands, one after another
-	Cluster  bool
-	Postgres bool
-	Profiles string // directory for CPU profiles; "": none
-	Seals    bool   // the servers derive the log of receipts
-
-	// Program starts this program again as one of the cluster's processes.
-	Program []string
+type config struct {
+	leases, rounds    int
+	each              time.Duration // of one measurement
+	expect            int           // records per second that the prepared batches last for
+	noPostgres, seals bool
+	profiles, out     string
 }
 
-// Default is the whole run: about a quarter of an hour.
-func Default() Config {
-	return Config{Alone: []int{10_000, 1_000_000, 10_000_000}, Leases: 1_000_000, Accounts: 10_000_000, Each: 10 * time.Second, Rounds: 3, Batches: []int{1024, 64},
-		InFlight: 32, Expect: 500_000, Commands: 500, Cluster: true, Postgres: true}
+// batches are the numbers of records in a batch, by the suffix of their figures' names.
+var batches = []struct {
+	records int
+	suffix  string
+}{{1024, ""}, {64, "_batch64"}}
+
+// recordsInFlight is how many records are on their way to the cluster at once.
+const recordsInFlight = 32 * 1024
+
+// Main is the program. It returns the exit code.
+func Main(ctx context.Context, args []string, in io.Reader, out, errw io.Writer) int {
+	var err error
+	switch {
+	case slices.Equal(args[1:], []string{"server"}):
+		err = cluster.Server(ctx, in, out)
+	case slices.Equal(args[1:], []string{"client"}):
+		err = cluster.Client(ctx, in, out)
+	default:
+		err = run(ctx, args[1:], out, errw)
+	}
+	if err != nil {
+		fmt.Fprintln(errw, "joule-bench: error:", err)
+		return 1
+	}
+	return 0
 }
 
-// Quick goes through everything in some seconds. Its figures mean nothing.
-func Quick() Config {
-	c := Default()
-	c.Alone, c.Leases, c.Accounts, c.Each, c.Rounds, c.Expect, c.Commands = []int{1000, 5000}, 5000, 5000, 200*time.Millisecond, 1, 100_000, 20
-	return c
+func parse(args []string, errw io.Writer) (config, error) {
+	cfg := config{expect: 500_000}
+	fs := flag.NewFlagSet("joule-bench", flag.ContinueOnError)
+	fs.SetOutput(errw)
+	quick := fs.Bool("quick", false, "run for a few seconds; the figures mean nothing")
+	fs.IntVar(&cfg.leases, "leases", 1_000_000, "open leases")
+	fs.IntVar(&cfg.rounds, "rounds", 3, "turns of cluster and PostgreSQL; the figures are medians")
+	fs.DurationVar(&cfg.each, "each", 10*time.Second, "length of one measurement")
+	fs.BoolVar(&cfg.noPostgres, "no-postgres", false, "leave out PostgreSQL")
+	fs.BoolVar(&cfg.seals, "seals", false, "the servers also derive the log of receipts; they catch up in PostgreSQL's turns, so add -no-postgres")
+	fs.StringVar(&cfg.profiles, "profiles", "", "directory for the servers' CPU profiles")
+	fs.StringVar(&cfg.out, "out", "build/bench.json", "where the report goes")
+	if err := fs.Parse(args); err != nil {
+		return cfg, err
+	}
+	if *quick {
+		cfg.leases, cfg.rounds, cfg.each, cfg.expect = 5000, 1, 200*time.Millisecond, 100_000
+	}
+	switch {
+	case fs.NArg() > 0:
+		return cfg, fmt.Errorf("unexpected argument %q", fs.Arg(0))
+	case cfg.leases < 1000:
+		return cfg, fmt.Errorf("leases: want at least 1000, got %d", cfg.leases)
+	case cfg.rounds < 1:
+		return cfg, fmt.Errorf("rounds: want at least 1, got %d", cfg.rounds)
+	case cfg.each < 100*time.Millisecond:
+		return cfg, fmt.Errorf("each: want at least 100ms, got %s", cfg.each)
+	}
+	return cfg, nil
 }
 
-// Validate reports every fault at once.
-func (c *Config) Validate() error {
-	var errs []error
-	least := func(field string, got, want int) {
-		if got < want {
-			errs = append(errs, fmt.Errorf("%s: want at least %d, got %d", field, want, got))
-		}
+func run(ctx context.Context, args []string, out, log io.Writer) error {
+	cfg, err := parse(args, log)
+	if err != nil {
+		return err
 	}
-	for i, n := range c.Alone {
-		least(fmt.Sprintf("alone[%d]", i), n, 1000)
-	}
-	least("leases", c.Leases, 1000)
-	least("accounts", c.Accounts, 0)
-	least("rounds", c.Rounds, 1)
-	for i, n := range c.Batches {
-		least(fmt.Sprintf("batches[%d]", i), n, 1)
-	}
-	least("in-flight", c.InFlight, 1)
-	least("expect", c.Expect, 1000)
-	least("commands", c.Commands, 1)
-	if c.Each < 100*time.Millisecond {
-		errs = append(errs, fmt.Errorf("each: want at least 100ms, got %s", c.Each))
-	}
-	return errors.Join(errs...)
-}
-
-// Run measures what cfg says and reports it; progress goes to log, one line
-// each. Where an error ends it, the report has what was measured before.
-func Run(ctx context.Context, cfg Config, log io.Writer) (*Report, error) {
-	r := &Report{Started: time.Now().UTC().Truncate(time.Second), Config: cfg}
-	err := errors.Join(r.alone(ctx, cfg, log), r.together(ctx, cfg, log))
-	r.Machine, r.Features = machine()
-	r.sum()
-	return r, err
-}
-
-func say(log io.Writer, format string, args ...any) { fmt.Fprintf(log, format+"\n", args...) }
-
-func (r *Report) alone(ctx context.Context, cfg Config, log io.Writer) error {
-	for i, n := range cfg.Alone {
-		say(log, "ledger alone: %d leases", n)
-		res, err := alone.Run(ctx, workload.Sized(n), []int{64, 1024}, cfg.Each/2, i == len(cfg.Alone)-1)
-		if err != nil {
-			return fmt.Errorf("ledger of %d leases: %w", n, err)
-		}
-		r.Ledgers = append(r.Ledgers, *res)
-	}
-	if cfg.Accounts > 0 {
-		say(log, "ledger alone: %d accounts", cfg.Accounts)
-		res, err := alone.Accounts(ctx, cfg.Accounts, cfg.Each/2)
-		if err != nil {
-			return fmt.Errorf("ledger of %d accounts: %w", cfg.Accounts, err)
-		}
-		r.Accounts = res
-	}
-	return nil
-}
-
-// together measures the cluster and PostgreSQL in turn, so that both meet the
-// same machine.
-func (r *Report) together(ctx context.Context, cfg Config, log io.Writer) (err error) {
-	spec := workload.Sized(cfg.Leases)
-	var c *cluster.Cluster
-	var pg *postgres.Server
-	var db *postgres.Bench
-	if cfg.Postgres {
-		say(log, "PostgreSQL: loading %d leases", cfg.Leases)
-		if pg, err = postgres.Start(ctx); err != nil {
+	for _, dir := range []string{filepath.Dir(cfg.out), filepath.Clean(cfg.profiles)} {
+		if err := os.MkdirAll(dir, 0o755); err != nil {
 			return err
 		}
-		defer func() { err = errors.Join(err, pg.Stop()) }()
-		if db, err = pg.Load(ctx, spec, false); err != nil {
+	}
+	measured := samples{}
+	if err := measured.measure(ctx, cfg, log); err != nil {
+		return err
+	}
+
+	report := map[string]any{}
+	report["machine"], report["features"] = machine()
+	for name, values := range measured {
+		slices.Sort(values)
+		report[name] = values[len(values)/2]
+	}
+	text, err := json.MarshalIndent(report, "", "  ")
+	if err != nil {
+		return err
+	}
+	fmt.Fprintf(out, "%s\n", text)
+	return os.WriteFile(cfg.out, append(text, '\n'), 0o644)
+}
+
+// samples has each round's value of each figure.
+type samples map[string][]float64
+
+func (s samples) add(name string, value float64) { s[name] = append(s[name], value) }
+
+func (s samples) measure(ctx context.Context, cfg config, log io.Writer) (err error) {
+	program, err := os.Executable()
+	if err != nil {
+		return err
+	}
+	spec := workload.Sized(cfg.leases)
+	var db *postgres.Bench
+	if !cfg.noPostgres {
+		fmt.Fprintf(log, "loading %d leases into PostgreSQL\n", cfg.leases)
+		var server *postgres.Server
+		server, err = postgres.Start(ctx)
+		if err != nil {
+			return err
+		}
+		defer func() { err = errors.Join(err, server.Stop()) }()
+		db, err = server.Load(ctx, spec, false)
+		if err != nil {
 			return fmt.Errorf("PostgreSQL: %w", err)
 		}
 		defer func() { err = errors.Join(err, db.Close(context.WithoutCancel(ctx))) }()
 	}
-	if cfg.Cluster {
-		say(log, "cluster: opening %d leases on three servers", cfg.Leases)
-		c, err = cluster.Start(ctx, cluster.Config{Program: cfg.Program, Spec: spec, Servers: 3, Clients: 2, Profiles: cfg.Profiles, Seals: cfg.Seals})
-		if err != nil {
-			return fmt.Errorf("cluster: %w", err)
-		}
-		defer func() { err = errors.Join(err, c.Stop()) }()
-		say(log, "cluster: %d small commands", cfg.Commands)
-		if r.CommandP50, r.CommandP99, err = c.Commands(ctx, cfg.Commands); err != nil {
-			return fmt.Errorf("cluster: commands: %w", err)
-		}
+
+	fmt.Fprintf(log, "opening %d leases on three servers\n", cfg.leases)
+	c, err := cluster.Start(ctx, cluster.Config{Program: []string{program}, Spec: spec, Servers: 3, Clients: 2, Profiles: cfg.profiles, Seals: cfg.seals})
+	if err != nil {
+		return err
 	}
-	// What one side left in the page cache is not written in the other's turn.
-	ours := func(batch int) error {
-		if c == nil {
-			return nil
-		}
-		syscall.Sync()
-		load, err := c.Run(batch, cfg.InFlight*1024/batch, cfg.Each, cfg.Expect)
-		if err != nil {
-			return fmt.Errorf("cluster: batches of %d: %w", batch, err)
-		}
-		say(log, "cluster, batches of %d: %.0f records/s, %.1f µs of processor each", batch, load.PerS, load.CPUUs+load.ClientCPUUs)
-		r.Cluster = append(r.Cluster, *load)
-		return nil
+	defer func() { err = errors.Join(err, c.Stop()) }()
+	p50, p99, err := c.Commands(ctx, min(500, cfg.leases/250))
+	if err != nil {
+		return err
 	}
-	theirs := func(what string, into *[]postgres.Load, batch int) error {
-		if db == nil {
-			return nil
-		}
-		syscall.Sync()
-		load, err := db.Run(ctx, batch, cfg.Each)
-		if err != nil {
-			return fmt.Errorf("%s: batches of %d: %w", what, batch, err)
-		}
-		say(log, "%s, batches of %d: %.0f records/s, %.1f µs of processor each", what, batch, load.PerS, load.CPUUs+load.ClientCPUUs)
-		*into = append(*into, *load)
-		return nil
-	}
-	for range cfg.Rounds {
-		for _, batch := range cfg.Batches {
-			if err := errors.Join(ours(batch), theirs("PostgreSQL", &r.Postgres, batch)); err != nil {
-				return err
-			}
+	s.add("command_ms_p50", p50)
+	s.add("command_ms_p99", p99)
+
+	for round := range cfg.rounds {
+		fmt.Fprintf(log, "round %d of %d\n", round+1, cfg.rounds)
+		if err := s.round(ctx, cfg, c, db); err != nil {
+			return err
 		}
 	}
 	if db != nil {
-		say(log, "PostgreSQL: adding two synchronous standbys")
-		if err := pg.Replicate(ctx); err != nil {
-			return fmt.Errorf("PostgreSQL: %w", err)
-		}
-		for range cfg.Rounds {
-			if err := errors.Join(ours(1024), theirs("PostgreSQL, replicated", &r.PostgresReplicated, 1024)); err != nil {
-				return err
-			}
-		}
-		say(log, "PostgreSQL: comparing with the rules")
-		if err := db.Check(ctx); err != nil {
-			return fmt.Errorf("PostgreSQL: %w", err)
-		}
+		err = db.Check(ctx)
 	}
-	if c == nil {
-		return nil
-	}
-	say(log, "cluster: comparing what was acknowledged with every server's ledger")
-	if r.ServerMemory, err = c.Resident(); err != nil {
-		return err
-	}
-	if err := c.Check(ctx); err != nil {
-		return fmt.Errorf("cluster: %w", err)
-	}
-	return nil
+	return errors.Join(err, c.Check(ctx))
 }
 
-// middle is the median of what f says of each; 0 for none.
-func middle[T any](all []T, f func(*T) (float64, bool)) float64 {
-	var v []float64
-	for i := range all {
-		if x, ok := f(&all[i]); ok {
-			v = append(v, x)
+// round measures the cluster and PostgreSQL in turn, so that both meet the same machine. db may be nil.
+func (s samples) round(ctx context.Context, cfg config, c *cluster.Cluster, db *postgres.Bench) error {
+	for _, b := range batches {
+		syscall.Sync() // what one side left in the page cache isn't written in the other's turn
+		ours, err := c.Run(b.records, recordsInFlight/b.records, cfg.each, cfg.expect)
+		if err != nil {
+			return fmt.Errorf("cluster: batches of %d: %w", b.records, err)
 		}
+		s.add("cluster_records_per_s"+b.suffix, ours.PerS)
+		s.add("cluster_cpu_us_per_record"+b.suffix, ours.CPUUs+ours.ClientCPUUs)
+		s.add("ack_ms_p50"+b.suffix, ours.P50Ms)
+		s.add("ack_ms_p99"+b.suffix, ours.P99Ms)
+		if db == nil {
+			continue
+		}
+		syscall.Sync()
+		theirs, err := db.Run(ctx, b.records, cfg.each)
+		if err != nil {
+			return fmt.Errorf("PostgreSQL: batches of %d: %w", b.records, err)
+		}
+		s.add("postgres_records_per_s"+b.suffix, theirs.PerS)
+		s.add("postgres_cpu_us_per_record"+b.suffix, theirs.CPUUs+theirs.ClientCPUUs)
+		s.add("ratio_postgres"+b.suffix, ours.PerS/theirs.PerS)
 	}
-	if len(v) == 0 {
-		return 0
-	}
-	slices.Sort(v)
-	return (v[(len(v)-1)/2] + v[len(v)/2]) / 2
+	return nil
 }

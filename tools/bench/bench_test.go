@@ -14,7 +14,7 @@ import (
 
 // The test program starts itself as servers and hosts.
 func TestMain(m *testing.M) {
-	if len(os.Args) == 2 && (os.Args[1] == serverPart || os.Args[1] == clientPart) {
+	if len(os.Args) == 2 && (os.Args[1] == "server" || os.Args[1] == "client") {
 		os.Exit(Main(context.Background(), os.Args, os.Stdin, os.Stdout, os.Stderr))
 	}
 	os.Exit(m.Run())
@@ -27,7 +27,7 @@ func TestQuick(t *testing.T) {
 	}
 	path := filepath.Join(t.TempDir(), "sub", "bench.json")
 	profiles := filepath.Join(t.TempDir(), "new", "profiles")
-	args := []string{"joule-bench", "-quick", "-out", path, "-profiles", profiles}
+	args := []string{"joule-bench", "-quick", "-seals", "-out", path, "-profiles", profiles}
 	absent := postgres.Installed() != nil
 	if absent {
 		args = append(args, "-no-postgres")
@@ -44,24 +44,20 @@ func TestQuick(t *testing.T) {
 	if err := json.Unmarshal(b, &report); err != nil {
 		t.Fatal(err)
 	}
-	for _, f := range figures {
-		name := f.name
-		v, ok := report[name].(float64)
-		if absent && (strings.Contains(name, "postgres")) {
-			continue
-		}
-		if !ok || v < 0 || v == 0 && name != "ledger_allocs_per_record" {
+	names := []string{"command_ms_p50", "ack_ms_p99", "cluster_records_per_s", "cluster_records_per_s_batch64", "cluster_cpu_us_per_record"}
+	if !absent {
+		names = append(names, "postgres_records_per_s", "postgres_cpu_us_per_record", "ratio_postgres", "ratio_postgres_batch64")
+	}
+	for _, name := range names {
+		if v, _ := report[name].(float64); v <= 0 {
 			t.Errorf("%s: got %v, want a figure", name, report[name])
-		}
-		if !strings.Contains(out.String(), name) {
-			t.Errorf("the table lacks %s", name)
 		}
 	}
 	if found, err := filepath.Glob(filepath.Join(profiles, "*.pprof")); err != nil || len(found) == 0 {
 		t.Errorf("got profiles %q, %v, want some", found, err)
 	}
-	if name, features := machine(); !strings.HasPrefix(out.String(), name+"; "+strings.Join(features, " ")) {
-		t.Errorf("the table doesn't begin with the machine %s and what its processor has", name)
+	if name, _ := machine(); report["machine"] != name {
+		t.Errorf("got the machine %v, want %s", report["machine"], name)
 	}
 	t.Logf("%s\n%s", &errw, &out)
 }

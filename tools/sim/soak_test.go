@@ -56,6 +56,10 @@ type soak struct {
 	commits []float64 // ms of real time, since the last sample
 }
 
+// TestSoak is `make soak`. Raft, ledger, journal, archive and report index are real. Hosts and network are simulated,
+// and the API, sessions, pools and leader duties don't run. Journal files are small and aren't fsynced, and Raft's
+// timeouts are minutes. Leaders are isolated, servers restart and are replaced, and hosts are lost. The test fails if the
+// final audit finds an error, or if heap, goroutines, open files, journal or log grow by a quarter.
 func TestSoak(t *testing.T) {
 	if *soakOut == "" || *soakDays >= settledDay {
 		t.Skip("takes minutes: make soak, with fewer than 70 days")

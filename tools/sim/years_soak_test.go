@@ -44,7 +44,10 @@ type yearSample struct {
 	LeasesKept int     `json:"leases_kept"`
 }
 
-// TestSoakOfYears shows that memory stays flat (rule M17).
+// TestSoakOfYears shows that memory stays flat (rule M17). Raft, ledger, journal and API are real, and the ledger's
+// clock is set. Nomad, the leader's duties, the report index and the notary don't run. The test fails if heap or
+// snapshot grow by 10 %, or if the server restarts from its snapshot with another hash. It then audits the journal, and
+// compares every line of every bill with that of a ledger that never forgot.
 func TestSoakOfYears(t *testing.T) {
 	if *soakOut == "" || *soakDays < settledDay {
 		t.Skip("takes minutes: make soak DAYS=400")

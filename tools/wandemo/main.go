@@ -1,6 +1,7 @@
 // Command wandemo is `make demo-wan`. It runs two pools behind a gateway, on hosts whose lines to
 // three servers have delay and loss. First it counts what goes wrong while nothing is broken. Then
-// it cuts the holders' hosts off and measures the failovers. It needs root.
+// it cuts the holders' hosts off and measures the failovers. A tun device adds the delay and loss,
+// so the kernel's real TCP handles them. It needs root.
 package main
 
 import (

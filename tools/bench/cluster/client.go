@@ -156,6 +156,12 @@ func (h *hosts) connect(ctx context.Context) error {
 	return nil
 }
 
+// sessionStream is a host's session, over either protocol.
+type sessionStream interface {
+	Send(*joulev1.SessionUp) error
+	Receive() (*joulev1.SessionDown, error)
+}
+
 // greet proves to a server who the host is.
 func greet(st sessionStream, host ledger.HostID, key ed25519.PrivateKey, incarnation []byte) error {
 	name := workload.HostName(host)

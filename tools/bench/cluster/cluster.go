@@ -316,16 +316,3 @@ func (c *Cluster) Check(ctx context.Context) error {
 		}
 	}
 }
-
-// Resident is each server's resident memory in bytes.
-func (c *Cluster) Resident() ([]int64, error) {
-	var out []int64
-	for _, s := range c.servers {
-		n, err := proc.Resident(s.pid())
-		if err != nil {
-			return nil, err
-		}
-		out = append(out, n)
-	}
-	return out, nil
-}

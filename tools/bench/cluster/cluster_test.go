@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"os"
-	"strconv"
 	"testing"
 	"time"
 
@@ -43,10 +42,7 @@ func TestCluster(t *testing.T) {
 		t.Fatal(err)
 	}
 	n, each := 5000, 300*time.Millisecond
-	if v, _ := strconv.Atoi(os.Getenv("BIG")); v > 0 {
-		n, each = v, 6*time.Second
-	}
-	c, err := cluster.Start(t.Context(), cluster.Config{Program: []string{program, part}, Spec: workload.Sized(n), Servers: 3, Clients: 2, Profiles: os.Getenv("PROFILES")})
+	c, err := cluster.Start(t.Context(), cluster.Config{Program: []string{program, part}, Spec: workload.Sized(n), Servers: 3, Clients: 2})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -73,8 +69,7 @@ func TestCluster(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	rss, _ := c.Resident()
-	t.Log(p50, p99, rss)
+	t.Log(p50, p99)
 }
 
 // Slots stay where they are while all servers restart, and leave a supplier who has lost its power
@@ -84,7 +79,7 @@ func TestT3_LargeFailures(t *testing.T) {
 		t.Skip("starts six processes")
 	}
 	program, _ := os.Executable()
-	f, err := cluster.StartFleet(t.Context(), []string{program, part}, cluster.Layout{Holders: 8, Standbys: 4, Slots: 24, Others: 100, TermMs: 4000}, "")
+	f, err := cluster.StartFleet(t.Context(), []string{program, part}, cluster.Layout{Holders: 8, Standbys: 4, Slots: 24, Others: 100, TermMs: 4000})
 	if err != nil {
 		t.Fatal(err)
 	}

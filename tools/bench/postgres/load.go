@@ -222,7 +222,7 @@ func (b *Bench) clock(ctx context.Context, each time.Duration, measure func(bool
 		}
 	}
 	cpu := func() (servers, self time.Duration, err error) {
-		if servers, err = proc.TreeCPU(b.srv.PIDs()...); err != nil {
+		if servers, err = proc.TreeCPU(b.srv.main.cmd.Process.Pid); err != nil {
 			return
 		}
 		self, err = proc.OwnCPU()

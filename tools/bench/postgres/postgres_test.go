@@ -1,8 +1,6 @@
 package postgres_test
 
 import (
-	"os"
-	"strconv"
 	"testing"
 	"time"
 
@@ -10,19 +8,16 @@ import (
 	"github.com/joulecloud/joule/tools/bench/workload"
 )
 
-// The baseline charges exactly what our rules say, lone and replicated, and
+// The baseline charges exactly what our rules say, and
 // leaves nothing behind.
 func TestBaselineChargesWhatTheRulesSay(t *testing.T) {
 	if testing.Short() {
-		t.Skip("starts three database servers")
+		t.Skip("starts a database server")
 	}
 	if err := postgres.Installed(); err != nil {
 		t.Skip("needs PostgreSQL 15: ", err)
 	}
 	n, each := 5000, 300*time.Millisecond
-	if v, _ := strconv.Atoi(os.Getenv("BIG")); v > 0 {
-		n, each = v, 8*time.Second
-	}
 	srv, err := postgres.Start(t.Context())
 	if err != nil {
 		t.Fatal(err)
@@ -53,23 +48,5 @@ func TestBaselineChargesWhatTheRulesSay(t *testing.T) {
 		if err := b.Close(t.Context()); err != nil {
 			t.Error(err)
 		}
-	}
-	b, err := srv.Load(t.Context(), workload.Sized(n), false)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := srv.Replicate(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	load, err := b.Run(t.Context(), 1024, each)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Logf("replicated: %+v", *load)
-	if err := b.Check(t.Context()); err != nil {
-		t.Error(err)
-	}
-	if err := b.Close(t.Context()); err != nil {
-		t.Error(err)
 	}
 }

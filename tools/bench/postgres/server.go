@@ -13,9 +13,7 @@ import (
 	"os/exec"
 	"os/user"
 	"path/filepath"
-	"slices"
 	"strconv"
-	"strings"
 	"syscall"
 	"time"
 
@@ -30,7 +28,7 @@ const bin = "/usr/lib/postgresql/15/bin"
 
 // Installed is nil if this machine has PostgreSQL 15.
 func Installed() error {
-	for _, p := range []string{"initdb", "postgres", "pg_basebackup"} {
+	for _, p := range []string{"initdb", "postgres"} {
 		if _, err := os.Stat(filepath.Join(bin, p)); err != nil {
 			return ErrAbsent
 		}
@@ -41,13 +39,12 @@ func Installed() error {
 // startTimeout bounds how long a server may take until it answers.
 const startTimeout = 60 * time.Second
 
-// Server is a running PostgreSQL, and the standbys that Replicate added.
+// Server is a running PostgreSQL.
 type Server struct {
-	dir      string // of all of them; removed by Stop
-	cred     *syscall.SysProcAttr
-	port     int
-	main     *process
-	standbys []*process
+	dir  string // removed by Stop
+	cred *syscall.SysProcAttr
+	port int
+	main *process
 }
 
 // process is one postmaster.
@@ -187,99 +184,16 @@ func (p *process) stop() error {
 	}
 }
 
-// Stop ends every server and removes their directory.
-func (s *Server) Stop() error {
-	var errs []error
-	for _, p := range append(slices.Clone(s.standbys), s.main) {
-		if p != nil {
-			errs = append(errs, p.stop())
-		}
+// Stop ends the server and removes its directory.
+func (s *Server) Stop() (err error) {
+	if s.main != nil {
+		err = s.main.stop()
 	}
-	s.standbys, s.main = nil, nil
-	return errors.Join(append(errs, os.RemoveAll(s.dir))...)
-}
-
-// PIDs are the running postmasters.
-func (s *Server) PIDs() []int {
-	pids := []int{s.main.cmd.Process.Pid}
-	for _, p := range s.standbys {
-		pids = append(pids, p.cmd.Process.Pid)
-	}
-	return pids
+	s.main = nil
+	return errors.Join(err, os.RemoveAll(s.dir))
 }
 
 // Connect opens a connection. The caller closes it.
 func (s *Server) Connect(ctx context.Context) (*pgx.Conn, error) {
 	return pgx.Connect(ctx, s.url(s.port))
-}
-
-// Replicate adds two streaming standbys, of which one must have each commit on
-// its disk before it is acknowledged.
-func (s *Server) Replicate(ctx context.Context) error {
-	for i, name := range []string{"s1", "s2"} {
-		data := filepath.Join(s.dir, name)
-		if err := s.tool(ctx, "pg_basebackup", "--pgdata", data, "--checkpoint=fast", "--wal-method=stream", "--write-recovery-conf",
-			"--no-sync", "--dbname="+s.url(s.port)+" application_name="+name); err != nil {
-			return err
-		}
-		p, err := s.start(ctx, data, s.port+1+i)
-		if err != nil {
-			return fmt.Errorf("standby %s: %w", name, err)
-		}
-		s.standbys = append(s.standbys, p)
-	}
-	c, err := s.Connect(ctx)
-	if err != nil {
-		return err
-	}
-	defer c.Close(ctx)
-	for _, q := range []string{"ALTER SYSTEM SET synchronous_standby_names = 'ANY 1 (s1, s2)'", "SELECT pg_reload_conf()"} {
-		if _, err := c.Exec(ctx, q); err != nil {
-			return err
-		}
-	}
-	if err := s.awaitSync(ctx, c); err != nil {
-		return err
-	}
-	for i := range s.standbys {
-		if err := s.warmStandby(ctx, s.port+1+i); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// warmStandby has a standby read the tables into its memory.
-func (s *Server) warmStandby(ctx context.Context, port int) error {
-	c, err := pgx.Connect(ctx, s.url(port))
-	if err != nil {
-		return fmt.Errorf("connect to the standby: %w", err)
-	}
-	return errors.Join(touch(ctx, c), c.Close(ctx))
-}
-
-// awaitSync returns once both standbys count.
-func (s *Server) awaitSync(ctx context.Context, c *pgx.Conn) error {
-	ctx, cancel := context.WithTimeout(ctx, startTimeout)
-	defer cancel()
-	retry := time.NewTicker(50 * time.Millisecond)
-	defer retry.Stop()
-	for {
-		var states []string
-		rows, err := c.Query(ctx, "SELECT sync_state FROM pg_stat_replication WHERE state = 'streaming'")
-		if err == nil {
-			states, err = pgx.CollectRows(rows, pgx.RowTo[string])
-		}
-		if err != nil {
-			return err
-		}
-		if strings.Join(states, " ") == "quorum quorum" {
-			return nil
-		}
-		select {
-		case <-retry.C:
-		case <-ctx.Done():
-			return fmt.Errorf("standbys are %q, want both in the quorum: %w", states, ctx.Err())
-		}
-	}
 }

@@ -16,16 +16,6 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ThreadCPU is the processor time of the calling thread; the caller has locked
-// its goroutine to it.
-func ThreadCPU() time.Duration {
-	var ts unix.Timespec
-	if err := unix.ClockGettime(unix.CLOCK_THREAD_CPUTIME_ID, &ts); err != nil {
-		return 0
-	}
-	return time.Duration(ts.Nano())
-}
-
 // OwnCPU is the processor time of this process so far.
 func OwnCPU() (time.Duration, error) {
 	var u unix.Rusage

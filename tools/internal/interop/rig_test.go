@@ -1,10 +1,9 @@
-package proxybench
+package interop
 
 import (
 	"context"
 	"crypto/ed25519"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -12,7 +11,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"sync"
 	"testing"
@@ -32,72 +30,15 @@ import (
 )
 
 const (
-	domain  = "bench.test"
-	address = "serve.llm.acme"
-	host    = address + "." + domain
-	lease   = 7
-	epoch   = 1
+	domain   = "bench.test"
+	address  = "serve.llm.acme"
+	taskPort = 8080 // in its own network
+	lease    = 7
+	epoch    = 1
 )
 
-// way is one that users take to the task.
-type way struct {
-	name  string
-	addr  string
-	pids  []int // what stands between them; of nothing: none
-	relay []int
-}
-
-// start starts everything. The first way is the task's own, the second nginx's.
-func start(t *testing.T) []way {
-	t.Helper()
-	b := newBench(t)
-	at, pid := b.task()
-	settlement := b.settlement()
-	ways := []way{{name: "no proxy", addr: at}, b.nginx(at), b.haproxy(at), b.caddy(at), b.frp(at, b.reserve())}
-	if *profile != "" {
-		dir, err := filepath.Abs(*profile)
-		if err != nil {
-			t.Fatal(err)
-		}
-		*profile = dir
-	}
-	for _, own := range []struct {
-		name string
-		args []string
-	}{
-		{"joule gateway without tunnel", []string{roleHandler, *profile, at, settlement}},
-		{"Go's ReverseProxy", []string{roleProxy, *profile, at}},
-		{"Go's server, no proxy", []string{roleServer, *profile}},
-	} {
-		cmd, addr := b.own(nil, own.args...)
-		ways = append(ways, way{name: own.name, addr: addr, pids: []int{cmd.Process.Pid}})
-	}
-	ways = append(ways, b.gateway(b.reserve(), b.reserve(), settlement, pid))
-	kept := ways[:2]
-	for _, w := range ways[2:] {
-		if regexp.MustCompile(*only).MatchString(w.name) {
-			kept = append(kept, w)
-		}
-	}
-	for _, w := range kept {
-		b.answers(w.addr)
-	}
-	return kept
-}
-
-func newBench(t *testing.T) *bench {
-	t.Helper()
-	if os.Geteuid() != 0 {
-		t.Fatal("the task needs a network of its own, which takes root")
-	}
-	joule, err := filepath.Abs("../../bin/joule")
-	if err != nil {
-		t.Fatal(err)
-	}
-	return &bench{t: t, dir: t.TempDir(), joule: joule, told: make(chan struct{})}
-}
-
-type bench struct {
+// rig is a real gateway and relay, with stand-ins for a settlement server and hostd.
+type rig struct {
 	t     *testing.T
 	dir   string
 	joule string
@@ -110,7 +51,7 @@ type bench struct {
 }
 
 // run has a program run until the test ends.
-func (b *bench) run(cmd *exec.Cmd) *exec.Cmd {
+func (b *rig) run(cmd *exec.Cmd) *exec.Cmd {
 	b.t.Helper()
 	if cmd.Stderr == nil {
 		log, err := os.Create(filepath.Join(b.dir, filepath.Base(cmd.Args[0])+".log"))
@@ -137,70 +78,7 @@ func (b *bench) run(cmd *exec.Cmd) *exec.Cmd {
 	return cmd
 }
 
-// own runs a copy of this program and returns its first word.
-func (b *bench) own(change func(*exec.Cmd), args ...string) (*exec.Cmd, string) {
-	b.t.Helper()
-	cmd := exec.Command("/proc/self/exe")
-	cmd.Args = args
-	r, w, err := os.Pipe()
-	if err != nil {
-		b.t.Fatal(err)
-	}
-	defer func() { _, _ = r.Close(), w.Close() }()
-	cmd.Stdout = w
-	if change != nil {
-		change(cmd)
-	}
-	b.run(cmd)
-	_ = w.Close()
-	word, err := firstLine(r)
-	if err != nil {
-		b.t.Fatalf("%s: %v", args[0], err)
-	}
-	return cmd, word
-}
-
-func (b *bench) task() (addr string, pid int) {
-	ln, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		b.t.Fatal(err)
-	}
-	defer func() { _ = ln.Close() }()
-	f, err := ln.(*net.TCPListener).File()
-	if err != nil {
-		b.t.Fatal(err)
-	}
-	defer func() { _ = f.Close() }()
-	cmd, _ := b.own(func(cmd *exec.Cmd) {
-		cmd.ExtraFiles, cmd.SysProcAttr = []*os.File{f}, &unix.SysProcAttr{Cloneflags: unix.CLONE_NEWNET}
-	}, roleTask)
-	return ln.Addr().String(), cmd.Process.Pid
-}
-
-// answers waits for a first answer.
-func (b *bench) answers(addr string) {
-	b.t.Helper()
-	for deadline := time.Now().Add(20 * time.Second); ; time.Sleep(20 * time.Millisecond) {
-		req, err := http.NewRequest(http.MethodGet, "http://"+addr, nil)
-		if err != nil {
-			b.t.Fatal(err)
-		}
-		req.Host = host
-		resp, err := http.DefaultClient.Do(req)
-		if err == nil {
-			_ = resp.Body.Close()
-			if resp.StatusCode == http.StatusOK {
-				return
-			}
-			err = errors.New(resp.Status)
-		}
-		if time.Now().After(deadline) {
-			b.t.Fatalf("%s: %v", addr, err)
-		}
-	}
-}
-
-func (b *bench) reserve() string {
+func (b *rig) reserve() string {
 	b.t.Helper()
 	addr, err := loopback.Reserve()
 	if err != nil {
@@ -209,7 +87,7 @@ func (b *bench) reserve() string {
 	return addr
 }
 
-func (b *bench) write(name, format string, args ...any) string {
+func (b *rig) write(name, format string, args ...any) string {
 	b.t.Helper()
 	path := filepath.Join(b.dir, name)
 	if err := os.WriteFile(path, fmt.Appendf(nil, format, args...), 0o644); err != nil {
@@ -219,27 +97,22 @@ func (b *bench) write(name, format string, args ...any) string {
 }
 
 // gateway starts `joule gateway`, and `joule relay` on what it takes for a host.
-func (b *bench) gateway(addr, hosts, settlement string, task int) way {
+func (b *rig) gateway(addr, hosts, settlement string, task int) {
 	data := filepath.Join(b.dir, "data")
 	b.hostd(data, task)
 	// The relay is first, so that it ends last: it would wait for the gateway's connections.
-	r := b.run(b.command("relay", roleRelay, b.write("hostd.hcl", "data_dir = %q\nhost = \"h1\"\nservers = [%q]\n", data, settlement)))
-	g := b.run(b.command("gateway", roleGateway, b.write("gateway.hcl", "domain = %q\ntrust_names = true\nhttp = %q\nhosts = %q\nadvertise = %[3]q\nservers = [%[4]q]\n", domain, addr, hosts, settlement)))
-	return way{name: "joule gateway and relay", addr: addr, pids: []int{g.Process.Pid}, relay: []int{r.Process.Pid}}
+	b.run(b.command("relay", b.write("hostd.hcl", "data_dir = %q\nhost = \"h1\"\nservers = [%q]\n", data, settlement)))
+	b.run(b.command("gateway", b.write("gateway.hcl", "domain = %q\ntrust_names = true\nhttp = %q\nhosts = %q\nadvertise = %[3]q\nservers = [%[4]q]\n", domain, addr, hosts, settlement)))
 }
 
-// command is one of joule's, or its double that leaves a profile.
-func (b *bench) command(name, double, config string) *exec.Cmd {
+func (b *rig) command(name, config string) *exec.Cmd {
 	cmd := exec.Command(b.joule, name, "-config", config)
-	if *profile != "" {
-		cmd = exec.Command("/proc/self/exe", *profile, config)
-	}
-	cmd.Args[0] = double // names its log, too
+	cmd.Args[0] = "joule-" + name // names its log
 	return cmd
 }
 
 // settlement is a server that knows one service.
-func (b *bench) settlement() (url string) {
+func (b *rig) settlement() (url string) {
 	key, err := hostd.PublicKey(filepath.Join(b.dir, "data"))
 	if err != nil {
 		b.t.Fatal(err)
@@ -259,7 +132,7 @@ func (b *bench) settlement() (url string) {
 }
 
 // Follow implements joulev1connect.GatewayServiceHandler.
-func (b *bench) Follow(ctx context.Context, st *connect.BidiStream[joulev1.FollowRequest, joulev1.FollowResponse]) error {
+func (b *rig) Follow(ctx context.Context, st *connect.BidiStream[joulev1.FollowRequest, joulev1.FollowResponse]) error {
 	first, err := st.Receive()
 	if err != nil {
 		return err
@@ -296,7 +169,7 @@ func (b *bench) Follow(ctx context.Context, st *connect.BidiStream[joulev1.Follo
 }
 
 // hostd says to a relay what hostd would.
-func (b *bench) hostd(data string, pid int) {
+func (b *rig) hostd(data string, pid int) {
 	dir := filepath.Join(b.dir, "task")
 	boot, _, err := machine.BootID()
 	if err == nil {

@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,13 +8,11 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
-	"runtime"
 	"slices"
 	"time"
 
 	"github.com/joulecloud/joule/settlement/daemon"
 	"github.com/joulecloud/joule/settlement/loopback"
-	"github.com/joulecloud/joule/tools/bench/proc"
 )
 
 // Fleet is three whole servers under simulated hosts. Its Nomad knows nothing.
@@ -24,14 +21,13 @@ type Fleet struct {
 	layout  Layout
 	configs []daemon.Config
 	nomad   *httptest.Server
-	empty   memory // before the hosts came
 
 	interrupted <-chan struct{}
 }
 
 // StartFleet returns when every server has acknowledged every host.
-func StartFleet(ctx context.Context, program []string, layout Layout, profiles string) (_ *Fleet, err error) {
-	f := &Fleet{c: &Cluster{cfg: Config{Program: program, Profiles: profiles}}, interrupted: ctx.Done(), layout: layout, nomad: httptest.NewServer(http.NotFoundHandler())}
+func StartFleet(ctx context.Context, program []string, layout Layout) (_ *Fleet, err error) {
+	f := &Fleet{c: &Cluster{cfg: Config{Program: program}}, interrupted: ctx.Done(), layout: layout, nomad: httptest.NewServer(http.NotFoundHandler())}
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, f.Stop())
@@ -91,24 +87,12 @@ func (f *Fleet) seed() error {
 	if err == nil {
 		_, err = f.slots() // every server has applied it
 	}
-	if err == nil {
-		f.empty, err = f.memory()
-	}
 	return err
 }
 
 func (f *Fleet) startHosts() error {
-	for i, cfg := range f.configs {
-		if f.layout.LeaderOnly && i != f.c.leader {
-			continue
-		}
-		addr := cfg.Listen
-		if f.layout.Wire == Echo {
-			if err := f.c.servers[i].call("echo", f.c.tls, &addr); err != nil {
-				return err
-			}
-		}
-		p, err := spawn("hosts of "+cfg.Name, f.c.cfg.Program, "beater", beaterConfig{addr, f.c.tls.CA, f.layout})
+	for _, cfg := range f.configs {
+		p, err := spawn("hosts of "+cfg.Name, f.c.cfg.Program, "beater", beaterConfig{cfg.Listen, f.c.tls.CA, f.layout})
 		if err != nil {
 			return err
 		}
@@ -150,76 +134,10 @@ func (f *Fleet) awaitAllHosts() error {
 	return f.await(func(c hostCounts) bool { return c.Acknowledged == f.layout.Hosts() })
 }
 
-// memory is the bytes of all servers.
-type memory struct{ live, resident int64 }
-
-func (f *Fleet) memory() (m memory, _ error) {
-	live, err := ask[int64](f, f.c.servers, "live", nil)
-	resident, residentErr := f.c.Resident()
-	for i := range resident {
-		m.live, m.resident = m.live+live[i], m.resident+resident[i]
-	}
-	return m, errors.Join(err, residentErr)
-}
-
-func (f *Fleet) profile(name string) error {
-	return f.c.all(f.c.servers, "profile", func(i int) any {
-		if name == "" || f.c.cfg.Profiles == "" {
-			return ""
-		}
-		return filepath.Join(f.c.cfg.Profiles, fmt.Sprint(name, "-", f.layout.Hosts(), "-", f.configs[i].Name))
-	}, nil)
-}
-
-// Beats is the result of one measurement of heartbeats.
-type Beats struct {
-	EveryMs  int64   `json:"every_ms"`
-	Hosts    int     `json:"hosts"`
-	Servers  int     `json:"servers"` // to which each has a session
-	Wire     Wire    `json:"wire"`
-	PerS     float64 `json:"acks_per_s"`
-	P50Ms    float64 `json:"ack_ms_p50"` // at the slowest server
-	P99Ms    float64 `json:"ack_ms_p99"`
-	CPUUs    float64 `json:"server_cpu_us_per_beat"`            // with all else that it does
-	HostUs   float64 `json:"host_cpu_us_per_beat"`              // of the simulated hosts
-	Live     int64   `json:"server_live_bytes_per_session"`     // in use
-	Resident int64   `json:"server_resident_bytes_per_session"` // with what the collector has not taken back
-	BusyPart float64 `json:"machine_busy"`                      // by servers and hosts together; 1: nothing is left of it
-}
-
-// Measure times the heartbeats for a while.
-func (f *Fleet) Measure(d time.Duration) (b Beats, err error) {
-	b = Beats{EveryMs: 100, Hosts: f.layout.Hosts(), Servers: len(f.c.clients), Wire: cmp.Or(f.layout.Wire, "frames")}
-	if f.layout.Slots == 0 {
-		b.EveryMs = 1000
-	}
-	cpu := func(peers []*peer) float64 {
-		used, cpuErr := proc.TreeCPU(pids(peers)...)
-		err = errors.Join(err, cpuErr)
-		return used.Seconds()
-	}
-	_, err = ask[bool](f, f.c.clients, "hurry", nil)
-	<-time.After(3 * time.Second)
-	err = errors.Join(err, f.profile("beats"))
-	servers, hosts := cpu(f.c.servers), cpu(f.c.clients)
-	each, measureErr := ask[Beats](f, f.c.clients, "measure", d)
-	servers, hosts = (cpu(f.c.servers)-servers)/d.Seconds(), (cpu(f.c.clients)-hosts)/d.Seconds()
-	err = errors.Join(err, measureErr, f.profile(""))
-	full, memoryErr := f.memory()
-	for _, one := range each {
-		b.PerS, b.P50Ms, b.P99Ms = b.PerS+one.PerS, max(b.P50Ms, one.P50Ms), max(b.P99Ms, one.P99Ms)
-	}
-	sessions := int64(b.Servers * b.Hosts)
-	b.CPUUs, b.HostUs, b.BusyPart = 1e6*servers/b.PerS, 1e6*hosts/b.PerS, (servers+hosts)/float64(runtime.NumCPU())
-	b.Live, b.Resident = (full.live-f.empty.live)/sessions, (full.resident-f.empty.resident)/sessions
-	return b, errors.Join(err, memoryErr)
-}
-
 // Recovery is how a fleet got over a failure.
 type Recovery struct {
-	Seconds     float64 `json:"seconds"`
-	PoolSeconds float64 `json:"pool_hosts_seconds,omitempty"` // after a restart, until the hosts with pools are back
-	WrongMoves  int     `json:"wrong_moves"`                  // new epochs that the failure didn't call for, since the fleet's start
+	Seconds    float64
+	WrongMoves int // new epochs that the failure didn't call for, since the fleet's start
 }
 
 // guardTime is longer than the servers hold failovers back after the last host has come.
@@ -236,10 +154,6 @@ func (f *Fleet) RestartServers() (r Recovery, err error) {
 	}
 	f.c.servers = nil
 	err = errors.Join(err, f.startServers())
-	if poolHosts := f.layout.Holders + f.layout.Standbys; err == nil && poolHosts > 0 {
-		err = f.await(func(c hostCounts) bool { return c.PoolHostsBack >= poolHosts })
-		r.PoolSeconds = time.Since(began).Seconds()
-	}
 	if err == nil {
 		err = f.await(func(c hostCounts) bool { return c.Broken >= f.layout.Hosts() && c.Acknowledged == f.layout.Hosts() })
 	}
@@ -255,16 +169,16 @@ func (f *Fleet) RestartServers() (r Recovery, err error) {
 
 // CutPower silences the holders, and measures until every server has renewed every standby's new epoch.
 func (f *Fleet) CutPower() (r Recovery, _ error) {
-	err := f.profile("cut")
 	<-time.After(guardTime)
 	before, beforeErr := f.slots()
 	began := time.Now()
 	_, cutErr := ask[bool](f, f.c.clients, "cut", nil)
-	if err = errors.Join(err, beforeErr, cutErr); err == nil {
+	err := errors.Join(beforeErr, cutErr)
+	if err == nil {
 		err = f.await(func(c hostCounts) bool { return c.Promoted == f.layout.Slots })
 	}
 	r.Seconds = time.Since(began).Seconds()
 	after, afterErr := f.slots()
 	r.WrongMoves = after.Changes - (after.AtStandbys - before.AtStandbys)
-	return r, errors.Join(err, afterErr, f.profile(""))
+	return r, errors.Join(err, afterErr)
 }

@@ -15,20 +15,7 @@ type Layout struct {
 	Others   int // hosts with one task and no pool
 	Slots    int
 	TermMs   uint32 // that hosts ask for; 0: the usual
-
-	LeaderOnly bool // hosts speak to the leader alone, which is the load of a server on its own machine
-	Wire       Wire
 }
-
-// Wire is how hosts send their heartbeats.
-type Wire string
-
-// The wires. The zero value is Frames.
-const (
-	Frames Wire = ""
-	HTTP2  Wire = "HTTP/2" // as hosts of older versions
-	Echo   Wire = "echo"   // the server only sends the bytes back over TLS: what the machine itself takes
-)
 
 // Hosts returns the number of all.
 func (l Layout) Hosts() int { return l.Holders + l.Standbys + l.Others }

@@ -5,9 +5,6 @@ import (
 	"encoding/json"
 	"io"
 	"log/slog"
-	"os"
-	"runtime"
-	"runtime/pprof"
 	"slices"
 	"time"
 
@@ -69,27 +66,6 @@ func Daemon(ctx context.Context, in io.Reader, out io.Writer) error {
 				return nil
 			})
 			return c, err
-		}),
-		"echo": op(listenAndEcho),
-		"live": op(func(any) (uint64, error) {
-			for range 3 { // each halves the idle stacks
-				runtime.GC()
-			}
-			var m runtime.MemStats
-			runtime.ReadMemStats(&m)
-			return m.HeapAlloc + m.StackInuse, nil
-		}),
-		"profile": op(func(path string) (bool, error) {
-			pprof.StopCPUProfile()
-			if path == "" {
-				return false, nil
-			}
-			writeHeap(path + "-heap.pprof")
-			f, err := os.Create(path + ".pprof")
-			if err != nil {
-				return false, err
-			}
-			return true, pprof.StartCPUProfile(f)
 		}),
 	})
 }

@@ -1,4 +1,5 @@
-package proxybench
+// Package interop runs the test suites of gRPC and Connect through a gateway and a relay.
+package interop
 
 import (
 	"bytes"
@@ -23,6 +24,17 @@ import (
 
 var suites = flag.String("suites", "", "run the test suites of gRPC and Connect, whose programs are in this `directory`")
 
+// roleForeign is the name under which a copy of this program becomes a suite's server.
+const roleForeign = "interop-task"
+
+func TestMain(m *testing.M) {
+	if os.Args[0] == roleForeign {
+		fmt.Fprintln(os.Stderr, foreignTask(os.Args[1:]))
+		os.Exit(1)
+	}
+	os.Exit(m.Run())
+}
+
 // foreignTask becomes another project's server, in the network that it was started in.
 func foreignTask(args []string) error {
 	if err := loopback.Up(); err != nil {
@@ -33,13 +45,13 @@ func foreignTask(args []string) error {
 
 // behindGateway runs a suite's server as a task behind `joule gateway` and `joule relay`, and
 // returns the gateway's address.
-func behindGateway(t *testing.T, server string, stdin []byte) (*bench, netip.AddrPort) {
+func behindGateway(t *testing.T, server string, stdin []byte) (*rig, netip.AddrPort) {
 	t.Helper()
 	if *suites == "" {
 		t.Skip("make test-interop runs it")
 	}
 	testneeds.Root(t)
-	b := &bench{t: t, dir: t.TempDir(), joule: "../../bin/joule", told: make(chan struct{})}
+	b := &rig{t: t, dir: t.TempDir(), joule: "../../../bin/joule", told: make(chan struct{})}
 	task := exec.Command("/proc/self/exe", filepath.Join(*suites, server), "-port", strconv.Itoa(taskPort))
 	task.Args[0], task.Stdin, task.SysProcAttr = roleForeign, bytes.NewReader(stdin), &unix.SysProcAttr{Cloneflags: unix.CLONE_NEWNET}
 	b.run(task)
