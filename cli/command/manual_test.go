@@ -75,11 +75,25 @@ func synopsis(name string, c *cli.Command) string {
 	return "`" + strings.Join(append(words, optional...), " ") + "`"
 }
 
-// Every command is on the page of whoever it is for, with its flags.
+// flagUse is a flag with one of its meanings.
+type flagUse struct{ typed, meaning string }
+
+var variable = regexp.MustCompile(`\[(\$\w+)\]$`)
+
+// explain returns what a flag's help says.
+func explain(f cli.Flag) flagUse {
+	typed, meaning, _ := strings.Cut(f.String(), "\t")
+	meaning = strings.NewReplacer(" (default: false)", "", "*", `\*`, "<", `\<`).Replace(meaning)
+	return flagUse{"`" + typed + "`", variable.ReplaceAllString(meaning, "(or set `$1`)")}
+}
+
+// Every command is on the page of whoever it is for, and each of its flags is explained there.
 func TestManualHasEveryCommand(t *testing.T) {
-	s := newScript(t)
-	deps := s.deps(io.Discard, io.Discard)
-	rows := map[string][][]string{}
+	app := command.App(newScript(t).deps(io.Discard, io.Discard))
+	rows, flags := map[string][][]string{}, map[string]map[flagUse][]string{}
+	for _, page := range manuals {
+		flags[page] = map[flagUse][]string{}
+	}
 	var walk func(prefix string, cmds []*cli.Command)
 	walk = func(prefix string, cmds []*cli.Command) {
 		for _, c := range cmds {
@@ -87,16 +101,44 @@ func TestManualHasEveryCommand(t *testing.T) {
 				continue
 			}
 			name := strings.TrimSpace(prefix + " " + c.Name)
-			if walk(name, c.Subcommands); len(c.Subcommands) > 0 && name != "server" {
+			walk(name, c.Subcommands)
+			if len(c.Subcommands) > 0 && name != "server" {
 				continue
 			}
 			page := manualOf(name)
 			rows[page] = append(rows[page], []string{synopsis(name, c), c.Usage})
+			for _, f := range c.Flags {
+				if flag := f.Names()[0]; flag == "help" || flag == "key" { // cli.md has those
+					continue
+				}
+				if len(strings.Fields(f.(cli.DocGenerationFlag).GetUsage())) < 2 {
+					t.Errorf("joule %s --%s has no explanation", name, f.Names()[0])
+				}
+				use := explain(f)
+				flags[page][use] = append(flags[page][use], "`"+name+"`")
+			}
 		}
 	}
-	walk("", command.App(deps).Commands)
-	for _, page := range []string{"docs/reference/customer-commands.md", "docs/reference/supplier-commands.md", "docs/reference/operator-commands.md"} {
-		slices.SortFunc(rows[page], func(a, b []string) int { return strings.Compare(a[0], b[0]) })
+	walk("", app.Commands)
+	for page, uses := range flags {
+		slices.SortFunc(rows[page], slices.Compare)
 		manual.CheckGenerated(t, page, "commands", rows[page])
+		manual.CheckGenerated(t, page, "flags", flagRows(uses))
 	}
+
+	general := manual.Page(t, "docs/reference/cli.md")
+	for _, f := range app.Flags {
+		if flag := "`--" + f.Names()[0] + "`"; !strings.Contains(general, flag) {
+			t.Errorf("docs/reference/cli.md doesn't explain %s", flag)
+		}
+	}
+}
+
+func flagRows(uses map[flagUse][]string) (rows [][]string) {
+	for use, commands := range uses {
+		slices.Sort(commands)
+		rows = append(rows, []string{use.typed, strings.Join(commands, ", "), use.meaning})
+	}
+	slices.SortFunc(rows, slices.Compare)
+	return rows
 }
