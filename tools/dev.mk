@@ -246,8 +246,7 @@ demo-database: build $(CLUSTER_TOOLS) ## kill, cut off and drain PostgreSQL's ho
 	bin/joule demo $(DEMO_PROGRAMS) -database $(or $(FAULTS),20)
 
 .PHONY: bench
-bench: ## measure settlement beside PostgreSQL 15: build/bench.json (ARGS="-quick", "-no-postgres", ...)
-	@$(if $(findstring -no-postgres,$(ARGS)),,$(call need,$(PG15),postgresql-15 postgresql-client-15))
+bench: ## measure how many usage records three servers settle: build/bench.json (ARGS="-quick", "-seals")
 	CGO_ENABLED=0 $(GO) build -o bin/ ./tools/bench/joule-bench
 	bin/joule-bench $(ARGS)
 

@@ -143,13 +143,11 @@ var table = map[string]rule{
 			"settlement/api/joule/v1", "settlement/api/joule/v1/joulev1connect", "settlement/client", "settlement/order", "settlement/reload", "settlement/textfile", "settlement/tlsca"},
 		theirs: []string{"github.com/hashicorp/hcl/v2", "github.com/prometheus/client_golang", "golang.org/x/crypto/ssh"}},
 
-	"tools/bench":             {ours: []string{"tools/bench/cluster", "tools/bench/postgres", "tools/bench/workload"}},
+	"tools/bench":             {ours: []string{"tools/bench/cluster", "tools/bench/workload"}},
 	"tools/sampledata":        {ours: []string{"raftstore", "settlement/ledger", "settlement/node", "settlement/wire"}},
 	"tools/bench/joule-bench": {ours: []string{"tools/bench"}},
 	"tools/bench/workload":    {ours: []string{"settlement/ledger"}},
 	"tools/bench/proc":        {theirs: []string{"golang.org/x/sys/unix"}},
-	"tools/bench/postgres": {ours: []string{"tools/bench/proc", "tools/bench/workload", "settlement/ledger"},
-		theirs: []string{"github.com/jackc/pgx/v5"}},
 	"tools/bench/cluster": {
 		ours: append([]string{"internal/receipt/notary", "settlement/frames", "raftstore", "tools/bench/proc", "tools/bench/workload", "settlement/client",
 			"settlement/ledger", "settlement/loopback", "settlement/node", "settlement/nomad", "settlement/server", "settlement/tlsca", "settlement/wire"}, apis...),

@@ -1,10 +1,8 @@
-// Package bench is `make bench`: it measures how many usage records three servers settle, beside PostgreSQL.
+// Package bench is `make bench`: it measures how many usage records three servers settle.
 //
-// Both sides get the same leases and records in turn, in an order that defeats caches. Every lease's charge is then
-// checked by an independent calculation. The cluster is three processes with mutual TLS and fsync, and two more
-// simulate the hosts. Leases are written directly to the log, and the servers' background check of the journal is off.
-// PostgreSQL uses one statement per batch, warm connections, fsync and synchronous commit. It does less work: no
-// replication, hash chain, bounds, holds or signatures.
+// The records come in an order that defeats caches, and every lease's charge is then checked by an independent
+// calculation. The cluster is three processes with mutual TLS and fsync, and two more simulate the hosts. Leases are
+// written directly to the log, and the servers' background check of the journal is off.
 package bench
 
 import (
@@ -21,16 +19,15 @@ import (
 	"time"
 
 	"github.com/joulecloud/joule/tools/bench/cluster"
-	"github.com/joulecloud/joule/tools/bench/postgres"
 	"github.com/joulecloud/joule/tools/bench/workload"
 )
 
 type config struct {
-	leases, rounds    int
-	each              time.Duration // of one measurement
-	expect            int           // records per second that the prepared batches last for
-	noPostgres, seals bool
-	profiles, out     string
+	leases, rounds int
+	each           time.Duration // of one measurement
+	expect         int           // records per second that the prepared batches last for
+	seals          bool
+	profiles, out  string
 }
 
 // batches are the numbers of records in a batch, by the suffix of their figures' names.
@@ -54,7 +51,7 @@ func Main(ctx context.Context, args []string, in io.Reader, out, errw io.Writer)
 		err = run(ctx, args[1:], out, errw)
 	}
 	if err != nil {
-		fmt.Fprintln(errw, "joule-bench: error:", err)
+		_, _ = fmt.Fprintln(errw, "joule-bench: error:", err)
 		return 1
 	}
 	return 0
@@ -66,10 +63,9 @@ func parse(args []string, errw io.Writer) (config, error) {
 	fs.SetOutput(errw)
 	quick := fs.Bool("quick", false, "run for a few seconds; the figures mean nothing")
 	fs.IntVar(&cfg.leases, "leases", 1_000_000, "open leases")
-	fs.IntVar(&cfg.rounds, "rounds", 3, "turns of cluster and PostgreSQL; the figures are medians")
+	fs.IntVar(&cfg.rounds, "rounds", 3, "measurements of each batch size; the figures are medians")
 	fs.DurationVar(&cfg.each, "each", 10*time.Second, "length of one measurement")
-	fs.BoolVar(&cfg.noPostgres, "no-postgres", false, "leave out PostgreSQL")
-	fs.BoolVar(&cfg.seals, "seals", false, "the servers also derive the log of receipts; they catch up in PostgreSQL's turns, so add -no-postgres")
+	fs.BoolVar(&cfg.seals, "seals", false, "the servers also derive the log of receipts")
 	fs.StringVar(&cfg.profiles, "profiles", "", "directory for the servers' CPU profiles")
 	fs.StringVar(&cfg.out, "out", "build/bench.json", "where the report goes")
 	if err := fs.Parse(args); err != nil {
@@ -116,7 +112,7 @@ func run(ctx context.Context, args []string, out, log io.Writer) error {
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(out, "%s\n", text)
+	_, _ = fmt.Fprintf(out, "%s\n", text)
 	return os.WriteFile(cfg.out, append(text, '\n'), 0o644)
 }
 
@@ -131,23 +127,7 @@ func (s samples) measure(ctx context.Context, cfg config, log io.Writer) (err er
 		return err
 	}
 	spec := workload.Sized(cfg.leases)
-	var db *postgres.Bench
-	if !cfg.noPostgres {
-		fmt.Fprintf(log, "loading %d leases into PostgreSQL\n", cfg.leases)
-		var server *postgres.Server
-		server, err = postgres.Start(ctx)
-		if err != nil {
-			return err
-		}
-		defer func() { err = errors.Join(err, server.Stop()) }()
-		db, err = server.Load(ctx, spec, false)
-		if err != nil {
-			return fmt.Errorf("PostgreSQL: %w", err)
-		}
-		defer func() { err = errors.Join(err, db.Close(context.WithoutCancel(ctx))) }()
-	}
-
-	fmt.Fprintf(log, "opening %d leases on three servers\n", cfg.leases)
+	_, _ = fmt.Fprintf(log, "opening %d leases on three servers\n", cfg.leases)
 	c, err := cluster.Start(ctx, cluster.Config{Program: []string{program}, Spec: spec, Servers: 3, Clients: 2, Profiles: cfg.profiles, Seals: cfg.seals})
 	if err != nil {
 		return err
@@ -161,40 +141,25 @@ func (s samples) measure(ctx context.Context, cfg config, log io.Writer) (err er
 	s.add("command_ms_p99", p99)
 
 	for round := range cfg.rounds {
-		fmt.Fprintf(log, "round %d of %d\n", round+1, cfg.rounds)
-		if err := s.round(ctx, cfg, c, db); err != nil {
+		_, _ = fmt.Fprintf(log, "round %d of %d\n", round+1, cfg.rounds)
+		if err := s.round(ctx, cfg, c); err != nil {
 			return err
 		}
 	}
-	if db != nil {
-		err = db.Check(ctx)
-	}
-	return errors.Join(err, c.Check(ctx))
+	return c.Check(ctx)
 }
 
-// round measures the cluster and PostgreSQL in turn, so that both meet the same machine. db may be nil.
-func (s samples) round(ctx context.Context, cfg config, c *cluster.Cluster, db *postgres.Bench) error {
+func (s samples) round(ctx context.Context, cfg config, c *cluster.Cluster) error {
 	for _, b := range batches {
-		syscall.Sync() // what one side left in the page cache isn't written in the other's turn
-		ours, err := c.Run(b.records, recordsInFlight/b.records, cfg.each, cfg.expect)
+		syscall.Sync() // what the last run left in the page cache isn't written in this one
+		load, err := c.Run(b.records, recordsInFlight/b.records, cfg.each, cfg.expect)
 		if err != nil {
 			return fmt.Errorf("cluster: batches of %d: %w", b.records, err)
 		}
-		s.add("cluster_records_per_s"+b.suffix, ours.PerS)
-		s.add("cluster_cpu_us_per_record"+b.suffix, ours.CPUUs+ours.ClientCPUUs)
-		s.add("ack_ms_p50"+b.suffix, ours.P50Ms)
-		s.add("ack_ms_p99"+b.suffix, ours.P99Ms)
-		if db == nil {
-			continue
-		}
-		syscall.Sync()
-		theirs, err := db.Run(ctx, b.records, cfg.each)
-		if err != nil {
-			return fmt.Errorf("PostgreSQL: batches of %d: %w", b.records, err)
-		}
-		s.add("postgres_records_per_s"+b.suffix, theirs.PerS)
-		s.add("postgres_cpu_us_per_record"+b.suffix, theirs.CPUUs+theirs.ClientCPUUs)
-		s.add("ratio_postgres"+b.suffix, ours.PerS/theirs.PerS)
+		s.add("cluster_records_per_s"+b.suffix, load.PerS)
+		s.add("cluster_cpu_us_per_record"+b.suffix, load.CPUUs+load.ClientCPUUs)
+		s.add("ack_ms_p50"+b.suffix, load.P50Ms)
+		s.add("ack_ms_p99"+b.suffix, load.P99Ms)
 	}
 	return nil
 }

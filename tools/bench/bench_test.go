@@ -8,8 +8,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-
-	"github.com/joulecloud/joule/tools/bench/postgres"
 )
 
 // The test program starts itself as servers and hosts.
@@ -28,10 +26,6 @@ func TestQuick(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "sub", "bench.json")
 	profiles := filepath.Join(t.TempDir(), "new", "profiles")
 	args := []string{"joule-bench", "-quick", "-seals", "-out", path, "-profiles", profiles}
-	absent := postgres.Installed() != nil
-	if absent {
-		args = append(args, "-no-postgres")
-	}
 	var out, errw bytes.Buffer
 	if code := Main(t.Context(), args, strings.NewReader(""), &out, &errw); code != 0 {
 		t.Fatalf("exit code %d\n%s", code, &errw)
@@ -45,9 +39,6 @@ func TestQuick(t *testing.T) {
 		t.Fatal(err)
 	}
 	names := []string{"command_ms_p50", "ack_ms_p99", "cluster_records_per_s", "cluster_records_per_s_batch64", "cluster_cpu_us_per_record"}
-	if !absent {
-		names = append(names, "postgres_records_per_s", "postgres_cpu_us_per_record", "ratio_postgres", "ratio_postgres_batch64")
-	}
 	for _, name := range names {
 		if v, _ := report[name].(float64); v <= 0 {
 			t.Errorf("%s: got %v, want a figure", name, report[name])

@@ -1,13 +1,10 @@
-// Package workload makes the load that every benchmark of settlement works
-// through: customers, suppliers, hosts, leases, and the hosts' usage records.
-// It is a function of its Spec alone, so that two systems can be given the
-// same batches and must come to the same charges.
+// Package workload makes the settlement benchmark's load: customers, suppliers, hosts, leases, and the hosts' usage
+// records. The load is a function of its Spec alone, so the right charges are known in advance.
 package workload
 
 import (
 	"crypto/ed25519"
 	"crypto/sha256"
-	"encoding/binary"
 	"fmt"
 	"iter"
 
@@ -62,11 +59,6 @@ func mix(x uint64) uint64 {
 // HostOf is the host of a lease.
 func (s Spec) HostOf(lease ledger.LeaseID) ledger.HostID {
 	return ledger.HostID(mix(uint64(lease))%uint64(s.Hosts)) + 1
-}
-
-// SpreadOf is a supplier that a lease could have if it were not its host's.
-func (s Spec) SpreadOf(lease ledger.LeaseID) ledger.SupplierID {
-	return ledger.SupplierID(mix(uint64(lease)<<1)%uint64(s.Suppliers)) + 1
 }
 
 // HostName is the name under which a host is enrolled.
@@ -186,14 +178,6 @@ func (f *Feed) Fill(records []ledger.Record) {
 			f.seq++
 		}
 	}
-}
-
-// CheapHash stands for a record's identity where no bytes are sent: the ledger
-// only compares them.
-func CheapHash(r *ledger.Record) (h ledger.Hash) {
-	binary.LittleEndian.PutUint64(h[:], mix(uint64(r.Lease)))
-	binary.LittleEndian.PutUint64(h[8:], r.Seq)
-	return h
 }
 
 // Charged is what a lease has been charged, and what its supplier and the fees
