@@ -22,6 +22,8 @@ const (
 	// startsPerCustomer bounds the failed starts of one customer that count against one host in a day. A customer
 	// can stage them, for example with a registry that refuses one host, so a quarantine takes two customers.
 	startsPerCustomer = quarantineStarts - 1
+	// startFaultsMax bounds the faults to which failed starts can bring a host, however many customers stage them.
+	startFaultsMax = 2 * ledger.WholeFault
 	// outageSpan is the time within which all of a host's lost slots and leases are one outage.
 	outageSpan = 15 * time.Minute
 	day        = 24 * time.Hour
@@ -143,11 +145,25 @@ func (j *Judge) recordStarts(ctx context.Context, now time.Time) (err error) {
 			continue
 		}
 		j.counted[start.Alloc] = start
-		fault := &ledger.RecordFault{Host: start.Host, Weight: startWeight, Why: oneLine("a task couldn't start there, but did elsewhere: " + start.Why)}
-		err = errors.Join(err, j.submit(ctx, "start/"+start.Alloc, fault)) // by this key, the next leader doesn't count it again
+		err = errors.Join(err, j.recordStart(ctx, start))
 		err = errors.Join(err, j.judgeStarts(ctx, append(earlier, start)))
 	}
 	return err
+}
+
+// recordStart adds a failed start to its host's faults, unless that would take them above startFaultsMax.
+func (j *Judge) recordStart(ctx context.Context, start FailedStart) error {
+	var faults uint32
+	err := j.Node.ReadHere(func(l *ledger.Ledger) {
+		host, _ := l.Host(start.Host)
+		record, _ := l.HostRecord(host.ID)
+		faults = record.FaultsAt(l.Now())
+	})
+	if err != nil || faults > startFaultsMax-startWeight {
+		return err
+	}
+	fault := &ledger.RecordFault{Host: start.Host, Weight: startWeight, Why: oneLine("a task couldn't start there, but did elsewhere: " + start.Why)}
+	return j.submit(ctx, "start/"+start.Alloc, fault) // by this key, the next leader doesn't count it again
 }
 
 // countedOn returns a host's counted starts, oldest first.
