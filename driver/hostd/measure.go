@@ -35,16 +35,20 @@ func (d *daemon) answerChallenges(key ed25519.PrivateKey) {
 	}
 	report := &joulev1.ChallengeReport{Cores: uint32(cmp.Or(len(d.around.cores), len(m.Cores))), MemoryMib: uint32(cmp.Or(d.cfg.Sell.MemoryMiB, m.MemoryMiB))}
 	caller := &hostcall.Caller{Host: d.cfg.Host, Key: key, CAFile: d.cfg.CAFile}
-	var askAt, restUntil time.Time
+	var askAt, busyAskAt time.Time
+	var rest examRest
 	cardsSent := true
 	for machine.Sleep(d.ctx, measureTick) {
 		cards := d.gpuCards()
 		if len(cards) > 0 && !slices.EqualFunc(cards, report.Gpus, func(a, b *joulev1.GpuCard) bool { return proto.Equal(a, b) }) {
 			report.Gpus, askAt, cardsSent = cards, time.Time{}, false
 		}
-		idle := d.isIdle() && time.Now().After(restUntil)
+		busy := !d.isIdle()
+		idle := !busy && time.Now().After(rest.until)
+		// A busy host asks too, since the servers then discard a first result that was too low.
+		hasNews := idle || !cardsSent || busy && time.Now().After(busyAskAt)
 		server := d.firstConnectedServer()
-		if time.Now().Before(askAt) || !idle && cardsSent || server == "" {
+		if time.Now().Before(askAt) || !hasNews || server == "" {
 			continue
 		}
 		if !slices.Contains(caller.Servers, server) {
@@ -54,7 +58,8 @@ func (d *daemon) answerChallenges(key ed25519.PrivateKey) {
 		wait, worked, err := d.takeExam(caller, proto.CloneOf(report))
 		askAt = time.Now().Add(min(max(wait, measureRestMin), measureRestMax))
 		cardsSent = cardsSent || err == nil && wait > measureRestMin // a server that can't take them yet asks for the shortest wait
-		restUntil = time.Now().Add(measureRestFactor * worked)
+		busyAskAt = askAt
+		rest.add(worked, time.Now())
 		switch {
 		case err != nil:
 			d.log.Debug("a challenge was not finished", "error", err) // servers of c14ab20 set none
@@ -63,6 +68,25 @@ func (d *daemon) answerChallenges(key ed25519.PrivateKey) {
 		case !idle && wait > measureRestMin:
 			askAt = time.Now() // ask as soon as the tasks have ended
 		}
+	}
+}
+
+// examRest is the time in which a host takes no exam. The servers may repeat the first exam early,
+// so its rest is taken after the second.
+type examRest struct {
+	until time.Time
+	owed  time.Duration
+	exams int
+}
+
+func (r *examRest) add(worked time.Duration, now time.Time) {
+	if worked == 0 {
+		return
+	}
+	r.exams++
+	r.owed += measureRestFactor * worked
+	if r.exams > 1 {
+		r.until, r.owed = now.Add(r.owed), 0
 	}
 }
 

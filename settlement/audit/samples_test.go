@@ -18,7 +18,8 @@ func (w *world) samples() *world {
 		given := slices.ContainsFunc(w.blocks, func(b *wire.Block) bool {
 			return slices.ContainsFunc(b.Envelopes, func(e ledger.Envelope) bool { return e.Command.Kind() == kind })
 		})
-		if !given && kind != ledger.KindForget && kind != ledger.KindRecallLease && kind != ledger.KindAmendedRevision { // these come last
+		comesLast := kind >= ledger.KindForget && kind <= ledger.KindHoldingRevision
+		if !given && !comesLast {
 			w.sample(kind)
 		}
 	}

@@ -1,7 +1,11 @@
 package audit
 
 import (
+	"fmt"
+	"testing"
+
 	"github.com/joulecloud/joule/settlement/ledger"
+	"github.com/joulecloud/joule/settlement/ledger/ledgertest"
 )
 
 // payouts goes on with a cancelled request to a remembered address, and a claimed automatic one.
@@ -28,4 +32,31 @@ func (w *world) receivers() *world {
 	return w.do(add, &ledger.RemoveReceiver{Receiver: 1}, add,
 		&ledger.QueueMessage{Receiver: 2, Causes: []ledger.Cause{1}, Code: "fine", Text: "first"}, &ledger.QueueMessage{Receiver: 2, Causes: []ledger.Cause{2}, Code: "fine", Text: "second"},
 		&ledger.AckMessage{Receiver: 2, Number: 1}, &ledger.ForgetCauses{Receiver: 2, Causes: []ledger.Cause{1}}, &ledger.CountTestMessage{Receiver: 2}).must(10)
+}
+
+// heldEarnings goes on with a card payment that is spent in its waiting period, and then charged back.
+func (w *world) heldEarnings() *world {
+	const paid = 900_000_000 // too little to need an approval
+	w.do(&ledger.SecondRevision{}).must(10)
+	give := func(cmd ledger.Command) {
+		w.do(ledgertest.Signed(w.l.Controls().Cluster, w.l.Now(), fmt.Sprint("key-", w.keys+1), "ann", cmd)).must(10)
+	}
+	give(&ledger.CreateCustomer{Name: "carder", Namespace: "carder", PayIn: ledger.USD})
+	give(&ledger.RestrictPayouts{Customer: "carder", Ref: "pi_held", Amount: paid, Until: w.l.Now() + 24*60*minute})
+	give(&ledger.BookOnce{Command: &ledger.Deposit{Customer: "carder", Currency: ledger.USD, Amount: paid, Ref: "pi_held"}})
+	w.do(openLease("new-1", "carder", "held")).must(10)
+	w.use("new-1", true, 900, 700, w.l.LeaseCount()).must(1000)
+	give(&ledger.ReversePayment{Customer: "carder", Amount: paid, Ref: "du_held", Operator: "ann", Why: "disputed",
+		Deposits: []ledger.ReversedDeposit{{Ref: "pi_held", Amount: paid}}})
+	return w
+}
+
+func TestM18_HeldEarningsPassTheAudit(t *testing.T) {
+	w := fullScript()
+	if holds := w.l.State().EarningsHolds; len(holds) != 1 || holds[0].Reason != ledger.HoldChargeback {
+		t.Errorf("got %+v, want the hold of one chargeback", holds)
+	}
+	if r := mustRun(t, write(t, w.blocks)); !r.OK() {
+		t.Errorf("got findings %v", r.Findings)
+	}
 }

@@ -19,9 +19,14 @@ func (v *visit) supplierAccount() *joulev1.GetSupplierResponse {
 	return call(v, v.api.GetSupplier, &joulev1.GetSupplierRequest{Supplier: v.Supplier})
 }
 
+func (v *visit) supplierFunds() *joulev1.SupplierFunds {
+	return call(v, v.api.GetSupplierFunds, &joulev1.GetSupplierFundsRequest{Supplier: v.Supplier})
+}
+
 func supplierPage(v *visit) page {
 	return page{template: "supplier", Title: v.Supplier, Section: "Overview", Live: true, data: data{
 		"Account": v.supplierAccount(),
+		"Funds":   v.supplierFunds(),
 		"Rate":    v.rate(),
 		"Alerts":  v.alerts().Alerts,
 		"Chart":   v.chart(&joulev1.GetReportRequest{}, "host"),
@@ -103,9 +108,10 @@ func contestFine(v *visit) {
 func payoutsPage(v *visit) page {
 	requests := call(v, v.api.ListWithdrawals, &joulev1.ListWithdrawalsRequest{
 		Account: "supplier/" + v.Supplier, NewestFirst: true, BeforeId: number[uint32](v, "before"), PageSize: rowsPerPage})
-	account := v.supplierAccount()
+	funds := v.supplierFunds()
 	return page{template: "payouts", Title: "Payouts", Section: "Payouts", Live: true, data: data{
-		"Account": account, "Everything": money.Number(money.Joule, account.BalanceNj), "Rate": v.rate(), "Requests": requests.Withdrawals, "Earlier": requests.More,
+		"Funds": funds, "Holds": funds.Holds[:min(len(funds.Holds), rowsPerPage)],
+		"Everything": money.Number(money.Joule, funds.PayableNj), "Rate": v.rate(), "Requests": requests.Withdrawals, "Earlier": requests.More,
 		"Address":  call(v, v.api.GetPayoutAddress, &joulev1.GetPayoutAddressRequest{Party: joulev1.Party_PARTY_SUPPLIER, Name: v.Supplier, Currency: joulev1.Currency_CURRENCY_JOULE}),
 		"Payments": call(v, v.api.ListPayments, &joulev1.ListPaymentsRequest{Supplier: v.Supplier}),
 	}}

@@ -72,7 +72,9 @@ func (l *Ledger) Capture() *Capture {
 		turned:      l.turned,
 		refused:     [2]keyTable{l.refused[0].capture(), l.refused[1].capture()},
 
-		restrictions: slices.Clone(l.restrictions),
+		restrictions:  slices.Clone(l.restrictions),
+		holdsEarnings: l.holdsEarnings,
+		earningsHolds: slices.Clone(l.earningsHolds),
 	}}
 }
 

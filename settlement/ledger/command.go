@@ -133,10 +133,13 @@ const (
 	KindRecallLease CommandKind = 107
 
 	KindAmendedRevision CommandKind = 108 // a SecondRevision with its amendment
+	KindHoldingRevision CommandKind = 109 // a SecondRevision with both amendments
+
+	KindDiscardMeasurement CommandKind = 110
 
 	// KindLast is the highest kind that this version knows; a new command takes the next.
 	// Each extra dimension has three kinds, which dimension.Table names.
-	KindLast = max(KindAmendedRevision, dimension.LastKind)
+	KindLast = max(KindDiscardMeasurement, dimension.LastKind)
 )
 
 // OfUsage says whether commands of the kind are usage batches.
@@ -345,6 +348,9 @@ func descriptions() [KindLast + 1]describer {
 		KindForget:      command[Forget]{keyless: (*Ledger).forget},
 		KindRecallLease: command[RecallLease]{apply: (*Ledger).recallLease, brief: true, needs: needsNothing},
 
-		KindAmendedRevision: variant{KindSecondRevision, func() Command { return new(SecondRevision) }},
+		KindAmendedRevision: variant{KindSecondRevision, func() Command { return &SecondRevision{WithoutHolds: true} }},
+		KindHoldingRevision: variant{KindSecondRevision, func() Command { return new(SecondRevision) }},
+
+		KindDiscardMeasurement: command[DiscardMeasurement]{apply: (*Ledger).discardMeasurement, brief: true, needs: needsNothing},
 	}
 }

@@ -44,9 +44,11 @@ func (l *Ledger) chargeUSD(id LeaseID, le *LeaseRow, amount NUSD) {
 		if amount > 0 {
 			l.transfer(&Transfer{Debit: le.hold, Credit: treasuryUSD, Amount: int64(amount), Reason: ReasonCharge, Lease: id, Rate: rate.ID})
 		}
+		paidBefore := le.Paid
 		l.convertAccrued(id, le, le.Unconverted, rate)
 		le.Carry = rem
 		l.pay(id, le, treasuryJoule, nj, rate)
+		l.holdEarnings(le, total, le.Paid-paidBefore)
 	}
 	le.Hold -= int64(amount)
 	le.HeldNUSD -= amount
@@ -173,7 +175,9 @@ func (l *Ledger) convertWaiting(id LeaseID, le *LeaseRow, have int64) {
 	nj, rem, _ := gross(amount, le.Carry, rate.NUSDPerJoule)
 	l.convertAccrued(id, le, amount, rate)
 	le.Carry = rem
+	paidBefore := le.Paid
 	l.pay(id, le, treasuryJoule, nj, rate)
+	l.holdEarnings(le, amount, le.Paid-paidBefore)
 }
 
 // settle makes up for a charge that was deferred.

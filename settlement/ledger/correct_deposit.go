@@ -104,10 +104,13 @@ func (l *Ledger) correctDeposit(c *CorrectDeposit) Result {
 		return refuse(CodeInsufficient, "entry %d: of the deposit of %s, %s are left to move, and customer %q has %s",
 			c.Entry, money(c.Deposited, c.Currency), money(left, c.Currency), c.Customer, money(l.ownFunds(from), c.Currency))
 	}
+	before := l.noteBeforeReversal(from)
 	if res, ok := l.lend(from, amount, ref("correction", l.CorrectionCount()+1)); !ok {
 		return res
 	}
-	return l.moveDeposit(Correction{Corrects: c.Entry, Deposit: DepositMoved{From: from, To: to, Amount: amount}, Operator: c.Operator, Why: c.Why}, c.Currency, "")
+	res = l.moveDeposit(Correction{Corrects: c.Entry, Deposit: DepositMoved{From: from, To: to, Amount: amount}, Operator: c.Operator, Why: c.Why}, c.Currency, "")
+	l.holdAfterReversal(before, c.Entry)
+	return res
 }
 
 // moveDeposit records a checked correction of a deposit and makes its transfers. outsideRef may be "".

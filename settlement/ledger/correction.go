@@ -170,6 +170,7 @@ func (l *Ledger) correct(c *Correct) Result {
 		left[t.Credit] += t.Amount
 		transfers = append(transfers, t)
 	}
+	l.reduceHolds(le, NJ(sums.fromSupplier-l.corrected[c.Lease].fromSupplier))
 	i, row := l.corrections.add()
 	id := CorrectionID(i)
 	*row = Correction{ID: id, Lease: c.Lease, Corrects: c.Entry, At: l.now, Legs: slices.Clone(c.Legs), Operator: c.Operator, Why: c.Why}

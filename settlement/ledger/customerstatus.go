@@ -167,6 +167,9 @@ func (l *Ledger) closeCustomer(c *CloseCustomer) Result {
 	if res := l.checkRestrictions(id, USD, l.balance(l.customers.get(int(id)).account(USD))); res.Code != CodeOK {
 		return res
 	}
+	if res := l.checkRemedies(id, l.balance(l.customers.get(int(id)).account(JOULE))); res.Code != CodeOK {
+		return res
+	}
 	if res := l.checkNotHeld(); res.Code != CodeOK {
 		return res
 	}

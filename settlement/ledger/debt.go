@@ -69,6 +69,7 @@ func (l *Ledger) writeOff(c *WriteOff) Result {
 	if l.losses == 0 {
 		l.losses = l.openAccount(accountLosses, 0, "", USD)
 	}
+	l.keepHoldsOfDebt(id, NUSD(amount))
 	l.note(&DebtWrittenOff{Customer: id, Amount: NUSD(amount), Operator: c.Operator, Why: c.Why})
 	l.transfer(&Transfer{Debit: l.losses, Credit: l.customers.get(int(id)).owed, Amount: amount, Reason: ReasonWriteOff})
 	return Result{ID: uint64(amount)}

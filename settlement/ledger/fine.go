@@ -268,7 +268,7 @@ func (l *Ledger) issueFine(c *IssueFine) Result {
 	if res.Code != CodeOK {
 		return res
 	}
-	id := l.addFine(&Fine{Case: cloneCase(&c.FineCase), Opened: l.now})
+	id := l.addFine(&Fine{Case: cloneCase(&c.FineCase), Opened: l.now, Plan: plan})
 	l.issue(id, plan, "")
 	return Result{ID: uint64(id)}
 }
@@ -303,6 +303,7 @@ func (l *Ledger) addFine(f *Fine) FineID {
 	i, row := l.fines.add()
 	*row = *f
 	row.ID = FineID(i)
+	l.casesOf[f.Plan.Supplier] = append(l.casesOf[f.Plan.Supplier], row.ID)
 	return row.ID
 }
 
@@ -499,3 +500,28 @@ func (l *Ledger) FineCount() FineID { return FineID(l.fines.len()) }
 
 // Fine returns a fine. Its lists may not be changed.
 func (l *Ledger) Fine(id FineID) (Fine, bool) { return rowOf(&l.fines, id) }
+
+// NextFineOf returns a supplier's first fine or proposal above after, or a number above FineCount.
+func (l *Ledger) NextFineOf(id SupplierID, after FineID) FineID {
+	own := l.casesOf[id]
+	at, found := slices.BinarySearch(own, after)
+	if found {
+		at++
+	}
+	if at == len(own) {
+		return l.FineCount() + 1
+	}
+	return own[at]
+}
+
+// NextOpenFine returns the first fine or proposal above after that hasn't ended, or a number above FineCount.
+func (l *Ledger) NextOpenFine(after FineID) FineID {
+	next := l.FineCount() + 1
+	for _, item := range l.due {
+		id := FineID(item.id)
+		if item.kind == dueFine && id > after && id < next && l.fines.get(int(id)).State <= FineAppealed {
+			next = id
+		}
+	}
+	return next
+}

@@ -85,13 +85,14 @@ func (l *Ledger) forget(key string, _ *Forget) Result {
 	return Result{}
 }
 
-// beginRound drops the older brief keys, all at once.
+// beginRound drops the older brief keys and the holds that have ended, all at once.
 func (l *Ledger) beginRound() {
 	if !l.Forgets() {
 		l.unsorted, l.keys = l.keys, keyTable{}
 	}
 	l.forgetting.Turned, l.forgetting.Next = l.now, 1
 	l.brief[0], l.brief[1] = keyTable{}, l.brief[0]
+	l.earningsHolds = l.allHolds(l.now)
 }
 
 // sortKeys goes through the keys from before the first Forget. Old refusals go, and so do the keys

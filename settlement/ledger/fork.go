@@ -50,9 +50,11 @@ func (l *Ledger) cloneSmallTables() {
 	l.addresses, l.claimed, l.started = slices.Clone(l.addresses), slices.Clone(l.claimed), slices.Clone(l.started)
 	l.gpuOffers, l.receivers = slices.Clone(l.gpuOffers), slices.Clone(l.receivers)
 	l.hostRecords, l.recalled = slices.Clone(l.hostRecords), slices.Clone(l.recalled)
+	l.earningsHolds = slices.Clone(l.earningsHolds)
 
 	l.corrected, l.depositsMoved, l.evidenceUsed = maps.Clone(l.corrected), maps.Clone(l.depositsMoved), maps.Clone(l.evidenceUsed)
 	l.unbondingsOf, l.finesOf, l.withdrawalsOf = cloneLists(l.unbondingsOf), cloneLists(l.finesOf), cloneLists(l.withdrawalsOf)
+	l.casesOf = cloneLists(l.casesOf)
 	l.people.byName, l.people.byToken, l.people.byKey = maps.Clone(l.people.byName), maps.Clone(l.people.byToken), maps.Clone(l.people.byKey)
 	l.invoices.byCustomer, l.invoices.cancelledBy = cloneLists(l.invoices.byCustomer), maps.Clone(l.invoices.cancelledBy)
 	l.web.bySecret, l.invitations.bySecret = maps.Clone(l.web.bySecret), maps.Clone(l.invitations.bySecret)

@@ -7,6 +7,8 @@ const (
 	WholeFault = 1000
 	// faultHalfLifeMs is the time in which a fault loses half its weight.
 	faultHalfLifeMs = 7 * dayMs
+	// quarantineInheritedMs is for how long after its last change a quarantine passes to new hosts.
+	quarantineInheritedMs = 4 * faultHalfLifeMs
 )
 
 // FaultsAt returns the weight of the host's faults at a time (rule H2).
@@ -52,20 +54,71 @@ func (l *Ledger) recordFault(c *RecordFault) Result {
 	return Result{}
 }
 
-// inheritFaults gives a new host the mean faults of its supplier's recorded hosts. Retired hosts
-// count too, so enrolling a machine again doesn't clear its record.
+// inheritFaults gives a new host the mean faults of its supplier's recorded hosts. The new host may
+// be an old machine under another name, so it also inherits the record of each retired host (rule H2).
+// Beside a quarantined host that isn't retired, it begins on trial.
 func (l *Ledger) inheritFaults(id HostID, supplier SupplierID) {
+	heir := HostRecord{Host: id, FaultAt: l.now}
 	var faults, hosts uint64
 	for i := range l.hostRecords {
 		r := &l.hostRecords[i]
-		if l.hosts.get(int(r.Host)).supplier == supplier {
-			faults += uint64(r.FaultsAt(l.now))
-			hosts++
+		h := l.hosts.get(int(r.Host))
+		if h.supplier != supplier {
+			continue
+		}
+		faults += uint64(r.FaultsAt(l.now))
+		hosts++
+		switch {
+		case !l.holdsEarnings: // see SecondRevision
+		case h.retired:
+			heir.inherit(r, l.now)
+		case r.recentlyQuarantined(l.now) && heir.Quarantine == NotQuarantined:
+			heir.Quarantine, heir.QuarantinedAt = OnTrial, l.now
 		}
 	}
-	if faults > 0 {
-		l.hostRecords.put(HostRecord{Host: id, Faults: uint32(faults / hosts), FaultAt: l.now})
+	if faults > 0 || heir.Quarantine != NotQuarantined {
+		heir.Faults = max(heir.Faults, uint32(faults/hosts))
+		l.hostRecords.put(heir)
 	}
+}
+
+// bequeathFaults passes a retired host's record to the hosts that its supplier has enrolled since its
+// last fault, or in the day before. One of them may be the same machine, enrolled before it was retired.
+func (l *Ledger) bequeathFaults(id HostID) {
+	old, _ := l.HostRecord(id)
+	if !l.holdsEarnings || old.LastFault == "" {
+		return
+	}
+	supplier := l.hosts.get(int(id)).supplier
+	for i := range l.hostRecords {
+		r := &l.hostRecords[i]
+		h := l.hosts.get(int(r.Host))
+		// While a host's faults are only inherited, FaultAt is when it was enrolled.
+		enrolledSince := r.Host > id && r.LastFault == "" && r.FaultAt > 0 && r.FaultAt >= old.FaultAt-dayMs
+		if h.supplier == supplier && !h.retired && enrolledSince {
+			r.inherit(&old, l.now)
+		}
+	}
+}
+
+// inherit makes a record at least as bad as another host's. An inherited quarantine ends by a test
+// task, which is due when the other host's was.
+func (r *HostRecord) inherit(from *HostRecord, now Time) {
+	r.Faults = max(r.Faults, from.FaultsAt(r.FaultAt))
+	if !from.recentlyQuarantined(now) || r.Quarantine == Quarantined && r.Quarantines > from.Quarantines {
+		return
+	}
+	r.Quarantines = max(r.Quarantines, from.Quarantines)
+	switch {
+	case from.Quarantine == Quarantined:
+		r.Quarantine, r.QuarantinedAt = Quarantined, from.QuarantinedAt
+	case r.Quarantine == NotQuarantined:
+		r.Quarantine, r.QuarantinedAt = OnTrial, now
+	}
+}
+
+func (r *HostRecord) recentlyQuarantined(now Time) bool {
+	return r.Quarantine != NotQuarantined && now-r.QuarantinedAt < quarantineInheritedMs
 }
 
 // Quarantine says whether a host that kept failing gets work (rule H3). Replicated numbers.

@@ -134,6 +134,26 @@ func (l *Ledger) recordMeasurement(c *RecordMeasurement) Result {
 	return Result{}
 }
 
+// DiscardMeasurement makes a host an unmeasured one again, which ranks lower but isn't capped
+// (rule H1). The servers give it for an early result that they doubt and can't repeat.
+type DiscardMeasurement struct{ Host string }
+
+// Kind implements Command.
+func (*DiscardMeasurement) Kind() CommandKind { return KindDiscardMeasurement }
+
+// Fields implements Command.
+func (c *DiscardMeasurement) Fields(f *Fields) { f.Text("host", &c.Host) }
+
+func (l *Ledger) discardMeasurement(c *DiscardMeasurement) Result {
+	r, res := l.recordOf(c.Host)
+	if res.Code != CodeOK || r.MeasuredAt == 0 {
+		return res
+	}
+	r.MeasuredAt, r.Speed, r.Throughput, r.MemoryMiB = 0, 0, 0, 0
+	l.hostRecords.put(r)
+	return Result{}
+}
+
 // MilliCores returns how many cores the host has proved, in thousandths; 0 if it was never measured.
 // A host that answers slowly on purpose gains nothing below a quarter of the reference speed.
 func (r *HostRecord) MilliCores() uint64 {

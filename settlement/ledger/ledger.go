@@ -18,6 +18,9 @@ type Ledger struct {
 	revisedTwice bool // see SecondRevision
 	amended      bool // see SecondRevision
 
+	holdsEarnings bool // see SecondRevision
+	earningsHolds earningsHolds
+
 	inForce     RateID // the newest that ever was free to convert; 0: no rate yet
 	pause       PauseReason
 	pauseSince  Time
@@ -84,6 +87,7 @@ type Ledger struct {
 	unbondingsOf map[SupplierID][]UnbondingID // that have not matured; never ranged over
 	fines        wide[Fine]
 	finesOf      map[SupplierID][]FineID // that were issued; never ranged over
+	casesOf      map[SupplierID][]FineID // all fines and proposals, by id; never ranged over
 	offences     wide[Offence]
 	offenceIndex map[offenceKey]int
 	evidenceUsed map[uint64]FineID // by entry
@@ -211,6 +215,7 @@ func empty() *Ledger {
 		withdrawalsOf: make(map[AccountID][]WithdrawalID),
 		unbondingsOf:  make(map[SupplierID][]UnbondingID),
 		finesOf:       make(map[SupplierID][]FineID),
+		casesOf:       make(map[SupplierID][]FineID),
 		offenceIndex:  make(map[offenceKey]int),
 		evidenceUsed:  make(map[uint64]FineID),
 	}

@@ -75,10 +75,10 @@ type commands = []ledger.Command
 // topics returns the sources of a run's commands. Each run favours a few, so that it gets deep into them.
 func (w *twins) topics() []func() commands {
 	all := []func() commands{w.parties, w.offers, w.rates, w.payments, w.withdrawals, w.corrections, w.stakes, w.fines,
-		w.pools, w.people, w.customers, w.notices}
+		w.chargebacks, w.pools, w.people, w.customers, w.notices}
 	topics := append([]func() commands{w.leases, w.leases, w.leases, w.leases, w.chores, w.chores}, all...)
 	for range 2 {
-		favourite := choose(w, append(all, w.fines, w.fines, w.pools)...)
+		favourite := choose(w, append(all, w.fines, w.fines, w.pools, w.chargebacks)...)
 		topics = append(topics, favourite, favourite, favourite)
 	}
 	return topics
@@ -102,6 +102,7 @@ func (w *twins) parties() commands {
 		&ledger.RevokeInvitation{Invitation: latest(w, w.l.InvitationCount())}, join,
 		&ledger.RecordFault{Host: w.party(), Weight: 100, Why: "w", Outage: w.IntN(2) == 0},
 		&ledger.RecordMeasurement{Host: w.party(), Speed: 900, GPUs: []ledger.GPUCard{{Model: "A100", MemoryMiB: 1024}}},
+		&ledger.DiscardMeasurement{Host: w.party()},
 		&ledger.SetQuarantine{Host: w.party(), State: ledger.Quarantine(w.IntN(3))}}
 }
 
@@ -196,6 +197,18 @@ func (w *twins) payments() commands {
 		&ledger.SupplierDeposit{Supplier: w.party(), Amount: 10 * joule, Ref: w.reference()},
 		&ledger.ReversePayment{Customer: "a", Amount: 30 * usd, Ref: w.reference(), Operator: "ann", Why: "w", Deposits: []ledger.ReversedDeposit{{Ref: card, Amount: 50 * usd}}},
 		&ledger.RestrictPayouts{Customer: "a", Ref: card, Amount: choose[ledger.NUSD](w, 0, 50*usd), Until: choose(w, 0, w.now+5*oneDay)}}
+}
+
+// chargebacks leaves customer a with little but card money, so that its suppliers' earnings are held.
+func (w *twins) chargebacks() commands {
+	card := fmt.Sprint("card", w.IntN(4))
+	funds, _ := w.l.AccountByName("customer/a", ledger.USD)
+	return commands{&ledger.Withdraw{Party: ledger.PartyCustomer, Name: "a", Currency: ledger.USD, Amount: funds.Balance, Ref: w.unique()},
+		&ledger.BookOnce{Command: &ledger.Deposit{Customer: "a", Currency: ledger.USD, Amount: 50 * usd, Ref: card}},
+		&ledger.RestrictPayouts{Customer: "a", Ref: card, Amount: 50 * usd, Until: w.now + choose[ledger.Time](w, 60_000, 5*oneDay)},
+		&ledger.RestrictPayouts{Customer: "a", Ref: "dispute", Until: choose(w, 0, ledger.UntilLifted)},
+		&ledger.ReversePayment{Customer: "a", Amount: 50 * usd, Ref: w.unique(), Operator: "ann", Why: "w", Deposits: []ledger.ReversedDeposit{{Ref: card, Amount: 50 * usd}}},
+		w.seldom(4, &ledger.RestrictPayouts{Customer: "a", Ref: ledger.EarningsRefPrefix + w.party()}, &ledger.WriteOff{Customer: "a", Operator: "ann", Why: "w"})}
 }
 
 func (w *twins) withdrawals() commands {

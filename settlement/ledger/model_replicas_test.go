@@ -47,6 +47,8 @@ func accepted(kind ledger.CommandKind) string {
 	return fmt.Sprintf("an accepted %T of kind %d", ledger.NewCommand(kind), kind)
 }
 
+func heldFor(reason ledger.HoldReason) string { return fmt.Sprint("earnings held for ", reason) }
+
 func restoredAt(revision int) string { return fmt.Sprint("a restore at revision ", revision) }
 
 const (
@@ -60,6 +62,9 @@ func (c coverage) missing() []string {
 	want := []string{amendedApart, correctedLater, forgotRates, approvedOrder}
 	for _, cmd := range ledgertest.Commands() {
 		want = append(want, accepted(cmd.Kind()))
+	}
+	for reason := ledger.HoldCardPayment; reason <= ledger.HoldWrittenOff; reason++ {
+		want = append(want, heldFor(reason))
 	}
 	for revision := range len(revisions) + 1 {
 		want = append(want, restoredAt(revision))
@@ -94,10 +99,10 @@ func newTwins(t *testing.T, seed uint64, seen coverage) *twins {
 func (w *twins) run() {
 	const steps = 500
 	// Half of the runs have the current rules throughout, as a new cluster does.
-	revisedAt := []int{w.IntN(steps / 2), w.IntN(steps / 2), w.IntN(steps / 2)}
+	revisedAt := []int{w.IntN(steps / 2), w.IntN(steps / 2), w.IntN(steps / 2), w.IntN(steps / 2)}
 	slices.Sort(revisedAt)
 	if w.IntN(2) == 0 {
-		revisedAt = []int{-1, -1, 0}
+		revisedAt = []int{-1, -1, -1, 0}
 	}
 	// Some rules only meet within seconds, and others only after weeks.
 	pauses := choose(w, []ledger.Time{0, 0, 1, 1000, 30_000}, []ledger.Time{0, 0, 0, 1, 1000, 1000, 30_000, 30_000, 3_600_000, oneDay, 4 * oneDay})
@@ -201,6 +206,30 @@ func (w *twins) apply(envelopes ...ledger.Envelope) {
 	}
 	if block.Results[0].Code == ledger.CodeOK {
 		w.count(cmd, block)
+	}
+	w.checkHolds(block.Entries)
+}
+
+// checkHolds checks that no withdrawal was requested of earnings that are held (rule M18).
+func (w *twins) checkHolds(entries []ledger.Entry) {
+	for id := ledger.SupplierID(1); id <= w.l.SupplierCount(); id++ {
+		var held ledger.NJ
+		for _, h := range w.l.EarningsHolds(w.now, id) {
+			held += h.Amount
+			w.seen[heldFor(h.Reason)]++
+		}
+		if held > 0 && !w.l.HoldsEarnings() {
+			w.t.Fatalf("command %d: earnings are held before the rule is in force", len(w.log))
+		}
+		supplier, _ := w.l.SupplierByID(id)
+		account, _ := w.l.AccountByName("supplier/"+supplier.Name, ledger.JOULE)
+		stake, _ := w.l.Stake(id)
+		left := ledger.NJ(account.Balance) + stake.Bonded + stake.Unbonding
+		for _, e := range entries {
+			if request, ok := e.Fact.(*ledger.WithdrawalRequested); ok && request.Account == account.ID && left < held {
+				w.t.Fatalf("command %d: a withdrawal leaves %s with %d nJ, and %d are held", len(w.log), supplier.Name, left, held)
+			}
+		}
 	}
 }
 

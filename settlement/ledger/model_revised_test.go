@@ -11,7 +11,7 @@ import (
 // This file has what the revisions of the rules add to the model.
 
 // revisions are in the order in which they were released.
-var revisions = []ledger.Command{&ledger.ReviseRules{}, &ledger.SecondRevision{Unamended: true}, &ledger.SecondRevision{}}
+var revisions = []ledger.Command{&ledger.ReviseRules{}, &ledger.SecondRevision{Unamended: true}, &ledger.SecondRevision{WithoutHolds: true}, &ledger.SecondRevision{}}
 
 // revise applies any revision: it may repeat an older one, or skip some.
 func (d *driver) revise() {

@@ -24,7 +24,7 @@ func (c *SetPayoutAddress) Fields(f *Fields) {
 	Num(f, "auto_from", &c.AutoFrom)
 }
 
-// RequestDuePayout requests an account's whole balance, if its owner's setting says so. It names
+// RequestDuePayout requests all that is payable of an account, if its owner's setting says so. It names
 // neither amount nor address, so the leader may give it without a signature.
 type RequestDuePayout struct{ Account AccountID }
 
@@ -112,22 +112,37 @@ func (l *Ledger) Owner(id AccountID) (Party, string) {
 	return PartyTreasury, ""
 }
 
-func (l *Ledger) payoutDue(a PayoutAddress) bool {
-	return !l.payoutsHeld && a.AutoFrom > 0 && a.Open == 0 && l.balance(a.Account) >= a.AutoFrom
+func (l *Ledger) supplierOf(id AccountID) SupplierID {
+	return SupplierID(l.accounts.get(int(id)).party)
+}
+
+// payoutDue reports whether an automatic payout is due, if so much of each supplier's earnings is held.
+func (l *Ledger) payoutDue(a PayoutAddress, held func(SupplierID) NJ) bool {
+	if l.payoutsHeld || a.AutoFrom == 0 || a.Open != 0 {
+		return false
+	}
+	id := l.supplierOf(a.Account)
+	return int64(l.payableBeside(id, held(id))) >= a.AutoFrom
 }
 
 // DuePayouts returns the addresses for which RequestDuePayout would succeed.
 func (l *Ledger) DuePayouts() []PayoutAddress {
-	return slices.DeleteFunc(slices.Clone(l.addresses), func(a PayoutAddress) bool { return !l.payoutDue(a) })
+	sums := map[SupplierID]int64{} // never ranged over
+	for _, h := range l.allHolds(l.now) {
+		sums[h.Supplier] = addSat(sums[h.Supplier], int64(h.Amount))
+	}
+	held := func(id SupplierID) NJ { return NJ(sums[id]) }
+	return slices.DeleteFunc(slices.Clone(l.addresses), func(a PayoutAddress) bool { return !l.payoutDue(a, held) })
 }
 
 func (l *Ledger) requestDuePayout(c *RequestDuePayout) Result {
 	a, _ := l.addresses.get(uint32(c.Account))
-	if !l.payoutDue(a) {
+	if !l.payoutDue(a, func(id SupplierID) NJ { return l.heldEarnings(l.now, id) }) {
 		return refuse(CodeNotFound, "no payout of account %d is due", c.Account)
 	}
 	party, name := l.Owner(a.Account)
-	res := l.requestWithdrawal(&RequestWithdrawal{Party: party, Name: name, Currency: JOULE, Amount: l.balance(a.Account), To: a.To})
+	payable := l.Payable(l.now, l.supplierOf(a.Account))
+	res := l.requestWithdrawal(&RequestWithdrawal{Party: party, Name: name, Currency: JOULE, Amount: int64(payable), To: a.To})
 	a.Open = WithdrawalID(res.ID)
 	l.addresses.put(a)
 	return res

@@ -77,5 +77,5 @@ func (l *Ledger) correctable(id LeaseID) (*LeaseRow, bool) {
 		return nil, false
 	}
 	customer, supplier := l.customers.get(int(r.Customer)), l.suppliers.get(int(l.hosts.get(int(r.Host)).supplier))
-	return &LeaseRow{PayIn: customer.payIn, Charged: r.Charged, Paid: r.Paid, Fee: r.Fee, hold: customer.hold(customer.payIn), supplier: supplier.joule}, true
+	return &LeaseRow{Customer: r.Customer, Host: r.Host, PayIn: customer.payIn, Charged: r.Charged, Paid: r.Paid, Fee: r.Fee, hold: customer.hold(customer.payIn), supplier: supplier.joule}, true
 }

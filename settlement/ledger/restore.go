@@ -114,6 +114,9 @@ func FromState(st *State) (*Ledger, error) {
 	if err := l.restoreRestrictions(st.Restrictions); err != nil {
 		return nil, err
 	}
+	if err := l.restoreEarningsHolds(st); err != nil {
+		return nil, err
+	}
 	if err := l.restoreForgetting(st); err != nil {
 		return nil, err
 	}

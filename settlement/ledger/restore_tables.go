@@ -163,10 +163,9 @@ func (l *Ledger) restoreFine(id FineID, f *Fine) error {
 	if f.Case.validate(&ck); ck.msg != "" {
 		return fmt.Errorf("restore fine %d: %s", id, ck.msg)
 	}
-	_, row := l.fines.add()
-	*row = *f
+	l.addFine(f)
 	if f.issued() {
-		l.linkFine(row)
+		l.linkFine(f)
 	}
 	if f.State <= FineAppealed {
 		l.due.push(dueItem{at: f.Ends, kind: dueFine, id: uint32(id)})

@@ -11,7 +11,8 @@ import (
 const UntilLifted Time = math.MaxInt64
 
 // RestrictPayouts keeps a customer's money from being paid out while a payment can still be
-// taken back (rule M15). It replaces the restriction with the same reference.
+// taken back (rule M15). It replaces the restriction with the same reference. Lifting
+// a reference that begins with EarningsRefPrefix releases a supplier's held earnings (rule M18).
 type RestrictPayouts struct {
 	Customer string
 	Ref      string
@@ -52,6 +53,11 @@ func (l *Ledger) restrictPayouts(c *RestrictPayouts) Result {
 	res := l.checkRestriction(c)
 	if res.Code != CodeOK {
 		return res
+	}
+	id, _ := customerNamed(l, c.Customer)
+	l.dropEndedHolds(id) // or a new dispute would bring them back
+	if c.Until == 0 && l.releaseEarnings(id, c.Ref) {
+		res.ID = 1
 	}
 	l.restrictions = slices.DeleteFunc(l.restrictions, func(r RestrictPayouts) bool { return r.Until <= l.now })
 	if l.liftRestriction(c.Customer, c.Ref) {
@@ -102,15 +108,17 @@ func (l *Ledger) checkNotDisputed(now Time, id CustomerID) Result {
 // What the customer has spent counts against its other money first, since a chargeback takes the whole payment.
 func (l *Ledger) checkRestrictions(id CustomerID, cur Currency, amount int64) Result {
 	res := l.checkNotDisputed(l.now, id)
-	if res.Code != CodeOK || cur != USD || amount == 0 {
+	if res.Code != CodeOK || amount == 0 {
 		return res
+	}
+	if cur == JOULE {
+		return l.checkRemedies(id, amount)
 	}
 	var waiting NUSD
 	var last RestrictPayouts
 	for _, r := range l.restrictionsOf(l.now, id) {
-		entry, recorded := l.PaymentEntry(r.Ref)
-		left := r.Amount - NUSD(l.depositsMoved[entry])
-		if !recorded || left <= 0 {
+		left := l.stillWaiting(r)
+		if left <= 0 {
 			continue
 		}
 		waiting = plus(waiting, left)
@@ -127,12 +135,24 @@ func (l *Ledger) checkRestrictions(id CustomerID, cur Currency, amount int64) Re
 		last.Customer, money(free, USD), money(amount, USD), money(int64(waiting), USD), quote(last.Ref), hours)
 }
 
-// PayoutBlocked says why an open withdrawal may not be paid at a time, or returns "" (rule M15).
+// stillWaiting returns how much of a restricted payment is recorded, and wasn't taken back.
+func (l *Ledger) stillWaiting(r RestrictPayouts) NUSD {
+	entry, recorded := l.PaymentEntry(r.Ref)
+	if !recorded {
+		return 0
+	}
+	return r.Amount - NUSD(l.depositsMoved[entry])
+}
+
+// PayoutBlocked says why an open withdrawal may not be paid at a time, or returns "" (rules M15, M18).
 func (l *Ledger) PayoutBlocked(now Time, w *Withdrawal) string {
 	if l.payoutsHeld {
 		return l.checkNotHeld().Msg
 	}
 	a, _ := rowOf(&l.accounts, w.Account)
+	if a.kind == accountSupplier {
+		return l.blockedByHolds(now, SupplierID(a.party))
+	}
 	if a.kind != accountCustomer {
 		return ""
 	}

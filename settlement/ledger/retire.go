@@ -31,6 +31,7 @@ func (l *Ledger) retireHost(c *RetireHost) Result {
 		return refuse(CodeClosed, "host %q is retired", c.Host)
 	}
 	h.retired = true
+	l.bequeathFaults(id)
 	l.note(&HostRetired{ID: id})
 	l.releaseHost(h)
 	return Result{}

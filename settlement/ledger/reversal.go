@@ -86,12 +86,15 @@ func (l *Ledger) reversePayment(c *ReversePayment) Result {
 		if rest > 0 {
 			return refuse(CodeInsufficient, "amount is %s, but only %s are left of payment %s", money(int64(c.Amount), USD), money(int64(c.Amount)-rest, USD), quote(c.Deposits[0].Ref))
 		}
+		before := l.noteBeforeReversal(from)
 		if res, ok := l.lend(from, int64(c.Amount), ref("correction", l.CorrectionCount()+1)); !ok {
 			return res
 		}
 		for _, part := range parts {
 			l.moveDeposit(part, USD, c.Ref)
 		}
+		payment, _ := l.PaymentEntry(c.Deposits[0].Ref)
+		l.holdAfterReversal(before, payment)
 		l.liftRestriction(c.Customer, c.Ref) // it stood for this reversal while that waited
 		return Result{}
 	})

@@ -38,15 +38,24 @@ func (l *Ledger) Revised() bool { return l.revised }
 //   - a fine falls due only at its current end (rule F5). Without the amendment, a Tick also sees
 //     the ends that a fine had before an approval, an appeal or a void. No snapshot has those
 //     ends, so a restored ledger may end fines in another order.
+//
+// A second amendment, KindHoldingRevision, includes the first:
+//
+//   - suppliers' earnings from money that can be or was taken back are held (rule M18);
+//   - a new host inherits the worst faults and the quarantine of its supplier's retired hosts (rule H2).
 type SecondRevision struct {
-	Unamended bool // as servers that don't know KindAmendedRevision apply it
+	Unamended    bool // as servers that don't know KindAmendedRevision apply it
+	WithoutHolds bool // as servers that don't know KindHoldingRevision apply it
 }
 
 func (c *SecondRevision) Kind() CommandKind {
-	if c.Unamended {
+	switch {
+	case c.Unamended:
 		return KindSecondRevision
+	case c.WithoutHolds:
+		return KindAmendedRevision
 	}
-	return KindAmendedRevision
+	return KindHoldingRevision
 }
 
 func (*SecondRevision) Fields(*Fields) {}
@@ -61,6 +70,9 @@ func (l *Ledger) secondRevision(key string, c *SecondRevision) Result {
 		l.amended = true
 		l.due = l.currentlyDue()
 	}
+	if res.Code == CodeOK && c.Kind() == KindHoldingRevision {
+		l.holdsEarnings = true
+	}
 	return res
 }
 
@@ -69,3 +81,6 @@ func (l *Ledger) RevisedTwice() bool { return l.revisedTwice }
 
 // Amended reports whether a SecondRevision with its amendment was applied.
 func (l *Ledger) Amended() bool { return l.amended }
+
+// HoldsEarnings reports whether a SecondRevision with both amendments was applied.
+func (l *Ledger) HoldsEarnings() bool { return l.holdsEarnings }

@@ -83,7 +83,9 @@ type State struct {
 	HostRecords []HostRecord
 	EarnedStake EarnedStake
 
-	Amended bool // see SecondRevision
+	Amended       bool // see SecondRevision
+	HoldsEarnings bool // see SecondRevision
+	EarningsHolds []EarningsHold
 
 	// All below is empty before the first Forget.
 	Forgetting   Forgetting
@@ -295,7 +297,8 @@ func (l *Ledger) State() *State {
 	st.HostRecords = append(st.HostRecords, l.hostRecords...)
 	st.EarnedStake = l.earnedStake
 	st.RevisedTwice, st.SharedKeyOrders = l.revisedTwice, l.orders.shared
-	st.Amended = l.amended
+	st.Amended, st.HoldsEarnings = l.amended, l.holdsEarnings
+	st.EarningsHolds = append(st.EarningsHolds, l.earningsHolds...)
 	st.Restrictions = append(st.Restrictions, l.restrictions...)
 	st.Reductions = l.hasReductions()
 	st.Recoveries, st.PayoutsHeld = slices.Clone(l.recoveries), l.payoutsHeld

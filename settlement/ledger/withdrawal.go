@@ -232,6 +232,11 @@ func (l *Ledger) requestWithdrawal(c *RequestWithdrawal) Result {
 			return res
 		}
 	}
+	if c.Party == PartySupplier {
+		if res := l.checkPayable(l.supplierOf(from), c.Amount); res.Code != CodeOK {
+			return res
+		}
+	}
 	to := l.withdrawingAccount(c.Currency)
 	i, row := l.withdrawals.add()
 	id := WithdrawalID(i)

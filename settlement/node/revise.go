@@ -12,13 +12,16 @@ import (
 func (n *Node) reviseRules(ctx context.Context) error {
 	n.machine.mu.RLock()
 	once, twice, amended := n.machine.ledger.Revised(), n.machine.ledger.RevisedTwice(), n.machine.ledger.Amended()
+	holds := n.machine.ledger.HoldsEarnings()
 	n.machine.mu.RUnlock()
 	var revision ledger.Command
 	switch {
-	case amended || !n.store.IsLeader():
+	case holds || !n.store.IsLeader():
 		return nil
-	case n.peers == nil || n.peers.AllApply(uint32(ledger.KindAmendedRevision)):
+	case n.peers == nil || n.peers.AllApply(uint32(ledger.KindHoldingRevision)):
 		revision = &ledger.SecondRevision{}
+	case !amended && n.peers.AllApply(uint32(ledger.KindAmendedRevision)):
+		revision = &ledger.SecondRevision{WithoutHolds: true}
 	case !twice && n.peers.AllApply(uint32(ledger.KindSecondRevision)):
 		revision = &ledger.SecondRevision{Unamended: true}
 	case !once && n.peers.AllApply(uint32(ledger.KindReviseRules)):

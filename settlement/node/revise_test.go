@@ -78,3 +78,23 @@ func TestRevisionIsAmendedOnceEveryServerKnowsHow(t *testing.T) {
 		}
 	}
 }
+
+func TestEarningsAreHeldOnceEveryServerKnowsHow(t *testing.T) {
+	peers := &olderPeers{lacking: ledger.KindHoldingRevision}
+	n, _ := openWith(t, Config{DataDir: t.TempDir(), Peers: peers})
+	t.Cleanup(func() { _ = n.Close() })
+	for _, upgraded := range []bool{false, true} {
+		peers.upgraded.Store(upgraded)
+		if _, err := n.Submit(t.Context(), ledger.Envelope{Command: &ledger.Tick{}}); err != nil {
+			t.Fatal(err)
+		}
+		err := n.ReadHere(func(l *ledger.Ledger) {
+			if !l.Amended() || l.HoldsEarnings() != upgraded {
+				t.Errorf("upgraded is %v: amended is %v, holds earnings is %v", upgraded, l.Amended(), l.HoldsEarnings())
+			}
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+}

@@ -47,6 +47,10 @@ func (o *Overview) faultAlerts(ctx context.Context, a *alerts, of ledger.Supplie
 
 func (h *host) quarantineCondition() *joulev1.Condition {
 	trial := moment(ledger.Time(reliability.TrialAt(&h.record).UnixMilli()))
-	return condition(critical, "quarantined", "it is quarantined, because it kept failing; the last time, "+phrase(h.record.LastFault),
+	why := "it kept failing; the last time, " + phrase(h.record.LastFault)
+	if h.record.LastFault == "" {
+		why = "another host of its supplier was, and it has passed no test task yet"
+	}
+	return condition(critical, "quarantined", "it is quarantined, because "+why,
 		"Run `joule doctor` on the machine. At "+trial+" it gets a test task, and takes work again if that runs.")
 }

@@ -1,7 +1,9 @@
 package overview
 
 import (
+	"cmp"
 	"context"
+	"slices"
 
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/ledger"
@@ -14,7 +16,7 @@ func (o *Overview) Funds(ctx context.Context, name string) (*joulev1.SupplierFun
 		return nil, err
 	}
 	var s ledger.Supplier
-	out := &joulev1.SupplierFunds{}
+	out, now := &joulev1.SupplierFunds{}, o.now()
 	if err := o.src.Node.Read(ctx, func(l *ledger.Ledger) error {
 		s, _ = l.Supplier(name)
 		if s.ID == 0 {
@@ -22,7 +24,8 @@ func (o *Overview) Funds(ctx context.Context, name string) (*joulev1.SupplierFun
 		}
 		stake, _ := l.Stake(s.ID)
 		account, _ := l.AccountByName("supplier/"+name, ledger.JOULE)
-		out.PayableNj, out.BondedNj, out.UnbondingNj = account.Balance, int64(stake.Bonded), int64(stake.Unbonding)
+		out.PayableNj, out.BondedNj, out.UnbondingNj = int64(l.Payable(now, s.ID)), int64(stake.Bonded), int64(stake.Unbonding)
+		out.HeldNj, out.Holds = account.Balance-out.PayableNj, earningsHolds(l, now, s.ID)
 		for _, id := range q.withdrawals {
 			if w, _ := l.Withdrawal(id); w.Account == account.ID && w.State == ledger.WithdrawalOpen {
 				out.RequestedNj += w.Amount
@@ -37,4 +40,26 @@ func (o *Overview) Funds(ctx context.Context, name string) (*joulev1.SupplierFun
 			out.FinedNj += int64(f.Plan.Taken())
 		}
 	})
+}
+
+var holdWords = map[ledger.HoldReason]string{
+	ledger.HoldCardPayment: "the customer's card payment is in its waiting period",
+	ledger.HoldChargeback:  "the customer's payment was taken back; held until the customer repays it or the operator releases it",
+	ledger.HoldDispute:     "the customer has disputed a payment; held until that is settled",
+	ledger.HoldWrittenOff:  "the customer's payment was taken back and is lost; held until the operator decides",
+}
+
+// earningsHolds returns a supplier's holds, the largest first.
+func earningsHolds(l *ledger.Ledger, now ledger.Time, id ledger.SupplierID) []*joulev1.EarningsHold {
+	var holds []*joulev1.EarningsHold
+	for _, h := range l.EarningsHolds(now, id) {
+		customer, _ := l.CustomerByID(h.Customer)
+		hold := &joulev1.EarningsHold{Customer: customer.Name, AmountNj: int64(h.Amount), Reason: h.Reason.String(), Why: holdWords[h.Reason]}
+		if h.Until != ledger.UntilLifted {
+			hold.UntilUnixMs = new(int64(h.Until))
+		}
+		holds = append(holds, hold)
+	}
+	slices.SortStableFunc(holds, func(a, b *joulev1.EarningsHold) int { return cmp.Compare(b.AmountNj, a.AmountNj) })
+	return holds
 }

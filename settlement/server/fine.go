@@ -152,7 +152,18 @@ func (n names) finePlan(p *ledger.FinePlan) *joulev1.FinePlan {
 // ListFines implements SettlementServiceHandler.
 func (s *Server) ListFines(ctx context.Context, r *joulev1.ListFinesRequest) (*joulev1.ListFinesResponse, error) {
 	var of ledger.SupplierID
-	page, more, err := list(ctx, s, r.AfterId, r.PageSize, func(l *ledger.Ledger) (uint32, error) {
+	next := func(l *ledger.Ledger, after ledger.FineID) ledger.FineID {
+		switch {
+		case of != 0 && r.OpenOnly: // a fine that is wanted is in both lists
+			return max(l.NextFineOf(of, after), l.NextOpenFine(after))
+		case of != 0:
+			return l.NextFineOf(of, after)
+		case r.OpenOnly:
+			return l.NextOpenFine(after)
+		}
+		return after + 1
+	}
+	page, more, err := listBy(ctx, s, next, r.AfterId, r.PageSize, func(l *ledger.Ledger) (uint32, error) {
 		if r.Supplier != "" {
 			sup, ok := l.Supplier(r.Supplier)
 			if !ok {

@@ -177,6 +177,9 @@ func New(cfg Config, n Node, h History, a Allocations, log *slog.Logger) *Server
 		greeting: pending.NewRoom(cfg.Limits.Sessions), sessions: newSessions(),
 		gateways: &s.followers.gateways, callers: &s.followers.callers}
 	s.hosts.lifetime, s.hosts.shutDown = context.WithCancel(context.Background())
+	if cfg.Examiner != nil && cfg.Market.RequireMeasurement {
+		cfg.Examiner.RequireMeasurement()
+	}
 	s.overview = overview.New(s.overviewSources())
 	return s
 }

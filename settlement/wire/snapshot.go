@@ -43,6 +43,7 @@ const (
 	snapshotMarket   = 13 // adds the records of hosts, and earned stake
 	snapshotForgets  = 14 // leaves out what is forgotten
 	snapshotAmended  = 15 // adds the amendment of the second revision
+	snapshotHolds    = 16 // adds the holds on suppliers' earnings
 )
 
 // ErrSnapshotDigest is returned for a snapshot whose bytes are not those that
@@ -190,9 +191,9 @@ func (s *snapshotReader) read() (*ledger.Ledger, []byte, error) {
 		return nil, nil, fmt.Errorf("magic is %q, want %q", magic[:len(snapshotMagic)], snapshotMagic)
 	}
 	version := magic[len(snapshotMagic)]
-	if version < snapshotVersion || version > snapshotAmended {
+	if version < snapshotVersion || version > snapshotHolds {
 		return nil, nil, &DecodeError{What: "snapshot", Field: "version", Offset: len(snapshotMagic),
-			Reason: fmt.Sprintf("got %d, want %d to %d", version, snapshotVersion, snapshotAmended), err: ErrUnknownVersion}
+			Reason: fmt.Sprintf("got %d, want %d to %d", version, snapshotVersion, snapshotHolds), err: ErrUnknownVersion}
 	}
 	st := new(ledger.State)
 	c := contentsOf(st, version)

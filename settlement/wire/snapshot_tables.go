@@ -10,6 +10,8 @@ import (
 // versionOf is the version that a state needs.
 func versionOf(st *ledger.State) byte {
 	switch {
+	case st.HoldsEarnings:
+		return snapshotHolds
 	case st.Amended:
 		return snapshotAmended
 	case st.Forgetting.Turned != 0:
@@ -174,6 +176,9 @@ func contentsOf(st *ledger.State, version byte) *contents {
 	if version >= snapshotForgets {
 		c.addForgetting(st)
 	}
+	if version >= snapshotHolds {
+		c.pools = append(c.pools, list("earnings holds", &st.EarningsHolds, (*ledger.EarningsHold).Fields))
+	}
 	return c
 }
 
@@ -241,6 +246,9 @@ func (h secondHead) Fields(f *ledger.Fields) {
 	}
 	if h.version >= snapshotAmended {
 		f.Bool("amended", &h.st.Amended)
+	}
+	if h.version >= snapshotHolds {
+		f.Bool("holds_earnings", &h.st.HoldsEarnings)
 	}
 }
 

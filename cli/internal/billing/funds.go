@@ -3,6 +3,7 @@ package billing
 import (
 	"fmt"
 	"io"
+	"strings"
 
 	"github.com/joulecloud/joule/cli/internal/frame"
 	"github.com/joulecloud/joule/cli/internal/render"
@@ -30,5 +31,28 @@ func writeFunds(w io.Writer, f *joulev1.SupplierFunds) error {
 	}
 	_, err := fmt.Fprintf(w, "\npayable now: %s\nheld:        %s in requested payouts, %s in fines that aren't final, %s not converted yet\nat stake:    %s, and %s unbonding\n",
 		render.Amount(render.Joule, f.PayableNj), render.Amount(render.Joule, f.RequestedNj), render.Amount(render.Joule, f.FinedNj), render.Amount(render.USD, f.OwedNusd), render.Amount(render.Joule, f.BondedNj), render.Amount(render.Joule, f.UnbondingNj))
+	if err != nil || len(f.Holds) == 0 {
+		return err
+	}
+	return writeHolds(w, f)
+}
+
+// holdsShown is how many of the largest holds the text lists.
+const holdsShown = 20
+
+func writeHolds(w io.Writer, f *joulev1.SupplierFunds) error {
+	var text strings.Builder
+	fmt.Fprintf(&text, "on hold:     %s of the balance, for these earnings less the stake\n", render.Amount(render.Joule, f.HeldNj))
+	for _, h := range f.Holds[:min(len(f.Holds), holdsShown)] {
+		until := ""
+		if h.UntilUnixMs != nil {
+			until = " until " + render.Moment(*h.UntilUnixMs)
+		}
+		fmt.Fprintf(&text, "  %s from %s%s: %s\n", render.Amount(render.Joule, h.AmountNj), h.Customer, until, h.Why)
+	}
+	if more := len(f.Holds) - holdsShown; more > 0 {
+		fmt.Fprintf(&text, "  and %s; --output json lists all\n", render.Count(more, "smaller hold"))
+	}
+	_, err := io.WriteString(w, text.String())
 	return err
 }

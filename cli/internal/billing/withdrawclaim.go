@@ -46,8 +46,8 @@ func claimWithdrawalCommand(b *frame.Builder) *cli.Command {
 
 func releasePayoutsCommand(b *frame.Builder) *cli.Command {
 	return b.Command(frame.Leaf{
-		Name: "release", Usage: "end a card payment's waiting period, or lift a dispute's block on payouts", Args: []string{"CUSTOMER"}, Changing: true, NotFound: frame.HintAccounts,
-		Description: "A refused withdrawal names the reference. Example: joule withdraw release acme --ref pi_123",
+		Name: "release", Usage: "end a card payment's waiting period, a dispute's block on payouts, or a hold on earnings", Args: []string{"CUSTOMER"}, Changing: true, NotFound: frame.HintAccounts,
+		Description: "A refused withdrawal names the reference. earnings/SUPPLIER releases what that supplier has earned from the customer. Example: joule withdraw release acme --ref pi_123",
 		Flags:       []cli.Flag{&cli.StringFlag{Name: "ref", Usage: "`REFERENCE` of the payment or dispute (required)"}},
 		Run:         releasePayouts,
 	})

@@ -49,6 +49,11 @@ type exam struct {
 	asked  time.Time
 	worked time.Duration // by the host, in all steps
 
+	restOwed  time.Duration // of the rest after the last exam, if this one began early
+	hasResult bool
+	doubted   bool // see doubt
+	missed    bool
+
 	speed    uint32
 	fillSeed challenge.Seed
 	blocks   int
@@ -129,7 +134,7 @@ func (x *exam) answer(record *ledger.HostRecord, report *joulev1.ChallengeReport
 
 // miss ends the exam. It lowers the host's rank, and fines nobody.
 func (x *exam) miss(result *ledger.RecordMeasurement, why string) []ledger.Command {
-	x.step = over
+	x.step, x.missed = over, true
 	return []ledger.Command{result, &ledger.RecordFault{Host: x.host, Weight: ledger.WholeFault, Why: why}}
 }
 

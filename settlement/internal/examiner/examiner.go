@@ -37,6 +37,8 @@ type Examiner struct {
 	log    *slog.Logger
 	jitter maphash.Seed
 
+	keepsResults bool // see RequireMeasurement
+
 	checking chan struct{} // one answer is checked at a time, so that settlement keeps its cores
 
 	mu    sync.Mutex
@@ -48,6 +50,7 @@ type hostState struct {
 	exam      *exam // nil: none is under way
 	notBefore time.Time
 	gpusAt    time.Time // when a change of its GPUs was last recorded
+	doubt     doubt
 }
 
 // New returns an examiner that challenges each idle host about once in every. With 0 it sets no challenges.
@@ -55,6 +58,10 @@ func New(every time.Duration, n Node, log *slog.Logger) *Examiner {
 	return &Examiner{every: every, node: n, now: time.Now, log: log, jitter: maphash.MakeSeed(),
 		checking: make(chan struct{}, 1), hosts: map[ledger.HostID]*hostState{}}
 }
+
+// RequireMeasurement keeps the examiner from discarding results, since an unmeasured host would be
+// capped lower still. It must precede the first Step.
+func (e *Examiner) RequireMeasurement() { e.keepsResults = true }
 
 func (e *Examiner) stateOf(id ledger.HostID) *hostState {
 	e.mu.Lock()
@@ -95,7 +102,10 @@ func (e *Examiner) Step(ctx context.Context, host *ledger.Host, report *joulev1.
 	}
 	results := x.answer(&record, report, arrived.Sub(x.asked))
 	<-e.checking
-	state.notBefore = e.now().Add(max(restMin, restFactor*x.worked))
+	state.notBefore = e.now().Add(max(restMin, x.restOwed+restFactor*x.worked))
+	if len(results) > 0 {
+		state.doubt.noteResult(x, e.now())
+	}
 	for _, cmd := range results {
 		if err := e.submit(ctx, cmd); err != nil {
 			return nil, err
@@ -112,7 +122,9 @@ func rest(d time.Duration) *joulev1.ChallengeResponse {
 	return &joulev1.ChallengeResponse{DurationMs: d.Milliseconds()}
 }
 
-// begin records a change of the host's GPUs, and starts an exam if one is due.
+// begin records a change of the host's GPUs, and starts an exam if one is due. If a doubted result
+// caps the host, begin repeats the exam early, or discards the result if the host has tasks. That
+// gives a cheat no more than it gets by never answering.
 func (e *Examiner) begin(ctx context.Context, state *hostState, host *ledger.Host, record *ledger.HostRecord, report *joulev1.ChallengeReport) (*joulev1.ChallengeResponse, error) {
 	x := &exam{host: host.Name, cores: min(max(int(report.Cores), 1), ledger.LeaseMilliCoresMax/1000), memoryMiB: min(report.MemoryMib, ledger.LeaseMemoryMiBMax)}
 	for _, card := range report.Gpus {
@@ -131,18 +143,37 @@ func (e *Examiner) begin(ctx context.Context, state *hostState, host *ledger.Hos
 			return nil, err
 		}
 	}
-	if !report.Idle || now.Before(state.notBefore) || !e.isDue(record, x, now) {
+	doubted := state.doubt.isDue(now) && claimsTooMuch(record, x)
+	if doubted && !report.Idle && !e.keepsResults {
+		if err := e.submit(ctx, &ledger.DiscardMeasurement{Host: host.Name}); err != nil {
+			return nil, err
+		}
+		state.doubt.since = time.Time{}
+	}
+	early := now.Before(state.notBefore)
+	mayRetry := doubted && !state.doubt.retried
+	if !report.Idle || early && !mayRetry || !e.isDue(record, x, now) {
 		return rest(min(e.every, askEvery)), nil
 	}
-	state.exam, state.notBefore = x, now.Add(restMin)
+	if early {
+		state.doubt.retried, x.restOwed = true, state.notBefore.Sub(now)
+	}
+	if record.MeasuredAt == 0 {
+		state.doubt.noteUnmeasured()
+	}
+	state.exam, state.notBefore = x, now.Add(max(restMin, x.restOwed))
 	return x.ask(now), nil
+}
+
+func claimsTooMuch(record *ledger.HostRecord, x *exam) bool {
+	maxMilliCores, maxMemoryMiB := record.Cap()
+	return uint32(x.cores)*1000 > maxMilliCores || x.memoryMiB > maxMemoryMiB
 }
 
 // isDue reports whether a host claims more than it has proved, or its time has come. That time lies at
 // random between a half and one and a half intervals after the last challenge.
 func (e *Examiner) isDue(record *ledger.HostRecord, x *exam, now time.Time) bool {
-	maxMilliCores, maxMemoryMiB := record.Cap()
-	if record.MeasuredAt == 0 || record.MemoryMiB == 0 || uint32(x.cores)*1000 > maxMilliCores || x.memoryMiB > maxMemoryMiB {
+	if record.MeasuredAt == 0 || record.MemoryMiB == 0 || claimsTooMuch(record, x) {
 		return true
 	}
 	random := maphash.Comparable(e.jitter, [2]int64{int64(record.Host), int64(record.MeasuredAt)})

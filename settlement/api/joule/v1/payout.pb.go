@@ -393,6 +393,8 @@ type SupplierFunds struct {
 	FinedNj       int64                  `protobuf:"varint,4,opt,name=fined_nj,json=finedNj,proto3" json:"fined_nj,omitempty"`             // in fines that aren't final
 	BondedNj      int64                  `protobuf:"varint,5,opt,name=bonded_nj,json=bondedNj,proto3" json:"bonded_nj,omitempty"`
 	UnbondingNj   int64                  `protobuf:"varint,6,opt,name=unbonding_nj,json=unbondingNj,proto3" json:"unbonding_nj,omitempty"`
+	HeldNj        int64                  `protobuf:"varint,7,opt,name=held_nj,json=heldNj,proto3" json:"held_nj,omitempty"` // in the balance, but not payable: the holds, less what the stake covers
+	Holds         []*EarningsHold        `protobuf:"bytes,8,rep,name=holds,proto3" json:"holds,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -469,6 +471,97 @@ func (x *SupplierFunds) GetUnbondingNj() int64 {
 	return 0
 }
 
+func (x *SupplierFunds) GetHeldNj() int64 {
+	if x != nil {
+		return x.HeldNj
+	}
+	return 0
+}
+
+func (x *SupplierFunds) GetHolds() []*EarningsHold {
+	if x != nil {
+		return x.Holds
+	}
+	return nil
+}
+
+// EarningsHold is what a supplier has earned from a customer's money that can be or was taken back.
+type EarningsHold struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Customer      string                 `protobuf:"bytes,1,opt,name=customer,proto3" json:"customer,omitempty"`
+	AmountNj      int64                  `protobuf:"varint,2,opt,name=amount_nj,json=amountNj,proto3" json:"amount_nj,omitempty"`
+	Reason        string                 `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`                                       // card_payment, chargeback, dispute or written_off
+	Why           string                 `protobuf:"bytes,4,opt,name=why,proto3" json:"why,omitempty"`                                             // the reason and what ends the hold, in words
+	UntilUnixMs   *int64                 `protobuf:"varint,5,opt,name=until_unix_ms,json=untilUnixMs,proto3,oneof" json:"until_unix_ms,omitempty"` // absent if no date ends the hold
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EarningsHold) Reset() {
+	*x = EarningsHold{}
+	mi := &file_joule_v1_payout_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EarningsHold) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EarningsHold) ProtoMessage() {}
+
+func (x *EarningsHold) ProtoReflect() protoreflect.Message {
+	mi := &file_joule_v1_payout_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EarningsHold.ProtoReflect.Descriptor instead.
+func (*EarningsHold) Descriptor() ([]byte, []int) {
+	return file_joule_v1_payout_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *EarningsHold) GetCustomer() string {
+	if x != nil {
+		return x.Customer
+	}
+	return ""
+}
+
+func (x *EarningsHold) GetAmountNj() int64 {
+	if x != nil {
+		return x.AmountNj
+	}
+	return 0
+}
+
+func (x *EarningsHold) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *EarningsHold) GetWhy() string {
+	if x != nil {
+		return x.Why
+	}
+	return ""
+}
+
+func (x *EarningsHold) GetUntilUnixMs() int64 {
+	if x != nil && x.UntilUnixMs != nil {
+		return *x.UntilUnixMs
+	}
+	return 0
+}
+
 // Earnings is what `joule earnings` prints as JSON.
 type Earnings struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -481,7 +574,7 @@ type Earnings struct {
 
 func (x *Earnings) Reset() {
 	*x = Earnings{}
-	mi := &file_joule_v1_payout_proto_msgTypes[7]
+	mi := &file_joule_v1_payout_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -493,7 +586,7 @@ func (x *Earnings) String() string {
 func (*Earnings) ProtoMessage() {}
 
 func (x *Earnings) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_payout_proto_msgTypes[7]
+	mi := &file_joule_v1_payout_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -506,7 +599,7 @@ func (x *Earnings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Earnings.ProtoReflect.Descriptor instead.
 func (*Earnings) Descriptor() ([]byte, []int) {
-	return file_joule_v1_payout_proto_rawDescGZIP(), []int{7}
+	return file_joule_v1_payout_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Earnings) GetRows() []*ReportRow {
@@ -541,7 +634,7 @@ type ConfirmRecoveryRequest struct {
 
 func (x *ConfirmRecoveryRequest) Reset() {
 	*x = ConfirmRecoveryRequest{}
-	mi := &file_joule_v1_payout_proto_msgTypes[8]
+	mi := &file_joule_v1_payout_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -553,7 +646,7 @@ func (x *ConfirmRecoveryRequest) String() string {
 func (*ConfirmRecoveryRequest) ProtoMessage() {}
 
 func (x *ConfirmRecoveryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_payout_proto_msgTypes[8]
+	mi := &file_joule_v1_payout_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -566,7 +659,7 @@ func (x *ConfirmRecoveryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfirmRecoveryRequest.ProtoReflect.Descriptor instead.
 func (*ConfirmRecoveryRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_payout_proto_rawDescGZIP(), []int{8}
+	return file_joule_v1_payout_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ConfirmRecoveryRequest) GetKey() string {
@@ -591,7 +684,7 @@ type ConfirmRecoveryResponse struct {
 
 func (x *ConfirmRecoveryResponse) Reset() {
 	*x = ConfirmRecoveryResponse{}
-	mi := &file_joule_v1_payout_proto_msgTypes[9]
+	mi := &file_joule_v1_payout_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -603,7 +696,7 @@ func (x *ConfirmRecoveryResponse) String() string {
 func (*ConfirmRecoveryResponse) ProtoMessage() {}
 
 func (x *ConfirmRecoveryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_payout_proto_msgTypes[9]
+	mi := &file_joule_v1_payout_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -616,7 +709,7 @@ func (x *ConfirmRecoveryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfirmRecoveryResponse.ProtoReflect.Descriptor instead.
 func (*ConfirmRecoveryResponse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_payout_proto_rawDescGZIP(), []int{9}
+	return file_joule_v1_payout_proto_rawDescGZIP(), []int{10}
 }
 
 var File_joule_v1_payout_proto protoreflect.FileDescriptor
@@ -650,7 +743,7 @@ const file_joule_v1_payout_proto_rawDesc = "" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12#\n" +
 	"\rwithdrawal_id\x18\x02 \x01(\rR\fwithdrawalId\"5\n" +
 	"\x17GetSupplierFundsRequest\x12\x1a\n" +
-	"\bsupplier\x18\x01 \x01(\tR\bsupplier\"\xc9\x01\n" +
+	"\bsupplier\x18\x01 \x01(\tR\bsupplier\"\x90\x02\n" +
 	"\rSupplierFunds\x12\x1d\n" +
 	"\n" +
 	"payable_nj\x18\x01 \x01(\x03R\tpayableNj\x12!\n" +
@@ -658,7 +751,16 @@ const file_joule_v1_payout_proto_rawDesc = "" +
 	"\towed_nusd\x18\x03 \x01(\x03R\bowedNusd\x12\x19\n" +
 	"\bfined_nj\x18\x04 \x01(\x03R\afinedNj\x12\x1b\n" +
 	"\tbonded_nj\x18\x05 \x01(\x03R\bbondedNj\x12!\n" +
-	"\funbonding_nj\x18\x06 \x01(\x03R\vunbondingNj\"\x8e\x01\n" +
+	"\funbonding_nj\x18\x06 \x01(\x03R\vunbondingNj\x12\x17\n" +
+	"\aheld_nj\x18\a \x01(\x03R\x06heldNj\x12,\n" +
+	"\x05holds\x18\b \x03(\v2\x16.joule.v1.EarningsHoldR\x05holds\"\xac\x01\n" +
+	"\fEarningsHold\x12\x1a\n" +
+	"\bcustomer\x18\x01 \x01(\tR\bcustomer\x12\x1b\n" +
+	"\tamount_nj\x18\x02 \x01(\x03R\bamountNj\x12\x16\n" +
+	"\x06reason\x18\x03 \x01(\tR\x06reason\x12\x10\n" +
+	"\x03why\x18\x04 \x01(\tR\x03why\x12'\n" +
+	"\runtil_unix_ms\x18\x05 \x01(\x03H\x00R\vuntilUnixMs\x88\x01\x01B\x10\n" +
+	"\x0e_until_unix_ms\"\x8e\x01\n" +
 	"\bEarnings\x12'\n" +
 	"\x04rows\x18\x01 \x03(\v2\x13.joule.v1.ReportRowR\x04rows\x12*\n" +
 	"\x05total\x18\x02 \x01(\v2\x14.joule.v1.ReportSumsR\x05total\x12-\n" +
@@ -680,7 +782,7 @@ func file_joule_v1_payout_proto_rawDescGZIP() []byte {
 	return file_joule_v1_payout_proto_rawDescData
 }
 
-var file_joule_v1_payout_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
+var file_joule_v1_payout_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
 var file_joule_v1_payout_proto_goTypes = []any{
 	(*PayoutAddress)(nil),           // 0: joule.v1.PayoutAddress
 	(*SetPayoutAddressRequest)(nil), // 1: joule.v1.SetPayoutAddressRequest
@@ -689,27 +791,29 @@ var file_joule_v1_payout_proto_goTypes = []any{
 	(*CancelWithdrawalRequest)(nil), // 4: joule.v1.CancelWithdrawalRequest
 	(*GetSupplierFundsRequest)(nil), // 5: joule.v1.GetSupplierFundsRequest
 	(*SupplierFunds)(nil),           // 6: joule.v1.SupplierFunds
-	(*Earnings)(nil),                // 7: joule.v1.Earnings
-	(*ConfirmRecoveryRequest)(nil),  // 8: joule.v1.ConfirmRecoveryRequest
-	(*ConfirmRecoveryResponse)(nil), // 9: joule.v1.ConfirmRecoveryResponse
-	(Party)(0),                      // 10: joule.v1.Party
-	(Currency)(0),                   // 11: joule.v1.Currency
-	(*ReportRow)(nil),               // 12: joule.v1.ReportRow
-	(*ReportSums)(nil),              // 13: joule.v1.ReportSums
+	(*EarningsHold)(nil),            // 7: joule.v1.EarningsHold
+	(*Earnings)(nil),                // 8: joule.v1.Earnings
+	(*ConfirmRecoveryRequest)(nil),  // 9: joule.v1.ConfirmRecoveryRequest
+	(*ConfirmRecoveryResponse)(nil), // 10: joule.v1.ConfirmRecoveryResponse
+	(Party)(0),                      // 11: joule.v1.Party
+	(Currency)(0),                   // 12: joule.v1.Currency
+	(*ReportRow)(nil),               // 13: joule.v1.ReportRow
+	(*ReportSums)(nil),              // 14: joule.v1.ReportSums
 }
 var file_joule_v1_payout_proto_depIdxs = []int32{
-	10, // 0: joule.v1.SetPayoutAddressRequest.party:type_name -> joule.v1.Party
-	11, // 1: joule.v1.SetPayoutAddressRequest.currency:type_name -> joule.v1.Currency
-	10, // 2: joule.v1.GetPayoutAddressRequest.party:type_name -> joule.v1.Party
-	11, // 3: joule.v1.GetPayoutAddressRequest.currency:type_name -> joule.v1.Currency
-	12, // 4: joule.v1.Earnings.rows:type_name -> joule.v1.ReportRow
-	13, // 5: joule.v1.Earnings.total:type_name -> joule.v1.ReportSums
-	6,  // 6: joule.v1.Earnings.funds:type_name -> joule.v1.SupplierFunds
-	7,  // [7:7] is the sub-list for method output_type
-	7,  // [7:7] is the sub-list for method input_type
-	7,  // [7:7] is the sub-list for extension type_name
-	7,  // [7:7] is the sub-list for extension extendee
-	0,  // [0:7] is the sub-list for field type_name
+	11, // 0: joule.v1.SetPayoutAddressRequest.party:type_name -> joule.v1.Party
+	12, // 1: joule.v1.SetPayoutAddressRequest.currency:type_name -> joule.v1.Currency
+	11, // 2: joule.v1.GetPayoutAddressRequest.party:type_name -> joule.v1.Party
+	12, // 3: joule.v1.GetPayoutAddressRequest.currency:type_name -> joule.v1.Currency
+	7,  // 4: joule.v1.SupplierFunds.holds:type_name -> joule.v1.EarningsHold
+	13, // 5: joule.v1.Earnings.rows:type_name -> joule.v1.ReportRow
+	14, // 6: joule.v1.Earnings.total:type_name -> joule.v1.ReportSums
+	6,  // 7: joule.v1.Earnings.funds:type_name -> joule.v1.SupplierFunds
+	8,  // [8:8] is the sub-list for method output_type
+	8,  // [8:8] is the sub-list for method input_type
+	8,  // [8:8] is the sub-list for extension type_name
+	8,  // [8:8] is the sub-list for extension extendee
+	0,  // [0:8] is the sub-list for field type_name
 }
 
 func init() { file_joule_v1_payout_proto_init() }
@@ -719,13 +823,14 @@ func file_joule_v1_payout_proto_init() {
 	}
 	file_joule_v1_money_proto_init()
 	file_joule_v1_report_proto_init()
+	file_joule_v1_payout_proto_msgTypes[7].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_joule_v1_payout_proto_rawDesc), len(file_joule_v1_payout_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   10,
+			NumMessages:   11,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -1,0 +1,219 @@
+package ledger
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+)
+
+// A supplier's earnings from money that can still be taken back are held (rule M18). A hold moves
+// no money. It is an amount that the supplier's balance, stake and unbonding stake together must
+// keep, so no move between them frees it. This file has the table of holds, and what they forbid.
+// earningshold_risk.go decides what is held.
+
+// HoldReason says why earnings are held. Replicated numbers: append only.
+type HoldReason uint8
+
+// The reasons.
+const (
+	HoldCardPayment HoldReason = 1 // the customer's card payment is in its waiting period
+	HoldChargeback  HoldReason = 2 // the payment was taken back, and the customer owes it
+	HoldDispute     HoldReason = 3 // the hold would have ended, but the customer has an open dispute
+	HoldWrittenOff  HoldReason = 4 // the customer's debt was written off
+)
+
+// String returns the reason's name in the API.
+func (r HoldReason) String() string {
+	return nameOf(r, "card_payment", "chargeback", "dispute", "written_off")
+}
+
+// EarningsRefPrefix and a supplier's name make the reference under which RestrictPayouts releases
+// what that supplier has earned from the customer.
+const EarningsRefPrefix = "earnings/"
+
+// EarningsHold is a part of what a supplier has earned from one customer. The leases of one card
+// payment share a hold, so the table doesn't grow with the number of leases (rule M17).
+type EarningsHold struct {
+	Customer CustomerID
+	Supplier SupplierID
+	Reason   HoldReason
+	Until    Time // UntilLifted unless the reason is HoldCardPayment
+	Charged  NUSD // what the customer paid
+	Amount   NJ   // what the supplier got for that
+}
+
+// Fields implements Lister.
+func (h *EarningsHold) Fields(f *Fields) {
+	Num(f, "customer", &h.Customer)
+	Num(f, "supplier", &h.Supplier)
+	Num(f, "reason", &h.Reason)
+	Num(f, "until", &h.Until)
+	Num(f, "charged", &h.Charged)
+	Num(f, "amount", &h.Amount)
+}
+
+// cut takes up to so much of the charge out of a hold, and returns that part.
+func (h *EarningsHold) cut(charged NUSD) EarningsHold {
+	part := *h
+	if charged < h.Charged {
+		part.Charged = charged
+		part.Amount = NJ(u128{}.addMul(uint64(h.Amount), uint64(charged)).divSat(uint64(h.Charged)))
+	}
+	h.Charged -= part.Charged
+	h.Amount -= part.Amount
+	return part
+}
+
+func compareHolds(a, b EarningsHold) int {
+	return cmp.Or(cmp.Compare(a.Customer, b.Customer), cmp.Compare(a.Supplier, b.Supplier),
+		cmp.Compare(a.Reason, b.Reason), cmp.Compare(a.Until, b.Until))
+}
+
+// earningsHolds is sorted by compareHolds.
+type earningsHolds []EarningsHold
+
+// add merges a hold with the one of the same parties, reason and end.
+func (s *earningsHolds) add(h EarningsHold) {
+	if h.Charged <= 0 {
+		return
+	}
+	i, found := slices.BinarySearchFunc(*s, h, compareHolds)
+	if !found {
+		*s = slices.Insert(*s, i, h)
+		return
+	}
+	row := &(*s)[i]
+	row.Charged = plus(row.Charged, h.Charged)
+	row.Amount = NJ(addSat(int64(row.Amount), int64(h.Amount)))
+}
+
+// span returns where a customer's holds are.
+func (s earningsHolds) span(id CustomerID) (first, end int) {
+	first, _ = slices.BinarySearchFunc(s, EarningsHold{Customer: id}, compareHolds)
+	end = first
+	for end < len(s) && s[end].Customer == id {
+		end++
+	}
+	return first, end
+}
+
+func (s earningsHolds) of(id CustomerID) earningsHolds {
+	first, end := s.span(id)
+	return s[first:end]
+}
+
+func (s *earningsHolds) replace(id CustomerID, holds earningsHolds) {
+	first, end := s.span(id)
+	*s = slices.Replace(*s, first, end, holds...)
+}
+
+func (s earningsHolds) amount() NJ {
+	var sum int64
+	for _, h := range s {
+		sum = addSat(sum, int64(h.Amount))
+	}
+	return NJ(sum)
+}
+
+// allHolds returns the holds that are in force at a time.
+func (l *Ledger) allHolds(now Time) earningsHolds {
+	var all earningsHolds
+	for i, h := range l.earningsHolds {
+		if i == 0 || l.earningsHolds[i-1].Customer != h.Customer {
+			all = append(all, l.holdsFrom(now, h.Customer)...)
+		}
+	}
+	return all
+}
+
+// EarningsHolds returns the holds on a supplier's earnings at a time, by customer.
+func (l *Ledger) EarningsHolds(now Time, id SupplierID) []EarningsHold {
+	var holds []EarningsHold
+	var done CustomerID
+	for _, stored := range l.earningsHolds {
+		if stored.Supplier != id || stored.Customer == done {
+			continue
+		}
+		done = stored.Customer
+		for _, h := range l.holdsFrom(max(now, l.now), stored.Customer) {
+			if h.Supplier == id && h.Amount > 0 {
+				holds = append(holds, h)
+			}
+		}
+	}
+	return holds
+}
+
+func (l *Ledger) heldEarnings(now Time, id SupplierID) NJ {
+	return earningsHolds(l.EarningsHolds(now, id)).amount()
+}
+
+// beyondHolds returns what a supplier's balance and stake have beyond an amount that is held. It is
+// negative if they have less.
+func (l *Ledger) beyondHolds(id SupplierID, held NJ) NJ {
+	s := l.suppliers.get(int(id))
+	return NJ(l.balance(s.joule)) + l.bonded(s) + l.balanceOr0(s.unbonding) - held
+}
+
+func (l *Ledger) payableBeside(id SupplierID, held NJ) NJ {
+	balance := NJ(l.balance(l.suppliers.get(int(id)).joule))
+	return max(0, min(balance, l.beyondHolds(id, held)))
+}
+
+// Payable returns how much of its balance a supplier may withdraw at a time.
+func (l *Ledger) Payable(now Time, id SupplierID) NJ {
+	if !l.suppliers.has(int(id)) {
+		return 0
+	}
+	return l.payableBeside(id, l.heldEarnings(now, id))
+}
+
+// checkPayable refuses a supplier's new withdrawal of earnings that are held.
+func (l *Ledger) checkPayable(id SupplierID, amount int64) Result {
+	held := l.heldEarnings(l.now, id)
+	payable := int64(l.payableBeside(id, held))
+	if amount <= payable {
+		return Result{}
+	}
+	return refuse(CodeInsufficient, "supplier %q can withdraw %s now, amount is %s: earnings of %s are held, because customers' payments can be or were taken back; `joule earnings` lists them",
+		l.supplierName(id), money(payable, JOULE), money(amount, JOULE), money(int64(held), JOULE))
+}
+
+// blockedByHolds says why a supplier's open withdrawals must wait, or returns "". A chargeback can
+// reach earnings whose withdrawal was already requested.
+func (l *Ledger) blockedByHolds(now Time, id SupplierID) string {
+	held := l.heldEarnings(now, id)
+	lacking := -l.beyondHolds(id, held)
+	if lacking <= 0 {
+		return ""
+	}
+	return fmt.Sprintf("earnings of %s of supplier %q are held, which is %s more than its balance and stake: cancel the withdrawal, and request less",
+		money(int64(held), JOULE), l.supplierName(id), money(int64(lacking), JOULE))
+}
+
+// checkRemedies refuses a customer's withdrawal of JOULE that may have come out of held earnings:
+// a fine takes those too, and pays its remedy to the customer.
+func (l *Ledger) checkRemedies(id CustomerID, amount int64) Result {
+	held := int64(l.holdsFrom(l.now, id).amount())
+	free := max(0, l.balance(l.customers.get(int(id)).account(JOULE))-held)
+	if amount <= free {
+		return Result{}
+	}
+	return refuse(CodeInsufficient, "customer %q can withdraw %s now, amount is %s: it has spent %s from payments that can be or were taken back",
+		l.customerName(id), money(free, JOULE), money(amount, JOULE), money(held, JOULE))
+}
+
+func (l *Ledger) restoreEarningsHolds(st *State) error {
+	if st.HoldsEarnings && !st.Amended || !st.HoldsEarnings && len(st.EarningsHolds) > 0 {
+		return fmt.Errorf("restore ledger: amended is %v, holds_earnings is %v, with %d holds", st.Amended, st.HoldsEarnings, len(st.EarningsHolds))
+	}
+	for i, h := range st.EarningsHolds {
+		known := l.customers.has(int(h.Customer)) && l.suppliers.has(int(h.Supplier)) && h.Reason >= HoldCardPayment && h.Reason <= HoldWrittenOff
+		ordered := i == 0 || compareHolds(st.EarningsHolds[i-1], h) < 0
+		if !known || !ordered || h.Until <= 0 || h.Charged <= 0 || h.Amount < 0 {
+			return fmt.Errorf("restore earnings hold %d: %+v is out of range or out of order", i+1, h)
+		}
+	}
+	l.holdsEarnings, l.earningsHolds = st.HoldsEarnings, slices.Clone(st.EarningsHolds)
+	return nil
+}

@@ -1,0 +1,278 @@
+package ledger
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+)
+
+// A customer's money is at risk while a card payment is in its waiting period, and after a payment
+// was taken back. The customer spends its other money first. What it has spent of the money at risk
+// is held at the suppliers who earned it (rule M18).
+//
+// Time and deposits end holds without a write to the table: holdsFrom leaves those holds out. They
+// must be dropped before the risk grows again, or they would return in place of newer ones.
+
+// risk is an amount of a customer's money that is at risk for one reason, until one time.
+type risk struct {
+	reason HoldReason
+	until  Time
+	amount NUSD
+}
+
+// risks are in the order in which the customer spends them: its debt, then its card payments by their ends.
+type risks []risk
+
+// risksOf returns a customer's money at risk, spent or not, and whether the customer has an open dispute.
+func (l *Ledger) risksOf(now Time, id CustomerID) (all risks, disputed bool) {
+	if debt := l.debt(id); debt > 0 {
+		all = append(all, risk{HoldChargeback, UntilLifted, NUSD(debt)})
+	}
+	firstPayment := len(all)
+	for _, r := range l.restrictionsOf(now, id) {
+		disputed = disputed || r.Amount == 0
+		if left := l.stillWaiting(r); left > 0 {
+			all = append(all, risk{HoldCardPayment, r.Until, left})
+		}
+	}
+	slices.SortStableFunc(all[firstPayment:], func(a, b risk) int { return cmp.Compare(a.until, b.until) })
+	return all, disputed
+}
+
+// spent returns the risks that a customer's funds don't cover.
+func (rs risks) spent(funds NUSD) risks {
+	for len(rs) > 0 && rs[len(rs)-1].amount <= funds {
+		funds -= rs[len(rs)-1].amount
+		rs = rs[:len(rs)-1]
+	}
+	rs = slices.Clone(rs)
+	if len(rs) > 0 && funds > 0 {
+		rs[len(rs)-1].amount -= funds
+	}
+	return rs
+}
+
+func (rs risks) total() (sum NUSD) {
+	for _, r := range rs {
+		sum = plus(sum, r.amount)
+	}
+	return sum
+}
+
+// take moves as much of a hold as the risk has room for into holds, under the risk's reason and end.
+func (r *risk) take(h *EarningsHold, holds *earningsHolds) {
+	part := h.cut(r.amount)
+	part.Reason, part.Until = r.reason, r.until
+	r.amount -= part.Charged
+	holds.add(part)
+}
+
+// unspent returns a customer's USD, including what is set aside for leases. It is negative while
+// the customer uses its credit line.
+func (l *Ledger) unspent(id CustomerID) NUSD {
+	c := l.customers.get(int(id))
+	return NUSD(l.balance(c.account(USD)) + l.balance(c.hold(USD)) - l.creditLine(id))
+}
+
+func (l *Ledger) spentAtRisk(id CustomerID) NUSD {
+	all, _ := l.risksOf(l.now, id)
+	return all.spent(l.unspent(id)).total()
+}
+
+// holdsFrom returns the holds on earnings from a customer that are in force at a time.
+func (l *Ledger) holdsFrom(now Time, id CustomerID) earningsHolds {
+	stored := l.earningsHolds.of(id)
+	if len(stored) == 0 {
+		return nil
+	}
+	all, disputed := l.risksOf(now, id)
+	return stored.fitTo(all.spent(l.unspent(id)), now, disputed)
+}
+
+// fitTo returns what is left of a customer's holds if only these risks are spent, and uses the risks up.
+// A hold stays with its own risk as far as that goes. The rest moves to risks that have room, as from
+// a card payment to the debt after its chargeback. What is then left ends, unless a dispute is open.
+func (s earningsHolds) fitTo(spent risks, now Time, disputed bool) earningsHolds {
+	var kept earningsHolds
+	var rest []EarningsHold
+	for _, h := range s {
+		if h.Reason == HoldWrittenOff { // it depends on no risk, and lasts until an operator ends it
+			kept.add(h)
+			continue
+		}
+		for i := range spent {
+			if spent[i].reason == h.Reason && spent[i].until == h.Until {
+				spent[i].take(&h, &kept)
+			}
+		}
+		if h.Charged > 0 && (h.Until > now || disputed) {
+			rest = append(rest, h)
+		}
+	}
+	for _, h := range rest {
+		for i := range spent {
+			spent[i].take(&h, &kept)
+		}
+		if disputed {
+			h.Reason, h.Until = HoldDispute, UntilLifted
+			kept.add(h)
+		}
+	}
+	return kept
+}
+
+// charged returns how much of the customer's spent risks the holds stand for.
+func (s earningsHolds) charged() (sum NUSD) {
+	for _, h := range s {
+		if h.Reason == HoldCardPayment || h.Reason == HoldChargeback {
+			sum = plus(sum, h.Charged)
+		}
+	}
+	return sum
+}
+
+func (l *Ledger) dropEndedHolds(id CustomerID) { l.earningsHolds.replace(id, l.holdsFrom(l.now, id)) }
+
+// holdEarnings holds what a supplier was just paid for a charge, as far as the charge spent money at risk.
+func (l *Ledger) holdEarnings(le *LeaseRow, charged NUSD, paid NJ) {
+	if !l.holdsEarnings || l.lent == 0 && len(l.restrictions) == 0 {
+		return
+	}
+	id := le.Customer
+	all, disputed := l.risksOf(l.now, id)
+	if len(all) == 0 {
+		return
+	}
+	stored := l.earningsHolds.of(id)
+	owesOnlyCredit := l.customers.get(int(id)).credit != 0 && len(stored) == 0 && all[len(all)-1].reason == HoldChargeback
+	if owesOnlyCredit {
+		return
+	}
+	funds := l.unspent(id)
+	before, after := all.spent(plus(charged, max(funds, -charged))), all.spent(funds)
+	atRisk := after.total() - before.total()
+	if atRisk <= 0 {
+		return
+	}
+	if stored.charged() > before.total() {
+		l.earningsHolds.replace(id, stored.fitTo(before, l.now, disputed))
+	}
+	last := after[len(after)-1]
+	earned := EarningsHold{Customer: id, Supplier: l.hosts.get(int(le.Host)).supplier, Reason: last.reason, Until: last.until, Charged: charged, Amount: paid}
+	l.earningsHolds.add(earned.cut(atRisk))
+}
+
+// beforeReversal is what holdAfterReversal needs to know of a customer before a deposit is taken back.
+type beforeReversal struct {
+	customer    CustomerID
+	holds       earningsHolds
+	spent, debt NUSD
+}
+
+func (l *Ledger) noteBeforeReversal(from AccountID) beforeReversal {
+	id := CustomerID(l.accounts.get(int(from)).party)
+	return beforeReversal{customer: id, holds: l.holdsFrom(l.now, id), spent: l.spentAtRisk(id), debt: NUSD(l.debt(id))}
+}
+
+// holdAfterReversal holds what suppliers have earned from the deposit in an entry, which was just
+// taken back. If the deposit had no waiting period, or that has ended, nothing of it is held yet.
+func (l *Ledger) holdAfterReversal(before beforeReversal, deposit uint64) {
+	if !l.holdsEarnings {
+		return
+	}
+	id := before.customer
+	l.earningsHolds.replace(id, before.holds)
+	l.dropEndedHolds(id)
+	spent := l.spentAtRisk(id)
+	lost := max(spent-before.spent, NUSD(l.debt(id))-before.debt)
+	lacking := min(lost, spent-l.earningsHolds.of(id).charged())
+	if lacking <= 0 {
+		return
+	}
+	deposited, _ := l.dated(deposit) // 0 if that is too long ago to know
+	l.holdLatestEarnings(id, lacking, deposited)
+	l.dropEndedHolds(id)
+}
+
+// holdLatestEarnings holds the earnings from so much more of a customer's latest charges. It finds
+// them in the leases that were open since a time, and that aren't forgotten.
+func (l *Ledger) holdLatestEarnings(id CustomerID, lacking NUSD, since Time) {
+	alreadyHeld := map[SupplierID]NUSD{} // never ranged over
+	for _, h := range l.earningsHolds.of(id) {
+		alreadyHeld[h.Supplier] = plus(alreadyHeld[h.Supplier], h.Charged)
+	}
+	for _, lease := range l.leasesOpenSince(id, since) {
+		le := l.leases.get(int(lease))
+		supplier := l.hosts.get(int(le.Host)).supplier
+		earned := EarningsHold{Customer: id, Supplier: supplier, Reason: HoldChargeback, Until: UntilLifted,
+			Charged: le.Charged - le.Unconverted, Amount: max(0, le.Paid-NJ(max(0, l.corrected[lease].fromSupplier)))}
+		alreadyHeld[supplier] -= earned.cut(alreadyHeld[supplier]).Charged
+		part := earned.cut(lacking)
+		l.earningsHolds.add(part)
+		lacking -= part.Charged
+		if lacking == 0 {
+			return
+		}
+	}
+}
+
+// leasesOpenSince returns a customer's leases in USD that were open at or after a time: the open
+// ones, then those that closed last.
+func (l *Ledger) leasesOpenSince(id CustomerID, since Time) []LeaseID {
+	end := func(lease LeaseID) Time {
+		if l.leases.get(int(lease)).Reason == CloseNone {
+			return UntilLifted
+		}
+		return l.leaseTerms.get(int(lease)).closed
+	}
+	var leases []LeaseID
+	for i, le := range l.leases.all() {
+		if le.Customer == id && le.PayIn == USD && end(LeaseID(i)) >= since {
+			leases = append(leases, LeaseID(i))
+		}
+	}
+	slices.SortFunc(leases, func(a, b LeaseID) int { return cmp.Or(cmp.Compare(end(b), end(a)), cmp.Compare(b, a)) })
+	return leases
+}
+
+// keepHoldsOfDebt must precede a write-off, which would otherwise release the earnings from the lost payment.
+func (l *Ledger) keepHoldsOfDebt(id CustomerID, amount NUSD) {
+	writtenOff := risk{HoldWrittenOff, UntilLifted, amount}
+	var holds earningsHolds
+	for _, h := range l.holdsFrom(l.now, id) {
+		if h.Reason == HoldChargeback {
+			writtenOff.take(&h, &holds)
+		}
+		holds.add(h)
+	}
+	l.earningsHolds.replace(id, holds)
+}
+
+// reduceHolds must precede a correction that takes an amount back from a lease's supplier. That
+// amount is no longer held. Holds without an end go first.
+func (l *Ledger) reduceHolds(le *LeaseRow, taken NJ) {
+	supplier := l.hosts.get(int(le.Host)).supplier
+	var holds earningsHolds
+	for _, h := range slices.Backward(l.holdsFrom(l.now, le.Customer)) {
+		if h.Supplier == supplier && taken > 0 && h.Amount > 0 {
+			left := max(0, h.Amount-taken)
+			taken -= h.Amount - left
+			h.Charged = NUSD(u128{}.addMul(uint64(h.Charged), uint64(left)).divSat(uint64(h.Amount)))
+			h.Amount = left
+		}
+		holds.add(h)
+	}
+	l.earningsHolds.replace(le.Customer, holds)
+}
+
+// releaseEarnings ends the holds that a reference names, if it does: see EarningsRefPrefix.
+func (l *Ledger) releaseEarnings(id CustomerID, ref string) bool {
+	name, ok := strings.CutPrefix(ref, EarningsRefPrefix)
+	if !ok {
+		return false
+	}
+	supplier, _ := supplierNamed(l, name)
+	count := len(l.earningsHolds)
+	l.earningsHolds = slices.DeleteFunc(l.earningsHolds, func(h EarningsHold) bool { return h.Customer == id && h.Supplier == supplier })
+	return len(l.earningsHolds) < count
+}
