@@ -14,6 +14,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/hashicorp/nomad/api"
+
 	"github.com/joulecloud/joule/cli/demo"
 	"github.com/joulecloud/joule/cli/devcluster"
 	"github.com/joulecloud/joule/jobs"
@@ -56,6 +58,7 @@ const (
 	phase               = 15 * time.Second
 	sampleEvery         = time.Second
 	asleepWait          = time.Minute
+	deployWait          = 5 * time.Minute // Nomad's own limit for a task to become healthy
 )
 
 // runCapacity varies the number of a service's users and reports how its pool follows.
@@ -112,7 +115,7 @@ func (c *capacityRun) varyUsers(ctx context.Context) error {
 	demo.Sleep(ctx, phase)
 	jump := time.Now()
 	c.users.resize(manyUsers)
-	demo.Sleep(ctx, phase)
+	c.users.awaitGrowth(ctx, jump)
 	if err := c.Command(ctx, "joule", "pool", "status", "shop.auto"); err != nil {
 		return err
 	}
@@ -139,6 +142,9 @@ func (c *capacityRun) varyUsers(ctx context.Context) error {
 // scale`.
 func (c *capacityRun) measureManualScaling(ctx context.Context) error {
 	demo.Printf(c.Stdout, "$ # the same for a service with a count of its own\n")
+	if err := c.awaitRest(ctx); err != nil {
+		return err
+	}
 	crowd := newUserGroup(c.Cluster.Gateway.Addr, "plain")
 	defer crowd.resize(0)
 	crowd.resize(fewUsers)
@@ -146,9 +152,35 @@ func (c *capacityRun) measureManualScaling(ctx context.Context) error {
 	jump := time.Now()
 	crowd.resize(manyUsers)
 	err := c.Command(ctx, "nomad", "job", "scale", "-detach", "-namespace", "acme", "shop", "plain", strconv.Itoa(c.got.Jump.Tasks))
-	demo.Sleep(ctx, phase)
+	if err != nil {
+		return err
+	}
+	crowd.awaitGrowth(ctx, jump)
 	c.got.Plain = crowd.growthAfter(jump)
-	return err
+	return nil
+}
+
+// awaitRest waits until the pool without users has shrunk to its one standby, and that change has been
+// deployed. Both services are groups of one job, and Nomad scales neither during a deployment.
+func (c *capacityRun) awaitRest(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, deployWait)
+	defer cancel()
+	jobs, opts := c.Cluster.NomadAPI.Jobs(), (&api.QueryOptions{Namespace: "acme"}).WithContext(ctx)
+	for {
+		job, _, err := jobs.Info("shop", opts)
+		if err != nil {
+			return fmt.Errorf("wait until the pool has shrunk: %w", err)
+		}
+		deployment, _, err := jobs.LatestDeployment("shop", opts)
+		if err != nil {
+			return fmt.Errorf("wait until the pool has shrunk: %w", err)
+		}
+		deployed := deployment != nil && deployment.JobVersion == *job.Version && deployment.Status == api.DeploymentStatusSuccessful
+		if deployed && *job.LookupTaskGroup("auto").Count == 1 {
+			return nil
+		}
+		demo.Sleep(ctx, 100*time.Millisecond)
+	}
 }
 
 func (c *capacityRun) report() error {
@@ -295,6 +327,14 @@ func (c *userGroup) since(t time.Time) (out []userAnswer) {
 		out = append(out, c.answers[i])
 	}
 	return out
+}
+
+// awaitGrowth waits for one phase, and then until a second task has answered.
+func (c *userGroup) awaitGrowth(ctx context.Context, jump time.Time) {
+	demo.Sleep(ctx, phase)
+	for c.growthAfter(jump).Tasks < 2 && ctx.Err() == nil && time.Since(jump) < deployWait {
+		demo.Sleep(ctx, sampleEvery)
+	}
 }
 
 // servingWindow is how recently a task must have answered to count as serving.
