@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/nomad/api"
 
 	"github.com/joulecloud/joule/driver/hostapi"
+	"github.com/joulecloud/joule/internal/startcode"
 	"github.com/joulecloud/joule/settlement/nomad"
 	"github.com/joulecloud/joule/settlement/refusal"
 )
@@ -148,7 +149,7 @@ func (r *rollout) tell(allocs []*api.AllocationListStub) {
 // count adds a failure. Repeated failures to start on one host say nothing more about the version.
 func (r *rollout) count(a *api.AllocationListStub, e *api.TaskEvent, cause string) {
 	r.cause = cause
-	if e.Type == api.TaskTerminated || nomad.EndedUnready(cause) {
+	if e.Type == api.TaskTerminated || nomad.EndedUnready(e.DisplayMessage) {
 		r.failures++
 	} else if _, known := r.cantStart[a.NodeID]; !known {
 		r.cantStart[a.NodeID] = time.Now()
@@ -181,10 +182,7 @@ func (s *Spec) awaited() string {
 
 // describe words an event; "" for one that isn't worth telling.
 func describe(e *api.TaskEvent, s *Spec) (text string, failed bool) {
-	text, _, _ = strings.Cut(ShortImage(e.DisplayMessage), "; its log: nomad ") // which an app's token may not read
-	if _, plain, ok := strings.Cut(text, " desc = "); ok {                      // gRPC's wrapping
-		text = plain
-	}
+	text, _, _ = strings.Cut(ShortImage(startcode.Text(e.DisplayMessage)), "; its log: nomad ") // which an app's token may not read
 	switch e.Type {
 	case api.TaskReceived:
 		return "a task starts", false

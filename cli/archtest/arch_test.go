@@ -39,7 +39,7 @@ var outward = []string{"os", "io/fs", "net", "time", "math/rand", "math/rand/v2"
 const vocabulary = "settlement/dimension"
 
 // helpers are small packages that every package may import, unless it is pure.
-var helpers = []string{"internal/atomicfile", "internal/durations"}
+var helpers = []string{"internal/atomicfile", "internal/durations", "internal/startcode"}
 
 var apis = []string{"settlement/api/joule/v1", "settlement/api/joule/v1/joulev1connect"}
 
@@ -80,12 +80,14 @@ var table = map[string]rule{
 	"settlement/dashboard":            {ours: append([]string{"internal/appcontrol", "internal/dbstatus", "internal/receipt", "internal/receipt/pinned", "settlement/access", "settlement/csvtext", "settlement/invoice", "settlement/money", "settlement/refusal", "settlement/textfile"}, apis...), theirs: []string{"connectrpc.com/connect"}},
 	"settlement/internal/admission":   {ours: []string{"settlement/money"}, theirs: []string{"github.com/hashicorp/nomad/api"}},
 	"settlement/internal/nomadadmin":  {ours: []string{apis[0], "settlement/nomad"}, theirs: []string{"github.com/hashicorp/nomad/api", "github.com/hashicorp/go-msgpack/v2"}},
-	"settlement/internal/tenants":     {ours: []string{apis[0], "settlement/internal/admission", "settlement/ledger", "settlement/nomad"}, theirs: []string{"github.com/hashicorp/nomad/api"}},
+	"settlement/internal/tenants":     {ours: []string{apis[0], "settlement/internal/admission", "settlement/internal/nomadstate", "settlement/ledger", "settlement/nomad"}, theirs: []string{"github.com/hashicorp/nomad/api"}},
+	"internal/startcode":              {},
+	"settlement/internal/nomadstate":  {ours: []string{"settlement/internal/admission", "settlement/nomad"}, theirs: []string{"github.com/hashicorp/nomad/api"}},
 	"internal/challenge":              {},
 	"driver/internal/prover":          {ours: []string{apis[0], "internal/challenge"}, theirs: []string{"golang.org/x/sys/unix"}},
 	"settlement/internal/examiner":    {ours: []string{apis[0], "internal/challenge", "settlement/ledger"}},
-	"settlement/internal/market":      {ours: []string{"settlement/ledger", "settlement/nomad"}, theirs: []string{"github.com/hashicorp/nomad/api"}},
-	"settlement/internal/reliability": {ours: []string{"settlement/ledger", "settlement/nomad"}, theirs: []string{"github.com/hashicorp/nomad/api"}},
+	"settlement/internal/market":      {ours: []string{"settlement/internal/nomadstate", "settlement/ledger", "settlement/nomad"}, theirs: []string{"github.com/hashicorp/nomad/api"}},
+	"settlement/internal/reliability": {ours: []string{"settlement/internal/nomadstate", "settlement/ledger", "settlement/nomad"}, theirs: []string{"github.com/hashicorp/nomad/api"}},
 	"settlement/internal/front": {ours: []string{"settlement/nomad", "settlement/access", "settlement/internal/admission", "settlement/internal/tenants", "settlement/ledger", "settlement/textfile"},
 		theirs: []string{"github.com/hashicorp/hcl/v2", "github.com/hashicorp/nomad/api", "github.com/zclconf/go-cty"}},
 	"settlement/internal/hostfront": {ours: []string{"keepalive", "settlement/internal/admission", "settlement/ledger", "settlement/money", "settlement/nomad"},
@@ -128,7 +130,7 @@ var table = map[string]rule{
 		ours:   append([]string{"raftstore", "settlement/backup", "settlement/leader/capacity", "settlement/leader/failover", "settlement/journal", "settlement/ledger", "settlement/node", "settlement/refusal", "settlement/witness"}, apis...),
 		theirs: []string{"connectrpc.com/connect"}},
 	"settlement/daemon": {
-		ours: []string{"internal/appcontrol", "settlement/internal/market", "settlement/internal/examiner", "settlement/internal/reliability", "internal/receipt/notary", "settlement/internal/admission", "settlement/internal/front", "settlement/internal/hostfront", "settlement/internal/nomadadmin", "settlement/internal/signup", "settlement/internal/tenants", "internal/pending", "settlement/frames", "settlement/secrets", "settlement/tasklog", apis[0], "raftstore", "settlement/access", "settlement/leader", "settlement/leader/capacity", "settlement/cluster", "settlement/leader/enforce", "settlement/leader/evict", "settlement/leader/failover", "settlement/journal", "settlement/metrics", "settlement/leader/silence", "settlement/tlsca", "settlement/ledger", "settlement/money", "settlement/node", "settlement/nomad",
+		ours: []string{"internal/appcontrol", "settlement/internal/market", "settlement/internal/examiner", "settlement/internal/reliability", "internal/receipt/notary", "settlement/internal/admission", "settlement/internal/front", "settlement/internal/hostfront", "settlement/internal/nomadadmin", "settlement/internal/nomadstate", "settlement/internal/signup", "settlement/internal/tenants", "internal/pending", "settlement/frames", "settlement/secrets", "settlement/tasklog", apis[0], "raftstore", "settlement/access", "settlement/leader", "settlement/leader/capacity", "settlement/cluster", "settlement/leader/enforce", "settlement/leader/evict", "settlement/leader/failover", "settlement/journal", "settlement/metrics", "settlement/leader/silence", "settlement/tlsca", "settlement/ledger", "settlement/money", "settlement/node", "settlement/nomad",
 			"settlement/dashboard", "settlement/provision", "settlement/courier", "settlement/leader/notify", "settlement/leader/payout", "settlement/leader/rate", "settlement/leader/rate/feed", "settlement/reload", "settlement/report", "settlement/leader/rollout", "settlement/server", "settlement/services", "settlement/textfile", "settlement/backup", "settlement/backup/schedule", "settlement/vitals", "settlement/witness"},
 		theirs: []string{"github.com/hashicorp/hcl/v2"}},
 

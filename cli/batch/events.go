@@ -7,6 +7,8 @@ import (
 	"syscall"
 
 	"github.com/hashicorp/nomad/api"
+
+	"github.com/joulecloud/joule/internal/startcode"
 )
 
 // taskState is the state of an allocation's task; an empty one until its host has reported any.
@@ -36,10 +38,7 @@ func outcome(name string, e *api.TaskEvent) (exit int, err error) {
 func whyFailed(a *api.AllocationListStub) string {
 	for _, e := range taskState(a).Events {
 		if e.FailsTask || slices.Contains([]string{api.TaskDriverFailure, api.TaskSetupFailure, api.TaskFailedValidation, api.TaskKilling}, e.Type) {
-			if _, text, ok := strings.Cut(e.DisplayMessage, " desc = "); ok { // gRPC's wrapping
-				return text
-			}
-			return e.DisplayMessage
+			return startcode.Text(e.DisplayMessage)
 		}
 	}
 	return cmp.Or(a.ClientDescription, "Nomad doesn't say why")

@@ -10,6 +10,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -112,6 +114,9 @@ func TestFrontDoor(t *testing.T) {
     tasks      = 1
     memory_mib = 1024
   }
+  quota "queue" {
+    tasks = 3
+  }
 }
 `})
 	story := func(name, usd string, tell func(*stranger)) func(*testing.T) {
@@ -121,6 +126,7 @@ func TestFrontDoor(t *testing.T) {
 		"nomad CLI":     story("ann", "5", usesTheNomadCLI),
 		"admission":     story("bob", "5", meetsAdmission),
 		"quota":         story("small", "5", meetsItsQuota),
+		"a burst":       story("queue", "5", dispatchesABurst),
 		"without money": story("broke", "", hasNoMoney),
 		"suspension":    story("eve", "5", isSuspended),
 		"every route":   func(t *testing.T) { checkEveryRoute(t, f) },
@@ -217,6 +223,34 @@ func meetsItsQuota(s *stranger) {
 	s.nomad(1, "resources.memory", "job run -detach -preserve-counts one.hcl")
 	s.writeJob("one")
 	s.nomad(0, "", "job run -detach one.hcl") // replacing a job takes no more
+}
+
+// dispatchesABurst asks for twenty runs at once. They wait for a host, so only their jobs show what they will take.
+func dispatchesABurst(s *stranger) {
+	s.writeJob("worker", "#job", `type = "batch"
+parameterized {}
+constraint {
+  attribute = "${attr.driver.joule.host}"
+  value     = "not-there-yet"
+}`)
+	s.nomad(0, "", "job run -detach worker.hcl")
+	jobs := s.f.front(s.T, s.token).Jobs()
+	var accepted atomic.Int64
+	var calls sync.WaitGroup
+	for range 20 {
+		calls.Go(func() {
+			_, _, err := jobs.Dispatch("worker", nil, nil, "", nil)
+			if err == nil {
+				accepted.Add(1)
+			} else if !strings.Contains(err.Error(), "your quota is 3") {
+				s.Error(err)
+			}
+		})
+	}
+	calls.Wait()
+	if accepted.Load() != 3 {
+		s.Errorf("%d runs were accepted, and the quota is 3", accepted.Load())
+	}
 }
 
 func hasNoMoney(s *stranger) {

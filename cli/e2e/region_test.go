@@ -222,9 +222,10 @@ type regionFigures struct {
 	ResidentKiB    perServer `json:"resident_kib_per_host"`
 	StartP50Ms     float64   `json:"submit_to_running_ms_p50"` // at two jobs a second
 	StartMaxMs     float64   `json:"submit_to_running_ms_max"`
-	TasksPerSecond float64   `json:"tasks_started_per_second"` // with jobs submitted as fast as they are accepted
-	TaskCPUMs      perServer `json:"cpu_ms_per_task"`          // then, with all that the servers do meanwhile
-	JouleShare     float64   `json:"joule_share_of_cpu"`       // then
+	TasksPerSecond float64   `json:"tasks_started_per_second"`     // with jobs submitted as fast as they are accepted
+	TaskCPUMs      perServer `json:"cpu_ms_per_task"`              // then, with all that the servers do meanwhile
+	TaskOnlyCPUMs  perServer `json:"cpu_ms_per_task_without_idle"` // less what the idle hosts cost in that time
+	JouleShare     float64   `json:"joule_share_of_cpu"`           // then
 }
 
 func (r *region) measure(hosts int) regionFigures {
@@ -251,9 +252,13 @@ func (r *region) measure(hosts int) regionFigures {
 
 	r.Log("burst")
 	cpu = r.cpuMs()
+	began := time.Now()
 	_, took := r.runJobs("burst-", jobs, 0)
 	figures.TasksPerSecond = round2(float64(jobs) / took.Seconds())
 	figures.TaskCPUMs = r.cpuMs().since(cpu, float64(jobs))
+	idleShare := float64(hosts) * time.Since(began).Seconds() / 1000 / float64(jobs)
+	idleMs := perServer{figures.IdleCPUMicros.Nomad * idleShare, figures.IdleCPUMicros.Joule * idleShare}
+	figures.TaskOnlyCPUMs = figures.TaskCPUMs.since(idleMs, 1)
 	figures.JouleShare = round2(figures.TaskCPUMs.Joule / (figures.TaskCPUMs.Joule + figures.TaskCPUMs.Nomad))
 	return figures
 }

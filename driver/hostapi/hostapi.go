@@ -24,6 +24,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/joulecloud/joule/internal/startcode"
 	"github.com/joulecloud/joule/settlement/dimension"
 )
 
@@ -47,6 +48,8 @@ const (
 type Error struct {
 	Code    ErrorCode `json:"code"`
 	Message string    `json:"message"`
+
+	StartCode startcode.Code `json:"start_code,omitempty"` // why a server has refused the lease; "": it hasn't, or hostd is older
 }
 
 // Error implements error.

@@ -13,6 +13,8 @@ import (
 	"github.com/joulecloud/joule/driver/session"
 	"github.com/joulecloud/joule/driver/spool"
 	"github.com/joulecloud/joule/driver/statefile"
+	"github.com/joulecloud/joule/internal/startcode"
+	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/wire"
 )
 
@@ -141,7 +143,7 @@ func (t *task) notOpened(err error) error {
 		if refused.MaybeDone {
 			t.orphaned(0)
 		}
-		return apiError(hostapi.ErrRefused, "%s", refused.Message)
+		return &hostapi.Error{Code: hostapi.ErrRefused, Message: refused.Message, StartCode: startCodeOf(refused.Reason)}
 	case errors.As(err, &unavailable):
 		t.log.Warn("lease not opened", "error", err)
 		if unavailable.MaybeDone {
@@ -151,6 +153,17 @@ func (t *task) notOpened(err error) error {
 	}
 	t.orphaned(0)
 	return apiError(hostapi.ErrInternal, "open lease: %v", err)
+}
+
+func startCodeOf(reason joulev1.ErrorReason) startcode.Code {
+	switch reason {
+	case joulev1.ErrorReason_ERROR_REASON_INSUFFICIENT:
+		return startcode.CannotPay
+	case joulev1.ErrorReason_ERROR_REASON_TOO_DEAR:
+		return startcode.AboveCap
+	default:
+		return startcode.Other
+	}
 }
 
 // beginChain begins the lease's chain in the spool: a lease without one has lost

@@ -18,6 +18,7 @@ import (
 	"github.com/joulecloud/joule/driver/machine"
 	"github.com/joulecloud/joule/driver/nomadplugin"
 	"github.com/joulecloud/joule/driver/nomadplugin/nomadpb"
+	"github.com/joulecloud/joule/internal/startcode"
 )
 
 // How long a call may take before Nomad is told that hostd does not answer.
@@ -152,14 +153,14 @@ func (d *Driver) StartTask(cfg *nomadpb.TaskConfig) (*nomadpb.TaskHandle, error)
 		return nil, &nomadplugin.StartError{Err: err, Recoverable: true}
 	case answered(err):
 		d.abandon(cfg.Id)
-		return nil, &nomadplugin.StartError{Err: err, Recoverable: false}
+		return nil, &nomadplugin.StartError{Err: withStartCode(err), Recoverable: false}
 	case err != nil:
 		// hostd may have the task all the same, and run it when it comes back.
 		d.abandon(cfg.Id)
 		return nil, &nomadplugin.StartError{Err: err, Recoverable: true}
 	case st.State == hostapi.StateExited && st.Pid == 0 && st.Exit != nil && st.Exit.Error != "":
 		d.abandon(cfg.Id)
-		return nil, &nomadplugin.StartError{Err: exitResult(st).Err, Recoverable: st.Exit.MayPass && st.Exit.Reason == ""}
+		return nil, &nomadplugin.StartError{Err: startcode.Wrap(exitResult(st).Err, startcode.Other), Recoverable: st.Exit.MayPass && st.Exit.Reason == ""}
 	}
 
 	state, err := nomadplugin.Encode(&taskState{TaskID: cfg.Id, Socket: l.set.socket, LeaseID: st.LeaseID, ContainerID: st.ContainerID})
@@ -181,6 +182,15 @@ func (d *Driver) StartTask(cfg *nomadpb.TaskConfig) (*nomadpb.TaskHandle, error)
 	}
 	d.reportBatchWait(cfg)
 	return &nomadpb.TaskHandle{Version: handleVersion, Config: cfg, State: nomadpb.TaskState_RUNNING, DriverState: state}, nil
+}
+
+// withStartCode appends the code to a refusal of hostd's, if it has one.
+func withStartCode(err error) error {
+	refusal, ok := errors.AsType[*hostapi.Error](err)
+	if !ok || refusal.StartCode == "" {
+		return err
+	}
+	return startcode.Wrap(err, refusal.StartCode)
 }
 
 // abandon has hostd kill and forget a task as soon as hostd answers. Nomad never

@@ -9,6 +9,7 @@ import (
 	"github.com/joulecloud/joule/driver/machine"
 	"github.com/joulecloud/joule/driver/nomadplugin"
 	"github.com/joulecloud/joule/driver/nomadplugin/nomadpb"
+	"github.com/joulecloud/joule/internal/startcode"
 )
 
 const (
@@ -26,7 +27,8 @@ func (d *Driver) awaitReady(cfg *nomadpb.TaskConfig, st *hostapi.TaskStatus) err
 	for pause := pendingPauseMin; st.Pending; pause = min(2*pause, pendingPauseMax) {
 		if st.State == hostapi.StateExited {
 			r := exitResult(st)
-			return errors.Join(fmt.Errorf("the task ended with exit code %d before it was ready; %s", r.ExitCode, logsHint(cfg)), r.Err)
+			ended := fmt.Errorf("the task ended with exit code %d before it was ready; %s", r.ExitCode, logsHint(cfg))
+			return startcode.Wrap(errors.Join(ended, r.Err), startcode.EndedUnready)
 		}
 		if time.Since(began) > pendingNoticeAfter {
 			d.notice(cfg.Id, hostapi.EventNotReady.Text("; "+logsHint(cfg)))

@@ -59,13 +59,15 @@ func newDrill(t *testing.T) *drill {
 	d := &drill{servers: newServers(t, 3, 3)}
 	allocations, _ := fakeNomad(t)
 	nomad := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("X-Nomad-LastContact", "0")
+		w.Header().Set("X-Nomad-Index", fmt.Sprint(time.Now().UnixMilli())) // so that each Sync lists again
 		switch status := d.nomadStatus.Load(); {
 		case status != 0:
 			w.WriteHeader(int(status))
 		case r.URL.Query().Has("wait"): // a blocking query
 			<-r.Context().Done()
 		case r.URL.Path == "/v1/evaluations" && d.jobWaits.Load():
-			_, _ = io.WriteString(w, `[{"Namespace": "acme", "JobID": "train", "FailedTGAllocs": {"main": {}}}]`)
+			_, _ = io.WriteString(w, `[{"Namespace": "acme", "JobID": "train", "Status": "blocked", "FailedTGAllocs": {"main": {}}}]`)
 		case strings.HasSuffix(r.URL.Path, "s"): // a list
 			_, _ = io.WriteString(w, "[]")
 		default:

@@ -14,6 +14,7 @@ import (
 	"github.com/joulecloud/joule/internal/pending"
 	"github.com/joulecloud/joule/settlement/access"
 	"github.com/joulecloud/joule/settlement/frames"
+	"github.com/joulecloud/joule/settlement/internal/nomadstate"
 	"github.com/joulecloud/joule/settlement/leader/failover"
 	"github.com/joulecloud/joule/settlement/metrics"
 	"github.com/joulecloud/joule/settlement/provision"
@@ -58,14 +59,15 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 		return err
 	}
 	defer startFileCheck(ctx, cfg, checkFilesEvery, log)()
+	view := nomadView{Client: allocs, state: nomadstate.New(allocs, log)}
 	sc := server.Default()
 	sc.AddMoneyURL = cfg.AddMoneyURL
-	sc.Name, sc.Version, sc.MetricsPublic, sc.Drainer, sc.Inventory = cfg.Name, version, cfg.MetricsPublic, allocs, allocs
+	sc.Name, sc.Version, sc.MetricsPublic, sc.Drainer, sc.Inventory = cfg.Name, version, cfg.MetricsPublic, allocs, view
 	backups, err := cfg.backupSchedule()
 	if err != nil {
 		return err
 	}
-	sc.Nomad = allocs
+	sc.Nomad = view
 	sc.NewHosts = newHosts{allocs, cfg.NomadClients}
 	if sc.Courier, err = cfg.Notify.courier(); err != nil {
 		return err
@@ -97,7 +99,7 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 	if cfg.raftTLS() {
 		sc.Provisioner = provision.New(cfg.path, cfg.apiURL(), tlsca.Files{CA: cfg.RaftCAFile, Cert: cfg.RaftCertFile, Key: cfg.RaftKeyFile})
 	}
-	p := &parts{node: n, agent: agent, witness: witness.New(), nomad: allocs, courier: sc.Courier, log: log}
+	p := &parts{node: n, agent: agent, witness: witness.New(), nomad: view, courier: sc.Courier, log: log}
 	p.directory = services.New(n, p.witness, allocs, log)
 	sc.Metrics = func(srv *server.Server) http.Handler {
 		return metrics.Handler(metrics.Sources{Server: cfg.Name, Version: version, Node: n, Log: n.Store(), Cluster: agent,
@@ -117,12 +119,12 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 	if err := p.openMarket(&cfg, &sc); err != nil {
 		return err
 	}
-	p.tenants, err = cfg.serveTenants(&sc, n, allocs, p.market, log)
+	p.tenants, err = cfg.serveTenants(&sc, n, view, p.market, log)
 	if err != nil {
 		return err
 	}
 	sc.NoDirectHosts = cfg.NomadClients.forbidsDirect()
-	sc.HostFront, err = cfg.hostFront(n, newHosts{allocs, cfg.NomadClients})
+	sc.HostFront, err = cfg.hostFront(n, newHosts{allocs, cfg.NomadClients}, view.state)
 	if err != nil {
 		return err
 	}

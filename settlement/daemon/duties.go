@@ -24,7 +24,6 @@ import (
 	"github.com/joulecloud/joule/settlement/leader/silence"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/node"
-	"github.com/joulecloud/joule/settlement/nomad"
 	"github.com/joulecloud/joule/settlement/server"
 	"github.com/joulecloud/joule/settlement/services"
 	"github.com/joulecloud/joule/settlement/witness"
@@ -37,7 +36,7 @@ type parts struct {
 	server    *server.Server
 	witness   *witness.Witness
 	directory *services.Directory
-	nomad     *nomad.Client
+	nomad     nomadView
 	tenants   *tenants.Tenants
 	notary    *notary.Notary
 	market    *market.Market
@@ -80,7 +79,7 @@ func (p *parts) background(cfg *Config) ([]func(context.Context), error) {
 	enforcer := enforce.New(fines, enforce.Deps{Node: p.node, Witnesses: p.agent, Nomad: p.nomad, LeaderSince: loop.Since,
 		Heard: p.server.Silent, InMassFailure: watch.InMassFailure}, p.log)
 	rollouts := &rollout.Controller{Node: p.node, Nomad: p.nomad, Witness: p.witness, Tell: p.server.SendPlace, Log: p.log}
-	p.directory.FollowJobs(&services.JobSource{Next: p.nomad.WatchJobs().Next, Submit: p.node.Submit})
+	p.directory.FollowJobs(&services.JobSource{Next: p.nomad.state.WatchServices().Next, Submit: p.node.Submit})
 	payouts := payout.Requester{Node: p.node, Log: p.log}
 	notifier := notify.Notifier{Node: p.node, News: p.server.UnfoldedOverview().News, Send: p.courier.Send, Log: p.log}
 
@@ -101,7 +100,7 @@ func (p *parts) background(cfg *Config) ([]func(context.Context), error) {
 	p.agent.SetController(p.failover)
 	p.agent.SetSizes(scaler.Sized)
 	followKeys := func(ctx context.Context) { p.directory.FollowAPIKeys(ctx, p.nomad.WatchAPIKeys().Next) }
-	return []func(context.Context){p.openWitness, p.directory.Run, followKeys, evictor.Observe, p.tenants.Watch, p.starts.Run, func(ctx context.Context) { loop.Run(ctx, duties...) }}, nil
+	return []func(context.Context){p.nomad.state.Run, p.openWitness, p.directory.Run, followKeys, evictor.Observe, p.tenants.Watch, p.starts.Run, func(ctx context.Context) { loop.Run(ctx, duties...) }}, nil
 }
 
 func (p *parts) capacity() *capacity.Controller {

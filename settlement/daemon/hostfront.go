@@ -8,11 +8,12 @@ import (
 	"os"
 
 	"github.com/joulecloud/joule/settlement/internal/hostfront"
+	"github.com/joulecloud/joule/settlement/internal/nomadstate"
 	"github.com/joulecloud/joule/settlement/reload"
 )
 
 // hostFront returns the front for hosts' Nomad clients. It reaches Nomad as a directly connected host would.
-func (c *Config) hostFront(l hostfront.Ledger, hosts newHosts) (*hostfront.Front, error) {
+func (c *Config) hostFront(l hostfront.Ledger, hosts newHosts, state *nomadstate.Mirror) (*hostfront.Front, error) {
 	token, err := reload.New(c.token, c.NomadTokenFile)
 	if err != nil {
 		return nil, err
@@ -21,7 +22,7 @@ func (c *Config) hostFront(l hostfront.Ledger, hosts newHosts) (*hostfront.Front
 		Settings: hosts.rpcSettings,
 		Token:    func() string { return cmp.Or(token.Get(), os.Getenv("NOMAD_TOKEN")) },
 
-		FollowAllocations: hosts.FollowAllocations,
+		NextAllocationChange: state.NextAllocationChange,
 	}), nil
 }
 

@@ -47,15 +47,15 @@ func (p *parts) openMarket(cfg *Config, sc *server.Config) error {
 		return err
 	}
 	sc.Market, sc.Examiner = rules, examiner.New(every, p.node, p.log)
-	p.starts = &reliability.Starts{Nomad: p.nomad.API(), Log: p.log}
+	p.starts = &reliability.Starts{State: p.nomad.state, Nomad: p.nomad.API(), Log: p.log}
 	p.judge = &reliability.Judge{Node: p.node, Starts: p.starts.Proved, Hosts: p.nomad, Log: p.log}
 	online := func(id ledger.HostID) bool { return p.server.Silent(uint32(id)) < offlineAfter }
-	p.market = market.New(market.Ranker{Rules: rules, Ledger: p.node, Online: online, FailedFor: p.starts.FailedFor}, p.nomad, p.log)
+	p.market = market.New(market.Ranker{Rules: rules, Ledger: p.node, Online: online, FailedFor: p.starts.FailedFor}, p.nomad.API(), p.nomad.state, p.log)
 	return nil
 }
 
 // marketDuties returns the leader's duties in the market.
 func (p *parts) marketDuties() []leader.Duty {
-	steering := &market.Steering{Market: p.market, Managed: p.tenants.Managed, FailedStarts: p.starts.Failed}
+	steering := &market.Steering{Market: p.market, Managed: p.tenants.Managed}
 	return []leader.Duty{steering.Run, p.judge.Run}
 }

@@ -11,7 +11,6 @@ import (
 	"github.com/joulecloud/joule/settlement/internal/market"
 	"github.com/joulecloud/joule/settlement/internal/tenants"
 	"github.com/joulecloud/joule/settlement/node"
-	"github.com/joulecloud/joule/settlement/nomad"
 	"github.com/joulecloud/joule/settlement/server"
 )
 
@@ -100,12 +99,13 @@ func (c QuotaConfig) over(base admission.Quota) (admission.Quota, error) {
 }
 
 // serveTenants makes the server serve Nomad's API to customers, and returns what watches their jobs.
-func (c *Config) serveTenants(sc *server.Config, n *node.Node, client *nomad.Client, m *market.Market, log *slog.Logger) (*tenants.Tenants, error) {
+func (c *Config) serveTenants(sc *server.Config, n *node.Node, client nomadView, m *market.Market, log *slog.Logger) (*tenants.Tenants, error) {
 	cfg, err := c.Tenants.read()
 	if err != nil {
 		return nil, err
 	}
 	t := tenants.New(cfg, c.Name, client.API(), n, log)
+	t.State = client.state
 	client.UseHostTokens(t.HostToken)
 	api := &front.Front{Tenants: t, Ledger: n, Market: m, Nomad: client.API(), Transport: client.Transport(), Log: log}
 	sc.NomadAPI, sc.SetUpNamespace, sc.TenantAlerts = api.Serve, t.SetUp, t.Alerts

@@ -72,15 +72,23 @@ func (c *Client) Nodes(ctx context.Context) ([]Node, error) {
 	}
 	var out []Node
 	for _, s := range stubs {
-		d := s.Drivers[driver]
-		if d == nil || s.NodeResources == nil || d.Attributes[HostAttribute] == "" || s.Status != api.NodeStatusReady && pauseOf(s) == nil {
-			continue
+		if node := NodeOf(s, on[s.ID]); node != nil {
+			out = append(out, *node)
 		}
-		node := describeNode(s, d, on[s.ID])
-		node.room = roomOf(s, on[s.ID])
-		out = append(out, node)
 	}
 	return out, nil
+}
+
+// NodeOf describes a node with the allocations that hold room on it. It returns nil unless the node has
+// the driver, and is ready or paused.
+func NodeOf(s *api.NodeListStub, allocs []*api.AllocationListStub) *Node {
+	d := s.Drivers[driver]
+	if d == nil || s.NodeResources == nil || d.Attributes[HostAttribute] == "" || s.Status != api.NodeStatusReady && pauseOf(s) == nil {
+		return nil
+	}
+	node := describeNode(s, d, allocs)
+	node.room = roomOf(s, allocs)
+	return &node
 }
 
 func describeNode(s *api.NodeListStub, d *api.DriverInfo, allocs []*api.AllocationListStub) Node {
@@ -132,10 +140,17 @@ func (c *Client) Unplaced(ctx context.Context) ([]Unplaced, error) {
 	if err != nil {
 		return nil, callError(err, "list evaluations")
 	}
-	var out []Unplaced
+	return c.UnplacedOf(ctx, blocked), nil
+}
+
+// UnplacedOf says what blocked evaluations wait for.
+func (c *Client) UnplacedOf(ctx context.Context, blocked []*api.Evaluation) (out []Unplaced) {
+	ctx, cancel := context.WithTimeout(ctx, c.timeout)
+	defer cancel()
 	for _, e := range blocked {
 		from := e
 		if len(e.FailedTGAllocs) == 0 { // then it is in the evaluation that this one goes on from
+			var err error
 			if from, _, err = c.api.Evaluations().Info(e.PreviousEval, (&api.QueryOptions{Namespace: e.Namespace}).WithContext(ctx)); err != nil {
 				continue // it was collected
 			}
@@ -145,5 +160,5 @@ func (c *Client) Unplaced(ctx context.Context) ([]Unplaced, error) {
 				Why: Missing(map[string]*api.AllocationMetric{group: m})})
 		}
 	}
-	return out, nil
+	return out
 }

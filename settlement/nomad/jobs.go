@@ -4,11 +4,12 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"regexp"
 	"slices"
 	"time"
 
 	"github.com/hashicorp/nomad/api"
+
+	"github.com/joulecloud/joule/internal/startcode"
 )
 
 // Job is a job that Nomad hasn't ended, together with its dispatched and periodic runs.
@@ -67,11 +68,11 @@ func (c *Client) Jobs(ctx context.Context, namespace string) (map[string]*Job, e
 			j.RunFailure = c.lastRunFailure(s.ID, opts)
 		case tried > 0 && running == 0 && j.Failure == "":
 			details++
-			j.Failure = c.lastFailure(s.ID, opts)
+			j.Failure = startcode.Text(c.lastFailure(s.ID, opts))
 		case tried > 0 && running > 0:
 			details++
 			if why := c.lastFailure(s.ID, opts); AboveCap(why) {
-				j.Capped = why
+				j.Capped = startcode.Text(why)
 			}
 		}
 	}
@@ -109,11 +110,8 @@ func (c *Client) lastFailure(id string, opts *api.QueryOptions) string {
 	if last.Type == api.TaskTerminated && last.Message == "" {
 		return fmt.Sprintf("its task ended with exit code %d", last.ExitCode)
 	}
-	return rpcPrefix.ReplaceAllString(last.DisplayMessage, "")
+	return last.DisplayMessage
 }
-
-// rpcPrefix is what Nomad puts before a driver's own words.
-var rpcPrefix = regexp.MustCompile(`rpc error: code = \w+ desc = `)
 
 // Ping checks that Nomad has a leader and lets this client list nodes and jobs. Its error wraps
 // ErrForbidden or ErrUnreachable.

@@ -73,11 +73,17 @@ func (w *JobWatch) servingGroups(ctx context.Context, name jobName) (groups []Gr
 	if err != nil {
 		return nil, callError(err, "job "+name.id)
 	}
+	return ServingGroups(j), nil
+}
+
+// ServingGroups returns a job's groups that have a service, without their Numbers.
+func ServingGroups(j *api.Job) (groups []Group) {
+	name := jobName{valueOr(j.Namespace, ""), valueOr(j.ID, "")}
 	for _, g := range j.TaskGroups {
 		// A job with bad terms has no service. Its tasks' events say what is wrong.
 		if read, err := readGroup(j, g, name); err == nil && read != nil && read.Serves != nil {
 			groups = append(groups, *read)
 		}
 	}
-	return groups, nil
+	return groups
 }

@@ -70,13 +70,17 @@ func isAside(n *api.NodeListStub) bool {
 // SetAsides lists the nodes that are set aside.
 func (c *Client) SetAsides(ctx context.Context) ([]Aside, error) {
 	nodes, err := c.nodes(ctx, fmt.Sprintf(`SchedulingEligibility == "ineligible" and LastDrain.Meta.%s != ""`, asideKey))
-	var out []Aside
+	return AsidesOf(nodes), err
+}
+
+// AsidesOf returns those of the nodes that are set aside.
+func AsidesOf(nodes []*api.NodeListStub) (out []Aside) {
 	for _, n := range nodes {
 		if isAside(n) {
 			out = append(out, Aside{Node: n.ID, Host: n.LastDrain.Meta[asideKey]})
 		}
 	}
-	return out, err
+	return out
 }
 
 // Readmit lets Nomad place allocations on a node again.

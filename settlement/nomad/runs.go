@@ -4,6 +4,8 @@ import (
 	"cmp"
 
 	"github.com/hashicorp/nomad/api"
+
+	"github.com/joulecloud/joule/internal/startcode"
 )
 
 // lastRunFailure says why the last finished run of a periodic job failed; "" if it succeeded or is unknown.
@@ -33,7 +35,7 @@ func (c *Client) lastRunFailure(id string, opts *api.QueryOptions) string {
 			return "its host was lost"
 		}
 		if n.Failed > 0 {
-			return cmp.Or(c.lastFailure(last.ID, opts), "its task failed")
+			return cmp.Or(startcode.Text(c.lastFailure(last.ID, opts)), "its task failed")
 		}
 	}
 	return ""

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/nomad/api"
+
+	"github.com/joulecloud/joule/internal/startcode"
 )
 
 // StartTries is on how many hosts a task that can't start is tried.
@@ -16,27 +18,34 @@ const StartTries = 3
 // StartFailure returns why the driver couldn't start an allocation of which no task ever ran, and
 // when. It returns "" for any other allocation.
 func StartFailure(a *api.AllocationListStub) (why string, at time.Time) {
-	if a.ClientStatus != api.AllocClientStatusFailed || HasStarted(a) {
-		return "", at
-	}
-	for _, state := range a.TaskStates {
-		for _, e := range present(valueOr(state, api.TaskState{}).Events) {
-			if e.Type == api.TaskDriverFailure || e.Type == api.TaskSetupFailure {
-				why = e.DisplayMessage
-			}
-		}
-	}
-	if _, plain, wrapped := strings.Cut(why, " desc = "); wrapped { // by gRPC
-		why = plain
-	}
-	if EndedUnready(why) {
+	code, why := startcode.Parse(startFailureMessage(a))
+	if why == "" || code == startcode.EndedUnready {
 		return "", at
 	}
 	return why, time.Unix(0, a.ModifyTime)
 }
 
+// StartFailureCode returns the code of the failure that StartFailure returns.
+func StartFailureCode(a *api.AllocationListStub) startcode.Code {
+	return startcode.Of(startFailureMessage(a))
+}
+
+func startFailureMessage(a *api.AllocationListStub) (message string) {
+	if a.ClientStatus != api.AllocClientStatusFailed || HasStarted(a) {
+		return ""
+	}
+	for _, state := range a.TaskStates {
+		for _, e := range present(valueOr(state, api.TaskState{}).Events) {
+			if e.Type == api.TaskDriverFailure || e.Type == api.TaskSetupFailure {
+				message = e.DisplayMessage
+			}
+		}
+	}
+	return message
+}
+
 // EndedUnready reports whether a driver's failure is that of a program which ran, but ended before it was ready.
-func EndedUnready(why string) bool { return strings.Contains(why, " before it was ready") }
+func EndedUnready(why string) bool { return startcode.Of(why) == startcode.EndedUnready }
 
 // HasStarted reports whether any task of an allocation has run.
 func HasStarted(a *api.AllocationListStub) bool {
@@ -48,24 +57,20 @@ func HasStarted(a *api.AllocationListStub) bool {
 	return false
 }
 
-// Nomad passes a failed start on as text, without a code. The functions below recognize the
-// ledger's refusals, whose words never change because digests cover them.
-
-// LacksBudget reports whether a start failed because the job's budget is too small.
+// LacksBudget reports whether a start failed because the job's budget is too small. The ledger has one
+// code for budgets and balances, but its words never change, because digests cover them.
 func LacksBudget(why string) bool { return strings.Contains(why, " left of its budget of ") }
 
-// LacksFunds reports whether a deposit would resolve a failed start.
+// LacksFunds reports whether a deposit may resolve a failed start.
 func LacksFunds(why string) bool {
-	return !LacksBudget(why) && (strings.Contains(why, "slice of this task needs") || strings.Contains(why, `" owes `))
+	return startcode.Of(why) == startcode.CannotPay && !LacksBudget(why)
 }
 
 // AboveCapWords are in the servers' refusal of a lease that costs more than its job's price cap.
 const AboveCapWords = "the job's price cap"
 
 // AboveCap reports whether a start failed because of the job's price cap or its max_price.
-func AboveCap(why string) bool {
-	return strings.Contains(why, AboveCapWords) || strings.Contains(why, "the job's max_price")
-}
+func AboveCap(why string) bool { return startcode.Of(why) == startcode.AboveCap }
 
 // StartedSince reports whether a task has started on a node after a time.
 func (c *Client) StartedSince(ctx context.Context, node string, since time.Time) (bool, error) {

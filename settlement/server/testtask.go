@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 
+	"github.com/joulecloud/joule/internal/startcode"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/nomad"
@@ -67,6 +68,7 @@ func (s *Server) testTask(ctx context.Context, host string) (_ *joulev1.TestTask
 	}
 	task := &joulev1.TestTask{}
 	task.State, task.Detail, err = s.cfg.NewHosts.TestTaskState(ctx, namespace, host)
+	task.Detail = startcode.Text(task.Detail)
 	switch {
 	case lease.Reason == ledger.CloseFinished && (task.State == "complete" || task.State == "none"):
 		task = &joulev1.TestTask{State: "paid", WallMs: lease.Billed.WallMs, ChargedNusd: int64(lease.ChargedNUSD)}

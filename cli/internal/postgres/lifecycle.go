@@ -18,6 +18,7 @@ import (
 
 	"github.com/joulecloud/joule/cli/app"
 	"github.com/joulecloud/joule/internal/dbstatus"
+	"github.com/joulecloud/joule/internal/startcode"
 	"github.com/joulecloud/joule/jobs"
 	"github.com/joulecloud/joule/settlement/nomad"
 	"github.com/joulecloud/joule/settlement/refusal"
@@ -237,8 +238,7 @@ func (d *Database) currentAllocations(ctx context.Context) (map[string]bool, err
 			}
 			failures++
 			if failures == failuresMax || a.ClientStatus == api.AllocClientStatusFailed {
-				_, why, _ := strings.Cut(e.DisplayMessage, " desc = ")
-				return nil, startFailure(cmp.Or(why, e.DisplayMessage))
+				return nil, startFailure(startcode.Text(e.DisplayMessage))
 			}
 		}
 	}

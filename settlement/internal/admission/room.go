@@ -83,6 +83,9 @@ func Demand(job *api.Job) Room {
 	return sum
 }
 
+// KeepsData reports whether a job is a database of `joule db`, whose tasks have commits that no backup has.
+func KeepsData(job *api.Job) bool { return job.Meta["joule_guard"] == "true" }
+
 func sumOf(group *api.TaskGroup) *Group {
 	var sum Group
 	for _, task := range group.Tasks {

@@ -7,15 +7,12 @@ import (
 
 	"github.com/hashicorp/nomad/api"
 
+	"github.com/joulecloud/joule/settlement/internal/admission"
 	"github.com/joulecloud/joule/settlement/internal/tenants"
 )
 
-// A job whose metadata has guardMeta = "true" is a database of `joule db`: its tasks have commits that no backup
-// has. A call that would stop all tasks of a group must name the job in confirmParameter.
-const (
-	guardMeta        = "joule_guard"
-	confirmParameter = "joule_confirm"
-)
+// confirmParameter must name the job in a call that would stop all tasks of a group, if the job keeps data.
+const confirmParameter = "joule_confirm"
 
 // guardStop refuses to stop all tasks of such a job without that confirmation.
 func (r *request) guardStop(id string) error { return r.guardChange(id, &api.Job{}) }
@@ -30,7 +27,7 @@ func (r *request) guardChange(id string, next *api.Job) error {
 	if err != nil {
 		return err
 	}
-	if job.Meta[guardMeta] != "true" || !endsGroup(&job, next) || r.query.Get(confirmParameter) == id {
+	if !admission.KeepsData(&job) || !endsGroup(&job, next) || r.query.Get(confirmParameter) == id {
 		return nil
 	}
 	return refuse(http.StatusConflict, "nothing was stopped: the tasks of %[1]s have the only copies of its latest data. "+

@@ -57,7 +57,6 @@ type Ledger interface {
 type Front struct {
 	ledger Ledger
 	nomad  *dialer
-	idle   idleNodes
 
 	mu      sync.Mutex
 	hosts   map[string]*host
@@ -81,13 +80,8 @@ func New(l Ledger, nomad Nomad) *Front {
 	return &Front{ledger: l, nomad: &dialer{Nomad: nomad}, hosts: map[string]*host{}}
 }
 
-// Run follows Nomad's events, and closes the links of hosts that are retired. When ctx ends, it closes all links.
+// Run closes the links of hosts that are retired. When ctx ends, it closes all links.
 func (f *Front) Run(ctx context.Context) {
-	var following sync.WaitGroup
-	defer following.Wait()
-	if f.nomad.FollowAllocations != nil {
-		following.Go(func() { f.idle.follow(ctx, f.nomad.Nomad) })
-	}
 	tick := time.NewTicker(sweepEvery)
 	defer tick.Stop()
 	for ctx.Err() == nil {

@@ -43,8 +43,8 @@ type Nomad struct {
 	// Token returns an ACL token that may read nodes and jobs. The front uses it to look up whose they are.
 	// It never adds the token to a host's request.
 	Token func() string
-	// FollowAllocations is that of nomad.Client; it may be nil.
-	FollowAllocations func(ctx context.Context, began func(), changed func(node string)) error
+	// NextAllocationChange is that of nomadstate.Mirror.
+	NextAllocationChange func(node string) <-chan struct{}
 }
 
 // Settings describe Nomad's RPC port.

@@ -116,13 +116,28 @@ func (p *proposal) apply(g *groupState) {
 	setShortlist(g.group, &nomad.Shortlist{Hosts: hosts, Avoided: p.avoided, Capped: len(p.ranking.AboveCap) > 0})
 	if all {
 		setShortlist(g.group, nil)
-		hosts = hostsOf(p.ranking.Quotes)
+		hosts = p.usable()
 	}
 	if g.replaced {
 		best := hostsOf(p.equallyGood())
 		spare := slices.DeleteFunc(slices.Clone(hosts), func(host string) bool { return slices.Contains(best, host) })
 		setAffinities(g.group, nomad.HostAffinity("spare", spare, -100))
 	}
+}
+
+// namedHostsMax bounds the hosts without a quote that a job names.
+const namedHostsMax = 256
+
+// usable returns the hosts that Nomad might use without a shortlist. One that the affinity left out would
+// score like the best. In a large market, those that are full or don't fit are left out all the same.
+func (p *proposal) usable() []string {
+	others := p.market
+	if len(others) > namedHostsMax {
+		others = p.ranking.Refused[:min(len(p.ranking.Refused), namedHostsMax)]
+	}
+	hosts := slices.Concat(hostsOf(p.ranking.Quotes), others)
+	slices.Sort(hosts)
+	return slices.Compact(hosts)
 }
 
 // equallyGood returns the preferred hosts. If those cost the same, it adds all others that do.

@@ -11,21 +11,35 @@ import (
 
 	"github.com/hashicorp/nomad/api"
 
+	"github.com/joulecloud/joule/settlement/internal/nomadstate"
 	"github.com/joulecloud/joule/settlement/nomad"
 )
 
 // Market steers customers' jobs. It is safe for concurrent use.
 type Market struct {
 	Ranker
-	nomad     *api.Client
-	inventory inventory
-	warm      warmHosts
-	log       *slog.Logger
+	nomad  *api.Client
+	state  *nomadstate.Mirror
+	claims claims
+	warm   warmHosts
+	log    *slog.Logger
 }
 
 // New returns a market. client sends the server's own token.
-func New(r Ranker, client *nomad.Client, log *slog.Logger) *Market {
-	return &Market{Ranker: r, nomad: client.API(), inventory: inventory{list: client.Nodes}, log: log}
+func New(r Ranker, client *api.Client, state *nomadstate.Mirror, log *slog.Logger) *Market {
+	return &Market{Ranker: r, nomad: client, state: state, log: log}
+}
+
+// viewAgeMax is how old the view of Nomad may be for a ranking. A submission's quota check has just brought it up to date.
+const viewAgeMax = time.Second
+
+// freeHosts returns the hosts with the room that is neither taken nor claimed.
+func (m *Market) freeHosts(ctx context.Context) ([]*nomad.Node, error) {
+	if err := m.state.SyncIfOlder(ctx, viewAgeMax); err != nil {
+		return nil, err
+	}
+	isScheduling := func(job nomad.JobID) bool { return m.state.HasEvaluation(job, api.EvalStatusPending) }
+	return m.claims.subtract(m.state.Hosts, isScheduling, time.Now()), nil
 }
 
 // placeTimeout bounds what placement adds to a submission.
@@ -99,7 +113,7 @@ func (m *Market) place(ctx context.Context, job *api.Job, exists bool) error {
 			return err
 		}
 	}
-	nodes, err := m.inventory.current(ctx)
+	nodes, err := m.freeHosts(ctx)
 	if err != nil {
 		return err
 	}
@@ -141,7 +155,7 @@ func (m *Market) placeGroup(g *groupState, how method, nodes []*nomad.Node, grow
 			return err
 		}
 		p.apply(g)
-		m.inventory.claim(g, p.preferred)
+		m.claims.add(g, p.preferred, time.Now())
 	}
 	return nil
 }

@@ -44,6 +44,7 @@ const (
 type Ranking struct {
 	Quotes   []*Quote
 	RuledOut map[string]int // how many hosts, by the reason
+	Refused  []string       // the hosts that have room, but would get no lease
 	AboveCap []string       // the hosts that only the job's price cap rules out
 }
 
@@ -103,6 +104,7 @@ func (r *Ranking) add(q *Quote, whyNot string) {
 		return
 	}
 	r.RuledOut[whyNot]++
+	r.Refused = append(r.Refused, q.Node.Host)
 	if whyNot == whyAboveCap {
 		r.AboveCap = append(r.AboveCap, q.Host.Name)
 	}

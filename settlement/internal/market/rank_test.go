@@ -3,9 +3,6 @@ package market
 import (
 	"crypto/rand"
 	"crypto/sha256"
-	"encoding/json"
-	"net/http"
-	"net/http/httptest"
 	"slices"
 	"strconv"
 	"strings"
@@ -121,23 +118,14 @@ func nodeStub(name string) *api.NodeListStub {
 			Memory: api.NodeMemoryResources{MemoryMB: 4096}, Disk: api.NodeDiskResources{DiskMB: 10_000}}}
 }
 
-// listNodes passes nodes through Nomad's client, which works out their room.
-func listNodes(t *testing.T, stubs []*api.NodeListStub) []*nomad.Node {
-	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		listed := stubs
-		if r.URL.Path != "/v1/nodes" {
-			listed = nil
+// listNodes works out the room of empty nodes.
+func listNodes(t *testing.T, stubs []*api.NodeListStub) (nodes []*nomad.Node) {
+	for _, stub := range stubs {
+		node := nomad.NodeOf(stub, nil)
+		if node == nil {
+			t.Fatalf("%s isn't one of Joule's hosts", stub.Name)
 		}
-		_ = json.NewEncoder(w).Encode(listed)
-	}))
-	defer server.Close()
-	client, err := nomad.NewClient(server.URL, "")
-	if err != nil {
-		t.Fatal(err)
-	}
-	nodes, err := (&inventory{list: client.Nodes}).current(t.Context())
-	if err != nil {
-		t.Fatal(err)
+		nodes = append(nodes, node)
 	}
 	return nodes
 }

@@ -30,7 +30,7 @@ func (m *Market) renew(ctx context.Context, key nomad.JobID, change renewal) err
 	if job == nil {
 		return err
 	}
-	nodes, err := m.inventory.current(ctx)
+	nodes, err := m.freeHosts(ctx)
 	if err != nil {
 		return err
 	}
@@ -154,7 +154,12 @@ func (m *Market) unblock(g *groupState, nodes []*nomad.Node) (bool, error) {
 }
 
 // retry moves a group away from the host on which an allocation couldn't start.
-func (m *Market) retry(job *storedJob, g *groupState, nodes []*nomad.Node, failed *api.AllocationListStub) (bool, error) {
+func (m *Market) retry(job *storedJob, g *groupState, nodes []*nomad.Node, alloc string) (bool, error) {
+	i := slices.IndexFunc(job.allocs, func(a *api.AllocationListStub) bool { return a.ID == alloc })
+	if i < 0 {
+		return false, nil
+	}
+	failed := job.allocs[i]
 	if failed.TaskGroup != *g.group.Name || failed.JobVersion != *job.Version {
 		return false, nil
 	}

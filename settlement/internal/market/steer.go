@@ -8,6 +8,7 @@ import (
 
 	"github.com/hashicorp/nomad/api"
 
+	"github.com/joulecloud/joule/internal/startcode"
 	"github.com/joulecloud/joule/settlement/nomad"
 )
 
@@ -29,8 +30,6 @@ type Steering struct {
 	Market *Market
 	// Managed returns nil if this server may change customers' jobs.
 	Managed func(context.Context) error
-	// FailedStarts returns the allocations that lately couldn't start.
-	FailedStarts func() []*api.AllocationListStub
 
 	blocked   map[string]*backoff // by evaluation
 	retried   map[string]bool     // by allocation
@@ -57,23 +56,16 @@ func (s *Steering) Run(ctx context.Context) {
 			pause = waitMax // package tenants reports it
 			continue
 		}
-		began := time.Now()
-		evals, _, err := s.Market.nomad.Evaluations().List(filtered(ctx, `Status == "blocked"`))
-		pause = min(max(roundEvery, restFactor*time.Since(began)), waitMax)
+		pause = roundEvery
+		err := s.Market.state.SyncIfOlder(ctx, viewAgeMax)
 		if err == nil {
-			err = errors.Join(s.unblock(ctx, evals), s.retry(ctx), s.refresh(ctx))
+			err = errors.Join(s.unblock(ctx, s.Market.state.Blocked()), s.retry(ctx), s.refresh(ctx))
 		}
 		if err != nil && ctx.Err() == nil && err.Error() != logged {
 			logged = err.Error()
 			s.Market.log.WarnContext(ctx, "can't renew a job's shortlist", "error", err)
 		}
 	}
-}
-
-func filtered(ctx context.Context, filter string) *api.QueryOptions {
-	q := query(ctx, api.AllNamespacesNamespace)
-	q.Filter = filter
-	return q
 }
 
 func (s *Steering) unblock(ctx context.Context, evals []*api.Evaluation) (err error) {
@@ -102,15 +94,14 @@ func (s *Steering) unblock(ctx context.Context, evals []*api.Evaluation) (err er
 
 func (s *Steering) retry(ctx context.Context) (err error) {
 	listed := map[string]bool{}
-	for _, failed := range s.FailedStarts() {
+	for _, failed := range s.Market.state.FailedStarts() {
 		listed[failed.ID] = true
-		why, at := nomad.StartFailure(failed)
-		age := time.Since(at)
-		if s.retried[failed.ID] || age < retryAfter || age > retryWithin || nomad.LacksFunds(why) || nomad.LacksBudget(why) {
+		age := time.Since(failed.StartFailure.At)
+		if s.retried[failed.ID] || age < retryAfter || age > retryWithin || failed.StartFailure.Code == startcode.CannotPay {
 			continue
 		}
-		failure := s.Market.renew(ctx, nomad.JobID{Namespace: failed.Namespace, ID: failed.JobID}, func(job *storedJob, g *groupState, nodes []*nomad.Node) (bool, error) {
-			return s.Market.retry(job, g, nodes, failed)
+		failure := s.Market.renew(ctx, failed.Job(), func(job *storedJob, g *groupState, nodes []*nomad.Node) (bool, error) {
+			return s.Market.retry(job, g, nodes, failed.ID)
 		})
 		s.retried[failed.ID] = failure == nil
 		err = errors.Join(err, failure)
@@ -125,12 +116,10 @@ const refreshesPerRound = 10
 func (s *Steering) refresh(ctx context.Context) (err error) {
 	if len(s.toRefresh) == 0 && time.Since(s.refreshed) > refreshEvery {
 		s.refreshed = time.Now()
-		jobs, _, err := s.Market.nomad.Jobs().List(filtered(ctx, `Type == "service" and Stop == false`))
-		if err != nil {
-			return err
-		}
-		for _, job := range jobs {
-			s.toRefresh = append(s.toRefresh, nomad.JobID{Namespace: job.Namespace, ID: job.ID})
+		for _, job := range s.Market.state.Jobs(api.AllNamespacesNamespace) {
+			if job.Type == api.JobTypeService {
+				s.toRefresh = append(s.toRefresh, job.JobID)
+			}
 		}
 	}
 	n := min(len(s.toRefresh), refreshesPerRound)

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/joulecloud/joule/internal/startcode"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/nomad"
 )
@@ -118,7 +119,7 @@ func (j *Judge) try(ctx context.Context, s *suspect, namespace string, now time.
 		return ledger.OnTrial, err
 	}
 	state, event, err := j.Hosts.TestTaskState(ctx, namespace, s.name)
-	noTest := nomad.LacksFunds(event) || nomad.LacksBudget(event) || state == "failed" && strings.Contains(event, nomad.TestImage)
+	noTest := startcode.Of(event) == startcode.CannotPay || state == "failed" && strings.Contains(event, nomad.TestImage)
 	onTrialFor := now.Sub(time.UnixMilli(int64(s.record.QuarantinedAt)))
 	switch {
 	case err != nil:

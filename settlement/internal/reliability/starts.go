@@ -11,14 +11,14 @@ import (
 
 	"github.com/hashicorp/nomad/api"
 
+	"github.com/joulecloud/joule/internal/startcode"
+	"github.com/joulecloud/joule/settlement/internal/nomadstate"
 	"github.com/joulecloud/joule/settlement/nomad"
 )
 
 const (
-	// lookEvery is the shortest time between two listings of failed allocations.
+	// lookEvery is the time between two looks at the failed starts.
 	lookEvery = time.Second
-	// restFactor keeps those listings to a small part of Nomad's time.
-	restFactor = 30
 	// proofWithin is how long a failed start waits for its task to start elsewhere.
 	proofWithin = 15 * time.Minute
 	// shunFor is how long a host ranks last for a customer whose task it has failed.
@@ -26,61 +26,54 @@ const (
 )
 
 // FailedStart is a start that failed because of its host. Neither the host's word nor the customer's
-// decides that: the same task has since started on another host.
+// decides that: the same task has since started on another host, and has failed on no other.
 type FailedStart struct {
 	Alloc, Namespace, Node, Host string
 	Why                          string
 	At                           time.Time
 }
 
-// Starts follows the allocations that couldn't start. Every server runs it. It is safe for concurrent use.
+// Starts judges the allocations that couldn't start. Every server runs it. It is safe for concurrent use.
 type Starts struct {
+	State *nomadstate.Mirror
 	Nomad *api.Client
 	Log   *slog.Logger
 
-	nextProof map[string]time.Time // by allocation; only Run uses it
+	judged map[string]time.Time // when each allocation failed that needs no further look; only Run uses it
 
 	mu      sync.Mutex
-	failed  []*api.AllocationListStub
-	proved  map[string]FailedStart // by allocation
-	shunned map[[2]string]bool     // namespace and host
+	proved  []FailedStart
+	shunned map[customerAndHost]time.Time
 }
 
-// Failed returns the allocations that lately couldn't start, whoever caused that.
-func (s *Starts) Failed() []*api.AllocationListStub {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.failed
-}
+type customerAndHost struct{ namespace, host string }
 
 // Proved returns the last hour's starts that failed because of their hosts, oldest first.
 func (s *Starts) Proved() []FailedStart {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return slices.SortedFunc(maps.Values(s.proved), func(a, b FailedStart) int { return a.At.Compare(b.At) })
+	return slices.SortedFunc(slices.Values(s.proved), func(a, b FailedStart) int { return a.At.Compare(b.At) })
 }
 
-// FailedFor reports whether a host has failed one of a customer's starts within the last hour.
+// FailedFor reports whether a host has failed one of a customer's starts within the last hour, which then
+// worked elsewhere. That includes failures which other hosts had too, or two broken hosts could go on forever.
 func (s *Starts) FailedFor(namespace, host string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.shunned[[2]string{namespace, host}]
+	_, found := s.shunned[customerAndHost{namespace, host}]
+	return found
 }
 
 // Run follows Nomad until ctx ends.
 func (s *Starts) Run(ctx context.Context) {
-	for pause := lookEvery; ; {
+	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-time.After(pause):
+		case <-time.After(lookEvery):
 		}
-		began := time.Now()
-		err := s.look(ctx)
-		pause = min(max(lookEvery, restFactor*time.Since(began)), time.Minute)
-		if err != nil {
+		if err := s.look(ctx); err != nil {
 			s.Log.DebugContext(ctx, "can't look for failed starts", "error", err) // `joule status` reports Nomad's state
-			pause = max(pause, 10*lookEvery)
 		}
 	}
 }
@@ -88,74 +81,108 @@ func (s *Starts) Run(ctx context.Context) {
 func (s *Starts) look(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	failed, _, err := s.Nomad.Allocations().List((&api.QueryOptions{Namespace: api.AllNamespacesNamespace, Filter: `ClientStatus == "failed"`}).WithContext(ctx))
-	if err != nil {
+	if err := s.State.SyncIfOlder(ctx, 2*lookEvery); err != nil {
 		return err
 	}
-	failed = slices.DeleteFunc(failed, func(a *api.AllocationListStub) bool {
-		why, at := nomad.StartFailure(a)
-		return why == "" || time.Since(at) > proofWithin
-	})
-	proved := map[string]FailedStart{}
-	for _, start := range s.Proved() {
-		if time.Since(start.At) < shunFor {
-			proved[start.Alloc] = start
-		}
-	}
-	nextProof := map[string]time.Time{}
-	for _, a := range failed {
-		why, at := nomad.StartFailure(a)
-		_, known := proved[a.ID]
-		nextProof[a.ID] = s.nextProof[a.ID]
-		if known || time.Now().Before(nextProof[a.ID]) || nomad.LacksFunds(why) || nomad.LacksBudget(why) {
+	s.forgetOld()
+	for _, a := range s.State.FailedStarts() {
+		_, done := s.judged[a.ID]
+		if done || time.Since(a.StartFailure.At) > proofWithin || a.StartFailure.Code == startcode.CannotPay {
 			continue
 		}
-		nextProof[a.ID] = time.Now().Add(time.Since(at) / 4)
-		if host := s.hostAtFault(ctx, a); host != "" {
-			proved[a.ID] = FailedStart{Alloc: a.ID, Namespace: a.Namespace, Node: a.NodeID, Host: host, Why: why, At: at}
+		if err := s.judge(ctx, a); err != nil {
+			return err
 		}
 	}
-	s.nextProof = nextProof
-	s.publish(failed, proved)
 	return nil
 }
 
-func (s *Starts) publish(failed []*api.AllocationListStub, proved map[string]FailedStart) {
-	shunned := map[[2]string]bool{}
-	for _, start := range proved {
-		shunned[[2]string{start.Namespace, start.Host}] = true
+// judge decides about a failed start, once its task has started elsewhere.
+func (s *Starts) judge(ctx context.Context, failed *nomadstate.Allocation) error {
+	siblings := s.State.AllocationsOfJob(failed.Job())
+	siblings = slices.DeleteFunc(siblings, func(a *nomadstate.Allocation) bool {
+		return a.TaskGroup != failed.TaskGroup || a.NodeID == failed.NodeID
+	})
+	host, _ := s.State.HostOf(failed.NodeID)
+	successor := successorOf(failed, siblings)
+	if host == "" || successor == nil {
+		return nil
 	}
+	same, err := s.isSameTask(ctx, failed, successor.ID, host)
+	if err != nil {
+		return err
+	}
+	at := failed.StartFailure.At
+	s.judged[failed.ID] = at
+	if !same {
+		return nil
+	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.failed, s.proved, s.shunned = failed, proved, shunned
+	key := customerAndHost{failed.Namespace, host}
+	if at.After(s.shunned[key]) {
+		s.shunned[key] = at
+	}
+	if !failedAlike(failed, siblings) {
+		s.proved = append(s.proved, FailedStart{Alloc: failed.ID, Namespace: failed.Namespace, Node: failed.NodeID, Host: host, Why: failed.StartFailure.Why, At: at})
+	}
+	return nil
 }
 
-// hostAtFault returns the host of a failed start if the same task has since started elsewhere, or else "".
-// A later version of the job counts only as a retry, since the customer may have fixed the job.
-func (s *Starts) hostAtFault(ctx context.Context, failed *api.AllocationListStub) string {
+func (s *Starts) forgetOld() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.judged == nil {
+		s.judged, s.shunned = map[string]time.Time{}, map[customerAndHost]time.Time{}
+	}
+	maps.DeleteFunc(s.judged, func(_ string, at time.Time) bool { return time.Since(at) > shunFor })
+	maps.DeleteFunc(s.shunned, func(_ customerAndHost, at time.Time) bool { return time.Since(at) > shunFor })
+	s.proved = slices.DeleteFunc(s.proved, func(start FailedStart) bool { return time.Since(start.At) > shunFor })
+}
+
+// successorOf returns the first of the siblings that was placed after a failed allocation and has started, or nil.
+func successorOf(failed *nomadstate.Allocation, siblings []*nomadstate.Allocation) (first *nomadstate.Allocation) {
+	for _, a := range siblings {
+		if a.Started && a.CreateIndex > failed.CreateIndex && (first == nil || a.CreateIndex < first.CreateIndex) {
+			first = a
+		}
+	}
+	return first
+}
+
+// failedAlike reports whether the task has failed on another host too, at about the same time. Then its
+// registry or another service was probably down.
+func failedAlike(failed *nomadstate.Allocation, siblings []*nomadstate.Allocation) bool {
+	return slices.ContainsFunc(siblings, func(a *nomadstate.Allocation) bool {
+		other := a.StartFailure
+		return other != nil && other.Code == failed.StartFailure.Code && other.At.Sub(failed.StartFailure.At).Abs() < proofWithin
+	})
+}
+
+// isSameTask reports whether a successor's start proves anything. A later version of the job counts only
+// as a retry, since the customer may have fixed the job. The mirror doesn't have allocations' versions.
+func (s *Starts) isSameTask(ctx context.Context, failed *nomadstate.Allocation, successor, host string) (bool, error) {
 	opts := (&api.QueryOptions{Namespace: failed.Namespace}).WithContext(ctx)
 	allocs, _, err := s.Nomad.Jobs().Allocations(failed.JobID, false, opts)
 	if err != nil {
-		return ""
+		return false, err
 	}
-	at := slices.IndexFunc(allocs, func(a *api.AllocationListStub) bool {
-		return a.TaskGroup == failed.TaskGroup && a.CreateIndex > failed.CreateIndex && a.NodeID != failed.NodeID && nomad.HasStarted(a)
-	})
-	if at < 0 {
-		return ""
+	versions := map[string]uint64{}
+	for _, a := range allocs {
+		versions[a.ID] = a.JobVersion
 	}
-	node, _, err := s.Nomad.Nodes().Info(failed.NodeID, opts)
+	failedVersion, hasFailed := versions[failed.ID]
+	startedVersion, hasStarted := versions[successor]
+	if !hasFailed || !hasStarted { // the job was purged meanwhile
+		return false, nil
+	}
+	if startedVersion == failedVersion && failed.StartFailure.Code != startcode.AboveCap { // a retry avoids a host that only pretends to be too expensive
+		return true, nil
+	}
+	started, _, err := s.Nomad.Allocations().Info(successor, opts)
 	if err != nil {
-		return ""
+		return false, err
 	}
-	host := node.Attributes[nomad.HostAttribute]
-	why, _ := nomad.StartFailure(failed)
-	if allocs[at].JobVersion == failed.JobVersion && !nomad.AboveCap(why) { // a retry avoids a host that only pretends to be too expensive
-		return host
-	}
-	started, _, err := s.Nomad.Allocations().Info(allocs[at].ID, opts)
-	if err != nil || !slices.Contains(nomad.AvoidedHosts(started.GetTaskGroup()), host) {
-		return ""
-	}
-	return host
+	return slices.Contains(nomad.AvoidedHosts(started.GetTaskGroup()), host), nil
 }

@@ -27,6 +27,9 @@ func (t *Tenants) Alerts() []*joulev1.Alert {
 	for _, job := range idle[:min(len(idle), alertsMax)] {
 		advice := fmt.Sprintf("The leader stops such allocations after %s, if its nomad_token_file has a management token. `joule customer suspend %s` stops all jobs of the customer.",
 			durations.Rough(t.UnpaidLimit), job.customer)
+		if len(job.spared) > 0 {
+			advice = fmt.Sprintf("The job stays, since some of its tasks pay or have a database's data. If that is a pretext, `joule customer suspend %s` stops it.", job.customer)
+		}
 		alerts = append(alerts, &joulev1.Alert{
 			Code: "unpaid_room", Severity: joulev1.Severity_SEVERITY_WARNING, Target: &joulev1.Target{Kind: "capacity"}, Advice: advice,
 			Text: fmt.Sprintf("Job %.64q of customer %s has held %d MiB and %d GPUs for %s without paying for them.",

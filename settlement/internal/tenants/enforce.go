@@ -27,6 +27,8 @@ func (t *Tenants) Enforce(ctx context.Context) {
 type enforcer struct {
 	*Tenants
 	judged time.Time // the survey that the last round acted on
+
+	due map[jobKey]time.Duration // each job's mostlyUnpaid when it was first found due to be stopped
 }
 
 func (e *enforcer) round(ctx context.Context) error {
@@ -38,7 +40,10 @@ func (e *enforcer) round(ctx context.Context) error {
 		return err
 	}
 	suspendedErr := e.stopSuspended(ctx)
-	idleErr := e.stopIdle(ctx)
+	idleErr := e.survey(ctx) // a task may have begun to pay since the last one
+	if idleErr == nil {
+		idleErr = e.stopIdle(ctx)
+	}
 	return errors.Join(suspendedErr, idleErr)
 }
 
@@ -52,42 +57,111 @@ func (e *enforcer) stopSuspended(ctx context.Context) error {
 	if len(barred) == 0 {
 		return nil
 	}
-	jobs, err := e.liveJobs(ctx, api.AllNamespacesNamespace)
-	errs := []error{err}
-	for _, job := range jobs {
-		if c, found := barred[job.Namespace]; found {
-			errs = append(errs, e.stopJob(ctx, jobKey{job.Namespace, job.ID}, "its customer is "+c.Status.String()))
+	if err := e.State.Sync(ctx); err != nil {
+		return err
+	}
+	var errs []error
+	for namespace, c := range barred {
+		for _, job := range e.State.Jobs(namespace) {
+			if job.IsLive() {
+				errs = append(errs, e.stopJob(ctx, jobKey{namespace, job.ID}, "its customer is "+c.Status.String()))
+			}
 		}
 	}
 	return errors.Join(errs...)
 }
 
 // stopIdle stops the allocations that have been unpaid for too long. The cause may be their host, so Nomad may
-// replace them. A job that stays unpaid all the same is stopped.
+// replace them. A job that stays unpaid all the same loses its room. If it has just been changed, it gets a tenth
+// of the limit to start, once.
 func (e *enforcer) stopIdle(ctx context.Context) error {
 	idle, at := e.watch.last()
 	if !at.After(e.judged) || time.Since(at) > 2*pauseMax {
 		return nil
 	}
 	e.judged = at
+	due := map[jobKey]time.Duration{}
 	var errs []error
 	for _, job := range idle {
-		stopJobs := map[string]bool{} // the job and its unpaid runs
-		for _, a := range job.allocs {
-			switch {
-			case a.stopping():
-			case job.mustStop(e.UnpaidLimit) && a.unpaidFor >= e.UnpaidLimit/10: // a job that was repaired gets time to start
-				stopJobs[job.id], stopJobs[a.JobID] = true, true
-			case a.unpaidFor >= e.UnpaidLimit:
-				errs = append(errs, e.stopAllocation(ctx, job, a.ID))
-			}
+		if !job.mustStop(e.UnpaidLimit) {
+			errs = append(errs, e.replaceUnpaid(ctx, job, job.allocs))
+			continue
 		}
-		for id := range stopJobs {
-			why := fmt.Sprintf("it held room for %s without running tasks that pay for it", durations.Rough(job.mostlyUnpaid))
-			errs = append(errs, e.stopJob(ctx, jobKey{job.namespace, id}, why))
+		since, wasDue := e.due[job.jobKey]
+		if !wasDue {
+			since = job.mostlyUnpaid
+		}
+		if job.mayHaveBeenRepaired(e.UnpaidLimit/10) && job.mostlyUnpaid-since < e.UnpaidLimit/10 {
+			due[job.jobKey] = since
+			continue
+		}
+		errs = append(errs, e.free(ctx, job))
+	}
+	e.due = due
+	return errors.Join(errs...)
+}
+
+// replaceUnpaid stops those of the allocations that have been unpaid for too long.
+func (e *enforcer) replaceUnpaid(ctx context.Context, job *idleJob, allocs []idleAlloc) error {
+	var errs []error
+	for _, a := range allocs {
+		if !a.Stopping() && !a.spared && a.unpaidFor >= e.UnpaidLimit {
+			errs = append(errs, e.stopAllocation(ctx, job, a.ID))
 		}
 	}
 	return errors.Join(errs...)
+}
+
+// free takes a job's unpaid room away permanently, as far as that stops no allocation that is spared. It stops
+// the job and its runs, or else empties groups. Nomad can't shrink a group without choosing what ends.
+func (e *enforcer) free(ctx context.Context, job *idleJob) error {
+	runs := map[string]bool{}
+	groups := map[runGroup]bool{}
+	var rest []idleAlloc
+	for _, a := range job.allocs {
+		group := runGroup{a.JobID, a.TaskGroup}
+		switch {
+		case a.Stopping():
+		case !job.sparesRun(a.JobID):
+			runs[a.JobID] = true
+		case !job.spared[group]:
+			groups[group] = true
+		default:
+			rest = append(rest, a)
+		}
+	}
+	if len(runs) > 0 && !job.sparesRun(job.id) {
+		runs[job.id] = true
+	}
+	why := fmt.Sprintf("it held room for %s without running tasks that pay for it", durations.Rough(job.mostlyUnpaid))
+	errs := []error{e.replaceUnpaid(ctx, job, rest)}
+	for run := range runs {
+		errs = append(errs, e.stopJob(ctx, jobKey{job.namespace, run}, why))
+	}
+	for group := range groups {
+		errs = append(errs, e.emptyGroup(ctx, jobKey{job.namespace, group.run}, group.group, why))
+	}
+	return errors.Join(errs...)
+}
+
+// emptyGroup sets a group's count to 0. It registers the job again, since a deployment or the
+// group's scaling block would make Nomad refuse to scale it.
+func (e *enforcer) emptyGroup(ctx context.Context, key jobKey, name, why string) error {
+	job, _, err := e.nomad.Jobs().Info(key.id, query(ctx, key.namespace))
+	if err != nil {
+		return fmt.Errorf("read job %s: %w", key, err)
+	}
+	group := job.LookupTaskGroup(name)
+	if group == nil || *group.Count == 0 {
+		return nil
+	}
+	e.log.WarnContext(ctx, "stopping a group", "job", key.String(), "group", name, "why", why)
+	_, _, _ = e.nomad.Jobs().Scale(key.id, name, nil, "Joule stopped the group: "+why, true, nil, write(ctx, key.namespace)) // only a note
+	group.Count, group.Scaling = new(0), nil
+	if _, _, err := e.nomad.Jobs().EnforceRegister(job, *job.JobModifyIndex, write(ctx, key.namespace)); err != nil {
+		return fmt.Errorf("stop group %s of job %s: %w", name, key, err)
+	}
+	return nil
 }
 
 func (e *enforcer) stopAllocation(ctx context.Context, job *idleJob, id string) error {

@@ -8,7 +8,9 @@ import (
 
 	"github.com/hashicorp/nomad/api"
 
+	"github.com/joulecloud/joule/internal/durations"
 	"github.com/joulecloud/joule/settlement/internal/admission"
+	"github.com/joulecloud/joule/settlement/internal/nomadstate"
 	"github.com/joulecloud/joule/settlement/ledger"
 )
 
@@ -23,32 +25,30 @@ func (t *Tenants) CheckQuota(ctx context.Context, c ledger.Customer, job *api.Jo
 	if c.Status != ledger.CustomerActive {
 		return &admission.Refusal{Field: "customer", Why: fmt.Sprintf("%s is %s: ask the operator", c.Name, c.Status)}
 	}
-	allocs, err := t.allocations(ctx, c.Namespace)
+	if err := t.State.Sync(ctx); err != nil {
+		return err
+	}
+	reserved, jobs, err := t.reservedByJob(ctx, c.Namespace)
 	if err != nil {
 		return err
 	}
 	var others, replaced admission.Room
-	for _, a := range allocs {
-		if a.stopping() {
-			continue
-		}
-		if a.JobID == *job.ID && !another {
-			replaced = replaced.Plus(a.reserved())
+	for id, room := range reserved {
+		if id == *job.ID && !another {
+			replaced = room
 		} else {
-			others = others.Plus(a.reserved())
+			others = others.Plus(room)
 		}
 	}
 	demand := admission.Demand(job)
+	if wait := t.watch.barredFor(c.Namespace); wait > 0 && demand.Tasks >= replaced.Tasks {
+		return &admission.Refusal{Field: "job", Why: fmt.Sprintf("your jobs have held room for hours without running tasks that pay for it: stop them, and try again in %s", durations.Rough(wait))}
+	}
 	if replaced.Tasks > 0 && demand.Within(replaced) {
 		return nil
 	}
-
-	jobs, err := t.liveJobs(ctx, c.Namespace)
-	if err != nil {
-		return err
-	}
-	if len(jobs) >= jobsMax {
-		return &admission.Refusal{Field: "job", Why: fmt.Sprintf("you have %d jobs that run or wait, which is the limit", len(jobs))}
+	if jobs >= jobsMax {
+		return &admission.Refusal{Field: "job", Why: fmt.Sprintf("you have %d jobs that run or wait, which is the limit", jobs)}
 	}
 	quota, own := t.Quotas[c.Name]
 	if !own {
@@ -64,6 +64,36 @@ func (t *Tenants) CheckQuota(ctx context.Context, c ledger.Customer, job *api.Jo
 		return err
 	}
 	return admission.CheckQuota(others.Plus(demand), quota, funds)
+}
+
+// reservedByJob returns the room that each of a customer's jobs has or is about to get, and how many jobs are live.
+func (t *Tenants) reservedByJob(ctx context.Context, namespace string) (reserved map[string]admission.Room, live int, _ error) {
+	var waiting []*nomadstate.Job
+	for _, job := range t.State.Jobs(namespace) {
+		if job.IsLive() {
+			live++
+		}
+		if job.Status == "pending" || t.State.HasEvaluation(job.JobID, api.EvalStatusPending, api.EvalStatusBlocked) {
+			waiting = append(waiting, job)
+		}
+	}
+	// The allocations are read last, so that a job which is placed meanwhile is found one way or the other.
+	reserved = map[string]admission.Room{}
+	for _, a := range t.State.HoldingRoom(namespace) {
+		if !a.Stopping() {
+			reserved[a.JobID] = reserved[a.JobID].Plus(a.Reserved())
+		}
+	}
+	for _, job := range waiting {
+		spec, err := t.State.Spec(ctx, job)
+		if err != nil {
+			return nil, 0, err
+		}
+		if !spec.Demand.Within(reserved[job.ID]) {
+			reserved[job.ID] = spec.Demand
+		}
+	}
+	return reserved, live, nil
 }
 
 // Solvent reports whether a customer is active and has any money. What is free of charge needs that.

@@ -15,6 +15,7 @@ import (
 	"github.com/hashicorp/nomad/api"
 
 	"github.com/joulecloud/joule/settlement/internal/admission"
+	"github.com/joulecloud/joule/settlement/internal/nomadstate"
 	"github.com/joulecloud/joule/settlement/ledger"
 )
 
@@ -41,6 +42,8 @@ type Ledger interface {
 // Tenants is safe for concurrent use.
 type Tenants struct {
 	Config
+	State *nomadstate.Mirror // must be set before any call
+
 	server string // this server's name
 	nomad  *api.Client
 	ledger Ledger

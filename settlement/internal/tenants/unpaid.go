@@ -4,13 +4,18 @@ import (
 	"cmp"
 	"time"
 
+	"github.com/hashicorp/nomad/api"
+
 	"maps"
 	"slices"
 
 	"github.com/joulecloud/joule/settlement/internal/admission"
+	"github.com/joulecloud/joule/settlement/internal/nomadstate"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/nomad"
 )
+
+type allocation = nomadstate.Allocation
 
 // jobKey names a job among all namespaces.
 type jobKey struct{ namespace, id string }
@@ -35,11 +40,39 @@ type idleJob struct {
 
 	mostlyUnpaid   time.Duration // how long it has paid for less than half of its room
 	secondSupplier time.Duration // how long that was so on the hosts of the supplier with the second longest time
+
+	spared map[runGroup]bool // the groups that have an allocation which must not be stopped
+}
+
+// runGroup names a task group of a job, or of one of its runs.
+type runGroup struct{ run, group string }
+
+// spareCopies marks the copies of a database. all has the job's allocations, also those on disconnected hosts.
+func (j *idleJob) spareCopies(all []*allocation) {
+	for _, a := range all {
+		if a.Started && (a.HoldsRoom() || a.ClientStatus == api.AllocClientStatusUnknown) {
+			j.spared[runGroup{a.JobID, a.TaskGroup}] = true
+		}
+	}
+	for i, a := range j.allocs {
+		j.allocs[i].spared = a.spared || a.Started
+	}
+}
+
+// sparesRun reports whether the job, or one run of it, has an allocation that must not be stopped.
+func (j *idleJob) sparesRun(run string) bool {
+	for group := range j.spared {
+		if group.run == run || run == j.id {
+			return true
+		}
+	}
+	return false
 }
 
 type idleAlloc struct {
 	allocation
 	unpaidFor time.Duration
+	spared    bool // it pays for half of its room, or has data that may exist nowhere else
 }
 
 // longest returns how long the job, or its oldest such allocation, has been unpaid.
@@ -60,6 +93,8 @@ const patience = 6
 type clocks struct {
 	allocs map[string]time.Duration
 	jobs   map[jobKey]*jobClock // a job has one too, since its customer can replace allocations at will
+
+	customers map[string]time.Duration // by namespace, since a customer can replace jobs at will too
 }
 
 type jobClock struct {
@@ -78,13 +113,17 @@ func (c *clocks) advance(passed time.Duration, m market) (idle []*idleJob) {
 		}
 		key := jobKey{a.Namespace, cmp.Or(nomad.ParentOf(a.JobID), a.JobID)}
 		if jobs[key] == nil {
-			jobs[key] = &idleJob{jobKey: key, customer: customer.Name}
+			jobs[key] = &idleJob{jobKey: key, customer: customer.Name, spared: map[runGroup]bool{}}
 		}
 		job, paid := jobs[key], m.paid[a.ID]
 		job.paid = job.paid.Plus(paid)
 
+		spared := paid.Plus(paid).Covers(a.Reserved())
+		if spared {
+			job.spared[runGroup{a.JobID, a.TaskGroup}] = true
+		}
 		unpaidFor, seen := c.allocs[a.ID]
-		if _, onHost := m.suppliers[a.NodeID]; !onHost || paid.Covers(a.reserved()) {
+		if _, onHost := m.suppliers[a.NodeID]; !onHost || paid.Covers(a.Reserved()) {
 			if unpaidFor > passed {
 				allocs[a.ID] = unpaidFor - passed
 			}
@@ -97,8 +136,8 @@ func (c *clocks) advance(passed time.Duration, m market) (idle []*idleJob) {
 		if len(job.allocs) == 0 {
 			idle = append(idle, job)
 		}
-		job.allocs = append(job.allocs, idleAlloc{a, unpaidFor})
-		job.unpaid = job.unpaid.Plus(a.reserved())
+		job.allocs = append(job.allocs, idleAlloc{a, unpaidFor, spared})
+		job.unpaid = job.unpaid.Plus(a.Reserved())
 	}
 	c.allocs = allocs
 	c.advanceJobs(passed, idle, m)
@@ -149,4 +188,45 @@ func (c *clocks) advanceJobs(passed time.Duration, idle []*idleJob, m market) {
 // mustStop reports whether the whole job is to be stopped. If two suppliers haven't started it, the fault is its own.
 func (j *idleJob) mustStop(limit time.Duration) bool {
 	return j.mostlyUnpaid >= patience*limit || j.mostlyUnpaid >= 2*limit && j.secondSupplier >= limit/2
+}
+
+// mayHaveBeenRepaired reports whether all of a job's unpaid allocations are new.
+func (j *idleJob) mayHaveBeenRepaired(within time.Duration) bool {
+	return !slices.ContainsFunc(j.allocs, func(a idleAlloc) bool { return !a.Stopping() && a.unpaidFor >= within })
+}
+
+// customerLimit times the limit is how long a customer's jobs may pay for nothing, before it can start no more.
+const customerLimit = 2 * patience
+
+// advanceCustomers moves the customers' clocks. It returns, by namespace, how long those that are past their
+// limit must wait. A clock runs forward while a customer's jobs that pay nothing hold more than its others pay for.
+func (c *clocks) advanceCustomers(passed, limit time.Duration, idle []*idleJob, m market) (barred map[string]time.Duration) {
+	unpaid, paid := map[string]admission.Room{}, map[string]admission.Room{}
+	for _, job := range idle {
+		if len(job.spared) == 0 {
+			unpaid[job.namespace] = unpaid[job.namespace].Plus(job.unpaid)
+		}
+	}
+	for _, a := range m.allocs {
+		paid[a.Namespace] = paid[a.Namespace].Plus(m.paid[a.ID])
+	}
+	next := map[string]time.Duration{}
+	for namespace, unpaidFor := range c.customers {
+		if unpaidFor > passed {
+			next[namespace] = unpaidFor - passed
+		}
+	}
+	for namespace, room := range unpaid {
+		if room.MemoryMiB > paid[namespace].MemoryMiB || room.GPUs > paid[namespace].GPUs {
+			next[namespace] = c.customers[namespace] + passed
+		}
+	}
+	c.customers = next
+	barred = map[string]time.Duration{}
+	for namespace, unpaidFor := range next {
+		if unpaidFor > customerLimit*limit {
+			barred[namespace] = unpaidFor - customerLimit*limit
+		}
+	}
+	return barred
 }

@@ -2,7 +2,6 @@ package tenants
 
 import (
 	"context"
-	"fmt"
 	"sync"
 	"time"
 
@@ -20,7 +19,17 @@ type watch struct {
 	at   time.Time
 	idle []*idleJob // never changed, only replaced
 
-	clocks clocks // only survey uses them
+	barred map[string]time.Duration // see advanceCustomers
+
+	surveying sync.Mutex
+	clocks    clocks // guarded by surveying
+}
+
+// barredFor returns how long a customer must wait before it may start more jobs.
+func (w *watch) barredFor(namespace string) time.Duration {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.barred[namespace]
 }
 
 func (w *watch) last() (idle []*idleJob, at time.Time) {
@@ -64,35 +73,59 @@ const pauseMax = 30 * time.Second
 func (t *Tenants) survey(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	allocs, err := t.allocations(ctx, api.AllNamespacesNamespace)
-	if err != nil {
+	t.watch.surveying.Lock()
+	defer t.watch.surveying.Unlock()
+	if err := t.State.Sync(ctx); err != nil {
 		return err
+	}
+	m := market{suppliers: map[string]string{}}
+	for _, a := range t.State.HoldingRoom(api.AllNamespacesNamespace) {
+		m.allocs = append(m.allocs, *a)
+		// An operator's Nomad may have other nodes, whose room isn't for rent.
+		if host, supplier := t.State.HostOf(a.NodeID); host != "" {
+			m.suppliers[a.NodeID] = supplier
+		}
 	}
 	// Without a leader no lease can open, which is no customer's fault.
 	if err := t.ledger.Read(ctx, func(*ledger.Ledger) error { return nil }); err != nil {
 		return err
 	}
-	paid, err := t.paidRoom()
+	var err error
+	m.paid, err = t.paidRoom()
 	if err != nil {
 		return err
 	}
-	customers, err := t.customers()
+	m.customers, err = t.customers()
 	if err != nil {
 		return err
 	}
-	suppliers, err := t.suppliersOfNodes(ctx, allocs, paid)
-	if err != nil {
-		return err
-	}
-
 	now := time.Now()
 	_, before := t.watch.last()
 	passed := min(now.Sub(before), 2*pauseMax) // an outage of the servers counts as a minute
-	idle := t.watch.clocks.advance(passed, market{allocs, paid, customers, suppliers})
-
+	idle := t.watch.clocks.advance(passed, m)
+	err = t.spareData(ctx, idle)
+	barred := t.watch.clocks.advanceCustomers(passed, t.UnpaidLimit, idle, m)
+	if err != nil {
+		idle = nil // nothing is stopped, since it isn't known what has data
+	}
 	t.watch.mu.Lock()
 	defer t.watch.mu.Unlock()
-	t.watch.idle, t.watch.at = idle, now
+	t.watch.idle, t.watch.barred, t.watch.at = idle, barred, now
+	return err
+}
+
+// spareData marks the allocations of databases that have run, and so may have commits that no backup has.
+func (t *Tenants) spareData(ctx context.Context, idle []*idleJob) error {
+	for _, job := range idle {
+		id := nomad.JobID{Namespace: job.namespace, ID: job.id}
+		spec, err := t.State.Spec(ctx, t.State.Job(id))
+		if err != nil {
+			return err
+		}
+		if spec.KeepsData {
+			job.spareCopies(t.State.AllocationsOfJob(id))
+		}
+	}
 	return nil
 }
 
@@ -110,27 +143,4 @@ func (t *Tenants) paidRoom() (map[string]admission.Room, error) {
 		return more
 	})
 	return paid, err
-}
-
-// suppliersOfNodes returns the suppliers of Joule's hosts. An operator's Nomad may have other nodes, whose room
-// isn't for rent. If every allocation is paid for, it asks nothing.
-func (t *Tenants) suppliersOfNodes(ctx context.Context, allocs []allocation, paid map[string]admission.Room) (map[string]string, error) {
-	allPaid := true
-	for _, a := range allocs {
-		allPaid = allPaid && paid[a.ID].Covers(a.reserved())
-	}
-	if allPaid {
-		return nil, nil
-	}
-	nodes, _, err := t.nomad.Nodes().List(query(ctx, ""))
-	if err != nil {
-		return nil, fmt.Errorf("list nodes: %w", err)
-	}
-	suppliers := map[string]string{}
-	for _, n := range nodes {
-		if driver := n.Drivers[admission.Driver]; driver != nil && driver.Attributes[nomad.HostAttribute] != "" {
-			suppliers[n.ID] = driver.Attributes["driver.joule.supplier"]
-		}
-	}
-	return suppliers, nil
 }

@@ -1,0 +1,72 @@
+// Package startcode says why a task didn't start, in a form that programs can act on. Nomad passes a
+// driver's error on only as text, so the driver appends the code to it: "… (code: cannot_pay)".
+package startcode
+
+import (
+	"fmt"
+	"regexp"
+	"strings"
+)
+
+// Code is the cause of a failed start.
+type Code string
+
+// The codes. A reader treats one that it doesn't know like Other.
+const (
+	CannotPay    Code = "cannot_pay"      // the customer's money or the job's budget doesn't allow a lease
+	AboveCap     Code = "above_price_cap" // the host's price is above the job's cap or max_price
+	EndedUnready Code = "ended_unready"   // the program ran, but ended before it was ready
+	Other        Code = "start_failed"
+)
+
+// Wrap appends a code to an error.
+func Wrap(err error, code Code) error { return fmt.Errorf("%w (code: %s)", err, code) }
+
+var suffix = regexp.MustCompile(` \(code: ([a-z_]+)\)$`)
+
+// Parse splits the message of a task event into its code, and its text for people.
+func Parse(message string) (code Code, text string) {
+	text = message
+	if _, inner, wrapped := strings.Cut(text, " desc = "); wrapped { // by gRPC
+		text = inner
+	}
+	match := suffix.FindStringSubmatch(text)
+	if match == nil {
+		return ofOlderHost(text), text
+	}
+	return Code(match[1]), strings.TrimSuffix(text, match[0])
+}
+
+// Of returns the code in the message of a task event.
+func Of(message string) Code {
+	code, _ := Parse(message)
+	return code
+}
+
+// Text returns the message of a task event as people should see it.
+func Text(message string) string {
+	_, text := Parse(message)
+	return text
+}
+
+// olderWords are the words by which the failures of hosts up to release bbded222 are known. Those hosts send no code.
+var olderWords = []struct {
+	words string
+	code  Code
+}{
+	{" before it was ready", EndedUnready},
+	{" left of its budget of ", CannotPay},
+	{"slice of this task needs", CannotPay},
+	{`" owes `, CannotPay},
+	{"the job's price cap", AboveCap},
+	{"the job's max_price", AboveCap},
+}
+
+func ofOlderHost(text string) Code {
+	for _, older := range olderWords {
+		if strings.Contains(text, older.words) {
+			return older.code
+		}
+	}
+	return Other
+}

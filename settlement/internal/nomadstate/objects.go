@@ -1,0 +1,131 @@
+package nomadstate
+
+import (
+	"time"
+
+	"github.com/hashicorp/nomad/api"
+
+	"github.com/joulecloud/joule/internal/startcode"
+	"github.com/joulecloud/joule/settlement/internal/admission"
+	"github.com/joulecloud/joule/settlement/nomad"
+)
+
+// Allocation is an allocation that Nomad hasn't garbage collected. It has no job version, since events lack that.
+type Allocation struct {
+	ID, Namespace, JobID, TaskGroup, NodeID string
+	DesiredStatus, ClientStatus             string
+	CreateIndex                             uint64
+	CreateTime                              time.Time
+	AllocatedResources                      Resources // empty unless it holds room
+
+	Started      bool          // one of its tasks has run
+	StartFailure *StartFailure // nil unless nomad.StartFailure gives a cause
+}
+
+// Resources is what Nomad has granted to an allocation's tasks. Nomad's own type lacks the lifecycles.
+type Resources struct {
+	Tasks          map[string]api.AllocatedTaskResources
+	TaskLifecycles map[string]*api.TaskLifecycle
+}
+
+// StartFailure says why none of an allocation's tasks could start.
+type StartFailure struct {
+	Why  string
+	Code startcode.Code
+	At   time.Time
+}
+
+// Job returns the name of the allocation's job.
+func (a *Allocation) Job() nomad.JobID { return nomad.JobID{Namespace: a.Namespace, ID: a.JobID} }
+
+// HoldsRoom reports whether the allocation takes room on its node. One that was told to stop does so
+// until its client has stopped it.
+func (a *Allocation) HoldsRoom() bool {
+	return a.ClientStatus == api.AllocClientStatusPending || a.ClientStatus == api.AllocClientStatusRunning
+}
+
+// Stopping reports whether Nomad has told the allocation to stop.
+func (a *Allocation) Stopping() bool { return a.DesiredStatus != api.AllocDesiredStatusRun }
+
+// Reserved returns the room that the allocation holds.
+func (a *Allocation) Reserved() admission.Room {
+	var sum admission.Group
+	for name, task := range a.AllocatedResources.Tasks {
+		room := admission.Room{Tasks: 1, MHz: task.Cpu.CpuShares, MemoryMiB: task.Memory.MemoryMB}
+		for _, device := range task.Devices {
+			room.GPUs += int64(len(device.DeviceIDs))
+		}
+		sum.Add(room, a.AllocatedResources.TaskLifecycles[name])
+	}
+	return sum.Reserved()
+}
+
+// stub returns what nomad.NodeOf reads of an allocation.
+func (a *Allocation) stub() *api.AllocationListStub {
+	tasks := map[string]*api.AllocatedTaskResources{}
+	for name, task := range a.AllocatedResources.Tasks {
+		tasks[name] = &task
+	}
+	return &api.AllocationListStub{ID: a.ID, Namespace: a.Namespace, JobID: a.JobID, AllocatedResources: &api.AllocatedResources{Tasks: tasks}}
+}
+
+// allocationJSON is an allocation in a list or an event.
+type allocationJSON struct {
+	api.AllocationListStub
+	AllocatedResources Resources
+}
+
+func allocationOf(j *allocationJSON) *Allocation {
+	stub := &j.AllocationListStub
+	a := &Allocation{
+		ID: j.ID, Namespace: j.Namespace, JobID: j.JobID, TaskGroup: j.TaskGroup, NodeID: j.NodeID,
+		DesiredStatus: j.DesiredStatus, ClientStatus: j.ClientStatus,
+		CreateIndex: j.CreateIndex, CreateTime: time.Unix(0, j.CreateTime), Started: nomad.HasStarted(stub),
+	}
+	if a.HoldsRoom() {
+		a.AllocatedResources = j.AllocatedResources
+	}
+	if why, at := nomad.StartFailure(stub); why != "" {
+		a.StartFailure = &StartFailure{Why: why, Code: nomad.StartFailureCode(stub), At: at}
+	}
+	return a
+}
+
+// Job is a job that hasn't been stopped. It may have finished.
+type Job struct {
+	nomad.JobID
+	Type, Status string
+
+	version jobVersion
+	spec    *Spec // nil until it is read, since a list doesn't have it
+}
+
+// jobVersion tells apart the definitions that a job has had, also before a restore.
+type jobVersion struct {
+	index      uint64
+	submitTime int64
+}
+
+// IsLive reports whether the job runs, waits for room, or may start others.
+func (j *Job) IsLive() bool { return j.Status != "dead" }
+
+// Spec is what readers need of a job's definition. The whole of it can have megabytes.
+type Spec struct {
+	Demand    admission.Room
+	KeepsData bool          // its tasks have data that no backup has
+	Services  []nomad.Group // without their Numbers
+}
+
+func jobOf(j *api.Job) *Job {
+	return &Job{
+		JobID:   nomad.JobID{Namespace: *j.Namespace, ID: *j.ID},
+		Type:    *j.Type,
+		Status:  *j.Status,
+		version: jobVersion{*j.JobModifyIndex, *j.SubmitTime},
+		spec:    &Spec{Demand: admission.Demand(j), KeepsData: admission.KeepsData(j), Services: nomad.ServingGroups(j)},
+	}
+}
+
+func jobIDOf(e *api.Evaluation) nomad.JobID { return nomad.JobID{Namespace: e.Namespace, ID: e.JobID} }
+
+func isSet(flag *bool) bool { return flag != nil && *flag }

@@ -1,0 +1,131 @@
+package nomadstate
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/hashicorp/nomad/api"
+
+	"github.com/joulecloud/joule/settlement/nomad"
+)
+
+// Hosts returns Joule's ready and paused nodes with their free room, sorted by host. The slice is the caller's.
+func (m *Mirror) Hosts() []*nomad.Node {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	return slices.Clone(m.store.hosts)
+}
+
+// HostOf returns the host and the supplier of a node in any state. They are "" unless the node is Joule's.
+func (m *Mirror) HostOf(node string) (host, supplier string) {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	return m.store.attribute(node, nomad.HostAttribute), m.store.attribute(node, "driver.joule.supplier")
+}
+
+// HoldingRoom returns the allocations that take room on nodes, in one namespace or with "*" in all.
+func (m *Mirror) HoldingRoom(namespace string) []*Allocation {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	return inNamespace(m.store.holdingRoom, namespace)
+}
+
+func inNamespace[V any](x index[string, V], namespace string) (list []V) {
+	if namespace != api.AllNamespacesNamespace {
+		return slices.Collect(maps.Values(x[namespace]))
+	}
+	for _, objects := range x {
+		list = slices.AppendSeq(list, maps.Values(objects))
+	}
+	return list
+}
+
+// AllocationsOfJob returns a job's allocations, also those that have ended.
+func (m *Mirror) AllocationsOfJob(job nomad.JobID) []*Allocation {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	return slices.Collect(maps.Values(m.store.ofJob[job]))
+}
+
+// FailedStarts returns the allocations that have a StartFailure.
+func (m *Mirror) FailedStarts() []*Allocation {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	return slices.Collect(maps.Values(m.store.failedStarts))
+}
+
+// Blocked returns the evaluations that wait for room, oldest first.
+func (m *Mirror) Blocked() (blocked []*api.Evaluation) {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	for _, ofJob := range m.store.evaluations {
+		for _, e := range ofJob {
+			if e.Status == api.EvalStatusBlocked {
+				blocked = append(blocked, e)
+			}
+		}
+	}
+	slices.SortFunc(blocked, func(a, b *api.Evaluation) int { return cmp.Compare(a.CreateIndex, b.CreateIndex) })
+	return blocked
+}
+
+// HasEvaluation reports whether a job has an evaluation with one of the statuses. The mirror has only pending and blocked ones.
+func (m *Mirror) HasEvaluation(job nomad.JobID, statuses ...string) bool {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	for _, e := range m.store.evaluations[job] {
+		if slices.Contains(statuses, e.Status) {
+			return true
+		}
+	}
+	return false
+}
+
+// Nodes is nomad.Client.Nodes, answered from the mirror.
+func (m *Mirror) Nodes(ctx context.Context) ([]nomad.Node, error) {
+	if err := m.Sync(ctx); err != nil {
+		return nil, err
+	}
+	hosts := m.Hosts()
+	list := make([]nomad.Node, len(hosts))
+	for i, host := range hosts {
+		list[i] = *host
+	}
+	return list, nil
+}
+
+// Unplaced is nomad.Client.Unplaced, answered from the mirror.
+func (m *Mirror) Unplaced(ctx context.Context) ([]nomad.Unplaced, error) {
+	if err := m.Sync(ctx); err != nil {
+		return nil, err
+	}
+	return m.client.UnplacedOf(ctx, m.Blocked()), nil
+}
+
+// SetAsides is nomad.Client.SetAsides, answered from the mirror.
+func (m *Mirror) SetAsides(ctx context.Context) ([]nomad.Aside, error) {
+	if err := m.Sync(ctx); err != nil {
+		return nil, err
+	}
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	return nomad.AsidesOf(slices.Collect(maps.Values(m.store.nodes))), nil
+}
+
+// StartedSince is nomad.Client.StartedSince, answered from the mirror.
+func (m *Mirror) StartedSince(ctx context.Context, node string, since time.Time) (bool, error) {
+	if err := m.Sync(ctx); err != nil {
+		return false, err
+	}
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	for _, a := range m.store.ofNode[node] {
+		if a.Started && a.CreateTime.After(since) {
+			return true, nil
+		}
+	}
+	return false, nil
+}
