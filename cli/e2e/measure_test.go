@@ -19,10 +19,10 @@ func runMeasurement[Report any](t *testing.T, file string, args ...string) (repo
 	args = append([]string{"demo", "-nomad", p.Nomad, "-runc", p.Runtime, "-out", out}, args...)
 	printed, err := exec.CommandContext(t.Context(), p.Joule, args...).CombinedOutput()
 	text, readErr := os.ReadFile(filepath.Join(out, file))
-	t.Logf("%s\n%.4000s", printed, text)
 	if err != nil {
 		(&fixture{dir: out}).complaints(t.Output())
 	}
+	t.Logf("%.4000s\n%s", text, printed) // the demo's error comes last, where a shortened log keeps it
 	succeed(t, err, readErr)
 	succeed(t, json.Unmarshal(text, &report))
 	return report

@@ -186,6 +186,9 @@ func (t *taskNeed) suits(c card) bool {
 
 func (n *Need) ruledOut(node *Node) string {
 	inDatacenter := func(pattern string) bool {
+		if pattern == "*" { // the usual one, and this runs for every host
+			return true
+		}
 		ok, _ := path.Match(pattern, node.room.values["${node.datacenter}"])
 		return ok
 	}

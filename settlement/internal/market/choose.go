@@ -14,6 +14,7 @@ type chooser struct {
 	ofSupplier map[string]int
 	distinct   map[string]int
 	full       map[*Quote]bool
+	unusedOnly bool // a spare is a host without any of the group's allocations
 }
 
 // choose returns a quote for each of wanted allocations, and up to spares other hosts. running has the
@@ -38,9 +39,7 @@ func choose(need *nomad.Need, quotes []*Quote, running []*nomad.Node, wanted, sp
 		c.full[q] = c.onHost[q.Node.Host] >= q.Fit.Room
 	}
 
-	for _, q := range quotes {
-		c.full[q] = c.onHost[q.Node.Host] > 0
-	}
+	c.full, c.unusedOnly = map[*Quote]bool{}, true
 	for len(spare) < spares {
 		q := c.best()
 		if q == nil {
@@ -64,7 +63,7 @@ func (c *chooser) count(node *nomad.Node) {
 func (c *chooser) best() (best *Quote) {
 	var least []int
 	for _, q := range c.quotes {
-		if c.full[q] {
+		if c.full[q] || c.unusedOnly && c.onHost[q.Node.Host] > 0 {
 			continue
 		}
 		crowding := []int{min(len(q.Demoted), 1), c.ofSupplier[q.Node.Supplier], c.onHost[q.Node.Host]}

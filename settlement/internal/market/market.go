@@ -85,6 +85,12 @@ func (m *Market) PlaceForPlan(ctx context.Context, job *api.Job) error {
 
 // runningVersion returns the job as Nomad has it, or nil if it is new or stopped.
 func (m *Market) runningVersion(ctx context.Context, job *api.Job) (*api.Job, error) {
+	if err := m.state.SyncIfOlder(ctx, viewAgeMax); err != nil {
+		return nil, err
+	}
+	if m.state.Job(nomad.JobID{Namespace: *job.Namespace, ID: *job.ID}) == nil {
+		return nil, nil
+	}
 	stored, _, err := m.nomad.Jobs().Info(*job.ID, query(ctx, *job.Namespace))
 	if isNotFound(err) || err == nil && *stored.Stop {
 		return nil, nil
