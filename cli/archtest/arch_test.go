@@ -66,7 +66,7 @@ var table = map[string]rule{
 	"settlement/report":                      {ours: []string{"settlement/journal", "settlement/ledger", "settlement/nomad", "settlement/wire"}, theirs: []string{"go.etcd.io/bbolt"}},
 	"settlement/csvtext":                     {ours: []string{"settlement/api/joule/v1", "settlement/money"}},
 	"settlement/invoice":                     {ours: []string{"settlement/api/joule/v1", "settlement/csvtext", "settlement/money"}},
-	"settlement/audit":                       {ours: []string{"internal/receipt", "internal/receipt/seal", "settlement/order", "settlement/ledger", "settlement/wire", "settlement/journal"}, theirs: logLibraries},
+	"settlement/audit":                       {ours: []string{"internal/receipt", "settlement/internal/seal", "settlement/order", "settlement/ledger", "settlement/wire", "settlement/journal"}, theirs: logLibraries},
 	"settlement/node":                        {ours: []string{"raftstore", "settlement/backup", "settlement/ledger", "settlement/wire", "settlement/journal"}},
 	"settlement/nomad":                       {ours: []string{"internal/pattern", "settlement/secrets", "keepalive", "settlement/money", "settlement/reload", "settlement/tlsca"}, theirs: []string{"github.com/hashicorp/nomad/api"}},
 	"settlement/api/joule/v1":                {theirs: []string{"google.golang.org/protobuf"}},
@@ -75,7 +75,7 @@ var table = map[string]rule{
 	"settlement/access":                      {ours: []string{"settlement/ledger", "settlement/textfile"}, theirs: []string{"github.com/hashicorp/hcl/v2"}},
 	"settlement/order":                       {ours: []string{"settlement/api/joule/v1", "settlement/dimension", "settlement/ledger", "settlement/money", "settlement/wire"}, theirs: []string{"golang.org/x/crypto/ssh", "google.golang.org/protobuf"}},
 	"settlement/server": {
-		ours:   append([]string{"internal/appcontrol", "settlement/internal/market", "settlement/internal/examiner", "internal/receipt", "internal/receipt/notary", "settlement/internal/front", "settlement/internal/hostfront", "settlement/internal/signup", "internal/pending", "settlement/frames", "settlement/secrets", "settlement/tasklog", "settlement/order", "settlement/access", "settlement/courier", "settlement/invoice", "settlement/payee", "settlement/ledger", "settlement/wire", "settlement/bill", "settlement/journal", "settlement/backup", "settlement/cluster", "settlement/leader/failover", "settlement/node", "settlement/nomad", "settlement/money", "settlement/refusal", "settlement/report", "settlement/services", "settlement/textfile", "settlement/witness", "settlement/overview", "settlement/vitals"}, apis...),
+		ours:   append([]string{"internal/appcontrol", "settlement/internal/market", "settlement/internal/examiner", "internal/receipt", "settlement/internal/notary", "settlement/internal/front", "settlement/internal/hostfront", "settlement/internal/signup", "internal/pending", "settlement/frames", "settlement/secrets", "settlement/tasklog", "settlement/order", "settlement/access", "settlement/courier", "settlement/invoice", "settlement/payee", "settlement/ledger", "settlement/wire", "settlement/bill", "settlement/journal", "settlement/backup", "settlement/cluster", "settlement/leader/failover", "settlement/node", "settlement/nomad", "settlement/money", "settlement/refusal", "settlement/report", "settlement/services", "settlement/textfile", "settlement/witness", "settlement/overview", "settlement/vitals"}, apis...),
 		theirs: []string{"google.golang.org/protobuf", "connectrpc.com/connect"}},
 	"settlement/dashboard":            {ours: append([]string{"internal/appcontrol", "internal/dbstatus", "internal/receipt", "internal/receipt/pinned", "settlement/access", "settlement/csvtext", "settlement/invoice", "settlement/money", "settlement/refusal", "settlement/textfile"}, apis...), theirs: []string{"connectrpc.com/connect"}},
 	"settlement/internal/admission":   {ours: []string{"settlement/money"}, theirs: []string{"github.com/hashicorp/nomad/api"}},
@@ -130,7 +130,7 @@ var table = map[string]rule{
 		ours:   append([]string{"raftstore", "settlement/backup", "settlement/leader/capacity", "settlement/leader/failover", "settlement/journal", "settlement/ledger", "settlement/node", "settlement/refusal", "settlement/witness"}, apis...),
 		theirs: []string{"connectrpc.com/connect"}},
 	"settlement/daemon": {
-		ours: []string{"internal/appcontrol", "settlement/internal/market", "settlement/internal/examiner", "settlement/internal/reliability", "internal/receipt/notary", "settlement/internal/admission", "settlement/internal/front", "settlement/internal/hostfront", "settlement/internal/nomadadmin", "settlement/internal/nomadstate", "settlement/internal/signup", "settlement/internal/tenants", "internal/pending", "settlement/frames", "settlement/secrets", "settlement/tasklog", apis[0], "raftstore", "settlement/access", "settlement/leader", "settlement/leader/capacity", "settlement/cluster", "settlement/leader/enforce", "settlement/leader/evict", "settlement/leader/failover", "settlement/journal", "settlement/metrics", "settlement/leader/silence", "settlement/tlsca", "settlement/ledger", "settlement/money", "settlement/node", "settlement/nomad",
+		ours: []string{"internal/appcontrol", "settlement/internal/market", "settlement/internal/examiner", "settlement/internal/reliability", "settlement/internal/notary", "settlement/internal/admission", "settlement/internal/front", "settlement/internal/hostfront", "settlement/internal/nomadadmin", "settlement/internal/nomadstate", "settlement/internal/signup", "settlement/internal/tenants", "internal/pending", "settlement/frames", "settlement/secrets", "settlement/tasklog", apis[0], "raftstore", "settlement/access", "settlement/leader", "settlement/leader/capacity", "settlement/cluster", "settlement/leader/enforce", "settlement/leader/evict", "settlement/leader/failover", "settlement/journal", "settlement/metrics", "settlement/leader/silence", "settlement/tlsca", "settlement/ledger", "settlement/money", "settlement/node", "settlement/nomad",
 			"settlement/dashboard", "settlement/provision", "settlement/courier", "settlement/leader/notify", "settlement/leader/payout", "settlement/leader/rate", "settlement/leader/rate/feed", "settlement/reload", "settlement/report", "settlement/leader/rollout", "settlement/server", "settlement/services", "settlement/textfile", "settlement/backup", "settlement/backup/schedule", "settlement/vitals", "settlement/witness"},
 		theirs: []string{"github.com/hashicorp/hcl/v2"}},
 
@@ -151,14 +151,14 @@ var table = map[string]rule{
 	"tools/bench/workload":    {ours: []string{"settlement/ledger"}},
 	"tools/bench/proc":        {theirs: []string{"golang.org/x/sys/unix"}},
 	"tools/bench/cluster": {
-		ours: append([]string{"internal/receipt/notary", "settlement/frames", "raftstore", "tools/bench/proc", "tools/bench/workload", "settlement/client",
+		ours: append([]string{"settlement/daemon", "settlement/frames", "raftstore", "tools/bench/proc", "tools/bench/workload", "settlement/client",
 			"settlement/ledger", "settlement/loopback", "settlement/node", "settlement/nomad", "settlement/server", "settlement/tlsca", "settlement/wire"}, apis...),
 		theirs: []string{"connectrpc.com/connect"}},
 
-	"internal/receipt":        {pure: true, ours: []string{"settlement/wire"}, theirs: logLibraries},
-	"internal/receipt/seal":   {ours: []string{"internal/receipt", "settlement/bill", "settlement/ledger", "settlement/wire"}, theirs: logLibraries},
-	"internal/receipt/pinned": {ours: []string{apis[0], "internal/receipt", "settlement/textfile"}, theirs: logLibraries},
-	"internal/receipt/notary": {ours: append([]string{"internal/receipt", "internal/receipt/seal", "settlement/journal", "settlement/ledger", "settlement/wire"}, apis...),
+	"internal/receipt":         {pure: true, ours: []string{"settlement/wire"}, theirs: logLibraries},
+	"settlement/internal/seal": {ours: []string{"internal/receipt", "settlement/bill", "settlement/ledger", "settlement/wire"}, theirs: logLibraries},
+	"internal/receipt/pinned":  {ours: []string{apis[0], "internal/receipt", "settlement/textfile"}, theirs: logLibraries},
+	"settlement/internal/notary": {ours: append([]string{"internal/receipt", "settlement/internal/seal", "settlement/journal", "settlement/ledger", "settlement/wire"}, apis...),
 		theirs: append([]string{"go.etcd.io/bbolt"}, logLibraries...)},
 	"driver/internal/paycheck": {ours: []string{apis[0], "driver/machine", "driver/statefile", "internal/receipt", "internal/receipt/pinned", "settlement/wire"}},
 
@@ -373,6 +373,24 @@ func TestDriverAndSettlementAreApart(t *testing.T) {
 			}
 			if strings.HasPrefix(name, "settlement/") && strings.HasPrefix(imp, "driver/") {
 				t.Errorf("the table lets %s import %s", name, imp)
+			}
+		}
+	}
+}
+
+// settlement/ builds on the top-level internal/. A package there knows only the formats that clients use too,
+// and neither the ledger nor anything of the servers.
+func TestInternalUsesOnlyTheVocabulary(t *testing.T) {
+	allowed := append([]string{vocabulary, "settlement/wire", "settlement/textfile"}, apis...)
+	for _, p := range packages(t) {
+		name := strings.TrimPrefix(p.ImportPath, module)
+		if !strings.HasPrefix(name, "internal/") {
+			continue
+		}
+		for _, imp := range p.Imports {
+			ours, isOurs := strings.CutPrefix(imp, module)
+			if isOurs && !strings.HasPrefix(ours, "internal/") && !slices.Contains(allowed, ours) {
+				t.Errorf("%s may not import %s: move it below the directory that it depends on", name, ours)
 			}
 		}
 	}

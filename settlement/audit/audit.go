@@ -9,7 +9,7 @@ import (
 	"reflect"
 	"slices"
 
-	"github.com/joulecloud/joule/internal/receipt/seal"
+	"github.com/joulecloud/joule/settlement/internal/seal"
 	"github.com/joulecloud/joule/settlement/journal"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/wire"

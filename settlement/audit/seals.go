@@ -10,7 +10,7 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"github.com/joulecloud/joule/internal/receipt"
-	"github.com/joulecloud/joule/internal/receipt/seal"
+	"github.com/joulecloud/joule/settlement/internal/seal"
 	"github.com/joulecloud/joule/settlement/wire"
 )
 

@@ -6,10 +6,10 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/joulecloud/joule/internal/receipt/notary"
 	"github.com/joulecloud/joule/settlement/cluster"
 	"github.com/joulecloud/joule/settlement/courier"
 	"github.com/joulecloud/joule/settlement/internal/market"
+	"github.com/joulecloud/joule/settlement/internal/notary"
 	"github.com/joulecloud/joule/settlement/internal/reliability"
 	"github.com/joulecloud/joule/settlement/internal/tenants"
 	"github.com/joulecloud/joule/settlement/leader"

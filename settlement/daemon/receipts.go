@@ -1,12 +1,17 @@
 package daemon
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
+	"sync"
+	"time"
 
-	"github.com/joulecloud/joule/internal/receipt/notary"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+	"github.com/joulecloud/joule/settlement/internal/notary"
+	"github.com/joulecloud/joule/settlement/node"
 	"github.com/joulecloud/joule/settlement/server"
 	"github.com/joulecloud/joule/settlement/textfile"
 )
@@ -68,4 +73,22 @@ func (p *parts) voters() (voters []notary.Voter) {
 		}
 	}
 	return voters
+}
+
+// StartNotary keeps a node's log of receipts in dataDir as a server does, and signs it alone. It is for benchmarks
+// and simulations, which run a node without a server. poll is how often it reads the journal; 0 is a server's default.
+func StartNotary(ctx context.Context, dataDir string, n *node.Node, poll time.Duration, log *slog.Logger) (stop func(), _ error) {
+	const name = "alone"
+	voters := func() []notary.Voter { return []notary.Voter{{ID: name}} }
+	started, err := notary.New(notary.Config{Dir: dataDir, Name: name, Node: n, Voters: voters, Poll: poll, Log: log})
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	var running sync.WaitGroup
+	running.Go(func() { started.Run(ctx) })
+	return func() {
+		cancel()
+		running.Wait()
+	}, nil
 }

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/joulecloud/joule/internal/receipt"
-	"github.com/joulecloud/joule/internal/receipt/notary"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+	"github.com/joulecloud/joule/settlement/internal/notary"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/node"
 )

@@ -14,7 +14,6 @@ import (
 	"connectrpc.com/connect"
 
 	"github.com/joulecloud/joule/internal/pending"
-	"github.com/joulecloud/joule/internal/receipt/notary"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/api/joule/v1/joulev1connect"
 	"github.com/joulecloud/joule/settlement/backup"
@@ -24,6 +23,7 @@ import (
 	"github.com/joulecloud/joule/settlement/internal/front"
 	"github.com/joulecloud/joule/settlement/internal/hostfront"
 	"github.com/joulecloud/joule/settlement/internal/market"
+	"github.com/joulecloud/joule/settlement/internal/notary"
 	"github.com/joulecloud/joule/settlement/journal"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/node"

@@ -15,11 +15,10 @@ import (
 	"path/filepath"
 	"runtime"
 	"runtime/pprof"
-	"sync"
 	"time"
 
-	"github.com/joulecloud/joule/internal/receipt/notary"
 	"github.com/joulecloud/joule/raftstore"
+	"github.com/joulecloud/joule/settlement/daemon"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/node"
 	"github.com/joulecloud/joule/settlement/nomad"
@@ -73,7 +72,7 @@ func Server(ctx context.Context, in io.Reader, out io.Writer) (err error) {
 	}
 	defer func() { err = errors.Join(err, n.Close()) }()
 	if cfg.Seals {
-		stop, err := startSealing(ctx, &cfg, n, log)
+		stop, err := daemon.StartNotary(ctx, cfg.Dir, n, 0, log)
 		if err != nil {
 			return err
 		}
@@ -250,17 +249,4 @@ func writeHeap(path string) {
 	runtime.GC()
 	_ = pprof.Lookup("heap").WriteTo(f, 0)
 	_ = f.Close()
-}
-
-// startSealing derives the log of receipts as `joule server` does. The server signs it alone.
-func startSealing(ctx context.Context, cfg *serverConfig, n *node.Node, log *slog.Logger) (stop func(), _ error) {
-	alone := func() []notary.Voter { return []notary.Voter{{ID: cfg.Name}} }
-	sealer, err := notary.New(notary.Config{Dir: cfg.Dir, Name: cfg.Name, Node: n, Voters: alone, Log: log})
-	if err != nil {
-		return nil, err
-	}
-	ctx, cancel := context.WithCancel(ctx)
-	var running sync.WaitGroup
-	running.Go(func() { sealer.Run(ctx) })
-	return func() { cancel(); running.Wait() }, nil
 }

@@ -17,7 +17,7 @@ import (
 	"golang.org/x/mod/sumdb/note"
 	"golang.org/x/mod/sumdb/tlog"
 
-	"github.com/joulecloud/joule/internal/receipt/seal"
+	"github.com/joulecloud/joule/settlement/internal/seal"
 )
 
 const (

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/joulecloud/joule/internal/receipt"
-	"github.com/joulecloud/joule/internal/receipt/seal"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+	"github.com/joulecloud/joule/settlement/internal/seal"
 	"github.com/joulecloud/joule/settlement/ledger"
 )
 

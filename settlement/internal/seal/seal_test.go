@@ -51,7 +51,7 @@ func TestRootsNeverChange(t *testing.T) {
 	const path = "testdata/roots.txt"
 	kept := string(must(os.ReadFile(path)))
 	kinds := map[string]int{}
-	for _, dir := range must(filepath.Glob("../../../settlement/audit/testdata/version-*")) {
+	for _, dir := range must(filepath.Glob("../../audit/testdata/version-*")) {
 		documents, log := sealJournal(t, filepath.Join(dir, "journal"), false)
 		if _, reloaded := sealJournal(t, filepath.Join(dir, "journal"), true); reloaded != log {
 			t.Errorf("%s: got %s with restarts, %s without", dir, reloaded, log)

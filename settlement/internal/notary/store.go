@@ -18,8 +18,8 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"github.com/joulecloud/joule/internal/receipt"
-	"github.com/joulecloud/joule/internal/receipt/seal"
 	"github.com/joulecloud/joule/settlement/dimension"
+	"github.com/joulecloud/joule/settlement/internal/seal"
 )
 
 // bucketName names the file's format. Raise the number when keys, values or the state of

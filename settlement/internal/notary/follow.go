@@ -12,7 +12,7 @@ import (
 
 	"filippo.io/torchwood"
 
-	"github.com/joulecloud/joule/internal/receipt/seal"
+	"github.com/joulecloud/joule/settlement/internal/seal"
 	"github.com/joulecloud/joule/settlement/wire"
 )
 
@@ -124,7 +124,7 @@ func (f *follower) run(ctx context.Context) error {
 		f.report(ctx, troubleBehind, behind)
 		running := sleep(ctx, f.pauseAfter(time.Since(began)), nil)
 		if running && behind == nil {
-			running = sleep(ctx, followEvery, f.wake)
+			running = sleep(ctx, f.cfg.Poll, f.wake)
 		}
 		if !running {
 			_, err := f.step(true)

@@ -19,8 +19,8 @@ import (
 
 	"github.com/joulecloud/joule/internal/atomicfile"
 	"github.com/joulecloud/joule/internal/receipt"
-	"github.com/joulecloud/joule/internal/receipt/seal"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+	"github.com/joulecloud/joule/settlement/internal/seal"
 	"github.com/joulecloud/joule/settlement/ledger"
 )
 
@@ -55,7 +55,7 @@ func (n *Notary) publish(ctx context.Context) {
 		head := n.head
 		n.mu.Unlock()
 		if head.Origin == "" || p.round(ctx, head) {
-			pause, retry = roundEvery, retryFirst
+			pause, retry = max(roundEvery, n.cfg.Poll), retryFirst
 		} else {
 			pause, retry = retry, min(2*retry, roundEvery)
 		}

@@ -6,6 +6,7 @@
 package notary
 
 import (
+	"cmp"
 	"context"
 	"crypto/ed25519"
 	"errors"
@@ -15,8 +16,8 @@ import (
 
 	"filippo.io/torchwood"
 
-	"github.com/joulecloud/joule/internal/receipt/seal"
 	"github.com/joulecloud/joule/settlement/api/joule/v1/joulev1connect"
+	"github.com/joulecloud/joule/settlement/internal/seal"
 	"github.com/joulecloud/joule/settlement/journal"
 	"github.com/joulecloud/joule/settlement/ledger"
 )
@@ -51,6 +52,7 @@ type Config struct {
 	Node      Node
 	Voters    func() []Voter
 	Witnesses []Witness
+	Poll      time.Duration // how often an idle notary looks for new blocks; 0: followEvery
 	Log       *slog.Logger
 }
 
@@ -87,6 +89,7 @@ func New(cfg Config) (*Notary, error) {
 	if err != nil {
 		return nil, err
 	}
+	cfg.Poll = cmp.Or(cfg.Poll, followEvery)
 	return &Notary{cfg: cfg, key: key, wake: make(chan struct{}, 1), grown: make(chan struct{}, 1), damaged: make(chan error, 1),
 		changed: make(chan struct{}), troubles: map[string]trouble{}}, nil
 }

@@ -169,7 +169,7 @@ func TestBadWitness(t *testing.T) {
 	answer.Store(new(http.HandlerFunc(http.NotFound)))
 	witness := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { (*answer.Load())(w, r) }))
 	t.Cleanup(witness.Close)
-	_, key, _ := strings.Cut(string(must(os.ReadFile("../testdata/v1/cluster.policy"))), "witness w1 ")
+	_, key, _ := strings.Cut(string(must(os.ReadFile("../../../internal/receipt/testdata/v1/cluster.policy"))), "witness w1 ")
 	s := newServer(t, Witness{URL: witness.URL, Key: strings.Fields(key)[0]})
 	for _, c := range []struct {
 		status     int
