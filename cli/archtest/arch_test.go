@@ -39,7 +39,7 @@ var outward = []string{"os", "io/fs", "net", "time", "math/rand", "math/rand/v2"
 const vocabulary = "settlement/dimension"
 
 // helpers are small packages that every package may import, unless it is pure.
-var helpers = []string{"internal/atomicfile", "internal/durations", "internal/startcode"}
+var helpers = []string{"internal/atomicfile", "internal/confinement", "internal/durations", "internal/startcode"}
 
 var apis = []string{"settlement/api/joule/v1", "settlement/api/joule/v1/joulev1connect"}
 
@@ -82,6 +82,7 @@ var table = map[string]rule{
 	"settlement/internal/nomadadmin":  {ours: []string{apis[0], "settlement/nomad"}, theirs: []string{"github.com/hashicorp/nomad/api", "github.com/hashicorp/go-msgpack/v2"}},
 	"settlement/internal/tenants":     {ours: []string{apis[0], "settlement/internal/admission", "settlement/internal/nomadstate", "settlement/ledger", "settlement/nomad"}, theirs: []string{"github.com/hashicorp/nomad/api"}},
 	"internal/startcode":              {},
+	"internal/confinement":            {},
 	"settlement/internal/nomadstate":  {ours: []string{"settlement/internal/admission", "settlement/nomad"}, theirs: []string{"github.com/hashicorp/nomad/api"}},
 	"internal/challenge":              {},
 	"driver/internal/prover":          {ours: []string{apis[0], "internal/challenge"}, theirs: []string{"golang.org/x/sys/unix"}},

@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/nomad/api"
 
 	"github.com/joulecloud/joule/driver/hostapi"
+	"github.com/joulecloud/joule/internal/confinement"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 )
 
@@ -148,7 +149,11 @@ plugin "nomad-driver-joule" {
 	if err != nil {
 		return err
 	}
-	h.Agent = c.process("nomad-client-"+h.Name, c.cfg.Nomad, "agent", "-config", file)
+	confined := filepath.Join(h.dir, confinement.FileName)
+	if err := writeFile(confined, "%s", confinement.ClientConfig); err != nil {
+		return err
+	}
+	h.Agent = c.process("nomad-client-"+h.Name, c.cfg.Nomad, "agent", "-config", file, "-config", confined)
 	h.Agent.link = h.Link
 	return nil
 }

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/joulecloud/joule/driver/hostapi"
+	"github.com/joulecloud/joule/internal/confinement"
 	"github.com/joulecloud/joule/tools/testneeds"
 )
 
@@ -210,7 +211,10 @@ func TestPackage(t *testing.T) {
 	start()
 	eventually(t, 20*time.Second, "the next hostd's answer", answers)
 
-	// An upgrade leaves it, the configuration and the link alone.
+	// A Nomad client that an older joule join has set up is confined by the upgrade.
+	d.write("etc/joule/nomad/client.hcl", "")
+
+	// An upgrade leaves hostd, the configuration and the link alone.
 	if out := d.dpkg("-i", second); strings.Contains(out, "edit /etc/joule") {
 		t.Errorf("the upgrade talks like a first installation:\n%s", out)
 	}
@@ -223,6 +227,10 @@ func TestPackage(t *testing.T) {
 	if !d.exists(link) {
 		t.Error("the upgrade took the plugin's link")
 	}
+	if got, err := os.ReadFile(d.path("etc/joule/nomad/" + confinement.FileName)); string(got) != confinement.ClientConfig {
+		t.Errorf("the Nomad client's confinement after the upgrade: got %q, %v", got, err)
+	}
+	succeed(t, os.RemoveAll(d.path("etc/joule/nomad")))
 	if v := d.dpkg("--status", "joule"); !strings.Contains(v, "Version: "+newerVersion) {
 		t.Errorf("status after the upgrade:\n%s", v)
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/hashicorp/hcl/v2/hclwrite"
 	"github.com/zclconf/go-cty/cty"
 
+	"github.com/joulecloud/joule/internal/confinement"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 )
 
@@ -118,11 +119,6 @@ client {
   }
 }
 
-consul {
-  auto_advertise   = false
-  client_auto_join = false
-}
-
 telemetry {
   publish_allocation_metrics = true
 }
@@ -170,6 +166,7 @@ func (s *setup) nomadFiles(ctx context.Context, client *joulev1.NomadClient) (ma
 		Plugins                     []string
 	}{client, s.cfg.Host, filepath.Dir(cniBridge()), reserved.HCL(), subnet.String(), plugins})
 	files := map[string][]byte{nomadDir + "/client.hcl": config.Bytes(), nomadDropIn: fmt.Appendf(nil, nomadDropInText, nomadProgram(ctx))}
+	files[filepath.Join(nomadDir, confinement.FileName)] = []byte(confinement.ClientConfig)
 	if len(client.CaPem) > 0 {
 		files[nomadDir+"/ca.pem"], files[nomadDir+"/cert.pem"], files[nomadDir+"/key.pem"] = client.CaPem, client.CertPem, client.KeyPem
 	}

@@ -42,6 +42,9 @@ contents:
     dst: /etc/joule/nomad.hcl
     type: config|noreplace
     file_info: {mode: 0644}
+  - src: internal/confinement/confinement.hcl
+    dst: /usr/share/joule/confinement.hcl
+    file_info: {mode: 0644}
   - src: tools/nfpm/files/joule-hostd.service
     dst: /usr/lib/systemd/system/joule-hostd.service
     file_info: {mode: 0644}
