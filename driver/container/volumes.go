@@ -49,7 +49,7 @@ func (c *Isolation) volume(req *hostapi.StartRequest, v hostapi.Volume) (oci.Mou
 			}
 		}
 		return m, fmt.Errorf("volumes: this host's supplier opens no such path to jobs (got %q, isolation.allow_paths is %q): "+
-			"name one in the task's directory (\"local/...\"), or have a volume of Nomad's mounted (volume in the group, volume_mount in the task)", m.Source, c.AllowPaths)
+			"name one in the task's directory (\"local/...\") or the group's (\"../alloc/data/...\"). ephemeral_disk { sticky = true } keeps both for a replacement on the same host", m.Source, c.AllowPaths)
 	}
 	return m, nil
 }

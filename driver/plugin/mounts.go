@@ -68,7 +68,7 @@ func (d volumeDirs) hostPath(source string) string {
 const dockerVolumes = "data/volumes"
 
 // adviceDriver is for volumes that a plugin of Docker's would make.
-const adviceDriver = "there are no volume drivers of Docker's here: have a volume of Nomad's mounted (volume in the group, volume_mount in the task)"
+const adviceDriver = "there are no volume drivers of Docker's here: use a plain named volume, which lasts as long as the allocation, or a host volume (volume_mount) if the operator allows those"
 
 var volumeName = regexp.MustCompile(`^[a-zA-Z0-9][a-zA-Z0-9_.-]*$`)
 
@@ -100,7 +100,7 @@ func (k *PeerKeys) volumeLifetimeHint() string {
 	if len(names) == 0 {
 		return ""
 	}
-	return fmt.Sprintf("Volumes %q last as long as this allocation: ephemeral_disk { sticky = true, migrate = true } in the group takes them to the next one, a volume of Nomad's (volume_mount) keeps data for good", names)
+	return fmt.Sprintf("Volumes %q last as long as this allocation: with ephemeral_disk { sticky = true } in the group, a replacement on the same host keeps them. Nothing moves them to another host", names)
 }
 
 // volumeModes are the options that may follow a volume. Only the access mode has an effect.

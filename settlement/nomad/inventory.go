@@ -48,6 +48,7 @@ type Unplaced struct {
 	Namespace, Job, Group string
 	Count                 int
 	Why                   string
+	Advice                string // what the customer can do; "": ask for less, or pay more
 }
 
 const driver = "joule"
@@ -157,7 +158,7 @@ func (c *Client) UnplacedOf(ctx context.Context, blocked []*api.Evaluation) (out
 		}
 		for group, m := range from.FailedTGAllocs {
 			out = append(out, Unplaced{Namespace: e.Namespace, Job: e.JobID, Group: group, Count: 1 + m.CoalescedFailures,
-				Why: Missing(map[string]*api.AllocationMetric{group: m})})
+				Why: Missing(map[string]*api.AllocationMetric{group: m}), Advice: adviceFor(m)})
 		}
 	}
 	return out

@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	"github.com/hashicorp/nomad/api"
+
+	"github.com/joulecloud/joule/internal/confinement"
 )
 
 // Missing explains to a customer why Nomad found no host for a job's groups; "" if nothing
@@ -16,7 +18,7 @@ func Missing(failed map[string]*api.AllocationMetric) string {
 	for _, group := range slices.Sorted(maps.Keys(failed)) {
 		m := failed[group]
 		if m.NodesEvaluated == 0 {
-			out = append(out, "no host is there that takes work")
+			out = append(out, "no host in the job's datacenters and node pool takes work")
 			continue
 		}
 		for _, of := range [...]map[string]int{m.ConstraintFiltered, m.DimensionExhausted} {
@@ -31,6 +33,41 @@ func Missing(failed map[string]*api.AllocationMetric) string {
 	return strings.Join(slices.Compact(out), "; ")
 }
 
+// Nomad's reasons for ruling a host out, or their beginnings.
+const (
+	missingDrivers = "missing drivers"
+	needsConsul    = "${attr.consul."
+	needsVault     = "${attr.vault."
+	hasPrice       = "${attr.driver.joule.price."
+	hasCharge      = "${attr.driver.joule.charges."
+)
+
+// adviceFor says what helps a group that Nomad couldn't place. It returns "" if asking for less or paying more does.
+func adviceFor(m *api.AllocationMetric) string {
+	reasons := slices.Collect(maps.Keys(m.ConstraintFiltered))
+	switch {
+	case m.NodesEvaluated == 0:
+		return `Check the job's datacenters and node_pool: datacenters = ["*"] means any. If they are right, it starts as soon as a host there takes work.`
+	case len(m.QuotaExhausted) > 0:
+		return "Stop another job, or ask the operator for a larger quota."
+	case len(m.DimensionExhausted) > 0, slices.ContainsFunc(reasons, isAboutPrice):
+		return ""
+	case slices.ContainsFunc(reasons, isAboutConsulOrVault):
+		return `Joule has neither Consul nor Vault. Set provider = "nomad" in each service block, remove any vault block, and run the job again.`
+	case slices.Equal(reasons, []string{missingDrivers}):
+		return "It starts as soon as a host takes work again."
+	}
+	return "No host meets the job's requirements, at any price. Change them, or wait for such a host to join."
+}
+
+func isAboutPrice(why string) bool {
+	return strings.Contains(why, cappedMark) || strings.Contains(why, shortlistMark) || strings.HasPrefix(why, hasPrice) || strings.HasPrefix(why, hasCharge)
+}
+
+func isAboutConsulOrVault(why string) bool {
+	return strings.HasPrefix(why, needsConsul) || strings.HasPrefix(why, needsVault)
+}
+
 func hosts(n int) string {
 	if n == 1 {
 		return "1 host"
@@ -41,7 +78,7 @@ func hosts(n int) string {
 // describeExclusion translates Nomad's reason for ruling a host out.
 func describeExclusion(why string) string {
 	switch {
-	case why == "missing drivers":
+	case why == missingDrivers:
 		return "can't take work of joule's now (joule host list says why)"
 	case strings.Contains(why, cappedMark):
 		return "more expensive than the job's price cap (--max-hourly), or full"
@@ -59,6 +96,14 @@ func describeExclusion(why string) string {
 		return "whose joule is too old for apps"
 	case strings.HasPrefix(why, "${attr.driver.joule.serving}"):
 		return "whose joule is too old for models, API keys and maps"
+	case strings.HasPrefix(why, "${attr.driver.joule.guarded_downloads}"):
+		return "whose joule is too old for artifacts"
+	case strings.HasPrefix(why, confinement.Attribute):
+		return "whose joule is too old for a template with a source"
+	case strings.HasPrefix(why, needsConsul):
+		return `without Consul, which a service needs unless it has provider = "nomad"`
+	case strings.HasPrefix(why, needsVault):
+		return "without Vault"
 	case strings.HasPrefix(why, "${attr.driver.joule.cache_"):
 		return "whose cache is too small for the image and models"
 	case strings.HasPrefix(why, "${attr.driver.joule.supplier}"):
@@ -71,10 +116,10 @@ func describeExclusion(why string) string {
 		return "without so much free CPU"
 	case why == "disk":
 		return "without so much free disk"
-	case strings.HasPrefix(why, "${attr.driver.joule.price."):
+	case strings.HasPrefix(why, hasPrice):
 		return "more expensive than --max-price"
-	case strings.HasPrefix(why, "${attr.driver.joule.charges."):
-		name, _, _ := strings.Cut(strings.TrimPrefix(why, "${attr.driver.joule.charges."), "}")
+	case strings.HasPrefix(why, hasCharge):
+		name, _, _ := strings.Cut(strings.TrimPrefix(why, hasCharge), "}")
 		return "with a price for " + name + ", which --max-price doesn't name"
 	}
 	return "ruled out by " + why

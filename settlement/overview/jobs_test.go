@@ -27,7 +27,7 @@ func TestJobsSayHowTheyAreDoing(t *testing.T) {
 	w.open(ledger.OpenLease{Host: "h2", Job: "web", Slots: 1})
 	w.jobs = map[string]*nomad.Job{"train": {Groups: map[string]nomad.Allocs{"main": {Queued: 1}}},
 		"nightly": {Periodic: true, NextRun: w.now.Add(13 * time.Hour)}, "crash": {Failure: "no such\n`file`"}}
-	w.unplaced = []nomad.Unplaced{{Namespace: "acme", Job: "train/dispatch-1", Why: "2 hosts without such a GPU"}, {Namespace: "globex", Job: "train", Why: "not acme's"}}
+	w.unplaced = []nomad.Unplaced{{Namespace: "acme", Job: "train/dispatch-1", Why: "2 hosts without such a GPU", Advice: "Change the job."}, {Namespace: "globex", Job: "train", Why: "not acme's"}}
 	w.services = []*services.Service{{Customer: "globex", Flat: "theirs", Service: nomad.Service{Job: "web"}},
 		{Customer: "acme", Address: "m.web.acme", Flat: "m--web--acme", Slots: []services.Slot{{State: services.Running}},
 			Service: nomad.Service{Job: "web", Group: "main", Scaling: &nomad.Scaling{}}}}
@@ -42,6 +42,10 @@ func TestJobsSayHowTheyAreDoing(t *testing.T) {
 		"train $0.00 WARNING waits for a host: 2 hosts without such a GPU []")
 	wantAlerts(t, must(w.o.CustomerAlerts(ctx, "acme")), "CRITICAL budget_used: tight has used up its budget: $0.36 of $0.36.",
 		"CRITICAL job_fails: crash fails: no such 'file'.", "WARNING job_unplaced: train finds no host: 2 hosts without such a GPU.")
+
+	if got := must(w.o.CustomerAlerts(ctx, "acme")).Alerts[2].Advice; got != "Change the job." {
+		t.Errorf("the advice for a job without a host: got %q", got)
+	}
 
 	w.silent[1] = time.Minute
 	web := must(w.o.Job(ctx, "acme", "web", 0))

@@ -56,7 +56,7 @@ func (w *workload) judgeTasks(j *job) (_ *joulev1.Condition, code string) {
 	case wanted && j.noMoney:
 		return condition(critical, "out of money", "its tasks can't run", w.adviceMoney()), codeNoMoney
 	case j.allocs().Queued > 0:
-		return condition(warning, "waits for a host", j.whyUnplaced(""), adviceNoHost), codeNoHost
+		return condition(warning, "waits for a host", j.whyUnplaced(""), j.adviceUnplaced()), codeNoHost
 	case j.nomad != nil:
 		return w.judgeWaiting(j)
 	case j.tasks.silent > 0:
@@ -107,7 +107,7 @@ func (w *workload) judgeRunning(j *job) (_ *joulev1.Condition, code string) {
 	}
 	if queued := j.allocs().Queued; queued > 0 {
 		c.Detail += "; " + join(": ", count(queued, "more waits for a host", "more wait for a host"), j.whyUnplaced(""))
-		c.Severity, c.Advice, code = warning, adviceNoHost, codeNoHost
+		c.Severity, c.Advice, code = warning, j.adviceUnplaced(), codeNoHost
 	}
 	return c, code
 }
@@ -158,6 +158,19 @@ func (j *job) mayIdle() bool {
 }
 
 func (j *job) allocs() nomad.Allocs { return cmp.Or(j.nomad, &nomad.Job{}).Total() }
+
+// adviceUnplaced says what would help the groups that wait for a host.
+func (j *job) adviceUnplaced() string {
+	var advice []string
+	for _, u := range j.unplaced {
+		advice = append(advice, cmp.Or(u.Advice, adviceNoHost))
+	}
+	if len(advice) == 0 {
+		return "It starts as soon as a host fits."
+	}
+	slices.Sort(advice)
+	return join(" ", slices.Compact(advice)...)
+}
 
 // whyUnplaced says what the hosts lack for a group, or with "" for any.
 func (j *job) whyUnplaced(group string) string {
