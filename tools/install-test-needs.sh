@@ -3,8 +3,8 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-if [ ! -x build/llama/bin/llama-server ] && ! command -v micromamba >/dev/null; then
-	echo "make test-full needs micromamba, to install llama.cpp from conda-forge" >&2
+if { [ ! -x build/llama/bin/llama-server ] || [ ! -x build/nomad-current/bin/nomad ]; } && ! command -v micromamba >/dev/null; then
+	echo "make test-full needs micromamba, to install llama.cpp and a current Nomad from conda-forge" >&2
 	exit 1
 fi
 
@@ -56,4 +56,10 @@ fi
 if [ ! -x build/llama/bin/llama-server ]; then
 	echo "installing llama.cpp from conda-forge: 1 minute"
 	micromamba create -y -q -p "$PWD/build/llama" --override-channels -c conda-forge 'llama.cpp=*=cpu*' gguf openai
+fi
+
+# Customers have newer nomad CLIs than the packaged Nomad. Only the tests that name this directory use it.
+if [ ! -x build/nomad-current/bin/nomad ]; then
+	echo "installing a current Nomad from conda-forge: 30 s"
+	micromamba create -y -q -p "$PWD/build/nomad-current" --override-channels -c conda-forge 'nomad=1.11.3'
 fi

@@ -58,6 +58,9 @@ var ownRoutes = []string{
 // stateRoutes are own routes that Nomad answers with an error unless the object is in a certain state.
 var stateRoutes = []string{
 	`GET client/allocation/{alloc}/exec?task=t&command=["true"]`, // without a WebSocket
+	`GET job/{job}/action?allocID={alloc}&task=t&action=a`,
+	`PUT job/{job}/versions/good/tag {"Version":0}`, `DELETE job/{job}/versions/good/tag`, // these need a newer Nomad
+	`PUT deployment/allocation-health/{deployment} {"DeploymentID":"{deployment}"}`,
 	`PUT deployment/pause/{deployment} {"DeploymentID":"{deployment}"}`,
 	`PUT deployment/promote/{deployment} {"DeploymentID":"{deployment}","All":true}`,
 	`PUT deployment/unblock/{deployment} {"DeploymentID":"{deployment}"}`,
@@ -75,7 +78,7 @@ const closedPaths = `nodes node/x node/pools node/pool/x evaluations/count volum
 	agent/self agent/join agent/members agent/force-leave agent/servers agent/schedulers agent/schedulers/config agent/keyring/list agent/health agent/host
 	agent/monitor agent/pprof/profile metrics status/peers operator/license operator/raft/configuration operator/keyring/keys operator/autopilot/configuration
 	operator/autopilot/health operator/snapshot operator/scheduler/configuration system/gc system/reconcile/summaries namespace
-	deployment/allocation-health/{deployment} job/{job}/action job/{job}/versions/x/tag job/{job}/plan/x var/joule/secrets/key unknown`
+	job/{job}/plan/x var/joule/secrets/key unknown`
 
 // checkEveryRoute calls each route of Nomad's HTTP API as a customer, for its own objects and for a neighbour's.
 func checkEveryRoute(t *testing.T, f *fixture) {

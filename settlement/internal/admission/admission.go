@@ -3,11 +3,10 @@
 package admission
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
-
-	"cmp"
 	"time"
 
 	"github.com/hashicorp/nomad/api"
@@ -41,19 +40,42 @@ func refuse(field, format string, args ...any) error {
 // within returns the prefix of the fields in a named block.
 func within(block, name string) string { return fmt.Sprintf("%s %.64q: ", block, name) }
 
-// Admit checks a job, and adds the constraints that it needs. Its error is a *Refusal.
+// Admit checks a job, adds the constraints that it needs, and keeps it away from Consul. Its error is a *Refusal.
 func Admit(job *api.Job, p Policy) (warnings []string, _ error) {
 	if err := Check(job, p); err != nil {
 		return nil, err
 	}
 	for _, group := range job.TaskGroups {
 		requireGuardedDownloads(group)
-		if value(job.Type) == api.JobTypeBatch && mayLeaveRoomUnpaid(group) {
-			warnings = append(warnings, within("group", value(group.Name))+
-				"a task that ends early leaves its memory and GPUs reserved but unpaid, and the allocation is then stopped: give each long task its own group")
+		requireConfinedHosts(group)
+		for _, warning := range slices.Concat(avoidConsul(group), groupWarnings(job, group)) {
+			warnings = append(warnings, within("group", value(group.Name))+warning)
 		}
 	}
 	return warnings, nil
+}
+
+func groupWarnings(job *api.Job, group *api.TaskGroup) (warnings []string) {
+	if value(job.Type) == api.JobTypeBatch && mayLeaveRoomUnpaid(group) {
+		warnings = append(warnings,
+			"a task that ends early leaves its memory and GPUs reserved but unpaid, and the allocation is then stopped: give each long task its own group")
+	}
+	if value(value(group.EphemeralDisk).Migrate) {
+		warnings = append(warnings, "ephemeral_disk.migrate: moves no data between hosts. Only a replacement on the same host keeps the data")
+	}
+	return warnings
+}
+
+// require keeps a group on the nodes where an attribute is "true".
+func require(group *api.TaskGroup, attribute string) {
+	if !requires(group, attribute) {
+		group.Constrain(api.NewConstraint(attribute, "=", "true"))
+	}
+}
+
+func requires(group *api.TaskGroup, attribute string) bool {
+	wanted := api.NewConstraint(attribute, "=", "true")
+	return slices.ContainsFunc(group.Constraints, func(c *api.Constraint) bool { return value(c) == *wanted })
 }
 
 // Check is Admit for a job that Nomad has already, and that can't be changed.
@@ -168,6 +190,14 @@ func checkTask(task *api.Task, ports []string, p Policy) error {
 		if err := CheckArtifact(value(artifact.GetterSource), artifact.GetterOptions); err != nil {
 			return err
 		}
+	}
+	for _, template := range task.Templates {
+		if err := checkTemplate(template); err != nil {
+			return err
+		}
+	}
+	if err := checkIdentities(task.Identities); err != nil {
+		return err
 	}
 	return checkServices(task.Services, ports)
 }

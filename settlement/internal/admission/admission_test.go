@@ -87,6 +87,16 @@ func TestRefusalsNameTheField(t *testing.T) {
 			t.Resources = &api.Resources{Devices: []*api.RequestedDevice{{Name: "usb"}}}
 		}},
 		{"connect", false, service(api.Service{Connect: &api.ConsulConnect{}})},
+		{"provider", false, service(api.Service{Provider: "consul"})},
+		{"identity.name", false, func(_ job, _ group, t task) { t.Identities = []*api.WorkloadIdentity{{Name: "consul_default"}} }},
+		{"network.cni", false, func(_ job, g group, _ task) {
+			g.Networks[0].CNI = &api.CNIConfig{Args: map[string]string{"IP": "10.0.0.1"}}
+		}},
+		{"data", false, func(_ job, _ group, t task) { t.Templates = []*api.Template{{EmbeddedTmpl: new("{{ if")}} }},
+		{"check.port", false, func(j job, g group, t task) {
+			g.Networks[0].DynamicPorts[0].Label = "${NOMAD_META_port}"
+			service(api.Service{PortLabel: "${NOMAD_META_port}", Checks: tcp})(j, g, t)
+		}},
 		{"check.type", false, service(api.Service{PortLabel: "http", Checks: []api.ServiceCheck{{Type: "http"}}})},
 		{"check.port", false, service(api.Service{PortLabel: "22", Checks: tcp})},
 		{"address", false, service(api.Service{PortLabel: "http", Address: "10.0.0.1", Checks: tcp})},

@@ -14,6 +14,8 @@ import (
 // addresses only. The settlement servers set it on the nodes that connect through them.
 const GuardedDownloadsAttribute = "driver.joule.guarded_downloads"
 
+const guardedDownloads = "${attr." + GuardedDownloadsAttribute + "}"
+
 // hostVariable matches the variables that only the host itself fills in.
 var hostVariable = regexp.MustCompile(`\$\{attr\.[a-z0-9._]+\}`)
 
@@ -49,29 +51,21 @@ var digest = regexp.MustCompile(`^((md5|sha1|sha256|sha512):)?[0-9a-fA-F]+$`)
 
 // requireGuardedDownloads keeps a group with artifacts away from hosts that would download them unguarded.
 func requireGuardedDownloads(group *api.TaskGroup) {
-	if downloads(group) && !requiresGuard(group) {
-		group.Constrain(guardConstraint())
+	if downloads(group) {
+		require(group, guardedDownloads)
 	}
 }
 
 // CheckGuarded refuses a stored job whose artifacts could be downloaded unguarded. Such a job didn't pass Admit.
 func CheckGuarded(job *api.Job) error {
 	for _, group := range job.TaskGroups {
-		if downloads(group) && !requiresGuard(group) {
+		if downloads(group) && !requires(group, guardedDownloads) {
 			return refuse(within("group", value(group.Name))+"artifact", "this version of the job didn't come through Joule: submit its file again")
 		}
 	}
 	return nil
 }
 
-func guardConstraint() *api.Constraint {
-	return api.NewConstraint("${attr."+GuardedDownloadsAttribute+"}", "=", "true")
-}
-
 func downloads(group *api.TaskGroup) bool {
 	return slices.ContainsFunc(group.Tasks, func(t *api.Task) bool { return len(t.Artifacts) > 0 })
-}
-
-func requiresGuard(group *api.TaskGroup) bool {
-	return slices.ContainsFunc(group.Constraints, func(c *api.Constraint) bool { return c != nil && *c == *guardConstraint() })
 }

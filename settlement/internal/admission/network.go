@@ -2,6 +2,7 @@ package admission
 
 import (
 	"slices"
+	"strings"
 
 	"github.com/hashicorp/nomad/api"
 )
@@ -13,6 +14,8 @@ func checkNetworks(networks []*api.NetworkResource, p Policy) error {
 			return refuse("network", "must not be null")
 		case !slices.Contains([]string{"", "bridge", "none", "host"}, network.Mode): // with "host", a task still has only a loopback
 			return refuse("network.mode", `must be "bridge" or "none" (got %.64q)`, network.Mode)
+		case len(value(network.CNI).Args) > 0:
+			return refuse("network.cni", "isn't supported: the host's network plugins take no arguments from a job")
 		case len(network.ReservedPorts) > 0 && !p.AllowHostResources:
 			port := network.ReservedPorts[0]
 			return refuse("network: "+within("port", port.Label)+"static", "a host's own ports aren't for rent here (got %d): use `to`", port.Value)
@@ -42,6 +45,9 @@ func checkServices(services []*api.Service, ports []string) error {
 		if service.Connect != nil {
 			return refuse(field+"connect", "isn't supported: use Joule's private names")
 		}
+		if service.Provider != "" && service.Provider != nomadProvider { // Admit fills in the default
+			return refuse(field+"provider", `must be "nomad", since Joule has no Consul (got %.64q)`, service.Provider)
+		}
 		for _, check := range service.Checks {
 			port := check.PortLabel
 			if port == "" {
@@ -52,8 +58,10 @@ func checkServices(services []*api.Service, ports []string) error {
 				return refuse(field+"check.type", `must be "tcp" (got %.64q): the driver's own readiness check speaks HTTP`, check.Type)
 			case service.Address != "":
 				return refuse(field+"address", "can't be combined with a check (got %.64q)", service.Address)
+			case strings.Contains(port, "${"): // the client would take a number there for one of the host's ports
+				return refuse(field+"check.port", "may use no variables (got %.64q)", port)
 			case !slices.Contains(ports, port):
-				return refuse(field+"check.port", "must name a port of the group (got %.64q)", port)
+				return refuse(field+"check.port", "must name a port of the group (got %.64q): if the port is in a task's resources, move that network block to the group", port)
 			}
 		}
 	}

@@ -18,7 +18,7 @@ import (
 const bodyMax = 4 << 20
 
 func (r *request) readBody() (err error) {
-	r.body, err = io.ReadAll(http.MaxBytesReader(r.out, r.in.Body, bodyMax))
+	r.received, err = io.ReadAll(http.MaxBytesReader(r.out, r.in.Body, bodyMax))
 	if _, large := errors.AsType[*http.MaxBytesError](err); large {
 		return refuse(http.StatusRequestEntityTooLarge, "the request has more than %d MiB", bodyMax>>20)
 	}
@@ -28,10 +28,10 @@ func (r *request) readBody() (err error) {
 	return nil
 }
 
-// decode reads the body. A check that decodes must call encode, so that Nomad reads exactly what was
+// decode reads the caller's body. Nomad gets only what a check passes to encode, so it reads exactly what was
 // checked: a field that Joule doesn't know, or one that is given twice, never reaches it.
 func (r *request) decode(v any) error {
-	if err := json.Unmarshal(r.body, v); err != nil {
+	if err := json.Unmarshal(r.received, v); err != nil {
 		return refuse(http.StatusBadRequest, "the request's body: %v", err)
 	}
 	return nil

@@ -171,8 +171,11 @@ type request struct {
 
 	path  string
 	query url.Values
-	body  []byte
+	body  []byte // for Nomad: see encode
 	id    string // of the job, allocation or other object in the path
+
+	received []byte   // the caller's body
+	warnings []string // see warn
 
 	customer ledger.Customer // zero on a public route
 	scope    tenants.Scope

@@ -3,6 +3,7 @@ package front
 import (
 	"encoding/json"
 	"errors"
+	"fmt"
 	"net/http"
 	"net/url"
 	"regexp"
@@ -22,7 +23,7 @@ import (
 var ownJobID = regexp.MustCompile(`^[^/]+(/run-[^/]+)?$`)
 
 // admit applies the admission rules and the quota to a job that a customer has sent.
-func (r *request) admit(job *api.Job) error {
+func (r *request) admit(job *api.Job, write api.WriteRequest) error {
 	warnings, err := admission.Admit(job, r.Tenants.Policy)
 	if err != nil {
 		return err
@@ -38,21 +39,25 @@ func (r *request) admit(job *api.Job) error {
 			return err
 		}
 	}
-	job.Namespace, job.Region = &r.customer.Namespace, nil
-	job.ParentID, job.Dispatched, job.Payload = nil, false, nil // only Nomad makes runs of a job
-	if len(warnings) > 0 {
-		r.editAnswer = addWarnings(warnings)
+	r.warn(warnings...)
+	if err := r.warnOfRegion(job, write); err != nil {
+		return err
 	}
-	return r.Tenants.CheckQuota(r.in.Context(), r.customer, job, false)
+	job.Namespace, job.Region = &r.customer.Namespace, nil
+	job.ParentID, job.Dispatched, job.Payload = nil, false, nil              // only Nomad makes runs of a job
+	quotaErr := r.Tenants.CheckQuota(r.in.Context(), r.customer, job, false) // it brings the mirror of Nomad up to date
+	if quotaErr != nil && !lacksFunds(quotaErr) {
+		return quotaErr
+	}
+	if err := r.checkPlacement(job); err != nil {
+		return err
+	}
+	return quotaErr
 }
 
-func addWarnings(warnings []string) func([]byte) ([]byte, error) {
-	return editObject(func(answer map[string]json.RawMessage) (err error) {
-		var text string
-		_ = json.Unmarshal(answer["Warnings"], &text) // there may be none
-		answer["Warnings"], err = json.Marshal(strings.TrimSpace(text + "\n* " + strings.Join(warnings, "\n* ")))
-		return err
-	})
+func lacksFunds(err error) bool {
+	refusal, ok := errors.AsType[*admission.Refusal](err)
+	return ok && refusal.Funds
 }
 
 // editObject returns an editor of answers that are JSON objects.
@@ -71,7 +76,7 @@ func editObject(edit func(map[string]json.RawMessage) error) func([]byte) ([]byt
 
 func register(r *request) error {
 	var req api.JobRegisterRequest
-	if err := r.decode(&req); err != nil {
+	if err := r.decodeAll(&req); err != nil {
 		return err
 	}
 	if err := admission.CheckPriority("eval-priority", req.EvalPriority, r.Tenants.Policy); err != nil {
@@ -86,7 +91,7 @@ func register(r *request) error {
 		}
 		req.PreserveCounts = false
 	}
-	if err := r.admit(req.Job); err != nil {
+	if err := r.admit(req.Job, req.WriteRequest); err != nil {
 		return err
 	}
 	if err := r.Market.Place(r.in.Context(), req.Job); err != nil {
@@ -122,12 +127,12 @@ func (r *request) copyCounts(job *api.Job) error {
 
 func plan(r *request) error {
 	var req api.JobPlanRequest
-	if err := r.decode(&req); err != nil {
+	if err := r.decodeAll(&req); err != nil {
 		return err
 	}
-	err := r.admit(req.Job)
-	if refusal, ok := errors.AsType[*admission.Refusal](err); ok && refusal.Funds { // a plan costs nothing
-		r.editAnswer = addWarnings([]string{"Joule would refuse the job: " + refusal.Error()})
+	err := r.admit(req.Job, req.WriteRequest)
+	if lacksFunds(err) { // a plan costs nothing
+		r.warn("Joule would refuse the job: " + err.Error())
 	} else if err != nil {
 		return err
 	}
@@ -140,10 +145,10 @@ func plan(r *request) error {
 
 func validate(r *request) error {
 	var req api.JobValidateRequest
-	if err := r.decode(&req); err != nil {
+	if err := r.decodeAll(&req); err != nil {
 		return err
 	}
-	if err := r.admit(req.Job); err != nil {
+	if err := r.admit(req.Job, req.WriteRequest); err != nil {
 		return err
 	}
 	req.WriteRequest = api.WriteRequest{}
@@ -180,8 +185,35 @@ func (r *request) readJob(part string, into any) error {
 	return err
 }
 
-// launch checks a dispatch, or a forced run of a periodic job.
-func launch(r *request) error {
+func dispatch(r *request) error {
+	var req api.JobDispatchRequest
+	if err := r.decodeAll(&req); err != nil {
+		return err
+	}
+	if err := admission.CheckPriority("priority", req.Priority, r.Tenants.Policy); err != nil {
+		return err
+	}
+	if strings.Contains(req.IdPrefixTemplate, "/") { // no route would reach the run
+		return &admission.Refusal{Field: "id-prefix-template", Why: fmt.Sprintf("must have no slash (got %.64q)", req.IdPrefixTemplate)}
+	}
+	var run api.Job
+	if err := r.readJob("", &run); err != nil {
+		return err
+	}
+	for key, value := range req.Meta { // admission has rules for some keys
+		run.SetMeta(key, value)
+	}
+	if _, err := nomad.PriceCapOf(&run); err != nil {
+		return &admission.Refusal{Field: "meta", Why: err.Error()}
+	}
+	if err := r.admitStored(&run, true); err != nil {
+		return err
+	}
+	return r.encode(req)
+}
+
+// forceRun checks a forced run of a periodic job.
+func forceRun(r *request) error {
 	var job api.Job
 	if err := r.readJob("", &job); err != nil {
 		return err
@@ -219,7 +251,7 @@ func revert(r *request) error {
 
 func scale(r *request) error {
 	var req api.ScalingRequest
-	if err := r.decode(&req); err != nil {
+	if err := r.decodeAll(&req); err != nil {
 		return err
 	}
 	req.WriteRequest, req.PolicyOverride = api.WriteRequest{}, false

@@ -1,0 +1,84 @@
+package admission
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/hashicorp/nomad/api"
+
+	"github.com/joulecloud/joule/internal/confinement"
+)
+
+func jobWithTemplate(template api.Template) *api.Job {
+	template.DestPath = new("local/settings")
+	return plainJob(func(_ *api.Job, _ *api.TaskGroup, t *api.Task) { t.Templates = []*api.Template{&template} })
+}
+
+func TestHostsDenyTheSameFunctions(t *testing.T) {
+	_, list, _ := strings.Cut(confinement.ClientConfig, "function_denylist = [")
+	list, _, _ = strings.Cut(list, "]")
+	var onHosts, here []string
+	for _, match := range regexp.MustCompile(`"(\w+)"`).FindAllStringSubmatch(list, -1) {
+		onHosts = append(onHosts, match[1])
+	}
+	for _, denied := range deniedFunctions {
+		here = append(here, denied.names...)
+	}
+	slices.Sort(onHosts)
+	slices.Sort(here)
+	if !slices.Equal(onHosts, here) {
+		t.Errorf("hosts deny\n%q, and admission refuses\n%q", onHosts, here)
+	}
+}
+
+func TestDeniedFunctionIsFoundAnywhere(t *testing.T) {
+	for _, form := range []string{
+		`{{%s}}`, "{{-\n%s `a` -}}", `{{ "a" | %s | toJSON }}`, `{{ print (print (%s "a")) }}`, `{{ (%s "a").Data.b }}`, `{{ %s.Node }}`,
+		`{{ $a := %s "a" }}`, `{{ if %s }}{{ end }}`, `{{ if 1 }}{{ else if 2 }}{{ else }}{{ %s }}{{ end }}`,
+		`{{ range $i, $a := %s }}{{ end }}`, `{{ range 1 }}{{ %s }}{{ end }}`, `{{ with 1 }}{{ else with %s }}{{ end }}`,
+		`{{ define "a" }}{{ %s }}{{ end }}`, `{{ block "a" . }}{{ %s }}{{ end }}`, `{{ template "a" %s }}`, `{{ "}}" }}{{ %s }}`,
+	} {
+		for _, function := range []string{"key", "secret", "sprig_getHostByName"} {
+			text := fmt.Sprintf(form, function)
+			otherDelimiters := strings.NewReplacer("{{", "<<", "}}", ">>").Replace(text)
+			for _, template := range []api.Template{{EmbeddedTmpl: &text}, {EmbeddedTmpl: &otherDelimiters, LeftDelim: new("<<"), RightDelim: new(">>")}} {
+				err := Check(jobWithTemplate(template), DefaultPolicy())
+				if want := `template "local/settings": data: the function ` + function; err == nil || !strings.Contains(err.Error(), want) {
+					t.Errorf("%s: got %v, want %s", *template.EmbeddedTmpl, err, want)
+				}
+			}
+		}
+	}
+}
+
+func TestHarmlessTemplatesRunAnywhere(t *testing.T) {
+	for _, template := range []api.Template{
+		{EmbeddedTmpl: new(`key = secret {{/* key "a" */}} {{ "key" }} {{ $key := env "service" }}{{ $key }}{{ template "file" }}`)},
+		{EmbeddedTmpl: new(`{{ with nomadVar "a" }}{{ .key }}{{ .secret | sprig_quote }}{{ end }}{{ range nomadService "db" }}{{ .Port }}{{ break }}{{ end }}`)},
+		{EmbeddedTmpl: new(`{{ key "for the task's own templates" }} [[ env "a" ]]`), LeftDelim: new("[["), RightDelim: new("]]")},
+		{EmbeddedTmpl: new("")},
+	} {
+		job := jobWithTemplate(template)
+		warnings, err := Admit(job, DefaultPolicy())
+		if err != nil || len(warnings) > 0 || len(job.TaskGroups[0].Constraints) > 0 {
+			t.Errorf("%s: got %q, %v and %d constraints", *template.EmbeddedTmpl, warnings, err, len(job.TaskGroups[0].Constraints))
+		}
+	}
+}
+
+func TestUncheckedTemplatesNeedConfinedHosts(t *testing.T) {
+	for _, template := range []api.Template{{SourcePath: new("local/downloaded")}, {EmbeddedTmpl: new(strings.Repeat("{{if 1}}", 400_000))}} {
+		job := jobWithTemplate(template)
+		for range 2 {
+			if _, err := Admit(job, DefaultPolicy()); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if got := job.TaskGroups[0].Constraints; len(got) != 1 || got[0].LTarget != confinement.Attribute {
+			t.Errorf("got %d constraints, want one on %s", len(got), confinement.Attribute)
+		}
+	}
+}
