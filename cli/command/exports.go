@@ -38,6 +38,7 @@ type (
 	AuditReport   = frame.AuditReport
 	AuditSigner   = frame.AuditSigner
 	Backup        = frame.Backup
+	BackupSource  = frame.BackupSource
 	Certificate   = frame.Certificate
 	DoctorFinding = frame.DoctorFinding
 	DoctorReport  = frame.DoctorReport

@@ -29,6 +29,7 @@ import (
 // addLinuxCommands wires the commands that run hosts and servers.
 func addLinuxCommands(d *command.Deps) {
 	d.RunServer, d.FoundCluster, d.Recover = runServer, daemon.Found, recoverCluster
+	d.FetchBackup = fetchBackup
 	d.RunGateway, d.RunCashier = runGateway, runCashier
 	d.RunHostd, d.RunRelay, d.RunDoctor = runHostd, runRelay, runDoctor
 	d.PublicKey, d.Hostd, d.HostCluster = publicKey, dialHostd, hostCluster
@@ -54,6 +55,10 @@ func runServer(ctx context.Context, configPath string, check bool) error {
 	cfg.ManageApps(webapps.Apps{})
 	endByItsFaults()
 	return daemon.Run(ctx, cfg, release.Version(), log, nil)
+}
+
+func fetchBackup(ctx context.Context, source command.BackupSource, dir string) (string, error) {
+	return daemon.FetchBackup(ctx, daemon.S3Config{URL: source.Place, Region: source.Region, AccessKey: source.AccessKey, SecretKeyFile: source.SecretKeyFile}, dir)
 }
 
 func runGateway(ctx context.Context, configPath string, check bool) error {

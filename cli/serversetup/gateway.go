@@ -44,7 +44,7 @@ func (m *Machine) GatewayConfigPath() string {
 }
 
 // writeGateway configures a gateway, and adds its token to tokensFile.
-func (m *Machine) writeGateway(ctx context.Context, g *Gateway, caFile, tokensFile string) error {
+func (m *Machine) writeGateway(ctx context.Context, g *Gateway, tokenName, caFile, tokensFile string) error {
 	hostsPort, rest := uint64(gatewayHostsPort), fmt.Sprintf("hosts      = \":%d\"\n", gatewayHostsPort)
 	if g.ACMEEmail != "" {
 		hostsPort, rest = 443, fmt.Sprintf(gatewayACMEConfig, g.ACMEEmail)
@@ -57,7 +57,7 @@ func (m *Machine) writeGateway(ctx context.Context, g *Gateway, caFile, tokensFi
 			return fmt.Errorf("--domain: the gateway can't %w", err)
 		}
 	}
-	secret, token, err := access.New("gateway-"+m.Name, access.Gateway, "")
+	secret, token, err := access.New(tokenName, access.Gateway, "")
 	if err != nil {
 		return err
 	}

@@ -1,8 +1,8 @@
 package serversetup
 
 import (
+	"cmp"
 	"context"
-	"crypto/rand"
 	"errors"
 	"io/fs"
 	"net"
@@ -50,6 +50,7 @@ type Cluster struct {
 	Settings     map[string]string // keys of server.hcl; files that they name are copied
 	Gateway      *Gateway          // nil: none
 	Fines        bool              // are issued, not only simulated
+	Backups      Backups
 	Found        func(ctx context.Context, configPath string) error
 }
 
@@ -73,21 +74,26 @@ func (m *Machine) Init(ctx context.Context, c Cluster) (err error) {
 			return nil, err
 		}
 		if c.Gateway != nil {
-			if err := m.writeGateway(ctx, c.Gateway, authority.CertFile, tokens); err != nil {
+			if err := m.writeGateway(ctx, c.Gateway, "gateway-"+m.Name, authority.CertFile, tokens); err != nil {
 				return nil, err
 			}
 		}
 		secretsKey := filepath.Join(tempDir, "secrets.key")
-		if err := writeNew(secretsKey, []byte(rand.Text()+rand.Text()+"\n")); err != nil {
+		if err := m.keepRecoveryKey(cmp.Or(m.presetSecretsKey, c.Settings["secrets_key_file"]), c.AuthorityDir, secretsKey); err != nil {
 			return nil, err
 		}
 		shared := provision.NewConfig()
 		shared.Default("raft_ca_file", authority.CertFile)
+		shared.Default("raft_ca_key_file", authority.KeyFile)
 		shared.Default("tokens_file", tokens)
 		for key, value := range c.Settings {
 			shared.Default(key, value)
 		}
 		shared.Default("secrets_key_file", secretsKey)
+		m.addBackups(shared, c.Backups)
+		if c.Gateway != nil {
+			setFirstGateway(shared, c.Gateway)
+		}
 		if c.Fines {
 			shared.SetInBlock("fines", "mode", "on")
 		}

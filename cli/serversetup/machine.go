@@ -40,12 +40,18 @@ type Machine struct {
 
 	Check func(ctx context.Context, configPath string) error // as `joule server --check`
 
-	RunsNomad, RunsGateway bool // what Init or Join has set up beside the settlement server
+	RunsNomad, RunsGateway bool   // what Init or Join has set up beside the settlement server
+	RecoveryKey            string // the file that Init has taken the servers' secrets key from
+	BackupPlace            string // a directory or a bucket
+	BacksUpLocally         bool   // that is the default directory, on the server's own disk
 	// NoNomad is why Init set no Nomad server up, although the operator named no Nomad.
 	NoNomad error
 
 	namesNomad bool     // server.hcl described a Nomad before the setup
-	madeDirs   []string // outside filesDir
+	made       []string // what a failed setup removes, beside filesDir
+
+	// What server.hcl set before the setup.
+	presetBackupDir, presetSecretsKey string
 }
 
 func hostPort(host string, port uint64) string {
@@ -74,13 +80,14 @@ func (m *Machine) setUp(ctx context.Context, source func(tempDir string) (*joule
 		return err
 	}
 	m.namesNomad = namesNomad(config)
+	m.presetBackupDir, m.presetSecretsKey = config.Get("backup.dir"), config.Get("secrets_key_file")
 	if err := errors.Join(os.MkdirAll(filepath.Dir(m.ConfigPath), 0o755), os.Mkdir(m.filesDir(), 0o700)); err != nil {
 		return err
 	}
 	tempDir := filepath.Join(m.filesDir(), ".setup")
 	defer func() {
 		if err != nil {
-			err = errors.Join(err, os.RemoveAll(m.filesDir()), m.emptyDataDir(), m.removeMadeDirs())
+			err = errors.Join(err, os.RemoveAll(m.filesDir()), m.emptyDataDir(), m.removeMade())
 		}
 	}()
 	if err := errors.Join(os.Mkdir(tempDir, 0o700), os.MkdirAll(filepath.Dir(m.DataDir), 0o755), os.MkdirAll(m.DataDir, 0o700)); err != nil {
@@ -91,7 +98,7 @@ func (m *Machine) setUp(ctx context.Context, source func(tempDir string) (*joule
 		return err
 	}
 	draft := filepath.Join(tempDir, "server.hcl")
-	if err := errors.Join(m.configure(config, files), writeNew(draft, config.Bytes())); err != nil {
+	if err := errors.Join(m.configure(config, files), m.makeBackupDir(config), writeNew(draft, config.Bytes())); err != nil {
 		return err
 	}
 	if err := m.Check(ctx, draft); err != nil {

@@ -74,8 +74,10 @@ advertise {
 server {
   enabled = true
   encrypt = %[5]q
-  # Nodes' heartbeats pass through the settlement servers, which may all be down for a while.
-  heartbeat_grace = "5m"
+  # Nodes' heartbeats pass through the settlement servers, which may all be down for any time. Those decide when a node is lost.
+  heartbeat_grace        = "87600h"
+  failover_heartbeat_ttl = "87600h"
+
   server_join {
     retry_join     = [%[6]s]
     retry_interval = "5s"

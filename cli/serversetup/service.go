@@ -50,7 +50,7 @@ func (m *Machine) writeDir(dir, owner string, files map[string][]byte) error {
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		return err
 	}
-	m.madeDirs = append(m.madeDirs, dir)
+	m.made = append(m.made, dir)
 	for name, content := range files {
 		if err := writeNew(filepath.Join(dir, name), content); err != nil {
 			return err
@@ -63,9 +63,9 @@ func (m *Machine) writeDir(dir, owner string, files map[string][]byte) error {
 	return chownAll(dir, uid, gid)
 }
 
-func (m *Machine) removeMadeDirs() (err error) {
-	for _, dir := range m.madeDirs {
-		err = errors.Join(err, os.RemoveAll(dir))
+func (m *Machine) removeMade() (err error) {
+	for _, path := range m.made {
+		err = errors.Join(err, os.RemoveAll(path))
 	}
 	return err
 }
@@ -93,6 +93,18 @@ func (m *Machine) Start(ctx context.Context) (bool, error) {
 	out, err := exec.CommandContext(ctx, "systemctl", append([]string{"enable", "--now", "--quiet"}, units...)...).CombinedOutput()
 	if err != nil {
 		return false, fmt.Errorf("systemctl enable --now %s: %w: %s", strings.Join(units, " "), err, out)
+	}
+	return true, nil
+}
+
+// Restart has systemd restart the settlement server. It returns false without the package or without systemd.
+func (m *Machine) Restart(ctx context.Context) (bool, error) {
+	if !m.Supervised() {
+		return false, nil
+	}
+	out, err := exec.CommandContext(ctx, "systemctl", "restart", service).CombinedOutput()
+	if err != nil {
+		return false, fmt.Errorf("systemctl restart %s: %w: %s", service, err, out)
 	}
 	return true, nil
 }

@@ -58,7 +58,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "No server has a scheduled backup."
-          action: "Add a `backup` block to the `server.hcl` of at least one server."
+          action: "Run `joule server protect` on each server, or add a `backup` block to its `server.hcl`."
 
       - alert: JouleHistoryFails
         expr: joule_history_failing == 1
@@ -102,6 +102,19 @@ groups:
           summary: "Nomad refuses a server's token, so no new task starts through it."
           action: "Put a valid token with the servers' policy into `nomad_token_file`. Nothing has to restart."
 
+      - alert: JouleNoGateway
+        expr: min by (job) (joule_server_unreachable_services) > 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "No gateway is connected, so users reach no service."
+          action: "Start the gateway, or read in `journalctl -u joule-gateway` why it can't connect."
+      - alert: JouleStartsStalled
+        expr: min by (job) (joule_nomad_starts_stalled) == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "No task starts: hosts ignore new tasks, refuse work, or fail every start."
+          action: "`joule status` names the hosts or the error. Run `joule doctor` on one of the hosts."
       - alert: JouleLeasesRefused
         expr: sum by (job, why) (increase(joule_server_leases_refused_total{why=~"unavailable|not_leader|overloaded|no_rate|no_allocation|wrong_node|not_found"}[30m])) > 5
         labels: {severity: warning}

@@ -3,6 +3,7 @@
 //
 //	meta.json            what it is, see Meta
 //	state                the ledger's snapshot, as package wire writes it
+//	settings             server.hcl and the files that it names, encrypted; optional
 //	nomad                the state of the cluster's own Nomad, encrypted; optional
 //	journal/00000001 …   the blocks from the first to the last, each with its
 //	                     length (uint32, little-endian) before it

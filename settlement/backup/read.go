@@ -29,10 +29,11 @@ var ErrDamaged = errors.New("the backup is damaged")
 
 // Handler takes what is in a backup, in this order; nil functions take nothing.
 type Handler struct {
-	Meta  func(*Meta) error
-	State func(io.Reader) error // the reader ends with the state
-	Nomad func(io.Reader) error // only if the backup has Nomad's state
-	Block func(encoded []byte) error
+	Meta     func(*Meta) error
+	State    func(io.Reader) error // the reader ends with the state
+	Settings func(io.Reader) error // only if the backup has the servers' settings
+	Nomad    func(io.Reader) error // only if the backup has Nomad's state
+	Block    func(encoded []byte) error
 }
 
 // Inspect reads what a backup says of itself and checks nothing else.
@@ -61,8 +62,8 @@ func readMeta(h *tar.Header, r io.Reader) (*Meta, error) {
 	if err := json.Unmarshal(text, m); err != nil {
 		return nil, fmt.Errorf("read backup: %s: %w", metaName, err)
 	}
-	if m.Format != formatVersion && m.Format != formatWithNomad {
-		return nil, fmt.Errorf("read backup: its format is %d, this program knows %d: upgrade it", m.Format, formatWithNomad)
+	if m.Format < formatVersion || m.Format > formatWithSettings {
+		return nil, fmt.Errorf("read backup: its format is %d, this program knows %d: upgrade it", m.Format, formatWithSettings)
 	}
 	return m, nil
 }
@@ -175,6 +176,10 @@ func (x *reader) next() error {
 		x.state = true
 		if x.h.State != nil {
 			err = x.h.State(body)
+		}
+	case head.Name == settingsName && x.state && head.Size == x.meta.SettingsBytes:
+		if x.h.Settings != nil {
+			err = x.h.Settings(body)
 		}
 	case head.Name == nomadName && x.state && head.Size == x.meta.NomadBytes:
 		if x.h.Nomad != nil {

@@ -50,6 +50,10 @@ type Meta struct {
 	NomadBytes int64   `json:"nomad_bytes,omitempty"` // of Nomad's state; 0: the backup doesn't have it
 	NomadError string  `json:"nomad_error,omitempty"` // why Nomad's state is missing, if it belongs in the backup
 	nomad      *[]byte // what WithNomad found; a pointer keeps Meta comparable
+
+	SettingsBytes int64   `json:"settings_bytes,omitempty"` // of the servers' settings; 0: the backup doesn't have them
+	SettingsError string  `json:"settings_error,omitempty"` // why they are missing, if they belong in the backup
+	settings      *[]byte // what WithSettings found
 }
 
 // Source is what a backup is made of; it must hold still.
@@ -74,6 +78,9 @@ func Write(w io.Writer, m Meta, src Source) error {
 	if m.nomad != nil {
 		m.Format = formatWithNomad
 	}
+	if m.settings != nil {
+		m.Format = formatWithSettings
+	}
 	if m.Created == "" {
 		m.Created = time.Now().UTC().Format(time.RFC3339)
 	}
@@ -93,6 +100,9 @@ func Write(w io.Writer, m Meta, src Source) error {
 		a.err = wire.WriteState(a, src.State, src.Extra)
 	}
 	a.end()
+	if m.settings != nil {
+		a.file(settingsName, *m.settings)
+	}
 	if m.nomad != nil {
 		a.file(nomadName, *m.nomad)
 	}

@@ -50,9 +50,23 @@ type drill struct {
 	node                       *node.Node // of s2
 	nomadStatus                atomic.Int32
 	jobWaits, diskIsNearlyFull atomic.Bool
+	serviceIsIgnored           atomic.Bool // a service's allocation waits on a host that doesn't take it up
 
 	healthy samples
 	rung    []string
+}
+
+const webJob = `{"Namespace": "acme", "ID": "web", "Type": "service", "Status": "running", "JobModifyIndex": 1, "SubmitTime": 1,
+	"TaskGroups": [{"Name": "g", "Count": 1, "Tasks": [{"Driver": "joule", "Config": {"pool": {"active": 1}, "service": {"port": 80}}}]}]}`
+
+// ignoredService has Nomad's answers about such a service, by their paths.
+var ignoredService = map[string]string{
+	"/v1/jobs":                "[" + webJob + "]",
+	"/v1/job/web":             webJob,
+	"/v1/job/web/allocations": "[]",
+	"/v1/allocations":         `[{"ID": "w1", "Namespace": "acme", "JobID": "web", "NodeID": "n1", "DesiredStatus": "run", "ClientStatus": "pending", "CreateTime": 1}]`,
+	"/v1/nodes": `[{"ID": "n1", "Status": "ready", "NodeResources": {},
+		"Drivers": {"joule": {"Healthy": true, "Attributes": {"driver.joule.host": "h1", "driver.joule.guarded_downloads": "true"}}}}]`,
 }
 
 func newDrill(t *testing.T) *drill {
@@ -68,6 +82,8 @@ func newDrill(t *testing.T) *drill {
 			<-r.Context().Done()
 		case r.URL.Path == "/v1/evaluations" && d.jobWaits.Load():
 			_, _ = io.WriteString(w, `[{"Namespace": "acme", "JobID": "train", "Status": "blocked", "FailedTGAllocs": {"main": {}}}]`)
+		case ignoredService[r.URL.Path] != "" && d.serviceIsIgnored.Load():
+			_, _ = io.WriteString(w, ignoredService[r.URL.Path])
 		case strings.HasSuffix(r.URL.Path, "s"): // a list
 			_, _ = io.WriteString(w, "[]")
 		default:
@@ -183,6 +199,8 @@ func TestEveryAlarmRings(t *testing.T) {
 	d.diskIsNearlyFull.Store(true)
 	d.rings(0, "treasury_short withdrawal_waits fine_appealed job_unplaced disk_low", 24*time.Hour, "TreasuryShort TreasuryLow WithdrawalWaits FineAppealed WorkUnplaced DiskLow DiskFills")
 	d.checkMetricsAndPanels()
+	d.serviceIsIgnored.Store(true)
+	d.rings(0, "no_gateway starts_stalled", time.Minute, "NoGateway StartsStalled")
 
 	d.nomadStatus.Store(http.StatusForbidden)
 	for range 10 {

@@ -116,13 +116,23 @@ func checkStore(block, dir string, s3 *S3Config) (err error) {
 	return err
 }
 
+// nomadStartMax is how long after the server's start a backup waits for Nomad, which starts at the same time.
+const nomadStartMax = 2 * time.Minute
+
 // runBackups backs a node up by a schedule, which may be nil, until ctx ends.
-func runBackups(ctx context.Context, s *schedule.Schedule, n *node.Node, nomad backup.NomadState, version string, log *slog.Logger) {
+func runBackups(ctx context.Context, s *schedule.Schedule, n *node.Node, nomad backup.NomadState, settings backup.SettingsSource, version string, log *slog.Logger) {
 	if s == nil || n.WaitLeader(ctx) != nil {
 		return
 	}
+	nomadStarted := time.Now().Add(nomadStartMax)
 	s.Log, s.Write = log, func(ctx context.Context, w io.Writer) error {
-		return n.Backup(ctx, w, backup.Meta{Server: s.Server, Program: version}.WithNomad(ctx, nomad))
+		meta := backup.Meta{Server: s.Server, Program: version}.WithSettings(settings)
+		whole := meta.WithNomad(ctx, nomad)
+		for whole.NomadError != "" && time.Now().Before(nomadStarted) && ctx.Err() == nil {
+			time.Sleep(time.Second)
+			whole = meta.WithNomad(ctx, nomad)
+		}
+		return n.Backup(ctx, w, whole)
 	}
 	s.Run(ctx)
 }

@@ -55,6 +55,7 @@ type Config struct {
 	RaftCAFile      string   `hcl:"raft_ca_file,optional"`      // TLS between servers; required unless raft_addr is loopback
 	RaftCertFile    string   `hcl:"raft_cert_file,optional"`    // of this server, with the server's name of `joule tls cert create`
 	RaftKeyFile     string   `hcl:"raft_key_file,optional"`     // mode 0600
+	RaftCAKeyFile   string   `hcl:"raft_ca_key_file,optional"`  // lets the server renew its certificate; mode 0600
 	API             string   `hcl:"api_advertise,optional"`     // URL at which clients reach this server; default: from listen
 	RemoveDeadAfter string   `hcl:"remove_dead_after,optional"` // such as 72h: a silent server leaves the cluster; default: never
 
@@ -72,6 +73,7 @@ type Config struct {
 
 	NomadClients *NomadClientsConfig `hcl:"nomad_clients,block"`
 	NomadServer  *NomadServerConfig  `hcl:"nomad_server,block"`
+	FirstGateway *FirstGatewayConfig `hcl:"first_gateway,block"`
 
 	path string          // of the file that it was loaded from
 	apps appcontrol.Apps // for the dashboard; may be nil

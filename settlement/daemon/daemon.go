@@ -54,6 +54,7 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
 
+	renewals := cfg.startRenewals(ctx, log)
 	allocs, err := cfg.nomadClient()
 	if err != nil {
 		return err
@@ -67,7 +68,7 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 	if err != nil {
 		return err
 	}
-	sc.Nomad = view
+	sc.Nomad, sc.Stall, sc.Settings = view, view.state.Stall, cfg.settings()
 	sc.NewHosts = newHosts{allocs, cfg.NomadClients}
 	if sc.Courier, err = cfg.Notify.courier(); err != nil {
 		return err
@@ -138,13 +139,13 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 		return err
 	}
 	loops = append(loops, nomadLoops...)
-	loops = append(loops, p.notary.Run)
+	loops = append(loops, p.notary.Run, renewals)
 	var running sync.WaitGroup
 	defer func() { fail(nil); running.Wait() }()
 	for _, loop := range append(loops, sc.Reports.Run, taskLogs.Run, sc.HostFront.Run) {
 		running.Go(func() { loop(ctx) })
 	}
-	running.Go(func() { runBackups(ctx, backups, n, sc.NomadState, version, log) })
+	running.Go(func() { runBackups(ctx, backups, n, sc.NomadState, sc.Settings, version, log) })
 
 	ln, err := net.Listen("tcp", cfg.Listen)
 	if err != nil {

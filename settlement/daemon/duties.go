@@ -87,6 +87,10 @@ func (p *parts) background(cfg *Config) ([]func(context.Context), error) {
 		p.server.CloseEndedLeases, p.tenants.Enforce}
 	duties = append(duties, p.notary.SealWhenDue)
 	duties = append(duties, p.marketDuties()...)
+	if evictions.Purge {
+		absences := &reliability.Absences{Ledger: p.node, View: p.nomad.state, Nomad: p.nomad, Heard: p.server.Heard, Log: p.log}
+		duties = append(duties, absences.Run)
+	}
 	if cfg.Rate != nil {
 		prices, err := p.rateFeed(cfg.Rate)
 		if err != nil {

@@ -71,6 +71,7 @@ bootstrap_expect  = 3                            # the same on the servers that 
 retry_join        = ["10.0.0.1:7434", "10.0.0.2:7434", "10.0.0.3:7434"]
 raft_advertise    = "10.0.0.1:7434"
 raft_ca_file      = "/etc/joule/joule-ca.pem"    # joule tls ca create, joule tls cert create
+raft_ca_key_file  = "/etc/joule/joule-ca-key.pem" # the server then renews its certificate itself
 raft_cert_file    = "/etc/joule/s1.pem"
 raft_key_file     = "/etc/joule/s1-key.pem"
 remove_dead_after = "72h"                        # default: never

@@ -9,6 +9,8 @@ import (
 var (
 	descNomad        = desc("nomad_error", "1 if this server can't use Nomad, by reason: unreachable (or slower than a second), forbidden.", "why")
 	descUnplaced     = desc("nomad_unplaced_allocations", "Allocations that can't be placed; absent while Nomad doesn't report them.")
+	descStalled      = desc("nomad_starts_stalled", "1 if tasks have failed to start everywhere since the last one did; absent while Nomad doesn't report it.")
+	descUnreachable  = desc("server_unreachable_services", "Services that users can't reach, because no gateway is connected to this server.")
 	descHosts        = desc("ledger_hosts", "Hosts that are enrolled and not retired.")
 	descSilent       = desc("server_silent_hosts", "Enrolled hosts that have sent this server no heartbeat for 5 s.")
 	descOpen         = desc("ledger_open_leases", "Open leases.")
@@ -25,7 +27,7 @@ var (
 	descBackupFails  = desc("backup_failing", "1 if the last scheduled backup failed.")
 )
 
-var figureDescs = []*prometheus.Desc{descNomad, descUnplaced, descHosts, descSilent, descOpen, descExposure, descWaiting, descWithdrawal,
+var figureDescs = []*prometheus.Desc{descNomad, descUnplaced, descStalled, descUnreachable, descHosts, descSilent, descOpen, descExposure, descWaiting, descWithdrawal,
 	descCertificate, descDiskSize, descDiskFree, descDiskLeft, descBackupEvery, descBackupLast, descBackupFails, descHistoryFails}
 
 // collectFigures shows what the operators' alerts go by. What is unknown is absent.
@@ -35,6 +37,10 @@ func collectFigures(f overview.Figures, gauge func(*prometheus.Desc, float64, ..
 	if f.Unplaced != nil {
 		gauge(descUnplaced, float64(*f.Unplaced))
 	}
+	if f.StartsStalled != nil {
+		gauge(descStalled, truth(*f.StartsStalled))
+	}
+	gauge(descUnreachable, float64(f.UnreachableServices))
 	if l := f.Ledger; l != nil {
 		gauge(descHosts, float64(l.Hosts))
 		gauge(descSilent, float64(l.SilentHosts))

@@ -31,6 +31,7 @@ func (o *Overview) OperatorAlerts(ctx context.Context) (*joulev1.ListAlertsRespo
 	}
 	o.slowHostAlerts(&a)
 	o.machineAlerts(&a)
+	o.gatewayAlert(&a)
 	if o.src.TenantAlerts != nil {
 		a.list = append(a.list, o.src.TenantAlerts()...)
 	}
@@ -45,6 +46,7 @@ func (o *Overview) OperatorAlerts(ctx context.Context) (*joulev1.ListAlertsRespo
 			"Check `nomad server members`, and `nomad` in server.hcl. The error: "+phrase(err.Error())+".")
 	default:
 		waits, _ := unplaced(ctx)
+		o.stallAlerts(&a)
 		unplacedAlerts(&a, waits)
 		o.directHostsAlert(ctx, &a)
 	}

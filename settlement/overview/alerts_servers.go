@@ -57,7 +57,7 @@ func (o *Overview) serverAlerts(a *alerts) (summary string) {
 	}
 	backsUp := func(p cluster.Peer) bool { return p.BacksUp || !p.Healthy } // or is unknown
 	if o.src.Now().Sub(o.began) > noBackupsAfter && !slices.ContainsFunc(peers, backsUp) {
-		a.add("no_backups", warning, servers, "No server makes backups.", "Add a `backup` block to the server.hcl of at least one server.")
+		a.add("no_backups", warning, servers, "No server makes backups.", "Run `joule server protect` on each server, or add a `backup` block to its server.hcl.")
 	}
 	if len(peers) == 1 {
 		return "1 settlement server."
@@ -93,7 +93,7 @@ func (o *Overview) machineAlerts(a *alerts) {
 	for _, c := range v.Certificates {
 		what, advice := certificateNames[c.Key]+" on "+name, "Renew it on each server, in the file that `"+c.Key+"` names. Nothing has to restart."
 		if c.Key == "raft_cert_file" {
-			advice = "Run `joule operator certs renew` on the machine with the CA key. Nothing has to restart."
+			advice = "With `raft_ca_key_file` (see `joule server protect`), the server renews it itself, or logs why it can't. Otherwise run `joule operator certs renew`."
 		} else if strings.HasPrefix(c.Key, "nomad_clients.") {
 			advice = "Renew it on each server, in the file that `" + c.Key + "` names. Then every supplier must run `joule join` on each host."
 		}

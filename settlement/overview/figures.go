@@ -14,6 +14,8 @@ type Figures struct {
 	vitals.Report
 	NomadUnreachable, NomadRefuses bool
 	Unplaced                       *int           // allocations that wait for a host; nil: Nomad doesn't say
+	StartsStalled                  *bool          // no task starts; nil: Nomad doesn't say
+	UnreachableServices            int            // for lack of a gateway
 	Ledger                         *LedgerFigures // nil: this server can't read its ledger
 }
 
@@ -29,12 +31,13 @@ type LedgerFigures struct {
 // Figures answers from this server alone, as OperatorAlerts does.
 func (o *Overview) Figures(ctx context.Context) Figures {
 	ping, unplaced := o.askPing(), o.askUnplaced()
-	f := Figures{Report: o.src.Vitals(), Ledger: o.ledgerFigures(ctx)}
+	f := Figures{Report: o.src.Vitals(), Ledger: o.ledgerFigures(ctx), UnreachableServices: o.unreachableServices()}
 	if _, err := ping(ctx); err != nil {
 		f.NomadRefuses = errors.Is(err, nomad.ErrForbidden)
 		f.NomadUnreachable = !f.NomadRefuses
 	}
 	if waits, err := unplaced(ctx); err == nil {
+		f.StartsStalled = new(o.stall().Total)
 		f.Unplaced = new(0)
 		for _, u := range waits {
 			*f.Unplaced += u.Count

@@ -15,6 +15,7 @@ import (
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/cluster"
 	"github.com/joulecloud/joule/settlement/internal/market"
+	"github.com/joulecloud/joule/settlement/internal/nomadstate"
 	"github.com/joulecloud/joule/settlement/journal"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/node"
@@ -76,6 +77,8 @@ type Sources struct {
 	Market market.Rules
 
 	TenantAlerts func() []*joulev1.Alert // jobs that hold room without paying; may be nil
+
+	Stall func() nomadstate.Stall // may be nil
 
 	Now      func() time.Time
 	Vitals   func() vitals.Report

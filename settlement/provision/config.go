@@ -58,12 +58,61 @@ func (c Config) Default(key, value string) {
 }
 
 // SetInBlock sets a key of a block without labels, which it adds if need be.
-func (c Config) SetInBlock(name, key, value string) {
-	block := c.file.Body().FirstMatchingBlock(name, nil)
-	if block == nil {
-		block = c.file.Body().AppendNewBlock(name, nil)
+func (c Config) SetInBlock(name, key, value string) { c.set(name+"."+key, cty.StringVal(value)) }
+
+// HasBlock reports whether there is a block without labels.
+func (c Config) HasBlock(name string) bool { return c.file.Body().FirstMatchingBlock(name, nil) != nil }
+
+// Get returns the text that a key such as "backup.s3.url" has, or "".
+func (c Config) Get(path string) string {
+	names := strings.Split(path, ".")
+	body := c.file.Body()
+	for _, name := range names[:len(names)-1] {
+		block := body.FirstMatchingBlock(name, nil)
+		if block == nil {
+			return ""
+		}
+		body = block.Body()
 	}
-	block.Body().SetAttributeValue(key, cty.StringVal(value))
+	text, _ := textOf(body, names[len(names)-1]) // the server's own check reports a value that is no text
+	return text
+}
+
+// Set sets a key such as "backup.s3.url", unless the value is "". It adds the blocks that are missing.
+func (c Config) Set(path, value string) {
+	if value != "" {
+		c.set(path, cty.StringVal(value))
+	}
+}
+
+// SetNumber is Set for a number.
+func (c Config) SetNumber(path string, value int64) { c.set(path, cty.NumberIntVal(value)) }
+
+func (c Config) set(path string, value cty.Value) {
+	names := strings.Split(path, ".")
+	body := c.file.Body()
+	for _, name := range names[:len(names)-1] {
+		block := body.FirstMatchingBlock(name, nil)
+		if block == nil {
+			block = body.AppendNewBlock(name, nil)
+		}
+		body = block.Body()
+	}
+	body.SetAttributeValue(names[len(names)-1], value)
+}
+
+// textOf returns the value of a key, or "" if it is missing.
+func textOf(body *hclwrite.Body, key string) (text string, _ error) {
+	attribute := body.GetAttribute(key)
+	if attribute == nil {
+		return "", nil
+	}
+	expr, faults := hclsyntax.ParseExpression(attribute.Expr().BuildTokens(nil).Bytes(), key, hcl.InitialPos)
+	faults = faults.Extend(gohcl.DecodeExpression(expr, nil, &text))
+	if faults.HasErrors() {
+		return "", faults
+	}
+	return text, nil
 }
 
 // SetList sets a key to a list of strings.
@@ -120,11 +169,9 @@ func eachFile(body *hclwrite.Body, visit func(body *hclwrite.Body, key, path str
 		if !strings.HasSuffix(key, "_file") {
 			continue
 		}
-		var path string
-		expr, faults := hclsyntax.ParseExpression(body.GetAttribute(key).Expr().BuildTokens(nil).Bytes(), key, hcl.InitialPos)
-		faults = faults.Extend(gohcl.DecodeExpression(expr, nil, &path))
-		if faults.HasErrors() {
-			return faults
+		path, err := textOf(body, key)
+		if err != nil {
+			return err
 		}
 		if path == "" {
 			continue

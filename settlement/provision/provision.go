@@ -1,5 +1,5 @@
 // Package provision is a running server's part in setting up servers: it passes its configuration
-// on to those that were invited, and installs its renewed certificate. It never has the authority's key.
+// on to those that were invited, and installs its renewed certificate. It also packs the settings for backups.
 package provision
 
 import (

@@ -17,7 +17,7 @@ import (
 func (o operatorService) metaWithNomad(ctx context.Context, out chunks) (backup.Meta, error) {
 	done := make(chan backup.Meta, 1)
 	go func() {
-		done <- backup.Meta{Server: o.cfg.Name, Program: o.cfg.Version}.WithNomad(ctx, o.cfg.NomadState)
+		done <- backup.Meta{Server: o.cfg.Name, Program: o.cfg.Version}.WithSettings(o.cfg.Settings).WithNomad(ctx, o.cfg.NomadState)
 	}()
 	for {
 		select {
@@ -71,4 +71,19 @@ func (o operatorService) restoreNomad(ctx context.Context, file *os.File, meta *
 		return "restored Nomad's state, with its management token: copy the nomad_token_file of " + o.cfg.Name + " to the other servers", nil
 	}
 	return "restored Nomad's state", nil
+}
+
+// restoreSettings takes over what a running server can of a backup's settings, and returns what the operator should know.
+func (o operatorService) restoreSettings(file *os.File) (note string, _ error) {
+	if o.cfg.Settings == nil {
+		return "", nil
+	}
+	if _, err := file.Seek(0, io.SeekStart); err != nil {
+		return "", err
+	}
+	saved, err := backup.ReadSettings(file)
+	if saved == nil {
+		return "", err
+	}
+	return o.cfg.Settings.Restore(saved)
 }

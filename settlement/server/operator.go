@@ -8,6 +8,7 @@ import (
 	"io"
 	"log/slog"
 	"os"
+	"strings"
 
 	"connectrpc.com/connect"
 
@@ -166,6 +167,10 @@ func (o operatorService) RestoreSnapshot(ctx context.Context, in *connect.Client
 	if err != nil {
 		return nil, err
 	}
+	settingsNote, err := o.restoreSettings(f)
+	if err != nil {
+		return nil, err
+	}
 	index, err := c.Restore(ctx, f.Name())
 	switch {
 	case errors.Is(err, node.ErrHistory), errors.Is(err, node.ErrRestoring):
@@ -173,5 +178,5 @@ func (o operatorService) RestoreSnapshot(ctx context.Context, in *connect.Client
 	case err != nil:
 		return nil, err
 	}
-	return &joulev1.RestoreSnapshotResponse{Block: meta.Block, Digest: meta.Digest, Index: index, LostAfterUnixMs: &meta.LedgerUnixMs, NomadNote: nomadNote}, nil
+	return &joulev1.RestoreSnapshotResponse{Block: meta.Block, Digest: meta.Digest, Index: index, LostAfterUnixMs: &meta.LedgerUnixMs, NomadNote: strings.Trim(nomadNote+"; "+settingsNote, "; ")}, nil
 }

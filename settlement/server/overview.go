@@ -23,7 +23,7 @@ func (s *Server) overviewSources() overview.Sources {
 	return overview.Sources{
 		Server: s.cfg.Name, PaymentPage: s.cfg.AddMoneyURL != "", Node: s.node, History: s.history, Witness: s.cfg.Witness, Nomad: s.cfg.Nomad, Cluster: s.cfg.Cluster, Services: s.cfg.Services,
 		TaskLogs: s.cfg.TaskLogs, Vitals: s.cfg.Vitals, Heard: s.Heard, Gateways: s.followers.gateways.connected,
-		TenantAlerts: s.cfg.TenantAlerts, Market: s.cfg.Market,
+		TenantAlerts: s.cfg.TenantAlerts, Stall: s.cfg.Stall, Market: s.cfg.Market,
 		Now: func() time.Time { return s.now() }, PastJob: s.pastJob,
 		GroupOf: func(stored string) string {
 			_, group := jobOf("", stored)

@@ -23,6 +23,7 @@ import (
 	"github.com/joulecloud/joule/settlement/internal/front"
 	"github.com/joulecloud/joule/settlement/internal/hostfront"
 	"github.com/joulecloud/joule/settlement/internal/market"
+	"github.com/joulecloud/joule/settlement/internal/nomadstate"
 	"github.com/joulecloud/joule/settlement/internal/notary"
 	"github.com/joulecloud/joule/settlement/journal"
 	"github.com/joulecloud/joule/settlement/ledger"
@@ -124,12 +125,15 @@ type Config struct {
 	SetUpNamespace func(ctx context.Context, namespace string) error      // in Nomad, for a new customer; may be nil
 	TenantAlerts   func() []*joulev1.Alert                                // may be nil
 
+	Stall func() nomadstate.Stall // may be nil
+
 	Market   market.Rules
 	Examiner *examiner.Examiner // nil: hosts aren't measured
 
-	HostFront     *hostfront.Front  // nil: hosts connect to Nomad directly
-	NoDirectHosts bool              // no host is given Nomad's addresses and certificate
-	NomadState    backup.NomadState // nil: backups leave Nomad out
+	HostFront     *hostfront.Front      // nil: hosts connect to Nomad directly
+	NoDirectHosts bool                  // no host is given Nomad's addresses and certificate
+	NomadState    backup.NomadState     // nil: backups leave Nomad out
+	Settings      backup.SettingsSource // nil: backups leave the settings out
 
 	Notary *notary.Notary // nil: it hands out no receipts
 

@@ -40,6 +40,36 @@ func Renew(certPEM []byte, caFile, caKeyFile string, validity time.Duration) (re
 	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), cert.NotAfter, err
 }
 
+// RenewIfDue renews the certificate in a file during the last third of CertValidity, and afterwards. It also
+// does so if the certificate isn't valid yet, as when a wrong clock has been corrected. notAfter is zero if
+// nothing was due. A certificate of another CA is never due.
+func RenewIfDue(certFile, caFile, caKeyFile string) (notAfter time.Time, _ error) {
+	certs, err := readCerts("cert", certFile)
+	if err != nil {
+		return notAfter, err
+	}
+	cas, err := readCerts("ca", caFile)
+	if err != nil {
+		return notAfter, err
+	}
+	cert, ca := certs[0], cas[0]
+	endsSoon := time.Until(cert.NotAfter) < CertValidity/3 && cert.NotAfter.Before(ca.NotAfter.Add(-time.Minute))
+	if !endsSoon && time.Now().After(cert.NotBefore) || cert.CheckSignatureFrom(ca) != nil {
+		return notAfter, nil
+	}
+	renewed, notAfter, err := Renew(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert.Raw}), caFile, caKeyFile, CertValidity)
+	if err != nil {
+		return time.Time{}, err
+	}
+	return notAfter, Replace(certFile, renewed)
+}
+
+// CheckCAKey returns an error unless a file has the key of a CA, and only its owner can read it.
+func CheckCAKey(caFile, caKeyFile string) error {
+	_, _, err := loadCA(caFile, caKeyFile)
+	return err
+}
+
 // CheckServer returns the certificate of a pair that the servers of the authority in caFile would accept.
 func CheckServer(caFile string, certPEM, keyPEM []byte) (*x509.Certificate, error) {
 	pool, err := ReadPool("ca", caFile)

@@ -44,12 +44,11 @@ func TestRegion(t *testing.T) {
 	typeAt(host, "joule join "+invitation, `earned 0\.0+[1-9]`)
 	writeWebImage(t, host.root+webImage)
 	invitation = typeAt(first, "joule customer invite acme --deposit 20 --ref pay_1", token)
-	const customer = "HOME=/root/acme "
-	typeAt(host, customer+"joule login "+invitation, "acme")
-	t.Log(typeAt(host, customer+"joule deploy docker-archive:"+webImage+" --name web --port 8080", ".*"))
+	typeAt(host, asCustomer+"joule login "+invitation, "acme")
+	t.Log(typeAt(host, asCustomer+"joule deploy docker-archive:"+webImage+" --name web --port 8080", ".*"))
 
-	const request = `bash -c 'exec 3<>/dev/tcp/10.77.0.1/80; printf "GET / HTTP/1.0\r\nHost: web.acme.run.test\r\n\r\n" >&3; cat <&3'`
-	host.await(request, "200 OK.*Who serves me")
+	r := &region{servers: servers, host: host}
+	r.awaitAnswer("web")
 	first.await("joule lease list", `acme`)
 	if commands > commandsMax {
 		t.Errorf("it took %d commands, want at most %d", commands, commandsMax)
@@ -63,33 +62,14 @@ func TestRegion(t *testing.T) {
 	first.run("! runuser -u joule-nomad -- ls /etc/joule/server && ! runuser -u joule-gateway -- ls /etc/joule/server", "")
 	host.run("! bash -c ': </dev/tcp/10.77.0.1/4646' && ! ls /etc/joule/nomad/*.pem", "")
 
-	restoreRegion(servers)
+	r.survivesLongOutage()
+	r.renewsCertificates()
+	r.tellsOfDeadGateway()
+	r.survivesLossOfAllDisks()
 }
 
 // asNomadAdmin begins a nomad command on a server.
 const asNomadAdmin = "NOMAD_TOKEN=$(cat /etc/joule/server/nomad.token) /usr/lib/joule/nomad "
-
-// restoreRegion loses all servers, and brings the ledger, a job and a variable back from a backup.
-func restoreRegion(servers []*machine) {
-	first := servers[0]
-	first.run(asNomadAdmin+"var put -namespace acme shop sign=open-all-night", "")
-	first.run("joule operator snapshot save backup; joule operator snapshot verify backup", `Nomad's state +\d+ bytes`)
-	first.run(`! zcat backup | grep -aF -e "$(cat /etc/joule/server/nomad.token)" -e state.bin`, "")
-	first.run("cp /etc/joule/server/secrets.key .", "")
-	for _, m := range servers {
-		m.run("apt-get purge -y -q joule-server; rm -rf /var/lib/joule-* .config/joule", "")
-	}
-
-	first.run(install+"; joule server init --name s1 --address 10.77.0.1 --secrets-key-file secrets.key", "joule-nomad")
-	first.await("joule operator raft peers", "leader")
-	first.await(asNomadAdmin+"acl token self", "management")
-	first.run("cd /etc/joule/server; cp secrets.key right; echo another-key-of-at-least-26-characters >secrets.key", "")
-	first.run("! joule operator snapshot restore backup --yes", "another secrets_key_file.*--without-nomad")
-	first.run("cat /etc/joule/server/right >/etc/joule/server/secrets.key; joule operator snapshot restore backup --yes", "restored Nomad's state")
-	first.await(asNomadAdmin+"var get -namespace acme shop", "open-all-night")
-	first.await(asNomadAdmin+"job status -namespace acme", "web")
-	first.await("joule customer list", "acme")
-}
 
 // writeWebImage writes the image of a web server, as `docker save` would.
 func writeWebImage(t *testing.T, path string) {

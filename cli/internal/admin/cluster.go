@@ -260,6 +260,12 @@ func showBackup(in *frame.Invocation, verify bool) error {
 		if m.NomadError != "" {
 			f.Add("Nomad's state", "missing: %s", m.NomadError)
 		}
+		if m.SettingsBytes > 0 {
+			f.Add("settings", "%d bytes, encrypted. `joule server restore` needs only this file and the recovery key", m.SettingsBytes)
+		}
+		if m.SettingsError != "" {
+			f.Add("settings", "missing: %s", m.SettingsError)
+		}
 		if m.Verified {
 			f.Add("verdict", "checksums, block chain, digest and balances are valid")
 		}
@@ -271,20 +277,34 @@ func restoreSnapshot(in *frame.Invocation) error {
 	if err := irreversible(in, "a restore"); err != nil {
 		return err
 	}
-	f, err := os.Open(in.Arg(0))
-	if err != nil {
-		return frame.Invalid(err)
-	}
-	defer func() { _ = f.Close() }()
 	c, err := operatorClient(in)
 	if err != nil {
 		return err
 	}
+	resp, err := sendBackup(in, c, in.Arg(0))
+	if err != nil {
+		return err
+	}
+	return in.Result(resp, 0, func(w io.Writer) error {
+		if _, err := fmt.Fprintf(w, "restored block %d, digest %s\n", resp.GetBlock(), output.Clean(resp.GetDigest())); err != nil {
+			return err
+		}
+		return writeRecoveryChecks(w, resp.GetLostAfterUnixMs())
+	})
+}
+
+// sendBackup has a server restore a backup.
+func sendBackup(in *frame.Invocation, c joulev1connect.OperatorServiceClient, path string) (*joulev1.RestoreSnapshotResponse, error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return nil, frame.Invalid(err)
+	}
+	defer func() { _ = f.Close() }()
 	ctx, sent, cancel := progressing(in)
 	defer cancel()
 	s, err := c.RestoreSnapshot(ctx)
 	if err != nil {
-		return in.Explain(client.Rebuild(in.CLI.String("addr"), err))
+		return nil, in.Explain(client.Rebuild(in.CLI.String("addr"), err))
 	}
 	r := bufio.NewReaderSize(f, chunkBytes)
 	buf := make([]byte, chunkBytes)
@@ -300,21 +320,16 @@ func restoreSnapshot(in *frame.Invocation) error {
 			break
 		}
 		if rerr != nil {
-			return rerr
+			return nil, rerr
 		}
 	}
 	sent() // from here on it takes as long as it takes; Ctrl-C gives up waiting
 	resp, err := s.CloseAndReceive()
 	if err != nil {
-		return in.Explain(client.Rebuild(in.CLI.String("addr"), err))
+		return nil, in.Explain(client.Rebuild(in.CLI.String("addr"), err))
 	}
 	if resp.NomadNote != "" {
 		in.Hint("%s", resp.NomadNote)
 	}
-	return in.Result(resp, 0, func(w io.Writer) error {
-		if _, err := fmt.Fprintf(w, "restored block %d, digest %s\n", resp.GetBlock(), output.Clean(resp.GetDigest())); err != nil {
-			return err
-		}
-		return writeRecoveryChecks(w, resp.GetLostAfterUnixMs())
-	})
+	return resp, nil
 }

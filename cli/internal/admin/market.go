@@ -64,14 +64,7 @@ func readMarket(in *frame.Invocation, m *serversetup.Machine) (market, error) {
 
 // open records the market's amounts through the new server, and adds each result to f.
 func (m market) open(in *frame.Invocation, url, caFile, token string, f *output.Fields) (err error) {
-	if m == (market{}) {
-		return nil
-	}
-	in.Client, err = client.Dial(url, caFile, client.WithToken(token))
-	if err != nil {
-		return err
-	}
-	if err := awaitLeader(in); err != nil {
+	if err := dialNewServer(in, url, caFile, token); err != nil {
 		return err
 	}
 	if m.rateNUSD > 0 {
@@ -102,8 +95,12 @@ func (m market) open(in *frame.Invocation, url, caFile, token string, f *output.
 	return nil
 }
 
-// awaitLeader waits for a server that was just started.
-func awaitLeader(in *frame.Invocation) error {
+// dialNewServer connects the invocation to a server that was just started, and waits until that answers.
+func dialNewServer(in *frame.Invocation, url, caFile, token string) (err error) {
+	in.Client, err = client.Dial(url, caFile, client.WithToken(token))
+	if err != nil {
+		return err
+	}
 	ctx, cancel := context.WithTimeout(in.CLI.Context, time.Minute)
 	defer cancel()
 	for {

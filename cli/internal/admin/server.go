@@ -30,20 +30,21 @@ func serverCommand(b *frame.Builder) *cli.Command {
 	c.Subcommands = []*cli.Command{
 		b.Command(frame.Leaf{
 			Name: "init", Usage: "make this machine the first server of a new cluster", Run: initServer,
-			Description: "Creates the cluster's CA, the server's certificate and configuration, and the first operator's token. " +
+			Description: "Creates the cluster's CA, the server's certificate and configuration, the first operator's token, and the recovery key. It schedules backups. " +
 				"With the package joule-server, it also starts a Nomad server, unless you name your own Nomad. " +
 				"Example: joule server init --address 10.0.0.1 --domain run.example.com --rate 0.05 --mint 1000000 --test-funds 10",
 			Flags: slices.Concat([]cli.Flag{addressFlag(),
-				&cli.StringFlag{Name: "name", Usage: "`NAME` of the server (default: the hostname)"},
+				serverNameFlag(),
 				&cli.StringFlag{Name: "operator", Value: "admin", Usage: "`NAME` of the first operator"},
 				&cli.StringFlag{Name: "nomad", Usage: "`URL` of your own Nomad's API (default: the local agent, or else the package's Nomad server)"},
 				&cli.StringFlag{Name: "nomad-token-file", Usage: "`FILE` with the servers' Nomad token; it is copied"},
 				&cli.StringFlag{Name: "nomad-ca-file", Usage: "`FILE` with Nomad's CA certificate; it is copied"},
-				&cli.StringFlag{Name: "dir", Value: ".", Usage: "`DIRECTORY` for joule-ca.pem and joule-ca-key.pem; existing files are reused"},
+				operatorDirFlag(),
+				backupToFlag(),
 				&cli.StringFlag{Name: "secrets-key-file", Usage: "`FILE` with the secrets key of a cluster whose backup you will restore; it is copied (default: a new key)"},
 				&cli.StringFlag{Name: "domain", Usage: "also run a gateway, which serves apps below this `DOMAIN`"},
 				&cli.StringFlag{Name: "acme-email", Usage: "serve apps over HTTPS: accept the terms of Let's Encrypt, with this contact `ADDRESS` (default: plain HTTP)"},
-			}, marketFlags(), machineFlags()),
+			}, bucketFlags(), marketFlags(), machineFlags()),
 		}),
 		b.Command(frame.Leaf{
 			Name: "invite", Usage: "print a join token for another server", Args: []string{"NAME"}, Run: inviteServer,
@@ -56,6 +57,7 @@ func serverCommand(b *frame.Builder) *cli.Command {
 			Flags:       machineFlags(),
 		}),
 	}
+	c.Subcommands = append(c.Subcommands, recoveryCommands(b)...)
 	return c
 }
 
@@ -82,7 +84,7 @@ func serverAt(in *frame.Invocation, name string) (serversetup.Server, error) {
 }
 
 func machine(in *frame.Invocation) (*serversetup.Machine, error) {
-	m := &serversetup.Machine{Bind: in.CLI.String("bind"), Check: func(ctx context.Context, path string) error { return in.Deps.RunServer(ctx, path, true) }}
+	m := &serversetup.Machine{Bind: in.CLI.String("bind"), Check: checkServer(in)}
 	var err error
 	m.ConfigPath, err = filepath.Abs(in.CLI.String("config"))
 	if err != nil {
@@ -100,13 +102,24 @@ func machine(in *frame.Invocation) (*serversetup.Machine, error) {
 	return m, err
 }
 
-func initServer(in *frame.Invocation) error {
+// namedMachine is machine with the server's name and address.
+func namedMachine(in *frame.Invocation) (*serversetup.Machine, error) {
 	m, err := machine(in)
+	if err != nil {
+		return nil, err
+	}
+	hostname, _ := os.Hostname() // without one, the certificate asks for a name
+	m.Server, err = serverAt(in, cmp.Or(in.CLI.String("name"), hostname))
+	return m, err
+}
+
+func initServer(in *frame.Invocation) error {
+	m, err := namedMachine(in)
 	if err != nil {
 		return err
 	}
-	hostname, _ := os.Hostname() // without one, the certificate asks for a name
-	if m.Server, err = serverAt(in, cmp.Or(in.CLI.String("name"), hostname)); err != nil {
+	backups, err := backupsAt(in, in.CLI.String("backup-to"))
+	if err != nil {
 		return err
 	}
 	secret, token, err := in.Deps.NewToken(in.CLI.String("operator"), access.Operator, "")
@@ -121,7 +134,7 @@ func initServer(in *frame.Invocation) error {
 	if err != nil {
 		return err
 	}
-	err = m.Init(in.CLI.Context, serversetup.Cluster{Gateway: gateway, Fines: market.earnedStake, AuthorityDir: in.CLI.String("dir"), Operator: token, Found: in.Deps.FoundCluster, Settings: map[string]string{
+	err = m.Init(in.CLI.Context, serversetup.Cluster{Gateway: gateway, Backups: backups, Fines: market.earnedStake, AuthorityDir: in.CLI.String("dir"), Operator: token, Found: in.Deps.FoundCluster, Settings: map[string]string{
 		"nomad": in.CLI.String("nomad"), "nomad_token_file": in.CLI.String("nomad-token-file"), "nomad_ca_file": in.CLI.String("nomad-ca-file"),
 		"secrets_key_file": in.CLI.String("secrets-key-file")}})
 	if err != nil {
@@ -129,9 +142,10 @@ func initServer(in *frame.Invocation) error {
 	}
 	authority := serversetup.AuthorityIn(in.CLI.String("dir"))
 	loggedIn := in.SaveFirstLogin(m.URL(), authority.CertFile, &joulev1.Person{Name: token.Name, Role: token.Role}, secret)
-	return startServer(in, m, map[string]any{"token": secret, "ca_file": authority.CertFile, "ca_key_file": authority.KeyFile}, func(f *output.Fields, started bool) (err error) {
+	return startServer(in, m, map[string]any{"token": secret, "ca_file": authority.CertFile, "ca_key_file": authority.KeyFile, "recovery_key_file": m.RecoveryKey}, func(f *output.Fields, started bool) (err error) {
 		f.Add("CA", "%s, which hosts and users need", authority.CertFile)
-		f.Add("its key", "%s: move it off this machine once the other servers have joined", authority.KeyFile)
+		f.Add("its key", "%s, which `joule server invite` needs. Anyone who has it can add a server", authority.KeyFile)
+		addRecoveryFields(f, m, m.RecoveryKey)
 		f.Add("operator", "%s, with the token %s (shown only now)", token.Name, secret)
 		if !loggedIn {
 			f.Add("log in", "joule login %s --ca-file %s", m.URL(), authority.CertFile)
@@ -142,7 +156,7 @@ func initServer(in *frame.Invocation) error {
 		if started {
 			err = market.open(in, m.URL(), authority.CertFile, secret, f)
 		}
-		if !market.earnedStake {
+		if !market.earnedStake && !in.CLI.IsSet("secrets-key-file") { // a restore needs an empty ledger
 			f.Add("stakes", "none are required, and fines are only simulated. Among strangers, --earned-stake is recommended: docs/guides/stakes.md")
 		}
 		f.Add("next", "joule server invite NAME --address ADDRESS, for two more servers")
@@ -152,8 +166,7 @@ func initServer(in *frame.Invocation) error {
 
 // firstGateway returns the gateway that the flags of `joule server init` ask for, or nil.
 func firstGateway(in *frame.Invocation) (*serversetup.Gateway, error) {
-	g := &serversetup.Gateway{Domain: in.CLI.String("domain"), ACMEEmail: in.CLI.String("acme-email"),
-		Check: func(ctx context.Context, path string) error { return in.Deps.RunGateway(ctx, path, true) }}
+	g := &serversetup.Gateway{Domain: in.CLI.String("domain"), ACMEEmail: in.CLI.String("acme-email"), Check: checkGateway(in)}
 	if g.Domain != "" {
 		return g, nil
 	}

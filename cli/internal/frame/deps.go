@@ -53,6 +53,8 @@ type Deps struct {
 	RunServer func(ctx context.Context, configPath string, check bool) error
 	// FoundCluster writes the state of a new cluster of one server into its data directory.
 	FoundCluster func(ctx context.Context, configPath string) error
+	// FetchBackup returns the file of a source's newest backup. It downloads into dir.
+	FetchBackup func(ctx context.Context, source BackupSource, dir string) (file string, _ error)
 	// RunHostd runs a host's daemon until ctx ends; with check it only reads and
 	// validates the configuration and what that points to.
 	RunHostd func(ctx context.Context, configPath string, check bool) error

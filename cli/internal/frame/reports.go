@@ -104,6 +104,15 @@ type Backup struct {
 	Verified     bool   `json:"verified"`
 	NomadBytes   int64  `json:"nomad_bytes,omitempty"`
 	NomadError   string `json:"nomad_error,omitempty"`
+
+	SettingsBytes int64  `json:"settings_bytes,omitempty"`
+	SettingsError string `json:"settings_error,omitempty"`
+}
+
+// BackupSource is a backup's file, or a directory or bucket with backups.
+type BackupSource struct {
+	Place                            string
+	AccessKey, SecretKeyFile, Region string // of a bucket
 }
 
 // Recovery is what a recovery from the loss of a majority did.

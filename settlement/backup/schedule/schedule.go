@@ -142,6 +142,9 @@ func (s *Schedule) backUp(ctx context.Context) (made time.Time, _ error) {
 	if meta.NomadError != "" {
 		return at, fmt.Errorf("%s has the ledger but not Nomad's state, so older backups are kept: %s", s.name(at), meta.NomadError)
 	}
+	if meta.SettingsError != "" {
+		return at, fmt.Errorf("%s has the ledger but not the settings, so older backups are kept: %s", s.name(at), meta.SettingsError)
+	}
 	if err := s.prune(ctx, meta); err != nil {
 		return at, fmt.Errorf("%s is good, but old backups can't be deleted: %w", s.name(at), err)
 	}

@@ -14,6 +14,9 @@ const holdMax = 10 * time.Second
 // getClientAllocs lists a node's allocations, and holds back an empty list that follows an empty one.
 func (l *Link) getClientAllocs(request object) (object, error) {
 	event := l.front.nomad.NextAllocationChange(text(request["NodeID"])) // before the query, so that no event is missed
+	if reply, err := l.catchUpAfterRestore(request); reply != nil || err != nil {
+		return reply, err
+	}
 	reply, err := l.nomad.query("Node.GetClientAllocs", request)
 	if err != nil {
 		return nil, err

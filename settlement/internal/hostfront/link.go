@@ -37,6 +37,7 @@ type Link struct {
 	cancel context.CancelCauseFunc
 
 	hadNoAllocs atomic.Bool // in Nomad's last list for the node
+	caughtUp    atomic.Bool // see catchUpAfterRestore
 
 	mu         sync.Mutex
 	node       string                // the ID of the host's node; "": not known yet

@@ -134,6 +134,13 @@ func TestStateMovesToAnotherCluster(t *testing.T) {
 		t.Error("the saved state shows the management token")
 	}
 
+	var seenByHosts uint64
+	for range 50 {
+		written, _, err := old.API.Variables().Update(variable, nil)
+		must(t, err)
+		seenByHosts = written.ModifyIndex
+	}
+
 	fresh := startNomad(t, "22222222-2222-2222-2222-222222222222")
 	stranger := *fresh
 	stranger.SecretsKey = func() (string, error) { return "another key", nil }
@@ -150,6 +157,11 @@ func TestStateMovesToAnotherCluster(t *testing.T) {
 		must(t, err)
 		if restored.Items["sign"] != "open" {
 			t.Errorf("the variable has %v", restored.Items)
+		}
+		written, _, err := fresh.API.Variables().Update(restored, nil)
+		must(t, err)
+		if written.ModifyIndex <= seenByHosts {
+			t.Errorf("a new change has the index %d, but hosts have seen %d and would ignore it", written.ModifyIndex, seenByHosts)
 		}
 	}
 

@@ -3,16 +3,14 @@ package nomadadmin
 import (
 	"bytes"
 	"context"
-	"crypto/aes"
 	"crypto/cipher"
-	"crypto/hkdf"
-	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"time"
 
+	"github.com/joulecloud/joule/settlement/internal/backupkey"
 	"github.com/joulecloud/joule/settlement/nomad"
 )
 
@@ -78,6 +76,14 @@ func (s *Servers) Restore(ctx context.Context, saved []byte) (newToken bool, err
 	if err := json.Unmarshal(line, &h); err != nil {
 		return false, err
 	}
+	// No cluster makes a thousand writes a second on average, so the time is above every index that a host has seen.
+	snapshot, err = withIndex(snapshot, uint64(time.Now().UnixMilli()))
+	if err != nil {
+		return false, fmt.Errorf("read Nomad's snapshot: %w", err)
+	}
+	if err := s.awaitNomad(ctx); err != nil {
+		return false, fmt.Errorf("reach Nomad: %w", err)
+	}
 	token, err := s.Token()
 	if err != nil {
 		return false, err
@@ -88,9 +94,6 @@ func (s *Servers) Restore(ctx context.Context, saved []byte) (newToken bool, err
 			return false, fmt.Errorf("nomad_token_file: %w", err)
 		}
 		token, newToken = h.Token, true
-	}
-	if err := s.bootstrap(ctx); err != nil { // a restore may directly follow the first start
-		return false, fmt.Errorf("reach Nomad: %w", err)
 	}
 	// The keys go first, since the scheduler needs them as soon as it has the jobs.
 	for _, key := range h.RootKeys {
@@ -113,6 +116,25 @@ func (s *Servers) Restore(ctx context.Context, saved []byte) (newToken bool, err
 	return true, s.SetToken(h.Token)
 }
 
+// startTimeout is how long a Nomad server may take to start and elect a leader.
+const startTimeout = time.Minute
+
+// awaitNomad waits until Nomad has a leader and its ACLs. A restore may directly follow the first start.
+func (s *Servers) awaitNomad(ctx context.Context) error {
+	deadline := time.Now().Add(startTimeout)
+	for {
+		err := s.bootstrap(ctx)
+		if err == nil || time.Now().After(deadline) {
+			return err
+		}
+		select {
+		case <-ctx.Done():
+			return err
+		case <-time.After(250 * time.Millisecond):
+		}
+	}
+}
+
 func (s *Servers) isManagementToken(ctx context.Context, token string) bool {
 	q := query(nomad.WithToken(ctx, token)) // or the transport would send the server's own
 	q.AuthToken = token
@@ -125,13 +147,5 @@ func (s *Servers) cipher() (cipher.AEAD, error) {
 	if err != nil {
 		return nil, err
 	}
-	key, err := hkdf.Key(sha256.New, []byte(text), nil, "joule nomad backup v1", 32)
-	if err != nil {
-		return nil, err
-	}
-	block, err := aes.NewCipher(key)
-	if err != nil {
-		return nil, err
-	}
-	return cipher.NewGCMWithRandomNonce(block)
+	return backupkey.Cipher(text, "joule nomad backup v1")
 }

@@ -15,9 +15,10 @@ type Allocation struct {
 	ID, Namespace, JobID, TaskGroup, NodeID string
 	DesiredStatus, ClientStatus             string
 	CreateIndex                             uint64
-	CreateTime                              time.Time
+	CreateTime, ModifyTime                  time.Time
 	AllocatedResources                      Resources // empty unless it holds room
 
+	Received     bool          // its node's client has reported on it
 	Started      bool          // one of its tasks has run
 	StartFailure *StartFailure // nil unless nomad.StartFailure gives a cause
 }
@@ -80,7 +81,8 @@ func allocationOf(j *allocationJSON) *Allocation {
 	a := &Allocation{
 		ID: j.ID, Namespace: j.Namespace, JobID: j.JobID, TaskGroup: j.TaskGroup, NodeID: j.NodeID,
 		DesiredStatus: j.DesiredStatus, ClientStatus: j.ClientStatus,
-		CreateIndex: j.CreateIndex, CreateTime: time.Unix(0, j.CreateTime), Started: nomad.HasStarted(stub),
+		CreateIndex: j.CreateIndex, CreateTime: time.Unix(0, j.CreateTime), ModifyTime: time.Unix(0, j.ModifyTime),
+		Received: len(j.TaskStates) > 0, Started: nomad.HasStarted(stub),
 	}
 	if a.HoldsRoom() {
 		a.AllocatedResources = j.AllocatedResources

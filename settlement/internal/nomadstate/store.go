@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/hashicorp/nomad/api"
 
@@ -36,6 +37,7 @@ type store struct {
 	ofJob        index[nomad.JobID, *Allocation]
 	holdingRoom  index[string, *Allocation] // by namespace
 	failedStarts map[string]*Allocation
+	lastStarted  time.Time // when the newest allocation was placed that has started
 
 	jobs            index[string, *Job] // by namespace
 	servicesChanged chan struct{}       // closed when a service job may have changed
@@ -143,6 +145,9 @@ func (s *store) indexAllocation(a *Allocation) {
 		s.holdingRoom.put(a.Namespace, a.ID, a)
 	} else {
 		s.holdingRoom.remove(a.Namespace, a.ID)
+	}
+	if a.Started && a.CreateTime.After(s.lastStarted) {
+		s.lastStarted = a.CreateTime
 	}
 	if a.StartFailure != nil {
 		s.failedStarts[a.ID] = a

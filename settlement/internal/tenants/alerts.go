@@ -20,7 +20,10 @@ func (t *Tenants) Alerts() []*joulev1.Alert {
 		return nil
 	}
 	// Every task is unpaid for a moment before its lease opens.
-	idle = slices.DeleteFunc(slices.Clone(idle), func(j *idleJob) bool { return j.longest() < min(30*time.Second, t.UnpaidLimit/2) })
+	idle = slices.DeleteFunc(slices.Clone(idle), func(j *idleJob) bool {
+		received := slices.ContainsFunc(j.allocs, func(a idleAlloc) bool { return a.Received }) // or else its hosts are at fault
+		return !received || j.longest() < min(30*time.Second, t.UnpaidLimit/2)
+	})
 	slices.SortStableFunc(idle, func(a, b *idleJob) int { return cmp.Compare(b.unpaid.MemoryMiB, a.unpaid.MemoryMiB) })
 
 	var alerts []*joulev1.Alert

@@ -59,11 +59,12 @@ func (t *Tenants) CheckQuota(ctx context.Context, c ledger.Customer, job *api.Jo
 			return &admission.Refusal{Field: "scaling.max", Why: fmt.Sprintf("your quota is %d tasks (got %d)", quota.Tasks, *s.Max)}
 		}
 	}
-	funds, err := t.funds(ctx, c)
+	funds, unusable, err := t.funds(ctx, c)
 	if err != nil {
 		return err
 	}
-	return admission.CheckQuota(others.Plus(demand), quota, funds)
+	err = admission.CheckQuota(others.Plus(demand), quota, funds)
+	return admission.ExplainUnusable(err, c.PayIn == ledger.JOULE, unusable)
 }
 
 // reservedByJob returns the room that each of a customer's jobs has or is about to get, and how many jobs are live.
@@ -98,28 +99,33 @@ func (t *Tenants) reservedByJob(ctx context.Context, namespace string) (reserved
 
 // Solvent reports whether a customer is active and has any money. What is free of charge needs that.
 func (t *Tenants) Solvent(ctx context.Context, c ledger.Customer) (bool, error) {
-	funds, err := t.funds(ctx, c)
+	funds, _, err := t.funds(ctx, c)
 	return c.Status == ledger.CustomerActive && funds.NUSD > 0, err
 }
 
-// funds reads a customer's money as the leader has it, so that a deposit counts at once.
-func (t *Tenants) funds(ctx context.Context, c ledger.Customer) (admission.Funds, error) {
+// funds reads a customer's money as the leader has it, so that a deposit counts at once. unusable is its
+// balance in the currency that it doesn't pay in.
+func (t *Tenants) funds(ctx context.Context, c ledger.Customer) (_ admission.Funds, unusable int64, _ error) {
 	prices, err := t.prices.get(5*time.Second, t.medianPrices)
 	if err != nil {
-		return admission.Funds{}, err
+		return admission.Funds{}, 0, err
 	}
 	funds := admission.Funds{Prices: prices}
 	err = t.ledger.Read(ctx, func(l *ledger.Ledger) error {
 		free, _ := l.AccountByName("customer/"+c.Name, c.PayIn)
 		held, _ := l.AccountByName("hold/"+c.Name, c.PayIn)
 		funds.NUSD = float64(free.Balance) + float64(held.Balance)
+		other := ledger.JOULE
 		if c.PayIn == ledger.JOULE {
 			rate, _ := l.Rate()
 			funds.NUSD *= float64(rate.NUSDPerJoule) / 1e9
+			other = ledger.USD
 		}
+		account, _ := l.AccountByName("customer/"+c.Name, other)
+		unusable = account.Balance
 		return nil
 	})
-	return funds, err
+	return funds, unusable, err
 }
 
 // medianPrices returns the middle offer of each dimension, among the hosts that charge for it. Of two

@@ -30,6 +30,8 @@ func Default() Config {
 const (
 	// massGrace is the extra time for hosts that fell silent in a mass failure.
 	massGrace = 30 * time.Second
+	// returnGrace is the time that such hosts get after this server has heard no host at all.
+	returnGrace = 2 * time.Minute
 	// Each eviction doubles a host's timeout, up to timeoutMax. The timeout is reset
 	// forgetAfter after the last one.
 	timeoutMax  = 10 * time.Minute
@@ -90,6 +92,7 @@ type Evictor struct {
 	histories      map[uint32]*history // of the hosts that this server has found lost
 	readmit        time.Time           // when nodes that are set aside are looked at next
 	backoffUntil   time.Time           // after Nomad has refused a call
+	deafAt         time.Time           // when this server last heard no host at all
 	lastError      error               // of the last round's calls to Nomad
 	lastHoldReason string              // see logHold
 }
@@ -226,10 +229,16 @@ func (e *Evictor) planEvictions(ctx context.Context, hosts []host) (work []nomad
 		if p := e.histories[h.id]; p != nil && (p.gone || began.Before(p.next)) {
 			continue
 		}
+		if began.Sub(e.deafAt) < returnGrace && e.d.Watch.InMassFailure(h.id) {
+			continue // the servers' network is back, and hosts return one by one
+		}
 		if h.silent >= e.timeout(h) && began.Sub(since) >= h.lost && len(suspects) < suspectsMax {
 			suspects = append(suspects, h)
 			ids = append(ids, h.id)
 		}
+	}
+	if heard == 0 && len(hosts) > 0 {
+		e.deafAt = began
 	}
 	if len(suspects) == 0 {
 		e.logHold(ctx, "", 0)

@@ -329,3 +329,15 @@ func TestHostsWithPoolsCountAsHeard(t *testing.T) {
 	w.want(5*time.Second, nil, "h1")
 	w.want(5*time.Second, []string{"h1"}, "h2")
 }
+
+// After an outage of the servers' network, hosts get time to return. One that has died meanwhile is replaced.
+func TestT3_HostsReturnOneByOne(t *testing.T) {
+	w := newWorld(t, 4)
+	w.die(1, 2, 3, 4)
+	w.run(time.Hour)
+	for host := range uint32(3) {
+		delete(w.died, host+1)
+		w.run(30 * time.Second)
+	}
+	w.want(30*time.Second, nil, "h4")
+}
