@@ -20,11 +20,14 @@ func pinReceiptKeys(in *frame.Invocation) {
 	if err != nil {
 		return
 	}
-	_, err = log.Advance(state)
-	if errors.Is(err, pinned.ErrNewLog) || errors.Is(err, receipt.ErrUnsigned) {
-		in.Hint("this login replaces the pinned keys for receipts: %v", err)
-		_, err = log.Repin(state)
-	}
+	_, err = log.Pin(state, func() (*receipt.Policy, error) {
+		policy, err := log.Log.Advance(state)
+		if errors.Is(err, pinned.ErrNewLog) || errors.Is(err, receipt.ErrUnsigned) {
+			in.Hint("this login replaces the pinned keys for receipts: %v", err)
+			return log.Repin(state)
+		}
+		return policy, err
+	})
 	if err != nil {
 		in.Hint("WARNING: %v", err)
 	}

@@ -5,6 +5,8 @@ import (
 	"context"
 	"crypto/ed25519"
 	"crypto/rand"
+	"crypto/x509"
+	"encoding/pem"
 	"fmt"
 	"log/slog"
 	"net"
@@ -116,15 +118,23 @@ func (r *rig) startWitness() daemon.WitnessConfig {
 		}
 		return conn.Close()
 	})
+	_, logKey, err := ed25519.GenerateKey(nil)
+	r.ok(err)
+	r.ok(os.WriteFile(r.path("log.key"), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: must(x509.MarshalPKCS8PrivateKey(logKey))}), 0o600))
 	return daemon.WitnessConfig{URL: "http://" + addr, Key: must(torchwood.NewCosignatureSigner("witness.example", key)).Verifier().String()}
 }
 
-// introduceLog does what a witness's owner does with the `log` lines of a policy.
+// introduceLog does what a witness's owner does with the keys in a policy.
 func (r *rig) introduceLog(policy string) {
 	key := regexp.MustCompile(`(?m)^log ((joule/\w+)\S+)`).FindStringSubmatch(policy)
-	for _, args := range [][]string{{"add-log"}, {"add-key", "-key", key[1]}} {
+	commands := [][]string{{"add-log", "-origin", key[2]}, {"add-key", "-origin", key[2], "-key", key[1]}}
+	if _, logKey, public := strings.Cut(policy, "knows the log by the key "); public { // a public witness reads a list of logs
+		r.ok(os.WriteFile(r.path("logs"), fmt.Appendf(nil, "logs/v0\nvkey %s\nqpd 1440\ncontact nobody\n", strings.Fields(logKey)[0]), 0o600))
+		commands = [][]string{{"pull-logs", "-source", r.path("logs")}}
+	}
+	for _, args := range commands {
 		r.eventually("witnessctl", func() error { // the witness may hold the database's lock
-			out, err := exec.Command(stockProgram("witnessctl"), append(args, "-db", r.path("witness.db"), "-origin", key[2])...).CombinedOutput()
+			out, err := exec.Command(stockProgram("witnessctl"), append(args, "-db", r.path("witness.db"))...).CombinedOutput()
 			if err != nil {
 				return fmt.Errorf("%w: %s", err, out)
 			}

@@ -54,6 +54,7 @@ func TestReceipts(t *testing.T) {
 	r.prints("auditor", 0, "verify lease.receipt --policy cluster.policy",
 		`^L\d+: 900 ms on rack-1, signed by that host; 0.00016275 USD, recomputed; in the log at \d+, signed by 3 of 3 servers and 1 witness\n.*doesn't prove that the work`)
 	r.prints("ann", 0, "verify before-restore.receipt lease.receipt", "L1: .*1 of 1 server and 1 witness.*3 of 3 servers")
+	r.prints("olga", 1, "verify one-server.receipt", "1 of the policy's 3 servers signed")
 	r.filesAsPeoplePassThemOn()
 	r.prints("auditor", 1, "audit data/s2 --receipt first-history.receipt", "seals .* they are two histories|seals .* gives only")
 }
@@ -110,12 +111,15 @@ func (r *rig) forgottenLeaseKeepsItsReceipt() {
 
 func (r *rig) restoreBeginsNewLog() {
 	r.prints("operator", 0, "operator snapshot save backup", "")
-	for range 2 {
-		r.printsSoon("ann", 0, "receipt "+r.runLease("acme", r.hostKeys[0]), "")
-	}
+	r.printsSoon("ann", 0, "receipt "+r.runLease("acme", r.hostKeys[0]), "")
+	r.save("lost.receipt", r.printsSoon("ann", 0, "receipt "+r.runLease("acme", r.hostKeys[0]), ""))
 	r.stopAll()
+	policies := must(os.ReadFile(r.path("data/s1/receipts-policies.json")))
 	r.ok(os.RemoveAll(r.path("data")))
+	r.ok(os.MkdirAll(r.path("data/s2"), 0o700))
+	r.ok(os.WriteFile(r.path("data/s2/restored-receipts-policies.json"), policies, 0o600)) // the first server learns them from the second
 	for i := range r.cfgs {
+		r.cfgs[i].Witnesses[0].LogKeyFile = r.path("log.key")
 		r.cfgs[i].BootstrapExpect, r.cfgs[i].RetryJoin = 3, []string{r.cfgs[0].RaftAddr, r.cfgs[1].RaftAddr, r.cfgs[2].RaftAddr}
 	}
 	r.start(0, 1, 2)
@@ -124,7 +128,11 @@ func (r *rig) restoreBeginsNewLog() {
 	r.printsSoon("ann", 1, "receipt L1", `new log of receipts: it was restored at .* joule/\w+ continues joule/\w+; it has only the first \d+ of the \d+ seals`)
 	r.prints("ann", 0, "bill", "proof: none: the cluster has a new log")
 	r.login("ann", "replaces the pinned keys")
-	r.login("olga", "logged in")
+	r.login("olga", "also pins the cluster's former keys")
+	r.prints("olga", 0, "verify before-restore.receipt lost.receipt", `of the cluster at http\S+, by the keys that login default has pinned; they were replaced at`)
+	r.ok(os.RemoveAll(r.path("home-hal/.config/joule/contexts/default/receipts"))) // as if the server had been busy at the login
+	r.printsSoon("hal", 0, "receipt payout/1", "also pins the cluster's former keys")
+	r.prints("hal", 0, "verify before-restore.receipt", "they were replaced at")
 	r.printsSoon("ann", 0, "receipt L1", "lease L1\n")
 }
 
@@ -224,6 +232,9 @@ func (r *rig) filesAsPeoplePassThemOn() {
 		{string(wide), 0, "signed by 3 of 3"},
 		{"\ufeff\n" + text + "\n\n", 0, "signed by 3 of 3"},
 		{strings.TrimSpace(text), 0, "signed by 3 of 3"},
+		{text + text, 0, "signed by 3 of 3.*customer acme, job job.*log joule/.*signed by 3 of 3"},
+		{regexp.MustCompile(`(.{72})(.)`).ReplaceAllString(text, "$1\n$2"), 0, "signed by 3 of 3"},
+		{text + strings.Replace(text, "\ncharged ", "\ncharged 1", 1), 1, "part 2: .* is not the document that the servers sealed"},
 		{text[:len(text)/2], 2, "cut short"},
 		{"", 2, "the file is empty"},
 		{"%PDF-1.7\n", 2, `it begins with "%PDF-1.7"`},

@@ -119,11 +119,11 @@ func (d *Document) one(key string, n int) []string {
 	return rows[0]
 }
 
-// integer reads a decimal number of any sign.
+// integer reads a decimal number of any sign, without a plus or leading zeros.
 func (d *Document) integer(text string) *big.Int {
-	const digitsMax = 40
+	const digitsMax = 40 // with the sign
 	n, ok := new(big.Int).SetString(text[:min(len(text), digitsMax)], 10)
-	if !ok || len(text) > digitsMax {
+	if !ok || n.String() != text {
 		d.fail("%.40q is no number", text)
 		return new(big.Int)
 	}

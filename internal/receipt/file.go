@@ -17,6 +17,9 @@ import (
 // FileMax is the size of the largest file, in bytes: a month of about 200,000 leases.
 const FileMax = 512 << 20
 
+// TimeLayout is how seals, documents and policies write a time in UTC. Such texts sort as their times do.
+const TimeLayout = "2006-01-02T15:04:05.000Z"
+
 const (
 	fileHeader  = "joule receipt v1"
 	sealHeader  = "joule seal v1"
@@ -211,6 +214,13 @@ func ParseSeal(text []byte) (tlog.Tree, error) {
 		return tree, malformed("%.60q is no seal", text)
 	}
 	return tree, nil
+}
+
+// SealTime returns the time of a seal that ParseSeal has accepted.
+func SealTime(text []byte) string {
+	var time string
+	_, _ = fmt.Sscanf(string(text), sealHeader+"\ntime %s\n", &time)
+	return time
 }
 
 // CheckpointOf returns the signed checkpoint of a receipt, or the text itself if it is a checkpoint.

@@ -61,13 +61,14 @@ func checkLease(d *Document) (*Lease, error) {
 // readUsage fills totals from the lines with a key, and returns their exact cost in nUSD.
 func readUsage(d *Document, key string, totals *dimension.Totals) *big.Rat {
 	cost := new(big.Rat)
+	var seen [dimension.Count]bool
 	for _, row := range d.all(key, 3) {
 		i, quantity := slices.Index(dimension.Names(), row[0]), d.integer(row[1])
-		if i < 0 || totals[i] != 0 || !quantity.IsUint64() {
+		if i < 0 || seen[i] || !quantity.IsUint64() {
 			d.fail("%s %s %s: the line is repeated or out of range, or needs a newer joule", key, row[0], row[1])
 			continue
 		}
-		totals[i] = quantity.Uint64()
+		totals[i], seen[i] = quantity.Uint64(), true
 		per := new(big.Int).SetUint64(dimension.Table[i].Unit.PerPrice)
 		cost.Add(cost, new(big.Rat).SetFrac(quantity.Mul(quantity, big.NewInt(d.amount(row[2]))), per))
 	}

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -28,7 +29,10 @@ var ErrUnsigned = errors.New("too few signatures")
 type Policy struct {
 	servers   []note.Verifier // each is named after its log
 	witnesses torchwood.Policy
+	until     string // "": the policy is in force
 }
+
+var timePattern = regexp.MustCompile(`^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}Z$`)
 
 // ParsePolicy reads a policy in torchwood's format, in which each `log` line has a server's key.
 func ParsePolicy(text []byte) (*Policy, error) {
@@ -52,6 +56,12 @@ func ParsePolicy(text []byte) (*Policy, error) {
 			p.servers = append(p.servers, server)
 			keys = append(keys, fields[1])
 			lines[i] = "" // torchwood would require every server
+		case fields[0] == "until":
+			if len(fields) != 2 || !timePattern.MatchString(fields[1]) || p.until != "" {
+				return nil, fmt.Errorf("policy: line %d: want one `until` with a time such as 2026-11-30T12:00:00.000Z, got %.60q", i+1, line)
+			}
+			p.until = fields[1]
+			lines[i] = ""
 		case fields[0] == "witness" && len(fields) > 2:
 			keys = append(keys, fields[2])
 		case fields[0] == "group" && len(fields) > 3:
@@ -96,6 +106,23 @@ func ReadCheckpoint(signed []byte) (torchwood.Checkpoint, error) {
 
 // Knows reports whether the policy has keys of a log.
 func (p *Policy) Knows(origin string) bool { return len(p.serversOf(origin)) > 0 }
+
+// KnowsOnly reports whether all of the policy's servers are of one log.
+func (p *Policy) KnowsOnly(origin string) bool { return len(p.serversOf(origin)) == len(p.servers) }
+
+// Until returns when the policy was replaced; "" if it doesn't say.
+func (p *Policy) Until() string { return p.until }
+
+// checkTime keeps the keys of a former policy from vouching for anything after its end.
+func (p *Policy) checkTime(d *Document, seal []byte) error {
+	if p.until == "" {
+		return nil
+	}
+	if latest := max(SealTime(seal), d.Value("day"), d.Value("opened"), d.Value("closed")); latest > p.until {
+		return fmt.Errorf("%w: %s is of %s, but the keys that signed it were replaced at %s", ErrUnsigned, d.Name, latest, p.until)
+	}
+	return nil
+}
 
 func (p *Policy) serversOf(origin string) []note.Verifier {
 	return slices.DeleteFunc(slices.Clone(p.servers), func(v note.Verifier) bool { return v.Name() != origin })
@@ -175,5 +202,5 @@ func (p *Policy) checkWitnesses(c *Checkpoint) error {
 
 // WithoutWitnesses returns a policy that requires only the servers' signatures.
 func (p *Policy) WithoutWitnesses() *Policy {
-	return &Policy{servers: p.servers, witnesses: torchwood.ThresholdPolicy(0)}
+	return &Policy{servers: p.servers, witnesses: torchwood.ThresholdPolicy(0), until: p.until}
 }

@@ -16,6 +16,8 @@ type Coverage struct {
 	Statements int    `json:"statements"`
 	Through    string `json:"through"`  // the day of the last statement; "": there is none
 	Complete   bool   `json:"complete"` // that statement ends the period
+
+	undocumented []line
 }
 
 // checkStatement verifies that each account's lines lead from its opening to its closing balance.
@@ -23,6 +25,9 @@ func checkStatement(d *Document) error {
 	sums := map[string]*big.Int{}
 	balances := d.all("balance", 4)
 	for _, row := range balances {
+		if sums[row[0]+" "+row[1]] != nil {
+			d.fail("balance %s %s: the line is repeated", row[0], row[1])
+		}
 		sums[row[0]+" "+row[1]] = d.integer(row[2])
 	}
 	for _, row := range d.all("line", 4) {
@@ -51,8 +56,8 @@ func nonZeroBalances(d *Document, column int) map[string]string {
 	return balances
 }
 
-// checkPeriod verifies that the statements follow one another, and that the file has every
-// document that they list. hashes has the file's documents by name.
+// checkPeriod verifies that the statements follow one another, that the file has every document that they
+// list, and that their lines agree with the documents. hashes has the file's documents by name.
 func checkPeriod(period Period, documents []Proven, hashes map[string]tlog.Hash) (*Coverage, error) {
 	var statements []*Document
 	for _, d := range documents {
@@ -66,6 +71,9 @@ func checkPeriod(period Period, documents []Proven, hashes map[string]tlog.Hash)
 	slices.SortFunc(statements, func(a, b *Document) int { return strings.Compare(a.Value("day"), b.Value("day")) })
 	c := &Coverage{Period: period, Statements: len(statements)}
 	for i, d := range statements {
+		if d.Value("day") == c.Through {
+			return nil, fmt.Errorf("there are two statements of %s", c.Through)
+		}
 		previous := d.Value("previous")
 		if period.has(previous) && previous != c.Through {
 			return nil, fmt.Errorf("the statement of %s was dropped: that of %s names it, and the file lacks it", previous, d.Value("day"))
@@ -85,7 +93,9 @@ func checkPeriod(period Period, documents []Proven, hashes map[string]tlog.Hash)
 		c.Through = d.Value("day")
 		c.Complete = c.Through == period.Name || d.Value("ends") == period.Name
 	}
-	return c, nil
+	var err error
+	c.undocumented, err = tieLines(c, statements, documents)
+	return c, err
 }
 
 func (p Period) has(day string) bool { return day == p.Name || strings.HasPrefix(day, p.Name+"-") }

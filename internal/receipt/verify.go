@@ -2,16 +2,22 @@ package receipt
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 
 	"golang.org/x/mod/sumdb/tlog"
 )
+
+// ErrChanged says that a text or its proof is not what the servers sealed.
+var ErrChanged = errors.New("was changed")
 
 // Verified is what a receipt proves.
 type Verified struct {
 	Checkpoint *Checkpoint
 	Documents  []Proven
 	Coverage   *Coverage // nil: the file is not for a period
+
+	Undocumented []Undocumented
 }
 
 // Proven is a document that is in the log.
@@ -22,7 +28,8 @@ type Proven struct {
 }
 
 // Verify checks a receipt: the checkpoint's signatures, that each document is in the log, each
-// document's arithmetic and, in a file for a period, that no document is missing.
+// document's arithmetic, that statements agree with the documents and, in a file for a period, that no
+// document is missing.
 func Verify(text []byte, policy *Policy) (*Verified, error) {
 	f, err := parseFile(text)
 	if err != nil {
@@ -42,19 +49,36 @@ func Verify(text []byte, policy *Policy) (*Verified, error) {
 		if err != nil {
 			return nil, err
 		}
+		if err := policy.checkTime(proven.Document, f.items[i].Seal); err != nil {
+			return nil, err
+		}
 		if _, twice := hashes[proven.Name]; twice {
 			return nil, fmt.Errorf("%s is in the file twice", proven.Name)
 		}
 		hashes[proven.Name] = tlog.RecordHash(f.items[i].Document)
 		v.Documents = append(v.Documents, proven)
 	}
-	if f.period != nil {
-		v.Coverage, err = checkPeriod(*f.period, v.Documents, hashes)
-		if err != nil {
-			return nil, err
-		}
+	if err := v.checkStatements(f.period, hashes); err != nil {
+		return nil, err
 	}
 	return v, nil
+}
+
+func (v *Verified) checkStatements(period *Period, hashes map[string]tlog.Hash) (err error) {
+	var undocumented []line
+	if period == nil {
+		undocumented, err = tieSingleStatements(v.Documents)
+	} else {
+		v.Coverage, err = checkPeriod(*period, v.Documents, hashes)
+	}
+	if err != nil {
+		return err
+	}
+	if v.Coverage != nil {
+		undocumented = v.Coverage.undocumented
+	}
+	v.Undocumented, err = sumByReason(undocumented)
+	return err
 }
 
 func (it *Item) verify(log tlog.Tree) (Proven, error) {
@@ -65,10 +89,10 @@ func (it *Item) verify(log tlog.Tree) (Proven, error) {
 	}
 	name, _, _ := bytes.Cut(it.Document, []byte("\n"))
 	if tlog.CheckRecord(it.SealPath, log.N, log.Hash, it.SealIndex, tlog.RecordHash(it.Seal)) != nil {
-		return proven, fmt.Errorf("the seal of %.80q is not in the log that the servers signed: the seal or its proof was changed", name)
+		return proven, fmt.Errorf("the seal of %.80q is not in the log that the servers signed: the seal or its proof %w", name, ErrChanged)
 	}
 	if tlog.CheckRecord(it.Path, documents.N, documents.Hash, it.Index, tlog.RecordHash(it.Document)) != nil {
-		return proven, fmt.Errorf("%.80q is not the document that the servers sealed: its text or its proof was changed", name)
+		return proven, fmt.Errorf("%.80q is not the document that the servers sealed: its text or its proof %w", name, ErrChanged)
 	}
 	proven.Document, err = ParseDocument(it.Document)
 	if err != nil {

@@ -20,6 +20,8 @@ import (
 type WitnessConfig struct {
 	URL string `hcl:"url"`
 	Key string `hcl:"key"`
+	// LogKeyFile has the one key by which the witness knows the log. "": it knows each server's own.
+	LogKeyFile string `hcl:"log_key_file,optional"`
 }
 
 // witnessesMax keeps a checkpoint within what witnesses and verifiers accept.
@@ -33,6 +35,13 @@ func (c *Config) witnesses() ([]notary.Witness, error) {
 		w := notary.Witness{URL: textfile.Trim(block.URL), Key: textfile.Trim(block.Key)}
 		if err := w.Validate(); err != nil {
 			errs = append(errs, fmt.Errorf("witness[%d].%w", i, err))
+		}
+		if block.LogKeyFile != "" {
+			var err error
+			w.LogKey, err = notary.ReadKey(block.LogKeyFile)
+			if err != nil {
+				errs = append(errs, fmt.Errorf("witness[%d].log_key_file: %w", i, err))
+			}
 		}
 		if slices.ContainsFunc(all, func(other notary.Witness) bool { return other.Key == w.Key }) {
 			errs = append(errs, fmt.Errorf("witness[%d].key: an earlier block has %q too", i, w.Key))
@@ -75,20 +84,45 @@ func (p *parts) voters() (voters []notary.Voter) {
 	return voters
 }
 
-// StartNotary keeps a node's log of receipts in dataDir as a server does, and signs it alone. It is for benchmarks
-// and simulations, which run a node without a server. poll is how often it reads the journal; 0 is a server's default.
-func StartNotary(ctx context.Context, dataDir string, n *node.Node, poll time.Duration, log *slog.Logger) (stop func(), _ error) {
+// Notary keeps a node's log of receipts as a server does, and signs it alone. It is for benchmarks and
+// simulations, which run a node without a server.
+type Notary struct {
+	notary  *notary.Notary
+	cancel  context.CancelFunc
+	running sync.WaitGroup
+}
+
+// StartNotary starts a Notary with its files in dataDir. poll is how often it reads the journal; 0 is a server's default.
+func StartNotary(ctx context.Context, dataDir string, n *node.Node, poll time.Duration, log *slog.Logger) (*Notary, error) {
 	const name = "alone"
 	voters := func() []notary.Voter { return []notary.Voter{{ID: name}} }
-	started, err := notary.New(notary.Config{Dir: dataDir, Name: name, Node: n, Voters: voters, Poll: poll, Log: log})
+	inner, err := notary.New(notary.Config{Dir: dataDir, Name: name, Node: n, Voters: voters, Poll: poll, Log: log})
 	if err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithCancel(ctx)
-	var running sync.WaitGroup
-	running.Go(func() { started.Run(ctx) })
-	return func() {
-		cancel()
-		running.Wait()
-	}, nil
+	started := &Notary{notary: inner, cancel: cancel}
+	started.running.Go(func() { inner.Run(ctx) })
+	return started, nil
+}
+
+// Receipts returns documents by name, once the notary has caught up with the journal.
+func (n *Notary) Receipts(ctx context.Context, names ...string) (*joulev1.Receipts, error) {
+	for {
+		answer, err := n.notary.Answer(ctx, &notary.Query{Names: names})
+		if !errors.Is(err, notary.ErrUnavailable) {
+			return answer, err
+		}
+		select {
+		case <-ctx.Done():
+			return nil, err
+		case <-time.After(time.Second):
+		}
+	}
+}
+
+// Stop returns when the notary's files are closed.
+func (n *Notary) Stop() {
+	n.cancel()
+	n.running.Wait()
 }

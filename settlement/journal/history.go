@@ -2,10 +2,12 @@ package journal
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"sort"
 
 	"github.com/joulecloud/joule/settlement/ledger"
+	"github.com/joulecloud/joule/settlement/wire"
 )
 
 // Every read takes the caller's context, and ends soon after it.
@@ -51,19 +53,31 @@ func (j *Journal) EntriesOfAccounts(ctx context.Context, ids []ledger.AccountID,
 	})
 }
 
+// BlockOfEntry returns the block that made an entry, with its commands.
+func (j *Journal) BlockOfEntry(ctx context.Context, seq uint64) (*wire.Block, error) {
+	s, err := j.shape()
+	if err != nil {
+		return nil, err
+	}
+	if seq == 0 || seq > s.entries {
+		return nil, fmt.Errorf("the journal has no entry %d", seq)
+	}
+	block, err := j.blockOfEntry(s, seq)
+	if err != nil {
+		return nil, err
+	}
+	read := reader{j: j}
+	defer read.close()
+	return read.block(ctx, block)
+}
+
 // Entry returns one entry; false if the journal doesn't have it.
 func (j *Journal) Entry(ctx context.Context, seq uint64) (ledger.Entry, bool, error) {
 	s, err := j.shape()
 	if err != nil || seq == 0 || seq > s.entries {
 		return ledger.Entry{}, false, err
 	}
-	block, err := j.blockOfEntry(s, seq)
-	if err != nil {
-		return ledger.Entry{}, false, err
-	}
-	read := reader{j: j}
-	defer read.close()
-	b, err := read.block(ctx, block)
+	b, err := j.BlockOfEntry(ctx, seq)
 	if err != nil {
 		return ledger.Entry{}, false, err
 	}

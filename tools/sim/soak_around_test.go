@@ -2,8 +2,11 @@ package sim
 
 import (
 	"context"
+	"fmt"
 	"time"
 
+	"github.com/joulecloud/joule/internal/receipt"
+	"github.com/joulecloud/joule/settlement/daemon"
 	"github.com/joulecloud/joule/settlement/journal"
 	"github.com/joulecloud/joule/settlement/node"
 )
@@ -40,6 +43,25 @@ func (p soakPeers) Blocks(_ context.Context, from, to uint64, take func([]byte) 
 		from++
 	}
 	return nil
+}
+
+// verifyReceipts waits until a notary has caught up, and verifies some of its documents.
+func verifyReceipts(ctx context.Context, notary *daemon.Notary, names ...string) error {
+	ctx, cancel := context.WithTimeout(ctx, time.Hour)
+	defer cancel()
+	answer, err := notary.Receipts(ctx, names...)
+	if err != nil {
+		return err
+	}
+	if len(answer.Missing) > 0 {
+		return fmt.Errorf("receipts are missing: %v", answer.Missing)
+	}
+	policy, err := receipt.ParsePolicy([]byte(answer.Log.Policy))
+	if err != nil {
+		return err
+	}
+	_, err = receipt.Verify(receipt.Assemble(nil, answer.Items, answer.Log.Checkpoint), policy)
+	return err
 }
 
 // unsyncedFS skips the fsyncs, which would take longer than all the rest.

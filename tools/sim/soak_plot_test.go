@@ -23,7 +23,7 @@ var curves = [...]struct {
 }{
 	{"heap MB", true}, {"goroutines", true}, {"open files", true},
 	{"journal on disk MB", true}, {"Raft log MB", true}, {"snapshots MB", false},
-	{"indexes MB", false}, {"archive MB", false}, {"files in the journal", false},
+	{"indexes MB", false}, {"archive MB", false}, {"files in the journal", false}, {"receipts.db MB", false},
 	{"commit p50 ms", false}, {"commit p99 ms", false}, {"sums of the oldest lease ms", false},
 }
 
@@ -78,11 +78,12 @@ func (s *soak) measure() {
 	files, all := usage(s.journalDir(first) + "/*")
 	_, blocks := usage(s.journalDir(first) + "/*.jl")
 	_, reports := usage(s.dataDir(first) + "/reports.db")
+	_, receipts := usage(s.dataDir(first) + "/receipts.db")
 	_, archive := usage(s.archive.Path + "/*")
 	s.statsMu.Lock()
 	defer s.statsMu.Unlock()
 	s.samples = append(s.samples, sample{float64(memory.HeapAlloc) / 1e6, float64(runtime.NumGoroutine()), open,
-		blocks, simulated(logDir), simulated(snapshots...), all - blocks + reports, archive, files, quantile(s.commits, 0.5), quantile(s.commits, 0.99), sums})
+		blocks, simulated(logDir), simulated(snapshots...), all - blocks + reports, archive, files, receipts, quantile(s.commits, 0.5), quantile(s.commits, 0.99), sums})
 	s.commits = nil
 }
 

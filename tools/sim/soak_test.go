@@ -19,6 +19,7 @@ import (
 	"github.com/joulecloud/joule/raftstore/faultfs"
 	"github.com/joulecloud/joule/settlement/audit"
 	"github.com/joulecloud/joule/settlement/backup/schedule"
+	"github.com/joulecloud/joule/settlement/daemon"
 	"github.com/joulecloud/joule/settlement/journal"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/ledger/ledgertest"
@@ -50,14 +51,16 @@ type soak struct {
 	archive schedule.Dir
 	began   time.Time
 	samples []sample
+	notary  *daemon.Notary // of the first server
 
 	statsMu sync.Mutex
 	keys    int
 	commits []float64 // ms of real time, since the last sample
 }
 
-// TestSoak is `make soak`. Raft, ledger, journal, archive and report index are real. Hosts and network are simulated,
-// and the API, sessions, pools and leader duties don't run. Journal files are small and aren't fsynced, and Raft's
+// TestSoak is `make soak`. Raft, ledger, journal, archive, report index and the first server's notary are real.
+// Hosts and network are simulated, and the API, sessions, pools and leader duties don't run.
+// Journal files are small and aren't fsynced, and Raft's
 // timeouts are minutes. Leaders are isolated, servers restart and are replaced, and hosts are lost. The test fails if the
 // final audit finds an error, or if heap, goroutines, open files, journal or log grow by a quarter.
 func TestSoak(t *testing.T) {
@@ -75,6 +78,7 @@ func TestSoak(t *testing.T) {
 		for _, server := range s.servers {
 			server.bringUp()
 		}
+		s.startNotary()
 		s.openForBusiness()
 		ctx, stop := context.WithCancel(t.Context())
 		var hosts sync.WaitGroup
@@ -95,6 +99,9 @@ func TestSoak(t *testing.T) {
 		s.profileHeap()
 		stop()
 		hosts.Wait()
+		s.submit(&ledger.Tick{})
+		time.Sleep(10 * time.Minute) // for the first server to apply it
+		s.must(verifyReceipts(t.Context(), s.notary, "lease L1", "lease L2"))
 		s.closeAndAudit()
 		s.publish()
 	})
@@ -126,6 +133,15 @@ func (s *soak) configure(of *server, cfg *node.Config) {
 	cfg.History = node.History{SegmentBytes: int64(*soakTasks) * soakSegment, PackEvery: 10 * time.Minute}
 	if s.upgraded() {
 		cfg.History.Archive, cfg.History.Keep = s.archive, soakKeep
+	}
+}
+
+func (s *soak) startNotary() {
+	n, _ := s.servers[0].live()
+	var err error
+	s.notary, err = daemon.StartNotary(s.t.Context(), s.dataDir(s.servers[0]), n, time.Hour, s.log)
+	if err != nil {
+		s.t.Fatal(err)
 	}
 }
 
@@ -194,6 +210,9 @@ func (s *soak) disturb(round int) {
 
 // stop closes a server, then takes the power from its log's disk.
 func (s *soak) stop(victim *server) {
+	if victim == s.servers[0] {
+		s.notary.Stop()
+	}
 	victim.mu.Lock()
 	n := victim.node
 	victim.node = nil
@@ -206,6 +225,9 @@ func (s *soak) restart(victim *server, after time.Duration) {
 	s.stop(victim)
 	time.Sleep(after)
 	victim.bringUp()
+	if victim == s.servers[0] {
+		s.startNotary()
+	}
 	time.Sleep(15 * time.Minute)
 	s.count("restarts")
 }

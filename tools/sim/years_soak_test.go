@@ -15,6 +15,7 @@ import (
 
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/audit"
+	"github.com/joulecloud/joule/settlement/daemon"
 	"github.com/joulecloud/joule/settlement/ledger"
 	api "github.com/joulecloud/joule/settlement/server"
 	"github.com/joulecloud/joule/settlement/wire"
@@ -42,10 +43,11 @@ type yearSample struct {
 	HeapMB     float64 `json:"heap_mb"`
 	SnapshotMB float64 `json:"snapshot_mb"`
 	LeasesKept int     `json:"leases_kept"`
+	ReceiptsMB float64 `json:"receipts_db_mb"`
 }
 
-// TestSoakOfYears shows that memory stays flat (rule M17). Raft, ledger, journal and API are real, and the ledger's
-// clock is set. Nomad, the leader's duties, the report index and the notary don't run. The test fails if heap or
+// TestSoakOfYears shows that memory stays flat (rule M17). Raft, ledger, journal, API and notary are real, and the
+// ledger's clock is set. Nomad, the leader's duties and the report index don't run. The test fails if heap or
 // snapshot grow by 10 %, or if the server restarts from its snapshot with another hash. It then audits the journal, and
 // compares every line of every bill with that of a ledger that never forgot.
 func TestSoakOfYears(t *testing.T) {
@@ -60,12 +62,18 @@ func TestSoakOfYears(t *testing.T) {
 		y.must(err, os.WriteFile(filepath.Join(*soakOut, "soak.json"), append(text, '\n'), 0o644))
 		t.Log(time.Now().Format(time.TimeOnly), done)
 	}
+	notary, err := daemon.StartNotary(t.Context(), y.dir, y.node, 0, slog.New(slog.DiscardHandler))
+	y.must(err)
+	defer notary.Stop()
 	for number := 1; number <= out.Days && !t.Failed(); number++ {
 		y.runDay(number-1, out.LeasesADay)
 		if number%settledDay != 0 && number != out.Days {
 			continue
 		}
-		out.Samples = append(out.Samples, y.sample(number))
+		y.must(verifyReceipts(t.Context(), notary, "lease L1")) // which the ledger has forgotten
+		sample := y.sample(number)
+		_, sample.ReceiptsMB = usage(filepath.Join(y.dir, "receipts.db"))
+		out.Samples = append(out.Samples, sample)
 		first, last := out.Samples[0], out.Samples[len(out.Samples)-1]
 		out.HeapGrowth, out.SnapshotGrowth = last.HeapMB/first.HeapMB, last.SnapshotMB/first.SnapshotMB
 		save("sampled")
@@ -73,6 +81,7 @@ func TestSoakOfYears(t *testing.T) {
 	if out.HeapGrowth > flatWithin || out.SnapshotGrowth > flatWithin {
 		t.Errorf("the heap has grown by a factor of %.3f, and the snapshot by %.3f", out.HeapGrowth, out.SnapshotGrowth)
 	}
+	notary.Stop()
 	out.SameHash = y.restart()
 	save("restored")
 	y.must(y.node.Close())

@@ -13,7 +13,6 @@ import (
 	"github.com/joulecloud/joule/cli/internal/render"
 	"github.com/joulecloud/joule/internal/receipt"
 	"github.com/joulecloud/joule/internal/receipt/pinned"
-	"github.com/joulecloud/joule/settlement/textfile"
 )
 
 const notProven = "A receipt proves what was reported, charged and paid. It doesn't prove that the work was done, or done well."
@@ -22,7 +21,7 @@ func verifyCommand(b *frame.Builder) *cli.Command {
 	return b.Command(frame.Leaf{
 		Name: "verify", Usage: "check receipts, without a network or a token", Args: []string{"FILE", "[FILE…]"},
 		Description: "Checks the signatures of servers, witnesses and hosts, and recomputes every amount. " + notProven +
-			" The exit code is 1 if a check fails, and 2 if a file is no receipt. Example: joule verify l42.receipt --policy cluster.policy",
+			" A FILE may hold several receipts, and - is standard input. The exit code is 1 if a check fails, and 2 if a file is no receipt. Example: joule verify l42.receipt --policy cluster.policy",
 		Flags: []cli.Flag{&cli.StringFlag{Name: "policy", Usage: "the `FILE` with the keys to trust (default: those that your logins have pinned)"}},
 		Run:   verify,
 	})
@@ -39,6 +38,12 @@ type verifiedFile struct {
 	Witnesses    int                `json:"witnesses"`
 	Documents    []verifiedDocument `json:"documents"`
 	Period       *receipt.Coverage  `json:"period,omitempty"`
+
+	Policy       string                 `json:"policy"`            // the file with the keys that have signed
+	Login        string                 `json:"login,omitempty"`   // that has pinned it
+	Cluster      string                 `json:"cluster,omitempty"` // that login's address
+	KeysUntil    string                 `json:"keys_until,omitempty"`
+	Undocumented []receipt.Undocumented `json:"undocumented,omitempty"`
 }
 
 type verifiedDocument struct {
@@ -46,6 +51,11 @@ type verifiedDocument struct {
 	Seal  int64          `json:"seal"`
 	Words string         `json:"summary"`
 	Lease *receipt.Lease `json:"lease,omitempty"`
+
+	Day      string `json:"day"`
+	Customer string `json:"customer,omitempty"`
+	Supplier string `json:"supplier,omitempty"`
+	Job      string `json:"job,omitempty"`
 }
 
 func verify(in *frame.Invocation) error {
@@ -55,21 +65,28 @@ func verify(in *frame.Invocation) error {
 	}
 	var files []verifiedFile
 	for _, path := range in.Args {
-		text, err := frame.ReadReceipt(path)
+		text, err := in.ReceiptArgument(path)
 		if err != nil {
 			return err
 		}
-		verified, err := verifyByAny(text, policies)
-		if err != nil {
-			return frame.ReceiptFault(fmt.Errorf("%s: %w", path, err))
-		}
-		file := newVerifiedFile(path, verified)
-		for _, other := range files {
-			if other.Log == file.Log && other.Size == file.Size && other.Root != file.Root {
-				return frame.ReceiptFault(fmt.Errorf("%w: %s and %s have different roots at size %d", pinned.ErrTwoHistories, other.File, path, file.Size))
+		receipts := receipt.Split(text)
+		for i, one := range receipts {
+			name := path
+			if len(receipts) > 1 {
+				name = fmt.Sprintf("%s, part %d", path, i+1)
 			}
+			verified, policy, err := verifyMailed(one, policies)
+			if err != nil {
+				return frame.ReceiptFault(fmt.Errorf("%s: %w", name, err))
+			}
+			file := newVerifiedFile(path, verified, policy)
+			for _, other := range files {
+				if other.Log == file.Log && other.Size == file.Size && other.Root != file.Root {
+					return frame.ReceiptFault(fmt.Errorf("%w: %s and %s have different roots at size %d", pinned.ErrTwoHistories, other.File, name, file.Size))
+				}
+			}
+			files = append(files, file)
 		}
-		files = append(files, file)
 	}
 	return in.Value(map[string]any{"files": files, "not_proven": notProven}, func(w io.Writer) error {
 		var lines []string
@@ -81,80 +98,84 @@ func verify(in *frame.Invocation) error {
 	})
 }
 
-// loadPolicies reads --policy, or else the policies of the context that --context names, or of all.
-func loadPolicies(in *frame.Invocation) ([]*receipt.Policy, error) {
-	paths := []string{in.CLI.String("policy")}
-	if !in.CLI.IsSet("policy") {
-		logins, err := in.Contexts().List()
-		if err != nil {
-			return nil, err
-		}
-		paths = nil
-		for _, login := range logins {
-			if name := in.CLI.String("context"); name == "" || name == login.Name {
-				paths = append(paths, pinned.PolicyFiles(login.ReceiptsDir())...)
-			}
+// verifyMailed undoes what mail may have done to a receipt, if it fails as it is. The hashes tell whether a guess is right.
+func verifyMailed(text []byte, policies []trustedPolicy) (*receipt.Verified, *trustedPolicy, error) {
+	isGarbled := func(err error) bool { return errors.Is(err, receipt.ErrChanged) || errors.Is(err, receipt.ErrFormat) }
+	verified, policy, err := verifyByAny(text, policies)
+	if !isGarbled(err) {
+		return verified, policy, err
+	}
+	guesses := receipt.Mend(text)
+	for _, guess := range guesses {
+		verified, policy, guessErr := verifyByAny(guess, policies)
+		if !isGarbled(guessErr) {
+			return verified, policy, guessErr
 		}
 	}
-	if len(paths) == 0 {
-		return nil, frame.Invalidf("`joule receipt --policy` prints one; don't take it from whoever gave you the receipt", "--policy: missing, and no login has pinned a cluster's keys")
+	if len(guesses) > 0 && errors.Is(err, receipt.ErrChanged) {
+		err = fmt.Errorf("%w: its lines were wrapped or edited, and it doesn't verify with them joined again: ask for it as an attachment", receipt.ErrFormat)
 	}
-	var policies []*receipt.Policy
-	for _, path := range paths {
-		text, err := textfile.Read(path)
-		if err != nil {
-			return nil, frame.Invalid(fmt.Errorf("--policy: %w", err))
-		}
-		policy, err := receipt.ParsePolicy(text)
-		if err != nil {
-			return nil, frame.Invalid(fmt.Errorf("%s: %w", path, err))
-		}
-		policies = append(policies, policy)
-	}
-	return policies, nil
+	return nil, nil, err
 }
 
-// verifyByAny verifies by the first policy whose servers have signed the receipt. A later policy that
-// requires fewer witnesses is not tried then.
-func verifyByAny(text []byte, policies []*receipt.Policy) (*receipt.Verified, error) {
-	signed, err := receipt.CheckpointOf(text)
-	if err != nil {
-		return nil, err
-	}
-	chosen := policies[0]
-	for _, policy := range policies {
-		if _, err := policy.OpenCheckpoint(signed); !errors.Is(err, receipt.ErrUnsigned) {
-			chosen = policy
-			break
-		}
-	}
-	return receipt.Verify(text, chosen)
-}
-
-func newVerifiedFile(path string, v *receipt.Verified) verifiedFile {
+func newVerifiedFile(path string, v *receipt.Verified, policy *trustedPolicy) verifiedFile {
 	c := v.Checkpoint
 	f := verifiedFile{File: path, Log: c.Origin, Size: c.N, Root: c.Hash.String(), Servers: c.Servers, ServersKnown: c.ServersKnown, Witnesses: c.Witnesses,
-		Documents: []verifiedDocument{}, Period: v.Coverage}
+		Documents: []verifiedDocument{}, Period: v.Coverage,
+		Policy: policy.path, Login: policy.login, Cluster: policy.cluster, KeysUntil: policy.Until(), Undocumented: v.Undocumented}
 	for _, d := range v.Documents {
-		f.Documents = append(f.Documents, verifiedDocument{Name: d.Name, Seal: d.SealIndex, Words: documentWords(d), Lease: d.Lease})
+		f.Documents = append(f.Documents, verifiedDocument{Name: d.Name, Seal: d.SealIndex, Words: documentWords(d), Lease: d.Lease,
+			Day: d.Value("day"), Customer: d.Value("customer"), Supplier: d.Value("supplier"), Job: d.Value("task")})
 	}
 	return f
 }
 
 func (f *verifiedFile) lines() (lines []string) {
 	signed := signedWords(f.Servers, f.ServersKnown, f.Witnesses)
+	single := len(f.Documents) == 1 && f.Period == nil
 	for _, d := range f.Documents {
 		line := fmt.Sprintf("%s: %s; in the log at %s", strings.TrimPrefix(d.Name, "lease "), d.Words, grouped(uint64(d.Seal)))
-		if len(f.Documents) == 1 && f.Period == nil {
-			return []string{line + ", " + signed}
+		if single {
+			lines = append(lines, line+", "+signed, d.whose())
+		} else {
+			lines = append(lines, line+"; "+d.whose())
 		}
-		lines = append(lines, line)
 	}
-	lines = append(lines, render.Count(len(f.Documents), "document")+", "+signed)
+	if !single {
+		lines = append(lines, render.Count(len(f.Documents), "document")+", "+signed)
+	}
+	lines = append(lines, f.clusterWords())
+	for _, u := range f.Undocumented {
+		lines = append(lines, fmt.Sprintf("without a document in this file: %s lines that debit %s and credit %s",
+			u.Reason, amountWords(u.Debited, u.Currency), amountWords(u.Credited, u.Currency)))
+	}
 	if f.Period != nil {
 		lines = append(lines, coverageWords(f.Period))
 	}
 	return lines
+}
+
+// whose names a document's day, parties and job.
+func (d *verifiedDocument) whose() string {
+	words := "of " + d.Day
+	for _, part := range [][2]string{{"customer", d.Customer}, {"job", d.Job}, {"supplier", d.Supplier}} {
+		if part[1] != "" {
+			words += ", " + part[0] + " " + part[1]
+		}
+	}
+	return words
+}
+
+// clusterWords says which cluster has signed.
+func (f *verifiedFile) clusterWords() string {
+	words := fmt.Sprintf("log %s, by the keys in %s", f.Log, f.Policy)
+	if f.Login != "" {
+		words = fmt.Sprintf("log %s of the cluster at %s, by the keys that login %s has pinned", f.Log, f.Cluster, f.Login)
+	}
+	if f.KeysUntil != "" {
+		words += "; they were replaced at " + f.KeysUntil
+	}
+	return words
 }
 
 func signedWords(servers, known, witnesses int) string {

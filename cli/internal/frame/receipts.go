@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 
 	"github.com/joulecloud/joule/internal/receipt"
 	"github.com/joulecloud/joule/internal/receipt/pinned"
@@ -44,6 +45,33 @@ func (l *ReceiptLog) State() (*joulev1.LogState, error) {
 	return l.api.GetLog(ctx, &joulev1.GetLogRequest{KnownSize: l.KnownSize()})
 }
 
+// Advance is pinned.Log.Advance. If the login has pinned nothing yet, it also pins the former policies.
+func (l *ReceiptLog) Advance(state *joulev1.LogState) (*receipt.Policy, error) {
+	if l.PolicyText() != nil || !l.Kept {
+		return l.Log.Advance(state)
+	}
+	withFormer, err := l.State()
+	if err != nil {
+		l.in.Hint("the former keys for older receipts aren't pinned: %v", err)
+	}
+	return l.Pin(withFormer, func() (*receipt.Policy, error) { return l.Log.Advance(state) })
+}
+
+// Pin runs pinCurrent. If that succeeds, it also pins the former policies of the logs that weren't pinned before.
+func (l *ReceiptLog) Pin(state *joulev1.LogState, pinCurrent func() (*receipt.Policy, error)) (*receipt.Policy, error) {
+	former, formerErr := l.Unpinned(state)
+	policy, err := pinCurrent()
+	if err != nil {
+		return nil, err
+	}
+	if err := errors.Join(formerErr, l.Inherit(former)); err != nil {
+		l.in.Hint("the former keys for older receipts aren't pinned: %v", err)
+	} else if len(former) > 0 {
+		l.in.Hint("this login also pins the cluster's former keys, for receipts of their time")
+	}
+	return policy, nil
+}
+
 // Get asks for one page of documents. It checks nothing.
 func (l *ReceiptLog) Get(req *joulev1.GetReceiptsRequest) (*joulev1.Receipts, error) {
 	ctx, cancel := context.WithTimeout(l.in.CLI.Context, l.in.Timeout)
@@ -70,7 +98,29 @@ func ReadReceipt(path string) ([]byte, error) {
 	if err != nil {
 		return nil, Invalid(err)
 	}
-	text, err = textfile.Decode(text)
+	return decodeReceipt(path, text)
+}
+
+// ReceiptArgument is ReadReceipt, and reads standard input for "-".
+func (in *Invocation) ReceiptArgument(path string) ([]byte, error) {
+	if path != "-" {
+		return ReadReceipt(path)
+	}
+	if in.Deps.In == nil {
+		return nil, nil
+	}
+	text, err := io.ReadAll(io.LimitReader(in.Deps.In, receipt.FileMax+1))
+	if err != nil {
+		return nil, Invalid(fmt.Errorf("standard input: %w", err))
+	}
+	if len(text) > receipt.FileMax {
+		return nil, Invalid(fmt.Errorf("standard input: has more than %d MiB", receipt.FileMax>>20))
+	}
+	return decodeReceipt("standard input", text)
+}
+
+func decodeReceipt(path string, text []byte) ([]byte, error) {
+	text, err := textfile.Decode(text)
 	if err != nil {
 		return nil, Invalid(fmt.Errorf("%s: %w: %w", path, receipt.ErrFormat, err))
 	}

@@ -3,6 +3,7 @@
 //
 //	cluster.policy     the servers' keys and the witnesses; its owner may edit it
 //	former-*.policy    the policies that it replaced, for older receipts
+//	inherited/         former policies that a login took on the server's word, each with its end
 //	checkpoint         the largest one seen
 //	conflict-*         checkpoints that contradict it, as evidence
 package pinned
@@ -29,6 +30,7 @@ import (
 const (
 	policyFile     = "cluster.policy"
 	checkpointFile = "checkpoint"
+	inheritedDir   = "inherited"
 )
 
 var (
@@ -123,13 +125,17 @@ func (l *Log) Repin(state *joulev1.LogState) (*receipt.Policy, error) {
 	if l.policy == nil {
 		return l.adopt(state, []byte(state.GetPolicy()))
 	}
-	var keys []byte
-	for line := range strings.Lines(state.GetPolicy()) {
+	return l.adopt(state, replaceKeys(l.policy, keysOf(state.GetPolicy())))
+}
+
+// keysOf returns a policy's `log` lines.
+func keysOf(policy string) (keys []byte) {
+	for line := range strings.Lines(policy) {
 		if fields := strings.Fields(line); len(fields) > 1 && fields[0] == "log" {
 			keys = fmt.Appendln(keys, strings.TrimSpace(line))
 		}
 	}
-	return l.adopt(state, replaceKeys(l.policy, keys))
+	return keys
 }
 
 // replaceKeys replaces a policy's `log` lines, and keeps the rest.
@@ -237,8 +243,9 @@ func (l *Log) write(name string, text []byte) error {
 	if l.dir == "" {
 		return nil
 	}
-	if err := os.MkdirAll(l.dir, 0o700); err != nil {
+	path := filepath.Join(l.dir, name)
+	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err
 	}
-	return atomicfile.Write(filepath.Join(l.dir, name), text, 0o600)
+	return atomicfile.Write(path, text, 0o600)
 }

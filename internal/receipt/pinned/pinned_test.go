@@ -68,3 +68,36 @@ func TestPinsFollowServers(t *testing.T) {
 		t.Errorf("got %q, want the policy and two former ones", files)
 	}
 }
+
+// A login takes former policies on the server's word, but never more keys for a log that it has pinned.
+func TestInheritedPolicies(t *testing.T) {
+	newLog := func(origin string) *joulev1.LogState {
+		secret, public, err := note.GenerateKey(rand.Reader, origin)
+		signed := must(note.Sign(&note.Note{Text: torchwood.Checkpoint{Origin: origin}.String()}, must(note.NewSigner(must(secret, err)))))
+		return &joulev1.LogState{Policy: "log " + public + "\nquorum none\n", Checkpoint: string(signed)}
+	}
+	former := func(origin, keysOf string) *joulev1.PolicyRecord {
+		return &joulev1.PolicyRecord{Log: origin, Policy: newLog(keysOf).Policy, Until: "9999-01-01T00:00:00.000Z"}
+	}
+	dir := t.TempDir()
+	login := func(state *joulev1.LogState, offered ...*joulev1.PolicyRecord) ([][]byte, error) {
+		l := must(Open(dir))
+		state.FormerPolicies = offered
+		policies, err := l.Unpinned(state)
+		must(l.Repin(state))
+		return policies, errors.Join(err, l.Inherit(policies))
+	}
+	first := newLog("joule/b")
+	first.Policy += "# my witnesses\n"
+	got := must(login(first, former("joule/a", "joule/a"), former("joule/b", "joule/b")))
+	if len(got) != 2 || len(InheritedFiles(dir)) != 2 || strings.Contains(string(got[0]), "until 9999") {
+		t.Errorf("a first login: got %q, want two policies that end now", got)
+	}
+	got = must(login(newLog("joule/d"), former("joule/a", "joule/a"), former("joule/b", "joule/b"), former("joule/c", "joule/c")))
+	if len(got) != 1 || !strings.Contains(string(got[0]), "log joule/c+") || !strings.Contains(string(got[0]), "# my witnesses") {
+		t.Errorf("a later login: got %q, want only joule/c, with the pinned witnesses", got)
+	}
+	if got, err := login(newLog("joule/d"), former("joule/e", "joule/d")); err == nil {
+		t.Errorf("keys of a pinned log under another name: got %q", got)
+	}
+}

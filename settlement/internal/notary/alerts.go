@@ -17,6 +17,7 @@ const (
 	troubleIndex   = "index"
 	troubleBehind  = "backlog"
 	troubleServers = "servers"
+	troubleHistory = "former policies"
 	troubleWitness = "witness " // and its URL
 )
 
@@ -63,6 +64,10 @@ func (n *Notary) alerts(after time.Duration) (alerts []*joulev1.Alert) {
 		alert := &joulev1.Alert{Code: "receipts_delayed", Severity: joulev1.Severity_SEVERITY_WARNING, Target: &joulev1.Target{Kind: "servers"},
 			Text:   fmt.Sprintf("Server %s hands out no new receipts: %v.", n.cfg.Name, t.err),
 			Advice: "Settlement goes on. Receipts need a majority of upgraded servers, and each catches up when its load allows."}
+		if what == troubleHistory {
+			alert.Text = fmt.Sprintf("Server %s can't hand out the keys of older receipts: %v.", n.cfg.Name, t.err)
+			alert.Advice = "New receipts aren't affected. Copy the file from a backup again, or remove it."
+		}
 		if strings.HasPrefix(what, troubleWitness) {
 			alert.Code, alert.Text = "witness_refuses", fmt.Sprintf("The %s doesn't cosign: %v.", what, t.err)
 			alert.Advice = "Settlement goes on. Clients whose policy requires this witness refuse new receipts."

@@ -12,6 +12,7 @@ import (
 
 	"filippo.io/torchwood"
 
+	"github.com/joulecloud/joule/internal/receipt"
 	"github.com/joulecloud/joule/settlement/internal/seal"
 	"github.com/joulecloud/joule/settlement/wire"
 )
@@ -27,6 +28,9 @@ const (
 	busyEntries = 40_000
 	busyShare   = 128
 	quietPause  = 3
+
+	// compactPatience is how long sealing waits for a day's compaction. It is below the patience of queries.
+	compactPatience = 2 * time.Second
 )
 
 // follower is the state of the goroutine that feeds the sealer.
@@ -36,6 +40,7 @@ type follower struct {
 	saved   time.Time
 	entries uint64 // the journal's count at the last step
 	counted time.Time
+	horizon string // before which it has asked for seals to be compacted
 }
 
 func (n *Notary) follow(ctx context.Context) {
@@ -91,7 +96,7 @@ func (f *follower) open() error {
 	if !ok || digest != want {
 		return fmt.Errorf("%w: the journal doesn't have its block %d", errDamaged, block)
 	}
-	f.sealer, f.saved = sealer, time.Now()
+	f.sealer, f.saved, f.horizon = sealer, time.Now(), ""
 	return nil
 }
 
@@ -120,9 +125,12 @@ func (f *follower) run(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+		worked := time.Since(began)
+		f.compactDaily(ctx)
+		f.announce()
 		f.report(ctx, troubleIndex, nil)
 		f.report(ctx, troubleBehind, behind)
-		running := sleep(ctx, f.pauseAfter(time.Since(began)), nil)
+		running := sleep(ctx, f.pauseAfter(worked), nil)
 		if running && behind == nil {
 			running = sleep(ctx, f.cfg.Poll, f.wake)
 		}
@@ -160,15 +168,37 @@ func (f *follower) step(save bool) (behind, _ error) {
 		return nil, err
 	}
 	block, _ := f.sealer.Position()
-	head := f.sealer.Log()
-	if head != f.head {
-		defer signal(f.grown, struct{}{})
-	}
-	f.update(func() { f.block, f.head = block, head })
 	if block < last {
 		behind = fmt.Errorf("it has sealed %d of the journal's %d blocks", block, last)
 	}
 	return behind, nil
+}
+
+// announce lets queries and the publisher see what was stored.
+func (f *follower) announce() {
+	block, _ := f.sealer.Position()
+	head := f.sealer.Log()
+	grown := head != f.head
+	f.update(func() { f.block, f.head = block, head })
+	if grown {
+		signal(f.grown, struct{}{})
+	}
+}
+
+// compactDaily has old seals compacted once in each day of the ledger. It waits a moment for that, so
+// that the freed pages are used again while the store is rebuilt from a long history.
+func (f *follower) compactDaily(ctx context.Context) {
+	today := time.UnixMilli(int64(f.sealer.Time)).UTC().Truncate(24 * time.Hour)
+	c := compaction{before: today.Add(-keepWhole).Format(receipt.TimeLayout), done: make(chan struct{})}
+	if c.before == f.horizon {
+		return
+	}
+	select {
+	case f.compactions <- c:
+		f.horizon = c.before
+		sleep(ctx, compactPatience, c.done)
+	default: // an earlier request still waits
+	}
 }
 
 func (f *follower) read(last uint64) (seals []seal.Sealed, _ error) {

@@ -19,10 +19,21 @@ import (
 // loadKey reads this server's signing key, which it makes at the first start. The key is in no backup.
 func loadKey(dir string) (ed25519.PrivateKey, error) {
 	path := filepath.Join(dir, keyFile)
-	text, err := os.ReadFile(path)
+	key, err := ReadKey(path)
 	if errors.Is(err, os.ErrNotExist) {
 		return createKey(path)
 	}
+	if errors.Is(err, errNoKey) {
+		return nil, fmt.Errorf("%w: remove it, and this server makes a new one", err)
+	}
+	return key, err
+}
+
+var errNoKey = errors.New("holds no Ed25519 key")
+
+// ReadKey reads a private key in PEM, as `openssl genpkey -algorithm ed25519` writes it.
+func ReadKey(path string) (ed25519.PrivateKey, error) {
+	text, err := os.ReadFile(path)
 	if err != nil {
 		return nil, err
 	}
@@ -32,7 +43,7 @@ func loadKey(dir string) (ed25519.PrivateKey, error) {
 			return key, nil
 		}
 	}
-	return nil, fmt.Errorf("%s holds no Ed25519 key: remove it, and this server makes a new one", path)
+	return nil, fmt.Errorf("%s %w", path, errNoKey)
 }
 
 func createKey(path string) (ed25519.PrivateKey, error) {
@@ -75,13 +86,13 @@ type signer struct {
 
 func (s signer) Sign(text []byte) ([]byte, error) { return ed25519.Sign(s.key, text), nil }
 
-// sign returns a note with this server's signature.
-func (n *Notary) sign(origin, text string) ([]byte, error) {
-	verifier, err := n.ownKey().verifier(origin)
+// sign returns a note with a key's signature.
+func sign(key ed25519.PrivateKey, origin, text string) ([]byte, error) {
+	verifier, err := serverKey{Key: key.Public().(ed25519.PublicKey)}.verifier(origin)
 	if err != nil {
 		return nil, err
 	}
-	return note.Sign(&note.Note{Text: text}, signer{verifier, n.key})
+	return note.Sign(&note.Note{Text: text}, signer{verifier, key})
 }
 
 // loadPeerKeys returns the keys that the servers had last, by their ids, so that one which is down stays in the policy.

@@ -11,6 +11,7 @@ import (
 	"crypto/ed25519"
 	"errors"
 	"log/slog"
+	"path/filepath"
 	"sync"
 	"time"
 
@@ -27,6 +28,10 @@ const (
 	indexFile = "receipts.db"
 	keyFile   = "receipts.key"
 	peersFile = "receipts-keys.json" // the other servers' public keys
+
+	// Backups carry the history of policies. A restore puts it beside that file, under a name with restoredPrefix.
+	historyName    = "receipts-policies.json"
+	restoredPrefix = "restored-receipts"
 )
 
 // ErrUnavailable says that this server can't answer now.
@@ -65,6 +70,8 @@ type Notary struct {
 	grown   chan struct{} // the log has grown
 	damaged chan error    // a reader has met damage
 
+	compactions chan compaction
+
 	// sealing guards the sealer, and the store against being closed.
 	sealing sync.RWMutex
 	sealer  *seal.Sealer // nil: the store isn't open
@@ -78,6 +85,7 @@ type Notary struct {
 	witnessed signedCheckpoint // the newest that most witnesses have cosigned, too
 	servers   []serverKey      // the voters whose keys are known
 	keys      []byte           // that list as a signed note
+	history   history
 	troubles  map[string]trouble
 	ticked    time.Time
 }
@@ -90,14 +98,19 @@ func New(cfg Config) (*Notary, error) {
 		return nil, err
 	}
 	cfg.Poll = cmp.Or(cfg.Poll, followEvery)
+	policies, err := loadHistory(filepath.Join(cfg.Dir, historyName))
+	if err != nil {
+		cfg.Log.Warn("taking the former policies of receipts from the other servers", slog.Any("error", err))
+	}
 	return &Notary{cfg: cfg, key: key, wake: make(chan struct{}, 1), grown: make(chan struct{}, 1), damaged: make(chan error, 1),
-		changed: make(chan struct{}), troubles: map[string]trouble{}}, nil
+		compactions: make(chan compaction, 1), history: policies, changed: make(chan struct{}), troubles: map[string]trouble{}}, nil
 }
 
 // Run follows the journal and collects signatures until ctx ends.
 func (n *Notary) Run(ctx context.Context) {
 	var wg sync.WaitGroup
 	wg.Go(func() { n.follow(ctx) })
+	wg.Go(func() { n.compactWhenAsked(ctx) })
 	n.publish(ctx)
 	wg.Wait()
 }
@@ -151,18 +164,30 @@ func sleep(ctx context.Context, d time.Duration, early <-chan struct{}) bool {
 
 // view runs fn on the store and the sealer, which hold still meanwhile.
 func (n *Notary) view(fn func(table, *seal.Sealer) error) error {
+	return n.withStore(func() error {
+		return n.store.view(func(t table) error { return fn(t, n.sealer) })
+	})
+}
+
+// withStore runs fn while the store is open.
+func (n *Notary) withStore(fn func() error) error {
 	n.sealing.RLock()
 	defer n.sealing.RUnlock()
 	if n.sealer == nil {
 		return unavailable("its index of receipts isn't open")
 	}
-	err := n.store.view(func(t table) error { return fn(t, n.sealer) })
+	err := fn()
 	if errors.Is(err, errDamaged) {
-		signal(n.damaged, err)
-		signal(n.wake, struct{}{})
-		return unavailable("it is rebuilding its index of receipts")
+		return n.rebuildStore(err)
 	}
 	return err
+}
+
+// rebuildStore has a damaged store made again, and returns the error for the caller that has met the damage.
+func (n *Notary) rebuildStore(damage error) error {
+	signal(n.damaged, damage)
+	signal(n.wake, struct{}{})
+	return unavailable("it is rebuilding its index of receipts")
 }
 
 // tickEvery bounds how often a server asks for a seal.

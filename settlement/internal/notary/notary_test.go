@@ -43,12 +43,16 @@ type server struct {
 }
 
 func newServer(t *testing.T, witnesses ...Witness) *server {
+	return newServerWith(t, node.History{}, witnesses...)
+}
+
+func newServerWith(t *testing.T, history node.History, witnesses ...Witness) *server {
 	t.Parallel()
 	s, log := &server{t: t, pins: must(pinned.Open(""))}, slog.New(slog.DiscardHandler)
 	s.clock.Store(int64(ledger.MonthOf(2026, 11).Start()))
 	dir, raft := t.TempDir(), raftstore.Default()
 	raft.ID, raft.BindAddr, raft.Bootstrap, raft.Fatal = "s1", "127.0.0.1:0", []raftstore.Peer{{ID: "s1"}}, func(err error) { t.Error(err) }
-	n := must(node.Open(node.Config{Raft: raft, DataDir: dir, TrustClock: true, WallClock: func() time.Time { return time.UnixMilli(s.clock.Load()) }}, log))
+	n := must(node.Open(node.Config{Raft: raft, DataDir: dir, History: history, TrustClock: true, WallClock: func() time.Time { return time.UnixMilli(s.clock.Load()) }}, log))
 	t.Cleanup(func() {
 		s.stop()
 		must(0, n.Close())

@@ -40,12 +40,13 @@ type signedCheckpoint struct {
 // publisher is the state of the goroutine that collects signatures.
 type publisher struct {
 	*Notary
-	peerKeys  map[string]serverKey
-	witnesses []*witnessClient
+	peerKeys     map[string]serverKey
+	witnesses    []*witnessClient
+	savedHistory history
 }
 
 func (n *Notary) publish(ctx context.Context) {
-	p := &publisher{Notary: n, peerKeys: loadPeerKeys(n.cfg.Dir)}
+	p := &publisher{Notary: n, peerKeys: loadPeerKeys(n.cfg.Dir), savedHistory: n.history}
 	for _, w := range n.cfg.Witnesses {
 		p.witnesses = append(p.witnesses, &witnessClient{Witness: w})
 	}
@@ -65,6 +66,9 @@ func (n *Notary) publish(ctx context.Context) {
 // SignCheckpoint implements joulev1connect.SealServiceHandler. The asking server names only a size.
 func (n *Notary) SignCheckpoint(ctx context.Context, r *joulev1.SignCheckpointRequest) (*joulev1.SignCheckpointResponse, error) {
 	out := &joulev1.SignCheckpointResponse{Name: n.cfg.Name, PublicKey: n.ownKey().Key}
+	policies, err := n.offeredHistory()
+	n.report(ctx, troubleHistory, err)
+	out.Policies = policies.messages()
 	signal(n.wake, struct{}{})
 	var head torchwood.Checkpoint
 	var servers []serverKey
@@ -85,8 +89,8 @@ func (n *Notary) SignCheckpoint(ctx context.Context, r *joulev1.SignCheckpointRe
 			return nil, err
 		}
 	}
-	checkpoint, checkpointErr := n.sign(head.Origin, head.String())
-	keys, keysErr := n.sign(head.Origin, receipt.KeysHeader+keyLines(head.Origin, servers))
+	checkpoint, checkpointErr := sign(n.key, head.Origin, head.String())
+	keys, keysErr := sign(n.key, head.Origin, receipt.KeysHeader+keyLines(head.Origin, servers))
 	out.Checkpoint, out.Keys = string(checkpoint), string(keys)
 	return out, errors.Join(checkpointErr, keysErr)
 }
@@ -190,6 +194,7 @@ func (p *publisher) round(ctx context.Context, head torchwood.Checkpoint) bool {
 		p.report(ctx, troubleServers, errors.Join(err, fmt.Errorf("only %d of %d servers have signed the log at size %d", signers, len(voters), head.N)))
 		return false
 	}
+	err = errors.Join(err, p.recordPolicy(head.Origin, head.N, servers, answers))
 	signed, cosigners := p.cosign(ctx, head, signed)
 	changed := !bytes.Equal(signed, p.signed.note)
 	p.update(func() {
@@ -217,6 +222,9 @@ func (n *Notary) policy(origin string, servers []serverKey) string {
 	group := fmt.Sprint("group witnesses ", witnessQuorum(len(n.cfg.Witnesses)))
 	for i, w := range n.cfg.Witnesses {
 		text += fmt.Sprintf("witness w%d %s\n", i+1, w.Key)
+		if w.LogKey != nil {
+			text += fmt.Sprintf("# w%d knows the log by the key %s\n", i+1, w.logKey().verifierKey(origin))
+		}
 		group += fmt.Sprint(" w", i+1)
 	}
 	return text + group + "\nquorum witnesses\n"

@@ -13,12 +13,12 @@ import (
 	"github.com/joulecloud/joule/internal/receipt"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/internal/seal"
-	"github.com/joulecloud/joule/settlement/ledger"
 )
 
 const (
 	patience  = 3 * time.Second // how long a query waits for the sealer, and again for signatures
 	pageBytes = 2 << 20         // after which a period's page ends
+	pageStubs = 256             // or after so many documents that are read from the journal
 )
 
 // ErrPage says that a page's token is not one of this log.
@@ -64,24 +64,44 @@ func (n *Notary) Answer(ctx context.Context, q *Query) (*joulev1.Receipts, error
 	if err := n.catchUp(ctx); err != nil {
 		return nil, err
 	}
-	out := &joulev1.Receipts{}
+	out := &answer{Receipts: &joulev1.Receipts{}}
+	if err := n.collect(ctx, q, out); err != nil {
+		return nil, err
+	}
+	if err := n.rebuild(ctx, out.items); err != nil {
+		return nil, err
+	}
+	for _, it := range out.items {
+		out.Items = append(out.Items, string(it.Text()))
+	}
+	return out.Receipts, nil
+}
+
+// answer is an answer whose items aren't written yet.
+type answer struct {
+	*joulev1.Receipts
+	items []*item
+}
+
+// collect takes what the store has for a query.
+func (n *Notary) collect(ctx context.Context, q *Query, out *answer) error {
 	if q.Page != "" {
-		return out, n.view(func(t table, s *seal.Sealer) error { return nextPage(t, q, s.Log().N, out) })
+		return n.view(func(t table, s *seal.Sealer) error { return nextPage(t, q, s.Log().N, out) })
 	}
 	if q.SealNow {
 		if err := n.sealFor(ctx, q); err != nil {
-			return nil, err
+			return err
 		}
 	}
 	checkpoint, err := n.checkpointFor(ctx, q)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	return out, n.view(func(t table, s *seal.Sealer) (err error) {
+	return n.view(func(t table, s *seal.Sealer) (err error) {
 		if checkpoint.N > s.Log().N {
 			return unavailable("it is rebuilding its index of receipts")
 		}
-		out.Log, err = n.logState(t, checkpoint, q.KnownSize, s.Log().N)
+		out.Log, err = n.logState(t, checkpoint, q, s.Log().N)
 		if err != nil {
 			return err
 		}
@@ -147,12 +167,15 @@ func (n *Notary) checkpointFor(ctx context.Context, q *Query) (signedCheckpoint,
 	return best, nil
 }
 
-func (n *Notary) logState(t table, c signedCheckpoint, known, size int64) (*joulev1.LogState, error) {
+func (n *Notary) logState(t table, c signedCheckpoint, q *Query, size int64) (*joulev1.LogState, error) {
 	n.mu.Lock()
 	state := &joulev1.LogState{Checkpoint: string(c.note), Policy: n.policy(c.Origin, n.servers), Keys: string(n.keys)}
+	if q.Owner == "" && len(q.Names) == 0 {
+		state.FormerPolicies = n.formerPolicies()
+	}
 	n.mu.Unlock()
-	if known <= size { // else the client has seen seals that this history lacks, which it will notice
-		proof, err := proveConsistency(t, known, c.N)
+	if q.KnownSize <= size { // else the client has seen seals that this history lacks, which it will notice
+		proof, err := proveConsistency(t, q.KnownSize, c.N)
 		if err != nil {
 			return nil, err
 		}
@@ -160,8 +183,7 @@ func (n *Notary) logState(t table, c signedCheckpoint, known, size int64) (*joul
 			state.Consistency = append(state.Consistency, hash[:])
 		}
 	}
-	prefix := nameKey("restore ")
-	for _, at := range t.places(prefix, prefix) {
+	for _, at := range t.restores() {
 		if at.seal >= c.N {
 			continue
 		}
@@ -169,13 +191,13 @@ func (n *Notary) logState(t table, c signedCheckpoint, known, size int64) (*joul
 		if err != nil {
 			return nil, err
 		}
-		state.Restores = append(state.Restores, item)
+		state.Restores = append(state.Restores, string(item.Text()))
 	}
 	return state, nil
 }
 
 // named adds the documents that a query names, or why they are missing. Somebody else's are not found.
-func named(t table, s *seal.Sealer, q *Query, size int64, out *joulev1.Receipts) error {
+func named(t table, s *seal.Sealer, q *Query, size int64, out *answer) error {
 	unsealed := map[string]bool{}
 	for _, d := range s.Unsealed() {
 		unsealed[d.Name] = q.owns(d.Owners)
@@ -191,7 +213,7 @@ func named(t table, s *seal.Sealer, q *Query, size int64, out *joulev1.Receipts)
 			if err != nil {
 				return err
 			}
-			out.Items = append(out.Items, item)
+			out.items = append(out.items, item)
 			continue
 		}
 		reason := joulev1.MissingReceipt_REASON_SEALING
@@ -204,9 +226,7 @@ func named(t table, s *seal.Sealer, q *Query, size int64, out *joulev1.Receipts)
 }
 
 func whyNotFinal(s *seal.Sealer, q *Query, name string) joulev1.MissingReceipt_Reason {
-	var id ledger.LeaseID
-	_, _ = fmt.Sscanf(name, "lease L%d", &id) // there is no lease 0
-	owners, ended := s.Unfinished(id)
+	owners, ended := s.Unfinished(seal.LeaseOf([]byte(name)))
 	switch {
 	case !q.owns(owners):
 		return joulev1.MissingReceipt_REASON_NOT_FOUND
@@ -217,13 +237,14 @@ func whyNotFinal(s *seal.Sealer, q *Query, name string) joulev1.MissingReceipt_R
 }
 
 // page adds a party's documents of a period, from a key's end on. Its token is the log's size and the next key's end.
-func page(t table, q *Query, size int64, from []byte, out *joulev1.Receipts) error {
-	prefix, total := partyKey(q.Owner, q.Period), 0
-	for key, at := range t.places(prefix, slices.Concat(prefix, from)) {
+func page(t table, q *Query, size int64, from []byte, out *answer) error {
+	prefix := partyKey(q.Owner, q.Period)
+	total, stubs := 0, 0
+	for key, at := range t.partyPlaces(prefix, slices.Concat(prefix, from)) {
 		if at.seal >= size {
 			continue
 		}
-		if total >= pageBytes {
+		if total >= pageBytes || stubs >= pageStubs {
 			out.NextPage = base64.RawURLEncoding.EncodeToString(append(numbers(nil, size), key[len(prefix):]...))
 			break
 		}
@@ -231,13 +252,16 @@ func page(t table, q *Query, size int64, from []byte, out *joulev1.Receipts) err
 		if err != nil {
 			return err
 		}
-		out.Items = append(out.Items, item)
-		total += len(item)
+		out.items = append(out.items, item)
+		total += len(item.Text())
+		if item.isStub() {
+			stubs++
+		}
 	}
 	return nil
 }
 
-func nextPage(t table, q *Query, sealed int64, out *joulev1.Receipts) error {
+func nextPage(t table, q *Query, sealed int64, out *answer) error {
 	token, err := base64.RawURLEncoding.DecodeString(q.Page)
 	if err != nil || len(token) < 8 || binary.BigEndian.Uint64(token) > uint64(sealed) || q.Period == "" {
 		return ErrPage

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"hash/crc32"
 	"iter"
+	"math"
 	"runtime/debug"
 	"slices"
 	"strings"
@@ -35,6 +36,13 @@ const (
 	tagDocument = 'd' // place → the document
 	tagName     = 'n' // name → place
 	tagParty    = 'p' // party, day, place → place
+
+	// A compacted seal has these instead of tagHashes, tagDocument and its leases' tagName. A compacted
+	// statement stands for the tagParty keys of the documents that it lists.
+	tagCompacted = 'c' // → the number of compacted seals
+	tagLeaves    = 'v' // index → the hashes of the seal's documents
+	tagPack      = 'z' // place of the last one → documents, see pack.go
+	tagLeases    = 'i' // a lease's number ÷ leasesPerRecord → the remainder and the place of each
 )
 
 // errDamaged says that the file must be rebuilt from the journal.
@@ -77,13 +85,12 @@ func (s *store) view(fn func(table) error) error {
 			if other, _ := tx.Cursor().First(); bucket == nil && other != nil {
 				return fmt.Errorf("%w: it has %.40q", errDamaged, other)
 			}
-			return fn(table{bucket})
+			return fn(newTable(bucket))
 		})
 	})
 }
 
-// write stores seals and, unless it is nil, the sealer's state after them.
-func (s *store) write(seals []seal.Sealed, sealer []byte) error {
+func (s *store) update(fn func(table) error) error {
 	return guard(func() error {
 		return s.db.Update(func(tx *bbolt.Tx) error {
 			bucket, err := tx.CreateBucketIfNotExists(bucketName)
@@ -91,29 +98,38 @@ func (s *store) write(seals []seal.Sealed, sealer []byte) error {
 				return err
 			}
 			bucket.FillPercent = 0.9 // most keys only grow
-			t := table{bucket}
-			var records []record
-			for i := range seals {
-				// After a restart the sealer makes the last seals again, and they must be the same.
-				switch stored := t.get(key(tagSeal, seals[i].Index)); {
-				case stored == nil:
-					records = appendRecords(records, &seals[i])
-				case !bytes.Equal(stored, seals[i].Text):
-					return fmt.Errorf("%w: the journal gives another seal %d", errDamaged, seals[i].Index)
-				}
-			}
-			if sealer != nil {
-				records = append(records, record{[]byte{tagSealer}, sealer})
-			}
-			return t.put(records)
+			return fn(newTable(bucket))
 		})
+	})
+}
+
+// write stores seals and, unless it is nil, the sealer's state after them.
+func (s *store) write(seals []seal.Sealed, sealer []byte) error {
+	return s.update(func(t table) error {
+		var records []record
+		for i := range seals {
+			// After a restart the sealer makes the last seals again, and they must be the same.
+			switch stored := t.get(key(tagSeal, seals[i].Index)); {
+			case stored == nil:
+				records = appendRecords(records, &seals[i])
+			case !bytes.Equal(stored, seals[i].Text):
+				return fmt.Errorf("%w: the journal gives another seal %d", errDamaged, seals[i].Index)
+			}
+		}
+		if sealer != nil {
+			records = append(records, record{[]byte{tagSealer}, sealer})
+		}
+		return t.put(records)
 	})
 }
 
 // table is the store at one moment. Each value ends in a checksum of key and value.
 type table struct {
 	bucket *bbolt.Bucket // nil: nothing was written yet
+	seals  map[int64]*openSeal
 }
+
+func newTable(bucket *bbolt.Bucket) table { return table{bucket, map[int64]*openSeal{}} }
 
 type place struct{ seal, document int64 }
 
@@ -226,26 +242,77 @@ func (t table) ReadHashes(indexes []int64) ([]tlog.Hash, error) {
 
 // find returns the place of a document in the first size seals.
 func (t table) find(name string, size int64) (place, bool) {
-	v := t.get(nameKey(name))
-	if v == nil || placeOf(v).seal >= size {
+	if v := t.get(nameKey(name)); v != nil {
+		return placeOf(v), placeOf(v).seal < size
+	}
+	id := seal.LeaseOf([]byte(name))
+	if id == 0 || strings.Contains(name, "\n") {
 		return place{}, false
 	}
-	return placeOf(v), true
+	at, ok := t.findLease(id)
+	return at, ok && at.seal < size
 }
 
-func (t table) document(at place) []byte { return t.must(key(tagDocument, at.seal, at.document)) }
+func (t table) mustFind(name string) place {
+	at, ok := t.find(name, math.MaxInt64)
+	if !ok {
+		panic(fmt.Sprintf("%s is missing", name))
+	}
+	return at
+}
 
-// item returns a document with its proofs in the log of a size.
-func (t table) item(at place, size int64) (string, error) {
-	it := receipt.Item{Document: t.document(at), Index: at.document, Seal: t.must(key(tagSeal, at.seal)), SealIndex: at.seal}
+// restores yields the places of the documents that began a new log.
+func (t table) restores() iter.Seq2[[]byte, place] {
+	prefix := nameKey("restore ")
+	return t.places(prefix, prefix)
+}
+
+// partyPlaces is places for tagParty, with the keys that compacted statements stand for.
+func (t table) partyPlaces(prefix, start []byte) iter.Seq2[[]byte, place] {
+	return func(yield func([]byte, place) bool) {
+		compacted := t.compacted()
+		for key, at := range t.places(prefix, start) {
+			if at.seal < compacted && isStatement(t.packed(at)) {
+				statement := t.packed(at)
+				day := slices.Clip(statementPrefix(statement))
+				for _, listed := range t.listed(statement) {
+					listedKey := numbers(day, listed.seal, listed.document)
+					if bytes.Compare(listedKey, start) >= 0 && !yield(listedKey, listed) {
+						return
+					}
+				}
+			}
+			if !yield(key, at) {
+				return
+			}
+		}
+	}
+}
+
+// document returns a document or, for a lease in a compacted seal, mostly its stub.
+func (t table) document(at place) []byte {
+	if t.open(at.seal).leaves == nil {
+		return t.must(key(tagDocument, at.seal, at.document))
+	}
+	text := t.packed(at)
+	if isStatement(text) {
+		return t.withHashes(text)
+	}
+	return text
+}
+
+// item returns a document with its proofs in the log of a size. It outlasts the table.
+func (t table) item(at place, size int64) (*item, error) {
+	it := &item{hash: t.leaf(at)}
+	it.Item = receipt.Item{Document: bytes.Clone(t.document(at)), Index: at.document, Seal: bytes.Clone(t.must(key(tagSeal, at.seal))), SealIndex: at.seal}
 	documents, err := receipt.ParseSeal(it.Seal)
 	if err != nil {
-		return "", err
+		return nil, err
 	}
-	it.Path, err = tlog.ProveRecord(documents.N, at.document, seal.Hashes(t.must(key(tagHashes, at.seal))))
+	it.Path, err = tlog.ProveRecord(documents.N, at.document, t.tree(at.seal))
 	if err != nil {
-		return "", err
+		return nil, err
 	}
 	it.SealPath, err = tlog.ProveRecord(size, at.seal, t)
-	return string(it.Text()), err
+	return it, err
 }

@@ -3,6 +3,7 @@ package notary
 import (
 	"bytes"
 	"context"
+	"crypto/ed25519"
 	"errors"
 	"fmt"
 	"io"
@@ -29,7 +30,12 @@ const (
 type Witness struct {
 	URL string // before /add-checkpoint
 	Key string // its verifier key
+	// LogKey is for a witness that accepts one key for a log. Every server has it, and signs with it
+	// what a majority has signed. nil: the witness knows the servers' own keys.
+	LogKey ed25519.PrivateKey
 }
+
+func (w Witness) logKey() serverKey { return serverKey{Key: w.LogKey.Public().(ed25519.PublicKey)} }
 
 // Validate names the field that is wrong.
 func (w Witness) Validate() error {
@@ -78,6 +84,12 @@ var errOtherSize = errors.New("it keeps reporting another size")
 func (p *publisher) submit(ctx context.Context, w *witnessClient, head torchwood.Checkpoint, signed []byte) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, witnessTimeout)
 	defer cancel()
+	if w.LogKey != nil {
+		signed, err = sign(w.LogKey, head.Origin, head.String())
+		if err != nil {
+			return err
+		}
+	}
 	if w.size > head.N {
 		w.size = 0 // the witness says its size again
 	}
@@ -139,7 +151,10 @@ func (w *witnessClient) add(ctx context.Context, head torchwood.Checkpoint, proo
 		w.size = int64(size)
 		return errOtherSize
 	case http.StatusNotFound, http.StatusForbidden:
-		return fmt.Errorf("it doesn't know log %s or the servers' keys: give its owner the `log` lines of `joule receipt --policy`", head.Origin)
+		if w.LogKey != nil {
+			return fmt.Errorf("it doesn't know log %s or its key: give its owner %s", head.Origin, w.logKey().verifierKey(head.Origin))
+		}
+		return fmt.Errorf("it doesn't know log %s or the servers' keys: give its owner the `log` lines of `joule receipt --policy`, or set log_key_file if it accepts only one key", head.Origin)
 	case http.StatusUnprocessableEntity:
 		return fmt.Errorf("it has cosigned another history of this log at size %d: there are two", w.size)
 	}

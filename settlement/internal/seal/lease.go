@@ -197,10 +197,17 @@ func (s *Sealer) finishLeases() {
 }
 
 func (s *Sealer) leaseDocument(l *lease) *Document {
-	host, encode := s.Hosts[l.Host], base64.StdEncoding.EncodeToString
+	host := s.Hosts[l.Host]
 	d := s.draft(fmt.Sprint("lease L", l.ID), dayOf(s.Time), s.partiesOf(l)...)
 	d.Owners = append(d.Owners, "host/"+host.Name)
-	d.line("host", host.Name, encode(host.PublicKey[:]))
+	d.line("host", host.Name, base64.StdEncoding.EncodeToString(host.PublicKey[:]))
+	d.leaseLines(l)
+	return d
+}
+
+// leaseLines adds what follows a lease's parties and host.
+func (d *Document) leaseLines(l *lease) {
+	encode := base64.StdEncoding.EncodeToString
 	d.line("task", l.Job, l.Task, l.Alloc)
 	d.line("opened", timeOf(l.Opened))
 	d.line("closed", timeOf(l.Closed), word(l.Reason, "finished", "funds", "not-run", "operator", "host-lost"))
@@ -229,7 +236,6 @@ func (s *Sealer) leaseDocument(l *lease) *Document {
 	default:
 		d.line("signed", receipt.SignedWithheld)
 	}
-	return d
 }
 
 // usage adds a line for each dimension that has usage or a price, and returns their exact cost.

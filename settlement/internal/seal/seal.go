@@ -322,7 +322,7 @@ func (s *Sealer) seal() {
 
 func utc(t ledger.Time) time.Time { return time.UnixMilli(int64(t)).UTC() }
 
-func timeOf(t ledger.Time) string { return utc(t).Format("2006-01-02T15:04:05.000Z") }
+func timeOf(t ledger.Time) string { return utc(t).Format(receipt.TimeLayout) }
 
 func dayOf(t ledger.Time) string { return utc(t).Format(time.DateOnly) }
 

@@ -1,6 +1,7 @@
 package seal
 
 import (
+	"crypto/ed25519"
 	"flag"
 	"fmt"
 	"os"
@@ -14,7 +15,7 @@ import (
 	"github.com/joulecloud/joule/settlement/wire"
 )
 
-var update = flag.Bool("update", false, "add the roots of new journals to testdata/roots.txt; those in it never change")
+var update = flag.Bool("update", false, "add the roots of new journals to testdata/roots.txt, and write missing test vectors; neither ever changes")
 
 // sealJournal returns a journal's documents and its log. With reload, the sealer is saved and loaded before each block.
 func sealJournal(t *testing.T, dir string, reload bool) (documents []Document, log string) {
@@ -93,7 +94,7 @@ func newWorld(t *testing.T, payIn ledger.Currency) *world {
 	w := &world{t: t, ledger: ledger.New(), sealer: New(), now: ledger.MonthOf(2026, 11).Start() + 1000, documents: map[string]string{}}
 	w.do(&ledger.SetRate{NUSDPerJoule: 50e6}, &ledger.SetPolicy{FeePPM: 20_000, SliceMs: 60_000},
 		&ledger.CreateCustomer{Name: "acme", Namespace: "acme", PayIn: payIn}, &ledger.CreateSupplier{Name: "lab"},
-		&ledger.EnrollHost{Name: "h", Supplier: "lab", Class: ledger.ClassCrowd, PublicKey: [32]byte{1}}, &ledger.SetOffer{Host: "h", Prices: ledger.Prices{Base: 1e9}})
+		&ledger.EnrollHost{Name: "h", Supplier: "lab", Class: ledger.ClassCrowd, PublicKey: [32]byte(testKey.Public().(ed25519.PublicKey))}, &ledger.SetOffer{Host: "h", Prices: ledger.Prices{Base: 1e9}})
 	return w
 }
 
@@ -103,7 +104,7 @@ func (w *world) do(commands ...ledger.Command) uint64 {
 	b := &wire.Block{Seq: w.sealer.Block + 1, Time: w.now}
 	for i, cmd := range commands {
 		env := ledger.Envelope{Key: fmt.Sprint(b.Seq, "-", i), Command: cmd}
-		if kind := cmd.Kind(); kind == ledger.KindTick || kind == ledger.KindUsageBatch {
+		if _, isBatch := cmd.(*ledger.UsageBatch); isBatch || cmd.Kind() == ledger.KindTick {
 			env.Key = ""
 		}
 		res := w.ledger.Apply(w.now, &env)

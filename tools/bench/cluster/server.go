@@ -72,11 +72,11 @@ func Server(ctx context.Context, in io.Reader, out io.Writer) (err error) {
 	}
 	defer func() { err = errors.Join(err, n.Close()) }()
 	if cfg.Seals {
-		stop, err := daemon.StartNotary(ctx, cfg.Dir, n, 0, log)
+		notary, err := daemon.StartNotary(ctx, cfg.Dir, n, 0, log)
 		if err != nil {
 			return err
 		}
-		defer stop()
+		defer notary.Stop()
 	}
 	allocs, err := nomad.NewClient("http://127.0.0.1:1", "")
 	if err != nil {

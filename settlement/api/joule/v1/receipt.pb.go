@@ -73,7 +73,7 @@ func (x MissingReceipt_Reason) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use MissingReceipt_Reason.Descriptor instead.
 func (MissingReceipt_Reason) EnumDescriptor() ([]byte, []int) {
-	return file_joule_v1_receipt_proto_rawDescGZIP(), []int{5, 0}
+	return file_joule_v1_receipt_proto_rawDescGZIP(), []int{6, 0}
 }
 
 type GetLogRequest struct {
@@ -124,12 +124,14 @@ type LogState struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	Checkpoint string                 `protobuf:"bytes,1,opt,name=checkpoint,proto3" json:"checkpoint,omitempty"` // a c2sp.org/tlog-checkpoint, signed by servers and witnesses
 	// The proof that the larger of this checkpoint and the client's extends the smaller.
-	Consistency   [][]byte `protobuf:"bytes,2,rep,name=consistency,proto3" json:"consistency,omitempty"`
-	Policy        string   `protobuf:"bytes,3,opt,name=policy,proto3" json:"policy,omitempty"`     // the servers' keys and their witnesses, for a client that has pinned none
-	Keys          string   `protobuf:"bytes,4,opt,name=keys,proto3" json:"keys,omitempty"`         // the servers' keys as a note that they have signed, for a client that has
-	Restores      []string `protobuf:"bytes,5,rep,name=restores,proto3" json:"restores,omitempty"` // the item of each restore that began a new log
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Consistency [][]byte `protobuf:"bytes,2,rep,name=consistency,proto3" json:"consistency,omitempty"`
+	Policy      string   `protobuf:"bytes,3,opt,name=policy,proto3" json:"policy,omitempty"`     // the servers' keys and their witnesses, for a client that has pinned none
+	Keys        string   `protobuf:"bytes,4,opt,name=keys,proto3" json:"keys,omitempty"`         // the servers' keys as a note that they have signed, for a client that has
+	Restores    []string `protobuf:"bytes,5,rep,name=restores,proto3" json:"restores,omitempty"` // the item of each restore that began a new log
+	// From GetLog only: the policies that this log and the logs before it had, for older receipts.
+	FormerPolicies []*PolicyRecord `protobuf:"bytes,6,rep,name=former_policies,json=formerPolicies,proto3" json:"former_policies,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *LogState) Reset() {
@@ -197,6 +199,74 @@ func (x *LogState) GetRestores() []string {
 	return nil
 }
 
+func (x *LogState) GetFormerPolicies() []*PolicyRecord {
+	if x != nil {
+		return x.FormerPolicies
+	}
+	return nil
+}
+
+// PolicyRecord is a policy under which the servers have signed a log.
+type PolicyRecord struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Log           string                 `protobuf:"bytes,1,opt,name=log,proto3" json:"log,omitempty"` // the log's name
+	Policy        string                 `protobuf:"bytes,2,opt,name=policy,proto3" json:"policy,omitempty"`
+	Until         string                 `protobuf:"bytes,3,opt,name=until,proto3" json:"until,omitempty"` // when another policy replaced it, such as 2026-11-30T12:00:00.000Z; "": it is in force
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PolicyRecord) Reset() {
+	*x = PolicyRecord{}
+	mi := &file_joule_v1_receipt_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PolicyRecord) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PolicyRecord) ProtoMessage() {}
+
+func (x *PolicyRecord) ProtoReflect() protoreflect.Message {
+	mi := &file_joule_v1_receipt_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PolicyRecord.ProtoReflect.Descriptor instead.
+func (*PolicyRecord) Descriptor() ([]byte, []int) {
+	return file_joule_v1_receipt_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *PolicyRecord) GetLog() string {
+	if x != nil {
+		return x.Log
+	}
+	return ""
+}
+
+func (x *PolicyRecord) GetPolicy() string {
+	if x != nil {
+		return x.Policy
+	}
+	return ""
+}
+
+func (x *PolicyRecord) GetUntil() string {
+	if x != nil {
+		return x.Until
+	}
+	return ""
+}
+
 type GetReceiptsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Whose documents. A customer's or supplier's token fills its own name in. A period needs one of the two.
@@ -213,7 +283,7 @@ type GetReceiptsRequest struct {
 
 func (x *GetReceiptsRequest) Reset() {
 	*x = GetReceiptsRequest{}
-	mi := &file_joule_v1_receipt_proto_msgTypes[2]
+	mi := &file_joule_v1_receipt_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -225,7 +295,7 @@ func (x *GetReceiptsRequest) String() string {
 func (*GetReceiptsRequest) ProtoMessage() {}
 
 func (x *GetReceiptsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_receipt_proto_msgTypes[2]
+	mi := &file_joule_v1_receipt_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -238,7 +308,7 @@ func (x *GetReceiptsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetReceiptsRequest.ProtoReflect.Descriptor instead.
 func (*GetReceiptsRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_receipt_proto_rawDescGZIP(), []int{2}
+	return file_joule_v1_receipt_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *GetReceiptsRequest) GetCustomer() string {
@@ -301,7 +371,7 @@ type GetHostReceiptsRequest struct {
 
 func (x *GetHostReceiptsRequest) Reset() {
 	*x = GetHostReceiptsRequest{}
-	mi := &file_joule_v1_receipt_proto_msgTypes[3]
+	mi := &file_joule_v1_receipt_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -313,7 +383,7 @@ func (x *GetHostReceiptsRequest) String() string {
 func (*GetHostReceiptsRequest) ProtoMessage() {}
 
 func (x *GetHostReceiptsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_receipt_proto_msgTypes[3]
+	mi := &file_joule_v1_receipt_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -326,7 +396,7 @@ func (x *GetHostReceiptsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHostReceiptsRequest.ProtoReflect.Descriptor instead.
 func (*GetHostReceiptsRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_receipt_proto_rawDescGZIP(), []int{3}
+	return file_joule_v1_receipt_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *GetHostReceiptsRequest) GetAuth() *HostAuth {
@@ -362,7 +432,7 @@ type Receipts struct {
 
 func (x *Receipts) Reset() {
 	*x = Receipts{}
-	mi := &file_joule_v1_receipt_proto_msgTypes[4]
+	mi := &file_joule_v1_receipt_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -374,7 +444,7 @@ func (x *Receipts) String() string {
 func (*Receipts) ProtoMessage() {}
 
 func (x *Receipts) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_receipt_proto_msgTypes[4]
+	mi := &file_joule_v1_receipt_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -387,7 +457,7 @@ func (x *Receipts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Receipts.ProtoReflect.Descriptor instead.
 func (*Receipts) Descriptor() ([]byte, []int) {
-	return file_joule_v1_receipt_proto_rawDescGZIP(), []int{4}
+	return file_joule_v1_receipt_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Receipts) GetLog() *LogState {
@@ -428,7 +498,7 @@ type MissingReceipt struct {
 
 func (x *MissingReceipt) Reset() {
 	*x = MissingReceipt{}
-	mi := &file_joule_v1_receipt_proto_msgTypes[5]
+	mi := &file_joule_v1_receipt_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -440,7 +510,7 @@ func (x *MissingReceipt) String() string {
 func (*MissingReceipt) ProtoMessage() {}
 
 func (x *MissingReceipt) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_receipt_proto_msgTypes[5]
+	mi := &file_joule_v1_receipt_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -453,7 +523,7 @@ func (x *MissingReceipt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MissingReceipt.ProtoReflect.Descriptor instead.
 func (*MissingReceipt) Descriptor() ([]byte, []int) {
-	return file_joule_v1_receipt_proto_rawDescGZIP(), []int{5}
+	return file_joule_v1_receipt_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *MissingReceipt) GetName() string {
@@ -479,7 +549,7 @@ type SignCheckpointRequest struct {
 
 func (x *SignCheckpointRequest) Reset() {
 	*x = SignCheckpointRequest{}
-	mi := &file_joule_v1_receipt_proto_msgTypes[6]
+	mi := &file_joule_v1_receipt_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -491,7 +561,7 @@ func (x *SignCheckpointRequest) String() string {
 func (*SignCheckpointRequest) ProtoMessage() {}
 
 func (x *SignCheckpointRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_receipt_proto_msgTypes[6]
+	mi := &file_joule_v1_receipt_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -504,7 +574,7 @@ func (x *SignCheckpointRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignCheckpointRequest.ProtoReflect.Descriptor instead.
 func (*SignCheckpointRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_receipt_proto_rawDescGZIP(), []int{6}
+	return file_joule_v1_receipt_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *SignCheckpointRequest) GetSize() int64 {
@@ -515,18 +585,20 @@ func (x *SignCheckpointRequest) GetSize() int64 {
 }
 
 type SignCheckpointResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	PublicKey     []byte                 `protobuf:"bytes,2,opt,name=public_key,json=publicKey,proto3" json:"public_key,omitempty"` // Ed25519
-	Checkpoint    string                 `protobuf:"bytes,3,opt,name=checkpoint,proto3" json:"checkpoint,omitempty"`                // signed by this server alone; "": its log is shorter
-	Keys          string                 `protobuf:"bytes,4,opt,name=keys,proto3" json:"keys,omitempty"`                            // the keys of the servers that it knows, signed likewise
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	Name       string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	PublicKey  []byte                 `protobuf:"bytes,2,opt,name=public_key,json=publicKey,proto3" json:"public_key,omitempty"` // Ed25519
+	Checkpoint string                 `protobuf:"bytes,3,opt,name=checkpoint,proto3" json:"checkpoint,omitempty"`                // signed by this server alone; "": its log is shorter
+	Keys       string                 `protobuf:"bytes,4,opt,name=keys,proto3" json:"keys,omitempty"`                            // the keys of the servers that it knows, signed likewise
+	// Those that it has recorded, or has from a backup.
+	Policies      []*PolicyRecord `protobuf:"bytes,5,rep,name=policies,proto3" json:"policies,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SignCheckpointResponse) Reset() {
 	*x = SignCheckpointResponse{}
-	mi := &file_joule_v1_receipt_proto_msgTypes[7]
+	mi := &file_joule_v1_receipt_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -538,7 +610,7 @@ func (x *SignCheckpointResponse) String() string {
 func (*SignCheckpointResponse) ProtoMessage() {}
 
 func (x *SignCheckpointResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_receipt_proto_msgTypes[7]
+	mi := &file_joule_v1_receipt_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -551,7 +623,7 @@ func (x *SignCheckpointResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignCheckpointResponse.ProtoReflect.Descriptor instead.
 func (*SignCheckpointResponse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_receipt_proto_rawDescGZIP(), []int{7}
+	return file_joule_v1_receipt_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *SignCheckpointResponse) GetName() string {
@@ -582,6 +654,13 @@ func (x *SignCheckpointResponse) GetKeys() string {
 	return ""
 }
 
+func (x *SignCheckpointResponse) GetPolicies() []*PolicyRecord {
+	if x != nil {
+		return x.Policies
+	}
+	return nil
+}
+
 var File_joule_v1_receipt_proto protoreflect.FileDescriptor
 
 const file_joule_v1_receipt_proto_rawDesc = "" +
@@ -589,7 +668,7 @@ const file_joule_v1_receipt_proto_rawDesc = "" +
 	"\x16joule/v1/receipt.proto\x12\bjoule.v1\x1a\x13joule/v1/host.proto\".\n" +
 	"\rGetLogRequest\x12\x1d\n" +
 	"\n" +
-	"known_size\x18\x01 \x01(\x03R\tknownSize\"\x94\x01\n" +
+	"known_size\x18\x01 \x01(\x03R\tknownSize\"\xd5\x01\n" +
 	"\bLogState\x12\x1e\n" +
 	"\n" +
 	"checkpoint\x18\x01 \x01(\tR\n" +
@@ -597,7 +676,12 @@ const file_joule_v1_receipt_proto_rawDesc = "" +
 	"\vconsistency\x18\x02 \x03(\fR\vconsistency\x12\x16\n" +
 	"\x06policy\x18\x03 \x01(\tR\x06policy\x12\x12\n" +
 	"\x04keys\x18\x04 \x01(\tR\x04keys\x12\x1a\n" +
-	"\brestores\x18\x05 \x03(\tR\brestores\"\xc8\x01\n" +
+	"\brestores\x18\x05 \x03(\tR\brestores\x12?\n" +
+	"\x0fformer_policies\x18\x06 \x03(\v2\x16.joule.v1.PolicyRecordR\x0eformerPolicies\"N\n" +
+	"\fPolicyRecord\x12\x10\n" +
+	"\x03log\x18\x01 \x01(\tR\x03log\x12\x16\n" +
+	"\x06policy\x18\x02 \x01(\tR\x06policy\x12\x14\n" +
+	"\x05until\x18\x03 \x01(\tR\x05until\"\xc8\x01\n" +
 	"\x12GetReceiptsRequest\x12\x1a\n" +
 	"\bcustomer\x18\x01 \x01(\tR\bcustomer\x12\x1a\n" +
 	"\bsupplier\x18\x02 \x01(\tR\bsupplier\x12\x14\n" +
@@ -627,7 +711,7 @@ const file_joule_v1_receipt_proto_rawDesc = "" +
 	"\x12REASON_UNCONVERTED\x10\x03\x12\x12\n" +
 	"\x0eREASON_SEALING\x10\x04\"+\n" +
 	"\x15SignCheckpointRequest\x12\x12\n" +
-	"\x04size\x18\x01 \x01(\x03R\x04size\"\x7f\n" +
+	"\x04size\x18\x01 \x01(\x03R\x04size\"\xb3\x01\n" +
 	"\x16SignCheckpointResponse\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1d\n" +
 	"\n" +
@@ -635,7 +719,8 @@ const file_joule_v1_receipt_proto_rawDesc = "" +
 	"\n" +
 	"checkpoint\x18\x03 \x01(\tR\n" +
 	"checkpoint\x12\x12\n" +
-	"\x04keys\x18\x04 \x01(\tR\x04keys2\xd1\x01\n" +
+	"\x04keys\x18\x04 \x01(\tR\x04keys\x122\n" +
+	"\bpolicies\x18\x05 \x03(\v2\x16.joule.v1.PolicyRecordR\bpolicies2\xd1\x01\n" +
 	"\x0eReceiptService\x125\n" +
 	"\x06GetLog\x12\x17.joule.v1.GetLogRequest\x1a\x12.joule.v1.LogState\x12?\n" +
 	"\vGetReceipts\x12\x1c.joule.v1.GetReceiptsRequest\x1a\x12.joule.v1.Receipts\x12G\n" +
@@ -656,37 +741,40 @@ func file_joule_v1_receipt_proto_rawDescGZIP() []byte {
 }
 
 var file_joule_v1_receipt_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_joule_v1_receipt_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
+var file_joule_v1_receipt_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
 var file_joule_v1_receipt_proto_goTypes = []any{
 	(MissingReceipt_Reason)(0),     // 0: joule.v1.MissingReceipt.Reason
 	(*GetLogRequest)(nil),          // 1: joule.v1.GetLogRequest
 	(*LogState)(nil),               // 2: joule.v1.LogState
-	(*GetReceiptsRequest)(nil),     // 3: joule.v1.GetReceiptsRequest
-	(*GetHostReceiptsRequest)(nil), // 4: joule.v1.GetHostReceiptsRequest
-	(*Receipts)(nil),               // 5: joule.v1.Receipts
-	(*MissingReceipt)(nil),         // 6: joule.v1.MissingReceipt
-	(*SignCheckpointRequest)(nil),  // 7: joule.v1.SignCheckpointRequest
-	(*SignCheckpointResponse)(nil), // 8: joule.v1.SignCheckpointResponse
-	(*HostAuth)(nil),               // 9: joule.v1.HostAuth
+	(*PolicyRecord)(nil),           // 3: joule.v1.PolicyRecord
+	(*GetReceiptsRequest)(nil),     // 4: joule.v1.GetReceiptsRequest
+	(*GetHostReceiptsRequest)(nil), // 5: joule.v1.GetHostReceiptsRequest
+	(*Receipts)(nil),               // 6: joule.v1.Receipts
+	(*MissingReceipt)(nil),         // 7: joule.v1.MissingReceipt
+	(*SignCheckpointRequest)(nil),  // 8: joule.v1.SignCheckpointRequest
+	(*SignCheckpointResponse)(nil), // 9: joule.v1.SignCheckpointResponse
+	(*HostAuth)(nil),               // 10: joule.v1.HostAuth
 }
 var file_joule_v1_receipt_proto_depIdxs = []int32{
-	9, // 0: joule.v1.GetHostReceiptsRequest.auth:type_name -> joule.v1.HostAuth
-	2, // 1: joule.v1.Receipts.log:type_name -> joule.v1.LogState
-	6, // 2: joule.v1.Receipts.missing:type_name -> joule.v1.MissingReceipt
-	0, // 3: joule.v1.MissingReceipt.reason:type_name -> joule.v1.MissingReceipt.Reason
-	1, // 4: joule.v1.ReceiptService.GetLog:input_type -> joule.v1.GetLogRequest
-	3, // 5: joule.v1.ReceiptService.GetReceipts:input_type -> joule.v1.GetReceiptsRequest
-	4, // 6: joule.v1.ReceiptService.GetHostReceipts:input_type -> joule.v1.GetHostReceiptsRequest
-	7, // 7: joule.v1.SealService.SignCheckpoint:input_type -> joule.v1.SignCheckpointRequest
-	2, // 8: joule.v1.ReceiptService.GetLog:output_type -> joule.v1.LogState
-	5, // 9: joule.v1.ReceiptService.GetReceipts:output_type -> joule.v1.Receipts
-	5, // 10: joule.v1.ReceiptService.GetHostReceipts:output_type -> joule.v1.Receipts
-	8, // 11: joule.v1.SealService.SignCheckpoint:output_type -> joule.v1.SignCheckpointResponse
-	8, // [8:12] is the sub-list for method output_type
-	4, // [4:8] is the sub-list for method input_type
-	4, // [4:4] is the sub-list for extension type_name
-	4, // [4:4] is the sub-list for extension extendee
-	0, // [0:4] is the sub-list for field type_name
+	3,  // 0: joule.v1.LogState.former_policies:type_name -> joule.v1.PolicyRecord
+	10, // 1: joule.v1.GetHostReceiptsRequest.auth:type_name -> joule.v1.HostAuth
+	2,  // 2: joule.v1.Receipts.log:type_name -> joule.v1.LogState
+	7,  // 3: joule.v1.Receipts.missing:type_name -> joule.v1.MissingReceipt
+	0,  // 4: joule.v1.MissingReceipt.reason:type_name -> joule.v1.MissingReceipt.Reason
+	3,  // 5: joule.v1.SignCheckpointResponse.policies:type_name -> joule.v1.PolicyRecord
+	1,  // 6: joule.v1.ReceiptService.GetLog:input_type -> joule.v1.GetLogRequest
+	4,  // 7: joule.v1.ReceiptService.GetReceipts:input_type -> joule.v1.GetReceiptsRequest
+	5,  // 8: joule.v1.ReceiptService.GetHostReceipts:input_type -> joule.v1.GetHostReceiptsRequest
+	8,  // 9: joule.v1.SealService.SignCheckpoint:input_type -> joule.v1.SignCheckpointRequest
+	2,  // 10: joule.v1.ReceiptService.GetLog:output_type -> joule.v1.LogState
+	6,  // 11: joule.v1.ReceiptService.GetReceipts:output_type -> joule.v1.Receipts
+	6,  // 12: joule.v1.ReceiptService.GetHostReceipts:output_type -> joule.v1.Receipts
+	9,  // 13: joule.v1.SealService.SignCheckpoint:output_type -> joule.v1.SignCheckpointResponse
+	10, // [10:14] is the sub-list for method output_type
+	6,  // [6:10] is the sub-list for method input_type
+	6,  // [6:6] is the sub-list for extension type_name
+	6,  // [6:6] is the sub-list for extension extendee
+	0,  // [0:6] is the sub-list for field type_name
 }
 
 func init() { file_joule_v1_receipt_proto_init() }
@@ -701,7 +789,7 @@ func file_joule_v1_receipt_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_joule_v1_receipt_proto_rawDesc), len(file_joule_v1_receipt_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   8,
+			NumMessages:   9,
 			NumExtensions: 0,
 			NumServices:   2,
 		},
