@@ -108,6 +108,9 @@ func TestEveryCommand(t *testing.T) {
 		if slices.Contains([]string{"deploy", "apps", "logs", "top", "scale", "rollback", "releases", "exec", "db", "stop", "secret", "key", "map", "estimate", "mcp"}, strings.Fields(name)[0]) {
 			continue // they need Nomad and hosts: see TestCustomersDay in cli/e2e
 		}
+		if name == "server restore" || name == "server protect" {
+			continue // they need real servers: see recovery_test.go in cli/joule
+		}
 		if name == "receipt" || name == "verify" {
 			continue // they need real servers: see TestReceipts in cli/joule
 		}

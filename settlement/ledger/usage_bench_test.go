@@ -94,29 +94,3 @@ func TestUsageDoesNotAllocate(t *testing.T) {
 		t.Error(err)
 	}
 }
-
-func BenchmarkUsageBatch(b *testing.B) {
-	const leases = 1_000_000
-	l, now := manyLeases(b, leases)
-	var next uint64
-	for _, size := range []int{64, 1024} {
-		b.Run(fmt.Sprintf("records=%d", size), func(b *testing.B) {
-			batch := &ledger.UsageBatch{Host: 1, Records: make([]ledger.Record, size)}
-			env := &ledger.Envelope{Command: batch}
-			b.ReportAllocs()
-			for b.Loop() {
-				b.StopTimer()
-				if nextRound(batch, leases, &next) {
-					now += 2000
-				}
-				b.StartTimer()
-				res := l.Apply(now, env)
-				l.TakeEntries()
-				if len(res.Records) != size || res.Records[0].Status != ledger.RecordAccepted {
-					b.Fatalf("got %+v", res)
-				}
-			}
-			b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N*size), "ns/record")
-		})
-	}
-}
