@@ -70,10 +70,14 @@ $(ROOTS)/%:
 	@$(call need,debootstrap,debootstrap)
 	mkdir -p $(ROOTS) && tools/freshmachine/root.sh $* $@
 
+$(ROOTS)/postgres.tar.gz:
+	@$(call need,debootstrap,debootstrap)
+	mkdir -p $(ROOTS) && tools/postgres-root.sh $@.new && mv $@.new $@
+
 .PHONY: test-fresh
-test-fresh: deb $(ROOTS)/bookworm $(ROOTS)/trixie ## install servers and hosts on bare Debian 12 and 13 under systemd; needs root
+test-fresh: deb $(ROOTS)/bookworm $(ROOTS)/trixie $(ROOTS)/postgres.tar.gz ## install servers and hosts on bare Debian 12 and 13 under systemd; needs root
 	@$(call need,systemd-nspawn ip,systemd-container iproute2)
-	$(GO) test -v -count=1 -timeout 30m ./tools/freshmachine $(ARGS) -args -roots $(abspath $(ROOTS)) -version $(VERSION)
+	$(GO) test -v -count=1 -timeout 45m ./tools/freshmachine $(ARGS) -args -roots $(abspath $(ROOTS)) -version $(VERSION)
 
 .PHONY: test-bare
 test-bare: ## run the README's two commands in a fresh clone, on a bare Debian 12 with Go, gcc and make (CACHES=1 lends it Go's caches); needs root

@@ -1,5 +1,5 @@
 #!/bin/sh
-# postgres-root.sh FILE.tar.gz packs Debian 13 with PostgreSQL 17 and pgBackRest, for TestDatabaseUpgrades.
+# postgres-root.sh FILE.tar.gz packs Debian 13 with PostgreSQL 17 and pgBackRest, for TestDatabaseUpgrades and TestRegion.
 set -eu
 root=$(mktemp -d)
 trap 'rm -rf "$root"' EXIT

@@ -35,10 +35,13 @@ func outcome(name string, e *api.TaskEvent) (exit int, err error) {
 }
 
 // whyFailed says why a task didn't begin, or why its Nomad client killed it.
-func whyFailed(a *api.AllocationListStub) string {
+func whyFailed(a *api.AllocationListStub) string { return startcode.Text(failureMessage(a)) }
+
+// failureMessage is whyFailed with the cause's code.
+func failureMessage(a *api.AllocationListStub) string {
 	for _, e := range taskState(a).Events {
 		if e.FailsTask || slices.Contains([]string{api.TaskDriverFailure, api.TaskSetupFailure, api.TaskFailedValidation, api.TaskKilling}, e.Type) {
-			return startcode.Text(e.DisplayMessage)
+			return e.DisplayMessage
 		}
 	}
 	return cmp.Or(a.ClientDescription, "Nomad doesn't say why")

@@ -256,7 +256,7 @@ func (f *follower) handleStartFailure(ctx context.Context, job *api.Job, failed 
 		return failure(exitBudget, "%s can't start: --budget is too small: %s", f.name, why)
 	case failed.ClientStatus == api.AllocClientStatusPending:
 		return nil // the task has failed, and its allocation is about to
-	case !nomad.LacksFunds(why):
+	case !nomad.LacksFunds(failureMessage(failed)):
 		if retried, err := f.retryElsewhere(ctx, job, failed); retried || err != nil {
 			return err
 		}

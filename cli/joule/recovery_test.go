@@ -3,7 +3,9 @@ package main
 import (
 	"bytes"
 	"compress/gzip"
+	"fmt"
 	"io"
+	"net/http"
 	"net/http/httptest"
 	"os"
 	"path/filepath"
@@ -60,6 +62,19 @@ func (m *newMachine) servedUntil(caFile string) time.Time {
 	return resp.TLS.PeerCertificates[0].NotAfter
 }
 
+// rateFeed returns a rate block whose sources answer. Its first rate would end the emptiness that a restore needs.
+func rateFeed(t *testing.T) string {
+	block := "rate {\n  interval = \"1s\"\n"
+	for _, name := range []string{"a", "b"} {
+		source := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			_, _ = io.WriteString(w, `{"usd":"0.05"}`)
+		}))
+		t.Cleanup(source.Close)
+		block += fmt.Sprintf("  source %q {\n    url = %q\n    path = \"usd\"\n  }\n", name, source.URL)
+	}
+	return block + "}\n"
+}
+
 func TestABackupAndTheRecoveryKeyRestoreAServer(t *testing.T) {
 	t.Parallel()
 	lost := bareMachine(t)
@@ -70,11 +85,12 @@ func TestABackupAndTheRecoveryKeyRestoreAServer(t *testing.T) {
 	lost.ok(os.WriteFile(lost.path("s3.key"), []byte("secret"), 0o600))
 	backups := bucket.URL + "/backups --s3-access-key id --s3-secret-key-file " + lost.path("s3.key")
 	lost.ok(os.MkdirAll(lost.path("etc"), 0o700))
-	lost.ok(os.WriteFile(lost.path("etc/server.hcl"), []byte("fines {\n  mode = \"on\"\n}\n"), 0o600))
+	lost.ok(os.WriteFile(lost.path("etc/server.hcl"), []byte("fines {\n  mode = \"on\"\n}\n"+rateFeed(t)), 0o600))
+	lost.prints(2, "server init --address 127.0.0.1 --backup-to /mnt/joule.backups"+lost.flags(), "--backup-to: .*ends in .backups")
 	oldToken := lost.initAlone(" --domain run.test --backup-to " + backups)
 	kill := lost.start()
 	lost.awaitVoters(1)
-	lost.await("a scheduled backup of the empty ledger", func() bool {
+	lost.await("a scheduled backup", func() bool {
 		list, err := objects.ListBucket("backups", nil, gofakes3.ListBucketPage{})
 		return err == nil && len(list.Contents) > 0
 	})

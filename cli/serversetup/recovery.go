@@ -10,6 +10,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/joulecloud/joule/internal/atomicfile"
@@ -23,8 +24,8 @@ import (
 // RecoveryKeyFile is the name of the operator's copy of the servers' secrets key.
 const RecoveryKeyFile = "joule-recovery.key"
 
-// backupsSuffix makes the default directory of backups from the data directory.
-const backupsSuffix = ".backups"
+// BackupsSuffix makes the default directory of backups from the data directory, and marks it as the default.
+const BackupsSuffix = ".backups"
 
 // Backups says where a cluster's scheduled backups go.
 type Backups struct {
@@ -49,7 +50,7 @@ func (m *Machine) addBackups(config provision.Config, b Backups) {
 	case b.To != "":
 		config.Set("backup.dir", b.To)
 	default:
-		config.Set("backup.dir", m.DataDir+backupsSuffix)
+		config.Set("backup.dir", m.DataDir+BackupsSuffix)
 		config.SetNumber("backup.keep", 2)
 	}
 }
@@ -57,17 +58,34 @@ func (m *Machine) addBackups(config provision.Config, b Backups) {
 // makeBackupDir gives this server a directory of its own for backups, if the cluster uses the default.
 func (m *Machine) makeBackupDir(config provision.Config) error {
 	m.BackupPlace = cmp.Or(config.Get("backup.dir"), config.Get("backup.s3.url"))
-	m.BacksUpLocally = config.Get("backup.dir") != m.presetBackupDir && strings.HasSuffix(config.Get("backup.dir"), backupsSuffix)
+	m.BacksUpLocally = config.Get("backup.dir") != m.presetBackupDir && strings.HasSuffix(config.Get("backup.dir"), BackupsSuffix)
 	if !m.BacksUpLocally {
-		return nil
+		return m.handBackupDirToService(config.Get("backup.dir"))
 	}
-	m.BackupPlace = m.DataDir + backupsSuffix
+	m.BackupPlace = m.DataDir + BackupsSuffix
 	config.Set("backup.dir", m.BackupPlace)
 	err := m.writeDir(m.BackupPlace, service, nil)
 	if errors.Is(err, fs.ErrExist) { // it may have the backups that are being restored
 		return nil
 	}
 	return err
+}
+
+// handBackupDirToService gives the package's user an empty directory that the operator has named for backups.
+func (m *Machine) handBackupDirToService(dir string) error {
+	uid, gid, packaged := m.serviceUser(service)
+	if !packaged || dir == "" || dir == m.presetBackupDir {
+		return nil
+	}
+	entries, err := os.ReadDir(dir)
+	if err != nil {
+		return fmt.Errorf("backup.dir: %w", err)
+	}
+	inUse := slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() != "lost+found" })
+	if !inUse {
+		_ = os.Chown(dir, uid, gid) // a network file system may forbid this, and still let the server write
+	}
+	return nil
 }
 
 // keepRecoveryKey decides where the operator has a new cluster's recovery key. Unless the operator has named a
@@ -115,6 +133,12 @@ func (m *Machine) Restore(ctx context.Context, r Restoration) error {
 	if err != nil {
 		return err
 	}
+	found := func(ctx context.Context, configPath string) error {
+		if err := r.Found(ctx, configPath); err != nil {
+			return err
+		}
+		return writeNew(filepath.Join(m.DataDir, provision.RestoreMarker), nil)
+	}
 	return m.setUp(ctx, func(tempDir string) (*joulev1.ServerFiles, error) {
 		files, authority := r.Settings.ServerFiles(), AuthorityIn(r.AuthorityDir)
 		if err := m.restoreAuthority(authority, config, files); err != nil {
@@ -136,7 +160,7 @@ func (m *Machine) Restore(ctx context.Context, r Restoration) error {
 		}
 		files.CertPem, files.KeyPem, err = authority.Certify(m.Server)
 		return files, err
-	}, r.Found)
+	}, found)
 }
 
 // restoreAuthority writes the backup's CA into the operator's directory.
@@ -238,6 +262,9 @@ func (m *Machine) addProtection(config provision.Config, p Protection) (err erro
 		}
 		config.Set("raft_ca_key_file", key)
 	}
+	if err := m.makeCertificateWritable(config); err != nil {
+		return fmt.Errorf("raft_cert_file: %w", err)
+	}
 	// The check would refuse a certificate that has expired.
 	if _, err := tlsca.RenewIfDue(config.Get("raft_cert_file"), config.Get("raft_ca_file"), config.Get("raft_ca_key_file")); err != nil {
 		return fmt.Errorf("raft_ca_key_file: %w", err)
@@ -250,7 +277,7 @@ func (m *Machine) addProtection(config provision.Config, p Protection) (err erro
 			return fmt.Errorf("--backup-to: %s has a backup block already: change that, or leave the flag out", m.ConfigPath)
 		}
 		m.BackupPlace = cmp.Or(config.Get("backup.dir"), config.Get("backup.s3.url"))
-		m.BacksUpLocally = m.BackupPlace == m.DataDir+backupsSuffix
+		m.BacksUpLocally = m.BackupPlace == m.DataDir+BackupsSuffix
 		return nil
 	}
 	if p.Backups.IsBucket() {
@@ -261,6 +288,24 @@ func (m *Machine) addProtection(config provision.Config, p Protection) (err erro
 	}
 	m.addBackups(config, p.Backups)
 	return m.makeBackupDir(config)
+}
+
+// makeCertificateWritable moves the configuration to a copy of the server's certificate in the server's own
+// directory, which is the only one below /etc that its unit lets it write to.
+func (m *Machine) makeCertificateWritable(config provision.Config) error {
+	old := config.Get("raft_cert_file")
+	if filepath.Dir(old) == m.filesDir() {
+		return nil
+	}
+	copied, err := m.storeCopy(old)
+	if err != nil {
+		return err
+	}
+	config.Set("raft_cert_file", copied)
+	if config.Get("cert_file") == old {
+		config.Set("cert_file", copied)
+	}
+	return nil
 }
 
 // storeCopy copies a file into the server's directory. A failed setup removes it.

@@ -128,8 +128,12 @@ func runBackups(ctx context.Context, s *schedule.Schedule, n *node.Node, nomad b
 	s.Log, s.Write = log, func(ctx context.Context, w io.Writer) error {
 		meta := backup.Meta{Server: s.Server, Program: version}.WithSettings(settings)
 		whole := meta.WithNomad(ctx, nomad)
-		for whole.NomadError != "" && time.Now().Before(nomadStarted) && ctx.Err() == nil {
-			time.Sleep(time.Second)
+		for whole.NomadError != "" && time.Now().Before(nomadStarted) {
+			select {
+			case <-ctx.Done():
+				return ctx.Err()
+			case <-time.After(time.Second):
+			}
 			whole = meta.WithNomad(ctx, nomad)
 		}
 		return n.Backup(ctx, w, whole)

@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"os"
+	"path/filepath"
 	"time"
 
 	"github.com/joulecloud/joule/settlement/cluster"
@@ -24,6 +26,7 @@ import (
 	"github.com/joulecloud/joule/settlement/leader/silence"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/node"
+	"github.com/joulecloud/joule/settlement/provision"
 	"github.com/joulecloud/joule/settlement/server"
 	"github.com/joulecloud/joule/settlement/services"
 	"github.com/joulecloud/joule/settlement/witness"
@@ -96,7 +99,7 @@ func (p *parts) background(cfg *Config) ([]func(context.Context), error) {
 		if err != nil {
 			return nil, fmt.Errorf("rate: %w", err)
 		}
-		duties = append(duties, prices.Run)
+		duties = append(duties, p.afterRestore(cfg.DataDir, prices.Run))
 	}
 
 	p.agent.SetTermWitness(p.witness)
@@ -129,6 +132,21 @@ func (p *parts) rateFeed(c *RateConfig) (*feed.Feed, error) {
 		return nil, err
 	}
 	return feed.New(cfg, rates{p.node}, p.log)
+}
+
+// afterRestore holds a duty back while the ledger of a server that was made for a restore is still empty.
+func (p *parts) afterRestore(dataDir string, duty leader.Duty) leader.Duty {
+	return func(ctx context.Context) {
+		_, err := os.Stat(filepath.Join(dataDir, provision.RestoreMarker))
+		for err == nil && p.node.Status().Block == 0 {
+			select {
+			case <-ctx.Done():
+				return
+			case <-time.After(time.Second):
+			}
+		}
+		duty(ctx)
+	}
 }
 
 // openWitness lets this server acknowledge terms once it has caught up with the leader's

@@ -91,3 +91,7 @@ func flatten(body *hclwrite.Body, prefix string, into map[string]string) {
 		flatten(block.Body(), prefix+name+".", into)
 	}
 }
+
+// RestoreMarker is the file in data_dir by which `joule server restore` tells a new server to leave its ledger
+// empty, since a backup can only be restored into an empty one.
+const RestoreMarker = "made-for-restore"

@@ -23,8 +23,13 @@ func TestRegion(t *testing.T) {
 		servers = append(servers, n.newMachine(t, "bookworm", "joule-server"))
 	}
 	host := n.newMachine(t, "bookworm", "joule-host")
-	for _, m := range append(servers, host) {
+	otherHost := n.newMachine(t, "bookworm", "joule-host")
+	for _, m := range append(servers, host, otherHost) {
 		m.run(install, "")
+	}
+	r := &region{servers: servers, host: host, otherHost: otherHost, bucket: n.newBucket(t)}
+	for _, m := range servers {
+		r.bucket.introduce(m)
 	}
 	first := servers[0]
 	commands := 0
@@ -35,7 +40,7 @@ func TestRegion(t *testing.T) {
 		return m.run(command, pattern)
 	}
 
-	t.Log(typeAt(first, "joule server init --name s1 --address 10.77.0.1 --domain run.test --rate 0.05 --mint 1000000 --test-funds 10 --earned-stake", ".*joule-nomad.*"))
+	t.Log(typeAt(first, "joule server init --name s1 --address 10.77.0.1 --domain run.test --rate 0.05 --mint 1000000 --test-funds 10 --earned-stake --backup-to "+inBucket, ".*joule-nomad.*"))
 	for i, name := range []string{"s2", "s3"} {
 		invitation := typeAt(first, "joule server invite "+name+" --address "+servers[i+1].ip, token)
 		typeAt(servers[i+1], "joule server join "+invitation, "joule-nomad")
@@ -47,7 +52,6 @@ func TestRegion(t *testing.T) {
 	typeAt(host, asCustomer+"joule login "+invitation, "acme")
 	t.Log(typeAt(host, asCustomer+"joule deploy docker-archive:"+webImage+" --name web --port 8080", ".*"))
 
-	r := &region{servers: servers, host: host}
 	r.awaitAnswer("web")
 	first.await("joule lease list", `acme`)
 	if commands > commandsMax {
@@ -61,6 +65,11 @@ func TestRegion(t *testing.T) {
 	first.run(asNomadAdmin+"operator scheduler get-config", `Preemption System Scheduler += false`)
 	first.run("! runuser -u joule-nomad -- ls /etc/joule/server && ! runuser -u joule-gateway -- ls /etc/joule/server", "")
 	host.run("! bash -c ': </dev/tcp/10.77.0.1/4646' && ! ls /etc/joule/nomad/*.pem", "")
+
+	otherHost.run("joule join "+first.run("joule invite --supplier other-lab --create-supplier --cpu 0.04 --memory 0.005", token), "earned")
+	writePostgresImage(t, host.root+postgresImage)
+	shell(t, "cp '%s' '%s' '%s'", host.root+webImage, host.root+postgresImage, filepath.Dir(otherHost.root+webImage))
+	r.startLoad()
 
 	r.survivesLongOutage()
 	r.renewsCertificates()
@@ -79,8 +88,20 @@ func writeWebImage(t *testing.T, path string) {
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, bytes.TrimSpace(out))
 	}
-	shell(t, `cd '%s'; tar -cf layer.tar web; sum=$(sha256sum layer.tar | cut -d' ' -f1)
-		echo '{"os":"linux","architecture":"%s","config":{"Entrypoint":["/web"]},"rootfs":{"type":"layers","diff_ids":["sha256:'$sum'"]}}' >config.json
-		echo '[{"Config":"config.json","RepoTags":["web:latest"],"Layers":["layer.tar"]}]' >manifest.json
-		tar -cf '%s' manifest.json config.json layer.tar`, dir, runtime.GOARCH, path)
+	shell(t, "cd '%s'; tar -cf layer.tar web", dir)
+	writeImage(t, dir, "/web", path)
+}
+
+func writePostgresImage(t *testing.T, path string) {
+	dir := t.TempDir()
+	shell(t, "zcat '%s/postgres.tar.gz' >'%s/layer.tar'", *roots, dir)
+	writeImage(t, dir, "/bin/bash", path)
+}
+
+// writeImage makes an image of the file layer.tar in dir.
+func writeImage(t *testing.T, dir, command, path string) {
+	shell(t, `cd '%s'; sum=$(sha256sum layer.tar | cut -d' ' -f1)
+		echo '{"os":"linux","architecture":"%s","config":{"Cmd":["%s"]},"rootfs":{"type":"layers","diff_ids":["sha256:'$sum'"]}}' >config.json
+		echo '[{"Config":"config.json","RepoTags":["test:latest"],"Layers":["layer.tar"]}]' >manifest.json
+		tar -cf '%s' manifest.json config.json layer.tar`, dir, runtime.GOARCH, command, path)
 }

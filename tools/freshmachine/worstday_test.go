@@ -1,6 +1,7 @@
 package freshmachine
 
 import (
+	"bytes"
 	"flag"
 	"fmt"
 	"time"
@@ -11,23 +12,25 @@ var outage = flag.Duration("outage", 6*time.Minute, "for how long TestRegion sto
 // restoreCommandsMax is how many commands bring three lost servers back.
 const restoreCommandsMax = 5
 
-// region has a customer's app running on its one host.
+// region runs a customer's app and database on two hosts.
 type region struct {
-	servers []*machine
-	host    *machine
+	servers   []*machine
+	host      *machine // the customer works there too
+	otherHost *machine
+	bucket    *bucket
 }
 
 // asCustomer begins a command of the customer, who works on the host.
 const asCustomer = "HOME=/root/acme "
 
 func (r *region) awaitAnswer(app string) {
-	request := `bash -c 'exec 3<>/dev/tcp/10.77.0.1/80; printf "GET / HTTP/1.0\r\nHost: %s.acme.run.test\r\n\r\n" >&3; cat <&3'`
-	r.host.await(fmt.Sprintf(request, app), "200 OK.*Who serves me")
+	r.host.await("bash -c '"+fmt.Sprintf(request, app)+"'", "200 OK.*Who serves me")
 }
 
-// tasks returns the process IDs of the customer's tasks.
+// tasks returns the process IDs of the tasks of the customer's web apps.
 func (r *region) tasks() string {
-	return r.host.run(`grep -lx web /proc/[0-9]*/comm | sort`, `/proc.*comm`)
+	const list = `echo host; grep -slx web /proc/[0-9]*/comm | sort`
+	return r.host.run(list, ".+") + r.otherHost.run(list, ".+")
 }
 
 func (r *region) keepsTasks(before, through string) {
@@ -41,19 +44,23 @@ func (r *region) keepsTasks(before, through string) {
 func (r *region) survivesLongOutage() {
 	first, before := r.servers[0], r.tasks()
 	for _, m := range r.servers {
-		m.run("systemctl stop joule-server", "")
+		m.run(`systemctl stop joule-server; sed -i 's/"6h"/"1m"/' /etc/joule/server.hcl`, "") // for the last test's backup
 	}
 	time.Sleep(*outage)
 	began := time.Now()
 	for _, m := range r.servers {
 		m.run("systemctl start joule-server", "")
 	}
-	first.await("joule status", "Healthy.*3 of 3 servers healthy. 1 of 1 host")
+	first.await("joule status", "Healthy.*3 of 3 servers healthy. 2 of 2 hosts")
 	r.awaitAnswer("web")
 	first.Logf("healthy %v after an outage of %v", time.Since(began).Round(time.Second), *outage)
 	r.host.run(asCustomer+"joule deploy docker-archive:"+webImage+" --name second --port 8080 && "+asCustomer+"joule stop second", "") // so its client has heard from Nomad
 	r.host.await(asCustomer+"joule lease list --open | grep -c second", "^0")
 	r.keepsTasks(before, "the outage")
+	r.keepsWriting("the outage")
+	if r.failedRequests("the outage") > 0 {
+		first.Error("the outage has reached the app's users")
+	}
 }
 
 // renewsCertificates gives each running server a certificate in its last day.
@@ -67,6 +74,9 @@ func (r *region) renewsCertificates() {
 	}
 	r.servers[0].await("joule status", `^Healthy\.`)
 	r.servers[0].Logf("certificates renewed after %v", time.Since(began).Round(time.Second))
+	if r.failedRequests("the renewal") > 0 {
+		r.host.Error("the renewal has reached the app's users")
+	}
 }
 
 // tellsOfDeadGateway stops the only gateway.
@@ -79,15 +89,20 @@ func (r *region) tellsOfDeadGateway() {
 	r.awaitAnswer("web")
 }
 
-// survivesLossOfAllDisks leaves the operator with nothing but a backup and the recovery key.
+// survivesLossOfAllDisks leaves the operator with nothing but the bucket and the recovery key.
 func (r *region) survivesLossOfAllDisks() {
 	first := r.servers[0]
 	first.run(asNomadAdmin+"var put -namespace acme shop sign=open-all-night", "")
 	first.run("joule withdraw request 1 --customer acme --currency usd --to bank && joule withdraw confirm 1 --ref out", "")
 	first.await("joule receipt payout/1 >/mnt/payout.receipt && echo saved", "saved")
-	first.run("ls /var/lib/joule-server.backups/joule-s1-*.backup && cp joule-recovery.key /mnt", "")
-	first.run("joule operator snapshot save /mnt/joule-last.backup; joule operator snapshot verify /mnt/joule-last.backup", `Nomad's state +\d+ bytes.*settings +\d+ bytes`)
-	first.run(`! zcat /mnt/joule-last.backup | grep -aF -e "$(cat /etc/joule/server/nomad.token)" -e state.bin -e "PRIVATE KEY"`, "")
+	first.run("cp joule-recovery.key /mnt", "")
+	content := r.bucket.awaitBackup()
+	r.bucket.readOnly.Store(true) // what follows is in no backup
+	for _, secret := range []string{first.run("cat /etc/joule/server/nomad.token", `\S+`), "state.bin", "PRIVATE KEY"} {
+		if bytes.Contains(content, []byte(secret)) {
+			first.Errorf("the backup shows %q", secret)
+		}
+	}
 	before := r.tasks()
 	r.host.run(asCustomer+"joule deploy docker-archive:"+webImage+" --name forgotten --port 8080", "")
 	for _, m := range r.servers {
@@ -99,7 +114,8 @@ func (r *region) survivesLossOfAllDisks() {
 		commands++
 		return m.run(command, pattern)
 	}
-	first.Log(typeAt(first, "joule server restore /mnt --recovery-key-file /mnt/joule-recovery.key --name s1 --address 10.77.0.1", ".*restored +/mnt.*"))
+	first.Log(typeAt(first, "joule server restore "+inBucket+" --recovery-key-file /mnt/joule-recovery.key --name s1 --address 10.77.0.1", ".*restored +.*"))
+	r.bucket.readOnly.Store(false)
 	restored := time.Now()
 	r.awaitAnswer("web")
 	r.host.run(asCustomer+"joule deploy docker-archive:"+webImage+" --name fresh --port 8080", "")
@@ -117,8 +133,12 @@ func (r *region) survivesLossOfAllDisks() {
 
 	first.run(asNomadAdmin+"var get -namespace acme shop", "open-all-night")
 	first.run("grep -A1 '^fines' /etc/joule/server.hcl", `"on"`)
-	first.run("joule verify /mnt/payout.receipt", "")
+	first.await("joule receipt --policy >policy && joule verify --policy policy /mnt/payout.receipt && echo verified", "verified\n$")
+	r.keepsWriting("the restore")
 	r.host.run(asCustomer+"joule stop fresh", "")
-	r.host.await(`grep -lx web /proc/[0-9]*/comm | sort`, "^"+before+`\n$`) // the app that the backup lacks has ended too
+	for stopped := time.Now(); r.tasks() != before && time.Since(stopped) < 2*time.Minute; {
+		time.Sleep(time.Second)
+	}
+	r.keepsTasks(before, "the restore") // the app that the backup lacks has ended too
 	first.run("systemctl stop joule-server; joule audit /var/lib/joule-server", "")
 }

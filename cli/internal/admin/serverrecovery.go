@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -72,6 +73,8 @@ func backupsAt(in *frame.Invocation, place string) (b serversetup.Backups, err e
 		err = frame.Invalidf("", "--s3-access-key, --s3-secret-key-file: both are required for a bucket")
 	case !b.IsBucket() && b.AccessKey+b.SecretKeyFile+b.Region != "":
 		err = frame.Invalidf("", "--s3-access-key, --s3-secret-key-file, --s3-region: need a bucket's URL (got %q)", frame.Short(place))
+	case place == in.CLI.String("backup-to") && strings.HasSuffix(filepath.Clean(place), serversetup.BackupsSuffix) && !b.IsBucket():
+		err = frame.Invalidf("", "--backup-to: a name that ends in %s stands for each server's own disk: choose another (got %q)", serversetup.BackupsSuffix, frame.Short(place))
 	case !b.IsBucket() && place != "":
 		b.To, err = filepath.Abs(place)
 	}

@@ -40,6 +40,8 @@ const (
 
 const (
 	sweepEvery = 500 * time.Millisecond
+	// heartbeatSweeps is for how long a connected host may keep outdated attributes, by sending no valid heartbeat.
+	heartbeatSweeps = int64(10 * time.Minute / sweepEvery)
 	// reportGrace is how long a retired host may still report its last tasks' end. Without that report,
 	// Nomad would take them for lost, and run them again.
 	reportGrace = 10 * time.Second
@@ -69,6 +71,7 @@ type host struct {
 
 	calls, bytes, nodeWrites *rate.Limiter
 	heldBytes                atomic.Int64
+	sweepsSinceHeartbeat     atomic.Int64 // counts only while the host has a link
 	registering              sync.Mutex
 
 	links      []*Link   // oldest first; guarded by Front.mu
@@ -80,7 +83,8 @@ func New(l Ledger, nomad Nomad) *Front {
 	return &Front{ledger: l, nomad: &dialer{Nomad: nomad}, hosts: map[string]*host{}}
 }
 
-// Run closes the links of hosts that are retired. When ctx ends, it closes all links.
+// Run closes the links of hosts that are retired, and purges nodes that keep outdated attributes.
+// When ctx ends, it closes all links.
 func (f *Front) Run(ctx context.Context) {
 	tick := time.NewTicker(sweepEvery)
 	defer tick.Stop()
@@ -93,6 +97,12 @@ func (f *Front) Run(ctx context.Context) {
 		for _, link := range f.allLinks(stopped) {
 			if stopped || errors.Is(f.checkAccess(link.host), ErrRetired) {
 				link.Close()
+				continue
+			}
+			sweeps := link.host.sweepsSinceHeartbeat.Add(1)
+			if sweeps > heartbeatSweeps {
+				link.host.sweepsSinceHeartbeat.Store(0)
+				link.spawn(link.purgeIfOutdated)
 			}
 		}
 	}
@@ -173,6 +183,12 @@ func (f *Front) add(link *Link) (surplus *Link) {
 		h.links = slices.Delete(h.links, 0, 1)
 	}
 	return surplus
+}
+
+func (f *Front) hasLinkOf(h *host, node string) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return slices.ContainsFunc(h.links, func(l *Link) bool { return l.boundNode() == node })
 }
 
 func (f *Front) remove(link *Link) {

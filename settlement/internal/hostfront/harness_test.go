@@ -223,7 +223,7 @@ func (h *client) connect(t *testing.T, front *Front) {
 func (h *client) registration() object {
 	claims := func() object {
 		return object{"driver.joule": "1", "driver.joule.host": "other", "driver.joule.supplier": "trusted", "driver.joule.class": "datacenter",
-			"driver.joule.price.base": "0.01", "driver.joule.version": "9", "driver.docker": "1"}
+			"driver.joule.price.base": "0.01", "driver.joule.version": "9", "driver.docker": "1", "nomad.version": "1.6.2"}
 	}
 	driver := func() object { return object{"Detected": true, "Healthy": true, "Attributes": claims()} }
 	return object{"Node": object{

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"strings"
 
 	"github.com/joulecloud/joule/settlement/internal/admission"
 	"github.com/joulecloud/joule/settlement/ledger"
@@ -107,7 +108,8 @@ func (l *Link) checkNoInheritance(id string) error {
 	return err
 }
 
-// checkNoOtherNode keeps a host from multiplying its share of the work with more nodes.
+// checkNoOtherNode keeps a host from multiplying its share of the work with more nodes. It purges a node whose
+// client is gone, as after the loss of the client's directory, because Nomad's own timers don't run out.
 func (l *Link) checkNoOtherNode(id string) error {
 	filter := fmt.Sprintf(`Name == %q and ID != %q and %q in Attributes and Status != "down" and Status != "disconnected"`,
 		l.host.name, id, admission.GuardedDownloadsAttribute)
@@ -116,10 +118,54 @@ func (l *Link) checkNoOtherNode(id string) error {
 		return err
 	}
 	others, err := list(reply["Nodes"])
-	if len(others) > 0 {
-		return denied("host %s already has node %s, which must be down first", l.host.name, text(others[0]["ID"]))
+	if err != nil {
+		return err
 	}
+	for _, other := range others {
+		otherID := text(other["ID"])
+		if !l.clientIsGone(otherID) {
+			return denied("host %s already has node %s, whose Nomad client must stop first", l.host.name, otherID)
+		}
+		if err := l.purge(otherID); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// clientIsGone reports whether it is certain that no Nomad server has a connection to a node.
+func (l *Link) clientIsGone(node string) bool {
+	if l.front.hasLinkOf(l.host, node) {
+		return false
+	}
+	_, err := l.lookUp("ClientStats.Stats", object{"NodeID": node})
+	return err != nil && strings.Contains(err.Error(), "No path to node")
+}
+
+func (l *Link) purge(node string) error {
+	_, err := l.lookUp("Node.Deregister", object{"NodeID": node})
 	return err
+}
+
+// hasCurrentAttributes reports whether the link's node has the ledger's facts in Nomad.
+func (l *Link) hasCurrentAttributes() (bool, error) {
+	wanted, err := l.wantedAttributes()
+	if err != nil {
+		return false, err
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return maps.Equal(l.registered, wanted), nil
+}
+
+// purgeIfOutdated purges the link's node unless it has the ledger's facts.
+func (l *Link) purgeIfOutdated() error {
+	node := l.boundNode()
+	current, err := l.hasCurrentAttributes()
+	if node == "" || current || err != nil {
+		return err
+	}
+	return l.purge(node)
 }
 
 func (l *Link) register(request object) (object, error) {
@@ -220,21 +266,19 @@ func (l *Link) rewriteServers(reply object) {
 }
 
 // heartbeat has the client register again if the ledger's facts have changed. A host can't keep old prices
-// in Nomad by ignoring that, because its node then goes down.
+// in Nomad by ignoring that, because the front then purges its node: see heartbeatSweeps.
 func (l *Link) heartbeat(request object) (object, error) {
 	if err := l.checkNodeID(request); err != nil {
 		return nil, err
 	}
-	wanted, err := l.wantedAttributes()
+	current, err := l.hasCurrentAttributes()
 	if err != nil {
 		return nil, err
 	}
-	l.mu.Lock()
-	current := maps.Equal(l.registered, wanted)
-	l.mu.Unlock()
 	if !current {
 		return nil, fmt.Errorf("%w with the ledger's current attributes", errNoNode)
 	}
+	l.host.sweepsSinceHeartbeat.Store(0)
 	request["Status"] = "ready"
 	delete(request, "NodeEvent")
 	reply, err := l.nomad.query("Node.UpdateStatus", request)

@@ -40,7 +40,7 @@ var replyLimits = limits{bytes: 256 << 20, depth: 20_000}
 // Nomad says how the front reaches Nomad's servers.
 type Nomad struct {
 	Settings func(context.Context) (Settings, error)
-	// Token returns an ACL token that may read nodes and jobs. The front uses it to look up whose they are.
+	// Token returns an ACL token with which the front looks up whose nodes and jobs are, and purges nodes.
 	// It never adds the token to a host's request.
 	Token func() string
 	// NextAllocationChange is that of nomadstate.Mirror.
@@ -135,7 +135,7 @@ func greet(conn net.Conn, settings Settings) (*upstream, error) {
 	if _, err := conn.Write([]byte{modeMultiplex}); err != nil {
 		return nil, err
 	}
-	// A frozen Nomad server's kernel still answers probes. Its hosts must move to another within heartbeat_grace.
+	// A frozen Nomad server's kernel still answers probes. Its hosts must move to another.
 	config := yamuxConfig()
 	config.EnableKeepAlive, config.KeepAliveInterval, config.ConnectionWriteTimeout = true, time.Minute, 30*time.Second
 	session, err := yamux.Client(&frameJoiner{Conn: conn}, config)
