@@ -84,6 +84,7 @@ func (l *Ledger) inheritFaults(id HostID, supplier SupplierID) {
 
 // bequeathFaults passes a retired host's record to the hosts that its supplier has enrolled since its
 // last fault, or in the day before. One of them may be the same machine, enrolled before it was retired.
+// It spares those with an open lease, which have shown that they work.
 func (l *Ledger) bequeathFaults(id HostID) {
 	old, _ := l.HostRecord(id)
 	if !l.holdsEarnings || old.LastFault == "" {
@@ -95,7 +96,7 @@ func (l *Ledger) bequeathFaults(id HostID) {
 		h := l.hosts.get(int(r.Host))
 		// While a host's faults are only inherited, FaultAt is when it was enrolled.
 		enrolledSince := r.Host > id && r.LastFault == "" && r.FaultAt > 0 && r.FaultAt >= old.FaultAt-dayMs
-		if h.supplier == supplier && !h.retired && enrolledSince {
+		if h.supplier == supplier && !h.retired && h.openLeases == 0 && enrolledSince {
 			r.inherit(&old, l.now)
 		}
 	}

@@ -99,7 +99,7 @@ func describeExclusion(why string) string {
 	case strings.HasPrefix(why, "${attr.driver.joule.guarded_downloads}"):
 		return "whose joule is too old for artifacts"
 	case strings.HasPrefix(why, confinement.Attribute):
-		return "whose joule is too old for a template with a source"
+		return "whose Nomad client lacks confinement.hcl, which a template with a source needs"
 	case strings.HasPrefix(why, needsConsul):
 		return `without Consul, which a service needs unless it has provider = "nomad"`
 	case strings.HasPrefix(why, needsVault):

@@ -154,11 +154,13 @@ func (c Config) Unpack(packed *joulev1.ServerFiles, write func(name string, cont
 			to.SetAttributeRaw(key, from.GetAttribute(key).Expr().BuildTokens(nil))
 		}
 	}
-	for _, block := range from.Blocks() {
-		if to.FirstMatchingBlock(block.Type(), block.Labels()) == nil {
-			to.AppendNewline()
-			to.AppendBlock(block)
-		}
+	// Some blocks repeat without a label, so decide before adding any.
+	missing := slices.DeleteFunc(from.Blocks(), func(block *hclwrite.Block) bool {
+		return to.FirstMatchingBlock(block.Type(), block.Labels()) != nil
+	})
+	for _, block := range missing {
+		to.AppendNewline()
+		to.AppendBlock(block)
 	}
 	return err
 }

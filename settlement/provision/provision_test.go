@@ -65,6 +65,15 @@ func TestInvitations(t *testing.T) {
 	})
 }
 
+func TestUnpackKeepsRepeatedBlocks(t *testing.T) {
+	config := NewConfig()
+	packed := &joulev1.ServerFiles{Config: []byte("witness {\n  url = \"a\"\n}\nwitness {\n  url = \"b\"\n}\n")}
+	must(0, config.Unpack(packed, nil))
+	if got := strings.Count(string(config.Bytes()), "witness"); got != 2 {
+		t.Errorf("got %d witnesses, want 2:\n%s", got, config.Bytes())
+	}
+}
+
 func TestRenewal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir, other := authority(t), authority(t)

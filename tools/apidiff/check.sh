@@ -19,6 +19,8 @@ exempt=(
 	-e "^- (\\./|package $module/)tools/"
 	# The API may gain procedures.
 	-e '^- \./settlement/api/.*(Client|Handler)\.\w+: added$'
+	# No other program can name a type of an internal package, so such a type may move.
+	-e '^- \S+: changed from \S+/internal/\S+ to \S+/internal/\S+$'
 	# The number of commands grows.
 	-e '^- \./settlement/(ledger\.KindLast|node\.Commands): value changed'
 )

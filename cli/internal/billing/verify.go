@@ -113,7 +113,7 @@ func verifyMailed(text []byte, policies []trustedPolicy) (*receipt.Verified, *tr
 		}
 	}
 	if len(guesses) > 0 && errors.Is(err, receipt.ErrChanged) {
-		err = fmt.Errorf("%w: its lines were wrapped or edited, and it doesn't verify with them joined again: ask for it as an attachment", receipt.ErrFormat)
+		err = fmt.Errorf("%w; mail may have wrapped its lines, so ask for it as an attachment", err)
 	}
 	return nil, nil, err
 }

@@ -139,6 +139,22 @@ func TestAdmittingAgainChangesNothing(t *testing.T) {
 	}
 }
 
+func TestStoredJobWithAnUncheckedTemplateNeedsConfinedHosts(t *testing.T) {
+	job := plainJob(artifact("https://example.com/a", nil))
+	task := job.TaskGroups[0].Tasks[0]
+	task.Artifacts = nil
+	task.Templates = []*api.Template{{SourcePath: new("local/in"), DestPath: new("local/out")}}
+	if CheckGuarded(job) == nil {
+		t.Error("it counts as guarded before its admission")
+	}
+	if _, err := Admit(job, DefaultPolicy()); err != nil {
+		t.Fatal(err)
+	}
+	if err := CheckGuarded(job); err != nil {
+		t.Error(err)
+	}
+}
+
 func TestBatchGroupThatMayHoldUnpaidRoomIsWarned(t *testing.T) {
 	job := plainJob(func(j *api.Job, g *api.TaskGroup, _ *api.Task) {
 		j.Type = new("batch")

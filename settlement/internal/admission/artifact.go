@@ -8,6 +8,8 @@ import (
 	"strings"
 
 	"github.com/hashicorp/nomad/api"
+
+	"github.com/joulecloud/joule/internal/confinement"
 )
 
 // GuardedDownloadsAttribute is "true" on the Nomad nodes whose artifacts hostd downloads, from public
@@ -56,11 +58,15 @@ func requireGuardedDownloads(group *api.TaskGroup) {
 	}
 }
 
-// CheckGuarded refuses a stored job whose artifacts could be downloaded unguarded. Such a job didn't pass Admit.
+// CheckGuarded refuses a stored job whose artifacts or templates could reach a host without its guards.
+// Such a job didn't pass Admit.
 func CheckGuarded(job *api.Job) error {
 	for _, group := range job.TaskGroups {
 		if downloads(group) && !requires(group, guardedDownloads) {
 			return refuse(within("group", value(group.Name))+"artifact", "this version of the job didn't come through Joule: submit its file again")
+		}
+		if needsConfinement(group) && !requires(group, confinement.Attribute) {
+			return refuse(within("group", value(group.Name))+"template", "this version of the job could run on hosts that don't confine it: submit its file again")
 		}
 	}
 	return nil

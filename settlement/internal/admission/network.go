@@ -46,7 +46,7 @@ func checkServices(services []*api.Service, ports []string) error {
 			return refuse(field+"connect", "isn't supported: use Joule's private names")
 		}
 		if service.Provider != "" && service.Provider != nomadProvider { // Admit fills in the default
-			return refuse(field+"provider", `must be "nomad", since Joule has no Consul (got %.64q)`, service.Provider)
+			return refuse(field+"provider", `must be "nomad", since Joule has no Consul (got %.64q; Nomad's API fills in "consul" by default)`, service.Provider)
 		}
 		for _, check := range service.Checks {
 			port := check.PortLabel

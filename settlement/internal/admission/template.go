@@ -112,9 +112,16 @@ func children(node parse.Node) []parse.Node {
 
 // requireConfinedHosts keeps a group whose templates can't be checked on hosts that deny the functions themselves.
 func requireConfinedHosts(group *api.TaskGroup) {
+	if needsConfinement(group) {
+		require(group, confinement.Attribute)
+	}
+}
+
+func needsConfinement(group *api.TaskGroup) bool {
 	for _, task := range group.Tasks {
 		if slices.ContainsFunc(task.Templates, func(t *api.Template) bool { return !isCheckable(t) }) {
-			require(group, confinement.Attribute)
+			return true
 		}
 	}
+	return false
 }
