@@ -133,7 +133,8 @@ func (r *region) survivesLossOfAllDisks() {
 
 	first.run(asNomadAdmin+"var get -namespace acme shop", "open-all-night")
 	first.run("grep -A1 '^fines' /etc/joule/server.hcl", `"on"`)
-	first.await("joule receipt --policy >policy && joule verify --policy policy /mnt/payout.receipt && echo verified", "verified\n$")
+	first.await("joule receipt payout/1 >/dev/null && echo sealed", "sealed") // the new login pins the cluster's keys
+	first.run("joule verify /mnt/payout.receipt", "")
 	r.keepsWriting("the restore")
 	r.host.run(asCustomer+"joule stop fresh", "")
 	for stopped := time.Now(); r.tasks() != before && time.Since(stopped) < 2*time.Minute; {
