@@ -175,7 +175,7 @@ func TestPeersKeysThatAreRefused(t *testing.T) {
 		`volumes = ["/data"]`:                           `volumes[0]: must be "local/path:/path/in/task"`,
 		`volumes = ["a:b"]`:                             `the path in the task must be absolute (got "b")`,
 		`volumes = ["a:/b:rx"]`:                         `must end with "ro", "rw" or neither`,
-		`volume_driver = "pxd"`:                         "a volume of Nomad's",
+		`volume_driver = "pxd"`:                         "use a plain named volume",
 		"mount {\ntype = \"npipe\"\ntarget = \"/x\"\n}": `type must be`,
 		`tmpfs = ["cache"]`:                             "tmpfs[0]",
 		`shm_size = "much"`:                             "shm_size",

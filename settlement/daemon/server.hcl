@@ -199,9 +199,16 @@ limits {
 #   gossip_key_file = "/etc/joule/server/nomad-gossip.key"   # only passed on to servers that join
 # }
 
+# The gateway that `joule server restore` sets up. The server only keeps this block in its backups.
+# first_gateway {
+#   domain     = "run.example.com"
+#   acme_email = "ops@example.com"
+# }
+
 # An outsider who cosigns the log of receipts, with a stock witness such as litewitness. There may be
 # several blocks; give every server the same.
 # witness {
 #   url = "https://witness.example"
 #   key = "witness.example+HASH+KEY"   # its verifier key
+#   log_key_file = "/etc/joule/server/log-key.pem"   # for a witness that accepts one key for a log
 # }
