@@ -74,8 +74,14 @@ $(ROOTS)/postgres.tar.gz:
 	@$(call need,debootstrap,debootstrap)
 	mkdir -p $(ROOTS) && tools/postgres-root.sh $@.new && mv $@.new $@
 
+# The last release's packages, with a version below today's. GIT_DIR gives them a date.
+$(ROOTS)/released: $(TOOLS)/nfpm
+	source=$$(mktemp -d) && trap 'rm -rf "$$source"' EXIT && git archive $(RELEASED) | tar -x -C "$$source" && \
+		GIT_DIR=$$(git rev-parse --absolute-git-dir) $(MAKE) -C "$$source" deb VERSION=0.0.1 TOOLS=$(CURDIR)/$(TOOLS) -o $(CURDIR)/$(TOOLS)/nfpm && \
+		mkdir -p $@ && mv "$$source"/build/*.deb $@
+
 .PHONY: test-fresh
-test-fresh: deb $(ROOTS)/bookworm $(ROOTS)/trixie $(ROOTS)/postgres.tar.gz ## install servers and hosts on bare Debian 12 and 13 under systemd; needs root
+test-fresh: deb $(addprefix $(ROOTS)/,bookworm trixie postgres.tar.gz released) ## install servers and hosts on bare Debian 12 and 13 under systemd; needs root
 	@$(call need,systemd-nspawn ip,systemd-container iproute2)
 	$(GO) test -v -count=1 -timeout 45m ./tools/freshmachine $(ARGS) -args -roots $(abspath $(ROOTS)) -version $(VERSION)
 

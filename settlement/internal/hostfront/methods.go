@@ -47,8 +47,8 @@ var methods = map[string]method{
 	"Variables.List":                 {check: (*Link).checkWorkload},
 
 	// The client looks up what the caller of logs or exec may do. Nomad answers only about the token in the request.
-	"ACL.WhoAmI":           {},
-	"ACL.GetPolicies":      {},
+	"ACL.WhoAmI":           {check: (*Link).askLeader},
+	"ACL.GetPolicies":      {check: (*Link).askLeader},
 	"ACL.GetRolesByID":     {},
 	"ACL.GetClaimPolicies": {},
 }
@@ -79,6 +79,12 @@ func (l *Link) lookUp(method string, request object) (object, error) {
 		return nil, nomadError(fmt.Sprintf("Joule's server can't call %s: %v", method, err))
 	}
 	return reply, err
+}
+
+// askLeader keeps a follower from answering, which may not know a new token yet. The client would cache that answer.
+func (*Link) askLeader(request object) error {
+	request["AllowStale"] = false
+	return nil
 }
 
 // serviceID matches the ID of a service registration, which starts with that of its allocation.

@@ -86,7 +86,20 @@ func (t *Tenants) newToken(ctx context.Context, scope Scope, namespace string) (
 	if err != nil {
 		return "", fmt.Errorf("create a Nomad token with the policy %s: %w", policy, err)
 	}
+	if scope != AllOfNamespace {
+		t.awaitFollowers(ctx, scope, namespace, token)
+	}
 	return token.SecretID, nil
+}
+
+// awaitFollowers lets Nomad's followers learn of a new token. They check calls to hosts themselves, and
+// apply a write only when the leader's next message says that it is committed. Errors are ignored, since
+// the token works a moment later anyway.
+func (t *Tenants) awaitFollowers(ctx context.Context, scope Scope, namespace string, token *api.ACLToken) {
+	_ = t.writePolicy(ctx, scope, namespace) // causes that message
+	applied := query(ctx, "")
+	applied.AllowStale, applied.WaitIndex = true, token.CreateIndex-1
+	_, _, _ = t.nomad.ACLTokens().Info(token.AccessorID, applied)
 }
 
 // Refused notes that Nomad has refused a token, as it does after a restore of its state. The next request

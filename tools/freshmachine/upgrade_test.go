@@ -1,0 +1,62 @@
+package freshmachine
+
+import (
+	"fmt"
+	"runtime"
+	"testing"
+)
+
+// TestUpgradeGuide sets a region up with the last release's packages, and then follows docs/upgrade.md.
+func TestUpgradeGuide(t *testing.T) {
+	n := newNetwork(t)
+	withRelease := func(pkg string) *machine {
+		m := n.newMachine(t, "bookworm", pkg)
+		shell(t, "cp '%s/released/%s_0.0.1_%s.deb' '%s/root/released.deb'", *roots, pkg, runtime.GOARCH, m.root)
+		m.run("apt-get install -y -q --no-install-recommends ./released.deb", "")
+		return m
+	}
+	servers := []*machine{withRelease("joule-server"), withRelease("joule-server"), withRelease("joule-server")}
+	first, host := servers[0], withRelease("joule-host")
+	first.run("joule server init --name s1 --address 10.77.0.1 --domain run.test --rate 0.05 --mint 1000000 --test-funds 10 --earned-stake", "")
+	for i, m := range servers[1:] {
+		m.run("joule server join "+first.run(fmt.Sprintf("joule server invite s%d --address %s", i+2, m.ip), token), "")
+	}
+	host.run("joule join "+first.run("joule invite --supplier home-lab --create-supplier --cpu 0.04 --memory 0.005", token), "earned")
+	writeWebImage(t, host.root+webImage)
+	host.run(asCustomer+"joule login "+first.run("joule customer invite acme --deposit 20 --ref pay_1", token), "acme")
+	host.run(asCustomer+"joule deploy docker-archive:"+webImage+" --name web --port 8080", "")
+	r := &region{servers: servers, host: host, otherHost: host}
+	r.awaitAnswer("web")
+	before := r.tasks()
+	awaitServers := func() { first.await("joule status", "3 of 3 servers healthy") }
+
+	// Servers
+	first.run("joule operator snapshot save before.backup", "saved")
+	for _, m := range servers {
+		m.run(install, "")
+		awaitServers()
+		m.run("grep -c 87600h /etc/joule/nomad-server/server.hcl", "^2")
+	}
+	// Hosts
+	host.run(install+"; ls /etc/joule/nomad/confinement.hcl", "")
+	// From bbded222 or before
+	for _, m := range servers {
+		if m != first {
+			shell(t, "cp '%s/root/joule-ca-key.pem' '%s/root'", first.root, m.root)
+		}
+		m.run("joule server protect --ca-key joule-ca-key.pem", "recovery key")
+		awaitServers()
+	}
+
+	r.awaitAnswer("web")
+	r.keepsTasks(before, "the upgrade")
+	host.run(asCustomer+"joule deploy docker-archive:"+webImage+" --name fresh --port 8080", "")
+	r.awaitAnswer("fresh")
+	first.await("joule status", `^Healthy`)
+	first.run("joule operator snapshot verify before.backup", "")
+	first.await("joule operator snapshot verify /var/lib/joule-server.backups/joule-s1-*.backup", `settings +\d+ bytes`)
+	last := servers[2]
+	last.run("joule operator certs renew --days 1 --file /etc/joule/server/cert.pem --ca /etc/joule/server/joule-ca.pem --ca-key joule-ca-key.pem", "valid until")
+	last.await("journalctl -u joule-server -o cat", "renewed a certificate")
+	first.run("systemctl stop joule-server; joule audit /var/lib/joule-server", "")
+}
