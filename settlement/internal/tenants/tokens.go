@@ -86,13 +86,11 @@ func (t *Tenants) newToken(ctx context.Context, scope Scope, namespace string) (
 	if err != nil {
 		return "", fmt.Errorf("create a Nomad token with the policy %s: %w", policy, err)
 	}
-	if scope != AllOfNamespace {
-		t.awaitFollowers(ctx, scope, namespace, token)
-	}
+	t.awaitFollowers(ctx, scope, namespace, token)
 	return token.SecretID, nil
 }
 
-// awaitFollowers lets Nomad's followers learn of a new token. They check calls to hosts themselves, and
+// awaitFollowers lets Nomad's followers learn of a new token. They check some calls themselves, and
 // apply a write only when the leader's next message says that it is committed. Errors are ignored, since
 // the token works a moment later anyway.
 func (t *Tenants) awaitFollowers(ctx context.Context, scope Scope, namespace string, token *api.ACLToken) {
