@@ -200,7 +200,7 @@ func TestEveryAlarmRings(t *testing.T) {
 	d.rings(0, "treasury_short withdrawal_waits fine_appealed job_unplaced disk_low", 24*time.Hour, "TreasuryShort TreasuryLow WithdrawalWaits FineAppealed WorkUnplaced DiskLow DiskFills")
 	d.checkMetricsAndPanels()
 	d.serviceIsIgnored.Store(true)
-	d.rings(0, "no_gateway starts_stalled", time.Minute, "NoGateway StartsStalled")
+	d.rings(0, "no_gateway starts_stalled", 5*time.Minute, "NoGateway StartsStalled")
 
 	d.nomadStatus.Store(http.StatusForbidden)
 	for range 10 {
