@@ -130,8 +130,10 @@ func (r *rig) restoreBeginsNewLog() {
 	r.login("ann", "replaces the pinned keys")
 	r.login("olga", "also pins the cluster's former keys")
 	r.prints("olga", 0, "verify before-restore.receipt lost.receipt", `of the cluster at http\S+, by the keys that login default has pinned; they were replaced at`)
+	r.login("hal", "replaces the pinned keys")
+	r.printsSoon("hal", 0, "receipt payout/1", "— witness.example")                // the witness has cosigned the new log
 	r.ok(os.RemoveAll(r.path("home-hal/.config/joule/contexts/default/receipts"))) // as if the server had been busy at the login
-	r.printsSoon("hal", 0, "receipt payout/1", "also pins the cluster's former keys")
+	r.prints("hal", 0, "receipt payout/1", "also pins the cluster's former keys")
 	r.prints("hal", 0, "verify before-restore.receipt", "they were replaced at")
 	r.printsSoon("ann", 0, "receipt L1", "lease L1\n")
 }
