@@ -175,13 +175,17 @@ func (d *scenario) drainHost(ctx context.Context, h *devcluster.Host) error {
 	if _, err := d.Cluster.API.DrainHost(ctx, &joulev1.DrainHostRequest{Host: h.Name}); err != nil {
 		return err
 	}
+	// Nomad's own flag can't be awaited. If the node's last allocation is already stopping when the drain
+	// begins, Nomad 1.6 keeps the flag until the drain's deadline.
+	filter := fmt.Sprintf(`NodeName == %q and (ClientStatus == "pending" or ClientStatus == "running")`, h.Name)
+	query := (&api.QueryOptions{Namespace: api.AllNamespacesNamespace, Filter: filter}).WithContext(ctx)
 	for draining := true; draining; {
 		demo.Sleep(ctx, 200*time.Millisecond)
-		nodes, _, err := d.Cluster.NomadAPI.Nodes().List((&api.QueryOptions{}).WithContext(ctx))
+		left, _, err := d.Cluster.NomadAPI.Allocations().List(query)
 		if err != nil {
 			return fmt.Errorf("drain of %s: %w", h.Name, err)
 		}
-		draining = slices.ContainsFunc(nodes, func(n *api.NodeListStub) bool { return n.Name == h.Name && n.Drain })
+		draining = len(left) > 0
 	}
 	_, err := d.Cluster.API.DrainHost(ctx, &joulev1.DrainHostRequest{Host: h.Name, Cancel: true})
 	return err
