@@ -140,8 +140,11 @@ func (o *Options) Supervise(ctx context.Context, body func(dir string) error) er
 		return err
 	}
 	err := o.Programs.Supervise(ctx, "joule-demo-", body)
-	return errors.Join(err, recordOutput(o.Out))
+	return errors.Join(err, o.RecordOutput())
 }
+
+// RecordOutput notes what a demo has written, so that the next one may remove it.
+func (o *Options) RecordOutput() error { return recordOutput(o.Out) }
 
 // Run runs the demo and stops everything that it started.
 func Run(ctx context.Context, o Options, out io.Writer) error {

@@ -90,6 +90,7 @@ func run(ctx context.Context, o options) (err error) {
 	if err := o.Prepare(); err != nil {
 		return err
 	}
+	defer func() { err = errors.Join(err, o.RecordOutput()) }()
 	dir, err := os.MkdirTemp("", "joule-demo-")
 	if err != nil {
 		return err
