@@ -75,7 +75,7 @@ var table = map[string]rule{
 	"settlement/access":                      {ours: []string{"settlement/ledger", "settlement/textfile"}, theirs: []string{"github.com/hashicorp/hcl/v2"}},
 	"settlement/order":                       {ours: []string{"settlement/api/joule/v1", "settlement/dimension", "settlement/ledger", "settlement/money", "settlement/wire"}, theirs: []string{"golang.org/x/crypto/ssh", "google.golang.org/protobuf"}},
 	"settlement/server": {
-		ours:   append([]string{"settlement/internal/nomadstate", "internal/appcontrol", "settlement/internal/market", "settlement/internal/examiner", "internal/receipt", "settlement/internal/notary", "settlement/internal/front", "settlement/internal/hostfront", "settlement/internal/signup", "internal/pending", "settlement/frames", "settlement/secrets", "settlement/tasklog", "settlement/order", "settlement/access", "settlement/courier", "settlement/invoice", "settlement/payee", "settlement/ledger", "settlement/wire", "settlement/bill", "settlement/journal", "settlement/backup", "settlement/cluster", "settlement/leader/failover", "settlement/node", "settlement/nomad", "settlement/money", "settlement/refusal", "settlement/report", "settlement/services", "settlement/textfile", "settlement/witness", "settlement/overview", "settlement/vitals"}, apis...),
+		ours:   append([]string{"internal/bucket", "settlement/internal/nomadstate", "internal/appcontrol", "settlement/internal/market", "settlement/internal/examiner", "internal/receipt", "settlement/internal/notary", "settlement/internal/front", "settlement/internal/hostfront", "settlement/internal/signup", "internal/pending", "settlement/frames", "settlement/secrets", "settlement/tasklog", "settlement/order", "settlement/access", "settlement/courier", "settlement/invoice", "settlement/payee", "settlement/ledger", "settlement/wire", "settlement/bill", "settlement/journal", "settlement/backup", "settlement/cluster", "settlement/leader/failover", "settlement/node", "settlement/nomad", "settlement/money", "settlement/refusal", "settlement/report", "settlement/services", "settlement/textfile", "settlement/witness", "settlement/overview", "settlement/vitals"}, apis...),
 		theirs: []string{"google.golang.org/protobuf", "connectrpc.com/connect"}},
 	"settlement/dashboard":            {ours: append([]string{"internal/appcontrol", "internal/dbstatus", "internal/receipt", "internal/receipt/pinned", "settlement/access", "settlement/csvtext", "settlement/invoice", "settlement/money", "settlement/refusal", "settlement/textfile"}, apis...), theirs: []string{"connectrpc.com/connect"}},
 	"settlement/internal/admission":   {ours: []string{"settlement/money"}, theirs: []string{"github.com/hashicorp/nomad/api"}},
@@ -176,6 +176,7 @@ var table = map[string]rule{
 	"internal/appcontrol":    {ours: apis[:2]},
 	"cli/internal/webapps":   {ours: []string{"cli/app", "internal/appcontrol", "settlement/refusal"}, theirs: []string{"connectrpc.com/connect", "github.com/hashicorp/nomad/api"}},
 	"internal/dbstatus":      {},
+	"internal/bucket":        {ours: apis[:1]},
 	"internal/dotenv":        {},
 	"cli/internal/devbucket": {theirs: []string{"github.com/johannesboyne/gofakes3"}},
 	"cli/internal/postgres":  {ours: []string{apis[0], "cli/app", "internal/dbstatus", "jobs", "settlement/nomad", "settlement/refusal"}, theirs: []string{"github.com/hashicorp/nomad/api"}},
@@ -249,7 +250,7 @@ var table = map[string]rule{
 	"driver/joule-gpu-probe":    {ours: []string{"driver/gpu/probe"}},
 	"driver/nomad-driver-joule": {ours: []string{"driver/plugin", "driver/release"}},
 	"driver/joule-shim":         {ours: []string{"driver/batchinit", "driver/shim"}},
-	"driver/batchinit":          {ours: []string{"driver/dirstream"}, theirs: []string{"golang.org/x/sys/unix"}},
+	"driver/batchinit":          {ours: []string{"driver/dirstream"}, theirs: []string{"github.com/pkg/sftp", "golang.org/x/sys/unix"}},
 	"driver/dirstream":          {},
 
 	"internal/atomicfile": {},

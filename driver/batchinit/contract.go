@@ -31,6 +31,16 @@ const (
 	Release     = "release"     // end the task: its results are fetched
 )
 
+// The verbs for `joule ssh` and `joule forward`. They work in every task that has an image, also without ConfigVariable.
+const (
+	Shell = "shell" // run the argument in the image's shell; without an argument, run the shell itself
+	Dial  = "dial"  // connect standard input and output to HOST:PORT, as the task sees it
+	SFTP  = "sftp"  // serve SFTP on standard input and output
+)
+
+// Connected is the first byte of Dial's output, which shows that the port has accepted the connection.
+const Connected = '+'
+
 // The init's own exit codes.
 const (
 	ExitTimeLimit = 124 // as in timeout(1)

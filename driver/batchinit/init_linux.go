@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -15,18 +16,18 @@ import (
 const killGrace = 10 * time.Second
 
 // Main is the init's program, and returns its exit code. run runs a command to its end and passes
-// signals on to it. In a task without ConfigVariable, Main only calls run.
+// signals on to it. In a task without ConfigVariable, the init only calls run.
 func Main(args []string, run func(args []string) int) (exit int) {
 	var err error
 	switch config := os.Getenv(ConfigVariable); {
 	case len(args) > 2 && args[0] == workerFlag:
 		exit, err = 1, runWorker(args[1], args[2:])
-	case config == "":
-		return run(args)
 	case len(args) > 1 && args[0] == Flag:
-		if err = serve(args[1], filepath.Join(args[2:]...)); err != nil {
+		if err = serve(args[1], strings.Join(args[2:], " ")); err != nil {
 			exit = 1
 		}
+	case config == "":
+		return run(args)
 	default:
 		exit, err = supervise(config, args, run)
 	}

@@ -11,7 +11,23 @@ import (
 )
 
 // serve carries out one request, in a process beside the init.
-func serve(verb, dir string) error {
+func serve(verb, argument string) error {
+	switch verb {
+	case Shell:
+		return execShell(argument)
+	case Dial:
+		return dial(argument)
+	case SFTP:
+		return serveSFTP()
+	}
+	if os.Getenv(ConfigVariable) == "" {
+		return fmt.Errorf("request %q: the task has no %s", verb, ConfigVariable)
+	}
+	return serveRun(verb, argument)
+}
+
+// serveRun carries out a request that needs the init.
+func serveRun(verb, dir string) error {
 	control, err := openPipe(controlPipe, os.O_WRONLY)
 	if err != nil {
 		return err

@@ -73,7 +73,7 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 	if sc.Courier, err = cfg.Notify.courier(); err != nil {
 		return err
 	}
-	sc.Secrets, sc.JobMetrics = allocs, metrics.JobsHandler
+	sc.Secrets, sc.BucketJobs, sc.JobMetrics = allocs, allocs, metrics.JobsHandler
 	sc.APIKeys = allocs
 	if sc.SecretsKey, err = cfg.secretsKey(); err != nil {
 		return err

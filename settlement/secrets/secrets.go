@@ -19,6 +19,7 @@ import (
 type Secret struct {
 	Value         []byte   `json:"value"`
 	OnlySuppliers []string `json:"only_suppliers,omitempty"`
+	BucketKey     bool     `json:"bucket_key,omitempty"` // servers sign with it, and never hand it out
 }
 
 // Key encrypts secrets at rest, with AES-256-GCM.

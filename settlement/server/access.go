@@ -132,8 +132,9 @@ var rules = withCommandRules(map[string]rule{
 	settlementPrefix + "GetMarket":     {reads: true, cashier: ofNoSupplier, customer: ofNoSupplier, supplier: own(func(r *joulev1.GetMarketRequest) *string { return &r.Supplier })},
 	jobMetricsPath:                     {reads: true},
 
-	joulev1connect.TaskServiceReportTasksProcedure:  {host: true},
-	joulev1connect.TaskServiceFetchSecretsProcedure: {host: true},
+	joulev1connect.TaskServiceReportTasksProcedure:        {host: true},
+	joulev1connect.TaskServiceFetchSecretsProcedure:       {host: true},
+	joulev1connect.TaskServiceSignBucketRequestsProcedure: {host: true},
 
 	joulev1connect.OperatorServiceListPeersProcedure:    {reads: true},
 	joulev1connect.OperatorServiceSaveSnapshotProcedure: {reads: true},

@@ -49,7 +49,7 @@ func (v variables) DeleteSecret(_ context.Context, _, name string) error {
 func (f *fixture) forApps(cfg *server.Config) {
 	var err error
 	f.variables = variables{}
-	cfg.Secrets = f.variables
+	cfg.Secrets, cfg.BucketJobs = f.variables, bucketJob{}
 	cfg.SecretsKey, err = secrets.NewKey(strings.Repeat("k", 32))
 	f.ok(err)
 	cfg.TaskLogs, err = tasklog.Open(f.t.TempDir(), 1<<20)

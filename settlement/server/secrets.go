@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/joulecloud/joule/internal/bucket"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/nomad"
@@ -60,11 +61,11 @@ func (s *Server) readSecret(ctx context.Context, namespace, name string) (_ *jou
 	if err != nil {
 		return &joulev1.Secret{Name: name, Fault: err.Error()}, nil, invalid("%v", err)
 	}
-	return apiSecret(name, stored, secret.OnlySuppliers), secret.Value, nil
+	return apiSecret(name, stored, secret), secret.Value, nil
 }
 
-func apiSecret(name string, stored nomad.StoredSecret, suppliers []string) *joulev1.Secret {
-	return &joulev1.Secret{Name: name, OnlySuppliers: suppliers, Version: stored.Version, ChangedUnixMs: stored.ChangedUnixMs}
+func apiSecret(name string, stored nomad.StoredSecret, secret secrets.Secret) *joulev1.Secret {
+	return &joulev1.Secret{Name: name, OnlySuppliers: secret.OnlySuppliers, BucketKey: secret.BucketKey, Version: stored.Version, ChangedUnixMs: stored.ChangedUnixMs}
 }
 
 func (s *Server) checkSecret(ctx context.Context, r *joulev1.SetSecretRequest) error {
@@ -77,6 +78,11 @@ func (s *Server) checkSecret(ctx context.Context, r *joulev1.SetSecretRequest) e
 		return invalid("value: a variable can't hold a NUL byte: encode it, as with base64")
 	case r.AnySupplier && len(r.OnlySuppliers) > 0:
 		return invalid("any_supplier, only_suppliers: want at most one")
+	}
+	if r.BucketKey {
+		if _, err := bucket.ParseKey([]byte(r.Value)); err != nil {
+			return invalid("value: %v", err)
+		}
 	}
 	return s.node.Read(ctx, func(l *ledger.Ledger) error {
 		for _, name := range r.OnlySuppliers {
@@ -112,12 +118,13 @@ func (s *Server) SetSecret(ctx context.Context, r *joulev1.SetSecretRequest) (*j
 		}
 		suppliers = old.GetOnlySuppliers()
 	}
-	stored, err := s.cfg.Secrets.PutSecret(ctx, namespace, r.Name, s.cfg.SecretsKey.Seal(namespace, r.Name, secrets.Secret{Value: []byte(r.Value), OnlySuppliers: suppliers}))
+	secret := secrets.Secret{Value: []byte(r.Value), OnlySuppliers: suppliers, BucketKey: r.BucketKey}
+	stored, err := s.cfg.Secrets.PutSecret(ctx, namespace, r.Name, s.cfg.SecretsKey.Seal(namespace, r.Name, secret))
 	if err != nil {
 		return nil, fromNomad(err)
 	}
 	s.log.InfoContext(ctx, "secret set", "customer", r.Customer, "secret", r.Name, "by", callerOf(ctx).id.Name)
-	return apiSecret(r.Name, stored, suppliers), nil
+	return apiSecret(r.Name, stored, secret), nil
 }
 
 func isNotFound(err error) bool {
@@ -142,7 +149,7 @@ func (s *Server) RemoveSecret(ctx context.Context, r *joulev1.RemoveSecretReques
 		return nil, secretError(r.Name, err)
 	}
 	s.log.InfoContext(ctx, "secret removed", "customer", r.Customer, "secret", r.Name, "by", callerOf(ctx).id.Name)
-	return apiSecret(r.Name, stored, nil), nil
+	return apiSecret(r.Name, stored, secrets.Secret{}), nil
 }
 
 // ListSecrets implements SettlementServiceHandler.
@@ -174,19 +181,8 @@ func (s *Server) FetchSecrets(ctx context.Context, r *joulev1.FetchSecretsReques
 	if err != nil {
 		return nil, err
 	}
-	if s.cfg.SecretsKey == nil {
-		return nil, errNoSecretsKey
-	}
-	var lease ledger.Lease
-	var supplier string
-	if err := s.node.Read(ctx, func(l *ledger.Ledger) error {
-		lease, _ = l.Lease(ledger.LeaseID(r.LeaseId))
-		if lease.Host != host.ID || lease.Reason != ledger.CloseNone {
-			return notFound("open lease L%d of host %q", r.LeaseId, host.Name)
-		}
-		supplier = names{l}.supplier(host.Supplier)
-		return nil
-	}); err != nil {
+	lease, supplier, err := s.leaseForSecrets(ctx, &host, r.LeaseId)
+	if err != nil {
 		return nil, err
 	}
 	task, err := s.allocs.Task(ctx, lease.Alloc, lease.Task)
@@ -195,12 +191,12 @@ func (s *Server) FetchSecrets(ctx context.Context, r *joulev1.FetchSecretsReques
 	}
 	values := map[string]string{}
 	for _, name := range task.Secrets {
-		secret, value, err := s.readSecret(ctx, task.Namespace, name)
+		secret, value, err := s.readSecretFor(ctx, supplier, task.Namespace, name)
 		if err != nil {
 			return nil, err
 		}
-		if len(secret.OnlySuppliers) > 0 && !slices.Contains(secret.OnlySuppliers, supplier) {
-			return nil, forbidden("secret %q is not for the hosts of supplier %q", name, supplier)
+		if secret.BucketKey {
+			return nil, forbidden("secret %q is a bucket's key, which no host gets", name)
 		}
 		values[name] = string(value)
 	}
@@ -210,4 +206,32 @@ func (s *Server) FetchSecrets(ctx context.Context, r *joulev1.FetchSecretsReques
 	}
 	s.log.InfoContext(ctx, "secrets handed out", "lease", r.LeaseId, "host", host.Name, "secrets", task.Secrets)
 	return &joulev1.FetchSecretsResponse{Sealed: sealed}, nil
+}
+
+// leaseForSecrets returns a lease that is open on a host, and the name of the host's supplier.
+func (s *Server) leaseForSecrets(ctx context.Context, host *ledger.Host, id uint64) (lease ledger.Lease, supplier string, _ error) {
+	if s.cfg.SecretsKey == nil {
+		return lease, "", errNoSecretsKey
+	}
+	err := s.node.Read(ctx, func(l *ledger.Ledger) error {
+		lease, _ = l.Lease(ledger.LeaseID(id))
+		if lease.Host != host.ID || lease.Reason != ledger.CloseNone {
+			return notFound("open lease L%d of host %q", id, host.Name)
+		}
+		supplier = names{l}.supplier(host.Supplier)
+		return nil
+	})
+	return lease, supplier, err
+}
+
+// readSecretFor is readSecret on behalf of a supplier's host.
+func (s *Server) readSecretFor(ctx context.Context, supplier, namespace, name string) (*joulev1.Secret, []byte, error) {
+	secret, value, err := s.readSecret(ctx, namespace, name)
+	if err != nil {
+		return nil, nil, err
+	}
+	if len(secret.OnlySuppliers) > 0 && !slices.Contains(secret.OnlySuppliers, supplier) {
+		return nil, nil, forbidden("secret %q is not for the hosts of supplier %q", name, supplier)
+	}
+	return secret, value, nil
 }

@@ -100,6 +100,7 @@ type Config struct {
 	ServerList  func() (hash uint64, voters int) // see cluster.Agent.ServerList
 	Membership  func() *joulev1.Membership       // see cluster.Agent.Membership
 	Services    Services                         // nil: it tells gateways nothing
+	BucketJobs  BucketJobs
 	NewHosts    NewHosts
 	Courier     courier.Courier
 	Drainer     Drainer

@@ -21,6 +21,70 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+type BucketOperation int32
+
+const (
+	BucketOperation_BUCKET_OPERATION_UNSPECIFIED     BucketOperation = 0
+	BucketOperation_BUCKET_OPERATION_LIST            BucketOperation = 1
+	BucketOperation_BUCKET_OPERATION_GET             BucketOperation = 2
+	BucketOperation_BUCKET_OPERATION_PUT             BucketOperation = 3
+	BucketOperation_BUCKET_OPERATION_START_UPLOAD    BucketOperation = 4
+	BucketOperation_BUCKET_OPERATION_PUT_PART        BucketOperation = 5
+	BucketOperation_BUCKET_OPERATION_COMPLETE_UPLOAD BucketOperation = 6
+	BucketOperation_BUCKET_OPERATION_ABORT_UPLOAD    BucketOperation = 7
+)
+
+// Enum value maps for BucketOperation.
+var (
+	BucketOperation_name = map[int32]string{
+		0: "BUCKET_OPERATION_UNSPECIFIED",
+		1: "BUCKET_OPERATION_LIST",
+		2: "BUCKET_OPERATION_GET",
+		3: "BUCKET_OPERATION_PUT",
+		4: "BUCKET_OPERATION_START_UPLOAD",
+		5: "BUCKET_OPERATION_PUT_PART",
+		6: "BUCKET_OPERATION_COMPLETE_UPLOAD",
+		7: "BUCKET_OPERATION_ABORT_UPLOAD",
+	}
+	BucketOperation_value = map[string]int32{
+		"BUCKET_OPERATION_UNSPECIFIED":     0,
+		"BUCKET_OPERATION_LIST":            1,
+		"BUCKET_OPERATION_GET":             2,
+		"BUCKET_OPERATION_PUT":             3,
+		"BUCKET_OPERATION_START_UPLOAD":    4,
+		"BUCKET_OPERATION_PUT_PART":        5,
+		"BUCKET_OPERATION_COMPLETE_UPLOAD": 6,
+		"BUCKET_OPERATION_ABORT_UPLOAD":    7,
+	}
+)
+
+func (x BucketOperation) Enum() *BucketOperation {
+	p := new(BucketOperation)
+	*p = x
+	return p
+}
+
+func (x BucketOperation) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (BucketOperation) Descriptor() protoreflect.EnumDescriptor {
+	return file_joule_v1_app_proto_enumTypes[0].Descriptor()
+}
+
+func (BucketOperation) Type() protoreflect.EnumType {
+	return &file_joule_v1_app_proto_enumTypes[0]
+}
+
+func (x BucketOperation) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use BucketOperation.Descriptor instead.
+func (BucketOperation) EnumDescriptor() ([]byte, []int) {
+	return file_joule_v1_app_proto_rawDescGZIP(), []int{0}
+}
+
 type ReportTasksRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Auth          *HostAuth              `protobuf:"bytes,1,opt,name=auth,proto3" json:"auth,omitempty"`
@@ -478,6 +542,324 @@ func (x *FetchSecretsResponse) GetSealed() []byte {
 	return nil
 }
 
+type SignBucketRequestsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Auth          *HostAuth              `protobuf:"bytes,1,opt,name=auth,proto3" json:"auth,omitempty"`
+	LeaseId       uint64                 `protobuf:"varint,2,opt,name=lease_id,json=leaseId,proto3" json:"lease_id,omitempty"`
+	Requests      []byte                 `protobuf:"bytes,3,opt,name=requests,proto3" json:"requests,omitempty"` // BucketRequests
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SignBucketRequestsRequest) Reset() {
+	*x = SignBucketRequestsRequest{}
+	mi := &file_joule_v1_app_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SignBucketRequestsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SignBucketRequestsRequest) ProtoMessage() {}
+
+func (x *SignBucketRequestsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_joule_v1_app_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SignBucketRequestsRequest.ProtoReflect.Descriptor instead.
+func (*SignBucketRequestsRequest) Descriptor() ([]byte, []int) {
+	return file_joule_v1_app_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *SignBucketRequestsRequest) GetAuth() *HostAuth {
+	if x != nil {
+		return x.Auth
+	}
+	return nil
+}
+
+func (x *SignBucketRequestsRequest) GetLeaseId() uint64 {
+	if x != nil {
+		return x.LeaseId
+	}
+	return 0
+}
+
+func (x *SignBucketRequestsRequest) GetRequests() []byte {
+	if x != nil {
+		return x.Requests
+	}
+	return nil
+}
+
+type BucketRequests struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Requests      []*BucketRequest       `protobuf:"bytes,1,rep,name=requests,proto3" json:"requests,omitempty"` // at most 256
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BucketRequests) Reset() {
+	*x = BucketRequests{}
+	mi := &file_joule_v1_app_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BucketRequests) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BucketRequests) ProtoMessage() {}
+
+func (x *BucketRequests) ProtoReflect() protoreflect.Message {
+	mi := &file_joule_v1_app_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BucketRequests.ProtoReflect.Descriptor instead.
+func (*BucketRequests) Descriptor() ([]byte, []int) {
+	return file_joule_v1_app_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *BucketRequests) GetRequests() []*BucketRequest {
+	if x != nil {
+		return x.Requests
+	}
+	return nil
+}
+
+// BucketRequest is what a host wants to do. The server builds the HTTP request from it.
+type BucketRequest struct {
+	state             protoimpl.MessageState `protogen:"open.v1"`
+	Area              string                 `protobuf:"bytes,1,opt,name=area,proto3" json:"area,omitempty"` // "in", "out" or "checkpoint"
+	Operation         BucketOperation        `protobuf:"varint,2,opt,name=operation,proto3,enum=joule.v1.BucketOperation" json:"operation,omitempty"`
+	Name              string                 `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`      // below the area's prefix; the server names a checkpoint that is written
+	Length            uint64                 `protobuf:"varint,4,opt,name=length,proto3" json:"length,omitempty"` // of the body of PUT and PUT_PART
+	UploadId          string                 `protobuf:"bytes,5,opt,name=upload_id,json=uploadId,proto3" json:"upload_id,omitempty"`
+	PartNumber        uint32                 `protobuf:"varint,6,opt,name=part_number,json=partNumber,proto3" json:"part_number,omitempty"`
+	ContinuationToken string                 `protobuf:"bytes,7,opt,name=continuation_token,json=continuationToken,proto3" json:"continuation_token,omitempty"` // of LIST
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
+}
+
+func (x *BucketRequest) Reset() {
+	*x = BucketRequest{}
+	mi := &file_joule_v1_app_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BucketRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BucketRequest) ProtoMessage() {}
+
+func (x *BucketRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_joule_v1_app_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BucketRequest.ProtoReflect.Descriptor instead.
+func (*BucketRequest) Descriptor() ([]byte, []int) {
+	return file_joule_v1_app_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *BucketRequest) GetArea() string {
+	if x != nil {
+		return x.Area
+	}
+	return ""
+}
+
+func (x *BucketRequest) GetOperation() BucketOperation {
+	if x != nil {
+		return x.Operation
+	}
+	return BucketOperation_BUCKET_OPERATION_UNSPECIFIED
+}
+
+func (x *BucketRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *BucketRequest) GetLength() uint64 {
+	if x != nil {
+		return x.Length
+	}
+	return 0
+}
+
+func (x *BucketRequest) GetUploadId() string {
+	if x != nil {
+		return x.UploadId
+	}
+	return ""
+}
+
+func (x *BucketRequest) GetPartNumber() uint32 {
+	if x != nil {
+		return x.PartNumber
+	}
+	return 0
+}
+
+func (x *BucketRequest) GetContinuationToken() string {
+	if x != nil {
+		return x.ContinuationToken
+	}
+	return ""
+}
+
+type SignBucketRequestsResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Requests      []*SignedBucketRequest `protobuf:"bytes,1,rep,name=requests,proto3" json:"requests,omitempty"`        // in the order of the BucketRequests
+	CaPem         string                 `protobuf:"bytes,2,opt,name=ca_pem,json=caPem,proto3" json:"ca_pem,omitempty"` // of the bucket's server; empty: a public CA
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SignBucketRequestsResponse) Reset() {
+	*x = SignBucketRequestsResponse{}
+	mi := &file_joule_v1_app_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SignBucketRequestsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SignBucketRequestsResponse) ProtoMessage() {}
+
+func (x *SignBucketRequestsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_joule_v1_app_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SignBucketRequestsResponse.ProtoReflect.Descriptor instead.
+func (*SignBucketRequestsResponse) Descriptor() ([]byte, []int) {
+	return file_joule_v1_app_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *SignBucketRequestsResponse) GetRequests() []*SignedBucketRequest {
+	if x != nil {
+		return x.Requests
+	}
+	return nil
+}
+
+func (x *SignBucketRequestsResponse) GetCaPem() string {
+	if x != nil {
+		return x.CaPem
+	}
+	return ""
+}
+
+// SignedBucketRequest can be sent for 5 minutes.
+type SignedBucketRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Method        string                 `protobuf:"bytes,1,opt,name=method,proto3" json:"method,omitempty"`
+	Url           string                 `protobuf:"bytes,2,opt,name=url,proto3" json:"url,omitempty"`
+	Headers       map[string]string      `protobuf:"bytes,3,rep,name=headers,proto3" json:"headers,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // that the signature covers
+	Prefix        string                 `protobuf:"bytes,4,opt,name=prefix,proto3" json:"prefix,omitempty"`                                                                             // of the area; the keys in a listing begin with it
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SignedBucketRequest) Reset() {
+	*x = SignedBucketRequest{}
+	mi := &file_joule_v1_app_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SignedBucketRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SignedBucketRequest) ProtoMessage() {}
+
+func (x *SignedBucketRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_joule_v1_app_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SignedBucketRequest.ProtoReflect.Descriptor instead.
+func (*SignedBucketRequest) Descriptor() ([]byte, []int) {
+	return file_joule_v1_app_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *SignedBucketRequest) GetMethod() string {
+	if x != nil {
+		return x.Method
+	}
+	return ""
+}
+
+func (x *SignedBucketRequest) GetUrl() string {
+	if x != nil {
+		return x.Url
+	}
+	return ""
+}
+
+func (x *SignedBucketRequest) GetHeaders() map[string]string {
+	if x != nil {
+		return x.Headers
+	}
+	return nil
+}
+
+func (x *SignedBucketRequest) GetPrefix() string {
+	if x != nil {
+		return x.Prefix
+	}
+	return ""
+}
+
 type ReadLogRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Customer      string                 `protobuf:"bytes,1,opt,name=customer,proto3" json:"customer,omitempty"`
@@ -492,7 +874,7 @@ type ReadLogRequest struct {
 
 func (x *ReadLogRequest) Reset() {
 	*x = ReadLogRequest{}
-	mi := &file_joule_v1_app_proto_msgTypes[8]
+	mi := &file_joule_v1_app_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -504,7 +886,7 @@ func (x *ReadLogRequest) String() string {
 func (*ReadLogRequest) ProtoMessage() {}
 
 func (x *ReadLogRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_app_proto_msgTypes[8]
+	mi := &file_joule_v1_app_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -517,7 +899,7 @@ func (x *ReadLogRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadLogRequest.ProtoReflect.Descriptor instead.
 func (*ReadLogRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_app_proto_rawDescGZIP(), []int{8}
+	return file_joule_v1_app_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ReadLogRequest) GetCustomer() string {
@@ -573,7 +955,7 @@ type ReadLogResponse struct {
 
 func (x *ReadLogResponse) Reset() {
 	*x = ReadLogResponse{}
-	mi := &file_joule_v1_app_proto_msgTypes[9]
+	mi := &file_joule_v1_app_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -585,7 +967,7 @@ func (x *ReadLogResponse) String() string {
 func (*ReadLogResponse) ProtoMessage() {}
 
 func (x *ReadLogResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_app_proto_msgTypes[9]
+	mi := &file_joule_v1_app_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -598,7 +980,7 @@ func (x *ReadLogResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadLogResponse.ProtoReflect.Descriptor instead.
 func (*ReadLogResponse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_app_proto_rawDescGZIP(), []int{9}
+	return file_joule_v1_app_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ReadLogResponse) GetLines() []*LogLine {
@@ -629,14 +1011,15 @@ type Secret struct {
 	OnlySuppliers []string               `protobuf:"bytes,2,rep,name=only_suppliers,json=onlySuppliers,proto3" json:"only_suppliers,omitempty"` // empty: any host that runs the task gets it
 	Version       uint64                 `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"`                                 // grows with each change
 	ChangedUnixMs int64                  `protobuf:"varint,4,opt,name=changed_unix_ms,json=changedUnixMs,proto3" json:"changed_unix_ms,omitempty"`
-	Fault         string                 `protobuf:"bytes,5,opt,name=fault,proto3" json:"fault,omitempty"` // why it can't be used
+	Fault         string                 `protobuf:"bytes,5,opt,name=fault,proto3" json:"fault,omitempty"`                           // why it can't be used
+	BucketKey     bool                   `protobuf:"varint,6,opt,name=bucket_key,json=bucketKey,proto3" json:"bucket_key,omitempty"` // the servers sign with it, and no host gets it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Secret) Reset() {
 	*x = Secret{}
-	mi := &file_joule_v1_app_proto_msgTypes[10]
+	mi := &file_joule_v1_app_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -648,7 +1031,7 @@ func (x *Secret) String() string {
 func (*Secret) ProtoMessage() {}
 
 func (x *Secret) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_app_proto_msgTypes[10]
+	mi := &file_joule_v1_app_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -661,7 +1044,7 @@ func (x *Secret) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Secret.ProtoReflect.Descriptor instead.
 func (*Secret) Descriptor() ([]byte, []int) {
-	return file_joule_v1_app_proto_rawDescGZIP(), []int{10}
+	return file_joule_v1_app_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Secret) GetName() string {
@@ -699,6 +1082,13 @@ func (x *Secret) GetFault() string {
 	return ""
 }
 
+func (x *Secret) GetBucketKey() bool {
+	if x != nil {
+		return x.BucketKey
+	}
+	return false
+}
+
 type SetSecretRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Customer      string                 `protobuf:"bytes,1,opt,name=customer,proto3" json:"customer,omitempty"`
@@ -706,13 +1096,16 @@ type SetSecretRequest struct {
 	Value         string                 `protobuf:"bytes,3,opt,name=value,proto3" json:"value,omitempty"`                                      // at most 16 KiB
 	OnlySuppliers []string               `protobuf:"bytes,4,rep,name=only_suppliers,json=onlySuppliers,proto3" json:"only_suppliers,omitempty"` // empty: as before
 	AnySupplier   bool                   `protobuf:"varint,5,opt,name=any_supplier,json=anySupplier,proto3" json:"any_supplier,omitempty"`      // lifts that restriction
+	// The value is a bucket's key, as JSON: endpoint, region, access_key_id, secret_access_key, and
+	// optionally session_token and ca_pem. The servers sign with it, and no host gets it.
+	BucketKey     bool `protobuf:"varint,6,opt,name=bucket_key,json=bucketKey,proto3" json:"bucket_key,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SetSecretRequest) Reset() {
 	*x = SetSecretRequest{}
-	mi := &file_joule_v1_app_proto_msgTypes[11]
+	mi := &file_joule_v1_app_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -724,7 +1117,7 @@ func (x *SetSecretRequest) String() string {
 func (*SetSecretRequest) ProtoMessage() {}
 
 func (x *SetSecretRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_app_proto_msgTypes[11]
+	mi := &file_joule_v1_app_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -737,7 +1130,7 @@ func (x *SetSecretRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetSecretRequest.ProtoReflect.Descriptor instead.
 func (*SetSecretRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_app_proto_rawDescGZIP(), []int{11}
+	return file_joule_v1_app_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *SetSecretRequest) GetCustomer() string {
@@ -775,6 +1168,13 @@ func (x *SetSecretRequest) GetAnySupplier() bool {
 	return false
 }
 
+func (x *SetSecretRequest) GetBucketKey() bool {
+	if x != nil {
+		return x.BucketKey
+	}
+	return false
+}
+
 type RemoveSecretRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Customer      string                 `protobuf:"bytes,1,opt,name=customer,proto3" json:"customer,omitempty"`
@@ -785,7 +1185,7 @@ type RemoveSecretRequest struct {
 
 func (x *RemoveSecretRequest) Reset() {
 	*x = RemoveSecretRequest{}
-	mi := &file_joule_v1_app_proto_msgTypes[12]
+	mi := &file_joule_v1_app_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -797,7 +1197,7 @@ func (x *RemoveSecretRequest) String() string {
 func (*RemoveSecretRequest) ProtoMessage() {}
 
 func (x *RemoveSecretRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_app_proto_msgTypes[12]
+	mi := &file_joule_v1_app_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -810,7 +1210,7 @@ func (x *RemoveSecretRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveSecretRequest.ProtoReflect.Descriptor instead.
 func (*RemoveSecretRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_app_proto_rawDescGZIP(), []int{12}
+	return file_joule_v1_app_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *RemoveSecretRequest) GetCustomer() string {
@@ -836,7 +1236,7 @@ type ListSecretsRequest struct {
 
 func (x *ListSecretsRequest) Reset() {
 	*x = ListSecretsRequest{}
-	mi := &file_joule_v1_app_proto_msgTypes[13]
+	mi := &file_joule_v1_app_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -848,7 +1248,7 @@ func (x *ListSecretsRequest) String() string {
 func (*ListSecretsRequest) ProtoMessage() {}
 
 func (x *ListSecretsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_app_proto_msgTypes[13]
+	mi := &file_joule_v1_app_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -861,7 +1261,7 @@ func (x *ListSecretsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSecretsRequest.ProtoReflect.Descriptor instead.
 func (*ListSecretsRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_app_proto_rawDescGZIP(), []int{13}
+	return file_joule_v1_app_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ListSecretsRequest) GetCustomer() string {
@@ -880,7 +1280,7 @@ type ListSecretsResponse struct {
 
 func (x *ListSecretsResponse) Reset() {
 	*x = ListSecretsResponse{}
-	mi := &file_joule_v1_app_proto_msgTypes[14]
+	mi := &file_joule_v1_app_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -892,7 +1292,7 @@ func (x *ListSecretsResponse) String() string {
 func (*ListSecretsResponse) ProtoMessage() {}
 
 func (x *ListSecretsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_app_proto_msgTypes[14]
+	mi := &file_joule_v1_app_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -905,7 +1305,7 @@ func (x *ListSecretsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSecretsResponse.ProtoReflect.Descriptor instead.
 func (*ListSecretsResponse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_app_proto_rawDescGZIP(), []int{14}
+	return file_joule_v1_app_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ListSecretsResponse) GetSecrets() []*Secret {
@@ -925,7 +1325,7 @@ type GetJobMetricsRequest struct {
 
 func (x *GetJobMetricsRequest) Reset() {
 	*x = GetJobMetricsRequest{}
-	mi := &file_joule_v1_app_proto_msgTypes[15]
+	mi := &file_joule_v1_app_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -937,7 +1337,7 @@ func (x *GetJobMetricsRequest) String() string {
 func (*GetJobMetricsRequest) ProtoMessage() {}
 
 func (x *GetJobMetricsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_app_proto_msgTypes[15]
+	mi := &file_joule_v1_app_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -950,7 +1350,7 @@ func (x *GetJobMetricsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetJobMetricsRequest.ProtoReflect.Descriptor instead.
 func (*GetJobMetricsRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_app_proto_rawDescGZIP(), []int{15}
+	return file_joule_v1_app_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *GetJobMetricsRequest) GetCustomer() string {
@@ -976,7 +1376,7 @@ type GetJobMetricsResponse struct {
 
 func (x *GetJobMetricsResponse) Reset() {
 	*x = GetJobMetricsResponse{}
-	mi := &file_joule_v1_app_proto_msgTypes[16]
+	mi := &file_joule_v1_app_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -988,7 +1388,7 @@ func (x *GetJobMetricsResponse) String() string {
 func (*GetJobMetricsResponse) ProtoMessage() {}
 
 func (x *GetJobMetricsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_app_proto_msgTypes[16]
+	mi := &file_joule_v1_app_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1001,7 +1401,7 @@ func (x *GetJobMetricsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetJobMetricsResponse.ProtoReflect.Descriptor instead.
 func (*GetJobMetricsResponse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_app_proto_rawDescGZIP(), []int{16}
+	return file_joule_v1_app_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *GetJobMetricsResponse) GetJobs() []*JobMetrics {
@@ -1023,7 +1423,7 @@ type JobMetrics struct {
 
 func (x *JobMetrics) Reset() {
 	*x = JobMetrics{}
-	mi := &file_joule_v1_app_proto_msgTypes[17]
+	mi := &file_joule_v1_app_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1035,7 +1435,7 @@ func (x *JobMetrics) String() string {
 func (*JobMetrics) ProtoMessage() {}
 
 func (x *JobMetrics) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_app_proto_msgTypes[17]
+	mi := &file_joule_v1_app_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1048,7 +1448,7 @@ func (x *JobMetrics) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobMetrics.ProtoReflect.Descriptor instead.
 func (*JobMetrics) Descriptor() ([]byte, []int) {
-	return file_joule_v1_app_proto_rawDescGZIP(), []int{17}
+	return file_joule_v1_app_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *JobMetrics) GetJob() *Job {
@@ -1096,7 +1496,7 @@ type ServiceMetrics struct {
 
 func (x *ServiceMetrics) Reset() {
 	*x = ServiceMetrics{}
-	mi := &file_joule_v1_app_proto_msgTypes[18]
+	mi := &file_joule_v1_app_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1108,7 +1508,7 @@ func (x *ServiceMetrics) String() string {
 func (*ServiceMetrics) ProtoMessage() {}
 
 func (x *ServiceMetrics) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_app_proto_msgTypes[18]
+	mi := &file_joule_v1_app_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1121,7 +1521,7 @@ func (x *ServiceMetrics) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceMetrics.ProtoReflect.Descriptor instead.
 func (*ServiceMetrics) Descriptor() ([]byte, []int) {
-	return file_joule_v1_app_proto_rawDescGZIP(), []int{18}
+	return file_joule_v1_app_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ServiceMetrics) GetGroup() string {
@@ -1196,7 +1596,7 @@ type TaskMetrics struct {
 
 func (x *TaskMetrics) Reset() {
 	*x = TaskMetrics{}
-	mi := &file_joule_v1_app_proto_msgTypes[19]
+	mi := &file_joule_v1_app_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1208,7 +1608,7 @@ func (x *TaskMetrics) String() string {
 func (*TaskMetrics) ProtoMessage() {}
 
 func (x *TaskMetrics) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_app_proto_msgTypes[19]
+	mi := &file_joule_v1_app_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1221,7 +1621,7 @@ func (x *TaskMetrics) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TaskMetrics.ProtoReflect.Descriptor instead.
 func (*TaskMetrics) Descriptor() ([]byte, []int) {
-	return file_joule_v1_app_proto_rawDescGZIP(), []int{19}
+	return file_joule_v1_app_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *TaskMetrics) GetTask() *JobTask {
@@ -1289,7 +1689,7 @@ type EstimateJobRequest struct {
 
 func (x *EstimateJobRequest) Reset() {
 	*x = EstimateJobRequest{}
-	mi := &file_joule_v1_app_proto_msgTypes[20]
+	mi := &file_joule_v1_app_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1301,7 +1701,7 @@ func (x *EstimateJobRequest) String() string {
 func (*EstimateJobRequest) ProtoMessage() {}
 
 func (x *EstimateJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_app_proto_msgTypes[20]
+	mi := &file_joule_v1_app_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1314,7 +1714,7 @@ func (x *EstimateJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EstimateJobRequest.ProtoReflect.Descriptor instead.
 func (*EstimateJobRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_app_proto_rawDescGZIP(), []int{20}
+	return file_joule_v1_app_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *EstimateJobRequest) GetNomadJob() string {
@@ -1335,7 +1735,7 @@ type EstimateJobResponse struct {
 
 func (x *EstimateJobResponse) Reset() {
 	*x = EstimateJobResponse{}
-	mi := &file_joule_v1_app_proto_msgTypes[21]
+	mi := &file_joule_v1_app_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1347,7 +1747,7 @@ func (x *EstimateJobResponse) String() string {
 func (*EstimateJobResponse) ProtoMessage() {}
 
 func (x *EstimateJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_app_proto_msgTypes[21]
+	mi := &file_joule_v1_app_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1360,7 +1760,7 @@ func (x *EstimateJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EstimateJobResponse.ProtoReflect.Descriptor instead.
 func (*EstimateJobResponse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_app_proto_rawDescGZIP(), []int{21}
+	return file_joule_v1_app_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *EstimateJobResponse) GetGroups() []*GroupEstimate {
@@ -1392,7 +1792,7 @@ type GroupEstimate struct {
 
 func (x *GroupEstimate) Reset() {
 	*x = GroupEstimate{}
-	mi := &file_joule_v1_app_proto_msgTypes[22]
+	mi := &file_joule_v1_app_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1404,7 +1804,7 @@ func (x *GroupEstimate) String() string {
 func (*GroupEstimate) ProtoMessage() {}
 
 func (x *GroupEstimate) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_app_proto_msgTypes[22]
+	mi := &file_joule_v1_app_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1417,7 +1817,7 @@ func (x *GroupEstimate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupEstimate.ProtoReflect.Descriptor instead.
 func (*GroupEstimate) Descriptor() ([]byte, []int) {
-	return file_joule_v1_app_proto_rawDescGZIP(), []int{22}
+	return file_joule_v1_app_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *GroupEstimate) GetGroup() string {
@@ -1550,7 +1950,33 @@ const file_joule_v1_app_proto_rawDesc = "" +
 	"\n" +
 	"public_key\x18\x03 \x01(\fR\tpublicKey\".\n" +
 	"\x14FetchSecretsResponse\x12\x16\n" +
-	"\x06sealed\x18\x01 \x01(\fR\x06sealed\"\xa9\x01\n" +
+	"\x06sealed\x18\x01 \x01(\fR\x06sealed\"z\n" +
+	"\x19SignBucketRequestsRequest\x12&\n" +
+	"\x04auth\x18\x01 \x01(\v2\x12.joule.v1.HostAuthR\x04auth\x12\x19\n" +
+	"\blease_id\x18\x02 \x01(\x04R\aleaseId\x12\x1a\n" +
+	"\brequests\x18\x03 \x01(\fR\brequests\"E\n" +
+	"\x0eBucketRequests\x123\n" +
+	"\brequests\x18\x01 \x03(\v2\x17.joule.v1.BucketRequestR\brequests\"\xf5\x01\n" +
+	"\rBucketRequest\x12\x12\n" +
+	"\x04area\x18\x01 \x01(\tR\x04area\x127\n" +
+	"\toperation\x18\x02 \x01(\x0e2\x19.joule.v1.BucketOperationR\toperation\x12\x12\n" +
+	"\x04name\x18\x03 \x01(\tR\x04name\x12\x16\n" +
+	"\x06length\x18\x04 \x01(\x04R\x06length\x12\x1b\n" +
+	"\tupload_id\x18\x05 \x01(\tR\buploadId\x12\x1f\n" +
+	"\vpart_number\x18\x06 \x01(\rR\n" +
+	"partNumber\x12-\n" +
+	"\x12continuation_token\x18\a \x01(\tR\x11continuationToken\"n\n" +
+	"\x1aSignBucketRequestsResponse\x129\n" +
+	"\brequests\x18\x01 \x03(\v2\x1d.joule.v1.SignedBucketRequestR\brequests\x12\x15\n" +
+	"\x06ca_pem\x18\x02 \x01(\tR\x05caPem\"\xd9\x01\n" +
+	"\x13SignedBucketRequest\x12\x16\n" +
+	"\x06method\x18\x01 \x01(\tR\x06method\x12\x10\n" +
+	"\x03url\x18\x02 \x01(\tR\x03url\x12D\n" +
+	"\aheaders\x18\x03 \x03(\v2*.joule.v1.SignedBucketRequest.HeadersEntryR\aheaders\x12\x16\n" +
+	"\x06prefix\x18\x04 \x01(\tR\x06prefix\x1a:\n" +
+	"\fHeadersEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa9\x01\n" +
 	"\x0eReadLogRequest\x12\x1a\n" +
 	"\bcustomer\x18\x01 \x01(\tR\bcustomer\x12\x10\n" +
 	"\x03job\x18\x02 \x01(\tR\x03job\x12\x16\n" +
@@ -1561,19 +1987,23 @@ const file_joule_v1_app_proto_rawDesc = "" +
 	"\x0fReadLogResponse\x12'\n" +
 	"\x05lines\x18\x01 \x03(\v2\x11.joule.v1.LogLineR\x05lines\x12\x16\n" +
 	"\x06cursor\x18\x02 \x01(\tR\x06cursor\x12\x12\n" +
-	"\x04more\x18\x03 \x01(\bR\x04more\"\x9b\x01\n" +
+	"\x04more\x18\x03 \x01(\bR\x04more\"\xba\x01\n" +
 	"\x06Secret\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12%\n" +
 	"\x0eonly_suppliers\x18\x02 \x03(\tR\ronlySuppliers\x12\x18\n" +
 	"\aversion\x18\x03 \x01(\x04R\aversion\x12&\n" +
 	"\x0fchanged_unix_ms\x18\x04 \x01(\x03R\rchangedUnixMs\x12\x14\n" +
-	"\x05fault\x18\x05 \x01(\tR\x05fault\"\xa2\x01\n" +
+	"\x05fault\x18\x05 \x01(\tR\x05fault\x12\x1d\n" +
+	"\n" +
+	"bucket_key\x18\x06 \x01(\bR\tbucketKey\"\xc1\x01\n" +
 	"\x10SetSecretRequest\x12\x1a\n" +
 	"\bcustomer\x18\x01 \x01(\tR\bcustomer\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
 	"\x05value\x18\x03 \x01(\tR\x05value\x12%\n" +
 	"\x0eonly_suppliers\x18\x04 \x03(\tR\ronlySuppliers\x12!\n" +
-	"\fany_supplier\x18\x05 \x01(\bR\vanySupplier\"E\n" +
+	"\fany_supplier\x18\x05 \x01(\bR\vanySupplier\x12\x1d\n" +
+	"\n" +
+	"bucket_key\x18\x06 \x01(\bR\tbucketKey\"E\n" +
 	"\x13RemoveSecretRequest\x12\x1a\n" +
 	"\bcustomer\x18\x01 \x01(\tR\bcustomer\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\"0\n" +
@@ -1632,10 +2062,20 @@ const file_joule_v1_app_proto_rawDesc = "" +
 	"\x0fmax_hourly_nusd\x18\f \x01(\x03R\rmaxHourlyNusd\x125\n" +
 	"\x17max_standby_hourly_nusd\x18\r \x01(\x03R\x14maxStandbyHourlyNusdB\x19\n" +
 	"\x17_cheapest_nusd_per_hourB\x17\n" +
-	"\x15_median_nusd_per_hour2\xa8\x01\n" +
+	"\x15_median_nusd_per_hour*\x8d\x02\n" +
+	"\x0fBucketOperation\x12 \n" +
+	"\x1cBUCKET_OPERATION_UNSPECIFIED\x10\x00\x12\x19\n" +
+	"\x15BUCKET_OPERATION_LIST\x10\x01\x12\x18\n" +
+	"\x14BUCKET_OPERATION_GET\x10\x02\x12\x18\n" +
+	"\x14BUCKET_OPERATION_PUT\x10\x03\x12!\n" +
+	"\x1dBUCKET_OPERATION_START_UPLOAD\x10\x04\x12\x1d\n" +
+	"\x19BUCKET_OPERATION_PUT_PART\x10\x05\x12$\n" +
+	" BUCKET_OPERATION_COMPLETE_UPLOAD\x10\x06\x12!\n" +
+	"\x1dBUCKET_OPERATION_ABORT_UPLOAD\x10\a2\x89\x02\n" +
 	"\vTaskService\x12J\n" +
 	"\vReportTasks\x12\x1c.joule.v1.ReportTasksRequest\x1a\x1d.joule.v1.ReportTasksResponse\x12M\n" +
-	"\fFetchSecrets\x12\x1d.joule.v1.FetchSecretsRequest\x1a\x1e.joule.v1.FetchSecretsResponseB=Z;github.com/joulecloud/joule/settlement/api/joule/v1;joulev1b\x06proto3"
+	"\fFetchSecrets\x12\x1d.joule.v1.FetchSecretsRequest\x1a\x1e.joule.v1.FetchSecretsResponse\x12_\n" +
+	"\x12SignBucketRequests\x12#.joule.v1.SignBucketRequestsRequest\x1a$.joule.v1.SignBucketRequestsResponseB=Z;github.com/joulecloud/joule/settlement/api/joule/v1;joulev1b\x06proto3"
 
 var (
 	file_joule_v1_app_proto_rawDescOnce sync.Once
@@ -1649,66 +2089,81 @@ func file_joule_v1_app_proto_rawDescGZIP() []byte {
 	return file_joule_v1_app_proto_rawDescData
 }
 
-var file_joule_v1_app_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
+var file_joule_v1_app_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_joule_v1_app_proto_msgTypes = make([]protoimpl.MessageInfo, 29)
 var file_joule_v1_app_proto_goTypes = []any{
-	(*ReportTasksRequest)(nil),    // 0: joule.v1.ReportTasksRequest
-	(*ReportTasksResponse)(nil),   // 1: joule.v1.ReportTasksResponse
-	(*TaskReports)(nil),           // 2: joule.v1.TaskReports
-	(*TaskReport)(nil),            // 3: joule.v1.TaskReport
-	(*LogLine)(nil),               // 4: joule.v1.LogLine
-	(*TaskReading)(nil),           // 5: joule.v1.TaskReading
-	(*FetchSecretsRequest)(nil),   // 6: joule.v1.FetchSecretsRequest
-	(*FetchSecretsResponse)(nil),  // 7: joule.v1.FetchSecretsResponse
-	(*ReadLogRequest)(nil),        // 8: joule.v1.ReadLogRequest
-	(*ReadLogResponse)(nil),       // 9: joule.v1.ReadLogResponse
-	(*Secret)(nil),                // 10: joule.v1.Secret
-	(*SetSecretRequest)(nil),      // 11: joule.v1.SetSecretRequest
-	(*RemoveSecretRequest)(nil),   // 12: joule.v1.RemoveSecretRequest
-	(*ListSecretsRequest)(nil),    // 13: joule.v1.ListSecretsRequest
-	(*ListSecretsResponse)(nil),   // 14: joule.v1.ListSecretsResponse
-	(*GetJobMetricsRequest)(nil),  // 15: joule.v1.GetJobMetricsRequest
-	(*GetJobMetricsResponse)(nil), // 16: joule.v1.GetJobMetricsResponse
-	(*JobMetrics)(nil),            // 17: joule.v1.JobMetrics
-	(*ServiceMetrics)(nil),        // 18: joule.v1.ServiceMetrics
-	(*TaskMetrics)(nil),           // 19: joule.v1.TaskMetrics
-	(*EstimateJobRequest)(nil),    // 20: joule.v1.EstimateJobRequest
-	(*EstimateJobResponse)(nil),   // 21: joule.v1.EstimateJobResponse
-	(*GroupEstimate)(nil),         // 22: joule.v1.GroupEstimate
-	(*HostAuth)(nil),              // 23: joule.v1.HostAuth
-	(*Job)(nil),                   // 24: joule.v1.Job
-	(*Event)(nil),                 // 25: joule.v1.Event
-	(*Answers)(nil),               // 26: joule.v1.Answers
-	(*JobTask)(nil),               // 27: joule.v1.JobTask
-	(*HostCost)(nil),              // 28: joule.v1.HostCost
+	(BucketOperation)(0),               // 0: joule.v1.BucketOperation
+	(*ReportTasksRequest)(nil),         // 1: joule.v1.ReportTasksRequest
+	(*ReportTasksResponse)(nil),        // 2: joule.v1.ReportTasksResponse
+	(*TaskReports)(nil),                // 3: joule.v1.TaskReports
+	(*TaskReport)(nil),                 // 4: joule.v1.TaskReport
+	(*LogLine)(nil),                    // 5: joule.v1.LogLine
+	(*TaskReading)(nil),                // 6: joule.v1.TaskReading
+	(*FetchSecretsRequest)(nil),        // 7: joule.v1.FetchSecretsRequest
+	(*FetchSecretsResponse)(nil),       // 8: joule.v1.FetchSecretsResponse
+	(*SignBucketRequestsRequest)(nil),  // 9: joule.v1.SignBucketRequestsRequest
+	(*BucketRequests)(nil),             // 10: joule.v1.BucketRequests
+	(*BucketRequest)(nil),              // 11: joule.v1.BucketRequest
+	(*SignBucketRequestsResponse)(nil), // 12: joule.v1.SignBucketRequestsResponse
+	(*SignedBucketRequest)(nil),        // 13: joule.v1.SignedBucketRequest
+	(*ReadLogRequest)(nil),             // 14: joule.v1.ReadLogRequest
+	(*ReadLogResponse)(nil),            // 15: joule.v1.ReadLogResponse
+	(*Secret)(nil),                     // 16: joule.v1.Secret
+	(*SetSecretRequest)(nil),           // 17: joule.v1.SetSecretRequest
+	(*RemoveSecretRequest)(nil),        // 18: joule.v1.RemoveSecretRequest
+	(*ListSecretsRequest)(nil),         // 19: joule.v1.ListSecretsRequest
+	(*ListSecretsResponse)(nil),        // 20: joule.v1.ListSecretsResponse
+	(*GetJobMetricsRequest)(nil),       // 21: joule.v1.GetJobMetricsRequest
+	(*GetJobMetricsResponse)(nil),      // 22: joule.v1.GetJobMetricsResponse
+	(*JobMetrics)(nil),                 // 23: joule.v1.JobMetrics
+	(*ServiceMetrics)(nil),             // 24: joule.v1.ServiceMetrics
+	(*TaskMetrics)(nil),                // 25: joule.v1.TaskMetrics
+	(*EstimateJobRequest)(nil),         // 26: joule.v1.EstimateJobRequest
+	(*EstimateJobResponse)(nil),        // 27: joule.v1.EstimateJobResponse
+	(*GroupEstimate)(nil),              // 28: joule.v1.GroupEstimate
+	nil,                                // 29: joule.v1.SignedBucketRequest.HeadersEntry
+	(*HostAuth)(nil),                   // 30: joule.v1.HostAuth
+	(*Job)(nil),                        // 31: joule.v1.Job
+	(*Event)(nil),                      // 32: joule.v1.Event
+	(*Answers)(nil),                    // 33: joule.v1.Answers
+	(*JobTask)(nil),                    // 34: joule.v1.JobTask
+	(*HostCost)(nil),                   // 35: joule.v1.HostCost
 }
 var file_joule_v1_app_proto_depIdxs = []int32{
-	23, // 0: joule.v1.ReportTasksRequest.auth:type_name -> joule.v1.HostAuth
-	3,  // 1: joule.v1.TaskReports.tasks:type_name -> joule.v1.TaskReport
-	4,  // 2: joule.v1.TaskReport.lines:type_name -> joule.v1.LogLine
-	5,  // 3: joule.v1.TaskReport.reading:type_name -> joule.v1.TaskReading
-	23, // 4: joule.v1.FetchSecretsRequest.auth:type_name -> joule.v1.HostAuth
-	4,  // 5: joule.v1.ReadLogResponse.lines:type_name -> joule.v1.LogLine
-	10, // 6: joule.v1.ListSecretsResponse.secrets:type_name -> joule.v1.Secret
-	17, // 7: joule.v1.GetJobMetricsResponse.jobs:type_name -> joule.v1.JobMetrics
-	24, // 8: joule.v1.JobMetrics.job:type_name -> joule.v1.Job
-	18, // 9: joule.v1.JobMetrics.services:type_name -> joule.v1.ServiceMetrics
-	19, // 10: joule.v1.JobMetrics.tasks:type_name -> joule.v1.TaskMetrics
-	25, // 11: joule.v1.JobMetrics.failovers:type_name -> joule.v1.Event
-	26, // 12: joule.v1.ServiceMetrics.total:type_name -> joule.v1.Answers
-	26, // 13: joule.v1.ServiceMetrics.last_minute:type_name -> joule.v1.Answers
-	27, // 14: joule.v1.TaskMetrics.task:type_name -> joule.v1.JobTask
-	5,  // 15: joule.v1.TaskMetrics.reading:type_name -> joule.v1.TaskReading
-	22, // 16: joule.v1.EstimateJobResponse.groups:type_name -> joule.v1.GroupEstimate
-	28, // 17: joule.v1.GroupEstimate.ranking:type_name -> joule.v1.HostCost
-	0,  // 18: joule.v1.TaskService.ReportTasks:input_type -> joule.v1.ReportTasksRequest
-	6,  // 19: joule.v1.TaskService.FetchSecrets:input_type -> joule.v1.FetchSecretsRequest
-	1,  // 20: joule.v1.TaskService.ReportTasks:output_type -> joule.v1.ReportTasksResponse
-	7,  // 21: joule.v1.TaskService.FetchSecrets:output_type -> joule.v1.FetchSecretsResponse
-	20, // [20:22] is the sub-list for method output_type
-	18, // [18:20] is the sub-list for method input_type
-	18, // [18:18] is the sub-list for extension type_name
-	18, // [18:18] is the sub-list for extension extendee
-	0,  // [0:18] is the sub-list for field type_name
+	30, // 0: joule.v1.ReportTasksRequest.auth:type_name -> joule.v1.HostAuth
+	4,  // 1: joule.v1.TaskReports.tasks:type_name -> joule.v1.TaskReport
+	5,  // 2: joule.v1.TaskReport.lines:type_name -> joule.v1.LogLine
+	6,  // 3: joule.v1.TaskReport.reading:type_name -> joule.v1.TaskReading
+	30, // 4: joule.v1.FetchSecretsRequest.auth:type_name -> joule.v1.HostAuth
+	30, // 5: joule.v1.SignBucketRequestsRequest.auth:type_name -> joule.v1.HostAuth
+	11, // 6: joule.v1.BucketRequests.requests:type_name -> joule.v1.BucketRequest
+	0,  // 7: joule.v1.BucketRequest.operation:type_name -> joule.v1.BucketOperation
+	13, // 8: joule.v1.SignBucketRequestsResponse.requests:type_name -> joule.v1.SignedBucketRequest
+	29, // 9: joule.v1.SignedBucketRequest.headers:type_name -> joule.v1.SignedBucketRequest.HeadersEntry
+	5,  // 10: joule.v1.ReadLogResponse.lines:type_name -> joule.v1.LogLine
+	16, // 11: joule.v1.ListSecretsResponse.secrets:type_name -> joule.v1.Secret
+	23, // 12: joule.v1.GetJobMetricsResponse.jobs:type_name -> joule.v1.JobMetrics
+	31, // 13: joule.v1.JobMetrics.job:type_name -> joule.v1.Job
+	24, // 14: joule.v1.JobMetrics.services:type_name -> joule.v1.ServiceMetrics
+	25, // 15: joule.v1.JobMetrics.tasks:type_name -> joule.v1.TaskMetrics
+	32, // 16: joule.v1.JobMetrics.failovers:type_name -> joule.v1.Event
+	33, // 17: joule.v1.ServiceMetrics.total:type_name -> joule.v1.Answers
+	33, // 18: joule.v1.ServiceMetrics.last_minute:type_name -> joule.v1.Answers
+	34, // 19: joule.v1.TaskMetrics.task:type_name -> joule.v1.JobTask
+	6,  // 20: joule.v1.TaskMetrics.reading:type_name -> joule.v1.TaskReading
+	28, // 21: joule.v1.EstimateJobResponse.groups:type_name -> joule.v1.GroupEstimate
+	35, // 22: joule.v1.GroupEstimate.ranking:type_name -> joule.v1.HostCost
+	1,  // 23: joule.v1.TaskService.ReportTasks:input_type -> joule.v1.ReportTasksRequest
+	7,  // 24: joule.v1.TaskService.FetchSecrets:input_type -> joule.v1.FetchSecretsRequest
+	9,  // 25: joule.v1.TaskService.SignBucketRequests:input_type -> joule.v1.SignBucketRequestsRequest
+	2,  // 26: joule.v1.TaskService.ReportTasks:output_type -> joule.v1.ReportTasksResponse
+	8,  // 27: joule.v1.TaskService.FetchSecrets:output_type -> joule.v1.FetchSecretsResponse
+	12, // 28: joule.v1.TaskService.SignBucketRequests:output_type -> joule.v1.SignBucketRequestsResponse
+	26, // [26:29] is the sub-list for method output_type
+	23, // [23:26] is the sub-list for method input_type
+	23, // [23:23] is the sub-list for extension type_name
+	23, // [23:23] is the sub-list for extension extendee
+	0,  // [0:23] is the sub-list for field type_name
 }
 
 func init() { file_joule_v1_app_proto_init() }
@@ -1721,19 +2176,20 @@ func file_joule_v1_app_proto_init() {
 	file_joule_v1_market_proto_init()
 	file_joule_v1_overview_proto_init()
 	file_joule_v1_app_proto_msgTypes[5].OneofWrappers = []any{}
-	file_joule_v1_app_proto_msgTypes[22].OneofWrappers = []any{}
+	file_joule_v1_app_proto_msgTypes[27].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_joule_v1_app_proto_rawDesc), len(file_joule_v1_app_proto_rawDesc)),
-			NumEnums:      0,
-			NumMessages:   23,
+			NumEnums:      1,
+			NumMessages:   29,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
 		GoTypes:           file_joule_v1_app_proto_goTypes,
 		DependencyIndexes: file_joule_v1_app_proto_depIdxs,
+		EnumInfos:         file_joule_v1_app_proto_enumTypes,
 		MessageInfos:      file_joule_v1_app_proto_msgTypes,
 	}.Build()
 	File_joule_v1_app_proto = out.File

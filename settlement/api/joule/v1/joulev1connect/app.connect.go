@@ -38,6 +38,9 @@ const (
 	// TaskServiceFetchSecretsProcedure is the fully-qualified name of the TaskService's FetchSecrets
 	// RPC.
 	TaskServiceFetchSecretsProcedure = "/joule.v1.TaskService/FetchSecrets"
+	// TaskServiceSignBucketRequestsProcedure is the fully-qualified name of the TaskService's
+	// SignBucketRequests RPC.
+	TaskServiceSignBucketRequestsProcedure = "/joule.v1.TaskService/SignBucketRequests"
 )
 
 // TaskServiceClient is a client for the joule.v1.TaskService service.
@@ -48,6 +51,9 @@ type TaskServiceClient interface {
 	// FetchSecrets returns the secrets that the job of an open lease names. The signed body is
 	// lease_id in decimal, a blank, and public_key in hex.
 	FetchSecrets(context.Context, *v1.FetchSecretsRequest) (*v1.FetchSecretsResponse, error)
+	// SignBucketRequests presigns S3 requests below the prefixes that the job of an open lease names. The
+	// signed body is lease_id in decimal, a blank, and the SHA-256 of requests in hex.
+	SignBucketRequests(context.Context, *v1.SignBucketRequestsRequest) (*v1.SignBucketRequestsResponse, error)
 }
 
 // NewTaskServiceClient constructs a client for the joule.v1.TaskService service. By default, it
@@ -73,13 +79,20 @@ func NewTaskServiceClient(httpClient connect.HTTPClient, baseURL string, opts ..
 			connect.WithSchema(taskServiceMethods.ByName("FetchSecrets")),
 			connect.WithClientOptions(opts...),
 		),
+		signBucketRequests: connect.NewClient[v1.SignBucketRequestsRequest, v1.SignBucketRequestsResponse](
+			httpClient,
+			baseURL+TaskServiceSignBucketRequestsProcedure,
+			connect.WithSchema(taskServiceMethods.ByName("SignBucketRequests")),
+			connect.WithClientOptions(opts...),
+		),
 	}
 }
 
 // taskServiceClient implements TaskServiceClient.
 type taskServiceClient struct {
-	reportTasks  *connect.Client[v1.ReportTasksRequest, v1.ReportTasksResponse]
-	fetchSecrets *connect.Client[v1.FetchSecretsRequest, v1.FetchSecretsResponse]
+	reportTasks        *connect.Client[v1.ReportTasksRequest, v1.ReportTasksResponse]
+	fetchSecrets       *connect.Client[v1.FetchSecretsRequest, v1.FetchSecretsResponse]
+	signBucketRequests *connect.Client[v1.SignBucketRequestsRequest, v1.SignBucketRequestsResponse]
 }
 
 // ReportTasks calls joule.v1.TaskService.ReportTasks.
@@ -100,6 +113,15 @@ func (c *taskServiceClient) FetchSecrets(ctx context.Context, req *v1.FetchSecre
 	return nil, err
 }
 
+// SignBucketRequests calls joule.v1.TaskService.SignBucketRequests.
+func (c *taskServiceClient) SignBucketRequests(ctx context.Context, req *v1.SignBucketRequestsRequest) (*v1.SignBucketRequestsResponse, error) {
+	response, err := c.signBucketRequests.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
 // TaskServiceHandler is an implementation of the joule.v1.TaskService service.
 type TaskServiceHandler interface {
 	// ReportTasks takes output and readings. A host sends them to every server, and may repeat them.
@@ -108,6 +130,9 @@ type TaskServiceHandler interface {
 	// FetchSecrets returns the secrets that the job of an open lease names. The signed body is
 	// lease_id in decimal, a blank, and public_key in hex.
 	FetchSecrets(context.Context, *v1.FetchSecretsRequest) (*v1.FetchSecretsResponse, error)
+	// SignBucketRequests presigns S3 requests below the prefixes that the job of an open lease names. The
+	// signed body is lease_id in decimal, a blank, and the SHA-256 of requests in hex.
+	SignBucketRequests(context.Context, *v1.SignBucketRequestsRequest) (*v1.SignBucketRequestsResponse, error)
 }
 
 // NewTaskServiceHandler builds an HTTP handler from the service implementation. It returns the path
@@ -129,12 +154,20 @@ func NewTaskServiceHandler(svc TaskServiceHandler, opts ...connect.HandlerOption
 		connect.WithSchema(taskServiceMethods.ByName("FetchSecrets")),
 		connect.WithHandlerOptions(opts...),
 	)
+	taskServiceSignBucketRequestsHandler := connect.NewUnaryHandlerSimple(
+		TaskServiceSignBucketRequestsProcedure,
+		svc.SignBucketRequests,
+		connect.WithSchema(taskServiceMethods.ByName("SignBucketRequests")),
+		connect.WithHandlerOptions(opts...),
+	)
 	return "/joule.v1.TaskService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
 		case TaskServiceReportTasksProcedure:
 			taskServiceReportTasksHandler.ServeHTTP(w, r)
 		case TaskServiceFetchSecretsProcedure:
 			taskServiceFetchSecretsHandler.ServeHTTP(w, r)
+		case TaskServiceSignBucketRequestsProcedure:
+			taskServiceSignBucketRequestsHandler.ServeHTTP(w, r)
 		default:
 			http.NotFound(w, r)
 		}
@@ -150,4 +183,8 @@ func (UnimplementedTaskServiceHandler) ReportTasks(context.Context, *v1.ReportTa
 
 func (UnimplementedTaskServiceHandler) FetchSecrets(context.Context, *v1.FetchSecretsRequest) (*v1.FetchSecretsResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.TaskService.FetchSecrets is not implemented"))
+}
+
+func (UnimplementedTaskServiceHandler) SignBucketRequests(context.Context, *v1.SignBucketRequestsRequest) (*v1.SignBucketRequestsResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.TaskService.SignBucketRequests is not implemented"))
 }
