@@ -159,7 +159,11 @@ func (f *fixture) crash(t *testing.T, h *devcluster.Host, fault fault) {
 	if fault.name == clockSet && !*stepClock {
 		t.Skip("needs a machine whose clock may be set: make test-v2")
 	}
-	tasks := f.members(t, h, fault.last)
+	tasks := func() []*member {
+		installation.RLock()
+		defer installation.RUnlock()
+		return f.members(t, h, fault.last)
+	}()
 	frozen := tasks[len(tasks)-1]
 	fault.hit(t, f, h, tasks)
 	frozen.thaw(t, h)
@@ -237,6 +241,10 @@ var newer = sync.OnceValues(func() (dir string, err error) {
 	return dir, nil
 })
 
+// installation is shared by both hosts. A start fails if joule-shim is replaced at that moment (docs/upgrade.md),
+// so one host's upgrade waits for the other's starts.
+var installation sync.RWMutex
+
 // upgrade replaces every program of the host by a newer version while they run,
 // and has plugin and hostd start anew from what was installed.
 func upgrade(t *testing.T, f *fixture, h *devcluster.Host) {
@@ -252,7 +260,11 @@ func upgrade(t *testing.T, f *fixture, h *devcluster.Host) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		replaceFile(t, path, b)
+		func() {
+			installation.Lock()
+			defer installation.Unlock()
+			replaceFile(t, path, b)
+		}()
 	}
 	kill(t, pluginPid(t, h), syscall.SIGKILL)
 	kill(t, hostdPid(t, h), syscall.SIGTERM)

@@ -5,6 +5,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"sync"
 	"testing"
 
 	"github.com/joulecloud/joule/cli/demo/measure"
@@ -14,7 +15,6 @@ import (
 // The demo itself fails if Joule breaks a promise. The tests add that it has measured something.
 func runMeasurement[Report any](t *testing.T, file string, args ...string) (report Report) {
 	t.Helper()
-	besideOthers(t)
 	p, out := programsOrSkip(t), t.TempDir()
 	args = append([]string{"demo", "-nomad", p.Nomad, "-runc", p.Runtime, "-out", out}, args...)
 	printed, err := exec.CommandContext(t.Context(), p.Joule, args...).CombinedOutput()
@@ -26,6 +26,20 @@ func runMeasurement[Report any](t *testing.T, file string, args ...string) (repo
 	succeed(t, err, readErr)
 	succeed(t, json.Unmarshal(text, &report))
 	return report
+}
+
+// loadTurn is held by the test that generates load.
+var loadTurn sync.Mutex
+
+// generateLoad is besideOthers for a test that keeps a core busy. Two of those would starve the other clusters.
+func generateLoad(t *testing.T) {
+	t.Helper()
+	preparePrograms(t)
+	t.Parallel()
+	loadTurn.Lock()
+	t.Cleanup(loadTurn.Unlock)
+	places <- struct{}{}
+	t.Cleanup(func() { <-places })
 }
 
 func needsPrograms(t *testing.T, names ...string) {
@@ -40,6 +54,7 @@ func needsPrograms(t *testing.T, names ...string) {
 
 // TestDemoFailover is `make demo-failover`, with three lost hosts and a task that ends.
 func TestDemoFailover(t *testing.T) {
+	besideOthers(t)
 	r := runMeasurement[measure.Failovers](t, "failover.json", "-failovers", "4")
 	if len(r.SilentHost.All) != 3 || len(r.EndedTask.All) != 1 || len(r.PlainNomad.All) != 1 {
 		t.Error("want 3 outages by a lost host, 1 by a task that ends, and 1 with Nomad alone")
@@ -52,6 +67,7 @@ func TestDemoFailover(t *testing.T) {
 // TestDemoGateway is `make demo-gateway`.
 func TestDemoGateway(t *testing.T) {
 	needsPrograms(t, "nginx", "haproxy")
+	generateLoad(t)
 	r := runMeasurement[measure.Gateway](t, "gateway.json", "-gateway", "10s")
 	if r.Requests == 0 || r.Hosts == 0 || len(r.HAProxy) == 0 {
 		t.Error("want requests, a lost host, and the same behind HAProxy")
@@ -59,6 +75,7 @@ func TestDemoGateway(t *testing.T) {
 }
 
 // D1, D2: `make demo-deploy` with a slow, a crashing and a good version, a lost and a drained host.
+// It runs alone: beside other clusters, fetching its program takes most of its job's deadline.
 func TestDemoDeploy(t *testing.T) {
 	needsPrograms(t, "haproxy")
 	r := runMeasurement[measure.Deploys](t, "deploy.json", "-deploys", "3")
@@ -72,6 +89,7 @@ func TestDemoDeploy(t *testing.T) {
 
 // TestDemoCapacity is `make demo-capacity`.
 func TestDemoCapacity(t *testing.T) {
+	generateLoad(t)
 	r := runMeasurement[measure.Capacity](t, "capacity.json", "-capacity")
 	if r.Requests == 0 || r.Jump.Tasks < 2 || r.Plain.Tasks < 2 || r.WakeMs == 0 {
 		t.Error("want both services to grow, and a request that wakes the pool")
@@ -81,6 +99,7 @@ func TestDemoCapacity(t *testing.T) {
 // TestDemoDatabase is `make demo-database`, with each kind of fault once.
 func TestDemoDatabase(t *testing.T) {
 	needsPostgres(t)
+	generateLoad(t)
 	r := runMeasurement[measure.Database](t, "database.json", "-database", "5")
 	if r.Lost+r.TwoPrimaries > 0 || r.Primaries < 6 {
 		t.Error("want 6 primaries, one after the other, and no commit lost")

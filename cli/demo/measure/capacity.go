@@ -142,6 +142,10 @@ func (c *capacityRun) varyUsers(ctx context.Context) error {
 // scale`.
 func (c *capacityRun) measureManualScaling(ctx context.Context) error {
 	demo.Printf(c.Stdout, "$ # the same for a service with a count of its own\n")
+	// While the woken slot is held, the pool may still grow by a standby.
+	if err := c.waitFor(ctx, "auto", asleepWait, func(p *joulev1.Pool) bool { return p.Held == 0 }); err != nil {
+		return err
+	}
 	if err := c.awaitRest(ctx); err != nil {
 		return err
 	}
