@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"time"
 	"slices"
 	"strings"
 
@@ -21,6 +22,11 @@ import (
 // PinModel replaces a model's branch or tag by its commit or digest, so that all hosts and a later rollback get
 // the same files. It returns their size, or 0 if that isn't known. hubToken is this machine's; it may be "".
 func PinModel(ctx context.Context, m *hostapi.Model, hubToken string) (bytes int64, _ error) {
+	return PinModelWithProgress(ctx, m, hubToken, nil)
+}
+
+// PinModelWithProgress is PinModel, and calls waiting before each wait for the hub's rate limit.
+func PinModelWithProgress(ctx context.Context, m *hostapi.Model, hubToken string, waiting func(time.Duration)) (bytes int64, _ error) {
 	source, err := model.Parse(m.Source)
 	if err != nil {
 		return 0, err
@@ -29,7 +35,7 @@ func PinModel(ctx context.Context, m *hostapi.Model, hubToken string) (bytes int
 	advice := ""
 	switch source.Kind {
 	case model.Hub:
-		bytes, err = pinCommit(ctx, &source, m, hubToken)
+		bytes, err = pinCommit(ctx, &source, m, model.Origin{Transport: http.DefaultTransport, Token: hubToken, Waiting: waiting})
 		advice = "for a private model, set HF_TOKEN on this machine, or name the commit: hf://ORG/NAME@COMMIT"
 	case model.Artifact:
 		bytes, err = pinDigest(ctx, &source)
@@ -47,7 +53,7 @@ func PinModel(ctx context.Context, m *hostapi.Model, hubToken string) (bytes int
 		return 0, nil
 	}
 	exit := refusal.ExitUnavailable
-	if status, ok := errors.AsType[*model.StatusError](err); ok && status.Code < http.StatusInternalServerError {
+	if status, ok := errors.AsType[*model.StatusError](err); ok && status.Code < http.StatusInternalServerError && status.Code != http.StatusTooManyRequests {
 		exit = refusal.ExitNotFound
 	}
 	if errors.Is(err, model.ErrNoFiles) {
@@ -56,12 +62,12 @@ func PinModel(ctx context.Context, m *hostapi.Model, hubToken string) (bytes int
 	return 0, hinted(exit, advice, "--model: %s: %v", given.Short(), err)
 }
 
-func pinCommit(ctx context.Context, source *model.Source, m *hostapi.Model, token string) (bytes int64, _ error) {
+func pinCommit(ctx context.Context, source *model.Source, m *hostapi.Model, origin model.Origin) (bytes int64, _ error) {
 	hub, err := model.Endpoint(m.Endpoint)
 	if err != nil {
 		return 0, err
 	}
-	commit, files, err := model.Origin{Transport: http.DefaultTransport, Token: token}.List(ctx, hub, *source, m.Include)
+	commit, files, err := origin.List(ctx, hub, *source, m.Include)
 	source.Revision = commit
 	for _, f := range files {
 		bytes += f.Size

@@ -12,6 +12,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/remote/transport"
 
 	"github.com/joulecloud/joule/driver/machine"
+	"github.com/joulecloud/joule/internal/model"
 )
 
 // busyError is a registry's answer that it can't serve now: 429 or 503.
@@ -35,7 +36,7 @@ func checkBusy(resp *http.Response) error {
 	if resp.StatusCode != http.StatusTooManyRequests && resp.StatusCode != http.StatusServiceUnavailable {
 		return nil
 	}
-	after := retryAfter(resp.Header.Get("Retry-After"), time.Now())
+	after := max(retryAfter(resp.Header.Get("Retry-After"), time.Now()), model.RateLimitWait(resp))
 	err := transport.CheckError(resp, http.StatusOK)
 	return &busyError{after, errors.Join(err, resp.Body.Close())}
 }

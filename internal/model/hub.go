@@ -9,7 +9,10 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"regexp"
+	"strconv"
 	"strings"
+	"time"
 )
 
 // DefaultHub is the hub of hf:// references that name no other endpoint.
@@ -18,6 +21,8 @@ const DefaultHub = "https://huggingface.co"
 const (
 	listingBytesMax = 32 << 20
 	fileBytesMax    = 1 << 42
+
+	rateLimitPatience = 6 * time.Minute // the hub counts requests in windows of 5 minutes
 )
 
 // Endpoint checks a hub's address, and returns it without a final slash. "" is DefaultHub.
@@ -33,24 +38,81 @@ func Endpoint(text string) (*url.URL, error) {
 type Origin struct {
 	Transport http.RoundTripper
 	Token     string // "": none
+
+	Waiting func(time.Duration) // if not nil, is told of each wait for a rate limit
 }
 
 // StatusError is an origin's refusal.
-type StatusError struct{ Code int }
+type StatusError struct {
+	Code  int
+	Gated bool          // the hub says that the model's owner must grant access
+	Wait  time.Duration // until a rate limit ends; 0: unknown
+}
 
 func (e *StatusError) Error() string {
 	text := fmt.Sprintf("the server answers %d %s", e.Code, http.StatusText(e.Code))
-	switch e.Code {
-	case http.StatusUnauthorized, http.StatusForbidden:
+	switch {
+	case e.Gated && e.Code == http.StatusForbidden:
+		return text + ": the model is gated, and the token has no access yet. Accept the terms on the model's page with the token's account, " +
+			"and wait until its owner approves. A fine-grained token also needs the permission to read gated repositories"
+	case e.Gated:
+		return text + ": the model is gated. Accept the terms on the model's page, and give a token of that account"
+	case e.Code == http.StatusUnauthorized, e.Code == http.StatusForbidden:
 		return text + ": the model doesn't exist, or is private or gated and needs a token"
-	case http.StatusNotFound:
+	case e.Code == http.StatusTooManyRequests:
+		return text + ": its rate limit is used up. Try again later; a token raises the limit"
+	case e.Code == http.StatusNotFound:
 		return text + ": there is no such model, revision or file"
 	}
 	return text
 }
 
 // Get requests a URL, or a range of it such as "0-0", and follows redirects. Statuses from 400 on are a *StatusError.
+// After a 429 it waits and asks again, for up to rateLimitPatience.
 func (o Origin) Get(ctx context.Context, address, byteRange string) (*http.Response, error) {
+	patience := rateLimitPatience
+	for backoff := time.Second; ; backoff *= 2 {
+		resp, err := o.getOnce(ctx, address, byteRange)
+		status, refused := errors.AsType[*StatusError](err)
+		if !refused || status.Code != http.StatusTooManyRequests {
+			return resp, err
+		}
+		pause := max(status.Wait, backoff)
+		if pause > patience {
+			return nil, err
+		}
+		patience -= pause
+		if o.Waiting != nil {
+			o.Waiting(pause)
+		}
+		select {
+		case <-ctx.Done():
+			return nil, errors.Join(err, ctx.Err())
+		case <-time.After(pause):
+		}
+	}
+}
+
+// rateLimitReset finds the seconds in a RateLimit header such as `"api";r=0;t=55`.
+var rateLimitReset = regexp.MustCompile(`;\s*t=(\d+)`)
+
+// RateLimitWait returns how long a 429 response asks its client to wait, or 0. The Hugging Face hub says it in RateLimit.
+func RateLimitWait(resp *http.Response) time.Duration {
+	if resp.StatusCode != http.StatusTooManyRequests {
+		return 0
+	}
+	text := resp.Header.Get("Retry-After")
+	if reset := rateLimitReset.FindStringSubmatch(resp.Header.Get("RateLimit")); text == "" && reset != nil {
+		text = reset[1]
+	}
+	seconds, err := strconv.ParseUint(text, 10, 31)
+	if err != nil {
+		return 0
+	}
+	return time.Duration(seconds) * time.Second
+}
+
+func (o Origin) getOnce(ctx context.Context, address, byteRange string) (*http.Response, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, address, nil)
 	if err != nil {
 		return nil, err
@@ -72,7 +134,7 @@ func (o Origin) Get(ctx context.Context, address, byteRange string) (*http.Respo
 	}
 	if resp.StatusCode >= http.StatusBadRequest {
 		_ = resp.Body.Close()
-		return nil, &StatusError{resp.StatusCode}
+		return nil, &StatusError{Code: resp.StatusCode, Gated: resp.Header.Get("X-Error-Code") == "GatedRepo", Wait: RateLimitWait(resp)}
 	}
 	return resp, nil
 }

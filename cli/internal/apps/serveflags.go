@@ -36,7 +36,7 @@ func modelFlags() []cli.Flag {
 	return []cli.Flag{
 		repeatedFlag("model", "mount a model read-only at /models/NAME; `SOURCE` is hf://ORG/NAME[@REVISION][/FILES], oci://REGISTRY/NAME:TAG or URL#sha256=DIGEST, "+
 			"optionally after /PATH=; may be repeated"),
-		frame.TextFlag("model-include", "download only the model's files that match these `PATTERNS`, such as '*.safetensors,*.json'"),
+		frame.TextFlag("model-include", "download only the model's files that match these `PATTERNS`, such as '*.safetensors,*.json,*.jinja'"),
 		frame.TextFlag("model-secret", "the `NAME` of a secret with the token for a private model, or with USER:PASSWORD for its registry"),
 	}
 }
@@ -151,15 +151,25 @@ func parseModel(text string) (m hostapi.Model, _ error) {
 	return m, m.Validate()
 }
 
+// pinModel resolves one model. Waits for the hub's rate limit don't count towards the command's timeout.
+func pinModel(in *frame.Invocation, m *hostapi.Model) (bytes int64, _ error) {
+	ctx, cancel := context.WithCancelCause(in.CLI.Context)
+	defer cancel(nil)
+	timeout := time.AfterFunc(in.Timeout, func() { cancel(context.DeadlineExceeded) })
+	defer timeout.Stop()
+	return app.PinModelWithProgress(ctx, m, strings.TrimSpace(os.Getenv("HF_TOKEN")), func(wait time.Duration) {
+		timeout.Reset(wait + in.Timeout)
+		in.Hint("the hub's rate limit is used up, so the next try is in %v", wait)
+	})
+}
+
 // pinModels resolves the branches and tags of the models that the flags name.
 func pinModels(in *frame.Invocation, s *app.Spec) error {
 	if !in.CLI.IsSet("model") {
 		return nil
 	}
 	for i := range s.Models {
-		ctx, cancel := context.WithTimeout(in.CLI.Context, in.Timeout)
-		bytes, err := app.PinModel(ctx, &s.Models[i], strings.TrimSpace(os.Getenv("HF_TOKEN")))
-		cancel()
+		bytes, err := pinModel(in, &s.Models[i])
 		if err != nil {
 			return err
 		}

@@ -123,8 +123,12 @@ func (h *Hub) resolve(w http.ResponseWriter, r *http.Request) {
 	switch {
 	case c == nil || c.Files[r.PathValue("file")] == nil:
 		http.Error(w, "Entry not found", http.StatusNotFound)
-	case c.Token != "" && r.Header.Get("Authorization") != "Bearer "+c.Token:
+	case c.Token != "" && r.Header.Get("Authorization") == "":
+		w.Header().Set("X-Error-Code", "GatedRepo")
 		http.Error(w, "Access to this model is restricted", http.StatusUnauthorized)
+	case c.Token != "" && r.Header.Get("Authorization") != "Bearer "+c.Token:
+		w.Header().Set("X-Error-Code", "GatedRepo")
+		http.Error(w, "You are not in the authorized list", http.StatusForbidden)
 	case c.Files[r.PathValue("file")].Size() >= lfsFrom:
 		http.Redirect(w, r, h.storage+r.URL.EscapedPath(), http.StatusFound)
 	default:
