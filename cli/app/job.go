@@ -26,6 +26,7 @@ const gpuPrefix, gpuSuffix = `(?i)\b`, `\b`
 var jobComments = map[string]string{
 	"joule_app":         "`joule deploy` may change this job",
 	nomad.MaxHourlyMeta: "the price cap per task, in USD",
+	nomad.StrictCapMeta: "the cap also limits what the task's usage costs",
 	"joule_release":     "`joule deploy` runs this command before a new version",
 	"joule_url":         "the health check carries this host name and scheme",
 	"joule_pulled":      "another time makes hosts look the image's tag up again",
@@ -71,7 +72,7 @@ func (s *Spec) jobSpec() *jobspec.Spec {
 		Name: s.Name, Namespace: s.Namespace, GroupName: s.Name, TaskName: "app", Batch: s.isBatch(),
 		Image: s.Image, Command: s.Command, Env: map[string]string{}, PullLimit: s.StartLimit, LogKeep: fmt.Sprint(s.LogKeepMiB, "m"),
 		CPU: s.CPU, MemoryMiB: s.MemoryMiB, GPUs: s.GPUs, GPUPattern: GPUPattern(s.GPU),
-		MaxPrice: s.MaxPrice, Budget: s.Budget, MaxHourly: s.MaxHourly, MaxStandbyHourly: s.MaxStandbyHourly,
+		MaxPrice: s.MaxPrice, Budget: s.Budget, MaxHourly: s.MaxHourly, MaxStandbyHourly: s.MaxStandbyHourly, StrictCap: s.StrictCap,
 		Secrets: s.Secrets, AuthSecret: s.AuthSecret, Suppliers: s.Suppliers, Reach: s.Reach,
 		Models: s.Models, CacheBytes: s.ImageBytes + s.ModelBytes, RequireKey: s.RequireKey,
 	}

@@ -51,6 +51,7 @@ func specOf(job *api.Job) *Spec {
 		Terms: Terms{Min: *g.Count, Max: *g.Count, OnlySuppliers: List(job.Meta["joule_suppliers"])}}
 	s.SecretsVersion, _ = strconv.ParseUint(job.Meta["joule_secrets"], 10, 64)
 	s.MaxHourly, s.MaxStandbyHourly = job.Meta[nomad.MaxHourlyMeta], job.Meta[nomad.MaxStandbyHourlyMeta]
+	s.StrictCap = job.Meta[nomad.StrictCapMeta] == "true"
 	s.PulledAt = job.Meta["joule_pulled"]
 	_, _ = fmt.Sscan(job.Meta["joule_sizes"], &s.ImageBytes, &s.ModelBytes) // most jobs have none
 	s.PublicURL = job.Meta["joule_url"]

@@ -71,6 +71,7 @@ type Terms struct {
 
 	MaxHourly        string // the price cap per task, in USD an hour, or nomad.NoPriceCap; "": the default
 	MaxStandbyHourly string // only the default cap has one
+	StrictCap        bool   // the customer typed MaxHourly, so it also limits what usage costs
 }
 
 // Serves reports whether the app gets requests.
@@ -131,6 +132,9 @@ func (s *Spec) Settings() map[string]string {
 		out["port"] = ""
 	}
 	out["max-hourly"], out["max-hourly on standby"] = s.MaxHourly, s.MaxStandbyHourly
+	if s.StrictCap {
+		out["max-hourly applies to"] = "all usage"
+	}
 	out["command"] = strings.Trim(fmt.Sprintf("%q", s.Command), "[]")
 	for name, value := range s.Env {
 		out["env "+name] = fmt.Sprintf("%q", value)

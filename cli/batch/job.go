@@ -32,6 +32,7 @@ type Spec struct {
 	MaxPrice       map[string]string // USD per hour, by dimension
 	Budget         string            // USD; "": none
 	MaxHourly      string            // the price cap in USD; "": none
+	StrictCap      bool              // MaxHourly also limits what the task's usage costs
 	Cheapest       []string          // host names, cheapest first; Joule's servers use their own ranking instead
 
 	Label               string // bills it with the other runs that have this label
@@ -102,7 +103,7 @@ func (s *Spec) jobSpec(name string) *jobspec.Spec {
 		Name: name, Namespace: s.Namespace, GroupName: "run", TaskName: taskName, Batch: true,
 		Image: s.Image, Command: s.Command, Env: s.Env, PullLimit: s.PullLimit, Network: s.Network,
 		CPU: s.CPU, MemoryMiB: s.MemoryMiB, GPUs: s.GPUs, GPUPattern: s.GPUModel,
-		MaxPrice: s.MaxPrice, Budget: s.Budget, MaxHourly: s.MaxHourly,
+		MaxPrice: s.MaxPrice, Budget: s.Budget, MaxHourly: s.MaxHourly, StrictCap: s.StrictCap,
 		Secrets: s.Secrets, AuthSecret: s.AuthSecret, Suppliers: s.Suppliers, Reach: s.Reach,
 		Models: s.Models, CacheBytes: s.ModelBytes,
 	}

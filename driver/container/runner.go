@@ -379,6 +379,9 @@ func (p *process) Cleanup(ctx context.Context) error {
 // SetCores implements Proc.
 func (p *process) SetCores(cores string) error { return p.Group().SetCores(cores) }
 
+// LimitCPU lets the task use so many thousandths of a core.
+func (p *process) LimitCPU(milliCores int64) error { return p.Group().LimitCPU(milliCores) }
+
 // OOMKills implements Proc.
 func (p *process) OOMKills() *uint64 { return p.Group().OOMKills() }
 

@@ -184,6 +184,7 @@ func (t *task) beginChain(grant *session.Grant, req *hostapi.StartRequest) error
 func (t *task) permit(ctx context.Context, p container.Proc) error {
 	t.meterMu.Lock()
 	t.openProbes()
+	t.keepWithinCap()
 	t.meterMu.Unlock()
 	err := givenUp(ctx)
 	if err == nil {

@@ -273,6 +273,7 @@ func (t *task) checkpoint(next time.Duration, mayBeProvisional bool) (spool.Upda
 		t.log.Error("checkpoint doesn't fit the meter", "error", err)
 		return spool.Update{}, false
 	}
+	t.keepWithinCap()
 	u := spool.Update{Lease: t.lease(), Base: t.base}
 	mayDelay := !t.behind && t.d.ctx.Err() == nil
 	switch {

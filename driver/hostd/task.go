@@ -72,6 +72,7 @@ type task struct {
 	base    uint64                      // see spool.Update.Base
 	probes  [dimension.Extras]readProbe // nil: not metered, or not opened yet
 	behind  bool                        // not all that it used under its epoch is in the spool
+	capped  capState
 
 	// These are atomic, or have a lock of their own.
 	stage      atomic.Uint32                     // see lifecycle

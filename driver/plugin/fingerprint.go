@@ -146,6 +146,9 @@ func describe(info *hostapi.HostInfo, err error, last *nomadpb.FingerprintRespon
 	flag(".isolation.cpu_hard_limit", info.CPUHardLimit)
 	set(".isolation", info.Isolation.Tier())
 	// A hostd that is older than the plugin doesn't say.
+	if info.StrictCap {
+		flag(".strict_cap", true)
+	}
 	if info.Metering != "" {
 		set(".metering", info.Metering)
 	}

@@ -104,6 +104,14 @@ type Grant struct {
 	// Metered names the extra dimensions that the lease has a price for. The host reports no
 	// others, so it never sends a server a dimension that the server doesn't know.
 	Metered []string `json:"metered,omitempty"`
+
+	Cap *Cap `json:"cap,omitempty"` // nil: all usage is paid
+}
+
+// Cap is what a lease's price cap leaves for CPU time and the extra dimensions.
+type Cap struct {
+	NUSDPerHour int64            `json:"nusd_per_hour"`
+	Prices      dimension.Prices `json:"prices"`
 }
 
 // Sessions are a host's sessions to all its servers. All methods are safe for
@@ -342,6 +350,9 @@ func (s *Sessions) OpenLease(ctx context.Context, allocID, task, invocation stri
 			Notes: resp.GetNotes(), Rollout: rollout(resp.GetRollout()),
 		}
 		grant.Prices = wire.PricesOf(p.Vector())
+		if resp.AllowanceNusdPerHour != nil {
+			grant.Cap = &Cap{NUSDPerHour: resp.GetAllowanceNusdPerHour(), Prices: p.Vector()}
+		}
 		for i, nusd := range p.Vector() {
 			if i >= dimension.Core && nusd != 0 {
 				grant.Metered = append(grant.Metered, dimension.Table[i].Name)

@@ -117,6 +117,8 @@ func (b *books) entry(e *ledger.Entry) {
 		b.opened(e, f)
 	case *ledger.ExtraAgreed:
 		b.extraAgreed(e, f)
+	case *ledger.LeaseCapped:
+		b.capped(e, f)
 	case *ledger.ExtraUsage:
 		b.extraUsage(e, f)
 	case *ledger.LeaseClosed:

@@ -24,8 +24,14 @@ func (b *books) fineFact(e *ledger.Entry) bool {
 	switch f := e.Fact.(type) {
 	case *ledger.FineScheduleSet:
 		b.stakes.schedule = f.FineSchedule
+	case *ledger.LeaseReported:
+		b.reported(e, f)
 	case *ledger.FineProposed:
 		b.r.checked(CheckFines)
+		if f.Reason == ledger.FineWrongResults {
+			b.upheld(e, f)
+			break
+		}
 		if int(f.ID) != len(b.stakes.fines)+1 || b.stakes.suppliers[f.Supplier] == nil || f.Operator == "" || f.Why == "" ||
 			f.Reason.Side() != ledger.SideSupplier || f.LapsesAt != later(e.Time, b.stakes.schedule.AppealMs) {
 			b.find(CheckFines, e, "fine %d is proposed by %q for %s of supplier %d, to lapse at %d", f.ID, f.Operator, f.Reason, f.Supplier, f.LapsesAt)
@@ -63,7 +69,7 @@ func (b *books) fineIssued(e *ledger.Entry, f *ledger.FineIssued) {
 		return
 	default:
 		old := &b.stakes.fines[f.ID-1]
-		if old.state != ledger.FineProposedState || e.Time >= old.ends || f.Approved == "" || f.Approved == old.proposer ||
+		if old.state != ledger.FineProposedState || e.Time >= old.ends || f.Approved == "" || f.Approved == old.proposer || old.proposer == "" ||
 			!slices.Equal(f.Evidence, old.Evidence) || f.Plan.Reason != old.Plan.Reason || f.Plan.Lease != old.Plan.Lease || f.Plan.Supplier != old.Plan.Supplier {
 			b.find(CheckFines, e, "fine %d, %s, proposed by %q until %d, is approved by %q", f.ID, old.state, old.proposer, old.ends, f.Approved)
 		}
@@ -78,17 +84,21 @@ func (b *books) fineIssued(e *ledger.Entry, f *ledger.FineIssued) {
 		b.links = append(b.links, link{by: e.Seq, block: b.block, entry: ev.Entry, evidence: true, hash: ev.Hash, lease: f.Plan.Lease,
 			reason: f.Plan.Reason, own: f.Approved == "", after: e.Time - ledger.Time(b.stakes.policy.UnbondMs)})
 	}
-	if want := b.plan(f, s, e.Time); want != f.Plan {
+	want := b.plan(f, f.Plan.Reason, s, e.Time)
+	if f.Plan.Reason == ledger.FineWrongResults {
+		want = b.reportPlan(f, s, e.Time)
+	}
+	if want != f.Plan {
 		b.find(CheckFines, e, "fine %d is %+v, the schedule gives %+v", f.ID, f.Plan, want)
 	}
 	s.fines = append(s.fines, f.ID)
 	b.takeFine(row, s)
 }
 
-// plan works the fine out again.
-func (b *books) plan(f *ledger.FineIssued, s *staker, now ledger.Time) ledger.FinePlan {
+// plan works the fine out again, by the schedule's rule for a reason.
+func (b *books) plan(f *ledger.FineIssued, ruleFor ledger.FineReason, s *staker, now ledger.Time) ledger.FinePlan {
 	p := ledger.FinePlan{Supplier: f.Plan.Supplier, Lease: f.Plan.Lease, Reason: f.Plan.Reason, FinalAt: later(now, b.stakes.schedule.AppealMs)}
-	i := slices.IndexFunc(b.stakes.schedule.Rules, func(r ledger.FineRule) bool { return r.Reason == p.Reason })
+	i := slices.IndexFunc(b.stakes.schedule.Rules, func(r ledger.FineRule) bool { return r.Reason == ruleFor })
 	if i < 0 {
 		return p
 	}
@@ -135,6 +145,18 @@ func (b *books) plan(f *ledger.FineIssued, s *staker, now ledger.Time) ledger.Fi
 		amount = room
 	}
 	p.Amount = nj(amount)
+	b.planSources(&p, s)
+	if remedy.Sign() > 0 {
+		p.Remedy = min(p.Taken(), nj(ceilDiv(remedy.Mul(remedy, nano), big.NewInt(int64(b.rates.all[b.rates.inForce])))))
+	}
+	if p.Remedy > 0 && b.stakes.revisedTwice {
+		p.Remedy = min(p.Remedy, b.uncompensated(p.Lease, s))
+	}
+	return p
+}
+
+// planSources takes a fine's amount from earnings, stake and unbonding stake, in this order.
+func (b *books) planSources(p *ledger.FinePlan, s *staker) {
 	left := p.Amount
 	take := func(account string) ledger.NJ {
 		n := min(left, ledger.NJ(b.balanceOf(account)))
@@ -144,13 +166,6 @@ func (b *books) plan(f *ledger.FineIssued, s *staker, now ledger.Time) ledger.Fi
 	p.FromEarnings = take("supplier/" + s.name)
 	p.FromStake = take("stake/" + s.name)
 	p.FromUnbonding = take("unbonding/" + s.name)
-	if remedy.Sign() > 0 {
-		p.Remedy = min(p.Taken(), nj(ceilDiv(remedy.Mul(remedy, nano), big.NewInt(int64(b.rates.all[b.rates.inForce])))))
-	}
-	if p.Remedy > 0 && b.stakes.revisedTwice {
-		p.Remedy = min(p.Remedy, b.uncompensated(p.Lease, s))
-	}
-	return p
 }
 
 // uncompensated returns what a lease's customer has paid, less refunds and earlier remedies.
@@ -233,6 +248,8 @@ func (b *books) fineChanged(e *ledger.Entry, c *ledger.FineChanged) {
 	live, in := f.state == ledger.FineInEscrow || f.state == ledger.FineAppealed, e.Time < f.ends
 	var ok bool
 	switch c.State {
+	case ledger.FineProposedState: // the supplier answers a report
+		ok = f.state == ledger.FineProposedState && f.Plan.Reason == ledger.FineWrongResults && in && c.By == s.name && c.FinalAt == f.ends
 	case ledger.FineAppealed:
 		ok = f.state == ledger.FineInEscrow && in && c.By == s.name && c.FinalAt == later(e.Time, b.stakes.schedule.AppealMs)
 	case ledger.FineVoided:

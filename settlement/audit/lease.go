@@ -28,6 +28,7 @@ type lease struct {
 	closed   bool
 	touched  bool
 	extra    *extraBooks // nil: it has no price for an extra dimension
+	cap      ledger.NUSD // per hour; 0: none
 
 	standbyPercent uint8 // of the prices; 0 without a pool
 	// It ended with a charge in JOULE that waits for a rate.
@@ -130,6 +131,7 @@ func (b *books) usage(e *ledger.Entry) {
 	l.cost = sumOf(l.costOf(u))
 	b.slotTime(e, u)
 	b.checkExtraBounds(e, l.extra)
+	b.checkCap(e, l)
 	if l.PayIn == ledger.JOULE {
 		b.invoiceable(l, l.cost.big().Int64()-before.big().Int64())
 		// A charge below 1 nJ leaves no transfer, only a remainder.

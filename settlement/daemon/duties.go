@@ -88,7 +88,8 @@ func (p *parts) background(cfg *Config) ([]func(context.Context), error) {
 
 	duties := []leader.Duty{p.failover.Run, scaler.Run, evictor.Run, enforcer.Run, rollouts.Run, p.directory.OpenPools, payouts.Run, notifier.Run,
 		p.server.CloseEndedLeases, p.tenants.Enforce}
-	duties = append(duties, p.notary.SealWhenDue)
+	orphans := &enforce.Orphans{Node: p.node, Mirror: p.nomad.state, Nomad: p.nomad, Heard: p.server.Heard, Log: p.log}
+	duties = append(duties, p.notary.SealWhenDue, orphans.Run)
 	duties = append(duties, p.marketDuties()...)
 	if evictions.Purge {
 		absences := &reliability.Absences{Ledger: p.node, View: p.nomad.state, Nomad: p.nomad, Heard: p.server.Heard, Log: p.log}

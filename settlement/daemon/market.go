@@ -50,7 +50,8 @@ func (p *parts) openMarket(cfg *Config, sc *server.Config) error {
 	p.starts = &reliability.Starts{State: p.nomad.state, Nomad: p.nomad.API(), Log: p.log}
 	p.judge = &reliability.Judge{Node: p.node, Starts: p.starts.Proved, Hosts: p.nomad, Log: p.log}
 	online := func(id ledger.HostID) bool { return p.server.Silent(uint32(id)) < offlineAfter }
-	p.market = market.New(market.Ranker{Rules: rules, Ledger: p.node, Online: online, FailedFor: p.starts.FailedFor}, p.nomad.API(), p.nomad.state, p.log)
+	ranker := market.Ranker{Rules: rules, Ledger: p.node, Online: online, FailedFor: p.starts.FailedFor, Suspects: p.starts.Suspects}
+	p.market = market.New(ranker, p.nomad.API(), p.nomad.state, p.log)
 	return nil
 }
 

@@ -15,7 +15,12 @@ func billsPage(v *visit) page {
 	invoices := call(v, v.api.ListInvoices, &joulev1.ListInvoicesRequest{Customer: v.Customer}).Invoices
 	slices.Reverse(months.Rows)
 	slices.Reverse(invoices)
+	reports, earlier := newest(v, func(after uint32) ([]*joulev1.Fine, bool) {
+		r, _ := attempt(v, v.api.ListFines, &joulev1.ListFinesRequest{Customer: v.Customer, AfterId: after}) // not for cashiers
+		return r.GetFines(), r.GetMore()
+	})
 	return page{template: "bills", Title: "Bills", Section: "Bills", Live: true, data: data{
+		"Fines": reports, "Earlier": earlier,
 		"Months":   months,
 		"PayURL":   v.addMoneyURL(v.customerSummary()),
 		"Invoices": invoices,
@@ -64,4 +69,9 @@ func otherUsage(l *joulev1.Lease) string {
 		}
 	}
 	return strings.Join(parts, ", ")
+}
+
+// reportLease opens a case on the customer's word. Attested answers come from `joule map` or `joule lease report`.
+func reportLease(v *visit) {
+	call(v, v.api.ReportLease, &joulev1.ReportLeaseRequest{Key: v.Field("key"), LeaseId: number[uint64](v, "number"), Why: v.Field("why")})
 }

@@ -74,7 +74,7 @@ var routes = map[string]route{
 	"/leases/{number}/receipt":               {show: leaseReceiptPage},
 
 	"/report":            {show: reportPage},
-	"/leases/{number}":   {show: leasePage},
+	"/leases/{number}":   {leasePage, reportLease},
 	"/invoices/{number}": {show: invoicePage},
 	"/fines/{number}":    {finePage, contestFine},
 	"/sessions":          {sessionsPage, endSessions},

@@ -81,7 +81,17 @@ type exhibit struct {
 
 func finePage(v *visit) page {
 	fine := call(v, v.api.GetFine, &joulev1.GetFineRequest{FineId: number[uint32](v, "number")}).Fine
-	v.Supplier = fine.GetPlan().GetSupplier()
+	section := "Stake"
+	if v.Is("customer") {
+		v.Customer, section = fine.GetPlan().GetCustomer(), "Bills"
+	} else {
+		v.Supplier = fine.GetPlan().GetSupplier()
+	}
+	var reported *joulev1.GetReportEvidenceResponse
+	var problem string
+	if fine.GetClaim() != "" {
+		reported, problem = attempt(v, v.api.GetReportEvidence, &joulev1.GetReportEvidenceRequest{FineId: fine.Id})
+	}
 	var exhibits []exhibit
 	var host string
 	for _, e := range fine.GetCase().GetEvidence() {
@@ -92,13 +102,18 @@ func finePage(v *visit) page {
 		}
 		exhibits, host = append(exhibits, x), r.GetLease().GetHost()
 	}
-	return page{template: "fine", Title: fmt.Sprintf("Fine %d", fine.GetId()), Section: "Stake", Live: true, data: data{"Fine": fine, "Exhibits": exhibits, "Host": host, "Rate": v.rate()}}
+	return page{template: "fine", Title: fmt.Sprintf("Fine %d", fine.GetId()), Section: section, Live: true, data: data{
+		"Fine": fine, "Exhibits": exhibits, "Host": host, "Rate": v.rate(), "Reported": reported.GetEvidence(), "ReportedProblem": problem,
+	}}
 }
 
-// contestFine carries out a supplier's appeal, or an operator's voiding.
+// contestFine carries out a supplier's answer or appeal, or an operator's decision.
 func contestFine(v *visit) {
 	id := number[uint32](v, "number")
-	if v.choice("appeal", "void") == "appeal" {
+	if v.Field("do") == "uphold" {
+		report := call(v, v.api.GetFine, &joulev1.GetFineRequest{FineId: id}).Fine
+		call(v, v.api.ProposeFine, &joulev1.ProposeFineRequest{Key: v.Field("key"), Case: report.GetCase(), Why: v.Field("why")})
+	} else if v.choice("appeal", "void") == "appeal" {
 		call(v, v.api.AppealFine, &joulev1.AppealFineRequest{Key: v.Field("key"), FineId: id, Why: v.Field("why")})
 	} else {
 		call(v, v.api.VoidFine, &joulev1.VoidFineRequest{Key: v.Field("key"), FineId: id, Why: v.Field("why")})

@@ -126,6 +126,7 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if up != nil {
 		r.Body = up
 	}
+	x.attestation = h.table.beginAttestation(r)
 	h.proxy.ServeHTTP(down, r)
 }
 
@@ -197,6 +198,7 @@ func (h *Handler) annotateResponse(resp *http.Response) error {
 	resp.Header.Set("Joule-Instance", "L"+strconv.FormatUint(x.by.lease, 10))
 	resp.Header.Set("Joule-Tries", strconv.Itoa(x.tries))
 	resp.Header.Set("Joule-Waited-Ms", strconv.FormatInt(x.waited.Milliseconds(), 10))
+	x.attestation.attach(resp, x.by.lease)
 	x.svc.mu.Lock()
 	stays := x.svc.spec.Affinity
 	x.svc.mu.Unlock()

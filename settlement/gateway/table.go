@@ -27,6 +27,7 @@ type Table struct {
 	customers map[string]*customer
 	hosts     map[string]int // by host key, how many services have a member there, and callers in views
 	private   map[privateName]*service
+	attestKey []byte // nil: no server has sent one
 }
 
 // view is one server's report of the services.
@@ -93,6 +94,9 @@ func (v *view) apply(m *joulev1.FollowResponse) {
 	v.t.mu.Lock()
 	defer v.t.mu.Unlock()
 	v.applyCallers(m)
+	if len(m.AttestationKey) > 0 {
+		v.t.attestKey = m.AttestationKey
+	}
 	var changed []uint32
 	for _, s := range m.Services {
 		v.services[s.Pool] = s

@@ -32,6 +32,8 @@ type exchange struct {
 	tries  int       // tasks that were sent something
 	by     *instance // the task that answered
 	answer io.Closer // closing it releases that task
+
+	attestation *attestation // nil: the client gets none
 }
 
 type exchangeKey struct{}

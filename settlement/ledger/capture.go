@@ -73,6 +73,7 @@ func (l *Ledger) Capture() *Capture {
 		refused:     [2]keyTable{l.refused[0].capture(), l.refused[1].capture()},
 
 		restrictions:  slices.Clone(l.restrictions),
+		hasCaps:       l.hasCaps,
 		holdsEarnings: l.holdsEarnings,
 		earningsHolds: slices.Clone(l.earningsHolds),
 	}}

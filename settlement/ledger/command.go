@@ -137,9 +137,12 @@ const (
 
 	KindDiscardMeasurement CommandKind = 110
 
+	KindOpenCappedLease CommandKind = 111 // an OpenLease with a cap
+	KindReportLease     CommandKind = 112
+
 	// KindLast is the highest kind that this version knows; a new command takes the next.
 	// Each extra dimension has three kinds, which dimension.Table names.
-	KindLast = max(KindDiscardMeasurement, dimension.LastKind)
+	KindLast = max(KindReportLease, dimension.LastKind)
 )
 
 // OfUsage says whether commands of the kind are usage batches.
@@ -352,5 +355,9 @@ func descriptions() [KindLast + 1]describer {
 		KindHoldingRevision: variant{KindSecondRevision, func() Command { return new(SecondRevision) }},
 
 		KindDiscardMeasurement: command[DiscardMeasurement]{apply: (*Ledger).discardMeasurement, brief: true, needs: needsNothing},
+
+		KindOpenCappedLease: variant{KindOpenLease, func() Command { return &OpenLease{Cap: 1} }},
+		KindReportLease: command[ReportLease]{apply: (*Ledger).reportLease, needs: needsNothing, givers: []Role{RoleCustomer},
+			words: `report lease L{{.Lease}} of {{.Customer}}: {{quote .Why}}`},
 	}
 }

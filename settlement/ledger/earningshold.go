@@ -20,11 +20,12 @@ const (
 	HoldChargeback  HoldReason = 2 // the payment was taken back, and the customer owes it
 	HoldDispute     HoldReason = 3 // the hold would have ended, but the customer has an open dispute
 	HoldWrittenOff  HoldReason = 4 // the customer's debt was written off
+	HoldReport      HoldReason = 5 // the customer has reported a lease; never stored, see reportHolds
 )
 
 // String returns the reason's name in the API.
 func (r HoldReason) String() string {
-	return nameOf(r, "card_payment", "chargeback", "dispute", "written_off")
+	return nameOf(r, "card_payment", "chargeback", "dispute", "written_off", "report")
 }
 
 // EarningsRefPrefix and a supplier's name make the reference under which RestrictPayouts releases
@@ -126,7 +127,7 @@ func (l *Ledger) allHolds(now Time) earningsHolds {
 	return all
 }
 
-// EarningsHolds returns the holds on a supplier's earnings at a time, by customer.
+// EarningsHolds returns the holds on a supplier's earnings at a time: by customer, and then those of reports.
 func (l *Ledger) EarningsHolds(now Time, id SupplierID) []EarningsHold {
 	var holds []EarningsHold
 	var done CustomerID
@@ -141,7 +142,7 @@ func (l *Ledger) EarningsHolds(now Time, id SupplierID) []EarningsHold {
 			}
 		}
 	}
-	return holds
+	return append(holds, l.reportHolds(max(now, l.now), id)...)
 }
 
 func (l *Ledger) heldEarnings(now Time, id SupplierID) NJ {
@@ -175,8 +176,12 @@ func (l *Ledger) checkPayable(id SupplierID, amount int64) Result {
 	if amount <= payable {
 		return Result{}
 	}
-	return refuse(CodeInsufficient, "supplier %q can withdraw %s now, amount is %s: earnings of %s are held, because customers' payments can be or were taken back; `joule earnings` lists them",
-		l.supplierName(id), money(payable, JOULE), money(amount, JOULE), money(int64(held), JOULE))
+	why := "customers' payments can be or were taken back"
+	if len(l.reportHolds(l.now, id)) > 0 {
+		why = "customers have reported leases, or their payments can be taken back"
+	}
+	return refuse(CodeInsufficient, "supplier %q can withdraw %s now, amount is %s: earnings of %s are held, because %s; `joule earnings` lists them",
+		l.supplierName(id), money(payable, JOULE), money(amount, JOULE), money(int64(held), JOULE), why)
 }
 
 // blockedByHolds says why a supplier's open withdrawals must wait, or returns "". A chargeback can

@@ -56,6 +56,8 @@ const (
 	EntryLeaseForgotten  EntryKind = 47
 	EntryRatesForgotten  EntryKind = 48
 	EntryLeaseRecalled   EntryKind = 49
+	EntryLeaseCapped     EntryKind = 50
+	EntryLeaseReported   EntryKind = 51
 )
 
 // Reason is why a transfer was made. Replicated: append only.
@@ -196,6 +198,8 @@ var facts = [...]func() Fact{
 	EntryLeaseForgotten:  factOf[LeaseForgotten],
 	EntryRatesForgotten:  factOf[RatesForgotten],
 	EntryLeaseRecalled:   factOf[LeaseRecalled],
+	EntryLeaseCapped:     factOf[LeaseCapped],
+	EntryLeaseReported:   factOf[LeaseReported],
 }
 
 func factOf[F any, P interface {

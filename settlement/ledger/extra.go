@@ -34,10 +34,11 @@ type ExtraClaim struct {
 	Active, Standby ExtraTotals
 }
 
-// ExtraLease holds the extra dimensions of a lease that has a price for any.
+// ExtraLease holds the extra dimensions and the cap of a lease that has a price for any, or a cap.
 type ExtraLease struct {
 	ExtraAgreed
 	Claimed ExtraClaim // the highest totals that the host has reported
+	Cap     LeaseCap   // not in Fields: snapshots have it only once a lease has had a cap
 }
 
 func (x *ExtraLease) Fields(f *Fields) {
@@ -63,12 +64,25 @@ func (l *Ledger) addExtra(x *ExtraLease) {
 	l.extraRows[x.Lease] = uint32(i)
 }
 
-// newExtra returns the extra dimensions of a new lease, or nil if the offer prices none.
-func newExtra(offer ExtraPrices, limits ExtraLimits) *ExtraLease {
-	if offer == (ExtraPrices{}) {
+// openExtra stores and records the extra dimensions and the cap of a new lease.
+func (l *Ledger) openExtra(id LeaseID, x *ExtraLease) {
+	x.Lease = id
+	l.addExtra(x)
+	if x.Prices != (ExtraPrices{}) {
+		l.note(&x.ExtraAgreed)
+	}
+	if x.Cap.Hourly != 0 {
+		l.hasCaps = true
+		l.note(&LeaseCapped{Lease: id, Hourly: x.Cap.Hourly})
+	}
+}
+
+// newExtra returns the extra dimensions of a new lease, or nil if the offer prices none and there is no cap.
+func newExtra(offer ExtraPrices, limits ExtraLimits, hourlyCap NUSD) *ExtraLease {
+	if offer == (ExtraPrices{}) && hourlyCap == 0 {
 		return nil
 	}
-	x := &ExtraLease{ExtraAgreed: ExtraAgreed{Prices: offer}}
+	x := &ExtraLease{ExtraAgreed: ExtraAgreed{Prices: offer}, Cap: LeaseCap{Hourly: hourlyCap}}
 	for i, price := range offer {
 		if price != 0 {
 			most := dimension.Extra(i).MaxPerMs
@@ -81,7 +95,8 @@ func newExtra(offer ExtraPrices, limits ExtraLimits) *ExtraLease {
 // acceptExtra takes a record's extra totals, after its wall time was bounded. It ignores a
 // total that has decreased instead of refusing the record: a host that has lost its spool
 // can't measure past levels again, and must still be paid for the core dimensions.
-func (l *Ledger) acceptExtra(r *Record, le *LeaseRow) {
+// It then applies the lease's cap; billed and standby are the lease's totals before the record.
+func (l *Ledger) acceptExtra(r *Record, le *LeaseRow, billed, standby Totals) {
 	x := l.extras.edit(int(l.extraRows[r.Lease]))
 	for i, price := range x.Prices {
 		if c := &x.Claimed; price != 0 && r.Extra.Known.Has(i) {
@@ -90,20 +105,36 @@ func (l *Ledger) acceptExtra(r *Record, le *LeaseRow) {
 			c.Standby[i] = max(c.Standby[i], r.Extra.Standby[i])
 		}
 	}
+	if x.Cap.Hourly != 0 {
+		x.applyCap(le, billed, standby)
+	}
 	if x.Claimed.Known == 0 {
 		return
 	}
-	u := x.usage(le)
-	for i, refused := range u.Refused {
+	for i, refused := range x.boundedUsage(le).Refused {
 		if refused > 0 {
 			le.Bounds |= 1 << (dimension.Core + i)
 		}
 	}
-	l.note(&u)
+	l.note(new(x.usage(le)))
 }
 
-// usage bounds the claims by the lease's billed time (rule U6).
+// usage returns the claims within their bounds and the lease's cap.
 func (x *ExtraLease) usage(le *LeaseRow) ExtraUsage {
+	u := x.boundedUsage(le)
+	if x.Cap.Hourly == 0 {
+		return u
+	}
+	for i := range u.Billed {
+		u.Billed[i] = min(u.Billed[i], x.Cap.Billed[i])
+		u.Standby[i] = min(u.Standby[i], x.Cap.Standby[i])
+		u.Refused[i] = satSum(x.Claimed.Active[i]-u.Billed[i], x.Claimed.Standby[i]-u.Standby[i])
+	}
+	return u
+}
+
+// boundedUsage bounds the claims by the lease's billed time (rule U6).
+func (x *ExtraLease) boundedUsage(le *LeaseRow) ExtraUsage {
 	c := &x.Claimed
 	u := ExtraUsage{Lease: x.Lease, Known: c.Known}
 	for i, perMs := range x.MaxPerMs {
@@ -169,12 +200,14 @@ func (l *Ledger) stateOfExtras(st *State) {
 			st.ExtraOffers = append(st.ExtraOffers, ExtraOffered{Host: HostID(i), Prices: h.extraOffer})
 		}
 	}
+	st.Caps = l.hasCaps
 	st.ExtraLeases = tableOf(&l.extras, func(_ int, x, out *ExtraLease) { *out = *x })
 }
 
 // restoreExtras is the inverse of stateOfExtras. Hosts and leases are restored already.
 func (l *Ledger) restoreExtras(st *State) error {
 	valid := func(p ExtraPrices) bool { return p != ExtraPrices{} && validPrices(Prices{}.With(p)) }
+	l.hasCaps = st.Caps
 	var lastHost HostID
 	for _, o := range st.ExtraOffers {
 		if o.Host <= lastHost || o.Host > l.HostCount() || !valid(o.Prices) {
@@ -191,7 +224,8 @@ func (l *Ledger) restoreExtras(st *State) error {
 		for i, perMs := range x.MaxPerMs {
 			ok = ok && perMs <= dimension.Extra(i).MaxPerMs
 		}
-		if !ok || x.Lease <= lastLease || !valid(x.Prices) {
+		onlyCapped := x.Cap.Hourly != 0 && x.Prices == ExtraPrices{}
+		if !ok || x.Lease <= lastLease || !valid(x.Prices) && !onlyCapped || !l.validCap(x.Cap, le) {
 			return fmt.Errorf("%+v: out of range or out of order", *x)
 		}
 		lastLease = x.Lease

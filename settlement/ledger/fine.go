@@ -29,6 +29,7 @@ const (
 	FineWorkload     FineReason = 5
 	FineFunds        FineReason = 6
 	FinePlatform     FineReason = 7
+	FineWrongResults FineReason = 8 // a customer's report, upheld by two operators; no command but ReportLease opens it
 )
 
 // FaultSide is whose fault a stop or an offence is (rule T4).
@@ -136,7 +137,8 @@ func (c *ApproveFine) Fields(f *Fields) {
 }
 
 // AppealFine contests a fine within its window. Operators then have a whole
-// window from here to void it, before it is final.
+// window from here to void it, before it is final. For a report that isn't
+// decided, it records the supplier's answer instead.
 type AppealFine struct {
 	Fine     FineID
 	Supplier string // the fined one
@@ -280,6 +282,9 @@ func (l *Ledger) proposeFine(c *ProposeFine) Result {
 	if res, ok := ck.result(); !ok {
 		return res
 	}
+	if report, ok := l.reportFor(&c.FineCase); ok {
+		return l.upholdReport(report.ID, c)
+	}
 	plan, res := l.planFine(&c.FineCase, l.now)
 	if res.Code != CodeOK {
 		return res
@@ -304,6 +309,10 @@ func (l *Ledger) addFine(f *Fine) FineID {
 	*row = *f
 	row.ID = FineID(i)
 	l.casesOf[f.Plan.Supplier] = append(l.casesOf[f.Plan.Supplier], row.ID)
+	if f.IsReport() {
+		l.reportsOf[f.Plan.Customer] = append(l.reportsOf[f.Plan.Customer], row.ID)
+		l.reported[f.Case.Lease] = row.ID
+	}
 	return row.ID
 }
 
@@ -335,6 +344,8 @@ func (l *Ledger) approveFine(c *ApproveFine) Result {
 		return res
 	case f.State != FineProposedState:
 		return refuse(CodeClosed, "fine %d is %s, not proposed", c.Fine, f.State)
+	case f.AwaitsOperator():
+		return refuse(CodeForbidden, "fine %d is a customer's report, which another operator must uphold first: `joule fine uphold %[1]d`", c.Fine)
 	case f.Proposed == c.Operator:
 		return refuse(CodeSameOperator, "fine %d was proposed by %q, who can't approve it too", c.Fine, c.Operator)
 	}
@@ -384,7 +395,7 @@ func (l *Ledger) issue(id FineID, plan FinePlan, approved string) {
 // issued says whether the fine ever was one, and not a proposal alone.
 func (f *Fine) issued() bool {
 	return f.State == FineInEscrow || f.State == FineAppealed || f.State == FineFinal ||
-		f.State == FineVoided && (f.Proposed == "" || f.Approved != "")
+		f.State == FineVoided && (f.Proposed == "" && !f.IsReport() || f.Approved != "")
 }
 
 // linkFine puts an issued fine on its supplier's record, and uses its evidence
@@ -417,6 +428,8 @@ func (l *Ledger) appealFine(c *AppealFine) Result {
 		return res
 	case l.supplierName(f.Plan.Supplier) != c.Supplier:
 		return refuse(CodeForbidden, "fine %d is not of supplier %q", c.Fine, c.Supplier)
+	case f.State == FineProposedState && f.IsReport():
+		return l.answerReport(f, c)
 	case f.State != FineInEscrow:
 		return refuse(CodeClosed, "fine %d is %s: only one that was issued can be appealed, once", c.Fine, f.State)
 	}
@@ -476,6 +489,9 @@ func (l *Ledger) fineDue(id FineID) {
 		return
 	}
 	l.note(&FineChanged{ID: id, State: f.State, FinalAt: f.Ends})
+	if f.State == FineFinal && f.IsReport() {
+		l.lowerRank(f)
+	}
 	if f.Plan.Taken() == 0 {
 		return
 	}
@@ -503,7 +519,10 @@ func (l *Ledger) Fine(id FineID) (Fine, bool) { return rowOf(&l.fines, id) }
 
 // NextFineOf returns a supplier's first fine or proposal above after, or a number above FineCount.
 func (l *Ledger) NextFineOf(id SupplierID, after FineID) FineID {
-	own := l.casesOf[id]
+	return l.nextFineIn(l.casesOf[id], after)
+}
+
+func (l *Ledger) nextFineIn(own []FineID, after FineID) FineID {
 	at, found := slices.BinarySearch(own, after)
 	if found {
 		at++

@@ -25,7 +25,7 @@ func (s *FineSchedule) validate() (Result, bool) {
 	last := FineReason(0)
 	for i := range s.Rules {
 		r := &s.Rules[i]
-		if r.Reason.Side() != SideSupplier {
+		if r.Reason.Side() != SideSupplier || r.Reason == FineWrongResults { // see planReport
 			ck.failf("rules[%d].reason must be one of the supplier's side, got %d", i, r.Reason)
 		}
 		if r.Reason <= last {
@@ -74,6 +74,9 @@ func (c *FineCase) validate(ck *check) {
 // planFine says what a fine issued at now would do, and changes nothing. Checks
 // come in this order: the fields; who; whose fault; the schedule; the evidence.
 func (l *Ledger) planFine(c *FineCase, now Time) (p FinePlan, res Result) {
+	if report, ok := l.reportFor(c); ok {
+		return l.planReport(&report, now)
+	}
 	var ck check
 	c.validate(&ck)
 	if res, ok := ck.result(); !ok {
@@ -173,6 +176,18 @@ func (l *Ledger) reckon(p *FinePlan, rule *FineRule, le *LeaseRow, now Time) {
 	}
 	p.Amount = min(p.Schedule, max(0, share(p.Required, l.policy.Fines.DayCapPPM)-today))
 
+	l.planSources(p)
+	if remedy > 0 {
+		p.Remedy = min(p.Taken(), NJ(jouleFor(remedy, 0, l.rate().NUSDPerJoule)))
+	}
+	if remedy > 0 && l.revisedTwice {
+		p.Remedy = min(p.Remedy, l.uncompensated(p, le))
+	}
+}
+
+// planSources sees what there is to take of a fine's amount (rule F4).
+func (l *Ledger) planSources(p *FinePlan) {
+	s := l.suppliers.get(int(p.Supplier))
 	left := p.Amount
 	take := func(have NJ) NJ {
 		n := min(left, have)
@@ -182,12 +197,6 @@ func (l *Ledger) reckon(p *FinePlan, rule *FineRule, le *LeaseRow, now Time) {
 	p.FromEarnings = take(NJ(l.balance(s.joule)))
 	p.FromStake = take(l.bonded(s))
 	p.FromUnbonding = take(l.balanceOr0(s.unbonding))
-	if remedy > 0 {
-		p.Remedy = min(p.Taken(), NJ(jouleFor(remedy, 0, l.rate().NUSDPerJoule)))
-	}
-	if remedy > 0 && l.revisedTwice {
-		p.Remedy = min(p.Remedy, l.uncompensated(p, le))
-	}
 }
 
 // uncompensated returns what a fine's customer has paid for the lease, less refunds and earlier remedies.

@@ -54,7 +54,8 @@ func (l *Ledger) cloneSmallTables() {
 
 	l.corrected, l.depositsMoved, l.evidenceUsed = maps.Clone(l.corrected), maps.Clone(l.depositsMoved), maps.Clone(l.evidenceUsed)
 	l.unbondingsOf, l.finesOf, l.withdrawalsOf = cloneLists(l.unbondingsOf), cloneLists(l.finesOf), cloneLists(l.withdrawalsOf)
-	l.casesOf = cloneLists(l.casesOf)
+	l.casesOf, l.reportsOf = cloneLists(l.casesOf), cloneLists(l.reportsOf)
+	l.reported = maps.Clone(l.reported)
 	l.people.byName, l.people.byToken, l.people.byKey = maps.Clone(l.people.byName), maps.Clone(l.people.byToken), maps.Clone(l.people.byKey)
 	l.invoices.byCustomer, l.invoices.cancelledBy = cloneLists(l.invoices.byCustomer), maps.Clone(l.invoices.cancelledBy)
 	l.web.bySecret, l.invitations.bySecret = maps.Clone(l.web.bySecret), maps.Clone(l.invitations.bySecret)

@@ -95,9 +95,13 @@ type OpenLease struct {
 	Devices    []string // UUIDs of the GPUs, or parts of them, that the task gets, as far as they are known
 	Extra      ExtraLimits
 	Cards      []string // the model of each GPU as Nomad names it, if the host has prices by model
+	Cap        NUSD     // the most that an hour of the lease costs, whatever its usage; 0: no limit
 }
 
 func (c *OpenLease) Kind() CommandKind {
+	if c.Cap != 0 {
+		return KindOpenCappedLease
+	}
 	if len(c.Cards) > 0 {
 		return KindOpenModelLease
 	}
@@ -111,6 +115,10 @@ func (c *OpenLease) Kind() CommandKind {
 }
 
 func (c *OpenLease) Fields(f *Fields) {
+	if c.Cap != 0 {
+		c.cappedFields(f)
+		return
+	}
 	if len(c.Cards) > 0 {
 		c.modelFields(f)
 		return
@@ -145,20 +153,6 @@ func (c *OpenLease) Fields(f *Fields) {
 			f.fail("slots", at, "has neither slots nor devices")
 		}
 	}
-}
-
-// TopUpLease raises a lease's hold to cover Slices slices from its customer's
-// balance, within the budget.
-type TopUpLease struct {
-	Lease  LeaseID
-	Slices uint32
-}
-
-func (*TopUpLease) Kind() CommandKind { return KindTopUpLease }
-
-func (c *TopUpLease) Fields(f *Fields) {
-	Num(f, "lease", &c.Lease)
-	Num(f, "slices", &c.Slices)
 }
 
 // CloseLease ends a lease at its last known usage and releases the rest of
@@ -290,10 +284,13 @@ func (l *Ledger) openLease(c *OpenLease) Result {
 	if !ok {
 		return refuse(CodeOverflow, "an hour of this task costs more than %s", money(math.MaxInt64, USD))
 	}
+	if res, ok := c.checkCap(offer); !ok {
+		return res
+	}
 	if res, ok := l.staked(h.supplier, value); !ok {
 		return res
 	}
-	extra := newExtra(h.extraOffer, c.Extra)
+	extra := newExtra(h.extraOffer, c.Extra, c.Cap)
 	slice = plus(slice, extra.holdFor(l.policy.SliceMs))
 	row := LeaseRow{Host: hostID, Customer: cust, Opened: l.now, Prices: offer, Resources: c.Resources,
 		FeePPM: l.policy.FeePPM, Slice: slice, Budget: c.Budget, PayIn: l.customers.get(int(cust)).payIn}
@@ -313,9 +310,7 @@ func (l *Ledger) openLease(c *OpenLease) Result {
 		Job: c.Job, Group: c.Group, Task: c.Task, Alloc: c.Alloc, Invocation: c.Invocation,
 		Prices: le.Prices, Resources: le.Resources, FeePPM: le.FeePPM, SliceMs: terms.sliceMs, PayIn: le.PayIn, Budget: le.Budget})
 	if extra != nil {
-		extra.Lease = id
-		l.addExtra(extra)
-		l.note(&extra.ExtraAgreed)
+		l.openExtra(id, extra)
 	}
 	if len(c.Devices) > 0 {
 		l.takeDevices(id, c.Devices)
@@ -342,6 +337,7 @@ func (c *OpenLease) validate() (Result, bool) {
 	if c.Budget < 0 {
 		ck.failf("budget must be 0 (none) or above, got %d", c.Budget)
 	}
+	ck.within("cap", uint64(c.Cap), 0, math.MaxInt64)
 	ck.within("slots", uint64(c.Slots), 0, PoolSlotsMax)
 	ck.devices(c.Devices, c.Resources.GPUs)
 	if n := len(c.Cards); n > 0 && n != int(c.Resources.GPUs) {
@@ -453,41 +449,6 @@ func (l *Ledger) leaseRow(id LeaseID) (*LeaseRow, bool) {
 		return nil, false
 	}
 	return l.leases.get(int(id)), true
-}
-
-// topUpLease raises the hold to cover Slices slices beyond what is already
-// used, all of it or nothing.
-func (l *Ledger) topUpLease(c *TopUpLease) Result {
-	if c.Slices == 0 {
-		return refuse(CodeInvalid, "slices must be above 0, got 0")
-	}
-	le, ok := l.lease(c.Lease)
-	if !ok {
-		return l.noLease(c.Lease)
-	}
-	if le.Reason != CloseNone {
-		return refuse(CodeClosed, "lease %d has ended", c.Lease)
-	}
-	want, _, ok := u128{lo: uint64(l.owed(c.Lease, le))}.addMul(uint64(le.Slice), uint64(c.Slices)).div(1)
-	if !ok {
-		return refuse(CodeOverflow, "%d slices of lease %d cost more than %s", c.Slices, c.Lease, money(math.MaxInt64, USD))
-	}
-	target := NUSD(want)
-	if more := target - le.HeldNUSD; more > 0 {
-		if room := l.jobs.get(int(le.Job)).room(le.Budget); room < more {
-			return refuse(CodeInsufficient, "job %q has %s left of its budget of %s, %d slices of lease %d need %s more",
-				l.jobName(le.Job), money(int64(room), USD), money(int64(le.Budget), USD),
-				c.Slices, c.Lease, money(int64(more), USD))
-		}
-	}
-	have, need := l.balance(le.balance()), l.inPayIn(le, target)-le.Hold
-	if have < need {
-		return refuse(CodeInsufficient, "customer %q has %s, %d slices of lease %d need %s more",
-			l.customerName(le.Customer), money(have, le.PayIn), c.Slices, c.Lease, money(need, le.PayIn))
-	}
-	l.raise(c.Lease, le, target)
-	l.charge(c.Lease, le)
-	return l.granted(c.Lease, le.Hold)
 }
 
 // closeLease charges what the known usage still owes, as far as there are

@@ -62,6 +62,7 @@ type Ledger struct {
 	extras    wide[ExtraLease]
 	extraRows map[LeaseID]uint32 // rows of extras; never ranged over
 	hasExtra  leaseSet           // the keys of extraRows, faster to test for every record
+	hasCaps   bool               // some lease has had a cap
 
 	pools     narrow[pool]
 	poolIndex index
@@ -88,6 +89,8 @@ type Ledger struct {
 	fines        wide[Fine]
 	finesOf      map[SupplierID][]FineID // that were issued; never ranged over
 	casesOf      map[SupplierID][]FineID // all fines and proposals, by id; never ranged over
+	reportsOf    map[CustomerID][]FineID // the fines that began with a report, by id; never ranged over
+	reported     map[LeaseID]FineID      // the same by lease; never ranged over
 	offences     wide[Offence]
 	offenceIndex map[offenceKey]int
 	evidenceUsed map[uint64]FineID // by entry
@@ -216,6 +219,8 @@ func empty() *Ledger {
 		unbondingsOf:  make(map[SupplierID][]UnbondingID),
 		finesOf:       make(map[SupplierID][]FineID),
 		casesOf:       make(map[SupplierID][]FineID),
+		reportsOf:     make(map[CustomerID][]FineID),
+		reported:      make(map[LeaseID]FineID),
 		offenceIndex:  make(map[offenceKey]int),
 		evidenceUsed:  make(map[uint64]FineID),
 	}

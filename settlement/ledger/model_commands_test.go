@@ -128,6 +128,7 @@ func (w *twins) leases() commands {
 	open := openCommand(w.unique(), func(c *ledger.OpenLease) {
 		c.Host, c.Namespace, c.Job = w.party(), w.party(), choose(w, "j", "capped", "pool", "pool", "j/"+w.unique())
 		c.Budget, c.Slots = map[string]ledger.NUSD{"capped": usd / 5}[c.Job], map[string]uint16{"pool": choose[uint16](w, 1, 2)}[c.Job]
+		c.Cap = choose[ledger.NUSD](w, 0, 0, 0, 100_000, usd+100_000, 4*usd)
 		switch n := w.IntN(10); {
 		case n < dimension.Extras:
 			c.Extra[n].MaxPerMs = 1000
@@ -258,7 +259,13 @@ func (w *twins) fines() commands {
 	propose, approve := &ledger.ProposeFine{Operator: "ann", Why: "w", FineCase: breach}, &ledger.ApproveFine{Fine: id, Operator: "bob"}
 	schedule := w.l.Policy().Fines
 	schedule.AppealMs = choose[uint64](w, 60_000, oneDay, 7*oneDay)
-	return commands{propose, propose, approve, approve, &ledger.AppealFine{Fine: id, Supplier: fined.Name, Why: "w"},
+	reported, _ := w.l.Lease(w.lease())
+	reporter, _ := w.l.CustomerByID(reported.Customer)
+	report := &ledger.ReportLease{Lease: reported.ID, Customer: reporter.Name, Why: "w"}
+	if fine.AwaitsOperator() {
+		propose = &ledger.ProposeFine{Operator: "ann", Why: "w", FineCase: fine.Case}
+	}
+	return commands{propose, propose, approve, approve, report, &ledger.AppealFine{Fine: id, Supplier: fined.Name, Why: "w"},
 		&ledger.IssueFine{FineCase: ledger.FineCase{Lease: offence.Lease, Reason: offence.Reason, Evidence: []ledger.Evidence{offence.Evidence}}},
 		w.seldom(3, &ledger.SetFineSchedule{FineSchedule: schedule}, &ledger.VoidFine{Fine: id, Operator: "ann", Why: "w"})}
 }

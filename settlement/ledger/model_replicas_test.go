@@ -213,12 +213,15 @@ func (w *twins) apply(envelopes ...ledger.Envelope) {
 // checkHolds checks that no withdrawal was requested of earnings that are held (rule M18).
 func (w *twins) checkHolds(entries []ledger.Entry) {
 	for id := ledger.SupplierID(1); id <= w.l.SupplierCount(); id++ {
-		var held ledger.NJ
+		var held, reported ledger.NJ
 		for _, h := range w.l.EarningsHolds(w.now, id) {
 			held += h.Amount
+			if h.Reason == ledger.HoldReport {
+				reported += h.Amount
+			}
 			w.seen[heldFor(h.Reason)]++
 		}
-		if held > 0 && !w.l.HoldsEarnings() {
+		if held > reported && !w.l.HoldsEarnings() {
 			w.t.Fatalf("command %d: earnings are held before the rule is in force", len(w.log))
 		}
 		supplier, _ := w.l.SupplierByID(id)

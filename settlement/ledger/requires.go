@@ -22,7 +22,7 @@ func Requires(cmd Command) CommandKind {
 	case *SetOffer:
 		version = max(version, c.withoutModels().Kind())
 	case *OpenLease:
-		version = max(version, c.withoutModels().Kind())
+		version = max(version, c.withoutCap().withoutModels().Kind())
 	case *ActivateSlot:
 		version = max(version, c.Why.since())
 	}

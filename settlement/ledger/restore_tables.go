@@ -156,11 +156,11 @@ func (l *Ledger) restoreFine(id FineID, f *Fine) error {
 		f.Case.Lease != 0 && !l.everHad(f.Case.Lease), p.Customer > l.CustomerCount(), p.Remedy > 0 && p.Customer == 0,
 		min(p.FromEarnings, p.FromStake, p.FromUnbonding, p.Remedy) < 0,
 		p.FromEarnings > JouleSupplyMax, p.FromStake > JouleSupplyMax-p.FromEarnings,
-		p.FromUnbonding > JouleSupplyMax-p.FromEarnings-p.FromStake, p.Remedy > p.Taken():
+		p.FromUnbonding > JouleSupplyMax-p.FromEarnings-p.FromStake, p.Remedy > p.Taken(), !l.validReport(f):
 		return fmt.Errorf("restore fine %d: %+v", id, *f)
 	}
 	var ck check
-	if f.Case.validate(&ck); ck.msg != "" {
+	if f.Case.validate(&ck); ck.msg != "" && !f.IsReport() {
 		return fmt.Errorf("restore fine %d: %s", id, ck.msg)
 	}
 	l.addFine(f)

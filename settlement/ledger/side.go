@@ -4,7 +4,7 @@ package ledger
 // be fined (rule T4).
 func (r FineReason) Side() FaultSide {
 	switch r {
-	case FineEquivocation, FineHostLost, FineBreach:
+	case FineEquivocation, FineHostLost, FineBreach, FineWrongResults:
 		return SideSupplier
 	case FineNetwork:
 		return SideNetwork
@@ -20,7 +20,7 @@ func (r FineReason) Side() FaultSide {
 
 // String returns the reason's name.
 func (r FineReason) String() string {
-	return nameOf(r, "equivocation", "host lost", "breach", "network", "workload", "funds", "platform")
+	return nameOf(r, "equivocation", "host lost", "breach", "network", "workload", "funds", "platform", "wrong results")
 }
 
 // String returns the side's name.

@@ -56,6 +56,7 @@ type State struct {
 
 	ExtraOffers []ExtraOffered
 	ExtraLeases Table[ExtraLease]
+	Caps        bool // some lease has had a cap
 
 	Controls Controls
 	People   Table[Person]

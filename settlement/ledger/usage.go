@@ -263,6 +263,7 @@ func (t *Totals) take(u *Totals, known Known) {
 // hold, charge, and on a final record the close.
 func (l *Ledger) accept(r *Record, le *LeaseRow) (charged NUSD) {
 	id := r.Lease
+	billed, standby := le.Billed, le.Standby
 	le.LastSeq, le.LastHash = r.Seq, r.Hash
 	le.Known, le.Quality = r.Known, le.Quality|r.Quality
 	le.Claimed.take(&r.Active, r.Known)
@@ -276,7 +277,7 @@ func (l *Ledger) accept(r *Record, le *LeaseRow) (charged NUSD) {
 		l.cutDevices(id, le)
 	}
 	if l.hasExtra.has(uint64(id)) {
-		l.acceptExtra(r, le)
+		l.acceptExtra(r, le, billed, standby)
 	}
 
 	*l.emitUsage() = Usage{Lease: id, Seq: r.Seq, Billed: le.Billed, Standby: le.Standby,

@@ -160,6 +160,9 @@ func (l *Ledger) verifyLease(id LeaseID, le *LeaseRow) error {
 				le.Charged-le.Unconverted, le.Paid+le.Fee, le.Carry, nj, rem)
 		}
 	}
+	if err := l.extraOf(id).verifyCap(le); err != nil {
+		return err
+	}
 	again := *le
 	again.bound(l.now)
 	for _, t := range []struct {

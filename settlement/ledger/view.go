@@ -140,6 +140,7 @@ type Lease struct {
 
 	ExtraPrices ExtraPrices
 	ExtraUsage  ExtraUsage
+	Cap         NUSD // the most that an hour costs; 0: no limit, or the lease is forgotten
 
 	Hold            int64  // in PayIn
 	CostNUSD        NUSD   // ⌊exact cost⌋ of Billed; above ChargedNUSD where funds lacked
@@ -281,7 +282,7 @@ func (l *Ledger) Lease(id LeaseID) (Lease, bool) {
 		Epoch: place.epoch, Pool: place.pool, Slot: place.slot, StandbyPercent: le.StandbyPercent,
 		Opened: le.Opened, Closed: terms.closed, Reason: le.Reason, StopAsked: le.Stop,
 		LastSeq: le.LastSeq, LastHash: le.LastHash, Billed: le.Billed, Standby: le.Standby, Refused: le.refused(),
-		Bounds: le.Bounds, Known: le.Known, Quality: le.Quality, ExtraPrices: extra.Prices, ExtraUsage: extra.usage(le),
+		Bounds: le.Bounds, Known: le.Known, Quality: le.Quality, ExtraPrices: extra.Prices, ExtraUsage: extra.usage(le), Cap: extra.Cap.Hourly,
 		Hold: le.Hold, CostNUSD: l.costOf(id, le), ChargedNUSD: le.Charged, UnconvertedNUSD: le.Unconverted,
 		Carry: le.Carry, PaidNJ: le.Paid, FeeNJ: le.Fee, LastRate: le.LastRate,
 	}, true

@@ -160,6 +160,7 @@ type Fine struct {
 	By       string // who voided it
 	ByWhy    string
 	Parts    []UnbondingPart // of Plan.FromUnbonding
+	Report   Report          // not in Fields: snapshots have it only once a lease was reported
 }
 
 func (i *Fine) Fields(f *Fields) {

@@ -44,6 +44,9 @@ const (
 	MaxStandbyHourlyMeta = "joule_max_standby_hourly"
 )
 
+// StrictCapMeta, with the value "true", makes MaxHourlyMeta limit the charge too, whatever a task uses (rule U10).
+const StrictCapMeta = "joule_strict_cap"
+
 // PriceCap is the most that a job pays for a task, in nUSD an hour. 0 is no limit.
 type PriceCap struct{ Active, Standby int64 }
 
@@ -56,6 +59,12 @@ func (c PriceCap) Allows(active, standby float64) bool {
 func PriceCapOf(job *api.Job) (c PriceCap, err error) {
 	if c.Active, err = capIn(job, MaxHourlyMeta); err != nil {
 		return c, err
+	}
+	switch strict := job.Meta[StrictCapMeta]; {
+	case strict != "" && strict != "true" && strict != "false":
+		return c, fmt.Errorf(`meta.%s: want "true" or "false", got %.40q`, StrictCapMeta, strict)
+	case strict == "true" && c.Active == 0:
+		return c, fmt.Errorf("meta.%s: needs an amount in meta.%s", StrictCapMeta, MaxHourlyMeta)
 	}
 	c.Standby, err = capIn(job, MaxStandbyHourlyMeta)
 	return c, err

@@ -20,6 +20,7 @@ type Need struct {
 	Active, Standby, MaxCount int
 	Unchecked                 []string // constraints on what Nomad's list of nodes doesn't have
 
+	Program          string // see ProgramOf
 	Cap              PriceCap
 	SpreadsSuppliers bool // the group asks for an even spread over suppliers
 
@@ -78,7 +79,7 @@ func NeedOf(job *api.Job, g *api.TaskGroup) (*Need, error) {
 	}
 	count := min(max(valueOr(g.Count, 1), 1), 1<<20) // one that sleeps is priced awake
 	n := &Need{Group: valueOr(g.Name, ""), Active: count, MaxCount: max(count, int(valueOr(valueOr(g.Scaling, api.ScalingPolicy{}).Max, 0))),
-		datacenters: job.Datacenters, distinct: map[string]int{}, Cap: limit}
+		datacenters: job.Datacenters, distinct: map[string]int{}, Cap: limit, Program: ProgramOf(job)}
 	for _, s := range present(slices.Concat(job.Spreads, g.Spreads)) {
 		n.SpreadsSuppliers = n.SpreadsSuppliers || s.Attribute == supplierTarget && len(s.SpreadTarget) == 0
 	}

@@ -96,6 +96,8 @@ func describeExclusion(why string) string {
 		return "whose joule is too old for apps"
 	case strings.HasPrefix(why, "${attr.driver.joule.serving}"):
 		return "whose joule is too old for models, API keys and maps"
+	case strings.HasPrefix(why, "${attr.driver.joule.strict_cap}"):
+		return "whose joule is too old to keep a task within --max-hourly"
 	case strings.HasPrefix(why, "${attr.driver.joule.guarded_downloads}"):
 		return "whose joule is too old for artifacts"
 	case strings.HasPrefix(why, confinement.Attribute):

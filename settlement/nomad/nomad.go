@@ -59,6 +59,7 @@ type Task struct {
 	MaxPrices  dimension.Prices
 	BudgetNUSD int64
 	Cap        PriceCap // on the price of Demand
+	StrictCap  bool     // Cap.Active also limits what the task's usage costs
 	Demand     Demand
 	// MaxPerMs holds the value of each extra dimension's LimitKey; 0: not given.
 	MaxPerMs [dimension.Extras]uint64
@@ -218,6 +219,7 @@ func describe(alloc *api.Allocation, node *api.Node, task string) (*Task, error)
 	if t.Cap, err = PriceCapOf(alloc.Job); err != nil {
 		return nil, fmt.Errorf("%w: job %q: %w", ErrBadTerms, alloc.JobID, err)
 	}
+	t.StrictCap = alloc.Job.Meta[StrictCapMeta] == "true"
 	if err := t.readTerms(spec.Config); err != nil {
 		return nil, fmt.Errorf("%w: job %q task %q: %w", ErrBadTerms, alloc.JobID, task, err)
 	}

@@ -46,6 +46,7 @@ func (o *Overview) moneyAlerts(ctx context.Context, a *alerts) error {
 		rateAlerts(a, l, exposure, o.now())
 		q.orderAlerts(a, l, o.now())
 		q.appealAlerts(a, l)
+		q.reportAlerts(a, l)
 		q.withdrawalAlerts(a, l, o.now())
 		o.cashiers.addAlerts(a, l, o.src.Now())
 	})

@@ -45,6 +45,9 @@ func (o *Overview) SupplierAlerts(ctx context.Context, name string) (*joulev1.Li
 	if err := o.fineAlerts(ctx, &a, s); err != nil {
 		return nil, err
 	}
+	if err := o.reportedAlerts(ctx, &a, s); err != nil {
+		return nil, err
+	}
 	if anyOwed {
 		o.payAlert(ctx, &a, name, account.ID)
 	}
@@ -86,6 +89,7 @@ var offences = map[ledger.FineReason]string{
 	ledger.FineEquivocation: "contradictory usage reports",
 	ledger.FineHostLost:     "a host that vanished with a task",
 	ledger.FineBreach:       "a breach of the terms",
+	ledger.FineWrongResults: "wrong results",
 }
 
 // fineAlerts adds the fines that can still be appealed, and the offences that were let off.

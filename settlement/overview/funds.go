@@ -47,6 +47,7 @@ var holdWords = map[ledger.HoldReason]string{
 	ledger.HoldChargeback:  "the customer's payment was taken back; held until the customer repays it or the operator releases it",
 	ledger.HoldDispute:     "the customer has disputed a payment; held until that is settled",
 	ledger.HoldWrittenOff:  "the customer's payment was taken back and is lost; held until the operator decides",
+	ledger.HoldReport:      "the customer has reported a lease; held until operators decide, see `joule fine list --open`",
 }
 
 // earningsHolds returns a supplier's holds, the largest first.

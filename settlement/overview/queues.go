@@ -67,6 +67,7 @@ func (o *Overview) eachOpenFine(ctx context.Context, visit func(*ledger.Fine)) e
 type queues struct {
 	orders      []ledger.OrderID
 	appeals     []ledger.FineID
+	reports     []ledger.FineID
 	withdrawals []ledger.WithdrawalID
 	requested   ledger.Time // when the first withdrawal was
 }
@@ -78,6 +79,9 @@ func (o *Overview) queues(ctx context.Context) (*queues, error) {
 		o.eachOpenFine(ctx, func(f *ledger.Fine) {
 			if f.State == ledger.FineAppealed {
 				q.appeals = append(q.appeals, f.ID)
+			}
+			if f.AwaitsOperator() {
+				q.reports = append(q.reports, f.ID)
 			}
 		}),
 		o.withdrawals.each(ctx, o, func(l *ledger.Ledger, id uint32) (exists, open bool) {

@@ -23,7 +23,10 @@ type Secret struct {
 }
 
 // Key encrypts secrets at rest, with AES-256-GCM.
-type Key struct{ aead cipher.AEAD }
+type Key struct {
+	aead cipher.AEAD
+	text string
+}
 
 // NewKey derives a key from random text.
 func NewKey(text string) (*Key, error) {
@@ -40,7 +43,13 @@ func NewKey(text string) (*Key, error) {
 		return nil, err
 	}
 	aead, err := cipher.NewGCMWithRandomNonce(block)
-	return &Key{aead}, err
+	return &Key{aead, text}, err
+}
+
+// Derive returns a key for another purpose, from which this one can't be found.
+func (k *Key) Derive(purpose string) []byte {
+	key, _ := hkdf.Key(sha256.New, []byte(k.text), nil, purpose, 32) // it fails only for longer keys
+	return key
 }
 
 // Seal encrypts a secret. The result opens only under the same namespace and name.

@@ -104,13 +104,17 @@ var rules = withCommandRules(map[string]rule{
 	settlementPrefix + "GetBudget":    {reads: true, customer: own(func(r *joulev1.GetBudgetRequest) *string { return &r.Customer })},
 	settlementPrefix + "GetSupplier":  {reads: true, cashier: anyone, supplier: own(func(r *joulev1.GetSupplierRequest) *string { return &r.Supplier })},
 	settlementPrefix + "SimulateFine": {reads: true},
-	settlementPrefix + "GetFine":      {reads: true, supplier: ownFine},
-	settlementPrefix + "ListFines":    {reads: true, supplier: own(func(r *joulev1.ListFinesRequest) *string { return &r.Supplier })},
+	settlementPrefix + "GetFine":      {reads: true, customer: partyToFine, supplier: partyToFine},
 	settlementPrefix + "ListOffences": {reads: true},
 	settlementPrefix + "ListPools":    {reads: true, customer: own(func(r *joulev1.ListPoolsRequest) *string { return &r.Customer })},
 	settlementPrefix + "GetPool":      {reads: true, customer: own(func(r *joulev1.GetPoolRequest) *string { return &r.Customer })},
 	settlementPrefix + "ListServices": {reads: true, customer: own(func(r *joulev1.ListServicesRequest) *string { return &r.Customer })},
 	settlementPrefix + "MoveSlot":     {customer: own(func(r *joulev1.MoveSlotRequest) *string { return &r.Customer })},
+
+	settlementPrefix + "ReportLease":       {customer: ownReport},
+	settlementPrefix + "GetReportEvidence": {reads: true, private: true, customer: partyToFine, supplier: partyToFine},
+	settlementPrefix + "ListFines": {reads: true, customer: own(func(r *joulev1.ListFinesRequest) *string { return &r.Customer }),
+		supplier: own(func(r *joulev1.ListFinesRequest) *string { return &r.Supplier })},
 
 	settlementPrefix + "GetReport": {reads: true, customer: own(func(r *joulev1.GetReportRequest) *string { return &r.Customer }),
 		supplier: own(func(r *joulev1.GetReportRequest) *string { return &r.Supplier })},
@@ -296,14 +300,13 @@ func leaseOf[Req any](id func(*Req) uint64, owner ledger.Party) scope {
 	}
 }
 
-func ownFine(ctx context.Context, s *Server, req any, subject string) error {
-	r := req.(*joulev1.GetFineRequest)
-	return s.node.Read(ctx, func(l *ledger.Ledger) error {
-		if f, ok := l.Fine(ledger.FineID(r.FineId)); !ok || (names{l}).supplier(f.Plan.Supplier) != subject {
-			return notFound("fine %d", r.FineId)
-		}
-		return nil
-	})
+// ownReport restricts a report to a lease that the calling customer pays for.
+func ownReport(ctx context.Context, s *Server, req any, subject string) error {
+	r := req.(*joulev1.ReportLeaseRequest)
+	if err := restrict(&r.Customer, subject); err != nil {
+		return err
+	}
+	return s.checkOwnLease(ctx, ledger.LeaseID(r.LeaseId), ledger.PartyCustomer, subject)
 }
 
 // ownedPrefixes begin the names of the accounts that a party of this role owns;

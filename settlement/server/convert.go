@@ -92,8 +92,8 @@ func flagNames(bits uint32, names ...string) []string {
 }
 
 func boundNames(b ledger.Bound) []string {
-	var names [dimension.Count]string
-	for i := range names {
+	names := [8]string{7: "cap"} // see ledger.BoundCap
+	for i := range dimension.Table {
 		names[i] = dimension.Table[i].Bound
 	}
 	return flagNames(uint32(b), names[:]...)
@@ -172,7 +172,10 @@ func (n names) lease(v *ledger.Lease) *joulev1.Lease {
 		Bounds: boundNames(v.Bounds), Quality: qualityNames(v.Quality),
 		Hold: v.Hold, ChargedNusd: int64(v.ChargedNUSD), PaidNj: int64(v.PaidNJ), FeeNj: int64(v.FeeNJ),
 		UnconvertedNusd: int64(v.UnconvertedNUSD), FeePpm: v.FeePPM, RateId: uint32(v.LastRate),
-		PayIn: joulev1.Currency(v.PayIn), LastSeq: v.LastSeq, BudgetNusd: int64(v.Budget),
+		PayIn: joulev1.Currency(v.PayIn), LastSeq: v.LastSeq, BudgetNusd: int64(v.Budget), CapNusdPerHour: int64(v.Cap),
+	}
+	if report, ok := n.l.ReportOf(v.ID); ok {
+		out.ReportFineId = uint32(report.ID)
 	}
 	out.Standby, out.StandbyPercent = totalsIfAny(v.Standby.With(v.ExtraUsage.Standby)), uint32(v.StandbyPercent)
 	if v.Reason != ledger.CloseNone {

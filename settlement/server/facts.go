@@ -86,6 +86,10 @@ func (n names) fact(out *joulev1.JournalEntry, fact ledger.Fact) {
 		say("extra prices offered", "%s: %s", n.host(f.Host), extraPricesText(f.Prices))
 	case *ledger.ExtraAgreed:
 		say("extra prices", "%s", extraPricesText(f.Prices))
+	case *ledger.LeaseCapped:
+		say("lease capped", "at most %d nUSD per hour", f.Hourly)
+	case *ledger.LeaseReported:
+		say("lease reported", "fine %d: %s", f.ID, f.Why)
 	case *ledger.ExtraUsage:
 		say("extra usage", "%s", extraUsageText(f))
 	case *ledger.PolicySet:
@@ -172,6 +176,9 @@ func (n names) fact(out *joulev1.JournalEntry, fact ledger.Fact) {
 		say("fine issued", "fine %d of %s for %s: %s", f.ID, n.supplier(f.Plan.Supplier), f.Plan.Reason, nj(f.Plan.Amount))
 	case *ledger.FineChanged:
 		say("fine "+fineStateName(f.State), "fine %d", f.ID)
+		if f.State == ledger.FineProposedState {
+			out.Kind = "report answered"
+		}
 		if f.By != "" || f.Why != "" {
 			out.Text += fmt.Sprintf(" by %s: %s", f.By, f.Why)
 		}

@@ -29,7 +29,7 @@ func (s *Server) IssueFine(ctx context.Context, r *joulev1.IssueFineRequest) (*j
 // for the ledger to refuse.
 func (s *Server) checkFine(ctx context.Context, c *ledger.FineCase, manual bool) error {
 	return s.node.Read(ctx, func(l *ledger.Ledger) error {
-		if p, err := l.SimulateFine(l.Now(), c, manual); err == nil && p.Required == 0 {
+		if p, err := l.SimulateFine(l.Now(), c, manual); err == nil && p.Required == 0 && p.Reason != ledger.FineWrongResults {
 			return refuse(joulev1.ErrorReason_ERROR_REASON_NOT_FINABLE, "no stake is required of supplier %q, so a fine would be 0 and its evidence used up: "+
 				"set what is required first, with `joule policy stake`", names{l}.supplier(p.Supplier))
 		}
@@ -121,7 +121,7 @@ func (s *Server) fine(ctx context.Context, id ledger.FineID) (out *joulev1.Fine,
 		if !ok {
 			return notFound("fine %d", id)
 		}
-		out = names{l}.fine(&f)
+		out = forCaller(ctx, names{l}.fine(&f))
 		return nil
 	})
 	return out, err
@@ -131,7 +131,11 @@ func (n names) fine(f *ledger.Fine) *joulev1.Fine {
 	out := &joulev1.Fine{Id: uint32(f.ID), State: fineStateName(f.State), Plan: n.finePlan(&f.Plan),
 		Case:         &joulev1.FineCase{Supplier: n.supplier(f.Plan.Supplier), LeaseId: uint64(f.Case.Lease), Reason: f.Case.Reason.String()},
 		OpenedUnixMs: int64(f.Opened), IssuedUnixMs: int64(f.Issued), EndsUnixMs: int64(f.Ends),
-		ProposedBy: f.Proposed, ApprovedBy: f.Approved, Why: f.Why, Appeal: f.Appeal, VoidedBy: f.By, VoidWhy: f.ByWhy}
+		ProposedBy: f.Proposed, ApprovedBy: f.Approved, Why: f.Why, Appeal: f.Appeal, VoidedBy: f.By, VoidWhy: f.ByWhy,
+		Claim: f.Report.Claim, Answer: f.Report.Answer, HoldsEarnings: f.Report.Holds && f.State == ledger.FineProposedState}
+	if f.AwaitsOperator() {
+		out.State = "reported"
+	}
 	for _, e := range f.Case.Evidence {
 		out.Case.Evidence = append(out.Case.Evidence, apiEvidence(e))
 	}
@@ -152,8 +156,11 @@ func (n names) finePlan(p *ledger.FinePlan) *joulev1.FinePlan {
 // ListFines implements SettlementServiceHandler.
 func (s *Server) ListFines(ctx context.Context, r *joulev1.ListFinesRequest) (*joulev1.ListFinesResponse, error) {
 	var of ledger.SupplierID
+	var reporter ledger.Customer
 	next := func(l *ledger.Ledger, after ledger.FineID) ledger.FineID {
 		switch {
+		case reporter.ID != 0:
+			return l.NextReportOf(reporter.ID, after)
 		case of != 0 && r.OpenOnly: // a fine that is wanted is in both lists
 			return max(l.NextFineOf(of, after), l.NextOpenFine(after))
 		case of != 0:
@@ -171,6 +178,10 @@ func (s *Server) ListFines(ctx context.Context, r *joulev1.ListFinesRequest) (*j
 			}
 			of = sup.ID
 		}
+		reporter, _ = l.Customer(r.Customer)
+		if r.Customer != "" && reporter.ID == 0 {
+			return 0, notFound("customer %.64q", r.Customer)
+		}
 		return uint32(l.FineCount()), nil
 	}, func(n names, id uint32) *joulev1.Fine {
 		f, ok := n.l.Fine(ledger.FineID(id))
@@ -178,7 +189,7 @@ func (s *Server) ListFines(ctx context.Context, r *joulev1.ListFinesRequest) (*j
 		if !ok || r.OpenOnly && !open || of != 0 && f.Plan.Supplier != of {
 			return nil
 		}
-		return n.fine(&f)
+		return forCaller(ctx, n.fine(&f))
 	})
 	return &joulev1.ListFinesResponse{Fines: page, More: more}, err
 }

@@ -112,6 +112,7 @@ func (s *gatewayServer) streamServices(ctx context.Context, st *followStream, g 
 	sent := sentServices{}
 	var servers sentMembership
 	var sentCallers sentCallers
+	attestationKey := s.cfg.attestationKey()
 	for {
 		list, whole, changed := s.cfg.Services.Services()
 		if !g.checksKeys {
@@ -121,6 +122,7 @@ func (s *gatewayServer) streamServices(ctx context.Context, st *followStream, g 
 		callers, callersChanged := s.callers.list()
 		for _, m := range append(sentCallers.diff(callers), sent.diff(list, whole)...) {
 			m.Membership = servers.ifChanged(s.cfg.Membership())
+			m.AttestationKey, attestationKey = attestationKey, nil // the first message has it
 			if err := st.Send(m); err != nil {
 				return err
 			}

@@ -64,6 +64,7 @@ func (a *allocations) Task(_ context.Context, alloc, task string) (*nomad.Task, 
 // table.
 type fixture struct {
 	variables variables
+	evidence  evidenceStore
 
 	t         *testing.T
 	dir       string
@@ -131,6 +132,7 @@ func (f *fixture) open() {
 	cfg.Courier.Mail = &courier.Mail{} // without a relay, so nothing is dialled
 	f.movePools(&cfg, log)
 	f.forApps(&cfg)
+	cfg.Evidence = &f.evidence
 	if f.configure != nil {
 		f.configure(&cfg)
 	}

@@ -102,6 +102,9 @@ func (s *Server) openLease(ctx context.Context, host *ledger.Host, r *joulev1.Op
 		MaxPrices: ledger.PricesOf(task.MaxPrices),
 		Budget:    ledger.NUSD(task.BudgetNUSD), Devices: task.Devices, Slots: task.Slots, Extra: extraLimits(task, host.ExtraOffer),
 	}
+	if task.StrictCap {
+		cmd.Cap = ledger.NUSD(task.Cap.Active)
+	}
 	if err := s.limitLease(ctx, cmd, task); err != nil {
 		return nil, err
 	}
@@ -124,6 +127,9 @@ func (s *Server) openLease(ctx context.Context, host *ledger.Host, r *joulev1.Op
 	out := &joulev1.OpenLeaseResponse{
 		LeaseId: uint64(res.Lease.Lease), Epoch: res.Lease.Epoch, HostId: uint32(host.ID),
 		Prices: joulev1.NewPrices(prices), Hold: res.Lease.Hold, Resources: apiResources(cmd.Resources),
+	}
+	if cmd.Cap != 0 {
+		out.AllowanceNusdPerHour = new(int64(ledger.Allowance(cmd.Cap, cmd.Resources, ledger.PricesOf(prices))))
 	}
 	if r := task.Rollout; task.Slots > 0 {
 		ms := func(d time.Duration) uint64 { return uint64(max(d.Milliseconds(), 0)) }

@@ -119,8 +119,9 @@ type Config struct {
 	JobMetrics func(*joulev1.GetJobMetricsResponse) http.Handler // serves jobMetricsPath; nil: nothing
 	TaskLogs   *tasklog.Store                                    // nil: tasks' output isn't kept
 	Secrets    SecretStore
-	SecretsKey *secrets.Key // nil: secrets are refused
-	APIKeys    APIKeyStore  // nil: API keys are refused
+	SecretsKey *secrets.Key  // nil: secrets are refused
+	APIKeys    APIKeyStore   // nil: API keys are refused
+	Evidence   EvidenceStore // nil: reports of leases are refused
 
 	NomadAPI       func(http.ResponseWriter, *http.Request, front.Caller) // serves /v1/; nil: nothing
 	SetUpNamespace func(ctx context.Context, namespace string) error      // in Nomad, for a new customer; may be nil
@@ -169,6 +170,7 @@ type Server struct {
 	refusedLeases refusedLeases
 	taskReports   taskReports
 
+	leaseReports
 	hosts     *sessionServer
 	followers *gatewayServer
 }
@@ -177,6 +179,7 @@ type Server struct {
 func New(cfg Config, n Node, h History, a Allocations, log *slog.Logger) *Server {
 	s := &Server{cfg: cfg, node: n, history: h, allocs: a, tokens: cfg.Tokens,
 		limiter: newLimiter(cfg.Limits, time.Now), arriving: pending.NewRoom(cfg.Limits.Requests), now: time.Now, log: log}
+	s.leaseReports = leaseReports{s}
 	s.followers = &gatewayServer{cfg: &s.cfg, node: n, resolve: s.resolve, log: log, gateways: newGateways(), closing: make(chan struct{})}
 	s.hosts = &sessionServer{cfg: &s.cfg, node: n, limiter: s.limiter, now: s.now, log: log,
 		greeting: pending.NewRoom(cfg.Limits.Sessions), sessions: newSessions(),

@@ -120,7 +120,7 @@ func (s *Server) GetSupplier(ctx context.Context, r *joulev1.GetSupplierRequest)
 // fineReasons are the reasons by name.
 var fineReasons = func() map[string]ledger.FineReason {
 	out := map[string]ledger.FineReason{}
-	for r := ledger.FineEquivocation; r <= ledger.FinePlatform; r++ {
+	for r := ledger.FineEquivocation; r <= ledger.FineWrongResults; r++ {
 		out[r.String()] = r
 	}
 	return out

@@ -162,11 +162,18 @@ func TestForms(t *testing.T) {
 		"state with extra dimensions, orders, web sessions, memos, started payouts, scoped keys and a market",
 		"state with extra dimensions, orders, web sessions, memos, started payouts, scoped keys, a market and forgetting",
 		"state with extra dimensions, orders, web sessions, memos, started payouts, scoped keys, a market, forgetting and the amendment",
-		"state with extra dimensions, orders, web sessions, memos, started payouts, scoped keys, a market, forgetting, the amendment and held earnings"} {
+		"state with extra dimensions, orders, web sessions, memos, started payouts, scoped keys, a market, forgetting, the amendment and held earnings",
+		"state with extra dimensions, orders, web sessions, memos, started payouts, scoped keys, a market, forgetting, the amendment, held earnings, caps and reports"} {
 		st := fullState()
 		st.Revised = name != "state"
 		st.Amended = strings.Contains(name, "amendment")
 		st.HoldsEarnings = strings.Contains(name, "held earnings")
+		st.Caps = strings.Contains(name, "caps")
+		for i := range st.Fines {
+			if st.Caps {
+				ledgertest.Fill(&st.Fines[i].Report)
+			}
+		}
 		for i := range st.Pools {
 			if !strings.Contains(name, "memos") {
 				st.Pools[i].Memo = ledger.Memo{}

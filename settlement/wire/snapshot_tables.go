@@ -10,6 +10,8 @@ import (
 // versionOf is the version that a state needs.
 func versionOf(st *ledger.State) byte {
 	switch {
+	case st.Caps, slices.ContainsFunc(st.Fines, func(f ledger.Fine) bool { return f.Report != ledger.Report{} }):
+		return snapshotChecked
 	case st.HoldsEarnings:
 		return snapshotHolds
 	case st.Amended:
@@ -112,6 +114,17 @@ func contentsOf(st *ledger.State, version byte) *contents {
 			ledger.Num(f, "host", &d.Host)
 		}
 	}
+	fine, extraLease := (*ledger.Fine).Fields, (*ledger.ExtraLease).Fields
+	if version >= snapshotChecked {
+		fine = func(v *ledger.Fine, f *ledger.Fields) {
+			v.Fields(f)
+			v.Report.Fields(f)
+		}
+		extraLease = func(x *ledger.ExtraLease, f *ledger.Fields) {
+			x.Fields(f)
+			x.Cap.Fields(f)
+		}
+	}
 	balance := func(b *int64, f *ledger.Fields) { ledger.Num(f, "balance", b) }
 	c := &contents{st: st, version: version,
 		lists: []table{
@@ -119,7 +132,7 @@ func contentsOf(st *ledger.State, version byte) *contents {
 			list("withdrawals", &st.Withdrawals, (*ledger.Withdrawal).Fields),
 			list("corrections", &st.Corrections, correction),
 			list("unbondings", &st.Unbondings, (*ledger.Unbonding).Fields),
-			list("fines", &st.Fines, (*ledger.Fine).Fields),
+			list("fines", &st.Fines, fine),
 			list("offences", &st.Offences, (*ledger.Offence).Fields),
 			list("marks", &st.Marks, (*ledger.Mark).Fields),
 		},
@@ -148,7 +161,7 @@ func contentsOf(st *ledger.State, version byte) *contents {
 	}
 	if version >= snapshotExtras {
 		c.pools = append(c.pools, list("extra offers", &st.ExtraOffers, (*ledger.ExtraOffered).Fields))
-		c.last = []table{stream("extra leases", &st.ExtraLeases, new(ledger.ExtraLease), (*ledger.ExtraLease).Fields)}
+		c.last = []table{stream("extra leases", &st.ExtraLeases, new(ledger.ExtraLease), extraLease)}
 	}
 	if version >= snapshotOrders {
 		c.last = append(c.last, stream("people", &st.People, new(ledger.Person), (*ledger.Person).Fields),
@@ -249,6 +262,9 @@ func (h secondHead) Fields(f *ledger.Fields) {
 	}
 	if h.version >= snapshotHolds {
 		f.Bool("holds_earnings", &h.st.HoldsEarnings)
+	}
+	if h.version >= snapshotChecked {
+		f.Bool("caps", &h.st.Caps)
 	}
 }
 

@@ -223,6 +223,7 @@ func readMoney(in *frame.Invocation, s *app.Spec) (err error) {
 	if in.CLI.IsSet("max-hourly") && err == nil {
 		s.MaxStandbyHourly = ""
 		s.MaxHourly, err = readMaxHourly(in)
+		s.StrictCap = isAmount(s.MaxHourly)
 	}
 	return err
 }

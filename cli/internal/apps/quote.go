@@ -26,8 +26,12 @@ func readMaxHourly(in *frame.Invocation) (string, error) {
 	return money.Number(money.USD, nusd), nil
 }
 
+// isAmount reports whether a result of readMaxHourly is a cap that the customer typed.
+func isAmount(maxHourly string) bool { return maxHourly != "" && maxHourly != nomad.NoPriceCap }
+
 // quoteRun asks the servers what a run would cost, shows that, and derives the default price cap from it.
 func quoteRun(in *frame.Invocation, o *frame.JobOptions) error {
+	o.StrictCap = isAmount(o.MaxHourly) // before the default takes its place
 	spec := batch.Spec(o.JobSpec)
 	resp, err := frame.Call(in, frame.Client.EstimateJob, &joulev1.EstimateJobRequest{NomadJob: app.Outline(spec.Job())})
 	if err != nil || len(resp.Groups) == 0 {

@@ -45,7 +45,7 @@ func (r resourceRules) flags() []cli.Flag {
 		frame.TextFlag("gpu", "GPU `MODEL`, such as H100, or any"),
 		frame.TextFlag("gpus", "`NUMBER` of GPUs per task (default 1 with --gpu)"),
 		frame.TextFlag("max-price", "highest `PRICES` to accept, in USD per hour: base=0.36,cpu=0.04,gpu=2.5,memory=0.01; hosts that charge for an unlisted item, such as traffic (per GiB), are excluded"),
-		frame.TextFlag("max-hourly", "price cap per task, in `USD` an hour with its CPU busy, or none (default: twice the quote, unless --max-price is given)"),
+		frame.TextFlag("max-hourly", "the most that a task may cost, in `USD` an hour, or none; its CPU is throttled to match (default: only exclude hosts that ask more than twice the quote)"),
 		frame.TextFlag("budget", "stop after spending this `AMOUNT` in USD, counted across all of an app's versions"))
 }
 

@@ -106,6 +106,12 @@ func leaseFields(l *joulev1.Lease) *output.Fields {
 	if l.GetBudgetNusd() != 0 {
 		f.Add("budget", "%s for the whole job", render.Amount(render.USD, l.GetBudgetNusd()))
 	}
+	if l.GetCapNusdPerHour() != 0 {
+		f.Add("cap", "%s an hour, whatever the usage", render.Amount(render.USD, l.GetCapNusdPerHour()))
+	}
+	if l.GetReportFineId() != 0 {
+		f.Add("reported", "see `joule fine show %d`", l.GetReportFineId())
+	}
 	f.Add("charged", "%s", render.Amount(render.USD, l.GetChargedNusd()))
 	f.Add("paid", "%s, after a fee of %s (%s)", render.Amount(render.Joule, l.GetPaidNj()), render.Amount(render.Joule, l.GetFeeNj()), money.FormatPPM(l.GetFeePpm()))
 	return f

@@ -47,7 +47,8 @@ func leaseCommand(b *frame.Builder) *cli.Command {
 			Description: "The task is stopped. Example: joule lease close L12 --yes",
 			Flags:       []cli.Flag{&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "confirm closing the lease (required)", DisableDefaultText: true}},
 			NotFound:    frame.HintLeases, Run: closeLease,
-		}))
+		}),
+		reportLeaseCommand(b))
 }
 
 func listLeases(in *frame.Invocation) error {

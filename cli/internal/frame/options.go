@@ -42,6 +42,7 @@ type JobSpec struct {
 	MaxPrice       map[string]string // USD per hour, by dimension
 	Budget         string
 	MaxHourly      string
+	StrictCap      bool
 	Cheapest       []string // host names, cheapest first
 
 	Label               string // bills it with the other runs that have this label

@@ -68,6 +68,11 @@ func fineCommand(b *frame.Builder) *cli.Command {
 			Description: "Example: joule fine propose --supplier west-dc --reason breach --evidence 4711 --why 'sold a disk with data'",
 			Flags:       append(caseFlags(), frame.WhyFlag()), NotFound: frame.HintLeases, Run: proposeFine,
 		}),
+		evidenceCommand(b),
+		one("uphold", "propose the fine for a customer's report, for a second operator to approve",
+			"Repeat the evidence first. Example: joule fine uphold 3 --why 'two other hosts gave the expected results'", []cli.Flag{frame.WhyFlag()}, upholdReport),
+		one("answer", "answer a customer's report before operators decide", "The fine can still be appealed later. Example: joule fine answer 3 --why 'the program uses random numbers'",
+			[]cli.Flag{frame.WhyFlag()}, answerReport),
 		one("approve", "issue a fine that another operator proposed", "Example: joule fine approve 3 --yes",
 			[]cli.Flag{frame.YesFlag("confirm the fine (required)")}, func(in *frame.Invocation, id uint32) (*joulev1.Fine, error) {
 				if err := in.Confirmed("approving fine %d", id); err != nil {
@@ -86,7 +91,7 @@ func fineCommand(b *frame.Builder) *cli.Command {
 				resp, err := frame.Call(in, frame.Client.AppealFine, &joulev1.AppealFineRequest{Key: in.IdempotencyKey(), FineId: id, Supplier: in.CLI.String("supplier"), Why: why})
 				return resp.GetFine(), err
 			}),
-		one("void", "void a proposal, or a fine that is not final", "The supplier gets the money back. Example: joule fine void 3 --why 'the network was ours' --yes",
+		one("void", "reject a report, or void a proposal or a fine that is not final", "The supplier gets the money back. Example: joule fine void 3 --why 'the network was ours' --yes",
 			[]cli.Flag{frame.WhyFlag(), frame.YesFlag("confirm voiding the fine (required)")}, func(in *frame.Invocation, id uint32) (*joulev1.Fine, error) {
 				why, err := in.ConfirmedWhy("voiding fine %d", id)
 				if err != nil {
@@ -225,7 +230,12 @@ func showFine(in *frame.Invocation) error {
 	return in.Result(v, 0, func(w io.Writer) error {
 		f := &output.Fields{}
 		f.Add("fine", "%d, %s", v.GetId(), v.GetState())
-		planFields(f, v.GetPlan())
+		if v.GetClaim() != "" && v.GetPlan().GetAmountNj() == 0 { // it isn't issued, or the caller is the customer
+			briefPlanFields(f, v.GetPlan())
+		} else {
+			planFields(f, v.GetPlan())
+		}
+		reportFields(f, v)
 		for _, e := range v.GetCase().GetEvidence() {
 			f.Add("evidence", "%s", evidence(e))
 		}

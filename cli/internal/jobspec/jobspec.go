@@ -36,6 +36,7 @@ type Spec struct {
 	Budget           string            // USD
 	MaxHourly        string            // the price cap per task, in USD
 	MaxStandbyHourly string
+	StrictCap        bool // MaxHourly also limits what the task's usage costs
 
 	Secrets    map[string]string // their names, by variable
 	AuthSecret string            // the secret with the registry's login
@@ -75,6 +76,9 @@ func (s *Spec) Job() (*api.Job, *api.TaskGroup, *api.Task) {
 	if s.MaxHourly != "" {
 		job.SetMeta(nomad.MaxHourlyMeta, s.MaxHourly)
 	}
+	if s.StrictCap {
+		job.SetMeta(nomad.StrictCapMeta, "true")
+	}
 	if s.MaxStandbyHourly != "" {
 		job.SetMeta(nomad.MaxStandbyHourlyMeta, s.MaxStandbyHourly)
 	}
@@ -106,6 +110,9 @@ func (s *Spec) HostConstraints() (out []*api.Constraint) {
 	}
 	if len(s.Models) > 0 || s.RequireKey {
 		out = append(out, Require("serving", ">=", "1"))
+	}
+	if s.StrictCap {
+		out = append(out, Require("strict_cap", "=", "true"))
 	}
 	if c, ok := hostapi.CacheConstraint(s.CacheBytes); ok {
 		out = append(out, Require(c[0], c[1], c[2]))

@@ -60,6 +60,8 @@ type Ranker struct {
 	Online func(ledger.HostID) bool
 	// FailedFor reports whether a customer's task lately failed to start because of the host. It may be nil.
 	FailedFor func(namespace, host string) bool
+	// Suspects reports whether a customer's program keeps failing on the host, and should be tried elsewhere. It may be nil.
+	Suspects func(namespace, program, host string) bool
 }
 
 // hostsPerRead bounds the work under one hold of the ledger's lock.
@@ -91,7 +93,10 @@ func (r *Ranker) Rank(need *nomad.Need, nodes []*nomad.Node, namespace string) (
 	for _, q := range ranking.Quotes {
 		q.reckon(need, assumed)
 		if r.FailedFor != nil && r.FailedFor(namespace, q.Host.Name) {
-			q.Demoted = "one of your tasks couldn't start there lately"
+			q.Demoted = "one of your tasks failed there lately, and worked elsewhere"
+		}
+		if r.Suspects != nil && need.Program != "" && r.Suspects(namespace, need.Program, q.Host.Name) {
+			q.Demoted = "this program has failed there lately"
 		}
 	}
 	slices.SortFunc(ranking.Quotes, compareQuotes)

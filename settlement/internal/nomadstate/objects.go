@@ -21,13 +21,26 @@ type Allocation struct {
 	Received     bool          // its node's client has reported on it
 	Started      bool          // one of its tasks has run
 	StartFailure *StartFailure // nil unless nomad.StartFailure gives a cause
+	Outcome      Outcome
 }
+
+// Outcome says how an allocation ended whose tasks ran and that nobody stopped.
+type Outcome uint8
+
+// The outcomes.
+const (
+	Unfinished Outcome = iota // or it was stopped, or never ran
+	Succeeded
+	Failed
+)
 
 // Resources is what Nomad has granted to an allocation's tasks. Nomad's own type lacks the lifecycles.
 type Resources struct {
 	Tasks          map[string]api.AllocatedTaskResources
 	TaskLifecycles map[string]*api.TaskLifecycle
 }
+
+var outcomes = map[string]Outcome{api.AllocClientStatusComplete: Succeeded, api.AllocClientStatusFailed: Failed}
 
 // StartFailure says why none of an allocation's tasks could start.
 type StartFailure struct {
@@ -47,6 +60,9 @@ func (a *Allocation) HoldsRoom() bool {
 
 // Stopping reports whether Nomad has told the allocation to stop.
 func (a *Allocation) Stopping() bool { return a.DesiredStatus != api.AllocDesiredStatusRun }
+
+// runs reports whether Nomad wants the allocation to run, and hasn't heard of its end. a may be nil.
+func (a *Allocation) runs() bool { return a != nil && a.HoldsRoom() && !a.Stopping() }
 
 // Reserved returns the room that the allocation holds.
 func (a *Allocation) Reserved() admission.Room {
@@ -87,6 +103,9 @@ func allocationOf(j *allocationJSON) *Allocation {
 	if a.HoldsRoom() {
 		a.AllocatedResources = j.AllocatedResources
 	}
+	if a.Started && !a.Stopping() {
+		a.Outcome = outcomes[a.ClientStatus]
+	}
 	if why, at := nomad.StartFailure(stub); why != "" {
 		a.StartFailure = &StartFailure{Why: why, Code: nomad.StartFailureCode(stub), At: at}
 	}
@@ -116,6 +135,8 @@ type Spec struct {
 	Demand    admission.Room
 	KeepsData bool          // its tasks have data that no backup has
 	Services  []nomad.Group // without their Numbers
+	Program   string        // see nomad.ProgramOf
+	Index     uint64        // Nomad's, when this definition was registered
 }
 
 func jobOf(j *api.Job) *Job {
@@ -124,7 +145,8 @@ func jobOf(j *api.Job) *Job {
 		Type:    *j.Type,
 		Status:  *j.Status,
 		version: jobVersion{*j.JobModifyIndex, *j.SubmitTime},
-		spec:    &Spec{Demand: admission.Demand(j), KeepsData: admission.KeepsData(j), Services: nomad.ServingGroups(j)},
+		spec: &Spec{Demand: admission.Demand(j), KeepsData: admission.KeepsData(j), Services: nomad.ServingGroups(j),
+			Program: nomad.ProgramOf(j), Index: *j.JobModifyIndex},
 	}
 }
 

@@ -57,6 +57,36 @@ func (m *Mirror) FailedStarts() []*Allocation {
 	return slices.Collect(maps.Values(m.store.failedStarts))
 }
 
+// FailedRuns returns the allocations whose Outcome is Failed.
+func (m *Mirror) FailedRuns() []*Allocation {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	return slices.Collect(maps.Values(m.store.failedRuns))
+}
+
+// Runs reports whether Nomad has an allocation, wants it to run, and hasn't heard of its end.
+func (m *Mirror) Runs(id string) bool {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	return m.store.byID[id].runs()
+}
+
+// HasSuccessor reports whether another allocation of the same group runs, or is about to.
+func (m *Mirror) HasSuccessor(id string) bool {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	a := m.store.byID[id]
+	if a == nil {
+		return false
+	}
+	for _, other := range m.store.ofJob[a.Job()] {
+		if other != a && other.TaskGroup == a.TaskGroup && other.runs() {
+			return true
+		}
+	}
+	return false
+}
+
 // Blocked returns the evaluations that wait for room, oldest first.
 func (m *Mirror) Blocked() (blocked []*api.Evaluation) {
 	m.mu.RLock()

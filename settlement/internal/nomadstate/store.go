@@ -37,6 +37,8 @@ type store struct {
 	ofJob        index[nomad.JobID, *Allocation]
 	holdingRoom  index[string, *Allocation] // by namespace
 	failedStarts map[string]*Allocation
+	failedRuns   map[string]*Allocation
+	byID         map[string]*Allocation
 	lastStarted  time.Time // when the newest allocation was placed that has started
 
 	jobs            index[string, *Job] // by namespace
@@ -121,6 +123,8 @@ func (s *store) replaceAllocations(list []*allocationJSON) {
 	s.ofJob = index[nomad.JobID, *Allocation]{}
 	s.holdingRoom = index[string, *Allocation]{}
 	s.failedStarts = map[string]*Allocation{}
+	s.failedRuns = map[string]*Allocation{}
+	s.byID = map[string]*Allocation{}
 	for _, a := range list {
 		s.indexAllocation(allocationOf(a))
 	}
@@ -139,6 +143,7 @@ func (s *store) putAllocation(a *Allocation) {
 
 // indexAllocation relies on an allocation never changing its node, job or namespace.
 func (s *store) indexAllocation(a *Allocation) {
+	s.byID[a.ID] = a
 	s.ofNode.put(a.NodeID, a.ID, a)
 	s.ofJob.put(a.Job(), a.ID, a)
 	if a.HoldsRoom() {
@@ -153,6 +158,11 @@ func (s *store) indexAllocation(a *Allocation) {
 		s.failedStarts[a.ID] = a
 	} else {
 		delete(s.failedStarts, a.ID)
+	}
+	if a.Outcome == Failed {
+		s.failedRuns[a.ID] = a
+	} else {
+		delete(s.failedRuns, a.ID)
 	}
 }
 

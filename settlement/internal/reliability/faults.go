@@ -146,7 +146,10 @@ func (j *Judge) recordStarts(ctx context.Context, now time.Time) (err error) {
 		}
 		j.counted[start.Alloc] = start
 		err = errors.Join(err, j.recordStart(ctx, start))
-		err = errors.Join(err, j.judgeStarts(ctx, append(earlier, start)))
+		if !start.Ran { // the customer may have fixed its input meanwhile, so this leads to no quarantine
+			unstarted := slices.DeleteFunc(append(earlier, start), func(s FailedStart) bool { return s.Ran })
+			err = errors.Join(err, j.judgeStarts(ctx, unstarted))
+		}
 	}
 	return err
 }
@@ -163,6 +166,9 @@ func (j *Judge) recordStart(ctx context.Context, start FailedStart) error {
 		return err
 	}
 	fault := &ledger.RecordFault{Host: start.Host, Weight: startWeight, Why: oneLine("a task couldn't start there, but did elsewhere: " + start.Why)}
+	if start.Ran {
+		fault.Why = "a program failed there again and again, but succeeded elsewhere"
+	}
 	return j.submit(ctx, "start/"+start.Alloc, fault) // by this key, the next leader doesn't count it again
 }
 

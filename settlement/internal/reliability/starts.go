@@ -31,9 +31,10 @@ type FailedStart struct {
 	Alloc, Namespace, Node, Host string
 	Why                          string
 	At                           time.Time
+	Ran                          bool // the task did start, and its program failed; Why is ""
 }
 
-// Starts judges the allocations that couldn't start. Every server runs it. It is safe for concurrent use.
+// Starts judges the allocations that couldn't start, and the runs that failed. Every server runs it. It is safe for concurrent use.
 type Starts struct {
 	State *nomadstate.Mirror
 	Nomad *api.Client
@@ -41,9 +42,10 @@ type Starts struct {
 
 	judged map[string]time.Time // when each allocation failed that needs no further look; only Run uses it
 
-	mu      sync.Mutex
-	proved  []FailedStart
-	shunned map[customerAndHost]time.Time
+	mu       sync.Mutex
+	proved   []FailedStart
+	shunned  map[customerAndHost]time.Time
+	suspects map[customersProgram]string // see Suspects
 }
 
 type customerAndHost struct{ namespace, host string }
@@ -94,7 +96,7 @@ func (s *Starts) look(ctx context.Context) error {
 			return err
 		}
 	}
-	return nil
+	return s.lookAtRuns(ctx)
 }
 
 // judge decides about a failed start, once its task has started elsewhere.

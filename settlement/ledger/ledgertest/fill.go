@@ -107,7 +107,7 @@ func (f *filler) fill(v reflect.Value) {
 	case reflect.Struct:
 		for i := range v.NumField() {
 			// A record's form is no value of its own.
-			if field := v.Type().Field(i); field.IsExported() && field.Name != "Compact" && (field.Name != "Extra" || v.Type() != reflect.TypeFor[ledger.Record]()) {
+			if field := v.Type().Field(i); field.IsExported() && field.Name != "Compact" && !addedLater(field) && (field.Name != "Extra" || v.Type() != reflect.TypeFor[ledger.Record]()) {
 				f.fill(v.Field(i))
 			}
 		}
@@ -121,6 +121,11 @@ func (f *filler) fill(v reflect.Value) {
 	default:
 		panic(fmt.Sprintf("ledgertest: a field of type %s", v.Type()))
 	}
+}
+
+// addedLater reports whether a row got a field after its form was pinned. Filling it would change the values of later rows.
+func addedLater(field reflect.StructField) bool {
+	return field.Type == reflect.TypeFor[ledger.Report]() || field.Type == reflect.TypeFor[ledger.LeaseCap]()
 }
 
 func (f *filler) number(counted uint64) uint64 {

@@ -958,12 +958,13 @@ type FollowResponse struct {
 	Services []*Service             `protobuf:"bytes,1,rep,name=services,proto3" json:"services,omitempty"` // at most 200
 	Gone     []uint32               `protobuf:"varint,2,rep,packed,name=gone,proto3" json:"gone,omitempty"` // pools that serve no more
 	// The first list is complete: a service that this stream has not named no longer exists.
-	Whole         bool             `protobuf:"varint,3,opt,name=whole,proto3" json:"whole,omitempty"`
-	Membership    *Membership      `protobuf:"bytes,4,opt,name=membership,proto3" json:"membership,omitempty"` // absent: as before
-	Callers       []*PrivateCaller `protobuf:"bytes,5,rep,name=callers,proto3" json:"callers,omitempty"`       // new ones; at most 200
-	CallersGone   []uint64         `protobuf:"varint,6,rep,packed,name=callers_gone,json=callersGone,proto3" json:"callers_gone,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Whole          bool             `protobuf:"varint,3,opt,name=whole,proto3" json:"whole,omitempty"`
+	Membership     *Membership      `protobuf:"bytes,4,opt,name=membership,proto3" json:"membership,omitempty"` // absent: as before
+	Callers        []*PrivateCaller `protobuf:"bytes,5,rep,name=callers,proto3" json:"callers,omitempty"`       // new ones; at most 200
+	CallersGone    []uint64         `protobuf:"varint,6,rep,packed,name=callers_gone,json=callersGone,proto3" json:"callers_gone,omitempty"`
+	AttestationKey []byte           `protobuf:"bytes,7,opt,name=attestation_key,json=attestationKey,proto3" json:"attestation_key,omitempty"` // absent: as before
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *FollowResponse) Reset() {
@@ -1034,6 +1035,13 @@ func (x *FollowResponse) GetCallers() []*PrivateCaller {
 func (x *FollowResponse) GetCallersGone() []uint64 {
 	if x != nil {
 		return x.CallersGone
+	}
+	return nil
+}
+
+func (x *FollowResponse) GetAttestationKey() []byte {
+	if x != nil {
+		return x.AttestationKey
 	}
 	return nil
 }
@@ -1701,7 +1709,7 @@ const file_joule_v1_gateway_proto_rawDesc = "" +
 	"\x06sum_us\x18\x02 \x01(\x03R\x05sumUs\"B\n" +
 	"\bSlotLoad\x12\x19\n" +
 	"\blease_id\x18\x01 \x01(\x04R\aleaseId\x12\x1b\n" +
-	"\tin_flight\x18\x02 \x01(\rR\binFlight\"\xf5\x01\n" +
+	"\tin_flight\x18\x02 \x01(\rR\binFlight\"\x9e\x02\n" +
 	"\x0eFollowResponse\x12-\n" +
 	"\bservices\x18\x01 \x03(\v2\x11.joule.v1.ServiceR\bservices\x12\x12\n" +
 	"\x04gone\x18\x02 \x03(\rR\x04gone\x12\x14\n" +
@@ -1710,7 +1718,8 @@ const file_joule_v1_gateway_proto_rawDesc = "" +
 	"membership\x18\x04 \x01(\v2\x14.joule.v1.MembershipR\n" +
 	"membership\x121\n" +
 	"\acallers\x18\x05 \x03(\v2\x17.joule.v1.PrivateCallerR\acallers\x12!\n" +
-	"\fcallers_gone\x18\x06 \x03(\x04R\vcallersGone\"\xe9\x05\n" +
+	"\fcallers_gone\x18\x06 \x03(\x04R\vcallersGone\x12'\n" +
+	"\x0fattestation_key\x18\a \x01(\fR\x0eattestationKey\"\xe9\x05\n" +
 	"\aService\x12\x12\n" +
 	"\x04pool\x18\x01 \x01(\rR\x04pool\x12\x1a\n" +
 	"\bcustomer\x18\x02 \x01(\tR\bcustomer\x12\x1c\n" +

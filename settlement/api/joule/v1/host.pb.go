@@ -408,17 +408,19 @@ func (x *OpenLeaseRequest) GetInvocation() string {
 }
 
 type OpenLeaseResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	LeaseId       uint64                 `protobuf:"varint,1,opt,name=lease_id,json=leaseId,proto3" json:"lease_id,omitempty"`
-	Epoch         uint32                 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`
-	HostId        uint32                 `protobuf:"varint,3,opt,name=host_id,json=hostId,proto3" json:"host_id,omitempty"`
-	Prices        *Prices                `protobuf:"bytes,4,opt,name=prices,proto3" json:"prices,omitempty"`
-	Hold          int64                  `protobuf:"varint,5,opt,name=hold,proto3" json:"hold,omitempty"`          // nUSD, or nJ for customers who pay in JOULE
-	Resources     *Resources             `protobuf:"bytes,6,opt,name=resources,proto3" json:"resources,omitempty"` // what usage is bounded by
-	Notes         []string               `protobuf:"bytes,7,rep,name=notes,proto3" json:"notes,omitempty"`         // what the customer should know, in plain words
-	Rollout       *Rollout               `protobuf:"bytes,8,opt,name=rollout,proto3" json:"rollout,omitempty"`     // of a pool's member
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	LeaseId   uint64                 `protobuf:"varint,1,opt,name=lease_id,json=leaseId,proto3" json:"lease_id,omitempty"`
+	Epoch     uint32                 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	HostId    uint32                 `protobuf:"varint,3,opt,name=host_id,json=hostId,proto3" json:"host_id,omitempty"`
+	Prices    *Prices                `protobuf:"bytes,4,opt,name=prices,proto3" json:"prices,omitempty"`
+	Hold      int64                  `protobuf:"varint,5,opt,name=hold,proto3" json:"hold,omitempty"`          // nUSD, or nJ for customers who pay in JOULE
+	Resources *Resources             `protobuf:"bytes,6,opt,name=resources,proto3" json:"resources,omitempty"` // what usage is bounded by
+	Notes     []string               `protobuf:"bytes,7,rep,name=notes,proto3" json:"notes,omitempty"`         // what the customer should know, in plain words
+	Rollout   *Rollout               `protobuf:"bytes,8,opt,name=rollout,proto3" json:"rollout,omitempty"`     // of a pool's member
+	// What the lease's cap leaves for CPU time, traffic and disk. Usage beyond it isn't paid. Absent: no cap.
+	AllowanceNusdPerHour *int64 `protobuf:"varint,9,opt,name=allowance_nusd_per_hour,json=allowanceNusdPerHour,proto3,oneof" json:"allowance_nusd_per_hour,omitempty"`
+	unknownFields        protoimpl.UnknownFields
+	sizeCache            protoimpl.SizeCache
 }
 
 func (x *OpenLeaseResponse) Reset() {
@@ -505,6 +507,13 @@ func (x *OpenLeaseResponse) GetRollout() *Rollout {
 		return x.Rollout
 	}
 	return nil
+}
+
+func (x *OpenLeaseResponse) GetAllowanceNusdPerHour() int64 {
+	if x != nil && x.AllowanceNusdPerHour != nil {
+		return *x.AllowanceNusdPerHour
+	}
+	return 0
 }
 
 // Rollout is what a job says about starting and stopping a pool's member, and Nomad doesn't
@@ -2590,7 +2599,7 @@ const file_joule_v1_host_proto_rawDesc = "" +
 	"\x04task\x18\x03 \x01(\tR\x04task\x12\x1e\n" +
 	"\n" +
 	"invocation\x18\x04 \x01(\tR\n" +
-	"invocation\"\x91\x02\n" +
+	"invocation\"\xe9\x02\n" +
 	"\x11OpenLeaseResponse\x12\x19\n" +
 	"\blease_id\x18\x01 \x01(\x04R\aleaseId\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\rR\x05epoch\x12\x17\n" +
@@ -2599,7 +2608,9 @@ const file_joule_v1_host_proto_rawDesc = "" +
 	"\x04hold\x18\x05 \x01(\x03R\x04hold\x121\n" +
 	"\tresources\x18\x06 \x01(\v2\x13.joule.v1.ResourcesR\tresources\x12\x14\n" +
 	"\x05notes\x18\a \x03(\tR\x05notes\x12+\n" +
-	"\arollout\x18\b \x01(\v2\x11.joule.v1.RolloutR\arollout\"\xca\x01\n" +
+	"\arollout\x18\b \x01(\v2\x11.joule.v1.RolloutR\arollout\x12:\n" +
+	"\x17allowance_nusd_per_hour\x18\t \x01(\x03H\x00R\x14allowanceNusdPerHour\x88\x01\x01B\x1a\n" +
+	"\x18_allowance_nusd_per_hour\"\xca\x01\n" +
 	"\aRollout\x12\x1f\n" +
 	"\vawait_ready\x18\x01 \x01(\bR\n" +
 	"awaitReady\x12$\n" +
@@ -2916,6 +2927,7 @@ func file_joule_v1_host_proto_init() {
 	if File_joule_v1_host_proto != nil {
 		return
 	}
+	file_joule_v1_host_proto_msgTypes[2].OneofWrappers = []any{}
 	file_joule_v1_host_proto_msgTypes[6].OneofWrappers = []any{}
 	file_joule_v1_host_proto_msgTypes[8].OneofWrappers = []any{
 		(*SessionUp_Hello)(nil),

@@ -490,7 +490,7 @@ type EarningsHold struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Customer      string                 `protobuf:"bytes,1,opt,name=customer,proto3" json:"customer,omitempty"`
 	AmountNj      int64                  `protobuf:"varint,2,opt,name=amount_nj,json=amountNj,proto3" json:"amount_nj,omitempty"`
-	Reason        string                 `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`                                       // card_payment, chargeback, dispute or written_off
+	Reason        string                 `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`                                       // card_payment, chargeback, dispute, written_off or report
 	Why           string                 `protobuf:"bytes,4,opt,name=why,proto3" json:"why,omitempty"`                                             // the reason and what ends the hold, in words
 	UntilUnixMs   *int64                 `protobuf:"varint,5,opt,name=until_unix_ms,json=untilUnixMs,proto3,oneof" json:"until_unix_ms,omitempty"` // absent if no date ends the hold
 	unknownFields protoimpl.UnknownFields

@@ -1852,6 +1852,8 @@ type Lease struct {
 	RerunOfAllocId   string                 `protobuf:"bytes,33,opt,name=rerun_of_alloc_id,json=rerunOfAllocId,proto3" json:"rerun_of_alloc_id,omitempty"` // the allocation in which this batch task began before, as on a drained or lost host
 	Standby          *Totals                `protobuf:"bytes,34,opt,name=standby,proto3" json:"standby,omitempty"`                                         // usage on standby, which costs standby_percent of the prices; absent: none
 	StandbyPercent   uint32                 `protobuf:"varint,35,opt,name=standby_percent,json=standbyPercent,proto3" json:"standby_percent,omitempty"`
+	CapNusdPerHour   int64                  `protobuf:"varint,36,opt,name=cap_nusd_per_hour,json=capNusdPerHour,proto3" json:"cap_nusd_per_hour,omitempty"` // the most that it costs, whatever its usage; 0: no limit, or the lease is forgotten
+	ReportFineId     uint32                 `protobuf:"varint,37,opt,name=report_fine_id,json=reportFineId,proto3" json:"report_fine_id,omitempty"`         // the case that its customer's report has opened; 0: none
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -2127,6 +2129,20 @@ func (x *Lease) GetStandby() *Totals {
 func (x *Lease) GetStandbyPercent() uint32 {
 	if x != nil {
 		return x.StandbyPercent
+	}
+	return 0
+}
+
+func (x *Lease) GetCapNusdPerHour() int64 {
+	if x != nil {
+		return x.CapNusdPerHour
+	}
+	return 0
+}
+
+func (x *Lease) GetReportFineId() uint32 {
+	if x != nil {
+		return x.ReportFineId
 	}
 	return 0
 }
@@ -4893,7 +4909,7 @@ var File_joule_v1_settlement_proto protoreflect.FileDescriptor
 
 const file_joule_v1_settlement_proto_rawDesc = "" +
 	"\n" +
-	"\x19joule/v1/settlement.proto\x12\bjoule.v1\x1a\x15joule/v1/apikey.proto\x1a\x12joule/v1/app.proto\x1a\x16joule/v1/cashier.proto\x1a\x17joule/v1/customer.proto\x1a\x16joule/v1/gateway.proto\x1a\x17joule/v1/gpuprice.proto\x1a\x13joule/v1/host.proto\x1a\x16joule/v1/invoice.proto\x1a\x13joule/v1/join.proto\x1a\x15joule/v1/market.proto\x1a\x14joule/v1/money.proto\x1a\x15joule/v1/notify.proto\x1a\x15joule/v1/orders.proto\x1a\x17joule/v1/overview.proto\x1a\x15joule/v1/payout.proto\x1a\x15joule/v1/report.proto\x1a\x14joule/v1/stake.proto\x1a\x19joule/v1/websession.proto\"\x86\x01\n" +
+	"\x19joule/v1/settlement.proto\x12\bjoule.v1\x1a\x15joule/v1/apikey.proto\x1a\x12joule/v1/app.proto\x1a\x16joule/v1/cashier.proto\x1a\x17joule/v1/customer.proto\x1a\x16joule/v1/gateway.proto\x1a\x17joule/v1/gpuprice.proto\x1a\x13joule/v1/host.proto\x1a\x16joule/v1/invoice.proto\x1a\x13joule/v1/join.proto\x1a\x1ajoule/v1/leasereport.proto\x1a\x15joule/v1/market.proto\x1a\x14joule/v1/money.proto\x1a\x15joule/v1/notify.proto\x1a\x15joule/v1/orders.proto\x1a\x17joule/v1/overview.proto\x1a\x15joule/v1/payout.proto\x1a\x15joule/v1/report.proto\x1a\x14joule/v1/stake.proto\x1a\x19joule/v1/websession.proto\"\x86\x01\n" +
 	"\x15CreateCustomerRequest\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1c\n" +
@@ -5025,7 +5041,7 @@ const file_joule_v1_settlement_proto_rawDesc = "" +
 	"\bafter_id\x18\x06 \x01(\x04R\aafterId\"Q\n" +
 	"\x12ListLeasesResponse\x12'\n" +
 	"\x06leases\x18\x01 \x03(\v2\x0f.joule.v1.LeaseR\x06leases\x12\x12\n" +
-	"\x04more\x18\x02 \x01(\bR\x04more\"\xc5\b\n" +
+	"\x04more\x18\x02 \x01(\bR\x04more\"\x96\t\n" +
 	"\x05Lease\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1a\n" +
 	"\bcustomer\x18\x02 \x01(\tR\bcustomer\x12\x1a\n" +
@@ -5065,7 +5081,9 @@ const file_joule_v1_settlement_proto_rawDesc = "" +
 	"\brefunded\x18  \x01(\x03R\brefunded\x12)\n" +
 	"\x11rerun_of_alloc_id\x18! \x01(\tR\x0ererunOfAllocId\x12*\n" +
 	"\astandby\x18\" \x01(\v2\x10.joule.v1.TotalsR\astandby\x12'\n" +
-	"\x0fstandby_percent\x18# \x01(\rR\x0estandbyPercent\"j\n" +
+	"\x0fstandby_percent\x18# \x01(\rR\x0estandbyPercent\x12)\n" +
+	"\x11cap_nusd_per_hour\x18$ \x01(\x03R\x0ecapNusdPerHour\x12$\n" +
+	"\x0ereport_fine_id\x18% \x01(\rR\freportFineId\"j\n" +
 	"\x13ExplainLeaseRequest\x12\x19\n" +
 	"\blease_id\x18\x01 \x01(\x04R\aleaseId\x12\x1b\n" +
 	"\tafter_seq\x18\x02 \x01(\x04R\bafterSeq\x12\x1b\n" +
@@ -5309,7 +5327,7 @@ const file_joule_v1_settlement_proto_rawDesc = "" +
 	"\x06cancel\x18\x03 \x01(\bR\x06cancel\"4\n" +
 	"\x11DrainHostResponse\x12\x1f\n" +
 	"\vopen_leases\x18\x01 \x01(\rR\n" +
-	"openLeases2\xc4H\n" +
+	"openLeases2\xeeI\n" +
 	"\x11SettlementService\x12S\n" +
 	"\x0eCreateCustomer\x12\x1f.joule.v1.CreateCustomerRequest\x1a .joule.v1.CreateCustomerResponse\x12V\n" +
 	"\x0fSuspendCustomer\x12 .joule.v1.SuspendCustomerRequest\x1a!.joule.v1.SuspendCustomerResponse\x12S\n" +
@@ -5362,7 +5380,9 @@ const file_joule_v1_settlement_proto_rawDesc = "" +
 	"\vApproveFine\x12\x1c.joule.v1.ApproveFineRequest\x1a\x1d.joule.v1.ApproveFineResponse\x12G\n" +
 	"\n" +
 	"AppealFine\x12\x1b.joule.v1.AppealFineRequest\x1a\x1c.joule.v1.AppealFineResponse\x12A\n" +
-	"\bVoidFine\x12\x19.joule.v1.VoidFineRequest\x1a\x1a.joule.v1.VoidFineResponse\x12M\n" +
+	"\bVoidFine\x12\x19.joule.v1.VoidFineRequest\x1a\x1a.joule.v1.VoidFineResponse\x12J\n" +
+	"\vReportLease\x12\x1c.joule.v1.ReportLeaseRequest\x1a\x1d.joule.v1.ReportLeaseResponse\x12\\\n" +
+	"\x11GetReportEvidence\x12\".joule.v1.GetReportEvidenceRequest\x1a#.joule.v1.GetReportEvidenceResponse\x12M\n" +
 	"\fListAccounts\x12\x1d.joule.v1.ListAccountsRequest\x1a\x1e.joule.v1.ListAccountsResponse\x12D\n" +
 	"\tListHosts\x12\x1a.joule.v1.ListHostsRequest\x1a\x1b.joule.v1.ListHostsResponse\x12G\n" +
 	"\n" +
@@ -5575,157 +5595,161 @@ var file_joule_v1_settlement_proto_goTypes = []any{
 	(*ApproveFineRequest)(nil),          // 111: joule.v1.ApproveFineRequest
 	(*AppealFineRequest)(nil),           // 112: joule.v1.AppealFineRequest
 	(*VoidFineRequest)(nil),             // 113: joule.v1.VoidFineRequest
-	(*ListRatesRequest)(nil),            // 114: joule.v1.ListRatesRequest
-	(*ListWithdrawalsRequest)(nil),      // 115: joule.v1.ListWithdrawalsRequest
-	(*ListPayoutAddressesRequest)(nil),  // 116: joule.v1.ListPayoutAddressesRequest
-	(*ReportCashierRequest)(nil),        // 117: joule.v1.ReportCashierRequest
-	(*GetPaymentLinkRequest)(nil),       // 118: joule.v1.GetPaymentLinkRequest
-	(*GetPayoutAddressRequest)(nil),     // 119: joule.v1.GetPayoutAddressRequest
-	(*GetSupplierFundsRequest)(nil),     // 120: joule.v1.GetSupplierFundsRequest
-	(*ListReceiversRequest)(nil),        // 121: joule.v1.ListReceiversRequest
-	(*SuggestOffersRequest)(nil),        // 122: joule.v1.SuggestOffersRequest
-	(*ListCorrectionsRequest)(nil),      // 123: joule.v1.ListCorrectionsRequest
-	(*GetBudgetRequest)(nil),            // 124: joule.v1.GetBudgetRequest
-	(*GetSupplierRequest)(nil),          // 125: joule.v1.GetSupplierRequest
-	(*SimulateFineRequest)(nil),         // 126: joule.v1.SimulateFineRequest
-	(*GetFineRequest)(nil),              // 127: joule.v1.GetFineRequest
-	(*ListFinesRequest)(nil),            // 128: joule.v1.ListFinesRequest
-	(*ListOffencesRequest)(nil),         // 129: joule.v1.ListOffencesRequest
-	(*ListServicesRequest)(nil),         // 130: joule.v1.ListServicesRequest
-	(*GrantAccessRequest)(nil),          // 131: joule.v1.GrantAccessRequest
-	(*RotateAccessRequest)(nil),         // 132: joule.v1.RotateAccessRequest
-	(*RevokeAccessRequest)(nil),         // 133: joule.v1.RevokeAccessRequest
-	(*ListAccessRequest)(nil),           // 134: joule.v1.ListAccessRequest
-	(*WhoAmIRequest)(nil),               // 135: joule.v1.WhoAmIRequest
-	(*SetApprovalsRequest)(nil),         // 136: joule.v1.SetApprovalsRequest
-	(*SetBoundsRequest)(nil),            // 137: joule.v1.SetBoundsRequest
-	(*ApproveOrderRequest)(nil),         // 138: joule.v1.ApproveOrderRequest
-	(*RefuseOrderRequest)(nil),          // 139: joule.v1.RefuseOrderRequest
-	(*GetOrderRequest)(nil),             // 140: joule.v1.GetOrderRequest
-	(*ListOrdersRequest)(nil),           // 141: joule.v1.ListOrdersRequest
-	(*CheckSlipsRequest)(nil),           // 142: joule.v1.CheckSlipsRequest
-	(*CreateInvitationRequest)(nil),     // 143: joule.v1.CreateInvitationRequest
-	(*RevokeInvitationRequest)(nil),     // 144: joule.v1.RevokeInvitationRequest
-	(*ListInvitationsRequest)(nil),      // 145: joule.v1.ListInvitationsRequest
-	(*CreateSignInLinkRequest)(nil),     // 146: joule.v1.CreateSignInLinkRequest
-	(*StartWebSessionRequest)(nil),      // 147: joule.v1.StartWebSessionRequest
-	(*ListWebSessionsRequest)(nil),      // 148: joule.v1.ListWebSessionsRequest
-	(*EndWebSessionsRequest)(nil),       // 149: joule.v1.EndWebSessionsRequest
-	(*ListAlertsRequest)(nil),           // 150: joule.v1.ListAlertsRequest
-	(*ListCustomersRequest)(nil),        // 151: joule.v1.ListCustomersRequest
-	(*ListSuppliersRequest)(nil),        // 152: joule.v1.ListSuppliersRequest
-	(*InspectHostsRequest)(nil),         // 153: joule.v1.InspectHostsRequest
-	(*ListJobsRequest)(nil),             // 154: joule.v1.ListJobsRequest
-	(*GetJobRequest)(nil),               // 155: joule.v1.GetJobRequest
-	(*ListEventsRequest)(nil),           // 156: joule.v1.ListEventsRequest
-	(*GetTaskLogRequest)(nil),           // 157: joule.v1.GetTaskLogRequest
-	(*ReadLogRequest)(nil),              // 158: joule.v1.ReadLogRequest
-	(*GetJobMetricsRequest)(nil),        // 159: joule.v1.GetJobMetricsRequest
-	(*EstimateJobRequest)(nil),          // 160: joule.v1.EstimateJobRequest
-	(*GetMarketRequest)(nil),            // 161: joule.v1.GetMarketRequest
-	(*SetSecretRequest)(nil),            // 162: joule.v1.SetSecretRequest
-	(*RemoveSecretRequest)(nil),         // 163: joule.v1.RemoveSecretRequest
-	(*ListSecretsRequest)(nil),          // 164: joule.v1.ListSecretsRequest
-	(*CreateApiKeyRequest)(nil),         // 165: joule.v1.CreateApiKeyRequest
-	(*RevokeApiKeyRequest)(nil),         // 166: joule.v1.RevokeApiKeyRequest
-	(*ListApiKeysRequest)(nil),          // 167: joule.v1.ListApiKeysRequest
-	(*GetReportRequest)(nil),            // 168: joule.v1.GetReportRequest
-	(*ListPaymentsRequest)(nil),         // 169: joule.v1.ListPaymentsRequest
-	(*SearchRequest)(nil),               // 170: joule.v1.SearchRequest
-	(*IssueInvoiceRequest)(nil),         // 171: joule.v1.IssueInvoiceRequest
-	(*CancelInvoiceRequest)(nil),        // 172: joule.v1.CancelInvoiceRequest
-	(*ListInvoicesRequest)(nil),         // 173: joule.v1.ListInvoicesRequest
-	(*GetInvoiceRequest)(nil),           // 174: joule.v1.GetInvoiceRequest
-	(*SuspendCustomerResponse)(nil),     // 175: joule.v1.SuspendCustomerResponse
-	(*ResumeCustomerResponse)(nil),      // 176: joule.v1.ResumeCustomerResponse
-	(*CloseCustomerResponse)(nil),       // 177: joule.v1.CloseCustomerResponse
-	(*SetCreditLineResponse)(nil),       // 178: joule.v1.SetCreditLineResponse
-	(*RequestWithdrawalResponse)(nil),   // 179: joule.v1.RequestWithdrawalResponse
-	(*ConfirmWithdrawalResponse)(nil),   // 180: joule.v1.ConfirmWithdrawalResponse
-	(*ConfirmBatchResponse)(nil),        // 181: joule.v1.ConfirmBatchResponse
-	(*FailWithdrawalResponse)(nil),      // 182: joule.v1.FailWithdrawalResponse
-	(*Withdrawal)(nil),                  // 183: joule.v1.Withdrawal
-	(*ReversePaymentResponse)(nil),      // 184: joule.v1.ReversePaymentResponse
-	(*RestrictPayoutsResponse)(nil),     // 185: joule.v1.RestrictPayoutsResponse
-	(*ConfirmRecoveryResponse)(nil),     // 186: joule.v1.ConfirmRecoveryResponse
-	(*SupplierDepositResponse)(nil),     // 187: joule.v1.SupplierDepositResponse
-	(*PayoutAddress)(nil),               // 188: joule.v1.PayoutAddress
-	(*AddReceiverResponse)(nil),         // 189: joule.v1.AddReceiverResponse
-	(*Receiver)(nil),                    // 190: joule.v1.Receiver
-	(*TestReceiverResponse)(nil),        // 191: joule.v1.TestReceiverResponse
-	(*OverrideRateResponse)(nil),        // 192: joule.v1.OverrideRateResponse
-	(*SetRateGuardResponse)(nil),        // 193: joule.v1.SetRateGuardResponse
-	(*CorrectLeaseResponse)(nil),        // 194: joule.v1.CorrectLeaseResponse
-	(*CorrectDepositResponse)(nil),      // 195: joule.v1.CorrectDepositResponse
-	(*WriteOffDebtResponse)(nil),        // 196: joule.v1.WriteOffDebtResponse
-	(*SetStakePolicyResponse)(nil),      // 197: joule.v1.SetStakePolicyResponse
-	(*SetEarnedStakeResponse)(nil),      // 198: joule.v1.SetEarnedStakeResponse
-	(*BondResponse)(nil),                // 199: joule.v1.BondResponse
-	(*UnbondResponse)(nil),              // 200: joule.v1.UnbondResponse
-	(*BuyStakeResponse)(nil),            // 201: joule.v1.BuyStakeResponse
-	(*RetireHostResponse)(nil),          // 202: joule.v1.RetireHostResponse
-	(*SetFineScheduleResponse)(nil),     // 203: joule.v1.SetFineScheduleResponse
-	(*IssueFineResponse)(nil),           // 204: joule.v1.IssueFineResponse
-	(*ProposeFineResponse)(nil),         // 205: joule.v1.ProposeFineResponse
-	(*ApproveFineResponse)(nil),         // 206: joule.v1.ApproveFineResponse
-	(*AppealFineResponse)(nil),          // 207: joule.v1.AppealFineResponse
-	(*VoidFineResponse)(nil),            // 208: joule.v1.VoidFineResponse
-	(*ListRatesResponse)(nil),           // 209: joule.v1.ListRatesResponse
-	(*ListWithdrawalsResponse)(nil),     // 210: joule.v1.ListWithdrawalsResponse
-	(*ListPayoutAddressesResponse)(nil), // 211: joule.v1.ListPayoutAddressesResponse
-	(*ReportCashierResponse)(nil),       // 212: joule.v1.ReportCashierResponse
-	(*GetPaymentLinkResponse)(nil),      // 213: joule.v1.GetPaymentLinkResponse
-	(*SupplierFunds)(nil),               // 214: joule.v1.SupplierFunds
-	(*ListReceiversResponse)(nil),       // 215: joule.v1.ListReceiversResponse
-	(*SuggestOffersResponse)(nil),       // 216: joule.v1.SuggestOffersResponse
-	(*ListCorrectionsResponse)(nil),     // 217: joule.v1.ListCorrectionsResponse
-	(*GetBudgetResponse)(nil),           // 218: joule.v1.GetBudgetResponse
-	(*GetSupplierResponse)(nil),         // 219: joule.v1.GetSupplierResponse
-	(*SimulateFineResponse)(nil),        // 220: joule.v1.SimulateFineResponse
-	(*GetFineResponse)(nil),             // 221: joule.v1.GetFineResponse
-	(*ListFinesResponse)(nil),           // 222: joule.v1.ListFinesResponse
-	(*ListOffencesResponse)(nil),        // 223: joule.v1.ListOffencesResponse
-	(*ListServicesResponse)(nil),        // 224: joule.v1.ListServicesResponse
-	(*AccessResponse)(nil),              // 225: joule.v1.AccessResponse
-	(*ListAccessResponse)(nil),          // 226: joule.v1.ListAccessResponse
-	(*WhoAmIResponse)(nil),              // 227: joule.v1.WhoAmIResponse
-	(*SetApprovalsResponse)(nil),        // 228: joule.v1.SetApprovalsResponse
-	(*SetBoundsResponse)(nil),           // 229: joule.v1.SetBoundsResponse
-	(*OrderResponse)(nil),               // 230: joule.v1.OrderResponse
-	(*GetOrderResponse)(nil),            // 231: joule.v1.GetOrderResponse
-	(*ListOrdersResponse)(nil),          // 232: joule.v1.ListOrdersResponse
-	(*CheckSlipsResponse)(nil),          // 233: joule.v1.CheckSlipsResponse
-	(*CreateInvitationResponse)(nil),    // 234: joule.v1.CreateInvitationResponse
-	(*Invitation)(nil),                  // 235: joule.v1.Invitation
-	(*ListInvitationsResponse)(nil),     // 236: joule.v1.ListInvitationsResponse
-	(*CreateSignInLinkResponse)(nil),    // 237: joule.v1.CreateSignInLinkResponse
-	(*StartWebSessionResponse)(nil),     // 238: joule.v1.StartWebSessionResponse
-	(*ListWebSessionsResponse)(nil),     // 239: joule.v1.ListWebSessionsResponse
-	(*EndWebSessionsResponse)(nil),      // 240: joule.v1.EndWebSessionsResponse
-	(*ListAlertsResponse)(nil),          // 241: joule.v1.ListAlertsResponse
-	(*ListCustomersResponse)(nil),       // 242: joule.v1.ListCustomersResponse
-	(*ListSuppliersResponse)(nil),       // 243: joule.v1.ListSuppliersResponse
-	(*InspectHostsResponse)(nil),        // 244: joule.v1.InspectHostsResponse
-	(*ListJobsResponse)(nil),            // 245: joule.v1.ListJobsResponse
-	(*GetJobResponse)(nil),              // 246: joule.v1.GetJobResponse
-	(*ListEventsResponse)(nil),          // 247: joule.v1.ListEventsResponse
-	(*GetTaskLogResponse)(nil),          // 248: joule.v1.GetTaskLogResponse
-	(*ReadLogResponse)(nil),             // 249: joule.v1.ReadLogResponse
-	(*GetJobMetricsResponse)(nil),       // 250: joule.v1.GetJobMetricsResponse
-	(*EstimateJobResponse)(nil),         // 251: joule.v1.EstimateJobResponse
-	(*GetMarketResponse)(nil),           // 252: joule.v1.GetMarketResponse
-	(*Secret)(nil),                      // 253: joule.v1.Secret
-	(*ListSecretsResponse)(nil),         // 254: joule.v1.ListSecretsResponse
-	(*CreateApiKeyResponse)(nil),        // 255: joule.v1.CreateApiKeyResponse
-	(*ApiKey)(nil),                      // 256: joule.v1.ApiKey
-	(*ListApiKeysResponse)(nil),         // 257: joule.v1.ListApiKeysResponse
-	(*GetReportResponse)(nil),           // 258: joule.v1.GetReportResponse
-	(*ListPaymentsResponse)(nil),        // 259: joule.v1.ListPaymentsResponse
-	(*SearchResponse)(nil),              // 260: joule.v1.SearchResponse
-	(*IssueInvoiceResponse)(nil),        // 261: joule.v1.IssueInvoiceResponse
-	(*CancelInvoiceResponse)(nil),       // 262: joule.v1.CancelInvoiceResponse
-	(*ListInvoicesResponse)(nil),        // 263: joule.v1.ListInvoicesResponse
-	(*GetInvoiceResponse)(nil),          // 264: joule.v1.GetInvoiceResponse
+	(*ReportLeaseRequest)(nil),          // 114: joule.v1.ReportLeaseRequest
+	(*GetReportEvidenceRequest)(nil),    // 115: joule.v1.GetReportEvidenceRequest
+	(*ListRatesRequest)(nil),            // 116: joule.v1.ListRatesRequest
+	(*ListWithdrawalsRequest)(nil),      // 117: joule.v1.ListWithdrawalsRequest
+	(*ListPayoutAddressesRequest)(nil),  // 118: joule.v1.ListPayoutAddressesRequest
+	(*ReportCashierRequest)(nil),        // 119: joule.v1.ReportCashierRequest
+	(*GetPaymentLinkRequest)(nil),       // 120: joule.v1.GetPaymentLinkRequest
+	(*GetPayoutAddressRequest)(nil),     // 121: joule.v1.GetPayoutAddressRequest
+	(*GetSupplierFundsRequest)(nil),     // 122: joule.v1.GetSupplierFundsRequest
+	(*ListReceiversRequest)(nil),        // 123: joule.v1.ListReceiversRequest
+	(*SuggestOffersRequest)(nil),        // 124: joule.v1.SuggestOffersRequest
+	(*ListCorrectionsRequest)(nil),      // 125: joule.v1.ListCorrectionsRequest
+	(*GetBudgetRequest)(nil),            // 126: joule.v1.GetBudgetRequest
+	(*GetSupplierRequest)(nil),          // 127: joule.v1.GetSupplierRequest
+	(*SimulateFineRequest)(nil),         // 128: joule.v1.SimulateFineRequest
+	(*GetFineRequest)(nil),              // 129: joule.v1.GetFineRequest
+	(*ListFinesRequest)(nil),            // 130: joule.v1.ListFinesRequest
+	(*ListOffencesRequest)(nil),         // 131: joule.v1.ListOffencesRequest
+	(*ListServicesRequest)(nil),         // 132: joule.v1.ListServicesRequest
+	(*GrantAccessRequest)(nil),          // 133: joule.v1.GrantAccessRequest
+	(*RotateAccessRequest)(nil),         // 134: joule.v1.RotateAccessRequest
+	(*RevokeAccessRequest)(nil),         // 135: joule.v1.RevokeAccessRequest
+	(*ListAccessRequest)(nil),           // 136: joule.v1.ListAccessRequest
+	(*WhoAmIRequest)(nil),               // 137: joule.v1.WhoAmIRequest
+	(*SetApprovalsRequest)(nil),         // 138: joule.v1.SetApprovalsRequest
+	(*SetBoundsRequest)(nil),            // 139: joule.v1.SetBoundsRequest
+	(*ApproveOrderRequest)(nil),         // 140: joule.v1.ApproveOrderRequest
+	(*RefuseOrderRequest)(nil),          // 141: joule.v1.RefuseOrderRequest
+	(*GetOrderRequest)(nil),             // 142: joule.v1.GetOrderRequest
+	(*ListOrdersRequest)(nil),           // 143: joule.v1.ListOrdersRequest
+	(*CheckSlipsRequest)(nil),           // 144: joule.v1.CheckSlipsRequest
+	(*CreateInvitationRequest)(nil),     // 145: joule.v1.CreateInvitationRequest
+	(*RevokeInvitationRequest)(nil),     // 146: joule.v1.RevokeInvitationRequest
+	(*ListInvitationsRequest)(nil),      // 147: joule.v1.ListInvitationsRequest
+	(*CreateSignInLinkRequest)(nil),     // 148: joule.v1.CreateSignInLinkRequest
+	(*StartWebSessionRequest)(nil),      // 149: joule.v1.StartWebSessionRequest
+	(*ListWebSessionsRequest)(nil),      // 150: joule.v1.ListWebSessionsRequest
+	(*EndWebSessionsRequest)(nil),       // 151: joule.v1.EndWebSessionsRequest
+	(*ListAlertsRequest)(nil),           // 152: joule.v1.ListAlertsRequest
+	(*ListCustomersRequest)(nil),        // 153: joule.v1.ListCustomersRequest
+	(*ListSuppliersRequest)(nil),        // 154: joule.v1.ListSuppliersRequest
+	(*InspectHostsRequest)(nil),         // 155: joule.v1.InspectHostsRequest
+	(*ListJobsRequest)(nil),             // 156: joule.v1.ListJobsRequest
+	(*GetJobRequest)(nil),               // 157: joule.v1.GetJobRequest
+	(*ListEventsRequest)(nil),           // 158: joule.v1.ListEventsRequest
+	(*GetTaskLogRequest)(nil),           // 159: joule.v1.GetTaskLogRequest
+	(*ReadLogRequest)(nil),              // 160: joule.v1.ReadLogRequest
+	(*GetJobMetricsRequest)(nil),        // 161: joule.v1.GetJobMetricsRequest
+	(*EstimateJobRequest)(nil),          // 162: joule.v1.EstimateJobRequest
+	(*GetMarketRequest)(nil),            // 163: joule.v1.GetMarketRequest
+	(*SetSecretRequest)(nil),            // 164: joule.v1.SetSecretRequest
+	(*RemoveSecretRequest)(nil),         // 165: joule.v1.RemoveSecretRequest
+	(*ListSecretsRequest)(nil),          // 166: joule.v1.ListSecretsRequest
+	(*CreateApiKeyRequest)(nil),         // 167: joule.v1.CreateApiKeyRequest
+	(*RevokeApiKeyRequest)(nil),         // 168: joule.v1.RevokeApiKeyRequest
+	(*ListApiKeysRequest)(nil),          // 169: joule.v1.ListApiKeysRequest
+	(*GetReportRequest)(nil),            // 170: joule.v1.GetReportRequest
+	(*ListPaymentsRequest)(nil),         // 171: joule.v1.ListPaymentsRequest
+	(*SearchRequest)(nil),               // 172: joule.v1.SearchRequest
+	(*IssueInvoiceRequest)(nil),         // 173: joule.v1.IssueInvoiceRequest
+	(*CancelInvoiceRequest)(nil),        // 174: joule.v1.CancelInvoiceRequest
+	(*ListInvoicesRequest)(nil),         // 175: joule.v1.ListInvoicesRequest
+	(*GetInvoiceRequest)(nil),           // 176: joule.v1.GetInvoiceRequest
+	(*SuspendCustomerResponse)(nil),     // 177: joule.v1.SuspendCustomerResponse
+	(*ResumeCustomerResponse)(nil),      // 178: joule.v1.ResumeCustomerResponse
+	(*CloseCustomerResponse)(nil),       // 179: joule.v1.CloseCustomerResponse
+	(*SetCreditLineResponse)(nil),       // 180: joule.v1.SetCreditLineResponse
+	(*RequestWithdrawalResponse)(nil),   // 181: joule.v1.RequestWithdrawalResponse
+	(*ConfirmWithdrawalResponse)(nil),   // 182: joule.v1.ConfirmWithdrawalResponse
+	(*ConfirmBatchResponse)(nil),        // 183: joule.v1.ConfirmBatchResponse
+	(*FailWithdrawalResponse)(nil),      // 184: joule.v1.FailWithdrawalResponse
+	(*Withdrawal)(nil),                  // 185: joule.v1.Withdrawal
+	(*ReversePaymentResponse)(nil),      // 186: joule.v1.ReversePaymentResponse
+	(*RestrictPayoutsResponse)(nil),     // 187: joule.v1.RestrictPayoutsResponse
+	(*ConfirmRecoveryResponse)(nil),     // 188: joule.v1.ConfirmRecoveryResponse
+	(*SupplierDepositResponse)(nil),     // 189: joule.v1.SupplierDepositResponse
+	(*PayoutAddress)(nil),               // 190: joule.v1.PayoutAddress
+	(*AddReceiverResponse)(nil),         // 191: joule.v1.AddReceiverResponse
+	(*Receiver)(nil),                    // 192: joule.v1.Receiver
+	(*TestReceiverResponse)(nil),        // 193: joule.v1.TestReceiverResponse
+	(*OverrideRateResponse)(nil),        // 194: joule.v1.OverrideRateResponse
+	(*SetRateGuardResponse)(nil),        // 195: joule.v1.SetRateGuardResponse
+	(*CorrectLeaseResponse)(nil),        // 196: joule.v1.CorrectLeaseResponse
+	(*CorrectDepositResponse)(nil),      // 197: joule.v1.CorrectDepositResponse
+	(*WriteOffDebtResponse)(nil),        // 198: joule.v1.WriteOffDebtResponse
+	(*SetStakePolicyResponse)(nil),      // 199: joule.v1.SetStakePolicyResponse
+	(*SetEarnedStakeResponse)(nil),      // 200: joule.v1.SetEarnedStakeResponse
+	(*BondResponse)(nil),                // 201: joule.v1.BondResponse
+	(*UnbondResponse)(nil),              // 202: joule.v1.UnbondResponse
+	(*BuyStakeResponse)(nil),            // 203: joule.v1.BuyStakeResponse
+	(*RetireHostResponse)(nil),          // 204: joule.v1.RetireHostResponse
+	(*SetFineScheduleResponse)(nil),     // 205: joule.v1.SetFineScheduleResponse
+	(*IssueFineResponse)(nil),           // 206: joule.v1.IssueFineResponse
+	(*ProposeFineResponse)(nil),         // 207: joule.v1.ProposeFineResponse
+	(*ApproveFineResponse)(nil),         // 208: joule.v1.ApproveFineResponse
+	(*AppealFineResponse)(nil),          // 209: joule.v1.AppealFineResponse
+	(*VoidFineResponse)(nil),            // 210: joule.v1.VoidFineResponse
+	(*ReportLeaseResponse)(nil),         // 211: joule.v1.ReportLeaseResponse
+	(*GetReportEvidenceResponse)(nil),   // 212: joule.v1.GetReportEvidenceResponse
+	(*ListRatesResponse)(nil),           // 213: joule.v1.ListRatesResponse
+	(*ListWithdrawalsResponse)(nil),     // 214: joule.v1.ListWithdrawalsResponse
+	(*ListPayoutAddressesResponse)(nil), // 215: joule.v1.ListPayoutAddressesResponse
+	(*ReportCashierResponse)(nil),       // 216: joule.v1.ReportCashierResponse
+	(*GetPaymentLinkResponse)(nil),      // 217: joule.v1.GetPaymentLinkResponse
+	(*SupplierFunds)(nil),               // 218: joule.v1.SupplierFunds
+	(*ListReceiversResponse)(nil),       // 219: joule.v1.ListReceiversResponse
+	(*SuggestOffersResponse)(nil),       // 220: joule.v1.SuggestOffersResponse
+	(*ListCorrectionsResponse)(nil),     // 221: joule.v1.ListCorrectionsResponse
+	(*GetBudgetResponse)(nil),           // 222: joule.v1.GetBudgetResponse
+	(*GetSupplierResponse)(nil),         // 223: joule.v1.GetSupplierResponse
+	(*SimulateFineResponse)(nil),        // 224: joule.v1.SimulateFineResponse
+	(*GetFineResponse)(nil),             // 225: joule.v1.GetFineResponse
+	(*ListFinesResponse)(nil),           // 226: joule.v1.ListFinesResponse
+	(*ListOffencesResponse)(nil),        // 227: joule.v1.ListOffencesResponse
+	(*ListServicesResponse)(nil),        // 228: joule.v1.ListServicesResponse
+	(*AccessResponse)(nil),              // 229: joule.v1.AccessResponse
+	(*ListAccessResponse)(nil),          // 230: joule.v1.ListAccessResponse
+	(*WhoAmIResponse)(nil),              // 231: joule.v1.WhoAmIResponse
+	(*SetApprovalsResponse)(nil),        // 232: joule.v1.SetApprovalsResponse
+	(*SetBoundsResponse)(nil),           // 233: joule.v1.SetBoundsResponse
+	(*OrderResponse)(nil),               // 234: joule.v1.OrderResponse
+	(*GetOrderResponse)(nil),            // 235: joule.v1.GetOrderResponse
+	(*ListOrdersResponse)(nil),          // 236: joule.v1.ListOrdersResponse
+	(*CheckSlipsResponse)(nil),          // 237: joule.v1.CheckSlipsResponse
+	(*CreateInvitationResponse)(nil),    // 238: joule.v1.CreateInvitationResponse
+	(*Invitation)(nil),                  // 239: joule.v1.Invitation
+	(*ListInvitationsResponse)(nil),     // 240: joule.v1.ListInvitationsResponse
+	(*CreateSignInLinkResponse)(nil),    // 241: joule.v1.CreateSignInLinkResponse
+	(*StartWebSessionResponse)(nil),     // 242: joule.v1.StartWebSessionResponse
+	(*ListWebSessionsResponse)(nil),     // 243: joule.v1.ListWebSessionsResponse
+	(*EndWebSessionsResponse)(nil),      // 244: joule.v1.EndWebSessionsResponse
+	(*ListAlertsResponse)(nil),          // 245: joule.v1.ListAlertsResponse
+	(*ListCustomersResponse)(nil),       // 246: joule.v1.ListCustomersResponse
+	(*ListSuppliersResponse)(nil),       // 247: joule.v1.ListSuppliersResponse
+	(*InspectHostsResponse)(nil),        // 248: joule.v1.InspectHostsResponse
+	(*ListJobsResponse)(nil),            // 249: joule.v1.ListJobsResponse
+	(*GetJobResponse)(nil),              // 250: joule.v1.GetJobResponse
+	(*ListEventsResponse)(nil),          // 251: joule.v1.ListEventsResponse
+	(*GetTaskLogResponse)(nil),          // 252: joule.v1.GetTaskLogResponse
+	(*ReadLogResponse)(nil),             // 253: joule.v1.ReadLogResponse
+	(*GetJobMetricsResponse)(nil),       // 254: joule.v1.GetJobMetricsResponse
+	(*EstimateJobResponse)(nil),         // 255: joule.v1.EstimateJobResponse
+	(*GetMarketResponse)(nil),           // 256: joule.v1.GetMarketResponse
+	(*Secret)(nil),                      // 257: joule.v1.Secret
+	(*ListSecretsResponse)(nil),         // 258: joule.v1.ListSecretsResponse
+	(*CreateApiKeyResponse)(nil),        // 259: joule.v1.CreateApiKeyResponse
+	(*ApiKey)(nil),                      // 260: joule.v1.ApiKey
+	(*ListApiKeysResponse)(nil),         // 261: joule.v1.ListApiKeysResponse
+	(*GetReportResponse)(nil),           // 262: joule.v1.GetReportResponse
+	(*ListPaymentsResponse)(nil),        // 263: joule.v1.ListPaymentsResponse
+	(*SearchResponse)(nil),              // 264: joule.v1.SearchResponse
+	(*IssueInvoiceResponse)(nil),        // 265: joule.v1.IssueInvoiceResponse
+	(*CancelInvoiceResponse)(nil),       // 266: joule.v1.CancelInvoiceResponse
+	(*ListInvoicesResponse)(nil),        // 267: joule.v1.ListInvoicesResponse
+	(*GetInvoiceResponse)(nil),          // 268: joule.v1.GetInvoiceResponse
 }
 var file_joule_v1_settlement_proto_depIdxs = []int32{
 	66,  // 0: joule.v1.CreateCustomerRequest.pay_in:type_name -> joule.v1.Currency
@@ -5825,205 +5849,209 @@ var file_joule_v1_settlement_proto_depIdxs = []int32{
 	111, // 94: joule.v1.SettlementService.ApproveFine:input_type -> joule.v1.ApproveFineRequest
 	112, // 95: joule.v1.SettlementService.AppealFine:input_type -> joule.v1.AppealFineRequest
 	113, // 96: joule.v1.SettlementService.VoidFine:input_type -> joule.v1.VoidFineRequest
-	22,  // 97: joule.v1.SettlementService.ListAccounts:input_type -> joule.v1.ListAccountsRequest
-	25,  // 98: joule.v1.SettlementService.ListHosts:input_type -> joule.v1.ListHostsRequest
-	28,  // 99: joule.v1.SettlementService.ListLeases:input_type -> joule.v1.ListLeasesRequest
-	31,  // 100: joule.v1.SettlementService.ExplainLease:input_type -> joule.v1.ExplainLeaseRequest
-	37,  // 101: joule.v1.SettlementService.GetBill:input_type -> joule.v1.GetBillRequest
-	40,  // 102: joule.v1.SettlementService.GetStatement:input_type -> joule.v1.GetStatementRequest
-	43,  // 103: joule.v1.SettlementService.GetStatus:input_type -> joule.v1.GetStatusRequest
-	45,  // 104: joule.v1.SettlementService.GetPolicy:input_type -> joule.v1.GetPolicyRequest
-	114, // 105: joule.v1.SettlementService.ListRates:input_type -> joule.v1.ListRatesRequest
-	115, // 106: joule.v1.SettlementService.ListWithdrawals:input_type -> joule.v1.ListWithdrawalsRequest
-	116, // 107: joule.v1.SettlementService.ListPayoutAddresses:input_type -> joule.v1.ListPayoutAddressesRequest
-	117, // 108: joule.v1.SettlementService.ReportCashier:input_type -> joule.v1.ReportCashierRequest
-	118, // 109: joule.v1.SettlementService.GetPaymentLink:input_type -> joule.v1.GetPaymentLinkRequest
-	119, // 110: joule.v1.SettlementService.GetPayoutAddress:input_type -> joule.v1.GetPayoutAddressRequest
-	120, // 111: joule.v1.SettlementService.GetSupplierFunds:input_type -> joule.v1.GetSupplierFundsRequest
-	121, // 112: joule.v1.SettlementService.ListReceivers:input_type -> joule.v1.ListReceiversRequest
-	122, // 113: joule.v1.SettlementService.SuggestOffers:input_type -> joule.v1.SuggestOffersRequest
-	123, // 114: joule.v1.SettlementService.ListCorrections:input_type -> joule.v1.ListCorrectionsRequest
-	124, // 115: joule.v1.SettlementService.GetBudget:input_type -> joule.v1.GetBudgetRequest
-	125, // 116: joule.v1.SettlementService.GetSupplier:input_type -> joule.v1.GetSupplierRequest
-	126, // 117: joule.v1.SettlementService.SimulateFine:input_type -> joule.v1.SimulateFineRequest
-	127, // 118: joule.v1.SettlementService.GetFine:input_type -> joule.v1.GetFineRequest
-	128, // 119: joule.v1.SettlementService.ListFines:input_type -> joule.v1.ListFinesRequest
-	129, // 120: joule.v1.SettlementService.ListOffences:input_type -> joule.v1.ListOffencesRequest
-	47,  // 121: joule.v1.SettlementService.ListPools:input_type -> joule.v1.ListPoolsRequest
-	50,  // 122: joule.v1.SettlementService.GetPool:input_type -> joule.v1.GetPoolRequest
-	55,  // 123: joule.v1.SettlementService.MoveSlot:input_type -> joule.v1.MoveSlotRequest
-	130, // 124: joule.v1.SettlementService.ListServices:input_type -> joule.v1.ListServicesRequest
-	63,  // 125: joule.v1.SettlementService.DrainHost:input_type -> joule.v1.DrainHostRequest
-	57,  // 126: joule.v1.SettlementService.GetCustomer:input_type -> joule.v1.GetCustomerRequest
-	59,  // 127: joule.v1.SettlementService.GetCapacity:input_type -> joule.v1.GetCapacityRequest
-	131, // 128: joule.v1.SettlementService.GrantAccess:input_type -> joule.v1.GrantAccessRequest
-	132, // 129: joule.v1.SettlementService.RotateAccess:input_type -> joule.v1.RotateAccessRequest
-	133, // 130: joule.v1.SettlementService.RevokeAccess:input_type -> joule.v1.RevokeAccessRequest
-	134, // 131: joule.v1.SettlementService.ListAccess:input_type -> joule.v1.ListAccessRequest
-	135, // 132: joule.v1.SettlementService.WhoAmI:input_type -> joule.v1.WhoAmIRequest
-	136, // 133: joule.v1.SettlementService.SetApprovals:input_type -> joule.v1.SetApprovalsRequest
-	137, // 134: joule.v1.SettlementService.SetBounds:input_type -> joule.v1.SetBoundsRequest
-	138, // 135: joule.v1.SettlementService.ApproveOrder:input_type -> joule.v1.ApproveOrderRequest
-	139, // 136: joule.v1.SettlementService.RefuseOrder:input_type -> joule.v1.RefuseOrderRequest
-	140, // 137: joule.v1.SettlementService.GetOrder:input_type -> joule.v1.GetOrderRequest
-	141, // 138: joule.v1.SettlementService.ListOrders:input_type -> joule.v1.ListOrdersRequest
-	142, // 139: joule.v1.SettlementService.CheckSlips:input_type -> joule.v1.CheckSlipsRequest
-	143, // 140: joule.v1.SettlementService.CreateInvitation:input_type -> joule.v1.CreateInvitationRequest
-	144, // 141: joule.v1.SettlementService.RevokeInvitation:input_type -> joule.v1.RevokeInvitationRequest
-	145, // 142: joule.v1.SettlementService.ListInvitations:input_type -> joule.v1.ListInvitationsRequest
-	146, // 143: joule.v1.SettlementService.CreateSignInLink:input_type -> joule.v1.CreateSignInLinkRequest
-	147, // 144: joule.v1.SettlementService.StartWebSession:input_type -> joule.v1.StartWebSessionRequest
-	148, // 145: joule.v1.SettlementService.ListWebSessions:input_type -> joule.v1.ListWebSessionsRequest
-	149, // 146: joule.v1.SettlementService.EndWebSessions:input_type -> joule.v1.EndWebSessionsRequest
-	150, // 147: joule.v1.SettlementService.ListAlerts:input_type -> joule.v1.ListAlertsRequest
-	151, // 148: joule.v1.SettlementService.ListCustomers:input_type -> joule.v1.ListCustomersRequest
-	152, // 149: joule.v1.SettlementService.ListSuppliers:input_type -> joule.v1.ListSuppliersRequest
-	153, // 150: joule.v1.SettlementService.InspectHosts:input_type -> joule.v1.InspectHostsRequest
-	154, // 151: joule.v1.SettlementService.ListJobs:input_type -> joule.v1.ListJobsRequest
-	155, // 152: joule.v1.SettlementService.GetJob:input_type -> joule.v1.GetJobRequest
-	156, // 153: joule.v1.SettlementService.ListEvents:input_type -> joule.v1.ListEventsRequest
-	157, // 154: joule.v1.SettlementService.GetTaskLog:input_type -> joule.v1.GetTaskLogRequest
-	158, // 155: joule.v1.SettlementService.ReadLog:input_type -> joule.v1.ReadLogRequest
-	159, // 156: joule.v1.SettlementService.GetJobMetrics:input_type -> joule.v1.GetJobMetricsRequest
-	160, // 157: joule.v1.SettlementService.EstimateJob:input_type -> joule.v1.EstimateJobRequest
-	161, // 158: joule.v1.SettlementService.GetMarket:input_type -> joule.v1.GetMarketRequest
-	162, // 159: joule.v1.SettlementService.SetSecret:input_type -> joule.v1.SetSecretRequest
-	163, // 160: joule.v1.SettlementService.RemoveSecret:input_type -> joule.v1.RemoveSecretRequest
-	164, // 161: joule.v1.SettlementService.ListSecrets:input_type -> joule.v1.ListSecretsRequest
-	165, // 162: joule.v1.SettlementService.CreateApiKey:input_type -> joule.v1.CreateApiKeyRequest
-	166, // 163: joule.v1.SettlementService.RevokeApiKey:input_type -> joule.v1.RevokeApiKeyRequest
-	167, // 164: joule.v1.SettlementService.ListApiKeys:input_type -> joule.v1.ListApiKeysRequest
-	168, // 165: joule.v1.SettlementService.GetReport:input_type -> joule.v1.GetReportRequest
-	169, // 166: joule.v1.SettlementService.ListPayments:input_type -> joule.v1.ListPaymentsRequest
-	170, // 167: joule.v1.SettlementService.Search:input_type -> joule.v1.SearchRequest
-	171, // 168: joule.v1.SettlementService.IssueInvoice:input_type -> joule.v1.IssueInvoiceRequest
-	172, // 169: joule.v1.SettlementService.CancelInvoice:input_type -> joule.v1.CancelInvoiceRequest
-	173, // 170: joule.v1.SettlementService.ListInvoices:input_type -> joule.v1.ListInvoicesRequest
-	174, // 171: joule.v1.SettlementService.GetInvoice:input_type -> joule.v1.GetInvoiceRequest
-	1,   // 172: joule.v1.SettlementService.CreateCustomer:output_type -> joule.v1.CreateCustomerResponse
-	175, // 173: joule.v1.SettlementService.SuspendCustomer:output_type -> joule.v1.SuspendCustomerResponse
-	176, // 174: joule.v1.SettlementService.ResumeCustomer:output_type -> joule.v1.ResumeCustomerResponse
-	177, // 175: joule.v1.SettlementService.CloseCustomer:output_type -> joule.v1.CloseCustomerResponse
-	178, // 176: joule.v1.SettlementService.SetCreditLine:output_type -> joule.v1.SetCreditLineResponse
-	3,   // 177: joule.v1.SettlementService.CreateSupplier:output_type -> joule.v1.CreateSupplierResponse
-	5,   // 178: joule.v1.SettlementService.EnrollHost:output_type -> joule.v1.EnrollHostResponse
-	7,   // 179: joule.v1.SettlementService.SetOffer:output_type -> joule.v1.SetOfferResponse
-	9,   // 180: joule.v1.SettlementService.SetRate:output_type -> joule.v1.SetRateResponse
-	11,  // 181: joule.v1.SettlementService.SetPolicy:output_type -> joule.v1.SetPolicyResponse
-	13,  // 182: joule.v1.SettlementService.Deposit:output_type -> joule.v1.DepositResponse
-	15,  // 183: joule.v1.SettlementService.Mint:output_type -> joule.v1.MintResponse
-	17,  // 184: joule.v1.SettlementService.Withdraw:output_type -> joule.v1.WithdrawResponse
-	19,  // 185: joule.v1.SettlementService.TopUpLease:output_type -> joule.v1.TopUpLeaseResponse
-	21,  // 186: joule.v1.SettlementService.CloseLease:output_type -> joule.v1.CloseLeaseResponse
-	179, // 187: joule.v1.SettlementService.RequestWithdrawal:output_type -> joule.v1.RequestWithdrawalResponse
-	180, // 188: joule.v1.SettlementService.ConfirmWithdrawal:output_type -> joule.v1.ConfirmWithdrawalResponse
-	181, // 189: joule.v1.SettlementService.ConfirmBatch:output_type -> joule.v1.ConfirmBatchResponse
-	182, // 190: joule.v1.SettlementService.FailWithdrawal:output_type -> joule.v1.FailWithdrawalResponse
-	183, // 191: joule.v1.SettlementService.ClaimWithdrawal:output_type -> joule.v1.Withdrawal
-	183, // 192: joule.v1.SettlementService.StartPayout:output_type -> joule.v1.Withdrawal
-	184, // 193: joule.v1.SettlementService.ReversePayment:output_type -> joule.v1.ReversePaymentResponse
-	185, // 194: joule.v1.SettlementService.RestrictPayouts:output_type -> joule.v1.RestrictPayoutsResponse
-	186, // 195: joule.v1.SettlementService.ConfirmRecovery:output_type -> joule.v1.ConfirmRecoveryResponse
-	187, // 196: joule.v1.SettlementService.SupplierDeposit:output_type -> joule.v1.SupplierDepositResponse
-	183, // 197: joule.v1.SettlementService.CancelWithdrawal:output_type -> joule.v1.Withdrawal
-	188, // 198: joule.v1.SettlementService.SetPayoutAddress:output_type -> joule.v1.PayoutAddress
-	189, // 199: joule.v1.SettlementService.AddReceiver:output_type -> joule.v1.AddReceiverResponse
-	190, // 200: joule.v1.SettlementService.RemoveReceiver:output_type -> joule.v1.Receiver
-	191, // 201: joule.v1.SettlementService.TestReceiver:output_type -> joule.v1.TestReceiverResponse
-	192, // 202: joule.v1.SettlementService.OverrideRate:output_type -> joule.v1.OverrideRateResponse
-	193, // 203: joule.v1.SettlementService.SetRateGuard:output_type -> joule.v1.SetRateGuardResponse
-	194, // 204: joule.v1.SettlementService.CorrectLease:output_type -> joule.v1.CorrectLeaseResponse
-	195, // 205: joule.v1.SettlementService.CorrectDeposit:output_type -> joule.v1.CorrectDepositResponse
-	196, // 206: joule.v1.SettlementService.WriteOffDebt:output_type -> joule.v1.WriteOffDebtResponse
-	197, // 207: joule.v1.SettlementService.SetStakePolicy:output_type -> joule.v1.SetStakePolicyResponse
-	198, // 208: joule.v1.SettlementService.SetEarnedStake:output_type -> joule.v1.SetEarnedStakeResponse
-	199, // 209: joule.v1.SettlementService.Bond:output_type -> joule.v1.BondResponse
-	200, // 210: joule.v1.SettlementService.Unbond:output_type -> joule.v1.UnbondResponse
-	201, // 211: joule.v1.SettlementService.BuyStake:output_type -> joule.v1.BuyStakeResponse
-	202, // 212: joule.v1.SettlementService.RetireHost:output_type -> joule.v1.RetireHostResponse
-	203, // 213: joule.v1.SettlementService.SetFineSchedule:output_type -> joule.v1.SetFineScheduleResponse
-	204, // 214: joule.v1.SettlementService.IssueFine:output_type -> joule.v1.IssueFineResponse
-	205, // 215: joule.v1.SettlementService.ProposeFine:output_type -> joule.v1.ProposeFineResponse
-	206, // 216: joule.v1.SettlementService.ApproveFine:output_type -> joule.v1.ApproveFineResponse
-	207, // 217: joule.v1.SettlementService.AppealFine:output_type -> joule.v1.AppealFineResponse
-	208, // 218: joule.v1.SettlementService.VoidFine:output_type -> joule.v1.VoidFineResponse
-	23,  // 219: joule.v1.SettlementService.ListAccounts:output_type -> joule.v1.ListAccountsResponse
-	26,  // 220: joule.v1.SettlementService.ListHosts:output_type -> joule.v1.ListHostsResponse
-	29,  // 221: joule.v1.SettlementService.ListLeases:output_type -> joule.v1.ListLeasesResponse
-	32,  // 222: joule.v1.SettlementService.ExplainLease:output_type -> joule.v1.ExplainLeaseResponse
-	38,  // 223: joule.v1.SettlementService.GetBill:output_type -> joule.v1.GetBillResponse
-	41,  // 224: joule.v1.SettlementService.GetStatement:output_type -> joule.v1.GetStatementResponse
-	44,  // 225: joule.v1.SettlementService.GetStatus:output_type -> joule.v1.GetStatusResponse
-	46,  // 226: joule.v1.SettlementService.GetPolicy:output_type -> joule.v1.GetPolicyResponse
-	209, // 227: joule.v1.SettlementService.ListRates:output_type -> joule.v1.ListRatesResponse
-	210, // 228: joule.v1.SettlementService.ListWithdrawals:output_type -> joule.v1.ListWithdrawalsResponse
-	211, // 229: joule.v1.SettlementService.ListPayoutAddresses:output_type -> joule.v1.ListPayoutAddressesResponse
-	212, // 230: joule.v1.SettlementService.ReportCashier:output_type -> joule.v1.ReportCashierResponse
-	213, // 231: joule.v1.SettlementService.GetPaymentLink:output_type -> joule.v1.GetPaymentLinkResponse
-	188, // 232: joule.v1.SettlementService.GetPayoutAddress:output_type -> joule.v1.PayoutAddress
-	214, // 233: joule.v1.SettlementService.GetSupplierFunds:output_type -> joule.v1.SupplierFunds
-	215, // 234: joule.v1.SettlementService.ListReceivers:output_type -> joule.v1.ListReceiversResponse
-	216, // 235: joule.v1.SettlementService.SuggestOffers:output_type -> joule.v1.SuggestOffersResponse
-	217, // 236: joule.v1.SettlementService.ListCorrections:output_type -> joule.v1.ListCorrectionsResponse
-	218, // 237: joule.v1.SettlementService.GetBudget:output_type -> joule.v1.GetBudgetResponse
-	219, // 238: joule.v1.SettlementService.GetSupplier:output_type -> joule.v1.GetSupplierResponse
-	220, // 239: joule.v1.SettlementService.SimulateFine:output_type -> joule.v1.SimulateFineResponse
-	221, // 240: joule.v1.SettlementService.GetFine:output_type -> joule.v1.GetFineResponse
-	222, // 241: joule.v1.SettlementService.ListFines:output_type -> joule.v1.ListFinesResponse
-	223, // 242: joule.v1.SettlementService.ListOffences:output_type -> joule.v1.ListOffencesResponse
-	48,  // 243: joule.v1.SettlementService.ListPools:output_type -> joule.v1.ListPoolsResponse
-	51,  // 244: joule.v1.SettlementService.GetPool:output_type -> joule.v1.GetPoolResponse
-	56,  // 245: joule.v1.SettlementService.MoveSlot:output_type -> joule.v1.MoveSlotResponse
-	224, // 246: joule.v1.SettlementService.ListServices:output_type -> joule.v1.ListServicesResponse
-	64,  // 247: joule.v1.SettlementService.DrainHost:output_type -> joule.v1.DrainHostResponse
-	58,  // 248: joule.v1.SettlementService.GetCustomer:output_type -> joule.v1.GetCustomerResponse
-	60,  // 249: joule.v1.SettlementService.GetCapacity:output_type -> joule.v1.GetCapacityResponse
-	225, // 250: joule.v1.SettlementService.GrantAccess:output_type -> joule.v1.AccessResponse
-	225, // 251: joule.v1.SettlementService.RotateAccess:output_type -> joule.v1.AccessResponse
-	225, // 252: joule.v1.SettlementService.RevokeAccess:output_type -> joule.v1.AccessResponse
-	226, // 253: joule.v1.SettlementService.ListAccess:output_type -> joule.v1.ListAccessResponse
-	227, // 254: joule.v1.SettlementService.WhoAmI:output_type -> joule.v1.WhoAmIResponse
-	228, // 255: joule.v1.SettlementService.SetApprovals:output_type -> joule.v1.SetApprovalsResponse
-	229, // 256: joule.v1.SettlementService.SetBounds:output_type -> joule.v1.SetBoundsResponse
-	230, // 257: joule.v1.SettlementService.ApproveOrder:output_type -> joule.v1.OrderResponse
-	230, // 258: joule.v1.SettlementService.RefuseOrder:output_type -> joule.v1.OrderResponse
-	231, // 259: joule.v1.SettlementService.GetOrder:output_type -> joule.v1.GetOrderResponse
-	232, // 260: joule.v1.SettlementService.ListOrders:output_type -> joule.v1.ListOrdersResponse
-	233, // 261: joule.v1.SettlementService.CheckSlips:output_type -> joule.v1.CheckSlipsResponse
-	234, // 262: joule.v1.SettlementService.CreateInvitation:output_type -> joule.v1.CreateInvitationResponse
-	235, // 263: joule.v1.SettlementService.RevokeInvitation:output_type -> joule.v1.Invitation
-	236, // 264: joule.v1.SettlementService.ListInvitations:output_type -> joule.v1.ListInvitationsResponse
-	237, // 265: joule.v1.SettlementService.CreateSignInLink:output_type -> joule.v1.CreateSignInLinkResponse
-	238, // 266: joule.v1.SettlementService.StartWebSession:output_type -> joule.v1.StartWebSessionResponse
-	239, // 267: joule.v1.SettlementService.ListWebSessions:output_type -> joule.v1.ListWebSessionsResponse
-	240, // 268: joule.v1.SettlementService.EndWebSessions:output_type -> joule.v1.EndWebSessionsResponse
-	241, // 269: joule.v1.SettlementService.ListAlerts:output_type -> joule.v1.ListAlertsResponse
-	242, // 270: joule.v1.SettlementService.ListCustomers:output_type -> joule.v1.ListCustomersResponse
-	243, // 271: joule.v1.SettlementService.ListSuppliers:output_type -> joule.v1.ListSuppliersResponse
-	244, // 272: joule.v1.SettlementService.InspectHosts:output_type -> joule.v1.InspectHostsResponse
-	245, // 273: joule.v1.SettlementService.ListJobs:output_type -> joule.v1.ListJobsResponse
-	246, // 274: joule.v1.SettlementService.GetJob:output_type -> joule.v1.GetJobResponse
-	247, // 275: joule.v1.SettlementService.ListEvents:output_type -> joule.v1.ListEventsResponse
-	248, // 276: joule.v1.SettlementService.GetTaskLog:output_type -> joule.v1.GetTaskLogResponse
-	249, // 277: joule.v1.SettlementService.ReadLog:output_type -> joule.v1.ReadLogResponse
-	250, // 278: joule.v1.SettlementService.GetJobMetrics:output_type -> joule.v1.GetJobMetricsResponse
-	251, // 279: joule.v1.SettlementService.EstimateJob:output_type -> joule.v1.EstimateJobResponse
-	252, // 280: joule.v1.SettlementService.GetMarket:output_type -> joule.v1.GetMarketResponse
-	253, // 281: joule.v1.SettlementService.SetSecret:output_type -> joule.v1.Secret
-	253, // 282: joule.v1.SettlementService.RemoveSecret:output_type -> joule.v1.Secret
-	254, // 283: joule.v1.SettlementService.ListSecrets:output_type -> joule.v1.ListSecretsResponse
-	255, // 284: joule.v1.SettlementService.CreateApiKey:output_type -> joule.v1.CreateApiKeyResponse
-	256, // 285: joule.v1.SettlementService.RevokeApiKey:output_type -> joule.v1.ApiKey
-	257, // 286: joule.v1.SettlementService.ListApiKeys:output_type -> joule.v1.ListApiKeysResponse
-	258, // 287: joule.v1.SettlementService.GetReport:output_type -> joule.v1.GetReportResponse
-	259, // 288: joule.v1.SettlementService.ListPayments:output_type -> joule.v1.ListPaymentsResponse
-	260, // 289: joule.v1.SettlementService.Search:output_type -> joule.v1.SearchResponse
-	261, // 290: joule.v1.SettlementService.IssueInvoice:output_type -> joule.v1.IssueInvoiceResponse
-	262, // 291: joule.v1.SettlementService.CancelInvoice:output_type -> joule.v1.CancelInvoiceResponse
-	263, // 292: joule.v1.SettlementService.ListInvoices:output_type -> joule.v1.ListInvoicesResponse
-	264, // 293: joule.v1.SettlementService.GetInvoice:output_type -> joule.v1.GetInvoiceResponse
-	172, // [172:294] is the sub-list for method output_type
-	50,  // [50:172] is the sub-list for method input_type
+	114, // 97: joule.v1.SettlementService.ReportLease:input_type -> joule.v1.ReportLeaseRequest
+	115, // 98: joule.v1.SettlementService.GetReportEvidence:input_type -> joule.v1.GetReportEvidenceRequest
+	22,  // 99: joule.v1.SettlementService.ListAccounts:input_type -> joule.v1.ListAccountsRequest
+	25,  // 100: joule.v1.SettlementService.ListHosts:input_type -> joule.v1.ListHostsRequest
+	28,  // 101: joule.v1.SettlementService.ListLeases:input_type -> joule.v1.ListLeasesRequest
+	31,  // 102: joule.v1.SettlementService.ExplainLease:input_type -> joule.v1.ExplainLeaseRequest
+	37,  // 103: joule.v1.SettlementService.GetBill:input_type -> joule.v1.GetBillRequest
+	40,  // 104: joule.v1.SettlementService.GetStatement:input_type -> joule.v1.GetStatementRequest
+	43,  // 105: joule.v1.SettlementService.GetStatus:input_type -> joule.v1.GetStatusRequest
+	45,  // 106: joule.v1.SettlementService.GetPolicy:input_type -> joule.v1.GetPolicyRequest
+	116, // 107: joule.v1.SettlementService.ListRates:input_type -> joule.v1.ListRatesRequest
+	117, // 108: joule.v1.SettlementService.ListWithdrawals:input_type -> joule.v1.ListWithdrawalsRequest
+	118, // 109: joule.v1.SettlementService.ListPayoutAddresses:input_type -> joule.v1.ListPayoutAddressesRequest
+	119, // 110: joule.v1.SettlementService.ReportCashier:input_type -> joule.v1.ReportCashierRequest
+	120, // 111: joule.v1.SettlementService.GetPaymentLink:input_type -> joule.v1.GetPaymentLinkRequest
+	121, // 112: joule.v1.SettlementService.GetPayoutAddress:input_type -> joule.v1.GetPayoutAddressRequest
+	122, // 113: joule.v1.SettlementService.GetSupplierFunds:input_type -> joule.v1.GetSupplierFundsRequest
+	123, // 114: joule.v1.SettlementService.ListReceivers:input_type -> joule.v1.ListReceiversRequest
+	124, // 115: joule.v1.SettlementService.SuggestOffers:input_type -> joule.v1.SuggestOffersRequest
+	125, // 116: joule.v1.SettlementService.ListCorrections:input_type -> joule.v1.ListCorrectionsRequest
+	126, // 117: joule.v1.SettlementService.GetBudget:input_type -> joule.v1.GetBudgetRequest
+	127, // 118: joule.v1.SettlementService.GetSupplier:input_type -> joule.v1.GetSupplierRequest
+	128, // 119: joule.v1.SettlementService.SimulateFine:input_type -> joule.v1.SimulateFineRequest
+	129, // 120: joule.v1.SettlementService.GetFine:input_type -> joule.v1.GetFineRequest
+	130, // 121: joule.v1.SettlementService.ListFines:input_type -> joule.v1.ListFinesRequest
+	131, // 122: joule.v1.SettlementService.ListOffences:input_type -> joule.v1.ListOffencesRequest
+	47,  // 123: joule.v1.SettlementService.ListPools:input_type -> joule.v1.ListPoolsRequest
+	50,  // 124: joule.v1.SettlementService.GetPool:input_type -> joule.v1.GetPoolRequest
+	55,  // 125: joule.v1.SettlementService.MoveSlot:input_type -> joule.v1.MoveSlotRequest
+	132, // 126: joule.v1.SettlementService.ListServices:input_type -> joule.v1.ListServicesRequest
+	63,  // 127: joule.v1.SettlementService.DrainHost:input_type -> joule.v1.DrainHostRequest
+	57,  // 128: joule.v1.SettlementService.GetCustomer:input_type -> joule.v1.GetCustomerRequest
+	59,  // 129: joule.v1.SettlementService.GetCapacity:input_type -> joule.v1.GetCapacityRequest
+	133, // 130: joule.v1.SettlementService.GrantAccess:input_type -> joule.v1.GrantAccessRequest
+	134, // 131: joule.v1.SettlementService.RotateAccess:input_type -> joule.v1.RotateAccessRequest
+	135, // 132: joule.v1.SettlementService.RevokeAccess:input_type -> joule.v1.RevokeAccessRequest
+	136, // 133: joule.v1.SettlementService.ListAccess:input_type -> joule.v1.ListAccessRequest
+	137, // 134: joule.v1.SettlementService.WhoAmI:input_type -> joule.v1.WhoAmIRequest
+	138, // 135: joule.v1.SettlementService.SetApprovals:input_type -> joule.v1.SetApprovalsRequest
+	139, // 136: joule.v1.SettlementService.SetBounds:input_type -> joule.v1.SetBoundsRequest
+	140, // 137: joule.v1.SettlementService.ApproveOrder:input_type -> joule.v1.ApproveOrderRequest
+	141, // 138: joule.v1.SettlementService.RefuseOrder:input_type -> joule.v1.RefuseOrderRequest
+	142, // 139: joule.v1.SettlementService.GetOrder:input_type -> joule.v1.GetOrderRequest
+	143, // 140: joule.v1.SettlementService.ListOrders:input_type -> joule.v1.ListOrdersRequest
+	144, // 141: joule.v1.SettlementService.CheckSlips:input_type -> joule.v1.CheckSlipsRequest
+	145, // 142: joule.v1.SettlementService.CreateInvitation:input_type -> joule.v1.CreateInvitationRequest
+	146, // 143: joule.v1.SettlementService.RevokeInvitation:input_type -> joule.v1.RevokeInvitationRequest
+	147, // 144: joule.v1.SettlementService.ListInvitations:input_type -> joule.v1.ListInvitationsRequest
+	148, // 145: joule.v1.SettlementService.CreateSignInLink:input_type -> joule.v1.CreateSignInLinkRequest
+	149, // 146: joule.v1.SettlementService.StartWebSession:input_type -> joule.v1.StartWebSessionRequest
+	150, // 147: joule.v1.SettlementService.ListWebSessions:input_type -> joule.v1.ListWebSessionsRequest
+	151, // 148: joule.v1.SettlementService.EndWebSessions:input_type -> joule.v1.EndWebSessionsRequest
+	152, // 149: joule.v1.SettlementService.ListAlerts:input_type -> joule.v1.ListAlertsRequest
+	153, // 150: joule.v1.SettlementService.ListCustomers:input_type -> joule.v1.ListCustomersRequest
+	154, // 151: joule.v1.SettlementService.ListSuppliers:input_type -> joule.v1.ListSuppliersRequest
+	155, // 152: joule.v1.SettlementService.InspectHosts:input_type -> joule.v1.InspectHostsRequest
+	156, // 153: joule.v1.SettlementService.ListJobs:input_type -> joule.v1.ListJobsRequest
+	157, // 154: joule.v1.SettlementService.GetJob:input_type -> joule.v1.GetJobRequest
+	158, // 155: joule.v1.SettlementService.ListEvents:input_type -> joule.v1.ListEventsRequest
+	159, // 156: joule.v1.SettlementService.GetTaskLog:input_type -> joule.v1.GetTaskLogRequest
+	160, // 157: joule.v1.SettlementService.ReadLog:input_type -> joule.v1.ReadLogRequest
+	161, // 158: joule.v1.SettlementService.GetJobMetrics:input_type -> joule.v1.GetJobMetricsRequest
+	162, // 159: joule.v1.SettlementService.EstimateJob:input_type -> joule.v1.EstimateJobRequest
+	163, // 160: joule.v1.SettlementService.GetMarket:input_type -> joule.v1.GetMarketRequest
+	164, // 161: joule.v1.SettlementService.SetSecret:input_type -> joule.v1.SetSecretRequest
+	165, // 162: joule.v1.SettlementService.RemoveSecret:input_type -> joule.v1.RemoveSecretRequest
+	166, // 163: joule.v1.SettlementService.ListSecrets:input_type -> joule.v1.ListSecretsRequest
+	167, // 164: joule.v1.SettlementService.CreateApiKey:input_type -> joule.v1.CreateApiKeyRequest
+	168, // 165: joule.v1.SettlementService.RevokeApiKey:input_type -> joule.v1.RevokeApiKeyRequest
+	169, // 166: joule.v1.SettlementService.ListApiKeys:input_type -> joule.v1.ListApiKeysRequest
+	170, // 167: joule.v1.SettlementService.GetReport:input_type -> joule.v1.GetReportRequest
+	171, // 168: joule.v1.SettlementService.ListPayments:input_type -> joule.v1.ListPaymentsRequest
+	172, // 169: joule.v1.SettlementService.Search:input_type -> joule.v1.SearchRequest
+	173, // 170: joule.v1.SettlementService.IssueInvoice:input_type -> joule.v1.IssueInvoiceRequest
+	174, // 171: joule.v1.SettlementService.CancelInvoice:input_type -> joule.v1.CancelInvoiceRequest
+	175, // 172: joule.v1.SettlementService.ListInvoices:input_type -> joule.v1.ListInvoicesRequest
+	176, // 173: joule.v1.SettlementService.GetInvoice:input_type -> joule.v1.GetInvoiceRequest
+	1,   // 174: joule.v1.SettlementService.CreateCustomer:output_type -> joule.v1.CreateCustomerResponse
+	177, // 175: joule.v1.SettlementService.SuspendCustomer:output_type -> joule.v1.SuspendCustomerResponse
+	178, // 176: joule.v1.SettlementService.ResumeCustomer:output_type -> joule.v1.ResumeCustomerResponse
+	179, // 177: joule.v1.SettlementService.CloseCustomer:output_type -> joule.v1.CloseCustomerResponse
+	180, // 178: joule.v1.SettlementService.SetCreditLine:output_type -> joule.v1.SetCreditLineResponse
+	3,   // 179: joule.v1.SettlementService.CreateSupplier:output_type -> joule.v1.CreateSupplierResponse
+	5,   // 180: joule.v1.SettlementService.EnrollHost:output_type -> joule.v1.EnrollHostResponse
+	7,   // 181: joule.v1.SettlementService.SetOffer:output_type -> joule.v1.SetOfferResponse
+	9,   // 182: joule.v1.SettlementService.SetRate:output_type -> joule.v1.SetRateResponse
+	11,  // 183: joule.v1.SettlementService.SetPolicy:output_type -> joule.v1.SetPolicyResponse
+	13,  // 184: joule.v1.SettlementService.Deposit:output_type -> joule.v1.DepositResponse
+	15,  // 185: joule.v1.SettlementService.Mint:output_type -> joule.v1.MintResponse
+	17,  // 186: joule.v1.SettlementService.Withdraw:output_type -> joule.v1.WithdrawResponse
+	19,  // 187: joule.v1.SettlementService.TopUpLease:output_type -> joule.v1.TopUpLeaseResponse
+	21,  // 188: joule.v1.SettlementService.CloseLease:output_type -> joule.v1.CloseLeaseResponse
+	181, // 189: joule.v1.SettlementService.RequestWithdrawal:output_type -> joule.v1.RequestWithdrawalResponse
+	182, // 190: joule.v1.SettlementService.ConfirmWithdrawal:output_type -> joule.v1.ConfirmWithdrawalResponse
+	183, // 191: joule.v1.SettlementService.ConfirmBatch:output_type -> joule.v1.ConfirmBatchResponse
+	184, // 192: joule.v1.SettlementService.FailWithdrawal:output_type -> joule.v1.FailWithdrawalResponse
+	185, // 193: joule.v1.SettlementService.ClaimWithdrawal:output_type -> joule.v1.Withdrawal
+	185, // 194: joule.v1.SettlementService.StartPayout:output_type -> joule.v1.Withdrawal
+	186, // 195: joule.v1.SettlementService.ReversePayment:output_type -> joule.v1.ReversePaymentResponse
+	187, // 196: joule.v1.SettlementService.RestrictPayouts:output_type -> joule.v1.RestrictPayoutsResponse
+	188, // 197: joule.v1.SettlementService.ConfirmRecovery:output_type -> joule.v1.ConfirmRecoveryResponse
+	189, // 198: joule.v1.SettlementService.SupplierDeposit:output_type -> joule.v1.SupplierDepositResponse
+	185, // 199: joule.v1.SettlementService.CancelWithdrawal:output_type -> joule.v1.Withdrawal
+	190, // 200: joule.v1.SettlementService.SetPayoutAddress:output_type -> joule.v1.PayoutAddress
+	191, // 201: joule.v1.SettlementService.AddReceiver:output_type -> joule.v1.AddReceiverResponse
+	192, // 202: joule.v1.SettlementService.RemoveReceiver:output_type -> joule.v1.Receiver
+	193, // 203: joule.v1.SettlementService.TestReceiver:output_type -> joule.v1.TestReceiverResponse
+	194, // 204: joule.v1.SettlementService.OverrideRate:output_type -> joule.v1.OverrideRateResponse
+	195, // 205: joule.v1.SettlementService.SetRateGuard:output_type -> joule.v1.SetRateGuardResponse
+	196, // 206: joule.v1.SettlementService.CorrectLease:output_type -> joule.v1.CorrectLeaseResponse
+	197, // 207: joule.v1.SettlementService.CorrectDeposit:output_type -> joule.v1.CorrectDepositResponse
+	198, // 208: joule.v1.SettlementService.WriteOffDebt:output_type -> joule.v1.WriteOffDebtResponse
+	199, // 209: joule.v1.SettlementService.SetStakePolicy:output_type -> joule.v1.SetStakePolicyResponse
+	200, // 210: joule.v1.SettlementService.SetEarnedStake:output_type -> joule.v1.SetEarnedStakeResponse
+	201, // 211: joule.v1.SettlementService.Bond:output_type -> joule.v1.BondResponse
+	202, // 212: joule.v1.SettlementService.Unbond:output_type -> joule.v1.UnbondResponse
+	203, // 213: joule.v1.SettlementService.BuyStake:output_type -> joule.v1.BuyStakeResponse
+	204, // 214: joule.v1.SettlementService.RetireHost:output_type -> joule.v1.RetireHostResponse
+	205, // 215: joule.v1.SettlementService.SetFineSchedule:output_type -> joule.v1.SetFineScheduleResponse
+	206, // 216: joule.v1.SettlementService.IssueFine:output_type -> joule.v1.IssueFineResponse
+	207, // 217: joule.v1.SettlementService.ProposeFine:output_type -> joule.v1.ProposeFineResponse
+	208, // 218: joule.v1.SettlementService.ApproveFine:output_type -> joule.v1.ApproveFineResponse
+	209, // 219: joule.v1.SettlementService.AppealFine:output_type -> joule.v1.AppealFineResponse
+	210, // 220: joule.v1.SettlementService.VoidFine:output_type -> joule.v1.VoidFineResponse
+	211, // 221: joule.v1.SettlementService.ReportLease:output_type -> joule.v1.ReportLeaseResponse
+	212, // 222: joule.v1.SettlementService.GetReportEvidence:output_type -> joule.v1.GetReportEvidenceResponse
+	23,  // 223: joule.v1.SettlementService.ListAccounts:output_type -> joule.v1.ListAccountsResponse
+	26,  // 224: joule.v1.SettlementService.ListHosts:output_type -> joule.v1.ListHostsResponse
+	29,  // 225: joule.v1.SettlementService.ListLeases:output_type -> joule.v1.ListLeasesResponse
+	32,  // 226: joule.v1.SettlementService.ExplainLease:output_type -> joule.v1.ExplainLeaseResponse
+	38,  // 227: joule.v1.SettlementService.GetBill:output_type -> joule.v1.GetBillResponse
+	41,  // 228: joule.v1.SettlementService.GetStatement:output_type -> joule.v1.GetStatementResponse
+	44,  // 229: joule.v1.SettlementService.GetStatus:output_type -> joule.v1.GetStatusResponse
+	46,  // 230: joule.v1.SettlementService.GetPolicy:output_type -> joule.v1.GetPolicyResponse
+	213, // 231: joule.v1.SettlementService.ListRates:output_type -> joule.v1.ListRatesResponse
+	214, // 232: joule.v1.SettlementService.ListWithdrawals:output_type -> joule.v1.ListWithdrawalsResponse
+	215, // 233: joule.v1.SettlementService.ListPayoutAddresses:output_type -> joule.v1.ListPayoutAddressesResponse
+	216, // 234: joule.v1.SettlementService.ReportCashier:output_type -> joule.v1.ReportCashierResponse
+	217, // 235: joule.v1.SettlementService.GetPaymentLink:output_type -> joule.v1.GetPaymentLinkResponse
+	190, // 236: joule.v1.SettlementService.GetPayoutAddress:output_type -> joule.v1.PayoutAddress
+	218, // 237: joule.v1.SettlementService.GetSupplierFunds:output_type -> joule.v1.SupplierFunds
+	219, // 238: joule.v1.SettlementService.ListReceivers:output_type -> joule.v1.ListReceiversResponse
+	220, // 239: joule.v1.SettlementService.SuggestOffers:output_type -> joule.v1.SuggestOffersResponse
+	221, // 240: joule.v1.SettlementService.ListCorrections:output_type -> joule.v1.ListCorrectionsResponse
+	222, // 241: joule.v1.SettlementService.GetBudget:output_type -> joule.v1.GetBudgetResponse
+	223, // 242: joule.v1.SettlementService.GetSupplier:output_type -> joule.v1.GetSupplierResponse
+	224, // 243: joule.v1.SettlementService.SimulateFine:output_type -> joule.v1.SimulateFineResponse
+	225, // 244: joule.v1.SettlementService.GetFine:output_type -> joule.v1.GetFineResponse
+	226, // 245: joule.v1.SettlementService.ListFines:output_type -> joule.v1.ListFinesResponse
+	227, // 246: joule.v1.SettlementService.ListOffences:output_type -> joule.v1.ListOffencesResponse
+	48,  // 247: joule.v1.SettlementService.ListPools:output_type -> joule.v1.ListPoolsResponse
+	51,  // 248: joule.v1.SettlementService.GetPool:output_type -> joule.v1.GetPoolResponse
+	56,  // 249: joule.v1.SettlementService.MoveSlot:output_type -> joule.v1.MoveSlotResponse
+	228, // 250: joule.v1.SettlementService.ListServices:output_type -> joule.v1.ListServicesResponse
+	64,  // 251: joule.v1.SettlementService.DrainHost:output_type -> joule.v1.DrainHostResponse
+	58,  // 252: joule.v1.SettlementService.GetCustomer:output_type -> joule.v1.GetCustomerResponse
+	60,  // 253: joule.v1.SettlementService.GetCapacity:output_type -> joule.v1.GetCapacityResponse
+	229, // 254: joule.v1.SettlementService.GrantAccess:output_type -> joule.v1.AccessResponse
+	229, // 255: joule.v1.SettlementService.RotateAccess:output_type -> joule.v1.AccessResponse
+	229, // 256: joule.v1.SettlementService.RevokeAccess:output_type -> joule.v1.AccessResponse
+	230, // 257: joule.v1.SettlementService.ListAccess:output_type -> joule.v1.ListAccessResponse
+	231, // 258: joule.v1.SettlementService.WhoAmI:output_type -> joule.v1.WhoAmIResponse
+	232, // 259: joule.v1.SettlementService.SetApprovals:output_type -> joule.v1.SetApprovalsResponse
+	233, // 260: joule.v1.SettlementService.SetBounds:output_type -> joule.v1.SetBoundsResponse
+	234, // 261: joule.v1.SettlementService.ApproveOrder:output_type -> joule.v1.OrderResponse
+	234, // 262: joule.v1.SettlementService.RefuseOrder:output_type -> joule.v1.OrderResponse
+	235, // 263: joule.v1.SettlementService.GetOrder:output_type -> joule.v1.GetOrderResponse
+	236, // 264: joule.v1.SettlementService.ListOrders:output_type -> joule.v1.ListOrdersResponse
+	237, // 265: joule.v1.SettlementService.CheckSlips:output_type -> joule.v1.CheckSlipsResponse
+	238, // 266: joule.v1.SettlementService.CreateInvitation:output_type -> joule.v1.CreateInvitationResponse
+	239, // 267: joule.v1.SettlementService.RevokeInvitation:output_type -> joule.v1.Invitation
+	240, // 268: joule.v1.SettlementService.ListInvitations:output_type -> joule.v1.ListInvitationsResponse
+	241, // 269: joule.v1.SettlementService.CreateSignInLink:output_type -> joule.v1.CreateSignInLinkResponse
+	242, // 270: joule.v1.SettlementService.StartWebSession:output_type -> joule.v1.StartWebSessionResponse
+	243, // 271: joule.v1.SettlementService.ListWebSessions:output_type -> joule.v1.ListWebSessionsResponse
+	244, // 272: joule.v1.SettlementService.EndWebSessions:output_type -> joule.v1.EndWebSessionsResponse
+	245, // 273: joule.v1.SettlementService.ListAlerts:output_type -> joule.v1.ListAlertsResponse
+	246, // 274: joule.v1.SettlementService.ListCustomers:output_type -> joule.v1.ListCustomersResponse
+	247, // 275: joule.v1.SettlementService.ListSuppliers:output_type -> joule.v1.ListSuppliersResponse
+	248, // 276: joule.v1.SettlementService.InspectHosts:output_type -> joule.v1.InspectHostsResponse
+	249, // 277: joule.v1.SettlementService.ListJobs:output_type -> joule.v1.ListJobsResponse
+	250, // 278: joule.v1.SettlementService.GetJob:output_type -> joule.v1.GetJobResponse
+	251, // 279: joule.v1.SettlementService.ListEvents:output_type -> joule.v1.ListEventsResponse
+	252, // 280: joule.v1.SettlementService.GetTaskLog:output_type -> joule.v1.GetTaskLogResponse
+	253, // 281: joule.v1.SettlementService.ReadLog:output_type -> joule.v1.ReadLogResponse
+	254, // 282: joule.v1.SettlementService.GetJobMetrics:output_type -> joule.v1.GetJobMetricsResponse
+	255, // 283: joule.v1.SettlementService.EstimateJob:output_type -> joule.v1.EstimateJobResponse
+	256, // 284: joule.v1.SettlementService.GetMarket:output_type -> joule.v1.GetMarketResponse
+	257, // 285: joule.v1.SettlementService.SetSecret:output_type -> joule.v1.Secret
+	257, // 286: joule.v1.SettlementService.RemoveSecret:output_type -> joule.v1.Secret
+	258, // 287: joule.v1.SettlementService.ListSecrets:output_type -> joule.v1.ListSecretsResponse
+	259, // 288: joule.v1.SettlementService.CreateApiKey:output_type -> joule.v1.CreateApiKeyResponse
+	260, // 289: joule.v1.SettlementService.RevokeApiKey:output_type -> joule.v1.ApiKey
+	261, // 290: joule.v1.SettlementService.ListApiKeys:output_type -> joule.v1.ListApiKeysResponse
+	262, // 291: joule.v1.SettlementService.GetReport:output_type -> joule.v1.GetReportResponse
+	263, // 292: joule.v1.SettlementService.ListPayments:output_type -> joule.v1.ListPaymentsResponse
+	264, // 293: joule.v1.SettlementService.Search:output_type -> joule.v1.SearchResponse
+	265, // 294: joule.v1.SettlementService.IssueInvoice:output_type -> joule.v1.IssueInvoiceResponse
+	266, // 295: joule.v1.SettlementService.CancelInvoice:output_type -> joule.v1.CancelInvoiceResponse
+	267, // 296: joule.v1.SettlementService.ListInvoices:output_type -> joule.v1.ListInvoicesResponse
+	268, // 297: joule.v1.SettlementService.GetInvoice:output_type -> joule.v1.GetInvoiceResponse
+	174, // [174:298] is the sub-list for method output_type
+	50,  // [50:174] is the sub-list for method input_type
 	50,  // [50:50] is the sub-list for extension type_name
 	50,  // [50:50] is the sub-list for extension extendee
 	0,   // [0:50] is the sub-list for field type_name
@@ -6043,6 +6071,7 @@ func file_joule_v1_settlement_proto_init() {
 	file_joule_v1_host_proto_init()
 	file_joule_v1_invoice_proto_init()
 	file_joule_v1_join_proto_init()
+	file_joule_v1_leasereport_proto_init()
 	file_joule_v1_market_proto_init()
 	file_joule_v1_money_proto_init()
 	file_joule_v1_notify_proto_init()

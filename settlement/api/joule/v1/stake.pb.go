@@ -1576,20 +1576,24 @@ func (x *FinePlan) GetFinalUnixMs() int64 {
 
 // Fine is a fine or a proposal of one.
 type Fine struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            uint32                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	State         string                 `protobuf:"bytes,2,opt,name=state,proto3" json:"state,omitempty"` // "proposed", "in escrow", "appealed", "final", "voided", "lapsed"
-	Case          *FineCase              `protobuf:"bytes,3,opt,name=case,proto3" json:"case,omitempty"`
-	Plan          *FinePlan              `protobuf:"bytes,4,opt,name=plan,proto3" json:"plan,omitempty"`
-	OpenedUnixMs  int64                  `protobuf:"varint,5,opt,name=opened_unix_ms,json=openedUnixMs,proto3" json:"opened_unix_ms,omitempty"`
-	IssuedUnixMs  int64                  `protobuf:"varint,6,opt,name=issued_unix_ms,json=issuedUnixMs,proto3" json:"issued_unix_ms,omitempty"` // 0: proposed
-	EndsUnixMs    int64                  `protobuf:"varint,7,opt,name=ends_unix_ms,json=endsUnixMs,proto3" json:"ends_unix_ms,omitempty"`       // when it becomes final, or a proposal lapses
-	ProposedBy    string                 `protobuf:"bytes,8,opt,name=proposed_by,json=proposedBy,proto3" json:"proposed_by,omitempty"`          // empty: the ledger's own evidence
-	ApprovedBy    string                 `protobuf:"bytes,9,opt,name=approved_by,json=approvedBy,proto3" json:"approved_by,omitempty"`
-	Why           string                 `protobuf:"bytes,10,opt,name=why,proto3" json:"why,omitempty"`
-	Appeal        string                 `protobuf:"bytes,11,opt,name=appeal,proto3" json:"appeal,omitempty"` // why it is appealed
-	VoidedBy      string                 `protobuf:"bytes,12,opt,name=voided_by,json=voidedBy,proto3" json:"voided_by,omitempty"`
-	VoidWhy       string                 `protobuf:"bytes,13,opt,name=void_why,json=voidWhy,proto3" json:"void_why,omitempty"`
+	state        protoimpl.MessageState `protogen:"open.v1"`
+	Id           uint32                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	State        string                 `protobuf:"bytes,2,opt,name=state,proto3" json:"state,omitempty"` // "reported", "proposed", "in escrow", "appealed", "final", "voided", "lapsed"
+	Case         *FineCase              `protobuf:"bytes,3,opt,name=case,proto3" json:"case,omitempty"`
+	Plan         *FinePlan              `protobuf:"bytes,4,opt,name=plan,proto3" json:"plan,omitempty"`
+	OpenedUnixMs int64                  `protobuf:"varint,5,opt,name=opened_unix_ms,json=openedUnixMs,proto3" json:"opened_unix_ms,omitempty"`
+	IssuedUnixMs int64                  `protobuf:"varint,6,opt,name=issued_unix_ms,json=issuedUnixMs,proto3" json:"issued_unix_ms,omitempty"` // 0: proposed
+	EndsUnixMs   int64                  `protobuf:"varint,7,opt,name=ends_unix_ms,json=endsUnixMs,proto3" json:"ends_unix_ms,omitempty"`       // when it becomes final, or a proposal lapses
+	ProposedBy   string                 `protobuf:"bytes,8,opt,name=proposed_by,json=proposedBy,proto3" json:"proposed_by,omitempty"`          // empty: the ledger's own evidence
+	ApprovedBy   string                 `protobuf:"bytes,9,opt,name=approved_by,json=approvedBy,proto3" json:"approved_by,omitempty"`
+	Why          string                 `protobuf:"bytes,10,opt,name=why,proto3" json:"why,omitempty"`
+	Appeal       string                 `protobuf:"bytes,11,opt,name=appeal,proto3" json:"appeal,omitempty"` // why it is appealed
+	VoidedBy     string                 `protobuf:"bytes,12,opt,name=voided_by,json=voidedBy,proto3" json:"voided_by,omitempty"`
+	VoidWhy      string                 `protobuf:"bytes,13,opt,name=void_why,json=voidWhy,proto3" json:"void_why,omitempty"`
+	// These are for a fine that began with a customer's report.
+	Claim         string `protobuf:"bytes,14,opt,name=claim,proto3" json:"claim,omitempty"`
+	Answer        string `protobuf:"bytes,15,opt,name=answer,proto3" json:"answer,omitempty"`                                     // the supplier's
+	HoldsEarnings bool   `protobuf:"varint,16,opt,name=holds_earnings,json=holdsEarnings,proto3" json:"holds_earnings,omitempty"` // the lease's earnings are held until operators decide
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1713,6 +1717,27 @@ func (x *Fine) GetVoidWhy() string {
 		return x.VoidWhy
 	}
 	return ""
+}
+
+func (x *Fine) GetClaim() string {
+	if x != nil {
+		return x.Claim
+	}
+	return ""
+}
+
+func (x *Fine) GetAnswer() string {
+	if x != nil {
+		return x.Answer
+	}
+	return ""
+}
+
+func (x *Fine) GetHoldsEarnings() bool {
+	if x != nil {
+		return x.HoldsEarnings
+	}
+	return false
 }
 
 type IssueFineRequest struct {
@@ -2418,6 +2443,7 @@ type ListFinesRequest struct {
 	OpenOnly      bool                   `protobuf:"varint,2,opt,name=open_only,json=openOnly,proto3" json:"open_only,omitempty"` // only those that are neither final nor voided nor lapsed
 	PageSize      uint32                 `protobuf:"varint,3,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"` // default 1000, at most 10000
 	AfterId       uint32                 `protobuf:"varint,4,opt,name=after_id,json=afterId,proto3" json:"after_id,omitempty"`    // fines with a larger id
+	Customer      string                 `protobuf:"bytes,5,opt,name=customer,proto3" json:"customer,omitempty"`                  // only the fines that this customer's reports have opened
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2478,6 +2504,13 @@ func (x *ListFinesRequest) GetAfterId() uint32 {
 		return x.AfterId
 	}
 	return 0
+}
+
+func (x *ListFinesRequest) GetCustomer() string {
+	if x != nil {
+		return x.Customer
+	}
+	return ""
 }
 
 type ListFinesResponse struct {
@@ -2849,7 +2882,7 @@ const file_joule_v1_stake_proto_rawDesc = "" +
 	"\x11from_unbonding_nj\x18\f \x01(\x03R\x0ffromUnbondingNj\x12\x19\n" +
 	"\btaken_nj\x18\r \x01(\x03R\atakenNj\x12\x1b\n" +
 	"\tremedy_nj\x18\x0e \x01(\x03R\bremedyNj\x12\"\n" +
-	"\rfinal_unix_ms\x18\x0f \x01(\x03R\vfinalUnixMs\"\x8e\x03\n" +
+	"\rfinal_unix_ms\x18\x0f \x01(\x03R\vfinalUnixMs\"\xe3\x03\n" +
 	"\x04Fine\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x14\n" +
 	"\x05state\x18\x02 \x01(\tR\x05state\x12&\n" +
@@ -2867,7 +2900,10 @@ const file_joule_v1_stake_proto_rawDesc = "" +
 	" \x01(\tR\x03why\x12\x16\n" +
 	"\x06appeal\x18\v \x01(\tR\x06appeal\x12\x1b\n" +
 	"\tvoided_by\x18\f \x01(\tR\bvoidedBy\x12\x19\n" +
-	"\bvoid_why\x18\r \x01(\tR\avoidWhy\"L\n" +
+	"\bvoid_why\x18\r \x01(\tR\avoidWhy\x12\x14\n" +
+	"\x05claim\x18\x0e \x01(\tR\x05claim\x12\x16\n" +
+	"\x06answer\x18\x0f \x01(\tR\x06answer\x12%\n" +
+	"\x0eholds_earnings\x18\x10 \x01(\bR\rholdsEarnings\"L\n" +
 	"\x10IssueFineRequest\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12&\n" +
 	"\x04case\x18\x02 \x01(\v2\x12.joule.v1.FineCaseR\x04case\"7\n" +
@@ -2905,12 +2941,13 @@ const file_joule_v1_stake_proto_rawDesc = "" +
 	"\x0eGetFineRequest\x12\x17\n" +
 	"\afine_id\x18\x01 \x01(\rR\x06fineId\"5\n" +
 	"\x0fGetFineResponse\x12\"\n" +
-	"\x04fine\x18\x01 \x01(\v2\x0e.joule.v1.FineR\x04fine\"\x83\x01\n" +
+	"\x04fine\x18\x01 \x01(\v2\x0e.joule.v1.FineR\x04fine\"\x9f\x01\n" +
 	"\x10ListFinesRequest\x12\x1a\n" +
 	"\bsupplier\x18\x01 \x01(\tR\bsupplier\x12\x1b\n" +
 	"\topen_only\x18\x02 \x01(\bR\bopenOnly\x12\x1b\n" +
 	"\tpage_size\x18\x03 \x01(\rR\bpageSize\x12\x19\n" +
-	"\bafter_id\x18\x04 \x01(\rR\aafterId\"M\n" +
+	"\bafter_id\x18\x04 \x01(\rR\aafterId\x12\x1a\n" +
+	"\bcustomer\x18\x05 \x01(\tR\bcustomer\"M\n" +
 	"\x11ListFinesResponse\x12$\n" +
 	"\x05fines\x18\x01 \x03(\v2\x0e.joule.v1.FineR\x05fines\x12\x12\n" +
 	"\x04more\x18\x02 \x01(\bR\x04more\"\xae\x01\n" +

@@ -172,6 +172,12 @@ const (
 	// SettlementServiceVoidFineProcedure is the fully-qualified name of the SettlementService's
 	// VoidFine RPC.
 	SettlementServiceVoidFineProcedure = "/joule.v1.SettlementService/VoidFine"
+	// SettlementServiceReportLeaseProcedure is the fully-qualified name of the SettlementService's
+	// ReportLease RPC.
+	SettlementServiceReportLeaseProcedure = "/joule.v1.SettlementService/ReportLease"
+	// SettlementServiceGetReportEvidenceProcedure is the fully-qualified name of the
+	// SettlementService's GetReportEvidence RPC.
+	SettlementServiceGetReportEvidenceProcedure = "/joule.v1.SettlementService/GetReportEvidence"
 	// SettlementServiceListAccountsProcedure is the fully-qualified name of the SettlementService's
 	// ListAccounts RPC.
 	SettlementServiceListAccountsProcedure = "/joule.v1.SettlementService/ListAccounts"
@@ -448,6 +454,10 @@ type SettlementServiceClient interface {
 	ApproveFine(context.Context, *v1.ApproveFineRequest) (*v1.ApproveFineResponse, error)
 	AppealFine(context.Context, *v1.AppealFineRequest) (*v1.AppealFineResponse, error)
 	VoidFine(context.Context, *v1.VoidFineRequest) (*v1.VoidFineResponse, error)
+	// ReportLease opens a case against a lease's supplier. One operator upholds it with ProposeFine and
+	// another approves it, or one rejects it with VoidFine. The supplier answers with AppealFine.
+	ReportLease(context.Context, *v1.ReportLeaseRequest) (*v1.ReportLeaseResponse, error)
+	GetReportEvidence(context.Context, *v1.GetReportEvidenceRequest) (*v1.GetReportEvidenceResponse, error)
 	ListAccounts(context.Context, *v1.ListAccountsRequest) (*v1.ListAccountsResponse, error)
 	ListHosts(context.Context, *v1.ListHostsRequest) (*v1.ListHostsResponse, error)
 	ListLeases(context.Context, *v1.ListLeasesRequest) (*v1.ListLeasesResponse, error)
@@ -834,6 +844,18 @@ func NewSettlementServiceClient(httpClient connect.HTTPClient, baseURL string, o
 			httpClient,
 			baseURL+SettlementServiceVoidFineProcedure,
 			connect.WithSchema(settlementServiceMethods.ByName("VoidFine")),
+			connect.WithClientOptions(opts...),
+		),
+		reportLease: connect.NewClient[v1.ReportLeaseRequest, v1.ReportLeaseResponse](
+			httpClient,
+			baseURL+SettlementServiceReportLeaseProcedure,
+			connect.WithSchema(settlementServiceMethods.ByName("ReportLease")),
+			connect.WithClientOptions(opts...),
+		),
+		getReportEvidence: connect.NewClient[v1.GetReportEvidenceRequest, v1.GetReportEvidenceResponse](
+			httpClient,
+			baseURL+SettlementServiceGetReportEvidenceProcedure,
+			connect.WithSchema(settlementServiceMethods.ByName("GetReportEvidence")),
 			connect.WithClientOptions(opts...),
 		),
 		listAccounts: connect.NewClient[v1.ListAccountsRequest, v1.ListAccountsResponse](
@@ -1338,6 +1360,8 @@ type settlementServiceClient struct {
 	approveFine         *connect.Client[v1.ApproveFineRequest, v1.ApproveFineResponse]
 	appealFine          *connect.Client[v1.AppealFineRequest, v1.AppealFineResponse]
 	voidFine            *connect.Client[v1.VoidFineRequest, v1.VoidFineResponse]
+	reportLease         *connect.Client[v1.ReportLeaseRequest, v1.ReportLeaseResponse]
+	getReportEvidence   *connect.Client[v1.GetReportEvidenceRequest, v1.GetReportEvidenceResponse]
 	listAccounts        *connect.Client[v1.ListAccountsRequest, v1.ListAccountsResponse]
 	listHosts           *connect.Client[v1.ListHostsRequest, v1.ListHostsResponse]
 	listLeases          *connect.Client[v1.ListLeasesRequest, v1.ListLeasesResponse]
@@ -1832,6 +1856,24 @@ func (c *settlementServiceClient) AppealFine(ctx context.Context, req *v1.Appeal
 // VoidFine calls joule.v1.SettlementService.VoidFine.
 func (c *settlementServiceClient) VoidFine(ctx context.Context, req *v1.VoidFineRequest) (*v1.VoidFineResponse, error) {
 	response, err := c.voidFine.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// ReportLease calls joule.v1.SettlementService.ReportLease.
+func (c *settlementServiceClient) ReportLease(ctx context.Context, req *v1.ReportLeaseRequest) (*v1.ReportLeaseResponse, error) {
+	response, err := c.reportLease.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// GetReportEvidence calls joule.v1.SettlementService.GetReportEvidence.
+func (c *settlementServiceClient) GetReportEvidence(ctx context.Context, req *v1.GetReportEvidenceRequest) (*v1.GetReportEvidenceResponse, error) {
+	response, err := c.getReportEvidence.CallUnary(ctx, connect.NewRequest(req))
 	if response != nil {
 		return response.Msg, err
 	}
@@ -2562,6 +2604,10 @@ type SettlementServiceHandler interface {
 	ApproveFine(context.Context, *v1.ApproveFineRequest) (*v1.ApproveFineResponse, error)
 	AppealFine(context.Context, *v1.AppealFineRequest) (*v1.AppealFineResponse, error)
 	VoidFine(context.Context, *v1.VoidFineRequest) (*v1.VoidFineResponse, error)
+	// ReportLease opens a case against a lease's supplier. One operator upholds it with ProposeFine and
+	// another approves it, or one rejects it with VoidFine. The supplier answers with AppealFine.
+	ReportLease(context.Context, *v1.ReportLeaseRequest) (*v1.ReportLeaseResponse, error)
+	GetReportEvidence(context.Context, *v1.GetReportEvidenceRequest) (*v1.GetReportEvidenceResponse, error)
 	ListAccounts(context.Context, *v1.ListAccountsRequest) (*v1.ListAccountsResponse, error)
 	ListHosts(context.Context, *v1.ListHostsRequest) (*v1.ListHostsResponse, error)
 	ListLeases(context.Context, *v1.ListLeasesRequest) (*v1.ListLeasesResponse, error)
@@ -2944,6 +2990,18 @@ func NewSettlementServiceHandler(svc SettlementServiceHandler, opts ...connect.H
 		SettlementServiceVoidFineProcedure,
 		svc.VoidFine,
 		connect.WithSchema(settlementServiceMethods.ByName("VoidFine")),
+		connect.WithHandlerOptions(opts...),
+	)
+	settlementServiceReportLeaseHandler := connect.NewUnaryHandlerSimple(
+		SettlementServiceReportLeaseProcedure,
+		svc.ReportLease,
+		connect.WithSchema(settlementServiceMethods.ByName("ReportLease")),
+		connect.WithHandlerOptions(opts...),
+	)
+	settlementServiceGetReportEvidenceHandler := connect.NewUnaryHandlerSimple(
+		SettlementServiceGetReportEvidenceProcedure,
+		svc.GetReportEvidence,
+		connect.WithSchema(settlementServiceMethods.ByName("GetReportEvidence")),
 		connect.WithHandlerOptions(opts...),
 	)
 	settlementServiceListAccountsHandler := connect.NewUnaryHandlerSimple(
@@ -3492,6 +3550,10 @@ func NewSettlementServiceHandler(svc SettlementServiceHandler, opts ...connect.H
 			settlementServiceAppealFineHandler.ServeHTTP(w, r)
 		case SettlementServiceVoidFineProcedure:
 			settlementServiceVoidFineHandler.ServeHTTP(w, r)
+		case SettlementServiceReportLeaseProcedure:
+			settlementServiceReportLeaseHandler.ServeHTTP(w, r)
+		case SettlementServiceGetReportEvidenceProcedure:
+			settlementServiceGetReportEvidenceHandler.ServeHTTP(w, r)
 		case SettlementServiceListAccountsProcedure:
 			settlementServiceListAccountsHandler.ServeHTTP(w, r)
 		case SettlementServiceListHostsProcedure:
@@ -3837,6 +3899,14 @@ func (UnimplementedSettlementServiceHandler) AppealFine(context.Context, *v1.App
 
 func (UnimplementedSettlementServiceHandler) VoidFine(context.Context, *v1.VoidFineRequest) (*v1.VoidFineResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.VoidFine is not implemented"))
+}
+
+func (UnimplementedSettlementServiceHandler) ReportLease(context.Context, *v1.ReportLeaseRequest) (*v1.ReportLeaseResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.ReportLease is not implemented"))
+}
+
+func (UnimplementedSettlementServiceHandler) GetReportEvidence(context.Context, *v1.GetReportEvidenceRequest) (*v1.GetReportEvidenceResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.GetReportEvidence is not implemented"))
 }
 
 func (UnimplementedSettlementServiceHandler) ListAccounts(context.Context, *v1.ListAccountsRequest) (*v1.ListAccountsResponse, error) {

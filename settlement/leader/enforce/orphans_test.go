@@ -1,0 +1,118 @@
+package enforce
+
+import (
+	"context"
+	"crypto/rand"
+	"log/slog"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/joulecloud/joule/settlement/ledger"
+	"github.com/joulecloud/joule/settlement/nomad"
+)
+
+// orphanWorld has one lease. Times count from its start.
+type orphanWorld struct {
+	ledger *ledger.Ledger
+	began  time.Time
+
+	runs, wanted, forgotten bool
+	successor               bool
+	slots                   uint16
+	hostBack, nomadBack     time.Duration
+	closedAt                time.Duration
+}
+
+func (w *orphanWorld) Read(_ context.Context, fn func(*ledger.Ledger) error) error {
+	return fn(w.ledger)
+}
+
+func (w *orphanWorld) Submit(_ context.Context, env ledger.Envelope) (ledger.Result, error) {
+	if _, closes := env.Command.(*ledger.CloseLease); closes {
+		w.closedAt = time.Since(w.began)
+	}
+	return w.ledger.Apply(ledger.Time(time.Now().UnixMilli()), &env), nil
+}
+
+func (w *orphanWorld) SyncIfOlder(context.Context, time.Duration) error {
+	if time.Since(w.began) < w.nomadBack {
+		return nomad.ErrUnreachable
+	}
+	return nil
+}
+
+func (w *orphanWorld) Runs(string) bool { return w.runs }
+
+func (w *orphanWorld) HasSuccessor(string) bool { return w.successor }
+
+func (w *orphanWorld) Unwanted(context.Context, string, string) (nomad.StopTime, bool, error) {
+	if w.forgotten {
+		return nomad.StopTime{}, false, nomad.ErrNoAllocation
+	}
+	return nomad.StopTime{Stopping: time.Minute, Handover: 5 * time.Minute}, !w.wanted, nil
+}
+
+func (w *orphanWorld) heard(uint32) (time.Duration, bool) {
+	if since := time.Since(w.began); since < w.hostBack {
+		return since + connectedWithin, true
+	}
+	return 0, true
+}
+
+// runForADay opens the lease, and runs the duty.
+func (w *orphanWorld) runForADay(t *testing.T) {
+	w.ledger, w.began = ledger.New(), time.Now()
+	for _, cmd := range []ledger.Command{
+		&ledger.CreateCustomer{Name: "acme", Namespace: "acme", PayIn: ledger.USD},
+		&ledger.Deposit{Customer: "acme", Currency: ledger.USD, Amount: 1e12, Ref: "p"},
+		&ledger.SetRate{NUSDPerJoule: 1e9},
+		&ledger.CreateSupplier{Name: "lab"},
+		&ledger.EnrollHost{Name: "h1", Supplier: "lab", Class: ledger.ClassCrowd, PublicKey: [32]byte{1}},
+		&ledger.SetOffer{Host: "h1", Prices: ledger.Prices{Base: 1e9}},
+		&ledger.OpenLease{Host: "h1", Namespace: "acme", Job: "j", Group: "g", Task: "t", Alloc: "a", Invocation: "i", Slots: w.slots},
+	} {
+		res, _ := w.Submit(t.Context(), ledger.Envelope{Key: rand.Text(), Command: cmd})
+		if res.Err() != nil {
+			t.Fatal(res.Err())
+		}
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), 24*time.Hour)
+	defer cancel()
+	var running sync.WaitGroup
+	running.Go(func() {
+		(&Orphans{Node: w, Mirror: w, Nomad: w, Heard: w.heard, Log: slog.New(slog.DiscardHandler)}).Run(ctx)
+	})
+	running.Wait()
+}
+
+func TestU11_ATaskIsNotPaidLongAfterItsAllocation(t *testing.T) {
+	const toStop = time.Minute + orphanMargin
+	for name, tc := range map[string]struct {
+		world orphanWorld
+		want  time.Duration // 0: never
+	}{
+		"it runs":                          {orphanWorld{runs: true}, 0},
+		"it is a poststop task":            {orphanWorld{wanted: true}, 0},
+		"it should have stopped":           {orphanWorld{}, toStop},
+		"it holds a slot for a successor":  {orphanWorld{slots: 1, successor: true}, toStop + 5*time.Minute},
+		"it holds a slot of a stopped job": {orphanWorld{slots: 1}, toStop},
+		"Nomad has lost its allocation":    {orphanWorld{forgotten: true}, forgottenGrace},
+		"its host has records to hand in":  {orphanWorld{hostBack: time.Hour}, time.Hour + toStop},
+		"its client couldn't hear of that": {orphanWorld{nomadBack: time.Hour}, time.Hour + toStop},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w := &tc.world
+				w.runForADay(t)
+				if w.closedAt < tc.want || w.closedAt > tc.want+2*orphansEvery || tc.want == 0 && w.closedAt != 0 {
+					t.Errorf("the lease was closed after %s, want %s", w.closedAt, tc.want)
+				}
+				if w.ledger.OffenceCount() > 0 {
+					t.Error("the supplier is blamed")
+				}
+			})
+		})
+	}
+}
