@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/joulecloud/joule/driver/hostapi"
+	"github.com/joulecloud/joule/internal/dockerkeys"
 )
 
 // PeerKeys are the keys of Nomad's docker and podman drivers that a job may bring along,
@@ -52,6 +53,9 @@ type PeerKeys struct {
 
 	OtherKeys
 }
+
+// OtherKeys are the Docker and Podman keys that a supplier's host can't honour.
+type OtherKeys = dockerkeys.OtherKeys
 
 // AuthKey is a login for the image's registry.
 type AuthKey struct {
@@ -121,7 +125,7 @@ func (k *PeerKeys) validate(image string) error {
 	_, volumesErr := k.jobVolumes(volumeDirs{})
 	_, tmpfsErr := k.jobTmpfs()
 	_, modelsErr := k.jobModels()
-	return errors.Join(append(faults, volumesErr, tmpfsErr, modelsErr, k.checkUnsupported())...)
+	return errors.Join(append(faults, volumesErr, tmpfsErr, modelsErr, dockerkeys.Check(&k.OtherKeys))...)
 }
 
 func (l *LoggingKey) name() string {

@@ -6,6 +6,7 @@ import (
 
 	"github.com/joulecloud/joule/settlement/access"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+	"github.com/joulecloud/joule/settlement/internal/admission"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/node"
 	"github.com/joulecloud/joule/settlement/nomad"
@@ -100,11 +101,20 @@ func (s *Server) GetJob(ctx context.Context, r *joulev1.GetJobRequest) (*joulev1
 
 // EstimateJob implements SettlementServiceHandler.
 func (s *Server) EstimateJob(ctx context.Context, r *joulev1.EstimateJobRequest) (*joulev1.EstimateJobResponse, error) {
-	needs, err := nomad.ParseNeeds(r.NomadJob)
+	needs, err := needsOfJob(r.NomadJob)
 	if err != nil {
 		return nil, invalid("nomad_job: %.300v", err)
 	}
 	return s.overview.Estimate(ctx, needs)
+}
+
+// needsOfJob reads what a job needs once its docker and podman tasks are converted.
+func needsOfJob(text string) ([]*nomad.Need, error) {
+	converted, err := admission.ConvertJSON(text)
+	if err != nil {
+		return nil, err
+	}
+	return nomad.ParseNeeds(converted)
 }
 
 // ListEvents implements SettlementServiceHandler.

@@ -12,7 +12,7 @@ import (
 	"github.com/hashicorp/nomad/api"
 )
 
-// Driver is the only task driver that customers may use.
+// Driver is the only task driver that runs customers' tasks.
 const Driver = "joule"
 
 // Policy is what the operator allows customers' jobs.
@@ -40,8 +40,12 @@ func refuse(field, format string, args ...any) error {
 // within returns the prefix of the fields in a named block.
 func within(block, name string) string { return fmt.Sprintf("%s %.64q: ", block, name) }
 
-// Admit checks a job, adds the constraints that it needs, and keeps it away from Consul. Its error is a *Refusal.
-func Admit(job *api.Job, p Policy) (warnings []string, _ error) {
+// Admit converts and checks a job, adds the constraints that it needs, and keeps it away from Consul. Its error is a *Refusal.
+func Admit(job *api.Job, p Policy) ([]string, error) {
+	warnings, err := Convert(job, p)
+	if err != nil {
+		return nil, err
+	}
 	if err := Check(job, p); err != nil {
 		return nil, err
 	}
@@ -165,7 +169,7 @@ func checkGroup(job *api.Job, group *api.TaskGroup, p Policy) error {
 func checkTask(task *api.Task, ports []string, p Policy) error {
 	switch {
 	case task.Driver != Driver:
-		return refuse("driver", "must be %q (got %.64q)", Driver, task.Driver)
+		return refuse("driver", `must be %q, "docker" or "podman" (got %.64q)`, Driver, task.Driver)
 	case task.ShutdownDelay > shutdownDelayMax:
 		return refuse("shutdown_delay", "must be at most %v (got %v)", shutdownDelayMax, task.ShutdownDelay)
 	case task.CSIPluginConfig != nil:

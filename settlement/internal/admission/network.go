@@ -49,21 +49,28 @@ func checkServices(services []*api.Service, ports []string) error {
 			return refuse(field+"provider", `must be "nomad", since Joule has no Consul (got %.64q; Nomad's API fills in "consul" by default)`, service.Provider)
 		}
 		for _, check := range service.Checks {
-			port := check.PortLabel
-			if port == "" {
-				port = service.PortLabel
-			}
-			switch {
-			case check.Type != "tcp":
-				return refuse(field+"check.type", `must be "tcp" (got %.64q): the driver's own readiness check speaks HTTP`, check.Type)
-			case service.Address != "":
-				return refuse(field+"address", "can't be combined with a check (got %.64q)", service.Address)
-			case strings.Contains(port, "${"): // the client would take a number there for one of the host's ports
-				return refuse(field+"check.port", "may use no variables (got %.64q)", port)
-			case !slices.Contains(ports, port):
-				return refuse(field+"check.port", "must name a port of the group (got %.64q): if the port is in a task's resources, move that network block to the group", port)
+			if err := checkServiceCheck(service, check, ports); err != nil {
+				return prefixed(field, err)
 			}
 		}
+	}
+	return nil
+}
+
+func checkServiceCheck(service *api.Service, check api.ServiceCheck, ports []string) error {
+	port := check.PortLabel
+	if port == "" {
+		port = service.PortLabel
+	}
+	switch {
+	case check.Type != "tcp":
+		return refuse("check.type", `must be "tcp" (got %.64q): the driver's own readiness check speaks HTTP`, check.Type)
+	case service.Address != "":
+		return refuse("address", "can't be combined with a check (got %.64q)", service.Address)
+	case strings.Contains(port, "${"): // the client would take a number there for one of the host's ports
+		return refuse("check.port", "may use no variables (got %.64q)", port)
+	case !slices.Contains(ports, port):
+		return refuse("check.port", "must name a port of the group (got %.64q): if the port is in a task's resources, move that network block to the group", port)
 	}
 	return nil
 }

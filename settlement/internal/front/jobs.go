@@ -107,11 +107,16 @@ func register(r *request) error {
 
 // copyCounts does what PreserveCounts asks of Nomad, so that the quota sees the counts that will apply.
 func (r *request) copyCounts(job *api.Job) error {
+	warnings, err := admission.Convert(job, r.Tenants.Policy)
+	if err != nil {
+		return err
+	}
+	r.warn(warnings...)
 	if err := admission.Check(job, r.Tenants.Policy); err != nil {
 		return err
 	}
 	var stored api.Job
-	err := r.read("/v1/job/"+url.PathEscape(*job.ID), nil, &stored)
+	err = r.read("/v1/job/"+url.PathEscape(*job.ID), nil, &stored)
 	if err != nil && tenants.StatusOf(err) != http.StatusNotFound {
 		return err
 	}

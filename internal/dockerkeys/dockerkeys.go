@@ -1,4 +1,6 @@
-package plugin
+// Package dockerkeys lists the keys of Nomad's docker and podman drivers that no Joule host supports.
+// The driver checks them when a task starts, and admission when it converts a job.
+package dockerkeys
 
 import (
 	"errors"
@@ -49,8 +51,8 @@ const (
 var harmlessSecurity = []string{"no-new-privileges", "no-new-privileges=true", "no-new-privileges:true", "apparmor=unconfined", "apparmor:unconfined",
 	"label=disable", "label:disable", "seccomp=builtin"}
 
-// checkUnsupported returns an error for each unsupported value, with what to write instead.
-func (k *OtherKeys) checkUnsupported() error {
+// Check returns an error for each unsupported value, with what to write instead.
+func Check(k *OtherKeys) error {
 	var faults []error
 	refuse := func(name string, got any, instead string) {
 		faults = append(faults, fmt.Errorf("%s: %s (got %v)", name, instead, got))

@@ -1,0 +1,187 @@
+package admission
+
+import (
+	"encoding/json"
+	"fmt"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/go-viper/mapstructure/v2"
+	"github.com/hashicorp/nomad/api"
+
+	"github.com/joulecloud/joule/internal/dockerkeys"
+)
+
+// Convert rewrites each group that has a docker or podman task for Joule's driver, and returns a warning for
+// each change. It leaves nulls for Check to refuse. Its error is a *Refusal.
+func Convert(job *api.Job, p Policy) ([]string, error) {
+	var warnings []string
+	for _, group := range value(job).TaskGroups {
+		if group == nil || !slices.ContainsFunc(group.Tasks, isForeign) {
+			continue
+		}
+		prefix := within("group", value(group.Name))
+		c := conversion{group: group, policy: p}
+		if err := c.convertGroup(); err != nil {
+			return nil, prefixed(prefix, err)
+		}
+		for _, warning := range c.warnings {
+			warnings = append(warnings, prefix+warning)
+		}
+	}
+	if len(warnings) == 0 {
+		return nil, nil
+	}
+	var c conversion
+	c.dropForeignConstraints("", &job.Constraints, &job.Affinities)
+	return append(warnings, c.warnings...), nil
+}
+
+// ConvertJSON is Convert for an estimate, which prices a job whatever the operator's policy is.
+func ConvertJSON(text string) (string, error) {
+	var job api.Job
+	if err := json.Unmarshal([]byte(text), &job); err != nil {
+		return "", err
+	}
+	if _, err := Convert(&job, Policy{AllowHostResources: true}); err != nil {
+		return "", err
+	}
+	converted, err := json.Marshal(job)
+	return string(converted), err
+}
+
+func isForeign(task *api.Task) bool {
+	return task != nil && (task.Driver == "docker" || task.Driver == "podman")
+}
+
+// conversion converts one group.
+type conversion struct {
+	group    *api.TaskGroup
+	policy   Policy
+	warnings []string
+}
+
+func (c *conversion) warn(field, format string, args ...any) {
+	c.warnings = append(c.warnings, field+": "+fmt.Sprintf(format, args...))
+}
+
+func (c *conversion) convertGroup() error {
+	tasks := slices.DeleteFunc(slices.Clone(c.group.Tasks), func(task *api.Task) bool { return !isForeign(task) })
+	for _, task := range tasks {
+		prefix := within("task", task.Name)
+		if err := checkDockerConfig(task.Config, c.policy); err != nil {
+			return prefixed(prefix, err)
+		}
+		c.warn(prefix+"driver", "%q became %q, which accepts the same configuration", task.Driver, Driver)
+		task.Driver = Driver
+		c.dropForeignConstraints(prefix, &task.Constraints, &task.Affinities)
+	}
+	c.dropForeignConstraints("", &c.group.Constraints, &c.group.Affinities)
+	if err := c.convertNetwork(tasks); err != nil {
+		return err
+	}
+	c.convertServices("", c.group.Services)
+	for _, task := range tasks {
+		c.convertServices(within("task", task.Name), task.Services)
+	}
+	return nil
+}
+
+// checkDockerConfig refuses the keys with which the task would fail on every host.
+func checkDockerConfig(config map[string]any, p Policy) error {
+	var keys struct {
+		dockerkeys.OtherKeys `codec:",squash"`
+
+		Volumes []string
+		Mount   []struct{ Type, Source string }
+		Mounts  []struct{ Type, Source string }
+	}
+	if err := decodeConfig(config, &keys); err != nil {
+		return err
+	}
+	if err := dockerkeys.Check(&keys.OtherKeys); err != nil {
+		return refuse("config", "%.2000v", err)
+	}
+	if p.AllowHostResources {
+		return nil
+	}
+	const advice = "a host's paths aren't for rent here (got %.200q): use a path such as local/data, or a named volume"
+	for _, volume := range keys.Volumes {
+		if source, _, _ := strings.Cut(volume, ":"); isHostPath(source) {
+			return refuse("config.volumes", advice, source)
+		}
+	}
+	for _, mount := range slices.Concat(keys.Mount, keys.Mounts) {
+		if mount.Type == "bind" && isHostPath(mount.Source) {
+			return refuse("config.mount", advice, mount.Source)
+		}
+	}
+	return nil
+}
+
+// decodeConfig reads some keys of a task's config. Like Nomad, it takes "true" for true, and a block for a list of one block.
+func decodeConfig(config map[string]any, into any) error {
+	decoder, err := mapstructure.NewDecoder(&mapstructure.DecoderConfig{TagName: "codec", WeaklyTypedInput: true, Result: into})
+	if err == nil {
+		err = decoder.Decode(config)
+	}
+	if err != nil {
+		return refuse("config", "%.2000v", err)
+	}
+	return nil
+}
+
+// taskDirectory matches the directories that Nomad makes for a task, as the task sees them.
+var taskDirectory = regexp.MustCompile(`^/(alloc|local|secrets)(/|$)`)
+
+func isHostPath(source string) bool {
+	return path.IsAbs(source) && !taskDirectory.MatchString(path.Clean(source))
+}
+
+// foreignAttribute matches the attributes of programs that Joule's hosts don't offer.
+var foreignAttribute = regexp.MustCompile(`^\$\{(attr\.)?(driver\.(docker|podman)|consul)[.}]`)
+
+func (c *conversion) dropForeignConstraints(prefix string, constraints *[]*api.Constraint, affinities *[]*api.Affinity) {
+	drop := func(block, attribute string) bool {
+		if !foreignAttribute.MatchString(attribute) {
+			return false
+		}
+		c.warn(prefix+within(block, attribute)+"attribute", "no host has it, so the %s was removed", block)
+		return true
+	}
+	*constraints = slices.DeleteFunc(*constraints, func(k *api.Constraint) bool { return drop("constraint", value(k).LTarget) })
+	*affinities = slices.DeleteFunc(*affinities, func(a *api.Affinity) bool { return drop("affinity", value(a).LTarget) })
+}
+
+func (c *conversion) convertServices(prefix string, services []*api.Service) {
+	ports := portLabels(c.group.Networks)
+	for _, service := range services {
+		if service == nil {
+			continue
+		}
+		field := prefix + within("service", service.Name)
+		if service.Provider == "consul" { // Nomad's client library fills that in by default
+			service.Provider = nomadProvider
+			c.warn(field+"provider", "Joule has no Consul, so the service is registered in Nomad")
+		}
+		if service.AddressMode == "driver" {
+			service.AddressMode = "host"
+			c.warn(field+"address_mode", `"driver" became "host", since a container has no address of its own`)
+		}
+		service.Checks = slices.DeleteFunc(service.Checks, func(check api.ServiceCheck) bool {
+			if checkServiceCheck(service, check, ports) == nil && !needsConsul(check) {
+				return false
+			}
+			c.warn(field+"check", "the %.16q check was removed, since hosts run only plain TCP checks of the group's ports", check.Type)
+			return true
+		})
+	}
+}
+
+// needsConsul reports whether a check has a setting that Nomad's own checks refuse.
+func needsConsul(check api.ServiceCheck) bool {
+	return check.AddressMode == "driver" || check.Expose || check.OnUpdate == api.OnUpdateIgnoreWarn || value(check.CheckRestart).IgnoreWarnings ||
+		check.SuccessBeforePassing != 0 || check.FailuresBeforeCritical != 0 || check.FailuresBeforeWarning != 0
+}

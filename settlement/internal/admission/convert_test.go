@@ -1,0 +1,132 @@
+package admission
+
+import (
+	"encoding/json"
+	"errors"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+	"github.com/hashicorp/nomad/api"
+)
+
+// jobWithGroup returns a job as the nomad CLI sends it, from the JSON fields of its only group.
+func jobWithGroup(t *testing.T, fields string) *api.Job {
+	t.Helper()
+	var job api.Job
+	if err := json.Unmarshal([]byte(`{"ID":"shop","TaskGroups":[{"Name":"web",`+fields+`}]}`), &job); err != nil {
+		t.Fatal(err)
+	}
+	return &job
+}
+
+// tasksWith returns the JSON field of a group's only task.
+func tasksWith(driver, config, more string) string {
+	return `"Tasks":[{"Name":"app","Driver":"` + driver + `","Config":{` + config + `}` + more + `}]`
+}
+
+func TestDockerJobsAreConverted(t *testing.T) {
+	const bridge = `"Networks":[{"Mode":"bridge"}],`
+	const httpPort = `"Networks":[{"Mode":"bridge","DynamicPorts":[{"Label":"http","To":80}]}],`
+	docker, joule := tasksWith("docker", "", ""), tasksWith("joule", "", "")
+	for name, c := range map[string]struct{ given, want, warnings string }{
+		"no network":   {docker, bridge + joule, "driver network.mode"},
+		"podman":       {bridge + tasksWith("podman", "", ""), bridge + joule, "driver"},
+		"host mode":    {`"Networks":[{"Mode":"host","DynamicPorts":[{"Label":"http","To":80}]}],` + docker, httpPort + joule, "driver network.mode"},
+		"static port":  {`"Networks":[{"Mode":"bridge","ReservedPorts":[{"Label":"http","Value":80}]}],` + docker, httpPort + joule, "driver static"},
+		"mapped port":  {`"Networks":[{"Mode":"bridge","ReservedPorts":[{"Label":"http","Value":8080,"To":80}]}],` + docker, httpPort + joule, "driver static"},
+		"stays closed": {tasksWith("docker", `"network_mode":"none"`, ""), tasksWith("joule", `"network_mode":"none"`, ""), "driver"},
+		"a task's ports": {
+			tasksWith("docker", `"port_map":[{"http":80}]`, `,"Resources":{"Networks":[{"MBits":10,"DynamicPorts":[{"Label":"http"}]}]}`),
+			httpPort + tasksWith("joule", "", `,"Resources":{}`), "driver network.mode resources.network config.port_map",
+		},
+		"a service in Consul": {
+			httpPort + `"Services":[{"Name":"s","Provider":"consul","PortLabel":"http","AddressMode":"driver",
+				"Checks":[{"Type":"http"},{"Type":"tcp"},{"Type":"script"},{"Type":"tcp","SuccessBeforePassing":2},{"Type":"tcp","PortLabel":"22"}]}],` + docker,
+			httpPort + `"Services":[{"Name":"s","Provider":"nomad","PortLabel":"http","AddressMode":"host","Checks":[{"Type":"tcp"}]}],` + joule,
+			"driver provider address_mode check check check check",
+		},
+		"constraints": {
+			bridge + `"Constraints":[{"LTarget":"${attr.driver.docker.version}"},{"LTarget":"${attr.kernel.name}"},{"LTarget":"${attr.consul.version}"}],
+				"Affinities":[{"LTarget":"${attr.driver.podman}"}],` + docker,
+			bridge + `"Constraints":[{"LTarget":"${attr.kernel.name}"}],"Affinities":[],` + joule, "driver attribute attribute attribute",
+		},
+		"harmless keys": {
+			bridge + tasksWith("docker", `"privileged":"false","volumes":["local/a:/a","/alloc/b:/b"]`, ""),
+			bridge + tasksWith("joule", `"privileged":"false","volumes":["local/a:/a","/alloc/b:/b"]`, ""), "driver",
+		},
+		"a Joule job": {`"Networks":[{"Mode":"host"}],` + joule, `"Networks":[{"Mode":"host"}],` + joule, ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			job, want := jobWithGroup(t, c.given), jobWithGroup(t, c.want)
+			warnings, err := Convert(job, DefaultPolicy())
+			if err != nil {
+				t.Fatal(err)
+			}
+			if diff := cmp.Diff(want, job); diff != "" {
+				t.Errorf("converted job (-want +got):\n%s", diff)
+			}
+			fields := strings.Fields(c.warnings)
+			if len(warnings) != len(fields) {
+				t.Fatalf("got the warnings %q, want one each of %q", warnings, fields)
+			}
+			for i, field := range fields {
+				if !strings.Contains(warnings[i], ": "+field+": ") {
+					t.Errorf("got the warning %q, want one of %s", warnings[i], field)
+				}
+			}
+			again, err := Convert(job, DefaultPolicy())
+			if err != nil || len(again) > 0 || !cmp.Equal(want, job) {
+				t.Errorf("a second conversion changed the job: %q, %v", again, err)
+			}
+			if _, err := Admit(job, DefaultPolicy()); err != nil {
+				t.Errorf("the converted job is refused: %v", err)
+			}
+		})
+	}
+}
+
+func TestDockerJobsThatCannotWorkAreRefusedByName(t *testing.T) {
+	const twoPorts = `"Networks":[{"DynamicPorts":[{"Label":"a","To":80},{"Label":"b","To":80}]}],`
+	twoTasks := func(first, second string) string {
+		return `"Tasks":[{"Name":"a","Driver":"docker","Config":{` + first + `}},{"Name":"b","Driver":"docker","Config":{` + second + `}}]`
+	}
+	for given, want := range map[string]string{
+		tasksWith("docker", `"privileged":true`, ""):                                                               `task "app": config: privileged:`,
+		tasksWith("docker", `"privileged":"true"`, ""):                                                             "privileged:",
+		tasksWith("docker", `"privileged":{"a":1}`, ""):                                                            "privileged",
+		tasksWith("podman", `"pid_mode":"host"`, ""):                                                               "pid_mode:",
+		tasksWith("docker", `"network_mode":"host"`, ""):                                                           "config.network_mode:",
+		tasksWith("docker", `"volumes":["/var/run/docker.sock:/s"]`, ""):                                           `config.volumes: a host's paths aren't for rent here (got "/var/run/docker.sock")`,
+		tasksWith("docker", `"volumes":["/local/../etc:/s"]`, ""):                                                  "config.volumes:",
+		tasksWith("docker", `"mount":[{"type":"bind","source":"/etc"}]`, ""):                                       "config.mount:",
+		tasksWith("docker", `"port_map":[{"http":80}]`, ""):                                                        "config.port_map:",
+		tasksWith("docker", "", `,"Vault":{}`):                                                                     "vault:",
+		tasksWith("docker", "", `,"Resources":{"Networks":[null]}`):                                                "resources.network: must not be null",
+		tasksWith("docker", "", `,"Services":[null],"Constraints":[null]`):                                         "service: must not be null",
+		`"Networks":[null],` + tasksWith("docker", "", ""):                                                         "network: must not be null",
+		`"Services":[{"Connect":{}}],` + tasksWith("docker", "", ""):                                               "connect:",
+		`"Tasks":[null,{"Name":"a","Driver":"docker"}]`:                                                            "task: must not be null",
+		`"Tasks":[{"Name":"a","Driver":"docker"},{"Name":"b","Driver":"raw_exec"}]`:                                `task "b": driver:`,
+		twoPorts + twoTasks(`"ports":["a"]`, `"ports":["b"]`):                                                      `task "b": config.ports: task "a" listens on port 80 too`,
+		twoTasks("", `"network_mode":"none"`):                                                                      `task "b": config.network_mode:`,
+		twoPorts + tasksWith("docker", "", `,"Resources":{"Networks":[{"DynamicPorts":[{"Label":"a"}]}]}`):         `port "a": label:`,
+		`"Networks":[{"DynamicPorts":[` + strings.Repeat("{},", portsMax) + `{}]}],` + tasksWith("docker", "", ""): "at most 1000 ports (got 1001)",
+	} {
+		_, err := Admit(jobWithGroup(t, given), DefaultPolicy())
+		refusal, refused := errors.AsType[*Refusal](err)
+		if !refused || !strings.Contains(refusal.Error(), want) {
+			t.Errorf("%.200s: got %v, want a refusal with %q", given, err, want)
+		}
+	}
+}
+
+func TestHostResourcesStayWhereTheyAreAllowed(t *testing.T) {
+	job := jobWithGroup(t, `"Networks":[{"ReservedPorts":[{"Label":"http","Value":80}]}],`+tasksWith("docker", `"volumes":["/srv:/srv"]`, ""))
+	if _, err := Admit(job, Policy{AllowHostResources: true}); err != nil {
+		t.Fatal(err)
+	}
+	if ports := job.TaskGroups[0].Networks[0].ReservedPorts; len(ports) != 1 {
+		t.Errorf("got the static ports %v, want port 80", ports)
+	}
+}
