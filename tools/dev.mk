@@ -269,9 +269,10 @@ bench-region: build tools ## run jobs on 1,000 and 10,000 simulated hosts, with 
 	$(GO) test -v -count=1 -timeout 60m -run TestBenchRegion ./cli/e2e -args -region-hosts 1000,10000 -region-jobs 500 -figures $(CURDIR)/build/bench-region.json $(ARGS)
 
 .PHONY: bench-map
-bench-map: build tools ## map 100,000 inputs while hosts are killed, beside a parameterized Nomad job: build/bench-map.json (ARGS="-map-inputs 20000"); needs root
+bench-map: build tools ## map 100,000 inputs while hosts are killed, beside a parameterized Nomad job; the cost of checks and of unequal hosts: build/bench-map*.json (ARGS="-map-inputs 20000"); needs root
 	@$(call need,busybox,busybox-static)
 	$(GO) test -v -count=1 -timeout 60m -run TestBenchMap ./cli/e2e -args -map-inputs 100000 -map-takes 0 -map-kills 2 -map-dispatches 100 -figures $(CURDIR)/build/bench-map.json $(ARGS)
+	$(GO) test -v -count=1 -timeout 60m -run TestCheckedMap ./cli/e2e -args -checked-inputs 20000 -priced-inputs 4000 -figures $(CURDIR)/build/bench-map-cost.json $(ARGS)
 
 .PHONY: bench-model
 bench-model: build tools ## measure a model's disk use, and starts with it cached: build/bench-model.json (ARGS="-model-mib 256"); needs root

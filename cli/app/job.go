@@ -44,7 +44,9 @@ func (s *Spec) job() *api.Job {
 	task.Config["init"] = true
 	task.KillTimeout = new(cmp.Or(s.Drain, usualDrain))
 	group.Constraints = append(spec.HostConstraints(), spec.PriceConstraints()...)
-	group.Spreads = []*api.Spread{{Attribute: jobspec.Attribute("supplier"), Weight: new(int8(100))}}
+	if !s.Workers || s.Checked { // a map repeats what a lost supplier had, so it can follow the price
+		group.Spreads = []*api.Spread{{Attribute: jobspec.Attribute("supplier"), Weight: new(int8(100))}}
+	}
 	if s.Schedule != "" && !s.once {
 		job.Periodic = &api.PeriodicConfig{Spec: new(s.Schedule), ProhibitOverlap: new(true)}
 	}

@@ -48,6 +48,7 @@ type Spec struct {
 	ModelBytes int64 `json:"model_bytes,omitempty"`
 
 	Workers bool `json:"-"` // it is a map's pool: see MakeWorkers
+	Checked bool `json:"-"` // that map checks results, so its workers spread over suppliers
 
 	Terms `json:"-"`
 

@@ -3,16 +3,24 @@ package app
 import (
 	"context"
 	"encoding/json"
+	"errors"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/hashicorp/nomad/api"
 
+	"github.com/joulecloud/joule/cli/internal/jobspec"
 	"github.com/joulecloud/joule/driver/batchinit"
+	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/refusal"
 )
 
 // WorkersWait is how long the gateway queues a map's request. The map then sends it again.
 const WorkersWait = 5 * time.Second
+
+// WorkerVariable is the environment variable that MakeWorkers adds for a command.
+const WorkerVariable = batchinit.ConfigVariable
 
 // MakeWorkers turns the settings into those of a map's temporary pool. Without requests, it scales to zero
 // within about a minute, so that a killed map leaves nothing running. With command, the task's init serves the
@@ -22,7 +30,7 @@ func (s *Spec) MakeWorkers(command bool) {
 	s.Min, s.Idle, s.Wait, s.Drain = 0, 3*time.Second, WorkersWait, 10*time.Second
 	if command {
 		config, _ := json.Marshal(batchinit.Config{WorkerPort: s.Port}) // plain fields can't fail
-		s.Env[batchinit.ConfigVariable] = string(config)
+		s.Env[WorkerVariable] = string(config)
 	}
 }
 
@@ -45,6 +53,69 @@ func (d *Deployment) PlanWorkers(ctx context.Context, s *Spec) (*Plan, error) {
 		return nil, err
 	}
 	return plan, d.checkPlan(plan)
+}
+
+// Selection narrows down the hosts that a job may use. Its zero value leaves them all.
+type Selection struct {
+	Hosts, NotHosts, NotSuppliers []string
+}
+
+func (s Selection) constraints() (out []*api.Constraint) {
+	if len(s.Hosts) > 0 {
+		out = append(out, jobspec.Require("host", api.ConstraintSetContainsAny, strings.Join(s.Hosts, ",")))
+	}
+	for _, host := range s.NotHosts {
+		out = append(out, jobspec.Require("host", "!=", host))
+	}
+	for _, supplier := range s.NotSuppliers {
+		out = append(out, jobspec.Require("supplier", "!=", supplier))
+	}
+	return out
+}
+
+// QuoteWorkers returns what the selected hosts have free for n more workers of a plan.
+func (d *Deployment) QuoteWorkers(ctx context.Context, p *Plan, n int, s Selection) (*joulev1.GroupEstimate, error) {
+	job, group := *p.job, *p.job.TaskGroups[0]
+	group.Count, group.Constraints = &n, slices.Concat(group.Constraints, s.constraints())
+	job.TaskGroups = []*api.TaskGroup{&group}
+	resp, err := ask(ctx, d, settlement.EstimateJob, &joulev1.EstimateJobRequest{NomadJob: Outline(&job)})
+	if err != nil {
+		return nil, err
+	}
+	return resp.Groups[0], nil
+}
+
+// ExcludeHosts moves a map's workers off some hosts, and allows all others again. Workers elsewhere keep running.
+func (c *Client) ExcludeHosts(ctx context.Context, name string, hosts []string) error {
+	var job api.Job
+	var allocs []*api.AllocationListStub
+	err := errors.Join(c.get(ctx, "/v1/job/"+name, &job), c.get(ctx, "/v1/job/"+name+"/allocations", &allocs))
+	if err != nil {
+		return err
+	}
+	group := job.TaskGroups[0]
+	group.Constraints = slices.DeleteFunc(group.Constraints, func(c *api.Constraint) bool {
+		return c.LTarget == jobspec.Attribute("host") && c.Operand == "!="
+	})
+	group.Constraints = append(group.Constraints, Selection{NotHosts: hosts}.constraints()...)
+	// All move at once, and a slow start elsewhere must not bring the excluded hosts back.
+	update := group.Update
+	update.Canary, update.AutoPromote, update.AutoRevert, update.MaxParallel = new(0), new(false), new(false), new(int(*group.Scaling.Max))
+	allocs = slices.DeleteFunc(allocs, func(a *api.AllocationListStub) bool {
+		return a.DesiredStatus != api.AllocDesiredStatusRun || a.ClientStatus != api.AllocClientStatusRunning && !isPending(a)
+	})
+	leaving := slices.DeleteFunc(slices.Clone(allocs), func(a *api.AllocationListStub) bool { return !slices.Contains(hosts, a.NodeName) })
+	if len(leaving) == len(allocs) && len(group.Spreads) == 0 {
+		group.Count = new(min(*group.Count, 1)) // the servers would prefer one host for each task; the pool grows again by itself
+	}
+	err = c.put(ctx, "/v1/jobs", api.JobRegisterRequest{Job: &job, EnforceIndex: true, JobModifyIndex: *job.JobModifyIndex}, &api.JobRegisterResponse{})
+	if err != nil {
+		return err
+	}
+	for _, a := range leaving { // Nomad would keep a task for which it finds no other place
+		err = errors.Join(err, c.put(ctx, "/v1/allocation/"+a.ID+"/stop", nil, &api.AllocStopResponse{}))
+	}
+	return err
 }
 
 // StartFailure returns why the latest task of a job that failed to start did so, or "".

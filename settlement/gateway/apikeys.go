@@ -20,9 +20,6 @@ import (
 // keyHeader tells a task the name of the API key that a request came with. Only the gateway sets it.
 const keyHeader = "Joule-Key"
 
-// avoidHeader names a task, as in Joule-Instance, that a request with a key should not go to if another runs.
-const avoidHeader = "Joule-Avoid"
-
 type keyHash = [sha256.Size]byte
 
 // apiKey is a key as one service accepts it.
@@ -166,17 +163,4 @@ func replaceKey(h http.Header, name string) {
 		h.Del("Authorization")
 		h.Set(keyHeader, name)
 	}
-}
-
-// avoided returns the lease in a request's avoidHeader, or 0.
-func avoided(r *http.Request) uint64 {
-	lease, _ := strconv.ParseUint(strings.TrimPrefix(r.Header.Get(avoidHeader), "L"), 10, 63)
-	return lease
-}
-
-// othersRun reports whether a task other than lease takes requests; mu is held.
-func (s *service) othersRun(lease uint64) bool {
-	return slices.ContainsFunc(s.instances, func(in *instance) bool {
-		return in.lease != lease && in.state == joulev1.SlotState_SLOT_STATE_RUNNING && !in.surplus && !in.draining
-	})
 }

@@ -91,6 +91,14 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		refuse(w, r, refused)
 		return
 	}
+	var route routing
+	if key != "" {
+		route, err = readRouting(r.Header)
+	}
+	if err != nil {
+		refuse(w, r, &failure{http.StatusBadRequest, "bad-request", err})
+		return
+	}
 	defer h.begin()()
 	client := h.proxies.client(r)
 	end, ok := h.admit(client.addr)
@@ -112,9 +120,7 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	down := &download{ResponseWriter: w, svc: svc, control: control, stall: h.limits.Stall, up: up, panics: h.panics, multiplexed: r.ProtoMajor != 1}
 	defer down.finish()
 	x := &exchange{arrived: time.Now(), svc: svc, limits: &h.limits, prefer: preferred(r), upload: up, download: down, client: client, panics: h.panics, trailers: &r.Trailer}
-	if key != "" {
-		x.key, x.avoid = key, avoided(r)
-	}
+	x.key, x.routing = key, route
 	defer func() {
 		if x.answer != nil {
 			_ = x.answer.Close() // ReverseProxy doesn't after a panic or a failed upgrade

@@ -13,8 +13,8 @@ import (
 // claim is what a request needs of a task.
 type claim struct {
 	prefer  uint64 // the lease that answered this browser before; 0: any
-	avoid   uint64 // a lease that gets it only if no other runs; 0: none
 	upgrade bool   // it asks for a WebSocket or the like, and needs room for that, too
+	routing
 }
 
 // waiter is a queued request.
@@ -74,7 +74,7 @@ func (s *service) pick(now time.Time, c claim) *instance {
 		if c.upgrade && s.spec.MaxWebsockets != 0 && in.upgrades >= int(s.spec.MaxWebsockets) {
 			continue
 		}
-		if in.lease == c.avoid && s.othersRun(c.avoid) {
+		if !c.allows(in.lease) || in.lease == c.avoid && s.othersRun(&c.routing) {
 			continue
 		}
 		if in.lease == c.prefer {
@@ -200,7 +200,7 @@ func (s *service) dispatch(now time.Time) {
 			continue
 		}
 		w.assigned = s.pick(now, w.claim)
-		if w.assigned == nil && w.avoid != 0 { // the avoided task may have room for the next request
+		if w.assigned == nil && w.selective() { // a task that it rules out may have room for the next request
 			i++
 			continue
 		}

@@ -17,6 +17,7 @@ func rewrite(r *httputil.ProxyRequest) {
 	r.Out.URL.RawQuery = r.In.URL.RawQuery // as the user wrote it
 	exchangeOf(r.In.Context()).client.setHeaders(r.Out.Header)
 	replaceKey(r.Out.Header, exchangeOf(r.In.Context()).key)
+	dropRoutingHeaders(r.Out.Header)
 	dropHTTPUpgrades(r.In.Header, r.Out.Header)
 }
 

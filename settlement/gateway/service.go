@@ -153,7 +153,7 @@ func (s *service) load(last *joulev1.ServiceLoad) (*joulev1.ServiceLoad, bool) {
 	defer s.mu.Unlock()
 	s.addDemand(0, time.Now())
 	s.demand.lastReported = s.demand.n
-	l := &joulev1.ServiceLoad{BusyMs: uint64(s.demand.busy.Milliseconds()), Pool: s.pool, Waiting: uint32(len(s.waiting)), Requests: s.counts.requests.Load(), Repeats: s.counts.repeats.Load(),
+	l := &joulev1.ServiceLoad{BusyMs: uint64(s.demand.busy.Milliseconds()), Pool: s.pool, Waiting: uint32(len(s.waiting)) + s.unusableRoom(), Requests: s.counts.requests.Load(), Repeats: s.counts.repeats.Load(),
 		Failures: s.counts.failures.Load(), InBytes: s.counts.in.Load(), OutBytes: s.counts.out.Load()}
 	for _, in := range slices.Concat(s.instances, s.draining) {
 		if in.inFlight+in.sockets > 0 {

@@ -18,13 +18,14 @@ type exchange struct {
 	svc      *service
 	limits   *Limits
 	prefer   uint64 // the lease that answered this browser before; 0: any
-	avoid    uint64 // see claim
 	key      string // the name of its API key; "": none
 	upload   *upload
 	download *download
 	client   clientInfo
 	panics   *panics
 	trailers *http.Header // of the user's request; complete once its body has ended
+
+	routing routing // empty without an API key
 
 	claim  claim
 	tried  []uint64 // the leases of tasks that were sent something and gave no answer
@@ -55,7 +56,7 @@ func (f *failure) Unwrap() error { return f.err }
 // and a repeat is safe.
 func (transport) RoundTrip(req *http.Request) (*http.Response, error) {
 	x := exchangeOf(req.Context())
-	x.claim = claim{prefer: x.prefer, avoid: x.avoid, upgrade: req.Header.Get("Upgrade") != ""}
+	x.claim = claim{prefer: x.prefer, routing: x.routing, upgrade: req.Header.Get("Upgrade") != ""}
 	var body *replayBody
 	if req.Body != nil && req.Body != http.NoBody {
 		body = newReplayBody(req.Body, x.svc.customer, x.limits.KeepBytes)
@@ -73,6 +74,13 @@ func (transport) RoundTrip(req *http.Request) (*http.Response, error) {
 		if err == nil {
 			x.answer = resp.Body
 			return resp, nil
+		}
+		if errors.Is(err, errTimeLimit) {
+			x.svc.release(in, x.claim, true)
+			body.drop()
+			x.tries++
+			x.download.Header().Set("Joule-Instance", fmt.Sprint("L", in.lease))
+			return nil, &failure{http.StatusGatewayTimeout, "time-limit", err}
 		}
 		bodyErr := body.readError()
 		// If the client or the gateway is at fault, another task would fare no better.
@@ -157,11 +165,19 @@ func (x *exchange) try(req *http.Request, in *instance, body *replayBody) (_ *ht
 	if x.idempotent(req) && body.replayable() && x.tries < triesMax-1 {
 		stopOnSuspect = context.AfterFunc(x.svc.suspicion(in), func() { cancel(errLate) })
 	}
-	stop := func() { stopOnMove(); stopOnSuspect() }
+	stopTimer := func() bool { return true }
+	if x.routing.timeLimit > 0 {
+		stopTimer = time.AfterFunc(x.routing.timeLimit, func() { cancel(errTimeLimit) }).Stop
+	}
+	stop := func() {
+		stopOnMove()
+		stopOnSuspect()
+		stopTimer()
+	}
 	resp, sent, err := x.send(ctx, req, in, body)
 	if err != nil {
 		stop()
-		if why := context.Cause(ctx); errors.Is(why, errMoved) || errors.Is(why, errLate) {
+		if why := context.Cause(ctx); errors.Is(why, errMoved) || errors.Is(why, errLate) || errors.Is(why, errTimeLimit) {
 			err = why
 		}
 		cancel(nil)

@@ -1,10 +1,17 @@
 package apps
 
 import (
+	"crypto/sha256"
+	"encoding/hex"
 	"errors"
+	"fmt"
+	"maps"
+	"math"
 	"net/url"
+	"os/exec"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -34,6 +41,10 @@ func mapCommand(b *frame.Builder) *cli.Command {
 			frame.TextFlag("health", "readiness check: a `PATH` that returns 200 (default: ready once the port is open)"),
 			frame.TextFlag("retries", "`NUMBER` of times that a failed input is tried on another worker (default 2)"),
 			frame.TextFlag("time-limit", "`TIME` allowed for one input (default 10m)"),
+			&cli.BoolFlag{Name: "keep-going", Usage: "record failures and go on even if no input has succeeded yet"},
+			frame.TextFlag("check", "`SHARE` of the results to repeat on another supplier, such as 2%; a host that is outvoted has all its inputs done again"),
+			frame.TextFlag("tolerance", "with --check: `NUMBER` by which two results' decimal numbers may differ, relative to the larger one or to 1, such as 1e-4"),
+			repeatedFlag("compare", "with --check: local `COMMAND` that gets two files with results, and exits with 0 if they agree and 1 if not"),
 			repeatedFlag("env", "environment variable, as `NAME=VALUE`; may be repeated"),
 			frame.TextFlag("only-suppliers", "run only on hosts of the suppliers with these `NAMES`"),
 			&cli.StringFlag{Name: "network", EnvVars: frame.EnvVars("JOULE_NETWORK"), Usage: "network `MODE`: bridge (internet access) or none (default bridge)"},
@@ -56,6 +67,9 @@ func readMapSettings(in *frame.Invocation) (*app.Spec, mapper.Pool, error) {
 	if err == nil {
 		err = readTime(in, timeFlag{"time-limit", time.Second, 24 * time.Hour, usualTimeLimit, &p.TimeLimit})
 	}
+	if err == nil {
+		p.Check, err = readCheck(in, s.Max)
+	}
 	if err != nil {
 		return nil, p, err
 	}
@@ -68,9 +82,105 @@ func readMapSettings(in *frame.Invocation) (*app.Spec, mapper.Pool, error) {
 	}
 	s.MakeWorkers(p.Command)
 	p.InFlight = min(2*s.Max*s.Concurrency, mapInFlightMax) // half of them wait at the gateway, so no worker idles
-	p.TimeLimit += app.WorkersWait
-	p.Patience = s.StartLimit + p.TimeLimit
+	s.Checked = p.Check != nil
+	p.Workers, p.StartLimit, p.QueueWait = s.Max, s.StartLimit, app.WorkersWait
+	p.Patience = s.StartLimit + p.QueueWait + p.TimeLimit
+	p.KeepGoing = in.CLI.Bool("keep-going")
 	return &s, p, nil
+}
+
+// readCheck returns nil without --check.
+func readCheck(in *frame.Invocation, workers int) (*mapper.Check, error) {
+	var share, tolerance string
+	hasTolerance, hasCompare := given(in, "tolerance", &tolerance), in.CLI.IsSet("compare")
+	checks := given(in, "check", &share)
+	switch {
+	case !checks && (hasTolerance || hasCompare):
+		return nil, frame.Invalidf("", "--tolerance, --compare: need --check")
+	case !checks:
+		return nil, nil
+	case hasTolerance && hasCompare:
+		return nil, frame.Invalidf("", "--tolerance, --compare: give only one of them")
+	case workers < mapper.SuppliersMin:
+		return nil, frame.Invalidf("", "--max: must be at least %d with --check, one worker for each supplier (got %d)", mapper.SuppliersMin, workers)
+	}
+	number, isPercent := strings.CutSuffix(share, "%")
+	percent, err := strconv.ParseFloat(strings.TrimSpace(number), 64)
+	if err != nil || !isPercent || math.IsNaN(percent) || percent < 0.001 || percent > 100 {
+		return nil, frame.Invalidf("", "--check: must be a share from 0.001%% to 100%%, such as 2%% (got %q)", frame.Short(share))
+	}
+	c := &mapper.Check{Share: percent / 100}
+	if hasTolerance {
+		c.Tolerance, err = strconv.ParseFloat(tolerance, 64)
+		if err != nil || math.IsNaN(c.Tolerance) || c.Tolerance < 0 || c.Tolerance >= 1 {
+			return nil, frame.Invalidf("", "--tolerance: must be a number from 0 to below 1, such as 1e-4 (got %q)", frame.Short(tolerance))
+		}
+	}
+	if !hasCompare {
+		return c, nil
+	}
+	if err := readWords(in, "compare", &c.Compare); err != nil {
+		return nil, err
+	}
+	if len(c.Compare) == 0 {
+		return nil, frame.Invalidf("", `--compare: must be a command (got "")`)
+	}
+	if _, err := exec.LookPath(c.Compare[0]); err != nil {
+		return nil, frame.Invalidf("", "--compare: must be a command on this machine (got %q)", frame.Short(c.Compare[0]))
+	}
+	return c, nil
+}
+
+// pinProgram pins the image and the models, and returns a fingerprint of all that decides the results.
+// Secrets and resources aren't part of it, so that a map can be resumed with a new key or more memory.
+func pinProgram(in *frame.Invocation, s *app.Spec, path string) (string, error) {
+	port := s.Port
+	d := &app.Deployment{Old: &app.App{}, Timeout: in.Timeout, Hint: in.Hint}
+	if err := d.SetImage(in.CLI.Context, s, app.Source{Image: in.Arg(0), PortGiven: true}); err != nil {
+		return "", err
+	}
+	s.Port = port // the image's exposed port doesn't count
+	if err := pinModels(in, s); err != nil {
+		return "", err
+	}
+	return programOf(s, path), nil
+}
+
+func programOf(s *app.Spec, path string) string {
+	image := s.Image[strings.LastIndex(s.Image, "@")+1:] // only the digest, if it is known
+	env := maps.Clone(s.Env)
+	delete(env, app.WorkerVariable) // its form may change between releases
+	hash := sha256.New()
+	_, _ = fmt.Fprintf(hash, "%q %q %q %d %q", image, s.Command, env, s.Port, path)
+	for _, m := range s.Models {
+		_, _ = fmt.Fprintf(hash, " %q %q %q", m.Source, m.Include, m.TaskPath)
+	}
+	return hex.EncodeToString(hash.Sum(nil)[:6])
+}
+
+// openMapOrInterrupt is openMap until Ctrl-C, since reading a pipe can't be interrupted.
+func openMapOrInterrupt(in *frame.Invocation) (*mapper.Map, *mapper.Inputs, error) {
+	var (
+		m      *mapper.Map
+		inputs *mapper.Inputs
+		err    error
+	)
+	opened := make(chan struct{})
+	go func() {
+		defer close(opened)
+		m, inputs, err = openMap(in)
+	}()
+	slow := time.After(time.Second)
+	for {
+		select {
+		case <-opened:
+			return m, inputs, err
+		case <-slow:
+			_, _ = fmt.Fprintln(in.Deps.Err, "waiting for the input")
+		case <-in.CLI.Done():
+			return nil, nil, frame.Failf(exitInterrupted, "", "interrupted")
+		}
+	}
 }
 
 // openMap checks the inputs and the output, before anything costs money.
@@ -116,11 +226,17 @@ func runMap(in *frame.Invocation) error {
 	if err := app.CheckSource(in.Arg(0)); err != nil {
 		return err
 	}
-	m, inputs, err := openMap(in)
+	m, inputs, err := openMapOrInterrupt(in)
 	if err != nil {
 		return err
 	}
 	r := &mapRun{in: in, m: m, total: inputs.Total, began: time.Now(), earlier: m.Tally()}
+	for _, note := range inputs.Notes {
+		r.say("--input: " + note)
+	}
+	if err := r.bind(s, pool.URL); err != nil {
+		return errors.Join(err, m.Close())
+	}
 	if !m.Finished() {
 		err = withApp(in, m.Job(), false, func(d *app.Deployment) error { return r.run(d, s, pool) })
 	}

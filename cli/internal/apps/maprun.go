@@ -16,6 +16,7 @@ import (
 	"github.com/joulecloud/joule/cli/output"
 	"github.com/joulecloud/joule/internal/durations"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+	"github.com/joulecloud/joule/settlement/nomad"
 )
 
 const (
@@ -48,8 +49,13 @@ func (r *mapRun) run(d *app.Deployment, s *app.Spec, pool mapper.Pool) (err erro
 	ctx, abort := context.WithCancelCause(r.in.CLI.Context)
 	defer abort(nil)
 	r.d, s.Name, s.Namespace = d, d.Name, d.Customer.Namespace
-	plan, err := r.plan(ctx, s)
+	plan, err := d.PlanWorkers(ctx, s)
 	if err != nil {
+		return err
+	}
+	fleet := &mapFleet{d: d, plan: plan, workers: s.Max}
+	pool.Fleet, pool.Say = fleet, r.say
+	if err := r.quote(ctx, fleet, s); err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, r.removePool()) }()
@@ -79,16 +85,51 @@ func (r *mapRun) run(d *app.Deployment, s *app.Spec, pool mapper.Pool) (err erro
 	return r.m.Run(ctx, pool)
 }
 
-func (r *mapRun) plan(ctx context.Context, s *app.Spec) (*app.Plan, error) {
-	port := s.Port
-	if err := r.d.SetImage(ctx, s, app.Source{Image: r.in.Arg(0), PortGiven: true}); err != nil {
-		return nil, err
+// bind refuses an output that another program has begun.
+func (r *mapRun) bind(s *app.Spec, path string) error {
+	program, err := pinProgram(r.in, s, path)
+	if err != nil && r.in.CLI.Err() != nil {
+		return frame.Failf(exitInterrupted, "", "interrupted")
 	}
-	s.Port = port // the image's exposed port doesn't count
-	if err := pinModels(r.in, s); err != nil {
-		return nil, err
+	if err != nil {
+		return err
 	}
-	return r.d.PlanWorkers(ctx, s)
+	known, err := r.m.Bind(program)
+	if err != nil {
+		return frame.Invalidf("", "%v", err)
+	}
+	if !known {
+		r.say("--output: its first records don't say which image and command made them, so a change of those can't be noticed")
+	}
+	return nil
+}
+
+// quote shows the price. It refuses a checked map for which too few suppliers have room.
+func (r *mapRun) quote(ctx context.Context, f *mapFleet, s *app.Spec) error {
+	need := 1
+	if s.Checked {
+		need = mapper.SuppliersMin
+	}
+	best, err := f.bestSuppliers(ctx, need)
+	switch {
+	case !s.Checked && len(best) == 0: // Nomad has found room, so the map can do without a price
+		return nil
+	case err != nil:
+		return err
+	case len(best) < need:
+		return frame.Failf(frame.ExitUnavailable, "allow higher prices (--max-hourly) or more suppliers, or ask for less",
+			"--check: needs room on the hosts of %d suppliers (got %d)", need, len(best))
+	}
+	price := render.RoundedUp(float64(best[0].PriceNusdPerHour))
+	if last := render.RoundedUp(float64(best[need-1].PriceNusdPerHour)); last != price {
+		price += " to " + last
+	}
+	text := fmt.Sprintf("price: about %s USD an hour for each busy worker", price)
+	if s.MaxHourly != "" && s.MaxHourly != nomad.NoPriceCap {
+		text += fmt.Sprintf(", capped at %s (--max-hourly)", s.MaxHourly)
+	}
+	r.say(text)
+	return nil
 }
 
 // newKey replaces the key that only this pool accepts.
@@ -158,7 +199,7 @@ func (r *mapRun) watch(ctx context.Context) error {
 			progressed = time.Now()
 		}
 		weight := max(1/float64(polls), 0.2) // a moving average over about five polls
-		rate += weight * (float64(done(tally)-last)/time.Since(lastAt).Seconds() - rate)
+		rate += weight * (float64(max(done(tally)-last, 0))/time.Since(lastAt).Seconds() - rate)
 		last, lastAt = done(tally), time.Now()
 		if terminal {
 			r.write("\r\x1b[K" + r.progress(tally, rate))
@@ -186,6 +227,9 @@ func (r *mapRun) progress(t mapper.Tally, rate float64) string {
 		text += fmt.Sprint(" of ", r.total)
 	}
 	text += fmt.Sprintf(" done, %d failed, %.1f/s, %s, %s USD", t.Failed, rate, render.Count(int(r.job.GetOpenLeases()), "worker"), render.RoundedUp(float64(r.job.GetChargedNusd())))
+	if t.Redo > 0 {
+		text += fmt.Sprintf(", %d to do again", t.Redo)
+	}
 	const slowest = 0.001 // inputs a second
 	if r.total >= 0 && rate > slowest {
 		text += ", " + durations.Rough(time.Duration(min(float64(r.total-done(t))/rate, 1e9)*float64(time.Second))) + " left"
@@ -222,45 +266,4 @@ func (r *mapRun) removePool() error {
 		pause(ctx, 200*time.Millisecond)
 	}
 	return nil
-}
-
-// mapSummary is the JSON form of a map's result.
-type mapSummary struct {
-	Job         string           `json:"job"` // "": no pool was started
-	Finished    bool             `json:"finished"`
-	Succeeded   int64            `json:"succeeded"`
-	Failed      int64            `json:"failed"`
-	Failures    []mapper.Failure `json:"failures"`     // the first ones
-	ChargedNusd *int64           `json:"charged_nusd"` // null: not known
-}
-
-// report prints the summary, and returns the command's error.
-func (r *mapRun) report(err error) error {
-	t, file := r.m.Tally(), r.in.CLI.String("output")
-	text := fmt.Sprintf("%s in %s, %d failed", render.Count(int(t.Succeeded), "result"), file, t.Failed)
-	if r.job != nil {
-		text += fmt.Sprintf("; %.0f s, %s USD (joule bill --job %s)", time.Since(r.began).Seconds(), render.RoundedUp(float64(r.job.ChargedNusd)), r.d.Name)
-	}
-	if err == nil || done(t) > 0 {
-		summary := mapSummary{Finished: r.m.Finished(), Succeeded: t.Succeeded, Failed: t.Failed, Failures: append([]mapper.Failure{}, t.Failures...)}
-		if r.job != nil {
-			summary.Job, summary.ChargedNusd = r.d.Name, &r.job.ChargedNusd
-		}
-		err = errors.Join(err, r.in.Value(summary, func(w io.Writer) error {
-			_, err := fmt.Fprintln(w, output.Clean(text))
-			return err
-		}))
-	}
-	for _, f := range t.Failures {
-		r.say(fmt.Sprintf("failed: %s: %.200s", f.Input, strings.Join(strings.Fields(f.Error), " ")))
-	}
-	switch {
-	case err != nil && r.in.CLI.Err() != nil:
-		return frame.Failf(exitInterrupted, "the same command resumes it", "interrupted")
-	case err != nil && done(t) > 0:
-		r.in.Hint("the same command resumes it; --budget counts all of its runs")
-	case err == nil && t.Failed > 0:
-		return frame.Failf(frame.ExitInternal, "jq -c 'select(.error)' "+file+" lists them all", "%s failed", render.Count(int(t.Failed), "input"))
-	}
-	return err
 }

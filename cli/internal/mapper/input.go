@@ -12,9 +12,13 @@ import (
 	"io"
 	"io/fs"
 	"iter"
+	"maps"
 	"mime"
 	"os"
 	"path"
+	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
 	"unicode/utf8"
 
@@ -29,6 +33,7 @@ type input struct {
 	line int64  // its number in the input file; 0: it is a file
 	file string // its path in the input directory
 	body []byte
+	cut  string // why a line may be only a piece of a record; "": no reason to think so
 }
 
 func (in *input) checksum() string { return fmt.Sprintf("%08x", crc32.ChecksumIEEE(in.body)) }
@@ -48,34 +53,111 @@ func (in *input) contentType() string {
 
 // Inputs are the lines of a file or stream, or the files of a directory.
 type Inputs struct {
-	Total int64 // -1: a stream, whose length isn't known
-	all   iter.Seq2[input, error]
+	Total int64    // -1: a stream, whose length isn't known
+	Notes []string // what is left out, or may be cut
+
+	all    iter.Seq2[input, error] // nil for a stream
+	stream io.Reader
 }
 
 // OpenInputs checks and counts a file's lines or a directory's files. "-" is stdin, which is checked as it is read.
 func OpenInputs(name string, stdin io.Reader) (*Inputs, error) {
 	if name == "-" {
-		return &Inputs{Total: -1, all: lines(stdin)}, nil
+		return &Inputs{Total: -1, stream: stdin}, nil
 	}
 	info, err := os.Stat(name)
 	if err != nil {
 		return nil, err
 	}
-	inputs := &Inputs{all: fileLines(name)}
-	counted := inputs.all
-	if info.IsDir() {
-		inputs.all, counted = files(os.DirFS(name), true), files(os.DirFS(name), false)
-	} else if !info.Mode().IsRegular() { // a pipe can be read only once
+	inputs := &Inputs{}
+	switch {
+	case info.IsDir():
+		err = inputs.countFiles(os.DirFS(name))
+	case info.Mode().IsRegular():
+		err = inputs.countLines(name)
+	default: // a pipe can be read only once
 		inputs.Total = -1
-		return inputs, nil
+		inputs.stream, err = os.Open(name)
 	}
-	for _, err := range counted {
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", name, err)
+	}
+	return inputs, nil
+}
+
+func (inputs *Inputs) countLines(name string) error {
+	inputs.all = fileLines(name)
+	table := slices.Contains([]string{".csv", ".tsv"}, strings.ToLower(filepath.Ext(name)))
+	for in, err := range inputs.all {
 		if err != nil {
-			return nil, fmt.Errorf("%s: %w", name, err)
+			return err
+		}
+		if table && in.cut == openQuote {
+			return fmt.Errorf("line %d %s, but each line is an input: convert the file to JSON lines", in.line, in.cut)
+		}
+		if in.cut != "" && len(inputs.Notes) == 0 {
+			inputs.Notes = append(inputs.Notes, in.cutNote())
 		}
 		inputs.Total++
 	}
-	return inputs, nil
+	if table {
+		inputs.Notes = append(inputs.Notes, "each line is an input, also a header line")
+	}
+	return nil
+}
+
+func (inputs *Inputs) countFiles(dir fs.FS) error {
+	const namesListed = 3
+	inputs.all = files(dir, nil)
+	names, counts := map[string][]string{}, map[string]int{}
+	leftOut := func(kind, name string) {
+		counts[kind]++
+		if counts[kind] <= namesListed {
+			names[kind] = append(names[kind], name)
+		}
+	}
+	for _, err := range files(dir, leftOut) {
+		if err != nil {
+			return err
+		}
+		inputs.Total++
+	}
+	for _, kind := range slices.Sorted(maps.Keys(names)) {
+		note := fmt.Sprintf("%s are left out: %s", kind, strings.Join(names[kind], ", "))
+		if counts[kind] > namesListed {
+			note += fmt.Sprintf(" and %d more", counts[kind]-namesListed)
+		}
+		inputs.Notes = append(inputs.Notes, note)
+	}
+	return nil
+}
+
+// Why a line may be only a piece of a record.
+const (
+	openQuote   = "ends inside a quoted field"
+	openBracket = "begins a JSON value that goes on in the next line"
+	strayReturn = "has another line end than the lines before it (CR and LF both end a line)"
+)
+
+// openField matches a row whose last field begins with a quote and has no closing one.
+var openField = regexp.MustCompile(`^(?:(?:"(?:[^"]|"")*"|[^",;\t][^,;\t]*)?[,;\t])*"(?:[^"]|"")*$`)
+
+func whyCut(line []byte) string {
+	trimmed := bytes.TrimSpace(line)
+	isJSON := bytes.HasPrefix(trimmed, []byte("{")) || bytes.HasPrefix(trimmed, []byte("["))
+	switch {
+	case isJSON && json.Valid(trimmed):
+		return ""
+	case bytes.IndexByte(line, '"') >= 0 && openField.Match(line):
+		return openQuote
+	case isJSON && bytes.ContainsAny(trimmed[len(trimmed)-1:], "{[,:"):
+		return openBracket
+	}
+	return ""
+}
+
+func (in *input) cutNote() string {
+	return fmt.Sprintf("line %d %s: each line is an input, so a record of several lines is cut", in.line, in.cut)
 }
 
 func fileLines(name string) iter.Seq2[input, error] {
@@ -95,7 +177,13 @@ func lines(r io.Reader) iter.Seq2[input, error] {
 	return func(yield func(input, error) bool) {
 		scanner := bufio.NewScanner(decoded(r))
 		scanner.Buffer(make([]byte, 64<<10), bodyBytesMax)
-		scanner.Split(splitLines)
+		var sawReturn, sawNewline bool // as line ends
+		scanner.Split(func(data []byte, atEOF bool) (int, []byte, error) {
+			advance, line, err := splitLines(data, atEOF)
+			sawReturn = sawReturn || bytes.HasSuffix(data[:advance], []byte("\r"))
+			sawNewline = sawNewline || bytes.HasSuffix(data[:advance], []byte("\n"))
+			return advance, line, err
+		})
 		number := int64(1)
 		for ; scanner.Scan(); number++ {
 			line := bytes.TrimPrefix(scanner.Bytes(), []byte("\ufeff")) // also where files were concatenated
@@ -103,7 +191,11 @@ func lines(r io.Reader) iter.Seq2[input, error] {
 				yield(input{}, fmt.Errorf("line %d isn't UTF-8 text: save the file as UTF-8, or put binary inputs into a directory", number))
 				return
 			}
-			if len(bytes.TrimSpace(line)) > 0 && !yield(input{line: number, body: bytes.Clone(line)}, nil) {
+			in := input{line: number, body: bytes.Clone(line), cut: whyCut(line)}
+			if in.cut == "" && sawReturn && sawNewline {
+				in.cut = strayReturn
+			}
+			if len(bytes.TrimSpace(line)) > 0 && !yield(in, nil) {
 				return
 			}
 		}
@@ -146,11 +238,19 @@ func splitLines(data []byte, atEOF bool) (advance int, line []byte, _ error) {
 	return end + 1, data[:end], nil
 }
 
-// files yields a directory's files in lexical order, except for hidden ones. Without read, it leaves their bodies out.
-func files(dir fs.FS, read bool) iter.Seq2[input, error] {
+// files yields a directory's regular files in lexical order, except for hidden ones. With leftOut, it only
+// takes stock: it reads no file, and reports all that it doesn't yield.
+func files(dir fs.FS, leftOut func(kind, name string)) iter.Seq2[input, error] {
+	read := leftOut == nil
+	if read {
+		leftOut = func(string, string) {}
+	}
 	return func(yield func(input, error) bool) {
 		err := fs.WalkDir(dir, ".", func(name string, entry fs.DirEntry, err error) error {
 			hidden := err == nil && name != "." && strings.HasPrefix(entry.Name(), ".")
+			if hidden {
+				leftOut("hidden files and directories", name)
+			}
 			if hidden && entry.IsDir() {
 				return fs.SkipDir
 			}
@@ -158,10 +258,16 @@ func files(dir fs.FS, read bool) iter.Seq2[input, error] {
 				return err
 			}
 			info, err := fs.Stat(dir, name) // follows a link
-			if err != nil || !info.Mode().IsRegular() {
+			switch {
+			case err != nil:
 				return err
-			}
-			if info.Size() > bodyBytesMax {
+			case info.IsDir():
+				leftOut("links to directories", name)
+				return nil
+			case !info.Mode().IsRegular():
+				leftOut("pipes, sockets and devices", name)
+				return nil
+			case info.Size() > bodyBytesMax:
 				return fmt.Errorf("%s is larger than %d MiB", name, bodyBytesMax>>20)
 			}
 			in := input{file: name}

@@ -2,21 +2,37 @@ package mapper
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"io"
 	"iter"
+	"maps"
+	"math"
+	"os"
+	"path/filepath"
+	"slices"
 	"sync"
 )
 
-// hopelessAfter is how many inputs may fail before the first success. More point to a wrong path or command.
-const hopelessAfter = 100
+const (
+	// hopelessAfter is how many inputs may fail before the first success. More point to a wrong path or command.
+	hopelessAfter = 100
+	// samplesMax is how many of the later inputs are tried before the map gives up.
+	samplesMax = 32
+)
 
 // Map is one run over the inputs that have no record in the output yet.
 type Map struct {
 	out       *output
+	total     int64                   // of the inputs; -1: they are a stream
+	all       iter.Seq2[input, error] // the inputs from their start; of a stream, those that were read
+	spool     *os.File                // a stream's copy
 	nextInput func() (input, error, bool)
 	stopInput func()
 	first     *input // the first one without a record; nil: there is none
 	finished  bool
+	program   string
+	hosts     *roster
 
 	mu     sync.Mutex
 	proven bool              // some input has succeeded
@@ -24,13 +40,19 @@ type Map struct {
 }
 
 // Open locks an output file, and skips the inputs that it has records for.
-func Open(inputs *Inputs, outputFile string) (*Map, error) {
-	m := &Map{held: map[int64]*record{}}
-	m.nextInput, m.stopInput = iter.Pull2(inputs.all)
-	var err error
+func Open(inputs *Inputs, outputFile string) (_ *Map, err error) {
+	m := &Map{held: map[int64]*record{}, total: inputs.Total, all: inputs.all}
+	firstPass := inputs.all
+	if inputs.stream != nil {
+		firstPass, err = m.spoolStream(inputs.stream, filepath.Dir(outputFile))
+		if err != nil {
+			return nil, err
+		}
+	}
+	m.nextInput, m.stopInput = iter.Pull2(firstPass)
 	m.out, err = openOutput(outputFile, m.nextInput)
 	if err != nil {
-		m.stopInput()
+		m.closeInputs()
 		return nil, err
 	}
 	first, err, ok := m.nextInput()
@@ -41,8 +63,35 @@ func Open(inputs *Inputs, outputFile string) (*Map, error) {
 	if ok {
 		m.first = &first
 	}
-	m.finished, m.proven = !ok, m.out.tally.Succeeded > 0
+	m.finished = !ok && m.out.tally.Redo == 0
+	m.proven = m.out.next > 0
+	m.hosts = newRoster(m.out)
 	return m, nil
+}
+
+// spoolStream returns a stream's lines, and copies them to a file in dir, since they may have to be done again.
+func (m *Map) spoolStream(stream io.Reader, dir string) (iter.Seq2[input, error], error) {
+	spool, err := os.CreateTemp(dir, ".joule-input-")
+	if err != nil {
+		return nil, fmt.Errorf("keep a copy of the input beside the output: %w", err)
+	}
+	_ = os.Remove(spool.Name()) // so that a crash leaves nothing. Windows refuses, and closeInputs removes it
+	m.spool = spool
+	m.all = func(yield func(input, error) bool) { lines(io.NewSectionReader(spool, 0, math.MaxInt64))(yield) }
+	return lines(io.TeeReader(stream, spool)), nil
+}
+
+// Bind ties the output to a fingerprint of all that decides the results, such as image and command. It refuses an
+// output that has records with another one. Older outputs have none, and known is false for them.
+func (m *Map) Bind(program string) (known bool, _ error) {
+	for earlier := range m.out.programs {
+		if earlier != "" && earlier != program {
+			return false, fmt.Errorf("%s: it has the results of another image, command, model, path or environment (program %s, now %s): "+
+				"remove it or choose another output file", m.out.file.Name(), earlier, program)
+		}
+	}
+	m.program = program
+	return !m.out.programs[""], nil
 }
 
 // Job names the map's pool. It stays the same when a map is resumed, so that one budget covers all runs.
@@ -56,10 +105,18 @@ func (m *Map) Tally() Tally { return m.out.counts() }
 
 // Close syncs and unlocks the output.
 func (m *Map) Close() error {
+	m.closeInputs()
+	return m.out.close(m.finished)
+}
+
+func (m *Map) closeInputs() {
 	if m.stopInput != nil {
 		m.stopInput()
 	}
-	return m.out.close(m.finished)
+	if m.spool != nil {
+		_ = m.spool.Close()
+		_ = os.Remove(m.spool.Name())
+	}
 }
 
 type work struct {
@@ -68,28 +125,62 @@ type work struct {
 	earlier *record // its result from an earlier run; nil: it must be sent
 }
 
+// feeder passes work to queue, until queue returns false.
+type feeder func(queue func(work) bool) error
+
 // Run sends the remaining inputs to a pool, until all have a record or ctx ends. Call it once.
 func (m *Map) Run(ctx context.Context, p Pool) error {
-	s, err := newSender(p)
+	s, err := newSender(p, m.hosts)
 	if err != nil || m.finished {
 		return err
 	}
 	defer s.client.CloseIdleConnections()
 	ctx, abort := context.WithCancelCause(ctx)
+	var steering sync.WaitGroup
+	defer steering.Wait()
 	defer abort(nil)
 	context.AfterFunc(ctx, m.out.wake)
+	m.hosts.begin(&s.Pool, m.total)
+	if p.Fleet != nil {
+		steering.Go(func() { m.hosts.steer(ctx) })
+	}
+	m.proven = m.proven || p.KeepGoing
 
+	if m.first != nil {
+		stopInput := m.stopInput
+		m.stopInput = nil
+		err = m.pass(ctx, abort, s, func(queue func(work) bool) error {
+			defer stopInput()
+			return m.feed(ctx, queue)
+		})
+	}
+	if err == nil && !m.proven {
+		err = m.hopeless()
+	}
+	for err == nil && m.Tally().Redo > 0 {
+		err = m.pass(ctx, abort, s, m.feedAgain)
+	}
+	m.finished = err == nil
+	return err
+}
+
+// pass processes all that feed queues.
+func (m *Map) pass(ctx context.Context, abort context.CancelCauseFunc, s *sender, feed feeder) error {
 	queue := make(chan work)
 	readErr := make(chan error, 1)
-	stopInput := m.stopInput
-	m.stopInput = nil
-	go func() { // Run doesn't wait for it: reading standard input can't be interrupted
+	go func() { // pass doesn't wait for it: reading standard input can't be interrupted
 		defer close(queue)
-		defer stopInput()
-		readErr <- m.feed(ctx, queue)
+		readErr <- feed(func(w work) bool {
+			select {
+			case queue <- w:
+				return true
+			case <-ctx.Done():
+				return false
+			}
+		})
 	}()
 	var workers sync.WaitGroup
-	for range p.InFlight {
+	for range s.InFlight {
 		workers.Go(func() {
 			if err := m.work(ctx, s, queue); err != nil {
 				abort(err)
@@ -100,18 +191,13 @@ func (m *Map) Run(ctx context.Context, p Pool) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
-	if err := <-readErr; err != nil {
-		return err
-	}
-	if !m.proven {
-		return m.hopeless()
-	}
-	m.finished = true
-	return nil
+	return <-readErr
 }
 
-// feed queues the inputs, no further ahead of the output than memory allows.
-func (m *Map) feed(ctx context.Context, queue chan<- work) error {
+var errInputChanged = errors.New("the input has changed while the map ran")
+
+// feed queues the inputs that have no record, no further ahead of the output than memory allows.
+func (m *Map) feed(ctx context.Context, queue func(work) bool) error {
 	earlier := m.out.takeEarlier()
 	in := *m.first
 	for position := m.out.next; ; position++ {
@@ -120,18 +206,48 @@ func (m *Map) feed(ctx context.Context, queue chan<- work) error {
 			w.earlier = r
 		}
 		delete(earlier, position)
+		if in.cut != "" && m.total < 0 { // a file's note is in Inputs.Notes
+			m.hosts.sayOnce("cut", in.cutNote())
+		}
 		m.out.awaitRoom(ctx, position)
-		select {
-		case queue <- w:
-		case <-ctx.Done():
+		if !queue(w) {
 			return nil
 		}
 		next, err, ok := m.nextInput()
+		if err == nil && !ok && position+1 < m.total {
+			return errInputChanged
+		}
 		if err != nil || !ok {
 			return err
 		}
 		in = next
 	}
+}
+
+// feedAgain queues the inputs whose records were taken back.
+func (m *Map) feedAgain(queue func(work) bool) error {
+	wanted, err := m.out.placeholders()
+	if err != nil {
+		return err
+	}
+	position := int64(-1)
+	for in, err := range m.all {
+		if err != nil {
+			return err
+		}
+		position++
+		if wanted[position] == nil {
+			continue
+		}
+		if !wanted[position].matches(&in) {
+			break
+		}
+		delete(wanted, position)
+		if !queue(work{position: position, input: in}) || len(wanted) == 0 {
+			return nil
+		}
+	}
+	return errInputChanged
 }
 
 func (m *Map) work(ctx context.Context, s *sender, queue <-chan work) error {
@@ -146,10 +262,10 @@ func (m *Map) work(ctx context.Context, s *sender, queue <-chan work) error {
 			r := w.earlier
 			var err error
 			if r == nil {
-				r, err = s.process(ctx, &w.input)
+				r, err = s.process(ctx, &w.input, m.program)
 			}
 			if err == nil {
-				err = m.store(w.position, r)
+				err = m.store(ctx, s, w.position, r)
 			}
 			if err != nil {
 				return err
@@ -160,11 +276,17 @@ func (m *Map) work(ctx context.Context, s *sender, queue <-chan work) error {
 
 // store writes a record. It holds failures back until some input has succeeded, so that a run with a wrong
 // path or command leaves nothing to clean up.
-func (m *Map) store(position int64, r *record) error {
+func (m *Map) store(ctx context.Context, s *sender, position int64, r *record) (err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.proven = m.proven || r.Error == ""
 	m.held[position] = r
+	if !m.proven && len(m.held) == hopelessAfter {
+		m.proven, err = m.sampleSucceeds(ctx, s)
+	}
+	if err != nil {
+		return err
+	}
 	if !m.proven && len(m.held) >= hopelessAfter {
 		return m.hopeless()
 	}
@@ -180,13 +302,35 @@ func (m *Map) store(position int64, r *record) error {
 	return nil
 }
 
-func (m *Map) hopeless() error {
-	var first *record
-	firstAt := int64(0)
-	for position, r := range m.held {
-		if first == nil || position < firstAt {
-			first, firstAt = r, position
+// sampleSucceeds tries inputs from all over the rest of a file or directory, and reports whether one works.
+func (m *Map) sampleSucceeds(ctx context.Context, s *sender) (bool, error) {
+	if m.total <= hopelessAfter {
+		return false, nil
+	}
+	s.Say(fmt.Sprintf("the first %d inputs have failed: trying later ones", hopelessAfter))
+	step := (m.total-hopelessAfter)/samplesMax + 1
+	behind := m.total // how many inputs follow this one
+	for in, err := range m.all {
+		if err != nil {
+			return false, err
+		}
+		behind--
+		if behind%step != 0 || behind >= m.total-hopelessAfter {
+			continue
+		}
+		a, err := s.ask(ctx, &in, route{})
+		if err != nil {
+			return false, err
+		}
+		if a.verdict == succeeded {
+			return true, nil
 		}
 	}
-	return fmt.Errorf("no input has succeeded and %d failed, so none was recorded; %s: %s", len(m.held), first.name(), first.Error)
+	return false, nil
+}
+
+func (m *Map) hopeless() error {
+	first := m.held[slices.Min(slices.Collect(maps.Keys(m.held)))]
+	return fmt.Errorf("no input has succeeded and %d failed, so none was recorded (--keep-going records them and goes on); %s: %s",
+		len(m.held), first.name(), first.Error)
 }

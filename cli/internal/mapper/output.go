@@ -38,28 +38,35 @@ var errLocked = errors.New("another joule map is writing to it")
 type Failure struct {
 	Input string `json:"input"`
 	Error string `json:"error"`
+	Host  string `json:"host,omitempty"` // on which it last failed
 }
 
 // Tally counts a map's records, including those of earlier runs.
 type Tally struct {
 	Succeeded, Failed int64
 	Failures          []Failure // the first ones
+	Redo              int64     // inputs whose records were taken back, and have no new one yet
 }
 
 func (t *Tally) count(r *record) {
+	if r.Redo {
+		t.Redo++
+		return
+	}
 	if r.Error == "" {
 		t.Succeeded++
 		return
 	}
 	t.Failed++
 	if len(t.Failures) < failuresListed {
-		t.Failures = append(t.Failures, Failure{r.name(), r.Error})
+		t.Failures = append(t.Failures, Failure{r.name(), r.Error, r.Host})
 	}
 }
 
 // output writes records in the order of their inputs. Each record is in one of its two files before add returns.
 type output struct {
-	job string
+	job      string
+	programs map[string]bool // of the records of earlier runs
 
 	mu         sync.Mutex
 	room       *sync.Cond // signalled when next grows
@@ -70,6 +77,10 @@ type output struct {
 	ahead      map[int64][]byte // records by position
 	aheadBytes int
 	tally      Tally
+
+	revoked     map[string]*revocation // by host
+	redone      map[int64]*record      // new records for places in file, by position
+	redoneBytes int
 }
 
 // openOutput opens and locks an output file. It checks the records of an earlier run against the inputs,
@@ -82,6 +93,7 @@ func openOutput(name string, nextInput func() (input, error, bool)) (*output, er
 		return nil, err
 	}
 	o := &output{file: file, ahead: map[int64][]byte{}, job: jobPrefix + strings.ToLower(rand.Text()[:8])}
+	o.programs, o.revoked, o.redone = map[string]bool{}, map[string]*revocation{}, map[int64]*record{}
 	o.room = sync.NewCond(&o.mu)
 	err = lock(file)
 	if err == nil {
@@ -123,6 +135,7 @@ func (o *output) readRecords(nextInput func() (input, error, bool)) error {
 		if !ok || !r.matches(&in) {
 			return fmt.Errorf("it has the results of other inputs, from %s on: %s", r.name(), advice)
 		}
+		o.programs[r.Program] = true
 		o.tally.count(r)
 		o.next++
 		size += int64(len(line))
@@ -144,7 +157,9 @@ func (o *output) readState() error {
 	for line := range bytes.Lines(rest) {
 		number, text, _ := bytes.Cut(line, []byte(" "))
 		position, err := strconv.ParseInt(string(number), 10, 64)
-		if err == nil && position >= o.next && bytes.HasSuffix(text, []byte("\n")) && parseRecord(text) != nil {
+		r := parseRecord(text)
+		if err == nil && position >= o.next && bytes.HasSuffix(text, []byte("\n")) && r != nil && !r.Redo {
+			o.programs[r.Program] = true
 			o.keepAhead(position, bytes.Clone(text))
 		}
 	}
@@ -203,9 +218,13 @@ func (o *output) wake() {
 
 // add stores the record of the input at a position.
 func (o *output) add(position int64, r *record) error {
-	line := encode(r)
 	o.mu.Lock()
 	defer o.mu.Unlock()
+	r = o.unlessRevoked(r)
+	if position < o.next {
+		return o.replace(position, r)
+	}
+	line := encode(r)
 	o.tally.count(r)
 	if position != o.next {
 		o.keepAhead(position, line)
@@ -240,7 +259,8 @@ func (o *output) counts() Tally {
 func (o *output) close(finished bool) error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	err := errors.Join(o.file.Sync(), o.state.Sync(), o.state.Close())
+	err := o.mergeRedone()
+	err = errors.Join(err, o.file.Sync(), o.state.Sync(), o.state.Close())
 	if err == nil && finished {
 		err = os.Remove(o.statePath())
 	}

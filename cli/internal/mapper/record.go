@@ -15,6 +15,10 @@ type record struct {
 	Output   json.RawMessage `json:"output,omitempty"`
 	Binary   []byte          `json:"output_base64,omitempty"`
 	Error    string          `json:"error,omitempty"`
+	Redo     bool            `json:"redo,omitempty"` // it only holds the place of a record that was taken back
+	Host     string          `json:"host,omitempty"`
+	Lease    string          `json:"lease,omitempty"`
+	Program  string          `json:"program,omitempty"` // see Map.Bind
 }
 
 func newRecord(in *input) *record {
@@ -61,7 +65,7 @@ func isTornRecord(text []byte) bool {
 }
 
 func (r *record) matches(in *input) bool {
-	return r.Checksum == in.checksum() && r.File == string([]rune(in.file)) // JSON replaces invalid bytes in the same way
+	return r.Checksum == in.checksum() && r.Line == in.line && r.File == string([]rune(in.file)) // JSON replaces invalid bytes in the same way
 }
 
 // name says which input the record is for.

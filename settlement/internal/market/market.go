@@ -133,7 +133,8 @@ func (m *Market) place(ctx context.Context, job *api.Job, exists bool) error {
 		if updates[*group.Name] != nil {
 			change = updates[*group.Name]
 		}
-		g.replaced = g.replaced || change.DestructiveUpdate+change.Canary > 0
+		// If a new constraint moves only some tasks, a new affinity would replace the others too.
+		g.replaced = g.replaced || change.DestructiveUpdate+change.Canary > 0 && change.InPlaceUpdate == 0
 		if err := m.placeGroup(g, how, nodes, change.Place > 0); err != nil {
 			return err
 		}

@@ -6,11 +6,13 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
+	"hash/crc32"
 	"io"
 	"log"
 	"net/http"
 	"os"
 	"path/filepath"
+	"strings"
 	"time"
 )
 
@@ -35,20 +37,44 @@ func main() {
 		}
 		_, _ = io.WriteString(w, "data: [DONE]\n\n")
 	})
+	takes, _ := time.ParseDuration(setting("TAKES"))
+	fault := setting("FAULT")
 	http.HandleFunc("POST /embed", func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)
 		if bytes.Contains(body, []byte("bad")) {
 			http.Error(w, "no such word", http.StatusBadRequest)
 			return
 		}
-		if takes, err := time.ParseDuration(os.Getenv("TAKES")); err == nil {
-			time.Sleep(takes)
+		time.Sleep(takes)
+		switch fault {
+		case "fails":
+			http.Error(w, "input/output error", http.StatusInternalServerError)
+			return
+		case "wrong":
+			body = []byte(`{"n":-1}`)
+		case "tenth":
+			if crc32.ChecksumIEEE(body)%10 == 0 {
+				body = []byte(`{"n":-2}`)
+			}
 		}
 		w.Header().Set("Content-Type", "application/json")
 		_, _ = w.Write(body)
 	})
 	s := &http.Server{Addr: "127.0.0.1:8080", ReadHeaderTimeout: time.Minute}
 	log.Fatal(s.ListenAndServe())
+}
+
+// setting returns a variable's value. A variable NAME_HOST replaces NAME on that host, which shows in the mount table.
+func setting(name string) string {
+	mounts, _ := os.ReadFile("/proc/self/mountinfo")
+	for _, variable := range os.Environ() {
+		key, value, _ := strings.Cut(variable, "=")
+		host, ok := strings.CutPrefix(key, name+"_")
+		if ok && bytes.Contains(mounts, []byte("/"+host+"/")) {
+			return value
+		}
+	}
+	return os.Getenv(name)
 }
 
 func load(dir string) (bytes int64) {
