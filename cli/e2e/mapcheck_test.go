@@ -55,26 +55,16 @@ func TestCheckedMap(t *testing.T) {
 	u := newModelUser(t, hosts)
 	figures := map[string]any{}
 	if n := *pricedInputs; n > 0 {
-		figures["ratio_checked"] = u.costOfChecks(n)
+		t.Run("cost of checks", u.as(func(u *modelUser) { figures["ratio_checked"] = u.costOfChecks(n) }))
 	}
 	u.setPrices(map[string]int64{"ant": 180, "bee": 360, "cod": 3600, "doe": 3600, "elk": 3600})
 	if n := *pricedInputs; n > 0 {
-		figures["ratio_cheapest"] = u.costOnUnequalHosts(n)
+		t.Run("unequal hosts", u.as(func(u *modelUser) { figures["ratio_cheapest"] = u.costOnUnequalHosts(n) }))
 	}
-
-	cheap := u.mapNumbers("cheap", 40, "--max", "3", "--concurrency", "1", "--env", "TAKES=400ms")
-	if len(cheap.Hosts) != 1 || cheap.Hosts[0].Host != "ant" || !strings.Contains(cheap.said, "price: about 0.18") {
-		t.Errorf("got hosts %v, want only the cheapest; it said:\n%s", cheap.Hosts, cheap.said)
-	}
-	input, output := filepath.Join(u.dir, "cheap.jsonl"), filepath.Join(u.dir, "cheap.out")
-	u.types(2, "another image, command", u.embed(input, output, "--env", "TAKES=1ms")...)
-	u.types(0, "40 results", u.embed(input, output, "--env", "TAKES=400ms", "--memory", "128")...)
-	u.types(refusal.ExitUnavailable, "--check: needs room on the hosts of 3 suppliers .got 2.",
-		u.embed(input, output+"2", "--check", "2%", "--only-suppliers", "ant-farm,bee-farm")...)
-
+	t.Run("cheapest host", u.as(mapsOnTheCheapestHost))
 	sideBySide(t, map[string]func(*testing.T){
 		"broken host": u.as(func(u *modelUser) {
-			r := u.mapNumbers("broken", 200, "--max", "2", "--env", "FAULT_ant=fails")
+			r := u.mapNumbers("broken", 200, "--max", "1", "--env", "FAULT_ant=fails")
 			if r.leftAs("broken") != "ant" || !strings.Contains(r.said, "failed on ant: 500") {
 				u.Errorf("got hosts %v; it said:\n%s", r.Hosts, r.said)
 			}
@@ -88,6 +78,18 @@ func TestCheckedMap(t *testing.T) {
 		}),
 	})
 	writeFigures(t, figures)
+}
+
+func mapsOnTheCheapestHost(u *modelUser) {
+	cheap := u.mapNumbers("cheap", 40, "--max", "3", "--concurrency", "1", "--env", "TAKES=400ms")
+	if len(cheap.Hosts) != 1 || cheap.Hosts[0].Host != "ant" || !strings.Contains(cheap.said, "price: about 0.18") {
+		u.Errorf("got hosts %v, want only the cheapest; it said:\n%s", cheap.Hosts, cheap.said)
+	}
+	input, output := filepath.Join(u.dir, "cheap.jsonl"), filepath.Join(u.dir, "cheap.out")
+	u.types(2, "another image, command", u.embed(input, output, "--env", "TAKES=1ms")...)
+	u.types(0, "40 results", u.embed(input, output, "--env", "TAKES=400ms", "--memory", "128")...)
+	u.types(refusal.ExitUnavailable, "--check: needs room on the hosts of 3 suppliers .got 2.",
+		u.embed(input, output+"2", "--check", "2%", "--only-suppliers", "ant-farm,bee-farm")...)
 }
 
 // setPrices gives hosts a base price, in thousandths of a USD an hour.
@@ -159,8 +161,14 @@ func (s *untilCaught) Read(p []byte) (int, error) {
 // costOfChecks returns how many times as much a map costs with --check 2%, on four workers of honest, equal hosts.
 func (u *modelUser) costOfChecks(n int) float64 {
 	flags := []string{"--max", "4", "--concurrency", "1", "--env", "TAKES=100ms"}
-	plain, checked := u.mapNumbers("plain", n, flags...), u.mapNumbers("checked", n, append(flags, "--check", "2%")...)
-	return checked.ChargedNusd / plain.ChargedNusd
+	var plain, checked float64
+	sideBySide(u.T, map[string]func(*testing.T){ // so that the machine's load slows both alike
+		"plain": u.as(func(u *modelUser) { plain = u.mapNumbers("plain", n, flags...).ChargedNusd }),
+		"checked": u.as(func(u *modelUser) {
+			checked = u.mapNumbers("checked", n, append(flags, "--check", "2%")...).ChargedNusd
+		}),
+	})
+	return checked / plain
 }
 
 // costOnUnequalHosts returns a map's cost, divided by that of its inputs' bare time on the host where a result costs

@@ -71,7 +71,11 @@ func (r *mapRun) run(d *app.Deployment, s *app.Spec, pool mapper.Pool) (err erro
 	defer background.Wait()
 	defer abort(nil)
 	background.Go(func() {
-		err := d.Nomad.Apply(ctx, plan, func(event string) { r.say("  " + event) })
+		err := d.Nomad.Apply(ctx, plan, func(event string) {
+			if len(r.m.Hosts()) == 0 { // once workers answer, the map moves them itself
+				r.say("  " + event)
+			}
+		})
 		if err != nil && done(r.m.Tally()) == done(r.earlier) { // once workers answer, their failures are retried
 			abort(fmt.Errorf("the workers don't start: %w", err))
 		}

@@ -34,6 +34,9 @@ type Exchange struct {
 
 // blame leaves the losers' hosts, and takes back all that they have answered.
 func (s *sender) blame(in *input, winners, losers []*answer) error {
+	if s.hosts.outvote(losers) { // a program that seldom varies is outvoted on one supplier after the other
+		return s.hosts.giveUp(in, []*answer{winners[0], losers[0]})
+	}
 	e := Exchange{Input: newRecord(in).name(), Method: http.MethodPost, Path: s.address.RequestURI(), ContentType: in.contentType(),
 		Request: s.bodyOf(in), Agreed: winners[0].body}
 	for _, a := range winners {
@@ -46,9 +49,6 @@ func (s *sender) blame(in *input, winners, losers []*answer) error {
 		if err := s.hosts.catch(a, e); err != nil {
 			return err
 		}
-	}
-	if s.hosts.mostAreCaught() { // a program that seldom varies is caught on one supplier after the other
-		return s.hosts.giveUp(in, []*answer{winners[0], losers[0]})
 	}
 	return nil
 }
@@ -70,17 +70,18 @@ func (ro *roster) catch(a *answer, e Exchange) error {
 	return ro.out.revoke(a.host.name, false)
 }
 
-func (ro *roster) mostAreCaught() bool {
+// outvote notes the losers' suppliers as outvoted, and reports whether most suppliers are by now.
+func (ro *roster) outvote(losers []*answer) bool {
 	ro.mu.Lock()
 	defer ro.mu.Unlock()
-	all, caught := map[string]bool{}, map[string]bool{}
+	for _, a := range losers {
+		ro.outvoted[a.host.supplier] = true
+	}
+	all := map[string]bool{}
 	for _, h := range ro.hosts {
 		all[h.supplier] = true
-		if h.standing == wrong {
-			caught[h.supplier] = true
-		}
 	}
-	return 2*len(caught) > len(all)
+	return 2*len(ro.outvoted) > len(all)
 }
 
 // Caught returns the leases that gave wrong results in this run. It returns none if the program may not be

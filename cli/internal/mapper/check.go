@@ -38,6 +38,7 @@ type checks struct {
 	checked       int64            // results
 	repeats       int64            // requests
 	repeatSeconds float64
+	outvoted      map[string]bool // suppliers
 	caught        []*Caught
 	undecided     bool // the program may not be deterministic, so nobody is blamed
 }

@@ -29,7 +29,7 @@ func brokenDisk(string) (int, string)  { return http.StatusInternalServerError, 
 type market struct {
 	*fixture
 	programs []program
-	prices   map[string]float64 // by host; default 1
+	prices   map[string]float64 // by host; without them, real times can't make a map leave a host
 	packed   bool               // only the first host that isn't excluded has a worker
 	full     bool               // no host has room for more workers
 	old      bool               // the gateway ignores the routing headers
@@ -58,7 +58,7 @@ func newMarket(t *testing.T, inputs int, programs ...program) *market {
 
 func (k *market) worker(i int) Worker {
 	w := Worker{Lease: uint64(i + 1), Host: fmt.Sprint("h", i), Supplier: fmt.Sprint("s", i), Open: true, Active: true}
-	w.Price = max(k.prices[w.Host], 1)
+	w.Price = k.prices[w.Host]
 	return w
 }
 

@@ -98,7 +98,7 @@ type roster struct {
 func newRoster(out *output) *roster {
 	ro := &roster{out: out, wake: make(chan struct{}, 1), random: rand.New(rand.NewPCG(rand.Uint64(), rand.Uint64())),
 		byLease: map[uint64]*host{}, hosts: map[string]*host{}, lookedUp: map[uint64]bool{}, said: map[string]bool{}}
-	ro.results = map[uint64]int64{}
+	ro.results, ro.outvoted = map[uint64]int64{}, map[string]bool{}
 	return ro
 }
 

@@ -134,8 +134,9 @@ func (m *Market) place(ctx context.Context, job *api.Job, exists bool) error {
 			change = updates[*group.Name]
 		}
 		// If a new constraint moves only some tasks, a new affinity would replace the others too.
-		g.replaced = g.replaced || change.DestructiveUpdate+change.Canary > 0 && change.InPlaceUpdate == 0
-		if err := m.placeGroup(g, how, nodes, change.Place > 0); err != nil {
+		moves := change.DestructiveUpdate+change.Canary > 0
+		g.replaced = g.replaced || moves && change.InPlaceUpdate == 0
+		if err := m.placeGroup(g, how, nodes, moves || change.Place > 0); err != nil {
 			return err
 		}
 	}
