@@ -16,8 +16,7 @@ func twoTasks(t *testing.T, app http.HandlerFunc) *fixture {
 	return f
 }
 
-// Rule W11.
-func TestClientChoosesTasksUnseen(t *testing.T) {
+func TestW11_ClientChoosesTasksUnseen(t *testing.T) {
 	f := twoTasks(t, func(w http.ResponseWriter, r *http.Request) { _ = r.Header.Write(w) })
 	plain := f.withHeaders("Authorization", "Bearer jk-map").body
 	for _, c := range []struct {

@@ -257,20 +257,26 @@ func (ro *roster) admit(r *route, a *answer) error {
 	return nil
 }
 
-// sayOnce passes on the first event with a key. It falls silent after many different ones.
+// sayOnce passes on the first event with a key.
 func (ro *roster) sayOnce(key, text string) {
 	ro.mu.Lock()
 	defer ro.mu.Unlock()
-	if !ro.said[key] && len(ro.said) < failuresListed {
+	if !ro.said[key] {
 		ro.said[key] = true
 		ro.pool.Say(text)
 	}
 }
 
-// sayFailure tells of a try without a result, once for each cause.
+// sayFailure tells of a try without a result, once for each of the first causes.
 func (ro *roster) sayFailure(in *input, a *answer) {
 	if a.header.Get("Joule-Error") == "no-task" || errors.Is(a.err, errRuledOut) {
 		return // a map always has more requests than its workers take
+	}
+	ro.mu.Lock()
+	enough := len(ro.said) >= failuresListed
+	ro.mu.Unlock()
+	if enough {
+		return
 	}
 	cause := fmt.Sprintf("%.200s", strings.Join(strings.Fields(a.err.Error()), " "))
 	where := ""
