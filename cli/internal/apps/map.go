@@ -25,6 +25,10 @@ import (
 // mapInFlightMax stays below the gateway's limit of requests from one address.
 const mapInFlightMax = 500
 
+// mapChecksWaiting are the further requests of a checked map. They keep the first worker busy while the checks of
+// its results wait for another supplier's worker to start.
+const mapChecksWaiting = 32
+
 func mapCommand(b *frame.Builder) *cli.Command {
 	return b.Command(frame.Leaf{Name: "map", Usage: "process each line of a file, or each file of a directory, on a temporary pool of workers",
 		Args: []string{"IMAGE", "[COMMAND…]"}, OwnOutput: true, Run: runMap,
@@ -81,8 +85,12 @@ func readMapSettings(in *frame.Invocation) (*app.Spec, mapper.Pool, error) {
 		return nil, p, frame.Invalidf("", "--path: must be a path such as /v1/embeddings (got %q)", frame.Short(p.URL))
 	}
 	s.MakeWorkers(p.Command)
-	p.InFlight = min(2*s.Max*s.Concurrency, mapInFlightMax) // half of them wait at the gateway, so no worker idles
 	s.Checked = p.Check != nil
+	p.InFlight = 2 * s.Max * s.Concurrency // half of them wait at the gateway, so no worker idles
+	if s.Checked {
+		p.InFlight += mapChecksWaiting
+	}
+	p.InFlight = min(p.InFlight, mapInFlightMax)
 	p.Workers, p.StartLimit, p.QueueWait = s.Max, s.StartLimit, app.WorkersWait
 	p.Patience = s.StartLimit + p.QueueWait + p.TimeLimit
 	p.KeepGoing = in.CLI.Bool("keep-going")

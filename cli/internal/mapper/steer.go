@@ -279,7 +279,8 @@ func (ro *roster) moveFrom(h *host, workers map[*host]int, measured []*host) *mo
 		}
 	}
 	_, median := measured[len(measured)/2].cost()
-	outlier := len(better) > len(measured)/2 && low > medianRatio*median
+	hasMedian := len(measured) >= SuppliersMin && len(measured) > len(workers)/2 // the fastest hosts are measured first
+	outlier := hasMedian && len(better) > len(measured)/2 && low > medianRatio*median
 	suppliers := map[string]bool{}
 	for other := range workers {
 		if other != h && other.standing == used {

@@ -132,6 +132,22 @@ func TestHostsAreLeftByCostPerResult(t *testing.T) {
 	}
 }
 
+func TestFirstMeasuredHostIsNoMedian(t *testing.T) {
+	s := newSteering(t, map[string]float64{"h0": 1, "h1": 9, "h2": 9, "h3": 9})
+	s.market.pool.Check = &Check{Share: 0.02}
+	s.refresh(t.Context())
+	for name, results := range map[string]int{"h0": measuredAfter, "h1": judgedAfter} {
+		for range results {
+			if err := s.admit(&route{}, &answer{host: s.hosts[name], took: time.Second}); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	if m := s.proposeMove(nil); m != nil {
+		t.Errorf("it leaves %s", m.from.name)
+	}
+}
+
 func TestLongMapComparesItsOnlyHost(t *testing.T) {
 	for want, seconds := range map[string][]time.Duration{"h0": {4, 1}, "h1": {1, 1}} {
 		s := newSteering(t, map[string]float64{"h0": 1, "h1": 2})
