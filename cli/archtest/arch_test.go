@@ -267,7 +267,7 @@ var table = map[string]rule{
 		ours: []string{"internal/receipt", "internal/receipt/pinned", apis[0], "cli/contexts", "cli/internal/admin", "cli/internal/apps", "cli/internal/billing", "cli/internal/frame", "cli/internal/hosts", "cli/internal/render",
 			"cli/mcpserver", "cli/output", "settlement/access", "settlement/ledger", "settlement/refusal", "settlement/textfile"},
 		theirs: cliLibraries},
-	"cli/internal/mapper":  {theirs: []string{"golang.org/x/sys/windows", "golang.org/x/text"}},
+	"cli/internal/mapper":  {ours: apis[:1], theirs: []string{"google.golang.org/protobuf", "golang.org/x/sys/windows", "golang.org/x/text"}},
 	"cli/internal/render":  {ours: []string{apis[0], "cli/output", "settlement/money"}, theirs: []string{"google.golang.org/protobuf"}},
 	"cli/internal/frame":   {ours: role("internal/receipt", "internal/receipt/pinned", "cli/app", "cli/contexts", "cli/sshkey", "driver/hostapi", "driver/join/invitation", "settlement/access", "settlement/csvtext", "settlement/ledger", "settlement/order", "settlement/tlsca", "settlement/wire"), theirs: append([]string{"github.com/hashicorp/nomad/api"}, cliLibraries...)},
 	"cli/internal/apps":    {ours: role("cli/internal/postgres", "internal/dbstatus", "internal/dotenv", "cli/batch", "cli/app", "cli/internal/mapper", "internal/model", "driver/hostapi", "settlement/nomad", "settlement/secrets"), theirs: append([]string{"github.com/mattn/go-shellwords", "github.com/hashicorp/nomad/api", "golang.org/x/term"}, cliLibraries...)},

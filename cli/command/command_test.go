@@ -114,6 +114,9 @@ func TestEveryCommand(t *testing.T) {
 		if name == "receipt" || name == "verify" {
 			continue // they need real servers: see TestReceipts in cli/joule
 		}
+		if slices.Contains([]string{"lease report", "fine evidence", "fine uphold", "fine answer"}, name) {
+			continue // they need a gateway's attestations: see TestCheckedMap in cli/e2e
+		}
 		if name == "market" {
 			continue // it needs Nomad and hosts: see TestMarket in cli/e2e
 		}

@@ -29,6 +29,10 @@ type mapResult struct {
 	ChargedNusd float64 `json:"charged_nusd"`
 	Hosts       []struct{ Host, Left string }
 	Checks      struct{ Checked, Repeats int }
+	Reports     []struct {
+		Host, Error string
+		Fine        int
+	}
 
 	said string
 }
@@ -75,8 +79,10 @@ func TestCheckedMap(t *testing.T) {
 				u.Errorf("got hosts %v and %+v; it said:\n%s", r.Hosts, r.Checks, r.said)
 			}
 			figures["inputs_among_cheats"], figures["requests_for_checks"] = r.Succeeded, r.Checks.Repeats
+			u.decideReports(r)
 		}),
 	})
+	t.Run("typed cap", u.as(runsWithinItsCap))
 	writeFigures(t, figures)
 }
 

@@ -59,7 +59,7 @@ type Task struct {
 	MaxPrices  dimension.Prices
 	BudgetNUSD int64
 	Cap        PriceCap // on the price of Demand
-	StrictCap  bool     // Cap.Active also limits what the task's usage costs
+	LooseCap   bool     // Cap only limits the host's prices, and not what the task's usage costs
 	Demand     Demand
 	// MaxPerMs holds the value of each extra dimension's LimitKey; 0: not given.
 	MaxPerMs [dimension.Extras]uint64
@@ -219,7 +219,7 @@ func describe(alloc *api.Allocation, node *api.Node, task string) (*Task, error)
 	if t.Cap, err = PriceCapOf(alloc.Job); err != nil {
 		return nil, fmt.Errorf("%w: job %q: %w", ErrBadTerms, alloc.JobID, err)
 	}
-	t.StrictCap = alloc.Job.Meta[StrictCapMeta] == "true"
+	t.LooseCap = alloc.Job.Meta[StrictCapMeta] != "true"
 	if err := t.readTerms(spec.Config); err != nil {
 		return nil, fmt.Errorf("%w: job %q task %q: %w", ErrBadTerms, alloc.JobID, task, err)
 	}

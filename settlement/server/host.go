@@ -102,7 +102,7 @@ func (s *Server) openLease(ctx context.Context, host *ledger.Host, r *joulev1.Op
 		MaxPrices: ledger.PricesOf(task.MaxPrices),
 		Budget:    ledger.NUSD(task.BudgetNUSD), Devices: task.Devices, Slots: task.Slots, Extra: extraLimits(task, host.ExtraOffer),
 	}
-	if task.StrictCap {
+	if !task.LooseCap {
 		cmd.Cap = ledger.NUSD(task.Cap.Active)
 	}
 	if err := s.limitLease(ctx, cmd, task); err != nil {

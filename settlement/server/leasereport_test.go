@@ -140,7 +140,7 @@ func TestU10_WrongCPUTimeStaysWithinATypedCap(t *testing.T) {
 	f.record(&ledger.RecordMeasurement{Host: "h1", Speed: 1000, Throughput: 8000, MemoryMiB: 16 << 10})
 	task := f.allocs.tasks["a1"]
 	task.MilliCores, task.Demand = 8000, nomad.Demand{Reserved: 0.04, Cores: 1}
-	task.Cap, task.StrictCap = nomad.PriceCap{Active: capNUSD}, true
+	task.Cap = nomad.PriceCap{Active: capNUSD}
 	lease := f.openLease()
 	if got := lease.GetAllowanceNusdPerHour(); got != 90e6 {
 		t.Errorf("the host is told an allowance of %d, want the cap less the base price", got)

@@ -49,6 +49,7 @@ func mapCommand(b *frame.Builder) *cli.Command {
 			frame.TextFlag("check", "`SHARE` of the results to repeat on another supplier, such as 2%; a host that is outvoted has all its inputs done again"),
 			frame.TextFlag("tolerance", "with --check: `NUMBER` by which two results' decimal numbers may differ, relative to the larger one or to 1, such as 1e-4"),
 			repeatedFlag("compare", "with --check: local `COMMAND` that gets two files with results, and exits with 0 if they agree and 1 if not"),
+			&cli.BoolFlag{Name: "no-report", Usage: "with --check: don't report the leases that gave wrong results to the operators"},
 			repeatedFlag("env", "environment variable, as `NAME=VALUE`; may be repeated"),
 			frame.TextFlag("only-suppliers", "run only on hosts of the suppliers with these `NAMES`"),
 			&cli.StringFlag{Name: "network", EnvVars: frame.EnvVars("JOULE_NETWORK"), Usage: "network `MODE`: bridge (internet access) or none (default bridge)"},

@@ -1,6 +1,7 @@
 package apps
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -11,6 +12,7 @@ import (
 	"github.com/joulecloud/joule/cli/internal/mapper"
 	"github.com/joulecloud/joule/cli/internal/render"
 	"github.com/joulecloud/joule/cli/output"
+	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 )
 
 // mapHostsListed bounds the hosts in the summary for people, besides those that were left.
@@ -28,6 +30,34 @@ type mapSummary struct {
 	Redo   int64                `json:"redo"`   // inputs whose records were taken back, and which the next run does
 	Hosts  []mapper.HostSummary `json:"hosts"`  // in this run
 	Checks *mapper.CheckSummary `json:"checks"` // null: this run checked nothing
+
+	Reports []leaseReport `json:"reports"`
+}
+
+// leaseReport is the report of a lease that gave wrong results.
+type leaseReport struct {
+	Lease string `json:"lease"`
+	Host  string `json:"host"`
+	Fine  uint32 `json:"fine,omitempty"`
+	Error string `json:"error,omitempty"` // why it isn't recorded
+}
+
+// reportCaught reports the leases that were outvoted, also after Ctrl-C. A refused report doesn't fail the map.
+func (r *mapRun) reportCaught() {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.in.CLI.Context), mapCleanUpLimit)
+	defer cancel()
+	for _, caught := range r.m.Caught() {
+		report := leaseReport{Lease: render.LeaseName(caught.Lease), Host: caught.Host}
+		resp, err := r.in.Client.ReportLease(ctx, &joulev1.ReportLeaseRequest{
+			Key: "map-report-" + report.Lease, LeaseId: caught.Lease, Customer: r.d.Customer.Name,
+			Why: "joule map --check: other suppliers agreed on a different result", Evidence: caught.Evidence(),
+		})
+		if err != nil {
+			report.Error = err.Error()
+		}
+		report.Fine = resp.GetFine().GetId()
+		r.reports = append(r.reports, report)
+	}
 }
 
 // report prints the summary, and returns the command's error.
@@ -35,7 +65,7 @@ func (r *mapRun) report(err error) error {
 	t, file := r.m.Tally(), r.in.CLI.String("output")
 	if err == nil || done(t)+t.Redo > 0 {
 		summary := mapSummary{Finished: r.m.Finished(), Succeeded: t.Succeeded, Failed: t.Failed, Failures: append([]mapper.Failure{}, t.Failures...),
-			Redo: t.Redo, Hosts: r.m.Hosts(), Checks: r.m.Checks()}
+			Redo: t.Redo, Hosts: r.m.Hosts(), Checks: r.m.Checks(), Reports: append([]leaseReport{}, r.reports...)}
 		if r.job != nil {
 			summary.Job, summary.ChargedNusd = r.d.Name, &r.job.ChargedNusd
 		}
@@ -92,6 +122,13 @@ func (r *mapRun) summaryLines(s *mapSummary, file string) []string {
 		if i < mapHostsListed || h.Left != "" {
 			lines = append(lines, text)
 		}
+	}
+	for _, report := range s.Reports {
+		text := fmt.Sprintf("%s on %s is reported (joule fine show %d)", report.Lease, report.Host, report.Fine)
+		if report.Error != "" {
+			text = fmt.Sprintf("%s on %s couldn't be reported: %s", report.Lease, report.Host, report.Error)
+		}
+		lines = append(lines, text)
 	}
 	return lines
 }

@@ -40,6 +40,8 @@ type mapRun struct {
 	d   *app.Deployment
 	job *joulev1.Job // as last seen; nil: not known
 
+	reports []leaseReport
+
 	mu sync.Mutex // for standard error
 }
 
@@ -86,7 +88,11 @@ func (r *mapRun) run(d *app.Deployment, s *app.Spec, pool mapper.Pool) (err erro
 	}
 	background.Go(func() { abort(r.watch(ctx)) })
 	pool.URL = address + pool.URL
-	return r.m.Run(ctx, pool)
+	err = r.m.Run(ctx, pool)
+	if !r.in.CLI.Bool("no-report") {
+		r.reportCaught() // while Nomad still knows what the leases ran
+	}
+	return err
 }
 
 // bind refuses an output that another program has begun.

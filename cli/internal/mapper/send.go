@@ -16,6 +16,8 @@ import (
 	"strings"
 	"sync/atomic"
 	"time"
+
+	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 )
 
 // Pool says where and how inputs are sent.
@@ -318,6 +320,9 @@ func (s *sender) request(ctx context.Context, in *input) (*http.Request, error) 
 	req.Header.Set("Idempotency-Key", rand.Text())
 	req.Header.Set("User-Agent", "joule-map")
 	req.Header.Set("Joule-Time-Limit", s.TimeLimit.String())
+	if s.Check != nil { // any answer may become evidence
+		req.Header.Set(joulev1.AttestHeader, "1")
+	}
 	return req, nil
 }
 
