@@ -11,13 +11,13 @@ import "time"
 const (
 	// Version counts the additions to this contract. Hosts publish it as driver.joule.batch_init.
 	Version = 1
-	// Program is the init's path in a task with `init = true`.
+	// Program is the init's path in a task with an image. On older hosts, only a task with `init = true` has it.
 	Program = "/sbin/joule-init"
 	// Flag is the first argument of a request.
 	Flag = "--batch-request"
 	// ConfigVariable is the environment variable that holds a Config as JSON.
 	ConfigVariable = "JOULE_BATCH_INIT"
-	// EndedFile appears in the task's local directory when the command has ended and results wait.
+	// EndedFile appears in the task's local directory when the command has ended and results wait. It holds the exit code.
 	EndedFile = ".joule-ended"
 )
 
@@ -29,6 +29,17 @@ const (
 	Start       = "start"       // start the command
 	Stdin       = "stdin"       // pass standard input, a gzip stream, to the command
 	Release     = "release"     // end the task: its results are fetched
+)
+
+// The verbs with which hostd copies from and to a bucket. Hosts with driver.joule.buckets know them.
+const (
+	PutPieces = "put-pieces" // write the pieces on standard input into the directory's files
+	GetPlain  = "get-plain"  // pack the directory to standard output, without gzip
+	ExitCode  = "exit-code"  // print the exit code of the command, which has ended
+	Say       = "say"        // write the argument to the task's standard error
+	Loaded    = "loaded"     // hostd's Start
+	Stored    = "stored"     // hostd's Release
+	Failed    = "failed"     // in place of Loaded or Stored: the task ends with ExitIncomplete
 )
 
 // The verbs for `joule ssh` and `joule forward`. They work in every task that has an image, also without ConfigVariable.
@@ -43,8 +54,9 @@ const Connected = '+'
 
 // The init's own exit codes.
 const (
-	ExitTimeLimit = 124 // as in timeout(1)
-	ExitAbandoned = 125 // `joule run` never asked for the start
+	ExitIncomplete = 123 // files weren't copied from or to a bucket
+	ExitTimeLimit  = 124 // as in timeout(1)
+	ExitAbandoned  = 125 // `joule run` never asked for the start
 )
 
 // Config tells the init what to do besides running the command.
@@ -56,4 +68,15 @@ type Config struct {
 	// WorkerPort makes the task a worker of `joule map`, which runs the command for each request to this port.
 	// Hosts with driver.joule.serving know it.
 	WorkerPort int `json:"worker_port,omitempty"`
+
+	// The directories that hostd copies from or to a bucket. The job's metadata names the buckets.
+	BucketIn        bool          `json:"bucket_in,omitempty"`
+	BucketOut       bool          `json:"bucket_out,omitempty"`
+	CheckpointEvery time.Duration `json:"bucket_checkpoint_every_ns,omitempty"` // 0: /checkpoint isn't in a bucket
 }
+
+// UsesBuckets reports whether hostd has files to copy.
+func (c Config) UsesBuckets() bool { return c.BucketIn || c.StoresInBucket() }
+
+// StoresInBucket reports whether hostd has files to copy after the command's end.
+func (c Config) StoresInBucket() bool { return c.BucketOut || c.CheckpointEvery > 0 }

@@ -3,7 +3,9 @@ package batchinit
 import (
 	"bufio"
 	"errors"
+	"fmt"
 	"os"
+	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -15,7 +17,7 @@ const (
 	stdinPipe   = "/dev/shm/.joule-stdin"
 )
 
-// The messages on controlPipe besides Start and Release.
+// The messages on controlPipe besides the verbs Start, Release, Say, Loaded, Stored and Failed.
 const (
 	stdinEnded = "stdin-ended"
 	progress   = "progress" // a transfer has moved bytes
@@ -24,6 +26,9 @@ const (
 // idleTimeout bounds how long the init waits without a message from `joule run`, since the
 // task is billed meanwhile.
 const idleTimeout = 2 * time.Minute
+
+// hostIdleTimeout is the same for hostd, which outlasts outages of the bucket and the servers, and reports its own failures.
+const hostIdleTimeout = 30 * time.Minute
 
 // openPipe opens a named pipe, and creates it if necessary: a request may arrive before the
 // init has created it.
@@ -35,7 +40,7 @@ func openPipe(path string, flag int) (*os.File, error) {
 }
 
 // listener has a channel for each control message that the init waits for.
-type listener struct{ start, release, progress chan struct{} }
+type listener struct{ start, release, loaded, stored, failed, progress chan struct{} }
 
 // listen reads the control pipe for as long as the process lives.
 func listen(path string, endStdin func()) (*listener, error) {
@@ -43,12 +48,19 @@ func listen(path string, endStdin func()) (*listener, error) {
 	if err != nil {
 		return nil, err
 	}
-	l := &listener{make(chan struct{}, 1), make(chan struct{}, 1), make(chan struct{}, 1)}
-	channels := map[string]chan struct{}{Start: l.start, Release: l.release, progress: l.progress}
+	l := &listener{}
+	channels := map[string]chan struct{}{}
+	for message, c := range map[string]*chan struct{}{Start: &l.start, Release: &l.release, Loaded: &l.loaded, Stored: &l.stored, Failed: &l.failed, progress: &l.progress} {
+		*c = make(chan struct{}, 1)
+		channels[message] = *c
+	}
 	go func() {
 		for lines := bufio.NewScanner(pipe); lines.Scan(); {
 			if lines.Text() == stdinEnded {
 				endStdin()
+			}
+			if text, ok := strings.CutPrefix(lines.Text(), Say+" "); ok {
+				_, _ = fmt.Fprintln(os.Stderr, "joule-init:", text) // the task may have no log
 			}
 			select {
 			case channels[lines.Text()] <- struct{}{}:
@@ -67,6 +79,21 @@ func (l *listener) await(message <-chan struct{}, limit time.Duration) bool {
 			return true
 		case <-l.progress:
 		case <-time.After(limit):
+			return false
+		}
+	}
+}
+
+// awaitHost waits for Loaded or Stored. It returns false if hostd has failed, or has been idle for too long.
+func (l *listener) awaitHost(message <-chan struct{}) bool {
+	for {
+		select {
+		case <-message:
+			return true
+		case <-l.progress:
+		case <-l.failed:
+			return false
+		case <-time.After(hostIdleTimeout):
 			return false
 		}
 	}

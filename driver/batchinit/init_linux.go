@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"time"
 
@@ -51,25 +52,44 @@ func supervise(config string, args []string, run func([]string) int) (exit int, 
 			return ExitAbandoned, fmt.Errorf("make standard input: %w", err)
 		}
 	}
+	_ = os.Remove(endedPath()) // only a restarted task has one
 	control, err := listen(controlPipe, endStdin)
 	if err != nil {
 		return ExitAbandoned, err
+	}
+	if c.UsesBuckets() && !control.awaitHost(control.loaded) {
+		return ExitIncomplete, errors.New("the command was not started, because the transfer from the bucket failed")
 	}
 	if c.AwaitStart && !control.await(control.start, idleTimeout) {
 		return ExitAbandoned, fmt.Errorf("joule run sent nothing for %v: the command was not started", idleTimeout)
 	}
 	exit, err = runWithin(c.TimeLimit, func() int { return run(args) })
-	if !c.AwaitRelease {
+	if !c.AwaitRelease && !c.StoresInBucket() {
 		return exit, err
 	}
 	killOthers() // leftover children would go on changing the results
-	if werr := os.WriteFile(filepath.Join(os.Getenv("NOMAD_TASK_DIR"), EndedFile), nil, 0o644); werr != nil {
-		return exit, errors.Join(err, werr)
+	if werr := markEnded(exit); werr != nil {
+		return ExitIncomplete, errors.Join(err, werr)
 	}
-	if !control.await(control.release, idleTimeout) {
+	if c.StoresInBucket() && !control.awaitHost(control.stored) {
+		err = errors.Join(err, fmt.Errorf("the command ended with exit code %d, but its files in the bucket are incomplete", exit))
+		exit = ExitIncomplete
+	}
+	if c.AwaitRelease && !control.await(control.release, idleTimeout) {
 		err = errors.Join(err, fmt.Errorf("joule run fetched nothing for %v", idleTimeout))
 	}
 	return exit, err
+}
+
+func endedPath() string { return filepath.Join(os.Getenv("NOMAD_TASK_DIR"), EndedFile) }
+
+// markEnded makes EndedFile appear with its content.
+func markEnded(exit int) error {
+	temp := endedPath() + ".new"
+	if err := os.WriteFile(temp, []byte(strconv.Itoa(exit)), 0o644); err != nil {
+		return err
+	}
+	return os.Rename(temp, endedPath())
 }
 
 // replaceStdin makes stdinPipe the standard input that the command inherits. The init keeps a

@@ -2,9 +2,13 @@ package batchinit
 
 import (
 	"compress/gzip"
+	"crypto/rand"
+	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
+	"strings"
 	"time"
 
 	"github.com/joulecloud/joule/driver/dirstream"
@@ -27,7 +31,7 @@ func serve(verb, argument string) error {
 }
 
 // serveRun carries out a request that needs the init.
-func serveRun(verb, dir string) error {
+func serveRun(verb, argument string) error {
 	control, err := openPipe(controlPipe, os.O_WRONLY)
 	if err != nil {
 		return err
@@ -35,20 +39,25 @@ func serveRun(verb, dir string) error {
 	defer func() { _ = control.Close() }()
 	reporter := &progressReporter{control: control}
 	switch verb {
-	case Start, Release:
+	case Start, Release, Loaded, Stored, Failed:
 		_, err = fmt.Fprintln(control, verb)
+	case Say:
+		_, err = fmt.Fprintf(control, "%s %.900s\n", Say, strings.Join(strings.Fields(argument), " ")) // one atomic write
+	case ExitCode:
+		err = printExitCode()
+	case PutPieces:
+		err = dirstream.UnpackPieces(io.TeeReader(os.Stdin, reporter), argument)
+	case GetPlain:
+		err = dirstream.PackPlain(io.MultiWriter(os.Stdout, reporter), argument)
 	case Put:
-		_, err = dirstream.Unpack(io.TeeReader(os.Stdin, reporter), dir, dirstream.AllLinks)
+		_, err = dirstream.Unpack(io.TeeReader(os.Stdin, reporter), argument, dirstream.AllLinks)
 	case Get:
-		if err = dirstream.Pack(io.MultiWriter(os.Stdout, reporter), dir); err == nil {
+		if err = dirstream.PackSnapshot(io.MultiWriter(os.Stdout, reporter), argument); err == nil {
 			// The driver drops unsent output soon after a process ends, so wait for the receiver.
 			_, err = io.Copy(io.Discard, os.Stdin)
 		}
 	case Fingerprint:
-		var sum string
-		if sum, err = dirstream.Fingerprint(dir); err == nil {
-			_, err = io.WriteString(os.Stdout, sum)
-		}
+		err = printFingerprint(argument)
 	case Stdin:
 		if err = copyStdin(); err == nil {
 			_, err = fmt.Fprintln(control, stdinEnded)
@@ -56,6 +65,27 @@ func serveRun(verb, dir string) error {
 	default:
 		err = fmt.Errorf("unknown request %q", verb)
 	}
+	return err
+}
+
+func printExitCode() error {
+	code, err := os.ReadFile(endedPath())
+	if err != nil {
+		return err
+	}
+	_, err = os.Stdout.Write(code)
+	return err
+}
+
+func printFingerprint(dir string) error {
+	sum, err := dirstream.Fingerprint(dir)
+	if errors.Is(err, fs.ErrNotExist) { // the command is deleting files, so the directory has changed
+		sum, err = rand.Text(), nil
+	}
+	if err != nil {
+		return err
+	}
+	_, err = io.WriteString(os.Stdout, sum)
 	return err
 }
 

@@ -53,8 +53,8 @@ func writeBundle(dir string, t *oci.Task, hasGPUs bool) (string, error) {
 	return bundle, errors.Join(os.Chown(bundle, id, id), os.Chown(filepath.Join(bundle, "config.json"), id, id))
 }
 
-// gpuShmBytes is the size of a GPU task's /dev/shm if its job names none. PyTorch's data loaders
+// defaultShmBytes is the size of a task's /dev/shm if its job names none. PyTorch's data loaders
 // and NCCL need far more than the usual 64 MiB. What a task stores there counts as its memory.
-func gpuShmBytes(req *hostapi.StartRequest) int64 {
+func defaultShmBytes(req *hostapi.StartRequest) int64 {
 	return max(req.MemoryMiB, req.MemoryMax, 64) << 20
 }

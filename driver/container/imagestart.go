@@ -186,8 +186,9 @@ func (s *imageStart) prepare(ctx context.Context, im *image.Image, t *oci.Task, 
 	if err := writeImageFile(s.dir, imageFile{ID: im.ID, StopSignal: im.Config.StopSignal, Guessed: guessed}); err != nil {
 		return err
 	}
+	s.r.mountInit(t)
 	if s.req.Init {
-		s.r.withInit(t)
+		t.Args = append([]string{initPath}, t.Args...)
 	}
 	volumes, err := s.r.cfg.Isolation.makeVolumes(s.req)
 	if err != nil {

@@ -121,8 +121,8 @@ func (r *Runner) ociTask(req *hostapi.StartRequest, containerID string) (*oci.Ta
 		t.Ulimits = append(t.Ulimits, u)
 	}
 	applyJobKeys(t, &req.JobKeys)
-	if len(req.Devices) > 0 && t.ShmBytes == 0 {
-		t.ShmBytes = gpuShmBytes(req)
+	if t.ShmBytes == 0 {
+		t.ShmBytes = defaultShmBytes(req)
 	}
 	errs = append(errs, addSysctls(t, req.Sysctls), checkPaths(req))
 	if t.Cores, err = initialCores(host, r.cfg.Cores, req); err != nil {

@@ -42,11 +42,10 @@ func checkJobKeys(k *hostapi.JobKeys, image bool) error {
 	return errors.Join(errs...)
 }
 
-// withInit mounts the init into the task and prepends it to the command.
-func (r *Runner) withInit(t *oci.Task) {
+// mountInit gives the task the init's program, which `joule ssh` and `joule forward` need in every image.
+func (r *Runner) mountInit(t *oci.Task) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	t.Args = append([]string{initPath}, t.Args...)
 	t.Mounts = append(t.Mounts, oci.Mount{Source: r.shim, Target: initPath, ReadOnly: true})
 }
 

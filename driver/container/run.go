@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"time"
@@ -16,24 +17,14 @@ import (
 // Run runs a command in a task, as its user and with its environment. If the command fails, the
 // error has the end of its output. If ctx ends first, the command is left to the task's end.
 func Run(ctx context.Context, spec *shim.Spec, args []string) error {
-	tmp, err := os.MkdirTemp("", "joule-exec-")
-	if err != nil {
-		return err
-	}
-	defer func() { _ = os.RemoveAll(tmp) }()
-	cmd, err := oci.NewRunc(spec.Runtime, spec.RuntimeRoot).ExecCommand(spec.ContainerID, oci.ExecOptions{Args: args, Bundle: spec.Bundle, Dir: tmp})
-	if err != nil {
-		return err
-	}
 	var out lastOutput
-	cmd.Env, cmd.Stdout, cmd.Stderr, cmd.WaitDelay = []string{"PATH=" + os.Getenv("PATH")}, &out, &out, 100*time.Millisecond
-	err = cmd.Start()
-	for _, f := range cmd.ExtraFiles {
-		_ = f.Close() // the runtime has its own
-	}
+	cmd, cleanUp, err := startExec(spec, args, func(cmd *oci.Exec) {
+		cmd.Stdout, cmd.Stderr, cmd.WaitDelay = &out, &out, 100*time.Millisecond
+	})
 	if err != nil {
 		return err
 	}
+	defer cleanUp()
 	defer context.AfterFunc(ctx, func() { _ = cmd.Process.Kill() })()
 	switch err := cmd.Wait(); {
 	case err == nil, errors.Is(err, exec.ErrWaitDelay): // its children may keep its output open
@@ -43,6 +34,54 @@ func Run(ctx context.Context, spec *shim.Spec, args []string) error {
 	default:
 		return fmt.Errorf("%w: %q", err, bytes.TrimSpace(out))
 	}
+}
+
+// Stream is Run with the command's standard input and output. It waits until out has taken all the output. If ctx
+// ends first, in and out may still be in use when it returns.
+func Stream(ctx context.Context, spec *shim.Spec, args []string, in io.Reader, out io.Writer) error {
+	var stderr lastOutput
+	cmd, cleanUp, err := startExec(spec, args, func(cmd *oci.Exec) { cmd.Stdin, cmd.Stdout, cmd.Stderr = in, out, &stderr })
+	if err != nil {
+		return err
+	}
+	defer cleanUp()
+	ended := make(chan error, 1)
+	go func() { ended <- cmd.Wait() }()
+	select {
+	case err := <-ended:
+		if err != nil {
+			return fmt.Errorf("%w: %q", err, bytes.TrimSpace(stderr))
+		}
+		return nil
+	case <-ctx.Done(): // the task can hold the streams open, so Wait may not return
+		_ = cmd.Process.Kill()
+		return context.Cause(ctx)
+	}
+}
+
+// startExec starts a command in a task, once connect has set its streams.
+func startExec(spec *shim.Spec, args []string, connect func(*oci.Exec)) (cmd *oci.Exec, cleanUp func(), err error) {
+	tmp, err := os.MkdirTemp("", "joule-exec-")
+	if err != nil {
+		return nil, nil, err
+	}
+	cleanUp = func() { _ = os.RemoveAll(tmp) }
+	cmd, err = oci.NewRunc(spec.Runtime, spec.RuntimeRoot).ExecCommand(spec.ContainerID, oci.ExecOptions{Args: args, Bundle: spec.Bundle, Dir: tmp})
+	if err != nil {
+		cleanUp()
+		return nil, nil, err
+	}
+	cmd.Env = []string{"PATH=" + os.Getenv("PATH")}
+	connect(cmd)
+	err = cmd.Start()
+	for _, f := range cmd.ExtraFiles {
+		_ = f.Close() // the runtime has its own
+	}
+	if err != nil {
+		cleanUp()
+		return nil, nil, err
+	}
+	return cmd, cleanUp, nil
 }
 
 // lastOutput keeps as much of an output's end as suits a task's event.

@@ -13,6 +13,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 )
 
@@ -37,9 +38,18 @@ func (q *quota) add(size int64) error {
 	return nil
 }
 
-// walk visits the files, directories and symbolic links below dir. It skips sockets, pipes and
-// devices, which have no content.
-func walk(dir string, visit func(name string, info fs.FileInfo) error) error {
+// entry is a file, directory or symbolic link.
+type entry struct {
+	name string // in the stream, with slashes
+	path string // on this machine
+	info fs.FileInfo
+	held *os.File // nil: not opened yet
+	link string   // a symbolic link's target
+}
+
+// walk visits the files, directories and symbolic links below dir, apart from the names in omit. It skips
+// sockets, pipes and devices, which have no content.
+func walk(dir string, omit []string, visit func(entry) error) error {
 	var q quota
 	top := dir + string(filepath.Separator) // follows dir if that is a link
 	return filepath.Walk(top, func(path string, info fs.FileInfo, err error) error {
@@ -49,57 +59,98 @@ func walk(dir string, visit func(name string, info fs.FileInfo) error) error {
 		case info.IsDir() && strings.HasPrefix(info.Name(), stagePrefix):
 			return filepath.SkipDir
 		}
-		name, err := filepath.Rel(dir, path)
-		if err := errors.Join(err, q.add(info.Size())); err != nil {
+		relative, err := filepath.Rel(dir, path)
+		if err != nil {
 			return err
 		}
-		return visit(name, info)
+		name := toSlash(relative)
+		switch omitted := slices.Contains(omit, name); {
+		case omitted && info.IsDir():
+			return filepath.SkipDir
+		case omitted:
+			return nil
+		}
+		if err := q.add(info.Size()); err != nil {
+			return err
+		}
+		e := entry{name: name, path: path, info: info}
+		if info.Mode().Type() == fs.ModeSymlink {
+			e.link, err = os.Readlink(path)
+		}
+		if err != nil {
+			return err
+		}
+		return visit(e)
 	})
 }
+
+// toSlash is a variable so that tests on Linux can use Windows' separator.
+var toSlash = filepath.ToSlash
 
 // Fingerprint hashes the names, sizes and times of what Pack would send. It fails for a
 // directory that is too large, without reading any file.
 func Fingerprint(dir string) (string, error) {
 	h := sha256.New()
-	err := walk(dir, func(name string, info fs.FileInfo) error {
-		_, err := fmt.Fprintf(h, "%q %d %d\n", name, info.Size(), info.ModTime().UnixNano())
+	err := walk(dir, nil, func(e entry) error {
+		_, err := fmt.Fprintf(h, "%q %d %d\n", e.name, e.info.Size(), e.info.ModTime().UnixNano())
 		return err
 	})
 	return fmt.Sprintf("%x", h.Sum(nil)), err
 }
 
 // Pack writes the contents of dir to w.
-func Pack(w io.Writer, dir string) error {
+func Pack(w io.Writer, dir string) error { return PackExcept(w, dir, nil) }
+
+// PackExcept is Pack without the files and directories in omit, which are slash paths below dir.
+func PackExcept(w io.Writer, dir string, omit []string) error {
+	return compress(w, func(archive *tar.Writer) error { return packDir(archive, dir, omit) })
+}
+
+// PackPlain writes the contents of dir as a tar archive without gzip, for a receiver on the same machine.
+func PackPlain(w io.Writer, dir string) error {
+	archive := tar.NewWriter(w)
+	if err := packDir(archive, dir, nil); err != nil {
+		return err
+	}
+	return archive.Close()
+}
+
+// compress writes a stream with the entries that fill adds.
+func compress(w io.Writer, fill func(*tar.Writer) error) error {
 	buffered := bufio.NewWriterSize(w, 32<<10)
 	zipped, _ := gzip.NewWriterLevel(buffered, gzip.BestSpeed) // fails only for an unknown level
 	archive := tar.NewWriter(zipped)
-	err := walk(dir, func(name string, info fs.FileInfo) (err error) {
-		h := &tar.Header{Name: name, Mode: int64(info.Mode().Perm()), Typeflag: tar.TypeDir, Format: tar.FormatPAX}
-		switch path := filepath.Join(dir, name); {
-		case info.Mode().IsRegular():
-			return packFile(archive, h, path)
-		case !info.IsDir():
-			h.Typeflag = tar.TypeSymlink
-			if h.Linkname, err = os.Readlink(path); err != nil {
-				return err
-			}
-		}
-		return archive.WriteHeader(h)
-	})
-	if err != nil {
+	if err := fill(archive); err != nil {
 		return err
 	}
 	return errors.Join(archive.Close(), zipped.Close(), buffered.Flush())
 }
 
+func packDir(archive *tar.Writer, dir string, omit []string) error {
+	return walk(dir, omit, func(e entry) error { return packEntry(archive, e) })
+}
+
+func packEntry(archive *tar.Writer, e entry) error {
+	h := &tar.Header{Name: e.name, Mode: int64(e.info.Mode().Perm()), Typeflag: tar.TypeDir, Format: tar.FormatPAX}
+	switch {
+	case e.held != nil:
+		return packFile(archive, h, e.held)
+	case e.info.Mode().IsRegular():
+		f, err := os.Open(e.path)
+		if err != nil {
+			return err
+		}
+		defer func() { _ = f.Close() }()
+		return packFile(archive, h, f)
+	case !e.info.IsDir():
+		h.Typeflag, h.Linkname = tar.TypeSymlink, toSlash(e.link)
+	}
+	return archive.WriteHeader(h)
+}
+
 // packFile takes the size from the open file, because a running program may have renamed
 // another file to this path since the walk saw it.
-func packFile(archive *tar.Writer, h *tar.Header, path string) error {
-	f, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	defer func() { _ = f.Close() }()
+func packFile(archive *tar.Writer, h *tar.Header, f *os.File) error {
 	info, err := f.Stat()
 	if err != nil {
 		return err
@@ -109,7 +160,7 @@ func packFile(archive *tar.Writer, h *tar.Header, path string) error {
 		return err
 	}
 	if _, err = io.CopyN(archive, f, h.Size); errors.Is(err, io.EOF) {
-		return fmt.Errorf("%s shrank while it was read", path)
+		return fmt.Errorf("%s shrank while it was read", f.Name())
 	}
 	return err
 }

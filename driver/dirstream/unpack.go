@@ -117,8 +117,10 @@ func checkEnd(zipped io.Reader) error {
 	return err
 }
 
+// isInner judges a link's target as this machine would follow it: on Windows, a backslash separates too.
 func isInner(target string) bool {
-	return !filepath.IsAbs(target) && !slices.Contains(strings.Split(target, "/"), "..")
+	slashed := toSlash(target)
+	return filepath.IsLocal(slashed) && !slices.Contains(strings.Split(slashed, "/"), "..")
 }
 
 func extractFile(r io.Reader, into *os.Root, h *tar.Header) error {

@@ -254,6 +254,7 @@ const StandInName = "joule-stand-in"
 // HostInfo is what the plugin publishes in its fingerprint.
 type HostInfo struct {
 	CPUHardLimit bool `json:"cpu_hard_limit,omitempty"` // no task gets more CPU than it reserves
+	Buckets      bool `json:"buckets,omitempty"`        // hostd copies tasks' files from and to buckets
 
 	// OnlineSince is since when settlement servers answer without a break; zero: none has yet.
 	OnlineSince time.Time `json:"online_since,omitzero"`

@@ -5,7 +5,7 @@ type JobKeys struct {
 	Volumes     []Volume          `json:"volumes,omitempty"`
 	Tmpfs       []Tmpfs           `json:"tmpfs,omitempty"`
 	Models      []Model           `json:"models,omitempty"`
-	ShmBytes    int64             `json:"shm_bytes,omitempty"` // size of /dev/shm; 0: 64 MiB
+	ShmBytes    int64             `json:"shm_bytes,omitempty"` // size of /dev/shm; 0: the task's memory
 	Groups      []string          `json:"groups,omitempty"`    // names or ids, besides the user's own
 	Labels      map[string]string `json:"labels,omitempty"`
 	Sysctls     map[string]string `json:"sysctls,omitempty"`

@@ -107,6 +107,7 @@ func (d *daemon) info(ctx context.Context) *hostapi.HostInfo {
 		HostNetwork:     d.cfg.AllowHostNetwork,
 		Isolation:       r.Isolation,
 		CPUHardLimit:    d.cfg.Isolation.CPUHardLimit,
+		Buckets:         !d.cfg.PlainProcesses,
 		Metering:        r.Metering,
 		DiskMax:         d.cfg.Isolation.DiskMax >> 20,
 		CacheMiB:        r.CacheMiB,

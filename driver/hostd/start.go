@@ -241,6 +241,7 @@ func (t *task) hold(ctx context.Context, p container.Proc) {
 	if req.LogKeep > 0 || req.Service != nil {
 		t.d.wg.Go(func() { t.reportReadings(p) })
 	}
+	t.startTransfers(p, &req)
 	if t.expected {
 		t.d.wg.Go(t.outlast)
 	}

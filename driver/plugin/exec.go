@@ -62,6 +62,7 @@ func (x *execCommand) write(stdout, stderr io.Writer) error {
 		go func() {
 			defer close(o.copied)
 			_, _ = io.Copy(to, r) // it ends with an error where nobody listens any more
+			copyRest(to, r)
 			_ = r.Close()
 		}()
 		if err := w.Chown(x.user.UID, x.user.GID); err != nil {
@@ -70,6 +71,22 @@ func (x *execCommand) write(stdout, stderr io.Writer) error {
 	}
 	x.cmd.Stdout, x.cmd.Stderr = x.outputs[0].write, x.outputs[1].write
 	return nil
+}
+
+// copyRest passes on what a pipe still holds, whatever its deadline. A slow reader would otherwise lose the end
+// of a command's output.
+func copyRest(to io.Writer, pipe *os.File) {
+	const pipeBytes = 64 << 10
+	raw, err := pipe.SyscallConn()
+	if err != nil {
+		return
+	}
+	rest := make([]byte, pipeBytes)
+	n := 0
+	_ = raw.Control(func(fd uintptr) { n, _ = syscall.Read(int(fd), rest) }) // doesn't block
+	if n > 0 {
+		_, _ = to.Write(rest[:n]) // fails only if nobody listens
+	}
 }
 
 // drain waits for what the command wrote last; what its leftover children still

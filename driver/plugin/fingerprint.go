@@ -149,6 +149,9 @@ func describe(info *hostapi.HostInfo, err error, last *nomadpb.FingerprintRespon
 	if info.Metering != "" {
 		set(".metering", info.Metering)
 	}
+	if info.Buckets {
+		fp.Attributes[attrPrefix+".buckets"] = intAttr(1)
+	}
 	if info.Supplier != "" {
 		set(".supplier", info.Supplier)
 	}

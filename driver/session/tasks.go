@@ -52,3 +52,18 @@ func (s *Sessions) FetchSecrets(ctx context.Context, lease wire.LeaseID) (values
 	})
 	return values, err
 }
+
+// SignBucketRequests has a server presign encoded BucketRequests for an open lease. Its errors are those of OpenLease.
+func (s *Sessions) SignBucketRequests(ctx context.Context, lease wire.LeaseID, requests []byte) (signed *joulev1.SignBucketRequestsResponse, _ error) {
+	body := fmt.Sprintf("%d %x", uint64(lease), sha256.Sum256(requests))
+	err := s.each(ctx, func(ctx context.Context, srv *server) error {
+		resp, err := s.taskService(srv.url).SignBucketRequests(ctx, &joulev1.SignBucketRequestsRequest{
+			Auth: s.auth("SignBucketRequests", body), LeaseId: uint64(lease), Requests: requests})
+		if err != nil {
+			return classify(srv.url, err)
+		}
+		signed = resp
+		return nil
+	})
+	return signed, err
+}

@@ -38,6 +38,7 @@ func TestAHostReachesOnlyItsPrefixes(t *testing.T) {
 		{area: Out, operation: "PUT", name: "data/a", want: "would replace the input"},
 		{area: Out, operation: "PUT", name: "data2/a", want: "/run7/data2/a?"},
 		{area: Out, operation: "START_UPLOAD", name: "ckpt/" + older, want: "would replace a checkpoint"},
+		{area: Out, operation: "PUT", name: "ckpt/checkpoint-500/model", want: "/run7/ckpt/checkpoint-500/model?"},
 		{area: Out, operation: "PUT", name: "ckpt//" + older, want: "must be a path"},
 		{area: Out, operation: "ABORT_UPLOAD", name: "a", want: "upload_id: required"},
 		{area: Out, operation: "ABORT_UPLOAD", name: "a", upload: "x&acl", want: "uploadId=x%26acl&"},

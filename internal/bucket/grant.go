@@ -129,7 +129,7 @@ func (g *Grant) writableObject(at Location, wanted *joulev1.BucketRequest) (stri
 	if in, has := g.Areas[In]; has && in.contains(target) {
 		return "", fmt.Errorf("%.100q would replace the input", wanted.Name)
 	}
-	if saved, has := g.Areas[Checkpoint]; has && strings.HasPrefix(target.String(), saved.String()+checkpointPrefix) {
+	if saved, has := g.Areas[Checkpoint]; has && IsCheckpoint(strings.TrimPrefix(target.String(), saved.String())) {
 		return "", fmt.Errorf("%.100q would replace a checkpoint", wanted.Name)
 	}
 	return at.Prefix + wanted.Name, CheckName(wanted.Name)

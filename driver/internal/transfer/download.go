@@ -1,0 +1,172 @@
+package transfer
+
+import (
+	"context"
+	"crypto/md5"
+	"crypto/sha256"
+	"encoding"
+	"encoding/hex"
+	"fmt"
+	"hash"
+	"regexp"
+	"strings"
+	"time"
+
+	"github.com/joulecloud/joule/driver/batchinit"
+	"github.com/joulecloud/joule/driver/dirstream"
+	"github.com/joulecloud/joule/internal/bucket"
+)
+
+// inProgress is how much of the input the task has written.
+type inProgress struct {
+	Pieces  int    `json:"pieces"`
+	Listing string `json:"listing"` // a hash of the listing, up to the last piece's object
+	MD5     []byte `json:"md5"`     // the state of that object's checksum
+}
+
+// download is one try at copying the input.
+type download struct {
+	*Run
+	resumed inProgress // what earlier tries have done
+
+	// The listing's goroutine owns these.
+	pieces  int
+	bytes   int64
+	listing hash.Hash
+
+	// The piece whose turn it is owns these.
+	written inProgress
+	sum     hash.Hash // MD5, because ETags are
+	to      *input    // nil: no request is running
+	since   time.Time
+}
+
+// download copies the input into the task, apart from the pieces that it has already.
+func (r *Run) download(ctx context.Context) error {
+	d := &download{Run: r, resumed: r.state.In, listing: sha256.New(), sum: md5.New()}
+	if d.resumed.Pieces > 0 {
+		if err := d.sum.(encoding.BinaryUnmarshaler).UnmarshalBinary(d.resumed.MD5); err != nil {
+			return err
+		}
+	}
+	err := r.inParallel(ctx, func(p *pipeline) error {
+		return r.s3.list(p.ctx, bucket.In, func(o listed) error { return d.addObject(ctx, p, o) })
+	})
+	switch {
+	case err != nil && d.to != nil:
+		_ = d.to.finish() // the next try writes these pieces again
+		return err
+	case err != nil:
+		return err
+	case d.pieces == 0:
+		return finalf("the bucket has no object below this prefix, which must be a directory")
+	case d.pieces < d.resumed.Pieces:
+		return errChanged
+	}
+	return d.commit()
+}
+
+func (d *download) addObject(ctx context.Context, p *pipeline, o listed) error {
+	if o.Key == "" { // the marker of the directory itself
+		return nil
+	}
+	if err := bucket.CheckName(strings.TrimSuffix(o.Key, "/")); err != nil {
+		return finalError{err}
+	}
+	if strings.HasSuffix(o.Key, "/") {
+		o.Size = 0
+	}
+	d.bytes += o.Size
+	if d.bytes > dirstream.MaxBytes {
+		return finalError{dirstream.ErrTooLarge}
+	}
+	_, _ = fmt.Fprintf(d.listing, "%q %q %d\n", o.Key, o.ETag, o.Size) // a hash takes every write
+	listing := hex.EncodeToString(d.listing.Sum(nil))
+
+	for offset := int64(0); offset == 0 || offset < o.Size; offset += pieceBytes {
+		d.pieces++
+		if d.pieces == d.resumed.Pieces && listing != d.resumed.Listing {
+			return errChanged
+		}
+		if d.pieces <= d.resumed.Pieces {
+			continue
+		}
+		data, err := p.buffer(min(pieceBytes, o.Size-offset))
+		if err != nil {
+			return err
+		}
+		progress := inProgress{Pieces: d.pieces, Listing: listing}
+		var opaque bool
+		p.add(data, func() (err error) {
+			opaque, err = d.s3.get(p.ctx, bucket.In, o, offset, data)
+			return about(o.Key, err)
+		}, func() error {
+			if err := d.verify(o, offset, data, opaque); err != nil {
+				return about(o.Key, err)
+			}
+			d.written = progress
+			return d.writePiece(ctx, o.Key, offset, data)
+		})
+	}
+	return nil
+}
+
+// md5Tag matches the ETag of an object that was uploaded in one piece.
+var md5Tag = regexp.MustCompile(`^"?([0-9a-f]{32})"?$`)
+
+// verify adds a piece to its object's checksum. At the last piece, it compares the checksum with the ETag.
+func (d *download) verify(o listed, offset int64, data []byte, opaque bool) error {
+	want := md5Tag.FindStringSubmatch(o.ETag)
+	if want == nil || opaque || o.Size == 0 {
+		return nil
+	}
+	if offset == 0 {
+		d.sum.Reset()
+	}
+	d.sum.Write(data)
+	got := hex.EncodeToString(d.sum.Sum(nil))
+	if offset+int64(len(data)) == o.Size && got != want[1] {
+		return fmt.Errorf("it arrived with the MD5 %s, but its ETag is %s", got, want[1])
+	}
+	return nil
+}
+
+func (d *download) writePiece(ctx context.Context, name string, offset int64, data []byte) error {
+	if d.to == nil {
+		d.to = d.write(ctx, batchinit.PutPieces, "/"+bucket.In)
+		d.since = time.Now()
+	}
+	if err := dirstream.WritePiece(d.to, name, offset, data); err != nil {
+		return err
+	}
+	if time.Since(d.since) < saveEvery {
+		return nil
+	}
+	return d.commit()
+}
+
+// commit ends the running request, whose success shows that the task has its pieces, and records them.
+func (d *download) commit() error {
+	if d.to == nil {
+		return nil
+	}
+	err := d.to.finish()
+	d.to = nil
+	if err != nil {
+		return err
+	}
+	d.written.MD5, err = d.sum.(encoding.BinaryMarshaler).MarshalBinary()
+	if err != nil {
+		return err
+	}
+	d.state.In = d.written
+	return d.save()
+}
+
+// about adds an object's name to an error.
+func about(name string, err error) error {
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("%.200q: %w", name, err)
+}

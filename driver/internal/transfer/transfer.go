@@ -1,0 +1,214 @@
+// Package transfer copies a task's /in, /checkpoint and /out from and to the customer's bucket. It is hostd's side of
+// `joule run` with s3:// URLs.
+//
+// The servers sign each request, so the host never has the bucket's key. The task's init reads and writes the files,
+// so root opens no path that the task controls.
+package transfer
+
+import (
+	"context"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"log/slog"
+	"net/http"
+	"strconv"
+	"time"
+
+	"github.com/joulecloud/joule/driver/batchinit"
+	"github.com/joulecloud/joule/driver/machine"
+	"github.com/joulecloud/joule/driver/statefile"
+	"github.com/joulecloud/joule/internal/bucket"
+	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+)
+
+const (
+	pollEvery = 100 * time.Millisecond
+	// saveEvery is how often progress is recorded, and so how much work a restart of hostd repeats.
+	saveEvery = 2 * time.Second
+	// stepTries is how often a step is tried whose fault is not the bucket's last word.
+	stepTries = 3
+	// How long a failing request is repeated. The task is billed meanwhile, but at its end it has more to lose.
+	loadPatience, storePatience = 2 * time.Minute, 15 * time.Minute
+)
+
+// Run is the transfers of one task.
+type Run struct {
+	Config      batchinit.Config
+	StateFile   string
+	MemoryBytes int64 // the task's, which bounds the buffers
+	Log         *slog.Logger
+
+	Ended    func() bool // the command has ended
+	Stopping func() bool // the task has got its stop signal
+	// Request makes a request of the task's init.
+	Request func(ctx context.Context, verb, argument string, in io.Reader, out io.Writer) error
+	// Sign has a server presign encoded BucketRequests. It waits for a server, so its errors are final.
+	Sign func(ctx context.Context, requests []byte) (*joulev1.SignBucketRequestsResponse, error)
+	// Transport reaches the bucket. Without roots, it trusts the system's CAs.
+	Transport func(roots *x509.CertPool) http.RoundTripper
+
+	s3    *client
+	state state
+}
+
+// state is what a restarted hostd needs to go on.
+type state struct {
+	In     inProgress  `json:"in"`
+	Loaded bool        `json:"loaded"` // the command may have started
+	Out    outProgress `json:"out"`
+
+	Checkpoint       string `json:"checkpoint"`        // the fingerprint of the one in the bucket
+	CheckpointUpload string `json:"checkpoint_upload"` // the ID of an unfinished upload
+}
+
+// save needs no fsync, because a power failure ends the task too.
+func (r *Run) save() error { return statefile.Put(r.StateFile, &r.state) }
+
+// Do loads the task's files, lets its command start, saves its checkpoints, stores its results, and lets it end. If ctx
+// ends first, another Do with the same StateFile goes on from there.
+func (r *Run) Do(ctx context.Context) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	r.s3 = newClient(ctx, r)
+	err := r.do(ctx)
+	if err == nil || ctx.Err() != nil {
+		return
+	}
+	r.say(ctx, "%v", err)
+	if err := r.tell(ctx, batchinit.Failed); err != nil {
+		r.Log.Warn("can't tell the task that its transfer failed", "error", err)
+	}
+}
+
+func (r *Run) do(ctx context.Context) error {
+	saved, err := statefile.Read[state](r.StateFile)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	if saved != nil {
+		r.state = *saved
+	}
+	if !r.state.Loaded {
+		if err := r.load(ctx); err != nil {
+			return err
+		}
+	}
+	if err := r.tell(ctx, batchinit.Loaded); err != nil && !r.Ended() { // a short command's end may kill the request
+		return err
+	}
+	if !r.Config.StoresInBucket() {
+		return nil
+	}
+	if err := r.awaitCommand(ctx); err != nil {
+		return err
+	}
+	if err := r.store(ctx); err != nil {
+		return err
+	}
+	return r.tell(ctx, batchinit.Stored)
+}
+
+func (r *Run) load(ctx context.Context) error {
+	r.s3.patience = loadPatience
+	for _, step := range []struct {
+		wanted bool
+		area   string
+		do     func(context.Context) error
+	}{
+		{r.Config.BucketOut, bucket.Out, r.checkOutput},
+		{r.Config.CheckpointEvery > 0, bucket.Checkpoint, r.restoreCheckpoint},
+		{r.Config.BucketIn, bucket.In, r.download},
+	} {
+		if !step.wanted {
+			continue
+		}
+		if err := repeat(ctx, step.do); err != nil {
+			return fmt.Errorf("--%s: %w", step.area, err)
+		}
+	}
+	r.state.Loaded = true
+	return r.save()
+}
+
+// awaitCommand returns when the command has ended, and saves its checkpoints until then.
+func (r *Run) awaitCommand(ctx context.Context) error {
+	r.s3.patience = loadPatience
+	every := max(r.Config.CheckpointEvery, time.Second)
+	last := time.Now()
+	var failure error
+	for !r.Ended() {
+		if failure != nil { // only now, because the command's end also breaks a copy off
+			r.say(ctx, "no new checkpoint was saved: %v", failure)
+			failure = nil
+		}
+		if r.Config.CheckpointEvery > 0 && time.Since(last) >= every {
+			failure = r.saveCheckpoint(ctx)
+			last = time.Now()
+		}
+		if !machine.Sleep(ctx, pollEvery) {
+			return ctx.Err()
+		}
+	}
+	return nil
+}
+
+// store saves the checkpoint before the results, since a stopped task has little time for both.
+func (r *Run) store(ctx context.Context) error {
+	r.s3.patience = storePatience
+	var errs []error
+	if r.Config.CheckpointEvery > 0 {
+		if err := repeat(ctx, r.saveCheckpoint); err != nil {
+			errs = append(errs, fmt.Errorf("--checkpoint: %w", err))
+		}
+	}
+	if r.Config.BucketOut {
+		if err := repeat(ctx, r.storeOutput); err != nil {
+			errs = append(errs, fmt.Errorf("--out: %w", err))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// storeOutput ends with the exit code, unless the command was cut off: the code of a stopped command may well be 0.
+func (r *Run) storeOutput(ctx context.Context) error {
+	if err := r.upload(ctx); err != nil {
+		return err
+	}
+	if r.Stopping() {
+		return nil
+	}
+	text, err := r.ask(ctx, batchinit.ExitCode, "")
+	if err != nil {
+		return err
+	}
+	code, err := strconv.Atoi(text)
+	if err != nil {
+		return fmt.Errorf("the command's exit code: %w", err)
+	}
+	return r.s3.put(ctx, object{bucket.Out, bucket.ExitCodeFile}, fmt.Appendln(nil, code))
+}
+
+// finalError is a failure that no repetition fixes.
+type finalError struct{ error }
+
+func (f finalError) Unwrap() error { return f.error }
+
+func finalf(format string, args ...any) error { return finalError{fmt.Errorf(format, args...)} }
+
+func isFinal(err error) bool { return errors.As(err, new(finalError)) }
+
+// repeat tries a step again, which goes on from its recorded progress.
+func repeat(ctx context.Context, step func(context.Context) error) error {
+	for try := 1; ; try++ {
+		err := step(ctx)
+		if err == nil || isFinal(err) || try == stepTries {
+			return err
+		}
+		if !machine.Sleep(ctx, time.Second) {
+			return err
+		}
+	}
+}
