@@ -273,6 +273,20 @@ bench-map: build tools ## map 100,000 inputs while hosts are killed, beside a pa
 	@$(call need,busybox,busybox-static)
 	$(GO) test -v -count=1 -timeout 60m -run TestBenchMap ./cli/e2e -args -map-inputs 100000 -map-takes 0 -map-kills 2 -map-dispatches 100 -figures $(CURDIR)/build/bench-map.json $(ARGS)
 
+build/seaweedfs/bin/weed:
+	micromamba create -y -q -p $(CURDIR)/build/seaweedfs --override-channels -c conda-forge seaweedfs
+
+.PHONY: test-seaweedfs
+test-seaweedfs: build tools build/seaweedfs/bin/weed ## run a job with 1 GiB in SeaweedFS while its hosts lose power; needs root and micromamba
+	@$(call need,busybox,busybox-static)
+	$(GO) test -v -count=1 -timeout 30m -run TestDetachedRunOutlivesItsHosts ./cli/e2e -args -weed $(CURDIR)/build/seaweedfs/bin/weed -bucket-mib 1024 $(ARGS)
+
+.PHONY: bench-bucket
+bench-bucket: build tools build/seaweedfs/bin/weed ## copy files from and to SeaweedFS, beside rclone: build/bench-bucket.json (ARGS="-bucket-mib 256"); needs root and micromamba
+	@$(call need,busybox,busybox-static)
+	@$(call need,rclone,rclone)
+	$(GO) test -v -count=1 -timeout 30m -run TestBenchBucket ./cli/e2e -args -weed $(CURDIR)/build/seaweedfs/bin/weed -bucket-mib 1024 -bucket-files 4000 -figures $(CURDIR)/build/bench-bucket.json $(ARGS)
+
 .PHONY: bench-model
 bench-model: build tools ## measure a model's disk use, and starts with it cached: build/bench-model.json (ARGS="-model-mib 256"); needs root
 	@$(call need,busybox,busybox-static)

@@ -12,10 +12,11 @@ packages=(
 	iproute2 iptables containernetworking-plugins # tasks' networks
 	libseccomp-dev pkg-config                     # runc is built with seccomp, as on real hosts
 	busybox-static buildah curl                   # images with a shell, and the manual's Dockerfile
-	git openssh-client procps python3 systemd zsh fish crun
+	git openssh-client rsync procps python3 systemd zsh fish crun
 	chromium # the dashboard's tour
 	postgresql postgresql-client pgbackrest redis-server mariadb-client-core mariadb-server-core
 	nginx-light haproxy # what the demos compare the gateway with
+	rclone              # and a run's transfers from and to a bucket
 	spin                # the model of failovers
 )
 command -v npm >/dev/null || packages+=(npm)

@@ -18,21 +18,43 @@ var (
 	copyLine    = regexp.MustCompile(`(?im)^\s*(?:COPY|ADD)\s+(.*)$`)
 )
 
-// privateFiles returns the .env files and .git directories that a Dockerfile copies from its build context.
+// privateFiles returns the first .env files and .git directories that a Dockerfile copies from its build context.
 func privateFiles(dir, file string) (found []string) {
 	const shownMax = 5
-	ignored, copied := ignoreRules(dir, file), copiedPaths(file)
-	_ = filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error { // the builder reports what can't be read
-		if err != nil || len(found) == shownMax {
+	candidates, _ := findPrivate(dir, ignoreRules(dir, file))
+	copied := copiedPaths(file)
+	for _, name := range candidates {
+		isCopied, _ := patternmatcher.MatchesOrParentMatches(name, copied)
+		if isCopied && len(found) < shownMax {
+			found = append(found, name)
+		}
+	}
+	return found
+}
+
+// PrivateFiles returns the .env files and .git directories below dir as slash paths, divided by whether its
+// .dockerignore lists them.
+func PrivateFiles(dir string) (unlisted, ignored []string) {
+	return findPrivate(dir, ignoreRules(dir, filepath.Join(dir, "Dockerfile")))
+}
+
+func findPrivate(dir string, rules []string) (unlisted, ignored []string) {
+	top := dir + string(filepath.Separator)                                           // follows dir if that is a link
+	_ = filepath.WalkDir(top, func(path string, entry fs.DirEntry, err error) error { // whatever copies the files reports what can't be read
+		if err != nil {
 			return fs.SkipDir
+		}
+		if path == top {
+			return nil
 		}
 		name, _ := filepath.Rel(dir, path)
 		isGit := entry.Name() == ".git"
 		if isGit || !entry.IsDir() && envFileName.MatchString(entry.Name()) && !sampleName.MatchString(entry.Name()) {
-			isIgnored, _ := patternmatcher.MatchesOrParentMatches(name, ignored)
-			isCopied, _ := patternmatcher.MatchesOrParentMatches(name, copied)
-			if isCopied && !isIgnored {
-				found = append(found, filepath.ToSlash(name))
+			isIgnored, _ := patternmatcher.MatchesOrParentMatches(name, rules)
+			if isIgnored {
+				ignored = append(ignored, filepath.ToSlash(name))
+			} else {
+				unlisted = append(unlisted, filepath.ToSlash(name))
 			}
 		}
 		if entry.IsDir() && (isGit || entry.Name() == "node_modules") {
@@ -40,7 +62,7 @@ func privateFiles(dir, file string) (found []string) {
 		}
 		return nil
 	})
-	return found
+	return unlisted, ignored
 }
 
 func ignoreRules(dir, file string) []string {

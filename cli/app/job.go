@@ -70,7 +70,7 @@ func (s *Spec) jobSpec() *jobspec.Spec {
 	spec := &jobspec.Spec{
 		Name: s.Name, Namespace: s.Namespace, GroupName: s.Name, TaskName: "app", Batch: s.isBatch(),
 		Image: s.Image, Command: s.Command, Env: map[string]string{}, PullLimit: s.StartLimit, LogKeep: fmt.Sprint(s.LogKeepMiB, "m"),
-		CPU: s.CPU, MemoryMiB: s.MemoryMiB, GPUs: s.GPUs, GPUPattern: GPUPattern(s.GPU),
+		CPU: s.CPU, MemoryMiB: s.MemoryMiB, GPUs: s.GPUs, GPUPattern: GPUPattern(s.GPU), GPUMemoryMiB: s.GPUMemoryMiB,
 		MaxPrice: s.MaxPrice, Budget: s.Budget, MaxHourly: s.MaxHourly, MaxStandbyHourly: s.MaxStandbyHourly,
 		Secrets: s.Secrets, AuthSecret: s.AuthSecret, Suppliers: s.Suppliers, Reach: s.Reach,
 		Models: s.Models, CacheBytes: s.ImageBytes + s.ModelBytes, RequireKey: s.RequireKey,

@@ -109,3 +109,20 @@ func settingsOf(t *testing.T, text []byte) string {
 	slices.Sort(lines)
 	return strings.Join(lines, "\n")
 }
+
+func TestGPUMemoryAdmitsCardsAsTheyAreSold(t *testing.T) {
+	for soldGiB, reportedMiB := range map[int]int{16: 15360, 24: 23028, 48: 46068, 80: 81559} {
+		spec := Default()
+		spec.GPU, spec.GPUs, spec.GPUMemoryMiB = "L4", 1, soldGiB<<10
+		resources := spec.job().TaskGroups[0].Tasks[0].Resources
+		least := resources.Devices[0].Constraints[1]
+		if got := nomad.MiBOf(least.RTarget); least.LTarget != "${device.attr.memory}" || got > reportedMiB || got < soldGiB<<10*9/10 {
+			t.Errorf("%d GiB: got %v, want a little less than %d MiB", soldGiB, least, reportedMiB)
+		}
+		var read Spec
+		read.readResources(resources)
+		if read.GPU != "L4" || read.GPUMemoryMiB != spec.GPUMemoryMiB {
+			t.Errorf("%d GiB is read back as %q with %d MiB", soldGiB, read.GPU, read.GPUMemoryMiB)
+		}
+	}
+}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/hashicorp/nomad/api"
 
+	"github.com/joulecloud/joule/cli/internal/jobspec"
 	"github.com/joulecloud/joule/settlement/nomad"
 	"github.com/joulecloud/joule/settlement/secrets"
 )
@@ -127,6 +128,10 @@ func (s *Spec) readResources(r *api.Resources) {
 	for _, d := range r.Devices {
 		s.GPU, s.GPUs = AnyGPU, int(*d.Count)
 		for _, c := range d.Constraints {
+			if c.LTarget == nomad.CardMemory {
+				s.GPUMemoryMiB = jobspec.GPUMemoryOf(c)
+				continue
+			}
 			s.GPU = strings.ReplaceAll(strings.TrimSuffix(strings.TrimPrefix(c.RTarget, gpuPrefix), gpuSuffix), `\`, "")
 		}
 	}

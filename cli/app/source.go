@@ -14,8 +14,14 @@ import (
 
 // IsDir reports whether source is written as a directory, and not as an image.
 func IsDir(source string) bool {
-	return strings.HasPrefix(source, ".") || strings.HasPrefix(source, "/") || strings.HasSuffix(source, "/")
+	return dirPattern.MatchString(source)
 }
+
+// dirPattern also matches Windows' paths. No image has a backslash, or a drive in front.
+var dirPattern = regexp.MustCompile(`^[./]|/$|\\|^[A-Za-z]:/`)
+
+// toSlash is a variable so that tests on Linux can use Windows' separator.
+var toSlash = filepath.ToSlash
 
 // dockerfile returns the file from which a directory is built, or "".
 func dockerfile(dir string) string {
@@ -62,6 +68,7 @@ var notInName = regexp.MustCompile(`[^a-z0-9]+`)
 // NameOf returns the name that an app gets from its image or directory.
 func NameOf(source string) (string, error) {
 	whole, _ := filepath.Abs(source)
+	whole = toSlash(whole)
 	if !IsDir(source) {
 		ref, err := name.ParseReference(source)
 		if err != nil {

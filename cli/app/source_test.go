@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 )
@@ -34,6 +35,21 @@ func TestNoRegistryIsAskedForAHostsFile(t *testing.T) {
 	for _, image := range []string{"docker-archive:/srv/web.tar", "oci:/srv/web:7", "oci-archive:local/web.tar"} {
 		if got, _, err := Resolve(t.Context(), image); got != image || !errors.Is(err, errHostFile) {
 			t.Errorf("%s: got %s, %v", image, got, err)
+		}
+	}
+}
+
+func TestWindowsDirectoriesAreSources(t *testing.T) {
+	defer func() { toSlash = filepath.ToSlash }()
+	toSlash = func(path string) string { return strings.ReplaceAll(path, `\`, "/") }
+	for _, source := range []string{`C:\Users\ann\My Shop`, `C:/Users/ann/My Shop`, `.\My Shop`, `apps\My Shop\`, `\\server\share\My Shop`} {
+		if name, err := NameOf(source); !IsDir(source) || name != "my-shop" {
+			t.Errorf("%s: got %q, %v, want the directory's name", source, name, err)
+		}
+	}
+	for _, image := range []string{"r:5000/shop", "c:7", "shop"} {
+		if IsDir(image) {
+			t.Errorf("%s is taken for a directory", image)
 		}
 	}
 }

@@ -41,6 +41,8 @@ type Spec struct {
 	GPU       string `json:"gpu,omitempty"` // a model, or "any"
 	GPUs      int    `json:"gpus,omitempty"`
 
+	GPUMemoryMiB int `json:"gpu_memory_mib,omitempty"` // the least of each GPU
+
 	Concurrency int             `json:"concurrency,omitempty"` // requests that a task takes at once
 	Models      []hostapi.Model `json:"models,omitempty"`
 	// What a host's cache must hold; 0: not known.
@@ -125,6 +127,7 @@ func (s *Spec) Settings() map[string]string {
 	if !slices.Equal(s.Suppliers, s.OnlySuppliers) {
 		out["secrets' suppliers"] = strings.Join(s.Suppliers, ", ")
 	}
+	out["gpu-memory"] = number(s.GPUMemoryMiB, " MiB")
 	s.addServingSettings(out)
 	out["schedule"], out["release"] = s.Schedule, strings.Trim(fmt.Sprintf("%q", s.Release), "[]")
 	if !s.Serves() {

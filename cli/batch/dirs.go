@@ -33,8 +33,13 @@ func (s *Spec) checkpointDir() dir {
 	return dir{name: "checkpoint", local: s.Checkpoint, sent: true, fetched: true}
 }
 
-// dirs lists the checkpoint before the results, since a stopped task has little time for both.
+// dirs lists the directories that this machine copies. The host copies those in buckets.
 func (s *Spec) dirs() []dir {
+	return slices.DeleteFunc(s.allDirs(), func(d dir) bool { return !isLocal(d.local) })
+}
+
+// allDirs lists the checkpoint before the results, since a stopped task has little time for both.
+func (s *Spec) allDirs() []dir {
 	all := []dir{{name: "in", local: s.In, sent: true}, s.checkpointDir(), {name: "out", local: s.Out, fetched: true}}
 	return slices.DeleteFunc(all, func(d dir) bool { return d.local == "" })
 }
@@ -82,7 +87,11 @@ func isLocalError(err error) bool {
 func (a *attempt) send(ctx context.Context, d dir) error {
 	r, w := io.Pipe()
 	defer func() { _ = r.Close() }()
-	go func() { w.CloseWithError(dirstream.Pack(w, d.local)) }()
+	var omit []string
+	if d.name == "in" {
+		omit = a.spec.InOmit
+	}
+	go func() { w.CloseWithError(dirstream.PackExcept(w, d.local, omit)) }()
 	return a.request(ctx, r, io.Discard, batchinit.Put, d.remote())
 }
 

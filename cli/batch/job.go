@@ -15,6 +15,7 @@ import (
 	"github.com/joulecloud/joule/cli/internal/jobspec"
 	"github.com/joulecloud/joule/driver/batchinit"
 	"github.com/joulecloud/joule/driver/hostapi"
+	"github.com/joulecloud/joule/internal/bucket"
 	"github.com/joulecloud/joule/settlement/nomad"
 )
 
@@ -38,37 +39,47 @@ type Spec struct {
 	Network             string // "none", "bridge" or "host"; "": what the host gives
 	LogBufferMiB        int    // of each stream that the host keeps
 	Stdin               bool
-	In, Out, Checkpoint string // directories of this machine; "": none
+	In, Out, Checkpoint string // directories of this machine, or s3:// URLs; "": none
 	CheckpointEvery     time.Duration
 	TimeLimit, MaxWait  time.Duration // 0: none
 
 	Secrets    map[string]string // their names, by variable
 	AuthSecret string            // with the registry's login; "": none
-	Suppliers  []string          // that may have the secrets; none: all
+	Suppliers  []string          // whose hosts may run it; none: all
 	Reach      []string          // private names
 	Models     []hostapi.Model
 	ModelBytes int64         // 0: not known
 	PullLimit  time.Duration // 0: the host's default
 	KeepOutput bool          // on the servers
+
+	GPUMemoryMiB    int      // the least of each GPU, as it is sold; 0: any
+	NetworkOptional bool     // if no host can make the bridge network, the run gets what its host gives
+	InOmit          []string // slash paths below In that stay on this machine
+	BucketSecret    string   // the key for the s3:// URLs
+	Detached        bool     // the customer is notified when it ends
 }
 
-// fetches reports whether files come back from the task.
-func (s *Spec) fetches() bool { return s.Out != "" || s.Checkpoint != "" }
+// fetches reports whether files come back from the task to this machine.
+func (s *Spec) fetches() bool { return isLocal(s.Out) || isLocal(s.Checkpoint) }
 
-// transfers reports whether the run makes requests of the task's init.
-func (s *Spec) transfers() bool { return s.Stdin || s.In != "" || s.fetches() }
+// transfers reports whether this machine makes requests of the task's init.
+func (s *Spec) transfers() bool { return s.Stdin || isLocal(s.In) || s.fetches() }
+
+func isLocal(place string) bool { return place != "" && !bucket.IsURL(place) }
 
 const (
 	taskName = "main"
 	// runMeta is the key of the job's metadata that tells runs of one name apart. Without it Nomad
 	// would take a repeated command for the job that it has completed already.
-	runMeta = "joule_run"
+	runMeta = nomad.RunMeta
 	// retryMeta is the key that changes each time a run that lacked funds is tried again.
 	retryMeta = "joule_retry"
 	// killTimeout gives a stopped task time to hand its files over. Nomad's clients allow no more by default.
 	killTimeout = 30 * time.Second
 	// detachedLogKeep is how much of a detached run's output the servers keep. Its host may remove its own copy at any time.
 	detachedLogKeep = "16m"
+	// bridgeAttribute is set on the hosts that have CNI's plugins.
+	bridgeAttribute = "${attr.plugins.cni.version.bridge}"
 )
 
 // Job builds the Nomad job. The job waits in Nomad's queue until a host within MaxPrice has
@@ -83,9 +94,15 @@ func (s *Spec) Job() *api.Job {
 	job, group, task := spec.Job()
 	job.Region, job.Priority = new("global"), new(50)
 	job.SetMeta(runMeta, id)
+	if s.Detached {
+		job.SetMeta(nomad.DetachedMeta, "1")
+	}
 	job.Constraints = spec.PriceConstraints()
 	task.Constraints = spec.HostConstraints()
-	s.addInit(task)
+	s.addInit(job, task)
+	if s.Network == "bridge" && s.NetworkOptional {
+		task.Constrain(api.NewConstraint(bridgeAttribute, api.ConstraintAttributeIsSet, ""))
+	}
 
 	// One more file is the one being written. Nomad wants more disk reserved than a log may take.
 	files := (s.LogBufferMiB+logFileMiB-1)/logFileMiB + 1
@@ -101,7 +118,7 @@ func (s *Spec) jobSpec(name string) *jobspec.Spec {
 	spec := &jobspec.Spec{
 		Name: name, Namespace: s.Namespace, GroupName: "run", TaskName: taskName, Batch: true,
 		Image: s.Image, Command: s.Command, Env: s.Env, PullLimit: s.PullLimit, Network: s.Network,
-		CPU: s.CPU, MemoryMiB: s.MemoryMiB, GPUs: s.GPUs, GPUPattern: s.GPUModel,
+		CPU: s.CPU, MemoryMiB: s.MemoryMiB, GPUs: s.GPUs, GPUPattern: s.GPUModel, GPUMemoryMiB: s.GPUMemoryMiB,
 		MaxPrice: s.MaxPrice, Budget: s.Budget, MaxHourly: s.MaxHourly,
 		Secrets: s.Secrets, AuthSecret: s.AuthSecret, Suppliers: s.Suppliers, Reach: s.Reach,
 		Models: s.Models, CacheBytes: s.ModelBytes,
@@ -114,19 +131,31 @@ func (s *Spec) jobSpec(name string) *jobspec.Spec {
 
 // addInit puts the driver's init before the command, where the run needs it. Other runs work on
 // hosts of every version.
-func (s *Spec) addInit(task *api.Task) {
-	if !s.transfers() && s.TimeLimit == 0 {
+func (s *Spec) addInit(job *api.Job, task *api.Task) {
+	config := batchinit.Config{AwaitStart: s.transfers(), AwaitRelease: s.fetches(), Stdin: s.Stdin, TimeLimit: s.TimeLimit,
+		BucketIn: bucket.IsURL(s.In), BucketOut: bucket.IsURL(s.Out)}
+	if bucket.IsURL(s.Checkpoint) {
+		config.CheckpointEvery = max(s.CheckpointEvery, time.Second)
+	}
+	if config == (batchinit.Config{}) {
 		return
 	}
-	config, _ := json.Marshal(batchinit.Config{AwaitStart: s.transfers(), AwaitRelease: s.fetches(), Stdin: s.Stdin, TimeLimit: s.TimeLimit}) // plain fields can't fail
-	task.Env[batchinit.ConfigVariable] = string(config)
+	text, _ := json.Marshal(config) // plain fields can't fail
+	task.Env[batchinit.ConfigVariable] = string(text)
 	task.Constrain(jobspec.Require("batch_init", ">=", fmt.Sprint(batchinit.Version)))
 	volumes := []string{}
-	for _, d := range s.dirs() {
+	for _, d := range s.allDirs() {
 		volumes = append(volumes, "local/"+d.name+":"+d.remote())
+		if bucket.IsURL(d.local) {
+			job.SetMeta(bucket.AreaMeta+d.name, d.local)
+		}
 	}
 	task.Config["init"], task.Config["volumes"] = true, volumes
-	if s.fetches() {
+	if config.UsesBuckets() {
+		job.SetMeta(bucket.SecretMeta, s.BucketSecret)
+		task.Constrain(jobspec.Require("buckets", ">=", "1"))
+	}
+	if s.fetches() || config.StoresInBucket() {
 		task.KillTimeout = new(killTimeout)
 	}
 }

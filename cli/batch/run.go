@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"strings"
 	"time"
 
 	"github.com/hashicorp/nomad/api"
@@ -64,6 +65,7 @@ func (r *Runner) Submit(ctx context.Context, s *Spec) (name string, err error) {
 
 func (r *Runner) submit(ctx context.Context, s *Spec) (*submission, error) {
 	s.Namespace = cmp.Or(s.Namespace, r.namespace)
+	r.settleNetwork(ctx, s)
 	j := s.Job()
 	sub := &submission{nomad: r.nomad, spec: s, name: *j.ID, runID: j.Meta[runMeta]}
 	asking, cancel := context.WithTimeout(ctx, callTimeout)
@@ -91,6 +93,28 @@ func (r *Runner) submit(ctx context.Context, s *Spec) (*submission, error) {
 	}
 	sub.index = resp.JobModifyIndex
 	return sub, nil
+}
+
+// settleNetwork gives up an optional bridge network if that is all that keeps the run from a host, and says so.
+func (r *Runner) settleNetwork(ctx context.Context, s *Spec) {
+	if !s.NetworkOptional {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	plan, _, err := r.nomad.Jobs().Plan(s.Job(), false, (&api.WriteOptions{Namespace: s.Namespace}).WithContext(ctx))
+	if err != nil || lacksOnlyRoom(plan.FailedTGAllocs) { // the registration reports the error
+		return
+	}
+	for _, metric := range plan.FailedTGAllocs {
+		for constraint := range metric.ConstraintFiltered {
+			if strings.HasPrefix(constraint, bridgeAttribute) {
+				s.Network = ""
+				_, _ = fmt.Fprintln(r.err, "no host that fits can make a bridge network, so the command may have no internet; --network bridge waits for one")
+				return
+			}
+		}
+	}
 }
 
 // Run submits the job and follows it to its end. It returns the command's exit code if the
@@ -150,7 +174,7 @@ func (s *submission) stop(ctx context.Context) error {
 			return nil
 		}
 		if forbidden(err) || !pause(ctx, time.Second) {
-			return fmt.Errorf("the job may still run and be billed; `nomad job stop -namespace %s %s` stops it: %w", s.spec.Namespace, s.name, err)
+			return fmt.Errorf("the job may still run and be billed; `joule stop %s` stops it: %w", s.name, err)
 		}
 	}
 }

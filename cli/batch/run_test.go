@@ -134,3 +134,19 @@ func TestSpoolTakesOutputThatNobodyReadsYet(t *testing.T) {
 	}
 	s.close()
 }
+
+func TestOnlyHostsThatCanGetARunWithBuckets(t *testing.T) {
+	job := (&Spec{In: "src", Out: "s3://lab/run7", Checkpoint: "s3://lab/ckpt", BucketSecret: "LAB", Network: "bridge", NetworkOptional: true}).Job()
+	text, _ := json.Marshal(job)
+	for _, want := range []string{
+		`{"LTarget":"${attr.driver.joule.buckets}","RTarget":"1"`, `"LTarget":"${attr.plugins.cni.version.bridge}"`, `"Mode":"bridge"`,
+		`"joule_bucket_out":"s3://lab/run7"`, `"joule_bucket_secret":"LAB"`, `{\"await_start\":true,\"bucket_out\":true,`,
+	} {
+		if !strings.Contains(string(text), want) {
+			t.Errorf("the job lacks %s:\n%s", want, text)
+		}
+	}
+	if job.Meta["joule_bucket_in"] != "" || job.TaskGroups[0].Tasks[0].Config["secrets"] != nil {
+		t.Errorf("the job names a local directory as a bucket, or gives the key to the task:\n%s", text)
+	}
+}

@@ -104,7 +104,7 @@ func (a *attempt) awaitCommand(ctx context.Context) {
 		if slices.ContainsFunc(files, func(f api.AllocFileInfo) bool { return f.Name == batchinit.EndedFile }) {
 			return
 		}
-		if a.spec.Checkpoint != "" && time.Since(last) >= a.spec.CheckpointEvery {
+		if isLocal(a.spec.Checkpoint) && time.Since(last) >= a.spec.CheckpointEvery {
 			saved = a.saveCheckpoint(ctx, saved)
 			last = time.Now()
 		}

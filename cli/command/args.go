@@ -77,7 +77,7 @@ func (a *arranger) read(words []string) {
 
 // isRun reports whether the command takes an image and then another program's command line.
 func (a *arranger) isRun() bool {
-	return len(a.path) == 1 && (a.path[0] == "run" || a.path[0] == "map" || a.path[0] == "exec")
+	return len(a.path) == 1 && slices.Contains([]string{"run", "map", "exec", "ssh"}, a.path[0])
 }
 
 // word takes the next command of the path or an argument.

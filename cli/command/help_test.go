@@ -40,7 +40,7 @@ func TestCompletion(t *testing.T) {
 	for typed, want := range map[string]string{
 		"lo":                "login logout logs",
 		"-o json host inv":  "invitation",
-		"deploy img --gp":   "--gpu --gpus",
+		"deploy img --gp":   "--gpu --gpu-memory --gpus",
 		"bill --output ":    "",
 		"run --in ":         "",
 		"secret set name x": "",

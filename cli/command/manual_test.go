@@ -29,6 +29,7 @@ var manuals = map[string]string{
 	"pay": "docs/reference/customer-commands.md", "env": "docs/reference/customer-commands.md", "whoami": "docs/reference/customer-commands.md", "version": "docs/reference/customer-commands.md", "completion": "docs/reference/customer-commands.md",
 
 	"deploy": "docs/reference/customer-commands.md", "apps": "docs/reference/customer-commands.md", "logs": "docs/reference/customer-commands.md", "top": "docs/reference/customer-commands.md", "scale": "docs/reference/customer-commands.md",
+	"ssh": "docs/reference/customer-commands.md", "forward": "docs/reference/customer-commands.md",
 	"db": "docs/reference/customer-commands.md", "exec": "docs/reference/customer-commands.md", "releases": "docs/reference/customer-commands.md",
 	"rollback": "docs/reference/customer-commands.md", "stop": "docs/reference/customer-commands.md", "secret": "docs/reference/customer-commands.md", "key": "docs/reference/customer-commands.md", "map": "docs/reference/customer-commands.md", "market": "docs/reference/customer-commands.md", "estimate": "docs/reference/customer-commands.md", "mcp": "docs/reference/customer-commands.md",
 

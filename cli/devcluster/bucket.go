@@ -46,7 +46,7 @@ func (b *bucket) close() error {
 }
 
 // serveBucket runs an S3 server that tasks with a network reach, and writes the variables for `joule db create`
-// into a file.
+// and `joule run` into a file.
 func serveBucket(ctx context.Context, dir string) (*bucket, error) {
 	key := rand.Text()
 	server, certificate, err := devbucket.New(bridgeAddress, key)
@@ -63,10 +63,10 @@ func serveBucket(ctx context.Context, dir string) (*bucket, error) {
 	}
 	caFile := filepath.Join(dir, "bucket.pem")
 	envFile := filepath.Join(dir, "bucket.env")
-	env := fmt.Sprintf("export JOULE_BUCKET=https://%s/backups AWS_ACCESS_KEY_ID=%s AWS_SECRET_ACCESS_KEY=%[2]s AWS_CA_BUNDLE=%s\n", ln.Addr(), key, caFile)
+	env := fmt.Sprintf("export JOULE_BUCKET=https://%s/backups AWS_ACCESS_KEY_ID=%s AWS_SECRET_ACCESS_KEY=%[2]s AWS_CA_BUNDLE=%[3]s AWS_ENDPOINT_URL_S3=https://%[1]s\n", ln.Addr(), key, caFile)
 	if err := errors.Join(os.WriteFile(caFile, certificate, 0o644), os.WriteFile(envFile, []byte(env), 0o644)); err != nil {
 		return nil, errors.Join(err, ln.Close())
 	}
 	go func() { _ = server.ServeTLS(ln, "", "") }() // ends with Close
-	return &bucket{addr: ln.Addr().String(), hint: ". " + envFile + "  (for joule db create)", server: server}, nil
+	return &bucket{addr: ln.Addr().String(), hint: ". " + envFile + "  (for joule db create, and s3:// in joule run)", server: server}, nil
 }

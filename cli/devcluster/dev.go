@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"github.com/joulecloud/joule/jobs"
@@ -149,7 +150,7 @@ func (o *devOptions) run(ctx context.Context, dir string, out io.Writer) (err er
 	c, err := Start(startCtx, Config{
 		Dir: dir, LogDir: filepath.Join(dir, "logs"), Programs: o.Programs, Hosts: hosts, Registries: append(o.registries, registry, "*"),
 		Servers: o.servers, Tokens: o.tokens, NoACLs: !o.acls, SettlementAddr: o.settlement, NomadAddr: o.nomad,
-		GatewayDomain: devDomain, GatewayAddr: gateway, Out: out,
+		GatewayDomain: devDomain, GatewayAddr: gateway, Out: out, Reachable: strings.Fields(bucket.addr),
 	})
 	if err != nil {
 		return err

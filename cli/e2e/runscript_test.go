@@ -250,6 +250,13 @@ func TestRunInABridgeNetwork(t *testing.T) {
 		succeed(t, err)
 	}()
 	u.command(t, "--network", "bridge", "interfaces").prints("2\n")
+	byDefault := u.command(t, "env=NOMAD_TASK_NAME")
+	byDefault.prints("main\n")
+	job, _, err := u.cluster.NomadAPI.Jobs().Info(byDefault.name, &api.QueryOptions{Namespace: "acme"})
+	succeed(t, err)
+	if networks := job.TaskGroups[0].Networks; len(networks) != 1 || networks[0].Mode != "bridge" {
+		t.Errorf("without --network: got %v, want a bridge: %s", networks, byDefault.said.String())
+	}
 }
 
 // A drain leaves a batch task alone until its deadline. One that is cut off then goes on from its

@@ -74,7 +74,7 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 		return err
 	}
 	sc.Secrets, sc.BucketJobs, sc.JobMetrics = allocs, allocs, metrics.JobsHandler
-	sc.APIKeys = allocs
+	sc.APIKeys, sc.EndedRuns = allocs, allocs.EndedRuns
 	if sc.SecretsKey, err = cfg.secretsKey(); err != nil {
 		return err
 	}

@@ -6,9 +6,6 @@ import (
 	"github.com/hashicorp/nomad/api"
 )
 
-// DetachedMeta is the key of a job's metadata that marks a run which no client follows. Its customer is notified when it ends.
-const DetachedMeta = "joule_detached"
-
 // BucketJob is what decides which bucket requests a task's host may make.
 type BucketJob struct {
 	Namespace string

@@ -2,6 +2,7 @@ package nomad
 
 import (
 	"cmp"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -16,6 +17,24 @@ const (
 	cardModel      = "${device.model}"
 	supplierTarget = "${attr.driver.joule.supplier}"
 )
+
+// CardMemory is the target of a constraint on a GPU's memory.
+const CardMemory = "${device.attr.memory}"
+
+var sizePattern = regexp.MustCompile(`^(\d{1,9}) ?([MG])iB$`)
+
+// MiBOf reads the operand of a constraint on CardMemory. It returns 0 unless that is a whole number of MiB or GiB.
+func MiBOf(operand string) int {
+	m := sizePattern.FindStringSubmatch(operand)
+	if m == nil {
+		return 0
+	}
+	n, _ := strconv.Atoi(m[1]) // the pattern has checked it
+	if m[2] == "G" {
+		return n << 10
+	}
+	return n
+}
 
 // constraint is a job's constraint, judged as Nomad's scheduler does.
 type constraint struct {

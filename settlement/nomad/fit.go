@@ -31,7 +31,7 @@ type Need struct {
 
 type taskNeed struct {
 	mhz, cores, memoryMiB int64
-	gpus                  int
+	gpus, cardMemoryMiB   int
 	cardConstraints       []constraint
 	maxPrices             dimension.Prices
 	hostRoot, pooled      bool
@@ -118,7 +118,14 @@ func (n *Need) addTask(g *api.TaskGroup, t *api.Task) error {
 		hostRoot: t.Config["image"] == nil, pooled: pool != nil, demand: demandOf(g, t)}
 	for _, d := range present(r.Devices) {
 		need.gpus += int(min(valueOr(d.Count, 1), 1<<10))
-		constraints := slices.Clone(d.Constraints)
+		var constraints []*api.Constraint
+		for _, c := range present(d.Constraints) {
+			if c.LTarget == CardMemory && c.Operand == ">=" && MiBOf(c.RTarget) > 0 {
+				need.cardMemoryMiB = max(need.cardMemoryMiB, MiBOf(c.RTarget))
+				continue
+			}
+			constraints = append(constraints, c)
+		}
 		if model := path.Base(d.Name); model != "gpu" { // vendor/gpu/model
 			constraints = append(constraints, api.NewConstraint(cardModel, "=", model))
 		}
@@ -181,7 +188,7 @@ func (t *taskNeed) mhzOn(node *Node) int64 {
 }
 
 func (t *taskNeed) suits(c card) bool {
-	return !slices.ContainsFunc(t.cardConstraints, func(rule constraint) bool { return !rule.holds(c.model, true) })
+	return c.memoryMiB >= t.cardMemoryMiB && !slices.ContainsFunc(t.cardConstraints, func(rule constraint) bool { return !rule.holds(c.model, true) })
 }
 
 func (n *Need) ruledOut(node *Node) string {

@@ -6,7 +6,7 @@ import (
 )
 
 var roomyNode = &Node{Open: true, Total: Amount{MilliCores: 4000}, room: room{totalMHz: 10_000, mhz: 8000, memoryMiB: 3000,
-	cards:  map[string]card{"a": {"NVIDIA A100", false}, "b": {"NVIDIA H100", true}},
+	cards:  map[string]card{"a": {"NVIDIA A100", 40960, false}, "b": {"NVIDIA H100", 81559, true}},
 	values: map[string]string{"${attr.driver.joule.price.gpu}": "10.00", "${attr.driver.joule.supplier}": "west-dc"}}}
 
 func constrained(target, operator, value string) string {
@@ -15,6 +15,10 @@ func constrained(target, operator, value string) string {
 
 func withCard(pattern string) string {
 	return `"Resources": {"Devices": [{"Name": "nvidia/gpu", ` + constrained("device.model", "regexp", pattern) + `}]}`
+}
+
+func withCardMemory(least string) string {
+	return `"Resources": {"Devices": [{"Name": "nvidia/gpu", ` + constrained("device.attr.memory", ">=", least) + `}]}`
 }
 
 func jobWith(fields string) string {
@@ -34,6 +38,10 @@ var fitCases = [][2]string{
 	{constrained("attr.driver.joule.supplier", "set_contains", "a, west-dc"), "of another supplier"},
 	{constrained("attr.driver.joule.charges.disk", "!=", "true"), "5 []"},
 	{constrained("attr.cpu.arch", "=", "arm64"), "5 [${attr.cpu.arch} = arm64]"},
+	{withCardMemory("40 GiB"), "1 []"},
+	{withCardMemory("40961 MiB"), "whose GPUs are in use"},
+	{withCardMemory("96 GiB"), "without such a GPU"},
+	{withCardMemory("96 GB"), "1 [${device.attr.memory} >= 96 GB]"},
 	{withCard("A100"), "1 []"},
 	{withCard(`A10\b`), "without such a GPU"},
 	{withCard("H100"), "whose GPUs are in use"},

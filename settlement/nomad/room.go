@@ -15,8 +15,9 @@ type room struct {
 }
 
 type card struct {
-	model string
-	taken bool
+	model     string
+	memoryMiB int // 0: unknown
+	taken     bool
 }
 
 func roomOf(s *api.NodeListStub, allocs []*api.AllocationListStub) room {
@@ -31,7 +32,7 @@ func roomOf(s *api.NodeListStub, allocs []*api.AllocationListStub) room {
 	for _, d := range has.Devices {
 		for _, in := range d.Instances {
 			if d.Type == "gpu" && in.Healthy {
-				r.cards[in.ID] = card{model: d.Name}
+				r.cards[in.ID] = card{model: d.Name, memoryMiB: memoryOf(d)}
 			}
 		}
 	}
@@ -40,12 +41,21 @@ func roomOf(s *api.NodeListStub, allocs []*api.AllocationListStub) room {
 			r.mhz, r.memoryMiB = r.mhz-t.Cpu.CpuShares, r.memoryMiB-t.Memory.MemoryMB
 			for _, d := range t.Devices {
 				for _, id := range d.DeviceIDs {
-					r.cards[id] = card{d.Name, true}
+					r.cards[id] = card{d.Name, r.cards[id].memoryMiB, true}
 				}
 			}
 		}
 	}
 	return r
+}
+
+// memoryOf returns the MiB of each of a group's cards, as Joule's device plugin publishes them; 0: unknown.
+func memoryOf(d *api.NodeDeviceResource) int {
+	memory := d.Attributes["memory"]
+	if memory == nil || memory.Unit != "MiB" {
+		return 0
+	}
+	return int(valueOr(memory.IntVal, 0))
 }
 
 // Taken returns a copy of a node that has one more allocation of the group.
@@ -58,7 +68,7 @@ func (n *Need) Taken(node *Node) *Node {
 		left := t.gpus
 		for id, c := range after.room.cards {
 			if left > 0 && !c.taken && t.suits(c) {
-				after.room.cards[id] = card{model: c.model, taken: true}
+				after.room.cards[id] = card{c.model, c.memoryMiB, true}
 				left--
 			}
 		}
@@ -72,7 +82,7 @@ func (n *Node) Emptied() *Node {
 	empty.room.mhz, empty.room.memoryMiB = n.room.emptyMHz, n.room.emptyMiB
 	empty.room.cards = map[string]card{}
 	for id, c := range n.room.cards {
-		empty.room.cards[id] = card{model: c.model}
+		empty.room.cards[id] = card{model: c.model, memoryMiB: c.memoryMiB}
 	}
 	return &empty
 }

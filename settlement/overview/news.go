@@ -6,6 +6,7 @@ import (
 
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/ledger"
+	"github.com/joulecloud/joule/settlement/nomad"
 	"github.com/joulecloud/joule/settlement/order"
 )
 
@@ -15,7 +16,7 @@ type Notice struct {
 	Code  string
 	Text  string
 	Event bool        // it has happened, unlike a condition, which may pass
-	At    ledger.Time // of a payout; else 0
+	At    ledger.Time // of a payout or a run's end; else 0
 }
 
 // News is what a party should know now.
@@ -48,6 +49,9 @@ func (o *Overview) News(ctx context.Context, party ledger.Party, name string) (n
 			news.Notices = append(news.Notices, alertNotice(a))
 		}
 	}
+	if party == ledger.PartyCustomer {
+		o.addEndedRuns(ctx, name, &news)
+	}
 	now := o.now()
 	err = o.payouts.each(ctx, o, func(l *ledger.Ledger, id uint32) (exists, keep bool) {
 		w, exists := l.Withdrawal(ledger.WithdrawalID(id))
@@ -61,6 +65,35 @@ func (o *Overview) News(ctx context.Context, party ledger.Party, name string) (n
 		return true, recent
 	})
 	return news, err
+}
+
+// addEndedRuns adds the detached runs of a customer that Nomad still knows.
+func (o *Overview) addEndedRuns(ctx context.Context, customer string, news *News) {
+	if o.src.EndedRuns == nil {
+		return
+	}
+	c, err := o.customer(ctx, customer)
+	if err != nil {
+		news.Partial = true
+		return
+	}
+	runs, err := o.ended.ask(o.timing, c.Namespace, func(ctx context.Context) ([]nomad.EndedRun, error) { return o.src.EndedRuns(ctx, c.Namespace) })(ctx)
+	news.Partial = news.Partial || err != nil
+	for _, run := range runs {
+		news.Notices = append(news.Notices, runNotice(run))
+	}
+}
+
+func runNotice(run nomad.EndedRun) Notice {
+	// A run that couldn't start may still be tried on another host, so its notice waits as a condition does.
+	n := Notice{Cause: fmt.Sprintf("run %q %q %s", run.Job, run.ID, run.Alloc), Code: "run_ended", Event: run.Began, At: ledger.Time(run.At.UnixMilli())}
+	n.Text = fmt.Sprintf("The run %s has ended with exit code 0.", phrase(run.Job))
+	if run.Failure != "" {
+		n.Code = "run_failed"
+		n.Text = fmt.Sprintf("The run %s has not succeeded: %s.", phrase(run.Job), phrase(run.Failure))
+	}
+	n.Text += fmt.Sprintf("\n`joule logs %s` shows its output.", phrase(run.Job))
+	return n
 }
 
 func alertNotice(a *joulev1.Alert) Notice {

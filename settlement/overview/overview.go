@@ -88,6 +88,8 @@ type Sources struct {
 	Owed     func(context.Context) (map[ledger.AccountID]ledger.NUSD, error) // to suppliers, by their accounts
 
 	PastJob func(context.Context, ledger.CustomerID, string) (ledger.Job, error) // sums up a job that the ledger has forgotten; may be nil
+
+	EndedRuns func(ctx context.Context, namespace string) ([]nomad.EndedRun, error) // may be nil
 }
 
 // Overview answers the procedures of overview.proto. It is safe for concurrent use.
@@ -100,6 +102,7 @@ type Overview struct {
 	nodes    cache[struct{}, map[string]*nomad.Node]
 	unplaced cache[struct{}, []nomad.Unplaced]
 	jobs     cache[string, map[string]*nomad.Job]
+	ended    cache[string, []nomad.EndedRun]
 	logs     cache[logKey, []byte]
 	sizes    cache[ledger.PoolID, *joulev1.MovesResponse]
 	owed     cache[struct{}, map[ledger.AccountID]ledger.NUSD]

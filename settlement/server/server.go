@@ -101,6 +101,7 @@ type Config struct {
 	Membership  func() *joulev1.Membership       // see cluster.Agent.Membership
 	Services    Services                         // nil: it tells gateways nothing
 	BucketJobs  BucketJobs
+	EndedRuns   func(ctx context.Context, namespace string) ([]nomad.EndedRun, error) // nil: nobody is told of them
 	NewHosts    NewHosts
 	Courier     courier.Courier
 	Drainer     Drainer

@@ -45,7 +45,7 @@ func deployCommands(b *frame.Builder) []*cli.Command {
 			Description: "Example: joule scale shop --min 2 --max 10"}),
 		b.Command(frame.Leaf{Name: "rollback", Usage: "roll an app back to an earlier version", Args: []string{"APP", "[VERSION]"}, Flags: rolloutFlags(), Run: rollback,
 			Description: "Without VERSION, returns to the last different image or configuration, at the current size. Keeps the current task count, domains, prices, budget and suppliers. A second rollback undoes the first."}),
-		b.Command(frame.Leaf{Name: "stop", Usage: "stop an app", Args: []string{"APP"}, Flags: []cli.Flag{frame.CustomerFlag()}, Run: stopApp}),
+		b.Command(frame.Leaf{Name: "stop", Usage: "stop an app, a run, or all runs with a label", Args: []string{"APP"}, Flags: []cli.Flag{frame.CustomerFlag()}, Run: stopApp}),
 	}
 }
 
@@ -191,6 +191,9 @@ func scale(in *frame.Invocation) error {
 }
 
 func stopApp(in *frame.Invocation) error {
+	if runs := findRuns(in); len(runs) > 0 {
+		return stopRuns(in, runs)
+	}
 	return withApp(in, in.Arg(0), true, func(d *app.Deployment) error {
 		out, err := d.Stop(in.CLI.Context)
 		if err != nil {

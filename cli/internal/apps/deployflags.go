@@ -98,11 +98,11 @@ func given(in *frame.Invocation, flag string, into *string) bool {
 }
 
 func readNumbers(in *frame.Invocation, s *app.Spec) error {
-	r, err := readResources(in, resources{s.CPU, s.MemoryMiB, s.GPUs, s.GPU}, appResources)
+	r, err := readResources(in, resources{s.CPU, s.MemoryMiB, s.GPUs, s.GPU, s.GPUMemoryMiB}, appResources)
 	if err != nil {
 		return err
 	}
-	s.CPU, s.MemoryMiB, s.GPUs, s.GPU = r.cpu, r.memoryMiB, r.gpus, r.gpu
+	s.CPU, s.MemoryMiB, s.GPUs, s.GPU, s.GPUMemoryMiB = r.cpu, r.memoryMiB, r.gpus, r.gpu, r.gpuMemoryMiB
 	d := app.Default()
 	for _, n := range []numberFlag{
 		{"min", 0, 256, d.Min, &s.Min},

@@ -15,11 +15,25 @@ import (
 )
 
 func execCommand(b *frame.Builder) *cli.Command {
-	return b.Command(frame.Leaf{Name: "exec", Usage: "open a shell, or run a command, in a serving task of an app", Args: []string{"APP", "[COMMAND…]"},
+	return b.Command(frame.Leaf{Name: "exec", Usage: "open a shell, or run a command, in a run or a serving task of an app", Args: []string{"APP", "[COMMAND…]"},
 		Description: "Exits with the command's exit code. Example: joule exec shop ls -l /app", Flags: []cli.Flag{frame.CustomerFlag()}, Run: execInApp})
 }
 
 func execInApp(in *frame.Invocation) error {
+	return withTask(in, func(nomad *app.Client, s app.Session) error {
+		s.Command = in.Args[1:]
+		if len(s.Command) == 0 {
+			s.Command = []string{"sh", "-c", "if command -v bash >/dev/null; then exec bash; fi; exec sh"}
+		}
+		return attach(in, nomad, s)
+	})
+}
+
+// withTask runs do on the running task of the run or app that the first argument names.
+func withTask(in *frame.Invocation, do func(*app.Client, app.Session) error) error {
+	if runs := findRuns(in); len(runs) > 0 {
+		return withRunsTask(in, runs, do)
+	}
 	return withRunningApp(in, func(d *app.Deployment) error {
 		alloc, err := servingAllocation(in, d)
 		if err != nil {
@@ -28,11 +42,7 @@ func execInApp(in *frame.Invocation) error {
 		if alloc == "" {
 			return frame.Failf(frame.ExitUnavailable, "`joule apps "+d.Name+"` says why", "no task of %s is serving", d.Name)
 		}
-		command := in.Args[1:]
-		if len(command) == 0 {
-			command = []string{"sh", "-c", "if command -v bash >/dev/null; then exec bash; fi; exec sh"}
-		}
-		return attach(in, d.Nomad, app.Session{Allocation: alloc, Task: "app", Command: command})
+		return do(d.Nomad, app.Session{Allocation: alloc, Task: "app"})
 	})
 }
 
@@ -47,14 +57,7 @@ func servingAllocation(in *frame.Invocation, d *app.Deployment) (string, error) 
 		}
 		return "", err
 	}
-	var allocs []*api.AllocationListStub
-	_, err := d.Nomad.Read(in.CLI.Context, "/v1/job/"+d.Name+"/allocations", &allocs)
-	for _, a := range allocs {
-		if a.ClientStatus == api.AllocClientStatusRunning && a.DesiredStatus == api.AllocDesiredStatusRun {
-			return a.ID, nil
-		}
-	}
-	return "", err
+	return d.Nomad.RunningAllocation(in.CLI.Context, d.Name)
 }
 
 // poolMembers returns the members of a job's pool; none if it has no open lease.

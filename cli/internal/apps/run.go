@@ -15,6 +15,7 @@ import (
 
 	"github.com/joulecloud/joule/cli/app"
 	"github.com/joulecloud/joule/cli/internal/frame"
+	"github.com/joulecloud/joule/internal/bucket"
 	"github.com/joulecloud/joule/settlement/dimension"
 	"github.com/joulecloud/joule/settlement/money"
 	"github.com/joulecloud/joule/settlement/textfile"
@@ -33,12 +34,14 @@ func runCommand(b *frame.Builder) *cli.Command {
 			&cli.StringFlag{Name: "gpu-model", Usage: "regular expression `PATTERN` for the GPU model, such as 'A100|H100'; replaces --gpu"},
 			&cli.GenericFlag{Name: "env", Value: &frame.Verbatim{}, Usage: "environment variable, as `NAME=VALUE`; may be repeated"},
 			&cli.StringFlag{Name: "label", Usage: "`LABEL` that groups runs: joule bill --job LABEL bills them together"},
-			&cli.StringFlag{Name: "network", Usage: "network `MODE`: bridge (internet access), host or none (default: host if the supplier allows it, otherwise none)"},
+			&cli.StringFlag{Name: "network", Usage: "network `MODE`: bridge (internet access), host or none (default bridge)"},
+			frame.TextFlag("only-suppliers", "run only on hosts of the suppliers with these `NAMES`"),
 			&cli.BoolFlag{Name: "stdin", Aliases: []string{"i"}, Usage: "pass standard input to the command"},
-			&cli.StringFlag{Name: "in", Usage: "`DIR` to copy to /in before the command starts"},
-			&cli.StringFlag{Name: "out", Usage: "`DIR` to copy /out to after the command exits"},
-			&cli.StringFlag{Name: "checkpoint", Usage: "`DIR` for a copy of /checkpoint, from which the command resumes if its host is lost"},
+			&cli.StringFlag{Name: "in", Usage: "`DIR` or s3://BUCKET/PREFIX to copy to /in before the command starts"},
+			&cli.StringFlag{Name: "out", Usage: "`DIR` or s3://BUCKET/PREFIX to copy /out to after the command exits"},
+			&cli.StringFlag{Name: "checkpoint", Usage: "`DIR` or s3://BUCKET/PREFIX for a copy of /checkpoint, from which the command resumes if its host is lost"},
 			&cli.StringFlag{Name: "checkpoint-every", Value: "30s", Usage: "`TIME` between copies of /checkpoint"},
+			frame.TextFlag("bucket-secret", "the `NAME` of the secret with the key for s3:// URLs (default: the key in the AWS_ variables, which is stored as a secret)"),
 			&cli.StringFlag{Name: "time-limit", Usage: "stop the command after this `TIME`, such as 2h"},
 			&cli.StringFlag{Name: "max-wait", Usage: "maximum `TIME` to wait for the command to start"},
 			&cli.StringFlag{Name: "log-buffer", Usage: "`MIB` of output that the host buffers until it is fetched (default 280)"},
@@ -71,6 +74,10 @@ func runJob(in *frame.Invocation) error {
 	if err := readJobTransfers(in, &o); err != nil {
 		return err
 	}
+	if err := checkBuckets(in, &o); err != nil {
+		return err
+	}
+	o.Suppliers = app.List(in.CLI.String("only-suppliers"))
 	var err error
 	o.Budget = in.CLI.String("budget")
 	if o.Budget != "" {
@@ -94,7 +101,8 @@ func runJob(in *frame.Invocation) error {
 	if err := readJobAccess(in, &o); err != nil {
 		return err
 	}
-	o.KeepOutput = o.Detach
+	o.KeepOutput, o.Detached = o.Detach, o.Detach
+	guardPrivateFiles(in, &o)
 	o.Nomad = in.NomadConfig()
 	name, exit, err := in.Deps.RunJob(in.CLI.Context, o)
 	switch {
@@ -117,6 +125,7 @@ func readJobResources(in *frame.Invocation, o *frame.JobOptions) error {
 		return err
 	}
 	o.CPU, o.MemoryMiB, o.GPUs, o.GPUModel = r.cpu, r.memoryMiB, r.gpus, app.GPUPattern(r.gpu)
+	o.GPUMemoryMiB = r.gpuMemoryMiB
 	switch pattern := in.CLI.String("gpu-model"); {
 	case pattern == "":
 	case in.CLI.IsSet("gpu"):
@@ -180,6 +189,9 @@ func readJobText(in *frame.Invocation, o *frame.JobOptions) error {
 	if in.CLI.IsSet("network") && !slices.Contains([]string{"bridge", "host", "none"}, o.Network) {
 		return frame.Invalidf("", "--network: must be bridge, host or none (got %q)", frame.Short(o.Network))
 	}
+	if o.Network == "" && os.Getenv("JOULE_NETWORK") != "none" { // as for an app, the variable's "none" asks for no network
+		o.Network, o.NetworkOptional = "bridge", true
+	}
 	return nil
 }
 
@@ -198,7 +210,9 @@ func readJobTimes(in *frame.Invocation, o *frame.JobOptions) error {
 	return cmp.Or(read("time-limit", &o.TimeLimit), read("max-wait", &o.MaxWait), read("checkpoint-every", &o.CheckpointEvery))
 }
 
-// readJobTransfers reads the flags that need `joule run` to stay attached.
+const hintDetach = "a detached run takes s3://BUCKET/PREFIX for --in, --out and --checkpoint"
+
+// readJobTransfers reads the flags for files, and the others that need `joule run` to stay attached.
 func readJobTransfers(in *frame.Invocation, o *frame.JobOptions) error {
 	// The init and its requests count as the task's memory.
 	const leastMemoryMiB = 32
@@ -208,8 +222,8 @@ func readJobTransfers(in *frame.Invocation, o *frame.JobOptions) error {
 		case !in.CLI.IsSet(flag), flag == "stdin" && !o.Stdin:
 		case in.CLI.String(flag) == "":
 			return frame.Invalidf("", "--%s: must not be empty", flag)
-		case o.Detach:
-			return frame.Invalidf("", "--%s: can't be combined with --detach, because it needs joule run to keep running", flag)
+		case o.Detach && !bucket.IsURL(in.CLI.String(flag)):
+			return frame.Invalidf(hintDetach, "--%s: can't be combined with --detach, because it needs joule run to keep running", flag)
 		case flag != "max-wait" && o.MemoryMiB < leastMemoryMiB:
 			return frame.Invalidf("", "--memory: must be at least %d with --%s (got %d)", leastMemoryMiB, flag, o.MemoryMiB)
 		}

@@ -1,12 +1,16 @@
 package apps
 
 import (
+	"cmp"
+	"maps"
 	"slices"
+	"strings"
 
 	"github.com/urfave/cli/v2"
 
 	"github.com/joulecloud/joule/cli/app"
 	"github.com/joulecloud/joule/cli/internal/frame"
+	"github.com/joulecloud/joule/internal/bucket"
 )
 
 // accessFlags give a run's or a map's tasks their secrets, private images, private services and models.
@@ -33,15 +37,48 @@ func readJobAccess(in *frame.Invocation, o *frame.JobOptions) error {
 	if s.StartLimit != app.Default().StartLimit || in.CLI.IsSet("start-limit") {
 		o.PullLimit = s.StartLimit
 	}
-	if !slices.ContainsFunc([]string{"secret", "auth-secret", "model-secret"}, in.CLI.IsSet) {
+	if !usesBuckets(o) && !slices.ContainsFunc([]string{"secret", "auth-secret", "model-secret"}, in.CLI.IsSet) {
 		return nil
 	}
-	payer, _ := customer(in)
-	if payer == nil || o.Namespace != "" && payer.Namespace != o.Namespace { // the host will report a missing secret
+	payer, err := customer(in)
+	isPayer := err == nil && (o.Namespace == "" || payer.Namespace == o.Namespace)
+	switch {
+	case !isPayer && usesBuckets(o) && o.BucketSecret == "":
+		return cmp.Or(err, frame.Invalidf("", "--customer: missing, and the bucket's key must be stored for the owner of namespace %q", o.Namespace))
+	case !isPayer: // the host will report a missing secret
 		return nil
+	case usesBuckets(o):
+		if err := provideBucketKey(in, payer.Name, o); err != nil {
+			return err
+		}
+		s.Secrets = maps.Collect(maps.All(s.Secrets)) // only to check it: the task doesn't get it
+		s.Secrets["--bucket-secret"] = o.BucketSecret
 	}
+	s.OnlySuppliers = o.Suppliers
 	d := &app.Deployment{Customer: payer, Settlement: in.Client, Timeout: in.Timeout, Explain: in.Explain}
-	var err error
 	o.Suppliers, err = d.SecretsSuppliers(in.CLI.Context, &s)
 	return err
+}
+
+// guardPrivateFiles treats .env files and .git directories in --in as a deploy treats those in a build context.
+func guardPrivateFiles(in *frame.Invocation, o *frame.JobOptions) {
+	if o.In == "" || bucket.IsURL(o.In) {
+		return
+	}
+	sent, ignored := app.PrivateFiles(o.In)
+	o.InOmit = ignored
+	if len(ignored) > 0 {
+		in.Hint("--in leaves out %s, as .dockerignore says", someOf(ignored))
+	}
+	if len(sent) > 0 {
+		in.Hint("--in copies %s to a stranger's host: list them in .dockerignore, and use `joule secret import`", someOf(sent))
+	}
+}
+
+func someOf(names []string) string {
+	const shownMax = 5
+	if len(names) > shownMax {
+		return strings.Join(names[:shownMax], ", ") + " and more"
+	}
+	return strings.Join(names, ", ")
 }

@@ -21,7 +21,8 @@ func secretCommand(b *frame.Builder) *cli.Command {
 	return frame.Group("secret", "manage passwords and keys for tasks, stored outside their jobs",
 		b.Command(frame.Leaf{Name: "set", Usage: "store a secret from standard input or a prompt", Args: []string{"NAME"}, Run: setSecret,
 			Description: "The owner of a host can read the secrets of the tasks that run there. Example: joule secret set API_KEY --only-suppliers west-dc < key.txt",
-			Flags:       []cli.Flag{frame.TextFlag("only-suppliers", `release it only to hosts of the suppliers with these `+"`NAMES`"+`; "" removes the restriction`), frame.CustomerFlag()}}),
+			Flags: []cli.Flag{frame.TextFlag("only-suppliers", `release it only to hosts of the suppliers with these `+"`NAMES`"+`; "" removes the restriction`), frame.CustomerFlag(),
+				frame.SwitchFlag("bucket-key", "store the key in the AWS_ variables, for joule run's s3:// URLs; no host gets it")}}),
 		b.Command(frame.Leaf{Name: "import", Usage: "store each variable of a .env file as a secret", Args: []string{"FILE"}, Run: importSecrets,
 			Flags: []cli.Flag{frame.TextFlag("only-suppliers", "release them only to hosts of the suppliers with these `NAMES`"), frame.CustomerFlag()}}),
 		b.Command(frame.Leaf{Name: "list", Usage: "list secrets, without their values", Flags: []cli.Flag{frame.CustomerFlag()}, Run: listSecrets}),
@@ -59,6 +60,9 @@ func setSecret(in *frame.Invocation) error {
 	}
 	req := &joulev1.SetSecretRequest{Customer: c.Name, Name: in.Arg(0), OnlySuppliers: app.List(in.CLI.String("only-suppliers"))}
 	req.AnySupplier = in.CLI.IsSet("only-suppliers") && len(req.OnlySuppliers) == 0
+	if in.CLI.Bool("bucket-key") {
+		return setBucketKey(in, req)
+	}
 	if req.Value, err = secretValue(in); err != nil {
 		return err
 	}

@@ -43,7 +43,8 @@ func New(host, key string) (_ *http.Server, certificate []byte, _ error) {
 		ErrorLog:          log.New(io.Discard, "", 0),
 		TLSConfig:         &tls.Config{Certificates: []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: private}}},
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			if !strings.Contains(r.Header.Get("Authorization"), "Credential="+key+"/") {
+			presigned := strings.HasPrefix(r.URL.Query().Get("X-Amz-Credential"), key+"/")
+			if !presigned && !strings.Contains(r.Header.Get("Authorization"), "Credential="+key+"/") {
 				http.Error(w, "unknown access key", http.StatusForbidden)
 				return
 			}

@@ -48,18 +48,24 @@ type JobSpec struct {
 	Network             string // "none", "bridge" or "host"; "": what the host gives
 	LogBufferMiB        int    // of each stream that the host keeps
 	Stdin               bool
-	In, Out, Checkpoint string // directories of this machine; "": none
+	In, Out, Checkpoint string // directories of this machine, or s3:// URLs; "": none
 	CheckpointEvery     time.Duration
 	TimeLimit, MaxWait  time.Duration // 0: none
 
 	Secrets    map[string]string // their names, by variable
 	AuthSecret string            // with the registry's login; "": none
-	Suppliers  []string          // that may have the secrets; none: all
+	Suppliers  []string          // whose hosts may run it; none: all
 	Reach      []string          // private names
 	Models     []hostapi.Model
 	ModelBytes int64         // 0: not known
 	PullLimit  time.Duration // 0: the host's default
 	KeepOutput bool          // on the servers
+
+	GPUMemoryMiB    int      // the least of each GPU, as it is sold; 0: any
+	NetworkOptional bool     // if no host can make the bridge network, the run gets what its host gives
+	InOmit          []string // slash paths below In that stay on this machine
+	BucketSecret    string   // the key for the s3:// URLs
+	Detached        bool     // the customer is notified when it ends
 }
 
 // CertificateOptions say what is to be made. Name is the authority's or the

@@ -3,6 +3,7 @@
 package jobspec
 
 import (
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -31,6 +32,7 @@ type Spec struct {
 	CPU, MemoryMiB int
 	GPUs           int
 	GPUPattern     string // a regular expression for the model
+	GPUMemoryMiB   int    // the least of each GPU, as it is sold
 
 	MaxPrice         map[string]string // USD, by dimension
 	Budget           string            // USD
@@ -95,8 +97,22 @@ func (s *Spec) resources() *api.Resources {
 	if s.GPUPattern != "" {
 		gpu.Constraints = []*api.Constraint{api.NewConstraint("${device.model}", "regexp", s.GPUPattern)}
 	}
+	if s.GPUMemoryMiB > 0 {
+		usable := s.GPUMemoryMiB - s.GPUMemoryMiB/gpuReservedShare
+		gpu.Constraints = append(gpu.Constraints, api.NewConstraint(nomad.CardMemory, ">=", fmt.Sprint(usable, " MiB")))
+	}
 	r.Devices = []*api.RequestedDevice{gpu}
 	return r
+}
+
+// gpuReservedShare allows for the part of a card's memory that its driver doesn't report: an L4 is sold with
+// 24 GB, and reports 23,034 MiB.
+const gpuReservedShare = 14
+
+// GPUMemoryOf is the inverse of the constraint that GPUMemoryMiB adds.
+func GPUMemoryOf(c *api.Constraint) int {
+	usable := nomad.MiBOf(c.RTarget)
+	return usable + usable/(gpuReservedShare-1)
 }
 
 // HostConstraints keep the task away from hosts that are too old for its settings, or can't or mustn't run it.
