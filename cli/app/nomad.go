@@ -9,9 +9,11 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/hashicorp/nomad/api"
 
+	"github.com/joulecloud/joule/driver/hostapi"
 	"github.com/joulecloud/joule/settlement/refusal"
 )
 
@@ -58,26 +60,63 @@ type Session struct {
 	Sizes            <-chan api.TerminalSize // nil: it gets no terminal
 }
 
-// Exec runs a command in a task, and returns its exit code.
+// hangUpWait is how long a host may take to confirm that it has killed a command. Older hosts never do.
+const hangUpWait = 5 * time.Second
+
+// Exec runs a command in a task, and returns its exit code. If ctx ends first, the host kills the command.
 func (c *Client) Exec(ctx context.Context, s Session) (int, error) {
 	type result struct {
 		exit int
 		err  error
 	}
+	connected, disconnect := context.WithCancel(context.WithoutCancel(ctx))
+	defer disconnect()
+	sizes := make(chan api.TerminalSize)
+	go passSizes(ctx, connected, s.Sizes, sizes)
 	done := make(chan result, 1)
-	go func() { // Exec ignores ctx while it connects. Without a node's ID, it doesn't dial the host.
-		exit, err := c.nomad.Allocations().Exec(ctx, &api.Allocation{ID: s.Allocation}, s.Task, s.Sizes != nil, s.Command,
-			s.In, s.Out, s.Err, s.Sizes, (&api.QueryOptions{Namespace: c.namespace}).WithContext(ctx))
+	go func() { // Exec ignores its context while it connects. Without a node's ID, it doesn't dial the host.
+		exit, err := c.nomad.Allocations().Exec(connected, &api.Allocation{ID: s.Allocation}, s.Task, s.Sizes != nil, s.Command,
+			s.In, s.Out, s.Err, sizes, (&api.QueryOptions{Namespace: c.namespace}).WithContext(connected))
 		done <- result{exit, err}
 	}()
 	select {
 	case r := <-done:
+		if r.err != nil && ctx.Err() != nil {
+			return 0, ctx.Err()
+		}
 		if r.err != nil {
 			return 0, failure(refusal.ExitUnavailable, "run %s in the task: %v", s.Command[0], r.err)
 		}
 		return r.exit, nil
 	case <-ctx.Done():
-		return 0, ctx.Err()
+	}
+	select {
+	case <-done:
+	case <-time.After(hangUpWait):
+	}
+	return 0, ctx.Err()
+}
+
+// passSizes passes a terminal's sizes on until wanted ends, and then the request to hang up.
+func passSizes(wanted, connected context.Context, from <-chan api.TerminalSize, to chan<- api.TerminalSize) {
+	for size := (api.TerminalSize{}); size.Height != hostapi.ExecHangUp; {
+		select {
+		case next, open := <-from:
+			if !open {
+				from = nil
+				continue
+			}
+			size = next
+		case <-wanted.Done():
+			size.Height = hostapi.ExecHangUp
+		case <-connected.Done():
+			return
+		}
+		select {
+		case to <- size:
+		case <-connected.Done():
+			return
+		}
 	}
 }
 

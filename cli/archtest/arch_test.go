@@ -220,7 +220,7 @@ var table = map[string]rule{
 		ours: append([]string{"driver/batchinit", "driver/internal/transfer", "driver/internal/prover", "driver/internal/paycheck", "internal/pending", "keepalive", "driver/internal/nomadlink", "driver/telemetry", "driver/container", "driver/hostapi", "driver/cdi", "driver/diskuse", "driver/gpu", "driver/image", "driver/machine", "driver/meter", "driver/oci", "driver/owner", "driver/hostcall", "driver/release", "driver/shim",
 			"driver/spool", "driver/session", "driver/standby", "driver/statefile", "driver/traffic", "settlement/textfile", "settlement/wire"}, apis...),
 		theirs: []string{"google.golang.org/protobuf/proto", "github.com/hashicorp/hcl/v2", "golang.org/x/sys/unix"}},
-	"driver/internal/transfer":  {ours: []string{apis[0], "driver/batchinit", "driver/dirstream", "driver/machine", "driver/statefile", "internal/bucket"}, theirs: []string{"golang.org/x/sync/semaphore", "google.golang.org/protobuf"}},
+	"driver/internal/transfer":  {ours: []string{apis[0], "driver/batchinit", "driver/dirstream", "driver/machine", "driver/statefile", "internal/bucket"}, theirs: []string{"golang.org/x/sync/semaphore", "golang.org/x/time/rate", "google.golang.org/protobuf"}},
 	"driver/internal/nomadlink": {ours: []string{"driver/machine", "driver/session"}},
 	"driver/hostcall":           {ours: append([]string{"settlement/client", "settlement/wire"}, apis...)},
 	"driver/join/invitation":    {ours: []string{"settlement/textfile"}},

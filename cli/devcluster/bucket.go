@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"net/http"
 	"os"
 	"path/filepath"
 	"syscall"
@@ -21,9 +22,10 @@ const bridgeAddress = "172.26.64.1"
 
 // bucket is the S3 server of `joule dev`.
 type bucket struct {
-	addr   string // the one port of this machine that tasks reach; "": there is no bucket
-	hint   string // how to use it, or why there is none
-	server io.Closer
+	addr    string // the one port of this machine that tasks reach; "": there is no bucket
+	local   string // where hostd reaches it, also before the bridge exists
+	hint    string // how to use it, or why there is none
+	servers []io.Closer
 }
 
 // startBucket starts the bucket if it can. A cluster is useful without one.
@@ -39,10 +41,11 @@ func (o *devOptions) startBucket(ctx context.Context, dir string) *bucket {
 }
 
 func (b *bucket) close() error {
-	if b.server == nil {
-		return nil
+	var errs []error
+	for _, s := range b.servers {
+		errs = append(errs, s.Close())
 	}
-	return b.server.Close()
+	return errors.Join(errs...)
 }
 
 // serveBucket runs an S3 server that tasks with a network reach, and writes the variables for `joule db create`
@@ -61,12 +64,18 @@ func serveBucket(ctx context.Context, dir string) (*bucket, error) {
 	if err != nil {
 		return nil, err
 	}
-	caFile := filepath.Join(dir, "bucket.pem")
-	envFile := filepath.Join(dir, "bucket.env")
-	env := fmt.Sprintf("export JOULE_BUCKET=https://%s/backups AWS_ACCESS_KEY_ID=%s AWS_SECRET_ACCESS_KEY=%[2]s AWS_CA_BUNDLE=%[3]s AWS_ENDPOINT_URL_S3=https://%[1]s\n", ln.Addr(), key, caFile)
-	if err := errors.Join(os.WriteFile(caFile, certificate, 0o644), os.WriteFile(envFile, []byte(env), 0o644)); err != nil {
+	local, err := net.Listen("tcp4", "127.0.0.1:0")
+	if err != nil {
 		return nil, errors.Join(err, ln.Close())
 	}
+	caFile := filepath.Join(dir, "bucket.pem")
+	envFile := filepath.Join(dir, "bucket.env")
+	env := fmt.Sprintf("export JOULE_BUCKET=https://%s/backups AWS_ACCESS_KEY_ID=%s AWS_SECRET_ACCESS_KEY=%[2]s AWS_CA_BUNDLE=%s AWS_ENDPOINT_URL_S3=http://%s\n", ln.Addr(), key, caFile, local.Addr())
+	if err := errors.Join(os.WriteFile(caFile, certificate, 0o644), os.WriteFile(envFile, []byte(env), 0o644)); err != nil {
+		return nil, errors.Join(err, ln.Close(), local.Close())
+	}
 	go func() { _ = server.ServeTLS(ln, "", "") }() // ends with Close
-	return &bucket{addr: ln.Addr().String(), hint: ". " + envFile + "  (for joule db create, and s3:// in joule run)", server: server}, nil
+	plain := &http.Server{Handler: server.Handler, ReadHeaderTimeout: server.ReadHeaderTimeout}
+	go func() { _ = plain.Serve(local) }()
+	return &bucket{addr: ln.Addr().String(), local: local.Addr().String(), hint: ". " + envFile + "  (for joule db create, and s3:// in joule run)", servers: []io.Closer{server, plain}}, nil
 }

@@ -25,8 +25,7 @@ func TestRunByItsName(t *testing.T) {
 	if _, sshErr := exec.LookPath("ssh"); err != nil || sshErr != nil {
 		t.Skip("needs openssh-client and rsync")
 	}
-	hosts := devcluster.TwoHosts()
-	f := ownCluster(t, devcluster.Config{Hosts: hosts})
+	f := ownCluster(t, devcluster.Config{Hosts: devcluster.TwoHosts()})
 	c := newCustomer(t, f)
 	c.env = append(c.env, "XDG_CONFIG_HOME="+c.dir)
 	image := shellImage(t, f)
@@ -71,6 +70,7 @@ func TestRunByItsName(t *testing.T) {
 	t.Run("endless output", func(t *testing.T) {
 		script(t, 0, "^y\n$", `ssh run-box.joule yes | head -1`)
 		script(t, 0, "^y\n$", `$JOULE ssh run-box yes | head -1`)
+		script(t, 0, "^y\n$", `$JOULE exec run-box yes | head -1`)
 		lacksProcess(t, "ye[s]")
 	})
 	t.Run("Ctrl-C", func(t *testing.T) {

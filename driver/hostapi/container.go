@@ -13,3 +13,7 @@ func ContainerID(taskID string) string {
 	sum := sha256.Sum256([]byte(taskID))
 	return hex.EncodeToString(sum[:16])
 }
+
+// ExecHangUp, as the height of a terminal, asks the driver to kill an exec's command, with or without a terminal. Nomad
+// doesn't tell the driver when a client has left, and passes on no other message but input.
+const ExecHangUp = -1

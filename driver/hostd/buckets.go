@@ -31,6 +31,7 @@ func (t *task) startTransfers(p container.Proc, req *hostapi.StartRequest) {
 		Config:      config,
 		StateFile:   filepath.Join(t.dir, transferFile),
 		MemoryBytes: req.MemoryMiB << 20,
+		Bandwidth:   t.d.bucketBandwidth,
 		Log:         t.log,
 		Stopping:    t.signalled.Load,
 		Ended: func() bool {

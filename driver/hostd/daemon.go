@@ -22,6 +22,7 @@ import (
 	"github.com/joulecloud/joule/driver/container"
 	"github.com/joulecloud/joule/driver/hostapi"
 	"github.com/joulecloud/joule/driver/internal/nomadlink"
+	"github.com/joulecloud/joule/driver/internal/transfer"
 	"github.com/joulecloud/joule/driver/machine"
 	"github.com/joulecloud/joule/driver/owner"
 	"github.com/joulecloud/joule/driver/release"
@@ -55,6 +56,8 @@ type daemon struct {
 
 	paycheck  *paycheck.Checker
 	nomadLink *nomadlink.Port // nil: see Config.NomadLink
+
+	bucketBandwidth transfer.Bandwidth
 
 	ctx     context.Context // ends when hostd does
 	cancel  context.CancelCauseFunc
@@ -198,6 +201,7 @@ func run(ctx context.Context, cfg Config, r runner, around surroundings, log *sl
 		return err
 	}
 	d.todos.sessions = d.sessions
+	d.bucketBandwidth = transfer.NewBandwidth(d.cfg.Sell.Bandwidth)
 
 	srv, err := d.listen()
 	if err != nil {

@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/joulecloud/joule/driver/hostapi"
 	"github.com/joulecloud/joule/driver/machine"
 	"github.com/joulecloud/joule/driver/nomadplugin"
 	"github.com/joulecloud/joule/driver/nomadplugin/nomadpb"
@@ -66,12 +67,29 @@ func (d *Driver) ExecTaskStreaming(ctx context.Context, id string, command []str
 		run = x.runTTY
 	}
 	stop := d.reportFreezes(ctx, id, out)
-	code, err := run(ctx, stream, out)
+	ctx, hangUp := context.WithCancel(ctx)
+	defer hangUp()
+	code, err := run(ctx, hangUpStream{stream, hangUp}, out)
 	stop()
 	if err != nil {
 		return err
 	}
 	return out.exited(code)
+}
+
+// hangUpStream calls hangUp when the client says that it leaves.
+type hangUpStream struct {
+	nomadplugin.ExecStream
+	hangUp func()
+}
+
+func (s hangUpStream) Recv() (*nomadpb.ExecTaskStreamingRequest, error) {
+	msg, err := s.ExecStream.Recv()
+	if msg.GetTtySize().GetHeight() == hostapi.ExecHangUp {
+		s.hangUp()
+		return nil, context.Canceled
+	}
+	return msg, err
 }
 
 // exited ends the stream with an exit code.

@@ -1,12 +1,15 @@
 package overview
 
 import (
+	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/joulecloud/joule/settlement/ledger"
+	"github.com/joulecloud/joule/settlement/nomad"
 )
 
 func TestNewsFollowEachHostAndPayout(t *testing.T) {
@@ -27,4 +30,16 @@ func TestNewsFollowEachHostAndPayout(t *testing.T) {
 	if f := must(w.o.Funds(t.Context(), "lab")); f.RequestedNj != 7 || f.PayableNj != balance(w.l, "supplier/lab", ledger.JOULE) {
 		t.Errorf("funds: got %v", f)
 	}
+}
+
+func TestCustomerHearsOfEndedRuns(t *testing.T) {
+	w := newWorld(t)
+	w.o.src.EndedRuns = func(context.Context, string) ([]nomad.EndedRun, error) {
+		return []nomad.EndedRun{{Job: "good", Began: true}, {Job: "bad", Began: true, Failure: "its exit code is 3"}, {Job: "unstarted", Failure: "no\n`such` image"}}, nil
+	}
+	notices := slices.DeleteFunc(must(w.o.News(t.Context(), ledger.PartyCustomer, "acme")).Notices, func(n Notice) bool { return !strings.HasPrefix(n.Code, "run_") })
+	wantLines(t, notices, func(n Notice) string { return fmt.Sprint(n.Code, " ", n.Event, " ", strings.Split(n.Text, "\n")[0]) },
+		"run_ended true The run good has ended with exit code 0.",
+		"run_failed true The run bad has not succeeded: its exit code is 3.",
+		"run_failed false The run unstarted has not succeeded: no 'such' image.")
 }

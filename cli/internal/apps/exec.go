@@ -1,9 +1,14 @@
 package apps
 
 import (
+	"context"
+	"errors"
+	"fmt"
 	"io"
 	"os"
+	"os/signal"
 	"strings"
+	"syscall"
 
 	"github.com/hashicorp/nomad/api"
 	"github.com/urfave/cli/v2"
@@ -87,11 +92,48 @@ func attach(in *frame.Invocation, nomad *app.Client, s app.Session) error {
 		}
 		s.Sizes = sizes
 	}
-	exit, err := nomad.Exec(in.CLI.Context, s)
+	ctx, stop := untilHangUp(in.CLI.Context)
+	defer stop()
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	s.Out = watchedOutput{s.Out, cancel}
+	exit, err := nomad.Exec(ctx, s)
+	if errors.Is(context.Cause(ctx), syscall.EPIPE) {
+		return &frame.CommandEnded{Exit: 128 + int(syscall.SIGPIPE)}
+	}
+	if errors.Is(context.Cause(ctx), errOutput) {
+		return context.Cause(ctx)
+	}
 	if err == nil && exit != 0 {
 		return &frame.CommandEnded{Exit: exit}
 	}
 	return err
+}
+
+// untilHangUp catches the signals that would end this process and leave a command running in the task. A write to a
+// closed pipe then returns an error.
+func untilHangUp(ctx context.Context) (context.Context, context.CancelFunc) {
+	signal.Ignore(syscall.SIGPIPE)
+	if signal.Ignored(syscall.SIGHUP) { // as under nohup
+		return context.WithCancel(ctx)
+	}
+	return signal.NotifyContext(ctx, syscall.SIGHUP)
+}
+
+var errOutput = errors.New("write the command's output")
+
+// watchedOutput reports a write that fails, which Nomad's client ignores.
+type watchedOutput struct {
+	io.Writer
+	failed func(error)
+}
+
+func (o watchedOutput) Write(p []byte) (int, error) {
+	n, err := o.Writer.Write(p)
+	if err != nil {
+		o.failed(fmt.Errorf("%w: %w", errOutput, err))
+	}
+	return n, err
 }
 
 // withNomad runs do with the customer's name and its part of Nomad's API.

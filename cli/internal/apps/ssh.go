@@ -71,7 +71,9 @@ func runSSH(in *frame.Invocation) error {
 		if err != nil {
 			return err
 		}
-		return taskOf(nomad, s).ServeSSH(in.CLI.Context, in.Deps.In, in.Deps.Out, key)
+		ctx, stop := untilHangUp(in.CLI.Context) // ssh sends SIGHUP when it ends
+		defer stop()
+		return taskOf(nomad, s).ServeSSH(ctx, in.Deps.In, in.Deps.Out, key)
 	})
 }
 
@@ -156,7 +158,7 @@ func runForward(in *frame.Invocation) error {
 		pairs = append(pairs, pair)
 	}
 	return withTask(in, func(nomad *app.Client, s app.Session) error {
-		ctx, cancel := context.WithCancel(in.CLI.Context)
+		ctx, cancel := untilHangUp(in.CLI.Context)
 		defer cancel()
 		group, ctx := errgroup.WithContext(ctx)
 		for _, pair := range pairs {

@@ -11,16 +11,12 @@ import (
 	"net"
 	"strings"
 	"sync"
-	"time"
 
 	"github.com/joulecloud/joule/cli/app"
 	"github.com/joulecloud/joule/driver/batchinit"
 )
 
-// hangUpWait is how long a request may go on after its input was closed, before its connection is cut.
-const hangUpWait = 2 * time.Second
-
-// Task runs a session's command in the task, and returns its exit code.
+// Task runs a session's command in the task, and returns its exit code. If the context ends, it kills the command.
 type Task func(context.Context, app.Session) (int, error)
 
 // Command returns the command line of a request to the init.
@@ -33,6 +29,14 @@ type connection struct {
 	input  *io.PipeWriter
 	output *io.PipeReader
 	cancel context.CancelFunc
+	ended  sync.WaitGroup
+}
+
+// close ends the request, and waits for that.
+func (c *connection) close() {
+	c.cancel()
+	_ = c.output.Close()
+	c.ended.Wait()
 }
 
 // dial returns once HOST:PORT, as the task sees it, has accepted a connection.
@@ -40,8 +44,8 @@ func (t Task) dial(ctx context.Context, address string) (*connection, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	stdin, input := io.Pipe()
 	output, stdout := io.Pipe()
-	go func() {
-		defer cancel()
+	c := &connection{input: input, output: output, cancel: cancel}
+	c.ended.Go(func() {
 		var stderr firstLine
 		exit, err := t(ctx, app.Session{Command: Command(batchinit.Dial, address), In: stdin, Out: stdout, Err: &stderr})
 		if err == nil && exit != 0 {
@@ -49,18 +53,17 @@ func (t Task) dial(ctx context.Context, address string) (*connection, error) {
 		}
 		_ = stdin.Close()
 		_ = stdout.CloseWithError(err)
-	}()
+	})
 	first := make([]byte, 1)
 	_, err := io.ReadFull(output, first)
 	if err == nil && first[0] != batchinit.Connected {
 		err = errors.New("the task's host is too old to forward ports")
 	}
 	if err != nil {
-		cancel()
-		_ = output.Close()
+		c.close()
 		return nil, err
 	}
-	return &connection{input, output, cancel}, nil
+	return c, nil
 }
 
 // join copies in both directions, until the task's side has ended or local takes no more. It closes local.
@@ -71,16 +74,17 @@ func (c *connection) join(local io.ReadWriteCloser) {
 	}()
 	_, _ = io.Copy(local, c.output)
 	_ = local.Close()
-	_ = c.input.Close()
-	_ = c.output.Close()
-	time.AfterFunc(hangUpWait, c.cancel)
+	c.close()
 }
 
 // Forward passes a listener's connections to an address in the task until ctx ends, and closes the listener. It calls
 // failed for each connection that the task doesn't accept.
 func (t Task) Forward(ctx context.Context, l net.Listener, address string, failed func(error)) error {
-	defer context.AfterFunc(ctx, func() { _ = l.Close() })()
-	defer func() { _ = l.Close() }()
+	var connections sync.WaitGroup
+	defer connections.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	context.AfterFunc(ctx, func() { _ = l.Close() })
 	for {
 		local, err := l.Accept()
 		if ctx.Err() != nil {
@@ -89,7 +93,8 @@ func (t Task) Forward(ctx context.Context, l net.Listener, address string, faile
 		if err != nil {
 			return err
 		}
-		go func() {
+		connections.Go(func() {
+			defer context.AfterFunc(ctx, func() { _ = local.Close() })()
 			c, err := t.dial(ctx, address)
 			if err != nil {
 				failed(err)
@@ -97,7 +102,7 @@ func (t Task) Forward(ctx context.Context, l net.Listener, address string, faile
 				return
 			}
 			c.join(local)
-		}()
+		})
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"io"
 	"net"
 	"strconv"
+	"sync"
 
 	"github.com/hashicorp/nomad/api"
 	"golang.org/x/crypto/ssh"
@@ -27,6 +28,8 @@ const (
 // login, since only that program has the streams. It runs here and not in the task, so it is this side that refuses
 // agent, X11 and reverse forwarding.
 func (t Task) ServeSSH(ctx context.Context, in io.Reader, out io.Writer, hostKey ssh.Signer) error {
+	var served sync.WaitGroup
+	defer served.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	config := &ssh.ServerConfig{NoClientAuth: true, ServerVersion: serverVersion}
@@ -49,9 +52,9 @@ func (t Task) ServeSSH(ctx context.Context, in io.Reader, out io.Writer, hostKey
 	for c := range channels {
 		switch c.ChannelType() {
 		case "session":
-			go t.serveSession(ctx, c)
+			served.Go(func() { t.serveSession(ctx, c) })
 		case "direct-tcpip":
-			go t.serveForward(ctx, c)
+			served.Go(func() { t.serveForward(ctx, c) })
 		default:
 			_ = c.Reject(ssh.UnknownChannelType, "joule serves only sessions and TCP connections") // fails only if ssh has left
 		}
@@ -78,7 +81,7 @@ func (t Task) serveForward(ctx context.Context, request ssh.NewChannel) {
 	}
 	channel, requests, err := request.Accept()
 	if err != nil {
-		c.cancel()
+		c.close()
 		return
 	}
 	go ssh.DiscardRequests(requests)
@@ -98,6 +101,8 @@ func (t Task) serveSession(ctx context.Context, request ssh.NewChannel) {
 	if err != nil {
 		return
 	}
+	var running sync.WaitGroup
+	defer running.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	s := &session{task: t, channel: channel}
@@ -106,7 +111,9 @@ func (t Task) serveSession(ctx context.Context, request ssh.NewChannel) {
 		_ = r.Reply(ok, nil) // fails only if ssh has left
 		if command != nil {
 			s.started = true
-			go s.run(ctx, app.Session{Command: command, In: channel, Out: channel, Err: channel.Stderr(), Sizes: s.sizes})
+			running.Go(func() {
+				s.run(ctx, app.Session{Command: command, In: channel, Out: channel, Err: channel.Stderr(), Sizes: s.sizes})
+			})
 		}
 	}
 }

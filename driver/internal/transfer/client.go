@@ -17,6 +17,7 @@ import (
 	"slices"
 	"time"
 
+	"golang.org/x/time/rate"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/joulecloud/joule/driver/machine"
@@ -28,6 +29,7 @@ const (
 	stallMax               = 2 * time.Minute // without a byte in either direction
 	backoffMin, backoffMax = 200 * time.Millisecond, 15 * time.Second
 	errorBytesMax          = 16 << 10
+	burstBytes             = 64 << 10
 )
 
 // client sends requests that the servers have signed.
@@ -171,7 +173,7 @@ func (c *client) try(ctx context.Context, call call) error {
 	if len(call.body) > 0 {
 		sum := md5.Sum(call.body)
 		req.Header.Set("Content-MD5", base64.StdEncoding.EncodeToString(sum[:]))
-		req.Body, req.ContentLength = watched{io.NopCloser(bytes.NewReader(call.body)), watchdog}, int64(len(call.body))
+		req.Body, req.ContentLength = watched{io.NopCloser(bytes.NewReader(call.body)), ctx, c.run.Bandwidth.up, watchdog}, int64(len(call.body))
 	}
 	resp, err := s.transport.RoundTrip(req) // follows no redirect
 	if errors.Is(err, fs.ErrPermission) || errors.As(err, new(*tls.CertificateVerificationError)) {
@@ -181,22 +183,42 @@ func (c *client) try(ctx context.Context, call call) error {
 		return err
 	}
 	defer func() { _ = resp.Body.Close() }()
-	resp.Body = watched{resp.Body, watchdog}
+	resp.Body = watched{resp.Body, ctx, c.run.Bandwidth.down, watchdog}
 	if resp.StatusCode >= http.StatusMultipleChoices {
 		return refusalOf(resp)
 	}
 	return call.receive(resp, s.signed.Prefix)
 }
 
-// watched resets a timer at each read.
+// Bandwidth is the supplier's limit, which all tasks' transfers share. The zero value has none.
+type Bandwidth struct{ up, down *rate.Limiter }
+
+// NewBandwidth returns a limit in bytes per second in each direction; with 0, none.
+func NewBandwidth(bytes int64) Bandwidth {
+	if bytes == 0 {
+		return Bandwidth{}
+	}
+	return Bandwidth{rate.NewLimiter(rate.Limit(bytes), burstBytes), rate.NewLimiter(rate.Limit(bytes), burstBytes)}
+}
+
+// watched keeps a body within a limit, and resets a timer at each read.
 type watched struct {
 	io.ReadCloser
+	ctx      context.Context
+	limit    *rate.Limiter // nil: none
 	watchdog *time.Timer
 }
 
 func (w watched) Read(p []byte) (int, error) {
 	w.watchdog.Reset(stallMax)
-	return w.ReadCloser.Read(p)
+	if w.limit == nil {
+		return w.ReadCloser.Read(p)
+	}
+	n, err := w.ReadCloser.Read(p[:min(len(p), burstBytes)])
+	if waitErr := w.limit.WaitN(w.ctx, n); waitErr != nil {
+		return n, waitErr
+	}
+	return n, err
 }
 
 var errUploadGone = errors.New("the bucket no longer knows the upload")

@@ -39,6 +39,7 @@ type Run struct {
 	Config      batchinit.Config
 	StateFile   string
 	MemoryBytes int64 // the task's, which bounds the buffers
+	Bandwidth   Bandwidth
 	Log         *slog.Logger
 
 	Ended    func() bool // the command has ended

@@ -491,3 +491,20 @@ func TestMemoryDoesNotGrowWithTheFiles(t *testing.T) {
 		}
 	})
 }
+
+func TestSuppliersBandwidthHolds(t *testing.T) {
+	const size, perSecond = 1 << 20, 10 << 10
+	for name, config := range map[string]batchinit.Config{"down": {BucketIn: true}, "up": {BucketOut: true}} {
+		inWorld(t, name, func(w *world) {
+			w.put("data/a", make([]byte, size))
+			w.write("out/a", make([]byte, size))
+			w.config = config
+			run, began := w.hostd(), time.Now()
+			run.Bandwidth = NewBandwidth(perSecond)
+			run.Do(w.t.Context())
+			if took := time.Since(began); took < (size-burstBytes)/perSecond*time.Second || strings.Contains(fmt.Sprint(w.said), batchinit.Failed) {
+				w.t.Errorf("took %v, and said %q", took, w.said)
+			}
+		})
+	}
+}
