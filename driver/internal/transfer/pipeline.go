@@ -22,12 +22,14 @@ type pipeline struct {
 	group  sync.WaitGroup
 	window *semaphore.Weighted
 	last   chan struct{} // closed when the latest piece is finished
+	spare  chan []byte   // large buffers of finished pieces, which would otherwise pile up as garbage
 }
 
 // inParallel runs feed, which adds pieces, and waits for them. It returns the first error.
 func (r *Run) inParallel(ctx context.Context, feed func(*pipeline) error) error {
 	p := &pipeline{window: semaphore.NewWeighted(min(max(r.MemoryBytes, windowMin), windowMax)), last: make(chan struct{})}
 	close(p.last)
+	p.spare = make(chan []byte, windowMax/pieceBytes)
 	p.ctx, p.cancel = context.WithCancelCause(ctx)
 	defer p.cancel(nil)
 	if err := feed(p); err != nil {
@@ -42,7 +44,24 @@ func (p *pipeline) buffer(size int64) ([]byte, error) {
 	if err := p.window.Acquire(p.ctx, max(size, pieceWeightMin)); err != nil {
 		return nil, err
 	}
+	if size >= pieceBytes && len(p.spare) > 0 {
+		spare := <-p.spare
+		if int64(len(spare)) == size {
+			return spare, nil
+		}
+	}
 	return make([]byte, size), nil
+}
+
+// release gives a piece's room back.
+func (p *pipeline) release(buffer []byte) {
+	if len(buffer) >= pieceBytes && p.ctx.Err() == nil {
+		select {
+		case p.spare <- buffer:
+		default:
+		}
+	}
+	p.window.Release(max(int64(len(buffer)), pieceWeightMin))
 }
 
 // add starts move at once. finish follows it, after the previous piece's finish.
@@ -50,7 +69,7 @@ func (p *pipeline) add(buffer []byte, move, finish func() error) {
 	previous, done := p.last, make(chan struct{})
 	p.last = done
 	p.group.Go(func() {
-		defer p.window.Release(max(int64(cap(buffer)), pieceWeightMin))
+		defer p.release(buffer)
 		defer close(done)
 		if err := move(); err != nil {
 			p.cancel(err)

@@ -298,6 +298,9 @@ func TestFilesArrive(t *testing.T) {
 
 // One file takes several windows. hostd is stopped after each direction has recorded progress within that file.
 func TestRestartedHostdGoesOnWithinAFile(t *testing.T) {
+	if testing.Short() {
+		t.Skip("copies 72 MiB several times")
+	}
 	inWorld(t, "both ways", func(w *world) {
 		const size = 2*windowMin + pieceBytes
 		data := w.noise(size)
