@@ -108,6 +108,7 @@ func (d *daemon) info(ctx context.Context) *hostapi.HostInfo {
 		Isolation:       r.Isolation,
 		CPUHardLimit:    d.cfg.Isolation.CPUHardLimit,
 		StrictCap:       true,
+		Buckets:         !d.cfg.PlainProcesses,
 		Metering:        r.Metering,
 		DiskMax:         d.cfg.Isolation.DiskMax >> 20,
 		CacheMiB:        r.CacheMiB,

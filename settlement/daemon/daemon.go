@@ -75,6 +75,7 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 	}
 	sc.Secrets, sc.BucketJobs, sc.JobMetrics = allocs, allocs, metrics.JobsHandler
 	sc.APIKeys, sc.Evidence = allocs, allocs
+	sc.EndedRuns = allocs.EndedRuns
 	if sc.SecretsKey, err = cfg.secretsKey(); err != nil {
 		return err
 	}
