@@ -98,6 +98,9 @@ func (s *Spec) Job() *api.Job {
 	if s.Detached {
 		job.SetMeta(nomad.DetachedMeta, "1")
 	}
+	if s.In != "" || s.Checkpoint != "" || s.Stdin {
+		job.SetMeta(nomad.HasInputMeta, "1")
+	}
 	job.Constraints = spec.PriceConstraints()
 	task.Constraints = spec.HostConstraints()
 	s.addInit(job, task)

@@ -353,6 +353,9 @@ func (l *Ledger) approveFine(c *ApproveFine) Result {
 	if res.Code != CodeOK {
 		return res
 	}
+	if withdrawal, evades := l.evadingWithdrawal(f); evades {
+		return refuse(CodeForbidden, "withdrawal %d has earnings that fine %d would take: cancel it first, or wait until it has ended", withdrawal, c.Fine)
+	}
 	l.cancelEnd(f)
 	l.issue(c.Fine, plan, c.Operator)
 	return Result{ID: uint64(c.Fine)}

@@ -195,7 +195,8 @@ func (l *Ledger) answerReport(f *Fine, c *AppealFine) Result {
 }
 
 // planReport says what a report's fine would take at now: the lease's earnings, and the schedule's
-// fine for a breach or ReportFineMin, whichever is more. The customer gets back all that it paid.
+// fine for a breach or ReportFineMin, whichever is more.
+// The customer gets back what it paid, as far as the fine covers that.
 func (l *Ledger) planReport(f *Fine, now Time) (FinePlan, Result) {
 	if f.State != FineProposedState {
 		return FinePlan{}, refuse(CodeClosed, "fine %d is %s, not proposed", f.ID, f.State)
@@ -209,19 +210,36 @@ func (l *Ledger) planReport(f *Fine, now Time) (FinePlan, Result) {
 	if rule, ok := l.policy.Fines.rule(FineBreach); ok {
 		l.reckon(&p, rule, le, now)
 	}
-	penalty := max(int64(p.Amount), jouleFor(ReportFineMin, 0, l.rate().NUSDPerJoule))
+	penalty := max(int64(p.Amount), l.leastPenalty())
 	p.Amount = NJ(addSat(penalty, int64(l.earningsOf(f.Case.Lease))))
 	l.planSources(&p)
 	p.Remedy = min(p.Taken(), l.uncompensated(&p, le))
 	return p, Result{}
 }
 
+// evadingWithdrawal returns an open withdrawal that a report's hold blocks. Its money has left the supplier's
+// balance, so the fine would take nothing of it, and end the hold.
+func (l *Ledger) evadingWithdrawal(f *Fine) (WithdrawalID, bool) {
+	if !f.Report.Holds || l.blockedByHolds(l.now, f.Plan.Supplier) == "" {
+		return 0, false
+	}
+	for _, id := range l.withdrawalsOf[l.suppliers.get(int(f.Plan.Supplier)).joule] {
+		if w, _ := l.Withdrawal(id); w.State == WithdrawalOpen {
+			return id, true
+		}
+	}
+	return 0, false
+}
+
+// leastPenalty returns ReportFineMin at the current exchange rate.
+func (l *Ledger) leastPenalty() int64 { return jouleFor(ReportFineMin, 0, l.rate().NUSDPerJoule) }
+
 // earningsOf returns what a supplier has been paid for a lease, less what corrections have taken back.
 func (l *Ledger) earningsOf(id LeaseID) NJ {
 	return max(0, l.leases.get(int(id)).Paid-NJ(max(l.corrected[id].fromSupplier, 0)))
 }
 
-// reportHolds returns the earnings that a supplier's undecided reports hold at a time.
+// reportHolds returns what a supplier's undecided reports hold at a time: the leases' earnings, and the least penalty.
 func (l *Ledger) reportHolds(now Time, id SupplierID) []EarningsHold {
 	var holds []EarningsHold
 	for _, fine := range l.casesOf[id] {
@@ -229,11 +247,8 @@ func (l *Ledger) reportHolds(now Time, id SupplierID) []EarningsHold {
 		if !f.Report.Holds || f.State != FineProposedState || now >= f.Ends {
 			continue
 		}
-		hold := EarningsHold{Customer: f.Plan.Customer, Supplier: id, Reason: HoldReport, Until: f.Ends,
-			Charged: l.leases.get(int(f.Case.Lease)).Charged, Amount: l.earningsOf(f.Case.Lease)}
-		if hold.Amount > 0 {
-			holds = append(holds, hold)
-		}
+		holds = append(holds, EarningsHold{Customer: f.Plan.Customer, Supplier: id, Reason: HoldReport, Until: f.Ends,
+			Charged: l.leases.get(int(f.Case.Lease)).Charged, Amount: NJ(addSat(int64(l.earningsOf(f.Case.Lease)), l.leastPenalty()))})
 	}
 	return holds
 }

@@ -31,7 +31,7 @@ func TestF7_AnUpheldReportRefundsTheCustomer(t *testing.T) {
 	b := reportBench(t)
 	b.spend("dc-1", 10)
 	id := b.report(b.spend("dc-1", 5))
-	b.wantPayable(10)
+	b.wantPayable(9) // the lease's 5 USD and the minimum are held
 	b.wantHold(ledger.HoldReport, b.now+7*oneDay)
 
 	b.refused(&ledger.ApproveFine{Fine: id, Operator: "bob"}, ledger.CodeForbidden)
@@ -43,9 +43,9 @@ func TestF7_AnUpheldReportRefundsTheCustomer(t *testing.T) {
 	b.refused(&ledger.ApproveFine{Fine: id, Operator: "ann"}, ledger.CodeSameOperator)
 	b.now += 6 * oneDay
 	b.must(&ledger.Tick{})
-	b.wantPayable(10)
+	b.wantPayable(9)
 	b.must(&ledger.ApproveFine{Fine: id, Operator: "bob"})
-	b.wantPayable(9) // the lease's 5 USD and the minimum are in escrow
+	b.wantPayable(9) // now they are in escrow
 	b.must(&ledger.AppealFine{Fine: id, Supplier: "west-dc", Why: "the answer didn't use this up"})
 	if record, _ := b.l.HostRecord(1); record.Faults != 0 {
 		t.Errorf("the host's rank fell before the fine was final: %+v", record)
@@ -77,6 +77,20 @@ func TestF7_AReportBlocksAWithdrawalThatWasRequested(t *testing.T) {
 	b.must(claim)
 }
 
+func TestF7_AWithdrawalDoesNotEvadeTheFine(t *testing.T) {
+	b := reportBench(t)
+	lease := b.spend("dc-1", 5)
+	withdrawal := ledger.WithdrawalID(b.must(earningsRequest(5 * 20 * joule)).ID)
+	id := b.report(lease)
+	b.must(b.upholding(id, "ann"))
+	b.refused(&ledger.ApproveFine{Fine: id, Operator: "bob"}, ledger.CodeForbidden)
+	b.must(&ledger.CancelWithdrawal{Withdrawal: withdrawal})
+	b.must(&ledger.ApproveFine{Fine: id, Operator: "bob"})
+	if f, _ := b.l.Fine(id); f.Plan.Remedy != 5*20*joule {
+		t.Errorf("the customer is to get %d nJ, want the 5 USD that it paid", f.Plan.Remedy)
+	}
+}
+
 func TestF8_AReportAloneMovesNoMoney(t *testing.T) {
 	b := reportBench(t)
 	rejected, ignored := b.spend("dc-1", 5), b.spend("dc-1", 7)
@@ -85,7 +99,7 @@ func TestF8_AReportAloneMovesNoMoney(t *testing.T) {
 	f, _ := b.l.Fine(second)
 	b.refused(&ledger.IssueFine{FineCase: f.Case}, ledger.CodeInvalid)
 	b.must(&ledger.VoidFine{Fine: first, Operator: "ann", Why: "no"})
-	b.wantPayable(5)
+	b.wantPayable(4)
 	b.now += 7 * oneDay
 	b.wantPayable(12)
 	b.must(&ledger.Tick{})

@@ -97,10 +97,8 @@ func hashOfAnswers(evidence *joulev1.ReportEvidence) (ledger.Hash, error) {
 	return ledger.Hash(sum[:]), err
 }
 
-// evidenceName includes the hash, so that no later request replaces the evidence of a recorded report.
-func evidenceName(lease ledger.LeaseID, hash ledger.Hash) string {
-	return fmt.Sprintf("L%d-%x", lease, hash)
-}
+// evidenceName gives a lease one variable, however often a customer sends a report that isn't recorded.
+func evidenceName(lease ledger.LeaseID) string { return fmt.Sprintf("L%d", lease) }
 
 // store saves the evidence before the ledger records its hash. It saves nothing if the ledger would
 // refuse the report, or has it already: the ledger then gives the answer.
@@ -128,7 +126,7 @@ func (r leaseReports) store(ctx context.Context, cmd *ledger.ReportLease, eviden
 	if err != nil {
 		return err
 	}
-	name := evidenceName(cmd.Lease, cmd.Hash)
+	name := evidenceName(cmd.Lease)
 	sealed := s.cfg.SecretsKey.Seal(customer.Namespace, "report/"+name, secrets.Secret{Value: encoded})
 	if err := s.cfg.Evidence.PutEvidence(ctx, customer.Namespace, name, sealed); err != nil {
 		return fromNomad(err)
@@ -157,13 +155,14 @@ func (r leaseReports) GetReportEvidence(ctx context.Context, req *joulev1.GetRep
 	}
 	s := r.server
 	var namespace, name string
+	var recorded ledger.Hash
 	err := s.node.Read(ctx, func(l *ledger.Ledger) error {
 		fine, _ := l.Fine(ledger.FineID(req.FineId))
 		if !fine.IsReport() {
 			return notFound("report with the number %d", req.FineId)
 		}
 		customer, _ := l.CustomerByID(fine.Plan.Customer)
-		namespace, name = customer.Namespace, evidenceName(fine.Case.Lease, fine.Case.Evidence[0].Hash)
+		namespace, name, recorded = customer.Namespace, evidenceName(fine.Case.Lease), fine.Case.Evidence[0].Hash
 		return nil
 	})
 	if err != nil {
@@ -178,7 +177,13 @@ func (r leaseReports) GetReportEvidence(ctx context.Context, req *joulev1.GetRep
 		return nil, notFound("evidence of fine %d, which was removed or changed in Nomad,", req.FineId)
 	}
 	evidence := new(joulev1.ReportEvidence)
-	return &joulev1.GetReportEvidenceResponse{Evidence: evidence}, proto.Unmarshal(secret.Value, evidence)
+	if err := proto.Unmarshal(secret.Value, evidence); err != nil {
+		return nil, err
+	}
+	if hash, err := hashOfAnswers(evidence); err != nil || hash != recorded {
+		return nil, notFound("evidence of fine %d, which a simultaneous report of the lease has replaced,", req.FineId)
+	}
+	return &joulev1.GetReportEvidenceResponse{Evidence: evidence}, nil
 }
 
 // partyToFine restricts a request to a supplier's own fines, or to those that a customer's reports opened.

@@ -108,7 +108,9 @@ func newSender(p Pool, hosts *roster) (*sender, error) {
 		address.Host = net.JoinHostPort("localhost", address.Port())
 	}
 	transport := &http.Transport{Proxy: http.ProxyFromEnvironment, MaxIdleConnsPerHost: p.InFlight, IdleConnTimeout: time.Minute,
-		DialContext: (&net.Dialer{Timeout: 10 * time.Second}).DialContext, TLSHandshakeTimeout: 10 * time.Second}
+		DialContext: (&net.Dialer{Timeout: 10 * time.Second}).DialContext, TLSHandshakeTimeout: 10 * time.Second,
+		DisableCompression: true, // a gateway attests the bytes that it passes on, and a checked map's requests must look like any map's
+	}
 	s.client = &http.Client{Transport: transport, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
 	s.answered.Store(time.Now().UnixNano())
 	return s, nil

@@ -16,6 +16,8 @@ const (
 	// DebtMax is how much of its future allowance a task may use up. Only traffic and disk can
 	// do that, since they aren't throttled.
 	DebtMax = 10 * time.Minute
+	// debtMaxNUSD also bounds that debt, since the customer chooses the cap, and each new task may run it up.
+	debtMaxNUSD = 50_000_000
 )
 
 // Allowance is what a lease's cap leaves for CPU time and the extra dimensions.
@@ -62,7 +64,7 @@ func (b *Budget) MilliCores(a *Allowance) int64 {
 	return int64(min(max(1000*perHour/price, 0), math.MaxInt32))
 }
 
-// Overdrawn reports whether the task has used more than DebtMax of its future allowance.
+// Overdrawn reports whether the task has used too much of its future allowance.
 func (b *Budget) Overdrawn(a *Allowance) bool {
-	return -b.savings > float64(a.NUSDPerHour)*DebtMax.Hours()
+	return -b.savings > min(float64(a.NUSDPerHour)*DebtMax.Hours(), debtMaxNUSD)
 }

@@ -73,3 +73,13 @@ func TestTotalsAfterARestartAreNoDebt(t *testing.T) {
 		t.Errorf("got a limit of %d millicores", b.MilliCores(twoCores))
 	}
 }
+
+func TestU10_AHighCapBuysNoFreeTraffic(t *testing.T) {
+	generous := &Allowance{NUSDPerHour: 100e9, Prices: twoCores.Prices}
+	var b Budget
+	b.Add(generous, dimension.Totals{})
+	b.Add(generous, dimension.Totals{dimension.Base: 1000, dimension.Traffic: 5 << 30})
+	if !b.Overdrawn(generous) {
+		t.Error("a task that has paid for 0.03 USD of usage may have 0.10 USD of traffic")
+	}
+}

@@ -52,6 +52,7 @@ func Admit(job *api.Job, p Policy) ([]string, error) {
 	for _, group := range job.TaskGroups {
 		requireGuardedDownloads(group)
 		requireConfinedHosts(group)
+		requireThrottlingHosts(job, group)
 		for _, warning := range slices.Concat(avoidConsul(group), groupWarnings(job, group)) {
 			warnings = append(warnings, within("group", value(group.Name))+warning)
 		}
@@ -68,6 +69,13 @@ func groupWarnings(job *api.Job, group *api.TaskGroup) (warnings []string) {
 		warnings = append(warnings, "ephemeral_disk.migrate: moves no data between hosts. Only a replacement on the same host keeps the data")
 	}
 	return warnings
+}
+
+// requireThrottlingHosts keeps a job with a strict price cap from older hosts, which would work unpaid beyond the cap.
+func requireThrottlingHosts(job *api.Job, group *api.TaskGroup) {
+	if job.Meta["joule_strict_cap"] == "true" {
+		require(group, "${attr.driver.joule.strict_cap}")
+	}
 }
 
 // require keeps a group on the nodes where an attribute is "true".

@@ -189,3 +189,10 @@ func TestQuota(t *testing.T) {
 		}
 	}
 }
+
+func TestAStrictCapNeedsHostsThatThrottle(t *testing.T) {
+	job := plainJob(func(j *api.Job, _ *api.TaskGroup, _ *api.Task) { j.SetMeta("joule_strict_cap", "true") })
+	if _, err := Admit(job, DefaultPolicy()); err != nil || !requires(job.TaskGroups[0], "${attr.driver.joule.strict_cap}") {
+		t.Errorf("got the constraints %v, %v", job.TaskGroups[0].Constraints, err)
+	}
+}

@@ -136,6 +136,7 @@ type Spec struct {
 	KeepsData bool          // its tasks have data that no backup has
 	Services  []nomad.Group // without their Numbers
 	Program   string        // see nomad.ProgramOf
+	HasInput  bool          // see nomad.HasInputMeta
 	Index     uint64        // Nomad's, when this definition was registered
 }
 
@@ -146,7 +147,7 @@ func jobOf(j *api.Job) *Job {
 		Status:  *j.Status,
 		version: jobVersion{*j.JobModifyIndex, *j.SubmitTime},
 		spec: &Spec{Demand: admission.Demand(j), KeepsData: admission.KeepsData(j), Services: nomad.ServingGroups(j),
-			Program: nomad.ProgramOf(j), Index: *j.JobModifyIndex},
+			Program: nomad.ProgramOf(j), HasInput: j.Meta[nomad.HasInputMeta] != "", Index: *j.JobModifyIndex},
 	}
 }
 

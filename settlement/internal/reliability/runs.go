@@ -29,6 +29,7 @@ func (s *Starts) Suspects(namespace, program, host string) bool {
 // lookAtRuns finds the hosts on which alone a program fails.
 func (s *Starts) lookAtRuns(ctx context.Context) error {
 	failures := map[customersProgram][]*nomadstate.Allocation{}
+	hasInput := map[customersProgram]bool{}
 	for _, a := range s.State.FailedRuns() {
 		_, done := s.judged[a.ID]
 		if done || time.Since(a.ModifyTime) > proofWithin {
@@ -41,6 +42,7 @@ func (s *Starts) lookAtRuns(ctx context.Context) error {
 		if spec.Program != "" && a.CreateIndex > spec.Index { // else the job has changed since that run
 			key := customersProgram{a.Namespace, spec.Program}
 			failures[key] = append(failures[key], a)
+			hasInput[key] = hasInput[key] || spec.HasInput
 		}
 	}
 
@@ -51,7 +53,7 @@ func (s *Starts) lookAtRuns(ctx context.Context) error {
 		if len(failed) < suspectAfter || elsewhere {
 			continue
 		}
-		host, err := s.judgeRuns(ctx, key, failed)
+		host, err := s.judgeRuns(ctx, key, failed, hasInput[key])
 		if err != nil {
 			return err
 		}
@@ -66,7 +68,8 @@ func (s *Starts) lookAtRuns(ctx context.Context) error {
 }
 
 // judgeRuns decides about a program's failures on one host. It returns the host if the program has still to be tried elsewhere.
-func (s *Starts) judgeRuns(ctx context.Context, key customersProgram, failed []*nomadstate.Allocation) (suspect string, _ error) {
+// The failures of a program with input count against no host, since its customer may have fixed the input.
+func (s *Starts) judgeRuns(ctx context.Context, key customersProgram, failed []*nomadstate.Allocation, hasInput bool) (suspect string, _ error) {
 	first := slices.MinFunc(failed, func(a, b *nomadstate.Allocation) int { return a.CreateTime.Compare(b.CreateTime) })
 	successes, err := s.successesAfter(ctx, key, first.CreateIndex)
 	if err != nil {
@@ -82,7 +85,7 @@ func (s *Starts) judgeRuns(ctx context.Context, key customersProgram, failed []*
 	defer s.mu.Unlock()
 	for _, a := range failed {
 		s.judged[a.ID] = a.ModifyTime
-		if host != "" && !workedThere {
+		if host != "" && !workedThere && !hasInput {
 			s.shunned[customerAndHost{key.namespace, host}] = time.Now()
 			s.proved = append(s.proved, FailedStart{Alloc: a.ID, Namespace: a.Namespace, Node: a.NodeID, Host: host, Ran: true, At: a.ModifyTime})
 		}

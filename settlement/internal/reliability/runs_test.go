@@ -22,6 +22,9 @@ func batchJob(number int, command string) *api.Job {
 	task := &api.Task{Name: "t", Driver: "joule", Config: map[string]any{"image": "app", "command": command}}
 	job := api.NewBatchJob(fmt.Sprint(number), "run", "global", 50).AddTaskGroup(api.NewTaskGroup("g", 1).AddTask(task))
 	job.Namespace, job.Status, job.JobModifyIndex, job.SubmitTime = new("acme"), new("dead"), new(uint64(2*number+1)), new(int64(1))
+	if command == "read" {
+		job.SetMeta(nomad.HasInputMeta, "1")
+	}
 	return job
 }
 
@@ -84,6 +87,7 @@ func TestH3_WhichFailedRunsCount(t *testing.T) {
 		"two programs":                {runs: []string{"train a failed", "test a failed"}},
 		"it fails everywhere":         {runs: []string{"train a failed", "train a failed", "train b failed"}},
 		"it succeeds elsewhere":       {runs: []string{"train a failed", "train a failed", "train b complete"}, faults: 2},
+		"its input may have changed":  {runs: []string{"read a failed", "read a failed", "read b complete"}},
 		"it succeeded earlier":        {runs: []string{"train b complete", "train a failed", "train a failed"}, suspect: true},
 		"another program succeeds":    {runs: []string{"train a failed", "train a failed", "test b complete"}, suspect: true},
 		"it succeeds there after all": {runs: []string{"train a failed", "train a failed", "train a complete", "train b complete"}},

@@ -47,8 +47,9 @@ type Orphans struct {
 
 // orphan is an open lease whose allocation doesn't run.
 type orphan struct {
-	since   time.Time // it was first seen so, with its host connected
+	since   time.Time // it was first seen so, plus the time for which its host was unreachable
 	nextAsk time.Time
+	seen    time.Time // in the last round
 }
 
 // Run is a duty of the leader.
@@ -87,15 +88,21 @@ func (o *Orphans) round(ctx context.Context, known map[ledger.LeaseID]orphan) (m
 		if !seen {
 			state = orphan{since: time.Now(), nextAsk: time.Now().Add(orphanMargin)}
 		}
-		if !time.Now().Before(state.nextAsk) {
+		connected := o.isConnected(lease.Host)
+		if !connected && seen { // its time stands still, but a host can't win it back by missing heartbeats
+			away := time.Since(state.seen)
+			state.since, state.nextAsk = state.since.Add(away), state.nextAsk.Add(away)
+		}
+		if connected && !time.Now().Before(state.nextAsk) {
 			err = errors.Join(err, o.judge(ctx, lease, &state))
 		}
+		state.seen = time.Now()
 		remaining[lease.ID] = state
 	}
 	return remaining, err
 }
 
-// candidates returns the open leases of connected hosts whose allocations don't run.
+// candidates returns the open leases whose allocations don't run.
 func (o *Orphans) candidates(ctx context.Context) (found []ledger.Lease, err error) {
 	var part []ledger.Lease
 	for id, more := ledger.LeaseID(0), true; more && err == nil; {
@@ -112,7 +119,7 @@ func (o *Orphans) candidates(ctx context.Context) (found []ledger.Lease, err err
 			return nil
 		})
 		for i := range part {
-			if !o.Mirror.Runs(part[i].Alloc) && o.isConnected(part[i].Host) {
+			if !o.Mirror.Runs(part[i].Alloc) {
 				found = append(found, part[i])
 			}
 		}

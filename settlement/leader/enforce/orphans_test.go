@@ -19,7 +19,7 @@ type orphanWorld struct {
 	began  time.Time
 
 	runs, wanted, forgotten bool
-	successor               bool
+	successor, stutters     bool
 	slots                   uint16
 	hostBack, nomadBack     time.Duration
 	closedAt                time.Duration
@@ -57,6 +57,9 @@ func (w *orphanWorld) Unwanted(context.Context, string, string) (nomad.StopTime,
 func (w *orphanWorld) heard(uint32) (time.Duration, bool) {
 	if since := time.Since(w.began); since < w.hostBack {
 		return since + connectedWithin, true
+	}
+	if w.stutters && time.Since(w.began)/(5*orphansEvery)%2 == 1 {
+		return connectedWithin, true
 	}
 	return 0, true
 }
@@ -100,6 +103,7 @@ func TestU11_ATaskIsNotPaidLongAfterItsAllocation(t *testing.T) {
 		"it holds a slot of a stopped job": {orphanWorld{slots: 1}, toStop},
 		"Nomad has lost its allocation":    {orphanWorld{forgotten: true}, forgottenGrace},
 		"its host has records to hand in":  {orphanWorld{hostBack: time.Hour}, time.Hour + toStop},
+		"its host is away half the time":   {orphanWorld{stutters: true}, 2 * toStop},
 		"its client couldn't hear of that": {orphanWorld{nomadBack: time.Hour}, time.Hour + toStop},
 	} {
 		t.Run(name, func(t *testing.T) {
