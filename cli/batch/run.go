@@ -110,7 +110,7 @@ func (r *Runner) settleNetwork(ctx context.Context, s *Spec) {
 		for constraint := range metric.ConstraintFiltered {
 			if strings.HasPrefix(constraint, bridgeAttribute) {
 				s.Network = ""
-				_, _ = fmt.Fprintln(r.err, "no host that fits can make a bridge network, so the command may have no internet; --network bridge waits for one")
+				_, _ = fmt.Fprintln(r.err, "no host that fits can make a bridge network, so the command may have no internet; --network bridge requires one")
 				return
 			}
 		}
