@@ -16,4 +16,4 @@ func ContainerID(taskID string) string {
 
 // ExecHangUp, as the height of a terminal, asks the driver to kill an exec's command, with or without a terminal. Nomad
 // doesn't tell the driver when a client has left, and passes on no other message but input.
-const ExecHangUp = -1
+const ExecHangUp = -1 << 31
