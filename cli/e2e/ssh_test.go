@@ -62,7 +62,7 @@ func TestRunByItsName(t *testing.T) {
 
 	t.Run("ssh", func(t *testing.T) {
 		script(t, 7, "^from the laptop\n$", `echo from the laptop | ssh run-box.joule 'cat; exit 7'`)
-		script(t, 7, "^/dev/pts/", `ssh -tt run-box.joule 'ls /dev/pts/0; exit 7' </dev/null`)
+		script(t, 7, "", `ssh -tt run-box.joule '[ -t 0 ] && exit 7' </dev/null`)
 		script(t, 7, "^a b\n$", `$JOULE ssh run-box echo a 'b; exit 7'`)
 		script(t, 0, "^HTTP/1.1 200.*page\n$", `printf 'GET / HTTP/1.0\r\n\r\n' | ssh -W localhost:8888 run-box.joule`)
 		script(t, 255, "remote port forwarding failed", `ssh -o ExitOnForwardFailure=yes -R 9000:localhost:9 run-box.joule true`)
@@ -122,9 +122,9 @@ func TestRunByItsName(t *testing.T) {
 		script(t, 0, "100.0 records out", `$JOULE exec run-box dd if=/dev/zero of=/dev/shm/batch bs=1M count=100`)
 	})
 	t.Run("private files, and no bridge", func(t *testing.T) {
-		script(t, 0, `leaves out .env, .*copies .git to.*may have no internet.*\n/in/.dockerignore\n/in/.git/config\n$`, `mkdir -p project/.git; cd project
+		script(t, 0, `leaves out .env, .*copies .git to.*may have no internet`, `mkdir -p project/.git; cd project
 			touch .env .git/config; echo .env >.dockerignore
-			JOULE_NETWORK= $JOULE run --memory 32 --log-buffer 10 --in . `+image+` sh -c 'find /in -type f | sort'`)
+			JOULE_NETWORK= $JOULE run --memory 32 --log-buffer 10 --in . `+image+` sh -c '[ ! -e /in/.env ] && [ -e /in/.git/config ]'`)
 	})
 	c.soonSees("ready", "logs", "sweep/run-box")
 	c.types(0, "stopped sweep/run-box", "stop", "sweep")
