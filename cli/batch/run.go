@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"strings"
 	"time"
 
 	"github.com/hashicorp/nomad/api"
@@ -102,18 +101,21 @@ func (r *Runner) settleNetwork(ctx context.Context, s *Spec) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	plan, _, err := r.nomad.Jobs().Plan(s.Job(), false, (&api.WriteOptions{Namespace: s.Namespace}).WithContext(ctx))
-	if err != nil || lacksOnlyRoom(plan.FailedTGAllocs) { // the registration reports the error
+	fits := func(spec *Spec) (bool, error) {
+		plan, _, err := r.nomad.Jobs().Plan(spec.Job(), false, (&api.WriteOptions{Namespace: s.Namespace}).WithContext(ctx))
+		if err != nil {
+			return false, err
+		}
+		return len(plan.FailedTGAllocs) == 0 || lacksOnlyRoom(plan.FailedTGAllocs), nil
+	}
+	if ok, err := fits(s); ok || err != nil { // the registration reports the error
 		return
 	}
-	for _, metric := range plan.FailedTGAllocs {
-		for constraint := range metric.ConstraintFiltered {
-			if strings.HasPrefix(constraint, bridgeAttribute) {
-				s.Network = ""
-				_, _ = fmt.Fprintln(r.err, "no host that fits can make a bridge network, so the command may have no internet; --network bridge requires one")
-				return
-			}
-		}
+	without := *s
+	without.Network = ""
+	if ok, _ := fits(&without); ok {
+		s.Network = ""
+		_, _ = fmt.Fprintln(r.err, "no host that fits can make a bridge network, so the command may have no internet; --network bridge requires one")
 	}
 }
 

@@ -226,7 +226,7 @@ for step in 1 2 3; do
 done
 mkdir /out/d; cp step-3/state /out/d/; cp /in/large /out/model
 find /in -type f | sort >/out/inputs
-ln -s /etc/hosts /out/link`
+ln -s model /out/link`
 
 func TestDetachedRunOutlivesItsHosts(t *testing.T) {
 	besideOthers(t)
@@ -269,9 +269,9 @@ func TestDetachedRunOutlivesItsHosts(t *testing.T) {
 		succeed(t, h.PowerOff())
 		if step == "step-1/state" { // two hosts that fall silent together would look like a fault of the servers
 			b.awaitCheckpoint("rough/ckpt/", "step-2/state")
-			succeed(t, h.Agent.Start())
-			f.takesWork(t, h)
 		}
+		succeed(t, h.Agent.Start()) // the second host is back before Nomad misses it
+		f.takesWork(t, h)
 	}
 	eventually(t, 3*nomadWait, "exit code", func() error {
 		_, err := b.get("rough/" + bucket.ExitCodeFile)
@@ -297,8 +297,8 @@ func TestDetachedRunOutlivesItsHosts(t *testing.T) {
 		}
 		return nil
 	})
-	if strings.Contains(notified.String(), "calm") {
-		t.Errorf("a run with a client made a notification: %s", notified.String())
+	if strings.Contains(notified.String(), "calm") || strings.Contains(notified.String(), "run_failed") {
+		t.Errorf("a run with a client, or one that went on, made a notification: %s", notified.String())
 	}
 	lacksSecret(t, f.hostOfRun(t, "rough"), b.key.Secret)
 	if got := b.keys("data"); !slices.Equal(got, []string{"-private/secret", "/d/a b+c", "/large"}) {

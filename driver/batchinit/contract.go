@@ -54,6 +54,7 @@ const Connected = '+'
 
 // The init's own exit codes.
 const (
+	ExitDamaged    = 122 // of the request Put: the archive can't be read
 	ExitIncomplete = 123 // files weren't copied from or to a bucket
 	ExitTimeLimit  = 124 // as in timeout(1)
 	ExitAbandoned  = 125 // `joule run` never asked for the start

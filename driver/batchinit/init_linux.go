@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/joulecloud/joule/driver/dirstream"
 )
 
 // killGrace is the time from SIGTERM to SIGKILL at the time limit.
@@ -26,6 +28,9 @@ func Main(args []string, run func(args []string) int) (exit int) {
 	case len(args) > 1 && args[0] == Flag:
 		if err = serve(args[1], strings.Join(args[2:], " ")); err != nil {
 			exit = 1
+		}
+		if errors.As(err, new(dirstream.DamageError)) {
+			exit = ExitDamaged
 		}
 	case config == "":
 		return run(args)

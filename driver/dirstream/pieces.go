@@ -65,7 +65,11 @@ func unpackPiece(r io.Reader, root *os.Root, h pieceHeader) error {
 	if strings.HasSuffix(name, "/") {
 		return nil
 	}
-	f, err := root.OpenFile(name, os.O_WRONLY|os.O_CREATE, 0o755) // a bucket doesn't say which objects are programs
+	flags := os.O_WRONLY | os.O_CREATE
+	if h.Offset == 0 { // an earlier try may have written a longer version of the object
+		flags |= os.O_TRUNC
+	}
+	f, err := root.OpenFile(name, flags, 0o755) // a bucket doesn't say which objects are programs
 	if err != nil {
 		return err
 	}

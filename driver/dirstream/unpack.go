@@ -53,7 +53,7 @@ func Unpack(r io.Reader, dir string, links Links) (got Unpacked, err error) {
 	}
 	defer func() { _ = stage.Close() }()
 	if got, err = extract(r, stage, links); err != nil {
-		return got, err
+		return got, markDamage(err)
 	}
 	for _, name := range got.Names {
 		info, err := stage.Lstat(name)
@@ -67,6 +67,20 @@ func Unpack(r io.Reader, dir string, links Links) (got Unpacked, err error) {
 		}
 	}
 	return got, nil
+}
+
+// DamageError is a fault of the archive, rather than of the disk that it is unpacked on.
+type DamageError struct{ Err error }
+
+func (e DamageError) Error() string { return e.Err.Error() }
+
+func (e DamageError) Unwrap() error { return e.Err }
+
+func markDamage(err error) error {
+	if errors.As(err, new(*os.PathError)) || errors.As(err, new(*os.LinkError)) {
+		return err
+	}
+	return DamageError{err}
 }
 
 func extract(r io.Reader, into *os.Root, links Links) (got Unpacked, err error) {

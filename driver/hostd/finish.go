@@ -16,6 +16,7 @@ import (
 	"github.com/joulecloud/joule/driver/meter"
 	"github.com/joulecloud/joule/driver/shim"
 	"github.com/joulecloud/joule/driver/spool"
+	"github.com/joulecloud/joule/internal/startcode"
 	"github.com/joulecloud/joule/settlement/wire"
 )
 
@@ -94,11 +95,11 @@ func (t *task) meterEnd(p container.Proc) (end outcome, told bool, err error) {
 	case rec.Outcome != nil:
 		end = *rec.Outcome
 	case rec.BootID != t.d.boot:
-		end.Exit = hostapi.Exit{Error: "the host restarted while the task ran", Reason: rec.StopReason}
+		end.Exit = hostapi.Exit{Error: interrupted("the host restarted while the task ran"), Reason: rec.StopReason}
 	case exitErr == nil:
 		end.Exit = hostapi.Exit{Error: exit.Error, Reason: rec.StopReason}
 	case errors.Is(exitErr, shim.ErrNoExit):
-		end.Exit = hostapi.Exit{Error: "the task's shim died: the task was killed, and is billed up to the last moment it is known to have run", Reason: rec.StopReason}
+		end.Exit = hostapi.Exit{Error: interrupted("the task's shim died: the task was killed, and is billed up to the last moment it is known to have run"), Reason: rec.StopReason}
 	default:
 		end.Exit = hostapi.Exit{Error: fmt.Sprintf("how the task ended can't be read: %v", exitErr), Reason: rec.StopReason}
 	}
@@ -333,4 +334,9 @@ func (d *daemon) destroy(ctx context.Context, id string, force bool) error {
 	}
 	t.log.Info("task forgotten", "lease", t.lease())
 	return nil
+}
+
+// interrupted marks the message of a task's end, so that the servers start a detached run again.
+func interrupted(message string) string {
+	return startcode.Wrap(errors.New(message), startcode.Interrupted).Error()
 }

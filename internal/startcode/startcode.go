@@ -16,6 +16,7 @@ const (
 	CannotPay    Code = "cannot_pay"      // the customer's money or the job's budget doesn't allow a lease
 	AboveCap     Code = "above_price_cap" // the host's price is above the job's cap or max_price
 	EndedUnready Code = "ended_unready"   // the program ran, but ended before it was ready
+	Interrupted  Code = "interrupted"     // the task ran until its host restarted, or its shim died
 	Other        Code = "start_failed"
 )
 

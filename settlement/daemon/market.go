@@ -58,5 +58,6 @@ func (p *parts) openMarket(cfg *Config, sc *server.Config) error {
 // marketDuties returns the leader's duties in the market.
 func (p *parts) marketDuties() []leader.Duty {
 	steering := &market.Steering{Market: p.market, Managed: p.tenants.Managed}
-	return []leader.Duty{steering.Run, p.judge.Run}
+	reruns := &reliability.Reruns{State: p.nomad.state, Nomad: p.nomad.Client, Log: p.log}
+	return []leader.Duty{steering.Run, p.judge.Run, reruns.Run}
 }

@@ -47,9 +47,24 @@ func (c *Client) EndedRuns(ctx context.Context, namespace string) (runs []EndedR
 		byJob[a.JobID] = append(byJob[a.JobID], a)
 	}
 	for _, j := range jobs {
-		runs = append(runs, endOf(j, byJob[j.ID]))
+		if !awaitsRerun(j, byJob[j.ID]) {
+			runs = append(runs, endOf(j, byJob[j.ID]))
+		}
 	}
 	return runs, nil
+}
+
+func newestOf(allocs []*api.AllocationListStub) *api.AllocationListStub {
+	return slices.MaxFunc(allocs, func(a, b *api.AllocationListStub) int { return cmp.Compare(a.CreateIndex, b.CreateIndex) })
+}
+
+// awaitsRerun reports whether the leader is about to start a dead job again.
+func awaitsRerun(j *api.JobListStub, allocs []*api.AllocationListStub) bool {
+	if j.Stop || len(allocs) == 0 {
+		return false
+	}
+	last := newestOf(allocs)
+	return WasInterrupted(last) && MayRerun(len(allocs), time.Unix(0, last.ModifyTime))
 }
 
 // endOf judges a dead job by its newest allocation.
@@ -58,7 +73,7 @@ func endOf(j *api.JobListStub, allocs []*api.AllocationListStub) EndedRun {
 	if len(allocs) == 0 {
 		return run
 	}
-	last := slices.MaxFunc(allocs, func(a, b *api.AllocationListStub) int { return cmp.Compare(a.CreateIndex, b.CreateIndex) })
+	last := newestOf(allocs)
 	if !j.Stop && last.ClientStatus == api.AllocClientStatusLost {
 		run.Failure = "its host was lost"
 	}

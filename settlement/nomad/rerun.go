@@ -38,10 +38,18 @@ func (c *Client) earlierRun(ctx context.Context, alloc *api.Allocation, task str
 			earlier = a
 		}
 	}
-	if earlier.DesiredDescription == migrated && runsOnce(group) && finished(earlier, group) {
+	if earlier.DesiredDescription == migrated && runsOnce(group) && finished(earlier, group) && !lacksResults(job, earlier.TaskStates[task]) {
 		return "", fmt.Errorf("%w: its work ended in allocation %s before that was drained, and the job allows no second attempt", ErrNotWanted, earlier.ID)
 	}
 	return earlier.ID, nil
+}
+
+// lacksResults reports whether a task of `joule run` ended because it couldn't store its files. A drain causes that,
+// since a replaced task may no longer write them.
+func lacksResults(job *api.Job, state *api.TaskState) bool {
+	const exitIncomplete = 123 // of the task's init
+	end := Termination(state)
+	return job.Meta[RunMeta] != "" && end != nil && end.ExitCode == exitIncomplete
 }
 
 func runsOnce(group *api.TaskGroup) bool {

@@ -87,11 +87,11 @@ func provideBucketKey(in *frame.Invocation, customer string, o *frame.JobOptions
 }
 
 // secretNameOf gives each key a secret of its own, so that a run with another key doesn't disturb those that run.
-// Temporary keys for the same buckets share one, since each is the last one's renewal.
+// Temporary keys for the same prefixes share one, since each is the last one's renewal.
 func secretNameOf(key *bucket.Key, areas bucket.Areas) string {
 	identity := []string{key.Endpoint, key.Region, key.ID}
 	if key.SessionToken != "" {
-		identity = []string{key.Endpoint, key.Region, areas[bucket.In].Bucket, areas[bucket.Out].Bucket, areas[bucket.Checkpoint].Bucket}
+		identity = []string{key.Endpoint, key.Region, areas[bucket.In].String(), areas[bucket.Out].String(), areas[bucket.Checkpoint].String()}
 	}
 	return fmt.Sprintf("bucket-%.6x", sha256.Sum256(fmt.Appendf(nil, "%q", identity)))
 }

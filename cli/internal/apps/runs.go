@@ -2,11 +2,13 @@ package apps
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/hashicorp/nomad/api"
 
 	"github.com/joulecloud/joule/cli/app"
 	"github.com/joulecloud/joule/cli/internal/frame"
+	"github.com/joulecloud/joule/settlement/nomad"
 )
 
 // findRuns returns the runs that the first argument names. Without any, the caller looks for an app, and reports
@@ -30,8 +32,12 @@ func unfinished(runs []*api.JobListStub) (names []string) {
 }
 
 func stopRuns(in *frame.Invocation, runs []*api.JobListStub) error {
+	names := unfinished(runs)
+	unlabelled := func(name string) bool { return !nomad.HasLabel(name, in.Arg(0)) }
+	if len(names) > 1 && slices.ContainsFunc(names, unlabelled) {
+		return frame.Invalidf("", "%s names %d runs that don't share it as their label: choose one of %s", in.Arg(0), len(names), someOf(names))
+	}
 	return withNomad(in, func(_ string, nomad *app.Client) error {
-		names := unfinished(runs)
 		for _, name := range names {
 			if err := nomad.Stop(in.CLI.Context, name, false); err != nil {
 				return err

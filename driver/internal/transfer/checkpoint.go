@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"io"
+	"os/exec"
 	"slices"
 	"strings"
 
 	"github.com/joulecloud/joule/driver/batchinit"
+	"github.com/joulecloud/joule/driver/dirstream"
 	"github.com/joulecloud/joule/internal/bucket"
 )
 
@@ -63,8 +65,12 @@ func (r *Run) newestCheckpoints(ctx context.Context) (newest []listed, err error
 	return newest, err
 }
 
-// isDamaged reports whether an archive arrived, but the task couldn't unpack it.
-func isDamaged(err error) bool { return errors.Is(err, errInTask) }
+// isDamaged reports whether an archive arrived, but can't be read. Other failures, such as a full disk, must not
+// make a run go back to an older checkpoint.
+func isDamaged(err error) bool {
+	exit, exited := errors.AsType[*exec.ExitError](err)
+	return exited && exit.ExitCode() == batchinit.ExitDamaged || errors.As(err, new(dirstream.DamageError))
+}
 
 // unpack changes the task's directory only if the whole archive arrives with the right checksum.
 func (r *Run) unpack(ctx context.Context, archive listed) error {

@@ -2,7 +2,6 @@ package transfer
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"strings"
@@ -48,9 +47,6 @@ func (r *Run) say(ctx context.Context, format string, args ...any) {
 	r.Log.Info("bucket transfer", "text", fmt.Sprintf("%.900s", text), "told", err == nil)
 }
 
-// errInTask marks a request that failed in the task, rather than at the bucket.
-var errInTask = errors.New("write the files")
-
 // input is the standard input of a running request.
 type input struct {
 	*io.PipeWriter
@@ -64,7 +60,7 @@ func (r *Run) write(ctx context.Context, verb, argument string) *input {
 	go func() {
 		err := r.Request(ctx, verb, argument, reader, io.Discard)
 		if err != nil {
-			err = fmt.Errorf("%w: %w", errInTask, err)
+			err = fmt.Errorf("write the files: %w", err)
 		}
 		_ = reader.CloseWithError(err)
 		in.ended <- err

@@ -419,9 +419,10 @@ func TestOutputSaysWhatItLacks(t *testing.T) {
 		last, text string
 		exitCode   bool
 	}{
-		"a link":   {func(w *world) { _ = os.Symlink(w.dir+"/state.json", w.dir+"/out/z") }, batchinit.Stored, "1 were skipped", true},
-		"bad name": {func(w *world) { w.write(`out/..\z`, nil) }, batchinit.Failed, "can't be keys", false},
-		"stopped":  {func(w *world) { w.stopping.Store(true); w.write("out/"+bucket.ExitCodeFile, []byte("0")) }, batchinit.Stored, "", false},
+		"a link":             {func(w *world) { _ = os.Symlink("a", w.dir+"/out/z") }, batchinit.Stored, "1 were skipped", true},
+		"a link that leaves": {func(w *world) { _ = os.Symlink(w.dir+"/state.json", w.dir+"/out/z") }, batchinit.Failed, "outside /out", false},
+		"bad name":           {func(w *world) { w.write(`out/..\z`, nil) }, batchinit.Failed, "can't be keys", false},
+		"stopped":            {func(w *world) { w.stopping.Store(true); w.write("out/"+bucket.ExitCodeFile, []byte("0")) }, batchinit.Stored, "", false},
 	} {
 		inWorld(t, name, func(w *world) {
 			w.config.BucketOut = true

@@ -6,6 +6,8 @@ import (
 	"context"
 	"errors"
 	"io"
+	"path"
+	"strings"
 	"time"
 
 	"github.com/joulecloud/joule/driver/batchinit"
@@ -30,7 +32,8 @@ type upload struct {
 	saved   time.Time
 
 	links   int
-	badName error // of the first file that can't be an object
+	outside string // the first link that leaves the output, whose content is lost
+	badName error  // of the first file that can't be an object
 }
 
 // upload copies the task's output to the bucket, apart from the files and parts that are there already.
@@ -47,6 +50,9 @@ func (r *Run) upload(ctx context.Context) error {
 	}
 	if u.links > 0 {
 		r.say(ctx, "--out: a bucket can't hold symbolic links, so %d were skipped", u.links)
+	}
+	if u.outside != "" {
+		return finalf("all files were copied, but %.200q is a link to a path outside /out: copy that into /out instead", u.outside)
 	}
 	if u.badName != nil {
 		return finalf("all files were copied but those whose names can't be keys: %w", u.badName)
@@ -65,7 +71,7 @@ func (u *upload) addFiles(p *pipeline, archive *tar.Reader) error {
 			return err
 		}
 		if h.Typeflag == tar.TypeSymlink {
-			u.links++
+			u.noteLink(h)
 		}
 		if h.Typeflag != tar.TypeReg || h.Name == bucket.ExitCodeFile {
 			continue
@@ -93,6 +99,18 @@ func (u *upload) addFiles(p *pipeline, archive *tar.Reader) error {
 		}
 	}
 	return finalError{dirstream.ErrTooLarge}
+}
+
+func (u *upload) noteLink(h *tar.Header) {
+	const root = "/" + bucket.Out + "/"
+	u.links++
+	target := h.Linkname
+	if !path.IsAbs(target) {
+		target = path.Join(root, path.Dir(h.Name), target)
+	}
+	if u.outside == "" && !strings.HasPrefix(path.Clean(target)+"/", root) {
+		u.outside = h.Name
+	}
 }
 
 func (u *upload) addSmallFile(p *pipeline, o object, content io.Reader, size int64) error {

@@ -167,7 +167,7 @@ func (c *conversion) convertServices(prefix string, services []*api.Service) {
 			c.warn(field+"provider", "Joule has no Consul, so the service is registered in Nomad")
 		}
 		if service.AddressMode == "driver" {
-			service.AddressMode = "host"
+			service.AddressMode, service.PortLabel = "host", labelOfPort(c.group.Networks, service.PortLabel)
 			c.warn(field+"address_mode", `"driver" became "host", since a container has no address of its own`)
 		}
 		service.Checks = slices.DeleteFunc(service.Checks, func(check api.ServiceCheck) bool {

@@ -41,7 +41,7 @@ func TestDockerJobsAreConverted(t *testing.T) {
 			httpPort + tasksWith("joule", "", `,"Resources":{}`), "driver network.mode resources.network config.port_map",
 		},
 		"a service in Consul": {
-			httpPort + `"Services":[{"Name":"s","Provider":"consul","PortLabel":"http","AddressMode":"driver",
+			httpPort + `"Services":[{"Name":"s","Provider":"consul","PortLabel":"80","AddressMode":"driver",
 				"Checks":[{"Type":"http"},{"Type":"tcp"},{"Type":"script"},{"Type":"tcp","SuccessBeforePassing":2},{"Type":"tcp","PortLabel":"22"}]}],` + docker,
 			httpPort + `"Services":[{"Name":"s","Provider":"nomad","PortLabel":"http","AddressMode":"host","Checks":[{"Type":"tcp"}]}],` + joule,
 			"driver provider address_mode check check check check",
@@ -95,6 +95,7 @@ func TestDockerJobsThatCannotWorkAreRefusedByName(t *testing.T) {
 		tasksWith("docker", `"privileged":true`, ""):                                                               `task "app": config: privileged:`,
 		tasksWith("docker", `"privileged":"true"`, ""):                                                             "privileged:",
 		tasksWith("docker", `"privileged":{"a":1}`, ""):                                                            "privileged",
+		tasksWith("docker", `"network_mode":"my-net"`, ""):                                                         "config.network_mode: hosts have no named networks",
 		tasksWith("podman", `"pid_mode":"host"`, ""):                                                               "pid_mode:",
 		tasksWith("docker", `"network_mode":"host"`, ""):                                                           "config.network_mode:",
 		tasksWith("docker", `"volumes":["/var/run/docker.sock:/s"]`, ""):                                           `config.volumes: a host's paths aren't for rent here (got "/var/run/docker.sock")`,

@@ -3,7 +3,9 @@ package admission
 import (
 	"cmp"
 	"maps"
+	"regexp"
 	"slices"
+	"strconv"
 
 	"github.com/hashicorp/nomad/api"
 )
@@ -14,6 +16,9 @@ type networkKeys struct {
 	Ports   []string       `codec:"ports"`
 	PortMap map[string]int `codec:"port_map"`
 }
+
+// knownMode matches the network modes that Joule's driver accepts, apart from those with "host" or a variable.
+var knownMode = regexp.MustCompile(`^(|none|bridge|default|private|slirp4netns|pasta|task:.*)$`)
 
 // convertNetwork gives a group a bridge network. Docker gives one to each container, but without it Joule's tasks have only a loopback.
 func (c *conversion) convertNetwork(tasks []*api.Task) error {
@@ -28,6 +33,10 @@ func (c *conversion) convertNetwork(tasks []*api.Task) error {
 	for i, task := range tasks {
 		if err := decodeConfig(task.Config, &keys[i]); err != nil {
 			return prefixed(within("task", task.Name), err)
+		}
+		if !knownMode.MatchString(keys[i].Mode) && !mayBeHost(keys[i].Mode) {
+			return refuse(within("task", task.Name)+"config.network_mode",
+				"hosts have no named networks (got %.64q): put the tasks that speak to each other into one group, and leave it out", keys[i].Mode)
 		}
 		wantsBridge = wantsBridge || keys[i].Mode != "none" && !mayBeHost(keys[i].Mode)
 	}
@@ -91,6 +100,18 @@ func findPort(network *api.NetworkResource, label string) *api.Port {
 		}
 	}
 	return nil
+}
+
+// labelOfPort returns the label of the group's port on which a task listens with a number. Any other text stays as it is.
+func labelOfPort(networks []*api.NetworkResource, number string) string {
+	for _, network := range networks {
+		for _, port := range slices.Concat(network.DynamicPorts, network.ReservedPorts) {
+			if strconv.Itoa(port.To) == number {
+				return port.Label
+			}
+		}
+	}
+	return number
 }
 
 // moveTaskPorts moves the ports of a task's resources to its group's network, and returns their labels.

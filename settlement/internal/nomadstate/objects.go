@@ -22,6 +22,7 @@ type Allocation struct {
 	Started      bool          // one of its tasks has run
 	StartFailure *StartFailure // nil unless nomad.StartFailure gives a cause
 	Outcome      Outcome
+	Interrupted  bool // see nomad.WasInterrupted
 }
 
 // Outcome says how an allocation ended whose tasks ran and that nobody stopped.
@@ -104,7 +105,7 @@ func allocationOf(j *allocationJSON) *Allocation {
 		a.AllocatedResources = j.AllocatedResources
 	}
 	if a.Started && !a.Stopping() {
-		a.Outcome = outcomes[a.ClientStatus]
+		a.Outcome, a.Interrupted = outcomes[a.ClientStatus], nomad.WasInterrupted(stub)
 	}
 	if why, at := nomad.StartFailure(stub); why != "" {
 		a.StartFailure = &StartFailure{Why: why, Code: nomad.StartFailureCode(stub), At: at}
