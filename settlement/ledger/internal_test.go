@@ -377,11 +377,11 @@ func TestCaptureKnowsEveryField(t *testing.T) {
 	followsFromTheRest := []string{"seed", "incidents", "customerNames", "namespaces", "supplierNames", "hostNames", "hostKeys",
 		"jobs", "jobIndex", "leaseIndex", "pending", "deferred", "lists", "running", "payouts", "lent", "credited", "refusals", "entries", "usages", "records", "taken", "touched", "scratch", "input",
 		"corrected", "depositsMoved", "poolIndex", "deviceIndex", "takenFrom", "offenceIndex", "evidenceUsed", "unbondingsOf", "finesOf", "casesOf", "due", "extraRows", "hasExtra",
-		"handoversOf", "withdrawalsOf", "forked", "sharesMaps"}
+		"handoversOf", "withdrawalsOf", "reportsOf", "reported", "forked", "sharesMaps"}
 	captured := []string{"now", "revised", "losses", "policy", "rates", "texts", "accounts", "withdrawing", "escrow", "customers", "suppliers", "hosts",
 		"jobNames", "leases", "leaseTerms", "keys", "turned", "refused", "entryCount", "inForce", "pause", "pauseSince", "override", "convertNext",
 		"pools", "slots", "tenures", "members", "devices", "handovers", "withdrawals", "corrections", "unbondings", "fines", "offences", "marks", "extras", "controls", "people", "orders", "web", "invoices", "invitations", "addresses", "claimed", "started", "gpuOffers", "receivers",
-		"revisedTwice", "amended", "holdsEarnings", "earningsHolds", "restrictions", "recoveries", "payoutsHeld", "hostRecords", "earnedStake", "forgetting", "ratePages", "recalled", "unsorted", "brief"}
+		"revisedTwice", "amended", "hasCaps", "holdsEarnings", "earningsHolds", "restrictions", "recoveries", "payoutsHeld", "hostRecords", "earnedStake", "forgetting", "ratePages", "recalled", "unsorted", "brief"}
 	typ := reflect.TypeFor[Ledger]()
 	for i := range typ.NumField() {
 		name := typ.Field(i).Name

@@ -136,7 +136,7 @@ func TestF8_ReportsAreLimited(t *testing.T) {
 
 	b.now += 30 * oneDay
 	b.report(b.spend("dc-1", 1))
-	b.wantPayable(ledger.OpenReportsMax + 3) // the rejections have expired, so the new report holds again
+	b.wantPayable(ledger.OpenReportsMax + 2) // the rejections have expired, so the new report holds again
 }
 
 // Servers before KindReportLease refuse the new reason, and a rolling upgrade must not make them differ.

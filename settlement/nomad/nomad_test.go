@@ -69,7 +69,7 @@ func TestTask(t *testing.T) {
 	}
 	want := &Task{Namespace: "acme", Job: "job", Group: "group", Name: "main", NodeID: "n1", Host: "h1",
 		MilliCores: 8000, MemoryMiB: 512, Devices: []string{"x", "y"}, Cards: []string{"H100", "H100"}, MaxPrices: dimension.Prices{dimension.GPU: 2_500_000_000, dimension.CPU: 40_000_000}, BudgetNUSD: 25_000_000_000,
-		Demand: Demand{Reserved: 0.04, Cores: 1, MemoryGiB: 300.0 / 1024, DiskGiB: 150.0 / 1024, TrafficGiB: 1}}
+		LooseCap: true, Demand: Demand{Reserved: 0.04, Cores: 1, MemoryGiB: 300.0 / 1024, DiskGiB: 150.0 / 1024, TrafficGiB: 1}}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("(-want +got)\n%s", diff)
 	}

@@ -49,7 +49,7 @@ type Orphans struct {
 type orphan struct {
 	since   time.Time // it was first seen so, plus the time for which its host was unreachable
 	nextAsk time.Time
-	seen    time.Time // in the last round
+	away    time.Time // of the last round, if its host was unreachable then
 }
 
 // Run is a duty of the leader.
@@ -88,15 +88,15 @@ func (o *Orphans) round(ctx context.Context, known map[ledger.LeaseID]orphan) (m
 		if !seen {
 			state = orphan{since: time.Now(), nextAsk: time.Now().Add(orphanMargin)}
 		}
-		connected := o.isConnected(lease.Host)
-		if !connected && seen { // its time stands still, but a host can't win it back by missing heartbeats
-			away := time.Since(state.seen)
-			state.since, state.nextAsk = state.since.Add(away), state.nextAsk.Add(away)
+		if !state.away.IsZero() { // its time stood still, but a host can't start it again by missing heartbeats
+			pause := time.Since(state.away)
+			state = orphan{since: state.since.Add(pause), nextAsk: state.nextAsk.Add(pause)}
 		}
-		if connected && !time.Now().Before(state.nextAsk) {
+		if !o.isConnected(lease.Host) {
+			state.away = time.Now()
+		} else if !time.Now().Before(state.nextAsk) {
 			err = errors.Join(err, o.judge(ctx, lease, &state))
 		}
-		state.seen = time.Now()
 		remaining[lease.ID] = state
 	}
 	return remaining, err

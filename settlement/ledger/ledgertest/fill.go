@@ -63,6 +63,9 @@ type filler struct {
 }
 
 func (f *filler) command(cmd ledger.Command) {
+	if _, isRevision := cmd.(*ledger.SecondRevision); isRevision { // its fields only choose its kind, and aren't encoded
+		return
+	}
 	kind, v := cmd.Kind(), reflect.ValueOf(cmd).Elem()
 	for i := range v.NumField() {
 		before := reflect.New(v.Field(i).Type()).Elem()
