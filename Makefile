@@ -23,7 +23,7 @@ NOMAD := $(shell v=$$(nomad version 2>/dev/null | sed -n 's/^Nomad v//p' || true
 CONTAINERS := $(shell tools/preflight.sh containers && echo yes)
 RUNC := $(or $(shell command -v runc 2>/dev/null),$(if $(CONTAINERS),$(CURDIR)/$(TOOLS)/runc))
 RUNC_TAGS := $(shell pkg-config --exists libseccomp 2>/dev/null && echo -tags seccomp)
-TOFU := $(shell command -v tofu || command -v terraform || echo $(CURDIR)/$(TOOLS)/tofu)
+TOFU := $(shell command -v tofu || command -v terraform || echo $(CURDIR)/build/opentofu/bin/tofu)
 # What has to be built of them.
 CLUSTER_TOOLS := $(filter $(CURDIR)/%,$(NOMAD) $(RUNC))
 CLUSTER_TOOLS := $(CLUSTER_TOOLS:$(CURDIR)/%=%)

@@ -166,10 +166,9 @@ $(TOOLS)/runsc: tools/runsc/go.mod tools/runsc/go.sum
 	cd tools/runsc && CGO_ENABLED=0 $(GO) build -v -ldflags '-s -w' -o ../../$@ gvisor.dev/gvisor/runsc 2>&1 | $(PROGRESS)
 	@touch $@
 
-$(TOOLS)/tofu: tools/tofu/go.mod tools/tofu/go.sum
-	@echo "building OpenTofu, for PATH has neither tofu nor terraform: once, 4 minutes"
-	cd tools/tofu && CGO_ENABLED=0 $(GO) build -v -o ../../$@ github.com/opentofu/opentofu/cmd/tofu 2>&1 | $(PROGRESS)
-	@touch $@
+build/opentofu/bin/tofu:
+	@echo "installing OpenTofu from conda-forge, because PATH has neither tofu nor terraform"
+	micromamba create -y -q -p $(CURDIR)/build/opentofu --override-channels -c conda-forge 'opentofu=1.11.5'
 
 # Simulations and injected faults
 
