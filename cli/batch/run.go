@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"strings"
 	"time"
 
 	"github.com/hashicorp/nomad/api"
@@ -101,22 +102,42 @@ func (r *Runner) settleNetwork(ctx context.Context, s *Spec) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	fits := func(spec *Spec) (bool, error) {
+	unplaced := func(spec *Spec) (map[string]*api.AllocationMetric, error) {
 		plan, _, err := r.nomad.Jobs().Plan(spec.Job(), false, (&api.WriteOptions{Namespace: s.Namespace}).WithContext(ctx))
-		if err != nil {
-			return false, err
+		if err != nil || lacksOnlyRoom(plan.FailedTGAllocs) {
+			return nil, err
 		}
-		return len(plan.FailedTGAllocs) == 0 || lacksOnlyRoom(plan.FailedTGAllocs), nil
+		return plan.FailedTGAllocs, nil
 	}
-	if ok, err := fits(s); ok || err != nil { // the registration reports the error
+	withBridge, _ := unplaced(s) // the registration reports an error
+	if len(withBridge) == 0 {
 		return
 	}
-	without := *s
-	without.Network = ""
-	if ok, _ := fits(&without); ok {
-		s.Network = ""
-		_, _ = fmt.Fprintln(r.err, "no host that fits can make a bridge network, so the command may have no internet; --network bridge requires one")
+	if !noHostHasBridge(withBridge) {
+		plain := *s
+		plain.Network = ""
+		if without, err := unplaced(&plain); err != nil || len(without) > 0 { // it waits either way
+			return
+		}
 	}
+	s.Network = ""
+	_, _ = fmt.Fprintln(r.err, "no host that fits can make a bridge network, so the command may have no internet; --network bridge requires one")
+}
+
+// noHostHasBridge reports whether Nomad ruled out every host for its lack of a bridge network.
+func noHostHasBridge(unplaced map[string]*api.AllocationMetric) bool {
+	const likeAnother = "computed class ineligible" // Nomad doesn't check a node that equals one which it ruled out
+	found := false
+	for _, metric := range unplaced {
+		for constraint := range metric.ConstraintFiltered {
+			isBridge := strings.HasPrefix(constraint, bridgeAttribute)
+			if !isBridge && constraint != likeAnother {
+				return false
+			}
+			found = found || isBridge
+		}
+	}
+	return found
 }
 
 // Run submits the job and follows it to its end. It returns the command's exit code if the

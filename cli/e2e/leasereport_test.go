@@ -8,6 +8,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/chromedp/chromedp/kb"
+
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 )
 
@@ -42,8 +44,27 @@ func (u *modelUser) decideReports(r *mapResult) {
 	u.newUser("first", "--role", "operator").types(0, "proposed", "fine", "uphold", ant, "--why", "repeated on cod")
 	u.newUser("second", "--role", "operator").types(0, "", "fine", "approve", ant, "--yes")
 	u.types(0, `in escrow.*refund.*it was the memory`, "fine", "show", ant)
-	u.f.operator(u.T, "fine", "void", bee, "--why", "could not be repeated", "--yes")
-	u.types(0, "voided", "fine", "show", bee)
+	u.rejectInTheDashboard(bee)
+	u.types(0, "voided.*it uses random numbers", "fine", "show", bee)
+}
+
+// rejectInTheDashboard has all three parties look at bee's case. The supplier answers it, and an operator rejects it.
+func (u *modelUser) rejectInTheDashboard(fine string) {
+	needChromium(u.T)
+	needAxe(u.T)
+	r := &tour{f: u.f, tab: newTab(startChromium(u.T, filepath.Join(u.f.dir, "s1.pem")), u.T, u.f.cluster.SettlementURL())}
+	looks := func(name string, flags ...string) {
+		r.signIn(name, flags...)
+		r.open("/fines/" + fine)
+		r.shows("main", `(?s)wrong results.*other suppliers agreed.*-2.*attested by a gateway`)
+		r.check("report-" + name)
+	}
+	looks("buyer", "--role", "customer", "--subject", "acme")
+	looks("beekeeper", "--role", "supplier", "--subject", "bee-farm")
+	r.press(`input[name=why]`, "it uses random numbers"+kb.Enter)
+	looks("judge", "--role", "operator")
+	r.shows("main", "it uses random numbers")
+	r.press(`input[name=why]`, "could not be repeated"+kb.Tab+kb.Tab+kb.Enter)
 }
 
 // newUser returns somebody with a token of their own.
