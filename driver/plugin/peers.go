@@ -55,7 +55,7 @@ type PeerKeys struct {
 }
 
 // OtherKeys are the Docker and Podman keys that a supplier's host can't honour.
-type OtherKeys = dockerkeys.OtherKeys
+type OtherKeys dockerkeys.OtherKeys
 
 // AuthKey is a login for the image's registry.
 type AuthKey struct {
@@ -125,7 +125,7 @@ func (k *PeerKeys) validate(image string) error {
 	_, volumesErr := k.jobVolumes(volumeDirs{})
 	_, tmpfsErr := k.jobTmpfs()
 	_, modelsErr := k.jobModels()
-	return errors.Join(append(faults, volumesErr, tmpfsErr, modelsErr, dockerkeys.Check(&k.OtherKeys))...)
+	return errors.Join(append(faults, volumesErr, tmpfsErr, modelsErr, dockerkeys.Check((*dockerkeys.OtherKeys)(&k.OtherKeys)))...)
 }
 
 func (l *LoggingKey) name() string {
