@@ -71,8 +71,12 @@ func TestLostRequestIsNotMadeAgain(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			r := lostRig(t, func(*rig, *joulev1.OpenLeaseRequest) {})
 			var again atomic.Bool
+			gaveUp := r.clock.now().UnixMilli()
 			r.srv.Set(func(h *sessiontest.Hooks) {
 				h.Open = func(req *joulev1.OpenLeaseRequest) error {
+					if req.GetInvocation() == "inv1" && req.GetAuth().GetUnixMs() <= gaveUp { // a try of the failed start arrives late
+						return sessiontest.Refuse(connect.CodeUnavailable, joulev1.ErrorReason_ERROR_REASON_UNAVAILABLE, "no answer")
+					}
 					again.Store(again.Load() || req.GetInvocation() == "inv1")
 					return nil
 				}
