@@ -188,7 +188,9 @@ func (s *Server) Start(t testing.TB) {
 	if err != nil {
 		t.Fatalf("listen: %v", err)
 	}
-	s.addr = l.Addr().String()
+	if addr := l.Addr().String(); addr != s.addr { // only the first time: after a Stop, old handlers may still read it
+		s.addr = addr
+	}
 	var protocols http.Protocols
 	protocols.SetHTTP1(true)
 	protocols.SetUnencryptedHTTP2(true)
