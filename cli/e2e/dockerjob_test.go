@@ -46,6 +46,9 @@ func TestNomadsExampleJob(t *testing.T) {
 		t.Errorf("the same file would replace the task:\n%s", out)
 	}
 	s.nomad(0, "", "job run -detach -preserve-counts example.hcl")
+	const pinned = `constraint {\n attribute = "${attr.driver.joule.host}"\n value = "dc-1"\n}\n`
+	s.types(0, "", `sed 's|^job "example" {|job "pinned" {\n`+pinned+`|' example.hcl > pinned.hcl`)
+	s.nomad(1, `Constraint "\${attr.plugins.cni.version.bridge}.*1 nodes excluded`, "job plan pinned.hcl") // dc-1 has no CNI plugins
 	s.types(0, "", `sed 's|auth_soft_fail|privileged|' example.hcl > privileged.hcl`)
 	s.says(1, `task "redis": config: privileged:`, "job run -detach privileged.hcl")
 }

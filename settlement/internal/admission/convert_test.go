@@ -63,6 +63,9 @@ func TestDockerJobsAreConverted(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+			if group := want.TaskGroups[0]; c.warnings != "" && len(group.Networks) > 0 {
+				group.Constrain(api.NewConstraint("${attr.plugins.cni.version.bridge}", "is_set", ""))
+			}
 			if diff := cmp.Diff(want, job); diff != "" {
 				t.Errorf("converted job (-want +got):\n%s", diff)
 			}

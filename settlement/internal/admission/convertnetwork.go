@@ -20,6 +20,9 @@ type networkKeys struct {
 // knownMode matches the network modes that Joule's driver accepts, apart from those with "host" or a variable.
 var knownMode = regexp.MustCompile(`^(|none|bridge|default|private|slirp4netns|pasta|task:.*)$`)
 
+// bridgePlugin is set on the hosts that have CNI's plugins. Nomad 1.6 also places bridge networks on the others, where they fail.
+const bridgePlugin = "${attr.plugins.cni.version.bridge}"
+
 // convertNetwork gives a group a bridge network. Docker gives one to each container, but without it Joule's tasks have only a loopback.
 func (c *conversion) convertNetwork(tasks []*api.Task) error {
 	if slices.Contains(c.group.Networks, nil) {
@@ -50,6 +53,9 @@ func (c *conversion) convertNetwork(tasks []*api.Task) error {
 	if network.Mode == "" || network.Mode == "host" {
 		network.Mode = "bridge"
 		c.warn("network.mode", `became "bridge": the group's tasks share one network, and reach each other at 127.0.0.1`)
+	}
+	if network.Mode == "bridge" {
+		c.group.Constrain(api.NewConstraint(bridgePlugin, api.ConstraintAttributeIsSet, ""))
 	}
 	listeners := map[int]string{} // tasks' names by port
 	for i, task := range tasks {
