@@ -19,11 +19,12 @@ type quote struct {
 	active, standby float64
 }
 
-// Estimate prices a job's groups, each as if it were alone.
+// Estimate prices a job's groups, each as if it were alone. It uses no cached list of hosts: the price cap
+// that it proposes stays with an app, and would exclude a host that is missing here.
 func (o *Overview) Estimate(ctx context.Context, needs []*nomad.Need) (*joulev1.EstimateJobResponse, error) {
-	byHost, err := o.marketNodes(ctx)
+	byHost, err := o.currentNodes(ctx)
 	if err != nil {
-		return nil, err
+		return nil, errRoomUnknown
 	}
 	nodes := slices.Collect(maps.Values(byHost))
 	out := &joulev1.EstimateJobResponse{}

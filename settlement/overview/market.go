@@ -34,14 +34,8 @@ func (o *Overview) ranker() *market.Ranker {
 	return &market.Ranker{Rules: o.src.Market, Ledger: o.src.Node, Online: online}
 }
 
-// marketNodes waits for Nomad's nodes.
-func (o *Overview) marketNodes(ctx context.Context) (map[string]*nomad.Node, error) {
-	nodes, err := o.askNodes()(ctx)
-	if err != nil {
-		return nil, fmt.Errorf("%w: only it knows which hosts have room", nomad.ErrUnreachable)
-	}
-	return nodes, nil
-}
+// errRoomUnknown stands for any error in reading Nomad's nodes, since those can have Nomad's address.
+var errRoomUnknown = fmt.Errorf("%w: only it knows which hosts have room", nomad.ErrUnreachable)
 
 // sampleTask returns the need of one task. gpuPattern is a regular expression; "" asks for no GPU.
 func sampleTask(cores, memoryMiB int, gpuPattern string) *nomad.Need {
@@ -57,9 +51,9 @@ func sampleTask(cores, memoryMiB int, gpuPattern string) *nomad.Need {
 
 // Market returns what is on offer, and how a supplier's hosts stand.
 func (o *Overview) Market(ctx context.Context, r *joulev1.GetMarketRequest) (*joulev1.GetMarketResponse, error) {
-	byHost, err := o.marketNodes(ctx)
+	byHost, err := o.askNodes()(ctx)
 	if err != nil {
-		return nil, err
+		return nil, errRoomUnknown
 	}
 	pattern := ""
 	if r.GpuModel == "any" {

@@ -21,16 +21,24 @@ func (o *Overview) askPing() future[struct{}] {
 
 // askNodes asks for the ready and the paused nodes, by their hosts' names.
 func (o *Overview) askNodes() future[map[string]*nomad.Node] {
-	return askNomad(o, &o.nodes, struct{}{}, func(n Nomad, ctx context.Context) (map[string]*nomad.Node, error) {
-		nodes, err := n.Nodes(ctx)
-		byHost := make(map[string]*nomad.Node, len(nodes))
-		for i := range nodes {
-			if !nodes[i].Down || byHost[nodes[i].Host] == nil {
-				byHost[nodes[i].Host] = &nodes[i]
-			}
+	return o.nodes.ask(o.timing, struct{}{}, o.currentNodes)
+}
+
+// currentNodes is askNodes without the cache, whose answer can be half a minute old.
+func (o *Overview) currentNodes(ctx context.Context) (map[string]*nomad.Node, error) {
+	if o.src.Nomad == nil {
+		return nil, nomad.ErrUnreachable
+	}
+	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
+	defer cancel()
+	nodes, err := o.src.Nomad.Nodes(ctx)
+	byHost := make(map[string]*nomad.Node, len(nodes))
+	for i := range nodes {
+		if !nodes[i].Down || byHost[nodes[i].Host] == nil {
+			byHost[nodes[i].Host] = &nodes[i]
 		}
-		return byHost, err
-	})
+	}
+	return byHost, err
 }
 
 func (o *Overview) askUnplaced() future[[]nomad.Unplaced] {
