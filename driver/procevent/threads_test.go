@@ -18,7 +18,7 @@ import (
 
 // The main goroutine of the helper modes stays on the leader thread.
 func init() {
-	if len(os.Args) > 1 && os.Args[1] == "threads" {
+	if len(os.Args) > 1 && (os.Args[1] == "threads" || os.Args[1] == "gate") {
 		runtime.LockOSThread()
 	}
 }
