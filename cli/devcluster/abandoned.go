@@ -65,7 +65,7 @@ func removeCluster(dir string) error {
 			_ = os.Remove(g) // refused until its last process is gone
 		}
 	}
-	if err := errors.Join(err, unmountBelow(dir)); err != nil {
+	if err := errors.Join(err, removeMounts(dir)); err != nil {
 		return err
 	}
 	return os.RemoveAll(dir)

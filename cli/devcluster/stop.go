@@ -23,7 +23,7 @@ const serverStopTimeout = 30 * time.Second
 
 // Stop ends everything that the cluster started: jobs, tasks, agents, hostd
 // processes, then mounts and cgroups that Nomad leaves behind. It removes no
-// files. It is safe to call on a cluster that started only in part.
+// files in the cluster's directory. It is safe to call on a cluster that started only in part.
 func (c *Cluster) Stop() error {
 	ctx, cancel := context.WithTimeout(context.Background(), stopTimeout)
 	defer cancel()
@@ -51,7 +51,7 @@ func (c *Cluster) Stop() error {
 			errs = append(errs, s.Link.close())
 		}
 	}
-	errs = append(errs, killBelow(c.cfg.Dir), unmountBelow(c.cfg.Dir), c.removeCgroups())
+	errs = append(errs, killBelow(c.cfg.Dir), removeMounts(c.cfg.Dir), c.removeCgroups())
 	return errors.Join(errs...)
 }
 
@@ -151,9 +151,7 @@ func unmountBelow(dir string) error {
 	sort.Sort(sort.Reverse(sort.StringSlice(points)))
 	var errs []error
 	for _, p := range points {
-		if err := syscall.Unmount(p, syscall.MNT_DETACH); err != nil {
-			errs = append(errs, fmt.Errorf("unmount %s: %w", p, err))
-		}
+		errs = append(errs, unmount(p))
 	}
 	return errors.Join(errs...)
 }
