@@ -88,6 +88,11 @@ func TestDatabaseKeepsItsData(t *testing.T) {
 	c := startWithDatabase(t)
 	c.refusesNomadStop()
 	c.types(0, "", "db", "connect", "pg", "create table kept (n int)")
+	load := c.command("db", "connect", "pg")
+	load.Stdin = strings.NewReader("insert into missing values (1);\ninsert into kept values (1);\n")
+	_, err := outcomeIs(load, 3, `"missing" does not exist`)
+	succeed(t, err)
+	c.hasRows("pg")
 	acknowledged := c.insertUntilRefused()
 	c.step(0, "is stopped and costs nothing", "db", "stop", "pg")
 	last := <-acknowledged

@@ -230,7 +230,7 @@ func connectDatabase(in *frame.Invocation, d *postgres.Database) error {
 	if err != nil {
 		return err
 	}
-	command := postgres.Command("shell")
+	command := postgres.Command("shell", "-v", "ON_ERROR_STOP=1") // a script ends at its first error, and a prompt doesn't
 	if in.Arg(1) != "" {
 		command = append(command, "-Atc", in.Arg(1))
 	}
