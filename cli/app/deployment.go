@@ -137,11 +137,15 @@ func (d *Deployment) JobFile(ctx context.Context, s *Spec) ([]byte, error) {
 	return s.HCL()
 }
 
-// Stop stops the app.
+// Stop stops the app, and the run in progress of a cron job.
 func (d *Deployment) Stop(ctx context.Context) (Outcome, error) {
 	out := d.outcome("stopped", nil)
 	out.Summary = fmt.Sprintf("%s is stopped: its tasks finish their requests and exit. `joule deploy --name %[1]s` restarts it until Nomad garbage-collects the job", d.Name)
-	return out, d.Nomad.Stop(ctx, d.Name, false)
+	err := d.Nomad.Stop(ctx, d.Name, false)
+	if err != nil || d.Old.Spec == nil || d.Old.Spec.Schedule == "" {
+		return out, err
+	}
+	return out, d.Nomad.stopCronRuns(ctx, d.Name)
 }
 
 func (d *Deployment) checkPlan(plan *Plan) error {

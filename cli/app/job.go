@@ -50,6 +50,7 @@ func (s *Spec) job() *api.Job {
 	}
 	if s.Schedule != "" && !s.once {
 		job.Periodic = &api.PeriodicConfig{Spec: new(s.Schedule), ProhibitOverlap: new(true)}
+		s.addTimeLimit(group, task)
 	}
 	if s.isBatch() {
 		return job

@@ -122,6 +122,11 @@ func passSizes(wanted, connected context.Context, from <-chan api.TerminalSize, 
 
 // UsersOfSecret names the running jobs that need a secret.
 func (c *Client) UsersOfSecret(ctx context.Context, name string) ([]string, error) {
+	return c.UsersOfSecrets(ctx, []string{name})
+}
+
+// UsersOfSecrets names the running jobs that need any of these secrets.
+func (c *Client) UsersOfSecrets(ctx context.Context, names []string) ([]string, error) {
 	return c.users(ctx, func(_ string, s *Spec) bool {
 		uses := []string{s.AuthSecret}
 		for _, secret := range s.Secrets {
@@ -130,7 +135,7 @@ func (c *Client) UsersOfSecret(ctx context.Context, name string) ([]string, erro
 		for _, m := range s.Models {
 			uses = append(uses, m.AuthSecret)
 		}
-		return slices.Contains(uses, name)
+		return slices.ContainsFunc(uses, func(name string) bool { return slices.Contains(names, name) })
 	})
 }
 

@@ -85,6 +85,9 @@ func specOf(job *api.Job) *Spec {
 			s.Env[name] = nomad.EnvText(value)
 		}
 	}
+	if s.Schedule != "" {
+		s.readTimeLimit()
+	}
 	return s
 }
 

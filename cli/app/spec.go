@@ -34,6 +34,8 @@ type Spec struct {
 	Worker     bool              `json:"worker,omitempty"`   // it has no port
 	PublicURL  string            `json:"-"`                  // that the health check carries
 
+	TimeLimit time.Duration `json:"time_limit,omitempty"` // of each run of a cron job; 0: none
+
 	once bool // it is the job of a release command
 
 	CPU       int    `json:"cpu"` // MHz
@@ -132,6 +134,9 @@ func (s *Spec) Settings() map[string]string {
 	out["gpu-memory"] = number(s.GPUMemoryMiB, " MiB")
 	s.addServingSettings(out)
 	out["schedule"], out["release"] = s.Schedule, strings.Trim(fmt.Sprintf("%q", s.Release), "[]")
+	if s.TimeLimit != 0 {
+		out["time-limit"] = s.TimeLimit.String()
+	}
 	if !s.Serves() {
 		out["port"] = ""
 	}

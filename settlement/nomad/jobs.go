@@ -12,11 +12,12 @@ import (
 	"github.com/joulecloud/joule/internal/startcode"
 )
 
-// Job is a job that Nomad hasn't ended, together with its dispatched and periodic runs.
+// Job is a job that Nomad hasn't ended, or a service that nobody has stopped, together with its dispatched and periodic runs.
 type Job struct {
 	Groups        map[string]Allocs
 	Periodic      bool
 	Parameterized bool
+	Dead          bool      // Nomad's word for a service without tasks, such as one that has scaled to zero
 	NextRun       time.Time // of a periodic job; zero: none is known
 	Failure       string    // why its newest task failed, while none runs
 	Capped        string    // why its price cap has refused its newest task, while others run
@@ -41,13 +42,18 @@ const detailsMax = 200
 func (c *Client) Jobs(ctx context.Context, namespace string) (map[string]*Job, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.timeout)
 	defer cancel()
-	stubs, _, err := c.api.Jobs().List((&api.QueryOptions{Namespace: namespace, Filter: `Status != "dead"`}).WithContext(ctx))
+	const filter = `Status != "dead" or (Type == "service" and Stop == false)`
+	stubs, _, err := c.api.Jobs().List((&api.QueryOptions{Namespace: namespace, Filter: filter}).WithContext(ctx))
 	if err != nil {
 		return nil, callError(err, "list jobs")
 	}
 	jobs, details, opts := map[string]*Job{}, 0, (&api.QueryOptions{Namespace: namespace}).WithContext(ctx)
 	for _, s := range stubs {
 		if s.Stop || s.JobSummary == nil {
+			continue
+		}
+		if s.Status == "dead" {
+			jobs[s.ID] = &Job{Dead: true}
 			continue
 		}
 		name := cmp.Or(s.ParentID, s.ID)

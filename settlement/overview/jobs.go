@@ -116,17 +116,30 @@ func (o *Overview) workload(ctx context.Context, c ledger.Customer, visit func(*
 	if err := o.countCrashes(ctx, w); err != nil {
 		return nil, err
 	}
-	w.addNomad(ctx, jobs, unplaced)
-	if o.src.Services != nil {
-		list, _, _ := o.src.Services.Services()
-		for _, s := range list {
-			if j := w.jobs[s.Job]; j != nil && s.Customer == c.Name {
-				j.services = append(j.services, s)
-			}
-		}
+	servicesByJob := o.servicesOf(c.Name)
+	w.addNomad(ctx, jobs, unplaced, servicesByJob)
+	for name, j := range w.jobs {
+		j.services = servicesByJob[name]
 	}
 	return w, each(ctx, o, slices.Collect(maps.Values(w.jobs)), w.readBooks)
 }
+
+// servicesOf returns a customer's services by their jobs' names.
+func (o *Overview) servicesOf(customer string) map[string][]*services.Service {
+	if o.src.Services == nil {
+		return nil
+	}
+	byJob := map[string][]*services.Service{}
+	list, _, _ := o.src.Services.Services()
+	for _, s := range list {
+		if s.Customer == customer {
+			byJob[s.Job] = append(byJob[s.Job], s)
+		}
+	}
+	return byJob
+}
+
+func scalesToZero(s *services.Service) bool { return s.Scaling != nil && s.Scaling.Min == 0 }
 
 // addStopped adds the jobs that were stopped for money lately, and haven't run since.
 func (w *workload) addStopped(l *ledger.Ledger) {
@@ -138,14 +151,16 @@ func (w *workload) addStopped(l *ledger.Ledger) {
 	}
 }
 
-func (w *workload) addNomad(ctx context.Context, jobs future[map[string]*nomad.Job], unplaced future[[]nomad.Unplaced]) {
+func (w *workload) addNomad(ctx context.Context, jobs future[map[string]*nomad.Job], unplaced future[[]nomad.Unplaced], servicesByJob map[string][]*services.Service) {
 	live, err := jobs(ctx)
 	w.nomadErr = err
 	if err != nil {
 		return
 	}
 	for name, j := range live {
-		w.job(name).nomad = j
+		if !j.Dead || slices.ContainsFunc(servicesByJob[name], scalesToZero) {
+			w.job(name).nomad = j
+		}
 	}
 	waits, _ := unplaced(ctx) // without them, jobs wait for no stated reason
 	for _, u := range waits {

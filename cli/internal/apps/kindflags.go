@@ -1,6 +1,7 @@
 package apps
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strconv"
@@ -20,6 +21,7 @@ func kindFlags() []cli.Flag {
 		repeatedFlag("release", "`COMMAND` that runs once before each new version, such as a migration; if it fails, the old version stays"),
 		frame.SwitchFlag("worker", "the app has no port, and all its tasks run (default: one task)"),
 		frame.TextFlag("schedule", "run the app to its end at these `TIMES`, as in cron and in UTC, such as '30 2 * * *' or @hourly"),
+		frame.TextFlag("time-limit", "with --schedule: stop a run after this `TIME` (default 24h)"),
 	}
 }
 
@@ -31,6 +33,12 @@ func buildFlags() []cli.Flag {
 	}
 }
 
+// The default and the highest time limit of a cron job's runs.
+const (
+	usualRunTime = 24 * time.Hour
+	runTimeMax   = 31 * 24 * time.Hour
+)
+
 // readKind reads whether the app serves requests, is a worker or runs on a schedule.
 func readKind(in *frame.Invocation, s *app.Spec) error {
 	if in.CLI.IsSet("worker") {
@@ -41,6 +49,11 @@ func readKind(in *frame.Invocation, s *app.Spec) error {
 		fields := len(strings.Fields(s.Schedule))
 		if next, err := periodic.Next(time.Now()); err != nil || next.IsZero() || fields != 1 && fields != 5 && fields != 7 {
 			return frame.Invalidf("", "--schedule: must be minute, hour, day, month and weekday as in cron, such as '30 2 * * *', or @daily (got %q)", frame.Short(s.Schedule))
+		}
+	}
+	if s.Schedule != "" {
+		if err := readTime(in, timeFlag{"time-limit", time.Second, runTimeMax, usualRunTime, &s.TimeLimit}); err != nil {
+			return err
 		}
 	}
 	if s.Serves() {
@@ -57,10 +70,16 @@ func readKind(in *frame.Invocation, s *app.Spec) error {
 	return nil
 }
 
-// checkKind refuses to change what kind of app one is, and gives a new worker one task.
+// checkKind refuses to change what kind of app one is, and gives a new worker one task and a new cron job a time limit.
 func checkKind(in *frame.Invocation, old, s *app.Spec) error {
 	if old != nil && (old.Worker != s.Worker || old.Serves() != s.Serves()) {
 		return frame.Failf(frame.ExitConflict, "give the other kind its own --name", "--worker, --schedule: %s exists as another kind of app", s.Name)
+	}
+	if s.Schedule == "" && in.CLI.IsSet("time-limit") {
+		return frame.Invalidf("", "--time-limit: needs --schedule (got %q)", frame.Short(in.CLI.String("time-limit")))
+	}
+	if s.Schedule != "" && old == nil {
+		s.TimeLimit = cmp.Or(s.TimeLimit, usualRunTime)
 	}
 	if s.Serves() {
 		return nil

@@ -24,7 +24,9 @@ func secretCommand(b *frame.Builder) *cli.Command {
 			Flags: []cli.Flag{frame.TextFlag("only-suppliers", `release it only to hosts of the suppliers with these `+"`NAMES`"+`; "" removes the restriction`), frame.CustomerFlag(),
 				frame.SwitchFlag("bucket-key", "store the key in the AWS_ variables, for joule run's s3:// URLs; no host gets it")}}),
 		b.Command(frame.Leaf{Name: "import", Usage: "store each variable of a .env file as a secret", Args: []string{"FILE"}, Run: importSecrets,
-			Flags: []cli.Flag{frame.TextFlag("only-suppliers", "release them only to hosts of the suppliers with these `NAMES`"), frame.CustomerFlag()}}),
+			Flags: []cli.Flag{frame.TextFlag("only-suppliers", "release them only to hosts of the suppliers with these `NAMES`"),
+				frame.TextFlag("prefix", "`TEXT` to put before each secret's name, such as staging_"),
+				frame.YesFlag("also replace secrets that jobs use"), frame.CustomerFlag()}}),
 		b.Command(frame.Leaf{Name: "list", Usage: "list secrets, without their values", Flags: []cli.Flag{frame.CustomerFlag()}, Run: listSecrets}),
 		b.Command(frame.Leaf{Name: "remove", Usage: "delete a secret; tasks that need it can no longer start", Args: []string{"NAME"},
 			Flags: []cli.Flag{frame.YesFlag("confirm the deletion"), frame.CustomerFlag()}, Run: removeSecret}))
