@@ -30,7 +30,9 @@ CLUSTER_TOOLS := $(CLUSTER_TOOLS:$(CURDIR)/%=%)
 DEMO_PROGRAMS := -nomad $(NOMAD) $(if $(RUNC),-runc $(RUNC))
 
 # The packages whose tests need no whole cluster. The slowest are named first, so that they start first.
-PACKAGES = ./driver/hostd ./settlement/server ./settlement/journal ./settlement/gateway ./settlement/tunnel ./tools/servertorture $(filter-out %/e2e,$(shell $(GO) list ./...))
+SLOWEST := ./driver/hostd ./settlement/server ./settlement/daemon ./settlement/journal ./settlement/gateway ./settlement/tunnel ./tools/servertorture
+PACKAGES = $(filter-out %/e2e,$(call with_tests,$(SLOWEST) ./...))
+with_tests = $(shell $(GO) list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' $(1))
 # Tests mostly wait, so more of them run at once than a small machine has cores.
 TEST_JOBS ?= $(shell n=$$(getconf _NPROCESSORS_ONLN); echo $$((n > 5 ? n : 5)))
 PACKAGE_FLAGS = -vet=off -p $(TEST_JOBS) -parallel 4 -count=1 -timeout 15m
@@ -41,6 +43,13 @@ export RAPID_SEED := $(JOULE_TEST_SEED)
 GOTEST = GO='$(GO)' $(CURDIR)/$(TOOLS)/gotest run -results '$(abspath $(RESULTS))' --
 # $(call compile_tests,PACKAGES,BUILD FLAGS) comes before a run, so that the compiler doesn't starve running tests.
 compile_tests = $(GO) list $(2) -v -test -export $(1) 2>&1 >/dev/null | $(PROGRESS)
+# $(call test_packages,PACKAGES,FLAGS,NAME) runs the tests of several packages. Linking takes a third of that time.
+# With KEEP_TESTS=DIR, the test binaries stay in DIR/NAME, and the next run links only those that have changed.
+# They are named after their packages, so a package whose name is taken runs afterwards, and isn't kept.
+test_packages = $(if $(KEEP_TESTS),$(test_kept_packages),$(GOTEST) $(1) $(2))
+test_kept_packages = $(GOTEST) $(call first_of_name,$(1)) $(call keep_in,$(3)) $(2) && $(GOTEST) $(filter-out $(call first_of_name,$(1)),$(1)) $(2)
+first_of_name = $(shell printf '%s\n' $(1) | awk -F / '!seen[$$NF]++')
+keep_in = -o $(KEEP_TESTS)/$(1)/ -ldflags '-s -w'
 # Counts modules and packages while a long build runs; errors are printed as they are.
 PROGRESS := (d=0 n=0; while IFS= read -r line; do case $$line in \
 	"go: downloading "*) if (( ++d % 100 == 0 )); then echo "  $$d modules downloaded"; fi;; \
@@ -159,7 +168,7 @@ test: preflight-cluster build $(CLUSTER_TOOLS) $(TOOLS)/gotest ## run the quick 
 	@echo "compiling the tests: 3 minutes the first time, then seconds"
 	@$(call compile_tests,./...)
 	@echo "testing the packages: 4 to 5 minutes on two cores"
-	@$(GOTEST) $(PACKAGES) $(PACKAGE_FLAGS) -short $(ARGS)
+	@$(call test_packages,$(PACKAGES),$(PACKAGE_FLAGS) -short $(ARGS),plain)
 	@echo "testing a job, its bill, a failover and a receipt, on real clusters: 1 minute"
 	@$(GOTEST) ./cli/e2e -vet=off -short -count=1 $(ARGS)
 	@$(TOOLS)/gotest summary $(RESULTS)
@@ -171,7 +180,7 @@ test-full: preflight-cluster ## install what is missing, and run every other tes
 .PHONY: test-short
 test-short: preflight $(TOOLS)/gotest ## run the quick tests of every package, which need no Nomad
 	@$(call compile_tests,$(PACKAGES))
-	@$(GOTEST) $(PACKAGES) $(PACKAGE_FLAGS) -short $(ARGS)
+	@$(call test_packages,$(PACKAGES),$(PACKAGE_FLAGS) -short $(ARGS),plain)
 
 .PHONY: terraform-provider
 terraform-provider: ## build the Terraform provider: bin/terraform-provider-joule
@@ -199,6 +208,6 @@ ci: test test-full ## everything that must pass
 
 .PHONY: clean
 clean: ## remove what was built, but for the tools
-	rm -rf bin build/demo
+	rm -rf bin build/demo build/tests
 
 include tools/dev.mk

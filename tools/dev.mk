@@ -12,7 +12,7 @@ need = (PATH=$$PATH:/usr/sbin; if type -P $(1) >/dev/null; then :; \
 .PHONY: test-packages
 test-packages: build tools $(TOOLS)/gotest $(TOOLS)/litewitness $(TOOLS)/runsc cdi-hooks ## run every package's tests, the slow ones too
 	@$(call compile_tests,$(PACKAGES))
-	@$(GOTEST) $(PACKAGES) $(PACKAGE_FLAGS) $(ARGS)
+	@$(call test_packages,$(PACKAGES),$(PACKAGE_FLAGS) $(ARGS),plain)
 
 # The last release, whose programs and data must keep working.
 RELEASED := bbded222
@@ -148,15 +148,21 @@ test-v2 test-v1: test-%: build tools $(VM)/debian.ext4
 
 # The packages below RACE_DIRS whose own code starts goroutines or synchronises them.
 RACE_DIRS := driver/hostd settlement raftstore driver/container driver/plugin driver/relay driver/session driver/spool tools/sim
-RACE_PACKAGES = $(shell grep -rlE --include='*.go' --exclude='*_test.go' --exclude-dir=testdata '^\s*go |"sync(/atomic)?"' $(RACE_DIRS:%=./%) | xargs dirname | uniq)
+RACE_SOURCES = $(shell grep -rlE --include='*.go' --exclude='*_test.go' --exclude-dir=testdata '^\s*go |"sync(/atomic)?"' $(RACE_DIRS:%=./%))
+RACE_PACKAGES = $(call with_tests,./driver/hostd ./settlement/server ./settlement/daemon $(sort $(dir $(RACE_SOURCES))))
 
 # Tests with real containers are left to `make test-packages`: they take minutes, mostly in other processes.
 # No more packages run at once than there are cores: starved Raft leaders lose their leases.
-.PHONY: race
+RACE_FLAGS := -race -vet=off -count=1 -short -skip '^Test(\w+_)?Real[A-Z]' -timeout 15m
+
+.PHONY: race compile-race
 race: export GORACE := atexit_sleep_ms=0
-race: $(TOOLS)/gotest ## run the tests of what has goroutines under the race detector
+race: $(TOOLS)/gotest compile-race ## run the tests of what has goroutines under the race detector
+	@$(call test_packages,$(RACE_PACKAGES),$(RACE_FLAGS) $(ARGS),race)
+
+compile-race:
 	@$(call compile_tests,$(RACE_PACKAGES),-race)
-	@$(GOTEST) $(RACE_PACKAGES) -race -vet=off -count=1 -short -skip '^Test(\w+_)?Real[A-Z]' -timeout 15m $(ARGS)
+	@$(if $(KEEP_TESTS),$(GO) test -c -race -vet=off $(call keep_in,race) $(call first_of_name,$(RACE_PACKAGES)))
 
 .PHONY: runsc
 runsc: $(TOOLS)/runsc ## build gVisor's runsc from the module proxy, for the tests of sandboxed tasks (3 minutes)

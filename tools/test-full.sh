@@ -16,40 +16,61 @@ echo "random tests take the seed $JOULE_TEST_SEED"
 export RESULTS=build/test-full.json
 rm -f "$RESULTS"
 
-report=''
-status=0
+# Both save CPU time, which is what the stage runs short of. They cost 4 GB of disk and some memory.
+export KEEP_TESTS=build/tests GOGC=400
+
+report=build/test-full.steps
+: >$report
 
 # step TIME ARGUMENTS... runs make, and says beforehand how long that takes once everything is compiled.
 step() {
 	local expected=$1 began=$SECONDS outcome=ok
 	shift
 	printf '\n== make %s (%s)\n' "$*" "$expected"
-	if ! make --no-print-directory "$@"; then
-		outcome=FAILED
-		status=1
-	fi
-	report+=$(printf '%-6s %5d s  make %s' "$outcome" $((SECONDS - began)) "$*")$'\n'
+	make --no-print-directory "$@" || outcome=FAILED
+	printf '%-6s %5d s  make %s\n' "$outcome" $((SECONDS - began)) "$*" >>$report
 }
 
-step '2 minutes' -k fmt-check vet lint check-terraform check-generate check-platforms apidiff
-step '6 minutes' race RESULTS=
-step '9 minutes' test-packages
-step '20 minutes' test-e2e
+# These steps only compute, or run in virtual time. So they can use the CPU time that the others leave idle.
+steps_in_background() {
+	# Linux divides CPU time between sessions first, and then between their processes.
+	echo 19 2>/dev/null >/proc/self/autogroup
+	step '2 minutes' compile-race
+	step '4 minutes' -k fmt-check vet lint check-terraform check-platforms apidiff
+	step '30 s' soak DAYS=3
+	step '10 s' soak DAYS=70 LEASES=50
+	step '10 s' sim-failover HOSTS=18 MINUTES=2 SEED="$JOULE_TEST_SEED"
+	step '10 s' sim-capacity POOLS=100
+	step '1 minute' model ARGS=quick
+}
+
+step '30 s' check-generate build/bin/gotest # first, since the others read what it writes
+
+background_log=build/test-full.background.log
+echo "static checks and simulations run in the background, and write to $background_log"
+export -f step steps_in_background
+report=$report setsid chrt --idle 0 ionice --class idle bash -c steps_in_background >$background_log 2>&1 </dev/null &
+background=$!
+trap 'kill -- -$background 2>/dev/null' EXIT
+
+step '7 minutes' test-packages
+step '25 minutes' test-e2e
 step '15 s' test-interop
 step '1 minute' test-cashier
 step '2 minutes' test-terraform
-step '9 minutes' test-unprivileged RESULTS=
-step '1 minute' sim SIM_SEED="$JOULE_TEST_SEED"
 
 # Small runs of the demos and benchmarks that aren't among the tests above. Their figures mean nothing.
 step '1 minute' demo-wan TIME=10s ARGS='-failovers 2 -failover-max 5s'
 step '10 s' bench-starts STARTS=1000
-step '30 s' soak DAYS=3
-step '10 s' soak DAYS=70 LEASES=50
-step '10 s' sim-failover HOSTS=18 MINUTES=2 SEED="$JOULE_TEST_SEED"
-step '10 s' sim-capacity POOLS=100
-step '30 s' model ARGS=quick
+step '1 minute' sim SIM_SEED="$JOULE_TEST_SEED"
 
-printf '\n%s\nto repeat with the same seeds: make test-full SEED=%s\n' "$report" "$JOULE_TEST_SEED"
-build/bin/gotest noskips "$RESULTS" tools/allowed-skips.txt || status=1
-exit $status
+printf '\n== waiting for the steps in the background\n'
+wait $background || echo "FAILED         the steps in the background were interrupted" >>$report
+trap - EXIT
+cat $background_log
+
+step '5 minutes' race RESULTS=
+step '7 minutes' test-unprivileged RESULTS=
+
+printf '\n%s\n\nto repeat with the same seeds: make test-full SEED=%s\n' "$(cat $report)" "$JOULE_TEST_SEED"
+build/bin/gotest noskips "$RESULTS" tools/allowed-skips.txt && ! grep -q ^FAILED $report

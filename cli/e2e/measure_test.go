@@ -5,7 +5,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"sync"
 	"testing"
 
 	"github.com/joulecloud/joule/cli/demo/measure"
@@ -26,20 +25,6 @@ func runMeasurement[Report any](t *testing.T, file string, args ...string) (repo
 	succeed(t, err, readErr)
 	succeed(t, json.Unmarshal(text, &report))
 	return report
-}
-
-// loadTurn is held by the test that generates load.
-var loadTurn sync.Mutex
-
-// generateLoad is besideOthers for a test that keeps a core busy. Two of those would starve the other clusters.
-func generateLoad(t *testing.T) {
-	t.Helper()
-	preparePrograms(t)
-	t.Parallel()
-	loadTurn.Lock()
-	t.Cleanup(loadTurn.Unlock)
-	places <- struct{}{}
-	t.Cleanup(func() { <-places })
 }
 
 func needsPrograms(t *testing.T, names ...string) {
@@ -67,7 +52,7 @@ func TestDemoFailover(t *testing.T) {
 // TestDemoGateway is `make demo-gateway`.
 func TestDemoGateway(t *testing.T) {
 	needsPrograms(t, "nginx", "haproxy")
-	generateLoad(t)
+	heavyTests.take(t)
 	r := runMeasurement[measure.Gateway](t, "gateway.json", "-gateway", "10s")
 	if r.Requests == 0 || r.Hosts == 0 || len(r.HAProxy) == 0 {
 		t.Error("want requests, a lost host, and the same behind HAProxy")
@@ -89,7 +74,7 @@ func TestDemoDeploy(t *testing.T) {
 
 // TestDemoCapacity is `make demo-capacity`.
 func TestDemoCapacity(t *testing.T) {
-	generateLoad(t)
+	heavyTests.take(t)
 	r := runMeasurement[measure.Capacity](t, "capacity.json", "-capacity")
 	if r.Requests == 0 || r.Jump.Tasks < 2 || r.Plain.Tasks < 2 || r.WakeMs == 0 {
 		t.Error("want both services to grow, and a request that wakes the pool")
@@ -99,7 +84,7 @@ func TestDemoCapacity(t *testing.T) {
 // TestDemoDatabase is `make demo-database`, with each kind of fault once.
 func TestDemoDatabase(t *testing.T) {
 	needsPostgres(t)
-	generateLoad(t)
+	heavyTests.take(t)
 	r := runMeasurement[measure.Database](t, "database.json", "-database", "5")
 	if r.Lost+r.TwoPrimaries > 0 || r.Primaries < 6 {
 		t.Error("want 6 primaries, one after the other, and no commit lost")

@@ -4,7 +4,9 @@ import (
 	"flag"
 	"log"
 	"os"
+	"path/filepath"
 	"runtime"
+	"slices"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -12,13 +14,14 @@ import (
 )
 
 // Most tests wait for Nomad's and settlement's timers, so several clusters run at once. A test does
-// one of three things:
+// one of four things:
 //
 //   - It takes its turn on a shared cluster (sharedCluster.take), which it has to itself until it
 //     ends. Turns come in any order, so it must leave the hosts able to take work.
 //   - It starts its own cluster beside the others (besideOthers).
-//   - It calls neither, and runs alone before all of those. This is for tests that load the machine
-//     or need it quiet. They may use a shared cluster too (sharedCluster.lock).
+//   - It starts a cluster that keeps a core busy for minutes (heavyTests.take).
+//   - It calls none of these, and runs alone before all of those. This is for tests that load the
+//     machine or need it quiet. They may use a shared cluster too (sharedCluster.lock).
 var (
 	plainCluster = &sharedCluster{}
 	poolCluster  = &sharedCluster{} // for pools, and for tests that drain or stop a host
@@ -26,6 +29,8 @@ var (
 	busyCluster = &sharedCluster{}
 	// CNI's bridge and iptables chains belong to the machine, so only one cluster may use them.
 	bridgeCluster = &sharedCluster{bridge: true}
+
+	heavyTests = &testQueue{}
 
 	// places is a semaphore that limits how many clusters run at once; -parallel sets its size.
 	places chan struct{}
@@ -45,7 +50,23 @@ func TestMain(m *testing.M) {
 	places = make(chan struct{}, clusters)
 	// Package testing counts a test that waits for its turn as running, so its own limit is lifted.
 	setFlag("test.parallel", "1000")
-	m.Run()
+
+	before := machineEntries()
+	code := m.Run()
+	for _, path := range machineEntries() {
+		if !slices.Contains(before, path) && !*keep {
+			log.Printf("FAIL: the tests left %s", path)
+			code = 1
+		}
+	}
+	os.Exit(code)
+}
+
+// machineEntries lists the hosts' directories for mounts, and the network namespaces of Nomad's allocations.
+func machineEntries() []string {
+	hosts, _ := filepath.Glob("/run/joule/????????????")
+	namespaces, _ := filepath.Glob("/run/netns/????????-????-*")
+	return slices.Concat(hosts, namespaces)
 }
 
 func setFlag(name, value string) {
@@ -70,6 +91,7 @@ func (s *sharedCluster) take(t *testing.T) *fixture {
 	preparePrograms(t)
 	s.tests.Add(1)
 	t.Parallel()
+	heavyTests.started.Wait()
 	return s.awaitTurn(t)
 }
 
@@ -119,6 +141,41 @@ func (s *sharedCluster) endTurn(t *testing.T) {
 	<-places
 }
 
+// testQueue runs tests one after the other, since two at once would starve the other clusters. Together
+// they take longest, so the queue gets the first place, and keeps it until its last test has ended.
+type testQueue struct {
+	tests   atomic.Int64   // those that wait for their turn or have it
+	started sync.WaitGroup // done once the queue has its place
+
+	mu       sync.Mutex // held by the test whose turn it is
+	hasPlace bool
+}
+
+// take makes the test parallel, and returns when it is the test's turn.
+func (q *testQueue) take(t *testing.T) {
+	t.Helper()
+	preparePrograms(t)
+	if q.tests.Add(1) == 1 {
+		q.started.Add(1)
+	}
+	t.Parallel()
+	q.mu.Lock()
+	t.Cleanup(q.endTurn)
+	if !q.hasPlace {
+		places <- struct{}{}
+		q.hasPlace = true
+		q.started.Done()
+	}
+}
+
+func (q *testQueue) endTurn() {
+	defer q.mu.Unlock()
+	if q.tests.Add(-1) == 0 {
+		q.hasPlace = false
+		<-places
+	}
+}
+
 // besideOthers makes the test parallel and waits until the machine has room for its cluster.
 func besideOthers(t *testing.T) {
 	t.Helper()
@@ -129,6 +186,7 @@ func besideOthers(t *testing.T) {
 // takePlace is besideOthers for a test that needs none of the test programs.
 func takePlace(t *testing.T) {
 	t.Parallel()
+	heavyTests.started.Wait()
 	places <- struct{}{}
 	t.Cleanup(func() { <-places })
 }

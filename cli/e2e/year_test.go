@@ -24,7 +24,7 @@ func startWithDatabase(t *testing.T) *customer {
 	if _, err := exec.LookPath("pgbackrest"); err != nil {
 		t.Skip("needs pgbackrest")
 	}
-	besideOthers(t)
+	heavyTests.take(t)
 	cfg := devcluster.Config{GatewayDomain: "localhost"}
 	for _, name := range []string{"store", "h1", "h2", "h3", "h4"} {
 		cfg.Hosts = append(cfg.Hosts, devcluster.HostSpec{Name: name, Supplier: name + "-lab", Class: "crowd"})
