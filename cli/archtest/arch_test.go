@@ -279,7 +279,7 @@ var table = map[string]rule{
 	"jobs":                 {},
 	"cli/batch":            {ours: []string{"internal/bucket", "cli/internal/jobspec", "driver/hostapi", "cli/output", "settlement/refusal", "driver/batchinit", "driver/dirstream", "settlement/nomad"}, theirs: []string{"github.com/hashicorp/nomad/api"}},
 	"cli/devcluster": {
-		ours:   append([]string{"cli/internal/devbucket", "jobs", "driver/cgroup", "driver/container", "driver/doctor", "driver/hostapi", "driver/oci", "settlement/client", "settlement/loopback"}, apis...),
+		ours:   append([]string{"cli/internal/devbucket", "jobs", "driver/cgroup", "driver/container", "driver/doctor", "driver/hostapi", "driver/oci", "driver/unmount", "settlement/client", "settlement/loopback"}, apis...),
 		theirs: []string{"github.com/google/go-containerregistry", "github.com/hashicorp/nomad/api", "golang.org/x/sys/unix"}},
 	"cli/demo": {
 		ours:   append([]string{"jobs", "cli/devcluster", "cli/outside", "driver/hostapi", "settlement/money"}, apis...),

@@ -2,20 +2,20 @@ package devcluster
 
 import (
 	"errors"
-	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
-	"syscall"
+	"slices"
 
 	"github.com/joulecloud/joule/driver/container"
+	"github.com/joulecloud/joule/driver/unmount"
 )
 
 // removeMounts removes what the hosts of the cluster in dir have mounted, there and elsewhere on the
 // machine. Their processes must have ended.
 func removeMounts(dir string) error {
 	var errs []error
-	// A hostd that was killed leaves its tasks' roots. Every hostd leaves the directory that they were in.
+	// A hostd that was killed leaves its tasks' roots.
 	dataDirs, _ := filepath.Glob(filepath.Join(dir, "*", "hostd"))
 	for _, dataDir := range dataDirs {
 		config := container.Config{DataDir: dataDir}
@@ -26,26 +26,30 @@ func removeMounts(dir string) error {
 	for _, allocation := range allocations {
 		errs = append(errs, removeMountPoints(filepath.Join("/run/netns", filepath.Base(allocation))))
 	}
-	errs = append(errs, unmountBelow(dir))
+	errs = append(errs, unmount.Below(dir)) // such as the allocations' secrets
 	return errors.Join(errs...)
 }
 
-// removeMountPoints unmounts everything at or below path, and then removes path.
+// removeMountPoints unmounts everything at or below path, and then removes path. It removes only directories
+// and empty files, so a mount that has stayed loses no data.
 func removeMountPoints(path string) error {
 	if _, err := os.Lstat(path); errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission) {
 		return nil // a cluster without root makes none
 	}
-	if err := errors.Join(unmountBelow(path), unmount(path)); err != nil {
-		return err // os.RemoveAll would delete the files that are mounted there
+	if err := unmount.Below(path); err != nil {
+		return err
 	}
-	return os.RemoveAll(path)
-}
-
-// unmount detaches the mount at path, if there is one. Another process may be removing it too.
-func unmount(path string) error {
-	err := syscall.Unmount(path, syscall.MNT_DETACH)
-	if err != nil && !errors.Is(err, syscall.EINVAL) && !errors.Is(err, syscall.ENOENT) {
-		return fmt.Errorf("unmount %s: %w", path, err)
+	var empty []string
+	_ = filepath.Walk(path, func(name string, info fs.FileInfo, err error) error { // another process may be removing them too
+		if err == nil && (info.IsDir() || info.Size() == 0) {
+			empty = append(empty, name)
+		}
+		return nil
+	})
+	for _, name := range slices.Backward(empty) {
+		if err := os.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
 	}
 	return nil
 }

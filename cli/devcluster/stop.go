@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"sort"
 	"strings"
 	"syscall"
 	"time"
@@ -130,30 +129,6 @@ func poll(ctx context.Context, what string, check func() error) error {
 			return fmt.Errorf("wait for %s: %w", what, err)
 		}
 	}
-}
-
-// unmountBelow takes down the mounts that Nomad leaves in an allocation's
-// directory (its secrets are a tmpfs) when its client ends before it collected
-// them.
-func unmountBelow(dir string) error {
-	b, err := os.ReadFile("/proc/self/mountinfo")
-	if err != nil {
-		return err
-	}
-	var points []string
-	unescape := strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`) // a task's name may have spaces
-	for line := range strings.Lines(string(b)) {
-		if f := strings.Fields(line); len(f) > 4 && strings.HasPrefix(unescape.Replace(f[4]), dir+"/") {
-			points = append(points, unescape.Replace(f[4]))
-		}
-	}
-	// Inner mounts first.
-	sort.Sort(sort.Reverse(sort.StringSlice(points)))
-	var errs []error
-	for _, p := range points {
-		errs = append(errs, unmount(p))
-	}
-	return errors.Join(errs...)
 }
 
 // cgroupParents are the directories in which Nomad and hostd keep theirs, in

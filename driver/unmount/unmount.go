@@ -25,8 +25,9 @@ func Below(dir string) error {
 	}
 	var errs []error
 	for _, p := range slices.Backward(points(string(b), dir)) {
-		// EINVAL: it is none any more.
-		if err := unix.Unmount(p, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW); err != nil && !errors.Is(err, unix.EINVAL) {
+		err := unix.Unmount(p, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW)
+		alreadyGone := errors.Is(err, unix.EINVAL) || errors.Is(err, unix.ENOENT)
+		if err != nil && !alreadyGone {
 			errs = append(errs, fmt.Errorf("unmount %q: %w", p, err))
 		}
 	}
