@@ -13,7 +13,7 @@ import (
 	"github.com/joulecloud/joule/settlement/refusal"
 )
 
-// addTimeLimit has the task's init end a run that takes too long. Otherwise it would block all later runs.
+// addTimeLimit has the task's init end a run that takes too long. A hung run would block all later ones.
 func (s *Spec) addTimeLimit(group *api.TaskGroup, task *api.Task) {
 	if s.TimeLimit == 0 {
 		return

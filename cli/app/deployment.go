@@ -145,6 +145,7 @@ func (d *Deployment) Stop(ctx context.Context) (Outcome, error) {
 	if err != nil || d.Old.Spec == nil || d.Old.Spec.Schedule == "" {
 		return out, err
 	}
+	out.Summary = fmt.Sprintf("%s is stopped, and so is any run in progress. `joule deploy --name %[1]s` restarts it until Nomad garbage-collects the job", d.Name)
 	return out, d.Nomad.stopCronRuns(ctx, d.Name)
 }
 

@@ -34,8 +34,6 @@ type Spec struct {
 	Worker     bool              `json:"worker,omitempty"`   // it has no port
 	PublicURL  string            `json:"-"`                  // that the health check carries
 
-	TimeLimit time.Duration `json:"time_limit,omitempty"` // of each run of a cron job; 0: none
-
 	once bool // it is the job of a release command
 
 	CPU       int    `json:"cpu"` // MHz
@@ -73,6 +71,7 @@ type Terms struct {
 	Idle          time.Duration // of low load, before tasks stop
 	Wait          time.Duration // of a request for a task; 0: the gateway's default
 	Drain         time.Duration // for a stopped task to finish its requests
+	TimeLimit     time.Duration // of each run of a cron job; 0: none
 
 	MaxHourly        string // the price cap per task, in USD an hour, or nomad.NoPriceCap; "": the default
 	MaxStandbyHourly string // only the default cap has one

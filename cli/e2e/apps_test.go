@@ -9,7 +9,7 @@ import (
 	"github.com/joulecloud/joule/cli/devcluster"
 )
 
-func TestAppsInTheirSecondMonth(t *testing.T) {
+func TestCronJobsSecretsAndSleepingApps(t *testing.T) {
 	besideOthers(t)
 	c := newCustomer(t, ownCluster(t, devcluster.Config{Hosts: devcluster.TwoHosts(), GatewayDomain: "localhost"}))
 	as := func(story func(*customer)) func(*testing.T) {

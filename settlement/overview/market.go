@@ -34,7 +34,7 @@ func (o *Overview) ranker() *market.Ranker {
 	return &market.Ranker{Rules: o.src.Market, Ledger: o.src.Node, Online: online}
 }
 
-// errRoomUnknown stands for any error in reading Nomad's nodes, since those can have Nomad's address.
+// errRoomUnknown hides Nomad's errors, which may contain its address.
 var errRoomUnknown = fmt.Errorf("%w: only it knows which hosts have room", nomad.ErrUnreachable)
 
 // sampleTask returns the need of one task. gpuPattern is a regular expression; "" asks for no GPU.

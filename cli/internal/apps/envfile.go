@@ -77,7 +77,7 @@ func checkReplacements(in *frame.Invocation, customer string, values map[string]
 	})
 	names := strings.Join(replaced, ", ")
 	if err != nil {
-		return frame.Failf(frame.ExitConflict, hint, "nothing was stored: the file would replace %s, and it is unknown which jobs use that: %v", names, err)
+		return frame.Failf(frame.ExitConflict, hint, "nothing was stored: the file would replace %s, and it is unknown which jobs would change: %v", names, err)
 	}
 	if len(users) > 0 {
 		return frame.Failf(frame.ExitConflict, hint, "nothing was stored: the file would replace %s, which would change %s", names, strings.Join(users, ", "))
