@@ -45,9 +45,12 @@ GOTEST = GO='$(GO)' $(CURDIR)/$(TOOLS)/gotest run -results '$(abspath $(RESULTS)
 compile_tests = $(GO) list $(2) -v -test -export $(1) 2>&1 >/dev/null | $(PROGRESS)
 # $(call test_packages,PACKAGES,FLAGS,NAME) runs the tests of several packages. Linking takes a third of that time.
 # With KEEP_TESTS=DIR, the test binaries stay in DIR/NAME, and the next run links only those that have changed.
-# They are named after their packages, so a package whose name is taken runs afterwards, and isn't kept.
+# A binary is named after its package's directory. A second package with that name runs afterwards, and isn't kept.
 test_packages = $(if $(KEEP_TESTS),$(test_kept_packages),$(GOTEST) $(1) $(2))
-test_kept_packages = $(GOTEST) $(call first_of_name,$(1)) $(call keep_in,$(3)) $(2) && $(GOTEST) $(filter-out $(call first_of_name,$(1)),$(1)) $(2)
+test_kept_packages = status=0; namesakes='$(filter-out $(call first_of_name,$(1)),$(1))'; \
+	$(GOTEST) $(call first_of_name,$(1)) $(call keep_in,$(3)) $(2) || status=1; \
+	[ -z "$$namesakes" ] || $(GOTEST) $$namesakes $(2) || status=1; \
+	exit $$status
 first_of_name = $(shell printf '%s\n' $(1) | awk -F / '!seen[$$NF]++')
 keep_in = -o $(KEEP_TESTS)/$(1)/ -ldflags '-s -w'
 # Counts modules and packages while a long build runs; errors are printed as they are.

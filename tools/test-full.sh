@@ -16,23 +16,28 @@ echo "random tests take the seed $JOULE_TEST_SEED"
 export RESULTS=build/test-full.json
 rm -f "$RESULTS"
 
-# Both save CPU time, which is what the stage runs short of. They cost 4 GB of disk and some memory.
+# Both save CPU time, which is what the stage runs short of. They cost 3 GB of disk and some memory.
 export KEEP_TESTS=build/tests GOGC=400
 
 report=build/test-full.steps
 : >$report
+status=0
 
 # step TIME ARGUMENTS... runs make, and says beforehand how long that takes once everything is compiled.
 step() {
 	local expected=$1 began=$SECONDS outcome=ok
 	shift
 	printf '\n== make %s (%s)\n' "$*" "$expected"
-	make --no-print-directory "$@" || outcome=FAILED
+	if ! make --no-print-directory "$@"; then
+		outcome=FAILED
+		status=1
+	fi
 	printf '%-6s %5d s  make %s\n' "$outcome" $((SECONDS - began)) "$*" >>$report
 }
 
 # These steps only compute, or run in virtual time. So they can use the CPU time that the others leave idle.
 steps_in_background() {
+	local status=0
 	# Linux divides CPU time between sessions first, and then between their processes.
 	echo 19 2>/dev/null >/proc/self/autogroup
 	step '2 minutes' compile-race
@@ -42,6 +47,7 @@ steps_in_background() {
 	step '10 s' sim-failover HOSTS=18 MINUTES=2 SEED="$JOULE_TEST_SEED"
 	step '10 s' sim-capacity POOLS=100
 	step '1 minute' model ARGS=quick
+	return $status
 }
 
 step '30 s' check-generate build/bin/gotest # first, since the others read what it writes
@@ -65,7 +71,7 @@ step '10 s' bench-starts STARTS=1000
 step '1 minute' sim SIM_SEED="$JOULE_TEST_SEED"
 
 printf '\n== waiting for the steps in the background\n'
-wait $background || echo "FAILED         the steps in the background were interrupted" >>$report
+wait $background || status=1
 trap - EXIT
 cat $background_log
 
@@ -73,4 +79,5 @@ step '5 minutes' race RESULTS=
 step '7 minutes' test-unprivileged RESULTS=
 
 printf '\n%s\n\nto repeat with the same seeds: make test-full SEED=%s\n' "$(cat $report)" "$JOULE_TEST_SEED"
-build/bin/gotest noskips "$RESULTS" tools/allowed-skips.txt && ! grep -q ^FAILED $report
+build/bin/gotest noskips "$RESULTS" tools/allowed-skips.txt || status=1
+exit $status

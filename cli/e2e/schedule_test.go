@@ -36,6 +36,8 @@ var (
 	places chan struct{}
 )
 
+var checkMachine = flag.Bool("check-machine", false, "fail if the tests leave mounts or network namespaces; no other cluster may start meanwhile")
+
 func TestMain(m *testing.M) {
 	// With more clusters, two cores are always busy and the tests' timeouts expire.
 	setFlag("test.parallel", strconv.Itoa(max(3, runtime.NumCPU())))
@@ -54,7 +56,7 @@ func TestMain(m *testing.M) {
 	before := machineEntries()
 	code := m.Run()
 	for _, path := range machineEntries() {
-		if !slices.Contains(before, path) && !*keep {
+		if !slices.Contains(before, path) && *checkMachine {
 			log.Printf("FAIL: the tests left %s", path)
 			code = 1
 		}
@@ -91,8 +93,7 @@ func (s *sharedCluster) take(t *testing.T) *fixture {
 	preparePrograms(t)
 	s.tests.Add(1)
 	t.Parallel()
-	heavyTests.started.Wait()
-	return s.awaitTurn(t)
+	return s.awaitTurn(t, awaitPlace)
 }
 
 // lock returns the cluster for a test that runs alone.
@@ -100,18 +101,18 @@ func (s *sharedCluster) lock(t *testing.T) *fixture {
 	t.Helper()
 	programsOrSkip(t)
 	s.tests.Add(1)
-	return s.awaitTurn(t)
+	return s.awaitTurn(t, func() { places <- struct{}{} }) // the heavy tests can't start before this one ends
 }
 
 // awaitTurn returns the cluster, and keeps other tests off it until this one ends.
-func (s *sharedCluster) awaitTurn(t *testing.T) *fixture {
+func (s *sharedCluster) awaitTurn(t *testing.T, getPlace func()) *fixture {
 	t.Helper()
 	s.mu.Lock()
 	t.Cleanup(func() { s.endTurn(t) })
 	if s.f != nil {
 		return s.f
 	}
-	places <- struct{}{}
+	getPlace()
 	f, err := startFixture(programsOrSkip(t), s.bridge)
 	if err != nil {
 		<-places
@@ -186,9 +187,14 @@ func besideOthers(t *testing.T) {
 // takePlace is besideOthers for a test that needs none of the test programs.
 func takePlace(t *testing.T) {
 	t.Parallel()
+	awaitPlace()
+	t.Cleanup(func() { <-places })
+}
+
+// awaitPlace waits until a parallel test may start a cluster.
+func awaitPlace() {
 	heavyTests.started.Wait()
 	places <- struct{}{}
-	t.Cleanup(func() { <-places })
 }
 
 // preparePrograms builds the test programs. Tests call it before t.Parallel, so that the compiler

@@ -13,7 +13,7 @@ search() {
 	rm -f ./*.trail
 	spin "${@:3}" -a "$here/$2.pml" >spin.log || { cat spin.log; exit 1; }
 	gcc "-O$1" -w -DBFS -DSAFETY -DNOREDUCE -DMEMLIM=3800 -o pan pan.c
-	nice timeout 200 ./pan -n >pan.log 2>&1 || true
+	(ulimit -t 200 && nice ./pan -n) >pan.log 2>&1 || true # seconds of CPU time
 }
 
 if [ "${1:-}" = trace ]; then
