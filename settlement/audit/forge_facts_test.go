@@ -39,6 +39,9 @@ func moved(blocks []*wire.Block, n int, reason ledger.Reason) *ledger.Transfer {
 // What is forged of rates, withdrawals, corrections, stakes and fines is found
 // apart from the replay.
 func TestForgedFacts(t *testing.T) {
+	if testing.Short() {
+		t.Skip("audits a journal for each forgery")
+	}
 	t.Parallel()
 	for _, tt := range []struct {
 		name  string

@@ -167,6 +167,9 @@ func TestPackedHistoryReadsTheSame(t *testing.T) {
 }
 
 func TestEveryVersionsBlocksCanBeArchived(t *testing.T) {
+	if testing.Short() {
+		t.Skip("packs the journal of every version")
+	}
 	t.Parallel()
 	dirs, _ := filepath.Glob("../audit/testdata/version-*/journal")
 	if len(dirs) == 0 {

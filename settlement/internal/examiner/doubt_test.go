@@ -8,6 +8,9 @@ import (
 )
 
 func TestH1_ABusyFirstChallengeCostsNoCapacity(t *testing.T) {
+	if testing.Short() {
+		t.Skip("computes real challenges for 10 s")
+	}
 	for name, hasTask := range map[string]bool{"idle": false, "with one task": true} {
 		t.Run(name, func(t *testing.T) {
 			w := newWorld(t)

@@ -151,6 +151,9 @@ func TestSpotChecksCatchMadeUpWork(t *testing.T) {
 
 // The host that claims too much is always due, and so gets the most challenges.
 func TestChallengesTakeUnderAThousandthOfTheTime(t *testing.T) {
+	if testing.Short() {
+		t.Skip("computes real challenges for 10 s")
+	}
 	for _, claims := range []uint32{1, 4} {
 		w, m := newWorld(t), &machine{cores: 1, memoryMiB: 1, claims: claims, segments: 1}
 		const span = 3 * 24 * time.Hour

@@ -20,6 +20,9 @@ type cost struct {
 // since times would depend on the machine. It runs alone, for others' allocations would
 // count too.
 func TestWorkDoesNotGrow(t *testing.T) {
+	if testing.Short() {
+		t.Skip("writes a long history")
+	}
 	shortFiles, shortCosts := costsWith(t, 300)
 	longFiles, longCosts := costsWith(t, 30_000)
 	if longFiles < 50*shortFiles {
