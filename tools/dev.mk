@@ -120,7 +120,7 @@ test-cashier: build $(TOOLS)/gotest $(addprefix $(CASHIER)/,geth stripe-mock mul
 
 .PHONY: test-terraform
 test-terraform: build $(TOOLS)/gotest terraform-provider $(CLUSTER_TOOLS) $(patsubst $(CURDIR)/%,%,$(filter $(CURDIR)/%,$(TOFU))) ## apply the Terraform modules, examples and provider to real servers
-	cd terraform/provider && $(GOTEST) ./...
+	cd terraform/provider && $(GOTEST) -count=1 ./...
 	PATH="$(dir $(TOFU)):$$PATH" $(GOTEST) ./terraform/... -count=1 -parallel 3 -timeout 10m $(ARGS)
 
 .PHONY: check-terraform
@@ -179,7 +179,7 @@ build/opentofu/bin/tofu:
 # Simulations and injected faults
 
 .PHONY: sim
-sim: ## run simulated clusters on broken networks and disks (SIM_TIME=1m, SIM_SEED=n for one again)
+sim: ## run simulated clusters on broken networks and disks (SIM_TIME=1m, at least SIM_RUNS=1; SIM_SEED=n for one again)
 	SIM_TIME=$(or $(SIM_TIME),1m) SIM_SEED=$(or $(SIM_SEED),$$RANDOM$$RANDOM) $(GO) test -v -count=1 -timeout 0 -run TestSimulation ./tools/sim | grep -v -e '--- PASS: TestSimulation/' -e '=== RUN'
 
 .PHONY: soak

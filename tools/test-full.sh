@@ -47,6 +47,8 @@ steps_in_background() {
 	step '10 s' sim-failover HOSTS=18 MINUTES=2 SEED="$JOULE_TEST_SEED"
 	step '10 s' sim-capacity POOLS=100
 	step '1 minute' model ARGS=quick
+	step '1 minute' sim SIM_SEED="$JOULE_TEST_SEED" SIM_RUNS=160 SIM_TIME=0s
+	step '30 s' build/interop/connectconformance build/cashier/geth build/cashier/stripe-mock build/cashier/multicall.hex
 	return $status
 }
 
@@ -60,23 +62,22 @@ background=$!
 trap 'kill -- -$background 2>/dev/null' EXIT
 
 step '7 minutes' test-packages
-step '25 minutes' test-e2e
-step '15 s' test-interop
-step '1 minute' test-cashier
-step '2 minutes' test-terraform
-
-# Small runs of the demos and benchmarks that aren't among the tests above. Their figures mean nothing.
-step '1 minute' demo-wan TIME=10s ARGS='-failovers 2 -failover-max 5s'
-step '10 s' bench-starts STARTS=1000
-step '1 minute' sim SIM_SEED="$JOULE_TEST_SEED"
+step '28 minutes' test-e2e
 
 printf '\n== waiting for the steps in the background\n'
 wait $background || status=1
 trap - EXIT
 cat $background_log
 
-step '5 minutes' race RESULTS=
-step '7 minutes' test-unprivileged RESULTS=
+step '15 s' test-interop
+step '1 minute' test-cashier
+step '2 minutes' test-terraform
+step '6 minutes' race RESULTS=
+step '6 minutes' test-unprivileged RESULTS=
+
+# Small runs of the demos and benchmarks that aren't among the tests above. Their figures mean nothing.
+step '1 minute' demo-wan TIME=10s ARGS='-failovers 2 -failover-max 5s'
+step '10 s' bench-starts STARTS=1000
 
 printf '\n%s\n\nto repeat with the same seeds: make test-full SEED=%s\n' "$(cat $report)" "$JOULE_TEST_SEED"
 build/bin/gotest noskips "$RESULTS" tools/allowed-skips.txt || status=1

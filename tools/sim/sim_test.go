@@ -1,12 +1,14 @@
 package sim
 
 import (
+	"cmp"
 	"context"
 	"crypto/ed25519"
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
 	"os"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -18,7 +20,7 @@ import (
 )
 
 // TestSimulation runs clusters one after another for SIM_TIME (default: a
-// few), each with the next seed from SIM_SEED on (default: see testseed; make sim: random).
+// few) and at least SIM_RUNS times, each with the next seed from SIM_SEED on (default: see testseed; make sim: random).
 func TestSimulation(t *testing.T) {
 	seed := testseed.Get(t, "SIM_SEED")
 	budget := 10 * time.Second
@@ -31,8 +33,12 @@ func TestSimulation(t *testing.T) {
 			t.Fatalf("SIM_TIME: %v", err)
 		}
 	}
+	minRuns, err := strconv.Atoi(cmp.Or(os.Getenv("SIM_RUNS"), "1"))
+	if err != nil || minRuns < 1 {
+		t.Fatalf("SIM_RUNS: want a number from 1 up, got %q", os.Getenv("SIM_RUNS"))
+	}
 	total, runs := map[string]int{}, 0
-	for start := time.Now(); runs == 0 || time.Since(start) < budget; runs++ {
+	for start := time.Now(); runs < minRuns || time.Since(start) < budget; runs++ {
 		ok := t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			for what, n := range run(t, seed) {
 				total[what] += n
