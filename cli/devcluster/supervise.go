@@ -124,7 +124,9 @@ func (p *Programs) startChild(dir string, errorPipe *os.File) (*os.Process, erro
 		return cmd.Process, err
 	}
 	// As root, a Nomad client mounts a tmpfs for each task, which a container's root may not do.
-	// The capability keeps a checkout below /root reachable.
+	// The capability keeps a checkout below /root reachable. It takes effect only after the exec,
+	// which therefore needs a path to this program that doesn't lead through the checkout.
+	cmd.Path = "/proc/self/exe"
 	cmd.SysProcAttr.Credential = &syscall.Credential{Uid: nobody, Gid: nobody}
 	cmd.SysProcAttr.AmbientCaps = []uintptr{unix.CAP_DAC_OVERRIDE}
 	err := os.Chown(dir, nobody, nobody)

@@ -26,10 +26,15 @@ func plainDemo(t *testing.T, out string) (cmd *exec.Cmd, tmp string) {
 		t.Skip(err)
 	}
 	succeed(t, err)
+	private := t.TempDir()
+	succeed(t, os.Chmod(private, 0o700)) // like a checkout in /root
+	joule, nomad := filepath.Join(private, "joule"), filepath.Join(private, "nomad")
+	succeed(t, copyFile(p.Joule, joule), copyFile(p.Nomad, nomad), copyFile(p.Shim, filepath.Join(private, "joule-shim")),
+		copyFile(filepath.Join(p.PluginDir, pluginName), filepath.Join(private, "plugins", pluginName)))
 	tmp, err = os.MkdirTemp("/tmp", "first")
 	succeed(t, err)
 	t.Cleanup(func() { succeed(t, os.RemoveAll(tmp)) })
-	cmd = exec.CommandContext(t.Context(), p.Joule, "demo", "-runner", "process", "-nomad", p.Nomad, "-out", out)
+	cmd = exec.CommandContext(t.Context(), joule, "demo", "-runner", "process", "-nomad", nomad, "-out", out)
 	cmd.Env = append(os.Environ(), "TMPDIR="+tmp)
 	return cmd, tmp
 }
