@@ -77,7 +77,7 @@ preflight-cluster: preflight
 .PHONY: build
 build: preflight ## build our binaries (BIN=bin VERSION=0.1.0)
 	@echo "building Joule: 2 minutes the first time, then seconds"
-	@CGO_ENABLED=0 $(GO) build -v -ldflags '$(LDFLAGS)' -o $(BIN)/ ./cli/joule ./driver/joule-shim 2>&1 | $(PROGRESS)
+	@CGO_ENABLED=0 $(GO) build -v -ldflags '$(LDFLAGS)' -o $(BIN)/ ./cli/joule ./driver/joule-shim ./driver/joule-postgres 2>&1 | $(PROGRESS)
 	@CGO_ENABLED=0 $(GO) build -v -ldflags '$(LDFLAGS)' -o $(BIN)/plugins/ ./driver/nomad-driver-joule 2>&1 | $(PROGRESS)
 	@if command -v "$$($(GO) env CC)" >/dev/null; then \
 		CGO_ENABLED=1 $(GO) build -ldflags '$(PROBE_LDFLAGS)' -o $(BIN)/ ./driver/joule-gpu-probe; \
@@ -106,7 +106,7 @@ PREFIX ?= /usr/local
 .PHONY: install
 install: build ## install our binaries (PREFIX=/usr/local)
 	install -d $(DESTDIR)$(PREFIX)/bin
-	for p in joule joule-shim joule-gpu-probe plugins/nomad-driver-joule; do \
+	for p in joule joule-shim joule-postgres joule-gpu-probe plugins/nomad-driver-joule; do \
 		if [ -e $(BIN)/$$p ]; then install $(BIN)/$$p $(DESTDIR)$(PREFIX)/bin/; fi; done
 
 # Packages are built with this Go, which has the current security fixes. Go fetches it like a module.

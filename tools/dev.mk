@@ -314,7 +314,7 @@ VULN_DB ?= file://$(shell cd / && $(GO) mod download golang.org/x/vulndb@latest 
 .PHONY: vuln
 vuln: release-programs $(TOOLS)/govulncheck ## check the packages' programs for published advisories; those of Nomad 1.6.2 are only listed
 	db=$(VULN_DB); $(TOOLS)/govulncheck -db $$db -mode binary $(RELEASE)/nomad | grep -E '^Vulnerability|Found in|Fixed in' || true; \
-		for p in joule joule-shim joule-gpu-probe plugins/nomad-driver-joule; do echo $$p; $(TOOLS)/govulncheck -db $$db -mode binary $(RELEASE)/$$p; done
+		for p in joule joule-shim joule-postgres joule-gpu-probe plugins/nomad-driver-joule; do echo $$p; $(TOOLS)/govulncheck -db $$db -mode binary $(RELEASE)/$$p; done
 
 .PHONY: check-platforms
 check-platforms: ## compile the joule command for macOS and Windows

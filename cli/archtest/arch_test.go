@@ -181,7 +181,7 @@ var table = map[string]rule{
 	"internal/bucket":        {ours: apis[:1]},
 	"internal/dotenv":        {},
 	"cli/internal/devbucket": {theirs: []string{"github.com/johannesboyne/gofakes3"}},
-	"cli/internal/postgres":  {ours: []string{apis[0], "cli/app", "internal/dbstatus", "jobs", "settlement/nomad", "settlement/refusal"}, theirs: []string{"github.com/hashicorp/nomad/api"}},
+	"cli/internal/postgres":  {ours: []string{apis[0], "cli/app", "internal/dbstatus", "internal/pgrules", "jobs", "settlement/nomad", "settlement/refusal"}, theirs: []string{"github.com/hashicorp/nomad/api", "golang.org/x/text"}},
 	"internal/model":         {},
 	"internal/dockerkeys":    {},
 	"internal/pattern":       {},
@@ -254,6 +254,9 @@ var table = map[string]rule{
 	"driver/joule-gpu-probe":    {ours: []string{"driver/gpu/probe"}},
 	"driver/nomad-driver-joule": {ours: []string{"driver/plugin", "driver/release"}},
 	"driver/joule-shim":         {ours: []string{"driver/batchinit", "driver/shim"}},
+	"driver/joule-postgres":     {ours: []string{"driver/internal/pgmember", "driver/shim"}},
+	"driver/internal/pgmember":  {ours: []string{"driver/diskuse", "driver/machine", "internal/dbstatus", "internal/pgrules"}, theirs: []string{"github.com/jackc/pgx/v5/pgconn", "golang.org/x/sys/unix"}},
+	"internal/pgrules":          {pure: true, ours: []string{"internal/dbstatus"}},
 	"driver/batchinit":          {ours: []string{"driver/dirstream"}, theirs: []string{"github.com/pkg/sftp", "golang.org/x/sys/unix"}},
 	"driver/dirstream":          {},
 
@@ -272,7 +275,7 @@ var table = map[string]rule{
 	"cli/internal/render":  {ours: []string{apis[0], "cli/output", "settlement/money"}, theirs: []string{"google.golang.org/protobuf"}},
 	"cli/internal/frame":   {ours: role("internal/receipt", "internal/receipt/pinned", "cli/app", "cli/contexts", "cli/sshkey", "driver/hostapi", "driver/join/invitation", "settlement/access", "settlement/csvtext", "settlement/ledger", "settlement/order", "settlement/tlsca", "settlement/wire"), theirs: append([]string{"github.com/hashicorp/nomad/api"}, cliLibraries...)},
 	"cli/internal/remote":  {ours: []string{"cli/app", "driver/batchinit", "internal/atomicfile"}, theirs: []string{"github.com/hashicorp/nomad/api", "golang.org/x/crypto/ssh"}},
-	"cli/internal/apps":    {ours: role("cli/internal/remote", "driver/batchinit", "internal/bucket", "cli/internal/postgres", "internal/dbstatus", "internal/dotenv", "cli/batch", "cli/app", "cli/internal/mapper", "internal/model", "driver/hostapi", "settlement/nomad", "settlement/secrets"), theirs: append([]string{"github.com/mattn/go-shellwords", "github.com/hashicorp/nomad/api", "golang.org/x/sync/errgroup", "golang.org/x/term"}, cliLibraries...)},
+	"cli/internal/apps":    {ours: role("cli/internal/remote", "driver/batchinit", "internal/bucket", "cli/internal/postgres", "internal/dbstatus", "internal/pgrules", "internal/dotenv", "cli/batch", "cli/app", "cli/internal/mapper", "internal/model", "driver/hostapi", "settlement/nomad", "settlement/secrets"), theirs: append([]string{"github.com/mattn/go-shellwords", "github.com/hashicorp/nomad/api", "golang.org/x/sync/errgroup", "golang.org/x/term"}, cliLibraries...)},
 	"cli/internal/billing": {ours: role("internal/receipt", "internal/receipt/pinned", "settlement/access", "settlement/cashier", "settlement/csvtext", "settlement/invoice"), theirs: append([]string{"github.com/hashicorp/hcl/v2"}, cliLibraries...)},
 	"cli/internal/hosts":   {ours: role("cli/internal/billing", "driver/hostapi", "driver/join/invitation", "settlement/ledger"), theirs: cliLibraries},
 	"cli/internal/admin":   {ours: role("settlement/backup", "settlement/provision", "cli/serversetup", "cli/sshkey", "settlement/access", "settlement/cashier", "settlement/cashier/bank", "settlement/cashier/daemon", "settlement/ledger", "settlement/order", "settlement/tlsca", "settlement/wire"), theirs: cliLibraries},
@@ -407,7 +410,7 @@ func TestInternalUsesOnlyTheVocabulary(t *testing.T) {
 // NVIDIA's library can take its process down: only the probe may link it, and
 // with it the C library.
 func TestOnlyTheProbeLinksNVML(t *testing.T) {
-	for _, main := range []string{"cli/joule", "driver/nomad-driver-joule", "driver/joule-shim", "driver/joule-gpu-kit"} {
+	for _, main := range []string{"cli/joule", "driver/nomad-driver-joule", "driver/joule-shim", "driver/joule-postgres", "driver/joule-gpu-kit"} {
 		cmd := exec.Command("go", "list", "-deps", module+main)
 		cmd.Dir = filepath.Join("..", "..")
 		cmd.Stderr = os.Stderr

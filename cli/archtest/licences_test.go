@@ -12,7 +12,7 @@ import (
 )
 
 // shipped are the programs that people get.
-var shipped = []string{"cli/joule", "driver/nomad-driver-joule", "driver/joule-shim", "driver/joule-gpu-probe", "driver/joule-gpu-kit"}
+var shipped = []string{"cli/joule", "driver/nomad-driver-joule", "driver/joule-shim", "driver/joule-postgres", "driver/joule-gpu-probe", "driver/joule-gpu-kit"}
 
 // openSource are the licences that a linked module may be under, each with words that
 // its text has, and others don't.

@@ -39,9 +39,10 @@ type HostSpec struct {
 
 	AllowNetwork string // a private network, or an address and port, that its tasks may reach
 
-	HostdExtra  string // lines for hostd.hcl
-	AgentExtra  string // lines for the Nomad client's configuration
-	ClientExtra string // lines for its client block
+	HostdExtra     string // lines for hostd.hcl
+	IsolationExtra string // lines for its isolation block
+	AgentExtra     string // lines for the Nomad client's configuration
+	ClientExtra    string // lines for its client block
 }
 
 // Config says what to run and with which programs.
@@ -273,8 +274,8 @@ func (c *Cluster) enrol(ctx context.Context, spec HostSpec) error {
 	}
 	err := writeFile(h.ConfigFile(), "host            = %q\nclass           = %q\ndata_dir        = %q\nservers         = [%s]\n"+
 		"%s\nallow_host_root = true\nallow_host_network = true\nshim            = %q\n"+
-		"isolation {\n  user_namespace = \"auto\"\n  seccomp        = \"auto\" # a runc that make built may have none\n  allow_networks = [%s]\n}\n%s",
-		spec.Name, spec.Class, h.DataDir(), quoted(c.serverURLs()), runner, c.cfg.Shim, quoted(strings.Fields(spec.AllowNetwork)), fileKey("ca_file", c.CAFile())+spec.HostdExtra)
+		"isolation {\n  user_namespace = \"auto\"\n  seccomp        = \"auto\" # a runc that make built may have none\n  allow_networks = [%s]\n%s}\n%s",
+		spec.Name, spec.Class, h.DataDir(), quoted(c.serverURLs()), runner, c.cfg.Shim, quoted(strings.Fields(spec.AllowNetwork)), spec.IsolationExtra, fileKey("ca_file", c.CAFile())+spec.HostdExtra)
 	if err == nil && c.cfg.Registries != nil {
 		err = appendFile(h.ConfigFile(), "images {\n  registries = [%s]\n}\n", quoted(c.cfg.Registries))
 	}

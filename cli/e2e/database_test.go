@@ -174,8 +174,6 @@ func TestPostgresStandbyTooFarBehind(t *testing.T) {
 	p := startPostgres(t, "-var", "standby_timeout=10min")
 	members := p.whole()
 	slow := members[2]
-	// Without this role a standby can't see that it is streaming, and rewinds 2 s after its replay has paused.
-	p.session(members[0])("grant pg_read_all_stats to replicator")
 	p.session(slow)("select pg_wal_replay_pause()")
 	p.session(members[0])("create table big as select generate_series(1, 100000)")
 	name := p.shows(`L%d: copy (\w+): can't take over yet: it was last seen \d{4} KiB behind`, slow.LeaseId)[1]

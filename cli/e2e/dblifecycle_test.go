@@ -3,6 +3,8 @@ package e2e
 import (
 	"encoding/json"
 	"os"
+	"os/exec"
+	"path/filepath"
 	"runtime"
 	"slices"
 	"strings"
@@ -16,6 +18,8 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/remote"
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
 	"github.com/hashicorp/nomad/api"
+
+	"github.com/joulecloud/joule/cli/devcluster"
 )
 
 // hasRows checks the table "kept" of a database.
@@ -40,12 +44,14 @@ func (c *customer) refusesNomadStop() {
 }
 
 // newerPostgres returns an image of the root file system in $NEWER_POSTGRES, which tools/postgres-root.sh makes.
-// Without one, it returns the hosts' own version.
+// Without one, it has the machine's own version, and BusyBox's shell as its only other program.
 func newerPostgres(c *customer) string {
 	file := os.Getenv("NEWER_POSTGRES")
 	if file == "" {
 		c.Log("NEWER_POSTGRES isn't set, so the upgrade keeps the major version")
-		return "host"
+		file = filepath.Join(c.dir, "postgres.tar")
+		_, err := outcomeIs(exec.CommandContext(c.Context(), "bash", "testdata/minimal-postgres.sh", file), 0, "")
+		succeed(c.T, err)
 	}
 	layer, err := tarball.LayerFromFile(file)
 	succeed(c.T, err)
@@ -60,16 +66,18 @@ func newerPostgres(c *customer) string {
 }
 
 func TestDatabaseUpgrades(t *testing.T) {
-	c := startWithDatabase(t)
+	c := startWithBucket(t, devcluster.Config{GatewayDomain: "localhost"}, "")
+	c.movesOverFromTheRelease()
 	newer := newerPostgres(c)
 	version := func() string { return c.types(0, "", "db", "connect", "pg", "show server_version_num")[:2] }
 	first := version()
-	c.types(0, "", "db", "connect", "pg", "create table kept as select 1 n")
+	c.types(0, "", "db", "connect", "pg", "delete from kept; insert into kept values (1)")
 
 	c.step(0, "pg runs", "db", "upgrade", "pg", "--image", newer)
-	if now := version(); newer != "host" && now <= first {
+	if now := version(); os.Getenv("NEWER_POSTGRES") != "" && now <= first {
 		t.Fatalf("it went from version %s to %s", first, now)
 	}
+	c.types(0, "^7MB\n$", "db", "connect", "pg", "show work_mem")
 	c.types(0, "", "db", "connect", "pg", "insert into kept values (2)")
 
 	// A failed upgrade returns to the version that it began with, and not to the one before that.
@@ -94,10 +102,11 @@ func TestDatabaseKeepsItsData(t *testing.T) {
 	succeed(t, err)
 	c.hasRows("pg")
 	acknowledged := c.insertUntilRefused()
-	c.step(0, "is stopped and costs nothing", "db", "stop", "pg")
+	c.types(0, "", "db", "connect", "pg", "create unlogged table scratch as select 1")
+	c.step(0, "restored once.*unlogged tables.*app.scratch.*is stopped and costs nothing", "db", "stop", "pg")
 	last := <-acknowledged
 	c.step(0, "pg runs", "db", "start", "pg")
-	c.types(0, "^pg:? +runs\n", "db", "status", "pg") // and no alert says that commits were lost
+	c.soonSees("^pg:? +runs\n", "db", "status", "pg") // an alert that commits were lost would last for a day
 	c.types(0, "^t\n$", "db", "connect", "pg", "select max(n) >= "+last+" from kept")
 	c.types(0, "", "db", "connect", "pg", "delete from kept; insert into kept values (42)")
 	eventually(t, 3*time.Minute, "rehearsal", func() error {
@@ -118,17 +127,23 @@ func TestDatabaseKeepsItsData(t *testing.T) {
 	c.hasRows("pg", "42")
 
 	c.refusesNomadStop()
-	c.step(0, "still charged", "db", "stop", "pg")
+	c.step(0, `still charged: \S+ USD`, "db", "stop", "pg")
 	c.types(5, "pg is stopped", "db", "connect", "pg", "table kept")
 	c.soonSees("refuses clients", "status")
 	c.step(0, "pg runs", "db", "start", "pg")
 	c.hasRows("pg", "42")
 
+	c.movesDumps()
+	c.keepsItsSettings()
+
 	c.editJob("pg")
 	c.types(5, "edited by hand.*ProgressDeadline", "db", "backup", "pg")
 	c.types(5, "edited by hand.*ProgressDeadline", "db", "upgrade", "pg", "--minor", "--image", "host")
 	c.step(0, "is backed up continuously", "db", "backup", "pg", "--yes")
-	c.step(0, "pg runs", "db", "upgrade", "pg", "--minor", "--image", "host")
+	c.types(7, "no room for pg.*disk_max", "db", "scale", "pg", "--disk", "55000")
+	c.step(0, "pg runs with 100 MHz, 2048 MiB of memory and 1500 MiB of disk", "db", "scale", "pg", "--memory", "2048", "--disk", "1500")
+	c.types(0, `^512MB\|30\n$`, "db", "connect", "pg", "select current_setting('shared_buffers'), current_setting('max_connections')")
+	c.soonSees("of 1500 MiB", "db", "status", "pg")
 	c.hasRows("pg", "42")
 }
 

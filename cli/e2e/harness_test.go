@@ -212,7 +212,8 @@ const tmpfsBytes = 1 << 30
 // install copies the programs to a directory of the test's own, where it may
 // replace them.
 func install(p devcluster.Programs, dir string) (devcluster.Programs, error) {
-	for _, f := range []*string{&p.Joule, &p.Shim, &p.Runtime} {
+	supervisor := filepath.Join(filepath.Dir(p.Shim), "joule-postgres")
+	for _, f := range []*string{&p.Joule, &p.Shim, &p.Runtime, &supervisor} {
 		to := filepath.Join(dir, filepath.Base(*f))
 		if err := copyFile(*f, to); err != nil {
 			return p, err

@@ -105,7 +105,7 @@ func packageNeeds(t *testing.T) (root string) {
 		t.Fatal(err)
 	}
 	testneeds.Root(t)
-	for _, f := range []string{"build/bin/nfpm", "bin/joule", "bin/joule-shim", "bin/joule-gpu-probe", "bin/plugins/nomad-driver-joule"} {
+	for _, f := range []string{"build/bin/nfpm", "bin/joule", "bin/joule-shim", "bin/joule-postgres", "bin/joule-gpu-probe", "bin/plugins/nomad-driver-joule"} {
 		if _, err := os.Stat(filepath.Join(root, f)); err != nil {
 			t.Skipf("needs %s (make build tools)", f)
 		}
@@ -350,7 +350,7 @@ func inspectPackage(t *testing.T, deb string) {
 		t.Fatal(err)
 	}
 	for _, want := range []string{
-		`-rwxr-xr-x root/root .* ./usr/bin/joule\n`, `-rwxr-xr-x root/root .* ./usr/bin/joule-shim\n`, `-rwxr-xr-x root/root .* ./usr/bin/joule-gpu-probe\n`, `-rwxr-xr-x root/root .* ./usr/bin/nomad-driver-joule\n`,
+		`-rwxr-xr-x root/root .* ./usr/bin/joule\n`, `-rwxr-xr-x root/root .* ./usr/bin/joule-shim\n`, `-rwxr-xr-x root/root .* ./usr/bin/joule-postgres\n`, `-rwxr-xr-x root/root .* ./usr/bin/joule-gpu-probe\n`, `-rwxr-xr-x root/root .* ./usr/bin/nomad-driver-joule\n`,
 		`-rw-r--r-- root/root .* ./etc/joule/hostd.hcl\n`, `-rw-r--r-- root/root .* ./usr/lib/systemd/system/joule-hostd.service\n`,
 		`-rw-r--r-- root/root .* ./usr/lib/systemd/system/joule-relay.service\n`,
 		`drwx------ root/root .* ./var/lib/joule/\n`, `-rw-r--r-- root/root .* ./usr/share/doc/joule/copyright\n`, `-rw-r--r-- root/root .* ./usr/share/doc/joule/LICENSE\n`,

@@ -17,17 +17,23 @@ import (
 	"github.com/joulecloud/joule/cli/devcluster"
 )
 
-// startWithDatabase starts a cluster with a bucket on the host "store", and creates the database "pg" on two other
-// hosts. Two more hosts are spare.
+// startWithDatabase is startWithBucket with the database "pg" on two hosts.
 func startWithDatabase(t *testing.T) *customer {
+	c := startWithBucket(t, devcluster.Config{GatewayDomain: "localhost"}, "")
+	c.types(2, "--image: backups need pgBackRest", "db", "create", "pg")
+	c.step(0, "key goes to the database's hosts.*pg runs", "db", "create", "pg", "--image", "host", "--copies", "2", "--cpu", "100", "--disk", "1000", "--restore-after", "5")
+	return c
+}
+
+// startWithBucket starts a cluster with a bucket on the host "store", and four hosts for databases.
+func startWithBucket(t *testing.T, cfg devcluster.Config, isolation string) *customer {
 	needsPostgres(t)
 	if _, err := exec.LookPath("pgbackrest"); err != nil {
 		t.Skip("needs pgbackrest")
 	}
 	heavyTests.take(t)
-	cfg := devcluster.Config{GatewayDomain: "localhost"}
 	for _, name := range []string{"store", "h1", "h2", "h3", "h4"} {
-		cfg.Hosts = append(cfg.Hosts, devcluster.HostSpec{Name: name, Supplier: name + "-lab", Class: "crowd"})
+		cfg.Hosts = append(cfg.Hosts, devcluster.HostSpec{Name: name, Supplier: name + "-lab", Class: "crowd", IsolationExtra: isolation})
 	}
 	cfg.Hosts[0].ClientExtra = "  memory_total_mb = 1000\n" // too small for a copy of the database
 	f := ownCluster(t, cfg)
@@ -48,7 +54,7 @@ func startWithDatabase(t *testing.T) *customer {
 	succeed(t, err)
 	c.soonSees("bucket +answers", "apps")
 	t.Cleanup(func() { // before the bucket ends, or the primary tries to archive until it is killed
-		for _, name := range []string{"pg", "then"} {
+		for _, name := range []string{"pg", "then", database.Job} {
 			destroy := exec.Command(f.programs.Joule, "db", "destroy", name, "--confirm", name)
 			destroy.Env = c.env
 			_ = destroy.Run() // it may not exist
@@ -56,8 +62,6 @@ func startWithDatabase(t *testing.T) *customer {
 	})
 	c.env = append(c.env, "JOULE_BUCKET=https://s3.bucket.internal/backups", "AWS_ACCESS_KEY_ID=key", "AWS_SECRET_ACCESS_KEY=secret",
 		"AWS_CA_BUNDLE="+cmp.Or(database.TaskLogs(f.dir, "bucket.stdout.0")...))
-	c.types(2, "--image: backups need pgBackRest", "db", "create", "pg")
-	c.step(0, "key goes to the database's hosts.*pg runs", "db", "create", "pg", "--image", "host", "--copies", "2", "--cpu", "100", "--disk", "1000", "--restore-after", "5")
 	return c
 }
 
@@ -98,6 +102,7 @@ func TestApplicationForAYear(t *testing.T) {
 	deploy := func(exit int, pattern, name string, flags ...string) {
 		c.step(exit, pattern, append([]string{"deploy", image, "--name", name, "--db", "pg", "--cpu", "50", "--memory", "64", "--only-suppliers", "store-lab"}, flags...)...)
 	}
+	c.types(0, "", "db", "connect", "pg", "create schema early; create table early.rows (n serial primary key); insert into early.rows default values")
 	standbyLetsGo(c, image)
 	deploy(0, "done in.*web answers", "web", "--command", servePage, "--env-file", c.write(".env", "\ufeffexport PAGE='good'\r\n"), "--health", "/",
 		"--release", `sh -c 'pgbench -i -I dtp $DATABASE_URL'`)
@@ -112,6 +117,8 @@ func TestApplicationForAYear(t *testing.T) {
 	c.step(0, "web answers", "rollback", "web")
 	c.types(0, `v4 .*shopkeeper +env PAGE.*v3 .*max 3.*v1 .*first release`, "releases", "web")
 	c.types(0, "^good app_web\n$", "exec", "web", "sh", "-c", `echo $PAGE $(psql -Atc 'select session_user' $DATABASE_URL)`)
+	// What was loaded before the first deploy is the app's own.
+	c.types(0, "\n1\n2\n$", "exec", "web", "sh", "-c", `psql -At $DATABASE_URL -c 'alter table early.rows add more int' -c 'insert into early.rows default values' -c 'select n from early.rows'`)
 	job, _, err := c.f.front(t, c.token).Jobs().Info("web", &api.QueryOptions{Namespace: "acme"})
 	succeed(t, err)
 	if meta := fmt.Sprint(job.Meta); strings.Contains(meta, "good") {

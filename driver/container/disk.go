@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/joulecloud/joule/driver/diskuse"
+	"github.com/joulecloud/joule/driver/hostapi"
 	"github.com/joulecloud/joule/driver/machine"
 )
 
@@ -106,6 +107,14 @@ func (l Limits) watchDisk(ctx context.Context, running func() []*Running) {
 	}
 }
 
+// diskLimit returns the bytes that a task may hold on a host with that maximum.
+func diskLimit(hostMax int64, req *hostapi.StartRequest) int64 {
+	if req.DiskLimit > 0 {
+		return min(hostMax, req.DiskLimit<<20)
+	}
+	return hostMax
+}
+
 // due reports whether a task must be measured, for its limit or its bill, and how much is
 // in use on the file systems that it writes to.
 func (l Limits) due(t *Running, inUse func(dir string) int64) (used int64, due bool) {
@@ -114,10 +123,7 @@ func (l Limits) due(t *Running, inUse func(dir string) int64) (used int64, due b
 		return 0, false
 	}
 	if h.limit == 0 {
-		h.limit, h.nomad = l.DiskMax, filepath.Dir(filepath.Dir(t.Request.AllocDir))
-		if t.Request.DiskLimit > 0 {
-			h.limit = min(h.limit, t.Request.DiskLimit<<20)
-		}
+		h.limit, h.nomad = diskLimit(l.DiskMax, t.Request), filepath.Dir(filepath.Dir(t.Request.AllocDir))
 	}
 	used = inUse(l.CacheDir) + inUse(h.nomad)
 	if h.billed.Load() && (h.billable.Load() == nil || max(used-h.used, h.used-used) >= billedStep || time.Since(h.at) >= billedMaxAge) {

@@ -34,6 +34,7 @@ type Info struct {
 	Network  string            // see hostapi.HostInfo.NetworkFault
 	Metering string            // see hostapi.HostInfo
 	CacheMiB int64             // what the image cache may hold; 0: there is none
+	Postgres bool              // the host has PostgreSQL's supervisor
 	hostapi.Isolation
 }
 
@@ -179,6 +180,7 @@ func (r *Runner) detect(ctx context.Context) {
 	if r.shim, err = findShim(r.cfg.Shim); err != nil {
 		problem(err)
 	}
+	info.Postgres = findPostgres(r.shim) != ""
 	r.retryCache()
 	r.keepRoom()
 	if s := r.images(); s != nil {
@@ -264,11 +266,11 @@ func (r *Runner) Launch(ctx context.Context, dir, containerID string, req *hosta
 		t.Mounts = append(t.Mounts, m)
 	}
 	if req.Pool != nil && req.Pool.ReportDir != "" {
-		m, err := memoFile(dir)
+		mounts, err := r.memberMounts(dir, req)
 		if err != nil {
 			return nil, err
 		}
-		t.Mounts = append(t.Mounts, m)
+		t.Mounts = append(t.Mounts, mounts...)
 	}
 	t.Seccomp = runtime.Seccomp && !runtime.OwnKernel && r.cfg.Isolation.Seccomp != Off
 	if err := r.fenceGroup(ctx, containerID, req, t, runtime); err != nil {

@@ -256,6 +256,7 @@ type HostInfo struct {
 	CPUHardLimit bool `json:"cpu_hard_limit,omitempty"` // no task gets more CPU than it reserves
 	StrictCap    bool `json:"strict_cap,omitempty"`     // hostd keeps tasks within their leases' caps
 	Buckets      bool `json:"buckets,omitempty"`        // hostd copies tasks' files from and to buckets
+	Postgres     bool `json:"postgres,omitempty"`       // members of pools get PostgreSQL's supervisor
 
 	// OnlineSince is since when settlement servers answer without a break; zero: none has yet.
 	OnlineSince time.Time `json:"online_since,omitzero"`

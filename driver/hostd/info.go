@@ -109,6 +109,7 @@ func (d *daemon) info(ctx context.Context) *hostapi.HostInfo {
 		CPUHardLimit:    d.cfg.Isolation.CPUHardLimit,
 		StrictCap:       true,
 		Buckets:         !d.cfg.PlainProcesses,
+		Postgres:        r.Postgres,
 		Metering:        r.Metering,
 		DiskMax:         d.cfg.Isolation.DiskMax >> 20,
 		CacheMiB:        r.CacheMiB,

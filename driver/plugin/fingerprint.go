@@ -155,6 +155,9 @@ func describe(info *hostapi.HostInfo, err error, last *nomadpb.FingerprintRespon
 	if info.Buckets {
 		fp.Attributes[attrPrefix+".buckets"] = intAttr(1)
 	}
+	if info.Postgres {
+		fp.Attributes[attrPrefix+".postgres"] = intAttr(1)
+	}
 	if info.Supplier != "" {
 		set(".supplier", info.Supplier)
 	}

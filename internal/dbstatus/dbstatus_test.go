@@ -18,6 +18,11 @@ func TestProblems(t *testing.T) {
 		"copy a: primary [role=primary rehearsed=1]":                {CodeBackup},
 		"copy a: primary [role=primary disk=1900/2000]":             {CodeDisk},
 		"copy a: primary [role=primary restored=999000/998000]":     {CodeRestored},
+		"copy a: primary [role=primary data=280/350 unsaved=10]":    nil,
+		"copy a: primary [role=primary data=281/350]":               {CodeDisk},
+		"copy a: primary [role=primary data=351/350 full=1]":        {CodeDown},
+		"copy a: primary [role=primary unsaved=11]":                 {CodeUnsaved},
+		"copy a: primary [role=primary fault=settings]":             {CodeMember},
 		"copy a: primary [role=blocked]":                            {CodeDown},
 		"copy a: can't start: [role=primary] [role=failed]":         {CodeDown, CodeMember},
 	} {
@@ -57,5 +62,21 @@ func TestRestoreSaysWhatWasLost(t *testing.T) {
 		if got := (Database{m}).Problems(time.Unix(1001, 0)); len(got) != 1 || !strings.Contains(got[0].Detail, want) {
 			t.Errorf("%s: got %v, want %q", facts, got, want)
 		}
+	}
+}
+
+func TestLineKeepsEveryFact(t *testing.T) {
+	at := time.Unix(1_800_000_000, 0).UTC()
+	m := Member{Copy: "fd5fa4e0", Role: Primary, Text: "a\n[role=é] " + strings.Repeat("long ", 100), Fault: FaultRehearsal, Revision: "abcdef",
+		DiskUsed: 1 << 25, DiskSize: 1 << 26, DataUsed: 1 << 24, DataMax: 1 << 25, HasBucket: true, Closed: true, Full: true, Unsaved: 1000 * time.Hour,
+		Backup: at, Rehearsed: at.Add(time.Second), Restored: at.Add(2 * time.Second), RestoredTo: at.Add(3 * time.Second), Missed: at.Add(4 * time.Second)}
+	line := m.Line()
+	got, _ := Parse(line)
+	if len(line) != lineBytesMax || !strings.HasPrefix(got.Text, "a?[role=?] long") {
+		t.Errorf("got %q", line)
+	}
+	got.Text = m.Text
+	if got != m {
+		t.Errorf("got %+v, want %+v", got, m)
 	}
 }

@@ -24,6 +24,7 @@ var jobAlerts = []struct{ code, one, many string }{
 	{dbstatus.CodeClosed, "is stopped, and still charged", "are stopped, and still charged"},
 	{dbstatus.CodeMember, "has a failed copy", "have failed copies"},
 	{dbstatus.CodeBackup, "has no good backup", "have no good backups"},
+	{dbstatus.CodeUnsaved, "is ahead of its backups", "are ahead of their backups"},
 	{dbstatus.CodeDisk, "is running out of disk", "are running out of disk"},
 	{dbstatus.CodeRestored, "was restored", "were restored"},
 	{codeNoHost, "finds no host", "find no host"},

@@ -26,6 +26,10 @@ contents:
     dst: /usr/bin/joule-shim
     expand: true
     file_info: {mode: 0755}
+  - src: ${BIN}/joule-postgres
+    dst: /usr/bin/joule-postgres
+    expand: true
+    file_info: {mode: 0755}
   - src: ${BIN}/joule-gpu-probe
     dst: /usr/bin/joule-gpu-probe
     expand: true

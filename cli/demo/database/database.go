@@ -63,6 +63,11 @@ func Submit(ctx context.Context, c *devcluster.Cluster, nomad, dir string, flags
 	return d, nil
 }
 
+// Created returns the database that `joule db create` has made under the name Job, with --public.
+func Created(c *devcluster.Cluster, password string) *Database {
+	return &Database{Password: password, cluster: c}
+}
+
 // SetVariable changes an item of the job's Nomad variable.
 func (d *Database) SetVariable(ctx context.Context, key, value string) error {
 	d.variables[key] = value

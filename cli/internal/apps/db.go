@@ -18,6 +18,7 @@ import (
 	"github.com/joulecloud/joule/cli/app"
 	"github.com/joulecloud/joule/cli/internal/frame"
 	"github.com/joulecloud/joule/cli/internal/postgres"
+	"github.com/joulecloud/joule/cli/internal/render"
 	"github.com/joulecloud/joule/cli/output"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/textfile"
@@ -30,10 +31,8 @@ const hintImage = "add --image with one that has it: docs/guides/customer/databa
 
 func dbCommand(b *frame.Builder) *cli.Command {
 	leaf := func(name, usage, description string, run func(*frame.Invocation, *postgres.Database) error, flags ...cli.Flag) *cli.Command {
-		args := []string{"NAME"}
-		if name == "connect" {
-			args = append(args, "[SQL]")
-		}
+		name, more, _ := strings.Cut(name, " ")
+		args := strings.Fields("NAME " + more)
 		return b.Command(frame.Leaf{Name: name, Usage: usage, Description: description, Args: args, Flags: append(flags, frame.CustomerFlag()),
 			Run: func(in *frame.Invocation) error {
 				return withDatabase(in, in.Arg(0), func(d *postgres.Database) error { return run(in, d) })
@@ -60,13 +59,22 @@ func dbCommand(b *frame.Builder) *cli.Command {
 				frame.TextFlag("from", "start from the backups at this `URL`, with their password in JOULE_BACKUP_PASSWORD"), frame.CustomerFlag()}}),
 		b.Command(frame.Leaf{Name: "list", Usage: "list databases", Flags: []cli.Flag{frame.CustomerFlag()}, Run: listDatabases}),
 		leaf("status", "show a database's copies, disk and backups", "", showDatabase),
-		leaf("connect", "open psql in the primary, or run SQL there", `Example: joule db connect shop-db "select count(*) from orders"`, connectDatabase),
-		leaf("backup", "make a backup now, or give a database a bucket", "", backUpDatabase, bucket(), image(), yes()),
+		leaf("connect [SQL]", "open psql in the primary, or run SQL there", `Example: joule db connect shop-db "select count(*) from orders"`, connectDatabase),
+		leaf("config [PARAMETER=VALUE…]", "show or change PostgreSQL's settings on all copies",
+			"Example: joule db config shop-db work_mem=16MB statement_timeout=30s\nAn empty value returns to the default.", configureDatabase,
+			frame.YesFlag("restart the database if a parameter needs that")),
+		leaf("scale", "change a database's disk, memory or CPU, one copy at a time", "Example: joule db scale shop-db --disk 20000", scaleDatabase,
+			frame.TextFlag("cpu", "reserved CPU per copy, in `MHZ`"), frame.TextFlag("memory", "memory per copy, in `MIB`"),
+			frame.TextFlag("disk", "disk per copy, in `MIB`"), yes()),
+		leaf("import FILE", "load a dump from pg_dump, whole or not at all", "FILE is SQL, or in the custom or tar format, with or without gzip. - is standard input.", importDatabase),
+		leaf("export FILE", "write the apps' database as SQL", "FILE - is standard output.", exportDatabase),
+		leaf("backup", "make a backup now, give a database a bucket, or replace the bucket's key",
+			"With --bucket and the bucket that it has, the key in the environment replaces the stored one.", backUpDatabase, bucket(), image(), yes()),
 		leaf("restore", "create another database from a database's backups", "Example: joule db restore shop-db --to '2026-11-05 14:30:00' --name shop-then", restoreDatabase,
 			frame.TextFlag("to", "`TIME` to restore, in UTC unless it has a zone, or how long ago, such as 20m (default: the latest)"),
 			frame.TextFlag("name", "`NAME` of the new database (default: NAME-restored)")),
 		leaf("upgrade", "move a database to another version of PostgreSQL", "The database is offline while it is dumped and loaded. If that fails, the old version returns.", upgradeDatabase,
-			image(), frame.SwitchFlag("minor", "the major version stays: replace one copy at a time, without downtime"),
+			image(), frame.SwitchFlag("minor", "the major version stays: replace one copy at a time, without downtime; --image may be left out"),
 			frame.SwitchFlag("undo", "return to the image and the data from before the upgrade"), confirm(), yes()),
 		leaf("stop", "stop a database, and keep its data", "With a bucket, its tasks end. Without one, it refuses clients, and its copies keep running.", stopDatabase),
 		leaf("start", "start a stopped database", "", startDatabase),
@@ -76,7 +84,7 @@ func dbCommand(b *frame.Builder) *cli.Command {
 // withDatabases runs do with the customer's databases.
 func withDatabases(in *frame.Invocation, do func(*postgres.Client) error) error {
 	return withNomad(in, func(customer string, nomad *app.Client) error {
-		return do(&postgres.Client{Nomad: nomad, Overwrite: in.CLI.Bool("yes"),
+		return do(&postgres.Client{Nomad: nomad, Customer: customer, Confirmed: in.CLI.Bool("yes"),
 			Say:  func(text string) { _, _ = fmt.Fprintln(in.Deps.Err, "  "+output.Clean(text)) },
 			Pool: func(job string) ([]*joulev1.PoolMember, error) { return poolMembers(in, customer, job) }})
 	})
@@ -104,16 +112,11 @@ func createDatabase(in *frame.Invocation) error {
 	}
 	return withDatabases(in, func(c *postgres.Client) error {
 		d := c.New(in.Arg(0))
-		for setting, n := range map[string]numberFlag{
-			"count": {name: "copies", least: 2, most: 3, usual: 3}, "cpu": {name: "cpu", least: 100, most: sizeMax, usual: 1000},
-			"memory": {name: "memory", least: 384, most: sizeMax, usual: 1024}, "disk": {name: "disk", least: 500, most: sizeMax, usual: 10000},
-			"restore_after": {name: "restore-after", least: 5, most: sizeMax, usual: 60},
-		} {
-			n.into = new(n.usual)
-			if err := readNumber(in, n); err != nil {
-				return err
-			}
-			d.Settings[setting] = strconv.Itoa(*n.into)
+		numbers := databaseSizes()
+		numbers["count"] = numberFlag{name: "copies", least: 2, most: 3, usual: 3}
+		numbers["restore_after"] = numberFlag{name: "restore-after", least: 5, most: sizeMax, usual: 60}
+		if err := readDatabaseNumbers(in, d, numbers); err != nil {
+			return err
 		}
 		d.Settings["public"], d.Settings["image"] = strconv.FormatBool(in.CLI.Bool("public")), plainImage
 		if err := readBucket(in, d); err != nil {
@@ -129,6 +132,9 @@ func createDatabase(in *frame.Invocation) error {
 			if err := d.ResetPassword(in.CLI.Context); err != nil {
 				return err
 			}
+		}
+		if err := d.Prepare(in.CLI.Context); err != nil {
+			return err
 		}
 		hintBackups(in, d)
 		return databaseDone(in, d, "runs: `joule deploy IMAGE --db "+d.Name+"` connects an app")
@@ -162,8 +168,7 @@ func bucketURL(in *frame.Invocation, flag, region string) (string, error) {
 
 // readBucket reads --bucket, --from and --image, and the bucket's key from the environment.
 func readBucket(in *frame.Invocation, d *postgres.Database) error {
-	env := func(name string) string { return textfile.Trim(os.Getenv(name)) }
-	region := cmp.Or(env("AWS_REGION"), env("AWS_DEFAULT_REGION"), "us-east-1")
+	region := bucketRegion(d)
 	bucket, err := bucketURL(in, "bucket", region)
 	if err != nil {
 		return err
@@ -178,27 +183,43 @@ func readBucket(in *frame.Invocation, d *postgres.Database) error {
 	if bucket+source == "" {
 		return nil
 	}
-	d.Items["bucket_key"], d.Items["bucket_secret"], d.Items["bucket_region"] = env("AWS_ACCESS_KEY_ID"), env("AWS_SECRET_ACCESS_KEY"), region
-	if d.Items["bucket_key"] == "" || d.Items["bucket_secret"] == "" {
-		return frame.Invalidf(hintKey, "AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY: missing")
+	key, err := readDatabaseKey(d)
+	if err != nil {
+		return err
 	}
+	maps.Copy(d.Items, key)
 	if source != "" && env("JOULE_BACKUP_PASSWORD") == "" {
 		return frame.Invalidf("", "JOULE_BACKUP_PASSWORD: missing, and --from needs it")
 	}
 	d.Items["backup_password"] = cmp.Or(d.Items["backup_password"], env("JOULE_BACKUP_PASSWORD"), rand.Text())
-	if file := env("AWS_CA_BUNDLE"); file != "" {
-		pem, err := textfile.Read(file)
-		if err != nil {
-			return frame.Invalidf("", "AWS_CA_BUNDLE: %v", err)
-		}
-		d.Items["bucket_ca"] = string(pem)
-	}
 	in.Hint(hintKey)
 	d.Settings["source"] = source
 	if bucket != "" {
 		d.SetBucket(bucket)
 	}
 	return nil
+}
+
+func env(name string) string { return textfile.Trim(os.Getenv(name)) }
+
+func bucketRegion(d *postgres.Database) string {
+	return cmp.Or(env("AWS_REGION"), env("AWS_DEFAULT_REGION"), d.Items["bucket_region"], "us-east-1")
+}
+
+// readDatabaseKey returns the bucket's key from the environment, as items of the database's variable.
+func readDatabaseKey(d *postgres.Database) (map[string]string, error) {
+	key := map[string]string{"bucket_key": env("AWS_ACCESS_KEY_ID"), "bucket_secret": env("AWS_SECRET_ACCESS_KEY"), "bucket_region": bucketRegion(d)}
+	if key["bucket_key"] == "" || key["bucket_secret"] == "" {
+		return nil, frame.Invalidf(hintKey, "AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY: missing")
+	}
+	if file := env("AWS_CA_BUNDLE"); file != "" {
+		pem, err := textfile.Read(file)
+		if err != nil {
+			return nil, frame.Invalidf("", "AWS_CA_BUNDLE: %v", err)
+		}
+		key["bucket_ca"] = string(pem)
+	}
+	return key, nil
 }
 
 func databaseImage(image string) string {
@@ -222,30 +243,9 @@ func needsBucket(d *postgres.Database, what string) error {
 	return frame.Failf(frame.ExitConflict, "`joule db backup "+d.Name+" --bucket URL` gives it one", "nothing was changed: %s has no bucket, so %s", d.Name, what)
 }
 
-func connectDatabase(in *frame.Invocation, d *postgres.Database) error {
-	if err := d.CheckRunning(); err != nil {
-		return err
-	}
-	primary, err := d.Primary(in.CLI.Context)
-	if err != nil {
-		return err
-	}
-	command := postgres.Command("shell", "-v", "ON_ERROR_STOP=1") // a script ends at its first error, and a prompt doesn't
-	if in.Arg(1) != "" {
-		command = append(command, "-Atc", in.Arg(1))
-	}
-	return attach(in, d.Nomad, app.Session{Allocation: primary.Allocation, Task: postgres.Task, Command: command})
-}
-
 func backUpDatabase(in *frame.Invocation, d *postgres.Database) error {
 	if d.Bucket() != "" {
-		if in.CLI.IsSet("image") || in.CLI.String("bucket") != os.Getenv("JOULE_BUCKET") && in.CLI.IsSet("bucket") {
-			return frame.Failf(frame.ExitConflict, "", "--bucket, --image: %s has the bucket %s already", d.Name, d.Bucket())
-		}
-		if err := d.Run(in.CLI.Context, "", "backup"); err != nil {
-			return err
-		}
-		return databaseDone(in, d, "is backed up")
+		return backUpToItsBucket(in, d)
 	}
 	if err := checkChange(in, d); err != nil {
 		return err
@@ -267,6 +267,35 @@ func backUpDatabase(in *frame.Invocation, d *postgres.Database) error {
 	}
 	hintBackups(in, d)
 	return databaseDone(in, d, "is backed up continuously")
+}
+
+// backUpToItsBucket makes a backup. If --bucket names the database's bucket, it takes a new key from the environment.
+func backUpToItsBucket(in *frame.Invocation, d *postgres.Database) error {
+	base := d.Bucket()[:strings.LastIndex(d.Bucket(), "/")]
+	given, err := bucketURL(in, "bucket", bucketRegion(d))
+	namesIt := err == nil && (given == base || given == d.Bucket())
+	namesAnother := !namesIt && in.CLI.IsSet("bucket") && in.CLI.String("bucket") != os.Getenv("JOULE_BUCKET")
+	if namesAnother || in.CLI.IsSet("image") {
+		return frame.Failf(frame.ExitConflict, "", "--bucket, --image: %s has the bucket %s already", d.Name, d.Bucket())
+	}
+	if namesIt && env("AWS_ACCESS_KEY_ID") != "" {
+		key, err := readDatabaseKey(d)
+		if err != nil {
+			return err
+		}
+		if !d.HasKey(key) {
+			in.Hint(hintKey)
+			if err := d.ReplaceKey(in.CLI.Context, key); err != nil {
+				return err
+			}
+			return databaseDone(in, d, "has the new key for its bucket")
+		}
+	}
+	if err := d.Run(in.CLI.Context, "", "backup"); err != nil {
+		in.Hint("to replace the bucket's key, set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, and add --bucket %s", base)
+		return err
+	}
+	return databaseDone(in, d, "is backed up")
 }
 
 // checkChange refuses to replace the job of a database that is stopped, or that was edited by hand.
@@ -330,13 +359,13 @@ func upgradeDatabase(in *frame.Invocation, d *postgres.Database) (err error) {
 			return err
 		}
 		err = d.Undo(ctx)
-	case image == "":
-		return frame.Invalidf("", "--image: missing")
 	case in.CLI.Bool("minor"):
 		if err := checkChange(in, d); err != nil {
 			return err
 		}
-		err = d.UpgradeMinor(ctx, databaseImage(image))
+		err = d.UpgradeMinor(ctx, databaseImage(cmp.Or(image, d.Settings["image"])))
+	case image == "":
+		return frame.Invalidf("", "--image: missing")
 	default:
 		if err := checkChange(in, d); err != nil {
 			return err
@@ -362,12 +391,21 @@ func stopDatabase(in *frame.Invocation, d *postgres.Database) error {
 	hintUsers(in, d.Nomad, d.Name)
 	if d.HasTasks() {
 		in.Hint("`joule db start %s`, then `joule db backup %[1]s --bucket URL`, makes a stop free", d.Name)
-		return databaseDone(in, d, "is stopped, and refuses clients. It has no bucket, so its copies keep running with the data, and are still charged")
+		return databaseDone(in, d, "is stopped, and refuses clients. It has no bucket, so its copies keep running with the data, and are still charged"+databaseCost(in, d))
 	}
 	if d.Bucket() == "" {
 		return databaseDone(in, d, "is stopped already")
 	}
-	return databaseDone(in, d, "is stopped and costs nothing. Its data is in its bucket, and `joule db start "+d.Name+"` brings it back")
+	return databaseDone(in, d, "is stopped and costs nothing here. Its data is in its bucket, whose provider bills the storage, and `joule db start "+d.Name+"` brings it back")
+}
+
+// databaseCost returns the end of a sentence with what the database's tasks cost, or "" if that isn't known.
+func databaseCost(in *frame.Invocation, d *postgres.Database) string {
+	resp, err := frame.Call(in, frame.Client.GetJob, &joulev1.GetJobRequest{Customer: d.Customer, Job: d.Name})
+	if err != nil {
+		return ""
+	}
+	return ": " + render.HourAndMonth(resp.GetJob().GetCostNusdPerHour())
 }
 
 func startDatabase(in *frame.Invocation, d *postgres.Database) error {

@@ -22,6 +22,9 @@ type databaseView struct {
 	Bucket      string     `json:"bucket"`
 	Backup      time.Time  `json:"last_backup,omitzero"`
 	Rehearsed   time.Time  `json:"last_rehearsal,omitzero"`
+	Unsaved     int64      `json:"unsaved_seconds,omitzero"` // of commits that the loss of all copies would cost at most
+	DataMiB     int64      `json:"data_mib,omitzero"`
+	DataMaxMiB  int64      `json:"data_max_mib,omitzero"` // above which writes are refused
 	Problems    []string   `json:"problems"`
 	Copies      []copyView `json:"copies"`
 }
@@ -44,7 +47,8 @@ func viewDatabase(d *postgres.Database) (databaseView, error) {
 	}
 	v.Rehearsed = all.Rehearsed()
 	if primary := all.Primary(); primary != nil {
-		v.Backup = primary.Backup
+		v.Backup, v.Unsaved = primary.Backup, int64(primary.Unsaved.Seconds())
+		v.DataMiB, v.DataMaxMiB = primary.DataUsed, primary.DataMax
 	}
 	problems := all.Problems(time.Now())
 	for _, p := range problems {
@@ -110,7 +114,13 @@ func showDatabase(in *frame.Invocation, d *postgres.Database) error {
 		}
 		f.Add("address", "%s", v.PrivateName)
 		f.Add("image", "%s", v.Image)
+		if v.DataMiB > 0 {
+			f.Add("data", "%d MiB; writes are refused above %d MiB", v.DataMiB, v.DataMaxMiB)
+		}
 		f.Add("last backup", "%s", v.lastBackup())
+		if v.Unsaved > 0 {
+			f.Add("at risk", "the loss of all copies would cost up to %v of commits", time.Duration(v.Unsaved)*time.Second)
+		}
 		if v.Bucket != "" {
 			f.Add("last rehearsal", "%s", whenKnown(v.Rehearsed))
 			f.Add("bucket", "%s", v.Bucket)

@@ -1,6 +1,7 @@
 package apps
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -76,7 +77,7 @@ func poolMembers(in *frame.Invocation, customer, job string) ([]*joulev1.PoolMem
 
 // attach connects a command in a task to this process's streams, with a terminal if these are one.
 func attach(in *frame.Invocation, nomad *app.Client, s app.Session) error {
-	s.In, s.Out, s.Err = in.Deps.In, in.Deps.Out, in.Deps.Err
+	s.In, s.Out, s.Err = in.Deps.In, in.Deps.Out, cmp.Or(s.Err, in.Deps.Err)
 	if s.In == nil {
 		s.In = io.MultiReader()
 	}

@@ -3,15 +3,11 @@
 package postgres
 
 import (
-	"bytes"
 	"cmp"
 	"context"
-	"crypto/hmac"
-	"crypto/sha256"
 	"encoding/json"
 	"fmt"
 	"maps"
-	"net/url"
 	"strings"
 	"time"
 
@@ -33,11 +29,12 @@ const (
 
 // Client manages one customer's databases.
 type Client struct {
-	Nomad *app.Client
-	Pool  func(job string) ([]*joulev1.PoolMember, error)
-	Say   func(string) // gets progress
+	Customer string
+	Nomad    *app.Client
+	Pool     func(job string) ([]*joulev1.PoolMember, error)
+	Say      func(string) // gets progress
 
-	Overwrite bool // undo what was edited in a job by hand
+	Confirmed bool // edits of a job may be overwritten, and the database may restart
 }
 
 // Database is one database.
@@ -50,7 +47,8 @@ type Database struct {
 	job   *api.Job // nil: Nomad has none
 	index uint64   // of the Nomad variable
 
-	displaced bool // another job has its name
+	displaced      bool // another job has its name
+	withoutBackups bool // a change neither waits for a backup, nor fails without one
 }
 
 func fail(exit int, hint, format string, args ...any) error {
@@ -177,7 +175,7 @@ func (d *Database) Members() (members []Member, all dbstatus.Database, _ error) 
 }
 
 // Primary returns the primary. It waits a moment for a failover.
-func (d *Database) Primary(ctx context.Context) (*joulev1.PoolMember, error) {
+func (d *Database) Primary(ctx context.Context) (*Member, error) {
 	if !d.HasTasks() {
 		return nil, d.CheckRunning()
 	}
@@ -192,57 +190,9 @@ func (d *Database) Primary(ctx context.Context) (*joulev1.PoolMember, error) {
 		}
 		for _, m := range members {
 			if m.Pool.Slot != 0 && (m.Role == dbstatus.Primary || m.Role == dbstatus.Blocked) {
-				return m.Pool, nil
+				return &m, nil
 			}
 		}
 	}
 	return nil, fail(refusal.ExitUnavailable, "`joule db status "+d.Name+"` says why", "%s has no primary", d.Name)
-}
-
-// Command returns the command line that runs a function of the job's script, or one of PostgreSQL's programs.
-func Command(words ...string) []string {
-	return append([]string{"/bin/bash", "/local/pgbackrest.sh"}, words...)
-}
-
-// Run runs Command in the primary.
-func (d *Database) Run(ctx context.Context, input string, words ...string) error {
-	primary, err := d.Primary(ctx)
-	if err != nil {
-		return err
-	}
-	var out bytes.Buffer
-	exit, err := d.Nomad.Exec(ctx, app.Session{Allocation: primary.Allocation, Task: Task, Command: Command(words...), In: strings.NewReader(input), Out: &out, Err: &out})
-	if err == nil && exit != 0 {
-		return fmt.Errorf("%s in the primary of %s: %.1000s", words[0], d.Name, strings.Join(strings.Fields(out.String()), " "))
-	}
-	return err
-}
-
-// ResetPassword gives the role postgres the password in the variable. Somebody else's backups bring their own.
-func (d *Database) ResetPassword(ctx context.Context) error {
-	const sql = "set log_statement = none;\n\\set password `cat /secrets/password`\nalter role postgres password :'password';\n"
-	return d.Run(ctx, sql, "psql", "-Xq", "-v", "ON_ERROR_STOP=1")
-}
-
-// grantSQL takes a role and its password. Apps share the database "app". Whatever they create belongs to the role
-// "app", so that a worker can use the tables of a migration.
-const grantSQL = `set log_statement = none; set log_min_error_statement = panic; set lock_timeout = '30s';
-select 'create role app' where to_regrole('app') is null \gexec
-select 'create database app owner app' where not exists (select from pg_database where datname = 'app') \gexec
-select 'create role %[1]s login in role app' where to_regrole('%[1]s') is null \gexec
-alter role %[1]s password '%[2]s';
-alter role %[1]s set role = app;
-`
-
-// Grant gives an app a role of its own, and returns its DATABASE_URL. The result is the same every time.
-func (d *Database) Grant(ctx context.Context, appName string) (string, error) {
-	if err := d.CheckRunning(); err != nil {
-		return "", err
-	}
-	role := "app_" + strings.ReplaceAll(appName, "-", "_")
-	mac := hmac.New(sha256.New, []byte(d.Items["password"]))
-	mac.Write([]byte(role))
-	password := fmt.Sprintf("%x", mac.Sum(nil)[:16])
-	u := url.URL{Scheme: "postgres", User: url.UserPassword(role, password), Host: PrivateName(d.Name) + ":5432", Path: "app", RawQuery: "sslmode=disable"}
-	return u.String(), d.Run(ctx, fmt.Sprintf(grantSQL, role, password), "psql", "-Xq", "-v", "ON_ERROR_STOP=1")
 }

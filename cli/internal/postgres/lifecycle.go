@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"maps"
 	"net/url"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -68,6 +67,13 @@ func (d *Database) successor(name string) *Database {
 	return next
 }
 
+// loneSuccessor is successor with one private copy, and no backups of its own.
+func (d *Database) loneSuccessor(name string) *Database {
+	next := d.successor(name)
+	next.Settings["count"], next.Settings["bucket"], next.Settings["public"] = "1", "", "false"
+	return next
+}
+
 func encode(settings map[string]string) string {
 	b, _ := json.Marshal(settings) // strings can't fail
 	return string(b)
@@ -103,38 +109,24 @@ func (d *Database) render(ctx context.Context) (*api.Job, error) {
 	return job, nil
 }
 
-// CheckEdits refuses a job that the settings don't account for, unless that may be overwritten.
-func (d *Database) CheckEdits(ctx context.Context) error {
-	if d.job == nil || d.Overwrite {
-		return nil
-	}
-	job, err := d.render(ctx)
-	if err != nil {
-		return err
-	}
-	edits, err := d.Nomad.Differences(ctx, job)
-	ours := []string{"Count", "Stop", "Meta[joule_guard]", "Meta[joule_keep_data]"}
-	edits = slices.DeleteFunc(edits, func(name string) bool { return slices.Contains(ours, name) })
-	if len(edits) == 0 {
-		return err
-	}
-	return fail(refusal.ExitConflict, "add --yes to overwrite those edits",
-		"nothing was changed, since the job of %s was edited by hand, or is from another version of Joule: %s", d.Name, strings.Join(slices.Compact(edits), ", "))
-}
-
 // plan is render, if hosts have room for the job.
 func (d *Database) plan(ctx context.Context) (*api.Job, error) {
 	job, err := d.render(ctx)
-	if err != nil || d.HasTasks() {
-		return job, err
+	if err != nil {
+		return nil, err
 	}
+	// The plan of a rolling update would have only its first step.
+	trial, group := *job, *job.TaskGroups[0]
+	group.Update = &api.UpdateStrategy{MaxParallel: new(0)}
+	trial.TaskGroups = []*api.TaskGroup{&group}
 	for try := 1; ; try++ { // tasks that are ending hold their room for some seconds
 		var plan api.JobPlanResponse
-		if err := d.Nomad.Write(ctx, "/v1/job/"+d.Name+"/plan", api.JobPlanRequest{Job: job}, &plan); err != nil || len(plan.FailedTGAllocs) == 0 {
+		if err := d.Nomad.Write(ctx, "/v1/job/"+d.Name+"/plan", api.JobPlanRequest{Job: &trial}, &plan); err != nil || len(plan.FailedTGAllocs) == 0 {
 			return job, err
 		}
 		if try == 5 {
-			return nil, fail(refusal.ExitUnavailable, "each copy needs another supplier; --copies 2 is the least", "there is no room for %s: %s", d.Name, nomad.Missing(plan.FailedTGAllocs))
+			const hint = "each copy needs another supplier, and a host that has joule-postgres and allows the disk; --copies 2 is the least"
+			return nil, fail(refusal.ExitUnavailable, hint, "there is no room for %s: %s", d.Name, nomad.Missing(plan.FailedTGAllocs))
 		}
 		pause(ctx, time.Second)
 	}
@@ -200,7 +192,7 @@ func (d *Database) await(ctx context.Context) error {
 			if !current[m.Pool.Allocation] {
 				continue
 			}
-			if m.Role == dbstatus.Failed || m.Fault != "" {
+			if d.failsStart(m.Member) {
 				return startFailure(m.Text)
 			}
 			if said[m.Pool.LeaseId] != m.Text {
@@ -210,11 +202,16 @@ func (d *Database) await(ctx context.Context) error {
 			working = append(working, m.Member)
 		}
 		primary := working.Primary()
-		if primary != nil && working.Count(dbstatus.Standby) >= copies-1 && (d.Bucket() == "" || !primary.Backup.IsZero()) {
+		if primary != nil && working.Count(dbstatus.Standby) >= copies-1 && (d.Bucket() == "" || d.withoutBackups || !primary.Backup.IsZero()) {
 			return nil
 		}
 	}
 	return fmt.Errorf("stopped watching: `joule db status %s` shows how it continues", d.Name)
+}
+
+func (d *Database) failsStart(m dbstatus.Member) bool {
+	backupsFail := m.Fault == dbstatus.FaultArchive || m.Fault == dbstatus.FaultBackup
+	return m.Role == dbstatus.Failed || m.Fault == dbstatus.FaultSettings || backupsFail && !d.withoutBackups
 }
 
 // currentAllocations returns the IDs of the allocations of the job's current version.
@@ -262,17 +259,6 @@ func (d *Database) awaitEnd(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// Change is Apply for a database that has had the settings before. It returns to them if a member fails.
-func (d *Database) Change(ctx context.Context, before map[string]string) error {
-	err := d.Apply(ctx)
-	if _, failed := errors.AsType[startFailure](err); !failed {
-		return err
-	}
-	d.Say("a copy failed, so the change is undone")
-	d.Settings = before
-	return errors.Join(err, d.Apply(ctx))
-}
-
 func (d *Database) purge(ctx context.Context) error {
 	if err := d.Nomad.Delete(ctx, fmt.Sprintf("/v1/job/%s?purge=true&joule_confirm=%[1]s", d.Name)); err != nil {
 		return err
@@ -291,14 +277,14 @@ func (d *Database) Destroy(ctx context.Context) error {
 
 // Restore creates another database from the backups, as of a time; zero: as of their end.
 func (d *Database) Restore(ctx context.Context, name string, to time.Time) (*Database, error) {
+	if _, all, _ := d.Members(); all.Primary() != nil {
+		if err := errors.Join(d.adoptSettings(ctx), d.Run(ctx, "", "flush")); err != nil {
+			return nil, err
+		}
+	}
 	next := d.successor(name)
 	if !to.IsZero() {
 		next.Settings["source_time"] = to.UTC().Format("2006-01-02 15:04:05.000000") + "+00"
-	}
-	if _, all, _ := d.Members(); all.Primary() != nil {
-		if err := d.Run(ctx, "", "flush"); err != nil {
-			return nil, err
-		}
 	}
 	return next, next.Create(ctx)
 }

@@ -17,8 +17,8 @@ import (
 // Two items of the Nomad variable tell the members of a stop. With "closed", all of them refuse clients. "stopped"
 // lists copies whose every commit is in the bucket, so a new member needn't wait for one of them.
 
-// Stop closes the database to clients. If it has a bucket, Stop backs it up and ends its tasks. Otherwise the tasks
-// have the only copies, and keep running.
+// Stop closes the database to clients. If it has a bucket, Stop backs it up, proves that the backup can be restored,
+// and ends its tasks. Otherwise the tasks have the only copies, and keep running.
 func (d *Database) Stop(ctx context.Context) error {
 	if !d.HasTasks() {
 		return nil
@@ -35,6 +35,9 @@ func (d *Database) Stop(ctx context.Context) error {
 		return err
 	}
 	copies, err := d.seal(ctx)
+	if err == nil && d.Bucket() != "" {
+		err = errors.Join(d.proveRestore(ctx), d.warnOfUnloggedTables(ctx))
+	}
 	if err != nil && wasOpen {
 		return errors.Join(fmt.Errorf("%s wasn't stopped: %w", d.Name, err), d.open(context.WithoutCancel(ctx)))
 	}
@@ -86,7 +89,7 @@ func (d *Database) seal(ctx context.Context) (copies []string, _ error) {
 		if err != nil {
 			return nil, errors.Join(sealErr, err)
 		}
-		if after.LeaseId != before.LeaseId { // the backup may be of a primary that had lost its slot
+		if after.Pool.LeaseId != before.Pool.LeaseId { // the backup may be of a primary that had lost its slot
 			d.Say("the primary has changed, so the new one is backed up")
 			continue
 		}
@@ -97,6 +100,27 @@ func (d *Database) seal(ctx context.Context) (copies []string, _ error) {
 		return copies, errors.Join(sealErr, err)
 	}
 	return nil, fail(refusal.ExitUnavailable, "", "its primary keeps changing")
+}
+
+// proveRestore restores the backup beside the primary's copy. If its host has no room, another host does it.
+func (d *Database) proveRestore(ctx context.Context) error {
+	d.Say("the backup is restored once, before the copies are deleted")
+	err := d.Run(ctx, "", "rehearse")
+	failure, failed := errors.AsType[*commandFailure](err)
+	switch {
+	case !failed:
+		return err
+	case d.runsScripts():
+		return fail(refusal.ExitConflict, d.hintMoveOver(), "its backup can't be restored: %s", failure.messages)
+	case failure.exit != dbstatus.ExitNoRoom:
+		return fmt.Errorf("its backup can't be restored: %s", failure.messages)
+	}
+	proof := d.loneSuccessor(d.Name + "-proof")
+	d.Say("the primary's host has no room for that, so " + proof.Name + " restores it")
+	if err := proof.Create(ctx); err != nil {
+		return err
+	}
+	return proof.Destroy(ctx)
 }
 
 // awaitClosed waits until the primary, and every standby that can take over, refuses clients or accepts them.
@@ -151,4 +175,28 @@ func (d *Database) restartTasks(ctx context.Context) error {
 	}
 	d.job.Stop, d.job.TaskGroups[0].Count = new(false), &copies
 	return d.submit(ctx, d.job)
+}
+
+const (
+	// connectsSQL returns a command of psql for each database. Its name is quoted for libpq, and then for psql.
+	connectsSQL = `select format('\connect "dbname=''%s''"', replace(regexp_replace(datname, '([\\''])', '\\\1', 'g'), '"', '""'))
+		from pg_database where datallowconn and datconnlimit <> -2 and datname !~ '[\r\n]'`
+	unloggedSQL = `select current_database() || '.' || oid::regclass from pg_class where relpersistence = 'u' and relkind = 'r' and pg_relation_size(oid) > 0;`
+)
+
+// warnOfUnloggedTables names the tables whose rows no backup has.
+func (d *Database) warnOfUnloggedTables(ctx context.Context) error {
+	connects, err := d.query(ctx, connectsSQL)
+	if err != nil {
+		return err
+	}
+	script := ""
+	for _, connect := range connects {
+		script += connect + "\n" + unloggedSQL + "\n"
+	}
+	tables, err := d.query(ctx, script)
+	if len(tables) > 0 {
+		d.Say(fmt.Sprintf("warning: no backup has the rows of unlogged tables, so these will be empty after a start: %.500s", strings.Join(tables, ", ")))
+	}
+	return err
 }

@@ -24,8 +24,10 @@ func (d *Database) UpgradeMinor(ctx context.Context, image string) error {
 // Upgrade stops the database, and loads a dump of it into a new image. The new version refuses clients until all
 // its copies work and it has a backup, so a failed upgrade can return to the old version without losing a commit.
 func (d *Database) Upgrade(ctx context.Context, image string) error {
-	old := d.successor(d.Name + "-old")
-	old.Settings["count"], old.Settings["bucket"], old.Settings["public"] = "1", "", "false"
+	if err := d.adoptSettings(ctx); err != nil {
+		return err
+	}
+	old := d.loneSuccessor(d.Name + "-old")
 	if err := old.checkNameFree(ctx); err != nil {
 		return err
 	}

@@ -1,0 +1,105 @@
+package pgmember
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/joulecloud/joule/driver/machine"
+	"github.com/joulecloud/joule/internal/pgrules"
+)
+
+const (
+	askEvery    = 500 * time.Millisecond
+	askLimit    = 5 * time.Second
+	bucketEvery = 2 * time.Second // while there is no primary
+)
+
+// answer is pgrules.Answer, with what a standby must know of the primary's archive.
+type answer struct {
+	pgrules.Answer
+	askedAt  time.Time
+	archived string // for archivedFile
+	gap      string // for gapFile
+}
+
+// askPrimary delivers one answer after the other, until ctx ends.
+func askPrimary(ctx context.Context, answers chan<- answer) {
+	db := replicationSession()
+	defer db.close()
+	for {
+		pause := askEvery
+		a := ask(ctx, db)
+		if a.Outcome == pgrules.Unreachable && mayNeedBackup() {
+			addArchive(ctx, &a.Answer)
+			pause = bucketEvery
+		}
+		select {
+		case answers <- a:
+		case <-ctx.Done():
+		}
+		if !machine.Sleep(ctx, pause) {
+			return
+		}
+	}
+}
+
+// replicationSession returns a session with the primary that takes none of the clients' connections.
+func replicationSession() *session {
+	const options = "-c search_path=pg_catalog -c statement_timeout=0 -c idle_session_timeout=10s"
+	return &session{conninfo: fmt.Sprintf("%s dbname=postgres replication=database application_name=joule options='%s'", primaryConninfo(), options)}
+}
+
+// askSQL takes the copy's name. It also makes sure that the copy has a replication slot. The position is read before
+// the waiting segments are, so that a segment which is just being finished doesn't count as archived.
+const askSQL = `select current_setting('server_version_num')::int / 10000, lsn - '0/0', pg_walfile_name(lsn) from pg_current_wal_flush_lsn() lsn;
+	select exists (select from pg_stat_replication where application_name = '%[1]s' and state in ('catchup', 'streaming') and replay_lsn <= sent_lsn),
+		(select min(left(name, 24) collate "C") from pg_ls_dir('pg_wal/archive_status', true, false) name where name ~ '^[0-9A-F]{24}\.ready$'),
+		encode(pg_read_binary_file('` + gapName + `', 0, 32, true), 'escape');
+	select pg_create_physical_replication_slot('copy_%[1]s') where not exists (select from pg_replication_slots where slot_name = 'copy_%[1]s')`
+
+func ask(ctx context.Context, db *session) answer {
+	const invalidPassword = "28P01"
+	a := answer{askedAt: time.Now()}
+	ctx, cancel := context.WithTimeout(ctx, askLimit)
+	defer cancel()
+	rows, err := db.rows(ctx, fmt.Sprintf(askSQL, read(copyFile)))
+	if err != nil {
+		a.Outcome = pgrules.Unreachable
+		a.Error = err.Error()[strings.LastIndex(err.Error(), ": ")+1:]
+		a.Error = strings.TrimSpace(a.Error)
+		refusal, refused := errors.AsType[*pgconn.PgError](err)
+		if refused && refusal.Code == invalidPassword {
+			a.Outcome = pgrules.WrongPassword
+		}
+		return a
+	}
+	a.Version, a.Flushed, a.archived = int(number(rows[0][0])), number(rows[0][1]), rows[0][2]
+	a.Connected, a.gap = rows[1][0] == "t", strings.TrimSpace(rows[1][2])
+	if oldestWaiting := rows[1][1]; oldestWaiting != "" {
+		a.archived = min(a.archived, oldestWaiting)
+	}
+	return a
+}
+
+// mayNeedBackup reports whether this member would have to restore the backup if the primary were gone.
+func mayNeedBackup() bool {
+	memo := readMemo()
+	return bucket() != "" && memo.Lineage != "" && !slices.Contains(memo.Copies, read(copyFile))
+}
+
+func addArchive(ctx context.Context, a *pgrules.Answer) {
+	found, err := inventory(ctx, bucket())
+	switch {
+	case err != nil:
+		a.Outcome = pgrules.BucketUnreadable
+		a.Error = err.Error()
+	case !found.lastBackup.IsZero():
+		a.Archive = found.lastSegment
+	}
+}

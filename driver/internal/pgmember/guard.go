@@ -1,0 +1,213 @@
+package pgmember
+
+import (
+	"context"
+	"errors"
+	"log"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/joulecloud/joule/driver/diskuse"
+	"github.com/joulecloud/joule/driver/machine"
+	"github.com/joulecloud/joule/internal/dbstatus"
+	"github.com/joulecloud/joule/internal/pgrules"
+)
+
+const (
+	guardEvery   = 100 * time.Millisecond
+	refreshEvery = 500 * time.Millisecond
+	measureEvery = 2 * time.Second
+	pausePoll    = 50 * time.Millisecond
+	pauseMax     = 500 * time.Millisecond // a paused process may hold a lock that others need
+	faultAfter   = 30 * time.Second       // for which WAL has waited when its error becomes a fault
+)
+
+// guard keeps a member within its disk budget, and the bucket close behind it.
+type guard struct {
+	*supervisor
+	db      *session // hides the supervisor's, which another goroutine uses
+	disk    pgrules.Disk
+	backlog pgrules.Backlog
+
+	refreshedAt time.Time
+	level       pgrules.Level
+	used        pgrules.Usage
+	measuredAt  time.Time
+	measureTook time.Duration
+}
+
+// guard runs until ctx ends. It logs its errors, and tries again.
+func (s *supervisor) guard(ctx context.Context) {
+	g := &guard{supervisor: s, db: localSession(runDir), disk: disk(), backlog: pgrules.Backlog{Disk: disk()}}
+	defer g.db.close()
+	for lastError := ""; ctx.Err() == nil; {
+		behind, archiveErr := g.watchArchive()
+		err := errors.Join(archiveErr, g.refresh(ctx), g.watchDisk(ctx))
+		if behind || g.outruns.Load() {
+			err = errors.Join(err, g.pauseWriters(ctx))
+		} else {
+			machine.Sleep(ctx, guardEvery)
+		}
+		if err != nil && ctx.Err() == nil && err.Error() != lastError {
+			lastError = err.Error()
+			log.Print(err)
+		}
+	}
+}
+
+// refresh takes in what other processes have changed.
+func (g *guard) refresh(ctx context.Context) error {
+	if time.Since(g.refreshedAt) < refreshEvery {
+		return nil
+	}
+	g.refreshedAt = time.Now()
+	restored := append(strings.Fields(read(restoredFile)), "", "", "")
+	g.status.change(func(m *dbstatus.Member) {
+		m.HasBucket = bucket() != "" && exists(primaryFile)
+		m.Backup = moment(read(backupFile))
+		m.Rehearsed = moment(read(rehearsedFile))
+		m.Restored, m.RestoredTo, m.Missed = moment(restored[0]), moment(restored[1]), moment(restored[2])
+	})
+	g.status.fault(dbstatus.FaultBackup, "the backup failed", read(backupErrorFile))
+	return g.config.refresh(ctx)
+}
+
+// watchArchive reports what the bucket lacks, and whether writers must pause for it.
+func (g *guard) watchArchive() (behind bool, _ error) {
+	if bucket() == "" || !exists(primaryFile) {
+		return false, nil
+	}
+	waiting, since, err := waitingSegments()
+	if err != nil {
+		return false, err
+	}
+	pushError := read(pushErrorFile)
+	verdict := g.backlog.Next(time.Since(g.began).Milliseconds(), waiting, pushError != "")
+	// A commit may be older than the end of its segment.
+	unsavedSince := since.Add(-pgrules.ArchiveTimeoutSeconds * time.Second)
+	if gap := moment(read(gapFile)); !gap.IsZero() {
+		unsavedSince = gap
+	}
+	unsaved := time.Since(unsavedSince).Round(time.Second)
+	g.status.change(func(m *dbstatus.Member) { m.Unsaved = unsaved })
+	if unsaved < faultAfter {
+		pushError = ""
+	}
+	g.status.fault(dbstatus.FaultArchive, "WAL isn't reaching the bucket", pushError)
+
+	if verdict == pgrules.Drop {
+		log.Printf("the bucket is unreachable, so %d segments of WAL are dropped to save the disk", len(waiting))
+		return false, dropSegments(waiting, unsavedSince)
+	}
+	return verdict == pgrules.Pause, nil
+}
+
+// writersSQL selects the processes that write WAL for clients, or for VACUUM.
+const writersSQL = `select pid from pg_stat_activity where pid <> pg_backend_pid() and application_name <> 'joule'
+	and (backend_xid is not null or pid in (select pid from pg_stat_progress_vacuum))`
+
+// pauseWriters stops the writers until the bucket and a standby have caught up, or for pauseMax. PostgreSQL itself has
+// no way to slow a statement down.
+func (g *guard) pauseWriters(ctx context.Context) error {
+	writers, err := g.db.rows(ctx, writersSQL)
+	signal := func(sig syscall.Signal) {
+		for _, row := range writers {
+			_ = syscall.Kill(int(number(row[0])), sig) // it may have ended
+		}
+	}
+	signal(syscall.SIGSTOP)
+	defer signal(syscall.SIGCONT)
+	for range pauseMax / pausePoll {
+		if !machine.Sleep(ctx, pausePoll) || len(writers) == 0 {
+			break
+		}
+		behind, _ := g.watchArchive() // the next round reports an error
+		if !behind && !g.outruns.Load() {
+			break
+		}
+	}
+	return err
+}
+
+// measure returns what the member holds of the disk, counted as the host counts it.
+func measure(ctx context.Context) (pgrules.Usage, error) {
+	var errs []error
+	size := func(dirs ...string) int64 {
+		var meter diskuse.Meter
+		for _, dir := range dirs {
+			errs = append(errs, meter.Tree(ctx, dir))
+		}
+		return meter.Bytes
+	}
+	abandoned, _ := filepath.Glob(homeDir + "/abandoned-*") // the pattern is valid
+	temporary := size(dataDir + "/base/pgsql_tmp")
+	used := pgrules.Usage{WAL: size(walDir), Other: size(logsDir) + temporary, Spare: size(append(abandoned, newDir, oldDir, rehearsalDir)...)}
+	entries, _ := os.ReadDir(dataDir) // there may be no data yet
+	for _, entry := range entries {
+		if entry.Name() != filepath.Base(walDir) {
+			used.Data += size(filepath.Join(dataDir, entry.Name()))
+		}
+	}
+	used.Data = max(used.Data-temporary, 0)
+	space, err := diskuse.Statfs(homeDir)
+	used.Free = int64(space.Free)
+	return used, errors.Join(append(errs, err)...)
+}
+
+// measureIsDue reports whether enough time has passed, or the file system has filled by half of what the data may grow.
+func (g *guard) measureIsDue() bool {
+	age := time.Since(g.measuredAt)
+	if age > max(measureEvery, 50*g.measureTook) {
+		return true
+	}
+	space, err := diskuse.Statfs(homeDir)
+	step := max((g.disk.DataMax(g.used)-g.used.Data)/2, g.disk.Budget()/100)
+	return err == nil && age > 2*g.measureTook && g.used.Free-int64(space.Free) > min(step, g.disk.BacklogMax())
+}
+
+// endWritersSQL ends the sessions that have written. To cancel one would acknowledge a commit that waits for a standby.
+const endWritersSQL = `select pg_terminate_backend(pid) from pg_stat_activity
+	where backend_type = 'client backend' and application_name <> 'joule' and (backend_xid is not null or `
+
+// watchDisk measures the disk, and refuses writes before it is full.
+func (g *guard) watchDisk(ctx context.Context) error {
+	if !g.measureIsDue() {
+		return nil
+	}
+	began := time.Now()
+	used, err := measure(ctx)
+	g.measuredAt, g.measureTook = time.Now(), time.Since(began)
+	if err != nil {
+		return err
+	}
+	grew := used.Data+used.Other > g.used.Data+g.used.Other+pgrules.MiB
+	level := g.disk.Level(used, g.level)
+	rose := level > g.level
+	g.used, g.level = used, level
+	if err := g.config.change(func(in *configInputs) { in.level = level }); err != nil {
+		return err
+	}
+	g.status.change(func(m *dbstatus.Member) {
+		m.DiskUsed, m.DiskSize = used.Own()/pgrules.MiB, g.disk.Budget()/pgrules.MiB
+		m.DataUsed, m.DataMax = used.Data/pgrules.MiB, g.disk.DataMax(used)/pgrules.MiB
+		m.Full = level >= pgrules.Full
+	})
+
+	if rose || level == pgrules.Critical && used.WAL > g.disk.BacklogMax() {
+		go checkpoint(ctx) // it frees WAL
+	}
+	switch {
+	case !exists(primaryFile):
+		return nil
+	case level == pgrules.Critical && (rose || grew):
+		log.Print("the disk is nearly exhausted, so all clients are refused")
+		return g.db.exec(ctx, endWritersSQL+"client_addr is not null)")
+	case rose:
+		log.Print("the disk is full, so writes are refused")
+		return g.db.exec(ctx, endWritersSQL+"false)")
+	}
+	return nil
+}

@@ -1,0 +1,115 @@
+package pgmember
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/joulecloud/joule/driver/machine"
+)
+
+// server is a process of PostgreSQL.
+type server struct {
+	dir     string
+	process *os.Process
+	ended   chan struct{}
+	err     error // why it has ended
+}
+
+// startServer starts PostgreSQL on the data in dir, with the member's configuration and more settings.
+func startServer(dir string, settings ...string) (*server, error) {
+	if err := remove(filepath.Join(dir, "postmaster.pid")); err != nil { // its process ID may be in use again
+		return nil, err
+	}
+	cmd := exec.Command("postgres", "-D", dir, "-c", "config_file="+configFile)
+	for _, setting := range settings {
+		cmd.Args = append(cmd.Args, "-c", setting)
+	}
+	cmd.Stderr = os.Stderr
+	cmd.WaitDelay = 100 * time.Millisecond // its children may keep its log open
+	wait, err := start(cmd)
+	if err != nil {
+		return nil, err
+	}
+	s := &server{dir: dir, process: cmd.Process, ended: make(chan struct{})}
+	go func() {
+		s.err = cmp.Or(wait(), errors.New("the server has shut down"))
+		close(s.ended)
+	}()
+	return s, nil
+}
+
+func (s *server) hasEnded() bool {
+	select {
+	case <-s.ended:
+		return true
+	default:
+		return false
+	}
+}
+
+// serverStatus returns what the server of the data in dir says of itself: starting, standby, ready or stopping.
+func serverStatus(dir string) string {
+	const statusLine = 7
+	lines := strings.Split(read(filepath.Join(dir, "postmaster.pid")), "\n")
+	if len(lines) <= statusLine {
+		return ""
+	}
+	return strings.TrimSpace(lines[statusLine])
+}
+
+// isOpen reports whether the server accepts connections.
+func (s *server) isOpen() bool { return serverStatus(s.dir) == "ready" }
+
+func (s *server) awaitOpen(ctx context.Context) error {
+	for !s.isOpen() {
+		if s.hasEnded() {
+			return s.err
+		}
+		if !machine.Sleep(ctx, 50*time.Millisecond) {
+			return ctx.Err()
+		}
+	}
+	return nil
+}
+
+// The signals that PostgreSQL stops at.
+const (
+	stopCleanly     = syscall.SIGINT
+	stopImmediately = syscall.SIGQUIT
+)
+
+func (s *server) stop(how syscall.Signal) {
+	_ = s.process.Signal(how) // it may have ended
+	<-s.ended
+}
+
+// startAside starts a server that only this process knows, on other data than the member's.
+func startAside(ctx context.Context, dir string, settings ...string) (_ *server, socketDir string, _ error) {
+	socketDir = filepath.Join(runDir, filepath.Base(dir))
+	if err := os.MkdirAll(socketDir, 0o700); err != nil {
+		return nil, "", err
+	}
+	if err := remove(filepath.Join(socketDir, ".s.PGSQL.5432.lock")); err != nil {
+		return nil, "", err
+	}
+	s, err := startServer(dir, slices.Concat([]string{
+		"hba_file=" + jobRulesFile, "listen_addresses=", "unix_socket_directories=" + socketDir, "archive_mode=off",
+		"synchronous_standby_names=", "default_transaction_read_only=off", "shared_buffers=32MB", "hot_standby=off",
+	}, settings)...)
+	if err != nil {
+		return nil, "", err
+	}
+	if err := s.awaitOpen(ctx); err != nil {
+		s.stop(stopImmediately)
+		return nil, "", err
+	}
+	return s, socketDir, nil
+}

@@ -1,0 +1,79 @@
+package pgrules
+
+// MiB is a mebibyte.
+const MiB = 1 << 20
+
+// Disk is the disk budget of every copy, in bytes.
+type Disk struct {
+	Size      int64 // what the customer has asked for
+	HostLimit int64 // above this, the host stops the task
+}
+
+// Usage is what a member holds of its disk, in bytes.
+type Usage struct {
+	Data  int64 // tables and indexes
+	WAL   int64
+	Other int64 // logs, and queries' temporary files
+	Spare int64 // second copies: one that is being made, a rehearsal's, abandoned ones
+	Free  int64 // on the file system, which others share
+}
+
+// Own returns what counts against Disk.Size.
+func (u Usage) Own() int64 { return u.Data + u.WAL + u.Other }
+
+// Budget returns what a copy may hold.
+func (d Disk) Budget() int64 { return min(d.Size, d.HostLimit) }
+
+// WALMax returns the part of the budget that is reserved for WAL.
+func (d Disk) WALMax() int64 { return min(d.Budget()/4, 4096*MiB) }
+
+// BacklogMax returns how much WAL is kept for the bucket, or for a standby. The rest of WALMax is for checkpoints.
+func (d Disk) BacklogMax() int64 { return d.WALMax() / 2 }
+
+// limit is the budget, less what second copies take of the host's limit.
+func (d Disk) limit(u Usage) int64 { return min(d.Size, d.HostLimit-u.Spare) }
+
+// freeMin is the free space that the file system must keep.
+func (d Disk) freeMin() int64 { return min(d.WALMax(), 512*MiB) }
+
+// DataMax returns the size of the data above which writes are refused.
+func (d Disk) DataMax(u Usage) int64 {
+	limit := d.limit(u)
+	return max(min(limit-d.WALMax()-limit/20, u.Data+u.Free-d.freeMin()), 0)
+}
+
+// FitsSecondCopy reports whether the host has room for another copy of the data.
+func (d Disk) FitsSecondCopy(u Usage) bool {
+	needed := u.Data + d.BacklogMax()
+	return needed <= u.Free-d.freeMin() && u.Own()+u.Spare+needed <= d.HostLimit-d.HostLimit/20
+}
+
+// Level is how full a disk is.
+type Level int
+
+// The levels.
+const (
+	Normal   Level = iota
+	Full           // transactions are read-only, unless they ask to write
+	Critical       // only `joule db connect` has access
+)
+
+// Level returns the level that follows the one before. A level ends only with some room to spare.
+func (d Disk) Level(u Usage, before Level) Level {
+	limit := d.limit(u)
+	spareAt := func(level Level) int64 {
+		if before >= level {
+			return limit / 50
+		}
+		return 0
+	}
+	// A standby keeps up to twice as much WAL for its checkpoints as the primary, so the data must leave room for that.
+	criticalData := limit - d.WALMax()*3/4
+	switch {
+	case u.Data+spareAt(Critical) > criticalData, u.Own()+spareAt(Critical) > limit-limit/20, u.Free < d.freeMin()/4:
+		return Critical
+	case u.Data+spareAt(Full) > d.DataMax(u):
+		return Full
+	}
+	return Normal
+}
