@@ -107,8 +107,9 @@ func (c *customer) keepsItsSettings() {
 	c.types(2, `"work_mem": "much"`, "db", "config", "pg", "work_mem=much")
 	c.types(2, "MiB of shared memory", "db", "config", "pg", "shared_buffers=4GB", "--yes")
 	c.types(5, "max_connections needs a restart", "db", "config", "pg", "max_connections=150")
+	c.step(1, "the change is undone.*couldn't start", "db", "config", "pg", "huge_pages=on", "huge_page_size=3MB", "--yes")
 	const settingsSQL = "select current_setting('work_mem'), current_setting('max_connections')"
-	c.step(0, "work_mem +9MB", "db", "config", "pg", "Work_Mem = '9MB'", "max_connections=150", "--yes")
+	c.step(0, "work_mem +9MB", "db", "config", "pg", "Work_Mem = '9MB'", "max_connections=150", "default_transaction_isolation=serializable", "--yes")
 	c.types(0, `^9MB\|150\n$`, "db", "connect", "pg", settingsSQL)
 	c.step(0, "max_connections +30", "db", "config", "pg", "max_connections=30", "--yes")
 
@@ -122,20 +123,25 @@ func (c *customer) keepsItsSettings() {
 func (c *customer) replacesAStandbyWithoutFreeConnections() {
 	c.sql("pg", "create role crowd login password 'crowd'")
 	const crowd = "host=127.0.0.1 user=crowd password=crowd dbname=app"
-	c.types(0, "", "db", "connect", "pg", `\! echo 'select pg_sleep(600)' >/tmp/hold.sql`)
-	hold := c.inPrimary("pg", "pgbench", "--no-vacuum", "--client=25", "--file=/tmp/hold.sql", crowd)
+	// Each client waits for a free connection, and then holds it.
+	hold := c.inPrimary("pg", "sh", "-c", `for n in $(seq 27); do
+		while [ ! -e /tmp/stop ]; do psql -Xqc 'select pg_sleep(600)' "$0"; sleep 1; done &
+	done; wait`, crowd)
 	succeed(c.T, hold.Start())
-	c.soonSees("^25\n$", "db", "connect", "pg", "select count(*) from pg_stat_activity where usename = 'crowd'")
-	_, err := outcomeIs(c.inPrimary("pg", "psql", "-c", "select", crowd), 2, "slots are reserved")
-	succeed(c.T, err)
+	probe := func() error {
+		_, err := outcomeIs(c.inPrimary("pg", "psql", "-c", "select", crowd), 2, "slots are reserved")
+		return err
+	}
+	eventually(c.T, time.Minute, "refused client", probe)
 
 	old := regexp.MustCompile(`L\d+ +(h\d) [^\n]* synchronous standby`).FindStringSubmatch(c.types(0, "", "db", "status", "pg"))[1]
 	succeed(c.T, c.host(old).PowerOff())
 	c.soonSees(`L\d+ +h[^`+old[1:]+`] [^\n]* synchronous standby`, "db", "status", "pg")
-	c.types(0, "^25\n$", "db", "connect", "pg", "select count(pg_terminate_backend(pid)) from pg_stat_activity where usename = 'crowd'")
-	if hold.Wait() == nil {
-		c.Error("the clients outlived their sessions")
-	}
+	eventually(c.T, time.Minute, "refused client", probe)
+	succeed(c.T, c.inPrimary("pg", "touch", "/tmp/stop").Run())
+	c.sql("pg", "alter role crowd nologin")
+	c.sql("pg", "select pg_terminate_backend(pid) from pg_stat_activity where usename = 'crowd'")
+	succeed(c.T, hold.Wait())
 }
 
 // movesOverFromTheRelease makes the database "pg" as release bbded222 did, and moves it to the current job while a

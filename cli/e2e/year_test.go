@@ -102,7 +102,7 @@ func TestApplicationForAYear(t *testing.T) {
 	deploy := func(exit int, pattern, name string, flags ...string) {
 		c.step(exit, pattern, append([]string{"deploy", image, "--name", name, "--db", "pg", "--cpu", "50", "--memory", "64", "--only-suppliers", "store-lab"}, flags...)...)
 	}
-	c.types(0, "", "db", "connect", "pg", "create schema early; create table early.rows (n serial primary key); insert into early.rows default values")
+	c.types(0, "", "db", "connect", "pg", "create schema early; create type early.pair as (a int); create table early.rows (n serial primary key); insert into early.rows default values")
 	standbyLetsGo(c, image)
 	deploy(0, "done in.*web answers", "web", "--command", servePage, "--env-file", c.write(".env", "\ufeffexport PAGE='good'\r\n"), "--health", "/",
 		"--release", `sh -c 'pgbench -i -I dtp $DATABASE_URL'`)
@@ -118,7 +118,7 @@ func TestApplicationForAYear(t *testing.T) {
 	c.types(0, `v4 .*shopkeeper +env PAGE.*v3 .*max 3.*v1 .*first release`, "releases", "web")
 	c.types(0, "^good app_web\n$", "exec", "web", "sh", "-c", `echo $PAGE $(psql -Atc 'select session_user' $DATABASE_URL)`)
 	// What was loaded before the first deploy is the app's own.
-	c.types(0, "\n1\n2\n$", "exec", "web", "sh", "-c", `psql -At $DATABASE_URL -c 'alter table early.rows add more int' -c 'insert into early.rows default values' -c 'select n from early.rows'`)
+	c.types(0, "^DROP TYPE.*\n1\n2\n$", "exec", "web", "sh", "-c", `psql -At $DATABASE_URL -c 'drop type early.pair; alter table early.rows add more int' -c 'insert into early.rows default values' -c 'select n from early.rows'`)
 	job, _, err := c.f.front(t, c.token).Jobs().Info("web", &api.QueryOptions{Namespace: "acme"})
 	succeed(t, err)
 	if meta := fmt.Sprint(job.Meta); strings.Contains(meta, "good") {

@@ -10,9 +10,6 @@ import (
 	"strings"
 )
 
-// ArchiveTimeoutSeconds is how long a commit may wait for the end of its WAL segment.
-const ArchiveTimeoutSeconds = 4
-
 // Settings are PostgreSQL's parameters, by their names in lower case.
 type Settings map[string]string
 

@@ -43,7 +43,7 @@ func (d *Database) Change(ctx context.Context, before map[string]string) error {
 	if err := d.adoptSettings(ctx); err != nil {
 		return err
 	}
-	if d.runsScripts() || d.Settings["disk"] != before["disk"] {
+	if d.runsScripts() || diskMiB(d.Settings) < diskMiB(before) {
 		if err := d.checkDataFits(ctx); err != nil {
 			return err
 		}
@@ -66,6 +66,11 @@ func (d *Database) Change(ctx context.Context, before map[string]string) error {
 	return errors.Join(err, d.submit(ctx, former))
 }
 
+func diskMiB(settings map[string]string) int64 {
+	size, _ := strconv.ParseInt(settings["disk"], 10, 64) // it comes from the job, or from a checked flag
+	return size
+}
+
 // checkDataFits refuses a disk on which the database would refuse writes.
 func (d *Database) checkDataFits(ctx context.Context) error {
 	if d.job.Meta[copiesMeta] == "" {
@@ -75,18 +80,17 @@ func (d *Database) checkDataFits(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	data, sizeErr := strconv.ParseInt(strings.Join(sizes, ""), 10, 64)
-	diskMiB, diskErr := strconv.ParseInt(d.Settings["disk"], 10, 64)
-	if err := errors.Join(sizeErr, diskErr); err != nil {
+	data, err := strconv.ParseInt(strings.Join(sizes, ""), 10, 64)
+	if err != nil {
 		return fmt.Errorf("the size of %s: %w", d.Name, err)
 	}
-	disk := pgrules.Disk{Size: diskMiB * pgrules.MiB, HostLimit: math.MaxInt64}
+	disk := pgrules.Disk{Size: diskMiB(d.Settings) * pgrules.MiB, HostLimit: math.MaxInt64}
 	most := disk.DataMax(pgrules.Usage{Free: math.MaxInt64})
 	if data < most-most/20 {
 		return nil
 	}
 	return fail(refusal.ExitConflict, fmt.Sprintf("`joule db scale %s --disk %d` gives it enough", d.Name, 2*data/pgrules.MiB),
-		"nothing was changed: %s has %d MiB of data, and a disk of %d MiB refuses writes above %d MiB", d.Name, data/pgrules.MiB, diskMiB, most/pgrules.MiB)
+		"nothing was changed: %s has %d MiB of data, and a disk of %d MiB refuses writes above %d MiB", d.Name, data/pgrules.MiB, diskMiB(d.Settings), most/pgrules.MiB)
 }
 
 // runsScripts reports whether the database has the job of release bbded222, with shell scripts for a supervisor.

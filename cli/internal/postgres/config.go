@@ -25,14 +25,16 @@ func (d *Database) Config() (pgrules.Settings, error) {
 
 // Configure replaces the customer's parameters, of which the named ones change. It returns when all copies have them.
 func (d *Database) Configure(ctx context.Context, config pgrules.Settings, changed []string) error {
-	if !d.HasTasks() && !d.runsScripts() { // the next start checks them
-		d.Items["config"] = encode(config)
+	before := d.Items["config"]
+	d.Items["config"] = encode(config)
+	if _, err := d.Primary(ctx); err != nil && !d.runsScripts() {
+		d.Say(d.Name + " has no primary, so its copies will check the settings when they start")
 		return d.save(ctx)
 	}
 	if err := d.checkSupervised(ctx); err != nil {
 		return err
 	}
-	err := d.Run(ctx, encode(config), "check-settings")
+	err := d.Run(ctx, d.Items["config"], "check-settings")
 	if refused, ok := errors.AsType[*commandFailure](err); ok {
 		return fail(refusal.ExitInvalid, "", "nothing was changed: %s", refused.messages)
 	}
@@ -47,8 +49,15 @@ func (d *Database) Configure(ctx context.Context, config pgrules.Settings, chang
 	if len(static) > 0 && !d.Confirmed {
 		return fail(refusal.ExitConflict, "add --yes to restart it", "nothing was changed: %s needs a restart, which ends every connection", strings.Join(static, ", "))
 	}
-	d.Items["config"] = encode(config)
-	return d.publish(ctx)
+	all, err := d.publish(ctx)
+	for _, m := range all {
+		if m.Fault == dbstatus.FaultSettings {
+			d.Items["config"] = before
+			_, err = d.publish(ctx)
+			return errors.Join(fmt.Errorf("the change is undone: %s", m.Text), err)
+		}
+	}
+	return err
 }
 
 // HasKey reports whether the database has these items of a bucket's key.
@@ -65,7 +74,7 @@ func (d *Database) ReplaceKey(ctx context.Context, key map[string]string) error 
 	if !d.HasTasks() {
 		return d.save(ctx)
 	}
-	if err := d.publish(ctx); err != nil {
+	if _, err := d.publish(ctx); err != nil {
 		return err
 	}
 	err := d.Run(ctx, "", "backup")
@@ -77,17 +86,18 @@ func (d *Database) ReplaceKey(ctx context.Context, key map[string]string) error 
 }
 
 // publish saves the variable, and waits until the primary and the standbys that can take over have applied it.
-func (d *Database) publish(ctx context.Context) error {
+// It returns those members.
+func (d *Database) publish(ctx context.Context) (dbstatus.Database, error) {
 	const (
 		applyMax   = 10 * time.Minute // a restart waits for a checkpoint
 		renderTime = 5 * time.Second  // for which the scripts of release bbded222, which confirm nothing, are given time
 	)
 	_, before, err := d.Members()
 	if err != nil {
-		return err
+		return nil, err
 	}
 	if err := d.save(ctx); err != nil {
-		return err
+		return nil, err
 	}
 	revision := dbstatus.Revision(d.Items)
 	for began := time.Now(); time.Since(began) < applyMax && ctx.Err() == nil; pause(ctx, pollEvery) {
@@ -101,10 +111,10 @@ func (d *Database) publish(ctx context.Context) error {
 		primary := applied.Primary()
 		commits := primary != nil && (primary.Role == dbstatus.Primary || before.Count(dbstatus.Primary) == 0)
 		if commits && applied.Count(dbstatus.Standby) >= before.Count(dbstatus.Standby) {
-			return nil
+			return applied, nil
 		}
 	}
-	return fail(refusal.ExitUnavailable, "`joule db status "+d.Name+"` shows each copy", "the change is stored, but the copies of %s haven't confirmed it", d.Name)
+	return nil, fail(refusal.ExitUnavailable, "`joule db status "+d.Name+"` shows each copy", "the change is stored, but the copies of %s haven't confirmed it", d.Name)
 }
 
 // adoptSettings takes over the parameters of a database that runs the scripts of release bbded222: those from ALTER

@@ -38,9 +38,9 @@ const handOverSQL = `select coalesce((select datname from pg_database where datn
 \connect :apps
 ` + quietSQL + `select format('alter %s %s owner to app', object.type, object.identity)
 from (select tableoid, oid, nspowner from pg_namespace
-	union all select tableoid, oid, relowner from pg_class where relkind in ('r', 'p', 'v', 'm', 'S')
+	union all select tableoid, oid, relowner from pg_class where relkind in ('r', 'p', 'v', 'm', 'f', 'S')
 	union all select tableoid, oid, proowner from pg_proc
-	union all select tableoid, oid, typowner from pg_type where typtype in ('e', 'd')
+	union all select tableoid, oid, typowner from pg_type where typtype in ('e', 'd', 'r') or typrelid in (select oid from pg_class where relkind = 'c')
 ) created (class, id, owner), pg_identify_object(class, id, 0) object
 where not exists (select from pg_auth_members where roleid = 'app'::regrole)
 	and id >= 16384 and owner = 'postgres'::regrole and coalesce(object.schema, object.identity) !~ '^pg_'

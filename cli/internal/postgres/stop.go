@@ -120,7 +120,8 @@ func (d *Database) proveRestore(ctx context.Context) error {
 	if err := proof.Create(ctx); err != nil {
 		return err
 	}
-	return proof.Destroy(ctx)
+	readErr := proof.Run(ctx, "", "pg_dumpall", "--file=/dev/null", "--no-sync")
+	return errors.Join(readErr, proof.Destroy(ctx))
 }
 
 // awaitClosed waits until the primary, and every standby that can take over, refuses clients or accepts them.

@@ -15,8 +15,9 @@ import (
 )
 
 const (
-	standbyPoll = 200 * time.Millisecond
-	pushRetry   = time.Second
+	archiveTimeout = 4 * time.Second // for which a commit may wait for the end of its WAL segment
+	standbyPoll    = 200 * time.Millisecond
+	pushRetry      = time.Second
 )
 
 // push is the archive_command. It returns when the file needn't be kept any longer.
@@ -29,7 +30,7 @@ func push(ctx context.Context, args []string) error {
 	for exists(filepath.Join(walStatusDir, name+".ready")) { // until the guard drops it
 		pause := standbyPoll
 		timeline := read(primaryFile)
-		if timeline == "" && (isHistory(name) || name < read(archivedFile)) {
+		if exists(standbySignal) && (isHistory(name) || name < read(archivedFile)) {
 			return nil
 		}
 		if timeline != "" {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -59,8 +60,9 @@ func replicationSession() *session {
 // the waiting segments are, so that a segment which is just being finished doesn't count as archived.
 const askSQL = `select current_setting('server_version_num')::int / 10000, lsn - '0/0', pg_walfile_name(lsn) from pg_current_wal_flush_lsn() lsn;
 	select exists (select from pg_stat_replication where application_name = '%[1]s' and state in ('catchup', 'streaming') and replay_lsn <= sent_lsn),
-		(select min(left(name, 24) collate "C") from pg_ls_dir('pg_wal/archive_status', true, false) name where name ~ '^[0-9A-F]{24}\.ready$'),
-		encode(pg_read_binary_file('` + gapName + `', 0, 32, true), 'escape');
+		encode(pg_read_binary_file('` + gapName + `', 0, 32, true), 'escape'),
+		left(oldest, 24), floor(extract(epoch from (pg_stat_file('pg_wal/archive_status/' || oldest, true)).modification))
+	from (select min(name collate "C") oldest from pg_ls_dir('pg_wal/archive_status', true, false) name where name ~ '^[0-9A-F]{24}\.ready$') waiting;
 	select pg_create_physical_replication_slot('copy_%[1]s') where not exists (select from pg_replication_slots where slot_name = 'copy_%[1]s')`
 
 func ask(ctx context.Context, db *session) answer {
@@ -80,11 +82,21 @@ func ask(ctx context.Context, db *session) answer {
 		return a
 	}
 	a.Version, a.Flushed, a.archived = int(number(rows[0][0])), number(rows[0][1]), rows[0][2]
-	a.Connected, a.gap = rows[1][0] == "t", strings.TrimSpace(rows[1][2])
-	if oldestWaiting := rows[1][1]; oldestWaiting != "" {
-		a.archived = min(a.archived, oldestWaiting)
+	a.Connected, a.gap = rows[1][0] == "t", strings.TrimSpace(rows[1][1])
+	oldest, waitsSince := rows[1][2], moment(rows[1][3])
+	if waitsSince.IsZero() {
+		return a
+	}
+	a.archived = min(a.archived, oldest)
+	if a.gap == "" && !couldArchive(oldest) { // this copy is newer than that segment
+		a.gap = timestamp(waitsSince.Add(-archiveTimeout))
 	}
 	return a
+}
+
+// couldArchive reports whether this copy would archive a segment if it were promoted.
+func couldArchive(segment string) bool {
+	return exists(filepath.Join(walDir, segment)) && !exists(filepath.Join(walStatusDir, segment+".done"))
 }
 
 // mayNeedBackup reports whether this member would have to restore the backup if the primary were gone.

@@ -38,8 +38,8 @@ func (s *supervisor) keepBackups(ctx context.Context) {
 
 func backUpIfDue(ctx context.Context) {
 	archiveWorks := exists(stanzaFile) && !exists(pushErrorFile)
-	due := time.Since(moment(read(backupFile))) > backupEvery || exists(gapFile) || exists(backupErrorFile)
-	if !archiveWorks || !due {
+	due := time.Since(moment(read(backupFile))) > backupEvery || exists(backupErrorFile)
+	if !exists(gapFile) && (!archiveWorks || !due) { // after a drop, there may be no WAL that would show that it works again
 		return
 	}
 	err := backUp(ctx)

@@ -3,11 +3,8 @@ package pgmember
 import (
 	"context"
 	"errors"
-	"fmt"
-	"io"
 	"maps"
 	"os"
-	"path/filepath"
 	"regexp"
 	"strings"
 	"sync"
@@ -65,7 +62,9 @@ func (c *config) refresh(ctx context.Context) error {
 	for _, name := range dbstatus.RevisedItems {
 		items[name] = item(name)
 	}
-	c.takeSettings(ctx, items["config"])
+	if err := c.takeSettings(ctx, items["config"]); err != nil {
+		return err
+	}
 	floors := c.readFloors(ctx)
 	revision := dbstatus.Revision(items)
 	if revision != c.revision || !maps.Equal(floors, c.floors) {
@@ -78,29 +77,42 @@ func (c *config) refresh(ctx context.Context) error {
 	return c.writeFiles()
 }
 
-// takeSettings accepts the customer's settings if a server can start with them.
-func (c *config) takeSettings(ctx context.Context, text string) {
-	if text == c.checked {
-		return
+// takeSettings accepts the customer's settings if they are valid. That check needs data.
+func (c *config) takeSettings(ctx context.Context, text string) error {
+	if text == c.checked || !exists(dataDir) {
+		return nil
 	}
-	settings, err := pgrules.ParseSettings(text)
-	if err == nil && !exists(dataDir) { // the check needs data, and is made once there is some
+	settings, err := validSettings(ctx, dataDir, text)
+	switch {
+	case errors.Is(err, errWrongSettings):
+		c.status.fault(dbstatus.FaultSettings, "its new settings are ignored", err.Error())
+	case err != nil:
+		return err
+	default:
+		c.status.fault(dbstatus.FaultSettings, "", "")
 		c.settings = settings
-		return
-	}
-	if err == nil {
-		err = checkSettings(ctx, settings)
 	}
 	c.checked = text
-	if err != nil {
-		c.status.fault(dbstatus.FaultSettings, "its settings are ignored", err.Error())
-		if c.inputs.server == nil {
-			c.settings = nil
-		}
-		return
+	return nil
+}
+
+// dropSettings returns to the defaults after a failed start, and reports whether the customer's settings were in use.
+func (c *config) dropSettings(cause error) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if len(c.settings) == 0 {
+		return false
 	}
-	c.status.fault(dbstatus.FaultSettings, "", "")
-	c.settings = settings
+	c.settings = nil
+	c.status.fault(dbstatus.FaultSettings, "it couldn't start with its settings, and ignores them", cause.Error())
+	return true
+}
+
+// checkAgain gives the customer's settings another chance, with other data.
+func (c *config) checkAgain() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.checked = ""
 }
 
 // floorLines matches the lines of pg_controldata with the primary's limits. floorNames has their parameters.
@@ -143,7 +155,7 @@ func baseSettings(customers pgrules.Settings) pgrules.Settings {
 	if bucket() != "" {
 		settings["archive_mode"] = "always" // so a standby keeps what the primary hasn't archived
 		settings["archive_command"] = program + " pgbackrest-push %p"
-		settings["archive_timeout"] = fmt.Sprint(pgrules.ArchiveTimeoutSeconds)
+		settings["archive_timeout"] = archiveTimeout.String()
 	}
 	return settings
 }
@@ -189,68 +201,4 @@ func (c *config) writeFiles() error {
 	}
 	c.status.change(func(m *dbstatus.Member) { m.Closed = stopped })
 	return nil
-}
-
-// checkSettings asks PostgreSQL whether it could start with the settings. It needs no more of the data than two files.
-func checkSettings(ctx context.Context, settings pgrules.Settings) error {
-	dir, err := os.MkdirTemp(runDir, "check")
-	if err != nil {
-		return err
-	}
-	defer func() { _ = os.RemoveAll(dir) }() // it ends with the task at the latest
-	candidate := filepath.Join(dir, "postgresql.conf")
-	err = errors.Join(os.Mkdir(filepath.Join(dir, "global"), 0o700), write(candidate, baseSettings(settings).File()), forgetAlterSystem(dir))
-	for _, name := range []string{"PG_VERSION", "global/pg_control"} {
-		content, readErr := os.ReadFile(filepath.Join(dataDir, name))
-		err = errors.Join(err, readErr, os.WriteFile(filepath.Join(dir, name), content, 0o600))
-	}
-	if err != nil {
-		return err
-	}
-
-	var messages strings.Builder
-	cmd := command(ctx, "postgres", "-D", dir, "-C", "shared_memory_size")
-	cmd.Stderr = &messages
-	sharedMiB, err := output(cmd)
-	if err != nil {
-		return errors.New(settingsProblem(messages.String(), err))
-	}
-	if most := memory() * 3 / 4 / pgrules.MiB; number(sharedMiB) > most {
-		return fmt.Errorf("they need %d MiB of shared memory, and three quarters of the database's memory are %d MiB", number(sharedMiB), most)
-	}
-	return nil
-}
-
-var firstLogLine = regexp.MustCompile(`(?m)\bLOG: +(.*?)(?: in file ".*)?$`)
-
-// settingsProblem finds the cause in PostgreSQL's messages. Their last error only says that the file has errors.
-func settingsProblem(messages string, err error) string {
-	match := firstLogLine.FindStringSubmatch(messages)
-	if match == nil || strings.HasPrefix(match[1], "database system") {
-		return err.Error()
-	}
-	return match[1]
-}
-
-// checkGivenSettings is checkSettings for the JSON on standard input.
-func checkGivenSettings(ctx context.Context) error {
-	text, err := io.ReadAll(os.Stdin)
-	if err != nil {
-		return err
-	}
-	settings, err := pgrules.ParseSettings(string(text))
-	if err != nil {
-		return err
-	}
-	return checkSettings(ctx, settings)
-}
-
-// alterSystemBlocker is where ALTER SYSTEM writes its file. As a directory, it makes that command fail, whose change
-// would reach only one copy. Neither pg_basebackup nor pg_rewind copies it.
-const alterSystemBlocker = "postgresql.auto.conf.tmp"
-
-// forgetAlterSystem leaves the data in dir without settings of its own.
-func forgetAlterSystem(dir string) error {
-	const text = "# ALTER SYSTEM is refused. `joule db config` changes the settings of all copies."
-	return errors.Join(remove(filepath.Join(dir, alterSystemBlocker)), update(filepath.Join(dir, "postgresql.auto.conf"), text))
 }

@@ -27,7 +27,11 @@ func (s *supervisor) create(ctx context.Context) error {
 	}
 	if source != "" {
 		s.sayRestoring("restoring the backup")
-		if _, err := restoreNew(ctx, source, until); err != nil {
+		r, err := restoreNew(ctx, source, until)
+		if err == nil && r.hasGap {
+			err = noteLoss(r.lastCommit, time.Unix(0, 0))
+		}
+		if err != nil {
 			return err
 		}
 		return move(newDir, dataDir)
@@ -70,25 +74,30 @@ func initialize(ctx context.Context) error {
 
 // restoreBackup replaces this copy with the backup, because no copy with every commit is left.
 func (s *supervisor) restoreBackup(ctx context.Context, facts pgrules.Facts) error {
-	if err := errors.Join(s.stopServer(), makeRoom(ctx)); err != nil {
+	if err := errors.Join(s.stopServer(), makeRoom(ctx, false)); err != nil {
 		return err
 	}
-	lastCommit, err := restoreNew(ctx, bucket(), "")
+	r, err := restoreNew(ctx, bucket(), "")
 	if err != nil {
 		return err
 	}
 	if !facts.WasSealed() {
 		missed := s.began.Add(time.Duration(s.rules.SilentSinceMs()) * time.Millisecond)
-		if err := write(restoredFile, timestamp(time.Now())+" "+timestamp(lastCommit)+" "+timestamp(missed)); err != nil {
+		if err := noteLoss(r.lastCommit, missed); err != nil {
 			return err
 		}
 	}
 	return replaceData(true)
 }
 
+// noteLoss records a restore that may lack commits, for an alert.
+func noteLoss(lastCommit, missed time.Time) error {
+	return write(restoredFile, timestamp(time.Now())+" "+timestamp(lastCommit)+" "+timestamp(missed))
+}
+
 // clone replaces this copy with one of the primary.
 func clone(ctx context.Context, facts pgrules.Facts) error {
-	if err := errors.Join(os.RemoveAll(newDir), makeRoom(ctx)); err != nil {
+	if err := errors.Join(os.RemoveAll(newDir), makeRoom(ctx, facts.Lineage == facts.Memo.Lineage)); err != nil {
 		return err
 	}
 	err := execute(command(ctx, "pg_basebackup", "-w", "-d", libpqConninfo(), "-D", newDir, "-c", "fast"))
@@ -98,11 +107,14 @@ func clone(ctx context.Context, facts pgrules.Facts) error {
 	return replaceData(read(filepath.Join(newDir, lineageName)) != facts.Lineage)
 }
 
-// makeRoom deletes this copy if the host has no room for its replacement beside it.
-func makeRoom(ctx context.Context) error {
+// makeRoom deletes this copy if the host has no room for its replacement beside it, and the primary has its commits.
+func makeRoom(ctx context.Context, redundant bool) error {
 	used, err := measure(ctx)
 	if err != nil || !exists(dataDir) || disk().FitsSecondCopy(used) {
 		return err
+	}
+	if !redundant {
+		return fmt.Errorf("the host has no room beside %s, which may have commits of its own", dataDir)
 	}
 	if err := write(copyFile, randomName()); err != nil {
 		return err
@@ -156,7 +168,7 @@ func (s *supervisor) rewind(ctx context.Context) error {
 
 // prepareStandby makes the data start as a standby, whatever it was before.
 func prepareStandby() error {
-	errs := []error{forgetAlterSystem(dataDir), write(dataDir+"/standby.signal", "")}
+	errs := []error{forgetAlterSystem(dataDir), write(standbySignal, "")}
 	slots, _ := filepath.Glob(dataDir + "/pg_replslot/*") // the patterns are valid
 	for _, slot := range slots {
 		errs = append(errs, os.RemoveAll(slot))

@@ -3,6 +3,7 @@ package pgmember
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"compress/gzip"
 	"context"
 	"errors"
@@ -92,13 +93,14 @@ func importDump(ctx context.Context) error {
 		if err := readAsSQL(ctx, dump, load); err != nil {
 			return err
 		}
-		_, err := io.WriteString(script, "\n;reset role; commit; analyze; select '"+committed+"';\n")
+		_, err := io.WriteString(script, "\n;reset role; commit; select '"+committed+"';\n")
 		return err
 	})
-	if err == nil && answers.reason() != committed {
-		return errors.New("the script has quit before its end")
+	if answers.reason() != committed {
+		return cmp.Or(err, errors.New("the script has quit before its end"))
 	}
-	return err
+	_ = execute(client(ctx, runDir, "vacuumdb", "--quiet", "--analyze-only")) // autovacuum would do it later
+	return nil
 }
 
 // readAsSQL passes a dump to use as SQL. It converts pg_dump's custom and tar formats.

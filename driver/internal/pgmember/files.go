@@ -35,6 +35,7 @@ const (
 	oldDir        = homeDir + "/old"      // data that is being deleted
 	rehearsalDir  = homeDir + "/rehearsal"
 	dataDir       = homeDir + "/data"
+	standbySignal = dataDir + "/standby.signal" // PostgreSQL removes it during a promotion
 	walDir        = dataDir + "/pg_wal"
 	walStatusDir  = walDir + "/archive_status"
 

@@ -86,8 +86,7 @@ func (g *guard) watchArchive() (behind bool, _ error) {
 	}
 	pushError := read(pushErrorFile)
 	verdict := g.backlog.Next(time.Since(g.began).Milliseconds(), waiting, pushError != "")
-	// A commit may be older than the end of its segment.
-	unsavedSince := since.Add(-pgrules.ArchiveTimeoutSeconds * time.Second)
+	unsavedSince := since.Add(-archiveTimeout)
 	if gap := moment(read(gapFile)); !gap.IsZero() {
 		unsavedSince = gap
 	}

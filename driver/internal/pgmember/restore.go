@@ -19,6 +19,7 @@ type recovery struct {
 	*server
 	socketDir  string
 	lastCommit time.Time // or the backup's time, if it has replayed no commit
+	hasGap     bool      // the repository has later WAL, which it couldn't reach
 }
 
 // replay restores the backups in a repository into dir, as of a time; "": as of their end. It leaves the server running.
@@ -45,12 +46,12 @@ func replay(ctx context.Context, repository, until, dir string, settings ...stri
 	if err != nil {
 		return nil, err
 	}
-	complete, passed, err := r.inspect(ctx, found, until)
+	passed, err := r.inspect(ctx, found, until)
 	switch {
 	case err != nil:
 	case passed:
 		err = targetErr
-	case !complete && (until != "" || dir == rehearsalDir): // for lost copies, any data is better than none
+	case r.hasGap && (until != "" || dir == rehearsalDir): // for lost copies, any data is better than none
 		err = errors.New("the archived WAL has a gap")
 	}
 	if err != nil {
@@ -75,22 +76,22 @@ func download(ctx context.Context, repository, until, dir string) error {
 	return forgetAlterSystem(dir) // pgBackRest has put its own recovery settings there
 }
 
-// inspect reports whether the server has replayed the WAL to its end, and whether that is after the time.
-func (r *recovery) inspect(ctx context.Context, found contents, until string) (complete, passed bool, _ error) {
+// inspect finds out how far the server has replayed the WAL, and reports whether that is after the time.
+func (r *recovery) inspect(ctx context.Context, found contents, until string) (passed bool, _ error) {
 	db := localSession(r.socketDir)
 	defer db.close()
 	rows, err := db.rows(ctx, fmt.Sprintf(`select pg_last_wal_replay_lsn() - '0/0', floor(extract(epoch from at)), at > nullif(%s, '')::timestamptz
 		from pg_last_xact_replay_timestamp() at`, literal(until)))
 	if err != nil {
-		return false, false, err
+		return false, err
 	}
 	r.lastCommit = moment(rows[0][1])
 	if r.lastCommit.IsZero() {
 		r.lastCommit = found.lastBackup
 	}
 	// The last segments may hold only the beginning of a large record.
-	complete = number(rows[0][0])+2*pgrules.SegmentBytes >= segmentStart(found.lastSegment)
-	return complete, rows[0][2] == "t", nil
+	r.hasGap = number(rows[0][0])+2*pgrules.SegmentBytes < segmentStart(found.lastSegment)
+	return rows[0][2] == "t", nil
 }
 
 // segmentStart returns the position at which the segment with that name begins.
@@ -103,15 +104,15 @@ func segmentStart(name string) int64 {
 	return high<<32 + low*pgrules.SegmentBytes
 }
 
-// restoreNew restores the backups into newDir, and returns the time of their last commit.
-func restoreNew(ctx context.Context, repository, until string) (time.Time, error) {
+// restoreNew restores the backups into newDir, and stops the server.
+func restoreNew(ctx context.Context, repository, until string) (*recovery, error) {
 	// Without an archive_command, the WAL of the new timeline waits until this member is the primary.
 	r, err := replay(ctx, repository, until, newDir, "archive_mode=on", "archive_command=")
 	if err != nil {
-		return time.Time{}, fmt.Errorf("the restore failed: %w", err)
+		return nil, fmt.Errorf("the restore failed: %w", err)
 	}
 	r.stop(stopCleanly)
-	return r.lastCommit, nil
+	return r, nil
 }
 
 var errNoRoom = errors.New("the host has no room for a second copy")

@@ -23,12 +23,12 @@ type server struct {
 	err     error // why it has ended
 }
 
-// startServer starts PostgreSQL on the data in dir, with the member's configuration and more settings.
-func startServer(dir string, settings ...string) (*server, error) {
+// startServer starts PostgreSQL on the data in dir, with a configuration file and more settings.
+func startServer(dir, file string, settings ...string) (*server, error) {
 	if err := remove(filepath.Join(dir, "postmaster.pid")); err != nil { // its process ID may be in use again
 		return nil, err
 	}
-	cmd := exec.Command("postgres", "-D", dir, "-c", "config_file="+configFile)
+	cmd := exec.Command("postgres", "-D", dir, "-c", "config_file="+file)
 	for _, setting := range settings {
 		cmd.Args = append(cmd.Args, "-c", setting)
 	}
@@ -100,9 +100,17 @@ func startAside(ctx context.Context, dir string, settings ...string) (_ *server,
 	if err := remove(filepath.Join(socketDir, ".s.PGSQL.5432.lock")); err != nil {
 		return nil, "", err
 	}
-	s, err := startServer(dir, slices.Concat([]string{
+	customers, err := validSettings(ctx, dir, item("config")) // the member's own server reports wrong ones
+	if err != nil && !errors.Is(err, errWrongSettings) {
+		return nil, "", err
+	}
+	file := filepath.Join(socketDir, "postgresql.conf")
+	if err := write(file, baseSettings(customers).File()); err != nil {
+		return nil, "", err
+	}
+	s, err := startServer(dir, file, slices.Concat([]string{
 		"hba_file=" + jobRulesFile, "listen_addresses=", "unix_socket_directories=" + socketDir, "archive_mode=off",
-		"synchronous_standby_names=", "default_transaction_read_only=off", "shared_buffers=32MB", "hot_standby=off",
+		"shared_buffers=32MB", "huge_pages=off", "hot_standby=off",
 	}, settings)...)
 	if err != nil {
 		return nil, "", err

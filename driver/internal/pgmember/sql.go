@@ -21,7 +21,7 @@ type session struct {
 func localSession(socketDir string) *session {
 	options := adminOptions + " -c synchronous_commit=local -c search_path=pg_catalog -c standard_conforming_strings=on" +
 		" -c log_statement=none -c log_min_error_statement=panic -c log_min_duration_statement=-1" // it sets a password
-	return &session{conninfo: fmt.Sprintf("host=%s user=postgres dbname=postgres application_name=joule options='%s'", socketDir, options)}
+	return &session{conninfo: fmt.Sprintf("host=%s user=postgres dbname=postgres application_name=joule default_transaction_isolation='read committed' options='%s'", socketDir, options)}
 }
 
 func (s *session) open(ctx context.Context) (err error) {

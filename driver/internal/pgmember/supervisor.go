@@ -37,7 +37,8 @@ type supervisor struct {
 	db      *session
 	actedAt time.Time // when the last action ended
 
-	configVersion int  // that the running server was last compared with
+	startVersion  int  // of the configuration with which the server has started
+	configVersion int  // that the server was last compared with
 	outdated      bool // it needs a restart for that version
 }
 
@@ -166,7 +167,9 @@ func (s *supervisor) observe(ctx context.Context) (pgrules.Facts, error) {
 	case s.server == nil:
 		return f, nil
 	case !s.isOpen && s.server.hasEnded():
-		s.rules.Failed(f, pgrules.Start, s.server.err.Error())
+		if !s.config.dropSettings(s.server.err) {
+			s.rules.Failed(f, pgrules.Start, s.server.err.Error())
+		}
 		return f, s.stopServer()
 	case !s.isOpen && !s.server.isOpen():
 		f.Server = pgrules.Starting
@@ -192,12 +195,13 @@ func (s *supervisor) needsRestart(ctx context.Context) (bool, error) {
 	if version == s.configVersion {
 		return s.outdated, nil
 	}
-	pending, err := s.db.value(ctx, "select exists (select from pg_file_settings where error is not null)")
+	pending, err := s.db.value(ctx, `select exists (select from pg_file_settings f join pg_settings s on lower(s.name) = lower(f.name)
+		where context = 'postmaster' and error is not null)`)
 	if err != nil {
 		return false, err
 	}
 	s.configVersion = version
-	s.outdated = pending == "t"
+	s.outdated = pending == "t" && version != s.startVersion
 	if !s.outdated {
 		s.status.change(func(m *dbstatus.Member) { m.Revision = revision })
 	}
@@ -253,6 +257,9 @@ func (s *supervisor) act(ctx context.Context, facts pgrules.Facts, action pgrule
 		return ctx.Err()
 	case err == nil:
 		s.rules.Done(action)
+		if action != pgrules.Stop {
+			s.config.checkAgain()
+		}
 	case action == pgrules.Clone || action == pgrules.Rewind:
 		facts.UptimeMs = time.Since(s.began).Milliseconds()
 		s.rules.Failed(facts, action, err.Error())
@@ -275,7 +282,8 @@ func (s *supervisor) startServer(ctx context.Context, settings ...string) error 
 	if err := s.config.refresh(ctx); err != nil {
 		return err
 	}
-	started, err := startServer(dataDir, settings...)
+	s.startVersion, _ = s.config.current()
+	started, err := startServer(dataDir, configFile, settings...)
 	if err != nil {
 		return err
 	}
