@@ -122,7 +122,7 @@ func (c *customer) keepsItsSettings() {
 
 func (c *customer) replacesAStandbyWithoutFreeConnections() {
 	c.sql("pg", "create role crowd login password 'crowd'")
-	const crowd = "host=127.0.0.1 user=crowd password=crowd dbname=app"
+	const crowd = "host=127.0.0.1 user=crowd password=crowd dbname=app options=-cjit=off" // in place of a superuser's options
 	// Each client waits for a free connection, and then holds it.
 	hold := c.inPrimary("pg", "sh", "-c", `for n in $(seq 27); do
 		while [ ! -e /tmp/stop ]; do psql -Xqc 'select pg_sleep(600)' "$0"; sleep 1; done &

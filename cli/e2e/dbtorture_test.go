@@ -125,7 +125,7 @@ func fillSQL(table string, mib int) string {
 // loadInBulk writes more WAL than the disk has room for, in one statement.
 func (r *torture) loadInBulk() {
 	r.sql(tortured, "create table loaded (n int, filler text); create index on loaded (n); create table surplus (like loaded)")
-	load := r.command("db", "connect", tortured, fillSQL("loaded", 200))
+	load := r.command("db", "connect", tortured, fillSQL("loaded", 150))
 	began := time.Now()
 	ended := make(chan error, 1)
 	go func() {
@@ -138,7 +138,7 @@ func (r *torture) loadInBulk() {
 		demo.Sleep(r.Context(), 500*time.Millisecond)
 	}
 	succeed(r.T, <-ended)
-	r.Logf("a load of 200 MiB took %.1f s, during which at most %d s of commits were at risk", time.Since(began).Seconds(), most)
+	r.Logf("a load of 150 MiB took %.1f s, during which at most %d s of commits were at risk", time.Since(began).Seconds(), most)
 	r.awaitSaved()
 	r.checkArchiveHasNoGap()
 }
@@ -152,13 +152,13 @@ func (r *torture) checkArchiveHasNoGap() {
 		succeed(r.T, err)
 		numbers = append(numbers, number)
 	}
-	if len(numbers) < 90 || slices.Max(numbers)-slices.Min(numbers)+1 != int64(len(numbers)) {
-		r.Fatalf("want 90 or more segments in a row, and the bucket has %x", numbers)
+	if len(numbers) < 70 || slices.Max(numbers)-slices.Min(numbers)+1 != int64(len(numbers)) {
+		r.Fatalf("want 70 or more segments in a row, and the bucket has %x", numbers)
 	}
 }
 
 func (r *torture) fillTheDisk() {
-	r.sql(tortured, fillSQL("surplus", 50))
+	r.sql(tortured, fillSQL("surplus", 90))
 	r.soonSees("running out of disk.*Above that, writes are refused", "status")
 	for range 10 {
 		if r.command("db", "connect", tortured, fillSQL("surplus", 20)).Run() != nil {
@@ -240,17 +240,21 @@ func (r *torture) loseAllCopies() {
 		succeed(r.T, r.host(member.Host).PowerOff())
 	}
 	eventually(r.T, 3*time.Minute, "restored database", func() error {
-		_, err := outcomeIs(r.command("db", "status", tortured), 0, `lost at most \S+ of commits.*synchronous standby`)
+		_, err := outcomeIs(r.command("db", "status", tortured), 0, `lost at most \S+ of commits.*last backup:? +20.*synchronous standby`)
 		return err
 	})
+	back := time.Since(lostAt)
 	last, err := r.db.Query(r.Context(), fmt.Sprintf("select (extract(epoch from max(mtime::timestamptz)) * 1000)::bigint from pgbench_history where mtime < to_timestamp(%d)", lostAt.Unix()+1))
 	succeed(r.T, err)
 	lastMs, err := strconv.ParseInt(string(last[0][0]), 10, 64)
 	succeed(r.T, err)
 	lost := lostAt.Sub(time.UnixMilli(lastMs))
-	r.Logf("the loss of all copies cost %v of commits", lost)
-	if lost > dbstatus.LossMax {
-		r.Errorf("the loss of all copies cost %v of commits", lost)
+	alert := r.soonSees(tortured+" was restored.*lost at most", "status")
+	reported, err := time.ParseDuration(regexp.MustCompile(`lost at most (\S+)`).FindStringSubmatch(alert)[1])
+	succeed(r.T, err)
+	r.Logf("it was whole again after %v, had lost %v of commits, and its alert says at most %v", back, lost, reported)
+	if lost > dbstatus.LossMax || reported < lost {
+		r.Errorf("it lost %v of commits, and its alert says at most %v", lost, reported)
 	}
 }
 

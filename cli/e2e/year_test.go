@@ -6,7 +6,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -128,40 +127,14 @@ func TestApplicationForAYear(t *testing.T) {
 	c.types(2, "used by load, nightly, web", "db", "destroy", "pg")
 	c.types(0, "stopped", "stop", "nightly")
 
-	sql := func(db, text string) string { return strings.TrimSpace(c.types(0, "", "db", "connect", db, text)) }
-	status := c.types(0, "", "db", "status", "pg")
-	sql("pg", "select pg_sleep(3)")
-	lostAt := time.Now()
-	for _, h := range c.f.cluster.Hosts[1:] {
-		if strings.Contains(status, " "+h.Name+" ") {
-			succeed(t, h.PowerOff())
-		}
-	}
-	eventually(t, 3*time.Minute, "restored database", func() error {
-		_, err := outcomeIs(c.command("db", "status", "pg"), 0, `lost at most \S+ of commits.*last backup:? +20.*synchronous standby`)
-		return err
-	})
-	back := time.Since(lostAt)
-	last, err := strconv.ParseFloat(sql("pg", fmt.Sprintf("select extract(epoch from max(mtime::timestamptz)) from pgbench_history where mtime < to_timestamp(%d)", lostAt.Unix()+1)), 64)
-	succeed(t, err)
-	lost := lostAt.Sub(time.UnixMilli(int64(last * 1000)))
-	t.Logf("it was whole again after %v, and lost %v of commits", back, lost)
-	if lost > 10*time.Second {
-		t.Errorf("lost %v of commits", lost)
-	}
-	reported, err := time.ParseDuration(regexp.MustCompile(`lost at most (\S+)`).FindStringSubmatch(c.soonSees("pg was restored.*lost at most", "status"))[1])
-	succeed(t, err)
-	t.Logf("its alert says at most %v", reported)
-	if reported < lost {
-		t.Errorf("the alert says at most %v, but it lost %v", reported, lost)
-	}
+	c.soonSees("^t\n$", "db", "connect", "pg", "select count(*) > 0 from pgbench_history")
 	c.types(0, "stopped", "stop", "load")
 
-	sql("pg", "create table marks as select 'before' as mark")
-	moment := sql("pg", "select clock_timestamp()")
-	sql("pg", "insert into marks values ('after')")
+	c.sql("pg", "create table marks as select 'before' as mark")
+	moment := c.sql("pg", "select clock_timestamp()")
+	c.sql("pg", "insert into marks values ('after')")
 	c.step(0, "then runs", "db", "restore", "pg", "--to", moment, "--name", "then")
-	if got := sql("then", "table marks"); got != "before" {
+	if got := c.sql("then", "table marks"); got != "before" {
 		t.Errorf("at %s: got the rows %q", moment, got)
 	}
 }

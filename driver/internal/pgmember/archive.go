@@ -17,6 +17,7 @@ import (
 const (
 	archiveTimeout = 4 * time.Second // for which a commit may wait for the end of its WAL segment
 	standbyPoll    = 200 * time.Millisecond
+	processesMax   = 4 // that transfer files at once
 	pushRetry      = time.Second
 )
 
@@ -27,7 +28,7 @@ const (
 func push(ctx context.Context, args []string) error {
 	path := args[0]
 	name := filepath.Base(path)
-	for exists(filepath.Join(walStatusDir, name+".ready")) { // until the guard drops it
+	for exists(filepath.Join(walStatusDir, name+".ready")) { // until the throttle drops it
 		pause := standbyPoll
 		timeline := read(primaryFile)
 		if exists(standbySignal) && (isHistory(name) || name < read(archivedFile)) {
@@ -57,7 +58,9 @@ func pushFile(ctx context.Context, path, timeline string) error {
 	if err := createStanza(ctx); err != nil {
 		return err
 	}
-	err := execute(backrest(ctx, bucket(), "archive-push", "--archive-async", "--archive-timeout=30", path))
+	waiting, _, _ := waitingSegments() // pgBackRest reports an unreadable directory
+	processes := fmt.Sprint("--process-max=", min(len(waiting)/2+1, processesMax))
+	err := execute(backrest(ctx, bucket(), "archive-push", "--archive-async", "--archive-timeout=30", processes, path))
 	if exitCode(err) == exitDiffers && filepath.Base(path) < timeline {
 		return nil // the former primary's copy of a segment may end differently
 	}
@@ -157,7 +160,7 @@ func get(ctx context.Context, args []string) error {
 	if err != nil {
 		return fmt.Errorf("%w: %w", errAbort, err)
 	}
-	err = execute(backrestIn(ctx, args[0], dir, "archive-get", "--archive-async", "--archive-get-queue-max=16MB", args[1], args[2]))
+	err = execute(backrestIn(ctx, args[0], dir, "archive-get", "--archive-async", "--archive-get-queue-max=16MB", "--process-max=2", args[1], args[2]))
 	switch {
 	case err == nil:
 		return nil

@@ -73,8 +73,10 @@ func ask(ctx context.Context, db *session) answer {
 	rows, err := db.rows(ctx, fmt.Sprintf(askSQL, read(copyFile)))
 	if err != nil {
 		a.Outcome = pgrules.Unreachable
-		a.Error = err.Error()[strings.LastIndex(err.Error(), ": ")+1:]
-		a.Error = strings.TrimSpace(a.Error)
+		a.Error = strings.TrimSpace(err.Error()[strings.LastIndex(err.Error(), ": ")+1:])
+		if errors.Is(err, context.DeadlineExceeded) {
+			a.Error = "no answer"
+		}
 		refusal, refused := errors.AsType[*pgconn.PgError](err)
 		if refused && refusal.Code == invalidPassword {
 			a.Outcome = pgrules.WrongPassword

@@ -33,7 +33,7 @@ func backrestIn(ctx context.Context, repository, dir string, args ...string) *ex
 		"STANZA": "db", "LOCK_PATH": backrestDir(dir), "SPOOL_PATH": backrestDir(dir),
 		"LOG_LEVEL_FILE": "off", "LOG_LEVEL_CONSOLE": "off", "LOG_LEVEL_STDERR": "warn",
 		"PG1_PATH": dir, "PG1_SOCKET_PATH": runDir, "PG1_USER": "postgres",
-		"IO_TIMEOUT": "20", "PROCESS_MAX": "4", "COMPRESS_TYPE": "zst", "START_FAST": "y",
+		"IO_TIMEOUT": "20", "COMPRESS_TYPE": "zst", "START_FAST": "y",
 		"ARCHIVE_MODE_CHECK": "n", // standbys have archive_mode = always, but don't push
 
 		"REPO1_TYPE": "s3", "REPO1_S3_URI_STYLE": "path", "REPO1_S3_BUCKET": bucketName, "REPO1_PATH": "/" + path,
@@ -74,6 +74,11 @@ func runTool(ctx context.Context, args []string) error {
 
 // createStanza sets the bucket up, once for each start of the task.
 func createStanza(ctx context.Context) error {
+	unlock, err := lock("stanza")
+	if err != nil {
+		return err
+	}
+	defer unlock()
 	if exists(stanzaFile) {
 		return nil
 	}
@@ -138,11 +143,12 @@ func parseInventory(text string) (contents, error) {
 	return found, nil
 }
 
-// cause shortens a message of pgBackRest to the line that says why a request has failed.
+// cause shortens a message to the line that says why. Some of pgBackRest's begin with a line that only introduces it.
 func cause(message string) string {
-	lines := strings.Split(message, "\n")
-	if len(lines) > 1 && strings.Contains(lines[0], "unable to load info file") {
-		return strings.TrimSpace(lines[1])
+	first, rest, _ := strings.Cut(message, "\n")
+	second, _, _ := strings.Cut(strings.TrimSpace(rest), "\n")
+	if strings.HasSuffix(first, ":") && second != "" && !strings.HasPrefix(second, "***") {
+		return second
 	}
-	return lines[0]
+	return first
 }

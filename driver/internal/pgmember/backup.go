@@ -103,6 +103,9 @@ func backUp(ctx context.Context) error {
 		return err
 	}
 	defer unlock()
+	if err := createStanza(ctx); err != nil { // which would fail beside a backup
+		return err
+	}
 	began := time.Now()
 	found, err := inventory(ctx, bucket())
 	if err != nil {
@@ -112,7 +115,7 @@ func backUp(ctx context.Context) error {
 	if time.Since(found.lastFull) > fullEvery {
 		kind = "full"
 	}
-	if err := execute(backrest(ctx, bucket(), "backup", "--type="+kind, "--process-max=1", "--exclude="+gapName)); err != nil {
+	if err := execute(backrest(ctx, bucket(), "backup", "--type="+kind, "--exclude="+gapName)); err != nil {
 		return err
 	}
 	gap, err := os.Stat(gapFile)

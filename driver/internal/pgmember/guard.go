@@ -7,7 +7,6 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/joulecloud/joule/driver/diskuse"
@@ -20,17 +19,13 @@ const (
 	guardEvery   = 100 * time.Millisecond
 	refreshEvery = 500 * time.Millisecond
 	measureEvery = 2 * time.Second
-	pausePoll    = 50 * time.Millisecond
-	pauseMax     = 500 * time.Millisecond // a paused process may hold a lock that others need
-	faultAfter   = 30 * time.Second       // for which WAL has waited when its error becomes a fault
 )
 
-// guard keeps a member within its disk budget, and the bucket close behind it.
+// guard keeps a member within its disk budget, and its configuration current.
 type guard struct {
-	*supervisor
-	db      *session // hides the supervisor's, which another goroutine uses
-	disk    pgrules.Disk
-	backlog pgrules.Backlog
+	status *status
+	config *config
+	disk   pgrules.Disk
 
 	refreshedAt time.Time
 	level       pgrules.Level
@@ -39,18 +34,21 @@ type guard struct {
 	measureTook time.Duration
 }
 
-// guard runs until ctx ends. It logs its errors, and tries again.
+// guard runs until ctx ends.
 func (s *supervisor) guard(ctx context.Context) {
-	g := &guard{supervisor: s, db: localSession(runDir), disk: disk(), backlog: pgrules.Backlog{Disk: disk()}}
-	defer g.db.close()
-	for lastError := ""; ctx.Err() == nil; {
-		behind, archiveErr := g.watchArchive()
-		err := errors.Join(archiveErr, g.refresh(ctx), g.watchDisk(ctx))
-		if behind || g.outruns.Load() {
-			err = errors.Join(err, g.pauseWriters(ctx))
-		} else {
-			machine.Sleep(ctx, guardEvery)
-		}
+	g := &guard{status: s.status, config: s.config, disk: disk()}
+	repeat(ctx, func() error {
+		err := errors.Join(g.refresh(ctx), g.watchDisk(ctx))
+		machine.Sleep(ctx, guardEvery)
+		return err
+	})
+}
+
+// repeat calls step until ctx ends. It logs an error unless it is the same as the last one.
+func repeat(ctx context.Context, step func() error) {
+	lastError := ""
+	for ctx.Err() == nil {
+		err := step()
 		if err != nil && ctx.Err() == nil && err.Error() != lastError {
 			lastError = err.Error()
 			log.Print(err)
@@ -73,62 +71,6 @@ func (g *guard) refresh(ctx context.Context) error {
 	})
 	g.status.fault(dbstatus.FaultBackup, "the backup failed", read(backupErrorFile))
 	return g.config.refresh(ctx)
-}
-
-// watchArchive reports what the bucket lacks, and whether writers must pause for it.
-func (g *guard) watchArchive() (behind bool, _ error) {
-	if bucket() == "" || !exists(primaryFile) {
-		return false, nil
-	}
-	waiting, since, err := waitingSegments()
-	if err != nil {
-		return false, err
-	}
-	pushError := read(pushErrorFile)
-	verdict := g.backlog.Next(time.Since(g.began).Milliseconds(), waiting, pushError != "")
-	unsavedSince := since.Add(-archiveTimeout)
-	if gap := moment(read(gapFile)); !gap.IsZero() {
-		unsavedSince = gap
-	}
-	unsaved := time.Since(unsavedSince).Round(time.Second)
-	g.status.change(func(m *dbstatus.Member) { m.Unsaved = unsaved })
-	if unsaved < faultAfter {
-		pushError = ""
-	}
-	g.status.fault(dbstatus.FaultArchive, "WAL isn't reaching the bucket", pushError)
-
-	if verdict == pgrules.Drop {
-		log.Printf("the bucket is unreachable, so %d segments of WAL are dropped to save the disk", len(waiting))
-		return false, dropSegments(waiting, unsavedSince)
-	}
-	return verdict == pgrules.Pause, nil
-}
-
-// writersSQL selects the processes that write WAL for clients, or for VACUUM.
-const writersSQL = `select pid from pg_stat_activity where pid <> pg_backend_pid() and application_name <> 'joule'
-	and (backend_xid is not null or pid in (select pid from pg_stat_progress_vacuum))`
-
-// pauseWriters stops the writers until the bucket and a standby have caught up, or for pauseMax. PostgreSQL itself has
-// no way to slow a statement down.
-func (g *guard) pauseWriters(ctx context.Context) error {
-	writers, err := g.db.rows(ctx, writersSQL)
-	signal := func(sig syscall.Signal) {
-		for _, row := range writers {
-			_ = syscall.Kill(int(number(row[0])), sig) // it may have ended
-		}
-	}
-	signal(syscall.SIGSTOP)
-	defer signal(syscall.SIGCONT)
-	for range pauseMax / pausePoll {
-		if !machine.Sleep(ctx, pausePoll) || len(writers) == 0 {
-			break
-		}
-		behind, _ := g.watchArchive() // the next round reports an error
-		if !behind && !g.outruns.Load() {
-			break
-		}
-	}
-	return err
 }
 
 // measure returns what the member holds of the disk, counted as the host counts it.
@@ -198,15 +140,17 @@ func (g *guard) watchDisk(ctx context.Context) error {
 	if rose || level == pgrules.Critical && used.WAL > g.disk.BacklogMax() {
 		go checkpoint(ctx) // it frees WAL
 	}
+	db := localSession(runDir)
+	defer db.close()
 	switch {
 	case !exists(primaryFile):
 		return nil
 	case level == pgrules.Critical && (rose || grew):
 		log.Print("the disk is nearly exhausted, so all clients are refused")
-		return g.db.exec(ctx, endWritersSQL+"client_addr is not null)")
+		return db.exec(ctx, endWritersSQL+"client_addr is not null)")
 	case rose:
 		log.Print("the disk is full, so writes are refused")
-		return g.db.exec(ctx, endWritersSQL+"false)")
+		return db.exec(ctx, endWritersSQL+"false)")
 	}
 	return nil
 }

@@ -158,13 +158,14 @@ func (p *primary) step(ctx context.Context) (time.Duration, error) {
 		return 0, p.list(ctx, standbys)
 	case pgrules.SetRequire:
 		return 0, p.config.change(func(in *configInputs) { in.required = p.quorum.Required })
+	case pgrules.Settling:
+		return settlePoll, nil
 	case pgrules.Blocked:
 		p.say(dbstatus.Blocked, "primary; commits wait for a standby")
 	case pgrules.Steady:
 		p.say(dbstatus.Primary, "primary; commits wait for "+strings.Join(p.quorum.Required, " "))
-		return observeEvery, nil
 	}
-	return settlePoll, nil
+	return observeEvery, nil
 }
 
 // maintain applies changes of the job's variable, and drops the replication slots of copies that are gone.

@@ -105,7 +105,7 @@ func (l *errorLog) Write(text []byte) (int, error) {
 	return len(text), nil
 }
 
-var errorLine = regexp.MustCompile(`(?im)^(?:psql:<stdin>:(\d+))?.*?\b(?:error|fatal|panic): *(?:\[\d+\]: )?(.*(?:\n[ \t]+\w+Error: .*)?)$`)
+var errorLine = regexp.MustCompile(`(?im)^(?:psql:<stdin>:(\d+))?.*?\b(?:error|fatal|panic): *(?:\[\d+\]: )?(.*:\n[ \t].*|.*)$`)
 
 // reason returns the last error among the messages, or else their last line.
 func (l *errorLog) reason() string {

@@ -66,7 +66,7 @@ func download(ctx context.Context, repository, until, dir string) error {
 	if err := errors.Join(os.RemoveAll(dir), os.RemoveAll(backrestDir(dir)), os.Mkdir(dir, 0o700)); err != nil {
 		return err
 	}
-	args := []string{"restore"}
+	args := []string{"restore", fmt.Sprint("--process-max=", processesMax)}
 	if until != "" {
 		args = append(args, "--type=time", "--target="+until)
 	}

@@ -56,6 +56,7 @@ func supervise(ctx context.Context) error {
 	answers := make(chan answer)
 	helpers.Go(func() { askPrimary(asking, answers) })
 	helpers.Go(func() { s.guard(helping) })
+	helpers.Go(func() { s.throttle(helping) })
 	helpers.Go(func() { s.keepBackups(helping) })
 
 	facts, err := s.standBy(ctx, answers)
