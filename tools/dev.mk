@@ -234,6 +234,11 @@ demo-wan: build $(CLUSTER_TOOLS) ## run pools over lines with 150 ms round trip 
 	CGO_ENABLED=0 $(GO) build -o bin/ ./tools/wandemo
 	bin/wandemo -joule bin/joule $(DEMO_PROGRAMS) -time $(or $(TIME),30m) $(ARGS)
 
+.PHONY: demo-world
+demo-world: build $(CLUSTER_TOOLS) ## run a database and an app on three continents, under jitter, and cut a gateway's power: build/demo-world.json (TIME=10m)
+	@$(call need,ip,iproute2)
+	$(GO) test -v -count=1 -timeout 60m -run '^TestWorld$$' ./cli/e2e -args -world-jitter $(or $(TIME),10m) -figures $(CURDIR)/build/demo-world.json
+
 .PHONY: demo-gateway
 demo-gateway: build $(CLUSTER_TOOLS) ## have users come through a gateway while hosts are lost: build/demo/gateway.json (TIME=60s)
 	@$(call need,nginx,nginx-light)

@@ -188,6 +188,9 @@ func (c *Client) Outline(ctx context.Context, hcl []byte, variables map[string]s
 func Outline(job *api.Job) string {
 	out := &api.Job{Type: job.Type, Datacenters: job.Datacenters, Constraints: job.Constraints, Spreads: job.Spreads,
 		Meta: map[string]string{nomad.MaxHourlyMeta: job.Meta[nomad.MaxHourlyMeta], nomad.MaxStandbyHourlyMeta: job.Meta[nomad.MaxStandbyHourlyMeta]}}
+	for _, key := range []string{nomad.NearMeta, nomad.WithinMeta, nomad.CountryMeta} {
+		out.Meta[key] = job.Meta[key]
+	}
 	for _, g := range job.TaskGroups {
 		group := &api.TaskGroup{Name: g.Name, Count: g.Count, Scaling: g.Scaling, Constraints: g.Constraints, Spreads: g.Spreads, EphemeralDisk: g.EphemeralDisk}
 		for _, t := range g.Tasks {

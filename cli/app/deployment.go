@@ -62,7 +62,10 @@ func (d *Deployment) Run(ctx context.Context, s *Spec) (Outcome, error) {
 	if err != nil {
 		return Outcome{}, err
 	}
-	d.showPlan(ctx, plan)
+	d.showPlan(ctx, plan, s.Location)
+	if err := d.checkLocation(ctx, plan, s.Location); err != nil {
+		return Outcome{}, err
+	}
 	if err := d.checkPlan(plan); err != nil {
 		return Outcome{}, err
 	}

@@ -76,7 +76,7 @@ func (s *Spec) jobSpec() *jobspec.Spec {
 		Image: s.Image, Command: s.Command, Env: map[string]string{}, PullLimit: s.StartLimit, LogKeep: fmt.Sprint(s.LogKeepMiB, "m"),
 		CPU: s.CPU, MemoryMiB: s.MemoryMiB, GPUs: s.GPUs, GPUPattern: GPUPattern(s.GPU), GPUMemoryMiB: s.GPUMemoryMiB,
 		MaxPrice: s.MaxPrice, Budget: s.Budget, MaxHourly: s.MaxHourly, MaxStandbyHourly: s.MaxStandbyHourly, StrictCap: s.StrictCap,
-		Secrets: s.Secrets, AuthSecret: s.AuthSecret, Suppliers: s.Suppliers, Reach: s.Reach,
+		Secrets: s.Secrets, AuthSecret: s.AuthSecret, Suppliers: s.Suppliers, Location: s.Location, Reach: s.Reach,
 		Models: s.Models, CacheBytes: s.ImageBytes + s.ModelBytes, RequireKey: s.RequireKey,
 	}
 	if s.Network == "bridge" { // an app's "none" is a group without a network

@@ -12,11 +12,11 @@ import (
 func (d *Deployment) addPriceCap(ctx context.Context, s *Spec) error {
 	old := d.Old.Spec
 	hasDefault := s.MaxStandbyHourly != ""
-	resized := old != nil && (old.CPU != s.CPU || old.MemoryMiB != s.MemoryMiB || old.GPU != s.GPU || old.GPUs != s.GPUs)
+	resized := old != nil && (old.CPU != s.CPU || old.MemoryMiB != s.MemoryMiB || old.GPU != s.GPU || old.GPUs != s.GPUs || old.Location != s.Location)
 	if hasDefault && (resized || !d.Old.Running || len(s.MaxPrice) > 0) {
 		s.MaxHourly, s.MaxStandbyHourly = "", ""
 	}
-	replaced := !d.Old.Running || old.version() != s.version() || old.MaxHourly != s.MaxHourly
+	replaced := !d.Old.Running || old.version() != s.version() || old.MaxHourly != s.MaxHourly || old.Location != s.Location
 	if s.MaxHourly != "" || len(s.MaxPrice) > 0 || !replaced {
 		return nil
 	}

@@ -53,6 +53,7 @@ func specOf(job *api.Job) *Spec {
 	s.SecretsVersion, _ = strconv.ParseUint(job.Meta["joule_secrets"], 10, 64)
 	s.MaxHourly, s.MaxStandbyHourly = job.Meta[nomad.MaxHourlyMeta], job.Meta[nomad.MaxStandbyHourlyMeta]
 	s.StrictCap = job.Meta[nomad.StrictCapMeta] == "true"
+	s.Location, _ = nomad.LocationOf(job.Meta) // the servers have checked it
 	s.PulledAt = job.Meta["joule_pulled"]
 	_, _ = fmt.Sscan(job.Meta["joule_sizes"], &s.ImageBytes, &s.ModelBytes) // most jobs have none
 	s.PublicURL = job.Meta["joule_url"]

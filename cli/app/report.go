@@ -11,12 +11,13 @@ import (
 	"github.com/joulecloud/joule/cli/internal/render"
 	"github.com/joulecloud/joule/cli/output"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+	"github.com/joulecloud/joule/settlement/nomad"
 )
 
 // What a deployment tells the user.
 
 // showPlan says what will change, and what that costs.
-func (d *Deployment) showPlan(ctx context.Context, plan *Plan) {
+func (d *Deployment) showPlan(ctx context.Context, plan *Plan, loc nomad.Location) {
 	var f output.Fields
 	for _, c := range plan.Changes {
 		unset := "(none)"
@@ -39,6 +40,9 @@ func (d *Deployment) showPlan(ctx context.Context, plan *Plan) {
 		f.Add("  cost", "about %s at the hosts' median prices", render.HourAndMonth(*resp.Groups[0].MedianNusdPerHour))
 		if text := d.runway(*resp.Groups[0].MedianNusdPerHour); text != "" {
 			f.Add("  money", "%s", text)
+		}
+		if text := DescribeNearness(resp.Groups[0], loc); text != "" {
+			f.Add("  round trip", "%s", text)
 		}
 	}
 	_, _ = fmt.Fprintln(d.Progress, d.Name+title)

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/joulecloud/joule/driver/hostapi"
+	"github.com/joulecloud/joule/settlement/nomad"
 )
 
 // Spec has an app's settings. Its JSON is stored in the next version's job.
@@ -66,6 +67,7 @@ type Terms struct {
 	MaxPrice      map[string]string // USD, by dimension
 	Budget        string            // USD; "": none
 	OnlySuppliers []string
+	Location      nomad.Location
 	LogKeepMiB    int
 	RequireKey    bool
 	Idle          time.Duration // of low load, before tasks stop
@@ -131,6 +133,7 @@ func (s *Spec) Settings() map[string]string {
 		out["secrets' suppliers"] = strings.Join(s.Suppliers, ", ")
 	}
 	out["gpu-memory"] = number(s.GPUMemoryMiB, " MiB")
+	out["near"], out["within"], out["country"] = s.Location.Near, s.Location.Within(), s.Location.Countries
 	s.addServingSettings(out)
 	out["schedule"], out["release"] = s.Schedule, strings.Trim(fmt.Sprintf("%q", s.Release), "[]")
 	if s.TimeLimit != 0 {

@@ -52,6 +52,9 @@ func (d *Deployment) PlanWorkers(ctx context.Context, s *Spec) (*Plan, error) {
 	if err != nil {
 		return nil, err
 	}
+	if err := d.checkLocation(ctx, plan, s.Location); err != nil {
+		return nil, err
+	}
 	return plan, d.checkPlan(plan)
 }
 

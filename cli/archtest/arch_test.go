@@ -39,7 +39,7 @@ var outward = []string{"os", "io/fs", "net", "time", "math/rand", "math/rand/v2"
 const vocabulary = "settlement/dimension"
 
 // helpers are small packages that every package may import, unless it is pure.
-var helpers = []string{"internal/atomicfile", "internal/confinement", "internal/durations", "internal/startcode"}
+var helpers = []string{"internal/atomicfile", "internal/confinement", "internal/durations", "internal/geo", "internal/startcode"}
 
 var apis = []string{"settlement/api/joule/v1", "settlement/api/joule/v1/joulev1connect"}
 
@@ -75,7 +75,7 @@ var table = map[string]rule{
 	"settlement/access":                      {ours: []string{"settlement/ledger", "settlement/textfile"}, theirs: []string{"github.com/hashicorp/hcl/v2"}},
 	"settlement/order":                       {ours: []string{"settlement/api/joule/v1", "settlement/dimension", "settlement/ledger", "settlement/money", "settlement/wire"}, theirs: []string{"golang.org/x/crypto/ssh", "google.golang.org/protobuf"}},
 	"settlement/server": {
-		ours:   append([]string{"settlement/internal/admission", "settlement/internal/attest", "internal/bucket", "settlement/internal/nomadstate", "internal/appcontrol", "settlement/internal/market", "settlement/internal/examiner", "internal/receipt", "settlement/internal/notary", "settlement/internal/front", "settlement/internal/hostfront", "settlement/internal/signup", "internal/pending", "settlement/frames", "settlement/secrets", "settlement/tasklog", "settlement/order", "settlement/access", "settlement/courier", "settlement/invoice", "settlement/payee", "settlement/ledger", "settlement/wire", "settlement/bill", "settlement/journal", "settlement/backup", "settlement/cluster", "settlement/leader/failover", "settlement/node", "settlement/nomad", "settlement/money", "settlement/refusal", "settlement/report", "settlement/services", "settlement/textfile", "settlement/witness", "settlement/overview", "settlement/vitals"}, apis...),
+		ours:   append([]string{"settlement/internal/admission", "settlement/internal/attest", "settlement/internal/locator", "internal/bucket", "settlement/internal/nomadstate", "internal/appcontrol", "settlement/internal/market", "settlement/internal/examiner", "internal/receipt", "settlement/internal/notary", "settlement/internal/front", "settlement/internal/hostfront", "settlement/internal/signup", "internal/pending", "settlement/frames", "settlement/secrets", "settlement/tasklog", "settlement/order", "settlement/access", "settlement/courier", "settlement/invoice", "settlement/payee", "settlement/ledger", "settlement/wire", "settlement/bill", "settlement/journal", "settlement/backup", "settlement/cluster", "settlement/leader/failover", "settlement/node", "settlement/nomad", "settlement/money", "settlement/refusal", "settlement/report", "settlement/services", "settlement/textfile", "settlement/witness", "settlement/overview", "settlement/vitals"}, apis...),
 		theirs: []string{"google.golang.org/protobuf", "connectrpc.com/connect"}},
 	"settlement/dashboard":            {ours: append([]string{"internal/appcontrol", "internal/dbstatus", "internal/receipt", "internal/receipt/pinned", "settlement/access", "settlement/csvtext", "settlement/invoice", "settlement/money", "settlement/refusal", "settlement/textfile"}, apis...), theirs: []string{"connectrpc.com/connect"}},
 	"settlement/internal/admission":   {ours: []string{"internal/dockerkeys", "settlement/money"}, theirs: []string{"github.com/go-viper/mapstructure/v2", "github.com/hashicorp/nomad/api"}},
@@ -90,6 +90,7 @@ var table = map[string]rule{
 	"driver/internal/throttle":        {},
 	"settlement/internal/attest":      {ours: apis[:1], theirs: []string{"google.golang.org/protobuf"}},
 	"settlement/internal/examiner":    {ours: []string{apis[0], "internal/challenge", "settlement/ledger"}},
+	"settlement/internal/locator":     {ours: []string{apis[0], "settlement/ledger", "settlement/tunnel"}},
 	"settlement/internal/market":      {ours: []string{"settlement/internal/nomadstate", "settlement/ledger", "settlement/nomad"}, theirs: []string{"github.com/hashicorp/nomad/api"}},
 	"settlement/internal/reliability": {ours: []string{"settlement/internal/nomadstate", "settlement/ledger", "settlement/nomad"}, theirs: []string{"github.com/hashicorp/nomad/api"}},
 	"settlement/internal/front": {ours: []string{"settlement/nomad", "settlement/access", "settlement/internal/admission", "settlement/internal/tenants", "settlement/ledger", "settlement/textfile"},
@@ -99,8 +100,8 @@ var table = map[string]rule{
 	"settlement/internal/signup": {ours: []string{"settlement/access", "settlement/courier", "settlement/ledger", "settlement/secrets"}, theirs: []string{"connectrpc.com/connect"}},
 	"settlement/services":        {ours: []string{"settlement/ledger", "settlement/nomad", "settlement/witness"}},
 	"settlement/gateway":         {ours: append([]string{"internal/pending", "settlement/client", "settlement/internal/attest", "settlement/tunnel"}, apis...), theirs: []string{"github.com/miekg/dns", "golang.org/x/net/http/httpguts", "golang.org/x/time/rate", "google.golang.org/protobuf"}},
-	"settlement/gateway/daemon": {ours: append([]string{"keepalive", "settlement/access", "settlement/client", "settlement/gateway", "settlement/reload", "settlement/textfile", "settlement/tlsca", "settlement/tunnel"}, apis[:1]...),
-		theirs: []string{"github.com/hashicorp/hcl/v2", "github.com/prometheus/client_golang", "golang.org/x/crypto/acme"}},
+	"settlement/gateway/daemon": {ours: append([]string{"keepalive", "settlement/access", "settlement/client", "settlement/gateway", "settlement/reload", "settlement/textfile", "settlement/tlsca", "settlement/tunnel"}, apis...),
+		theirs: []string{"github.com/hashicorp/hcl/v2", "github.com/prometheus/client_golang", "golang.org/x/crypto/acme", "golang.org/x/time/rate"}},
 	"settlement/leader/capacity":  {ours: []string{"settlement/ledger", "settlement/nomad", "settlement/services", "settlement/witness"}},
 	"settlement/leader/rollout":   {ours: []string{"settlement/ledger", "settlement/nomad", "settlement/witness"}},
 	"settlement/witness":          {ours: []string{"settlement/ledger"}},
@@ -221,7 +222,7 @@ var table = map[string]rule{
 		theirs: []string{"github.com/google/go-containerregistry/pkg/v1", "golang.org/x/sys/unix"}},
 	"driver/hostd": {
 		ours: append([]string{"driver/batchinit", "driver/internal/transfer", "driver/internal/prover", "driver/internal/throttle", "driver/internal/paycheck", "internal/pending", "keepalive", "driver/internal/nomadlink", "driver/telemetry", "driver/container", "driver/hostapi", "driver/cdi", "driver/diskuse", "driver/gpu", "driver/image", "driver/machine", "driver/meter", "driver/oci", "driver/owner", "driver/hostcall", "driver/release", "driver/shim",
-			"driver/spool", "driver/session", "driver/standby", "driver/statefile", "driver/traffic", "settlement/textfile", "settlement/wire"}, apis...),
+			"driver/spool", "driver/session", "driver/standby", "driver/statefile", "driver/traffic", "settlement/textfile", "settlement/tunnel", "settlement/wire"}, apis...),
 		theirs: []string{"google.golang.org/protobuf/proto", "github.com/hashicorp/hcl/v2", "golang.org/x/sys/unix"}},
 	"driver/internal/transfer":  {ours: []string{apis[0], "driver/batchinit", "driver/dirstream", "driver/machine", "driver/statefile", "internal/bucket"}, theirs: []string{"golang.org/x/sync/semaphore", "golang.org/x/time/rate", "google.golang.org/protobuf"}},
 	"driver/internal/nomadlink": {ours: []string{"driver/machine", "driver/session"}},
@@ -262,6 +263,7 @@ var table = map[string]rule{
 
 	"internal/atomicfile": {},
 	"internal/durations":  {},
+	"internal/geo":        {},
 
 	"cli/output":   {},
 	"cli/outside":  {theirs: []string{"golang.org/x/sys/unix"}},
@@ -273,12 +275,12 @@ var table = map[string]rule{
 		theirs: cliLibraries},
 	"cli/internal/mapper":  {ours: apis[:1], theirs: []string{"google.golang.org/protobuf", "golang.org/x/sys/windows", "golang.org/x/text"}},
 	"cli/internal/render":  {ours: []string{apis[0], "cli/output", "settlement/money"}, theirs: []string{"google.golang.org/protobuf"}},
-	"cli/internal/frame":   {ours: role("internal/receipt", "internal/receipt/pinned", "cli/app", "cli/contexts", "cli/sshkey", "driver/hostapi", "driver/join/invitation", "settlement/access", "settlement/csvtext", "settlement/ledger", "settlement/order", "settlement/tlsca", "settlement/wire"), theirs: append([]string{"github.com/hashicorp/nomad/api"}, cliLibraries...)},
+	"cli/internal/frame":   {ours: role("internal/receipt", "internal/receipt/pinned", "cli/app", "cli/contexts", "cli/sshkey", "driver/hostapi", "driver/join/invitation", "settlement/access", "settlement/csvtext", "settlement/ledger", "settlement/nomad", "settlement/order", "settlement/tlsca", "settlement/wire"), theirs: append([]string{"github.com/hashicorp/nomad/api"}, cliLibraries...)},
 	"cli/internal/remote":  {ours: []string{"cli/app", "driver/batchinit", "internal/atomicfile"}, theirs: []string{"github.com/hashicorp/nomad/api", "golang.org/x/crypto/ssh"}},
 	"cli/internal/apps":    {ours: role("cli/internal/remote", "driver/batchinit", "internal/bucket", "cli/internal/postgres", "internal/dbstatus", "internal/pgrules", "internal/dotenv", "cli/batch", "cli/app", "cli/internal/mapper", "internal/model", "driver/hostapi", "settlement/nomad", "settlement/secrets"), theirs: append([]string{"github.com/mattn/go-shellwords", "github.com/hashicorp/nomad/api", "golang.org/x/sync/errgroup", "golang.org/x/term"}, cliLibraries...)},
 	"cli/internal/billing": {ours: role("internal/receipt", "internal/receipt/pinned", "settlement/access", "settlement/cashier", "settlement/csvtext", "settlement/invoice"), theirs: append([]string{"github.com/hashicorp/hcl/v2"}, cliLibraries...)},
 	"cli/internal/hosts":   {ours: role("cli/internal/billing", "driver/hostapi", "driver/join/invitation", "settlement/ledger"), theirs: cliLibraries},
-	"cli/internal/admin":   {ours: role("settlement/backup", "settlement/provision", "cli/serversetup", "cli/sshkey", "settlement/access", "settlement/cashier", "settlement/cashier/bank", "settlement/cashier/daemon", "settlement/ledger", "settlement/order", "settlement/tlsca", "settlement/wire"), theirs: cliLibraries},
+	"cli/internal/admin":   {ours: role("settlement/backup", "settlement/nomad", "settlement/provision", "cli/serversetup", "cli/sshkey", "settlement/access", "settlement/cashier", "settlement/cashier/bank", "settlement/cashier/daemon", "settlement/ledger", "settlement/order", "settlement/tlsca", "settlement/wire"), theirs: cliLibraries},
 	"jobs":                 {},
 	"cli/batch":            {ours: []string{"internal/bucket", "cli/internal/jobspec", "driver/hostapi", "cli/output", "settlement/refusal", "driver/batchinit", "driver/dirstream", "settlement/nomad"}, theirs: []string{"github.com/hashicorp/nomad/api"}},
 	"cli/devcluster": {
@@ -303,7 +305,7 @@ var table = map[string]rule{
 var testSupport = []string{"cli/archtest", "cli/e2e", "internal/model/hubtest", "internal/testseed", "cli/manual", "tools/freshmachine", "tools/internal/interop", "tools/pooltorture", "tools/pooltorture/beat", "tools/pooltorture/beater", "tools/bench/growth", "tools/vm", "tools/longtest", "tools/testneeds", "cli/command/commandtest", "driver/session/sessiontest",
 	"driver/container/nettest", "driver/machine/machinetest", "driver/gpu/nvmlstub", "driver/nomadplugin/agenttest",
 	"driver/procevent/tracetest", "keepalive/keepalivetest", "raftstore/faultfs", "tools/sim", "tools/servertorture", "settlement/ledger/ledgertest", "terraform/e2e",
-	"tools/cashiertorture", "settlement/cashier/internal/cashiertest", "tools/wandemo", "tools/internal/wan", "tools/internal/gotest", "tools/upgrade", "tools/upgrade/replay"}
+	"tools/cashiertorture", "settlement/cashier/internal/cashiertest", "tools/wandemo", "tools/wan", "tools/internal/gotest", "tools/upgrade", "tools/upgrade/replay"}
 
 type goPackage struct {
 	ImportPath string

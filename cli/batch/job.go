@@ -58,6 +58,8 @@ type Spec struct {
 	InOmit          []string // slash paths below In that stay on this machine
 	BucketSecret    string   // the key for the s3:// URLs
 	Detached        bool     // the customer is notified when it ends
+
+	Location nomad.Location
 }
 
 // fetches reports whether files come back from the task to this machine.
@@ -124,7 +126,7 @@ func (s *Spec) jobSpec(name string) *jobspec.Spec {
 		Image: s.Image, Command: s.Command, Env: s.Env, PullLimit: s.PullLimit, Network: s.Network,
 		CPU: s.CPU, MemoryMiB: s.MemoryMiB, GPUs: s.GPUs, GPUPattern: s.GPUModel, GPUMemoryMiB: s.GPUMemoryMiB,
 		MaxPrice: s.MaxPrice, Budget: s.Budget, MaxHourly: s.MaxHourly, StrictCap: s.StrictCap,
-		Secrets: s.Secrets, AuthSecret: s.AuthSecret, Suppliers: s.Suppliers, Reach: s.Reach,
+		Secrets: s.Secrets, AuthSecret: s.AuthSecret, Suppliers: s.Suppliers, Location: s.Location, Reach: s.Reach,
 		Models: s.Models, CacheBytes: s.ModelBytes,
 	}
 	if s.KeepOutput {

@@ -117,6 +117,9 @@ func TestEveryCommand(t *testing.T) {
 		if slices.Contains([]string{"lease report", "fine evidence", "fine uphold", "fine answer"}, name) {
 			continue // they need a gateway's attestations: see TestCheckedMap in cli/e2e
 		}
+		if strings.HasPrefix(name, "gateway ") || name == "host country" || name == "host locations" {
+			continue // they need real servers and gateways: see TestGatewaysJoinAndLeave in cli/joule, and TestWorld in cli/e2e
+		}
 		if name == "market" {
 			continue // it needs Nomad and hosts: see TestMarket in cli/e2e
 		}

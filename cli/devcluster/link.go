@@ -68,8 +68,8 @@ func newLink(addrs []string, own ...string) (*Link, error) {
 	return l, nil
 }
 
-// path returns the file by which a thread joins the namespace.
-func (l *Link) path() string { return fmt.Sprintf("/proc/self/fd/%d", l.ns.Fd()) }
+// Path returns the file by which a thread of this process joins the namespace.
+func (l *Link) Path() string { return fmt.Sprintf("/proc/self/fd/%d", l.ns.Fd()) }
 
 func (l *Link) close() error {
 	var errs []error
@@ -209,7 +209,7 @@ func (l *Link) dialIn(ctx context.Context, addr string) (conn net.Conn, err erro
 	if err := l.await(ctx, false); err != nil {
 		return nil, err
 	}
-	err = oci.InNetwork(l.path(), func() (err error) {
+	err = oci.InNetwork(l.Path(), func() (err error) {
 		conn, err = net.DialTimeout("tcp", addr, time.Second)
 		return err
 	})

@@ -29,7 +29,7 @@ func TestLinkToAServer(t *testing.T) {
 		}
 	})
 	var echo net.Listener
-	if err := oci.InNetwork(l.path(), func() (err error) { echo, err = net.Listen("tcp", addr); return err }); err != nil {
+	if err := oci.InNetwork(l.Path(), func() (err error) { echo, err = net.Listen("tcp", addr); return err }); err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _ = echo.Close() }()

@@ -73,7 +73,7 @@ func (p *Process) Start() error {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	start := cmd.Start
 	if p.link != nil {
-		start = func() error { return oci.InNetwork(p.link.path(), cmd.Start) }
+		start = func() error { return oci.InNetwork(p.link.Path(), cmd.Start) }
 	}
 	started, done := make(chan error), make(chan struct{})
 	go func() {

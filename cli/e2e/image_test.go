@@ -45,7 +45,7 @@ var testPrograms = sync.OnceValues(func() (string, error) {
 	}
 	const dir = "../../build/e2e/"
 	cmd := exec.Command("go", "build", "-trimpath", "-buildvcs=false", "-ldflags=-s -w", "-o", dir,
-		"./testdata/app", "./testdata/bucket", "./testdata/llm", "./testdata/page", "./testdata/sleep", "./testdata/steps",
+		"./testdata/app", "./testdata/bucket", "./testdata/llm", "./testdata/page", "./testdata/query", "./testdata/sleep", "./testdata/steps",
 		"../../driver/hostd/testdata/escape", "../../tools/pooltorture/beater")
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := cmd.CombinedOutput(); err != nil {

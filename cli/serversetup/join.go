@@ -15,8 +15,10 @@ import (
 type Invitation struct {
 	Server
 	URL    string `json:"url"`
-	CA     string `json:"ca"` // to trust at URL, PEM; "": the system's
-	Secret string `json:"secret"`
+	CA     string `json:"ca"`     // to trust at URL, PEM; "": the system's
+	Secret string `json:"secret"` // "": it invites no server
+
+	Gateway *GatewayInvitation `json:"gateway,omitempty"` // nil: it invites no gateway
 }
 
 // Token returns the invitation as one word.

@@ -189,13 +189,17 @@ func (m *Machine) configure(config provision.Config, files *joulev1.ServerFiles)
 }
 
 // store writes a file into the server's directory. A name that is taken gets a number.
-func (m *Machine) store(name string, content []byte) (path string, err error) {
-	path = filepath.Join(m.filesDir(), name)
+func (m *Machine) store(name string, content []byte) (string, error) {
+	return storeIn(m.filesDir(), name, content)
+}
+
+func storeIn(dir, name string, content []byte) (path string, err error) {
+	path = filepath.Join(dir, name)
 	for n := 2; ; n++ {
 		if err = writeNew(path, content); !errors.Is(err, fs.ErrExist) {
 			return path, err
 		}
-		path = filepath.Join(m.filesDir(), fmt.Sprint(n, "-", name))
+		path = filepath.Join(dir, fmt.Sprint(n, "-", name))
 	}
 }
 

@@ -80,15 +80,19 @@ func (m *Machine) Supervised() bool {
 // Start has systemd run the server, with its Nomad server and gateway, now and at every boot. It returns
 // false without the package or without systemd.
 func (m *Machine) Start(ctx context.Context) (bool, error) {
-	if !m.Supervised() {
-		return false, nil
-	}
 	units := []string{service}
 	if m.RunsNomad {
 		units = append(units, nomadService)
 	}
 	if m.RunsGateway {
 		units = append(units, gatewayService)
+	}
+	return m.enable(ctx, units...)
+}
+
+func (m *Machine) enable(ctx context.Context, units ...string) (bool, error) {
+	if !m.Supervised() {
+		return false, nil
 	}
 	out, err := exec.CommandContext(ctx, "systemctl", append([]string{"enable", "--now", "--quiet"}, units...)...).CombinedOutput()
 	if err != nil {

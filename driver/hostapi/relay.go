@@ -27,6 +27,10 @@ type Gateway struct {
 	Address   string `json:"address"`    // host:port
 	PublicKey []byte `json:"public_key"` // Ed25519; it may be another after each start
 	Name      string `json:"name,omitempty"`
+	Measures  bool   `json:"measures,omitempty"`   // it times hosts' round trips, and tells them how far a private name is
+	TokenName string `json:"token_name,omitempty"` // by which it follows the servers
+	// Revoked marks an entry that has only a TokenName. Relays disconnect from the gateways with that token.
+	Revoked bool `json:"revoked,omitempty"`
 }
 
 // GatewayState is the state of a relay's connections to one gateway.

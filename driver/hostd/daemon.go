@@ -230,6 +230,7 @@ func run(ctx context.Context, cfg Config, r runner, around surroundings, log *sl
 	d.wg.Go(d.keepTraffic)
 	d.wg.Go(func() { d.drainForPauses(key) })
 	d.wg.Go(func() { d.answerChallenges(key) })
+	d.wg.Go(func() { d.proveDistances(key) })
 	d.wg.Go(d.keepAwake)
 	d.wg.Go(func() { d.paycheck.Run(d.ctx, d.sessions) })
 	d.wg.Go(func() { d.outbox.Run(d.ctx, d.sessions) })

@@ -153,6 +153,8 @@ func (cs *callers) call(ctx context.Context, c *caller, name string, task net.Co
 	default:
 		return fmt.Errorf("the task has %d connections to private names already", callsMax)
 	}
+	cs.uplinks.calls.Add(1)
+	defer cs.uplinks.calls.Add(-1)
 	service, err := cs.uplinks.call(ctx, c.Lease, name)
 	if err != nil {
 		return err
@@ -171,7 +173,7 @@ func (cs *callers) failed(c *caller, name string, why error) {
 	}
 }
 
-// call asks each gateway in turn for a connection to a private name, the least busy first.
+// call asks each gateway in turn for a connection to a private name, the one with the shortest path first.
 func (u *uplinks) call(ctx context.Context, lease uint64, name string) (conn net.Conn, err error) {
 	links := u.idlestLinks()
 	for end := time.Now().Add(gatewayWait); len(links) == 0; links = u.idlestLinks() {
@@ -179,7 +181,7 @@ func (u *uplinks) call(ctx context.Context, lease uint64, name string) (conn net
 			return nil, errors.New("its host is connected to no gateway, and private names lead through one")
 		}
 	}
-	for _, l := range links {
+	for _, l := range byPath(ctx, links, lease, name) {
 		if conn, err = l.Call(ctx, lease, name); err == nil {
 			break
 		}

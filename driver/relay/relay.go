@@ -58,6 +58,7 @@ func Run(ctx context.Context, cfg Config, log *slog.Logger) error {
 	r.callers = newCallers(work, r.uplink, r.reportStatus)
 	var wg sync.WaitGroup
 	wg.Go(func() { r.pollLoop(work, stop) })
+	wg.Go(r.uplink.watchGateways)
 	hup := make(chan os.Signal, 1)
 	signal.Notify(hup, unix.SIGHUP)
 	defer signal.Stop(hup)

@@ -9,6 +9,7 @@ import (
 	"net"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/joulecloud/joule/driver/hostapi"
@@ -31,6 +32,7 @@ type uplinks struct {
 	changed func()
 	log     *slog.Logger
 	wg      sync.WaitGroup
+	calls   atomic.Int64 // tasks' connections to private names
 
 	mu       sync.Mutex
 	servers  map[string][]hostapi.Gateway // by the server that named them
@@ -45,12 +47,23 @@ type gateway struct {
 	loops  int  // running connectLoops
 	links  []*link
 	err    error // of the last try; nil while there is a connection
+	pulse  pulse
+
+	revoked bool // the operator has removed it
+}
+
+// disconnect ends the connections with their streams. The caller holds mu.
+func (g *gateway) disconnect() {
+	for _, l := range g.links {
+		go func() { _ = l.Close() }() // removeLink closes it again
+	}
 }
 
 // link is a connection to a gateway.
 type link struct {
 	*tunnel.Uplink
-	idleChecks int // consecutive checks without a stream, once the relay leaves
+	measures   bool // see hostapi.Gateway
+	idleChecks int  // consecutive checks without a stream, once the relay leaves
 }
 
 func newUplinks(ctx context.Context, key ed25519.PrivateKey, serve func(tunnel.Request, net.Conn), changed func(), log *slog.Logger) *uplinks {
@@ -67,13 +80,25 @@ func (u *uplinks) update(servers []hostapi.ServerGateways) {
 	for _, g := range u.gateways {
 		g.listed = false
 	}
+	revoked := map[string]bool{}
 	for _, s := range servers {
 		if !s.Reported {
 			s.Gateways = before[s.Server]
 		}
 		u.servers[s.Server] = s.Gateways
 		for _, target := range s.Gateways {
-			u.ensureConnected(target)
+			if target.Revoked {
+				revoked[target.TokenName] = true
+			} else {
+				u.ensureConnected(target)
+			}
+		}
+	}
+	for _, g := range u.gateways {
+		g.revoked = revoked[g.TokenName]
+		if g.revoked { // even if a server that is behind still lists it
+			g.listed = false
+			g.disconnect()
 		}
 	}
 }
@@ -110,8 +135,11 @@ func (u *uplinks) connectLoop(g *gateway) {
 			continue
 		}
 		pause = dialPauseMin
-		l := &link{Uplink: up}
+		l := &link{Uplink: up, measures: to.Measures}
 		u.addLink(g, l)
+		if to.Measures { // until hostd's next round, the gateway would take this host for a far one
+			u.wg.Go(func() { _, _ = tunnel.Echo(u.ctx, to.Address, to.PublicKey, u.key, tunnel.Nonce{}) })
+		}
 		u.accept(l)
 		u.removeLink(g, l)
 	}
@@ -146,6 +174,9 @@ func (u *uplinks) dialFailed(g *gateway, err error) {
 func (u *uplinks) addLink(g *gateway, l *link) {
 	u.mu.Lock()
 	g.links, g.err = append(g.links, l), nil
+	if g.revoked { // while it was being dialled
+		g.disconnect()
+	}
 	first, leaving, to := len(g.links) == 1, u.leaving, g.Gateway
 	u.mu.Unlock()
 	if leaving {

@@ -34,12 +34,15 @@ func places(in []*joulev1.Place) []standby.Place {
 	return out
 }
 
-func gateways(in []*joulev1.Gateway) []hostapi.Gateway {
-	out := make([]hostapi.Gateway, 0, len(in))
-	for _, g := range in {
+func gateways(in *joulev1.Gateways) []hostapi.Gateway {
+	out := make([]hostapi.Gateway, 0, len(in.GetGateways()))
+	for _, g := range in.GetGateways() {
 		if len(g.GetPublicKey()) == ed25519.PublicKeySize {
-			out = append(out, hostapi.Gateway{Address: g.GetAddress(), PublicKey: g.GetPublicKey(), Name: g.GetName()})
+			out = append(out, hostapi.Gateway{Address: g.GetAddress(), PublicKey: g.GetPublicKey(), Name: g.GetName(), Measures: g.GetMeasures(), TokenName: g.GetTokenName()})
 		}
+	}
+	for _, token := range in.GetRevoked() {
+		out = append(out, hostapi.Gateway{TokenName: token, Revoked: true})
 	}
 	return out
 }

@@ -201,7 +201,7 @@ func (st *stream) take(m *joulev1.SessionDown) (useful bool, err error) {
 		st.s.host.ApplyPlaces(places(m.Places.GetPlaces()))
 		return true, nil
 	case *joulev1.SessionDown_Gateways:
-		st.s.host.Gateways(st.srv.url, gateways(m.Gateways.GetGateways()))
+		st.s.host.Gateways(st.srv.url, gateways(m.Gateways))
 		return true, nil
 	case *joulev1.SessionDown_Challenge, *joulev1.SessionDown_Welcome:
 		return false, fmt.Errorf("%s: sent %T in the middle of the session", st.srv.url, m)

@@ -41,3 +41,10 @@ func (w *world) boundedRemedy() *world {
 	w.fine(lease, ledger.FineHostLost).must(10)
 	return w.do(&ledger.Tick{}).must(2 * minute)
 }
+
+// located goes on with a host whose declared country a round trip refutes.
+func (w *world) located() *world {
+	w.enroll("far-1", "newcomer").must(10)
+	return w.do(&ledger.SetCountry{Host: "far-1", Country: "DE"},
+		&ledger.RecordRoundTrips{Host: "far-1", RoundTrips: []ledger.RoundTrip{{Gateway: "tokyo", Ms: 5}}, Refutes: ledger.Refutation{Country: "DE", Why: "too near"}}).must(10)
+}

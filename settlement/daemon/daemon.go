@@ -74,7 +74,7 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 		return err
 	}
 	sc.Secrets, sc.BucketJobs, sc.JobMetrics = allocs, allocs, metrics.JobsHandler
-	sc.APIKeys, sc.Evidence = allocs, allocs
+	sc.APIKeys, sc.Evidence, sc.ACME = allocs, allocs, allocs
 	sc.EndedRuns = allocs.EndedRuns
 	if sc.SecretsKey, err = cfg.secretsKey(); err != nil {
 		return err
@@ -99,7 +99,8 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 	sc.Vitals = cfg.watchVitals(backups, n.HistoryError)
 	sc.ID, sc.Cluster, sc.TempDir = agent.ID(), agent, cfg.DataDir
 	if cfg.raftTLS() {
-		sc.Provisioner = provision.New(cfg.path, cfg.apiURL(), tlsca.Files{CA: cfg.RaftCAFile, Cert: cfg.RaftCertFile, Key: cfg.RaftKeyFile})
+		provisioner := provision.New(cfg.path, cfg.apiURL(), tlsca.Files{CA: cfg.RaftCAFile, Cert: cfg.RaftCertFile, Key: cfg.RaftKeyFile})
+		sc.Provisioner, sc.GatewayInviter = provisioner, provisioner
 	}
 	p := &parts{node: n, agent: agent, witness: witness.New(), nomad: view, courier: sc.Courier, log: log}
 	p.directory = services.New(n, p.witness, allocs, log)

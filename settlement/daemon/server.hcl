@@ -199,7 +199,7 @@ limits {
 #   gossip_key_file = "/etc/joule/server/nomad-gossip.key"   # only passed on to servers that join
 # }
 
-# The gateway that `joule server restore` sets up. The server only keeps this block in its backups.
+# The gateway that `joule server restore` sets up, and the default settings of invited gateways.
 # first_gateway {
 #   domain     = "run.example.com"
 #   acme_email = "ops@example.com"

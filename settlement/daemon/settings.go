@@ -11,8 +11,8 @@ import (
 	"github.com/joulecloud/joule/settlement/provision"
 )
 
-// FirstGatewayConfig is the first_gateway block of server.hcl. The server only keeps it in its backups, so
-// that `joule server restore` can set the gateway up again.
+// FirstGatewayConfig is the first_gateway block of server.hcl. `joule server restore` sets a gateway up by it,
+// and so does an invitation that names no other settings.
 type FirstGatewayConfig struct {
 	Domain    string `hcl:"domain"`
 	ACMEEmail string `hcl:"acme_email,optional"`

@@ -34,6 +34,8 @@ type instance struct {
 	slot  uint32
 	host  ed25519.PublicKey
 
+	measurer measurer // nil: no distance is known
+
 	slotCtx    context.Context // cancelled when it loses its slot
 	cancelSlot context.CancelCauseFunc
 
@@ -73,6 +75,7 @@ var (
 
 func newInstance(t Tunnels, s *joulev1.ServiceSlot) *instance {
 	in := &instance{lease: s.LeaseId, epoch: s.Epoch, slot: s.Slot, host: s.HostKey, state: s.State, surplus: s.Resting}
+	in.measurer, _ = t.(measurer)
 	in.slotCtx, in.cancelSlot = context.WithCancelCause(context.Background())
 	in.suspectCtx, in.suspect = context.WithCancelCause(in.slotCtx)
 	dial := func(ctx context.Context, _, _ string) (_ net.Conn, err error) {
@@ -107,6 +110,11 @@ func newInstance(t Tunnels, s *joulev1.ServiceSlot) *instance {
 	in.http2.Protocols.SetUnencryptedHTTP2(true)
 	in.versions.http1, in.versions.http2 = newVersionProbe(greetHTTP1), newVersionProbe(greetHTTP2)
 	return in
+}
+
+// serves reports whether the task gets new requests; mu of its service is held.
+func (in *instance) serves() bool {
+	return in.state == joulev1.SlotState_SLOT_STATE_RUNNING && !in.surplus && !in.draining
 }
 
 // abort cancels the task's requests and closes its connections.

@@ -96,6 +96,9 @@ func (s *Streams) answerCall(call tunnel.Call) {
 		group, job, _ := strings.Cut(strings.TrimSuffix(call.Name, ".internal"), ".")
 		_ = call.Refuse(tunnel.NoService, fmt.Sprintf("namespace %q has no job %q with a service in group %q; other customers' services can't be reached", caller.Namespace, job, group))
 		return
+	case call.AsksDistance:
+		svc.tellDistance(&call)
+		return
 	}
 	b, err := s.connect(svc, caller.Namespace)
 	if err != nil {

@@ -6,8 +6,6 @@ import (
 	"errors"
 	"slices"
 	"time"
-
-	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 )
 
 // claim is what a request needs of a task.
@@ -55,8 +53,19 @@ func (s *service) deadline(began time.Time) time.Time {
 	return began.Add(max(busy, min(start, max(s.drainedAt.Sub(began), 0)+placeWait)))
 }
 
-// pick returns the least busy task that has room for a claim; nil: none has. One that is
-// preferred comes first. mu is held.
+// takes reports whether a task may get a claim and has room for it; mu is held.
+func (s *service) takes(in *instance, now time.Time, c claim) bool {
+	if !in.serves() || in.inFlight >= int(s.spec.MaxConcurrency) || in.backoffUntil.After(now) {
+		return false
+	}
+	if c.upgrade && s.spec.MaxWebsockets != 0 && in.upgrades >= int(s.spec.MaxWebsockets) {
+		return false
+	}
+	return c.allows(in.lease) && (in.lease != c.avoid || !s.othersRun(&c.routing))
+}
+
+// pick returns a task for a claim (rule W2); nil: none has room. One that is preferred comes first, and
+// otherwise the least busy. Farther tasks count only once the nearer ones are busy. mu is held.
 func (s *service) pick(now time.Time, c claim) *instance {
 	busy := func(in *instance) int {
 		if c.upgrade {
@@ -65,20 +74,18 @@ func (s *service) pick(now time.Time, c claim) *instance {
 		return in.inFlight
 	}
 	var best *instance
+	nearest := s.nearestIdle(now, c)
 	s.roundRobin++
 	for i := range s.instances {
 		in := s.instances[(i+s.roundRobin)%len(s.instances)]
-		if in.state != joulev1.SlotState_SLOT_STATE_RUNNING || in.surplus || in.draining || in.inFlight >= int(s.spec.MaxConcurrency) || in.backoffUntil.After(now) {
-			continue
-		}
-		if c.upgrade && s.spec.MaxWebsockets != 0 && in.upgrades >= int(s.spec.MaxWebsockets) {
-			continue
-		}
-		if !c.allows(in.lease) || in.lease == c.avoid && s.othersRun(&c.routing) {
+		if !s.takes(in, now, c) {
 			continue
 		}
 		if in.lease == c.prefer {
 			return in
+		}
+		if nearest != nil && in != nearest && in.roundTrip() > nearest.roundTrip()+equallyNear {
+			continue
 		}
 		if best == nil || busy(in) < busy(best) {
 			best = in

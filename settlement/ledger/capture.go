@@ -58,6 +58,7 @@ func (l *Ledger) Capture() *Capture {
 		gpuOffers:   slices.Clone(l.gpuOffers),
 		receivers:   slices.Clone(l.receivers),
 		hostRecords: slices.Clone(l.hostRecords),
+		locations:   slices.Clone(l.locations),
 		earnedStake: l.earnedStake,
 		invoices:    invoices{rows: l.invoices.rows.capture()},
 		recoveries:  l.recoveries,

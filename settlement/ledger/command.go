@@ -140,9 +140,12 @@ const (
 	KindOpenCappedLease CommandKind = 111 // an OpenLease with a cap
 	KindReportLease     CommandKind = 112
 
+	KindRecordRoundTrips CommandKind = 113
+	KindSetCountry       CommandKind = 114
+
 	// KindLast is the highest kind that this version knows; a new command takes the next.
 	// Each extra dimension has three kinds, which dimension.Table names.
-	KindLast = max(KindReportLease, dimension.LastKind)
+	KindLast = max(KindSetCountry, dimension.LastKind)
 )
 
 // OfUsage says whether commands of the kind are usage batches.
@@ -359,5 +362,9 @@ func descriptions() [KindLast + 1]describer {
 		KindOpenCappedLease: variant{KindOpenLease, func() Command { return &OpenLease{Cap: 1} }},
 		KindReportLease: command[ReportLease]{apply: (*Ledger).reportLease, needs: needsNothing, givers: []Role{RoleCustomer},
 			words: `report lease L{{.Lease}} of {{.Customer}}: {{quote .Why}}`},
+
+		KindRecordRoundTrips: command[RecordRoundTrips]{apply: (*Ledger).recordRoundTrips, brief: true, needs: needsNothing},
+		KindSetCountry: command[SetCountry]{apply: (*Ledger).setCountry, needs: needsNothing, givers: []Role{RoleSupplier},
+			words: `declare host {{.Host}} to be in {{or .Country "no country"}}{{if .Overrule}}, overruling its refutations{{end}}`},
 	}
 }

@@ -49,6 +49,7 @@ func (l *Ledger) cloneSmallTables() {
 	l.due, l.restrictions, l.web.rows = slices.Clone(l.due), slices.Clone(l.restrictions), slices.Clone(l.web.rows)
 	l.addresses, l.claimed, l.started = slices.Clone(l.addresses), slices.Clone(l.claimed), slices.Clone(l.started)
 	l.gpuOffers, l.receivers = slices.Clone(l.gpuOffers), slices.Clone(l.receivers)
+	l.locations = slices.Clone(l.locations)
 	l.hostRecords, l.recalled = slices.Clone(l.hostRecords), slices.Clone(l.recalled)
 	l.earningsHolds = slices.Clone(l.earningsHolds)
 

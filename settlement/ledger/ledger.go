@@ -106,6 +106,7 @@ type Ledger struct {
 	gpuOffers    sparse[GPUOffer]
 	receivers    sparse[Receiver]
 	hostRecords  sparse[HostRecord]
+	locations    sparse[Location]
 	earnedStake  EarnedStake
 	restrictions []RestrictPayouts // sorted by customer, then reference
 

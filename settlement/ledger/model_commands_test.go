@@ -103,6 +103,8 @@ func (w *twins) parties() commands {
 		&ledger.RecordFault{Host: w.party(), Weight: 100, Why: "w", Outage: w.IntN(2) == 0},
 		&ledger.RecordMeasurement{Host: w.party(), Speed: 900, GPUs: []ledger.GPUCard{{Model: "A100", MemoryMiB: 1024}}},
 		&ledger.DiscardMeasurement{Host: w.party()},
+		&ledger.RecordRoundTrips{Host: w.party(), RoundTrips: []ledger.RoundTrip{{Gateway: "g1", Ms: 15}}, Refutes: choose(w, ledger.Refutation{}, ledger.Refutation{Country: "DE", Why: "w"})},
+		&ledger.SetCountry{Host: w.party(), Country: choose(w, "", "DE", "FR"), Overrule: w.IntN(4) == 0},
 		&ledger.SetQuarantine{Host: w.party(), State: ledger.Quarantine(w.IntN(3))}}
 }
 

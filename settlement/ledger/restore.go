@@ -111,6 +111,9 @@ func FromState(st *State) (*Ledger, error) {
 	if err := l.hostRecords.restore("host record", st.HostRecords, l.hosts.len(), l.checkHostRecord); err != nil {
 		return nil, err
 	}
+	if err := l.locations.restore("location", st.Locations, l.hosts.len(), l.checkLocation); err != nil {
+		return nil, err
+	}
 	if err := l.restoreRestrictions(st.Restrictions); err != nil {
 		return nil, err
 	}

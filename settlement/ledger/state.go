@@ -88,6 +88,8 @@ type State struct {
 	HoldsEarnings bool // see SecondRevision
 	EarningsHolds []EarningsHold
 
+	Locations []Location
+
 	// All below is empty before the first Forget.
 	Forgetting   Forgetting
 	Gone         Gone
@@ -296,6 +298,7 @@ func (l *Ledger) State() *State {
 	st.GPUOffers = append(st.GPUOffers, l.gpuOffers...)
 	st.Receivers = append(st.Receivers, l.receivers...)
 	st.HostRecords = append(st.HostRecords, l.hostRecords...)
+	st.Locations = append(st.Locations, l.locations...)
 	st.EarnedStake = l.earnedStake
 	st.RevisedTwice, st.SharedKeyOrders = l.revisedTwice, l.orders.shared
 	st.Amended, st.HoldsEarnings = l.amended, l.holdsEarnings

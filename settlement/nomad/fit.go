@@ -22,6 +22,7 @@ type Need struct {
 
 	Program          string // see ProgramOf
 	Cap              PriceCap
+	Location         Location
 	SpreadsSuppliers bool // the group asks for an even spread over suppliers
 
 	tasks       []taskNeed
@@ -77,9 +78,13 @@ func NeedOf(job *api.Job, g *api.TaskGroup) (*Need, error) {
 	if err != nil {
 		return nil, err
 	}
+	location, err := LocationOf(job.Meta)
+	if err != nil {
+		return nil, err
+	}
 	count := min(max(valueOr(g.Count, 1), 1), 1<<20) // one that sleeps is priced awake
 	n := &Need{Group: valueOr(g.Name, ""), Active: count, MaxCount: max(count, int(valueOr(valueOr(g.Scaling, api.ScalingPolicy{}).Max, 0))),
-		datacenters: job.Datacenters, distinct: map[string]int{}, Cap: limit, Program: ProgramOf(job)}
+		datacenters: job.Datacenters, distinct: map[string]int{}, Cap: limit, Location: location, Program: ProgramOf(job)}
 	for _, s := range present(slices.Concat(job.Spreads, g.Spreads)) {
 		n.SpreadsSuppliers = n.SpreadsSuppliers || s.Attribute == supplierTarget && len(s.SpreadTarget) == 0
 	}

@@ -50,6 +50,8 @@ func adviceFor(m *api.AllocationMetric) string {
 		return `Check the job's datacenters and node_pool: datacenters = ["*"] means any. If they are right, it starts as soon as a host there takes work.`
 	case len(m.QuotaExhausted) > 0:
 		return "Stop another job, or ask the operator for a larger quota."
+	case slices.ContainsFunc(reasons, func(why string) bool { return strings.Contains(why, locatedMark) }):
+		return "It waits for a host in its location. `joule market` shows each gateway's hosts; a higher --within allows farther ones."
 	case len(m.DimensionExhausted) > 0, slices.ContainsFunc(reasons, isAboutPrice):
 		return ""
 	case slices.ContainsFunc(reasons, isAboutConsulOrVault):
@@ -80,6 +82,8 @@ func describeExclusion(why string) string {
 	switch {
 	case why == missingDrivers:
 		return "can't take work of joule's now (joule host list says why)"
+	case strings.Contains(why, locatedMark):
+		return "outside the job's location (--near, --country), too expensive, or full"
 	case strings.Contains(why, cappedMark):
 		return "more expensive than the job's price cap (--max-hourly), or full"
 	case strings.Contains(why, shortlistMark):

@@ -67,6 +67,8 @@ type Task struct {
 	Secrets []string // that the job names
 
 	Constraints []api.Constraint // on the driver's attributes; see UnmetConstraint
+	Location    Location
+	Shortlisted []string // hosts; nil unless the job has a Location
 
 	Slots uint16 // that the group's pool is to have; 0: the job asks for none
 	Count int    // of the group
@@ -218,6 +220,12 @@ func describe(alloc *api.Allocation, node *api.Node, task string) (*Task, error)
 	t.Demand = demandOf(groupOf(alloc.Job, alloc.TaskGroup), spec)
 	if t.Cap, err = PriceCapOf(alloc.Job); err != nil {
 		return nil, fmt.Errorf("%w: job %q: %w", ErrBadTerms, alloc.JobID, err)
+	}
+	if t.Location, err = LocationOf(alloc.Job.Meta); err != nil {
+		return nil, fmt.Errorf("%w: job %q: %w", ErrBadTerms, alloc.JobID, err)
+	}
+	if s := ShortlistOf(groupOf(alloc.Job, alloc.TaskGroup)); s != nil && s.Located {
+		t.Shortlisted = s.Hosts
 	}
 	t.LooseCap = alloc.Job.Meta[StrictCapMeta] != "true"
 	if err := t.readTerms(spec.Config); err != nil {

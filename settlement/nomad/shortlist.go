@@ -14,6 +14,7 @@ const (
 	markerPrefix  = "joule:"
 	shortlistMark = markerPrefix + "shortlist"
 	cappedMark    = markerPrefix + "capped"
+	locatedMark   = markerPrefix + "located"
 	avoidPrefix   = "!"
 )
 
@@ -25,6 +26,7 @@ type Shortlist struct {
 	Hosts   []string
 	Avoided []string // hosts on which a task of the group couldn't start
 	Capped  bool     // the job's price cap rules out hosts that have room
+	Located bool     // the hosts are in the job's Location
 }
 
 // Constraint returns the shortlist as Nomad takes it.
@@ -32,6 +34,9 @@ func (s *Shortlist) Constraint() *api.Constraint {
 	entries := []string{shortlistMark}
 	if s.Capped {
 		entries = append(entries, cappedMark)
+	}
+	if s.Located {
+		entries = append(entries, locatedMark)
 	}
 	entries = append(entries, slices.Sorted(slices.Values(s.Hosts))...)
 	for _, host := range s.Avoided {
@@ -51,6 +56,7 @@ func ShortlistOf(group *api.TaskGroup) *Shortlist {
 			switch {
 			case IsPlacement(entry):
 				s.Capped = s.Capped || entry == cappedMark
+				s.Located = s.Located || entry == locatedMark
 			case strings.HasPrefix(entry, avoidPrefix):
 				s.Avoided = append(s.Avoided, strings.TrimPrefix(entry, avoidPrefix))
 			default:

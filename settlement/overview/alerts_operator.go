@@ -32,6 +32,7 @@ func (o *Overview) OperatorAlerts(ctx context.Context) (*joulev1.ListAlertsRespo
 	o.slowHostAlerts(&a)
 	o.machineAlerts(&a)
 	o.gatewayAlert(&a)
+	gateways := o.lostGatewayAlerts(&a)
 	if o.src.TenantAlerts != nil {
 		a.list = append(a.list, o.src.TenantAlerts()...)
 	}
@@ -50,7 +51,7 @@ func (o *Overview) OperatorAlerts(ctx context.Context) (*joulev1.ListAlertsRespo
 		unplacedAlerts(&a, waits)
 		o.directHostsAlert(ctx, &a)
 	}
-	return a.response(servers, hosts), ctx.Err()
+	return a.response(servers, hosts, gateways), ctx.Err()
 }
 
 // silenceAlerts adds the silent hosts, and returns a summary of all.

@@ -41,7 +41,11 @@ func (o *Overview) Estimate(ctx context.Context, needs []*nomad.Need) (*joulev1.
 		for _, why := range slices.Sorted(maps.Keys(ranked.RuledOut)) {
 			g.RuledOut = append(g.RuledOut, count(ranked.RuledOut[why], "host", "hosts")+" "+why)
 		}
-		g.Ranking = bestCosts(ranked.Quotes)
+		g.Ranking, g.Located = bestCosts(ranked.Quotes, need.Location.Near), !need.Location.Anywhere()
+		g.Gateways, err = o.nearness(need, ranked, nodes)
+		if err != nil {
+			return nil, err
+		}
 		if err := o.addDefaultCap(g, need, ranked, nodes); err != nil {
 			return nil, err
 		}

@@ -51,6 +51,10 @@ func sampleTask(cores, memoryMiB int, gpuPattern string) *nomad.Need {
 
 // Market returns what is on offer, and how a supplier's hosts stand.
 func (o *Overview) Market(ctx context.Context, r *joulev1.GetMarketRequest) (*joulev1.GetMarketResponse, error) {
+	location, err := nomad.ParseLocation(r.Near, r.Within, r.Country)
+	if err != nil {
+		return nil, &ledger.Error{Code: ledger.CodeInvalid, Msg: err.Error()}
+	}
 	byHost, err := o.askNodes()(ctx)
 	if err != nil {
 		return nil, errRoomUnknown
@@ -61,11 +65,17 @@ func (o *Overview) Market(ctx context.Context, r *joulev1.GetMarketRequest) (*jo
 	} else if r.GpuModel != "" {
 		pattern = `(?i)\b` + regexp.QuoteMeta(r.GpuModel) + `\b`
 	}
-	best, err := o.ranker().Rank(sampleTask(int(cmp.Or(r.Cores, 1)), int(cmp.Or(r.MemoryMib, 1024)), pattern), slices.Collect(maps.Values(byHost)), "")
+	need, nodes := sampleTask(int(cmp.Or(r.Cores, 1)), int(cmp.Or(r.MemoryMib, 1024)), pattern), slices.Collect(maps.Values(byHost))
+	need.Location = location
+	best, err := o.ranker().Rank(need, nodes, "")
 	if err != nil {
 		return nil, err
 	}
-	out := &joulev1.GetMarketResponse{Ranking: bestCosts(best.Quotes)}
+	out := &joulev1.GetMarketResponse{Ranking: bestCosts(best.Quotes, location.Near)}
+	out.Gateways, err = o.nearness(need, best, nodes)
+	if err != nil {
+		return nil, err
+	}
 	segments, err := o.segments(byHost)
 	if err != nil {
 		return nil, err
@@ -138,9 +148,12 @@ func (o *Overview) offerOf(model string, quotes []*market.Quote, byHost map[stri
 
 func wholeNUSD(nusd float64) int64 { return int64(min(math.Round(nusd), 1<<62)) }
 
-func bestCosts(quotes []*market.Quote) (costs []*joulev1.HostCost) {
+// bestCosts gives the round trips to a gateway, unless that is "".
+func bestCosts(quotes []*market.Quote, gateway string) (costs []*joulev1.HostCost) {
 	for i, q := range quotes[:min(len(quotes), rankingRows)] {
-		costs = append(costs, hostCost(i+1, q))
+		cost := hostCost(i+1, q)
+		cost.RoundTripMs, _ = q.Location.RoundTripMs(gateway)
+		costs = append(costs, cost)
 	}
 	return costs
 }

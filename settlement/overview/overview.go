@@ -87,6 +87,8 @@ type Sources struct {
 	GroupOf  func(stored string) string                                      // a lease's group as its job names it
 	Owed     func(context.Context) (map[ledger.AccountID]ledger.NUSD, error) // to suppliers, by their accounts
 
+	GatewayStatuses func() []*joulev1.GatewayStatus // may be nil
+
 	PastJob func(context.Context, ledger.CustomerID, string) (ledger.Job, error) // sums up a job that the ledger has forgotten; may be nil
 
 	EndedRuns func(ctx context.Context, namespace string) ([]nomad.EndedRun, error) // may be nil

@@ -12,6 +12,7 @@ import (
 
 // Gateway is how users reach a connected gateway.
 type Gateway struct {
+	Name      string
 	Domain    string
 	PlainHTTP bool
 	ACME      bool   // it gets a certificate for each service's address

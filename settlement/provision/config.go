@@ -125,8 +125,10 @@ func (c Config) SetList(key string, values []string) {
 }
 
 // Pack removes the server's own keys, and returns the rest with the files that it names.
-func (c Config) Pack() (*joulev1.ServerFiles, error) {
-	for _, key := range ownKeys {
+func (c Config) Pack() (*joulev1.ServerFiles, error) { return c.packWithout(ownKeys) }
+
+func (c Config) packWithout(keys []string) (*joulev1.ServerFiles, error) {
+	for _, key := range keys {
 		c.file.Body().RemoveAttribute(key)
 	}
 	out := &joulev1.ServerFiles{Config: c.Bytes(), Files: map[string][]byte{}}

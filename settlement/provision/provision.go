@@ -1,13 +1,10 @@
-// Package provision is a running server's part in setting up servers: it passes its configuration
+// Package provision is a running server's part in setting up servers and gateways: it passes its configuration
 // on to those that were invited, and installs its renewed certificate. It also packs the settings for backups.
 package provision
 
 import (
-	"crypto/rand"
-	"crypto/sha256"
 	"encoding/pem"
 	"fmt"
-	"sync"
 	"time"
 
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
@@ -15,23 +12,18 @@ import (
 	"github.com/joulecloud/joule/settlement/tlsca"
 )
 
-const (
-	invitationLife = time.Hour
-	invitationsMax = 32
-)
-
 // Provisioner is safe for concurrent use.
 type Provisioner struct {
 	configPath, url string
 	tls             tlsca.Files
 
-	mu          sync.Mutex
-	invitations map[[sha256.Size]byte]*joulev1.ServerFiles // by their secret's hash; in memory only, since they have keys
+	servers  invitations[joulev1.ServerFiles]
+	gateways invitations[joulev1.GatewayFiles]
 }
 
 // New returns the provisioner of the server with this configuration file, API address and Raft certificate.
 func New(configPath, url string, tls tlsca.Files) *Provisioner {
-	return &Provisioner{configPath: configPath, url: url, tls: tls, invitations: map[[sha256.Size]byte]*joulev1.ServerFiles{}}
+	return &Provisioner{configPath: configPath, url: url, tls: tls}
 }
 
 // Invite packs a new server's files. They include Nomad's token, so an operator's token isn't
@@ -49,24 +41,12 @@ func (p *Provisioner) Invite(r *joulev1.InviteServerRequest) (*joulev1.InviteSer
 		return nil, err
 	}
 	files.CertPem, files.KeyPem = r.CertPem, r.KeyPem
-	secret := rand.Text()
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if len(p.invitations) >= invitationsMax {
-		return nil, fmt.Errorf("%d invitations are open here: each ends after an hour", invitationsMax)
-	}
-	p.invitations[sha256.Sum256([]byte(secret))] = files
-	time.AfterFunc(invitationLife, func() { p.Take(secret) })
-	return &joulev1.InviteServerResponse{Secret: secret, Url: p.url, ExpiresUnixMs: time.Now().Add(invitationLife).UnixMilli()}, nil
+	return p.servers.add(files, p.url)
 }
 
 // Take ends an invitation and returns its files; nil if there is none with this secret.
 func (p *Provisioner) Take(secret string) *joulev1.ServerFiles {
-	hash := sha256.Sum256([]byte(secret))
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	defer delete(p.invitations, hash)
-	return p.invitations[hash]
+	return p.servers.take(secret)
 }
 
 // Certificate returns this server's certificate, without a key that may be in the same file.

@@ -87,6 +87,7 @@ var rules = withCommandRules(map[string]rule{
 
 	settlementPrefix + "ListAccounts": {reads: true, cashier: anyone, customer: ownAccounts, supplier: ownAccounts},
 	settlementPrefix + "GetCapacity":  {reads: true},
+	settlementPrefix + "ListGateways": {reads: true},
 	settlementPrefix + "GetCustomer":  {reads: true, cashier: anyone, customer: own(func(r *joulev1.GetCustomerRequest) *string { return &r.Customer })},
 	settlementPrefix + "ListHosts":    {reads: true, customer: anyone, supplier: own(func(r *joulev1.ListHostsRequest) *string { return &r.Supplier })},
 	settlementPrefix + "ListLeases": {reads: true, customer: own(func(r *joulev1.ListLeasesRequest) *string { return &r.Customer }),
@@ -143,15 +144,18 @@ var rules = withCommandRules(map[string]rule{
 	joulev1connect.OperatorServiceListPeersProcedure:    {reads: true},
 	joulev1connect.OperatorServiceSaveSnapshotProcedure: {reads: true},
 
-	joulev1connect.OperatorServiceGetCertificateProcedure:         {reads: true},
-	joulev1connect.OperatorServiceAcceptServerInvitationProcedure: {invited: true},
+	joulev1connect.OperatorServiceGetCertificateProcedure:          {reads: true},
+	joulev1connect.OperatorServiceAcceptServerInvitationProcedure:  {invited: true},
+	joulev1connect.OperatorServiceAcceptGatewayInvitationProcedure: {invited: true},
 
 	joulev1connect.ReceiptServiceGetLogProcedure:          {reads: true, people: true},
 	joulev1connect.ReceiptServiceGetHostReceiptsProcedure: {host: true},
 	joulev1connect.ReceiptServiceGetReceiptsProcedure: {reads: true, customer: own(func(r *joulev1.GetReceiptsRequest) *string { return &r.Customer }),
 		supplier: own(func(r *joulev1.GetReceiptsRequest) *string { return &r.Supplier })},
 
-	joulev1connect.GatewayServiceFollowProcedure: {gateway: true},
+	joulev1connect.GatewayServiceFollowProcedure:       {gateway: true},
+	joulev1connect.GatewayServiceGetAcmeEntryProcedure: {gateway: true},
+	joulev1connect.GatewayServicePutAcmeEntryProcedure: {gateway: true},
 
 	joulev1connect.JoinServiceJoinHostProcedure:       {invited: true},
 	joulev1connect.JoinServiceGetHostStateProcedure:   {host: true},
@@ -160,6 +164,7 @@ var rules = withCommandRules(map[string]rule{
 	joulev1connect.JoinServiceGetTestTaskProcedure:    {host: true},
 	joulev1connect.JoinServiceVacateHostProcedure:     {host: true},
 	joulev1connect.JoinServiceChallengeProcedure:      {host: true},
+	joulev1connect.JoinServiceLocateProcedure:         {host: true},
 	joulev1connect.JoinServiceLeaveClusterProcedure:   {host: true},
 
 	joulev1connect.HostServiceOpenLeaseProcedure:  {host: true},

@@ -112,7 +112,7 @@ func TestEveryProcedureAndRole(t *testing.T) {
 	f := start(t)
 	f.world()
 	tokens := f.withTokens()
-	who := map[string]string{"ConfirmRecovery": "", "EstimateJob": "auditor customer", "GetMarket": "auditor cashier customer supplier", "RemoveSecret": "customer", "CreateApiKey": "customer", "RevokeApiKey": "customer", "ListApiKeys": "auditor customer", "IssueInvoice": "", "CancelInvoice": "", "ReportCashier": "cashier", "InviteServer": "", "InstallCertificate": "", "GetCertificate": "auditor", "RemovePeer": "", "MoveSlot": "customer", "TestReceiver": "customer supplier", "ApproveOrder": "", "RefuseOrder": ""} // see unlisted
+	who := map[string]string{"ConfirmRecovery": "", "EstimateJob": "auditor customer", "GetMarket": "auditor cashier customer supplier", "RemoveSecret": "customer", "CreateApiKey": "customer", "RevokeApiKey": "customer", "ListApiKeys": "auditor customer", "IssueInvoice": "", "CancelInvoice": "", "ReportCashier": "cashier", "InviteServer": "", "InviteGateway": "", "GetAcmeEntry": "gateway", "PutAcmeEntry": "gateway", "InstallCertificate": "", "GetCertificate": "auditor", "RemovePeer": "", "MoveSlot": "customer", "TestReceiver": "customer supplier", "ApproveOrder": "", "RefuseOrder": ""} // see unlisted
 	for _, g := range f.good() {
 		who[g.name[strings.IndexByte(g.name, '/')+1:]] = g.who
 	}
@@ -121,8 +121,8 @@ func TestEveryProcedureAndRole(t *testing.T) {
 		if m.Parent().Name() == "HostService" {
 			continue // hosts sign their requests: see TestHostsNeedNoToken
 		}
-		if name == "AcceptServerInvitation" {
-			continue // it takes no token: see TestInvitations in package provision
+		if name == "AcceptServerInvitation" || name == "AcceptGatewayInvitation" {
+			continue // they take no token: see TestInvitations in package provision, and TestGatewaysJoinAndLeave in cli/joule
 		}
 		if m.IsStreamingClient() || m.IsStreamingServer() {
 			if name != "SaveSnapshot" && name != "RestoreSnapshot" && name != "Follow" {

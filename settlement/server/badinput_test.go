@@ -84,6 +84,7 @@ func (f *fixture) good() []goodRequest {
 		{"SetStakePolicy", &joulev1.SetStakePolicyRequest{Key: "g18", Policy: &joulev1.StakePolicy{BasePerHostNj: 1000, FactorPpm: 1_000_000, UnbondMs: 86_400_000}}, ""},
 		{"Bond", &joulev1.BondRequest{Key: "g19", Supplier: "lab", AmountNj: 100, From: "earnings"}, "cashier supplier"},
 		{"BuyStake", &joulev1.BuyStakeRequest{Key: "g28", Supplier: "lab", PaidNusd: 1_000_000, Ref: "pay"}, "cashier"},
+		{"SetCountry", &joulev1.SetCountryRequest{Key: "de", Host: "h3", Country: "DE"}, "supplier"},
 		{"RetireHost", &joulev1.RetireHostRequest{Key: "g29", Host: "h3"}, "supplier"},
 		{"Unbond", &joulev1.UnbondRequest{Key: "g20", Supplier: "lab", AmountNj: 10}, "supplier"},
 		{"SetFineSchedule", &joulev1.SetFineScheduleRequest{Key: "g21", Schedule: &joulev1.FineSchedule{AppealMs: 3_600_000, RepeatMs: 3_600_000, DayCapPpm: 1_000_000,
@@ -122,6 +123,7 @@ func (f *fixture) good() []goodRequest {
 		{"DrainHost", &joulev1.DrainHostRequest{Host: "h1"}, "supplier"},
 		{"ListPools", &joulev1.ListPoolsRequest{}, "auditor customer"},
 		{"ListServices", &joulev1.ListServicesRequest{}, "auditor customer"},
+		{"ListGateways", &joulev1.ListGatewaysRequest{}, "auditor"},
 		{"GetPool", &joulev1.GetPoolRequest{Job: "service"}, "auditor customer"},
 		{"GrantAccess", &joulev1.GrantAccessRequest{Key: "g50", Name: "eve", Role: "auditor", Credentials: &joulev1.Credentials{TokenSha256: bytes.Repeat([]byte{1}, 32)}}, ""},
 		{"RotateAccess", &joulev1.RotateAccessRequest{Key: "g51", Name: "eve", Credentials: &joulev1.Credentials{TokenSha256: bytes.Repeat([]byte{2}, 32)}}, "auditor cashier customer supplier gateway"},
@@ -331,8 +333,8 @@ func TestBadInputToEveryProcedure(t *testing.T) {
 
 // Certificates need an authority (see package provision). A test message is sent at every call.
 // An estimate and the market need Nomad, and a secret is removed only once (see TestCustomersDay). API keys are in Nomad (see TestModelServing).
-// A confirmation needs a recovery (see tools/servertorture).
-var unlisted = []string{"ConfirmRecovery", "EstimateJob", "GetMarket", "RemoveSecret", "CreateApiKey", "RevokeApiKey", "ListApiKeys", "TestReceiver", "IssueInvoice", "CancelInvoice", "ReportCashier", "InviteServer", "AcceptServerInvitation", "GetCertificate", "InstallCertificate", "RemovePeer", "MoveSlot", "ApproveOrder", "RefuseOrder"}
+// The gateways' ACME entries are in Nomad too (see TestWorld). A confirmation needs a recovery (see tools/servertorture).
+var unlisted = []string{"ConfirmRecovery", "EstimateJob", "GetMarket", "RemoveSecret", "CreateApiKey", "RevokeApiKey", "ListApiKeys", "TestReceiver", "IssueInvoice", "CancelInvoice", "ReportCashier", "InviteServer", "AcceptServerInvitation", "InviteGateway", "AcceptGatewayInvitation", "GetAcmeEntry", "PutAcmeEntry", "GetCertificate", "InstallCertificate", "RemovePeer", "MoveSlot", "ApproveOrder", "RefuseOrder"}
 
 // harmless are fields that may well have the value that hostile gives them.
 var harmless = []string{
@@ -340,7 +342,7 @@ var harmless = []string{
 	`GrantAccess subject "" of 0 bytes`, "GrantAccess credentials.expires_unix_ms 9223372036854775807", "RotateAccess credentials.expires_unix_ms 9223372036854775807",
 	"SetOffer gpu_prices absent", `SetPayoutAddress to "" of 0 bytes`, "SetPayoutAddress auto_from_nj 9223372036854775807", `RequestWithdrawal to "" of 0 bytes`,
 	`AddReceiver customer "" of 0 bytes`, `AddReceiver supplier "" of 0 bytes`,
-	"ReportLease evidence absent",
+	"ReportLease evidence absent", `SetCountry country "" of 0 bytes`,
 	"SetBounds bounds.rate_ppm max", "SetApprovals policy.above_nusd 9223372036854775807",
 	"SetRate nusd_per_joule 9223372036854775807", "SetStakePolicy policy.factor_ppm max", `CorrectDeposit to_customer "" of 0 bytes`,
 	`CloseCustomer joule_to "" of 0 bytes`, `Bond ref "" of 0 bytes`, `StartWebSession browser "" of 0 bytes`, `IssueFine case.supplier "" of 0 bytes`,

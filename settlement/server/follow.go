@@ -72,6 +72,10 @@ func (s *gatewayServer) follow(ctx context.Context, st *followStream) error {
 	if err != nil {
 		return err
 	}
+	hello, err = withTokenName(hello, callerOf(ctx).id)
+	if err != nil {
+		return err
+	}
 	g, end, err := s.gateways.add(hello)
 	if err != nil {
 		return err
@@ -140,7 +144,7 @@ func (s *gatewayServer) streamServices(ctx context.Context, st *followStream, g 
 				s.gateways.recordLoads(g, m.GetLoads().GetLoads())
 			case <-alive.C:
 				_ = s.node.ReadHere(s.callers.dropEnded) // fails only while the node starts or stops
-				if c := callerOf(ctx); c.byLedger {
+				if c := callerOf(ctx); c.byLedger || g.TokenName != "" {
 					if err := s.resolve(c).refused; err != nil { // its access has ended since it connected
 						return err
 					}

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/joulecloud/joule/internal/geo"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/overview"
@@ -31,8 +32,10 @@ const (
 type gateways struct {
 	mu           sync.Mutex
 	known        map[string]*gateway // by public key
-	version      uint64              // of the list for hosts; 0: there is none yet
-	ready        time.Time           // when hosts are told at the earliest
+	seen         map[string]*gateway // the last one of each name that had a token of its own
+	tokens       gatewayTokens
+	version      uint64    // of the list for hosts; 0: there is none yet
+	ready        time.Time // when hosts are told at the earliest
 	changedPools map[ledger.PoolID]struct{}
 	news         chan struct{} // see Demands
 }
@@ -41,6 +44,8 @@ type gateways struct {
 type gateway struct {
 	*joulev1.Gateway
 	domain       string
+	release      string
+	at           *geo.Point // nil: not known
 	checksKeys   bool
 	forUsers     overview.Gateway
 	loads        map[uint32]*joulev1.ServiceLoad // by pool
@@ -51,7 +56,7 @@ type gateway struct {
 }
 
 func newGateways() gateways {
-	return gateways{known: map[string]*gateway{}, ready: time.Now().Add(gatewayWarmUp),
+	return gateways{known: map[string]*gateway{}, seen: map[string]*gateway{}, ready: time.Now().Add(gatewayWarmUp),
 		changedPools: map[ledger.PoolID]struct{}{}, news: make(chan struct{}, 1)}
 }
 
@@ -71,6 +76,9 @@ func checkHello(h *joulev1.GatewayHello) error {
 	if g.Name == "" || len(g.Name) > nameMax || len(h.Domain) > nameMax {
 		return invalid("gateway.name, domain: want a name of at most %d bytes, and a domain that is no longer, got %.80q and %.80q", nameMax, g.Name, h.Domain)
 	}
+	if _, err := geo.PointOf(h.Coordinates); err != nil && len(h.Coordinates) > 0 {
+		return invalid("coordinates: %v", err)
+	}
 	return nil
 }
 
@@ -85,9 +93,13 @@ func (gs *gateways) add(h *joulev1.GatewayHello) (g *gateway, end func(), err er
 	}
 	g = &gateway{Gateway: h.Gateway, domain: strings.ToLower(h.Domain), loads: map[uint32]*joulev1.ServiceLoad{}, means: map[uint32]average{}}
 	g.baselines, g.connected = map[uint32][]baseline{}, time.Now()
-	g.forUsers = overview.Gateway{Domain: g.domain, PlainHTTP: h.PlainHttp, ACME: h.Acme, Port: h.Port, TCP: h.TcpPorts, MySQL: h.MysqlPorts}
-	g.checksKeys = h.ChecksKeys
+	g.forUsers = overview.Gateway{Name: g.Name, Domain: g.domain, PlainHTTP: h.PlainHttp, ACME: h.Acme, Port: h.Port, TCP: h.TcpPorts, MySQL: h.MysqlPorts}
+	g.checksKeys, g.release = h.ChecksKeys, h.Version
+	if at, err := geo.PointOf(h.Coordinates); err == nil {
+		g.at = &at
+	}
 	gs.known[key] = g
+	gs.remember(g)
 	if old == nil || old.Address != g.Address {
 		gs.version++
 	}
@@ -202,6 +214,7 @@ func (s *sessionServer) sendGateways(sess *session, members []*joulev1.Member) e
 	if s.cfg.Services == nil {
 		return nil
 	}
+	s.gateways.readTokens(s.node, tokensEvery)
 	version, list := s.gateways.list(time.Now())
 	if version == sess.members.gateways || version == 0 {
 		return nil
@@ -216,5 +229,5 @@ func (s *sessionServer) sendGateways(sess *session, members []*joulev1.Member) e
 		return err
 	}
 	sess.members.gateways = version
-	return sess.send(&joulev1.SessionDown{Message: &joulev1.SessionDown_Gateways{Gateways: &joulev1.Gateways{Gateways: list}}})
+	return sess.send(&joulev1.SessionDown{Message: &joulev1.SessionDown_Gateways{Gateways: &joulev1.Gateways{Gateways: list, Revoked: s.gateways.revokedTokens()}}})
 }

@@ -31,6 +31,9 @@ func (s *Server) limitLease(ctx context.Context, cmd *ledger.OpenLease, task *no
 			return refuse(joulev1.ErrorReason_ERROR_REASON_WRONG_NODE, "host %q has proved memory for %d MiB of tasks: it has %d, and this task needs %d",
 				host.Name, maxMemoryMiB, host.OpenMemoryMiB, cmd.Resources.MemoryMiB)
 		}
+		if err := checkLocation(l, &host, task); err != nil {
+			return err
+		}
 		if model := unreportedCard(&record, task.Cards); model != "" {
 			return refuse(joulev1.ErrorReason_ERROR_REASON_WRONG_NODE, "Nomad gives the task a %q, but NVML on host %q hasn't reported that card", model, host.Name)
 		}

@@ -62,6 +62,9 @@ func (s *Server) ListHosts(ctx context.Context, r *joulev1.ListHostsRequest) (*j
 			v.Offer = joulev1.NewPrices(h.Offer.With(h.ExtraOffer))
 			v.GpuPrices = overview.GPUPrices(n.l, h.ID)
 		}
+		if at := n.l.Location(h.ID); at.Country != "" || len(at.RoundTrips) > 0 {
+			v.Location = apiLocation(at)
+		}
 		connected, last := s.hosts.sessions.heard(h.ID)
 		v.Connected = connected
 		if callerOf(ctx).id.Role == access.Customer { // who needn't know its supplier's affairs

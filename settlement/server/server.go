@@ -22,6 +22,7 @@ import (
 	"github.com/joulecloud/joule/settlement/internal/examiner"
 	"github.com/joulecloud/joule/settlement/internal/front"
 	"github.com/joulecloud/joule/settlement/internal/hostfront"
+	"github.com/joulecloud/joule/settlement/internal/locator"
 	"github.com/joulecloud/joule/settlement/internal/market"
 	"github.com/joulecloud/joule/settlement/internal/nomadstate"
 	"github.com/joulecloud/joule/settlement/internal/notary"
@@ -123,6 +124,7 @@ type Config struct {
 	SecretsKey *secrets.Key  // nil: secrets are refused
 	APIKeys    APIKeyStore   // nil: API keys are refused
 	Evidence   EvidenceStore // nil: reports of leases are refused
+	ACME       ACMEStore     // nil: gateways share no certificates
 
 	NomadAPI       func(http.ResponseWriter, *http.Request, front.Caller) // serves /v1/; nil: nothing
 	SetUpNamespace func(ctx context.Context, namespace string) error      // in Nomad, for a new customer; may be nil
@@ -140,7 +142,8 @@ type Config struct {
 
 	Notary *notary.Notary // nil: it hands out no receipts
 
-	Provisioner Provisioner // nil: this server has no certificate of a cluster
+	Provisioner    Provisioner    // nil: this server has no certificate of a cluster
+	GatewayInviter GatewayInviter // the same
 
 	Cluster Cluster // nil: this server is alone and has nothing to say of others
 	TempDir string  // for a backup that is restored; "": the system's
@@ -164,6 +167,7 @@ type Server struct {
 	limiter  *limiter
 	arriving *pending.Room // calls whose bodies are being read
 	overview *overview.Overview
+	locator  *locator.Locator
 	payers   sync.Map // entry → ledger.AccountID, of the payouts whose account only the journal knows
 	now      func() time.Time
 	log      *slog.Logger
@@ -189,6 +193,7 @@ func New(cfg Config, n Node, h History, a Allocations, log *slog.Logger) *Server
 	if cfg.Examiner != nil && cfg.Market.RequireMeasurement {
 		cfg.Examiner.RequireMeasurement()
 	}
+	s.locator = locator.New(n, s.followers.gateways.measuring)
 	s.overview = overview.New(s.overviewSources())
 	return s
 }

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"io"
 	"net"
+	"strings"
 	"time"
 
 	"github.com/hashicorp/yamux"
@@ -22,6 +23,8 @@ type Call struct {
 	Host ed25519.PublicKey // proven
 	Name string
 	Conn net.Conn
+
+	AsksDistance bool // it wants no connection: answer it with TellDistance or Refuse
 }
 
 // AnswerCalls has answer serve each call until that ends. Call it before the first host connects.
@@ -47,7 +50,8 @@ func (g *Gateway) acceptCalls(host ed25519.PublicKey, u *uplink) {
 			if err != nil {
 				_ = call.Refuse(BadHeader, err.Error())
 			} else {
-				call.Lease, call.Name = binary.BigEndian.Uint64(b), printable(string(b[8:]))
+				call.Lease = binary.BigEndian.Uint64(b)
+				call.Name, call.AsksDistance = strings.CutPrefix(printable(string(b[8:])), askPrefix)
 				g.answer(call)
 			}
 			// The stream has a buffer until the host closes it too, or gatewayCloseWait is over.

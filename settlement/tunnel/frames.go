@@ -3,6 +3,7 @@ package tunnel
 import (
 	"encoding/binary"
 	"net"
+	"sync/atomic"
 	"time"
 
 	"github.com/joulecloud/joule/keepalive"
@@ -21,6 +22,8 @@ type framed struct {
 	held   bool // header waits for its payload
 
 	extended time.Time // when the reading goroutine last set its deadline
+
+	heard atomic.Bool // see Uplink.Heard
 }
 
 func newFramed(c net.Conn, budget *budget) *framed {
@@ -57,7 +60,9 @@ func (f *framed) Read(b []byte) (int, error) {
 		f.extended = time.Now()
 		_ = f.SetReadDeadline(f.extended.Add(keepalive.Limit)) // fails only if the read does too
 	}
-	return f.Conn.Read(b)
+	n, err := f.Conn.Read(b)
+	f.heard.Store(true)
+	return n, err
 }
 
 func (f *framed) Write(b []byte) (int, error) {

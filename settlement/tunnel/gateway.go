@@ -34,11 +34,13 @@ var ErrNotConnected = errors.New("the host isn't connected to this gateway")
 // Gateway accepts hosts' tunnels and opens streams through them. It is safe for concurrent
 // use.
 type Gateway struct {
+	key        ed25519.PrivateKey
 	tls        *tls.Config
 	known      func(ed25519.PublicKey) bool
 	handshakes *pending.Room
 	windows    *budget    // shared by all streams
 	answer     func(Call) // see AnswerCalls
+	roundTrips sync.Map   // of connected hosts, by their keys; see RoundTrip
 
 	mu      sync.Mutex
 	hosts   map[[ed25519.PublicKeySize]byte][]*uplink
@@ -53,7 +55,7 @@ func NewGateway(key ed25519.PrivateKey, known func(ed25519.PublicKey) bool) (*Ga
 	if err != nil {
 		return nil, err
 	}
-	return &Gateway{tls: cfg, known: known, handshakes: pending.NewRoom(handshakesMax), windows: newBudget(gatewayBudget, nil), changed: make(chan struct{}),
+	return &Gateway{key: key, tls: cfg, known: known, handshakes: pending.NewRoom(handshakesMax), windows: newBudget(gatewayBudget, nil), changed: make(chan struct{}),
 		hosts: map[[ed25519.PublicKeySize]byte][]*uplink{}}, nil
 }
 
@@ -79,7 +81,7 @@ func (g *Gateway) Serve(ln net.Listener) error {
 // Take serves a host's connection until it ends, and closes it.
 func (g *Gateway) Take(c *tls.Conn) {
 	u, key, err := g.handshake(c)
-	if err != nil {
+	if err != nil || u == nil {
 		_ = c.Close() // the caller has been told why
 		return
 	}
@@ -91,7 +93,7 @@ func (g *Gateway) Take(c *tls.Conn) {
 }
 
 // handshake authenticates a host by its key, tells it whether it is accepted, and registers
-// its connection.
+// its connection. If the host only came to be measured, there is no uplink.
 func (g *Gateway) handshake(c *tls.Conn) (*uplink, ed25519.PublicKey, error) {
 	leave := g.handshakes.Enter(c.RemoteAddr().String(), func() { _ = c.NetConn().Close() })
 	defer leave()
@@ -102,6 +104,9 @@ func (g *Gateway) handshake(c *tls.Conn) (*uplink, ed25519.PublicKey, error) {
 	key, err := peerKey(c.ConnectionState())
 	if err != nil {
 		return nil, nil, err
+	}
+	if c.ConnectionState().ServerName == echoName {
+		return nil, nil, g.timeEchoes(c, key)
 	}
 	refuse := func(r *Refused) (*uplink, ed25519.PublicKey, error) {
 		return nil, nil, errors.Join(r, writeAnswer(c, r.Reason, r.Message))
@@ -163,6 +168,7 @@ func (g *Gateway) remove(key ed25519.PublicKey, u *uplink) {
 	g.hosts[id] = slices.DeleteFunc(g.hosts[id], func(o *uplink) bool { return o == u })
 	if len(g.hosts[id]) == 0 {
 		delete(g.hosts, id)
+		g.roundTrips.Delete(id)
 	}
 }
 

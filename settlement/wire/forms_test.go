@@ -163,7 +163,8 @@ func TestForms(t *testing.T) {
 		"state with extra dimensions, orders, web sessions, memos, started payouts, scoped keys, a market and forgetting",
 		"state with extra dimensions, orders, web sessions, memos, started payouts, scoped keys, a market, forgetting and the amendment",
 		"state with extra dimensions, orders, web sessions, memos, started payouts, scoped keys, a market, forgetting, the amendment and held earnings",
-		"state with extra dimensions, orders, web sessions, memos, started payouts, scoped keys, a market, forgetting, the amendment, held earnings, caps and reports"} {
+		"state with extra dimensions, orders, web sessions, memos, started payouts, scoped keys, a market, forgetting, the amendment, held earnings, caps and reports",
+		"state with extra dimensions, orders, web sessions, memos, started payouts, scoped keys, a market, forgetting, the amendment, held earnings, caps, reports and locations"} {
 		st := fullState()
 		st.Revised = name != "state"
 		st.Amended = strings.Contains(name, "amendment")
@@ -188,6 +189,9 @@ func TestForms(t *testing.T) {
 			st.People, st.Orders = fullTable[ledger.Person](), fullTable[ledger.OrderRecord]()
 		} else {
 			st.Controls = ledger.Controls{}
+		}
+		if !strings.Contains(name, "locations") {
+			st.Locations = nil
 		}
 		if !strings.Contains(name, "started") {
 			st.StartedPayouts = nil

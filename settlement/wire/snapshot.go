@@ -45,6 +45,7 @@ const (
 	snapshotAmended  = 15 // adds the amendment of the second revision
 	snapshotHolds    = 16 // adds the holds on suppliers' earnings
 	snapshotChecked  = 17 // adds leases' caps, and customers' reports of leases
+	snapshotLocated  = 18 // adds hosts' locations
 )
 
 // ErrSnapshotDigest is returned for a snapshot whose bytes are not those that
@@ -192,9 +193,9 @@ func (s *snapshotReader) read() (*ledger.Ledger, []byte, error) {
 		return nil, nil, fmt.Errorf("magic is %q, want %q", magic[:len(snapshotMagic)], snapshotMagic)
 	}
 	version := magic[len(snapshotMagic)]
-	if version < snapshotVersion || version > snapshotChecked {
+	if version < snapshotVersion || version > snapshotLocated {
 		return nil, nil, &DecodeError{What: "snapshot", Field: "version", Offset: len(snapshotMagic),
-			Reason: fmt.Sprintf("got %d, want %d to %d", version, snapshotVersion, snapshotChecked), err: ErrUnknownVersion}
+			Reason: fmt.Sprintf("got %d, want %d to %d", version, snapshotVersion, snapshotLocated), err: ErrUnknownVersion}
 	}
 	st := new(ledger.State)
 	c := contentsOf(st, version)

@@ -10,6 +10,8 @@ import (
 // versionOf is the version that a state needs.
 func versionOf(st *ledger.State) byte {
 	switch {
+	case len(st.Locations) > 0:
+		return snapshotLocated
 	case st.Caps, slices.ContainsFunc(st.Fines, func(f ledger.Fine) bool { return f.Report != ledger.Report{} }):
 		return snapshotChecked
 	case st.HoldsEarnings:
@@ -191,6 +193,9 @@ func contentsOf(st *ledger.State, version byte) *contents {
 	}
 	if version >= snapshotHolds {
 		c.pools = append(c.pools, list("earnings holds", &st.EarningsHolds, (*ledger.EarningsHold).Fields))
+	}
+	if version >= snapshotLocated {
+		c.pools = append(c.pools, list("locations", &st.Locations, (*ledger.Location).Fields))
 	}
 	return c
 }

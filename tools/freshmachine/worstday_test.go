@@ -79,13 +79,20 @@ func (r *region) renewsCertificates() {
 	}
 }
 
-// tellsOfDeadGateway stops the only gateway.
+// tellsOfDeadGateway stops one of the three gateways, and then the others.
 func (r *region) tellsOfDeadGateway() {
 	first, began := r.servers[0], time.Now()
+	first.await("joule status", "3 of 3 gateways connected")
 	first.run("systemctl stop joule-gateway", "")
+	first.await("joule status", `Gateway \S+ isn't connected`)
+	for _, m := range r.servers[1:] {
+		m.run("systemctl stop joule-gateway", "")
+	}
 	first.await("joule status", "WRONG +No gateway")
 	first.Logf("the status names the gateway after %v", time.Since(began).Round(time.Second))
-	first.run("systemctl start joule-gateway", "")
+	for _, m := range r.servers {
+		m.run("systemctl start joule-gateway", "")
+	}
 	r.awaitAnswer("web")
 }
 

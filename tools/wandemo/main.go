@@ -21,7 +21,7 @@ import (
 	"github.com/joulecloud/joule/cli/devcluster"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/client"
-	"github.com/joulecloud/joule/tools/internal/wan"
+	"github.com/joulecloud/joule/tools/wan"
 )
 
 //go:embed job.hcl

@@ -50,8 +50,10 @@ type configShown struct {
 }
 
 func gatewayCommand(b *frame.Builder) *cli.Command {
-	return daemonCommand(b, b.Deps.RunGateway, frame.Leaf{Name: "gateway", Usage: "run a gateway, which routes users' requests to services",
-		Description: "Example: joule gateway -config /etc/joule/gateway.hcl"}, "configuration `FILE` (required)")
+	c := daemonCommand(b, b.Deps.RunGateway, frame.Leaf{Name: "gateway", Usage: "run a gateway, which routes users' requests to services",
+		Description: "`joule gateway invite` and `join` set gateways up. Example: joule gateway -config /etc/joule/gateway.hcl"}, "configuration `FILE` (required)")
+	c.Subcommands = gatewaySubcommands(b)
+	return c
 }
 
 func hostdCommand(b *frame.Builder) *cli.Command {

@@ -48,8 +48,8 @@ func serverCommand(b *frame.Builder) *cli.Command {
 		}),
 		b.Command(frame.Leaf{
 			Name: "invite", Usage: "print a join token for another server", Args: []string{"NAME"}, Run: inviteServer,
-			Description: "The token works once, within an hour. Example: joule server invite s2 --address 10.0.0.2",
-			Flags:       []cli.Flag{addressFlag(), caFlag(), caKeyFlag()},
+			Description: "The token works once, within an hour. If the cluster has a gateway, the new server runs one too. Example: joule server invite s2 --address 10.0.0.2",
+			Flags:       append([]cli.Flag{addressFlag(), caFlag(), caKeyFlag(), frame.SwitchFlag("no-gateway", "run no gateway on the new server")}, gatewayFlags()...),
 		}),
 		b.Command(frame.Leaf{
 			Name: "join", Usage: "join a cluster as an invited server", Args: []string{"TOKEN"}, Wraps: true, Run: joinServer,
@@ -78,7 +78,7 @@ func machineFlags() []cli.Flag {
 func serverAt(in *frame.Invocation, name string) (serversetup.Server, error) {
 	address, err := in.Required("address")
 	if ip := net.ParseIP(address); ip.IsUnspecified() || ip == nil && strings.ContainsAny(address, " :/@*") {
-		err = frame.Invalidf("", "--address: want the server's host name or IP address, without a port (got %q)", frame.Short(address))
+		err = frame.Invalidf("", "--address: want the machine's host name or IP address, without a port (got %q)", frame.Short(address))
 	}
 	return serversetup.Server{Name: name, Address: address}, err
 }
@@ -220,9 +220,32 @@ func inviteServer(in *frame.Invocation) error {
 	if err != nil {
 		return err
 	}
-	token := serversetup.Invitation{Server: server, URL: resp.Url, CA: trusted, Secret: resp.Secret}.Token()
+	invitation := serversetup.Invitation{Server: server, URL: resp.Url, CA: trusted, Secret: resp.Secret}
+	invitation.Gateway, err = gatewayOfServer(in, server.Name)
+	if err != nil {
+		return err
+	}
 	in.Hint("within an hour, on %s: joule server join TOKEN", server.Address)
-	return in.Value(map[string]any{"token": token, "expires_unix_ms": resp.ExpiresUnixMs}, func(w io.Writer) error {
+	return printInvitation(in, invitation, resp.ExpiresUnixMs)
+}
+
+// gatewayOfServer invites a gateway for a new server, or returns nil. Unless a flag asks for a gateway, the
+// server is invited also if that fails.
+func gatewayOfServer(in *frame.Invocation, name string) (*serversetup.GatewayInvitation, error) {
+	if in.CLI.Bool("no-gateway") {
+		return nil, nil
+	}
+	gateway, _, err := newGatewayInvitation(in, name)
+	if err != nil && !in.CLI.IsSet("like") && !in.CLI.IsSet("coordinates") {
+		in.Hint("the server gets no gateway, and `joule gateway invite` can add one later: %v", err)
+		return nil, nil
+	}
+	return gateway, err
+}
+
+func printInvitation(in *frame.Invocation, invitation serversetup.Invitation, expiresUnixMs int64) error {
+	token := invitation.Token()
+	return in.Value(map[string]any{"token": token, "expires_unix_ms": expiresUnixMs}, func(w io.Writer) error {
 		_, err := fmt.Fprintln(w, token)
 		return err
 	})
@@ -245,7 +268,16 @@ func joinServer(in *frame.Invocation) error {
 	} else if err != nil {
 		return frame.Invalid(err)
 	}
+	var gatewayErr error
+	if invitation.Gateway != nil {
+		gatewayErr = m.JoinGateway(ctx, invitation, checkGateway(in))
+	}
 	return startServer(in, m, map[string]any{}, func(f *output.Fields, _ bool) error {
+		if gatewayErr != nil {
+			f.Add("gateway", "not set up: %v", gatewayErr)
+		} else if m.RunsGateway {
+			f.Add("gateway", "%s", dnsAdvice(m.Address))
+		}
 		f.Add("next", "it fetches the history, then becomes a voter: check with `joule operator raft peers`")
 		return nil
 	})

@@ -52,11 +52,12 @@ func dbCommand(b *frame.Builder) *cli.Command {
 	return frame.Group("db", "manage PostgreSQL databases and their backups",
 		b.Command(frame.Leaf{Name: "create", Usage: "create a replicated PostgreSQL database", Args: []string{"NAME"}, Run: createDatabase,
 			Description: "Example: joule db create shop-db --bucket s3://acme-backups --image registry.example/acme/postgres:17",
-			Flags: []cli.Flag{bucket(), image(), frame.TextFlag("copies", "`NUMBER` of copies, each with another supplier (default 3)"),
+			Flags: append([]cli.Flag{bucket(), image(), frame.TextFlag("copies", "`NUMBER` of copies, each with another supplier (default 3)"),
 				frame.TextFlag("cpu", "reserved CPU per copy, in `MHZ` (default 1000)"), frame.TextFlag("memory", "memory per copy, in `MIB` (default 1024)"),
 				frame.TextFlag("disk", "disk per copy, in `MIB` (default 10000)"), frame.SwitchFlag("public", "accept clients from the internet"),
 				frame.TextFlag("restore-after", "`SECONDS` without any copy after which it restores its backup (default 60)"),
-				frame.TextFlag("from", "start from the backups at this `URL`, with their password in JOULE_BACKUP_PASSWORD"), frame.CustomerFlag()}}),
+				frame.TextFlag("from", "start from the backups at this `URL`, with their password in JOULE_BACKUP_PASSWORD"), frame.CustomerFlag()},
+				frame.LocationFlags("the one around which the copies are closest")...)}),
 		b.Command(frame.Leaf{Name: "list", Usage: "list databases", Flags: []cli.Flag{frame.CustomerFlag()}, Run: listDatabases}),
 		leaf("status", "show a database's copies, disk and backups", "", showDatabase),
 		leaf("connect [SQL]", "open psql in the primary, or run SQL there", `Example: joule db connect shop-db "select count(*) from orders"`, connectDatabase),
@@ -124,6 +125,9 @@ func createDatabase(in *frame.Invocation) error {
 		}
 		if d.Bucket()+d.Settings["source"] != "" && d.Settings["image"] == plainImage {
 			return frame.Invalidf(hintImage, "--image: backups need pgBackRest, which %s lacks", plainImage)
+		}
+		if err := locateDatabase(in, d); err != nil {
+			return err
 		}
 		if err := d.Create(in.CLI.Context); err != nil {
 			return err

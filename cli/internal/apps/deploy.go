@@ -110,6 +110,9 @@ func deploy(in *frame.Invocation) error {
 	return withApp(in, name, source.Image == "", func(d *app.Deployment) error {
 		s := *cmp.Or(d.Old.Spec, new(app.Default()))
 		s.Name, s.Namespace = name, d.Customer.Namespace
+		if err := locateApp(in, d, &s); err != nil {
+			return err
+		}
 		if err := d.SetImage(in.CLI.Context, &s, source); err != nil {
 			return err
 		}

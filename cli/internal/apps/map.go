@@ -53,7 +53,7 @@ func mapCommand(b *frame.Builder) *cli.Command {
 			repeatedFlag("env", "environment variable, as `NAME=VALUE`; may be repeated"),
 			frame.TextFlag("only-suppliers", "run only on hosts of the suppliers with these `NAMES`"),
 			&cli.StringFlag{Name: "network", EnvVars: frame.EnvVars("JOULE_NETWORK"), Usage: "network `MODE`: bridge (internet access) or none (default bridge)"},
-			frame.CustomerFlag()}, appResources.flags(), accessFlags())})
+			frame.CustomerFlag()}, appResources.flags(), accessFlags(), frame.LocationFlags("anywhere"))})
 }
 
 // readMapSettings returns the settings of the pool's job, and of the requests to it. The URL is only a path so far.
@@ -66,6 +66,9 @@ func readMapSettings(in *frame.Invocation) (*app.Spec, mapper.Pool, error) {
 		s.Concurrency = 1
 	}
 	err := readSettings(in, &s)
+	if err == nil {
+		s.Location, err = readLocation(in, s.Location)
+	}
 	if err == nil {
 		err = readNumber(in, numberFlag{"retries", 0, 100, usualRetries, &p.Retries})
 	}

@@ -38,6 +38,9 @@ func quoteRun(in *frame.Invocation, o *frame.JobOptions) error {
 		return err
 	}
 	quote := resp.Groups[0]
+	if err := app.CheckLocated(quote, o.Location); err != nil {
+		return err
+	}
 	for _, host := range quote.Ranking {
 		o.Cheapest = append(o.Cheapest, host.Host)
 	}

@@ -27,7 +27,7 @@ func runCommand(b *frame.Builder) *cli.Command {
 		Description: "Submits a Nomad batch job. If no host fits, waits and shows what is missing. " +
 			"Flags after COMMAND go to the command. Ctrl-C, a closed pipe or a closed terminal stops the job. The exit code is the command's, or 123 if output or files are incomplete, " +
 			"124 at a time limit, 125 if something else stopped it. Example: joule run --memory 2GiB --gpu any python:3.13 -- python -c 'print(1)'",
-		Flags: append(slices.Concat(runResources.flags(), accessFlags()),
+		Flags: append(slices.Concat(runResources.flags(), accessFlags(), frame.LocationFlags("anywhere")),
 			frame.CustomerFlag(),
 			&cli.StringFlag{Name: "name", Usage: "job `NAME` (default: generated)"},
 			&cli.StringFlag{Name: "namespace", Usage: "the customer's Nomad `NAMESPACE` (default: NOMAD_NAMESPACE, or the namespace of your token's customer)"},
@@ -91,7 +91,13 @@ func runJob(in *frame.Invocation) error {
 	if o.MaxHourly, err = readMaxHourly(in); err != nil {
 		return err
 	}
+	if o.Location, err = readLocation(in, o.Location); err != nil {
+		return err
+	}
 	err = quoteRun(in, &o)
+	if err != nil && !o.Location.Anywhere() { // only the quote shows that the servers keep the run there
+		return err
+	}
 	if err != nil {
 		in.Hint("the hosts' prices are unknown, so the run gets no default price cap: %v", err)
 	}

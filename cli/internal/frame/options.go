@@ -9,6 +9,7 @@ import (
 	"github.com/joulecloud/joule/driver/hostapi"
 	"github.com/joulecloud/joule/driver/join/invitation"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+	"github.com/joulecloud/joule/settlement/nomad"
 )
 
 // JoinOptions are those of package join.
@@ -67,6 +68,8 @@ type JobSpec struct {
 	InOmit          []string // slash paths below In that stay on this machine
 	BucketSecret    string   // the key for the s3:// URLs
 	Detached        bool     // the customer is notified when it ends
+
+	Location nomad.Location
 }
 
 // CertificateOptions say what is to be made. Name is the authority's or the

@@ -49,6 +49,7 @@ func hostCommand(b *frame.Builder) *cli.Command {
 		}),
 		b.Command(frame.Leaf{Name: "list", Usage: "list hosts, their offers and when they were last seen", Run: listHosts}),
 	}
+	cmds = append(cmds, locationCommands(b)...)
 	if b.Deps.PublicKey != nil {
 		cmds = append(cmds, b.Command(frame.Leaf{
 			Name: "key", Usage: "print this host's public key, creating the key if needed",

@@ -18,16 +18,17 @@ func marketCommand(b *frame.Builder) *cli.Command {
 		Name: "market", Usage: "show what is on offer, and how hosts rank",
 		Description: "Prices are for a task with one busy core, 1 GiB of memory and one GPU of the row's model. Without a GPU they are divided by the measured speed. " +
 			"GPU models are their hosts' own word. A supplier also sees the rank of each of its hosts, and what would improve it. Example: joule market --gpu H100",
-		Flags: []cli.Flag{
+		Flags: append([]cli.Flag{
 			frame.TextFlag("gpu", "rank the hosts with this GPU `MODEL`, or any"),
 			frame.TextFlag("supplier", "also show the hosts of the supplier with this `NAME` (default: your token's)"),
-		},
+		}, frame.LocationFlags("anywhere")...),
 		NotFound: frame.HintSuppliers, Run: showMarket,
 	})
 }
 
 func showMarket(in *frame.Invocation) error {
-	resp, err := frame.Call(in, frame.Client.GetMarket, &joulev1.GetMarketRequest{Supplier: in.CLI.String("supplier"), GpuModel: in.CLI.String("gpu")})
+	resp, err := frame.Call(in, frame.Client.GetMarket, &joulev1.GetMarketRequest{Supplier: in.CLI.String("supplier"), GpuModel: in.CLI.String("gpu"),
+		Near: in.CLI.String("near"), Within: in.CLI.String("within"), Country: in.CLI.String("country")})
 	if err != nil {
 		return err
 	}
@@ -40,6 +41,11 @@ func showMarket(in *frame.Invocation) error {
 			if err := render.WriteRanking(w, resp.Ranking); err != nil {
 				return err
 			}
+		} else if in.CLI.String("near")+in.CLI.String("country") != "" {
+			_, _ = fmt.Fprintln(w, "\nNo host with room is in that location.")
+		}
+		if err := writeNearness(w, resp.Gateways); err != nil {
+			return err
 		}
 		return writeStandings(w, resp.Own)
 	})

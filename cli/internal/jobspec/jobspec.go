@@ -43,7 +43,8 @@ type Spec struct {
 	Secrets    map[string]string // their names, by variable
 	AuthSecret string            // the secret with the registry's login
 	Suppliers  []string          // whose hosts may run the task
-	Reach      []string          // private names
+	Location   nomad.Location
+	Reach      []string // private names
 	Models     []hostapi.Model
 	CacheBytes int64 // of image and models, which a host's cache must hold
 
@@ -83,6 +84,9 @@ func (s *Spec) Job() (*api.Job, *api.TaskGroup, *api.Task) {
 	}
 	if s.MaxStandbyHourly != "" {
 		job.SetMeta(nomad.MaxStandbyHourlyMeta, s.MaxStandbyHourly)
+	}
+	for key, value := range s.Location.Meta() {
+		job.SetMeta(key, value)
 	}
 	if s.Batch {
 		job.Type = new(api.JobTypeBatch)

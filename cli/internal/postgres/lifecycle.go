@@ -106,6 +106,7 @@ func (d *Database) render(ctx context.Context) (*api.Job, error) {
 		return nil, err
 	}
 	job.ID, job.Name, job.Namespace = &d.Name, &d.Name, nil
+	d.addLocation(job)
 	return job, nil
 }
 

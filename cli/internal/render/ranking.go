@@ -24,6 +24,10 @@ func WriteRanking(w io.Writer, ranking []*joulev1.HostCost) error {
 	for _, title := range append(slices.Clone(names), "price", "speed", "pace", "penalty", "cost") {
 		columns = append(columns, output.Column{Title: strings.ToUpper(title), Align: output.Right})
 	}
+	isNear := len(ranking) > 0 && ranking[0].RoundTripMs > 0
+	if isNear {
+		columns = append(columns, output.Column{Title: "ROUND TRIP", Align: output.Right})
+	}
 	t := output.NewTable(columns...)
 	var notes []string
 	for _, h := range ranking {
@@ -35,7 +39,11 @@ func WriteRanking(w io.Writer, ranking []*joulev1.HostCost) error {
 		if !h.Measured {
 			speed = "~" + speed
 		}
-		t.Row(append(row, Hourly(h.PriceNusdPerHour), speed, fmt.Sprintf("%.2f", h.Pace), fmt.Sprintf("%.2f", h.Penalty), Hourly(h.CostNusdPerHour))...)
+		row = append(row, Hourly(h.PriceNusdPerHour), speed, fmt.Sprintf("%.2f", h.Pace), fmt.Sprintf("%.2f", h.Penalty), Hourly(h.CostNusdPerHour))
+		if isNear {
+			row = append(row, fmt.Sprint(h.RoundTripMs, " ms"))
+		}
+		t.Row(row...)
 		if h.Demoted != "" {
 			notes = append(notes, output.Clean(fmt.Sprintf("rank %d is last because %s", h.Rank, h.Demoted)))
 		}

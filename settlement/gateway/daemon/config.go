@@ -15,6 +15,7 @@ import (
 
 	"github.com/hashicorp/hcl/v2/hclsimple"
 
+	"github.com/joulecloud/joule/internal/geo"
 	"github.com/joulecloud/joule/settlement/access"
 	"github.com/joulecloud/joule/settlement/gateway"
 	"github.com/joulecloud/joule/settlement/textfile"
@@ -40,6 +41,9 @@ type Config struct {
 	Servers   []string `hcl:"servers"` // all settlement servers
 	CAFile    string   `hcl:"ca_file,optional"`
 	TokenFile string   `hcl:"token_file,optional"` // of role gateway; needed where the servers have tokens
+
+	// Coordinates are the latitude and longitude, by which the servers refute hosts' countries.
+	Coordinates []float64 `hcl:"coordinates,optional"`
 
 	// TrustNames gives a service any domain that it claims, without a proof in DNS.
 	TrustNames bool `hcl:"trust_names,optional"`
@@ -124,6 +128,9 @@ func (c *Config) Validate() error {
 		if u, err := url.Parse(s); err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
 			fault("servers[%d]: want http://host:port or https://host:port, got %q", i, s)
 		}
+	}
+	if _, err := geo.PointOf(c.Coordinates); err != nil && len(c.Coordinates) > 0 {
+		fault("coordinates: %v", err)
 	}
 	if _, err := c.Logger(io.Discard); err != nil {
 		errs = append(errs, err)

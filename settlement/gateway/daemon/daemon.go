@@ -86,6 +86,9 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 			if certs.acme, err = newACMEIssuer(cfg.ACME, cfg.ACME.policy(table.Certifies, table.Serves), log); err != nil {
 				return err
 			}
+			if certs.acme.manager.Cache, err = newSharedCache(&cfg, token.Get, log); err != nil {
+				return err
+			}
 		}
 		s := gateway.NewServer(limits, users, log)
 		s.TLSConfig = usersTLS(certs, nil)
@@ -121,8 +124,8 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 		ports.serve(func() error { return s.Serve(ln) })
 	}
 
-	hello := &joulev1.GatewayHello{Domain: cfg.Domain, Version: version, TcpPorts: tcpPorts, MysqlPorts: mysqlPorts,
-		Gateway: &joulev1.Gateway{Name: cfg.Name, Address: cfg.Advertise, PublicKey: public}}
+	hello := &joulev1.GatewayHello{Domain: cfg.Domain, Version: version, TcpPorts: tcpPorts, MysqlPorts: mysqlPorts, Coordinates: cfg.Coordinates,
+		Gateway: &joulev1.Gateway{Name: cfg.Name, Address: cfg.Advertise, PublicKey: public, Measures: true}}
 	if addr, err := netip.ParseAddrPort(cmp.Or(at.HTTPS, at.HTTP)); err == nil && len(proxies) == 0 { // behind a proxy, users see other ports
 		hello.PlainHttp, hello.Port, hello.Acme = at.HTTPS == "", uint32(addr.Port()), cfg.ACME != nil
 	}

@@ -16,6 +16,7 @@ mysql      = [":3306"]                     # the same for clients of MySQL and M
 ca_file    = "/etc/joule/api-ca.pem"       # the authority of the servers' certificates; default: the system's
 token_file = "/etc/joule/gateway.token"    # mode 0600; joule operator token create g1 --role gateway
 metrics    = "127.0.0.1:7437"              # /metrics and /healthz, to whoever reaches it; default: none
+coordinates = [50.1, 8.7]                  # latitude and longitude, by which hosts' countries can be refuted; default: none
 trust_names = false                        # true: a service gets any name that its job asks for; else DNS must say whose it is
 trusted_proxies = ["10.0.0.0/8"]           # CDNs and load balancers whose X-Forwarded-* headers are believed; default: none
 log_level  = "info"                        # debug, info, warn, error
@@ -32,7 +33,7 @@ certificate {
 acme {
   directory = "https://acme-v02.api.letsencrypt.org/directory"   # default: this one
   email     = "ops@example.com"
-  storage   = "/var/lib/joule-gateway"     # required: keys and certificates
+  storage   = "/var/lib/joule-gateway"     # required: a copy of the keys and certificates that the servers keep
   ca_file   = "/etc/joule/acme-ca.pem"     # of the directory's own certificate; default: the system's
 }
 

@@ -34,6 +34,9 @@ func (r *request) admit(job *api.Job, write api.WriteRequest) error {
 	if _, err := nomad.PriceCapOf(job); err != nil {
 		return &admission.Refusal{Field: "job", Why: err.Error()}
 	}
+	if _, err := nomad.LocationOf(job.Meta); err != nil {
+		return &admission.Refusal{Field: "job", Why: err.Error()}
+	}
 	if job.Namespace != nil {
 		if err := r.checkNamespace(*job.Namespace); err != nil {
 			return err
@@ -209,6 +212,9 @@ func dispatch(r *request) error {
 		run.SetMeta(key, value)
 	}
 	if _, err := nomad.PriceCapOf(&run); err != nil {
+		return &admission.Refusal{Field: "meta", Why: err.Error()}
+	}
+	if _, err := nomad.LocationOf(run.Meta); err != nil {
 		return &admission.Refusal{Field: "meta", Why: err.Error()}
 	}
 	if err := r.admitStored(&run, true); err != nil {

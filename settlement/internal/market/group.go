@@ -38,11 +38,12 @@ type proposal struct {
 	kept             []string // the hosts of the allocations that stay
 	avoided          []string
 	market           []string // all hosts
+	located          bool     // the job names a gateway or a country
 }
 
 // propose ranks the hosts for a group. With minSpares it widens a shortlist on which Nomad found no room.
 func (m *Market) propose(g *groupState, nodes []*nomad.Node, minSpares int) (*proposal, error) {
-	p := &proposal{avoided: g.avoided}
+	p := &proposal{avoided: g.avoided, located: !g.need.Location.Anywhere()}
 	liveOn := map[string]int{}
 	for _, a := range g.live {
 		liveOn[a.NodeID]++
@@ -101,7 +102,7 @@ func (p *proposal) listed() (hosts []string, all bool) {
 	hosts = slices.Concat(p.kept, hostsOf(p.preferred), hostsOf(p.spare))
 	if len(p.market) <= smallMarket || !slices.ContainsFunc(p.ranking.Quotes, func(q *Quote) bool { return !slices.Contains(hosts, q.Host.Name) }) {
 		ruledOut := slices.Concat(p.ranking.AboveCap, p.avoided)
-		if len(ruledOut) == 0 {
+		if len(ruledOut) == 0 && !p.located {
 			return nil, true
 		}
 		hosts = append(hosts, hostsOf(p.ranking.Quotes)...)
@@ -113,7 +114,7 @@ func (p *proposal) listed() (hosts []string, all bool) {
 // apply writes the proposal into the group.
 func (p *proposal) apply(g *groupState) {
 	hosts, all := p.listed()
-	setShortlist(g.group, &nomad.Shortlist{Hosts: hosts, Avoided: p.avoided, Capped: len(p.ranking.AboveCap) > 0})
+	setShortlist(g.group, &nomad.Shortlist{Hosts: hosts, Avoided: p.avoided, Capped: len(p.ranking.AboveCap) > 0, Located: p.located})
 	if all {
 		setShortlist(g.group, nil)
 		hosts = p.usable()

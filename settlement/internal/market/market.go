@@ -55,7 +55,11 @@ func (m *Market) Place(ctx context.Context, job *api.Job) error {
 		return err
 	}
 	copyPlacement(job, stored)
-	if err := m.place(ctx, job, stored != nil); err != nil {
+	err = m.place(ctx, job, stored != nil)
+	if err != nil && nomad.IsLocated(job) { // Nomad alone would put it anywhere
+		return err
+	}
+	if err != nil {
 		m.log.WarnContext(ctx, "a job is placed without a new ranking", "namespace", *job.Namespace, "job", *job.ID, "error", err)
 	}
 	return nil
@@ -72,15 +76,24 @@ func (m *Market) PlaceForPlan(ctx context.Context, job *api.Job) error {
 	}
 	copyPlacement(job, stored)
 	if !slices.ContainsFunc(job.TaskGroups, func(g *api.TaskGroup) bool { return nomad.ShortlistOf(g) != nil }) {
-		return nil
+		return m.widenForPlan(ctx, job)
 	}
 	plan, _, err := m.nomad.Jobs().Plan(job, false, write(ctx, *job.Namespace))
 	if err == nil && len(plan.FailedTGAllocs) > 0 {
-		for _, group := range job.TaskGroups {
-			setShortlist(group, nil)
-		}
+		return m.widenForPlan(ctx, job)
 	}
 	return nil // the caller's own plan reports an invalid job
+}
+
+// widenForPlan lets a dry run use every host on which the job may run.
+func (m *Market) widenForPlan(ctx context.Context, job *api.Job) error {
+	if nomad.IsLocated(job) {
+		return m.confineForPlan(ctx, job)
+	}
+	for _, group := range job.TaskGroups {
+		setShortlist(group, nil)
+	}
+	return nil
 }
 
 // runningVersion returns the job as Nomad has it, or nil if it is new or stopped.
@@ -144,8 +157,12 @@ func (m *Market) place(ctx context.Context, job *api.Job, exists bool) error {
 }
 
 func (m *Market) placeGroup(g *groupState, how method, nodes []*nomad.Node, grows bool) error {
-	if how != byShortlist {
+	if how != byShortlist && g.need.Location.Anywhere() {
 		setShortlist(g.group, nil)
+	} else if how != byShortlist {
+		if _, err := m.confine(g, nodes); err != nil {
+			return err
+		}
 	}
 	switch {
 	case how == unsteered && g.replaced:
@@ -164,6 +181,9 @@ func (m *Market) placeGroup(g *groupState, how method, nodes []*nomad.Node, grow
 		}
 		p.apply(g)
 		m.claims.add(g, p.preferred, time.Now())
+	case !g.need.Location.Anywhere() && nomad.ShortlistOf(g.group) == nil:
+		_, err := m.confine(g, nodes)
+		return err
 	}
 	return nil
 }

@@ -96,7 +96,9 @@ func copyPlacement(job, stored *api.Job) {
 				group.Affinities = append(group.Affinities, a)
 			}
 		}
-		setShortlist(group, nomad.ShortlistOf(old))
+		if sameLocation(job, stored) {
+			setShortlist(group, nomad.ShortlistOf(old))
+		}
 	}
 }
 

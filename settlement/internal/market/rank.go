@@ -14,6 +14,7 @@ type Quote struct {
 	Host     ledger.Host
 	Supplier string
 	Record   ledger.HostRecord
+	Location ledger.Location
 	Node     *nomad.Node
 	Fit      nomad.Fit
 
@@ -26,6 +27,8 @@ type Quote struct {
 	Unproved   bool // the node offers more than the challenges have shown
 	Cost       float64
 	Demoted    string // why it ranks last; "": it doesn't
+
+	misplaced bool
 }
 
 // Measured reports whether the host's speed is known.
@@ -42,10 +45,11 @@ const (
 
 // Ranking has the hosts on which a group can run, best first.
 type Ranking struct {
-	Quotes   []*Quote
-	RuledOut map[string]int // how many hosts, by the reason
-	Refused  []string       // the hosts that have room, but would get no lease
-	AboveCap []string       // the hosts that only the job's price cap rules out
+	Quotes    []*Quote
+	RuledOut  map[string]int // how many hosts, by the reason
+	Refused   []string       // the hosts that have room, but would get no lease
+	AboveCap  []string       // the hosts that only the job's price cap rules out
+	Misplaced []string       // the hosts outside the job's location
 }
 
 // Ledger is this server's replica.
@@ -110,6 +114,9 @@ func (r *Ranking) add(q *Quote, whyNot string) {
 	}
 	r.RuledOut[whyNot]++
 	r.Refused = append(r.Refused, q.Node.Host)
+	if q.misplaced {
+		r.Misplaced = append(r.Misplaced, q.Host.Name)
+	}
 	if whyNot == whyAboveCap {
 		r.AboveCap = append(r.AboveCap, q.Host.Name)
 	}
@@ -145,6 +152,11 @@ func (r *Ranker) quote(l *ledger.Ledger, need *nomad.Need, q *Quote) (whyNot str
 		return whyOffline
 	case q.Host.OpenMemoryMiB+uint64(lease.MemoryMiB) > uint64(maxMemoryMiB):
 		return whyUnproved
+	}
+	q.Location = l.Location(q.Host.ID)
+	if whyNot := Misplaced(need.Location, &q.Location); whyNot != "" {
+		q.misplaced = true
+		return whyNot
 	}
 	if whyNot := q.price(l, need.Cap); whyNot != "" {
 		return whyNot

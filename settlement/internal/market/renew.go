@@ -67,7 +67,8 @@ func (m *Market) renewable(ctx context.Context, key nomad.JobID) (*storedJob, er
 		return nil, err
 	}
 	isRun := job.ParentID != nil && *job.ParentID != ""
-	if *job.Stop || isRun || methodOf(job.Job) != byShortlist || !slices.ContainsFunc(job.TaskGroups, isSteered) {
+	hasList := methodOf(job.Job) == byShortlist || nomad.StartsLocatedRuns(job.Job)
+	if *job.Stop || isRun || !hasList || !slices.ContainsFunc(job.TaskGroups, isSteered) {
 		return nil, nil
 	}
 	deployment, _, err := m.nomad.Jobs().LatestDeployment(key.ID, query(ctx, key.Namespace))
@@ -190,8 +191,11 @@ func (m *Market) retry(job *storedJob, g *groupState, nodes []*nomad.Node, alloc
 // staleFactor is how much more a shortlist's best spare host may cost than the best host of the market.
 const staleFactor = 2
 
-// refresh renews the shortlist of a running service whose spare hosts are gone, full or expensive.
+// refresh renews the shortlist of a running service whose spare hosts are gone, full, expensive or no longer in its location.
 func (m *Market) refresh(job *storedJob, g *groupState, nodes []*nomad.Node) (bool, error) {
+	if nomad.StartsLocatedRuns(job.Job) {
+		return m.reconfine(g, nodes)
+	}
 	old := nomad.ShortlistOf(g.group)
 	if old == nil || slices.ContainsFunc(g.live, isInRollout) || len(job.allocs) == 0 && countOf(g.group) > 0 {
 		return false, nil
@@ -203,7 +207,9 @@ func (m *Market) refresh(job *storedJob, g *groupState, nodes []*nomad.Node) (bo
 	}
 	unused := slices.DeleteFunc(slices.Clone(p.ranking.Quotes), func(q *Quote) bool { return slices.Contains(p.kept, q.Host.Name) })
 	listed := slices.IndexFunc(unused, func(q *Quote) bool { return slices.Contains(old.Hosts, q.Host.Name) })
-	if len(unused) == 0 || listed >= 0 && unused[listed].Cost <= staleFactor*unused[0].Cost {
+	isFresh := len(unused) == 0 || listed >= 0 && unused[listed].Cost <= staleFactor*unused[0].Cost
+	hasMoved := func(host string) bool { return slices.Contains(old.Hosts, host) && !slices.Contains(p.kept, host) }
+	if isFresh && !slices.ContainsFunc(p.ranking.Misplaced, hasMoved) {
 		return false, nil
 	}
 	p.apply(g)

@@ -9,6 +9,7 @@ import (
 	"github.com/hashicorp/nomad/api"
 
 	"github.com/joulecloud/joule/internal/startcode"
+	"github.com/joulecloud/joule/settlement/internal/nomadstate"
 	"github.com/joulecloud/joule/settlement/nomad"
 )
 
@@ -117,7 +118,7 @@ func (s *Steering) refresh(ctx context.Context) (err error) {
 	if len(s.toRefresh) == 0 && time.Since(s.refreshed) > refreshEvery {
 		s.refreshed = time.Now()
 		for _, job := range s.Market.state.Jobs(api.AllNamespacesNamespace) {
-			if job.Type == api.JobTypeService {
+			if job.Type == api.JobTypeService || s.startsLocatedRuns(ctx, job) {
 				s.toRefresh = append(s.toRefresh, job.JobID)
 			}
 		}
@@ -128,4 +129,12 @@ func (s *Steering) refresh(ctx context.Context) (err error) {
 	}
 	s.toRefresh = s.toRefresh[n:]
 	return err
+}
+
+func (s *Steering) startsLocatedRuns(ctx context.Context, job *nomadstate.Job) bool {
+	if !job.IsLive() {
+		return false
+	}
+	spec, err := s.Market.state.Spec(ctx, job)
+	return err == nil && spec.Located
 }

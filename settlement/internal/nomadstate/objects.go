@@ -138,6 +138,7 @@ type Spec struct {
 	Services  []nomad.Group // without their Numbers
 	Program   string        // see nomad.ProgramOf
 	HasInput  bool          // see nomad.HasInputMeta
+	Located   bool          // it has a nomad.Location, and starts runs that inherit its hosts
 	Index     uint64        // Nomad's, when this definition was registered
 }
 
@@ -148,7 +149,7 @@ func jobOf(j *api.Job) *Job {
 		Status:  *j.Status,
 		version: jobVersion{*j.JobModifyIndex, *j.SubmitTime},
 		spec: &Spec{Demand: admission.Demand(j), KeepsData: admission.KeepsData(j), Services: nomad.ServingGroups(j),
-			Program: nomad.ProgramOf(j), HasInput: j.Meta[nomad.HasInputMeta] != "", Index: *j.JobModifyIndex},
+			Program: nomad.ProgramOf(j), HasInput: j.Meta[nomad.HasInputMeta] != "", Located: nomad.StartsLocatedRuns(j), Index: *j.JobModifyIndex},
 	}
 }
 

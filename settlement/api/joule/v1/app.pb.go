@@ -1784,8 +1784,10 @@ type GroupEstimate struct {
 	Unchecked           []string               `protobuf:"bytes,10,rep,name=unchecked,proto3" json:"unchecked,omitempty"`                                                          // constraints that only Nomad can judge
 	Ranking             []*HostCost            `protobuf:"bytes,11,rep,name=ranking,proto3" json:"ranking,omitempty"`                                                              // the ten best hosts; these prices include a busy core, traffic and disk
 	// The price cap that `joule run` and `joule deploy` give each task by default; 0: no host could take it.
-	MaxHourlyNusd        int64 `protobuf:"varint,12,opt,name=max_hourly_nusd,json=maxHourlyNusd,proto3" json:"max_hourly_nusd,omitempty"`
-	MaxStandbyHourlyNusd int64 `protobuf:"varint,13,opt,name=max_standby_hourly_nusd,json=maxStandbyHourlyNusd,proto3" json:"max_standby_hourly_nusd,omitempty"`
+	MaxHourlyNusd        int64       `protobuf:"varint,12,opt,name=max_hourly_nusd,json=maxHourlyNusd,proto3" json:"max_hourly_nusd,omitempty"`
+	MaxStandbyHourlyNusd int64       `protobuf:"varint,13,opt,name=max_standby_hourly_nusd,json=maxStandbyHourlyNusd,proto3" json:"max_standby_hourly_nusd,omitempty"`
+	Gateways             []*Nearness `protobuf:"bytes,14,rep,name=gateways,proto3" json:"gateways,omitempty"` // those that have measured a host with room
+	Located              bool        `protobuf:"varint,15,opt,name=located,proto3" json:"located,omitempty"`  // the job names a gateway or a country, and this server keeps it there
 	unknownFields        protoimpl.UnknownFields
 	sizeCache            protoimpl.SizeCache
 }
@@ -1911,11 +1913,25 @@ func (x *GroupEstimate) GetMaxStandbyHourlyNusd() int64 {
 	return 0
 }
 
+func (x *GroupEstimate) GetGateways() []*Nearness {
+	if x != nil {
+		return x.Gateways
+	}
+	return nil
+}
+
+func (x *GroupEstimate) GetLocated() bool {
+	if x != nil {
+		return x.Located
+	}
+	return false
+}
+
 var File_joule_v1_app_proto protoreflect.FileDescriptor
 
 const file_joule_v1_app_proto_rawDesc = "" +
 	"\n" +
-	"\x12joule/v1/app.proto\x12\bjoule.v1\x1a\x16joule/v1/gateway.proto\x1a\x13joule/v1/host.proto\x1a\x15joule/v1/market.proto\x1a\x17joule/v1/overview.proto\"V\n" +
+	"\x12joule/v1/app.proto\x12\bjoule.v1\x1a\x16joule/v1/gateway.proto\x1a\x13joule/v1/host.proto\x1a\x17joule/v1/location.proto\x1a\x15joule/v1/market.proto\x1a\x17joule/v1/overview.proto\"V\n" +
 	"\x12ReportTasksRequest\x12&\n" +
 	"\x04auth\x18\x01 \x01(\v2\x12.joule.v1.HostAuthR\x04auth\x12\x18\n" +
 	"\areports\x18\x02 \x01(\fR\areports\"\x15\n" +
@@ -2045,7 +2061,7 @@ const file_joule_v1_app_proto_rawDesc = "" +
 	"\x12EstimateJobRequest\x12\x1b\n" +
 	"\tnomad_job\x18\x01 \x01(\tR\bnomadJob\"F\n" +
 	"\x13EstimateJobResponse\x12/\n" +
-	"\x06groups\x18\x01 \x03(\v2\x17.joule.v1.GroupEstimateR\x06groups\"\x8a\x04\n" +
+	"\x06groups\x18\x01 \x03(\v2\x17.joule.v1.GroupEstimateR\x06groups\"\xd4\x04\n" +
 	"\rGroupEstimate\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x12\x16\n" +
 	"\x06active\x18\x02 \x01(\rR\x06active\x12\x18\n" +
@@ -2060,7 +2076,9 @@ const file_joule_v1_app_proto_rawDesc = "" +
 	" \x03(\tR\tunchecked\x12,\n" +
 	"\aranking\x18\v \x03(\v2\x12.joule.v1.HostCostR\aranking\x12&\n" +
 	"\x0fmax_hourly_nusd\x18\f \x01(\x03R\rmaxHourlyNusd\x125\n" +
-	"\x17max_standby_hourly_nusd\x18\r \x01(\x03R\x14maxStandbyHourlyNusdB\x19\n" +
+	"\x17max_standby_hourly_nusd\x18\r \x01(\x03R\x14maxStandbyHourlyNusd\x12.\n" +
+	"\bgateways\x18\x0e \x03(\v2\x12.joule.v1.NearnessR\bgateways\x12\x18\n" +
+	"\alocated\x18\x0f \x01(\bR\alocatedB\x19\n" +
 	"\x17_cheapest_nusd_per_hourB\x17\n" +
 	"\x15_median_nusd_per_hour*\x8d\x02\n" +
 	"\x0fBucketOperation\x12 \n" +
@@ -2128,6 +2146,7 @@ var file_joule_v1_app_proto_goTypes = []any{
 	(*Answers)(nil),                    // 33: joule.v1.Answers
 	(*JobTask)(nil),                    // 34: joule.v1.JobTask
 	(*HostCost)(nil),                   // 35: joule.v1.HostCost
+	(*Nearness)(nil),                   // 36: joule.v1.Nearness
 }
 var file_joule_v1_app_proto_depIdxs = []int32{
 	30, // 0: joule.v1.ReportTasksRequest.auth:type_name -> joule.v1.HostAuth
@@ -2153,17 +2172,18 @@ var file_joule_v1_app_proto_depIdxs = []int32{
 	6,  // 20: joule.v1.TaskMetrics.reading:type_name -> joule.v1.TaskReading
 	28, // 21: joule.v1.EstimateJobResponse.groups:type_name -> joule.v1.GroupEstimate
 	35, // 22: joule.v1.GroupEstimate.ranking:type_name -> joule.v1.HostCost
-	1,  // 23: joule.v1.TaskService.ReportTasks:input_type -> joule.v1.ReportTasksRequest
-	7,  // 24: joule.v1.TaskService.FetchSecrets:input_type -> joule.v1.FetchSecretsRequest
-	9,  // 25: joule.v1.TaskService.SignBucketRequests:input_type -> joule.v1.SignBucketRequestsRequest
-	2,  // 26: joule.v1.TaskService.ReportTasks:output_type -> joule.v1.ReportTasksResponse
-	8,  // 27: joule.v1.TaskService.FetchSecrets:output_type -> joule.v1.FetchSecretsResponse
-	12, // 28: joule.v1.TaskService.SignBucketRequests:output_type -> joule.v1.SignBucketRequestsResponse
-	26, // [26:29] is the sub-list for method output_type
-	23, // [23:26] is the sub-list for method input_type
-	23, // [23:23] is the sub-list for extension type_name
-	23, // [23:23] is the sub-list for extension extendee
-	0,  // [0:23] is the sub-list for field type_name
+	36, // 23: joule.v1.GroupEstimate.gateways:type_name -> joule.v1.Nearness
+	1,  // 24: joule.v1.TaskService.ReportTasks:input_type -> joule.v1.ReportTasksRequest
+	7,  // 25: joule.v1.TaskService.FetchSecrets:input_type -> joule.v1.FetchSecretsRequest
+	9,  // 26: joule.v1.TaskService.SignBucketRequests:input_type -> joule.v1.SignBucketRequestsRequest
+	2,  // 27: joule.v1.TaskService.ReportTasks:output_type -> joule.v1.ReportTasksResponse
+	8,  // 28: joule.v1.TaskService.FetchSecrets:output_type -> joule.v1.FetchSecretsResponse
+	12, // 29: joule.v1.TaskService.SignBucketRequests:output_type -> joule.v1.SignBucketRequestsResponse
+	27, // [27:30] is the sub-list for method output_type
+	24, // [24:27] is the sub-list for method input_type
+	24, // [24:24] is the sub-list for extension type_name
+	24, // [24:24] is the sub-list for extension extendee
+	0,  // [0:24] is the sub-list for field type_name
 }
 
 func init() { file_joule_v1_app_proto_init() }
@@ -2173,6 +2193,7 @@ func file_joule_v1_app_proto_init() {
 	}
 	file_joule_v1_gateway_proto_init()
 	file_joule_v1_host_proto_init()
+	file_joule_v1_location_proto_init()
 	file_joule_v1_market_proto_init()
 	file_joule_v1_overview_proto_init()
 	file_joule_v1_app_proto_msgTypes[5].OneofWrappers = []any{}

@@ -129,6 +129,58 @@ func (SlotState) EnumDescriptor() ([]byte, []int) {
 	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{1}
 }
 
+type AcmeEntry struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Data          []byte                 `protobuf:"bytes,2,opt,name=data,proto3" json:"data,omitempty"` // empty: there is no such entry, or it is to be deleted
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AcmeEntry) Reset() {
+	*x = AcmeEntry{}
+	mi := &file_joule_v1_gateway_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AcmeEntry) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AcmeEntry) ProtoMessage() {}
+
+func (x *AcmeEntry) ProtoReflect() protoreflect.Message {
+	mi := &file_joule_v1_gateway_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AcmeEntry.ProtoReflect.Descriptor instead.
+func (*AcmeEntry) Descriptor() ([]byte, []int) {
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{0}
+}
+
+func (x *AcmeEntry) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *AcmeEntry) GetData() []byte {
+	if x != nil {
+		return x.Data
+	}
+	return nil
+}
+
 type FollowRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Types that are valid to be assigned to Message:
@@ -142,7 +194,7 @@ type FollowRequest struct {
 
 func (x *FollowRequest) Reset() {
 	*x = FollowRequest{}
-	mi := &file_joule_v1_gateway_proto_msgTypes[0]
+	mi := &file_joule_v1_gateway_proto_msgTypes[1]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -154,7 +206,7 @@ func (x *FollowRequest) String() string {
 func (*FollowRequest) ProtoMessage() {}
 
 func (x *FollowRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_gateway_proto_msgTypes[0]
+	mi := &file_joule_v1_gateway_proto_msgTypes[1]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -167,7 +219,7 @@ func (x *FollowRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FollowRequest.ProtoReflect.Descriptor instead.
 func (*FollowRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{0}
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{1}
 }
 
 func (x *FollowRequest) GetMessage() isFollowRequest_Message {
@@ -223,15 +275,16 @@ type GatewayHello struct {
 	MysqlPorts []uint32               `protobuf:"varint,8,rep,packed,name=mysql_ports,json=mysqlPorts,proto3" json:"mysql_ports,omitempty"` // the same for MySQL's clients
 	// It has services from earlier. A server without history may be waiting for a restore, and
 	// doesn't tell such a gateway that its empty list is whole.
-	HasServices   bool `protobuf:"varint,9,opt,name=has_services,json=hasServices,proto3" json:"has_services,omitempty"`
-	ChecksKeys    bool `protobuf:"varint,10,opt,name=checks_keys,json=checksKeys,proto3" json:"checks_keys,omitempty"` // it knows require_key; other gateways aren't sent such services
+	HasServices   bool      `protobuf:"varint,9,opt,name=has_services,json=hasServices,proto3" json:"has_services,omitempty"`
+	ChecksKeys    bool      `protobuf:"varint,10,opt,name=checks_keys,json=checksKeys,proto3" json:"checks_keys,omitempty"` // it knows require_key; other gateways aren't sent such services
+	Coordinates   []float64 `protobuf:"fixed64,11,rep,packed,name=coordinates,proto3" json:"coordinates,omitempty"`         // latitude and longitude in degrees; empty: not known
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *GatewayHello) Reset() {
 	*x = GatewayHello{}
-	mi := &file_joule_v1_gateway_proto_msgTypes[1]
+	mi := &file_joule_v1_gateway_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -243,7 +296,7 @@ func (x *GatewayHello) String() string {
 func (*GatewayHello) ProtoMessage() {}
 
 func (x *GatewayHello) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_gateway_proto_msgTypes[1]
+	mi := &file_joule_v1_gateway_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -256,7 +309,7 @@ func (x *GatewayHello) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GatewayHello.ProtoReflect.Descriptor instead.
 func (*GatewayHello) Descriptor() ([]byte, []int) {
-	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{1}
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *GatewayHello) GetGateway() *Gateway {
@@ -329,6 +382,13 @@ func (x *GatewayHello) GetChecksKeys() bool {
 	return false
 }
 
+func (x *GatewayHello) GetCoordinates() []float64 {
+	if x != nil {
+		return x.Coordinates
+	}
+	return nil
+}
+
 // GatewayLoads reports the services whose load has changed: at once after a surge, otherwise
 // within 2 seconds. A message has at most 64 KiB.
 type GatewayLoads struct {
@@ -340,7 +400,7 @@ type GatewayLoads struct {
 
 func (x *GatewayLoads) Reset() {
 	*x = GatewayLoads{}
-	mi := &file_joule_v1_gateway_proto_msgTypes[2]
+	mi := &file_joule_v1_gateway_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -352,7 +412,7 @@ func (x *GatewayLoads) String() string {
 func (*GatewayLoads) ProtoMessage() {}
 
 func (x *GatewayLoads) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_gateway_proto_msgTypes[2]
+	mi := &file_joule_v1_gateway_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -365,7 +425,7 @@ func (x *GatewayLoads) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GatewayLoads.ProtoReflect.Descriptor instead.
 func (*GatewayLoads) Descriptor() ([]byte, []int) {
-	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{2}
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *GatewayLoads) GetLoads() []*ServiceLoad {
@@ -399,7 +459,7 @@ type ServiceLoad struct {
 
 func (x *ServiceLoad) Reset() {
 	*x = ServiceLoad{}
-	mi := &file_joule_v1_gateway_proto_msgTypes[3]
+	mi := &file_joule_v1_gateway_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -411,7 +471,7 @@ func (x *ServiceLoad) String() string {
 func (*ServiceLoad) ProtoMessage() {}
 
 func (x *ServiceLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_gateway_proto_msgTypes[3]
+	mi := &file_joule_v1_gateway_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -424,7 +484,7 @@ func (x *ServiceLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceLoad.ProtoReflect.Descriptor instead.
 func (*ServiceLoad) Descriptor() ([]byte, []int) {
-	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{3}
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *ServiceLoad) GetPool() uint32 {
@@ -538,7 +598,7 @@ type KeyLoad struct {
 
 func (x *KeyLoad) Reset() {
 	*x = KeyLoad{}
-	mi := &file_joule_v1_gateway_proto_msgTypes[4]
+	mi := &file_joule_v1_gateway_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -550,7 +610,7 @@ func (x *KeyLoad) String() string {
 func (*KeyLoad) ProtoMessage() {}
 
 func (x *KeyLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_gateway_proto_msgTypes[4]
+	mi := &file_joule_v1_gateway_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -563,7 +623,7 @@ func (x *KeyLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyLoad.ProtoReflect.Descriptor instead.
 func (*KeyLoad) Descriptor() ([]byte, []int) {
-	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{4}
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *KeyLoad) GetName() string {
@@ -607,7 +667,7 @@ type CallerLoad struct {
 
 func (x *CallerLoad) Reset() {
 	*x = CallerLoad{}
-	mi := &file_joule_v1_gateway_proto_msgTypes[5]
+	mi := &file_joule_v1_gateway_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -619,7 +679,7 @@ func (x *CallerLoad) String() string {
 func (*CallerLoad) ProtoMessage() {}
 
 func (x *CallerLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_gateway_proto_msgTypes[5]
+	mi := &file_joule_v1_gateway_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -632,7 +692,7 @@ func (x *CallerLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallerLoad.ProtoReflect.Descriptor instead.
 func (*CallerLoad) Descriptor() ([]byte, []int) {
-	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{5}
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *CallerLoad) GetName() string {
@@ -676,7 +736,7 @@ type PrivateCaller struct {
 
 func (x *PrivateCaller) Reset() {
 	*x = PrivateCaller{}
-	mi := &file_joule_v1_gateway_proto_msgTypes[6]
+	mi := &file_joule_v1_gateway_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -688,7 +748,7 @@ func (x *PrivateCaller) String() string {
 func (*PrivateCaller) ProtoMessage() {}
 
 func (x *PrivateCaller) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_gateway_proto_msgTypes[6]
+	mi := &file_joule_v1_gateway_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -701,7 +761,7 @@ func (x *PrivateCaller) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrivateCaller.ProtoReflect.Descriptor instead.
 func (*PrivateCaller) Descriptor() ([]byte, []int) {
-	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{6}
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *PrivateCaller) GetLeaseId() uint64 {
@@ -744,7 +804,7 @@ type Answers struct {
 
 func (x *Answers) Reset() {
 	*x = Answers{}
-	mi := &file_joule_v1_gateway_proto_msgTypes[7]
+	mi := &file_joule_v1_gateway_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -756,7 +816,7 @@ func (x *Answers) String() string {
 func (*Answers) ProtoMessage() {}
 
 func (x *Answers) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_gateway_proto_msgTypes[7]
+	mi := &file_joule_v1_gateway_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -769,7 +829,7 @@ func (x *Answers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Answers.ProtoReflect.Descriptor instead.
 func (*Answers) Descriptor() ([]byte, []int) {
-	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{7}
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Answers) GetStatuses() []*StatusCount {
@@ -803,7 +863,7 @@ type StatusCount struct {
 
 func (x *StatusCount) Reset() {
 	*x = StatusCount{}
-	mi := &file_joule_v1_gateway_proto_msgTypes[8]
+	mi := &file_joule_v1_gateway_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -815,7 +875,7 @@ func (x *StatusCount) String() string {
 func (*StatusCount) ProtoMessage() {}
 
 func (x *StatusCount) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_gateway_proto_msgTypes[8]
+	mi := &file_joule_v1_gateway_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -828,7 +888,7 @@ func (x *StatusCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusCount.ProtoReflect.Descriptor instead.
 func (*StatusCount) Descriptor() ([]byte, []int) {
-	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{8}
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *StatusCount) GetCode() uint32 {
@@ -857,7 +917,7 @@ type Histogram struct {
 
 func (x *Histogram) Reset() {
 	*x = Histogram{}
-	mi := &file_joule_v1_gateway_proto_msgTypes[9]
+	mi := &file_joule_v1_gateway_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -869,7 +929,7 @@ func (x *Histogram) String() string {
 func (*Histogram) ProtoMessage() {}
 
 func (x *Histogram) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_gateway_proto_msgTypes[9]
+	mi := &file_joule_v1_gateway_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -882,7 +942,7 @@ func (x *Histogram) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Histogram.ProtoReflect.Descriptor instead.
 func (*Histogram) Descriptor() ([]byte, []int) {
-	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{9}
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Histogram) GetCounts() []int64 {
@@ -909,7 +969,7 @@ type SlotLoad struct {
 
 func (x *SlotLoad) Reset() {
 	*x = SlotLoad{}
-	mi := &file_joule_v1_gateway_proto_msgTypes[10]
+	mi := &file_joule_v1_gateway_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -921,7 +981,7 @@ func (x *SlotLoad) String() string {
 func (*SlotLoad) ProtoMessage() {}
 
 func (x *SlotLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_gateway_proto_msgTypes[10]
+	mi := &file_joule_v1_gateway_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -934,7 +994,7 @@ func (x *SlotLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlotLoad.ProtoReflect.Descriptor instead.
 func (*SlotLoad) Descriptor() ([]byte, []int) {
-	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{10}
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *SlotLoad) GetLeaseId() uint64 {
@@ -969,7 +1029,7 @@ type FollowResponse struct {
 
 func (x *FollowResponse) Reset() {
 	*x = FollowResponse{}
-	mi := &file_joule_v1_gateway_proto_msgTypes[11]
+	mi := &file_joule_v1_gateway_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -981,7 +1041,7 @@ func (x *FollowResponse) String() string {
 func (*FollowResponse) ProtoMessage() {}
 
 func (x *FollowResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_gateway_proto_msgTypes[11]
+	mi := &file_joule_v1_gateway_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -994,7 +1054,7 @@ func (x *FollowResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FollowResponse.ProtoReflect.Descriptor instead.
 func (*FollowResponse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{11}
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *FollowResponse) GetServices() []*Service {
@@ -1079,7 +1139,7 @@ type Service struct {
 
 func (x *Service) Reset() {
 	*x = Service{}
-	mi := &file_joule_v1_gateway_proto_msgTypes[12]
+	mi := &file_joule_v1_gateway_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1091,7 +1151,7 @@ func (x *Service) String() string {
 func (*Service) ProtoMessage() {}
 
 func (x *Service) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_gateway_proto_msgTypes[12]
+	mi := &file_joule_v1_gateway_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1104,7 +1164,7 @@ func (x *Service) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Service.ProtoReflect.Descriptor instead.
 func (*Service) Descriptor() ([]byte, []int) {
-	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{12}
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Service) GetPool() uint32 {
@@ -1288,7 +1348,7 @@ type ServiceKey struct {
 
 func (x *ServiceKey) Reset() {
 	*x = ServiceKey{}
-	mi := &file_joule_v1_gateway_proto_msgTypes[13]
+	mi := &file_joule_v1_gateway_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1300,7 +1360,7 @@ func (x *ServiceKey) String() string {
 func (*ServiceKey) ProtoMessage() {}
 
 func (x *ServiceKey) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_gateway_proto_msgTypes[13]
+	mi := &file_joule_v1_gateway_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1313,7 +1373,7 @@ func (x *ServiceKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceKey.ProtoReflect.Descriptor instead.
 func (*ServiceKey) Descriptor() ([]byte, []int) {
-	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{13}
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ServiceKey) GetName() string {
@@ -1354,7 +1414,7 @@ type ServiceMember struct {
 
 func (x *ServiceMember) Reset() {
 	*x = ServiceMember{}
-	mi := &file_joule_v1_gateway_proto_msgTypes[14]
+	mi := &file_joule_v1_gateway_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1366,7 +1426,7 @@ func (x *ServiceMember) String() string {
 func (*ServiceMember) ProtoMessage() {}
 
 func (x *ServiceMember) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_gateway_proto_msgTypes[14]
+	mi := &file_joule_v1_gateway_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1379,7 +1439,7 @@ func (x *ServiceMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceMember.ProtoReflect.Descriptor instead.
 func (*ServiceMember) Descriptor() ([]byte, []int) {
-	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{14}
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ServiceMember) GetLeaseId() uint64 {
@@ -1411,7 +1471,7 @@ type ServiceSlot struct {
 
 func (x *ServiceSlot) Reset() {
 	*x = ServiceSlot{}
-	mi := &file_joule_v1_gateway_proto_msgTypes[15]
+	mi := &file_joule_v1_gateway_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1423,7 +1483,7 @@ func (x *ServiceSlot) String() string {
 func (*ServiceSlot) ProtoMessage() {}
 
 func (x *ServiceSlot) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_gateway_proto_msgTypes[15]
+	mi := &file_joule_v1_gateway_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1436,7 +1496,7 @@ func (x *ServiceSlot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceSlot.ProtoReflect.Descriptor instead.
 func (*ServiceSlot) Descriptor() ([]byte, []int) {
-	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{15}
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ServiceSlot) GetSlot() uint32 {
@@ -1497,7 +1557,7 @@ type ListServicesRequest struct {
 
 func (x *ListServicesRequest) Reset() {
 	*x = ListServicesRequest{}
-	mi := &file_joule_v1_gateway_proto_msgTypes[16]
+	mi := &file_joule_v1_gateway_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1509,7 +1569,7 @@ func (x *ListServicesRequest) String() string {
 func (*ListServicesRequest) ProtoMessage() {}
 
 func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_gateway_proto_msgTypes[16]
+	mi := &file_joule_v1_gateway_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1522,7 +1582,7 @@ func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesRequest.ProtoReflect.Descriptor instead.
 func (*ListServicesRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{16}
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ListServicesRequest) GetCustomer() string {
@@ -1542,7 +1602,7 @@ type ListServicesResponse struct {
 
 func (x *ListServicesResponse) Reset() {
 	*x = ListServicesResponse{}
-	mi := &file_joule_v1_gateway_proto_msgTypes[17]
+	mi := &file_joule_v1_gateway_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1554,7 +1614,7 @@ func (x *ListServicesResponse) String() string {
 func (*ListServicesResponse) ProtoMessage() {}
 
 func (x *ListServicesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_gateway_proto_msgTypes[17]
+	mi := &file_joule_v1_gateway_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1567,7 +1627,7 @@ func (x *ListServicesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesResponse.ProtoReflect.Descriptor instead.
 func (*ListServicesResponse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{17}
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ListServicesResponse) GetServices() []*ServiceStatus {
@@ -1595,7 +1655,7 @@ type ServiceStatus struct {
 
 func (x *ServiceStatus) Reset() {
 	*x = ServiceStatus{}
-	mi := &file_joule_v1_gateway_proto_msgTypes[18]
+	mi := &file_joule_v1_gateway_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1607,7 +1667,7 @@ func (x *ServiceStatus) String() string {
 func (*ServiceStatus) ProtoMessage() {}
 
 func (x *ServiceStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_gateway_proto_msgTypes[18]
+	mi := &file_joule_v1_gateway_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1620,7 +1680,7 @@ func (x *ServiceStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceStatus.ProtoReflect.Descriptor instead.
 func (*ServiceStatus) Descriptor() ([]byte, []int) {
-	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{18}
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ServiceStatus) GetService() *Service {
@@ -1637,15 +1697,199 @@ func (x *ServiceStatus) GetLoad() *ServiceLoad {
 	return nil
 }
 
+type ListGatewaysRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListGatewaysRequest) Reset() {
+	*x = ListGatewaysRequest{}
+	mi := &file_joule_v1_gateway_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListGatewaysRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListGatewaysRequest) ProtoMessage() {}
+
+func (x *ListGatewaysRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_joule_v1_gateway_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListGatewaysRequest.ProtoReflect.Descriptor instead.
+func (*ListGatewaysRequest) Descriptor() ([]byte, []int) {
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{20}
+}
+
+type ListGatewaysResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Gateways      []*GatewayStatus       `protobuf:"bytes,1,rep,name=gateways,proto3" json:"gateways,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListGatewaysResponse) Reset() {
+	*x = ListGatewaysResponse{}
+	mi := &file_joule_v1_gateway_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListGatewaysResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListGatewaysResponse) ProtoMessage() {}
+
+func (x *ListGatewaysResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_joule_v1_gateway_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListGatewaysResponse.ProtoReflect.Descriptor instead.
+func (*ListGatewaysResponse) Descriptor() ([]byte, []int) {
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{21}
+}
+
+func (x *ListGatewaysResponse) GetGateways() []*GatewayStatus {
+	if x != nil {
+		return x.Gateways
+	}
+	return nil
+}
+
+// GatewayStatus is a gateway as the answering server sees it.
+type GatewayStatus struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	State         string                 `protobuf:"bytes,2,opt,name=state,proto3" json:"state,omitempty"`                                   // "connected", "unreachable", or "invited" for the first hour in which it hasn't connected
+	SinceUnixMs   int64                  `protobuf:"varint,3,opt,name=since_unix_ms,json=sinceUnixMs,proto3" json:"since_unix_ms,omitempty"` // 0: not known
+	Address       string                 `protobuf:"bytes,4,opt,name=address,proto3" json:"address,omitempty"`                               // that hosts dial
+	Domain        string                 `protobuf:"bytes,5,opt,name=domain,proto3" json:"domain,omitempty"`
+	Version       string                 `protobuf:"bytes,6,opt,name=version,proto3" json:"version,omitempty"`
+	TokenNames    []string               `protobuf:"bytes,7,rep,name=token_names,json=tokenNames,proto3" json:"token_names,omitempty"` // of role gateway; empty: it connects with an operator's token, or with none
+	MeasuredHosts uint32                 `protobuf:"varint,8,opt,name=measured_hosts,json=measuredHosts,proto3" json:"measured_hosts,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GatewayStatus) Reset() {
+	*x = GatewayStatus{}
+	mi := &file_joule_v1_gateway_proto_msgTypes[22]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GatewayStatus) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GatewayStatus) ProtoMessage() {}
+
+func (x *GatewayStatus) ProtoReflect() protoreflect.Message {
+	mi := &file_joule_v1_gateway_proto_msgTypes[22]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GatewayStatus.ProtoReflect.Descriptor instead.
+func (*GatewayStatus) Descriptor() ([]byte, []int) {
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{22}
+}
+
+func (x *GatewayStatus) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *GatewayStatus) GetState() string {
+	if x != nil {
+		return x.State
+	}
+	return ""
+}
+
+func (x *GatewayStatus) GetSinceUnixMs() int64 {
+	if x != nil {
+		return x.SinceUnixMs
+	}
+	return 0
+}
+
+func (x *GatewayStatus) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+func (x *GatewayStatus) GetDomain() string {
+	if x != nil {
+		return x.Domain
+	}
+	return ""
+}
+
+func (x *GatewayStatus) GetVersion() string {
+	if x != nil {
+		return x.Version
+	}
+	return ""
+}
+
+func (x *GatewayStatus) GetTokenNames() []string {
+	if x != nil {
+		return x.TokenNames
+	}
+	return nil
+}
+
+func (x *GatewayStatus) GetMeasuredHosts() uint32 {
+	if x != nil {
+		return x.MeasuredHosts
+	}
+	return 0
+}
+
 var File_joule_v1_gateway_proto protoreflect.FileDescriptor
 
 const file_joule_v1_gateway_proto_rawDesc = "" +
 	"\n" +
-	"\x16joule/v1/gateway.proto\x12\bjoule.v1\x1a\x13joule/v1/host.proto\"z\n" +
+	"\x16joule/v1/gateway.proto\x12\bjoule.v1\x1a\x13joule/v1/host.proto\"3\n" +
+	"\tAcmeEntry\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
+	"\x04data\x18\x02 \x01(\fR\x04data\"z\n" +
 	"\rFollowRequest\x12.\n" +
 	"\x05hello\x18\x01 \x01(\v2\x16.joule.v1.GatewayHelloH\x00R\x05hello\x12.\n" +
 	"\x05loads\x18\x02 \x01(\v2\x16.joule.v1.GatewayLoadsH\x00R\x05loadsB\t\n" +
-	"\amessage\"\xb6\x02\n" +
+	"\amessage\"\xd8\x02\n" +
 	"\fGatewayHello\x12+\n" +
 	"\agateway\x18\x01 \x01(\v2\x11.joule.v1.GatewayR\agateway\x12\x16\n" +
 	"\x06domain\x18\x02 \x01(\tR\x06domain\x12\x18\n" +
@@ -1660,7 +1904,8 @@ const file_joule_v1_gateway_proto_rawDesc = "" +
 	"\fhas_services\x18\t \x01(\bR\vhasServices\x12\x1f\n" +
 	"\vchecks_keys\x18\n" +
 	" \x01(\bR\n" +
-	"checksKeys\";\n" +
+	"checksKeys\x12 \n" +
+	"\vcoordinates\x18\v \x03(\x01R\vcoordinates\";\n" +
 	"\fGatewayLoads\x12+\n" +
 	"\x05loads\x18\x01 \x03(\v2\x15.joule.v1.ServiceLoadR\x05loads\"\xc9\x03\n" +
 	"\vServiceLoad\x12\x12\n" +
@@ -1772,7 +2017,20 @@ const file_joule_v1_gateway_proto_rawDesc = "" +
 	"\adomains\x18\x02 \x03(\tR\adomains\"g\n" +
 	"\rServiceStatus\x12+\n" +
 	"\aservice\x18\x01 \x01(\v2\x11.joule.v1.ServiceR\aservice\x12)\n" +
-	"\x04load\x18\x02 \x01(\v2\x15.joule.v1.ServiceLoadR\x04load*\x92\x01\n" +
+	"\x04load\x18\x02 \x01(\v2\x15.joule.v1.ServiceLoadR\x04load\"\x15\n" +
+	"\x13ListGatewaysRequest\"K\n" +
+	"\x14ListGatewaysResponse\x123\n" +
+	"\bgateways\x18\x01 \x03(\v2\x17.joule.v1.GatewayStatusR\bgateways\"\xf1\x01\n" +
+	"\rGatewayStatus\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
+	"\x05state\x18\x02 \x01(\tR\x05state\x12\"\n" +
+	"\rsince_unix_ms\x18\x03 \x01(\x03R\vsinceUnixMs\x12\x18\n" +
+	"\aaddress\x18\x04 \x01(\tR\aaddress\x12\x16\n" +
+	"\x06domain\x18\x05 \x01(\tR\x06domain\x12\x18\n" +
+	"\aversion\x18\x06 \x01(\tR\aversion\x12\x1f\n" +
+	"\vtoken_names\x18\a \x03(\tR\n" +
+	"tokenNames\x12%\n" +
+	"\x0emeasured_hosts\x18\b \x01(\rR\rmeasuredHosts*\x92\x01\n" +
 	"\vMemberState\x12\x1c\n" +
 	"\x18MEMBER_STATE_UNSPECIFIED\x10\x00\x12\x19\n" +
 	"\x15MEMBER_STATE_STARTING\x10\x01\x12\x16\n" +
@@ -1783,9 +2041,11 @@ const file_joule_v1_gateway_proto_rawDesc = "" +
 	"\x16SLOT_STATE_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12SLOT_STATE_WAITING\x10\x01\x12\x16\n" +
 	"\x12SLOT_STATE_RUNNING\x10\x02\x12\x13\n" +
-	"\x0fSLOT_STATE_LATE\x10\x032Q\n" +
+	"\x0fSLOT_STATE_LATE\x10\x032\xc5\x01\n" +
 	"\x0eGatewayService\x12?\n" +
-	"\x06Follow\x12\x17.joule.v1.FollowRequest\x1a\x18.joule.v1.FollowResponse(\x010\x01B=Z;github.com/joulecloud/joule/settlement/api/joule/v1;joulev1b\x06proto3"
+	"\x06Follow\x12\x17.joule.v1.FollowRequest\x1a\x18.joule.v1.FollowResponse(\x010\x01\x128\n" +
+	"\fGetAcmeEntry\x12\x13.joule.v1.AcmeEntry\x1a\x13.joule.v1.AcmeEntry\x128\n" +
+	"\fPutAcmeEntry\x12\x13.joule.v1.AcmeEntry\x1a\x13.joule.v1.AcmeEntryB=Z;github.com/joulecloud/joule/settlement/api/joule/v1;joulev1b\x06proto3"
 
 var (
 	file_joule_v1_gateway_proto_rawDescOnce sync.Once
@@ -1800,62 +2060,71 @@ func file_joule_v1_gateway_proto_rawDescGZIP() []byte {
 }
 
 var file_joule_v1_gateway_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_joule_v1_gateway_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
+var file_joule_v1_gateway_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
 var file_joule_v1_gateway_proto_goTypes = []any{
 	(MemberState)(0),             // 0: joule.v1.MemberState
 	(SlotState)(0),               // 1: joule.v1.SlotState
-	(*FollowRequest)(nil),        // 2: joule.v1.FollowRequest
-	(*GatewayHello)(nil),         // 3: joule.v1.GatewayHello
-	(*GatewayLoads)(nil),         // 4: joule.v1.GatewayLoads
-	(*ServiceLoad)(nil),          // 5: joule.v1.ServiceLoad
-	(*KeyLoad)(nil),              // 6: joule.v1.KeyLoad
-	(*CallerLoad)(nil),           // 7: joule.v1.CallerLoad
-	(*PrivateCaller)(nil),        // 8: joule.v1.PrivateCaller
-	(*Answers)(nil),              // 9: joule.v1.Answers
-	(*StatusCount)(nil),          // 10: joule.v1.StatusCount
-	(*Histogram)(nil),            // 11: joule.v1.Histogram
-	(*SlotLoad)(nil),             // 12: joule.v1.SlotLoad
-	(*FollowResponse)(nil),       // 13: joule.v1.FollowResponse
-	(*Service)(nil),              // 14: joule.v1.Service
-	(*ServiceKey)(nil),           // 15: joule.v1.ServiceKey
-	(*ServiceMember)(nil),        // 16: joule.v1.ServiceMember
-	(*ServiceSlot)(nil),          // 17: joule.v1.ServiceSlot
-	(*ListServicesRequest)(nil),  // 18: joule.v1.ListServicesRequest
-	(*ListServicesResponse)(nil), // 19: joule.v1.ListServicesResponse
-	(*ServiceStatus)(nil),        // 20: joule.v1.ServiceStatus
-	(*Gateway)(nil),              // 21: joule.v1.Gateway
-	(*Membership)(nil),           // 22: joule.v1.Membership
+	(*AcmeEntry)(nil),            // 2: joule.v1.AcmeEntry
+	(*FollowRequest)(nil),        // 3: joule.v1.FollowRequest
+	(*GatewayHello)(nil),         // 4: joule.v1.GatewayHello
+	(*GatewayLoads)(nil),         // 5: joule.v1.GatewayLoads
+	(*ServiceLoad)(nil),          // 6: joule.v1.ServiceLoad
+	(*KeyLoad)(nil),              // 7: joule.v1.KeyLoad
+	(*CallerLoad)(nil),           // 8: joule.v1.CallerLoad
+	(*PrivateCaller)(nil),        // 9: joule.v1.PrivateCaller
+	(*Answers)(nil),              // 10: joule.v1.Answers
+	(*StatusCount)(nil),          // 11: joule.v1.StatusCount
+	(*Histogram)(nil),            // 12: joule.v1.Histogram
+	(*SlotLoad)(nil),             // 13: joule.v1.SlotLoad
+	(*FollowResponse)(nil),       // 14: joule.v1.FollowResponse
+	(*Service)(nil),              // 15: joule.v1.Service
+	(*ServiceKey)(nil),           // 16: joule.v1.ServiceKey
+	(*ServiceMember)(nil),        // 17: joule.v1.ServiceMember
+	(*ServiceSlot)(nil),          // 18: joule.v1.ServiceSlot
+	(*ListServicesRequest)(nil),  // 19: joule.v1.ListServicesRequest
+	(*ListServicesResponse)(nil), // 20: joule.v1.ListServicesResponse
+	(*ServiceStatus)(nil),        // 21: joule.v1.ServiceStatus
+	(*ListGatewaysRequest)(nil),  // 22: joule.v1.ListGatewaysRequest
+	(*ListGatewaysResponse)(nil), // 23: joule.v1.ListGatewaysResponse
+	(*GatewayStatus)(nil),        // 24: joule.v1.GatewayStatus
+	(*Gateway)(nil),              // 25: joule.v1.Gateway
+	(*Membership)(nil),           // 26: joule.v1.Membership
 }
 var file_joule_v1_gateway_proto_depIdxs = []int32{
-	3,  // 0: joule.v1.FollowRequest.hello:type_name -> joule.v1.GatewayHello
-	4,  // 1: joule.v1.FollowRequest.loads:type_name -> joule.v1.GatewayLoads
-	21, // 2: joule.v1.GatewayHello.gateway:type_name -> joule.v1.Gateway
-	5,  // 3: joule.v1.GatewayLoads.loads:type_name -> joule.v1.ServiceLoad
-	12, // 4: joule.v1.ServiceLoad.slots:type_name -> joule.v1.SlotLoad
-	9,  // 5: joule.v1.ServiceLoad.answers:type_name -> joule.v1.Answers
-	7,  // 6: joule.v1.ServiceLoad.callers:type_name -> joule.v1.CallerLoad
-	6,  // 7: joule.v1.ServiceLoad.keys:type_name -> joule.v1.KeyLoad
-	10, // 8: joule.v1.Answers.statuses:type_name -> joule.v1.StatusCount
-	11, // 9: joule.v1.Answers.latency:type_name -> joule.v1.Histogram
-	11, // 10: joule.v1.Answers.wait:type_name -> joule.v1.Histogram
-	14, // 11: joule.v1.FollowResponse.services:type_name -> joule.v1.Service
-	22, // 12: joule.v1.FollowResponse.membership:type_name -> joule.v1.Membership
-	8,  // 13: joule.v1.FollowResponse.callers:type_name -> joule.v1.PrivateCaller
-	17, // 14: joule.v1.Service.slots:type_name -> joule.v1.ServiceSlot
-	16, // 15: joule.v1.Service.members:type_name -> joule.v1.ServiceMember
-	15, // 16: joule.v1.Service.keys:type_name -> joule.v1.ServiceKey
+	4,  // 0: joule.v1.FollowRequest.hello:type_name -> joule.v1.GatewayHello
+	5,  // 1: joule.v1.FollowRequest.loads:type_name -> joule.v1.GatewayLoads
+	25, // 2: joule.v1.GatewayHello.gateway:type_name -> joule.v1.Gateway
+	6,  // 3: joule.v1.GatewayLoads.loads:type_name -> joule.v1.ServiceLoad
+	13, // 4: joule.v1.ServiceLoad.slots:type_name -> joule.v1.SlotLoad
+	10, // 5: joule.v1.ServiceLoad.answers:type_name -> joule.v1.Answers
+	8,  // 6: joule.v1.ServiceLoad.callers:type_name -> joule.v1.CallerLoad
+	7,  // 7: joule.v1.ServiceLoad.keys:type_name -> joule.v1.KeyLoad
+	11, // 8: joule.v1.Answers.statuses:type_name -> joule.v1.StatusCount
+	12, // 9: joule.v1.Answers.latency:type_name -> joule.v1.Histogram
+	12, // 10: joule.v1.Answers.wait:type_name -> joule.v1.Histogram
+	15, // 11: joule.v1.FollowResponse.services:type_name -> joule.v1.Service
+	26, // 12: joule.v1.FollowResponse.membership:type_name -> joule.v1.Membership
+	9,  // 13: joule.v1.FollowResponse.callers:type_name -> joule.v1.PrivateCaller
+	18, // 14: joule.v1.Service.slots:type_name -> joule.v1.ServiceSlot
+	17, // 15: joule.v1.Service.members:type_name -> joule.v1.ServiceMember
+	16, // 16: joule.v1.Service.keys:type_name -> joule.v1.ServiceKey
 	0,  // 17: joule.v1.ServiceMember.state:type_name -> joule.v1.MemberState
 	1,  // 18: joule.v1.ServiceSlot.state:type_name -> joule.v1.SlotState
-	20, // 19: joule.v1.ListServicesResponse.services:type_name -> joule.v1.ServiceStatus
-	14, // 20: joule.v1.ServiceStatus.service:type_name -> joule.v1.Service
-	5,  // 21: joule.v1.ServiceStatus.load:type_name -> joule.v1.ServiceLoad
-	2,  // 22: joule.v1.GatewayService.Follow:input_type -> joule.v1.FollowRequest
-	13, // 23: joule.v1.GatewayService.Follow:output_type -> joule.v1.FollowResponse
-	23, // [23:24] is the sub-list for method output_type
-	22, // [22:23] is the sub-list for method input_type
-	22, // [22:22] is the sub-list for extension type_name
-	22, // [22:22] is the sub-list for extension extendee
-	0,  // [0:22] is the sub-list for field type_name
+	21, // 19: joule.v1.ListServicesResponse.services:type_name -> joule.v1.ServiceStatus
+	15, // 20: joule.v1.ServiceStatus.service:type_name -> joule.v1.Service
+	6,  // 21: joule.v1.ServiceStatus.load:type_name -> joule.v1.ServiceLoad
+	24, // 22: joule.v1.ListGatewaysResponse.gateways:type_name -> joule.v1.GatewayStatus
+	3,  // 23: joule.v1.GatewayService.Follow:input_type -> joule.v1.FollowRequest
+	2,  // 24: joule.v1.GatewayService.GetAcmeEntry:input_type -> joule.v1.AcmeEntry
+	2,  // 25: joule.v1.GatewayService.PutAcmeEntry:input_type -> joule.v1.AcmeEntry
+	14, // 26: joule.v1.GatewayService.Follow:output_type -> joule.v1.FollowResponse
+	2,  // 27: joule.v1.GatewayService.GetAcmeEntry:output_type -> joule.v1.AcmeEntry
+	2,  // 28: joule.v1.GatewayService.PutAcmeEntry:output_type -> joule.v1.AcmeEntry
+	26, // [26:29] is the sub-list for method output_type
+	23, // [23:26] is the sub-list for method input_type
+	23, // [23:23] is the sub-list for extension type_name
+	23, // [23:23] is the sub-list for extension extendee
+	0,  // [0:23] is the sub-list for field type_name
 }
 
 func init() { file_joule_v1_gateway_proto_init() }
@@ -1864,7 +2133,7 @@ func file_joule_v1_gateway_proto_init() {
 		return
 	}
 	file_joule_v1_host_proto_init()
-	file_joule_v1_gateway_proto_msgTypes[0].OneofWrappers = []any{
+	file_joule_v1_gateway_proto_msgTypes[1].OneofWrappers = []any{
 		(*FollowRequest_Hello)(nil),
 		(*FollowRequest_Loads)(nil),
 	}
@@ -1874,7 +2143,7 @@ func file_joule_v1_gateway_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_joule_v1_gateway_proto_rawDesc), len(file_joule_v1_gateway_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   19,
+			NumMessages:   23,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

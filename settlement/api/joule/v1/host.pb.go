@@ -2060,6 +2060,7 @@ func (x *Places) GetPlaces() []*Place {
 type Gateways struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Gateways      []*Gateway             `protobuf:"bytes,1,rep,name=gateways,proto3" json:"gateways,omitempty"` // at most 64
+	Revoked       []string               `protobuf:"bytes,2,rep,name=revoked,proto3" json:"revoked,omitempty"`   // tokens' names; a host ends its connections to the gateways that had them
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2101,11 +2102,20 @@ func (x *Gateways) GetGateways() []*Gateway {
 	return nil
 }
 
+func (x *Gateways) GetRevoked() []string {
+	if x != nil {
+		return x.Revoked
+	}
+	return nil
+}
+
 type Gateway struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Address       string                 `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"`                      // host:port that hosts dial
 	PublicKey     []byte                 `protobuf:"bytes,2,opt,name=public_key,json=publicKey,proto3" json:"public_key,omitempty"` // 32 bytes, Ed25519; it may be another after each start
 	Name          string                 `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`                            // for people
+	Measures      bool                   `protobuf:"varint,4,opt,name=measures,proto3" json:"measures,omitempty"`                   // it times hosts' round trips, and tells them how far a private name is
+	TokenName     string                 `protobuf:"bytes,5,opt,name=token_name,json=tokenName,proto3" json:"token_name,omitempty"` // set by the server
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2157,6 +2167,20 @@ func (x *Gateway) GetPublicKey() []byte {
 func (x *Gateway) GetName() string {
 	if x != nil {
 		return x.Name
+	}
+	return ""
+}
+
+func (x *Gateway) GetMeasures() bool {
+	if x != nil {
+		return x.Measures
+	}
+	return false
+}
+
+func (x *Gateway) GetTokenName() string {
+	if x != nil {
+		return x.TokenName
 	}
 	return ""
 }
@@ -2735,14 +2759,18 @@ const file_joule_v1_host_proto_rawDesc = "" +
 	"\fmemo_version\x18\v \x01(\x04R\vmemoVersion\x12\x12\n" +
 	"\x04memo\x18\f \x01(\tR\x04memo\"1\n" +
 	"\x06Places\x12'\n" +
-	"\x06places\x18\x01 \x03(\v2\x0f.joule.v1.PlaceR\x06places\"9\n" +
+	"\x06places\x18\x01 \x03(\v2\x0f.joule.v1.PlaceR\x06places\"S\n" +
 	"\bGateways\x12-\n" +
-	"\bgateways\x18\x01 \x03(\v2\x11.joule.v1.GatewayR\bgateways\"V\n" +
+	"\bgateways\x18\x01 \x03(\v2\x11.joule.v1.GatewayR\bgateways\x12\x18\n" +
+	"\arevoked\x18\x02 \x03(\tR\arevoked\"\x91\x01\n" +
 	"\aGateway\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x1d\n" +
 	"\n" +
 	"public_key\x18\x02 \x01(\fR\tpublicKey\x12\x12\n" +
-	"\x04name\x18\x03 \x01(\tR\x04name\"X\n" +
+	"\x04name\x18\x03 \x01(\tR\x04name\x12\x1a\n" +
+	"\bmeasures\x18\x04 \x01(\bR\bmeasures\x12\x1d\n" +
+	"\n" +
+	"token_name\x18\x05 \x01(\tR\ttokenName\"X\n" +
 	"\n" +
 	"UsageBatch\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x14\n" +

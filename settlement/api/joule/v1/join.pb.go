@@ -946,7 +946,7 @@ var File_joule_v1_join_proto protoreflect.FileDescriptor
 
 const file_joule_v1_join_proto_rawDesc = "" +
 	"\n" +
-	"\x13joule/v1/join.proto\x12\bjoule.v1\x1a\x17joule/v1/gpuprice.proto\x1a\x13joule/v1/host.proto\x1a\x15joule/v1/market.proto\x1a\x17joule/v1/overview.proto\"P\n" +
+	"\x13joule/v1/join.proto\x12\bjoule.v1\x1a\x17joule/v1/gpuprice.proto\x1a\x13joule/v1/host.proto\x1a\x17joule/v1/location.proto\x1a\x15joule/v1/market.proto\x1a\x17joule/v1/overview.proto\"P\n" +
 	"\vHostRequest\x12&\n" +
 	"\x04auth\x18\x01 \x01(\v2\x12.joule.v1.HostAuthR\x04auth\x12\x19\n" +
 	"\bcan_link\x18\x02 \x01(\bR\acanLink\"\xff\x01\n" +
@@ -1022,7 +1022,7 @@ const file_joule_v1_join_proto_rawDesc = "" +
 	"\bafter_id\x18\x03 \x01(\rR\aafterId\"e\n" +
 	"\x17ListInvitationsResponse\x126\n" +
 	"\vinvitations\x18\x01 \x03(\v2\x14.joule.v1.InvitationR\vinvitations\x12\x12\n" +
-	"\x04more\x18\x02 \x01(\bR\x04more2\x91\x04\n" +
+	"\x04more\x18\x02 \x01(\bR\x04more2\xce\x04\n" +
 	"\vJoinService\x12;\n" +
 	"\bJoinHost\x12\x19.joule.v1.JoinHostRequest\x1a\x14.joule.v1.JoinedHost\x12;\n" +
 	"\fGetHostState\x12\x15.joule.v1.HostRequest\x1a\x14.joule.v1.JoinedHost\x12>\n" +
@@ -1032,7 +1032,8 @@ const file_joule_v1_join_proto_rawDesc = "" +
 	"\fLeaveCluster\x12\x1d.joule.v1.LeaveClusterRequest\x1a\x14.joule.v1.JoinedHost\x12G\n" +
 	"\n" +
 	"VacateHost\x12\x1b.joule.v1.VacateHostRequest\x1a\x1c.joule.v1.VacateHostResponse\x12D\n" +
-	"\tChallenge\x12\x1a.joule.v1.ChallengeRequest\x1a\x1b.joule.v1.ChallengeResponseB=Z;github.com/joulecloud/joule/settlement/api/joule/v1;joulev1b\x06proto3"
+	"\tChallenge\x12\x1a.joule.v1.ChallengeRequest\x1a\x1b.joule.v1.ChallengeResponse\x12;\n" +
+	"\x06Locate\x12\x17.joule.v1.LocateRequest\x1a\x18.joule.v1.LocateResponseB=Z;github.com/joulecloud/joule/settlement/api/joule/v1;joulev1b\x06proto3"
 
 var (
 	file_joule_v1_join_proto_rawDescOnce sync.Once
@@ -1067,7 +1068,9 @@ var file_joule_v1_join_proto_goTypes = []any{
 	(*GpuPrices)(nil),                // 16: joule.v1.GpuPrices
 	(*HostSummary)(nil),              // 17: joule.v1.HostSummary
 	(*ChallengeRequest)(nil),         // 18: joule.v1.ChallengeRequest
-	(*ChallengeResponse)(nil),        // 19: joule.v1.ChallengeResponse
+	(*LocateRequest)(nil),            // 19: joule.v1.LocateRequest
+	(*ChallengeResponse)(nil),        // 20: joule.v1.ChallengeResponse
+	(*LocateResponse)(nil),           // 21: joule.v1.LocateResponse
 }
 var file_joule_v1_join_proto_depIdxs = []int32{
 	14, // 0: joule.v1.HostRequest.auth:type_name -> joule.v1.HostAuth
@@ -1086,16 +1089,18 @@ var file_joule_v1_join_proto_depIdxs = []int32{
 	5,  // 13: joule.v1.JoinService.LeaveCluster:input_type -> joule.v1.LeaveClusterRequest
 	6,  // 14: joule.v1.JoinService.VacateHost:input_type -> joule.v1.VacateHostRequest
 	18, // 15: joule.v1.JoinService.Challenge:input_type -> joule.v1.ChallengeRequest
-	2,  // 16: joule.v1.JoinService.JoinHost:output_type -> joule.v1.JoinedHost
-	2,  // 17: joule.v1.JoinService.GetHostState:output_type -> joule.v1.JoinedHost
-	3,  // 18: joule.v1.JoinService.GetNomadClient:output_type -> joule.v1.NomadClient
-	4,  // 19: joule.v1.JoinService.StartTestTask:output_type -> joule.v1.TestTask
-	4,  // 20: joule.v1.JoinService.GetTestTask:output_type -> joule.v1.TestTask
-	2,  // 21: joule.v1.JoinService.LeaveCluster:output_type -> joule.v1.JoinedHost
-	7,  // 22: joule.v1.JoinService.VacateHost:output_type -> joule.v1.VacateHostResponse
-	19, // 23: joule.v1.JoinService.Challenge:output_type -> joule.v1.ChallengeResponse
-	16, // [16:24] is the sub-list for method output_type
-	8,  // [8:16] is the sub-list for method input_type
+	19, // 16: joule.v1.JoinService.Locate:input_type -> joule.v1.LocateRequest
+	2,  // 17: joule.v1.JoinService.JoinHost:output_type -> joule.v1.JoinedHost
+	2,  // 18: joule.v1.JoinService.GetHostState:output_type -> joule.v1.JoinedHost
+	3,  // 19: joule.v1.JoinService.GetNomadClient:output_type -> joule.v1.NomadClient
+	4,  // 20: joule.v1.JoinService.StartTestTask:output_type -> joule.v1.TestTask
+	4,  // 21: joule.v1.JoinService.GetTestTask:output_type -> joule.v1.TestTask
+	2,  // 22: joule.v1.JoinService.LeaveCluster:output_type -> joule.v1.JoinedHost
+	7,  // 23: joule.v1.JoinService.VacateHost:output_type -> joule.v1.VacateHostResponse
+	20, // 24: joule.v1.JoinService.Challenge:output_type -> joule.v1.ChallengeResponse
+	21, // 25: joule.v1.JoinService.Locate:output_type -> joule.v1.LocateResponse
+	17, // [17:26] is the sub-list for method output_type
+	8,  // [8:17] is the sub-list for method input_type
 	8,  // [8:8] is the sub-list for extension type_name
 	8,  // [8:8] is the sub-list for extension extendee
 	0,  // [0:8] is the sub-list for field type_name
@@ -1108,6 +1113,7 @@ func file_joule_v1_join_proto_init() {
 	}
 	file_joule_v1_gpuprice_proto_init()
 	file_joule_v1_host_proto_init()
+	file_joule_v1_location_proto_init()
 	file_joule_v1_market_proto_init()
 	file_joule_v1_overview_proto_init()
 	type x struct{}

@@ -92,7 +92,8 @@ type HostCost struct {
 	Pace               float64                `protobuf:"fixed64,10,opt,name=pace,proto3" json:"pace,omitempty"`       // the share of the wanted CPU that the host lets the task use
 	Penalty            float64                `protobuf:"fixed64,11,opt,name=penalty,proto3" json:"penalty,omitempty"` // for faults, and for claims that no challenge confirmed; 1: none
 	CostNusdPerHour    int64                  `protobuf:"varint,12,opt,name=cost_nusd_per_hour,json=costNusdPerHour,proto3" json:"cost_nusd_per_hour,omitempty"`
-	Demoted            string                 `protobuf:"bytes,13,opt,name=demoted,proto3" json:"demoted,omitempty"` // why it ranks behind all others whatever it costs; empty: it doesn't
+	Demoted            string                 `protobuf:"bytes,13,opt,name=demoted,proto3" json:"demoted,omitempty"`                               // why it ranks behind all others whatever it costs; empty: it doesn't
+	RoundTripMs        uint32                 `protobuf:"varint,14,opt,name=round_trip_ms,json=roundTripMs,proto3" json:"round_trip_ms,omitempty"` // to the gateway that the task is to be near; 0: it names none
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
@@ -218,6 +219,13 @@ func (x *HostCost) GetDemoted() string {
 	return ""
 }
 
+func (x *HostCost) GetRoundTripMs() uint32 {
+	if x != nil {
+		return x.RoundTripMs
+	}
+	return 0
+}
+
 type PriceTerm struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Dimension     string                 `protobuf:"bytes,1,opt,name=dimension,proto3" json:"dimension,omitempty"` // its name in settlement/dimension
@@ -274,9 +282,13 @@ type GetMarketRequest struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Supplier string                 `protobuf:"bytes,1,opt,name=supplier,proto3" json:"supplier,omitempty"` // whose hosts to show in detail; a supplier's token names its own
 	// The task that the ranking is for.
-	Cores         uint32 `protobuf:"varint,2,opt,name=cores,proto3" json:"cores,omitempty"`                          // 0: one
-	MemoryMib     uint32 `protobuf:"varint,3,opt,name=memory_mib,json=memoryMib,proto3" json:"memory_mib,omitempty"` // 0: 1024
-	GpuModel      string `protobuf:"bytes,4,opt,name=gpu_model,json=gpuModel,proto3" json:"gpu_model,omitempty"`     // words of a model's name, or "any"; empty: no GPU
+	Cores     uint32 `protobuf:"varint,2,opt,name=cores,proto3" json:"cores,omitempty"`                          // 0: one
+	MemoryMib uint32 `protobuf:"varint,3,opt,name=memory_mib,json=memoryMib,proto3" json:"memory_mib,omitempty"` // 0: 1024
+	GpuModel  string `protobuf:"bytes,4,opt,name=gpu_model,json=gpuModel,proto3" json:"gpu_model,omitempty"`     // words of a model's name, or "any"; empty: no GPU
+	// As joule_near, joule_within and joule_country in a job's meta block.
+	Near          string `protobuf:"bytes,5,opt,name=near,proto3" json:"near,omitempty"`
+	Within        string `protobuf:"bytes,6,opt,name=within,proto3" json:"within,omitempty"`
+	Country       string `protobuf:"bytes,7,opt,name=country,proto3" json:"country,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -339,6 +351,27 @@ func (x *GetMarketRequest) GetGpuModel() string {
 	return ""
 }
 
+func (x *GetMarketRequest) GetNear() string {
+	if x != nil {
+		return x.Near
+	}
+	return ""
+}
+
+func (x *GetMarketRequest) GetWithin() string {
+	if x != nil {
+		return x.Within
+	}
+	return ""
+}
+
+func (x *GetMarketRequest) GetCountry() string {
+	if x != nil {
+		return x.Country
+	}
+	return ""
+}
+
 // GetMarketResponse says nothing about customers or their jobs.
 type GetMarketResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -346,6 +379,7 @@ type GetMarketResponse struct {
 	Ranking       []*HostCost            `protobuf:"bytes,2,rep,name=ranking,proto3" json:"ranking,omitempty"` // the ten best hosts with room
 	Own           []*HostStanding        `protobuf:"bytes,3,rep,name=own,proto3" json:"own,omitempty"`         // the supplier's hosts, worst first
 	MoreOwn       bool                   `protobuf:"varint,4,opt,name=more_own,json=moreOwn,proto3" json:"more_own,omitempty"`
+	Gateways      []*Nearness            `protobuf:"bytes,5,rep,name=gateways,proto3" json:"gateways,omitempty"` // those that have measured a host with room
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -406,6 +440,13 @@ func (x *GetMarketResponse) GetMoreOwn() bool {
 		return x.MoreOwn
 	}
 	return false
+}
+
+func (x *GetMarketResponse) GetGateways() []*Nearness {
+	if x != nil {
+		return x.Gateways
+	}
+	return nil
 }
 
 // MarketOffer sums up the hosts of one class and GPU model that take work.
@@ -916,7 +957,7 @@ var File_joule_v1_market_proto protoreflect.FileDescriptor
 
 const file_joule_v1_market_proto_rawDesc = "" +
 	"\n" +
-	"\x15joule/v1/market.proto\x12\bjoule.v1\x1a\x13joule/v1/host.proto\"\x98\x03\n" +
+	"\x15joule/v1/market.proto\x12\bjoule.v1\x1a\x13joule/v1/host.proto\x1a\x17joule/v1/location.proto\"\xbc\x03\n" +
 	"\bHostCost\x12\x12\n" +
 	"\x04rank\x18\x01 \x01(\rR\x04rank\x12\x12\n" +
 	"\x04host\x18\x02 \x01(\tR\x04host\x12\x1a\n" +
@@ -931,21 +972,26 @@ const file_joule_v1_market_proto_rawDesc = "" +
 	" \x01(\x01R\x04pace\x12\x18\n" +
 	"\apenalty\x18\v \x01(\x01R\apenalty\x12+\n" +
 	"\x12cost_nusd_per_hour\x18\f \x01(\x03R\x0fcostNusdPerHour\x12\x18\n" +
-	"\ademoted\x18\r \x01(\tR\ademoted\"M\n" +
+	"\ademoted\x18\r \x01(\tR\ademoted\x12\"\n" +
+	"\rround_trip_ms\x18\x0e \x01(\rR\vroundTripMs\"M\n" +
 	"\tPriceTerm\x12\x1c\n" +
 	"\tdimension\x18\x01 \x01(\tR\tdimension\x12\"\n" +
-	"\rnusd_per_hour\x18\x02 \x01(\x03R\vnusdPerHour\"\x80\x01\n" +
+	"\rnusd_per_hour\x18\x02 \x01(\x03R\vnusdPerHour\"\xc6\x01\n" +
 	"\x10GetMarketRequest\x12\x1a\n" +
 	"\bsupplier\x18\x01 \x01(\tR\bsupplier\x12\x14\n" +
 	"\x05cores\x18\x02 \x01(\rR\x05cores\x12\x1d\n" +
 	"\n" +
 	"memory_mib\x18\x03 \x01(\rR\tmemoryMib\x12\x1b\n" +
-	"\tgpu_model\x18\x04 \x01(\tR\bgpuModel\"\xb5\x01\n" +
+	"\tgpu_model\x18\x04 \x01(\tR\bgpuModel\x12\x12\n" +
+	"\x04near\x18\x05 \x01(\tR\x04near\x12\x16\n" +
+	"\x06within\x18\x06 \x01(\tR\x06within\x12\x18\n" +
+	"\acountry\x18\a \x01(\tR\acountry\"\xe5\x01\n" +
 	"\x11GetMarketResponse\x12-\n" +
 	"\x06offers\x18\x01 \x03(\v2\x15.joule.v1.MarketOfferR\x06offers\x12,\n" +
 	"\aranking\x18\x02 \x03(\v2\x12.joule.v1.HostCostR\aranking\x12(\n" +
 	"\x03own\x18\x03 \x03(\v2\x16.joule.v1.HostStandingR\x03own\x12\x19\n" +
-	"\bmore_own\x18\x04 \x01(\bR\amoreOwn\"\x95\x03\n" +
+	"\bmore_own\x18\x04 \x01(\bR\amoreOwn\x12.\n" +
+	"\bgateways\x18\x05 \x03(\v2\x12.joule.v1.NearnessR\bgateways\"\x95\x03\n" +
 	"\vMarketOffer\x12\x1b\n" +
 	"\tgpu_model\x18\x01 \x01(\tR\bgpuModel\x12\x14\n" +
 	"\x05class\x18\x02 \x01(\tR\x05class\x12\x14\n" +
@@ -1024,22 +1070,24 @@ var file_joule_v1_market_proto_goTypes = []any{
 	(*ChallengeReport)(nil),   // 8: joule.v1.ChallengeReport
 	(*GpuCard)(nil),           // 9: joule.v1.GpuCard
 	(*ChallengeResponse)(nil), // 10: joule.v1.ChallengeResponse
-	(*HostAuth)(nil),          // 11: joule.v1.HostAuth
+	(*Nearness)(nil),          // 11: joule.v1.Nearness
+	(*HostAuth)(nil),          // 12: joule.v1.HostAuth
 }
 var file_joule_v1_market_proto_depIdxs = []int32{
 	2,  // 0: joule.v1.HostCost.terms:type_name -> joule.v1.PriceTerm
 	5,  // 1: joule.v1.GetMarketResponse.offers:type_name -> joule.v1.MarketOffer
 	1,  // 2: joule.v1.GetMarketResponse.ranking:type_name -> joule.v1.HostCost
 	6,  // 3: joule.v1.GetMarketResponse.own:type_name -> joule.v1.HostStanding
-	1,  // 4: joule.v1.HostStanding.cost:type_name -> joule.v1.HostCost
-	11, // 5: joule.v1.ChallengeRequest.auth:type_name -> joule.v1.HostAuth
-	9,  // 6: joule.v1.ChallengeReport.gpus:type_name -> joule.v1.GpuCard
-	0,  // 7: joule.v1.ChallengeResponse.kind:type_name -> joule.v1.ChallengeKind
-	8,  // [8:8] is the sub-list for method output_type
-	8,  // [8:8] is the sub-list for method input_type
-	8,  // [8:8] is the sub-list for extension type_name
-	8,  // [8:8] is the sub-list for extension extendee
-	0,  // [0:8] is the sub-list for field type_name
+	11, // 4: joule.v1.GetMarketResponse.gateways:type_name -> joule.v1.Nearness
+	1,  // 5: joule.v1.HostStanding.cost:type_name -> joule.v1.HostCost
+	12, // 6: joule.v1.ChallengeRequest.auth:type_name -> joule.v1.HostAuth
+	9,  // 7: joule.v1.ChallengeReport.gpus:type_name -> joule.v1.GpuCard
+	0,  // 8: joule.v1.ChallengeResponse.kind:type_name -> joule.v1.ChallengeKind
+	9,  // [9:9] is the sub-list for method output_type
+	9,  // [9:9] is the sub-list for method input_type
+	9,  // [9:9] is the sub-list for extension type_name
+	9,  // [9:9] is the sub-list for extension extendee
+	0,  // [0:9] is the sub-list for field type_name
 }
 
 func init() { file_joule_v1_market_proto_init() }
@@ -1048,6 +1096,7 @@ func file_joule_v1_market_proto_init() {
 		return
 	}
 	file_joule_v1_host_proto_init()
+	file_joule_v1_location_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -818,6 +818,75 @@ func (x *ServerFiles) GetPeers() []string {
 	return nil
 }
 
+// GatewayFiles are what a new gateway begins with.
+type GatewayFiles struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Config        []byte                 `protobuf:"bytes,1,opt,name=config,proto3" json:"config,omitempty"`                                                                         // gateway.hcl without what differs between gateways
+	Files         map[string][]byte      `protobuf:"bytes,2,rep,name=files,proto3" json:"files,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // those that config names, by the path that it has for them
+	Token         string                 `protobuf:"bytes,3,opt,name=token,proto3" json:"token,omitempty"`
+	Servers       []string               `protobuf:"bytes,4,rep,name=servers,proto3" json:"servers,omitempty"` // URLs; set by the server
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GatewayFiles) Reset() {
+	*x = GatewayFiles{}
+	mi := &file_joule_v1_operator_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GatewayFiles) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GatewayFiles) ProtoMessage() {}
+
+func (x *GatewayFiles) ProtoReflect() protoreflect.Message {
+	mi := &file_joule_v1_operator_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GatewayFiles.ProtoReflect.Descriptor instead.
+func (*GatewayFiles) Descriptor() ([]byte, []int) {
+	return file_joule_v1_operator_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *GatewayFiles) GetConfig() []byte {
+	if x != nil {
+		return x.Config
+	}
+	return nil
+}
+
+func (x *GatewayFiles) GetFiles() map[string][]byte {
+	if x != nil {
+		return x.Files
+	}
+	return nil
+}
+
+func (x *GatewayFiles) GetToken() string {
+	if x != nil {
+		return x.Token
+	}
+	return ""
+}
+
+func (x *GatewayFiles) GetServers() []string {
+	if x != nil {
+		return x.Servers
+	}
+	return nil
+}
+
 type GetCertificateRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -826,7 +895,7 @@ type GetCertificateRequest struct {
 
 func (x *GetCertificateRequest) Reset() {
 	*x = GetCertificateRequest{}
-	mi := &file_joule_v1_operator_proto_msgTypes[13]
+	mi := &file_joule_v1_operator_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -838,7 +907,7 @@ func (x *GetCertificateRequest) String() string {
 func (*GetCertificateRequest) ProtoMessage() {}
 
 func (x *GetCertificateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_operator_proto_msgTypes[13]
+	mi := &file_joule_v1_operator_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -851,7 +920,7 @@ func (x *GetCertificateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetCertificateRequest.ProtoReflect.Descriptor instead.
 func (*GetCertificateRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_operator_proto_rawDescGZIP(), []int{13}
+	return file_joule_v1_operator_proto_rawDescGZIP(), []int{14}
 }
 
 type ServerCertificate struct {
@@ -863,7 +932,7 @@ type ServerCertificate struct {
 
 func (x *ServerCertificate) Reset() {
 	*x = ServerCertificate{}
-	mi := &file_joule_v1_operator_proto_msgTypes[14]
+	mi := &file_joule_v1_operator_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -875,7 +944,7 @@ func (x *ServerCertificate) String() string {
 func (*ServerCertificate) ProtoMessage() {}
 
 func (x *ServerCertificate) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_operator_proto_msgTypes[14]
+	mi := &file_joule_v1_operator_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -888,7 +957,7 @@ func (x *ServerCertificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServerCertificate.ProtoReflect.Descriptor instead.
 func (*ServerCertificate) Descriptor() ([]byte, []int) {
-	return file_joule_v1_operator_proto_rawDescGZIP(), []int{14}
+	return file_joule_v1_operator_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ServerCertificate) GetCertPem() []byte {
@@ -963,10 +1032,19 @@ const file_joule_v1_operator_proto_rawDesc = "" +
 	"\n" +
 	"FilesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\xc9\x01\n" +
+	"\fGatewayFiles\x12\x16\n" +
+	"\x06config\x18\x01 \x01(\fR\x06config\x127\n" +
+	"\x05files\x18\x02 \x03(\v2!.joule.v1.GatewayFiles.FilesEntryR\x05files\x12\x14\n" +
+	"\x05token\x18\x03 \x01(\tR\x05token\x12\x18\n" +
+	"\aservers\x18\x04 \x03(\tR\aservers\x1a8\n" +
+	"\n" +
+	"FilesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\x17\n" +
 	"\x15GetCertificateRequest\".\n" +
 	"\x11ServerCertificate\x12\x19\n" +
-	"\bcert_pem\x18\x01 \x01(\fR\acertPem2\x94\x05\n" +
+	"\bcert_pem\x18\x01 \x01(\fR\acertPem2\xb9\x06\n" +
 	"\x0fOperatorService\x12D\n" +
 	"\tListPeers\x12\x1a.joule.v1.ListPeersRequest\x1a\x1b.joule.v1.ListPeersResponse\x12G\n" +
 	"\n" +
@@ -974,7 +1052,9 @@ const file_joule_v1_operator_proto_rawDesc = "" +
 	"\fSaveSnapshot\x12\x1d.joule.v1.SaveSnapshotRequest\x1a\x1e.joule.v1.SaveSnapshotResponse0\x01\x12X\n" +
 	"\x0fRestoreSnapshot\x12 .joule.v1.RestoreSnapshotRequest\x1a!.joule.v1.RestoreSnapshotResponse(\x01\x12M\n" +
 	"\fInviteServer\x12\x1d.joule.v1.InviteServerRequest\x1a\x1e.joule.v1.InviteServerResponse\x12X\n" +
-	"\x16AcceptServerInvitation\x12'.joule.v1.AcceptServerInvitationRequest\x1a\x15.joule.v1.ServerFiles\x12N\n" +
+	"\x16AcceptServerInvitation\x12'.joule.v1.AcceptServerInvitationRequest\x1a\x15.joule.v1.ServerFiles\x12G\n" +
+	"\rInviteGateway\x12\x16.joule.v1.GatewayFiles\x1a\x1e.joule.v1.InviteServerResponse\x12Z\n" +
+	"\x17AcceptGatewayInvitation\x12'.joule.v1.AcceptServerInvitationRequest\x1a\x16.joule.v1.GatewayFiles\x12N\n" +
 	"\x0eGetCertificate\x12\x1f.joule.v1.GetCertificateRequest\x1a\x1b.joule.v1.ServerCertificate\x12N\n" +
 	"\x12InstallCertificate\x12\x1b.joule.v1.ServerCertificate\x1a\x1b.joule.v1.ServerCertificateB=Z;github.com/joulecloud/joule/settlement/api/joule/v1;joulev1b\x06proto3"
 
@@ -990,7 +1070,7 @@ func file_joule_v1_operator_proto_rawDescGZIP() []byte {
 	return file_joule_v1_operator_proto_rawDescData
 }
 
-var file_joule_v1_operator_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
+var file_joule_v1_operator_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
 var file_joule_v1_operator_proto_goTypes = []any{
 	(*ListPeersRequest)(nil),              // 0: joule.v1.ListPeersRequest
 	(*ListPeersResponse)(nil),             // 1: joule.v1.ListPeersResponse
@@ -1005,34 +1085,41 @@ var file_joule_v1_operator_proto_goTypes = []any{
 	(*InviteServerResponse)(nil),          // 10: joule.v1.InviteServerResponse
 	(*AcceptServerInvitationRequest)(nil), // 11: joule.v1.AcceptServerInvitationRequest
 	(*ServerFiles)(nil),                   // 12: joule.v1.ServerFiles
-	(*GetCertificateRequest)(nil),         // 13: joule.v1.GetCertificateRequest
-	(*ServerCertificate)(nil),             // 14: joule.v1.ServerCertificate
-	nil,                                   // 15: joule.v1.ServerFiles.FilesEntry
+	(*GatewayFiles)(nil),                  // 13: joule.v1.GatewayFiles
+	(*GetCertificateRequest)(nil),         // 14: joule.v1.GetCertificateRequest
+	(*ServerCertificate)(nil),             // 15: joule.v1.ServerCertificate
+	nil,                                   // 16: joule.v1.ServerFiles.FilesEntry
+	nil,                                   // 17: joule.v1.GatewayFiles.FilesEntry
 }
 var file_joule_v1_operator_proto_depIdxs = []int32{
 	2,  // 0: joule.v1.ListPeersResponse.peers:type_name -> joule.v1.Peer
-	15, // 1: joule.v1.ServerFiles.files:type_name -> joule.v1.ServerFiles.FilesEntry
-	0,  // 2: joule.v1.OperatorService.ListPeers:input_type -> joule.v1.ListPeersRequest
-	3,  // 3: joule.v1.OperatorService.RemovePeer:input_type -> joule.v1.RemovePeerRequest
-	5,  // 4: joule.v1.OperatorService.SaveSnapshot:input_type -> joule.v1.SaveSnapshotRequest
-	7,  // 5: joule.v1.OperatorService.RestoreSnapshot:input_type -> joule.v1.RestoreSnapshotRequest
-	9,  // 6: joule.v1.OperatorService.InviteServer:input_type -> joule.v1.InviteServerRequest
-	11, // 7: joule.v1.OperatorService.AcceptServerInvitation:input_type -> joule.v1.AcceptServerInvitationRequest
-	13, // 8: joule.v1.OperatorService.GetCertificate:input_type -> joule.v1.GetCertificateRequest
-	14, // 9: joule.v1.OperatorService.InstallCertificate:input_type -> joule.v1.ServerCertificate
-	1,  // 10: joule.v1.OperatorService.ListPeers:output_type -> joule.v1.ListPeersResponse
-	4,  // 11: joule.v1.OperatorService.RemovePeer:output_type -> joule.v1.RemovePeerResponse
-	6,  // 12: joule.v1.OperatorService.SaveSnapshot:output_type -> joule.v1.SaveSnapshotResponse
-	8,  // 13: joule.v1.OperatorService.RestoreSnapshot:output_type -> joule.v1.RestoreSnapshotResponse
-	10, // 14: joule.v1.OperatorService.InviteServer:output_type -> joule.v1.InviteServerResponse
-	12, // 15: joule.v1.OperatorService.AcceptServerInvitation:output_type -> joule.v1.ServerFiles
-	14, // 16: joule.v1.OperatorService.GetCertificate:output_type -> joule.v1.ServerCertificate
-	14, // 17: joule.v1.OperatorService.InstallCertificate:output_type -> joule.v1.ServerCertificate
-	10, // [10:18] is the sub-list for method output_type
-	2,  // [2:10] is the sub-list for method input_type
-	2,  // [2:2] is the sub-list for extension type_name
-	2,  // [2:2] is the sub-list for extension extendee
-	0,  // [0:2] is the sub-list for field type_name
+	16, // 1: joule.v1.ServerFiles.files:type_name -> joule.v1.ServerFiles.FilesEntry
+	17, // 2: joule.v1.GatewayFiles.files:type_name -> joule.v1.GatewayFiles.FilesEntry
+	0,  // 3: joule.v1.OperatorService.ListPeers:input_type -> joule.v1.ListPeersRequest
+	3,  // 4: joule.v1.OperatorService.RemovePeer:input_type -> joule.v1.RemovePeerRequest
+	5,  // 5: joule.v1.OperatorService.SaveSnapshot:input_type -> joule.v1.SaveSnapshotRequest
+	7,  // 6: joule.v1.OperatorService.RestoreSnapshot:input_type -> joule.v1.RestoreSnapshotRequest
+	9,  // 7: joule.v1.OperatorService.InviteServer:input_type -> joule.v1.InviteServerRequest
+	11, // 8: joule.v1.OperatorService.AcceptServerInvitation:input_type -> joule.v1.AcceptServerInvitationRequest
+	13, // 9: joule.v1.OperatorService.InviteGateway:input_type -> joule.v1.GatewayFiles
+	11, // 10: joule.v1.OperatorService.AcceptGatewayInvitation:input_type -> joule.v1.AcceptServerInvitationRequest
+	14, // 11: joule.v1.OperatorService.GetCertificate:input_type -> joule.v1.GetCertificateRequest
+	15, // 12: joule.v1.OperatorService.InstallCertificate:input_type -> joule.v1.ServerCertificate
+	1,  // 13: joule.v1.OperatorService.ListPeers:output_type -> joule.v1.ListPeersResponse
+	4,  // 14: joule.v1.OperatorService.RemovePeer:output_type -> joule.v1.RemovePeerResponse
+	6,  // 15: joule.v1.OperatorService.SaveSnapshot:output_type -> joule.v1.SaveSnapshotResponse
+	8,  // 16: joule.v1.OperatorService.RestoreSnapshot:output_type -> joule.v1.RestoreSnapshotResponse
+	10, // 17: joule.v1.OperatorService.InviteServer:output_type -> joule.v1.InviteServerResponse
+	12, // 18: joule.v1.OperatorService.AcceptServerInvitation:output_type -> joule.v1.ServerFiles
+	10, // 19: joule.v1.OperatorService.InviteGateway:output_type -> joule.v1.InviteServerResponse
+	13, // 20: joule.v1.OperatorService.AcceptGatewayInvitation:output_type -> joule.v1.GatewayFiles
+	15, // 21: joule.v1.OperatorService.GetCertificate:output_type -> joule.v1.ServerCertificate
+	15, // 22: joule.v1.OperatorService.InstallCertificate:output_type -> joule.v1.ServerCertificate
+	13, // [13:23] is the sub-list for method output_type
+	3,  // [3:13] is the sub-list for method input_type
+	3,  // [3:3] is the sub-list for extension type_name
+	3,  // [3:3] is the sub-list for extension extendee
+	0,  // [0:3] is the sub-list for field type_name
 }
 
 func init() { file_joule_v1_operator_proto_init() }
@@ -1047,7 +1134,7 @@ func file_joule_v1_operator_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_joule_v1_operator_proto_rawDesc), len(file_joule_v1_operator_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   16,
+			NumMessages:   18,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

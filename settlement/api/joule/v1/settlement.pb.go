@@ -1544,9 +1544,10 @@ type Host struct {
 	Refused        string                 `protobuf:"bytes,10,opt,name=refused,proto3" json:"refused,omitempty"`                                      // why it gets no new lease, in plain words; empty: it does
 	StandbyPercent uint32                 `protobuf:"varint,11,opt,name=standby_percent,json=standbyPercent,proto3" json:"standby_percent,omitempty"` // of the offer's prices, for time on standby; 0: it is not paid
 	// Since its last heartbeat here; absent: it wasn't heard since this server's start.
-	HeardAgoMs    *int64     `protobuf:"varint,12,opt,name=heard_ago_ms,json=heardAgoMs,proto3,oneof" json:"heard_ago_ms,omitempty"`
-	PublicKey     []byte     `protobuf:"bytes,13,opt,name=public_key,json=publicKey,proto3" json:"public_key,omitempty"`
-	GpuPrices     *GpuPrices `protobuf:"bytes,14,opt,name=gpu_prices,json=gpuPrices,proto3" json:"gpu_prices,omitempty"` // absent: all cards cost the same
+	HeardAgoMs    *int64        `protobuf:"varint,12,opt,name=heard_ago_ms,json=heardAgoMs,proto3,oneof" json:"heard_ago_ms,omitempty"`
+	PublicKey     []byte        `protobuf:"bytes,13,opt,name=public_key,json=publicKey,proto3" json:"public_key,omitempty"`
+	GpuPrices     *GpuPrices    `protobuf:"bytes,14,opt,name=gpu_prices,json=gpuPrices,proto3" json:"gpu_prices,omitempty"` // absent: all cards cost the same
+	Location      *HostLocation `protobuf:"bytes,15,opt,name=location,proto3" json:"location,omitempty"`                    // absent: nothing is declared or measured
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1675,6 +1676,13 @@ func (x *Host) GetPublicKey() []byte {
 func (x *Host) GetGpuPrices() *GpuPrices {
 	if x != nil {
 		return x.GpuPrices
+	}
+	return nil
+}
+
+func (x *Host) GetLocation() *HostLocation {
+	if x != nil {
+		return x.Location
 	}
 	return nil
 }
@@ -4909,7 +4917,7 @@ var File_joule_v1_settlement_proto protoreflect.FileDescriptor
 
 const file_joule_v1_settlement_proto_rawDesc = "" +
 	"\n" +
-	"\x19joule/v1/settlement.proto\x12\bjoule.v1\x1a\x15joule/v1/apikey.proto\x1a\x12joule/v1/app.proto\x1a\x16joule/v1/cashier.proto\x1a\x17joule/v1/customer.proto\x1a\x16joule/v1/gateway.proto\x1a\x17joule/v1/gpuprice.proto\x1a\x13joule/v1/host.proto\x1a\x16joule/v1/invoice.proto\x1a\x13joule/v1/join.proto\x1a\x1ajoule/v1/leasereport.proto\x1a\x15joule/v1/market.proto\x1a\x14joule/v1/money.proto\x1a\x15joule/v1/notify.proto\x1a\x15joule/v1/orders.proto\x1a\x17joule/v1/overview.proto\x1a\x15joule/v1/payout.proto\x1a\x15joule/v1/report.proto\x1a\x14joule/v1/stake.proto\x1a\x19joule/v1/websession.proto\"\x86\x01\n" +
+	"\x19joule/v1/settlement.proto\x12\bjoule.v1\x1a\x15joule/v1/apikey.proto\x1a\x12joule/v1/app.proto\x1a\x16joule/v1/cashier.proto\x1a\x17joule/v1/customer.proto\x1a\x16joule/v1/gateway.proto\x1a\x17joule/v1/gpuprice.proto\x1a\x13joule/v1/host.proto\x1a\x16joule/v1/invoice.proto\x1a\x13joule/v1/join.proto\x1a\x1ajoule/v1/leasereport.proto\x1a\x17joule/v1/location.proto\x1a\x15joule/v1/market.proto\x1a\x14joule/v1/money.proto\x1a\x15joule/v1/notify.proto\x1a\x15joule/v1/orders.proto\x1a\x17joule/v1/overview.proto\x1a\x15joule/v1/payout.proto\x1a\x15joule/v1/report.proto\x1a\x14joule/v1/stake.proto\x1a\x19joule/v1/websession.proto\"\x86\x01\n" +
 	"\x15CreateCustomerRequest\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1c\n" +
@@ -5010,7 +5018,7 @@ const file_joule_v1_settlement_proto_rawDesc = "" +
 	"\bafter_id\x18\x03 \x01(\rR\aafterId\"M\n" +
 	"\x11ListHostsResponse\x12$\n" +
 	"\x05hosts\x18\x01 \x03(\v2\x0e.joule.v1.HostR\x05hosts\x12\x12\n" +
-	"\x04more\x18\x02 \x01(\bR\x04more\"\xcf\x03\n" +
+	"\x04more\x18\x02 \x01(\bR\x04more\"\x83\x04\n" +
 	"\x04Host\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\bsupplier\x18\x02 \x01(\tR\bsupplier\x12\x14\n" +
@@ -5030,7 +5038,8 @@ const file_joule_v1_settlement_proto_rawDesc = "" +
 	"\n" +
 	"public_key\x18\r \x01(\fR\tpublicKey\x122\n" +
 	"\n" +
-	"gpu_prices\x18\x0e \x01(\v2\x13.joule.v1.GpuPricesR\tgpuPricesB\x0f\n" +
+	"gpu_prices\x18\x0e \x01(\v2\x13.joule.v1.GpuPricesR\tgpuPrices\x122\n" +
+	"\blocation\x18\x0f \x01(\v2\x16.joule.v1.HostLocationR\blocationB\x0f\n" +
 	"\r_heard_ago_ms\"\xb4\x01\n" +
 	"\x11ListLeasesRequest\x12\x1a\n" +
 	"\bcustomer\x18\x01 \x01(\tR\bcustomer\x12\x1a\n" +
@@ -5327,7 +5336,7 @@ const file_joule_v1_settlement_proto_rawDesc = "" +
 	"\x06cancel\x18\x03 \x01(\bR\x06cancel\"4\n" +
 	"\x11DrainHostResponse\x12\x1f\n" +
 	"\vopen_leases\x18\x01 \x01(\rR\n" +
-	"openLeases2\xeeI\n" +
+	"openLeases2\x80K\n" +
 	"\x11SettlementService\x12S\n" +
 	"\x0eCreateCustomer\x12\x1f.joule.v1.CreateCustomerRequest\x1a .joule.v1.CreateCustomerResponse\x12V\n" +
 	"\x0fSuspendCustomer\x12 .joule.v1.SuspendCustomerRequest\x1a!.joule.v1.SuspendCustomerResponse\x12S\n" +
@@ -5373,7 +5382,9 @@ const file_joule_v1_settlement_proto_rawDesc = "" +
 	"\x06Unbond\x12\x17.joule.v1.UnbondRequest\x1a\x18.joule.v1.UnbondResponse\x12A\n" +
 	"\bBuyStake\x12\x19.joule.v1.BuyStakeRequest\x1a\x1a.joule.v1.BuyStakeResponse\x12G\n" +
 	"\n" +
-	"RetireHost\x12\x1b.joule.v1.RetireHostRequest\x1a\x1c.joule.v1.RetireHostResponse\x12V\n" +
+	"RetireHost\x12\x1b.joule.v1.RetireHostRequest\x1a\x1c.joule.v1.RetireHostResponse\x12A\n" +
+	"\n" +
+	"SetCountry\x12\x1b.joule.v1.SetCountryRequest\x1a\x16.joule.v1.HostLocation\x12V\n" +
 	"\x0fSetFineSchedule\x12 .joule.v1.SetFineScheduleRequest\x1a!.joule.v1.SetFineScheduleResponse\x12D\n" +
 	"\tIssueFine\x12\x1a.joule.v1.IssueFineRequest\x1a\x1b.joule.v1.IssueFineResponse\x12J\n" +
 	"\vProposeFine\x12\x1c.joule.v1.ProposeFineRequest\x1a\x1d.joule.v1.ProposeFineResponse\x12J\n" +
@@ -5411,7 +5422,8 @@ const file_joule_v1_settlement_proto_rawDesc = "" +
 	"\tListPools\x12\x1a.joule.v1.ListPoolsRequest\x1a\x1b.joule.v1.ListPoolsResponse\x12>\n" +
 	"\aGetPool\x12\x18.joule.v1.GetPoolRequest\x1a\x19.joule.v1.GetPoolResponse\x12A\n" +
 	"\bMoveSlot\x12\x19.joule.v1.MoveSlotRequest\x1a\x1a.joule.v1.MoveSlotResponse\x12M\n" +
-	"\fListServices\x12\x1d.joule.v1.ListServicesRequest\x1a\x1e.joule.v1.ListServicesResponse\x12D\n" +
+	"\fListServices\x12\x1d.joule.v1.ListServicesRequest\x1a\x1e.joule.v1.ListServicesResponse\x12M\n" +
+	"\fListGateways\x12\x1d.joule.v1.ListGatewaysRequest\x1a\x1e.joule.v1.ListGatewaysResponse\x12D\n" +
 	"\tDrainHost\x12\x1a.joule.v1.DrainHostRequest\x1a\x1b.joule.v1.DrainHostResponse\x12J\n" +
 	"\vGetCustomer\x12\x1c.joule.v1.GetCustomerRequest\x1a\x1d.joule.v1.GetCustomerResponse\x12J\n" +
 	"\vGetCapacity\x12\x1c.joule.v1.GetCapacityRequest\x1a\x1d.joule.v1.GetCapacityResponse\x12E\n" +
@@ -5551,205 +5563,209 @@ var file_joule_v1_settlement_proto_goTypes = []any{
 	(*Prices)(nil),                      // 67: joule.v1.Prices
 	(*GpuPrices)(nil),                   // 68: joule.v1.GpuPrices
 	(Party)(0),                          // 69: joule.v1.Party
-	(*Resources)(nil),                   // 70: joule.v1.Resources
-	(*Totals)(nil),                      // 71: joule.v1.Totals
-	(*RateGuard)(nil),                   // 72: joule.v1.RateGuard
-	(*StakePolicy)(nil),                 // 73: joule.v1.StakePolicy
-	(*FineSchedule)(nil),                // 74: joule.v1.FineSchedule
-	(*ApprovalPolicy)(nil),              // 75: joule.v1.ApprovalPolicy
-	(*Bounds)(nil),                      // 76: joule.v1.Bounds
-	(*EarnedStake)(nil),                 // 77: joule.v1.EarnedStake
-	(*SuspendCustomerRequest)(nil),      // 78: joule.v1.SuspendCustomerRequest
-	(*ResumeCustomerRequest)(nil),       // 79: joule.v1.ResumeCustomerRequest
-	(*CloseCustomerRequest)(nil),        // 80: joule.v1.CloseCustomerRequest
-	(*SetCreditLineRequest)(nil),        // 81: joule.v1.SetCreditLineRequest
-	(*RequestWithdrawalRequest)(nil),    // 82: joule.v1.RequestWithdrawalRequest
-	(*ConfirmWithdrawalRequest)(nil),    // 83: joule.v1.ConfirmWithdrawalRequest
-	(*ConfirmBatchRequest)(nil),         // 84: joule.v1.ConfirmBatchRequest
-	(*FailWithdrawalRequest)(nil),       // 85: joule.v1.FailWithdrawalRequest
-	(*ClaimWithdrawalRequest)(nil),      // 86: joule.v1.ClaimWithdrawalRequest
-	(*StartPayoutRequest)(nil),          // 87: joule.v1.StartPayoutRequest
-	(*ReversePaymentRequest)(nil),       // 88: joule.v1.ReversePaymentRequest
-	(*RestrictPayoutsRequest)(nil),      // 89: joule.v1.RestrictPayoutsRequest
-	(*ConfirmRecoveryRequest)(nil),      // 90: joule.v1.ConfirmRecoveryRequest
-	(*SupplierDepositRequest)(nil),      // 91: joule.v1.SupplierDepositRequest
-	(*CancelWithdrawalRequest)(nil),     // 92: joule.v1.CancelWithdrawalRequest
-	(*SetPayoutAddressRequest)(nil),     // 93: joule.v1.SetPayoutAddressRequest
-	(*AddReceiverRequest)(nil),          // 94: joule.v1.AddReceiverRequest
-	(*RemoveReceiverRequest)(nil),       // 95: joule.v1.RemoveReceiverRequest
-	(*TestReceiverRequest)(nil),         // 96: joule.v1.TestReceiverRequest
-	(*OverrideRateRequest)(nil),         // 97: joule.v1.OverrideRateRequest
-	(*SetRateGuardRequest)(nil),         // 98: joule.v1.SetRateGuardRequest
-	(*CorrectLeaseRequest)(nil),         // 99: joule.v1.CorrectLeaseRequest
-	(*CorrectDepositRequest)(nil),       // 100: joule.v1.CorrectDepositRequest
-	(*WriteOffDebtRequest)(nil),         // 101: joule.v1.WriteOffDebtRequest
-	(*SetStakePolicyRequest)(nil),       // 102: joule.v1.SetStakePolicyRequest
-	(*SetEarnedStakeRequest)(nil),       // 103: joule.v1.SetEarnedStakeRequest
-	(*BondRequest)(nil),                 // 104: joule.v1.BondRequest
-	(*UnbondRequest)(nil),               // 105: joule.v1.UnbondRequest
-	(*BuyStakeRequest)(nil),             // 106: joule.v1.BuyStakeRequest
-	(*RetireHostRequest)(nil),           // 107: joule.v1.RetireHostRequest
-	(*SetFineScheduleRequest)(nil),      // 108: joule.v1.SetFineScheduleRequest
-	(*IssueFineRequest)(nil),            // 109: joule.v1.IssueFineRequest
-	(*ProposeFineRequest)(nil),          // 110: joule.v1.ProposeFineRequest
-	(*ApproveFineRequest)(nil),          // 111: joule.v1.ApproveFineRequest
-	(*AppealFineRequest)(nil),           // 112: joule.v1.AppealFineRequest
-	(*VoidFineRequest)(nil),             // 113: joule.v1.VoidFineRequest
-	(*ReportLeaseRequest)(nil),          // 114: joule.v1.ReportLeaseRequest
-	(*GetReportEvidenceRequest)(nil),    // 115: joule.v1.GetReportEvidenceRequest
-	(*ListRatesRequest)(nil),            // 116: joule.v1.ListRatesRequest
-	(*ListWithdrawalsRequest)(nil),      // 117: joule.v1.ListWithdrawalsRequest
-	(*ListPayoutAddressesRequest)(nil),  // 118: joule.v1.ListPayoutAddressesRequest
-	(*ReportCashierRequest)(nil),        // 119: joule.v1.ReportCashierRequest
-	(*GetPaymentLinkRequest)(nil),       // 120: joule.v1.GetPaymentLinkRequest
-	(*GetPayoutAddressRequest)(nil),     // 121: joule.v1.GetPayoutAddressRequest
-	(*GetSupplierFundsRequest)(nil),     // 122: joule.v1.GetSupplierFundsRequest
-	(*ListReceiversRequest)(nil),        // 123: joule.v1.ListReceiversRequest
-	(*SuggestOffersRequest)(nil),        // 124: joule.v1.SuggestOffersRequest
-	(*ListCorrectionsRequest)(nil),      // 125: joule.v1.ListCorrectionsRequest
-	(*GetBudgetRequest)(nil),            // 126: joule.v1.GetBudgetRequest
-	(*GetSupplierRequest)(nil),          // 127: joule.v1.GetSupplierRequest
-	(*SimulateFineRequest)(nil),         // 128: joule.v1.SimulateFineRequest
-	(*GetFineRequest)(nil),              // 129: joule.v1.GetFineRequest
-	(*ListFinesRequest)(nil),            // 130: joule.v1.ListFinesRequest
-	(*ListOffencesRequest)(nil),         // 131: joule.v1.ListOffencesRequest
-	(*ListServicesRequest)(nil),         // 132: joule.v1.ListServicesRequest
-	(*GrantAccessRequest)(nil),          // 133: joule.v1.GrantAccessRequest
-	(*RotateAccessRequest)(nil),         // 134: joule.v1.RotateAccessRequest
-	(*RevokeAccessRequest)(nil),         // 135: joule.v1.RevokeAccessRequest
-	(*ListAccessRequest)(nil),           // 136: joule.v1.ListAccessRequest
-	(*WhoAmIRequest)(nil),               // 137: joule.v1.WhoAmIRequest
-	(*SetApprovalsRequest)(nil),         // 138: joule.v1.SetApprovalsRequest
-	(*SetBoundsRequest)(nil),            // 139: joule.v1.SetBoundsRequest
-	(*ApproveOrderRequest)(nil),         // 140: joule.v1.ApproveOrderRequest
-	(*RefuseOrderRequest)(nil),          // 141: joule.v1.RefuseOrderRequest
-	(*GetOrderRequest)(nil),             // 142: joule.v1.GetOrderRequest
-	(*ListOrdersRequest)(nil),           // 143: joule.v1.ListOrdersRequest
-	(*CheckSlipsRequest)(nil),           // 144: joule.v1.CheckSlipsRequest
-	(*CreateInvitationRequest)(nil),     // 145: joule.v1.CreateInvitationRequest
-	(*RevokeInvitationRequest)(nil),     // 146: joule.v1.RevokeInvitationRequest
-	(*ListInvitationsRequest)(nil),      // 147: joule.v1.ListInvitationsRequest
-	(*CreateSignInLinkRequest)(nil),     // 148: joule.v1.CreateSignInLinkRequest
-	(*StartWebSessionRequest)(nil),      // 149: joule.v1.StartWebSessionRequest
-	(*ListWebSessionsRequest)(nil),      // 150: joule.v1.ListWebSessionsRequest
-	(*EndWebSessionsRequest)(nil),       // 151: joule.v1.EndWebSessionsRequest
-	(*ListAlertsRequest)(nil),           // 152: joule.v1.ListAlertsRequest
-	(*ListCustomersRequest)(nil),        // 153: joule.v1.ListCustomersRequest
-	(*ListSuppliersRequest)(nil),        // 154: joule.v1.ListSuppliersRequest
-	(*InspectHostsRequest)(nil),         // 155: joule.v1.InspectHostsRequest
-	(*ListJobsRequest)(nil),             // 156: joule.v1.ListJobsRequest
-	(*GetJobRequest)(nil),               // 157: joule.v1.GetJobRequest
-	(*ListEventsRequest)(nil),           // 158: joule.v1.ListEventsRequest
-	(*GetTaskLogRequest)(nil),           // 159: joule.v1.GetTaskLogRequest
-	(*ReadLogRequest)(nil),              // 160: joule.v1.ReadLogRequest
-	(*GetJobMetricsRequest)(nil),        // 161: joule.v1.GetJobMetricsRequest
-	(*EstimateJobRequest)(nil),          // 162: joule.v1.EstimateJobRequest
-	(*GetMarketRequest)(nil),            // 163: joule.v1.GetMarketRequest
-	(*SetSecretRequest)(nil),            // 164: joule.v1.SetSecretRequest
-	(*RemoveSecretRequest)(nil),         // 165: joule.v1.RemoveSecretRequest
-	(*ListSecretsRequest)(nil),          // 166: joule.v1.ListSecretsRequest
-	(*CreateApiKeyRequest)(nil),         // 167: joule.v1.CreateApiKeyRequest
-	(*RevokeApiKeyRequest)(nil),         // 168: joule.v1.RevokeApiKeyRequest
-	(*ListApiKeysRequest)(nil),          // 169: joule.v1.ListApiKeysRequest
-	(*GetReportRequest)(nil),            // 170: joule.v1.GetReportRequest
-	(*ListPaymentsRequest)(nil),         // 171: joule.v1.ListPaymentsRequest
-	(*SearchRequest)(nil),               // 172: joule.v1.SearchRequest
-	(*IssueInvoiceRequest)(nil),         // 173: joule.v1.IssueInvoiceRequest
-	(*CancelInvoiceRequest)(nil),        // 174: joule.v1.CancelInvoiceRequest
-	(*ListInvoicesRequest)(nil),         // 175: joule.v1.ListInvoicesRequest
-	(*GetInvoiceRequest)(nil),           // 176: joule.v1.GetInvoiceRequest
-	(*SuspendCustomerResponse)(nil),     // 177: joule.v1.SuspendCustomerResponse
-	(*ResumeCustomerResponse)(nil),      // 178: joule.v1.ResumeCustomerResponse
-	(*CloseCustomerResponse)(nil),       // 179: joule.v1.CloseCustomerResponse
-	(*SetCreditLineResponse)(nil),       // 180: joule.v1.SetCreditLineResponse
-	(*RequestWithdrawalResponse)(nil),   // 181: joule.v1.RequestWithdrawalResponse
-	(*ConfirmWithdrawalResponse)(nil),   // 182: joule.v1.ConfirmWithdrawalResponse
-	(*ConfirmBatchResponse)(nil),        // 183: joule.v1.ConfirmBatchResponse
-	(*FailWithdrawalResponse)(nil),      // 184: joule.v1.FailWithdrawalResponse
-	(*Withdrawal)(nil),                  // 185: joule.v1.Withdrawal
-	(*ReversePaymentResponse)(nil),      // 186: joule.v1.ReversePaymentResponse
-	(*RestrictPayoutsResponse)(nil),     // 187: joule.v1.RestrictPayoutsResponse
-	(*ConfirmRecoveryResponse)(nil),     // 188: joule.v1.ConfirmRecoveryResponse
-	(*SupplierDepositResponse)(nil),     // 189: joule.v1.SupplierDepositResponse
-	(*PayoutAddress)(nil),               // 190: joule.v1.PayoutAddress
-	(*AddReceiverResponse)(nil),         // 191: joule.v1.AddReceiverResponse
-	(*Receiver)(nil),                    // 192: joule.v1.Receiver
-	(*TestReceiverResponse)(nil),        // 193: joule.v1.TestReceiverResponse
-	(*OverrideRateResponse)(nil),        // 194: joule.v1.OverrideRateResponse
-	(*SetRateGuardResponse)(nil),        // 195: joule.v1.SetRateGuardResponse
-	(*CorrectLeaseResponse)(nil),        // 196: joule.v1.CorrectLeaseResponse
-	(*CorrectDepositResponse)(nil),      // 197: joule.v1.CorrectDepositResponse
-	(*WriteOffDebtResponse)(nil),        // 198: joule.v1.WriteOffDebtResponse
-	(*SetStakePolicyResponse)(nil),      // 199: joule.v1.SetStakePolicyResponse
-	(*SetEarnedStakeResponse)(nil),      // 200: joule.v1.SetEarnedStakeResponse
-	(*BondResponse)(nil),                // 201: joule.v1.BondResponse
-	(*UnbondResponse)(nil),              // 202: joule.v1.UnbondResponse
-	(*BuyStakeResponse)(nil),            // 203: joule.v1.BuyStakeResponse
-	(*RetireHostResponse)(nil),          // 204: joule.v1.RetireHostResponse
-	(*SetFineScheduleResponse)(nil),     // 205: joule.v1.SetFineScheduleResponse
-	(*IssueFineResponse)(nil),           // 206: joule.v1.IssueFineResponse
-	(*ProposeFineResponse)(nil),         // 207: joule.v1.ProposeFineResponse
-	(*ApproveFineResponse)(nil),         // 208: joule.v1.ApproveFineResponse
-	(*AppealFineResponse)(nil),          // 209: joule.v1.AppealFineResponse
-	(*VoidFineResponse)(nil),            // 210: joule.v1.VoidFineResponse
-	(*ReportLeaseResponse)(nil),         // 211: joule.v1.ReportLeaseResponse
-	(*GetReportEvidenceResponse)(nil),   // 212: joule.v1.GetReportEvidenceResponse
-	(*ListRatesResponse)(nil),           // 213: joule.v1.ListRatesResponse
-	(*ListWithdrawalsResponse)(nil),     // 214: joule.v1.ListWithdrawalsResponse
-	(*ListPayoutAddressesResponse)(nil), // 215: joule.v1.ListPayoutAddressesResponse
-	(*ReportCashierResponse)(nil),       // 216: joule.v1.ReportCashierResponse
-	(*GetPaymentLinkResponse)(nil),      // 217: joule.v1.GetPaymentLinkResponse
-	(*SupplierFunds)(nil),               // 218: joule.v1.SupplierFunds
-	(*ListReceiversResponse)(nil),       // 219: joule.v1.ListReceiversResponse
-	(*SuggestOffersResponse)(nil),       // 220: joule.v1.SuggestOffersResponse
-	(*ListCorrectionsResponse)(nil),     // 221: joule.v1.ListCorrectionsResponse
-	(*GetBudgetResponse)(nil),           // 222: joule.v1.GetBudgetResponse
-	(*GetSupplierResponse)(nil),         // 223: joule.v1.GetSupplierResponse
-	(*SimulateFineResponse)(nil),        // 224: joule.v1.SimulateFineResponse
-	(*GetFineResponse)(nil),             // 225: joule.v1.GetFineResponse
-	(*ListFinesResponse)(nil),           // 226: joule.v1.ListFinesResponse
-	(*ListOffencesResponse)(nil),        // 227: joule.v1.ListOffencesResponse
-	(*ListServicesResponse)(nil),        // 228: joule.v1.ListServicesResponse
-	(*AccessResponse)(nil),              // 229: joule.v1.AccessResponse
-	(*ListAccessResponse)(nil),          // 230: joule.v1.ListAccessResponse
-	(*WhoAmIResponse)(nil),              // 231: joule.v1.WhoAmIResponse
-	(*SetApprovalsResponse)(nil),        // 232: joule.v1.SetApprovalsResponse
-	(*SetBoundsResponse)(nil),           // 233: joule.v1.SetBoundsResponse
-	(*OrderResponse)(nil),               // 234: joule.v1.OrderResponse
-	(*GetOrderResponse)(nil),            // 235: joule.v1.GetOrderResponse
-	(*ListOrdersResponse)(nil),          // 236: joule.v1.ListOrdersResponse
-	(*CheckSlipsResponse)(nil),          // 237: joule.v1.CheckSlipsResponse
-	(*CreateInvitationResponse)(nil),    // 238: joule.v1.CreateInvitationResponse
-	(*Invitation)(nil),                  // 239: joule.v1.Invitation
-	(*ListInvitationsResponse)(nil),     // 240: joule.v1.ListInvitationsResponse
-	(*CreateSignInLinkResponse)(nil),    // 241: joule.v1.CreateSignInLinkResponse
-	(*StartWebSessionResponse)(nil),     // 242: joule.v1.StartWebSessionResponse
-	(*ListWebSessionsResponse)(nil),     // 243: joule.v1.ListWebSessionsResponse
-	(*EndWebSessionsResponse)(nil),      // 244: joule.v1.EndWebSessionsResponse
-	(*ListAlertsResponse)(nil),          // 245: joule.v1.ListAlertsResponse
-	(*ListCustomersResponse)(nil),       // 246: joule.v1.ListCustomersResponse
-	(*ListSuppliersResponse)(nil),       // 247: joule.v1.ListSuppliersResponse
-	(*InspectHostsResponse)(nil),        // 248: joule.v1.InspectHostsResponse
-	(*ListJobsResponse)(nil),            // 249: joule.v1.ListJobsResponse
-	(*GetJobResponse)(nil),              // 250: joule.v1.GetJobResponse
-	(*ListEventsResponse)(nil),          // 251: joule.v1.ListEventsResponse
-	(*GetTaskLogResponse)(nil),          // 252: joule.v1.GetTaskLogResponse
-	(*ReadLogResponse)(nil),             // 253: joule.v1.ReadLogResponse
-	(*GetJobMetricsResponse)(nil),       // 254: joule.v1.GetJobMetricsResponse
-	(*EstimateJobResponse)(nil),         // 255: joule.v1.EstimateJobResponse
-	(*GetMarketResponse)(nil),           // 256: joule.v1.GetMarketResponse
-	(*Secret)(nil),                      // 257: joule.v1.Secret
-	(*ListSecretsResponse)(nil),         // 258: joule.v1.ListSecretsResponse
-	(*CreateApiKeyResponse)(nil),        // 259: joule.v1.CreateApiKeyResponse
-	(*ApiKey)(nil),                      // 260: joule.v1.ApiKey
-	(*ListApiKeysResponse)(nil),         // 261: joule.v1.ListApiKeysResponse
-	(*GetReportResponse)(nil),           // 262: joule.v1.GetReportResponse
-	(*ListPaymentsResponse)(nil),        // 263: joule.v1.ListPaymentsResponse
-	(*SearchResponse)(nil),              // 264: joule.v1.SearchResponse
-	(*IssueInvoiceResponse)(nil),        // 265: joule.v1.IssueInvoiceResponse
-	(*CancelInvoiceResponse)(nil),       // 266: joule.v1.CancelInvoiceResponse
-	(*ListInvoicesResponse)(nil),        // 267: joule.v1.ListInvoicesResponse
-	(*GetInvoiceResponse)(nil),          // 268: joule.v1.GetInvoiceResponse
+	(*HostLocation)(nil),                // 70: joule.v1.HostLocation
+	(*Resources)(nil),                   // 71: joule.v1.Resources
+	(*Totals)(nil),                      // 72: joule.v1.Totals
+	(*RateGuard)(nil),                   // 73: joule.v1.RateGuard
+	(*StakePolicy)(nil),                 // 74: joule.v1.StakePolicy
+	(*FineSchedule)(nil),                // 75: joule.v1.FineSchedule
+	(*ApprovalPolicy)(nil),              // 76: joule.v1.ApprovalPolicy
+	(*Bounds)(nil),                      // 77: joule.v1.Bounds
+	(*EarnedStake)(nil),                 // 78: joule.v1.EarnedStake
+	(*SuspendCustomerRequest)(nil),      // 79: joule.v1.SuspendCustomerRequest
+	(*ResumeCustomerRequest)(nil),       // 80: joule.v1.ResumeCustomerRequest
+	(*CloseCustomerRequest)(nil),        // 81: joule.v1.CloseCustomerRequest
+	(*SetCreditLineRequest)(nil),        // 82: joule.v1.SetCreditLineRequest
+	(*RequestWithdrawalRequest)(nil),    // 83: joule.v1.RequestWithdrawalRequest
+	(*ConfirmWithdrawalRequest)(nil),    // 84: joule.v1.ConfirmWithdrawalRequest
+	(*ConfirmBatchRequest)(nil),         // 85: joule.v1.ConfirmBatchRequest
+	(*FailWithdrawalRequest)(nil),       // 86: joule.v1.FailWithdrawalRequest
+	(*ClaimWithdrawalRequest)(nil),      // 87: joule.v1.ClaimWithdrawalRequest
+	(*StartPayoutRequest)(nil),          // 88: joule.v1.StartPayoutRequest
+	(*ReversePaymentRequest)(nil),       // 89: joule.v1.ReversePaymentRequest
+	(*RestrictPayoutsRequest)(nil),      // 90: joule.v1.RestrictPayoutsRequest
+	(*ConfirmRecoveryRequest)(nil),      // 91: joule.v1.ConfirmRecoveryRequest
+	(*SupplierDepositRequest)(nil),      // 92: joule.v1.SupplierDepositRequest
+	(*CancelWithdrawalRequest)(nil),     // 93: joule.v1.CancelWithdrawalRequest
+	(*SetPayoutAddressRequest)(nil),     // 94: joule.v1.SetPayoutAddressRequest
+	(*AddReceiverRequest)(nil),          // 95: joule.v1.AddReceiverRequest
+	(*RemoveReceiverRequest)(nil),       // 96: joule.v1.RemoveReceiverRequest
+	(*TestReceiverRequest)(nil),         // 97: joule.v1.TestReceiverRequest
+	(*OverrideRateRequest)(nil),         // 98: joule.v1.OverrideRateRequest
+	(*SetRateGuardRequest)(nil),         // 99: joule.v1.SetRateGuardRequest
+	(*CorrectLeaseRequest)(nil),         // 100: joule.v1.CorrectLeaseRequest
+	(*CorrectDepositRequest)(nil),       // 101: joule.v1.CorrectDepositRequest
+	(*WriteOffDebtRequest)(nil),         // 102: joule.v1.WriteOffDebtRequest
+	(*SetStakePolicyRequest)(nil),       // 103: joule.v1.SetStakePolicyRequest
+	(*SetEarnedStakeRequest)(nil),       // 104: joule.v1.SetEarnedStakeRequest
+	(*BondRequest)(nil),                 // 105: joule.v1.BondRequest
+	(*UnbondRequest)(nil),               // 106: joule.v1.UnbondRequest
+	(*BuyStakeRequest)(nil),             // 107: joule.v1.BuyStakeRequest
+	(*RetireHostRequest)(nil),           // 108: joule.v1.RetireHostRequest
+	(*SetCountryRequest)(nil),           // 109: joule.v1.SetCountryRequest
+	(*SetFineScheduleRequest)(nil),      // 110: joule.v1.SetFineScheduleRequest
+	(*IssueFineRequest)(nil),            // 111: joule.v1.IssueFineRequest
+	(*ProposeFineRequest)(nil),          // 112: joule.v1.ProposeFineRequest
+	(*ApproveFineRequest)(nil),          // 113: joule.v1.ApproveFineRequest
+	(*AppealFineRequest)(nil),           // 114: joule.v1.AppealFineRequest
+	(*VoidFineRequest)(nil),             // 115: joule.v1.VoidFineRequest
+	(*ReportLeaseRequest)(nil),          // 116: joule.v1.ReportLeaseRequest
+	(*GetReportEvidenceRequest)(nil),    // 117: joule.v1.GetReportEvidenceRequest
+	(*ListRatesRequest)(nil),            // 118: joule.v1.ListRatesRequest
+	(*ListWithdrawalsRequest)(nil),      // 119: joule.v1.ListWithdrawalsRequest
+	(*ListPayoutAddressesRequest)(nil),  // 120: joule.v1.ListPayoutAddressesRequest
+	(*ReportCashierRequest)(nil),        // 121: joule.v1.ReportCashierRequest
+	(*GetPaymentLinkRequest)(nil),       // 122: joule.v1.GetPaymentLinkRequest
+	(*GetPayoutAddressRequest)(nil),     // 123: joule.v1.GetPayoutAddressRequest
+	(*GetSupplierFundsRequest)(nil),     // 124: joule.v1.GetSupplierFundsRequest
+	(*ListReceiversRequest)(nil),        // 125: joule.v1.ListReceiversRequest
+	(*SuggestOffersRequest)(nil),        // 126: joule.v1.SuggestOffersRequest
+	(*ListCorrectionsRequest)(nil),      // 127: joule.v1.ListCorrectionsRequest
+	(*GetBudgetRequest)(nil),            // 128: joule.v1.GetBudgetRequest
+	(*GetSupplierRequest)(nil),          // 129: joule.v1.GetSupplierRequest
+	(*SimulateFineRequest)(nil),         // 130: joule.v1.SimulateFineRequest
+	(*GetFineRequest)(nil),              // 131: joule.v1.GetFineRequest
+	(*ListFinesRequest)(nil),            // 132: joule.v1.ListFinesRequest
+	(*ListOffencesRequest)(nil),         // 133: joule.v1.ListOffencesRequest
+	(*ListServicesRequest)(nil),         // 134: joule.v1.ListServicesRequest
+	(*ListGatewaysRequest)(nil),         // 135: joule.v1.ListGatewaysRequest
+	(*GrantAccessRequest)(nil),          // 136: joule.v1.GrantAccessRequest
+	(*RotateAccessRequest)(nil),         // 137: joule.v1.RotateAccessRequest
+	(*RevokeAccessRequest)(nil),         // 138: joule.v1.RevokeAccessRequest
+	(*ListAccessRequest)(nil),           // 139: joule.v1.ListAccessRequest
+	(*WhoAmIRequest)(nil),               // 140: joule.v1.WhoAmIRequest
+	(*SetApprovalsRequest)(nil),         // 141: joule.v1.SetApprovalsRequest
+	(*SetBoundsRequest)(nil),            // 142: joule.v1.SetBoundsRequest
+	(*ApproveOrderRequest)(nil),         // 143: joule.v1.ApproveOrderRequest
+	(*RefuseOrderRequest)(nil),          // 144: joule.v1.RefuseOrderRequest
+	(*GetOrderRequest)(nil),             // 145: joule.v1.GetOrderRequest
+	(*ListOrdersRequest)(nil),           // 146: joule.v1.ListOrdersRequest
+	(*CheckSlipsRequest)(nil),           // 147: joule.v1.CheckSlipsRequest
+	(*CreateInvitationRequest)(nil),     // 148: joule.v1.CreateInvitationRequest
+	(*RevokeInvitationRequest)(nil),     // 149: joule.v1.RevokeInvitationRequest
+	(*ListInvitationsRequest)(nil),      // 150: joule.v1.ListInvitationsRequest
+	(*CreateSignInLinkRequest)(nil),     // 151: joule.v1.CreateSignInLinkRequest
+	(*StartWebSessionRequest)(nil),      // 152: joule.v1.StartWebSessionRequest
+	(*ListWebSessionsRequest)(nil),      // 153: joule.v1.ListWebSessionsRequest
+	(*EndWebSessionsRequest)(nil),       // 154: joule.v1.EndWebSessionsRequest
+	(*ListAlertsRequest)(nil),           // 155: joule.v1.ListAlertsRequest
+	(*ListCustomersRequest)(nil),        // 156: joule.v1.ListCustomersRequest
+	(*ListSuppliersRequest)(nil),        // 157: joule.v1.ListSuppliersRequest
+	(*InspectHostsRequest)(nil),         // 158: joule.v1.InspectHostsRequest
+	(*ListJobsRequest)(nil),             // 159: joule.v1.ListJobsRequest
+	(*GetJobRequest)(nil),               // 160: joule.v1.GetJobRequest
+	(*ListEventsRequest)(nil),           // 161: joule.v1.ListEventsRequest
+	(*GetTaskLogRequest)(nil),           // 162: joule.v1.GetTaskLogRequest
+	(*ReadLogRequest)(nil),              // 163: joule.v1.ReadLogRequest
+	(*GetJobMetricsRequest)(nil),        // 164: joule.v1.GetJobMetricsRequest
+	(*EstimateJobRequest)(nil),          // 165: joule.v1.EstimateJobRequest
+	(*GetMarketRequest)(nil),            // 166: joule.v1.GetMarketRequest
+	(*SetSecretRequest)(nil),            // 167: joule.v1.SetSecretRequest
+	(*RemoveSecretRequest)(nil),         // 168: joule.v1.RemoveSecretRequest
+	(*ListSecretsRequest)(nil),          // 169: joule.v1.ListSecretsRequest
+	(*CreateApiKeyRequest)(nil),         // 170: joule.v1.CreateApiKeyRequest
+	(*RevokeApiKeyRequest)(nil),         // 171: joule.v1.RevokeApiKeyRequest
+	(*ListApiKeysRequest)(nil),          // 172: joule.v1.ListApiKeysRequest
+	(*GetReportRequest)(nil),            // 173: joule.v1.GetReportRequest
+	(*ListPaymentsRequest)(nil),         // 174: joule.v1.ListPaymentsRequest
+	(*SearchRequest)(nil),               // 175: joule.v1.SearchRequest
+	(*IssueInvoiceRequest)(nil),         // 176: joule.v1.IssueInvoiceRequest
+	(*CancelInvoiceRequest)(nil),        // 177: joule.v1.CancelInvoiceRequest
+	(*ListInvoicesRequest)(nil),         // 178: joule.v1.ListInvoicesRequest
+	(*GetInvoiceRequest)(nil),           // 179: joule.v1.GetInvoiceRequest
+	(*SuspendCustomerResponse)(nil),     // 180: joule.v1.SuspendCustomerResponse
+	(*ResumeCustomerResponse)(nil),      // 181: joule.v1.ResumeCustomerResponse
+	(*CloseCustomerResponse)(nil),       // 182: joule.v1.CloseCustomerResponse
+	(*SetCreditLineResponse)(nil),       // 183: joule.v1.SetCreditLineResponse
+	(*RequestWithdrawalResponse)(nil),   // 184: joule.v1.RequestWithdrawalResponse
+	(*ConfirmWithdrawalResponse)(nil),   // 185: joule.v1.ConfirmWithdrawalResponse
+	(*ConfirmBatchResponse)(nil),        // 186: joule.v1.ConfirmBatchResponse
+	(*FailWithdrawalResponse)(nil),      // 187: joule.v1.FailWithdrawalResponse
+	(*Withdrawal)(nil),                  // 188: joule.v1.Withdrawal
+	(*ReversePaymentResponse)(nil),      // 189: joule.v1.ReversePaymentResponse
+	(*RestrictPayoutsResponse)(nil),     // 190: joule.v1.RestrictPayoutsResponse
+	(*ConfirmRecoveryResponse)(nil),     // 191: joule.v1.ConfirmRecoveryResponse
+	(*SupplierDepositResponse)(nil),     // 192: joule.v1.SupplierDepositResponse
+	(*PayoutAddress)(nil),               // 193: joule.v1.PayoutAddress
+	(*AddReceiverResponse)(nil),         // 194: joule.v1.AddReceiverResponse
+	(*Receiver)(nil),                    // 195: joule.v1.Receiver
+	(*TestReceiverResponse)(nil),        // 196: joule.v1.TestReceiverResponse
+	(*OverrideRateResponse)(nil),        // 197: joule.v1.OverrideRateResponse
+	(*SetRateGuardResponse)(nil),        // 198: joule.v1.SetRateGuardResponse
+	(*CorrectLeaseResponse)(nil),        // 199: joule.v1.CorrectLeaseResponse
+	(*CorrectDepositResponse)(nil),      // 200: joule.v1.CorrectDepositResponse
+	(*WriteOffDebtResponse)(nil),        // 201: joule.v1.WriteOffDebtResponse
+	(*SetStakePolicyResponse)(nil),      // 202: joule.v1.SetStakePolicyResponse
+	(*SetEarnedStakeResponse)(nil),      // 203: joule.v1.SetEarnedStakeResponse
+	(*BondResponse)(nil),                // 204: joule.v1.BondResponse
+	(*UnbondResponse)(nil),              // 205: joule.v1.UnbondResponse
+	(*BuyStakeResponse)(nil),            // 206: joule.v1.BuyStakeResponse
+	(*RetireHostResponse)(nil),          // 207: joule.v1.RetireHostResponse
+	(*SetFineScheduleResponse)(nil),     // 208: joule.v1.SetFineScheduleResponse
+	(*IssueFineResponse)(nil),           // 209: joule.v1.IssueFineResponse
+	(*ProposeFineResponse)(nil),         // 210: joule.v1.ProposeFineResponse
+	(*ApproveFineResponse)(nil),         // 211: joule.v1.ApproveFineResponse
+	(*AppealFineResponse)(nil),          // 212: joule.v1.AppealFineResponse
+	(*VoidFineResponse)(nil),            // 213: joule.v1.VoidFineResponse
+	(*ReportLeaseResponse)(nil),         // 214: joule.v1.ReportLeaseResponse
+	(*GetReportEvidenceResponse)(nil),   // 215: joule.v1.GetReportEvidenceResponse
+	(*ListRatesResponse)(nil),           // 216: joule.v1.ListRatesResponse
+	(*ListWithdrawalsResponse)(nil),     // 217: joule.v1.ListWithdrawalsResponse
+	(*ListPayoutAddressesResponse)(nil), // 218: joule.v1.ListPayoutAddressesResponse
+	(*ReportCashierResponse)(nil),       // 219: joule.v1.ReportCashierResponse
+	(*GetPaymentLinkResponse)(nil),      // 220: joule.v1.GetPaymentLinkResponse
+	(*SupplierFunds)(nil),               // 221: joule.v1.SupplierFunds
+	(*ListReceiversResponse)(nil),       // 222: joule.v1.ListReceiversResponse
+	(*SuggestOffersResponse)(nil),       // 223: joule.v1.SuggestOffersResponse
+	(*ListCorrectionsResponse)(nil),     // 224: joule.v1.ListCorrectionsResponse
+	(*GetBudgetResponse)(nil),           // 225: joule.v1.GetBudgetResponse
+	(*GetSupplierResponse)(nil),         // 226: joule.v1.GetSupplierResponse
+	(*SimulateFineResponse)(nil),        // 227: joule.v1.SimulateFineResponse
+	(*GetFineResponse)(nil),             // 228: joule.v1.GetFineResponse
+	(*ListFinesResponse)(nil),           // 229: joule.v1.ListFinesResponse
+	(*ListOffencesResponse)(nil),        // 230: joule.v1.ListOffencesResponse
+	(*ListServicesResponse)(nil),        // 231: joule.v1.ListServicesResponse
+	(*ListGatewaysResponse)(nil),        // 232: joule.v1.ListGatewaysResponse
+	(*AccessResponse)(nil),              // 233: joule.v1.AccessResponse
+	(*ListAccessResponse)(nil),          // 234: joule.v1.ListAccessResponse
+	(*WhoAmIResponse)(nil),              // 235: joule.v1.WhoAmIResponse
+	(*SetApprovalsResponse)(nil),        // 236: joule.v1.SetApprovalsResponse
+	(*SetBoundsResponse)(nil),           // 237: joule.v1.SetBoundsResponse
+	(*OrderResponse)(nil),               // 238: joule.v1.OrderResponse
+	(*GetOrderResponse)(nil),            // 239: joule.v1.GetOrderResponse
+	(*ListOrdersResponse)(nil),          // 240: joule.v1.ListOrdersResponse
+	(*CheckSlipsResponse)(nil),          // 241: joule.v1.CheckSlipsResponse
+	(*CreateInvitationResponse)(nil),    // 242: joule.v1.CreateInvitationResponse
+	(*Invitation)(nil),                  // 243: joule.v1.Invitation
+	(*ListInvitationsResponse)(nil),     // 244: joule.v1.ListInvitationsResponse
+	(*CreateSignInLinkResponse)(nil),    // 245: joule.v1.CreateSignInLinkResponse
+	(*StartWebSessionResponse)(nil),     // 246: joule.v1.StartWebSessionResponse
+	(*ListWebSessionsResponse)(nil),     // 247: joule.v1.ListWebSessionsResponse
+	(*EndWebSessionsResponse)(nil),      // 248: joule.v1.EndWebSessionsResponse
+	(*ListAlertsResponse)(nil),          // 249: joule.v1.ListAlertsResponse
+	(*ListCustomersResponse)(nil),       // 250: joule.v1.ListCustomersResponse
+	(*ListSuppliersResponse)(nil),       // 251: joule.v1.ListSuppliersResponse
+	(*InspectHostsResponse)(nil),        // 252: joule.v1.InspectHostsResponse
+	(*ListJobsResponse)(nil),            // 253: joule.v1.ListJobsResponse
+	(*GetJobResponse)(nil),              // 254: joule.v1.GetJobResponse
+	(*ListEventsResponse)(nil),          // 255: joule.v1.ListEventsResponse
+	(*GetTaskLogResponse)(nil),          // 256: joule.v1.GetTaskLogResponse
+	(*ReadLogResponse)(nil),             // 257: joule.v1.ReadLogResponse
+	(*GetJobMetricsResponse)(nil),       // 258: joule.v1.GetJobMetricsResponse
+	(*EstimateJobResponse)(nil),         // 259: joule.v1.EstimateJobResponse
+	(*GetMarketResponse)(nil),           // 260: joule.v1.GetMarketResponse
+	(*Secret)(nil),                      // 261: joule.v1.Secret
+	(*ListSecretsResponse)(nil),         // 262: joule.v1.ListSecretsResponse
+	(*CreateApiKeyResponse)(nil),        // 263: joule.v1.CreateApiKeyResponse
+	(*ApiKey)(nil),                      // 264: joule.v1.ApiKey
+	(*ListApiKeysResponse)(nil),         // 265: joule.v1.ListApiKeysResponse
+	(*GetReportResponse)(nil),           // 266: joule.v1.GetReportResponse
+	(*ListPaymentsResponse)(nil),        // 267: joule.v1.ListPaymentsResponse
+	(*SearchResponse)(nil),              // 268: joule.v1.SearchResponse
+	(*IssueInvoiceResponse)(nil),        // 269: joule.v1.IssueInvoiceResponse
+	(*CancelInvoiceResponse)(nil),       // 270: joule.v1.CancelInvoiceResponse
+	(*ListInvoicesResponse)(nil),        // 271: joule.v1.ListInvoicesResponse
+	(*GetInvoiceResponse)(nil),          // 272: joule.v1.GetInvoiceResponse
 }
 var file_joule_v1_settlement_proto_depIdxs = []int32{
 	66,  // 0: joule.v1.CreateCustomerRequest.pay_in:type_name -> joule.v1.Currency
@@ -5763,298 +5779,303 @@ var file_joule_v1_settlement_proto_depIdxs = []int32{
 	27,  // 8: joule.v1.ListHostsResponse.hosts:type_name -> joule.v1.Host
 	67,  // 9: joule.v1.Host.offer:type_name -> joule.v1.Prices
 	68,  // 10: joule.v1.Host.gpu_prices:type_name -> joule.v1.GpuPrices
-	30,  // 11: joule.v1.ListLeasesResponse.leases:type_name -> joule.v1.Lease
-	67,  // 12: joule.v1.Lease.prices:type_name -> joule.v1.Prices
-	70,  // 13: joule.v1.Lease.resources:type_name -> joule.v1.Resources
-	71,  // 14: joule.v1.Lease.billed:type_name -> joule.v1.Totals
-	71,  // 15: joule.v1.Lease.refused:type_name -> joule.v1.Totals
-	66,  // 16: joule.v1.Lease.pay_in:type_name -> joule.v1.Currency
-	71,  // 17: joule.v1.Lease.standby:type_name -> joule.v1.Totals
-	30,  // 18: joule.v1.ExplainLeaseResponse.lease:type_name -> joule.v1.Lease
-	34,  // 19: joule.v1.ExplainLeaseResponse.cost:type_name -> joule.v1.CostLine
-	35,  // 20: joule.v1.ExplainLeaseResponse.conversions:type_name -> joule.v1.Conversion
-	36,  // 21: joule.v1.ExplainLeaseResponse.entries:type_name -> joule.v1.JournalEntry
-	33,  // 22: joule.v1.ExplainLeaseResponse.gpu_use:type_name -> joule.v1.GPUUse
-	66,  // 23: joule.v1.JournalEntry.currency:type_name -> joule.v1.Currency
-	30,  // 24: joule.v1.GetBillResponse.leases:type_name -> joule.v1.Lease
-	39,  // 25: joule.v1.GetBillResponse.suppliers:type_name -> joule.v1.SupplierSum
-	65,  // 26: joule.v1.GetBillResponse.proof:type_name -> joule.v1.GetBillResponse.Proof
-	66,  // 27: joule.v1.GetStatementRequest.currency:type_name -> joule.v1.Currency
-	36,  // 28: joule.v1.GetStatementResponse.entries:type_name -> joule.v1.JournalEntry
-	42,  // 29: joule.v1.GetStatementResponse.accounts:type_name -> joule.v1.StatementAccount
-	66,  // 30: joule.v1.StatementAccount.currency:type_name -> joule.v1.Currency
-	72,  // 31: joule.v1.GetPolicyResponse.guard:type_name -> joule.v1.RateGuard
-	73,  // 32: joule.v1.GetPolicyResponse.stake:type_name -> joule.v1.StakePolicy
-	74,  // 33: joule.v1.GetPolicyResponse.fines:type_name -> joule.v1.FineSchedule
-	75,  // 34: joule.v1.GetPolicyResponse.approvals:type_name -> joule.v1.ApprovalPolicy
-	76,  // 35: joule.v1.GetPolicyResponse.bounds:type_name -> joule.v1.Bounds
-	77,  // 36: joule.v1.GetPolicyResponse.earned_stake:type_name -> joule.v1.EarnedStake
-	49,  // 37: joule.v1.ListPoolsResponse.pools:type_name -> joule.v1.Pool
-	49,  // 38: joule.v1.GetPoolResponse.pool:type_name -> joule.v1.Pool
-	53,  // 39: joule.v1.GetPoolResponse.members:type_name -> joule.v1.PoolMember
-	54,  // 40: joule.v1.GetPoolResponse.moves:type_name -> joule.v1.SlotMove
-	52,  // 41: joule.v1.GetPoolResponse.size:type_name -> joule.v1.PoolSize
-	54,  // 42: joule.v1.MoveSlotResponse.move:type_name -> joule.v1.SlotMove
-	66,  // 43: joule.v1.GetCustomerResponse.pay_in:type_name -> joule.v1.Currency
-	61,  // 44: joule.v1.GetCapacityResponse.hosts:type_name -> joule.v1.CapacityOfHosts
-	62,  // 45: joule.v1.GetCapacityResponse.unplaced:type_name -> joule.v1.UnplacedWork
-	70,  // 46: joule.v1.CapacityOfHosts.total:type_name -> joule.v1.Resources
-	70,  // 47: joule.v1.CapacityOfHosts.used:type_name -> joule.v1.Resources
-	70,  // 48: joule.v1.CapacityOfHosts.standby:type_name -> joule.v1.Resources
-	70,  // 49: joule.v1.CapacityOfHosts.free:type_name -> joule.v1.Resources
-	0,   // 50: joule.v1.SettlementService.CreateCustomer:input_type -> joule.v1.CreateCustomerRequest
-	78,  // 51: joule.v1.SettlementService.SuspendCustomer:input_type -> joule.v1.SuspendCustomerRequest
-	79,  // 52: joule.v1.SettlementService.ResumeCustomer:input_type -> joule.v1.ResumeCustomerRequest
-	80,  // 53: joule.v1.SettlementService.CloseCustomer:input_type -> joule.v1.CloseCustomerRequest
-	81,  // 54: joule.v1.SettlementService.SetCreditLine:input_type -> joule.v1.SetCreditLineRequest
-	2,   // 55: joule.v1.SettlementService.CreateSupplier:input_type -> joule.v1.CreateSupplierRequest
-	4,   // 56: joule.v1.SettlementService.EnrollHost:input_type -> joule.v1.EnrollHostRequest
-	6,   // 57: joule.v1.SettlementService.SetOffer:input_type -> joule.v1.SetOfferRequest
-	8,   // 58: joule.v1.SettlementService.SetRate:input_type -> joule.v1.SetRateRequest
-	10,  // 59: joule.v1.SettlementService.SetPolicy:input_type -> joule.v1.SetPolicyRequest
-	12,  // 60: joule.v1.SettlementService.Deposit:input_type -> joule.v1.DepositRequest
-	14,  // 61: joule.v1.SettlementService.Mint:input_type -> joule.v1.MintRequest
-	16,  // 62: joule.v1.SettlementService.Withdraw:input_type -> joule.v1.WithdrawRequest
-	18,  // 63: joule.v1.SettlementService.TopUpLease:input_type -> joule.v1.TopUpLeaseRequest
-	20,  // 64: joule.v1.SettlementService.CloseLease:input_type -> joule.v1.CloseLeaseRequest
-	82,  // 65: joule.v1.SettlementService.RequestWithdrawal:input_type -> joule.v1.RequestWithdrawalRequest
-	83,  // 66: joule.v1.SettlementService.ConfirmWithdrawal:input_type -> joule.v1.ConfirmWithdrawalRequest
-	84,  // 67: joule.v1.SettlementService.ConfirmBatch:input_type -> joule.v1.ConfirmBatchRequest
-	85,  // 68: joule.v1.SettlementService.FailWithdrawal:input_type -> joule.v1.FailWithdrawalRequest
-	86,  // 69: joule.v1.SettlementService.ClaimWithdrawal:input_type -> joule.v1.ClaimWithdrawalRequest
-	87,  // 70: joule.v1.SettlementService.StartPayout:input_type -> joule.v1.StartPayoutRequest
-	88,  // 71: joule.v1.SettlementService.ReversePayment:input_type -> joule.v1.ReversePaymentRequest
-	89,  // 72: joule.v1.SettlementService.RestrictPayouts:input_type -> joule.v1.RestrictPayoutsRequest
-	90,  // 73: joule.v1.SettlementService.ConfirmRecovery:input_type -> joule.v1.ConfirmRecoveryRequest
-	91,  // 74: joule.v1.SettlementService.SupplierDeposit:input_type -> joule.v1.SupplierDepositRequest
-	92,  // 75: joule.v1.SettlementService.CancelWithdrawal:input_type -> joule.v1.CancelWithdrawalRequest
-	93,  // 76: joule.v1.SettlementService.SetPayoutAddress:input_type -> joule.v1.SetPayoutAddressRequest
-	94,  // 77: joule.v1.SettlementService.AddReceiver:input_type -> joule.v1.AddReceiverRequest
-	95,  // 78: joule.v1.SettlementService.RemoveReceiver:input_type -> joule.v1.RemoveReceiverRequest
-	96,  // 79: joule.v1.SettlementService.TestReceiver:input_type -> joule.v1.TestReceiverRequest
-	97,  // 80: joule.v1.SettlementService.OverrideRate:input_type -> joule.v1.OverrideRateRequest
-	98,  // 81: joule.v1.SettlementService.SetRateGuard:input_type -> joule.v1.SetRateGuardRequest
-	99,  // 82: joule.v1.SettlementService.CorrectLease:input_type -> joule.v1.CorrectLeaseRequest
-	100, // 83: joule.v1.SettlementService.CorrectDeposit:input_type -> joule.v1.CorrectDepositRequest
-	101, // 84: joule.v1.SettlementService.WriteOffDebt:input_type -> joule.v1.WriteOffDebtRequest
-	102, // 85: joule.v1.SettlementService.SetStakePolicy:input_type -> joule.v1.SetStakePolicyRequest
-	103, // 86: joule.v1.SettlementService.SetEarnedStake:input_type -> joule.v1.SetEarnedStakeRequest
-	104, // 87: joule.v1.SettlementService.Bond:input_type -> joule.v1.BondRequest
-	105, // 88: joule.v1.SettlementService.Unbond:input_type -> joule.v1.UnbondRequest
-	106, // 89: joule.v1.SettlementService.BuyStake:input_type -> joule.v1.BuyStakeRequest
-	107, // 90: joule.v1.SettlementService.RetireHost:input_type -> joule.v1.RetireHostRequest
-	108, // 91: joule.v1.SettlementService.SetFineSchedule:input_type -> joule.v1.SetFineScheduleRequest
-	109, // 92: joule.v1.SettlementService.IssueFine:input_type -> joule.v1.IssueFineRequest
-	110, // 93: joule.v1.SettlementService.ProposeFine:input_type -> joule.v1.ProposeFineRequest
-	111, // 94: joule.v1.SettlementService.ApproveFine:input_type -> joule.v1.ApproveFineRequest
-	112, // 95: joule.v1.SettlementService.AppealFine:input_type -> joule.v1.AppealFineRequest
-	113, // 96: joule.v1.SettlementService.VoidFine:input_type -> joule.v1.VoidFineRequest
-	114, // 97: joule.v1.SettlementService.ReportLease:input_type -> joule.v1.ReportLeaseRequest
-	115, // 98: joule.v1.SettlementService.GetReportEvidence:input_type -> joule.v1.GetReportEvidenceRequest
-	22,  // 99: joule.v1.SettlementService.ListAccounts:input_type -> joule.v1.ListAccountsRequest
-	25,  // 100: joule.v1.SettlementService.ListHosts:input_type -> joule.v1.ListHostsRequest
-	28,  // 101: joule.v1.SettlementService.ListLeases:input_type -> joule.v1.ListLeasesRequest
-	31,  // 102: joule.v1.SettlementService.ExplainLease:input_type -> joule.v1.ExplainLeaseRequest
-	37,  // 103: joule.v1.SettlementService.GetBill:input_type -> joule.v1.GetBillRequest
-	40,  // 104: joule.v1.SettlementService.GetStatement:input_type -> joule.v1.GetStatementRequest
-	43,  // 105: joule.v1.SettlementService.GetStatus:input_type -> joule.v1.GetStatusRequest
-	45,  // 106: joule.v1.SettlementService.GetPolicy:input_type -> joule.v1.GetPolicyRequest
-	116, // 107: joule.v1.SettlementService.ListRates:input_type -> joule.v1.ListRatesRequest
-	117, // 108: joule.v1.SettlementService.ListWithdrawals:input_type -> joule.v1.ListWithdrawalsRequest
-	118, // 109: joule.v1.SettlementService.ListPayoutAddresses:input_type -> joule.v1.ListPayoutAddressesRequest
-	119, // 110: joule.v1.SettlementService.ReportCashier:input_type -> joule.v1.ReportCashierRequest
-	120, // 111: joule.v1.SettlementService.GetPaymentLink:input_type -> joule.v1.GetPaymentLinkRequest
-	121, // 112: joule.v1.SettlementService.GetPayoutAddress:input_type -> joule.v1.GetPayoutAddressRequest
-	122, // 113: joule.v1.SettlementService.GetSupplierFunds:input_type -> joule.v1.GetSupplierFundsRequest
-	123, // 114: joule.v1.SettlementService.ListReceivers:input_type -> joule.v1.ListReceiversRequest
-	124, // 115: joule.v1.SettlementService.SuggestOffers:input_type -> joule.v1.SuggestOffersRequest
-	125, // 116: joule.v1.SettlementService.ListCorrections:input_type -> joule.v1.ListCorrectionsRequest
-	126, // 117: joule.v1.SettlementService.GetBudget:input_type -> joule.v1.GetBudgetRequest
-	127, // 118: joule.v1.SettlementService.GetSupplier:input_type -> joule.v1.GetSupplierRequest
-	128, // 119: joule.v1.SettlementService.SimulateFine:input_type -> joule.v1.SimulateFineRequest
-	129, // 120: joule.v1.SettlementService.GetFine:input_type -> joule.v1.GetFineRequest
-	130, // 121: joule.v1.SettlementService.ListFines:input_type -> joule.v1.ListFinesRequest
-	131, // 122: joule.v1.SettlementService.ListOffences:input_type -> joule.v1.ListOffencesRequest
-	47,  // 123: joule.v1.SettlementService.ListPools:input_type -> joule.v1.ListPoolsRequest
-	50,  // 124: joule.v1.SettlementService.GetPool:input_type -> joule.v1.GetPoolRequest
-	55,  // 125: joule.v1.SettlementService.MoveSlot:input_type -> joule.v1.MoveSlotRequest
-	132, // 126: joule.v1.SettlementService.ListServices:input_type -> joule.v1.ListServicesRequest
-	63,  // 127: joule.v1.SettlementService.DrainHost:input_type -> joule.v1.DrainHostRequest
-	57,  // 128: joule.v1.SettlementService.GetCustomer:input_type -> joule.v1.GetCustomerRequest
-	59,  // 129: joule.v1.SettlementService.GetCapacity:input_type -> joule.v1.GetCapacityRequest
-	133, // 130: joule.v1.SettlementService.GrantAccess:input_type -> joule.v1.GrantAccessRequest
-	134, // 131: joule.v1.SettlementService.RotateAccess:input_type -> joule.v1.RotateAccessRequest
-	135, // 132: joule.v1.SettlementService.RevokeAccess:input_type -> joule.v1.RevokeAccessRequest
-	136, // 133: joule.v1.SettlementService.ListAccess:input_type -> joule.v1.ListAccessRequest
-	137, // 134: joule.v1.SettlementService.WhoAmI:input_type -> joule.v1.WhoAmIRequest
-	138, // 135: joule.v1.SettlementService.SetApprovals:input_type -> joule.v1.SetApprovalsRequest
-	139, // 136: joule.v1.SettlementService.SetBounds:input_type -> joule.v1.SetBoundsRequest
-	140, // 137: joule.v1.SettlementService.ApproveOrder:input_type -> joule.v1.ApproveOrderRequest
-	141, // 138: joule.v1.SettlementService.RefuseOrder:input_type -> joule.v1.RefuseOrderRequest
-	142, // 139: joule.v1.SettlementService.GetOrder:input_type -> joule.v1.GetOrderRequest
-	143, // 140: joule.v1.SettlementService.ListOrders:input_type -> joule.v1.ListOrdersRequest
-	144, // 141: joule.v1.SettlementService.CheckSlips:input_type -> joule.v1.CheckSlipsRequest
-	145, // 142: joule.v1.SettlementService.CreateInvitation:input_type -> joule.v1.CreateInvitationRequest
-	146, // 143: joule.v1.SettlementService.RevokeInvitation:input_type -> joule.v1.RevokeInvitationRequest
-	147, // 144: joule.v1.SettlementService.ListInvitations:input_type -> joule.v1.ListInvitationsRequest
-	148, // 145: joule.v1.SettlementService.CreateSignInLink:input_type -> joule.v1.CreateSignInLinkRequest
-	149, // 146: joule.v1.SettlementService.StartWebSession:input_type -> joule.v1.StartWebSessionRequest
-	150, // 147: joule.v1.SettlementService.ListWebSessions:input_type -> joule.v1.ListWebSessionsRequest
-	151, // 148: joule.v1.SettlementService.EndWebSessions:input_type -> joule.v1.EndWebSessionsRequest
-	152, // 149: joule.v1.SettlementService.ListAlerts:input_type -> joule.v1.ListAlertsRequest
-	153, // 150: joule.v1.SettlementService.ListCustomers:input_type -> joule.v1.ListCustomersRequest
-	154, // 151: joule.v1.SettlementService.ListSuppliers:input_type -> joule.v1.ListSuppliersRequest
-	155, // 152: joule.v1.SettlementService.InspectHosts:input_type -> joule.v1.InspectHostsRequest
-	156, // 153: joule.v1.SettlementService.ListJobs:input_type -> joule.v1.ListJobsRequest
-	157, // 154: joule.v1.SettlementService.GetJob:input_type -> joule.v1.GetJobRequest
-	158, // 155: joule.v1.SettlementService.ListEvents:input_type -> joule.v1.ListEventsRequest
-	159, // 156: joule.v1.SettlementService.GetTaskLog:input_type -> joule.v1.GetTaskLogRequest
-	160, // 157: joule.v1.SettlementService.ReadLog:input_type -> joule.v1.ReadLogRequest
-	161, // 158: joule.v1.SettlementService.GetJobMetrics:input_type -> joule.v1.GetJobMetricsRequest
-	162, // 159: joule.v1.SettlementService.EstimateJob:input_type -> joule.v1.EstimateJobRequest
-	163, // 160: joule.v1.SettlementService.GetMarket:input_type -> joule.v1.GetMarketRequest
-	164, // 161: joule.v1.SettlementService.SetSecret:input_type -> joule.v1.SetSecretRequest
-	165, // 162: joule.v1.SettlementService.RemoveSecret:input_type -> joule.v1.RemoveSecretRequest
-	166, // 163: joule.v1.SettlementService.ListSecrets:input_type -> joule.v1.ListSecretsRequest
-	167, // 164: joule.v1.SettlementService.CreateApiKey:input_type -> joule.v1.CreateApiKeyRequest
-	168, // 165: joule.v1.SettlementService.RevokeApiKey:input_type -> joule.v1.RevokeApiKeyRequest
-	169, // 166: joule.v1.SettlementService.ListApiKeys:input_type -> joule.v1.ListApiKeysRequest
-	170, // 167: joule.v1.SettlementService.GetReport:input_type -> joule.v1.GetReportRequest
-	171, // 168: joule.v1.SettlementService.ListPayments:input_type -> joule.v1.ListPaymentsRequest
-	172, // 169: joule.v1.SettlementService.Search:input_type -> joule.v1.SearchRequest
-	173, // 170: joule.v1.SettlementService.IssueInvoice:input_type -> joule.v1.IssueInvoiceRequest
-	174, // 171: joule.v1.SettlementService.CancelInvoice:input_type -> joule.v1.CancelInvoiceRequest
-	175, // 172: joule.v1.SettlementService.ListInvoices:input_type -> joule.v1.ListInvoicesRequest
-	176, // 173: joule.v1.SettlementService.GetInvoice:input_type -> joule.v1.GetInvoiceRequest
-	1,   // 174: joule.v1.SettlementService.CreateCustomer:output_type -> joule.v1.CreateCustomerResponse
-	177, // 175: joule.v1.SettlementService.SuspendCustomer:output_type -> joule.v1.SuspendCustomerResponse
-	178, // 176: joule.v1.SettlementService.ResumeCustomer:output_type -> joule.v1.ResumeCustomerResponse
-	179, // 177: joule.v1.SettlementService.CloseCustomer:output_type -> joule.v1.CloseCustomerResponse
-	180, // 178: joule.v1.SettlementService.SetCreditLine:output_type -> joule.v1.SetCreditLineResponse
-	3,   // 179: joule.v1.SettlementService.CreateSupplier:output_type -> joule.v1.CreateSupplierResponse
-	5,   // 180: joule.v1.SettlementService.EnrollHost:output_type -> joule.v1.EnrollHostResponse
-	7,   // 181: joule.v1.SettlementService.SetOffer:output_type -> joule.v1.SetOfferResponse
-	9,   // 182: joule.v1.SettlementService.SetRate:output_type -> joule.v1.SetRateResponse
-	11,  // 183: joule.v1.SettlementService.SetPolicy:output_type -> joule.v1.SetPolicyResponse
-	13,  // 184: joule.v1.SettlementService.Deposit:output_type -> joule.v1.DepositResponse
-	15,  // 185: joule.v1.SettlementService.Mint:output_type -> joule.v1.MintResponse
-	17,  // 186: joule.v1.SettlementService.Withdraw:output_type -> joule.v1.WithdrawResponse
-	19,  // 187: joule.v1.SettlementService.TopUpLease:output_type -> joule.v1.TopUpLeaseResponse
-	21,  // 188: joule.v1.SettlementService.CloseLease:output_type -> joule.v1.CloseLeaseResponse
-	181, // 189: joule.v1.SettlementService.RequestWithdrawal:output_type -> joule.v1.RequestWithdrawalResponse
-	182, // 190: joule.v1.SettlementService.ConfirmWithdrawal:output_type -> joule.v1.ConfirmWithdrawalResponse
-	183, // 191: joule.v1.SettlementService.ConfirmBatch:output_type -> joule.v1.ConfirmBatchResponse
-	184, // 192: joule.v1.SettlementService.FailWithdrawal:output_type -> joule.v1.FailWithdrawalResponse
-	185, // 193: joule.v1.SettlementService.ClaimWithdrawal:output_type -> joule.v1.Withdrawal
-	185, // 194: joule.v1.SettlementService.StartPayout:output_type -> joule.v1.Withdrawal
-	186, // 195: joule.v1.SettlementService.ReversePayment:output_type -> joule.v1.ReversePaymentResponse
-	187, // 196: joule.v1.SettlementService.RestrictPayouts:output_type -> joule.v1.RestrictPayoutsResponse
-	188, // 197: joule.v1.SettlementService.ConfirmRecovery:output_type -> joule.v1.ConfirmRecoveryResponse
-	189, // 198: joule.v1.SettlementService.SupplierDeposit:output_type -> joule.v1.SupplierDepositResponse
-	185, // 199: joule.v1.SettlementService.CancelWithdrawal:output_type -> joule.v1.Withdrawal
-	190, // 200: joule.v1.SettlementService.SetPayoutAddress:output_type -> joule.v1.PayoutAddress
-	191, // 201: joule.v1.SettlementService.AddReceiver:output_type -> joule.v1.AddReceiverResponse
-	192, // 202: joule.v1.SettlementService.RemoveReceiver:output_type -> joule.v1.Receiver
-	193, // 203: joule.v1.SettlementService.TestReceiver:output_type -> joule.v1.TestReceiverResponse
-	194, // 204: joule.v1.SettlementService.OverrideRate:output_type -> joule.v1.OverrideRateResponse
-	195, // 205: joule.v1.SettlementService.SetRateGuard:output_type -> joule.v1.SetRateGuardResponse
-	196, // 206: joule.v1.SettlementService.CorrectLease:output_type -> joule.v1.CorrectLeaseResponse
-	197, // 207: joule.v1.SettlementService.CorrectDeposit:output_type -> joule.v1.CorrectDepositResponse
-	198, // 208: joule.v1.SettlementService.WriteOffDebt:output_type -> joule.v1.WriteOffDebtResponse
-	199, // 209: joule.v1.SettlementService.SetStakePolicy:output_type -> joule.v1.SetStakePolicyResponse
-	200, // 210: joule.v1.SettlementService.SetEarnedStake:output_type -> joule.v1.SetEarnedStakeResponse
-	201, // 211: joule.v1.SettlementService.Bond:output_type -> joule.v1.BondResponse
-	202, // 212: joule.v1.SettlementService.Unbond:output_type -> joule.v1.UnbondResponse
-	203, // 213: joule.v1.SettlementService.BuyStake:output_type -> joule.v1.BuyStakeResponse
-	204, // 214: joule.v1.SettlementService.RetireHost:output_type -> joule.v1.RetireHostResponse
-	205, // 215: joule.v1.SettlementService.SetFineSchedule:output_type -> joule.v1.SetFineScheduleResponse
-	206, // 216: joule.v1.SettlementService.IssueFine:output_type -> joule.v1.IssueFineResponse
-	207, // 217: joule.v1.SettlementService.ProposeFine:output_type -> joule.v1.ProposeFineResponse
-	208, // 218: joule.v1.SettlementService.ApproveFine:output_type -> joule.v1.ApproveFineResponse
-	209, // 219: joule.v1.SettlementService.AppealFine:output_type -> joule.v1.AppealFineResponse
-	210, // 220: joule.v1.SettlementService.VoidFine:output_type -> joule.v1.VoidFineResponse
-	211, // 221: joule.v1.SettlementService.ReportLease:output_type -> joule.v1.ReportLeaseResponse
-	212, // 222: joule.v1.SettlementService.GetReportEvidence:output_type -> joule.v1.GetReportEvidenceResponse
-	23,  // 223: joule.v1.SettlementService.ListAccounts:output_type -> joule.v1.ListAccountsResponse
-	26,  // 224: joule.v1.SettlementService.ListHosts:output_type -> joule.v1.ListHostsResponse
-	29,  // 225: joule.v1.SettlementService.ListLeases:output_type -> joule.v1.ListLeasesResponse
-	32,  // 226: joule.v1.SettlementService.ExplainLease:output_type -> joule.v1.ExplainLeaseResponse
-	38,  // 227: joule.v1.SettlementService.GetBill:output_type -> joule.v1.GetBillResponse
-	41,  // 228: joule.v1.SettlementService.GetStatement:output_type -> joule.v1.GetStatementResponse
-	44,  // 229: joule.v1.SettlementService.GetStatus:output_type -> joule.v1.GetStatusResponse
-	46,  // 230: joule.v1.SettlementService.GetPolicy:output_type -> joule.v1.GetPolicyResponse
-	213, // 231: joule.v1.SettlementService.ListRates:output_type -> joule.v1.ListRatesResponse
-	214, // 232: joule.v1.SettlementService.ListWithdrawals:output_type -> joule.v1.ListWithdrawalsResponse
-	215, // 233: joule.v1.SettlementService.ListPayoutAddresses:output_type -> joule.v1.ListPayoutAddressesResponse
-	216, // 234: joule.v1.SettlementService.ReportCashier:output_type -> joule.v1.ReportCashierResponse
-	217, // 235: joule.v1.SettlementService.GetPaymentLink:output_type -> joule.v1.GetPaymentLinkResponse
-	190, // 236: joule.v1.SettlementService.GetPayoutAddress:output_type -> joule.v1.PayoutAddress
-	218, // 237: joule.v1.SettlementService.GetSupplierFunds:output_type -> joule.v1.SupplierFunds
-	219, // 238: joule.v1.SettlementService.ListReceivers:output_type -> joule.v1.ListReceiversResponse
-	220, // 239: joule.v1.SettlementService.SuggestOffers:output_type -> joule.v1.SuggestOffersResponse
-	221, // 240: joule.v1.SettlementService.ListCorrections:output_type -> joule.v1.ListCorrectionsResponse
-	222, // 241: joule.v1.SettlementService.GetBudget:output_type -> joule.v1.GetBudgetResponse
-	223, // 242: joule.v1.SettlementService.GetSupplier:output_type -> joule.v1.GetSupplierResponse
-	224, // 243: joule.v1.SettlementService.SimulateFine:output_type -> joule.v1.SimulateFineResponse
-	225, // 244: joule.v1.SettlementService.GetFine:output_type -> joule.v1.GetFineResponse
-	226, // 245: joule.v1.SettlementService.ListFines:output_type -> joule.v1.ListFinesResponse
-	227, // 246: joule.v1.SettlementService.ListOffences:output_type -> joule.v1.ListOffencesResponse
-	48,  // 247: joule.v1.SettlementService.ListPools:output_type -> joule.v1.ListPoolsResponse
-	51,  // 248: joule.v1.SettlementService.GetPool:output_type -> joule.v1.GetPoolResponse
-	56,  // 249: joule.v1.SettlementService.MoveSlot:output_type -> joule.v1.MoveSlotResponse
-	228, // 250: joule.v1.SettlementService.ListServices:output_type -> joule.v1.ListServicesResponse
-	64,  // 251: joule.v1.SettlementService.DrainHost:output_type -> joule.v1.DrainHostResponse
-	58,  // 252: joule.v1.SettlementService.GetCustomer:output_type -> joule.v1.GetCustomerResponse
-	60,  // 253: joule.v1.SettlementService.GetCapacity:output_type -> joule.v1.GetCapacityResponse
-	229, // 254: joule.v1.SettlementService.GrantAccess:output_type -> joule.v1.AccessResponse
-	229, // 255: joule.v1.SettlementService.RotateAccess:output_type -> joule.v1.AccessResponse
-	229, // 256: joule.v1.SettlementService.RevokeAccess:output_type -> joule.v1.AccessResponse
-	230, // 257: joule.v1.SettlementService.ListAccess:output_type -> joule.v1.ListAccessResponse
-	231, // 258: joule.v1.SettlementService.WhoAmI:output_type -> joule.v1.WhoAmIResponse
-	232, // 259: joule.v1.SettlementService.SetApprovals:output_type -> joule.v1.SetApprovalsResponse
-	233, // 260: joule.v1.SettlementService.SetBounds:output_type -> joule.v1.SetBoundsResponse
-	234, // 261: joule.v1.SettlementService.ApproveOrder:output_type -> joule.v1.OrderResponse
-	234, // 262: joule.v1.SettlementService.RefuseOrder:output_type -> joule.v1.OrderResponse
-	235, // 263: joule.v1.SettlementService.GetOrder:output_type -> joule.v1.GetOrderResponse
-	236, // 264: joule.v1.SettlementService.ListOrders:output_type -> joule.v1.ListOrdersResponse
-	237, // 265: joule.v1.SettlementService.CheckSlips:output_type -> joule.v1.CheckSlipsResponse
-	238, // 266: joule.v1.SettlementService.CreateInvitation:output_type -> joule.v1.CreateInvitationResponse
-	239, // 267: joule.v1.SettlementService.RevokeInvitation:output_type -> joule.v1.Invitation
-	240, // 268: joule.v1.SettlementService.ListInvitations:output_type -> joule.v1.ListInvitationsResponse
-	241, // 269: joule.v1.SettlementService.CreateSignInLink:output_type -> joule.v1.CreateSignInLinkResponse
-	242, // 270: joule.v1.SettlementService.StartWebSession:output_type -> joule.v1.StartWebSessionResponse
-	243, // 271: joule.v1.SettlementService.ListWebSessions:output_type -> joule.v1.ListWebSessionsResponse
-	244, // 272: joule.v1.SettlementService.EndWebSessions:output_type -> joule.v1.EndWebSessionsResponse
-	245, // 273: joule.v1.SettlementService.ListAlerts:output_type -> joule.v1.ListAlertsResponse
-	246, // 274: joule.v1.SettlementService.ListCustomers:output_type -> joule.v1.ListCustomersResponse
-	247, // 275: joule.v1.SettlementService.ListSuppliers:output_type -> joule.v1.ListSuppliersResponse
-	248, // 276: joule.v1.SettlementService.InspectHosts:output_type -> joule.v1.InspectHostsResponse
-	249, // 277: joule.v1.SettlementService.ListJobs:output_type -> joule.v1.ListJobsResponse
-	250, // 278: joule.v1.SettlementService.GetJob:output_type -> joule.v1.GetJobResponse
-	251, // 279: joule.v1.SettlementService.ListEvents:output_type -> joule.v1.ListEventsResponse
-	252, // 280: joule.v1.SettlementService.GetTaskLog:output_type -> joule.v1.GetTaskLogResponse
-	253, // 281: joule.v1.SettlementService.ReadLog:output_type -> joule.v1.ReadLogResponse
-	254, // 282: joule.v1.SettlementService.GetJobMetrics:output_type -> joule.v1.GetJobMetricsResponse
-	255, // 283: joule.v1.SettlementService.EstimateJob:output_type -> joule.v1.EstimateJobResponse
-	256, // 284: joule.v1.SettlementService.GetMarket:output_type -> joule.v1.GetMarketResponse
-	257, // 285: joule.v1.SettlementService.SetSecret:output_type -> joule.v1.Secret
-	257, // 286: joule.v1.SettlementService.RemoveSecret:output_type -> joule.v1.Secret
-	258, // 287: joule.v1.SettlementService.ListSecrets:output_type -> joule.v1.ListSecretsResponse
-	259, // 288: joule.v1.SettlementService.CreateApiKey:output_type -> joule.v1.CreateApiKeyResponse
-	260, // 289: joule.v1.SettlementService.RevokeApiKey:output_type -> joule.v1.ApiKey
-	261, // 290: joule.v1.SettlementService.ListApiKeys:output_type -> joule.v1.ListApiKeysResponse
-	262, // 291: joule.v1.SettlementService.GetReport:output_type -> joule.v1.GetReportResponse
-	263, // 292: joule.v1.SettlementService.ListPayments:output_type -> joule.v1.ListPaymentsResponse
-	264, // 293: joule.v1.SettlementService.Search:output_type -> joule.v1.SearchResponse
-	265, // 294: joule.v1.SettlementService.IssueInvoice:output_type -> joule.v1.IssueInvoiceResponse
-	266, // 295: joule.v1.SettlementService.CancelInvoice:output_type -> joule.v1.CancelInvoiceResponse
-	267, // 296: joule.v1.SettlementService.ListInvoices:output_type -> joule.v1.ListInvoicesResponse
-	268, // 297: joule.v1.SettlementService.GetInvoice:output_type -> joule.v1.GetInvoiceResponse
-	174, // [174:298] is the sub-list for method output_type
-	50,  // [50:174] is the sub-list for method input_type
-	50,  // [50:50] is the sub-list for extension type_name
-	50,  // [50:50] is the sub-list for extension extendee
-	0,   // [0:50] is the sub-list for field type_name
+	70,  // 11: joule.v1.Host.location:type_name -> joule.v1.HostLocation
+	30,  // 12: joule.v1.ListLeasesResponse.leases:type_name -> joule.v1.Lease
+	67,  // 13: joule.v1.Lease.prices:type_name -> joule.v1.Prices
+	71,  // 14: joule.v1.Lease.resources:type_name -> joule.v1.Resources
+	72,  // 15: joule.v1.Lease.billed:type_name -> joule.v1.Totals
+	72,  // 16: joule.v1.Lease.refused:type_name -> joule.v1.Totals
+	66,  // 17: joule.v1.Lease.pay_in:type_name -> joule.v1.Currency
+	72,  // 18: joule.v1.Lease.standby:type_name -> joule.v1.Totals
+	30,  // 19: joule.v1.ExplainLeaseResponse.lease:type_name -> joule.v1.Lease
+	34,  // 20: joule.v1.ExplainLeaseResponse.cost:type_name -> joule.v1.CostLine
+	35,  // 21: joule.v1.ExplainLeaseResponse.conversions:type_name -> joule.v1.Conversion
+	36,  // 22: joule.v1.ExplainLeaseResponse.entries:type_name -> joule.v1.JournalEntry
+	33,  // 23: joule.v1.ExplainLeaseResponse.gpu_use:type_name -> joule.v1.GPUUse
+	66,  // 24: joule.v1.JournalEntry.currency:type_name -> joule.v1.Currency
+	30,  // 25: joule.v1.GetBillResponse.leases:type_name -> joule.v1.Lease
+	39,  // 26: joule.v1.GetBillResponse.suppliers:type_name -> joule.v1.SupplierSum
+	65,  // 27: joule.v1.GetBillResponse.proof:type_name -> joule.v1.GetBillResponse.Proof
+	66,  // 28: joule.v1.GetStatementRequest.currency:type_name -> joule.v1.Currency
+	36,  // 29: joule.v1.GetStatementResponse.entries:type_name -> joule.v1.JournalEntry
+	42,  // 30: joule.v1.GetStatementResponse.accounts:type_name -> joule.v1.StatementAccount
+	66,  // 31: joule.v1.StatementAccount.currency:type_name -> joule.v1.Currency
+	73,  // 32: joule.v1.GetPolicyResponse.guard:type_name -> joule.v1.RateGuard
+	74,  // 33: joule.v1.GetPolicyResponse.stake:type_name -> joule.v1.StakePolicy
+	75,  // 34: joule.v1.GetPolicyResponse.fines:type_name -> joule.v1.FineSchedule
+	76,  // 35: joule.v1.GetPolicyResponse.approvals:type_name -> joule.v1.ApprovalPolicy
+	77,  // 36: joule.v1.GetPolicyResponse.bounds:type_name -> joule.v1.Bounds
+	78,  // 37: joule.v1.GetPolicyResponse.earned_stake:type_name -> joule.v1.EarnedStake
+	49,  // 38: joule.v1.ListPoolsResponse.pools:type_name -> joule.v1.Pool
+	49,  // 39: joule.v1.GetPoolResponse.pool:type_name -> joule.v1.Pool
+	53,  // 40: joule.v1.GetPoolResponse.members:type_name -> joule.v1.PoolMember
+	54,  // 41: joule.v1.GetPoolResponse.moves:type_name -> joule.v1.SlotMove
+	52,  // 42: joule.v1.GetPoolResponse.size:type_name -> joule.v1.PoolSize
+	54,  // 43: joule.v1.MoveSlotResponse.move:type_name -> joule.v1.SlotMove
+	66,  // 44: joule.v1.GetCustomerResponse.pay_in:type_name -> joule.v1.Currency
+	61,  // 45: joule.v1.GetCapacityResponse.hosts:type_name -> joule.v1.CapacityOfHosts
+	62,  // 46: joule.v1.GetCapacityResponse.unplaced:type_name -> joule.v1.UnplacedWork
+	71,  // 47: joule.v1.CapacityOfHosts.total:type_name -> joule.v1.Resources
+	71,  // 48: joule.v1.CapacityOfHosts.used:type_name -> joule.v1.Resources
+	71,  // 49: joule.v1.CapacityOfHosts.standby:type_name -> joule.v1.Resources
+	71,  // 50: joule.v1.CapacityOfHosts.free:type_name -> joule.v1.Resources
+	0,   // 51: joule.v1.SettlementService.CreateCustomer:input_type -> joule.v1.CreateCustomerRequest
+	79,  // 52: joule.v1.SettlementService.SuspendCustomer:input_type -> joule.v1.SuspendCustomerRequest
+	80,  // 53: joule.v1.SettlementService.ResumeCustomer:input_type -> joule.v1.ResumeCustomerRequest
+	81,  // 54: joule.v1.SettlementService.CloseCustomer:input_type -> joule.v1.CloseCustomerRequest
+	82,  // 55: joule.v1.SettlementService.SetCreditLine:input_type -> joule.v1.SetCreditLineRequest
+	2,   // 56: joule.v1.SettlementService.CreateSupplier:input_type -> joule.v1.CreateSupplierRequest
+	4,   // 57: joule.v1.SettlementService.EnrollHost:input_type -> joule.v1.EnrollHostRequest
+	6,   // 58: joule.v1.SettlementService.SetOffer:input_type -> joule.v1.SetOfferRequest
+	8,   // 59: joule.v1.SettlementService.SetRate:input_type -> joule.v1.SetRateRequest
+	10,  // 60: joule.v1.SettlementService.SetPolicy:input_type -> joule.v1.SetPolicyRequest
+	12,  // 61: joule.v1.SettlementService.Deposit:input_type -> joule.v1.DepositRequest
+	14,  // 62: joule.v1.SettlementService.Mint:input_type -> joule.v1.MintRequest
+	16,  // 63: joule.v1.SettlementService.Withdraw:input_type -> joule.v1.WithdrawRequest
+	18,  // 64: joule.v1.SettlementService.TopUpLease:input_type -> joule.v1.TopUpLeaseRequest
+	20,  // 65: joule.v1.SettlementService.CloseLease:input_type -> joule.v1.CloseLeaseRequest
+	83,  // 66: joule.v1.SettlementService.RequestWithdrawal:input_type -> joule.v1.RequestWithdrawalRequest
+	84,  // 67: joule.v1.SettlementService.ConfirmWithdrawal:input_type -> joule.v1.ConfirmWithdrawalRequest
+	85,  // 68: joule.v1.SettlementService.ConfirmBatch:input_type -> joule.v1.ConfirmBatchRequest
+	86,  // 69: joule.v1.SettlementService.FailWithdrawal:input_type -> joule.v1.FailWithdrawalRequest
+	87,  // 70: joule.v1.SettlementService.ClaimWithdrawal:input_type -> joule.v1.ClaimWithdrawalRequest
+	88,  // 71: joule.v1.SettlementService.StartPayout:input_type -> joule.v1.StartPayoutRequest
+	89,  // 72: joule.v1.SettlementService.ReversePayment:input_type -> joule.v1.ReversePaymentRequest
+	90,  // 73: joule.v1.SettlementService.RestrictPayouts:input_type -> joule.v1.RestrictPayoutsRequest
+	91,  // 74: joule.v1.SettlementService.ConfirmRecovery:input_type -> joule.v1.ConfirmRecoveryRequest
+	92,  // 75: joule.v1.SettlementService.SupplierDeposit:input_type -> joule.v1.SupplierDepositRequest
+	93,  // 76: joule.v1.SettlementService.CancelWithdrawal:input_type -> joule.v1.CancelWithdrawalRequest
+	94,  // 77: joule.v1.SettlementService.SetPayoutAddress:input_type -> joule.v1.SetPayoutAddressRequest
+	95,  // 78: joule.v1.SettlementService.AddReceiver:input_type -> joule.v1.AddReceiverRequest
+	96,  // 79: joule.v1.SettlementService.RemoveReceiver:input_type -> joule.v1.RemoveReceiverRequest
+	97,  // 80: joule.v1.SettlementService.TestReceiver:input_type -> joule.v1.TestReceiverRequest
+	98,  // 81: joule.v1.SettlementService.OverrideRate:input_type -> joule.v1.OverrideRateRequest
+	99,  // 82: joule.v1.SettlementService.SetRateGuard:input_type -> joule.v1.SetRateGuardRequest
+	100, // 83: joule.v1.SettlementService.CorrectLease:input_type -> joule.v1.CorrectLeaseRequest
+	101, // 84: joule.v1.SettlementService.CorrectDeposit:input_type -> joule.v1.CorrectDepositRequest
+	102, // 85: joule.v1.SettlementService.WriteOffDebt:input_type -> joule.v1.WriteOffDebtRequest
+	103, // 86: joule.v1.SettlementService.SetStakePolicy:input_type -> joule.v1.SetStakePolicyRequest
+	104, // 87: joule.v1.SettlementService.SetEarnedStake:input_type -> joule.v1.SetEarnedStakeRequest
+	105, // 88: joule.v1.SettlementService.Bond:input_type -> joule.v1.BondRequest
+	106, // 89: joule.v1.SettlementService.Unbond:input_type -> joule.v1.UnbondRequest
+	107, // 90: joule.v1.SettlementService.BuyStake:input_type -> joule.v1.BuyStakeRequest
+	108, // 91: joule.v1.SettlementService.RetireHost:input_type -> joule.v1.RetireHostRequest
+	109, // 92: joule.v1.SettlementService.SetCountry:input_type -> joule.v1.SetCountryRequest
+	110, // 93: joule.v1.SettlementService.SetFineSchedule:input_type -> joule.v1.SetFineScheduleRequest
+	111, // 94: joule.v1.SettlementService.IssueFine:input_type -> joule.v1.IssueFineRequest
+	112, // 95: joule.v1.SettlementService.ProposeFine:input_type -> joule.v1.ProposeFineRequest
+	113, // 96: joule.v1.SettlementService.ApproveFine:input_type -> joule.v1.ApproveFineRequest
+	114, // 97: joule.v1.SettlementService.AppealFine:input_type -> joule.v1.AppealFineRequest
+	115, // 98: joule.v1.SettlementService.VoidFine:input_type -> joule.v1.VoidFineRequest
+	116, // 99: joule.v1.SettlementService.ReportLease:input_type -> joule.v1.ReportLeaseRequest
+	117, // 100: joule.v1.SettlementService.GetReportEvidence:input_type -> joule.v1.GetReportEvidenceRequest
+	22,  // 101: joule.v1.SettlementService.ListAccounts:input_type -> joule.v1.ListAccountsRequest
+	25,  // 102: joule.v1.SettlementService.ListHosts:input_type -> joule.v1.ListHostsRequest
+	28,  // 103: joule.v1.SettlementService.ListLeases:input_type -> joule.v1.ListLeasesRequest
+	31,  // 104: joule.v1.SettlementService.ExplainLease:input_type -> joule.v1.ExplainLeaseRequest
+	37,  // 105: joule.v1.SettlementService.GetBill:input_type -> joule.v1.GetBillRequest
+	40,  // 106: joule.v1.SettlementService.GetStatement:input_type -> joule.v1.GetStatementRequest
+	43,  // 107: joule.v1.SettlementService.GetStatus:input_type -> joule.v1.GetStatusRequest
+	45,  // 108: joule.v1.SettlementService.GetPolicy:input_type -> joule.v1.GetPolicyRequest
+	118, // 109: joule.v1.SettlementService.ListRates:input_type -> joule.v1.ListRatesRequest
+	119, // 110: joule.v1.SettlementService.ListWithdrawals:input_type -> joule.v1.ListWithdrawalsRequest
+	120, // 111: joule.v1.SettlementService.ListPayoutAddresses:input_type -> joule.v1.ListPayoutAddressesRequest
+	121, // 112: joule.v1.SettlementService.ReportCashier:input_type -> joule.v1.ReportCashierRequest
+	122, // 113: joule.v1.SettlementService.GetPaymentLink:input_type -> joule.v1.GetPaymentLinkRequest
+	123, // 114: joule.v1.SettlementService.GetPayoutAddress:input_type -> joule.v1.GetPayoutAddressRequest
+	124, // 115: joule.v1.SettlementService.GetSupplierFunds:input_type -> joule.v1.GetSupplierFundsRequest
+	125, // 116: joule.v1.SettlementService.ListReceivers:input_type -> joule.v1.ListReceiversRequest
+	126, // 117: joule.v1.SettlementService.SuggestOffers:input_type -> joule.v1.SuggestOffersRequest
+	127, // 118: joule.v1.SettlementService.ListCorrections:input_type -> joule.v1.ListCorrectionsRequest
+	128, // 119: joule.v1.SettlementService.GetBudget:input_type -> joule.v1.GetBudgetRequest
+	129, // 120: joule.v1.SettlementService.GetSupplier:input_type -> joule.v1.GetSupplierRequest
+	130, // 121: joule.v1.SettlementService.SimulateFine:input_type -> joule.v1.SimulateFineRequest
+	131, // 122: joule.v1.SettlementService.GetFine:input_type -> joule.v1.GetFineRequest
+	132, // 123: joule.v1.SettlementService.ListFines:input_type -> joule.v1.ListFinesRequest
+	133, // 124: joule.v1.SettlementService.ListOffences:input_type -> joule.v1.ListOffencesRequest
+	47,  // 125: joule.v1.SettlementService.ListPools:input_type -> joule.v1.ListPoolsRequest
+	50,  // 126: joule.v1.SettlementService.GetPool:input_type -> joule.v1.GetPoolRequest
+	55,  // 127: joule.v1.SettlementService.MoveSlot:input_type -> joule.v1.MoveSlotRequest
+	134, // 128: joule.v1.SettlementService.ListServices:input_type -> joule.v1.ListServicesRequest
+	135, // 129: joule.v1.SettlementService.ListGateways:input_type -> joule.v1.ListGatewaysRequest
+	63,  // 130: joule.v1.SettlementService.DrainHost:input_type -> joule.v1.DrainHostRequest
+	57,  // 131: joule.v1.SettlementService.GetCustomer:input_type -> joule.v1.GetCustomerRequest
+	59,  // 132: joule.v1.SettlementService.GetCapacity:input_type -> joule.v1.GetCapacityRequest
+	136, // 133: joule.v1.SettlementService.GrantAccess:input_type -> joule.v1.GrantAccessRequest
+	137, // 134: joule.v1.SettlementService.RotateAccess:input_type -> joule.v1.RotateAccessRequest
+	138, // 135: joule.v1.SettlementService.RevokeAccess:input_type -> joule.v1.RevokeAccessRequest
+	139, // 136: joule.v1.SettlementService.ListAccess:input_type -> joule.v1.ListAccessRequest
+	140, // 137: joule.v1.SettlementService.WhoAmI:input_type -> joule.v1.WhoAmIRequest
+	141, // 138: joule.v1.SettlementService.SetApprovals:input_type -> joule.v1.SetApprovalsRequest
+	142, // 139: joule.v1.SettlementService.SetBounds:input_type -> joule.v1.SetBoundsRequest
+	143, // 140: joule.v1.SettlementService.ApproveOrder:input_type -> joule.v1.ApproveOrderRequest
+	144, // 141: joule.v1.SettlementService.RefuseOrder:input_type -> joule.v1.RefuseOrderRequest
+	145, // 142: joule.v1.SettlementService.GetOrder:input_type -> joule.v1.GetOrderRequest
+	146, // 143: joule.v1.SettlementService.ListOrders:input_type -> joule.v1.ListOrdersRequest
+	147, // 144: joule.v1.SettlementService.CheckSlips:input_type -> joule.v1.CheckSlipsRequest
+	148, // 145: joule.v1.SettlementService.CreateInvitation:input_type -> joule.v1.CreateInvitationRequest
+	149, // 146: joule.v1.SettlementService.RevokeInvitation:input_type -> joule.v1.RevokeInvitationRequest
+	150, // 147: joule.v1.SettlementService.ListInvitations:input_type -> joule.v1.ListInvitationsRequest
+	151, // 148: joule.v1.SettlementService.CreateSignInLink:input_type -> joule.v1.CreateSignInLinkRequest
+	152, // 149: joule.v1.SettlementService.StartWebSession:input_type -> joule.v1.StartWebSessionRequest
+	153, // 150: joule.v1.SettlementService.ListWebSessions:input_type -> joule.v1.ListWebSessionsRequest
+	154, // 151: joule.v1.SettlementService.EndWebSessions:input_type -> joule.v1.EndWebSessionsRequest
+	155, // 152: joule.v1.SettlementService.ListAlerts:input_type -> joule.v1.ListAlertsRequest
+	156, // 153: joule.v1.SettlementService.ListCustomers:input_type -> joule.v1.ListCustomersRequest
+	157, // 154: joule.v1.SettlementService.ListSuppliers:input_type -> joule.v1.ListSuppliersRequest
+	158, // 155: joule.v1.SettlementService.InspectHosts:input_type -> joule.v1.InspectHostsRequest
+	159, // 156: joule.v1.SettlementService.ListJobs:input_type -> joule.v1.ListJobsRequest
+	160, // 157: joule.v1.SettlementService.GetJob:input_type -> joule.v1.GetJobRequest
+	161, // 158: joule.v1.SettlementService.ListEvents:input_type -> joule.v1.ListEventsRequest
+	162, // 159: joule.v1.SettlementService.GetTaskLog:input_type -> joule.v1.GetTaskLogRequest
+	163, // 160: joule.v1.SettlementService.ReadLog:input_type -> joule.v1.ReadLogRequest
+	164, // 161: joule.v1.SettlementService.GetJobMetrics:input_type -> joule.v1.GetJobMetricsRequest
+	165, // 162: joule.v1.SettlementService.EstimateJob:input_type -> joule.v1.EstimateJobRequest
+	166, // 163: joule.v1.SettlementService.GetMarket:input_type -> joule.v1.GetMarketRequest
+	167, // 164: joule.v1.SettlementService.SetSecret:input_type -> joule.v1.SetSecretRequest
+	168, // 165: joule.v1.SettlementService.RemoveSecret:input_type -> joule.v1.RemoveSecretRequest
+	169, // 166: joule.v1.SettlementService.ListSecrets:input_type -> joule.v1.ListSecretsRequest
+	170, // 167: joule.v1.SettlementService.CreateApiKey:input_type -> joule.v1.CreateApiKeyRequest
+	171, // 168: joule.v1.SettlementService.RevokeApiKey:input_type -> joule.v1.RevokeApiKeyRequest
+	172, // 169: joule.v1.SettlementService.ListApiKeys:input_type -> joule.v1.ListApiKeysRequest
+	173, // 170: joule.v1.SettlementService.GetReport:input_type -> joule.v1.GetReportRequest
+	174, // 171: joule.v1.SettlementService.ListPayments:input_type -> joule.v1.ListPaymentsRequest
+	175, // 172: joule.v1.SettlementService.Search:input_type -> joule.v1.SearchRequest
+	176, // 173: joule.v1.SettlementService.IssueInvoice:input_type -> joule.v1.IssueInvoiceRequest
+	177, // 174: joule.v1.SettlementService.CancelInvoice:input_type -> joule.v1.CancelInvoiceRequest
+	178, // 175: joule.v1.SettlementService.ListInvoices:input_type -> joule.v1.ListInvoicesRequest
+	179, // 176: joule.v1.SettlementService.GetInvoice:input_type -> joule.v1.GetInvoiceRequest
+	1,   // 177: joule.v1.SettlementService.CreateCustomer:output_type -> joule.v1.CreateCustomerResponse
+	180, // 178: joule.v1.SettlementService.SuspendCustomer:output_type -> joule.v1.SuspendCustomerResponse
+	181, // 179: joule.v1.SettlementService.ResumeCustomer:output_type -> joule.v1.ResumeCustomerResponse
+	182, // 180: joule.v1.SettlementService.CloseCustomer:output_type -> joule.v1.CloseCustomerResponse
+	183, // 181: joule.v1.SettlementService.SetCreditLine:output_type -> joule.v1.SetCreditLineResponse
+	3,   // 182: joule.v1.SettlementService.CreateSupplier:output_type -> joule.v1.CreateSupplierResponse
+	5,   // 183: joule.v1.SettlementService.EnrollHost:output_type -> joule.v1.EnrollHostResponse
+	7,   // 184: joule.v1.SettlementService.SetOffer:output_type -> joule.v1.SetOfferResponse
+	9,   // 185: joule.v1.SettlementService.SetRate:output_type -> joule.v1.SetRateResponse
+	11,  // 186: joule.v1.SettlementService.SetPolicy:output_type -> joule.v1.SetPolicyResponse
+	13,  // 187: joule.v1.SettlementService.Deposit:output_type -> joule.v1.DepositResponse
+	15,  // 188: joule.v1.SettlementService.Mint:output_type -> joule.v1.MintResponse
+	17,  // 189: joule.v1.SettlementService.Withdraw:output_type -> joule.v1.WithdrawResponse
+	19,  // 190: joule.v1.SettlementService.TopUpLease:output_type -> joule.v1.TopUpLeaseResponse
+	21,  // 191: joule.v1.SettlementService.CloseLease:output_type -> joule.v1.CloseLeaseResponse
+	184, // 192: joule.v1.SettlementService.RequestWithdrawal:output_type -> joule.v1.RequestWithdrawalResponse
+	185, // 193: joule.v1.SettlementService.ConfirmWithdrawal:output_type -> joule.v1.ConfirmWithdrawalResponse
+	186, // 194: joule.v1.SettlementService.ConfirmBatch:output_type -> joule.v1.ConfirmBatchResponse
+	187, // 195: joule.v1.SettlementService.FailWithdrawal:output_type -> joule.v1.FailWithdrawalResponse
+	188, // 196: joule.v1.SettlementService.ClaimWithdrawal:output_type -> joule.v1.Withdrawal
+	188, // 197: joule.v1.SettlementService.StartPayout:output_type -> joule.v1.Withdrawal
+	189, // 198: joule.v1.SettlementService.ReversePayment:output_type -> joule.v1.ReversePaymentResponse
+	190, // 199: joule.v1.SettlementService.RestrictPayouts:output_type -> joule.v1.RestrictPayoutsResponse
+	191, // 200: joule.v1.SettlementService.ConfirmRecovery:output_type -> joule.v1.ConfirmRecoveryResponse
+	192, // 201: joule.v1.SettlementService.SupplierDeposit:output_type -> joule.v1.SupplierDepositResponse
+	188, // 202: joule.v1.SettlementService.CancelWithdrawal:output_type -> joule.v1.Withdrawal
+	193, // 203: joule.v1.SettlementService.SetPayoutAddress:output_type -> joule.v1.PayoutAddress
+	194, // 204: joule.v1.SettlementService.AddReceiver:output_type -> joule.v1.AddReceiverResponse
+	195, // 205: joule.v1.SettlementService.RemoveReceiver:output_type -> joule.v1.Receiver
+	196, // 206: joule.v1.SettlementService.TestReceiver:output_type -> joule.v1.TestReceiverResponse
+	197, // 207: joule.v1.SettlementService.OverrideRate:output_type -> joule.v1.OverrideRateResponse
+	198, // 208: joule.v1.SettlementService.SetRateGuard:output_type -> joule.v1.SetRateGuardResponse
+	199, // 209: joule.v1.SettlementService.CorrectLease:output_type -> joule.v1.CorrectLeaseResponse
+	200, // 210: joule.v1.SettlementService.CorrectDeposit:output_type -> joule.v1.CorrectDepositResponse
+	201, // 211: joule.v1.SettlementService.WriteOffDebt:output_type -> joule.v1.WriteOffDebtResponse
+	202, // 212: joule.v1.SettlementService.SetStakePolicy:output_type -> joule.v1.SetStakePolicyResponse
+	203, // 213: joule.v1.SettlementService.SetEarnedStake:output_type -> joule.v1.SetEarnedStakeResponse
+	204, // 214: joule.v1.SettlementService.Bond:output_type -> joule.v1.BondResponse
+	205, // 215: joule.v1.SettlementService.Unbond:output_type -> joule.v1.UnbondResponse
+	206, // 216: joule.v1.SettlementService.BuyStake:output_type -> joule.v1.BuyStakeResponse
+	207, // 217: joule.v1.SettlementService.RetireHost:output_type -> joule.v1.RetireHostResponse
+	70,  // 218: joule.v1.SettlementService.SetCountry:output_type -> joule.v1.HostLocation
+	208, // 219: joule.v1.SettlementService.SetFineSchedule:output_type -> joule.v1.SetFineScheduleResponse
+	209, // 220: joule.v1.SettlementService.IssueFine:output_type -> joule.v1.IssueFineResponse
+	210, // 221: joule.v1.SettlementService.ProposeFine:output_type -> joule.v1.ProposeFineResponse
+	211, // 222: joule.v1.SettlementService.ApproveFine:output_type -> joule.v1.ApproveFineResponse
+	212, // 223: joule.v1.SettlementService.AppealFine:output_type -> joule.v1.AppealFineResponse
+	213, // 224: joule.v1.SettlementService.VoidFine:output_type -> joule.v1.VoidFineResponse
+	214, // 225: joule.v1.SettlementService.ReportLease:output_type -> joule.v1.ReportLeaseResponse
+	215, // 226: joule.v1.SettlementService.GetReportEvidence:output_type -> joule.v1.GetReportEvidenceResponse
+	23,  // 227: joule.v1.SettlementService.ListAccounts:output_type -> joule.v1.ListAccountsResponse
+	26,  // 228: joule.v1.SettlementService.ListHosts:output_type -> joule.v1.ListHostsResponse
+	29,  // 229: joule.v1.SettlementService.ListLeases:output_type -> joule.v1.ListLeasesResponse
+	32,  // 230: joule.v1.SettlementService.ExplainLease:output_type -> joule.v1.ExplainLeaseResponse
+	38,  // 231: joule.v1.SettlementService.GetBill:output_type -> joule.v1.GetBillResponse
+	41,  // 232: joule.v1.SettlementService.GetStatement:output_type -> joule.v1.GetStatementResponse
+	44,  // 233: joule.v1.SettlementService.GetStatus:output_type -> joule.v1.GetStatusResponse
+	46,  // 234: joule.v1.SettlementService.GetPolicy:output_type -> joule.v1.GetPolicyResponse
+	216, // 235: joule.v1.SettlementService.ListRates:output_type -> joule.v1.ListRatesResponse
+	217, // 236: joule.v1.SettlementService.ListWithdrawals:output_type -> joule.v1.ListWithdrawalsResponse
+	218, // 237: joule.v1.SettlementService.ListPayoutAddresses:output_type -> joule.v1.ListPayoutAddressesResponse
+	219, // 238: joule.v1.SettlementService.ReportCashier:output_type -> joule.v1.ReportCashierResponse
+	220, // 239: joule.v1.SettlementService.GetPaymentLink:output_type -> joule.v1.GetPaymentLinkResponse
+	193, // 240: joule.v1.SettlementService.GetPayoutAddress:output_type -> joule.v1.PayoutAddress
+	221, // 241: joule.v1.SettlementService.GetSupplierFunds:output_type -> joule.v1.SupplierFunds
+	222, // 242: joule.v1.SettlementService.ListReceivers:output_type -> joule.v1.ListReceiversResponse
+	223, // 243: joule.v1.SettlementService.SuggestOffers:output_type -> joule.v1.SuggestOffersResponse
+	224, // 244: joule.v1.SettlementService.ListCorrections:output_type -> joule.v1.ListCorrectionsResponse
+	225, // 245: joule.v1.SettlementService.GetBudget:output_type -> joule.v1.GetBudgetResponse
+	226, // 246: joule.v1.SettlementService.GetSupplier:output_type -> joule.v1.GetSupplierResponse
+	227, // 247: joule.v1.SettlementService.SimulateFine:output_type -> joule.v1.SimulateFineResponse
+	228, // 248: joule.v1.SettlementService.GetFine:output_type -> joule.v1.GetFineResponse
+	229, // 249: joule.v1.SettlementService.ListFines:output_type -> joule.v1.ListFinesResponse
+	230, // 250: joule.v1.SettlementService.ListOffences:output_type -> joule.v1.ListOffencesResponse
+	48,  // 251: joule.v1.SettlementService.ListPools:output_type -> joule.v1.ListPoolsResponse
+	51,  // 252: joule.v1.SettlementService.GetPool:output_type -> joule.v1.GetPoolResponse
+	56,  // 253: joule.v1.SettlementService.MoveSlot:output_type -> joule.v1.MoveSlotResponse
+	231, // 254: joule.v1.SettlementService.ListServices:output_type -> joule.v1.ListServicesResponse
+	232, // 255: joule.v1.SettlementService.ListGateways:output_type -> joule.v1.ListGatewaysResponse
+	64,  // 256: joule.v1.SettlementService.DrainHost:output_type -> joule.v1.DrainHostResponse
+	58,  // 257: joule.v1.SettlementService.GetCustomer:output_type -> joule.v1.GetCustomerResponse
+	60,  // 258: joule.v1.SettlementService.GetCapacity:output_type -> joule.v1.GetCapacityResponse
+	233, // 259: joule.v1.SettlementService.GrantAccess:output_type -> joule.v1.AccessResponse
+	233, // 260: joule.v1.SettlementService.RotateAccess:output_type -> joule.v1.AccessResponse
+	233, // 261: joule.v1.SettlementService.RevokeAccess:output_type -> joule.v1.AccessResponse
+	234, // 262: joule.v1.SettlementService.ListAccess:output_type -> joule.v1.ListAccessResponse
+	235, // 263: joule.v1.SettlementService.WhoAmI:output_type -> joule.v1.WhoAmIResponse
+	236, // 264: joule.v1.SettlementService.SetApprovals:output_type -> joule.v1.SetApprovalsResponse
+	237, // 265: joule.v1.SettlementService.SetBounds:output_type -> joule.v1.SetBoundsResponse
+	238, // 266: joule.v1.SettlementService.ApproveOrder:output_type -> joule.v1.OrderResponse
+	238, // 267: joule.v1.SettlementService.RefuseOrder:output_type -> joule.v1.OrderResponse
+	239, // 268: joule.v1.SettlementService.GetOrder:output_type -> joule.v1.GetOrderResponse
+	240, // 269: joule.v1.SettlementService.ListOrders:output_type -> joule.v1.ListOrdersResponse
+	241, // 270: joule.v1.SettlementService.CheckSlips:output_type -> joule.v1.CheckSlipsResponse
+	242, // 271: joule.v1.SettlementService.CreateInvitation:output_type -> joule.v1.CreateInvitationResponse
+	243, // 272: joule.v1.SettlementService.RevokeInvitation:output_type -> joule.v1.Invitation
+	244, // 273: joule.v1.SettlementService.ListInvitations:output_type -> joule.v1.ListInvitationsResponse
+	245, // 274: joule.v1.SettlementService.CreateSignInLink:output_type -> joule.v1.CreateSignInLinkResponse
+	246, // 275: joule.v1.SettlementService.StartWebSession:output_type -> joule.v1.StartWebSessionResponse
+	247, // 276: joule.v1.SettlementService.ListWebSessions:output_type -> joule.v1.ListWebSessionsResponse
+	248, // 277: joule.v1.SettlementService.EndWebSessions:output_type -> joule.v1.EndWebSessionsResponse
+	249, // 278: joule.v1.SettlementService.ListAlerts:output_type -> joule.v1.ListAlertsResponse
+	250, // 279: joule.v1.SettlementService.ListCustomers:output_type -> joule.v1.ListCustomersResponse
+	251, // 280: joule.v1.SettlementService.ListSuppliers:output_type -> joule.v1.ListSuppliersResponse
+	252, // 281: joule.v1.SettlementService.InspectHosts:output_type -> joule.v1.InspectHostsResponse
+	253, // 282: joule.v1.SettlementService.ListJobs:output_type -> joule.v1.ListJobsResponse
+	254, // 283: joule.v1.SettlementService.GetJob:output_type -> joule.v1.GetJobResponse
+	255, // 284: joule.v1.SettlementService.ListEvents:output_type -> joule.v1.ListEventsResponse
+	256, // 285: joule.v1.SettlementService.GetTaskLog:output_type -> joule.v1.GetTaskLogResponse
+	257, // 286: joule.v1.SettlementService.ReadLog:output_type -> joule.v1.ReadLogResponse
+	258, // 287: joule.v1.SettlementService.GetJobMetrics:output_type -> joule.v1.GetJobMetricsResponse
+	259, // 288: joule.v1.SettlementService.EstimateJob:output_type -> joule.v1.EstimateJobResponse
+	260, // 289: joule.v1.SettlementService.GetMarket:output_type -> joule.v1.GetMarketResponse
+	261, // 290: joule.v1.SettlementService.SetSecret:output_type -> joule.v1.Secret
+	261, // 291: joule.v1.SettlementService.RemoveSecret:output_type -> joule.v1.Secret
+	262, // 292: joule.v1.SettlementService.ListSecrets:output_type -> joule.v1.ListSecretsResponse
+	263, // 293: joule.v1.SettlementService.CreateApiKey:output_type -> joule.v1.CreateApiKeyResponse
+	264, // 294: joule.v1.SettlementService.RevokeApiKey:output_type -> joule.v1.ApiKey
+	265, // 295: joule.v1.SettlementService.ListApiKeys:output_type -> joule.v1.ListApiKeysResponse
+	266, // 296: joule.v1.SettlementService.GetReport:output_type -> joule.v1.GetReportResponse
+	267, // 297: joule.v1.SettlementService.ListPayments:output_type -> joule.v1.ListPaymentsResponse
+	268, // 298: joule.v1.SettlementService.Search:output_type -> joule.v1.SearchResponse
+	269, // 299: joule.v1.SettlementService.IssueInvoice:output_type -> joule.v1.IssueInvoiceResponse
+	270, // 300: joule.v1.SettlementService.CancelInvoice:output_type -> joule.v1.CancelInvoiceResponse
+	271, // 301: joule.v1.SettlementService.ListInvoices:output_type -> joule.v1.ListInvoicesResponse
+	272, // 302: joule.v1.SettlementService.GetInvoice:output_type -> joule.v1.GetInvoiceResponse
+	177, // [177:303] is the sub-list for method output_type
+	51,  // [51:177] is the sub-list for method input_type
+	51,  // [51:51] is the sub-list for extension type_name
+	51,  // [51:51] is the sub-list for extension extendee
+	0,   // [0:51] is the sub-list for field type_name
 }
 
 func init() { file_joule_v1_settlement_proto_init() }
@@ -6072,6 +6093,7 @@ func file_joule_v1_settlement_proto_init() {
 	file_joule_v1_invoice_proto_init()
 	file_joule_v1_join_proto_init()
 	file_joule_v1_leasereport_proto_init()
+	file_joule_v1_location_proto_init()
 	file_joule_v1_market_proto_init()
 	file_joule_v1_money_proto_init()
 	file_joule_v1_notify_proto_init()

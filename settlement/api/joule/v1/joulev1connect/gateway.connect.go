@@ -35,6 +35,12 @@ const (
 const (
 	// GatewayServiceFollowProcedure is the fully-qualified name of the GatewayService's Follow RPC.
 	GatewayServiceFollowProcedure = "/joule.v1.GatewayService/Follow"
+	// GatewayServiceGetAcmeEntryProcedure is the fully-qualified name of the GatewayService's
+	// GetAcmeEntry RPC.
+	GatewayServiceGetAcmeEntryProcedure = "/joule.v1.GatewayService/GetAcmeEntry"
+	// GatewayServicePutAcmeEntryProcedure is the fully-qualified name of the GatewayService's
+	// PutAcmeEntry RPC.
+	GatewayServicePutAcmeEntryProcedure = "/joule.v1.GatewayService/PutAcmeEntry"
 )
 
 // GatewayServiceClient is a client for the joule.v1.GatewayService service.
@@ -42,6 +48,10 @@ type GatewayServiceClient interface {
 	// Follow streams the services and their slots' holders to a gateway. While the stream is open,
 	// the server tells hosts where the gateway is. The gateway sends hello first, then loads.
 	Follow(context.Context) (*connect.BidiStreamForClientSimple[v1.FollowRequest, v1.FollowResponse], error)
+	// These keep what the gateways get from an ACME authority, so that any gateway can answer a
+	// challenge and serve a certificate.
+	GetAcmeEntry(context.Context, *v1.AcmeEntry) (*v1.AcmeEntry, error)
+	PutAcmeEntry(context.Context, *v1.AcmeEntry) (*v1.AcmeEntry, error)
 }
 
 // NewGatewayServiceClient constructs a client for the joule.v1.GatewayService service. By default,
@@ -61,12 +71,26 @@ func NewGatewayServiceClient(httpClient connect.HTTPClient, baseURL string, opts
 			connect.WithSchema(gatewayServiceMethods.ByName("Follow")),
 			connect.WithClientOptions(opts...),
 		),
+		getAcmeEntry: connect.NewClient[v1.AcmeEntry, v1.AcmeEntry](
+			httpClient,
+			baseURL+GatewayServiceGetAcmeEntryProcedure,
+			connect.WithSchema(gatewayServiceMethods.ByName("GetAcmeEntry")),
+			connect.WithClientOptions(opts...),
+		),
+		putAcmeEntry: connect.NewClient[v1.AcmeEntry, v1.AcmeEntry](
+			httpClient,
+			baseURL+GatewayServicePutAcmeEntryProcedure,
+			connect.WithSchema(gatewayServiceMethods.ByName("PutAcmeEntry")),
+			connect.WithClientOptions(opts...),
+		),
 	}
 }
 
 // gatewayServiceClient implements GatewayServiceClient.
 type gatewayServiceClient struct {
-	follow *connect.Client[v1.FollowRequest, v1.FollowResponse]
+	follow       *connect.Client[v1.FollowRequest, v1.FollowResponse]
+	getAcmeEntry *connect.Client[v1.AcmeEntry, v1.AcmeEntry]
+	putAcmeEntry *connect.Client[v1.AcmeEntry, v1.AcmeEntry]
 }
 
 // Follow calls joule.v1.GatewayService.Follow.
@@ -74,11 +98,33 @@ func (c *gatewayServiceClient) Follow(ctx context.Context) (*connect.BidiStreamF
 	return c.follow.CallBidiStreamSimple(ctx)
 }
 
+// GetAcmeEntry calls joule.v1.GatewayService.GetAcmeEntry.
+func (c *gatewayServiceClient) GetAcmeEntry(ctx context.Context, req *v1.AcmeEntry) (*v1.AcmeEntry, error) {
+	response, err := c.getAcmeEntry.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// PutAcmeEntry calls joule.v1.GatewayService.PutAcmeEntry.
+func (c *gatewayServiceClient) PutAcmeEntry(ctx context.Context, req *v1.AcmeEntry) (*v1.AcmeEntry, error) {
+	response, err := c.putAcmeEntry.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
 // GatewayServiceHandler is an implementation of the joule.v1.GatewayService service.
 type GatewayServiceHandler interface {
 	// Follow streams the services and their slots' holders to a gateway. While the stream is open,
 	// the server tells hosts where the gateway is. The gateway sends hello first, then loads.
 	Follow(context.Context, *connect.BidiStream[v1.FollowRequest, v1.FollowResponse]) error
+	// These keep what the gateways get from an ACME authority, so that any gateway can answer a
+	// challenge and serve a certificate.
+	GetAcmeEntry(context.Context, *v1.AcmeEntry) (*v1.AcmeEntry, error)
+	PutAcmeEntry(context.Context, *v1.AcmeEntry) (*v1.AcmeEntry, error)
 }
 
 // NewGatewayServiceHandler builds an HTTP handler from the service implementation. It returns the
@@ -94,10 +140,26 @@ func NewGatewayServiceHandler(svc GatewayServiceHandler, opts ...connect.Handler
 		connect.WithSchema(gatewayServiceMethods.ByName("Follow")),
 		connect.WithHandlerOptions(opts...),
 	)
+	gatewayServiceGetAcmeEntryHandler := connect.NewUnaryHandlerSimple(
+		GatewayServiceGetAcmeEntryProcedure,
+		svc.GetAcmeEntry,
+		connect.WithSchema(gatewayServiceMethods.ByName("GetAcmeEntry")),
+		connect.WithHandlerOptions(opts...),
+	)
+	gatewayServicePutAcmeEntryHandler := connect.NewUnaryHandlerSimple(
+		GatewayServicePutAcmeEntryProcedure,
+		svc.PutAcmeEntry,
+		connect.WithSchema(gatewayServiceMethods.ByName("PutAcmeEntry")),
+		connect.WithHandlerOptions(opts...),
+	)
 	return "/joule.v1.GatewayService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
 		case GatewayServiceFollowProcedure:
 			gatewayServiceFollowHandler.ServeHTTP(w, r)
+		case GatewayServiceGetAcmeEntryProcedure:
+			gatewayServiceGetAcmeEntryHandler.ServeHTTP(w, r)
+		case GatewayServicePutAcmeEntryProcedure:
+			gatewayServicePutAcmeEntryHandler.ServeHTTP(w, r)
 		default:
 			http.NotFound(w, r)
 		}
@@ -109,4 +171,12 @@ type UnimplementedGatewayServiceHandler struct{}
 
 func (UnimplementedGatewayServiceHandler) Follow(context.Context, *connect.BidiStream[v1.FollowRequest, v1.FollowResponse]) error {
 	return connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.GatewayService.Follow is not implemented"))
+}
+
+func (UnimplementedGatewayServiceHandler) GetAcmeEntry(context.Context, *v1.AcmeEntry) (*v1.AcmeEntry, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.GatewayService.GetAcmeEntry is not implemented"))
+}
+
+func (UnimplementedGatewayServiceHandler) PutAcmeEntry(context.Context, *v1.AcmeEntry) (*v1.AcmeEntry, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.GatewayService.PutAcmeEntry is not implemented"))
 }

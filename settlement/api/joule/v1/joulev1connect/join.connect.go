@@ -53,6 +53,8 @@ const (
 	JoinServiceVacateHostProcedure = "/joule.v1.JoinService/VacateHost"
 	// JoinServiceChallengeProcedure is the fully-qualified name of the JoinService's Challenge RPC.
 	JoinServiceChallengeProcedure = "/joule.v1.JoinService/Challenge"
+	// JoinServiceLocateProcedure is the fully-qualified name of the JoinService's Locate RPC.
+	JoinServiceLocateProcedure = "/joule.v1.JoinService/Locate"
 )
 
 // JoinServiceClient is a client for the joule.v1.JoinService service.
@@ -71,6 +73,8 @@ type JoinServiceClient interface {
 	VacateHost(context.Context, *v1.VacateHostRequest) (*v1.VacateHostResponse, error)
 	// Challenge measures the host's cores and memory. hostd repeats it with the same server until no step is left.
 	Challenge(context.Context, *v1.ChallengeRequest) (*v1.ChallengeResponse, error)
+	// Locate measures the host's distance from the gateways. A round is two calls to the same server.
+	Locate(context.Context, *v1.LocateRequest) (*v1.LocateResponse, error)
 }
 
 // NewJoinServiceClient constructs a client for the joule.v1.JoinService service. By default, it
@@ -132,6 +136,12 @@ func NewJoinServiceClient(httpClient connect.HTTPClient, baseURL string, opts ..
 			connect.WithSchema(joinServiceMethods.ByName("Challenge")),
 			connect.WithClientOptions(opts...),
 		),
+		locate: connect.NewClient[v1.LocateRequest, v1.LocateResponse](
+			httpClient,
+			baseURL+JoinServiceLocateProcedure,
+			connect.WithSchema(joinServiceMethods.ByName("Locate")),
+			connect.WithClientOptions(opts...),
+		),
 	}
 }
 
@@ -145,6 +155,7 @@ type joinServiceClient struct {
 	leaveCluster   *connect.Client[v1.LeaveClusterRequest, v1.JoinedHost]
 	vacateHost     *connect.Client[v1.VacateHostRequest, v1.VacateHostResponse]
 	challenge      *connect.Client[v1.ChallengeRequest, v1.ChallengeResponse]
+	locate         *connect.Client[v1.LocateRequest, v1.LocateResponse]
 }
 
 // JoinHost calls joule.v1.JoinService.JoinHost.
@@ -219,6 +230,15 @@ func (c *joinServiceClient) Challenge(ctx context.Context, req *v1.ChallengeRequ
 	return nil, err
 }
 
+// Locate calls joule.v1.JoinService.Locate.
+func (c *joinServiceClient) Locate(ctx context.Context, req *v1.LocateRequest) (*v1.LocateResponse, error) {
+	response, err := c.locate.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
 // JoinServiceHandler is an implementation of the joule.v1.JoinService service.
 type JoinServiceHandler interface {
 	// JoinHost enrolls a machine. A repeat with the same key returns the same host.
@@ -235,6 +255,8 @@ type JoinServiceHandler interface {
 	VacateHost(context.Context, *v1.VacateHostRequest) (*v1.VacateHostResponse, error)
 	// Challenge measures the host's cores and memory. hostd repeats it with the same server until no step is left.
 	Challenge(context.Context, *v1.ChallengeRequest) (*v1.ChallengeResponse, error)
+	// Locate measures the host's distance from the gateways. A round is two calls to the same server.
+	Locate(context.Context, *v1.LocateRequest) (*v1.LocateResponse, error)
 }
 
 // NewJoinServiceHandler builds an HTTP handler from the service implementation. It returns the path
@@ -292,6 +314,12 @@ func NewJoinServiceHandler(svc JoinServiceHandler, opts ...connect.HandlerOption
 		connect.WithSchema(joinServiceMethods.ByName("Challenge")),
 		connect.WithHandlerOptions(opts...),
 	)
+	joinServiceLocateHandler := connect.NewUnaryHandlerSimple(
+		JoinServiceLocateProcedure,
+		svc.Locate,
+		connect.WithSchema(joinServiceMethods.ByName("Locate")),
+		connect.WithHandlerOptions(opts...),
+	)
 	return "/joule.v1.JoinService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
 		case JoinServiceJoinHostProcedure:
@@ -310,6 +338,8 @@ func NewJoinServiceHandler(svc JoinServiceHandler, opts ...connect.HandlerOption
 			joinServiceVacateHostHandler.ServeHTTP(w, r)
 		case JoinServiceChallengeProcedure:
 			joinServiceChallengeHandler.ServeHTTP(w, r)
+		case JoinServiceLocateProcedure:
+			joinServiceLocateHandler.ServeHTTP(w, r)
 		default:
 			http.NotFound(w, r)
 		}
@@ -349,4 +379,8 @@ func (UnimplementedJoinServiceHandler) VacateHost(context.Context, *v1.VacateHos
 
 func (UnimplementedJoinServiceHandler) Challenge(context.Context, *v1.ChallengeRequest) (*v1.ChallengeResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.JoinService.Challenge is not implemented"))
+}
+
+func (UnimplementedJoinServiceHandler) Locate(context.Context, *v1.LocateRequest) (*v1.LocateResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.JoinService.Locate is not implemented"))
 }

@@ -51,6 +51,12 @@ const (
 	// OperatorServiceAcceptServerInvitationProcedure is the fully-qualified name of the
 	// OperatorService's AcceptServerInvitation RPC.
 	OperatorServiceAcceptServerInvitationProcedure = "/joule.v1.OperatorService/AcceptServerInvitation"
+	// OperatorServiceInviteGatewayProcedure is the fully-qualified name of the OperatorService's
+	// InviteGateway RPC.
+	OperatorServiceInviteGatewayProcedure = "/joule.v1.OperatorService/InviteGateway"
+	// OperatorServiceAcceptGatewayInvitationProcedure is the fully-qualified name of the
+	// OperatorService's AcceptGatewayInvitation RPC.
+	OperatorServiceAcceptGatewayInvitationProcedure = "/joule.v1.OperatorService/AcceptGatewayInvitation"
 	// OperatorServiceGetCertificateProcedure is the fully-qualified name of the OperatorService's
 	// GetCertificate RPC.
 	OperatorServiceGetCertificateProcedure = "/joule.v1.OperatorService/GetCertificate"
@@ -76,6 +82,10 @@ type OperatorServiceClient interface {
 	// AcceptServerInvitation returns the new server's files, once. It takes the invitation's
 	// secret in place of a token.
 	AcceptServerInvitation(context.Context, *v1.AcceptServerInvitationRequest) (*v1.ServerFiles, error)
+	// InviteGateway and AcceptGatewayInvitation do the same for a gateway. Without a config, the gateway
+	// gets the settings of the server's first_gateway block.
+	InviteGateway(context.Context, *v1.GatewayFiles) (*v1.InviteServerResponse, error)
+	AcceptGatewayInvitation(context.Context, *v1.AcceptServerInvitationRequest) (*v1.GatewayFiles, error)
 	// GetCertificate returns the answering server's raft_cert_file.
 	GetCertificate(context.Context, *v1.GetCertificateRequest) (*v1.ServerCertificate, error)
 	// InstallCertificate replaces that with one for the same key that ends later.
@@ -129,6 +139,18 @@ func NewOperatorServiceClient(httpClient connect.HTTPClient, baseURL string, opt
 			connect.WithSchema(operatorServiceMethods.ByName("AcceptServerInvitation")),
 			connect.WithClientOptions(opts...),
 		),
+		inviteGateway: connect.NewClient[v1.GatewayFiles, v1.InviteServerResponse](
+			httpClient,
+			baseURL+OperatorServiceInviteGatewayProcedure,
+			connect.WithSchema(operatorServiceMethods.ByName("InviteGateway")),
+			connect.WithClientOptions(opts...),
+		),
+		acceptGatewayInvitation: connect.NewClient[v1.AcceptServerInvitationRequest, v1.GatewayFiles](
+			httpClient,
+			baseURL+OperatorServiceAcceptGatewayInvitationProcedure,
+			connect.WithSchema(operatorServiceMethods.ByName("AcceptGatewayInvitation")),
+			connect.WithClientOptions(opts...),
+		),
 		getCertificate: connect.NewClient[v1.GetCertificateRequest, v1.ServerCertificate](
 			httpClient,
 			baseURL+OperatorServiceGetCertificateProcedure,
@@ -146,14 +168,16 @@ func NewOperatorServiceClient(httpClient connect.HTTPClient, baseURL string, opt
 
 // operatorServiceClient implements OperatorServiceClient.
 type operatorServiceClient struct {
-	listPeers              *connect.Client[v1.ListPeersRequest, v1.ListPeersResponse]
-	removePeer             *connect.Client[v1.RemovePeerRequest, v1.RemovePeerResponse]
-	saveSnapshot           *connect.Client[v1.SaveSnapshotRequest, v1.SaveSnapshotResponse]
-	restoreSnapshot        *connect.Client[v1.RestoreSnapshotRequest, v1.RestoreSnapshotResponse]
-	inviteServer           *connect.Client[v1.InviteServerRequest, v1.InviteServerResponse]
-	acceptServerInvitation *connect.Client[v1.AcceptServerInvitationRequest, v1.ServerFiles]
-	getCertificate         *connect.Client[v1.GetCertificateRequest, v1.ServerCertificate]
-	installCertificate     *connect.Client[v1.ServerCertificate, v1.ServerCertificate]
+	listPeers               *connect.Client[v1.ListPeersRequest, v1.ListPeersResponse]
+	removePeer              *connect.Client[v1.RemovePeerRequest, v1.RemovePeerResponse]
+	saveSnapshot            *connect.Client[v1.SaveSnapshotRequest, v1.SaveSnapshotResponse]
+	restoreSnapshot         *connect.Client[v1.RestoreSnapshotRequest, v1.RestoreSnapshotResponse]
+	inviteServer            *connect.Client[v1.InviteServerRequest, v1.InviteServerResponse]
+	acceptServerInvitation  *connect.Client[v1.AcceptServerInvitationRequest, v1.ServerFiles]
+	inviteGateway           *connect.Client[v1.GatewayFiles, v1.InviteServerResponse]
+	acceptGatewayInvitation *connect.Client[v1.AcceptServerInvitationRequest, v1.GatewayFiles]
+	getCertificate          *connect.Client[v1.GetCertificateRequest, v1.ServerCertificate]
+	installCertificate      *connect.Client[v1.ServerCertificate, v1.ServerCertificate]
 }
 
 // ListPeers calls joule.v1.OperatorService.ListPeers.
@@ -202,6 +226,24 @@ func (c *operatorServiceClient) AcceptServerInvitation(ctx context.Context, req 
 	return nil, err
 }
 
+// InviteGateway calls joule.v1.OperatorService.InviteGateway.
+func (c *operatorServiceClient) InviteGateway(ctx context.Context, req *v1.GatewayFiles) (*v1.InviteServerResponse, error) {
+	response, err := c.inviteGateway.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// AcceptGatewayInvitation calls joule.v1.OperatorService.AcceptGatewayInvitation.
+func (c *operatorServiceClient) AcceptGatewayInvitation(ctx context.Context, req *v1.AcceptServerInvitationRequest) (*v1.GatewayFiles, error) {
+	response, err := c.acceptGatewayInvitation.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
 // GetCertificate calls joule.v1.OperatorService.GetCertificate.
 func (c *operatorServiceClient) GetCertificate(ctx context.Context, req *v1.GetCertificateRequest) (*v1.ServerCertificate, error) {
 	response, err := c.getCertificate.CallUnary(ctx, connect.NewRequest(req))
@@ -237,6 +279,10 @@ type OperatorServiceHandler interface {
 	// AcceptServerInvitation returns the new server's files, once. It takes the invitation's
 	// secret in place of a token.
 	AcceptServerInvitation(context.Context, *v1.AcceptServerInvitationRequest) (*v1.ServerFiles, error)
+	// InviteGateway and AcceptGatewayInvitation do the same for a gateway. Without a config, the gateway
+	// gets the settings of the server's first_gateway block.
+	InviteGateway(context.Context, *v1.GatewayFiles) (*v1.InviteServerResponse, error)
+	AcceptGatewayInvitation(context.Context, *v1.AcceptServerInvitationRequest) (*v1.GatewayFiles, error)
 	// GetCertificate returns the answering server's raft_cert_file.
 	GetCertificate(context.Context, *v1.GetCertificateRequest) (*v1.ServerCertificate, error)
 	// InstallCertificate replaces that with one for the same key that ends later.
@@ -286,6 +332,18 @@ func NewOperatorServiceHandler(svc OperatorServiceHandler, opts ...connect.Handl
 		connect.WithSchema(operatorServiceMethods.ByName("AcceptServerInvitation")),
 		connect.WithHandlerOptions(opts...),
 	)
+	operatorServiceInviteGatewayHandler := connect.NewUnaryHandlerSimple(
+		OperatorServiceInviteGatewayProcedure,
+		svc.InviteGateway,
+		connect.WithSchema(operatorServiceMethods.ByName("InviteGateway")),
+		connect.WithHandlerOptions(opts...),
+	)
+	operatorServiceAcceptGatewayInvitationHandler := connect.NewUnaryHandlerSimple(
+		OperatorServiceAcceptGatewayInvitationProcedure,
+		svc.AcceptGatewayInvitation,
+		connect.WithSchema(operatorServiceMethods.ByName("AcceptGatewayInvitation")),
+		connect.WithHandlerOptions(opts...),
+	)
 	operatorServiceGetCertificateHandler := connect.NewUnaryHandlerSimple(
 		OperatorServiceGetCertificateProcedure,
 		svc.GetCertificate,
@@ -312,6 +370,10 @@ func NewOperatorServiceHandler(svc OperatorServiceHandler, opts ...connect.Handl
 			operatorServiceInviteServerHandler.ServeHTTP(w, r)
 		case OperatorServiceAcceptServerInvitationProcedure:
 			operatorServiceAcceptServerInvitationHandler.ServeHTTP(w, r)
+		case OperatorServiceInviteGatewayProcedure:
+			operatorServiceInviteGatewayHandler.ServeHTTP(w, r)
+		case OperatorServiceAcceptGatewayInvitationProcedure:
+			operatorServiceAcceptGatewayInvitationHandler.ServeHTTP(w, r)
 		case OperatorServiceGetCertificateProcedure:
 			operatorServiceGetCertificateHandler.ServeHTTP(w, r)
 		case OperatorServiceInstallCertificateProcedure:
@@ -347,6 +409,14 @@ func (UnimplementedOperatorServiceHandler) InviteServer(context.Context, *v1.Inv
 
 func (UnimplementedOperatorServiceHandler) AcceptServerInvitation(context.Context, *v1.AcceptServerInvitationRequest) (*v1.ServerFiles, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.OperatorService.AcceptServerInvitation is not implemented"))
+}
+
+func (UnimplementedOperatorServiceHandler) InviteGateway(context.Context, *v1.GatewayFiles) (*v1.InviteServerResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.OperatorService.InviteGateway is not implemented"))
+}
+
+func (UnimplementedOperatorServiceHandler) AcceptGatewayInvitation(context.Context, *v1.AcceptServerInvitationRequest) (*v1.GatewayFiles, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.OperatorService.AcceptGatewayInvitation is not implemented"))
 }
 
 func (UnimplementedOperatorServiceHandler) GetCertificate(context.Context, *v1.GetCertificateRequest) (*v1.ServerCertificate, error) {

@@ -154,6 +154,9 @@ const (
 	// SettlementServiceRetireHostProcedure is the fully-qualified name of the SettlementService's
 	// RetireHost RPC.
 	SettlementServiceRetireHostProcedure = "/joule.v1.SettlementService/RetireHost"
+	// SettlementServiceSetCountryProcedure is the fully-qualified name of the SettlementService's
+	// SetCountry RPC.
+	SettlementServiceSetCountryProcedure = "/joule.v1.SettlementService/SetCountry"
 	// SettlementServiceSetFineScheduleProcedure is the fully-qualified name of the SettlementService's
 	// SetFineSchedule RPC.
 	SettlementServiceSetFineScheduleProcedure = "/joule.v1.SettlementService/SetFineSchedule"
@@ -262,6 +265,9 @@ const (
 	// SettlementServiceListServicesProcedure is the fully-qualified name of the SettlementService's
 	// ListServices RPC.
 	SettlementServiceListServicesProcedure = "/joule.v1.SettlementService/ListServices"
+	// SettlementServiceListGatewaysProcedure is the fully-qualified name of the SettlementService's
+	// ListGateways RPC.
+	SettlementServiceListGatewaysProcedure = "/joule.v1.SettlementService/ListGateways"
 	// SettlementServiceDrainHostProcedure is the fully-qualified name of the SettlementService's
 	// DrainHost RPC.
 	SettlementServiceDrainHostProcedure = "/joule.v1.SettlementService/DrainHost"
@@ -448,6 +454,7 @@ type SettlementServiceClient interface {
 	Unbond(context.Context, *v1.UnbondRequest) (*v1.UnbondResponse, error)
 	BuyStake(context.Context, *v1.BuyStakeRequest) (*v1.BuyStakeResponse, error)
 	RetireHost(context.Context, *v1.RetireHostRequest) (*v1.RetireHostResponse, error)
+	SetCountry(context.Context, *v1.SetCountryRequest) (*v1.HostLocation, error)
 	SetFineSchedule(context.Context, *v1.SetFineScheduleRequest) (*v1.SetFineScheduleResponse, error)
 	IssueFine(context.Context, *v1.IssueFineRequest) (*v1.IssueFineResponse, error)
 	ProposeFine(context.Context, *v1.ProposeFineRequest) (*v1.ProposeFineResponse, error)
@@ -490,6 +497,7 @@ type SettlementServiceClient interface {
 	MoveSlot(context.Context, *v1.MoveSlotRequest) (*v1.MoveSlotResponse, error)
 	// ListServices lists the pools that serve users, at which address, and how busy they are.
 	ListServices(context.Context, *v1.ListServicesRequest) (*v1.ListServicesResponse, error)
+	ListGateways(context.Context, *v1.ListGatewaysRequest) (*v1.ListGatewaysResponse, error)
 	// DrainHost moves a host's tasks away and keeps new ones off it, as for maintenance, or
 	// cancels that.
 	DrainHost(context.Context, *v1.DrainHostRequest) (*v1.DrainHostResponse, error)
@@ -810,6 +818,12 @@ func NewSettlementServiceClient(httpClient connect.HTTPClient, baseURL string, o
 			connect.WithSchema(settlementServiceMethods.ByName("RetireHost")),
 			connect.WithClientOptions(opts...),
 		),
+		setCountry: connect.NewClient[v1.SetCountryRequest, v1.HostLocation](
+			httpClient,
+			baseURL+SettlementServiceSetCountryProcedure,
+			connect.WithSchema(settlementServiceMethods.ByName("SetCountry")),
+			connect.WithClientOptions(opts...),
+		),
 		setFineSchedule: connect.NewClient[v1.SetFineScheduleRequest, v1.SetFineScheduleResponse](
 			httpClient,
 			baseURL+SettlementServiceSetFineScheduleProcedure,
@@ -1024,6 +1038,12 @@ func NewSettlementServiceClient(httpClient connect.HTTPClient, baseURL string, o
 			httpClient,
 			baseURL+SettlementServiceListServicesProcedure,
 			connect.WithSchema(settlementServiceMethods.ByName("ListServices")),
+			connect.WithClientOptions(opts...),
+		),
+		listGateways: connect.NewClient[v1.ListGatewaysRequest, v1.ListGatewaysResponse](
+			httpClient,
+			baseURL+SettlementServiceListGatewaysProcedure,
+			connect.WithSchema(settlementServiceMethods.ByName("ListGateways")),
 			connect.WithClientOptions(opts...),
 		),
 		drainHost: connect.NewClient[v1.DrainHostRequest, v1.DrainHostResponse](
@@ -1354,6 +1374,7 @@ type settlementServiceClient struct {
 	unbond              *connect.Client[v1.UnbondRequest, v1.UnbondResponse]
 	buyStake            *connect.Client[v1.BuyStakeRequest, v1.BuyStakeResponse]
 	retireHost          *connect.Client[v1.RetireHostRequest, v1.RetireHostResponse]
+	setCountry          *connect.Client[v1.SetCountryRequest, v1.HostLocation]
 	setFineSchedule     *connect.Client[v1.SetFineScheduleRequest, v1.SetFineScheduleResponse]
 	issueFine           *connect.Client[v1.IssueFineRequest, v1.IssueFineResponse]
 	proposeFine         *connect.Client[v1.ProposeFineRequest, v1.ProposeFineResponse]
@@ -1390,6 +1411,7 @@ type settlementServiceClient struct {
 	getPool             *connect.Client[v1.GetPoolRequest, v1.GetPoolResponse]
 	moveSlot            *connect.Client[v1.MoveSlotRequest, v1.MoveSlotResponse]
 	listServices        *connect.Client[v1.ListServicesRequest, v1.ListServicesResponse]
+	listGateways        *connect.Client[v1.ListGatewaysRequest, v1.ListGatewaysResponse]
 	drainHost           *connect.Client[v1.DrainHostRequest, v1.DrainHostResponse]
 	getCustomer         *connect.Client[v1.GetCustomerRequest, v1.GetCustomerResponse]
 	getCapacity         *connect.Client[v1.GetCapacityRequest, v1.GetCapacityResponse]
@@ -1808,6 +1830,15 @@ func (c *settlementServiceClient) RetireHost(ctx context.Context, req *v1.Retire
 	return nil, err
 }
 
+// SetCountry calls joule.v1.SettlementService.SetCountry.
+func (c *settlementServiceClient) SetCountry(ctx context.Context, req *v1.SetCountryRequest) (*v1.HostLocation, error) {
+	response, err := c.setCountry.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
 // SetFineSchedule calls joule.v1.SettlementService.SetFineSchedule.
 func (c *settlementServiceClient) SetFineSchedule(ctx context.Context, req *v1.SetFineScheduleRequest) (*v1.SetFineScheduleResponse, error) {
 	response, err := c.setFineSchedule.CallUnary(ctx, connect.NewRequest(req))
@@ -2126,6 +2157,15 @@ func (c *settlementServiceClient) MoveSlot(ctx context.Context, req *v1.MoveSlot
 // ListServices calls joule.v1.SettlementService.ListServices.
 func (c *settlementServiceClient) ListServices(ctx context.Context, req *v1.ListServicesRequest) (*v1.ListServicesResponse, error) {
 	response, err := c.listServices.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// ListGateways calls joule.v1.SettlementService.ListGateways.
+func (c *settlementServiceClient) ListGateways(ctx context.Context, req *v1.ListGatewaysRequest) (*v1.ListGatewaysResponse, error) {
+	response, err := c.listGateways.CallUnary(ctx, connect.NewRequest(req))
 	if response != nil {
 		return response.Msg, err
 	}
@@ -2598,6 +2638,7 @@ type SettlementServiceHandler interface {
 	Unbond(context.Context, *v1.UnbondRequest) (*v1.UnbondResponse, error)
 	BuyStake(context.Context, *v1.BuyStakeRequest) (*v1.BuyStakeResponse, error)
 	RetireHost(context.Context, *v1.RetireHostRequest) (*v1.RetireHostResponse, error)
+	SetCountry(context.Context, *v1.SetCountryRequest) (*v1.HostLocation, error)
 	SetFineSchedule(context.Context, *v1.SetFineScheduleRequest) (*v1.SetFineScheduleResponse, error)
 	IssueFine(context.Context, *v1.IssueFineRequest) (*v1.IssueFineResponse, error)
 	ProposeFine(context.Context, *v1.ProposeFineRequest) (*v1.ProposeFineResponse, error)
@@ -2640,6 +2681,7 @@ type SettlementServiceHandler interface {
 	MoveSlot(context.Context, *v1.MoveSlotRequest) (*v1.MoveSlotResponse, error)
 	// ListServices lists the pools that serve users, at which address, and how busy they are.
 	ListServices(context.Context, *v1.ListServicesRequest) (*v1.ListServicesResponse, error)
+	ListGateways(context.Context, *v1.ListGatewaysRequest) (*v1.ListGatewaysResponse, error)
 	// DrainHost moves a host's tasks away and keeps new ones off it, as for maintenance, or
 	// cancels that.
 	DrainHost(context.Context, *v1.DrainHostRequest) (*v1.DrainHostResponse, error)
@@ -2956,6 +2998,12 @@ func NewSettlementServiceHandler(svc SettlementServiceHandler, opts ...connect.H
 		connect.WithSchema(settlementServiceMethods.ByName("RetireHost")),
 		connect.WithHandlerOptions(opts...),
 	)
+	settlementServiceSetCountryHandler := connect.NewUnaryHandlerSimple(
+		SettlementServiceSetCountryProcedure,
+		svc.SetCountry,
+		connect.WithSchema(settlementServiceMethods.ByName("SetCountry")),
+		connect.WithHandlerOptions(opts...),
+	)
 	settlementServiceSetFineScheduleHandler := connect.NewUnaryHandlerSimple(
 		SettlementServiceSetFineScheduleProcedure,
 		svc.SetFineSchedule,
@@ -3170,6 +3218,12 @@ func NewSettlementServiceHandler(svc SettlementServiceHandler, opts ...connect.H
 		SettlementServiceListServicesProcedure,
 		svc.ListServices,
 		connect.WithSchema(settlementServiceMethods.ByName("ListServices")),
+		connect.WithHandlerOptions(opts...),
+	)
+	settlementServiceListGatewaysHandler := connect.NewUnaryHandlerSimple(
+		SettlementServiceListGatewaysProcedure,
+		svc.ListGateways,
+		connect.WithSchema(settlementServiceMethods.ByName("ListGateways")),
 		connect.WithHandlerOptions(opts...),
 	)
 	settlementServiceDrainHostHandler := connect.NewUnaryHandlerSimple(
@@ -3538,6 +3592,8 @@ func NewSettlementServiceHandler(svc SettlementServiceHandler, opts ...connect.H
 			settlementServiceBuyStakeHandler.ServeHTTP(w, r)
 		case SettlementServiceRetireHostProcedure:
 			settlementServiceRetireHostHandler.ServeHTTP(w, r)
+		case SettlementServiceSetCountryProcedure:
+			settlementServiceSetCountryHandler.ServeHTTP(w, r)
 		case SettlementServiceSetFineScheduleProcedure:
 			settlementServiceSetFineScheduleHandler.ServeHTTP(w, r)
 		case SettlementServiceIssueFineProcedure:
@@ -3610,6 +3666,8 @@ func NewSettlementServiceHandler(svc SettlementServiceHandler, opts ...connect.H
 			settlementServiceMoveSlotHandler.ServeHTTP(w, r)
 		case SettlementServiceListServicesProcedure:
 			settlementServiceListServicesHandler.ServeHTTP(w, r)
+		case SettlementServiceListGatewaysProcedure:
+			settlementServiceListGatewaysHandler.ServeHTTP(w, r)
 		case SettlementServiceDrainHostProcedure:
 			settlementServiceDrainHostHandler.ServeHTTP(w, r)
 		case SettlementServiceGetCustomerProcedure:
@@ -3877,6 +3935,10 @@ func (UnimplementedSettlementServiceHandler) RetireHost(context.Context, *v1.Ret
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.RetireHost is not implemented"))
 }
 
+func (UnimplementedSettlementServiceHandler) SetCountry(context.Context, *v1.SetCountryRequest) (*v1.HostLocation, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.SetCountry is not implemented"))
+}
+
 func (UnimplementedSettlementServiceHandler) SetFineSchedule(context.Context, *v1.SetFineScheduleRequest) (*v1.SetFineScheduleResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.SetFineSchedule is not implemented"))
 }
@@ -4019,6 +4081,10 @@ func (UnimplementedSettlementServiceHandler) MoveSlot(context.Context, *v1.MoveS
 
 func (UnimplementedSettlementServiceHandler) ListServices(context.Context, *v1.ListServicesRequest) (*v1.ListServicesResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.ListServices is not implemented"))
+}
+
+func (UnimplementedSettlementServiceHandler) ListGateways(context.Context, *v1.ListGatewaysRequest) (*v1.ListGatewaysResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.ListGateways is not implemented"))
 }
 
 func (UnimplementedSettlementServiceHandler) DrainHost(context.Context, *v1.DrainHostRequest) (*v1.DrainHostResponse, error) {

@@ -23,6 +23,7 @@ type Line struct {
 	Cut     atomic.Bool  // drop every packet
 	Dropped atomic.Int64 // packets lost by chance
 	Passed  atomic.Int64
+	Jitter  atomic.Int64 // the most that is added to a packet's delay, in nanoseconds
 
 	tun     *os.File
 	oneWay  time.Duration
@@ -30,31 +31,34 @@ type Line struct {
 	running sync.WaitGroup
 }
 
-const (
-	tunName    = "wan0"
-	packetsMax = 16384 // on the line at once
-)
+const packetsMax = 16384 // on the line at once
 
 // Open puts a line into the network namespace of a process. It carries the TCP connections
 // to the ports, or all if there are none.
 func Open(pid int, ports []string, roundTrip time.Duration, loss float64) (*Line, error) {
+	return OpenIn(fmt.Sprintf("/proc/%d/ns/net", pid), 0, ports, roundTrip, loss)
+}
+
+// OpenIn is Open for the namespace at a path. Its lines must be opened in the order of their numbers, from 0.
+func OpenIn(namespace string, number int, ports []string, roundTrip time.Duration, loss float64) (*Line, error) {
 	l := &Line{oneWay: roundTrip / 2, loss: loss}
-	err := oci.InNetwork(fmt.Sprintf("/proc/%d/ns/net", pid), func() (err error) {
-		l.tun, err = openTun()
+	tunName := fmt.Sprint("wan", number)
+	err := oci.InNetwork(namespace, func() (err error) {
+		l.tun, err = openTun(tunName)
 		if err != nil {
 			return err
 		}
 		l.start()
-		return divert(ports)
+		return divert(tunName, number, ports)
 	})
 	if err != nil {
 		l.Close()
-		return nil, fmt.Errorf("delay the network of process %d: %w", pid, err)
+		return nil, fmt.Errorf("delay the network %s: %w", namespace, err)
 	}
 	return l, nil
 }
 
-func openTun() (*os.File, error) {
+func openTun(tunName string) (*os.File, error) {
 	request, err := unix.NewIfreq(tunName)
 	if err != nil {
 		return nil, err
@@ -72,7 +76,7 @@ func openTun() (*os.File, error) {
 }
 
 // divert routes packets to the tun device before the kernel finds that they are local.
-func divert(ports []string) error {
+func divert(tunName string, number int, ports []string) error {
 	for setting, value := range map[string]string{
 		tunName + "/route_localnet": "1", tunName + "/accept_local": "1", tunName + "/rp_filter": "0", "all/rp_filter": "0",
 	} {
@@ -80,13 +84,16 @@ func divert(ports []string) error {
 			return err
 		}
 	}
-	script := []string{"link set " + tunName + " txqueuelen 16384 up", "route add 127.0.0.1 dev " + tunName + " src 127.0.0.1 table 100",
-		"rule add pref 100 table local", "rule del pref 0"}
+	table := fmt.Sprint(" table ", 100+number)
+	script := []string{"link set " + tunName + " txqueuelen 16384 up", "route add 127.0.0.1 dev " + tunName + " src 127.0.0.1" + table}
+	if number == 0 {
+		script = append(script, "rule add pref 100 table local", "rule del pref 0")
+	}
 	for _, port := range ports {
-		script = append(script, "rule add pref 10 iif lo ipproto tcp dport "+port+" table 100", "rule add pref 10 iif lo ipproto tcp sport "+port+" table 100")
+		script = append(script, "rule add pref 10 iif lo ipproto tcp dport "+port+table, "rule add pref 10 iif lo ipproto tcp sport "+port+table)
 	}
 	if len(ports) == 0 {
-		script = append(script, "rule add pref 10 iif lo ipproto tcp table 100")
+		script = append(script, "rule add pref 10 iif lo ipproto tcp"+table)
 	}
 	ip := exec.Command("ip", "-batch", "-")
 	ip.Stdin = strings.NewReader(strings.Join(script, "\n") + "\n")
@@ -115,7 +122,8 @@ func (l *Line) start() {
 				l.Dropped.Add(1)
 			default:
 				l.Passed.Add(1)
-				queue <- packet{append([]byte(nil), buf[:n]...), time.Now().Add(l.oneWay)}
+				delay := l.oneWay + time.Duration(rand.Int64N(l.Jitter.Load()+1))
+				queue <- packet{append([]byte(nil), buf[:n]...), time.Now().Add(delay)}
 			}
 		}
 	})

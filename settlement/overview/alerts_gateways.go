@@ -1,0 +1,34 @@
+package overview
+
+import (
+	"fmt"
+
+	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+)
+
+// The states of a GatewayStatus.
+const (
+	GatewayConnected   = "connected"
+	GatewayUnreachable = "unreachable"
+	GatewayInvited     = "invited"
+)
+
+// lostGatewayAlerts adds the gateways that are unreachable. It returns a summary if there are several gateways.
+func (o *Overview) lostGatewayAlerts(a *alerts) (summary string) {
+	if o.src.GatewayStatuses == nil {
+		return ""
+	}
+	inState := map[string]int{}
+	for _, g := range o.src.GatewayStatuses() {
+		inState[g.State]++
+		if g.State == GatewayUnreachable && o.src.Now().Sub(o.began) >= gatewaysReturnWithin {
+			a.add("gateway_unreachable", warning, &joulev1.Target{Kind: "servers", Name: g.Name}, "Gateway "+phrase(g.Name)+" isn't connected to "+o.src.Server+".",
+				"Take its address out of DNS, and read `journalctl -u joule-gateway` on it. `joule gateway remove` removes it permanently.")
+		}
+	}
+	all := inState[GatewayConnected] + inState[GatewayUnreachable]
+	if all < 2 {
+		return ""
+	}
+	return fmt.Sprintf("%d of %d gateways connected.", inState[GatewayConnected], all)
+}
