@@ -42,11 +42,13 @@ func (d Disk) DataMax(u Usage) int64 {
 	return max(min(limit-d.WALMax()-limit/20, u.Data+u.Free-d.freeMin()), 0)
 }
 
-// FitsSecondCopy reports whether the host has room for another copy of the data.
-func (d Disk) FitsSecondCopy(u Usage) bool {
-	needed := u.Data + d.BacklogMax()
-	return needed <= u.Free-d.freeMin() && u.Own()+u.Spare+needed <= d.HostLimit-d.HostLimit/20
+// HostHasRoom reports whether the host lets the member hold so many more bytes, with a margin.
+func (d Disk) HostHasRoom(u Usage, more int64) bool {
+	return more <= u.Free-d.freeMin() && u.Own()+u.Spare+more <= d.HostLimit-d.HostLimit/10
 }
+
+// FitsSecondCopy reports whether the host has room for another copy of the data.
+func (d Disk) FitsSecondCopy(u Usage) bool { return d.HostHasRoom(u, u.Data+d.BacklogMax()) }
 
 // Level is how full a disk is.
 type Level int
@@ -67,10 +69,10 @@ func (d Disk) Level(u Usage, before Level) Level {
 		}
 		return 0
 	}
-	// A standby keeps up to twice as much WAL for its checkpoints as the primary, so the data must leave room for that.
-	criticalData := limit - d.WALMax()*3/4
+	// A standby keeps up to twice as much WAL for its checkpoints as the primary, so both limits leave room for that.
+	criticalData := limit - d.WALMax()*4/5
 	switch {
-	case u.Data+spareAt(Critical) > criticalData, u.Own()+spareAt(Critical) > limit-limit/20, u.Free < d.freeMin()/4:
+	case u.Data+spareAt(Critical) > criticalData, u.Own()+spareAt(Critical) > limit-limit/12, u.Free < d.freeMin()/4:
 		return Critical
 	case u.Data+spareAt(Full) > d.DataMax(u):
 		return Full

@@ -3,8 +3,10 @@ package database
 import (
 	"context"
 	"fmt"
+	"os"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"time"
 
@@ -113,7 +115,7 @@ func (w *Watch) findMembers(ctx context.Context, h *devcluster.Host) {
 	for ; ctx.Err() == nil; demo.Sleep(ctx, 200*time.Millisecond) {
 		tasks, _ := h.Hostd().Tasks(ctx) // it may be down
 		for _, t := range tasks {
-			if t.Pool == nil || t.Pid == 0 {
+			if t.Pool == nil || !isMember(t.Pid) {
 				continue
 			}
 			if _, known := asked.LoadOrStore(t.Pid, true); !known {
@@ -124,6 +126,12 @@ func (w *Watch) findMembers(ctx context.Context, h *devcluster.Host) {
 			}
 		}
 	}
+}
+
+// isMember reports whether a task's process belongs to Job, rather than to a database that was restored from it.
+func isMember(pid int) bool {
+	environment, _ := os.ReadFile(fmt.Sprintf("/proc/%d/environ", pid)) // it may have ended
+	return slices.Contains(strings.Split(string(environment), "\x00"), "NOMAD_JOB_ID="+Job)
 }
 
 // askRole notes when a member's server is a primary, until that ends.

@@ -107,13 +107,15 @@ func clone(ctx context.Context, facts pgrules.Facts) error {
 	return replaceData(read(filepath.Join(newDir, lineageName)) != facts.Lineage)
 }
 
-// makeRoom deletes this copy if the host has no room for its replacement beside it, and the primary has its commits.
+// makeRoom deletes this copy if the host may have no room for its replacement beside it, and the primary has its commits.
 func makeRoom(ctx context.Context, redundant bool) error {
 	used, err := measure(ctx)
-	if err != nil || !exists(dataDir) || disk().FitsSecondCopy(used) {
+	switch {
+	case err != nil, !exists(dataDir), disk().HostHasRoom(used, disk().Budget()):
 		return err
-	}
-	if !redundant {
+	case !redundant && disk().FitsSecondCopy(used):
+		return nil
+	case !redundant:
 		return fmt.Errorf("the host has no room beside %s, which may have commits of its own", dataDir)
 	}
 	if err := write(copyFile, randomName()); err != nil {

@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/joulecloud/joule/driver/diskuse"
@@ -32,6 +33,8 @@ type guard struct {
 	used        pgrules.Usage
 	measuredAt  time.Time
 	measureTook time.Duration
+
+	checkpointing atomic.Bool
 }
 
 // guard runs until ctx ends.
@@ -113,6 +116,17 @@ func (g *guard) measureIsDue() bool {
 const endWritersSQL = `select pg_terminate_backend(pid) from pg_stat_activity
 	where backend_type = 'client backend' and application_name <> 'joule' and (backend_xid is not null or `
 
+// freeWAL begins a checkpoint, unless one is running.
+func (g *guard) freeWAL(ctx context.Context) {
+	if !g.checkpointing.CompareAndSwap(false, true) {
+		return
+	}
+	go func() {
+		checkpoint(ctx)
+		g.checkpointing.Store(false)
+	}()
+}
+
 // watchDisk measures the disk, and refuses writes before it is full.
 func (g *guard) watchDisk(ctx context.Context) error {
 	if !g.measureIsDue() {
@@ -137,8 +151,8 @@ func (g *guard) watchDisk(ctx context.Context) error {
 		m.Full = level >= pgrules.Full
 	})
 
-	if rose || level == pgrules.Critical && used.WAL > g.disk.BacklogMax() {
-		go checkpoint(ctx) // it frees WAL
+	if level >= pgrules.Full && used.WAL > g.disk.BacklogMax() {
+		g.freeWAL(ctx)
 	}
 	db := localSession(runDir)
 	defer db.close()

@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/joulecloud/joule/driver/machine"
 	"github.com/joulecloud/joule/internal/dbstatus"
 	"github.com/joulecloud/joule/internal/pgrules"
 )
@@ -134,7 +135,16 @@ func rehearse(ctx context.Context) (err error) {
 	if !disk().FitsSecondCopy(used) {
 		return errNoRoom
 	}
-	defer func() { err = errors.Join(err, os.RemoveAll(rehearsalDir)) }()
+	// The database may grow meanwhile, and the rehearsal with it.
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	go func() { cancel(awaitNoRoom(ctx)) }()
+	defer func() {
+		if err != nil && ctx.Err() != nil {
+			err = context.Cause(ctx)
+		}
+		err = errors.Join(err, os.RemoveAll(rehearsalDir))
+	}()
 	r, err := replay(ctx, bucket(), "", rehearsalDir, "fsync=off")
 	if err != nil {
 		return err
@@ -144,4 +154,18 @@ func rehearse(ctx context.Context) (err error) {
 		return err
 	}
 	return write(rehearsedFile, timestamp(time.Now()))
+}
+
+// awaitNoRoom returns errNoRoom when the member nears its host's limit.
+func awaitNoRoom(ctx context.Context) error {
+	for {
+		began := time.Now()
+		used, err := measure(ctx)
+		if err == nil && !disk().HostHasRoom(used, 0) {
+			return errNoRoom
+		}
+		if !machine.Sleep(ctx, max(250*time.Millisecond, 5*time.Since(began))) {
+			return ctx.Err()
+		}
+	}
 }
