@@ -66,6 +66,7 @@ func newerPostgres(c *customer) string {
 }
 
 func TestDatabaseUpgrades(t *testing.T) {
+	heavyTests.take(t)
 	c := startWithBucket(t, devcluster.Config{GatewayDomain: "localhost"}, "")
 	c.movesOverFromTheRelease()
 	newer := newerPostgres(c)

@@ -38,6 +38,7 @@ func (c *customer) host(name string) *devcluster.Host {
 }
 
 // Clients commit all the time, while the disk fills, the bucket is cut off, hosts die, and the database stops and starts.
+// That keeps two cores busy, so the test runs alone.
 func TestDatabaseTorture(t *testing.T) {
 	c := startWithBucket(t, devcluster.Config{GatewayDomain: gatewayDomain, GatewayTCP: true}, "disk_max = \"500MiB\"\n")
 	c.step(0, "runs", "db", "create", tortured, "--image", "host", "--copies", "2", "--disk", "500", "--restore-after", "5", "--public")

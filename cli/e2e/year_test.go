@@ -18,6 +18,7 @@ import (
 
 // startWithDatabase is startWithBucket with the database "pg" on two hosts.
 func startWithDatabase(t *testing.T) *customer {
+	heavyTests.take(t)
 	c := startWithBucket(t, devcluster.Config{GatewayDomain: "localhost"}, "")
 	c.types(2, "--image: backups need pgBackRest", "db", "create", "pg")
 	c.step(0, "key goes to the database's hosts.*pg runs", "db", "create", "pg", "--image", "host", "--copies", "2", "--cpu", "100", "--disk", "1000", "--restore-after", "5")
@@ -30,7 +31,6 @@ func startWithBucket(t *testing.T, cfg devcluster.Config, isolation string) *cus
 	if _, err := exec.LookPath("pgbackrest"); err != nil {
 		t.Skip("needs pgbackrest")
 	}
-	heavyTests.take(t)
 	for _, name := range []string{"store", "h1", "h2", "h3", "h4"} {
 		cfg.Hosts = append(cfg.Hosts, devcluster.HostSpec{Name: name, Supplier: name + "-lab", Class: "crowd", IsolationExtra: isolation})
 	}
