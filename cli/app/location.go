@@ -12,8 +12,8 @@ import (
 	"github.com/joulecloud/joule/settlement/refusal"
 )
 
-// nearnessTo returns the estimate's figures for a gateway, or nil if it has measured no host with room.
-func nearnessTo(estimate *joulev1.GroupEstimate, gateway string) *joulev1.Nearness {
+// NearnessTo returns the estimate's figures for a gateway, or nil if it has measured no host with room.
+func NearnessTo(estimate *joulev1.GroupEstimate, gateway string) *joulev1.Nearness {
 	for _, n := range estimate.Gateways {
 		if n.Gateway == gateway {
 			return n
@@ -24,7 +24,7 @@ func nearnessTo(estimate *joulev1.GroupEstimate, gateway string) *joulev1.Nearne
 
 // DescribeNearness says how near its gateway a group would run and what that costs; "" if it finds no room there.
 func DescribeNearness(estimate *joulev1.GroupEstimate, loc nomad.Location) string {
-	n := nearnessTo(estimate, loc.Near)
+	n := NearnessTo(estimate, loc.Near)
 	if n == nil || n.WithinMs != loc.WithinMs {
 		return ""
 	}
@@ -43,7 +43,7 @@ func CheckLocated(estimate *joulev1.GroupEstimate, loc nomad.Location) error {
 // NoRoomAt returns the error for a group that finds no room in its location, with what would help.
 func NoRoomAt(name string, estimate *joulev1.GroupEstimate, loc nomad.Location) error {
 	hint := "`joule market` shows the gateways and their hosts"
-	if n := nearnessTo(estimate, loc.Near); n.GetWithinMs() > loc.WithinMs {
+	if n := NearnessTo(estimate, loc.Near); n.GetWithinMs() > loc.WithinMs {
 		hint = fmt.Sprintf("--within %dms would find room; %s", n.WithinMs, hint)
 	}
 	why := cmp.Or(strings.Join(estimate.RuledOut, "; "), "too few hosts take work")

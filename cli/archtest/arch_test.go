@@ -91,7 +91,7 @@ var table = map[string]rule{
 	"settlement/internal/attest":      {ours: apis[:1], theirs: []string{"google.golang.org/protobuf"}},
 	"settlement/internal/examiner":    {ours: []string{apis[0], "internal/challenge", "settlement/ledger"}},
 	"settlement/internal/locator":     {ours: []string{apis[0], "settlement/ledger", "settlement/tunnel"}},
-	"settlement/internal/market":      {ours: []string{"settlement/internal/nomadstate", "settlement/ledger", "settlement/nomad"}, theirs: []string{"github.com/hashicorp/nomad/api"}},
+	"settlement/internal/market":      {ours: []string{"settlement/internal/admission", "settlement/internal/nomadstate", "settlement/ledger", "settlement/nomad"}, theirs: []string{"github.com/hashicorp/nomad/api"}},
 	"settlement/internal/reliability": {ours: []string{"settlement/internal/nomadstate", "settlement/ledger", "settlement/nomad"}, theirs: []string{"github.com/hashicorp/nomad/api"}},
 	"settlement/internal/front": {ours: []string{"settlement/nomad", "settlement/access", "settlement/internal/admission", "settlement/internal/tenants", "settlement/ledger", "settlement/textfile"},
 		theirs: []string{"github.com/hashicorp/hcl/v2", "github.com/hashicorp/nomad/api", "github.com/zclconf/go-cty"}},

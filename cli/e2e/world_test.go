@@ -308,7 +308,7 @@ func TestWorld(t *testing.T) {
 	show := func(out string) { t.Log("\n" + out) }
 	published := w.awaitMeasurements()
 	show(w.soonSees(`us-1 [^\n]*DE, refuted: it answered gateway america`, "host", "locations"))
-	w.operator.soonSees("us-1 ranks lower: it isn't in DE as declared", "status")
+	w.operator.soonSees("us-1 isn't in DE as declared", "status")
 	show(w.operator.types(0, `america +connected.* 4\n.*europe +connected`, "gateway", "list"))
 	show(w.soonSees(`near each gateway.*europe +30 ms +2 `, "market"))
 

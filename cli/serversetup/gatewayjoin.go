@@ -106,7 +106,7 @@ func (m *Machine) configureGateway(dir, caFile string, i Invitation, files *joul
 	}
 	config.Set("advertise", withHost(config.Get("advertise"), i.Address))
 	for _, key := range []string{"http", "https", "hosts"} {
-		listen := withHost(config.Get(key), m.Bind)
+		listen := listenAddress(config.Get(key), m.Bind)
 		config.Set(key, listen)
 		if listen == "" || !m.Supervised() { // the operator can then change the ports before the first start
 			continue
@@ -116,6 +116,16 @@ func (m *Machine) configureGateway(dir, caFile string, i Invitation, files *joul
 		}
 	}
 	return writeNew(m.GatewayConfigPath(), config.Bytes())
+}
+
+// listenAddress moves another gateway's address to this machine. A loopback address stays, since its port
+// isn't meant for the public.
+func listenAddress(address, bind string) string {
+	host, _, _ := net.SplitHostPort(address)
+	if host == "localhost" || net.ParseIP(host).IsLoopback() {
+		return address
+	}
+	return withHost(address, bind)
 }
 
 // withHost replaces the host of host:port. It returns "" for anything else.

@@ -153,12 +153,11 @@ func (cs *callers) call(ctx context.Context, c *caller, name string, task net.Co
 	default:
 		return fmt.Errorf("the task has %d connections to private names already", callsMax)
 	}
-	cs.uplinks.calls.Add(1)
-	defer cs.uplinks.calls.Add(-1)
-	service, err := cs.uplinks.call(ctx, c.Lease, name)
+	service, through, err := cs.uplinks.call(ctx, c.Lease, name)
 	if err != nil {
 		return err
 	}
+	defer through.calls.Add(-1)
 	tunnel.Splice(ctx, task, service, func(out, in int) { _ = counter.Direct(uint64(out + in)) }) // a full disk ends no connection
 	return nil
 }
@@ -174,19 +173,23 @@ func (cs *callers) failed(c *caller, name string, why error) {
 }
 
 // call asks each gateway in turn for a connection to a private name, the one with the shortest path first.
-func (u *uplinks) call(ctx context.Context, lease uint64, name string) (conn net.Conn, err error) {
+// The connection counts in its link's calls, which the caller lowers when it ends.
+func (u *uplinks) call(ctx context.Context, lease uint64, name string) (conn net.Conn, _ *link, err error) {
 	links := u.idlestLinks()
 	for end := time.Now().Add(gatewayWait); len(links) == 0; links = u.idlestLinks() {
 		if time.Now().After(end) || !machine.Sleep(ctx, lookEvery) {
-			return nil, errors.New("its host is connected to no gateway, and private names lead through one")
+			return nil, nil, errors.New("its host is connected to no gateway, and private names lead through one")
 		}
 	}
 	for _, l := range byPath(ctx, links, lease, name) {
-		if conn, err = l.Call(ctx, lease, name); err == nil {
-			break
+		l.calls.Add(1)
+		conn, err = l.Call(ctx, lease, name)
+		if err == nil {
+			return conn, l, nil
 		}
+		l.calls.Add(-1)
 	}
-	return conn, err
+	return nil, nil, err
 }
 
 // idlestLinks returns the connection with the fewest streams to each gateway, in that order.

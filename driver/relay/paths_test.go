@@ -45,6 +45,38 @@ func TestAGatewayIsSteadyOnlyIfItKeptAnswering(t *testing.T) {
 	}
 }
 
+func TestOnlyAGatewayWithPrivateCallsIsGivenUpEarly(t *testing.T) {
+	for _, tc := range []struct {
+		calls     int64
+		roundTrip time.Duration
+		missed    int
+		want      bool
+	}{
+		{1, 20 * time.Millisecond, lostAfter - 1, false},
+		{1, 20 * time.Millisecond, lostAfter, true},
+		{0, 20 * time.Millisecond, 4 * lostAfter, false},
+		{1, 300 * time.Millisecond, lostAfter + 2, false},
+		{1, 300 * time.Millisecond, lostAfter + 3, true},
+	} {
+		l := &link{}
+		l.calls.Store(tc.calls)
+		l.roundTrip.Store(int64(tc.roundTrip))
+		g := &gateway{links: []*link{{}, l}, pulse: pulse{missed: tc.missed}}
+		if g.isLost() != tc.want {
+			t.Errorf("%+v: got the opposite", tc)
+		}
+	}
+}
+
+func await(t *testing.T, what string, done func() bool) {
+	t.Helper()
+	for deadline := time.Now().Add(time.Minute); !done(); time.Sleep(time.Millisecond) {
+		if time.Now().After(deadline) {
+			t.Fatalf("still waiting for %s", what)
+		}
+	}
+}
+
 // connectTo starts gateways, and returns a host's connections to them once all are up.
 func connectTo(t *testing.T, gateways int) (*uplinks, []hostapi.Gateway) {
 	var list []hostapi.Gateway
@@ -70,9 +102,7 @@ func connectTo(t *testing.T, gateways int) (*uplinks, []hostapi.Gateway) {
 	u := newUplinks(t.Context(), key, nil, func() {}, slog.New(slog.DiscardHandler))
 	t.Cleanup(u.close)
 	u.update([]hostapi.ServerGateways{{Server: "s1", Reported: true, Gateways: list}})
-	for len(u.idlestLinks()) != gateways {
-		time.Sleep(time.Millisecond)
-	}
+	await(t, "all gateways", func() bool { return len(u.idlestLinks()) == gateways })
 	return u, list
 }
 
@@ -80,9 +110,7 @@ func TestHostsLeaveARemovedGateway(t *testing.T) {
 	u, list := connectTo(t, 2)
 	behind := hostapi.ServerGateways{Server: "s2", Reported: true, Gateways: list}
 	u.update([]hostapi.ServerGateways{{Server: "s1", Reported: true, Gateways: []hostapi.Gateway{list[0], {TokenName: list[1].TokenName, Revoked: true}}}, behind})
-	for len(u.states()) != 1 {
-		time.Sleep(time.Millisecond)
-	}
+	await(t, "one gateway", func() bool { return len(u.states()) == 1 })
 	if left := u.states()[0]; left.Address != list[0].Address || left.Connections == 0 {
 		t.Errorf("got %+v", left)
 	}

@@ -32,7 +32,6 @@ type uplinks struct {
 	changed func()
 	log     *slog.Logger
 	wg      sync.WaitGroup
-	calls   atomic.Int64 // tasks' connections to private names
 
 	mu       sync.Mutex
 	servers  map[string][]hostapi.Gateway // by the server that named them
@@ -62,8 +61,10 @@ func (g *gateway) disconnect() {
 // link is a connection to a gateway.
 type link struct {
 	*tunnel.Uplink
-	measures   bool // see hostapi.Gateway
-	idleChecks int  // consecutive checks without a stream, once the relay leaves
+	calls      atomic.Int64 // tasks' connections to private names
+	roundTrip  atomic.Int64 // of the last ping, in nanoseconds
+	measures   bool         // see hostapi.Gateway
+	idleChecks int          // consecutive checks without a stream, once the relay leaves
 }
 
 func newUplinks(ctx context.Context, key ed25519.PrivateKey, serve func(tunnel.Request, net.Conn), changed func(), log *slog.Logger) *uplinks {

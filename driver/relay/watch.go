@@ -1,17 +1,18 @@
 package relay
 
 import (
+	"slices"
 	"time"
 
 	"github.com/joulecloud/joule/driver/machine"
 )
 
 // A connection through a gateway that has lost power would hang for keepalive.Limit. While tasks have
-// private connections and there is another gateway, the relay pings all gateways and gives up sooner.
-// It counts pings rather than time, so that a pause of its own accuses nobody.
+// private connections and there is another gateway, the relay pings all gateways, and gives up sooner
+// on those that carry such connections. It counts pings rather than time, so that a pause of its own accuses nobody.
 const (
 	pingEvery = 200 * time.Millisecond
-	// lostAfter is how many pings in a row a gateway may leave unanswered.
+	// lostAfter is how many pings in a row a gateway may leave unanswered, beyond two round trips.
 	lostAfter = 5
 	// steadyAfter is how many pings another gateway must have answered meanwhile. Otherwise the host's
 	// own line may be at fault.
@@ -36,6 +37,23 @@ func (p *pulse) note(heard bool) {
 	}
 }
 
+func (l *link) hasCalls() bool { return l.calls.Load() > 0 }
+
+func (l *link) timePing() {
+	began := time.Now()
+	l.Ping()
+	l.roundTrip.Store(int64(time.Since(began)))
+}
+
+// isLost reports whether private connections have waited too long for the gateway. A lost packet takes
+// longer to repeat on a long line. The caller holds mu.
+func (g *gateway) isLost() bool {
+	return slices.ContainsFunc(g.links, func(l *link) bool {
+		roundTrip := time.Duration(l.roundTrip.Load())
+		return l.hasCalls() && g.pulse.missed >= lostAfter+int(2*roundTrip/pingEvery)
+	})
+}
+
 // watchGateways runs until the relay ends.
 func (u *uplinks) watchGateways() {
 	for machine.Sleep(u.ctx, pingEvery) {
@@ -47,7 +65,7 @@ func (u *uplinks) watchGateways() {
 func (u *uplinks) checkPulses() {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	watching := u.calls.Load() > 0 && len(u.gateways) > 1
+	watching := len(u.gateways) > 1 && slices.ContainsFunc(u.links(), (*link).hasCalls)
 	anySteady := false
 	for _, g := range u.gateways {
 		if !watching || len(g.links) == 0 {
@@ -57,13 +75,13 @@ func (u *uplinks) checkPulses() {
 		heard := false
 		for _, l := range g.links {
 			heard = l.Heard() || heard
-			go l.Ping()
+			go l.timePing()
 		}
 		g.pulse.note(heard)
 		anySteady = anySteady || g.pulse.answered >= steadyAfter
 	}
 	for _, g := range u.gateways {
-		if anySteady && g.pulse.missed >= lostAfter {
+		if anySteady && g.isLost() {
 			u.log.Warn("gateway doesn't answer: its connections are reset", "gateway", g.Name)
 			g.pulse = pulse{}
 			g.disconnect()

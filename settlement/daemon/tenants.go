@@ -107,7 +107,8 @@ func (c *Config) serveTenants(sc *server.Config, n *node.Node, client nomadView,
 	t := tenants.New(cfg, c.Name, client.API(), n, log)
 	t.State = client.state
 	client.UseHostTokens(t.HostToken)
-	api := &front.Front{Tenants: t, Ledger: n, Market: m, Nomad: client.API(), Transport: client.Transport(), Log: log}
+	api := &front.Front{Tenants: t, Ledger: n, Market: m, Nomad: client.API(), Transport: client.Transport(), Log: log,
+		AllTakeLocations: n.AllTakeLocations}
 	sc.NomadAPI, sc.SetUpNamespace, sc.TenantAlerts = api.Serve, t.SetUp, t.Alerts
 	return t, nil
 }

@@ -98,3 +98,26 @@ func TestEarningsAreHeldOnceEveryServerKnowsHow(t *testing.T) {
 		}
 	}
 }
+
+func TestLocationsWaitForEveryServer(t *testing.T) {
+	peers := &olderPeers{lacking: ledger.KindSetCountry}
+	n, _ := openWith(t, Config{DataDir: t.TempDir(), Peers: peers})
+	t.Cleanup(func() { _ = n.Close() })
+	if n.AllTakeLocations() {
+		t.Error("a server is older")
+	}
+	peers.upgraded.Store(true)
+	for key, cmd := range []ledger.Command{
+		&ledger.CreateSupplier{Name: "lab"},
+		&ledger.EnrollHost{Name: "h", Supplier: "lab", Class: ledger.ClassCrowd, PublicKey: [32]byte{1}},
+		&ledger.SetCountry{Host: "h", Country: "DE"},
+	} {
+		if res, err := n.Submit(t.Context(), ledger.Envelope{Key: string(rune('a' + key)), Command: cmd}); err != nil || res.Err() != nil {
+			t.Fatal(res, err)
+		}
+	}
+	peers.upgraded.Store(false) // as for a server that hasn't been heard since this one's start
+	if !n.AllTakeLocations() {
+		t.Error("the ledger has a location already")
+	}
+}

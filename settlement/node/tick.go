@@ -106,6 +106,22 @@ func (n *Node) AllTakeOrders() bool {
 	return began || n.peers == nil || n.peers.AllApply(uint32(ledger.KindOrder))
 }
 
+// AllTakeLocations reports whether every server keeps jobs in their location. An older server can't
+// apply a log that has a host's location, so it can't lead once there is one.
+func (n *Node) AllTakeLocations() bool {
+	if n.peers == nil || n.peers.AllApply(uint32(ledger.KindSetCountry)) {
+		return true
+	}
+	n.machine.mu.RLock()
+	defer n.machine.mu.RUnlock()
+	for id := range ledger.HostID(n.machine.ledger.HostCount()) {
+		if at := n.machine.ledger.Location(id + 1); at.MeasuredAt != 0 || at.Country != "" {
+			return true
+		}
+	}
+	return false
+}
+
 // AllTakeWebSessions reports whether every server knows the commands of web sessions. Anybody
 // may sign in, and that must not stop an old server that is away at the moment.
 func (n *Node) AllTakeWebSessions() bool {

@@ -15,6 +15,7 @@ const faultNews = time.Hour
 
 // faultAlerts adds the hosts of a supplier, or with 0 of all, that lately failed a start or a challenge. A supplier's
 // own hosts in quarantine have an alert for their state. Outages have theirs while the host is offline.
+// It also adds the hosts whose declared country is refuted.
 func (o *Overview) faultAlerts(ctx context.Context, a *alerts, of ledger.SupplierID) error {
 	type failing struct {
 		host     ledger.Host
@@ -22,6 +23,7 @@ func (o *Overview) faultAlerts(ctx context.Context, a *alerts, of ledger.Supplie
 		record   ledger.HostRecord
 	}
 	var hosts []failing
+	var refuted []*joulev1.Alert
 	err := o.eachHost(ctx, of, 0, nil, func(l *ledger.Ledger, h *host) bool {
 		quarantined := h.record.Quarantine == ledger.Quarantined
 		recent := between(h.record.FaultAt, o.now()) < faultNews && h.record.LastFault != "" && !h.record.WasOutage
@@ -29,7 +31,16 @@ func (o *Overview) faultAlerts(ctx context.Context, a *alerts, of ledger.Supplie
 			supplier, _ := l.SupplierByID(h.Supplier)
 			hosts = append(hosts, failing{h.Host, supplier.Name, h.record})
 		}
+		if at := l.Location(h.ID); !h.Retired && at.WhyNotIn(at.Country) != "" {
+			supplier, _ := l.SupplierByID(h.Supplier)
+			refuted = append(refuted, alert("country_refuted", warning, &joulev1.Target{Kind: "host", Supplier: supplier.Name, Name: h.Name},
+				fmt.Sprintf("%s isn't in %s as declared: %s.", h.Name, at.Country, phrase(at.WhyNotIn(at.Country))),
+				"`joule host country` corrects the declaration. If the gateway's coordinates are wrong, an operator corrects them and adds --overrule."))
+		}
 		return true
+	})
+	fold(a, refuted, func(one *joulev1.Alert) *joulev1.Alert { return one }, func(all *joulev1.Alert) {
+		all.Text = number(len(refuted)) + " hosts aren't in their declared countries: `joule host locations` lists them."
 	})
 	fold(a, hosts, func(f failing) *joulev1.Alert {
 		state := "ranks lower"

@@ -22,8 +22,12 @@ func (o *Overview) lostGatewayAlerts(a *alerts) (summary string) {
 	for _, g := range o.src.GatewayStatuses() {
 		inState[g.State]++
 		if g.State == GatewayUnreachable && o.src.Now().Sub(o.began) >= gatewaysReturnWithin {
+			advice := "Take its address out of DNS, and read `journalctl -u joule-gateway` on it."
+			if g.Address == "" { // this server hasn't seen it
+				advice = "If it never joined, `joule gateway invite` makes another token. Otherwise take its address out of DNS, and check its machine."
+			}
 			a.add("gateway_unreachable", warning, &joulev1.Target{Kind: "servers", Name: g.Name}, "Gateway "+phrase(g.Name)+" isn't connected to "+o.src.Server+".",
-				"Take its address out of DNS, and read `journalctl -u joule-gateway` on it. `joule gateway remove` removes it permanently.")
+				advice+" `joule gateway remove` removes it permanently.")
 		}
 	}
 	all := inState[GatewayConnected] + inState[GatewayUnreachable]

@@ -122,3 +122,13 @@ func TestAlertsFollowACashier(t *testing.T) {
 	w.do(&ledger.RevokeAccess{Name: "till"})
 	wantAlerts(t, must(w.o.OperatorAlerts(ctx)))
 }
+
+func TestAlertWhileACountryIsRefuted(t *testing.T) {
+	w, ctx := newWorld(t), t.Context()
+	w.do(&ledger.SetCountry{Host: "h1", Country: "DE"}, &ledger.RecordRoundTrips{Host: "h1", Refutes: ledger.Refutation{Country: "DE", Why: "too near"}})
+	const want = "WARNING country_refuted: h1 isn't in DE as declared: too near."
+	wantAlerts(t, must(w.o.OperatorAlerts(ctx)), want)
+	wantAlerts(t, must(w.o.SupplierAlerts(ctx, "lab")), want)
+	w.do(&ledger.SetCountry{Host: "h1", Country: "DE", Overrule: true})
+	wantAlerts(t, must(w.o.OperatorAlerts(ctx)))
+}

@@ -24,11 +24,12 @@ func (o *Overview) nearness(need *nomad.Need, ranked *market.Ranking, nodes []*n
 		gateways = append(gateways, g.Name)
 	}
 	slices.Sort(gateways)
+	anywherePrice := wholeNUSD(ranked.Price(need))
 	for _, gateway := range slices.Compact(gateways) {
 		n := ranked.Near(need, gateway, cmp.Or(need.Location.WithinMs, nomad.DefaultWithinMs))
 		if n.Hosts+n.Farther > 0 {
 			all = append(all, &joulev1.Nearness{Gateway: gateway, WithinMs: n.WithinMs, Hosts: uint32(n.Hosts), FartherHosts: uint32(n.Farther),
-				RoundTripMs: n.RoundTripMs, NusdPerHour: wholeNUSD(n.Price), AnywhereNusdPerHour: wholeNUSD(ranked.Price(need))})
+				RoundTripMs: n.RoundTripMs, NusdPerHour: wholeNUSD(n.Price), AnywhereNusdPerHour: anywherePrice})
 		}
 	}
 	return all, nil

@@ -17,6 +17,8 @@ import (
 const (
 	// invitedFor is how long a gateway that has never connected counts as invited.
 	invitedFor = time.Hour
+	// retiredAfter is how long a gateway is missed whose token another one uses. `gateway remove` can't remove it.
+	retiredAfter = 24 * time.Hour
 	// tokensEvery is how often the gateways' tokens are read from the ledger.
 	tokensEvery = time.Second
 	// seenMax bounds the gateways that a server remembers.
@@ -82,6 +84,19 @@ func (gs *gateways) remember(g *gateway) {
 	}
 }
 
+// isRetired reports whether a gateway has long been gone, while another is connected with its token; mu is held.
+func (gs *gateways) isRetired(_ string, g *gateway) bool {
+	if g.disconnected.IsZero() || time.Since(g.disconnected) < retiredAfter {
+		return false
+	}
+	for _, other := range gs.known {
+		if other.disconnected.IsZero() && other.TokenName == g.TokenName {
+			return true
+		}
+	}
+	return false
+}
+
 func (gs *gateways) revokedTokens() []string {
 	gs.mu.Lock()
 	defer gs.mu.Unlock()
@@ -93,6 +108,7 @@ func (gs *gateways) statuses(n Node, tokensAge time.Duration) []*joulev1.Gateway
 	gs.readTokens(n, tokensAge)
 	gs.mu.Lock()
 	defer gs.mu.Unlock()
+	maps.DeleteFunc(gs.seen, gs.isRetired)
 	byName := map[string]*joulev1.GatewayStatus{}
 	for name, g := range gs.seen {
 		byName[name] = g.status()

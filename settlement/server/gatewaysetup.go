@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/secrets"
 )
 
@@ -36,6 +37,16 @@ func (o operatorService) AcceptGatewayInvitation(ctx context.Context, r *joulev1
 	files := o.cfg.GatewayInviter.TakeGateway(r.Secret)
 	if files == nil {
 		return nil, unauthenticated("the invitation was used, is older than an hour, or its server has restarted: `joule gateway invite` makes another")
+	}
+	err := o.node.Read(ctx, func(l *ledger.Ledger) error {
+		person, _ := l.PersonByToken(sha256.Sum256([]byte(files.Token))) // none while it waits for approval
+		if barred := person.Barred(ledger.Time(o.now().UnixMilli())); barred != "" {
+			return unauthenticated("the invited gateway's access is %s: `joule gateway invite` makes another invitation", barred)
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, err
 	}
 	for _, server := range o.cfg.Membership().GetServers() {
 		if server.Url != "" {

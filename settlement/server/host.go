@@ -112,7 +112,7 @@ func (s *Server) openLease(ctx context.Context, host *ledger.Host, r *joulev1.Op
 	if err != nil {
 		return nil, err
 	}
-	if err := s.recheckCap(ctx, host, res.Lease.Lease, task); err != nil {
+	if err := s.recheckLease(ctx, host, res.Lease.Lease, task); err != nil {
 		return nil, err
 	}
 	if task.Slots > 0 && !task.Scaled {

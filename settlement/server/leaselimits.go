@@ -58,26 +58,33 @@ func unreportedCard(record *ledger.HostRecord, models []string) string {
 	return ""
 }
 
-// recheckCap closes a lease whose supplier raised its prices between limitLease and the opening.
-func (s *Server) recheckCap(ctx context.Context, host *ledger.Host, id ledger.LeaseID, task *nomad.Task) error {
-	if task.Cap == (nomad.PriceCap{}) {
+// recheckLease closes a lease whose supplier raised its prices or changed its host's country between
+// limitLease and the opening.
+func (s *Server) recheckLease(ctx context.Context, host *ledger.Host, id ledger.LeaseID, task *nomad.Task) error {
+	hasCap, hasCountry := task.Cap != (nomad.PriceCap{}), task.Location.Countries != ""
+	if !hasCap && !hasCountry {
 		return nil
 	}
-	var aboveCap error
+	var refusal error
 	err := s.node.Read(ctx, func(l *ledger.Ledger) error {
-		lease, _ := l.Lease(id)
-		active, standby := market.LeasePrice(&lease, task.Demand)
-		aboveCap = checkCap(host.Name, task.Cap, active, standby)
+		if hasCountry {
+			refusal = checkLocation(l, host, task)
+		}
+		if hasCap && refusal == nil {
+			lease, _ := l.Lease(id)
+			active, standby := market.LeasePrice(&lease, task.Demand)
+			refusal = checkCap(host.Name, task.Cap, active, standby)
+		}
 		return nil
 	})
-	if err != nil || aboveCap == nil {
+	if err != nil || refusal == nil {
 		return err
 	}
 	_, err = s.propose(ctx, derivedKey("close", host.Name, fmt.Sprint(id)), &ledger.CloseLease{Lease: id, Reason: ledger.CloseNotRun, Host: host.ID})
 	if err != nil {
 		return err
 	}
-	return aboveCap
+	return refusal
 }
 
 func checkCap(host string, limit nomad.PriceCap, active, standby float64) error {

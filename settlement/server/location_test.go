@@ -1,13 +1,16 @@
 package server_test
 
 import (
+	"context"
 	"crypto/sha256"
 	"strings"
 	"testing"
 
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/ledger"
+	"github.com/joulecloud/joule/settlement/node"
 	"github.com/joulecloud/joule/settlement/nomad"
+	"github.com/joulecloud/joule/settlement/server"
 )
 
 // H5, H6: no lease opens outside its job's location, whatever Nomad was told.
@@ -30,6 +33,29 @@ func TestLeasesKeepToTheirLocation(t *testing.T) {
 	check("not declared to be in FR", nomad.Location{Countries: "FR"}, "h1")
 	f.record(&ledger.RecordRoundTrips{Host: "h1", Refutes: ledger.Refutation{Country: "DE", Why: "too near"}})
 	check("refuted", nomad.Location{Countries: "DE"}, "h1")
+}
+
+// withdrawing lets h1's supplier withdraw its country just before a lease opens.
+type withdrawing struct{ *node.Node }
+
+func (n withdrawing) Submit(ctx context.Context, env ledger.Envelope) (ledger.Result, error) {
+	if _, opens := env.Command.(*ledger.OpenLease); opens {
+		if _, err := n.Node.Submit(ctx, ledger.Envelope{Key: "withdraw", Command: &ledger.SetCountry{Host: "h1"}}); err != nil {
+			return ledger.Result{}, err
+		}
+	}
+	return n.Node.Submit(ctx, env)
+}
+
+func TestH6_ACountryIsCheckedAgainAfterTheOpening(t *testing.T) {
+	f := &fixture{t: t, dir: t.TempDir(), allocs: &allocations{tasks: map[string]*nomad.Task{}}, behind: func(n *node.Node) server.Node { return withdrawing{n} }}
+	f.open()
+	t.Cleanup(f.close)
+	f.world()
+	f.record(&ledger.SetCountry{Host: "h1", Country: "DE"})
+	if _, refusal := f.askForLease(func(task *nomad.Task) { task.Location.Countries = "DE" }); !strings.Contains(refusal, "not declared to be in DE") {
+		t.Errorf("got %q", refusal)
+	}
 }
 
 func (f *fixture) grant(name string, role ledger.Role, subject string) (token string) {
@@ -75,5 +101,29 @@ func TestAnInvitedGatewayHasOneNameUntilItIsRemoved(t *testing.T) {
 	f.record(&ledger.RevokeAccess{Name: name})
 	if err := <-g.ended; !strings.Contains(err.Error(), "revoked") {
 		t.Errorf("after its removal: got %v", err)
+	}
+}
+
+// anyInvitation has files for every secret, with that secret as the gateway's token.
+type anyInvitation struct{ server.GatewayInviter }
+
+func (anyInvitation) TakeGateway(secret string) *joulev1.GatewayFiles {
+	return &joulev1.GatewayFiles{Token: secret}
+}
+
+func TestARemovedGatewaysInvitationIsRefused(t *testing.T) {
+	f := &fixture{t: t, dir: t.TempDir(), allocs: &allocations{tasks: map[string]*nomad.Task{}}, configure: func(cfg *server.Config) {
+		cfg.GatewayInviter = anyInvitation{}
+		cfg.Membership = func() *joulev1.Membership { return nil }
+	}}
+	f.open()
+	t.Cleanup(f.close)
+	name := joulev1.GatewayTokenName("tokyo", "ABC234")
+	request := &joulev1.AcceptServerInvitationRequest{Secret: f.grant(name, ledger.RoleGateway, "")}
+	_, err := f.operators("").AcceptGatewayInvitation(t.Context(), request)
+	f.ok(err)
+	f.record(&ledger.RevokeAccess{Name: name})
+	if files, err := f.operators("").AcceptGatewayInvitation(t.Context(), request); err == nil || !strings.Contains(err.Error(), "revoked") {
+		t.Errorf("got %v, %v", files, err)
 	}
 }

@@ -78,6 +78,9 @@ func gatewaySettings(in *frame.Invocation) (*joulev1.GatewayFiles, error) {
 	if like == "" && errors.Is(err, os.ErrNotExist) {
 		return &joulev1.GatewayFiles{}, nil
 	}
+	if like == "" && errors.Is(err, os.ErrPermission) {
+		return nil, frame.Invalidf("run as root, or give --domain or --like", "this machine's gateway settings can't be read: %v", err)
+	}
 	if err != nil {
 		return nil, frame.Invalidf("", "--like: %v", err)
 	}

@@ -272,8 +272,10 @@ func joinServer(in *frame.Invocation) error {
 	if invitation.Gateway != nil {
 		gatewayErr = m.JoinGateway(ctx, invitation, checkGateway(in))
 	}
-	return startServer(in, m, map[string]any{}, func(f *output.Fields, _ bool) error {
+	result := map[string]any{}
+	return startServer(in, m, result, func(f *output.Fields, _ bool) error {
 		if gatewayErr != nil {
+			result["gateway_error"] = gatewayErr.Error()
 			f.Add("gateway", "not set up: %v", gatewayErr)
 		} else if m.RunsGateway {
 			f.Add("gateway", "%s", dnsAdvice(m.Address))

@@ -74,6 +74,7 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 		ports.serve(func() error { return tunnels.Serve(ln) })
 	}
 	certs := &certificates{pairs: pairs, awaitServices: table.AwaitReady}
+	servers := &serverClients{}
 	departure := &departure{began: time.Now()}
 	users := departure.watch(handler)
 	plain := gateway.NewServer(limits, users, log)
@@ -86,9 +87,7 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 			if certs.acme, err = newACMEIssuer(cfg.ACME, cfg.ACME.policy(table.Certifies, table.Serves), log); err != nil {
 				return err
 			}
-			if certs.acme.manager.Cache, err = newSharedCache(&cfg, token.Get, log); err != nil {
-				return err
-			}
+			certs.acme.manager.Cache = newSharedCache(cfg.ACME, servers, log)
 		}
 		s := gateway.NewServer(limits, users, log)
 		s.TLSConfig = usersTLS(certs, nil)
@@ -129,7 +128,7 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 	if addr, err := netip.ParseAddrPort(cmp.Or(at.HTTPS, at.HTTP)); err == nil && len(proxies) == 0 { // behind a proxy, users see other ports
 		hello.PlainHttp, hello.Port, hello.Acme = at.HTTPS == "", uint32(addr.Port()), cfg.ACME != nil
 	}
-	stop, err := followServers(context.WithoutCancel(ctx), &cfg, token.Get, gateway.Follower{Table: table, Log: log, Hello: hello}) // slots move while it stops, too
+	stop, err := followServers(context.WithoutCancel(ctx), &cfg, token.Get, servers, gateway.Follower{Table: table, Log: log, Hello: hello}) // slots move while it stops, too
 	if err != nil {
 		return err
 	}

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/joulecloud/joule/settlement/api/joule/v1/joulev1connect"
 	"github.com/joulecloud/joule/settlement/client"
 	"github.com/joulecloud/joule/settlement/gateway"
 )
@@ -16,8 +17,31 @@ import (
 // ca_file that is half written.
 const redialEvery = 5 * time.Second
 
+// serverClients are the clients of the servers that a gateway follows, configured or learned.
+type serverClients struct {
+	mu   sync.Mutex
+	apis []joulev1connect.GatewayServiceClient
+}
+
+func (s *serverClients) all() []joulev1connect.GatewayServiceClient {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Clone(s.apis)
+}
+
+// follow runs a follower, and lists its client meanwhile.
+func (s *serverClients) follow(ctx context.Context, f gateway.Follower) {
+	s.mu.Lock()
+	s.apis = append(s.apis, f.API)
+	s.mu.Unlock()
+	f.Run(ctx)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.apis = slices.DeleteFunc(s.apis, func(api joulev1connect.GatewayServiceClient) bool { return api == f.API })
+}
+
 // followServers runs a copy of like for each configured server and each that they name.
-func followServers(ctx context.Context, cfg *Config, token func() string, like gateway.Follower) (stop func(), _ error) {
+func followServers(ctx context.Context, cfg *Config, token func() string, clients *serverClients, like gateway.Follower) (stop func(), _ error) {
 	like.Roster = client.NewRoster(cfg.Servers, nil)
 	follower := func(url string) (f gateway.Follower, err error) {
 		f = like
@@ -34,13 +58,13 @@ func followServers(ctx context.Context, cfg *Config, token func() string, like g
 			stop()
 			return nil, err
 		}
-		wg.Go(func() { f.Run(ctx) })
+		wg.Go(func() { clients.follow(ctx, f) })
 	}
 	followLearned := func(ctx context.Context, url string) {
 		for ctx.Err() == nil {
 			f, err := follower(url)
 			if err == nil {
-				f.Run(ctx)
+				clients.follow(ctx, f)
 				return
 			}
 			like.Log.LogAttrs(ctx, slog.LevelError, "a settlement server can't be followed", slog.String("server", url), slog.Any("error", err))

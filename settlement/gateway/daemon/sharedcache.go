@@ -1,7 +1,10 @@
 package daemon
 
 import (
+	"cmp"
 	"context"
+	"crypto/x509"
+	"encoding/pem"
 	"errors"
 	"log/slog"
 	"strings"
@@ -13,12 +16,14 @@ import (
 
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/api/joule/v1/joulev1connect"
-	"github.com/joulecloud/joule/settlement/client"
 )
 
 const (
 	// cacheWait bounds one call to a server. A user's handshake may be waiting.
 	cacheWait = 2 * time.Second
+	// cachePause is how long no entry is looked up after all servers have failed. autocert holds a
+	// lock for all handshakes during a lookup.
+	cachePause = 10 * time.Second
 	// challengeReads is how many challenges a gateway looks up in a second. Anybody can ask for one.
 	challengeReads = 10
 )
@@ -27,33 +32,32 @@ const (
 // certificates and any of them can answer a challenge. Its directory has a copy for when no server answers.
 type sharedCache struct {
 	dir        autocert.DirCache
-	servers    []joulev1connect.GatewayServiceClient
-	next       atomic.Uint64 // the server to ask first
+	prefix     string // of the shared names, which keeps different CAs' entries apart
+	servers    *serverClients
+	next       atomic.Uint64             // the server to ask first
+	failedAt   atomic.Pointer[time.Time] // of the last lookup that no server answered
 	challenges *rate.Limiter
 	log        *slog.Logger
 }
 
-func newSharedCache(cfg *Config, token func() string, log *slog.Logger) (*sharedCache, error) {
-	c := &sharedCache{dir: autocert.DirCache(cfg.ACME.Storage), challenges: rate.NewLimiter(challengeReads, challengeReads), log: log}
-	for _, url := range cfg.Servers {
-		api, err := client.DialGateway(url, cfg.CAFile, client.WithTokenFrom(token))
-		if err != nil {
-			return nil, err
-		}
-		c.servers = append(c.servers, api)
-	}
-	return c, nil
+func newSharedCache(cfg *ACMEConfig, servers *serverClients, log *slog.Logger) *sharedCache {
+	return &sharedCache{dir: autocert.DirCache(cfg.Storage), prefix: cmp.Or(cfg.Directory, autocert.DefaultACMEDirectory) + " ",
+		servers: servers, challenges: rate.NewLimiter(challengeReads, challengeReads), log: log}
 }
 
 type acmeCall = func(joulev1connect.GatewayServiceClient, context.Context, *joulev1.AcmeEntry) (*joulev1.AcmeEntry, error)
 
 // ask calls one server after the other until one answers, and stays with that one.
-func (c *sharedCache) ask(ctx context.Context, call acmeCall, entry *joulev1.AcmeEntry) (answer *joulev1.AcmeEntry, err error) {
+func (c *sharedCache) ask(ctx context.Context, call acmeCall, name string, data []byte) (answer *joulev1.AcmeEntry, err error) {
+	servers := c.servers.all()
+	if len(servers) == 0 {
+		return nil, errors.New("the gateway follows no server")
+	}
 	first := c.next.Load()
-	for i := range uint64(len(c.servers)) {
-		at := (first + i) % uint64(len(c.servers))
+	for i := range uint64(len(servers)) {
+		at := (first + i) % uint64(len(servers))
 		ctx, cancel := context.WithTimeout(ctx, cacheWait)
-		answer, err = call(c.servers[at], ctx, entry)
+		answer, err = call(servers[at], ctx, &joulev1.AcmeEntry{Name: c.prefix + name, Data: data})
 		cancel()
 		if err == nil {
 			c.next.Store(at)
@@ -67,24 +71,57 @@ func isChallenge(name string) bool {
 	return strings.HasSuffix(name, "+token") || strings.HasSuffix(name, "+http-01")
 }
 
-// Get implements autocert.Cache. It shares a certificate that only this gateway has.
+// leafOf returns an entry's first certificate, or nil.
+func leafOf(entry []byte) *x509.Certificate {
+	for block, rest := pem.Decode(entry); block != nil; block, rest = pem.Decode(rest) {
+		if block.Type == "CERTIFICATE" {
+			leaf, _ := x509.ParseCertificate(block.Bytes)
+			return leaf
+		}
+	}
+	return nil
+}
+
+// isDue reports whether autocert may renew a certificate, which it does in the last third of its life.
+func isDue(leaf *x509.Certificate) bool {
+	return leaf != nil && time.Until(leaf.NotAfter) <= leaf.NotAfter.Sub(leaf.NotBefore)/3
+}
+
+// Get implements autocert.Cache. It asks the servers only for challenges, and for what is missing or due for renewal.
 func (c *sharedCache) Get(ctx context.Context, name string) ([]byte, error) {
 	own, ownErr := c.dir.Get(ctx, name)
-	if isChallenge(name) && !c.challenges.Allow() {
+	if isChallenge(name) {
+		if !c.challenges.Allow() {
+			return own, ownErr
+		}
+		if shared := c.lookUp(ctx, name); len(shared) > 0 {
+			return shared, nil
+		}
 		return own, ownErr
 	}
-	shared, err := c.ask(ctx, joulev1connect.GatewayServiceClient.GetAcmeEntry, &joulev1.AcmeEntry{Name: name})
-	switch {
-	case err != nil:
-		return own, ownErr
-	case len(shared.Data) > 0 && isChallenge(name):
-		return shared.Data, nil
-	case len(shared.Data) > 0:
-		return shared.Data, c.dir.Put(ctx, name, shared.Data)
-	case ownErr == nil:
-		c.share(ctx, name, own)
+	ownLeaf := leafOf(own)
+	if ownErr == nil && !isDue(ownLeaf) {
+		return own, nil
 	}
-	return own, ownErr
+	shared := c.lookUp(ctx, name)
+	sharedLeaf := leafOf(shared)
+	isNewer := ownLeaf == nil || sharedLeaf != nil && sharedLeaf.NotAfter.After(ownLeaf.NotAfter)
+	if len(shared) == 0 || !isNewer {
+		return own, ownErr
+	}
+	return shared, c.dir.Put(ctx, name, shared)
+}
+
+// lookUp returns the servers' entry; nil if they have none or don't answer.
+func (c *sharedCache) lookUp(ctx context.Context, name string) []byte {
+	if at := c.failedAt.Load(); at != nil && time.Since(*at) < cachePause {
+		return nil
+	}
+	shared, err := c.ask(ctx, joulev1connect.GatewayServiceClient.GetAcmeEntry, name, nil)
+	if err != nil && ctx.Err() == nil {
+		c.failedAt.Store(new(time.Now()))
+	}
+	return shared.GetData()
 }
 
 // Put implements autocert.Cache.
@@ -100,7 +137,7 @@ func (c *sharedCache) Delete(ctx context.Context, name string) error {
 }
 
 func (c *sharedCache) share(ctx context.Context, name string, data []byte) {
-	_, err := c.ask(ctx, joulev1connect.GatewayServiceClient.PutAcmeEntry, &joulev1.AcmeEntry{Name: name, Data: data})
+	_, err := c.ask(ctx, joulev1connect.GatewayServiceClient.PutAcmeEntry, name, data)
 	if err != nil && !errors.Is(err, context.Canceled) {
 		c.log.WarnContext(ctx, "an ACME entry isn't shared with the other gateways", "name", name, "error", err)
 	}

@@ -1,17 +1,22 @@
 package daemon
 
 import (
+	"bytes"
 	"context"
+	"crypto/ed25519"
+	"crypto/rand"
 	"crypto/tls"
+	"crypto/x509"
+	"encoding/pem"
 	"errors"
 	"log/slog"
 	"net"
 	"net/http"
 	"sync"
+	"sync/atomic"
 	"testing"
-
-	"golang.org/x/crypto/acme/autocert"
-	"golang.org/x/time/rate"
+	"testing/synctest"
+	"time"
 
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/api/joule/v1/joulev1connect"
@@ -23,9 +28,15 @@ type entries struct {
 	joulev1connect.GatewayServiceClient
 	all  sync.Map
 	down bool
+	gets atomic.Int64
+}
+
+func clientsOf(apis ...joulev1connect.GatewayServiceClient) *serverClients {
+	return &serverClients{apis: apis}
 }
 
 func (e *entries) GetAcmeEntry(_ context.Context, r *joulev1.AcmeEntry) (*joulev1.AcmeEntry, error) {
+	e.gets.Add(1)
 	if e.down {
 		return nil, errors.New("unreachable")
 	}
@@ -60,8 +71,7 @@ func TestGatewaysShareCertificates(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		cache := &sharedCache{dir: autocert.DirCache(cfg.Storage), challenges: rate.NewLimiter(challengeReads, challengeReads), log: log,
-			servers: []joulev1connect.GatewayServiceClient{&entries{down: true}, server}}
+		cache := newSharedCache(cfg, clientsOf(&entries{down: true}, server), log)
 		a.manager.Cache, caches = cache, append(caches, cache)
 		s := gateway.NewServer(gateway.DefaultLimits(), http.NotFoundHandler(), slog.New(slog.DiscardHandler))
 		s.TLSConfig = usersTLS(&certificates{acme: a, awaitServices: func(context.Context) bool { return true }}, nil)
@@ -80,8 +90,51 @@ func TestGatewaysShareCertificates(t *testing.T) {
 	if serials[0] != serials[1] {
 		t.Errorf("the gateways have the certificates %v", serials)
 	}
-	alone := &sharedCache{dir: caches[1].dir, servers: []joulev1connect.GatewayServiceClient{&entries{down: true}}}
+	alone := &sharedCache{dir: caches[1].dir, servers: clientsOf(&entries{down: true})}
 	if _, err := alone.Get(t.Context(), "chat.example.com"); err != nil {
 		t.Errorf("without servers, the second gateway has no certificate: %v", err)
 	}
+}
+
+func TestTheServersAreAskedOnlyForNewerCertificates(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const day = 24 * time.Hour
+		public, key, _ := ed25519.GenerateKey(nil)
+		certificate := func(left time.Duration) []byte {
+			template := &x509.Certificate{NotBefore: time.Now().Add(left - 90*day), NotAfter: time.Now().Add(left)}
+			der, err := x509.CreateCertificate(rand.Reader, template, template, public, key)
+			if err != nil {
+				t.Fatal(err)
+			}
+			return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})
+		}
+		fresh, due, older := certificate(80*day), certificate(20*day), certificate(10*day)
+		server, log := &entries{}, slog.New(slog.DiscardHandler)
+		cacheFor := func(directory string) *sharedCache {
+			return newSharedCache(&ACMEConfig{Directory: directory, Storage: t.TempDir()}, clientsOf(server), log)
+		}
+		c := cacheFor("")
+		check := func(what string, own, shared, want []byte, wantGets int64) {
+			t.Helper()
+			err := errors.Join(c.dir.Put(t.Context(), "a.example", own), cacheFor("").Put(t.Context(), "a.example", shared),
+				cacheFor("https://staging.example/dir").Put(t.Context(), "a.example", certificate(89*day)))
+			if err != nil {
+				t.Fatal(err)
+			}
+			server.gets.Store(0)
+			got, err := c.Get(t.Context(), "a.example")
+			if err != nil || !bytes.Equal(got, want) || server.gets.Load() != wantGets {
+				t.Errorf("%s: right certificate %t, %d lookups, %v", what, bytes.Equal(got, want), server.gets.Load(), err)
+			}
+		}
+		check("fresh", fresh, due, fresh, 0)
+		check("renewed elsewhere", due, fresh, fresh, 1)
+		check("older elsewhere", due, older, due, 1)
+		server.down = true
+		check("servers down", due, fresh, due, 1)
+		server.down = false
+		check("just after a failure", due, fresh, due, 0)
+		time.Sleep(cachePause)
+		check("after the pause", due, fresh, fresh, 1)
+	})
 }

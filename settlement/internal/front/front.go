@@ -43,6 +43,8 @@ type Front struct {
 	Transport http.RoundTripper // to Nomad; adds no token
 	Log       *slog.Logger
 
+	AllTakeLocations func() bool // whether every server keeps jobs in their location
+
 	writers sync.Map   // namespace → chan struct{}: see request.takeTurn
 	parsing sync.Mutex // Nomad parses one job file at a time for us
 }

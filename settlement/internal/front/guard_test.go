@@ -4,6 +4,8 @@ import (
 	"testing"
 
 	"github.com/hashicorp/nomad/api"
+
+	"github.com/joulecloud/joule/settlement/nomad"
 )
 
 func TestChangesThatEndAGroup(t *testing.T) {
@@ -27,6 +29,16 @@ func TestChangesThatEndAGroup(t *testing.T) {
 	} {
 		if got := endsGroup(c.stored, c.next); got != c.want {
 			t.Errorf("%s: got %v, want %v", name, got, c.want)
+		}
+	}
+}
+
+func TestALocationNeedsUpgradedServers(t *testing.T) {
+	for _, upgraded := range []bool{false, true} {
+		f := &Front{AllTakeLocations: func() bool { return upgraded }}
+		anywhere, located := f.checkLocation(&api.Job{}), f.checkLocation(new(api.Job).SetMeta(nomad.CountryMeta, "DE"))
+		if anywhere != nil || (located == nil) != upgraded {
+			t.Errorf("upgraded %t: got %v and %v", upgraded, anywhere, located)
 		}
 	}
 }

@@ -34,8 +34,8 @@ func (r *request) admit(job *api.Job, write api.WriteRequest) error {
 	if _, err := nomad.PriceCapOf(job); err != nil {
 		return &admission.Refusal{Field: "job", Why: err.Error()}
 	}
-	if _, err := nomad.LocationOf(job.Meta); err != nil {
-		return &admission.Refusal{Field: "job", Why: err.Error()}
+	if err := r.checkLocation(job); err != nil {
+		return err
 	}
 	if job.Namespace != nil {
 		if err := r.checkNamespace(*job.Namespace); err != nil {
@@ -56,6 +56,17 @@ func (r *request) admit(job *api.Job, write api.WriteRequest) error {
 		return err
 	}
 	return quotaErr
+}
+
+// checkLocation refuses a location that is invalid, or that an older server would ignore as leader.
+func (f *Front) checkLocation(job *api.Job) error {
+	if _, err := nomad.LocationOf(job.Meta); err != nil {
+		return &admission.Refusal{Field: "job", Why: err.Error()}
+	}
+	if nomad.IsLocated(job) && !f.AllTakeLocations() {
+		return refuse(http.StatusServiceUnavailable, "the operator must upgrade all settlement servers before --near and --country work")
+	}
+	return nil
 }
 
 func lacksFunds(err error) bool {

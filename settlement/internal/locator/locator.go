@@ -128,10 +128,11 @@ func (l *Locator) finish(ctx context.Context, state *hostState, host *ledger.Hos
 	if !refutes && !isOld && slices.Equal(record.RoundTrips, at.RoundTrips) {
 		return nil
 	}
-	if err := l.submit(ctx, record); err != nil || !refutes {
+	res, err := l.node.Submit(ctx, ledger.Envelope{Key: rand.Text(), Command: record})
+	if err != nil {
 		return err
 	}
-	return l.submit(ctx, &ledger.RecordFault{Host: host.Name, Weight: ledger.WholeFault, Why: "it isn't in " + at.Country + " as declared: " + record.Refutes.Why})
+	return res.Err()
 }
 
 // proved returns the round trip that a gateway has signed for the host, or missed.
@@ -158,12 +159,4 @@ func refutation(at *ledger.Location, g Gateway, roundTrip time.Duration) string 
 	}
 	const precision = 100 * time.Microsecond
 	return fmt.Sprintf("it answered gateway %s in %s, and light needs %s from there", g.Name, roundTrip.Round(precision), least.Round(precision))
-}
-
-func (l *Locator) submit(ctx context.Context, cmd ledger.Command) error {
-	res, err := l.node.Submit(ctx, ledger.Envelope{Key: rand.Text(), Command: cmd})
-	if err != nil {
-		return err
-	}
-	return res.Err()
 }

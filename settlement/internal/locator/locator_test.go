@@ -159,8 +159,8 @@ func TestH6_AShortRoundTripRefutesACountry(t *testing.T) {
 			r.Errorf("got %+v", r.ledger.Location(r.host.ID))
 		}
 		r.round(20 * ms)
-		if record, _ := r.ledger.HostRecord(r.host.ID); record.Faults != ledger.WholeFault {
-			r.Errorf("want one fault, got %+v", record)
+		if record, _ := r.ledger.HostRecord(r.host.ID); record.Faults != 0 { // the gateway's coordinates may be wrong
+			r.Errorf("want no fault, got %+v", record)
 		}
 	})
 }

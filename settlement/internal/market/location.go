@@ -8,6 +8,7 @@ import (
 
 	"github.com/hashicorp/nomad/api"
 
+	"github.com/joulecloud/joule/settlement/internal/admission"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/nomad"
 )
@@ -58,6 +59,17 @@ func (m *Market) confine(g *groupState, nodes []*nomad.Node) (*Ranking, error) {
 	slices.Sort(hosts)
 	setShortlist(g.group, &nomad.Shortlist{Hosts: slices.Compact(hosts), Located: true, Capped: len(ranking.AboveCap) > 0})
 	return ranking, nil
+}
+
+// checkConfined refuses a group whose list is empty and is never renewed, since it would wait for ever.
+func checkConfined(job *api.Job, group *api.TaskGroup, how method) error {
+	isRenewed := how == byShortlist || nomad.StartsLocatedRuns(job) && isSteered(group)
+	list := nomad.ShortlistOf(group)
+	if isRenewed || list == nil || len(list.Hosts) > 0 || countOf(group) == 0 {
+		return nil
+	}
+	return &admission.Refusal{Field: fmt.Sprintf("group %.64q", *group.Name),
+		Why: "no host in its location can run it, and this kind of job gets no hosts that come later: `joule market` shows the gateways and their hosts"}
 }
 
 // reconfine renews the list of a periodic or parameterized job once it has less than half of the hosts

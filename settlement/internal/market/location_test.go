@@ -63,6 +63,10 @@ func TestEveryKindOfJobStaysInItsLocation(t *testing.T) {
 			if s := nomad.ShortlistOf(g.group); err != nil || s == nil || !s.Located || strings.Join(s.Hosts, " ") != tc.want {
 				t.Errorf("%+v by method %d: got %+v, %v", tc, how, s, err)
 			}
+			waitsForEver := tc.want == "" && how != byShortlist
+			if err := checkConfined(job, g.group, how); (err != nil) != waitsForEver {
+				t.Errorf("%+v by method %d: got the refusal %v", tc, how, err)
+			}
 		}
 	}
 }

@@ -152,6 +152,9 @@ func (m *Market) place(ctx context.Context, job *api.Job, exists bool) error {
 		if err := m.placeGroup(g, how, nodes, moves || change.Place > 0); err != nil {
 			return err
 		}
+		if err := checkConfined(job, group, how); err != nil {
+			return err
+		}
 	}
 	return nil
 }
