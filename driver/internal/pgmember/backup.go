@@ -106,6 +106,9 @@ func backUp(ctx context.Context) error {
 	if err := createStanza(ctx); err != nil { // which would fail beside a backup
 		return err
 	}
+	if !exists(backupFile) { // pgBackRest reads the timeline from the last checkpoint, which may be from before the promotion
+		checkpoint(ctx)
+	}
 	began := time.Now()
 	found, err := inventory(ctx, bucket())
 	if err != nil {
