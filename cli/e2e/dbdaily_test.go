@@ -134,7 +134,8 @@ func (c *customer) replacesAStandbyWithoutFreeConnections() {
 	}
 	eventually(c.T, time.Minute, "refused client", probe)
 
-	old := regexp.MustCompile(`L\d+ +(h\d) [^\n]* synchronous standby`).FindStringSubmatch(c.types(0, "", "db", "status", "pg"))[1]
+	const standby = `L\d+ +(h\d) [^\n]* synchronous standby`
+	old := regexp.MustCompile(standby).FindStringSubmatch(c.soonSees(standby, "db", "status", "pg"))[1]
 	succeed(c.T, c.host(old).PowerOff())
 	c.soonSees(`L\d+ +h[^`+old[1:]+`] [^\n]* synchronous standby`, "db", "status", "pg")
 	eventually(c.T, time.Minute, "refused client", probe)

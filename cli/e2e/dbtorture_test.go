@@ -86,11 +86,11 @@ func (r *torture) status() (status torturedStatus) {
 	return status
 }
 
-// awaitSaved waits until the status says that the bucket is as close behind as promised.
+// awaitSaved waits until the status says that the bucket has caught up, but for the segment that is being written.
 func (r *torture) awaitSaved() {
 	eventually(r.T, 3*time.Minute, "current archive", func() error {
 		unsaved := time.Duration(r.status().Unsaved) * time.Second
-		if unsaved == 0 || unsaved > dbstatus.LossMax {
+		if unsaved == 0 || unsaved > 5*time.Second {
 			return fmt.Errorf("%v of commits are at risk", unsaved)
 		}
 		return nil
@@ -206,11 +206,13 @@ func (r *torture) cutTheBucketOff() {
 	}
 	r.soonSees("WAL isn't reaching the bucket.*403", "db", "status", tortured)
 
-	wrongKey := r.command("db", "backup", tortured)
+	const bucket = "https://s3.bucket.internal/backups"
+	r.types(1, "to replace the bucket's key.*403", "db", "backup", tortured) // a key in the environment isn't enough
+	wrongKey := r.command("db", "backup", tortured, "--bucket", bucket)
 	wrongKey.Env = append(slices.Clone(r.env), "AWS_ACCESS_KEY_ID=wrong")
 	_, err = outcomeIs(wrongKey, 1, "the new key wasn't kept.*403")
 	succeed(r.T, err)
-	r.step(0, "has the new key", "db", "backup", tortured)
+	r.step(0, "has the new key", "db", "backup", tortured, "--bucket", bucket)
 	r.awaitSaved()
 }
 
@@ -231,11 +233,11 @@ func (r *torture) checkNoCopyWasStopped() {
 	}
 }
 
-// loseAllCopies cuts the power of both hosts after another load, as soon as the status promises a loss of 10 s at most.
+// loseAllCopies cuts the power of both hosts after another load, as soon as the archive has caught up.
 func (r *torture) loseAllCopies() {
 	r.sql(tortured, "create table second_load (like loaded); "+fillSQL("second_load", 40))
-	r.awaitSaved()
 	copies := r.status().Copies
+	r.awaitSaved()
 	lostAt := time.Now()
 	for _, member := range copies {
 		succeed(r.T, r.host(member.Host).PowerOff())

@@ -43,6 +43,10 @@ type silence struct {
 // Hear records the answer to a question that was asked after the last action.
 func (m *Member) Hear(f Facts, a Answer) {
 	m.answer = &a
+	m.unreadable++
+	if a.Outcome != BucketUnreadable {
+		m.unreadable = 0
+	}
 	switch {
 	case a.Outcome != Unreachable || a.Archive == "":
 		m.silence = nil
@@ -86,7 +90,7 @@ func (m *Member) explainSilence(f Facts) {
 		m.say(dbstatus.Standby, "standby, can take over; the primary doesn't answer")
 	case f.Memo.Lineage == "":
 		m.say(dbstatus.Joining, "waiting for the first primary")
-	case m.answer.Outcome == BucketUnreadable:
+	case m.unreadable > failuresQuiet:
 		m.say(dbstatus.Failed, "no primary, and the bucket can't be read: %s", m.answer.Error)
 	case m.silence != nil:
 		m.say(dbstatus.Behind, "no primary: the backup is restored unless one returns within %d s", m.RestoreAfterMs/1000)

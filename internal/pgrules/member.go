@@ -109,7 +109,7 @@ const (
 	missesListed   = 20
 	missesRewound  = 60 // a rewound copy opens only after it has streamed, and the WAL that it needs may be gone
 
-	failuresQuiet = 2 // failed clones or starts in a row that raise no alert
+	failuresQuiet = 2 // failures in a row that raise no alert
 )
 
 // Member is the state machine of a member until it becomes the primary.
@@ -124,6 +124,8 @@ type Member struct {
 	answer  *Answer  // the latest since the last action
 	silence *silence // nil: there is a primary, or no backup to restore
 	lag     string   // why this copy can't take over
+
+	unreadable int // answers in a row without a readable bucket
 
 	misses   int
 	missedAt int64 // the replayed position during those misses

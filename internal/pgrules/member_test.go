@@ -65,6 +65,7 @@ func TestMemberDecides(t *testing.T) {
 		"a growing archive shows a primary":   {edits{withoutData, withSlot}, append(repeat(goneToBucket, 60), Answer{Outcome: Unreachable, Archive: "segment 8"}), Wait, false, ""},
 		"so does a refused password":          {edits{withoutData, withSlot}, append(repeat(goneToBucket, 61), Answer{Outcome: WrongPassword}), Wait, false, "replication password"},
 		"an unreadable bucket is no silence":  {edits{withoutData, withSlot}, repeat(Answer{Outcome: BucketUnreadable, Error: "403"}, 99), Wait, false, "can't be read: 403"},
+		"but no alert after one error":        {edits{withoutData}, []Answer{{Outcome: BucketUnreadable}}, Wait, false, "can't take over"},
 		"a listed copy never restores":        {edits{withSlot}, repeat(goneToBucket, 99), Promote, true, ""},
 		"a connected standby catches up":      {edits{unlisted}, repeat(connected, 99), Wait, false, "last seen 5 KiB behind"},
 		"one that can't connect is rewound":   {edits{unlisted}, repeat(disconnected, 6), Rewind, false, ""},

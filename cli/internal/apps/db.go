@@ -282,7 +282,7 @@ func backUpToItsBucket(in *frame.Invocation, d *postgres.Database) error {
 	if namesAnother || in.CLI.IsSet("image") {
 		return frame.Failf(frame.ExitConflict, "", "--bucket, --image: %s has the bucket %s already", d.Name, d.Bucket())
 	}
-	if namesIt && env("AWS_ACCESS_KEY_ID") != "" {
+	if namesIt && typesBucket(in) && env("AWS_ACCESS_KEY_ID") != "" {
 		key, err := readDatabaseKey(d)
 		if err != nil {
 			return err
@@ -300,6 +300,14 @@ func backUpToItsBucket(in *frame.Invocation, d *postgres.Database) error {
 		return err
 	}
 	return databaseDone(in, d, "is backed up")
+}
+
+var bucketArgument = regexp.MustCompile(`^--?bucket(=|$)`)
+
+// typesBucket reports whether --bucket is on the command line. JOULE_BUCKET alone must not send a key to the hosts.
+func typesBucket(in *frame.Invocation) bool {
+	parent := in.CLI.Lineage()[1]
+	return slices.ContainsFunc(parent.Args().Slice(), bucketArgument.MatchString)
 }
 
 // checkChange refuses to replace the job of a database that is stopped, or that was edited by hand.

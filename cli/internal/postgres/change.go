@@ -90,7 +90,7 @@ func (d *Database) checkDataFits(ctx context.Context) error {
 		return nil
 	}
 	return fail(refusal.ExitConflict, fmt.Sprintf("`joule db scale %s --disk %d` gives it enough", d.Name, 2*data/pgrules.MiB),
-		"nothing was changed: %s has %d MiB of data, and a disk of %d MiB refuses writes above %d MiB", d.Name, data/pgrules.MiB, diskMiB(d.Settings), most/pgrules.MiB)
+		"nothing was changed: %s has %d MiB of data, which leaves too little room: a disk of %d MiB refuses writes above %d MiB", d.Name, data/pgrules.MiB, diskMiB(d.Settings), most/pgrules.MiB)
 }
 
 // runsScripts reports whether the database has the job of release bbded222, with shell scripts for a supervisor.

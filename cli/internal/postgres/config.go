@@ -27,14 +27,18 @@ func (d *Database) Config() (pgrules.Settings, error) {
 func (d *Database) Configure(ctx context.Context, config pgrules.Settings, changed []string) error {
 	before := d.Items["config"]
 	d.Items["config"] = encode(config)
-	if _, err := d.Primary(ctx); err != nil && !d.runsScripts() {
+	_, all, err := d.Members()
+	if err != nil {
+		return err
+	}
+	if !d.runsScripts() && all.Primary() == nil && (d.Confirmed || !d.HasTasks()) {
 		d.Say(d.Name + " has no primary, so its copies will check the settings when they start")
 		return d.save(ctx)
 	}
 	if err := d.checkSupervised(ctx); err != nil {
 		return err
 	}
-	err := d.Run(ctx, d.Items["config"], "check-settings")
+	err = d.Run(ctx, d.Items["config"], "check-settings")
 	if refused, ok := errors.AsType[*commandFailure](err); ok {
 		return fail(refusal.ExitInvalid, "", "nothing was changed: %s", refused.messages)
 	}
@@ -49,7 +53,7 @@ func (d *Database) Configure(ctx context.Context, config pgrules.Settings, chang
 	if len(static) > 0 && !d.Confirmed {
 		return fail(refusal.ExitConflict, "add --yes to restart it", "nothing was changed: %s needs a restart, which ends every connection", strings.Join(static, ", "))
 	}
-	all, err := d.publish(ctx)
+	all, err = d.publish(ctx)
 	for _, m := range all {
 		if m.Fault == dbstatus.FaultSettings {
 			d.Items["config"] = before
@@ -71,13 +75,18 @@ func (d *Database) HasKey(key map[string]string) bool {
 func (d *Database) ReplaceKey(ctx context.Context, key map[string]string) error {
 	before := maps.Clone(d.Items)
 	maps.Copy(d.Items, key)
-	if !d.HasTasks() {
-		return d.save(ctx)
-	}
-	if _, err := d.publish(ctx); err != nil {
+	_, all, err := d.Members()
+	if err != nil {
 		return err
 	}
-	err := d.Run(ctx, "", "backup")
+	if all.Primary() == nil { // a restore may be waiting for the key
+		d.Say(d.Name + " has no primary, so the new key is stored without a test")
+		return d.save(ctx)
+	}
+	_, err = d.publish(ctx)
+	if err == nil {
+		err = d.Run(ctx, "", "backup")
+	}
 	if err == nil {
 		return nil
 	}

@@ -86,11 +86,11 @@ func ask(ctx context.Context, db *session) answer {
 	a.Version, a.Flushed, a.archived = int(number(rows[0][0])), number(rows[0][1]), rows[0][2]
 	a.Connected, a.gap = rows[1][0] == "t", strings.TrimSpace(rows[1][1])
 	oldest, waitsSince := rows[1][2], moment(rows[1][3])
-	if waitsSince.IsZero() {
+	if oldest == "" {
 		return a
 	}
 	a.archived = min(a.archived, oldest)
-	if a.gap == "" && !couldArchive(oldest) { // this copy is newer than that segment
+	if a.gap == "" && !waitsSince.IsZero() && !couldArchive(oldest) { // this copy is newer than that segment
 		a.gap = timestamp(waitsSince.Add(-archiveTimeout))
 	}
 	return a

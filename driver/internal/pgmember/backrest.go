@@ -74,7 +74,7 @@ func runTool(ctx context.Context, args []string) error {
 
 // createStanza sets the bucket up, once for each start of the task.
 func createStanza(ctx context.Context) error {
-	unlock, err := lock("stanza")
+	unlock, err := lock(ctx, "stanza")
 	if err != nil {
 		return err
 	}

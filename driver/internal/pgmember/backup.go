@@ -26,24 +26,34 @@ const (
 // keepBackups makes backups on the primary, and rehearses a restore on its first standby, until ctx ends.
 func (s *supervisor) keepBackups(ctx context.Context) {
 	nextRehearsal := time.Now().Add(rehearsalPoll)
+	var schedule backupSchedule
 	for bucket() != "" && machine.Sleep(ctx, time.Second) {
 		if exists(primaryFile) {
 			s.status.fault(dbstatus.FaultRehearsal, "", "")
-			backUpIfDue(ctx)
+			schedule.backUpIfDue(ctx)
 		} else if time.Now().After(nextRehearsal) {
 			nextRehearsal = time.Now().Add(s.rehearseIfDue(ctx))
 		}
 	}
 }
 
-func backUpIfDue(ctx context.Context) {
+// backupSchedule counts the backups that have failed in a row.
+type backupSchedule struct{ failures int }
+
+func (b *backupSchedule) backUpIfDue(ctx context.Context) {
 	archiveWorks := exists(stanzaFile) && !exists(pushErrorFile)
 	due := time.Since(moment(read(backupFile))) > backupEvery || exists(backupErrorFile)
 	if !exists(gapFile) && (!archiveWorks || !due) { // after a drop, there may be no WAL that would show that it works again
 		return
 	}
 	err := backUp(ctx)
-	if err == nil || serverStatus(dataDir) != "ready" { // a restart is no fault of the backups
+	if err == nil || ctx.Err() != nil {
+		b.failures = 0
+		return
+	}
+	b.failures++
+	if b.failures == 1 { // a restart or a backlog of WAL can make one fail
+		log.Print("the backup failed, and is repeated: ", err)
 		return
 	}
 	log.Print("the backup failed: ", errors.Join(err, write(backupErrorFile, err.Error())))
@@ -65,7 +75,7 @@ func (s *supervisor) rehearseIfDue(ctx context.Context) time.Duration {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	go func() {
-		_ = awaitPromotion(ctx, time.Second) // it only ends with ctx
+		_ = awaitPromotion(ctx, time.Second) // it fails only when ctx ends
 		cancel()
 	}()
 	cmd := command(ctx, program, "rehearse")
@@ -74,7 +84,10 @@ func (s *supervisor) rehearseIfDue(ctx context.Context) time.Duration {
 		_ = syscall.Setpriority(syscall.PRIO_PROCESS, cmd.Process.Pid, 10) // it may have ended
 		err = wait()
 	}
-	if err == nil || ctx.Err() != nil {
+	if ctx.Err() != nil { // it may have been killed before it had cleaned up
+		err = os.RemoveAll(rehearsalDir)
+	}
+	if err == nil {
 		return rehearsalPoll
 	}
 	log.Print("the rehearsal of a restore failed: ", err)
@@ -83,27 +96,32 @@ func (s *supervisor) rehearseIfDue(ctx context.Context) time.Duration {
 }
 
 // lock waits until no other process of the task holds the lock with that name.
-func lock(name string) (unlock func(), _ error) {
+func lock(ctx context.Context, name string) (unlock func(), _ error) {
 	file, err := os.Create(runDir + "/" + name + ".lock")
 	if err != nil {
 		return nil, err
 	}
 	unlock = func() { _ = file.Close() } // nothing was written
-	if err := syscall.Flock(int(file.Fd()), syscall.LOCK_EX); err != nil {
-		unlock()
-		return nil, err
+	for {
+		err := syscall.Flock(int(file.Fd()), syscall.LOCK_EX|syscall.LOCK_NB)
+		if err == nil {
+			return unlock, nil
+		}
+		if !errors.Is(err, syscall.EWOULDBLOCK) || !machine.Sleep(ctx, 100*time.Millisecond) {
+			unlock()
+			return nil, errors.Join(err, ctx.Err())
+		}
 	}
-	return unlock, nil
 }
 
 // backUp makes a full backup every week, and otherwise one of what has changed.
 func backUp(ctx context.Context) error {
-	unlock, err := lock("backup")
+	unlock, err := lock(ctx, "backup")
 	if err != nil {
 		return err
 	}
 	defer unlock()
-	if err := createStanza(ctx); err != nil { // which would fail beside a backup
+	if err := createStanza(ctx); err != nil { // first, since that fails while a backup runs
 		return err
 	}
 	if !exists(backupFile) { // pgBackRest reads the timeline from the last checkpoint, which may be from before the promotion

@@ -96,19 +96,14 @@ func (c *config) takeSettings(ctx context.Context, text string) error {
 	return nil
 }
 
-// dropSettings returns to the defaults after a failed start, and reports whether the customer's settings were in use.
-func (c *config) dropSettings(cause error) bool {
+// dropSettings returns to the defaults, until the customer's settings change.
+func (c *config) dropSettings() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if len(c.settings) == 0 {
-		return false
-	}
 	c.settings = nil
-	c.status.fault(dbstatus.FaultSettings, "it couldn't start with its settings, and ignores them", cause.Error())
-	return true
 }
 
-// checkAgain gives the customer's settings another chance, with other data.
+// checkAgain undoes dropSettings.
 func (c *config) checkAgain() {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -84,7 +84,10 @@ func (p *primary) promote(ctx context.Context, facts pgrules.Facts) error {
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(p.setPassword(ctx), os.Mkdir(filepath.Join(dataDir, alterSystemBlocker), 0o700)); err != nil {
+	if !facts.Listed() { // its data may have another password. Otherwise, clients needn't wait for this
+		err = p.setPassword(ctx)
+	}
+	if err := errors.Join(err, os.Mkdir(filepath.Join(dataDir, alterSystemBlocker), 0o700)); err != nil {
 		return err
 	}
 	if err := write(primaryFile, timeline); err != nil { // clients are let in from here on

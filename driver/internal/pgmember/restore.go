@@ -120,7 +120,7 @@ var errNoRoom = errors.New("the host has no room for a second copy")
 
 // rehearse restores the backup beside this copy, and reads every table.
 func rehearse(ctx context.Context) (err error) {
-	unlock, err := lock("rehearsal")
+	unlock, err := lock(ctx, "rehearsal")
 	if err != nil {
 		return err
 	}

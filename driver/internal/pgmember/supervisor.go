@@ -37,9 +37,10 @@ type supervisor struct {
 	db      *session
 	actedAt time.Time // when the last action ended
 
-	startVersion  int  // of the configuration with which the server has started
-	configVersion int  // that the server was last compared with
-	outdated      bool // it needs a restart for that version
+	startErrors   []error // since the rules last heard of a start
+	startVersion  int     // of the configuration with which the server has started
+	configVersion int     // that the server was last compared with
+	outdated      bool    // it needs a restart for that version
 }
 
 // supervise runs the member until ctx ends, or until it fails. The task's restart then frees the slot.
@@ -168,15 +169,13 @@ func (s *supervisor) observe(ctx context.Context) (pgrules.Facts, error) {
 	case s.server == nil:
 		return f, nil
 	case !s.isOpen && s.server.hasEnded():
-		if !s.config.dropSettings(s.server.err) {
-			s.rules.Failed(f, pgrules.Start, s.server.err.Error())
-		}
+		s.startFailed(f)
 		return f, s.stopServer()
 	case !s.isOpen && !s.server.isOpen():
 		f.Server = pgrules.Starting
 		return f, nil
 	case !s.isOpen:
-		s.rules.Done(pgrules.Start)
+		s.startSucceeded()
 		s.isOpen = true
 		s.actedAt = time.Now()
 	}
@@ -188,6 +187,31 @@ func (s *supervisor) observe(ctx context.Context) (pgrules.Facts, error) {
 	f.Received, f.Replayed, f.Streaming = number(rows[0][0]), number(rows[0][1]), rows[0][2] == "t"
 	f.Outdated, err = s.needsRestart(ctx)
 	return f, err
+}
+
+// startsWithSettings is how often a start is tried with the customer's settings before it is tried without them.
+const startsWithSettings = 2
+
+// startFailed finds out whether the customer's settings are the cause, before the rules learn of the failure.
+func (s *supervisor) startFailed(f pgrules.Facts) {
+	s.startErrors = append(s.startErrors, s.server.err)
+	if item("config") != "" && len(s.startErrors) <= startsWithSettings {
+		if len(s.startErrors) == startsWithSettings {
+			s.config.dropSettings()
+		}
+		return
+	}
+	s.rules.Failed(f, pgrules.Start, s.server.err.Error())
+	s.startErrors = nil
+	s.config.checkAgain()
+}
+
+func (s *supervisor) startSucceeded() {
+	if len(s.startErrors) == startsWithSettings {
+		s.status.fault(dbstatus.FaultSettings, "it couldn't start with its settings, and ignores them", s.startErrors[0].Error())
+	}
+	s.startErrors = nil
+	s.rules.Done(pgrules.Start)
 }
 
 // needsRestart reports whether the configuration has a change that the server can't load while it runs.
@@ -258,9 +282,6 @@ func (s *supervisor) act(ctx context.Context, facts pgrules.Facts, action pgrule
 		return ctx.Err()
 	case err == nil:
 		s.rules.Done(action)
-		if action != pgrules.Stop {
-			s.config.checkAgain()
-		}
 	case action == pgrules.Clone || action == pgrules.Rewind:
 		facts.UptimeMs = time.Since(s.began).Milliseconds()
 		s.rules.Failed(facts, action, err.Error())
