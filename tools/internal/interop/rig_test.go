@@ -39,6 +39,8 @@ const (
 
 // rig is a real gateway and relay, with stand-ins for a settlement server and hostd.
 type rig struct {
+	joulev1connect.UnimplementedGatewayServiceHandler
+
 	t     *testing.T
 	dir   string
 	joule string
