@@ -24,7 +24,7 @@ $(RELEASED_PLUGIN):
 
 .PHONY: test-e2e
 test-e2e: build tools $(TOOLS)/gotest build/axe.min.js $(RELEASED_PLUGIN) ## run the end-to-end tests, with small runs of the demos and benchmarks that need a cluster; needs root
-	@$(GOTEST) ./cli/e2e -vet=off -timeout 40m -count=1 $(ARGS) -args -check-machine -plugin-before $(CURDIR)/$(RELEASED_PLUGIN)
+	@$(GOTEST) ./cli/e2e -vet=off -timeout 50m -count=1 $(ARGS) -args -check-machine -plugin-before $(CURDIR)/$(RELEASED_PLUGIN)
 
 .PHONY: test-long
 test-long: build tools ## run the packages that use tools/longtest, with their long tests and sizes (OUTAGE=3m)

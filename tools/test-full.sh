@@ -62,7 +62,7 @@ background=$!
 trap 'kill -- -$background 2>/dev/null' EXIT
 
 step '7 minutes' test-packages
-step '28 minutes' test-e2e
+step '36 minutes' test-e2e
 
 printf '\n== waiting for the steps in the background\n'
 wait $background || status=1
