@@ -15,6 +15,7 @@ import (
 	"net"
 	"os"
 	"sync"
+	"syscall"
 )
 
 const (
@@ -47,13 +48,9 @@ func Reserve() (string, error) {
 			continue // another process has it
 		}
 		addr := fmt.Sprintf("127.0.0.1:%d", port)
-		ln, err := net.Listen("tcp", addr)
-		if err != nil {
+		if err := probe(addr); err != nil {
 			held.Close()
 			continue
-		}
-		if err := ln.Close(); err != nil {
-			return "", err
 		}
 		mu.Lock()
 		reservations = append(reservations, held)
@@ -61,6 +58,18 @@ func Reserve() (string, error) {
 		return addr, nil
 	}
 	return "", errors.New("no free port of 127.0.0.1 between 10000 and 19999")
+}
+
+// probe listens on addr and closes it again. It blocks forks meanwhile: a child
+// would inherit the listener and keep the address in use until its exec.
+func probe(addr string) error {
+	syscall.ForkLock.RLock()
+	defer syscall.ForkLock.RUnlock()
+	ln, err := net.Listen("tcp", addr)
+	if err != nil {
+		return err
+	}
+	return ln.Close()
 }
 
 // ports is a range, both ends in it.

@@ -90,3 +90,31 @@ func TestReserveGivesEachAddressOnce(t *testing.T) {
 		t.Errorf("got %d addresses, want 1000", len(seen))
 	}
 }
+
+func TestReservedAddressIsFreeWhileTheProcessForks(t *testing.T) {
+	var forks sync.WaitGroup
+	t.Cleanup(forks.Wait)
+	for range 3 {
+		forks.Go(func() {
+			for t.Context().Err() == nil {
+				if err := exec.Command("true").Run(); err != nil {
+					t.Error(err)
+					return
+				}
+			}
+		})
+	}
+	for range 300 {
+		addr, err := Reserve()
+		if err != nil {
+			t.Fatal(err)
+		}
+		ln, err := net.Listen("tcp", addr)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := ln.Close(); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
