@@ -141,6 +141,7 @@ func TestServersAreAddedAndRemoved(t *testing.T) {
 	c := newCluster(t, nil)
 	leader := c.nodes[c.leader()]
 	cfg := testConfig(t, "s4", t.TempDir())
+	cfg.BindAddr = reserveAddr(t)
 	cfg.Bootstrap = nil
 	cfg.HeartbeatTimeout, cfg.ElectionTimeout, cfg.LeaderLeaseTimeout = 300*time.Millisecond, 300*time.Millisecond, 200*time.Millisecond
 	sm := &list{}

@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/joulecloud/joule/settlement/loopback"
 )
 
 // list is a StateMachine that keeps every entry in order.
@@ -150,6 +152,17 @@ func mustPropose(tb testing.TB, s *Store, data string) uint64 {
 	return index
 }
 
+// reserveAddr returns an address for a member of a cluster. No other test gets
+// it while the member is stopped and its peers still dial it.
+func reserveAddr(tb testing.TB) string {
+	tb.Helper()
+	addr, err := loopback.Reserve()
+	if err != nil {
+		tb.Fatal(err)
+	}
+	return addr
+}
+
 // cluster is three servers in one process over loopback TCP.
 type cluster struct {
 	tb    testing.TB
@@ -165,7 +178,7 @@ func newCluster(tb testing.TB, conf func(*Config)) *cluster {
 	c := &cluster{tb: tb, dir: tb.TempDir(), conf: conf, sms: make([]*list, 3), nodes: make([]*Store, 3)}
 	var listeners []net.Listener
 	for i := range 3 {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
+		l, err := net.Listen("tcp", reserveAddr(tb))
 		if err != nil {
 			tb.Fatal(err)
 		}

@@ -25,6 +25,7 @@ func TestVoteOfOneThatMissedAChange(t *testing.T) {
 			c.converge(c.propose("start"))
 
 			cfg := testConfig(t, "s4", t.TempDir())
+			cfg.BindAddr = reserveAddr(t)
 			cfg.Bootstrap = nil
 			cfg.HeartbeatTimeout, cfg.ElectionTimeout, cfg.LeaderLeaseTimeout = 300*time.Millisecond, 300*time.Millisecond, 200*time.Millisecond
 			sm := &list{}

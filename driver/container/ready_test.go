@@ -16,6 +16,7 @@ import (
 	"github.com/joulecloud/joule/driver/container/nettest"
 	"github.com/joulecloud/joule/driver/hostapi"
 	"github.com/joulecloud/joule/driver/oci"
+	"github.com/joulecloud/joule/settlement/loopback"
 	"github.com/joulecloud/joule/tools/testneeds"
 )
 
@@ -51,23 +52,22 @@ func serve(t *testing.T, listen func() (net.Listener, error)) string {
 	return "http://" + l.Addr().String()
 }
 
-func loopback() (net.Listener, error) { return net.Listen("tcp", "127.0.0.1:0") }
+func listenLocal() (net.Listener, error) { return net.Listen("tcp", "127.0.0.1:0") }
 
 func TestReadyHTTP(t *testing.T) {
 	testneeds.Root(t)
-	base, self := serve(t, loopback), self(t)
-	closed, err := loopback()
+	base, self := serve(t, listenLocal), self(t)
+	closed, err := loopback.Reserve()
 	if err != nil {
 		t.Fatal(err)
 	}
-	_ = closed.Close()
 	for address, want := range map[string]string{
 		base + "/ok": "",
 		strings.Replace(base, "127.0.0.1", "localhost", 1) + "/ok": "",
-		base + "/busy": "it answered 503 Service Unavailable",
-		base + "/away": "it answered 302 Found",
-		base + "/slow": "no answer within 1s",
-		"http://" + closed.Addr().String() + "/ok": "connection refused",
+		base + "/busy":             "it answered 503 Service Unavailable",
+		base + "/away":             "it answered 302 Found",
+		base + "/slow":             "no answer within 1s",
+		"http://" + closed + "/ok": "connection refused",
 	} {
 		got := ""
 		if err := probeHTTPAs(t.Context(), address, nil, self); err != nil {
@@ -95,7 +95,7 @@ func TestReadyHTTPInTheTasksNetwork(t *testing.T) {
 		if err := exec.Command("ip", "link", "set", "lo", "up").Run(); err != nil {
 			return err
 		}
-		l, err = loopback()
+		l, err = listenLocal()
 		return err
 	}); err != nil {
 		t.Fatal(err)

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"io"
 	"log"
+	"net"
+	"net/http"
 	"net/http/httptest"
 	"os"
 	"os/exec"
@@ -28,6 +30,7 @@ import (
 	"github.com/joulecloud/joule/driver/hostapi"
 	"github.com/joulecloud/joule/driver/image"
 	"github.com/joulecloud/joule/driver/shim"
+	"github.com/joulecloud/joule/settlement/loopback"
 )
 
 // imageRig is a real hostd that gets images from a registry of the test's own.
@@ -40,11 +43,20 @@ type imageRig struct {
 
 func newImageRig(t *testing.T, extra string) *imageRig {
 	t.Helper()
-	srv := httptest.NewServer(registry.New(registry.Logger(log.New(io.Discard, "", 0))))
+	addr, err := loopback.Reserve() // some tests close the registry and pull again
+	if err != nil {
+		t.Fatal(err)
+	}
+	ln, err := net.Listen("tcp", addr)
+	if err != nil {
+		t.Fatal(err)
+	}
+	handler := registry.New(registry.Logger(log.New(io.Discard, "", 0)))
+	srv := &httptest.Server{Listener: ln, Config: &http.Server{Handler: handler}}
+	srv.Start()
 	t.Cleanup(srv.Close)
 	host := strings.TrimPrefix(srv.URL, "http://")
 	r := &imageRig{registry: host, server: srv}
-	var err error
 	if r.program, err = os.ReadFile(escapeProgram(t)); err != nil {
 		t.Fatal(err)
 	}

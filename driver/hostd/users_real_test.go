@@ -25,6 +25,7 @@ import (
 	"github.com/joulecloud/joule/driver/release"
 	"github.com/joulecloud/joule/driver/session/sessiontest"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+	"github.com/joulecloud/joule/settlement/loopback"
 	"github.com/joulecloud/joule/settlement/tunnel"
 	"github.com/joulecloud/joule/settlement/wire"
 )
@@ -91,7 +92,11 @@ func (r *usersRig) open() (end func()) {
 	if r.gateway, err = tunnel.NewGateway(key, func(k ed25519.PublicKey) bool { return r.key.Equal(k) }); err != nil {
 		r.t.Fatal(err)
 	}
-	ln, err := net.Listen("tcp", "127.0.0.1:0")
+	addr, err := loopback.Reserve() // the host still dials it after end
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	ln, err := net.Listen("tcp", addr)
 	if err != nil {
 		r.t.Fatal(err)
 	}

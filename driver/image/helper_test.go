@@ -9,6 +9,7 @@ import (
 	"io"
 	"log"
 	"log/slog"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -28,6 +29,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
 	"golang.org/x/sys/unix"
 
+	"github.com/joulecloud/joule/settlement/loopback"
 	"github.com/joulecloud/joule/tools/testneeds"
 )
 
@@ -129,7 +131,7 @@ func newServer(tb testing.TB) *server {
 	tb.Helper()
 	s := &server{}
 	reg := registry.New(registry.Logger(log.New(io.Discard, "", 0)))
-	s.Server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	handler := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method == http.MethodGet && strings.Contains(r.URL.Path, "/blobs/") {
 			s.mu.Lock()
 			s.gets = append(s.gets, filepath.Base(r.URL.Path)+" "+r.Header.Get("Range"))
@@ -140,7 +142,17 @@ func newServer(tb testing.TB) *server {
 			return
 		}
 		reg.ServeHTTP(w, r)
-	}))
+	})
+	addr, err := loopback.Reserve() // some tests close the registry and pull again
+	if err != nil {
+		tb.Fatal(err)
+	}
+	ln, err := net.Listen("tcp", addr)
+	if err != nil {
+		tb.Fatal(err)
+	}
+	s.Server = &httptest.Server{Listener: ln, Config: &http.Server{Handler: handler}}
+	s.Start()
 	tb.Cleanup(s.Close)
 	s.host = strings.TrimPrefix(s.URL, "http://")
 	return s

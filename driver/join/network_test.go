@@ -5,6 +5,8 @@ import (
 	"net/netip"
 	"strings"
 	"testing"
+
+	"github.com/joulecloud/joule/settlement/loopback"
 )
 
 func TestSubnetCollidesWithNoRoute(t *testing.T) {
@@ -25,11 +27,14 @@ func TestSubnetCollidesWithNoRoute(t *testing.T) {
 }
 
 func TestUnreachableNomadIsNamedWithItsPort(t *testing.T) {
-	ln, err := net.Listen("tcp", "127.0.0.1:0")
+	addr, err := loopback.Reserve() // nobody else listens on it after Close
 	if err != nil {
 		t.Fatal(err)
 	}
-	addr := ln.Addr().String()
+	ln, err := net.Listen("tcp", addr)
+	if err != nil {
+		t.Fatal(err)
+	}
 	if err := reachNomad(t.Context(), []string{addr}); err != nil {
 		t.Errorf("while it listens: %v", err)
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/joulecloud/joule/raftstore"
 	"github.com/joulecloud/joule/settlement/cluster"
 	"github.com/joulecloud/joule/settlement/ledger"
+	"github.com/joulecloud/joule/settlement/loopback"
 	"github.com/joulecloud/joule/settlement/node"
 )
 
@@ -24,7 +25,7 @@ const limit = 60 * time.Second
 // box is one server in this process: mux, agent and node, without an API.
 type box struct {
 	id    string
-	addr  string // of the mux, fixed at the first start
+	addr  string // of the mux; if empty, the next start reserves one
 	dir   string
 	logs  *raft.InmemStore // lets go of what is behind a snapshot at once, unlike raft-wal
 	mux   *raftstore.Mux
@@ -72,7 +73,7 @@ func newBoxesWith(t *testing.T, n int, wrap func(node.Peers) node.Peers, change 
 }
 
 func (b *boxes) add(id string) int {
-	b.all = append(b.all, &box{id: id, addr: "127.0.0.1:0", dir: filepath.Join(b.t.TempDir(), id), logs: raft.NewInmemStore(), fatal: make(chan error, 16)})
+	b.all = append(b.all, &box{id: id, dir: filepath.Join(b.t.TempDir(), id), logs: raft.NewInmemStore(), fatal: make(chan error, 16)})
 	i := len(b.all) - 1
 	b.t.Cleanup(func() { b.close(i) })
 	return i
@@ -95,10 +96,14 @@ func (b *boxes) listen(i int) {
 		return
 	}
 	var err error
+	if x.addr == "" {
+		if x.addr, err = loopback.Reserve(); err != nil {
+			b.t.Fatal(err)
+		}
+	}
 	if x.mux, err = raftstore.ListenMux(x.addr, "", nil); err != nil {
 		b.t.Fatal(err)
 	}
-	x.addr = x.mux.Addr()
 }
 
 // open starts a server whose port is open. first: with the others, as a server

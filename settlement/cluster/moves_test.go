@@ -18,7 +18,7 @@ func TestServerMoves(t *testing.T) {
 	b.put(0, "a")
 	mover := (b.leader() + 1) % 3
 	b.close(mover)
-	b.all[mover].addr = "127.0.0.1:0"
+	b.all[mover].addr = ""
 	b.start(mover, false)
 	b.put((mover+1)%3, "b")
 	b.eventually("read on the server that moved", func() error { return b.has(mover, "b") })

@@ -55,7 +55,7 @@ func TestAllServersMove(t *testing.T) {
 	for i := range b.all {
 		b.close(i)
 	}
-	b.all[0].addr, b.all[1].addr, b.all[2].addr = b.all[1].addr, b.all[0].addr, "127.0.0.1:0"
+	b.all[0].addr, b.all[1].addr, b.all[2].addr = b.all[1].addr, b.all[0].addr, ""
 	for i := range b.all {
 		b.listen(i)
 	}

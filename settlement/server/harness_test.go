@@ -22,6 +22,7 @@ import (
 	"github.com/joulecloud/joule/settlement/cluster"
 	"github.com/joulecloud/joule/settlement/courier"
 	"github.com/joulecloud/joule/settlement/ledger"
+	"github.com/joulecloud/joule/settlement/loopback"
 	"github.com/joulecloud/joule/settlement/node"
 	"github.com/joulecloud/joule/settlement/nomad"
 	"github.com/joulecloud/joule/settlement/report"
@@ -141,7 +142,11 @@ func (f *fixture) open() {
 		n = f.behind(f.node)
 	}
 	f.srv = server.New(cfg, n, f.node.Journal(), f.allocs, log)
-	ln, err := net.Listen("tcp", "127.0.0.1:0")
+	addr, err := loopback.Reserve() // clients may still dial it after close
+	if err != nil {
+		f.t.Fatal(err)
+	}
+	ln, err := net.Listen("tcp", addr)
 	if err != nil {
 		f.t.Fatal(err)
 	}

@@ -20,6 +20,7 @@ import (
 
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/api/joule/v1/joulev1connect"
+	"github.com/joulecloud/joule/settlement/loopback"
 	"github.com/joulecloud/joule/settlement/wire"
 )
 
@@ -161,7 +162,11 @@ func New(t testing.TB) *Server {
 		changed: make(chan struct{}),
 		hooks:   Hooks{HeartbeatMs: 50},
 	}
-	s.addr = "127.0.0.1:0"
+	addr, err := loopback.Reserve() // no other test gets it between Stop and Start
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.addr = addr
 	s.Start(t)
 	t.Cleanup(func() {
 		s.Stop()
@@ -187,9 +192,6 @@ func (s *Server) Start(t testing.TB) {
 	l, err := net.Listen("tcp", s.addr)
 	if err != nil {
 		t.Fatalf("listen: %v", err)
-	}
-	if addr := l.Addr().String(); addr != s.addr { // only the first time: after a Stop, old handlers may still read it
-		s.addr = addr
 	}
 	var protocols http.Protocols
 	protocols.SetHTTP1(true)
