@@ -21,39 +21,46 @@ func TestU9_HungHostIsPaidToItsLastCheckpoint(t *testing.T) {
 	_, alloc := f.submit(t, spec)
 	lease := f.running(t, alloc)
 
-	// advance waits for a commit whose record is at least that many checkpoints after the last one seen.
-	advance := func(checkpoints uint64) {
-		t.Helper()
-		eventually(t, nomadWait, "a commit", func() error {
-			var latest *joulev1.Lease
-			for _, l := range f.leases(t, alloc) {
-				latest = l
-			}
-			if latest == nil {
-				return fmt.Errorf("no lease for allocation %s", alloc)
-			}
-			step := latest.LastSeq - lease.LastSeq
-			lease = latest
-			if step < checkpoints {
-				return fmt.Errorf("record %d is %d after the last one seen", latest.LastSeq, step)
-			}
-			return nil
-		})
-	}
-	advance(4)
-	committed := time.Duration(lease.Billed.WallMs) * time.Millisecond
+	// Once a commit skips three checkpoints, the host is making provisional records.
+	eventually(t, nomadWait, "commit of a fourth checkpoint", func() error {
+		latest, err := f.onlyLease(t, alloc)
+		if err != nil {
+			return err
+		}
+		step := latest.LastSeq - lease.LastSeq
+		lease = latest
+		if step < 4 {
+			return fmt.Errorf("record %d is %d after the last one seen", latest.LastSeq, step)
+		}
+		return nil
+	})
 	const sinceCommit = 6500 * time.Millisecond
+	ran := time.Duration(lease.Billed.WallMs)*time.Millisecond + sinceCommit
 	time.Sleep(sinceCommit)
 	hostd := hostdPid(t, host)
 	kill(t, hostd, syscall.SIGSTOP)
 	defer kill(t, hostd, syscall.SIGCONT)
-	succeed(t, f.leader(t).Kill())
+	f.killLeader(t)
 
-	advance(1)
-	unpaid := committed + sinceCommit - time.Duration(lease.Billed.WallMs)*time.Millisecond
-	t.Logf("about %v are unpaid", unpaid)
 	const unpaidMax = 4 * time.Second // a busy machine may delay the last checkpoint
-	if unpaid > unpaidMax {
-		t.Errorf("%v are unpaid, want at most %v", unpaid, unpaidMax)
+	eventually(t, nomadWait, "pay up to the last checkpoint", func() error {
+		latest, err := f.onlyLease(t, alloc)
+		if err != nil {
+			return err
+		}
+		unpaid := ran - time.Duration(latest.Billed.WallMs)*time.Millisecond
+		if unpaid > unpaidMax {
+			return fmt.Errorf("%v are unpaid, want at most %v", unpaid, unpaidMax)
+		}
+		return nil
+	})
+}
+
+func (f *fixture) onlyLease(t *testing.T, alloc string) (*joulev1.Lease, error) {
+	t.Helper()
+	leases := f.leases(t, alloc)
+	if len(leases) != 1 {
+		return nil, fmt.Errorf("allocation %s has %d leases, want 1", alloc, len(leases))
 	}
+	return leases[0], nil
 }

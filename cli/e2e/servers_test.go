@@ -5,6 +5,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -43,17 +44,7 @@ func TestThreeServersWithTokens(t *testing.T) {
 	_, alloc := f.submit(t, sleepFor(8*time.Second))
 	lease := f.running(t, alloc)
 
-	leader := f.leader(t)
-	if err := leader.Kill(); err != nil {
-		t.Fatal(err)
-	}
-	var others []*devcluster.Server
-	for _, s := range f.cluster.Servers {
-		if s != leader {
-			others = append(others, s)
-		}
-	}
-	f.cluster.API = others[0].API
+	leader := f.killLeader(t)
 	closed := f.closed(t, alloc)
 	if closed.Id != lease.Id || closed.Billed.WallMs < 8000 || len(closed.Quality) > 0 {
 		t.Errorf("got %v, want lease L%d billed whole, without flags", closed, lease.Id)
@@ -92,5 +83,16 @@ func (f *fixture) leader(t *testing.T) *devcluster.Server {
 		}
 		return fmt.Errorf("none leads")
 	})
+	return leader
+}
+
+// killLeader kills the leading server and returns it. The fixture's client knows only one server,
+// so it is pointed at a surviving one.
+func (f *fixture) killLeader(t *testing.T) *devcluster.Server {
+	t.Helper()
+	leader := f.leader(t)
+	succeed(t, leader.Kill())
+	survivor := slices.IndexFunc(f.cluster.Servers, func(s *devcluster.Server) bool { return s != leader })
+	f.cluster.API = f.cluster.Servers[survivor].API
 	return leader
 }
