@@ -112,9 +112,16 @@ func (g *guard) measureIsDue() bool {
 	return err == nil && age > 2*g.measureTook && g.used.Free-int64(space.Free) > min(step, g.disk.BacklogMax())
 }
 
-// endWritersSQL ends the sessions that have written. To cancel one would acknowledge a commit that waits for a standby.
-const endWritersSQL = `select pg_terminate_backend(pid) from pg_stat_activity
-	where backend_type = 'client backend' and application_name <> 'joule' and (backend_xid is not null or `
+// These statements end sessions. To cancel one would acknowledge a commit that waits for a standby.
+const (
+	endSessionsSQL = `select pg_terminate_backend(pid) from pg_stat_activity
+		where backend_type = 'client backend' and application_name <> 'joule' and `
+	// endWritersSQL ends the sessions that have written.
+	endWritersSQL = endSessionsSQL + `backend_xid is not null`
+	// endClientsSQL also ends all remote sessions, but spares a local one that is freeing space.
+	endClientsSQL = endSessionsSQL + `(client_addr is not null or backend_xid is not null
+		and not (state = 'active' and query ~* '^\s*(drop|truncate)\s[^;]*;?\s*$'))`
+)
 
 // freeWAL begins a checkpoint, unless one is running.
 func (g *guard) freeWAL(ctx context.Context) {
@@ -161,10 +168,10 @@ func (g *guard) watchDisk(ctx context.Context) error {
 		return nil
 	case level == pgrules.Critical && (rose || grew):
 		log.Print("the disk is nearly exhausted, so all clients are refused")
-		return db.exec(ctx, endWritersSQL+"client_addr is not null)")
+		return db.exec(ctx, endClientsSQL)
 	case rose:
 		log.Print("the disk is full, so writes are refused")
-		return db.exec(ctx, endWritersSQL+"false)")
+		return db.exec(ctx, endWritersSQL)
 	}
 	return nil
 }
