@@ -76,7 +76,10 @@ func faults() []fault {
 		}},
 		{"kill -9 of the shims", 1, checkpointGap, 0, func(t *testing.T, f *fixture, h *devcluster.Host, _ []*member) {
 			for _, pid := range shims(t, h) {
-				kill(t, pid, syscall.SIGKILL)
+				err := syscall.Kill(pid, syscall.SIGKILL)
+				if !errors.Is(err, syscall.ESRCH) { // the short task may have ended meanwhile
+					succeed(t, err)
+				}
 			}
 		}},
 		{"the runtime replaced by a newer one", 0, 0, 0, func(t *testing.T, f *fixture, h *devcluster.Host, _ []*member) {

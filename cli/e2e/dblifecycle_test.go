@@ -124,7 +124,7 @@ func TestDatabaseKeepsItsData(t *testing.T) {
 	c.step(0, "destroyed", "db", "destroy", "pg", "--confirm", "pg")
 	c.env = append(c.env, "JOULE_BACKUP_PASSWORD="+variable.Items["backup_password"])
 	c.step(0, "key goes to the database's hosts.*no backups", "db", "create", "pg", "--from", status.Bucket, "--bucket", "",
-		"--image", "host", "--copies", "2", "--cpu", "100", "--disk", "1000")
+		"--image", "host", "--copies", "2", "--disk", "1000")
 	c.hasRows("pg", "42")
 
 	c.refusesNomadStop()
@@ -142,7 +142,7 @@ func TestDatabaseKeepsItsData(t *testing.T) {
 	c.types(5, "edited by hand.*ProgressDeadline", "db", "upgrade", "pg", "--minor", "--image", "host")
 	c.step(0, "is backed up continuously", "db", "backup", "pg", "--yes")
 	c.types(7, "no room for pg.*disk_max", "db", "scale", "pg", "--disk", "55000")
-	c.step(0, "pg runs with 100 MHz, 2048 MiB of memory and 1500 MiB of disk", "db", "scale", "pg", "--memory", "2048", "--disk", "1500")
+	c.step(0, "pg runs with 1000 MHz, 2048 MiB of memory and 1500 MiB of disk", "db", "scale", "pg", "--memory", "2048", "--disk", "1500")
 	c.types(0, `^512MB\|30\n$`, "db", "connect", "pg", "select current_setting('shared_buffers'), current_setting('max_connections')")
 	c.soonSees("of 1500 MiB", "db", "status", "pg")
 	c.hasRows("pg", "42")

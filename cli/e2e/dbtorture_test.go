@@ -145,6 +145,8 @@ func (r *torture) loadInBulk() {
 }
 
 func (r *torture) checkArchiveHasNoGap() {
+	_, err := outcomeIs(r.inPrimary(tortured, "flush"), 0, "") // segments are pushed in parallel, so a later one may arrive first
+	succeed(r.T, err)
 	files, err := outcomeIs(r.inPrimary(tortured, "tool", "repo-ls", "archive/db", "--recurse"), 0, "")
 	succeed(r.T, err)
 	var numbers []int64

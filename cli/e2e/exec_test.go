@@ -20,7 +20,7 @@ func TestExecTTY(t *testing.T) {
 	if _, err := exec.LookPath("script"); err != nil {
 		t.Skip("needs script (bsdutils)")
 	}
-	job, alloc := f.submit(t, sleepFor(30*time.Second))
+	job, alloc := f.submit(t, sleepFor(10*time.Minute))
 	f.running(t, alloc)
 	cmd := exec.CommandContext(t.Context(), "script", "-qec",
 		fmt.Sprintf("%s alloc exec -t -i %s /bin/sh -c 'tty; echo done'", f.programs.Nomad, alloc), "/dev/null")

@@ -79,13 +79,13 @@ func TestSilentHostIsReplaced(t *testing.T) {
 	}
 }
 
-// replacement waits for the allocation that runs in place of another.
+// replacement waits for the allocation that Nomad places instead of another.
 func (f *fixture) replacement(t *testing.T, job, old string) (alloc string) {
 	t.Helper()
-	eventually(t, replacedWithin, "replacement that runs", func() error {
+	eventually(t, replacedWithin, "replacement", func() error {
 		allocs, _, err := f.cluster.NomadAPI.Jobs().Allocations(job, false, &api.QueryOptions{Namespace: "acme"})
 		for _, a := range allocs {
-			if a.ID != old && a.ClientStatus == api.AllocClientStatusRunning {
+			if a.ID != old {
 				alloc = a.ID
 				return nil
 			}
@@ -136,7 +136,7 @@ func TestPurgedHostReturns(t *testing.T) {
 	f.running(t, first)
 	time.Sleep(16 * time.Second) // the registrations of its start are over: they would bring it back, too
 	h.Link.Set(false, false)
-	f.replacement(t, job, first)
+	f.running(t, f.replacement(t, job, first))
 	h.Link.Set(true, true)
 	back := time.Now()
 	f.takesWork(t, h)

@@ -112,12 +112,13 @@ func TestGPUOnARealAgent(t *testing.T) {
 	}
 
 	// Both at once, and then a third finds none: neither the small card nor the one that the owner keeps.
-	_, both := f.submit(t, task{command: "/bin/sleep", args: []string{"3"}, mutate: gpus(2)})
+	holder, both := f.submit(t, task{command: "/bin/sleep", args: []string{"600"}, mutate: gpus(2)})
 	held := f.running(t, both)
 	_, third := f.submitUnplaced(t, gpus(1))
 	if third != "" {
 		t.Errorf("a third GPU was handed out to allocation %s", third)
 	}
+	f.nomad(t, "job", "stop", "-detach", holder)
 	closed := f.closed(t, both)
 	if b := closed.GetBilled(); closed.GetId() != held.GetId() || b.GetGpuMs() != 2*b.GetWallMs() {
 		t.Errorf("billed: got %v, want two GPUs for the whole time", b)

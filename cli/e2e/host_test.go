@@ -30,7 +30,7 @@ import (
 // it was not given. Settlement asks Nomad and refuses.
 func TestHostCannotInventWork(t *testing.T) {
 	f := plainCluster.take(t)
-	spec := sleepFor(20 * time.Second)
+	spec := sleepFor(10 * time.Minute)
 	spec.host = "dc-1"
 	job, elsewhere := f.submit(t, spec)
 	f.running(t, elsewhere)
@@ -128,7 +128,7 @@ func TestNodeAttributes(t *testing.T) {
 func TestTaskCommands(t *testing.T) {
 	f := plainCluster.take(t)
 	h := f.cluster.Hosts[0]
-	_, alloc := f.submit(t, sleepFor(3*time.Second))
+	job, alloc := f.submit(t, sleepFor(10*time.Minute))
 	m := &member{name: "frozen", alloc: alloc, lease: f.begun(t, alloc), still: &still{}}
 	m.container = hostapi.ContainerID(m.id())
 	lease := fmt.Sprintf("L%d", m.lease.Id)
@@ -145,6 +145,7 @@ func TestTaskCommands(t *testing.T) {
 	joule(&[2]time.Duration{}, alloc[:8]+"/main  "+lease, "list")
 	time.Sleep(time.Second)
 	joule(&m.still.thawed, "(lease "+lease+") is running", "thaw", alloc[:8]+"/main")
+	f.nomad(t, "job", "stop", "-detach", job)
 	f.judge(t, m, f.closed(t, alloc), 0)
 }
 

@@ -104,5 +104,6 @@ func TestRedisOutlivesItsHost(t *testing.T) {
 	}
 	r.shows(3, "can't take over: it has no copy yet")
 	r.submit(2)
-	r.answers("dbsize\nset stock 0\n", "0\nOK\n")
+	r.answers("dbsize\n", "0\n")
+	r.answers("set stock 0\n", "OK\n")
 }

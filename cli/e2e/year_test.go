@@ -21,7 +21,7 @@ func startWithDatabase(t *testing.T) *customer {
 	heavyTests.take(t)
 	c := startWithBucket(t, devcluster.Config{GatewayDomain: "localhost"}, "")
 	c.types(2, "--image: backups need pgBackRest", "db", "create", "pg")
-	c.step(0, "key goes to the database's hosts.*pg runs", "db", "create", "pg", "--image", "host", "--copies", "2", "--cpu", "100", "--disk", "1000", "--restore-after", "5")
+	c.step(0, "key goes to the database's hosts.*pg runs", "db", "create", "pg", "--image", "host", "--copies", "2", "--disk", "1000", "--restore-after", "5")
 	return c
 }
 
@@ -102,9 +102,9 @@ func TestApplicationForAYear(t *testing.T) {
 		c.step(exit, pattern, append([]string{"deploy", image, "--name", name, "--db", "pg", "--cpu", "50", "--memory", "64", "--only-suppliers", "store-lab"}, flags...)...)
 	}
 	c.types(0, "", "db", "connect", "pg", "create schema early; create type early.pair as (a int); create table early.rows (n serial primary key); insert into early.rows default values")
-	standbyLetsGo(c, image)
 	deploy(0, "done in.*web answers", "web", "--command", servePage, "--env-file", c.write(".env", "\ufeffexport PAGE='good'\r\n"), "--health", "/",
 		"--release", `sh -c 'pgbench -i -I dtp $DATABASE_URL'`)
+	standbyLetsGo(c, image) // the host has the image by now, so its pull doesn't count against the start limit
 	deploy(0, "nightly is scheduled", "nightly", "--schedule", "*/10 * * * * * *", "--command", "sh -c 'exit 3'")
 	deploy(0, "load runs", "load", "--worker", "--command",
 		`sh -c 'echo "insert into pgbench_history (mtime) values (clock_timestamp())" >/tmp/sql; while :; do pgbench -n -f /tmp/sql -R 20 -T 600 $DATABASE_URL; sleep 1; done'`)

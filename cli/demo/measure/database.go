@@ -158,7 +158,7 @@ func (d *databaseRun) measureFault(ctx context.Context, f *DatabaseFault) error 
 		victim = members[1]
 	}
 	began := time.Now()
-	if err := d.inject(ctx, f.What, d.Cluster.Hosts[slices.IndexFunc(d.Cluster.Hosts, func(h *devcluster.Host) bool { return h.Name == victim.Host })]); err != nil {
+	if err := d.inject(ctx, f, d.Cluster.Hosts[slices.IndexFunc(d.Cluster.Hosts, func(h *devcluster.Host) bool { return h.Name == victim.Host })]); err != nil {
 		return err
 	}
 	if _, err := d.db.AwaitWhole(ctx); err != nil {
@@ -179,8 +179,8 @@ func (d *databaseRun) measureFault(ctx context.Context, f *DatabaseFault) error 
 }
 
 // inject breaks a host, and mends it.
-func (d *databaseRun) inject(ctx context.Context, what string, h *devcluster.Host) error {
-	switch what {
+func (d *databaseRun) inject(ctx context.Context, f *DatabaseFault, h *devcluster.Host) error {
+	switch f.What {
 	case "killed":
 		h.Link.Set(false, false) // a machine without power closes no connection
 		err := h.PowerOff()
@@ -190,10 +190,25 @@ func (d *databaseRun) inject(ctx context.Context, what string, h *devcluster.Hos
 	case "drained":
 		return d.drainHost(ctx, h)
 	}
-	h.Link.Set(what == "deaf", what == "unheard")
+	began := time.Now()
+	h.Link.Set(f.What == "deaf", f.What == "unheard")
+	defer h.Link.Set(true, true)
 	demo.Sleep(ctx, databaseFaultFor)
-	h.Link.Set(true, true)
-	return nil
+	if f.Role == "standby" {
+		return nil
+	}
+	return d.awaitPromotion(ctx, began)
+}
+
+// awaitPromotion waits for a new primary. On a busy machine, a slot lease can last up to 10 s.
+func (d *databaseRun) awaitPromotion(ctx context.Context, since time.Time) error {
+	for d.watch.Promoted(since) == 0 && ctx.Err() == nil {
+		if time.Since(since) > time.Minute {
+			return errors.New("no standby took over within a minute")
+		}
+		demo.Sleep(ctx, 50*time.Millisecond)
+	}
+	return ctx.Err()
 }
 
 func (d *databaseRun) report(ctx context.Context, dir string, faults []DatabaseFault) error {
