@@ -7,12 +7,14 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
-func TestThreeServers(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t, nil)
+func TestThreeServers(t *testing.T) { inVirtualTime(t, testThreeServers) }
+
+func testThreeServers(t *testing.T, connect func(*Config)) {
+	c := newCluster(t, connect)
 	first := c.leader()
 	var index uint64
 	for i := range 20 {
@@ -42,6 +44,7 @@ func TestThreeServers(t *testing.T) {
 	if second == first {
 		t.Fatal("the stopped server leads")
 	}
+	synctest.Wait()
 	select {
 	case <-changed:
 	default:
@@ -136,14 +139,16 @@ func TestNoQuorum(t *testing.T) {
 	}
 }
 
-func TestServersAreAddedAndRemoved(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t, nil)
+func TestServersAreAddedAndRemoved(t *testing.T) { inVirtualTime(t, testServersAreAddedAndRemoved) }
+
+func testServersAreAddedAndRemoved(t *testing.T, connect func(*Config)) {
+	c := newCluster(t, connect)
 	leader := c.nodes[c.leader()]
 	cfg := testConfig(t, "s4", t.TempDir())
 	cfg.BindAddr = reserveAddr(t)
 	cfg.Bootstrap = nil
 	cfg.HeartbeatTimeout, cfg.ElectionTimeout, cfg.LeaderLeaseTimeout = 300*time.Millisecond, 300*time.Millisecond, 200*time.Millisecond
+	connect(&cfg)
 	sm := &list{}
 	s4 := mustOpen(t, cfg, sm)
 	ctx := testContext(t)

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -27,12 +28,16 @@ type list struct {
 	batches int
 	restore error // returned by the next Restore
 	hold    chan struct{}
+	onHold  func() // called before Apply waits for hold
 }
 
 func (l *list) Apply(index uint64, data []byte) any {
 	l.mu.Lock()
 	hold := l.hold
 	l.mu.Unlock()
+	if l.onHold != nil {
+		l.onHold()
+	}
 	if hold != nil {
 		<-hold
 	}
@@ -189,6 +194,28 @@ func newCluster(tb testing.TB, conf func(*Config)) *cluster {
 		c.start(i, l)
 	}
 	return c
+}
+
+// inVirtualTime runs a test in which no stall of the machine can unseat a leader. Each server's
+// configuration must pass through connect, which gives it a transport in memory.
+func inVirtualTime(t *testing.T, test func(t *testing.T, connect func(*Config))) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		t.Cleanup(func() { time.Sleep(time.Minute) }) // calls to closed servers time out
+		var transports []*raft.InmemTransport
+		test(t, func(cfg *Config) {
+			if cfg.Listener != nil {
+				mustClose(t, cfg.Listener)
+			}
+			addr, transport := raft.NewInmemTransport(raft.ServerAddress(cfg.BindAddr))
+			for _, other := range transports {
+				other.Connect(addr, transport)
+				transport.Connect(other.LocalAddr(), other)
+			}
+			transports = append(transports, transport)
+			cfg.Listener, cfg.Transport = nil, transport
+		})
+	})
 }
 
 // start runs a server; l may be nil for one that is started again.

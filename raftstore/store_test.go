@@ -227,13 +227,13 @@ func TestCloseWhileProposing(t *testing.T) {
 // A proposal that is held up in the state machine ends with its context.
 func TestProposeEndsWithItsContext(t *testing.T) {
 	t.Parallel()
-	sm := &list{hold: make(chan struct{})}
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	sm := &list{hold: make(chan struct{}), onHold: cancel}
 	s := mustOpen(t, testConfig(t, "s1", t.TempDir()), sm)
 	mustLead(t, s)
-	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
-	defer cancel()
-	if _, _, err := s.Propose(ctx, []byte("x")); !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("propose: got %v, want %v", err, context.DeadlineExceeded)
+	if _, _, err := s.Propose(ctx, []byte("x")); !errors.Is(err, context.Canceled) {
+		t.Errorf("propose: got %v, want %v", err, context.Canceled)
 	}
 	close(sm.hold)
 	if err := s.Barrier(testContext(t)); err != nil {

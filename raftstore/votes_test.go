@@ -18,47 +18,51 @@ func TestVoteOfOneThatMissedAChange(t *testing.T) {
 		{name: "it does not know the new one"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			t.Parallel()
-			c := newCluster(t, nil)
-			lost := c.leader()
-			leader, away, old := c.nodes[lost], (lost+1)%3, (lost+2)%3
-			c.converge(c.propose("start"))
-
-			cfg := testConfig(t, "s4", t.TempDir())
-			cfg.BindAddr = reserveAddr(t)
-			cfg.Bootstrap = nil
-			cfg.HeartbeatTimeout, cfg.ElectionTimeout, cfg.LeaderLeaseTimeout = 300*time.Millisecond, 300*time.Millisecond, 200*time.Millisecond
-			sm := &list{}
-			s4 := mustOpen(t, cfg, sm)
-			ctx := testContext(t)
-			if !tt.knows {
-				c.stop(away)
-			}
-			if err := leader.AddNonvoter(ctx, "s4", s4.Addr()); err != nil {
-				t.Fatal(err)
-			}
-			index := mustPropose(t, leader, "caught up")
-			if err := s4.WaitApplied(ctx, index); err != nil {
-				t.Fatal(err)
-			}
-			if tt.knows {
-				c.converge(index)
-				c.stop(away)
-			}
-			if err := leader.AddVoter(ctx, "s4", s4.Addr()); err != nil {
-				t.Fatal(err)
-			}
-			if err := leader.RemoveServer(ctx, c.peers[old].ID); err != nil {
-				t.Fatal(err)
-			}
-			if err := s4.WaitApplied(ctx, mustPropose(t, leader, "replaced")); err != nil {
-				t.Fatal(err)
-			}
-			c.stop(old)
-			c.stop(lost)
-			c.start(away, nil)
-			c.peers, c.sms, c.nodes = append(c.peers, Peer{ID: "s4", Addr: s4.Addr()}), append(c.sms, sm), append(c.nodes, s4)
-			c.converge(c.propose("after"))
+			inVirtualTime(t, func(t *testing.T, connect func(*Config)) { testMissedChange(t, connect, tt.knows) })
 		})
 	}
+}
+
+func testMissedChange(t *testing.T, connect func(*Config), knows bool) {
+	c := newCluster(t, connect)
+	lost := c.leader()
+	leader, away, old := c.nodes[lost], (lost+1)%3, (lost+2)%3
+	c.converge(c.propose("start"))
+
+	cfg := testConfig(t, "s4", t.TempDir())
+	cfg.BindAddr = reserveAddr(t)
+	cfg.Bootstrap = nil
+	cfg.HeartbeatTimeout, cfg.ElectionTimeout, cfg.LeaderLeaseTimeout = 300*time.Millisecond, 300*time.Millisecond, 200*time.Millisecond
+	connect(&cfg)
+	sm := &list{}
+	s4 := mustOpen(t, cfg, sm)
+	ctx := testContext(t)
+	if !knows {
+		c.stop(away)
+	}
+	if err := leader.AddNonvoter(ctx, "s4", s4.Addr()); err != nil {
+		t.Fatal(err)
+	}
+	index := mustPropose(t, leader, "caught up")
+	if err := s4.WaitApplied(ctx, index); err != nil {
+		t.Fatal(err)
+	}
+	if knows {
+		c.converge(index)
+		c.stop(away)
+	}
+	if err := leader.AddVoter(ctx, "s4", s4.Addr()); err != nil {
+		t.Fatal(err)
+	}
+	if err := leader.RemoveServer(ctx, c.peers[old].ID); err != nil {
+		t.Fatal(err)
+	}
+	if err := s4.WaitApplied(ctx, mustPropose(t, leader, "replaced")); err != nil {
+		t.Fatal(err)
+	}
+	c.stop(old)
+	c.stop(lost)
+	c.start(away, nil)
+	c.peers, c.sms, c.nodes = append(c.peers, Peer{ID: "s4", Addr: s4.Addr()}), append(c.sms, sm), append(c.nodes, s4)
+	c.converge(c.propose("after"))
 }

@@ -66,11 +66,14 @@ func TestT1_RealFenceWithoutHostd(t *testing.T) {
 			}
 			r.records(req, 2)
 			back := away(r)
-			gone := machine.Mono()
-			r.await("the shim to freeze the task", r.frozen(group))
-			stopped := machine.Mono()
-			if after := time.Duration(stopped - gone); after > 2*time.Second {
-				t.Errorf("it was frozen %v after hostd was gone", after)
+			term, err := shim.OpenTerm(filepath.Join(r.cfg.DataDir, tasksDir, hostapi.ContainerID(req.ID)))
+			if err != nil {
+				t.Fatal(err)
+			}
+			r.await("the shim to freeze the task", func() bool { return r.frozen(group)() && term.StoppedAt() != 0 })
+			stopped := term.StoppedAt()
+			if late := time.Duration(stopped + machine.Boot() - machine.Mono() - term.Until()); late > 1500*time.Millisecond {
+				t.Errorf("it was frozen %v after the end of its slot lease", late)
 			}
 			time.Sleep(700 * time.Millisecond) // which is billed as standby
 			back()
@@ -84,7 +87,7 @@ func TestT1_RealFenceWithoutHostd(t *testing.T) {
 			last := r.bill(req).Last()
 			wall, _ := r.stamped(req)
 			stood := time.Duration(last.Standby.WallMs) * time.Millisecond
-			most := time.Duration(thawed-stopped) + 100*time.Millisecond // until it was seen
+			most := time.Duration(thawed-stopped) + 100*time.Millisecond // hostd may stamp the thaw after the test has seen it
 			if stood < 700*time.Millisecond || stood > most {
 				t.Errorf("billed %v as standing by, want from 700ms to %v", stood, most)
 			}
@@ -179,6 +182,13 @@ func TestRealTaskReadsItsSlot(t *testing.T) {
 				t.Fatal(err)
 			}
 			r.await("the standby to stand still", r.frozen(group))
+			seen := func() []string {
+				b, err := os.ReadFile(filepath.Join(req.LocalDir, "seen"))
+				if err != nil {
+					t.Fatal(err)
+				}
+				return slices.Compact(strings.Fields(string(b)))
+			}
 			for _, p := range []sessiontest.Place{{Epoch: 2}, {Epoch: 2, GiveUp: true}, {Epoch: 17}} {
 				r.srv.Put(r.lease(req), p)
 				if killed {
@@ -186,13 +196,9 @@ func TestRealTaskReadsItsSlot(t *testing.T) {
 					r.launch()
 				}
 				r.await("the turn", func() bool { return r.frozen(group)() == p.GiveUp })
-				time.Sleep(50 * time.Millisecond)
+				r.await("the task to read its epoch", func() bool { return slices.Contains(seen(), fmt.Sprint(p.Epoch)) })
 			}
-			b, err := os.ReadFile(filepath.Join(req.LocalDir, "seen"))
-			if err != nil {
-				t.Fatal(err)
-			}
-			if got := slices.Compact(strings.Fields(string(b))); !slices.Equal(got, []string{"0", "2", "17"}) && !slices.Equal(got, []string{"0", "2", "0", "17"}) {
+			if got := seen(); !slices.Equal(got, []string{"0", "2", "17"}) && !slices.Equal(got, []string{"0", "2", "0", "17"}) {
 				t.Errorf("got %q, want 0, 2, perhaps 0, and 17", got)
 			}
 		})

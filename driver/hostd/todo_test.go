@@ -17,13 +17,12 @@ import (
 
 // lostRig is a hostd that hears no answer to OpenLease: a task's start failed, and
 // nobody knows whether its lease is open.
-func lostRig(t *testing.T, open func(*rig, *joulev1.OpenLeaseRequest)) *rig {
+func lostRig(t *testing.T) *rig {
 	t.Helper()
 	r := newRig(t)
 	r.openWait = 300 * time.Millisecond
 	r.srv.Set(func(h *sessiontest.Hooks) {
-		h.Open = func(req *joulev1.OpenLeaseRequest) error {
-			open(r, req)
+		h.Open = func(*joulev1.OpenLeaseRequest) error {
 			return sessiontest.Refuse(connect.CodeUnavailable, joulev1.ErrorReason_ERROR_REASON_UNAVAILABLE, "no answer")
 		}
 	})
@@ -51,7 +50,8 @@ func (r *rig) logged(words string) func() bool {
 // The lease was opened, the answer lost, and the job stopped: it is closed all the
 // same, though no lease would be opened for it any more.
 func TestLostAnswerOfAStoppedJob(t *testing.T) {
-	r := lostRig(t, func(r *rig, req *joulev1.OpenLeaseRequest) { r.srv.AddLease(7, "h1", request(1).ID) })
+	r := lostRig(t)
+	r.srv.AddLease(7, "h1", request(1).ID)
 	r.srv.Set(func(h *sessiontest.Hooks) {
 		h.Open = func(*joulev1.OpenLeaseRequest) error {
 			return sessiontest.Refuse(connect.CodeFailedPrecondition, joulev1.ErrorReason_ERROR_REASON_ALLOCATION_STOPPED, "it is to stop")
@@ -69,7 +69,7 @@ func TestLostAnswerOfAStoppedJob(t *testing.T) {
 func TestLostRequestIsNotMadeAgain(t *testing.T) {
 	for name, late := range map[string]bool{"never opened": false, "opened late": true} {
 		t.Run(name, func(t *testing.T) {
-			r := lostRig(t, func(*rig, *joulev1.OpenLeaseRequest) {})
+			r := lostRig(t)
 			var again atomic.Bool
 			gaveUp := r.clock.now().UnixMilli()
 			r.srv.Set(func(h *sessiontest.Hooks) {
@@ -83,6 +83,8 @@ func TestLostRequestIsNotMadeAgain(t *testing.T) {
 			})
 			next := request(1)
 			next.ID, next.Invocation = next.AllocID+"/web/inv2", "inv2"
+			r.openWait = openWait // this start must succeed, however slow the machine is
+			r.later(0)
 			_, p := r.run(next)
 			r.later(orphanWait)
 			r.await("the first question", r.logged("will ask once more"))
@@ -128,7 +130,8 @@ func TestLostAnswerThenRefused(t *testing.T) {
 // A server that is too old to know a lease by its task closes the others, and this
 // one once it is upgraded.
 func TestLostAnswerAndAnOldServer(t *testing.T) {
-	r := lostRig(t, func(r *rig, _ *joulev1.OpenLeaseRequest) { r.srv.AddLease(7, "h1", request(1).ID) })
+	r := lostRig(t)
+	r.srv.AddLease(7, "h1", request(1).ID)
 	r.srv.Set(func(h *sessiontest.Hooks) { h.Open, h.CloseByID = nil, true })
 	r.later(orphanWait)
 	r.await("the refusal", r.logged("not closed yet"))

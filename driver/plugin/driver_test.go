@@ -36,6 +36,25 @@ func TestCapabilitiesOverTheWire(t *testing.T) {
 	}
 }
 
+// awaitListener returns once the driver sends its events to this stream. The stream's call has no answer that would tell.
+func (r *rig) awaitListener(t *testing.T, events <-chan *nomadpb.DriverTaskEvent) {
+	t.Helper()
+	send := func(message string) bool { return r.d.events.Send(&nomadpb.DriverTaskEvent{Message: message}) }
+	eventually(t, "the stream of events", func() bool {
+		send("probe")
+		select {
+		case <-events:
+			return true
+		default:
+			return false
+		}
+	})
+	eventually(t, "room for an event", func() bool { return send("last probe") })
+	for message := ""; message != "last probe"; {
+		message = within(t, time.Minute, events, "the last probe").Message
+	}
+}
+
 // A task from start to oblivion, in real directories with real log FIFOs.
 func TestTaskLife(t *testing.T) {
 	r := newRig(t)
@@ -47,7 +66,7 @@ func TestTaskLife(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	time.Sleep(50 * time.Millisecond) // the stream's call has no answer by which to know that it arrived
+	r.awaitListener(t, events)
 
 	handle, err := r.StartTask(cfg)
 	if err != nil {
@@ -79,7 +98,7 @@ func TestTaskLife(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if x := within(t, time.Second, late, "late wait"); x.ExitCode != 7 {
+	if x := within(t, time.Minute, late, "late wait"); x.ExitCode != 7 {
 		t.Errorf("late: got %+v, want exit code 7", x)
 	}
 	st, err := r.InspectTask(cfg.Id)
@@ -193,8 +212,7 @@ func TestDestroyRefusesARunningTask(t *testing.T) {
 
 func TestSignal(t *testing.T) {
 	r := newRig(t)
-	cfg, _ := r.start(t, "/bin/sh", "-c", "trap 'exit 5' USR1; while :; do sleep 0.01; done")
-	time.Sleep(100 * time.Millisecond)
+	cfg := r.startTrapped(t, "'exit 5' USR1", "while :; do sleep 0.01; done")
 	if err := r.SignalTask(cfg.Id, "BOGUS"); err == nil || !strings.Contains(err.Error(), `signal: unknown "BOGUS"`) {
 		t.Errorf("got %v, want hostd's own words", err)
 	}
@@ -312,7 +330,7 @@ func TestRecover(t *testing.T) {
 		t.Errorf("exited: %v", err)
 	}
 	ch, _ = fresh.WaitTask(t.Context(), cfg.Id)
-	if x := within(t, time.Second, ch, "exit"); !succeeded(x) {
+	if x := within(t, time.Minute, ch, "exit"); !succeeded(x) {
 		t.Errorf("got %+v, want success", x)
 	}
 

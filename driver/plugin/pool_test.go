@@ -75,7 +75,7 @@ func TestPlaceOfATask(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	time.Sleep(50 * time.Millisecond) // the stream's call has no answer by which to know that it arrived
+	r.awaitListener(t, events)
 	cfg := task(t, TaskConfig{Command: "/bin/sleep", Args: []string{"60"}, Pool: &PoolKey{Active: 1}})
 	if _, err := r.StartTask(cfg); err != nil {
 		t.Fatal(err)

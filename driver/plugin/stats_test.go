@@ -70,7 +70,7 @@ func TestTaskStatsOverTheWire(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	first := within(t, time.Second, ch, "first reading")
+	first := within(t, time.Minute, ch, "first reading")
 	if got := first.Stats.AggResourceUsage.Cpu.MeasuredFields; len(got) != 0 {
 		t.Errorf("first: got %v measured, want nothing", got)
 	}

@@ -69,10 +69,13 @@ func TestT1_ShimFreezesAtTheEndOfTheTerm(t *testing.T) {
 	if frozen() {
 		t.Fatal("it is frozen without a term")
 	}
+	until := set(300 * time.Millisecond)
 	for range 2 {
-		until := set(300 * time.Millisecond)
 		time.Sleep(50 * time.Millisecond)
-		until = max(until, set(300*time.Millisecond)) // it goes on
+		longer := set(300 * time.Millisecond)
+		if machine.Boot() < until { // an extension after the end may come too late for the shim
+			until = longer
+		}
 		began := machine.Boot() - machine.Mono()
 		await("the end of the term", func() bool { return term.StoppedAt() != 0 })
 		if late := time.Duration(term.StoppedAt() + began - until); late < 0 || late > 200*time.Millisecond || !frozen() {
@@ -86,7 +89,7 @@ func TestT1_ShimFreezesAtTheEndOfTheTerm(t *testing.T) {
 			t.Errorf("it used %d µs beyond its term", now-used)
 		}
 		// As hostd does it: from then on a term only gets longer.
-		set(300 * time.Millisecond)
+		until = set(300 * time.Millisecond)
 		if err := term.Thawed(); err != nil {
 			t.Fatal(err)
 		}

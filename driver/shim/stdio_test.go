@@ -71,19 +71,24 @@ func testInit(t *testing.T, e *env) {
 		127: {"no-such-program"},
 		126: {"/etc/hostname"},
 		137: {"sh", "-c", "kill -9 $$"},
-		0:   {"sh", "-c", `(sh -c "sleep 0.05 & exec true"); sleep 0.4; test $$ != 1 && ! grep -q "State:.Z" /proc/[0-9]*/status`},
+		0:   {"sh", "-c", `(sh -c "sleep 0.05 & exec true"); sleep 0.4; while grep -qs "State:.Z" /proc/[0-9]*/status; do sleep 0.01; done; test $$ != 1`},
 	} {
 		x := prepare(args...)
 		if exit := wait(t, x.launch()); exit.Code != want {
 			t.Errorf("%q: got %+v, want %d; stderr %q", args, exit, want, read(t, x.stderr))
 		}
 	}
-	x := prepare("sleep", "60")
+	x := prepare("sh", "-c", "echo up >&2; exec sleep 60")
 	p := x.launch()
 	if _, err := p.Started(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	time.Sleep(300 * time.Millisecond) // it has its handlers by then
+	// The init has its signal handlers before it starts the command.
+	for deadline := time.Now().Add(time.Minute); read(t, x.stderr) == ""; time.Sleep(10 * time.Millisecond) {
+		if time.Now().After(deadline) {
+			t.Fatal("the command doesn't start")
+		}
+	}
 	if err := p.Signal(unix.SIGTERM); err != nil {
 		t.Fatal(err)
 	}

@@ -190,8 +190,9 @@ func TestLaggardGetsTheMissingBlocks(t *testing.T) {
 
 // An operator removes a dead server; it stops when it comes back, and a new one
 // at its address takes its place.
-func TestRemovedServer(t *testing.T) {
-	t.Parallel()
+func TestRemovedServer(t *testing.T) { inVirtualTime(t, testRemovedServer) }
+
+func testRemovedServer(t *testing.T) {
 	b := newBoxes(t, 3, nil)
 	b.put(0, "a")
 	leader := b.leader()
@@ -369,8 +370,9 @@ func TestDeadServerIsRemoved(t *testing.T) {
 }
 
 // Servers that don't agree on how many they are don't begin.
-func TestNoAgreementNoCluster(t *testing.T) {
-	t.Parallel()
+func TestNoAgreementNoCluster(t *testing.T) { inVirtualTime(t, testNoAgreementNoCluster) }
+
+func testNoAgreementNoCluster(t *testing.T) {
 	b := &boxes{t: t, expect: 3, wrap: unwrapped}
 	b.change = func(c *cluster.Config, _ *node.Config) {
 		if c.ID == "s3" {

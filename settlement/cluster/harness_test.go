@@ -91,7 +91,9 @@ func (b *boxes) listen(i int) {
 	b.t.Helper()
 	x := b.all[i]
 	if n, virtual := networks.Load(b.t); virtual {
-		x.addr = fmt.Sprint("127.0.0.1:", i+1)
+		if x.addr == "" {
+			x.addr = fmt.Sprint("127.0.0.1:", i+1)
+		}
 		x.mux = n.(*network).listen(x.addr)
 		return
 	}

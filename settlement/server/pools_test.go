@@ -66,6 +66,9 @@ type member struct {
 	heardOf string // addresses of gateways
 }
 
+// playedSlotLease is what a played member asks for. It is long, as a busy host's is, so that no stall of the machine moves a slot.
+const playedSlotLease = 3 * time.Second
+
 // play beats until the test ends, and follows what it is told.
 func (f *fixture) play(host string, key ed25519.PrivateKey, alloc string) *member {
 	f.t.Helper()
@@ -80,7 +83,7 @@ func (f *fixture) play(host string, key ed25519.PrivateKey, alloc string) *membe
 			silent := p.silent
 			p.mu.Unlock()
 			if !silent && s.stream.Send(&joulev1.SessionUp{Message: &joulev1.SessionUp_Heartbeat{Heartbeat: &joulev1.Heartbeat{
-				Number: number, LeaseIds: []uint64{lease.LeaseId}, Members: []*joulev1.Member{m}}}}) != nil {
+				Number: number, TermMs: uint32(playedSlotLease.Milliseconds()), LeaseIds: []uint64{lease.LeaseId}, Members: []*joulev1.Member{m}}}}) != nil {
 				return
 			}
 			time.Sleep(50 * time.Millisecond)
@@ -152,7 +155,7 @@ func TestPools(t *testing.T) {
 	await := func(want string) {
 		t.Helper()
 		got := ""
-		for range 200 {
+		for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); {
 			if got = state(); got == want {
 				return
 			}
@@ -182,8 +185,8 @@ func TestPools(t *testing.T) {
 	if err = errors.Join(err); err != nil || len(moves.GetMoves()) != 2 {
 		t.Fatalf("got moves %v, %v, want 2", moves, err)
 	}
-	if took := time.Duration(moves.Moves[1].ActivatedUs-moves.Moves[1].LastBeatUs) * time.Microsecond; took < witness.TermDefault {
-		t.Errorf("the slot moved %s after the last heartbeat, within the term of %s", took, witness.TermDefault)
+	if took := time.Duration(moves.Moves[1].ActivatedUs-moves.Moves[1].LastBeatUs) * time.Microsecond; took < playedSlotLease {
+		t.Errorf("the slot moved %s after the last heartbeat, within the term of %s", took, playedSlotLease)
 	}
 }
 
