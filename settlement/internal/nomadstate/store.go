@@ -33,6 +33,8 @@ type store struct {
 	nodes map[string]*api.NodeListStub
 	hosts []*nomad.Node // Joule's ready and paused nodes with their free room, sorted by compareHosts
 
+	inDatacenter index[datacenter, *api.NodeListStub] // Joule's nodes
+
 	ofNode       index[string, *Allocation]
 	ofJob        index[nomad.JobID, *Allocation]
 	holdingRoom  index[string, *Allocation] // by namespace
@@ -58,15 +60,16 @@ func newStore() store {
 
 func (s *store) replaceNodes(list []*api.NodeListStub) {
 	s.nodes = make(map[string]*api.NodeListStub, len(list))
+	s.inDatacenter = index[datacenter, *api.NodeListStub]{}
 	for _, n := range list {
-		s.nodes[n.ID] = n
+		s.indexNode(n)
 	}
 	s.describeAllHosts()
 }
 
 func (s *store) putNode(n *api.NodeListStub) {
 	s.removeNode(n.ID) // it may have had another host's name
-	s.nodes[n.ID] = n
+	s.indexNode(n)
 	if host := s.describeHost(n); host != nil {
 		i, _ := slices.BinarySearchFunc(s.hosts, host, compareHosts)
 		s.hosts = slices.Insert(s.hosts, i, host)
@@ -76,6 +79,9 @@ func (s *store) putNode(n *api.NodeListStub) {
 func (s *store) removeNode(id string) {
 	if i, found := s.findHost(id); found {
 		s.hosts = slices.Delete(s.hosts, i, i+1)
+	}
+	if n := s.nodes[id]; n != nil {
+		s.inDatacenter.remove(datacenterOf(n), id)
 	}
 	delete(s.nodes, id)
 }
