@@ -102,6 +102,19 @@ func TestEveryFailureIsFinal(t *testing.T) {
 	}
 }
 
+// A log that is cut in the middle still says why a test failed.
+func TestTheFinalListRepeatsAFailuresMessage(t *testing.T) {
+	enterSample(t)
+	write(t, "allowed", "")
+	if out, err := runSample(t, "fails once"); err == nil {
+		t.Fatalf("got no error:\n%s", out)
+	}
+	out, err := gotest("noskips", "results", "allowed")
+	if err == nil || !strings.Contains(out, "FAILED: sample TestSample/case\n    too late\n") {
+		t.Errorf("got %v:\n%s", err, out)
+	}
+}
+
 func TestBuildErrorIsShown(t *testing.T) {
 	enterSample(t)
 	write(t, "broken.go", "package sample\n\nvar _ = unknown\n")

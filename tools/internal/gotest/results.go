@@ -21,7 +21,7 @@ type result struct {
 	Test    string  `json:"test"` // "": the package failed
 	Outcome string  `json:"outcome"`
 	Seconds float64 `json:"seconds"`
-	Reason  string  `json:"reason,omitempty"` // of a skip
+	Reason  string  `json:"reason,omitempty"` // the message of a skip, or the last messages of a failure
 }
 
 // appendResults adds results to a file, if there is one.

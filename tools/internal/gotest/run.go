@@ -18,6 +18,8 @@ import (
 const (
 	module        = "github.com/joulecloud/joule/"
 	progressEvery = 30 * time.Second
+	// failureMessages is how many messages of a failed test the final list repeats.
+	failureMessages = 4
 )
 
 // event is one line of `go test -json`.
@@ -125,8 +127,9 @@ func (r *report) endTest(id testID, e event) {
 	case failed:
 		r.failed++
 		r.printOutput(id)
+		res.Reason = lastMessages(r.output[id], failureMessages)
 	case skipped:
-		res.Reason = skipReason(r.output[id])
+		res.Reason = lastMessages(r.output[id], 1)
 	}
 	r.results = append(r.results, res)
 	top, _, _ := strings.Cut(id.test, "/")
@@ -171,12 +174,13 @@ func isMarker(line string) bool { return strings.HasPrefix(line, "=== ") }
 // logLine matches what t.Log and t.Skip print.
 var logLine = regexp.MustCompile(`^\s+[\w.]+\.go:\d+: (.*)`)
 
-// skipReason finds the message of t.Skip, which is a test's last one.
-func skipReason(output []string) string {
-	for _, line := range slices.Backward(output) {
+// lastMessages returns a test's last n messages, one on each line.
+func lastMessages(output []string, n int) string {
+	var messages []string
+	for _, line := range output {
 		if m := logLine.FindStringSubmatch(line); m != nil {
-			return m[1]
+			messages = append(messages, m[1])
 		}
 	}
-	return ""
+	return strings.Join(messages[max(0, len(messages)-n):], "\n")
 }

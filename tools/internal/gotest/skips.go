@@ -76,6 +76,11 @@ func checkSkips(file, allowed string, out io.Writer) error {
 		switch {
 		case r.Outcome == failed:
 			fmt.Fprintf(&text, "FAILED: %s %s\n", r.Package, r.Test)
+			for message := range strings.SplitSeq(r.Reason, "\n") {
+				if message != "" {
+					fmt.Fprintf(&text, "    %.400s\n", message)
+				}
+			}
 		case r.Outcome == skipped && listed:
 			fmt.Fprintf(&text, "skipped: %s %s: %s\n", r.Package, r.Test, reason)
 		case r.Outcome == skipped:
