@@ -53,6 +53,8 @@ test_kept_packages = status=0; namesakes='$(filter-out $(call first_of_name,$(1)
 	exit $$status
 first_of_name = $(shell printf '%s\n' $(1) | awk -F / '!seen[$$NF]++')
 keep_in = -o $(KEEP_TESTS)/$(1)/ -ldflags '-s -w'
+# $(call link_kept_tests,PACKAGES,NAME,BUILD FLAGS) links the binaries that KEEP_TESTS keeps, and runs none.
+link_kept_tests = $(if $(KEEP_TESTS),$(GO) test -c -vet=off $(3) $(call keep_in,$(2)) $(call first_of_name,$(1)))
 # Counts modules and packages while a long build runs; errors are printed as they are.
 PROGRESS := (d=0 n=0; while IFS= read -r line; do case $$line in \
 	"go: downloading "*) if (( ++d % 100 == 0 )); then echo "  $$d modules downloaded"; fi;; \
@@ -164,12 +166,16 @@ $(TOOLS)/gotest: $(wildcard tools/internal/gotest/*.go)
 	@$(GO) build -o $@ ./tools/internal/gotest
 	@touch $@
 
-.PHONY: test
-test: RESULTS := build/test.json
-test: preflight-cluster build $(CLUSTER_TOOLS) $(TOOLS)/gotest ## run the quick tests of every package, and the main job end to end
-	@rm -f $(RESULTS)
+.PHONY: compile-tests
+compile-tests: preflight-cluster build $(CLUSTER_TOOLS) $(TOOLS)/gotest
 	@echo "compiling the tests: 3 minutes the first time, then seconds"
 	@$(call compile_tests,./...)
+	@$(call link_kept_tests,$(PACKAGES),plain)
+
+.PHONY: test
+test: RESULTS := build/test.json
+test: compile-tests ## run the quick tests of every package, and the main job end to end
+	@rm -f $(RESULTS)
 	@echo "testing the packages: 4 to 5 minutes on two cores"
 	@$(call test_packages,$(PACKAGES),$(PACKAGE_FLAGS) -short $(ARGS),plain)
 	@echo "testing a job, its bill, a failover and a receipt, on real clusters: 1 minute"

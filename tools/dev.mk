@@ -32,8 +32,8 @@ test-long: build tools ## run the packages that use tools/longtest, with their l
 		$$($(GO) list -f '{{.ImportPath}} {{.TestImports}} {{.XTestImports}}' ./... | awk '/ .*tools\/longtest/ { print $$1 }') $(ARGS)
 
 .PHONY: test-unprivileged
-test-unprivileged: build tools ## run the demo and the short tests as an ordinary user, and as root with a container's restrictions; needs root
-	for who in user container; do \
+test-unprivileged: build tools ## run the demo and the short tests as an ordinary user, and as root with a container's restrictions (WHO=user or WHO=container); needs root
+	for who in $(or $(WHO),user container); do \
 		tools/unprivileged.sh $$who bash -ec 'make demo ARGS="-out $$TMPDIR/demo"; make test-short'; done
 
 # NVIDIA's container hook, for the tests of GPU tasks: a current one, and one that reads the bundle.
@@ -162,7 +162,7 @@ race: $(TOOLS)/gotest compile-race ## run the tests of what has goroutines under
 
 compile-race:
 	@$(call compile_tests,$(RACE_PACKAGES),-race)
-	@$(if $(KEEP_TESTS),$(GO) test -c -race -vet=off $(call keep_in,race) $(call first_of_name,$(RACE_PACKAGES)))
+	@$(call link_kept_tests,$(RACE_PACKAGES),race,-race)
 
 .PHONY: runsc
 runsc: $(TOOLS)/runsc ## build gVisor's runsc from the module proxy, for the tests of sandboxed tasks (3 minutes)

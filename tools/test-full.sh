@@ -69,15 +69,22 @@ wait $background || status=1
 trap - EXIT
 cat $background_log
 
-step '15 s' test-interop
-step '1 minute' test-cashier
+# These steps mostly wait, so two run at a time. The demo is too short for its figures to mean anything.
+beside_log=build/test-full.beside.log
+(
+	step '1 minute' demo-wan TIME=10s ARGS='-failovers 2 -failover-max 5s'
+	step '1 minute' test-cashier
+	exit $status
+) >$beside_log 2>&1 &
+beside=$!
 step '2 minutes' test-terraform
-step '6 minutes' race RESULTS=
-step '6 minutes' test-unprivileged RESULTS=
+step '30 s' test-interop
+wait $beside || status=1
+cat $beside_log
 
-# Small runs of the demos and benchmarks that aren't among the tests above. Their figures mean nothing.
-step '1 minute' demo-wan TIME=10s ARGS='-failovers 2 -failover-max 5s'
-step '10 s' bench-starts STARTS=1000
+step '10 s' bench-starts STARTS=1000 # too few for a figure
+step '7 minutes' race RESULTS=
+step '4 minutes' test-unprivileged WHO=container RESULTS= # .ci/run has the ordinary user
 
 printf '\n%s\n\nto repeat with the same seeds: make test-full SEED=%s\n' "$(cat $report)" "$JOULE_TEST_SEED"
 build/bin/gotest noskips "$RESULTS" tools/allowed-skips.txt || status=1

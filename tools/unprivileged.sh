@@ -7,8 +7,8 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 
 if [ -z "${JOULE_SCRATCH:-}" ]; then
-	[ "$(id -u)" = 0 ] || { echo "$0 needs root: skipped" >&2; exit 0; }
-	unshare --mount true 2>/dev/null || { echo "$0 needs CAP_SYS_ADMIN: skipped" >&2; exit 0; }
+	[ "$(id -u)" = 0 ] || { echo "$0 needs root" >&2; exit 1; }
+	unshare --mount true 2>/dev/null || { echo "$0 needs CAP_SYS_ADMIN" >&2; exit 1; }
 	JOULE_SCRATCH=$(mktemp -d /tmp/joule-u.XXXX)
 	export JOULE_SCRATCH
 	trap 'rm -rf "$JOULE_SCRATCH"' EXIT
