@@ -94,22 +94,6 @@ func TestM5_WhatOtherLeasesCannotTake(t *testing.T) {
 	})
 }
 
-// BenchmarkRefusedAmongManyLeases is the dearest look for a surplus: through 10,000
-// leases that have none.
-func BenchmarkRefusedAmongManyLeases(b *testing.B) {
-	const leases = 10_000
-	w := sharedBench(b, ledger.USD, leases*10*perSecond)
-	for i := range leases {
-		if res := w.l.Apply(w.now, &ledger.Envelope{Key: fmt.Sprint(i), Command: openCommand(fmt.Sprint(i))}); res.Code != ledger.CodeOK {
-			b.Fatal(res.Msg)
-		}
-	}
-	env := &ledger.Envelope{Key: "one more", Command: openCommand("one more")}
-	for b.Loop() {
-		w.l.Apply(w.now, env)
-	}
-}
-
 // Whatever happens to leases that share little money, the ledger's invariants hold, and a
 // ledger that is restored from a snapshot at every step does the same as one that isn't.
 func TestM5_SharedHoldsAtRandom(t *testing.T) {

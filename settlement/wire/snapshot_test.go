@@ -3,7 +3,6 @@ package wire_test
 import (
 	"bytes"
 	"errors"
-	"fmt"
 	"io"
 	"strings"
 	"testing"
@@ -155,47 +154,4 @@ func TestSnapshotWriteErrors(t *testing.T) {
 	if err := wire.WriteSnapshot(&failAfter{size}, l, nil); err != nil {
 		t.Errorf("room for all: got %v", err)
 	}
-}
-
-func BenchmarkSnapshot(b *testing.B) {
-	l := sampleLedger(b)
-	for i := range 100_000 {
-		l.Apply(6000, &ledger.Envelope{Key: fmt.Sprint("d", i), Command: &ledger.OpenLease{Host: "dc-1", Namespace: "acme",
-			Job: "j", Group: "g", Task: "t", Alloc: fmt.Sprint("alloc-", i), Invocation: "i"}})
-		l.TakeEntries()
-	}
-	var buf bytes.Buffer
-	b.Run("write", func(b *testing.B) {
-		for b.Loop() {
-			buf.Reset()
-			if err := wire.WriteSnapshot(&buf, l, nil); err != nil {
-				b.Fatal(err)
-			}
-			b.SetBytes(int64(buf.Len()))
-		}
-	})
-	b.Run("read", func(b *testing.B) {
-		for b.Loop() {
-			if _, _, err := wire.ReadSnapshot(bytes.NewReader(buf.Bytes())); err != nil {
-				b.Fatal(err)
-			}
-			b.SetBytes(int64(buf.Len()))
-		}
-	})
-}
-
-func BenchmarkDecodeBatch(b *testing.B) {
-	records := make([]ledger.Record, 1024)
-	for i := range records {
-		records[i] = sampleRecord(ledger.LeaseID(i+1), 1)
-	}
-	enc := wire.AppendBatch(nil, 1, [16]byte{}, records)
-	var into ledger.UsageBatch
-	b.ReportAllocs()
-	for b.Loop() {
-		if err := wire.DecodeBatch(enc, &into); err != nil {
-			b.Fatal(err)
-		}
-	}
-	b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N*len(records)), "ns/record")
 }

@@ -27,7 +27,7 @@ type config struct {
 	each           time.Duration // of one measurement
 	expect         int           // records per second that the prepared batches last for
 	seals          bool
-	profiles, out  string
+	out            string
 }
 
 // batches are the numbers of records in a batch, by the suffix of their figures' names.
@@ -66,7 +66,6 @@ func parse(args []string, errw io.Writer) (config, error) {
 	fs.IntVar(&cfg.rounds, "rounds", 3, "measurements of each batch size; the figures are medians")
 	fs.DurationVar(&cfg.each, "each", 10*time.Second, "length of one measurement")
 	fs.BoolVar(&cfg.seals, "seals", false, "the servers also derive the log of receipts")
-	fs.StringVar(&cfg.profiles, "profiles", "", "directory for the servers' CPU profiles")
 	fs.StringVar(&cfg.out, "out", "build/bench.json", "where the report goes")
 	if err := fs.Parse(args); err != nil {
 		return cfg, err
@@ -92,10 +91,8 @@ func run(ctx context.Context, args []string, out, log io.Writer) error {
 	if err != nil {
 		return err
 	}
-	for _, dir := range []string{filepath.Dir(cfg.out), filepath.Clean(cfg.profiles)} {
-		if err := os.MkdirAll(dir, 0o755); err != nil {
-			return err
-		}
+	if err := os.MkdirAll(filepath.Dir(cfg.out), 0o755); err != nil {
+		return err
 	}
 	measured := samples{}
 	if err := measured.measure(ctx, cfg, log); err != nil {
@@ -128,7 +125,7 @@ func (s samples) measure(ctx context.Context, cfg config, log io.Writer) (err er
 	}
 	spec := workload.Sized(cfg.leases)
 	_, _ = fmt.Fprintf(log, "opening %d leases on three servers\n", cfg.leases)
-	c, err := cluster.Start(ctx, cluster.Config{Program: []string{program}, Spec: spec, Servers: 3, Clients: 2, Profiles: cfg.profiles, Seals: cfg.seals})
+	c, err := cluster.Start(ctx, cluster.Config{Program: []string{program}, Spec: spec, Servers: 3, Clients: 2, Seals: cfg.seals})
 	if err != nil {
 		return err
 	}

@@ -24,8 +24,7 @@ func TestQuick(t *testing.T) {
 		t.Skip("starts servers")
 	}
 	path := filepath.Join(t.TempDir(), "sub", "bench.json")
-	profiles := filepath.Join(t.TempDir(), "new", "profiles")
-	args := []string{"joule-bench", "-quick", "-seals", "-out", path, "-profiles", profiles}
+	args := []string{"joule-bench", "-quick", "-seals", "-out", path}
 	var out, errw bytes.Buffer
 	if code := Main(t.Context(), args, strings.NewReader(""), &out, &errw); code != 0 {
 		t.Fatalf("exit code %d\n%s", code, &errw)
@@ -43,9 +42,6 @@ func TestQuick(t *testing.T) {
 		if v, _ := report[name].(float64); v <= 0 {
 			t.Errorf("%s: got %v, want a figure", name, report[name])
 		}
-	}
-	if found, err := filepath.Glob(filepath.Join(profiles, "*.pprof")); err != nil || len(found) == 0 {
-		t.Errorf("got profiles %q, %v, want some", found, err)
 	}
 	if name, _ := machine(); report["machine"] != name {
 		t.Errorf("got the machine %v, want %s", report["machine"], name)

@@ -11,30 +11,20 @@ import (
 	"strings"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/joulecloud/joule/settlement/ledger"
 )
 
 // curves are the columns of a sample. Disk is the first server's, the rest is of all three.
 var curves = [...]struct {
 	name string
-	flat bool // the soak fails if it grows; times depend on the machine's other work
+	flat bool // the soak fails if it grows
 }{
 	{"heap MB", true}, {"goroutines", true}, {"open files", true},
 	{"journal on disk MB", true}, {"Raft log MB", true}, {"snapshots MB", false},
 	{"indexes MB", false}, {"archive MB", false}, {"files in the journal", false}, {"receipts.db MB", false},
-	{"commit p50 ms", false}, {"commit p99 ms", false}, {"sums of the oldest lease ms", false},
 }
 
 type sample [len(curves)]float64
-
-// realMs reads the machine's clock, which a bubble hides from package time.
-func realMs() float64 {
-	var now unix.Timespec
-	_ = unix.ClockGettime(unix.CLOCK_MONOTONIC, &now) // it can't fail for this clock
-	return float64(now.Nano()) / 1e6
-}
 
 // usage returns the number and size of the files that match a pattern.
 func usage(pattern string) (files, mb float64) {
@@ -62,9 +52,7 @@ func (s *soak) measure() {
 		snapshots[i] = filepath.Join(snapDir, name)
 	}
 	n, _ := first.live()
-	began := realMs()
 	_, sumsErr := n.Journal().Sums(s.t.Context(), []ledger.LeaseID{1}, 0)
-	sums := realMs() - began
 	s.must(err, sumsErr)
 
 	var memory runtime.MemStats
@@ -80,11 +68,8 @@ func (s *soak) measure() {
 	_, reports := usage(s.dataDir(first) + "/reports.db")
 	_, receipts := usage(s.dataDir(first) + "/receipts.db")
 	_, archive := usage(s.archive.Path + "/*")
-	s.statsMu.Lock()
-	defer s.statsMu.Unlock()
 	s.samples = append(s.samples, sample{float64(memory.HeapAlloc) / 1e6, float64(runtime.NumGoroutine()), open,
-		blocks, simulated(logDir), simulated(snapshots...), all - blocks + reports, archive, files, receipts, quantile(s.commits, 0.5), quantile(s.commits, 0.99), sums})
-	s.commits = nil
+		blocks, simulated(logDir), simulated(snapshots...), all - blocks + reports, archive, files, receipts})
 }
 
 // profileHeap shows what is behind the heap's curve.

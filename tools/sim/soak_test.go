@@ -55,7 +55,6 @@ type soak struct {
 
 	statsMu sync.Mutex
 	keys    int
-	commits []float64 // ms of real time, since the last sample
 }
 
 // TestSoak is `make soak`. Raft, ledger, journal, archive, report index and the first server's notary are real.
@@ -169,12 +168,8 @@ func (s *soak) submit(cmd ledger.Command) ledger.Result {
 	for ; ; time.Sleep(10 * time.Second) {
 		_, n := s.leader()
 		ctx, cancel := context.WithTimeout(s.t.Context(), time.Minute)
-		began := realMs()
 		res, err := n.Submit(ctx, env)
 		if cancel(); err == nil {
-			s.statsMu.Lock()
-			defer s.statsMu.Unlock()
-			s.commits = append(s.commits, realMs()-began)
 			s.must(res.Err())
 			return res
 		}

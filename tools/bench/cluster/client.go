@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"slices"
 	"sync"
 	"time"
 
@@ -47,11 +46,8 @@ type runArgs struct {
 // clientLoad is what a process's hosts got acknowledged during a run.
 type clientLoad struct {
 	Records int64     `json:"records"`
-	Batches int64     `json:"batches"`
-	Bytes   int64     `json:"bytes"`
 	Ms      []float64 `json:"ms"` // from send to acknowledgement, of each batch
 	Elapsed float64   `json:"elapsed_s"`
-	Ran     bool      `json:"ran_dry"` // the prepared batches did not last
 }
 
 // signed is a batch as it goes over the wire.
@@ -127,13 +123,6 @@ func Client(ctx context.Context, in io.Reader, out io.Writer) error {
 				sum = settled(sum, lease, seq)
 			}
 			return sum, nil
-		},
-		"disconnect": func(context.Context, args) (any, error) {
-			var errs []error
-			for _, x := range h.hosts {
-				errs = append(errs, x.stream.CloseRequest(), x.stream.CloseResponse())
-			}
-			return nil, errors.Join(errs...)
 		},
 	})
 }
@@ -231,9 +220,6 @@ func (h *hosts) run(ctx context.Context, r runArgs) (*clientLoad, error) {
 			for i := 0; ctx.Err() == nil && (i == 0 || time.Now().Before(end)); i++ {
 				x := mine[i%len(mine)]
 				if len(x.queue) <= keep {
-					h.mu.Lock()
-					out.Ran = true
-					h.mu.Unlock()
 					return
 				}
 				b := x.queue[0]
@@ -247,8 +233,6 @@ func (h *hosts) run(ctx context.Context, r runArgs) (*clientLoad, error) {
 					cancel()
 				} else {
 					out.Records += int64(b.n)
-					out.Batches++
-					out.Bytes += int64(len(b.batch))
 					out.Ms = append(out.Ms, float64(took)/float64(time.Millisecond))
 					x.acked = append(x.acked, b)
 				}
@@ -258,7 +242,6 @@ func (h *hosts) run(ctx context.Context, r runArgs) (*clientLoad, error) {
 	}
 	workers.Wait()
 	out.Elapsed = time.Since(t0).Seconds()
-	slices.Sort(out.Ms)
 	return out, errors.Join(append(failures, h.note())...)
 }
 

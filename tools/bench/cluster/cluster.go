@@ -27,27 +27,20 @@ import (
 type Config struct {
 	// Program starts this benchmark's own program; Server and Client are told
 	// apart by one more argument, "server" or "client".
-	Program  []string
-	Spec     workload.Spec
-	Servers  int
-	Clients  int    // processes
-	Profiles string // directory for CPU profiles of the servers; "": none
-	Seals    bool   // the servers derive the log of receipts
+	Program []string
+	Spec    workload.Spec
+	Servers int
+	Clients int  // processes
+	Seals   bool // the servers derive the log of receipts
 }
 
 // Load is one measured run.
 type Load struct {
-	Batch       int     `json:"batch"`
-	InFlight    int     `json:"in_flight"`
-	PerS        float64 `json:"records_per_s"`
-	MBPerS      float64 `json:"mb_per_s"` // of signed batches
-	CPUUs       float64 `json:"cpu_us_per_record"`
-	LeaderCPUUs float64 `json:"leader_cpu_us_per_record"`
-	ClientCPUUs float64 `json:"client_cpu_us_per_record"`
-	P50Ms       float64 `json:"ack_ms_p50"`
-	P99Ms       float64 `json:"ack_ms_p99"`
-	Records     int64   `json:"records"`
-	Dry         bool    `json:"ran_dry,omitempty"` // the prepared batches did not last
+	PerS         float64 // records
+	CPUUs        float64 // of the servers, per record
+	ClientCPUUs  float64 // of the hosts, per record
+	P50Ms, P99Ms float64 // until a batch is acknowledged
+	Records      int64
 }
 
 // Cluster is a running cluster with connected hosts. Its methods are not safe
@@ -103,7 +96,7 @@ func (c *Cluster) startServers() error {
 		peers = append(peers, raftstore.Peer{ID: fmt.Sprintf("s%d", i+1), Addr: addrs[2*i]})
 	}
 	for i, p := range peers {
-		cfg := serverConfig{Name: p.ID, Dir: filepath.Join(c.dir, p.ID), TLS: c.tls, Listen: addrs[2*i+1], Peers: peers, Profiles: c.cfg.Profiles, Seals: c.cfg.Seals}
+		cfg := serverConfig{Name: p.ID, Dir: filepath.Join(c.dir, p.ID), TLS: c.tls, Listen: addrs[2*i+1], Peers: peers, Seals: c.cfg.Seals}
 		s, err := spawn(p.ID, c.cfg.Program, "server", cfg)
 		if err != nil {
 			return err
@@ -201,17 +194,12 @@ func (c *Cluster) Run(batch, inFlight int, each time.Duration, expect int) (*Loa
 	if _, err := run(warm, true); err != nil {
 		return nil, err
 	}
-	if err := c.profile(fmt.Sprintf("batch%d", batch)); err != nil {
-		return nil, err
+	cpu := func() (servers, clients time.Duration, err error) {
+		servers, serversErr := proc.TreeCPU(pids(c.servers)...)
+		clients, clientsErr := proc.TreeCPU(pids(c.clients)...)
+		return servers, clients, errors.Join(serversErr, clientsErr)
 	}
-	cpu := func() (all, leader, clients time.Duration, err error) {
-		var errs [3]error
-		all, errs[0] = proc.TreeCPU(pids(c.servers)...)
-		leader, errs[1] = proc.TreeCPU(c.servers[c.leader].pid())
-		clients, errs[2] = proc.TreeCPU(pids(c.clients)...)
-		return all, leader, clients, errors.Join(errs[:]...)
-	}
-	a0, l0, c0, err := cpu()
+	a0, c0, err := cpu()
 	if err != nil {
 		return nil, err
 	}
@@ -219,40 +207,26 @@ func (c *Cluster) Run(batch, inFlight int, each time.Duration, expect int) (*Loa
 	if err != nil {
 		return nil, err
 	}
-	a1, l1, c1, err := cpu()
+	a1, c1, err := cpu()
 	if err != nil {
 		return nil, err
 	}
-	if err := c.profile(""); err != nil {
-		return nil, err
-	}
-	out := &Load{Batch: batch, InFlight: inFlight}
+	out := &Load{}
 	var ms []float64
-	var bytes int64
 	var elapsed float64
 	for _, l := range loads {
 		out.Records += l.Records
-		bytes += l.Bytes
 		ms = append(ms, l.Ms...)
 		elapsed = max(elapsed, l.Elapsed)
-		out.Dry = out.Dry || l.Ran
 	}
 	if out.Records == 0 {
 		return nil, errors.New("nothing was acknowledged")
 	}
 	per := 1 / (float64(out.Records) * 1000)
-	out.PerS, out.MBPerS = float64(out.Records)/elapsed, float64(bytes)/elapsed/1e6
-	out.CPUUs, out.LeaderCPUUs, out.ClientCPUUs = float64(a1-a0)*per, float64(l1-l0)*per, float64(c1-c0)*per
+	out.PerS = float64(out.Records) / elapsed
+	out.CPUUs, out.ClientCPUUs = float64(a1-a0)*per, float64(c1-c0)*per
 	out.P50Ms, out.P99Ms = percentiles(ms)
 	return out, nil
-}
-
-// profile begins the servers' CPU profiles of that name, where they are wanted; "" ends them.
-func (c *Cluster) profile(name string) error {
-	if c.cfg.Profiles == "" {
-		return nil
-	}
-	return c.all(c.servers, "profile", func(int) any { return name }, nil)
 }
 
 func percentiles(ms []float64) (p50, p99 float64) {

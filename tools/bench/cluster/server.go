@@ -12,9 +12,6 @@ import (
 	"net"
 	"net/http"
 	"os"
-	"path/filepath"
-	"runtime"
-	"runtime/pprof"
 	"time"
 
 	"github.com/joulecloud/joule/raftstore"
@@ -30,13 +27,12 @@ import (
 
 // serverConfig is one settlement server of the benchmark.
 type serverConfig struct {
-	Name     string           `json:"name"`
-	Dir      string           `json:"dir"`
-	TLS      tlsca.Files      `json:"tls"`
-	Listen   string           `json:"listen"`
-	Peers    []raftstore.Peer `json:"peers"`
-	Profiles string           `json:"profiles,omitempty"` // directory for CPU profiles
-	Seals    bool             `json:"seals,omitempty"`
+	Name   string           `json:"name"`
+	Dir    string           `json:"dir"`
+	TLS    tlsca.Files      `json:"tls"`
+	Listen string           `json:"listen"`
+	Peers  []raftstore.Peer `json:"peers"`
+	Seals  bool             `json:"seals,omitempty"`
 }
 
 // Server is the part of this program that is one settlement server: the
@@ -102,8 +98,6 @@ func Server(ctx context.Context, in io.Reader, out io.Writer) (err error) {
 		}
 	}()
 	defer hs.Close()
-	stopProfile := func() {}
-	defer func() { stopProfile() }()
 	type args = json.RawMessage
 	return serve(ctx, io.MultiReader(dec.Buffered(), in), out, map[string]func(context.Context, args) (any, error){
 		"ready": func(ctx context.Context, _ args) (any, error) {
@@ -125,29 +119,6 @@ func Server(ctx context.Context, in io.Reader, out io.Writer) (err error) {
 				return nil, err
 			}
 			return sumsOf(n, spec)
-		},
-		"snapshot": func(ctx context.Context, _ args) (any, error) {
-			t0 := time.Now()
-			err := n.Store().TakeSnapshot(ctx)
-			return time.Since(t0).Seconds(), err
-		},
-		"profile": func(ctx context.Context, a args) (any, error) {
-			stopProfile()
-			stopProfile = func() {}
-			var name string // "": no more
-			if err := json.Unmarshal(a, &name); err != nil || name == "" || cfg.Profiles == "" {
-				return nil, err
-			}
-			f, err := os.Create(filepath.Join(cfg.Profiles, name+"-"+cfg.Name+".pprof"))
-			if err != nil {
-				return nil, err
-			}
-			stopProfile = func() {
-				pprof.StopCPUProfile()
-				_ = f.Close()
-				writeHeap(filepath.Join(cfg.Profiles, name+"-"+cfg.Name+"-heap.pprof"))
-			}
-			return nil, pprof.StartCPUProfile(f)
 		},
 	})
 }
@@ -239,14 +210,3 @@ func sumsOf(n *node.Node, spec workload.Spec) (s sums, err error) {
 
 // same reports whether two servers hold the same.
 func (s *sums) same(o *sums) bool { return bytes.Equal(s.Digest[:], o.Digest[:]) && *s == *o }
-
-// writeHeap leaves a profile of what is in use. Without it there is one less.
-func writeHeap(path string) {
-	f, err := os.Create(path)
-	if err != nil {
-		return
-	}
-	runtime.GC()
-	_ = pprof.Lookup("heap").WriteTo(f, 0)
-	_ = f.Close()
-}
