@@ -22,7 +22,6 @@ import (
 // diskLog is the real raft-wal on a disk that can be broken, behind the store's
 // own wrapping, with what it acknowledged.
 type diskLog struct {
-	disk *faultfs.Disk
 	meta *faultfs.Meta
 	wal  *wal.WAL
 	log  *failStop
@@ -54,7 +53,7 @@ func openDisk(disk *faultfs.Disk, meta *faultfs.Meta) (*diskLog, error) {
 	if err != nil {
 		return nil, errors.Join(err, w.Close())
 	}
-	return &diskLog{disk: disk, meta: meta, wal: w, entries: map[uint64]string{},
+	return &diskLog{meta: meta, wal: w, entries: map[uint64]string{},
 		log: &failStop{store: w, mark: m, f: newFailure(func(error) {})}}, nil
 }
 

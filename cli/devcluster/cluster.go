@@ -105,7 +105,6 @@ type Host struct {
 	Agent *Process // the Nomad client
 	Link  *Link    // nil: it is in this machine's network
 	dir   string
-	http  string
 	hostd *hostapi.Client
 
 	nomadLink string // where hostd serves the Nomad client

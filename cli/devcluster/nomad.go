@@ -115,7 +115,6 @@ func (c *Cluster) configureClient(h *Host) error {
 	if err != nil {
 		return err
 	}
-	h.http = fmt.Sprintf("127.0.0.1:%s", httpPort)
 	file := filepath.Join(h.dir, "agent.hcl")
 	err = writeFile(file, agentCommon+c.aclBlock()+`
 name       = %q

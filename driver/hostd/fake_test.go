@@ -36,8 +36,7 @@ type fakeRunner struct {
 	failStart string        // the runtime's words
 	hang      chan struct{} // no start before it is closed
 	pulls     bool          // a launch goes on until it is given up
-	discards  int
-	unready   error // what the probes of tasks say at first
+	unready   error         // what the probes of tasks say at first
 }
 
 func newFakeRunner() *fakeRunner { return &fakeRunner{procs: map[string]*fakeProc{}} }
@@ -135,12 +134,7 @@ func (r *fakeRunner) Attach(dir string, _ *hostapi.StartRequest) (container.Proc
 
 func (r *fakeRunner) Leave(string) {}
 
-func (r *fakeRunner) Discard(string) error {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.discards++
-	return nil
-}
+func (r *fakeRunner) Discard(string) error { return nil }
 
 func (r *fakeRunner) Info(context.Context) container.Info {
 	return container.Info{Cgroup: "hybrid", Runtimes: map[string]string{"fake": "1.0"}}

@@ -27,7 +27,6 @@ type fakeHost struct {
 	stops      []string
 	checkpoint time.Duration
 	standing   []Standing
-	beats      uint64
 	failReads  int
 	failAcks   int
 
@@ -78,9 +77,6 @@ func (h *fakeHost) Standing(st Standing) {
 }
 
 func (h *fakeHost) Leases() []wire.LeaseID {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.beats++
 	return []wire.LeaseID{1}
 }
 
@@ -145,7 +141,6 @@ type fixture struct {
 	*Sessions
 	host *fakeHost
 	srv  *sessiontest.Server
-	key  ed25519.PrivateKey
 }
 
 func config(t testing.TB, url ...string) Config {
@@ -175,7 +170,7 @@ func start(t testing.TB, change func(*Config)) *fixture {
 		change(&cfg)
 	}
 	srv.Enroll("h1", cfg.Key.Public().(ed25519.PublicKey))
-	return &fixture{run(t, cfg, newHost()), nil, srv, cfg.Key}
+	return &fixture{run(t, cfg, newHost()), nil, srv}
 }
 
 func newHost() *fakeHost { return &fakeHost{last: map[wire.LeaseID]wire.Record{}} }

@@ -40,7 +40,6 @@ type stream struct {
 	paused  *time.Timer // ends the pause after a batch that was turned away
 	pausing bool
 	pause   time.Duration
-	resting bool
 
 	unanswered      int       // heartbeats with members since the server's last acknowledgement
 	unansweredSince time.Time // the first of them

@@ -10,10 +10,9 @@ import (
 
 // File is an open file. Its own offset is where Write appends.
 type File struct {
-	d      *Disk
-	n      *inode
-	path   string
-	append bool
+	d    *Disk
+	n    *inode
+	path string
 }
 
 // Create makes a file that must not exist.

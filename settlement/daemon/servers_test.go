@@ -18,11 +18,10 @@ import (
 
 // servers are settlement servers in this process, with TLS between them.
 type servers struct {
-	t     *testing.T
-	dir   string
-	cfgs  []Config
-	runs  []*running // nil: stopped
-	first int        // how many begin
+	t    *testing.T
+	dir  string
+	cfgs []Config
+	runs []*running // nil: stopped
 }
 
 type running struct {
@@ -40,7 +39,7 @@ const limit = 60 * time.Second
 // none.
 func newServers(t *testing.T, n, first int) *servers {
 	t.Helper()
-	s := &servers{t: t, dir: t.TempDir(), first: first}
+	s := &servers{t: t, dir: t.TempDir()}
 	if _, err := tlsca.CreateCA(s.dir, "test", tlsca.CAValidity); err != nil {
 		t.Fatal(err)
 	}

@@ -31,7 +31,6 @@ func (h Hosts) Open(ctx context.Context, host ed25519.PublicKey, lease uint64, e
 type instance struct {
 	lease uint64
 	epoch uint32
-	slot  uint32
 	host  ed25519.PublicKey
 
 	measurer measurer // nil: no distance is known
@@ -74,7 +73,7 @@ var (
 )
 
 func newInstance(t Tunnels, s *joulev1.ServiceSlot) *instance {
-	in := &instance{lease: s.LeaseId, epoch: s.Epoch, slot: s.Slot, host: s.HostKey, state: s.State, surplus: s.Resting}
+	in := &instance{lease: s.LeaseId, epoch: s.Epoch, host: s.HostKey, state: s.State, surplus: s.Resting}
 	in.measurer, _ = t.(measurer)
 	in.slotCtx, in.cancelSlot = context.WithCancelCause(context.Background())
 	in.suspectCtx, in.suspect = context.WithCancelCause(in.slotCtx)

@@ -35,7 +35,6 @@ func (cl *client) do(ctx context.Context, cmd ledger.Command) (ledger.Result, bo
 func (cl *client) send(ctx context.Context, env ledger.Envelope) (ledger.Result, bool) {
 	o := cl.h.begin(cl.name, env)
 	for ctx.Err() == nil {
-		o.tries++
 		n := 1
 		if cl.c.rng.n(8) == 0 {
 			n = 2

@@ -23,7 +23,6 @@ type op struct {
 	called int64 // first try
 	acked  int64 // 0: the client doesn't know what became of it
 	result ledger.Result
-	tries  int
 }
 
 // read is an answered linearizable read: the state it was made from.

@@ -56,13 +56,11 @@ func (m *market) pass(d time.Duration) {
 type station struct {
 	mu      sync.Mutex
 	answer  http.HandlerFunc
-	asked   int
 	release chan struct{}
 }
 
 func (s *station) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	s.mu.Lock()
-	s.asked++
 	answer := s.answer
 	s.mu.Unlock()
 	answer(w, r)
@@ -72,12 +70,6 @@ func (s *station) says(h http.HandlerFunc) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.answer = h
-}
-
-func (s *station) count() int {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.asked
 }
 
 func text(format string, args ...any) http.HandlerFunc {
