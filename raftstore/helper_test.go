@@ -148,6 +148,22 @@ func mustLead(tb testing.TB, s *Store) {
 	}
 }
 
+// awaitElection waits until s leads.
+func awaitElection(ctx context.Context, tb testing.TB, s *Store) {
+	tb.Helper()
+	for !s.IsLeader() {
+		changed := s.LeadershipChanged()
+		if s.IsLeader() {
+			break
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			tb.Fatal("the server never won its election")
+		}
+	}
+}
+
 func mustPropose(tb testing.TB, s *Store, data string) uint64 {
 	tb.Helper()
 	_, index, err := s.Propose(testContext(tb), []byte(data))

@@ -63,17 +63,7 @@ func termRaceTrial(t *testing.T, wrap func(Transport) Transport) bool {
 	defer a.Close()
 	ctx := testContext(t)
 	for {
-		for !a.IsLeader() {
-			changed := a.LeadershipChanged()
-			if a.IsLeader() {
-				break
-			}
-			select {
-			case <-changed:
-			case <-ctx.Done():
-				t.Fatal("the server never won its election")
-			}
-		}
+		awaitElection(ctx, t, a)
 		_, _, err := a.Propose(ctx, []byte("in its own term"))
 		if err == nil {
 			break

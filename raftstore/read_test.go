@@ -24,17 +24,7 @@ func TestReadAsksAMajority(t *testing.T) {
 	cfg.HeartbeatTimeout, cfg.ElectionTimeout, cfg.LeaderLeaseTimeout = time.Second, time.Second, time.Second
 	a := mustOpen(t, cfg, &list{})
 	ctx := testContext(t)
-	for !a.IsLeader() {
-		changed := a.LeadershipChanged()
-		if a.IsLeader() {
-			break
-		}
-		select {
-		case <-changed:
-		case <-ctx.Done():
-			t.Fatal("the server never won its election")
-		}
-	}
+	awaitElection(ctx, t, a)
 	if err := a.VerifyRead(ctx); err != nil {
 		t.Fatal(err)
 	}

@@ -21,12 +21,7 @@ func (m *newMachine) soonPrints(line, pattern string) {
 }
 
 func (m *newMachine) startGateway() (kill func()) {
-	cmd := m.command("gateway --config etc/gateway/gateway.hcl")
-	cmd.Stderr = m.Output()
-	m.ok(cmd.Start())
-	kill = func() { _, _ = cmd.Process.Kill(), cmd.Wait() }
-	m.Cleanup(kill)
-	return kill
+	return m.startCommand("gateway --config etc/gateway/gateway.hcl")
 }
 
 func TestGatewaysJoinAndLeave(t *testing.T) {

@@ -61,7 +61,11 @@ func (m *newMachine) prints(exit int, line, pattern string) string {
 }
 
 func (m *newMachine) start() (kill func()) {
-	cmd := m.command("server --config etc/server.hcl")
+	return m.startCommand("server --config etc/server.hcl")
+}
+
+func (m *newMachine) startCommand(line string) (kill func()) {
+	cmd := m.command(line)
 	cmd.Stderr = m.Output()
 	m.ok(cmd.Start())
 	kill = func() { _, _ = cmd.Process.Kill(), cmd.Wait() }

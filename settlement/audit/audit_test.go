@@ -385,3 +385,13 @@ func TestWhatIsNoJournal(t *testing.T) {
 		t.Errorf("cancelled: got %v, want %v", err, context.Canceled)
 	}
 }
+
+// wantFound fails the named case unless each of the checks has a finding in the report.
+func wantFound(t *testing.T, name string, r *Report, checks ...string) {
+	t.Helper()
+	for _, check := range checks {
+		if !slices.Contains(found(r), check) {
+			t.Errorf("%s: found by %q, want %q among them\n%v", name, found(r), check, r.Findings)
+		}
+	}
+}

@@ -1,7 +1,6 @@
 package audit
 
 import (
-	"slices"
 	"testing"
 
 	"github.com/joulecloud/joule/settlement/ledger"
@@ -45,11 +44,7 @@ func TestBoughtStakeAndRetiredHosts(t *testing.T) {
 		blocks := boughtAndRetired().blocks
 		tt.forge(blocks)
 		r := mustRun(t, write(t, blocks))
-		for _, check := range []string{CheckReplay, tt.want} {
-			if !slices.Contains(found(r), check) {
-				t.Errorf("%s: found by %q, want %q among them\n%v", tt.name, found(r), check, r.Findings)
-			}
-		}
+		wantFound(t, tt.name, r, CheckReplay, tt.want)
 	}
 }
 
@@ -96,10 +91,6 @@ func TestCorrectedDeposits(t *testing.T) {
 		forged, _ := correctedDeposits()
 		tt.forge(forged.blocks)
 		r := mustRun(t, write(t, forged.blocks))
-		for _, check := range []string{CheckReplay, tt.want} {
-			if !slices.Contains(found(r), check) {
-				t.Errorf("%s: found by %q, want %q among them\n%v", tt.name, found(r), check, r.Findings)
-			}
-		}
+		wantFound(t, tt.name, r, CheckReplay, tt.want)
 	}
 }

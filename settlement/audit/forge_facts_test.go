@@ -1,7 +1,6 @@
 package audit
 
 import (
-	"slices"
 	"testing"
 
 	"github.com/joulecloud/joule/settlement/ledger"
@@ -96,10 +95,6 @@ func TestForgedFacts(t *testing.T) {
 		blocks := fullScript().blocks
 		tt.forge(blocks)
 		r := mustRun(t, write(t, blocks))
-		for _, check := range []string{CheckReplay, tt.want} {
-			if !slices.Contains(found(r), check) {
-				t.Errorf("%s: found by %q, want %q among them\n%v", tt.name, found(r), check, r.Findings)
-			}
-		}
+		wantFound(t, tt.name, r, CheckReplay, tt.want)
 	}
 }

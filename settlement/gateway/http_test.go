@@ -230,31 +230,17 @@ func TestExpectContinue(t *testing.T) {
 // A task of HTTP/1.0 says by the connection's end alone that its answer is whole. One that
 // dies in the middle hasn't said so.
 func TestAnswerWithoutLength(t *testing.T) {
-	ln, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = ln.Close() })
-	go func() {
-		for {
-			c, err := ln.Accept()
-			if err != nil {
-				return
-			}
-			r, err := http.ReadRequest(bufio.NewReader(c))
-			if err != nil {
-				continue
-			}
-			_, _ = io.WriteString(c, "HTTP/1.0 200 OK\r\n\r\nwords")
-			if r.URL.Path == "/dies" {
-				time.Sleep(50 * time.Millisecond) // what a reset overtakes is lost
-				_ = c.(*net.TCPConn).SetLinger(0)
-			}
-			_ = c.Close()
+	f := withSocketTask(t, func(c net.Conn, in *bufio.Reader) {
+		r, err := http.ReadRequest(in)
+		if err != nil {
+			return
 		}
-	}()
-	f := start(t, DefaultLimits())
-	f.slot(1, f.host(7, 1, ln.Addr().String()), 7, 1, running)
+		_, _ = io.WriteString(c, "HTTP/1.0 200 OK\r\n\r\nwords")
+		if r.URL.Path == "/dies" {
+			time.Sleep(50 * time.Millisecond) // what a reset overtakes is lost
+			_ = c.(*net.TCPConn).SetLinger(0)
+		}
+	})
 	for _, v := range versions {
 		c, base := f.clientOf(v)
 		if got := do(c, request(t.Context(), "GET", base, "/ends", nil)); got.err != nil || got.body != "words" {

@@ -125,7 +125,7 @@ func TestHistoryEqualsAFullScan(t *testing.T) {
 			rt.Fatal(err)
 		}
 		defer func() { j.Close() }()
-		mustAppendTo(rt, j, c, 0, n)
+		mustAppend(rt, j, c, 0, n)
 		switch rapid.SampledFrom([]string{"go on", "restart", "indexes gone", "indexes damaged", "index pages damaged"}).Draw(rt, "then") {
 		case "restart":
 			j.Close()

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+	"pgregory.net/rapid"
 
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/wire"
@@ -91,7 +92,7 @@ func mustOpen(tb testing.TB, dir string, rotate int64) *Journal {
 	return j
 }
 
-func mustAppend(tb testing.TB, j *Journal, c *chain, from, to int) {
+func mustAppend(tb rapid.TB, j *Journal, c *chain, from, to int) {
 	tb.Helper()
 	for i := from; i < to; i++ {
 		if err := j.Append(c.encoded[i], c.blocks[i]); err != nil {

@@ -35,10 +35,10 @@ func TestModel(t *testing.T) {
 			switch rapid.SampledFrom([]string{"append", "append", "replay", "sync", "restart", "crash"}).Draw(rt, "step") {
 			case "append":
 				to := min(have+rapid.IntRange(1, 8).Draw(rt, "n"), len(c.blocks))
-				mustAppendTo(rt, j, c, have, to)
+				mustAppend(rt, j, c, have, to)
 				have = to
 			case "replay":
-				mustAppendTo(rt, j, c, rapid.IntRange(0, have).Draw(rt, "from"), have)
+				mustAppend(rt, j, c, rapid.IntRange(0, have).Draw(rt, "from"), have)
 			case "sync":
 				if err := j.Sync(); err != nil {
 					rt.Fatal(err)
@@ -104,13 +104,5 @@ func (*scanState) walk(b []byte, fn func(seq uint64, end int)) {
 		}
 		off += frameHeader + n
 		fn(blk.Seq, off)
-	}
-}
-
-func mustAppendTo(rt *rapid.T, j *Journal, c *chain, from, to int) {
-	for i := from; i < to; i++ {
-		if err := j.Append(c.encoded[i], c.blocks[i]); err != nil {
-			rt.Fatalf("append block %d: %v", i+1, err)
-		}
 	}
 }

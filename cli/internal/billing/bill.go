@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"io"
-	"math"
 
 	"github.com/urfave/cli/v2"
 
@@ -35,11 +34,7 @@ func bill(in *frame.Invocation) error {
 	if err != nil {
 		return err
 	}
-	after, err := frame.ParseUint("--after", in.CLI.String("after"), 0, math.MaxInt64)
-	if err != nil {
-		return err
-	}
-	limit, err := frame.ParseUint("--limit", in.CLI.String("limit"), 1, frame.PageMax)
+	after, limit, err := parsePage(in)
 	if err != nil {
 		return err
 	}

@@ -3,7 +3,6 @@ package billing
 import (
 	"fmt"
 	"io"
-	"math"
 	"strconv"
 	"strings"
 
@@ -20,11 +19,7 @@ func explainLease(in *frame.Invocation) error {
 	if err != nil {
 		return err
 	}
-	after, err := frame.ParseUint("--after", in.CLI.String("after"), 0, math.MaxInt64)
-	if err != nil {
-		return err
-	}
-	limit, err := frame.ParseUint("--limit", in.CLI.String("limit"), 1, frame.PageMax)
+	after, limit, err := parsePage(in)
 	if err != nil {
 		return err
 	}

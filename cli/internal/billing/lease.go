@@ -51,12 +51,18 @@ func leaseCommand(b *frame.Builder) *cli.Command {
 		reportLeaseCommand(b))
 }
 
-func listLeases(in *frame.Invocation) error {
-	after, err := frame.ParseUint("--after", in.CLI.String("after"), 0, math.MaxInt64)
+// parsePage returns the values of --after and --limit.
+func parsePage(in *frame.Invocation) (after, limit uint64, err error) {
+	after, err = frame.ParseUint("--after", in.CLI.String("after"), 0, math.MaxInt64)
 	if err != nil {
-		return err
+		return 0, 0, err
 	}
-	limit, err := frame.ParseUint("--limit", in.CLI.String("limit"), 1, frame.PageMax)
+	limit, err = frame.ParseUint("--limit", in.CLI.String("limit"), 1, frame.PageMax)
+	return after, limit, err
+}
+
+func listLeases(in *frame.Invocation) error {
+	after, limit, err := parsePage(in)
 	if err != nil {
 		return err
 	}

@@ -1,7 +1,6 @@
 package market
 
 import (
-	"crypto/rand"
 	"fmt"
 	"strings"
 	"testing"
@@ -14,13 +13,7 @@ import (
 
 // locatedMarket has hosts that cost more the nearer they are to the gateway g.
 func locatedMarket(t *testing.T) (*Market, []*nomad.Node) {
-	l := ledger.New()
-	apply := func(cmd ledger.Command) {
-		if res := l.Apply(1, &ledger.Envelope{Key: rand.Text(), Command: cmd}); res.Err() != nil {
-			t.Fatal(res.Err())
-		}
-	}
-	apply(&ledger.CreateSupplier{Name: "s"})
+	l, apply := newLedger(t)
 	var stubs []*api.NodeListStub
 	for i, h := range []struct {
 		name, country string

@@ -38,6 +38,18 @@ func newJob() *api.Job {
 	return api.NewServiceJob("j", "j", "global", 50).AddDatacenter("*").AddTaskGroup(api.NewTaskGroup("g", 1).AddTask(api.NewTask("t", "joule")))
 }
 
+// newLedger returns a ledger with the supplier "s", and a function that applies commands to it.
+func newLedger(t *testing.T) (*ledger.Ledger, func(ledger.Command)) {
+	l := ledger.New()
+	apply := func(cmd ledger.Command) {
+		if res := l.Apply(1, &ledger.Envelope{Key: rand.Text(), Command: cmd}); res.Err() != nil {
+			t.Fatal(res.Err())
+		}
+	}
+	apply(&ledger.CreateSupplier{Name: "s"})
+	return l, apply
+}
+
 type replica struct{ *ledger.Ledger }
 
 func (r replica) ReadHere(fn func(*ledger.Ledger)) error {
@@ -48,13 +60,7 @@ func (r replica) ReadHere(fn func(*ledger.Ledger)) error {
 // Each host differs from "usual" in one way. Its base price is 1 USD an hour, unless its name says otherwise.
 func TestRankingWeighsEveryTerm(t *testing.T) {
 	want := []string{"fast", "cheap", "usual", "faulty", "unmeasured", "overclaims", "memory-price", "cpu-price", "throttles", "shunned"}
-	l := ledger.New()
-	apply := func(cmd ledger.Command) {
-		if res := l.Apply(1, &ledger.Envelope{Key: rand.Text(), Command: cmd}); res.Err() != nil {
-			t.Fatal(res.Err())
-		}
-	}
-	apply(&ledger.CreateSupplier{Name: "s"})
+	l, apply := newLedger(t)
 	names := append(slices.Clone(want), "offline", "quarantined", "above-cap")
 	slices.Sort(names)
 	var stubs []*api.NodeListStub

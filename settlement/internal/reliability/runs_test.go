@@ -3,18 +3,15 @@ package reliability
 import (
 	"encoding/json"
 	"fmt"
-	"log/slog"
 	"net/http"
 	"net/http/httptest"
 	"strconv"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
 	"github.com/hashicorp/nomad/api"
 
-	"github.com/joulecloud/joule/settlement/internal/nomadstate"
 	"github.com/joulecloud/joule/settlement/nomad"
 )
 
@@ -58,16 +55,7 @@ func afterRuns(t *testing.T, runs []string) *Starts {
 		}
 		_ = json.NewEncoder(w).Encode(answer)
 	}))
-	t.Cleanup(server.Close)
-	client, err := nomad.NewClient(server.URL, "")
-	if err != nil {
-		t.Fatal(err)
-	}
-	log := slog.New(slog.DiscardHandler)
-	starts := &Starts{State: nomadstate.New(client, log), Nomad: client.API(), Log: log}
-	var running sync.WaitGroup
-	running.Go(func() { starts.State.Run(t.Context()) })
-	t.Cleanup(running.Wait)
+	starts := newStarts(t, server)
 	for range 2 { // the second look must count nothing again
 		if err := starts.look(t.Context()); err != nil {
 			t.Fatal(err)

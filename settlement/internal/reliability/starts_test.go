@@ -18,6 +18,21 @@ import (
 	"github.com/joulecloud/joule/settlement/nomad"
 )
 
+// newStarts returns a Starts that mirrors a mock of Nomad. It closes the mock when the test ends.
+func newStarts(t *testing.T, server *httptest.Server) *Starts {
+	t.Cleanup(server.Close)
+	client, err := nomad.NewClient(server.URL, "")
+	if err != nil {
+		t.Fatal(err)
+	}
+	log := slog.New(slog.DiscardHandler)
+	starts := &Starts{State: nomadstate.New(client, log), Nomad: client.API(), Log: log}
+	var running sync.WaitGroup
+	running.Go(func() { starts.State.Run(t.Context()) })
+	t.Cleanup(running.Wait)
+	return starts
+}
+
 // startsAfter judges one task's tries. Try n is on the host "hn", and an empty message means that it started.
 func startsAfter(t *testing.T, messages []string) *Starts {
 	var allocs []*api.AllocationListStub
@@ -47,16 +62,7 @@ func startsAfter(t *testing.T, messages []string) *Starts {
 		}
 		_ = json.NewEncoder(w).Encode(answer)
 	}))
-	t.Cleanup(server.Close)
-	client, err := nomad.NewClient(server.URL, "")
-	if err != nil {
-		t.Fatal(err)
-	}
-	log := slog.New(slog.DiscardHandler)
-	starts := &Starts{State: nomadstate.New(client, log), Nomad: client.API(), Log: log}
-	var running sync.WaitGroup
-	running.Go(func() { starts.State.Run(t.Context()) })
-	t.Cleanup(running.Wait)
+	starts := newStarts(t, server)
 	if err := starts.look(t.Context()); err != nil {
 		t.Fatal(err)
 	}
