@@ -30,8 +30,16 @@ func TestRealSequences(t *testing.T) {
 	first := testseed.Get(t, "HOSTD_SEED")
 	seed := first
 	for began := time.Now(); seed == first || time.Since(began) < budget; seed++ {
-		if !t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) { sequence(t, rand.New(rand.NewPCG(seed, 0))) }) {
+		skipped := true
+		passed := t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
+			sequence(t, rand.New(rand.NewPCG(seed, 0)))
+			skipped = false
+		})
+		if !passed {
 			t.Fatalf("again: HOSTD_SEED=%d HOSTD_TIME=1s go test -v -run TestRealSequences ./driver/hostd", seed)
+		}
+		if skipped { // the machine lacks something, so every other seed would be skipped too
+			return
 		}
 	}
 	t.Logf("%d sequences, last seed %d", seed-first, seed-1)
