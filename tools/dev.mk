@@ -9,10 +9,13 @@ need = (PATH=$$PATH:/usr/sbin; if type -P $(1) >/dev/null; then :; \
 
 # More tests
 
+# $(call chosen,PACKAGES) keeps the directories that ONLY lists, or drops those that EXCEPT lists.
+chosen = $(if $(ONLY),$(filter $(addprefix %/,$(ONLY)),$(1)),$(filter-out $(addprefix %/,$(EXCEPT)),$(1)))
+
 .PHONY: test-packages
-test-packages: build tools $(TOOLS)/gotest $(TOOLS)/litewitness $(TOOLS)/runsc cdi-hooks ## run every package's tests, the slow ones too
-	@$(call compile_tests,$(PACKAGES))
-	@$(call test_packages,$(PACKAGES),$(PACKAGE_FLAGS) $(ARGS),plain)
+test-packages: build tools $(TOOLS)/gotest $(TOOLS)/litewitness $(TOOLS)/runsc cdi-hooks ## run every package's tests, the slow ones too (ONLY=DIRS, EXCEPT=DIRS)
+	@$(call compile_tests,$(call chosen,$(PACKAGES)))
+	@$(call test_packages,$(call chosen,$(PACKAGES)),$(PACKAGE_FLAGS) $(ARGS),plain)
 
 # The last release, whose programs and data must keep working.
 RELEASED := bbded222
@@ -158,7 +161,7 @@ RACE_FLAGS := -race -vet=off -count=1 -short -skip '^Test(\w+_)?Real[A-Z]' -time
 .PHONY: race compile-race
 race: export GORACE := atexit_sleep_ms=0
 race: $(TOOLS)/gotest compile-race ## run the tests of what has goroutines under the race detector
-	@$(call test_packages,$(RACE_PACKAGES),$(RACE_FLAGS) $(ARGS),race)
+	@$(call test_packages,$(call chosen,$(RACE_PACKAGES)),$(RACE_FLAGS) $(ARGS),race)
 
 compile-race:
 	@$(call compile_tests,$(RACE_PACKAGES),-race)

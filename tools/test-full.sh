@@ -35,6 +35,9 @@ step() {
 	printf '%-6s %5d s  make %s\n' "$outcome" $((SECONDS - began)) "$*" >>$report
 }
 
+# The slowest packages whose tests don't depend on real time.
+export computing='settlement/ledger settlement/wire settlement/leader/failover settlement/internal/examiner'
+
 # These steps only compute, or run in virtual time. So they can use the CPU time that the others leave idle.
 steps_in_background() {
 	local status=0
@@ -42,6 +45,8 @@ steps_in_background() {
 	echo 19 2>/dev/null >/proc/self/autogroup
 	step '2 minutes' compile-race
 	step '4 minutes' -k fmt-check vet lint check-terraform check-platforms apidiff
+	step '2 minutes' test-packages ONLY="$computing" ARGS='-timeout 1h'
+	step '2 minutes' race ONLY="$computing" ARGS='-timeout 1h' RESULTS=
 	step '30 s' soak DAYS=3
 	step '10 s' soak DAYS=70 LEASES=50
 	step '10 s' sim-failover HOSTS=18 MINUTES=2 SEED="$JOULE_TEST_SEED"
@@ -61,8 +66,8 @@ report=$report setsid chrt --idle 0 ionice --class idle bash -c steps_in_backgro
 background=$!
 trap 'kill -- -$background 2>/dev/null' EXIT
 
-step '7 minutes' test-packages
-step '36 minutes' test-e2e
+step '6 minutes' test-packages EXCEPT="$computing"
+step '33 minutes' test-e2e
 
 printf '\n== waiting for the steps in the background\n'
 wait $background || status=1
@@ -83,7 +88,7 @@ wait $beside || status=1
 cat $beside_log
 
 step '10 s' bench-starts STARTS=1000 # too few for a figure
-step '7 minutes' race RESULTS=
+step '6 minutes' race EXCEPT="$computing" RESULTS=
 step '4 minutes' test-unprivileged WHO=container RESULTS= # .ci/run has the ordinary user
 
 printf '\n%s\n\nto repeat with the same seeds: make test-full SEED=%s\n' "$(cat $report)" "$JOULE_TEST_SEED"

@@ -50,9 +50,13 @@ const tmpVariable = "TMPDIR="
 
 // environment is all that a daemon of the cluster inherits: variables of the
 // caller's shell (AWS_CA_BUNDLE, NOMAD_*, proxies) keep Nomad from starting or
-// make a run depend on the machine.
+// make a run depend on the machine. GOGC is passed on, so that a small machine can trade memory for CPU time.
 func environment() []string {
-	return []string{"PATH=" + os.Getenv("PATH"), "HOME=" + os.Getenv("HOME"), "LANG=C.UTF-8"}
+	env := []string{"PATH=" + os.Getenv("PATH"), "HOME=" + os.Getenv("HOME"), "LANG=C.UTF-8"}
+	if percent := os.Getenv("GOGC"); percent != "" {
+		env = append(env, "GOGC="+percent)
+	}
+	return env
 }
 
 // Start starts the process; its output is appended to its log file.
