@@ -213,7 +213,8 @@ arch: ## check who may import whom, and other rules of structure
 	$(GO) test -count=1 ./cli/archtest
 
 .PHONY: ci
-ci: test test-full ## everything that must pass
+ci: ## everything that must pass
+	.ci/run
 
 .PHONY: clean
 clean: ## remove what was built, but for the tools

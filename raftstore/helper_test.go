@@ -28,15 +28,15 @@ type list struct {
 	batches int
 	restore error // returned by the next Restore
 	hold    chan struct{}
-	onHold  func() // called before Apply waits for hold
+	onApply func() // called as Apply begins
 }
 
 func (l *list) Apply(index uint64, data []byte) any {
 	l.mu.Lock()
 	hold := l.hold
 	l.mu.Unlock()
-	if l.onHold != nil {
-		l.onHold()
+	if l.onApply != nil {
+		l.onApply()
 	}
 	if hold != nil {
 		<-hold

@@ -229,7 +229,7 @@ func TestProposeEndsWithItsContext(t *testing.T) {
 	t.Parallel()
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	sm := &list{hold: make(chan struct{}), onHold: cancel}
+	sm := &list{hold: make(chan struct{}), onApply: cancel}
 	s := mustOpen(t, testConfig(t, "s1", t.TempDir()), sm)
 	mustLead(t, s)
 	if _, _, err := s.Propose(ctx, []byte("x")); !errors.Is(err, context.Canceled) {

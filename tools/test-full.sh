@@ -53,11 +53,13 @@ steps_in_background() {
 	step '10 s' sim-capacity POOLS=100
 	step '1 minute' model ARGS=quick
 	step '1 minute' sim SIM_SEED="$JOULE_TEST_SEED" SIM_RUNS=160 SIM_TIME=0s
-	step '30 s' build/interop/connectconformance build/cashier/geth build/cashier/stripe-mock build/cashier/multicall.hex
+	step '30 s' terraform-provider build/interop/connectconformance build/cashier/geth build/cashier/stripe-mock build/cashier/multicall.hex
 	return $status
 }
 
-step '30 s' check-generate build/bin/gotest # first, since the others read what it writes
+# These come first: the other steps read what they write, and two steps must not build the same file at once.
+step '30 s' check-generate
+step '30 s' build tools build/bin/gotest build/bin/litewitness runsc cdi-hooks
 
 background_log=build/test-full.background.log
 echo "static checks and simulations run in the background, and write to $background_log"
@@ -76,15 +78,19 @@ cat $background_log
 
 # These steps mostly wait, so two run at a time. The demo is too short for its figures to mean anything.
 beside_log=build/test-full.beside.log
+set -m # gives them a process group, which the trap ends
 (
 	step '1 minute' demo-wan TIME=10s ARGS='-failovers 2 -failover-max 5s'
 	step '1 minute' test-cashier
 	exit $status
-) >$beside_log 2>&1 &
+) >$beside_log 2>&1 </dev/null &
 beside=$!
+set +m
+trap 'kill -- -$beside 2>/dev/null' EXIT
 step '2 minutes' test-terraform
 step '30 s' test-interop
 wait $beside || status=1
+trap - EXIT
 cat $beside_log
 
 step '10 s' bench-starts STARTS=1000 # too few for a figure

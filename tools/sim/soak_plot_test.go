@@ -52,7 +52,7 @@ func (s *soak) measure() {
 		snapshots[i] = filepath.Join(snapDir, name)
 	}
 	n, _ := first.live()
-	_, sumsErr := n.Journal().Sums(s.t.Context(), []ledger.LeaseID{1}, 0)
+	_, sumsErr := n.Journal().Sums(s.t.Context(), []ledger.LeaseID{1}, 0) // the oldest lease must stay readable
 	s.must(err, sumsErr)
 
 	var memory runtime.MemStats

@@ -53,8 +53,8 @@ type soak struct {
 	samples []sample
 	notary  *daemon.Notary // of the first server
 
-	statsMu sync.Mutex
-	keys    int
+	keysMu sync.Mutex
+	keys   int
 }
 
 // TestSoak is `make soak`. Raft, ledger, journal, archive, report index and the first server's notary are real.
@@ -160,10 +160,10 @@ func (s *soak) leader() (*server, *node.Node) {
 func (s *soak) submit(cmd ledger.Command) ledger.Result {
 	env := ledger.Envelope{Command: cmd}
 	if ledgertest.Keyed(cmd) {
-		s.statsMu.Lock()
+		s.keysMu.Lock()
 		s.keys++
 		env.Key = fmt.Sprint(s.keys)
-		s.statsMu.Unlock()
+		s.keysMu.Unlock()
 	}
 	for ; ; time.Sleep(10 * time.Second) {
 		_, n := s.leader()
