@@ -29,7 +29,7 @@ func TestPoolFollowsItsUsers(t *testing.T) {
 		j.Constraints = nil
 		g.Count = pointer(2)
 		g.Scaling = &api.ScalingPolicy{Min: pointer(int64(0)), Max: pointer(int64(4)), Policy: map[string]any{"target": 4, "idle": "1s"}}
-		j.Update = &api.UpdateStrategy{HealthCheck: pointer("task_states"), MinHealthyTime: pointer(100 * time.Millisecond)}
+		j.Update = &api.UpdateStrategy{HealthCheck: pointer("task_states"), MinHealthyTime: pointer(time.Second)}
 		version = j
 	}))
 	f.whole(t, job, "")

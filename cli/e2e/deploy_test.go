@@ -64,10 +64,12 @@ func neverReady(a *app) {
 
 // Even with no min_healthy_time, a task that has ended isn't taken for a healthy one.
 func diesAtItsStart(a *app) {
-	a.job.Update.MinHealthyTime, a.job.Update.ProgressDeadline = new(time.Duration(0)), new(time.Duration(0))
+	a.job.Update.ProgressDeadline = new(time.Duration(0))
 	a.run("1", 0)
 	a.deployed(successful)
 	defer a.user("POST", "1")()
+	// Only the bad version has none: Nomad can lose a report of health that it makes during a task's start.
+	a.job.Update.MinHealthyTime = new(time.Duration(0))
 	a.run("dies", 100*time.Millisecond)
 	a.deployed(successful, failed, successful)
 }

@@ -134,7 +134,7 @@ func TestFrontDoor(t *testing.T) {
 }
 
 func usesTheNomadCLI(s *stranger) {
-	s.writeJob("web", "#job", "update { min_healthy_time = \"0s\" }")
+	s.writeJob("web", "#job", "update { min_healthy_time = \"1s\" }")
 	s.nomad(0, "validation successful", "job validate web.hcl")
 	s.nomad(1, `\+ Job: "web".*successfully allocated`, "job plan web.hcl")
 	s.nomad(0, "successful", "job run web.hcl")
@@ -214,7 +214,7 @@ func meetsAdmission(s *stranger) {
 }
 
 func meetsItsQuota(s *stranger) {
-	s.writeJob("one", "#job", "update { min_healthy_time = \"0s\" }")
+	s.writeJob("one", "#job", "update { min_healthy_time = \"1s\" }")
 	s.writeJob("two")
 	s.nomad(0, "", "job run one.hcl")
 	s.nomad(1, "quota", "job run two.hcl")

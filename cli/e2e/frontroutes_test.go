@@ -164,7 +164,7 @@ func checkRoutesAreListed(t *testing.T) {
 // makeObjects starts a customer's jobs, and returns what fills their IDs into a route.
 func (s *stranger) makeObjects() *strings.Replacer {
 	job := "of-" + s.name
-	s.writeJob(job, "#job", "update { min_healthy_time = \"0s\" }", "ephemeral_disk", "scaling { max = 2 }\nephemeral_disk")
+	s.writeJob(job, "#job", "update { min_healthy_time = \"1s\" }", "ephemeral_disk", "scaling { max = 2 }\nephemeral_disk")
 	s.writeJob(job+"-param", "#job", "type = \"batch\"\nparameterized {}", "exec sleep 600", "true")
 	s.writeJob(job+"-cron", "#job", "type = \"batch\"\nperiodic { cron = \"0 0 1 1 *\" }", "exec sleep 600", "true")
 	s.nomad(0, "", "job run "+job+".hcl; nomad job run "+job+"-param.hcl; nomad job run "+job+"-cron.hcl")

@@ -93,7 +93,7 @@ func portsJobFiles(s *stranger) {
 	if out := s.nomad(0, "validation successful", "job validate plain.hcl"); strings.Contains(out, "Warning") {
 		s.Errorf("a plain job has warnings:\n%s", out)
 	}
-	s.writeJob("ported", "#job", "region = \"eu\"\nupdate { min_healthy_time = \"0s\" }", "ephemeral_disk", "service { name = \"shop\" }\nephemeral_disk")
+	s.writeJob("ported", "#job", "region = \"eu\"\nupdate { min_healthy_time = \"1s\" }", "ephemeral_disk", "service { name = \"shop\" }\nephemeral_disk")
 	s.nomad(0, `provider = "nomad".*region: "eu" is ignored.*successful`, "job run ported.hcl")
 	s.nomad(0, "shop", "service list")
 
@@ -144,7 +144,7 @@ func setsHealthByHand(s *stranger) {
 }
 
 func usesActionsAndTags(s *stranger) {
-	s.writeJob("web", "#job", `update { min_healthy_time = "0s" }`, "#task", "action \"greet\" {\ncommand = \"/bin/echo\"\nargs = [\"good day\"]\n}")
+	s.writeJob("web", "#job", `update { min_healthy_time = "1s" }`, "#task", "action \"greet\" {\ncommand = \"/bin/echo\"\nargs = [\"good day\"]\n}")
 	if out := s.nomad(0, "successful", "job run web.hcl"); strings.Contains(out, "Warning") {
 		s.Errorf("a field that Nomad knows has a warning:\n%s", out)
 	}
