@@ -21,8 +21,7 @@ func (c *Config) hostFront(l hostfront.Ledger, hosts newHosts, state *nomadstate
 	return hostfront.New(l, hostfront.Nomad{
 		Settings: hosts.rpcSettings,
 		Token:    func() string { return cmp.Or(token.Get(), os.Getenv("NOMAD_TOKEN")) },
-
-		NextAllocationChange: state.NextAllocationChange,
+		Mirror:   state,
 	}), nil
 }
 

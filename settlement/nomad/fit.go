@@ -158,12 +158,18 @@ type TaskFit struct {
 
 // On fits the group onto a node. If it doesn't fit, why completes "3 hosts …".
 func (n *Need) On(node *Node) (fit Fit, why string) {
+	why = n.FitOn(node, &fit)
+	return fit, why
+}
+
+// FitOn is On for a caller that reuses the memory of a Fit.
+func (n *Need) FitOn(node *Node, fit *Fit) (why string) {
 	if why := n.ruledOut(node); why != "" {
-		return fit, why
+		return why
 	}
 	var mhz, memory int64
 	var gpus int
-	fit.Room = n.Active + n.Standby
+	fit.Room, fit.Tasks = n.Active+n.Standby, fit.Tasks[:0]
 	for _, t := range n.tasks {
 		t.mhz = t.mhzOn(node)
 		cards, why := t.freeCards(node)
@@ -171,19 +177,19 @@ func (n *Need) On(node *Node) (fit Fit, why string) {
 		if t.gpus > 0 {
 			fit.Room = min(fit.Room, len(cards)/gpus)
 			if fit.Room == 0 {
-				return fit, describeExclusion(why)
+				return describeExclusion(why)
 			}
 		}
 		fit.Tasks = append(fit.Tasks, TaskFit{t.mhz * node.Total.MilliCores / max(node.room.totalMHz, 1), t.memoryMiB, cards[:t.gpus], t.maxPrices, t.pooled, t.demand})
 	}
 	switch {
 	case memory > node.room.memoryMiB:
-		return fit, describeExclusion("memory")
+		return describeExclusion("memory")
 	case mhz > node.room.mhz:
-		return fit, describeExclusion("cpu")
+		return describeExclusion("cpu")
 	}
 	fit.Room = min(fit.Room, int(node.room.memoryMiB/max(memory, 1)), int(node.room.mhz/max(mhz, 1)))
-	return fit, ""
+	return ""
 }
 
 func (t *taskNeed) mhzOn(node *Node) int64 {
@@ -202,7 +208,7 @@ func (n *Need) ruledOut(node *Node) string {
 		if pattern == "*" { // the usual one, and this runs for every host
 			return true
 		}
-		ok, _ := path.Match(pattern, node.room.values["${node.datacenter}"])
+		ok, _ := path.Match(pattern, node.room.datacenter)
 		return ok
 	}
 	switch {
@@ -210,7 +216,7 @@ func (n *Need) ruledOut(node *Node) string {
 		return "paused, drained or out of order"
 	case len(n.datacenters) > 0 && !slices.ContainsFunc(n.datacenters, inDatacenter):
 		return "in another datacenter"
-	case node.room.values["${attr.driver.joule.host_root}"] != "true" && slices.ContainsFunc(n.tasks, func(t taskNeed) bool { return t.hostRoot }):
+	case !node.room.hostRoot && slices.ContainsFunc(n.tasks, func(t taskNeed) bool { return t.hostRoot }):
 		return "on which tasks need an image"
 	}
 	for _, c := range n.constraints {

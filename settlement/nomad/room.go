@@ -12,6 +12,10 @@ type room struct {
 	emptyMHz, emptyMiB       int64             // without allocations
 	cards                    map[string]card   // by UUID
 	values                   map[string]string // by a constraint's target
+
+	// Every ranking reads these two values of every node, and a map is slow for that.
+	datacenter string
+	hostRoot   bool
 }
 
 type card struct {
@@ -29,6 +33,7 @@ func roomOf(s *api.NodeListStub, allocs []*api.AllocationListStub) room {
 	for name, value := range s.Drivers[driver].Attributes {
 		r.values["${attr."+name+"}"] = value
 	}
+	r.datacenter, r.hostRoot = s.Datacenter, r.values["${attr.driver.joule.host_root}"] == "true"
 	for _, d := range has.Devices {
 		for _, in := range d.Instances {
 			if d.Type == "gpu" && in.Healthy {

@@ -83,7 +83,7 @@ func (l *testLedger) enroll(t testing.TB, name string) {
 // startFront runs a front until the test ends.
 func startFront(t testing.TB, l Ledger, settings Settings, token string) *Front {
 	front := New(l, Nomad{Settings: func(context.Context) (Settings, error) { return settings, nil }, Token: func() string { return token },
-		NextAllocationChange: func(string) <-chan struct{} { return nil }})
+		Mirror: &testMirror{}})
 	var running sync.WaitGroup
 	running.Go(func() { front.Run(t.Context()) })
 	t.Cleanup(running.Wait)

@@ -1,19 +1,32 @@
 package hostfront
 
 import (
+	"context"
 	"math/rand/v2"
 	"time"
 )
 
 // Nomad answers the blocking query of a node without allocations whenever a node with a similar ID gets
 // one, and the client asks again at once. So each task would cost calls from a share of all hosts. The
-// front holds such an empty answer back until the node has an allocation.
-// holdMax bounds the delay of a task whose event was lost.
-const holdMax = 10 * time.Second
+// front holds such an empty answer back until the mirror of Nomad shows an allocation on the node.
+const (
+	// holdMax is the longest time for which an answer is held back.
+	holdMax = 2 * time.Minute
+	// mirrorAgeMax is how old the mirror may be during a hold. It is checked at that interval, so a
+	// mirror that has stalled delays a task by twice this time at most.
+	mirrorAgeMax = 5 * time.Second
+)
+
+// Mirror is what the front needs of nomadstate.Mirror.
+type Mirror interface {
+	NextAllocationChange(node string) <-chan struct{}
+	SyncedAt() time.Time
+}
 
 // getClientAllocs lists a node's allocations, and holds back an empty list that follows an empty one.
 func (l *Link) getClientAllocs(request object) (object, error) {
-	event := l.front.nomad.NextAllocationChange(text(request["NodeID"])) // before the query, so that no event is missed
+	mirror := l.front.nomad.Mirror
+	changed := mirror.NextAllocationChange(text(request["NodeID"])) // before the query, so that no event is missed
 	if reply, err := l.catchUpAfterRestore(request); reply != nil || err != nil {
 		return reply, err
 	}
@@ -23,13 +36,26 @@ func (l *Link) getClientAllocs(request object) (object, error) {
 	}
 	empty := len(child(reply["Allocs"])) == 0
 	wasEmpty := l.hadNoAllocs.Swap(empty)
-	if !empty || !wasEmpty || event == nil {
-		return reply, nil
-	}
-	select {
-	case <-event:
-	case <-time.After(holdMax/2 + rand.N(holdMax/2)):
-	case <-l.ctx.Done():
+	if empty && wasEmpty && changed != nil {
+		hold(l.ctx, mirror, changed)
 	}
 	return reply, nil
+}
+
+// hold waits until changed is closed, or until the mirror is too old to show such a change.
+func hold(ctx context.Context, mirror Mirror, changed <-chan struct{}) {
+	ctx, cancel := context.WithTimeout(ctx, holdMax/2+rand.N(holdMax/2))
+	defer cancel()
+	for {
+		select {
+		case <-changed:
+			return
+		case <-ctx.Done():
+			return
+		case <-time.After(mirrorAgeMax):
+		}
+		if time.Since(mirror.SyncedAt()) > mirrorAgeMax {
+			return
+		}
+	}
 }

@@ -42,9 +42,8 @@ type Nomad struct {
 	Settings func(context.Context) (Settings, error)
 	// Token returns an ACL token with which the front looks up whose nodes and jobs are, and purges nodes.
 	// It never adds the token to a host's request.
-	Token func() string
-	// NextAllocationChange is that of nomadstate.Mirror.
-	NextAllocationChange func(node string) <-chan struct{}
+	Token  func() string
+	Mirror Mirror
 }
 
 // Settings describe Nomad's RPC port.

@@ -36,7 +36,7 @@ func choose(need *nomad.Need, quotes []*Quote, running []*nomad.Node, wanted, sp
 		}
 		preferred = append(preferred, q)
 		c.count(q.Node)
-		c.full[q] = c.onHost[q.Node.Host] >= q.Fit.Room
+		c.full[q] = c.onHost[q.Node.Host] >= q.Room
 	}
 
 	c.full, c.unusedOnly = map[*Quote]bool{}, true

@@ -37,20 +37,20 @@ type proposal struct {
 	preferred, spare []*Quote
 	kept             []string // the hosts of the allocations that stay
 	avoided          []string
-	market           []string // all hosts
-	located          bool     // the job names a gateway or a country
+	market           []*nomad.Node // all hosts
+	located          bool          // the job names a gateway or a country
 }
 
 // propose ranks the hosts for a group. With minSpares it widens a shortlist on which Nomad found no room.
 func (m *Market) propose(g *groupState, nodes []*nomad.Node, minSpares int) (*proposal, error) {
-	p := &proposal{avoided: g.avoided, located: !g.need.Location.Anywhere()}
+	p := &proposal{avoided: g.avoided, market: nodes, located: !g.need.Location.Anywhere()}
 	liveOn := map[string]int{}
 	for _, a := range g.live {
 		liveOn[a.NodeID]++
 	}
-	var candidates, running []*nomad.Node
+	var running []*nomad.Node
+	candidates := make([]*nomad.Node, 0, len(nodes))
 	for _, node := range nodes {
-		p.market = append(p.market, node.Host)
 		if g.replaced && liveOn[node.ID] > 0 {
 			node = withRoomForOne(g.need, node)
 		}
@@ -72,7 +72,7 @@ func (m *Market) propose(g *groupState, nodes []*nomad.Node, minSpares int) (*pr
 	}
 
 	var err error
-	p.ranking, err = m.Rank(g.need, candidates, g.job.Namespace)
+	p.ranking, err = m.rankForPlacement(g, candidates)
 	if err != nil {
 		return nil, err
 	}
@@ -100,7 +100,7 @@ func withRoomForOne(need *nomad.Need, node *nomad.Node) *nomad.Node {
 func (p *proposal) listed() (hosts []string, all bool) {
 	const smallMarket = 1 + newSpares
 	hosts = slices.Concat(p.kept, hostsOf(p.preferred), hostsOf(p.spare))
-	if len(p.market) <= smallMarket || !slices.ContainsFunc(p.ranking.Quotes, func(q *Quote) bool { return !slices.Contains(hosts, q.Host.Name) }) {
+	if len(p.market) <= smallMarket || !slices.ContainsFunc(p.ranking.Quotes, func(q *Quote) bool { return !slices.Contains(hosts, q.Node.Host) }) {
 		ruledOut := slices.Concat(p.ranking.AboveCap, p.avoided)
 		if len(ruledOut) == 0 && !p.located {
 			return nil, true
@@ -121,7 +121,10 @@ func (p *proposal) apply(g *groupState) {
 	}
 	if g.replaced {
 		best := hostsOf(p.equallyGood())
-		spare := slices.DeleteFunc(slices.Clone(hosts), func(host string) bool { return slices.Contains(best, host) })
+		spare := slices.DeleteFunc(slices.Clone(hosts), func(host string) bool {
+			_, found := slices.BinarySearch(best, host)
+			return found
+		})
 		setAffinities(g.group, nomad.HostAffinity("spare", spare, -100))
 	}
 }
@@ -132,11 +135,14 @@ const namedHostsMax = 256
 // usable returns the hosts that Nomad might use without a shortlist. One that the affinity left out would
 // score like the best. In a large market, those that are full or don't fit are left out all the same.
 func (p *proposal) usable() []string {
-	others := p.market
-	if len(others) > namedHostsMax {
-		others = p.ranking.Refused[:min(len(p.ranking.Refused), namedHostsMax)]
+	hosts := hostsOf(p.ranking.Quotes)
+	if len(p.market) > namedHostsMax {
+		hosts = append(hosts, p.ranking.Refused[:min(len(p.ranking.Refused), namedHostsMax)]...)
+	} else {
+		for _, node := range p.market {
+			hosts = append(hosts, node.Host)
+		}
 	}
-	hosts := slices.Concat(hostsOf(p.ranking.Quotes), others)
 	slices.Sort(hosts)
 	return slices.Compact(hosts)
 }

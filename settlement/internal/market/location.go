@@ -47,7 +47,7 @@ func (m *Market) confine(g *groupState, nodes []*nomad.Node) (*Ranking, error) {
 	for i, node := range nodes {
 		emptied[i] = node.Emptied()
 	}
-	ranking, err := m.Rank(g.need, emptied, g.job.Namespace)
+	ranking, err := m.rankForPlacement(g, emptied)
 	if err != nil {
 		return nil, err
 	}

@@ -171,7 +171,7 @@ func (m *Market) placeGroup(g *groupState, how method, nodes []*nomad.Node, grow
 	case how == unsteered && g.replaced:
 		setAffinities(g.group)
 	case how == byLadder && g.replaced:
-		ranking, err := m.Rank(g.need, nodes, g.job.Namespace)
+		ranking, err := m.rankForPlacement(g, nodes)
 		if err != nil {
 			return err
 		}

@@ -115,7 +115,7 @@ func ladder(quotes []*Quote) []*api.Affinity {
 func hostsOf(quotes []*Quote) []string {
 	hosts := make([]string, len(quotes))
 	for i, q := range quotes {
-		hosts[i] = q.Host.Name
+		hosts[i] = q.Node.Host
 	}
 	slices.Sort(hosts)
 	return slices.Compact(hosts)

@@ -11,24 +11,38 @@ import (
 
 // Quote is what one allocation of a group would cost on a host. Amounts are nUSD an hour.
 type Quote struct {
+	Node    *nomad.Node
+	Room    int // for so many allocations
+	Speed   float64
+	Cost    float64
+	Demoted string // why it ranks last; "": it doesn't
+
+	*Details // nil in a ranking for placement
+
+	hostID ledger.HostID
+}
+
+// Details explain a quote.
+type Details struct {
 	Host     ledger.Host
 	Supplier string
 	Record   ledger.HostRecord
 	Location ledger.Location
-	Node     *nomad.Node
 	Fit      nomad.Fit
 
 	Terms      Terms
 	CardPrices []float64 // of each task
 	Standby    float64   // the price on standby; that of the terms for a task without a pool
-	Speed      float64
-	Pace       float64 // the share of the wanted CPU that the host lets the task use
+	Pace       float64   // the share of the wanted CPU that the host lets the task use
 	Penalty    float64
 	Unproved   bool // the node offers more than the challenges have shown
-	Cost       float64
-	Demoted    string // why it ranks last; "": it doesn't
 
 	misplaced bool
+}
+
+// reset clears the details, but keeps the memory of their lists.
+func (d *Details) reset() {
+	*d = Details{Fit: nomad.Fit{Tasks: d.Fit.Tasks[:0]}, CardPrices: d.CardPrices[:0]}
 }
 
 // Measured reports whether the host's speed is known.
@@ -69,24 +83,36 @@ type Ranker struct {
 }
 
 // hostsPerRead bounds the work under one hold of the ledger's lock.
-const hostsPerRead = 512
+const hostsPerRead = 64
 
 // Rank ranks the nodes that have room for a group of the customer with this namespace.
 func (r *Ranker) Rank(need *nomad.Need, nodes []*nomad.Node, namespace string) (*Ranking, error) {
-	ranking := &Ranking{RuledOut: map[string]int{}}
-	fitting := make([]Quote, 0, len(nodes))
-	for _, node := range nodes {
-		fit, why := need.On(node)
-		if why != "" {
-			ranking.RuledOut[why]++
-			continue
+	return r.rank(need, nodes, namespace, true)
+}
+
+// rankForPlacement is Rank without the quotes' details, which are most of a ranking's memory.
+func (r *Ranker) rankForPlacement(g *groupState, nodes []*nomad.Node) (*Ranking, error) {
+	return r.rank(g.need, nodes, g.job.Namespace, false)
+}
+
+func (r *Ranker) rank(need *nomad.Need, nodes []*nomad.Node, namespace string, keepDetails bool) (*Ranking, error) {
+	ranking := &Ranking{RuledOut: map[string]int{}, Quotes: make([]*Quote, 0, len(nodes))}
+	var details []Details
+	for chunk := range slices.Chunk(nodes, hostsPerRead) {
+		if keepDetails || details == nil {
+			details = make([]Details, len(chunk))
 		}
-		fitting = append(fitting, Quote{Node: node, Fit: fit})
-	}
-	for chunk := range slices.Chunk(fitting, hostsPerRead) {
+		fitting := ranking.fit(need, chunk, details)
 		err := r.Ledger.ReadHere(func(l *ledger.Ledger) {
-			for i := range chunk {
-				ranking.add(&chunk[i], r.quote(l, need, &chunk[i]))
+			for i := range fitting {
+				q := &fitting[i]
+				ranking.add(q, r.quote(l, need, q))
+				if keepDetails {
+					supplier, _ := l.SupplierByID(q.Host.Supplier)
+					q.Supplier = supplier.Name
+				} else {
+					q.Details = nil
+				}
 			}
 		})
 		if err != nil {
@@ -95,16 +121,34 @@ func (r *Ranker) Rank(need *nomad.Need, nodes []*nomad.Node, namespace string) (
 	}
 	assumed := assumedSpeed(ranking.Quotes)
 	for _, q := range ranking.Quotes {
-		q.reckon(need, assumed)
-		if r.FailedFor != nil && r.FailedFor(namespace, q.Host.Name) {
+		q.Speed = cmp.Or(q.Speed, assumed)
+		q.Cost /= q.Speed
+		if r.FailedFor != nil && r.FailedFor(namespace, q.Node.Host) {
 			q.Demoted = "one of your tasks failed there lately, and worked elsewhere"
 		}
-		if r.Suspects != nil && need.Program != "" && r.Suspects(namespace, need.Program, q.Host.Name) {
+		if r.Suspects != nil && need.Program != "" && r.Suspects(namespace, need.Program, q.Node.Host) {
 			q.Demoted = "this program has failed there lately"
 		}
 	}
 	slices.SortFunc(ranking.Quotes, compareQuotes)
 	return ranking, nil
+}
+
+// fit starts a quote for each node on which the group fits, and counts the other nodes as ruled out.
+// The quotes overwrite details, which has an element for each node.
+func (r *Ranking) fit(need *nomad.Need, nodes []*nomad.Node, details []Details) []Quote {
+	quotes := make([]Quote, 0, len(nodes))
+	for i, node := range nodes {
+		d := &details[i]
+		d.reset()
+		whyNot := need.FitOn(node, &d.Fit)
+		if whyNot != "" {
+			r.RuledOut[whyNot]++
+			continue
+		}
+		quotes = append(quotes, Quote{Node: node, Room: d.Fit.Room, Details: d})
+	}
+	return quotes
 }
 
 func (r *Ranking) add(q *Quote, whyNot string) {
@@ -129,12 +173,13 @@ func compareQuotes(a, b *Quote) int {
 	if order := cmp.Compare(a.Cost, b.Cost); order != 0 {
 		return order
 	}
-	return cmp.Compare(a.Host.ID, b.Host.ID)
+	return cmp.Compare(a.hostID, b.hostID)
 }
 
 // quote fills in what the ledger knows, or returns why the host would get no lease.
 func (r *Ranker) quote(l *ledger.Ledger, need *nomad.Need, q *Quote) (whyNot string) {
 	q.Host, _ = l.Host(q.Node.Host)
+	q.hostID = q.Host.ID
 	q.Record, _ = l.HostRecord(q.Host.ID)
 	maxMilliCores, maxMemoryMiB := r.Cap(&q.Record)
 	var lease ledger.Resources
@@ -161,8 +206,6 @@ func (r *Ranker) quote(l *ledger.Ledger, need *nomad.Need, q *Quote) (whyNot str
 	if whyNot := q.price(l, need.Cap); whyNot != "" {
 		return whyNot
 	}
-	supplier, _ := l.SupplierByID(q.Host.Supplier)
-	q.Supplier = supplier.Name
 	q.Penalty = 1 / Reliability(&q.Record, l.Now())
 	q.Unproved = q.Node.Total.MilliCores > int64(maxMilliCores) || q.Node.Total.MemoryMiB > int64(maxMemoryMiB)
 	q.Unproved = q.Unproved || q.Measured() && q.Record.MemoryMiB == 0
@@ -172,6 +215,7 @@ func (r *Ranker) quote(l *ledger.Ledger, need *nomad.Need, q *Quote) (whyNot str
 	if q.Record.Quarantine == ledger.OnTrial {
 		q.Demoted = "it is on trial after a quarantine"
 	}
+	q.reckon(need)
 	return ""
 }
 
@@ -183,8 +227,9 @@ func (q *Quote) price(l *ledger.Ledger, limit nomad.PriceCap) (whyNot string) {
 		for _, model := range task.Cards {
 			prices[dimension.GPU] = max(prices[dimension.GPU], int64(l.CardPrice(q.Host.ID, model)))
 		}
+		hasMaxPrices := task.MaxPrices != dimension.Prices{}
 		for i, most := range task.MaxPrices {
-			limited := most > 0 || i >= dimension.Core && task.MaxPrices != (dimension.Prices{})
+			limited := most > 0 || i >= dimension.Core && hasMaxPrices
 			if limited && prices[i] > most {
 				return "more expensive than max_price." + dimension.Table[i].Name
 			}
@@ -212,8 +257,8 @@ func (q *Quote) price(l *ledger.Ledger, limit nomad.PriceCap) (whyNot string) {
 func assumedSpeed(quotes []*Quote) float64 {
 	var speeds []float64
 	for _, q := range quotes {
-		if q.Measured() {
-			speeds = append(speeds, speedOf(&q.Record))
+		if q.Speed > 0 {
+			speeds = append(speeds, q.Speed)
 		}
 	}
 	if len(speeds) == 0 {
@@ -231,8 +276,8 @@ func Median(values []float64) float64 {
 	return values[len(values)/2]
 }
 
-// reckon works out the cost of an hour's work.
-func (q *Quote) reckon(need *nomad.Need, assumedSpeed float64) {
+// reckon sets the cost of an hour's work at speed 1, and the host's speed if that is known.
+func (q *Quote) reckon(need *nomad.Need) {
 	var reserved, wanted float64
 	gpus := 0
 	for _, task := range q.Fit.Tasks {
@@ -245,8 +290,6 @@ func (q *Quote) reckon(need *nomad.Need, assumedSpeed float64) {
 		q.Speed = 1 // no challenge measures GPUs
 	case q.Measured():
 		q.Speed = speedOf(&q.Record)
-	default:
-		q.Speed = assumedSpeed
 	}
 	q.Pace = 1
 	if q.Node.Throttles {
@@ -254,7 +297,7 @@ func (q *Quote) reckon(need *nomad.Need, assumedSpeed float64) {
 	}
 	active := q.Terms.Sum() - q.Terms[dimension.CPU]*(1-q.Pace)
 	mean := (float64(need.Active)*active + float64(need.Standby)*q.Standby) / float64(need.Active+need.Standby)
-	q.Cost = max(mean, 1) / q.Speed / q.Pace * q.Penalty // a free host is ranked by the other terms
+	q.Cost = max(mean, 1) / q.Pace * q.Penalty // a free host is ranked by the other terms
 }
 
 // capFactor is how far prices may rise above a quote before the default cap stops them.

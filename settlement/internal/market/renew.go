@@ -140,7 +140,7 @@ func (m *Market) unblock(g *groupState, nodes []*nomad.Node) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	isListed := func(q *Quote) bool { return slices.Contains(old.Hosts, q.Host.Name) }
+	isListed := func(q *Quote) bool { return slices.Contains(old.Hosts, q.Node.Host) }
 	if !slices.ContainsFunc(p.ranking.Quotes, func(q *Quote) bool { return !isListed(q) }) {
 		return false, nil
 	}
@@ -205,8 +205,8 @@ func (m *Market) refresh(job *storedJob, g *groupState, nodes []*nomad.Node) (bo
 	if err != nil {
 		return false, err
 	}
-	unused := slices.DeleteFunc(slices.Clone(p.ranking.Quotes), func(q *Quote) bool { return slices.Contains(p.kept, q.Host.Name) })
-	listed := slices.IndexFunc(unused, func(q *Quote) bool { return slices.Contains(old.Hosts, q.Host.Name) })
+	unused := slices.DeleteFunc(slices.Clone(p.ranking.Quotes), func(q *Quote) bool { return slices.Contains(p.kept, q.Node.Host) })
+	listed := slices.IndexFunc(unused, func(q *Quote) bool { return slices.Contains(old.Hosts, q.Node.Host) })
 	isFresh := len(unused) == 0 || listed >= 0 && unused[listed].Cost <= staleFactor*unused[0].Cost
 	hasMoved := func(host string) bool { return slices.Contains(old.Hosts, host) && !slices.Contains(p.kept, host) }
 	if isFresh && !slices.ContainsFunc(p.ranking.Misplaced, hasMoved) {

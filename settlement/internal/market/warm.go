@@ -79,7 +79,7 @@ func (w *warmHosts) prefer(g *groupState, quotes []*Quote, now time.Time) {
 	}
 	w.mu.Lock()
 	for _, q := range quotes {
-		if now.Sub(w.placed[warmKey{models, q.Host.Name}]) > warmFor {
+		if now.Sub(w.placed[warmKey{models, q.Node.Host}]) > warmFor {
 			q.Cost *= coldPenalty
 		}
 	}

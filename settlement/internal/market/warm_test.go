@@ -6,7 +6,6 @@ import (
 
 	"github.com/hashicorp/nomad/api"
 
-	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/nomad"
 )
 
@@ -31,9 +30,9 @@ func TestHostsWithTheModelArePreferred(t *testing.T) {
 		{"another model", group("acme", "hf://a/c"), 110, time.Hour, "cold"},
 		{"another customer", group("rival", "hf://a/b"), 110, time.Hour, "cold"},
 	} {
-		quotes := []*Quote{{Host: ledger.Host{Name: "cold"}, Cost: 100}, {Host: ledger.Host{Name: "warm"}, Cost: tt.warmCost}}
+		quotes := []*Quote{{Node: &nomad.Node{Host: "cold"}, Cost: 100}, {Node: &nomad.Node{Host: "warm"}, Cost: tt.warmCost}}
 		w.prefer(tt.g, quotes, now.Add(tt.after))
-		if got := quotes[0].Host.Name; got != tt.want {
+		if got := quotes[0].Node.Host; got != tt.want {
 			t.Errorf("%s: got %s", tt.name, got)
 		}
 	}

@@ -115,6 +115,11 @@ func (m *Mirror) install(l listing) {
 			c.apply(&m.store)
 		}
 	}
+	if l.kind == allocations { // the stream may not have brought them
+		for node := range m.store.ofNode {
+			m.wake(node)
+		}
+	}
 	t := &m.tables[l.kind]
 	t.listed, t.complete = l.index, l.index
 	t.gapless = m.endStream != nil // a stream that had begun later would have started a new epoch

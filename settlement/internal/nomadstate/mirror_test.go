@@ -234,6 +234,25 @@ func TestEventsAloneKeepTheMirrorCurrent(t *testing.T) {
 	<-waiting // nothing may wait for events that don't come
 }
 
+func TestAListWakesTheNodesWhoseEventsAreLost(t *testing.T) {
+	c := startCluster(t)
+	c.register(0)
+	c.awaitStream()
+	c.link.setStream(streamFrozen)
+	woken, asleep := c.mirror.NextAllocationChange(nodeID(0)), c.mirror.NextAllocationChange("idle")
+	c.submit("web", api.JobTypeService, 1)
+	c.eventually("placement", func() error {
+		must(t, c.mirror.Sync(t.Context()))
+		if len(c.mirror.HoldingRoom("*")) == 0 {
+			return errors.New("none yet")
+		}
+		return nil
+	})
+	if !isClosed(woken) || isClosed(asleep) {
+		t.Errorf("the allocation's node is woken: %v; another: %v", isClosed(woken), isClosed(asleep))
+	}
+}
+
 func isClosed(c <-chan struct{}) bool {
 	select {
 	case <-c:

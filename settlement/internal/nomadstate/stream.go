@@ -189,7 +189,8 @@ func (m *Mirror) purgesShownBy(e *api.Evaluation, index uint64) []change {
 }
 
 // NextAllocationChange returns a channel that is closed when one of a node's allocations is next created
-// or updated, or when the stream ends. It returns nil while no stream is open.
+// or updated, or may have been: when the allocations are listed, or the stream ends.
+// It returns nil while no stream is open.
 func (m *Mirror) NextAllocationChange(node string) <-chan struct{} {
 	m.mu.Lock()
 	defer m.mu.Unlock()
