@@ -29,6 +29,7 @@ type fakeHost struct {
 	standing   []Standing
 	failReads  int
 	failAcks   int
+	onSettled  func() // runs before the records are deleted; may be nil
 
 	members []standby.Member
 	sent    []uint64 // heartbeats' numbers
@@ -93,6 +94,9 @@ func (h *fakeHost) Pending(limit int) ([]wire.Record, error) {
 func (h *fakeHost) Settled(out []Outcome) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	if h.onSettled != nil {
+		h.onSettled()
+	}
 	if h.failAcks > 0 {
 		h.failAcks--
 		return errors.New("disk full")

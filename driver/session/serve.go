@@ -216,7 +216,7 @@ func (st *stream) takeBatchAck(ack *joulev1.BatchAck) (useful bool, err error) {
 	}
 	sent := st.flight
 	total := len(sent)
-	st.release()
+	defer st.release() // only once the records are deleted, or another session would send them again
 	if e := ack.GetError(); e != nil {
 		st.s.log.Warn("batch turned away, its records will be sent again",
 			"server", st.srv.url, "records", total, "reason", e.GetReason(), "error", words(e))

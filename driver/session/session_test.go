@@ -260,6 +260,22 @@ func TestSeveralServersShareTheWork(t *testing.T) {
 	b.Await(t, "an empty spool with one server gone", func() bool { return host.left() == 0 })
 }
 
+// Otherwise the session to another server would send the same records, and the servers would store them twice.
+func TestNoBatchStartsUntilAcknowledgedRecordsAreDeleted(t *testing.T) {
+	f := start(t, nil)
+	host := f.hostOf()
+	host.mu.Lock()
+	host.onSettled = func() {
+		if len(f.sending) == 0 {
+			t.Error("another session may send while the host still has the acknowledged records")
+		}
+	}
+	host.mu.Unlock()
+	host.add(1, 3)
+	f.Wake()
+	f.drained(t)
+}
+
 func TestOpenAndCloseLease(t *testing.T) {
 	f := start(t, nil)
 	g, err := f.OpenLease(t.Context(), "alloc", "task", "inv")
