@@ -104,6 +104,7 @@ func (m *simulatedMarket) take(hosts map[string]string) (c costs) {
 
 func (m *simulatedMarket) submitAndTime(client *api.Client, job *api.Job) (costs, time.Duration) {
 	m.Helper()
+	time.Sleep(100 * time.Millisecond) // so that the last job's events don't count against this one
 	began := time.Now()
 	_, _, err := client.Jobs().Register(job, nil)
 	succeed(m.T, err)
@@ -133,19 +134,31 @@ type marketFigures struct {
 	PlainNomadRatio float64 `json:"plain_nomad_ratio"`
 	PlaceMs         float64 `json:"place_ms"`
 	PlainNomadMs    float64 `json:"plain_nomad_place_ms"`
+	SteeredNomadMs  float64 `json:"steered_nomad_place_ms"` // Nomad alone, for a job that has a shortlist already
 	PlaceTimeRatio  float64 `json:"place_time_ratio"`
+}
+
+// steeredLike returns a job for Nomad itself, with the constraints and affinities that the market gave to another.
+func (m *simulatedMarket) steeredLike(other, name string) *api.Job {
+	stored, _, err := m.front.Jobs().Info(other, &api.QueryOptions{Namespace: m.name})
+	succeed(m.T, err)
+	job := plainJob("default", name, 3)
+	job.TaskGroups[0].Constraints, job.TaskGroups[0].Affinities = stored.TaskGroups[0].Constraints, stored.TaskGroups[0].Affinities
+	return job
 }
 
 // measure submits one job of each kind in each round. All jobs stay, so the cheap hosts fill up.
 func (m *simulatedMarket) measure(rounds int) marketFigures {
 	var runs, deploys, plain, direct costs
-	var times, directTimes []time.Duration
+	var times, directTimes, steeredTimes []time.Duration
 	for i := range rounds {
 		runs.add(m.run(fmt.Sprint("run-", i)))
 		deploys.add(m.deploy(fmt.Sprint("app-", i)))
 		cost, took := m.submitAndTime(m.front, plainJob(m.name, fmt.Sprint("plain-", i), 3))
 		plain.add(cost)
 		times = append(times, took)
+		_, took = m.submitAndTime(m.f.cluster.NomadAPI, m.steeredLike(fmt.Sprint("plain-", i), fmt.Sprint("steered-", i)))
+		steeredTimes = append(steeredTimes, took)
 		cost, took = m.submitAndTime(m.f.cluster.NomadAPI, plainJob("default", fmt.Sprint("direct-", i), 3))
 		direct.add(cost)
 		directTimes = append(directTimes, took)
@@ -155,7 +168,8 @@ func (m *simulatedMarket) measure(rounds int) marketFigures {
 		return float64(times[len(times)/2].Microseconds()) / 1000
 	}
 	return marketFigures{Hosts: len(m.prices), RunRatio: runs.ratio(), DeployRatio: deploys.ratio(), PlainJobRatio: plain.ratio(), PlainNomadRatio: direct.ratio(),
-		PlaceMs: medianMs(times), PlainNomadMs: medianMs(directTimes), PlaceTimeRatio: math.Round(100*medianMs(times)/medianMs(directTimes)) / 100}
+		PlaceMs: medianMs(times), PlainNomadMs: medianMs(directTimes), SteeredNomadMs: medianMs(steeredTimes),
+		PlaceTimeRatio: math.Round(100*medianMs(times)/medianMs(directTimes)) / 100}
 }
 
 // checkNothingIsReplaced makes a job's hosts the most expensive ones, submits it again, and scales it past its shortlist.

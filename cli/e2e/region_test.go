@@ -1,12 +1,13 @@
 package e2e
 
 import (
-	"context"
-	"crypto/ed25519"
 	"crypto/rand"
+	"encoding/json"
 	"flag"
 	"fmt"
 	"math"
+	"os"
+	"os/exec"
 	"slices"
 	"sync"
 	"testing"
@@ -14,120 +15,137 @@ import (
 
 	"github.com/hashicorp/nomad/api"
 	"golang.org/x/sync/errgroup"
-	"golang.org/x/sys/unix"
 
 	"github.com/joulecloud/joule/cli/devcluster"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
-	"github.com/joulecloud/joule/settlement/wire"
 	"github.com/joulecloud/joule/tools/bench/proc"
 )
 
 var (
-	regionHosts = flag.String("region-hosts", "20", "the numbers of hosts that TestBenchRegion measures")
-	regionJobs  = flag.Int("region-jobs", 20, "how many jobs it submits at once; its other phases are in proportion")
+	regionHosts     = flag.String("region-hosts", "20", "the numbers of hosts that TestBenchRegion measures")
+	regionJobs      = flag.Int("region-jobs", 20, "how many jobs it submits at once; its other phases are in proportion")
+	regionOneServer = flag.Int("region-one-server", 0, "up to so many hosts get one settlement server, and more get three")
+	// Heartbeats cost less on a busy machine than on an idle one, so their cost can only roughly be subtracted
+	// from that of the tasks. Fewer of them make that error smaller, and let two cores carry 10,000 hosts.
+	regionHeartbeat = flag.Duration("region-heartbeat", time.Second, "the interval of the hosts' heartbeats, below 5s")
 )
 
 const (
 	recordsPerTask = 5 // one every 2 s
-	// filesPerHost are a server's connections for one host: its session, its calls, its link, and the link to Nomad.
-	filesPerHost = 4
-	submitters   = 4 // jobs that are being submitted at once
+	submitters     = 4 // jobs that are being submitted at once
+	// hostsPerSimulator keeps a process below 20,000 open files.
+	hostsPerSimulator = 3400
 )
 
-// region is a real Nomad server and a real settlement server, with working hosts and one customer.
+// region is a real Nomad server and real settlement servers, with working hosts and one customer.
 type region struct {
 	*stranger
-	front   *api.Client
-	running sync.WaitGroup
+	front *api.Client
 
 	mu        sync.Mutex
+	joined    int
 	submitted map[string]time.Time // by job
 	starts    []time.Duration      // from submission to running
 	records   int
-	failures  []error
+	failures  []string
 }
 
-func newRegion(t *testing.T) *region {
+func newRegion(t *testing.T, servers int) *region {
 	t.Helper()
 	const limits = "limits {\n  client_sessions = 20000\n  client_rate = 20000\n}\n" // all hosts have one address
-	f := ownCluster(t, devcluster.Config{HeartbeatGrace: 5 * time.Minute, ServerExtra: limits})
+	f := ownCluster(t, devcluster.Config{Servers: servers, HeartbeatGrace: 5 * time.Minute, ServerExtra: limits})
 	r := &region{stranger: invite(t, f, "shopper", "100000"), submitted: map[string]time.Time{}}
 	r.front = f.front(t, r.token)
-	t.Cleanup(r.running.Wait)
 	return r
 }
 
-// spawn runs a part of a host until the test ends.
-func (r *region) spawn(ctx context.Context, part func(context.Context) error) {
-	r.running.Go(func() {
-		err := part(ctx)
-		if err != nil && ctx.Err() == nil {
-			r.mu.Lock()
-			defer r.mu.Unlock()
-			r.failures = append(r.failures, err)
-		}
-	})
-}
-
-func (r *region) countStart(job string) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.starts = append(r.starts, time.Since(r.submitted[job]))
-}
-
-func (r *region) countRecord(status joulev1.RecordStatus) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.records++
-	if status != joulev1.RecordStatus_RECORD_STATUS_ACCEPTED {
-		r.failures = append(r.failures, fmt.Errorf("a record is %v", status))
-	}
-}
-
-// addHosts enrolls hosts of ten suppliers, at different prices.
-func (r *region) addHosts(hosts int) {
+// enroll adds hosts of ten suppliers to the ledger, at different prices.
+func (r *region) enroll(hosts int) {
 	const suppliers = 10
+	client := r.f.cluster.API
 	for i := range suppliers {
-		_, err := r.f.cluster.API.CreateSupplier(r.Context(), &joulev1.CreateSupplierRequest{Key: rand.Text(), Name: fmt.Sprint("supplier-", i)})
+		_, err := client.CreateSupplier(r.Context(), &joulev1.CreateSupplierRequest{Key: rand.Text(), Name: fmt.Sprint("supplier-", i)})
 		succeed(r.T, err)
 	}
 	var group errgroup.Group
-	group.SetLimit(8)
+	group.SetLimit(16)
 	for i := range hosts {
 		group.Go(func() error {
-			return r.addHost(fmt.Sprintf("host-%05d", i), fmt.Sprint("supplier-", i%suppliers), 1e8+int64(i%100)*1e6)
+			name, key := regionHost(i)
+			_, err := client.EnrollHost(r.Context(), &joulev1.EnrollHostRequest{Key: rand.Text(), Name: name,
+				Supplier: fmt.Sprint("supplier-", i%suppliers), Class: "crowd", PublicKey: publicKey(key)})
+			if err != nil {
+				return err
+			}
+			prices := &joulev1.Prices{BaseNusdPerHour: 1e8 + int64(i%100)*1e6}
+			_, err = client.SetOffer(r.Context(), &joulev1.SetOfferRequest{Key: rand.Text(), Host: name, Prices: prices})
+			return err
 		})
 	}
 	succeed(r.T, group.Wait())
 }
 
-func (r *region) addHost(name, supplier string, nusdPerHour int64) error {
-	ctx := r.Context()
-	public, private, err := ed25519.GenerateKey(nil)
-	if err != nil {
-		return err
+// connect starts the enrolled hosts, and waits until Nomad has their nodes.
+func (r *region) connect(hosts int) {
+	config := simulatorConfig{CAFile: r.f.cluster.CAFile(), Heartbeat: *regionHeartbeat}
+	for _, server := range r.f.cluster.Servers {
+		config.Servers = append(config.Servers, server.URL)
 	}
-	_, err = r.f.cluster.API.EnrollHost(ctx, &joulev1.EnrollHostRequest{Key: rand.Text(), Name: name, Supplier: supplier, Class: "crowd", PublicKey: public})
-	if err != nil {
-		return err
+	for config.First < hosts {
+		config.Count = min(hostsPerSimulator, hosts-config.First)
+		r.startSimulator(config)
+		config.First += config.Count
+		r.await("the hosts to join", config.First, func() int { return r.joined })
 	}
-	_, err = r.f.cluster.API.SetOffer(ctx, &joulev1.SetOfferRequest{Key: rand.Text(), Host: name, Prices: &joulev1.Prices{BaseNusdPerHour: nusdPerHour}})
-	if err != nil {
-		return err
+}
+
+// startSimulator runs a hostSimulator until the test ends.
+func (r *region) startSimulator(config simulatorConfig) {
+	text, err := json.Marshal(config)
+	succeed(r.T, err)
+	program, err := os.Executable()
+	succeed(r.T, err)
+	cmd := exec.CommandContext(r.Context(), program)
+	cmd.Env = append(os.Environ(), simulatorVariable+"="+string(text))
+	cmd.Stderr = os.Stderr
+	_, err = cmd.StdinPipe() // it stays open for as long as this process lives
+	succeed(r.T, err)
+	output, err := cmd.StdoutPipe()
+	succeed(r.T, err)
+	succeed(r.T, cmd.Start())
+	var reading sync.WaitGroup
+	reading.Go(func() { r.follow(json.NewDecoder(output)) })
+	r.Cleanup(func() {
+		reading.Wait()
+		_ = cmd.Wait() // it was killed
+	})
+}
+
+// follow counts a simulator's events until it ends.
+func (r *region) follow(events *json.Decoder) {
+	for {
+		var event hostEvent
+		if err := events.Decode(&event); err != nil {
+			r.count(hostEvent{Failure: "a simulator has ended: " + err.Error()})
+			return
+		}
+		r.count(event)
 	}
-	// A host has a stream for its blocking query, one for heartbeats, and one for each task.
-	h := &workingHost{region: r, name: name, node: nodeID(public), idle: make(chan *nomadStream, 64), leases: map[wire.LeaseID]bool{}}
-	h.sessions, err = r.f.newSessions(name, private, h)
-	if err != nil {
-		return err
+}
+
+func (r *region) count(event hostEvent) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	switch {
+	case event.Joined:
+		r.joined++
+	case event.Settled:
+		r.records++
+	case event.Started != "":
+		r.starts = append(r.starts, time.Since(r.submitted[event.Started]))
+	default:
+		r.failures = append(r.failures, event.Failure)
 	}
-	r.running.Go(func() { h.sessions.Run(ctx) })
-	if err := h.join(ctx, r.f.cluster.SettlementURL()); err != nil {
-		return fmt.Errorf("%s: %w", name, err)
-	}
-	r.spawn(ctx, h.sendHeartbeats)
-	r.spawn(ctx, h.takeAllocations)
-	return nil
 }
 
 func (r *region) submit(name string) error {
@@ -140,21 +158,24 @@ func (r *region) submit(name string) error {
 	return err
 }
 
-// await waits until a condition on the counts holds, and fails at a host's first error.
-func (r *region) await(what string, done func() bool) {
+// await waits until a count has reached want. It fails at a host's first error, or if the count stands still for a minute.
+func (r *region) await(what string, want int, count func() int) {
 	r.Helper()
-	for deadline := time.Now().Add(time.Minute); ; time.Sleep(10 * time.Millisecond) {
+	last, grewAt := 0, time.Now()
+	for ; ; time.Sleep(10 * time.Millisecond) {
 		r.mu.Lock()
-		finished, failures := done(), r.failures
+		got, failures := count(), r.failures
 		r.mu.Unlock()
 		switch {
 		case len(failures) > 0:
 			r.Fatalf("%d failures of hosts, first: %v", len(failures), failures[0])
-		case finished:
+		case got == want:
 			return
-		case time.Now().After(deadline):
+		case got != last:
+			last, grewAt = got, time.Now()
+		case time.Since(grewAt) > time.Minute:
 			jobs := r.nomad(0, "", "job status | head")
-			r.Fatalf("waited in vain for %s:\n%s", what, jobs)
+			r.Fatalf("waited in vain for %s: got %d, want %d\n%s", what, got, want, jobs)
 		}
 	}
 }
@@ -174,13 +195,13 @@ func (r *region) runJobs(prefix string, jobs int, pause time.Duration) (starts [
 		group.Go(func() error { return r.submit(fmt.Sprint(prefix, i)) })
 	}
 	succeed(r.T, group.Wait())
-	r.await("the tasks to start", func() bool { return len(r.starts) == jobs })
+	r.await("the tasks to start", jobs, func() int { return len(r.starts) })
 	took = time.Since(began)
-	r.await("their records to be settled", func() bool { return r.records == jobs*recordsPerTask })
+	r.await("their records to be settled", jobs*recordsPerTask, func() int { return r.records })
 	return slices.Sorted(slices.Values(r.starts)), took
 }
 
-// perServer is a figure for each of the two servers.
+// perServer is a figure for the Nomad server, and for all settlement servers together.
 type perServer struct {
 	Nomad float64 `json:"nomad"`
 	Joule float64 `json:"joule"`
@@ -194,7 +215,11 @@ func (p perServer) since(earlier perServer, per float64) perServer {
 func round2(v float64) float64 { return math.Round(100*v) / 100 }
 
 func (r *region) read(of func(pid int) float64) perServer {
-	return perServer{of(r.f.cluster.Nomad.Pid()), of(r.f.cluster.Servers[0].Pid())}
+	sums := perServer{Nomad: of(r.f.cluster.Nomad.Pid())}
+	for _, server := range r.f.cluster.Servers {
+		sums.Joule += of(server.Pid())
+	}
+	return sums
 }
 
 func (r *region) cpuMs() perServer {
@@ -216,7 +241,8 @@ func (r *region) residentKiB() perServer {
 // regionFigures are the results for one size of region.
 type regionFigures struct {
 	Hosts          int       `json:"hosts"`
-	Limit          string    `json:"limit,omitempty"` // why there are fewer hosts than asked for
+	Servers        int       `json:"servers"`
+	HeartbeatMs    int64     `json:"heartbeat_ms"`
 	JoinCPUMs      perServer `json:"join_cpu_ms_per_host"`
 	IdleCPUMicros  perServer `json:"idle_cpu_us_per_host_second"`
 	ResidentKiB    perServer `json:"resident_kib_per_host"`
@@ -231,9 +257,11 @@ type regionFigures struct {
 func (r *region) measure(hosts int) regionFigures {
 	jobs := *regionJobs
 	idle := time.Duration(jobs) * 40 * time.Millisecond
-	figures := regionFigures{Hosts: hosts}
+	figures := regionFigures{Hosts: hosts, Servers: len(r.f.cluster.Servers), HeartbeatMs: regionHeartbeat.Milliseconds()}
 	cpu, memory := r.cpuMs(), r.residentKiB()
-	r.addHosts(hosts)
+	r.enroll(hosts)
+	r.Log("join")
+	r.connect(hosts)
 	figures.JoinCPUMs = r.cpuMs().since(cpu, float64(hosts))
 	eventually(r.T, 3*time.Minute, "every host in the market", func() error {
 		_, err := outcomeIs(r.shell("joule market"), 0, fmt.Sprintf(`none +crowd +%d `, hosts))
@@ -266,16 +294,14 @@ func (r *region) measure(hosts int) regionFigures {
 // TestBenchRegion is `make bench-region`.
 func TestBenchRegion(t *testing.T) {
 	besideOthers(t)
-	var files unix.Rlimit
-	succeed(t, unix.Getrlimit(unix.RLIMIT_NOFILE, &files))
 	var results []regionFigures
-	for _, wanted := range numbers(t, *regionHosts) {
-		hosts := min(wanted, int(min(files.Max, math.MaxInt32))*9/10/filesPerHost)
+	for _, hosts := range numbers(t, *regionHosts) {
 		t.Run(fmt.Sprint(hosts, " hosts"), func(t *testing.T) {
-			figures := newRegion(t).measure(hosts)
-			if hosts < wanted {
-				figures.Limit = fmt.Sprintf("a process may open %d files, and a server needs %d for each host", files.Max, filesPerHost)
+			servers := 3
+			if hosts <= *regionOneServer {
+				servers = 1
 			}
+			figures := newRegion(t, servers).measure(hosts)
 			t.Logf("%+v", figures)
 			results = append(results, figures)
 		})

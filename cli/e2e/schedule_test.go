@@ -39,6 +39,12 @@ var (
 var checkMachine = flag.Bool("check-machine", false, "fail if the tests leave mounts or network namespaces; no other cluster may start meanwhile")
 
 func TestMain(m *testing.M) {
+	if config := os.Getenv(simulatorVariable); config != "" {
+		if err := simulateHosts(config); err != nil {
+			log.Fatal(err)
+		}
+		return
+	}
 	// With more clusters, two cores are always busy and the tests' timeouts expire.
 	setFlag("test.parallel", strconv.Itoa(max(3, runtime.NumCPU())))
 	if d := os.Getenv("OUTAGE"); d != "" { // make test-long OUTAGE=10m

@@ -17,6 +17,7 @@ import (
 	"github.com/hashicorp/yamux"
 
 	"github.com/joulecloud/joule/driver/session"
+	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/wire"
 )
@@ -25,12 +26,12 @@ import (
 // allocations, opens their leases and reports usage, but runs no process.
 type workingHost struct {
 	idleHost
-	region   *region
-	name     string
-	node     string // its ID and its secret
-	sessions *session.Sessions
-	link     *yamux.Session
-	idle     chan *nomadStream
+	simulator *hostSimulator
+	name      string
+	node      string // its ID and its secret
+	sessions  *session.Sessions
+	link      *yamux.Session
+	idle      chan *nomadStream
 
 	mu      sync.Mutex
 	leases  map[wire.LeaseID]bool
@@ -57,7 +58,11 @@ func (h *workingHost) Settled(outcomes []session.Outcome) error {
 	defer h.mu.Unlock()
 	for _, o := range outcomes {
 		h.records = slices.DeleteFunc(h.records, func(r wire.Record) bool { return r.Lease == o.Lease && r.Seq == o.Seq })
-		h.region.countRecord(o.Status)
+		if o.Status == joulev1.RecordStatus_RECORD_STATUS_ACCEPTED {
+			h.simulator.emit(hostEvent{Settled: true})
+		} else {
+			h.simulator.emit(hostEvent{Failure: fmt.Sprint("a record is ", o.Status)})
+		}
 	}
 	return nil
 }
@@ -126,7 +131,6 @@ func (h *workingHost) join(ctx context.Context, server string) error {
 	if err != nil {
 		return err
 	}
-	context.AfterFunc(ctx, func() { _ = conn.Close() })
 	if _, err := conn.Write([]byte{nomadMultiplex}); err != nil {
 		return err
 	}
@@ -144,7 +148,7 @@ func (h *workingHost) register() error {
 }
 
 // sendHeartbeats keeps the node ready, at the interval that Nomad asks for.
-func (h *workingHost) sendHeartbeats(ctx context.Context) error {
+func (h *workingHost) sendHeartbeats(context.Context) error {
 	for {
 		var reply struct{ HeartbeatTTL time.Duration }
 		err := h.call("Node.UpdateStatus", map[string]any{"NodeID": h.node, "Status": "ready"}, &reply)
@@ -155,11 +159,7 @@ func (h *workingHost) sendHeartbeats(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		select {
-		case <-time.After(reply.HeartbeatTTL):
-		case <-ctx.Done():
-			return nil
-		}
+		time.Sleep(reply.HeartbeatTTL)
 	}
 }
 
@@ -179,7 +179,7 @@ func (h *workingHost) takeAllocations(ctx context.Context) error {
 		for id := range list.Allocs {
 			if !seen[id] {
 				seen[id] = true
-				h.region.spawn(ctx, func(ctx context.Context) error { return h.runAllocation(ctx, id) })
+				h.simulator.spawn(ctx, func(ctx context.Context) error { return h.runAllocation(ctx, id) })
 			}
 		}
 	}
@@ -203,15 +203,11 @@ func (h *workingHost) runAllocation(ctx context.Context, id string) error {
 	if err := h.reportState(id, "running", "running"); err != nil {
 		return err
 	}
-	h.region.countStart(reply.Allocs[0].JobID)
+	h.simulator.emit(hostEvent{Started: reply.Allocs[0].JobID})
 
 	var previous wire.Hash
 	for seq := uint64(1); seq <= recordsPerTask; seq++ {
-		select {
-		case <-time.After(2 * time.Second):
-		case <-ctx.Done():
-			return nil
-		}
+		time.Sleep(2 * time.Second)
 		record := wire.Record{Lease: grant.Lease, Seq: seq, Epoch: grant.Epoch, Prev: previous, Known: ledger.KnownWall, Final: seq == recordsPerTask,
 			Active: ledger.Totals{WallMs: uint64(time.Since(began).Milliseconds())}}
 		previous = wire.HashRecord(wire.AppendRecord(nil, &record))

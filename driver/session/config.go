@@ -45,6 +45,9 @@ type Config struct {
 	SilenceMembers time.Duration
 	// Attempt bounds one try of OpenLease or CloseLease at one server.
 	Attempt time.Duration
+	// IdleHeartbeatMin slows the heartbeats of a host without members, whatever the servers ask for.
+	// It is for simulations of large regions on one machine.
+	IdleHeartbeatMin time.Duration
 
 	Now func() time.Time // the wall clock
 }

@@ -190,6 +190,7 @@ func (st *stream) greet(ctx context.Context) error {
 		st.srv.tells(serverClock{time.UnixMilli(w.GetUnixMs()), sinceBoot()})
 	}
 	st.pace = intervalsOf(w)
+	st.pace.idle = max(st.pace.idle, cfg.IdleHeartbeatMin)
 	st.keepsProvisional = w.GetKeepsProvisional()
 	st.srv.setPoolSupport(st.pace.members > 0)
 	st.limitSilence(false)
