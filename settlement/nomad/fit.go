@@ -141,6 +141,19 @@ func (n *Need) addTask(g *api.TaskGroup, t *api.Task) error {
 	return nil
 }
 
+// Demands returns what each of the group's tasks is expected to use.
+func (n *Need) Demands() (demands []Demand) {
+	for _, t := range n.tasks {
+		demands = append(demands, t.demand)
+	}
+	return demands
+}
+
+// WantsGPUs reports whether any of the group's tasks asks for a GPU.
+func (n *Need) WantsGPUs() bool {
+	return slices.ContainsFunc(n.tasks, func(t taskNeed) bool { return t.gpus > 0 })
+}
+
 // Fit is how a group would run on one host.
 type Fit struct {
 	Room  int // for so many allocations

@@ -108,3 +108,15 @@ func (r Rules) Cap(record *ledger.HostRecord) (milliCores, memoryMiB uint32) {
 	}
 	return milliCores, memoryMiB
 }
+
+// penalty returns the factor by which a host's faults and unproved claims raise its cost.
+func (r Rules) penalty(node *nomad.Node, record *ledger.HostRecord, now ledger.Time) (factor float64, unproved bool) {
+	maxMilliCores, maxMemoryMiB := r.Cap(record)
+	unproved = node.Total.MilliCores > int64(maxMilliCores) || node.Total.MemoryMiB > int64(maxMemoryMiB)
+	unproved = unproved || record.MeasuredAt != 0 && record.MemoryMiB == 0
+	factor = 1 / Reliability(record, now)
+	if unproved {
+		factor *= unprovedPenalty
+	}
+	return factor, unproved
+}

@@ -31,6 +31,14 @@ type groupState struct {
 	avoided  []string // hosts
 }
 
+// spares returns how many hosts the group's shortlist has beyond those that it needs.
+func (g *groupState) spares() int {
+	if !g.replaced {
+		return laterSpares
+	}
+	return newSpares + min(g.need.MaxCount-g.need.Active-g.need.Standby, growthSparesMax)
+}
+
 // proposal is a shortlist with the ranking behind it.
 type proposal struct {
 	ranking          *Ranking
@@ -39,10 +47,20 @@ type proposal struct {
 	avoided          []string
 	market           []*nomad.Node // all hosts
 	located          bool          // the job names a gateway or a country
+	capped           bool          // its price cap may rule out hosts that have room
 }
 
-// propose ranks the hosts for a group. With minSpares it widens a shortlist on which Nomad found no room.
-func (m *Market) propose(g *groupState, nodes []*nomad.Node, minSpares int) (*proposal, error) {
+// propose returns the shortlist of a submitted group. Its ranking may lack the hosts that can't be among the best.
+func (m *Market) propose(g *groupState, nodes []*nomad.Node) (*proposal, error) {
+	p, err := m.preselect(g, nodes)
+	if p != nil || err != nil {
+		return p, err
+	}
+	return m.proposeAmongAll(g, nodes, 0)
+}
+
+// proposeAmongAll ranks all hosts for a group. With minSpares it widens a shortlist on which Nomad found no room.
+func (m *Market) proposeAmongAll(g *groupState, nodes []*nomad.Node, minSpares int) (*proposal, error) {
 	p := &proposal{avoided: g.avoided, market: nodes, located: !g.need.Location.Anywhere()}
 	liveOn := map[string]int{}
 	for _, a := range g.live {
@@ -78,11 +96,8 @@ func (m *Market) propose(g *groupState, nodes []*nomad.Node, minSpares int) (*pr
 	}
 	m.warm.prefer(g, p.ranking.Quotes, time.Now())
 	count := g.need.Active + g.need.Standby
-	spares := laterSpares
-	if g.replaced {
-		spares = newSpares + min(g.need.MaxCount-count, growthSparesMax)
-	}
-	p.preferred, p.spare = choose(g.need, p.ranking.Quotes, running, max(count-len(p.kept), 0), max(spares, minSpares))
+	p.capped = len(p.ranking.AboveCap) > 0
+	p.preferred, p.spare = choose(g.need, p.ranking.Quotes, running, max(count-len(p.kept), 0), max(g.spares(), minSpares))
 	m.warm.remember(g, slices.Concat(p.kept, hostsOf(p.preferred)), time.Now())
 	return p, nil
 }
@@ -114,7 +129,7 @@ func (p *proposal) listed() (hosts []string, all bool) {
 // apply writes the proposal into the group.
 func (p *proposal) apply(g *groupState) {
 	hosts, all := p.listed()
-	setShortlist(g.group, &nomad.Shortlist{Hosts: hosts, Avoided: p.avoided, Capped: len(p.ranking.AboveCap) > 0, Located: p.located})
+	setShortlist(g.group, &nomad.Shortlist{Hosts: hosts, Avoided: p.avoided, Capped: p.capped, Located: p.located})
 	if all {
 		setShortlist(g.group, nil)
 		hosts = p.usable()

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net/http"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/nomad/api"
@@ -22,6 +23,7 @@ type Market struct {
 	state  *nomadstate.Mirror
 	claims claims
 	warm   warmHosts
+	prices atomic.Pointer[priceList] // nil until a large market needs it
 	log    *slog.Logger
 }
 
@@ -178,7 +180,7 @@ func (m *Market) placeGroup(g *groupState, how method, nodes []*nomad.Node, grow
 		m.warm.prefer(g, ranking.Quotes, time.Now())
 		setAffinities(g.group, ladder(ranking.Quotes)...)
 	case how == byShortlist && (g.replaced || grows && isSteered(g.group)):
-		p, err := m.propose(g, nodes, 0)
+		p, err := m.propose(g, nodes)
 		if err != nil {
 			return err
 		}

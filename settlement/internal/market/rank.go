@@ -87,19 +87,24 @@ const hostsPerRead = 64
 
 // Rank ranks the nodes that have room for a group of the customer with this namespace.
 func (r *Ranker) Rank(need *nomad.Need, nodes []*nomad.Node, namespace string) (*Ranking, error) {
-	return r.rank(need, nodes, namespace, true)
+	return r.rank(need, nodes, namespace, rankOptions{keepDetails: true})
 }
 
 // rankForPlacement is Rank without the quotes' details, which are most of a ranking's memory.
 func (r *Ranker) rankForPlacement(g *groupState, nodes []*nomad.Node) (*Ranking, error) {
-	return r.rank(g.need, nodes, g.job.Namespace, false)
+	return r.rank(g.need, nodes, g.job.Namespace, rankOptions{})
 }
 
-func (r *Ranker) rank(need *nomad.Need, nodes []*nomad.Node, namespace string, keepDetails bool) (*Ranking, error) {
+type rankOptions struct {
+	keepDetails  bool
+	assumedSpeed float64 // of unmeasured hosts; 0: it follows from the ranked ones
+}
+
+func (r *Ranker) rank(need *nomad.Need, nodes []*nomad.Node, namespace string, options rankOptions) (*Ranking, error) {
 	ranking := &Ranking{RuledOut: map[string]int{}, Quotes: make([]*Quote, 0, len(nodes))}
 	var details []Details
 	for chunk := range slices.Chunk(nodes, hostsPerRead) {
-		if keepDetails || details == nil {
+		if options.keepDetails || details == nil {
 			details = make([]Details, len(chunk))
 		}
 		fitting := ranking.fit(need, chunk, details)
@@ -107,7 +112,7 @@ func (r *Ranker) rank(need *nomad.Need, nodes []*nomad.Node, namespace string, k
 			for i := range fitting {
 				q := &fitting[i]
 				ranking.add(q, r.quote(l, need, q))
-				if keepDetails {
+				if options.keepDetails {
 					supplier, _ := l.SupplierByID(q.Host.Supplier)
 					q.Supplier = supplier.Name
 				} else {
@@ -119,7 +124,10 @@ func (r *Ranker) rank(need *nomad.Need, nodes []*nomad.Node, namespace string, k
 			return nil, err
 		}
 	}
-	assumed := assumedSpeed(ranking.Quotes)
+	assumed := options.assumedSpeed
+	if assumed == 0 {
+		assumed = assumedSpeed(ranking.Quotes, func(q *Quote) float64 { return q.Speed })
+	}
 	for _, q := range ranking.Quotes {
 		q.Speed = cmp.Or(q.Speed, assumed)
 		q.Cost /= q.Speed
@@ -206,12 +214,7 @@ func (r *Ranker) quote(l *ledger.Ledger, need *nomad.Need, q *Quote) (whyNot str
 	if whyNot := q.price(l, need.Cap); whyNot != "" {
 		return whyNot
 	}
-	q.Penalty = 1 / Reliability(&q.Record, l.Now())
-	q.Unproved = q.Node.Total.MilliCores > int64(maxMilliCores) || q.Node.Total.MemoryMiB > int64(maxMemoryMiB)
-	q.Unproved = q.Unproved || q.Measured() && q.Record.MemoryMiB == 0
-	if q.Unproved {
-		q.Penalty *= unprovedPenalty
-	}
+	q.Penalty, q.Unproved = r.penalty(q.Node, &q.Record, l.Now())
 	if q.Record.Quarantine == ledger.OnTrial {
 		q.Demoted = "it is on trial after a quarantine"
 	}
@@ -253,12 +256,12 @@ func (q *Quote) price(l *ledger.Ledger, limit nomad.PriceCap) (whyNot string) {
 	return ""
 }
 
-// assumedSpeed returns the speed of hosts that weren't measured.
-func assumedSpeed(quotes []*Quote) float64 {
+// assumedSpeed returns the speed of hosts that weren't measured. For those, speed returns 0.
+func assumedSpeed[T any](hosts []T, speed func(T) float64) float64 {
 	var speeds []float64
-	for _, q := range quotes {
-		if q.Speed > 0 {
-			speeds = append(speeds, q.Speed)
+	for _, host := range hosts {
+		if speed(host) > 0 {
+			speeds = append(speeds, speed(host))
 		}
 	}
 	if len(speeds) == 0 {

@@ -136,7 +136,7 @@ func (m *Market) unblock(g *groupState, nodes []*nomad.Node) (bool, error) {
 	}
 	// Nomad may place the group at any moment. The affinity and the listed hosts stay, so that such a task isn't replaced.
 	g.replaced = false
-	p, err := m.propose(g, nodes, 0)
+	p, err := m.proposeAmongAll(g, nodes, 0)
 	if err != nil {
 		return false, err
 	}
@@ -145,7 +145,7 @@ func (m *Market) unblock(g *groupState, nodes []*nomad.Node) (bool, error) {
 		return false, nil
 	}
 	if slices.ContainsFunc(p.ranking.Quotes, isListed) {
-		if p, err = m.propose(g, nodes, widenFactor*len(old.Hosts)); err != nil {
+		if p, err = m.proposeAmongAll(g, nodes, widenFactor*len(old.Hosts)); err != nil {
 			return false, err
 		}
 	}
@@ -172,13 +172,13 @@ func (m *Market) retry(job *storedJob, g *groupState, nodes []*nomad.Node, alloc
 	if at < 0 || slices.Contains(g.avoided, nodes[at].Host) {
 		return false, nil
 	}
-	p, err := m.propose(g, nodes, 0)
+	p, err := m.proposeAmongAll(g, nodes, 0)
 	if err != nil {
 		return false, err
 	}
 	if !slices.Contains(p.ranking.AboveCap, nodes[at].Host) { // else the ranking leaves it out for as long as it is too expensive
 		g.avoided = append(g.avoided, nodes[at].Host)
-		p, err = m.propose(g, nodes, 0)
+		p, err = m.proposeAmongAll(g, nodes, 0)
 		if err != nil || len(g.avoided) >= nomad.StartTries || len(p.ranking.Quotes) == 0 {
 			return false, err
 		}
@@ -201,7 +201,7 @@ func (m *Market) refresh(job *storedJob, g *groupState, nodes []*nomad.Node) (bo
 		return false, nil
 	}
 	g.avoided = nil // a host gets another chance at the next renewal
-	p, err := m.propose(g, nodes, 0)
+	p, err := m.proposeAmongAll(g, nodes, 0)
 	if err != nil {
 		return false, err
 	}
