@@ -21,10 +21,11 @@ const simulatorVariable = "JOULE_E2E_SIMULATE_HOSTS"
 
 // simulatorConfig names enrolled hosts, and says how they reach the servers.
 type simulatorConfig struct {
-	First, Count int // see regionHost
-	Servers      []string
-	CAFile       string
-	Heartbeat    time.Duration
+	First, Count  int // see regionHost
+	SessionServer string
+	LinkServers   []string // each host takes one
+	CAFile        string
+	Heartbeat     time.Duration
 }
 
 // hostEvent is one line of a simulator's output. It has one field set.
@@ -85,19 +86,22 @@ func (s *hostSimulator) joinAll(ctx context.Context) error {
 	return group.Wait()
 }
 
-// join gives a host a session with every server, and a link to Nomad through one of them.
+// join gives a host a session and a link to Nomad.
 func (s *hostSimulator) join(ctx context.Context, number int) (err error) {
 	name, key := regionHost(number)
 	// A host has a stream for its blocking query, one for heartbeats, and one for each task.
 	h := &workingHost{simulator: s, name: name, node: nodeID(publicKey(key)), idle: make(chan *nomadStream, 64), leases: map[wire.LeaseID]bool{}}
-	cfg := sessionConfig(name, key, s.Servers, s.CAFile)
+	cfg := sessionConfig(name, key, s.SessionServer, s.CAFile)
 	cfg.IdleHeartbeatMin = s.Heartbeat
 	h.sessions, err = newSessions(cfg, h)
 	if err != nil {
 		return err
 	}
 	go h.sessions.Run(ctx)
-	if err := h.join(ctx, s.Servers[number%len(s.Servers)]); err != nil {
+	for !h.sessions.Status()[0].Connected { // otherwise handshakes pile up, and time out
+		time.Sleep(10 * time.Millisecond)
+	}
+	if err := h.join(ctx, s.LinkServers[number%len(s.LinkServers)]); err != nil {
 		return fmt.Errorf("%s: %w", name, err)
 	}
 	s.spawn(ctx, h.sendHeartbeats)

@@ -26,7 +26,7 @@ var (
 	regionJobs      = flag.Int("region-jobs", 20, "how many jobs it submits at once; its other phases are in proportion")
 	regionOneServer = flag.Int("region-one-server", 0, "up to so many hosts get one settlement server, and more get three")
 	// Heartbeats cost less on a busy machine than on an idle one, so their cost can only roughly be subtracted
-	// from that of the tasks. Fewer of them make that error smaller, and let two cores carry 10,000 hosts.
+	// from that of the tasks. Fewer heartbeats make that error smaller.
 	regionHeartbeat = flag.Duration("region-heartbeat", time.Second, "the interval of the hosts' heartbeats, below 5s")
 )
 
@@ -34,7 +34,7 @@ const (
 	recordsPerTask = 5 // one every 2 s
 	submitters     = 4 // jobs that are being submitted at once
 	// hostsPerSimulator keeps a process below 20,000 open files.
-	hostsPerSimulator = 3400
+	hostsPerSimulator = 5000
 )
 
 // region is a real Nomad server and real settlement servers, with working hosts and one customer.
@@ -50,10 +50,16 @@ type region struct {
 	failures  []string
 }
 
+// newRegion starts the servers. Real hosts have a session with each of three, but two cores can't carry that
+// for 10,000 hosts. So hosts have a session with the leader only, and link to Nomad through the two others.
 func newRegion(t *testing.T, servers int) *region {
 	t.Helper()
 	const limits = "limits {\n  client_sessions = 20000\n  client_rate = 20000\n}\n" // all hosts have one address
-	f := ownCluster(t, devcluster.Config{Servers: servers, HeartbeatGrace: 5 * time.Minute, ServerExtra: limits})
+	const unlisted = "api_advertise = \"https://127.0.0.1:0\"\n"                     // so that hosts learn of no other server
+	f := ownCluster(t, devcluster.Config{Servers: servers, HeartbeatGrace: 5 * time.Minute, ServerExtra: limits + unlisted})
+	all := f.cluster.Servers
+	leader := slices.Index(all, f.leader(t))
+	all[0], all[leader] = all[leader], all[0] // customers use the first server, which must hear the hosts
 	r := &region{stranger: invite(t, f, "shopper", "100000"), submitted: map[string]time.Time{}}
 	r.front = f.front(t, r.token)
 	return r
@@ -87,9 +93,13 @@ func (r *region) enroll(hosts int) {
 
 // connect starts the enrolled hosts, and waits until Nomad has their nodes.
 func (r *region) connect(hosts int) {
-	config := simulatorConfig{CAFile: r.f.cluster.CAFile(), Heartbeat: *regionHeartbeat}
-	for _, server := range r.f.cluster.Servers {
-		config.Servers = append(config.Servers, server.URL)
+	config := simulatorConfig{SessionServer: r.f.cluster.SettlementURL(), CAFile: r.f.cluster.CAFile(), Heartbeat: *regionHeartbeat}
+	servers := r.f.cluster.Servers
+	if len(servers) > 1 {
+		servers = servers[1:]
+	}
+	for _, server := range servers {
+		config.LinkServers = append(config.LinkServers, server.URL)
 	}
 	for config.First < hosts {
 		config.Count = min(hostsPerSimulator, hosts-config.First)

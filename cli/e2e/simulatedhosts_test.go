@@ -36,7 +36,7 @@ func (f *fixture) addSimulatedHost(t *testing.T, name string, nusdPerHour int64)
 	succeed(t, err)
 	f.setBasePrice(t, name, nusdPerHour)
 
-	sessions, err := newSessions(sessionConfig(name, private, []string{f.cluster.SettlementURL()}, f.cluster.CAFile()), idleHost{})
+	sessions, err := newSessions(sessionConfig(name, private, f.cluster.SettlementURL(), f.cluster.CAFile()), idleHost{})
 	succeed(t, err)
 	var running sync.WaitGroup
 	running.Go(func() { sessions.Run(t.Context()) })
@@ -48,10 +48,10 @@ func nodeID(key ed25519.PublicKey) string {
 	return fmt.Sprintf("%x-%x-%x-%x-%x", key[:4], key[4:6], key[6:8], key[8:10], key[10:16])
 }
 
-func sessionConfig(name string, key ed25519.PrivateKey, servers []string, caFile string) session.Config {
+func sessionConfig(name string, key ed25519.PrivateKey, server, caFile string) session.Config {
 	cfg := session.Default()
 	cfg.Host, cfg.Class, cfg.Version, cfg.Key = name, "crowd", "0.1.0", key
-	cfg.Servers, cfg.CAFile = servers, caFile
+	cfg.Servers, cfg.CAFile = []string{server}, caFile
 	_, _ = rand.Read(cfg.BootID[:]) // it never fails
 	cfg.Incarnation = cfg.BootID
 	return cfg
