@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -19,7 +18,7 @@ import (
 // server: replicas diverge.
 //
 // The trial: a real server wins an election against two scripted peers; one of
-// them sends it a heartbeat of the next term; a client proposes. The library
+// them sends it a heartbeat of a later term; a client proposes. The library
 // alone shows the fault in nearly every trial (12 of 12 with v1.8.0), with
 // Open's transport it must never appear. When the logged count stays 0, the
 // library was mended.
@@ -74,11 +73,11 @@ func termRaceTrial(t *testing.T, wrap func(Transport) Transport) bool {
 			t.Fatal(err)
 		}
 	}
-	term := a.raft.CurrentTerm()
+	term := a.raft.CurrentTerm() + 1000 // after a stall the server may win the next term itself
 
 	// The fast path has changed the term when the heartbeat is answered, while
 	// the leader's loop still waits for something to do: here it is.
-	b.heartbeat(t, a.Addr(), term+1)
+	b.heartbeat(t, a.Addr(), term)
 	for i := range 3 {
 		a.Propose(ctx, fmt.Append(nil, "client ", i))
 	}
@@ -92,7 +91,7 @@ func termRaceTrial(t *testing.T, wrap func(Transport) Transport) bool {
 		if err := store.GetLog(i, &e); err != nil {
 			t.Fatal(err)
 		}
-		if e.Type == raft.LogCommand && e.Term == term+1 {
+		if e.Type == raft.LogCommand && e.Term == term {
 			return true
 		}
 	}
@@ -101,9 +100,8 @@ func termRaceTrial(t *testing.T, wrap func(Transport) Transport) bool {
 
 // scriptedPeer votes for whoever asks and agrees to every append.
 type scriptedPeer struct {
-	id     string
-	trans  *raft.NetworkTransport
-	silent atomic.Bool // it answers nothing any more
+	id    string
+	trans *raft.NetworkTransport
 }
 
 func newScriptedPeer(t *testing.T, id string) *scriptedPeer {
@@ -143,9 +141,6 @@ func (p *scriptedPeer) header() raft.RPCHeader {
 }
 
 func (p *scriptedPeer) answer(rpc raft.RPC) {
-	if p.silent.Load() {
-		return
-	}
 	switch req := rpc.Command.(type) {
 	case *raft.RequestPreVoteRequest:
 		rpc.Respond(&raft.RequestPreVoteResponse{RPCHeader: p.header(), Term: req.Term, Granted: true}, nil)

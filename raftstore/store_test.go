@@ -17,14 +17,22 @@ import (
 )
 
 func TestLoneServerElectsItselfQuickly(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, connect func(*Config)) {
+		cfg := testConfig(t, "s1", t.TempDir())
+		connect(&cfg)
+		start := time.Now()
+		mustLead(t, mustOpen(t, cfg, &list{}))
+		if d := time.Since(start); d > 500*time.Millisecond {
+			t.Errorf("election: got %s, want well under a second", d)
+		}
+	})
+}
+
+func TestLoneServer(t *testing.T) {
 	t.Parallel()
 	sm := &list{}
-	start := time.Now()
 	s := mustOpen(t, testConfig(t, "s1", t.TempDir()), sm)
 	mustLead(t, s)
-	if d := time.Since(start); d > 3*time.Second {
-		t.Errorf("election: got %s, want well under a second", d)
-	}
 	for i := range 10 {
 		result, index, err := s.Propose(t.Context(), fmt.Append(nil, "entry ", i))
 		if err != nil {

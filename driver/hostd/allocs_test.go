@@ -3,10 +3,12 @@ package hostd
 import (
 	"errors"
 	"fmt"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -17,8 +19,7 @@ import (
 )
 
 // A task whose allocation Nomad has removed is killed and billed to its end. One
-// whose allocation is there, or comes back, runs on, as where all of them are out
-// of sight.
+// whose allocation is there runs on, as where all of them are out of sight.
 func TestGivenUpTasks(t *testing.T) {
 	r := newRig(t)
 	r.looks = 20 * time.Millisecond
@@ -34,16 +35,12 @@ func TestGivenUpTasks(t *testing.T) {
 		return req, dir
 	}
 	wanted, _ := begin(1, "allocs")
-	back, backDir := begin(2, "allocs")
 	moved, movedDir := begin(3, "others")
 	exited, exitedDir := begin(4, "allocs")
 	givenUp, dir := begin(5, "allocs")
 	r.proc(exited.ID).end(0, 0)
-	if err := errors.Join(os.RemoveAll(filepath.Dir(movedDir)), os.RemoveAll(exitedDir), os.RemoveAll(backDir)); err != nil {
-		t.Fatal(err)
-	}
-	time.Sleep(2 * r.looks)
-	if err := errors.Join(os.Mkdir(backDir, 0o700), os.RemoveAll(dir)); err != nil {
+	others := filepath.Dir(movedDir)
+	if err := errors.Join(os.Rename(others, others+".moved"), os.RemoveAll(exitedDir), os.RemoveAll(dir)); err != nil {
 		t.Fatal(err)
 	}
 	gone := func(req *hostapi.StartRequest) func() bool {
@@ -57,11 +54,40 @@ func TestGivenUpTasks(t *testing.T) {
 		t.Error("the log doesn't say why")
 	}
 	time.Sleep(2 * allocLooks * r.looks)
-	for _, req := range []*hostapi.StartRequest{wanted, back, moved} {
+	for _, req := range []*hostapi.StartRequest{wanted, moved} {
 		if st, err := r.client.Task(t.Context(), req.ID); err != nil || st.State != hostapi.StateRunning {
 			t.Errorf("%s: got %+v, %v, want it to run on", req.ID, st, err)
 		}
 	}
+}
+
+// A task runs on if its allocation's directory comes back within ten minutes, however often.
+func TestAllocationThatComesBack(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "alloc1")
+	synctest.Test(t, func(t *testing.T) {
+		d := &daemon{ctx: t.Context(), around: system(), log: slog.New(slog.DiscardHandler), tasks: map[string]*task{}}
+		tk := d.newTask(record{Request: hostapi.StartRequest{ID: "a", AllocDir: filepath.Join(dir, "alloc")}})
+		d.add(tk)
+		go d.watchAllocs()
+		time.Sleep(allocEvery / 2) // the test acts between two checks
+		for range 2 {
+			time.Sleep(10 * time.Minute)
+			if err := os.Mkdir(dir, 0o700); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(allocEvery)
+			if err := os.Remove(dir); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if tk.signalled.Load() {
+			t.Error("the task was killed although its allocation came back")
+		}
+		time.Sleep(11 * time.Minute)
+		if !tk.signalled.Load() {
+			t.Error("the task runs on after 11 minutes without its allocation")
+		}
+	})
 }
 
 // A network namespace that Nomad leaves is removed once its allocation is, and not before.

@@ -31,7 +31,7 @@ type fakeRunner struct {
 	mu        sync.Mutex
 	procs     map[string]*fakeProc
 	launched  int
-	volumes   chan struct{} // no request is checked before it is closed
+	onCheck   func()        // runs while a request's volumes are checked
 	launch    error         // Launch's
 	failStart string        // the runtime's words
 	hang      chan struct{} // no start before it is closed
@@ -95,10 +95,10 @@ func (r *fakeRunner) Close() error                  { return nil }
 
 func (r *fakeRunner) Check(*hostapi.StartRequest, string) error {
 	r.mu.Lock()
-	volumes := r.volumes
+	onCheck := r.onCheck
 	r.mu.Unlock()
-	if volumes != nil {
-		<-volumes // whatever becomes of the caller: it is a system call
+	if onCheck != nil {
+		onCheck() // whatever becomes of the caller: it is a system call
 	}
 	return nil
 }

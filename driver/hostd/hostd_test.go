@@ -5,12 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net/http"
 	"os"
 	"path/filepath"
 	"runtime"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -158,15 +160,17 @@ func TestStartIsIdempotent(t *testing.T) {
 	}
 }
 
-// A volume whose server is gone holds up the start that asks for it and nothing
-// else. Once that was given up it begins no task.
+// A volume whose server is gone holds up the start that asks for it and nothing else.
 func TestHangingVolume(t *testing.T) {
 	r := newRig(t).start()
 	running, stuck := request(1), request(2)
 	_, p := r.run(running)
-	volumes := make(chan struct{})
+	hangs, volumes := make(chan struct{}, 2), make(chan struct{})
 	r.runner.mu.Lock()
-	r.runner.volumes = volumes
+	r.runner.onCheck = func() {
+		hangs <- struct{}{}
+		<-volumes
+	}
 	r.runner.mu.Unlock()
 	ctx, giveUp := context.WithCancel(t.Context())
 	given := make(chan error, 1)
@@ -174,7 +178,7 @@ func TestHangingVolume(t *testing.T) {
 		_, err := r.client.Start(ctx, stuck)
 		given <- err
 	}()
-	time.Sleep(50 * time.Millisecond) // in which it comes to its volume
+	<-hangs
 	beats, _ := r.srv.Lease(running.ID)
 	r.await("heartbeats and records", func() bool {
 		l, _ := r.srv.Lease(running.ID)
@@ -188,11 +192,38 @@ func TestHangingVolume(t *testing.T) {
 	if err := <-given; !errors.Is(err, context.Canceled) {
 		t.Errorf("start: got %v", err)
 	}
-	time.Sleep(50 * time.Millisecond) // in which hostd learns of it
 	close(volumes)
 	r.run(request(3))
-	if _, err := r.client.Task(t.Context(), stuck.ID); !isCode(err, hostapi.ErrNotFound) {
-		t.Errorf("the task that was given up: got %v, want it not to be there", err)
+}
+
+// A start that is given up while its volume hangs begins no task.
+func TestStartIsGivenUpAtItsVolume(t *testing.T) {
+	r := newRig(t)
+	d := &daemon{ctx: t.Context(), cfg: r.cfg, runner: r.runner, around: system(), log: slog.New(slog.DiscardHandler), tasks: map[string]*task{}}
+	srv, err := d.listen()
+	if err != nil {
+		t.Fatal(err)
+	}
+	ctx, giveUp := context.WithCancel(t.Context())
+	defer giveUp()
+	var handled atomic.Bool
+	handler := srv.http.Handler
+	srv.http.Handler = http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+		r.runner.onCheck = func() {
+			giveUp()
+			<-req.Context().Done() // hostd has learned of it
+		}
+		handler.ServeHTTP(w, req)
+		handled.Store(true)
+	})
+	srv.serve()
+	defer func() { _ = srv.http.Close() }()
+	if _, err := r.client.Start(ctx, request(1)); !errors.Is(err, context.Canceled) {
+		t.Errorf("start: got %v", err)
+	}
+	r.await("the end of the request", handled.Load)
+	if len(d.list()) != 0 {
+		t.Error("the task that was given up is there")
 	}
 }
 

@@ -268,10 +268,17 @@ func TestGivingASlotUpUnready(t *testing.T) {
 				}
 				r.srv.Put(r.lease(req), sessiontest.Place{Epoch: 3, GiveUp: true})
 				if was && fence == "strict" {
-					if _, err := r.client.Wait(t.Context(), req.ID); err != nil {
+					st, err := r.client.Wait(t.Context(), req.ID)
+					if err != nil {
 						t.Fatal(err)
 					}
-					r.wantSpans(r.bill(req), p, span{3, p.started.ExecMonoNs, p.stops[0]})
+					l := r.bill(req)
+					r.wantApart(t, l, p)
+					// A stall lets the term lapse. Only its renewal may thaw the task.
+					renewals := strings.Count(strings.Join(st.Notices, "\n"), "Its term goes on")
+					if epochs := l.Epochs(); len(p.stops) != 2*renewals+1 || len(epochs) != 1 || epochs[3] != l.Last().Active {
+						t.Errorf("got turns at %v with %d renewals, billed under %v; want it frozen to its end, and epoch 3", p.stops, renewals, epochs)
+					}
 					return
 				}
 				r.told(req, "Gave its slot up: it stands by")

@@ -2,6 +2,7 @@ package hostd
 
 import (
 	"errors"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -21,14 +22,23 @@ func TestUnreadyTaskIsTold(t *testing.T) {
 		r.start()
 		req := pooled(1, k)
 		r.run(req)
+		r.told(req, "Active: took slot under epoch 3")
 		st := r.told(req, want)
 		if st.Pool.Ready {
 			t.Errorf("got %+v, want it not ready", st.Pool)
 		}
 		// Then more seldom.
 		st = r.told(req, strings.Replace(want, "100ms", "400ms", 1))
-		if said := len(st.Notices); said != 3 { // one is of its slot
-			t.Errorf("got notices %q, want two of its fault", st.Notices)
+		faults := slices.DeleteFunc(slices.Clone(st.Notices), func(n string) bool { return !strings.HasPrefix(n, "pool.") })
+		if others := len(st.Notices) - len(faults); others != 1 {
+			t.Errorf("got notices %q, want one of its slot beside those of its fault", st.Notices)
+		}
+		after := r.unready
+		for _, got := range faults { // more than two if the test was slow
+			if got != strings.Replace(want, "100ms", after.String(), 1) {
+				t.Errorf("got notice %q, want the one for %v", got, after)
+			}
+			after *= 4
 		}
 	}
 }

@@ -120,10 +120,14 @@ func TestExecTask(t *testing.T) {
 		t.Error("the command runs on")
 	}
 	// A child that keeps the output open does not keep the result back.
-	began = time.Now()
-	res, err = r.ExecTask(cfg.Id, []string{"/bin/sh", "-c", "sleep 5 & echo done"}, 10*time.Second)
-	if err != nil || string(res.Stdout) != "done\n" || time.Since(began) > 3*time.Second {
-		t.Errorf("got %+v, %v after %v", res, err, time.Since(began))
+	alive := filepath.Join(t.TempDir(), "alive") // the child removes it after a minute, and ends without it
+	child := `: >"$0"; { for i in $(seq 600); do [ -e "$0" ] || exit; sleep 0.1; done; rm "$0"; } & echo done`
+	res, err = r.ExecTask(cfg.Id, []string{"/bin/sh", "-c", child, alive}, time.Hour)
+	if err != nil || string(res.Stdout) != "done\n" || execLinger > time.Second {
+		t.Errorf("got %+v, %v, with a wait of %v for each output", res, err, execLinger)
+	}
+	if err := os.Remove(alive); err != nil {
+		t.Errorf("the result came after the child's end: %v", err)
 	}
 	if _, err := r.ExecTask(cfg.Id, nil, time.Second); err == nil || !strings.Contains(err.Error(), "no command") {
 		t.Errorf("got %v, want a refusal", err)

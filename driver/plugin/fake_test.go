@@ -22,7 +22,7 @@ import (
 )
 
 // fakeHostd keeps hostapi's contract. Its tasks are real local processes, or,
-// with command "virtual", only a timer: args are its length and its exit code.
+// with command "virtual", nothing: SIGUSR1 ends one with its argument as the exit code.
 type fakeHostd struct {
 	runtime string // path of the fake OCI runtime, for exec
 	statef  string // virtual tasks are kept here, if set
@@ -258,18 +258,14 @@ func (f *fakeHostd) exit(t *fakeTask, x *hostapi.Exit) {
 }
 
 func (f *fakeHostd) runVirtual(t *fakeTask, args []string) {
-	length, _ := time.ParseDuration(args[0])
-	code, _ := strconv.Atoi(args[1])
-	end := time.NewTimer(time.Until(t.st.StartedAt.Add(length)))
+	code, _ := strconv.Atoi(args[0])
 	go func() {
-		defer end.Stop()
-		select {
-		case <-end.C:
+		sig := signals[strings.TrimPrefix(<-t.stop, "SIG")]
+		if sig == syscall.SIGUSR1 {
 			f.exit(t, &hostapi.Exit{Code: code})
-		case sig := <-t.stop:
-			n, _ := signals[strings.TrimPrefix(sig, "SIG")]
-			f.exit(t, &hostapi.Exit{Signal: int(n)})
+			return
 		}
+		f.exit(t, &hostapi.Exit{Signal: int(sig)})
 	}()
 }
 

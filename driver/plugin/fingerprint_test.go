@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"strconv"
 	"syscall"
 	"testing"
@@ -97,13 +98,17 @@ func TestFingerprintOverTheWire(t *testing.T) {
 // Every fingerprint that is sent costs a Raft write or a node event.
 func TestFingerprintSendsOnlyChanges(t *testing.T) {
 	r := newRig(t)
+	r.inVirtualTime(t, r.testOnlyChanges)
+}
+
+func (r *rig) testOnlyChanges(t *testing.T, d *Driver) {
 	ctx, cancel := context.WithCancel(t.Context())
-	ch, err := r.d.Fingerprint(ctx)
+	ch, err := d.Fingerprint(ctx)
 	if err != nil {
 		t.Fatal(err)
 	}
 	within(t, 3*time.Second, ch, "first fingerprint")
-	l, _ := r.d.hostd()
+	l, _ := d.hostd()
 	again := func() {
 		n := len(r.fake.callsOf("GET host"))
 		l.notify()
@@ -159,11 +164,15 @@ func TestFingerprintStartsHostdAndFollowsItsRecovery(t *testing.T) {
 }
 
 func TestFingerprintWithoutHostd(t *testing.T) {
-	h := newHost(t)
-	d := testDriver(t)
+	r := newRig(t)
+	r.inVirtualTime(t, r.testWithoutHostd)
+}
+
+func (r *rig) testWithoutHostd(t *testing.T, d *Driver) {
+	h := r.host
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	ch, err := d.Fingerprint(ctx)
+	ch, err := testDriver(t).Fingerprint(ctx)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -172,8 +181,8 @@ func TestFingerprintWithoutHostd(t *testing.T) {
 	}
 	cancel()
 
-	d = testDriver(t)
-	if err := d.SetConfig(h.pluginConfig(t, Config{HostdConfig: h.config}, true)); err != nil {
+	hidden := h.socket + ".away"
+	if err := os.Rename(h.socket, hidden); err != nil {
 		t.Fatal(err)
 	}
 	if ch, err = d.Fingerprint(t.Context()); err != nil {
@@ -185,7 +194,9 @@ func TestFingerprintWithoutHostd(t *testing.T) {
 		t.Errorf("got %v %q, want unhealthy %q", fp.Health, fp.HealthDescription, want)
 	}
 	// It comes: any call that finds it again tells the fingerprint.
-	newFake().listen(t, h.socket)
+	if err := os.Rename(hidden, h.socket); err != nil {
+		t.Fatal(err)
+	}
 	l, _ := d.hostd()
 	if err := l.ensure(t.Context()); err != nil {
 		t.Fatal(err)

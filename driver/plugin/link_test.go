@@ -65,7 +65,7 @@ func TestHostdIsStartedOnceAndDetached(t *testing.T) {
 func TestKilledHostdIsStartedAgainAndTheWaitGoesOn(t *testing.T) {
 	h := newHost(t)
 	d := startingDriver(t, h)
-	cfg := task(t, TaskConfig{Command: "virtual", Args: []string{"800ms", "6"}})
+	cfg := task(t, TaskConfig{Command: "virtual", Args: []string{"6"}})
 	if _, err := d.StartTask(cfg); err != nil {
 		t.Fatal(err)
 	}
@@ -84,6 +84,9 @@ func TestKilledHostdIsStartedAgainAndTheWaitGoesOn(t *testing.T) {
 			t.Fatal(err)
 		}
 		eventually(t, "hostd is started again", func() bool { return len(h.starts(t)) == n+1 })
+	}
+	if err := d.StopTask(cfg.Id, time.Minute, "SIGUSR1"); err != nil {
+		t.Fatal(err)
 	}
 	for _, ch := range waits {
 		if x := within(t, 15*time.Second, ch, "exit"); x.ExitCode != 6 || x.Err != nil {

@@ -76,7 +76,7 @@ func TestPluginProcessLife(t *testing.T) {
 	if fp := within(t, fingerprintWait+time.Second, fingerprints, "fingerprint"); fp.Health != nomadpb.FingerprintResponse_HEALTHY {
 		t.Fatalf("got %+v, want healthy", fp)
 	}
-	tc := task(t, TaskConfig{Command: "virtual", Args: []string{"1500ms", "6"}})
+	tc := task(t, TaskConfig{Command: "virtual", Args: []string{"6"}})
 	handle, err := p.StartTask(tc)
 	if err != nil {
 		t.Fatal(err)
@@ -116,6 +116,9 @@ func TestPluginProcessLife(t *testing.T) {
 		t.Fatalf("recover: %v", err)
 	}
 	if wait, err = p.WaitTask(t.Context(), tc.Id); err != nil {
+		t.Fatal(err)
+	}
+	if err := p.StopTask(tc.Id, time.Minute, "SIGUSR1"); err != nil {
 		t.Fatal(err)
 	}
 	if x := within(t, 10*time.Second, wait, "exit"); x.ExitCode != 6 || x.Err != nil {

@@ -2,8 +2,10 @@ package session
 
 import (
 	"crypto/ed25519"
+	"log/slog"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
@@ -103,19 +105,41 @@ func TestServerWithoutPools(t *testing.T) {
 	}
 }
 
+// acceptingCarrier is a server in memory that accepts batches of one record.
+type acceptingCarrier struct {
+	carrier
+	down chan *joulev1.SessionDown
+}
+
+func (c acceptingCarrier) Send(m *joulev1.SessionUp) error {
+	if b := m.GetUsageBatch(); b != nil {
+		ack := &joulev1.BatchAck{Number: b.Number, Statuses: []joulev1.RecordStatus{joulev1.RecordStatus_RECORD_STATUS_ACCEPTED}}
+		c.down <- &joulev1.SessionDown{Message: &joulev1.SessionDown_BatchAck{BatchAck: ack}}
+	}
+	return nil
+}
+
 // Records go up all the time: that must put off no heartbeat that renews a term.
 func TestBatchesPutOffNoTerm(t *testing.T) {
-	f := pooled(t, 20)
-	h := f.hostOf()
-	stop := time.Now().Add(400 * time.Millisecond)
-	for time.Now().Before(stop) {
-		h.add(1, 1)
-		f.Wake()
-		time.Sleep(time.Millisecond)
-	}
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if len(h.sent) < 10 { // 20, but for a busy machine
-		t.Errorf("got %d heartbeats in 400 ms, want one each 20 ms", len(h.sent))
-	}
+	synctest.Test(t, func(t *testing.T) {
+		h := newHost()
+		h.members = []standby.Member{{Lease: 1, Epoch: 4, Ready: true}}
+		s, err := New(config(t, "http://unused.example"), h, slog.New(slog.DiscardHandler))
+		if err != nil {
+			t.Fatal(err)
+		}
+		down := make(chan *joulev1.SessionDown, 1)
+		st := &stream{s: s, srv: s.servers[0], bidi: acceptingCarrier{down: down}, down: down, late: stopped(), paused: stopped()}
+		st.pace = intervalsOf(&joulev1.Welcome{HeartbeatMs: 60_000, MemberHeartbeatMs: 20})
+		go func() { _, _ = st.serve(t.Context()) }()
+		for range 401 {
+			h.add(1, 1)
+			s.Wake()
+			time.Sleep(time.Millisecond)
+		}
+		synctest.Wait()
+		if len(h.sent) != 21 || st.batch != 401 {
+			t.Errorf("got %d heartbeats and %d batches in 401 ms, want a heartbeat each 20 ms and a batch each ms", len(h.sent), st.batch)
+		}
+	})
 }

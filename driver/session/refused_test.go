@@ -33,9 +33,10 @@ func TestAnotherMachineIsHeard(t *testing.T) {
 	f.srv.Await(t, "the refusal", func() bool { return f.Refused() == "another machine speaks as host h1" })
 	asked.Store(0)
 	time.Sleep(2 * time.Second)
-	if n := asked.Load(); n == 0 || n > 40 {
+	if n := asked.Load(); n > 40 {
 		t.Errorf("the server was asked %d times in 2s, want it now and then", n)
 	}
+	f.srv.Await(t, "another attempt", func() bool { return asked.Load() > 0 })
 	f.srv.Set(func(h *sessiontest.Hooks) { h.Hello = nil })
 	f.srv.Await(t, "a session", func() bool { return f.Refused() == "" && f.Status()[0].Connected })
 }

@@ -20,6 +20,7 @@ import (
 
 	"github.com/joulecloud/joule/driver/session/sessiontest"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+	"github.com/joulecloud/joule/settlement/api/joule/v1/joulev1connect"
 	"github.com/joulecloud/joule/settlement/wire"
 )
 
@@ -306,6 +307,32 @@ func TestOpenAndCloseLease(t *testing.T) {
 	}
 }
 
+// watchedClient calls after at the end of each attempt to open a lease.
+type watchedClient struct {
+	joulev1connect.HostServiceClient
+	after func()
+}
+
+func (c *watchedClient) OpenLease(ctx context.Context, req *joulev1.OpenLeaseRequest) (*joulev1.OpenLeaseResponse, error) {
+	defer c.after()
+	return c.HostServiceClient.OpenLease(ctx, req)
+}
+
+// watched returns sessions to srv that don't run, and their client.
+func watched(t *testing.T, srv *sessiontest.Server, backoff time.Duration) (*Sessions, *watchedClient) {
+	cfg := config(t, srv.URL())
+	cfg.BackoffMin, cfg.BackoffMax, cfg.Attempt = backoff, backoff, time.Minute
+	srv.Enroll("h1", cfg.Key.Public().(ed25519.PublicKey))
+	s, err := New(cfg, newHost(), slog.New(slog.DiscardHandler))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(s.transport.CloseIdleConnections)
+	c := &watchedClient{s.servers[0].client, func() {}}
+	s.servers[0].client = c
+	return s, c
+}
+
 func TestOpenLeaseErrors(t *testing.T) {
 	for _, tc := range []struct {
 		name      string
@@ -322,17 +349,15 @@ func TestOpenLeaseErrors(t *testing.T) {
 		{"internal", connect.NewError(connect.CodeInternal, errors.New("boom")), 0, true},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			// Given up between two attempts: one that is cut off may have been carried out.
-			f := start(t, func(c *Config) { c.BackoffMin, c.BackoffMax = time.Minute, time.Minute })
-			ctx, cancel := context.WithCancel(t.Context())
+			srv := newServer(t)
+			srv.Set(func(h *sessiontest.Hooks) { h.Open = func(*joulev1.OpenLeaseRequest) error { return tc.err } })
+			s, client := watched(t, srv, time.Hour)
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()
-			f.srv.Set(func(h *sessiontest.Hooks) {
-				h.Open = func(*joulev1.OpenLeaseRequest) error {
-					time.AfterFunc(300*time.Millisecond, cancel)
-					return tc.err
-				}
-			})
-			_, err := f.OpenLease(ctx, "a", "t", "1")
+			if tc.refused == 0 {
+				client.after = cancel // between two attempts: one that is cut off may have been carried out
+			}
+			_, err := s.OpenLease(ctx, "a", "t", "1")
 			var refused *RefusedError
 			var unavailable *UnavailableError
 			switch {
@@ -350,23 +375,22 @@ func TestOpenLeaseErrors(t *testing.T) {
 func TestOpenLeaseWaitsForAServer(t *testing.T) {
 	srv := newServer(t)
 	srv.Stop()
-	cfg := config(t, srv.URL())
-	srv.Enroll("h1", cfg.Key.Public().(ed25519.PublicKey))
-	s, err := New(cfg, newHost(), slog.New(slog.DiscardHandler))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer s.transport.CloseIdleConnections()
-	ctx, cancel := context.WithTimeout(t.Context(), 150*time.Millisecond)
+	s, client := watched(t, srv, 5*time.Millisecond)
+	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	_, err = s.OpenLease(ctx, "a", "t", "1")
+	client.after = cancel
+	_, err := s.OpenLease(ctx, "a", "t", "1")
 	var unavailable *UnavailableError
 	if !errors.As(err, &unavailable) || !strings.Contains(err.Error(), srv.URL()) {
 		t.Fatalf("got %#v (%v), want unavailable, naming the server", err, err)
 	}
-	started := make(chan struct{})
-	time.AfterFunc(100*time.Millisecond, func() { defer close(started); srv.Start(t) })
-	defer func() { <-started }()
+	attempts := 0
+	client.after = func() {
+		attempts++
+		if attempts == 3 {
+			srv.Start(t)
+		}
+	}
 	if _, err := s.OpenLease(t.Context(), "a", "t", "1"); err != nil {
 		t.Errorf("got %v, want a lease once the server is back", err)
 	}

@@ -1,13 +1,19 @@
 package shim
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"io"
+	"log"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -70,15 +76,16 @@ func TestT1_ShimFreezesAtTheEndOfTheTerm(t *testing.T) {
 		t.Fatal("it is frozen without a term")
 	}
 	until := set(300 * time.Millisecond)
-	for range 2 {
+	for _, next := range []time.Duration{300 * time.Millisecond, time.Hour} {
 		time.Sleep(50 * time.Millisecond)
 		longer := set(300 * time.Millisecond)
 		if machine.Boot() < until { // an extension after the end may come too late for the shim
 			until = longer
 		}
-		began := machine.Boot() - machine.Mono()
+		mono := machine.Mono() // first, so that a stall can't make the stop look early
+		began := machine.Boot() - mono
 		await("the end of the term", func() bool { return term.StoppedAt() != 0 })
-		if late := time.Duration(term.StoppedAt() + began - until); late < 0 || late > 200*time.Millisecond || !frozen() {
+		if late := time.Duration(term.StoppedAt() + began - until); late < 0 || !frozen() {
 			t.Errorf("it was stopped %v after the end of its term, frozen %v", late, frozen())
 		} else {
 			t.Logf("stopped %v after the end of its term", late)
@@ -89,14 +96,14 @@ func TestT1_ShimFreezesAtTheEndOfTheTerm(t *testing.T) {
 			t.Errorf("it used %d µs beyond its term", now-used)
 		}
 		// As hostd does it: from then on a term only gets longer.
-		until = set(300 * time.Millisecond)
+		until = set(next)
 		if err := term.Thawed(); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := p.Thaw(); err != nil {
 			t.Fatal(err)
 		}
-		await("it to run again", func() bool { return p.usage(t) > used })
+		await("it to run again", func() bool { return p.usage(t) > used || machine.Boot() > until })
 	}
 	// A standby that is thawed has a term by then, of which nothing tells but the thaw.
 	if _, err := p.Freeze(t.Context()); err != nil {
@@ -119,6 +126,62 @@ func TestT1_ShimFreezesAtTheEndOfTheTerm(t *testing.T) {
 		t.Fatal(err)
 	}
 	wait(t, p)
+}
+
+// runningGroup is a running task. Hold ends the calling goroutine, since fence never returns.
+type runningGroup struct{ processGroup }
+
+func (runningGroup) Frozen() (bool, error)     { return false, nil }
+func (runningGroup) Events() (*os.File, error) { return nil, nil }
+
+func (runningGroup) Hold(context.Context) error {
+	runtime.Goexit()
+	return nil
+}
+
+// T1: the shim sets its timer for the exact end of the term, and then freezes the task without a wait.
+func TestT1_ShimAddsNoDelay(t *testing.T) {
+	s := &shim{procs: runningGroup{}, log: log.New(io.Discard, "", 0)}
+	term, err := OpenTerm(t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+	timer, err := unix.TimerfdCreate(unix.CLOCK_BOOTTIME, unix.TFD_CLOEXEC)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = unix.Close(timer) }()
+	if ms := s.enforceTerm(term, timer); ms < 0 || ms > 200 {
+		t.Errorf("it polls for a term every %d ms, want at most 200", ms)
+	}
+
+	until := machine.Boot() + int64(time.Hour)
+	if err := term.Set(until); err != nil {
+		t.Fatal(err)
+	}
+	if ms := s.enforceTerm(term, timer); ms != noTimeout {
+		t.Errorf("it polls every %d ms, want it to rely on the timer", ms)
+	}
+	var left unix.ItimerSpec
+	before := machine.Boot()
+	err = unix.TimerfdGettime(timer, &left)
+	after := machine.Boot()
+	if at := until - left.Value.Nano(); err != nil || at < before || at > after {
+		t.Errorf("got a timer for %v after the end of the term, %v", time.Duration(before-at), err)
+	}
+
+	synctest.Test(t, func(t *testing.T) {
+		if err := term.Set(machine.Boot() + int64(50*time.Millisecond)); err != nil {
+			t.Fatal(err)
+		}
+		began := time.Now()
+		var fence sync.WaitGroup
+		fence.Go(func() { s.fence(term) })
+		fence.Wait()
+		if slept := time.Since(began); slept != 0 { // virtual time stands still in poll(2)
+			t.Errorf("it slept for %v before it froze the task", slept)
+		}
+	})
 }
 
 func (p *Proc) usage(t *testing.T) uint64 {

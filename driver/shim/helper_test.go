@@ -211,7 +211,15 @@ func read(tb testing.TB, f *os.File) string {
 	if err != nil && !errors.Is(err, os.ErrDeadlineExceeded) {
 		tb.Fatal(err)
 	}
-	return string(b)
+	// After a stall the deadline may have passed before the first read. This one has none, and doesn't block.
+	raw, err := f.SyscallConn()
+	if err != nil {
+		tb.Fatal(err)
+	}
+	rest := make([]byte, 64<<10)
+	n := 0
+	_ = raw.Control(func(fd uintptr) { n, _ = unix.Read(int(fd), rest) })
+	return string(b) + string(rest[:max(n, 0)])
 }
 
 // checkLeftovers fails the test where a task left a cgroup, a mount or a

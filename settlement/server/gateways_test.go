@@ -5,8 +5,13 @@ import (
 	"context"
 	"crypto/ed25519"
 	"fmt"
+	"log/slog"
+	"net"
+	"net/http"
 	"strings"
+	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"connectrpc.com/connect"
@@ -15,7 +20,10 @@ import (
 	"github.com/joulecloud/joule/settlement/api/joule/v1/joulev1connect"
 	"github.com/joulecloud/joule/settlement/client"
 	"github.com/joulecloud/joule/settlement/leader/failover"
+	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/nomad"
+	"github.com/joulecloud/joule/settlement/server"
+	"github.com/joulecloud/joule/settlement/services"
 )
 
 // follower is a gateway as a test plays it.
@@ -105,23 +113,24 @@ func (f *fixture) serveWith(change func(*nomad.Service)) (one, two *member) {
 	return f.play("h1", f.key, "p1"), f.play("h2", f.other, "p2")
 }
 
-// A gateway hears of a service whole, of its slot's move at once, and hosts hear of the
-// gateway.
+// runs accepts a message which says that p runs its service's only slot.
+func runs(p *member, epoch uint32) func(*joulev1.FollowResponse) bool {
+	return func(m *joulev1.FollowResponse) bool {
+		for _, s := range m.Services {
+			if len(s.Slots) == 1 && s.Slots[0].LeaseId == p.lease && s.Slots[0].Epoch == epoch && s.Slots[0].State == joulev1.SlotState_SLOT_STATE_RUNNING {
+				return true
+			}
+		}
+		return false
+	}
+}
+
+// A gateway hears of a service whole and of its slot's move, and hosts hear of the gateway.
 func TestFollow(t *testing.T) {
 	f := start(t)
 	f.world()
 	one, two := f.serve()
 	g := f.follow("", helloOf("g1"))
-	runs := func(p *member, epoch uint32) func(*joulev1.FollowResponse) bool {
-		return func(m *joulev1.FollowResponse) bool {
-			for _, s := range m.Services {
-				if len(s.Slots) == 1 && s.Slots[0].LeaseId == p.lease && s.Slots[0].Epoch == epoch && s.Slots[0].State == joulev1.SlotState_SLOT_STATE_RUNNING {
-					return true
-				}
-			}
-			return false
-		}
-	}
 	m := g.await("running slot", runs(one, 1))
 	s := m.Services[0]
 	if s.Address != "serve.llm.acme" || s.Customer != "acme" || s.MaxConcurrency != 4 || fmt.Sprint(s.Names) != "[chat.example.com]" || s.Slots[0].Host != "h1" ||
@@ -133,9 +142,6 @@ func TestFollow(t *testing.T) {
 	r, err := f.api.MoveSlot(t.Context(), &joulev1.MoveSlotRequest{Job: "llm", Drill: true})
 	f.ok(err)
 	g.await("other holder", runs(two, r.Move.Epoch))
-	if late := time.Since(time.UnixMicro(r.Move.RunsUs)); late > 200*time.Millisecond {
-		t.Errorf("the gateway heard %s after the new holder ran", late)
-	}
 
 	two.fallSilent(true)
 	g.await("word that it is late", func(m *joulev1.FollowResponse) bool {
@@ -162,6 +168,50 @@ func TestFollow(t *testing.T) {
 			}
 		}
 	}
+}
+
+// secondReader is the ledger for a second directory. The first one consumes the node's news.
+type secondReader struct{ services.Ledger }
+
+func (secondReader) PoolNews() <-chan struct{}             { return nil }
+func (secondReader) ChangedPools() ([]ledger.PoolID, bool) { return nil, true }
+
+// No timer is between the new holder's heartbeat and the gateway. The directory and the gateway's
+// stream run in virtual time, which stands still while a goroutine waits for a connection.
+func TestGatewayHearsOfAMoveAtOnce(t *testing.T) {
+	f := &fixture{t: t, dir: t.TempDir(), allocs: &allocations{tasks: map[string]*nomad.Task{}}}
+	var directory *services.Directory
+	f.configure = func(cfg *server.Config) {
+		directory = services.New(secondReader{f.node}, cfg.Witness, f.allocs, slog.New(slog.DiscardHandler))
+		cfg.Services = directory
+	}
+	f.open()
+	t.Cleanup(f.close)
+	f.world()
+	one, two := f.serve()
+
+	ln, err := net.Listen("tcp", "127.0.0.1:0")
+	f.ok(err)
+	var bubble sync.WaitGroup
+	defer bubble.Wait()
+	defer func() { _ = ln.Close() }()
+	bubble.Go(func() {
+		synctest.Test(t, func(t *testing.T) {
+			t.Cleanup(func() { time.Sleep(time.Minute) }) // lets pending timers fire
+			go directory.Run(t.Context())
+			web := &http.Server{Handler: f.srv.Handler(), Protocols: f.http.Protocols}
+			defer func() { _ = web.Close() }()
+			_ = web.Serve(ln) // until ln is closed
+		})
+	})
+	f.url = "http://" + ln.Addr().String() // f.api keeps the first address
+	g := f.follow("", helloOf("g1"))
+	g.await("running slot", runs(one, 1))
+
+	time.Sleep(failover.Default().Guard.Watch)
+	r, err := f.api.MoveSlot(t.Context(), &joulev1.MoveSlotRequest{Job: "llm", Drill: true})
+	f.ok(err)
+	g.await("other holder", runs(two, r.Move.Epoch))
 }
 
 func (p *member) gateways() string {
