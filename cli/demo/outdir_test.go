@@ -5,20 +5,9 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-)
 
-func write(t *testing.T, dir string, names ...string) {
-	t.Helper()
-	for _, name := range names {
-		path := filepath.Join(dir, name)
-		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.WriteFile(path, nil, 0o644); err != nil {
-			t.Fatal(err)
-		}
-	}
-}
+	"github.com/joulecloud/joule/internal/testkit"
+)
 
 func has(dir, name string) bool {
 	_, err := os.Lstat(filepath.Join(dir, name))
@@ -29,11 +18,12 @@ func TestOnlyTheLastDemosFilesAreRemoved(t *testing.T) {
 	for _, mine := range []string{"notes.txt", "logs/mine.log", "journal/diary.txt", "failover.json"} {
 		t.Run(mine, func(t *testing.T) {
 			dir := t.TempDir()
-			write(t, dir, "bill.json", "logs/nomad-server.log")
+			testkit.WriteFile(t, filepath.Join(dir, "bill.json"), "")
+			testkit.WriteFile(t, filepath.Join(dir, "logs/nomad-server.log"), "")
 			if err := recordOutput(dir); err != nil {
 				t.Fatal(err)
 			}
-			write(t, dir, mine)
+			testkit.WriteFile(t, filepath.Join(dir, mine), "")
 			err := clearOutput(dir)
 			if !has(dir, mine) {
 				t.Errorf("%s was removed", mine)

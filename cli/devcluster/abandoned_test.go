@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/joulecloud/joule/internal/testkit"
 	"github.com/joulecloud/joule/tools/testneeds"
 )
 
@@ -100,14 +101,10 @@ func TestAbandonedClustersAreEnded(t *testing.T) {
 		t.Fatal(err)
 	}
 	// A killed process is there for a moment more.
-	for deadline := time.Now().Add(10 * time.Second); ; time.Sleep(time.Millisecond) {
-		if _, err := startTime(livesOn.Process.Pid); err != nil {
-			break
-		}
-		if time.Now().After(deadline) {
-			t.Fatal("the daemon of a cluster whose process was killed runs on")
-		}
-	}
+	testkit.Until(t, 10*time.Second, "the end of the daemon of a cluster whose process was killed", func() bool {
+		_, err := startTime(livesOn.Process.Pid)
+		return err != nil
+	})
 	if _, err := os.Stat(lives); err == nil {
 		t.Error("a cluster whose process was killed is still there")
 	}

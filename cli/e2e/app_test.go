@@ -96,15 +96,9 @@ func (f *fixture) newApp(t *testing.T, image string) *app {
 	return a
 }
 
-func (a *app) must(err error) {
-	if a.Helper(); err != nil {
-		a.Fatal(err)
-	}
-}
-
 func (a *app) stop() {
 	_, _, err := a.f.cluster.NomadAPI.Jobs().Deregister(*a.job.ID, false, &api.WriteOptions{Namespace: "acme"})
-	a.must(err)
+	succeed(a.T, err)
 }
 
 // run submits a version that takes so long to load.
@@ -112,7 +106,7 @@ func (a *app) run(version string, load time.Duration) {
 	a.Helper()
 	a.group.Tasks[0].Env = map[string]string{"VERSION": version, "LOAD": load.String()}
 	_, _, err := a.f.cluster.NomadAPI.Jobs().Register(a.job, &api.WriteOptions{Namespace: "acme"})
-	a.must(err)
+	succeed(a.T, err)
 }
 
 // deployed waits until the job's deployments have ended so, the oldest first.

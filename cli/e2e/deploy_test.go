@@ -124,13 +124,13 @@ func finishesRequests(a *app, fence string) {
 		func(*joulev1.PoolMember) {
 			began := time.Now()
 			_, err := a.f.cluster.API.MoveSlot(a.Context(), &joulev1.MoveSlotRequest{Job: *a.job.ID})
-			if a.must(err); fence == "strict" && time.Since(began) < 3*time.Second {
+			if succeed(a.T, err); fence == "strict" && time.Since(began) < 3*time.Second {
 				a.Error("another task ran in the slot while the fenced one was answering (rule T1)")
 			}
 		},
 		func(holder *joulev1.PoolMember) {
 			_, err := a.f.cluster.NomadAPI.Allocations().Stop(&api.Allocation{ID: holder.Allocation}, inAcme)
-			a.must(err)
+			succeed(a.T, err)
 		},
 	} {
 		holder := a.members("active", "standing by").Members[0]
@@ -251,7 +251,7 @@ func daemonsEnd(a *app) {
 	a.members("getting ready")
 	kill(a.T, h.Agent.Pid(), syscall.SIGKILL)
 	<-h.Agent.Done()
-	a.must(h.Agent.Start())
+	succeed(a.T, h.Agent.Start())
 	a.deployed(successful, successful)
 	a.members("active")
 }

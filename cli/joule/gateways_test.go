@@ -9,12 +9,14 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/joulecloud/joule/internal/testkit"
 )
 
 // soonPrints repeats a command until it prints what matches the pattern.
 func (m *newMachine) soonPrints(line, pattern string) {
 	m.Helper()
-	m.await(pattern+" from joule "+line, func() bool {
+	testkit.Until(m, 2*serversLimit, pattern+" from joule "+line, func() bool {
 		out, _ := m.command(line).CombinedOutput()
 		return regexp.MustCompile("(?s)" + pattern).Match(out)
 	})

@@ -29,6 +29,7 @@ import (
 	"golang.org/x/crypto/ssh"
 	"golang.org/x/crypto/ssh/agent"
 
+	"github.com/joulecloud/joule/internal/testkit"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/api/joule/v1/joulev1connect"
 	"github.com/joulecloud/joule/settlement/client"
@@ -55,13 +56,6 @@ type rig struct {
 	lieInBill     atomic.Pointer[func(*joulev1.GetBillResponse)]
 }
 
-func must[T any](v T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return v
-}
-
 func (r *rig) ok(err error) {
 	r.Helper()
 	if err != nil {
@@ -78,7 +72,7 @@ func newRig(t *testing.T) *rig {
 		cfg := daemon.Default()
 		cfg.Name = fmt.Sprint("s", i+1)
 		cfg.DataDir, cfg.Witnesses = r.path("data/"+cfg.Name), []daemon.WitnessConfig{witness}
-		cfg.Listen, cfg.RaftAddr, cfg.Nomad = must(loopback.Reserve()), must(loopback.Reserve()), "http://"+must(loopback.Reserve())
+		cfg.Listen, cfg.RaftAddr, cfg.Nomad = testkit.Must(loopback.Reserve()), testkit.Must(loopback.Reserve()), "http://"+testkit.Must(loopback.Reserve())
 		r.cfgs[i] = cfg
 	}
 	r.cfgs[0].OnOpen(r.leader.Store)
@@ -87,7 +81,7 @@ func newRig(t *testing.T) *rig {
 	return r
 }
 
-func stockProgram(name string) string { return must(filepath.Abs("../../build/bin/" + name)) }
+func stockProgram(name string) string { return testkit.Must(filepath.Abs("../../build/bin/" + name)) }
 
 // startWitness runs litewitness, with an SSH agent in this process for its key.
 func (r *rig) startWitness() daemon.WitnessConfig {
@@ -98,7 +92,7 @@ func (r *rig) startWitness() daemon.WitnessConfig {
 	r.ok(err)
 	keyring := agent.NewKeyring()
 	r.ok(keyring.Add(agent.AddedKey{PrivateKey: key}))
-	socket := must(net.Listen("unix", r.path("agent")))
+	socket := testkit.Must(net.Listen("unix", r.path("agent")))
 	r.Cleanup(func() { _ = socket.Close() })
 	go func() {
 		if conn, err := socket.Accept(); err == nil {
@@ -106,9 +100,9 @@ func (r *rig) startWitness() daemon.WitnessConfig {
 			_ = conn.Close()
 		}
 	}()
-	addr := must(loopback.Reserve())
+	addr := testkit.Must(loopback.Reserve())
 	cmd := exec.CommandContext(r.Context(), stockProgram("litewitness"), "-name", "witness.example", "-db", r.path("witness.db"),
-		"-ssh-agent", r.path("agent"), "-key", ssh.FingerprintSHA256(must(ssh.NewPublicKey(public))), "-listen", addr)
+		"-ssh-agent", r.path("agent"), "-key", ssh.FingerprintSHA256(testkit.Must(ssh.NewPublicKey(public))), "-listen", addr)
 	r.ok(cmd.Start())
 	r.Cleanup(func() { _ = cmd.Wait() }) // the context has killed it
 	r.eventually("the witness listens", func() error {
@@ -120,8 +114,8 @@ func (r *rig) startWitness() daemon.WitnessConfig {
 	})
 	_, logKey, err := ed25519.GenerateKey(nil)
 	r.ok(err)
-	r.ok(os.WriteFile(r.path("log.key"), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: must(x509.MarshalPKCS8PrivateKey(logKey))}), 0o600))
-	return daemon.WitnessConfig{URL: "http://" + addr, Key: must(torchwood.NewCosignatureSigner("witness.example", key)).Verifier().String()}
+	r.ok(os.WriteFile(r.path("log.key"), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: testkit.Must(x509.MarshalPKCS8PrivateKey(logKey))}), 0o600))
+	return daemon.WitnessConfig{URL: "http://" + addr, Key: testkit.Must(torchwood.NewCosignatureSigner("witness.example", key)).Verifier().String()}
 }
 
 // introduceLog does what a witness's owner does with the keys in a policy.
@@ -146,8 +140,8 @@ func (r *rig) introduceLog(policy string) {
 // startLiar serves r.url. It passes every call to the first server, and changes the answers as it is told.
 func (r *rig) startLiar() {
 	upstream := "http://" + r.cfgs[0].Listen
-	hc := must(client.HTTPClient(upstream, ""))
-	proxy := httputil.NewSingleHostReverseProxy(must(url.Parse(upstream)))
+	hc := testkit.Must(client.HTTPClient(upstream, ""))
+	proxy := httputil.NewSingleHostReverseProxy(testkit.Must(url.Parse(upstream)))
 	proxy.Transport, proxy.ErrorLog = hc.Transport, slog.NewLogLogger(slog.DiscardHandler, slog.LevelError)
 	mux := http.NewServeMux()
 	mux.Handle("/", proxy)
@@ -212,15 +206,7 @@ func (r *rig) stopAll() {
 
 func (r *rig) eventually(what string, try func() error) {
 	r.Helper()
-	for deadline := time.Now().Add(90 * time.Second); ; time.Sleep(200 * time.Millisecond) {
-		err := try()
-		if err == nil {
-			return
-		}
-		if time.Now().After(deadline) {
-			r.Fatalf("%s: %v", what, err)
-		}
-	}
+	testkit.Eventually(r, 90*time.Second, what, try)
 }
 
 // try runs a command as a person with a home of their own. It fails unless the exit code is the one

@@ -20,6 +20,7 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"github.com/joulecloud/joule/internal/receipt"
+	"github.com/joulecloud/joule/internal/testkit"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/tools/sampledata"
@@ -114,7 +115,7 @@ func (r *rig) restoreBeginsNewLog() {
 	r.printsSoon("ann", 0, "receipt "+r.runLease("acme", r.hostKeys[0]), "")
 	r.save("lost.receipt", r.printsSoon("ann", 0, "receipt "+r.runLease("acme", r.hostKeys[0]), ""))
 	r.stopAll()
-	policies := must(os.ReadFile(r.path("data/s1/receipts-policies.json")))
+	policies := testkit.Must(os.ReadFile(r.path("data/s1/receipts-policies.json")))
 	r.ok(os.RemoveAll(r.path("data")))
 	r.ok(os.MkdirAll(r.path("data/s2"), 0o700))
 	r.ok(os.WriteFile(r.path("data/s2/restored-receipts-policies.json"), policies, 0o600)) // the first server learns them from the second
@@ -188,11 +189,11 @@ func (r *rig) sealAlone(item string, state *joulev1.LogState) (string, *joulev1.
 	forged := receipt.Item{Document: []byte(document + "\n")}
 	forged.Seal = (&receipt.Seal{Time: "now", Documents: tlog.Tree{N: 1, Hash: tlog.RecordHash(forged.Document)}}).Text()
 	origin, _, _ := strings.Cut(state.Checkpoint, "\n")
-	block, _ := pem.Decode(must(os.ReadFile(r.path("data/s1/receipts.key"))))
-	key := must(x509.ParsePKCS8PrivateKey(block.Bytes)).(ed25519.PrivateKey)
-	vkey := must(note.NewEd25519VerifierKey(origin, key.Public().(ed25519.PublicKey)))
+	block, _ := pem.Decode(testkit.Must(os.ReadFile(r.path("data/s1/receipts.key"))))
+	key := testkit.Must(x509.ParsePKCS8PrivateKey(block.Bytes)).(ed25519.PrivateKey)
+	vkey := testkit.Must(note.NewEd25519VerifierKey(origin, key.Public().(ed25519.PublicKey)))
 	sign := func(text string) string {
-		return string(must(note.Sign(&note.Note{Text: text}, noteSigner{must(note.NewVerifier(vkey)), key})))
+		return string(testkit.Must(note.Sign(&note.Note{Text: text}, noteSigner{testkit.Must(note.NewVerifier(vkey)), key})))
 	}
 	head := torchwood.Checkpoint{Origin: origin, Tree: tlog.Tree{N: 1, Hash: tlog.RecordHash(forged.Seal)}}
 	return string(forged.Text()), &joulev1.LogState{Checkpoint: sign(head.String()), Policy: "log " + vkey + "\nquorum none\n", Keys: sign(receipt.KeysHeader + "log " + vkey + "\n")}
@@ -221,7 +222,7 @@ func (r *rig) operatorShowsTwoHistories() {
 }
 
 func (r *rig) filesAsPeoplePassThemOn() {
-	text := string(must(os.ReadFile(r.path("lease.receipt"))))
+	text := string(testkit.Must(os.ReadFile(r.path("lease.receipt"))))
 	wide := []byte{0xff, 0xfe} // as PowerShell's > writes it
 	for _, unit := range utf16.Encode([]rune(strings.ReplaceAll(text, "\n", "\r\n"))) {
 		wide = append(wide, byte(unit), byte(unit>>8))

@@ -18,6 +18,7 @@ import (
 
 	"github.com/johannesboyne/gofakes3"
 
+	"github.com/joulecloud/joule/internal/testkit"
 	"github.com/joulecloud/joule/settlement/client"
 	"github.com/joulecloud/joule/settlement/tlsca"
 )
@@ -39,15 +40,6 @@ func (m *newMachine) read(name string) []byte {
 
 func (m *newMachine) initAlone(more string) (token string) {
 	return m.prints(0, "server init --name s1 --address 127.0.0.1 --nomad http://127.0.0.1:"+m.freePort()+more+m.flags(), `joule-[A-Z0-9]{20,}`)
-}
-
-func (m *newMachine) await(what string, done func() bool) {
-	m.Helper()
-	for began := time.Now(); !done(); time.Sleep(100 * time.Millisecond) {
-		if time.Since(began) > 2*serversLimit {
-			m.Fatal("waited in vain for " + what)
-		}
-	}
 }
 
 // servedUntil returns the end of the certificate that the server presents to a client with this CA.
@@ -90,7 +82,7 @@ func TestABackupAndTheRecoveryKeyRestoreAServer(t *testing.T) {
 	oldToken := lost.initAlone(" --domain run.test --backup-to " + backups)
 	kill := lost.start()
 	lost.awaitVoters(1)
-	lost.await("a scheduled backup", func() bool {
+	testkit.Until(lost, 2*serversLimit, "a scheduled backup", func() bool {
 		list, err := objects.ListBucket("backups", nil, gofakes3.ListBucketPage{})
 		return err == nil && len(list.Contents) > 0
 	})
@@ -166,7 +158,7 @@ func TestProtectAnOlderServer(t *testing.T) {
 	if end := m.servedUntil(m.path("joule-ca.pem")); time.Until(end) < 360*24*time.Hour {
 		t.Errorf("the server presents a certificate that ends at %s", end)
 	}
-	m.await("a scheduled backup", func() bool {
+	testkit.Until(m, 2*serversLimit, "a scheduled backup", func() bool {
 		files, _ := filepath.Glob(m.path("data.backups/joule-s1-*.backup"))
 		return len(files) > 0
 	})

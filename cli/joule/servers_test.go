@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"github.com/joulecloud/joule/internal/testkit"
 	"github.com/joulecloud/joule/settlement/loopback"
 	"io"
 	"net/http"
@@ -114,17 +115,7 @@ func (s *servers) run(i int, args ...string) string {
 
 func (s *servers) eventually(what string, try func() error) {
 	s.t.Helper()
-	tick := time.NewTicker(100 * time.Millisecond)
-	defer tick.Stop()
-	for deadline := time.Now().Add(serversLimit); ; <-tick.C {
-		err := try()
-		if err == nil {
-			return
-		}
-		if time.Now().After(deadline) {
-			s.t.Fatalf("%s: %v", what, err)
-		}
-	}
+	testkit.Eventually(s.t, serversLimit, what, try)
 }
 
 func (s *servers) get(i int, path string) (int, string, error) {

@@ -8,19 +8,14 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
-)
 
-func must(t *testing.T, errs ...error) {
-	t.Helper()
-	if err := errors.Join(errs...); err != nil {
-		t.Fatal(err)
-	}
-}
+	"github.com/joulecloud/joule/internal/testkit"
+)
 
 func TestOnlyAWholeStreamChangesTheDirectory(t *testing.T) {
 	from, to := t.TempDir(), t.TempDir()
 	var stream bytes.Buffer
-	must(t, os.MkdirAll(from+"/d/empty", 0o755), os.WriteFile(from+"/d/\xff x", []byte("new"), 0o755), os.Symlink("d/\xff x", from+"/latest"),
+	testkit.NoError(t, os.MkdirAll(from+"/d/empty", 0o755), os.WriteFile(from+"/d/\xff x", []byte("new"), 0o755), os.Symlink("d/\xff x", from+"/latest"),
 		os.WriteFile(to+"/latest", []byte("old"), 0o644), Pack(&stream, from))
 	for n := range stream.Len() {
 		_, err := Unpack(bytes.NewReader(stream.Bytes()[:n]), to, InnerLinks)
@@ -32,7 +27,7 @@ func TestOnlyAWholeStreamChangesTheDirectory(t *testing.T) {
 	got, err := Unpack(&stream, to, InnerLinks)
 	text, readErr := os.ReadFile(to + "/latest")
 	info, statErr := os.Stat(to + "/latest")
-	must(t, err, readErr, statErr)
+	testkit.NoError(t, err, readErr, statErr)
 	if string(text) != "new" || info.Mode()&0o100 == 0 || len(got.Names) != 4 {
 		t.Errorf("got %q, %v, %v", text, info.Mode(), got)
 	}
@@ -57,10 +52,10 @@ func TestNothingLeavesTheDirectory(t *testing.T) {
 		zipped := gzip.NewWriter(&stream)
 		archive := tar.NewWriter(zipped)
 		for _, h := range entries {
-			must(t, archive.WriteHeader(&h))
+			testkit.NoError(t, archive.WriteHeader(&h))
 		}
 		dir := t.TempDir()
-		must(t, zipped.Close(), os.Symlink(outside, dir+"/mine"))
+		testkit.NoError(t, zipped.Close(), os.Symlink(outside, dir+"/mine"))
 		got, err := Unpack(&stream, dir, InnerLinks)
 		if left, _ := os.ReadDir(outside); len(left) > 0 || err == nil && len(got.Refused) == 0 || errors.Is(err, ErrTooLarge) != (name == "too large") {
 			t.Errorf("%s: got %v, %v, and %v outside", name, got, err, left)

@@ -10,6 +10,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/joulecloud/joule/internal/testkit"
 )
 
 // rotating replaces a checkpoint while its first file is being sent.
@@ -29,13 +31,15 @@ func TestSnapshotOutlivesItsFiles(t *testing.T) {
 	from, to := t.TempDir(), t.TempDir()
 	model := make([]byte, 1<<20)
 	_, _ = rand.Read(model) // never fails
-	must(t, os.Mkdir(from+"/step-1", 0o755), os.WriteFile(from+"/step-1/model", model, 0o644), os.WriteFile(from+"/step-1/optimizer", []byte("1"), 0o644),
+	testkit.NoError(t, os.Mkdir(from+"/step-1", 0o755), os.WriteFile(from+"/step-1/model", model, 0o644), os.WriteFile(from+"/step-1/optimizer", []byte("1"), 0o644),
 		os.Symlink("step-1", from+"/top"))
-	stream := &rotating{rotate: func() { must(t, os.RemoveAll(from+"/step-1"), os.Remove(from+"/top"), os.Mkdir(from+"/step-2", 0o755)) }}
-	must(t, PackSnapshot(stream, from))
+	stream := &rotating{rotate: func() {
+		testkit.NoError(t, os.RemoveAll(from+"/step-1"), os.Remove(from+"/top"), os.Mkdir(from+"/step-2", 0o755))
+	}}
+	testkit.NoError(t, PackSnapshot(stream, from))
 	got, err := Unpack(stream, to, InnerLinks)
 	text, readErr := os.ReadFile(to + "/top/optimizer")
-	must(t, err, readErr)
+	testkit.NoError(t, err, readErr)
 	if string(text) != "1" || len(got.Names) != 4 {
 		t.Errorf("got %q in %q", text, got.Names)
 	}
@@ -46,18 +50,18 @@ func TestSnapshotIsNeverHalfOfTwoCheckpoints(t *testing.T) {
 	defer func() { toSlash = filepath.ToSlash }()
 	for moment := range 8 {
 		from := t.TempDir()
-		must(t, os.Mkdir(from+"/step-10", 0o755), os.WriteFile(from+"/step-10/a", nil, 0o644),
+		testkit.NoError(t, os.Mkdir(from+"/step-10", 0o755), os.WriteFile(from+"/step-10/a", nil, 0o644),
 			os.Mkdir(from+"/step-9", 0o755), os.WriteFile(from+"/step-9/a", nil, 0o644), os.WriteFile(from+"/step-9/b", nil, 0o644))
 		calls := 0
 		toSlash = func(name string) string {
 			if calls == moment {
-				must(t, os.WriteFile(from+"/step-10/b", nil, 0o644), os.Remove(from+"/step-9/b"))
+				testkit.NoError(t, os.WriteFile(from+"/step-10/b", nil, 0o644), os.Remove(from+"/step-9/b"))
 			}
 			calls++
 			return name
 		}
 		var stream bytes.Buffer
-		must(t, PackSnapshot(&stream, from))
+		testkit.NoError(t, PackSnapshot(&stream, from))
 		got, err := Unpack(&stream, t.TempDir(), InnerLinks)
 		if err != nil || !slices.Contains(got.Names, "step-10/b") && !slices.Contains(got.Names, "step-9/b") {
 			t.Errorf("rotated at entry %d: got %q, %v, want one whole checkpoint", moment, got.Names, err)
@@ -70,17 +74,17 @@ func TestWindowsPaths(t *testing.T) {
 	defer func() { toSlash = filepath.ToSlash }()
 	toSlash = func(path string) string { return strings.ReplaceAll(path, `\`, "/") }
 	from := t.TempDir()
-	must(t, os.WriteFile(from+`/src\a.py`, nil, 0o644), os.WriteFile(from+`/src\.env`, nil, 0o644), os.Symlink(`src\a.py`, from+"/to"))
+	testkit.NoError(t, os.WriteFile(from+`/src\a.py`, nil, 0o644), os.WriteFile(from+`/src\.env`, nil, 0o644), os.Symlink(`src\a.py`, from+"/to"))
 	var stream bytes.Buffer
 	archive := tar.NewWriter(&stream)
-	must(t, packDir(archive, from, []string{"src/.env"}), archive.Close())
+	testkit.NoError(t, packDir(archive, from, []string{"src/.env"}), archive.Close())
 	var got []string
 	for entries := tar.NewReader(&stream); ; {
 		h, err := entries.Next()
 		if err == io.EOF {
 			break
 		}
-		must(t, err)
+		testkit.NoError(t, err)
 		got = append(got, h.Name+">"+h.Linkname)
 	}
 	if want := []string{"src/a.py>", "to>src/a.py"}; !slices.Equal(got, want) {
@@ -95,10 +99,10 @@ func TestWindowsPaths(t *testing.T) {
 
 func TestPiecesStayInTheirDirectory(t *testing.T) {
 	outside, dir := t.TempDir(), t.TempDir()
-	must(t, os.Symlink(outside, dir+"/link"))
+	testkit.NoError(t, os.Symlink(outside, dir+"/link"))
 	for _, name := range []string{"link/x", "../" + filepath.Base(outside) + "/x", outside + "/x"} {
 		var stream bytes.Buffer
-		must(t, WritePiece(&stream, name, 0, []byte("x")))
+		testkit.NoError(t, WritePiece(&stream, name, 0, []byte("x")))
 		err := UnpackPieces(&stream, dir)
 		if left, _ := os.ReadDir(outside); err == nil || len(left) > 0 {
 			t.Errorf("%s: got %v, and %v outside", name, err, left)

@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/joulecloud/joule/internal/testkit"
 	"github.com/joulecloud/joule/tools/testneeds"
 )
 
@@ -17,12 +18,7 @@ const mib = 1 << 20
 
 func write(t *testing.T, path string, size int) {
 	t.Helper()
-	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.WriteFile(path, []byte(strings.Repeat("x", size)), 0o644); err != nil {
-		t.Fatal(err)
-	}
+	testkit.WriteFile(t, path, strings.Repeat("x", size))
 }
 
 // measure is what the directory holds in MiB; directories themselves hold little.

@@ -13,11 +13,6 @@ import (
 	"github.com/joulecloud/joule/tools/testneeds"
 )
 
-func needRoot(t *testing.T) {
-	t.Helper()
-	testneeds.Root(t)
-}
-
 func runcPath(t *testing.T) string {
 	t.Helper()
 	path, err := exec.LookPath("runc")
@@ -56,7 +51,7 @@ func traces(t *testing.T) []string {
 // A real container runs, and nothing of it is left; one whose runtime is broken
 // says why, and leaves nothing either.
 func TestTrial(t *testing.T) {
-	needRoot(t)
+	testneeds.Root(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
 	t.Setenv("TMPDIR", t.TempDir())
@@ -82,7 +77,7 @@ func TestTrial(t *testing.T) {
 
 // The questions to this machine's kernel have answers.
 func TestMachine(t *testing.T) {
-	needRoot(t)
+	testneeds.Root(t)
 	m := Machine("v")
 	if r, err := m.Release(); err != nil || r == "" {
 		t.Errorf("release: got %q, %v", r, err)

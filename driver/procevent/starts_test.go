@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/joulecloud/joule/driver/procevent/tracetest"
+	"github.com/joulecloud/joule/tools/testneeds"
 )
 
 // stampedStart is one exec, as each source stamped it.
@@ -129,7 +130,7 @@ func BenchmarkStartStampsUnderLoad(b *testing.B) {
 
 func needBPF(tb testing.TB) {
 	tb.Helper()
-	needRoot(tb)
+	testneeds.Root(tb)
 	w, err := Watch(os.Getpid(), Options{})
 	if err != nil {
 		tb.Fatal(err)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/joulecloud/joule/driver/machine"
 	"github.com/joulecloud/joule/driver/procevent/tracetest"
+	"github.com/joulecloud/joule/tools/testneeds"
 )
 
 // The main goroutine of the helper modes stays on the leader thread.
@@ -55,7 +56,7 @@ func leaderHasExited() bool {
 }
 
 func TestLeaderThreadExitsFirst(t *testing.T) {
-	needRoot(t)
+	testneeds.Root(t)
 	obs := tracetest.New(t)
 	lastSign := filepath.Join(t.TempDir(), "last") // the last thread writes the time there before it exits
 	cmd, open := gated(t, "/proc/self/exe", "threads", "leader-exits-first", lastSign)
@@ -99,7 +100,7 @@ func TestLeaderThreadExitsFirst(t *testing.T) {
 }
 
 func TestExecByAnotherThread(t *testing.T) {
-	needRoot(t)
+	testneeds.Root(t)
 	obs := tracetest.New(t)
 	d, _, src := watchOnce(t, obs, Options{}, "/proc/self/exe", "threads", "other-thread-execs")
 	t.Logf("exec off by %v, exit (%s) off by %v", d.exec, src, d.exit)
@@ -109,7 +110,7 @@ func TestExecByAnotherThread(t *testing.T) {
 }
 
 func TestExitOfAForkingTask(t *testing.T) {
-	needRoot(t)
+	testneeds.Root(t)
 	obs := tracetest.New(t)
 	d, _, _ := watchOnce(t, obs, Options{}, "/bin/sh", "-c", "sleep 0.05 & /bin/true; exec /bin/sleep 0.01")
 	if max(d.exec.Abs(), d.exit.Abs()) > time.Millisecond {

@@ -31,11 +31,6 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-func needRoot(tb testing.TB) {
-	tb.Helper()
-	testneeds.Root(tb)
-}
-
 // gated starts a gate and returns the function that opens it.
 func gated(tb testing.TB, args ...string) (*exec.Cmd, func()) {
 	tb.Helper()
@@ -165,7 +160,7 @@ func TestStampsMatchTheTracepointsUnderBusyLoops(t *testing.T) {
 
 // The fallbacks are measured, not held to the millisecond.
 func TestFallbackSourcesUnderBusyLoops(t *testing.T) {
-	needRoot(t)
+	testneeds.Root(t)
 	busy(t, 4)
 	for _, tt := range []struct {
 		name string
@@ -182,7 +177,7 @@ func TestFallbackSourcesUnderBusyLoops(t *testing.T) {
 // Where the kernel doesn't tell of the others of a process's cgroup, a wait that
 // returns late says that they may have gone on until then.
 func TestExitBesideOthersThatAreNotSeen(t *testing.T) {
-	needRoot(t)
+	testneeds.Root(t)
 	for _, opt := range []Options{{Cgroup: t.TempDir()}, {Cgroup: t.TempDir(), NoBPF: true}} {
 		cmd, open := gated(t, "/bin/true")
 		w, err := Watch(cmd.Process.Pid, opt)
@@ -204,7 +199,7 @@ func TestExitBesideOthersThatAreNotSeen(t *testing.T) {
 }
 
 func TestDiedBeforeExec(t *testing.T) {
-	needRoot(t)
+	testneeds.Root(t)
 	cmd, open := gated(t, "/nonexistent")
 	w, err := Watch(cmd.Process.Pid, Options{})
 	if err != nil {

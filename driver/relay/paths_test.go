@@ -12,6 +12,7 @@ import (
 
 	"github.com/joulecloud/joule/driver/hostapi"
 	"github.com/joulecloud/joule/driver/machine"
+	"github.com/joulecloud/joule/internal/testkit"
 	"github.com/joulecloud/joule/settlement/tunnel"
 )
 
@@ -68,15 +69,6 @@ func TestOnlyAGatewayWithPrivateCallsIsGivenUpEarly(t *testing.T) {
 	}
 }
 
-func await(t *testing.T, what string, done func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(time.Minute); !done(); time.Sleep(time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("still waiting for %s", what)
-		}
-	}
-}
-
 // connectTo starts gateways, and returns a host's connections to them once all are up.
 func connectTo(t *testing.T, gateways int) (*uplinks, []hostapi.Gateway) {
 	var list []hostapi.Gateway
@@ -102,7 +94,7 @@ func connectTo(t *testing.T, gateways int) (*uplinks, []hostapi.Gateway) {
 	u := newUplinks(t.Context(), key, nil, func() {}, slog.New(slog.DiscardHandler))
 	t.Cleanup(u.close)
 	u.update([]hostapi.ServerGateways{{Server: "s1", Reported: true, Gateways: list}})
-	await(t, "all gateways", func() bool { return len(u.idlestLinks()) == gateways })
+	testkit.Until(t, time.Minute, "all gateways", func() bool { return len(u.idlestLinks()) == gateways })
 	return u, list
 }
 
@@ -110,7 +102,7 @@ func TestHostsLeaveARemovedGateway(t *testing.T) {
 	u, list := connectTo(t, 2)
 	behind := hostapi.ServerGateways{Server: "s2", Reported: true, Gateways: list}
 	u.update([]hostapi.ServerGateways{{Server: "s1", Reported: true, Gateways: []hostapi.Gateway{list[0], {TokenName: list[1].TokenName, Revoked: true}}}, behind})
-	await(t, "one gateway", func() bool { return len(u.states()) == 1 })
+	testkit.Until(t, time.Minute, "one gateway", func() bool { return len(u.states()) == 1 })
 	if left := u.states()[0]; left.Address != list[0].Address || left.Connections == 0 {
 		t.Errorf("got %+v", left)
 	}

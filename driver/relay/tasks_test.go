@@ -23,6 +23,7 @@ import (
 	"github.com/joulecloud/joule/driver/oci"
 	"github.com/joulecloud/joule/driver/shim"
 	"github.com/joulecloud/joule/driver/statefile"
+	"github.com/joulecloud/joule/internal/testkit"
 	"github.com/joulecloud/joule/settlement/tunnel"
 	"github.com/joulecloud/joule/tools/testneeds"
 )
@@ -71,11 +72,7 @@ func newRig(t *testing.T) *rig {
 		g.Close()
 	})
 	r.uplink.update([]hostapi.ServerGateways{{Server: "s1", Reported: true, Gateways: []hostapi.Gateway{{Address: ln.Addr().String(), PublicKey: gatePublic}}}})
-	for deadline := time.Now().Add(5 * time.Second); !g.Connected(public); time.Sleep(time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatal("the host isn't connected")
-		}
-	}
+	testkit.Until(t, 5*time.Second, "the host's connection", func() bool { return g.Connected(public) })
 	return r
 }
 

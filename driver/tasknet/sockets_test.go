@@ -10,27 +10,23 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/joulecloud/joule/internal/testkit"
 )
 
 // The task has a listener, a connection that it has accepted, one to itself, and an outgoing one in a child.
 func TestResetOutgoing(t *testing.T) {
-	must := func(err error) {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
 	listen := func() *net.TCPListener {
 		ln, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
-		must(err)
+		testkit.NoError(t, err)
 		t.Cleanup(func() { _ = ln.Close() })
 		return ln
 	}
 	connect := func(ln *net.TCPListener) (client, server *net.TCPConn) {
 		client, err := net.DialTCP("tcp", nil, ln.Addr().(*net.TCPAddr))
-		must(err)
+		testkit.NoError(t, err)
 		server, err = ln.AcceptTCP()
-		must(err)
+		testkit.NoError(t, err)
 		t.Cleanup(func() { _, _ = client.Close(), server.Close() })
 		return client, server
 	}
@@ -42,18 +38,18 @@ func TestResetOutgoing(t *testing.T) {
 	task := exec.Command("sh", "-c", "exec 7<&0; (echo; read -r _ <&7) & exec 6<&-; echo; wait")
 	for _, socket := range []interface{ File() (*os.File, error) }{own, accepted, internal, outgoing} {
 		file, err := socket.File()
-		must(err)
+		testkit.NoError(t, err)
 		t.Cleanup(func() { _ = file.Close() })
 		task.ExtraFiles = append(task.ExtraFiles, file)
 	}
 	in, err := task.StdinPipe()
-	must(err)
+	testkit.NoError(t, err)
 	out, err := task.StdoutPipe()
-	must(err)
-	must(task.Start())
+	testkit.NoError(t, err)
+	testkit.NoError(t, task.Start())
 	defer func() { _, _ = in.Close(), task.Wait() }()
 	_, err = io.ReadFull(out, make([]byte, 2))
-	must(err)
+	testkit.NoError(t, err)
 	pid := func() (int, error) { return task.Process.Pid, nil }
 
 	ports, err := Listening(pid)
@@ -66,7 +62,7 @@ func TestResetOutgoing(t *testing.T) {
 	if n, err := ResetOutgoing(pid); n != 1 || err != nil {
 		t.Fatalf("reset %d connections, %v; want 1", n, err)
 	}
-	must(database.SetDeadline(time.Now().Add(time.Minute)))
+	testkit.NoError(t, database.SetDeadline(time.Now().Add(time.Minute)))
 	if _, err := database.Read(make([]byte, 1)); !errors.Is(err, syscall.ECONNRESET) {
 		t.Errorf("the other side read %v, want a reset", err)
 	}

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/joulecloud/joule/internal/testkit"
 )
 
 // wrap breaks lines at spaces. With cut, it also breaks words that fit on no line.
@@ -42,8 +44,8 @@ func TestMendUndoesMail(t *testing.T) {
 		text := string(vector(name))
 		var encoded bytes.Buffer
 		w := quotedprintable.NewWriter(&encoded)
-		must(w.Write([]byte(text)))
-		must(0, w.Close())
+		testkit.Must(w.Write([]byte(text)))
+		testkit.Must(0, w.Close())
 		for how, mailed := range map[string]string{
 			"wrapped":          wrap(text, 72, false, "\n"),
 			"wrapped narrowly": wrap(text, 60, false, "\n"),

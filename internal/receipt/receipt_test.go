@@ -14,31 +14,25 @@ import (
 	"filippo.io/torchwood"
 	"golang.org/x/mod/sumdb/tlog"
 
+	"github.com/joulecloud/joule/internal/testkit"
 	"github.com/joulecloud/joule/settlement/wire"
 )
 
-func must[T any](v T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return v
-}
+func vector(name string) []byte { return testkit.Must(os.ReadFile(filepath.Join("testdata/v1", name))) }
 
-func vector(name string) []byte { return must(os.ReadFile(filepath.Join("testdata/v1", name))) }
-
-func clusterPolicy() *Policy { return must(ParsePolicy(vector("cluster.policy"))) }
+func clusterPolicy() *Policy { return testkit.Must(ParsePolicy(vector("cluster.policy"))) }
 
 // The files of every release keep their verdicts. Never change them: add a directory.
 func TestVectors(t *testing.T) {
-	for _, list := range must(filepath.Glob("testdata/*/vectors.txt")) {
-		read := func(name string) []byte { return must(os.ReadFile(filepath.Join(filepath.Dir(list), name))) }
+	for _, list := range testkit.Must(filepath.Glob("testdata/*/vectors.txt")) {
+		read := func(name string) []byte { return testkit.Must(os.ReadFile(filepath.Join(filepath.Dir(list), name))) }
 		for line := range strings.Lines(string(read("vectors.txt"))) {
 			fields := strings.Fields(line)
 			if fields[0] == "#" {
 				continue
 			}
 			got := "valid"
-			if _, err := Verify(read(fields[0]), must(ParsePolicy(read(fields[1])))); err != nil {
+			if _, err := Verify(read(fields[0]), testkit.Must(ParsePolicy(read(fields[1])))); err != nil {
 				got = "invalid: " + err.Error()
 			}
 			verdict, cause, _ := strings.Cut(strings.Join(fields[2:], " "), ": ")
@@ -79,16 +73,16 @@ func TestEveryTruncationFails(t *testing.T) {
 // The end of a receipt is a c2sp.org/tlog-proof of its seal, which stock tools verify.
 func TestEndIsStockProof(t *testing.T) {
 	text := vector("lease.receipt")
-	f := must(parseFile(text))
+	f := testkit.Must(parseFile(text))
 	proof := text[bytes.Index(text, []byte(proofHeader)):]
-	if err := torchwood.VerifyProof(must(torchwood.ParsePolicy(vector("cluster.policy"))), tlog.RecordHash(f.items[0].Seal), proof); err != nil {
+	if err := torchwood.VerifyProof(testkit.Must(torchwood.ParsePolicy(vector("cluster.policy"))), tlog.RecordHash(f.items[0].Seal), proof); err != nil {
 		t.Error(err)
 	}
 }
 
 // A year of seals, 131,072 documents in one minute, five servers, a witness and long names.
 func TestSizeInALargeCluster(t *testing.T) {
-	f := must(parseFile(vector("lease.receipt")))
+	f := testkit.Must(parseFile(vector("lease.receipt")))
 	it := f.items[0]
 	it.Path, it.SealPath = make(tlog.RecordProof, 17), make(tlog.RecordProof, 20)
 	it.Document = append(it.Document, strings.Repeat("x", 200)+strings.Repeat("rate 50000000 50000000 1000000000000\n", 3)...)
@@ -126,7 +120,7 @@ func TestSealedLiesFail(t *testing.T) {
 		{statement, "", "", ""},
 		{statement, "line customer/a USD -3 lease L1\n", "", "a line is missing"},
 	} {
-		_, err := must(ParseDocument([]byte(strings.Replace(c.text, c.old, c.new, 1)))).Check()
+		_, err := testkit.Must(ParseDocument([]byte(strings.Replace(c.text, c.old, c.new, 1)))).Check()
 		if (err == nil) != (c.want == "") || !strings.Contains(fmt.Sprint(err), c.want) {
 			t.Errorf("%q as %q: got %v, want %q", c.old, c.new, err, c.want)
 		}
@@ -135,7 +129,7 @@ func TestSealedLiesFail(t *testing.T) {
 
 func TestDroppedStatement(t *testing.T) {
 	statement := func(day, previous, balances string) Proven {
-		return Proven{Document: must(ParseDocument(fmt.Appendf(nil, "statement %s customer/a\nday %[1]s\ncustomer a\nprevious %s\nbalance customer/a USD %s\n", day, previous, balances)))}
+		return Proven{Document: testkit.Must(ParseDocument(fmt.Appendf(nil, "statement %s customer/a\nday %[1]s\ncustomer a\nprevious %s\nbalance customer/a USD %s\n", day, previous, balances)))}
 	}
 	first, second, third := statement("2026-11-01", "2026-10-31", "1 2"), statement("2026-11-05", "2026-11-01", "2 3"), statement("2026-11-09", "2026-11-05", "3 4")
 	for want, documents := range map[string][]Proven{
@@ -175,7 +169,7 @@ func FuzzVerify(f *testing.F) {
 	policy, known := clusterPolicy(), map[string]bool{}
 	for _, name := range []string{"lease.receipt", "day.receipt", "forged-host.receipt"} {
 		f.Add(vector(name))
-		for _, it := range must(parseFile(vector(name))).items {
+		for _, it := range testkit.Must(parseFile(vector(name))).items {
 			f.Add(it.Document)
 			known[tlog.RecordHash(it.Document).String()] = true
 		}
@@ -191,7 +185,7 @@ func FuzzVerify(f *testing.F) {
 		if _, err := Verify(text, policy); err != nil {
 			return
 		}
-		for _, it := range must(parseFile(text)).items {
+		for _, it := range testkit.Must(parseFile(text)).items {
 			if !known[tlog.RecordHash(it.Document).String()] {
 				t.Errorf("a document that was never sealed passes: %s", it.Document)
 			}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/joulecloud/joule/internal/testkit"
 	"github.com/joulecloud/joule/raftstore"
 	"github.com/joulecloud/joule/settlement/cluster"
 	"github.com/joulecloud/joule/settlement/ledger"
@@ -200,17 +201,7 @@ func (b *boxes) close(i int) {
 
 func (b *boxes) eventually(what string, try func() error) {
 	b.t.Helper()
-	tick := time.NewTicker(10 * time.Millisecond)
-	defer tick.Stop()
-	for deadline := time.Now().Add(limit); ; <-tick.C {
-		err := try()
-		if err == nil {
-			return
-		}
-		if time.Now().After(deadline) {
-			b.t.Fatalf("%s: %v", what, err)
-		}
-	}
+	testkit.Eventually(b.t, limit, what, try)
 }
 
 func (b *boxes) leader() int {

@@ -13,11 +13,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/joulecloud/joule/internal/testkit"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/cashier/bank"
 	cashierd "github.com/joulecloud/joule/settlement/cashier/daemon"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/ledger/ledgertest"
+	"github.com/joulecloud/joule/settlement/loopback"
 	"github.com/joulecloud/joule/settlement/node"
 	"github.com/joulecloud/joule/settlement/tlsca"
 )
@@ -50,7 +52,7 @@ func newCashierDrill(t *testing.T) *cashierDrill {
 	dir := must(os.MkdirTemp("", "cashier")) // short, for its socket
 	cert := must(tlsca.CreateCert(dir, d.cfgs[0].RaftCAFile, filepath.Join(d.dir, tlsca.CAKeyFile), tlsca.CertOptions{Name: "pay", Validity: 15 * 24 * time.Hour}))
 	d.cfg = &cashierd.Config{DataDir: dir, Servers: []string{"http://" + d.cfgs[0].Listen}, TokenFile: dir + "/token", Interval: "50ms",
-		Listen: freeAddr(t), Metrics: freeAddr(t), CertFile: cert.CertFile, KeyFile: cert.KeyFile,
+		Listen: testkit.Must(loopback.Reserve()), Metrics: testkit.Must(loopback.Reserve()), CertFile: cert.CertFile, KeyFile: cert.KeyFile,
 		Bank: &bank.Config{Holder: "Example", Account: "123", BIC: "COBADEFF", Outbox: dir + "/outbox", AddressOptional: true}}
 	if err := errors.Join(os.Mkdir(d.cfg.Bank.Outbox, 0o700), os.WriteFile(d.cfg.TokenFile, []byte(ledgertest.Token("till")), 0o600)); err != nil {
 		t.Fatal(err)

@@ -12,6 +12,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
 
+	"github.com/joulecloud/joule/internal/testkit"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/client"
 	"github.com/joulecloud/joule/settlement/loopback"
@@ -88,7 +89,7 @@ func TestTokenFileMustBePrivate(t *testing.T) {
 func TestRun(t *testing.T) {
 	cfg := Default()
 	cfg.Name, cfg.DataDir = "s1", t.TempDir()
-	cfg.Listen, cfg.RaftAddr = freeAddr(t), freeAddr(t)
+	cfg.Listen, cfg.RaftAddr = testkit.Must(loopback.Reserve()), testkit.Must(loopback.Reserve())
 	if err := cfg.Validate(); err != nil {
 		t.Fatal(err)
 	}
@@ -124,15 +125,6 @@ func TestRun(t *testing.T) {
 			t.Errorf("round %d: got %v, want no error", round, err)
 		}
 	}
-}
-
-func freeAddr(t *testing.T) string {
-	t.Helper()
-	addr, err := loopback.Reserve()
-	if err != nil {
-		t.Fatal(err)
-	}
-	return addr
 }
 
 func TestPastedAddressesAreChecked(t *testing.T) {

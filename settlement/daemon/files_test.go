@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/joulecloud/joule/internal/testkit"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/client"
 	"github.com/joulecloud/joule/settlement/tlsca"
@@ -63,12 +64,6 @@ func newFiles(t *testing.T) tlsca.Files {
 // A Nomad with its own authority and verify_https_client is reached, and each of the
 // files for it can be replaced under a running client.
 func TestNomadFilesAreRotated(t *testing.T) {
-	must := func(err error) {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
 	var seen atomic.Value
 	srv := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		seen.Store(r.Header.Get("X-Nomad-Token"))
@@ -78,18 +73,18 @@ func TestNomadFilesAreRotated(t *testing.T) {
 	}))
 	ours, theirs := newFiles(t), newFiles(t)
 	conf, err := tlsca.PeerConfig("", theirs)
-	must(err)
+	testkit.NoError(t, err)
 	srv.TLS, err = conf.GetConfigForClient(nil)
-	must(err)
+	testkit.NoError(t, err)
 	srv.TLS.MinVersion, srv.TLS.MaxVersion = tls.VersionTLS12, tls.VersionTLS12 // refuses a client within the handshake
 	srv.StartTLS()
 	defer srv.Close()
 
 	cfg := Config{Nomad: srv.URL, NomadTokenFile: filepath.Join(t.TempDir(), "token"), NomadTLSServerName: "server.global.nomad",
 		NomadCAFile: ours.CA, NomadCertFile: ours.Cert, NomadKeyFile: ours.Key}
-	must(os.WriteFile(cfg.NomadTokenFile, []byte("first\n"), 0o600))
+	testkit.NoError(t, os.WriteFile(cfg.NomadTokenFile, []byte("first\n"), 0o600))
 	c, err := cfg.nomadClient()
-	must(err)
+	testkit.NoError(t, err)
 	refused := func(advice string) {
 		t.Helper()
 		if _, err := c.SetAsides(t.Context()); err == nil || !strings.Contains(err.Error(), advice) {
@@ -97,18 +92,18 @@ func TestNomadFilesAreRotated(t *testing.T) {
 		}
 	}
 	refused("nomad_ca_file")
-	must(os.Rename(theirs.CA, ours.CA))
+	testkit.NoError(t, os.Rename(theirs.CA, ours.CA))
 	refused("nomad_cert_file")
-	must(errors.Join(os.Rename(theirs.Cert, ours.Cert), os.Rename(theirs.Key, ours.Key)))
+	testkit.NoError(t, errors.Join(os.Rename(theirs.Cert, ours.Cert), os.Rename(theirs.Key, ours.Key)))
 	for _, step := range [][2]string{{"first\n", "first"}, {"", "first"}, {"second\n", "second"}} {
-		must(os.WriteFile(cfg.NomadTokenFile, []byte(step[0]), 0o600))
+		testkit.NoError(t, os.WriteFile(cfg.NomadTokenFile, []byte(step[0]), 0o600))
 		if _, err := c.SetAsides(t.Context()); err != nil || seen.Load() != step[1] {
 			t.Errorf("file %q: got the token %q, %v", step[0], seen.Load(), err)
 		}
 	}
 	cfg.NomadTLSServerName = "another.example"
 	c, err = cfg.nomadClient()
-	must(err)
+	testkit.NoError(t, err)
 	refused("nomad_tls_server_name")
 }
 

@@ -16,6 +16,7 @@ import (
 	"github.com/johannesboyne/gofakes3/backend/s3mem"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/joulecloud/joule/internal/testkit"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/audit"
 	"github.com/joulecloud/joule/settlement/backup"
@@ -49,12 +50,6 @@ func TestHistoryBlock(t *testing.T) {
 // statements, backups and audits are whole, and it restarts while the bucket is down.
 func TestHistoryInABucket(t *testing.T) {
 	t.Parallel()
-	must := func(errs ...error) {
-		t.Helper()
-		if err := errors.Join(errs...); err != nil {
-			t.Fatal(err)
-		}
-	}
 	var down atomic.Bool
 	down.Store(true)
 	s3 := gofakes3.New(s3mem.New(), gofakes3.WithAutoBucket(true)).Server()
@@ -69,7 +64,7 @@ func TestHistoryInABucket(t *testing.T) {
 	ctx, s := t.Context(), newServers(t, 4, 3)
 	nomad, _ := fakeNomad(t)
 	secret := filepath.Join(s.dir, "secret")
-	must(os.WriteFile(secret, []byte("secret"), 0o600))
+	testkit.NoError(t, os.WriteFile(secret, []byte("secret"), 0o600))
 	var nodes [4]*node.Node
 	for i := range s.cfgs {
 		c := &s.cfgs[i]
@@ -85,20 +80,20 @@ func TestHistoryInABucket(t *testing.T) {
 	s.wait(0, 1, 2)
 	key := s.world(0)
 	lease, err := s.hosts(0).OpenLease(ctx, openRequest(key))
-	must(err)
+	testkit.NoError(t, err)
 	s.session(0, key).settle(ledger.Record{Lease: ledger.LeaseID(lease.LeaseId), Seq: 1, Epoch: 1, Known: ledger.KnownAll, Final: true, Active: ledger.Totals{WallMs: 500}})
 	for i := range 40 {
 		s.supplier(0, fmt.Sprint("later-", i))
 	}
 	read := func(i int) (_ *joulev1.GetBillResponse, _ *joulev1.GetStatementResponse, fetches int, _ error) {
 		api, err := client.Dial("http://"+s.cfgs[i].Listen, "", client.OnArchiveFetch(func() { fetches++ }))
-		must(err)
+		testkit.NoError(t, err)
 		bill, billErr := api.GetBill(ctx, &joulev1.GetBillRequest{Customer: "acme"})
 		statement, err := api.GetStatement(ctx, &joulev1.GetStatementRequest{Account: "acme"})
 		return bill, statement, fetches, errors.Join(billErr, err)
 	}
 	wantBill, wantStatement, fetches, err := read(0)
-	if must(err); fetches > 0 {
+	if testkit.NoError(t, err); fetches > 0 {
 		t.Error("history has moved while the bucket was down")
 	}
 	down.Store(false)
@@ -119,7 +114,7 @@ func TestHistoryInABucket(t *testing.T) {
 	s.start(3)
 	s.wait(3)
 	s.sees(3, "later-39")
-	must(fromArchive(3))
+	testkit.NoError(t, fromArchive(3))
 	s.eventually("get a vote", func() error {
 		for _, p := range nodes[3].Store().Peers() {
 			if p.Nonvoter {
@@ -129,10 +124,10 @@ func TestHistoryInABucket(t *testing.T) {
 		return nil
 	})
 	var saved strings.Builder
-	must(nodes[3].Backup(ctx, &saved, backup.Meta{}))
+	testkit.NoError(t, nodes[3].Backup(ctx, &saved, backup.Meta{}))
 	_, err = backup.Verify(strings.NewReader(saved.String()))
 	history, historyErr := s.cfgs[3].history()
-	must(err, historyErr)
+	testkit.NoError(t, err, historyErr)
 	dir := filepath.Join(s.cfgs[3].DataDir, "journal")
 	if r, err := audit.RunWith(ctx, dir, history.Archive); err != nil || len(r.Findings) > 0 || r.Records != 1 || !strings.Contains(r.Note, "from the archive") {
 		t.Errorf("audit: got %+v, %v", r, err)
@@ -158,5 +153,5 @@ func TestHistoryInABucket(t *testing.T) {
 	})
 	down.Store(false)
 	s.eventually("notice its end", nodes[3].HistoryError)
-	must(fromArchive(3))
+	testkit.NoError(t, fromArchive(3))
 }

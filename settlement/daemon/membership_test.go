@@ -10,9 +10,11 @@ import (
 	"testing"
 
 	"github.com/joulecloud/joule/cli/command"
+	"github.com/joulecloud/joule/internal/testkit"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/client"
 	gateway "github.com/joulecloud/joule/settlement/gateway/daemon"
+	"github.com/joulecloud/joule/settlement/loopback"
 )
 
 // A gateway and the CLI are given one server of three, and find the others.
@@ -67,7 +69,7 @@ func TestClientsLearnTheServers(t *testing.T) {
 func runGateway(t *testing.T, server string) {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "gateway.hcl")
-	text := fmt.Sprintf("domain = \"run.example\"\nhttp = %q\nhosts = %q\nadvertise = %[2]q\nservers = [%[3]q]\n", freeAddr(t), freeAddr(t), server)
+	text := fmt.Sprintf("domain = \"run.example\"\nhttp = %q\nhosts = %q\nadvertise = %[2]q\nservers = [%[3]q]\n", testkit.Must(loopback.Reserve()), testkit.Must(loopback.Reserve()), server)
 	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}

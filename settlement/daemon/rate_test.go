@@ -11,8 +11,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/joulecloud/joule/internal/testkit"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/client"
+	"github.com/joulecloud/joule/settlement/loopback"
 )
 
 func TestRateBlock(t *testing.T) {
@@ -84,7 +86,7 @@ func TestRunSetsTheRate(t *testing.T) {
 		defer ts.Close()
 		urls = append(urls, ts.URL)
 	}
-	listen, raft := freeAddr(t), freeAddr(t)
+	listen, raft := testkit.Must(loopback.Reserve()), testkit.Must(loopback.Reserve())
 	cfg, err := load(t, fmt.Sprintf(`
 name      = "s1"
 data_dir  = %q

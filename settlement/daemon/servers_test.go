@@ -10,9 +10,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/joulecloud/joule/internal/testkit"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/api/joule/v1/joulev1connect"
 	"github.com/joulecloud/joule/settlement/client"
+	"github.com/joulecloud/joule/settlement/loopback"
 	"github.com/joulecloud/joule/settlement/tlsca"
 )
 
@@ -45,13 +47,13 @@ func newServers(t *testing.T, n, first int) *servers {
 	}
 	var addrs []string
 	for range n {
-		addrs = append(addrs, freeAddr(t))
+		addrs = append(addrs, testkit.Must(loopback.Reserve()))
 	}
 	for i := range n {
 		cfg := Default()
 		cfg.Name = fmt.Sprint("s", i+1)
 		cfg.DataDir = filepath.Join(s.dir, cfg.Name)
-		cfg.Listen, cfg.RaftAddr = freeAddr(t), addrs[i]
+		cfg.Listen, cfg.RaftAddr = testkit.Must(loopback.Reserve()), addrs[i]
 		cfg.BootstrapExpect, cfg.RetryJoin = first, addrs[:first]
 		if i >= first {
 			cfg.BootstrapExpect = 0
@@ -189,19 +191,7 @@ func (s *servers) sees(i int, name string) {
 // eventually repeats try until it succeeds.
 func (s *servers) eventually(what string, try func() error) {
 	s.t.Helper()
-	tick := time.NewTicker(20 * time.Millisecond)
-	defer tick.Stop()
-	deadline := time.Now().Add(limit)
-	for {
-		err := try()
-		if err == nil {
-			return
-		}
-		if time.Now().After(deadline) {
-			s.t.Fatalf("%s: %v", what, err)
-		}
-		<-tick.C
-	}
+	testkit.Eventually(s.t, limit, what, try)
 }
 
 // leader returns which of the running servers leads.

@@ -5,26 +5,21 @@ import (
 	"net"
 	"testing"
 
+	"github.com/joulecloud/joule/internal/testkit"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/tlsca"
 )
 
 func TestHostsResumeAfterARestart(t *testing.T) {
-	check := func(err error) {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
 	newCA := func() *tlsca.Created {
 		ca, err := tlsca.CreateCA(t.TempDir(), "test", tlsca.CAValidity)
-		check(err)
+		testkit.NoError(t, err)
 		return ca
 	}
 	ca := newCA()
 	newCert := func() *tlsca.Created {
 		cert, err := tlsca.CreateCert(t.TempDir(), ca.CertFile, ca.KeyFile, tlsca.CertOptions{Name: "server", Validity: tlsca.CertValidity})
-		check(err)
+		testkit.NoError(t, err)
 		return cert
 	}
 	tickets := tls.NewLRUClientSessionCache(1)
@@ -32,11 +27,11 @@ func TestHostsResumeAfterARestart(t *testing.T) {
 	// visit starts a server with nothing but its certificate, and connects a host.
 	visit := func(cert, trusted *tlsca.Created) (resumed bool, _ error) {
 		pair, err := tlsca.LoadPair("", cert.CertFile, cert.KeyFile)
-		check(err)
+		testkit.NoError(t, err)
 		roots, err := tlsca.ReadPool("ca", trusted.CertFile)
-		check(err)
+		testkit.NoError(t, err)
 		tcp, err := net.Listen("tcp", "127.0.0.1:0")
-		check(err)
+		testkit.NoError(t, err)
 		didResume := make(chan bool, 1)
 		ln := Listen(tcp, &tls.Config{GetCertificate: pair.GetCertificate}, func(c *tls.Conn) {
 			didResume <- c.ConnectionState().DidResume
@@ -45,7 +40,7 @@ func TestHostsResumeAfterARestart(t *testing.T) {
 		})
 		defer func() { _ = ln.Close() }()
 		conn, err := new(net.Dialer).DialContext(t.Context(), "tcp", tcp.Addr().String())
-		check(err)
+		testkit.NoError(t, err)
 		defer func() { _ = conn.Close() }()
 		host, err := Handshake(t.Context(), conn, &tls.Config{RootCAs: roots, ClientSessionCache: tickets}, "127.0.0.1")
 		if err != nil {

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/joulecloud/joule/internal/testkit"
 )
 
 // raw sends bytes to the gateway and returns all that comes back until it ends the
@@ -88,28 +90,20 @@ func TestBadInput(t *testing.T) {
 		t.Fatalf("got %v, %v", resp, err)
 	}
 	s := f.table.lookup(address)
-	for deadline := time.Now().Add(10 * time.Second); ; time.Sleep(10 * time.Millisecond) {
-		if l, _ := s.load(nil); l.InFlight == 0 {
-			break
-		}
-		if time.Now().After(deadline) {
-			t.Fatal("a client that takes nothing keeps a task busy")
-		}
-	}
+	testkit.Until(t, 10*time.Second, "the end of a request whose client takes nothing", func() bool {
+		l, _ := s.load(nil)
+		return l.InFlight == 0
+	})
 
 	// One address has so many requests at once; those beyond hear it.
 	hc, base := f.clientOf("HTTP/2")
 	for range 3 {
 		go do(hc, request(t.Context(), "GET", base, "/hang", nil))
 	}
-	for deadline := time.Now().Add(5 * time.Second); ; time.Sleep(time.Millisecond) {
-		if l, _ := s.load(nil); l.InFlight == 3 {
-			break
-		}
-		if time.Now().After(deadline) {
-			t.Fatal("not in flight")
-		}
-	}
+	testkit.Until(t, 5*time.Second, "three requests in flight", func() bool {
+		l, _ := s.load(nil)
+		return l.InFlight == 3
+	})
 	if got := do(hc, request(t.Context(), "GET", base, "/", nil)); got.status != 429 || got.header.Get("Retry-After") == "" || !strings.Contains(got.body, "3 requests") {
 		t.Errorf("got %+v", got)
 	}

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/joulecloud/joule/internal/testkit"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/loopback"
 )
@@ -31,11 +32,11 @@ func newPrograms(t *testing.T) *programs {
 	}
 	t.Parallel()
 	p := &programs{t: t, dir: t.TempDir()}
-	noError(t, os.Chmod(filepath.Dir(p.dir), 0o711))
-	noError(t, os.Chmod(p.dir, 0o777))
+	testkit.NoError(t, os.Chmod(filepath.Dir(p.dir), 0o711))
+	testkit.NoError(t, os.Chmod(p.dir, 0o777))
 	var err error
 	p.addr, err = loopback.Reserve()
-	noError(t, err)
+	testkit.NoError(t, err)
 	_, p.port, _ = net.SplitHostPort(p.addr)
 	return p
 }
@@ -74,13 +75,9 @@ func (p *programs) serve(line, ready string) {
 	p.t.Helper()
 	cmd := p.command(line)
 	cmd.Stderr = p.t.Output()
-	noError(p.t, cmd.Start())
+	testkit.NoError(p.t, cmd.Start())
 	p.t.Cleanup(func() { _ = cmd.Wait() })
-	for end := time.Now().Add(time.Minute); p.command(ready).Run() != nil; time.Sleep(100 * time.Millisecond) {
-		if time.Now().After(end) {
-			p.t.Fatalf("%s doesn't get ready", line)
-		}
-	}
+	testkit.Until(p.t, time.Minute, "the start of "+line, func() bool { return p.command(ready).Run() == nil })
 }
 
 func TestPsql(t *testing.T) {
@@ -127,7 +124,7 @@ func TestMySQLClients(t *testing.T) {
 		t.Run(server, func(t *testing.T) {
 			p := newPrograms(t)
 			p.want("", c.install+" --datadir=$PWD/data")
-			noError(t, os.WriteFile(filepath.Join(p.dir, "init"), []byte("create database shop;\ncreate user probe;\ncreate user app identified by 'secret';\ngrant all on shop.* to app;\n"), 0o644))
+			testkit.NoError(t, os.WriteFile(filepath.Join(p.dir, "init"), []byte("create database shop;\ncreate user probe;\ncreate user app identified by 'secret';\ngrant all on shop.* to app;\n"), 0o644))
 			p.serve(server+" --no-defaults --datadir=$PWD/data --socket=$PWD/s --init-file=$PWD/init --loose-mysqlx=0 --loose-innodb-log-file-size=4M --bind-address=127.0.0.1 --port="+p.port,
 				c.client+" -S s -u probe -e 'do 1'")
 			_, port := startTCP(t, p.addr, (*Streams).ServeMySQL)

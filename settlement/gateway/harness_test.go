@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/joulecloud/joule/internal/testkit"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/tunnel"
 )
@@ -141,11 +142,7 @@ func (h *host) connect() {
 			go h.serve(r, user)
 		}
 	}()
-	for deadline := time.Now().Add(5 * time.Second); !h.f.tunnels.Connected(h.public()); time.Sleep(time.Millisecond) {
-		if time.Now().After(deadline) {
-			h.f.t.Fatal("the host isn't connected")
-		}
-	}
+	testkit.Until(h.f.t, 5*time.Second, "the host's connection", func() bool { return h.f.tunnels.Connected(h.public()) })
 }
 
 func (h *host) serve(r tunnel.Request, user net.Conn) {

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/joulecloud/joule/internal/testkit"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 )
 
@@ -276,12 +277,8 @@ func TestGivesUpWaiting(t *testing.T) {
 		t.Errorf("got %+v", got)
 	}
 	s := f.table.lookup(address)
-	for deadline := time.Now().Add(5 * time.Second); ; time.Sleep(time.Millisecond) {
-		if l, _ := s.load(nil); l.Waiting == 0 {
-			break
-		}
-		if time.Now().After(deadline) {
-			t.Fatal("it still waits")
-		}
-	}
+	testkit.Until(t, 5*time.Second, "an empty queue", func() bool {
+		l, _ := s.load(nil)
+		return l.Waiting == 0
+	})
 }

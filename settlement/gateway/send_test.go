@@ -18,11 +18,7 @@ import (
 // withSocketTask returns a gateway whose only task is serve, which gets each connection.
 func withSocketTask(t *testing.T, serve func(net.Conn, *bufio.Reader)) *fixture {
 	t.Helper()
-	ln, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = ln.Close() })
+	ln := listenLocal(t)
 	go func() {
 		for {
 			c, err := ln.Accept()

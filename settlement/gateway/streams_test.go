@@ -14,21 +14,15 @@ import (
 	"testing"
 	"time"
 
+	"github.com/joulecloud/joule/internal/testkit"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/tunnel"
 )
 
-func noError(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 func listenLocal(t testing.TB) net.Listener {
 	t.Helper()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
-	noError(t, err)
+	testkit.NoError(t, err)
 	t.Cleanup(func() { _ = ln.Close() })
 	return ln
 }
@@ -67,7 +61,7 @@ func greeter(t *testing.T, name string) string {
 func dialByName(t *testing.T, port, name string) *tls.Conn {
 	t.Helper()
 	c, err := tls.Dial("tcp", "127.0.0.1:"+port, &tls.Config{ServerName: name, InsecureSkipVerify: true})
-	noError(t, err)
+	testkit.NoError(t, err)
 	t.Cleanup(func() { _ = c.Close() })
 	return c
 }
@@ -95,7 +89,7 @@ func TestTCPFollowsTheSlot(t *testing.T) {
 	wantRead(t, early, "two")
 	sent := strings.Repeat("0123456789", 300_000)
 	_, err := io.WriteString(early, sent)
-	noError(t, errors.Join(err, early.CloseWrite()))
+	testkit.NoError(t, errors.Join(err, early.CloseWrite()))
 	if got, err := io.ReadAll(early); err != nil || string(got) != sent {
 		t.Errorf("after a half-close: got %d of %d bytes, %v", len(got), len(sent), err)
 	}
@@ -135,7 +129,7 @@ func TestW10_PrivateNamesStayWithTheirCustomer(t *testing.T) {
 	}})
 	f.server.lost() // the gateway goes on with what it knows
 	c, err := ours.uplink.Call(t.Context(), 7, "serve.llm.internal")
-	noError(t, err)
+	testkit.NoError(t, err)
 	wantRead(t, c, "one")
 	if got := f.table.Loads()[0].Callers; len(got) != 1 || got[0].Name != "shop.web" || got[0].OutBytes != 3 {
 		t.Errorf("got the callers %v", got)

@@ -17,6 +17,7 @@ import (
 
 	"github.com/klauspost/compress/zstd"
 
+	"github.com/joulecloud/joule/internal/testkit"
 	"github.com/joulecloud/joule/raftstore/faultfs"
 	"github.com/joulecloud/joule/settlement/backup/schedule"
 	"github.com/joulecloud/joule/settlement/journal"
@@ -48,13 +49,6 @@ func (s *shelf) OpenRange(_ context.Context, name string, offset, length int64) 
 	return io.NopCloser(io.NewSectionReader(bytes.NewReader(b), offset, length)), nil
 }
 
-func noError(t testing.TB, errs ...error) {
-	t.Helper()
-	if err := errors.Join(errs...); err != nil {
-		t.Fatal(err)
-	}
-}
-
 func onDisk(d *faultfs.Disk, a journal.Archive) journal.Options {
 	d.StrictNames = true
 	return journal.Options{FS: sim.JournalFS(d), SegmentBytes: crashRotate, Archive: a}
@@ -64,12 +58,12 @@ func onDisk(d *faultfs.Disk, a journal.Archive) journal.Options {
 func filled(t testing.TB, dir string, o journal.Options, encoded [][]byte) *journal.Journal {
 	t.Helper()
 	j, err := journal.OpenWith(dir, o)
-	noError(t, err)
+	testkit.NoError(t, err)
 	t.Cleanup(func() { _ = j.Close() })
 	for last, _ := j.Last(); int(last) < len(encoded); last++ {
-		noError(t, j.AppendCopy(encoded[last]))
+		testkit.NoError(t, j.AppendCopy(encoded[last]))
 	}
-	noError(t, j.Sync())
+	testkit.NoError(t, j.Sync())
 	j.Settle()
 	return j
 }
@@ -112,7 +106,7 @@ func TestPackedHistoryReadsTheSame(t *testing.T) {
 		bills, err2 := j.Condense(ctx, []ledger.LeaseID{1, 2}, blocks[500].Time)
 		balance, err3 := j.BalanceAfter(ctx, 1, 700)
 		digest, _, err4 := j.DigestOf(600)
-		noError(t, err1, err2, err3, err4)
+		testkit.NoError(t, err1, err2, err3, err4)
 		return []any{entries, bills, balance, digest}
 	}
 	want := answers()
@@ -121,13 +115,13 @@ func TestPackedHistoryReadsTheSame(t *testing.T) {
 		if !reflect.DeepEqual(answers(), want) {
 			t.Fatalf("other answers %s", when)
 		}
-		noError(t, scanAll(t, dir, o, encoded))
+		testkit.NoError(t, scanAll(t, dir, o, encoded))
 	}
 	first := filepath.Join(dir, "journal-00000000000000000001.jl")
 	plain, err := os.ReadFile(first)
-	noError(t, err, j.Compress(ctx))
+	testkit.NoError(t, err, j.Compress(ctx))
 	tooYoung, err := j.MoveToArchive(ctx, blocks[1].Time)
-	noError(t, err)
+	testkit.NoError(t, err)
 	if same("when compressed"); tooYoung > 0 || fetched.Load() > 0 {
 		t.Fatal("a file has moved before its time")
 	}
@@ -135,18 +129,18 @@ func TestPackedHistoryReadsTheSame(t *testing.T) {
 	moving.Go(func() { err = packAll(ctx, j) })
 	same("during the move")
 	moving.Wait()
-	noError(t, err, j.ProbeArchive(ctx), j.Close())
+	testkit.NoError(t, err, j.ProbeArchive(ctx), j.Close())
 
 	// A server starts and verifies without its archive.
 	j = filled(t, dir, journal.Options{}, nil)
 	if _, err := j.EntriesOfLease(ctx, 1, journal.Range{}); !errors.Is(err, journal.ErrArchive) {
 		t.Errorf("a read without the archive: got %v", err)
 	}
-	noError(t, j.Append(encoded[5], blocks[5]))
+	testkit.NoError(t, j.Append(encoded[5], blocks[5]))
 	if err := j.Compare(5990, blocks[5].Digest); !journal.IsMismatch(err) {
 		t.Errorf("a replay of another history: got %v", err)
 	}
-	noError(t, j.Verify(func(uint64, int) error { return nil }), j.Close(), os.Remove(first[:len(first)-1]+"x"))
+	testkit.NoError(t, j.Verify(func(uint64, int) error { return nil }), j.Close(), os.Remove(first[:len(first)-1]+"x"))
 	j = filled(t, dir, o, nil)
 	if same("with an index made from the archive"); fetched.Load() == 0 {
 		t.Error("no fetch was counted")
@@ -158,11 +152,11 @@ func TestPackedHistoryReadsTheSame(t *testing.T) {
 	}
 	object, err1 := os.ReadFile(objects[0])
 	d, err2 := zstd.NewReader(nil)
-	noError(t, err1, err2)
+	testkit.NoError(t, err1, err2)
 	if got, err := d.DecodeAll(object, nil); err != nil || !bytes.Equal(got, plain) {
 		t.Errorf("zstd doesn't restore the plain file: %v", err)
 	}
-	noError(t, os.Rename(objects[0], first))
+	testkit.NoError(t, os.Rename(objects[0], first))
 	same("with an object in place of its stub")
 }
 
@@ -178,11 +172,11 @@ func TestEveryVersionsBlocksCanBeArchived(t *testing.T) {
 	for _, dir := range dirs {
 		var encoded [][]byte
 		for f, err := range journal.Scan(dir) {
-			noError(t, err)
+			testkit.NoError(t, err)
 			encoded = append(encoded, slices.Clone(f.Encoded))
 		}
 		o := onDisk(faultfs.New(), newShelf())
-		noError(t, packAll(t.Context(), filled(t, "/journal", o, encoded)), scanAll(t, "/journal", o, encoded))
+		testkit.NoError(t, packAll(t.Context(), filled(t, "/journal", o, encoded)), scanAll(t, "/journal", o, encoded))
 	}
 }
 
@@ -218,7 +212,7 @@ func TestPackingOnABrokenDisk(t *testing.T) {
 		return func() error { return packAll(t.Context(), j) }
 	}, func(disk *faultfs.Disk) {
 		o := onDisk(disk, &shelf{files: maps.Clone(archive.files)})
-		noError(t, scanAll(t, "/journal", o, encoded), packAll(t.Context(), filled(t, "/journal", o, nil)), scanAll(t, "/journal", o, encoded))
+		testkit.NoError(t, scanAll(t, "/journal", o, encoded), packAll(t.Context(), filled(t, "/journal", o, nil)), scanAll(t, "/journal", o, encoded))
 	})
 }
 
@@ -227,7 +221,7 @@ func TestAdoptionOnABrokenDisk(t *testing.T) {
 	_, encoded := journal.NewChain(crashBlocks)
 	archive := newShelf()
 	from := filled(t, "/journal", onDisk(faultfs.New(), archive), encoded)
-	noError(t, packAll(t.Context(), from))
+	testkit.NoError(t, packAll(t.Context(), from))
 	adopt := func(disk *faultfs.Disk, a *shelf) error {
 		_, err := journal.Adopt(t.Context(), "/journal", onDisk(disk, a), from.ArchivedAt)
 		return err
@@ -242,9 +236,9 @@ func TestAdoptionOnABrokenDisk(t *testing.T) {
 	eachFault(t, func(disk *faultfs.Disk) func() error {
 		return func() error { return adopt(disk, archive) }
 	}, func(disk *faultfs.Disk) {
-		noError(t, adopt(disk, archive))
+		testkit.NoError(t, adopt(disk, archive))
 		o := onDisk(disk, archive)
-		noError(t, filled(t, "/journal", o, encoded).Close(), scanAll(t, "/journal", o, encoded))
+		testkit.NoError(t, filled(t, "/journal", o, encoded).Close(), scanAll(t, "/journal", o, encoded))
 		filled(t, "/journal", onDisk(disk, nil), nil)
 	})
 }
@@ -263,7 +257,7 @@ func TestBadArchiveIsNeverBelieved(t *testing.T) {
 			t.Fatalf("%s: the move succeeded", name)
 		}
 		archive.mangle = nil
-		noError(t, scanAll(t, "/journal", onDisk(disk, nil), encoded), packAll(t.Context(), j))
+		testkit.NoError(t, scanAll(t, "/journal", onDisk(disk, nil), encoded), packAll(t.Context(), j))
 		if archive.mangle = mangle; scanAll(t, "/journal", onDisk(disk, archive), encoded) == nil || j.ProbeArchive(t.Context()) == nil {
 			t.Errorf("%s: not noticed after the move", name)
 		}
@@ -275,14 +269,14 @@ func TestNothingMovesToAnArchiveThatLacksEarlierFiles(t *testing.T) {
 	_, encoded := journal.NewChain(2 * crashBlocks)
 	archive, disk := newShelf(), faultfs.New()
 	j := filled(t, "/journal", onDisk(disk, archive), encoded[:crashBlocks])
-	noError(t, packAll(t.Context(), j), j.Close())
+	testkit.NoError(t, packAll(t.Context(), j), j.Close())
 	bare := newShelf()
 	j = filled(t, "/journal", onDisk(disk, bare), encoded)
 	if err := packAll(t.Context(), j); !errors.Is(err, journal.ErrArchive) || len(bare.files) > 0 {
 		t.Errorf("got %v and %d files", err, len(bare.files))
 	}
 	bare.files = archive.files
-	noError(t, packAll(t.Context(), j))
+	testkit.NoError(t, packAll(t.Context(), j))
 }
 
 func TestDamagedPackedFiles(t *testing.T) {
@@ -292,7 +286,7 @@ func TestDamagedPackedFiles(t *testing.T) {
 	for _, archive := range []journal.Archive{nil, newShelf()} {
 		disk := faultfs.New()
 		o := onDisk(disk, archive)
-		noError(t, packAll(t.Context(), filled(t, "/journal", o, encoded)))
+		testkit.NoError(t, packAll(t.Context(), filled(t, "/journal", o, encoded)))
 		whole := disk.Content(path)
 		for at := range whole {
 			flipped := slices.Clone(whole)

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/joulecloud/joule/internal/testkit"
 	"github.com/joulecloud/joule/raftstore"
 	"github.com/joulecloud/joule/settlement/journal"
 	"github.com/joulecloud/joule/settlement/ledger"
@@ -67,11 +68,7 @@ func TestHistoryIsVerifiedAfterTheStart(t *testing.T) {
 	create(n, "second")
 	closed(n)
 	n = open(journal.OS, time.Nanosecond) // which also makes the first file's index
-	for deadline := time.Now().Add(20 * time.Second); n.Counts().Verified == 0; time.Sleep(time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatal("nothing was verified")
-		}
-	}
+	testkit.Until(t, 20*time.Second, "a verification", func() bool { return n.Counts().Verified > 0 })
 	closed(n)
 
 	files, err := filepath.Glob(filepath.Join(dir, "journal", "*.jl"))

@@ -9,31 +9,25 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/joulecloud/joule/internal/testkit"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/tlsca"
 )
 
-func must[T any](v T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return v
-}
-
 // authority makes an authority, and returns its directory.
 func authority(t *testing.T) string {
-	return filepath.Dir(must(tlsca.CreateCA(t.TempDir(), "test", tlsca.CAValidity)).CertFile)
+	return filepath.Dir(testkit.Must(tlsca.CreateCA(t.TempDir(), "test", tlsca.CAValidity)).CertFile)
 }
 
 func certify(dir, name string) (tlsca.Files, *joulev1.InviteServerRequest) {
 	ca := filepath.Join(dir, tlsca.CAFile)
-	c := must(tlsca.CreateCert(dir, ca, filepath.Join(dir, tlsca.CAKeyFile), tlsca.CertOptions{Name: name, Validity: 48 * time.Hour}))
-	return tlsca.Files{CA: ca, Cert: c.CertFile, Key: c.KeyFile}, &joulev1.InviteServerRequest{CertPem: must(os.ReadFile(c.CertFile)), KeyPem: must(os.ReadFile(c.KeyFile))}
+	c := testkit.Must(tlsca.CreateCert(dir, ca, filepath.Join(dir, tlsca.CAKeyFile), tlsca.CertOptions{Name: name, Validity: 48 * time.Hour}))
+	return tlsca.Files{CA: ca, Cert: c.CertFile, Key: c.KeyFile}, &joulev1.InviteServerRequest{CertPem: testkit.Must(os.ReadFile(c.CertFile)), KeyPem: testkit.Must(os.ReadFile(c.KeyFile))}
 }
 
 func write(dir, name, text string) string {
 	path := filepath.Join(dir, name)
-	return must(path, os.WriteFile(path, []byte(text), 0o600))
+	return testkit.Must(path, os.WriteFile(path, []byte(text), 0o600))
 }
 
 func TestInvitations(t *testing.T) {
@@ -49,7 +43,7 @@ func TestInvitations(t *testing.T) {
 				t.Errorf("invited with %s", name)
 			}
 		}
-		first, second := must(p.Invite(invited)).Secret, must(p.Invite(invited)).Secret
+		first, second := testkit.Must(p.Invite(invited)).Secret, testkit.Must(p.Invite(invited)).Secret
 		files := p.Take(first)
 		if p.Take(first) != nil || p.Take("") != nil {
 			t.Error("a used or empty secret works")
@@ -57,7 +51,7 @@ func TestInvitations(t *testing.T) {
 		if time.Sleep(invitationLife + time.Second); p.Take(second) != nil {
 			t.Error("an expired secret works")
 		}
-		joiner := must(parseConfig("", []byte(`log_level = "warn"`)))
+		joiner := testkit.Must(parseConfig("", []byte(`log_level = "warn"`)))
 		err := joiner.Unpack(files, func(name string, content []byte) (string, error) { return name + ":" + string(content), nil })
 		if got, want := strings.Join(strings.Fields(string(joiner.Bytes())), " "), `log_level = "warn" nomad = "n" backup { secret_file = "s3:hush" }`; err != nil || got != want || len(files.Files) != 1 {
 			t.Errorf("the new server has %d files and %s (%v), want one and %s", len(files.Files), got, err, want)
@@ -68,7 +62,7 @@ func TestInvitations(t *testing.T) {
 func TestUnpackKeepsRepeatedBlocks(t *testing.T) {
 	config := NewConfig()
 	packed := &joulev1.ServerFiles{Config: []byte("witness {\n  url = \"a\"\n}\nwitness {\n  url = \"b\"\n}\n")}
-	must(0, config.Unpack(packed, nil))
+	testkit.Must(0, config.Unpack(packed, nil))
 	if got := strings.Count(string(config.Bytes()), "witness"); got != 2 {
 		t.Errorf("got %d witnesses, want 2:\n%s", got, config.Bytes())
 	}
@@ -87,15 +81,15 @@ func TestRenewal(t *testing.T) {
 		if _, err := renew(old.CertPem, other); err == nil {
 			t.Error("an authority renewed what it never signed")
 		}
-		renewed := must(renew(must(p.Certificate()), dir))
-		must(0, p.InstallCertificate(renewed))
-		for name, cert := range map[string][]byte{"nothing": nil, "the old one": old.CertPem, "another server's": must(renew(sibling.CertPem, dir))} {
-			if err := p.InstallCertificate(cert); err == nil || !bytes.Equal(must(os.ReadFile(own.Cert)), renewed) {
+		renewed := testkit.Must(renew(testkit.Must(p.Certificate()), dir))
+		testkit.Must(0, p.InstallCertificate(renewed))
+		for name, cert := range map[string][]byte{"nothing": nil, "the old one": old.CertPem, "another server's": testkit.Must(renew(sibling.CertPem, dir))} {
+			if err := p.InstallCertificate(cert); err == nil || !bytes.Equal(testkit.Must(os.ReadFile(own.Cert)), renewed) {
 				t.Errorf("installed %s", name)
 			}
 		}
 		time.Sleep(2 * tlsca.CertValidity)
-		must(0, tlsca.Replace(own.Cert, must(renew(renewed, dir))))
+		testkit.Must(0, tlsca.Replace(own.Cert, testkit.Must(renew(renewed, dir))))
 		if _, err := tlsca.PeerConfig("", own); err != nil {
 			t.Errorf("after the renewal of an expired certificate: %v", err)
 		}

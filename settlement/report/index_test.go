@@ -11,6 +11,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/joulecloud/joule/internal/testkit"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/report"
 )
@@ -19,9 +20,9 @@ import (
 func written(t *testing.T, seed uint64, steps int) (*world, []byte) {
 	w := newWorld(t)
 	w.live(rand.New(rand.NewPCG(seed, 1)), steps)
-	ok(t, w.index.Write(t.Context()))
+	testkit.NoError(t, w.index.Write(t.Context()))
 	file, err := os.ReadFile(w.path)
-	ok(t, err)
+	testkit.NoError(t, err)
 	return w, file
 }
 
@@ -40,8 +41,8 @@ func TestABadFileIsRebuilt(t *testing.T) {
 		"changed keys":      bytes.ReplaceAll(good, []byte("web"), []byte("wec")),
 		"of another format": bytes.ReplaceAll(good, []byte("format "), []byte("format-")),
 	} {
-		ok(t, w.index.Close())
-		ok(t, os.WriteFile(w.path, file, 0o600))
+		testkit.NoError(t, w.index.Close())
+		testkit.NoError(t, os.WriteFile(w.path, file, 0o600))
 		w.openIndex()
 		if got, err := w.api.GetReport(t.Context(), all); err != nil || !proto.Equal(got, want) {
 			t.Errorf("%s: got %v, %v, want %v", name, got.GetTotal(), err, want.Total)

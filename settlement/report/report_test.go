@@ -13,6 +13,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/joulecloud/joule/internal/testkit"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/ledger"
 )
@@ -24,17 +25,17 @@ func TestReportsAgreeWithBillsAndBalances(t *testing.T) {
 		t.Run(fmt.Sprint("batches of ", batchMax), func(t *testing.T) {
 			w, r := newWorld(t), rand.New(rand.NewPCG(uint64(seed), 1))
 			for range 4 {
-				ok(t, w.index.Close())
+				testkit.NoError(t, w.index.Close())
 				w.openIndex()
 				w.index.SetBatchMax(batchMax)
-				ok(t, w.index.SkipSync(t.Context()))
+				testkit.NoError(t, w.index.SkipSync(t.Context()))
 				for range 15 {
 					w.live(r, 6)
 					w.checkReport(w.randomRequest(r))
 				}
 				w.checkLedger()
 				w.checkBalances()
-				ok(t, w.index.Verify(t.Context()))
+				testkit.NoError(t, w.index.Verify(t.Context()))
 			}
 		})
 	}
@@ -116,7 +117,7 @@ func (w *world) billed(q *joulev1.GetReportRequest, row *joulev1.ReportRow) (sum
 
 func (w *world) bill(r *joulev1.GetBillRequest, q *joulev1.GetReportRequest, row *joulev1.ReportRow) []*joulev1.Lease {
 	b, err := w.api.GetBill(w.t.Context(), r)
-	ok(w.t, err)
+	testkit.NoError(w.t, err)
 	return slices.DeleteFunc(b.Leases, func(l *joulev1.Lease) bool {
 		job := strings.TrimSuffix(l.Job, "/dispatch-1")
 		return job != cmp.Or(row.Job, job) || l.Supplier != cmp.Or(row.Supplier, q.Supplier, l.Supplier) || l.Host != cmp.Or(row.Host, q.Host, l.Host)
@@ -134,7 +135,7 @@ func (w *world) checkLedger() {
 	}
 	usage := new(joulev1.Totals).Vector()
 	all, err := w.api.ListLeases(w.t.Context(), &joulev1.ListLeasesRequest{})
-	ok(w.t, err)
+	testkit.NoError(w.t, err)
 	for _, l := range all.Leases {
 		want.ChargedNusd += l.ChargedNusd
 		want.FeeNusd += l.ChargedNusd * int64(l.FeePpm) / 1_000_000
@@ -176,10 +177,10 @@ func TestJournalsOfEveryVersion(t *testing.T) {
 	}
 	for _, from := range kept {
 		dir := t.TempDir()
-		ok(t, os.CopyFS(dir, os.DirFS(from)))
+		testkit.NoError(t, os.CopyFS(dir, os.DirFS(from)))
 		w := openWorld(t, dir)
 		for b, err := range w.journal.Blocks(1) {
-			ok(t, err)
+			testkit.NoError(t, err)
 			for i := range b.Envelopes {
 				w.ledger.Apply(b.Time, &b.Envelopes[i])
 			}

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/joulecloud/joule/internal/testkit"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/ledger"
 )
@@ -14,7 +15,7 @@ func paid(t *testing.T) *world {
 	w := newWorld(t)
 	w.open("acme", "old-web", "h1", "0A1B2C3D-0001")
 	w.do(&ledger.RequestWithdrawal{Party: ledger.PartyCustomer, Name: "acme", Currency: ledger.USD, Amount: 7, To: "iban"})
-	ok(t, w.index.Write(t.Context()))
+	testkit.NoError(t, w.index.Write(t.Context()))
 	w.now = w.now.AddDate(0, 0, 1)
 	w.open("acme", "Web", "h1", "0a1b2c3d-0002")
 	w.open("acme", "old-web", "h1", "other")
@@ -38,7 +39,7 @@ func TestPayments(t *testing.T) {
 		for more := true; more; {
 			r.Limit = 1
 			page, err := w.api.ListPayments(t.Context(), r)
-			ok(t, err)
+			testkit.NoError(t, err)
 			p := page.Payments[0]
 			got, r.BeforeEntry, more = append(got, fmt.Sprint(p.Kind, " ", p.Amount, " ", p.Ref)), p.Entry, page.More
 		}
@@ -56,7 +57,7 @@ func TestSearch(t *testing.T) {
 		"0a1b2c3d": "Lease L2, Lease L1", "0a1b2c3d-0001": "Lease L1", "": "", "99999999999999999999": "",
 	} {
 		found, err := w.api.Search(t.Context(), &joulev1.SearchRequest{Text: text})
-		ok(t, err)
+		testkit.NoError(t, err)
 		var got []string
 		for _, hit := range found.Hits {
 			got = append(got, hit.Title)
@@ -69,7 +70,7 @@ func TestSearch(t *testing.T) {
 		w.open("acme", fmt.Sprint(i, "-west"), "h1", fmt.Sprint(i))
 	}
 	found, err := w.api.Search(t.Context(), &joulev1.SearchRequest{Text: "west"})
-	if ok(t, err); len(found.Hits) != 50 || !found.More || found.Hits[0].Title != "Supplier west" {
+	if testkit.NoError(t, err); len(found.Hits) != 50 || !found.More || found.Hits[0].Title != "Supplier west" {
 		t.Errorf("got %v, want the exact match first of 50", found)
 	}
 }

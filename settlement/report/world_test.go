@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/joulecloud/joule/internal/testkit"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/journal"
 	"github.com/joulecloud/joule/settlement/ledger"
@@ -39,19 +40,12 @@ type world struct {
 	now         time.Time
 }
 
-func ok(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 func openWorld(t testing.TB, journalDir string) *world {
 	j, err := journal.Open(journalDir)
-	ok(t, err)
+	testkit.NoError(t, err)
 	w := &world{t: t, ledger: ledger.New(), journal: j, path: filepath.Join(t.TempDir(), "reports.db"), now: beginning}
 	w.openIndex()
-	t.Cleanup(func() { ok(t, w.index.Close()); ok(t, j.Close()) })
+	t.Cleanup(func() { testkit.NoError(t, w.index.Close()); testkit.NoError(t, j.Close()) })
 	return w
 }
 
@@ -76,7 +70,7 @@ func (w *world) try(c ledger.Command) ledger.Result {
 	}
 	res := w.ledger.Apply(ledger.Time(w.now.UnixMilli()), &env)
 	b := wire.Block{Seq: seq + 1, Index: seq + 1, Time: w.ledger.Now(), Envelopes: []ledger.Envelope{env}, Results: []ledger.Result{res}, Entries: w.ledger.TakeEntries()}
-	ok(w.t, w.journal.Append(wire.AppendBlock(nil, digest, &b), &b))
+	testkit.NoError(w.t, w.journal.Append(wire.AppendBlock(nil, digest, &b), &b))
 	return res
 }
 
@@ -92,7 +86,7 @@ func (w *world) do(commands ...ledger.Command) {
 func (w *world) report(r *joulev1.GetReportRequest) *joulev1.GetReportResponse {
 	w.t.Helper()
 	out, err := w.api.GetReport(w.t.Context(), r)
-	ok(w.t, err)
+	testkit.NoError(w.t, err)
 	return out
 }
 

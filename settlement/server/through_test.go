@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/joulecloud/joule/internal/testkit"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/client"
 	"github.com/joulecloud/joule/settlement/gateway"
@@ -28,14 +29,10 @@ func (p *member) relay(t *testing.T, addr string, gate ed25519.PublicKey, key ed
 	t.Helper()
 	var u *tunnel.Uplink
 	var err error
-	for deadline := time.Now().Add(10 * time.Second); ; time.Sleep(10 * time.Millisecond) {
-		if u, err = tunnel.Dial(t.Context(), addr, gate, key); err == nil { // until the gateway has heard of the service
-			break
-		}
-		if time.Now().After(deadline) {
-			t.Fatal(err)
-		}
-	}
+	testkit.Eventually(t, 10*time.Second, "the gateway to hear of the service", func() error {
+		u, err = tunnel.Dial(t.Context(), addr, gate, key)
+		return err
+	})
 	t.Cleanup(func() { _ = u.Close() })
 	go func() {
 		for {
@@ -154,11 +151,7 @@ func TestUsersThroughFailovers(t *testing.T) {
 	awaitAnswersOf := func(name string) {
 		t.Helper()
 		before := count(name)
-		for deadline := time.Now().Add(time.Minute); count(name) < before+20; time.Sleep(10 * time.Millisecond) {
-			if time.Now().After(deadline) {
-				t.Fatalf("%s doesn't serve", name)
-			}
-		}
+		testkit.Until(t, time.Minute, "20 answers from "+name, func() bool { return count(name) >= before+20 })
 	}
 	time.Sleep(failover.Default().Guard.Watch)
 	for _, next := range []string{"two", "one", "two"} {

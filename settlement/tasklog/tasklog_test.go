@@ -9,15 +9,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/joulecloud/joule/internal/testkit"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 )
-
-func must[T any](v T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return v
-}
 
 // add appends the lines with these numbers, ten at a time.
 func add(s *Store, customer string, keep int64, from, to int) {
@@ -26,7 +20,7 @@ func add(s *Store, customer string, keep int64, from, to int) {
 		for _, n := range batch {
 			lines = append(lines, &joulev1.LogLine{UnixMs: int64(n), LeaseId: uint64(1 + n%2), Stream: "stdout", Position: uint64(n), Text: fmt.Sprintf("%0100d", n)})
 		}
-		must(0, s.Append(customer, "../shop", keep, lines))
+		testkit.Must(0, s.Append(customer, "../shop", keep, lines))
 	}
 }
 
@@ -41,7 +35,7 @@ func numbers(from, to int) (out []int) {
 func read(s *Store, customer string, r *joulev1.ReadLogRequest) (out []int) {
 	r.Customer, r.Job = customer, "../shop"
 	for more := true; more; {
-		page := must(s.Read(r))
+		page := testkit.Must(s.Read(r))
 		for _, line := range page.Lines {
 			out = append(out, int(line.Position))
 		}
@@ -57,10 +51,10 @@ func want(t *testing.T, what string, got, want []int) {
 	}
 }
 
-func files(dir string) []string { return must(filepath.Glob(dir + "/*/*/*")) }
+func files(dir string) []string { return testkit.Must(filepath.Glob(dir + "/*/*/*")) }
 
 func TestReading(t *testing.T) {
-	s, other := must(Open(t.TempDir(), 1<<30)), must(Open(t.TempDir(), 1<<30))
+	s, other := testkit.Must(Open(t.TempDir(), 1<<30)), testkit.Must(Open(t.TempDir(), 1<<30))
 	follower := &joulev1.ReadLogRequest{Tail: 5}
 	want(t, "empty", read(s, "acme", follower), nil)
 	add(s, "acme", 0, 1, 200)
@@ -73,7 +67,7 @@ func TestReading(t *testing.T) {
 	add(other, "acme", 0, 100, 310)
 	want(t, "on another server", read(other, "acme", follower), numbers(301, 310))
 	add(other, "acme", 0, 311, 2000)
-	if !must(other.Read(follower)).Lines[0].AfterGap {
+	if !testkit.Must(other.Read(follower)).Lines[0].AfterGap {
 		t.Error("a reader that fell behind isn't told")
 	}
 	if _, err := s.Read(&joulev1.ReadLogRequest{Cursor: "x"}); !errors.Is(err, ErrCursor) {
@@ -83,24 +77,24 @@ func TestReading(t *testing.T) {
 
 func TestRestartAfterATornWrite(t *testing.T) {
 	dir := t.TempDir()
-	add(must(Open(dir, 1<<30)), "acme", 1<<20, 1, 20)
-	must(0, os.Truncate(files(dir)[0], must(os.Stat(files(dir)[0])).Size()-7))
-	s := must(Open(dir, 1<<30))
+	add(testkit.Must(Open(dir, 1<<30)), "acme", 1<<20, 1, 20)
+	testkit.Must(0, os.Truncate(files(dir)[0], testkit.Must(os.Stat(files(dir)[0])).Size()-7))
+	s := testkit.Must(Open(dir, 1<<30))
 	add(s, "acme", 1<<20, 1, 30)
 	want(t, "lines", read(s, "acme", &joulev1.ReadLogRequest{}), numbers(1, 30))
 }
 
 func TestOneTasksLinesAreFoundWithoutReadingTheOthers(t *testing.T) {
 	dir := t.TempDir()
-	s := must(Open(dir, 1<<30))
+	s := testkit.Must(Open(dir, 1<<30))
 	say := func(n uint64) {
-		must(0, s.Append("acme", "../shop", 1<<20, []*joulev1.LogLine{{LeaseId: 9, Stream: "stdout", Position: n}}))
+		testkit.Must(0, s.Append("acme", "../shop", 1<<20, []*joulev1.LogLine{{LeaseId: 9, Stream: "stdout", Position: n}}))
 	}
 	say(1)
 	add(s, "acme", 1<<20, 1, 5000)
 	want(t, "at first", read(s, "acme", &joulev1.ReadLogRequest{Tail: 100, LeaseId: 9}), []int{1})
 	middle := files(dir)[2] // reading it would now fail
-	must(0, errors.Join(os.Remove(middle), os.Mkdir(middle, 0o700)))
+	testkit.Must(0, errors.Join(os.Remove(middle), os.Mkdir(middle, 0o700)))
 	say(2)
 	want(t, "again", read(s, "acme", &joulev1.ReadLogRequest{Tail: 100, LeaseId: 9}), []int{1, 2})
 }
@@ -108,9 +102,9 @@ func TestOneTasksLinesAreFoundWithoutReadingTheOthers(t *testing.T) {
 func TestBounds(t *testing.T) {
 	const capacity = 1 << 20
 	dir := t.TempDir()
-	s, onDisk := must(Open(dir, capacity)), func() (bytes int64) {
+	s, onDisk := testkit.Must(Open(dir, capacity)), func() (bytes int64) {
 		for _, f := range files(dir) {
-			bytes += must(os.Stat(f)).Size()
+			bytes += testkit.Must(os.Stat(f)).Size()
 		}
 		return bytes
 	}

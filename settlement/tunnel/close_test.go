@@ -5,6 +5,8 @@ import (
 	"net"
 	"testing"
 	"time"
+
+	"github.com/joulecloud/joule/internal/testkit"
 )
 
 // openStream returns both ends of a stream.
@@ -49,9 +51,5 @@ func TestUnreadAbortIsAcknowledged(t *testing.T) {
 		t.Fatal(err)
 	}
 	_ = gateway.Close()
-	for deadline := time.Now().Add(10 * time.Second); u.Streams() > 0; time.Sleep(time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatal("the host still has the stream")
-		}
-	}
+	testkit.Until(t, 10*time.Second, "the end of the host's stream", func() bool { return u.Streams() == 0 })
 }

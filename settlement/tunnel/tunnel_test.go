@@ -17,6 +17,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/joulecloud/joule/internal/testkit"
 )
 
 func newKey(t testing.TB) ed25519.PrivateKey {
@@ -69,11 +71,7 @@ func (p *pair) dial(t testing.TB) *Uplink {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = u.Close() })
-	for deadline := time.Now().Add(5 * time.Second); len(p.g.uplinks(public(p.key))) <= before; time.Sleep(time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatal("the gateway doesn't have the host's connection")
-		}
-	}
+	testkit.Until(t, 5*time.Second, "the host's connection at the gateway", func() bool { return len(p.g.uplinks(public(p.key))) > before })
 	return u
 }
 
@@ -139,11 +137,15 @@ func TestStreams(t *testing.T) {
 		t.Errorf("a lease that doesn't hold its slot: got %v", err)
 	}
 	// What is closed is forgotten on both ends.
-	for deadline := time.Now().Add(5 * time.Second); u.Streams() > 0 || p.g.uplinks(public(p.key))[0].session.NumStreams() > 0; time.Sleep(time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("%d streams are left", u.Streams())
-		}
-	}
+	p.awaitNoStreams(t, u)
+}
+
+// awaitNoStreams waits until neither the host nor the gateway has a stream.
+func (p *pair) awaitNoStreams(t *testing.T, u *Uplink) {
+	t.Helper()
+	testkit.Until(t, 5*time.Second, "the end of all streams", func() bool {
+		return u.Streams() == 0 && p.g.uplinks(public(p.key))[0].session.NumStreams() == 0
+	})
 }
 
 func TestWrongKeys(t *testing.T) {
@@ -410,11 +412,7 @@ func TestAbort(t *testing.T) {
 		t.Errorf("got %q, %v", b, err)
 	}
 	_, _ = broken.Close(), whole.Close()
-	for deadline := time.Now().Add(5 * time.Second); u.Streams() > 0 || p.g.uplinks(public(p.key))[0].session.NumStreams() > 0; time.Sleep(time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("%d streams are left", u.Streams())
-		}
-	}
+	p.awaitNoStreams(t, u)
 }
 
 // A relay that is about to end gets no new streams, and keeps those that it has.

@@ -12,6 +12,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/joulecloud/joule/internal/testkit"
 )
 
 // workspace is a directory with a configuration, and the program that applies it.
@@ -63,12 +65,7 @@ func root(t *testing.T, path ...string) string {
 
 func (w *workspace) write(path, text string) {
 	w.t.Helper()
-	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
-		w.t.Fatal(err)
-	}
-	if err := os.WriteFile(path, []byte(text), 0o644); err != nil {
-		w.t.Fatal(err)
-	}
+	testkit.WriteFile(w.t, path, text)
 }
 
 // run returns the exit code and all that the program says, on one line.

@@ -25,6 +25,7 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
+	"github.com/joulecloud/joule/internal/testkit"
 	"github.com/joulecloud/joule/settlement/access"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/api/joule/v1/joulev1connect"
@@ -156,11 +157,7 @@ func (w *world) tool(name string) string {
 
 func (w *world) until(what string, done func() bool) {
 	w.Helper()
-	for end := time.Now().Add(time.Minute + time.Duration(*payments)*time.Second/2); !done(); time.Sleep(30 * time.Millisecond) {
-		if time.Now().After(end) {
-			w.Fatalf("waited in vain until %s", what)
-		}
-	}
+	testkit.Until(w, time.Minute+time.Duration(*payments)*time.Second/2, what, done)
 }
 
 // as runs a command line as a person, and checks its exit code and what it says.

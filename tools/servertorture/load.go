@@ -2,7 +2,6 @@ package servertorture
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"math/rand/v2"
 	"sync"
@@ -14,6 +13,7 @@ import (
 
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/api/joule/v1/joulev1connect"
+	"github.com/joulecloud/joule/settlement/refusal"
 )
 
 // What a client does with its account.
@@ -125,7 +125,7 @@ func (l *load) operate(ctx context.Context, r *rand.Rand, account string, id int
 		case 'w':
 			_, err := api.Withdraw(ctx, &joulev1.WithdrawRequest{Key: key, Party: joulev1.Party_PARTY_CUSTOMER, Name: account,
 				Currency: joulev1.Currency_CURRENCY_USD, Amount: in.amount, Ref: key})
-			if reasonOf(err) == joulev1.ErrorReason_ERROR_REASON_INSUFFICIENT {
+			if refusal.Detail(err).GetReason() == joulev1.ErrorReason_ERROR_REASON_INSUFFICIENT {
 				out.refused, err = true, nil
 			}
 			return err
@@ -189,7 +189,7 @@ func (l *load) call(ctx context.Context, r *rand.Rand, key string, try call) boo
 		if err == nil {
 			return true
 		}
-		switch reasonOf(err) {
+		switch refusal.Detail(err).GetReason() {
 		case joulev1.ErrorReason_ERROR_REASON_UNSPECIFIED, joulev1.ErrorReason_ERROR_REASON_NOT_LEADER,
 			joulev1.ErrorReason_ERROR_REASON_UNAVAILABLE, joulev1.ErrorReason_ERROR_REASON_OVERLOADED:
 		default:
@@ -199,20 +199,4 @@ func (l *load) call(ctx context.Context, r *rand.Rand, key string, try call) boo
 		wait(ctx.Done(), time.Duration(10+r.IntN(100))*time.Millisecond)
 	}
 	return false
-}
-
-// reasonOf is the reason that a server gave; unspecified where none answered.
-func reasonOf(err error) joulev1.ErrorReason {
-	var ce *connect.Error
-	if !errors.As(err, &ce) {
-		return joulev1.ErrorReason_ERROR_REASON_UNSPECIFIED
-	}
-	for _, d := range ce.Details() {
-		if v, err := d.Value(); err == nil {
-			if e, ok := v.(*joulev1.Error); ok {
-				return e.Reason
-			}
-		}
-	}
-	return joulev1.ErrorReason_ERROR_REASON_UNSPECIFIED
 }

@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/joulecloud/joule/internal/testkit"
 	"github.com/joulecloud/joule/raftstore"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/api/joule/v1/joulev1connect"
@@ -77,11 +78,7 @@ func (f *fixture) must(err error) {
 
 func (f *fixture) until(what string, done func() bool) {
 	f.t.Helper()
-	for end := time.Now().Add(patience); !done(); pause(f.t.Context(), 100*time.Millisecond) {
-		if time.Now().After(end) {
-			f.t.Fatalf("waited in vain until %s", what)
-		}
-	}
+	testkit.Until(f.t, patience, what, done)
 }
 
 // joule runs the command line beside a server, and returns what it printed.

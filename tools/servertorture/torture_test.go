@@ -145,19 +145,13 @@ func TestTorture(t *testing.T) {
 // world is what the hosts need: a way to the servers, Nomad, a customer with
 // money and JOULE to pay suppliers with.
 func (f *fixture) world() {
-	must := func(err error) {
-		f.t.Helper()
-		if err != nil {
-			f.t.Fatal(err)
-		}
-	}
 	var nomads []net.Listener
 	for i := range serverCount {
 		ln, err := f.lan.listen(i, nomadAddr)
-		must(err)
+		f.must(err)
 		nomads = append(nomads, ln)
 		addr, err := f.lan.forward(f.t.Context(), i, apiAddr)
-		must(err)
+		f.must(err)
 		f.urls = append(f.urls, "http://"+addr)
 	}
 	f.allocs = servePlacements(nomads)

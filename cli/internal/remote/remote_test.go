@@ -14,14 +14,8 @@ import (
 
 	"github.com/joulecloud/joule/cli/app"
 	"github.com/joulecloud/joule/driver/batchinit"
+	"github.com/joulecloud/joule/internal/testkit"
 )
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 // fakeInit echoes at port 7, and otherwise prints its request.
 func fakeInit(ctx context.Context, s app.Session) (int, error) {
@@ -47,11 +41,11 @@ func fakeInit(ctx context.Context, s app.Session) (int, error) {
 func connect(t *testing.T) *ssh.Client {
 	dir := t.TempDir()
 	key, err := HostKey(dir)
-	must(t, err)
+	testkit.NoError(t, err)
 	again, err := HostKey(dir)
-	must(t, err)
+	testkit.NoError(t, err)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	must(t, err)
+	testkit.NoError(t, err)
 	defer func() { _ = l.Close() }()
 	served := make(chan error, 1)
 	go func() {
@@ -62,17 +56,17 @@ func connect(t *testing.T) *ssh.Client {
 		served <- err
 	}()
 	client, err := ssh.Dial("tcp", l.Addr().String(), &ssh.ClientConfig{HostKeyCallback: ssh.FixedHostKey(again.PublicKey())})
-	must(t, err)
+	testkit.NoError(t, err)
 	t.Cleanup(func() {
 		_ = client.Close()
-		must(t, <-served)
+		testkit.NoError(t, <-served)
 	})
 	return client
 }
 
 func newSession(t *testing.T, client *ssh.Client) *ssh.Session {
 	s, err := client.NewSession()
-	must(t, err)
+	testkit.NoError(t, err)
 	return s
 }
 
@@ -89,15 +83,15 @@ func TestSessions(t *testing.T) {
 		t.Errorf("a command: got %q, %v", out, err)
 	}
 	s := newSession(t, client)
-	must(t, s.RequestPty("xterm", 24, 80, nil))
-	must(t, s.WindowChange(50, 132))
+	testkit.NoError(t, s.RequestPty("xterm", 24, 80, nil))
+	testkit.NoError(t, s.WindowChange(50, 132))
 	if out, _ := s.Output("top"); string(out) != "shell top{50 132}" {
 		t.Errorf("a terminal: got %q", out)
 	}
 	s = newSession(t, client)
-	must(t, s.Start("wait"))
+	testkit.NoError(t, s.Start("wait"))
 	_, err := s.SendRequest("eow@openssh.com", false, nil)
-	must(t, err)
+	testkit.NoError(t, err)
 	if err := s.Wait(); exitOf(err) != exitBrokenPipe {
 		t.Errorf("closed output: got %v", err)
 	}
@@ -118,9 +112,9 @@ func TestTaskGetsNoWayIntoThisMachine(t *testing.T) {
 // echoes checks that a connection answers after its input has ended.
 func echoes(t *testing.T, conn net.Conn, err error) {
 	t.Helper()
-	must(t, err)
+	testkit.NoError(t, err)
 	_, err = io.WriteString(conn, "ping")
-	must(t, errors.Join(err, conn.(interface{ CloseWrite() error }).CloseWrite()))
+	testkit.NoError(t, errors.Join(err, conn.(interface{ CloseWrite() error }).CloseWrite()))
 	if got, err := io.ReadAll(conn); string(got) != "ping" {
 		t.Errorf("got %q, %v", got, err)
 	}
@@ -136,12 +130,12 @@ func TestForwarding(t *testing.T) {
 	}
 
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	must(t, err)
+	testkit.NoError(t, err)
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error)
 	go func() { ended <- Task(fakeInit).Forward(ctx, l, "localhost:7", func(err error) { t.Error(err) }) }()
 	conn, err = net.Dial("tcp", l.Addr().String())
 	echoes(t, conn, err)
 	cancel()
-	must(t, <-ended)
+	testkit.NoError(t, <-ended)
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/joulecloud/joule/driver/gpu"
 	"github.com/joulecloud/joule/driver/gpu/nvmlstub"
 	"github.com/joulecloud/joule/driver/gpu/probe"
+	"github.com/joulecloud/joule/internal/testkit"
 )
 
 // The test binary is also the probe.
@@ -58,19 +59,8 @@ func client(t *testing.T, library string, change ...func(*gpu.Config)) *gpu.Clie
 			t.Errorf("once ended: got %v, want %v", err, gpu.ErrDown)
 		}
 	})
-	await(t, "the probe's start", func() bool { return c.Err() == nil || cfg.Probe == "/nope" })
+	testkit.Until(t, 20*time.Second, "the probe's start", func() bool { return c.Err() == nil || cfg.Probe == "/nope" })
 	return c
-}
-
-func await(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	tick := time.NewTicker(2 * time.Millisecond)
-	defer tick.Stop()
-	for deadline := time.Now().Add(20 * time.Second); !ok(); <-tick.C {
-		if time.Now().After(deadline) {
-			t.Fatalf("waited in vain for %s", what)
-		}
-	}
 }
 
 func readOne(t *testing.T, c *gpu.Client, uuid string, since uint64) gpu.Reading {
@@ -260,7 +250,7 @@ func TestHang(t *testing.T) {
 		t.Errorf("a hang: got %v", err)
 	}
 	stub.Set("gpu GPU-a X", "energy GPU-a 5")
-	await(t, "another probe", func() bool {
+	testkit.Until(t, 20*time.Second, "another probe", func() bool {
 		rs, err := c.Read(t.Context(), []gpu.Query{{UUID: "GPU-a"}})
 		return err == nil && rs[0].EnergyMJ != nil
 	})
@@ -273,7 +263,7 @@ func TestCrash(t *testing.T) {
 	if _, err := c.Inventory(t.Context()); !errors.Is(err, gpu.ErrDown) {
 		t.Errorf("a crash: got %v, want %v", err, gpu.ErrDown)
 	}
-	await(t, "the reason", func() bool {
+	testkit.Until(t, 20*time.Second, "the reason", func() bool {
 		err := c.Err()
 		if err == nil { // it is up again
 			_, err = c.Inventory(t.Context())
@@ -281,7 +271,7 @@ func TestCrash(t *testing.T) {
 		return err != nil && strings.Contains(err.Error(), "SIGSEGV")
 	})
 	stub.Set("gpu GPU-a X")
-	await(t, "another probe", func() bool {
+	testkit.Until(t, 20*time.Second, "another probe", func() bool {
 		inv, err := c.Inventory(t.Context())
 		return err == nil && len(inv.Devices) == 1
 	})
@@ -294,18 +284,18 @@ func TestKilledProbe(t *testing.T) {
 	c := client(t, stub.Path)
 	for range 5 {
 		var pids []int
-		await(t, "a probe", func() bool { pids = children(t); return len(pids) > 0 })
+		testkit.Until(t, 20*time.Second, "a probe", func() bool { pids = children(t); return len(pids) > 0 })
 		if len(pids) != 1 {
 			t.Fatalf("got %d probes at once", len(pids))
 		}
 		if err := unix.Kill(pids[0], unix.SIGKILL); err != nil {
 			t.Fatal(err)
 		}
-		await(t, "another one", func() bool {
+		testkit.Until(t, 20*time.Second, "another one", func() bool {
 			now := children(t)
 			return len(now) == 1 && now[0] != pids[0]
 		})
-		await(t, "its answer", func() bool { _, err := c.Inventory(t.Context()); return err == nil })
+		testkit.Until(t, 20*time.Second, "its answer", func() bool { _, err := c.Inventory(t.Context()); return err == nil })
 	}
 }
 
@@ -354,7 +344,7 @@ func zombie(pid int) bool {
 
 func TestProbeThatIsNotThere(t *testing.T) {
 	c := client(t, "", func(cfg *gpu.Config) { cfg.Probe = "/nope" })
-	await(t, "the reason", func() bool { return strings.Contains(c.Err().Error(), "/nope") })
+	testkit.Until(t, 20*time.Second, "the reason", func() bool { return strings.Contains(c.Err().Error(), "/nope") })
 	if _, err := c.Inventory(t.Context()); !errors.Is(err, gpu.ErrDown) {
 		t.Errorf("got %v, want %v", err, gpu.ErrDown)
 	}

@@ -19,15 +19,9 @@ import (
 
 	"github.com/joulecloud/joule/driver/image"
 	"github.com/joulecloud/joule/driver/session"
+	"github.com/joulecloud/joule/internal/testkit"
 	"github.com/joulecloud/joule/settlement/loopback"
 )
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 // fakeServers has a session with one server. Each link sends that server's name, and then hangs.
 type fakeServers struct {
@@ -58,7 +52,7 @@ func (s *fakeServers) DialNomad(_ context.Context, server, _ string) (net.Conn, 
 
 func startPort(t *testing.T, servers Servers, listed ...string) (address string) {
 	address, err := loopback.Reserve()
-	must(t, err)
+	testkit.NoError(t, err)
 	port := &Port{Address: address, Servers: servers, Downloads: image.PublicTransport(listed), Log: slog.New(slog.DiscardHandler)}
 	var running sync.WaitGroup
 	running.Go(func() { port.Run(t.Context()) })
@@ -75,9 +69,9 @@ func startPort(t *testing.T, servers Servers, listed ...string) (address string)
 
 func dialAsNomad(t *testing.T, address string) net.Conn {
 	conn, err := net.Dial("tcp", address)
-	must(t, err)
+	testkit.NoError(t, err)
 	t.Cleanup(func() { _ = conn.Close() })
-	must(t, conn.SetDeadline(time.Now().Add(20*time.Second)))
+	testkit.NoError(t, conn.SetDeadline(time.Now().Add(20*time.Second)))
 	_, _ = conn.Write([]byte{modeMultiplex}) // a refusal shows in the next read
 	return conn
 }
@@ -99,7 +93,7 @@ func TestLinkWaitsForAServerAndLeavesOneThatHangs(t *testing.T) {
 	}
 	servers.connect("b")
 	_, err := io.ReadAll(first)
-	must(t, err)
+	testkit.NoError(t, err)
 	if got := serverOf(dialAsNomad(t, address)); got != "b" {
 		t.Errorf("got server %q, want b", got)
 	}
@@ -113,7 +107,7 @@ func TestOtherUsersAreRefused(t *testing.T) {
 	_ = unix.Setfsuid(nobody) // a socket belongs to the thread's file system user
 	previous, _ := unix.SetfsuidRetUid(nobody)
 	conn := dialAsNomad(t, address)
-	must(t, unix.Setfsuid(os.Geteuid()))
+	testkit.NoError(t, unix.Setfsuid(os.Geteuid()))
 	if previous != nobody || os.Geteuid() == nobody {
 		t.Skip("needs root")
 	}
@@ -152,12 +146,12 @@ func TestDownloads(t *testing.T) {
 		{"/ftp/" + listed + "/a", "502 "},
 	} {
 		req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+address+tt.path, nil)
-		must(t, err)
+		testkit.NoError(t, err)
 		req.Header.Set("X-Job", "header")
 		resp, err := http.DefaultClient.Do(req)
-		must(t, err)
+		testkit.NoError(t, err)
 		body, err := io.ReadAll(resp.Body)
-		must(t, resp.Body.Close())
+		testkit.NoError(t, resp.Body.Close())
 		got := fmt.Sprintf("%d %s", resp.StatusCode, body)
 		if err != nil {
 			got = err.Error()

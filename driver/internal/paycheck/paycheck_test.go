@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/joulecloud/joule/driver/session"
+	"github.com/joulecloud/joule/internal/testkit"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/daemon"
 	"github.com/joulecloud/joule/settlement/ledger"
@@ -18,13 +19,6 @@ import (
 	"github.com/joulecloud/joule/settlement/node"
 	"github.com/joulecloud/joule/settlement/wire"
 )
-
-func must[T any](v T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return v
-}
 
 // cluster is a real server, and a host's real calls to it.
 type cluster struct {
@@ -40,7 +34,7 @@ func (c *cluster) Connected() []string { return []string{c.url} }
 func newCluster(t *testing.T) *cluster {
 	cfg, log := daemon.Default(), slog.New(slog.DiscardHandler)
 	cfg.Name, cfg.DataDir = "s1", t.TempDir()
-	cfg.Listen, cfg.RaftAddr, cfg.Nomad = must(loopback.Reserve()), must(loopback.Reserve()), "http://"+must(loopback.Reserve())
+	cfg.Listen, cfg.RaftAddr, cfg.Nomad = testkit.Must(loopback.Reserve()), testkit.Must(loopback.Reserve()), "http://"+testkit.Must(loopback.Reserve())
 	c := &cluster{t: t, url: "http://" + cfg.Listen, key: ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))}
 	cfg.OnOpen(func(n *node.Node) { c.node = n })
 	ready, ended := make(chan struct{}), make(chan error, 1)
@@ -59,7 +53,7 @@ func newCluster(t *testing.T) *cluster {
 	sc := session.Default()
 	sc.Host, sc.Class, sc.Version, sc.Key, sc.Servers = "h", "crowd", "test", c.key, []string{c.url}
 	sc.Incarnation[0], sc.BootID[0] = 1, 1
-	c.Sessions = must(session.New(sc, struct{ session.Host }{}, log))
+	c.Sessions = testkit.Must(session.New(sc, struct{ session.Host }{}, log))
 	c.write(&ledger.SetRate{NUSDPerJoule: 50e6}, &ledger.Mint{Amount: 1e15, Ref: "m"}, &ledger.CreateSupplier{Name: "lab"},
 		&ledger.CreateCustomer{Name: "acme", Namespace: "acme", PayIn: ledger.USD}, &ledger.Deposit{Customer: "acme", Currency: ledger.USD, Amount: 1e9, Ref: "pay"})
 	for name, key := range map[string][32]byte{"h": [32]byte(c.key.Public().(ed25519.PublicKey)), "other": {1}} {
@@ -74,8 +68,8 @@ func (c *cluster) write(commands ...ledger.Command) (id uint64) {
 		if kind := cmd.Kind(); kind == ledger.KindTick || kind == ledger.KindUsageBatch {
 			env.Key = ""
 		}
-		res := must(c.node.Submit(c.t.Context(), env))
-		id = must(res.ID, res.Err())
+		res := testkit.Must(c.node.Submit(c.t.Context(), env))
+		id = testkit.Must(res.ID, res.Err())
 	}
 	return id
 }
@@ -88,7 +82,7 @@ func (c *cluster) finalRecord(host string, ms uint64) wire.Record {
 
 func (c *cluster) settle(r wire.Record) {
 	batch := &ledger.UsageBatch{Records: []wire.Record{r}}
-	must(0, c.node.ReadHere(func(l *ledger.Ledger) {
+	testkit.Must(0, c.node.ReadHere(func(l *ledger.Ledger) {
 		host, _ := l.Host("h")
 		batch.Host = host.ID
 	}))
@@ -128,7 +122,7 @@ func TestHostChecksItsPay(t *testing.T) {
 		}
 	}
 
-	answer := must(c.Receipts(ctx, c.url, []uint64{uint64(foreign.Lease)}, 0))
+	answer := testkit.Must(c.Receipts(ctx, c.url, []uint64{uint64(foreign.Lease)}, 0))
 	if len(answer.Items) > 0 || answer.Missing[0].Reason != joulev1.MissingReceipt_REASON_NOT_FOUND {
 		t.Errorf("another host's lease: got %v", fmt.Sprint(answer.Items, answer.Missing))
 	}

@@ -31,6 +31,7 @@ import (
 	"github.com/joulecloud/joule/driver/dirstream"
 	"github.com/joulecloud/joule/driver/image"
 	"github.com/joulecloud/joule/internal/bucket"
+	"github.com/joulecloud/joule/internal/testkit"
 	"github.com/joulecloud/joule/internal/testseed"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 )
@@ -58,20 +59,13 @@ func inWorld(t *testing.T, name string, test func(*world)) {
 	t.Run(name, func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			areas, err := bucket.AreasOf(map[string]string{"joule_bucket_in": "s3://lab/data", "joule_bucket_out": "s3://lab/run", "joule_bucket_checkpoint": "s3://lab/run/ckpt"})
-			must(t, err)
+			testkit.NoError(t, err)
 			w := &world{t: t, s3: gofakes3.New(s3mem.New(), gofakes3.WithAutoBucket(true)).Server(), command: func() {},
 				key: bucket.Key{Endpoint: "http://s3.test", Region: "r", ID: "id", Secret: "secret"}, grant: bucket.Grant{Areas: areas}}
 			w.newTask()
 			test(w)
 		})
 	})
-}
-
-func must(t *testing.T, errs ...error) {
-	t.Helper()
-	if err := errors.Join(errs...); err != nil {
-		t.Fatal(err)
-	}
 }
 
 // newTask replaces the task by one of a later lease.
@@ -81,7 +75,7 @@ func (w *world) newTask() {
 	w.grant.OwnCheckpoint = bucket.CheckpointName(time.Now(), 1)
 	w.ended.Store(false)
 	w.started.Store(false)
-	must(w.t, os.Mkdir(w.dir+"/in", 0o755), os.Mkdir(w.dir+"/out", 0o755), os.Mkdir(w.dir+"/checkpoint", 0o755))
+	testkit.NoError(w.t, os.Mkdir(w.dir+"/in", 0o755), os.Mkdir(w.dir+"/out", 0o755), os.Mkdir(w.dir+"/checkpoint", 0o755))
 }
 
 func (w *world) ask(r *http.Request) *http.Response {
@@ -479,7 +473,7 @@ func TestSuccessorGetsTheNewestCompleteCheckpoint(t *testing.T) {
 func TestMemoryDoesNotGrowWithTheFiles(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var held, most atomic.Int64
-		must(t, (&Run{MemoryBytes: 1 << 40}).inParallel(t.Context(), func(p *pipeline) error {
+		testkit.NoError(t, (&Run{MemoryBytes: 1 << 40}).inParallel(t.Context(), func(p *pipeline) error {
 			for range 20 {
 				data, err := p.buffer(pieceBytes)
 				if err != nil {

@@ -10,15 +10,9 @@ import (
 	"golang.org/x/mod/sumdb/note"
 
 	"github.com/joulecloud/joule/internal/receipt"
+	"github.com/joulecloud/joule/internal/testkit"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 )
-
-func must[T any](v T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return v
-}
 
 // The pins follow a change of servers only if most of the pinned servers have signed the new list.
 func TestPinsFollowServers(t *testing.T) {
@@ -26,7 +20,7 @@ func TestPinsFollowServers(t *testing.T) {
 	signers, lines := map[rune]note.Signer{}, map[rune]string{}
 	for _, name := range "abcde" {
 		secret, public, err := note.GenerateKey(rand.Reader, origin)
-		signers[name], lines[name] = must(note.NewSigner(must(secret, err))), "log "+public+"\n"
+		signers[name], lines[name] = testkit.Must(note.NewSigner(testkit.Must(secret, err))), "log "+public+"\n"
 	}
 	keys := func(servers string) (text string) {
 		for _, name := range servers {
@@ -39,7 +33,7 @@ func TestPinsFollowServers(t *testing.T) {
 		for _, name := range servers {
 			by = append(by, signers[name])
 		}
-		return string(must(note.Sign(&note.Note{Text: text}, by...)))
+		return string(testkit.Must(note.Sign(&note.Note{Text: text}, by...)))
 	}
 	dir := t.TempDir()
 	for _, step := range []struct {
@@ -52,16 +46,16 @@ func TestPinsFollowServers(t *testing.T) {
 		{"a", "a", "abc", receipt.ErrUnsigned},
 		{"bcd", "bc", "bcd", nil},
 	} {
-		_, err := must(Open(dir)).Advance(&joulev1.LogState{Policy: "# mine\n" + keys(step.offered) + "quorum none\n",
+		_, err := testkit.Must(Open(dir)).Advance(&joulev1.LogState{Policy: "# mine\n" + keys(step.offered) + "quorum none\n",
 			Checkpoint: sign(torchwood.Checkpoint{Origin: origin}.String(), step.signedBy), Keys: sign(receipt.KeysHeader+keys(step.offered), step.signedBy)})
-		if got := string(must(Open(dir)).PolicyText()); !errors.Is(err, step.err) || got != "# mine\n"+keys(step.want)+"quorum none\n" {
+		if got := string(testkit.Must(Open(dir)).PolicyText()); !errors.Is(err, step.err) || got != "# mine\n"+keys(step.want)+"quorum none\n" {
 			t.Fatalf("%+v: got %v and\n%s", step, err, got)
 		}
 	}
 	_, otherLog, err := note.GenerateKey(rand.Reader, "joule/other")
-	_, err = must(Open(dir)).Advance(&joulev1.LogState{Checkpoint: sign(torchwood.Checkpoint{Origin: origin}.String(), "bcd"),
-		Keys: sign(receipt.KeysHeader+keys("bcd")+"log "+must(otherLog, err)+"\n", "bcd")})
-	if got := string(must(Open(dir)).PolicyText()); err != nil || strings.Contains(got, otherLog) {
+	_, err = testkit.Must(Open(dir)).Advance(&joulev1.LogState{Checkpoint: sign(torchwood.Checkpoint{Origin: origin}.String(), "bcd"),
+		Keys: sign(receipt.KeysHeader+keys("bcd")+"log "+testkit.Must(otherLog, err)+"\n", "bcd")})
+	if got := string(testkit.Must(Open(dir)).PolicyText()); err != nil || strings.Contains(got, otherLog) {
 		t.Errorf("the servers have offered the key of another log: got %v and\n%s", err, got)
 	}
 	if files := PolicyFiles(dir); len(files) != 3 || !strings.HasSuffix(files[0], policyFile) {
@@ -73,7 +67,7 @@ func TestPinsFollowServers(t *testing.T) {
 func TestInheritedPolicies(t *testing.T) {
 	newLog := func(origin string) *joulev1.LogState {
 		secret, public, err := note.GenerateKey(rand.Reader, origin)
-		signed := must(note.Sign(&note.Note{Text: torchwood.Checkpoint{Origin: origin}.String()}, must(note.NewSigner(must(secret, err)))))
+		signed := testkit.Must(note.Sign(&note.Note{Text: torchwood.Checkpoint{Origin: origin}.String()}, testkit.Must(note.NewSigner(testkit.Must(secret, err)))))
 		return &joulev1.LogState{Policy: "log " + public + "\nquorum none\n", Checkpoint: string(signed)}
 	}
 	former := func(origin, keysOf string) *joulev1.PolicyRecord {
@@ -81,19 +75,19 @@ func TestInheritedPolicies(t *testing.T) {
 	}
 	dir := t.TempDir()
 	login := func(state *joulev1.LogState, offered ...*joulev1.PolicyRecord) ([][]byte, error) {
-		l := must(Open(dir))
+		l := testkit.Must(Open(dir))
 		state.FormerPolicies = offered
 		policies, err := l.Unpinned(state)
-		must(l.Repin(state))
+		testkit.Must(l.Repin(state))
 		return policies, errors.Join(err, l.Inherit(policies))
 	}
 	first := newLog("joule/b")
 	first.Policy += "# my witnesses\n"
-	got := must(login(first, former("joule/a", "joule/a"), former("joule/b", "joule/b")))
+	got := testkit.Must(login(first, former("joule/a", "joule/a"), former("joule/b", "joule/b")))
 	if len(got) != 2 || len(InheritedFiles(dir)) != 2 || strings.Contains(string(got[0]), "until 9999") {
 		t.Errorf("a first login: got %q, want two policies that end now", got)
 	}
-	got = must(login(newLog("joule/d"), former("joule/a", "joule/a"), former("joule/b", "joule/b"), former("joule/c", "joule/c")))
+	got = testkit.Must(login(newLog("joule/d"), former("joule/a", "joule/a"), former("joule/b", "joule/b"), former("joule/c", "joule/c")))
 	if len(got) != 1 || !strings.Contains(string(got[0]), "log joule/c+") || !strings.Contains(string(got[0]), "# my witnesses") {
 		t.Errorf("a later login: got %q, want only joule/c, with the pinned witnesses", got)
 	}

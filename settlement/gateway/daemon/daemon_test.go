@@ -18,6 +18,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/joulecloud/joule/internal/testkit"
 	"github.com/joulecloud/joule/settlement/access"
 	"github.com/joulecloud/joule/settlement/client"
 	server "github.com/joulecloud/joule/settlement/daemon"
@@ -88,22 +89,13 @@ servers = ["http://s1:1"]`, []string{"hosts: required"}},
 	}
 }
 
-func address(t *testing.T) string {
-	t.Helper()
-	addr, err := loopback.Reserve()
-	if err != nil {
-		t.Fatal(err)
-	}
-	return addr
-}
-
 // settlement runs a server with tokens and returns its URL, with a gateway's token in a file.
 func settlement(t *testing.T) (url, tokenFile string) {
 	t.Helper()
 	dir := t.TempDir()
 	cfg := server.Default()
-	cfg.Name, cfg.DataDir, cfg.Listen, cfg.RaftAddr, cfg.TokensFile = "s1", filepath.Join(dir, "data"), address(t), address(t), filepath.Join(dir, "tokens.hcl")
-	cfg.Nomad = "http://" + address(t)
+	cfg.Name, cfg.DataDir, cfg.Listen, cfg.RaftAddr, cfg.TokensFile = "s1", filepath.Join(dir, "data"), testkit.Must(loopback.Reserve()), testkit.Must(loopback.Reserve()), filepath.Join(dir, "tokens.hcl")
+	cfg.Nomad = "http://" + testkit.Must(loopback.Reserve())
 	secret, tok, err := access.New("g1", access.Gateway, "")
 	tokenFile = filepath.Join(dir, "token")
 	if err = errors.Join(err, access.Append(cfg.TokensFile, tok), os.WriteFile(tokenFile, []byte(secret+"\n"), 0o600)); err != nil {
@@ -190,14 +182,10 @@ certificate {
 		b, _ := io.ReadAll(resp.Body)
 		return resp.StatusCode, resp.Proto + " " + string(b), resp.Header
 	}
-	for deadline := time.Now().Add(10 * time.Second); ; time.Sleep(10 * time.Millisecond) {
-		if status, _, _ := get("http://"+at.Metrics+"/healthz", ""); status == 200 {
-			break
-		}
-		if time.Now().After(deadline) {
-			t.Fatal("the gateway hears no server")
-		}
-	}
+	testkit.Until(t, 10*time.Second, "the gateway's connection to a server", func() bool {
+		status, _, _ := get("http://"+at.Metrics+"/healthz", "")
+		return status == 200
+	})
 	if status, body, _ := get("https://"+at.HTTPS, "a--b--c.run.example"); status != 404 || !strings.Contains(body, `HTTP/2.0 no service is called "a--b--c.run.example"`) {
 		t.Errorf("got %d %s", status, body)
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/hashicorp/nomad/api"
 
+	"github.com/joulecloud/joule/internal/testkit"
 	"github.com/joulecloud/joule/settlement/ledger"
 )
 
@@ -39,12 +40,12 @@ func wantDenied(t *testing.T, what string, err error) {
 // nomadMethods reads the exported methods of Nomad's server package from the program. They include every RPC method.
 func nomadMethods(t *testing.T, program string) []string {
 	file, err := elf.Open(program)
-	must(t, err)
+	testkit.NoError(t, err)
 	defer func() { _ = file.Close() }()
 	lines, err := file.Section(".gopclntab").Data()
-	must(t, err)
+	testkit.NoError(t, err)
 	table, err := gosym.NewTable(nil, gosym.NewLineTable(lines, file.Section(".text").Addr))
-	must(t, err)
+	testkit.NoError(t, err)
 	exported := regexp.MustCompile(`^github.com/hashicorp/nomad/nomad\.\(\*([A-Z]\w*)\)\.([A-Z]\w*)$`)
 	var names []string
 	for _, f := range table.Funcs {
@@ -117,7 +118,7 @@ func testEveryMethod(t *testing.T, c *cluster, own, neighbour *client) {
 		if name == "Node.UpdateDrain" {
 			defer func() { // last, since it stops the task
 				_, err := subject.call(name, allowed[name])
-				must(t, err)
+				testkit.NoError(t, err)
 			}()
 			continue
 		}
@@ -187,9 +188,9 @@ func testNode(t *testing.T, c *cluster, own *client) {
 		t.Errorf("a heartbeat with old prices: got %v, want the error after which a client registers", err)
 	}
 	registered, err := own.query("Node.Register", own.registration())
-	must(t, err)
+	testkit.NoError(t, err)
 	beat, err := own.heartbeat()
-	must(t, err)
+	testkit.NoError(t, err)
 	for _, reply := range []object{registered, beat} {
 		want := []any{object{"RPCAdvertiseAddr": "127.0.0.1:647"}}
 		if !cmp.Equal(reply["Servers"], any(want)) || reply["LeaderRPCAddr"] != "127.0.0.1:647" || reply["HeartbeatTTL"] == nil {
@@ -198,7 +199,7 @@ func testNode(t *testing.T, c *cluster, own *client) {
 	}
 
 	node, _, err := c.api.Nodes().Info(own.node, nil)
-	must(t, err)
+	testkit.NoError(t, err)
 	if node.Name != own.name || node.NodePool != "default" || node.HTTPAddr != "" || len(node.Drivers) != 1 {
 		t.Errorf("got the node %+v", node)
 	}
@@ -214,7 +215,7 @@ func testNode(t *testing.T, c *cluster, own *client) {
 
 func testAllocations(t *testing.T, c *cluster, own, neighbour *client) {
 	groups, err := list(child(own.getAlloc(t, own.alloc)["Job"])["TaskGroups"])
-	must(t, err)
+	testkit.NoError(t, err)
 	if len(groups) != 1 {
 		t.Fatalf("got %d groups, want only the allocation's", len(groups))
 	}
@@ -226,10 +227,10 @@ func testAllocations(t *testing.T, c *cluster, own, neighbour *client) {
 
 	// The neighbour's task moves here, and its successor waits for its end.
 	job, _, err := c.api.Jobs().Info(neighbour.name, &api.QueryOptions{Namespace: neighbour.name})
-	must(t, err)
+	testkit.NoError(t, err)
 	job.Constraints[0].RTarget = own.name
 	_, _, err = c.api.Jobs().Register(job, nil)
-	must(t, err)
+	testkit.NoError(t, err)
 	own.awaitAlloc(t)
 	want := object{"ID": neighbour.alloc, "ClientStatus": "pending", "DesiredStatus": "stop"}
 	if diff := cmp.Diff(want, own.getAlloc(t, neighbour.alloc)); diff != "" {
@@ -239,7 +240,7 @@ func testAllocations(t *testing.T, c *cluster, own, neighbour *client) {
 
 func testPurgedNode(t *testing.T, c *cluster, purged *client) {
 	_, _, err := c.api.Nodes().Purge(purged.node, nil)
-	must(t, err)
+	testkit.NoError(t, err)
 	c.ledger.enroll(t, "heir")
 	heir := newClient("heir")
 	heir.node = purged.node
@@ -251,14 +252,14 @@ func testPurgedNode(t *testing.T, c *cluster, purged *client) {
 		t.Errorf("its heartbeat: got %v, want %v", err, errNoNode)
 	}
 	_, err = purged.call("Node.Register", requestsAbout(purged)["Node.Register"])
-	must(t, err)
+	testkit.NoError(t, err)
 }
 
 func testRetiring(t *testing.T, c *cluster, h *client) {
 	idle := *h
 	idle.connect(t, startFront(t, c.ledger, c.settings, c.token))
 	_, err := h.heartbeat()
-	must(t, err)
+	testkit.NoError(t, err)
 	c.ledger.apply(t, &ledger.RetireHost{Host: h.name})
 	if _, err := h.call("Status.Ping", object{}); err == nil {
 		t.Error("the next call is answered")
@@ -286,7 +287,7 @@ func TestReadValueBoundsItsInput(t *testing.T) {
 // Whatever readValue accepts can be decoded without a panic, and keeps its fields when it is encoded again.
 func FuzzReadValue(f *testing.F) {
 	seed, err := encode(object{"Future": []any{nil, true, -1, -200, 70_000, uint64(1) << 63, 1.5, strings.Repeat("\xff", 300), object{}}})
-	must(f, err)
+	testkit.NoError(f, err)
 	f.Add(seed)
 	f.Fuzz(func(t *testing.T, input []byte) {
 		raw, err := readValue(bufio.NewReader(bytes.NewReader(input)), limits{bytes: requestBytesMax, depth: requestDepthMax})
@@ -298,8 +299,8 @@ func FuzzReadValue(f *testing.F) {
 			return
 		}
 		again, err := encode(first)
-		must(t, err)
-		must(t, decode(again, &second))
+		testkit.NoError(t, err)
+		testkit.NoError(t, decode(again, &second))
 		if !slices.Equal(slices.Sorted(maps.Keys(first)), slices.Sorted(maps.Keys(second))) {
 			t.Errorf("got %v, want %v", second, first)
 		}

@@ -9,41 +9,18 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
-	"os"
-	"os/exec"
-	"path/filepath"
-	"strings"
 	"sync"
-	"syscall"
 	"testing"
-	"time"
 
 	"github.com/hashicorp/nomad/api"
 
+	"github.com/joulecloud/joule/internal/testkit"
+	"github.com/joulecloud/joule/settlement/internal/nomadtest"
 	"github.com/joulecloud/joule/settlement/ledger"
-	"github.com/joulecloud/joule/settlement/loopback"
 	"github.com/joulecloud/joule/settlement/tlsca"
 )
 
 var hostdAddress = netip.MustParseAddrPort("127.0.0.1:647")
-
-func must(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
-func eventually(t *testing.T, what string, check func() error) {
-	t.Helper()
-	deadline := time.Now().Add(90 * time.Second)
-	for err := check(); err != nil; err = check() {
-		if time.Now().After(deadline) {
-			t.Fatalf("no %s: %v", what, err)
-		}
-		time.Sleep(50 * time.Millisecond)
-	}
-}
 
 func newID() string {
 	b := make([]byte, 16)
@@ -69,7 +46,7 @@ func (l *testLedger) apply(t testing.TB, cmd ledger.Command) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	result := l.ledger.Apply(1, &ledger.Envelope{Key: rand.Text(), Command: cmd})
-	must(t, result.Err())
+	testkit.NoError(t, result.Err())
 }
 
 // enroll adds a crowd host of the supplier "NAME-owner".
@@ -100,33 +77,7 @@ type cluster struct {
 	front    *Front
 }
 
-const agentConfig = `
-data_dir             = "%s/data"
-bind_addr            = "127.0.0.1"
-disable_update_check = true
-advertise {
-  http = "127.0.0.1"
-  rpc  = "127.0.0.1"
-  serf = "127.0.0.1"
-}
-ports {
-  http = %s
-  rpc  = %s
-  serf = %s
-}
-server {
-  enabled          = true
-  bootstrap_expect = 1
-  raft_multiplier  = 1
-  heartbeat_grace  = "10m"
-}
-acl {
-  enabled = true
-}
-consul {
-  auto_advertise   = false
-  server_auto_join = false
-}
+const tlsConfig = `
 tls {
   rpc                    = true
   verify_server_hostname = true
@@ -137,60 +88,18 @@ tls {
 `
 
 func startCluster(t *testing.T) *cluster {
-	program, err := exec.LookPath("nomad")
-	if err != nil {
-		program, _ = filepath.Abs("../../../build/bin/nomad")
-	}
-	if testing.Short() {
-		t.Skip("starts Nomad")
-	}
-	if _, err := os.Stat(program); err != nil {
-		t.Skip("needs Nomad: make tools")
-	}
-	dir := t.TempDir()
-	nomad := func(args string) *exec.Cmd {
-		cmd := exec.CommandContext(t.Context(), program, strings.Fields(args)...)
-		cmd.Dir, cmd.Env = dir, []string{"TMPDIR=" + dir}
-		cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-		return cmd
-	}
+	server := nomadtest.New(t)
 	for _, args := range []string{"tls ca create", "tls cert create -server", "tls cert create -client"} {
-		must(t, nomad(args).Run())
+		testkit.NoError(t, server.Command(args).Run())
 	}
-	var ports [3]string
-	for i := range ports {
-		addr, err := loopback.Reserve()
-		must(t, err)
-		_, ports[i], _ = strings.Cut(addr, ":")
-	}
-	must(t, os.WriteFile(dir+"/agent.hcl", fmt.Appendf(nil, agentConfig, dir, ports[0], ports[1], ports[2]), 0o600))
-	agent := nomad("agent -config agent.hcl")
-	must(t, agent.Start())
-	t.Cleanup(func() { _ = agent.Wait() })
-
-	c := &cluster{program: program, ledger: &testLedger{ledger: ledger.New()}}
-	c.api, err = api.NewClient(&api.Config{Address: "http://127.0.0.1:" + ports[0]})
-	must(t, err)
-	eventually(t, "management token", func() error {
-		token, _, err := c.api.ACLTokens().Bootstrap(nil)
-		if err == nil {
-			c.token = token.SecretID
-		}
-		return err
-	})
-	c.api.SetSecretID(c.token)
-	eventually(t, "keyring", func() error {
-		keys, _, err := c.api.Keyring().List(nil)
-		if err == nil && len(keys) == 0 {
-			return errors.New("it is empty")
-		}
-		return err
-	})
-	roots, err := tlsca.ReadPool("ca", dir+"/nomad-agent-ca.pem")
-	must(t, err)
-	pair, err := tls.LoadX509KeyPair(dir+"/global-client-nomad.pem", dir+"/global-client-nomad-key.pem")
-	must(t, err)
-	c.settings = Settings{Servers: []string{"127.0.0.1:" + ports[1]}, Region: "global",
+	server.Start(tlsConfig)
+	c := &cluster{program: server.Program, ledger: &testLedger{ledger: ledger.New()}}
+	c.api, c.token = server.Bootstrap()
+	roots, err := tlsca.ReadPool("ca", server.Dir+"/nomad-agent-ca.pem")
+	testkit.NoError(t, err)
+	pair, err := tls.LoadX509KeyPair(server.Dir+"/global-client-nomad.pem", server.Dir+"/global-client-nomad-key.pem")
+	testkit.NoError(t, err)
+	c.settings = Settings{Servers: []string{server.RPC}, Region: "global",
 		TLS: &tls.Config{RootCAs: roots, Certificates: []tls.Certificate{pair}, ServerName: "server.global.nomad"}}
 	c.front = startFront(t, c.ledger, c.settings, c.token)
 	return c
@@ -209,14 +118,14 @@ func newClient(name string) *client { return &client{name: name, node: newID(), 
 func (h *client) connect(t *testing.T, front *Front) {
 	t.Helper()
 	link, err := front.Open(t.Context(), h.name, hostdAddress)
-	must(t, err)
+	testkit.NoError(t, err)
 	ours, theirs := net.Pipe()
 	go func() {
 		defer link.Close()
 		_ = link.Serve(theirs)
 	}()
 	h.upstream, err = greet(ours, Settings{Region: "elsewhere"}) // the front replaces the region
-	must(t, err)
+	testkit.NoError(t, err)
 }
 
 // registration describes the client's node, with every false claim that could help it.
@@ -245,21 +154,21 @@ func (c *cluster) addHost(t *testing.T, name string) *client {
 	h := newClient(name)
 	h.connect(t, c.front)
 	_, err := h.call("Node.Register", h.registration())
-	must(t, err)
+	testkit.NoError(t, err)
 	_, err = h.heartbeat()
-	must(t, err)
+	testkit.NoError(t, err)
 
 	_, err = c.api.Namespaces().Register(&api.Namespace{Name: name}, nil)
-	must(t, err)
+	testkit.NoError(t, err)
 	task := api.NewTask("main", "joule")
 	task.Artifacts = []*api.TaskArtifact{{GetterSource: new("https://example.invalid/a.tgz?v=1")}}
 	job := api.NewServiceJob(name, name, "global", 50).AddDatacenter("dc1").Constrain(api.NewConstraint("${attr.driver.joule.host}", "=", name))
 	job.AddTaskGroup(api.NewTaskGroup("main", 1).AddTask(task)).AddTaskGroup(api.NewTaskGroup("private", 0).AddTask(api.NewTask("other", "joule")))
 	job.Namespace = &name
 	_, _, err = c.api.Jobs().Register(job, nil)
-	must(t, err)
+	testkit.NoError(t, err)
 	_, _, err = c.api.Variables().Create(&api.Variable{Path: "nomad/jobs/" + name, Items: api.VariableItems{"k": "v"}}, &api.WriteOptions{Namespace: name})
-	must(t, err)
+	testkit.NoError(t, err)
 	h.alloc = h.awaitAlloc(t)
 	h.identity = text(child(h.getAlloc(t, h.alloc)["SignedIdentities"])["main"])
 	return h
@@ -268,7 +177,7 @@ func (c *cluster) addHost(t *testing.T, name string) *client {
 // awaitAlloc returns an allocation of the node other than h.alloc.
 func (h *client) awaitAlloc(t *testing.T) (found string) {
 	t.Helper()
-	eventually(t, "allocation", func() error {
+	testkit.Eventually(t, nomadtest.Wait, "allocation", func() error {
 		reply, err := h.query("Node.GetClientAllocs", object{"NodeID": h.node, "SecretID": h.secret, "AuthToken": h.secret})
 		for id := range child(reply["Allocs"]) {
 			if id != h.alloc {
@@ -284,6 +193,6 @@ func (h *client) awaitAlloc(t *testing.T) (found string) {
 func (h *client) getAlloc(t *testing.T, id string) object {
 	t.Helper()
 	reply, err := h.query("Alloc.GetAlloc", object{"AllocID": id, "AuthToken": h.secret})
-	must(t, err)
+	testkit.NoError(t, err)
 	return child(reply["Alloc"])
 }

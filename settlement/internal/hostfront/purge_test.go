@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/joulecloud/joule/internal/testkit"
+	"github.com/joulecloud/joule/settlement/internal/nomadtest"
 	"github.com/joulecloud/joule/settlement/ledger"
 )
 
@@ -14,7 +16,7 @@ func TestFrontPurgesNodes(t *testing.T) {
 	c := startCluster(t)
 	awaitPurge := func(t *testing.T, h *client) {
 		t.Helper()
-		eventually(t, "purge", func() error {
+		testkit.Eventually(t, nomadtest.Wait, "purge", func() error {
 			_, _, err := c.api.Nodes().Info(h.node, nil)
 			if err == nil || !strings.Contains(err.Error(), "node not found") {
 				return errors.Join(fmt.Errorf("node %s is still there", h.node), err)
@@ -28,7 +30,7 @@ func TestFrontPurgesNodes(t *testing.T) {
 		old.close()
 		renewed := newClient(old.name)
 		renewed.connect(t, c.front)
-		eventually(t, "new node", func() error {
+		testkit.Eventually(t, nomadtest.Wait, "new node", func() error {
 			_, err := renewed.call("Node.Register", renewed.registration())
 			return err
 		})
@@ -43,6 +45,6 @@ func TestFrontPurgesNodes(t *testing.T) {
 		}
 		awaitPurge(t, cheat)
 		_, err := quiet.heartbeat()
-		must(t, err)
+		testkit.NoError(t, err)
 	})
 }

@@ -7,94 +7,42 @@ import (
 	"encoding/json"
 	"fmt"
 	"log/slog"
-	"os"
-	"os/exec"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/hashicorp/nomad/api"
 
-	"github.com/joulecloud/joule/settlement/loopback"
+	"github.com/joulecloud/joule/internal/testkit"
+	"github.com/joulecloud/joule/settlement/internal/nomadtest"
 	"github.com/joulecloud/joule/settlement/tlsca"
 )
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
-const agentConfig = `
-data_dir             = "%[1]s/data"
-bind_addr            = "127.0.0.1"
-disable_update_check = true
-advertise {
-  http = "127.0.0.1"
-  rpc  = "127.0.0.1"
-  serf = "127.0.0.1"
-}
-ports {
-  http = %[2]s
-  rpc  = %[3]s
-  serf = %[4]s
-}
-server {
-  enabled          = true
-  bootstrap_expect = 1
-}
-acl { enabled = true }
-consul {
-  auto_advertise   = false
-  server_auto_join = false
-}
+const tlsConfig = `
 tls {
   rpc                    = true
   verify_server_hostname = true
-  ca_file                = "%[1]s/joule-ca.pem"
-  cert_file              = "%[1]s/nomad.pem"
-  key_file               = "%[1]s/nomad-key.pem"
+  ca_file                = "joule-ca.pem"
+  cert_file              = "nomad.pem"
+  key_file               = "nomad-key.pem"
 }
 `
 
 // startNomad starts a Nomad cluster of one server, and bootstraps it with token.
 func startNomad(t *testing.T, token string) *Servers {
-	program, err := exec.LookPath("../../../build/bin/nomad")
-	if err != nil {
-		program, err = exec.LookPath("nomad")
-	}
-	if testing.Short() {
-		t.Skip("starts Nomad")
-	}
-	if err != nil {
-		t.Skip("needs Nomad: make tools")
-	}
-	dir := t.TempDir()
-	ca, err := tlsca.CreateCA(dir, "test", tlsca.CAValidity)
-	must(t, err)
-	cert, err := tlsca.CreateCert(dir, ca.CertFile, ca.KeyFile, tlsca.CertOptions{Name: "nomad", Role: "server.global.nomad", Validity: tlsca.CertValidity})
-	must(t, err)
+	server := nomadtest.New(t)
+	ca, err := tlsca.CreateCA(server.Dir, "test", tlsca.CAValidity)
+	testkit.NoError(t, err)
+	cert, err := tlsca.CreateCert(server.Dir, ca.CertFile, ca.KeyFile, tlsca.CertOptions{Name: "nomad", Role: "server.global.nomad", Validity: tlsca.CertValidity})
+	testkit.NoError(t, err)
 	roots, err := tlsca.ReadPool("ca", ca.CertFile)
-	must(t, err)
+	testkit.NoError(t, err)
 	pair, err := tlsca.ReadPair("", cert.CertFile, cert.KeyFile)
-	must(t, err)
-	var ports [3]string
-	for i := range ports {
-		addr, err := loopback.Reserve()
-		must(t, err)
-		ports[i] = strings.TrimPrefix(addr, "127.0.0.1:")
-	}
-	config := filepath.Join(dir, "agent.hcl")
-	must(t, os.WriteFile(config, fmt.Appendf(nil, agentConfig, dir, ports[0], ports[1], ports[2]), 0o600))
-	agent := exec.CommandContext(t.Context(), program, "agent", "-config", config)
-	agent.Env = []string{"PATH=" + os.Getenv("PATH")}
-	must(t, agent.Start())
-	t.Cleanup(func() { _ = agent.Wait() })
+	testkit.NoError(t, err)
+	server.Start(tlsConfig)
 
-	client, err := api.NewClient(&api.Config{Address: "http://127.0.0.1:" + ports[0], SecretID: token})
-	must(t, err)
+	client, err := api.NewClient(&api.Config{Address: server.URL, SecretID: token})
+	testkit.NoError(t, err)
 	s := &Servers{
 		API: client, Log: slog.New(slog.DiscardHandler),
 		Token:      func() (string, error) { return token, nil },
@@ -111,7 +59,7 @@ func startNomad(t *testing.T, token string) *Servers {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	s.Bootstrap(ctx)
-	must(t, ctx.Err())
+	testkit.NoError(t, ctx.Err())
 	return s
 }
 
@@ -119,17 +67,12 @@ func TestStateMovesToAnotherCluster(t *testing.T) {
 	const oldToken = "11111111-1111-1111-1111-111111111111"
 	old := startNomad(t, oldToken)
 	variable := &api.Variable{Path: "shop", Items: api.VariableItems{"sign": "open"}}
-	var err error
-	for range 600 { // the leader creates the keyring in the background
-		_, _, err = old.API.Variables().Create(variable, nil)
-		if err == nil {
-			break
-		}
-		time.Sleep(100 * time.Millisecond)
-	}
-	must(t, err)
+	testkit.Eventually(t, time.Minute, "the keyring", func() error { // the leader creates it in the background
+		_, _, err := old.API.Variables().Create(variable, nil)
+		return err
+	})
 	saved, err := old.Save(t.Context())
-	must(t, err)
+	testkit.NoError(t, err)
 	if bytes.Contains(saved, []byte(oldToken)) {
 		t.Error("the saved state shows the management token")
 	}
@@ -137,7 +80,7 @@ func TestStateMovesToAnotherCluster(t *testing.T) {
 	var seenByHosts uint64
 	for range 50 {
 		written, _, err := old.API.Variables().Update(variable, nil)
-		must(t, err)
+		testkit.NoError(t, err)
 		seenByHosts = written.ModifyIndex
 	}
 
@@ -149,17 +92,17 @@ func TestStateMovesToAnotherCluster(t *testing.T) {
 	}
 	for _, wantNewToken := range []bool{true, false} { // it can be repeated if the ledger's restore fails
 		newToken, err := fresh.Restore(t.Context(), saved)
-		must(t, err)
+		testkit.NoError(t, err)
 		if newToken != wantNewToken {
 			t.Errorf("newToken: got %t, want %t", newToken, wantNewToken)
 		}
 		restored, _, err := fresh.API.Variables().Read("shop", nil)
-		must(t, err)
+		testkit.NoError(t, err)
 		if restored.Items["sign"] != "open" {
 			t.Errorf("the variable has %v", restored.Items)
 		}
 		written, _, err := fresh.API.Variables().Update(restored, nil)
-		must(t, err)
+		testkit.NoError(t, err)
 		if written.ModifyIndex <= seenByHosts {
 			t.Errorf("a new change has the index %d, but hosts have seen %d and would ignore it", written.ModifyIndex, seenByHosts)
 		}
@@ -167,7 +110,7 @@ func TestStateMovesToAnotherCluster(t *testing.T) {
 
 	var self agent
 	_, err = fresh.API.Raw().Query("/v1/agent/self", &self, nil)
-	must(t, err)
+	testkit.NoError(t, err)
 	self.Config.Addresses.RPC, self.Config.Addresses.Serf = "10.0.0.1", "10.0.0.1"
 	if got := fmt.Sprint(self.exposure()); got != "[its gossip listens on 10.0.0.1 without encryption]" {
 		t.Errorf("this Nomad, if it listened on a network: got %s", got)
@@ -189,7 +132,7 @@ func TestExposure(t *testing.T) {
 		{`"Addresses": {"HTTP": "10.0.0.1"}, "ACL": {"Enabled": true}, "TLSConfig": {"EnableHTTP": true, "VerifyHTTPSClient": true}`, ""},
 	} {
 		var self agent
-		must(t, json.Unmarshal([]byte(`{"config": {`+tt.config+`}}`), &self))
+		testkit.NoError(t, json.Unmarshal([]byte(`{"config": {`+tt.config+`}}`), &self))
 		if got := strings.Join(self.exposure(), "; "); got != tt.want {
 			t.Errorf("%s: got %q, want %q", tt.config, got, tt.want)
 		}

@@ -3,57 +3,23 @@ package nomadstate
 import (
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"net"
 	"net/http"
 	"net/http/httptest"
 	"net/http/httputil"
 	"net/url"
-	"os"
-	"os/exec"
-	"path/filepath"
-	"strings"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"testing"
-	"time"
 
 	"github.com/hashicorp/go-msgpack/v2/codec"
 	"github.com/hashicorp/nomad/api"
 
-	"github.com/joulecloud/joule/settlement/loopback"
+	"github.com/joulecloud/joule/internal/testkit"
+	"github.com/joulecloud/joule/settlement/internal/nomadtest"
 	"github.com/joulecloud/joule/settlement/nomad"
 )
-
-const agentConfig = `
-data_dir             = "%s/data"
-bind_addr            = "127.0.0.1"
-disable_update_check = true
-advertise {
-  http = "127.0.0.1"
-  rpc  = "127.0.0.1"
-  serf = "127.0.0.1"
-}
-ports {
-  http = %s
-  rpc  = %s
-  serf = %s
-}
-server {
-  enabled          = true
-  bootstrap_expect = 1
-  heartbeat_grace  = "1h"
-}
-acl {
-  enabled = true
-}
-consul {
-  auto_advertise   = false
-  server_auto_join = false
-}
-`
 
 // cluster is a real Nomad server with ACLs, and a mirror that reaches it through a link which can break.
 type cluster struct {
@@ -65,87 +31,28 @@ type cluster struct {
 	mirror *Mirror
 }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
-func (c *cluster) eventually(what string, check func() error) {
-	c.Helper()
-	deadline := time.Now().Add(90 * time.Second)
-	for err := check(); err != nil; err = check() {
-		if time.Now().After(deadline) {
-			c.Fatalf("no %s: %v", what, err)
-		}
-		time.Sleep(10 * time.Millisecond)
-	}
-}
-
 func startCluster(t *testing.T) *cluster {
-	if testing.Short() {
-		t.Skip("starts Nomad")
-	}
+	agent := nomadtest.New(t)
 	t.Parallel()
-	c := &cluster{T: t}
-	address := c.startNomad()
-	anonymous, err := api.NewClient(&api.Config{Address: address})
-	must(t, err)
-	var token *api.ACLToken
-	c.eventually("management token", func() error {
-		token, _, err = anonymous.ACLTokens().Bootstrap(nil)
-		return err
-	})
-	c.direct, err = nomad.NewClient(address, token.SecretID)
-	must(t, err)
-	c.api = c.direct.API()
-	c.eventually("keyring", func() error {
-		keys, _, err := c.api.Keyring().List(nil)
-		if err == nil && len(keys) == 0 {
-			return errors.New("it is empty")
-		}
-		return err
-	})
+	agent.Start("")
+	_, token := agent.Bootstrap()
+	direct, err := nomad.NewClient(agent.URL, token)
+	testkit.NoError(t, err)
+	c := &cluster{T: t, direct: direct, api: direct.API(), rpc: agent.RPC}
 
-	target, err := url.Parse(address)
-	must(t, err)
+	target, err := url.Parse(agent.URL)
+	testkit.NoError(t, err)
 	c.link.proxy = httputil.NewSingleHostReverseProxy(target)
 	c.link.proxy.ErrorLog = slog.NewLogLogger(slog.DiscardHandler, slog.LevelInfo)
 	server := httptest.NewServer(&c.link)
 	t.Cleanup(server.Close)
-	linked, err := nomad.NewClient(server.URL, token.SecretID)
-	must(t, err)
+	linked, err := nomad.NewClient(server.URL, token)
+	testkit.NoError(t, err)
 	c.mirror = New(linked, slog.New(slog.DiscardHandler))
 	var running sync.WaitGroup
 	running.Go(func() { c.mirror.Run(t.Context()) })
 	t.Cleanup(running.Wait)
 	return c
-}
-
-func (c *cluster) startNomad() (address string) {
-	program, err := exec.LookPath("nomad")
-	if err != nil {
-		program, _ = filepath.Abs("../../../build/bin/nomad")
-	}
-	if _, err := os.Stat(program); err != nil {
-		c.Skip("needs Nomad: make tools")
-	}
-	var ports [3]string
-	for i := range ports {
-		addr, err := loopback.Reserve()
-		must(c.T, err)
-		_, ports[i], _ = strings.Cut(addr, ":")
-	}
-	dir := c.TempDir()
-	must(c.T, os.WriteFile(dir+"/agent.hcl", fmt.Appendf(nil, agentConfig, dir, ports[0], ports[1], ports[2]), 0o600))
-	agent := exec.CommandContext(c.Context(), program, "agent", "-config", "agent.hcl")
-	agent.Dir, agent.Env = dir, []string{"TMPDIR=" + dir}
-	agent.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	must(c.T, agent.Start())
-	c.Cleanup(func() { _ = agent.Wait() })
-	c.rpc = "127.0.0.1:" + ports[1]
-	return "http://127.0.0.1:" + ports[0]
 }
 
 type object = map[string]any
@@ -154,18 +61,18 @@ type object = map[string]any
 func (c *cluster) call(method string, request object) {
 	c.Helper()
 	conn, err := net.Dial("tcp", c.rpc)
-	must(c.T, err)
+	testkit.NoError(c.T, err)
 	defer func() { _ = conn.Close() }()
 	const modeCalls = 1
 	_, err = conn.Write([]byte{modeCalls})
-	must(c.T, err)
+	testkit.NoError(c.T, err)
 	handle := &codec.MsgpackHandle{}
 	request["Region"] = "global"
 	encoder := codec.NewEncoder(conn, handle)
-	must(c.T, encoder.Encode(object{"ServiceMethod": method}))
-	must(c.T, encoder.Encode(request))
+	testkit.NoError(c.T, encoder.Encode(object{"ServiceMethod": method}))
+	testkit.NoError(c.T, encoder.Encode(request))
 	var header struct{ Error string }
-	must(c.T, codec.NewDecoder(conn, handle).Decode(&header))
+	testkit.NoError(c.T, codec.NewDecoder(conn, handle).Decode(&header))
 	if header.Error != "" {
 		c.Fatalf("%s: %s", method, header.Error)
 	}
@@ -242,7 +149,7 @@ func (f *freezer) Write(b []byte) (int, error) {
 
 // awaitStream waits until the mirror follows a stream, and has listed all tables since.
 func (c *cluster) awaitStream() {
-	c.eventually("stream", func() error {
+	testkit.Eventually(c.T, nomadtest.Wait, "stream", func() error {
 		if c.mirror.NextAllocationChange("none") == nil {
 			return errors.New("none is open")
 		}

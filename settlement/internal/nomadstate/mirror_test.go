@@ -14,7 +14,9 @@ import (
 
 	"github.com/hashicorp/nomad/api"
 
+	"github.com/joulecloud/joule/internal/testkit"
 	"github.com/joulecloud/joule/internal/testseed"
+	"github.com/joulecloud/joule/settlement/internal/nomadtest"
 	"github.com/joulecloud/joule/settlement/nomad"
 )
 
@@ -42,7 +44,7 @@ func (c *cluster) submit(name, kind string, count int) {
 	}
 	job := &api.Job{ID: &name, Type: &kind, Datacenters: []string{"*"}, TaskGroups: []*api.TaskGroup{group}}
 	_, _, err := c.api.Jobs().Register(job, nil)
-	must(c.T, err)
+	testkit.NoError(c.T, err)
 }
 
 // report sends an allocation's state, as its node's client does.
@@ -58,9 +60,9 @@ func (c *cluster) report(a *api.AllocationListStub, status string) {
 // changeAtRandom makes one change in Nomad, and says which.
 func (c *cluster) changeAtRandom(random *rand.Rand) string {
 	nodes, _, err := c.api.Nodes().List(nil)
-	must(c.T, err)
+	testkit.NoError(c.T, err)
 	holding, _, err := c.api.Allocations().List(&api.QueryOptions{Filter: `ClientStatus == "pending" or ClientStatus == "running"`})
-	must(c.T, err)
+	testkit.NoError(c.T, err)
 	kind := []string{api.JobTypeService, api.JobTypeBatch}[random.IntN(2)]
 	job := fmt.Sprint(kind, "-", random.IntN(3))
 	choice := random.IntN(12)
@@ -70,16 +72,16 @@ func (c *cluster) changeAtRandom(random *rand.Rand) string {
 		return "register a node"
 	case choice == 2:
 		_, err = c.api.Nodes().ToggleEligibility(nodes[random.IntN(len(nodes))].ID, random.IntN(2) == 0, nil)
-		must(c.T, err)
+		testkit.NoError(c.T, err)
 		return "open or close a node"
 	case choice == 3:
 		_, _, err = c.api.Nodes().Purge(nodes[random.IntN(len(nodes))].ID, nil)
-		must(c.T, err)
+		testkit.NoError(c.T, err)
 		return "purge a node"
 	case choice == 4:
 		purge := random.IntN(2) == 0
 		_, _, err = c.api.Jobs().Deregister(job, purge, nil)
-		must(c.T, err)
+		testkit.NoError(c.T, err)
 		return fmt.Sprint("stop ", job, ", purge: ", purge)
 	case choice < 8 || len(holding) == 0:
 		c.submit(job, kind, 1+random.IntN(5))
@@ -109,17 +111,17 @@ func viewOf(hosts []nomad.Node, unplaced []nomad.Unplaced, jobs, allocations []s
 // listed returns what Nomad itself lists.
 func (c *cluster) listed() view {
 	hosts, err := c.direct.Nodes(c.Context())
-	must(c.T, err)
+	testkit.NoError(c.T, err)
 	unplaced, err := c.direct.Unplaced(c.Context())
-	must(c.T, err)
+	testkit.NoError(c.T, err)
 	jobs, _, err := c.api.Jobs().List(&api.QueryOptions{Filter: "Stop == false"})
-	must(c.T, err)
+	testkit.NoError(c.T, err)
 	allocs, _, err := c.api.Allocations().List(nil)
-	must(c.T, err)
+	testkit.NoError(c.T, err)
 	var jobLines, allocLines []string
 	for _, j := range jobs {
 		whole, _, err := c.api.Jobs().Info(j.ID, nil)
-		must(c.T, err)
+		testkit.NoError(c.T, err)
 		jobLines = append(jobLines, fmt.Sprint("job ", j.ID, " ", j.Status, " asks for ", *whole.TaskGroups[0].Count))
 	}
 	for _, a := range allocs {
@@ -136,13 +138,13 @@ func (c *cluster) listed() view {
 // mirrored returns what the mirror has after a Sync.
 func (c *cluster) mirrored() view {
 	hosts, err := c.mirror.Nodes(c.Context())
-	must(c.T, err)
+	testkit.NoError(c.T, err)
 	unplaced, err := c.mirror.Unplaced(c.Context())
-	must(c.T, err)
+	testkit.NoError(c.T, err)
 	var jobLines, allocLines []string
 	for _, j := range c.mirror.Jobs("*") {
 		spec, err := c.mirror.Spec(c.Context(), j)
-		must(c.T, err)
+		testkit.NoError(c.T, err)
 		jobLines = append(jobLines, fmt.Sprint("job ", j.ID, " ", j.Status, " asks for ", spec.Demand.Tasks))
 	}
 	for _, a := range c.mirror.HoldingRoom("default") {
@@ -158,12 +160,12 @@ func (c *cluster) mirrored() view {
 // changed nothing counts, since its schedulers may still be at work.
 func (c *cluster) compare(after string) {
 	c.Helper()
-	c.eventually("rest in Nomad", func() error {
+	testkit.Eventually(c.T, nomadtest.Wait, "rest in Nomad", func() error {
 		before, err := c.mirror.indexes(c.Context())
-		must(c.T, err)
+		testkit.NoError(c.T, err)
 		got, want := c.mirrored(), c.listed()
 		now, err := c.mirror.indexes(c.Context())
-		must(c.T, err)
+		testkit.NoError(c.T, err)
 		if now != before {
 			return errors.New("it still changes")
 		}
@@ -199,7 +201,7 @@ func TestEventsAloneKeepTheMirrorCurrent(t *testing.T) {
 	c.register(0)
 	c.register(1)
 	c.submit("web", api.JobTypeService, 9) // one more than fits
-	c.eventually("placement", func() error {
+	testkit.Eventually(c.T, nomadtest.Wait, "placement", func() error {
 		if !slices.ContainsFunc(c.listed(), func(line string) bool { return strings.HasPrefix(line, "unplaced") }) {
 			return errors.New("none yet")
 		}
@@ -212,7 +214,7 @@ func TestEventsAloneKeepTheMirrorCurrent(t *testing.T) {
 	}
 
 	allocs, _, err := c.api.Allocations().List(nil)
-	must(t, err)
+	testkit.NoError(t, err)
 	ours := allocs[0].NodeID
 	other := nodeID(0)
 	if other == ours {
@@ -226,7 +228,7 @@ func TestEventsAloneKeepTheMirrorCurrent(t *testing.T) {
 	}
 
 	_, _, err = c.api.Jobs().Deregister("web", true, nil)
-	must(t, err)
+	testkit.NoError(t, err)
 	c.compare("the job's purge")
 
 	waiting := c.mirror.NextAllocationChange("idle")
@@ -241,8 +243,8 @@ func TestAListWakesTheNodesWhoseEventsAreLost(t *testing.T) {
 	c.link.setStream(streamFrozen)
 	woken, asleep := c.mirror.NextAllocationChange(nodeID(0)), c.mirror.NextAllocationChange("idle")
 	c.submit("web", api.JobTypeService, 1)
-	c.eventually("placement", func() error {
-		must(t, c.mirror.Sync(t.Context()))
+	testkit.Eventually(c.T, nomadtest.Wait, "placement", func() error {
+		testkit.NoError(t, c.mirror.Sync(t.Context()))
 		if len(c.mirror.HoldingRoom("*")) == 0 {
 			return errors.New("none yet")
 		}
@@ -283,9 +285,9 @@ func TestMirrorFollowsARestore(t *testing.T) {
 	c.register(0)
 	c.submit("old", api.JobTypeBatch, 0)
 	snapshot, err := c.api.Operator().Snapshot(nil)
-	must(t, err)
+	testkit.NoError(t, err)
 	saved, err := io.ReadAll(snapshot)
-	must(t, errors.Join(err, snapshot.Close()))
+	testkit.NoError(t, errors.Join(err, snapshot.Close()))
 	for _, state := range []int{streamWorks, streamFrozen, streamRefused} {
 		c.link.setStream(streamWorks)
 		c.awaitStream()
@@ -296,7 +298,7 @@ func TestMirrorFollowsARestore(t *testing.T) {
 			c.link.setStream(state)
 		}
 		_, err = c.api.Operator().SnapshotRestore(bytes.NewReader(saved), nil)
-		must(t, err)
+		testkit.NoError(t, err)
 		c.compare(fmt.Sprint("a restore, with the stream in state ", state))
 		if got := c.mirror.Job(nomad.JobID{Namespace: "default", ID: "new"}); got != nil {
 			t.Fatalf("the mirror has kept %+v", got)

@@ -16,6 +16,7 @@ import (
 
 	"go.etcd.io/bbolt"
 
+	"github.com/joulecloud/joule/internal/testkit"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/backup/schedule"
 	"github.com/joulecloud/joule/settlement/internal/seal"
@@ -39,15 +40,15 @@ func (a *flakyArchive) OpenRange(ctx context.Context, name string, offset, lengt
 }
 
 func (s *server) submit(key string, cmd ledger.Command) ledger.Result {
-	res := must(s.cfg.Node.Submit(s.t.Context(), ledger.Envelope{Key: key, Command: cmd}))
-	must(0, res.Err())
+	res := testkit.Must(s.cfg.Node.Submit(s.t.Context(), ledger.Envelope{Key: key, Command: cmd}))
+	testkit.Must(0, res.Err())
 	return res
 }
 
 // runLeases runs one short task a second, each with a signed record.
 func (s *server) runLeases(count int) {
 	public, key, err := ed25519.GenerateKey(nil)
-	must(0, err)
+	testkit.Must(0, err)
 	s.submit("", &ledger.SecondRevision{})
 	s.write(&ledger.CreateSupplier{Name: "west-dc"})
 	s.write(&ledger.EnrollHost{Name: "dc-1", Supplier: "west-dc", Class: ledger.ClassDatacenter, PublicKey: [32]byte(public)})
@@ -74,7 +75,7 @@ func (s *server) runLeases(count int) {
 
 // usedBytes counts the pages that hold records, without the file's free ones.
 func (s *server) usedBytes() (used int) {
-	must(0, s.withStore(func() error {
+	testkit.Must(0, s.withStore(func() error {
 		return s.store.db.View(func(tx *bbolt.Tx) error {
 			stats := tx.Bucket(bucketName).Stats()
 			used = stats.LeafAlloc + stats.BranchAlloc
@@ -148,5 +149,5 @@ func TestOldLeasesAreCompacted(t *testing.T) {
 		t.Errorf("without the archive: got %v", err)
 	}
 	archive.down.Store(false)
-	must(s.Answer(t.Context(), first))
+	testkit.Must(s.Answer(t.Context(), first))
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/joulecloud/joule/internal/testkit"
 	"github.com/joulecloud/joule/settlement/ledger"
 )
 
@@ -41,9 +42,9 @@ func TestReplacedKeyStaysInTheHistory(t *testing.T) {
 	s.payOut(1)
 	s.clock.Add(60_000)
 	s.awaitMonth(1)
-	before := must(s.Answer(t.Context(), &Query{}))
+	before := testkit.Must(s.Answer(t.Context(), &Query{}))
 	s.stop()
-	must(0, os.Remove(filepath.Join(s.cfg.Dir, keyFile)))
+	testkit.Must(0, os.Remove(filepath.Join(s.cfg.Dir, keyFile)))
 	s.clock.Store(int64(ledger.MonthOf(2026, 12).Start()))
 	s.write(&ledger.SetRate{NUSDPerJoule: 50e6})
 	s.start()

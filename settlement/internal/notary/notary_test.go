@@ -19,18 +19,12 @@ import (
 
 	"github.com/joulecloud/joule/internal/receipt"
 	"github.com/joulecloud/joule/internal/receipt/pinned"
+	"github.com/joulecloud/joule/internal/testkit"
 	"github.com/joulecloud/joule/raftstore"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/node"
 )
-
-func must[T any](v T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return v
-}
 
 // server is a real node with a notary, under a clock that tests set.
 type server struct {
@@ -48,17 +42,17 @@ func newServer(t *testing.T, witnesses ...Witness) *server {
 
 func newServerWith(t *testing.T, history node.History, witnesses ...Witness) *server {
 	t.Parallel()
-	s, log := &server{t: t, pins: must(pinned.Open(""))}, slog.New(slog.DiscardHandler)
+	s, log := &server{t: t, pins: testkit.Must(pinned.Open(""))}, slog.New(slog.DiscardHandler)
 	s.clock.Store(int64(ledger.MonthOf(2026, 11).Start()))
 	dir, raft := t.TempDir(), raftstore.Default()
 	raft.ID, raft.BindAddr, raft.Bootstrap, raft.Fatal = "s1", "127.0.0.1:0", []raftstore.Peer{{ID: "s1"}}, func(err error) { t.Error(err) }
-	n := must(node.Open(node.Config{Raft: raft, DataDir: dir, History: history, TrustClock: true, WallClock: func() time.Time { return time.UnixMilli(s.clock.Load()) }}, log))
+	n := testkit.Must(node.Open(node.Config{Raft: raft, DataDir: dir, History: history, TrustClock: true, WallClock: func() time.Time { return time.UnixMilli(s.clock.Load()) }}, log))
 	t.Cleanup(func() {
 		s.stop()
-		must(0, n.Close())
+		testkit.Must(0, n.Close())
 	})
 	s.cfg = Config{Dir: dir, Name: "s1", Node: n, Voters: func() []Voter { return []Voter{{ID: "s1"}} }, Witnesses: witnesses, Log: log}
-	must(0, n.WaitLeader(t.Context()))
+	testkit.Must(0, n.WaitLeader(t.Context()))
 	s.start()
 	s.write(&ledger.CreateCustomer{Name: "acme", Namespace: "acme", PayIn: ledger.USD})
 	s.write(&ledger.Deposit{Customer: "acme", Currency: ledger.USD, Amount: 1e12, Ref: "pay"})
@@ -66,7 +60,7 @@ func newServerWith(t *testing.T, history node.History, witnesses ...Witness) *se
 }
 
 func (s *server) start() {
-	n := must(New(s.cfg))
+	n := testkit.Must(New(s.cfg))
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	running.Go(func() { n.Run(ctx) })
@@ -75,8 +69,8 @@ func (s *server) start() {
 }
 
 func (s *server) write(cmd ledger.Command) {
-	res := must(s.cfg.Node.Submit(s.t.Context(), ledger.Envelope{Key: rand.Text(), Command: cmd}))
-	must(0, res.Err())
+	res := testkit.Must(s.cfg.Node.Submit(s.t.Context(), ledger.Envelope{Key: rand.Text(), Command: cmd}))
+	testkit.Must(0, res.Err())
 }
 
 func (s *server) payOut(n int) {
@@ -93,15 +87,7 @@ func (s *server) payOut(n int) {
 
 func (s *server) eventually(try func() error) {
 	s.t.Helper()
-	for deadline := time.Now().Add(time.Minute); ; time.Sleep(50 * time.Millisecond) {
-		err := try()
-		if err == nil {
-			return
-		}
-		if time.Now().After(deadline) {
-			s.t.Fatal(err)
-		}
-	}
+	testkit.Eventually(s.t, time.Minute, "the notary", try)
 }
 
 // awaitMonth waits until acme's month verifies with so many documents, and returns the number of its pages.
@@ -122,7 +108,7 @@ func (s *server) awaitMonth(documents int) (pages int) {
 		if err != nil {
 			return err
 		}
-		if v := must(receipt.Verify(text, must(s.pins.Advance(first.Log)))); len(v.Documents) != documents {
+		if v := testkit.Must(receipt.Verify(text, testkit.Must(s.pins.Advance(first.Log)))); len(v.Documents) != documents {
 			return fmt.Errorf("got %d documents, want %d", len(v.Documents), documents)
 		}
 		return nil
@@ -161,7 +147,7 @@ func TestDamagedIndexIsRebuilt(t *testing.T) {
 		s.clock.Add(60_000)
 		s.awaitMonth(i + 1)
 		s.stop()
-		must(0, os.WriteFile(path, damage(must(os.ReadFile(path))), 0o600))
+		testkit.Must(0, os.WriteFile(path, damage(testkit.Must(os.ReadFile(path))), 0o600))
 		s.start()
 		s.awaitMonth(i + 1)
 	}
@@ -173,7 +159,7 @@ func TestBadWitness(t *testing.T) {
 	answer.Store(new(http.HandlerFunc(http.NotFound)))
 	witness := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { (*answer.Load())(w, r) }))
 	t.Cleanup(witness.Close)
-	_, key, _ := strings.Cut(string(must(os.ReadFile("../../../internal/receipt/testdata/v1/cluster.policy"))), "witness w1 ")
+	_, key, _ := strings.Cut(string(testkit.Must(os.ReadFile("../../../internal/receipt/testdata/v1/cluster.policy"))), "witness w1 ")
 	s := newServer(t, Witness{URL: witness.URL, Key: strings.Fields(key)[0]})
 	for _, c := range []struct {
 		status     int

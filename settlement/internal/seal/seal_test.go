@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/joulecloud/joule/internal/receipt"
+	"github.com/joulecloud/joule/internal/testkit"
 	"github.com/joulecloud/joule/settlement/journal"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/wire"
@@ -23,7 +24,7 @@ func sealJournal(t *testing.T, dir string, reload bool) (documents []Document, l
 	s := New()
 	add := func(b *wire.Block) {
 		if reload {
-			s = must(Load(must(s.Save())))
+			s = testkit.Must(Load(testkit.Must(s.Save())))
 		}
 		for _, sealed := range s.Add(b) {
 			documents = append(documents, sealed.Documents...)
@@ -39,26 +40,19 @@ func sealJournal(t *testing.T, dir string, reload bool) (documents []Document, l
 	return documents, fmt.Sprint(s.Origin, " ", s.Tree.N, " ", s.Tree.Hash)
 }
 
-func must[T any](v T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return v
-}
-
 // The journals that the audit keeps of every release have every command. Each must give the log that it
 // gave first, since witnesses and customers would take any other for a second history.
 func TestRootsNeverChange(t *testing.T) {
 	const path = "testdata/roots.txt"
-	kept := string(must(os.ReadFile(path)))
+	kept := string(testkit.Must(os.ReadFile(path)))
 	kinds := map[string]int{}
-	for _, dir := range must(filepath.Glob("../../audit/testdata/version-*")) {
+	for _, dir := range testkit.Must(filepath.Glob("../../audit/testdata/version-*")) {
 		documents, log := sealJournal(t, filepath.Join(dir, "journal"), false)
 		if _, reloaded := sealJournal(t, filepath.Join(dir, "journal"), true); reloaded != log {
 			t.Errorf("%s: got %s with restarts, %s without", dir, reloaded, log)
 		}
 		for _, d := range documents {
-			parsed := must(receipt.ParseDocument(d.Text))
+			parsed := testkit.Must(receipt.ParseDocument(d.Text))
 			if _, err := parsed.Check(); err != nil {
 				t.Errorf("%s: %v\n%s", dir, err, d.Text)
 			}
@@ -71,7 +65,7 @@ func TestRootsNeverChange(t *testing.T) {
 			t.Errorf("%s now gives the log %s: change what only new commands or facts give", name, log)
 		case *update:
 			kept += name + log + "\n"
-			must(0, os.WriteFile(path, []byte(kept), 0o644))
+			testkit.Must(0, os.WriteFile(path, []byte(kept), 0o644))
 		}
 	}
 	for _, kind := range []string{"lease", "payout", "fine", "invoice", "statement", "restore"} {
@@ -116,7 +110,7 @@ func (w *world) do(commands ...ledger.Command) uint64 {
 	b.Entries = w.ledger.TakeEntries()
 	for _, sealed := range w.sealer.Add(b) {
 		for _, d := range sealed.Documents {
-			if _, err := must(receipt.ParseDocument(d.Text)).Check(); err != nil {
+			if _, err := testkit.Must(receipt.ParseDocument(d.Text)).Check(); err != nil {
 				w.t.Errorf("%v\n%s", err, d.Text)
 			}
 			w.documents[d.Name] = string(d.Text)

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"github.com/joulecloud/joule/internal/receipt"
+	"github.com/joulecloud/joule/internal/testkit"
 	"github.com/joulecloud/joule/settlement/journal"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/wire"
@@ -24,7 +25,7 @@ const testOrigin = "joule/0000000000000000"
 
 var (
 	testKey         = ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))
-	testVerifierKey = must(note.NewEd25519VerifierKey(testOrigin, testKey.Public().(ed25519.PublicKey)))
+	testVerifierKey = testkit.Must(note.NewEd25519VerifierKey(testOrigin, testKey.Public().(ed25519.PublicKey)))
 	testPolicy      = "log " + testVerifierKey + "\nquorum none\n"
 )
 
@@ -40,15 +41,15 @@ func signedFile(period *receipt.Period, documents []Document) []byte {
 	var items []string
 	for i, d := range documents {
 		made := s.sealed[0]
-		it := receipt.Item{Document: d.Text, Index: int64(i), Seal: made.Text, Path: must(tlog.ProveRecord(int64(len(documents)), int64(i), made.DocumentHashes))}
+		it := receipt.Item{Document: d.Text, Index: int64(i), Seal: made.Text, Path: testkit.Must(tlog.ProveRecord(int64(len(documents)), int64(i), made.DocumentHashes))}
 		items = append(items, string(it.Text()))
 	}
 	head := torchwood.Checkpoint{Origin: testOrigin, Tree: s.Tree}
-	return receipt.Assemble(period, items, string(must(note.Sign(&note.Note{Text: head.String()}, testSigner{must(note.NewVerifier(testVerifierKey))}))))
+	return receipt.Assemble(period, items, string(testkit.Must(note.Sign(&note.Note{Text: head.String()}, testSigner{testkit.Must(note.NewVerifier(testVerifierKey))}))))
 }
 
 func verify(file []byte) (*receipt.Verified, error) {
-	return receipt.Verify(file, must(receipt.ParsePolicy([]byte(testPolicy))))
+	return receipt.Verify(file, testkit.Must(receipt.ParsePolicy([]byte(testPolicy))))
 }
 
 // byPeriod returns the documents of each party's days and months.
@@ -69,7 +70,7 @@ func byPeriod(documents []Document) map[receipt.Period][]Document {
 // What honest servers have sealed passes the comparison of lines and documents: by day, by month, while a day
 // has no statement yet, and all in one file.
 func TestHonestStatementsVerify(t *testing.T) {
-	for _, dir := range must(filepath.Glob("../../audit/testdata/version-*")) {
+	for _, dir := range testkit.Must(filepath.Glob("../../audit/testdata/version-*")) {
 		documents, _ := sealJournal(t, filepath.Join(dir, "journal"), false)
 		if _, err := verify(signedFile(nil, documents)); err != nil {
 			t.Errorf("%s: %v", dir, err)
@@ -96,7 +97,7 @@ func lie(party, document string, lines ...string) []byte {
 	for _, line := range lines {
 		var account, currency string
 		var amount int64
-		must(fmt.Sscan(line, &account, &currency, &amount))
+		testkit.Must(fmt.Sscan(line, &account, &currency, &amount))
 		if !slices.Contains(accounts, account+" "+currency) {
 			accounts = append(accounts, account+" "+currency)
 		}
@@ -206,7 +207,7 @@ func TestVectorsOfAllKinds(t *testing.T) {
 		path := filepath.Join(dir, name)
 		kept, err := os.ReadFile(path)
 		if err != nil && *update {
-			must(0, os.WriteFile(path, text, 0o644))
+			testkit.Must(0, os.WriteFile(path, text, 0o644))
 		} else if string(kept) != string(text) {
 			t.Errorf("%s differs (%v):\n%s", name, err, text)
 		}
@@ -215,13 +216,13 @@ func TestVectorsOfAllKinds(t *testing.T) {
 
 // The journals have every command. Each of their leases' documents comes back from its stub.
 func TestStubsGiveTheirDocuments(t *testing.T) {
-	for _, dir := range must(filepath.Glob("../../audit/testdata/version-*")) {
+	for _, dir := range testkit.Must(filepath.Glob("../../audit/testdata/version-*")) {
 		copied := t.TempDir() // Open writes indexes
-		must(0, os.CopyFS(copied, os.DirFS(filepath.Join(dir, "journal"))))
-		j, s := must(journal.Open(copied)), New()
-		t.Cleanup(func() { must(0, j.Close()) })
+		testkit.Must(0, os.CopyFS(copied, os.DirFS(filepath.Join(dir, "journal"))))
+		j, s := testkit.Must(journal.Open(copied)), New()
+		t.Cleanup(func() { testkit.Must(0, j.Close()) })
 		for b, err := range j.Blocks(1) {
-			s.Add(must(b, err))
+			s.Add(testkit.Must(b, err))
 		}
 		documents, _ := sealJournal(t, filepath.Join(dir, "journal"), false)
 		for _, d := range documents {
@@ -229,12 +230,12 @@ func TestStubsGiveTheirDocuments(t *testing.T) {
 			if id == 0 {
 				continue
 			}
-			entries := must(j.Sums(t.Context(), []ledger.LeaseID{id}, 0)).Leases[0]
+			entries := testkit.Must(j.Sums(t.Context(), []ledger.LeaseID{id}, 0)).Leases[0]
 			var lastUsage *wire.Block
 			var hostKey [32]byte
 			for _, e := range entries {
 				if e.Kind == ledger.EntryUsage {
-					lastUsage = must(j.BlockOfEntry(t.Context(), e.Seq))
+					lastUsage = testkit.Must(j.BlockOfEntry(t.Context(), e.Seq))
 				}
 				if opened, ok := e.Fact.(*ledger.LeaseOpened); ok {
 					hostKey = s.HostKey(opened.Host)

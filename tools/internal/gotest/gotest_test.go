@@ -5,6 +5,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/joulecloud/joule/internal/testkit"
 )
 
 // sample is a package whose tests behave as $MODE says. TestSample notes each of its runs in the file "runs".
@@ -54,15 +56,8 @@ func TestMain(m *testing.M) {
 // enterSample makes the sample the current directory.
 func enterSample(t *testing.T) {
 	t.Chdir(t.TempDir())
-	write(t, "go.mod", "module sample\n")
-	write(t, "sample_test.go", sample)
-}
-
-func write(t *testing.T, name, text string) {
-	t.Helper()
-	if err := os.WriteFile(name, []byte(text), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	testkit.WriteFile(t, "go.mod", "module sample\n")
+	testkit.WriteFile(t, "sample_test.go", sample)
 }
 
 func gotest(args ...string) (string, error) {
@@ -105,7 +100,7 @@ func TestEveryFailureIsFinal(t *testing.T) {
 // A log that is cut in the middle still says why a test failed.
 func TestTheFinalListRepeatsAFailuresMessage(t *testing.T) {
 	enterSample(t)
-	write(t, "allowed", "")
+	testkit.WriteFile(t, "allowed", "")
 	if out, err := runSample(t, "fails once"); err == nil {
 		t.Fatalf("got no error:\n%s", out)
 	}
@@ -117,7 +112,7 @@ func TestTheFinalListRepeatsAFailuresMessage(t *testing.T) {
 
 func TestBuildErrorIsShown(t *testing.T) {
 	enterSample(t)
-	write(t, "broken.go", "package sample\n\nvar _ = unknown\n")
+	testkit.WriteFile(t, "broken.go", "package sample\n\nvar _ = unknown\n")
 	out, err := runSample(t, "good")
 	if err == nil || !strings.Contains(out, "undefined: unknown") {
 		t.Errorf("got %v:\n%s", err, out)
@@ -135,7 +130,7 @@ func TestSkipsAreAccountedFor(t *testing.T) {
 		t.Errorf("got %q, %v, want %q", out, err, summary)
 	}
 
-	write(t, "allowed", "# a comment\n\nsample TestSlow/case it takes a day\n")
+	testkit.WriteFile(t, "allowed", "# a comment\n\nsample TestSlow/case it takes a day\n")
 	out, err = gotest("noskips", "results", "allowed")
 	if err == nil || !strings.Contains(out, "MUST NOT BE SKIPPED: sample TestFirewall: needs iptables") {
 		t.Errorf("got %v:\n%s", err, out)
@@ -148,7 +143,7 @@ func TestSkipsAreAccountedFor(t *testing.T) {
 		t.Errorf("after a run that passed: got %q, %v, want %q", out, err, listed)
 	}
 
-	write(t, "allowed", "sample TestSlow/case\n")
+	testkit.WriteFile(t, "allowed", "sample TestSlow/case\n")
 	if _, err := gotest("noskips", "results", "allowed"); err == nil || !strings.Contains(err.Error(), "allowed:1") {
 		t.Errorf("a line without a reason: got %v", err)
 	}
@@ -156,7 +151,7 @@ func TestSkipsAreAccountedFor(t *testing.T) {
 
 func TestNoTestsIsNoSuccess(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "results")
-	write(t, file, "")
+	testkit.WriteFile(t, file, "")
 	if out, err := gotest("summary", file); err == nil {
 		t.Errorf("got %q and no error", out)
 	}
